@@ -8,30 +8,30 @@ use std::{env, fs};
 use flate2::write::GzEncoder;
 use flate2::{Compression, Crc};
 
-const BUILD: &str = "../console/build";
+const CONSOLE_BUILD_DIRECTORY: &str = "../console/build";
 
 /// Returns the paths of the files in a directory of the build, relative to the build.
-fn files(directory: &str) -> io::Result<Vec<String>> {
-    let mut all = Vec::new();
-    for entry in fs::read_dir(format!("{BUILD}{directory}"))? {
+fn list_files(directory: &str) -> io::Result<Vec<String>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(format!("{CONSOLE_BUILD_DIRECTORY}{directory}"))? {
         let entry = entry?;
         let path = format!("{directory}/{}", entry.file_name().to_string_lossy());
         if entry.file_type()?.is_dir() {
-            all.extend(files(&path)?);
+            paths.extend(list_files(&path)?);
         } else {
-            all.push(path);
+            paths.push(path);
         }
     }
-    all.sort();
-    Ok(all)
+    paths.sort();
+    Ok(paths)
 }
 
 fn main() -> io::Result<()> {
-    println!("cargo::rerun-if-changed={BUILD}");
+    println!("cargo::rerun-if-changed={CONSOLE_BUILD_DIRECTORY}");
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
     let mut table = String::from("&[\n");
-    for (number, path) in files("")?.iter().enumerate() {
-        let content = fs::read(Path::new(BUILD).join(&path[1..]))?;
+    for (number, path) in list_files("")?.iter().enumerate() {
+        let content = fs::read(Path::new(CONSOLE_BUILD_DIRECTORY).join(&path[1..]))?;
         let (mut gzip, mut checksum) =
             (GzEncoder::new(Vec::new(), Compression::best()), Crc::new());
         gzip.write_all(&content)?;

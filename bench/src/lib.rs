@@ -21,8 +21,8 @@ pub fn recorded_order() -> Order {
         panic!("the recording is not a valid frame");
     };
     let mut decoder = Decoder::new(frame.content);
-    let read = decoder.skip().and_then(|()| Order::decode(&mut decoder));
-    read.expect("the recording must contain a request and an order")
+    let order = decoder.skip().and_then(|()| Order::decode(&mut decoder));
+    order.expect("the recording must contain a request and an order")
 }
 
 /// Encodes a request frame for a method with one `long` parameter.
@@ -30,7 +30,7 @@ pub fn recorded_order() -> Order {
 /// # Errors
 ///
 /// Fails if a name is too long for a frame.
-pub fn number_request(service: &str, method: &str) -> Result<Vec<u8>, FrameTooLarge> {
+pub fn encode_long_request(service: &str, method: &str) -> Result<Vec<u8>, FrameTooLarge> {
     let mut out = Vec::new();
     let class = "com.alipay.sofa.rpc.core.request.SofaRequest";
     let mut writer = FrameWriter::begin(&mut out, Head::request(1, 1, 3000), class.as_bytes());

@@ -21,22 +21,22 @@ use diwan_admin::ListQuery;
 use diwan_admin::node::{AuditEntry, AuditLog};
 use diwan_auth::Principal;
 use diwan_nacos::Parameters;
-use diwan_role::NotDone;
+use diwan_role::ChangeFailed;
 use diwan_runtime::NodeClock;
 use jiff::Timestamp;
 
-use super::local_user::user_at;
+use super::local_user::connection_owner_name;
 
 /// Size at which the audit file is rotated. Rotation overwrites the previously rotated file.
-const BYTES_MAX: u64 = 16 << 20;
+const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Maximum length of a recorded path, in characters. Longer paths are truncated.
 const PATH_CHARS_MAX: usize = 1_000;
 /// Maximum size of an audited form body, which may contain configurations or rules.
 const BODY_BYTES_MAX: usize = 32 << 20;
 /// Status recorded when the client disconnects before the response. nginx uses the same code.
-const CLIENT_LEFT: u16 = 499;
+const STATUS_CLIENT_DISCONNECTED: u16 = 499;
 /// Admin routes that use `POST` for the sake of a body, but change nothing.
-const READ_ONLY: [&str; 5] = [
+const READ_ONLY_POST_ROUTES: [&str; 5] = [
     "/config/v1/check",
     "/job/v1/dump",
     "/quota/v1/check",
@@ -44,7 +44,7 @@ const READ_ONLY: [&str; 5] = [
     "/saga/v1/check",
 ];
 /// Request parameters that identify the changed object. Only these are recorded.
-const NAMES: [&str; 26] = [
+const RECORDED_PARAMETERS: [&str; 26] = [
     "namespaceId",
     "tenant",
     "groupName",
@@ -79,21 +79,21 @@ pub(crate) struct Audit {
     listener: SocketAddr,
     clock: NodeClock,
     directory: Arc<PathBuf>,
-    file: Arc<Mutex<Written>>,
+    file: Arc<Mutex<AuditFileState>>,
     /// Number of lines that have been synced to disk.
     synced: Arc<Mutex<u64>>,
 }
 
 /// Write state of the audit files.
 #[derive(Default)]
-struct Written {
+struct AuditFileState {
     /// The current file and its size in bytes.
     file: Option<(Arc<File>, u64)>,
     /// Number of lines written since the node started.
     lines: u64,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -110,7 +110,7 @@ impl Audit {
     }
 
     /// Returns a handle to the same log for another listening port.
-    pub(crate) fn at(&self, listener: SocketAddr) -> Self {
+    pub(crate) fn for_listener(&self, listener: SocketAddr) -> Self {
         Self {
             listener,
             ..self.clone()
@@ -119,19 +119,19 @@ impl Audit {
 
     /// Appends an entry.
     ///
-    /// If `syncs` is true, the entry is on disk when this returns. Otherwise it survives a process
+    /// If `should_sync` is true, the entry is on disk when this returns. Otherwise it survives a process
     /// crash, but reaches the disk only when the OS flushes it.
-    fn write(&self, entry: &AuditEntry, syncs: bool) -> io::Result<()> {
+    fn write(&self, entry: &AuditEntry, should_sync: bool) -> io::Result<()> {
         let line = self.append(&(serde_json::to_string(entry)? + "\n"))?;
-        if !syncs {
+        if !should_sync {
             return Ok(());
         }
-        let mut synced = lock(&self.synced);
+        let mut synced = lock_ignoring_poison(&self.synced);
         if *synced < line {
             // Group commit: one sync also covers the lines that other threads have appended
             // meanwhile.
             let (file, lines) = {
-                let written = lock(&self.file);
+                let written = lock_ignoring_poison(&self.file);
                 let file = written.file.as_ref().map(|(file, _)| file.clone());
                 (file, written.lines)
             };
@@ -143,9 +143,9 @@ impl Audit {
 
     /// Appends a line, rotating the file if it is full. Returns the line's sequence number.
     fn append(&self, line: &str) -> io::Result<u64> {
-        let mut written = lock(&self.file);
+        let mut written = lock_ignoring_poison(&self.file);
         let path = self.directory.join("changes.jsonl");
-        if let Some((old, _)) = written.file.take_if(|(_, bytes)| *bytes >= BYTES_MAX) {
+        if let Some((old, _)) = written.file.take_if(|(_, bytes)| *bytes >= FILE_BYTES_MAX) {
             old.sync_data()?;
             fs::rename(&path, self.directory.join("changes.old.jsonl"))?;
         }
@@ -167,12 +167,12 @@ impl Audit {
     }
 
     /// Returns a page of the matching changes. The offset counts from the newest change.
-    pub(crate) fn page(
+    pub(crate) fn read_page(
         &self,
         query: &ListQuery,
         is_wanted: impl Fn(&AuditEntry) -> bool,
     ) -> AuditLog {
-        let (mut found, mut total) = (std::collections::VecDeque::new(), 0);
+        let (mut entries_found, mut total) = (std::collections::VecDeque::new(), 0);
         for name in ["changes.old.jsonl", "changes.jsonl"] {
             let Ok(file) = File::open(self.directory.join(name)) else {
                 continue;
@@ -185,15 +185,15 @@ impl Audit {
             let entries = lines.filter_map(|line| serde_json::from_str(&line).ok());
             for entry in entries.filter(&is_wanted) {
                 total += 1;
-                found.push_back(entry);
-                if found.len() > query.end() {
-                    found.pop_front();
+                entries_found.push_back(entry);
+                if entries_found.len() > query.end() {
+                    entries_found.pop_front();
                 }
             }
         }
-        found.truncate(found.len().saturating_sub(query.offset));
+        entries_found.truncate(entries_found.len().saturating_sub(query.offset));
         AuditLog {
-            changes: found.into(),
+            changes: entries_found.into(),
             more: total > query.end(),
             total: Some(total),
         }
@@ -204,75 +204,81 @@ impl Audit {
 ///
 /// If the client disconnects, the handler is dropped but the change may still be applied, so the
 /// guard records it on drop.
-struct Unanswered(Option<(Audit, AuditEntry)>);
+struct PendingChangeGuard(Option<(Audit, AuditEntry)>);
 
-impl Drop for Unanswered {
+impl Drop for PendingChangeGuard {
     fn drop(&mut self) {
         if let Some((audit, mut entry)) = self.0.take() {
-            entry.outcome = CLIENT_LEFT;
-            audit.note(&entry, false);
+            entry.outcome = STATUS_CLIENT_DISCONNECTED;
+            audit.record_entry(&entry, false);
         }
     }
 }
 
 /// Middleware that records each modifying request and its outcome.
-pub(crate) async fn audited(
+pub(crate) async fn audit_admin_requests(
     State(audit): State<Audit>,
     ConnectInfo(from): ConnectInfo<SocketAddr>,
     request: Request,
     next: Next,
 ) -> Response {
     audit
-        .of_operator(from, request, |request| next.run(request))
+        .audit_admin_request(from, request, |request| next.run(request))
         .await
 }
 
 impl Audit {
     /// Records an admin API request if it modifies something or downloads a backup, which contains
     /// all secrets.
-    pub(crate) async fn of_operator<F: Future<Output = Response>>(
+    pub(crate) async fn audit_admin_request<F: Future<Output = Response>>(
         &self,
         from: SocketAddr,
         request: Request,
-        answer: impl FnOnce(Request) -> F,
+        handler: impl FnOnce(Request) -> F,
     ) -> Response {
         if !is_admin_change(request.method(), request.uri().path()) {
-            return answer(request).await;
+            return handler(request).await;
         }
         // The URI of an HTTP/2 request also has the scheme and the host.
         let target = request.uri().path_and_query();
         let what = target.map(ToString::to_string).unwrap_or_default();
-        self.follow(from, request, what, true, answer).await
+        self.run_and_record(from, request, what, true, handler)
+            .await
     }
 
     /// Records a client request on a role's port if the role considers it a change.
-    pub(crate) async fn of_client<F: Future<Output = Response>>(
+    pub(crate) async fn audit_client_request<F: Future<Output = Response>>(
         &self,
         request: Request,
-        answer: impl FnOnce(Request) -> F,
+        handler: impl FnOnce(Request) -> F,
     ) -> Response {
         let from = request.extensions().get::<ConnectInfo<SocketAddr>>();
         let from = from.map(|ConnectInfo(from)| *from);
-        let Some(from) = from.filter(|_| is_change(request.method(), request.uri().path())) else {
-            return answer(request).await;
+        let Some(from) =
+            from.filter(|_| is_audited_client_change(request.method(), request.uri().path()))
+        else {
+            return handler(request).await;
         };
         if !is_form(request.headers()) {
-            let what = without_values(request.uri(), b"");
-            return self.follow(from, request, what, false, answer).await;
+            let what = describe_target(request.uri(), b"");
+            return self
+                .run_and_record(from, request, what, false, handler)
+                .await;
         }
         let (parts, body) = request.into_parts();
         let Ok(body) = to_bytes(body, BODY_BYTES_MAX).await else {
             return StatusCode::PAYLOAD_TOO_LARGE.into_response();
         };
-        let what = without_values(&parts.uri, &body);
+        let what = describe_target(&parts.uri, &body);
         let request = Request::from_parts(parts, Body::from(body));
-        self.follow(from, request, what, false, answer).await
+        self.run_and_record(from, request, what, false, handler)
+            .await
     }
 
     /// Returns a callback that records changes made over a protocol other than HTTP.
     ///
     /// The outcome is recorded as HTTP status 200 or 400.
-    pub(crate) fn changed(
+    pub(crate) fn change_recorder(
         &self,
         protocol: &'static str,
     ) -> impl Fn(SocketAddr, Option<&str>, &str, bool) + Send + Sync + use<> {
@@ -287,70 +293,74 @@ impl Audit {
             };
             // Write on a blocking thread, so that the caller does not wait for the disk.
             tokio::task::spawn_blocking(move || {
-                let who = who.or_else(|| user_at(from, audit.listener));
-                audit.note(&audit.entry(who, from, protocol, &what, outcome), false);
+                let who = who.or_else(|| connection_owner_name(from, audit.listener));
+                audit.record_entry(
+                    &audit.build_entry(who, from, protocol, &what, outcome),
+                    false,
+                );
             });
         }
     }
 
     /// Records a change. A write failure is logged and does not fail the change.
-    fn note(&self, entry: &AuditEntry, syncs: bool) {
-        if let Err(error) = self.write(entry, syncs) {
+    fn record_entry(&self, entry: &AuditEntry, should_sync: bool) {
+        if let Err(error) = self.write(entry, should_sync) {
             let what = &entry.what;
             tracing::error!(%error, %what, "failed to write a change to the audit log");
         }
     }
 
-    async fn follow<F: Future<Output = Response>>(
+    async fn run_and_record<F: Future<Output = Response>>(
         &self,
         from: SocketAddr,
         request: Request,
         what: String,
-        syncs: bool,
-        answer: impl FnOnce(Request) -> F,
+        should_sync: bool,
+        handler: impl FnOnce(Request) -> F,
     ) -> Response {
         let method = request.method().to_string();
         let what: String = what.chars().take(PATH_CHARS_MAX).collect();
         let user =
             |extensions: &Extensions| Some(extensions.get::<Principal>()?.name()?.to_owned());
-        let known = user(request.extensions());
-        let at_machine = known
+        let authenticated_user = user(request.extensions());
+        let local_user = authenticated_user
             .is_none()
-            .then(|| user_at(from, self.listener))
+            .then(|| connection_owner_name(from, self.listener))
             .flatten();
-        let who = known.clone().or(at_machine.clone());
+        let who = authenticated_user.clone().or(local_user.clone());
         // A disconnect is recorded only for a known user, because an anonymous request might have
         // been rejected.
-        let begun = who.map(|who| {
+        let pending_entry = who.map(|who| {
             (
                 self.clone(),
-                self.entry(Some(who), from, &method, &what, StatusCode::OK),
+                self.build_entry(Some(who), from, &method, &what, StatusCode::OK),
             )
         });
-        let mut unanswered = Unanswered(begun);
-        let response = answer(request).await;
-        unanswered.0.take();
+        let mut guard = PendingChangeGuard(pending_entry);
+        let response = handler(request).await;
+        guard.0.take();
         // A role's port identifies the user only in the response.
-        let known = known.or_else(|| user(response.extensions()));
-        let refused = [
+        let authenticated_user = authenticated_user.or_else(|| user(response.extensions()));
+        let rejection_statuses = [
             StatusCode::UNAUTHORIZED,
             StatusCode::FORBIDDEN,
             // XXL-JOB redirects to its login page.
             StatusCode::FOUND,
         ];
-        if known.is_none() && refused.contains(&response.status()) {
+        if authenticated_user.is_none() && rejection_statuses.contains(&response.status()) {
             // Rejected anonymous requests are not recorded, so that they cannot push real entries
             // out of the log.
             return response;
         }
-        let who = known.or(at_machine);
+        let who = authenticated_user.or(local_user);
         let outcome = match response.extensions().get() {
-            Some(NotDone) => StatusCode::CONFLICT,
+            Some(ChangeFailed) => StatusCode::CONFLICT,
             None => response.status(),
         };
-        let entry = self.entry(who, from, &method, &what, outcome);
+        let entry = self.build_entry(who, from, &method, &what, outcome);
         let audit = self.clone();
-        let written = tokio::task::spawn_blocking(move || audit.note(&entry, syncs)).await;
+        let written =
+            tokio::task::spawn_blocking(move || audit.record_entry(&entry, should_sync)).await;
         if let Err(error) = written {
             tracing::error!(%error, what, "failed to write a change to the audit log");
         }
@@ -358,7 +368,7 @@ impl Audit {
     }
 
     /// Builds the audit record of a change.
-    fn entry(
+    fn build_entry(
         &self,
         who: Option<String>,
         from: SocketAddr,
@@ -380,10 +390,10 @@ impl Audit {
 
 /// Returns the path with only the parameters that identify an object. Other parameters may contain
 /// tokens, passwords or content.
-fn without_values(uri: &Uri, form: &[u8]) -> String {
+fn describe_target(uri: &Uri, form: &[u8]) -> String {
     let mut what = uri.path().to_owned();
     let form = Parameters::new(uri.query(), form);
-    for name in NAMES {
+    for name in RECORDED_PARAMETERS {
         let value = form.get(name);
         if !value.is_empty() {
             what += if what.contains('?') { "&" } else { "?" };
@@ -404,11 +414,11 @@ fn is_form(headers: &HeaderMap) -> bool {
 /// Returns whether a request to the admin API belongs in the audit log.
 pub(crate) fn is_admin_change(method: &Method, path: &str) -> bool {
     path == "/backup"
-        || !matches!(*method, Method::GET | Method::HEAD) && !READ_ONLY.contains(&path)
+        || !matches!(*method, Method::GET | Method::HEAD) && !READ_ONLY_POST_ROUTES.contains(&path)
 }
 
 /// Returns whether any role audits this request to a client port.
-fn is_change(method: &Method, path: &str) -> bool {
+fn is_audited_client_change(method: &Method, path: &str) -> bool {
     crate::ROLES
         .iter()
         .any(|role| (role.is_audited)(method, path))
@@ -418,7 +428,7 @@ fn is_change(method: &Method, path: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn change(what: impl Into<String>) -> AuditEntry {
+    fn change_entry(what: impl Into<String>) -> AuditEntry {
         AuditEntry {
             what: what.into(),
             ..AuditEntry::default()
@@ -426,25 +436,28 @@ mod tests {
     }
 
     impl Audit {
-        fn last(&self, limit: usize, contains: &str) -> Vec<AuditEntry> {
-            self.page(&ListQuery::new(contains, Some(limit)), |_| true)
+        fn last_entries(&self, limit: usize, contains: &str) -> Vec<AuditEntry> {
+            self.read_page(&ListQuery::new(contains, Some(limit)), |_| true)
                 .changes
         }
     }
 
     #[tokio::test]
-    async fn a_change_whose_client_leaves_is_written_down() {
-        let (root, at) = (tempfile::tempdir().unwrap(), "127.0.0.1:1".parse().unwrap());
-        let audit = Audit::new(root.path(), at, NodeClock::default());
+    async fn change_is_recorded_when_the_client_disconnects() {
+        let (root, address) = (tempfile::tempdir().unwrap(), "127.0.0.1:1".parse().unwrap());
+        let audit = Audit::new(root.path(), address, NodeClock::default());
         let request = Request::post("/cluster/add").extension(Principal::application("ann"));
         let request = request.body(Body::empty()).unwrap();
-        let change = audit.of_operator(at, request, |_| std::future::pending());
+        let change = audit.audit_admin_request(address, request, |_| std::future::pending());
         assert!(
             tokio::time::timeout(std::time::Duration::ZERO, change)
                 .await
                 .is_err()
         );
-        assert_eq!(audit.last(1, "ann")[0].outcome, CLIENT_LEFT);
+        assert_eq!(
+            audit.last_entries(1, "ann")[0].outcome,
+            STATUS_CLIENT_DISCONNECTED
+        );
     }
 
     #[test]
@@ -455,28 +468,28 @@ mod tests {
             "127.0.0.1:1".parse().unwrap(),
             NodeClock::default(),
         );
-        assert!(audit.last(5, "").is_empty());
+        assert!(audit.last_entries(5, "").is_empty());
         for number in 0..7 {
             audit
-                .write(&change(format!("/x/{number}\n")), true)
+                .write(&change_entry(format!("/x/{number}\n")), true)
                 .unwrap();
         }
-        let again = Audit::new(
+        let reopened = Audit::new(
             root.path(),
             "127.0.0.1:1".parse().unwrap(),
             NodeClock::default(),
         );
-        again.write(&change("last"), false).unwrap();
-        let last = again.last(3, "");
+        reopened.write(&change_entry("last"), false).unwrap();
+        let last = reopened.last_entries(3, "");
         assert_eq!(last.len(), 3);
         assert_eq!((&*last[0].what, &*last[2].what), ("/x/5\n", "last"));
-        assert_eq!(again.last(9, "/x/").len(), 7);
+        assert_eq!(reopened.last_entries(9, "/x/").len(), 7);
         let query = ListQuery {
             offset: 1,
             ..ListQuery::new("/x/", Some(2))
         };
-        let page = again.page(&query, |_| true);
-        let names: Vec<&str> = page.changes.iter().map(|it| it.what.trim()).collect();
+        let page = reopened.read_page(&query, |_| true);
+        let names: Vec<&str> = page.changes.iter().map(|entry| entry.what.trim()).collect();
         assert_eq!(
             (names, page.more, page.total),
             (vec!["/x/4", "/x/5"], true, Some(7))
@@ -484,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_change_something_together_are_all_written_down() {
+    fn concurrent_changes_are_all_recorded() {
         let root = tempfile::tempdir().unwrap();
         let audit = Audit::new(
             root.path(),
@@ -496,20 +509,20 @@ mod tests {
                 let audit = &audit;
                 scope.spawn(move || {
                     for what in 0..20 {
-                        let entry = change(format!("{who}/{what}"));
+                        let entry = change_entry(format!("{who}/{what}"));
                         audit.write(&entry, true).unwrap();
-                        assert!(*lock(&audit.synced) > what);
+                        assert!(*lock_ignoring_poison(&audit.synced) > what);
                     }
                 });
             }
         });
-        assert_eq!(audit.last(200, "").len(), 160);
+        assert_eq!(audit.last_entries(200, "").len(), 160);
     }
 
     #[test]
-    fn calls_are_no_changes() {
+    fn ordinary_client_traffic_is_not_audited() {
         let (get, post) = (Method::GET, Method::POST);
-        for (method, path, wanted) in [
+        for (method, path, expected) in [
             (&post, "/saga/v1/sagas", false),
             (&post, "/saga/v1/sagas/7/compensate", true),
             (&post, "/saga/v1/machines", true),
@@ -531,12 +544,16 @@ mod tests {
             (&get, "/getRules", false),
             (&post, "/v1/traces", false),
         ] {
-            assert_eq!(is_change(method, path), wanted, "{method} {path}");
+            assert_eq!(
+                is_audited_client_change(method, path),
+                expected,
+                "{method} {path}"
+            );
         }
     }
 
     #[tokio::test]
-    async fn a_form_says_what_is_changed_and_not_what_it_becomes() {
+    async fn form_identifiers_are_recorded_without_the_content() {
         let root = tempfile::tempdir().unwrap();
         let audit = Audit::new(
             root.path(),
@@ -549,21 +566,21 @@ mod tests {
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
             .extension(ConnectInfo(from))
             .body(Body::from(body));
-        let answer = async |request: Request| {
-            let came = to_bytes(request.into_body(), 1_000).await.unwrap();
-            assert_eq!(came, body);
+        let handler = async |request: Request| {
+            let received = to_bytes(request.into_body(), 1_000).await.unwrap();
+            assert_eq!(received, body);
             let mut response = StatusCode::ACCEPTED.into_response();
             response
                 .extensions_mut()
                 .insert(Principal::application("ann"));
             response
         };
-        audit.of_client(request.unwrap(), answer).await;
-        let last = audit.last(5, "").remove(0);
-        let wanted = "/nacos/v1/cs/configs?tenant=x&group=a b&dataId=shop.yaml";
+        audit.audit_client_request(request.unwrap(), handler).await;
+        let last = audit.last_entries(5, "").remove(0);
+        let expected = "/nacos/v1/cs/configs?tenant=x&group=a b&dataId=shop.yaml";
         assert_eq!(
             (&*last.what, last.who.as_deref(), last.outcome),
-            (wanted, Some("ann"), 202)
+            (expected, Some("ann"), 202)
         );
     }
 }

@@ -19,16 +19,16 @@ use hyper::body::{Bytes, Frame};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::admin::stopped;
-use crate::settings::restored::TIER;
+use super::admin::node_stopped_error;
+use crate::settings::restored::TIER_KEY;
 use diwan_admin::ApiError;
 use diwan_admin::node::BackupQuery;
 
 /// Maximum number of 1 MiB chunks buffered for a slow reader.
-const WAITING_MAX: usize = 4;
+const BUFFERED_CHUNKS_MAX: usize = 4;
 /// Interval between checks for client load. The node counts as busy if its logs applied at least
 /// `BUSY_ENTRIES` entries since the previous check.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const LOAD_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const BUSY_ENTRIES: u64 = 10;
 /// Read rate of a backup while the node is busy, in bytes per second. The limit leaves disk and CPU
 /// capacity for clients.
@@ -52,7 +52,7 @@ pub(crate) type Archives = Arc<Mutex<Vec<(String, Archive)>>>;
 
 /// Data sources for a backup of this node.
 #[derive(Clone)]
-pub(crate) struct Backups {
+pub(crate) struct BackupSources {
     pub(crate) node: NodeHandle,
     pub(crate) name: String,
     pub(crate) data: PathBuf,
@@ -65,51 +65,51 @@ pub(crate) struct Backups {
     pub(crate) is_running: Arc<AtomicBool>,
 }
 
-impl Backups {
+impl BackupSources {
     /// Returns the URL of the queue's object storage.
     fn object_store(&self) -> Option<String> {
-        let value: toml::Value = self.settings.get(TIER)?.parse().ok()?;
+        let value: toml::Value = self.settings.get(TIER_KEY)?.parse().ok()?;
         value.as_str().map(str::to_owned)
     }
 
     pub(crate) async fn stream(self, query: &BackupQuery) -> Response {
         if let Some(engine) = &self.engine {
-            let why = format!(
+            let reason = format!(
                 "the logs are in {engine}; take a point-in-time backup of that store instead \
                  (see docs/log.md)"
             );
-            return ApiError::with_status(StatusCode::CONFLICT, why).into_response();
+            return ApiError::with_status(StatusCode::CONFLICT, reason).into_response();
         }
         let groups = self.node.ask_each(|node| node.groups()).await;
         let Some(groups) = groups.map(|threads| threads.concat()) else {
-            return stopped().into_response();
+            return node_stopped_error().into_response();
         };
         if self.is_running.swap(true, Relaxed) {
-            let why = "another backup of this node is in progress";
-            return ApiError::with_status(StatusCode::CONFLICT, why).into_response();
+            let reason = "another backup of this node is in progress";
+            return ApiError::with_status(StatusCode::CONFLICT, reason).into_response();
         }
-        let is_running = Running(self.is_running.clone());
+        let is_running = RunningGuard(self.is_running.clone());
         let object_store = self.object_store();
         let is_self_contained = query.self_contained == "true";
         let files = if query.traces == "true" {
-            traces(&self.data)
+            list_trace_files(&self.data)
         } else {
             Ok(Vec::new())
         };
-        let pace = Pace::new(self.node.clone());
+        let throttle = BackupThrottle::new(self.node.clone());
         let marker = self.data.join(COMPLETED_FILE);
-        let (tell, mut pieces) = mpsc::channel(WAITING_MAX);
+        let (sender, mut chunks) = mpsc::channel(BUFFERED_CHUNKS_MAX);
         let thread = std::thread::Builder::new().name("backup".to_owned());
-        let started = thread.spawn(move || {
+        let spawn_result = thread.spawn(move || {
             let archives = self.archives.lock();
             let archives = archives.unwrap_or_else(PoisonError::into_inner).clone();
-            let began = diwan_clock::unix_time().as_millis();
+            let started_ms = diwan_clock::unix_time().as_millis();
             let written = files.and_then(|files| {
                 let source = Source {
                     head: Head {
                         node: self.name,
                         program: self.version.to_owned(),
-                        began_ms: u64::try_from(began).unwrap_or(u64::MAX),
+                        began_ms: u64::try_from(started_ms).unwrap_or(u64::MAX),
                         settings: Arc::unwrap_or_clone(self.settings),
                         object_store,
                         is_self_contained,
@@ -119,11 +119,11 @@ impl Backups {
                     archives,
                     files,
                 };
-                let pieces = Pieces {
-                    out: tell.clone(),
-                    pace,
+                let chunks = ChunkWriter {
+                    out: sender.clone(),
+                    throttle,
                 };
-                let out = BufWriter::with_capacity(1 << 20, pieces);
+                let out = BufWriter::with_capacity(1 << 20, chunks);
                 diwan_backup::write(&source, out)
             });
             drop(is_running);
@@ -137,21 +137,21 @@ impl Backups {
                 Err(error) => {
                     tracing::warn!(%error, "backup aborted");
                     std::thread::sleep(ABORT_DELAY);
-                    let _ = tell.blocking_send(Err(error));
+                    let _ = sender.blocking_send(Err(error));
                 }
             }
         });
-        if let Err(why) = started {
-            return ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, why).into_response();
+        if let Err(reason) = spawn_result {
+            return ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, reason).into_response();
         }
-        match pieces.recv().await {
-            Some(Ok(first)) => Body::new(Stream {
+        match chunks.recv().await {
+            Some(Ok(first)) => Body::new(BackupBody {
                 first: Some(first),
-                pieces,
+                chunks,
             })
             .into_response(),
-            Some(Err(why)) => {
-                ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, why).into_response()
+            Some(Err(reason)) => {
+                ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, reason).into_response()
             }
             None => ApiError::with_status(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -163,16 +163,16 @@ impl Backups {
 }
 
 /// Guard that prevents another backup from starting until it is dropped.
-struct Running(Arc<AtomicBool>);
+struct RunningGuard(Arc<AtomicBool>);
 
-impl Drop for Running {
+impl Drop for RunningGuard {
     fn drop(&mut self) {
         self.0.store(false, Relaxed);
     }
 }
 
 /// Returns the name in the backup and the path of each trace file.
-fn traces(data: &std::path::Path) -> io::Result<Vec<(String, PathBuf)>> {
+fn list_trace_files(data: &std::path::Path) -> io::Result<Vec<(String, PathBuf)>> {
     let directory = data.join("observe");
     if !directory.is_dir() {
         return Ok(Vec::new());
@@ -193,35 +193,35 @@ fn traces(data: &std::path::Path) -> io::Result<Vec<(String, PathBuf)>> {
 }
 
 /// Throttles a backup while the node is serving clients.
-struct Pace {
+struct BackupThrottle {
     runtime: Handle,
     node: NodeHandle,
-    looked: Instant,
+    checked_at: Instant,
     entries: u64,
     is_busy: bool,
 }
 
-impl Pace {
+impl BackupThrottle {
     fn new(node: NodeHandle) -> Self {
         Self {
             runtime: Handle::current(),
             node,
-            looked: Instant::now(),
+            checked_at: Instant::now(),
             entries: u64::MAX,
             is_busy: false,
         }
     }
 
     /// Sleeps in proportion to `bytes` if the node is busy.
-    fn keep(&mut self, bytes: usize) {
-        if self.looked.elapsed() >= LOOK_EVERY {
+    fn sleep_if_busy(&mut self, bytes: usize) {
+        if self.checked_at.elapsed() >= LOAD_CHECK_INTERVAL {
             // A node that has stopped is not busy.
             let metrics = self.runtime.block_on(self.node.metrics());
             let entries = metrics.map_or(self.entries, |node| {
                 node.groups.iter().map(|group| group.status.applied).sum()
             });
             self.is_busy = entries.saturating_sub(self.entries) >= BUSY_ENTRIES;
-            (self.looked, self.entries) = (Instant::now(), entries);
+            (self.checked_at, self.entries) = (Instant::now(), entries);
         }
         if self.is_busy {
             std::thread::sleep(Duration::from_secs_f64(bytes as f64 / BUSY_BYTES_PER_S));
@@ -230,22 +230,22 @@ impl Pace {
 }
 
 /// Writer that passes chunks to the HTTP response body.
-struct Pieces {
+struct ChunkWriter {
     out: mpsc::Sender<io::Result<Bytes>>,
-    pace: Pace,
+    throttle: BackupThrottle,
 }
 
-impl Write for Pieces {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.pace.keep(bytes.len());
+        self.throttle.sleep_if_busy(bytes.len());
         let sent = self.out.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
-        let gone = |_| {
+        let disconnected_error = |_| {
             io::Error::new(
                 io::ErrorKind::BrokenPipe,
                 "the client that requested the backup disconnected",
             )
         };
-        sent.map(|()| bytes.len()).map_err(gone)
+        sent.map(|()| bytes.len()).map_err(disconnected_error)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -253,12 +253,12 @@ impl Write for Pieces {
     }
 }
 
-struct Stream {
+struct BackupBody {
     first: Option<Bytes>,
-    pieces: mpsc::Receiver<io::Result<Bytes>>,
+    chunks: mpsc::Receiver<io::Result<Bytes>>,
 }
 
-impl hyper::body::Body for Stream {
+impl hyper::body::Body for BackupBody {
     type Data = Bytes;
     type Error = io::Error;
 
@@ -268,8 +268,8 @@ impl hyper::body::Body for Stream {
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let next = match self.first.take() {
             Some(first) => Poll::Ready(Some(Ok(first))),
-            None => self.pieces.poll_recv(context),
+            None => self.chunks.poll_recv(context),
         };
-        next.map(|piece| piece.map(|piece| piece.map(Frame::data)))
+        next.map(|chunk| chunk.map(|chunk| chunk.map(Frame::data)))
     }
 }

@@ -1,4 +1,4 @@
-//! Admin API routes and metrics for the node's wall clock: status, `confirm` and `repair`.
+//! Admin API routes and metrics for the node's wall clock: status, `confirm_clock_jump` and `repair_clock`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,23 +8,23 @@ use axum::{Extension, Json};
 use bytes::Bytes;
 use diwan_admin::ApiError;
 use diwan_admin::cluster::{ClockConfirmation, ClockRepair, ClockStatus, PeerClock, RepairedLog};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_log::provider::{ClockLimits, ClockState};
 use diwan_metrics::Readings;
 use diwan_raft::PeerId;
 use diwan_runtime::{LogClock, Node, NodeClock, NodeHandle, ServiceReply};
 use tokio::sync::oneshot;
 
-use super::admin::{Admin, stopped};
+use super::admin::{Admin, node_stopped_error};
 use super::settings::Clock;
-use diwan_role::NotDone;
+use diwan_role::ChangeFailed;
 
 /// RPC class name of a clock repair request. The request body is the name of the log, and the
 /// response is a JSON `Result<(), String>`.
 const REPAIR_CLASS: &str = "diwan.RepairClock";
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(crate) fn new(settings: &Clock) -> NodeClock {
+pub(crate) fn create_node_clock(settings: &Clock) -> NodeClock {
     NodeClock::guarded(ClockLimits {
         skew_max: Duration::from_millis(settings.skew_ms_max),
         jump_max: Duration::from_secs(60 * settings.jump_minutes_max),
@@ -33,12 +33,12 @@ pub(crate) fn new(settings: &Clock) -> NodeClock {
 }
 
 /// Returns the status of the clock, or `None` if the node has stopped.
-pub(crate) async fn status(node: &NodeHandle) -> Option<ClockStatus> {
+pub(crate) async fn read_clock_status(node: &NodeHandle) -> Option<ClockStatus> {
     let logs = node.log_clocks().await?;
-    node.ask(|node| describe(node, logs)).await
+    node.ask(|node| describe_clock(node, logs)).await
 }
 
-fn describe(node: &Node, logs: Vec<LogClock>) -> ClockStatus {
+fn describe_clock(node: &Node, logs: Vec<LogClock>) -> ClockStatus {
     let (name, reading) = (node.id(), node.clock().read());
     let seconds = reading.error_us.unsigned_abs() / 1_000_000;
     let direction = if reading.error_us > 0 {
@@ -119,18 +119,18 @@ pub(crate) fn read_metrics(status: &ClockStatus, readings: &Readings) {
 
 /// Registers the handler through which other nodes request a clock repair of the logs that this
 /// node leads.
-pub(crate) fn serve(node: &NodeHandle) {
-    let own = node.clone();
+pub(crate) fn serve_repair_requests(node: &NodeHandle) {
+    let handle = node.clone();
     let handler = move |log: Bytes, reply: ServiceReply| {
         let log = String::from_utf8_lossy(&log).into_owned();
-        repair_here(&own, log, |result| {
+        repair_locally(&handle, log, |result| {
             reply.send(serde_json::to_vec(&result).unwrap_or_default().into());
         });
     };
     node.serve(REPAIR_CLASS, Arc::new(handler));
 }
 
-fn repair_here(
+fn repair_locally(
     node: &NodeHandle,
     log: String,
     done: impl FnOnce(Result<(), String>) + Send + 'static,
@@ -145,7 +145,7 @@ fn repair_here(
 /// Offers the repair to this node and then to each peer, until the log's leader accepts it.
 async fn repair_at_leader(node: &NodeHandle, log: &str, peers: &[PeerId]) -> Result<(), String> {
     let (sender, result) = oneshot::channel();
-    repair_here(node, log.to_owned(), |result| drop(sender.send(result)));
+    repair_locally(node, log.to_owned(), |result| drop(sender.send(result)));
     let result = result.await.map_err(|_| "the node has stopped")?;
     for peer in peers.iter().filter(|_| result.is_err()) {
         let request = log.to_owned().into();
@@ -158,23 +158,30 @@ async fn repair_at_leader(node: &NodeHandle, log: &str, peers: &[PeerId]) -> Res
     result
 }
 
-pub(crate) async fn show(admin: Admin, _: Call) -> Reply<ClockStatus> {
-    status(&admin.node).await.map(Json).ok_or_else(stopped)
+pub(crate) async fn show_clock(admin: Admin, _: ApiRequest) -> Reply<ClockStatus> {
+    read_clock_status(&admin.node)
+        .await
+        .map(Json)
+        .ok_or_else(node_stopped_error)
 }
 
-pub(crate) async fn confirm(admin: Admin, _: Call) -> Reply<ClockConfirmation> {
+pub(crate) async fn confirm_clock_jump(admin: Admin, _: ApiRequest) -> Reply<ClockConfirmation> {
     let was_held = admin
         .node
         .ask(|node| node.clock().confirm())
         .await
-        .ok_or_else(stopped)?;
+        .ok_or_else(node_stopped_error)?;
     Ok(Json(ClockConfirmation { was_held }))
 }
 
-pub(crate) async fn repair(admin: Admin, _: Call) -> Result<Response, ApiError> {
-    let clocks = admin.node.log_clocks().await.ok_or_else(stopped)?;
+pub(crate) async fn repair_clock(admin: Admin, _: ApiRequest) -> Result<Response, ApiError> {
+    let clocks = admin
+        .node
+        .log_clocks()
+        .await
+        .ok_or_else(node_stopped_error)?;
     let peers = admin.node.ask(|node| node.clock().peer_errors_us());
-    let peers = peers.await.ok_or_else(stopped)?;
+    let peers = peers.await.ok_or_else(node_stopped_error)?;
     let peers = peers.iter().filter_map(|(name, _)| name.parse().ok());
     let peers: Vec<PeerId> = peers.collect();
     let mut logs = Vec::new();
@@ -186,6 +193,6 @@ pub(crate) async fn repair(admin: Admin, _: Call) -> Result<Response, ApiError> 
         });
     }
     let done = !logs.is_empty() && logs.iter().all(|log| log.error.is_none());
-    let audit_outcome = (!done).then_some(Extension(NotDone));
+    let audit_outcome = (!done).then_some(Extension(ChangeFailed));
     Ok((audit_outcome, Json(ClockRepair { done, logs })).into_response())
 }

@@ -34,33 +34,33 @@ const OVERVIEW_PAUSE_MIN: Duration = Duration::from_secs(2);
 /// Ratio of the pause to the duration of a poll, so that a path costs about 1 % of a core.
 const PAUSE_FACTOR: u32 = 100;
 /// Interval between heartbeat events on a stream.
-const BEAT: Duration = Duration::from_secs(3);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 /// Number of heartbeats after which a logged-in user's stream is closed. The browser then
 /// reconnects, and its login is checked again.
-const BEATS_OF_LOGIN: usize = 20;
+const HEARTBEATS_PER_LOGIN_CHECK: usize = 20;
 /// Maximum number of concurrent streams. Each open console page has one.
 const PAGES_MAX: usize = 100;
 const PATHS_MAX: usize = 32;
-const ANSWER_BYTES_MAX: usize = 8 << 20;
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// The state that the console streams of all ports share.
 #[derive(Default)]
 pub(crate) struct PageCounts {
     open: AtomicUsize,
-    refused: AtomicU64,
+    rejected: AtomicU64,
     /// Signals each change through the admin API.
     changes: watch::Sender<()>,
 }
 
 impl PageCounts {
-    pub(crate) fn read(&self, readings: &Readings) {
-        let (open, refused) = (self.open.load(Relaxed), self.refused.load(Relaxed));
+    pub(crate) fn read_metrics(&self, readings: &Readings) {
+        let (open, rejected) = (self.open.load(Relaxed), self.rejected.load(Relaxed));
         let figures = [
             ("pages", "Open console pages (event streams)", open as u64),
             (
                 "refused_total",
                 "Console event streams that were rejected",
-                refused,
+                rejected,
             ),
         ];
         readings.add_all("diwan_console_", figures);
@@ -69,44 +69,44 @@ impl PageCounts {
 
 /// The open console streams and the paths that they watch. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Console(Arc<Shared>);
+pub(crate) struct Console(Arc<ConsoleState>);
 
 /// A watched path and its caller. The response depends on the caller's permissions.
-type Watched = (String, Principal);
+type WatchKey = (String, Principal);
 
-struct Shared {
+struct ConsoleState {
     /// The admin API router, which serves the watched paths.
-    administration: Router,
-    answers: Mutex<HashMap<Watched, watch::Sender<Bytes>>>,
+    admin_router: Router,
+    responses: Mutex<HashMap<WatchKey, watch::Sender<Bytes>>>,
     pages: Arc<PageCounts>,
 }
 
 impl Console {
-    pub(crate) fn new(administration: Router, pages: Arc<PageCounts>) -> Self {
-        Self(Arc::new(Shared {
-            administration,
-            answers: Mutex::default(),
+    pub(crate) fn new(admin_router: Router, pages: Arc<PageCounts>) -> Self {
+        Self(Arc::new(ConsoleState {
+            admin_router,
+            responses: Mutex::default(),
             pages,
         }))
     }
 
     pub(crate) fn routes(self) -> Router {
         Router::new()
-            .route("/watch", get(watch_answers))
+            .route("/watch", get(watch_paths))
             .with_state(self)
     }
 
     /// Requests `path` from the admin API and formats the response as a server-sent event.
-    async fn ask(&self, caller: &Principal, path: &str) -> Bytes {
+    async fn poll_path(&self, caller: &Principal, path: &str) -> Bytes {
         let request = Request::get(path)
             .extension(caller.clone())
             .body(Body::empty());
         let mut gaps = None;
         let (status, body) = match request {
-            Ok(request) => match self.0.administration.clone().oneshot(request).await {
+            Ok(request) => match self.0.admin_router.clone().oneshot(request).await {
                 Ok(response) => {
                     gaps = response.headers().get("diwan-stale").cloned();
-                    read(response).await
+                    read_json_response(response).await
                 }
                 Err(never) => match never {},
             },
@@ -119,33 +119,33 @@ impl Console {
 
     /// Returns a receiver of the responses for `path`, and starts polling it if necessary. All
     /// pages of one user share the polling task.
-    fn follow(&self, caller: &Principal, path: &str) -> watch::Receiver<Bytes> {
+    fn subscribe(&self, caller: &Principal, path: &str) -> watch::Receiver<Bytes> {
         let watched = (path.to_owned(), caller.clone());
-        let mut answers = self.lock();
-        if let Some(answer) = answers.get(&watched) {
-            return answer.subscribe();
+        let mut responses = self.lock_responses();
+        if let Some(response_channel) = responses.get(&watched) {
+            return response_channel.subscribe();
         }
-        let (answer, receiver) = watch::channel(Bytes::new());
-        answers.insert(watched.clone(), answer.clone());
+        let (response_channel, receiver) = watch::channel(Bytes::new());
+        responses.insert(watched.clone(), response_channel.clone());
         let console = self.clone();
         tokio::spawn(async move {
             let mut changes = console.0.pages.changes.subscribe();
             loop {
                 changes.mark_unchanged();
                 let started = Instant::now();
-                let new = console.ask(&watched.1, &watched.0).await;
-                answer.send_if_modified(|old| {
+                let new = console.poll_path(&watched.1, &watched.0).await;
+                response_channel.send_if_modified(|old| {
                     let is_new = *old != new;
                     *old = new;
                     is_new
                 });
-                let pause = pause(&watched.0, started.elapsed());
+                let pause = poll_pause(&watched.0, started.elapsed());
                 sleep(PAUSE_MIN).await;
                 // A user expects to see the effect of their own change soon.
                 let _ = timeout(pause - PAUSE_MIN, changes.changed()).await;
-                let mut answers = console.lock();
-                if answer.receiver_count() == 0 {
-                    answers.remove(&watched);
+                let mut responses = console.lock_responses();
+                if response_channel.receiver_count() == 0 {
+                    responses.remove(&watched);
                     return;
                 }
             }
@@ -153,34 +153,34 @@ impl Console {
         receiver
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<Watched, watch::Sender<Bytes>>> {
+    fn lock_responses(&self) -> std::sync::MutexGuard<'_, HashMap<WatchKey, watch::Sender<Bytes>>> {
         self.0
-            .answers
+            .responses
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn refuse(&self, code: StatusCode, why: &str) -> Response {
-        self.0.pages.refused.fetch_add(1, Relaxed);
+    fn reject_stream(&self, code: StatusCode, reason: &str) -> Response {
+        self.0.pages.rejected.fetch_add(1, Relaxed);
         // Close the connection, so that rejected clients cannot exhaust the connection pool.
         (
             [(header::CONNECTION, "close")],
-            ApiError::with_status(code, why).into_response(),
+            ApiError::with_status(code, reason).into_response(),
         )
             .into_response()
     }
 }
 
 /// Returns the time to wait after a poll of `path` that took `duration`.
-fn pause(path: &str, duration: Duration) -> Duration {
-    let least = if path.starts_with("/overview") {
+fn poll_pause(path: &str, duration: Duration) -> Duration {
+    let pause_min = if path.starts_with("/overview") {
         OVERVIEW_PAUSE_MIN
     } else {
         PAUSE_MIN
     };
     duration
         .saturating_mul(PAUSE_FACTOR)
-        .clamp(least, PAUSE_MAX)
+        .clamp(pause_min, PAUSE_MAX)
 }
 
 /// Middleware that makes all watched paths be polled soon after a change through the admin API.
@@ -197,9 +197,9 @@ pub(crate) async fn notify_pages(
     response
 }
 
-async fn read(response: Response) -> (u16, Value) {
+async fn read_json_response(response: Response) -> (u16, Value) {
     let status = response.status().as_u16();
-    let body = match to_bytes(response.into_body(), ANSWER_BYTES_MAX).await {
+    let body = match to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await {
         Ok(body) => body,
         Err(error) => return (500, json!(ApiError::internal(error))),
     };
@@ -211,9 +211,9 @@ async fn read(response: Response) -> (u16, Value) {
 }
 
 /// Guard that counts a stream as open until it is dropped.
-struct Page(Console);
+struct OpenPageGuard(Console);
 
-impl Drop for Page {
+impl Drop for OpenPageGuard {
     fn drop(&mut self) {
         self.0.0.pages.open.fetch_sub(1, Relaxed);
     }
@@ -221,15 +221,15 @@ impl Drop for Page {
 
 /// Handles `GET /watch?path=/cluster&path=..`. Sends a server-sent event whenever the response of
 /// one of the paths changes.
-async fn watch_answers(
+async fn watch_paths(
     State(console): State<Console>,
     Extension(caller): Extension<Principal>,
-    Query(asked): Query<Vec<(String, String)>>,
+    Query(query): Query<Vec<(String, String)>>,
 ) -> Response {
-    let paths = asked.into_iter().filter(|(key, _)| key == "path");
+    let paths = query.into_iter().filter(|(key, _)| key == "path");
     let paths: Vec<String> = paths.map(|(_, path)| path).collect();
     if paths.is_empty() || paths.len() > PATHS_MAX {
-        return console.refuse(
+        return console.reject_stream(
             StatusCode::BAD_REQUEST,
             "expected 1 to 32 `path` parameters",
         );
@@ -237,14 +237,14 @@ async fn watch_answers(
     // A backup is a long stream. All other responses are short enough to poll.
     let is_short = |path: &String| path.starts_with('/') && !path.starts_with("/backup");
     if !paths.iter().all(is_short) {
-        return console.refuse(
+        return console.reject_stream(
             StatusCode::BAD_REQUEST,
             "each `path` must start with / and must not be /backup",
         );
     }
-    let page = Page(console.clone());
+    let page = OpenPageGuard(console.clone());
     if console.0.pages.open.fetch_add(1, Relaxed) >= PAGES_MAX {
-        return console.refuse(
+        return console.reject_stream(
             StatusCode::SERVICE_UNAVAILABLE,
             "too many console pages are open on this node (limit 100); close some",
         );
@@ -252,11 +252,11 @@ async fn watch_answers(
     let (events, receiver) = mpsc::channel(PATHS_MAX);
     let mut followers = JoinSet::new();
     for path in &paths {
-        let (mut answer, events) = (console.follow(&caller, path), events.clone());
+        let (mut response_channel, events) = (console.subscribe(&caller, path), events.clone());
         followers.spawn(async move {
-            answer.mark_changed();
-            while answer.changed().await.is_ok() {
-                let new = answer.borrow_and_update().clone();
+            response_channel.mark_changed();
+            while response_channel.changed().await.is_ok() {
+                let new = response_channel.borrow_and_update().clone();
                 // An empty value means that the first poll has not completed yet.
                 if !new.is_empty() && events.send(new).await.is_err() {
                     return;
@@ -265,12 +265,15 @@ async fn watch_answers(
         });
     }
     tokio::spawn(async move {
-        let _ending_with_it = (page, followers);
-        let beat = Bytes::from_static(b"retry: 250\nevent: beat\ndata:\n\n");
-        for _ in 0..caller.name().map_or(usize::MAX, |_| BEATS_OF_LOGIN) {
+        let _guards = (page, followers);
+        let heartbeat = Bytes::from_static(b"retry: 250\nevent: beat\ndata:\n\n");
+        for _ in 0..caller
+            .name()
+            .map_or(usize::MAX, |_| HEARTBEATS_PER_LOGIN_CHECK)
+        {
             // Skip the heartbeat if the channel is full.
-            let _ = events.try_send(beat.clone());
-            if timeout(BEAT, events.closed()).await.is_ok() {
+            let _ = events.try_send(heartbeat.clone());
+            if timeout(HEARTBEAT_INTERVAL, events.closed()).await.is_ok() {
                 return;
             }
         }
@@ -279,12 +282,12 @@ async fn watch_answers(
         (header::CONTENT_TYPE, "text/event-stream"),
         (header::CACHE_CONTROL, "no-store"),
     ];
-    (headers, Body::new(Events(receiver))).into_response()
+    (headers, Body::new(EventStreamBody(receiver))).into_response()
 }
 
-struct Events(mpsc::Receiver<Bytes>);
+struct EventStreamBody(mpsc::Receiver<Bytes>);
 
-impl hyper::body::Body for Events {
+impl hyper::body::Body for EventStreamBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -303,30 +306,32 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn of_ten_thousand_streams_some_are_served_and_nothing_is_left() {
+    async fn streams_are_limited_and_their_pollers_stop_when_closed() {
         let console = Console::new(Router::new(), Arc::default());
         let mut pages = Vec::new();
         for number in 0..10_000 {
-            let asked = Query(vec![("path".to_owned(), format!("/{number}"))]);
+            let query = Query(vec![("path".to_owned(), format!("/{number}"))]);
             pages.push(
-                watch_answers(
+                watch_paths(
                     State(console.clone()),
                     Extension(Principal::unrestricted()),
-                    asked,
+                    query,
                 )
                 .await,
             );
         }
-        assert_eq!(console.lock().len(), PAGES_MAX);
-        assert_eq!(console.0.pages.refused.load(Relaxed), 9_900);
+        assert_eq!(console.lock_responses().len(), PAGES_MAX);
+        assert_eq!(console.0.pages.rejected.load(Relaxed), 9_900);
         // After this sleep, every path has been polled. The responses never change.
         sleep(PAUSE_MIN).await;
         drop(pages);
-        let forgotten = async {
-            while !console.lock().is_empty() {
+        let pollers_stopped = async {
+            while !console.lock_responses().is_empty() {
                 sleep(PAUSE_MIN).await;
             }
         };
-        timeout(20 * BEAT, forgotten).await.unwrap();
+        timeout(20 * HEARTBEAT_INTERVAL, pollers_stopped)
+            .await
+            .unwrap();
     }
 }

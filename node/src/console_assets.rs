@@ -10,7 +10,7 @@ use diwan_admin::ApiError;
 use flate2::read::GzDecoder;
 
 /// Content security policy. It allows only same-origin scripts and styles, and forbids framing.
-pub(crate) const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; \
+pub(crate) const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; \
                       form-action 'none'; frame-ancestors 'none'";
 
 struct Asset {
@@ -21,8 +21,8 @@ struct Asset {
 
 static ASSETS: &[Asset] = include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 
-pub(crate) fn routes() -> Router {
-    let file = get(async |uri: Uri, headers: HeaderMap| serve(uri.path(), &headers));
+pub(crate) fn asset_routes() -> Router {
+    let file = get(async |uri: Uri, headers: HeaderMap| serve_asset(uri.path(), &headers));
     Router::new()
         .route("/console.js", file.clone())
         .route("/console.css", file.clone())
@@ -30,11 +30,11 @@ pub(crate) fn routes() -> Router {
 }
 
 /// Returns the console's HTML page if the request accepts `text/html`.
-pub(crate) fn page(headers: &HeaderMap) -> Option<Response> {
+pub(crate) fn index_page(headers: &HeaderMap) -> Option<Response> {
     let accepted = headers.get(header::ACCEPT)?.to_str().ok()?;
     accepted
         .contains("text/html")
-        .then(|| serve("/index.html", headers))
+        .then(|| serve_asset("/index.html", headers))
 }
 
 fn media_type(path: &str) -> &'static str {
@@ -49,7 +49,10 @@ fn media_type(path: &str) -> &'static str {
 }
 
 /// Returns the elements of a comma-separated header, each with its `q` weight.
-pub(crate) fn weighted(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = (&str, f32)> {
+pub(crate) fn weighted_values(
+    headers: &HeaderMap,
+    name: HeaderName,
+) -> impl Iterator<Item = (&str, f32)> {
     let lines = headers
         .get_all(name)
         .into_iter()
@@ -59,29 +62,29 @@ pub(crate) fn weighted(headers: &HeaderMap, name: HeaderName) -> impl Iterator<I
         let weight = parameter
             .trim()
             .strip_prefix("q=")
-            .and_then(|it| it.parse().ok());
+            .and_then(|number| number.parse().ok());
         (value.trim(), weight.unwrap_or(1.0))
     })
 }
 
 /// Serves the file with this path in the console's build.
-pub(crate) fn serve(path: &str, request: &HeaderMap) -> Response {
+pub(crate) fn serve_asset(path: &str, request: &HeaderMap) -> Response {
     let Some(asset) = ASSETS.iter().find(|asset| asset.path == path) else {
         return ApiError::missing("file", path).into_response();
     };
     let headers = [
         (header::CONTENT_TYPE, media_type(path)),
-        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
         (header::CACHE_CONTROL, "no-cache"),
         (header::ETAG, asset.etag),
         (header::VARY, "accept, accept-encoding"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
     ];
-    if weighted(request, header::IF_NONE_MATCH).any(|(etag, _)| etag == asset.etag) {
+    if weighted_values(request, header::IF_NONE_MATCH).any(|(etag, _)| etag == asset.etag) {
         return (StatusCode::NOT_MODIFIED, headers).into_response();
     }
-    let mut encodings = weighted(request, header::ACCEPT_ENCODING);
+    let mut encodings = weighted_values(request, header::ACCEPT_ENCODING);
     if encodings.any(|(name, weight)| name.eq_ignore_ascii_case("gzip") && weight > 0.0) {
         return (headers, [(header::CONTENT_ENCODING, "gzip")], asset.gzip).into_response();
     }

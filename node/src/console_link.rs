@@ -15,9 +15,9 @@ const TRACE_PAGE: &str = "/trace/";
 
 /// Returns the console's page for a path of a replaced product, or `None` if that product has no
 /// page there. `key` is the setting of the port, which tells the products' root paths apart.
-fn page_of(key: &str, path: &str) -> Option<String> {
+fn console_page_for(key: &str, path: &str) -> Option<String> {
     if let Some(id) = path.strip_prefix(TRACE_PAGE) {
-        let is_id = (1..=32).contains(&id.len()) && id.bytes().all(|it| it.is_ascii_hexdigit());
+        let is_id = (1..=32).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         return is_id.then(|| format!("#/traces/{id}"));
     }
     let page = match (key, path.trim_end_matches('/')) {
@@ -44,10 +44,10 @@ pub(crate) struct ConsoleLink {
 impl ConsoleLink {
     pub(crate) fn new(settings: &Settings) -> Self {
         let remote = settings.console.as_ref().map(|port| {
-            if port.at.ip().is_unspecified() {
-                format!("https://{}:{}/", settings.node.host(), port.at.port())
+            if port.address.ip().is_unspecified() {
+                format!("https://{}:{}/", settings.node.host(), port.address.port())
             } else {
-                format!("https://{}/", port.at)
+                format!("https://{}/", port.address)
             }
         });
         let local = format!("http://{}/", settings.admin);
@@ -56,12 +56,13 @@ impl ConsoleLink {
 }
 
 /// Replaces the error response for a start page. All other responses are unchanged.
-pub(crate) async fn redirect(
+pub(crate) async fn redirect_to_console(
     State((console, key)): State<(ConsoleLink, Arc<str>)>,
     request: Request,
     next: Next,
 ) -> Response {
-    let page = page_of(&key, request.uri().path()).filter(|_| request.method() == Method::GET);
+    let page =
+        console_page_for(&key, request.uri().path()).filter(|_| request.method() == Method::GET);
     let client = request.extensions().get::<ConnectInfo<SocketAddr>>();
     let is_local = client.is_some_and(|client| client.ip().is_loopback());
     let response = next.run(request).await;

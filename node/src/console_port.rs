@@ -21,19 +21,19 @@ use tokio::time::{Instant, timeout_at};
 
 use super::admin::{self, Admin};
 use super::limits::{CONSOLE_CONNECTIONS, admin_body_rules};
-use super::login_page::{Alert, html, page};
+use super::login_page::{Alert, html_response, render_login_page};
 use super::oidc::{FLOW_COOKIE, LoginError, Oidc};
 use super::settings::{Console, Tls};
-use super::{ServeError, certificate, console_assets, io as failed};
+use super::{ServeError, certificate, console_assets, io_error as failed};
 use crate::ConfigError;
 use diwan_admin::ApiError;
 use diwan_admin::node::Identity;
 use diwan_auth::reject_foreign_pages;
 use diwan_http::server::{serve_connection, with_body_rules};
 
-const COOKIE: &str = "diwan-session";
+const SESSION_COOKIE: &str = "diwan-session";
 /// Time allowed for the oldest TLS handshake when `HANDSHAKES_MAX` handshakes are in progress.
-const CROWDED_WITHIN: Duration = Duration::from_secs(1);
+const HANDSHAKE_TIMEOUT_UNDER_LOAD: Duration = Duration::from_secs(1);
 const LOGIN_BYTES_MAX: usize = 4096;
 /// Maximum number of connections that have completed the TLS handshake and wait to be served.
 const READY_MAX: usize = 16;
@@ -42,71 +42,77 @@ const HANDSHAKES_MAX: usize = 256;
 
 /// Validated settings of the console port: address, certificate and single sign-on.
 #[derive(Debug)]
-pub(crate) struct Port {
-    pub(crate) at: SocketAddr,
+pub(crate) struct ConsolePort {
+    pub(crate) address: SocketAddr,
     files: [PathBuf; 2],
     tls: ServerTls,
     oidc: Option<Oidc>,
 }
 
-fn load([chain, key]: &[PathBuf; 2]) -> Result<ServerTls, ConfigError> {
-    static END: Named<Gauge> = Named::new(
+fn load_server_tls([chain, key]: &[PathBuf; 2]) -> Result<ServerTls, ConfigError> {
+    static CERTIFICATE_EXPIRY: Named<Gauge> = Named::new(
         "diwan_console_certificate_end_seconds",
         "Expiry time of the console's certificate, in seconds since the Unix epoch",
     );
     let tls = ServerTls::from_files(chain, key, None);
-    let wrong = |error| ConfigError(format!("console.certificate, console.key: {error}"));
-    let tls = tls.map_err(wrong)?;
-    if let Some(end) = certificate::end_of(chain) {
-        END.set(end as f64);
+    let config_error = |error| ConfigError(format!("console.certificate, console.key: {error}"));
+    let tls = tls.map_err(config_error)?;
+    if let Some(end) = certificate::read_expiry_time(chain) {
+        CERTIFICATE_EXPIRY.set(end as f64);
     }
     Ok(tls)
 }
 
-impl Port {
-    pub(crate) fn read(table: &Console, tls: &Tls) -> Result<Option<Self>, ConfigError> {
-        let oidc = Oidc::read(&table.oidc)?;
-        let Some(at) = table.listen else {
+impl ConsolePort {
+    pub(crate) fn from_settings(table: &Console, tls: &Tls) -> Result<Option<Self>, ConfigError> {
+        let oidc = Oidc::from_settings(&table.oidc)?;
+        let Some(address) = table.listen else {
             if oidc.is_some() {
                 return Err(ConfigError("console.oidc needs console.listen".to_owned()));
             }
             return Ok(None);
         };
-        let wrong = |what: &str| ConfigError(format!("console.listen = {at}: {what}"));
+        let config_error = |what: &str| ConfigError(format!("console.listen = {address}: {what}"));
         let files = match (&table.certificate, &table.key) {
             (None, None) => tls.certificate.clone().zip(tls.key.clone()),
             (certificate, key) => certificate.clone().zip(key.clone()),
         };
         let (chain, key) = files.ok_or_else(|| {
-            wrong(
+            config_error(
                 "TLS is required because users send passwords to this port; set \
                  console.certificate and console.key (`diwan cert dev` creates development \
                  certificates)",
             )
         })?;
         let files = [chain, key];
-        let tls = load(&files)?;
+        let tls = load_server_tls(&files)?;
         Ok(Some(Self {
-            at,
+            address,
             files,
             tls,
             oidc,
         }))
     }
 
-    pub(crate) async fn bind(self) -> Result<Encrypted, ServeError> {
+    pub(crate) async fn bind(self) -> Result<TlsListener, ServeError> {
         let encryption = Encryption::Required(self.tls.clone());
-        let listener = Listener::bind(self.at, PortPolicy::new("console.listen", None, encryption));
-        let listener = listener.map_err(failed(format!("console.listen = {}", self.at)))?;
+        let listener = Listener::bind(
+            self.address,
+            PortPolicy::new("console.listen", None, encryption),
+        );
+        let listener = listener.map_err(failed(format!("console.listen = {}", self.address)))?;
         let local = listener.local_addr().map_err(failed("console.listen"))?;
         let (ready, connections) = mpsc::channel(READY_MAX);
-        let (files, used) = (self.files.clone(), self.tls);
-        tokio::spawn(certificate::renew(self.files.into(), move || {
-            used.replace(&load(&files)?);
-            Ok(())
-        }));
-        tokio::spawn(encrypt(listener, ready));
-        Ok(Encrypted {
+        let (files, active_tls) = (self.files.clone(), self.tls);
+        tokio::spawn(certificate::reload_on_change(
+            self.files.into(),
+            move || {
+                active_tls.replace(&load_server_tls(&files)?);
+                Ok(())
+            },
+        ));
+        tokio::spawn(accept_tls_connections(listener, ready));
+        Ok(TlsListener {
             local,
             connections,
             oidc: self.oidc,
@@ -116,18 +122,21 @@ impl Port {
 
 /// Accepts connections and performs their handshakes. If too many are in progress, the oldest one
 /// is aborted.
-async fn encrypt(listener: Listener, ready: mpsc::Sender<(ClientStream, SocketAddr)>) {
+async fn accept_tls_connections(
+    listener: Listener,
+    ready: mpsc::Sender<(ClientStream, SocketAddr)>,
+) {
     static DROPPED: Named<Counter> = Named::new(
         "diwan_console_handshakes_dropped",
         "Connections to console.listen that were dropped because their TLS handshake was too slow under load",
     );
-    let mut beginning = VecDeque::<(Instant, JoinHandle<()>)>::new();
+    let mut handshakes = VecDeque::<(Instant, JoinHandle<()>)>::new();
     loop {
         let incoming = listener.accept(&CONSOLE_CONNECTIONS).await;
-        beginning.retain(|(_, handshake)| !handshake.is_finished());
-        if beginning.len() >= HANDSHAKES_MAX
-            && let Some((since, mut oldest)) = beginning.pop_front()
-            && timeout_at(since + CROWDED_WITHIN, &mut oldest)
+        handshakes.retain(|(_, handshake)| !handshake.is_finished());
+        if handshakes.len() >= HANDSHAKES_MAX
+            && let Some((since, mut oldest)) = handshakes.pop_front()
+            && timeout_at(since + HANDSHAKE_TIMEOUT_UNDER_LOAD, &mut oldest)
                 .await
                 .is_err()
         {
@@ -140,25 +149,25 @@ async fn encrypt(listener: Listener, ready: mpsc::Sender<(ClientStream, SocketAd
                 let _ = ready.send(connection).await;
             }
         });
-        beginning.push_back((Instant::now(), handshake));
+        handshakes.push_back((Instant::now(), handshake));
     }
 }
 
 /// A listener whose connections are encrypted.
-pub(crate) struct Encrypted {
+pub(crate) struct TlsListener {
     local: SocketAddr,
     connections: mpsc::Receiver<(ClientStream, SocketAddr)>,
     oidc: Option<Oidc>,
 }
 
 /// Serves the console port until the process exits.
-pub(crate) async fn serve(mut listener: Encrypted, admin: Admin) {
+pub(crate) async fn serve_console(mut listener: TlsListener, admin: Admin) {
     tracing::info!(listen = %listener.local, "console is listening for remote users");
     let oidc = listener.oidc.take().map(Arc::new);
     if oidc.is_none() {
         tokio::spawn(warn_without_users(admin.users.clone()));
     }
-    let login = middleware::from_fn_with_state((admin.clone(), oidc), logged_in);
+    let login = middleware::from_fn_with_state((admin.clone(), oidc), require_login);
     let own_pages = BrowserPolicy {
         serves_pages: true,
         loopback_only: false,
@@ -184,8 +193,8 @@ async fn warn_without_users(users: Authenticator) {
     }
 }
 
-fn token(headers: &HeaderMap) -> Option<&str> {
-    bearer_token(headers).or_else(|| cookie_value(headers, COOKIE))
+fn session_token(headers: &HeaderMap) -> Option<&str> {
+    bearer_token(headers).or_else(|| cookie_value(headers, SESSION_COOKIE))
 }
 
 fn cookie_value<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str> {
@@ -198,18 +207,18 @@ fn cookie_value<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str> {
     Some(cookies.find(|(name, _)| *name == wanted)?.1)
 }
 
-async fn logged_in(
+async fn require_login(
     State((admin, oidc)): State<(Admin, Option<Arc<Oidc>>)>,
     ConnectInfo(remote): ConnectInfo<SocketAddr>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    static WRONG_TOKENS: Named<Counter> = Named::new(
+    static REJECTED_TOKENS: Named<Counter> = Named::new(
         "diwan_console_tokens_refused",
         "Requests to console.listen with an invalid or expired token",
     );
     let users = &admin.users;
-    let token = token(request.headers()).unwrap_or_default();
+    let token = session_token(request.headers()).unwrap_or_default();
     match (request.method(), request.uri().path()) {
         (&Method::GET, "/login") => {
             let is_wrong = request.uri().query() == Some("wrong");
@@ -218,7 +227,7 @@ async fn logged_in(
             } else {
                 Alert::None
             };
-            return page(request.headers(), alert, oidc.as_deref());
+            return render_login_page(request.headers(), alert, oidc.as_deref());
         }
         (&Method::GET, "/login/oidc") => {
             return start_oidc(oidc.as_deref(), remote, request.headers().clone()).await;
@@ -228,28 +237,28 @@ async fn logged_in(
         }
         (&Method::POST, "/login") => return log_in(users, remote, request).await,
         (&Method::GET, "/console.css") => {
-            return console_assets::serve("/console.css", request.headers());
+            return console_assets::serve_asset("/console.css", request.headers());
         }
         (&Method::POST, "/logout") => return log_out(users, token).await,
         _ => {}
     }
     let caller = match users.authenticate(token) {
         Ok(caller) => caller,
-        Err(AuthError::Unavailable) => return unavailable(AuthError::Unavailable),
+        Err(AuthError::Unavailable) => return unavailable_response(AuthError::Unavailable),
         Err(reason) => {
-            WRONG_TOKENS.add((reason != AuthError::Missing).into());
+            REJECTED_TOKENS.add((reason != AuthError::Missing).into());
             let accepted = request.headers().get(header::ACCEPT);
-            if accepted.is_some_and(|it| it.as_bytes().starts_with(b"text/html")) {
+            if accepted.is_some_and(|value| value.as_bytes().starts_with(b"text/html")) {
                 return Redirect::to("/login").into_response();
             }
-            let why = format!("{reason}; log in first: POST /login with name and password");
-            return ApiError::with_status(StatusCode::UNAUTHORIZED, why).into_response();
+            let message = format!("{reason}; log in first: POST /login with name and password");
+            return ApiError::with_status(StatusCode::UNAUTHORIZED, message).into_response();
         }
     };
     if request.uri().path() == "/whoami" {
         let namespaces = caller
             .namespaces()
-            .map(|it| if it.is_empty() { "public" } else { it });
+            .map(|value| if value.is_empty() { "public" } else { value });
         let namespaces: Vec<String> = namespaces.map(str::to_owned).collect();
         let identity = Identity {
             has_password: caller
@@ -265,18 +274,23 @@ async fn logged_in(
     next.run(request).await
 }
 
-fn unavailable(why: impl std::fmt::Display) -> Response {
-    ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, why).into_response()
+fn unavailable_response(message: impl std::fmt::Display) -> Response {
+    ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, message).into_response()
 }
 
 /// Revokes the token on all nodes. The browser drops its cookie even if that fails.
 async fn log_out(users: &Authenticator, token: &str) -> Response {
     match users.log_out(token).await {
-        Ok(()) => with_cookie("", 0, "/login"),
-        Err(why) => {
-            let why =
-                format!("the token could not be revoked and stays valid until it expires: {why}");
-            ([(header::SET_COOKIE, cookie("", 0))], unavailable(why)).into_response()
+        Ok(()) => redirect_with_cookie("", 0, "/login"),
+        Err(message) => {
+            let message = format!(
+                "the token could not be revoked and stays valid until it expires: {message}"
+            );
+            (
+                [(header::SET_COOKIE, session_cookie("", 0))],
+                unavailable_response(message),
+            )
+                .into_response()
         }
     }
 }
@@ -287,22 +301,22 @@ async fn log_in(users: &Authenticator, remote: SocketAddr, request: Request) -> 
     let form: Option<Uri> = form.parse().ok();
     let form = form.and_then(|form| Query::<Vec<(String, String)>>::try_from_uri(&form).ok());
     let Query(form) = form.unwrap_or_default();
-    let of = |wanted: &str| {
+    let field_value = |wanted: &str| {
         let field = form.iter().find(|(name, _)| name == wanted);
         field.map_or("", |(_, value)| value.as_str())
     };
-    let name = of("name");
+    let name = field_value("name");
     let has_role = |token: &str| {
         users
             .authenticate(token)
             .is_ok_and(|user| user.role().is_some())
     };
-    match users.log_in(name, of("password")).await {
+    match users.log_in(name, field_value("password")).await {
         Ok(token) if has_role(&token) => {
             tracing::info!(name, %remote, "console login succeeded");
-            with_cookie(&token, TOKEN_SECONDS, "/")
+            redirect_with_cookie(&token, TOKEN_SECONDS, "/")
         }
-        Err(why @ AuthError::Unavailable) => unavailable(why),
+        Err(message @ AuthError::Unavailable) => unavailable_response(message),
         _ => {
             tracing::warn!(name, %remote, "console login failed");
             Redirect::to("/login?wrong").into_response()
@@ -310,26 +324,30 @@ async fn log_in(users: &Authenticator, remote: SocketAddr, request: Request) -> 
     }
 }
 
-fn oidc_is_off() -> Response {
+fn oidc_disabled_response() -> Response {
     ApiError::with_status(StatusCode::NOT_FOUND, "console.oidc is not set").into_response()
 }
 
-fn oidc_failed(
+fn oidc_failure_response(
     oidc: &Oidc,
     error: &LoginError,
     remote: SocketAddr,
     headers: &HeaderMap,
 ) -> Response {
     let alert = Alert::Failed(error.report(remote).to_string());
-    (error.status(), page(headers, alert, Some(oidc))).into_response()
+    (
+        error.status(),
+        render_login_page(headers, alert, Some(oidc)),
+    )
+        .into_response()
 }
 
 async fn start_oidc(oidc: Option<&Oidc>, remote: SocketAddr, headers: HeaderMap) -> Response {
     let Some(oidc) = oidc else {
-        return oidc_is_off();
+        return oidc_disabled_response();
     };
-    let started = oidc.start().await;
-    started.unwrap_or_else(|error| oidc_failed(oidc, &error, remote, &headers))
+    let started = oidc.start_login().await;
+    started.unwrap_or_else(|error| oidc_failure_response(oidc, &error, remote, &headers))
 }
 
 async fn finish_oidc(
@@ -339,30 +357,39 @@ async fn finish_oidc(
     request: Request,
 ) -> Response {
     let Some(oidc) = oidc else {
-        return oidc_is_off();
+        return oidc_disabled_response();
     };
     let (head, _) = request.into_parts();
     let secret = cookie_value(&head.headers, FLOW_COOKIE);
-    match oidc.finish(&head.uri, secret, users, remote).await {
+    match oidc.finish_login(&head.uri, secret, users, remote).await {
         Ok(token) => {
-            let cookies = [cookie(&token, TOKEN_SECONDS), Oidc::expired_cookie()];
+            let cookies = [
+                session_cookie(&token, TOKEN_SECONDS),
+                Oidc::expired_cookie(),
+            ];
             let cookies = AppendHeaders(cookies.map(|cookie| (header::SET_COOKIE, cookie)));
             // A redirect would continue the provider's cross-site navigation, and the browser would
             // withhold the `SameSite=Strict` cookie. A page starts a new navigation.
-            (cookies, html(include_str!("logged_in.html").to_owned())).into_response()
+            (
+                cookies,
+                html_response(include_str!("logged_in.html").to_owned()),
+            )
+                .into_response()
         }
-        Err(error) => oidc_failed(oidc, &error, remote, &head.headers),
+        Err(error) => oidc_failure_response(oidc, &error, remote, &head.headers),
     }
 }
 
-fn cookie(token: &str, seconds: u64) -> String {
-    format!("{COOKIE}={token}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Strict")
+fn session_cookie(token: &str, seconds: u64) -> String {
+    format!(
+        "{SESSION_COOKIE}={token}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Strict"
+    )
 }
 
 /// Returns a redirect to `to` that sets the session cookie.
-fn with_cookie(token: &str, seconds: u64, to: &str) -> Response {
+fn redirect_with_cookie(token: &str, seconds: u64, to: &str) -> Response {
     (
-        [(header::SET_COOKIE, cookie(token, seconds))],
+        [(header::SET_COOKIE, session_cookie(token, seconds))],
         Redirect::to(to),
     )
         .into_response()

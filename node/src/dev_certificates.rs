@@ -31,7 +31,7 @@ pub enum CertificateError {
     Signing(#[from] rcgen::Error),
 }
 
-type Done<T> = Result<T, CertificateError>;
+type CertificateResult<T> = Result<T, CertificateError>;
 
 /// A certificate authority whose files are in one directory.
 pub struct Authority {
@@ -42,17 +42,17 @@ pub struct Authority {
 
 impl Authority {
     /// Opens the authority in `dir`, or creates one. Its certificates are valid for `days`.
-    pub fn open(dir: &Path, days: u16) -> Done<Self> {
+    pub fn open(dir: &Path, days: u16) -> CertificateResult<Self> {
         fs::create_dir_all(dir).map_err(|error| CertificateError::Io(dir.to_owned(), error))?;
         Ok(Self {
-            issuer: authority(dir, days)?,
+            issuer: load_or_create_authority(dir, days)?,
             dir: dir.to_owned(),
             days,
         })
     }
 
     /// Writes a certificate and its key for an address or host name, and returns their paths.
-    pub fn issue(&self, name: &str) -> Done<(PathBuf, PathBuf)> {
+    pub fn issue(&self, name: &str) -> CertificateResult<(PathBuf, PathBuf)> {
         let Self { issuer, dir, days } = self;
         let is_plain =
             |char: char| char.is_ascii_alphanumeric() || matches!(char, '.' | '-' | ':' | '*');
@@ -60,7 +60,7 @@ impl Authority {
             return Err(CertificateError::Name(name.to_owned()));
         }
         let mut params = CertificateParams::new(vec![name.to_owned()])?;
-        lasts(&mut params, *days);
+        set_validity(&mut params, *days);
         params
             .distinguished_name
             .push(DnType::CommonName, name.to_owned());
@@ -76,16 +76,16 @@ impl Authority {
             dir.join(format!("{file}.pem")),
             dir.join(format!("{file}.key")),
         );
-        write(&key_file, &key.serialize_pem(), 0o600)?;
-        write(&certificate_file, &certificate.pem(), 0o644)?;
+        write_atomically(&key_file, &key.serialize_pem(), 0o600)?;
+        write_atomically(&certificate_file, &certificate.pem(), 0o644)?;
         Ok((certificate_file, key_file))
     }
 }
 
-fn authority(dir: &Path, days: u16) -> Done<Issuer<'static, KeyPair>> {
+fn load_or_create_authority(dir: &Path, days: u16) -> CertificateResult<Issuer<'static, KeyPair>> {
     let (certificate_file, key_file) = (dir.join("ca.pem"), dir.join("ca.key"));
     let mut params = CertificateParams::new(Vec::new())?;
-    lasts(&mut params, days.saturating_mul(10));
+    set_validity(&mut params, days.saturating_mul(10));
     params
         .distinguished_name
         .push(DnType::CommonName, "Diwan development authority");
@@ -105,12 +105,12 @@ fn authority(dir: &Path, days: u16) -> Done<Issuer<'static, KeyPair>> {
         return Err(CertificateError::KeyMissing(certificate_file, key_file));
     }
     let key = KeyPair::generate()?;
-    write(&key_file, &key.serialize_pem(), 0o600)?;
-    write(&certificate_file, &params.self_signed(&key)?.pem(), 0o644)?;
+    write_atomically(&key_file, &key.serialize_pem(), 0o600)?;
+    write_atomically(&certificate_file, &params.self_signed(&key)?.pem(), 0o644)?;
     Ok(Issuer::new(params, key))
 }
 
-fn lasts(params: &mut CertificateParams, days: u16) {
+fn set_validity(params: &mut CertificateParams, days: u16) {
     // Validity starts one day early to tolerate clock skew.
     let today = TimeZone::UTC.to_datetime(Timestamp::now()).date();
     let date = |days: i32| {
@@ -125,18 +125,18 @@ fn lasts(params: &mut CertificateParams, days: u16) {
     params.not_after = date(days.into());
 }
 
-fn write(path: &Path, text: &str, mode: u32) -> Done<()> {
-    let at = |error| CertificateError::Io(path.to_owned(), error);
-    let mut part = path.as_os_str().to_owned();
-    part.push(".part");
-    let part = PathBuf::from(part);
+fn write_atomically(path: &Path, text: &str, mode: u32) -> CertificateResult<()> {
+    let io_error = |error| CertificateError::Io(path.to_owned(), error);
+    let mut temporary_path = path.as_os_str().to_owned();
+    temporary_path.push(".part");
+    let temporary_path = PathBuf::from(temporary_path);
     let mut options = OpenOptions::new();
     let file = options.write(true).create(true).truncate(true).mode(mode);
-    let written = file.open(&part).and_then(|mut file| {
+    let written = file.open(&temporary_path).and_then(|mut file| {
         file.write_all(text.as_bytes())?;
         file.sync_all()
     });
-    written.map_err(at)?;
-    fs::rename(&part, path).map_err(at)?;
+    written.map_err(io_error)?;
+    fs::rename(&temporary_path, path).map_err(io_error)?;
     Ok(())
 }

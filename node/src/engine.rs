@@ -10,7 +10,7 @@ use super::ServeError;
 use super::settings::Engine;
 
 /// Connects to the external log store and starts a log for each of `groups`.
-pub(crate) async fn start(
+pub(crate) async fn start_external_logs(
     node: &NodeHandle,
     name: &PeerId,
     members: Vec<String>,
@@ -27,12 +27,12 @@ pub(crate) async fn start(
         snapshot_bytes_max: engine.snapshot_bytes_max,
         seed: diwan_runtime::random(),
     };
-    let (shown, timeout) = (
+    let (address_text, timeout) = (
         address.to_string(),
         Duration::from_millis(engine.timeout_ms),
     );
     let started = Logs::start(node, address, timeout, options, groups).await;
-    let logs = started.map_err(|failure| ServeError::Engine(shown, failure))?;
+    let logs = started.map_err(|failure| ServeError::Engine(address_text, failure))?;
     logs.spread(node, name.to_string(), members);
     Ok(logs)
 }

@@ -39,7 +39,7 @@ mod run;
 mod security;
 mod service_manager;
 mod settings;
-mod summary;
+mod start_banner;
 mod transport;
 
 pub use diwan_role::settings::ConfigError;
@@ -51,4 +51,4 @@ pub use run::{ServeError, end_of_input, run};
 pub use settings::help as settings_help;
 pub use settings::{Overrides, security};
 
-use run::io;
+use run::io_error;

@@ -30,10 +30,10 @@ static POOLS: [(&ConnectionPool, usize); 5] = [
 
 /// Raises the open file limit as far as permitted, divides it among the pools, and sets the
 /// memory budgets.
-pub(crate) fn apply(limits: &Limits) {
-    let mut wanted = getrlimit(Resource::Nofile);
-    wanted.current = wanted.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, wanted) {
+pub(crate) fn apply_limits(limits: &Limits) {
+    let mut file_limit = getrlimit(Resource::Nofile);
+    file_limit.current = file_limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, file_limit) {
         tracing::info!(%error, "cannot raise the open file limit");
     }
     let files = getrlimit(Resource::Nofile).current;
@@ -56,7 +56,7 @@ pub(crate) fn apply(limits: &Limits) {
 }
 
 /// Returns whether the body of an admin route is a file that is not JSON.
-fn is_file(path: &str) -> bool {
+fn has_file_body(path: &str) -> bool {
     let below_namespace = path
         .strip_prefix("/config/v1/namespaces/")
         .and_then(|rest| rest.split_once('/'));
@@ -67,7 +67,7 @@ fn is_file(path: &str) -> bool {
 pub(crate) fn admin_body_rules(head: &Parts) -> (usize, Syntax) {
     let area = head.uri.path().split('/').nth(1);
     match ROLES.iter().find(|role| area == Some(role.name)) {
-        Some(role) if is_file(head.uri.path()) => {
+        Some(role) if has_file_body(head.uri.path()) => {
             (role.admin_body_bytes_max, Syntax::CheckedByRoute)
         }
         Some(role) => (role.admin_body_bytes_max, Syntax::Json),

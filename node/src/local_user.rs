@@ -9,17 +9,17 @@ use rustix::net::{
 };
 
 /// `SOCK_DIAG_BY_FAMILY`. Source: torvalds/linux:include/uapi/linux/sock_diag.h
-const BY_FAMILY: u16 = 20;
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
 /// `NLM_F_REQUEST`. Source: torvalds/linux:include/uapi/linux/netlink.h
-const REQUEST: u16 = 1;
+const NLM_F_REQUEST: u16 = 1;
 const TCP: u8 = 6;
 /// Offset of the user ID in a response: after the 16-byte netlink header and 64 bytes of
 /// `inet_diag_msg`.
-const UID_AT: usize = 16 + 64;
+const UID_OFFSET: usize = 16 + 64;
 
 /// Returns the name of the local user who owns the connection from `from` to `listener`.
-pub(crate) fn user_at(from: SocketAddr, listener: SocketAddr) -> Option<String> {
-    let uid = owner(from, listener).ok()??.to_string();
+pub(crate) fn connection_owner_name(from: SocketAddr, listener: SocketAddr) -> Option<String> {
+    let uid = socket_owner_uid(from, listener).ok()??.to_string();
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
     let name = users.lines().find_map(|line| {
         let mut fields = line.split(':');
@@ -32,21 +32,21 @@ pub(crate) fn user_at(from: SocketAddr, listener: SocketAddr) -> Option<String> 
 /// Returns the user ID that owns a socket.
 ///
 /// Querying one socket is cheaper than reading `/proc/net/tcp`, which lists all sockets.
-fn owner(from: SocketAddr, listener: SocketAddr) -> io::Result<Option<u32>> {
+fn socket_owner_uid(from: SocketAddr, listener: SocketAddr) -> io::Result<Option<u32>> {
     let ip = from.ip().to_canonical();
     // By default, a local connection has the same source and destination IP address.
     let to = match listener.ip() {
         any if any.is_unspecified() => ip,
-        one => one.to_canonical(),
+        address => address.to_canonical(),
     };
-    let asked = request((ip, from.port()), (to, listener.port()));
-    let system = socket(AddressFamily::NETLINK, SocketType::DGRAM, Some(SOCK_DIAG))?;
-    send(&system, &asked, SendFlags::empty())?;
-    let mut answer = [0; 512];
-    let (_, length) = recv(&system, &mut answer[..], RecvFlags::DONTWAIT)?;
-    let is_socket = answer[4..6] == BY_FAMILY.to_ne_bytes();
-    let uid = answer[..length]
-        .get(UID_AT..)
+    let request = encode_diag_request((ip, from.port()), (to, listener.port()));
+    let netlink = socket(AddressFamily::NETLINK, SocketType::DGRAM, Some(SOCK_DIAG))?;
+    send(&netlink, &request, SendFlags::empty())?;
+    let mut response = [0; 512];
+    let (_, length) = recv(&netlink, &mut response[..], RecvFlags::DONTWAIT)?;
+    let is_socket = response[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes();
+    let uid = response[..length]
+        .get(UID_OFFSET..)
         .and_then(|rest| rest.first_chunk());
     Ok(uid
         .filter(|_| is_socket)
@@ -54,7 +54,7 @@ fn owner(from: SocketAddr, listener: SocketAddr) -> io::Result<Option<u32>> {
 }
 
 /// Builds an `inet_diag_req_v2` request. Source: torvalds/linux:include/uapi/linux/inet_diag.h
-fn request(from: (IpAddr, u16), to: (IpAddr, u16)) -> Vec<u8> {
+fn encode_diag_request(from: (IpAddr, u16), to: (IpAddr, u16)) -> Vec<u8> {
     let address = |ip: IpAddr| match ip {
         IpAddr::V4(ip) => [&ip.octets()[..], &[0; 12]].concat(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
@@ -80,8 +80,8 @@ fn request(from: (IpAddr, u16), to: (IpAddr, u16)) -> Vec<u8> {
     let length = u32::try_from(16 + content.len()).unwrap_or_default();
     [
         &length.to_ne_bytes()[..],
-        &BY_FAMILY.to_ne_bytes(),
-        &REQUEST.to_ne_bytes(),
+        &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
+        &NLM_F_REQUEST.to_ne_bytes(),
         &[0; 8], // sequence, port
         &content,
     ]
@@ -95,10 +95,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_user_of_a_connection_is_known() {
-        for own in ["127.0.0.1:0", "0.0.0.0:0", "[::1]:0", "[::]:0"] {
-            let Ok(listener) = TcpListener::bind(own) else {
-                assert!(own.starts_with('['), "{own}");
+    fn owner_of_a_local_connection_is_identified() {
+        for bind_address in ["127.0.0.1:0", "0.0.0.0:0", "[::1]:0", "[::]:0"] {
+            let Ok(listener) = TcpListener::bind(bind_address) else {
+                assert!(bind_address.starts_with('['), "{bind_address}");
                 continue;
             };
             let listener = listener.local_addr().unwrap();
@@ -107,9 +107,12 @@ mod tests {
                     continue;
                 };
                 let from = client.local_addr().unwrap();
-                assert!(!user_at(from, listener).unwrap().is_empty(), "{own}");
-                let nobody = SocketAddr::new(from.ip(), 1);
-                assert_eq!(user_at(nobody, listener), None);
+                assert!(
+                    !connection_owner_name(from, listener).unwrap().is_empty(),
+                    "{bind_address}"
+                );
+                let unused_address = SocketAddr::new(from.ip(), 1);
+                assert_eq!(connection_owner_name(unused_address, listener), None);
             }
         }
     }

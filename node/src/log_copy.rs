@@ -33,7 +33,7 @@ pub enum LogCopyError {
 }
 
 /// Returns the standard log names. The first, `system`, can be renamed with `raft.group`.
-fn known() -> impl Iterator<Item = &'static str> {
+fn standard_log_names() -> impl Iterator<Item = &'static str> {
     std::iter::once("system").chain(crate::external_logs())
 }
 
@@ -47,39 +47,43 @@ pub async fn copy(
     timeout: Duration,
     report: impl Fn(&str, Option<&Copied>),
 ) -> Result<(), LogCopyError> {
-    let engine = async |url: &str| -> Result<Client, LogCopyError> {
+    let connect = async |url: &str| -> Result<Client, LogCopyError> {
         Ok(Client::connect(&url.parse()?, timeout).await?)
     };
-    let of = |log: &String, error: CopyError| LogCopyError::Log(log.clone(), error);
+    let log_error = |log: &String, error: CopyError| LogCopyError::Log(log.clone(), error);
     // Returns the requested logs, or all known logs that exist in the store if none was requested.
-    let in_engine = async |client: &Client| -> Result<Vec<String>, LogCopyError> {
-        let mut there = Vec::new();
-        for log in known().filter(|_| logs.is_empty()) {
+    let logs_in_store = async |client: &Client| -> Result<Vec<String>, LogCopyError> {
+        let mut names = Vec::new();
+        for log in standard_log_names().filter(|_| logs.is_empty()) {
             if client.has(log).await? {
-                there.push(log.to_owned());
+                names.push(log.to_owned());
             }
         }
-        there.extend_from_slice(logs);
-        Ok(there)
+        names.extend_from_slice(logs);
+        Ok(names)
     };
     match (from.contains("://"), to.contains("://")) {
         (true, true) => {
-            let (from, to) = (engine(from).await?, engine(to).await?);
-            for log in &in_engine(&from).await? {
+            let (from, to) = (connect(from).await?, connect(to).await?);
+            for log in &logs_in_store(&from).await? {
                 let copied = diwan_external::copy(&from, &to, log).await;
-                report(log, Some(&copied.map_err(|error| of(log, error))?));
+                report(log, Some(&copied.map_err(|error| log_error(log, error))?));
             }
         }
         (false, true) => {
             let nodes = from.split(',').map(|path| Stopped::open(path.as_ref()));
-            let (nodes, to) = (nodes.collect::<Result<Vec<_>, _>>()?, engine(to).await?);
-            let all: Vec<String> = known().map(str::to_owned).collect();
-            if logs.is_empty() && nodes.iter().any(|node| node.has_others(&all)) {
+            let (nodes, to) = (nodes.collect::<Result<Vec<_>, _>>()?, connect(to).await?);
+            let standard_logs: Vec<String> = standard_log_names().map(str::to_owned).collect();
+            if logs.is_empty() && nodes.iter().any(|node| node.has_others(&standard_logs)) {
                 return Err(LogCopyError::UnknownLogs);
             }
-            for log in if logs.is_empty() { &all } else { logs } {
+            for log in if logs.is_empty() {
+                &standard_logs
+            } else {
+                logs
+            } {
                 let copied = diwan_external::copy_to_engine(&nodes, &to, log).await;
-                match copied.map_err(|error| of(log, error))? {
+                match copied.map_err(|error| log_error(log, error))? {
                     Some(copied) => report(log, Some(&copied)),
                     None if logs.is_empty() => {}
                     None => report(log, None),
@@ -88,8 +92,8 @@ pub async fn copy(
         }
         (true, false) => {
             let node = node.ok_or(LogCopyError::NodeMissing)?;
-            let from = engine(from).await?;
-            let logs = in_engine(&from).await?;
+            let from = connect(from).await?;
+            let logs = logs_in_store(&from).await?;
             let copied = diwan_external::copy_to_node(&from, to.as_ref(), node, &logs).await?;
             for (log, copied) in logs.iter().zip(&copied) {
                 report(log, Some(copied));

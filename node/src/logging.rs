@@ -7,7 +7,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 
 /// Callback that replaces the active log filter.
-static REPLACE: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
+static REPLACE_FILTER: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
 
 /// Format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -30,7 +30,7 @@ pub fn init(level: &str, format: Format) -> Result<(), ParseError> {
         Ok(filter) => filter,
         Err(_) => EnvFilter::try_new(level)?,
     };
-    let lines = tracing_subscriber::fmt()
+    let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         // Internal errors are also printed to standard error, which would panic if it has been
@@ -39,21 +39,21 @@ pub fn init(level: &str, format: Format) -> Result<(), ParseError> {
         .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()));
     match format {
         Format::Text => {
-            let lines = lines.with_filter_reloading();
-            let handle = lines.reload_handle();
+            let subscriber = subscriber.with_filter_reloading();
+            let handle = subscriber.reload_handle();
             // Only the first call takes effect, as with the subscriber. Reloading fails only during
             // process exit.
-            let _ = REPLACE.set(Box::new(move |filter| drop(handle.reload(filter))));
-            lines.init();
+            let _ = REPLACE_FILTER.set(Box::new(move |filter| drop(handle.reload(filter))));
+            subscriber.init();
         }
-        Format::Json => lines.json().flatten_event(true).init(),
+        Format::Json => subscriber.json().flatten_event(true).init(),
     }
     Ok(())
 }
 
 /// Changes the log level, overriding `DIWAN_LOG`. Has no effect on the JSON format.
 pub fn change(level: &str) {
-    if let Some(replace) = REPLACE.get() {
+    if let Some(replace) = REPLACE_FILTER.get() {
         replace(EnvFilter::new(level));
     }
 }

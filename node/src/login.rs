@@ -7,20 +7,20 @@ use super::settings::Settings;
 use super::transport::is_set;
 
 /// Returns whether the settings enable any of a role's `keys`.
-fn has_any(settings: &Settings, role: &RoleDescriptor, keys: &[&str]) -> bool {
+fn has_any_key_set(settings: &Settings, role: &RoleDescriptor, keys: &[&str]) -> bool {
     keys.iter()
         .any(|key| is_set(&settings.table, &format!("{}.{key}", role.name)))
 }
 
 /// Returns true if an enabled role has one of its `keys` set.
-fn any_set(settings: &Settings, keys: fn(&RoleDescriptor) -> &[&str]) -> bool {
+fn any_enabled_role_sets(settings: &Settings, keys: fn(&RoleDescriptor) -> &[&str]) -> bool {
     let mut enabled = settings.roles.iter().filter(|(_, config)| config.is_some());
-    enabled.any(|(role, _)| has_any(settings, role, keys(role)))
+    enabled.any(|(role, _)| has_any_key_set(settings, role, keys(role)))
 }
 
 /// Returns true if any port of the node requires a user or an access key.
-pub(crate) fn is_configured(settings: &Settings) -> bool {
-    needs_users(settings) || any_set(settings, |role| role.own_logins)
+pub(crate) fn is_login_required(settings: &Settings) -> bool {
+    needs_users(settings) || any_enabled_role_sets(settings, |role| role.own_logins)
 }
 
 /// Returns whether the settings contain a login or a shared secret for any port.
@@ -29,14 +29,17 @@ pub(crate) fn is_configured(settings: &Settings) -> bool {
 pub(crate) fn has_credentials(settings: &Settings) -> bool {
     let has_key = |role: &&RoleDescriptor| {
         let lists = [role.shared_logins, role.own_logins, role.secrets];
-        lists.iter().any(|keys| has_any(settings, role, keys))
+        lists
+            .iter()
+            .any(|keys| has_any_key_set(settings, role, keys))
     };
     is_set(&settings.table, "console.listen") || crate::ROLES.iter().any(has_key)
 }
 
 /// Returns true if the node needs the `config` log for its users, even with `--no-config`.
 pub(crate) fn needs_users(settings: &Settings) -> bool {
-    is_set(&settings.table, "console.listen") || any_set(settings, |role| role.shared_logins)
+    is_set(&settings.table, "console.listen")
+        || any_enabled_role_sets(settings, |role| role.shared_logins)
 }
 
 pub(crate) fn read_metrics(readings: &Readings) {
@@ -61,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_count_whether_or_not_their_role_runs() {
+    fn credentials_of_disabled_roles_are_detected() {
         for (text, expected) in [
             ("", false),
             ("config.login = false\njob.access_token = ''", false),
@@ -69,7 +72,7 @@ mod tests {
             ("tx.login = true\ntx.enabled = false", true),
             ("job.access_token = 'secret'", true),
         ] {
-            let mut settings = Settings::from(&Default::default(), text).unwrap();
+            let mut settings = Settings::from_text(&Default::default(), text).unwrap();
             // The node takes the roles out of the settings before it opens its port.
             settings.roles.clear();
             assert_eq!(has_credentials(&settings), expected, "{text}");

@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 
-use crate::console_assets::{POLICY, weighted};
+use crate::console_assets::{CONTENT_SECURITY_POLICY, weighted_values};
 use crate::oidc::Oidc;
 
 /// The message above the form.
@@ -32,7 +32,7 @@ const SINGLE_SIGN_ON: [&str; 2] = ["Log in with SSO", "使用单点登录"];
 /// Returns whether the browser prefers Chinese to English.
 fn prefers_chinese(headers: &HeaderMap) -> bool {
     let mut best = (false, 0.0);
-    for (tag, weight) in weighted(headers, header::ACCEPT_LANGUAGE) {
+    for (tag, weight) in weighted_values(headers, header::ACCEPT_LANGUAGE) {
         let language = tag.split('-').next().unwrap_or(tag).to_ascii_lowercase();
         if matches!(&*language, "en" | "zh") && weight > best.1 {
             best = (language == "zh", weight);
@@ -41,23 +41,27 @@ fn prefers_chinese(headers: &HeaderMap) -> bool {
     best.0
 }
 
-fn escape(text: &str) -> String {
+fn escape_html(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('"', "&quot;");
     text.replace('<', "&lt;").replace('>', "&gt;")
 }
 
-pub(crate) fn page(request: &HeaderMap, alert: Alert, oidc: Option<&Oidc>) -> Response {
+pub(crate) fn render_login_page(
+    request: &HeaderMap,
+    alert: Alert,
+    oidc: Option<&Oidc>,
+) -> Response {
     let language = usize::from(prefers_chinese(request));
     let alert = match alert {
         Alert::None => None,
         Alert::WrongPassword => Some(WRONG_PASSWORD[language].to_owned()),
-        Alert::Failed(why) => Some(format!("{}{why}.", FAILED[language])),
+        Alert::Failed(reason) => Some(format!("{}{reason}.", FAILED[language])),
     };
-    let alert = alert.map(|alert| format!("<p role=\"alert\">{}</p>", escape(&alert)));
+    let alert = alert.map(|alert| format!("<p role=\"alert\">{}</p>", escape_html(&alert)));
     let link = oidc.map(|oidc| {
         format!(
             "<p><a href=\"{}\">{}</a></p>",
-            escape(&oidc.start_url()),
+            escape_html(&oidc.start_url()),
             SINGLE_SIGN_ON[language]
         )
     });
@@ -66,11 +70,11 @@ pub(crate) fn page(request: &HeaderMap, alert: Alert, oidc: Option<&Oidc>) -> Re
         text = text.replace(placeholder, texts[language]);
     }
     let text = text.replace("<!-- sso -->", &link.unwrap_or_default());
-    html(text.replace("<!-- alert -->", &alert.unwrap_or_default()))
+    html_response(text.replace("<!-- alert -->", &alert.unwrap_or_default()))
 }
 
-pub(crate) fn html(text: String) -> Response {
-    let policy = POLICY.replace("form-action 'none'", "form-action 'self'");
+pub(crate) fn html_response(text: String) -> Response {
+    let policy = CONTENT_SECURITY_POLICY.replace("form-action 'none'", "form-action 'self'");
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8".to_owned()),
         (header::CONTENT_SECURITY_POLICY, policy),

@@ -34,7 +34,7 @@ impl Registers {
 /// # Errors
 ///
 /// Returns an error if the key or the value is too long.
-pub(crate) fn put(key: &str, value: &[u8]) -> Result<Bytes, String> {
+pub(crate) fn encode_put(key: &str, value: &[u8]) -> Result<Bytes, String> {
     let key_bytes = u16::try_from(key.len())
         .ok()
         .filter(|_| key.len() <= KEY_BYTES_MAX);
@@ -54,7 +54,7 @@ pub(crate) fn put(key: &str, value: &[u8]) -> Result<Bytes, String> {
 
 const PUT: u8 = 1;
 
-fn parse(command: &Bytes) -> Option<(Bytes, Bytes)> {
+fn decode_put(command: &Bytes) -> Option<(Bytes, Bytes)> {
     let (head, rest) = command.split_first_chunk::<3>()?;
     let key = usize::from(u16::from_be_bytes([head[1], head[2]]));
     (head[0] == PUT && key <= rest.len())
@@ -62,15 +62,15 @@ fn parse(command: &Bytes) -> Option<(Bytes, Bytes)> {
 }
 
 /// A replica of the store.
-pub(crate) struct Meta(pub(crate) Registers);
+pub(crate) struct MetaStateMachine(pub(crate) Registers);
 
 /// Result of a command that cannot be parsed. A successful command returns an empty result.
 const MALFORMED: Bytes = Bytes::from_static(b"not a command of this version");
 const FULL: Bytes = Bytes::from_static(b"the store is full");
 
-impl StateMachine for Meta {
+impl StateMachine for MetaStateMachine {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
-        let Some((key, value)) = parse(command.data) else {
+        let Some((key, value)) = decode_put(command.data) else {
             return MALFORMED;
         };
         let mut map = self.0.map();
@@ -96,9 +96,9 @@ impl StateMachine for Meta {
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
-        let longest = ENTRIES_MAX * (KEY_BYTES_MAX + VALUE_BYTES_MAX + 8) + 1;
+        let size_max = ENTRIES_MAX * (KEY_BYTES_MAX + VALUE_BYTES_MAX + 8) + 1;
         let mut bytes = Vec::new();
-        snapshot.take(longest as u64).read_to_end(&mut bytes)?;
+        snapshot.take(size_max as u64).read_to_end(&mut bytes)?;
         let mut rest = bytes.as_slice();
         let mut part = || -> Option<Bytes> {
             let (length, after) = rest.split_first_chunk::<4>()?;
@@ -127,7 +127,7 @@ mod tests {
 
     use super::*;
 
-    fn apply(meta: &mut Meta, data: Bytes) -> Bytes {
+    fn apply(meta: &mut MetaStateMachine, data: Bytes) -> Bytes {
         meta.apply(Command {
             index: 1,
             epoch: 1,
@@ -138,32 +138,36 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_brings_the_registers_back() {
-        let mut meta = Meta(Registers::default());
-        assert_eq!(apply(&mut meta, put("owner", b"Ann").unwrap()), "");
-        assert_eq!(apply(&mut meta, put("empty", b"").unwrap()), "");
+    fn snapshot_restores_the_registers() {
+        let mut meta = MetaStateMachine(Registers::default());
+        assert_eq!(apply(&mut meta, encode_put("owner", b"Ann").unwrap()), "");
+        assert_eq!(apply(&mut meta, encode_put("empty", b"").unwrap()), "");
         assert_eq!(
             apply(&mut meta, Bytes::from_static(b"\x01\xff\xffx")),
             MALFORMED
         );
         let mut snapshot = Vec::new();
         meta.snapshot()(&mut snapshot).unwrap();
-        let mut other = Meta(Registers::default());
-        other.restore(&mut snapshot.as_slice()).unwrap();
-        assert_eq!(other.0.get("owner"), Some(Bytes::from_static(b"Ann")));
-        assert_eq!(other.0.get("empty"), Some(Bytes::new()));
-        assert!(other.restore(&mut &snapshot[..snapshot.len() - 1]).is_err());
+        let mut restored = MetaStateMachine(Registers::default());
+        restored.restore(&mut snapshot.as_slice()).unwrap();
+        assert_eq!(restored.0.get("owner"), Some(Bytes::from_static(b"Ann")));
+        assert_eq!(restored.0.get("empty"), Some(Bytes::new()));
+        assert!(
+            restored
+                .restore(&mut &snapshot[..snapshot.len() - 1])
+                .is_err()
+        );
     }
 
     #[test]
     fn the_store_is_bounded() {
-        let mut meta = Meta(Registers::default());
+        let mut meta = MetaStateMachine(Registers::default());
         for number in 0..ENTRIES_MAX {
-            apply(&mut meta, put(&number.to_string(), b"").unwrap());
+            apply(&mut meta, encode_put(&number.to_string(), b"").unwrap());
         }
-        assert_eq!(apply(&mut meta, put("one more", b"").unwrap()), FULL);
-        assert_eq!(apply(&mut meta, put("7", b"changed").unwrap()), "");
-        assert!(put(&"k".repeat(KEY_BYTES_MAX + 1), b"").is_err());
-        assert!(put("k", &vec![0; VALUE_BYTES_MAX + 1]).is_err());
+        assert_eq!(apply(&mut meta, encode_put("one more", b"").unwrap()), FULL);
+        assert_eq!(apply(&mut meta, encode_put("7", b"changed").unwrap()), "");
+        assert!(encode_put(&"k".repeat(KEY_BYTES_MAX + 1), b"").is_err());
+        assert!(encode_put("k", &vec![0; VALUE_BYTES_MAX + 1]).is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! Metrics of a node's Raft groups, write-ahead logs and node port.
 
 pub(crate) mod archive;
-pub(crate) mod engine;
+pub(crate) mod external_logs;
 mod integrity;
 
 use diwan_metrics::Readings;
@@ -9,9 +9,9 @@ use diwan_raft::Role;
 use diwan_runtime::{DiskMetrics, GroupMetrics, NodeMetrics};
 
 /// A metric family with one sample per group: name, help text and value function.
-type PerGroup = (&'static str, &'static str, fn(&GroupMetrics) -> u64);
+type GroupMetricFamily = (&'static str, &'static str, fn(&GroupMetrics) -> u64);
 
-const PER_GROUP: &[PerGroup] = &[
+const GROUP_METRICS: &[GroupMetricFamily] = &[
     ("diwan_raft_term", "Highest term seen", |g| g.status.term),
     (
         "diwan_raft_leading",
@@ -180,7 +180,7 @@ const PER_GROUP: &[PerGroup] = &[
     ),
 ];
 
-const ROLES: [(Role, &str); 4] = [
+const ROLE_NAMES: [(Role, &str); 4] = [
     (Role::Follower, "follower"),
     (Role::PreCandidate, "pre-candidate"),
     (Role::Candidate, "candidate"),
@@ -189,23 +189,27 @@ const ROLES: [(Role, &str); 4] = [
 
 /// Returns the name of a Raft role.
 pub(crate) fn role_name(role: Role) -> &'static str {
-    ROLES
+    ROLE_NAMES
         .iter()
-        .find(|(known, _)| *known == role)
+        .find(|(candidate, _)| *candidate == role)
         .map_or("?", |(_, name)| name)
 }
 
 /// Statistics of the node port: the number of open connections, and counters by name.
-pub(crate) type Connections = (u64, Vec<(&'static str, u64)>);
+pub(crate) type ConnectionStats = (u64, Vec<(&'static str, u64)>);
 
-pub(crate) fn read(node: &NodeMetrics, connections: Option<Connections>, readings: &Readings) {
-    for one in &node.groups {
-        group(one, readings);
+pub(crate) fn read_node_metrics(
+    node: &NodeMetrics,
+    connections: Option<ConnectionStats>,
+    readings: &Readings,
+) {
+    for group_metrics in &node.groups {
+        read_group_metrics(group_metrics, readings);
     }
-    integrity::read(node.integrity, readings);
-    disk("wal", &node.disk, readings);
+    integrity::read_integrity_metrics(node.integrity, readings);
+    read_disk_metrics("wal", &node.disk, readings);
     if let Some(entries) = &node.entries_disk {
-        disk("entries", entries, readings);
+        read_disk_metrics("entries", entries, readings);
     }
     let (batches, messages) = node.batches_sent;
     let figures = [
@@ -296,12 +300,12 @@ pub(crate) fn read(node: &NodeMetrics, connections: Option<Connections>, reading
     }
 }
 
-fn group(group: &GroupMetrics, readings: &Readings) {
+fn read_group_metrics(group: &GroupMetrics, readings: &Readings) {
     let (label, status) = (("group", &*group.name), &group.status);
-    for (name, help, value) in PER_GROUP {
+    for (name, help, value) in GROUP_METRICS {
         readings.add(name, help, &[label], value(group) as f64);
     }
-    for (role, name) in ROLES {
+    for (role, name) in ROLE_NAMES {
         let help = "1 for the member's current Raft role, otherwise 0";
         let value = f64::from(status.role == role);
         readings.add("diwan_raft_role", help, &[label, ("role", name)], value);
@@ -347,7 +351,7 @@ fn group(group: &GroupMetrics, readings: &Readings) {
 
 /// Adds the metrics of a write-ahead log: the node's main one, or the one for groups that retain
 /// their entries.
-fn disk(log: &str, disk: &DiskMetrics, readings: &Readings) {
+fn read_disk_metrics(log: &str, disk: &DiskMetrics, readings: &Readings) {
     let prefix = format!("diwan_{log}_");
     for (name, help, state) in [
         (

@@ -7,16 +7,16 @@ use toml::Value;
 
 use super::ServeError;
 use super::settings::Settings;
-use crate::settings::help::meaning;
+use crate::settings::help::help_text;
 
 /// Number of following ports to try if the admin API's default port is in use.
-const NEXT_PORTS: u16 = 20;
+const FALLBACK_PORT_COUNT: u16 = 20;
 
 /// Returns the settings key, address and description of each port of the enabled roles.
-pub(crate) fn of_roles(settings: &Settings) -> Vec<(String, SocketAddr, &'static str)> {
-    let mut all = Vec::new();
-    let on = settings.roles.iter().filter(|(_, config)| config.is_some());
-    for (role, _) in on {
+pub(crate) fn enabled_role_ports(settings: &Settings) -> Vec<(String, SocketAddr, &'static str)> {
+    let mut role_ports = Vec::new();
+    let enabled_roles = settings.roles.iter().filter(|(_, config)| config.is_some());
+    for (role, _) in enabled_roles {
         let defaults = (role.keys.defaults)();
         let set = settings.table.get(role.name).and_then(Value::as_table);
         let value = |key: &str| set.and_then(|set| set.get(key)).or(defaults.get(key));
@@ -26,11 +26,11 @@ pub(crate) fn of_roles(settings: &Settings) -> Vec<(String, SocketAddr, &'static
             let addr = value(key).and_then(Value::as_str).map(str::parse);
             if let Some(Ok(addr)) = addr {
                 let full = format!("{}.{key}", role.name);
-                all.push((full, addr, meaning(role.name, key)));
+                role_ports.push((full, addr, help_text(role.name, key)));
             }
         }
     }
-    all
+    role_ports
 }
 
 /// Checks that the node's IP address belongs to this host.
@@ -45,36 +45,38 @@ pub(crate) fn check_own_address(settings: &Settings) -> Result<(), ServeError> {
     {
         Some(Err(error)) if error.kind() == ErrorKind::AddrNotAvailable => {
             let what = format!("{host} is not an address of this host (--host, --node)");
-            Err(super::io(what)(error))
+            Err(super::io_error(what)(error))
         }
         _ => Ok(()),
     }
 }
 
 /// Binds the admin API's port. If the default port is in use, binds the next free port.
-pub(crate) fn administration(settings: &mut Settings) -> Result<TcpListener, ServeError> {
+pub(crate) fn bind_admin_port(settings: &mut Settings) -> Result<TcpListener, ServeError> {
     let wanted = settings.admin;
-    let more = if settings.given.contains("admin") {
+    let fallback_count = if settings.explicit_keys.contains("admin") {
         0
     } else {
-        NEXT_PORTS
+        FALLBACK_PORT_COUNT
     };
     let mut bound = TcpListener::bind(wanted);
-    let own = of_roles(settings).into_iter().map(|(_, addr, _)| addr);
-    let own = own.chain(settings.probe.as_ref().map(|(addr, _)| *addr));
-    let own: Vec<u16> = own.map(|addr| addr.port()).collect();
-    let next = (1..=more).map(|next| wanted.port().saturating_add(next));
-    for port in next.filter(|port| !own.contains(port)) {
+    let reserved_ports = enabled_role_ports(settings)
+        .into_iter()
+        .map(|(_, addr, _)| addr);
+    let reserved_ports = reserved_ports.chain(settings.probe.as_ref().map(|(addr, _)| *addr));
+    let reserved_ports: Vec<u16> = reserved_ports.map(|addr| addr.port()).collect();
+    let next = (1..=fallback_count).map(|next| wanted.port().saturating_add(next));
+    for port in next.filter(|port| !reserved_ports.contains(port)) {
         if !matches!(&bound, Err(error) if error.kind() == ErrorKind::AddrInUse) {
             break;
         }
         settings.admin.set_port(port);
         bound = TcpListener::bind(settings.admin);
     }
-    let listener = bound.map_err(super::io(format!("admin API at {wanted}")))?;
+    let listener = bound.map_err(super::io_error(format!("admin API at {wanted}")))?;
     listener
         .set_nonblocking(true)
-        .map_err(super::io("admin API"))?;
+        .map_err(super::io_error("admin API"))?;
     if settings.admin != wanted {
         let at = settings.admin;
         tracing::warn!(%wanted, %at, key = "admin", "the default admin port is in use; the admin API and console use the next free port");
@@ -86,16 +88,20 @@ pub(crate) fn administration(settings: &mut Settings) -> Result<TcpListener, Ser
 ///
 /// This lets a node start next to the product that it replaces. If an explicitly configured address
 /// is in use, startup fails instead.
-pub(crate) fn yield_taken(settings: &mut Settings) -> Vec<&'static str> {
+pub(crate) fn disable_roles_with_ports_in_use(settings: &mut Settings) -> Vec<&'static str> {
     let mut keys = Vec::new();
-    let Settings { given, roles, .. } = settings;
+    let Settings {
+        explicit_keys: given,
+        roles,
+        ..
+    } = settings;
     for (role, config) in roles {
         let ports = config.iter().flat_map(|config| config.required_ports());
         let mut defaults = ports.filter(|(key, _)| !given.contains(*key));
-        let taken = defaults.find(|(_, addr)| {
+        let port_in_use = defaults.find(|(_, addr)| {
             TcpListener::bind(addr).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
         });
-        if let Some((key, addr)) = taken {
+        if let Some((key, addr)) = port_in_use {
             tracing::warn!(%addr, key, "{} disabled: its default port is in use; set another address, or stop the \
                  process that uses the port", role.title);
             *config = None;

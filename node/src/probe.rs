@@ -17,7 +17,7 @@ use diwan_net::Listener;
 use super::admin::{Admin, health};
 use super::settings::Probe;
 use crate::ConfigError;
-use diwan_role::secrets::secret;
+use diwan_role::secrets::read_secret_file;
 
 /// Maximum size of the metrics token file.
 const TOKEN_BYTES_MAX: u64 = 4096;
@@ -26,18 +26,18 @@ const TOKEN_BYTES_MIN: usize = 16;
 
 /// Access rules of the probe port.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Access {
+pub(crate) struct ProbeAccess {
     /// Networks that may connect. An empty list allows all.
     networks: AllowList,
     /// Bearer token that `/metrics` requires, if configured.
     token: Option<Arc<[u8]>>,
 }
 
-impl Access {
-    pub(crate) fn read(table: &Probe) -> Result<Self, ConfigError> {
+impl ProbeAccess {
+    pub(crate) fn from_settings(table: &Probe) -> Result<Self, ConfigError> {
         let networks = AllowList::parse(&table.allow);
         let networks = networks.map_err(|error| ConfigError(format!("probe.allow: {error}")))?;
-        let token = table.metrics_token_file.as_deref().map(token);
+        let token = table.metrics_token_file.as_deref().map(read_token_file);
         Ok(Self {
             networks,
             token: token.transpose()?,
@@ -48,17 +48,17 @@ impl Access {
         let Some(token) = &self.token else {
             return true;
         };
-        let given = headers
+        let presented = headers
             .get(header::AUTHORIZATION)
             .map(|value| value.as_bytes());
-        let given = given.and_then(|given| given.strip_prefix(b"Bearer "));
-        given.is_some_and(|given| constant_time_eq(given, &token[..]))
+        let presented = presented.and_then(|presented| presented.strip_prefix(b"Bearer "));
+        presented.is_some_and(|presented| constant_time_eq(presented, &token[..]))
     }
 }
 
-fn token(path: &Path) -> Result<Arc<[u8]>, ConfigError> {
+fn read_token_file(path: &Path) -> Result<Arc<[u8]>, ConfigError> {
     let name = "probe.metrics_token_file";
-    let token = secret(name, path, TOKEN_BYTES_MAX)?;
+    let token = read_secret_file(name, path, TOKEN_BYTES_MAX)?;
     let token = token.trim_ascii();
     match token.len() {
         bytes if bytes < TOKEN_BYTES_MIN => Err(ConfigError(format!(
@@ -70,32 +70,32 @@ fn token(path: &Path) -> Result<Arc<[u8]>, ConfigError> {
 }
 
 /// Serves the probe port until the process exits.
-pub(crate) async fn serve(listener: Listener, admin: Admin, access: Access) {
+pub(crate) async fn serve_probe_port(listener: Listener, admin: Admin, access: ProbeAccess) {
     let guarded = access.clone();
     let router = Router::new()
-        .route("/livez", get(health::live))
-        .route("/readyz", get(health::ready))
+        .route("/livez", get(health::check_liveness))
+        .route("/readyz", get(health::check_readiness))
         // Always succeeds, because this port is served only after the node has loaded its data.
         .route("/startupz", get(async || "started\n"))
         .route(
             "/metrics",
             get(async move |state: State<Admin>, headers: HeaderMap| {
                 if guarded.may_see_metrics(&headers) {
-                    health::prometheus(state, headers).await.into_response()
+                    health::export_metrics(state, headers).await.into_response()
                 } else {
-                    let wanted = [(header::WWW_AUTHENTICATE, "Bearer")];
-                    (StatusCode::UNAUTHORIZED, wanted, Body::empty()).into_response()
+                    let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
+                    (StatusCode::UNAUTHORIZED, challenge, Body::empty()).into_response()
                 }
             }),
         )
         .with_state(admin)
-        .layer(middleware::from_fn_with_state(access, admitted));
+        .layer(middleware::from_fn_with_state(access, enforce_allow_list));
     // These routes read no body, so they do not depend on the memory budget.
-    diwan_http::server::serve_in(&super::limits::PROBE_CONNECTIONS, listener, router).await;
+    diwan_http::server::serve_with_pool(&super::limits::PROBE_CONNECTIONS, listener, router).await;
 }
 
-async fn admitted(
-    State(access): State<Access>,
+async fn enforce_allow_list(
+    State(access): State<ProbeAccess>,
     ConnectInfo(from): ConnectInfo<SocketAddr>,
     request: Request,
     next: Next,

@@ -22,7 +22,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// An operation has failed, or its outcome is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftClientError {
-    #[error("{}", explain(.0))]
+    #[error("{}", explain_error(.0))]
     Member(#[from] CliError),
     #[error("{0}")]
     NoLeader(CliError),
@@ -134,7 +134,7 @@ impl RaftClient {
             }) if let Some(admin) = self.admins.first()
                 && let Some(change) = operation.to_parameters() =>
             {
-                return Ok(self.through_admin(admin, member, change).await?);
+                return Ok(self.execute_through_admin(admin, member, change).await?);
             }
             response => response?,
         };
@@ -145,29 +145,30 @@ impl RaftClient {
 
     /// Sends a change through the local node's admin API, for a node port that rejects clients
     /// without the token.
-    async fn through_admin(
+    async fn execute_through_admin(
         &self,
         admin: &Address,
         member: &PeerId,
         (name, mut parameters): (&str, BTreeMap<String, String>),
     ) -> Result<MemberResponse, CliError> {
         parameters.insert("at".to_owned(), member.to_string());
-        let unknown = |why: &dyn ToString| CliError::NoAnswer {
+        let no_response_error = |reason: &dyn ToString| CliError::NoAnswer {
             peer: member.clone(),
-            what: why.to_string(),
+            what: reason.to_string(),
         };
         let request = Request::new(Method::POST, "/raft", &[&self.group, name]).query(&parameters);
         let response = request.send(admin, self.timeout).await;
-        let response = response.map_err(|error| unknown(&error))?;
+        let response = response.map_err(|error| no_response_error(&error))?;
         if !response.status().is_success() {
-            let RaftError { error, code, .. } = rejection(response.body());
+            let RaftError { error, code, .. } = parse_rejection(response.body());
             return Err(CliError::Refused {
                 peer: member.clone(),
                 code: ErrorCode::of(code),
                 what: error,
             });
         }
-        let result = serde_json::from_slice(response.body()).map_err(|error| unknown(&error))?;
+        let result =
+            serde_json::from_slice(response.body()).map_err(|error| no_response_error(&error))?;
         Ok(MemberResponse::of_change(result))
     }
 
@@ -229,26 +230,26 @@ impl RaftClient {
         if to.as_ref() == Some(&leader) {
             return Ok((leader.clone(), leader));
         }
-        let (before, _) = self
+        let (previous_leader, _) = self
             .at_leader(&Operation::TransferLeader(to.clone()))
             .await?;
         let started = Instant::now();
         while started.elapsed() < LEADER_TIMEOUT {
-            let now = self.leader().await?;
-            if now != before {
-                return match to.filter(|to| *to != now) {
-                    None => Ok((before, now)),
-                    Some(to) => Err(RaftClientError::OtherLeader(now, to)),
+            let current_leader = self.leader().await?;
+            if current_leader != previous_leader {
+                return match to.filter(|to| *to != current_leader) {
+                    None => Ok((previous_leader, current_leader)),
+                    Some(to) => Err(RaftClientError::OtherLeader(current_leader, to)),
                 };
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        Err(RaftClientError::NotTransferred(before))
+        Err(RaftClientError::NotTransferred(previous_leader))
     }
 }
 
 /// Reads an error response. Only a group's own rejections have a numeric code.
-fn rejection(body: &[u8]) -> RaftError {
+fn parse_rejection(body: &[u8]) -> RaftError {
     serde_json::from_slice(body)
         .ok()
         .filter(|error: &RaftError| error.code != 0)
@@ -275,7 +276,7 @@ fn may_retry(operation: &Operation, code: ErrorCode) -> bool {
         || matches!(operation, Operation::Peers { .. }) && code != ErrorCode::Other(1012)
 }
 
-fn explain(error: &CliError) -> String {
+fn explain_error(error: &CliError) -> String {
     match error {
         CliError::Refused {
             code: ErrorCode::Busy,

@@ -97,22 +97,28 @@ impl Operation {
     /// Returns the name and the parameters that [`Operation::parse`] accepts, or `None` for a
     /// read-only operation.
     pub fn to_parameters(&self) -> Option<(&'static str, BTreeMap<String, String>)> {
-        let one = |peer: &PeerId| vec![("peer", peer.to_string())];
-        let many = |peers: &[PeerId]| vec![("peers", names(peers).join(","))];
+        let peer_parameter = |peer: &PeerId| vec![("peer", peer.to_string())];
+        let peers_parameter = |peers: &[PeerId]| vec![("peers", peer_names(peers).join(","))];
         let (name, parameters) = match self {
             Self::Peers { .. } => return None,
-            Self::AddPeer(peer) => ("add-peer", one(peer)),
-            Self::RemovePeer(peer) => ("remove-peer", one(peer)),
-            Self::ChangePeers(peers) => ("change-peers", many(peers)),
+            Self::AddPeer(peer) => ("add-peer", peer_parameter(peer)),
+            Self::RemovePeer(peer) => ("remove-peer", peer_parameter(peer)),
+            Self::ChangePeers(peers) => ("change-peers", peers_parameter(peers)),
             Self::ResetPeers(peers) => {
                 let accept_loss = vec![("accept_loss", "yes".to_owned())];
-                ("reset-peers", [many(peers), accept_loss].concat())
+                (
+                    "reset-peers",
+                    [peers_parameter(peers), accept_loss].concat(),
+                )
             }
-            Self::TransferLeader(peer) => ("transfer-leader", peer.iter().flat_map(one).collect()),
+            Self::TransferLeader(peer) => (
+                "transfer-leader",
+                peer.iter().flat_map(peer_parameter).collect(),
+            ),
             Self::Snapshot => ("snapshot", Vec::new()),
-            Self::AddLearners(peers) => ("add-learners", many(peers)),
-            Self::RemoveLearners(peers) => ("remove-learners", many(peers)),
-            Self::ResetLearners(peers) => ("reset-learners", many(peers)),
+            Self::AddLearners(peers) => ("add-learners", peers_parameter(peers)),
+            Self::RemoveLearners(peers) => ("remove-learners", peers_parameter(peers)),
+            Self::ResetLearners(peers) => ("reset-learners", peers_parameter(peers)),
         };
         let parameters = parameters.into_iter();
         let parameters = parameters.map(|(key, value)| (key.to_owned(), value));
@@ -143,13 +149,13 @@ impl Operation {
             Self::ChangePeers(peers) => Message::ChangePeersRequest(jraft::ChangePeersRequest {
                 group_id,
                 leader_id,
-                new_peers: names(peers),
+                new_peers: peer_names(peers),
             }),
             Self::ResetPeers(peers) => Message::ResetPeerRequest(jraft::ResetPeerRequest {
                 group_id,
                 peer_id: leader_id,
                 old_peers: Vec::new(),
-                new_peers: names(peers),
+                new_peers: peer_names(peers),
             }),
             Self::TransferLeader(peer) => {
                 Message::TransferLeaderRequest(jraft::TransferLeaderRequest {
@@ -165,20 +171,20 @@ impl Operation {
             Self::AddLearners(learners) => Message::AddLearnersRequest(jraft::LearnersRequest {
                 group_id,
                 leader_id,
-                learners: names(learners),
+                learners: peer_names(learners),
             }),
             Self::RemoveLearners(learners) => {
                 Message::RemoveLearnersRequest(jraft::LearnersRequest {
                     group_id,
                     leader_id,
-                    learners: names(learners),
+                    learners: peer_names(learners),
                 })
             }
             Self::ResetLearners(learners) => {
                 Message::ResetLearnersRequest(jraft::LearnersRequest {
                     group_id,
                     leader_id,
-                    learners: names(learners),
+                    learners: peer_names(learners),
                 })
             }
         }
@@ -200,7 +206,7 @@ pub(crate) fn parse_peers(text: &str) -> Result<Vec<PeerId>, String> {
         .collect()
 }
 
-fn names(peers: &[PeerId]) -> Vec<String> {
+fn peer_names(peers: &[PeerId]) -> Vec<String> {
     peers.iter().map(PeerId::to_string).collect()
 }
 
@@ -290,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_are_read_from_http() {
+    fn operations_are_parsed_from_query_parameters() {
         let parse = |name: &str, parameters: &[(&str, &str)]| {
             let parameters = parameters
                 .iter()
@@ -310,7 +316,7 @@ mod tests {
             parse("add-learners", &[("peers", "h:1,")]),
             Ok(Operation::AddLearners(vec![peer]))
         );
-        for (name, parameters, says) in [
+        for (name, parameters, expected) in [
             ("add-peer", &[][..], "needs ?peer="),
             ("add-peer", &[("per", "h:1")], "unknown parameter `per`"),
             ("add-peer", &[("peer", "h")], "invalid peer ID `h`"),
@@ -318,7 +324,7 @@ mod tests {
             ("explode", &[], "unknown operation explode"),
         ] {
             let error = parse(name, parameters).unwrap_err();
-            assert!(error.contains(says), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
         for name in NAMES {
             let error = parse(name, &[]).err().unwrap_or_default();

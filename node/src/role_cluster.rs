@@ -179,10 +179,10 @@ impl Caller for NodeCaller {
             let to = to.map_err(|error| CallError::NotSent(error.to_string()))?;
             let response = node.call(to, class, request, timeout).await;
             response.map_err(|error| match error {
-                ServiceError::NotSent(why) | ServiceError::Unsendable(why) => {
-                    CallError::NotSent(why)
+                ServiceError::NotSent(reason) | ServiceError::Unsendable(reason) => {
+                    CallError::NotSent(reason)
                 }
-                ServiceError::NoAnswer(why) => CallError::NoResponse(why),
+                ServiceError::NoAnswer(reason) => CallError::NoResponse(reason),
             })
         })
     }
@@ -203,8 +203,8 @@ impl Proposer for GroupLog {
                 Err(error @ ProposeError::NoLeader) => {
                     Err(AttemptError::Unavailable(error.to_string()))
                 }
-                Err(ProposeError::Refused(why)) => Err(AttemptError::Rejected(why)),
-                Err(ProposeError::Unknown(why)) => Err(AttemptError::Unknown(why)),
+                Err(ProposeError::Refused(reason)) => Err(AttemptError::Rejected(reason)),
+                Err(ProposeError::Unknown(reason)) => Err(AttemptError::Unknown(reason)),
             }
         })
     }
@@ -224,11 +224,11 @@ impl Proposer for GroupLog {
 }
 
 fn attempt_error(error: ProposalError) -> AttemptError {
-    let why = error.to_string();
+    let reason = error.to_string();
     match error {
-        ProposalError::NotLeader { .. } | ProposalError::Busy => AttemptError::Unavailable(why),
-        _ if error.is_unknown() => AttemptError::Unknown(why),
-        _ => AttemptError::Rejected(why),
+        ProposalError::NotLeader { .. } | ProposalError::Busy => AttemptError::Unavailable(reason),
+        _ if error.is_unknown() => AttemptError::Unknown(reason),
+        _ => AttemptError::Rejected(reason),
     }
 }
 

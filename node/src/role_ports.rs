@@ -15,24 +15,24 @@ use axum::middleware::{from_fn_with_state, map_request_with_state};
 use axum::response::{IntoResponse as _, Response};
 use diwan_net::admission::CLIENT_CONNECTIONS;
 use diwan_net::{Binding, Listener, PortPolicy};
-use diwan_role::{AuditHook, Listeners, PathRewrite, RoleError, Task, unless_suspended};
+use diwan_role::{AuditHook, Listeners, PathRewrite, RoleError, Task, reject_while_suspended};
 use tokio::sync::Mutex;
 use tower::ServiceExt as _;
 
 use super::audit::Audit;
-use super::console_link::{ConsoleLink, redirect};
+use super::console_link::{ConsoleLink, redirect_to_console};
 use super::limits::client_body_rules;
-use super::ports::of_roles;
+use super::ports::enabled_role_ports;
 use super::settings::Settings;
 use super::transport::Transport;
-use diwan_http::server::{serve_in, with_body_rules};
+use diwan_http::server::{serve_with_pool, with_body_rules};
 
 /// The path prefixes served on one port, each with the router of its role.
-type Sites = Arc<RwLock<Vec<(&'static str, Router)>>>;
+type PrefixRouters = Arc<RwLock<Vec<(&'static str, Router)>>>;
 
 /// A bound port.
 struct SharedPort {
-    sites: Sites,
+    routers: PrefixRouters,
     rewrite: Arc<OnceLock<PathRewrite>>,
     /// Registrations that list the port under the settings of the other roles that share it.
     bindings: Vec<Binding>,
@@ -40,46 +40,47 @@ struct SharedPort {
 
 /// The ports of all roles.
 pub(crate) struct RolePorts {
-    all: Arc<Mutex<HashMap<SocketAddr, SharedPort>>>,
+    ports_by_address: Arc<Mutex<HashMap<SocketAddr, SharedPort>>>,
     transport: Transport,
     audit: Audit,
     console: ConsoleLink,
     /// Keys that are set explicitly in the settings.
-    given: BTreeSet<String>,
+    explicit_keys: BTreeSet<String>,
     /// The keys of default ports that another process is using.
     taken: std::sync::Mutex<BTreeSet<&'static str>>,
     /// The keys of the ports that their role does not open.
     closed: std::sync::Mutex<BTreeSet<&'static str>>,
     /// Keys and addresses of the ports configured with a wildcard address, including those not
     /// bound yet.
-    everywhere: Vec<(String, SocketAddr)>,
+    wildcard_ports: Vec<(String, SocketAddr)>,
 }
 
 impl RolePorts {
     /// Creates the ports of a node. Changes that clients make through them are recorded in `audit`.
     pub(crate) fn new(settings: &Settings, audit: Audit, console: ConsoleLink) -> Self {
-        let all = of_roles(settings).into_iter();
-        let everywhere = all.filter(|(_, addr, _)| addr.ip().is_unspecified() && addr.port() > 0);
+        let role_ports = enabled_role_ports(settings).into_iter();
+        let wildcard_ports =
+            role_ports.filter(|(_, addr, _)| addr.ip().is_unspecified() && addr.port() > 0);
         Self {
             audit,
             console,
-            given: settings.given.clone(),
+            explicit_keys: settings.explicit_keys.clone(),
             transport: settings.transport.clone(),
-            everywhere: everywhere.map(|(key, addr, _)| (key, addr)).collect(),
-            all: Arc::default(),
+            wildcard_ports: wildcard_ports.map(|(key, addr, _)| (key, addr)).collect(),
+            ports_by_address: Arc::default(),
             taken: Default::default(),
             closed: Default::default(),
         }
     }
 
     /// Returns the keys of the default ports that were in use.
-    pub(crate) fn taken(&self) -> MutexGuard<'_, BTreeSet<&'static str>> {
+    pub(crate) fn keys_in_use(&self) -> MutexGuard<'_, BTreeSet<&'static str>> {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the keys of the ports that are in use or that their role has left closed.
-    pub(crate) fn not_open(&self) -> BTreeSet<&'static str> {
-        &*self.taken() | &*self.closed.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn unopened_keys(&self) -> BTreeSet<&'static str> {
+        &*self.keys_in_use() | &*self.closed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn add_routes(
@@ -89,52 +90,60 @@ impl RolePorts {
         paths: &[&'static str],
         router: Router,
     ) -> io::Result<SocketAddr> {
-        let mut ports = self.all.lock().await;
+        let mut ports = self.ports_by_address.lock().await;
         let policy = self.transport.policy(key);
-        let router = unless_suspended(policy.clone(), router);
+        let router = reject_while_suspended(policy.clone(), router);
         if let Some(SharedPort {
-            sites, bindings, ..
+            routers, bindings, ..
         }) = ports.get_mut(&addr)
         {
-            let mut sites = sites.write().unwrap_or_else(PoisonError::into_inner);
-            if let Some((path, _)) = sites.iter().find(|(path, _)| paths.contains(path)) {
-                let why = format!("another role of this node already serves {path} on this port");
-                return Err(io::Error::new(ErrorKind::AddrInUse, why));
+            let mut routers = routers.write().unwrap_or_else(PoisonError::into_inner);
+            if let Some((path, _)) = routers.iter().find(|(path, _)| paths.contains(path)) {
+                let reason =
+                    format!("another role of this node already serves {path} on this port");
+                return Err(io::Error::new(ErrorKind::AddrInUse, reason));
             }
-            sites.extend(paths.iter().map(|path| (*path, router.clone())));
+            routers.extend(paths.iter().map(|path| (*path, router.clone())));
             if !policy.addresses().contains(&addr) {
                 bindings.push(policy.register(addr));
             }
             return Ok(addr);
         }
-        let covers = |wide: SocketAddr| {
-            wide != addr && wide.port() == addr.port() && wide.is_ipv4() == addr.is_ipv4()
+        let covers = |wildcard: SocketAddr| {
+            wildcard != addr
+                && wildcard.port() == addr.port()
+                && wildcard.is_ipv4() == addr.is_ipv4()
         };
-        if let Some((key, wide)) = self.everywhere.iter().find(|(_, wide)| covers(*wide)) {
-            let why =
-                format!("{key} of this node uses the same port; set both to {wide} to share it");
-            return Err(io::Error::new(ErrorKind::AddrInUse, why));
+        if let Some((key, wildcard)) = self
+            .wildcard_ports
+            .iter()
+            .find(|(_, wildcard)| covers(*wildcard))
+        {
+            let reason = format!(
+                "{key} of this node uses the same port; set both to {wildcard} to share it"
+            );
+            return Err(io::Error::new(ErrorKind::AddrInUse, reason));
         }
         let listener = Listener::bind(addr, policy)?;
         let addr = listener.local_addr()?;
-        let sites = paths.iter().map(|path| (*path, router.clone()));
-        let sites = Sites::new(RwLock::new(sites.collect()));
+        let routers = paths.iter().map(|path| (*path, router.clone()));
+        let routers = PrefixRouters::new(RwLock::new(routers.collect()));
         let rewrite = Arc::<OnceLock<PathRewrite>>::default();
         let port = SharedPort {
             rewrite: rewrite.clone(),
-            sites: sites.clone(),
+            routers: routers.clone(),
             bindings: Vec::new(),
         };
         ports.insert(addr, port);
-        let state = (sites, self.audit.at(addr));
-        let service = Router::new().fallback(dispatch).with_state(state);
+        let state = (routers, self.audit.for_listener(addr));
+        let service = Router::new().fallback(dispatch_by_prefix).with_state(state);
         let service = service.layer(from_fn_with_state(
             (self.console.clone(), key.into()),
-            redirect,
+            redirect_to_console,
         ));
         let service = with_body_rules(service, client_body_rules);
         let service = service.layer(map_request_with_state(rewrite, rewrite_path));
-        tokio::spawn(serve_in(&CLIENT_CONNECTIONS, listener, service));
+        tokio::spawn(serve_with_pool(&CLIENT_CONNECTIONS, listener, service));
         Ok(addr)
     }
 }
@@ -160,7 +169,7 @@ impl Listeners for RolePorts {
 
     fn rewrite_paths(&self, addr: SocketAddr, rewrite: PathRewrite) -> Task<'_, ()> {
         Box::pin(async move {
-            let ports = self.all.lock().await;
+            let ports = self.ports_by_address.lock().await;
             let is_set = ports
                 .get(&addr)
                 .is_some_and(|port| port.rewrite.set(rewrite).is_ok());
@@ -175,10 +184,12 @@ impl Listeners for RolePorts {
         result: io::Result<()>,
     ) -> Result<(), RoleError> {
         match result {
-            Err(error) if error.kind() == ErrorKind::AddrInUse && !self.given.contains(key) => {
+            Err(error)
+                if error.kind() == ErrorKind::AddrInUse && !self.explicit_keys.contains(key) =>
+            {
                 tracing::warn!(%addr, key, %error, "port not served: the default port is in use; set another address, or stop \
                      the process that uses the port");
-                self.taken().insert(key);
+                self.keys_in_use().insert(key);
                 Ok(())
             }
             result => result.map_err(RoleError::io(format!(
@@ -188,11 +199,11 @@ impl Listeners for RolePorts {
     }
 
     fn is_in_use(&self, key: &str) -> bool {
-        self.taken().contains(key)
+        self.keys_in_use().contains(key)
     }
 
     fn is_configured(&self, key: &str) -> bool {
-        self.given.contains(key)
+        self.explicit_keys.contains(key)
     }
 
     fn leave_closed(&self, key: &'static str) {
@@ -203,7 +214,7 @@ impl Listeners for RolePorts {
     }
 
     fn audit(&self, addr: SocketAddr, protocol: &'static str) -> AuditHook {
-        Box::new(self.audit.at(addr).changed(protocol))
+        Box::new(self.audit.for_listener(addr).change_recorder(protocol))
     }
 }
 
@@ -226,23 +237,26 @@ async fn rewrite_path(
     request
 }
 
-async fn dispatch(State((sites, audit)): State<(Sites, Audit)>, request: Request) -> Response {
+async fn dispatch_by_prefix(
+    State((routers, audit)): State<(PrefixRouters, Audit)>,
+    request: Request,
+) -> Response {
     let router = {
-        let sites = sites.read().unwrap_or_else(PoisonError::into_inner);
-        let fitting = sites
+        let routers = routers.read().unwrap_or_else(PoisonError::into_inner);
+        let matching = routers
             .iter()
             .filter(|(path, _)| request.uri().path().starts_with(path));
-        let longest = fitting.max_by_key(|(path, _)| path.len());
+        let longest = matching.max_by_key(|(path, _)| path.len());
         longest.map(|(_, router)| router.clone())
     };
     let Some(router) = router else {
         return StatusCode::NOT_FOUND.into_response();
     };
-    let answer = async |request| match router.oneshot(request).await {
+    let handler = async |request| match router.oneshot(request).await {
         Ok(response) => response,
         Err(never) => match never {},
     };
-    audit.of_client(request, answer).await
+    audit.audit_client_request(request, handler).await
 }
 
 #[cfg(test)]
@@ -266,42 +280,44 @@ mod tests {
     #[tokio::test]
     async fn roles_share_a_port_by_path() {
         const KEY: &str = "job.listen";
-        let says = |word: &'static str| Router::new().fallback(get(async move || word));
+        let responds_with = |word: &'static str| Router::new().fallback(get(async move || word));
         let data = tempfile::tempdir().unwrap();
-        let settings = Settings::from(&Default::default(), "").unwrap();
+        let settings = Settings::from_text(&Default::default(), "").unwrap();
         let audit = Audit::new(
             data.path(),
             settings.admin,
-            crate::clock::new(&settings.clock),
+            crate::clock::create_node_clock(&settings.clock),
         );
         let ports = RolePorts::new(&settings, audit, ConsoleLink::new(&settings));
         let any = "127.0.0.1:0".parse().unwrap();
-        let addr = ports.serve_under(KEY, any, &["/configs/"], says("1")).await;
+        let addr = ports
+            .serve_under(KEY, any, &["/configs/"], responds_with("1"))
+            .await;
         let addr = addr.unwrap();
         let jobs = ["/api/", "/configs/jobs/"];
         ports
-            .serve_under(KEY, addr, &jobs, says("2"))
+            .serve_under(KEY, addr, &jobs, responds_with("2"))
             .await
             .unwrap();
-        let ask = async |path| fetch(addr, path).await;
-        assert_eq!(ask("/configs/app/default").await.unwrap(), "1");
-        assert_eq!(ask("/configs/jobs/7").await.unwrap(), "2");
-        assert_eq!(ask("/api/registry").await.unwrap(), "2");
-        assert!(ask("/else").await.is_none());
+        let get_body = async |path| fetch(addr, path).await;
+        assert_eq!(get_body("/configs/app/default").await.unwrap(), "1");
+        assert_eq!(get_body("/configs/jobs/7").await.unwrap(), "2");
+        assert_eq!(get_body("/api/registry").await.unwrap(), "2");
+        assert!(get_body("/else").await.is_none());
         let taken = ports
-            .serve_under(KEY, addr, &["/x/", "/api/"], says("3"))
+            .serve_under(KEY, addr, &["/x/", "/api/"], responds_with("3"))
             .await;
         assert_eq!(taken.unwrap_err().kind(), ErrorKind::AddrInUse);
-        assert!(ask("/x/").await.is_none());
+        assert!(get_body("/x/").await.is_none());
         // Only one role can claim the root path of a port.
         ports
-            .serve_under(KEY, addr, &["/"], says("4"))
+            .serve_under(KEY, addr, &["/"], responds_with("4"))
             .await
             .unwrap();
-        assert_eq!(ask("/else").await.unwrap(), "4");
+        assert_eq!(get_body("/else").await.unwrap(), "4");
         assert!(
             ports
-                .serve_under(KEY, addr, &["/"], says("5"))
+                .serve_under(KEY, addr, &["/"], responds_with("5"))
                 .await
                 .is_err()
         );

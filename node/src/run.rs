@@ -15,23 +15,23 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use crate::admin::nodes::Process;
+use crate::admin::nodes::ProcessInfo;
 use crate::cluster::monitor::{Enforcement, Monitor};
 use crate::console_link::ConsoleLink;
-use crate::meta::{Meta, Registers};
+use crate::meta::{MetaStateMachine, Registers};
 use crate::role_ports::RolePorts;
 use crate::settings::{Settings, help};
 use crate::{
     ConfigError, Overrides, admin, after_restore, all_logs, audit, backup, certificate, clock,
     cluster, console_port, engine, limits, login, origin, own_traces, ports, probe, role_cluster,
-    security, service_manager, summary,
+    security, service_manager, start_banner,
 };
 
 /// Maximum time to wait for all roles before the node reports that it is running.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum time to flush the node's own spans during shutdown.
-const TRACES_WITHIN: Duration = Duration::from_millis(200);
+const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Error that prevented a node from starting or made it stop.
 #[derive(Debug, thiserror::Error)]
@@ -88,9 +88,9 @@ impl ServeError {
 /// Runs a node until it is stopped or fails. `version` is recorded in backups.
 pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeError> {
     let settings = Settings::read(arguments).map_err(ServeError::Config)?;
-    let has_reader = std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
+    let is_interactive = std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
     // On a terminal, the start banner replaces the info-level log lines.
-    let level = if has_reader && !settings.given.contains("log.level") {
+    let level = if is_interactive && !settings.explicit_keys.contains("log.level") {
         "warn"
     } else {
         &settings.log.level
@@ -100,7 +100,7 @@ pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeErro
     if !settings.restored.is_empty() {
         tracing::warn!(keys = ?settings.restored, "using settings from the restored backup; add them to the settings of all members");
     }
-    limits::apply(&settings.limits);
+    limits::apply_limits(&settings.limits);
     ports::check_own_address(&settings)?;
     if arguments.rename {
         let mut logs: Vec<&str> = all_logs().collect();
@@ -111,10 +111,14 @@ pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeErro
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(io("starting the async runtime"))?;
-    let summary = summary::Summary::new(&settings, std::io::stdout().is_terminal());
-    let process = Process::new(&settings, help::effective(&settings, arguments), version);
-    runtime.block_on(serve(
+        .map_err(io_error("starting the async runtime"))?;
+    let summary = start_banner::StartBanner::new(&settings, std::io::stdout().is_terminal());
+    let process = ProcessInfo::new(
+        &settings,
+        help::effective_settings(&settings, arguments),
+        version,
+    );
+    runtime.block_on(run_node(
         settings,
         arguments.lifeline,
         version,
@@ -123,36 +127,36 @@ pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeErro
     ))
 }
 
-pub(crate) fn io(what: impl ToString) -> impl FnOnce(std::io::Error) -> ServeError {
+pub(crate) fn io_error(what: impl ToString) -> impl FnOnce(std::io::Error) -> ServeError {
     let what = what.to_string();
     move |error| ServeError::Io(what, error)
 }
 
-async fn serve(
+async fn run_node(
     mut settings: Settings,
     lifeline: bool,
     version: &'static str,
-    mut summary: summary::Summary,
-    process: Arc<Process>,
+    mut summary: start_banner::StartBanner,
+    process: Arc<ProcessInfo>,
 ) -> Result<(), ServeError> {
-    let mut signals = Signals::new(lifeline).map_err(io("signals"))?;
-    let listener = ports::administration(&mut settings)?;
-    let listener = TcpListener::from_std(listener).map_err(io("admin API"))?;
+    let mut signals = ShutdownSignals::new(lifeline).map_err(io_error("signals"))?;
+    let listener = ports::bind_admin_port(&mut settings)?;
+    let listener = TcpListener::from_std(listener).map_err(io_error("admin API"))?;
     let admin_at = settings.admin;
     let transport = settings.transport.clone();
     transport.start();
     // These two ports have accept loops of their own.
-    let console_at = settings.console.as_ref().map(|port| port.at);
+    let console_address = settings.console.as_ref().map(|port| port.address);
     let _bindings = (
         transport.policy("admin").register(admin_at),
-        console_at.map(|at| transport.policy("console.listen").register(at)),
+        console_address.map(|at| transport.policy("console.listen").register(at)),
     );
     let probe = match settings.probe.take() {
         None => None,
         Some((at, access)) => {
             let listener = transport.listen("probe.listen", at);
             Some((
-                listener.map_err(io(format!("probe port at {at} (probe.listen)")))?,
+                listener.map_err(io_error(format!("probe port at {at} (probe.listen)")))?,
                 access,
             ))
         }
@@ -162,13 +166,13 @@ async fn serve(
         None => None,
         Some(port) => Some(port.bind().await?),
     };
-    if cluster::has_twin(&settings).await {
-        let why = "another running node already has this name; give each node a unique name with --node or --host";
-        return Err(io(&settings.node)(std::io::Error::other(why)));
+    if cluster::has_duplicate_node(&settings).await {
+        let reason = "another running node already has this name; give each node a unique name with --node or --host";
+        return Err(io_error(&settings.node)(std::io::Error::other(reason)));
     }
-    let taken = ports::yield_taken(&mut settings);
+    let ports_in_use = ports::disable_roles_with_ports_in_use(&mut settings);
     summary.add_ports(&settings);
-    for role in &settings.off_by_engine {
+    for role in &settings.disabled_by_external_store {
         tracing::warn!(
             role,
             "role disabled: it needs its log on local disk, but the logs are in an external store. Run it in a separate cluster (see docs/mq-storage.md), or disable it explicitly to silence this warning"
@@ -185,7 +189,7 @@ async fn serve(
     let group = settings.raft.group.clone();
     let stop_within = Duration::from_millis(settings.limits.stop_ms);
     let node_name = settings.node.clone();
-    let clock = clock::new(&settings.clock);
+    let clock = clock::create_node_clock(&settings.clock);
     let audit = audit::Audit::new(&settings.data, admin_at, clock.clone());
     let is_new = diwan_runtime::node_of(&settings.data).is_none();
     let storage = Storage {
@@ -196,14 +200,19 @@ async fn serve(
         metrics: Arc::default(),
     };
     let ports = Arc::new(RolePorts::new(&settings, audit.clone(), link));
-    ports.taken().extend(taken);
-    let (segment_bytes, has_login) = (settings.wal.segment_bytes, login::is_configured(&settings));
+    ports.keys_in_use().extend(ports_in_use);
+    let (segment_bytes, has_login) = (
+        settings.wal.segment_bytes,
+        login::is_login_required(&settings),
+    );
     let needs_users = login::needs_users(&settings);
     let (mut roles, mut role_groups, mut starts) = (Vec::new(), Vec::new(), Vec::new());
-    for (place, (role, config)) in std::mem::take(&mut settings.roles).into_iter().enumerate() {
+    for (index, (role, config)) in std::mem::take(&mut settings.roles).into_iter().enumerate() {
         let mut reads = None;
         let users_only = needs_users && role.name == diwan_config::role::ROLE.name;
-        if let Some(config) = config.or_else(|| users_only.then(diwan_config::role::users_only)) {
+        if let Some(config) =
+            config.or_else(|| users_only.then(diwan_config::role::users_only_role))
+        {
             let prepared = config.prepare(&storage)?;
             role_groups.extend(
                 prepared
@@ -212,34 +221,40 @@ async fn serve(
                     .map(|log| (log, role.keeps_entries)),
             );
             reads = Some(prepared.reads);
-            starts.push((place, prepared.start));
+            starts.push((index, prepared.start));
         }
-        roles.push(admin::Role::new(role, reads));
+        roles.push(admin::RoleState::new(role, reads));
     }
-    let roles: Arc<[admin::Role]> = roles.into();
-    let groups = groups(&settings, registers.clone(), role_groups);
+    let roles: Arc<[admin::RoleState]> = roles.into();
+    let groups = raft_group_options(&settings, registers.clone(), role_groups);
     let engine = std::mem::take(&mut settings.engine);
     let host = node_name.host().parse().unwrap_or([0; 4].into());
     let listen = SocketAddr::new(host, node_name.port());
-    let changed = audit.at(settings.listen.unwrap_or(listen)).changed("raft");
+    let record_change = audit
+        .for_listener(settings.listen.unwrap_or(listen))
+        .change_recorder("raft");
     let (tls, node_tls) = (settings.tls.clone(), settings.security.tls.clone());
     let scrub = crate::repair::scrub_options(&settings.storage);
     let backed_up_settings = Arc::new(settings.shared.0.clone());
-    let engine_name = settings.engine_at.as_ref().map(ToString::to_string);
+    let engine_name = settings
+        .external_store_address
+        .as_ref()
+        .map(ToString::to_string);
     let monitored_settings = settings.shared.clone();
     let mut static_members = BTreeSet::new();
-    let (node, logs) = match settings.engine_at.take() {
+    let (node, logs) = match settings.external_store_address.take() {
         None => (start_node(settings, clock, groups)?, None),
         Some(address) => {
             let members = Vec::from_iter(settings.initial.peers.iter().map(PeerId::to_string));
             static_members.extend(members.clone());
             let node = start_node(settings, clock, Vec::new())?;
-            let logs = engine::start(&node, &node_name, members, address, &engine, groups);
+            let logs =
+                engine::start_external_logs(&node, &node_name, members, address, &engine, groups);
             let logs = logs.await?;
             (node, Some(logs))
         }
     };
-    let own = diwan_role::Node {
+    let role_node = diwan_role::Node {
         name: node_name.to_string(),
         host: node_name.host().to_owned(),
         data: storage.data.clone(),
@@ -254,36 +269,45 @@ async fn serve(
         users: diwan_auth::Authenticator::default(),
         has_login,
         is_upgraded: origin::is_upgraded(&storage.data, is_new, version)
-            .map_err(io("data directory"))?,
+            .map_err(io_error("data directory"))?,
     };
-    cluster::serve(&node);
-    clock::serve(&node);
+    cluster::serve_cluster_requests(&node);
+    clock::serve_repair_requests(&node);
     process.clone().serve(&node);
-    node.on_change(move |from, what, is_done| changed(from, None, what, is_done));
-    crate::repair::start(&own, &node, &storage, scrub).map_err(io("starting the scrub"))?;
-    let certificate = certificate::End::default();
-    if let Some(used) = node_tls {
-        tokio::spawn(certificate::keep(tls, used, certificate.clone()));
+    node.on_change(move |from, what, is_done| record_change(from, None, what, is_done));
+    crate::repair::start_damage_detection(&role_node, &node, &storage, scrub)
+        .map_err(io_error("starting the scrub"))?;
+    let certificate = certificate::ActiveCertificateExpiry::default();
+    if let Some(active_tls) = node_tls {
+        tokio::spawn(certificate::keep_node_certificate_current(
+            tls,
+            active_tls,
+            certificate.clone(),
+        ));
     }
 
-    let enforcement = Enforcement::new(own.view.clone(), transport.clone(), own.users.clone());
+    let enforcement = Enforcement::new(
+        role_node.view.clone(),
+        transport.clone(),
+        role_node.users.clone(),
+    );
     let monitor = Monitor::start(
         node.clone(),
-        &own.data,
+        &role_node.data,
         monitored_settings,
         static_members,
         enforcement,
     )
     .await;
-    let monitor = monitor.map_err(io("starting the disk probe"))?;
+    let monitor = monitor.map_err(io_error("starting the disk probe"))?;
 
-    tracing::info!(node = %node_name, data = %own.data.display(), %admin_at, group, "started");
+    tracing::info!(node = %node_name, data = %role_node.data.display(), %admin_at, group, "started");
     let stopping = Arc::new(AtomicBool::new(false));
-    let administration = admin::Admin {
+    let admin_state = admin::Admin {
         node: node.clone(),
-        cluster: own.cluster.clone(),
+        cluster: role_node.cluster.clone(),
         monitor,
-        view: own.view.clone(),
+        view: role_node.view.clone(),
         meta_group: group,
         registers,
         logs: logs.clone(),
@@ -295,11 +319,11 @@ async fn serve(
         audit,
         pages: std::sync::Arc::default(),
         process,
-        users: own.users.clone(),
-        backups: backup::Backups {
+        users: role_node.users.clone(),
+        backups: backup::BackupSources {
             node: node.clone(),
             name: node_name.to_string(),
-            data: own.data.clone(),
+            data: role_node.data.clone(),
             archives: storage.archives.clone(),
             engine: engine_name,
             settings: backed_up_settings,
@@ -307,34 +331,34 @@ async fn serve(
             is_running: Default::default(),
         },
     };
-    let _ = own
+    let _ = role_node
         .metrics
         .own
-        .set(admin::health::own_metrics(administration.clone()));
-    tokio::spawn(admin::serve(listener, administration.clone()));
+        .set(admin::health::own_metrics_source(admin_state.clone()));
+    tokio::spawn(admin::serve_loopback_port(listener, admin_state.clone()));
     if let Some(listener) = console {
-        tokio::spawn(console_port::serve(listener, administration.clone()));
+        tokio::spawn(console_port::serve_console(listener, admin_state.clone()));
     }
     if let Some((listener, access)) = probe {
-        tokio::spawn(probe::serve(listener, administration, access));
+        tokio::spawn(probe::serve_probe_port(listener, admin_state, access));
     }
-    let begin = async {
+    let start_roles = async {
         if let Some(logs) = &logs {
             logs.until_read().await;
         }
         // Start the roles concurrently, so that one that waits for its log does not block the
         // others.
         let mut starting: JoinSet<Result<(), ServeError>> = JoinSet::new();
-        for (place, start) in starts {
-            let (roles, node) = (roles.clone(), own.clone());
+        for (index, start) in starts {
+            let (roles, node) = (roles.clone(), role_node.clone());
             starting.spawn(async move {
-                let _ = roles[place].running.set(start(node).await?);
+                let _ = roles[index].running.set(start(node).await?);
                 Ok(())
             });
         }
         let all_started = async {
             while let Some(started) = starting.join_next().await {
-                started.map_err(|error| io("starting a role")(error.into()))??;
+                started.map_err(|error| io_error("starting a role")(error.into()))??;
             }
             Ok::<(), ServeError>(())
         };
@@ -343,14 +367,14 @@ async fn serve(
         match tokio::time::timeout(START_TIMEOUT, &mut all_started).await {
             Ok(started) => {
                 started?;
-                summary.print(&ports.not_open(), true);
-                service_manager::tell("READY=1\nSTATUS=ready");
+                summary.print(&ports.unopened_keys(), true);
+                service_manager::notify_status("READY=1\nSTATUS=ready");
             }
             Err(_) => {
-                summary.print(&ports.not_open(), false);
-                service_manager::tell("READY=1\nSTATUS=waiting for the other members");
+                summary.print(&ports.unopened_keys(), false);
+                service_manager::notify_status("READY=1\nSTATUS=waiting for the other members");
                 all_started.await?;
-                service_manager::tell("STATUS=ready");
+                service_manager::notify_status("STATUS=ready");
             }
         }
         // Startup is complete. Wait for a signal or a failure.
@@ -358,14 +382,14 @@ async fn serve(
     };
     tokio::select! {
         () = signals.next() => {}
-        why = node.failed() => return Err(ServeError::Failed(why)),
-        result = begin => return result,
+        reason = node.failed() => return Err(ServeError::Failed(reason)),
+        result = start_roles => return result,
     }
     stopping.store(true, Relaxed);
-    service_manager::tell("STOPPING=1");
+    service_manager::notify_status("STOPPING=1");
     tracing::info!(node = %node_name, "shutting down: transferring leadership");
     // Flush the node's own spans while its trace port still accepts them.
-    let flush = || diwan_trace::Tracer::global().close(TRACES_WITHIN);
+    let flush = || diwan_trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
     let _ = tokio::task::spawn_blocking(flush).await;
     for running in roles.iter().filter_map(|role| role.running.get()) {
         running.stop().await;
@@ -385,7 +409,7 @@ async fn serve(
 
 /// Returns the options of the node's Raft groups: one for its own key-value store, and one per log
 /// of its roles.
-fn groups(
+fn raft_group_options(
     settings: &Settings,
     registers: Registers,
     roles: Vec<(LogSpec, bool)>,
@@ -393,7 +417,7 @@ fn groups(
     let raft = &settings.raft;
     let members = settings.initial.clone();
     let mut groups = vec![GroupOptions::new(&raft.group, members, move || {
-        Box::new(Meta(registers))
+        Box::new(MetaStateMachine(registers))
     })];
     groups.extend(roles.into_iter().map(|(log, keeps_entries)| {
         let mut group = GroupOptions::new(log.name, settings.initial.clone(), log.machine);
@@ -445,14 +469,14 @@ fn start_node(
 }
 
 /// Sources of shutdown requests.
-struct Signals {
+struct ShutdownSignals {
     terminate: Signal,
     interrupt: Signal,
     /// Resolves when standard input is closed, if that should stop the process. It fires only once.
     lifeline: Option<oneshot::Receiver<()>>,
 }
 
-impl Signals {
+impl ShutdownSignals {
     fn new(lifeline: bool) -> std::io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,

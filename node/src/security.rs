@@ -7,7 +7,7 @@ use diwan_runtime::{ClusterToken, NodeTls, TlsError};
 use super::login;
 use super::settings::{Cluster, Settings, Tls};
 use crate::ConfigError;
-use diwan_role::secrets::secret;
+use diwan_role::secrets::read_secret_file;
 
 /// Credentials with which a node authenticates to the other members of its cluster.
 #[derive(Debug, Default)]
@@ -33,10 +33,10 @@ impl Security {
     pub(crate) fn load(cluster: &Cluster, tls: &Tls) -> Result<Self, ConfigError> {
         let token = match (&cluster.token_file, &cluster.accepted_token_file) {
             (None, None) => None,
-            (Some(path), None) => Some(token("cluster.token_file", path)?),
+            (Some(path), None) => Some(read_cluster_token("cluster.token_file", path)?),
             (Some(path), Some(accepted_path)) => {
-                let accepted = token("cluster.accepted_token_file", accepted_path)?;
-                Some(token("cluster.token_file", path)?.also_accepting(accepted))
+                let accepted = read_cluster_token("cluster.accepted_token_file", accepted_path)?;
+                Some(read_cluster_token("cluster.token_file", path)?.also_accepting(accepted))
             }
             (None, Some(_)) => {
                 let message = "cluster.accepted_token_file requires cluster.token_file";
@@ -46,7 +46,7 @@ impl Security {
 
         Ok(Self {
             token,
-            tls: node_tls(tls)?,
+            tls: load_node_tls(tls)?,
         })
     }
 }
@@ -60,13 +60,13 @@ pub(crate) fn bypasses_login(settings: &Settings) -> bool {
     login::has_credentials(settings) && settings.security.token.is_none() && !has_mutual_tls
 }
 
-fn token(key: &str, path: &Path) -> Result<ClusterToken, ConfigError> {
-    let secret = secret(key, path, TOKEN_FILE_BYTES_MAX)?;
+fn read_cluster_token(key: &str, path: &Path) -> Result<ClusterToken, ConfigError> {
+    let secret = read_secret_file(key, path, TOKEN_FILE_BYTES_MAX)?;
     ClusterToken::new(secret.trim_ascii())
         .map_err(|error| ConfigError(format!("{key} = {path:?}: {error}")))
 }
 
-pub(crate) fn node_tls(tls: &Tls) -> Result<Option<NodeTls>, ConfigError> {
+pub(crate) fn load_node_tls(tls: &Tls) -> Result<Option<NodeTls>, ConfigError> {
     let files = [
         ("certificate", &tls.certificate),
         ("key", &tls.key),
@@ -83,19 +83,19 @@ pub(crate) fn node_tls(tls: &Tls) -> Result<Option<NodeTls>, ConfigError> {
             )));
         }
     };
-    let built = NodeTls::from_files(certificate, key, ca, tls.require_client_certificate);
-    let built = built.map(|node_tls| match tls.mode {
+    let loaded = NodeTls::from_files(certificate, key, ca, tls.require_client_certificate);
+    let loaded = loaded.map(|node_tls| match tls.mode {
         TlsMode::Offered => node_tls.accepting_plaintext().dialing_plaintext(),
         TlsMode::Preferred => node_tls.accepting_plaintext(),
         TlsMode::Required => node_tls,
     });
-    built.map(Some).map_err(|error| {
+    loaded.map(Some).map_err(|error| {
         let name = match &error {
             TlsError::File { path, .. } => files
                 .iter()
                 .find(|(_, file)| {
                     file.as_ref()
-                        .is_some_and(|it| it.display().to_string() == *path)
+                        .is_some_and(|file_path| file_path.display().to_string() == *path)
                 })
                 .map_or("tls", |(name, _)| name),
             _ => "certificate",
@@ -113,37 +113,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_read_without_the_end_of_its_line_and_only_from_a_file_that_is_not_everybodys() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("token");
+    fn token_is_trimmed_and_its_file_must_not_be_world_readable() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("token");
         let read = |content: &str, mode: u32| {
             // The previous case may have left a read-only file, which only root can overwrite.
             let _ = fs::remove_file(&path);
             fs::write(&path, content).unwrap();
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
-            token("cluster.token_file", &path)
+            read_cluster_token("cluster.token_file", &path)
                 .map(drop)
                 .map_err(|error| error.0)
         };
         assert_eq!(read("0123456789abcdef\n", 0o600), Ok(()));
         assert_eq!(read("0123456789abcdef\n", 0o440), Ok(()));
-        for (content, mode, says) in [
+        for (content, mode, expected) in [
             ("0123456789abcdef\n", 0o644, "(mode 644)"),
             ("0123456789abcde\n\n", 0o600, "this one has 15"),
             (&"x".repeat(5000), 0o600, "exceeds the limit of 4096 bytes"),
         ] {
             let error = read(content, mode).unwrap_err();
-            assert!(error.contains(says), "{error}");
+            assert!(error.contains(expected), "{error}");
             assert!(error.starts_with("cluster.token_file = \"/"), "{error}");
             assert!(!error.contains("0123"), "{error}");
         }
     }
 
     #[test]
-    fn files_of_tls_are_named_by_key_and_path() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = |name: &str| Some(folder.path().join(name));
-        fs::write(folder.path().join("empty"), "").unwrap();
+    fn tls_file_errors_name_the_key_and_the_path() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = |name: &str| Some(directory.path().join(name));
+        fs::write(directory.path().join("empty"), "").unwrap();
         let tls = |certificate, key, ca| {
             let tls = Tls {
                 certificate,
@@ -152,10 +152,10 @@ mod tests {
                 require_client_certificate: true,
                 mode: TlsMode::Required,
             };
-            node_tls(&tls).map(drop).map_err(|error| error.0)
+            load_node_tls(&tls).map(drop).map_err(|error| error.0)
         };
         assert_eq!(tls(None, None, None), Ok(()));
-        for (error, begins, says) in [
+        for (error, prefix, expected) in [
             (
                 tls(file("x"), None, file("x")),
                 "tls.key is missing",
@@ -169,7 +169,10 @@ mod tests {
             (tls(file("x"), file("y"), file("z")), "tls.ca: ", "/z: "),
         ] {
             let error = error.unwrap_err();
-            assert!(error.starts_with(begins) && error.contains(says), "{error}");
+            assert!(
+                error.starts_with(prefix) && error.contains(expected),
+                "{error}"
+            );
         }
     }
 }

@@ -8,7 +8,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 /// variable is not set.
 ///
 /// Source: systemd/systemd:man/sd_notify.xml
-pub(crate) fn tell(lines: &str) {
+pub(crate) fn notify_status(lines: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else {
         return;
     };
@@ -16,12 +16,12 @@ pub(crate) fn tell(lines: &str) {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name),
         _ => SocketAddr::from_pathname(&path),
     };
-    let told = address.and_then(|address| {
+    let result = address.and_then(|address| {
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
         socket.send_to_addr(lines.as_bytes(), &address)
     });
-    if let Err(error) = told {
+    if let Err(error) = result {
         tracing::warn!(%error, "failed to notify the service manager at $NOTIFY_SOCKET: {lines}");
     }
 }

@@ -13,7 +13,7 @@ use crate::{free_port, wait_for_listener};
 pub struct Etcd {
     directory: TempDir,
     pub port: u16,
-    peer: u16,
+    peer_port: u16,
     pub arguments: Vec<String>,
     child: Option<Child>,
 }
@@ -23,22 +23,22 @@ impl Etcd {
         let mut etcd = Self {
             directory: TempDir::new().unwrap(),
             port: free_port(),
-            peer: free_port(),
+            peer_port: free_port(),
             arguments: arguments.iter().map(ToString::to_string).collect(),
             child: None,
         };
-        etcd.run();
+        etcd.launch();
         etcd
     }
 
-    pub fn run(&mut self) {
-        let tls = self
+    pub fn launch(&mut self) {
+        let uses_tls = self
             .arguments
             .iter()
-            .any(|it| it.starts_with("--cert-file"));
-        let scheme = if tls { "https" } else { "http" };
+            .any(|argument| argument.starts_with("--cert-file"));
+        let scheme = if uses_tls { "https" } else { "http" };
         let client = format!("{scheme}://127.0.0.1:{}", self.port);
-        let peer = format!("http://127.0.0.1:{}", self.peer);
+        let peer = format!("http://127.0.0.1:{}", self.peer_port);
         let log = std::fs::File::create(self.directory.path().join("log")).unwrap();
         let child = Command::new("etcd")
             .args(["--name", "one", "--data-dir"])
@@ -77,7 +77,7 @@ impl Etcd {
     }
 
     /// Runs `etcdctl` against this server.
-    pub fn ctl(&self, arguments: &[&str]) -> String {
+    pub fn etcdctl(&self, arguments: &[&str]) -> String {
         let endpoint = format!("127.0.0.1:{}", self.port);
         let output = Command::new("etcdctl")
             .env("ETCDCTL_API", "3")
@@ -106,66 +106,66 @@ impl Postgres {
     /// Starts a server with `settings` added to `postgresql.conf`.
     pub fn start(settings: &str) -> Self {
         let directory = TempDir::new().unwrap();
-        let open = std::fs::Permissions::from_mode(0o755);
-        std::fs::set_permissions(directory.path(), open).unwrap();
+        let permissions = std::fs::Permissions::from_mode(0o755);
+        std::fs::set_permissions(directory.path(), permissions).unwrap();
         let postgres = Self {
             directory,
             port: free_port(),
         };
         if is_root() {
-            let owned = Command::new("chown")
+            let chown_status = Command::new("chown")
                 .arg("postgres")
                 .arg(postgres.directory.path())
                 .status()
                 .unwrap();
-            assert!(owned.success());
+            assert!(chown_status.success());
         }
-        let data = postgres.data();
+        let data = postgres.data_directory();
         let data = data.to_str().unwrap();
-        postgres.tool(
+        postgres.run_tool(
             "initdb",
             &["-D", data, "-A", "trust", "-U", "postgres", "-N"],
         );
-        let configuration = postgres.data().join("postgresql.conf");
+        let configuration = postgres.data_directory().join("postgresql.conf");
         let mut text = std::fs::read_to_string(&configuration).unwrap();
         text += settings;
         std::fs::write(&configuration, text).unwrap();
-        postgres.run();
+        postgres.launch();
         postgres
     }
 
-    pub fn data(&self) -> PathBuf {
+    pub fn data_directory(&self) -> PathBuf {
         self.directory.path().join("data")
     }
 
-    pub fn run(&self) {
+    pub fn launch(&self) {
         let sockets = self.directory.path().display();
         let options = format!(
             "-p {} -k {sockets} -c listen_addresses=127.0.0.1",
             self.port
         );
-        let (data, log) = (self.data(), self.directory.path().join("log"));
+        let (data, log) = (self.data_directory(), self.directory.path().join("log"));
         let (data, log) = (data.to_str().unwrap(), log.to_str().unwrap());
-        self.tool(
+        self.run_tool(
             "pg_ctl",
             &["-D", data, "-w", "-l", log, "-o", &options, "start"],
         );
     }
 
     /// Makes a file in the data directory accessible only to the server's user.
-    pub fn own(&self, name: &str) {
-        let path = self.data().join(name);
+    pub fn restrict_to_server_user(&self, name: &str) {
+        let path = self.data_directory().join(name);
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
         if is_root() {
-            let owned = Command::new("chown").arg("postgres").arg(path).status();
-            assert!(owned.unwrap().success());
+            let chown_status = Command::new("chown").arg("postgres").arg(path).status();
+            assert!(chown_status.unwrap().success());
         }
     }
 
     /// Stops the server immediately, discarding its unwritten buffers.
     pub fn kill(&self) {
-        let data = self.data();
-        self.tool(
+        let data = self.data_directory();
+        self.run_tool(
             "pg_ctl",
             &[
                 "-D",
@@ -186,7 +186,7 @@ impl Postgres {
     }
 
     /// Runs SQL with `psql` and returns the output.
-    pub fn sql(&self, sql: &str) -> String {
+    pub fn run_sql(&self, sql: &str) -> String {
         let port = self.port.to_string();
         let arguments = [
             "-X",
@@ -202,10 +202,10 @@ impl Postgres {
             "-c",
             sql,
         ];
-        self.tool("psql", &arguments)
+        self.run_tool("psql", &arguments)
     }
 
-    fn tool(&self, name: &str, arguments: &[&str]) -> String {
+    fn run_tool(&self, name: &str, arguments: &[&str]) -> String {
         let path = Path::new("/usr/lib/postgresql/15/bin").join(name);
         let path = if path.exists() { path } else { name.into() };
         let mut command = if is_root() {
@@ -236,7 +236,7 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        let data = self.data();
+        let data = self.data_directory();
         if data.join("postmaster.pid").exists() {
             self.kill();
         }
@@ -254,8 +254,8 @@ impl PgBouncer {
     pub fn start(postgres: &Postgres, mode: &str) -> Self {
         let directory = TempDir::new().unwrap();
         let port = free_port();
-        let open = std::fs::Permissions::from_mode(0o755);
-        std::fs::set_permissions(directory.path(), open).unwrap();
+        let permissions = std::fs::Permissions::from_mode(0o755);
+        std::fs::set_permissions(directory.path(), permissions).unwrap();
         let text = format!(
             "[databases]\npostgres = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
              unix_socket_dir =\nauth_type = any\npool_mode = {mode}\n",

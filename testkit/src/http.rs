@@ -7,7 +7,12 @@ use crate::wait_timeout;
 
 /// Sends a request such as `GET /livez`. Each line of `headers` ends with CRLF. Returns the status
 /// code and the body, or `None` if no response arrives.
-pub fn http(address: &str, request: &str, headers: &str, body: &str) -> Option<(u16, String)> {
+pub fn raw_http_request(
+    address: &str,
+    request: &str,
+    headers: &str,
+    body: &str,
+) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(wait_timeout())).unwrap();
 

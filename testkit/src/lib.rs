@@ -22,7 +22,7 @@ mod wait;
 pub use builder::{NodeBuilder, STABLE_ELECTION_TIMEOUT_MS, diwan_command};
 pub use cluster::{Cluster, wait_for_leader};
 pub use external_stores::{Etcd, PgBouncer, Postgres};
-pub use http::http;
+pub use http::raw_http_request;
 pub use node::Node;
 pub use ports::{free_address, free_host, free_port, free_ports, lock_fixed_port};
 pub use process::{KillOnDrop, Process, decode_output, send_signal};

@@ -6,7 +6,7 @@ use std::process::{Command, ExitStatus};
 use serde_json::Value;
 
 use crate::builder::Launcher;
-use crate::{Process, Signal, decode_output, eventually, http};
+use crate::{Process, Signal, decode_output, eventually, raw_http_request};
 
 /// A `diwan server` process, started by a [`crate::NodeBuilder`]. It is killed when dropped, and
 /// prints its log if the test is failing.
@@ -107,13 +107,13 @@ impl Node {
     #[track_caller]
     pub fn http(&self, request: &str, body: &str) -> (u16, String) {
         let headers = format!("Host: {}\r\n", self.admin);
-        http(&self.admin, request, &headers, body).expect(request)
+        raw_http_request(&self.admin, request, &headers, body).expect(request)
     }
 
     /// Sends a request with the JSON content type. Returns `None` if the node does not respond.
     pub fn try_request(&self, request: &str, body: &str) -> Option<(u16, String)> {
         let headers = format!("Host: {}\r\nContent-Type: application/json\r\n", self.admin);
-        http(&self.admin, request, &headers, body)
+        raw_http_request(&self.admin, request, &headers, body)
     }
 
     /// Repeats a request until its status code and body satisfy `is_expected`. Returns the body.

@@ -14,7 +14,7 @@ use crate::builder::NODE_PORT;
 
 /// The ranges avoid Linux's ephemeral ports, the demo's ports (from 14,000) and the default ports
 /// 10,911 and 12,200. The ports at [`NACOS_GRPC_OFFSET`] above each range belong to no range.
-const RANGES: [Range<u16>; 4] = [
+const PORT_RANGES: [Range<u16>; 4] = [
     10_000..10_900,
     12_220..13_000,
     61_000..62_000,
@@ -23,13 +23,13 @@ const RANGES: [Range<u16>; 4] = [
 const BLOCK_PORTS: u16 = 20;
 const NACOS_GRPC_OFFSET: u16 = 1_000;
 
-struct Allocator {
+struct PortAllocator {
     reservations: Vec<UdpSocket>,
     /// The rest of the newest block.
     unused: Range<u16>,
 }
 
-impl Allocator {
+impl PortAllocator {
     const fn new() -> Self {
         Self {
             reservations: Vec::new(),
@@ -56,7 +56,7 @@ impl Allocator {
     }
 
     fn reserve_block(&mut self) {
-        for range in RANGES {
+        for range in PORT_RANGES {
             // Start at a different block in each process, so that a port is rarely reused while
             // the clients of a finished test are still exiting.
             let mut first_ports: Vec<u16> = range.step_by(BLOCK_PORTS.into()).collect();
@@ -72,7 +72,7 @@ impl Allocator {
             }
         }
 
-        panic!("all test ports in {RANGES:?} are reserved");
+        panic!("all test ports in {PORT_RANGES:?} are reserved");
     }
 }
 
@@ -82,7 +82,7 @@ fn can_bind(port: u16) -> bool {
 
 /// Returns `N` consecutive ports, each with the guarantees of [`free_port`].
 pub fn free_ports<const N: usize>() -> [u16; N] {
-    static ALLOCATOR: Mutex<Allocator> = Mutex::new(Allocator::new());
+    static ALLOCATOR: Mutex<PortAllocator> = Mutex::new(PortAllocator::new());
     ALLOCATOR
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
@@ -140,7 +140,7 @@ mod tests {
     /// Two allocators share only the kernel, as two processes do.
     #[test]
     fn independent_allocators_return_distinct_consecutive_ports() {
-        let mut allocators = [Allocator::new(), Allocator::new()];
+        let mut allocators = [PortAllocator::new(), PortAllocator::new()];
         let mut seen = BTreeSet::new();
 
         for round in 0..30 {
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_port_that_is_in_use_is_skipped() {
-        let mut allocator = Allocator::new();
+        let mut allocator = PortAllocator::new();
         allocator.reserve_block();
         let next_port = allocator.unused.start;
         let _listener = TcpListener::bind((Ipv4Addr::LOCALHOST, next_port));
@@ -162,9 +162,9 @@ mod tests {
 
     #[test]
     fn grpc_ports_are_never_allocated() {
-        for port in RANGES.into_iter().flatten() {
+        for port in PORT_RANGES.into_iter().flatten() {
             assert!(
-                !RANGES
+                !PORT_RANGES
                     .iter()
                     .any(|range| range.contains(&(port + NACOS_GRPC_OFFSET)))
             );

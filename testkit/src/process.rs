@@ -100,8 +100,8 @@ impl Process {
         eventually(
             &format!("{count} of {text:?} in {}", self.log_path.display()),
             || {
-                let found = self.log().matches(text).count();
-                (found >= count).then_some(()).ok_or(found)
+                let matches = self.log().matches(text).count();
+                (matches >= count).then_some(()).ok_or(matches)
             },
         );
     }
@@ -163,7 +163,7 @@ pub fn decode_output(output: Output) -> (i32, String, String) {
 mod tests {
     use super::*;
 
-    fn shell(script: &str, directory: &Path) -> Process {
+    fn spawn_shell(script: &str, directory: &Path) -> Process {
         Process::spawn(
             Command::new("sh").args(["-c", script]),
             &directory.join("log"),
@@ -174,8 +174,8 @@ mod tests {
     #[test]
     fn a_failure_report_includes_earlier_runs_and_outlives_the_directory() {
         let directory = tempfile::tempdir().unwrap();
-        shell("echo first >&2", directory.path()).wait_for_exit();
-        let mut process = shell("echo second >&2; exit 3", directory.path());
+        spawn_shell("echo first >&2", directory.path()).wait_for_exit();
+        let mut process = spawn_shell("echo second >&2; exit 3", directory.path());
         assert_eq!(process.wait_for_exit().code(), Some(3));
 
         drop(directory);
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn a_paused_process_is_killed_when_dropped() {
         let directory = tempfile::tempdir().unwrap();
-        let process = shell("echo started >&2; exec sleep 600", directory.path());
+        let process = spawn_shell("echo started >&2; exec sleep 600", directory.path());
         let pid = Pid::from_child(&process.child.0);
         process.wait_for_log("started", 1);
         process.signal(Signal::STOP);

@@ -59,7 +59,7 @@ impl S3Server {
             for stream in listener.incoming().flatten() {
                 let state = state.clone();
                 // A client may be killed during a request.
-                thread::spawn(move || drop(serve(&stream, &state)));
+                thread::spawn(move || drop(serve_connection(&stream, &state)));
             }
         });
         server
@@ -117,7 +117,7 @@ fn read_request(input: &mut BufReader<&TcpStream>) -> io::Result<Request> {
     });
     let range = header("range: bytes=").and_then(|range| range.split_once('-'));
 
-    let mut body = vec![0; header("content-length: ").map_or(0, |it| it.parse().unwrap())];
+    let mut body = vec![0; header("content-length: ").map_or(0, |length| length.parse().unwrap())];
     input.read_exact(&mut body)?;
 
     Ok(Request {
@@ -132,7 +132,7 @@ fn read_request(input: &mut BufReader<&TcpStream>) -> io::Result<Request> {
     })
 }
 
-fn serve(mut stream: &TcpStream, state: &Mutex<S3State>) -> io::Result<()> {
+fn serve_connection(mut stream: &TcpStream, state: &Mutex<S3State>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut input = BufReader::new(stream);
 
@@ -170,8 +170,10 @@ impl S3State {
 
         let has_parameter = |name| request.query.contains_key(name);
         Some(match &*request.method {
-            _ if has_parameter("list-type") => self.list(&request),
-            _ if has_parameter("uploads") || has_parameter("uploadId") => self.multipart(request),
+            _ if has_parameter("list-type") => self.list_objects(&request),
+            _ if has_parameter("uploads") || has_parameter("uploadId") => {
+                self.handle_multipart(request)
+            }
             "PUT" => {
                 self.objects.insert(request.key, request.body);
                 Response::new(200, "")
@@ -180,11 +182,11 @@ impl S3State {
                 self.objects.remove(&request.key);
                 Response::new(204, "")
             }
-            _ => self.read(&request),
+            _ => self.get_object(&request),
         })
     }
 
-    fn list(&self, request: &Request) -> Response {
+    fn list_objects(&self, request: &Request) -> Response {
         let prefix = request.query.get("prefix").map_or("", String::as_str);
 
         let mut body = "<ListBucketResult>".to_owned();
@@ -204,7 +206,7 @@ impl S3State {
         Response::new(200, body + "</ListBucketResult>")
     }
 
-    fn multipart(&mut self, request: Request) -> Response {
+    fn handle_multipart(&mut self, request: Request) -> Response {
         let Some(id) = request.query.get("uploadId") else {
             let id = self.uploads.len();
             self.uploads.push(BTreeMap::new());
@@ -224,7 +226,7 @@ impl S3State {
         Response::new(200, "<Result><ETag>1</ETag></Result>")
     }
 
-    fn read(&mut self, request: &Request) -> Response {
+    fn get_object(&mut self, request: &Request) -> Response {
         self.reads += usize::from(request.method == "GET");
         let Some(content) = self.objects.get(&request.key) else {
             return Response::new(404, "");

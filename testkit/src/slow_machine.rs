@@ -22,12 +22,12 @@ impl SlowMachine {
     pub fn new() -> (Self, Receiver<Event>, Sender<()>) {
         let (events, received_events) = mpsc::channel();
         let (load, may_load) = mpsc::channel();
-        let slow = Self {
+        let machine = Self {
             count: 0,
             events,
             may_load,
         };
-        (slow, received_events, load)
+        (machine, received_events, load)
     }
 }
 

@@ -82,7 +82,7 @@ pub fn eventually_within<O: Outcome>(
         match attempt().into_result() {
             Ok(value) => return value,
             Err(observed) if started.elapsed() >= timeout => {
-                fail(Location::caller(), timeout, expected, &observed)
+                panic_with_timeout(Location::caller(), timeout, expected, &observed)
             }
             Err(_) => std::thread::sleep(pause_after(started.elapsed())),
         }
@@ -123,7 +123,7 @@ pub fn eventually_async<O: Outcome>(
             tokio::time::sleep(pause_after(started.elapsed())).await;
         }
 
-        fail(caller, timeout, expected, &last_observed)
+        panic_with_timeout(caller, timeout, expected, &last_observed)
     }
 }
 
@@ -160,7 +160,12 @@ fn pause_after(elapsed: Duration) -> Duration {
 }
 
 #[track_caller]
-fn fail(caller: &Location<'_>, timeout: Duration, expected: &str, observed: &str) -> ! {
+fn panic_with_timeout(
+    caller: &Location<'_>,
+    timeout: Duration,
+    expected: &str,
+    observed: &str,
+) -> ! {
     panic!(
         "{caller}: timed out after {timeout:?} waiting for {expected}; last observed: {observed}"
     )

@@ -59,10 +59,12 @@ impl Address {
     /// The node rejects a `Host` header with an unknown name, as a defence against DNS rebinding.
     /// The name is therefore resolved here, and the request names the IP address.
     pub(crate) async fn resolve(&self) -> Result<Origin, Error> {
-        let found = lookup_host(&self.0).await;
-        let found: Vec<SocketAddr> = found.map_err(|error| self.unreachable(error))?.collect();
-        let Some((last, others)) = found.split_last() else {
-            return Err(self.unreachable("the host name has no address"));
+        let addresses = lookup_host(&self.0).await;
+        let addresses: Vec<SocketAddr> = addresses
+            .map_err(|error| self.unreachable_error(error))?
+            .collect();
+        let Some((last, others)) = addresses.split_last() else {
+            return Err(self.unreachable_error("the host name has no address"));
         };
         // `localhost` often has an IPv6 address on which the node does not listen.
         for address in others.iter().filter(|address| address.ip().is_loopback()) {
@@ -73,7 +75,7 @@ impl Address {
         Ok(Origin::plain(last))
     }
 
-    pub(crate) fn unreachable(&self, reason: impl ToString) -> Error {
+    pub(crate) fn unreachable_error(&self, reason: impl ToString) -> Error {
         Error::Unreachable(self.clone(), reason.to_string())
     }
 }

@@ -33,14 +33,21 @@ pub fn action_path<'a>(name: &'a str, action: &'a str) -> Vec<&'a str> {
 ///
 /// # Errors
 /// The name includes another namespace than `namespace`.
-pub fn qualify(name: &str, namespace: Option<&str>) -> Result<String, NameError> {
-    let [_, own, group, data_id] = item_path(name);
+pub fn qualify_name(name: &str, namespace: Option<&str>) -> Result<String, NameError> {
+    let [_, name_namespace, group, data_id] = item_path(name);
     match namespace {
-        Some(other) if other != own && name.matches('/').count() > 1 => {
-            let [name, own, other] = [name, own, other].map(str::to_owned);
-            Err(NameError::OtherNamespace { name, own, other })
+        Some(other) if other != name_namespace && name.matches('/').count() > 1 => {
+            let [name, name_namespace, other] = [name, name_namespace, other].map(str::to_owned);
+            Err(NameError::OtherNamespace {
+                name,
+                own: name_namespace,
+                other,
+            })
         }
-        _ => Ok(format!("{}/{group}/{data_id}", namespace.unwrap_or(own))),
+        _ => Ok(format!(
+            "{}/{group}/{data_id}",
+            namespace.unwrap_or(name_namespace)
+        )),
     }
 }
 

@@ -87,7 +87,7 @@ impl Request {
             Value::Array(values) => {
                 return values
                     .iter()
-                    .for_each(|one| self.append_parameter(name, one));
+                    .for_each(|element| self.append_parameter(name, element));
             }
             Value::String(text) => text.clone(),
             other => other.to_string(),
@@ -109,7 +109,7 @@ impl Request {
         let limits = Limits::new(timeout, usize::MAX);
         let (client, origin) = (Client::default(), to.resolve().await?);
         let response = client.send(&origin, head.uri(self.path), self.body, limits);
-        response.await.map_err(|error| to.unreachable(error))
+        response.await.map_err(|error| to.unreachable_error(error))
     }
 
     /// Sends the request and returns the JSON body of a successful response.
@@ -117,11 +117,12 @@ impl Request {
         let response = self.send(to, timeout).await?;
         let (status, body) = (response.status(), response.body());
         if !status.is_success() {
-            return Err(rejection(to, status, body));
+            return Err(rejection_error(to, status, body));
         }
         let stale = response.headers().get(STALE_HEADER);
         Ok(Reply {
-            body: serde_json::from_slice(body).map_err(|_| invalid(to, status, body))?,
+            body: serde_json::from_slice(body)
+                .map_err(|_| invalid_response_error(to, status, body))?,
             stale: stale.map(|reason| String::from_utf8_lossy(reason.as_bytes()).into_owned()),
         })
     }
@@ -135,9 +136,13 @@ impl Request {
         let head = diwan_http::Request::builder().method(self.method);
         let (client, origin) = (Client::default(), to.resolve().await?);
         let response = client.stream(&origin, head.uri(self.path), self.body).await;
-        let response = response.map_err(|error| to.unreachable(error))?;
+        let response = response.map_err(|error| to.unreachable_error(error))?;
         let (status, mut body, mut error) = (response.status(), response.into_body(), Vec::new());
-        while let Some(chunk) = body.chunk().await.map_err(|error| to.unreachable(error))? {
+        while let Some(chunk) = body
+            .chunk()
+            .await
+            .map_err(|error| to.unreachable_error(error))?
+        {
             if status.is_success() {
                 write(chunk).map_err(Error::Output)?;
             } else {
@@ -147,19 +152,19 @@ impl Request {
         if status.is_success() {
             Ok(())
         } else {
-            Err(rejection(to, status, &error))
+            Err(rejection_error(to, status, &error))
         }
     }
 }
 
-fn rejection(from: &Address, status: impl std::fmt::Display, body: &[u8]) -> Error {
+fn rejection_error(from: &Address, status: impl std::fmt::Display, body: &[u8]) -> Error {
     match serde_json::from_slice(body) {
         Ok(error) => Error::Rejected(from.clone(), error),
-        Err(_) => invalid(from, status, body),
+        Err(_) => invalid_response_error(from, status, body),
     }
 }
 
-fn invalid(from: &Address, status: impl std::fmt::Display, body: &[u8]) -> Error {
+fn invalid_response_error(from: &Address, status: impl std::fmt::Display, body: &[u8]) -> Error {
     let start = String::from_utf8_lossy(&body[..body.len().min(200)]);
     Error::InvalidResponse(from.clone(), format!("HTTP {status} {start:?}"))
 }

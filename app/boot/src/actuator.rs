@@ -52,12 +52,12 @@ pub struct Facts {
 }
 
 /// Content type that Spring Boot Actuator clients expect.
-const JSON: &str = "application/vnd.spring-boot.actuator.v3+json";
+const ACTUATOR_CONTENT_TYPE: &str = "application/vnd.spring-boot.actuator.v3+json";
 
-fn answer(code: StatusCode, body: Value) -> Response {
+fn json_response(code: StatusCode, body: Value) -> Response {
     (
         code,
-        [(header::CONTENT_TYPE, JSON)],
+        [(header::CONTENT_TYPE, ACTUATOR_CONTENT_TYPE)],
         Json(body).into_response().into_body(),
     )
         .into_response()
@@ -66,21 +66,21 @@ fn answer(code: StatusCode, body: Value) -> Response {
 /// Returns the `/actuator` routes, which can be mounted on any axum server.
 pub fn router(facts: Facts) -> Router {
     Router::new()
-        .route("/actuator/readiness", get(readiness))
-        .route("/actuator/health", get(health))
-        .route("/actuator/health/{group}", get(health_group))
-        .route("/actuator/info", get(info))
-        .route("/actuator/rpc", get(rpc))
-        .route("/actuator/loggers", get(loggers))
-        .route("/actuator/loggers/{name}", get(logger).post(set_logger))
-        .route("/actuator/metrics", get(metric_names))
-        .route("/actuator/metrics/{name}", get(metric))
-        .route("/actuator/prometheus", get(prometheus))
+        .route("/actuator/readiness", get(get_readiness))
+        .route("/actuator/health", get(get_health))
+        .route("/actuator/health/{group}", get(get_health_group))
+        .route("/actuator/info", get(get_info))
+        .route("/actuator/rpc", get(get_rpc))
+        .route("/actuator/loggers", get(list_loggers))
+        .route("/actuator/loggers/{name}", get(get_logger).post(set_logger))
+        .route("/actuator/metrics", get(list_metric_names))
+        .route("/actuator/metrics/{name}", get(get_metric))
+        .route("/actuator/prometheus", get(get_prometheus_metrics))
         .with_state(facts)
 }
 
 /// Rejects requests from web pages, which can reach loopback through the user's browser.
-pub(crate) fn refuse_browsers(router: Router) -> Router {
+pub(crate) fn reject_browsers(router: Router) -> Router {
     let policy = BrowserPolicy {
         serves_pages: true,
         loopback_only: true,
@@ -89,19 +89,21 @@ pub(crate) fn refuse_browsers(router: Router) -> Router {
         move |request: Request, next: Next| async move {
             match policy.check(&request) {
                 Ok(()) => next.run(request).await,
-                Err(error) => answer(StatusCode::FORBIDDEN, json!({ "error": error.to_string() })),
+                Err(error) => {
+                    json_response(StatusCode::FORBIDDEN, json!({ "error": error.to_string() }))
+                }
             }
         },
     ))
 }
 
-fn status(is_up: bool) -> &'static str {
+fn status_name(is_up: bool) -> &'static str {
     if is_up { "UP" } else { "DOWN" }
 }
 
-fn components(states: &[CheckState]) -> Value {
+fn describe_components(states: &[CheckState]) -> Value {
     let components = states.iter().map(|state| {
-        let mut component = json!({ "status": status(state.is_up) });
+        let mut component = json!({ "status": status_name(state.is_up) });
         if let Some(problem) = &state.problem {
             component["details"] = json!({ "error": problem, "required": state.required });
         }
@@ -112,11 +114,11 @@ fn components(states: &[CheckState]) -> Value {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Detail {
+struct DetailQuery {
     show_detail: Option<bool>,
 }
 
-async fn readiness(State(facts): State<Facts>, Query(detail): Query<Detail>) -> Response {
+async fn get_readiness(State(facts): State<Facts>, Query(detail): Query<DetailQuery>) -> Response {
     let phase = *facts.phase.borrow();
     let is_up = facts.checks.is_up() && phase == Phase::Serving;
     let (code, status_text) = match phase {
@@ -125,11 +127,11 @@ async fn readiness(State(facts): State<Facts>, Query(detail): Query<Detail>) -> 
         _ => (StatusCode::SERVICE_UNAVAILABLE, "DOWN"),
     };
     if detail.show_detail == Some(false) {
-        return answer(code, json!({ "status": status_text }));
+        return json_response(code, json!({ "status": status_text }));
     }
     let checks = json!({
-        "status": status(facts.checks.is_up()),
-        "details": components(&facts.checks.states()),
+        "status": status_name(facts.checks.is_up()),
+        "details": describe_components(&facts.checks.states()),
     });
     let callbacks = match phase {
         Phase::Starting => {
@@ -142,32 +144,32 @@ async fn readiness(State(facts): State<Facts>, Query(detail): Query<Detail>) -> 
         "HealthIndicatorInfo": { "status": "UP", "details": {} },
         "HealthCallBackInfo": callbacks,
     });
-    answer(code, json!({ "status": status_text, "details": details }))
+    json_response(code, json!({ "status": status_text, "details": details }))
 }
 
-async fn health(State(facts): State<Facts>) -> Response {
+async fn get_health(State(facts): State<Facts>) -> Response {
     let is_up = facts.checks.is_up();
     let code = if is_up {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
-    let components = components(&facts.checks.states());
+    let components = describe_components(&facts.checks.states());
     let groups = ["liveness", "readiness"];
-    answer(
+    json_response(
         code,
-        json!({ "status": status(is_up), "components": components, "groups": groups }),
+        json!({ "status": status_name(is_up), "components": components, "groups": groups }),
     )
 }
 
-async fn health_group(State(facts): State<Facts>, Path(group): Path<String>) -> Response {
+async fn get_health_group(State(facts): State<Facts>, Path(group): Path<String>) -> Response {
     let is_ready = facts.checks.is_up() && *facts.phase.borrow() == Phase::Serving;
     match group.as_str() {
         // Liveness ignores health checks: a failing database is no reason to restart a healthy
         // process.
-        "liveness" => answer(StatusCode::OK, json!({ "status": "UP" })),
-        "readiness" if is_ready => answer(StatusCode::OK, json!({ "status": "UP" })),
-        "readiness" => answer(
+        "liveness" => json_response(StatusCode::OK, json!({ "status": "UP" })),
+        "readiness" if is_ready => json_response(StatusCode::OK, json!({ "status": "UP" })),
+        "readiness" => json_response(
             StatusCode::SERVICE_UNAVAILABLE,
             json!({ "status": "OUT_OF_SERVICE" }),
         ),
@@ -175,15 +177,15 @@ async fn health_group(State(facts): State<Facts>, Path(group): Path<String>) -> 
     }
 }
 
-async fn info(State(facts): State<Facts>) -> Response {
+async fn get_info(State(facts): State<Facts>) -> Response {
     let app = &facts.framework.app;
-    answer(
+    json_response(
         StatusCode::OK,
         json!({ "app": { "name": app.name, "version": app.version }, "build": { "name": app.name, "version": app.version } }),
     )
 }
 
-async fn rpc(State(facts): State<Facts>) -> Response {
+async fn get_rpc(State(facts): State<Facts>) -> Response {
     let registries = &facts.framework.registry.servers;
     let server = facts.server.upgrade();
     let services = server.iter().flat_map(|server| server.services());
@@ -203,7 +205,10 @@ async fn rpc(State(facts): State<Facts>) -> Response {
     let consumers = Consumer::services().into_iter().map(|name| {
         let mut consumer = describe(&name);
         let bindings = Consumer::bindings_of(&name);
-        consumer["protocol"] = bindings.first().map_or("bolt", |it| it.scheme()).into();
+        consumer["protocol"] = bindings
+            .first()
+            .map_or("bolt", |entry| entry.scheme())
+            .into();
         consumer
     });
     let consumers: Vec<Value> = consumers.collect();
@@ -212,7 +217,10 @@ async fn rpc(State(facts): State<Facts>) -> Response {
     let providers = services.map(|name| {
         let mut provider = describe(name);
         provider["protocols"] = protocols.join(",").into();
-        provider["register"] = server.as_ref().is_some_and(|it| it.has_registry()).into();
+        provider["register"] = server
+            .as_ref()
+            .is_some_and(|entry| entry.has_registry())
+            .into();
         provider["targetClassName"] = "".into();
         provider
     });
@@ -221,7 +229,7 @@ async fn rpc(State(facts): State<Facts>) -> Response {
         |(index, address)| json!({ "protocol": "sofa", "address": address, "index": index.to_string() }),
     );
     let registries: Vec<Value> = registries.collect();
-    answer(
+    json_response(
         StatusCode::OK,
         json!({ "provider": providers, "consumer": consumers, "registry": registries }),
     )
@@ -231,46 +239,52 @@ fn describe_level(levels: &Levels, name: &str) -> Value {
     let all = levels.all();
     let upper = |level: &String| level.to_uppercase();
     // The effective level is that of the longest target prefix that has a level.
-    let mut known = all.iter().filter(|(target, _)| {
+    let mut matching = all.iter().filter(|(target, _)| {
         let rest = name.strip_prefix(target.as_str());
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
     });
-    let nearest = known.next_back().or_else(|| all.get_key_value(ROOT));
+    let nearest = matching.next_back().or_else(|| all.get_key_value(ROOT));
     json!({
         "configuredLevel": all.get(name).map(upper),
         "effectiveLevel": nearest.map(|(_, level)| upper(level)),
     })
 }
 
-const OWN_LOG: &str =
+const CUSTOM_SUBSCRIBER_ERROR: &str =
     "log levels are unavailable: the application installed its own tracing subscriber";
 
-async fn loggers(State(facts): State<Facts>) -> Response {
+async fn list_loggers(State(facts): State<Facts>) -> Response {
     let Some(levels) = &facts.levels else {
-        return answer(StatusCode::NOT_FOUND, json!({ "error": OWN_LOG }));
+        return json_response(
+            StatusCode::NOT_FOUND,
+            json!({ "error": CUSTOM_SUBSCRIBER_ERROR }),
+        );
     };
     let all = levels.all();
     let all = all
         .keys()
         .map(|name| (name.clone(), describe_level(levels, name)));
     let all: Map<String, Value> = all.collect();
-    let known = ["OFF", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
-    answer(
+    let level_names = ["OFF", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
+    json_response(
         StatusCode::OK,
-        json!({ "levels": known, "loggers": all, "groups": {} }),
+        json!({ "levels": level_names, "loggers": all, "groups": {} }),
     )
 }
 
-async fn logger(State(facts): State<Facts>, Path(name): Path<String>) -> Response {
+async fn get_logger(State(facts): State<Facts>, Path(name): Path<String>) -> Response {
     match &facts.levels {
-        Some(levels) => answer(StatusCode::OK, describe_level(levels, &name)),
-        None => answer(StatusCode::NOT_FOUND, json!({ "error": OWN_LOG })),
+        Some(levels) => json_response(StatusCode::OK, describe_level(levels, &name)),
+        None => json_response(
+            StatusCode::NOT_FOUND,
+            json!({ "error": CUSTOM_SUBSCRIBER_ERROR }),
+        ),
     }
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Level {
+struct SetLevelRequest {
     configured_level: Option<String>,
 }
 
@@ -280,46 +294,54 @@ async fn set_logger(
     body: axum::body::Bytes,
 ) -> Response {
     let Some(levels) = &facts.levels else {
-        return answer(StatusCode::NOT_FOUND, json!({ "error": OWN_LOG }));
+        return json_response(
+            StatusCode::NOT_FOUND,
+            json!({ "error": CUSTOM_SUBSCRIBER_ERROR }),
+        );
     };
     // Parse the body regardless of its content type, because Spring's tools send several different
     // types.
     let set = serde_json::from_slice(&body).map_err(|error| error.to_string());
-    let set = set.and_then(|level: Level| levels.set(&name, level.configured_level.as_deref()));
+    let set =
+        set.and_then(|level: SetLevelRequest| levels.set(&name, level.configured_level.as_deref()));
     match set {
         Ok(()) => {
             tracing::info!(target: "diwan_boot", logger = name, "log level changed");
             StatusCode::NO_CONTENT.into_response()
         }
-        Err(why) => answer(StatusCode::BAD_REQUEST, json!({ "error": why })),
+        Err(reason) => json_response(StatusCode::BAD_REQUEST, json!({ "error": reason })),
     }
 }
 
-async fn metric_names(State(facts): State<Facts>) -> Response {
-    let all = metrics::all(facts.began, &facts.server);
+async fn list_metric_names(State(facts): State<Facts>) -> Response {
+    let all = metrics::collect_metrics(facts.began, &facts.server);
     let names: Vec<&str> = all.iter().map(|metric| &*metric.name).collect();
-    answer(StatusCode::OK, json!({ "names": names }))
+    json_response(StatusCode::OK, json!({ "names": names }))
 }
 
-async fn metric(State(facts): State<Facts>, Path(name): Path<String>) -> Response {
-    let all = metrics::all(facts.began, &facts.server);
+async fn get_metric(State(facts): State<Facts>, Path(name): Path<String>) -> Response {
+    let all = metrics::collect_metrics(facts.began, &facts.server);
     let Some(found) = all.iter().find(|metric| metric.name == name) else {
         return StatusCode::NOT_FOUND.into_response();
     };
     let statistic = if found.is_total { "COUNT" } else { "VALUE" };
     let measurements = [json!({ "statistic": statistic, "value": found.value })];
-    answer(
+    json_response(
         StatusCode::OK,
         json!({ "name": name, "measurements": measurements, "availableTags": [] }),
     )
 }
 
-async fn prometheus(State(facts): State<Facts>, headers: HeaderMap) -> Response {
+async fn get_prometheus_metrics(State(facts): State<Facts>, headers: HeaderMap) -> Response {
     let app = &facts.framework.app.name;
     let accept = headers
         .get(header::ACCEPT)
         .and_then(|kinds| kinds.to_str().ok());
     let format = Format::accepted(accept);
-    let text = metrics::text(&metrics::all(facts.began, &facts.server), app, format);
+    let text = metrics::render_prometheus(
+        &metrics::collect_metrics(facts.began, &facts.server),
+        app,
+        format,
+    );
     ([(header::CONTENT_TYPE, format.content_type())], text).into_response()
 }

@@ -24,11 +24,11 @@ pub struct App<S = ()> {
     pub settings: S,
     /// Framework settings that are common to all applications.
     pub framework: Framework,
-    pub(crate) parts: Parts,
+    pub(crate) parts: AppParts,
 }
 
 #[derive(Default)]
-pub(crate) struct Parts {
+pub(crate) struct AppParts {
     pub(crate) services: Vec<Published>,
     /// Changes to the RPC server's builder, such as filters.
     pub(crate) changes: Vec<Box<dyn FnOnce(ServerBuilder) -> ServerBuilder + Send>>,
@@ -44,11 +44,11 @@ impl<S> App<S> {
         Self {
             settings,
             framework,
-            parts: Parts::default(),
+            parts: AppParts::default(),
         }
     }
 
-    fn with(self, change: impl FnOnce(&mut Parts)) -> App {
+    fn update_parts(self, change: impl FnOnce(&mut AppParts)) -> App {
         let mut parts = self.parts;
         change(&mut parts);
         App {
@@ -60,7 +60,7 @@ impl<S> App<S> {
 
     /// Adds a service. It is published once all required health checks have passed.
     pub fn serve(self, service: impl Into<Published>) -> App {
-        self.with(|parts| parts.services.push(service.into()))
+        self.update_parts(|parts| parts.services.push(service.into()))
     }
 
     /// Adds a health check that runs periodically. While it fails, the services are deregistered
@@ -72,12 +72,12 @@ impl<S> App<S> {
     /// Adds a health check with custom options, such as a timeout, a failure threshold or
     /// informational-only status.
     pub fn check_with(self, check: impl HealthCheck, options: CheckOptions) -> App {
-        self.with(|parts| parts.checks.push(Check::new(check, options)))
+        self.update_parts(|parts| parts.checks.push(Check::new(check, options)))
     }
 
     /// Adds a filter that runs around every incoming call.
     pub fn filter(self, filter: impl ServerFilter) -> App {
-        self.with(|parts| parts.changes.push(Box::new(|server| server.filter(filter))))
+        self.update_parts(|parts| parts.changes.push(Box::new(|server| server.filter(filter))))
     }
 
     /// Changes the builder of the RPC server, for example to add bindings or a registry.
@@ -85,12 +85,12 @@ impl<S> App<S> {
         self,
         change: impl FnOnce(ServerBuilder) -> ServerBuilder + Send + 'static,
     ) -> App {
-        self.with(|parts| parts.changes.push(Box::new(change)))
+        self.update_parts(|parts| parts.changes.push(Box::new(change)))
     }
 
     /// Sets the limits, threads and TLS options of the RPC server.
     pub fn server(self, options: ServerOptions) -> App {
-        self.with(|parts| parts.server = Some(options))
+        self.update_parts(|parts| parts.server = Some(options))
     }
 
     /// Adds a callback that runs after all required health checks have passed and before the
@@ -104,7 +104,7 @@ impl<S> App<S> {
         F: Future<Output = Result<()>> + Send + 'static,
     {
         let callback: Callback = Box::new(move || Box::pin(callback()));
-        self.with(|parts| parts.ready.push((name.into(), callback)))
+        self.update_parts(|parts| parts.ready.push((name.into(), callback)))
     }
 
     /// Adds a callback that runs at shutdown, after in-flight calls have finished. Callbacks run in
@@ -118,12 +118,12 @@ impl<S> App<S> {
         F: Future<Output = Result<()>> + Send + 'static,
     {
         let callback: Callback = Box::new(move || Box::pin(callback()));
-        self.with(|parts| parts.stopped.push((name.into(), callback)))
+        self.update_parts(|parts| parts.stopped.push((name.into(), callback)))
     }
 
     /// Adds HTTP routes to the admin port, next to `/actuator`.
     pub fn routes(self, routes: axum::Router) -> App {
-        self.with(|parts| {
+        self.update_parts(|parts| {
             let before = parts.routes.take().unwrap_or_default();
             parts.routes = Some(before.merge(routes));
         })

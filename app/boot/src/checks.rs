@@ -12,12 +12,12 @@ use tokio::task::JoinHandle;
 use crate::thread;
 
 /// Delay between attempts at startup, until a check passes for the first time.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const STARTUP_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of fast attempts at startup. After that, the check is retried at the rate of a failing
 /// check.
-const FIRST_TRIES: u32 = 20;
+const STARTUP_FAST_ATTEMPTS: u32 = 20;
 /// Maximum delay between attempts while a check is failing.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Options that control how a health check runs.
 #[derive(Clone, Copy, Debug)]
@@ -61,23 +61,23 @@ impl Check {
 /// Creates a health check from an async function.
 pub fn check<F>(
     name: impl Into<String>,
-    ask: impl Fn() -> F + Send + Sync + 'static,
+    function: impl Fn() -> F + Send + Sync + 'static,
 ) -> impl HealthCheck
 where
     F: Future<Output = Result<(), String>> + Send + 'static,
 {
-    Function {
+    FunctionCheck {
         name: name.into(),
-        ask,
+        function,
     }
 }
 
-struct Function<A> {
+struct FunctionCheck<A> {
     name: String,
-    ask: A,
+    function: A,
 }
 
-impl<A, F> HealthCheck for Function<A>
+impl<A, F> HealthCheck for FunctionCheck<A>
 where
     A: Fn() -> F + Send + Sync + 'static,
     F: Future<Output = Result<(), String>> + Send + 'static,
@@ -87,7 +87,7 @@ where
     }
 
     fn check(&self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>> {
-        Box::pin((self.ask)())
+        Box::pin((self.function)())
     }
 }
 
@@ -119,10 +119,10 @@ impl Checks {
             is_up: false,
             problem: Some("the check has not run yet".to_owned()),
         });
-        let (tell, states) = watch::channel(states.collect());
-        let tell = Arc::new(tell);
-        for (place, check) in checks.into_iter().enumerate() {
-            tokio::spawn(go_on(check, place, tell.clone()));
+        let (sender, states) = watch::channel(states.collect());
+        let sender = Arc::new(sender);
+        for (index, check) in checks.into_iter().enumerate() {
+            tokio::spawn(run_check_loop(check, index, sender.clone()));
         }
         Self(states)
     }
@@ -159,20 +159,20 @@ fn is_up(states: &[CheckState]) -> bool {
     states.iter().all(|state| state.is_up || !state.required)
 }
 
-async fn go_on(check: Check, place: usize, tell: Arc<watch::Sender<Vec<CheckState>>>) {
+async fn run_check_loop(check: Check, index: usize, sender: Arc<watch::Sender<Vec<CheckState>>>) {
     let options = check.options;
     let (mut failures, mut has_passed) = (0_u32, false);
     let mut unfinished = None;
-    while !tell.is_closed() {
-        let problem = ask(&check, &mut unfinished).await.err();
+    while !sender.is_closed() {
+        let problem = run_attempt(&check, &mut unfinished).await.err();
         failures = match &problem {
             None => 0,
             Some(_) => failures.saturating_add(1),
         };
         has_passed |= problem.is_none();
         let is_up = has_passed && failures < options.tries.max(1);
-        tell.send_if_modified(|states| {
-            let Some(state) = states.get_mut(place) else {
+        sender.send_if_modified(|states| {
+            let Some(state) = states.get_mut(index) else {
                 return false;
             };
             let name = &state.name;
@@ -190,8 +190,8 @@ async fn go_on(check: Check, place: usize, tell: Arc<watch::Sender<Vec<CheckStat
         });
         tokio::time::sleep(match (failures, has_passed) {
             (0, _) => options.every,
-            (..FIRST_TRIES, false) => FIRST_PAUSE,
-            _ => options.every.min(PAUSE),
+            (..STARTUP_FAST_ATTEMPTS, false) => STARTUP_RETRY_INTERVAL,
+            _ => options.every.min(RETRY_INTERVAL_MAX),
         })
         .await;
     }
@@ -199,21 +199,21 @@ async fn go_on(check: Check, place: usize, tell: Arc<watch::Sender<Vec<CheckStat
 
 /// Runs one attempt on a separate thread, so a check that panics, hangs or blocks is reported as
 /// failed. No new attempt starts while the previous one is still blocking.
-async fn ask(
+async fn run_attempt(
     check: &Check,
     unfinished: &mut Option<JoinHandle<Option<Result<(), String>>>>,
 ) -> Result<(), String> {
     let timeout = check.options.timeout;
-    let late = || format!("the check timed out after {timeout:?}");
-    let (_waits, given_up) = oneshot::channel::<()>();
+    let timeout_error = || format!("the check timed out after {timeout:?}");
+    let (_cancel_on_drop, cancelled) = oneshot::channel::<()>();
     unfinished.take_if(|task| task.is_finished());
     let task = unfinished.get_or_insert_with(|| {
-        let asked = check.check.clone();
-        thread::spawn(given_up, async move { asked.check().await })
+        let health_check = check.check.clone();
+        thread::spawn_cancellable(cancelled, async move { health_check.check().await })
     });
-    let ended = tokio::time::timeout(timeout, task).await;
-    let ended = ended.map_err(|_| late())?;
+    let result = tokio::time::timeout(timeout, task).await;
+    let result = result.map_err(|_| timeout_error())?;
     *unfinished = None;
-    let answer = ended.map_err(|_| "the check panicked")?;
-    answer.ok_or_else(late)?
+    let outcome = result.map_err(|_| "the check panicked")?;
+    outcome.ok_or_else(timeout_error)?
 }

@@ -17,14 +17,14 @@ use crate::settings::Format;
 pub const ROOT: &str = "ROOT";
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-type Apply = Arc<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
+type ApplyFilter = Arc<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
 
 /// Handle for reading and changing the current log levels. Cheap to clone.
 #[derive(Clone)]
 pub struct Levels {
     /// Log level of each target.
     levels: Arc<Mutex<BTreeMap<String, String>>>,
-    apply: Apply,
+    apply: ApplyFilter,
 }
 
 impl fmt::Debug for Levels {
@@ -42,9 +42,9 @@ impl fmt::Debug for Levels {
 pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
     let set = std::env::var("RUST_LOG").unwrap_or_default();
     let levels = if set.is_empty() {
-        parse(level).map_err(|why| format!("log.level: {why}"))?
+        parse_levels(level).map_err(|reason| format!("log.level: {reason}"))?
     } else {
-        parse(&with_levels(&set)).map_err(|why| format!("RUST_LOG: {why}"))?
+        parse_levels(&expand_bare_targets(&set)).map_err(|reason| format!("RUST_LOG: {reason}"))?
     };
     // A macro is needed because the text and JSON subscribers have different types.
     macro_rules! install {
@@ -52,12 +52,12 @@ pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
             let lines = $lines
                 .with_writer(std::io::stderr)
                 .log_internal_errors(false)
-                .with_env_filter(filter(&levels)?)
+                .with_env_filter(build_filter(&levels)?)
                 .with_filter_reloading();
             let handle = lines.reload_handle();
             let apply = move |filter| handle.reload(filter).map_err(|error| error.to_string());
             let installed = lines.finish().with(TracingLayer).try_init();
-            (Arc::new(apply) as Apply, installed)
+            (Arc::new(apply) as ApplyFilter, installed)
         }};
     }
     let lines = tracing_subscriber::fmt();
@@ -73,7 +73,7 @@ pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
 }
 
 /// Expands each bare target to `target=trace`, which is its meaning in `RUST_LOG`.
-fn with_levels(text: &str) -> String {
+fn expand_bare_targets(text: &str) -> String {
     let parts = text.split(',').map(str::trim).map(|part| {
         let is_level = LEVELS.contains(&&*part.to_lowercase());
         if part.is_empty() || is_level || part.contains('=') {
@@ -86,7 +86,7 @@ fn with_levels(text: &str) -> String {
 }
 
 /// Parses a level specification such as `info,shop=debug`.
-fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
+fn parse_levels(text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut levels = BTreeMap::from([(ROOT.to_owned(), "error".to_owned())]);
     for part in text
         .split(',')
@@ -106,7 +106,7 @@ fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
     Ok(levels)
 }
 
-fn filter(levels: &BTreeMap<String, String>) -> Result<EnvFilter, String> {
+fn build_filter(levels: &BTreeMap<String, String>) -> Result<EnvFilter, String> {
     let parts = levels.iter().map(|(target, level)| match target.as_str() {
         ROOT => level.clone(),
         target => format!("{target}={level}"),
@@ -147,18 +147,18 @@ impl Levels {
         let mut levels = self.lock();
         let mut changed = levels.clone();
         match level {
-            Some(level) => {
-                changed.extend(parse(&format!("{target}={level}")).map(|mut parsed| {
+            Some(level) => changed.extend(parse_levels(&format!("{target}={level}")).map(
+                |mut parsed| {
                     parsed.retain(|key, _| key == target);
                     parsed
-                })?)
-            }
+                },
+            )?),
             None => drop(changed.remove(target).filter(|_| target != ROOT)),
         }
         if level.is_none() && target == ROOT {
             return Err("the root log level can be changed but not removed".to_owned());
         }
-        (self.apply)(filter(&changed)?)?;
+        (self.apply)(build_filter(&changed)?)?;
         *levels = changed;
         Ok(())
     }
@@ -169,11 +169,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_change_by_target() {
+    fn levels_can_be_changed_per_target() {
         let applied = Arc::new(Mutex::new(String::new()));
         let seen = applied.clone();
         let levels = Levels {
-            levels: Arc::new(Mutex::new(parse("info,shop=debug").unwrap())),
+            levels: Arc::new(Mutex::new(parse_levels("info,shop=debug").unwrap())),
             apply: Arc::new(move |filter| {
                 *seen.lock().unwrap() = filter.to_string();
                 Ok(())
@@ -194,6 +194,6 @@ mod tests {
         ] {
             levels.set(target, level).unwrap_err();
         }
-        assert!(parse("loud").is_err());
+        assert!(parse_levels("loud").is_err());
     }
 }

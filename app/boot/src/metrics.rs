@@ -13,13 +13,13 @@ pub(crate) struct Metric {
     pub(crate) value: f64,
 }
 
-pub(crate) fn all(began: Instant, server: &Weak<Server>) -> Vec<Metric> {
+pub(crate) fn collect_metrics(started: Instant, server: &Weak<Server>) -> Vec<Metric> {
     let value = |name: &str, value: f64| Metric {
         name: name.to_owned(),
         is_total: false,
         value,
     };
-    let mut metrics = vec![value("process.uptime", began.elapsed().as_secs_f64())];
+    let mut metrics = vec![value("process.uptime", started.elapsed().as_secs_f64())];
     let Some(server) = server.upgrade() else {
         return metrics;
     };
@@ -40,7 +40,7 @@ pub(crate) fn all(began: Instant, server: &Weak<Server>) -> Vec<Metric> {
 }
 
 /// Renders `metrics` and all metrics of the global meter in a Prometheus exposition format.
-pub(crate) fn text(metrics: &[Metric], app: &str, format: Format) -> String {
+pub(crate) fn render_prometheus(metrics: &[Metric], app: &str, format: Format) -> String {
     let readings = Meter::global().readings();
     for metric in metrics {
         let suffix = if metric.is_total {

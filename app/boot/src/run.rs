@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use diwan_http::server::serve_in;
+use diwan_http::server::serve_with_pool;
 use diwan_net::admission::CLIENT_CONNECTIONS;
 use diwan_rpc::registry::{Announcement, RegistryClient, RegistryOptions, Servers};
 use diwan_rpc::server::HealthCheck;
@@ -20,7 +20,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::actuator::{self, Facts, Phase};
-use crate::app::{App, Callback, Parts, Result};
+use crate::app::{App, AppParts, Callback, Result};
 use crate::checks::Checks;
 use crate::log::{self, Levels};
 use crate::settings::{self, Framework};
@@ -32,7 +32,7 @@ const ADMIN_PORT: u16 = 8780;
 const ADMIN_PORTS: u16 = 100;
 /// Interval at which a deregistered instance checks whether it has become the last provider. It is
 /// much shorter than the notice period of another instance that is shutting down.
-const AWAY_PAUSE: Duration = Duration::from_millis(250);
+const LAST_PROVIDER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs an application until it receives SIGTERM or SIGINT. `#[diwan::main]` expands to a call of
 /// this function.
@@ -50,7 +50,7 @@ pub fn run<S: DeserializeOwned, F: Future<Output = Result<App>>>(
         .build();
     let runtime = match runtime {
         Ok(runtime) => runtime,
-        Err(error) => return wrong(&error),
+        Err(error) => return report_settings_error(&error),
     };
     let code = runtime.block_on(run_async(name, version, start));
     // Do not wait for blocked threads. They are terminated when the process exits.
@@ -58,8 +58,8 @@ pub fn run<S: DeserializeOwned, F: Future<Output = Result<App>>>(
     code
 }
 
-fn wrong(why: &dyn std::fmt::Display) -> ExitCode {
-    eprintln!("error: {why}");
+fn report_settings_error(reason: &dyn std::fmt::Display) -> ExitCode {
+    eprintln!("error: {reason}");
     ExitCode::from(2)
 }
 
@@ -75,14 +75,14 @@ pub async fn run_async<S: DeserializeOwned, F: Future<Output = Result<App>>>(
     let began = Instant::now();
     let (settings, mut framework) = match settings::read(name) {
         Ok(read) => read,
-        Err(error) => return wrong(&error),
+        Err(error) => return report_settings_error(&error),
     };
     version.clone_into(&mut framework.app.version);
     let levels = match log::init(&framework.log.level, framework.log.format) {
         Ok(levels) => levels,
-        Err(error) => return wrong(&error),
+        Err(error) => return report_settings_error(&error),
     };
-    match live(App::new(settings, framework), start, levels, began).await {
+    match run_lifecycle(App::new(settings, framework), start, levels, began).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");
@@ -91,9 +91,9 @@ pub async fn run_async<S: DeserializeOwned, F: Future<Output = Result<App>>>(
     }
 }
 
-struct Signals(Signal, Signal);
+struct ShutdownSignals(Signal, Signal);
 
-impl Signals {
+impl ShutdownSignals {
     fn new() -> io::Result<Self> {
         let terminate = signal(SignalKind::terminate())?;
         Ok(Self(terminate, signal(SignalKind::interrupt())?))
@@ -109,15 +109,15 @@ impl Signals {
 
 /// Timeout for exporting the remaining spans at shutdown. Spans that are not exported in time are
 /// lost.
-const TRACES_WITHIN: Duration = Duration::from_secs(2);
+const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-async fn live<S, F: Future<Output = Result<App>>>(
+async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
     app: App<S>,
     start: impl FnOnce(App<S>) -> F,
     levels: Option<Levels>,
     began: Instant,
 ) -> Result<()> {
-    let mut signals = Signals::new()?;
+    let mut signals = ShutdownSignals::new()?;
     let within = Duration::from_millis(app.framework.server.stop_ms);
     if let Some(node) = &app.framework.trace.node {
         let options = diwan_trace::Options {
@@ -132,7 +132,7 @@ async fn live<S, F: Future<Output = Result<App>>>(
     } else if app.framework.trace.logs.is_some() {
         tracing::warn!("trace.logs is ignored because trace.node is not set");
     }
-    let watchdog = tokio::spawn(exit_after(Signals::new()?, within));
+    let watchdog = tokio::spawn(exit_if_start_blocks(ShutdownSignals::new()?, within));
     let app = tokio::select! {
         app = start(app) => Some(app),
         () = signals.next() => None,
@@ -144,7 +144,7 @@ async fn live<S, F: Future<Output = Result<App>>>(
     else {
         return Ok(());
     };
-    let Parts {
+    let AppParts {
         services,
         changes,
         checks,
@@ -160,14 +160,14 @@ async fn live<S, F: Future<Output = Result<App>>>(
     // Bind the ports first, so that a port that is in use aborts startup before anything else
     // happens.
     let admin = if framework.admin.enabled {
-        Some(listen(framework.admin.listen).await?)
+        Some(bind_admin_port(framework.admin.listen).await?)
     } else {
         None
     };
-    let admin_at = admin.as_ref().map(TcpListener::local_addr).transpose()?;
+    let admin_address = admin.as_ref().map(TcpListener::local_addr).transpose()?;
     let mut builder = Server::builder(&framework.server.listen);
     for service in services {
-        builder = builder.publish(service.health(Gate(gate.clone())));
+        builder = builder.publish(service.health(StartupGate(gate.clone())));
     }
     for change in changes {
         builder = change(builder);
@@ -175,9 +175,9 @@ async fn live<S, F: Future<Output = Result<App>>>(
     if let Some(options) = options {
         builder = builder.options(options);
     }
-    if let Some(registry) = registry(&framework)? {
+    if let Some(registry) = start_registry_client(&framework)? {
         let mut announcement = Announcement::default();
-        if let Some(at) = admin_at {
+        if let Some(at) = admin_address {
             announcement
                 .attributes
                 .insert("admin".to_owned(), at.to_string());
@@ -200,16 +200,16 @@ async fn live<S, F: Future<Output = Result<App>>>(
             began,
         };
         let mut router = actuator::router(facts).merge(routes.unwrap_or_default());
-        if admin_at.is_some_and(|at| at.ip().is_loopback()) {
-            router = actuator::refuse_browsers(router);
+        if admin_address.is_some_and(|at| at.ip().is_loopback()) {
+            router = actuator::reject_browsers(router);
         }
-        tokio::spawn(serve_in(&CLIENT_CONNECTIONS, listener, router));
+        tokio::spawn(serve_with_pool(&CLIENT_CONNECTIONS, listener, router));
     }
 
     let started = async {
         checks.until(true).await;
         for (name, callback) in ready {
-            call(callback)
+            run_callback(callback)
                 .await
                 .map_err(|error| format!("{name}: {error}"))?;
         }
@@ -226,11 +226,11 @@ async fn live<S, F: Future<Output = Result<App>>>(
     if let Ok(true) = was_started {
         let (at, admin) = (
             server.local_addr(),
-            admin_at.map(|at| format!("http://{at}/actuator/health")),
+            admin_address.map(|at| format!("http://{at}/actuator/health")),
         );
         tracing::info!(app = framework.app.name, listen = %at, admin, ms = began.elapsed().as_millis() as u64, "ready");
         tokio::select! {
-            () = follow(&checks, &server) => {}
+            () = follow_health_checks(&checks, &server) => {}
             () = signals.next() => {}
         }
     }
@@ -245,7 +245,7 @@ async fn live<S, F: Future<Output = Result<App>>>(
             tracing::warn!(within = ?share, "the RPC server did not stop in time; continuing shutdown");
         }
         for (name, callback) in stopped.into_iter().rev() {
-            if let Err(error) = call(callback).await {
+            if let Err(error) = run_callback(callback).await {
                 tracing::warn!(name, %error, "on_stop callback failed");
             }
         }
@@ -257,13 +257,13 @@ async fn live<S, F: Future<Output = Result<App>>>(
         () = signals.next() => tracing::warn!("received a second shutdown signal; exiting immediately"),
     }
     // Blocking is acceptable here, because this thread has no other work left.
-    diwan_trace::Tracer::global().close(TRACES_WITHIN);
+    diwan_trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
     was_started.map(drop).map_err(Into::into)
 }
 
 /// Exits the process if a shutdown signal arrives while the application's start function is
 /// blocking its thread.
-async fn exit_after(mut signals: Signals, within: Duration) {
+async fn exit_if_start_blocks(mut signals: ShutdownSignals, within: Duration) {
     signals.next().await;
     sleep(within).await;
     tracing::warn!(
@@ -275,9 +275,9 @@ async fn exit_after(mut signals: Signals, within: Duration) {
 
 /// Runs a callback on a separate thread, so that it cannot delay shutdown by blocking or panicking.
 /// Dropping the returned future cancels the callback.
-async fn call(callback: Callback) -> Result<()> {
-    let (_waits, given_up) = oneshot::channel::<()>();
-    match thread::spawn(given_up, async { callback().await }).await {
+async fn run_callback(callback: Callback) -> Result<()> {
+    let (_cancel_on_drop, cancelled) = oneshot::channel::<()>();
+    match thread::spawn_cancellable(cancelled, async { callback().await }).await {
         Ok(result) => result.unwrap_or(Ok(())),
         Err(_) => Err("the callback panicked".into()),
     }
@@ -285,12 +285,12 @@ async fn call(callback: Callback) -> Result<()> {
 
 /// Deregisters the services while a required health check is failing, and registers them again when
 /// it recovers.
-async fn follow(checks: &Checks, server: &Server) {
+async fn follow_health_checks(checks: &Checks, server: &Server) {
     loop {
         checks.until(false).await;
         tracing::warn!("a required health check is failing; deregistering the services");
         tokio::select! {
-            () = stay_away(server) => {}
+            () = stay_deregistered(server) => {}
             () = checks.until(true) => {}
         }
         match server.return_to_registries() {
@@ -304,18 +304,18 @@ async fn follow(checks: &Checks, server: &Server) {
 
 /// Keeps the services deregistered, except those that have no other provider. The check is repeated
 /// because other providers can start and stop at any time.
-async fn stay_away(server: &Server) {
+async fn stay_deregistered(server: &Server) {
     let mut before = Vec::new();
     loop {
-        let only = server.leave_registries().await;
-        if !only.is_empty() && only != before {
+        let sole_provider_services = server.leave_registries().await;
+        if !sole_provider_services.is_empty() && sole_provider_services != before {
             tracing::warn!(
-                services = only.join(", "),
+                services = sole_provider_services.join(", "),
                 "keeping the services registered because they have no other provider"
             );
         }
-        before = only;
-        sleep(AWAY_PAUSE).await;
+        before = sole_provider_services;
+        sleep(LAST_PROVIDER_CHECK_INTERVAL).await;
     }
 }
 
@@ -330,7 +330,7 @@ async fn stop_server(mut server: Arc<Server>, within: Duration) {
     }
 }
 
-fn registry(framework: &Framework) -> Result<Option<RegistryClient>> {
+fn start_registry_client(framework: &Framework) -> Result<Option<RegistryClient>> {
     let table = &framework.registry;
     if table.servers.is_empty() {
         return Ok(None);
@@ -344,28 +344,28 @@ fn registry(framework: &Framework) -> Result<Option<RegistryClient>> {
 }
 
 /// Binds the configured admin address or, if there is none, the first free default port.
-async fn listen(set: Option<SocketAddr>) -> Result<TcpListener> {
+async fn bind_admin_port(set: Option<SocketAddr>) -> Result<TcpListener> {
     if let Some(at) = set {
         let listener = TcpListener::bind(at).await;
         return listener.map_err(|error| format!("admin.listen = {at}: {error}").into());
     }
-    let mut last = io::Error::from(io::ErrorKind::AddrInUse);
+    let mut last_error = io::Error::from(io::ErrorKind::AddrInUse);
     for port in ADMIN_PORT..ADMIN_PORT + ADMIN_PORTS {
         match TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await {
             Ok(listener) => return Ok(listener),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(
-        format!("admin.listen: no free port in the default range starting at {ADMIN_PORT}: {last}")
-            .into(),
+    Err(format!(
+        "admin.listen: no free port in the default range starting at {ADMIN_PORT}: {last_error}"
     )
+    .into())
 }
 
 /// A health check that passes once all startup checks and callbacks have completed.
-struct Gate(watch::Receiver<bool>);
+struct StartupGate(watch::Receiver<bool>);
 
-impl HealthCheck for Gate {
+impl HealthCheck for StartupGate {
     fn name(&self) -> &str {
         "start"
     }

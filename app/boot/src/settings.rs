@@ -11,11 +11,11 @@ use serde::de::{DeserializeOwned, IntoDeserializer};
 use toml::{Table, Value};
 
 /// TOML tables that the framework reads. All other keys belong to the application.
-const TABLES: [&str; 6] = ["app", "server", "registry", "admin", "log", "trace"];
+const FRAMEWORK_TABLES: [&str; 6] = ["app", "server", "registry", "admin", "log", "trace"];
 /// Default settings file. It is not an error if this file does not exist.
-const FILE: &str = "settings.toml";
+const DEFAULT_FILE: &str = "settings.toml";
 /// Default address of the RPC server. 12200 is SOFARPC's default Bolt port.
-const SERVER: &str = "127.0.0.1:12200";
+const DEFAULT_LISTEN_ADDRESS: &str = "127.0.0.1:12200";
 
 /// Error returned when the settings are unreadable or invalid.
 #[derive(Debug)]
@@ -72,7 +72,7 @@ pub struct ServerTable {
 impl Default for ServerTable {
     fn default() -> Self {
         Self {
-            listen: SERVER.to_owned(),
+            listen: DEFAULT_LISTEN_ADDRESS.to_owned(),
             stop_ms: 20_000,
         }
     }
@@ -165,13 +165,13 @@ pub struct TraceTable {
 /// file or variables involved.
 pub fn read<S: DeserializeOwned>(name: &str) -> Result<(S, Framework), SettingsError> {
     let mut arguments = std::env::args().skip(1);
-    let mut named = None;
+    let mut explicit_path = None;
     while let Some(argument) = arguments.next() {
         match (argument.as_str(), argument.strip_prefix("--config=")) {
-            (_, Some(path)) => named = Some(path.to_owned()),
+            (_, Some(path)) => explicit_path = Some(path.to_owned()),
             ("--config", _) => {
                 let path = arguments.next();
-                named = Some(
+                explicit_path = Some(
                     path.ok_or_else(|| SettingsError("--config requires a file path".into()))?,
                 );
             }
@@ -179,10 +179,10 @@ pub fn read<S: DeserializeOwned>(name: &str) -> Result<(S, Framework), SettingsE
             _ => {}
         }
     }
-    let path = Path::new(named.as_deref().unwrap_or(FILE));
+    let path = Path::new(explicit_path.as_deref().unwrap_or(DEFAULT_FILE));
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
-        Err(error) if named.is_none() && error.kind() == std::io::ErrorKind::NotFound => {
+        Err(error) if explicit_path.is_none() && error.kind() == std::io::ErrorKind::NotFound => {
             String::new()
         }
         Err(error) => return Err(SettingsError(format!("{}: {error}", path.display()))),
@@ -198,7 +198,7 @@ pub fn read<S: DeserializeOwned>(name: &str) -> Result<(S, Framework), SettingsE
 ///
 /// # Errors
 ///
-/// Fails if a setting is invalid, as [`read`] does.
+/// Fails if a setting is invalid, as [`read_shop_settings`] does.
 pub fn from<S: DeserializeOwned>(
     name: &str,
     file: &str,
@@ -208,14 +208,17 @@ pub fn from<S: DeserializeOwned>(
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let in_file =
         |error: toml::de::Error| SettingsError(format!("{file}: {}", error.to_string().trim_end()));
-    let mut all: Table = toml::from_str(text).map_err(in_file)?;
-    let variables = diwan_environment::variables(name, variables);
-    let mut variables: Vec<Override> = variables.map(Override::new).collect();
+    let mut table: Table = toml::from_str(text).map_err(in_file)?;
+    let variables = diwan_environment::application_variables(name, variables);
+    let mut variables: Vec<EnvironmentOverride> = variables.map(EnvironmentOverride::new).collect();
     for variable in &mut variables {
-        variable.put_next(&mut all)?;
+        variable.apply_next_candidate(&mut table)?;
     }
-    let names: Vec<&str> = variables.iter().map(|it| &*it.variable.name).collect();
-    let from_where = if names.is_empty() {
+    let names: Vec<&str> = variables
+        .iter()
+        .map(|candidate| &*candidate.variable.name)
+        .collect();
+    let sources = if names.is_empty() {
         file.to_owned()
     } else {
         format!("{file} with {}", names.join(", "))
@@ -223,13 +226,16 @@ pub fn from<S: DeserializeOwned>(
     // Only the application's types determine whether `123456` is a number or a string. On a type
     // error, retry with the variable's next candidate value.
     let (settings, mut framework) = loop {
-        let why = match typed(all.clone()) {
+        let reason = match deserialize_settings(table.clone()) {
             Ok(read) => break read,
             Err(error) => error.to_string().trim_end().to_owned(),
         };
-        match variables.iter_mut().find(|it| it.may_mend(&why)) {
-            Some(variable) => variable.put_next(&mut all)?,
-            None => return Err(SettingsError(format!("{from_where}: {why}"))),
+        match variables
+            .iter_mut()
+            .find(|candidate| candidate.may_fix_error(&reason))
+        {
+            Some(variable) => variable.apply_next_candidate(&mut table)?,
+            None => return Err(SettingsError(format!("{sources}: {reason}"))),
         }
     };
     if framework.app.name.is_empty() {
@@ -238,11 +244,13 @@ pub fn from<S: DeserializeOwned>(
     Ok((settings, framework))
 }
 
-fn typed<S: DeserializeOwned>(all: Table) -> Result<(S, Framework), toml::de::Error> {
-    let (own, rest): (Table, Table) = all
+fn deserialize_settings<S: DeserializeOwned>(
+    table: Table,
+) -> Result<(S, Framework), toml::de::Error> {
+    let (framework_tables, rest): (Table, Table) = table
         .into_iter()
-        .partition(|(key, _)| TABLES.contains(&key.as_str()));
-    let framework = own.try_into()?;
+        .partition(|(key, _)| FRAMEWORK_TABLES.contains(&key.as_str()));
+    let framework = framework_tables.try_into()?;
     // An application without its own settings uses `()`, which cannot be deserialized from a table.
     let none =
         || S::deserialize(IntoDeserializer::<serde::de::value::Error>::into_deserializer(()));
@@ -254,13 +262,13 @@ fn typed<S: DeserializeOwned>(all: Table) -> Result<(S, Framework), toml::de::Er
 }
 
 /// A variable whose type is found by trying its possible values.
-struct Override {
+struct EnvironmentOverride {
     variable: Variable,
     /// The values that have not been tried, with the most likely one last.
     candidates: Vec<Value>,
 }
 
-impl Override {
+impl EnvironmentOverride {
     fn new(variable: Variable) -> Self {
         let candidates = variable.candidates();
         Self {
@@ -270,20 +278,20 @@ impl Override {
     }
 
     /// Returns true if an error of `toml` is about this setting and another value may avoid it.
-    fn may_mend(&self, error: &str) -> bool {
-        let place = format!("in `{}`", self.variable.key());
+    fn may_fix_error(&self, error: &str) -> bool {
+        let location = format!("in `{}`", self.variable.key());
         // Trying a list where none is expected would only make the error message misleading.
         let fits = |next: &Value| !next.is_array() || error.contains("expected a sequence");
         let is_type = error.starts_with("invalid type");
-        is_type && error.ends_with(&place) && self.candidates.last().is_some_and(fits)
+        is_type && error.ends_with(&location) && self.candidates.last().is_some_and(fits)
     }
 
-    fn put_next(&mut self, all: &mut Table) -> Result<(), SettingsError> {
+    fn apply_next_candidate(&mut self, table: &mut Table) -> Result<(), SettingsError> {
         let Some(value) = self.candidates.pop() else {
             return Ok(());
         };
-        diwan_environment::set(all, self.variable.path(), value)
-            .map_err(|why| SettingsError(format!("{}: {why}", self.variable.name)))
+        diwan_environment::set_at_path(table, self.variable.path(), value)
+            .map_err(|reason| SettingsError(format!("{}: {reason}", self.variable.name)))
     }
 }
 
@@ -305,14 +313,17 @@ mod tests {
         connections_max: u32,
     }
 
-    fn read(text: &str, variables: &[(&str, &str)]) -> Result<(Shop, Framework), SettingsError> {
+    fn read_shop_settings(
+        text: &str,
+        variables: &[(&str, &str)],
+    ) -> Result<(Shop, Framework), SettingsError> {
         let variables = variables.iter();
         let variables = variables.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         from("my-shop", "settings.toml", text, variables)
     }
 
     #[test]
-    fn the_environment_counts_more_than_the_file() {
+    fn environment_overrides_the_file() {
         let text = "\u{feff}greeting = 'Hello'\r\n[db]\r\nurl = 'a'\r\n[server]\r\nlisten = '127.0.0.1:1'\r\n";
         let variables = [
             ("MY_SHOP__DB__URL", "b"),
@@ -320,7 +331,7 @@ mod tests {
             ("MY_SHOP__ADMIN__ENABLED", "false"),
             ("MY_SHOP_PORT", "tcp://10.0.0.1:80"),
         ];
-        let (shop, framework) = read(text, &variables).unwrap();
+        let (shop, framework) = read_shop_settings(text, &variables).unwrap();
         let db = Database {
             url: "b".into(),
             connections_max: 7,
@@ -341,15 +352,15 @@ mod tests {
                 ("MY_SHOP__DB__URL", text),
                 ("MY_SHOP__REGISTRY__SERVERS", "a:1, b:1"),
             ];
-            let (shop, framework) = read("", &variables).unwrap();
+            let (shop, framework) = read_shop_settings("", &variables).unwrap();
             assert_eq!((&*shop.greeting, &*shop.db.url), (text, text));
             assert_eq!(framework.registry.servers, ["a:1", "b:1"]);
         }
     }
 
     #[test]
-    fn what_is_wrong_names_its_place() {
-        for (text, variables, says) in [
+    fn errors_name_the_file_or_variable() {
+        for (text, variables, expected) in [
             ("a = ", &[][..], "settings.toml: TOML parse error at line 1"),
             ("a = 1\na = 2", &[], "duplicate key"),
             ("[server]\nlistn = 'x'", &[], "unknown field `listn`"),
@@ -374,8 +385,8 @@ mod tests {
                 "MY_SHOP__DB__URL: db is not a table",
             ),
         ] {
-            let error = read(text, variables).unwrap_err().to_string();
-            assert!(error.contains(says), "{error}");
+            let error = read_shop_settings(text, variables).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

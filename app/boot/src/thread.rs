@@ -6,10 +6,10 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-/// Runs `work` on a blocking thread. Resolves to `None` when the sender of `given_up` is dropped,
+/// Runs `work` on a blocking thread. Resolves to `None` when the sender of `cancelled` is dropped,
 /// unless `work` is blocking the thread.
-pub(crate) fn spawn<T: Send + 'static>(
-    given_up: oneshot::Receiver<()>,
+pub(crate) fn spawn_cancellable<T: Send + 'static>(
+    cancelled: oneshot::Receiver<()>,
     work: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<Option<T>> {
     let runtime = Handle::current();
@@ -17,7 +17,7 @@ pub(crate) fn spawn<T: Send + 'static>(
         runtime.block_on(async {
             tokio::select! {
                 biased;
-                _ = given_up => None,
+                _ = cancelled => None,
                 done = work => Some(done),
             }
         })

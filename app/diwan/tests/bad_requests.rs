@@ -11,7 +11,7 @@ use crate::support::*;
 
 const HELLO: &str = "com.x.Hello:1.0";
 
-fn head<'a>(service: &'a str, method: &'a str) -> RequestHead<'a> {
+fn request_head<'a>(service: &'a str, method: &'a str) -> RequestHead<'a> {
     RequestHead {
         service,
         method,
@@ -22,7 +22,7 @@ fn head<'a>(service: &'a str, method: &'a str) -> RequestHead<'a> {
     }
 }
 
-fn request(
+fn write_call(
     out: &mut Vec<u8>,
     id: u32,
     codec: u8,
@@ -34,7 +34,7 @@ fn request(
     write_request(
         out,
         frame,
-        &head(service, method),
+        &request_head(service, method),
         signatures.iter().copied(),
         arguments,
         None,
@@ -43,7 +43,7 @@ fn request(
 }
 
 /// Writes a request with the given raw content.
-fn request_with_content(out: &mut Vec<u8>, id: u32, content: &[u8]) {
+fn write_raw_request(out: &mut Vec<u8>, id: u32, content: &[u8]) {
     let mut writer = FrameWriter::begin(out, Head::request(id, 1, 1000), REQUEST_CLASS.as_bytes());
     writer.header(|out| {
         write_entry(out, "service", HELLO);
@@ -54,21 +54,21 @@ fn request_with_content(out: &mut Vec<u8>, id: u32, content: &[u8]) {
 }
 
 /// Summarizes a response in one line.
-fn says(frame: &diwan::net::bolt::OwnedFrame) -> String {
+fn summarize_response(frame: &diwan::net::bolt::OwnedFrame) -> String {
     let frame = frame.frame();
     let Kind::Response { status } = frame.head.kind else {
         panic!("{frame:?}")
     };
     if status == Status::Success.code() {
         assert_eq!(frame.class, RESPONSE_CLASS.as_bytes());
-        let answer = read_response(
+        let response = read_response(
             &frame,
             Default::default(),
             |decoder| Ok(decoder.value()?.describe()),
             |decoder| Throwable::decode(decoder).map(|thrown| thrown.to_string()),
             |content| Ok(String::from_utf8_lossy(content).into_owned()),
         );
-        return match answer.unwrap() {
+        return match response.unwrap() {
             CallResult::Value(value) => format!("value {value}"),
             CallResult::Exception(thrown) => format!("exception {thrown}"),
             CallResult::Error(message) => {
@@ -88,16 +88,16 @@ fn says(frame: &diwan::net::bolt::OwnedFrame) -> String {
 }
 
 #[tokio::test]
-async fn each_wrong_request_gets_the_originals_answer_and_harms_nothing() {
-    let server = start();
-    let raw = Raw::connect(server.local_addr());
+async fn invalid_requests_get_sofarpc_errors_and_keep_the_connection() {
+    let server = start_hello_server();
+    let raw = RawConnection::connect(server.local_addr());
     let deserialization = "status 0x12 [Server]OriginErrorMsg: com.alipay.remoting.exception.DeserializationException: ";
 
-    let answer = raw
-        .call(|out, id| request(out, id, 1, ("com.x.Nowhere:1.0", "say"), &[], |_| ()))
+    let response = raw
+        .call(|out, id| write_call(out, id, 1, ("com.x.Nowhere:1.0", "say"), &[], |_| ()))
         .await;
     assert_eq!(
-        says(&answer),
+        summarize_response(&response),
         "error RPC-020100010: RPC cannot find service: [com.x.Nowhere:1.0] "
     );
 
@@ -106,41 +106,41 @@ async fn each_wrong_request_gets_the_originals_answer_and_harms_nothing() {
         ("say", &[]),
         ("say", &["int", "int"]),
     ] {
-        let answer = raw
-            .call(|out, id| request(out, id, 1, (HELLO, method), signatures, |_| ()))
+        let response = raw
+            .call(|out, id| write_call(out, id, 1, (HELLO, method), signatures, |_| ()))
             .await;
         let expected = format!(
             "error RPC-020100011: Cannot find invoke method: [{method}], service: [{HELLO}] "
         );
-        assert_eq!(says(&answer), expected);
+        assert_eq!(summarize_response(&response), expected);
     }
 
     // Three invalid requests: fewer arguments than signatures, an argument of the wrong type, and a
     // gadget class in place of a `Person`.
     let string = &["java.lang.String"];
-    let answer = raw
-        .call(|out, id| request(out, id, 1, (HELLO, "say"), string, |_| ()))
+    let response = raw
+        .call(|out, id| write_call(out, id, 1, (HELLO, "say"), string, |_| ()))
         .await;
     assert!(
-        says(&answer).starts_with(deserialization),
+        summarize_response(&response).starts_with(deserialization),
         "{}",
-        says(&answer)
+        summarize_response(&response)
     );
-    let answer = raw
+    let response = raw
         .call(|out, id| {
-            request(out, id, 1, (HELLO, "say"), string, |e| {
+            write_call(out, id, 1, (HELLO, "say"), string, |e| {
                 e.list_begin(None, 0)
             })
         })
         .await;
     assert!(
-        says(&answer).starts_with(deserialization),
+        summarize_response(&response).starts_with(deserialization),
         "{}",
-        says(&answer)
+        summarize_response(&response)
     );
-    let answer = raw
+    let response = raw
         .call(|out, id| {
-            request(
+            write_call(
                 out,
                 id,
                 1,
@@ -155,24 +155,24 @@ async fn each_wrong_request_gets_the_originals_answer_and_harms_nothing() {
         })
         .await;
     assert!(
-        says(&answer).contains("com.sun.rowset.JdbcRowSetImpl"),
+        summarize_response(&response).contains("com.sun.rowset.JdbcRowSetImpl"),
         "{}",
-        says(&answer)
+        summarize_response(&response)
     );
-    assert!(says(&answer).starts_with(deserialization));
+    assert!(summarize_response(&response).starts_with(deserialization));
 
     for codec in [2, 11, 12, 99] {
-        let answer = raw
-            .call(|out, id| request(out, id, codec, (HELLO, "say"), string, |e| e.str("x")))
+        let response = raw
+            .call(|out, id| write_call(out, id, codec, (HELLO, "say"), string, |e| e.str("x")))
             .await;
         assert!(
-            says(&answer).contains(&format!("codec {codec} is not supported")),
+            summarize_response(&response).contains(&format!("codec {codec} is not supported")),
             "{}",
-            says(&answer)
+            summarize_response(&response)
         );
     }
 
-    let answer = raw
+    let response = raw
         .call(|out, id| {
             FrameWriter::begin(out, Head::request(id, 1, 0), b"com.example.Nothing")
                 .finish()
@@ -180,23 +180,23 @@ async fn each_wrong_request_gets_the_originals_answer_and_harms_nothing() {
         })
         .await;
     assert_eq!(
-        says(&answer),
+        summarize_response(&response),
         "status 0x2 No user processor found for request: com.example.Nothing"
     );
 
     for content in [&b""[..], b"\xff\xfe garbage", b"N", b"\x91"] {
-        let answer = raw
-            .call(|out, id| request_with_content(out, id, content))
+        let response = raw
+            .call(|out, id| write_raw_request(out, id, content))
             .await;
         assert!(
-            says(&answer).starts_with(deserialization),
+            summarize_response(&response).starts_with(deserialization),
             "{}",
-            says(&answer)
+            summarize_response(&response)
         );
     }
 
     // A truncated header map.
-    let answer = raw
+    let response = raw
         .call(|out, id| {
             let mut writer =
                 FrameWriter::begin(out, Head::request(id, 1, 0), REQUEST_CLASS.as_bytes());
@@ -205,16 +205,17 @@ async fn each_wrong_request_gets_the_originals_answer_and_harms_nothing() {
         })
         .await;
     assert!(
-        says(&answer).contains("header truncated at byte 15: 32767 bytes needed, 0 left"),
+        summarize_response(&response)
+            .contains("header truncated at byte 15: 32767 bytes needed, 0 left"),
         "{}",
-        says(&answer)
+        summarize_response(&response)
     );
 
-    let answer = raw
-        .call(|out, id| request(out, id, 1, (HELLO, "say"), string, |e| e.str("Ann")))
+    let response = raw
+        .call(|out, id| write_call(out, id, 1, (HELLO, "say"), string, |e| e.str("Ann")))
         .await;
     assert_eq!(
-        says(&answer),
+        summarize_response(&response),
         "value \"Hello, Ann!\"",
         "the connection is still usable"
     );
@@ -222,12 +223,12 @@ async fn each_wrong_request_gets_the_originals_answer_and_harms_nothing() {
 }
 
 #[tokio::test]
-async fn hostile_hessian_is_refused_within_bounds() {
-    let server = start();
-    let raw = Raw::connect(server.local_addr());
+async fn hostile_hessian_is_rejected_with_bounded_work() {
+    let server = start_hello_server();
+    let raw = RawConnection::connect(server.local_addr());
     let body = |arguments: &dyn Fn(&mut Vec<u8>)| {
         let mut frame = Vec::new();
-        request(
+        write_call(
             &mut frame,
             0,
             1,
@@ -263,11 +264,11 @@ async fn hostile_hessian_is_refused_within_bounds() {
         ),
     ];
     for (name, content) in cases {
-        let answer = raw
-            .call(|out, id| request_with_content(out, id, &content))
+        let response = raw
+            .call(|out, id| write_raw_request(out, id, &content))
             .await;
-        let said = says(&answer);
-        assert!(said.starts_with("status 0x12 "), "{name}: {said}");
+        let summary = summarize_response(&response);
+        assert!(summary.starts_with("status 0x12 "), "{name}: {summary}");
     }
 
     // An expansion bomb: each list references the previous one twice, so expanding it would take
@@ -284,17 +285,15 @@ async fn hostile_hessian_is_refused_within_bounds() {
         }
         out.push(b'z');
     });
-    let answer = raw
-        .call(|out, id| request_with_content(out, id, &bomb))
-        .await;
+    let response = raw.call(|out, id| write_raw_request(out, id, &bomb)).await;
     assert!(
-        says(&answer).starts_with("status 0x12 "),
+        summarize_response(&response).starts_with("status 0x12 "),
         "{}",
-        says(&answer)
+        summarize_response(&response)
     );
 
     assert_eq!(
-        client(&server).say("Ann".into()).await.unwrap(),
+        hello_client(&server).say("Ann".into()).await.unwrap(),
         "Hello, Ann!"
     );
 }

@@ -14,16 +14,16 @@ use diwan::trace::{SpanContext, in_span};
 use diwan::tx::{XidFilter, current_xid, in_transaction};
 use diwan_testkit::{eventually_async, eventually_value_async};
 
-use crate::guard::add_flow;
+use crate::guard::add_flow_rules;
 use crate::support::{HelloClient, HelloServer, HelloService, Person};
 
-pub fn builder() -> ServerBuilder {
+pub fn all_bindings_builder() -> ServerBuilder {
     Server::builder("127.0.0.1:0")
         .workers(1)
         .bindings(Binding::ALL)
 }
 
-fn hello(name: &str) -> Published {
+fn hello_service(name: &str) -> Published {
     Published::from(HelloServer::new(HelloService {
         name: name.into(),
         ..HelloService::default()
@@ -31,14 +31,14 @@ fn hello(name: &str) -> Published {
 }
 
 /// Returns a URL for each binding and variant.
-fn urls(addr: SocketAddr) -> Vec<String> {
+fn binding_urls(addr: SocketAddr) -> Vec<String> {
     let urls = Binding::ALL
         .iter()
         .map(|binding| format!("{binding}://{addr}"));
     urls.chain([format!("tri://{addr}?variant=sofa")]).collect()
 }
 
-pub fn patient() -> ConsumerOptions {
+pub fn long_timeout_options() -> ConsumerOptions {
     ConsumerOptions {
         timeout: Duration::from_secs(30),
         ..ConsumerOptions::default()
@@ -47,9 +47,12 @@ pub fn patient() -> ConsumerOptions {
 
 #[tokio::test]
 async fn one_port_serves_every_kind_of_method_in_every_binding() {
-    let server = builder().publish(hello("")).start().unwrap();
-    for (index, url) in urls(server.local_addr()).iter().enumerate() {
-        let client = HelloClient::direct(url, patient()).unwrap();
+    let server = all_bindings_builder()
+        .publish(hello_service(""))
+        .start()
+        .unwrap();
+    for (index, url) in binding_urls(server.local_addr()).iter().enumerate() {
+        let client = HelloClient::direct(url, long_timeout_options()).unwrap();
         assert_eq!(
             client.say("Ann".into()).await.unwrap(),
             "Hello, Ann!",
@@ -90,12 +93,12 @@ async fn one_port_serves_every_kind_of_method_in_every_binding() {
             Some(ErrorKind::Server),
             "{url}"
         );
-        let hasty = client.with(CallOptions {
+        let short_timeout = client.with(CallOptions {
             timeout: Some(Duration::from_millis(20)),
             ..CallOptions::default()
         });
         assert_eq!(
-            hasty.sleep(60_000).await.unwrap_err().kind(),
+            short_timeout.sleep(60_000).await.unwrap_err().kind(),
             Some(ErrorKind::Timeout),
             "{url}"
         );
@@ -110,35 +113,38 @@ async fn one_port_serves_every_kind_of_method_in_every_binding() {
 
 #[test]
 fn a_consumer_needs_no_runtime() {
-    let server = builder().publish(hello("")).start().unwrap();
-    for url in urls(server.local_addr()) {
-        let client = HelloClient::direct(&url, patient()).unwrap();
+    let server = all_bindings_builder()
+        .publish(hello_service(""))
+        .start()
+        .unwrap();
+    for url in binding_urls(server.local_addr()) {
+        let client = HelloClient::direct(&url, long_timeout_options()).unwrap();
         assert_eq!(block_on(client.say("Ann".into())).unwrap(), "Hello, Ann!");
     }
 }
 
 #[tokio::test]
-async fn a_server_has_only_the_bindings_that_it_asks_for() {
+async fn server_serves_only_its_enabled_bindings() {
     let server = Server::builder("127.0.0.1:0")
-        .publish(hello(""))
+        .publish(hello_service(""))
         .start()
         .unwrap();
-    for url in urls(server.local_addr()) {
-        let said = HelloClient::direct(&url, patient())
+    for url in binding_urls(server.local_addr()) {
+        let result = HelloClient::direct(&url, long_timeout_options())
             .unwrap()
             .say("Ann".into())
             .await;
-        assert_eq!(said.is_ok(), url.starts_with("bolt"), "{url}");
+        assert_eq!(result.is_ok(), url.starts_with("bolt"), "{url}");
     }
 }
 
 #[tokio::test]
 async fn versions_and_groups_select_the_service() {
-    let server = builder()
-        .publish(hello("one "))
-        .publish(hello("two ").version("2"));
+    let server = all_bindings_builder()
+        .publish(hello_service("one "))
+        .publish(hello_service("two ").version("2"));
     let server = server
-        .publish(hello("blue ").unique_id("blue"))
+        .publish(hello_service("blue ").unique_id("blue"))
         .start()
         .unwrap();
     for binding in [Binding::Dubbo, Binding::Triple, Binding::Rest] {
@@ -154,18 +160,18 @@ async fn versions_and_groups_select_the_service() {
             let options = ConsumerOptions {
                 version: version.into(),
                 unique_id: group.into(),
-                ..patient()
+                ..long_timeout_options()
             };
             let client =
                 HelloClient::direct(&format!("{binding}://{}", server.local_addr()), options)
                     .unwrap();
-            let said = client
+            let result = client
                 .say(String::new())
                 .await
                 .map_err(|error| error.kind());
             let expected = expected.map(|name| format!("{name}Hello, !"));
             assert_eq!(
-                said,
+                result,
                 expected.ok_or(Some(ErrorKind::NotFound)),
                 "{binding} {version} {group}"
             );
@@ -181,26 +187,26 @@ trait Relay {
     async fn forbidden(&self);
 }
 
-struct Relaying;
+struct RelayService;
 
-fn relay_at(url: &str) -> RelayClient {
+fn relay_client(url: &str) -> RelayClient {
     let filters = vec![Arc::new(XidFilter) as _];
     RelayClient::direct(
         url,
         ConsumerOptions {
             filters,
-            ..patient()
+            ..long_timeout_options()
         },
     )
     .unwrap()
 }
 
-impl Relay for Relaying {
+impl Relay for RelayService {
     async fn relay(&self, mut urls: Vec<String>) -> Vec<String> {
         let context = Context::current().unwrap();
         context.put_response_baggage("served", "yes");
         if let Some(next) = urls.pop() {
-            return relay_at(&next).relay(urls).await.unwrap();
+            return relay_client(&next).relay(urls).await.unwrap();
         }
         let (xid, order) = (
             current_xid().unwrap_or_default(),
@@ -221,11 +227,11 @@ impl Relay for Relaying {
 
 #[tokio::test]
 async fn the_xid_baggage_trace_and_deadline_cross_every_pair_of_bindings() {
-    let server = builder()
-        .publish(RelayServer::new(Relaying))
+    let server = all_bindings_builder()
+        .publish(RelayServer::new(RelayService))
         .start()
         .unwrap();
-    let urls = urls(server.local_addr());
+    let urls = binding_urls(server.local_addr());
     let trace = SpanContext::from_text("tcid=0a0fe8631612345678901100112345&spid=0.1&")
         .unwrap()
         .shared();
@@ -234,7 +240,7 @@ async fn the_xid_baggage_trace_and_deadline_cross_every_pair_of_bindings() {
         .flat_map(|first| urls.iter().map(move |second| (first, second)))
     {
         let returned = ResponseBaggage::default();
-        let client = relay_at(first).with(CallOptions {
+        let client = relay_client(first).with(CallOptions {
             baggage: vec![
                 ("orderId".into(), "42".into()),
                 ("group".into(), "other".into()),
@@ -261,9 +267,9 @@ async fn the_xid_baggage_trace_and_deadline_cross_every_pair_of_bindings() {
 }
 
 #[derive(Clone, Default)]
-struct Recording(Arc<Mutex<Vec<(String, Outcome)>>>);
+struct RecordingFilter(Arc<Mutex<Vec<(String, Outcome)>>>);
 
-impl ServerFilter for Recording {
+impl ServerFilter for RecordingFilter {
     fn before(&self, request: &RequestInfo<'_>) -> Result<(), String> {
         if request.method == "forbidden" {
             Err("no entry".into())
@@ -283,7 +289,7 @@ impl ServerFilter for Recording {
 #[tokio::test]
 async fn filters_and_rate_limits_apply_to_every_binding() {
     // The rule names an origin, so that it does not block the call in the consumer.
-    add_flow(r#"[{"resource": "com.x.Relay#limited()", "limitApp": "guest", "count": 0}]"#);
+    add_flow_rules(r#"[{"resource": "com.x.Relay#limited()", "limitApp": "guest", "count": 0}]"#);
     struct Guest;
     impl diwan::rpc::client::ClientFilter for Guest {
         fn before(
@@ -295,19 +301,19 @@ async fn filters_and_rate_limits_apply_to_every_binding() {
             Ok(())
         }
     }
-    let seen = Recording::default();
-    let server = builder()
-        .publish(RelayServer::new(Relaying))
+    let seen = RecordingFilter::default();
+    let server = all_bindings_builder()
+        .publish(RelayServer::new(RelayService))
         .filter(seen.clone())
         .start()
         .unwrap();
-    for url in urls(server.local_addr()) {
+    for url in binding_urls(server.local_addr()) {
         let filters = vec![Arc::new(Guest) as _];
         let client = RelayClient::direct(
             &url,
             ConsumerOptions {
                 filters,
-                ..patient()
+                ..long_timeout_options()
             },
         )
         .unwrap();
@@ -339,8 +345,12 @@ async fn filters_and_rate_limits_apply_to_every_binding() {
 #[tokio::test]
 async fn a_stopping_provider_fails_no_call() {
     for binding in [Binding::Dubbo, Binding::Triple] {
-        let [stopping, staying] =
-            ["a ", "b "].map(|name| builder().publish(hello(name)).start().unwrap());
+        let [stopping, staying] = ["a ", "b "].map(|name| {
+            all_bindings_builder()
+                .publish(hello_service(name))
+                .start()
+                .unwrap()
+        });
         let urls = format!(
             "{binding}://{},{binding}://{}",
             stopping.local_addr(),
@@ -350,7 +360,7 @@ async fn a_stopping_provider_fails_no_call() {
             &urls,
             ConsumerOptions {
                 balancer: Balancer::RoundRobin,
-                ..patient()
+                ..long_timeout_options()
             },
         )
         .unwrap();
@@ -380,7 +390,10 @@ async fn a_stopping_provider_fails_no_call() {
 
 #[tokio::test]
 async fn calls_skip_a_provider_that_is_down() {
-    let server = builder().publish(hello("")).start().unwrap();
+    let server = all_bindings_builder()
+        .publish(hello_service(""))
+        .start()
+        .unwrap();
     // A socket that is bound but does not listen rejects connections, and keeps its port.
     let down = tokio::net::TcpSocket::new_v4().unwrap();
     down.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -394,7 +407,7 @@ async fn calls_skip_a_provider_that_is_down() {
             &urls,
             ConsumerOptions {
                 balancer: Balancer::RoundRobin,
-                ..patient()
+                ..long_timeout_options()
             },
         )
         .unwrap();

@@ -8,21 +8,21 @@ use bytes::Bytes;
 use diwan::net::bolt::SessionOptions;
 use diwan::rpc::Server;
 use diwan_dubbo::{HEAD_BYTES, RequestHead, write_heartbeat, write_invocation};
-use diwan_triple::{RequestWrapper, Status, frame};
+use diwan_triple::{RequestWrapper, Status, frame_message};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-use crate::bindings::builder;
+use crate::bindings::all_bindings_builder;
 use crate::support::{HelloServer, HelloService};
 
 const REQUEST_BYTES_MAX: usize = 2_000;
 
-async fn start() -> (Server, TcpStream) {
+async fn start_server_and_connect() -> (Server, TcpStream) {
     let session = SessionOptions {
         frame_bytes_max: REQUEST_BYTES_MAX,
         ..SessionOptions::default()
     };
-    let server = builder()
+    let server = all_bindings_builder()
         .session(session)
         .publish(HelloServer::new(HelloService::default()));
     let server = server.start().unwrap();
@@ -51,7 +51,7 @@ fn dubbo_request(path: &str, method: &str, descriptor: &str, argument: &str) -> 
 }
 
 /// Returns the flags, the status and the body of the next frame.
-async fn dubbo_frame(stream: &mut TcpStream) -> (u8, u8, String) {
+async fn read_dubbo_frame(stream: &mut TcpStream) -> (u8, u8, String) {
     let mut head = [0; HEAD_BYTES];
     stream.read_exact(&mut head).await.unwrap();
     let mut body = vec![0; u32::from_be_bytes(head[12..].try_into().unwrap()) as usize];
@@ -64,9 +64,9 @@ async fn dubbo_frame(stream: &mut TcpStream) -> (u8, u8, String) {
 }
 
 #[tokio::test]
-async fn dubbo() {
+async fn invalid_dubbo_requests_get_errors_and_keep_the_connection() {
     const STRING: &str = "Ljava/lang/String;";
-    let (server, mut stream) = start().await;
+    let (server, mut stream) = start_server_and_connect().await;
     let valid = dubbo_request("com.x.Hello", "say", STRING, "Ann");
     let (mut java_serialization, mut truncated, mut heartbeat) =
         (valid.clone(), valid.clone(), Vec::new());
@@ -74,7 +74,7 @@ async fn dubbo() {
     truncated.truncate(valid.len() - 4);
     truncated[15] -= 4;
     write_heartbeat(&mut heartbeat, 1);
-    for (request, status, part) in [
+    for (request, status, expected_text) in [
         (
             dubbo_request("com.x.Nowhere", "say", STRING, ""),
             40,
@@ -116,8 +116,11 @@ async fn dubbo() {
         (valid, 20, "Hello, Ann!"),
     ] {
         stream.write_all(&request).await.unwrap();
-        let (_, got, body) = dubbo_frame(&mut stream).await;
-        assert!(got == status && body.contains(part), "{part}: {got} {body}");
+        let (_, actual_status, body) = read_dubbo_frame(&mut stream).await;
+        assert!(
+            actual_status == status && body.contains(expected_text),
+            "{expected_text}: {actual_status} {body}"
+        );
     }
     let stats = server.stats().clone();
     assert_eq!(
@@ -128,32 +131,33 @@ async fn dubbo() {
         (7, 1)
     );
 
-    let mut lost = TcpStream::connect(server.local_addr()).await.unwrap();
-    lost.write_all(b"\xda\xbb\xc2\0\0\0\0\0\0\0\0\0\xff\xff\xff\xff")
+    let mut unframed_stream = TcpStream::connect(server.local_addr()).await.unwrap();
+    unframed_stream
+        .write_all(b"\xda\xbb\xc2\0\0\0\0\0\0\0\0\0\xff\xff\xff\xff")
         .await
         .unwrap();
-    assert_eq!(lost.read(&mut [0]).await.unwrap_or(0), 0);
+    assert_eq!(unframed_stream.read(&mut [0]).await.unwrap_or(0), 0);
 
     server.stop(Duration::from_secs(30)).await;
     assert_eq!(
-        dubbo_frame(&mut stream).await,
+        read_dubbo_frame(&mut stream).await,
         (0xa2, 0, "\u{1}R".to_owned())
     );
     assert_eq!(stats.framing_lost.load(Relaxed), 1);
 }
 
-fn wrapped(serialization: &str, argument: &[u8]) -> Vec<u8> {
+fn wrapped_argument_frame(serialization: &str, argument: &[u8]) -> Vec<u8> {
     let wrapper = RequestWrapper {
         serialization,
         arguments: vec![argument],
         types: Vec::new(),
     };
-    frame(|out| wrapper.write(out)).into()
+    frame_message(|out| wrapper.write(out)).into()
 }
 
 #[tokio::test]
 async fn an_exception_is_a_grpc_status_for_dubbo_go() {
-    let (_server, stream) = start().await;
+    let (_server, stream) = start_server_and_connect().await;
     let (mut client, connection) = h2::client::handshake(stream).await.unwrap();
     tokio::spawn(connection);
     let request = http::Request::post("http://localhost/com.x.Hello/fail")
@@ -162,7 +166,7 @@ async fn an_exception_is_a_grpc_status_for_dubbo_go() {
     let (response, mut sender) = client
         .send_request(request.body(()).unwrap(), false)
         .unwrap();
-    let body = wrapped("hessian2", b"\x91");
+    let body = wrapped_argument_frame("hessian2", b"\x91");
     sender.send_data(body.into(), true).unwrap();
     let response = response.await.unwrap();
     let field = |name| response.headers()[name].to_str().unwrap();
@@ -171,13 +175,13 @@ async fn an_exception_is_a_grpc_status_for_dubbo_go() {
 }
 
 #[tokio::test]
-async fn triple() {
-    let (server, stream) = start().await;
+async fn invalid_triple_requests_get_errors_and_keep_the_connection() {
+    let (server, stream) = start_server_and_connect().await;
     let (client, connection) = h2::client::handshake(stream).await.unwrap();
     tokio::spawn(connection);
-    let valid = wrapped("hessian4", b"\x03Ann");
+    let valid = wrapped_argument_frame("hessian4", b"\x03Ann");
     let say = "/com.x.Hello/say";
-    for (path, body, code, part) in [
+    for (path, body, code, expected_text) in [
         (
             "/com.x.Nowhere/say",
             valid.clone(),
@@ -194,7 +198,7 @@ async fn triple() {
         ("/com.x.Hello/sleep", valid.clone(), 3, "byte 0"),
         (
             say,
-            wrapped("kryo", b"x"),
+            wrapped_argument_frame("kryo", b"x"),
             3,
             "unsupported serialization \"kryo\"",
         ),
@@ -240,23 +244,23 @@ async fn triple() {
         };
         let status = Status::read(field("grpc-status"), field("grpc-message"));
         assert!(
-            status.code.0 == code && status.message.contains(part),
-            "{part}: {status:?}"
+            status.code.0 == code && status.message.contains(expected_text),
+            "{expected_text}: {status:?}"
         );
     }
     assert_eq!(server.stats().requests_unserved.load(Relaxed), 11);
 }
 
 #[tokio::test]
-async fn rest() {
-    let (server, stream) = start().await;
+async fn invalid_rest_requests_get_errors_and_keep_the_connection() {
+    let (server, stream) = start_server_and_connect().await;
     let mut stream = BufReader::new(stream);
     let (say, deep, large) = (
         "POST /com.x.Hello/say",
         "[".repeat(500),
         " ".repeat(REQUEST_BYTES_MAX + 1),
     );
-    for (line, body, status, part) in [
+    for (line, body, status, expected_text) in [
         ("POST /com.x.Nowhere/say", "[]", 404, "cannot find service"),
         (
             "POST /com.x.Hello/fry",
@@ -296,7 +300,11 @@ async fn rest() {
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
-            assert_ne!(stream.read_line(&mut head).await.unwrap(), 0, "{part}");
+            assert_ne!(
+                stream.read_line(&mut head).await.unwrap(),
+                0,
+                "{expected_text}"
+            );
         }
         let length = head
             .lines()
@@ -305,8 +313,8 @@ async fn rest() {
         stream.read_exact(&mut body).await.unwrap();
         let body = String::from_utf8(body).unwrap();
         assert!(
-            head.starts_with(&format!("HTTP/1.1 {status}")) && body.contains(part),
-            "{part}: {head}{body}"
+            head.starts_with(&format!("HTTP/1.1 {status}")) && body.contains(expected_text),
+            "{expected_text}: {head}{body}"
         );
     }
     assert_eq!(server.stats().requests_unserved.load(Relaxed), 9);

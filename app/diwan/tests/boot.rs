@@ -14,7 +14,7 @@ use diwan_testkit::{Process, Signal, eventually, eventually_value, free_address}
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::support::{HelloClient, service};
+use crate::support::{HelloClient, hello_service};
 
 #[derive(Deserialize)]
 struct Settings {
@@ -25,14 +25,14 @@ struct Settings {
     mode: String,
 }
 
-async fn start(app: App<Settings>) -> Result<App> {
+async fn build_application(app: App<Settings>) -> Result<App> {
     let Settings { db, mode } = &app.settings;
     if mode == "refuses" {
         return Err("no such database".into());
     }
     let (db, mode) = (db.clone(), mode.clone());
-    let blocks_in = |place: &'static str| {
-        let blocks = mode == format!("blocks in {place}");
+    let blocks_in = |phase: &'static str| {
+        let blocks = mode == format!("blocks in {phase}");
         move || {
             if blocks {
                 eprintln!("blocks");
@@ -44,7 +44,7 @@ async fn start(app: App<Settings>) -> Result<App> {
     blocks_in("main")().await?;
     let app = app.on_ready("early", blocks_in("on_ready"));
     let app = app.on_stop("late", blocks_in("on_stop"));
-    let there = move || {
+    let database_exists = move || {
         let db = db.clone();
         async move {
             fs::metadata(&db)
@@ -52,7 +52,7 @@ async fn start(app: App<Settings>) -> Result<App> {
                 .map_err(|error| error.to_string())
         }
     };
-    let often = CheckOptions {
+    let frequent_check = CheckOptions {
         every: Duration::from_millis(20),
         tries: 1,
         timeout: Duration::from_millis(200),
@@ -60,7 +60,7 @@ async fn start(app: App<Settings>) -> Result<App> {
     };
     let optional = CheckOptions {
         required: false,
-        ..often
+        ..frequent_check
     };
     let hangs = || std::future::pending::<std::result::Result<(), String>>();
     let blocks = || async {
@@ -68,9 +68,9 @@ async fn start(app: App<Settings>) -> Result<App> {
         Ok::<(), String>(())
     };
     let panics = || async { panic!("a check that panics") };
-    let other = HelloClient::direct("bolt://127.0.0.1:1", ConsumerOptions::default())?;
+    let client = HelloClient::direct("bolt://127.0.0.1:1", ConsumerOptions::default())?;
     let app = app
-        .check_with(check("db", there), often)
+        .check_with(check("db", database_exists), frequent_check)
         .check_with(check("hangs", hangs), optional)
         .check_with(check("blocks", blocks), optional)
         .check_with(check("blocks too", blocks), optional)
@@ -80,12 +80,12 @@ async fn start(app: App<Settings>) -> Result<App> {
             _ => Ok(()),
         })
         .on_stop("flush", async move || {
-            drop(other);
+            drop(client);
             eprintln!("flushed");
             Ok(())
         })
         .on_stop("panics", async || panic!("a callback that panics"));
-    Ok(app.serve(service("booted")))
+    Ok(app.serve(hello_service("booted")))
 }
 
 /// The application under test. The other tests run it by starting the test binary again with only
@@ -93,7 +93,7 @@ async fn start(app: App<Settings>) -> Result<App> {
 #[test]
 #[ignore = "child process of another test"]
 fn the_application() {
-    let code = diwan::boot::run("shop", "1.2.3", start);
+    let code = diwan::boot::run("shop", "1.2.3", build_application);
     assert_eq!(code, std::process::ExitCode::SUCCESS);
 }
 
@@ -137,30 +137,30 @@ impl Shop {
         }
     }
 
-    fn set_database(&self, is_there: bool) {
+    fn set_database(&self, is_up: bool) {
         let path = self.root.path().join("db");
-        if is_there {
+        if is_up {
             fs::write(path, "").unwrap()
         } else {
             fs::remove_file(path).unwrap()
         }
     }
 
-    fn logged(&self) -> String {
+    fn log_output(&self) -> String {
         self.process.log()
     }
 
-    fn ask(&self, request: &str, more: &str, body: &str) -> Option<(u16, Value)> {
+    fn send_request(&self, request: &str, extra_headers: &str, body: &str) -> Option<(u16, Value)> {
         let mut stream = TcpStream::connect(&self.admin).ok()?;
         let (admin, length) = (&self.admin, body.len());
         write!(
             stream,
-            "{request} HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n{more}Content-Length: {length}\r\n\r\n{body}"
+            "{request} HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n{extra_headers}Content-Length: {length}\r\n\r\n{body}"
         )
         .ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
-        let (head, body) = answer.split_once("\r\n\r\n")?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response).ok()?;
+        let (head, body) = response.split_once("\r\n\r\n")?;
         let code = head.split(' ').nth(1)?.parse().ok()?;
         Some((
             code,
@@ -169,14 +169,15 @@ impl Shop {
     }
 
     fn get(&self, path: &str) -> (u16, Value) {
-        self.ask(&format!("GET /actuator/{path}"), "", "").unwrap()
+        self.send_request(&format!("GET /actuator/{path}"), "", "")
+            .unwrap()
     }
 
     #[track_caller]
     fn wait_for_status(&self, path: &str, expected: u16) -> Value {
         let request = format!("GET /actuator/{path}");
         eventually(&format!("status {expected} of {path}"), || {
-            match self.ask(&request, "", "") {
+            match self.send_request(&request, "", "") {
                 Some((status, body)) if status == expected => Ok(body),
                 other => Err(other),
             }
@@ -196,7 +197,7 @@ impl Shop {
     }
 
     #[track_caller]
-    fn wait(&mut self) -> bool {
+    fn exits_successfully(&mut self) -> bool {
         self.process.wait_for_exit().success()
     }
 
@@ -206,7 +207,7 @@ impl Shop {
 }
 
 #[test]
-fn a_service_is_there_when_its_database_is() {
+fn readiness_follows_the_database_health_check() {
     let mut shop = Shop::start("");
     let starting = shop.wait_for_status("readiness", 500);
     assert_eq!(starting["status"], "UNKNOWN");
@@ -240,9 +241,9 @@ fn a_service_is_there_when_its_database_is() {
         assert_eq!(shop.get("rpc").1[side][0]["interfaceId"], "com.x.Hello");
     }
 
-    let set = json!({ "configuredLevel": "DEBUG" }).to_string();
+    let level_body = json!({ "configuredLevel": "DEBUG" }).to_string();
     assert_eq!(
-        shop.ask("POST /actuator/loggers/shop::db", "", &set)
+        shop.send_request("POST /actuator/loggers/shop::db", "", &level_body)
             .unwrap()
             .0,
         204
@@ -252,7 +253,7 @@ fn a_service_is_there_when_its_database_is() {
         "DEBUG"
     );
     assert_eq!(
-        shop.ask(
+        shop.send_request(
             "POST /actuator/loggers/shop",
             "",
             "{\"configuredLevel\":\"LOUD\"}"
@@ -261,8 +262,13 @@ fn a_service_is_there_when_its_database_is() {
         .0,
         400
     );
-    let page = "Origin: http://example.com\r\n";
-    assert_eq!(shop.ask("GET /actuator/info", page, "").unwrap().0, 403);
+    let origin_header = "Origin: http://example.com\r\n";
+    assert_eq!(
+        shop.send_request("GET /actuator/info", origin_header, "")
+            .unwrap()
+            .0,
+        403
+    );
     let metrics = shop.get("prometheus").1;
     assert!(
         metrics
@@ -270,57 +276,61 @@ fn a_service_is_there_when_its_database_is() {
             .unwrap()
             .contains("rpc_server_connections{app=\"shop\",application=\"shop\"} 1")
     );
-    let one = shop.get("metrics/rpc.server.connections").1;
-    assert_eq!(one["measurements"][0]["value"], 1.0);
+    let metric = shop.get("metrics/rpc.server.connections").1;
+    assert_eq!(metric["measurements"][0]["value"], 1.0);
 
     // Health checks keep running after startup.
     shop.set_database(false);
-    let away = shop.wait_for_status("readiness", 503);
-    assert_eq!(away["status"], "DOWN");
+    let unready = shop.wait_for_status("readiness", 503);
+    assert_eq!(unready["status"], "DOWN");
     assert_eq!(shop.get("health/liveness").0, 200);
     shop.set_database(true);
     shop.wait_for_status("readiness", 200);
 
     // An idle connection does not delay shutdown.
     let _idle = TcpStream::connect(&shop.listen).unwrap();
-    let began = Instant::now();
+    let started_at = Instant::now();
     shop.terminate();
-    assert!(shop.wait(), "{}", shop.logged());
-    assert!(began.elapsed() < Duration::from_secs(10));
-    assert!(shop.logged().contains("flushed"), "{}", shop.logged());
+    assert!(shop.exits_successfully(), "{}", shop.log_output());
+    assert!(started_at.elapsed() < Duration::from_secs(10));
+    assert!(
+        shop.log_output().contains("flushed"),
+        "{}",
+        shop.log_output()
+    );
 }
 
 #[test]
-fn a_start_that_fails_says_why_and_one_that_waits_can_be_stopped() {
+fn failed_startup_logs_its_error_and_waiting_startup_can_be_stopped() {
     let mut refused = Shop::start("refuses");
-    assert!(!refused.wait());
+    assert!(!refused.exits_successfully());
     assert!(
-        refused.logged().contains("error: no such database"),
+        refused.log_output().contains("error: no such database"),
         "{}",
-        refused.logged()
+        refused.log_output()
     );
 
     let mut fails = Shop::start("fails");
     fails.set_database(true);
-    assert!(!fails.wait());
+    assert!(!fails.exits_successfully());
     assert!(
-        fails.logged().contains("error: caches: no cache"),
+        fails.log_output().contains("error: caches: no cache"),
         "{}",
-        fails.logged()
+        fails.log_output()
     );
 
     let mut waits = Shop::start("");
     waits.wait_for_status("readiness", 500);
     waits.terminate();
-    assert!(waits.wait(), "{}", waits.logged());
+    assert!(waits.exits_successfully(), "{}", waits.log_output());
 }
 
 #[test]
-fn what_blocks_its_thread_holds_up_no_stop() {
-    for place in ["main", "on_ready", "on_stop"] {
-        let mut shop = Shop::start(&format!("blocks in {place}"));
+fn blocked_thread_does_not_prevent_shutdown() {
+    for phase in ["main", "on_ready", "on_stop"] {
+        let mut shop = Shop::start(&format!("blocks in {phase}"));
         shop.set_database(true);
-        let marker = if place == "on_stop" {
+        let marker = if phase == "on_stop" {
             "ready"
         } else {
             "blocks\n"
@@ -328,6 +338,6 @@ fn what_blocks_its_thread_holds_up_no_stop() {
         shop.process.wait_for_log(marker, 1);
 
         shop.terminate();
-        assert!(shop.wait(), "{place}: {}", shop.logged());
+        assert!(shop.exits_successfully(), "{phase}: {}", shop.log_output());
     }
 }

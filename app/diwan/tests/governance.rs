@@ -19,11 +19,11 @@ use crate::support::*;
 const NAME: &str = "com.x.Hello:1.0";
 
 /// Starts servers named `a`, `b`, ... and returns them with a discovery that lists them.
-fn cluster(count: usize) -> (Vec<Server>, StaticDiscovery) {
+fn start_servers(count: usize) -> (Vec<Server>, StaticDiscovery) {
     let servers: Vec<_> = (0..count)
         .map(|index| {
-            builder()
-                .publish(service(&format!("{} ", (b'a' + index as u8) as char)))
+            server_builder()
+                .publish(hello_service(&format!("{} ", (b'a' + index as u8) as char)))
                 .start()
                 .unwrap()
         })
@@ -40,16 +40,16 @@ fn cluster(count: usize) -> (Vec<Server>, StaticDiscovery) {
 }
 
 /// Makes `calls` calls and returns the number that each server handled.
-async fn spread(hello: &HelloClient, calls: usize) -> BTreeMap<String, usize> {
+async fn count_calls_per_server(hello: &HelloClient, calls: usize) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for number in 0..calls {
-        let answer = hello.say(number.to_string()).await.unwrap();
-        *counts.entry(answer[..1].to_owned()).or_default() += 1;
+        let response = hello.say(number.to_string()).await.unwrap();
+        *counts.entry(response[..1].to_owned()).or_default() += 1;
     }
     counts
 }
 
-fn with(balancer: Balancer) -> ConsumerOptions {
+fn options_with_balancer(balancer: Balancer) -> ConsumerOptions {
     ConsumerOptions {
         balancer,
         ..ConsumerOptions::default()
@@ -57,45 +57,59 @@ fn with(balancer: Balancer) -> ConsumerOptions {
 }
 
 #[tokio::test]
-async fn round_robin_gives_each_server_its_turn() {
-    let (_servers, discovery) = cluster(3);
-    let hello = HelloClient::discovered(&discovery, with(Balancer::RoundRobin)).unwrap();
+async fn round_robin_spreads_calls_evenly() {
+    let (_servers, discovery) = start_servers(3);
+    let hello =
+        HelloClient::discovered(&discovery, options_with_balancer(Balancer::RoundRobin)).unwrap();
     assert_eq!(
-        spread(&hello, 30).await.into_values().collect::<Vec<_>>(),
+        count_calls_per_server(&hello, 30)
+            .await
+            .into_values()
+            .collect::<Vec<_>>(),
         [10, 10, 10]
     );
 }
 
 #[tokio::test]
-async fn weights_count() {
-    let (servers, discovery) = cluster(2);
+async fn calls_are_spread_by_weight() {
+    let (servers, discovery) = start_servers(2);
     let mut providers: Vec<_> = servers
         .iter()
         .map(|server| Provider::new(server.local_addr()))
         .collect();
     providers[1].weight = 300;
     discovery.set(NAME, providers);
-    let turns = HelloClient::discovered(&discovery, with(Balancer::WeightRoundRobin)).unwrap();
+    let round_robin_client = HelloClient::discovered(
+        &discovery,
+        options_with_balancer(Balancer::WeightRoundRobin),
+    )
+    .unwrap();
     assert_eq!(
-        spread(&turns, 400).await.into_values().collect::<Vec<_>>(),
+        count_calls_per_server(&round_robin_client, 400)
+            .await
+            .into_values()
+            .collect::<Vec<_>>(),
         [100, 300]
     );
-    let chance = HelloClient::discovered(&discovery, with(Balancer::Random)).unwrap();
-    let counts = spread(&chance, 400).await;
+    let random_client =
+        HelloClient::discovered(&discovery, options_with_balancer(Balancer::Random)).unwrap();
+    let counts = count_calls_per_server(&random_client, 400).await;
     assert!((60..140).contains(&counts["a"]), "{counts:?}");
 }
 
 #[tokio::test]
 async fn consistent_hash_keeps_a_key_with_its_server() {
     for balancer in [Balancer::ConsistentHash, Balancer::WeightConsistentHash] {
-        let (_servers, discovery) = cluster(3);
-        let hello = HelloClient::discovered(&discovery, with(balancer)).unwrap();
+        let (_servers, discovery) = start_servers(3);
+        let hello = HelloClient::discovered(&discovery, options_with_balancer(balancer)).unwrap();
         let mut owners = BTreeMap::new();
         for round in 0..3 {
             for key in 0..30 {
-                let answer = hello.say(format!("key-{key}")).await.unwrap();
-                let owner = owners.entry(key).or_insert_with(|| answer[..1].to_owned());
-                assert_eq!(*owner, answer[..1], "{balancer:?} round {round}");
+                let response = hello.say(format!("key-{key}")).await.unwrap();
+                let owner = owners
+                    .entry(key)
+                    .or_insert_with(|| response[..1].to_owned());
+                assert_eq!(*owner, response[..1], "{balancer:?} round {round}");
             }
         }
         let used: std::collections::BTreeSet<_> = owners.values().collect();
@@ -104,13 +118,17 @@ async fn consistent_hash_keeps_a_key_with_its_server() {
 }
 
 #[tokio::test]
-async fn a_list_that_changes_is_followed() {
-    let (servers, discovery) = cluster(2);
-    let hello = HelloClient::discovered(&discovery, with(Balancer::RoundRobin)).unwrap();
-    assert_eq!(spread(&hello, 10).await.len(), 2);
+async fn client_follows_provider_list_changes() {
+    let (servers, discovery) = start_servers(2);
+    let hello =
+        HelloClient::discovered(&discovery, options_with_balancer(Balancer::RoundRobin)).unwrap();
+    assert_eq!(count_calls_per_server(&hello, 10).await.len(), 2);
     discovery.set(NAME, [Provider::new(servers[1].local_addr())]);
     assert_eq!(
-        spread(&hello, 10).await.into_keys().collect::<Vec<_>>(),
+        count_calls_per_server(&hello, 10)
+            .await
+            .into_keys()
+            .collect::<Vec<_>>(),
         ["b"]
     );
     discovery.set(NAME, []);
@@ -120,20 +138,20 @@ async fn a_list_that_changes_is_followed() {
 }
 
 #[tokio::test]
-async fn sticky_stays_and_a_target_is_obeyed() {
-    let (servers, discovery) = cluster(3);
+async fn sticky_client_keeps_one_server_unless_a_target_is_set() {
+    let (servers, discovery) = start_servers(3);
     let options = ConsumerOptions {
         sticky: true,
-        ..with(Balancer::RoundRobin)
+        ..options_with_balancer(Balancer::RoundRobin)
     };
     let hello = HelloClient::discovered(&discovery, options).unwrap();
-    assert_eq!(spread(&hello, 20).await.len(), 1);
+    assert_eq!(count_calls_per_server(&hello, 20).await.len(), 1);
     let target = CallOptions {
         target: Some(servers[2].local_addr()),
         ..CallOptions::default()
     };
     assert_eq!(
-        spread(&hello.with(target), 5)
+        count_calls_per_server(&hello.with(target), 5)
             .await
             .into_keys()
             .collect::<Vec<_>>(),
@@ -142,9 +160,10 @@ async fn sticky_stays_and_a_target_is_obeyed() {
 }
 
 #[tokio::test]
-async fn a_target_is_obeyed_by_oneway_requests_too() {
-    let (servers, discovery) = cluster(2);
-    let hello = HelloClient::discovered(&discovery, with(Balancer::RoundRobin)).unwrap();
+async fn oneway_requests_go_to_the_target() {
+    let (servers, discovery) = start_servers(2);
+    let hello =
+        HelloClient::discovered(&discovery, options_with_balancer(Balancer::RoundRobin)).unwrap();
     let to_second = hello.with(CallOptions {
         target: Some(servers[1].local_addr()),
         ..CallOptions::default()
@@ -155,9 +174,9 @@ async fn a_target_is_obeyed_by_oneway_requests_too() {
     assert_eq!(to_second.notes().await.unwrap(), 6);
 }
 
-struct OnlyPort(u16);
+struct PortRouter(u16);
 
-impl Router for OnlyPort {
+impl Router for PortRouter {
     fn allows(&self, _call: &CallInfo<'_>, provider: &Provider) -> bool {
         provider.addr.port() == self.0
     }
@@ -165,22 +184,26 @@ impl Router for OnlyPort {
 
 #[tokio::test]
 async fn routers_narrow_the_choice() {
-    let (servers, discovery) = cluster(3);
-    let mut options = with(Balancer::RoundRobin);
+    let (servers, discovery) = start_servers(3);
+    let mut options = options_with_balancer(Balancer::RoundRobin);
     options
         .routers
-        .push(Arc::new(OnlyPort(servers[1].local_addr().port())));
+        .push(Arc::new(PortRouter(servers[1].local_addr().port())));
     let hello = HelloClient::discovered(&discovery, options.clone()).unwrap();
     assert_eq!(
-        spread(&hello, 5).await.into_keys().collect::<Vec<_>>(),
+        count_calls_per_server(&hello, 5)
+            .await
+            .into_keys()
+            .collect::<Vec<_>>(),
         ["b"]
     );
     options
         .routers
-        .push(Arc::new(OnlyPort(servers[2].local_addr().port())));
-    let none = HelloClient::discovered(&discovery, options).unwrap();
+        .push(Arc::new(PortRouter(servers[2].local_addr().port())));
+    let excluded_client = HelloClient::discovered(&discovery, options).unwrap();
     assert!(
-        none.say("x".into())
+        excluded_client
+            .say("x".into())
             .await
             .unwrap_err()
             .to_string()
@@ -189,36 +212,37 @@ async fn routers_narrow_the_choice() {
 }
 
 /// Returns an address with no listener.
-fn nobody() -> SocketAddr {
+fn unused_address() -> SocketAddr {
     ([127, 0, 0, 1], free_port()).into()
 }
 
 #[tokio::test]
-async fn failover_passes_over_servers_that_cannot_be_reached() {
-    let (servers, discovery) = cluster(1);
+async fn failover_skips_unreachable_servers() {
+    let (servers, discovery) = start_servers(1);
     discovery.set(
         NAME,
         [
-            Provider::new(nobody()),
+            Provider::new(unused_address()),
             Provider::new(servers[0].local_addr()),
         ],
     );
-    let hello = HelloClient::discovered(&discovery, with(Balancer::RoundRobin)).unwrap();
-    assert_eq!(spread(&hello, 20).await["a"], 20);
-    discovery.set(NAME, [Provider::new(nobody())]);
+    let hello =
+        HelloClient::discovered(&discovery, options_with_balancer(Balancer::RoundRobin)).unwrap();
+    assert_eq!(count_calls_per_server(&hello, 20).await["a"], 20);
+    discovery.set(NAME, [Provider::new(unused_address())]);
     let error = hello.say("x".into()).await.unwrap_err();
     assert_eq!(error.kind(), Some(ErrorKind::NoProvider), "{error}");
 }
 
 #[tokio::test]
-async fn a_timeout_is_repeated_only_as_often_as_asked() {
-    let (_servers, discovery) = cluster(2);
+async fn timeouts_are_retried_only_as_configured() {
+    let (_servers, discovery) = start_servers(2);
     for (retries, cluster, attempts) in [
         (0, Cluster::Failover, 1),
         (2, Cluster::Failover, 3),
         (2, Cluster::Failfast, 1),
     ] {
-        let count = Arc::new(Count::default());
+        let count = Arc::new(RecordingFilter::default());
         let options = ConsumerOptions {
             timeout: Duration::from_millis(30),
             retries,
@@ -227,28 +251,28 @@ async fn a_timeout_is_repeated_only_as_often_as_asked() {
             ..ConsumerOptions::default()
         };
         let hello = HelloClient::discovered(&discovery, options).unwrap();
-        let began = std::time::Instant::now();
+        let started_at = std::time::Instant::now();
         let error = hello.sleep(10_000).await.unwrap_err();
         assert_eq!(error.kind(), Some(ErrorKind::Timeout));
         assert!(
-            began.elapsed() >= Duration::from_millis(30 * attempts),
+            started_at.elapsed() >= Duration::from_millis(30 * attempts),
             "{retries} {cluster:?}"
         );
         assert!(
-            began.elapsed() < Duration::from_millis(30 * attempts + 500),
+            started_at.elapsed() < Duration::from_millis(30 * attempts + 500),
             "{retries} {cluster:?}"
         );
-        assert_eq!(*count.ends.lock().unwrap(), [Some(ErrorKind::Timeout)]);
+        assert_eq!(*count.outcomes.lock().unwrap(), [Some(ErrorKind::Timeout)]);
     }
 }
 
 #[derive(Default)]
-struct Count {
+struct RecordingFilter {
     refuse: AtomicBool,
-    ends: Mutex<Vec<Option<ErrorKind>>>,
+    outcomes: Mutex<Vec<Option<ErrorKind>>>,
 }
 
-impl ClientFilter for Count {
+impl ClientFilter for RecordingFilter {
     fn before(
         &self,
         _call: &CallInfo<'_>,
@@ -266,21 +290,21 @@ impl ClientFilter for Count {
         _call: &CallInfo<'_>,
         _addr: Option<SocketAddr>,
         failure: Option<ErrorKind>,
-        _took: Duration,
+        _elapsed: Duration,
     ) {
-        self.ends.lock().unwrap().push(failure);
+        self.outcomes.lock().unwrap().push(failure);
     }
 }
 
 #[tokio::test]
-async fn client_filters_add_and_refuse() {
-    let server = start();
-    let count = Arc::new(Count::default());
+async fn client_filters_can_add_baggage_and_reject_calls() {
+    let server = start_hello_server();
+    let count = Arc::new(RecordingFilter::default());
     let options = ConsumerOptions {
         filters: vec![count.clone()],
         ..ConsumerOptions::default()
     };
-    let hello = HelloClient::direct(&url(&server), options).unwrap();
+    let hello = HelloClient::direct(&bolt_url(&server), options).unwrap();
     assert_eq!(
         hello.context("added".into()).await.unwrap()[0],
         "by a filter"
@@ -290,12 +314,12 @@ async fn client_filters_add_and_refuse() {
         hello.say("x".into()).await.unwrap_err().kind(),
         Some(ErrorKind::Rejected)
     );
-    assert_eq!(*count.ends.lock().unwrap(), [None]);
+    assert_eq!(*count.outcomes.lock().unwrap(), [None]);
 }
 
 #[tokio::test]
-async fn fault_tolerance_takes_calls_from_a_server_that_fails() {
-    let (servers, discovery) = cluster(8);
+async fn fault_tolerance_shifts_calls_away_from_a_failing_server() {
+    let (servers, discovery) = start_servers(8);
     // One address never responds, so calls to it time out.
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut providers: Vec<_> = servers
@@ -305,7 +329,7 @@ async fn fault_tolerance_takes_calls_from_a_server_that_fails() {
     let silent_addr = silent.local_addr().unwrap();
     providers.push(Provider::new(silent_addr));
     discovery.set(NAME, providers);
-    let to_silent = Arc::new(Tally {
+    let to_silent = Arc::new(AddressCallCounter {
         addr: silent_addr,
         count: Mutex::new(0),
     });
@@ -316,7 +340,7 @@ async fn fault_tolerance_takes_calls_from_a_server_that_fails() {
             ..ToleranceRule::default()
         }),
         filters: vec![to_silent.clone()],
-        ..with(Balancer::WeightRoundRobin)
+        ..options_with_balancer(Balancer::WeightRoundRobin)
     };
     let hello = HelloClient::discovered(&discovery, options).unwrap();
     let round = async || {
@@ -341,18 +365,18 @@ async fn fault_tolerance_takes_calls_from_a_server_that_fails() {
     }
 }
 
-struct Tally {
+struct AddressCallCounter {
     addr: SocketAddr,
     count: Mutex<usize>,
 }
 
-impl ClientFilter for Tally {
+impl ClientFilter for AddressCallCounter {
     fn after(
         &self,
         _call: &CallInfo<'_>,
         addr: Option<SocketAddr>,
         _failure: Option<ErrorKind>,
-        _took: Duration,
+        _elapsed: Duration,
     ) {
         if addr == Some(self.addr) {
             *self.count.lock().unwrap() += 1;
@@ -363,9 +387,10 @@ impl ClientFilter for Tally {
 /// Stopping one of two servers while eight callers are active fails no call.
 #[tokio::test]
 async fn a_graceful_stop_under_load_fails_no_call() {
-    let (mut servers, discovery) = cluster(2);
-    let hello = HelloClient::discovered(&discovery, with(Balancer::RoundRobin)).unwrap();
-    assert_eq!(spread(&hello, 10).await.len(), 2);
+    let (mut servers, discovery) = start_servers(2);
+    let hello =
+        HelloClient::discovered(&discovery, options_with_balancer(Balancer::RoundRobin)).unwrap();
+    assert_eq!(count_calls_per_server(&hello, 10).await.len(), 2);
     let stopped = Arc::new(AtomicBool::new(false));
     let callers: Vec<_> = (0..8)
         .map(|_| {
@@ -380,7 +405,7 @@ async fn a_graceful_stop_under_load_fails_no_call() {
             })
         })
         .collect();
-    spread(&hello, 50).await;
+    count_calls_per_server(&hello, 50).await;
     servers.remove(0).stop(Duration::from_secs(20)).await;
     stopped.store(true, Relaxed);
     for caller in callers {

@@ -18,9 +18,9 @@ pub trait Limited {
     async fn greet(&self, name: String, times: i32) -> String;
 }
 
-struct Polite;
+struct LimitedService;
 
-impl Limited for Polite {
+impl Limited for LimitedService {
     async fn say(&self, name: String) -> String {
         format!("Hello, {name}!")
     }
@@ -33,7 +33,7 @@ impl Limited for Polite {
 }
 
 /// Adds flow rules to those that other tests have set.
-pub fn add_flow(rules: &str) {
+pub fn add_flow_rules(rules: &str) {
     static ALL: Mutex<Vec<serde_json::Value>> = Mutex::new(Vec::new());
     let mut all = ALL.lock().unwrap();
     let rules: Vec<serde_json::Value> = serde_json::from_str(rules).unwrap();
@@ -43,11 +43,11 @@ pub fn add_flow(rules: &str) {
 }
 
 #[tokio::test]
-async fn calls_above_a_limit_are_told_when_to_come_back() {
+async fn blocked_calls_get_a_retry_delay() {
     // Client and server share this process's rules, so the typed client is blocked before it sends
     // the request.
-    add_flow(r#"[{"resource": "com.x.Limited#say(java.lang.String)", "count": 0}]"#);
-    let server = Server::builder("127.0.0.1:0").publish(LimitedServer::new(Polite));
+    add_flow_rules(r#"[{"resource": "com.x.Limited#say(java.lang.String)", "count": 0}]"#);
+    let server = Server::builder("127.0.0.1:0").publish(LimitedServer::new(LimitedService));
     let server = server.start().unwrap();
     let url = format!("bolt://{}", server.local_addr());
     let client = LimitedClient::direct(&url, ConsumerOptions::default()).unwrap();
@@ -56,7 +56,7 @@ async fn calls_above_a_limit_are_told_when_to_come_back() {
     assert!(error.kind().is_some_and(ErrorKind::was_not_executed));
     // A call that no client-side rule matches is blocked by the server.
     let consumer = Consumer::direct("com.x.Limited", &url, ConsumerOptions::default()).unwrap();
-    let other = consumer
+    let generic_result = consumer
         .generic(
             "say",
             &["java.lang.Object"],
@@ -64,15 +64,15 @@ async fn calls_above_a_limit_are_told_when_to_come_back() {
             &CallOptions::default(),
         )
         .await;
-    let retry_after = other.unwrap_err().retry_after().unwrap();
+    let retry_after = generic_result.unwrap_err().retry_after().unwrap();
     assert!(retry_after <= Duration::from_millis(500));
 }
 
 #[tokio::test]
-async fn a_value_of_an_argument_has_a_limit_of_its_own() {
+async fn each_argument_value_has_its_own_limit() {
     let rule = r#"{"param": [{"resource": "com.x.Limited#greet(java.lang.String,int)", "paramIdx": 0, "count": 2, "durationInSec": 60}]}"#;
     Guard::global().set_rules(Rules::parse(rule).unwrap());
-    let server = Server::builder("127.0.0.1:0").publish(LimitedServer::new(Polite));
+    let server = Server::builder("127.0.0.1:0").publish(LimitedServer::new(LimitedService));
     let server = server.start().unwrap();
     let url = format!("bolt://{}", server.local_addr());
     // Client and server share this process's counters, so each call is counted twice.
@@ -85,30 +85,30 @@ async fn a_value_of_an_argument_has_a_limit_of_its_own() {
 }
 
 #[tokio::test]
-async fn a_server_lets_calls_wait_for_their_turn() {
+async fn pacing_rule_queues_calls() {
     let pace = r#"[{"resource": "com.x.Limited#paced()", "count": 20, "controlBehavior": 2, "maxQueueingTimeMs": 5000}]"#;
-    add_flow(pace);
-    let server = Server::builder("127.0.0.1:0").publish(LimitedServer::new(Polite));
+    add_flow_rules(pace);
+    let server = Server::builder("127.0.0.1:0").publish(LimitedServer::new(LimitedService));
     let server = server.start().unwrap();
     let url = format!("bolt://{}", server.local_addr());
     let client = LimitedClient::direct(&url, ConsumerOptions::default()).unwrap();
-    let began = Instant::now();
+    let started_at = Instant::now();
     for _ in 0..4 {
         assert_eq!(client.paced().await.unwrap(), 1);
     }
     // The client and the server each pace the 4 calls. That makes 8 slots of 50 ms, and the first
     // has no delay.
     assert!(
-        began.elapsed() >= Duration::from_millis(300),
+        started_at.elapsed() >= Duration::from_millis(300),
         "{:?}",
-        began.elapsed()
+        started_at.elapsed()
     );
 }
 
 #[diwan::guarded("guarded-function")]
 async fn guarded(fails: bool) -> Result<u32, Refused> {
     if fails {
-        Err(Guard::global().resource("x").refused(REFUSAL))
+        Err(Guard::global().resource("x").refused(FLOW_REJECTION))
     } else {
         Ok(1)
     }
@@ -129,7 +129,7 @@ async fn traced_outside() -> Result<u32, Refused> {
 #[diwan::traced("by another name")]
 fn traced_inside(fails: bool) -> Result<u32, Refused> {
     if fails {
-        Err(Guard::global().resource("x").refused(REFUSAL))
+        Err(Guard::global().resource("x").refused(FLOW_REJECTION))
     } else {
         Ok(4)
     }
@@ -142,30 +142,37 @@ async fn a_function_may_be_guarded_and_traced() {
     traced_inside(true).unwrap_err();
     let report = Guard::global().report();
     let mut report = report.iter();
-    let one = report.find(|one| &*one.resource == "guarded-and-traced");
-    let figures = one.unwrap().figures;
+    let resource_report =
+        report.find(|resource_report| &*resource_report.resource == "guarded-and-traced");
+    let figures = resource_report.unwrap().figures;
     assert_eq!((figures.ended, figures.errors), (3, 1));
 }
 
-const REFUSAL: diwan::guard::Rejection = diwan::guard::Rejection {
+const FLOW_REJECTION: diwan::guard::Rejection = diwan::guard::Rejection {
     kind: diwan::guard::Kind::Flow,
     rule: 0,
     retry_after: Duration::ZERO,
 };
 
 #[tokio::test]
-async fn functions_and_layers_are_resources() {
-    add_flow(
+async fn rules_apply_to_guarded_functions_and_layers() {
+    add_flow_rules(
         r#"[{"resource": "guarded-blocking", "count": 0}, {"resource": "guarded-layer", "count": 1}]"#,
     );
     assert_eq!(guarded(false).await.unwrap(), 1);
     guarded(true).await.unwrap_err();
     let report = Guard::global().report();
-    let one = report
+    let resource_report = report
         .iter()
-        .find(|one| &*one.resource == "guarded-function")
+        .find(|resource_report| &*resource_report.resource == "guarded-function")
         .unwrap();
-    assert_eq!((one.figures.ended, one.figures.errors), (2, 1));
+    assert_eq!(
+        (
+            resource_report.figures.ended,
+            resource_report.figures.errors
+        ),
+        (2, 1)
+    );
     let refused = guarded_blocking().unwrap_err();
     assert_eq!(&*refused.resource, "guarded-blocking");
     let layered = ServiceBuilder::new().layer(GuardLayer::new("guarded-layer"));

@@ -6,7 +6,7 @@ use diwan::rpc::client::CallOptions;
 use diwan::rpc::{Consumer, ConsumerOptions, HttpCall, HttpResponse, RpcError, Server};
 use serde_json::json;
 
-use crate::bindings::{builder, patient};
+use crate::bindings::{all_bindings_builder, long_timeout_options};
 
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.x.Line")]
@@ -48,11 +48,14 @@ impl Orders for Shop {
     }
 }
 
-fn connect(scheme: &str) -> (Server, Consumer) {
-    let server = builder().publish(OrdersServer::new(Shop)).start().unwrap();
+fn start_server_and_consumer(scheme: &str) -> (Server, Consumer) {
+    let server = all_bindings_builder()
+        .publish(OrdersServer::new(Shop))
+        .start()
+        .unwrap();
     let options = ConsumerOptions {
         version: "1.0".into(),
-        ..patient()
+        ..long_timeout_options()
     };
     let url = format!("{scheme}://{}", server.local_addr());
     (
@@ -63,7 +66,7 @@ fn connect(scheme: &str) -> (Server, Consumer) {
 
 #[tokio::test]
 async fn json_may_have_numbers_and_dates_as_strings_and_an_error_names_the_field() {
-    let (_server, consumer) = connect("rest");
+    let (_server, consumer) = start_server_and_consumer("rest");
     let call = async |route: &str, argument: serde_json::Value| {
         let call = HttpCall {
             route,
@@ -99,7 +102,7 @@ async fn json_may_have_numbers_and_dates_as_strings_and_an_error_names_the_field
 
 #[tokio::test]
 async fn a_generic_call_has_the_values_and_exceptions_of_a_java_provider() {
-    let (_server, consumer) = connect("dubbo");
+    let (_server, consumer) = start_server_and_consumer("dubbo");
     let invoke = async |method: &'static str, arguments: Vec<Value<'static>>| {
         let signature = [
             "java.lang.String",

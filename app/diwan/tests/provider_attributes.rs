@@ -7,7 +7,7 @@ use diwan::hessian::{BigDecimal, LocalDate, OrderedMap, Throwable};
 use diwan::rpc::client::CallOptions;
 use diwan::rpc::{Code, ConsumerOptions, Context, ErrorKind, ServiceClient, Status, Streaming};
 
-use crate::bindings::{builder, patient};
+use crate::bindings::{all_bindings_builder, long_timeout_options};
 use crate::support::{HelloClient, HelloServer, HelloService};
 
 #[derive(Clone, Copy, Debug, PartialEq, Hessian)]
@@ -57,7 +57,7 @@ impl Billing for Cashier {
 
 #[tokio::test]
 async fn values_and_exceptions_survive_fastjson2_and_gzip() {
-    let server = builder().publish(BillingServer::new(Cashier));
+    let server = all_bindings_builder().publish(BillingServer::new(Cashier));
     let server = server.start().unwrap();
     let prices = [("tea", "19.90".parse().ok()), ("cake", None)];
     let invoice = Invoice {
@@ -76,7 +76,7 @@ async fn values_and_exceptions_survive_fastjson2_and_gzip() {
         ("tri", "compressor=gzip&serialization=fastjson2"),
     ] {
         let url = format!("{scheme}://{}?{query}", server.local_addr());
-        let client = BillingClient::direct(&url, patient()).unwrap();
+        let client = BillingClient::direct(&url, long_timeout_options()).unwrap();
 
         let paid = client.pay(invoice.clone()).await.unwrap();
         let items: Vec<_> = paid
@@ -109,12 +109,12 @@ async fn values_and_exceptions_survive_fastjson2_and_gzip() {
 
 #[tokio::test]
 async fn a_call_carries_the_token_of_its_provider() {
-    let server = builder().publish(BillingServer::new(Cashier));
+    let server = all_bindings_builder().publish(BillingServer::new(Cashier));
     let server = server.start().unwrap();
 
     for scheme in ["dubbo", "tri"] {
         let url = format!("{scheme}://{}?token=secret", server.local_addr());
-        let client = BillingClient::direct(&url, patient()).unwrap();
+        let client = BillingClient::direct(&url, long_timeout_options()).unwrap();
         let token = client.attachment("token".into()).await.unwrap();
         assert_eq!(token.as_deref(), Some("secret"), "{url}");
     }
@@ -122,7 +122,7 @@ async fn a_call_carries_the_token_of_its_provider() {
 
 #[tokio::test]
 async fn the_timeout_of_a_method_replaces_that_of_its_service() {
-    let server = builder().publish(HelloServer::new(HelloService::default()));
+    let server = all_bindings_builder().publish(HelloServer::new(HelloService::default()));
     let server = server.start().unwrap();
     let url = format!(
         "dubbo://{}?timeout=30000&sleep.timeout=20",
@@ -147,35 +147,35 @@ trait Codes {
     async fn fail_stream(&self, code: u32) -> Result<Streaming<u32>, Status>;
 }
 
-struct Failing;
+struct FailingService;
 
-fn status(code: u32) -> Status {
+fn status_with_code(code: u32) -> Status {
     Status::new(Code(code.try_into().unwrap()), "no tea: 100 % \u{8336}")
 }
 
-impl Codes for Failing {
+impl Codes for FailingService {
     async fn fail(&self, code: u32) -> Result<u32, Status> {
-        Err(status(code))
+        Err(status_with_code(code))
     }
 
     async fn fail_stream(&self, code: u32) -> Result<Streaming<u32>, Status> {
-        Err(status(code))
+        Err(status_with_code(code))
     }
 }
 
 #[tokio::test]
 async fn a_grpc_method_returns_any_status() {
-    let server = builder().publish(CodesServer::new(Failing));
+    let server = all_bindings_builder().publish(CodesServer::new(FailingService));
     let server = server.start().unwrap();
     let url = format!("tri://{}", server.local_addr());
-    let client = CodesClient::direct(&url, patient()).unwrap();
+    let client = CodesClient::direct(&url, long_timeout_options()).unwrap();
 
     for code in 1..=16 {
         let error = client.fail(code).await.unwrap_err();
-        assert_eq!(error.status(), Some(status(code)), "{error}");
+        assert_eq!(error.status(), Some(status_with_code(code)), "{error}");
 
         let mut stream = client.fail_stream(code).await.unwrap();
         let error = stream.message().await.unwrap_err();
-        assert_eq!(error.status(), Some(status(code)), "{error}");
+        assert_eq!(error.status(), Some(status_with_code(code)), "{error}");
     }
 }

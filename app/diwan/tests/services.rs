@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use crate::support::*;
 
 #[tokio::test]
-async fn values_objects_and_nothing_come_back() {
-    let server = start();
-    let hello = client(&server);
+async fn calls_return_values_objects_and_unit() {
+    let server = start_hello_server();
+    let hello = hello_client(&server);
     assert_eq!(
         hello.say("Ann \u{1f600}".into()).await.unwrap(),
         "Hello, Ann \u{1f600}!"
@@ -41,8 +41,8 @@ async fn values_objects_and_nothing_come_back() {
 
 /// Timeout precedence follows SOFARPC: call, consumer, provider, default.
 #[tokio::test]
-async fn a_provider_says_how_long_its_callers_wait() {
-    let server = start();
+async fn provider_timeout_applies_unless_the_caller_overrides_it() {
+    let server = start_hello_server();
     let url = format!("bolt://{}?timeout=100", server.local_addr());
     let hello = HelloClient::direct(&url, ConsumerOptions::default()).unwrap();
     let error = hello.sleep(5_000).await.unwrap_err();
@@ -63,30 +63,30 @@ async fn a_provider_says_how_long_its_callers_wait() {
 
 #[test]
 fn a_client_needs_no_runtime() {
-    let server = start();
+    let server = start_hello_server();
     assert_eq!(
-        block_on(client(&server).say("Ann".into())).unwrap(),
+        block_on(hello_client(&server).say("Ann".into())).unwrap(),
         "Hello, Ann!"
     );
 }
 
 #[test]
-fn a_callback_gets_the_answer() {
-    let server = start();
-    let hello = client(&server);
-    let (answer, answered) = std::sync::mpsc::channel();
+fn callback_receives_the_response() {
+    let server = start_hello_server();
+    let hello = hello_client(&server);
+    let (response_sender, response_receiver) = std::sync::mpsc::channel();
     callback(
         async move { hello.say("Ann".into()).await },
-        move |outcome| answer.send(outcome.unwrap()).unwrap(),
+        move |outcome| response_sender.send(outcome.unwrap()).unwrap(),
     )
     .unwrap();
-    assert_eq!(answered.recv().unwrap(), "Hello, Ann!");
+    assert_eq!(response_receiver.recv().unwrap(), "Hello, Ann!");
 }
 
 #[tokio::test]
-async fn a_declared_exception_is_told_from_failures() {
-    let server = start();
-    let hello = client(&server);
+async fn declared_exception_is_distinct_from_a_server_failure() {
+    let server = start_hello_server();
+    let hello = hello_client(&server);
     match hello.fail(409).await.unwrap_err() {
         RpcError::Exception(exception) => {
             assert_eq!(
@@ -123,9 +123,9 @@ pub trait Older {
 }
 
 #[tokio::test]
-async fn differing_ideas_of_a_service_are_typed_errors() {
-    let server = start();
-    let older = OlderClient::direct(&url(&server), ConsumerOptions::default()).unwrap();
+async fn interface_mismatches_produce_typed_errors() {
+    let server = start_hello_server();
+    let older = OlderClient::direct(&bolt_url(&server), ConsumerOptions::default()).unwrap();
     match older.fail(1).await.unwrap_err() {
         RpcError::Exception(thrown) => {
             assert_eq!(thrown.to_string(), "com.x.HelloException: declined")
@@ -142,14 +142,14 @@ async fn differing_ideas_of_a_service_are_typed_errors() {
     );
     let mismatch = older.sleep_text("soon".into()).await.unwrap_err();
     assert_eq!(mismatch.kind(), Some(ErrorKind::NotFound), "{mismatch}");
-    let answer = older.say_number("Ann".into()).await.unwrap_err();
-    assert_eq!(answer.kind(), Some(ErrorKind::Codec), "{answer}");
+    let codec_error = older.say_number("Ann".into()).await.unwrap_err();
+    assert_eq!(codec_error.kind(), Some(ErrorKind::Codec), "{codec_error}");
 }
 
 #[tokio::test]
-async fn oneway_is_carried_out_and_not_waited_for() {
-    let server = start();
-    let hello = client(&server);
+async fn oneway_calls_are_executed_without_waiting() {
+    let server = start_hello_server();
+    let hello = hello_client(&server);
     hello.nothing().await.unwrap();
     for _ in 0..10 {
         hello.note("x".into()).unwrap();
@@ -159,13 +159,13 @@ async fn oneway_is_carried_out_and_not_waited_for() {
 }
 
 #[tokio::test]
-async fn blocking_methods_beyond_the_pool_are_answered_busy() {
-    let server = builder()
-        .publish(service(""))
+async fn blocking_calls_beyond_the_pool_size_fail_as_busy() {
+    let server = server_builder()
+        .publish(hello_service(""))
         .blocking_threads_max(2)
         .start()
         .unwrap();
-    let hello = client(&server);
+    let hello = hello_client(&server);
     let calls: Vec<_> = (0..3)
         .map(|_| {
             tokio::spawn({
@@ -190,15 +190,19 @@ async fn blocking_methods_beyond_the_pool_are_answered_busy() {
 
 #[tokio::test]
 async fn generic_calls_carry_any_value() {
-    let server = start();
-    let consumer =
-        Consumer::direct("com.x.Hello", &url(&server), ConsumerOptions::default()).unwrap();
+    let server = start_hello_server();
+    let consumer = Consumer::direct(
+        "com.x.Hello",
+        &bolt_url(&server),
+        ConsumerOptions::default(),
+    )
+    .unwrap();
     let person = Value::object(
         "com.x.Person",
         [("name", Value::str("Ann")), ("age", Value::int(30))],
     );
     let options = CallOptions::default();
-    let answer = consumer
+    let response = consumer
         .generic(
             "greet",
             &["com.x.Person", "int"],
@@ -208,7 +212,13 @@ async fn generic_calls_carry_any_value() {
         .await
         .unwrap();
     assert_eq!(
-        answer.items().next().unwrap().get("age").unwrap().as_i64(),
+        response
+            .items()
+            .next()
+            .unwrap()
+            .get("age")
+            .unwrap()
+            .as_i64(),
         Some(30)
     );
     let thrown = consumer
@@ -281,8 +291,8 @@ impl Proto for ProtoService {
 }
 
 #[tokio::test]
-async fn json_and_protobuf_are_spoken_beside_hessian() {
-    let server = builder()
+async fn server_supports_json_protobuf_and_hessian_codecs() {
+    let server = server_builder()
         .publish(JsonicServer::new(JsonService))
         .publish(ProtoServer::new(ProtoService))
         .start()
@@ -292,7 +302,7 @@ async fn json_and_protobuf_are_spoken_beside_hessian() {
             codec,
             ..ConsumerOptions::default()
         };
-        let json = JsonicClient::direct(&url(&server), options).unwrap();
+        let json = JsonicClient::direct(&bolt_url(&server), options).unwrap();
         assert_eq!(
             json.join(vec!["a".into(), "b".into()], "-".into())
                 .await
@@ -307,7 +317,7 @@ async fn json_and_protobuf_are_spoken_beside_hessian() {
             assert!(failed.to_string().ends_with(": declined"), "{failed}");
         }
     }
-    let proto = ProtoClient::direct(&url(&server), ConsumerOptions::default()).unwrap();
+    let proto = ProtoClient::direct(&bolt_url(&server), ConsumerOptions::default()).unwrap();
     assert_eq!(
         proto.shout(Text { text: "hi".into() }).await.unwrap().text,
         "HI"
@@ -323,12 +333,12 @@ async fn json_and_protobuf_are_spoken_beside_hessian() {
         codec: Some(1),
         ..ConsumerOptions::default()
     };
-    let refused = ProtoClient::direct(&url(&server), options)
+    let error = ProtoClient::direct(&bolt_url(&server), options)
         .unwrap()
         .shout(Text::default())
         .await
         .unwrap_err();
-    assert_eq!(refused.kind(), Some(ErrorKind::Codec));
+    assert_eq!(error.kind(), Some(ErrorKind::Codec));
 }
 
 /// A service that forwards each call to the next server.
@@ -356,32 +366,32 @@ impl ClientFilter for Tracer {
 }
 
 #[tokio::test]
-async fn baggage_trace_and_deadline_go_from_server_to_server() {
-    let last = start();
-    let middle = builder()
-        .publish(RelayServer::new(RelayService(client(&last))))
+async fn baggage_trace_and_deadline_propagate_across_servers() {
+    let last = start_hello_server();
+    let middle = server_builder()
+        .publish(RelayServer::new(RelayService(hello_client(&last))))
         .start()
         .unwrap();
     let options = ConsumerOptions {
         filters: vec![Arc::new(Tracer)],
         ..ConsumerOptions::default()
     };
-    let relay = RelayClient::direct(&url(&middle), options).unwrap();
+    let relay = RelayClient::direct(&bolt_url(&middle), options).unwrap();
     let options = CallOptions {
         timeout: Some(Duration::from_millis(700)),
         baggage: vec![("user".into(), "ann".into())],
         ..CallOptions::default()
     };
-    let seen = relay.with(options).context("user".into()).await.unwrap();
-    assert_eq!(seen[..2], ["ann", "c0000202"]);
+    let context_values = relay.with(options).context("user".into()).await.unwrap();
+    assert_eq!(context_values[..2], ["ann", "c0000202"]);
     // The relay's own timeout is 3 s: the last server sees what is left of the first caller's 700 ms.
-    let left: u64 = seen[2].parse().unwrap();
-    assert!((1..=700).contains(&left), "{left}");
+    let remaining_ms: u64 = context_values[2].parse().unwrap();
+    assert!((1..=700).contains(&remaining_ms), "{remaining_ms}");
 }
 
-struct Flag(Arc<AtomicBool>);
+struct FlagHealthCheck(Arc<AtomicBool>);
 
-impl HealthCheck for Flag {
+impl HealthCheck for FlagHealthCheck {
     fn name(&self) -> &str {
         "flag"
     }
@@ -399,11 +409,11 @@ impl HealthCheck for Flag {
 #[tokio::test]
 async fn a_service_is_published_when_its_health_checks_pass() {
     let flag = Arc::new(AtomicBool::new(false));
-    let gated = Published::from(service(""))
+    let gated = Published::from(hello_service(""))
         .unique_id("gated")
-        .health(Flag(flag.clone()));
-    let server = builder()
-        .publish(service(""))
+        .health(FlagHealthCheck(flag.clone()));
+    let server = server_builder()
+        .publish(hello_service(""))
         .publish(gated)
         .start()
         .unwrap();
@@ -415,13 +425,13 @@ async fn a_service_is_published_when_its_health_checks_pass() {
         unique_id: "gated".into(),
         ..ConsumerOptions::default()
     };
-    let gated = HelloClient::direct(&url(&server), options).unwrap();
+    let gated = HelloClient::direct(&bolt_url(&server), options).unwrap();
     assert_eq!(
         gated.say("x".into()).await.unwrap_err().kind(),
         Some(ErrorKind::NotFound)
     );
     assert!(
-        client(&server).say("x".into()).await.is_ok(),
+        hello_client(&server).say("x".into()).await.is_ok(),
         "the other one is not held up"
     );
     flag.store(true, Relaxed);
@@ -430,14 +440,14 @@ async fn a_service_is_published_when_its_health_checks_pass() {
 }
 
 #[derive(Default)]
-struct Watch {
+struct FilterLog {
     seen: Mutex<Vec<(String, Outcome)>>,
     refused: AtomicUsize,
 }
 
-struct WatchFilter(Arc<Watch>);
+struct RecordingFilter(Arc<FilterLog>);
 
-impl ServerFilter for WatchFilter {
+impl ServerFilter for RecordingFilter {
     fn before(&self, request: &RequestInfo<'_>) -> Result<(), String> {
         if request.context.baggage("password") == Some("wrong") {
             self.0.refused.fetch_add(1, Relaxed);
@@ -445,7 +455,7 @@ impl ServerFilter for WatchFilter {
         }
         Ok(())
     }
-    fn after(&self, request: &RequestInfo<'_>, outcome: Outcome, _took: Duration) {
+    fn after(&self, request: &RequestInfo<'_>, outcome: Outcome, _elapsed: Duration) {
         self.0
             .seen
             .lock()
@@ -455,14 +465,14 @@ impl ServerFilter for WatchFilter {
 }
 
 #[tokio::test]
-async fn filters_see_and_refuse_requests() {
-    let watch = Arc::new(Watch::default());
-    let server = builder()
-        .publish(service(""))
-        .filter(WatchFilter(watch.clone()))
+async fn server_filters_observe_and_reject_requests() {
+    let filter_log = Arc::new(FilterLog::default());
+    let server = server_builder()
+        .publish(hello_service(""))
+        .filter(RecordingFilter(filter_log.clone()))
         .start()
         .unwrap();
-    let hello = client(&server);
+    let hello = hello_client(&server);
     hello.say("x".into()).await.unwrap();
     hello.fail(1).await.unwrap_err();
     hello.sleep(1).await.unwrap();
@@ -470,9 +480,9 @@ async fn filters_see_and_refuse_requests() {
         baggage: vec![("password".into(), "wrong".into())],
         ..CallOptions::default()
     });
-    let refused = intruder.say("x".into()).await.unwrap_err();
-    assert!(refused.to_string().ends_with("access denied"), "{refused}");
-    let seen = watch.seen.lock().unwrap().clone();
+    let error = intruder.say("x".into()).await.unwrap_err();
+    assert!(error.to_string().ends_with("access denied"), "{error}");
+    let seen = filter_log.seen.lock().unwrap().clone();
     let expected = [
         ("say", Outcome::Value),
         ("fail", Outcome::Exception),
@@ -482,14 +492,14 @@ async fn filters_see_and_refuse_requests() {
         seen,
         expected.map(|(method, outcome)| (method.to_owned(), outcome))
     );
-    assert_eq!(watch.refused.load(Relaxed), 1);
+    assert_eq!(filter_log.refused.load(Relaxed), 1);
 }
 
 #[test]
-fn a_service_published_twice_is_refused() {
-    let error = builder()
-        .publish(service(""))
-        .publish(service(""))
+fn publishing_a_service_twice_is_rejected() {
+    let error = server_builder()
+        .publish(hello_service(""))
+        .publish(hello_service(""))
         .start()
         .err()
         .unwrap();
@@ -509,10 +519,10 @@ pub trait JsonOnly {
 
 /// Handlers call other services: the clients' futures must be `Send`.
 #[test]
-fn client_futures_can_change_threads() {
+fn client_futures_are_send() {
     fn is_send<T: Send>(_: &T) {}
-    let server = start();
-    let hello = client(&server);
+    let server = start_hello_server();
+    let hello = hello_client(&server);
     is_send(&hello.say("x".into()));
     is_send(&hello.fail(1));
     is_send(&hello.greet(Person::default(), 1));

@@ -9,7 +9,7 @@ use diwan::rpc::client::CallOptions;
 use diwan::rpc::{ErrorKind, RpcError, Server, ServiceClient, Streaming};
 use diwan_testkit::{eventually_async, eventually_value_async};
 
-use crate::bindings::{builder, patient};
+use crate::bindings::{all_bindings_builder, long_timeout_options};
 
 const ITEM_BYTES: usize = 10_000;
 /// The stream window of 256 KiB and the few items that the queues hold.
@@ -70,7 +70,7 @@ impl Feed for Feeder {
 }
 
 /// Returns `count` messages of seven bytes each, and counts those that have been produced.
-fn ticks(count: u32, produced: &Arc<AtomicUsize>) -> Streaming<u32> {
+fn counted_ticks(count: u32, produced: &Arc<AtomicUsize>) -> Streaming<u32> {
     let produced = produced.clone();
     Streaming::iter((0..count).map(move |tick| {
         produced.fetch_add(1, Relaxed);
@@ -80,7 +80,7 @@ fn ticks(count: u32, produced: &Arc<AtomicUsize>) -> Streaming<u32> {
 
 impl Ticker for Feeder {
     async fn ticks(&self, count: u32) -> Streaming<u32> {
-        ticks(count, &self.produced)
+        counted_ticks(count, &self.produced)
     }
 
     async fn ignore(&self, _ticks: Streaming<u32>) -> u32 {
@@ -88,13 +88,13 @@ impl Ticker for Feeder {
     }
 }
 
-fn start(write_timeout: Duration) -> (Server, Arc<Feeder>, FeedClient) {
+fn start_feed_server(write_timeout: Duration) -> (Server, Arc<Feeder>, FeedClient) {
     let feeder = Arc::new(Feeder::default());
     let limits = ConnectionLimits {
         write_timeout,
         ..ConnectionLimits::default()
     };
-    let server = builder().options(ServerOptions {
+    let server = all_bindings_builder().options(ServerOptions {
         limits,
         ..ServerOptions::default()
     });
@@ -103,11 +103,15 @@ fn start(write_timeout: Duration) -> (Server, Arc<Feeder>, FeedClient) {
         .publish(TickerServer::shared(feeder.clone()))
         .start()
         .unwrap();
-    let client = FeedClient::direct(&format!("tri://{}", server.local_addr()), patient()).unwrap();
+    let client = FeedClient::direct(
+        &format!("tri://{}", server.local_addr()),
+        long_timeout_options(),
+    )
+    .unwrap();
     (server, feeder, client)
 }
 
-async fn error_of<T: Send + 'static>(mut stream: Streaming<T>) -> (usize, RpcError) {
+async fn read_until_error<T: Send + 'static>(mut stream: Streaming<T>) -> (usize, RpcError) {
     let mut count = 0;
     loop {
         match stream.message().await {
@@ -119,7 +123,7 @@ async fn error_of<T: Send + 'static>(mut stream: Streaming<T>) -> (usize, RpcErr
 
 #[tokio::test]
 async fn a_stream_that_is_never_read_stops_its_producer_and_then_fails() {
-    let (server, feeder, client) = start(Duration::from_millis(300));
+    let (server, feeder, client) = start_feed_server(Duration::from_millis(300));
     let unread = client.endless(0).await.unwrap();
     eventually_value_async(async || feeder.stopped.load(Relaxed), |count| *count == 1).await;
     assert!(
@@ -127,7 +131,7 @@ async fn a_stream_that_is_never_read_stops_its_producer_and_then_fails() {
         "{:?}",
         feeder.produced
     );
-    let (_, error) = error_of(unread).await;
+    let (_, error) = read_until_error(unread).await;
     assert!(
         error.to_string().contains("the client has not read"),
         "{error}"
@@ -148,7 +152,7 @@ async fn a_stream_that_is_never_read_stops_its_producer_and_then_fails() {
 
 #[tokio::test]
 async fn requests_that_are_never_read_stop_the_client_until_its_deadline() {
-    let (server, _, client) = start(Duration::from_secs(30));
+    let (server, _, client) = start_feed_server(Duration::from_secs(30));
     let produced = Arc::new(AtomicUsize::new(0));
     let counter = produced.clone();
     let items = std::iter::repeat_with(move || {
@@ -176,13 +180,13 @@ async fn unread_streams_of_tiny_messages_leave_the_connection_open() {
     // Each stream fits into its window. Together they have more frames than `h2` buffers.
     const STREAMS: usize = 4;
     const TICKS: u32 = 36_000;
-    let (server, feeder, _) = start(Duration::from_secs(600));
+    let (server, feeder, _) = start_feed_server(Duration::from_secs(600));
     let url = format!("tri://{}", server.local_addr());
-    let ticker = TickerClient::direct(&url, patient()).unwrap();
+    let ticker = TickerClient::direct(&url, long_timeout_options()).unwrap();
     let mut unread = Vec::new();
     for count in 1..=STREAMS {
         unread.push(ticker.ticks(TICKS).await.unwrap());
-        let (ticker, requests) = (ticker.clone(), ticks(TICKS, &feeder.produced));
+        let (ticker, requests) = (ticker.clone(), counted_ticks(TICKS, &feeder.produced));
         tokio::spawn(async move { ticker.ignore(requests).await });
         // Each step has its own timeout, so a slow machine only needs to make progress.
         for step in (0..=2 * count * TICKS as usize).step_by(TICKS as usize / 10) {
@@ -205,7 +209,7 @@ async fn unread_streams_of_tiny_messages_leave_the_connection_open() {
 
 #[tokio::test]
 async fn dropping_a_response_stream_cancels_the_method() {
-    let (server, feeder, client) = start(Duration::from_secs(600));
+    let (server, feeder, client) = start_feed_server(Duration::from_secs(600));
     let mut stream = client.endless(0).await.unwrap();
     for _ in 0..10 * BUFFERED_ITEMS_MAX {
         assert_eq!(stream.message().await.unwrap().unwrap().len(), ITEM_BYTES);
@@ -219,13 +223,13 @@ async fn dropping_a_response_stream_cancels_the_method() {
 
 #[tokio::test]
 async fn errors_end_a_stream_after_its_items() {
-    let (server, feeder, client) = start(Duration::from_secs(30));
-    let (count, error) = error_of(client.endless(3).await.unwrap()).await;
+    let (server, feeder, client) = start_feed_server(Duration::from_secs(30));
+    let (count, error) = read_until_error(client.endless(3).await.unwrap()).await;
     assert!(
         count == 3 && error.kind().is_none() && error.to_string().ends_with("dried up"),
         "{count} {error}"
     );
-    let (_, error) = error_of(client.panic(1).await.unwrap()).await;
+    let (_, error) = read_until_error(client.panic(1).await.unwrap()).await;
     assert_eq!(error.kind(), Some(ErrorKind::Server), "{error}");
 
     // The method must not see a request stream that failed as one that is complete.
@@ -244,7 +248,11 @@ async fn errors_end_a_stream_after_its_items() {
     eventually_value_async(async || server.in_flight(), |count| *count == 0).await;
     assert_eq!(feeder.counted.load(Relaxed), 1);
 
-    let bolt = FeedClient::direct(&format!("bolt://{}", server.local_addr()), patient()).unwrap();
+    let bolt = FeedClient::direct(
+        &format!("bolt://{}", server.local_addr()),
+        long_timeout_options(),
+    )
+    .unwrap();
     assert!(
         bolt.endless(1)
             .await

@@ -11,20 +11,20 @@ use diwan_rpc::{ErrorKind, RpcError};
 use serde_json::Value as Json;
 
 use diwan_java::Types;
-use diwan_java::{Guess, alternatives_with_doubles, guess, to_value};
+use diwan_java::{InferredType, alternatives_with_doubles, infer_type, to_value};
 
 /// Maximum number of signatures to try before reporting that the method does not exist.
-const ASKED_MAX: usize = 400;
+const SIGNATURES_TRIED_MAX: usize = 400;
 /// Maximum number of retries after the server fails to deserialize the arguments.
-const UNREAD_MAX: usize = 16;
-/// Maximum number of missing arguments to fill with null. `FILLED_ASKED_MAX` limits the signatures
+const DECODE_RETRIES_MAX: usize = 16;
+/// Maximum number of missing arguments to fill with null. `PADDED_SIGNATURES_TRIED_MAX` limits the signatures
 /// tried for each count.
-const FILLED_MAX: usize = 2;
-const FILLED_ASKED_MAX: usize = 100;
+const NULL_ARGUMENTS_MAX: usize = 2;
+const PADDED_SIGNATURES_TRIED_MAX: usize = 100;
 /// Maximum number of cached signatures per method name and argument count.
 const OVERLOADS_MAX: usize = 8;
 /// Maximum number of cached methods.
-const FOUND_MAX: usize = 10_000;
+const CACHED_METHODS_MAX: usize = 10_000;
 
 /// Cache of a service's resolved method signatures, keyed by method name and argument count.
 #[derive(Default)]
@@ -38,12 +38,12 @@ pub struct MethodCall<'a, J> {
     pub interface: &'a str,
     pub method: &'a str,
     pub arguments: &'a [J],
-    pub declared: Option<&'a [String]>,
+    pub declared_types: Option<&'a [String]>,
     pub types: &'a Types,
     /// Allows the method to have more parameters than there are arguments (the rest are null), or
     /// fewer. Seata's saga engine does the same (`apache/incubator-seata:saga/seata-saga-spring`,
     /// `SpringBeanServiceInvoker.java`).
-    pub fills: bool,
+    pub allows_arity_mismatch: bool,
 }
 
 /// Error of a generic call.
@@ -58,44 +58,58 @@ pub enum CallError {
 
 impl<J: AsRef<Json>> MethodCall<'_, J> {
     /// Returns the candidate signatures, most likely first.
-    fn signatures(&self, found: &SignatureCache) -> Vec<Vec<String>> {
+    fn candidate_signatures(&self, cache: &SignatureCache) -> Vec<Vec<String>> {
         let count = self.arguments.len();
-        let mut all = Vec::new();
-        if self.declared.is_none_or(|declared| declared.len() < count) {
-            let mut methods = self.types.methods(self.interface, self.method);
-            methods.retain(|types| self.fills || types.len() == count);
+        let mut candidates = Vec::new();
+        if self
+            .declared_types
+            .is_none_or(|declared| declared.len() < count)
+        {
+            let mut methods = self.types.overloads(self.interface, self.method);
+            methods.retain(|types| self.allows_arity_mismatch || types.len() == count);
             methods.sort_by_key(|types| (types.len() != count, types.len() < count));
-            all.extend(methods.into_iter().map(<[String]>::to_vec));
-            let found = found.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let known = found.get(&(self.method.to_owned(), count));
-            all.extend(known.into_iter().flatten().cloned());
+            candidates.extend(methods.into_iter().map(<[String]>::to_vec));
+            let cache = cache.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let cached = cache.get(&(self.method.to_owned(), count));
+            candidates.extend(cached.into_iter().flatten().cloned());
         }
         let mut choices: Vec<Vec<String>> = (0..count)
-            .map(|place| match self.declared.and_then(|it| it.get(place)) {
-                Some(declared) => vec![declared.clone()],
-                None => suggested(self.arguments[place].as_ref(), self.types),
+            .map(|index| {
+                match self
+                    .declared_types
+                    .and_then(|declared_types| declared_types.get(index))
+                {
+                    Some(declared) => vec![declared.clone()],
+                    None => candidate_types(self.arguments[index].as_ref(), self.types),
+                }
             })
             .collect();
-        let more = if self.fills && self.declared.is_none() {
-            FILLED_MAX
+        let padding_max = if self.allows_arity_mismatch && self.declared_types.is_none() {
+            NULL_ARGUMENTS_MAX
         } else {
             0
         };
-        for filled in 0..=more {
+        for filled in 0..=padding_max {
             // Order the combinations by their total distance from the best guess for each argument.
-            let most: usize = choices.iter().map(|of| of.len() - 1).sum();
-            let room = all.len()
+            let distance_max: usize = choices.iter().map(|options| options.len() - 1).sum();
+            let len_max = candidates.len()
                 + if filled == 0 {
-                    ASKED_MAX
+                    SIGNATURES_TRIED_MAX
                 } else {
-                    FILLED_ASKED_MAX
+                    PADDED_SIGNATURES_TRIED_MAX
                 };
-            for distance in 0..=most {
-                combine(&choices, distance, room, &mut Vec::new(), &mut all);
+            for distance in 0..=distance_max {
+                append_combinations(
+                    &choices,
+                    distance,
+                    len_max,
+                    &mut Vec::new(),
+                    &mut candidates,
+                );
             }
-            choices.push(suggested(&Json::Null, self.types));
+            choices.push(candidate_types(&Json::Null, self.types));
         }
-        all
+        candidates
     }
 
     /// Calls the method, retrying with other signatures while the server finds no match. `attempt`
@@ -107,26 +121,26 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
     /// fails.
     pub async fn call<F>(
         &self,
-        found: &SignatureCache,
+        cache: &SignatureCache,
         attempt: impl Fn(Vec<String>, Vec<Value<'static>>) -> F,
     ) -> Result<Value<'static>, CallError>
     where
         F: Future<Output = Result<Value<'static>, RpcError<Throwable>>>,
     {
-        let (mut asked, mut misfit, mut missing) = (Vec::new(), None, None);
-        let mut unread = Vec::new();
-        let mut signatures = self.signatures(found).into_iter();
-        let mut again = None;
-        while let Some(types) = again.take().or_else(|| signatures.next()) {
+        let (mut tried, mut conversion_error, mut not_found_error) = (Vec::new(), None, None);
+        let mut decode_errors = Vec::new();
+        let mut signatures = self.candidate_signatures(cache).into_iter();
+        let mut retry_signature = None;
+        while let Some(types) = retry_signature.take().or_else(|| signatures.next()) {
             let (signature, values) =
-                match self.values(&types, self.arguments.iter().map(J::as_ref)) {
-                    Ok(both) => both,
-                    Err(why) => {
-                        misfit.get_or_insert(why);
+                match self.convert_arguments(&types, self.arguments.iter().map(J::as_ref)) {
+                    Ok(converted) => converted,
+                    Err(reason) => {
+                        conversion_error.get_or_insert(reason);
                         continue;
                     }
                 };
-            if asked.contains(&signature) {
+            if tried.contains(&signature) {
                 continue;
             }
             let mut result = attempt(signature.clone(), values).await;
@@ -140,47 +154,47 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             }
             match result {
                 Err(error) if is_no_method(&error) => {
-                    missing.get_or_insert(error);
-                    asked.push(signature);
+                    not_found_error.get_or_insert(error);
+                    tried.push(signature);
                 }
                 // Retry with the type that the server's error message revealed.
                 Err(error)
                     if error.kind() == Some(ErrorKind::BadRequest)
-                        && self.types.learn(&error.to_string()) =>
+                        && self.types.learn_from_error(&error.to_string()) =>
                 {
-                    again = Some(types);
+                    retry_signature = Some(types);
                 }
                 // A server that matches signatures loosely may still need a different argument
                 // type.
                 Err(error)
                     if error.kind() == Some(ErrorKind::BadRequest)
                         && !self.is_declared()
-                        && unread.len() < UNREAD_MAX =>
+                        && decode_errors.len() < DECODE_RETRIES_MAX =>
                 {
-                    unread.push(error);
-                    asked.push(signature);
+                    decode_errors.push(error);
+                    tried.push(signature);
                 }
                 Err(error) => {
                     if matches!(error, RpcError::Exception(_) | RpcError::Thrown(_)) {
-                        self.remember(found, types);
+                        self.cache_signature(cache, types);
                     }
                     return Err(CallError::Call(Box::new(error)));
                 }
-                Ok(answer) => {
-                    self.remember(found, types);
-                    return Ok(answer);
+                Ok(response) => {
+                    self.cache_signature(cache, types);
+                    return Ok(response);
                 }
             }
         }
-        if !unread.is_empty() {
-            return Err(CallError::Call(Box::new(unread.swap_remove(0))));
+        if !decode_errors.is_empty() {
+            return Err(CallError::Call(Box::new(decode_errors.swap_remove(0))));
         }
-        Err(match (missing, misfit) {
+        Err(match (not_found_error, conversion_error) {
             (Some(error), _) => {
-                let first = format!("{}({})", self.method, asked[0].join(","));
-                CallError::NoMethod(Box::new(error), first, asked.len() - 1)
+                let first = format!("{}({})", self.method, tried[0].join(","));
+                CallError::NoMethod(Box::new(error), first, tried.len() - 1)
             }
-            (None, misfit) => CallError::Argument(misfit.unwrap_or_default()),
+            (None, conversion_error) => CallError::Argument(conversion_error.unwrap_or_default()),
         })
     }
 
@@ -193,7 +207,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             .into_iter()
             .chain(alternatives_with_doubles(exact))
         {
-            if let Ok((_, values)) = self.values(types, arguments.iter())
+            if let Ok((_, values)) = self.convert_arguments(types, arguments.iter())
                 && !alternatives.contains(&values)
             {
                 alternatives.push(values);
@@ -202,44 +216,45 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
         alternatives.into_iter().skip(1).collect()
     }
 
-    fn values<'j>(
+    fn convert_arguments<'j>(
         &self,
         types: &[String],
         mut arguments: impl Iterator<Item = &'j Json>,
     ) -> Result<(Vec<String>, Vec<Value<'static>>), String> {
         let mut signature = Vec::with_capacity(types.len());
         let mut values = Vec::with_capacity(types.len());
-        for (number, of) in types.iter().enumerate() {
+        for (number, type_name) in types.iter().enumerate() {
             let argument = arguments.next().unwrap_or(&Json::Null);
-            let converted = to_value(argument, Some(of), self.types);
-            let (value, of) = converted.map_err(|why| format!("argument {}: {why}", number + 1))?;
+            let converted = to_value(argument, Some(type_name), self.types);
+            let (value, type_name) =
+                converted.map_err(|reason| format!("argument {}: {reason}", number + 1))?;
             values.push(value);
-            signature.push(of);
+            signature.push(type_name);
         }
         Ok((signature, values))
     }
 
     fn is_declared(&self) -> bool {
-        self.declared
+        self.declared_types
             .is_some_and(|declared| declared.len() >= self.arguments.len())
     }
 
-    fn remember(&self, found: &SignatureCache, types: Vec<String>) {
+    fn cache_signature(&self, cache: &SignatureCache, types: Vec<String>) {
         if self.is_declared() {
             return;
         }
-        let mut found = found.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if found.len() >= FOUND_MAX {
-            found.clear();
+        let mut cache = cache.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if cache.len() >= CACHED_METHODS_MAX {
+            cache.clear();
         }
-        let known = found
+        let cached = cache
             .entry((self.method.to_owned(), self.arguments.len()))
             .or_default();
         // Put the latest match first, because a redeployed server may have different signatures.
-        if known.first() != Some(&types) {
-            known.retain(|other| *other != types);
-            known.insert(0, types);
-            known.truncate(OVERLOADS_MAX);
+        if cached.first() != Some(&types) {
+            cached.retain(|other| *other != types);
+            cached.insert(0, types);
+            cached.truncate(OVERLOADS_MAX);
         }
     }
 }
@@ -253,32 +268,32 @@ fn is_undecodable_for_dubbo(error: &RpcError<Throwable>) -> bool {
     is_no_method(error) && error.to_string().contains("RpcInvocation [")
 }
 
-/// Appends to `all` each combination of `choices` whose indexes sum to `distance`, up to `room`
+/// Appends to `candidates` each combination of `choices` whose indexes sum to `distance`, up to `len_max`
 /// entries in total.
-fn combine(
+fn append_combinations(
     choices: &[Vec<String>],
     distance: usize,
-    room: usize,
-    taken: &mut Vec<String>,
-    all: &mut Vec<Vec<String>>,
+    len_max: usize,
+    prefix: &mut Vec<String>,
+    candidates: &mut Vec<Vec<String>>,
 ) {
     let Some((first, rest)) = choices.split_first() else {
         if distance == 0 {
-            all.push(taken.clone());
+            candidates.push(prefix.clone());
         }
         return;
     };
-    for (place, of) in first.iter().enumerate().take(distance + 1) {
-        if all.len() >= room {
+    for (index, type_name) in first.iter().enumerate().take(distance + 1) {
+        if candidates.len() >= len_max {
             return;
         }
-        taken.push(of.clone());
-        combine(rest, distance - place, room, taken, all);
-        taken.pop();
+        prefix.push(type_name.clone());
+        append_combinations(rest, distance - index, len_max, prefix, candidates);
+        prefix.pop();
     }
 }
 
-const WHOLE: &[&str] = &[
+const INTEGER_CANDIDATES: &[&str] = &[
     "int",
     "java.lang.Integer",
     "java.lang.Long",
@@ -298,7 +313,7 @@ const WHOLE: &[&str] = &[
     "java.math.BigInteger",
     "java.util.Date",
 ];
-const REAL: &[&str] = &[
+const DECIMAL_CANDIDATES: &[&str] = &[
     "double",
     "java.math.BigDecimal",
     "java.lang.Double",
@@ -310,7 +325,7 @@ const REAL: &[&str] = &[
     "java.io.Serializable",
     "java.lang.Comparable",
 ];
-const TEXT: &[&str] = &[
+const STRING_CANDIDATES: &[&str] = &[
     "java.lang.String",
     "java.lang.Object",
     "java.lang.Long",
@@ -329,11 +344,11 @@ const TEXT: &[&str] = &[
 ];
 
 /// Returns the Java types that a JSON value may represent, most likely first.
-fn suggested(argument: &Json, types: &Types) -> Vec<String> {
-    let guess = guess(argument);
+fn candidate_types(argument: &Json, types: &Types) -> Vec<String> {
+    let guess = infer_type(argument);
     let first = guess.signature().to_owned();
     let others: &[&str] = match &guess {
-        Guess::Null => &[
+        InferredType::Null => &[
             "java.lang.String",
             "java.lang.Long",
             "java.lang.Integer",
@@ -344,11 +359,11 @@ fn suggested(argument: &Json, types: &Types) -> Vec<String> {
             "java.lang.Boolean",
             "java.lang.Double",
         ],
-        Guess::Bool => &["java.lang.Boolean", "java.lang.Object", "java.lang.String"],
-        Guess::Int | Guess::Long => WHOLE,
-        Guess::Real => REAL,
-        Guess::Text => TEXT,
-        Guess::List => &[
+        InferredType::Bool => &["java.lang.Boolean", "java.lang.Object", "java.lang.String"],
+        InferredType::Int | InferredType::Long => INTEGER_CANDIDATES,
+        InferredType::Real => DECIMAL_CANDIDATES,
+        InferredType::Text => STRING_CANDIDATES,
+        InferredType::List => &[
             "java.util.Collection",
             "java.util.ArrayList",
             "java.util.Set",
@@ -360,10 +375,12 @@ fn suggested(argument: &Json, types: &Types) -> Vec<String> {
             "java.lang.Object",
             "java.lang.Iterable",
         ],
-        Guess::Map => &["java.util.HashMap", "java.lang.Object"],
-        Guess::Said(class) => match class.as_str() {
-            "int" | "long" | "short" | "byte" => WHOLE,
-            "double" | "float" | "java.math.BigDecimal" | "java.math.BigInteger" => REAL,
+        InferredType::Map => &["java.util.HashMap", "java.lang.Object"],
+        InferredType::Said(class) => match class.as_str() {
+            "int" | "long" | "short" | "byte" => INTEGER_CANDIDATES,
+            "double" | "float" | "java.math.BigDecimal" | "java.math.BigInteger" => {
+                DECIMAL_CANDIDATES
+            }
             "java.util.Date" | "java.sql.Timestamp" => &[
                 "java.util.Date",
                 "java.lang.Object",
@@ -379,13 +396,13 @@ fn suggested(argument: &Json, types: &Types) -> Vec<String> {
     };
     let parents = types.parents(&first).map(str::to_owned).collect::<Vec<_>>();
     let others = others.iter().map(ToString::to_string);
-    let mut all = vec![first];
-    for one in parents.into_iter().chain(others) {
-        if !all.contains(&one) {
-            all.push(one);
+    let mut candidates = vec![first];
+    for candidate in parents.into_iter().chain(others) {
+        if !candidates.contains(&candidate) {
+            candidates.push(candidate);
         }
     }
-    all
+    candidates
 }
 
 #[cfg(test)]
@@ -402,10 +419,10 @@ mod tests {
 
     /// Calls a mock Java server that matches types exactly. Returns the number of attempts and the
     /// outcome.
-    fn ask(
-        found: &SignatureCache,
+    fn call_mock_server(
+        cache: &SignatureCache,
         types: &Types,
-        has: &str,
+        server_signature: &str,
         arguments: Json,
         declared: Option<&[&str]>,
     ) -> (usize, String) {
@@ -417,30 +434,30 @@ mod tests {
             .map(Arc::new)
             .collect();
         let declared: Option<Vec<String>> =
-            declared.map(|of| of.iter().map(ToString::to_string).collect());
-        let sought = MethodCall {
+            declared.map(|names| names.iter().map(ToString::to_string).collect());
+        let method_call = MethodCall {
             interface: "com.shop.facade.ShopService",
             method: "reserve",
             arguments: &arguments,
-            declared: declared.as_deref(),
+            declared_types: declared.as_deref(),
             types,
-            fills: has.starts_with("fills "),
+            allows_arity_mismatch: server_signature.starts_with("fills "),
         };
-        let reads_one = has.starts_with("reads ");
-        let has = has
+        let matches_loosely = server_signature.starts_with("reads ");
+        let server_signature = server_signature
             .trim_start_matches("fills ")
             .trim_start_matches("reads ");
-        let asked = RefCell::new(0);
+        let attempts = RefCell::new(0);
         let server = |signature: Vec<String>, values: Vec<Value<'static>>| {
-            *asked.borrow_mut() += 1;
-            let is_there = signature.join(",") == has;
-            let kind = if reads_one {
+            *attempts.borrow_mut() += 1;
+            let is_match = signature.join(",") == server_signature;
+            let kind = if matches_loosely {
                 ErrorKind::BadRequest
             } else {
                 ErrorKind::NotFound
             };
             async move {
-                if is_there {
+                if is_match {
                     Ok(Value::list(None, values))
                 } else {
                     Err(RpcError::Failed {
@@ -453,29 +470,34 @@ mod tests {
                 }
             }
         };
-        let said = match block_on(sought.call(found, server)) {
+        let output = match block_on(method_call.call(cache, server)) {
             Ok(value) => diwan_java::from_value(&value).to_string(),
-            Err(CallError::Argument(why)) => why,
+            Err(CallError::Argument(reason)) => reason,
             Err(CallError::NoMethod(_, first, others)) => format!("no {first} and {others}"),
             Err(CallError::Call(error)) => error.to_string(),
         };
-        (asked.into_inner(), said)
+        (attempts.into_inner(), output)
     }
 
     #[test]
     fn a_method_is_found_by_its_name_and_remembered() {
-        let (found, types) = (SignatureCache::default(), Types::default());
-        let has = "java.lang.String,java.lang.Long,java.math.BigDecimal,java.lang.Integer";
+        let (cache, types) = (SignatureCache::default(), Types::default());
+        let server_signature =
+            "java.lang.String,java.lang.Long,java.math.BigDecimal,java.lang.Integer";
         let arguments = json!(["b1", 7, 99.5, 2]);
-        let (asked, said) = ask(&found, &types, has, arguments.clone(), None);
-        assert_eq!(said, r#"["b1",7,{"$decimal":"99.5"},2]"#);
-        assert!((2..100).contains(&asked), "{asked}");
-        assert_eq!(ask(&found, &types, has, arguments, None).0, 1);
+        let (attempts, output) =
+            call_mock_server(&cache, &types, server_signature, arguments.clone(), None);
+        assert_eq!(output, r#"["b1",7,{"$decimal":"99.5"},2]"#);
+        assert!((2..100).contains(&attempts), "{attempts}");
+        assert_eq!(
+            call_mock_server(&cache, &types, server_signature, arguments, None).0,
+            1
+        );
         // The cached signature also applies to values that suggest other types.
-        let other = ask(
-            &found,
+        let other = call_mock_server(
+            &cache,
             &types,
-            has,
+            server_signature,
             json!([null, 5_000_000_000_i64, 3, 2]),
             None,
         );
@@ -483,18 +505,18 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_cannot_read_a_value_is_given_another_type() {
+    fn decode_failure_is_retried_with_another_type() {
         let types = Types::default();
         let money = json!([{"$decimal": "99.50"}]);
-        let asked = ask(
+        let attempts = call_mock_server(
             &SignatureCache::default(),
             &types,
             "reads double",
             money.clone(),
             None,
         );
-        assert_eq!(asked.1, "[99.5]");
-        let (asked, said) = ask(
+        assert_eq!(attempts.1, "[99.5]");
+        let (attempts, output) = call_mock_server(
             &SignatureCache::default(),
             &types,
             "reads nothing",
@@ -502,61 +524,64 @@ mod tests {
             None,
         );
         assert!(
-            asked <= UNREAD_MAX + 1 && said.contains("reserve"),
-            "{asked} {said}"
+            attempts <= DECODE_RETRIES_MAX + 1 && output.contains("reserve"),
+            "{attempts} {output}"
         );
     }
 
     /// A saga step without `Input`, as in Seata's first sample, can call a method that has
     /// parameters.
     #[test]
-    fn what_is_not_given_is_null() {
-        let (found, types) = (SignatureCache::default(), Types::default());
-        let (asked, said) = ask(&found, &types, "fills java.util.Map", json!([]), None);
-        assert!(asked > 1 && said == "[null]", "{asked} {said}");
+    fn missing_arguments_are_filled_with_null() {
+        let (cache, types) = (SignatureCache::default(), Types::default());
+        let (attempts, output) =
+            call_mock_server(&cache, &types, "fills java.util.Map", json!([]), None);
+        assert!(attempts > 1 && output == "[null]", "{attempts} {output}");
         assert_eq!(
-            ask(&found, &types, "fills java.util.Map", json!([]), None),
-            (1, said)
+            call_mock_server(&cache, &types, "fills java.util.Map", json!([]), None),
+            (1, output)
         );
         assert_eq!(
-            ask(&SignatureCache::default(), &types, "int", json!([]), None).1,
+            call_mock_server(&SignatureCache::default(), &types, "int", json!([]), None).1,
             "no reserve() and 0"
         );
     }
 
     #[test]
-    fn what_is_not_there_says_what_was_sought() {
-        let (found, types) = (SignatureCache::default(), Types::default());
-        let (asked, said) = ask(&found, &types, "", json!(["a", 1, 2, 3, 4, 5]), None);
+    fn missing_method_error_names_the_first_signature_tried() {
+        let (cache, types) = (SignatureCache::default(), Types::default());
+        let (attempts, output) =
+            call_mock_server(&cache, &types, "", json!(["a", 1, 2, 3, 4, 5]), None);
         assert!(
-            asked <= ASKED_MAX && said.starts_with("no reserve(java.lang.String,int,"),
-            "{asked} {said}"
+            attempts <= SIGNATURES_TRIED_MAX
+                && output.starts_with("no reserve(java.lang.String,int,"),
+            "{attempts} {output}"
         );
         let declared = Some(&["java.lang.String"][..]);
         assert_eq!(
-            ask(&found, &types, "", json!(["a"]), declared),
+            call_mock_server(&cache, &types, "", json!(["a"]), declared),
             (1, "no reserve(java.lang.String) and 0".into())
         );
         let declared = Some(&["int"][..]);
         assert_eq!(
-            ask(&found, &types, "", json!(["a"]), declared),
+            call_mock_server(&cache, &types, "", json!(["a"]), declared),
             (0, "argument 1: \"a\" is not a valid int".into())
         );
     }
 
     #[test]
-    fn a_known_interface_says_it_at_once() {
+    fn known_interface_resolves_in_one_attempt() {
         let mut types = Types::default();
         let jar = include_bytes!("../../../bin/diwan/tests/data/shop.jar");
         types.add_jar(jar, &[]).unwrap();
-        let has = "java.lang.String,java.lang.String,java.lang.Integer";
-        let asked = ask(
+        let server_signature = "java.lang.String,java.lang.String,java.lang.Integer";
+        let outcome = call_mock_server(
             &SignatureCache::default(),
             &types,
-            has,
+            server_signature,
             json!(["b", "A", 2]),
             None,
         );
-        assert_eq!(asked, (1, r#"["b","A",2]"#.into()));
+        assert_eq!(outcome, (1, r#"["b","A",2]"#.into()));
     }
 }

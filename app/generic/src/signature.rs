@@ -8,7 +8,7 @@ use diwan_rpc::{Binding, ConsumerOptions, NO_VERSION};
 pub fn parse_service(name: &str, binding: Binding) -> (&str, ConsumerOptions) {
     let mut parts = name.splitn(3, ':');
     let interface = parts.next().unwrap_or_default();
-    let default = if binding == Binding::Bolt {
+    let default_version = if binding == Binding::Bolt {
         "1.0"
     } else {
         NO_VERSION
@@ -17,7 +17,7 @@ pub fn parse_service(name: &str, binding: Binding) -> (&str, ConsumerOptions) {
         version: parts
             .next()
             .filter(|version| !version.is_empty())
-            .unwrap_or(default)
+            .unwrap_or(default_version)
             .to_owned(),
         unique_id: parts.next().unwrap_or_default().to_owned(),
         ..ConsumerOptions::default()

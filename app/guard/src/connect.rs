@@ -13,17 +13,17 @@ use diwan_http::{Request, StatusCode, header};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use crate::guard::{Guard, Report, Shared};
+use crate::guard::{Guard, GuardState, Report};
 use crate::record::Recorded;
 use crate::rule::Rules;
 use crate::tokens;
 
-const PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The response contains all rules of the application, so it can be large.
 const LIMITS: Limits =
     Limits::new(Duration::from_secs(6), 64 << 20).with_connect_timeout(Duration::from_secs(3));
 /// Maximum number of resources in one report. Those with the most calls are sent.
-const RESOURCES_TOLD: usize = 1_000;
+const REPORTED_RESOURCES_MAX: usize = 1_000;
 
 /// Report that an application sends to a node once per second.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -90,30 +90,30 @@ impl Guard {
     ///
     /// Fails if the file cannot be read initially or contains invalid rules.
     pub fn watch_file(&self, file: impl Into<PathBuf>) -> io::Result<()> {
-        self.go_live();
+        self.enable_host_monitoring();
         let file = file.into();
-        let take = |guard: &Self, text: &str| -> io::Result<()> {
+        let apply_text = |guard: &Self, text: &str| -> io::Result<()> {
             guard.set_rules(Rules::parse(text).map_err(io::Error::other)?);
             Ok(())
         };
-        let mut known = std::fs::read_to_string(&file)?;
-        take(self, &known)?;
-        let guard = self.weak();
+        let mut loaded_text = std::fs::read_to_string(&file)?;
+        apply_text(self, &loaded_text)?;
+        let guard = self.downgrade();
         thread::Builder::new()
             .name("guard-file".into())
             .spawn(move || {
-                while let Some(guard) = again(&guard) {
+                while let Some(guard) = upgrade_after_interval(&guard) {
                     let Ok(text) = std::fs::read_to_string(&file) else {
                         continue;
                     };
-                    if text != known {
-                        match take(&guard, &text) {
+                    if text != loaded_text {
+                        match apply_text(&guard, &text) {
                             Ok(()) => tracing::info!(file = %file.display(), "reloaded the guard rules"),
                             Err(error) => {
                                 tracing::error!(file = %file.display(), %error, "invalid rules file; keeping the current rules");
                             }
                         }
-                        known = text;
+                        loaded_text = text;
                     }
                 }
             })?;
@@ -128,7 +128,7 @@ impl Guard {
     ///
     /// Fails if the background thread cannot be spawned.
     pub fn share_limits(&self, server: &str, app: &str) -> io::Result<()> {
-        tokens::connect(server, app)
+        tokens::use_token_server(server, app)
     }
 
     /// Fetches the rules of `app` from a node and reports resource statistics to it once per
@@ -139,8 +139,8 @@ impl Guard {
     ///
     /// Fails if the background thread cannot be spawned.
     pub fn connect(&self, node: impl Into<String>, app: impl Into<String>) -> io::Result<()> {
-        self.go_live();
-        let (node, guard) = (node.into(), self.weak());
+        self.enable_host_monitoring();
+        let (node, guard) = (node.into(), self.downgrade());
         let mut message = Message {
             app: app.into(),
             process: std::process::id(),
@@ -149,32 +149,32 @@ impl Guard {
         thread::Builder::new()
             .name("guard-node".into())
             .spawn(move || {
-                let mut known = HashMap::new();
-                let mut is_told = false;
+                let mut previous_totals = HashMap::new();
+                let mut has_warned = false;
                 let mut kinds = Rules::default();
-                while let Some(guard) = again(&guard) {
-                    message.resources = guard.figures(&mut known);
+                while let Some(guard) = upgrade_after_interval(&guard) {
+                    message.resources = guard.figures_since(&mut previous_totals);
                     if message.recorded.is_empty() {
                         message.recorded = guard.take_recorded();
                     }
-                    match exchange(&node, &message) {
-                        Ok(answer) => {
-                            is_told = false;
-                            message.revision = answer.revision;
+                    match send_report(&node, &message) {
+                        Ok(response) => {
+                            has_warned = false;
+                            message.revision = response.revision;
                             message.recorded.clear();
-                            guard.record(&answer.record);
-                            if let Some(tokens) = answer.tokens
-                                && let Err(error) = tokens::connect(&tokens, &message.app)
+                            guard.record(&response.record);
+                            if let Some(tokens) = response.tokens
+                                && let Err(error) = tokens::use_token_server(&tokens, &message.app)
                             {
                                 tracing::error!(%error, "failed to start the token client; cluster flow rules fall \
                                      back to local limits");
                             }
-                            if let Some(rules) = answer.rules {
-                                guard.take(&rules, &mut kinds);
+                            if let Some(rules) = response.rules {
+                                guard.apply_node_rules(&rules, &mut kinds);
                             }
                         }
-                        Err(error) if !is_told => {
-                            is_told = true;
+                        Err(error) if !has_warned => {
+                            has_warned = true;
                             tracing::warn!(node, %error, "failed to fetch rules from the node; keeping the current rules");
                         }
                         Err(_) => {}
@@ -186,13 +186,13 @@ impl Guard {
 
     /// Applies the node's rules. `kinds` has an empty list for each kind that the node sent last
     /// time, so that a kind that it no longer sends is removed.
-    fn take(&self, rules: &Json, kinds: &mut Rules) {
+    fn apply_node_rules(&self, rules: &Json, kinds: &mut Rules) {
         match Rules::from_json(rules) {
             Ok((rules, skipped)) => {
                 for error in skipped {
                     tracing::error!(%error, "skipped an invalid rule from the node");
                 }
-                let mut changes = std::mem::replace(kinds, rules.emptied());
+                let mut changes = std::mem::replace(kinds, rules.with_empty_lists());
                 changes.replace(rules);
                 self.set_rules(changes);
             }
@@ -202,18 +202,21 @@ impl Guard {
         }
     }
 
-    /// Returns each resource's statistics since the previous call. `known` holds the previous
+    /// Returns each resource's statistics since the previous call. `previous_totals` holds the previous
     /// totals.
-    fn figures(&self, known: &mut HashMap<Arc<str>, Report>) -> Vec<ResourceFigures> {
-        let mut told = Vec::new();
+    fn figures_since(
+        &self,
+        previous_totals: &mut HashMap<Arc<str>, Report>,
+    ) -> Vec<ResourceFigures> {
+        let mut active_resources = Vec::new();
         for report in self.report() {
-            let before = known.get(&report.resource);
-            let since = |of: fn(&Report) -> u64| of(&report) - before.map_or(0, of);
+            let before = previous_totals.get(&report.resource);
+            let since = |counter: fn(&Report) -> u64| counter(&report) - before.map_or(0, counter);
             let times = match before {
                 Some(before) => report.times.since(&before.times),
                 None => report.times.clone(),
             };
-            let one = ResourceFigures {
+            let resource_figures = ResourceFigures {
                 resource: report.resource.to_string(),
                 pass: since(|report| report.figures.pass),
                 refused: since(|report| report.figures.refused),
@@ -225,35 +228,44 @@ impl Guard {
                 breakers: report.breakers.clone(),
                 why: None,
             };
-            if one.pass + one.refused + one.waiting + one.threads > 0 || !one.breakers.is_empty() {
-                told.push(one);
+            if resource_figures.pass
+                + resource_figures.refused
+                + resource_figures.waiting
+                + resource_figures.threads
+                > 0
+                || !resource_figures.breakers.is_empty()
+            {
+                active_resources.push(resource_figures);
             }
             let is_same = |before: &Report| {
                 before.figures == report.figures && before.waited == report.waited
             };
             if !before.is_some_and(is_same) {
-                known.insert(report.resource.clone(), report);
+                previous_totals.insert(report.resource.clone(), report);
             }
         }
-        told.sort_unstable_by_key(|one| std::cmp::Reverse(one.pass + one.refused));
-        told.truncate(RESOURCES_TOLD);
-        for one in told
-            .iter_mut()
-            .filter(|one| one.refused > 0 || !one.breakers.is_empty())
-        {
-            one.why = self.resource(&one.resource).explain(diwan_call::now_ns());
+        active_resources.sort_unstable_by_key(|resource_figures| {
+            std::cmp::Reverse(resource_figures.pass + resource_figures.refused)
+        });
+        active_resources.truncate(REPORTED_RESOURCES_MAX);
+        for resource_figures in active_resources.iter_mut().filter(|resource_figures| {
+            resource_figures.refused > 0 || !resource_figures.breakers.is_empty()
+        }) {
+            resource_figures.why = self
+                .resource(&resource_figures.resource)
+                .explain(diwan_call::now_ns());
         }
-        told
+        active_resources
     }
 }
 
 /// Sleeps for one period, then returns the guard unless it has been dropped.
-pub(crate) fn again(guard: &Weak<Shared>) -> Option<Guard> {
-    thread::sleep(PERIOD);
+pub(crate) fn upgrade_after_interval(guard: &Weak<GuardState>) -> Option<Guard> {
+    thread::sleep(POLL_INTERVAL);
     guard.upgrade().map(Guard)
 }
 
-fn exchange(node: &str, message: &Message) -> io::Result<NodeResponse> {
+fn send_report(node: &str, message: &Message) -> io::Result<NodeResponse> {
     let body = serde_json::to_vec(message)?;
     let request = Request::post("/guard/report").header(header::CONTENT_TYPE, "application/json");
     let response = send_blocking(&Origin::plain(node), request, body.into(), LIMITS)?;

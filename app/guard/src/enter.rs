@@ -87,9 +87,9 @@ impl Resource {
         let mut entry = Entry::default();
         loop {
             match self.ask(&call, &mut entry, *moment_ns) {
-                Decision::Pass => return Ok(self.running(call, entry)),
+                Decision::Pass => return Ok(self.start_running(call, entry)),
                 Decision::Wait(wait) => drop(sleep(wait).await),
-                Decision::Refused(refusal) => return Err(self.refused(refusal)),
+                Decision::Refused(rejection) => return Err(self.refused(rejection)),
             }
             *moment_ns = now_ns();
         }
@@ -117,15 +117,15 @@ impl Resource {
         let mut entry = Entry::default();
         loop {
             match self.ask(&call, &mut entry, *moment_ns) {
-                Decision::Pass => return Ok(self.running(call, entry)),
+                Decision::Pass => return Ok(self.start_running(call, entry)),
                 Decision::Wait(wait) => std::thread::sleep(wait),
-                Decision::Refused(refusal) => return Err(self.refused(refusal)),
+                Decision::Refused(rejection) => return Err(self.refused(rejection)),
             }
             *moment_ns = now_ns();
         }
     }
 
-    fn running<'a>(&'a self, call: Call<'a>, entry: Entry) -> Running<'a> {
+    fn start_running<'a>(&'a self, call: Call<'a>, entry: Entry) -> Running<'a> {
         Running {
             resource: self,
             call,
@@ -136,10 +136,10 @@ impl Resource {
     }
 
     /// Converts a rejection into an error that includes this resource's name.
-    pub fn refused(&self, refusal: Rejection) -> Refused {
+    pub fn refused(&self, rejection: Rejection) -> Refused {
         Refused {
             resource: self.name().clone(),
-            refusal,
+            refusal: rejection,
         }
     }
 }

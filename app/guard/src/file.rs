@@ -3,7 +3,8 @@
 use std::collections::HashSet;
 
 use diwan_sentinel::rules::{
-    RuleError, RuleKind, RuleLists, duplicate_flow_ids, mistakes, parse_json, unknown_fields,
+    RuleError, RuleKind, RuleLists, duplicate_flow_ids, find_rule_errors, parse_json,
+    unknown_fields,
 };
 use serde_json::Value as Json;
 
@@ -30,7 +31,7 @@ impl RuleFile {
         let rules = RuleLists::read(&parse_json(text)?, kind)?;
         let (mut errors, mut warnings) = (Rules::from_lists(&rules)?.1, Vec::new());
         for (&kind, list) in &rules.lists {
-            errors.extend(mistakes(kind, list));
+            errors.extend(find_rule_errors(kind, list));
             warnings.extend(unknown_fields(kind, list));
             warnings.extend(duplicate_flow_ids(kind, list));
         }
@@ -54,8 +55,8 @@ impl RuleFile {
         if !self.rules.is_plain {
             return self.rules.into_json();
         }
-        let mut all = RuleLists::stored(current);
-        all.lists.extend(self.rules.lists);
-        all.into_json()
+        let mut merged = RuleLists::from_stored(current);
+        merged.lists.extend(self.rules.lists);
+        merged.into_json()
     }
 }

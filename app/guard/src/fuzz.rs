@@ -14,7 +14,7 @@ pub fn fuzz_rules(data: &[u8]) {
     }
     let _ = RuleFile::parse(text, None).map(|file| file.count());
     if let Ok(timeline) = Timeline::parse(text)
-        && timeline.calls() < 1_000
+        && timeline.call_count() < 1_000
     {
         let _ = timeline.play();
     }

@@ -10,17 +10,19 @@ use spin::Yield;
 use spin::mutex::SpinMutex;
 
 use crate::breaker::BreakerState;
-use crate::index::Index;
+use crate::index::RuleIndex;
 use crate::record::Recorded;
 use crate::rule::Rules;
-use crate::state::{Call, Check, Kind, Progress, Rejection, ResourceRules, State};
-use crate::system::{System, Watcher};
-use crate::window::{Figures, Node};
+use crate::state::{
+    Call, CheckProgress, CheckResult, Kind, Rejection, ResourceRules, ResourceState,
+};
+use crate::system::{HostUsageSource, SystemState};
+use crate::window::{CallStatistics, Figures};
 
 /// Maximum number of resources. Further names share a single overflow resource.
 const RESOURCES_MAX: usize = 1_000_000;
-const OTHERS: &str = "(others)";
-const MS: u64 = 1_000_000;
+const OVERFLOW_RESOURCE: &str = "(others)";
+const NS_PER_MS: u64 = 1_000_000;
 
 /// Result of checking a call against the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,8 +39,8 @@ pub enum Decision {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Entry {
     began_ns: u64,
-    progress: Progress,
-    has_asked: bool,
+    progress: CheckProgress,
+    has_checked: bool,
     /// False if the resource has no rules, in which case the call is only counted.
     is_tracked: bool,
     is_in_system: bool,
@@ -54,10 +56,10 @@ impl Entry {
 /// Shared state of one resource. The data that every call writes follows the lock in the same cache
 /// line, which reduces contention between threads.
 #[repr(C, align(64))]
-struct Cell {
+struct ResourceCell {
     /// Held for tens of nanoseconds, twice per call. Unlike the standard mutex, a spin lock needs
     /// no atomic read-modify-write to unlock.
-    state: SpinMutex<State, Yield>,
+    state: SpinMutex<ResourceState, Yield>,
     name: Arc<str>,
     is_tracked: AtomicBool,
     /// Whether a rule or a recording needs the call arguments.
@@ -68,27 +70,27 @@ struct Cell {
 }
 
 #[derive(Default)]
-pub(crate) struct Shared {
-    cells: RwLock<HashMap<Arc<str>, Arc<Cell>>>,
-    rules: Mutex<(Rules, Index)>,
+pub(crate) struct GuardState {
+    cells: RwLock<HashMap<Arc<str>, Arc<ResourceCell>>>,
+    rules: Mutex<(Rules, RuleIndex)>,
     has_system: AtomicBool,
     /// True for a guard in a real application, false for one that replays a timeline.
     is_live: AtomicBool,
-    system: Mutex<System>,
+    system: Mutex<SystemState>,
     /// Names of the resources whose calls are being recorded.
     recorded: Mutex<Vec<String>>,
 }
 
 /// The resources of an application and their rules. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Guard(pub(crate) Arc<Shared>);
+pub struct Guard(pub(crate) Arc<GuardState>);
 
 /// A named resource that rules protect. Cheap to clone. Keep the handle to avoid a lookup on every
 /// call.
 #[derive(Clone)]
 pub struct Resource {
-    shared: Arc<Shared>,
-    cell: Arc<Cell>,
+    shared: Arc<GuardState>,
+    cell: Arc<ResourceCell>,
 }
 
 /// Cumulative statistics of a resource.
@@ -113,7 +115,7 @@ pub struct Report {
 
 /// Locks `mutex` and ignores poisoning. The data consists of counters, so a panic cannot leave it
 /// inconsistent.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -123,140 +125,143 @@ impl Guard {
         static GLOBAL: OnceLock<Guard> = OnceLock::new();
         GLOBAL.get_or_init(|| {
             let guard = Self::default();
-            guard.go_live();
+            guard.enable_host_monitoring();
             guard
         })
     }
 
     /// Allows monitoring of the host's load and CPU usage for system rules.
-    pub(crate) fn go_live(&self) {
+    pub(crate) fn enable_host_monitoring(&self) {
         self.0.is_live.store(true, Relaxed);
-        self.watch_machine();
+        self.start_host_monitor_if_needed();
     }
 
-    fn watch_machine(&self) {
-        let mut system = lock(&self.0.system);
+    fn start_host_monitor_if_needed(&self) {
+        let mut system = lock_ignoring_poison(&self.0.system);
         if self.0.is_live.load(Relaxed)
-            && system.looks_at_machine()
-            && system.watcher == Watcher::Nobody
+            && system.has_host_limits()
+            && system.watcher == HostUsageSource::Nobody
         {
-            system.watcher = Watcher::Own;
-            crate::machine::watch(self);
+            system.watcher = HostUsageSource::Own;
+            crate::machine::spawn_host_monitor(self);
         }
     }
 
     /// Replaces the rules of each kind that is present in `rules`. Unchanged rules keep their
     /// counters.
     pub fn set_rules(&self, rules: Rules) {
-        let mut known = lock(&self.0.rules);
-        known.0.replace(rules);
-        known.1 = Index::new(&known.0);
-        let has_system = lock(&self.0.system).set(known.0.system.as_deref().unwrap_or_default());
+        let mut current_rules = lock_ignoring_poison(&self.0.rules);
+        current_rules.0.replace(rules);
+        current_rules.1 = RuleIndex::new(&current_rules.0);
+        let has_system = lock_ignoring_poison(&self.0.system)
+            .replace_rules(current_rules.0.system.as_deref().unwrap_or_default());
         self.0.has_system.store(has_system, Relaxed);
         let cells = self.0.cells.read().unwrap_or_else(PoisonError::into_inner);
         for cell in cells.values() {
-            let own = known.1.rules_of(&cell.name);
-            if own.is_some() || cell.is_tracked.load(Relaxed) {
-                cell.set(own);
+            let resource_rules = current_rules.1.rules_of(&cell.name);
+            if resource_rules.is_some() || cell.is_tracked.load(Relaxed) {
+                cell.replace_rules(resource_rules);
             }
         }
         drop(cells);
-        self.watch_machine();
+        self.start_host_monitor_if_needed();
     }
 
-    pub(crate) fn weak(&self) -> Weak<Shared> {
+    pub(crate) fn downgrade(&self) -> Weak<GuardState> {
         Arc::downgrade(&self.0)
     }
 
     /// Sets the host's load average and CPU usage (0 to 1) for system rules. On Linux the guard
     /// measures both itself, until this method is first called.
     pub fn set_machine(&self, load: f64, cpu: f64) {
-        lock(&self.0.system).watcher = Watcher::Program;
-        self.update_machine(Some(load), Some(cpu));
+        lock_ignoring_poison(&self.0.system).watcher = HostUsageSource::Program;
+        self.update_host_usage(Some(load), Some(cpu));
     }
 
     /// Updates the host's load and CPU usage. `None` leaves a value unchanged.
-    pub(crate) fn update_machine(&self, load: Option<f64>, cpu: Option<f64>) {
-        let mut system = lock(&self.0.system);
+    pub(crate) fn update_host_usage(&self, load: Option<f64>, cpu: Option<f64>) {
+        let mut system = lock_ignoring_poison(&self.0.system);
         system.load = load.unwrap_or(system.load);
         system.cpu = cpu.unwrap_or(system.cpu);
     }
 
     /// Stores a sample from the monitoring thread. Returns false, and ignores the sample, if the
     /// application supplies the values itself.
-    pub(crate) fn saw_machine(&self, load: Option<f64>, cpu: Option<f64>) -> bool {
-        let is_wanted = lock(&self.0.system).watcher == Watcher::Own;
+    pub(crate) fn store_host_sample(&self, load: Option<f64>, cpu: Option<f64>) -> bool {
+        let is_wanted = lock_ignoring_poison(&self.0.system).watcher == HostUsageSource::Own;
         if is_wanted {
-            self.update_machine(load, cpu);
+            self.update_host_usage(load, cpu);
         }
         is_wanted
     }
 
     /// Returns the resource with the given name, creating it if necessary.
     pub fn resource(&self, name: &str) -> Resource {
-        let known = self.known(name);
-        let cell = known.unwrap_or_else(|| self.add(name));
+        let existing = self.find_cell(name);
+        let cell = existing.unwrap_or_else(|| self.insert_cell(name));
         let shared = self.0.clone();
         Resource { shared, cell }
     }
 
-    fn known(&self, name: &str) -> Option<Arc<Cell>> {
+    fn find_cell(&self, name: &str) -> Option<Arc<ResourceCell>> {
         let cells = self.0.cells.read().unwrap_or_else(PoisonError::into_inner);
         cells.get(name).cloned()
     }
 
-    fn add(&self, name: &str) -> Arc<Cell> {
+    fn insert_cell(&self, name: &str) -> Arc<ResourceCell> {
         // Take the locks in the same order as `set_rules`, to avoid a deadlock.
-        let rules = lock(&self.0.rules);
+        let rules = lock_ignoring_poison(&self.0.rules);
         let mut cells = self.0.cells.write().unwrap_or_else(PoisonError::into_inner);
         let name = if cells.len() < RESOURCES_MAX {
             name
         } else {
-            OTHERS
+            OVERFLOW_RESOURCE
         };
-        let own = rules.1.rules_of(name);
-        let add = || {
-            let cell = Cell {
+        let resource_rules = rules.1.rules_of(name);
+        let create_cell = || {
+            let cell = ResourceCell {
                 name: name.into(),
                 is_tracked: false.into(),
                 has_arguments: false.into(),
                 calls: AtomicU64::new(0),
                 errors: AtomicU64::new(0),
-                state: SpinMutex::new(State::new(ResourceRules::default())),
+                state: SpinMutex::new(ResourceState::new(ResourceRules::default())),
             };
-            if own.is_some() {
-                cell.set(own);
+            if resource_rules.is_some() {
+                cell.replace_rules(resource_rules);
             }
             Arc::new(cell)
         };
-        cells.entry(name.into()).or_insert_with(add).clone()
+        cells.entry(name.into()).or_insert_with(create_cell).clone()
     }
 
     /// Records every call of the given resources for [`Guard::take_recorded`], and stops recording
     /// all other resources.
     pub fn record(&self, resources: &[String]) {
-        let mut recorded = lock(&self.0.recorded);
+        let mut recorded = lock_ignoring_poison(&self.0.recorded);
         if *recorded == resources {
             return;
         }
         let before = std::mem::replace(&mut *recorded, resources.to_vec());
         for name in before.iter().chain(resources) {
             let cell = self.resource(name).cell;
-            let rules = lock(&self.0.rules);
+            let rules = lock_ignoring_poison(&self.0.rules);
             cell.state.lock().recording = resources.contains(name).then(Box::default);
-            cell.set(rules.1.rules_of(&cell.name));
+            cell.replace_rules(rules.1.rules_of(&cell.name));
         }
     }
 
     /// Returns and clears the recorded calls.
     pub fn take_recorded(&self) -> Vec<Recorded> {
-        let recorded = lock(&self.0.recorded);
-        let all = recorded.iter().filter_map(|name| {
-            let cell = self.known(name)?;
+        let recorded = lock_ignoring_poison(&self.0.recorded);
+        let recordings = recorded.iter().filter_map(|name| {
+            let cell = self.find_cell(name)?;
             let taken = cell.state.lock().recording.as_mut()?.take(name);
             Some(taken)
         });
-        all.filter(|one| !one.calls.is_empty()).collect()
+        recordings
+            .filter(|recording| !recording.calls.is_empty())
+            .collect()
     }
 
     /// Returns the statistics of all resources.
@@ -267,17 +272,17 @@ impl Guard {
     }
 }
 
-impl Cell {
+impl ResourceCell {
     /// Replaces the resource's rules.
-    fn set(&self, rules: Option<ResourceRules>) {
+    fn replace_rules(&self, rules: Option<ResourceRules>) {
         let mut state = self.state.lock();
         let is_recorded = state.recording.is_some();
         self.is_tracked
             .store(rules.is_some() || is_recorded, Relaxed);
         let rules = rules.unwrap_or_default();
-        let looks = is_recorded || !rules.param.is_empty();
-        self.has_arguments.store(looks, Relaxed);
-        state.set(rules);
+        let needs_arguments = is_recorded || !rules.param.is_empty();
+        self.has_arguments.store(needs_arguments, Relaxed);
+        state.replace_rules(rules);
     }
 
     fn report(&self) -> Report {
@@ -294,7 +299,7 @@ impl Cell {
             waited: state.waited,
             threads: state.node.threads,
             breakers: state.breakers.iter().map(|breaker| breaker.state).collect(),
-            shadowed: state.shadowed(),
+            shadowed: state.shadowed_count(),
         }
     }
 }
@@ -322,8 +327,8 @@ impl Resource {
     /// report its [end](Self::end).
     #[inline]
     pub fn ask(&self, call: &Call<'_>, entry: &mut Entry, now_ns: u64) -> Decision {
-        if !entry.has_asked {
-            entry.has_asked = true;
+        if !entry.has_checked {
+            entry.has_checked = true;
             entry.began_ns = now_ns;
             entry.is_in_system = call.is_inbound && self.shared.has_system.load(Relaxed);
             entry.is_tracked = self.cell.is_tracked.load(Relaxed) || entry.is_in_system;
@@ -331,47 +336,53 @@ impl Resource {
                 return Decision::Pass;
             }
             let count = call.count.into();
-            let passes = || self.cell.state.lock().passes_at_once(now_ns / MS, count);
+            let passes = || {
+                self.cell
+                    .state
+                    .lock()
+                    .try_fast_path(now_ns / NS_PER_MS, count)
+            };
             return if !entry.is_in_system && passes() {
                 Decision::Pass
             } else {
-                self.ask_first(call, entry, now_ns)
+                self.check_first_time(call, entry, now_ns)
             };
         }
-        self.ask_again(call, entry, now_ns)
+        self.check_after_wait(call, entry, now_ns)
     }
 
     #[inline(never)]
-    fn ask_first(&self, call: &Call<'_>, entry: &mut Entry, now_ns: u64) -> Decision {
+    fn check_first_time(&self, call: &Call<'_>, entry: &mut Entry, now_ns: u64) -> Decision {
         let mut state = self.cell.state.lock();
         if (state.has_authority() || entry.is_in_system)
-            && let Err(refusal) = self.before_all(&mut state, call, entry, now_ns / MS)
+            && let Err(rejection) =
+                self.check_authority_and_system(&mut state, call, entry, now_ns / NS_PER_MS)
         {
-            return Decision::Refused(refusal);
+            return Decision::Refused(rejection);
         }
         let check = state.check(now_ns, call, &mut entry.progress, None);
         drop(state);
-        self.answer(call, entry, now_ns, check)
+        self.decide(call, entry, now_ns, check)
     }
 
     #[cold]
-    fn ask_again(&self, call: &Call<'_>, entry: &mut Entry, now_ns: u64) -> Decision {
+    fn check_after_wait(&self, call: &Call<'_>, entry: &mut Entry, now_ns: u64) -> Decision {
         let mut state = self.cell.state.lock();
         let check = state.check(now_ns, call, &mut entry.progress, None);
         drop(state);
-        self.answer(call, entry, now_ns, check)
+        self.decide(call, entry, now_ns, check)
     }
 
     /// Checks the authority rule and the system rules, which precede all other rules.
     #[cold]
-    fn before_all(
+    fn check_authority_and_system(
         &self,
-        state: &mut State,
+        state: &mut ResourceState,
         call: &Call<'_>,
         entry: &Entry,
         now_ms: u64,
     ) -> Result<(), Rejection> {
-        let refused = |kind| Rejection {
+        let rejection_of = |kind| Rejection {
             kind,
             rule: 0,
             retry_after: Duration::ZERO,
@@ -381,64 +392,76 @@ impl Resource {
             if state.has_authority_shadow() {
                 is_shadowed = true
             } else {
-                result = Err(refused(Kind::Authority))
+                result = Err(rejection_of(Kind::Authority))
             }
         }
         if entry.is_in_system {
-            let mut system = lock(&self.shared.system);
+            let mut system = lock_ignoring_poison(&self.shared.system);
             if result.is_ok() {
                 let checked = system.check(now_ms, call.count.into());
-                result = checked.map_err(|limit| refused(Kind::System(limit)));
-                is_shadowed |= system.would_refuse(call.count.into());
+                result = checked.map_err(|limit| rejection_of(Kind::System(limit)));
+                is_shadowed |= system.shadow_would_block(call.count.into());
             }
             if result.is_err() {
-                system.node.turn(now_ms);
-                system.node.refused(call.count.into());
+                system.node.advance_to(now_ms);
+                system.node.record_blocked(call.count.into());
             }
         }
         match result {
-            Ok(()) => state.shadowed_before += u64::from(is_shadowed),
-            Err(_) => state.refused(now_ms, call),
+            Ok(()) => state.shadowed_by_prechecks += u64::from(is_shadowed),
+            Err(_) => state.record_blocked(now_ms, call),
         }
         result
     }
 
     #[inline]
-    fn answer(&self, call: &Call<'_>, entry: &mut Entry, now_ns: u64, check: Check) -> Decision {
-        if check == Check::Pass && !entry.is_in_system {
-            return Decision::Pass;
-        }
-        self.answer_slowly(call, entry, now_ns, check)
-    }
-
-    fn answer_slowly(
+    fn decide(
         &self,
         call: &Call<'_>,
         entry: &mut Entry,
         now_ns: u64,
-        mut check: Check,
+        check: CheckResult,
+    ) -> Decision {
+        if check == CheckResult::Pass && !entry.is_in_system {
+            return Decision::Pass;
+        }
+        self.decide_slow_path(call, entry, now_ns, check)
+    }
+
+    fn decide_slow_path(
+        &self,
+        call: &Call<'_>,
+        entry: &mut Entry,
+        now_ns: u64,
+        mut check: CheckResult,
     ) -> Decision {
         // Release this resource's lock before locking the related one. Otherwise two resources that
         // refer to each other could deadlock.
-        while let Check::Ask(place) = check {
-            let other = self.cell.state.lock().related(place).map(str::to_owned);
-            let node = other.and_then(|other| self.node_of(&other, now_ns));
+        while let CheckResult::Ask(rule_index) = check {
+            let related_name = self
+                .cell
+                .state
+                .lock()
+                .related_resource(rule_index)
+                .map(str::to_owned);
+            let node =
+                related_name.and_then(|related_name| self.statistics_of(&related_name, now_ns));
             let mut state = self.cell.state.lock();
             check = state.check(now_ns, call, &mut entry.progress, Some(node));
         }
-        if entry.is_in_system && !matches!(check, Check::Wait(_)) {
-            let mut system = lock(&self.shared.system);
-            system.node.turn(now_ns / MS);
+        if entry.is_in_system && !matches!(check, CheckResult::Wait(_)) {
+            let mut system = lock_ignoring_poison(&self.shared.system);
+            system.node.advance_to(now_ns / NS_PER_MS);
             match check {
-                Check::Refuse(_) => system.node.refused(call.count.into()),
-                _ if entry.progress.has_borrowed() => system.node.passed(0),
-                _ => system.node.passed(call.count.into()),
+                CheckResult::Refuse(_) => system.node.record_blocked(call.count.into()),
+                _ if entry.progress.has_borrowed() => system.node.record_pass(0),
+                _ => system.node.record_pass(call.count.into()),
             }
         }
         match check {
-            Check::Wait(ns) => Decision::Wait(Duration::from_nanos(ns)),
-            Check::Refuse(refusal) => Decision::Refused(refusal),
-            Check::Pass | Check::Ask(_) => Decision::Pass,
+            CheckResult::Wait(ns) => Decision::Wait(Duration::from_nanos(ns)),
+            CheckResult::Refuse(rejection) => Decision::Refused(rejection),
+            CheckResult::Pass | CheckResult::Ask(_) => Decision::Pass,
         }
     }
 
@@ -446,21 +469,24 @@ impl Resource {
     /// all callers, and rules for specific callers.
     pub fn explain(&self, now_ns: u64) -> Option<String> {
         if self.shared.has_system.load(Relaxed)
-            && let Err(limit) = lock(&self.shared.system).check(now_ns / MS, 1)
+            && let Err(limit) =
+                lock_ignoring_poison(&self.shared.system).check(now_ns / NS_PER_MS, 1)
         {
             return Some(format!(
                 "system rule: the application has reached its limit of {limit:?}"
             ));
         }
         let copy = self.cell.state.lock().clone();
-        copy.explain(now_ns, |other| self.node_of(other, now_ns))
+        copy.explain(now_ns, |related_name| {
+            self.statistics_of(related_name, now_ns)
+        })
     }
 
     /// Returns a copy of another resource's statistics.
-    fn node_of(&self, other: &str, now_ns: u64) -> Option<Node> {
-        let other = Guard(self.shared.clone()).known(other)?;
-        let mut node = other.state.lock().node.clone();
-        node.turn(now_ns / MS);
+    fn statistics_of(&self, related: &str, now_ns: u64) -> Option<CallStatistics> {
+        let related = Guard(self.shared.clone()).find_cell(related)?;
+        let mut node = related.state.lock().node.clone();
+        node.advance_to(now_ns / NS_PER_MS);
         Some(node)
     }
 
@@ -475,21 +501,21 @@ impl Resource {
             return;
         }
         // Truncate both timestamps to milliseconds before subtracting, to match Java's clock.
-        let rt_ms = (now_ns / MS).saturating_sub(entry.began_ns / MS);
+        let rt_ms = (now_ns / NS_PER_MS).saturating_sub(entry.began_ns / NS_PER_MS);
         let mut state = self.cell.state.lock();
-        state.ended(now_ns / MS, rt_ms, call, is_error);
+        state.record_completion(now_ns / NS_PER_MS, rt_ms, call, is_error);
         state.times.add(now_ns.saturating_sub(entry.began_ns));
         drop(state);
         if entry.is_in_system {
-            self.end_in_system(call.count, now_ns / MS, rt_ms, is_error);
+            self.end_in_system(call.count, now_ns / NS_PER_MS, rt_ms, is_error);
         }
     }
 
     #[inline(never)]
     fn end_in_system(&self, count: u32, now_ms: u64, rt_ms: u64, is_error: bool) {
-        let mut system = lock(&self.shared.system);
-        system.node.turn(now_ms);
-        system.node.ended(count.into(), rt_ms, is_error);
+        let mut system = lock_ignoring_poison(&self.shared.system);
+        system.node.advance_to(now_ms);
+        system.node.record_completion(count.into(), rt_ms, is_error);
     }
 }
 
@@ -498,10 +524,10 @@ impl Guard {
     /// Returns an independent copy of this guard, with its current rules and counters.
     #[must_use]
     pub fn fork(&self) -> Self {
-        let rules = lock(&self.0.rules).clone();
+        let rules = lock_ignoring_poison(&self.0.rules).clone();
         let cells = self.0.cells.read().unwrap_or_else(PoisonError::into_inner);
         let cells = cells.iter().map(|(name, cell)| {
-            let copy = Cell {
+            let copy = ResourceCell {
                 name: name.clone(),
                 is_tracked: cell.is_tracked.load(Relaxed).into(),
                 has_arguments: cell.has_arguments.load(Relaxed).into(),
@@ -511,12 +537,12 @@ impl Guard {
             };
             (name.clone(), Arc::new(copy))
         });
-        Self(Arc::new(Shared {
+        Self(Arc::new(GuardState {
             cells: RwLock::new(cells.collect()),
             rules: Mutex::new(rules),
             has_system: self.0.has_system.load(Relaxed).into(),
             is_live: false.into(),
-            system: Mutex::new(lock(&self.0.system).clone()),
+            system: Mutex::new(lock_ignoring_poison(&self.0.system).clone()),
             recorded: Mutex::default(),
         }))
     }

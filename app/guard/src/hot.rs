@@ -1,15 +1,15 @@
 //! Hot parameter rules, which limit each argument value separately
 //! (`alibaba/Sentinel:sentinel-extension/sentinel-parameter-flow-control/.../ParamFlowChecker.java`).
 
-use crate::recent::Recent;
-use crate::rule::{HotLimits, ParamRule};
-use crate::shape::{Verdict, round};
+use crate::lru_map::LruMap;
+use crate::rule::{HotParamControl, ParamRule};
+use crate::shape::{Verdict, round_like_java};
 use crate::value::Value;
 
 /// Number of argument values that a rule tracks per second of its window.
-const VALUES_A_SECOND: i64 = 4_000;
+const VALUES_PER_SECOND: i64 = 4_000;
 const VALUES_MAX: i64 = 200_000;
-const MS: u64 = 1_000_000;
+const NS_PER_MS: u64 = 1_000_000;
 
 /// State of one argument value: a token bucket, the time of the last passed call, or an in-flight
 /// count, depending on the rule.
@@ -24,38 +24,38 @@ pub(crate) struct HotLimit {
     pub(crate) rule: ParamRule,
     /// Resolved argument index. A negative index is resolved once, on the first call.
     index: Option<usize>,
-    seen: Recent<ValueState>,
+    value_states: LruMap<ValueState>,
     /// Number of calls that this rule would have blocked, if it is a shadow rule.
     pub(crate) shadowed: u64,
 }
 
 impl HotLimit {
     pub(crate) fn new(rule: ParamRule) -> Self {
-        let values = (VALUES_A_SECOND * rule.duration_s).min(VALUES_MAX);
+        let values = (VALUES_PER_SECOND * rule.duration_s).min(VALUES_MAX);
         Self {
             rule,
             index: None,
-            seen: Recent::new(values as usize),
+            value_states: LruMap::new(values as usize),
             shadowed: 0,
         }
     }
 
-    /// Returns the limit in `known` that has an equal rule, which preserves its counters, or else
+    /// Returns the limit in `existing` that has an equal rule, which preserves its counters, or else
     /// `self`.
-    pub(crate) fn or_known(self, known: &[Self]) -> Self {
-        let same = known.iter().find(|limit| limit.rule == self.rule);
-        same.cloned().unwrap_or(self)
+    pub(crate) fn or_existing(self, existing: &[Self]) -> Self {
+        let matching = existing.iter().find(|limit| limit.rule == self.rule);
+        matching.cloned().unwrap_or(self)
     }
 
-    fn argument<'a, 'b>(&mut self, arguments: &'a [Value<'b>]) -> &'a [Value<'b>] {
+    fn argument_values<'a, 'b>(&mut self, arguments: &'a [Value<'b>]) -> &'a [Value<'b>] {
         let index = match self.index {
             Some(index) => index,
             None => {
-                let back = self.rule.index.unsigned_abs() as usize;
+                let offset = self.rule.index.unsigned_abs() as usize;
                 let index = match self.rule.index {
-                    0.. => back,
-                    _ if back <= arguments.len() => arguments.len() - back,
-                    _ => back,
+                    0.. => offset,
+                    _ if offset <= arguments.len() => arguments.len() - offset,
+                    _ => offset,
                 };
                 self.index = Some(index);
                 index
@@ -77,7 +77,7 @@ impl HotLimit {
         arguments: &[Value<'_>],
         next: &mut u32,
     ) -> Verdict {
-        let values = self.argument(arguments);
+        let values = self.argument_values(arguments);
         while let Some(value) = values.get(*next as usize) {
             *next += 1;
             match self.check_value(now_ms as i64, count as i64, value) {
@@ -89,21 +89,21 @@ impl HotLimit {
     }
 
     fn check_value(&mut self, now: i64, count: i64, value: &Value<'_>) -> Verdict {
-        let own = self.rule.items.iter().find(|(item, _)| item == value);
-        let allowed = own.map_or(self.rule.count, |(_, allowed)| *allowed);
+        let specific_limit = self.rule.items.iter().find(|(item, _)| item == value);
+        let allowed = specific_limit.map_or(self.rule.count, |(_, allowed)| *allowed);
         let duration = self.rule.duration_s * 1_000;
-        let refuse = |wait: i64| Verdict::Refuse(wait.max(0) as u64 * MS);
+        let refuse = |wait: i64| Verdict::Refuse(wait.max(0) as u64 * NS_PER_MS);
         match self.rule.limits {
-            HotLimits::Threads => {
-                let under_way = self.seen.get(value).map_or(0, |seen| seen.left);
-                if under_way < allowed {
+            HotParamControl::Threads => {
+                let in_flight = self.value_states.get(value).map_or(0, |state| state.left);
+                if in_flight < allowed {
                     Verdict::Pass
                 } else {
                     refuse(0)
                 }
             }
             _ if allowed == 0 => refuse(duration),
-            HotLimits::Rate => {
+            HotParamControl::Rate => {
                 let max = allowed + self.rule.burst;
                 if count > max {
                     return refuse(duration);
@@ -112,46 +112,48 @@ impl HotLimit {
                     at_ms: now,
                     left: max - count,
                 };
-                let (seen, was_known) = self.seen.get_or(value, full);
-                if !was_known {
+                let (state, was_present) = self.value_states.get_or_insert_with(value, full);
+                if !was_present {
                     return Verdict::Pass;
                 }
-                let passed = now - seen.at_ms;
+                let elapsed_ms = now - state.at_ms;
                 // A timestamp in the future means that the clock was set back.
-                if passed > duration || passed < -duration {
-                    let more =
-                        i128::from(passed.max(0)) * i128::from(allowed) / i128::from(duration);
-                    let left = (i128::from(seen.left) + more).min(i128::from(max)) as i64 - count;
+                if elapsed_ms > duration || elapsed_ms < -duration {
+                    let refill =
+                        i128::from(elapsed_ms.max(0)) * i128::from(allowed) / i128::from(duration);
+                    let left =
+                        (i128::from(state.left) + refill).min(i128::from(max)) as i64 - count;
                     if left < 0 {
                         return refuse(duration);
                     }
-                    *seen = ValueState { at_ms: now, left };
-                } else if seen.left >= count {
-                    seen.left -= count;
+                    *state = ValueState { at_ms: now, left };
+                } else if state.left >= count {
+                    state.left -= count;
                 } else {
-                    return refuse(duration - passed + 1);
+                    return refuse(duration - elapsed_ms + 1);
                 }
                 Verdict::Pass
             }
-            HotLimits::Pacing { queue_ms } => {
-                let cost =
-                    round(1_000.0 * count as f64 * self.rule.duration_s as f64 / allowed as f64);
+            HotParamControl::Pacing { queue_ms } => {
+                let cost = round_like_java(
+                    1_000.0 * count as f64 * self.rule.duration_s as f64 / allowed as f64,
+                );
                 let queue = i64::from(queue_ms);
                 let first = || ValueState {
                     at_ms: now,
                     left: 0,
                 };
-                let (seen, was_known) = self.seen.get_or(value, first);
-                if !was_known {
+                let (state, was_present) = self.value_states.get_or_insert_with(value, first);
+                if !was_present {
                     return Verdict::Pass;
                 }
-                let wait = seen.at_ms + cost - now;
-                if wait <= 0 || seen.at_ms - now > queue {
-                    seen.at_ms = now;
+                let wait = state.at_ms + cost - now;
+                if wait <= 0 || state.at_ms - now > queue {
+                    state.at_ms = now;
                     Verdict::Pass
                 } else if wait < queue {
-                    seen.at_ms += cost;
-                    Verdict::Wait(wait as u64 * MS)
+                    state.at_ms += cost;
+                    Verdict::Wait(wait as u64 * NS_PER_MS)
                 } else {
                     refuse(wait - queue + 1)
                 }
@@ -160,36 +162,42 @@ impl HotLimit {
     }
 
     /// Returns a recently seen value whose next call would be blocked, if any.
-    pub(crate) fn full_value(&self, now_ms: u64) -> Option<&Value<'static>> {
-        const LOOKED_AT: usize = 1_000;
+    pub(crate) fn exhausted_value(&self, now_ms: u64) -> Option<&Value<'static>> {
+        const VALUES_CHECKED_MAX: usize = 1_000;
         let duration = self.rule.duration_s * 1_000;
-        let is_full = |(value, seen): &(&Value<'static>, &ValueState)| {
-            let own = self.rule.items.iter().find(|(item, _)| item == *value);
-            let allowed = own.map_or(self.rule.count, |(_, allowed)| *allowed);
+        let is_full = |(value, state): &(&Value<'static>, &ValueState)| {
+            let specific_limit = self.rule.items.iter().find(|(item, _)| item == *value);
+            let allowed = specific_limit.map_or(self.rule.count, |(_, allowed)| *allowed);
             match self.rule.limits {
-                HotLimits::Threads => seen.left >= allowed,
-                HotLimits::Rate => seen.left < 1 && now_ms as i64 - seen.at_ms <= duration,
-                HotLimits::Pacing { .. } => allowed == 0,
+                HotParamControl::Threads => state.left >= allowed,
+                HotParamControl::Rate => state.left < 1 && now_ms as i64 - state.at_ms <= duration,
+                HotParamControl::Pacing { .. } => allowed == 0,
             }
         };
-        let mut newest = self.seen.newest().take(LOOKED_AT);
+        let mut newest = self
+            .value_states
+            .iter_newest_first()
+            .take(VALUES_CHECKED_MAX);
         newest.find(is_full).map(|(value, _)| value)
     }
 
     /// Increments the in-flight count of each argument value.
-    pub(crate) fn began(&mut self, arguments: &[Value<'_>]) {
-        if self.rule.limits == HotLimits::Threads {
-            for value in self.argument(arguments) {
-                self.seen.get_or(value, ValueState::default).0.left += 1;
+    pub(crate) fn record_start(&mut self, arguments: &[Value<'_>]) {
+        if self.rule.limits == HotParamControl::Threads {
+            for value in self.argument_values(arguments) {
+                self.value_states
+                    .get_or_insert_with(value, ValueState::default)
+                    .0
+                    .left += 1;
             }
         }
     }
 
-    pub(crate) fn ended(&mut self, arguments: &[Value<'_>]) {
-        if self.rule.limits == HotLimits::Threads {
-            for value in self.argument(arguments) {
-                if let Some(seen) = self.seen.get_mut(value) {
-                    seen.left = (seen.left - 1).max(0);
+    pub(crate) fn record_completion(&mut self, arguments: &[Value<'_>]) {
+        if self.rule.limits == HotParamControl::Threads {
+            for value in self.argument_values(arguments) {
+                if let Some(state) = self.value_states.get_mut(value) {
+                    state.left = (state.left - 1).max(0);
                 }
             }
         }

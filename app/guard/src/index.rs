@@ -4,67 +4,75 @@ use std::collections::{HashMap, HashSet};
 
 use regex_lite::Regex;
 
-use crate::read::pattern;
-use crate::rule::{AuthorityRule, Counted, DegradeRule, FlowRule, LimitedCaller, ParamRule, Rules};
+use crate::read::compile_pattern;
+use crate::rule::{
+    AuthorityRule, CountedCalls, DegradeRule, FlowRule, LimitedCaller, ParamRule, Rules,
+};
 use crate::state::ResourceRules;
 
 /// Rules indexed by resource. Pattern rules are checked after the rules for the exact name.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Index {
+pub(crate) struct RuleIndex {
     named: HashMap<String, ResourceRules>,
     patterns: Vec<(Regex, ResourceRules)>,
     /// Resources whose statistics are used by the rules of other resources.
     watched: HashSet<String>,
 }
 
-impl Index {
+impl RuleIndex {
     pub(crate) fn new(rules: &Rules) -> Self {
         let mut index = Self::default();
         let mut patterns = HashMap::new();
         for rule in rules.authority.iter().flatten() {
-            let own = index.of(&mut patterns, &rule.resource, rule.is_pattern);
-            own.authority
+            let resource_rules = index.rules_entry(&mut patterns, &rule.resource, rule.is_pattern);
+            resource_rules
+                .authority
                 .get_or_insert_with(|| AuthorityRule::clone(rule));
         }
         for rule in rules.param.iter().flatten() {
-            let own = index.of(&mut patterns, &rule.resource, rule.is_pattern);
-            add::<ParamRule>(&mut own.param, rule);
+            let resource_rules = index.rules_entry(&mut patterns, &rule.resource, rule.is_pattern);
+            push_if_absent::<ParamRule>(&mut resource_rules.param, rule);
         }
         for rule in rules.flow.iter().flatten() {
-            if let Counted::Related(other) = &rule.counted {
-                index.watched.insert(other.clone());
+            if let CountedCalls::Related(related) = &rule.counted {
+                index.watched.insert(related.clone());
             }
-            let own = index.of(&mut patterns, &rule.resource, rule.is_pattern);
-            add::<FlowRule>(&mut own.flow, rule);
+            let resource_rules = index.rules_entry(&mut patterns, &rule.resource, rule.is_pattern);
+            push_if_absent::<FlowRule>(&mut resource_rules.flow, rule);
         }
         for rule in rules.degrade.iter().flatten() {
-            let own = index.of(&mut patterns, &rule.resource, rule.is_pattern);
-            add::<DegradeRule>(&mut own.degrade, rule);
+            let resource_rules = index.rules_entry(&mut patterns, &rule.resource, rule.is_pattern);
+            push_if_absent::<DegradeRule>(&mut resource_rules.degrade, rule);
         }
         let patterned = index.patterns.iter_mut().map(|(_, rules)| rules);
         for rules in index.named.values_mut().chain(patterned) {
             // Rules for specific callers are checked first, and cluster rules last.
-            let rank = |rule: &FlowRule| (rule.cluster.is_some(), rule.whose == LimitedCaller::All);
+            let rank = |rule: &FlowRule| {
+                (
+                    rule.cluster.is_some(),
+                    rule.limited_caller == LimitedCaller::All,
+                )
+            };
             rules.flow.sort_by_key(rank);
         }
         index
     }
 
-    fn of<'a>(
+    fn rules_entry<'a>(
         &'a mut self,
         patterns: &mut HashMap<String, usize>,
         resource: &str,
         is_pattern: bool,
     ) -> &'a mut ResourceRules {
-        let compiled = is_pattern.then(|| pattern(resource).ok()).flatten();
+        let compiled = is_pattern.then(|| compile_pattern(resource).ok()).flatten();
         let Some(compiled) = compiled else {
             return self.named.entry(resource.to_owned()).or_default();
         };
-        let place = *patterns.entry(resource.to_owned()).or_insert_with(|| {
+        let position = *patterns.entry(resource.to_owned()).or_insert_with(|| {
             self.patterns.push((compiled, ResourceRules::default()));
             self.patterns.len() - 1
         });
-        &mut self.patterns[place].1
+        &mut self.patterns[position].1
     }
 
     /// Returns the rules of a resource, or `None` if no rule involves it.
@@ -72,21 +80,21 @@ impl Index {
         let matching = self.patterns.iter();
         let matching = matching.filter(|(pattern, _)| pattern.is_match(resource));
         let named = self.named.get(resource).into_iter();
-        let mut all: Option<ResourceRules> = None;
+        let mut merged: Option<ResourceRules> = None;
         for rules in named.chain(matching.map(|(_, rules)| rules)) {
-            let all = all.get_or_insert_default();
-            all.authority = all.authority.take().or_else(|| rules.authority.clone());
-            all.param.extend_from_slice(&rules.param);
-            all.flow.extend_from_slice(&rules.flow);
-            all.degrade.extend_from_slice(&rules.degrade);
+            let merged = merged.get_or_insert_default();
+            merged.authority = merged.authority.take().or_else(|| rules.authority.clone());
+            merged.param.extend_from_slice(&rules.param);
+            merged.flow.extend_from_slice(&rules.flow);
+            merged.degrade.extend_from_slice(&rules.degrade);
         }
         let is_watched = || self.watched.contains(resource);
-        all.or_else(|| is_watched().then(ResourceRules::default))
+        merged.or_else(|| is_watched().then(ResourceRules::default))
     }
 }
 
 /// Adds a rule unless an equal rule is already present.
-fn add<T: Clone + PartialEq>(rules: &mut Vec<T>, rule: &T) {
+fn push_if_absent<T: Clone + PartialEq>(rules: &mut Vec<T>, rule: &T) {
     if !rules.contains(rule) {
         rules.push(rule.clone());
     }

@@ -5,28 +5,28 @@ use std::thread;
 
 use diwan_call::{ProcessorTime, machine_load};
 
-use crate::connect::again;
+use crate::connect::upgrade_after_interval;
 use crate::guard::Guard;
 
 /// Samples load and CPU usage once per second, until the guard is dropped or the application
 /// supplies the values itself.
-pub(crate) fn watch(guard: &Guard) {
-    let guard = guard.weak();
+pub(crate) fn spawn_host_monitor(guard: &Guard) {
+    let guard = guard.downgrade();
     let thread = thread::Builder::new().name("guard-machine".into());
-    let watching = thread.spawn(move || {
+    let spawn_result = thread.spawn(move || {
         let mut before = ProcessorTime::now();
-        while let Some(guard) = again(&guard) {
+        while let Some(guard) = upgrade_after_interval(&guard) {
             let now = ProcessorTime::now();
             let cpu = before
                 .zip(now)
                 .and_then(|(before, now)| now.busy_since(&before));
             before = now;
-            if !guard.saw_machine(machine_load(), cpu) {
+            if !guard.store_host_sample(machine_load(), cpu) {
                 return;
             }
         }
     });
-    if let Err(error) = watching {
+    if let Err(error) = spawn_result {
         tracing::error!(%error, "failed to start the host monitoring thread; system rules for load and CPU usage have no effect");
     }
 }

@@ -27,22 +27,29 @@ pub(crate) struct Recording {
 }
 
 impl Recording {
-    pub(crate) fn ended(&mut self, began_ms: u64, rt_ms: u64, call: &Call<'_>, is_error: bool) {
-        if self.has_room() {
-            self.ended.push(Step::of(call, began_ms, rt_ms, is_error));
+    pub(crate) fn record_completed(
+        &mut self,
+        began_ms: u64,
+        rt_ms: u64,
+        call: &Call<'_>,
+        is_error: bool,
+    ) {
+        if self.reserve_slot() {
+            self.ended
+                .push(Step::from_call(call, began_ms, rt_ms, is_error));
         }
     }
 
-    pub(crate) fn refused(&mut self, at_ms: u64, call: &Call<'_>) {
-        if self.has_room() {
-            self.refused.push(Step::of(call, at_ms, 0, false));
+    pub(crate) fn record_blocked(&mut self, at_ms: u64, call: &Call<'_>) {
+        if self.reserve_slot() {
+            self.refused.push(Step::from_call(call, at_ms, 0, false));
         }
     }
 
-    fn has_room(&mut self) -> bool {
-        let has_room = self.ended.len() + self.refused.len() < CALLS_MAX;
-        self.missed += u64::from(!has_room);
-        has_room
+    fn reserve_slot(&mut self) -> bool {
+        let has_capacity = self.ended.len() + self.refused.len() < CALLS_MAX;
+        self.missed += u64::from(!has_capacity);
+        has_capacity
     }
 
     /// Drains the recording. Blocked calls are assigned the mean response time of the completed

@@ -59,19 +59,23 @@ impl Recording {
 /// Formats a summary, with a further line for each process that missed calls.
 impl fmt::Display for Recording {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let counted = |count: usize, noun: &str| match count {
+        let pluralize = |count: usize, noun: &str| match count {
             1 => format!("1 {noun}"),
             _ => format!("{count} {noun}s"),
         };
         let calls = self.processes.values().map(|(calls, _)| calls.len()).sum();
-        let instances = counted(self.processes.len(), "instance");
-        writeln!(out, "Recorded {} from {instances}.", counted(calls, "call"))?;
+        let instances = pluralize(self.processes.len(), "instance");
+        writeln!(
+            out,
+            "Recorded {} from {instances}.",
+            pluralize(calls, "call")
+        )?;
         for ((app, process), (_, missed)) in &self.processes {
             if *missed > 0 {
-                let why = "because the buffer was full";
+                let reason = "because the buffer was full";
                 writeln!(
                     out,
-                    "{app} {process}: {missed} calls were not recorded, {why}"
+                    "{app} {process}: {missed} calls were not recorded, {reason}"
                 )?;
             }
         }

@@ -13,7 +13,7 @@ pub(crate) enum LimitedCaller {
 
 /// The calls that a flow rule counts (Sentinel's `strategy`).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Counted {
+pub(crate) enum CountedCalls {
     /// Calls of the resource itself.
     Own,
     /// Calls of a related resource.
@@ -24,7 +24,7 @@ pub(crate) enum Counted {
 
 /// The metric that a flow rule limits, and its control behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Limits {
+pub(crate) enum FlowControl {
     /// Limits the number of calls in flight.
     Threads,
     /// Limits calls per second and blocks the excess.
@@ -41,12 +41,12 @@ pub(crate) enum Limits {
 pub(crate) struct FlowRule {
     pub(crate) resource: String,
     pub(crate) is_pattern: bool,
-    pub(crate) whose: LimitedCaller,
+    pub(crate) limited_caller: LimitedCaller,
     pub(crate) count: f64,
-    pub(crate) counted: Counted,
-    pub(crate) limits: Limits,
+    pub(crate) counted: CountedCalls,
+    pub(crate) limits: FlowControl,
     /// Cluster settings, if the limit applies to the whole cluster.
-    pub(crate) cluster: Option<ClusterPart>,
+    pub(crate) cluster: Option<ClusterSettings>,
     /// Shadow mode: the rule only counts the calls that it would block.
     pub(crate) is_shadow: bool,
 }
@@ -54,15 +54,15 @@ pub(crate) struct FlowRule {
 /// Settings of a cluster flow rule, including whether it is enforced locally when no token server
 /// is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ClusterPart {
+pub(crate) struct ClusterSettings {
     /// ID of the rule on the token server.
     pub(crate) flow_id: i64,
-    pub(crate) is_kept_locally: bool,
+    pub(crate) falls_back_to_local: bool,
 }
 
 /// Condition that opens a circuit breaker.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Trip {
+pub(crate) enum TripCondition {
     /// The share of calls slower than `longest_ms` exceeds `ratio`.
     SlowRatio { longest_ms: u64, ratio: f64 },
     /// The share of failed calls exceeds this value.
@@ -75,7 +75,7 @@ pub(crate) enum Trip {
 pub(crate) struct DegradeRule {
     pub(crate) resource: String,
     pub(crate) is_pattern: bool,
-    pub(crate) trip: Trip,
+    pub(crate) trip: TripCondition,
     pub(crate) open_s: u32,
     pub(crate) calls_min: u32,
     pub(crate) interval_ms: u32,
@@ -84,7 +84,7 @@ pub(crate) struct DegradeRule {
 
 /// The metric that a hot parameter rule limits, and its control behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HotLimits {
+pub(crate) enum HotParamControl {
     Threads,
     Rate,
     Pacing { queue_ms: u32 },
@@ -98,7 +98,7 @@ pub(crate) struct ParamRule {
     pub(crate) count: i64,
     pub(crate) burst: i64,
     pub(crate) duration_s: i64,
-    pub(crate) limits: HotLimits,
+    pub(crate) limits: HotParamControl,
     /// Argument values that have their own limit.
     pub(crate) items: Vec<(crate::Value<'static>, i64)>,
     pub(crate) is_shadow: bool,
@@ -121,7 +121,7 @@ pub(crate) struct AuthorityRule {
     pub(crate) is_pattern: bool,
     pub(crate) callers: Vec<String>,
     /// True if `callers` is an allow list, false if it is a deny list.
-    pub(crate) is_white: bool,
+    pub(crate) is_allow_list: bool,
     pub(crate) is_shadow: bool,
 }
 
@@ -138,18 +138,18 @@ pub struct Rules {
 impl Rules {
     /// Returns the total number of rules.
     pub fn count(&self) -> usize {
-        fn of<T>(rules: &Option<Vec<T>>) -> usize {
+        fn count_of<T>(rules: &Option<Vec<T>>) -> usize {
             rules.as_ref().map_or(0, Vec::len)
         }
-        of(&self.flow)
-            + of(&self.degrade)
-            + of(&self.param)
-            + of(&self.system)
-            + of(&self.authority)
+        count_of(&self.flow)
+            + count_of(&self.degrade)
+            + count_of(&self.param)
+            + count_of(&self.system)
+            + count_of(&self.authority)
     }
 
     /// Returns an empty list for each kind that is present.
-    pub(crate) fn emptied(&self) -> Self {
+    pub(crate) fn with_empty_lists(&self) -> Self {
         Self {
             flow: self.flow.as_ref().map(|_| Vec::new()),
             degrade: self.degrade.as_ref().map(|_| Vec::new()),

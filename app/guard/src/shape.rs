@@ -1,11 +1,11 @@
 //! Traffic shaping: warm-up and pacing. The arithmetic matches Sentinel's bit for bit
 //! (`alibaba/Sentinel:sentinel-core/.../flow/controller/`).
 
-use crate::window::Node;
+use crate::window::CallStatistics;
 
 /// A cold resource starts at one third of its limit.
 const COLD_FACTOR: i64 = 3;
-const MS: i64 = 1_000_000;
+const NS_PER_MS: i64 = 1_000_000;
 
 /// Decision of a single limit about a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(crate) enum Verdict {
 }
 
 /// Rounds like Java's `Math.round`.
-pub(crate) fn round(value: f64) -> i64 {
+pub(crate) fn round_like_java(value: f64) -> i64 {
     (value + 0.5).floor() as i64
 }
 
@@ -39,7 +39,7 @@ impl Default for Pacing {
 
 impl Pacing {
     /// Schedules one call. `now`, `cost` and `queue` are in units of `unit` nanoseconds.
-    fn pass(&mut self, now: i64, cost: i64, queue: i64, unit: i64) -> Verdict {
+    fn schedule_call(&mut self, now: i64, cost: i64, queue: i64, unit: i64) -> Verdict {
         let expected = self.last.saturating_add(cost);
         // A call scheduled beyond the maximum queueing time means that the clock was set back.
         if expected <= now || self.last - now > queue {
@@ -61,15 +61,15 @@ impl Pacing {
         if limit <= 0.0 {
             return Verdict::Refuse(0);
         }
-        let per_second = round(limit);
-        let in_ns = per_second == 0 || 1_000 % per_second != 0 || limit > 1_000.0;
+        let per_second = round_like_java(limit);
+        let needs_ns_precision = per_second == 0 || 1_000 % per_second != 0 || limit > 1_000.0;
         let (now, queue) = (now_ns as i64, i64::from(queue_ms));
-        if in_ns {
-            let cost = round(1e9 * count as f64 / limit);
-            return self.pass(now, cost, queue * MS, 1);
+        if needs_ns_precision {
+            let cost = round_like_java(1e9 * count as f64 / limit);
+            return self.schedule_call(now, cost, queue * NS_PER_MS, 1);
         }
-        let cost = round(1_000.0 * count as f64 / limit);
-        self.pass(now / MS, cost, queue, MS)
+        let cost = round_like_java(1_000.0 * count as f64 / limit);
+        self.schedule_call(now / NS_PER_MS, cost, queue, NS_PER_MS)
     }
 }
 
@@ -101,31 +101,31 @@ impl WarmUp {
     }
 
     /// Returns the current reduced limit, or `None` once the resource is warm.
-    fn limit(&mut self, now_ms: u64, node: &Node) -> Option<f64> {
-        self.fill(now_ms as i64, node.pass_of_previous_second(now_ms) as i64);
+    fn warm_up_limit(&mut self, now_ms: u64, node: &CallStatistics) -> Option<f64> {
+        self.refill_tokens(now_ms as i64, node.pass_of_previous_second(now_ms) as i64);
         (self.tokens >= self.warning).then(|| {
-            let above = (self.tokens - self.warning) as f64;
-            (1.0 / (above * self.slope + 1.0 / self.count)).next_up()
+            let excess_tokens = (self.tokens - self.warning) as f64;
+            (1.0 / (excess_tokens * self.slope + 1.0 / self.count)).next_up()
         })
     }
 
-    fn fill(&mut self, now_ms: i64, passed: i64) {
+    fn refill_tokens(&mut self, now_ms: i64, passed: i64) {
         let now = now_ms - now_ms % 1_000;
         if now <= self.filled_ms {
             return;
         }
         let is_idle = passed < i64::from(self.count as i32) / COLD_FACTOR;
         if self.tokens < self.warning || (self.tokens > self.warning && is_idle) {
-            let more = (now - self.filled_ms) as f64 * self.count / 1_000.0;
-            self.tokens = (self.tokens as f64 + more) as i64;
+            let refill = (now - self.filled_ms) as f64 * self.count / 1_000.0;
+            self.tokens = (self.tokens as f64 + refill) as i64;
         }
         self.tokens = (self.tokens.min(self.max) - passed).max(0);
         self.filled_ms = now;
     }
 
-    pub(crate) fn check(&mut self, now_ms: u64, count: u64, node: &Node) -> bool {
-        let limit = self.limit(now_ms, node).unwrap_or(self.count);
-        (node.pass() + count) as f64 <= limit
+    pub(crate) fn check(&mut self, now_ms: u64, count: u64, node: &CallStatistics) -> bool {
+        let limit = self.warm_up_limit(now_ms, node).unwrap_or(self.count);
+        (node.passed_last_second() + count) as f64 <= limit
     }
 
     /// Paces a call at the warm-up rate. Always computes in milliseconds, regardless of the limit.
@@ -134,11 +134,11 @@ impl WarmUp {
         pacing: &mut Pacing,
         now_ms: u64,
         count: u64,
-        node: &Node,
+        node: &CallStatistics,
         queue_ms: u32,
     ) -> Verdict {
-        let limit = self.limit(now_ms, node).unwrap_or(self.count);
-        let cost = round(count as f64 / limit * 1_000.0);
-        pacing.pass(now_ms as i64, cost, i64::from(queue_ms), MS)
+        let limit = self.warm_up_limit(now_ms, node).unwrap_or(self.count);
+        let cost = round_like_java(count as f64 / limit * 1_000.0);
+        pacing.schedule_call(now_ms as i64, cost, i64::from(queue_ms), NS_PER_MS)
     }
 }

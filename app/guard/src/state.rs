@@ -7,17 +7,17 @@ use diwan_call::Times;
 
 use crate::breaker::{Breaker, BreakerState};
 use crate::hot::HotLimit;
-use crate::recent::Recent;
+use crate::lru_map::LruMap;
 use crate::record::Recording;
-use crate::rule::{AuthorityRule, Counted, FlowRule, LimitedCaller, Limits};
+use crate::rule::{AuthorityRule, CountedCalls, FlowControl, FlowRule, LimitedCaller};
 use crate::shape::{Pacing, Verdict, WarmUp};
-use crate::tokens::{self, TokenAnswer, Tokens};
+use crate::tokens::{self, TokenResult, Tokens};
 use crate::value::Value;
-use crate::window::{BUCKET_MS, Node};
+use crate::window::{BUCKET_MS, CallStatistics};
 
 /// Maximum number of callers, and of entrances, that have separate statistics.
-const APART_MAX: usize = 1_000;
-const MS: u64 = 1_000_000;
+const SEPARATE_NODES_MAX: usize = 1_000;
+const NS_PER_MS: u64 = 1_000_000;
 
 /// The properties of a call that rules evaluate.
 #[derive(Clone, Copy, Debug)]
@@ -78,7 +78,7 @@ pub struct Rejection {
 
 /// The stage of rule evaluation that a call has reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
+enum CheckStage {
     #[default]
     Param,
     Flow,
@@ -88,27 +88,27 @@ enum Stage {
 
 /// Position at which rule evaluation resumes after a wait.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Progress {
-    stage: Stage,
+pub(crate) struct CheckProgress {
+    stage: CheckStage,
     has_waited: bool,
     rule: u32,
     value: u32,
 }
 
-impl Progress {
+impl CheckProgress {
     pub(crate) fn has_borrowed(&self) -> bool {
-        self.stage == Stage::Borrowed
+        self.stage == CheckStage::Borrowed
     }
 }
 
 /// Result of evaluating a resource's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Check {
+pub(crate) enum CheckResult {
     Pass,
     Wait(u64),
     Refuse(Rejection),
     /// The flow rule at this index needs the statistics of a related resource. Pass them to
-    /// [`State::check`].
+    /// [`ResourceState::check`].
     Ask(u32),
 }
 
@@ -125,12 +125,14 @@ struct FlowLimit {
 impl FlowLimit {
     fn new(rule: FlowRule) -> Self {
         let warm_up = match rule.limits {
-            Limits::WarmUp { period_s } | Limits::WarmUpPacing { period_s, .. } => {
+            FlowControl::WarmUp { period_s } | FlowControl::WarmUpPacing { period_s, .. } => {
                 Some(WarmUp::new(rule.count, period_s))
             }
             _ => None,
         };
-        let tokens = rule.cluster.map(|part| tokens::of_rule(part.flow_id));
+        let tokens = rule
+            .cluster
+            .map(|cluster_settings| tokens::tokens_for_rule(cluster_settings.flow_id));
         Self {
             rule,
             tokens,
@@ -140,35 +142,40 @@ impl FlowLimit {
         }
     }
 
-    fn check(&mut self, node: &mut Node, now_ns: u64, call: &Call<'_>) -> Verdict {
-        let (now_ms, count) = (now_ns / MS, u64::from(call.count));
+    fn check(&mut self, node: &mut CallStatistics, now_ns: u64, call: &Call<'_>) -> Verdict {
+        let (now_ms, count) = (now_ns / NS_PER_MS, u64::from(call.count));
         let allowed = self.rule.count;
-        let until_next = || Verdict::Refuse((BUCKET_MS - now_ms % BUCKET_MS) * MS);
+        let reject_until_next_bucket =
+            || Verdict::Refuse((BUCKET_MS - now_ms % BUCKET_MS) * NS_PER_MS);
         match (self.rule.limits, &mut self.warm_up) {
-            (Limits::Threads, _) if (node.threads + count) as f64 > allowed => Verdict::Refuse(0),
-            (Limits::Threads, _) => Verdict::Pass,
-            (Limits::Pacing { queue_ms }, _) => self.pacing.check(now_ns, count, allowed, queue_ms),
-            (Limits::WarmUp { .. }, Some(warm_up)) => {
+            (FlowControl::Threads, _) if (node.threads + count) as f64 > allowed => {
+                Verdict::Refuse(0)
+            }
+            (FlowControl::Threads, _) => Verdict::Pass,
+            (FlowControl::Pacing { queue_ms }, _) => {
+                self.pacing.check(now_ns, count, allowed, queue_ms)
+            }
+            (FlowControl::WarmUp { .. }, Some(warm_up)) => {
                 if warm_up.check(now_ms, count, node) {
                     Verdict::Pass
                 } else {
-                    until_next()
+                    reject_until_next_bucket()
                 }
             }
-            (Limits::WarmUpPacing { queue_ms, .. }, Some(warm_up)) => {
+            (FlowControl::WarmUpPacing { queue_ms, .. }, Some(warm_up)) => {
                 warm_up.pace(&mut self.pacing, now_ms, count, node, queue_ms)
             }
-            _ if (node.pass() + count) as f64 <= allowed => Verdict::Pass,
+            _ if (node.passed_last_second() + count) as f64 <= allowed => Verdict::Pass,
             _ if call.has_priority
                 && !self.rule.is_shadow
-                && !matches!(self.rule.counted, Counted::Related(_)) =>
+                && !matches!(self.rule.counted, CountedCalls::Related(_)) =>
             {
                 match node.borrow(now_ms, count, allowed) {
-                    Some(wait) => Verdict::Borrowed(wait * MS),
-                    None => until_next(),
+                    Some(wait) => Verdict::Borrowed(wait * NS_PER_MS),
+                    None => reject_until_next_bucket(),
                 }
             }
-            _ => until_next(),
+            _ => reject_until_next_bucket(),
         }
     }
 }
@@ -184,8 +191,8 @@ pub(crate) struct ResourceRules {
 
 #[derive(Clone, Debug)]
 #[repr(C)]
-pub(crate) struct State {
-    pub(crate) node: Node,
+pub(crate) struct ResourceState {
+    pub(crate) node: CallStatistics,
     authority: Option<AuthorityRule>,
     params: Vec<HotLimit>,
     flows: Vec<FlowLimit>,
@@ -193,72 +200,76 @@ pub(crate) struct State {
     /// Number of calls that were queued before they started.
     pub(crate) waited: u64,
     /// Number of calls that shadow authority rules or shadow system rules would have blocked.
-    pub(crate) shadowed_before: u64,
+    pub(crate) shadowed_by_prechecks: u64,
     /// Present while the resource's calls are being recorded.
     pub(crate) recording: Option<Box<Recording>>,
     /// Per-second limit for the fast path. Set only if the resource has nothing but simple rate
     /// rules and circuit breakers, and is not being recorded.
     plain_limit: Option<u64>,
     /// Statistics per caller and per entrance. Present only if a rule needs them.
-    callers: Option<Box<Recent<Node>>>,
-    entrances: Option<Box<Recent<Node>>>,
+    callers: Option<Box<LruMap<CallStatistics>>>,
+    entrances: Option<Box<LruMap<CallStatistics>>>,
     /// Response time histogram. Placed last, so that its hot buckets for fast calls are away from
     /// the read-only fields.
     pub(crate) times: Times,
 }
 
-impl State {
+impl ResourceState {
     pub(crate) fn new(rules: ResourceRules) -> Self {
         let mut state = Self {
-            node: Node::default(),
+            node: CallStatistics::default(),
             authority: None,
             params: Vec::new(),
             flows: Vec::new(),
             breakers: Vec::new(),
             times: Times::default(),
             waited: 0,
-            shadowed_before: 0,
+            shadowed_by_prechecks: 0,
             recording: None,
             plain_limit: None,
             callers: None,
             entrances: None,
         };
-        state.set(rules);
+        state.replace_rules(rules);
         state
     }
 
     /// Replaces the rules. Unchanged rules keep their counters.
-    pub(crate) fn set(&mut self, rules: ResourceRules) {
-        let apart = |is_needed: bool, known: Option<Box<Recent<Node>>>| {
-            is_needed.then(|| known.unwrap_or_else(|| Box::new(Recent::new(APART_MAX))))
+    pub(crate) fn replace_rules(&mut self, rules: ResourceRules) {
+        let nodes_if_needed = |is_needed: bool, existing: Option<Box<LruMap<CallStatistics>>>| {
+            is_needed.then(|| existing.unwrap_or_else(|| Box::new(LruMap::new(SEPARATE_NODES_MAX))))
         };
         let by_caller = rules
             .flow
             .iter()
-            .any(|rule| rule.whose != LimitedCaller::All);
-        let by_entrance = |rule: &FlowRule| matches!(rule.counted, Counted::Entrance(_));
-        self.callers = apart(by_caller, self.callers.take());
-        self.entrances = apart(rules.flow.iter().any(by_entrance), self.entrances.take());
+            .any(|rule| rule.limited_caller != LimitedCaller::All);
+        let by_entrance = |rule: &FlowRule| matches!(rule.counted, CountedCalls::Entrance(_));
+        self.callers = nodes_if_needed(by_caller, self.callers.take());
+        self.entrances = nodes_if_needed(rules.flow.iter().any(by_entrance), self.entrances.take());
         self.authority = rules.authority;
         let params = rules.param.into_iter();
         self.params = params
-            .map(|rule| HotLimit::new(rule).or_known(&self.params))
+            .map(|rule| HotLimit::new(rule).or_existing(&self.params))
             .collect();
         let flows = rules.flow.into_iter();
         self.flows = flows
             .map(|rule| {
-                let same = self.flows.iter().find(|limit| limit.rule == rule);
-                same.cloned().unwrap_or_else(|| FlowLimit::new(rule))
+                let matching = self.flows.iter().find(|limit| limit.rule == rule);
+                matching.cloned().unwrap_or_else(|| FlowLimit::new(rule))
             })
             .collect();
         let breakers = rules.degrade.into_iter();
         self.breakers = breakers
-            .map(|rule| Breaker::new(rule).or_known(&self.breakers))
+            .map(|rule| Breaker::new(rule).or_existing(&self.breakers))
             .collect();
         let is_plain = |limit: &FlowLimit| {
             let rule = &limit.rule;
-            let counts_all = rule.whose == LimitedCaller::All && rule.counted == Counted::Own;
-            counts_all && rule.limits == Limits::Rate && !rule.is_shadow && rule.cluster.is_none()
+            let counts_all =
+                rule.limited_caller == LimitedCaller::All && rule.counted == CountedCalls::Own;
+            counts_all
+                && rule.limits == FlowControl::Rate
+                && !rule.is_shadow
+                && rule.cluster.is_none()
         };
         let counts_elsewhere = self.recording.is_some() || !self.params.is_empty();
         let is_plain =
@@ -280,21 +291,22 @@ impl State {
     pub(crate) fn admits(&self, caller: &str) -> bool {
         caller.is_empty()
             || self.authority.as_ref().is_none_or(|rule| {
-                rule.callers.iter().any(|listed| listed == caller) == rule.is_white
+                rule.callers.iter().any(|listed| listed == caller) == rule.is_allow_list
             })
     }
 
     /// Fast path: counts the call as passed and returns true if no further checks are needed.
     #[inline]
-    pub(crate) fn passes_at_once(&mut self, now_ms: u64, count: u64) -> bool {
+    pub(crate) fn try_fast_path(&mut self, now_ms: u64, count: u64) -> bool {
         let Some(limit) = self.plain_limit else {
             return false;
         };
-        self.node.turn(now_ms);
+        self.node.advance_to(now_ms);
         let is_closed = |breaker: &Breaker| breaker.state == BreakerState::Closed;
-        let passes = self.node.pass() + count <= limit && self.breakers.iter().all(is_closed);
+        let passes =
+            self.node.passed_last_second() + count <= limit && self.breakers.iter().all(is_closed);
         if passes {
-            self.node.passed(count);
+            self.node.record_pass(count);
         }
         passes
     }
@@ -304,13 +316,13 @@ impl State {
         &mut self,
         now_ns: u64,
         call: &Call<'_>,
-        progress: &mut Progress,
-        related: Option<Option<Node>>,
-    ) -> Check {
-        let now_ms = now_ns / MS;
-        self.node.turn(now_ms);
+        progress: &mut CheckProgress,
+        related: Option<Option<CallStatistics>>,
+    ) -> CheckResult {
+        let now_ms = now_ns / NS_PER_MS;
+        self.node.advance_to(now_ms);
         let check = self.check_all(now_ns, call, progress, related);
-        if matches!(check, Check::Wait(_)) && !progress.has_waited {
+        if matches!(check, CheckResult::Wait(_)) && !progress.has_waited {
             progress.has_waited = true;
             self.waited += 1;
         }
@@ -321,149 +333,159 @@ impl State {
         &mut self,
         now_ns: u64,
         call: &Call<'_>,
-        progress: &mut Progress,
-        related: Option<Option<Node>>,
-    ) -> Check {
-        let now_ms = now_ns / MS;
-        if progress.stage == Stage::Param && !self.params.is_empty() {
+        progress: &mut CheckProgress,
+        related: Option<Option<CallStatistics>>,
+    ) -> CheckResult {
+        let now_ms = now_ns / NS_PER_MS;
+        if progress.stage == CheckStage::Param && !self.params.is_empty() {
             match self.check_params(now_ms, call, progress) {
-                Check::Pass => {}
+                CheckResult::Pass => {}
                 other => return other,
             }
         }
-        if progress.stage <= Stage::Flow && !self.flows.is_empty() {
+        if progress.stage <= CheckStage::Flow && !self.flows.is_empty() {
             match self.check_flows(now_ns, call, progress, related) {
-                Check::Pass => {}
+                CheckResult::Pass => {}
                 other => return other,
             }
         }
-        if progress.stage != Stage::Borrowed
+        if progress.stage != CheckStage::Borrowed
             && let Err((rule, wait)) = self.check_breakers(now_ms)
         {
-            return self.refuse_by(now_ms, call, Kind::Degrade, rule, wait);
+            return self.reject_by_rule(now_ms, call, Kind::Degrade, rule, wait);
         }
-        self.pass(now_ms, call, progress.stage == Stage::Borrowed);
-        Check::Pass
+        self.record_pass(now_ms, call, progress.stage == CheckStage::Borrowed);
+        CheckResult::Pass
     }
 
-    fn check_params(&mut self, now_ms: u64, call: &Call<'_>, progress: &mut Progress) -> Check {
+    fn check_params(
+        &mut self,
+        now_ms: u64,
+        call: &Call<'_>,
+        progress: &mut CheckProgress,
+    ) -> CheckResult {
         while let Some(limit) = self.params.get_mut(progress.rule as usize) {
             let count = u64::from(call.count);
             match limit.check(now_ms, count, call.arguments, &mut progress.value) {
                 Verdict::Refuse(wait) if !limit.rule.is_shadow => {
-                    return self.refuse_by(now_ms, call, Kind::Param, progress.rule, wait);
+                    return self.reject_by_rule(now_ms, call, Kind::Param, progress.rule, wait);
                 }
-                Verdict::Wait(wait) if !limit.rule.is_shadow => return Check::Wait(wait),
+                Verdict::Wait(wait) if !limit.rule.is_shadow => return CheckResult::Wait(wait),
                 Verdict::Refuse(_) => limit.shadowed += 1,
                 _ => {}
             }
             progress.rule += 1;
             progress.value = 0;
         }
-        (progress.stage, progress.rule) = (Stage::Flow, 0);
-        Check::Pass
+        (progress.stage, progress.rule) = (CheckStage::Flow, 0);
+        CheckResult::Pass
     }
 
     fn check_flows(
         &mut self,
         now_ns: u64,
         call: &Call<'_>,
-        progress: &mut Progress,
-        mut related: Option<Option<Node>>,
-    ) -> Check {
-        let now_ms = now_ns / MS;
+        progress: &mut CheckProgress,
+        mut related: Option<Option<CallStatistics>>,
+    ) -> CheckResult {
+        let now_ms = now_ns / NS_PER_MS;
         while (progress.rule as usize) < self.flows.len() {
-            let place = progress.rule;
-            let limit = &self.flows[place as usize];
-            let word = match &limit.tokens {
+            let index = progress.rule;
+            let limit = &self.flows[index as usize];
+            let token_result = match &limit.tokens {
                 Some(tokens) if !limit.rule.is_shadow => tokens.take(call.count, now_ns),
-                _ => TokenAnswer::Nobody,
+                _ => TokenResult::Nobody,
             };
-            match word {
-                TokenAnswer::Pass => {
+            match token_result {
+                TokenResult::Pass => {
                     progress.rule += 1;
                     continue;
                 }
-                TokenAnswer::Refused(wait) => {
-                    return self.refuse_by(now_ms, call, Kind::Flow, place, wait);
+                TokenResult::Refused(wait) => {
+                    return self.reject_by_rule(now_ms, call, Kind::Flow, index, wait);
                 }
-                TokenAnswer::Again(wait) => {
-                    progress.stage = Stage::Flow;
-                    return Check::Wait(wait);
+                TokenResult::Again(wait) => {
+                    progress.stage = CheckStage::Flow;
+                    return CheckResult::Wait(wait);
                 }
-                TokenAnswer::Nobody => {}
+                TokenResult::Nobody => {}
             }
-            let is_concerned = self.is_concerned(place as usize, call.caller);
-            let limit = &mut self.flows[place as usize];
-            let apart = |nodes| node_of(nodes, call.caller, now_ms);
+            let applies = self.flow_rule_applies_to(index as usize, call.caller);
+            let limit = &mut self.flows[index as usize];
+            let caller_node = |nodes| node_for(nodes, call.caller, now_ms);
             let node = match &limit.rule.counted {
-                _ if !is_concerned => None,
-                Counted::Own if limit.rule.whose == LimitedCaller::All => Some(&mut self.node),
-                Counted::Own => apart(&mut self.callers),
-                Counted::Entrance(entrance) if entrance == call.entrance => {
-                    node_of(&mut self.entrances, entrance, now_ms)
+                _ if !applies => None,
+                CountedCalls::Own if limit.rule.limited_caller == LimitedCaller::All => {
+                    Some(&mut self.node)
                 }
-                Counted::Entrance(_) => None,
-                Counted::Related(_) if related.is_none() => return Check::Ask(place),
+                CountedCalls::Own => caller_node(&mut self.callers),
+                CountedCalls::Entrance(entrance) if entrance == call.entrance => {
+                    node_for(&mut self.entrances, entrance, now_ms)
+                }
+                CountedCalls::Entrance(_) => None,
+                CountedCalls::Related(_) if related.is_none() => return CheckResult::Ask(index),
                 // This is a copy, so priority calls must not borrow from it.
-                Counted::Related(_) => related.as_mut().and_then(Option::as_mut),
+                CountedCalls::Related(_) => related.as_mut().and_then(Option::as_mut),
             };
             let verdict = node.map_or(Verdict::Pass, |node| limit.check(node, now_ns, call));
-            if matches!(limit.rule.counted, Counted::Related(_)) {
+            if matches!(limit.rule.counted, CountedCalls::Related(_)) {
                 related = None;
             }
             match verdict {
                 Verdict::Pass => {}
                 Verdict::Refuse(_) if limit.rule.is_shadow => limit.shadowed += 1,
                 Verdict::Refuse(wait) => {
-                    return self.refuse_by(now_ms, call, Kind::Flow, place, wait);
+                    return self.reject_by_rule(now_ms, call, Kind::Flow, index, wait);
                 }
                 Verdict::Borrowed(wait) => {
-                    progress.stage = Stage::Borrowed;
-                    return Check::Wait(wait);
+                    progress.stage = CheckStage::Borrowed;
+                    return CheckResult::Wait(wait);
                 }
                 Verdict::Wait(_) if limit.rule.is_shadow => {}
                 Verdict::Wait(wait) => {
-                    *progress = Progress {
-                        stage: Stage::Flow,
-                        rule: place + 1,
+                    *progress = CheckProgress {
+                        stage: CheckStage::Flow,
+                        rule: index + 1,
                         value: 0,
                         ..*progress
                     };
-                    return Check::Wait(wait);
+                    return CheckResult::Wait(wait);
                 }
             }
             progress.rule += 1;
         }
-        Check::Pass
+        CheckResult::Pass
     }
 
-    /// Returns true if the flow rule at index `place` applies to `caller`.
-    fn is_concerned(&self, place: usize, caller: &str) -> bool {
-        let rule = &self.flows[place].rule;
-        if rule.cluster.is_some_and(|part| !part.is_kept_locally) {
+    /// Returns true if the flow rule at index `index` applies to `caller`.
+    fn flow_rule_applies_to(&self, index: usize, caller: &str) -> bool {
+        let rule = &self.flows[index].rule;
+        if rule
+            .cluster
+            .is_some_and(|cluster_settings| !cluster_settings.falls_back_to_local)
+        {
             return false;
         }
-        let names = |limit: &FlowLimit| matches!(&limit.rule.whose, LimitedCaller::Caller(named) if named == caller);
-        match &rule.whose {
+        let names_caller = |limit: &FlowLimit| matches!(&limit.rule.limited_caller, LimitedCaller::Caller(named) if named == caller);
+        match &rule.limited_caller {
             LimitedCaller::All => true,
             LimitedCaller::Caller(named) => named == caller,
-            LimitedCaller::Others => !caller.is_empty() && !self.flows.iter().any(names),
+            LimitedCaller::Others => !caller.is_empty() && !self.flows.iter().any(names_caller),
         }
     }
 
-    /// Returns the name of the related resource of the flow rule at index `place`.
-    pub(crate) fn related(&self, place: u32) -> Option<&str> {
-        match &self.flows.get(place as usize)?.rule.counted {
-            Counted::Related(name) => Some(name),
+    /// Returns the name of the related resource of the flow rule at index `index`.
+    pub(crate) fn related_resource(&self, index: u32) -> Option<&str> {
+        match &self.flows.get(index as usize)?.rule.counted {
+            CountedCalls::Related(name) => Some(name),
             _ => None,
         }
     }
 
     #[inline]
     fn check_breakers(&mut self, now_ms: u64) -> Result<(), (u32, u64)> {
-        for place in 0..self.breakers.len() {
-            let breaker = &mut self.breakers[place];
+        for index in 0..self.breakers.len() {
+            let breaker = &mut self.breakers[index];
             let Err(wait_ms) = breaker.check(now_ms) else {
                 continue;
             };
@@ -473,18 +495,25 @@ impl State {
             }
             // No earlier breaker was half-open before this check. If one is now, this call was its
             // probe.
-            for earlier in &mut self.breakers[..place] {
-                earlier.probe_stopped();
+            for earlier in &mut self.breakers[..index] {
+                earlier.reopen_after_blocked_probe();
             }
-            return Err((place as u32, wait_ms * MS));
+            return Err((index as u32, wait_ms * NS_PER_MS));
         }
         Ok(())
     }
 
     #[cold]
-    fn refuse_by(&mut self, now_ms: u64, call: &Call<'_>, kind: Kind, rule: u32, ns: u64) -> Check {
-        self.refused(now_ms, call);
-        Check::Refuse(Rejection {
+    fn reject_by_rule(
+        &mut self,
+        now_ms: u64,
+        call: &Call<'_>,
+        kind: Kind,
+        rule: u32,
+        ns: u64,
+    ) -> CheckResult {
+        self.record_blocked(now_ms, call);
+        CheckResult::Refuse(Rejection {
             kind,
             rule,
             retry_after: Duration::from_nanos(ns),
@@ -492,60 +521,77 @@ impl State {
     }
 
     /// Counts a blocked call.
-    pub(crate) fn refused(&mut self, now_ms: u64, call: &Call<'_>) {
+    pub(crate) fn record_blocked(&mut self, now_ms: u64, call: &Call<'_>) {
         if let Some(recording) = &mut self.recording {
-            recording.refused(now_ms, call);
+            recording.record_blocked(now_ms, call);
         }
-        self.each(now_ms, call, |node| node.refused(call.count.into()));
+        self.update_nodes(now_ms, call, |node| node.record_blocked(call.count.into()));
     }
 
-    /// Applies `what` to every statistics node that the call belongs to.
+    /// Applies `update` to every statistics node that the call belongs to.
     #[inline]
-    fn each(&mut self, now_ms: u64, call: &Call<'_>, mut what: impl FnMut(&mut Node)) {
-        self.node.turn(now_ms);
-        what(&mut self.node);
+    fn update_nodes(
+        &mut self,
+        now_ms: u64,
+        call: &Call<'_>,
+        mut update: impl FnMut(&mut CallStatistics),
+    ) {
+        self.node.advance_to(now_ms);
+        update(&mut self.node);
         if self.callers.is_some() && !call.caller.is_empty() {
-            node_of(&mut self.callers, call.caller, now_ms).map(&mut what);
+            node_for(&mut self.callers, call.caller, now_ms).map(&mut update);
         }
         if self.entrances.is_some() {
-            node_of(&mut self.entrances, call.entrance, now_ms).map(&mut what);
+            node_for(&mut self.entrances, call.entrance, now_ms).map(&mut update);
         }
     }
 
     #[inline]
-    fn pass(&mut self, now_ms: u64, call: &Call<'_>, is_counted: bool) {
+    fn record_pass(&mut self, now_ms: u64, call: &Call<'_>, is_counted: bool) {
         let count = if is_counted { 0 } else { call.count };
-        self.each(now_ms, call, |node| node.passed(count.into()));
+        self.update_nodes(now_ms, call, |node| node.record_pass(count.into()));
         for limit in &mut self.params {
-            limit.began(call.arguments);
+            limit.record_start(call.arguments);
         }
     }
 
     /// Records the end of a call that passed.
     #[inline]
-    pub(crate) fn ended(&mut self, now_ms: u64, rt_ms: u64, call: &Call<'_>, error: bool) {
+    pub(crate) fn record_completion(
+        &mut self,
+        now_ms: u64,
+        rt_ms: u64,
+        call: &Call<'_>,
+        error: bool,
+    ) {
         match self.plain_limit {
             Some(_) => {
-                self.node.turn(now_ms);
-                self.node.ended(call.count.into(), rt_ms, error);
+                self.node.advance_to(now_ms);
+                self.node.record_completion(call.count.into(), rt_ms, error);
             }
-            None => self.ended_everywhere(now_ms, rt_ms, call, error),
+            None => self.record_completion_slow_path(now_ms, rt_ms, call, error),
         }
         for breaker in &mut self.breakers {
-            breaker.ended(now_ms, rt_ms, error);
+            breaker.record_completion(now_ms, rt_ms, error);
         }
     }
 
     #[inline(never)]
-    fn ended_everywhere(&mut self, now_ms: u64, rt_ms: u64, call: &Call<'_>, error: bool) {
+    fn record_completion_slow_path(
+        &mut self,
+        now_ms: u64,
+        rt_ms: u64,
+        call: &Call<'_>,
+        error: bool,
+    ) {
         if let Some(recording) = &mut self.recording {
-            recording.ended(now_ms - rt_ms, rt_ms, call, error);
+            recording.record_completed(now_ms - rt_ms, rt_ms, call, error);
         }
-        self.each(now_ms, call, |node| {
-            node.ended(call.count.into(), rt_ms, error);
+        self.update_nodes(now_ms, call, |node| {
+            node.record_completion(call.count.into(), rt_ms, error);
         });
         for limit in &mut self.params {
-            limit.ended(call.arguments);
+            limit.record_completion(call.arguments);
         }
     }
 
@@ -554,39 +600,38 @@ impl State {
     pub(crate) fn explain(
         mut self,
         now_ns: u64,
-        related: impl Fn(&str) -> Option<Node>,
+        related: impl Fn(&str) -> Option<CallStatistics>,
     ) -> Option<String> {
         // Explaining must not consume cluster tokens.
         self.flows.iter_mut().for_each(|limit| limit.tokens = None);
-        let full = self.params.iter().enumerate().find_map(|(place, limit)| {
-            let value = limit.full_value(now_ns / MS)?;
+        let exhausted_param = self.params.iter().enumerate().find_map(|(index, limit)| {
+            let value = limit.exhausted_value(now_ns / NS_PER_MS)?;
             let value = serde_json::Value::from(value);
             Some(format!(
-                "param rule {place}: calls with {value} have reached their limit"
+                "param rule {index}: calls with {value} have reached their limit"
             ))
         });
         // The trial calls have no arguments and always pass these rules, which are expensive to
         // clone.
         self.params.clear();
-        let named =
-            self.flows
-                .iter()
-                .filter_map(|limit| match (&limit.rule.whose, &limit.rule.counted) {
-                    (LimitedCaller::Caller(caller), _) => Some((caller.as_str(), "")),
-                    (_, Counted::Entrance(entrance)) => Some(("", entrance.as_str())),
-                    _ => None,
-                });
+        let named = self.flows.iter().filter_map(|limit| {
+            match (&limit.rule.limited_caller, &limit.rule.counted) {
+                (LimitedCaller::Caller(caller), _) => Some((caller.as_str(), "")),
+                (_, CountedCalls::Entrance(entrance)) => Some(("", entrance.as_str())),
+                _ => None,
+            }
+        });
         let listed = self.authority.iter().flat_map(|rule| &rule.callers);
         let listed = listed.map(|caller| (caller.as_str(), ""));
         let mut calls = std::iter::once(("", "")).chain(named).chain(listed);
-        let refused = calls.find_map(|(caller, entrance)| {
-            let whose = match (caller, entrance) {
+        let rejection_text = calls.find_map(|(caller, entrance)| {
+            let prefix = match (caller, entrance) {
                 ("", "") => String::new(),
                 ("", entrance) => format!("calls through {entrance}: "),
                 (caller, _) => format!("calls from {caller}: "),
             };
             if !self.admits(caller) && !self.has_authority_shadow() {
-                return Some(format!("{whose}authority rule: the caller is not allowed"));
+                return Some(format!("{prefix}authority rule: the caller is not allowed"));
             }
             let call = Call {
                 is_inbound: false,
@@ -594,40 +639,40 @@ impl State {
                 entrance,
                 ..Call::default()
             };
-            let (mut copy, mut progress) = (self.clone(), Progress::default());
+            let (mut copy, mut progress) = (self.clone(), CheckProgress::default());
             let mut check = copy.check(now_ns, &call, &mut progress, None);
-            while let Check::Ask(place) = check {
-                let node = copy.related(place).and_then(&related);
+            while let CheckResult::Ask(index) = check {
+                let node = copy.related_resource(index).and_then(&related);
                 check = copy.check(now_ns, &call, &mut progress, Some(node));
             }
             match check {
-                Check::Refuse(refusal) => Some(whose + &copy.describe(&refusal)),
+                CheckResult::Refuse(rejection) => Some(prefix + &copy.describe(&rejection)),
                 _ => None,
             }
         });
-        let only = self.authority.as_ref().filter(|rule| rule.is_white);
-        let only = only.filter(|rule| !rule.is_shadow);
-        refused.or(full).or_else(|| {
-            let callers = only?.callers.join(", ");
+        let allow_list = self.authority.as_ref().filter(|rule| rule.is_allow_list);
+        let allow_list = allow_list.filter(|rule| !rule.is_shadow);
+        rejection_text.or(exhausted_param).or_else(|| {
+            let callers = allow_list?.callers.join(", ");
             Some(format!("authority rule: only {callers} may call"))
         })
     }
 
     /// Describes a rejection in terms of the rule that caused it.
-    pub(crate) fn describe(&self, refusal: &Rejection) -> String {
-        let place = refusal.rule as usize;
-        let rule = match refusal.kind {
-            Kind::Flow => self.flows.get(place).map(|limit| match limit.rule.limits {
-                Limits::Threads => format!("at most {} concurrent calls", limit.rule.count),
+    pub(crate) fn describe(&self, rejection: &Rejection) -> String {
+        let index = rejection.rule as usize;
+        let rule = match rejection.kind {
+            Kind::Flow => self.flows.get(index).map(|limit| match limit.rule.limits {
+                FlowControl::Threads => format!("at most {} concurrent calls", limit.rule.count),
                 _ => format!("at most {} calls per second", limit.rule.count),
             }),
-            Kind::Degrade => self.breakers.get(place).map(|breaker| {
+            Kind::Degrade => self.breakers.get(index).map(|breaker| {
                 format!(
                     "a circuit breaker is {:?} after {:?}",
                     breaker.state, breaker.rule.trip
                 )
             }),
-            Kind::Param => self.params.get(place).map(|limit| {
+            Kind::Param => self.params.get(index).map(|limit| {
                 format!(
                     "at most {} calls per value of argument {}",
                     limit.rule.count, limit.rule.index
@@ -637,27 +682,30 @@ impl State {
         };
         let rule = rule.unwrap_or_default();
         format!(
-            "{} rule {place}: {rule}; retry after {:?}",
-            refusal.kind, refusal.retry_after
+            "{} rule {index}: {rule}; retry after {:?}",
+            rejection.kind, rejection.retry_after
         )
     }
 
     /// Returns the number of calls that shadow rules would have blocked.
-    pub(crate) fn shadowed(&self) -> u64 {
+    pub(crate) fn shadowed_count(&self) -> u64 {
         let params = self.params.iter().map(|limit| limit.shadowed);
         let flows = self.flows.iter().map(|limit| limit.shadowed);
         let breakers = self.breakers.iter().map(|breaker| breaker.shadowed);
-        params.chain(flows).chain(breakers).sum::<u64>() + self.shadowed_before
+        params.chain(flows).chain(breakers).sum::<u64>() + self.shadowed_by_prechecks
     }
 }
 
 /// Returns the statistics of one caller or entrance, creating them if necessary.
-fn node_of<'a>(
-    nodes: &'a mut Option<Box<Recent<Node>>>,
-    of: &str,
+fn node_for<'a>(
+    nodes: &'a mut Option<Box<LruMap<CallStatistics>>>,
+    name: &str,
     now_ms: u64,
-) -> Option<&'a mut Node> {
-    let node = nodes.as_mut()?.get_or(&Value::from(of), Node::default).0;
-    node.turn(now_ms);
+) -> Option<&'a mut CallStatistics> {
+    let node = nodes
+        .as_mut()?
+        .get_or_insert_with(&Value::from(name), CallStatistics::default)
+        .0;
+    node.advance_to(now_ms);
     Some(node)
 }

@@ -12,7 +12,7 @@ use crate::rule::Rules;
 use crate::state::{Call, Kind};
 use crate::value::Value;
 
-const MS: u64 = 1_000_000;
+const NS_PER_MS: u64 = 1_000_000;
 /// Maximum number of calls in one timeline.
 const CALLS_MAX: u64 = 10_000_000;
 /// Latest supported time, in the year 2286. This leaves a margin for waits before 64-bit nanosecond
@@ -96,7 +96,7 @@ pub enum TimelineError {
 }
 
 /// A simulated call.
-struct Caller {
+struct SimulatedCall {
     step: usize,
     arguments: Vec<Value<'static>>,
     resource: Resource,
@@ -120,7 +120,7 @@ impl Timeline {
     }
 
     /// Returns the number of calls in the timeline.
-    pub(crate) fn calls(&self) -> u64 {
+    pub(crate) fn call_count(&self) -> u64 {
         let steps = self.script.iter().map(|step| step.times.unwrap_or(1));
         steps.fold(0, u64::saturating_add)
     }
@@ -152,8 +152,8 @@ impl Timeline {
     /// Fails in the same cases as [`Timeline::play`].
     pub fn play_cut(&self, cut_ms: u64) -> Result<String, TimelineError> {
         let mut guard = Guard::default();
-        set(&guard, &self.rules)?;
-        if self.calls() > CALLS_MAX {
+        apply_rules(&guard, &self.rules)?;
+        if self.call_count() > CALLS_MAX {
             return Err(TimelineError::TooLong);
         }
         let ends_ms = self.ends_ms();
@@ -161,8 +161,8 @@ impl Timeline {
             return Err(TimelineError::TooLate(ends_ms));
         }
         // Events are ordered by time, then by the order in which they were scheduled.
-        let mut due = BTreeMap::new();
-        let mut number = 0_u64;
+        let mut events = BTreeMap::new();
+        let mut sequence = 0_u64;
         let epoch = self.epoch_ms;
         let mut steps: Vec<(u64, usize)> = Vec::new();
         for (line, step) in self.script.iter().enumerate() {
@@ -176,34 +176,34 @@ impl Timeline {
         }
         steps.sort_unstable();
         for (at, line) in steps {
-            let at = epoch.saturating_add(at).saturating_mul(MS);
-            due.insert((at, number), Event::Step(line));
-            number += 1;
+            let at = epoch.saturating_add(at).saturating_mul(NS_PER_MS);
+            events.insert((at, sequence), Event::Step(line));
+            sequence += 1;
         }
         let mut is_cut = false;
-        let mut callers: Vec<Caller> = Vec::new();
+        let mut callers: Vec<SimulatedCall> = Vec::new();
         let mut decisions: Vec<String> = Vec::new();
-        while let Some(((now, _), event)) = due.pop_first() {
-            if !is_cut && now / MS >= epoch.saturating_add(cut_ms) {
+        while let Some(((now, _), event)) = events.pop_first() {
+            if !is_cut && now / NS_PER_MS >= epoch.saturating_add(cut_ms) {
                 is_cut = true;
                 guard = guard.fork();
                 for caller in &mut callers {
                     caller.resource = guard.resource(caller.resource.name());
                 }
             }
-            let asking = match event {
+            let caller_index = match event {
                 Event::Step(line) => {
                     let step = &self.script[line];
                     if let Some(rules) = &step.rules {
-                        set(&guard, rules)?;
+                        apply_rules(&guard, rules)?;
                     }
                     if step.load.is_some() || step.cpu.is_some() {
-                        guard.update_machine(step.load, step.cpu);
+                        guard.update_host_usage(step.load, step.cpu);
                     }
                     let Some(resource) = &step.resource else {
                         continue;
                     };
-                    callers.push(Caller {
+                    callers.push(SimulatedCall {
                         step: line,
                         arguments: step.args.iter().map(Value::from).collect(),
                         resource: guard.resource(resource),
@@ -216,47 +216,47 @@ impl Timeline {
                 Event::End(caller) => {
                     let caller = &callers[caller];
                     let step = &self.script[caller.step];
-                    let call = step.call(&caller.arguments);
+                    let call = step.to_call(&caller.arguments);
                     caller.resource.end(&call, &caller.entry, now, step.error);
                     continue;
                 }
             };
-            let caller = &mut callers[asking];
+            let caller = &mut callers[caller_index];
             let step = &self.script[caller.step];
-            let call = step.call(&caller.arguments);
+            let call = step.to_call(&caller.arguments);
             let decision = caller.resource.ask(&call, &mut caller.entry, now);
             let mut at = |at, event| {
-                due.insert((at, number), event);
-                number += 1;
+                events.insert((at, sequence), event);
+                sequence += 1;
             };
-            decisions[asking] = match decision {
+            decisions[caller_index] = match decision {
                 Decision::Wait(wait) => {
                     at(
                         now.saturating_add(wait.as_nanos() as u64),
-                        Event::Ask(asking),
+                        Event::Ask(caller_index),
                     );
                     continue;
                 }
-                Decision::Refused(refusal) => refusal.kind.to_string(),
+                Decision::Refused(rejection) => rejection.kind.to_string(),
                 Decision::Pass => {
                     match step.rt {
                         0 => caller.resource.end(&call, &caller.entry, now, step.error),
                         rt => at(
-                            now.saturating_add(rt.saturating_mul(MS)),
-                            Event::End(asking),
+                            now.saturating_add(rt.saturating_mul(NS_PER_MS)),
+                            Event::End(caller_index),
                         ),
                     }
-                    waited(now - caller.entry.began_ns())
+                    format_pass_decision(now - caller.entry.began_ns())
                 }
             };
         }
-        Ok(runs(&decisions))
+        Ok(run_length_encode(&decisions))
     }
 }
 
 impl Step {
     /// Creates a step that reproduces a recorded call.
-    pub(crate) fn of(call: &Call<'_>, at_ms: u64, rt_ms: u64, is_error: bool) -> Self {
+    pub(crate) fn from_call(call: &Call<'_>, at_ms: u64, rt_ms: u64, is_error: bool) -> Self {
         Self {
             at: at_ms,
             count: (call.count != 1).then_some(call.count),
@@ -271,7 +271,7 @@ impl Step {
         }
     }
 
-    fn call<'a>(&'a self, arguments: &'a [Value<'a>]) -> Call<'a> {
+    fn to_call<'a>(&'a self, arguments: &'a [Value<'a>]) -> Call<'a> {
         Call {
             count: self.count.unwrap_or(1),
             is_inbound: self.direction != "out",
@@ -283,7 +283,7 @@ impl Step {
     }
 }
 
-fn set(guard: &Guard, rules: &Json) -> Result<(), RuleError> {
+fn apply_rules(guard: &Guard, rules: &Json) -> Result<(), RuleError> {
     if !rules.is_null() {
         // Skip invalid rules, as Sentinel does.
         guard.set_rules(Rules::from_json(rules)?.0);
@@ -291,18 +291,18 @@ fn set(guard: &Guard, rules: &Json) -> Result<(), RuleError> {
     Ok(())
 }
 
-fn waited(ns: u64) -> String {
+fn format_pass_decision(ns: u64) -> String {
     if ns == 0 {
         return "pass".into();
     }
-    let ms = format!("{}.{:06}", ns / MS, ns % MS);
+    let ms = format!("{}.{:06}", ns / NS_PER_MS, ns % NS_PER_MS);
     let ms = ms.trim_end_matches('0').trim_end_matches('.');
     format!("pass+{ms}")
 }
 
-fn runs(decisions: &[String]) -> String {
+fn run_length_encode(decisions: &[String]) -> String {
     let runs = decisions.chunk_by(|a, b| a == b).map(|run| match run {
-        [one] => one.clone(),
+        [single] => single.clone(),
         _ => format!("{}*{}", run[0], run.len()),
     });
     runs.collect::<Vec<_>>().join(" ")

@@ -14,25 +14,25 @@ use std::time::Duration;
 use diwan_call::now_ns;
 use diwan_sentinel::{Reply, Status, read_reply, write_flow, write_ping};
 
-const MS: u64 = 1_000_000;
+const NS_PER_MS: u64 = 1_000_000;
 /// Timeout of a token request, and lifetime of the granted tokens
 /// (`alibaba/Sentinel:sentinel-cluster/sentinel-cluster-client-default/.../ClusterClientConfigManager.java`,
 /// default 20 ms).
 const TIMEOUT: Duration = Duration::from_millis(20);
 const TIMEOUT_NS: u64 = TIMEOUT.as_nanos() as u64;
 /// Polling interval of a call that is waiting for tokens.
-const AGAIN_NS: u64 = MS / 2;
+const POLL_INTERVAL_NS: u64 = NS_PER_MS / 2;
 /// Time for which calls are blocked locally after the server denies a token.
-const REFUSED_NS: u64 = 5 * MS;
+const DENIAL_NS: u64 = 5 * NS_PER_MS;
 /// Delay before retrying an unresponsive server.
-const PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_NS: u64 = PAUSE.as_nanos() as u64;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY_NS: u64 = RETRY_DELAY.as_nanos() as u64;
 /// Maximum number of tokens in one request.
 const COUNT_MAX: u32 = 100_000;
 
 /// Result of trying to take tokens for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TokenAnswer {
+pub(crate) enum TokenResult {
     Pass,
     /// The server has not responded yet. Check again after this many nanoseconds.
     Again(u64),
@@ -51,7 +51,7 @@ pub(crate) struct Tokens {
 #[derive(Debug, Default)]
 struct TokenState {
     is_served: bool,
-    left: u32,
+    available: u32,
     until_ns: u64,
     refused_until_ns: u64,
     /// Time until which the local rule applies, because the server does not have the rule or is
@@ -65,7 +65,7 @@ struct TokenState {
 
 /// State of the process-wide token client.
 #[derive(Default)]
-struct Client {
+struct TokenClient {
     rules: Mutex<HashMap<i64, Arc<Tokens>>>,
     /// Address of the token server, and the application's namespace on it.
     server: Mutex<Option<(String, String)>>,
@@ -73,58 +73,61 @@ struct Client {
     wake: Condvar,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn client() -> &'static Client {
-    static CLIENT: OnceLock<Client> = OnceLock::new();
-    CLIENT.get_or_init(Client::default)
+fn global_client() -> &'static TokenClient {
+    static CLIENT: OnceLock<TokenClient> = OnceLock::new();
+    CLIENT.get_or_init(TokenClient::default)
 }
 
 /// Returns the tokens of the rule with the given cluster-wide ID.
-pub(crate) fn of_rule(flow_id: i64) -> Arc<Tokens> {
-    lock(&client().rules).entry(flow_id).or_default().clone()
+pub(crate) fn tokens_for_rule(flow_id: i64) -> Arc<Tokens> {
+    lock_ignoring_poison(&global_client().rules)
+        .entry(flow_id)
+        .or_default()
+        .clone()
 }
 
 impl Tokens {
-    pub(crate) fn take(&self, count: u32, now_ns: u64) -> TokenAnswer {
-        let mut held = lock(&self.state);
-        if !held.is_served || now_ns < held.unknown_until_ns {
-            return TokenAnswer::Nobody;
+    pub(crate) fn take(&self, count: u32, now_ns: u64) -> TokenResult {
+        let mut state = lock_ignoring_poison(&self.state);
+        if !state.is_served || now_ns < state.unknown_until_ns {
+            return TokenResult::Nobody;
         }
-        if held.left >= count && now_ns < held.until_ns {
-            held.left -= count;
-            return TokenAnswer::Pass;
+        if state.available >= count && now_ns < state.until_ns {
+            state.available -= count;
+            return TokenResult::Pass;
         }
-        if now_ns < held.refused_until_ns {
-            return TokenAnswer::Refused(held.refused_until_ns - now_ns);
+        if now_ns < state.refused_until_ns {
+            return TokenResult::Refused(state.refused_until_ns - now_ns);
         }
-        let since_ns = *held.since_ns.get_or_insert(now_ns);
+        let since_ns = *state.since_ns.get_or_insert(now_ns);
         if now_ns.saturating_sub(since_ns) > TIMEOUT_NS {
-            return TokenAnswer::Nobody;
+            return TokenResult::Nobody;
         }
-        held.wanted = held.wanted.saturating_add(count).min(COUNT_MAX);
-        drop(held);
-        let client = client();
-        *lock(&client.wanted) = true;
+        state.wanted = state.wanted.saturating_add(count).min(COUNT_MAX);
+        drop(state);
+        let client = global_client();
+        *lock_ignoring_poison(&client.wanted) = true;
         client.wake.notify_one();
-        TokenAnswer::Again(AGAIN_NS)
+        TokenResult::Again(POLL_INTERVAL_NS)
     }
 
-    /// Applies the server's response to a request sent at `asked_ns`. Returns true if the request
+    /// Applies the server's response to a request sent at `sent_ns`. Returns true if the request
     /// should be retried with fewer tokens.
-    fn answered(&self, count: u32, status: Status, asked_ns: u64) -> bool {
-        let mut held = lock(&self.state);
-        held.since_ns = None;
+    fn apply_response(&self, count: u32, status: Status, sent_ns: u64) -> bool {
+        let mut state = lock_ignoring_poison(&self.state);
+        state.since_ns = None;
         match status {
             Status::Ok => {
-                held.left = count;
-                held.until_ns = asked_ns + TIMEOUT_NS;
+                state.available = count;
+                state.until_ns = sent_ns + TIMEOUT_NS;
             }
             Status::Blocked if count > 1 => return true,
-            Status::Blocked => held.refused_until_ns = asked_ns + REFUSED_NS,
-            _ => held.unknown_until_ns = asked_ns + PAUSE_NS,
+            Status::Blocked => state.refused_until_ns = sent_ns + DENIAL_NS,
+            _ => state.unknown_until_ns = sent_ns + RETRY_DELAY_NS,
         }
         false
     }
@@ -135,21 +138,21 @@ impl Tokens {
 /// # Errors
 ///
 /// Fails if the background thread cannot be spawned.
-pub(crate) fn connect(server: &str, namespace: &str) -> io::Result<()> {
+pub(crate) fn use_token_server(server: &str, namespace: &str) -> io::Result<()> {
     let wanted = Some((server.to_owned(), namespace.to_owned()));
-    let before = std::mem::replace(&mut *lock(&client().server), wanted);
-    if before.is_none() {
+    let previous = std::mem::replace(&mut *lock_ignoring_poison(&global_client().server), wanted);
+    if previous.is_none() {
         let thread = thread::Builder::new().name("guard-tokens".into());
         thread.spawn(|| {
             loop {
-                let server = lock(&client().server).clone();
+                let server = lock_ignoring_poison(&global_client().server).clone();
                 if let Some((server, namespace)) = server
-                    && let Err(error) = serve(&server, &namespace)
+                    && let Err(error) = fetch_tokens_from(&server, &namespace)
                 {
                     tracing::debug!(server, %error, "token server connection failed; retrying");
                 }
                 set_served(false);
-                thread::sleep(PAUSE);
+                thread::sleep(RETRY_DELAY);
             }
         })?;
     }
@@ -157,20 +160,20 @@ pub(crate) fn connect(server: &str, namespace: &str) -> io::Result<()> {
 }
 
 fn set_served(is_served: bool) {
-    for tokens in lock(&client().rules).values() {
-        lock(&tokens.state).is_served = is_served;
+    for tokens in lock_ignoring_poison(&global_client().rules).values() {
+        lock_ignoring_poison(&tokens.state).is_served = is_served;
     }
 }
 
 /// Fetches tokens until the connection fails or a different server is configured.
-fn serve(server: &str, namespace: &str) -> io::Result<()> {
+fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
     let addr = server.to_socket_addrs()?.next();
     let addr = addr.ok_or(io::ErrorKind::AddrNotAvailable)?;
-    let mut stream = TcpStream::connect_timeout(&addr, PAUSE)?;
+    let mut stream = TcpStream::connect_timeout(&addr, RETRY_DELAY)?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(PAUSE))?;
+    stream.set_read_timeout(Some(RETRY_DELAY))?;
     let mut id = 0;
-    let mut ask = |write: &dyn Fn(&mut Vec<u8>, i32)| -> io::Result<Reply> {
+    let mut send_request = |write: &dyn Fn(&mut Vec<u8>, i32)| -> io::Result<Reply> {
         id += 1;
         let mut out = Vec::new();
         write(&mut out, id);
@@ -187,39 +190,39 @@ fn serve(server: &str, namespace: &str) -> io::Result<()> {
             }
         }
     };
-    ask(&|out, id| write_ping(out, id, namespace))?;
-    let client = client();
+    send_request(&|out, id| write_ping(out, id, namespace))?;
+    let client = global_client();
     loop {
         set_served(true);
-        let wanted = lock(&client.wanted);
+        let wanted = lock_ignoring_poison(&client.wanted);
         let waited = client
             .wake
-            .wait_timeout_while(wanted, PAUSE, |wanted| !*wanted);
+            .wait_timeout_while(wanted, RETRY_DELAY, |wanted| !*wanted);
         let (mut wanted, waited) = waited.unwrap_or_else(PoisonError::into_inner);
         *wanted = false;
         drop(wanted);
         if waited.timed_out() {
             // Ping when idle. The server closes idle connections, and a dead server should be
             // detected before calls depend on it.
-            ask(&|out, id| write_ping(out, id, namespace))?;
-            let is_same = lock(&client.server)
+            send_request(&|out, id| write_ping(out, id, namespace))?;
+            let is_same = lock_ignoring_poison(&client.server)
                 .as_ref()
-                .is_some_and(|(other, _)| other == server);
+                .is_some_and(|(configured, _)| configured == server);
             if !is_same {
                 return Ok(());
             }
         }
-        let rules: Vec<(i64, Arc<Tokens>)> = lock(&client.rules)
+        let rules: Vec<(i64, Arc<Tokens>)> = lock_ignoring_poison(&client.rules)
             .iter()
             .map(|(id, tokens)| (*id, tokens.clone()))
             .collect();
         for (flow_id, tokens) in rules {
-            let mut count = std::mem::take(&mut lock(&tokens.state).wanted);
+            let mut count = std::mem::take(&mut lock_ignoring_poison(&tokens.state).wanted);
             while count > 0 {
-                let asked_ns = now_ns();
-                let reply = ask(&|out, id| write_flow(out, id, flow_id, count))?;
-                let is_too_much = tokens.answered(count, reply.status, asked_ns);
-                count = if is_too_much { count / 2 } else { 0 };
+                let sent_ns = now_ns();
+                let reply = send_request(&|out, id| write_flow(out, id, flow_id, count))?;
+                let needs_smaller_batch = tokens.apply_response(count, reply.status, sent_ns);
+                count = if needs_smaller_batch { count / 2 } else { 0 };
             }
         }
     }

@@ -32,7 +32,7 @@ pub enum Value<'a> {
 
 impl Value<'_> {
     /// Parses a rule's value from its string form and Java class name.
-    pub(crate) fn of_class(text: &str, class: &str) -> Option<Value<'static>> {
+    pub(crate) fn parse_as_class(text: &str, class: &str) -> Option<Value<'static>> {
         Some(match class {
             "int" | "java.lang.Integer" => Value::Int(text.parse().ok()?),
             "long" | "java.lang.Long" => Value::Long(text.parse().ok()?),

@@ -37,7 +37,7 @@ impl Figures {
     }
 }
 
-/// Statistics of one 500 ms interval. Here and in [`Node`], the fields that every call writes come
+/// Statistics of one 500 ms interval. Here and in [`CallStatistics`], the fields that every call writes come
 /// first.
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
@@ -60,7 +60,7 @@ impl Bucket {
     }
 
     /// Returns the bucket's counters without the borrowed passes, for adding to totals.
-    fn own(&self) -> Figures {
+    fn counters_without_borrowed(&self) -> Figures {
         Figures {
             pass: self.figures.pass - self.lent,
             ..self.figures
@@ -71,7 +71,7 @@ impl Bucket {
 /// Call statistics of a resource, of one of its callers, or of the whole application.
 #[derive(Clone, Debug)]
 #[repr(C)]
-pub(crate) struct Node {
+pub(crate) struct CallStatistics {
     /// Number of calls in flight.
     pub(crate) threads: u64,
     current: Bucket,
@@ -81,40 +81,40 @@ pub(crate) struct Node {
     /// Passed calls in each of the last two seconds, excluding the two live buckets.
     seconds: [(u64, u64); 2],
     /// Cumulative counters, excluding the two live buckets.
-    before: Figures,
+    earlier_totals: Figures,
 }
 
-impl Default for Node {
+impl Default for CallStatistics {
     fn default() -> Self {
         Self {
             current: Bucket::new(0),
             previous: Bucket::new(0),
             borrowed: (0, 0),
             seconds: [(0, 0); 2],
-            before: Figures::default(),
+            earlier_totals: Figures::default(),
             threads: 0,
         }
     }
 }
 
-impl Node {
+impl CallStatistics {
     /// Starts a new bucket if the current one has expired.
     #[inline]
-    pub(crate) fn turn(&mut self, now_ms: u64) {
+    pub(crate) fn advance_to(&mut self, now_ms: u64) {
         // Most calls fall into the same bucket as the previous call, so this check avoids a
         // division.
         if now_ms.wrapping_sub(self.current.start) >= BUCKET_MS {
-            self.turn_to(now_ms - now_ms % BUCKET_MS);
+            self.start_bucket(now_ms - now_ms % BUCKET_MS);
         }
     }
 
     #[cold]
-    fn turn_to(&mut self, start: u64) {
+    fn start_bucket(&mut self, start: u64) {
         if start < self.current.start && self.current.start - start <= JITTER_MS {
             return;
         }
         let follows = start == self.current.start + BUCKET_MS;
-        let gone = std::mem::replace(
+        let expired = std::mem::replace(
             &mut self.previous,
             if follows {
                 self.current
@@ -122,10 +122,10 @@ impl Node {
                 Bucket::new(0)
             },
         );
-        self.keep(&gone);
+        self.add_to_totals(&expired);
         if !follows {
-            let gone = self.current;
-            self.keep(&gone);
+            let expired = self.current;
+            self.add_to_totals(&expired);
         }
         self.current = Bucket::new(start);
         if self.borrowed.0 == start {
@@ -134,10 +134,10 @@ impl Node {
         }
     }
 
-    fn keep(&mut self, gone: &Bucket) {
-        let own = gone.own();
-        self.before.add(&own);
-        self.add_to_second(gone.start / 1_000, own.pass);
+    fn add_to_totals(&mut self, expired: &Bucket) {
+        let counters = expired.counters_without_borrowed();
+        self.earlier_totals.add(&counters);
+        self.add_to_second(expired.start / 1_000, counters.pass);
     }
 
     fn add_to_second(&mut self, second: u64, pass: u64) {
@@ -149,9 +149,9 @@ impl Node {
     }
 
     /// Returns the number of calls that passed in the last second. Like all getters, it requires a
-    /// prior call to [`Node::turn`].
+    /// prior call to [`CallStatistics::process_groups`].
     #[inline]
-    pub(crate) fn pass(&self) -> u64 {
+    pub(crate) fn passed_last_second(&self) -> u64 {
         self.current.figures.pass + self.previous.figures.pass
     }
 
@@ -162,7 +162,9 @@ impl Node {
         let live = live.filter(|bucket| bucket.start / 1_000 == second);
         let kept = self.seconds[(second % 2) as usize];
         let kept = if kept.0 == second { kept.1 } else { 0 };
-        kept + live.map(|bucket| bucket.own().pass).sum::<u64>()
+        kept + live
+            .map(|bucket| bucket.counters_without_borrowed().pass)
+            .sum::<u64>()
     }
 
     pub(crate) fn average_rt(&self) -> f64 {
@@ -179,23 +181,23 @@ impl Node {
     }
 
     /// Returns the peak completion rate per second, based on the busier of the two buckets.
-    pub(crate) fn max_ended(&self) -> u64 {
+    pub(crate) fn peak_completion_rate(&self) -> u64 {
         let best = self.current.figures.ended.max(self.previous.figures.ended);
         best.max(1) * (1_000 / BUCKET_MS)
     }
 
     #[inline]
-    pub(crate) fn passed(&mut self, count: u64) {
+    pub(crate) fn record_pass(&mut self, count: u64) {
         self.threads += 1;
         self.current.figures.pass += count;
     }
 
-    pub(crate) fn refused(&mut self, count: u64) {
+    pub(crate) fn record_blocked(&mut self, count: u64) {
         self.current.figures.refused += count;
     }
 
     #[inline]
-    pub(crate) fn ended(&mut self, count: u64, rt_ms: u64, error: bool) {
+    pub(crate) fn record_completion(&mut self, count: u64, rt_ms: u64, error: bool) {
         self.threads = self.threads.saturating_sub(1);
         let bucket = &mut self.current;
         bucket.figures.ended += count;
@@ -220,17 +222,17 @@ impl Node {
             return None;
         }
         self.borrowed = (next, borrowed + count);
-        self.before.pass += count;
-        self.before.borrowed += count;
+        self.earlier_totals.pass += count;
+        self.earlier_totals.borrowed += count;
         self.add_to_second(now_ms / 1_000, count);
         Some(wait)
     }
 
     /// Returns the cumulative counters.
     pub(crate) fn totals(&self) -> Figures {
-        let mut totals = self.before;
-        totals.add(&self.current.own());
-        totals.add(&self.previous.own());
+        let mut totals = self.earlier_totals;
+        totals.add(&self.current.counters_without_borrowed());
+        totals.add(&self.previous.counters_without_borrowed());
         totals
     }
 }

@@ -8,9 +8,9 @@ const RECORDED: [&str; 2] = [
     include_str!("timelines/random.jsonl"),
 ];
 
-fn all_decide_alike(play: impl Fn(&Timeline) -> Vec<String>) {
+fn assert_recorded_decisions(play: impl Fn(&Timeline) -> Vec<String>) {
     let lines = RECORDED.iter().flat_map(|file| file.lines());
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let mut count = 0;
     for line in lines {
         let timeline = Timeline::parse(line).unwrap();
@@ -18,7 +18,7 @@ fn all_decide_alike(play: impl Fn(&Timeline) -> Vec<String>) {
         count += 1;
         for decided in play(&timeline) {
             if decided != expected {
-                wrong.push(format!(
+                mismatches.push(format!(
                     "{}\n  expected {expected}\n  decided  {decided}",
                     timeline.name
                 ));
@@ -27,26 +27,26 @@ fn all_decide_alike(play: impl Fn(&Timeline) -> Vec<String>) {
     }
     assert_eq!(count, 114);
     assert!(
-        wrong.is_empty(),
+        mismatches.is_empty(),
         "{} differ:\n{}",
-        wrong.len(),
-        wrong.join("\n")
+        mismatches.len(),
+        mismatches.join("\n")
     );
 }
 
 #[test]
-fn decisions_are_those_of_sentinel() {
-    all_decide_alike(|timeline| vec![timeline.play().unwrap()]);
+fn decisions_match_sentinel() {
+    assert_recorded_decisions(|timeline| vec![timeline.play().unwrap()]);
 }
 
 #[test]
-fn a_copy_of_what_was_counted_goes_on_alike() {
+fn forked_guard_makes_the_same_decisions() {
     let cuts = [100, 1_503, 5_000];
-    all_decide_alike(|timeline| cuts.map(|cut| timeline.play_cut(cut).unwrap()).to_vec());
+    assert_recorded_decisions(|timeline| cuts.map(|cut| timeline.play_cut(cut).unwrap()).to_vec());
 }
 
 #[test]
-fn a_time_that_no_clock_shows_is_refused() {
+fn out_of_range_times_are_rejected() {
     for line in [
         r#"{"name": "epoch", "epoch_ms": 17000040040000000, "script": []}"#,
         r#"{"name": "every", "script": [{"at": 0, "times": 3, "every": 9000000000000, "resource": "r"}]}"#,

@@ -3,7 +3,7 @@
 use diwan_guard::{Call, Decision, Entry, Guard, Rules};
 use proptest::prelude::*;
 
-const MS: u64 = 1_000_000;
+const NS_PER_MS: u64 = 1_000_000;
 
 /// Generates calls as (gap since the previous call, duration, failed), with times in milliseconds.
 fn calls() -> impl Strategy<Value = Vec<(u64, u64, bool)>> {
@@ -11,7 +11,7 @@ fn calls() -> impl Strategy<Value = Vec<(u64, u64, bool)>> {
     proptest::collection::vec((gap, 0..300_u64, any::<bool>()), 1..200)
 }
 
-fn guard(rules: &str) -> Guard {
+fn guard_with_rules(rules: &str) -> Guard {
     let guard = Guard::default();
     guard.set_rules(Rules::parse(rules).unwrap());
     guard
@@ -22,15 +22,15 @@ proptest! {
 
     #[test]
     fn no_window_is_over_its_limit(calls in calls(), limit in 1..50_u64, start in 0..1_000_u64) {
-        let guard = guard(&format!(r#"{{"flow": [{{"resource": "r", "count": {limit}}}]}}"#));
+        let guard = guard_with_rules(&format!(r#"{{"flow": [{{"resource": "r", "count": {limit}}}]}}"#));
         let resource = guard.resource("r");
         let mut now = 1_700_000_000_000 + start;
         let mut passed: Vec<u64> = Vec::new();
         for (gap, ..) in calls {
             now += gap;
             let mut entry = Entry::default();
-            if resource.ask(&Call::default(), &mut entry, now * MS) == Decision::Pass {
-                resource.end(&Call::default(), &entry, now * MS, false);
+            if resource.ask(&Call::default(), &mut entry, now * NS_PER_MS) == Decision::Pass {
+                resource.end(&Call::default(), &entry, now * NS_PER_MS, false);
                 passed.push(now);
             }
             // Two buckets of half a second, aligned to the clock.
@@ -41,32 +41,32 @@ proptest! {
     }
 
     #[test]
-    fn nobody_waits_longer_than_the_queue(calls in calls(), pace in 1..2_000_u64, queue in 1..1_000_u64) {
+    fn no_call_waits_longer_than_the_queue_limit(calls in calls(), pace in 1..2_000_u64, queue in 1..1_000_u64) {
         let rule = format!(r#"{{"resource": "r", "count": {pace}, "controlBehavior": 2, "maxQueueingTimeMs": {queue}}}"#);
-        let guard = guard(&format!(r#"{{"flow": [{rule}]}}"#));
+        let guard = guard_with_rules(&format!(r#"{{"flow": [{rule}]}}"#));
         let resource = guard.resource("r");
         let (mut now, mut last) = (1_700_000_000_000, 0);
         for (gap, ..) in calls {
             now += gap;
-            let begins = match resource.ask(&Call::default(), &mut Entry::default(), now * MS) {
+            let begins = match resource.ask(&Call::default(), &mut Entry::default(), now * NS_PER_MS) {
                 Decision::Refused(_) => continue,
-                Decision::Pass => now * MS,
+                Decision::Pass => now * NS_PER_MS,
                 Decision::Wait(wait) => {
                     let wait = wait.as_nanos() as u64;
-                    prop_assert!(wait <= queue * MS);
-                    now * MS + wait
+                    prop_assert!(wait <= queue * NS_PER_MS);
+                    now * NS_PER_MS + wait
                 }
             };
             // Allow 1 ms of slack, because some rates are paced in whole milliseconds.
-            prop_assert!(last == 0 || begins + MS >= last + 1_000 * MS / pace);
+            prop_assert!(last == 0 || begins + NS_PER_MS >= last + 1_000 * NS_PER_MS / pace);
             last = begins;
         }
     }
 
     #[test]
-    fn a_breaker_lets_one_try(calls in calls(), errors in 0..5_u64) {
+    fn half_open_breaker_allows_only_one_probe(calls in calls(), errors in 0..5_u64) {
         let rule = format!(r#"{{"resource": "r", "grade": 2, "count": {errors}, "timeWindow": 1, "minRequestAmount": 1}}"#);
-        let guard = guard(&format!(r#"{{"degrade": [{rule}]}}"#));
+        let guard = guard_with_rules(&format!(r#"{{"degrade": [{rule}]}}"#));
         let resource = guard.resource("r");
         let (mut now, mut running) = (1_700_000_000_000_u64, Vec::new());
         for (gap, lasts, fails) in calls {
@@ -74,30 +74,30 @@ proptest! {
             running.sort_unstable_by_key(|(ends, ..): &(u64, bool, Entry)| *ends);
             while running.first().is_some_and(|(ends, ..)| *ends <= now) {
                 let (ends, fails, entry) = running.remove(0);
-                resource.end(&Call::default(), &entry, ends * MS, fails);
+                resource.end(&Call::default(), &entry, ends * NS_PER_MS, fails);
             }
-            let was_open = state(&guard) == "Open";
+            let was_open = breaker_state(&guard) == "Open";
             let mut entry = Entry::default();
-            let passed = resource.ask(&Call::default(), &mut entry, now * MS) == Decision::Pass;
+            let passed = resource.ask(&Call::default(), &mut entry, now * NS_PER_MS) == Decision::Pass;
             if passed {
                 running.push((now + lasts, fails, entry));
             }
             if was_open && passed {
-                prop_assert_eq!(state(&guard), "HalfOpen");
-                let second = resource.ask(&Call::default(), &mut Entry::default(), now * MS);
+                prop_assert_eq!(breaker_state(&guard), "HalfOpen");
+                let second = resource.ask(&Call::default(), &mut Entry::default(), now * NS_PER_MS);
                 prop_assert!(matches!(second, Decision::Refused(_)));
             }
         }
     }
 }
 
-fn state(guard: &Guard) -> String {
+fn breaker_state(guard: &Guard) -> String {
     format!("{:?}", guard.report()[0].breakers[0])
 }
 
 #[test]
-fn bad_rules_are_named_and_bounded() {
-    for (rules, says) in [
+fn invalid_rules_are_reported_and_extreme_rules_still_work() {
+    for (rules, expected_error) in [
         (
             r#"{"flow": [{"resource": "r", "count": -1}]}"#,
             "flow rule 0, count",
@@ -131,27 +131,27 @@ fn bad_rules_are_named_and_bounded() {
         ("[]", "rules must be a JSON object"),
     ] {
         let error = Rules::parse(rules).unwrap_err().to_string();
-        assert!(error.contains(says), "{rules}: {error}");
+        assert!(error.contains(expected_error), "{rules}: {error}");
     }
     // A pattern that causes catastrophic backtracking in other regex engines.
     let rules = r#"{"flow": [{"resource": "(a+)+b", "count": 1, "regex": true}]}"#;
-    guard(rules).resource(&"a".repeat(2_000));
-    let many: Vec<String> = (0..100_000)
+    guard_with_rules(rules).resource(&"a".repeat(2_000));
+    let many_rules: Vec<String> = (0..100_000)
         .map(|number| format!(r#"{{"resource": "r{number}", "count": 1}}"#))
         .collect();
-    let guard = guard(&format!(r#"{{"flow": [{}]}}"#, many.join(",")));
+    let guard = guard_with_rules(&format!(r#"{{"flow": [{}]}}"#, many_rules.join(",")));
     let resource = guard.resource("r99999");
-    let ask = |ms: u64| resource.ask(&Call::default(), &mut Entry::default(), ms * MS);
-    assert_eq!(ask(1_700_000_000_000), Decision::Pass);
-    assert!(matches!(ask(1_700_000_000_001), Decision::Refused(_)));
+    let check_at = |ms: u64| resource.ask(&Call::default(), &mut Entry::default(), ms * NS_PER_MS);
+    assert_eq!(check_at(1_700_000_000_000), Decision::Pass);
+    assert!(matches!(check_at(1_700_000_000_001), Decision::Refused(_)));
     // A clock jump of an hour in either direction must not block calls.
-    assert_eq!(ask(1_700_003_600_000), Decision::Pass);
-    assert_eq!(ask(1_700_000_000_000), Decision::Pass);
+    assert_eq!(check_at(1_700_003_600_000), Decision::Pass);
+    assert_eq!(check_at(1_700_000_000_000), Decision::Pass);
 }
 
 #[test]
-fn values_of_arguments_are_forgotten_in_time() {
-    let guard = guard(r#"{"param": [{"resource": "r", "paramIdx": 0, "count": 1}]}"#);
+fn a_million_distinct_argument_values_all_pass() {
+    let guard = guard_with_rules(r#"{"param": [{"resource": "r", "paramIdx": 0, "count": 1}]}"#);
     let resource = guard.resource("r");
     for number in 0..1_000_000 {
         let arguments = [number.into()];
@@ -160,6 +160,6 @@ fn values_of_arguments_are_forgotten_in_time() {
             ..Call::default()
         };
         let mut entry = Entry::default();
-        assert_eq!(resource.ask(&call, &mut entry, MS), Decision::Pass);
+        assert_eq!(resource.ask(&call, &mut entry, NS_PER_MS), Decision::Pass);
     }
 }

@@ -111,9 +111,11 @@ impl Builder {
                 return Err(StartError::DuplicateHandler(name));
             }
         }
-        let unbound = |error| StartError::Listen(self.listen.clone(), error);
-        let listener = TcpListener::bind(&self.listen).await.map_err(unbound)?;
-        let address = listener.local_addr().map_err(unbound)?;
+        let listen_error = |error| StartError::Listen(self.listen.clone(), error);
+        let listener = TcpListener::bind(&self.listen)
+            .await
+            .map_err(listen_error)?;
+        let address = listener.local_addr().map_err(listen_error)?;
         if !address.ip().is_loopback() && self.token.is_empty() {
             return Err(StartError::NoToken(address));
         }
@@ -137,7 +139,7 @@ impl Builder {
             stop_delivery,
         };
         let scheduler = &executor.scheduler;
-        executor.server.spawn(diwan_http::server::serve_in(
+        executor.server.spawn(diwan_http::server::serve_with_pool(
             &CLIENT_CONNECTIONS,
             listener,
             router,
@@ -149,7 +151,7 @@ impl Builder {
         );
         executor
             .delivery
-            .spawn(scheduler.clone().deliver(undelivered, stopped));
+            .spawn(scheduler.clone().deliver_reports(undelivered, stopped));
         Ok(executor)
     }
 }
@@ -194,14 +196,14 @@ impl Executor {
         self.scheduler
             .call("registryRemove", &self.registration)
             .await;
-        let idle = async || {
+        let wait_until_idle = async || {
             while !self.queues.close() {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(grace, idle()).await.is_err() {
+        if timeout(grace, wait_until_idle()).await.is_err() {
             self.queues.cancel(None, Cancelled::ShuttingDown);
-            let _ = timeout(CANCEL_GRACE * 2, idle()).await;
+            let _ = timeout(CANCEL_GRACE * 2, wait_until_idle()).await;
         }
         let _ = self.stop_delivery.send(());
         if timeout(DELIVERY_TIMEOUT, self.delivery.join_next())

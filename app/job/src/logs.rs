@@ -11,7 +11,7 @@ const BYTES_MAX: usize = 32 << 20;
 const OVERHEAD_BYTES: usize = 256;
 
 #[derive(Default)]
-struct Inner {
+struct LogStore {
     by_run: HashMap<u64, String>,
     finished: VecDeque<u64>,
     bytes: usize,
@@ -19,10 +19,10 @@ struct Inner {
 
 /// The logs of all runs that this executor has accepted. It is cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct Logs(Arc<Mutex<Inner>>);
+pub(crate) struct Logs(Arc<Mutex<LogStore>>);
 
 impl Logs {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, LogStore> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -45,15 +45,15 @@ impl Logs {
         else {
             return;
         };
-        let before = log.len();
+        let old_len = log.len();
         log.extend([
-            &line[..line.floor_char_boundary(RUN_BYTES_MAX - before)],
+            &line[..line.floor_char_boundary(RUN_BYTES_MAX - old_len)],
             "\n",
         ]);
         if log.len() >= RUN_BYTES_MAX {
             log.push_str("The log has reached its limit of 1 MiB.\n");
         }
-        logs.bytes += log.len() - before;
+        logs.bytes += log.len() - old_len;
     }
 
     /// Allows the log of a run to be deleted.

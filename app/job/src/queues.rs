@@ -49,7 +49,7 @@ pub(crate) enum Rejection {
 }
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     /// The unfinished runs of each job. The first one is executing.
     jobs: HashMap<i32, VecDeque<(Run, Handler)>>,
     is_closed: bool,
@@ -57,7 +57,7 @@ struct State {
 
 pub(crate) struct Queues {
     handlers: HashMap<String, Handler>,
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
     pub(crate) logs: Logs,
     reports: mpsc::Sender<Report>,
 }
@@ -75,7 +75,7 @@ impl Queues {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -123,7 +123,7 @@ impl Queues {
         }
         let runs = state.jobs.entry(job).or_default();
         match trigger.executor_block_strategy.as_deref() {
-            _ if runs.is_empty() => drop(tokio::spawn(self.clone().drain(job))),
+            _ if runs.is_empty() => drop(tokio::spawn(self.clone().run_queued(job))),
             _ if runs.len() > QUEUED_MAX => return Err(Rejection::Full),
             Some("DISCARD_LATER") => return Err(Rejection::Busy),
             Some("COVER_EARLY") => runs
@@ -136,15 +136,15 @@ impl Queues {
         Ok(())
     }
 
-    async fn drain(self: Arc<Self>, job: i32) {
+    async fn run_queued(self: Arc<Self>, job: i32) {
         let mut next = self
             .lock()
             .jobs
             .get(&job)
             .and_then(|runs| runs.front().cloned());
         while let Some((run, handler)) = next {
-            let outcome = execute(&run, &handler).await;
-            let report = report(&run, outcome);
+            let outcome = execute_run(&run, &handler).await;
+            let report = build_report(&run, outcome);
             self.logs.finish(run.id());
             // The channel is full if no scheduler has responded for a long time. The job then waits.
             let _ = self.reports.send(report).await;
@@ -160,12 +160,12 @@ impl Queues {
     }
 }
 
-async fn execute(run: &Run, handler: &Handler) -> Outcome {
+async fn execute_run(run: &Run, handler: &Handler) -> Outcome {
     run.check().map_err(|reason| reason.to_string())?;
     run.log(format_args!("Run {} started.", run.id()));
-    let (function, own) = (handler.function.clone(), run.clone());
+    let (function, handler_run) = (handler.function.clone(), run.clone());
     // The handler has its own task, so that a panic fails only this run.
-    let mut task = tokio::spawn(async move { function(own).await });
+    let mut task = tokio::spawn(async move { function(handler_run).await });
     let seconds = u64::try_from(run.trigger.executor_timeout).unwrap_or_default();
     let abandoned = async {
         tokio::select! {
@@ -190,7 +190,7 @@ async fn execute(run: &Run, handler: &Handler) -> Outcome {
 
 /// A handler that returns `Ok` has succeeded, even if it was cancelled. Otherwise finished work
 /// would be retried.
-fn report(run: &Run, outcome: Outcome) -> Report {
+fn build_report(run: &Run, outcome: Outcome) -> Report {
     let (handle_code, mut handle_msg) = match (outcome, run.check()) {
         (Ok(message), _) => (200, message),
         (Err(message), Err(Cancelled::TimedOut)) => (502, message),
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     /// Returns queues with a handler that sleeps for as many seconds as its parameter specifies.
-    fn start() -> (Arc<Queues>, mpsc::Receiver<Report>) {
+    fn start_queues() -> (Arc<Queues>, mpsc::Receiver<Report>) {
         let handler = Handler::new("sleep", async |run: Run| {
             sleep(Duration::from_secs(run.params().parse().expect("a number"))).await;
             "done"
@@ -236,27 +236,27 @@ mod tests {
         }
     }
 
-    async fn next(reports: &mut mpsc::Receiver<Report>) -> (u64, u16, String) {
+    async fn next_report(reports: &mut mpsc::Receiver<Report>) -> (u64, u16, String) {
         let report = reports.recv().await.unwrap();
         (report.log_id, report.handle_code, report.handle_msg)
     }
 
     #[tokio::test(start_paused = true)]
     async fn block_strategies_queue_reject_or_replace() {
-        let (queues, mut reports) = start();
+        let (queues, mut reports) = start_queues();
         queues.accept(trigger(1, "60", "SERIAL_EXECUTION")).unwrap();
         queues.accept(trigger(2, "60", "SERIAL_EXECUTION")).unwrap();
         assert_eq!(
             queues.accept(trigger(3, "1", "DISCARD_LATER")),
             Err(Rejection::Busy)
         );
-        assert_eq!(next(&mut reports).await, (1, 200, "done".into()));
+        assert_eq!(next_report(&mut reports).await, (1, 200, "done".into()));
         queues.accept(trigger(4, "1", "COVER_EARLY")).unwrap();
         assert_eq!(
-            next(&mut reports).await,
+            next_report(&mut reports).await,
             (2, 500, Cancelled::Replaced.to_string())
         );
-        assert_eq!(next(&mut reports).await, (4, 200, "done".into()));
+        assert_eq!(next_report(&mut reports).await, (4, 200, "done".into()));
         assert_eq!(
             queues.accept(trigger(1, "1", "")),
             Err(Rejection::Repeated(1))
@@ -266,20 +266,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_timeout_or_a_panic_fails_only_its_run() {
-        let (queues, mut reports) = start();
+        let (queues, mut reports) = start_queues();
         let slow = Trigger {
             executor_timeout: 2,
             ..trigger(1, "60", "")
         };
-        for one in [slow, trigger(2, "x", ""), trigger(3, "1", "")] {
-            queues.accept(one).unwrap();
+        for run_trigger in [slow, trigger(2, "x", ""), trigger(3, "1", "")] {
+            queues.accept(run_trigger).unwrap();
         }
         assert_eq!(
-            next(&mut reports).await,
+            next_report(&mut reports).await,
             (1, 502, Cancelled::TimedOut.to_string())
         );
-        let (_, code, message) = next(&mut reports).await;
+        let (_, code, message) = next_report(&mut reports).await;
         assert!(code == 500 && message.contains("a number"), "{message}");
-        assert_eq!(next(&mut reports).await.1, 200);
+        assert_eq!(next_report(&mut reports).await.1, 200);
     }
 }

@@ -50,25 +50,25 @@ struct LogRequest {
 
 pub(crate) fn router(queues: Arc<Queues>, token: &str) -> Router {
     Router::new()
-        .route("/{method}", post(respond))
+        .route("/{method}", post(handle_request))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .with_state((queues, Arc::from(token)))
 }
 
-async fn respond(
+async fn handle_request(
     State((queues, token)): State<(Arc<Queues>, Arc<str>)>,
     Path(method): Path<String>,
     headers: HeaderMap,
     body: Bytes,
 ) -> impl IntoResponse {
-    let sent = headers
+    let token_header = headers
         .get(TOKEN_HEADER)
-        .map_or(&[][..], |sent| sent.as_bytes());
+        .map_or(&[][..], |token_header| token_header.as_bytes());
     // A web page can post to a loopback port that has no token. A scheduler sends no `Origin`.
-    let is_allowed = (token.is_empty() || sent.ct_eq(token.as_bytes()).into())
+    let is_allowed = (token.is_empty() || token_header.ct_eq(token.as_bytes()).into())
         && !headers.contains_key(header::ORIGIN);
     let result = if is_allowed {
-        call(&queues, method, &body)
+        dispatch_method(&queues, method, &body)
     } else {
         Err(Error::Token)
     };
@@ -81,7 +81,7 @@ async fn respond(
     ([(header::CONNECTION, "keep-alive")], Json(response))
 }
 
-fn call(queues: &Arc<Queues>, method: String, body: &[u8]) -> Result<Value, Error> {
+fn dispatch_method(queues: &Arc<Queues>, method: String, body: &[u8]) -> Result<Value, Error> {
     let job = || serde_json::from_slice(body).map(|request: JobRequest| request.job_id);
     match &*method {
         "beat" => {}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_http::client::{Client, Limits, Origin, Reuse};
+use diwan_http::client::{Client, Limits, Origin, ReusePolicy};
 use diwan_http::{Request, header};
 use serde::Serialize;
 use serde_json::Value;
@@ -31,7 +31,7 @@ pub(crate) struct Scheduler {
 
 impl Scheduler {
     pub(crate) fn new(nodes: Vec<(Origin, String)>, token: String) -> Arc<Self> {
-        let client = Client::default().with_reuse(Reuse {
+        let client = Client::default().with_reuse(ReusePolicy {
             idle_timeout: Duration::from_secs(10),
             needs_keep_alive_header: false,
         });
@@ -50,7 +50,7 @@ impl Scheduler {
             let request = Request::post(format!("{}/api/{method}", path.trim_end_matches('/')))
                 .header(TOKEN_HEADER, &self.token)
                 .header(header::CONTENT_TYPE, "application/json;charset=UTF-8");
-            let why = match self
+            let reason = match self
                 .client
                 .send(origin, request, body.clone(), LIMITS)
                 .await
@@ -62,7 +62,7 @@ impl Scheduler {
                 },
                 Err(error) => error.to_string(),
             };
-            failures.push(format!("{}: {why}", origin.address()));
+            failures.push(format!("{}: {reason}", origin.address()));
         }
         tracing::warn!(
             method,
@@ -86,7 +86,7 @@ impl Scheduler {
     }
 
     /// Delivers results until the channel is closed and empty.
-    pub(crate) async fn deliver(
+    pub(crate) async fn deliver_reports(
         self: Arc<Self>,
         mut reports: mpsc::Receiver<Report>,
         stop: impl Future,

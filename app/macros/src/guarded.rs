@@ -4,30 +4,30 @@ use syn::{Attribute, Error, ItemFn, LitStr, Meta, Result, ReturnType};
 
 use crate::traced;
 
-pub(crate) fn expand(arguments: TokenStream, mut item: ItemFn) -> Result<TokenStream> {
-    let span = take_other(&mut item, "traced")
-        .map(|arguments| traced::name(arguments, &item))
+pub(crate) fn expand_guarded(arguments: TokenStream, mut item: ItemFn) -> Result<TokenStream> {
+    let span = take_attribute(&mut item, "traced")
+        .map(|arguments| traced::span_name(arguments, &item))
         .transpose()?;
-    expand_with(arguments, span, item)
+    expand_with_span(arguments, span, item)
 }
 
 /// Removes the attribute `name` from the function and returns its arguments. This lets `guarded`
 /// and `traced` share one record per call.
-pub(crate) fn take_other(item: &mut ItemFn, name: &str) -> Option<TokenStream> {
-    let is_it = |attribute: &Attribute| {
+pub(crate) fn take_attribute(item: &mut ItemFn, name: &str) -> Option<TokenStream> {
+    let has_name = |attribute: &Attribute| {
         let path = &attribute.path().segments;
-        let is_ours = path.len() == 1 || path.len() == 2 && path[0].ident == "diwan";
-        is_ours && path.last().is_some_and(|last| last.ident == name)
+        let is_diwan_path = path.len() == 1 || path.len() == 2 && path[0].ident == "diwan";
+        is_diwan_path && path.last().is_some_and(|last| last.ident == name)
     };
-    let place = item.attrs.iter().position(is_it)?;
-    Some(match item.attrs.remove(place).meta {
+    let index = item.attrs.iter().position(has_name)?;
+    Some(match item.attrs.remove(index).meta {
         Meta::List(list) => list.tokens,
         Meta::Path(_) | Meta::NameValue(_) => TokenStream::new(),
     })
 }
 
 /// Expands a guarded function. If `span` is given, each call is also traced under that name.
-pub(crate) fn expand_with(
+pub(crate) fn expand_with_span(
     arguments: TokenStream,
     span: Option<String>,
     item: ItemFn,
@@ -39,8 +39,8 @@ pub(crate) fn expand_with(
         )
     })?;
     let ReturnType::Type(_, output) = &item.sig.output else {
-        let problem = "a guarded function must return a `Result` whose error implements `From<diwan::guard::Refused>`";
-        return Err(Error::new_spanned(&item.sig.ident, problem));
+        let message = "a guarded function must return a `Result` whose error implements `From<diwan::guard::Refused>`";
+        return Err(Error::new_spanned(&item.sig.ident, message));
     };
     let (attributes, visibility, signature, body) =
         (&item.attrs, &item.vis, &item.sig, &item.block);

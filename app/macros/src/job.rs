@@ -4,23 +4,23 @@ use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
 use syn::{Error, FnArg, ItemFn, LitStr, Result, Visibility};
 
-pub(crate) fn expand(arguments: TokenStream, mut item: ItemFn) -> Result<TokenStream> {
+pub(crate) fn expand_job(arguments: TokenStream, mut item: ItemFn) -> Result<TokenStream> {
     let function = item.sig.ident.clone();
     let name = if arguments.is_empty() {
         function.to_string()
     } else {
-        let problem =
+        let message =
             "expected the handler's name as a string literal: `#[diwan::job(\"settle\")]`";
         let name = syn::parse2::<LitStr>(arguments);
-        name.map_err(|error| Error::new(error.span(), problem))?
+        name.map_err(|error| Error::new(error.span(), message))?
             .value()
     };
     if !matches!(item.sig.inputs.first(), Some(FnArg::Typed(_)))
         || !item.sig.generics.params.is_empty()
     {
-        let problem =
+        let message =
             "a handler is a function without generics whose first parameter is a `diwan::job::Run`";
-        return Err(Error::new_spanned(&item.sig, problem));
+        return Err(Error::new_spanned(&item.sig, message));
     }
     let types = item
         .sig
@@ -39,7 +39,10 @@ pub(crate) fn expand(arguments: TokenStream, mut item: ItemFn) -> Result<TokenSt
         quote!(blocking)
     };
     let visibility = std::mem::replace(&mut item.vis, Visibility::Inherited);
-    let documentation = Vec::from_iter(item.attrs.extract_if(.., |it| it.path().is_ident("doc")));
+    let documentation = Vec::from_iter(
+        item.attrs
+            .extract_if(.., |attribute| attribute.path().is_ident("doc")),
+    );
     Ok(quote! {
         #(#documentation)*
         #visibility fn #function(#(#values: #types),*) -> ::diwan::job::Handler {

@@ -49,7 +49,7 @@ use syn::{ItemFn, ItemTrait, parse_macro_input};
 #[proc_macro_attribute]
 pub fn service(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let item = parse_macro_input!(item as ItemTrait);
-    service::expand(arguments.into(), item)
+    service::expand_service(arguments.into(), item)
         .unwrap_or_else(|error| error.to_compile_error())
         .into()
 }
@@ -66,7 +66,7 @@ pub fn service(arguments: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn guarded(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let item = parse_macro_input!(item as ItemFn);
-    guarded::expand(arguments.into(), item)
+    guarded::expand_guarded(arguments.into(), item)
         .unwrap_or_else(|error| error.to_compile_error())
         .into()
 }
@@ -86,7 +86,7 @@ pub fn guarded(arguments: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn traced(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let item = parse_macro_input!(item as ItemFn);
-    traced::expand(arguments.into(), item)
+    traced::expand_traced(arguments.into(), item)
         .unwrap_or_else(|error| error.to_compile_error())
         .into()
 }
@@ -113,7 +113,7 @@ pub fn traced(arguments: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn transactional(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let item = parse_macro_input!(item as ItemFn);
-    transactional::expand(arguments.into(), item)
+    transactional::expand_transactional(arguments.into(), item)
         .unwrap_or_else(|error| error.to_compile_error())
         .into()
 }
@@ -133,7 +133,7 @@ pub fn transactional(arguments: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn job(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let item = parse_macro_input!(item as ItemFn);
-    job::expand(arguments.into(), item)
+    job::expand_job(arguments.into(), item)
         .unwrap_or_else(|error| error.to_compile_error())
         .into()
 }
@@ -153,7 +153,7 @@ pub fn job(arguments: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn main(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let item = parse_macro_input!(item as ItemFn);
-    main_function::expand(arguments.into(), item)
+    main_function::expand_main(arguments.into(), item)
         .unwrap_or_else(|error| error.to_compile_error())
         .into()
 }

@@ -4,7 +4,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{Error, ItemFn, Result};
 
-pub(crate) fn expand(arguments: TokenStream, item: ItemFn) -> Result<TokenStream> {
+pub(crate) fn expand_main(arguments: TokenStream, item: ItemFn) -> Result<TokenStream> {
     if !arguments.is_empty() {
         return Err(Error::new_spanned(
             arguments,
@@ -13,8 +13,8 @@ pub(crate) fn expand(arguments: TokenStream, item: ItemFn) -> Result<TokenStream
     }
     let signature = &item.sig;
     if signature.asyncness.is_none() || signature.inputs.len() != 1 {
-        let want = "expected `async fn main(app: App<Settings>) -> Result<App>`";
-        return Err(Error::new_spanned(signature, want));
+        let message = "expected `async fn main(app: App<Settings>) -> Result<App>`";
+        return Err(Error::new_spanned(signature, message));
     }
     let name = &signature.ident;
     Ok(quote! {

@@ -29,7 +29,7 @@ pub(crate) struct Method {
 impl Method {
     /// Parses a trait method and removes its `#[rpc]` attribute. An async method is rewritten to
     /// return a `Send` future.
-    pub(crate) fn take(function: &mut TraitItemFn) -> Result<Self> {
+    pub(crate) fn parse_and_rewrite(function: &mut TraitItemFn) -> Result<Self> {
         let signature = &mut function.sig;
         if !signature.generics.params.is_empty() {
             return Err(Error::new_spanned(
@@ -54,20 +54,20 @@ impl Method {
                 ));
             }
         }
-        let mut arguments = inputs.map(argument).collect::<Result<Vec<_>>>()?;
+        let mut arguments = inputs.map(parse_argument).collect::<Result<Vec<_>>>()?;
         let output = match &signature.output {
             ReturnType::Default => parse_quote!(()),
             ReturnType::Type(_, output) => (**output).clone(),
         };
-        let (value, exception) = match result_of(&output) {
+        let (value, exception) = match result_types(&output) {
             Some((value, exception)) => (value, Some(exception)),
             None => (output.clone(), None),
         };
         let blocking = signature.asyncness.is_none();
         let streams_requests = arguments
             .iter()
-            .any(|(_, ty)| item_of(ty, "Streaming").is_some());
-        let response_item = item_of(&value, "Streaming");
+            .any(|(_, ty)| first_type_argument(ty, "Streaming").is_some());
+        let response_item = first_type_argument(&value, "Streaming");
         if (streams_requests || response_item.is_some()) && (blocking || arguments.len() != 1) {
             return Err(Error::new_spanned(
                 &signature.ident,
@@ -75,7 +75,7 @@ impl Method {
             ));
         }
         for (_, ty) in &mut arguments {
-            *ty = item_of(ty, "Streaming").unwrap_or_else(|| ty.clone());
+            *ty = first_type_argument(ty, "Streaming").unwrap_or_else(|| ty.clone());
         }
         if !blocking {
             signature.asyncness = None;
@@ -95,7 +95,7 @@ impl Method {
             route: None,
             documentation: Vec::new(),
         };
-        let mut kept = Vec::new();
+        let mut other_attributes = Vec::new();
         for attribute in function.attrs.drain(..) {
             if attribute.path().is_ident("rpc") {
                 attribute.parse_nested_meta(|meta| {
@@ -117,9 +117,9 @@ impl Method {
             if attribute.path().is_ident("doc") {
                 method.documentation.push(attribute.clone());
             }
-            kept.push(attribute);
+            other_attributes.push(attribute);
         }
-        function.attrs = kept;
+        function.attrs = other_attributes;
         let is_unit = matches!(&method.value, Type::Tuple(tuple) if tuple.elems.is_empty());
         if method.oneway && !(is_unit && method.exception.is_none()) {
             return Err(Error::new_spanned(
@@ -135,8 +135,8 @@ impl Method {
         }
         if let Some(route) = &method.route {
             let names: Vec<String> = method.parameter_names().collect();
-            crate::route::check(&route.value(), &names)
-                .map_err(|problem| Error::new_spanned(route, problem))?;
+            crate::route::validate_route(&route.value(), &names)
+                .map_err(|message| Error::new_spanned(route, message))?;
         }
         Ok(method)
     }
@@ -156,7 +156,7 @@ impl Method {
         quote!((#(#types,)*))
     }
 
-    fn exception(&self) -> TokenStream {
+    fn exception_type(&self) -> TokenStream {
         match &self.exception {
             // The errors of a stream are only transmitted as messages.
             Some(exception) if !self.is_stream() => quote!(#exception),
@@ -167,7 +167,8 @@ impl Method {
     /// Generates the function that returns the method's codecs. The server and the client share it,
     /// so that the compiler reports an unsuitable type once.
     pub(crate) fn codec_function(&self, codecs: &[Ident]) -> TokenStream {
-        let (arguments, value, exception) = (self.argument_tuple(), &self.value, self.exception());
+        let (arguments, value, exception) =
+            (self.argument_tuple(), &self.value, self.exception_type());
         let (names, returns_text) = (self.parameter_names(), is_text(value));
         let are_text = self.arguments.iter().map(|(_, ty)| is_text(ty));
         let route = match &self.route {
@@ -192,7 +193,7 @@ impl Method {
     }
 
     /// Generates a call of the method's [`codec_function`](Self::codec_function).
-    fn codecs(&self, table: &Ident) -> TokenStream {
+    fn codecs_call(&self, table: &Ident) -> TokenStream {
         let ident = &self.ident;
         quote!(#table::#ident())
     }
@@ -200,7 +201,7 @@ impl Method {
     /// Generates the method's entry in the service descriptor.
     pub(crate) fn descriptor(&self, table: &Ident) -> TokenStream {
         let name = &self.java_name;
-        let codecs = self.codecs(table);
+        let codecs = self.codecs_call(table);
         quote!(::diwan::rpc::server::MethodDescriptor { name: #name, signatures: #codecs.java_types() })
     }
 
@@ -211,9 +212,9 @@ impl Method {
         }
         let ident = &self.ident;
         let tuple = self.argument_tuple();
-        let table = self.codecs(table);
+        let table = self.codecs_call(table);
         let names: Vec<_> = self.arguments.iter().map(|(name, _)| name).collect();
-        let exception = self.exception();
+        let exception = self.exception_type();
         let wait = if self.blocking {
             quote!()
         } else {
@@ -245,7 +246,7 @@ impl Method {
             &self.ident,
             &self.value,
             self.argument_tuple(),
-            self.codecs(table),
+            self.codecs_call(table),
         );
         let java_type = if has_codec(codecs, "hessian") {
             quote!(<#value as ::diwan::hessian::JavaType>::java_boxed())
@@ -307,7 +308,7 @@ impl Method {
             &self.ident,
             self.argument_tuple(),
             &self.value,
-            self.exception(),
+            self.exception_type(),
         );
         quote!(#ident: ::diwan::rpc::client::ClientMethod<#arguments, #value, #exception>)
     }
@@ -315,13 +316,13 @@ impl Method {
     /// Generates the initializer of the method's field in the client's method table.
     pub(crate) fn client_value(&self, table: &Ident) -> TokenStream {
         let (ident, name) = (&self.ident, &self.java_name);
-        let codecs = self.codecs(table);
+        let codecs = self.codecs_call(table);
         quote!(#ident: ::diwan::rpc::client::ClientMethod::new(#name, #codecs.java_types(), #codecs))
     }
 
     /// Generates the typed client method.
     pub(crate) fn client_method(&self) -> TokenStream {
-        let (ident, value, exception) = (&self.ident, &self.value, self.exception());
+        let (ident, value, exception) = (&self.ident, &self.value, self.exception_type());
         let names: Vec<_> = self.arguments.iter().map(|(name, _)| name).collect();
         let types = self.arguments.iter().map(|(_, ty)| ty);
         let documentation = &self.documentation;
@@ -370,7 +371,7 @@ impl Method {
     }
 }
 
-fn argument(input: &FnArg) -> Result<(Ident, Type)> {
+fn parse_argument(input: &FnArg) -> Result<(Ident, Type)> {
     let FnArg::Typed(typed) = input else {
         return Err(Error::new_spanned(
             input,
@@ -418,19 +419,23 @@ fn type_arguments(ty: &Type, name: &str) -> Option<Vec<Type>> {
 }
 
 /// Returns `T` and `E` if the type is written as `Result<T, E>`.
-fn result_of(output: &Type) -> Option<(Type, Type)> {
+fn result_types(output: &Type) -> Option<(Type, Type)> {
     let mut types = type_arguments(output, "Result")?.into_iter();
     types.next().zip(types.next())
 }
 
 /// Returns `T` if the type is written as `name<T>`.
-fn item_of(ty: &Type, name: &str) -> Option<Type> {
+fn first_type_argument(ty: &Type, name: &str) -> Option<Type> {
     type_arguments(ty, name)?.into_iter().next()
 }
 
 /// Returns true for `String` and `Option<String>`.
 fn is_text(ty: &Type) -> bool {
-    type_arguments(item_of(ty, "Option").as_ref().unwrap_or(ty), "String").is_some()
+    type_arguments(
+        first_type_argument(ty, "Option").as_ref().unwrap_or(ty),
+        "String",
+    )
+    .is_some()
 }
 
 fn camel_case(snake: &str) -> String {

@@ -3,7 +3,7 @@
 const VERBS: [&str; 5] = ["GET", "POST", "PUT", "DELETE", "PATCH"];
 
 /// Checks the route of a method with the given parameters.
-pub(crate) fn check(route: &str, parameters: &[String]) -> Result<(), String> {
+pub(crate) fn validate_route(route: &str, parameters: &[String]) -> Result<(), String> {
     let uri = route
         .split_once(" /")
         .filter(|(verb, _)| VERBS.contains(verb));
@@ -17,10 +17,10 @@ pub(crate) fn check(route: &str, parameters: &[String]) -> Result<(), String> {
         let name = part
             .strip_prefix('{')
             .and_then(|rest| rest.strip_suffix('}'));
-        let name = name.filter(|name| parameters.iter().any(|known| known == name));
+        let name = name.filter(|name| parameters.iter().any(|parameter| parameter == name));
         let name =
             name.ok_or_else(|| format!("`{part}` is not the name of a parameter in braces"))?;
-        unused.retain(|other| *other != name);
+        unused.retain(|candidate| *candidate != name);
     }
     match unused[usize::from(verb != "GET").min(unused.len())..] {
         [] => Ok(()),
@@ -32,12 +32,12 @@ pub(crate) fn check(route: &str, parameters: &[String]) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::check;
+    use super::validate_route;
 
     #[test]
-    fn each_parameter_needs_a_place_in_the_request() {
+    fn each_parameter_must_be_in_the_route_or_the_body() {
         let parameters = ["id".to_owned(), "order".to_owned()];
-        for (route, problem) in [
+        for (route, expected_error) in [
             ("PUT /orders/{id}", ""),
             ("GET /orders?id={id}&o={order}", ""),
             ("GET /orders/{id}", "`order` must appear"),
@@ -45,10 +45,10 @@ mod tests {
             ("PUT /orders/x{id}", "`x{id}` is not"),
             ("/orders", "expected an HTTP method"),
         ] {
-            let found = check(route, &parameters).err().unwrap_or_default();
+            let error = validate_route(route, &parameters).err().unwrap_or_default();
             assert!(
-                found.contains(problem) && found.is_empty() == problem.is_empty(),
-                "{route}: {found}"
+                error.contains(expected_error) && error.is_empty() == expected_error.is_empty(),
+                "{route}: {error}"
             );
         }
     }

@@ -27,7 +27,7 @@ impl Arguments {
             } else if meta.path.is_ident("codecs") {
                 meta.parse_nested_meta(|codec| {
                     let ident = codec.path.require_ident()?.clone();
-                    if !CODECS.iter().any(|known| ident == known) {
+                    if !CODECS.iter().any(|supported| ident == supported) {
                         return Err(
                             codec.error("expected `hessian`, `fastjson2`, `json` or `protobuf`")
                         );
@@ -45,8 +45,8 @@ impl Arguments {
             codecs.push(Ident::new("hessian", Span::call_site()));
         }
         if has_codec(&codecs, "fastjson2") && !has_codec(&codecs, "hessian") {
-            let problem = "the codec `fastjson2` needs `hessian`";
-            return Err(Error::new(Span::call_site(), problem));
+            let message = "the codec `fastjson2` needs `hessian`";
+            return Err(Error::new(Span::call_site(), message));
         }
 
         let interface = interface.ok_or_else(|| {
@@ -67,7 +67,7 @@ pub(crate) fn has_codec(codecs: &[Ident], name: &str) -> bool {
     codecs.iter().any(|codec| codec == name)
 }
 
-pub(crate) fn expand(arguments: TokenStream, mut item: ItemTrait) -> Result<TokenStream> {
+pub(crate) fn expand_service(arguments: TokenStream, mut item: ItemTrait) -> Result<TokenStream> {
     let Arguments {
         interface,
         version,
@@ -83,7 +83,7 @@ pub(crate) fn expand(arguments: TokenStream, mut item: ItemTrait) -> Result<Toke
         .items
         .iter_mut()
         .map(|member| match member {
-            TraitItem::Fn(function) => Method::take(function),
+            TraitItem::Fn(function) => Method::parse_and_rewrite(function),
             other => Err(Error::new_spanned(
                 other,
                 "a service trait can only contain methods",

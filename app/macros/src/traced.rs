@@ -5,10 +5,10 @@ use syn::{Error, ItemFn, LitStr, Result, ReturnType};
 use crate::guarded;
 use crate::transactional::is_result;
 
-pub(crate) fn expand(arguments: TokenStream, mut item: ItemFn) -> Result<TokenStream> {
-    let name = name(arguments, &item)?;
-    if let Some(resource) = guarded::take_other(&mut item, "guarded") {
-        return guarded::expand_with(resource, Some(name), item);
+pub(crate) fn expand_traced(arguments: TokenStream, mut item: ItemFn) -> Result<TokenStream> {
+    let name = span_name(arguments, &item)?;
+    if let Some(resource) = guarded::take_attribute(&mut item, "guarded") {
+        return guarded::expand_with_span(resource, Some(name), item);
     }
     let (attributes, visibility, signature, body) =
         (&item.attrs, &item.vis, &item.sig, &item.block);
@@ -49,14 +49,14 @@ pub(crate) fn expand(arguments: TokenStream, mut item: ItemFn) -> Result<TokenSt
 }
 
 /// Returns the span name: the attribute's argument, or else the function name.
-pub(crate) fn name(arguments: TokenStream, item: &ItemFn) -> Result<String> {
+pub(crate) fn span_name(arguments: TokenStream, item: &ItemFn) -> Result<String> {
     if arguments.is_empty() {
         return Ok(item.sig.ident.to_string());
     }
-    let named = syn::parse2::<LitStr>(arguments);
-    let named = named.map_err(|error| {
-        let problem = "expected the span name as a string literal: `#[diwan::traced(\"pay\")]`";
-        Error::new(error.span(), problem)
+    let literal = syn::parse2::<LitStr>(arguments);
+    let literal = literal.map_err(|error| {
+        let message = "expected the span name as a string literal: `#[diwan::traced(\"pay\")]`";
+        Error::new(error.span(), message)
     })?;
-    Ok(named.value())
+    Ok(literal.value())
 }

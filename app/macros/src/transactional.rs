@@ -34,13 +34,13 @@ impl Arguments {
                 let literal = meta.value()?.parse::<LitInt>()?;
                 let timeout_ms: u64 = literal.base10_parse()?;
                 if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
-                    let problem =
+                    let message =
                         format!("the timeout must be between 1 and {TIMEOUT_MS_MAX} milliseconds");
-                    return Err(Error::new_spanned(literal, problem));
+                    return Err(Error::new_spanned(literal, message));
                 }
                 arguments.timeout_ms = Some(timeout_ms);
             } else if meta.path.is_ident("propagation") {
-                arguments.propagation = Some(propagation(&meta.value()?.parse::<LitStr>()?)?);
+                arguments.propagation = Some(parse_propagation(&meta.value()?.parse::<LitStr>()?)?);
             } else if meta.path.is_ident("client") {
                 arguments.client = Some(meta.value()?.parse()?);
             } else {
@@ -53,23 +53,23 @@ impl Arguments {
     }
 }
 
-fn propagation(literal: &LitStr) -> Result<Ident> {
+fn parse_propagation(literal: &LitStr) -> Result<Ident> {
     let text = literal.value();
-    let mut all = PROPAGATIONS.into_iter();
-    match all.find(|(name, _)| *name == text) {
+    let mut propagations = PROPAGATIONS.into_iter();
+    match propagations.find(|(name, _)| *name == text) {
         Some((_, variant)) => Ok(Ident::new(variant, Span::call_site())),
         None => {
-            let known: Vec<String> = PROPAGATIONS
+            let names: Vec<String> = PROPAGATIONS
                 .iter()
                 .map(|(name, _)| format!("`{name}`"))
                 .collect();
-            let problem = format!("expected one of {}", known.join(", "));
-            Err(Error::new_spanned(literal, problem))
+            let message = format!("expected one of {}", names.join(", "));
+            Err(Error::new_spanned(literal, message))
         }
     }
 }
 
-pub(crate) fn expand(arguments: TokenStream, item: ItemFn) -> Result<TokenStream> {
+pub(crate) fn expand_transactional(arguments: TokenStream, item: ItemFn) -> Result<TokenStream> {
     let arguments = Arguments::parse(arguments)?;
     if item.sig.asyncness.is_none() {
         return Err(Error::new_spanned(
@@ -80,11 +80,11 @@ pub(crate) fn expand(arguments: TokenStream, item: ItemFn) -> Result<TokenStream
     let output = match &item.sig.output {
         ReturnType::Type(_, output) if is_result(output) => output,
         other => {
-            let problem =
+            let message =
                 "a transactional function must return a `Result`: `Ok` commits, `Err` rolls back";
             return Err(match other {
-                ReturnType::Default => Error::new_spanned(&item.sig.ident, problem),
-                ReturnType::Type(_, output) => Error::new_spanned(output, problem),
+                ReturnType::Default => Error::new_spanned(&item.sig.ident, message),
+                ReturnType::Type(_, output) => Error::new_spanned(output, message),
             });
         }
     };
@@ -142,14 +142,14 @@ mod tests {
 
     use super::*;
 
-    fn problem(arguments: TokenStream, item: ItemFn) -> String {
-        expand(arguments, item)
+    fn expansion_error(arguments: TokenStream, item: ItemFn) -> String {
+        expand_transactional(arguments, item)
             .err()
             .map_or_else(String::new, |error| error.to_string())
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn invalid_uses_get_specific_compile_errors() {
         let good: ItemFn = parse_quote!(
             async fn f() -> Result<(), E> {
                 Ok(())
@@ -218,7 +218,7 @@ mod tests {
         ];
         for (arguments, item, expected) in cases {
             let text = arguments.to_string();
-            assert_eq!(problem(arguments, item), expected, "{text}");
+            assert_eq!(expansion_error(arguments, item), expected, "{text}");
         }
     }
 }

@@ -56,7 +56,7 @@ pub(crate) struct NacosArguments {
     #[arg(value_parser = diwan_terminal::time::parse_millis)]
     interval: u64,
     #[command(flatten)]
-    pub(crate) target: Target,
+    pub(crate) target: TargetArguments,
 }
 
 #[derive(Args)]
@@ -74,7 +74,7 @@ pub(crate) struct ApolloArguments {
     #[arg(value_parser = admin_address)]
     pub(crate) admin: Address,
     #[command(flatten)]
-    pub(crate) target: Target,
+    pub(crate) target: TargetArguments,
 }
 
 pub(crate) fn admin_address(text: &str) -> Result<Address, AddressError> {
@@ -83,7 +83,7 @@ pub(crate) fn admin_address(text: &str) -> Result<Address, AddressError> {
 
 /// The options that all sources share.
 #[derive(Args)]
-pub(crate) struct Target {
+pub(crate) struct TargetArguments {
     /// URL of Diwan's Nacos port
     #[arg(
         long,
@@ -108,7 +108,11 @@ pub(crate) struct Target {
     pub(crate) json: bool,
 }
 
-fn server(url: &str, user: Option<&str>, password_file: Option<&Path>) -> Result<Server, Error> {
+fn server_with_credentials(
+    url: &str,
+    user: Option<&str>,
+    password_file: Option<&Path>,
+) -> Result<Server, Error> {
     let credentials = match user.zip(password_file) {
         None => None,
         Some((user, file)) => Some(Credentials {
@@ -119,9 +123,9 @@ fn server(url: &str, user: Option<&str>, password_file: Option<&Path>) -> Result
     Server::new(url, credentials)
 }
 
-impl Target {
+impl TargetArguments {
     pub(crate) fn server(&self) -> Result<Server, Error> {
-        server(
+        server_with_credentials(
             &self.to,
             self.to_user.as_deref(),
             self.to_password_file.as_deref(),
@@ -131,7 +135,7 @@ impl Target {
 
 impl NacosArguments {
     pub(crate) fn source(&self) -> Result<Server, Error> {
-        server(
+        server_with_credentials(
             &self.from,
             self.from_user.as_deref(),
             self.from_password_file.as_deref(),
@@ -156,10 +160,10 @@ impl Migrate {
         read_database: impl AsyncFnOnce(DatabaseLogin) -> Result<diwan_xxl::Database, String>,
     ) -> Result<bool, Error> {
         match self.source {
-            Source::Nacos(arguments) => nacos::run(&arguments).await,
-            Source::Apollo(arguments) => apollo::run(&arguments).await,
-            Source::Rocketmq(arguments) => rocketmq::run(&arguments).await,
-            Source::XxlJob(arguments) => xxl_job::run(&arguments, read_database).await,
+            Source::Nacos(arguments) => nacos::migrate_nacos(&arguments).await,
+            Source::Apollo(arguments) => apollo::migrate_apollo(&arguments).await,
+            Source::Rocketmq(arguments) => rocketmq::migrate_rocketmq(&arguments).await,
+            Source::XxlJob(arguments) => xxl_job::migrate_xxl_job(&arguments, read_database).await,
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::report::State;
 
 /// An object on the target.
 #[derive(Clone, Copy)]
-pub(crate) struct OnTarget<'a> {
+pub(crate) struct TargetObject<'a> {
     /// Hash of the object's value.
     pub(crate) digest: &'a str,
     /// Whether a migration has written the current value.
@@ -17,15 +17,15 @@ pub(crate) struct OnTarget<'a> {
 ///
 /// It lasts only for one run. A later run therefore deletes nothing that it has not seen on the
 /// source, even if it is pointed at a wrong or empty server.
-pub(crate) struct Agreed<K>(BTreeMap<K, Option<String>>);
+pub(crate) struct AgreedDigests<K>(BTreeMap<K, Option<String>>);
 
-impl<K> Default for Agreed<K> {
+impl<K> Default for AgreedDigests<K> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<K: Ord + Clone> Agreed<K> {
+impl<K: Ord + Clone> AgreedDigests<K> {
     pub(crate) fn record(&mut self, key: &K, digest: Option<&str>) {
         self.0.insert(key.clone(), digest.map(str::to_owned));
     }
@@ -35,7 +35,7 @@ impl<K: Ord + Clone> Agreed<K> {
     }
 
     /// Returns the objects that both sides had.
-    pub(crate) fn present(&self) -> impl Iterator<Item = &K> {
+    pub(crate) fn keys_on_both_sides(&self) -> impl Iterator<Item = &K> {
         let present = self.0.iter().filter(|(_, digest)| digest.is_some());
         present.map(|(key, _)| key)
     }
@@ -45,7 +45,7 @@ impl<K: Ord + Clone> Agreed<K> {
         &mut self,
         key: &K,
         source: Option<&str>,
-        target: Option<OnTarget<'_>>,
+        target: Option<TargetObject<'_>>,
     ) -> Option<State> {
         let agreed = self.0.get(key).and_then(Option::as_deref);
         Some(match (source, target) {
@@ -90,11 +90,11 @@ mod tests {
             ("", "", "a", true, Some(OnlyOnTarget)),
             ("a", "", "", false, None),
         ] {
-            let some = |digest: &'static str| Some(digest).filter(|it| !it.is_empty());
-            let mut memory = Agreed::default();
-            memory.record(&(), some(agreed));
-            let on_target = some(target).map(|digest| OnTarget { digest, is_copy });
-            let state = memory.compare(&(), some(source), on_target);
+            let non_empty = |digest: &'static str| Some(digest).filter(|text| !text.is_empty());
+            let mut memory = AgreedDigests::default();
+            memory.record(&(), non_empty(agreed));
+            let on_target = non_empty(target).map(|digest| TargetObject { digest, is_copy });
+            let state = memory.compare(&(), non_empty(source), on_target);
             assert_eq!(state, expected, "{agreed:?} {source:?} {target:?}");
         }
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::Error;
-use crate::compare::{Agreed, OnTarget};
-use crate::open_api::{Config, ConfigName, Server, for_each};
+use crate::compare::{AgreedDigests, TargetObject};
+use crate::open_api::{Config, ConfigName, Server, map_concurrently};
 use crate::report::{Finding, Report, State, Step};
 
 /// The author of every copied release. A release by another author was changed on the target.
@@ -22,26 +22,26 @@ pub(crate) struct ReleaseName {
 impl ReleaseName {
     pub(crate) async fn read(&self, server: &Server) -> Result<Option<Config>, Error> {
         if self.is_beta {
-            server.beta(&self.config).await
+            server.beta_release(&self.config).await
         } else {
-            server.config(&self.config).await
+            server.live_release(&self.config).await
         }
     }
 }
 
-pub(crate) struct Write {
+pub(crate) struct ReleaseWrite {
     name: ReleaseName,
     /// The release to publish, or `None` to delete.
     release: Option<Config>,
     expected_md5: String,
 }
 
-fn digest(release: &Config) -> String {
+fn release_digest(release: &Config) -> String {
     let ips = release.beta_ips.split(',').map(str::trim);
     release.md5() + &Vec::from_iter(BTreeSet::from_iter(ips)).join(",")
 }
 
-fn metadata(release: &Config) -> [&str; 4] {
+fn release_metadata(release: &Config) -> [&str; 4] {
     let kind = if release.kind.is_empty() {
         "text"
     } else {
@@ -54,7 +54,7 @@ fn metadata(release: &Config) -> [&str; 4] {
 pub(crate) struct ConfigCopier<'a> {
     pub(crate) target: &'a Server,
     pub(crate) overwrite: bool,
-    pub(crate) agreed: Agreed<ReleaseName>,
+    pub(crate) agreed: AgreedDigests<ReleaseName>,
 }
 
 impl ConfigCopier<'_> {
@@ -62,8 +62,8 @@ impl ConfigCopier<'_> {
     pub(crate) async fn plan(
         &mut self,
         releases: Vec<(ReleaseName, Option<Config>)>,
-    ) -> Result<Vec<Step<Write>>, Error> {
-        let on_target = for_each(&releases, async |(name, source)| {
+    ) -> Result<Vec<Step<ReleaseWrite>>, Error> {
+        let on_target = map_concurrently(&releases, async |(name, source)| {
             let target = name.read(self.target).await?;
             let is_new = source.is_some() && target.is_none() && !self.agreed.has_seen(name);
             let was_deleted =
@@ -83,10 +83,10 @@ impl ConfigCopier<'_> {
             let kind = if name.is_beta { "beta" } else { "config" };
             steps.push(Step {
                 finding: Finding::new(kind, &name.config, state),
-                write: is_permitted.then(|| Write {
+                write: is_permitted.then(|| ReleaseWrite {
                     name,
                     release: source,
-                    expected_md5: target.map_or(ONLY_IF_ABSENT.to_owned(), |it| it.md5()),
+                    expected_md5: target.map_or(ONLY_IF_ABSENT.to_owned(), |config| config.md5()),
                 }),
             });
         }
@@ -99,11 +99,12 @@ impl ConfigCopier<'_> {
         source: Option<&Config>,
         target: Option<&Config>,
     ) -> Option<State> {
-        let (source_digest, target_digest) = (source.map(digest), target.map(digest));
-        let is_copy = target.is_some_and(|it| it.create_user == AUTHOR);
+        let (source_digest, target_digest) =
+            (source.map(release_digest), target.map(release_digest));
+        let is_copy = target.is_some_and(|config| config.create_user == AUTHOR);
         let on_target = target_digest
             .as_deref()
-            .map(|digest| OnTarget { digest, is_copy });
+            .map(|digest| TargetObject { digest, is_copy });
         let state = self
             .agreed
             .compare(name, source_digest.as_deref(), on_target);
@@ -114,7 +115,9 @@ impl ConfigCopier<'_> {
                     "it is encrypted; publish it with a client that has the plugin".to_owned(),
                 ))
             }
-            (None, Some(source)) if is_copy && target.map(metadata) != Some(metadata(source)) => {
+            (None, Some(source))
+                if is_copy && target.map(release_metadata) != Some(release_metadata(source)) =>
+            {
                 Some(State::Outdated)
             }
             (state, _) => state,
@@ -124,20 +127,20 @@ impl ConfigCopier<'_> {
     /// Makes the permitted writes, and prints the outcome of each step.
     pub(crate) async fn apply(
         &mut self,
-        steps: Vec<Step<Write>>,
+        steps: Vec<Step<ReleaseWrite>>,
         report: &mut Report,
     ) -> Result<(), Error> {
         for Step { finding, write } in steps {
             report.print(match write {
-                Some(write) => finding.after(self.write(write).await)?,
+                Some(write) => finding.with_write_result(self.write(write).await)?,
                 None => finding,
             });
         }
         Ok(())
     }
 
-    async fn write(&mut self, write: Write) -> Result<(), Error> {
-        let Write {
+    async fn write(&mut self, write: ReleaseWrite) -> Result<(), Error> {
+        let ReleaseWrite {
             name,
             mut release,
             expected_md5,
@@ -154,7 +157,7 @@ impl ConfigCopier<'_> {
                 if name
                     .read(self.target)
                     .await?
-                    .is_some_and(|it| it.md5() != expected_md5)
+                    .is_some_and(|config| config.md5() != expected_md5)
                 {
                     return Err(Error::ConcurrentChange);
                 }
@@ -162,7 +165,7 @@ impl ConfigCopier<'_> {
             }
         }
         self.agreed
-            .record(&name, release.as_ref().map(digest).as_deref());
+            .record(&name, release.as_ref().map(release_digest).as_deref());
         Ok(())
     }
 }

@@ -18,7 +18,7 @@ pub fn fuzz_apollo(data: &[u8]) {
 }
 
 /// Returns typical entries and a whole export as fuzz seeds.
-pub fn seeds() -> Vec<Vec<u8>> {
+pub fn apollo_seeds() -> Vec<Vec<u8>> {
     let items = br##"[{"key":"content","value":"a: 1","comment":"# why","lineNum":2},{"key":""}]"##;
     let name = "owner/shop/PRO/shop+default+application.properties";
     vec![
@@ -32,7 +32,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 /// Reads `data` as an ACL file of RocketMQ, as a list of its ACLs, and as a name server's messages.
 pub fn fuzz_rocketmq(data: &[u8]) {
     crate::rocketmq::fuzz_acl(data);
-    diwan_rocketmq::name_server::fuzz(data);
+    diwan_rocketmq::name_server::fuzz_parsers(data);
 }
 
 /// Returns typical inputs of [`fuzz_rocketmq`] as fuzz seeds.

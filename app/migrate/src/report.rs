@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use diwan_terminal::{plural, print_text, printable};
+use diwan_terminal::{format_count, print_text, replace_control_chars};
 use serde::Serialize;
 
 use crate::Error;
@@ -63,7 +63,7 @@ impl Finding {
     ///
     /// # Errors
     /// The write has failed in a way that also affects the remaining writes.
-    pub(crate) fn after(self, result: Result<(), Error>) -> Result<Self, Error> {
+    pub(crate) fn with_write_result(self, result: Result<(), Error>) -> Result<Self, Error> {
         match result {
             Ok(()) => Ok(Self { done: true, ..self }),
             Err(error) if error.concerns_one_object() => Ok(Self {
@@ -86,7 +86,7 @@ impl Finding {
             (State::DeletedOnTarget, _) => "deleted on the target; --overwrite restores it",
             (State::OnlyOnTarget, _) => "only on the target",
             (State::Failed(reason), _) => &format!("not copied: {reason}"),
-            (State::Omitted(what), _) => &format!("left out: {what}"),
+            (State::Omitted(omission), _) => &format!("left out: {omission}"),
             (State::Warning(warning), _) => &format!("warning: {warning}"),
         };
         format!("{} {}: {state}", self.kind, self.name)
@@ -122,12 +122,13 @@ impl Report {
         let line = if self.json {
             serde_json::to_string(&finding).unwrap_or_default()
         } else {
-            printable(&finding.describe())
+            replace_control_chars(&finding.describe())
         };
         if finding.done {
             self.changes += 1;
-            self.lasting
-                .retain(|it| (it.kind, &it.name) != (finding.kind, &finding.name));
+            self.lasting.retain(|existing| {
+                (existing.kind, &existing.name) != (finding.kind, &finding.name)
+            });
         } else if !self.lasting.insert(finding) {
             return;
         }
@@ -137,13 +138,15 @@ impl Report {
     /// Prints a line for people, which JSON output omits.
     pub(crate) fn note(&self, line: &str) {
         if !self.json {
-            print_text(&(printable(line) + "\n"));
+            print_text(&(replace_control_chars(line) + "\n"));
         }
     }
 
     /// Prints a warning when a repeated task starts to fail, and a note when it recovers.
-    pub(crate) fn attempt(&mut self, task: &str, result: Result<(), Error>) {
-        let error = result.err().map(|error| printable(&error.to_string()));
+    pub(crate) fn record_attempt(&mut self, task: &str, result: Result<(), Error>) {
+        let error = result
+            .err()
+            .map(|error| replace_control_chars(&error.to_string()));
         match (&self.last_error, &error) {
             (None, Some(error)) => eprintln!("warning: cannot {task}, retrying: {error}"),
             (Some(_), None) => eprintln!("note: able to {task} again"),
@@ -160,21 +163,24 @@ impl Report {
             has_omissions |= is_omitted;
             count += usize::from(finding.state != State::OnlyOnTarget && !is_omitted);
             // The failure of the write has already explained this difference.
-            let is_same = |it: &Finding| {
-                (it.kind, &it.name) == (finding.kind, &finding.name)
-                    && !matches!(it.state, State::Omitted(_) | State::Warning(_))
+            let is_same = |existing: &Finding| {
+                (existing.kind, &existing.name) == (finding.kind, &finding.name)
+                    && !matches!(existing.state, State::Omitted(_) | State::Warning(_))
             };
             if !self.lasting.iter().any(is_same) {
                 self.print(finding);
             }
         }
-        let changes = plural(self.changes, "change");
+        let changes = format_count(self.changes, "change");
         self.note(&match count {
             0 if has_omissions => {
                 format!("Made {changes}. The target has everything that was not left out.")
             }
             0 => format!("Made {changes}. The target has everything that the source has."),
-            _ => format!("Made {changes}. Found {}.", plural(count, "difference")),
+            _ => format!(
+                "Made {changes}. Found {}.",
+                format_count(count, "difference")
+            ),
         });
         count == 0
     }
@@ -182,7 +188,7 @@ impl Report {
     /// Prints the plan of a dry run.
     pub(crate) fn preview(&mut self, findings: Vec<Finding>, writes: usize) {
         findings.into_iter().for_each(|finding| self.print(finding));
-        let changes = plural(writes, "change");
+        let changes = format_count(writes, "change");
         self.note(&format!("Dry run: the migration would make {changes}."));
     }
 }

@@ -9,7 +9,7 @@ use clap::Args;
 use diwan_admin::job::{JobImport, JobImportQuery, JobImportResult};
 use diwan_admin_client::{Address, Request};
 use diwan_http::Method;
-use diwan_terminal::{columns, plural, print_text, printable, read_text};
+use diwan_terminal::{columns, format_count, print_text, read_text, replace_control_chars};
 use diwan_xxl::Database;
 use percent_encoding::percent_decode_str;
 
@@ -58,7 +58,7 @@ pub struct DatabaseLogin {
     pub password: String,
 }
 
-pub(crate) async fn run(
+pub(crate) async fn migrate_xxl_job(
     arguments: &XxlJobArguments,
     read_database: impl AsyncFnOnce(DatabaseLogin) -> Result<Database, String>,
 ) -> Result<bool, Error> {
@@ -79,7 +79,7 @@ pub(crate) async fn run(
             let MySqlUrl {
                 user,
                 password,
-                place,
+                location,
                 options,
             } = MySqlUrl::parse(url);
             let file = arguments
@@ -91,15 +91,15 @@ pub(crate) async fn run(
                 text.trim_end_matches(['\r', '\n']).to_owned()
             });
             let login = DatabaseLogin {
-                url: format!("jdbc:mysql://{place}?{options}"),
+                url: format!("jdbc:mysql://{location}?{options}"),
                 user,
                 password,
             };
             let read = tokio::time::timeout(TIMEOUT, read_database(login)).await;
-            let database = read.map_err(|_| Error::DatabaseTimeout(place.clone()))?;
-            convert(
-                &database.map_err(|why| Error::Database(place.clone(), why))?,
-                &place,
+            let database = read.map_err(|_| Error::DatabaseTimeout(location.clone()))?;
+            convert_to_import(
+                &database.map_err(|reason| Error::Database(location.clone(), reason))?,
+                &location,
                 zone,
             )?
         }
@@ -129,10 +129,14 @@ pub fn read_xxl_dump(name: &str, zone: Option<&str>) -> Result<JobImport, Error>
     if name.contains("://") {
         return Err(Error::NotMySql);
     }
-    convert(&read_dump(name)?, name, zone)
+    convert_to_import(&read_dump(name)?, name, zone)
 }
 
-fn convert(database: &Database, name: &str, zone: Option<&str>) -> Result<JobImport, Error> {
+fn convert_to_import(
+    database: &Database,
+    name: &str,
+    zone: Option<&str>,
+) -> Result<JobImport, Error> {
     if zone.is_none() {
         eprintln!("note: cron expressions are read as UTC; --zone selects another time zone");
     }
@@ -156,7 +160,7 @@ struct MySqlUrl {
     user: String,
     password: String,
     /// `HOST:PORT/DATABASE`, which is safe to print.
-    place: String,
+    location: String,
     /// The options of Connector/J, such as `sslMode`.
     options: String,
 }
@@ -165,23 +169,26 @@ impl MySqlUrl {
     /// Parses a URL without its scheme. The user can also be an option, as in a JDBC URL.
     fn parse(url: &str) -> Self {
         // A password may contain `?` and `@`, and an option may contain `@`.
-        let query = url.match_indices('?').map(|(at, _)| at).find(|at| {
-            let host = url[..*at].rsplit('@').next().unwrap_or_default();
-            host.contains('/') || !url[*at..].contains('@')
-        });
-        let (url, options) = query.map_or((url, ""), |at| (&url[..at], &url[at + 1..]));
+        let query = url
+            .match_indices('?')
+            .map(|(index, _)| index)
+            .find(|index| {
+                let host = url[..*index].rsplit('@').next().unwrap_or_default();
+                host.contains('/') || !url[*index..].contains('@')
+            });
+        let (url, options) = query.map_or((url, ""), |index| (&url[..index], &url[index + 1..]));
         let option = |name: &str| options.split('&').find_map(|pair| pair.strip_prefix(name));
-        let (login, place) = url.rsplit_once('@').unwrap_or(("", url));
+        let (login, location) = url.rsplit_once('@').unwrap_or(("", url));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let place = place.trim_end_matches('/');
+        let location = location.trim_end_matches('/');
         Self {
             user: decode(option("user=").unwrap_or(user)),
             password: decode(option("password=").unwrap_or(password)),
-            place: if place.contains('/') {
-                place.to_owned()
+            location: if location.contains('/') {
+                location.to_owned()
             } else {
-                format!("{place}/xxl_job")
+                format!("{location}/xxl_job")
             },
             options: options.to_owned(),
         }
@@ -214,11 +221,16 @@ pub async fn import_jobs(
         "ID" => job.id, "NAME" => job.name,
         "CHANGE" => if job.replaced { "replaced" } else { "created" },
         "SCHEDULE" => if job.stopped { "stopped" } else if job.paused { "paused" } else { "running" });
-    text.extend(result.notes.iter().map(|note| printable(note) + "\n"));
+    text.extend(
+        result
+            .notes
+            .iter()
+            .map(|note| replace_control_chars(note) + "\n"),
+    );
     let counts = format!(
         "{} and {}",
-        plural(result.jobs.len(), "job"),
-        plural(result.groups, "executor group")
+        format_count(result.jobs.len(), "job"),
+        format_count(result.groups, "executor group")
     );
     text += &if query.dry_run {
         format!("Dry run: the migration would import {counts}.\n")
@@ -234,8 +246,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_password_never_becomes_part_of_the_printed_place() {
-        for (url, user, password, place) in [
+    fn printable_location_never_contains_the_password() {
+        for (url, user, password, location) in [
             ("ann:s%2F@db:3307/jobs", "ann", "s/", "db:3307/jobs"),
             (
                 "ann:a@b?c@db/jobs?sslMode=REQUIRED",
@@ -248,8 +260,8 @@ mod tests {
         ] {
             let url = MySqlUrl::parse(url);
             assert_eq!(
-                (&*url.user, &*url.password, &*url.place),
-                (user, password, place)
+                (&*url.user, &*url.password, &*url.location),
+                (user, password, location)
             );
         }
     }

@@ -31,8 +31,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         producer.send(message(&format!("order {number}"))).await?;
     }
     producer.begin(message("committed")).await?.commit().await?;
-    let refused = producer.begin(message("rolled back")).await?;
-    refused.rollback().await?;
+    let half_message = producer.begin(message("rolled back")).await?;
+    half_message.rollback().await?;
     drop(producer.begin(message("committed later")).await?);
 
     let (arrived, mut arrivals) = mpsc::unbounded_channel();

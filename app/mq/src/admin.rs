@@ -7,7 +7,7 @@ use bytes::Bytes;
 use diwan_rocketmq::Command;
 use tokio::sync::mpsc;
 
-use crate::client::accepted;
+use crate::client::ensure_success;
 use crate::connection::Connection;
 use crate::{Access, MqError};
 
@@ -46,7 +46,7 @@ impl AdminConnection {
         command: Command,
         body: &[u8],
     ) -> Result<(Command, Bytes), MqError> {
-        let (response, body) = self.connection.ask(command, body, self.timeout).await?;
-        Ok((accepted(response)?, body))
+        let (response, body) = self.connection.request(command, body, self.timeout).await?;
+        Ok((ensure_success(response)?, body))
     }
 }

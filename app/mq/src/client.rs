@@ -16,7 +16,7 @@ use crate::message::new_id;
 use crate::{MqError, MqOptions};
 
 /// Interval between heartbeats, and lifetime of cached routes. Matches RocketMQ's clients.
-const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 /// The topic whose route lists the brokers that create topics automatically. Source:
 /// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/topic/TopicValidator.java
 pub(crate) const AUTO_TOPIC: &str = "TBW102";
@@ -35,7 +35,7 @@ pub(crate) struct Client {
     pub(crate) id: String,
     pub(crate) options: MqOptions,
     membership: Membership,
-    known: Mutex<ClientState>,
+    state: Mutex<ClientState>,
     requests: mpsc::UnboundedSender<ServerRequest>,
 }
 
@@ -45,41 +45,41 @@ impl Client {
         options: MqOptions,
         membership: Membership,
     ) -> (Arc<Self>, mpsc::UnboundedReceiver<ServerRequest>) {
-        let (requests, wanted) = mpsc::unbounded_channel();
+        let (requests, server_requests) = mpsc::unbounded_channel();
         let client = Arc::new(Self {
             id: format!("{}@{}", std::process::id(), new_id()),
             options,
             membership,
-            known: Mutex::default(),
+            state: Mutex::default(),
             requests,
         });
-        tokio::spawn(live(Arc::downgrade(&client)));
-        (client, wanted)
+        tokio::spawn(run_heartbeats(Arc::downgrade(&client)));
+        (client, server_requests)
     }
 
-    fn known(&self) -> MutexGuard<'_, ClientState> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_state(&self) -> MutexGuard<'_, ClientState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn connected(&self, address: &str) -> Option<Arc<Connection>> {
-        let known = self.known();
-        let connection = known.connections.get(address);
+    fn existing_connection(&self, address: &str) -> Option<Arc<Connection>> {
+        let state = self.lock_state();
+        let connection = state.connections.get(address);
         connection
             .filter(|connection| !connection.is_closed())
             .cloned()
     }
 
     async fn connect(&self, address: &str) -> Result<(Arc<Connection>, bool), MqError> {
-        if let Some(connection) = self.connected(address) {
+        if let Some(connection) = self.existing_connection(address) {
             return Ok((connection, false));
         }
         let (access, timeout) = (self.options.access.clone(), self.options.request_timeout);
         let connection = Connection::open(address, access, timeout, self.requests.clone()).await?;
-        if let Some(other) = self.connected(address) {
+        if let Some(existing) = self.existing_connection(address) {
             // Another task connected first.
-            return Ok((other, false));
+            return Ok((existing, false));
         }
-        self.known()
+        self.lock_state()
             .connections
             .insert(address.to_owned(), connection.clone());
         Ok((connection, true))
@@ -87,59 +87,64 @@ impl Client {
 
     /// Returns a connection to a broker. A new connection starts with a heartbeat, which registers
     /// this client.
-    pub(crate) async fn broker(&self, address: &str) -> Result<Arc<Connection>, MqError> {
+    pub(crate) async fn broker_connection(
+        &self,
+        address: &str,
+    ) -> Result<Arc<Connection>, MqError> {
         let (connection, is_new) = self.connect(address).await?;
         if is_new {
-            self.known().brokers.insert(address.to_owned());
-            self.greet(&connection).await?;
+            self.lock_state().brokers.insert(address.to_owned());
+            self.send_heartbeat(&connection).await?;
         }
         Ok(connection)
     }
 
-    async fn greet(&self, connection: &Connection) -> Result<(), MqError> {
-        let body = self.membership.heartbeat(&self.id);
+    async fn send_heartbeat(&self, connection: &Connection) -> Result<(), MqError> {
+        let body = self.membership.heartbeat_body(&self.id);
         let command = Command::request(code::HEART_BEAT, 0);
         let timeout = self.options.request_timeout;
-        let (answer, _) = connection.ask(command, body.as_bytes(), timeout).await?;
-        accepted(answer).map(drop)
+        let (response, _) = connection
+            .request(command, body.as_bytes(), timeout)
+            .await?;
+        ensure_success(response).map(drop)
     }
 
     /// Sends a request to a broker. An unsuccessful response code is returned as an error.
-    pub(crate) async fn ask(
+    pub(crate) async fn request(
         &self,
         address: &str,
         command: Command,
         body: &[u8],
     ) -> Result<(Command, Bytes), MqError> {
-        let broker = self.broker(address).await?;
-        let answered = broker.ask(command, body, self.options.request_timeout);
-        let (answer, body) = answered.await?;
-        Ok((accepted(answer)?, body))
+        let broker = self.broker_connection(address).await?;
+        let pending = broker.request(command, body, self.options.request_timeout);
+        let (response, body) = pending.await?;
+        Ok((ensure_success(response)?, body))
     }
 
-    async fn ask_name_servers(&self, topic: &str) -> Result<Option<Route>, MqError> {
+    async fn query_route(&self, topic: &str) -> Result<Option<Route>, MqError> {
         let mut failure = None;
         for address in &self.options.name_servers {
             let mut command = Command::request(code::GET_ROUTEINFO_BY_TOPIC, 0);
             command.fields.add("topic", topic);
             command.fields.add("acceptStandardJsonOnly", true);
-            let answer = async {
+            let response = async {
                 let (connection, _) = self.connect(address).await?;
                 connection
-                    .ask(command, b"", self.options.request_timeout)
+                    .request(command, b"", self.options.request_timeout)
                     .await
             };
-            let (answer, body) = match answer.await {
-                Ok(answer) => answer,
+            let (response, body) = match response.await {
+                Ok(response) => response,
                 Err(error) => {
                     failure = Some(error);
                     continue;
                 }
             };
-            if answer.code == response::TOPIC_NOT_EXIST {
+            if response.code == response::TOPIC_NOT_EXIST {
                 return Ok(None);
             }
-            accepted(answer)?;
+            ensure_success(response)?;
             let route = Route::read(&body);
             return route
                 .map(Some)
@@ -148,42 +153,44 @@ impl Client {
         Err(failure.unwrap_or_else(|| MqError::Options("no name server is configured".to_owned())))
     }
 
-    /// Returns the route of a topic. If the topic does not exist and `may_make` is true, returns
+    /// Returns the route of a topic. If the topic does not exist and `may_create` is true, returns
     /// the route for automatic topic creation.
-    pub(crate) async fn route(&self, topic: &str, may_make: bool) -> Result<Arc<Route>, MqError> {
-        let known = self.known().routes.get(topic).cloned();
-        if let Some(route) = known {
+    pub(crate) async fn route(&self, topic: &str, may_create: bool) -> Result<Arc<Route>, MqError> {
+        let cached = self.lock_state().routes.get(topic).cloned();
+        if let Some(route) = cached {
             return Ok(route);
         }
-        let mut route = self.ask_name_servers(topic).await?;
-        if route.is_none() && may_make {
-            route = self.ask_name_servers(AUTO_TOPIC).await?;
+        let mut route = self.query_route(topic).await?;
+        if route.is_none() && may_create {
+            route = self.query_route(AUTO_TOPIC).await?;
             for (_, read, write, _) in route.iter_mut().flat_map(|route| &mut route.queues) {
                 (*read, *write) = ((*read).min(AUTO_QUEUES), (*write).min(AUTO_QUEUES));
             }
         }
         let route = route.ok_or_else(|| MqError::NoTopic(topic.to_owned()))?;
         let route = Arc::new(route);
-        self.known().routes.insert(topic.to_owned(), route.clone());
+        self.lock_state()
+            .routes
+            .insert(topic.to_owned(), route.clone());
         Ok(route)
     }
 
     /// Drops the cached route, so that the next lookup queries the name servers.
     pub(crate) fn forget_route(&self, topic: &str) {
-        self.known().routes.remove(topic);
+        self.lock_state().routes.remove(topic);
     }
 
     /// Unregisters this client from its group on all connected brokers.
-    pub(crate) async fn leave(&self) {
+    pub(crate) async fn unregister(&self) {
         let (field, group) = match &self.membership {
             Membership::Producer(group) => ("producerGroup", group),
             Membership::Consumer { group, .. } => ("consumerGroup", group),
         };
         let connections: Vec<Arc<Connection>> = self
-            .known()
+            .lock_state()
             .connections
             .drain()
-            .map(|(_, one)| one)
+            .map(|(_, connection)| connection)
             .collect();
         for connection in connections {
             let mut command = Command::request(code::UNREGISTER_CLIENT, 0);
@@ -191,31 +198,31 @@ impl Client {
             command.fields.add(field, group);
             // Errors can be ignored, because brokers also notice the closed connection.
             let _ = connection
-                .ask(command, b"", self.options.request_timeout)
+                .request(command, b"", self.options.request_timeout)
                 .await;
         }
     }
 }
 
 /// Periodically sends heartbeats and clears the route cache.
-async fn live(client: Weak<Client>) {
+async fn run_heartbeats(client: Weak<Client>) {
     loop {
-        sleep(HEARTBEAT_EVERY).await;
+        sleep(HEARTBEAT_INTERVAL).await;
         let Some(client) = client.upgrade() else {
             return;
         };
         let connections: Vec<Arc<Connection>> = {
-            let mut known = client.known();
-            known.routes.clear();
-            known
+            let mut state = client.lock_state();
+            state.routes.clear();
+            state
                 .connections
                 .retain(|_, connection| !connection.is_closed());
-            let brokers = known.brokers.iter();
-            let connections = brokers.filter_map(|address| known.connections.get(address));
+            let brokers = state.brokers.iter();
+            let connections = brokers.filter_map(|address| state.connections.get(address));
             connections.cloned().collect()
         };
         for connection in connections {
-            if let Err(error) = client.greet(&connection).await {
+            if let Err(error) = client.send_heartbeat(&connection).await {
                 tracing::debug!(%error, "failed to send a heartbeat to a broker");
             }
         }
@@ -223,12 +230,12 @@ async fn live(client: Weak<Client>) {
 }
 
 /// Returns the response if its code is `SUCCESS`, and an error otherwise.
-pub(crate) fn accepted(answer: Command) -> Result<Command, MqError> {
-    match answer.code {
-        response::SUCCESS => Ok(answer),
+pub(crate) fn ensure_success(response: Command) -> Result<Command, MqError> {
+    match response.code {
+        response::SUCCESS => Ok(response),
         code => Err(MqError::Refused {
             code,
-            why: answer.remark.unwrap_or_default(),
+            why: response.remark.unwrap_or_default(),
         }),
     }
 }

@@ -22,7 +22,7 @@ const READ_BYTES: usize = 64 << 10;
 /// Batch size at which queued frames are flushed. Further frames go into the next write.
 const WRITE_BYTES: usize = 256 << 10;
 
-type Waiting = Mutex<HashMap<i32, oneshot::Sender<(Command, Bytes)>>>;
+type PendingRequests = Mutex<HashMap<i32, oneshot::Sender<(Command, Bytes)>>>;
 
 /// A request that a server sent to this client.
 pub(crate) struct ServerRequest {
@@ -35,12 +35,12 @@ pub(crate) struct Connection {
     pub(crate) address: String,
     access: Option<Access>,
     frames: mpsc::UnboundedSender<Vec<u8>>,
-    waiting: Waiting,
-    next: AtomicI32,
+    pending: PendingRequests,
+    next_opaque: AtomicI32,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -51,31 +51,34 @@ impl Connection {
         wait_max: Duration,
         requests: mpsc::UnboundedSender<ServerRequest>,
     ) -> Result<Arc<Self>, MqError> {
-        let no_answer = |why: &dyn ToString| MqError::no_answer(address, why.to_string());
+        let no_response = |reason: &dyn ToString| MqError::no_response(address, reason.to_string());
         let connected = timeout(wait_max, TcpStream::connect(address)).await;
-        let stream = connected.map_err(|_| no_answer(&"timed out while connecting"))?;
-        let stream = stream.map_err(|error| no_answer(&error))?;
+        let stream = connected.map_err(|_| no_response(&"timed out while connecting"))?;
+        let stream = stream.map_err(|error| no_response(&error))?;
         stream
             .set_nodelay(true)
-            .map_err(|error| no_answer(&error))?;
+            .map_err(|error| no_response(&error))?;
         let (read, write) = stream.into_split();
         let (frames, to_send) = mpsc::unbounded_channel();
         let connection = Arc::new(Self {
             address: address.to_owned(),
             access,
             frames,
-            waiting: Waiting::default(),
-            next: AtomicI32::new(1),
+            pending: PendingRequests::default(),
+            next_opaque: AtomicI32::new(1),
             tasks: Mutex::default(),
         });
-        let reader = tokio::spawn(receive(Arc::downgrade(&connection), read, requests));
-        let writer = tokio::spawn(send(write, to_send));
-        lock(&connection.tasks).extend([reader, writer]);
+        let reader = tokio::spawn(read_frames(Arc::downgrade(&connection), read, requests));
+        let writer = tokio::spawn(write_frames(write, to_send));
+        lock_ignoring_poison(&connection.tasks).extend([reader, writer]);
         Ok(connection)
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.frames.is_closed() || lock(&self.tasks).iter().any(JoinHandle::is_finished)
+        self.frames.is_closed()
+            || lock_ignoring_poison(&self.tasks)
+                .iter()
+                .any(JoinHandle::is_finished)
     }
 
     fn write(&self, mut command: Command, body: &[u8]) -> Result<(), MqError> {
@@ -87,54 +90,56 @@ impl Connection {
         let mut frame = Vec::new();
         command.write(body, &mut frame);
         let sent = self.frames.send(frame);
-        sent.map_err(|_| MqError::no_answer(&self.address, "the connection is closed"))
+        sent.map_err(|_| MqError::no_response(&self.address, "the connection is closed"))
     }
 
     /// Sends a request and waits for its response.
-    pub(crate) async fn ask(
+    pub(crate) async fn request(
         &self,
         mut command: Command,
         body: &[u8],
         wait_max: Duration,
     ) -> Result<(Command, Bytes), MqError> {
-        command.opaque = self.next.fetch_add(1, Relaxed);
+        command.opaque = self.next_opaque.fetch_add(1, Relaxed);
         let opaque = command.opaque;
-        let (tell, told) = oneshot::channel();
-        lock(&self.waiting).insert(opaque, tell);
+        let (response_sender, response_receiver) = oneshot::channel();
+        lock_ignoring_poison(&self.pending).insert(opaque, response_sender);
         self.write(command, body)?;
-        let answer = timeout(wait_max, told).await;
-        lock(&self.waiting).remove(&opaque);
-        let why = match answer {
-            Ok(Ok(answer)) => return Ok(answer),
+        let response = timeout(wait_max, response_receiver).await;
+        lock_ignoring_poison(&self.pending).remove(&opaque);
+        let reason = match response {
+            Ok(Ok(response)) => return Ok(response),
             Ok(Err(_)) => "the connection was closed".to_owned(),
             Err(_) => format!("timed out after {wait_max:?}"),
         };
-        Err(MqError::no_answer(&self.address, why))
+        Err(MqError::no_response(&self.address, reason))
     }
 
     /// Sends a one-way request.
-    pub(crate) fn say(&self, command: Command, body: &[u8]) -> Result<(), MqError> {
+    pub(crate) fn send_oneway(&self, command: Command, body: &[u8]) -> Result<(), MqError> {
         let mut command = command.oneway();
-        command.opaque = self.next.fetch_add(1, Relaxed);
+        command.opaque = self.next_opaque.fetch_add(1, Relaxed);
         self.write(command, body)
     }
 
     /// Responds to a server-initiated request, unless it is one-way.
-    pub(crate) fn answer(&self, request: &Command, code: i32, why: Option<String>) {
+    pub(crate) fn respond(&self, request: &Command, code: i32, reason: Option<String>) {
         if !request.is_oneway() {
             // If the connection is closed, the server no longer needs the response.
-            let _ = self.write(request.answer(code, why), b"");
+            let _ = self.write(request.answer(code, reason), b"");
         }
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        lock(&self.tasks).iter().for_each(JoinHandle::abort);
+        lock_ignoring_poison(&self.tasks)
+            .iter()
+            .for_each(JoinHandle::abort);
     }
 }
 
-async fn send(mut stream: OwnedWriteHalf, mut frames: mpsc::UnboundedReceiver<Vec<u8>>) {
+async fn write_frames(mut stream: OwnedWriteHalf, mut frames: mpsc::UnboundedReceiver<Vec<u8>>) {
     while let Some(mut out) = frames.recv().await {
         while out.len() < WRITE_BYTES
             && let Ok(next) = frames.try_recv()
@@ -147,7 +152,7 @@ async fn send(mut stream: OwnedWriteHalf, mut frames: mpsc::UnboundedReceiver<Ve
     }
 }
 
-async fn receive(
+async fn read_frames(
     connection: Weak<Connection>,
     mut stream: OwnedReadHalf,
     requests: mpsc::UnboundedSender<ServerRequest>,
@@ -168,7 +173,7 @@ async fn receive(
                 Ok(Decoded::Incomplete { .. }) => break,
                 Err(error) => {
                     tracing::warn!(%error, "received a malformed RocketMQ frame; closing the connection");
-                    return end(&connection);
+                    return fail_pending_requests(&connection);
                 }
             };
             input.advance(bytes);
@@ -176,10 +181,10 @@ async fn receive(
                 return;
             };
             if command.is_response() {
-                let waits = lock(&connection.waiting).remove(&command.opaque);
-                if let Some(waits) = waits {
+                let waiter = lock_ignoring_poison(&connection.pending).remove(&command.opaque);
+                if let Some(waiter) = waiter {
                     // The caller may have timed out already.
-                    let _ = waits.send((command, body));
+                    let _ = waiter.send((command, body));
                 }
             } else {
                 let _ = requests.send(ServerRequest {
@@ -190,12 +195,12 @@ async fn receive(
             }
         }
     }
-    end(&connection);
+    fail_pending_requests(&connection);
 }
 
 /// Fails all pending requests of a closed connection.
-fn end(connection: &Weak<Connection>) {
+fn fail_pending_requests(connection: &Weak<Connection>) {
     if let Some(connection) = connection.upgrade() {
-        lock(&connection.waiting).clear();
+        lock_ignoring_poison(&connection.pending).clear();
     }
 }

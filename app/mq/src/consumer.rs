@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::{Command, share};
+use diwan_rocketmq::{Command, assigned_queues};
 use serde_json::Value;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
@@ -16,22 +16,22 @@ use tokio::time::{sleep, timeout};
 
 use crate::client::Client;
 use crate::connection::ServerRequest;
-use crate::heartbeat::{Membership, tags_of};
+use crate::heartbeat::{Membership, parse_tags};
 use crate::{MqError, MqOptions, ReceivedMessage, StartAt};
 
-/// Rebalance interval. `POLL` is the long-polling timeout. Both match RocketMQ's clients.
-const SHARE_EVERY: Duration = Duration::from_secs(20);
-const POLL: Duration = Duration::from_secs(15);
+/// Rebalance interval. `LONG_POLL_TIMEOUT` is the long-polling timeout. Both match RocketMQ's clients.
+const REBALANCE_INTERVAL: Duration = Duration::from_secs(20);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of messages per pull response.
-const BATCH: u32 = 32;
+const PULL_BATCH_MAX: u32 = 32;
 /// Delay before retrying a failed operation.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Flags of a pull request: it carries a commit offset, it allows long polling, and it carries the
 /// subscription. Source:
 /// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/sysflag/PullSysFlag.java
-const COMMITS: i32 = 1;
-const MAY_WAIT: i32 = 2;
-const SUBSCRIBES: i32 = 4;
+const FLAG_COMMIT_OFFSET: i32 = 1;
+const FLAG_LONG_POLL: i32 = 2;
+const FLAG_SUBSCRIPTION: i32 = 4;
 
 /// Error that a message handler returns to have the message redelivered later. Any error type
 /// converts into it.
@@ -44,10 +44,10 @@ impl<E: std::error::Error> From<E> for Refused {
     }
 }
 
-type Taken = Pin<Box<dyn Future<Output = Result<(), Refused>> + Send>>;
-type Handler = dyn Fn(ReceivedMessage) -> Taken + Send + Sync;
+type HandlerFuture = Pin<Box<dyn Future<Output = Result<(), Refused>> + Send>>;
+type Handler = dyn Fn(ReceivedMessage) -> HandlerFuture + Send + Sync;
 
-struct Shared {
+struct ConsumerState {
     client: Arc<Client>,
     group: String,
     /// Tag expression of each subscribed topic.
@@ -98,7 +98,7 @@ impl Consumer {
     where
         F: Future<Output = Result<(), Refused>> + Send + 'static,
     {
-        options.check(group)?;
+        options.validate(group)?;
         let subscriptions = subscriptions.into_iter();
         let subscriptions = subscriptions.map(|(topic, tags)| (topic.into(), tags.into()));
         let mut subscriptions: BTreeMap<String, String> = subscriptions.collect();
@@ -115,18 +115,18 @@ impl Consumer {
             start_at: options.start_at,
         };
         let (client, requests) = Client::new(options, membership);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ConsumerState {
             client,
             group: group.to_owned(),
             subscriptions,
-            handler: Box::new(move |message| -> Taken { Box::pin(handler(message)) }),
+            handler: Box::new(move |message| -> HandlerFuture { Box::pin(handler(message)) }),
             changed: Notify::new(),
         });
-        tokio::spawn(serve(Arc::downgrade(&shared), requests));
+        tokio::spawn(handle_broker_requests(Arc::downgrade(&shared), requests));
         let (stop, stopped) = watch::channel(false);
         Ok(Self {
             stop,
-            task: Some(tokio::spawn(run(shared, stopped))),
+            task: Some(tokio::spawn(run_rebalancing(shared, stopped))),
         })
     }
 
@@ -146,8 +146,8 @@ impl Drop for Consumer {
 }
 
 /// Handles the brokers' notifications that the group's membership has changed.
-async fn serve(
-    shared: std::sync::Weak<Shared>,
+async fn handle_broker_requests(
+    shared: std::sync::Weak<ConsumerState>,
     mut requests: mpsc::UnboundedReceiver<ServerRequest>,
 ) {
     while let Some(request) = requests.recv().await {
@@ -156,7 +156,7 @@ async fn serve(
         };
         match request.command.code {
             code::NOTIFY_CONSUMER_IDS_CHANGED => shared.changed.notify_one(),
-            _ => request.connection.answer(
+            _ => request.connection.respond(
                 &request.command,
                 response::REQUEST_CODE_NOT_SUPPORTED,
                 None,
@@ -166,21 +166,21 @@ async fn serve(
 }
 
 /// Rebalances periodically and runs a reader for each queue that is assigned to this member.
-async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
+async fn run_rebalancing(shared: Arc<ConsumerState>, mut stopped: watch::Receiver<bool>) {
     let mut readers: HashMap<Queue, (watch::Sender<bool>, JoinHandle<()>)> = HashMap::new();
     while !*stopped.borrow() {
-        let own = tokio::select! {
-            own = shared.own_queues() => own,
+        let assigned = tokio::select! {
+            assigned = shared.assigned_queues() => assigned,
             _ = stopped.changed() => break,
         };
-        let next = match own {
-            Ok((own, is_whole)) => {
-                let given_up: Vec<Queue> = readers
+        let delay = match assigned {
+            Ok((assigned, has_all_topics)) => {
+                let revoked: Vec<Queue> = readers
                     .keys()
-                    .filter(|queue| !own.contains(queue))
+                    .filter(|queue| !assigned.contains(queue))
                     .cloned()
                     .collect();
-                for queue in given_up {
+                for queue in revoked {
                     if let Some((stop, reader)) = readers.remove(&queue) {
                         let _ = stop.send(true);
                         // Wait for the reader to commit its offset, so that the next owner can
@@ -188,22 +188,26 @@ async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
                         let _ = reader.await;
                     }
                 }
-                for queue in own {
+                for queue in assigned {
                     let shared = shared.clone();
                     readers.entry(queue.clone()).or_insert_with(|| {
                         let (stop, stopped) = watch::channel(false);
-                        (stop, tokio::spawn(read(shared, queue, stopped)))
+                        (stop, tokio::spawn(consume_queue(shared, queue, stopped)))
                     });
                 }
-                if is_whole { SHARE_EVERY } else { PAUSE }
+                if has_all_topics {
+                    REBALANCE_INTERVAL
+                } else {
+                    RETRY_DELAY
+                }
             }
             Err(error) => {
                 tracing::debug!(%error, group = shared.group, "rebalancing failed; retrying");
-                PAUSE
+                RETRY_DELAY
             }
         };
         tokio::select! {
-            () = sleep(next) => {}
+            () = sleep(delay) => {}
             () = shared.changed.notified() => {}
             _ = stopped.changed() => {}
         }
@@ -214,18 +218,18 @@ async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
     for (_, reader) in readers.into_values() {
         let _ = reader.await;
     }
-    shared.client.leave().await;
+    shared.client.unregister().await;
 }
 
-impl Shared {
+impl ConsumerState {
     /// Returns the queues assigned to this member, and whether all subscribed topics exist.
-    async fn own_queues(&self) -> Result<(Vec<Queue>, bool), MqError> {
-        let (mut own, mut is_whole) = (Vec::new(), true);
+    async fn assigned_queues(&self) -> Result<(Vec<Queue>, bool), MqError> {
+        let (mut assigned, mut has_all_topics) = (Vec::new(), true);
         for topic in self.subscriptions.keys() {
             let route = match self.client.route(topic, false).await {
                 // The topic may be created later.
                 Err(MqError::NoTopic(_)) => {
-                    is_whole = false;
+                    has_all_topics = false;
                     continue;
                 }
                 route => route?,
@@ -243,28 +247,31 @@ impl Shared {
             let Some(first) = queues.first() else {
                 continue;
             };
-            let address = self.address(topic, &first.broker).await?;
-            let mut members = self.members(&address).await?;
+            let address = self.broker_address(topic, &first.broker).await?;
+            let mut members = self.group_members(&address).await?;
             members.sort();
-            let range = share(&members, &self.client.id, queues.len());
-            own.extend(queues.drain(range));
+            let range = assigned_queues(&members, &self.client.id, queues.len());
+            assigned.extend(queues.drain(range));
         }
-        Ok((own, is_whole))
+        Ok((assigned, has_all_topics))
     }
 
-    async fn address(&self, topic: &str, broker: &str) -> Result<String, MqError> {
+    async fn broker_address(&self, topic: &str, broker: &str) -> Result<String, MqError> {
         let route = self.client.route(topic, false).await?;
-        let known = route.brokers.iter().find(|known| known.name == broker);
-        let address = known.and_then(|known| known.addresses.first_key_value());
+        let candidate = route
+            .brokers
+            .iter()
+            .find(|candidate| candidate.name == broker);
+        let address = candidate.and_then(|candidate| candidate.addresses.first_key_value());
         let address = address.map(|(_, address)| address.clone());
         address.ok_or_else(|| MqError::NoTopic(topic.to_owned()))
     }
 
-    async fn members(&self, address: &str) -> Result<Vec<String>, MqError> {
+    async fn group_members(&self, address: &str) -> Result<Vec<String>, MqError> {
         let mut command = Command::request(code::GET_CONSUMER_LIST_BY_GROUP, 0);
         command.fields.add("consumerGroup", &self.group);
-        let (_, body) = self.client.ask(address, command, b"").await?;
-        let body: Value = diwan_rocketmq::json::read(&body)
+        let (_, body) = self.client.request(address, command, b"").await?;
+        let body: Value = diwan_rocketmq::json::parse(&body)
             .map_err(|error| MqError::Answer(error.to_string()))?;
         let members = body["consumerIdList"].as_array().into_iter().flatten();
         Ok(members
@@ -272,7 +279,7 @@ impl Shared {
             .collect())
     }
 
-    fn about(&self, code: i32, queue: &Queue) -> Command {
+    fn queue_command(&self, code: i32, queue: &Queue) -> Command {
         let mut command = Command::request(code, 0);
         command.fields.add("consumerGroup", &self.group);
         command.fields.add("topic", &queue.topic);
@@ -282,35 +289,35 @@ impl Shared {
 
     /// Returns the offset at which to start reading: the group's committed offset, or else the
     /// position given by `start_at`.
-    async fn beginning(&self, address: &str, queue: &Queue) -> Result<u64, MqError> {
+    async fn start_offset(&self, address: &str, queue: &Queue) -> Result<u64, MqError> {
         let is_new = |code| [response::QUERY_NOT_FOUND, response::PULL_NOT_FOUND].contains(&code);
-        let number = |answer: &Command| {
-            let offset = answer.fields.get("offset").unwrap_or_default();
+        let parse_offset = |response: &Command| {
+            let offset = response.fields.get("offset").unwrap_or_default();
             let offset: Result<i64, _> = offset.parse();
             let offset =
                 offset.map_err(|_| MqError::Answer("the offset is not a number".to_owned()))?;
             Ok(offset.max(0) as u64)
         };
-        let command = self.about(code::QUERY_CONSUMER_OFFSET, queue);
-        match self.client.ask(address, command, b"").await {
-            Ok((answer, _)) => number(&answer),
+        let command = self.queue_command(code::QUERY_CONSUMER_OFFSET, queue);
+        match self.client.request(address, command, b"").await {
+            Ok((response, _)) => parse_offset(&response),
             Err(MqError::Refused { code, .. }) if is_new(code) => {
                 let is_retry = queue.topic.starts_with("%RETRY%");
                 if is_retry || self.client.options.start_at == StartAt::First {
                     return Ok(0);
                 }
-                let command = self.about(code::GET_MAX_OFFSET, queue);
-                number(&self.client.ask(address, command, b"").await?.0)
+                let command = self.queue_command(code::GET_MAX_OFFSET, queue);
+                parse_offset(&self.client.request(address, command, b"").await?.0)
             }
             Err(error) => Err(error),
         }
     }
 
     async fn commit(&self, queue: &Queue, offset: u64) -> Result<(), MqError> {
-        let address = self.address(&queue.topic, &queue.broker).await?;
-        let mut command = self.about(code::UPDATE_CONSUMER_OFFSET, queue);
+        let address = self.broker_address(&queue.topic, &queue.broker).await?;
+        let mut command = self.queue_command(code::UPDATE_CONSUMER_OFFSET, queue);
         command.fields.add("commitOffset", offset);
-        self.client.ask(&address, command, b"").await.map(drop)
+        self.client.request(&address, command, b"").await.map(drop)
     }
 
     /// Pulls messages starting at `offset`. Returns them with the next offset and the broker's
@@ -320,27 +327,33 @@ impl Shared {
         queue: &Queue,
         offset: u64,
     ) -> Result<(Vec<ReceivedMessage>, u64, String), MqError> {
-        let address = self.address(&queue.topic, &queue.broker).await?;
-        let mut command = self.about(code::PULL_MESSAGE, queue);
+        let address = self.broker_address(&queue.topic, &queue.broker).await?;
+        let mut command = self.queue_command(code::PULL_MESSAGE, queue);
         let tags = self.subscriptions.get(&queue.topic);
         for (name, value) in [
             ("queueOffset", offset.to_string()),
-            ("maxMsgNums", BATCH.to_string()),
-            ("sysFlag", (COMMITS | MAY_WAIT | SUBSCRIBES).to_string()),
+            ("maxMsgNums", PULL_BATCH_MAX.to_string()),
+            (
+                "sysFlag",
+                (FLAG_COMMIT_OFFSET | FLAG_LONG_POLL | FLAG_SUBSCRIPTION).to_string(),
+            ),
             ("commitOffset", offset.to_string()),
-            ("suspendTimeoutMillis", POLL.as_millis().to_string()),
+            (
+                "suspendTimeoutMillis",
+                LONG_POLL_TIMEOUT.as_millis().to_string(),
+            ),
             ("subVersion", "0".to_owned()),
             ("subscription", tags.cloned().unwrap_or_default()),
             ("expressionType", "TAG".to_owned()),
         ] {
             command.fields.add(name, value);
         }
-        let broker = self.client.broker(&address).await?;
-        let wait_max = POLL + self.client.options.request_timeout;
-        let (answer, body) = broker.ask(command, b"", wait_max).await?;
-        let next = answer.fields.get("nextBeginOffset");
+        let broker = self.client.broker_connection(&address).await?;
+        let wait_max = LONG_POLL_TIMEOUT + self.client.options.request_timeout;
+        let (response, body) = broker.request(command, b"", wait_max).await?;
+        let next = response.fields.get("nextBeginOffset");
         let next = next.and_then(|next| next.parse().ok());
-        match answer.code {
+        match response.code {
             response::SUCCESS => {
                 let messages = ReceivedMessage::read_all(&body)?;
                 let last = messages.last().map(|last| last.offset.max(0) as u64 + 1);
@@ -351,15 +364,19 @@ impl Shared {
             | response::PULL_OFFSET_MOVED => Ok((Vec::new(), next.unwrap_or(offset), address)),
             code => Err(MqError::Refused {
                 code,
-                why: answer.remark.unwrap_or_default(),
+                why: response.remark.unwrap_or_default(),
             }),
         }
     }
 
     /// Runs the handler, and sends the message back to the broker for a retry if the handler fails.
     /// Returns an error only if sending it back fails.
-    async fn handle(&self, address: &str, message: ReceivedMessage) -> Result<(), MqError> {
-        let (place, topic, id) = (message.place, message.topic.clone(), message.id.clone());
+    async fn handle_message(&self, address: &str, message: ReceivedMessage) -> Result<(), MqError> {
+        let (physical_offset, topic, id) = (
+            message.physical_offset,
+            message.topic.clone(),
+            message.id.clone(),
+        );
         let Err(Refused(why)) = (self.handler)(message).await else {
             return Ok(());
         };
@@ -373,7 +390,7 @@ impl Shared {
         let mut command = Command::request(code::CONSUMER_SEND_MSG_BACK, 0);
         for (name, value) in [
             ("group", self.group.clone()),
-            ("offset", place.to_string()),
+            ("offset", physical_offset.to_string()),
             ("delayLevel", "0".to_owned()),
             ("originMsgId", id),
             ("originTopic", topic),
@@ -381,56 +398,62 @@ impl Shared {
         ] {
             command.fields.add(name, value);
         }
-        self.client.ask(address, command, b"").await.map(drop)
+        self.client.request(address, command, b"").await.map(drop)
     }
 }
 
 /// Consumes a queue until it is reassigned or the consumer stops.
-async fn read(shared: Arc<Shared>, queue: Queue, mut stopped: watch::Receiver<bool>) {
-    let wanted = shared.subscriptions.get(&queue.topic);
-    let wanted = wanted.map(|tags| tags_of(tags)).unwrap_or_default();
+async fn consume_queue(
+    shared: Arc<ConsumerState>,
+    queue: Queue,
+    mut stopped: watch::Receiver<bool>,
+) {
+    let wanted_tags = shared.subscriptions.get(&queue.topic);
+    let wanted_tags = wanted_tags.map(|tags| parse_tags(tags)).unwrap_or_default();
     let (mut next, mut committed) = (None, None);
     while !*stopped.borrow() {
-        let turn = async {
+        let pull = async {
             let offset = match next {
                 Some(offset) => offset,
                 None => {
-                    let address = shared.address(&queue.topic, &queue.broker).await?;
-                    shared.beginning(&address, &queue).await?
+                    let address = shared.broker_address(&queue.topic, &queue.broker).await?;
+                    shared.start_offset(&address, &queue).await?
                 }
             };
             Ok::<_, MqError>((offset, shared.pull(&queue, offset).await?))
         };
         let pulled = tokio::select! {
-            pulled = turn => pulled,
+            pulled = pull => pulled,
             _ = stopped.changed() => break,
         };
-        let (offset, (messages, behind, address)) = match pulled {
+        let (offset, (messages, next_offset, address)) = match pulled {
             Ok(pulled) => pulled,
             Err(error) => {
                 tracing::debug!(%error, %queue, "failed to pull messages; retrying");
                 // The leader may have changed, so refresh the route.
                 shared.client.forget_route(&queue.topic);
-                let _ = timeout(PAUSE, stopped.changed()).await;
+                let _ = timeout(RETRY_DELAY, stopped.changed()).await;
                 continue;
             }
         };
         committed = Some(offset);
-        next = Some(behind);
+        next = Some(next_offset);
         for message in messages {
-            let own = message.offset.max(0) as u64;
+            let message_offset = message.offset.max(0) as u64;
             if *stopped.borrow() {
-                next = Some(own);
+                next = Some(message_offset);
                 break;
             }
             // Filter again, because brokers may compare only the tags' hashes.
-            if !wanted.is_empty() && !message.tag().is_some_and(|tag| wanted.contains(&tag)) {
+            if !wanted_tags.is_empty()
+                && !message.tag().is_some_and(|tag| wanted_tags.contains(&tag))
+            {
                 continue;
             }
-            if let Err(error) = shared.handle(&address, message).await {
+            if let Err(error) = shared.handle_message(&address, message).await {
                 tracing::debug!(%error, %queue, "failed to send a message back to the broker; it will be handled again");
-                next = Some(own);
-                let _ = timeout(PAUSE, stopped.changed()).await;
+                next = Some(message_offset);
+                let _ = timeout(RETRY_DELAY, stopped.changed()).await;
                 break;
             }
         }

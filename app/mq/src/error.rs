@@ -32,10 +32,10 @@ pub enum MqError {
 }
 
 impl MqError {
-    pub(crate) fn no_answer(address: &str, why: impl ToString) -> Self {
+    pub(crate) fn no_response(address: &str, reason: impl ToString) -> Self {
         Self::NoAnswer {
             address: address.to_owned(),
-            why: why.to_string(),
+            why: reason.to_string(),
         }
     }
 }

@@ -20,7 +20,7 @@ pub(crate) enum Membership {
 
 impl Membership {
     /// Returns the JSON body of a heartbeat.
-    pub(crate) fn heartbeat(&self, client: &str) -> String {
+    pub(crate) fn heartbeat_body(&self, client: &str) -> String {
         let (mut producers, mut consumers) = (Vec::new(), Vec::new());
         match self {
             Self::Producer(group) => producers.push(json!({ "groupName": group })),
@@ -31,7 +31,7 @@ impl Membership {
             } => {
                 let subscriptions = subscriptions.iter().map(|(topic, tags)| {
                     json!({
-                        "topic": topic, "subString": tags, "tagsSet": tags_of(tags), "codeSet": codes_of(tags), "subVersion": 0,
+                        "topic": topic, "subString": tags, "tagsSet": parse_tags(tags), "codeSet": tag_hashes(tags), "subVersion": 0,
                         "expressionType": "TAG", "classFilterMode": false,
                     })
                 });
@@ -51,7 +51,7 @@ impl Membership {
 }
 
 /// Returns the tags of an expression such as `a || b`. An empty list matches all tags.
-pub(crate) fn tags_of(expression: &str) -> Vec<&str> {
+pub(crate) fn parse_tags(expression: &str) -> Vec<&str> {
     let tags = expression.split("||").map(str::trim);
     let tags: Vec<&str> = tags.filter(|tag| !tag.is_empty()).collect();
     if tags.contains(&"*") {
@@ -62,14 +62,14 @@ pub(crate) fn tags_of(expression: &str) -> Vec<&str> {
 }
 
 /// Returns the tag hashes that RocketMQ brokers filter by, computed like Java's `String.hashCode`.
-fn codes_of(expression: &str) -> Vec<i32> {
+fn tag_hashes(expression: &str) -> Vec<i32> {
     let code = |tag: &str| {
         let units = tag.encode_utf16();
         units.fold(0_i32, |code, unit| {
             code.wrapping_mul(31).wrapping_add(i32::from(unit))
         })
     };
-    tags_of(expression).into_iter().map(code).collect()
+    parse_tags(expression).into_iter().map(code).collect()
 }
 
 #[cfg(test)]
@@ -77,10 +77,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tags_as_brokers_know_them() {
-        assert_eq!(tags_of("a || b"), ["a", "b"]);
-        assert!(tags_of("*").is_empty() && tags_of("").is_empty());
+    fn tags_are_parsed_and_hashed_like_java() {
+        assert_eq!(parse_tags("a || b"), ["a", "b"]);
+        assert!(parse_tags("*").is_empty() && parse_tags("").is_empty());
         // "paid".hashCode() in Java.
-        assert_eq!(codes_of("paid"), [3_433_164]);
+        assert_eq!(tag_hashes("paid"), [3_433_164]);
     }
 }

@@ -80,7 +80,7 @@ pub struct ReceivedMessage {
     /// Time at which the broker stored the message, in milliseconds since the Unix epoch.
     pub stored_ms: u64,
     pub(crate) properties: Properties,
-    pub(crate) place: i64,
+    pub(crate) physical_offset: i64,
     pub(crate) offset: i64,
 }
 
@@ -103,17 +103,17 @@ impl ReceivedMessage {
 
     /// Decodes all messages in a response body.
     pub(crate) fn read_all(body: &Bytes) -> Result<Vec<Self>, MqError> {
-        let unreadable = |error: &dyn ToString| MqError::Answer(error.to_string());
+        let invalid = |error: &dyn ToString| MqError::Answer(error.to_string());
         let mut messages = Vec::new();
-        let mut at = 0;
-        while at < body.len() {
-            let (message, bytes) =
-                diwan_rocketmq::Message::read(&body[at..]).map_err(|error| unreadable(&error))?;
+        let mut position = 0;
+        while position < body.len() {
+            let (message, bytes) = diwan_rocketmq::Message::read(&body[position..])
+                .map_err(|error| invalid(&error))?;
             let properties = Properties::read(message.properties);
-            let own = match Compression::of(message.sys_flag) {
+            let payload = match Compression::from_flags(message.sys_flag) {
                 None => body.slice_ref(message.body),
                 Some(compression) => {
-                    let unpacked = compression.unpack(message.body, BODY_BYTES_MAX);
+                    let unpacked = compression.decompress(message.body, BODY_BYTES_MAX);
                     // If decompression fails, pass the body to the application unchanged.
                     unpacked.map_or_else(|_| body.slice_ref(message.body), Bytes::from)
                 }
@@ -125,14 +125,14 @@ impl ReceivedMessage {
                     .unwrap_or(message.topic)
                     .to_owned(),
                 id: id.to_owned(),
-                body: own,
+                body: payload,
                 times: message.reconsume_times.max(0) as u32,
                 stored_ms: message.stored_ms.max(0) as u64,
-                place: message.physical_offset,
+                physical_offset: message.physical_offset,
                 offset: message.queue_offset,
                 properties,
             });
-            at += bytes;
+            position += bytes;
         }
         Ok(messages)
     }
@@ -148,13 +148,16 @@ pub(crate) fn new_id() -> String {
     let ms = diwan_clock::unix_ms();
     let (first, second) = (process[0], process[1] as u16);
     let next = NEXT.fetch_add(1, Relaxed);
-    format!("{first:016X}{second:04X}{:08X}{next:04X}", in_month(ms))
+    format!(
+        "{first:016X}{second:04X}{:08X}{next:04X}",
+        ms_since_month_start(ms)
+    )
 }
 
 /// Returns the milliseconds since the start of the month, in UTC.
-fn in_month(unix_ms: u64) -> u32 {
-    let at = DateTime::from_unix_ms(unix_ms.cast_signed());
-    (i64::from(at.date.day - 1) * 86_400_000 + at.ms_of_day) as u32
+fn ms_since_month_start(unix_ms: u64) -> u32 {
+    let time = DateTime::from_unix_ms(unix_ms.cast_signed());
+    (i64::from(time.date.day - 1) * 86_400_000 + time.ms_of_day) as u32
 }
 
 #[cfg(test)]
@@ -164,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_differ_and_say_when_they_were_made() {
+    fn ids_are_unique_and_encode_the_time_within_the_month() {
         let ids: HashSet<String> = (0..1_000).map(|_| new_id()).collect();
         assert_eq!(ids.len(), 1_000);
         assert!(ids.iter().all(|id| id.len() == 32));
@@ -177,7 +180,7 @@ mod tests {
             (1_797_724_800_000, 19 * DAY),
             (951_868_800_000, 0),
         ] {
-            assert_eq!(u64::from(in_month(ms)), expected, "{ms}");
+            assert_eq!(u64::from(ms_since_month_start(ms)), expected, "{ms}");
         }
     }
 }

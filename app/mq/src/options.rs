@@ -61,7 +61,7 @@ impl MqOptions {
         }
     }
 
-    pub(crate) fn check(&self, group: &str) -> Result<(), MqError> {
+    pub(crate) fn validate(&self, group: &str) -> Result<(), MqError> {
         if self.name_servers.is_empty() {
             return Err(MqError::Options("no name server is configured".to_owned()));
         }

@@ -19,11 +19,11 @@ use crate::message::new_id;
 use crate::{Message, MqError, MqOptions, ReceivedMessage};
 
 /// Initial backoff before resending a message.
-const PAUSE: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+const BACKOFF_INITIAL: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// Response codes which mean that the message is stored, but flushing or replication is not
 /// confirmed.
-const STORED: std::ops::RangeInclusive<i32> = 10..=12;
+const STORED_CODES: std::ops::RangeInclusive<i32> = 10..=12;
 
 /// Outcome of a local transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,8 +49,8 @@ pub struct SendReceipt {
     pub is_durable: bool,
 }
 
-type Checked = Pin<Box<dyn Future<Output = Decision> + Send>>;
-type Check = dyn Fn(ReceivedMessage) -> Checked + Send + Sync;
+type CheckFuture = Pin<Box<dyn Future<Output = Decision> + Send>>;
+type TransactionCheck = dyn Fn(ReceivedMessage) -> CheckFuture + Send + Sync;
 
 /// A message producer. Cheap to clone.
 #[derive(Clone)]
@@ -68,11 +68,11 @@ pub struct HalfMessage {
     address: String,
     /// The message's ID and position. The offset is that in the queue of half messages.
     pub receipt: SendReceipt,
-    place: i64,
+    physical_offset: i64,
 }
 
 /// A writable queue and the address of its broker.
-struct Target {
+struct TargetQueue {
     broker: String,
     address: String,
     queue: u32,
@@ -105,10 +105,11 @@ impl Producer {
     where
         F: Future<Output = Decision> + Send + 'static,
     {
-        options.check(group)?;
+        options.validate(group)?;
         let (client, requests) = Client::new(options, Membership::Producer(group.to_owned()));
-        let check: Arc<Check> = Arc::new(move |message| -> Checked { Box::pin(check(message)) });
-        tokio::spawn(serve(group.into(), requests, check));
+        let check: Arc<TransactionCheck> =
+            Arc::new(move |message| -> CheckFuture { Box::pin(check(message)) });
+        tokio::spawn(handle_transaction_checks(group.into(), requests, check));
         Ok(Self {
             client,
             group: group.into(),
@@ -126,7 +127,7 @@ impl Producer {
         let route = self.client.route(topic, false).await?;
         for broker in &route.brokers {
             if let Some(address) = broker.addresses.get(&0) {
-                self.client.broker(address).await?;
+                self.client.broker_connection(address).await?;
             }
         }
         Ok(())
@@ -140,7 +141,7 @@ impl Producer {
     /// Fails if the broker rejects the message, or if no broker accepts it within
     /// [`MqOptions::send_timeout`].
     pub async fn send(&self, message: Message) -> Result<SendReceipt, MqError> {
-        let (receipt, ..) = self.store(message, 0).await?;
+        let (receipt, ..) = self.send_with_retries(message, 0).await?;
         Ok(receipt)
     }
 
@@ -153,95 +154,101 @@ impl Producer {
     pub async fn begin(&self, mut message: Message) -> Result<HalfMessage, MqError> {
         message.properties.set(key::TRANSACTION, "true");
         message.properties.set(key::PRODUCER_GROUP, &*self.group);
-        let (receipt, address, place) = self.store(message, sys_flag::PREPARED).await?;
+        let (receipt, address, physical_offset) =
+            self.send_with_retries(message, sys_flag::PREPARED).await?;
         Ok(HalfMessage {
             producer: self.clone(),
             address,
             receipt,
-            place,
+            physical_offset,
         })
     }
 
-    async fn store(
+    async fn send_with_retries(
         &self,
         mut message: Message,
         flags: i32,
     ) -> Result<(SendReceipt, String, i64), MqError> {
         let id = new_id();
         message.properties.set(key::UNIQUE_ID, &*id);
-        let until = Instant::now() + self.client.options.send_timeout;
-        let (mut pause, mut failed) = (PAUSE, BTreeSet::new());
+        let deadline = Instant::now() + self.client.options.send_timeout;
+        let (mut backoff, mut failed_brokers) = (BACKOFF_INITIAL, BTreeSet::new());
         loop {
-            let tried = match self.target(&message, &failed).await {
+            let result = match self.select_queue(&message, &failed_brokers).await {
                 Ok(target) => {
                     let stored = self.send_to(&target, &message, &id, flags).await;
-                    failed.insert(target.broker);
+                    failed_brokers.insert(target.broker);
                     stored
                 }
                 Err(error) => Err(error),
             };
-            match tried {
-                Err(error) if is_passing(&error) && Instant::now() + pause < until => {
+            match result {
+                Err(error) if is_transient(&error) && Instant::now() + backoff < deadline => {
                     tracing::debug!(%error, topic = message.topic, "failed to send a message; retrying");
                     // The leader may have changed, so refresh the route.
                     self.client.forget_route(&message.topic);
                 }
                 outcome => return outcome,
             }
-            sleep(pause).await;
-            pause = PAUSE_MAX.min(2 * pause);
+            sleep(backoff).await;
+            backoff = BACKOFF_MAX.min(2 * backoff);
         }
     }
 
     /// Selects a queue by round robin, preferring brokers that have not failed. A message group
     /// always maps to the same queue.
-    async fn target(
+    async fn select_queue(
         &self,
         message: &Message,
-        failed: &BTreeSet<String>,
-    ) -> Result<Target, MqError> {
+        failed_brokers: &BTreeSet<String>,
+    ) -> Result<TargetQueue, MqError> {
         let route = self.client.route(&message.topic, true).await?;
         let writable = |only_healthy: bool| {
             let queues = route.queues.iter().filter(move |(broker, _, write, perm)| {
-                perm & 2 != 0 && *write > 0 && !(only_healthy && failed.contains(broker))
+                perm & 2 != 0 && *write > 0 && !(only_healthy && failed_brokers.contains(broker))
             });
             queues.collect::<Vec<_>>()
         };
-        let of = |broker: &str, queue| {
-            let known = route.brokers.iter().find(|known| known.name == broker);
-            let address = known.and_then(|known| known.addresses.get(&0));
-            address.map(|address| Target {
+        let target_for = |broker: &str, queue| {
+            let candidate = route
+                .brokers
+                .iter()
+                .find(|candidate| candidate.name == broker);
+            let address = candidate.and_then(|candidate| candidate.addresses.get(&0));
+            address.map(|address| TargetQueue {
                 broker: broker.to_owned(),
                 address: address.clone(),
                 queue,
             })
         };
-        let none = || MqError::NoTopic(message.topic.clone());
+        let no_topic = || MqError::NoTopic(message.topic.clone());
         if let Some(group) = message.properties.get(key::SHARDING_KEY) {
-            let all = writable(false);
-            let largest = all
+            let all_queues = writable(false);
+            let largest = all_queues
                 .iter()
-                .max_by(|one, other| (one.2, &one.0).cmp(&(other.2, &other.0)));
-            let (broker, _, write, _) = largest.ok_or_else(none)?;
-            let place = crc32fast::hash(group.as_bytes()) % write;
-            return of(broker, place).ok_or_else(none);
+                .max_by(|left, right| (left.2, &left.0).cmp(&(right.2, &right.0)));
+            let (broker, _, write, _) = largest.ok_or_else(no_topic)?;
+            let queue_index = crc32fast::hash(group.as_bytes()) % write;
+            return target_for(broker, queue_index).ok_or_else(no_topic);
         }
         let mut queues = writable(true);
         if queues.is_empty() {
             queues = writable(false);
         }
-        let all = queues
+        let all_queues = queues
             .iter()
             .flat_map(|(broker, _, write, _)| (0..*write).map(move |queue| (broker, queue)));
-        let all: Vec<(&String, u32)> = all.collect();
+        let all_queues: Vec<(&String, u32)> = all_queues.collect();
         let next = self.next.fetch_add(1, Relaxed);
-        let (broker, queue) = all.get(next % all.len().max(1)).ok_or_else(none)?;
-        of(broker, *queue).ok_or_else(none)
+        let (broker, queue) = all_queues
+            .get(next % all_queues.len().max(1))
+            .ok_or_else(no_topic)?;
+        target_for(broker, *queue).ok_or_else(no_topic)
     }
 
     async fn send_to(
         &self,
-        target: &Target,
+        target: &TargetQueue,
         message: &Message,
         id: &str,
         flags: i32,
@@ -265,31 +272,31 @@ impl Producer {
         ] {
             command.fields.add(name, value);
         }
-        let broker = self.client.broker(&target.address).await?;
+        let broker = self.client.broker_connection(&target.address).await?;
         let timeout = self.client.options.request_timeout;
-        let (answer, _) = broker.ask(command, &message.body, timeout).await?;
-        if answer.code != response::SUCCESS && !STORED.contains(&answer.code) {
+        let (response, _) = broker.request(command, &message.body, timeout).await?;
+        if response.code != response::SUCCESS && !STORED_CODES.contains(&response.code) {
             return Err(MqError::Refused {
-                code: answer.code,
-                why: answer.remark.unwrap_or_default(),
+                code: response.code,
+                why: response.remark.unwrap_or_default(),
             });
         }
-        let field = |name: &str| answer.fields.get(name).unwrap_or_default();
-        let wrong = |name: &str| MqError::Answer(format!("{name} is {:?}", field(name)));
-        let place: OffsetId = field("msgId").parse().map_err(|_| wrong("msgId"))?;
-        let number = |name: &str| field(name).parse::<u64>().map_err(|_| wrong(name));
+        let field = |name: &str| response.fields.get(name).unwrap_or_default();
+        let invalid_field = |name: &str| MqError::Answer(format!("{name} is {:?}", field(name)));
+        let offset_id: OffsetId = field("msgId").parse().map_err(|_| invalid_field("msgId"))?;
+        let number = |name: &str| field(name).parse::<u64>().map_err(|_| invalid_field(name));
         let receipt = SendReceipt {
             id: id.to_owned(),
             queue: number("queueId")? as u32,
             offset: number("queueOffset")?,
-            is_durable: answer.code == response::SUCCESS,
+            is_durable: response.code == response::SUCCESS,
         };
-        Ok((receipt, target.address.clone(), place.offset))
+        Ok((receipt, target.address.clone(), offset_id.offset))
     }
 }
 
 /// Returns true if the error is transient, so that a retry may succeed.
-fn is_passing(error: &MqError) -> bool {
+fn is_transient(error: &MqError) -> bool {
     const BUSY: [i32; 5] = [
         response::SYSTEM_ERROR,
         response::SYSTEM_BUSY,
@@ -312,7 +319,7 @@ impl HalfMessage {
     /// Fails if the broker does not confirm the commit. The broker then resolves the message with a
     /// transaction check.
     pub async fn commit(self) -> Result<(), MqError> {
-        self.end(sys_flag::COMMIT).await
+        self.end_transaction(sys_flag::COMMIT).await
     }
 
     /// Rolls back the transaction, which discards the message.
@@ -321,15 +328,15 @@ impl HalfMessage {
     ///
     /// See [`HalfMessage::commit`].
     pub async fn rollback(self) -> Result<(), MqError> {
-        self.end(sys_flag::ROLLBACK).await
+        self.end_transaction(sys_flag::ROLLBACK).await
     }
 
-    async fn end(self, decision: i32) -> Result<(), MqError> {
+    async fn end_transaction(self, decision: i32) -> Result<(), MqError> {
         let mut command = Command::request(code::END_TRANSACTION, 0);
         for (name, value) in [
             ("producerGroup", self.producer.group.to_string()),
             ("tranStateTableOffset", self.receipt.offset.to_string()),
-            ("commitLogOffset", self.place.to_string()),
+            ("commitLogOffset", self.physical_offset.to_string()),
             ("commitOrRollback", decision.to_string()),
             ("fromTransactionCheck", "false".to_owned()),
             ("msgId", self.receipt.id.clone()),
@@ -337,23 +344,23 @@ impl HalfMessage {
         ] {
             command.fields.add(name, value);
         }
-        let ended = self.producer.client.ask(&self.address, command, b"");
-        ended.await.map(drop)
+        let pending = self.producer.client.request(&self.address, command, b"");
+        pending.await.map(drop)
     }
 }
 
 /// Responds to the brokers' transaction checks.
-async fn serve(
+async fn handle_transaction_checks(
     group: Arc<str>,
     mut requests: mpsc::UnboundedReceiver<ServerRequest>,
-    check: Arc<Check>,
+    check: Arc<TransactionCheck>,
 ) {
     while let Some(request) = requests.recv().await {
         let command = &request.command;
         if command.code != code::CHECK_TRANSACTION_STATE {
             request
                 .connection
-                .answer(command, response::REQUEST_CODE_NOT_SUPPORTED, None);
+                .respond(command, response::REQUEST_CODE_NOT_SUPPORTED, None);
             continue;
         }
         let message = match ReceivedMessage::read_all(&request.body) {
@@ -369,14 +376,18 @@ async fn serve(
         let (group, check) = (group.clone(), check.clone());
         tokio::spawn(async move {
             let decision = check(message).await;
-            if let Err(error) = decide(&group, &request, decision) {
+            if let Err(error) = send_check_decision(&group, &request, decision) {
                 tracing::debug!(%error, "failed to respond to a transaction check; the broker will check again");
             }
         });
     }
 }
 
-fn decide(group: &str, request: &ServerRequest, decision: Decision) -> Result<(), MqError> {
+fn send_check_decision(
+    group: &str,
+    request: &ServerRequest,
+    decision: Decision,
+) -> Result<(), MqError> {
     let flag = match decision {
         Decision::Commit => sys_flag::COMMIT,
         Decision::Rollback => sys_flag::ROLLBACK,
@@ -395,5 +406,5 @@ fn decide(group: &str, request: &ServerRequest, decision: Decision) -> Result<()
         let value = request.command.fields.get(name).unwrap_or_default();
         command.fields.add(name, value);
     }
-    request.connection.say(command, b"")
+    request.connection.send_oneway(command, b"")
 }

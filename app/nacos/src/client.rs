@@ -8,7 +8,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use crate::connection::Connection;
-use crate::driver::{Address, Shared, Subscription, Work, query};
+use crate::driver::{Address, ClientState, Subscription, Work, query_config};
 use crate::{NacosError, NacosOptions};
 
 /// The group and name of a configuration or a service. A string converts to a key in
@@ -50,7 +50,7 @@ pub type ConfigContent = Option<Arc<str>>;
 /// when the last clone has been dropped.
 #[derive(Clone)]
 pub struct NacosClient {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ClientState>,
     workers: &'static Workers,
     /// The driver stops when this sender is dropped.
     _running: Arc<oneshot::Sender<()>>,
@@ -67,7 +67,7 @@ impl NacosClient {
             return Err(NacosError::Setup("no server is given".into()));
         }
         let workers = Workers::shared().map_err(|error| NacosError::Setup(error.to_string()))?;
-        let shared = Arc::new(Shared::new(options));
+        let shared = Arc::new(ClientState::new(options));
         let (running, stopped) = oneshot::channel();
         let driver = shared.clone();
         workers.spawn(0, move || async move {
@@ -90,15 +90,15 @@ impl NacosClient {
 
     pub(crate) fn spawn<F: Future<Output = ()> + 'static>(
         &self,
-        make: impl FnOnce() -> F + Send + 'static,
+        make_future: impl FnOnce() -> F + Send + 'static,
     ) {
-        self.workers.spawn(0, make);
+        self.workers.spawn(0, make_future);
     }
 
     /// Runs `work` on the worker, within the client's timeout.
-    pub(crate) async fn in_time<T: Send + 'static>(
+    pub(crate) async fn run_with_timeout<T: Send + 'static>(
         &self,
-        work: impl AsyncFnOnce(&Shared) -> Result<T, NacosError> + Send + 'static,
+        work: impl AsyncFnOnce(&ClientState) -> Result<T, NacosError> + Send + 'static,
     ) -> Result<T, NacosError> {
         let (shared, (sender, outcome)) = (self.shared.clone(), oneshot::channel());
         self.spawn(move || async move {
@@ -117,8 +117,8 @@ impl NacosClient {
     /// Fails if the server is unavailable or rejects the request.
     pub async fn get(&self, key: impl Into<Key>) -> Result<ConfigContent, NacosError> {
         let key = key.into();
-        self.in_time(async move |shared| {
-            query(&connected(shared).await, &shared.options, &key).await
+        self.run_with_timeout(async move |shared| {
+            query_config(&wait_for_connection(shared).await, &shared.options, &key).await
         })
         .await
     }
@@ -129,7 +129,7 @@ impl NacosClient {
     ///
     /// Fails if the server is unavailable or rejects the request.
     pub async fn publish(&self, key: impl Into<Key>, content: &str) -> Result<(), NacosError> {
-        self.write(key.into(), content, None).await
+        self.publish_with_cas(key.into(), content, None).await
     }
 
     /// Like [`publish`](Self::publish), but fails unless the current content is `expected`.
@@ -148,10 +148,10 @@ impl NacosClient {
             || "0".to_owned(),
             |content| format!("{:x}", md5::compute(content)),
         );
-        self.write(key.into(), content, Some(md5)).await
+        self.publish_with_cas(key.into(), content, Some(md5)).await
     }
 
-    async fn write(
+    async fn publish_with_cas(
         &self,
         key: Key,
         content: &str,
@@ -165,8 +165,8 @@ impl NacosClient {
             cas_md5,
             addition_map: BTreeMap::new(),
         };
-        self.in_time(async move |shared| {
-            connected(shared)
+        self.run_with_timeout(async move |shared| {
+            wait_for_connection(shared)
                 .await
                 .request("ConfigPublishRequest", &request)
                 .await
@@ -230,7 +230,7 @@ impl NacosClient {
     ///
     /// Fails if that takes longer than the client's timeout.
     pub async fn flush(&self) -> Result<(), NacosError> {
-        self.in_time(async |shared| {
+        self.run_with_timeout(async |shared| {
             let _ = shared
                 .unconfirmed
                 .subscribe()
@@ -242,7 +242,7 @@ impl NacosClient {
     }
 }
 
-async fn connected(shared: &Shared) -> Connection {
+async fn wait_for_connection(shared: &ClientState) -> Connection {
     let mut connections = shared.connection.subscribe();
     loop {
         if let Some(connection) = connections.borrow_and_update().clone() {

@@ -23,7 +23,7 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 pub(crate) const UNREGISTERED: i64 = 301;
 const FORBIDDEN: i64 = 403;
 
-fn unavailable(error: impl std::fmt::Display) -> NacosError {
+fn unavailable_error(error: impl std::fmt::Display) -> NacosError {
     NacosError::Unavailable(error.to_string())
 }
 
@@ -42,13 +42,13 @@ impl Connection {
         options: Arc<NacosOptions>,
     ) -> Result<Self, NacosError> {
         let uri = NacosOptions::grpc_uri(server);
-        let endpoint = Endpoint::from_shared(uri.clone()).map_err(unavailable)?;
+        let endpoint = Endpoint::from_shared(uri.clone()).map_err(unavailable_error)?;
         let channel = endpoint
             .connect_timeout(options.timeout)
             .tcp_nodelay(true)
             .connect()
             .await;
-        let channel = channel.map_err(|_| unavailable(format!("cannot connect to {uri}")))?;
+        let channel = channel.map_err(|_| unavailable_error(format!("cannot connect to {uri}")))?;
         let connection = Self {
             grpc: Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX),
             server: server.clone(),
@@ -66,25 +66,28 @@ impl Connection {
         body: &impl Serialize,
     ) -> Result<Json, NacosError> {
         let exchange = async {
-            let mut payload = payload(class, body);
-            if let Some((metadata, token)) = payload.metadata.as_mut().zip(self.token().await?) {
+            let mut payload = json_payload(class, body);
+            if let Some((metadata, token)) =
+                payload.metadata.as_mut().zip(self.access_token().await?)
+            {
                 metadata.headers.insert("accessToken".to_owned(), token);
             }
             let mut grpc = self.grpc.clone();
-            grpc.ready().await.map_err(unavailable)?;
+            grpc.ready().await.map_err(unavailable_error)?;
             let (path, codec) = (
                 PathAndQuery::from_static("/Request/request"),
                 ProstCodec::<Payload, Payload>::default(),
             );
             let response = grpc.unary(tonic::Request::new(payload), path, codec).await;
-            parse(
+            parse_payload(
                 response
-                    .map_err(|status| unavailable(status.message()))?
+                    .map_err(|status| unavailable_error(status.message()))?
                     .get_ref(),
             )
         };
         let response = timeout(self.options.timeout, exchange).await;
-        let response = response.map_err(|_| unavailable(format!("no response to {class}")))??;
+        let response =
+            response.map_err(|_| unavailable_error(format!("no response to {class}")))??;
         if response["resultCode"] == 200 {
             return Ok(response);
         }
@@ -98,8 +101,8 @@ impl Connection {
     }
 
     /// Opens the stream that registers the connection. Passes each request of the server to
-    /// `pushed`, and acknowledges it. Returns the reason why the stream has ended.
-    pub(crate) async fn receive(&self, mut pushed: impl FnMut(&str, Json)) -> NacosError {
+    /// `on_push`, and acknowledges it. Returns the reason why the stream has ended.
+    pub(crate) async fn receive_pushes(&self, mut on_push: impl FnMut(&str, Json)) -> NacosError {
         // Nacos accepts instances only from connections of this module, and configuration from all.
         let mut labels = json!(self.options.labels);
         labels["source"] = "sdk".into();
@@ -112,11 +115,11 @@ impl Connection {
         let (outgoing, queued) = mpsc::channel(16);
         let stream = async {
             outgoing
-                .send(payload("ConnectionSetupRequest", &setup))
+                .send(json_payload("ConnectionSetupRequest", &setup))
                 .await
-                .map_err(unavailable)?;
+                .map_err(unavailable_error)?;
             let mut grpc = self.grpc.clone();
-            grpc.ready().await.map_err(unavailable)?;
+            grpc.ready().await.map_err(unavailable_error)?;
             let path = PathAndQuery::from_static("/BiRequestStream/requestBiStream");
             let (request, codec) = (
                 tonic::Request::new(ReceiverStream::new(queued)),
@@ -125,40 +128,41 @@ impl Connection {
             let mut incoming = grpc
                 .streaming(request, path, codec)
                 .await
-                .map_err(unavailable)?
+                .map_err(unavailable_error)?
                 .into_inner();
             while let Some(push) = incoming
                 .message()
                 .await
-                .map_err(|status| unavailable(status.message()))?
+                .map_err(|status| unavailable_error(status.message()))?
             {
                 let class = push
                     .metadata
                     .as_ref()
                     .map_or("", |metadata| &metadata.r#type);
-                let (Some(name), Ok(body)) = (class.strip_suffix("Request"), parse(&push)) else {
+                let (Some(name), Ok(body)) = (class.strip_suffix("Request"), parse_payload(&push))
+                else {
                     continue;
                 };
                 let acknowledgement = json!({"resultCode": 200, "requestId": body["requestId"]});
                 outgoing
-                    .send(payload(&format!("{name}Response"), &acknowledgement))
+                    .send(json_payload(&format!("{name}Response"), &acknowledgement))
                     .await
-                    .map_err(unavailable)?;
+                    .map_err(unavailable_error)?;
                 if name == "ConnectReset" {
                     break;
                 }
-                pushed(class, body);
+                on_push(class, body);
             }
             Ok(())
         };
         stream
             .await
             .err()
-            .unwrap_or_else(|| unavailable("the server has closed the connection"))
+            .unwrap_or_else(|| unavailable_error("the server has closed the connection"))
     }
 
     /// Returns the access token, and logs in if there is none or half of its lifetime has passed.
-    async fn token(&self) -> Result<Option<String>, NacosError> {
+    async fn access_token(&self) -> Result<Option<String>, NacosError> {
         let lock = || self.token.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((token, _)) = lock()
             .clone()
@@ -180,7 +184,7 @@ impl Connection {
         let response = Client::default()
             .send(&origin, request, form.into(), limits)
             .await
-            .map_err(unavailable)?;
+            .map_err(unavailable_error)?;
         let body: Json = serde_json::from_slice(response.body()).unwrap_or_default();
         let token = body["accessToken"]
             .as_str()
@@ -194,12 +198,12 @@ impl Connection {
     }
 }
 
-fn payload(class: &str, body: &impl Serialize) -> Payload {
+fn json_payload(class: &str, body: &impl Serialize) -> Payload {
     // Plain data always serializes.
     Payload::new(class, serde_json::to_vec(body).unwrap_or_default())
 }
 
-fn parse(payload: &Payload) -> Result<Json, NacosError> {
+fn parse_payload(payload: &Payload) -> Result<Json, NacosError> {
     serde_json::from_slice(payload.json())
-        .map_err(|error| unavailable(format!("invalid response: {error}")))
+        .map_err(|error| unavailable_error(format!("invalid response: {error}")))
 }

@@ -47,7 +47,7 @@ pub(crate) struct Subscription {
     hold_until: Option<Instant>,
 }
 
-pub(crate) struct State {
+pub(crate) struct DesiredState {
     pub(crate) configs: BTreeMap<Key, watch::Sender<Option<ConfigContent>>>,
     pub(crate) services: BTreeMap<Key, Subscription>,
     /// The instances that should be registered, each with the ID of its registration.
@@ -57,9 +57,9 @@ pub(crate) struct State {
     pub(crate) last_error: NacosError,
 }
 
-pub(crate) struct Shared {
+pub(crate) struct ClientState {
     pub(crate) options: Arc<NacosOptions>,
-    state: Mutex<State>,
+    state: Mutex<DesiredState>,
     has_work: Notify,
     pub(crate) connection: watch::Sender<Option<Connection>>,
     /// The services whose instances differ from those that the server has confirmed.
@@ -70,11 +70,11 @@ fn no_response() -> NacosError {
     NacosError::Unavailable("no response in time".into())
 }
 
-impl Shared {
+impl ClientState {
     pub(crate) fn new(options: NacosOptions) -> Self {
         Self {
             options: Arc::new(options),
-            state: Mutex::new(State {
+            state: Mutex::new(DesiredState {
                 configs: BTreeMap::new(),
                 services: BTreeMap::new(),
                 instances: BTreeMap::new(),
@@ -87,15 +87,15 @@ impl Shared {
         }
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, DesiredState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn schedule(&self, state: &mut State, work: Work) {
+    pub(crate) fn schedule(&self, state: &mut DesiredState, work: Work) {
         self.schedule_at(state, work, Instant::now());
     }
 
-    fn schedule_at(&self, state: &mut State, work: Work, at: Instant) {
+    fn schedule_at(&self, state: &mut DesiredState, work: Work, due_at: Instant) {
         if let Work::Register(key) = &work {
             self.unconfirmed
                 .send_if_modified(|keys| keys.insert(key.clone()));
@@ -103,8 +103,8 @@ impl Shared {
         state
             .agenda
             .entry(work)
-            .and_modify(|due| *due = at.min(*due))
-            .or_insert(at);
+            .and_modify(|due| *due = due_at.min(*due))
+            .or_insert(due_at);
         self.has_work.notify_one();
     }
 
@@ -118,29 +118,29 @@ impl Shared {
         {
             let error = match Connection::open(server, self.options.clone()).await {
                 Ok(connection) => tokio::select! {
-                    error = connection.receive(|class, body| self.pushed(class, body)) => error,
-                    error = self.work(&connection) => error,
+                    error = connection.receive_pushes(|class, body| self.handle_push(class, body)) => error,
+                    error = self.process_agenda(&connection) => error,
                 },
                 Err(error) => error,
             };
             if self.connection.send_replace(None).is_some() {
                 backoff = BACKOFF.0;
             }
-            self.failed(&format!("{}:{}", server.0, server.1), error);
+            self.record_error(&format!("{}:{}", server.0, server.1), error);
             sleep(backoff.mul_f64(0.5 + (diwan_random::random() % 500) as f64 / 1000.0)).await;
             backoff = (backoff * 2).min(BACKOFF.1);
         }
     }
 
     /// Records an error, and logs it unless it repeats the previous one.
-    fn failed(&self, subject: &str, error: NacosError) {
+    fn record_error(&self, subject: &str, error: NacosError) {
         if std::mem::replace(&mut self.lock().last_error, error.clone()) != error {
             tracing::warn!(subject, %error, "a Nacos request has failed and will be retried");
         }
     }
 
     /// Works through the agenda until the connection fails.
-    async fn work(&self, connection: &Connection) -> NacosError {
+    async fn process_agenda(&self, connection: &Connection) -> NacosError {
         let check = async || connection.request("HealthCheckRequest", &json!({})).await;
         // The server registers the stream concurrently with the first requests.
         let deadline = Instant::now() + self.options.timeout;
@@ -157,7 +157,7 @@ impl Shared {
             }
             sleep(UNREGISTERED_RETRY_AFTER).await;
         }
-        self.connected(connection);
+        self.on_connected(connection);
         // The instances that this connection has registered.
         let mut registered = BTreeMap::new();
         loop {
@@ -167,12 +167,12 @@ impl Shared {
                     Err(error) => return error,
                 }
             };
-            let done = match &work {
+            let result = match &work {
                 Work::Register(key) => self.register(connection, key, &mut registered).await,
                 Work::Subscribe(key) => self.subscribe(connection, key).await,
-                Work::Config(key) => self.refresh(connection, key).await,
+                Work::Config(key) => self.refresh_config(connection, key).await,
             };
-            match done {
+            match result {
                 Ok(()) => {}
                 Err(
                     error @ (NacosError::Unavailable(_)
@@ -181,7 +181,7 @@ impl Shared {
                     }),
                 ) => return error,
                 Err(error) => {
-                    self.failed(&format!("{work:?}"), error);
+                    self.record_error(&format!("{work:?}"), error);
                     self.schedule_at(&mut self.lock(), work, Instant::now() + RETRY_AFTER);
                 }
             }
@@ -189,22 +189,22 @@ impl Shared {
     }
 
     /// Schedules everything again, because the server keeps nothing of an earlier connection.
-    fn connected(&self, connection: &Connection) {
+    fn on_connected(&self, connection: &Connection) {
         let mut state = self.lock();
         for service in state.services.values_mut() {
             let has_instances = service
                 .instances
                 .borrow()
                 .as_ref()
-                .is_some_and(|all| !all.is_empty());
+                .is_some_and(|items| !items.is_empty());
             (service.version, service.hold_until) =
                 (0, has_instances.then(|| Instant::now() + EMPTY_LIST_HOLD));
         }
-        let all: Vec<Work> = (state.instances.keys().cloned().map(Work::Register))
+        let items: Vec<Work> = (state.instances.keys().cloned().map(Work::Register))
             .chain(state.services.keys().cloned().map(Work::Subscribe))
             .chain(state.configs.keys().cloned().map(Work::Config))
             .collect();
-        for work in all {
+        for work in items {
             self.schedule(&mut state, work);
         }
         state.last_error = no_response();
@@ -263,9 +263,9 @@ impl Shared {
             .collect::<Vec<_>>();
         let (namespace, service_name, group_name) =
             (self.naming_namespace(), key.name.clone(), key.group.clone());
-        let before = registered.get(key).map_or(&[][..], Vec::as_slice);
+        let previous = registered.get(key).map_or(&[][..], Vec::as_slice);
         // A connection has one registration for each service, which holds one instance or a batch.
-        let single = match (&wanted[..], before) {
+        let single = match (&wanted[..], previous) {
             ([], []) => None,
             ([], [last, ..]) => Some(("deregisterInstance", last)),
             ([only], [] | [_]) => Some(("registerInstance", only)),
@@ -349,11 +349,11 @@ impl Shared {
             return self.schedule_at(&mut state, Work::Subscribe(key), until);
         }
         service.hold_until = None;
-        replace(&service.instances, list.hosts.into());
+        set_if_changed(&service.instances, list.hosts.into());
     }
 
-    async fn refresh(&self, connection: &Connection, key: &Key) -> Result<(), NacosError> {
-        let content = query(connection, &self.options, key).await?;
+    async fn refresh_config(&self, connection: &Connection, key: &Key) -> Result<(), NacosError> {
+        let content = query_config(connection, &self.options, key).await?;
         let context = ListenContext {
             data_id: key.name.clone(),
             group: key.group.clone(),
@@ -364,7 +364,7 @@ impl Shared {
                 .unwrap_or_default(),
         };
         if let Some(sender) = self.lock().configs.get(key) {
-            replace(sender, content);
+            set_if_changed(sender, content);
         }
         let request = ConfigListen {
             listen: true,
@@ -389,7 +389,7 @@ impl Shared {
         Ok(())
     }
 
-    fn pushed(&self, class: &str, body: Json) {
+    fn handle_push(&self, class: &str, body: Json) {
         match (class, body["group"].as_str(), body["dataId"].as_str()) {
             ("NotifySubscriberRequest", ..) => self.apply_list(body),
             ("ConfigChangeNotifyRequest", Some(group), Some(name)) => {
@@ -416,11 +416,11 @@ struct InstanceList {
 }
 
 /// Sets a value, and notifies the receivers only if it has changed.
-fn replace<T: PartialEq>(sender: &watch::Sender<Option<T>>, value: T) {
+fn set_if_changed<T: PartialEq>(sender: &watch::Sender<Option<T>>, value: T) {
     sender.send_if_modified(|current| current.replace(value) != *current);
 }
 
-pub(crate) async fn query(
+pub(crate) async fn query_config(
     connection: &Connection,
     options: &NacosOptions,
     key: &Key,

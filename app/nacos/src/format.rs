@@ -8,7 +8,7 @@ use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Vi
 /// Maximum number of parts of a property's key.
 const DEPTH_MAX: usize = 64;
 
-pub(crate) fn parse<T: DeserializeOwned>(name: &str, content: &str) -> Result<T, String> {
+pub(crate) fn parse_config<T: DeserializeOwned>(name: &str, content: &str) -> Result<T, String> {
     let tree = match name.rsplit_once('.').map(|(_, extension)| extension) {
         Some("json") => return serde_json::from_str(content).map_err(|error| error.to_string()),
         // The full message quotes the content, which may be secret.
@@ -20,41 +20,41 @@ pub(crate) fn parse<T: DeserializeOwned>(name: &str, content: &str) -> Result<T,
                 .value
         }
         _ => {
-            let pairs = diwan_properties::read(content);
+            let pairs = diwan_properties::parse(content);
             let mut pairs: Vec<_> = pairs
                 .iter()
                 .map(|(key, value)| (key.splitn(DEPTH_MAX, '.').collect(), &**value))
                 .collect();
             pairs.sort();
-            nest(&pairs, 0)
+            build_tree(&pairs, 0)
         }
     };
-    T::deserialize(Tree(tree)).map_err(|error| error.to_string())
+    T::deserialize(ValueDeserializer(tree)).map_err(|error| error.to_string())
 }
 
 /// Builds the tree of sorted properties whose keys share their first `depth` parts.
-fn nest(pairs: &[(Vec<&str>, &str)], depth: usize) -> Value {
+fn build_tree(pairs: &[(Vec<&str>, &str)], depth: usize) -> Value {
     let pairs = match pairs {
         [(key, value)] if key.len() == depth => return Value::Text((*value).to_owned()),
         // A key that is also the prefix of others cannot be represented.
         [(key, _), rest @ ..] if key.len() == depth => rest,
         all => all,
     };
-    let groups = pairs.chunk_by(|(one, _), (other, _)| one[depth] == other[depth]);
+    let groups = pairs.chunk_by(|(left, _), (right, _)| left[depth] == right[depth]);
     let entries = groups.map(|group| Entry {
         key: group[0].0[depth].to_owned(),
         line: 0,
         node: Node {
             line: 0,
-            value: nest(group, depth + 1),
+            value: build_tree(group, depth + 1),
         },
     });
     Value::Map(entries.collect())
 }
 
-struct Tree(Value);
+struct ValueDeserializer(Value);
 
-impl IntoDeserializer<'_> for Tree {
+impl IntoDeserializer<'_> for ValueDeserializer {
     type Deserializer = Self;
 
     fn into_deserializer(self) -> Self {
@@ -75,7 +75,7 @@ macro_rules! scalars {
     )*};
 }
 
-impl<'de> Deserializer<'de> for Tree {
+impl<'de> Deserializer<'de> for ValueDeserializer {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -214,13 +214,17 @@ mod tests {
                 "pool.size=8\npin=1234\npool=x\npool.fair=true\nports=1, 2",
             ),
         ] {
-            assert_eq!(parse(name, content).as_ref(), Ok(&expected), "{name}");
+            assert_eq!(
+                parse_config(name, content).as_ref(),
+                Ok(&expected),
+                "{name}"
+            );
             assert!(
-                parse::<Settings>(name, &content.replace('8', "800")).is_err(),
+                parse_config::<Settings>(name, &content.replace('8', "800")).is_err(),
                 "{name}"
             );
             for end in 0..content.len() {
-                let _ = parse::<Settings>(name, &content[..end]);
+                let _ = parse_config::<Settings>(name, &content[..end]);
             }
         }
     }

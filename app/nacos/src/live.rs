@@ -42,9 +42,12 @@ impl<T> Clone for Live<T> {
     }
 }
 
-fn parse<T: DeserializeOwned>(key: &Key, content: ConfigContent) -> Result<Arc<T>, NacosError> {
+fn parse_content<T: DeserializeOwned>(
+    key: &Key,
+    content: ConfigContent,
+) -> Result<Arc<T>, NacosError> {
     let content = content.ok_or_else(|| NacosError::Missing(key.clone()))?;
-    format::parse(&key.name, &content)
+    format::parse_config(&key.name, &content)
         .map(Arc::new)
         .map_err(|problem| NacosError::Invalid {
             key: key.clone(),
@@ -65,7 +68,7 @@ impl NacosClient {
     ) -> Result<Live<T>, NacosError> {
         let key = key.into();
         let mut contents = self.subscribe_config(key.clone());
-        let first = self.in_time(async move |_| {
+        let first = self.run_with_timeout(async move |_| {
             let first = contents
                 .wait_for(Option::is_some)
                 .await
@@ -74,7 +77,7 @@ impl NacosClient {
             Ok((first.flatten(), contents))
         });
         let (first, mut contents) = first.await?;
-        let (sender, values) = watch::channel(parse(&key, first)?);
+        let (sender, values) = watch::channel(parse_content(&key, first)?);
         let rejected = Arc::new(AtomicU64::new(0));
         // The task keeps the client running.
         let (client, counter) = (self.clone(), rejected.clone());
@@ -86,7 +89,7 @@ impl NacosClient {
                     _ = contents.changed() => {}
                 }
                 let content = contents.borrow_and_update().clone().flatten();
-                match parse(&key, content) {
+                match parse_content(&key, content) {
                     Ok(value) => drop(sender.send_replace(value)),
                     Err(error) => {
                         counter.fetch_add(1, Relaxed);

@@ -79,7 +79,7 @@ impl FromStr for NacosOptions {
                 "the address must not contain a login".into(),
             ));
         }
-        let invalid = |problem: &str| NacosError::Setup(format!("{url:?}: {problem}"));
+        let invalid = |reason: &str| NacosError::Setup(format!("{url:?}: {reason}"));
         let (hosts, query) = rest.split_once('?').unwrap_or((rest, ""));
         let namespace = match query.strip_prefix("namespace=") {
             Some(namespace) if !namespace.contains('&') => namespace,

@@ -8,7 +8,7 @@ use diwan_trace::SpanContext;
 #[derive(Clone, Copy)]
 pub(crate) struct Entries<'a>(pub(crate) &'a [(String, String)]);
 
-fn unprefixed<'k>(key: &'k str, prefix: &str) -> Option<&'k str> {
+fn strip_key_prefix<'k>(key: &'k str, prefix: &str) -> Option<&'k str> {
     key.strip_prefix(prefix)?.strip_prefix('.')
 }
 
@@ -31,20 +31,20 @@ impl<'a> Entries<'a> {
     /// Returns all entries except the trace context. Each baggage item appears twice: under its
     /// plain key for Dubbo, and under SOFARPC's key, which marks it as an item to propagate.
     pub(crate) fn attachments(self) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let all = self
+        let entries = self
             .0
             .iter()
             .map(|(key, value)| (key.as_str(), value.as_str()));
-        let plain = |(key, value)| Some((unprefixed(key, REQUEST_BAGGAGE)?, value));
-        let others = all
+        let plain = |(key, value)| Some((strip_key_prefix(key, REQUEST_BAGGAGE)?, value));
+        let others = entries
             .clone()
             .filter(|(key, _)| !key.starts_with(TRACE_CONTEXT));
         // A later entry replaces an earlier one, so baggage cannot replace a filter's entry.
-        all.filter_map(plain).chain(others)
+        entries.filter_map(plain).chain(others)
     }
 }
 
 /// Returns the key of a response's baggage item without SOFARPC's prefix.
 pub(crate) fn plain_response_key(key: &str) -> &str {
-    unprefixed(key, RESPONSE_BAGGAGE).unwrap_or(key)
+    strip_key_prefix(key, RESPONSE_BAGGAGE).unwrap_or(key)
 }

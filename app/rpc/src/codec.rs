@@ -102,7 +102,7 @@ impl<A, T, E> Codecs<A, T, E> {
         T: HessianValue,
         E: HessianValue,
     {
-        self.added(code::HESSIAN2);
+        self.set_default_if_first(code::HESSIAN2);
         self.hessian = Some(HessianCodec {
             java_types: A::java_types,
             encode_arguments: A::encode,
@@ -137,17 +137,17 @@ impl<A, T, E> Codecs<A, T, E> {
         A: JsonArguments,
         T: Serialize + DeserializeOwned,
     {
-        self.added(code::JSON);
+        self.set_default_if_first(code::JSON);
         self.json = Some(ContentCodec {
             encode_arguments: A::encode,
             decode_arguments: A::decode,
-            encode_value: |value| serde_json::to_vec(value).map_err(text),
-            decode_value: |content| serde_json::from_slice(content).map_err(text),
+            encode_value: |value| serde_json::to_vec(value).map_err(error_text),
+            decode_value: |content| serde_json::from_slice(content).map_err(error_text),
         });
         self
     }
 
-    pub(crate) fn content(&self, codec: u8) -> Option<&ContentCodec<A, T>> {
+    pub(crate) fn content_codec(&self, codec: u8) -> Option<&ContentCodec<A, T>> {
         match codec {
             code::JSON => self.json.as_ref(),
             code::PROTOBUF => self.protobuf.as_ref(),
@@ -155,7 +155,7 @@ impl<A, T, E> Codecs<A, T, E> {
         }
     }
 
-    fn added(&mut self, codec: u8) {
+    fn set_default_if_first(&mut self, codec: u8) {
         if self.first == 0 {
             self.first = codec;
         }
@@ -167,12 +167,16 @@ impl<A: Message + Default, T: Message + Default, E> Codecs<(A,), T, E> {
     /// is the frame content
     /// (`sofastack/sofa-rpc:codec/codec-protobuf/.../ProtobufSerializer.java`).
     pub fn protobuf(mut self) -> Self {
-        self.added(code::PROTOBUF);
+        self.set_default_if_first(code::PROTOBUF);
         self.protobuf = Some(ContentCodec {
             encode_arguments: |arguments| Ok(arguments.0.encode_to_vec()),
-            decode_arguments: |content| A::decode(content).map(|message| (message,)).map_err(text),
+            decode_arguments: |content| {
+                A::decode(content)
+                    .map(|message| (message,))
+                    .map_err(error_text)
+            },
             encode_value: |value| Ok(value.encode_to_vec()),
-            decode_value: |content| T::decode(content).map_err(text),
+            decode_value: |content| T::decode(content).map_err(error_text),
         });
         self
     }
@@ -184,7 +188,7 @@ impl<A, T, E> Default for Codecs<A, T, E> {
     }
 }
 
-fn text(error: impl Display) -> String {
+fn error_text(error: impl Display) -> String {
     error.to_string()
 }
 
@@ -252,12 +256,12 @@ impl JsonArguments for () {
 
 impl<A: Serialize + DeserializeOwned> JsonArguments for (A,) {
     fn encode(&self) -> Result<Vec<u8>, String> {
-        serde_json::to_vec(&self.0).map_err(text)
+        serde_json::to_vec(&self.0).map_err(error_text)
     }
     fn decode(content: &[u8]) -> Result<Self, String> {
         serde_json::from_slice(content)
             .map(|argument| (argument,))
-            .map_err(text)
+            .map_err(error_text)
     }
 }
 
@@ -295,10 +299,10 @@ macro_rules! json_tuples {
     ($(($($name:ident $index:tt),*);)*) => {$(
         impl<$($name: Serialize + DeserializeOwned),*> JsonArguments for ($($name,)*) {
             fn encode(&self) -> Result<Vec<u8>, String> {
-                serde_json::to_vec(self).map_err(text)
+                serde_json::to_vec(self).map_err(error_text)
             }
             fn decode(content: &[u8]) -> Result<Self, String> {
-                serde_json::from_slice(content).map_err(text)
+                serde_json::from_slice(content).map_err(error_text)
             }
         }
     )*};

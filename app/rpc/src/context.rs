@@ -22,42 +22,42 @@ pub struct Context {
     header: SmallVec<[u8; 512]>,
     /// Whether the header holds Dubbo's attachments or HTTP headers instead of Bolt's entries.
     has_attachments: bool,
-    came: Option<Instant>,
+    received_at: Option<Instant>,
     deadline: Option<Instant>,
     /// Entries for the response header.
-    answered: Mutex<Vec<(String, String)>>,
+    response_entries: Mutex<Vec<(String, String)>>,
     /// The request's span context, created on first use.
     trace: OnceLock<Arc<SpanContext>>,
 }
 
 impl Context {
-    pub(crate) fn new(header: &[u8], came: Instant, deadline: Option<Instant>) -> Arc<Self> {
-        Self::create(header, false, came, deadline)
+    pub(crate) fn new(header: &[u8], received_at: Instant, deadline: Option<Instant>) -> Arc<Self> {
+        Self::create(header, false, received_at, deadline)
     }
 
     /// Creates the context of a request in a binding other than Bolt.
-    pub(crate) fn of_attachments(
+    pub(crate) fn from_attachments(
         header: &[u8],
-        came: Instant,
+        received_at: Instant,
         timeout: Option<Duration>,
     ) -> Arc<Self> {
-        let deadline = timeout.and_then(|timeout| came.checked_add(timeout));
-        Self::create(header, true, came, deadline)
+        let deadline = timeout.and_then(|timeout| received_at.checked_add(timeout));
+        Self::create(header, true, received_at, deadline)
     }
 
     #[inline]
     fn create(
         header: &[u8],
         has_attachments: bool,
-        came: Instant,
+        received_at: Instant,
         deadline: Option<Instant>,
     ) -> Arc<Self> {
         Arc::new(Self {
             header: SmallVec::from_slice(header),
             has_attachments,
-            came: Some(came),
+            received_at: Some(received_at),
             deadline,
-            answered: Mutex::default(),
+            response_entries: Mutex::default(),
             trace: OnceLock::new(),
         })
     }
@@ -85,7 +85,7 @@ impl Context {
 
     /// Like [`scope`](Self::scope), but moves the context in and out to avoid reference counting.
     /// `work` must not unwind.
-    pub(crate) fn lend<R>(this: &mut Option<Arc<Self>>, work: impl FnOnce() -> R) -> R {
+    pub(crate) fn scope_by_move<R>(this: &mut Option<Arc<Self>>, work: impl FnOnce() -> R) -> R {
         let outer = CURRENT.replace(this.take());
         let result = work();
         *this = CURRENT.replace(outer);
@@ -101,13 +101,14 @@ impl Context {
     pub fn trace(&self) -> &Arc<SpanContext> {
         self.trace.get_or_init(|| {
             let entries = HeaderMap::new(&self.header).raw().map_while(Result::ok);
-            let came = || {
-                self.came
-                    .map_or(0, |came| diwan_call::at_ns(came.into_std()))
+            let received_at = || {
+                self.received_at.map_or(0, |received_at| {
+                    diwan_call::instant_to_ns(received_at.into_std())
+                })
             };
             let attached = self.attached_trace();
             attached
-                .unwrap_or_else(|| SpanContext::of_request_entries(entries, came))
+                .unwrap_or_else(|| SpanContext::of_request_entries(entries, received_at))
                 .shared()
         })
     }
@@ -160,7 +161,7 @@ impl Context {
             let prefixed = self.entry(&format!("{}.{key}", names::REQUEST_BAGGAGE));
             return prefixed.or_else(|| self.entry(key));
         }
-        self.carried()
+        self.propagated_entries()
             .find(|(name, _)| {
                 name.strip_prefix(names::REQUEST_BAGGAGE) == Some(&format!(".{key}")[..])
             })
@@ -170,18 +171,26 @@ impl Context {
     /// Sets a baggage item that is returned to the caller with the response.
     pub fn put_response_baggage(&self, key: &str, value: impl Into<String>) {
         let entry = (format!("{}.{key}", names::RESPONSE_BAGGAGE), value.into());
-        let mut answered = self.answered.lock().unwrap_or_else(PoisonError::into_inner);
-        answered.retain(|(name, _)| *name != entry.0);
-        answered.push(entry);
+        let mut response_entries = self
+            .response_entries
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        response_entries.retain(|(name, _)| *name != entry.0);
+        response_entries.push(entry);
     }
 
     /// Removes and returns the entries for the response header.
-    pub(crate) fn take_answered(&self) -> Vec<(String, String)> {
-        mem::take(&mut *self.answered.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn take_response_entries(&self) -> Vec<(String, String)> {
+        mem::take(
+            &mut *self
+                .response_entries
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner),
+        )
     }
 
     /// Returns the header entries that propagate to downstream calls.
-    pub(crate) fn carried(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn propagated_entries(&self) -> impl Iterator<Item = (&str, &str)> {
         HeaderMap::new(&self.header)
             .iter()
             .map_while(Result::ok)

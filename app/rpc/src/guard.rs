@@ -17,18 +17,18 @@ use diwan_trace::Operation;
 use tower::{Layer, Service};
 
 /// Prefix of the error message for a blocked call. Clients parse the retry delay that follows it.
-const LIMITED: &str = "DIWAN-LIMITED";
+const BLOCKED_PREFIX: &str = "DIWAN-LIMITED";
 
 /// A method's two guard resources, the unique name of its service, and its call metrics.
-pub(crate) struct Resources([Resource; 2], Arc<str>, CallMeter);
+pub(crate) struct MethodResources([Resource; 2], Arc<str>, CallMeter);
 
-impl std::fmt::Debug for Resources {
+impl std::fmt::Debug for MethodResources {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.write_str(self.0[1].name())
     }
 }
 
-impl Resources {
+impl MethodResources {
     /// Creates the resources of a method. `service` is the unique service name, and `peer` is the
     /// remote application, if known.
     pub(crate) fn new<'a>(
@@ -51,7 +51,7 @@ impl Resources {
     }
 
     /// Returns a copy with separate call metrics for the application `caller`.
-    pub(crate) fn of_caller(&self, method: &str, caller: &str) -> Self {
+    pub(crate) fn for_caller(&self, method: &str, caller: &str) -> Self {
         let Self(resources, service, _) = self;
         let calls = CallMeter::rpc(Meter::global(), Side::Provider, service, method, caller);
         Self(resources.clone(), service.clone(), calls)
@@ -62,7 +62,7 @@ impl Resources {
         [self.1.clone(), self.0[1].name().clone()]
     }
 
-    pub(crate) fn calls(&self) -> &CallMeter {
+    pub(crate) fn call_meter(&self) -> &CallMeter {
         &self.2
     }
 
@@ -72,7 +72,7 @@ impl Resources {
     }
 
     /// Returns true if either resource needs the call's arguments.
-    pub(crate) fn look_at_arguments(&self) -> bool {
+    pub(crate) fn need_arguments(&self) -> bool {
         self.0.iter().any(Resource::looks_at_arguments)
     }
 }
@@ -84,24 +84,27 @@ pub(crate) type Arguments = Box<[Value<'static>]>;
 /// limited.
 pub(crate) fn read_arguments(count: usize, decoder: &mut Decoder<'_>) -> Arguments {
     let values = decoder.values(count).unwrap_or_default();
-    values.iter().map(|value| argument(value.root())).collect()
+    values
+        .iter()
+        .map(|value| to_guard_value(value.root()))
+        .collect()
 }
 
 /// Converts a Hessian value to the corresponding Java argument value.
-fn argument(value: ValueRef<'_>) -> Value<'static> {
+fn to_guard_value(value: ValueRef<'_>) -> Value<'static> {
     match value.kind() {
         Kind::Bool(value) => Value::Bool(value),
         Kind::Int(value) => Value::Int(value),
         Kind::Long(value) => Value::Long(value),
         Kind::Double(value) => Value::Double(value.to_bits()),
         Kind::Str(text) => Value::Text(text.to_owned().into()),
-        Kind::List => Value::List(value.items().map(argument).collect()),
+        Kind::List => Value::List(value.items().map(to_guard_value).collect()),
         _ => Value::Null,
     }
 }
 
 /// A guarded call, from its first rule check until it ends. Dropping this value ends the call.
-pub(crate) struct Guarded<R: AsRef<Resources>> {
+pub(crate) struct GuardedCall<R: AsRef<MethodResources>> {
     resources: R,
     entries: [Entry; 2],
     /// Number of resources that the call has passed so far.
@@ -111,16 +114,16 @@ pub(crate) struct Guarded<R: AsRef<Resources>> {
     /// Start time of the call.
     began_ns: u64,
     /// Time of the latest rule check.
-    asked_ns: u64,
+    checked_ns: u64,
 }
 
-impl AsRef<Resources> for Resources {
+impl AsRef<MethodResources> for MethodResources {
     fn as_ref(&self) -> &Self {
         self
     }
 }
 
-impl<R: AsRef<Resources>> Guarded<R> {
+impl<R: AsRef<MethodResources>> GuardedCall<R> {
     pub(crate) fn new(resources: R, is_inbound: bool, caller: Option<&str>, began_ns: u64) -> Self {
         Self {
             resources,
@@ -133,7 +136,7 @@ impl<R: AsRef<Resources>> Guarded<R> {
             },
             has_failed: false,
             began_ns,
-            asked_ns: began_ns,
+            checked_ns: began_ns,
         }
     }
 
@@ -144,17 +147,17 @@ impl<R: AsRef<Resources>> Guarded<R> {
 
     /// Checks the resources that the call has not passed yet. Returns `None` if it passes, or the
     /// delay before the next check if it is queued.
-    pub(crate) fn ask(&mut self, now_ns: u64) -> Result<Option<Duration>, Refused> {
-        self.asked_ns = now_ns;
-        let Resources(resources, _, calls) = self.resources.as_ref();
+    pub(crate) fn check_rules(&mut self, now_ns: u64) -> Result<Option<Duration>, Refused> {
+        self.checked_ns = now_ns;
+        let MethodResources(resources, _, calls) = self.resources.as_ref();
         let call = self.details.call(&resources[1]);
         while let Some(resource) = resources.get(self.passed) {
             match resource.ask(&call, &mut self.entries[self.passed], now_ns) {
                 Decision::Pass => self.passed += 1,
                 Decision::Wait(wait) => return Ok(Some(wait)),
-                Decision::Refused(refusal) => {
-                    calls.record(&self.refusal());
-                    return Err(resource.refused(refusal));
+                Decision::Refused(rejection) => {
+                    calls.record(&self.blocked_record());
+                    return Err(resource.refused(rejection));
                 }
             }
         }
@@ -182,15 +185,15 @@ impl CallDetails {
     }
 }
 
-impl<R: AsRef<Resources>> Guarded<R> {
+impl<R: AsRef<MethodResources>> GuardedCall<R> {
     /// Returns the unique service name and the method's resource name.
     pub(crate) fn names(&self) -> [Arc<str>; 2] {
         self.resources.as_ref().names()
     }
 
     /// Returns the record of a blocked call, for metrics and tracing.
-    pub(crate) fn refusal(&self) -> Record {
-        self.record(self.asked_ns, Outcome::Refused)
+    pub(crate) fn blocked_record(&self) -> Record {
+        self.record(self.checked_ns, Outcome::Refused)
     }
 
     /// Ends the call and returns its record, for metrics and tracing.
@@ -213,7 +216,7 @@ impl<R: AsRef<Resources>> Guarded<R> {
             Outcome::Done
         };
         let record = self.record(now_ns, outcome);
-        let Resources(resources, _, calls) = self.resources.as_ref();
+        let MethodResources(resources, _, calls) = self.resources.as_ref();
         // A call that passed only some resources was blocked, and has already been counted as such.
         if self.passed == resources.len() {
             calls.record(&record);
@@ -227,7 +230,7 @@ impl<R: AsRef<Resources>> Guarded<R> {
     }
 }
 
-impl<R: AsRef<Resources>> Drop for Guarded<R> {
+impl<R: AsRef<MethodResources>> Drop for GuardedCall<R> {
     fn drop(&mut self) {
         if self.passed > 0 {
             self.end_at(now_ns());
@@ -236,15 +239,15 @@ impl<R: AsRef<Resources>> Drop for Guarded<R> {
 }
 
 /// Formats the error message for a blocked call.
-pub(crate) fn message(refused: &Refused) -> String {
+pub(crate) fn blocked_message(refused: &Refused) -> String {
     let ms = refused.refusal.retry_after.as_millis();
-    format!("{LIMITED}: retry after {ms} ms: {refused}")
+    format!("{BLOCKED_PREFIX}: retry after {ms} ms: {refused}")
 }
 
 /// Parses the retry delay from the error message of a blocked call.
 pub(crate) fn retry_after(message: &str) -> Option<Duration> {
     let rest = message
-        .strip_prefix(LIMITED)?
+        .strip_prefix(BLOCKED_PREFIX)?
         .strip_prefix(": retry after ")?;
     let (ms, _) = rest.split_once(' ')?;
     Some(Duration::from_millis(ms.parse().ok()?))
@@ -272,19 +275,22 @@ async fn run_at<T, E: From<Refused>>(
     let began_ns = *moment_ns;
     let entering = resource.enter_at(Call::default(), moment_ns, tokio::time::sleep);
     match entering.await {
-        Ok(running) => ended(running, work.await),
-        Err(refused) => (Err(refused.into()), refusal(began_ns, *moment_ns)),
+        Ok(running) => finish_call(running, work.await),
+        Err(refused) => (
+            Err(refused.into()),
+            blocked_call_record(began_ns, *moment_ns),
+        ),
     }
 }
 
-fn ended<T, E>(mut running: Running<'_>, result: Result<T, E>) -> (Result<T, E>, Record) {
+fn finish_call<T, E>(mut running: Running<'_>, result: Result<T, E>) -> (Result<T, E>, Record) {
     if result.is_err() {
         running.fail();
     }
     (result, running.end())
 }
 
-fn refusal(began_ns: u64, ended_ns: u64) -> Record {
+fn blocked_call_record(began_ns: u64, ended_ns: u64) -> Record {
     Record {
         began_ns,
         ended_ns,
@@ -311,8 +317,11 @@ fn run_blocking_at<T, E: From<Refused>>(
 ) -> (Result<T, E>, Record) {
     let began_ns = *moment_ns;
     match resource.enter_blocking_at(Call::default(), moment_ns) {
-        Ok(running) => ended(running, work()),
-        Err(refused) => (Err(refused.into()), refusal(began_ns, *moment_ns)),
+        Ok(running) => finish_call(running, work()),
+        Err(refused) => (
+            Err(refused.into()),
+            blocked_call_record(began_ns, *moment_ns),
+        ),
     }
 }
 
@@ -403,16 +412,16 @@ where
 
 /// Resources that all calls of a method share.
 #[derive(Clone, Debug)]
-pub(crate) struct Shared<P>(pub(crate) P);
+pub(crate) struct SharedResources<P>(pub(crate) P);
 
-impl AsRef<Resources> for Shared<Arc<Resources>> {
-    fn as_ref(&self) -> &Resources {
+impl AsRef<MethodResources> for SharedResources<Arc<MethodResources>> {
+    fn as_ref(&self) -> &MethodResources {
         &self.0
     }
 }
 
-impl AsRef<Resources> for Shared<std::rc::Rc<Resources>> {
-    fn as_ref(&self) -> &Resources {
+impl AsRef<MethodResources> for SharedResources<std::rc::Rc<MethodResources>> {
+    fn as_ref(&self) -> &MethodResources {
         &self.0
     }
 }

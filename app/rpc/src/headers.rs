@@ -56,24 +56,24 @@ pub(crate) fn mark_exception(headers: &mut HeaderMap) {
 }
 
 pub(crate) fn is_marked_exception(headers: &HeaderMap) -> bool {
-    text(headers, ERROR_KIND) == Some(EXCEPTION)
+    header_text(headers, ERROR_KIND) == Some(EXCEPTION)
 }
 
 /// Returns the kind of error that a Diwan server reported.
 pub(crate) fn marked_kind(headers: &HeaderMap) -> Option<ErrorKind> {
-    let marked = text(headers, ERROR_KIND)?;
+    let marked = header_text(headers, ERROR_KIND)?;
     KINDS
         .iter()
         .find(|(_, name)| *name == marked)
         .map(|(kind, _)| *kind)
 }
 
-pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+pub(crate) fn header_text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     str::from_utf8(headers.get(name)?.as_bytes()).ok()
 }
 
 /// Sets headers. An entry that HTTP cannot represent is left out.
-pub(crate) fn extend<'t>(
+pub(crate) fn insert_headers<'t>(
     headers: &mut HeaderMap,
     entries: impl IntoIterator<Item = (&'t str, impl AsRef<str>)>,
 ) {
@@ -95,31 +95,31 @@ pub(crate) fn extend_with_baggage(headers: &mut HeaderMap, entries: &[(String, S
     let baggage = entries
         .iter()
         .map(|(key, value)| (plain_response_key(key), value));
-    extend(headers, baggage);
+    insert_headers(headers, baggage);
 }
 
-fn texts(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
+fn text_headers(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
     headers
         .iter()
         .filter_map(|(name, value)| Some((name.as_str(), str::from_utf8(value.as_bytes()).ok()?)))
 }
 
 /// Returns the headers of a response as entries.
-pub(crate) fn entries(headers: &HeaderMap) -> impl Iterator<Item = (String, String)> {
-    texts(headers).map(|(name, value)| (name.to_owned(), value.to_owned()))
+pub(crate) fn header_entries(headers: &HeaderMap) -> impl Iterator<Item = (String, String)> {
+    text_headers(headers).map(|(name, value)| (name.to_owned(), value.to_owned()))
 }
 
 /// Creates the context of a request from its headers.
-pub(crate) fn context(
+pub(crate) fn context_from_headers(
     headers: &HeaderMap,
     now: Instant,
     timeout: Option<Duration>,
 ) -> Arc<Context> {
-    context_of(texts(headers), now, timeout)
+    context_from_entries(text_headers(headers), now, timeout)
 }
 
 /// Creates the context of a request from the names and values of its headers.
-pub(crate) fn context_of(
+pub(crate) fn context_from_entries(
     entries: impl Iterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
     now: Instant,
     timeout: Option<Duration>,
@@ -133,5 +133,5 @@ pub(crate) fn context_of(
             write_entry(&mut block, APP, value);
         }
     }
-    Context::of_attachments(&block, now, timeout)
+    Context::from_attachments(&block, now, timeout)
 }

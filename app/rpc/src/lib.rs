@@ -34,7 +34,6 @@ mod context;
 #[cfg(feature = "dubbo")]
 mod dubbo;
 mod error;
-mod form;
 pub mod guard;
 #[cfg(any(feature = "triple", feature = "rest"))]
 mod headers;
@@ -46,6 +45,7 @@ pub mod server;
 mod trace;
 #[cfg(feature = "triple")]
 mod triple;
+mod value_encoding;
 
 pub use binding::{Binding, NO_VERSION};
 pub use client::{Consumer, ConsumerOptions, ServiceClient};

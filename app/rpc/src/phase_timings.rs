@@ -15,7 +15,7 @@ pub(crate) struct PhaseTimings {
     since_ns: u64,
 }
 
-type Part = fn(&mut CallDetails) -> &mut Option<Duration>;
+type PhaseField = fn(&mut CallDetails) -> &mut Option<Duration>;
 
 impl PhaseTimings {
     /// Starts the first phase. `invoke_type` is called only if digest logs are enabled.
@@ -36,23 +36,23 @@ impl PhaseTimings {
         }
     }
 
-    /// Adds the elapsed time to the phase `part` and starts the next phase.
+    /// Adds the elapsed time to the phase `phase` and starts the next phase.
     #[inline]
-    pub(crate) fn end(&mut self, part: Part) {
+    pub(crate) fn end_phase(&mut self, phase: PhaseField) {
         if let Some(details) = &mut self.details {
             let now_ns = now_ns();
-            let took = Duration::from_nanos(now_ns.saturating_sub(self.since_ns));
-            let part = part(details);
-            *part = Some(part.unwrap_or_default() + took);
+            let elapsed = Duration::from_nanos(now_ns.saturating_sub(self.since_ns));
+            let phase = phase(details);
+            *phase = Some(phase.unwrap_or_default() + elapsed);
             self.since_ns = now_ns;
         }
     }
 
     /// Updates the call details, if digest logs are enabled.
     #[inline]
-    pub(crate) fn tell(&mut self, tell: impl FnOnce(&mut CallDetails)) {
+    pub(crate) fn update_details(&mut self, update: impl FnOnce(&mut CallDetails)) {
         if let Some(details) = &mut self.details {
-            tell(details);
+            update(details);
         }
     }
 

@@ -9,38 +9,40 @@ use diwan_call::Record;
 use diwan_sofarpc::names::APP;
 use diwan_trace::{ERROR_MESSAGE, Ended, Kind, ResultCode, SpanContext, Tracer};
 
-use crate::guard::{Guarded, Resources};
+use crate::guard::{GuardedCall, MethodResources};
 use crate::phase_timings::PhaseTimings;
 use crate::server::Outcome as CallResult;
 use crate::{Context, ErrorKind};
 
 /// An outgoing call that is being traced.
-pub(crate) struct Traced(Arc<SpanContext>);
+pub(crate) struct ClientSpan(Arc<SpanContext>);
 
-impl Traced {
+impl ClientSpan {
     /// Starts a client span and writes its context into the request header, replacing the
     /// propagated context. Returns `None` if tracing is off.
     pub(crate) fn begin(entries: &mut Vec<(String, String)>, now_ns: u64) -> Option<Self> {
         let tracer = Tracer::global();
         if !tracer.is_on() {
             if let Some(entered) = diwan_trace::entered() {
-                write(&entered, entries);
-            } else if let Some(attached) = Context::current().and_then(|it| it.attached_trace()) {
-                write(&attached, entries);
+                write_trace_entries(&entered, entries);
+            } else if let Some(attached) =
+                Context::current().and_then(|request| request.attached_trace())
+            {
+                write_trace_entries(&attached, entries);
             }
             return None;
         }
-        let above = diwan_trace::entered().or_else(of_request);
-        let context = match above {
-            Some(above) => above.child(),
+        let parent = diwan_trace::entered().or_else(current_request_span);
+        let context = match parent {
+            Some(parent) => parent.child(),
             None => SpanContext::root(now_ns),
         };
-        write(&context, entries);
+        write_trace_entries(&context, entries);
         Some(Self(context.shared()))
     }
 
-    pub(crate) fn refused<R: AsRef<Resources>>(self, guarded: &Guarded<R>) {
-        let (names, record) = (guarded.names(), guarded.refusal());
+    pub(crate) fn end_blocked<R: AsRef<MethodResources>>(self, guarded: &GuardedCall<R>) {
+        let (names, record) = (guarded.names(), guarded.blocked_record());
         self.report(
             names,
             record,
@@ -50,9 +52,9 @@ impl Traced {
         );
     }
 
-    pub(crate) fn end<R: AsRef<Resources>>(
+    pub(crate) fn end<R: AsRef<MethodResources>>(
         self,
-        guarded: Guarded<R>,
+        guarded: GuardedCall<R>,
         has_thrown: bool,
         failure: Option<ErrorKind>,
         remote: Option<SocketAddr>,
@@ -61,15 +63,15 @@ impl Traced {
         let names = guarded.names();
         let result = match failure {
             None if has_thrown => ResultCode::Exception,
-            failure => result_of(failure),
+            failure => result_code(failure),
         };
         self.report(names, guarded.end(), result, remote, timings);
     }
 
     /// Ends the span of a oneway call.
-    pub(crate) fn sent(
+    pub(crate) fn end_oneway(
         self,
-        resources: &Resources,
+        resources: &MethodResources,
         record: Record,
         failure: Option<ErrorKind>,
         remote: Option<SocketAddr>,
@@ -78,7 +80,7 @@ impl Traced {
         self.report(
             resources.names(),
             record,
-            result_of(failure),
+            result_code(failure),
             remote,
             timings,
         );
@@ -105,7 +107,7 @@ impl Traced {
     }
 }
 
-fn result_of(failure: Option<ErrorKind>) -> ResultCode {
+fn result_code(failure: Option<ErrorKind>) -> ResultCode {
     match failure {
         None => ResultCode::Success,
         Some(ErrorKind::Timeout) => ResultCode::Timeout,
@@ -115,7 +117,7 @@ fn result_of(failure: Option<ErrorKind>) -> ResultCode {
 }
 
 /// Writes `context` into the header entries, replacing any propagated trace context.
-fn write(context: &SpanContext, entries: &mut Vec<(String, String)>) {
+fn write_trace_entries(context: &SpanContext, entries: &mut Vec<(String, String)>) {
     entries.retain(|(key, _)| !SpanContext::is_own_entry(key));
     let application = Tracer::global().application();
     entries.extend(context.to_bolt(application));
@@ -126,21 +128,21 @@ fn write(context: &SpanContext, entries: &mut Vec<(String, String)>) {
 }
 
 /// Returns the span context of the request that this thread is handling.
-pub(crate) fn of_request() -> Option<Arc<SpanContext>> {
+pub(crate) fn current_request_span() -> Option<Arc<SpanContext>> {
     Some(Context::current()?.trace().clone())
 }
 
 /// Records a method's exception on the server span.
-pub(crate) fn has_thrown(context: Option<&Context>, exception: &dyn Display) {
+pub(crate) fn record_exception(context: Option<&Context>, exception: &dyn Display) {
     if let Some(context) = context.filter(|_| Tracer::global().is_on()) {
         context.trace().set(ERROR_MESSAGE, exception.to_string());
     }
 }
 
 /// Ends a server-side call and reports its span.
-pub(crate) fn ended_at_server<R: AsRef<Resources>>(
+pub(crate) fn end_server_span<R: AsRef<MethodResources>>(
     context: Option<&Context>,
-    guarded: Guarded<R>,
+    guarded: GuardedCall<R>,
     outcome: CallResult,
     remote: SocketAddr,
     timings: PhaseTimings,
@@ -155,21 +157,21 @@ pub(crate) fn ended_at_server<R: AsRef<Resources>>(
         CallResult::Exception => ResultCode::Exception,
         CallResult::Failed => ResultCode::RpcError,
     };
-    report(context, names, record, result, remote, timings);
+    report_server_span(context, names, record, result, remote, timings);
 }
 
 /// Reports the span of a request that a guard rule blocked.
-pub(crate) fn refused_by_server<R: AsRef<Resources>>(
+pub(crate) fn report_blocked_request<R: AsRef<MethodResources>>(
     context: Option<&Context>,
-    guarded: &Guarded<R>,
+    guarded: &GuardedCall<R>,
     remote: SocketAddr,
 ) {
     if !Tracer::global().is_on() {
         return;
     }
-    let (names, record) = (guarded.names(), guarded.refusal());
+    let (names, record) = (guarded.names(), guarded.blocked_record());
     let timings = PhaseTimings::default();
-    report(
+    report_server_span(
         context,
         names,
         record,
@@ -179,7 +181,7 @@ pub(crate) fn refused_by_server<R: AsRef<Resources>>(
     );
 }
 
-fn report(
+fn report_server_span(
     context: Option<&Context>,
     [service, method]: [Arc<str>; 2],
     record: Record,

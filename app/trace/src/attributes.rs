@@ -41,7 +41,7 @@ from! {
 pub(crate) type Attribute = (Cow<'static, str>, AttributeValue);
 
 /// Converts an attribute to its OpenTelemetry form.
-pub(crate) fn key_value((key, value): &Attribute) -> KeyValue {
+pub(crate) fn to_key_value((key, value): &Attribute) -> KeyValue {
     use diwan_otlp::Value;
     let value = match value {
         AttributeValue::Bool(value) => Value::Bool(*value),

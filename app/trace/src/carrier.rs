@@ -25,28 +25,28 @@ const BUSINESS: &str = "rpc_trace_context.sofaPenAttrs";
 const SYSTEM: &str = "rpc_trace_context.sysPenAttrs";
 const APPLICATION: &str = "rpc_trace_context.sofaCallerApp";
 /// Header in which Java clients send their application name.
-const JAVAS_APPLICATION: &str = "app";
+const JAVA_APPLICATION: &str = "app";
 /// Header with the whole context in one string. Clients use it for providers that are new enough.
-const WHOLE: &str = "new_rpc_trace_context";
-const CALLER: [&str; 2] = [JAVAS_APPLICATION, APPLICATION];
-const BOLT: [&str; 8] = [
+const FULL_CONTEXT: &str = "new_rpc_trace_context";
+const CALLER_HEADERS: [&str; 2] = [JAVA_APPLICATION, APPLICATION];
+const BOLT_HEADERS: [&str; 8] = [
     TRACE,
     SPAN,
     SAMPLED,
     BUSINESS,
     SYSTEM,
     APPLICATION,
-    JAVAS_APPLICATION,
-    WHOLE,
+    JAVA_APPLICATION,
+    FULL_CONTEXT,
 ];
 /// Key under which SOFATracer's own API puts the single-string context in text maps (such as
 /// message properties) and HTTP headers.
 const HEAD: &str = "sftc_head";
 
 /// All HTTP headers that are checked for a span context.
-const HTTP: [&str; 18] = [
+const HTTP_HEADERS: [&str; 18] = [
     HEAD,
-    WHOLE,
+    FULL_CONTEXT,
     "sofa-traceid",
     "sofa-rpcid",
     "sofapenattrs",
@@ -69,15 +69,16 @@ impl SpanContext {
     /// Extracts the context from the header of a SOFARPC request.
     pub fn from_bolt<'a>(entry: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         let text = |key| entry(key).unwrap_or_default();
-        let caller = caller(&entry);
+        let caller = caller_application(&entry);
         let Some(trace) = entry(TRACE).filter(|id| !id.is_empty()) else {
-            let mut context = Self::from_text(entry(WHOLE)?)?;
-            context.place.has_caller = true;
-            context.place.baggage = Baggage::shared(context.system(), context.business(), caller);
+            let mut context = Self::from_text(entry(FULL_CONTEXT)?)?;
+            context.identity.has_caller = true;
+            context.identity.baggage =
+                Baggage::shared(context.system_baggage(), context.business_baggage(), caller);
             return Some(context);
         };
         let span = entry(SPAN).filter(|id| !id.is_empty());
-        Some(Self::of(SpanIdentity {
+        Some(Self::from_identity(SpanIdentity {
             trace: trace.into(),
             span: span.unwrap_or("0").into(),
             is_sampled: entry(SAMPLED) != Some("false"),
@@ -93,11 +94,11 @@ impl SpanContext {
         entries: impl Iterator<Item = (&'a [u8], &'a [u8])>,
         now_ns: impl FnOnce() -> u64,
     ) -> Self {
-        let entry = find_all(&BOLT, entries);
+        let entry = collect_headers(&BOLT_HEADERS, entries);
         Self::from_bolt(&entry).unwrap_or_else(|| {
             let mut new = Self::root(now_ns());
-            new.place.has_caller = true;
-            new.place.baggage = Baggage::shared("", "", caller(entry));
+            new.identity.has_caller = true;
+            new.identity.baggage = Baggage::shared("", "", caller_application(entry));
             new
         })
     }
@@ -105,12 +106,12 @@ impl SpanContext {
     /// Returns the calling application's name from a SOFARPC request header, or an empty string if
     /// it is absent.
     pub fn caller_in<'a>(entries: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> &'a str {
-        caller(find_all(&CALLER, entries))
+        caller_application(collect_headers(&CALLER_HEADERS, entries))
     }
 
     /// Returns the header entries that carry this context in a SOFARPC request.
     pub fn to_bolt(&self, application: &str) -> [(String, String); 6] {
-        let sampled = if self.place.is_sampled {
+        let sampled = if self.identity.is_sampled {
             "true"
         } else {
             "false"
@@ -119,8 +120,8 @@ impl SpanContext {
             (TRACE, self.trace()),
             (SPAN, self.span()),
             (SAMPLED, sampled),
-            (BUSINESS, self.business()),
-            (SYSTEM, self.system()),
+            (BUSINESS, self.business_baggage()),
+            (SYSTEM, self.system_baggage()),
             (APPLICATION, application),
         ];
         entries.map(|(key, value)| (key.to_owned(), value.to_owned()))
@@ -129,22 +130,31 @@ impl SpanContext {
     /// Returns true if `key` is one of the trace headers that [`to_bolt`](Self::to_bolt) writes or
     /// replaces.
     pub fn is_own_entry(key: &str) -> bool {
-        [TRACE, SPAN, SAMPLED, BUSINESS, SYSTEM, APPLICATION, WHOLE].contains(&key)
+        [
+            TRACE,
+            SPAN,
+            SAMPLED,
+            BUSINESS,
+            SYSTEM,
+            APPLICATION,
+            FULL_CONTEXT,
+        ]
+        .contains(&key)
     }
 
     /// Parses the string form, `tcid=..&spid=..&pspid=..&sample=true&`, followed by any baggage.
     pub fn from_text(text: &str) -> Option<Self> {
-        let mut place = SpanIdentity {
+        let mut identity = SpanIdentity {
             is_sampled: true,
             ..SpanIdentity::default()
         };
         let (mut system, mut business) = (String::new(), String::new());
-        for (key, value) in text.split('&').filter_map(|one| one.split_once('=')) {
+        for (key, value) in text.split('&').filter_map(|pair| pair.split_once('=')) {
             match key {
-                "tcid" => place.trace = value.into(),
-                "spid" => place.span = value.into(),
+                "tcid" => identity.trace = value.into(),
+                "spid" => identity.span = value.into(),
                 "pspid" => {}
-                "sample" => place.is_sampled = value != "false",
+                "sample" => identity.is_sampled = value != "false",
                 _ => {
                     let (baggage, key) = match key.strip_prefix("_sys_") {
                         Some(key) => (&mut system, key),
@@ -154,8 +164,9 @@ impl SpanContext {
                 }
             }
         }
-        place.baggage = Baggage::shared(&system, &business, "");
-        (!place.trace.text().is_empty() && !place.span.is_empty()).then(|| Self::of(place))
+        identity.baggage = Baggage::shared(&system, &business, "");
+        (!identity.trace.text().is_empty() && !identity.span.is_empty())
+            .then(|| Self::from_identity(identity))
     }
 
     /// Formats the context as `tcid=..&spid=..&pspid=..&sample=true&`, followed by any baggage.
@@ -166,76 +177,77 @@ impl SpanContext {
             "tcid={}&spid={}&pspid={parent}&sample={}&",
             self.trace(),
             self.span(),
-            self.place.is_sampled
+            self.identity.is_sampled
         );
-        for one in self.system().split_terminator('&') {
-            let _ = write!(text, "_sys_{one}&");
+        for item in self.system_baggage().split_terminator('&') {
+            let _ = write!(text, "_sys_{item}&");
         }
-        text + self.business()
+        text + self.business_baggage()
     }
 
     /// Extracts the context from HTTP headers in SOFATracer, Triple, W3C or Zipkin B3 format.
     /// `header` is called with lower-case names.
     pub fn from_http<'a>(header: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         let header = |name: &str| header(name).filter(|value| !value.is_empty());
-        let whole = |name| Self::from_text(&decoded(header(name)?));
-        if let Some(mut context) = whole(HEAD).or_else(|| whole(WHOLE)) {
-            context.place.has_come = true;
+        let whole = |name| Self::from_text(&url_decode(header(name)?));
+        if let Some(mut context) = whole(HEAD).or_else(|| whole(FULL_CONTEXT)) {
+            context.identity.is_from_http_request = true;
             return Some(context);
         }
-        let either = |one, other| header(one).or_else(|| header(other));
+        let either = |primary, fallback| header(primary).or_else(|| header(fallback));
         if let Some(trace) = either("sofa-traceid", "tri-trace-traceid") {
             let business = either("tri-trace-biz-baggage", "sofapenattrs").unwrap_or_default();
             let system = header("tri-trace-sys-baggage").unwrap_or_default();
             let caller = header("tri-trace-current-app").unwrap_or_default();
-            return Some(Self::of(SpanIdentity {
+            return Some(Self::from_identity(SpanIdentity {
                 trace: trace.into(),
                 span: either("sofa-rpcid", "tri-trace-rpcid")
                     .unwrap_or("0")
                     .into(),
                 is_sampled: header("tri-trace-samp") != Some("false"),
-                has_come: true,
+                is_from_http_request: true,
                 has_caller: true,
                 baggage: Baggage::shared(system, business, caller),
                 ..SpanIdentity::default()
             }));
         }
-        let came = |trace: &str, span: &str, is_sampled| {
-            Self::of(SpanIdentity {
+        let incoming_context = |trace: &str, span: &str, is_sampled| {
+            Self::from_identity(SpanIdentity {
                 trace: trace.into(),
                 span: span.into(),
                 is_sampled,
-                has_come: true,
+                is_from_http_request: true,
                 ..SpanIdentity::default()
             })
         };
-        let is_foreign = |trace: &str, span: &str| is_id(trace, 32) && is_id(span, 16);
+        let is_hex_pair = |trace: &str, span: &str| is_id(trace, 32) && is_id(span, 16);
         // A malformed header must not hide a valid one in another format.
         let w3c = |text: &str| {
             let mut parts = text.trim().split('-');
             let (_, trace, span, flags) =
                 (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
             let is_sampled = u8::from_str_radix(flags, 16).ok()? & 1 == 1;
-            is_foreign(trace, span).then(|| came(trace, span, is_sampled))
+            is_hex_pair(trace, span).then(|| incoming_context(trace, span, is_sampled))
         };
         let b3 = |text: &str| {
             let mut parts = text.split('-');
             let (trace, span) = (parts.next()?, parts.next()?);
-            is_foreign(trace, span).then(|| came(trace, span, parts.next() != Some("0")))
+            is_hex_pair(trace, span)
+                .then(|| incoming_context(trace, span, parts.next() != Some("0")))
         };
-        let in_one = header("traceparent").and_then(w3c);
-        if let Some(context) = in_one.or_else(|| b3(header("b3")?)) {
+        let w3c_context = header("traceparent").and_then(w3c);
+        if let Some(context) = w3c_context.or_else(|| b3(header("b3")?)) {
             return Some(context);
         }
         let (trace, span) = (header("x-b3-traceid")?, header("x-b3-spanid")?);
         // SOFATracer's HTTP plugins write SOFATracer IDs into the B3 headers.
-        if !is_foreign(trace, span) && !is_of_sofa(trace, span) {
+        if !is_hex_pair(trace, span) && !is_sofa_id_pair(trace, span) {
             return None;
         }
         let is_sampled = !matches!(header("x-b3-sampled"), Some("0" | "false"));
-        let mut context = came(trace, span, is_sampled);
+        let mut context = incoming_context(trace, span, is_sampled);
         if either("baggage-mark", "baggage-sys-mark") == Some("T") {
-            context.place.baggage = Baggage::shared("", LOAD_TEST, "");
+            context.identity.baggage = Baggage::shared("", LOAD_TEST, "");
         }
         Some(context)
     }
@@ -244,37 +256,37 @@ impl SpanContext {
     pub fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let headers = headers.iter();
         let headers = headers.map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()));
-        Self::from_http(find_all(&HTTP, headers))
+        Self::from_http(collect_headers(&HTTP_HEADERS, headers))
     }
 
     /// Extracts the context from entries that may be either SOFARPC or HTTP headers.
     pub fn from_any_entries<'a>(
         entries: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone,
     ) -> Option<Self> {
-        Self::from_bolt(find_all(&BOLT, entries.clone()))
-            .or_else(|| Self::from_http(find_all(&HTTP, entries)))
+        Self::from_bolt(collect_headers(&BOLT_HEADERS, entries.clone()))
+            .or_else(|| Self::from_http(collect_headers(&HTTP_HEADERS, entries)))
     }
 
     /// Returns HTTP headers in SOFATracer and W3C format. The last header includes the baggage.
     pub fn to_http(&self) -> [(&'static str, String); 4] {
         let (trace, span) = (to_hex(&self.trace_bytes()), to_hex(&self.span_bytes()));
-        let flags = u8::from(self.place.is_sampled);
+        let flags = u8::from(self.identity.is_sampled);
         [
             ("SOFA-TraceId", self.trace().to_owned()),
             ("SOFA-RpcId", self.span().to_owned()),
             ("traceparent", format!("00-{trace}-{span}-{flags:02x}")),
-            (WHOLE, self.to_text()),
+            (FULL_CONTEXT, self.to_text()),
         ]
     }
 
     /// Returns HTTP headers for a receiver of unknown type: those of [`to_http`](Self::to_http) and
     /// [`to_b3`](Self::to_b3), and `sftc_head`. SOFATracer's HTTP plugins read only the B3 headers.
     pub fn to_any_http(&self) -> Vec<(&'static str, String)> {
-        let whole = (HEAD, encoded(&self.to_text()));
+        let whole = (HEAD, url_encode(&self.to_text()));
         let load_test = self.is_load_test();
         let load_test = load_test.then(|| ("baggage-mark", "T".to_owned()));
-        let known = self.to_http().into_iter().chain(self.to_b3());
-        known.chain([whole]).chain(load_test).collect()
+        let standard = self.to_http().into_iter().chain(self.to_b3());
+        standard.chain([whole]).chain(load_test).collect()
     }
 
     /// Returns the entry that carries this context in a string map, such as message properties.
@@ -284,7 +296,7 @@ impl SpanContext {
 
     /// Extracts the context from a string map, such as message properties.
     pub fn from_text_map<'a>(entry: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
-        Self::from_text(&decoded(entry(HEAD)?))
+        Self::from_text(&url_decode(entry(HEAD)?))
     }
 
     /// Returns the attachment that carries this context in a Dubbo request.
@@ -300,22 +312,22 @@ impl SpanContext {
     /// Returns the SOFARPC and W3C headers for a Triple or gRPC request.
     pub fn to_triple(&self, application: &str) -> Vec<(&'static str, String)> {
         let [trace, span, parent, _] = self.to_http();
-        let sampled = self.place.is_sampled.to_string();
-        let own = [
+        let sampled = self.identity.is_sampled.to_string();
+        let triple_headers = [
             ("tri-trace-traceid", trace.1.clone()),
             ("tri-trace-rpcid", span.1.clone()),
             ("tri-trace-samp", sampled),
-            ("tri-trace-biz-baggage", self.business().to_owned()),
-            ("tri-trace-sys-baggage", self.system().to_owned()),
+            ("tri-trace-biz-baggage", self.business_baggage().to_owned()),
+            ("tri-trace-sys-baggage", self.system_baggage().to_owned()),
             ("tri-trace-current-app", application.to_owned()),
         ];
-        let all = own.into_iter().chain([trace, span, parent]);
-        all.filter(|(_, value)| !value.is_empty()).collect()
+        let headers = triple_headers.into_iter().chain([trace, span, parent]);
+        headers.filter(|(_, value)| !value.is_empty()).collect()
     }
 
     /// Returns the Zipkin B3 headers.
     pub fn to_b3(&self) -> [(&'static str, String); 3] {
-        let sampled = if self.place.is_sampled { "1" } else { "0" };
+        let sampled = if self.identity.is_sampled { "1" } else { "0" };
         [
             ("X-B3-TraceId", to_hex(&self.trace_bytes())),
             ("X-B3-SpanId", to_hex(&self.span_bytes())),
@@ -329,24 +341,24 @@ impl SpanContext {
 }
 
 /// Returns the calling application's name.
-fn caller<'a>(entry: impl Fn(&str) -> Option<&'a str>) -> &'a str {
-    let caller = entry(JAVAS_APPLICATION).or_else(|| entry(APPLICATION));
+fn caller_application<'a>(entry: impl Fn(&str) -> Option<&'a str>) -> &'a str {
+    let caller = entry(JAVA_APPLICATION).or_else(|| entry(APPLICATION));
     caller.unwrap_or_default()
 }
 
 /// Collects the values of `names` in one pass over `entries`, and returns a lookup function.
-fn find_all<'a, const N: usize>(
+fn collect_headers<'a, const N: usize>(
     names: &'static [&str; N],
     entries: impl Iterator<Item = (&'a [u8], &'a [u8])>,
 ) -> impl Fn(&str) -> Option<&'a str> {
     let mut found = [None; N];
     for (key, value) in entries {
-        let is_it = |name: &&str| name.as_bytes().eq_ignore_ascii_case(key);
-        if let Some(place) = names.iter().position(is_it) {
-            found[place] = found[place].or(std::str::from_utf8(value).ok());
+        let matches_key = |name: &&str| name.as_bytes().eq_ignore_ascii_case(key);
+        if let Some(index) = names.iter().position(matches_key) {
+            found[index] = found[index].or(std::str::from_utf8(value).ok());
         }
     }
-    move |name| found[names.iter().position(|known| *known == name)?]
+    move |name| found[names.iter().position(|candidate| *candidate == name)?]
 }
 
 /// Baggage item that marks a load test.
@@ -361,15 +373,16 @@ fn is_id(id: &str, digits: usize) -> bool {
 
 /// Returns true for SOFATracer IDs: a span ID such as `0.1`, and a trace ID that may end in `T` for
 /// a load test.
-fn is_of_sofa(trace: &str, span: &str) -> bool {
+fn is_sofa_id_pair(trace: &str, span: &str) -> bool {
     let mut numbers = span.split('.');
     numbers.next() == Some("0")
-        && numbers.all(|one| !one.is_empty() && one.bytes().all(|byte| byte.is_ascii_digit()))
+        && numbers
+            .all(|number| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()))
         && is_id(trace.strip_suffix('T').unwrap_or(trace), 33)
 }
 
 /// Encodes a header value like Java's `URLEncoder`.
-fn encoded(text: &str) -> String {
+fn url_encode(text: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
         .remove(b'.')
         .remove(b'-')
@@ -382,7 +395,7 @@ fn encoded(text: &str) -> String {
 }
 
 /// URL-decodes `text`, unless it contains `=` and is therefore not encoded.
-fn decoded(text: &str) -> Cow<'_, str> {
+fn url_decode(text: &str) -> Cow<'_, str> {
     if text.contains('=') {
         return text.into();
     }
@@ -397,41 +410,42 @@ fn decoded(text: &str) -> Cow<'_, str> {
 mod tests {
     use super::*;
 
-    fn entries<'a>(all: &'a [(String, String)]) -> impl Fn(&str) -> Option<&'a str> {
+    fn lookup_in<'a>(pairs: &'a [(String, String)]) -> impl Fn(&str) -> Option<&'a str> {
         |key| {
-            all.iter()
+            pairs
+                .iter()
                 .find(|(name, _)| name == key)
                 .map(|(_, value)| value.as_str())
         }
     }
 
     #[test]
-    fn java_carries_it_in_two_ways() {
+    fn bolt_context_is_read_from_separate_and_combined_headers() {
         let text = "tcid=c0000202&spid=0.1&pspid=0&sample=true&_sys_mark=T&customer=vip%3D1&";
         let context = SpanContext::from_text(text).unwrap();
         assert_eq!(context.to_text(), text);
         assert!(context.is_load_test());
         assert_eq!(context.baggage(), "mark=T&customer=vip%3D1&");
-        let of_java = SpanContext::from_text("tcid=c0000202&spid=0.1&mark=T&");
-        assert!(of_java.unwrap().is_load_test());
+        let java_context = SpanContext::from_text("tcid=c0000202&spid=0.1&mark=T&");
+        assert!(java_context.unwrap().is_load_test());
         let header = context.to_bolt("shop");
-        let read = SpanContext::from_bolt(entries(&header)).unwrap();
+        let read = SpanContext::from_bolt(lookup_in(&header)).unwrap();
         assert_eq!(read.to_text(), text);
         let bytes = |header: &[(String, String)]| {
             let header = header.iter();
             let header = header.map(|(key, value)| (key.as_bytes(), value.as_bytes()));
             SpanContext::of_request_entries(header, || 1)
         };
-        let at_once = bytes(&header);
+        let single_pass = bytes(&header);
         assert_eq!(
-            (at_once.to_text(), at_once.caller()),
+            (single_pass.to_text(), single_pass.caller()),
             (text.to_owned(), "shop")
         );
         let untraced = bytes(&[("app".to_owned(), "till".to_owned())]);
         assert_eq!((untraced.span(), untraced.caller()), ("0", "till"));
-        let whole = [(WHOLE, text), ("app", "till")];
+        let whole = [(FULL_CONTEXT, text), ("app", "till")];
         let whole = whole.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let whole = SpanContext::from_bolt(entries(&whole)).unwrap();
+        let whole = SpanContext::from_bolt(lookup_in(&whole)).unwrap();
         assert_eq!((whole.to_text(), whole.caller()), (text.to_owned(), "till"));
         assert_eq!(
             (read.child().span(), read.child().span()),
@@ -441,7 +455,7 @@ mod tests {
     }
 
     /// Converts header names to lower case, as servers do.
-    fn lower(headers: Vec<(&'static str, String)>) -> Vec<(String, String)> {
+    fn lowercase_names(headers: Vec<(&'static str, String)>) -> Vec<(String, String)> {
         let headers = headers.into_iter();
         headers
             .map(|(name, value)| (name.to_lowercase(), value))
@@ -449,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn each_protocol_has_what_its_servers_read() {
+    fn context_round_trips_through_every_protocol() {
         let text = "tcid=c0000202&spid=0.1&pspid=0&sample=false&_sys_mark=T&customer=vip%3D1&";
         let context = SpanContext::from_text(text).unwrap();
         assert_eq!(
@@ -457,30 +471,30 @@ mod tests {
             ("dubbo.rpc.sofa.tracer", text.to_owned())
         );
         assert_eq!(context.to_text_map(), ("sftc_head", text.to_owned()));
-        let of = |(key, value): (&str, String)| [(key.to_owned(), value)];
-        let dubbo = SpanContext::from_dubbo(entries(&of(context.to_dubbo())));
-        let message = SpanContext::from_text_map(entries(&of(context.to_text_map())));
-        let triple = lower(context.to_triple("shop"));
-        let triple = SpanContext::from_http(entries(&triple));
-        let mut any = lower(context.to_any_http());
-        let http = SpanContext::from_http(entries(&any));
+        let as_entries = |(key, value): (&str, String)| [(key.to_owned(), value)];
+        let dubbo = SpanContext::from_dubbo(lookup_in(&as_entries(context.to_dubbo())));
+        let message = SpanContext::from_text_map(lookup_in(&as_entries(context.to_text_map())));
+        let triple = lowercase_names(context.to_triple("shop"));
+        let triple = SpanContext::from_http(lookup_in(&triple));
+        let mut any = lowercase_names(context.to_any_http());
+        let http = SpanContext::from_http(lookup_in(&any));
         for read in [dubbo, message, triple, http] {
             assert_eq!(read.unwrap().to_text(), text);
         }
         // SOFATracer's HTTP plugins read only these headers.
         any.retain(|(name, _)| name.starts_with("x-b3") || name.starts_with("baggage"));
-        let plugin = SpanContext::from_http(entries(&any)).unwrap();
-        assert!(plugin.is_load_test() && !plugin.place.is_sampled);
+        let plugin = SpanContext::from_http(lookup_in(&any)).unwrap();
+        assert!(plugin.is_load_test() && !plugin.identity.is_sampled);
         assert_eq!(plugin.trace_bytes(), context.trace_bytes());
-        let triple = lower(context.to_triple("shop"));
-        let came = SpanContext::from_http(entries(&triple)).unwrap();
-        assert_eq!(came.caller(), "shop");
+        let triple = lowercase_names(context.to_triple("shop"));
+        let received = SpanContext::from_http(lookup_in(&triple)).unwrap();
+        assert_eq!(received.caller(), "shop");
     }
 
     /// The headers are as `AbstractTextB3Formatter.java` and `HttpHeadersFormatter.java` write
     /// them.
     #[test]
-    fn javas_plugins_for_http_are_understood() {
+    fn headers_of_sofatracer_http_plugins_are_parsed() {
         let b3 = [
             ("x-b3-traceid", "c00002021797746106691100225426"),
             ("x-b3-spanid", "0.1.2"),
@@ -508,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn http_carries_it_in_many() {
+    fn w3c_b3_and_sofa_http_headers_are_parsed() {
         let read = |headers: &[(&str, &str)]| {
             let header = |key: &str| {
                 headers
@@ -531,8 +545,8 @@ mod tests {
                 let name = http::HeaderName::from_bytes(name.as_bytes()).unwrap();
                 (name, http::HeaderValue::from_str(value).unwrap())
             });
-            let at_once = SpanContext::from_headers(&named.collect()).unwrap();
-            assert_eq!(at_once.to_text(), context.to_text());
+            let single_pass = SpanContext::from_headers(&named.collect()).unwrap();
+            assert_eq!(single_pass.to_text(), context.to_text());
             assert_eq!(context.to_http()[2].1, parent);
             assert_eq!(context.child().parent_bytes(), Some(context.span_bytes()));
         }
@@ -546,22 +560,22 @@ mod tests {
         let b3 = sofa
             .to_b3()
             .map(|(name, value)| (name.to_lowercase(), value));
-        let again = SpanContext::from_http(entries(&b3)).unwrap();
-        assert_eq!(again.trace_bytes(), sofa.trace_bytes());
-        assert_eq!(again.span_bytes(), sofa.span_bytes());
-        for wrong in [
+        let reparsed = SpanContext::from_http(lookup_in(&b3)).unwrap();
+        assert_eq!(reparsed.trace_bytes(), sofa.trace_bytes());
+        assert_eq!(reparsed.span_bytes(), sofa.span_bytes());
+        for malformed in [
             "",
             "00",
             "00-0-0-01",
             "00-zz-00f067aa0ba902b7-01",
             "00-11-22-é",
         ] {
-            assert!(read(&[("traceparent", wrong)]).is_none(), "{wrong}");
+            assert!(read(&[("traceparent", malformed)]).is_none(), "{malformed}");
         }
     }
 
     #[test]
-    fn a_header_that_makes_no_sense_hides_no_other() {
+    fn malformed_header_does_not_hide_a_valid_one() {
         let header = |name: &str| match name {
             "traceparent" => Some("junk"),
             "b3" => Some("80f198ee56343ba864fe8b2a57d3eff7-e457b5a2e4d86bd1-1"),

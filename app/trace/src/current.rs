@@ -7,8 +7,8 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use crate::attributes::Attribute;
-use crate::packed::small;
-use crate::ring::say_small;
+use crate::packed::pack_small_value;
+use crate::ring::report_small_attribute;
 use crate::{AttributeValue, SpanContext};
 
 thread_local! {
@@ -19,19 +19,19 @@ thread_local! {
 }
 
 /// A function that returns the span context of the request that this thread is handling.
-type OfRequest = fn() -> Option<Arc<SpanContext>>;
+type RequestSpanFinder = fn() -> Option<Arc<SpanContext>>;
 
-static OF_REQUEST: OnceLock<OfRequest> = OnceLock::new();
+static REQUEST_SPAN_FINDER: OnceLock<RequestSpanFinder> = OnceLock::new();
 
 /// Registers the function that returns the current request's span context, for protocols that track
 /// requests themselves. Only the first registration takes effect.
-pub fn requests_are_found_by(find: OfRequest) {
-    let _ = OF_REQUEST.set(find);
+pub fn requests_are_found_by(find: RequestSpanFinder) {
+    let _ = REQUEST_SPAN_FINDER.set(find);
 }
 
 /// Returns the current span: the innermost entered span, or else that of the request being handled.
 pub fn current() -> Option<Arc<SpanContext>> {
-    entered().or_else(|| OF_REQUEST.get().and_then(|find| find()))
+    entered().or_else(|| REQUEST_SPAN_FINDER.get().and_then(|find| find()))
 }
 
 /// Returns the innermost entered span, ignoring the request being handled.
@@ -39,53 +39,58 @@ pub fn entered() -> Option<Arc<SpanContext>> {
     OPEN.with_borrow(|open| open.last().cloned())
 }
 
-/// Like [`current`], but passes a reference to `look`, which must not enter or leave a span.
-pub(crate) fn with_current<R>(look: impl FnOnce(Option<&SpanContext>) -> R) -> R {
+/// Like [`current`], but passes a reference to `inspect`, which must not enter or leave a span.
+pub(crate) fn with_current<R>(inspect: impl FnOnce(Option<&SpanContext>) -> R) -> R {
     OPEN.with_borrow(|open| match open.last() {
-        Some(entered) => look(Some(entered)),
-        None => look(OF_REQUEST.get().and_then(|find| find()).as_deref()),
+        Some(entered) => inspect(Some(entered)),
+        None => inspect(REQUEST_SPAN_FINDER.get().and_then(|find| find()).as_deref()),
     })
 }
 
-pub(crate) fn enter(context: Arc<SpanContext>) {
+pub(crate) fn enter_span(context: Arc<SpanContext>) {
     NUMBER.set(context.number);
     OPEN.with_borrow_mut(|open| open.push(context));
 }
 
 /// Removes a span from the stack. Spans of the `tracing` crate can be exited in any order.
-pub(crate) fn leave(context: *const SpanContext) -> Option<Arc<SpanContext>> {
+pub(crate) fn leave_span(context: *const SpanContext) -> Option<Arc<SpanContext>> {
     OPEN.with_borrow_mut(|open| {
-        let left = if open.last().is_some_and(|last| Arc::as_ptr(last) == context) {
+        let removed = if open.last().is_some_and(|last| Arc::as_ptr(last) == context) {
             open.pop()
         } else {
-            let place = open.iter().rposition(|one| Arc::as_ptr(one) == context)?;
-            Some(open.remove(place))
+            let index = open
+                .iter()
+                .rposition(|entered| Arc::as_ptr(entered) == context)?;
+            Some(open.remove(index))
         };
         NUMBER.set(open.last().map_or(0, |last| last.number));
-        left
+        removed
     })
 }
 
 /// Like [`within`], but moves the context in and out to avoid reference counting.
-pub(crate) fn lend<R>(context: &mut Option<Arc<SpanContext>>, work: impl FnOnce() -> R) -> R {
+pub(crate) fn within_by_move<R>(
+    context: &mut Option<Arc<SpanContext>>,
+    work: impl FnOnce() -> R,
+) -> R {
     struct Leave<'c>(&'c mut Option<Arc<SpanContext>>, *const SpanContext);
     impl Drop for Leave<'_> {
         fn drop(&mut self) {
-            *self.0 = leave(self.1);
+            *self.0 = leave_span(self.1);
         }
     }
     let Some(entered) = context.take() else {
         return work();
     };
-    let place = Arc::as_ptr(&entered);
-    enter(entered);
-    let _leave = Leave(context, place);
+    let pointer = Arc::as_ptr(&entered);
+    enter_span(entered);
+    let _leave = Leave(context, pointer);
     work()
 }
 
 /// Runs `work` with `context` as the current span.
 pub fn within<R>(context: &Arc<SpanContext>, work: impl FnOnce() -> R) -> R {
-    lend(&mut Some(context.clone()), work)
+    within_by_move(&mut Some(context.clone()), work)
 }
 
 /// Runs a future with `context` as the current span during every poll. Tasks that the future spawns
@@ -100,16 +105,17 @@ pub async fn in_span<F: Future>(context: Arc<SpanContext>, work: F) -> F::Output
 pub fn set(key: impl Into<Cow<'static, str>>, value: impl Into<AttributeValue>) {
     let (key, value) = (key.into(), value.into());
     // The compiler can select the branch for each call site from the argument types.
-    match (&key, small(&value)) {
-        (Cow::Borrowed(key), Some(small)) if say_small(NUMBER.get(), (key, small)) => {}
-        _ => set_any((key, value)),
+    match (&key, pack_small_value(&value)) {
+        (Cow::Borrowed(key), Some(small)) if report_small_attribute(NUMBER.get(), (key, small)) => {
+        }
+        _ => set_on_current_span((key, value)),
     }
 }
 
-fn set_any(attribute: Attribute) {
+fn set_on_current_span(attribute: Attribute) {
     with_current(|current| {
         if let Some(current) = current {
-            current.say(attribute);
+            current.record_attribute(attribute);
         }
     });
 }
@@ -119,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_innermost_span_counts() {
+    fn current_span_is_the_innermost_entered_one() {
         let outer = Arc::new(SpanContext::root(1));
         let span = || current().map(|context| context.span().to_owned());
         assert_eq!(span(), None);
@@ -127,10 +133,10 @@ mod tests {
             let inner = Arc::new(outer.child());
             assert_eq!(span().as_deref(), Some("0"));
             within(&inner, || assert_eq!(span().as_deref(), Some("0.1")));
-            enter(inner.clone());
-            leave(Arc::as_ptr(&outer));
+            enter_span(inner.clone());
+            leave_span(Arc::as_ptr(&outer));
             assert_eq!(span().as_deref(), Some("0.1"));
-            leave(Arc::as_ptr(&inner));
+            leave_span(Arc::as_ptr(&inner));
             assert_eq!(span(), None);
         });
         assert_eq!(span(), None);

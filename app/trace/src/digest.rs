@@ -44,7 +44,7 @@ impl Digest {
                 Value::String(text) => text.clone(),
                 other => other.to_string(),
             };
-            digest.tag_read(key, text);
+            digest.set_parsed_field(key, text);
         }
         if digest.trace.is_empty() || digest.span.is_empty() {
             Err("missing tracerId or spanId".to_owned())
@@ -55,7 +55,7 @@ impl Digest {
 
     /// Stores a parsed field. SOFARPC names some fields differently from SOFATracer's other
     /// plugins.
-    pub(crate) fn tag_read(&mut self, key: &str, text: String) {
+    pub(crate) fn set_parsed_field(&mut self, key: &str, text: String) {
         match key {
             "timestamp" | "time" => self.timestamp = text,
             "tracerId" | "traceId" => self.trace = text,
@@ -78,9 +78,9 @@ impl Digest {
             key.ends_with(".time") || key.ends_with(".size") || *key == "local.client.port"
         };
         let (mut numbers, mut texts): (Vec<_>, Vec<_>) = tags.partition(is_number);
-        in_java_order(&mut texts);
-        in_java_order(&mut numbers);
-        let ids = Ids {
+        sort_in_java_order(&mut texts);
+        sort_in_java_order(&mut numbers);
+        let ids = LineIds {
             timestamp: &self.timestamp,
             trace: &self.trace,
             span: &self.span,
@@ -99,7 +99,7 @@ impl Digest {
     }
 
     /// Returns the start and end time from SOFARPC's time mark.
-    fn marked(&self, mark: &str) -> Option<(u64, u64)> {
+    fn times_from_mark(&self, mark: &str) -> Option<(u64, u64)> {
         let (begin, end) = mark.split_once('&')?;
         let ns = |ms: &str| {
             ms.parse::<u64>()
@@ -108,24 +108,27 @@ impl Digest {
         };
         let end = ns(end)?;
         // The start time may be -1 if the caller did not wait for the response.
-        let took = || ns(self.tag("client.elapse.time")?);
-        let begin = ns(begin).unwrap_or_else(|| end.saturating_sub(took().unwrap_or(0)));
+        let duration = || ns(self.tag("client.elapse.time")?);
+        let begin = ns(begin).unwrap_or_else(|| end.saturating_sub(duration().unwrap_or(0)));
         Some((begin, end))
     }
 
     /// Returns the start and end time from the duration and the line's timestamp, which is the end
     /// of the call.
-    fn timed(&self) -> Option<(u64, u64)> {
-        let end = crate::logs::local_ns(&self.timestamp)?;
-        let mut known = [
+    fn times_from_duration(&self) -> Option<(u64, u64)> {
+        let end = crate::logs::parse_local_timestamp(&self.timestamp)?;
+        let mut duration_tags = [
             "time.cost.milliseconds",
             "client.elapse.time",
             "biz.impl.time",
         ]
         .iter();
-        let took = known.find_map(|key| self.tag(key))?;
-        let took_ms: u64 = took.trim_end_matches("ms").parse().ok()?;
-        Some((end.saturating_sub(took_ms.saturating_mul(1_000_000)), end))
+        let duration = duration_tags.find_map(|key| self.tag(key))?;
+        let duration_ms: u64 = duration.trim_end_matches("ms").parse().ok()?;
+        Some((
+            end.saturating_sub(duration_ms.saturating_mul(1_000_000)),
+            end,
+        ))
     }
 
     /// Converts the line to the span that SOFATracer's Zipkin plugin would have sent. Returns
@@ -137,8 +140,8 @@ impl Digest {
         } else {
             "special.time.mark"
         };
-        let marked = self.tag(mark).and_then(|mark| self.marked(mark));
-        let (begin, end) = marked.or_else(|| self.timed())?;
+        let marked = self.tag(mark).and_then(|mark| self.times_from_mark(mark));
+        let (begin, end) = marked.or_else(|| self.times_from_duration())?;
         let result = self.tag("result.code").unwrap_or("00");
         let parent = self
             .span
@@ -183,7 +186,7 @@ impl Digest {
 }
 
 /// The fields at the start of every line.
-pub(crate) struct Ids<'a> {
+pub(crate) struct LineIds<'a> {
     pub(crate) timestamp: &'a str,
     pub(crate) trace: &'a str,
     pub(crate) span: &'a str,
@@ -192,7 +195,7 @@ pub(crate) struct Ids<'a> {
 /// Writes a line from tags that are already ordered, followed by the error flag and the baggage.
 pub(crate) fn write_line(
     line: &mut String,
-    ids: Ids<'_>,
+    ids: LineIds<'_>,
     texts: &[(&str, &str)],
     numbers: &[(&str, &str)],
     (is_error, baggage): (bool, impl AsRef<str>),
@@ -216,30 +219,30 @@ pub(crate) fn write_line(
         }
         quotes += 4 * tags.len();
     }
-    if special_bytes(&line[start..]) > quotes {
+    if count_special_bytes(&line[start..]) > quotes {
         line.truncate(start);
         for (key, value) in ids.iter().chain(texts).chain(numbers) {
-            field(line, key, value);
+            write_field(line, key, value);
             line.push(',');
         }
     }
     if is_error {
         line.push_str("\"error\":true,");
     }
-    field(line, "baggage", baggage.as_ref());
+    write_field(line, "baggage", baggage.as_ref());
     line.push_str("}\r\n");
 }
 
 /// Writes a JSON field with escaping. SOFATracer does not escape, so a quote would corrupt its
 /// line.
-pub(crate) fn field(line: &mut String, key: &str, value: &str) {
-    text(line, key);
+pub(crate) fn write_field(line: &mut String, key: &str, value: &str) {
+    write_json_string(line, key);
     line.push(':');
-    text(line, value);
+    write_json_string(line, value);
 }
 
-fn text(line: &mut String, text: &str) {
-    if special_bytes(text) == 0 {
+fn write_json_string(line: &mut String, text: &str) {
+    if count_special_bytes(text) == 0 {
         line.extend(["\"", text, "\""]);
     } else {
         let _ = write!(line, "{}", Value::from(text));
@@ -247,7 +250,7 @@ fn text(line: &mut String, text: &str) {
 }
 
 /// Counts the bytes that JSON must escape. The counter is a `u8` so that the loop vectorizes.
-fn special_bytes(text: &str) -> usize {
+fn count_special_bytes(text: &str) -> usize {
     let is_special = |byte| (byte < b' ') | (byte == b'"') | (byte == b'\\');
     let count = |chunk: &[u8]| {
         chunk
@@ -262,7 +265,7 @@ fn special_bytes(text: &str) -> usize {
 
 /// Sorts tags into the iteration order of `java.util.concurrent.ConcurrentHashMap`: by the low bits
 /// of the key's hash, depending on the table size.
-pub(crate) fn in_java_order(tags: &mut [(&str, &str)]) {
+pub(crate) fn sort_in_java_order(tags: &mut [(&str, &str)]) {
     let mut buckets = 16;
     while tags.len() >= buckets * 3 / 4 {
         buckets *= 2;
@@ -284,7 +287,7 @@ mod tests {
     const RECORDED: &str = include_str!("../tests/tracelog/rpc-digest.log");
 
     #[test]
-    fn recorded_lines_are_written_as_they_were() {
+    fn recorded_lines_round_trip() {
         let written = |line| Digest::read(line).unwrap().write();
         assert_eq!(RECORDED.lines().map(written).collect::<String>(), RECORDED);
         assert_eq!(RECORDED.lines().count(), 25);
@@ -299,15 +302,15 @@ mod tests {
         assert_eq!(spans.len(), 25);
         let errors = spans
             .iter()
-            .filter(|one| one.scope_spans[0].spans[0].is_error())
+            .filter(|resource| resource.scope_spans[0].spans[0].is_error())
             .count();
         assert_eq!(errors, 7);
     }
 
     #[test]
-    fn what_is_no_line_is_refused() {
-        for wrong in ["", "[]", "{}", "{\"tracerId\":\"a\"}", "{\"tracerId\":"] {
-            assert!(Digest::read(wrong).is_err(), "{wrong}");
+    fn malformed_lines_are_rejected_and_quotes_are_escaped() {
+        for malformed in ["", "[]", "{}", "{\"tracerId\":\"a\"}", "{\"tracerId\":"] {
+            assert!(Digest::read(malformed).is_err(), "{malformed}");
         }
         let quoted = Digest {
             trace: "a\"b\n".into(),

@@ -17,10 +17,10 @@ use percent_encoding::percent_decode_str;
 use prost::Message as _;
 
 use crate::keep::Keeper;
-use crate::logs::Logs;
-use crate::tracer::{Ended, Kind, Options, Shared};
+use crate::logs::LogWriter;
+use crate::tracer::{Ended, Kind, Options, TracerState};
 
-const PERIOD: Duration = Duration::from_millis(500);
+const EXPORT_INTERVAL: Duration = Duration::from_millis(500);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A large request gets another second for each this many bytes.
 const UPLOAD_BYTES_PER_SECOND_MIN: usize = 256 << 10;
@@ -33,7 +33,7 @@ static NOT_LOGGED: Named<Counter> = Named::new(
 
 /// Kind of request sent to the node.
 #[derive(Clone, Copy)]
-enum Message {
+enum RequestKind {
     Question,
     Spans,
 }
@@ -41,12 +41,12 @@ enum Message {
 pub(crate) struct Exporter {
     node: String,
     keeper: Keeper,
-    is_told: bool,
-    logs: Option<Logs>,
-    logs_fail: bool,
-    under_way: Option<Message>,
-    outgoing: Sender<(Message, Vec<u8>)>,
-    answers: Receiver<io::Result<Bytes>>,
+    has_warned: bool,
+    logs: Option<LogWriter>,
+    logs_are_failing: bool,
+    in_flight: Option<RequestKind>,
+    outgoing: Sender<(RequestKind, Vec<u8>)>,
+    responses: Receiver<io::Result<Bytes>>,
 }
 
 impl Exporter {
@@ -54,16 +54,19 @@ impl Exporter {
     /// so a slow node does not delay collection.
     pub(crate) fn new(options: Options) -> io::Result<Self> {
         let (application, node) = (options.application, options.node);
-        let (outgoing, messages) = channel::<(Message, Vec<u8>)>();
-        let (answer, answers) = channel();
-        let (to, reader) = (node.clone(), thread::current());
+        let (outgoing, messages) = channel::<(RequestKind, Vec<u8>)>();
+        let (response_sender, responses) = channel();
+        let (address, reader) = (node.clone(), thread::current());
         let send = move || {
             for (message, body) in messages {
                 let (path, kind) = match message {
-                    Message::Question => ("/diwan/v1/kept", "application/json"),
-                    Message::Spans => ("/v1/traces", "application/x-protobuf"),
+                    RequestKind::Question => ("/diwan/v1/kept", "application/json"),
+                    RequestKind::Spans => ("/v1/traces", "application/x-protobuf"),
                 };
-                if answer.send(post(&to, path, kind, body)).is_err() {
+                if response_sender
+                    .send(post_to_node(&address, path, kind, body))
+                    .is_err()
+                {
                     return;
                 }
                 reader.unpark();
@@ -75,98 +78,104 @@ impl Exporter {
         Ok(Self {
             node,
             keeper: Keeper::new(&application, options.keep_one_in, options.wait),
-            is_told: false,
-            logs: (options.logs).map(|directory| Logs::new(directory, application)),
-            logs_fail: false,
-            under_way: None,
+            has_warned: false,
+            logs: (options.logs).map(|directory| LogWriter::new(directory, application)),
+            logs_are_failing: false,
+            in_flight: None,
             outgoing,
-            answers,
+            responses,
         })
     }
 
     /// Runs until the tracer is dropped.
-    pub(crate) fn run(mut self, shared: &Weak<Shared>) {
-        let mut next = Instant::now() + PERIOD;
+    pub(crate) fn run(mut self, shared: &Weak<TracerState>) {
+        let mut next = Instant::now() + EXPORT_INTERVAL;
         loop {
             // The thread is woken early when many spans have ended or the node has responded.
-            thread::park_timeout(match self.under_way {
-                Some(_) => PERIOD,
+            thread::park_timeout(match self.in_flight {
+                Some(_) => EXPORT_INTERVAL,
                 None => next.saturating_duration_since(Instant::now()),
             });
             let Some(shared) = shared.upgrade() else {
                 return;
             };
             let now = now_ns();
-            self.look(&shared, now);
-            if let (Some(message), Ok(answer)) = (self.under_way, self.answers.try_recv()) {
-                self.under_way = None;
-                self.answered(message, answer, &shared, now);
+            self.collect_spans(&shared, now);
+            if let (Some(message), Ok(response)) = (self.in_flight, self.responses.try_recv()) {
+                self.in_flight = None;
+                self.on_response(message, response, &shared, now);
             }
-            if self.under_way.is_none() && (Instant::now() >= next || shared.is_flushing()) {
-                next = Instant::now() + PERIOD;
+            if self.in_flight.is_none() && (Instant::now() >= next || shared.is_flushing()) {
+                next = Instant::now() + EXPORT_INTERVAL;
                 // Report the traces that this process keeps, and fetch those that other processes
                 // keep.
-                let question = self.keeper.question();
-                self.send(Message::Question, question);
+                let kept_request = self.keeper.question();
+                self.send(RequestKind::Question, kept_request);
             }
         }
     }
 
     /// Collects the ended spans, logs them and passes them to the keeper.
-    fn look(&mut self, shared: &Shared, now: u64) {
-        let (all, overflow) = shared.take();
+    fn collect_spans(&mut self, shared: &TracerState, now: u64) {
+        let (spans, overflow) = shared.take_ended_spans();
         if let Some(logs) = &mut self.logs {
             if shared.is_closed.load(Relaxed) {
-                logs.end_minute();
+                logs.force_statistics();
             }
-            match logs.write(&all, now, shared.log_format()) {
-                Ok(()) => self.logs_fail &= all.is_empty(),
+            match logs.write(&spans, now, shared.log_format()) {
+                Ok(()) => self.logs_are_failing &= spans.is_empty(),
                 Err(error) => {
-                    NOT_LOGGED.add(all.len() as u64);
-                    if !std::mem::replace(&mut self.logs_fail, true) {
+                    NOT_LOGGED.add(spans.len() as u64);
+                    if !std::mem::replace(&mut self.logs_are_failing, true) {
                         tracing::warn!(%error, "failed to write the digest logs");
                     }
                 }
             }
         }
         self.keeper.overflowed(overflow);
-        for ended in all {
+        for ended in spans {
             self.keeper.ended(ended, now);
         }
         if shared.is_closed.load(Relaxed) {
-            self.keeper.stop_waiting();
+            self.keeper.drop_undecided();
         }
         if self.keeper.is_full() {
             self.keeper.forget(now);
         }
     }
 
-    fn send(&mut self, message: Message, body: Vec<u8>) {
+    fn send(&mut self, message: RequestKind, body: Vec<u8>) {
         if self.outgoing.send((message, body)).is_ok() {
-            self.under_way = Some(message);
+            self.in_flight = Some(message);
         }
     }
 
     /// Handles the node's response. Sends the next batch of kept spans, or ends the export cycle if
     /// there is none.
-    fn answered(&mut self, message: Message, answer: io::Result<Bytes>, shared: &Shared, now: u64) {
-        let result = match (message, answer) {
-            (Message::Question, Ok(answer)) => {
-                self.keeper.answered(&answer, now).map_err(Into::into)
+    fn on_response(
+        &mut self,
+        message: RequestKind,
+        response: io::Result<Bytes>,
+        shared: &TracerState,
+        now: u64,
+    ) {
+        let result = match (message, response) {
+            (RequestKind::Question, Ok(response)) => {
+                self.keeper.answered(&response, now).map_err(Into::into)
             }
             // A third-party OTLP collector lacks this endpoint but still accepts spans.
-            (Message::Question, Err(error)) if error.kind() == io::ErrorKind::NotFound => {
+            (RequestKind::Question, Err(error)) if error.kind() == io::ErrorKind::NotFound => {
                 self.keeper.is_alone(now);
                 Ok(())
             }
-            (Message::Question, Err(error)) => Err(error),
-            (Message::Spans, Ok(_)) => {
-                self.keeper.sent().iter().for_each(show_beside_metrics);
+            (RequestKind::Question, Err(error)) => Err(error),
+            (RequestKind::Spans, Ok(_)) => {
+                self.keeper.sent().iter().for_each(attach_exemplar);
                 Ok(())
             }
-            (Message::Spans, Err(error)) => {
+            (RequestKind::Spans, Err(error)) => {
                 match error.kind() {
-                    io::ErrorKind::InvalidData => self.keeper.refused(),
+                    io::ErrorKind::InvalidData => self.keeper.drop_rejected_batch(),
                     _ => self.keeper.not_sent(),
                 }
                 Err(error)
@@ -174,25 +183,25 @@ impl Exporter {
         };
         match result {
             Ok(()) => {
-                self.is_told = false;
+                self.has_warned = false;
                 if let Some(request) = self.keeper.batch() {
-                    return self.send(Message::Spans, request.encode_to_vec());
+                    return self.send(RequestKind::Spans, request.encode_to_vec());
                 }
             }
-            Err(error) if !self.is_told => {
-                self.is_told = true;
+            Err(error) if !self.has_warned => {
+                self.has_warned = true;
                 tracing::warn!(node = self.node, %error, "failed to export spans to the node");
             }
             Err(_) => {}
         }
         self.keeper.forget(now);
-        shared.end_turn(self.keeper.counts(), self.keeper.has_sent_all());
+        shared.end_cycle(self.keeper.counts(), self.keeper.has_sent_all());
     }
 }
 
 /// Attaches the span's trace ID to the call's latency metric as an exemplar.
-fn show_beside_metrics(ended: &Ended) {
-    let places: &[(Side, &str)] = match ended.kind {
+fn attach_exemplar(ended: &Ended) {
+    let metric_keys: &[(Side, &str)] = match ended.kind {
         _ if ended.record.outcome == Outcome::Refused => return,
         Kind::Client => &[(Side::Consumer, ended.method_name())],
         Kind::Server => &[(Side::Provider, ended.method_name())],
@@ -200,9 +209,9 @@ fn show_beside_metrics(ended: &Ended) {
         Kind::Internal => &[(Side::Mesh, ""), (Side::Transaction, "run")],
     };
     let trace = to_hex(&ended.context.trace_bytes());
-    let (caller, took) = (ended.context.caller(), ended.record.took());
-    for (side, method) in places {
-        CallMeter::show(*side, [&ended.service, method], caller, took, &trace);
+    let (caller, duration) = (ended.context.caller(), ended.record.took());
+    for (side, method) in metric_keys {
+        CallMeter::show(*side, [&ended.service, method], caller, duration, &trace);
     }
 }
 
@@ -220,11 +229,13 @@ pub fn set_token(token: &str) -> bool {
 }
 
 fn header_value(text: &str) -> String {
-    text.chars().filter(|it| !it.is_control()).collect()
+    text.chars()
+        .filter(|character| !character.is_control())
+        .collect()
 }
 
 /// Finds the header `Authorization` in OpenTelemetry's list of `name=value` pairs.
-fn authorization_in(headers: &str) -> Option<String> {
+fn find_authorization(headers: &str) -> Option<String> {
     let mut pairs = headers.split(',').filter_map(|pair| pair.split_once('='));
     let (_, value) = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case("authorization"))?;
     Some(header_value(
@@ -233,9 +244,9 @@ fn authorization_in(headers: &str) -> Option<String> {
 }
 
 /// Sends a request to a node, and returns the body of a successful response.
-pub(crate) fn post(node: &str, path: &str, kind: &str, body: Vec<u8>) -> io::Result<Bytes> {
+pub(crate) fn post_to_node(node: &str, path: &str, kind: &str, body: Vec<u8>) -> io::Result<Bytes> {
     let authorization = AUTHORIZATION.get_or_init(|| {
-        authorization_in(&std::env::var("OTEL_EXPORTER_OTLP_HEADERS").unwrap_or_default())
+        find_authorization(&std::env::var("OTEL_EXPORTER_OTLP_HEADERS").unwrap_or_default())
     });
     let mut request = Request::post(path).header(header::CONTENT_TYPE, kind);
     if let Some(authorization) = authorization {
@@ -268,9 +279,9 @@ mod tests {
 
     #[test]
     fn the_token_is_read_from_opentelemetrys_header_list() {
-        let line = authorization_in("tenant=a, authorization = Bearer%20x=%0D%0A");
+        let line = find_authorization("tenant=a, authorization = Bearer%20x=%0D%0A");
         assert_eq!(line.as_deref(), Some("Bearer x="));
-        assert_eq!(authorization_in("tenant=a"), None);
+        assert_eq!(find_authorization("tenant=a"), None);
     }
 
     /// A plain OTLP collector without Diwan's kept-traces endpoint. While stalled, it accepts
@@ -312,8 +323,8 @@ mod tests {
                     let mut body = vec![0; length];
                     stream.read_exact(&mut body).unwrap();
                     let status = if has_spans { "200 OK" } else { "404 Not Found" };
-                    let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
-                    stream.get_mut().write_all(answer.as_bytes()).unwrap();
+                    let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
+                    stream.get_mut().write_all(response.as_bytes()).unwrap();
                     drop(stream);
                     if !has_spans {
                         continue;
@@ -333,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_collector_that_stalls_holds_nobody_up_and_every_drop_is_counted() {
+    fn stalled_collector_blocks_no_caller_and_every_drop_is_counted() {
         const SPANS: u64 = 250_000;
         let collector = Collector::start();
         let tracer = Tracer::default();
@@ -361,7 +372,7 @@ mod tests {
             // Give the exporter time to collect, because spans that it cannot keep up with are also
             // dropped.
             if number % 50_000 == 0 {
-                tracer.flush(PERIOD * 2);
+                tracer.flush(EXPORT_INTERVAL * 2);
             }
         }
         let dropped = wait_for_counts(&tracer, |counts| {
@@ -369,8 +380,8 @@ mod tests {
         });
         assert_eq!(dropped.sent, 0, "{dropped:?}");
         collector.is_stalled.store(false, Relaxed);
-        let all = |counts: &Counts| counts.sent + counts.overflow + counts.unsent;
-        let counts = wait_for_counts(&tracer, |counts| all(counts) == SPANS);
+        let total = |counts: &Counts| counts.sent + counts.overflow + counts.unsent;
+        let counts = wait_for_counts(&tracer, |counts| total(counts) == SPANS);
         assert!(counts.sent > 0 && counts.unremarkable == 0, "{counts:?}");
         // The collector responds before it has counted the spans.
         wait_for_counts(&tracer, |_| collector.spans.load(Relaxed) == counts.sent);

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use diwan_otlp::ExportTraceServiceRequest;
 use prost::Message as _;
 
-use crate::comma::CommaDigest;
+use crate::comma_format::CommaDigest;
 use crate::digest::Digest;
-use crate::export::post;
+use crate::export::post_to_node;
 
 /// Maximum number of bytes read at a time. Longer lines are skipped.
-const CHUNK: u64 = 4 << 20;
+const CHUNK_BYTES: u64 = 4 << 20;
 
 /// Number of leading bytes that identify a file. They include a timestamp and IDs.
 const HEAD_BYTES: u64 = 512;
@@ -25,7 +25,7 @@ pub struct Follower {
     directory: PathBuf,
     node: String,
     /// Progress by device and inode, because rotation creates a new file with the same name.
-    read: HashMap<(u64, u64), Progress>,
+    progress: HashMap<(u64, u64), Progress>,
 }
 
 /// Read position in a file.
@@ -51,7 +51,7 @@ impl Follower {
         Self {
             directory: directory.into(),
             node: node.into(),
-            read: HashMap::new(),
+            progress: HashMap::new(),
         }
     }
 
@@ -63,36 +63,39 @@ impl Follower {
     /// retries the unsent lines.
     pub fn turn(&mut self) -> io::Result<Followed> {
         let mut followed = Followed::default();
-        let mut files = digests(&self.directory)?;
+        let mut files = list_digest_logs(&self.directory)?;
         let shadow = self.directory.join("shadow");
         if shadow.is_dir() {
-            files.extend(digests(&shadow)?);
+            files.extend(list_digest_logs(&shadow)?);
         }
         for path in files {
-            while self.file(&path, &mut followed)? {}
+            while self.send_next_chunk(&path, &mut followed)? {}
         }
         Ok(followed)
     }
 
     /// Sends the next chunk of a file. Returns true if more data may follow.
-    fn file(&mut self, path: &Path, followed: &mut Followed) -> io::Result<bool> {
+    fn send_next_chunk(&mut self, path: &Path, followed: &mut Followed) -> io::Result<bool> {
         let file = File::open(path)?;
-        let about = file.metadata()?;
-        let Progress { offset, head } = self.read.entry((about.dev(), about.ino())).or_default();
-        let mut begins = vec![0; about.len().min(HEAD_BYTES) as usize];
-        file.read_exact_at(&mut begins, 0)?;
-        if *offset > about.len() || !begins.starts_with(head) {
+        let metadata = file.metadata()?;
+        let Progress { offset, head } = self
+            .progress
+            .entry((metadata.dev(), metadata.ino()))
+            .or_default();
+        let mut first_bytes = vec![0; metadata.len().min(HEAD_BYTES) as usize];
+        file.read_exact_at(&mut first_bytes, 0)?;
+        if *offset > metadata.len() || !first_bytes.starts_with(head) {
             *offset = 0;
         }
-        *head = begins;
-        let mut bytes = vec![0; (about.len() - *offset).min(CHUNK) as usize];
+        *head = first_bytes;
+        let mut bytes = vec![0; (metadata.len() - *offset).min(CHUNK_BYTES) as usize];
         file.read_exact_at(&mut bytes, *offset)?;
-        let whole = match bytes.iter().rposition(|byte| *byte == b'\n') {
+        let complete_bytes = match bytes.iter().rposition(|byte| *byte == b'\n') {
             Some(end) => end + 1,
-            None if bytes.len() as u64 == CHUNK => bytes.len(),
+            None if bytes.len() as u64 == CHUNK_BYTES => bytes.len(),
             None => return Ok(false),
         };
-        let text = String::from_utf8_lossy(&bytes[..whole]);
+        let text = String::from_utf8_lossy(&bytes[..complete_bytes]);
         let lines = || text.lines().filter(|line| !line.trim().is_empty());
         let name = path
             .file_name()
@@ -107,10 +110,10 @@ impl Follower {
         };
         let read = lines().filter_map(|line| digest(line)?.to_span());
         let resource_spans: Vec<_> = read.collect();
-        let (sent, all) = (resource_spans.len() as u64, lines().count() as u64);
+        let (sent, line_count) = (resource_spans.len() as u64, lines().count() as u64);
         if sent > 0 {
             let request = ExportTraceServiceRequest { resource_spans };
-            post(
+            post_to_node(
                 &self.node,
                 "/v1/traces",
                 "application/x-protobuf",
@@ -118,14 +121,14 @@ impl Follower {
             )?;
         }
         followed.sent += sent;
-        followed.skipped += all - sent;
-        *offset += whole as u64;
+        followed.skipped += line_count - sent;
+        *offset += complete_bytes as u64;
         Ok(true)
     }
 }
 
 /// Lists the digest logs in a directory, including rotated files with a date suffix.
-fn digests(directory: &Path) -> io::Result<Vec<PathBuf>> {
+fn list_digest_logs(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();
@@ -146,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_begins_anew_is_read_anew() {
+    fn rewritten_file_is_read_from_the_start() {
         let directory = tempfile::tempdir().unwrap();
         let mut follower = Follower::new(directory.path(), "");
         let mut lines_read = |text: &str| {

@@ -11,8 +11,8 @@ pub fn fuzz_logs(data: &[u8]) {
     for line in text.lines() {
         if let Ok(digest) = Digest::read(line) {
             let _ = digest.to_span();
-            let again = Digest::read(&digest.write());
-            assert!(again.is_ok_and(|again| again.trace == digest.trace));
+            let reparsed = Digest::read(&digest.write());
+            assert!(reparsed.is_ok_and(|reparsed| reparsed.trace == digest.trace));
         }
         if let Ok(digest) = CommaDigest::read(line) {
             assert_eq!(digest.write().strip_suffix("\r\n"), Some(line));
@@ -26,8 +26,8 @@ pub fn fuzz_logs(data: &[u8]) {
         }
         if let Ok(statistic) = CommaStatistic::read(line) {
             let written = statistic.write();
-            let again = CommaStatistic::read(written.strip_suffix("\r\n").unwrap_or_default());
-            assert_eq!(again, Ok(statistic));
+            let reparsed = CommaStatistic::read(written.strip_suffix("\r\n").unwrap_or_default());
+            assert_eq!(reparsed, Ok(statistic));
         }
         let header = |_: &str| Some(line);
         for context in [

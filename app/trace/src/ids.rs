@@ -59,21 +59,21 @@ impl Id {
         }
     }
 
-    /// Sets this ID to that of child number `number` of `above`.
+    /// Sets this ID to that of child number `number` of `parent`.
     #[inline]
-    pub(crate) fn set_child(&mut self, above: &Self, number: u32) {
+    pub(crate) fn set_child(&mut self, parent: &Self, number: u32) {
         // A dot and up to ten digits.
-        let (mut digits, mut at, mut rest) = ([b'.'; 11], 11, number);
+        let (mut digits, mut start, mut rest) = ([b'.'; 11], 11, number);
         loop {
-            at -= 1;
-            digits[at] = b'0' + (rest % 10) as u8;
+            start -= 1;
+            digits[start] = b'0' + (rest % 10) as u8;
             rest /= 10;
             if rest == 0 {
                 break;
             }
         }
-        self.clone_from(above);
-        self.append(&digits[at - 1..]);
+        self.clone_from(parent);
+        self.append(&digits[start - 1..]);
     }
 
     /// Appends ASCII text.
@@ -140,42 +140,42 @@ impl fmt::Debug for Id {
 /// contention.
 const NUMBERS: u32 = 8;
 /// Number of distinct sequence numbers, 1000 to 9000.
-const NUMBERS_ALL: u32 = 8_001;
+const SEQUENCE_COUNT: u32 = 8_001;
 
 /// Compact form of a locally generated trace ID: the millisecond and a 16-bit sequence number
 /// between 1000 and 9000. The other parts are constant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct OwnTrace(pub(crate) u64);
+pub(crate) struct LocalTraceId(pub(crate) u64);
 
 /// A thread's reserved sequence numbers for the current millisecond.
 #[derive(Clone, Copy, Default)]
-struct Numbers {
+struct ReservedNumbers {
     ms: u64,
     next: u32,
     left: u32,
 }
 
-impl Numbers {
-    fn next(&mut self, now_ns: u64, numbers: &AtomicU32) -> OwnTrace {
+impl ReservedNumbers {
+    fn next(&mut self, now_ns: u64, numbers: &AtomicU32) -> LocalTraceId {
         let ms = now_ns / 1_000_000;
         if ms != self.ms || self.left == 0 {
             let next = numbers.fetch_add(NUMBERS, Relaxed);
             (self.ms, self.next, self.left) = (ms, next, NUMBERS);
         }
-        let number = 1_000 + self.next % NUMBERS_ALL;
+        let number = 1_000 + self.next % SEQUENCE_COUNT;
         self.next = self.next.wrapping_add(1);
         self.left -= 1;
-        OwnTrace(ms << 16 | u64::from(number))
+        LocalTraceId(ms << 16 | u64::from(number))
     }
 }
 
-impl OwnTrace {
+impl LocalTraceId {
     /// Generates a new trace ID.
     #[inline]
     pub(crate) fn new(now_ns: u64) -> Self {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         thread_local! {
-            static NUMBERS: Cell<Numbers> = const { Cell::new(Numbers { ms: 0, next: 0, left: 0 }) };
+            static NUMBERS: Cell<ReservedNumbers> = const { Cell::new(ReservedNumbers { ms: 0, next: 0, left: 0 }) };
         }
         let mut numbers = NUMBERS.get();
         let new = numbers.next(now_ns, &NUMBER);
@@ -191,9 +191,9 @@ impl OwnTrace {
             static LAST: RefCell<(u64, Id, usize)> = RefCell::default();
         }
         let (ms, mut number) = (self.0 >> 16, self.0 as u16);
-        let of_ms = |last: &mut (u64, Id, usize)| {
+        let template_for = |last: &mut (u64, Id, usize)| {
             if last.0 != ms {
-                let (mut id, address) = (Id::default(), u32::from(own_address()));
+                let (mut id, address) = (Id::default(), u32::from(local_address()));
                 let _ = write!(id, "{address:08x}{ms}");
                 let digits = id.length();
                 let _ = write!(id, "0000{}", std::process::id());
@@ -201,9 +201,9 @@ impl OwnTrace {
             }
             (last.1.clone(), last.2)
         };
-        let known = LAST.try_with(|last| of_ms(&mut last.borrow_mut()));
+        let cached = LAST.try_with(|last| template_for(&mut last.borrow_mut()));
         // The thread-local is unavailable while the thread is exiting.
-        let (mut id, digits) = known.unwrap_or_else(|_| of_ms(&mut Default::default()));
+        let (mut id, digits) = cached.unwrap_or_else(|_| template_for(&mut Default::default()));
         for digit in id.short[digits..digits + 4].iter_mut().rev() {
             *digit = b'0' + (number % 10) as u8;
             number /= 10;
@@ -213,16 +213,16 @@ impl OwnTrace {
 }
 
 /// Returns the local address of the default route. No packet is sent.
-fn own_address() -> Ipv4Addr {
+fn local_address() -> Ipv4Addr {
     static OWN: OnceLock<Ipv4Addr> = OnceLock::new();
     *OWN.get_or_init(|| {
-        let asked = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).and_then(|socket| {
+        let local_addr = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).and_then(|socket| {
             // This address is reserved for documentation. Connecting a UDP socket only performs a
             // route lookup.
             socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9))?;
             socket.local_addr()
         });
-        match asked.map(|addr| addr.ip()) {
+        match local_addr.map(|addr| addr.ip()) {
             Ok(IpAddr::V4(ip)) => ip,
             _ => Ipv4Addr::LOCALHOST,
         }
@@ -230,7 +230,7 @@ fn own_address() -> Ipv4Addr {
 }
 
 /// FNV-1a, which SOFATracer's Zipkin plugin uses to turn a span ID such as `0.1` into a number.
-fn hash(text: &str) -> u64 {
+fn fnv1a_hash(text: &str) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
 }
@@ -241,7 +241,7 @@ pub(crate) fn trace_bytes(id: &str) -> [u8; 16] {
     // Trace IDs of load tests end in `T`.
     let digits = id.strip_suffix('T').unwrap_or(id);
     diwan_otlp::from_hex(digits).unwrap_or_else(|| {
-        let halves = [hash(id), hash(&format!("{id} "))];
+        let halves = [fnv1a_hash(id), fnv1a_hash(&format!("{id} "))];
         (u128::from(halves[0]) << 64 | u128::from(halves[1])).to_be_bytes()
     })
 }
@@ -250,7 +250,7 @@ pub(crate) fn trace_bytes(id: &str) -> [u8; 16] {
 /// hashed.
 pub(crate) fn span_bytes(id: &str) -> [u8; 8] {
     let foreign = (id.len() == 16).then(|| diwan_otlp::from_hex(id)).flatten();
-    foreign.unwrap_or_else(|| hash(id).to_be_bytes())
+    foreign.unwrap_or_else(|| fnv1a_hash(id).to_be_bytes())
 }
 
 #[cfg(test)]
@@ -260,8 +260,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_those_of_the_original() {
-        let id = OwnTrace::new(1_797_746_098_197_000_000).to_id();
+    fn ids_match_sofatracer() {
+        let id = LocalTraceId::new(1_797_746_098_197_000_000).to_id();
         assert_eq!(&id[8..21], "1797746098197");
         assert!(id.len() <= 32 && diwan_otlp::from_hex::<16>(&id).is_some());
         // As Java's plugin computes them.
@@ -275,17 +275,19 @@ mod tests {
     }
 
     #[test]
-    fn threads_make_no_id_twice_within_a_millisecond() {
+    fn ids_are_unique_across_threads_within_a_millisecond() {
         let number = AtomicU32::new(0);
         let make = || {
-            let mut numbers = Numbers::default();
+            let mut numbers = ReservedNumbers::default();
             let ids = (0..500).map(|_| numbers.next(7_000_000, &number).to_id().to_string());
             ids.collect::<Vec<_>>()
         };
         let ids: HashSet<String> = std::thread::scope(|scope| {
             let threads: Vec<_> = (0..8).map(|_| scope.spawn(make)).collect();
-            let made = threads.into_iter().flat_map(|one| one.join().unwrap());
-            made.collect()
+            let generated = threads
+                .into_iter()
+                .flat_map(|handle| handle.join().unwrap());
+            generated.collect()
         });
         assert_eq!(ids.len(), 4_000);
         assert!(ids.iter().all(|id| ("1000"..="9000").contains(&&id[9..13])));
@@ -296,8 +298,8 @@ mod tests {
         let mut id = Id::from("0");
         let mut text = "0".to_owned();
         for number in [1, 10, 4_294_967_295, 7].into_iter().cycle().take(50) {
-            let above = id.clone();
-            id.set_child(&above, number);
+            let parent = id.clone();
+            id.set_child(&parent, number);
             text = format!("{text}.{number}");
             assert_eq!(*id, *text);
             assert_eq!(*Id::from(&*text), *text);

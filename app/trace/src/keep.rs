@@ -11,22 +11,22 @@ use foldhash::fast::RandomState;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
-use crate::span::{request, resource};
+use crate::span::{export_request, process_resource};
 use crate::tracer::{Counts, Ended, Kind};
 
-/// Maximum number of buffered spans. `BATCH` is the maximum per export request.
+/// Maximum number of buffered spans. `BATCH_SPANS_MAX` is the maximum per export request.
 const WAITING_MAX: usize = 100_000;
-const BATCH: usize = 5_000;
+const BATCH_SPANS_MAX: usize = 5_000;
 /// Maximum size of an export request. Collectors accept at least this much.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Minimum number of calls of a method before any call is classified as slow.
-const CALLS_KNOWN: u32 = 100;
+const HISTORY_CALLS_MIN: u32 = 100;
 /// Call count at which a method's latency history is halved, so that recent calls dominate.
-const CALLS_REMEMBERED: u32 = 20_000;
+const HISTORY_CALLS_MAX: u32 = 20_000;
 /// Maximum number of methods with a latency history. In a proxy, callers control the names.
 const NAMES_MAX: usize = 10_000;
 /// Maximum number of kept trace IDs in one request to the node.
-const TOLD_MAX: usize = 50_000;
+const REPORTED_TRACES_MAX: usize = 50_000;
 
 type TraceId = [u8; 16];
 /// A call's service, method and span kind.
@@ -103,25 +103,25 @@ pub struct Keeper {
     /// Spans that await a sampling decision, oldest first.
     waiting: VecDeque<(TraceId, Ended)>,
     /// Whether `waiting` may contain spans of traces that have since been kept.
-    is_behind: bool,
+    needs_catch_up: bool,
     /// Kept spans that are ready for export.
     ready: VecDeque<(TraceId, Ended)>,
     /// Spans in the export request that is in flight.
     sending: Vec<(TraceId, Ended)>,
     kept: HashMap<TraceId, KeptTrace, RandomState>,
     /// Kept traces that have not been reported to the node.
-    untold: Vec<TraceId>,
+    unreported: Vec<TraceId>,
     /// Kept traces in the report that awaits the node's response.
-    telling: Vec<TraceId>,
+    reporting: Vec<TraceId>,
     last: u64,
     epoch: u64,
     /// Time of the node's last complete response. The decisions of other processes are known up to
     /// this time.
-    heard_ns: u64,
-    asked: CallCounts,
+    last_response_ns: u64,
+    handled: CallCounts,
     counts: Counts,
     /// The span counts that the node has acknowledged.
-    told: Counts,
+    acknowledged: Counts,
     /// Snapshot of `asked` and `counts` in the unacknowledged report. The live values keep
     /// changing.
     reported: Option<(CallCounts, Counts)>,
@@ -134,23 +134,23 @@ impl Keeper {
     pub fn new(application: &str, keep_one_in: u32, wait: Duration) -> Self {
         Self {
             application: application.to_owned(),
-            resource: resource(application),
+            resource: process_resource(application),
             keep_one_in,
             wait_ns: u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX),
             times: HashMap::default(),
             waiting: VecDeque::new(),
-            is_behind: false,
+            needs_catch_up: false,
             ready: VecDeque::new(),
             sending: Vec::new(),
             kept: HashMap::default(),
-            untold: Vec::new(),
-            telling: Vec::new(),
+            unreported: Vec::new(),
+            reporting: Vec::new(),
             last: 0,
             epoch: 0,
-            heard_ns: 0,
-            asked: CallCounts::default(),
+            last_response_ns: 0,
+            handled: CallCounts::default(),
             counts: Counts::default(),
-            told: Counts::default(),
+            acknowledged: Counts::default(),
             reported: None,
             report_id: (diwan_random::random(), 1),
         }
@@ -169,16 +169,16 @@ impl Keeper {
     /// Adds an ended span.
     pub fn ended(&mut self, ended: Ended, now_ns: u64) {
         let trace = ended.context.trace_bytes();
-        let took_ns = ended.record.took().as_nanos() as u64;
+        let duration_ns = ended.record.took().as_nanos() as u64;
         let has_failed = ended.record.outcome != Outcome::Done;
         if ended.kind == Kind::Server || ended.context.is_entry() {
-            self.asked.calls += 1;
-            self.asked.errors += u64::from(has_failed);
-            self.asked.times.add(took_ns);
+            self.handled.calls += 1;
+            self.handled.errors += u64::from(has_failed);
+            self.handled.times.add(duration_ns);
         }
-        let is_slow = self.is_slow(&ended, took_ns);
-        if has_failed || is_slow || self.is_chosen(&trace) {
-            self.keep(trace, now_ns);
+        let is_slow = self.is_slow(&ended, duration_ns);
+        if has_failed || is_slow || self.is_in_sample(&trace) {
+            self.keep_trace(trace, now_ns);
         }
         if self.kept.contains_key(&trace) {
             self.ready.push_back((trace, ended))
@@ -189,22 +189,23 @@ impl Keeper {
 
     /// Returns true if the call was slower than the 99th percentile of its method, and adds it to
     /// that method's history.
-    fn is_slow(&mut self, ended: &Ended, took_ns: u64) -> bool {
+    fn is_slow(&mut self, ended: &Ended, duration_ns: u64) -> bool {
         if self.times.len() > NAMES_MAX {
             self.times.retain(|_, (_, calls)| {
                 *calls /= 2;
-                *calls >= CALLS_KNOWN
+                *calls >= HISTORY_CALLS_MIN
             });
         }
         let key = ([ended.service.clone(), ended.method.clone()], ended.kind);
         let (times, calls) = self.times.entry(key).or_default();
         let p99_us = || times.within_us(0.99);
-        let is_slow = *calls >= CALLS_KNOWN && p99_us().is_some_and(|p99| took_ns / 1_000 > p99);
-        times.add(took_ns);
+        let is_slow =
+            *calls >= HISTORY_CALLS_MIN && p99_us().is_some_and(|p99| duration_ns / 1_000 > p99);
+        times.add(duration_ns);
         *calls += 1;
-        if *calls >= CALLS_REMEMBERED {
-            let all = std::mem::take(times);
-            times.add_steps(all.steps().map(|(step, calls)| (step, calls / 2)));
+        if *calls >= HISTORY_CALLS_MAX {
+            let history = std::mem::take(times);
+            times.add_steps(history.steps().map(|(step, calls)| (step, calls / 2)));
             *calls /= 2;
         }
         is_slow
@@ -212,16 +213,16 @@ impl Keeper {
 
     /// Returns true if the trace is in the unconditional sample. All processes select the same
     /// traces.
-    fn is_chosen(&self, trace: &TraceId) -> bool {
+    fn is_in_sample(&self, trace: &TraceId) -> bool {
         let number = u64::from_be_bytes(trace[8..].try_into().unwrap_or_default());
         let mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32);
         mixed.checked_rem(u64::from(self.keep_one_in)) == Some(0)
     }
 
-    fn keep(&mut self, trace: TraceId, now_ns: u64) {
-        let is_behind = &mut self.is_behind;
+    fn keep_trace(&mut self, trace: TraceId, now_ns: u64) {
+        let needs_catch_up = &mut self.needs_catch_up;
         let kept = self.kept.entry(trace).or_insert_with(|| {
-            *is_behind = true;
+            *needs_catch_up = true;
             KeptTrace {
                 since_ns: now_ns,
                 is_own: false,
@@ -232,13 +233,13 @@ impl Keeper {
         let is_old = now_ns.saturating_sub(kept.since_ns) > self.wait_ns;
         if !std::mem::replace(&mut kept.is_own, true) || is_old {
             kept.since_ns = now_ns;
-            self.untold.push(trace);
+            self.unreported.push(trace);
         }
     }
 
     /// Moves the waiting spans of kept traces to the export queue.
-    fn catch_up(&mut self) {
-        if !std::mem::take(&mut self.is_behind) {
+    fn promote_kept_spans(&mut self) {
+        if !std::mem::take(&mut self.needs_catch_up) {
             return;
         }
         for (trace, ended) in std::mem::take(&mut self.waiting) {
@@ -253,30 +254,33 @@ impl Keeper {
     /// Returns the request body that reports this process's kept traces and fetches those of other
     /// processes.
     pub fn question(&mut self) -> Vec<u8> {
-        let more = self.untold.len().min(TOLD_MAX - self.telling.len());
-        self.telling.extend(self.untold.drain(..more));
-        let now = || (self.asked.clone(), self.counts);
-        let (asked, counts) = self.reported.get_or_insert_with(now);
-        let question = KeptRequest {
-            kept: self.telling.iter().map(|id| to_hex(id)).collect(),
+        let count = self
+            .unreported
+            .len()
+            .min(REPORTED_TRACES_MAX - self.reporting.len());
+        self.reporting.extend(self.unreported.drain(..count));
+        let now = || (self.handled.clone(), self.counts);
+        let (handled, counts) = self.reported.get_or_insert_with(now);
+        let request = KeptRequest {
+            kept: self.reporting.iter().map(|id| to_hex(id)).collect(),
             after: self.last,
             epoch: self.epoch,
             holds_spans: !self.waiting.is_empty(),
             report: Report {
                 application: &self.application,
                 id: self.report_id,
-                calls: asked.calls,
-                errors: asked.errors,
-                times: asked.times.steps().collect(),
-                sent: counts.sent - self.told.sent,
+                calls: handled.calls,
+                errors: handled.errors,
+                times: handled.times.steps().collect(),
+                sent: counts.sent - self.acknowledged.sent,
                 dropped: DropCounts {
-                    unremarkable: counts.unremarkable - self.told.unremarkable,
-                    overflow: counts.overflow - self.told.overflow,
-                    unsent: counts.unsent - self.told.unsent,
+                    unremarkable: counts.unremarkable - self.acknowledged.unremarkable,
+                    overflow: counts.overflow - self.acknowledged.overflow,
+                    unsent: counts.unsent - self.acknowledged.unsent,
                 },
             },
         };
-        serde_json::to_vec(&question).unwrap_or_default()
+        serde_json::to_vec(&request).unwrap_or_default()
     }
 
     /// Handles the node's response to the last `question`.
@@ -284,29 +288,29 @@ impl Keeper {
     /// # Errors
     ///
     /// Fails if the response is malformed.
-    pub fn answered(&mut self, answer: &[u8], now_ns: u64) -> serde_json::Result<()> {
-        let answer: KeptResponse = serde_json::from_slice(answer)?;
-        self.telling.clear();
-        if let Some((reported, told)) = self.reported.take() {
-            self.asked = CallCounts {
-                calls: self.asked.calls - reported.calls,
-                errors: self.asked.errors - reported.errors,
-                times: self.asked.times.since(&reported.times),
+    pub fn answered(&mut self, response: &[u8], now_ns: u64) -> serde_json::Result<()> {
+        let response: KeptResponse = serde_json::from_slice(response)?;
+        self.reporting.clear();
+        if let Some((reported, acknowledged)) = self.reported.take() {
+            self.handled = CallCounts {
+                calls: self.handled.calls - reported.calls,
+                errors: self.handled.errors - reported.errors,
+                times: self.handled.times.since(&reported.times),
             };
-            self.told = told;
+            self.acknowledged = acknowledged;
             self.report_id.1 += 1;
         }
-        if answer.epoch != self.epoch {
+        if response.epoch != self.epoch {
             // The node has restarted and lost the reported traces, so report them again.
-            let own = self.kept.iter().filter(|(_, kept)| kept.is_own);
-            self.untold = own.map(|(trace, _)| *trace).collect();
+            let own_traces = self.kept.iter().filter(|(_, kept)| kept.is_own);
+            self.unreported = own_traces.map(|(trace, _)| *trace).collect();
         }
-        (self.last, self.epoch) = (answer.last, answer.epoch);
-        if !answer.is_partial {
-            self.heard_ns = now_ns;
+        (self.last, self.epoch) = (response.last, response.epoch);
+        if !response.is_partial {
+            self.last_response_ns = now_ns;
         }
-        self.is_behind |= !answer.kept.is_empty();
-        for trace in answer.kept.iter().filter_map(|id| from_hex(id)) {
+        self.needs_catch_up |= !response.kept.is_empty();
+        for trace in response.kept.iter().filter_map(|id| from_hex(id)) {
             self.kept.entry(trace).or_default().since_ns = now_ns;
         }
         Ok(())
@@ -314,19 +318,19 @@ impl Keeper {
 
     /// Records that the collector does not share kept traces, so that only local decisions apply.
     pub fn is_alone(&mut self, now_ns: u64) {
-        self.heard_ns = now_ns;
-        self.untold.clear();
-        self.telling.clear();
+        self.last_response_ns = now_ns;
+        self.unreported.clear();
+        self.reporting.clear();
     }
 
     /// Returns the next batch of kept spans, if any. They stay buffered until [`sent`](Self::sent)
     /// or [`not_sent`](Self::not_sent) is called.
     pub fn batch(&mut self) -> Option<ExportTraceServiceRequest> {
-        self.catch_up();
-        let mut count = self.ready.len().min(BATCH);
+        self.promote_kept_spans();
+        let mut count = self.ready.len().min(BATCH_SPANS_MAX);
         while count > 0 {
             let spans = self.ready.range(..count).map(|(_, ended)| ended);
-            let request = request(&self.resource, spans);
+            let request = export_request(&self.resource, spans);
             let parts = request.encoded_len().div_ceil(BATCH_BYTES_MAX);
             if parts == 1 || count == 1 {
                 self.sending.extend(self.ready.drain(..count));
@@ -345,23 +349,25 @@ impl Keeper {
 
     /// Requeues the current batch after a failed or uncertain export.
     pub fn not_sent(&mut self) {
-        for one in self.sending.drain(..).rev() {
-            self.ready.push_front(one);
+        for span in self.sending.drain(..).rev() {
+            self.ready.push_front(span);
         }
     }
 
     /// Drops a batch that the node rejected permanently, so that it does not block later spans.
-    pub(crate) fn refused(&mut self) {
+    pub(crate) fn drop_rejected_batch(&mut self) {
         self.counts.unsent += self.sending.drain(..).count() as u64;
     }
 
     /// Drops and counts the spans that have expired or exceed the buffer limit.
     pub fn forget(&mut self, now_ns: u64) {
-        self.catch_up();
+        self.promote_kept_spans();
         // For spans that ended later, the decisions of other processes are not known yet.
-        let before = now_ns.min(self.heard_ns).saturating_sub(self.wait_ns);
+        let cutoff_ns = now_ns
+            .min(self.last_response_ns)
+            .saturating_sub(self.wait_ns);
         while let Some((_, ended)) = self.waiting.front() {
-            if ended.record.ended_ns < before {
+            if ended.record.ended_ns < cutoff_ns {
                 self.counts.unremarkable += 1
             } else if self.waiting() > WAITING_MAX {
                 self.counts.overflow += 1
@@ -379,12 +385,13 @@ impl Keeper {
         let keep_ns = self.wait_ns.saturating_mul(6);
         self.kept
             .retain(|_, kept| kept.since_ns.saturating_add(keep_ns) > now_ns);
-        self.untold.retain(|trace| self.kept.contains_key(trace));
+        self.unreported
+            .retain(|trace| self.kept.contains_key(trace));
     }
 
     /// Drops all undecided spans at shutdown.
-    pub(crate) fn stop_waiting(&mut self) {
-        self.catch_up();
+    pub(crate) fn drop_undecided(&mut self) {
+        self.promote_kept_spans();
         self.counts.unremarkable += self.waiting.drain(..).count() as u64;
     }
 
@@ -418,7 +425,7 @@ mod tests {
     use super::*;
     use crate::{ResultCode, SpanContext};
 
-    fn ended(has_failed: bool, now_ns: u64) -> Ended {
+    fn ended_span(has_failed: bool, now_ns: u64) -> Ended {
         Ended {
             context: Arc::new(SpanContext::root(now_ns)),
             kind: Kind::Client,
@@ -439,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_without_an_answer_comes_again_as_it_was() {
+    fn unacknowledged_report_is_resent_unchanged() {
         let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
         keeper.overflowed(1);
         let first = keeper.question();
@@ -452,28 +459,28 @@ mod tests {
         const SECOND: u64 = 1_000_000_000;
         let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
         let context = Arc::new(SpanContext::root(1));
-        for (has_failed, at) in [(true, 0), (true, 59 * SECOND), (false, 61 * SECOND)] {
-            keeper.forget(at);
+        for (has_failed, now_ns) in [(true, 0), (true, 59 * SECOND), (false, 61 * SECOND)] {
+            keeper.forget(now_ns);
             let context = context.clone();
             keeper.ended(
                 Ended {
                     context,
-                    ..ended(has_failed, at)
+                    ..ended_span(has_failed, now_ns)
                 },
-                at,
+                now_ns,
             );
         }
-        keeper.ended(ended(false, 62 * SECOND), 62 * SECOND);
-        keeper.stop_waiting();
+        keeper.ended(ended_span(false, 62 * SECOND), 62 * SECOND);
+        keeper.drop_undecided();
         assert_eq!((keeper.ready.len(), keeper.counts().unremarkable), (3, 1));
     }
 
     #[test]
-    fn what_ends_while_the_node_answers_is_in_the_next_report() {
+    fn spans_ended_during_a_report_are_in_the_next_one() {
         let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
         let served = || Ended {
             kind: Kind::Server,
-            ..ended(true, 1)
+            ..ended_span(true, 1)
         };
         keeper.ended(served(), 1);
         keeper.question();
@@ -486,98 +493,105 @@ mod tests {
     }
 
     #[test]
-    fn a_huge_span_goes_alone_and_holds_up_no_other() {
+    fn oversized_span_is_sent_alone_and_blocks_no_other() {
         let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
-        let all = [1, 2, 3].map(|now_ns| ended(true, now_ns));
-        all[0].context.set("text", "x".repeat(BATCH_BYTES_MAX));
-        all.into_iter().for_each(|one| keeper.ended(one, 3));
+        let spans = [1, 2, 3].map(|now_ns| ended_span(true, now_ns));
+        spans[0].context.set("text", "x".repeat(BATCH_BYTES_MAX));
+        spans.into_iter().for_each(|span| keeper.ended(span, 3));
         keeper.batch();
-        keeper.refused();
+        keeper.drop_rejected_batch();
         keeper.batch();
         assert_eq!((keeper.sent().len(), keeper.counts().unsent), (2, 1));
     }
 
     #[test]
-    fn a_node_that_takes_nothing_costs_so_much_memory_and_no_more() {
+    fn buffer_is_bounded_while_the_node_accepts_nothing() {
         let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
-        let more = 7;
-        for _ in 0..WAITING_MAX + more {
-            keeper.ended(ended(true, 1), 1);
+        let excess = 7;
+        for _ in 0..WAITING_MAX + excess {
+            keeper.ended(ended_span(true, 1), 1);
         }
         assert!(keeper.batch().is_some());
         keeper.not_sent();
         keeper.forget(1);
         assert_eq!(keeper.waiting(), WAITING_MAX);
-        assert_eq!(keeper.counts().unsent, more as u64);
+        assert_eq!(keeper.counts().unsent, excess as u64);
     }
 
     #[test]
-    fn a_trace_that_never_ends_is_sent_as_it_goes_and_fills_nothing() {
+    fn endless_trace_is_exported_continuously_in_bounded_memory() {
         const SECOND: u64 = 1_000_000_000;
         let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
         let root = SpanContext::root(SECOND);
-        let (mut told, mut most) = (0, 0);
+        let (mut recorded, mut waiting_max) = (0, 0);
         for second in 1..=3_600 {
             let now = second * SECOND;
             for step in 0..10 {
-                let mut step = ended(second % 100 == 0 && step == 0, now);
+                let mut step = ended_span(second % 100 == 0 && step == 0, now);
                 step.context = Arc::new(root.child());
                 keeper.ended(step, now);
-                told += 1;
+                recorded += 1;
             }
             keeper.question();
-            let answer = br#"{"kept":[],"last":0}"#;
-            keeper.answered(answer, now).unwrap();
+            let response = br#"{"kept":[],"last":0}"#;
+            keeper.answered(response, now).unwrap();
             while keeper.batch().is_some() {
                 keeper.sent();
             }
             keeper.forget(now);
-            most = most.max(keeper.waiting());
+            waiting_max = waiting_max.max(keeper.waiting());
         }
         let counts = keeper.counts();
-        assert!(most <= 120 && keeper.kept.len() <= 1, "{most} {keeper:?}");
-        assert!(counts.sent > told / 2, "{counts:?}");
-        let known = counts.sent + counts.unremarkable + keeper.waiting() as u64;
-        assert_eq!((known, counts.overflow + counts.unsent), (told, 0));
+        assert!(
+            waiting_max <= 120 && keeper.kept.len() <= 1,
+            "{waiting_max} {keeper:?}"
+        );
+        assert!(counts.sent > recorded / 2, "{counts:?}");
+        let accounted = counts.sent + counts.unremarkable + keeper.waiting() as u64;
+        assert_eq!((accounted, counts.overflow + counts.unsent), (recorded, 0));
     }
 
     #[test]
-    fn nothing_is_let_go_before_the_node_was_heard() {
+    fn no_span_expires_before_the_node_has_responded() {
         const SECOND: u64 = 1_000_000_000;
         let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
-        keeper.ended(ended(false, SECOND), SECOND);
+        keeper.ended(ended_span(false, SECOND), SECOND);
         keeper.forget(100 * SECOND);
         assert_eq!(keeper.waiting(), 1);
-        let answer = br#"{"kept":[],"last":0}"#;
+        let response = br#"{"kept":[],"last":0}"#;
         keeper.question();
-        keeper.answered(answer, 100 * SECOND).unwrap();
+        keeper.answered(response, 100 * SECOND).unwrap();
         keeper.forget(100 * SECOND);
         assert_eq!((keeper.waiting(), keeper.counts().unremarkable), (0, 1));
         assert!(keeper.answered(b"<html>", 0).is_err());
     }
 
     #[test]
-    fn a_node_that_was_away_for_long_is_asked_a_short_question() {
+    fn report_size_is_bounded_after_a_long_outage() {
         const MS: u64 = 1_000_000;
         let mut keeper = Keeper::new("shop", 0, Duration::from_secs(1));
-        for now in (1..=2 * TOLD_MAX as u64).map(|ms| ms * MS) {
-            keeper.ended(ended(true, now), now);
+        for now in (1..=2 * REPORTED_TRACES_MAX as u64).map(|ms| ms * MS) {
+            keeper.ended(ended_span(true, now), now);
             if now % (10_000 * MS) == 0 {
                 keeper.question();
                 keeper.forget(now);
             }
         }
-        assert_eq!(keeper.telling.len(), TOLD_MAX);
-        assert!(keeper.untold.len() <= 6_000, "{}", keeper.untold.len());
+        assert_eq!(keeper.reporting.len(), REPORTED_TRACES_MAX);
+        assert!(
+            keeper.unreported.len() <= 6_000,
+            "{}",
+            keeper.unreported.len()
+        );
     }
 
     #[test]
-    fn what_was_usual_long_ago_is_slow_today() {
+    fn slow_threshold_follows_recent_latencies() {
         let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
-        let (call, second) = (ended(false, 1), 1_000_000_000);
-        for took_ns in [second, 1_000] {
-            for _ in 0..5 * CALLS_REMEMBERED {
-                keeper.is_slow(&call, took_ns);
+        let (call, second) = (ended_span(false, 1), 1_000_000_000);
+        for duration_ns in [second, 1_000] {
+            for _ in 0..5 * HISTORY_CALLS_MAX {
+                keeper.is_slow(&call, duration_ns);
             }
         }
         assert!(keeper.is_slow(&call, second));

@@ -10,8 +10,8 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::current::{enter, leave};
-use crate::operation::Running;
+use crate::current::{enter_span, leave_span};
+use crate::operation::RunningSpan;
 use crate::{AttributeValue, SpanContext, Tracer};
 
 /// A subscriber layer that records `tracing` spans as Diwan spans. Calls made inside such a span
@@ -24,15 +24,15 @@ use crate::{AttributeValue, SpanContext, Tracer};
 pub struct TracingLayer;
 
 /// Visitor that records fields as span attributes.
-struct Fields<'c>(&'c SpanContext);
+struct AttributeVisitor<'c>(&'c SpanContext);
 
-impl Fields<'_> {
+impl AttributeVisitor<'_> {
     fn set(&self, field: &Field, value: impl Into<AttributeValue>) {
         self.0.set(field.name(), value);
     }
 }
 
-impl Visit for Fields<'_> {
+impl Visit for AttributeVisitor<'_> {
     fn record_f64(&mut self, field: &Field, value: f64) {
         self.set(field, value);
     }
@@ -62,9 +62,9 @@ impl Visit for Fields<'_> {
 }
 
 /// Visitor that records an event's message as the span's error message.
-struct Message<'c>(&'c SpanContext);
+struct ErrorMessageVisitor<'c>(&'c SpanContext);
 
-impl Visit for Message<'_> {
+impl Visit for ErrorMessageVisitor<'_> {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         if field.name() == "message" {
             self.0
@@ -74,7 +74,7 @@ impl Visit for Message<'_> {
 }
 
 /// Returns the span's context, which is shared because several threads can be in the span at once.
-fn context_of(running: &Running) -> Option<&Arc<SpanContext>> {
+fn context_of(running: &RunningSpan) -> Option<&Arc<SpanContext>> {
     running.context.as_ref()
 }
 
@@ -84,17 +84,17 @@ impl<S: Subscriber + for<'s> LookupSpan<'s>> Layer<S> for TracingLayer {
             return;
         };
         let name = span.name().into();
-        let below = span.parent().and_then(|parent| {
+        let child = span.parent().and_then(|parent| {
             let extensions = parent.extensions();
             Some(context_of(extensions.get()?)?.child())
         });
-        let mut running = match below {
-            Some(below) => Running::of(name, |_| below),
-            None => Running::new(name),
+        let mut running = match child {
+            Some(child) => RunningSpan::with_context(name, |_| child),
+            None => RunningSpan::new(name),
         };
         running.has_failed = false;
         if let Some(context) = context_of(&running) {
-            attributes.record(&mut Fields(context));
+            attributes.record(&mut AttributeVisitor(context));
         }
         span.extensions_mut().insert(running);
     }
@@ -103,18 +103,18 @@ impl<S: Subscriber + for<'s> LookupSpan<'s>> Layer<S> for TracingLayer {
         if let Some(span) = context.span(id)
             && let Some(context) = span.extensions().get().and_then(context_of)
         {
-            values.record(&mut Fields(context));
+            values.record(&mut AttributeVisitor(context));
         }
     }
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         if *event.metadata().level() == Level::ERROR
             && let Some(span) = context.event_span(event)
-            && let Some(running) = span.extensions_mut().get_mut::<Running>()
+            && let Some(running) = span.extensions_mut().get_mut::<RunningSpan>()
         {
             running.has_failed = true;
             if let Some(context) = context_of(running) {
-                event.record(&mut Message(context));
+                event.record(&mut ErrorMessageVisitor(context));
             }
         }
     }
@@ -123,7 +123,7 @@ impl<S: Subscriber + for<'s> LookupSpan<'s>> Layer<S> for TracingLayer {
         if let Some(span) = context.span(id)
             && let Some(context) = span.extensions().get().and_then(context_of)
         {
-            enter(context.clone());
+            enter_span(context.clone());
         }
     }
 
@@ -131,14 +131,14 @@ impl<S: Subscriber + for<'s> LookupSpan<'s>> Layer<S> for TracingLayer {
         if let Some(span) = context.span(id)
             && let Some(context) = span.extensions().get().and_then(context_of)
         {
-            leave(Arc::as_ptr(context));
+            leave_span(Arc::as_ptr(context));
         }
     }
 
     fn on_close(&self, id: Id, context: Context<'_, S>) {
-        // Dropping `Running` reports the span.
+        // Dropping `RunningSpan` reports the span.
         if let Some(span) = context.span(&id) {
-            drop(span.extensions_mut().remove::<Running>());
+            drop(span.extensions_mut().remove::<RunningSpan>());
         }
     }
 }
@@ -149,32 +149,32 @@ mod tests {
 
     use super::*;
     use crate::current;
-    use crate::ring::tests::alone;
+    use crate::ring::tests::lock_global_tracer;
 
     #[test]
-    fn what_happens_in_a_span_is_below_it() {
-        let _alone = alone();
-        let place = || current().map(|context| context.span().to_owned());
+    fn nested_tracing_spans_become_child_spans() {
+        let _guard = lock_global_tracer();
+        let current_span_id = || current().map(|context| context.span().to_owned());
         let subscriber = tracing_subscriber::registry().with(TracingLayer);
         tracing::subscriber::with_default(subscriber, || {
             tracing::info_span!("order", amount = 7).in_scope(|| {
-                assert_eq!(place().as_deref(), Some("0"));
+                assert_eq!(current_span_id().as_deref(), Some("0"));
                 tracing::info_span!("pay").in_scope(|| {
-                    assert_eq!(place().as_deref(), Some("0.1"));
+                    assert_eq!(current_span_id().as_deref(), Some("0.1"));
                     tracing::error!("no money");
                 });
-                assert_eq!(place().as_deref(), Some("0"));
+                assert_eq!(current_span_id().as_deref(), Some("0"));
             });
         });
-        assert_eq!(place(), None);
-        let (ended, _) = Tracer::global().0.take();
-        let said = |name: &str| {
-            let one = ended.iter().find(|one| &*one.method == name).unwrap();
-            (one.result.as_str(), one.context.attributes().clone())
+        assert_eq!(current_span_id(), None);
+        let (ended, _) = Tracer::global().0.take_ended_spans();
+        let result_and_attributes = |name: &str| {
+            let span = ended.iter().find(|span| &*span.method == name).unwrap();
+            (span.result.as_str(), span.context.attributes().clone())
         };
-        let why = (crate::ERROR_MESSAGE.into(), "no money".into());
-        assert_eq!(said("pay"), ("01", vec![why]));
+        let error_attribute = (crate::ERROR_MESSAGE.into(), "no money".into());
+        assert_eq!(result_and_attributes("pay"), ("01", vec![error_attribute]));
         let amount = ("amount".into(), AttributeValue::Int(7));
-        assert_eq!(said("order"), ("00", vec![amount]));
+        assert_eq!(result_and_attributes("order"), ("00", vec![amount]));
     }
 }

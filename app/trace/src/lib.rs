@@ -15,7 +15,7 @@
 
 mod attributes;
 mod carrier;
-mod comma;
+mod comma_format;
 mod context;
 mod current;
 mod details;
@@ -39,7 +39,7 @@ mod span;
 mod tracer;
 
 pub use attributes::AttributeValue;
-pub use comma::{CommaDigest, CommaStatistic};
+pub use comma_format::{CommaDigest, CommaStatistic};
 pub use context::{ERROR_MESSAGE, SpanContext};
 pub use current::{current, entered, in_span, requests_are_found_by, set, within};
 pub use details::CallDetails;

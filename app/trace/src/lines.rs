@@ -13,8 +13,8 @@ use jiff::tz::TimeZone;
 use serde::Deserialize;
 
 use crate::details::CallDetails;
-use crate::digest::{Ids, in_java_order, write_line};
-use crate::number_format::{Piece, texts};
+use crate::digest::{LineIds, sort_in_java_order, write_line};
+use crate::number_format::{Piece, format_groups};
 use crate::tracer::{Ended, Kind, ResultCode};
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -32,7 +32,7 @@ pub enum LogFormat {
 }
 
 /// Formatter for digest log lines.
-pub(crate) struct Lines {
+pub(crate) struct DigestFormatter {
     pub(crate) zone: TimeZone,
     application: String,
     /// The most recent second and its formatted timestamp.
@@ -46,9 +46,9 @@ pub(crate) struct Lines {
 /// In order: timestamp, start and end mark, phases, remote address, local IP, local port, request
 /// size, response size, and four durations in milliseconds (deserialization, serialization,
 /// connection or queue wait, total).
-type Parts<'p> = [&'p str; 12];
+type FormattedParts<'p> = [&'p str; 12];
 
-impl Lines {
+impl DigestFormatter {
     pub(crate) fn new(application: String, zone: TimeZone) -> Self {
         Self {
             zone,
@@ -58,7 +58,7 @@ impl Lines {
         }
     }
 
-    pub(crate) fn add(&mut self, out: &mut String, ended: &Ended, format: LogFormat) {
+    pub(crate) fn append_line(&mut self, out: &mut String, ended: &Ended, format: LogFormat) {
         let record = &ended.record;
         let second = record.ended_ns / SECOND_NS;
         if self.second.0 != second {
@@ -66,13 +66,13 @@ impl Lines {
             let time = self.zone.to_datetime(time).strftime("%Y-%m-%d %H:%M:%S.");
             self.second = (second, time.to_string());
         }
-        let nobody_has_measured = CallDetails::default();
+        let unmeasured = CallDetails::default();
         let measured = ended.context.details();
-        let details = measured.unwrap_or(&nobody_has_measured);
+        let details = measured.unwrap_or(&unmeasured);
         let is_server = ended.kind == Kind::Server;
         let ms = |ns: u64| ns / 1_000_000;
-        let took = match details.method.filter(|_| is_server) {
-            Some(took) => took,
+        let duration = match details.method.filter(|_| is_server) {
+            Some(duration) => duration,
             None => record.took(),
         };
         let waiting = if is_server {
@@ -85,14 +85,14 @@ impl Lines {
             .filter(|_| !is_server && ended.remote.is_some());
         let in_second = ms(record.ended_ns) % 1_000;
         let digits = [in_second / 100, in_second / 10 % 10, in_second % 10];
-        let whole_ms = |took: Duration| took.as_millis() as u64;
-        let parts = texts(
+        let whole_ms = |duration: Duration| duration.as_millis() as u64;
+        let parts = format_groups(
             &mut self.buffer,
             [
                 &[&&*self.second.1, &digits[0], &digits[1], &digits[2]],
                 &[&ms(record.began_ns), &"&", &ms(record.ended_ns)],
                 &[&measured.map(|details| Phases(details, is_server))],
-                &[&ended.remote.map(|addr| Remote(addr, is_server))],
+                &[&ended.remote.map(|addr| RemoteAddress(addr, is_server))],
                 &[&local.map(|addr| addr.ip())],
                 &[&local.map(|addr| addr.port())],
                 &[&details.request_bytes],
@@ -100,20 +100,20 @@ impl Lines {
                 &[&details.deserialization.map(whole_ms)],
                 &[&details.serialization.map(whole_ms)],
                 &[&waiting.map(whole_ms)],
-                &[&whole_ms(took)],
+                &[&whole_ms(duration)],
             ],
         );
         match format {
-            LogFormat::Json => json(out, ended, details, &self.application, parts),
-            LogFormat::Comma => comma(out, ended, details, &self.application, parts),
+            LogFormat::Json => write_json_line(out, ended, details, &self.application, parts),
+            LogFormat::Comma => write_comma_line(out, ended, details, &self.application, parts),
         }
     }
 }
 
 /// A remote address. Client lines include the port, and server lines (flag set) omit it.
-struct Remote(SocketAddr, bool);
+struct RemoteAddress(SocketAddr, bool);
 
-impl Piece for Remote {
+impl Piece for RemoteAddress {
     fn put(&self, out: &mut String) {
         match self {
             Self(addr, true) => addr.ip().put(out),
@@ -147,9 +147,11 @@ impl Piece for Phases<'_> {
                 ("/", details.deserialization),
             ]
         };
-        for (name, took) in phases {
+        for (name, duration) in phases {
             out.push_str(name);
-            took.map_or(-1, |took| took.as_micros() as i64).put(out);
+            duration
+                .map_or(-1, |duration| duration.as_micros() as i64)
+                .put(out);
         }
         out.push('&');
     }
@@ -157,21 +159,21 @@ impl Piece for Phases<'_> {
 
 /// Omits empty tags, as SOFATracer does. The rest are sorted again, because the order of a Java map
 /// depends on its size.
-fn known<'t>(tags: &'t [(&'t str, &'t str)]) -> Cow<'t, [(&'t str, &'t str)]> {
-    let is_known = |(_, value): &(&str, &str)| !value.is_empty();
-    if tags.iter().all(is_known) {
+fn non_empty_tags<'t>(tags: &'t [(&'t str, &'t str)]) -> Cow<'t, [(&'t str, &'t str)]> {
+    let has_value = |(_, value): &(&str, &str)| !value.is_empty();
+    if tags.iter().all(has_value) {
         return tags.into();
     }
-    let mut known: Vec<_> = tags.iter().copied().filter(is_known).collect();
-    in_java_order(&mut known);
+    let mut known: Vec<_> = tags.iter().copied().filter(has_value).collect();
+    sort_in_java_order(&mut known);
     known.into()
 }
 
-fn json(
+fn write_json_line(
     out: &mut String,
     ended: &Ended,
     details: &CallDetails,
-    own: &str,
+    application: &str,
     [
         time,
         mark,
@@ -184,23 +186,23 @@ fn json(
         reading,
         writing,
         waiting,
-        took,
-    ]: Parts<'_>,
+        duration,
+    ]: FormattedParts<'_>,
 ) {
     let (context, record) = (&ended.context, &ended.record);
-    let ids = Ids {
+    let ids = LineIds {
         timestamp: time,
         trace: context.trace(),
         span: context.span(),
     };
     let method = ("method", ended.method_name());
-    let own = ("local.app", own);
+    let application = ("local.app", application);
     // If no provider was available, the remaining fields are omitted.
     let is_called = ended.result != ResultCode::NoProvider;
     let invoked = match &*details.invoke_type {
         _ if !is_called => "",
         "" => "sync",
-        known => known,
+        other => other,
     };
     let invoked = ("invoke.type", invoked);
     let thread = ("current.thread.name", &*details.thread);
@@ -220,7 +222,7 @@ fn json(
             ("server.special.time.mark", mark),
             method,
             ("remote.app", context.caller()),
-            own,
+            application,
             ("server.phase.time.cost", phases),
             invoked,
             thread,
@@ -233,18 +235,24 @@ fn json(
         let numbers = [
             ("req.deserialize.time", reading),
             response_bytes,
-            ("biz.impl.time", took),
+            ("biz.impl.time", duration),
             ("resp.serialize.time", writing),
             request_bytes,
             ("server.pool.wait.time", waiting),
         ];
-        return write_line(out, ids, &known(&texts), &known(&numbers), end);
+        return write_line(
+            out,
+            ids,
+            &non_empty_tags(&texts),
+            &non_empty_tags(&numbers),
+            end,
+        );
     }
     let texts = [
         ("router.record", details.route),
         ("local.client.ip", local),
         method,
-        own,
+        application,
         invoked,
         thread,
         protocol,
@@ -261,22 +269,22 @@ fn json(
         response_bytes,
         ("client.conn.time", waiting),
         request_bytes,
-        ("client.elapse.time", took),
+        ("client.elapse.time", duration),
         ("req.serialize.time", writing),
     ];
     let numbers = if is_called {
-        known(&numbers)
+        non_empty_tags(&numbers)
     } else {
         Cow::default()
     };
-    write_line(out, ids, &known(&texts), &numbers, end);
+    write_line(out, ids, &non_empty_tags(&texts), &numbers, end);
 }
 
-fn comma(
+fn write_comma_line(
     out: &mut String,
     ended: &Ended,
     details: &CallDetails,
-    own: &str,
+    application: &str,
     [
         time,
         mark,
@@ -289,13 +297,13 @@ fn comma(
         _,
         writing,
         waiting,
-        took,
-    ]: Parts<'_>,
+        duration,
+    ]: FormattedParts<'_>,
 ) {
     let context = &ended.context;
-    let all = [
+    let common_columns = [
         (time, ""),
-        (own, ""),
+        (application, ""),
         (context.trace(), ""),
         (context.span(), ""),
         (&ended.service, ""),
@@ -304,8 +312,10 @@ fn comma(
         (&details.invoke_type, ""),
         (remote, ""),
     ];
-    all.iter().for_each(|value| value_with_unit(out, *value));
-    let (system, business) = (context.system(), context.business());
+    common_columns
+        .iter()
+        .for_each(|value| write_column(out, *value));
+    let (system, business) = (context.system_baggage(), context.business_baggage());
     let (thread, result) = (&*details.thread, ended.result.as_str());
     if ended.kind == Kind::Server {
         let rest = [
@@ -313,7 +323,7 @@ fn comma(
             // The caller's zone and data center.
             ("", ""),
             ("", ""),
-            (took, "ms"),
+            (duration, "ms"),
             (writing, "ms"),
             (thread, ""),
             (result, ""),
@@ -324,7 +334,7 @@ fn comma(
             (system, ""),
             (business, ""),
         ];
-        rest.iter().for_each(|value| value_with_unit(out, *value));
+        rest.iter().for_each(|value| write_column(out, *value));
     } else {
         let rest = [
             // The server's application, zone, data center and city, and the user ID.
@@ -336,11 +346,11 @@ fn comma(
             (result, ""),
             (request_bytes, "B"),
             (response_bytes, "B"),
-            (took, "ms"),
+            (duration, "ms"),
             (waiting, "ms"),
             (writing, "ms"),
             // The elapsed time that is compared with the call's timeout.
-            (took, "ms"),
+            (duration, "ms"),
             (thread, ""),
             (details.route, ""),
             // Columns for the elastic data center and the forwarding hop.
@@ -359,7 +369,7 @@ fn comma(
             (mark, ""),
             ("", ""),
         ];
-        rest.iter().for_each(|value| value_with_unit(out, *value));
+        rest.iter().for_each(|value| write_column(out, *value));
     }
     // Remove the trailing comma.
     out.pop();
@@ -368,7 +378,7 @@ fn comma(
 
 /// Writes a value, its unit and a comma. Commas in the value are escaped as in SOFATracer
 /// (`.../appender/builder/XStringBuilder.java`).
-pub(crate) fn value_with_unit(out: &mut String, (value, unit): (&str, &str)) {
+pub(crate) fn write_column(out: &mut String, (value, unit): (&str, &str)) {
     for part in value.split_inclusive([',', '\r', '\n']) {
         let plain = part.trim_end_matches([',', '\r', '\n']);
         out.push_str(plain);

@@ -22,41 +22,41 @@ static ALL: Mutex<AllNames> = Mutex::new(AllNames {
 type Location = (usize, usize);
 
 /// A thread's cache of interned names.
-pub(crate) struct Numbers {
-    all: HashMap<Location, u16, RandomState>,
+pub(crate) struct NameCache {
+    by_location: HashMap<Location, u16, RandomState>,
     /// Direct-mapped cache that is checked before `all`.
-    near: Box<[(Location, u16); NEAR]>,
+    direct: Box<[(Location, u16); DIRECT_SLOTS]>,
 }
 
-const NEAR: usize = 128;
+const DIRECT_SLOTS: usize = 128;
 
-impl Default for Numbers {
+impl Default for NameCache {
     fn default() -> Self {
         Self {
-            all: HashMap::default(),
-            near: Box::new([((0, 0), 0); NEAR]),
+            by_location: HashMap::default(),
+            direct: Box::new([((0, 0), 0); DIRECT_SLOTS]),
         }
     }
 }
 
-impl Numbers {
+impl NameCache {
     #[inline]
-    pub(crate) fn of(&mut self, name: &'static str) -> Option<u16> {
+    pub(crate) fn number_of(&mut self, name: &'static str) -> Option<u16> {
         let location = (name.as_ptr().addr(), name.len());
         let mixed = (location.0 as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let near = &mut self.near[(mixed >> 32) as usize % NEAR];
-        if near.0 != location {
-            let known = self.all.get(&location).copied();
-            let number = known.or_else(|| learn(&mut self.all, name, location))?;
-            *near = (location, number);
+        let direct = &mut self.direct[(mixed >> 32) as usize % DIRECT_SLOTS];
+        if direct.0 != location {
+            let cached = self.by_location.get(&location).copied();
+            let number = cached.or_else(|| intern_name(&mut self.by_location, name, location))?;
+            *direct = (location, number);
         }
-        Some(near.1)
+        Some(direct.1)
     }
 }
 
 #[cold]
-fn learn(
-    known: &mut HashMap<Location, u16, RandomState>,
+fn intern_name(
+    cache: &mut HashMap<Location, u16, RandomState>,
     name: &'static str,
     location: Location,
 ) -> Option<u16> {
@@ -73,17 +73,17 @@ fn learn(
         }
         None => return None,
     };
-    if known.len() < NAMES_MAX {
-        known.insert(location, number);
+    if cache.len() < NAMES_MAX {
+        cache.insert(location, number);
     }
     Some(number)
 }
 
 /// Maps interned numbers back to names.
 #[derive(Default)]
-pub(crate) struct KnownNames(Vec<(&'static str, Arc<str>)>);
+pub(crate) struct NameTable(Vec<(&'static str, Arc<str>)>);
 
-impl KnownNames {
+impl NameTable {
     fn get(&mut self, number: u16) -> Option<&(&'static str, Arc<str>)> {
         if self.0.len() <= number.into() {
             let all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
@@ -93,11 +93,11 @@ impl KnownNames {
         self.0.get(usize::from(number))
     }
 
-    pub(crate) fn constant(&mut self, number: u16) -> &'static str {
+    pub(crate) fn static_name(&mut self, number: u16) -> &'static str {
         self.get(number).map_or("", |(name, _)| name)
     }
 
-    pub(crate) fn shared(&mut self, number: u16) -> Arc<str> {
+    pub(crate) fn shared_name(&mut self, number: u16) -> Arc<str> {
         self.get(number)
             .map_or_else(Arc::default, |(_, name)| name.clone())
     }
@@ -108,18 +108,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_has_one_number_wherever_it_stands() {
-        let (mut here, mut known) = (Numbers::default(), KnownNames::default());
+    fn equal_names_get_the_same_number_at_any_address() {
+        let (mut cache, mut table) = (NameCache::default(), NameTable::default());
         let name = "orders.taken";
         let copy: &'static str = Box::leak(name.to_owned().into_boxed_str());
-        let number = here.of(name).unwrap();
+        let number = cache.number_of(name).unwrap();
         assert_eq!(
-            (here.of(copy), Numbers::default().of(name)),
+            (cache.number_of(copy), NameCache::default().number_of(name)),
             (Some(number), Some(number))
         );
-        assert_ne!(here.of(&name[..6]), Some(number));
+        assert_ne!(cache.number_of(&name[..6]), Some(number));
         assert_eq!(
-            (known.constant(number), &*known.shared(number)),
+            (table.static_name(number), &*table.shared_name(number)),
             (name, name)
         );
     }

@@ -10,12 +10,12 @@ pub(crate) trait Piece {
 }
 
 /// Concatenates each group of pieces into `buffer` and returns one slice per group.
-pub(crate) fn texts<'b, const N: usize>(
+pub(crate) fn format_groups<'b, const N: usize>(
     buffer: &'b mut String,
-    texts: [&[&dyn Piece]; N],
+    groups: [&[&dyn Piece]; N],
 ) -> [&'b str; N] {
     buffer.clear();
-    let ends = texts.map(|pieces| {
+    let ends = groups.map(|pieces| {
         pieces.iter().for_each(|piece| piece.put(buffer));
         buffer.len()
     });
@@ -44,8 +44,8 @@ impl Piece for &str {
 /// `None` writes nothing.
 impl<T: Piece> Piece for Option<T> {
     fn put(&self, out: &mut String) {
-        if let Some(known) = self {
-            known.put(out);
+        if let Some(value) = self {
+            value.put(out);
         }
     }
 }
@@ -81,14 +81,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_written_as_display_does() {
+    fn fast_formatting_matches_display() {
         let mut buffer = String::new();
         for text in ["10.0.255.7:12200", "[fe80::1%3]:65535"] {
             let addr: SocketAddr = text.parse().unwrap();
             let pieces: [&[&dyn Piece]; 3] =
                 [&[&addr], &[&None::<u8>], &[&addr.ip(), &"/", &-1_i64]];
             let last = format!("{}/-1", addr.ip());
-            assert_eq!(texts(&mut buffer, pieces), [text, "", &last]);
+            assert_eq!(format_groups(&mut buffer, pieces), [text, "", &last]);
         }
     }
 }

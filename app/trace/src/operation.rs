@@ -8,8 +8,8 @@ use std::sync::atomic::AtomicU32;
 use diwan_call::{Outcome, Record, now_ns};
 
 use crate::context::SpanIdentity;
-use crate::current::{lend, with_current};
-use crate::ring::{Names, SpanEnd};
+use crate::current::{with_current, within_by_move};
+use crate::ring::{SpanEnd, SpanName};
 use crate::{Kind, ResultCode, SpanContext, Tracer};
 
 /// A named operation that is recorded as a span each time it runs. `#[diwan::traced]` creates one
@@ -36,7 +36,9 @@ impl Operation {
         // another copy.
         let work = pin!(work);
         if Tracer::global().is_on() {
-            Running::new(self.name.into()).run(work, has_failed).await
+            RunningSpan::new(self.name.into())
+                .run(work, has_failed)
+                .await
         } else {
             work.await
         }
@@ -49,7 +51,7 @@ impl Operation {
         began_ns: u64,
         work: impl Future<Output = (T, Record)>,
     ) -> T {
-        recorded(|| self.name.into(), began_ns, pin!(work)).await
+        run_with_record(|| self.name.into(), began_ns, pin!(work)).await
     }
 
     /// Like `run_recorded`, but for a blocking function.
@@ -57,10 +59,10 @@ impl Operation {
         if !Tracer::global().is_on() {
             return work().0;
         }
-        let mut running = Running::begun(self.name.into(), began_ns);
-        let (done, record) = lend(&mut running.context, work);
-        running.tell(record);
-        done
+        let mut running = RunningSpan::started_at(self.name.into(), began_ns);
+        let (output, record) = within_by_move(&mut running.context, work);
+        running.end_with_record(record);
+        output
     }
 
     /// Like [`run`](Self::run), but for a blocking function.
@@ -72,10 +74,10 @@ impl Operation {
         if !Tracer::global().is_on() {
             return work();
         }
-        let mut running = Running::new(self.name.into());
-        let done = lend(&mut running.context, work);
-        running.end(has_failed(&done));
-        done
+        let mut running = RunningSpan::new(self.name.into());
+        let output = within_by_move(&mut running.context, work);
+        running.end(has_failed(&output));
+        output
     }
 }
 
@@ -89,7 +91,7 @@ pub async fn traced<T>(
     if !Tracer::global().is_on() {
         return work.await;
     }
-    let running = Running::new(Names::Shared(name.into()));
+    let running = RunningSpan::new(SpanName::Shared(name.into()));
     running.run(work, has_failed).await
 }
 
@@ -99,13 +101,13 @@ pub async fn traced_recorded<T>(
     began_ns: u64,
     work: impl Future<Output = (T, Record)>,
 ) -> T {
-    recorded(|| Names::Shared(name.into()), began_ns, pin!(work)).await
+    run_with_record(|| SpanName::Shared(name.into()), began_ns, pin!(work)).await
 }
 
 /// Like [`traced`], but uses a span context that was reserved earlier, such as one carried in a
 /// message.
 pub async fn traced_at<T>(
-    place: SpanContext,
+    context: SpanContext,
     name: impl Into<Arc<str>>,
     work: impl Future<Output = T>,
     has_failed: impl FnOnce(&T) -> bool,
@@ -114,32 +116,32 @@ pub async fn traced_at<T>(
     if !Tracer::global().is_on() {
         return work.await;
     }
-    let running = Running::of(Names::Shared(name.into()), |_| place);
+    let running = RunningSpan::with_context(SpanName::Shared(name.into()), |_| context);
     running.run(work, has_failed).await
 }
 
-async fn recorded<T>(
-    names: impl FnOnce() -> Names,
+async fn run_with_record<T>(
+    names: impl FnOnce() -> SpanName,
     began_ns: u64,
     work: impl Future<Output = (T, Record)>,
 ) -> T {
     if !Tracer::global().is_on() {
         return work.await.0;
     }
-    let mut running = Running::begun(names(), began_ns);
-    let (done, record) = running.during(work).await;
-    running.tell(record);
-    done
+    let mut running = RunningSpan::started_at(names(), began_ns);
+    let (output, record) = running.run_in_span(work).await;
+    running.end_with_record(record);
+    output
 }
 
-impl From<&'static str> for Names {
+impl From<&'static str> for SpanName {
     fn from(name: &'static str) -> Self {
         Self::Static(name)
     }
 }
 
 /// A span in progress. Dropping it reports the span to the global tracer.
-pub(crate) struct Running {
+pub(crate) struct RunningSpan {
     /// `None` while the context is lent to a thread, and after the span has been reported.
     pub(crate) context: Option<Arc<SpanContext>>,
     /// Built in place, because moving it costs as much as a clock reading.
@@ -147,33 +149,36 @@ pub(crate) struct Running {
     pub(crate) has_failed: bool,
 }
 
-impl Running {
+impl RunningSpan {
     /// Starts a child of the current span, or a new trace if there is none.
     #[inline]
-    pub(crate) fn new(names: Names) -> Self {
-        Self::begun(names, now_ns())
+    pub(crate) fn new(names: SpanName) -> Self {
+        Self::started_at(names, now_ns())
     }
 
     #[inline]
-    fn begun(names: Names, began_ns: u64) -> Self {
-        let context = with_current(|above| {
-            let make = |place: &mut SpanIdentity| match above {
-                Some(above) => place.go_below(above),
-                None => place.begin_trace(began_ns),
+    fn started_at(names: SpanName, began_ns: u64) -> Self {
+        let context = with_current(|parent| {
+            let make = |identity: &mut SpanIdentity| match parent {
+                Some(parent) => identity.become_child_of(parent),
+                None => identity.begin_trace(began_ns),
             };
             SpanContext::begin(make, AtomicU32::new(0))
         });
-        Self::at(names, began_ns, context)
+        Self::from_parts(names, began_ns, context)
     }
 
-    /// Starts a span with the context that `place` creates from the start time.
-    pub(crate) fn of(names: Names, place: impl FnOnce(u64) -> SpanContext) -> Self {
+    /// Starts a span with the context that `make_context` creates from the start time.
+    pub(crate) fn with_context(
+        names: SpanName,
+        make_context: impl FnOnce(u64) -> SpanContext,
+    ) -> Self {
         let began_ns = now_ns();
-        Self::at(names, began_ns, place(began_ns).shared())
+        Self::from_parts(names, began_ns, make_context(began_ns).shared())
     }
 
     #[inline]
-    fn at(names: Names, began_ns: u64, context: Arc<SpanContext>) -> Self {
+    fn from_parts(names: SpanName, began_ns: u64, context: Arc<SpanContext>) -> Self {
         Self {
             context: Some(context),
             end: SpanEnd {
@@ -203,26 +208,26 @@ impl Running {
         work: impl Future<Output = T>,
         has_failed: impl FnOnce(&T) -> bool,
     ) -> T {
-        let done = self.during(work).await;
-        self.end(has_failed(&done));
-        done
+        let output = self.run_in_span(work).await;
+        self.end(has_failed(&output));
+        output
     }
 
     /// Runs `work` with this span as the current span during every poll.
-    pub(crate) async fn during<F: Future>(&mut self, work: F) -> F::Output {
+    pub(crate) async fn run_in_span<F: Future>(&mut self, work: F) -> F::Output {
         let mut work = pin!(work);
-        poll_fn(|cx| lend(&mut self.context, || work.as_mut().poll(cx))).await
+        poll_fn(|cx| within_by_move(&mut self.context, || work.as_mut().poll(cx))).await
     }
 
     /// Ends the span at the current time.
     #[inline]
     pub(crate) fn end(&mut self, has_failed: bool) {
-        self.tell(Record::until_now(self.end.record.began_ns, has_failed));
+        self.end_with_record(Record::until_now(self.end.record.began_ns, has_failed));
     }
 
     /// Ends the span with the given times and outcome.
     #[inline]
-    fn tell(&mut self, record: Record) {
+    fn end_with_record(&mut self, record: Record) {
         if let Some(context) = self.context.take() {
             self.end.record = record;
             self.end.result = match record.outcome {
@@ -235,7 +240,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningSpan {
     #[inline]
     fn drop(&mut self) {
         if self.context.is_some() {
@@ -247,21 +252,24 @@ impl Drop for Running {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ring::tests::alone;
+    use crate::ring::tests::lock_global_tracer;
 
     #[test]
-    fn a_span_has_the_record_that_others_have_made() {
-        let _alone = alone();
+    fn span_uses_the_record_that_the_work_returns() {
+        let _guard = lock_global_tracer();
         let record = Record {
             began_ns: 5_000,
             ended_ns: 9_000,
             outcome: Outcome::Refused,
         };
         let operation = Operation::new("recorded");
-        let done = operation.run_recorded_blocking(record.began_ns, || (7, record));
-        assert_eq!(done, 7);
-        let (ended, _) = Tracer::global().0.take();
-        let span = ended.iter().find(|one| &*one.method == "recorded").unwrap();
+        let output = operation.run_recorded_blocking(record.began_ns, || (7, record));
+        assert_eq!(output, 7);
+        let (ended, _) = Tracer::global().0.take_ended_spans();
+        let span = ended
+            .iter()
+            .find(|candidate| &*candidate.method == "recorded")
+            .unwrap();
         assert_eq!((span.record, span.result), (record, ResultCode::RpcError));
     }
 }

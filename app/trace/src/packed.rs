@@ -10,9 +10,9 @@ use diwan_call::{Outcome, Record};
 
 use crate::attributes::Attribute;
 use crate::context::{SpanContext, SpanIdentity};
-use crate::ids::{Id, OwnTrace};
-use crate::names::{KnownNames, Numbers};
-use crate::ring::{SpanEnd, wake};
+use crate::ids::{Id, LocalTraceId};
+use crate::names::{NameCache, NameTable};
+use crate::ring::{SpanEnd, wake_exporter};
 use crate::ring_buffer::WordWriter;
 use crate::{AttributeValue, Kind, ResultCode};
 
@@ -36,11 +36,11 @@ const RESULTS: [ResultCode; 5] = [
 /// has-parts flag (1), and word count of the remote address (2). The name's number and the ID
 /// lengths follow from bit 16.
 const IS_SAMPLED: u64 = 1 << 7;
-const HAS_COME: u64 = 1 << 8;
+const IS_FROM_HTTP_REQUEST: u64 = 1 << 8;
 const IS_REQUEST: u64 = 1 << 9;
 const HAS_CALLER: u64 = 1 << 10;
 const HAS_PARTS: u64 = 1 << 11;
-const REMOTE_AT: u32 = 12;
+const REMOTE_SHIFT: u32 = 12;
 
 /// Layout of an attribute's first word, in bits: value type (3), inline-name flag (1), name number
 /// or length (28), and value or value length (32).
@@ -56,7 +56,7 @@ const IS_NAMED: u64 = 8;
 
 /// The fields of an ended span that are stored in the word ring.
 pub(crate) struct PackedSpan {
-    pub(crate) place: SpanIdentity,
+    pub(crate) identity: SpanIdentity,
     /// Key of the span's attributes.
     pub(crate) number: u64,
     pub(crate) kind: Kind,
@@ -78,18 +78,18 @@ pub(crate) enum AttributeEntry {
 /// Returns the bytes of the trace ID and the span ID. The trace ID is empty if it has a compact
 /// form.
 #[inline]
-fn ids(place: &SpanIdentity) -> [&[u8]; 2] {
-    let trace = match place.trace.own {
-        None => place.trace.text().as_bytes(),
+fn id_bytes(identity: &SpanIdentity) -> [&[u8]; 2] {
+    let trace = match identity.trace.local {
+        None => identity.trace.text().as_bytes(),
         Some(_) => &[],
     };
-    [trace, place.span.as_bytes()]
+    [trace, identity.span.as_bytes()]
 }
 
 /// Returns an upper bound on the span's size in words, or `None` if its IDs are too long.
 #[inline]
 pub(crate) fn span_words(context: &SpanContext) -> Option<usize> {
-    let [trace, span] = ids(&context.place);
+    let [trace, span] = id_bytes(&context.identity);
     let bytes = trace.len() + span.len();
     (bytes <= TEXT_MAX).then_some(SPAN_WORDS + bytes / 8)
 }
@@ -103,23 +103,23 @@ pub(crate) fn put_span(
     name: u16,
     has_parts: bool,
 ) {
-    let place = &context.place;
-    let [trace, span] = ids(place);
+    let identity = &context.identity;
+    let [trace, span] = id_bytes(identity);
     let remote = match end.remote {
         None => 0,
         Some(SocketAddr::V4(_)) => 1,
         Some(SocketAddr::V6(_)) => 3,
     };
-    let flag = |is_so, flag| if is_so { flag } else { 0 };
+    let flag = |is_set, flag| if is_set { flag } else { 0 };
     let first = end.kind as u64
         | (end.record.outcome as u64) << 2
         | (end.result as u64) << 4
-        | flag(place.is_sampled, IS_SAMPLED)
-        | flag(place.has_come, HAS_COME)
-        | flag(place.is_request, IS_REQUEST)
-        | flag(place.has_caller, HAS_CALLER)
+        | flag(identity.is_sampled, IS_SAMPLED)
+        | flag(identity.is_from_http_request, IS_FROM_HTTP_REQUEST)
+        | flag(identity.is_request, IS_REQUEST)
+        | flag(identity.has_caller, HAS_CALLER)
         | flag(has_parts, HAS_PARTS)
-        | remote << REMOTE_AT
+        | remote << REMOTE_SHIFT
         | u64::from(name) << 16
         | (trace.len() as u64) << 32
         | (span.len() as u64) << 48;
@@ -130,7 +130,7 @@ pub(crate) fn put_span(
     words.put(context.number);
     words.put(began_ns);
     words.put(ended_ns);
-    match place.trace.own {
+    match identity.trace.local {
         None => words.put_text(trace),
         Some(own) => words.put(own.0),
     }
@@ -153,7 +153,7 @@ pub(crate) fn put_span(
 
 /// Packs a value that fits in a single word, leaving the name bits empty.
 #[inline]
-pub(crate) fn small(value: &AttributeValue) -> Option<u64> {
+pub(crate) fn pack_small_value(value: &AttributeValue) -> Option<u64> {
     let (kind, small) = match value {
         AttributeValue::Bool(value) => (BOOL, u32::from(*value)),
         AttributeValue::Int(value) => (SMALL, i32::try_from(*value).ok()?.cast_unsigned()),
@@ -166,11 +166,14 @@ pub(crate) fn small(value: &AttributeValue) -> Option<u64> {
 #[inline]
 pub(crate) fn put_small(
     words: &mut WordWriter,
-    numbers: &mut Numbers,
+    numbers: &mut NameCache,
     new_owner: Option<u64>,
     (key, value): (&'static str, u64),
 ) -> bool {
-    let Some(name) = numbers.of(key).filter(|_| words.has_room(2, wake)) else {
+    let Some(name) = numbers
+        .number_of(key)
+        .filter(|_| words.has_room(2, wake_exporter))
+    else {
         return false;
     };
     if let Some(owner) = new_owner {
@@ -186,7 +189,7 @@ pub(crate) fn put_small(
 #[inline]
 pub(crate) fn put_attribute(
     words: &mut WordWriter,
-    numbers: &mut Numbers,
+    numbers: &mut NameCache,
     new_owner: Option<u64>,
     (key, value): &Attribute,
 ) -> bool {
@@ -195,18 +198,18 @@ pub(crate) fn put_attribute(
         _ => "",
     };
     let bytes = key.len() + text.len();
-    if bytes > TEXT_MAX || !words.has_room(ATTRIBUTE_WORDS + bytes / 8, wake) {
+    if bytes > TEXT_MAX || !words.has_room(ATTRIBUTE_WORDS + bytes / 8, wake_exporter) {
         return false;
     }
     if let Some(owner) = new_owner {
         words.put(owner << 3 | OWNER);
     }
     let mut number_of = |text: &Cow<'static, str>| match text {
-        Cow::Borrowed(text) => numbers.of(text),
+        Cow::Borrowed(text) => numbers.number_of(text),
         Cow::Owned(_) => None,
     };
     let name = number_of(key);
-    let (kind, small, more) = match value {
+    let (kind, small, extra_word) = match value {
         AttributeValue::Bool(value) => (BOOL, u32::from(*value), None),
         AttributeValue::Int(value) => match i32::try_from(*value) {
             Ok(value) => (SMALL, value.cast_unsigned(), None),
@@ -226,8 +229,8 @@ pub(crate) fn put_attribute(
             words.put_text(key.as_bytes());
         }
     }
-    if let Some(more) = more {
-        words.put(more);
+    if let Some(extra_word) = extra_word {
+        words.put(extra_word);
     }
     if kind == TEXT {
         words.put_text(text.as_bytes());
@@ -250,11 +253,11 @@ impl<'w> PackedReader<'w> {
         Some(*first)
     }
 
-    fn word(&mut self) -> u64 {
+    fn next_word(&mut self) -> u64 {
         self.next().unwrap_or_default()
     }
 
-    fn text(&mut self, bytes: usize) -> String {
+    fn read_text(&mut self, bytes: usize) -> String {
         let words = bytes.div_ceil(8).min(self.0.len());
         let (text, rest) = self.0.split_at(words);
         self.0 = rest;
@@ -264,38 +267,38 @@ impl<'w> PackedReader<'w> {
     }
 
     /// Decodes the next span.
-    pub(crate) fn span(&mut self) -> Option<PackedSpan> {
+    pub(crate) fn read_span(&mut self) -> Option<PackedSpan> {
         let first = self.next()?;
-        let is = |flag| first & flag != 0;
-        let number = self.word();
-        let (began_ns, ended_ns) = (self.word(), self.word());
+        let has_flag = |flag| first & flag != 0;
+        let number = self.next_word();
+        let (began_ns, ended_ns) = (self.next_word(), self.next_word());
         let trace = match (first >> 32 & 0xffff) as usize {
-            0 => OwnTrace(self.word()).into(),
-            bytes => self.text(bytes).as_str().into(),
+            0 => LocalTraceId(self.next_word()).into(),
+            bytes => self.read_text(bytes).as_str().into(),
         };
-        let span = Id::from(&*self.text((first >> 48) as usize));
-        let remote = match first >> REMOTE_AT & 3 {
+        let span = Id::from(&*self.read_text((first >> 48) as usize));
+        let remote = match first >> REMOTE_SHIFT & 3 {
             0 => None,
             1 => {
-                let word = self.word();
+                let word = self.next_word();
                 let ip = Ipv4Addr::from_bits((word >> 16) as u32);
                 Some(SocketAddr::new(IpAddr::V4(ip), word as u16))
             }
             _ => {
-                let ip = u128::from(self.word()) << 64 | u128::from(self.word());
-                let rest = self.word();
+                let ip = u128::from(self.next_word()) << 64 | u128::from(self.next_word());
+                let rest = self.next_word();
                 let addr = SocketAddrV6::new(ip.into(), rest as u16, 0, (rest >> 16) as u32);
                 Some(addr.into())
             }
         };
         Some(PackedSpan {
-            place: SpanIdentity {
+            identity: SpanIdentity {
                 trace,
                 span,
-                is_sampled: is(IS_SAMPLED),
-                has_come: is(HAS_COME),
-                is_request: is(IS_REQUEST),
-                has_caller: is(HAS_CALLER),
+                is_sampled: has_flag(IS_SAMPLED),
+                is_from_http_request: has_flag(IS_FROM_HTTP_REQUEST),
+                is_request: has_flag(IS_REQUEST),
+                has_caller: has_flag(HAS_CALLER),
                 baggage: None,
             },
             number,
@@ -308,28 +311,28 @@ impl<'w> PackedReader<'w> {
             result: RESULTS[(first >> 4 & 7) as usize % RESULTS.len()],
             remote,
             name: (first >> 16) as u16,
-            has_parts: is(HAS_PARTS),
+            has_parts: has_flag(HAS_PARTS),
         })
     }
 
     /// Decodes the next entry of the attribute ring.
-    pub(crate) fn attribute_entry(&mut self, names: &mut KnownNames) -> Option<AttributeEntry> {
+    pub(crate) fn read_attribute_entry(&mut self, names: &mut NameTable) -> Option<AttributeEntry> {
         let first = self.next()?;
         if first & 7 == OWNER {
             return Some(AttributeEntry::Owner(first >> 3));
         }
         let (name, small) = (first as u32 >> 4, (first >> 32) as u32);
         let key = match first & IS_NAMED {
-            0 => names.constant(name as u16).into(),
-            _ => self.text(name as usize).into(),
+            0 => names.static_name(name as u16).into(),
+            _ => self.read_text(name as usize).into(),
         };
         let value = match first & 7 {
             BOOL => AttributeValue::Bool(small != 0),
             SMALL => AttributeValue::Int(small.cast_signed().into()),
-            INT => AttributeValue::Int(self.word().cast_signed()),
-            DOUBLE => AttributeValue::Double(f64::from_bits(self.word())),
-            CONSTANT => AttributeValue::Text(names.constant(small as u16).into()),
-            _ => AttributeValue::Text(self.text(small as usize).into()),
+            INT => AttributeValue::Int(self.next_word().cast_signed()),
+            DOUBLE => AttributeValue::Double(f64::from_bits(self.next_word())),
+            CONSTANT => AttributeValue::Text(names.static_name(small as u16).into()),
+            _ => AttributeValue::Text(self.read_text(small as usize).into()),
         };
         Some(AttributeEntry::Attribute((key, value)))
     }
@@ -338,12 +341,12 @@ impl<'w> PackedReader<'w> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ring::Names;
-    use crate::ring_buffer::ring;
+    use crate::ring::SpanName;
+    use crate::ring_buffer::word_ring;
 
-    fn end(number: u64, kind: Kind, remote: Option<SocketAddr>) -> SpanEnd {
+    fn span_end(number: u64, kind: Kind, remote: Option<SocketAddr>) -> SpanEnd {
         SpanEnd {
-            names: Names::Static(""),
+            names: SpanName::Static(""),
             kind,
             record: Record {
                 began_ns: number,
@@ -359,42 +362,50 @@ mod tests {
     #[test]
     fn spans_are_read_as_they_were_written() {
         let foreign = "4bf92f3577b34da6a3ce929d0e0e4736";
-        let own = SpanContext::root(1_797_746_098_197_000_000);
+        let local = SpanContext::root(1_797_746_098_197_000_000);
         let mut request = SpanContext::from_text("tcid=é&spid=0.1&sample=false&").unwrap();
-        (request.place.has_come, request.place.has_caller) = (true, true);
-        let came = SpanContext::from_text(&format!("tcid={foreign}&spid=00f067aa0ba902b7&"));
-        let deep = (0..300).fold(SpanContext::root(1), |above, _| above.child());
+        (
+            request.identity.is_from_http_request,
+            request.identity.has_caller,
+        ) = (true, true);
+        let received = SpanContext::from_text(&format!("tcid={foreign}&spid=00f067aa0ba902b7&"));
+        let deep = (0..300).fold(SpanContext::root(1), |parent, _| parent.child());
         let addrs = ["10.0.0.7:12200", "[fe80::1%3]:65535"].map(|addr| addr.parse().ok());
-        let all = [
-            (own.child(), Kind::Internal, None),
-            (own, Kind::Client, addrs[0]),
+        let cases = [
+            (local.child(), Kind::Internal, None),
+            (local, Kind::Client, addrs[0]),
             (request.child(), Kind::Server, addrs[1]),
             (request, Kind::Client, None),
-            (came.unwrap(), Kind::Server, addrs[0]),
+            (received.unwrap(), Kind::Server, addrs[0]),
             (deep, Kind::Internal, addrs[1]),
         ];
-        let ((mut writer, mut reader), mut words) = (ring(), Vec::new());
-        let ends = (1..).zip(all).map(|(number, (mut context, kind, remote))| {
-            context.number = number;
-            let end = end(number, kind, remote);
-            let most = span_words(&context).unwrap();
-            assert!(writer.has_room(most, || ()));
-            put_span(&mut writer, &context, &end, number as u16, number % 2 == 0);
-            (context, end)
-        });
+        let ((mut writer, mut reader), mut words) = (word_ring(), Vec::new());
+        let ends = (1..)
+            .zip(cases)
+            .map(|(number, (mut context, kind, remote))| {
+                context.number = number;
+                let end = span_end(number, kind, remote);
+                let words_max = span_words(&context).unwrap();
+                assert!(writer.has_room(words_max, || ()));
+                put_span(&mut writer, &context, &end, number as u16, number % 2 == 0);
+                (context, end)
+            });
         let ends: Vec<_> = ends.collect();
         reader.read(&mut words);
         let mut read = PackedReader::new(&words);
         for (context, end) in ends {
-            let span = read.span().unwrap();
-            assert_eq!(format!("{:?}", span.place), format!("{:?}", context.place));
+            let span = read.read_span().unwrap();
+            assert_eq!(
+                format!("{:?}", span.identity),
+                format!("{:?}", context.identity)
+            );
             let number = context.number;
-            let more = (span.number, u64::from(span.name), span.has_parts);
-            assert_eq!(more, (number, number, number % 2 == 0));
+            let header_fields = (span.number, u64::from(span.name), span.has_parts);
+            assert_eq!(header_fields, (number, number, number % 2 == 0));
             let read = (span.kind, span.record, span.result, span.remote);
             assert_eq!(read, (end.kind, end.record, end.result, end.remote));
         }
-        assert!(read.span().is_none());
+        assert!(read.read_span().is_none());
         let long = format!("tcid={}&spid=0&", "a".repeat(TEXT_MAX));
         assert_eq!(span_words(&SpanContext::from_text(&long).unwrap()), None);
     }
@@ -410,19 +421,19 @@ mod tests {
             &"long ".repeat(99),
         ];
         let texts = texts.map(|text| (text.to_owned().into(), text.to_owned().into()));
-        let mut all: Vec<Attribute> = texts.into();
+        let mut attributes: Vec<Attribute> = texts.into();
         let numbers = [0, -1, i32::MIN.into(), i32::MAX.into(), i64::MIN, i64::MAX];
-        all.extend(numbers.map(|number: i64| ("a constant".into(), number.into())));
-        all.extend([true, false].map(|is_so| ("is so".into(), is_so.into())));
-        all.extend([
+        attributes.extend(numbers.map(|number: i64| ("a constant".into(), number.into())));
+        attributes.extend([true, false].map(|is_set| ("is so".into(), is_set.into())));
+        attributes.extend([
             ("half".into(), 0.5.into()),
             ("another".into(), "constant".into()),
         ]);
-        let ((mut writer, mut reader), mut words) = (ring(), Vec::new());
-        let (mut numbers, mut names) = (Numbers::default(), KnownNames::default());
+        let ((mut writer, mut reader), mut words) = (word_ring(), Vec::new());
+        let (mut numbers, mut names) = (NameCache::default(), NameTable::default());
         let owner = u64::MAX >> 3;
-        for (place, attribute) in all.iter().enumerate() {
-            let new_owner = (place == 0).then_some(owner);
+        for (index, attribute) in attributes.iter().enumerate() {
+            let new_owner = (index == 0).then_some(owner);
             assert!(put_attribute(
                 &mut writer,
                 &mut numbers,
@@ -435,14 +446,15 @@ mod tests {
         reader.read(&mut words);
         let mut read = PackedReader::new(&words);
         assert!(
-            matches!(read.attribute_entry(&mut names), Some(AttributeEntry::Owner(said)) if said == owner)
+            matches!(read.read_attribute_entry(&mut names), Some(AttributeEntry::Owner(decoded)) if decoded == owner)
         );
-        for attribute in &all {
-            let Some(AttributeEntry::Attribute(said)) = read.attribute_entry(&mut names) else {
+        for attribute in &attributes {
+            let Some(AttributeEntry::Attribute(decoded)) = read.read_attribute_entry(&mut names)
+            else {
                 panic!("{attribute:?}");
             };
-            assert_eq!(&said, attribute);
+            assert_eq!(&decoded, attribute);
         }
-        assert!(read.attribute_entry(&mut names).is_none());
+        assert!(read.read_attribute_entry(&mut names).is_none());
     }
 }

@@ -8,9 +8,9 @@ use std::task::{Context, Poll};
 use http::{Method, Request, Response};
 use tower::{Layer, Service};
 
-use crate::current::{in_span, lend};
-use crate::operation::Running;
-use crate::ring::Names;
+use crate::current::{in_span, within_by_move};
+use crate::operation::RunningSpan;
+use crate::ring::SpanName;
 use crate::{SpanContext, Tracer};
 
 /// Records each HTTP request as a span. The span joins the trace in the request's headers or starts
@@ -48,23 +48,24 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let came = SpanContext::from_headers(request.headers());
+        let incoming = SpanContext::from_headers(request.headers());
         if !Tracer::global().is_on() {
             // Even with tracing off, propagate the incoming context to downstream calls.
             let handled = self.0.call(request);
-            return match came {
-                Some(came) => Box::pin(in_span(Arc::new(came), handled)),
+            return match incoming {
+                Some(incoming) => Box::pin(in_span(Arc::new(incoming), handled)),
                 None => Box::pin(handled),
             };
         }
-        let mut running = Running::of(name(request.method()), |began_ns| match came {
-            Some(came) => came.child(),
-            None => SpanContext::root(began_ns).of_request(),
-        });
+        let mut running =
+            RunningSpan::with_context(span_name(request.method()), |began_ns| match incoming {
+                Some(incoming) => incoming.child(),
+                None => SpanContext::root(began_ns).into_request_span(),
+            });
         running.set("url.path", request.uri().path().to_owned());
-        let handled = lend(&mut running.context, || self.0.call(request));
+        let handled = within_by_move(&mut running.context, || self.0.call(request));
         Box::pin(async move {
-            let result = running.during(handled).await;
+            let result = running.run_in_span(handled).await;
             let has_failed = match &result {
                 Ok(response) => {
                     let status = response.status();
@@ -81,11 +82,11 @@ where
 }
 
 /// Returns the span name for an HTTP method. Only uncommon methods need an allocation.
-fn name(method: &Method) -> Names {
+fn span_name(method: &Method) -> SpanName {
     const KNOWN: [&str; 7] = ["GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS"];
-    match KNOWN.into_iter().find(|known| method == known) {
-        Some(known) => known.into(),
-        None => Names::Shared(method.as_str().into()),
+    match KNOWN.into_iter().find(|standard| method == standard) {
+        Some(standard) => standard.into(),
+        None => SpanName::Shared(method.as_str().into()),
     }
 }
 
@@ -96,12 +97,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_go_on_with_the_trace_that_came() {
-        let answer = async |_: Request<()>| {
-            let seen = crate::current().map(|context| context.trace().to_owned());
-            Ok::<_, ()>(Response::new(seen))
+    fn handler_continues_the_incoming_trace() {
+        let handler = async |_: Request<()>| {
+            let trace_id = crate::current().map(|context| context.trace().to_owned());
+            Ok::<_, ()>(Response::new(trace_id))
         };
-        let service = TraceLayer.layer(service_fn(answer));
+        let service = TraceLayer.layer(service_fn(handler));
         let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
         let request = Request::builder()
             .header("traceparent", format!("00-{trace}-00f067aa0ba902b7-01"))

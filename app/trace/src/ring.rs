@@ -13,9 +13,9 @@ use diwan_call::Record;
 use rtrb::{Consumer, Producer, RingBuffer};
 
 use crate::attributes::Attribute;
-use crate::context::{Baggage, SpanContext, UNHEARD};
+use crate::context::{Baggage, NUMBER_WHILE_OFF, SpanContext};
 use crate::details::CallDetails;
-use crate::names::{KnownNames, Numbers};
+use crate::names::{NameCache, NameTable};
 use crate::packed::{
     AttributeEntry, PackedReader, PackedSpan, put_attribute, put_small, put_span, span_words,
 };
@@ -26,11 +26,11 @@ use crate::tracer::{Ended, Kind, ResultCode};
 const PARTS_MAX: usize = 2_048;
 /// Maximum number of unfinished spans with buffered attributes. Beyond it, the oldest are
 /// discarded.
-const SPEAKING_MAX: usize = 50_000;
+const OPEN_SPANS_MAX: usize = 50_000;
 
 /// The name of a span.
 #[derive(Clone, Debug)]
-pub(crate) enum Names {
+pub(crate) enum SpanName {
     /// An internal span with a static name.
     Static(&'static str),
     /// An internal span with a name created at run time.
@@ -42,7 +42,7 @@ pub(crate) enum Names {
 /// The data of an ended span, except its context.
 #[derive(Debug)]
 pub(crate) struct SpanEnd {
-    pub(crate) names: Names,
+    pub(crate) names: SpanName,
     pub(crate) kind: Kind,
     pub(crate) record: Record,
     pub(crate) result: ResultCode,
@@ -51,43 +51,43 @@ pub(crate) struct SpanEnd {
 }
 
 /// The parts of a span that cannot be packed into words.
-struct Parts {
-    names: Names,
+struct UnpackedParts {
+    names: SpanName,
     baggage: Option<Arc<Baggage>>,
     details: Option<Box<CallDetails>>,
 }
 
 /// Wakes the exporter thread so that it drains the rings.
 #[cold]
-pub(crate) fn wake() {
-    if let Some(thread) = READING.get() {
+pub(crate) fn wake_exporter() {
+    if let Some(thread) = EXPORTER_THREAD.get() {
         thread.unpark();
     }
 }
 
-struct Writer {
+struct ThreadWriter {
     spans: WordWriter,
-    parts: Producer<Parts>,
-    said: WordWriter,
+    parts: Producer<UnpackedParts>,
+    attributes: WordWriter,
     /// Number of the span that wrote the latest attribute.
-    speaker: u64,
-    numbers: Numbers,
+    owner: u64,
+    numbers: NameCache,
 }
 
-struct Reader {
+struct ThreadReader {
     spans: WordReader,
-    parts: Consumer<Parts>,
-    said: WordReader,
-    speaker: u64,
+    parts: Consumer<UnpackedParts>,
+    attributes: WordReader,
+    owner: u64,
 }
 
 thread_local! {
-    static WRITER: RefCell<Option<Writer>> = const { RefCell::new(None) };
+    static WRITER: RefCell<Option<ThreadWriter>> = const { RefCell::new(None) };
 }
 
 /// Readers of the rings that threads have created since the last collection.
-static NEW_READERS: Mutex<Vec<Reader>> = Mutex::new(Vec::new());
-static READING: OnceLock<Thread> = OnceLock::new();
+static NEW_READERS: Mutex<Vec<ThreadReader>> = Mutex::new(Vec::new());
+static EXPORTER_THREAD: OnceLock<Thread> = OnceLock::new();
 
 /// Returns a span number that is unique within the process.
 pub(crate) fn next_number() -> u64 {
@@ -100,49 +100,49 @@ pub(crate) fn next_number() -> u64 {
     number
 }
 
-impl Writer {
+impl ThreadWriter {
     #[cold]
     #[inline(never)]
     fn new() -> Self {
-        let (spans, spans_read) = ring_buffer::ring();
+        let (spans, spans_read) = ring_buffer::word_ring();
         let (parts, parts_read) = RingBuffer::new(PARTS_MAX);
-        let (said, said_read) = ring_buffer::ring();
-        let reader = Reader {
+        let (attributes, attributes_read) = ring_buffer::word_ring();
+        let reader = ThreadReader {
             spans: spans_read,
             parts: parts_read,
-            said: said_read,
-            speaker: 0,
+            attributes: attributes_read,
+            owner: 0,
         };
         let mut new = NEW_READERS.lock().unwrap_or_else(PoisonError::into_inner);
         new.push(reader);
         Self {
             spans,
             parts,
-            said,
-            speaker: 0,
-            numbers: Numbers::default(),
+            attributes,
+            owner: 0,
+            numbers: NameCache::default(),
         }
     }
 
     /// Writes an ended span and moves its unpackable parts out of `end`. Returns false if a ring is
     /// full.
     #[inline]
-    fn end(&mut self, context: &SpanContext, end: &mut SpanEnd) -> bool {
-        if !span_words(context).is_some_and(|count| self.spans.has_room(count, wake)) {
+    fn write_span(&mut self, context: &SpanContext, end: &mut SpanEnd) -> bool {
+        if !span_words(context).is_some_and(|count| self.spans.has_room(count, wake_exporter)) {
             return false;
         }
         let name = match end.names {
-            Names::Static(name) => self.numbers.of(name),
+            SpanName::Static(name) => self.numbers.number_of(name),
             _ => None,
         };
-        let baggage = &context.place.baggage;
+        let baggage = &context.identity.baggage;
         let has_parts = name.is_none() || baggage.is_some() || end.details.is_some();
         if has_parts {
             if self.parts.is_full() {
                 return false;
             }
-            let parts = Parts {
-                names: std::mem::replace(&mut end.names, Names::Static("")),
+            let parts = UnpackedParts {
+                names: std::mem::replace(&mut end.names, SpanName::Static("")),
                 baggage: baggage.clone(),
                 details: end.details.take(),
             };
@@ -161,148 +161,156 @@ impl Writer {
 
     /// Writes an attribute. Returns false if it does not fit.
     #[inline]
-    fn say(&mut self, speaker: u64, attribute: &Attribute) -> bool {
-        let new = (self.speaker != speaker).then_some(speaker);
-        let is_said = put_attribute(&mut self.said, &mut self.numbers, new, attribute);
-        if is_said {
-            self.speaker = speaker;
+    fn write_attribute(&mut self, owner: u64, attribute: &Attribute) -> bool {
+        let new = (self.owner != owner).then_some(owner);
+        let is_written = put_attribute(&mut self.attributes, &mut self.numbers, new, attribute);
+        if is_written {
+            self.owner = owner;
         }
-        is_said
+        is_written
     }
 }
 
 /// Calls `write` with this thread's rings. Does nothing if the thread is exiting.
 #[inline]
-fn with_writer(write: impl FnOnce(&mut Writer)) {
+fn with_writer(write: impl FnOnce(&mut ThreadWriter)) {
     let _ = WRITER.try_with(|writer| {
         let mut writer = writer.borrow_mut();
-        write(writer.get_or_insert_with(Writer::new));
+        write(writer.get_or_insert_with(ThreadWriter::new));
     });
 }
 
 /// Reports an ended span. Returns false if the ring is full or the thread is exiting.
 #[inline]
-pub(crate) fn end(context: &SpanContext, end: &mut SpanEnd) -> bool {
-    let mut is_told = false;
-    with_writer(|writer| is_told = writer.end(context, end));
-    is_told
+pub(crate) fn report_span(context: &SpanContext, report_span: &mut SpanEnd) -> bool {
+    let mut is_written = false;
+    with_writer(|writer| is_written = writer.write_span(context, report_span));
+    is_written
 }
 
 /// Reports an attribute. If the ring is full, the attribute is stored in the span context instead.
 #[inline]
-pub(crate) fn say(context: &SpanContext, attribute: Attribute) {
-    let mut is_said = true;
-    with_writer(|writer| is_said = writer.say(context.number, &attribute));
-    if !is_said {
-        context.keep(attribute);
+pub(crate) fn report_attribute(context: &SpanContext, attribute: Attribute) {
+    let mut is_written = true;
+    with_writer(|writer| is_written = writer.write_attribute(context.number, &attribute));
+    if !is_written {
+        context.store_attribute(attribute);
     }
 }
 
 /// Reports a single-word attribute. Returns false if the ring is full or the span is not being
 /// traced.
-pub(crate) fn say_small(speaker: u64, said: (&'static str, u64)) -> bool {
-    let mut is_said = false;
-    if speaker != 0 && speaker != UNHEARD {
+pub(crate) fn report_small_attribute(owner: u64, attribute: (&'static str, u64)) -> bool {
+    let mut is_written = false;
+    if owner != 0 && owner != NUMBER_WHILE_OFF {
         with_writer(|writer| {
-            let new = (writer.speaker != speaker).then_some(speaker);
-            is_said = put_small(&mut writer.said, &mut writer.numbers, new, said);
-            if is_said {
-                writer.speaker = speaker;
+            let new = (writer.owner != owner).then_some(owner);
+            is_written = put_small(&mut writer.attributes, &mut writer.numbers, new, attribute);
+            if is_written {
+                writer.owner = owner;
             }
         });
     }
-    is_said
+    is_written
 }
 
 /// Reads the rings of all threads.
 #[derive(Default)]
 pub(crate) struct Collector {
-    readers: Vec<Reader>,
+    readers: Vec<ThreadReader>,
     /// Attributes of unfinished spans, with the collection round in which they first appeared.
-    speaking: HashMap<u64, (u64, Vec<Attribute>), foldhash::fast::RandomState>,
-    looks: u64,
-    names: KnownNames,
+    open_attributes: HashMap<u64, (u64, Vec<Attribute>), foldhash::fast::RandomState>,
+    rounds: u64,
+    names: NameTable,
     /// Scratch buffer for the words read from a ring.
     words: Vec<u64>,
 }
 
 impl Collector {
     /// Registers the current thread as the one to wake when a ring is filling up.
-    pub(crate) fn wake_here() {
-        let _ = READING.set(std::thread::current());
+    pub(crate) fn register_exporter_thread() {
+        let _ = EXPORTER_THREAD.set(std::thread::current());
     }
 
     /// Returns all ended spans. `late` holds those that bypassed the rings.
     pub(crate) fn collect(&mut self, late: Vec<Ended>) -> Vec<Ended> {
-        self.looks += 1;
-        self.meet_threads();
-        let mut all = late;
+        self.rounds += 1;
+        self.adopt_new_readers();
+        let mut spans = late;
         let mut readers = std::mem::take(&mut self.readers);
         for reader in &mut readers {
             reader.spans.read(&mut self.words);
             let mut words = PackedReader::new(&self.words);
-            while let Some(span) = words.span() {
+            while let Some(span) = words.read_span() {
                 let parts = span.has_parts.then(|| reader.parts.pop().ok()).flatten();
-                all.push(ended(span, parts, &mut self.names));
+                spans.push(unpack_span(span, parts, &mut self.names));
             }
         }
         self.readers = readers;
         // Read attributes after spans, because a span's attributes are written before its end. They
         // may come from a thread that appeared after the first check.
-        self.meet_threads();
+        self.adopt_new_readers();
         for reader in &mut self.readers {
-            reader.said.read(&mut self.words);
+            reader.attributes.read(&mut self.words);
             let mut words = PackedReader::new(&self.words);
-            while let Some(said) = words.attribute_entry(&mut self.names) {
-                match said {
-                    AttributeEntry::Owner(speaker) => reader.speaker = speaker,
+            while let Some(recorded) = words.read_attribute_entry(&mut self.names) {
+                match recorded {
+                    AttributeEntry::Owner(owner) => reader.owner = owner,
                     AttributeEntry::Attribute(attribute) => {
-                        let speaking = self.speaking.entry(reader.speaker);
-                        let (_, said) = speaking.or_insert_with(|| (self.looks, Vec::new()));
-                        said.push(attribute);
+                        let open_attributes = self.open_attributes.entry(reader.owner);
+                        let (_, recorded) =
+                            open_attributes.or_insert_with(|| (self.rounds, Vec::new()));
+                        recorded.push(attribute);
                     }
                 }
             }
         }
-        for ended in &all {
-            if let Some((_, said)) = self.speaking.remove(&ended.context.number) {
-                said.into_iter().for_each(|one| ended.context.keep(one));
+        for ended in &spans {
+            if let Some((_, recorded)) = self.open_attributes.remove(&ended.context.number) {
+                recorded
+                    .into_iter()
+                    .for_each(|attribute| ended.context.store_attribute(attribute));
             }
         }
-        self.forget();
-        let has_ended = |reader: &Reader| reader.spans.has_ended() && reader.said.has_ended();
+        self.evict_oldest_attributes();
+        let has_ended =
+            |reader: &ThreadReader| reader.spans.is_finished() && reader.attributes.is_finished();
         self.readers.retain(|reader| !has_ended(reader));
-        all
+        spans
     }
 
-    fn meet_threads(&mut self) {
+    fn adopt_new_readers(&mut self) {
         let mut new = NEW_READERS.lock().unwrap_or_else(PoisonError::into_inner);
         self.readers.append(&mut new);
     }
 
     /// Bounds the memory held for spans that never end or that set attributes after ending.
-    fn forget(&mut self) {
-        if self.speaking.len() > SPEAKING_MAX {
-            let mut since: Vec<u64> = self.speaking.values().map(|(since, _)| *since).collect();
+    fn evict_oldest_attributes(&mut self) {
+        if self.open_attributes.len() > OPEN_SPANS_MAX {
+            let mut since: Vec<u64> = self
+                .open_attributes
+                .values()
+                .map(|(since, _)| *since)
+                .collect();
             let middle = since.len() / 2;
             let middle = *since.select_nth_unstable(middle).1;
-            self.speaking.retain(|_, (since, _)| *since > middle);
+            self.open_attributes.retain(|_, (since, _)| *since > middle);
         }
     }
 }
 
-fn ended(span: PackedSpan, parts: Option<Parts>, names: &mut KnownNames) -> Ended {
-    let mut context = SpanContext::of(span.place);
+fn unpack_span(span: PackedSpan, parts: Option<UnpackedParts>, names: &mut NameTable) -> Ended {
+    let mut context = SpanContext::from_identity(span.identity);
     context.number = span.number;
-    let (all, details) = match parts {
+    let (span_name, details) = match parts {
         Some(parts) => {
-            context.place.baggage = parts.baggage;
+            context.identity.baggage = parts.baggage;
             (parts.names, parts.details)
         }
-        None => (Names::Shared(names.shared(span.name)), None),
+        None => (SpanName::Shared(names.shared_name(span.name)), None),
     };
     let end = SpanEnd {
-        names: all,
+        names: span_name,
         kind: span.kind,
         record: span.record,
         result: span.result,
@@ -316,7 +324,7 @@ impl SpanEnd {
     /// Returns a copy, moving the name and details out of `self`.
     pub(crate) fn take(&mut self) -> Self {
         Self {
-            names: std::mem::replace(&mut self.names, Names::Static("")),
+            names: std::mem::replace(&mut self.names, SpanName::Static("")),
             details: self.details.take(),
             ..*self
         }
@@ -326,9 +334,9 @@ impl SpanEnd {
     pub(crate) fn into_ended(self, context: Arc<SpanContext>) -> Ended {
         context.set_details(self.details);
         let [service, method] = match self.names {
-            Names::Call(names) => names,
-            Names::Shared(name) => [name.clone(), name],
-            Names::Static(name) => {
+            SpanName::Call(names) => names,
+            SpanName::Shared(name) => [name.clone(), name],
+            SpanName::Static(name) => {
                 let name: Arc<str> = name.into();
                 [name.clone(), name]
             }
@@ -353,38 +361,38 @@ pub(crate) mod tests {
     use crate::Tracer;
 
     /// Serializes tests that read the rings, which are process-wide.
-    pub(crate) fn alone() -> MutexGuard<'static, ()> {
+    pub(crate) fn lock_global_tracer() -> MutexGuard<'static, ()> {
         static ALONE: Mutex<()> = Mutex::new(());
-        let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+        let guard = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
         Tracer::global().turn_on();
-        alone
+        guard
     }
 
     #[test]
-    fn what_a_span_has_said_comes_with_it_also_when_there_is_no_room() {
+    fn attributes_stay_with_their_span_even_when_the_ring_is_full() {
         const BATCH: i64 = 100;
-        let _alone = alone();
+        let _guard = lock_global_tracer();
         let tracer = Tracer::global();
         let batches = 2 * ring_buffer::WORDS_MAX as i64 / BATCH;
         for batch in 0..batches {
             let new = |_| SpanContext::root(1).shared();
             let contexts: Vec<_> = (0..BATCH).map(new).collect();
-            let say = |key: &'static str| {
-                for (place, context) in contexts.iter().enumerate() {
-                    context.set(key, batch * BATCH + place as i64);
+            let set_on_all = |key: &'static str| {
+                for (index, context) in contexts.iter().enumerate() {
+                    context.set(key, batch * BATCH + index as i64);
                 }
             };
-            std::thread::scope(|scope| scope.spawn(|| say("there")).join().unwrap());
-            say("here");
-            for (place, context) in contexts.into_iter().enumerate() {
-                let at = (batch * BATCH) as u64 + place as u64;
+            std::thread::scope(|scope| scope.spawn(|| set_on_all("there")).join().unwrap());
+            set_on_all("here");
+            for (index, context) in contexts.into_iter().enumerate() {
+                let time_ns = (batch * BATCH) as u64 + index as u64;
                 let record = Record {
-                    began_ns: at,
-                    ended_ns: at,
+                    began_ns: time_ns,
+                    ended_ns: time_ns,
                     outcome: diwan_call::Outcome::Done,
                 };
                 let mut end = SpanEnd {
-                    names: Names::Static("numbered"),
+                    names: SpanName::Static("numbered"),
                     kind: Kind::Internal,
                     record,
                     result: ResultCode::Success,
@@ -394,16 +402,19 @@ pub(crate) mod tests {
                 tracer.end(context, &mut end);
             }
         }
-        let (mut all, overflow) = tracer.0.take();
-        all.retain(|one| &*one.method == "numbered");
-        all.sort_by_key(|one| one.record.began_ns);
-        assert_eq!((all.len() as i64, overflow), (batches * BATCH, 0));
-        for (place, one) in all.iter().enumerate() {
-            let mut said = one.context.attributes().clone();
-            said.sort_by(|(one, _), (other, _)| one.cmp(other));
-            let said: Vec<_> = said.iter().map(|(key, value)| (&**key, value)).collect();
-            let number = (place as i64).into();
-            assert_eq!(said, [("here", &number), ("there", &number)]);
+        let (mut spans, overflow) = tracer.0.take_ended_spans();
+        spans.retain(|span| &*span.method == "numbered");
+        spans.sort_by_key(|span| span.record.began_ns);
+        assert_eq!((spans.len() as i64, overflow), (batches * BATCH, 0));
+        for (index, span) in spans.iter().enumerate() {
+            let mut attributes = span.context.attributes().clone();
+            attributes.sort_by(|(span, _), (other, _)| span.cmp(other));
+            let attributes: Vec<_> = attributes
+                .iter()
+                .map(|(key, value)| (&**key, value))
+                .collect();
+            let number = (index as i64).into();
+            assert_eq!(attributes, [("here", &number), ("there", &number)]);
         }
     }
 }

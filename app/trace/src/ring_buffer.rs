@@ -26,15 +26,15 @@ struct CacheAligned(AtomicU64);
 pub(crate) struct WordWriter {
     ring: Arc<Ring>,
     /// Next write position.
-    at: u64,
+    position: u64,
     /// Position up to which the writer may write without checking the reader.
-    until: u64,
+    limit: u64,
 }
 
 pub(crate) struct WordReader(Arc<Ring>);
 
 /// Creates a ring and returns its writer and reader.
-pub(crate) fn ring() -> (WordWriter, WordReader) {
+pub(crate) fn word_ring() -> (WordWriter, WordReader) {
     let words: Box<[AtomicU64]> = (0..WORDS_MAX).map(|_| AtomicU64::default()).collect();
     let ring = Arc::new(Ring {
         words: words.try_into().unwrap_or_else(|_| unreachable!()),
@@ -43,8 +43,8 @@ pub(crate) fn ring() -> (WordWriter, WordReader) {
     });
     let writer = WordWriter {
         ring: ring.clone(),
-        at: 0,
-        until: 0,
+        position: 0,
+        limit: 0,
     };
     (writer, WordReader(ring))
 }
@@ -54,27 +54,27 @@ impl WordWriter {
     /// once per quarter of the ring.
     #[inline]
     pub(crate) fn has_room(&mut self, count: usize, wake: impl FnOnce()) -> bool {
-        self.at + count as u64 <= self.until || self.look(count as u64, wake)
+        self.position + count as u64 <= self.limit || self.refresh_limit(count as u64, wake)
     }
 
     #[cold]
-    fn look(&mut self, count: u64, wake: impl FnOnce()) -> bool {
+    fn refresh_limit(&mut self, count: u64, wake: impl FnOnce()) -> bool {
         const QUARTER: u64 = WORDS_MAX as u64 / 4;
         let read = self.ring.read.0.load(Acquire);
-        if self.at - read >= 2 * QUARTER {
+        if self.position - read >= 2 * QUARTER {
             wake();
         }
         let end = read + WORDS_MAX as u64;
-        self.until = end.min(self.at + QUARTER.max(count));
-        self.at + count <= self.until
+        self.limit = end.min(self.position + QUARTER.max(count));
+        self.position + count <= self.limit
     }
 
     /// Writes a word without checking the free space. It is invisible until
     /// [`commit`](Self::commit).
     #[inline]
     pub(crate) fn put(&mut self, word: u64) {
-        self.ring.words[self.at as usize % WORDS_MAX].store(word, Relaxed);
-        self.at += 1;
+        self.ring.words[self.position as usize % WORDS_MAX].store(word, Relaxed);
+        self.position += 1;
     }
 
     /// Writes bytes, zero-padded to whole words, without checking the free space.
@@ -85,15 +85,15 @@ impl WordWriter {
             self.put(u64::from_le_bytes(*eight));
         }
         if !rest.is_empty() {
-            let more = |word, byte: &u8| word << 8 | u64::from(*byte);
-            self.put(rest.iter().rev().fold(0, more));
+            let append_byte = |word, byte: &u8| word << 8 | u64::from(*byte);
+            self.put(rest.iter().rev().fold(0, append_byte));
         }
     }
 
     /// Makes the written words visible to the reader.
     #[inline]
     pub(crate) fn commit(&mut self) {
-        self.ring.written.0.store(self.at, Release);
+        self.ring.written.0.store(self.position, Release);
     }
 }
 
@@ -102,18 +102,18 @@ impl WordReader {
     pub(crate) fn read(&mut self, into: &mut Vec<u64>) {
         let ring = &*self.0;
         let (read, written) = (ring.read.0.load(Relaxed), ring.written.0.load(Acquire));
-        let word = |at| ring.words[at as usize % WORDS_MAX].load(Relaxed);
+        let word = |position| ring.words[position as usize % WORDS_MAX].load(Relaxed);
         into.clear();
         into.extend((read..written).map(word));
         ring.read.0.store(written, Release);
     }
 
     /// Returns true if the writer has been dropped and all words have been read.
-    pub(crate) fn has_ended(&self) -> bool {
-        let has_left = Arc::strong_count(&self.0) == 1;
+    pub(crate) fn is_finished(&self) -> bool {
+        let is_writer_dropped = Arc::strong_count(&self.0) == 1;
         // Synchronize with the writer's last writes before it was dropped.
         fence(Acquire);
-        has_left && self.0.read.0.load(Relaxed) == self.0.written.0.load(Relaxed)
+        is_writer_dropped && self.0.read.0.load(Relaxed) == self.0.written.0.load(Relaxed)
     }
 }
 
@@ -124,9 +124,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_that_has_room_arrives_in_its_order() {
+    fn all_committed_words_arrive_in_order() {
         const ALL: u64 = 20 * WORDS_MAX as u64;
-        let (mut writer, mut reader) = ring();
+        let (mut writer, mut reader) = word_ring();
         let write = move || {
             let mut next = 0;
             while next < ALL {
@@ -143,7 +143,7 @@ mod tests {
         };
         let writing = std::thread::spawn(write);
         let (mut words, mut next) = (Vec::new(), 0);
-        while !reader.has_ended() {
+        while !reader.is_finished() {
             reader.read(&mut words);
             for word in &words {
                 assert_eq!(*word, next);
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_reader_is_woken_before_the_ring_is_full() {
-        let ((mut writer, mut reader), woken) = (ring(), Cell::new(0));
+        let ((mut writer, mut reader), woken) = (word_ring(), Cell::new(0));
         let wake = || woken.set(woken.get() + 1);
         let write = |writer: &mut WordWriter| {
             let mut written = 0;

@@ -7,12 +7,12 @@ use diwan_otlp::{
 };
 
 use crate::AttributeValue;
-use crate::attributes::key_value;
+use crate::attributes::to_key_value;
 use crate::context::ERROR_MESSAGE;
 use crate::tracer::{Ended, Kind};
 
 /// Returns the OTLP resource that describes this process.
-pub(crate) fn resource(application: &str) -> Resource {
+pub(crate) fn process_resource(application: &str) -> Resource {
     Resource::new(vec![
         KeyValue::text("service.name", application),
         KeyValue::new("process.pid", Value::Int(std::process::id().into())),
@@ -21,17 +21,17 @@ pub(crate) fn resource(application: &str) -> Resource {
 }
 
 /// Builds an OTLP export request from one process's spans.
-pub(crate) fn request<'e>(
+pub(crate) fn export_request<'e>(
     resource: &Resource,
     ended: impl Iterator<Item = &'e Ended>,
 ) -> ExportTraceServiceRequest {
-    let spans = ended.map(span).collect();
+    let spans = ended.map(to_otlp_span).collect();
     ExportTraceServiceRequest {
         resource_spans: vec![ResourceSpans::new(resource.clone(), spans)],
     }
 }
 
-fn span(ended: &Ended) -> Span {
+fn to_otlp_span(ended: &Ended) -> Span {
     let context = &ended.context;
     let method = ended.method_name();
     let mut attributes = vec![
@@ -52,19 +52,19 @@ fn span(ended: &Ended) -> Span {
             .remote
             .map(|addr| KeyValue::text("network.peer.address", addr.to_string())),
     );
-    let own = context.attributes();
-    attributes.extend(own.iter().map(key_value));
-    let said = own.iter().find_map(|(key, value)| match value {
+    let span_attributes = context.attributes();
+    attributes.extend(span_attributes.iter().map(to_key_value));
+    let error_message = span_attributes.iter().find_map(|(key, value)| match value {
         AttributeValue::Text(text) if key == ERROR_MESSAGE => Some(text.clone().into_owned()),
         _ => None,
     });
-    drop(own);
+    drop(span_attributes);
     if context.is_load_test() {
         attributes.push(KeyValue::new("sofa.load_test", Value::Bool(true)));
     }
     let message = match ended.record.outcome {
         Outcome::Done => None,
-        Outcome::Failed => Some(said.unwrap_or_else(|| "failed".to_owned())),
+        Outcome::Failed => Some(error_message.unwrap_or_else(|| "failed".to_owned())),
         Outcome::Refused => Some("blocked by a rate limit or a circuit breaker".to_owned()),
     };
     Span {

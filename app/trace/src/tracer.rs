@@ -15,11 +15,11 @@ use diwan_call::Record;
 
 use crate::export::Exporter;
 use crate::lines::LogFormat;
-use crate::ring::{self, Collector, Names, SpanEnd};
+use crate::ring::{self, Collector, SpanEnd, SpanName};
 use crate::{CallDetails, SpanContext};
 
 /// Maximum number of uncollected spans that are buffered outside the rings.
-const LATE_MAX: usize = 65_536;
+const UNCOLLECTED_SPANS_MAX: usize = 65_536;
 
 /// The role of a span in a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -138,7 +138,7 @@ pub struct Counts {
 }
 
 #[derive(Default)]
-pub(crate) struct Shared {
+pub(crate) struct TracerState {
     is_on: AtomicBool,
     /// Whether digest logs are enabled. `has_commas` selects the comma-separated format.
     has_logs: AtomicBool,
@@ -152,9 +152,9 @@ pub(crate) struct Shared {
     overflow: AtomicU64,
     counts: Mutex<Counts>,
     /// Number of completed export cycles.
-    turns: AtomicU64,
+    cycles: AtomicU64,
     /// Cycle count that a flush is waiting for. The exporter does not pause until it is reached.
-    turns_wanted: AtomicU64,
+    cycles_wanted: AtomicU64,
     /// Whether the application is shutting down.
     pub(crate) is_closed: AtomicBool,
     /// Whether all kept spans had been exported at the end of the last cycle.
@@ -164,16 +164,16 @@ pub(crate) struct Shared {
 
 /// Collects and exports an application's spans. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Tracer(pub(crate) Arc<Shared>);
+pub struct Tracer(pub(crate) Arc<TracerState>);
 
 impl Tracer {
     /// Returns the process-wide tracer, which RPC servers and clients report to.
     pub fn global() -> &'static Self {
         static GLOBAL: OnceLock<Tracer> = OnceLock::new();
         GLOBAL.get_or_init(|| {
-            Self(Arc::new(Shared {
+            Self(Arc::new(TracerState {
                 rings: Some(Mutex::default()),
-                ..Shared::default()
+                ..TracerState::default()
             }))
         })
     }
@@ -193,15 +193,15 @@ impl Tracer {
         self.0.has_logs.store(options.logs.is_some(), Relaxed);
         let shared = Arc::downgrade(&self.0);
         let has_rings = self.0.rings.is_some();
-        let (tell, started) = mpsc::channel();
+        let (started_sender, started) = mpsc::channel();
         let exporter = std::thread::Builder::new()
             .name("trace".into())
             .spawn(move || {
                 if has_rings {
-                    Collector::wake_here();
+                    Collector::register_exporter_thread();
                 }
                 let exporter = Exporter::new(options);
-                let _ = tell.send(exporter.as_ref().map(drop).map_err(io::Error::kind));
+                let _ = started_sender.send(exporter.as_ref().map(drop).map_err(io::Error::kind));
                 if let Ok(exporter) = exporter {
                     exporter.run(&shared);
                 }
@@ -226,8 +226,9 @@ impl Tracer {
             return Ok(false);
         };
         let node = endpoint.strip_prefix("http://").ok_or_else(|| {
-            let why = format!("OTEL_EXPORTER_OTLP_ENDPOINT = {endpoint:?} is not http://HOST:PORT");
-            io::Error::new(io::ErrorKind::InvalidInput, why)
+            let reason =
+                format!("OTEL_EXPORTER_OTLP_ENDPOINT = {endpoint:?} is not http://HOST:PORT");
+            io::Error::new(io::ErrorKind::InvalidInput, reason)
         })?;
         let name = std::env::var("OTEL_SERVICE_NAME").unwrap_or_else(|_| application.to_owned());
         self.connect(Options::new(node.trim_end_matches('/'), name))?;
@@ -266,10 +267,10 @@ impl Tracer {
     pub fn ended_in_detail(&self, span: Ended, details: Option<Box<CallDetails>>) {
         if span.context.number == 0 || self.0.rings.is_none() {
             span.context.set_details(details);
-            return self.0.late(span);
+            return self.0.push_overflow_span(span);
         }
         let mut end = SpanEnd {
-            names: Names::Call([span.service, span.method]),
+            names: SpanName::Call([span.service, span.method]),
             kind: span.kind,
             record: span.record,
             result: span.result,
@@ -281,10 +282,10 @@ impl Tracer {
 
     /// Reports a span of the global tracer, moving its unpackable parts out of `end`.
     pub(crate) fn end(&self, context: Arc<SpanContext>, end: &mut SpanEnd) {
-        if !context.has_attributes() && ring::end(&context, end) {
+        if !context.has_attributes() && ring::report_span(&context, end) {
             SpanContext::recycle(context)
         } else {
-            self.0.late(end.take().into_ended(context))
+            self.0.push_overflow_span(end.take().into_ended(context))
         }
     }
 
@@ -295,11 +296,11 @@ impl Tracer {
             return true;
         }
         // Wait for two cycles, because the current one may already have collected its spans.
-        let (began, turns) = (Instant::now(), self.0.turns.load(Relaxed) + 2);
-        self.0.turns_wanted.fetch_max(turns, Relaxed);
+        let (started_at, cycles) = (Instant::now(), self.0.cycles.load(Relaxed) + 2);
+        self.0.cycles_wanted.fetch_max(cycles, Relaxed);
         self.0.exporter.get().inspect(|thread| thread.unpark());
-        while self.0.turns.load(Acquire) < turns {
-            if began.elapsed() > timeout {
+        while self.0.cycles.load(Acquire) < cycles {
+            if started_at.elapsed() > timeout {
                 return false;
             }
             std::thread::sleep(Duration::from_millis(2));
@@ -310,10 +311,10 @@ impl Tracer {
     /// Flushes at shutdown. Undecided spans are counted as dropped by sampling, and the statistics
     /// logs are written. Returns true if all kept spans were exported.
     pub fn close(&self, timeout: Duration) -> bool {
-        let began = Instant::now();
+        let started_at = Instant::now();
         self.flush(timeout);
         self.0.is_closed.store(true, Relaxed);
-        self.flush(timeout.saturating_sub(began.elapsed()))
+        self.flush(timeout.saturating_sub(started_at.elapsed()))
     }
 
     #[cfg(test)]
@@ -327,24 +328,24 @@ impl Tracer {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Shared {
+impl TracerState {
     pub(crate) fn counts(&self) -> Counts {
-        *lock(&self.counts)
+        *lock_ignoring_poison(&self.counts)
     }
 
-    pub(crate) fn end_turn(&self, counts: Counts, has_sent_all: bool) {
-        *lock(&self.counts) = counts;
+    pub(crate) fn end_cycle(&self, counts: Counts, has_sent_all: bool) {
+        *lock_ignoring_poison(&self.counts) = counts;
         self.has_sent_all.store(has_sent_all, Relaxed);
-        self.turns.fetch_add(1, Release);
+        self.cycles.fetch_add(1, Release);
     }
 
     /// Returns true if a flush is waiting for another export cycle.
     pub(crate) fn is_flushing(&self) -> bool {
-        self.turns.load(Relaxed) < self.turns_wanted.load(Relaxed)
+        self.cycles.load(Relaxed) < self.cycles_wanted.load(Relaxed)
     }
 
     pub(crate) fn log_format(&self) -> LogFormat {
@@ -355,9 +356,9 @@ impl Shared {
         }
     }
 
-    fn late(&self, span: Ended) {
-        let mut late = lock(&self.late);
-        if late.len() < LATE_MAX {
+    fn push_overflow_span(&self, span: Ended) {
+        let mut late = lock_ignoring_poison(&self.late);
+        if late.len() < UNCOLLECTED_SPANS_MAX {
             late.push(span)
         } else {
             self.overflow.fetch_add(1, Relaxed);
@@ -365,13 +366,13 @@ impl Shared {
     }
 
     /// Drains all ended spans and returns them with the number of spans dropped for lack of space.
-    pub(crate) fn take(&self) -> (Vec<Ended>, u64) {
-        let late = std::mem::take(&mut *lock(&self.late));
-        let all = match &self.rings {
-            Some(rings) => lock(rings).collect(late),
+    pub(crate) fn take_ended_spans(&self) -> (Vec<Ended>, u64) {
+        let late = std::mem::take(&mut *lock_ignoring_poison(&self.late));
+        let spans = match &self.rings {
+            Some(rings) => lock_ignoring_poison(rings).collect(late),
             None => late,
         };
-        (all, self.overflow.swap(0, Relaxed))
+        (spans, self.overflow.swap(0, Relaxed))
     }
 }
 

@@ -20,7 +20,7 @@ type Outcome = Result<Entered, FenceError<String>>;
 /// Number of branches in each race.
 const RACES: i64 = 200;
 
-fn key(branch: i64) -> FenceKey {
+fn branch_key(branch: i64) -> FenceKey {
     let branch = Branch {
         xid: "10.0.0.1:8091:914866632705179".into(),
         id: branch,
@@ -31,14 +31,14 @@ fn key(branch: i64) -> FenceKey {
 
 /// Runs one fence operation and its business update in a single local transaction, as a participant
 /// would.
-async fn step(database: &MySqlPool, key: &FenceKey, operation: Operation) -> Outcome {
+async fn run_fenced(database: &MySqlPool, key: &FenceKey, operation: Operation) -> Outcome {
     let failed = |error: sqlx::Error| FenceError::Store(error.to_string());
     let mut local = database.begin().await.map_err(failed)?;
     let entered =
         enter(&mut Rows(&mut local), key, operation)
             .await
             .map_err(|error| match error {
-                FenceError::Refused(refusal) => FenceError::Refused(refusal),
+                FenceError::Refused(rejection) => FenceError::Refused(rejection),
                 FenceError::Contended => FenceError::Contended,
                 FenceError::Store(error) => failed(error),
             })?;
@@ -60,10 +60,12 @@ async fn step(database: &MySqlPool, key: &FenceKey, operation: Operation) -> Out
 }
 
 /// Retries a step after a deadlock or write conflict, as the coordinator would.
-async fn told_again(database: &MySqlPool, key: &FenceKey, operation: Operation) -> Outcome {
+async fn run_with_retries(database: &MySqlPool, key: &FenceKey, operation: Operation) -> Outcome {
     loop {
-        match step(database, key, operation).await {
-            Err(FenceError::Store(why)) if why.contains("Deadlock") || why.contains("changed") => {
+        match run_fenced(database, key, operation).await {
+            Err(FenceError::Store(reason))
+                if reason.contains("Deadlock") || reason.contains("changed") =>
+            {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             outcome => return outcome,
@@ -71,18 +73,18 @@ async fn told_again(database: &MySqlPool, key: &FenceKey, operation: Operation) 
     }
 }
 
-async fn amounts(database: &MySqlPool) -> Result<(i64, i64), sqlx::Error> {
+async fn read_amounts(database: &MySqlPool) -> Result<(i64, i64), sqlx::Error> {
     sqlx::query_as("SELECT cents, held FROM fenced_account")
         .fetch_one(database)
         .await
 }
 
-async fn rows(database: &MySqlPool, status: u8) -> Result<i64, sqlx::Error> {
+async fn count_rows(database: &MySqlPool, status: u8) -> Result<i64, sqlx::Error> {
     let count = sqlx::query_scalar("SELECT COUNT(*) FROM tcc_fence_log WHERE status = ?");
     count.bind(status).fetch_one(database).await
 }
 
-async fn anew(database: &MySqlPool) -> Result<(), sqlx::Error> {
+async fn recreate_tables(database: &MySqlPool) -> Result<(), sqlx::Error> {
     database
         .execute("DROP TABLE IF EXISTS tcc_fence_log")
         .await?;
@@ -99,74 +101,80 @@ async fn anew(database: &MySqlPool) -> Result<(), sqlx::Error> {
     Ok(())
 }
 
-/// Returns an error if `seen` differs from `should`.
-fn check<T: PartialEq + std::fmt::Debug>(what: &str, seen: T, should: T) -> Result<(), String> {
-    if seen == should {
+/// Returns an error if `actual` differs from `expected`.
+fn expect_equal<T: PartialEq + std::fmt::Debug>(
+    description: &str,
+    actual: T,
+    expected: T,
+) -> Result<(), String> {
+    if actual == expected {
         Ok(())
     } else {
-        Err(format!("{what}: got {seen:?}, expected {should:?}"))
+        Err(format!(
+            "{description}: got {actual:?}, expected {expected:?}"
+        ))
     }
 }
 
 async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
-    let early = key(1);
-    for should in [Entered::Nothing; 2] {
-        check(
+    let early = branch_key(1);
+    for expected in [Entered::Nothing; 2] {
+        expect_equal(
             "a rollback without a try",
-            step(database, &early, Operation::Rollback).await,
-            Ok(should),
+            run_fenced(database, &early, Operation::Rollback).await,
+            Ok(expected),
         )?;
     }
-    let refused = |refusal| Err(FenceError::Refused(refusal));
-    check(
+    let refused = |rejection| Err(FenceError::Refused(rejection));
+    expect_equal(
         "a try after the rollback",
-        step(database, &early, Operation::Try).await,
+        run_fenced(database, &early, Operation::Try).await,
         refused(Rejection::RolledBackBefore),
     )?;
-    check(
+    expect_equal(
         "a commit after the rollback",
-        step(database, &early, Operation::Commit).await,
+        run_fenced(database, &early, Operation::Commit).await,
         refused(Rejection::RolledBackBefore),
     )?;
-    check(
+    expect_equal(
         "a commit without a try",
-        step(database, &key(2), Operation::Commit).await,
+        run_fenced(database, &branch_key(2), Operation::Commit).await,
         refused(Rejection::NotTried),
     )?;
-    check("amounts", amounts(database).await?, (1000, 0))?;
-    check(
+    expect_equal("amounts", read_amounts(database).await?, (1000, 0))?;
+    expect_equal(
         "a try",
-        step(database, &key(3), Operation::Try).await,
+        run_fenced(database, &branch_key(3), Operation::Try).await,
         Ok(Entered::Do),
     )?;
-    check(
+    expect_equal(
         "a duplicate try",
-        step(database, &key(3), Operation::Try).await,
+        run_fenced(database, &branch_key(3), Operation::Try).await,
         refused(Rejection::TriedBefore),
     )?;
-    check("amounts", amounts(database).await?, (1000, 1))?;
-    check(
+    expect_equal("amounts", read_amounts(database).await?, (1000, 1))?;
+    expect_equal(
         "a rollback after a try",
-        step(database, &key(3), Operation::Rollback).await,
+        run_fenced(database, &branch_key(3), Operation::Rollback).await,
         Ok(Entered::Do),
     )?;
-    check(
+    expect_equal(
         "a duplicate rollback",
-        step(database, &key(3), Operation::Rollback).await,
+        run_fenced(database, &branch_key(3), Operation::Rollback).await,
         Ok(Entered::Nothing),
     )?;
-    check("amounts", amounts(database).await?, (1000, 0))?;
+    expect_equal("amounts", read_amounts(database).await?, (1000, 0))?;
     // Insert the row as Seata's Java participant does.
     sqlx::query("insert into tcc_fence_log (xid, branch_id, action_name, status, gmt_create, gmt_modified) values (?, ?, ?, ?, now(), now())")
-        .bind(key(4).xid())
+        .bind(branch_key(4).xid())
         .bind(4)
         .bind("debit")
         .bind(1)
         .execute(database)
         .await?;
-    check(
+    expect_equal(
         "a commit of a branch that Java tried",
-        step(database, &key(4), Operation::Commit).await,
+        run_fenced(database, &branch_key(4), Operation::Commit).await,
         Ok(Entered::Do),
     )?;
     Ok(())
@@ -174,60 +182,70 @@ async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
 
 async fn commits_at_once(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     for branch in 0..RACES / 4 {
-        let key = key(branch);
-        check(
+        let key = branch_key(branch);
+        expect_equal(
             "a step",
-            step(database, &key, Operation::Try).await,
+            run_fenced(database, &key, Operation::Try).await,
             Ok(Entered::Do),
         )?;
         let commits = (0..8).map(|_| {
             let (database, key) = (database.clone(), key.clone());
-            tokio::spawn(async move { told_again(&database, &key, Operation::Commit).await })
+            tokio::spawn(async move { run_with_retries(&database, &key, Operation::Commit).await })
         });
         let commits: Vec<_> = commits.collect();
         let mut done = 0;
         for commit in commits {
             done += usize::from(commit.await? == Ok(Entered::Do));
         }
-        check("commits that took effect", done, 1)?;
+        expect_equal("commits that took effect", done, 1)?;
     }
-    check("amounts", amounts(database).await?, (1000 - RACES / 4, 0))?;
+    expect_equal(
+        "amounts",
+        read_amounts(database).await?,
+        (1000 - RACES / 4, 0),
+    )?;
     Ok(())
 }
 
 /// Runs two operations concurrently on each branch.
-async fn race(
+async fn race_operations(
     database: &MySqlPool,
     operations: [Operation; 2],
 ) -> Result<Vec<[Outcome; 2]>, Box<dyn Error>> {
     let mut outcomes = Vec::new();
     for branch in 0..RACES {
-        let [one, other] = operations.map(|operation| {
+        let [first, second] = operations.map(|operation| {
             let database = database.clone();
-            tokio::spawn(async move { told_again(&database, &key(branch), operation).await })
+            tokio::spawn(async move {
+                run_with_retries(&database, &branch_key(branch), operation).await
+            })
         });
-        outcomes.push([one.await?, other.await?]);
+        outcomes.push([first.await?, second.await?]);
     }
     Ok(outcomes)
 }
 
 async fn try_against_rollback(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
-    let outcomes = race(database, [Operation::Try, Operation::Rollback]).await?;
+    let outcomes = race_operations(database, [Operation::Try, Operation::Rollback]).await?;
     let late = Err(FenceError::Refused(Rejection::RolledBackBefore));
     for [tried, undone] in &outcomes {
         let is_undone = tried == &Ok(Entered::Do) && undone == &Ok(Entered::Do);
         let is_kept_out = tried == &late && undone == &Ok(Entered::Nothing);
-        check(
+        expect_equal(
             "a concurrent try and rollback",
             is_undone || is_kept_out,
             true,
         )
-        .map_err(|why| format!("{why}: {tried:?}, {undone:?}"))?;
+        .map_err(|reason| format!("{reason}: {tried:?}, {undone:?}"))?;
     }
     let first = outcomes.iter().filter(|[tried, _]| tried.is_ok()).count() as i64;
-    check("amounts", amounts(database).await?, (1000, 0))?;
-    check("rows rolled back", rows(database, 3).await?, first)?;
-    check("rows suspended", rows(database, 4).await?, RACES - first)?;
+    expect_equal("amounts", read_amounts(database).await?, (1000, 0))?;
+    expect_equal("rows rolled back", count_rows(database, 3).await?, first)?;
+    expect_equal(
+        "rows suspended",
+        count_rows(database, 4).await?,
+        RACES - first,
+    )?;
     println!("     the try won {first} of {RACES} races");
     Ok(())
 }
@@ -235,23 +253,27 @@ async fn try_against_rollback(database: &MySqlPool) -> Result<(), Box<dyn Error>
 /// A coordinator never sends both, but a row must still reach only one final state.
 async fn commit_against_rollback(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     for branch in 0..RACES {
-        check(
+        expect_equal(
             "a step",
-            step(database, &key(branch), Operation::Try).await,
+            run_fenced(database, &branch_key(branch), Operation::Try).await,
             Ok(Entered::Do),
         )?;
     }
-    let outcomes = race(database, [Operation::Commit, Operation::Rollback]).await?;
+    let outcomes = race_operations(database, [Operation::Commit, Operation::Rollback]).await?;
     let committed = outcomes.iter().filter(|[commit, _]| commit.is_ok()).count() as i64;
     for [commit, rollback] in &outcomes {
-        check(
+        expect_equal(
             "exactly one operation succeeds",
             commit.is_ok() != rollback.is_ok(),
             true,
         )?;
     }
-    check("amounts", amounts(database).await?, (1000 - committed, 0))?;
-    check("rows committed", rows(database, 2).await?, committed)?;
+    expect_equal(
+        "amounts",
+        read_amounts(database).await?,
+        (1000 - committed, 0),
+    )?;
+    expect_equal("rows committed", count_rows(database, 2).await?, committed)?;
     Ok(())
 }
 
@@ -260,66 +282,70 @@ async fn sagas(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
         FenceKey::step("saga-7", "Debit")?,
         FenceKey::step("saga-8", "Debit")?,
     ];
-    for should in [Entered::Do, Entered::Nothing] {
-        check(
+    for expected in [Entered::Do, Entered::Nothing] {
+        expect_equal(
             "a step",
-            step(database, &done, Operation::Act).await,
-            Ok(should),
+            run_fenced(database, &done, Operation::Act).await,
+            Ok(expected),
         )?;
     }
-    for should in [Entered::Do, Entered::Nothing] {
-        check(
+    for expected in [Entered::Do, Entered::Nothing] {
+        expect_equal(
             "a compensation",
-            step(database, &done, Operation::Compensate).await,
-            Ok(should),
+            run_fenced(database, &done, Operation::Compensate).await,
+            Ok(expected),
         )?;
     }
-    check(
+    expect_equal(
         "an empty compensation",
-        step(database, &early, Operation::Compensate).await,
+        run_fenced(database, &early, Operation::Compensate).await,
         Ok(Entered::Nothing),
     )?;
     for late in [done, early] {
         let refused = Err(FenceError::Refused(Rejection::RolledBackBefore));
-        check(
+        expect_equal(
             "a step after its compensation",
-            step(database, &late, Operation::Act).await,
+            run_fenced(database, &late, Operation::Act).await,
             refused,
         )?;
     }
-    check("amounts", amounts(database).await?, (1000, 0))?;
+    expect_equal("amounts", read_amounts(database).await?, (1000, 0))?;
     Ok(())
 }
 
 async fn old_rows(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     for branch in 1..=4 {
-        check(
+        expect_equal(
             "a step",
-            step(database, &key(branch), Operation::Try).await,
+            run_fenced(database, &branch_key(branch), Operation::Try).await,
             Ok(Entered::Do),
         )?;
     }
-    check(
+    expect_equal(
         "a step",
-        step(database, &key(1), Operation::Commit).await,
+        run_fenced(database, &branch_key(1), Operation::Commit).await,
         Ok(Entered::Do),
     )?;
-    check(
+    expect_equal(
         "a step",
-        step(database, &key(2), Operation::Rollback).await,
+        run_fenced(database, &branch_key(2), Operation::Rollback).await,
         Ok(Entered::Do),
     )?;
-    check(
+    expect_equal(
         "a step",
-        step(database, &key(3), Operation::Commit).await,
+        run_fenced(database, &branch_key(3), Operation::Commit).await,
         Ok(Entered::Do),
     )?;
     let age = "UPDATE tcc_fence_log SET gmt_modified = gmt_modified - INTERVAL 2 DAY WHERE branch_id <> 3";
     database.execute(age).await?;
     let day = Duration::from_secs(86_400);
-    check("old rows", clean_up(database, day).await?, 2)?;
-    check("unfinished rows are kept", rows(database, 1).await?, 1)?;
-    check("recent rows are kept", rows(database, 2).await?, 1)?;
+    expect_equal("old rows", clean_up(database, day).await?, 2)?;
+    expect_equal(
+        "unfinished rows are kept",
+        count_rows(database, 1).await?,
+        1,
+    )?;
+    expect_equal("recent rows are kept", count_rows(database, 2).await?, 1)?;
     Ok(())
 }
 
@@ -329,7 +355,7 @@ async fn main() -> ExitCode {
         eprintln!("usage: fence_races mysql://USER@HOST:PORT/DATABASE");
         return ExitCode::from(2);
     };
-    match run(&url).await {
+    match run_scenarios(&url).await {
         Ok(failed) if !failed => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(error) => {
@@ -340,7 +366,7 @@ async fn main() -> ExitCode {
 }
 
 /// Runs all scenarios. Returns true if any failed.
-async fn run(url: &str) -> Result<bool, Box<dyn Error>> {
+async fn run_scenarios(url: &str) -> Result<bool, Box<dyn Error>> {
     let mut failed = false;
     for isolation in ["READ COMMITTED", "REPEATABLE READ"] {
         let set = format!("SET SESSION TRANSACTION ISOLATION LEVEL {isolation}");
@@ -352,7 +378,7 @@ async fn run(url: &str) -> Result<bool, Box<dyn Error>> {
         let database = options.connect(url).await?;
         macro_rules! scenario {
             ($($name:ident),*) => {$(
-                anew(&database).await?;
+                recreate_tables(&database).await?;
                 match $name(&database).await {
                     Ok(()) => println!("PASS {isolation}: {}", stringify!($name)),
                     Err(error) => {

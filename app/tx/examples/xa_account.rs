@@ -13,7 +13,7 @@ use std::time::Duration;
 use diwan_tx_client::{TxClient, TxOptions, XaPool, in_transaction};
 use sqlx::mysql::MySqlPoolOptions;
 
-async fn add(pool: &XaPool, cents: i64, pause: Duration) -> Result<(), Box<dyn Error>> {
+async fn add_cents(pool: &XaPool, cents: i64, pause: Duration) -> Result<(), Box<dyn Error>> {
     let mut transaction = pool.begin().await?;
     sqlx::query("UPDATE xa_account SET cents = cents + ? WHERE id = 1 AND ? <> 0")
         .bind(cents)
@@ -43,7 +43,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             return Err("expected XID CENTS PAUSE_MS".into());
         };
 
-        let work = add(
+        let work = add_cents(
             &pool,
             cents.parse()?,
             Duration::from_millis(pause_ms.parse()?),

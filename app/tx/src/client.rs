@@ -4,11 +4,11 @@ use std::time::Duration;
 use diwan_seata::{BranchRegister, BranchType, GlobalStatus, Message, Outcome, Xid};
 
 use crate::counters::{Count, Counters, Tally};
-use crate::driver::Handle;
+use crate::driver::DriverHandle;
 use crate::error::{TransactionError, TxError, TxSetupError};
 use crate::options::TxOptions;
 use crate::state::{Failure, Role};
-use crate::tcc::{End, Resources, Tcc, TccAction, end_of};
+use crate::tcc::{PhaseTwoFn, Resources, Tcc, TccAction, phase_two_of};
 
 /// Maximum length of a name or xid. Seata's codec prefixes them with an `i16` length.
 const SHORT_TEXT_MAX: usize = i16::MAX as usize;
@@ -24,12 +24,12 @@ static INSTALLED: OnceLock<TxClient> = OnceLock::new();
 /// close when the last clone is dropped.
 #[derive(Clone)]
 pub struct TxClient {
-    shared: Arc<Shared>,
+    shared: Arc<ClientState>,
 }
 
-struct Shared {
-    tm: Handle,
-    rm: Handle,
+struct ClientState {
+    tm: DriverHandle,
+    rm: DriverHandle,
     resources: Resources,
     end_attempts: u32,
     tally: Arc<Tally>,
@@ -44,12 +44,18 @@ impl TxClient {
     /// Fails if no coordinator is given, an address is malformed, or the network worker threads
     /// cannot be started.
     pub fn start(options: TxOptions) -> Result<Self, TxSetupError> {
-        options.check()?;
+        options.validate()?;
         let resources = Resources::default();
         let tally = Arc::<Tally>::default();
-        let start = |role| Handle::start(options.config(role), resources.branches(), tally.clone());
+        let start = |role| {
+            DriverHandle::start(
+                options.config_for(role),
+                resources.branch_executor(),
+                tally.clone(),
+            )
+        };
         Ok(Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(ClientState {
                 tm: start(Role::Tm)?,
                 rm: start(Role::Rm)?,
                 resources,
@@ -92,19 +98,19 @@ impl TxClient {
     /// Fails if the transaction did not begin or the outcome is unknown. If it did begin, the
     /// coordinator rolls it back at its timeout.
     pub async fn begin(&self, name: &str, timeout: Duration) -> Result<String, TxError> {
-        short("name", name)?;
+        check_length("name", name)?;
         let message = Message::GlobalBegin {
             timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
             name: name.to_owned(),
         };
-        match ask(&self.shared.tm, message, false).await? {
+        match send_request(&self.shared.tm, message, false).await? {
             Message::GlobalBeginResult { outcome, xid, .. } => {
-                accepted(outcome)?;
-                self.shared.tally.add(Count::Begun);
+                ensure_accepted(outcome)?;
+                self.shared.tally.increment(Count::Begun);
                 tracing::debug!(xid, name, "began a global transaction");
                 Ok(xid)
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
@@ -119,7 +125,7 @@ impl TxClient {
     ///
     /// Fails if no attempt got a response or the coordinator rejects the request.
     pub async fn commit(&self, xid: &str) -> Result<GlobalStatus, TxError> {
-        self.end(xid, true).await
+        self.end_transaction(xid, true).await
     }
 
     /// Rolls a transaction back and returns its resulting status.
@@ -132,37 +138,37 @@ impl TxClient {
     /// Fails in the same cases as [`commit`](Self::commit). The coordinator then rolls the
     /// transaction back at its timeout.
     pub async fn rollback(&self, xid: &str) -> Result<GlobalStatus, TxError> {
-        self.end(xid, false).await
+        self.end_transaction(xid, false).await
     }
 
     /// Commits or rolls back a transaction, with retries. Source:
     /// apache/incubator-seata:tm/src/main/java/org/apache/seata/tm/api/DefaultGlobalTransaction.java.
-    async fn end(&self, xid: &str, commit: bool) -> Result<GlobalStatus, TxError> {
+    async fn end_transaction(&self, xid: &str, commit: bool) -> Result<GlobalStatus, TxError> {
         let mut attempt = 0;
         loop {
             attempt += 1;
-            let answer = self.ask_status(end_message(xid, commit)).await;
+            let result = self.request_status(end_message(xid, commit)).await;
             let tally = &self.shared.tally;
-            tally.add_result(&answer, Count::Ended, Count::EndFailed);
-            match answer {
-                Err(error) if attempt < self.shared.end_attempts && is_worth_repeating(&error) => {
+            tally.add_result(&result, Count::Ended, Count::EndFailed);
+            match result {
+                Err(error) if attempt < self.shared.end_attempts && is_retryable(&error) => {
                     tracing::warn!(xid, commit, attempt, %error, "failed to commit or roll back the transaction; retrying");
                 }
-                answer => {
+                result => {
                     tracing::debug!(
                         xid,
                         commit,
-                        ?answer,
+                        ?result,
                         "the commit or rollback request finished"
                     );
-                    return answer;
+                    return result;
                 }
             }
         }
     }
 
     /// Requests a rollback without waiting for the response.
-    pub(crate) fn roll_back_behind(&self, xid: &str) {
+    pub(crate) fn roll_back_in_background(&self, xid: &str) {
         let message = end_message(xid, false);
         self.shared.tm.send(message);
     }
@@ -173,7 +179,8 @@ impl TxClient {
     ///
     /// Fails if the coordinator does not respond.
     pub async fn status(&self, xid: &str) -> Result<GlobalStatus, TxError> {
-        self.ask_status(Message::GlobalStatus(named(xid))).await
+        self.request_status(Message::GlobalStatus(xid_field(xid)))
+            .await
     }
 
     /// Reports a saga's status to the coordinator, either a final one or a request to retry.
@@ -183,30 +190,30 @@ impl TxClient {
     ///
     /// Fails if the coordinator does not respond or rejects the report.
     pub async fn report(&self, xid: &str, status: GlobalStatus) -> Result<GlobalStatus, TxError> {
-        self.ask_status(Message::GlobalReport {
-            xid: named(xid),
+        self.request_status(Message::GlobalReport {
+            xid: xid_field(xid),
             status: Some(status),
         })
         .await
     }
 
-    async fn ask_status(&self, message: Message) -> Result<GlobalStatus, TxError> {
+    async fn request_status(&self, message: Message) -> Result<GlobalStatus, TxError> {
         if let Message::GlobalCommit(xid)
         | Message::GlobalRollback(xid)
         | Message::GlobalStatus(xid)
         | Message::GlobalReport { xid, .. } = &message
         {
-            short("xid", &xid.xid)?;
+            check_length("xid", &xid.xid)?;
         }
-        match ask(&self.shared.tm, message, true).await? {
+        match send_request(&self.shared.tm, message, true).await? {
             Message::GlobalCommitResult(outcome, status)
             | Message::GlobalRollbackResult(outcome, status)
             | Message::GlobalStatusResult(outcome, status)
             | Message::GlobalReportResult(outcome, status) => {
-                accepted(outcome)?;
+                ensure_accepted(outcome)?;
                 Ok(status)
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
@@ -218,12 +225,12 @@ impl TxClient {
     /// Fails if the action's name is invalid or already registered.
     pub fn tcc<A: TccAction>(&self, action: A) -> Result<Tcc<A>, TxSetupError> {
         let action = Arc::new(action);
-        self.add_resource(action.name(), end_of(action.clone()))?;
+        self.add_resource(action.name(), phase_two_of(action.clone()))?;
         Ok(Tcc::new(self.clone(), action))
     }
 
     /// Registers the function that commits and rolls back the branches of a resource.
-    pub(crate) fn add_resource(&self, name: &str, end: End) -> Result<(), TxSetupError> {
+    pub(crate) fn add_resource(&self, name: &str, end: PhaseTwoFn) -> Result<(), TxSetupError> {
         let is_name = !name.is_empty() && !name.contains(',') && name.len() <= SHORT_TEXT_MAX;
         if !is_name {
             return Err(TxSetupError::Resource(name.to_owned()));
@@ -242,21 +249,21 @@ impl TxClient {
         resource: &str,
         application_data: String,
     ) -> Result<i64, TxError> {
-        let registered = self.ask_to_register(xid, branch_type, resource, application_data);
+        let registered = self.request_registration(xid, branch_type, resource, application_data);
         let registered = registered.await;
         let tally = &self.shared.tally;
         tally.add_result(&registered, Count::Registered, Count::NotRegistered);
         registered
     }
 
-    async fn ask_to_register(
+    async fn request_registration(
         &self,
         xid: &str,
         branch_type: BranchType,
         resource: &str,
         application_data: String,
     ) -> Result<i64, TxError> {
-        short("xid", xid)?;
+        check_length("xid", xid)?;
         let bytes = application_data.len();
         if bytes > DATA_BYTES_MAX {
             return Err(TxError::TooLong {
@@ -272,38 +279,38 @@ impl TxClient {
             lock_key: String::new(),
             application_data,
         });
-        match ask(&self.shared.rm, message, false).await? {
+        match send_request(&self.shared.rm, message, false).await? {
             Message::BranchRegisterResult { outcome, branch_id } => {
-                accepted(outcome)?;
+                ensure_accepted(outcome)?;
                 tracing::debug!(xid, branch = branch_id, resource, "registered a branch");
                 Ok(branch_id)
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 }
 
 /// Returns false for errors that a retry cannot fix.
-fn is_worth_repeating(error: &TxError) -> bool {
+fn is_retryable(error: &TxError) -> bool {
     !matches!(error, TxError::TooLong { .. } | TxError::Stopped)
 }
 
 fn end_message(xid: &str, commit: bool) -> Message {
     if commit {
-        Message::GlobalCommit(named(xid))
+        Message::GlobalCommit(xid_field(xid))
     } else {
-        Message::GlobalRollback(named(xid))
+        Message::GlobalRollback(xid_field(xid))
     }
 }
 
-fn named(xid: &str) -> Xid {
+fn xid_field(xid: &str) -> Xid {
     Xid {
         xid: xid.to_owned(),
         extra_data: String::new(),
     }
 }
 
-fn short(what: &'static str, text: &str) -> Result<(), TxError> {
+fn check_length(what: &'static str, text: &str) -> Result<(), TxError> {
     match text.len() {
         bytes if bytes > SHORT_TEXT_MAX => Err(TxError::TooLong {
             what,
@@ -314,29 +321,33 @@ fn short(what: &'static str, text: &str) -> Result<(), TxError> {
     }
 }
 
-fn accepted(outcome: Outcome) -> Result<(), TxError> {
+fn ensure_accepted(outcome: Outcome) -> Result<(), TxError> {
     match outcome.failure {
         None => Ok(()),
-        Some(why) => Err(TxError::Refused {
+        Some(reason) => Err(TxError::Refused {
             code: outcome.code,
-            why,
+            why: reason,
         }),
     }
 }
 
-fn unexpected(message: &Message) -> TxError {
+fn unexpected_response(message: &Message) -> TxError {
     let text: String = format!("{message:?}").chars().take(200).collect();
     TxError::UnexpectedAnswer(text)
 }
 
-async fn ask(handle: &Handle, message: Message, repeatable: bool) -> Result<Message, TxError> {
-    let answer = handle.request(message, repeatable).await;
-    answer
+async fn send_request(
+    handle: &DriverHandle,
+    message: Message,
+    repeatable: bool,
+) -> Result<Message, TxError> {
+    let result = handle.request(message, repeatable).await;
+    result
         .ok_or(TxError::Stopped)?
         .map_err(|failure| match failure {
             Failure::NotConnected(within) => TxError::NotConnected(within),
             Failure::TimedOut(within) => TxError::Timeout(within),
-            Failure::Lost(why) => TxError::ConnectionLost(why),
+            Failure::Lost(reason) => TxError::ConnectionLost(reason),
             Failure::TooMany(count) => TxError::TooManyRequests(count),
         })
 }

@@ -3,8 +3,8 @@
 use std::io;
 
 use diwan_seata::Message;
-use diwan_seata::body::{self, Speech};
-use diwan_seata::frame::{self, Decoded, FRAME_BYTES_MAX, Form, Frame, Kind};
+use diwan_seata::body::{self, BodyEncoding};
+use diwan_seata::frame::{self, Decoded, EncodingCodes, FRAME_BYTES_MAX, Frame, Kind};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
@@ -16,45 +16,45 @@ const READ_BYTES: usize = 16 << 10;
 const WRITE_BYTES: usize = 256 << 10;
 
 /// A frame's kind, ID and message. Pings and pongs have no message.
-pub(crate) type Framed = (Kind, i32, Option<Message>);
+pub(crate) type FrameContent = (Kind, i32, Option<Message>);
 
 /// Connects, then sends `frames` and passes incoming frames to `received`. Returns the reason why
 /// the connection ended.
-pub(crate) async fn run(
+pub(crate) async fn run_connection(
     addr: String,
     connected: impl FnOnce(),
-    mut frames: mpsc::UnboundedReceiver<Framed>,
-    received: impl FnMut(Framed),
+    mut frames: mpsc::UnboundedReceiver<FrameContent>,
+    received: impl FnMut(FrameContent),
 ) -> String {
-    let mut stream = match connect(&addr).await {
+    let mut stream = match connect_tcp(&addr).await {
         Ok(stream) => stream,
         Err(error) => return error.to_string(),
     };
     connected();
     let (read, write) = stream.split();
     tokio::select! {
-        why = receive(read, received) => why,
-        error = send(write, &mut frames) => error.map_or_else(|error| error.to_string(), |()| "closed".to_owned()),
+        reason = read_frames(read, received) => reason,
+        error = write_frames(write, &mut frames) => error.map_or_else(|error| error.to_string(), |()| "closed".to_owned()),
     }
 }
 
-async fn connect(addr: &str) -> io::Result<TcpStream> {
+async fn connect_tcp(addr: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(addr).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
-async fn send(
+async fn write_frames(
     mut stream: WriteHalf<'_>,
-    frames: &mut mpsc::UnboundedReceiver<Framed>,
+    frames: &mut mpsc::UnboundedReceiver<FrameContent>,
 ) -> io::Result<()> {
     let mut out = Vec::new();
     while let Some(first) = frames.recv().await {
-        write(&mut out, &first);
+        encode_frame(&mut out, &first);
         while out.len() < WRITE_BYTES
             && let Ok(next) = frames.try_recv()
         {
-            write(&mut out, &next);
+            encode_frame(&mut out, &next);
         }
         stream.write_all(&out).await?;
         out.clear();
@@ -63,14 +63,14 @@ async fn send(
     Ok(())
 }
 
-fn write(out: &mut Vec<u8>, (kind, id, message): &Framed) {
+fn encode_frame(out: &mut Vec<u8>, (kind, id, message): &FrameContent) {
     match message {
-        Some(message) => body::write(out, *kind, Speech::USUAL, *id, message),
-        None => frame::write(out, *kind, Form::USUAL, *id, |_| {}),
+        Some(message) => body::write_message_frame(out, *kind, BodyEncoding::DEFAULT, *id, message),
+        None => frame::write(out, *kind, EncodingCodes::DEFAULT, *id, |_| {}),
     }
 }
 
-async fn receive(mut stream: ReadHalf<'_>, mut received: impl FnMut(Framed)) -> String {
+async fn read_frames(mut stream: ReadHalf<'_>, mut received: impl FnMut(FrameContent)) -> String {
     let mut input = Vec::new();
     loop {
         input.reserve(READ_BYTES);
@@ -79,21 +79,21 @@ async fn receive(mut stream: ReadHalf<'_>, mut received: impl FnMut(Framed)) -> 
             Ok(_) => {}
             Err(error) => return error.to_string(),
         }
-        let mut at = 0;
+        let mut offset = 0;
         loop {
-            match frame::decode(&input[at..], FRAME_BYTES_MAX) {
+            match frame::decode(&input[offset..], FRAME_BYTES_MAX) {
                 Ok(Decoded::Frame { frame, bytes }) => {
-                    match read(&frame) {
+                    match decode_frame(&frame) {
                         Ok(framed) => received(framed),
-                        Err(why) => return why,
+                        Err(reason) => return reason,
                     }
-                    at += bytes;
+                    offset += bytes;
                 }
                 Ok(Decoded::Incomplete { .. }) => break,
                 Err(error) => return error.to_string(),
             }
         }
-        input.drain(..at);
+        input.drain(..offset);
         if input.is_empty() {
             // An idle connection holds no buffer.
             input = Vec::new();
@@ -103,11 +103,11 @@ async fn receive(mut stream: ReadHalf<'_>, mut received: impl FnMut(Framed)) -> 
 
 /// Decodes a frame's message. A failure closes the connection, because the message could be the
 /// response to any request.
-fn read(frame: &Frame<'_>) -> Result<Framed, String> {
+fn decode_frame(frame: &Frame<'_>) -> Result<FrameContent, String> {
     let message = match frame.kind {
         Kind::Ping | Kind::Pong => None,
         Kind::Request | Kind::Response | Kind::Oneway => {
-            let read = body::decode(frame.form, frame.body);
+            let read = body::decode(frame.encoding, frame.body);
             Some(read.map_err(|error| error.to_string())?.0)
         }
     };

@@ -13,11 +13,11 @@ pub(crate) const KEY_XID: &str = "TX_XID";
 pub(crate) const KEY_BRANCH_TYPE: &str = "TX_BRANCH_TYPE";
 
 tokio::task_local! {
-    static BOUND: Bound;
+    static BOUND: TransactionScope;
 }
 
 #[derive(Clone)]
-enum Bound {
+enum TransactionScope {
     /// Outside any transaction, even if the current request carries an xid.
     Outside,
     Inside(Inside),
@@ -35,14 +35,14 @@ pub(crate) struct Inside {
 ///
 /// Spawned tasks do not inherit the transaction. See [`in_transaction`].
 pub fn current_xid() -> Option<String> {
-    current().map(|inside| inside.xid.as_ref().to_owned())
+    current_transaction().map(|inside| inside.xid.as_ref().to_owned())
 }
 
-pub(crate) fn current() -> Option<Inside> {
-    match BOUND.try_with(Bound::clone) {
-        Ok(Bound::Inside(inside)) => Some(inside),
-        Ok(Bound::Outside) => None,
-        Err(_) => of_request(&*Context::current()?),
+pub(crate) fn current_transaction() -> Option<Inside> {
+    match BOUND.try_with(TransactionScope::clone) {
+        Ok(TransactionScope::Inside(inside)) => Some(inside),
+        Ok(TransactionScope::Outside) => None,
+        Err(_) => transaction_of_request(&*Context::current()?),
     }
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn current() -> Option<Inside> {
 /// lower case, and any branch type other than TCC is treated as AT. Source:
 /// apache/incubator-seata:integration/sofa-rpc/src/main/java/org/apache/seata/integration/sofa/rpc/
 /// TransactionContextProviderFilter.java.
-fn of_request(context: &Context) -> Option<Inside> {
+fn transaction_of_request(context: &Context) -> Option<Inside> {
     let entry = context.entry(KEY_XID).or_else(|| context.entry("tx_xid"));
     let xid = entry.filter(|xid| !xid.trim().is_empty())?;
     let is_tcc = context.entry(KEY_BRANCH_TYPE) == Some(BranchType::Tcc.name());
@@ -75,13 +75,13 @@ pub(crate) async fn in_branch<F: Future>(
     branch_type: BranchType,
     work: F,
 ) -> F::Output {
-    let bound = Bound::Inside(Inside { xid, branch_type });
+    let bound = TransactionScope::Inside(Inside { xid, branch_type });
     BOUND.scope(bound, work).await
 }
 
 /// Runs `work` outside any transaction.
 pub async fn outside<F: Future>(work: F) -> F::Output {
-    BOUND.scope(Bound::Outside, work).await
+    BOUND.scope(TransactionScope::Outside, work).await
 }
 
 #[cfg(test)]
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_innermost_scope_counts() {
+    async fn innermost_scope_determines_the_current_xid() {
         assert_eq!(current_xid(), None);
         in_transaction("a", async {
             assert_eq!(current_xid().as_deref(), Some("a"));

@@ -60,18 +60,18 @@ counters! {
 pub(crate) struct Tally([AtomicU64; COUNTERS]);
 
 impl Tally {
-    pub(crate) fn add(&self, count: Count) {
+    pub(crate) fn increment(&self, count: Count) {
         self.0[count as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Increments `done` if `result` is `Ok`, and `failed` otherwise.
     pub(crate) fn add_result<T, E>(&self, result: &Result<T, E>, done: Count, failed: Count) {
-        self.add(if result.is_ok() { done } else { failed });
+        self.increment(if result.is_ok() { done } else { failed });
     }
 
     /// Counts the result of a branch commit or rollback.
     pub(crate) fn add_branch(&self, status: BranchStatus) {
-        self.add(match status {
+        self.increment(match status {
             BranchStatus::PhaseTwoCommitted => Count::Committed,
             BranchStatus::PhaseTwoRollbacked => Count::RolledBack,
             _ => Count::InVain,

@@ -8,58 +8,63 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_net::Workers;
-use diwan_seata::{BranchEnd, BranchEnded, Message};
+use diwan_seata::{BranchEndRequest, BranchEndResponse, Message};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 
-use crate::connection::{self, Framed};
+use crate::connection::{self, FrameContent};
 use crate::counters::{Count, Tally};
-use crate::state::{Config, Connection, Event, Failure, OrderId, Output, State, Ticket};
+use crate::state::{
+    ClientStateMachine, Config, Connection, Event, Failure, OrderId, Output, Ticket,
+};
 
 /// Executes a branch commit (true) or rollback (false). It always produces a result.
-pub(crate) type Branches =
-    Arc<dyn Fn(bool, BranchEnd) -> Pin<Box<dyn Future<Output = BranchEnded> + Send>> + Send + Sync>;
+pub(crate) type BranchExecutor = Arc<
+    dyn Fn(bool, BranchEndRequest) -> Pin<Box<dyn Future<Output = BranchEndResponse> + Send>>
+        + Send
+        + Sync,
+>;
 
-type Tell = oneshot::Sender<Result<Message, Failure>>;
+type ResultSender = oneshot::Sender<Result<Message, Failure>>;
 
 enum Input {
     Request {
         message: Message,
         repeatable: bool,
-        tell: Tell,
+        tell: ResultSender,
     },
     Resource(String),
     Connected(Connection),
-    Received(Connection, Framed),
+    Received(Connection, FrameContent),
     Ended(Connection, String),
-    CarriedOut(OrderId, BranchEnded),
+    CarriedOut(OrderId, BranchEndResponse),
     /// The handle was dropped.
     Abandoned,
 }
 
 /// Handle for sending requests and resources to the driver. Dropping it closes the connections.
-pub(crate) struct Handle {
+pub(crate) struct DriverHandle {
     inputs: mpsc::UnboundedSender<Input>,
 }
 
-impl Drop for Handle {
+impl Drop for DriverHandle {
     fn drop(&mut self) {
         let _ = self.inputs.send(Input::Abandoned);
     }
 }
 
-impl Handle {
+impl DriverHandle {
     /// Spawns the driver, which starts connecting.
     pub(crate) fn start(
         config: Config,
-        branches: Branches,
+        branches: BranchExecutor,
         tally: Arc<Tally>,
     ) -> std::io::Result<Self> {
-        let (inputs, todo) = mpsc::unbounded_channel();
-        let own = inputs.clone();
+        let (inputs, input_receiver) = mpsc::unbounded_channel();
+        let driver_inputs = inputs.clone();
         Workers::shared()?.spawn(0, move || {
-            Driver::new(config, branches, own, tally).run(todo)
+            Driver::new(config, branches, driver_inputs, tally).run(input_receiver)
         });
         Ok(Self { inputs })
     }
@@ -70,23 +75,23 @@ impl Handle {
         message: Message,
         repeatable: bool,
     ) -> Option<Result<Message, Failure>> {
-        let (tell, told) = oneshot::channel();
+        let (result_sender, result_receiver) = oneshot::channel();
         let input = Input::Request {
             message,
             repeatable,
-            tell,
+            tell: result_sender,
         };
         self.inputs.send(input).ok()?;
-        told.await.ok()
+        result_receiver.await.ok()
     }
 
     /// Sends a request without waiting for the response.
     pub(crate) fn send(&self, message: Message) {
-        let (tell, _) = oneshot::channel();
+        let (result_sender, _) = oneshot::channel();
         let _ = self.inputs.send(Input::Request {
             message,
             repeatable: true,
-            tell,
+            tell: result_sender,
         });
     }
 
@@ -98,49 +103,49 @@ impl Handle {
 /// Handle to a connection's task.
 struct Link {
     number: u64,
-    frames: mpsc::UnboundedSender<Framed>,
+    frames: mpsc::UnboundedSender<FrameContent>,
     task: AbortHandle,
 }
 
 struct Driver {
-    state: State,
+    state: ClientStateMachine,
     servers: Vec<String>,
     role: &'static str,
-    branches: Branches,
+    branches: BranchExecutor,
     tally: Arc<Tally>,
     inputs: mpsc::UnboundedSender<Input>,
     links: BTreeMap<usize, Link>,
-    waiting: BTreeMap<Ticket, Tell>,
-    began: Instant,
+    waiting: BTreeMap<Ticket, ResultSender>,
+    started_at: Instant,
     abandoned: bool,
 }
 
 impl Driver {
     fn new(
         config: Config,
-        branches: Branches,
+        branches: BranchExecutor,
         inputs: mpsc::UnboundedSender<Input>,
         tally: Arc<Tally>,
     ) -> Self {
         Self {
             servers: config.servers.clone(),
             role: config.role.name(),
-            state: State::new(config, diwan_random::random()),
+            state: ClientStateMachine::new(config, diwan_random::random()),
             branches,
             tally,
             inputs,
             links: BTreeMap::new(),
             waiting: BTreeMap::new(),
-            began: Instant::now(),
+            started_at: Instant::now(),
             abandoned: false,
         }
     }
 
     async fn run(mut self, mut inputs: mpsc::UnboundedReceiver<Input>) {
         loop {
-            self.state.advance(self.began.elapsed());
-            for output in self.state.outputs() {
-                self.carry_out(output);
+            self.state.advance(self.started_at.elapsed());
+            for output in self.state.take_outputs() {
+                self.perform_output(output);
             }
             if self.abandoned && self.waiting.is_empty() {
                 for link in self.links.into_values() {
@@ -149,47 +154,47 @@ impl Driver {
                 return;
             }
             let next = self.state.next_deadline();
-            let wait = next.map_or(Duration::from_secs(3600), |at| {
-                at.saturating_sub(self.began.elapsed())
+            let wait = next.map_or(Duration::from_secs(3600), |deadline| {
+                deadline.saturating_sub(self.started_at.elapsed())
             });
             if let Ok(Some(input)) = timeout(wait, inputs.recv()).await {
-                self.take(input);
+                self.handle_input(input);
                 while let Ok(input) = inputs.try_recv() {
-                    self.take(input);
+                    self.handle_input(input);
                 }
             }
         }
     }
 
-    fn take(&mut self, input: Input) {
-        let now = self.began.elapsed();
+    fn handle_input(&mut self, input: Input) {
+        let now = self.started_at.elapsed();
         match input {
             Input::Request {
                 message,
                 repeatable,
-                tell,
+                tell: result_sender,
             } => {
                 let ticket = self.state.request(message, repeatable, now);
-                self.waiting.insert(ticket, tell);
+                self.waiting.insert(ticket, result_sender);
             }
             Input::Resource(name) => self.state.add_resource(name, now),
-            Input::Connected(connection) => self.state.connected(connection, now),
+            Input::Connected(connection) => self.state.on_connected(connection, now),
             Input::Received(connection, (kind, id, message)) => {
-                self.state.received(connection, kind, id, message, now);
+                self.state.on_frame(connection, kind, id, message, now);
             }
-            Input::Ended(connection, why) => {
+            Input::Ended(connection, reason) => {
                 self.drop_link(connection);
-                self.state.ended(connection, &why, now);
+                self.state.on_connection_ended(connection, &reason, now);
             }
             Input::CarriedOut(order, ended) => {
                 self.tally.add_branch(ended.status);
-                self.state.carried_out(order, &ended, now);
+                self.state.on_order_finished(order, &ended, now);
             }
             Input::Abandoned => self.abandoned = true,
         }
     }
 
-    fn carry_out(&mut self, output: Output) {
+    fn perform_output(&mut self, output: Output) {
         match output {
             Output::Dial(connection) => self.dial(connection),
             Output::Send {
@@ -207,9 +212,9 @@ impl Driver {
             }
             Output::Close(connection) => self.drop_link(connection),
             Output::Answer(ticket, result) => {
-                if let Some(tell) = self.waiting.remove(&ticket) {
+                if let Some(result_sender) = self.waiting.remove(&ticket) {
                     // The caller may have stopped waiting.
-                    let _ = tell.send(result);
+                    let _ = result_sender.send(result);
                 }
             }
             Output::Order { order, commit, end } => {
@@ -218,27 +223,27 @@ impl Driver {
                     let _ = inputs.send(Input::CarriedOut(order, work.await));
                 });
             }
-            Output::Happened(event) => self.note(&event),
+            Output::Happened(event) => self.log_and_count(&event),
         }
     }
 
     fn dial(&mut self, connection: Connection) {
         let (frames, to_send) = mpsc::unbounded_channel();
         let addr = self.servers[connection.server].clone();
-        let [tell_connected, tell_received, tell_ended] = [
+        let [connected_inputs, received_inputs, ended_inputs] = [
             self.inputs.clone(),
             self.inputs.clone(),
             self.inputs.clone(),
         ];
         let task = tokio::task::spawn_local(async move {
             let connected = move || {
-                let _ = tell_connected.send(Input::Connected(connection));
+                let _ = connected_inputs.send(Input::Connected(connection));
             };
             let received = move |framed| {
-                let _ = tell_received.send(Input::Received(connection, framed));
+                let _ = received_inputs.send(Input::Received(connection, framed));
             };
-            let why = connection::run(addr, connected, to_send, received).await;
-            let _ = tell_ended.send(Input::Ended(connection, why));
+            let reason = connection::run_connection(addr, connected, to_send, received).await;
+            let _ = ended_inputs.send(Input::Ended(connection, reason));
         });
         let link = Link {
             number: connection.number,
@@ -259,15 +264,15 @@ impl Driver {
         }
     }
 
-    fn note(&self, event: &Event) {
+    fn log_and_count(&self, event: &Event) {
         let role = self.role;
         let count = match event {
             Event::Registered { server, version } => {
                 tracing::info!(role, server, version, "registered with a coordinator");
                 Count::Connected
             }
-            Event::NotConnected { server, why } => {
-                tracing::warn!(role, server, why, "no connection to a coordinator");
+            Event::NotConnected { server, reason } => {
+                tracing::warn!(role, server, reason, "no connection to a coordinator");
                 Count::NotConnected
             }
             Event::Late { server, id } => {
@@ -299,6 +304,6 @@ impl Driver {
                 Count::Unexpected
             }
         };
-        self.tally.add(count);
+        self.tally.increment(count);
     }
 }

@@ -29,7 +29,7 @@ mod tests {
     use crate::in_transaction;
 
     #[tokio::test]
-    async fn what_one_side_puts_in_the_other_takes_out() {
+    async fn xid_round_trips_through_http_headers() {
         assert_eq!(header(), None);
         let (name, value) = in_transaction("10.0.0.1:8091:7", async { header() })
             .await

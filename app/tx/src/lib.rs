@@ -13,11 +13,11 @@
 
 #![warn(missing_docs)]
 
+mod application_data;
 mod client;
 mod connection;
 mod context;
 mod counters;
-mod data;
 mod driver;
 mod error;
 pub mod fence;

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use diwan_seata::Identify;
+use diwan_seata::IdentifyRequest;
 
 use crate::TxSetupError;
 use crate::state::{Config, Role};
@@ -62,26 +62,26 @@ impl TxOptions {
         }
     }
 
-    pub(crate) fn check(&self) -> Result<(), TxSetupError> {
+    pub(crate) fn validate(&self) -> Result<(), TxSetupError> {
         if self.coordinators.is_empty() {
             return Err(TxSetupError::NoCoordinator);
         }
-        let is_bad = |address: &&String| {
+        let is_invalid = |address: &&String| {
             let port = address
                 .rsplit_once(':')
                 .map(|(_, port)| port.parse::<u16>());
             !matches!(port, Some(Ok(1..)))
         };
-        match self.coordinators.iter().find(is_bad) {
+        match self.coordinators.iter().find(is_invalid) {
             Some(address) => Err(TxSetupError::Address(address.clone())),
             None => Ok(()),
         }
     }
 
-    pub(crate) fn config(&self, role: Role) -> Config {
+    pub(crate) fn config_for(&self, role: Role) -> Config {
         Config {
             role,
-            identify: Identify {
+            identify: IdentifyRequest {
                 version: VERSION.to_owned(),
                 application_id: self.application.clone(),
                 transaction_group: self.group.clone(),

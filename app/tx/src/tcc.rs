@@ -7,17 +7,17 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use diwan_clock::unix_ms;
-use diwan_seata::{BranchEnd, BranchEnded, BranchStatus, BranchType, Outcome};
+use diwan_seata::{BranchEndRequest, BranchEndResponse, BranchStatus, BranchType, Outcome};
 use diwan_trace::{Tracer, traced_at};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::runtime::Handle as Runtime;
 
-use crate::context::{current, in_branch};
-use crate::driver::Branches;
-use crate::state::{failed, retryable};
-use crate::{TxClient, TxError, TxSetupError, data};
+use crate::context::{current_transaction, in_branch};
+use crate::driver::BranchExecutor;
+use crate::state::{retryable_failure, retryable_status};
+use crate::{TxClient, TxError, TxSetupError, application_data};
 
 /// A branch of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,18 +128,21 @@ impl<A: TccAction> Tcc<A> {
         arguments: &A::Arguments,
     ) -> Result<A::Prepared, PrepareError<A::Error>> {
         let resource = self.action.name();
-        let inside =
-            current().ok_or_else(|| PrepareError::NotInTransaction(resource.to_owned()))?;
+        let inside = current_transaction()
+            .ok_or_else(|| PrepareError::NotInTransaction(resource.to_owned()))?;
         let trace = Tracer::global()
             .is_on()
             .then(diwan_trace::current)
             .flatten();
-        let data = data::write(arguments, unix_ms(), trace.map(|above| above.child())).map_err(
-            |problem| PrepareError::Arguments {
-                resource: resource.to_owned(),
-                problem,
-            },
-        )?;
+        let data = application_data::encode_application_data(
+            arguments,
+            unix_ms(),
+            trace.map(|parent| parent.child()),
+        )
+        .map_err(|problem| PrepareError::Arguments {
+            resource: resource.to_owned(),
+            problem,
+        })?;
         let registered = self
             .client
             .register(&inside.xid, BranchType::Tcc, resource, data);
@@ -154,31 +157,34 @@ impl<A: TccAction> Tcc<A> {
     }
 }
 
-pub(crate) type Work = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+pub(crate) type PhaseTwoFuture = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 /// Commits (true) or rolls back (false) a branch, given its application data.
-pub(crate) type End = Box<dyn Fn(bool, Branch, &str) -> Work + Send + Sync>;
+pub(crate) type PhaseTwoFn = Box<dyn Fn(bool, Branch, &str) -> PhaseTwoFuture + Send + Sync>;
 
 /// Returns the function that runs the second phase of an action.
-pub(crate) fn end_of<A: TccAction>(action: Arc<A>) -> End {
-    Box::new(move |commit, branch: Branch, data: &str| -> Work {
-        let action = action.clone();
-        let arguments = data::read(data);
-        Box::pin(async move {
-            let arguments = arguments
-                .map_err(|why| format!("invalid application data of the branch: {why}"))?;
-            let done = if commit {
-                action.commit(&branch, arguments).await
-            } else {
-                action.rollback(&branch, arguments).await
-            };
-            done.map_err(|error| error.to_string())
-        })
-    })
+pub(crate) fn phase_two_of<A: TccAction>(action: Arc<A>) -> PhaseTwoFn {
+    Box::new(
+        move |commit, branch: Branch, data: &str| -> PhaseTwoFuture {
+            let action = action.clone();
+            let arguments = application_data::decode_arguments(data);
+            Box::pin(async move {
+                let arguments = arguments.map_err(|reason| {
+                    format!("invalid application data of the branch: {reason}")
+                })?;
+                let result = if commit {
+                    action.commit(&branch, arguments).await
+                } else {
+                    action.rollback(&branch, arguments).await
+                };
+                result.map_err(|error| error.to_string())
+            })
+        },
+    )
 }
 
 /// A type-erased action and the runtime on which its steps run.
 struct Resource {
-    end: End,
+    end: PhaseTwoFn,
     runtime: Option<Runtime>,
 }
 
@@ -187,9 +193,9 @@ struct Resource {
 pub(crate) struct Resources(Arc<Mutex<BTreeMap<String, Arc<Resource>>>>);
 
 impl Resources {
-    pub(crate) fn add(&self, name: &str, end: End) -> Result<(), TxSetupError> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if all.contains_key(name) {
+    pub(crate) fn add(&self, name: &str, end: PhaseTwoFn) -> Result<(), TxSetupError> {
+        let mut by_name = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if by_name.contains_key(name) {
             return Err(TxSetupError::Duplicate(name.to_owned()));
         }
 
@@ -197,17 +203,17 @@ impl Resources {
             end,
             runtime: Runtime::try_current().ok(),
         };
-        all.insert(name.to_owned(), Arc::new(resource));
+        by_name.insert(name.to_owned(), Arc::new(resource));
         Ok(())
     }
 
     /// Returns the function that executes the coordinator's commit and rollback requests.
-    pub(crate) fn branches(&self) -> Branches {
+    pub(crate) fn branch_executor(&self) -> BranchExecutor {
         let resources = self.clone();
         Arc::new(move |commit, end| {
-            let all = resources.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let resource = all.get(&end.resource_id).cloned();
-            Box::pin(carry_out(resource, commit, end))
+            let by_name = resources.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let resource = by_name.get(&end.resource_id).cloned();
+            Box::pin(execute_phase_two(resource, commit, end))
         })
     }
 }
@@ -215,15 +221,24 @@ impl Resources {
 /// Commits or rolls back a branch and builds the response as Seata does. Errors, panics and invalid
 /// data are retryable, and an unknown action is reported as a failure. Source:
 /// apache/incubator-seata:tcc/src/main/java/org/apache/seata/rm/tcc/TCCResourceManager.java.
-async fn carry_out(resource: Option<Arc<Resource>>, commit: bool, end: BranchEnd) -> BranchEnded {
+async fn execute_phase_two(
+    resource: Option<Arc<Resource>>,
+    commit: bool,
+    end: BranchEndRequest,
+) -> BranchEndResponse {
     let (xid, branch_id) = (&end.xid, end.branch_id);
     let Some(resource) = resource else {
-        let why = format!(
+        let reason = format!(
             "resource {:?} is not registered in this process",
             end.resource_id
         );
-        tracing::error!(xid, branch_id, why, "cannot commit or roll back a branch");
-        return failed(&end, commit, why);
+        tracing::error!(
+            xid,
+            branch_id,
+            reason,
+            "cannot commit or roll back a branch"
+        );
+        return retryable_failure(&end, commit, reason);
     };
     let branch = Branch {
         xid: end.xid.clone(),
@@ -231,15 +246,15 @@ async fn carry_out(resource: Option<Arc<Resource>>, commit: bool, end: BranchEnd
         resource: end.resource_id.clone(),
     };
     let data = end.application_data.clone();
-    let work_of = resource.clone();
+    let task_resource = resource.clone();
     // Create the future inside the task, so that a panic during its creation is also caught.
     let work = async move {
-        let Some(place) = Tracer::global()
+        let Some(span_context) = Tracer::global()
             .is_on()
-            .then(|| data::trace(&data))
+            .then(|| application_data::reserved_span_context(&data))
             .flatten()
         else {
-            return (work_of.end)(commit, branch, &data).await;
+            return (task_resource.end)(commit, branch, &data).await;
         };
         let name = format!(
             "{} {}",
@@ -247,9 +262,9 @@ async fn carry_out(resource: Option<Arc<Resource>>, commit: bool, end: BranchEnd
             branch.resource
         );
         traced_at(
-            place,
+            span_context,
             name,
-            (work_of.end)(commit, branch, &data),
+            (task_resource.end)(commit, branch, &data),
             Result::is_err,
         )
         .await
@@ -258,24 +273,24 @@ async fn carry_out(resource: Option<Arc<Resource>>, commit: bool, end: BranchEnd
         Some(runtime) => runtime.spawn(work),
         None => tokio::spawn(work),
     };
-    let done = task.await.unwrap_or_else(|error| Err(error.to_string()));
-    let status = match done {
+    let result = task.await.unwrap_or_else(|error| Err(error.to_string()));
+    let status = match result {
         Ok(()) if commit => BranchStatus::PhaseTwoCommitted,
         Ok(()) => BranchStatus::PhaseTwoRollbacked,
-        Err(why) => {
+        Err(reason) => {
             tracing::error!(
                 xid,
                 branch_id,
                 resource = end.resource_id,
                 commit,
-                why,
+                reason,
                 "branch commit or rollback failed; the coordinator will retry"
             );
-            retryable(commit)
+            retryable_status(commit)
         }
     };
     tracing::debug!(xid, branch_id, resource = end.resource_id, %status, "branch commit or rollback finished");
-    BranchEnded {
+    BranchEndResponse {
         outcome: Outcome::SUCCESS,
         xid: end.xid,
         branch_id: end.branch_id,
@@ -288,15 +303,15 @@ mod tests {
     use super::*;
 
     /// A test action whose behaviour is selected by its `how` argument.
-    struct Told;
+    struct ScriptedAction;
 
     #[derive(Serialize, serde::Deserialize)]
-    struct How {
+    struct Script {
         how: String,
     }
 
-    impl TccAction for Told {
-        type Arguments = How;
+    impl TccAction for ScriptedAction {
+        type Arguments = Script;
         type Prepared = ();
         type Error = String;
 
@@ -304,19 +319,19 @@ mod tests {
             "told"
         }
 
-        async fn prepare(&self, _: &Branch, _: &How) -> Result<(), String> {
+        async fn prepare(&self, _: &Branch, _: &Script) -> Result<(), String> {
             Ok(())
         }
 
-        async fn commit(&self, branch: &Branch, told: How) -> Result<(), String> {
+        async fn commit(&self, branch: &Branch, script: Script) -> Result<(), String> {
             assert_eq!(
                 (&*branch.xid, branch.id, &*branch.resource),
                 ("x", 7, "told")
             );
-            match &*told.how {
+            match &*script.how {
                 "well" => Ok(()),
                 "traced" => match diwan_trace::current() {
-                    Some(place) if place.span() == "0.1" => Ok(()),
+                    Some(span_context) if span_context.span() == "0.1" => Ok(()),
                     _ => Err("in no trace".to_owned()),
                 },
                 "panics" => panic!("as it was to"),
@@ -324,46 +339,50 @@ mod tests {
             }
         }
 
-        async fn rollback(&self, branch: &Branch, told: How) -> Result<(), String> {
-            self.commit(branch, told).await
+        async fn rollback(&self, branch: &Branch, script: Script) -> Result<(), String> {
+            self.commit(branch, script).await
         }
     }
 
     #[tokio::test]
-    async fn each_order_is_answered_as_the_original_answers_it() {
+    async fn phase_two_responses_match_seata() {
         let resources = Resources::default();
-        resources.add("told", end_of(Arc::new(Told))).unwrap();
-        let again = resources.add("told", end_of(Arc::new(Told)));
-        assert!(matches!(again, Err(TxSetupError::Duplicate(name)) if name == "told"));
-        let branches = resources.branches();
-        let well = data::write(&How { how: "well".into() }, 7, None).unwrap();
+        resources
+            .add("told", phase_two_of(Arc::new(ScriptedAction)))
+            .unwrap();
+        let duplicate = resources.add("told", phase_two_of(Arc::new(ScriptedAction)));
+        assert!(matches!(duplicate, Err(TxSetupError::Duplicate(name)) if name == "told"));
+        let branches = resources.branch_executor();
+        let succeeds =
+            application_data::encode_application_data(&Script { how: "well".into() }, 7, None)
+                .unwrap();
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let options = diwan_trace::Options::new(silent.local_addr().unwrap().to_string(), "bank");
         Tracer::global().connect(options).unwrap();
-        let place = diwan_trace::SpanContext::root(diwan_call::now_ns()).child();
-        let traced = data::write(
-            &How {
+        let span_context = diwan_trace::SpanContext::root(diwan_call::now_ns()).child();
+        let traced = application_data::encode_application_data(
+            &Script {
                 how: "traced".into(),
             },
             7,
-            Some(place),
+            Some(span_context),
         )
         .unwrap();
-        let panics = well.replace("well", "panics");
-        let fails = well.replace("well", "badly");
+        let panics = succeeds.replace("well", "panics");
+        let fails = succeeds.replace("well", "badly");
         let missing = r#"{"actionContext":{"action-start-time":7}}"#;
-        for (resource, data, is_done, is_refused) in [
-            ("told", &*well, true, false),
+        for (resource, data, is_done, is_rejected) in [
+            ("told", &*succeeds, true, false),
             ("told", &traced, true, false),
             ("told", &panics, false, false),
             ("told", &fails, false, false),
             ("told", missing, false, false),
             ("told", "{", false, false),
             ("told", "", false, false),
-            ("other", &well, false, true),
+            ("other", &succeeds, false, true),
         ] {
             for commit in [true, false] {
-                let end = BranchEnd {
+                let end = BranchEndRequest {
                     xid: "x".into(),
                     branch_id: 7,
                     branch_type: BranchType::Tcc,
@@ -371,14 +390,18 @@ mod tests {
                     application_data: data.into(),
                 };
                 let ended = branches(commit, end).await;
-                let done = if commit {
+                let success_status = if commit {
                     BranchStatus::PhaseTwoCommitted
                 } else {
                     BranchStatus::PhaseTwoRollbacked
                 };
-                let expected = if is_done { done } else { retryable(commit) };
+                let expected = if is_done {
+                    success_status
+                } else {
+                    retryable_status(commit)
+                };
                 assert_eq!(ended.status, expected, "{resource} {data}");
-                assert_eq!(ended.outcome.failure.is_some(), is_refused, "{data}");
+                assert_eq!(ended.outcome.failure.is_some(), is_rejected, "{data}");
                 assert_eq!((&*ended.xid, ended.branch_id), ("x", 7));
             }
         }

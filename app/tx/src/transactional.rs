@@ -62,8 +62,8 @@ impl FromStr for Propagation {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut all = Self::ALL.into_iter();
-        let found = all.find(|one| one.name().eq_ignore_ascii_case(text));
+        let mut modes = Self::ALL.into_iter();
+        let found = modes.find(|mode| mode.name().eq_ignore_ascii_case(text));
         found.ok_or_else(|| format!("unknown propagation mode {text:?}"))
     }
 }
@@ -119,7 +119,7 @@ impl Transactional {
                 let calls = CallMeter::new(Side::Transaction, &self.name, "run");
                 let began_ns = now_ns();
                 let launched = async {
-                    let result = self.launch(client, work).await;
+                    let result = self.run_in_new_transaction(client, work).await;
                     let record = Record::until_now(began_ns, result.is_err());
                     calls.record(&record);
                     (result, record)
@@ -129,26 +129,26 @@ impl Transactional {
         }
     }
 
-    async fn launch<T, E, F>(&self, client: &TxClient, work: F) -> Result<T, E>
+    async fn run_in_new_transaction<T, E, F>(&self, client: &TxClient, work: F) -> Result<T, E>
     where
         F: Future<Output = Result<T, E>>,
         E: From<TransactionError>,
     {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let xid = client.begin(&self.name, self.timeout).await;
         let xid = xid.map_err(TransactionError::Begin)?;
         if Tracer::global().is_on() {
             diwan_trace::set("seata.xid", xid.clone());
         }
-        let mut unfinished = Unfinished {
+        let mut unfinished = RollbackOnDrop {
             client,
             xid: Some(xid.clone()),
         };
         let work = in_branch(xid.as_str().into(), BranchType::At, work);
-        match unwound(work).await {
-            Ok(Ok(value)) if began.elapsed() <= self.timeout => {
+        match catch_panic(work).await {
+            Ok(Ok(value)) if started_at.elapsed() <= self.timeout => {
                 unfinished.xid = None;
-                committed(&xid, client.commit(&xid).await)?;
+                commit_result(&xid, client.commit(&xid).await)?;
                 Ok(value)
             }
             Ok(Ok(_)) => {
@@ -172,21 +172,21 @@ impl Transactional {
 }
 
 /// Drop guard that rolls the transaction back if its work is cancelled.
-struct Unfinished<'c> {
+struct RollbackOnDrop<'c> {
     client: &'c TxClient,
     xid: Option<String>,
 }
 
-impl Drop for Unfinished<'_> {
+impl Drop for RollbackOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(xid) = &self.xid {
             tracing::warn!(xid, "the transaction's work was cancelled; rolling back");
-            self.client.roll_back_behind(xid);
+            self.client.roll_back_in_background(xid);
         }
     }
 }
 
-async fn unwound<F: Future>(work: F) -> Result<F::Output, Box<dyn Any + Send>> {
+async fn catch_panic<F: Future>(work: F) -> Result<F::Output, Box<dyn Any + Send>> {
     let mut work = pin!(work);
     poll_fn(|cx| {
         // Unwind safety holds because the future is not polled again after a panic.
@@ -209,12 +209,12 @@ async fn roll_back(client: &TxClient, xid: &str) -> Option<GlobalStatus> {
 }
 
 /// Converts the coordinator's response to a commit into a result.
-fn committed(
+fn commit_result(
     xid: &str,
-    answer: Result<GlobalStatus, crate::TxError>,
+    response: Result<GlobalStatus, crate::TxError>,
 ) -> Result<(), TransactionError> {
     let xid = xid.to_owned();
-    let status = match answer {
+    let status = match response {
         Ok(status) => status,
         Err(error) => return Err(TransactionError::Commit { xid, error }),
     };
@@ -250,27 +250,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_to_a_commit_is_never_taken_for_more_than_it_says() {
+    fn only_committing_statuses_count_as_a_successful_commit() {
         for status in GlobalStatus::ALL.iter().copied() {
             let name = status.name();
-            let said = committed("x", Ok(status));
+            let result = commit_result("x", Ok(status));
             let is_commit = name.contains("Commit") && !name.contains("Fail");
             let is_commit = is_commit && !name.contains("Timeout") && !name.contains("Stop");
-            assert_eq!(said.is_ok(), is_commit, "{name}");
-            if let Err(error) = said {
+            assert_eq!(result.is_ok(), is_commit, "{name}");
+            if let Err(error) = result {
                 let is_rollback = name.contains("ollback") && !name.contains("Stop");
                 assert_eq!(error.was_not_committed(), is_rollback, "{name}");
             }
         }
         let lost = crate::TxError::ConnectionLost("x".into());
-        let error = committed("x", Err(lost)).unwrap_err();
+        let error = commit_result("x", Err(lost)).unwrap_err();
         assert!(!error.was_not_committed());
     }
 
     #[test]
     fn names_of_propagations_are_read_in_either_case() {
-        for one in Propagation::ALL {
-            assert_eq!(one.name().to_uppercase().parse(), Ok(one));
+        for mode in Propagation::ALL {
+            assert_eq!(mode.name().to_uppercase().parse(), Ok(mode));
         }
         assert!("nested".parse::<Propagation>().is_err());
     }

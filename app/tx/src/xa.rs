@@ -84,7 +84,7 @@ struct Database {
 }
 
 /// Returns the name of a branch in XA statements. The xid is another process's text.
-fn name_of(xid: &str, branch_id: i64) -> String {
+fn xa_branch_name(xid: &str, branch_id: i64) -> String {
     let mut name = "X'".to_owned();
     for byte in xid.bytes() {
         // Writing into a string cannot fail.
@@ -93,7 +93,7 @@ fn name_of(xid: &str, branch_id: i64) -> String {
     format!("{name}','-{branch_id}',{FORMAT_ID}")
 }
 
-fn number_of(error: &sqlx::Error) -> Option<u16> {
+fn mysql_error_number(error: &sqlx::Error) -> Option<u16> {
     let error = error
         .as_database_error()?
         .try_downcast_ref::<MySqlDatabaseError>()?;
@@ -109,8 +109,8 @@ impl Database {
     }
 
     /// Commits or rolls back a branch. The coordinator retries after an error.
-    async fn end(&self, commit: bool, branch: &Branch) -> Result<(), sqlx::Error> {
-        let name = name_of(&branch.xid, branch.id);
+    async fn end_branch(&self, commit: bool, branch: &Branch) -> Result<(), sqlx::Error> {
+        let name = xa_branch_name(&branch.xid, branch.id);
         let mut session = match self.take_prepared(&name) {
             Some(session) => session,
             None => Session::open(&self.ending_pool).await?,
@@ -118,7 +118,10 @@ impl Database {
 
         let verb = if commit { "COMMIT" } else { "ROLLBACK" };
         if let Err(error) = session.execute(format!("XA {verb} {name}")).await {
-            if !matches!(number_of(&error), Some(UNKNOWN_BRANCH | READ_ONLY_BRANCH)) {
+            if !matches!(
+                mysql_error_number(&error),
+                Some(UNKNOWN_BRANCH | READ_ONLY_BRANCH)
+            ) {
                 return Err(error);
             }
 
@@ -171,7 +174,7 @@ impl TxClient {
                 let database = ending.clone();
                 Box::pin(async move {
                     database
-                        .end(commit, &branch)
+                        .end_branch(commit, &branch)
                         .await
                         .map_err(|error| error.to_string())
                 })
@@ -196,14 +199,14 @@ impl XaPool {
     pub async fn begin(&self) -> Result<XaTransaction, XaError> {
         let Some(xid) = current_xid() else {
             let local = self.database.pool.begin().await?;
-            return Ok(XaTransaction(Work::Local(local)));
+            return Ok(XaTransaction(TransactionKind::Local(local)));
         };
 
         let mut session = Session::open(&self.database.pool).await?;
         let registered = self
             .client
             .register(&xid, BranchType::Xa, &self.resource, String::new());
-        let name = name_of(&xid, registered.await?);
+        let name = xa_branch_name(&xid, registered.await?);
         session.execute(format!("XA START {name}")).await?;
 
         // A rollback between the registration and the start has found no branch, and does not come
@@ -213,7 +216,7 @@ impl XaPool {
             return Err(XaError::Ended { xid, status });
         }
 
-        Ok(XaTransaction(Work::Branch {
+        Ok(XaTransaction(TransactionKind::Branch {
             session,
             database: self.database.clone(),
             name,
@@ -223,9 +226,9 @@ impl XaPool {
 
 /// A branch or a local transaction. Run statements on it as on a connection. Dropping it without
 /// [`commit`](Self::commit) rolls it back.
-pub struct XaTransaction(Work);
+pub struct XaTransaction(TransactionKind);
 
-enum Work {
+enum TransactionKind {
     Local(Transaction<'static, MySql>),
     Branch {
         session: Session,
@@ -243,8 +246,8 @@ impl XaTransaction {
     /// Fails if the database fails.
     pub async fn commit(self) -> Result<(), XaError> {
         let (mut session, database, name) = match self.0 {
-            Work::Local(local) => return Ok(local.commit().await?),
-            Work::Branch {
+            TransactionKind::Local(local) => return Ok(local.commit().await?),
+            TransactionKind::Branch {
                 session,
                 database,
                 name,
@@ -277,8 +280,8 @@ impl Deref for XaTransaction {
 
     fn deref(&self) -> &MySqlConnection {
         match &self.0 {
-            Work::Local(local) => local,
-            Work::Branch { session, .. } => session
+            TransactionKind::Local(local) => local,
+            TransactionKind::Branch { session, .. } => session
                 .0
                 .as_deref()
                 .expect("only phase two releases the session"),
@@ -289,8 +292,8 @@ impl Deref for XaTransaction {
 impl DerefMut for XaTransaction {
     fn deref_mut(&mut self) -> &mut MySqlConnection {
         match &mut self.0 {
-            Work::Local(local) => local,
-            Work::Branch { session, .. } => session
+            TransactionKind::Local(local) => local,
+            TransactionKind::Branch { session, .. } => session
                 .0
                 .as_deref_mut()
                 .expect("only phase two releases the session"),

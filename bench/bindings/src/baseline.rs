@@ -15,7 +15,7 @@ use tonic_prost::ProstCodec;
 
 /// A request wrapper with one argument has the same fields as a response wrapper.
 #[derive(prost::Message)]
-struct Wrapper {
+struct TripleWrapper {
     #[prost(string, tag = "1")]
     serialization: String,
     #[prost(bytes = "bytes", tag = "2")]
@@ -26,16 +26,16 @@ struct Wrapper {
 
 struct Echo;
 
-impl UnaryService<Wrapper> for Echo {
-    type Response = Wrapper;
-    type Future = Ready<Result<Response<Wrapper>, Status>>;
+impl UnaryService<TripleWrapper> for Echo {
+    type Response = TripleWrapper;
+    type Future = Ready<Result<Response<TripleWrapper>, Status>>;
 
-    fn call(&mut self, request: Request<Wrapper>) -> Self::Future {
+    fn call(&mut self, request: Request<TripleWrapper>) -> Self::Future {
         ready(Ok(Response::new(request.into_inner())))
     }
 }
 
-pub(crate) async fn serve(address: &str) -> std::io::Result<()> {
+pub(crate) async fn serve_tonic_echo(address: &str) -> std::io::Result<()> {
     let listener = TcpListener::bind(address).await?;
     loop {
         let (socket, _) = listener.accept().await?;

@@ -14,9 +14,9 @@ trait Echo {
     async fn echo(&self, text: String) -> String;
 }
 
-struct Service;
+struct EchoService;
 
-impl Echo for Service {
+impl Echo for EchoService {
     async fn echo(&self, text: String) -> String {
         text
     }
@@ -29,12 +29,12 @@ fn main() -> Result<(), Box<dyn Error>> {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?;
-            Ok(runtime.block_on(baseline::serve(address))?)
+            Ok(runtime.block_on(baseline::serve_tonic_echo(address))?)
         }
         [kind, address] if kind == "diwan" => {
             let _server = Server::builder(address)
                 .bindings(&[Binding::Dubbo, Binding::Triple])
-                .publish(EchoServer::new(Service))
+                .publish(EchoServer::new(EchoService))
                 .start()?;
             loop {
                 std::thread::park();

@@ -9,14 +9,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::http::{self, Connection};
 
 /// Interval between result callbacks.
-const BATCH: Duration = Duration::from_millis(10);
+const CALLBACK_INTERVAL: Duration = Duration::from_millis(10);
 /// Interval between registrations. It is shorter than XXL-JOB's 30 s, so that a restarted node
 /// finds the executor sooner.
-const BEAT: Duration = Duration::from_secs(5);
+const REGISTRATION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A run that the executor received.
 #[derive(Clone, Copy, Debug)]
-pub struct Run {
+pub struct ReceivedRun {
     /// Job ID.
     pub job: u64,
     /// Run ID (XXL-JOB's `logId`).
@@ -28,13 +28,13 @@ pub struct Run {
 }
 
 #[derive(Default)]
-struct Runs {
-    new: Vec<Run>,
-    results: Vec<u64>,
+struct RunLog {
+    received: Vec<ReceivedRun>,
+    unreported_ids: Vec<u64>,
 }
 
 /// Addresses and access token of the scheduler nodes.
-pub struct Admins {
+pub struct SchedulerNodes {
     /// Address of each node's port for executors, as `HOST:PORT`.
     pub addresses: Vec<String>,
     /// Value of the nodes' `job.access_token` setting.
@@ -42,7 +42,7 @@ pub struct Admins {
 }
 
 /// A running executor. Its threads run until the process exits.
-pub struct Executor(Arc<Mutex<Runs>>);
+pub struct Executor(Arc<Mutex<RunLog>>);
 
 impl Executor {
     /// Listens on the loopback interface and registers as an executor of `app`.
@@ -50,41 +50,42 @@ impl Executor {
     /// # Errors
     ///
     /// Fails if no port can be bound or a thread cannot be started.
-    pub fn start(app: &str, admins: Arc<Admins>) -> io::Result<Self> {
+    pub fn start(app: &str, admins: Arc<SchedulerNodes>) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let address = listener.local_addr()?;
-        let runs = Arc::<Mutex<Runs>>::default();
-        let serving = runs.clone();
+        let runs = Arc::<Mutex<RunLog>>::default();
+        let server_runs = runs.clone();
         thread::Builder::new().spawn(move || {
             for stream in listener.incoming().flatten() {
-                let runs = serving.clone();
-                thread::spawn(move || serve(&stream, &runs));
+                let runs = server_runs.clone();
+                thread::spawn(move || serve_connection(&stream, &runs));
             }
         })?;
-        let beat = format!(
+        let registration = format!(
             "{{\"registryGroup\":\"EXECUTOR\",\"registryKey\":\"{app}\",\"registryValue\":\"http://{address}/\"}}"
         );
-        let registering = admins.clone();
+        let registration_nodes = admins.clone();
         thread::Builder::new().spawn(move || {
-            let mut client = Client::new(registering);
+            let mut client = SchedulerClient::new(registration_nodes);
             loop {
-                client.post("registry", &beat);
-                thread::sleep(BEAT);
+                client.post("registry", &registration);
+                thread::sleep(REGISTRATION_INTERVAL);
             }
         })?;
-        let reporting = runs.clone();
+        let reporter_runs = runs.clone();
         thread::Builder::new().spawn(move || {
-            let mut client = Client::new(admins);
+            let mut client = SchedulerClient::new(admins);
             loop {
-                thread::sleep(BATCH);
-                let results = std::mem::take(&mut lock(&reporting).results);
+                thread::sleep(CALLBACK_INTERVAL);
+                let unreported_ids =
+                    std::mem::take(&mut lock_ignoring_poison(&reporter_runs).unreported_ids);
                 let result = |id: &u64| {
                     format!(
                         "{{\"logId\":{id},\"logDateTim\":1,\"handleCode\":200,\"handleMsg\":\"\"}}"
                     )
                 };
                 // A node accepts at most 1,000 results per request.
-                for batch in results.chunks(1_000) {
+                for batch in unreported_ids.chunks(1_000) {
                     let body: Vec<String> = batch.iter().map(result).collect();
                     client.post("callback", &format!("[{}]", body.join(",")));
                 }
@@ -95,32 +96,32 @@ impl Executor {
 
     /// Returns the runs received since the previous call.
     #[must_use]
-    pub fn take(&self) -> Vec<Run> {
-        std::mem::take(&mut lock(&self.0).new)
+    pub fn take_runs(&self) -> Vec<ReceivedRun> {
+        std::mem::take(&mut lock_ignoring_poison(&self.0).received)
     }
 }
 
-fn lock(runs: &Mutex<Runs>) -> MutexGuard<'_, Runs> {
+fn lock_ignoring_poison(runs: &Mutex<RunLog>) -> MutexGuard<'_, RunLog> {
     runs.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn serve(stream: &TcpStream, runs: &Mutex<Runs>) -> Option<()> {
+fn serve_connection(stream: &TcpStream, runs: &Mutex<RunLog>) -> Option<()> {
     stream.set_nodelay(true).ok()?;
     let mut reader = BufReader::new(stream);
     loop {
-        let (head, body) = http::read(&mut reader).ok()?;
+        let (head, body) = http::read_message(&mut reader).ok()?;
         if head.starts_with("POST /run ") {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
-            let due_ms = number(&body, "\"logDateTime\":")?;
-            let run = Run {
-                job: number(&body, "\"jobId\":")?,
-                id: number(&body, "\"logId\":")?,
+            let due_ms = json_number_after(&body, "\"logDateTime\":")?;
+            let run = ReceivedRun {
+                job: json_number_after(&body, "\"jobId\":")?,
+                id: json_number_after(&body, "\"logId\":")?,
                 due_ms,
                 late_us: (now.as_micros() as u64).saturating_sub(due_ms * 1_000),
             };
-            let mut runs = lock(runs);
-            runs.new.push(run);
-            runs.results.push(run.id);
+            let mut runs = lock_ignoring_poison(runs);
+            runs.received.push(run);
+            runs.unreported_ids.push(run.id);
         }
         // Every request succeeds. For `idleBeat`, success means that no run is in progress.
         (&*stream)
@@ -129,45 +130,45 @@ fn serve(stream: &TcpStream, runs: &Mutex<Runs>) -> Option<()> {
     }
 }
 
-fn number(json: &str, key: &str) -> Option<u64> {
+fn json_number_after(json: &str, key: &str) -> Option<u64> {
     let rest = &json[json.find(key)? + key.len()..];
-    let end = rest.find(|it: char| !it.is_ascii_digit())?;
+    let end = rest.find(|character: char| !character.is_ascii_digit())?;
     rest[..end].parse().ok()
 }
 
 /// An HTTP client that retries each request on the next node until one accepts it.
-struct Client {
-    admins: Arc<Admins>,
-    at: usize,
+struct SchedulerClient {
+    admins: Arc<SchedulerNodes>,
+    node_index: usize,
     connection: Option<Connection>,
 }
 
-impl Client {
-    fn new(admins: Arc<Admins>) -> Self {
+impl SchedulerClient {
+    fn new(admins: Arc<SchedulerNodes>) -> Self {
         Self {
             admins,
-            at: 0,
+            node_index: 0,
             connection: None,
         }
     }
 
-    fn post(&mut self, what: &str, body: &str) {
-        while self.attempt(what, body).is_none() {
+    fn post(&mut self, endpoint: &str, body: &str) {
+        while self.try_post(endpoint, body).is_none() {
             self.connection = None;
-            self.at += 1;
-            thread::sleep(BATCH);
+            self.node_index += 1;
+            thread::sleep(CALLBACK_INTERVAL);
         }
     }
 
-    fn attempt(&mut self, what: &str, body: &str) -> Option<()> {
-        let Admins { addresses, token } = &*self.admins;
+    fn try_post(&mut self, endpoint: &str, body: &str) -> Option<()> {
+        let SchedulerNodes { addresses, token } = &*self.admins;
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => Connection::open(&addresses[self.at % addresses.len()]).ok()?,
+            None => Connection::open(&addresses[self.node_index % addresses.len()]).ok()?,
         };
-        let path = format!("POST /xxl-job-admin/api/{what}");
-        let answer = connection.ask(&path, token, body).ok()?;
+        let path = format!("POST /xxl-job-admin/api/{endpoint}");
+        let response = connection.send_json(&path, token, body).ok()?;
         self.connection = Some(connection);
-        (number(&answer, "\"code\":") == Some(200)).then_some(())
+        (json_number_after(&response, "\"code\":") == Some(200)).then_some(())
     }
 }

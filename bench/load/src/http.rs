@@ -5,16 +5,16 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 /// Read timeout of a connection.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads an HTTP message and returns its first line and its body.
 ///
 /// # Errors
 ///
 /// Fails if the connection closes or the message is malformed.
-pub fn read(reader: &mut BufReader<&TcpStream>) -> io::Result<(String, String)> {
-    let (mut first, mut line, mut length) = (String::new(), String::new(), 0);
-    if reader.read_line(&mut first)? == 0 {
+pub fn read_message(reader: &mut BufReader<&TcpStream>) -> io::Result<(String, String)> {
+    let (mut start_line, mut line, mut length) = (String::new(), String::new(), 0);
+    if reader.read_line(&mut start_line)? == 0 {
         return Err(ErrorKind::UnexpectedEof.into());
     }
     loop {
@@ -29,7 +29,7 @@ pub fn read(reader: &mut BufReader<&TcpStream>) -> io::Result<(String, String)> 
     }
     let mut body = vec![0; length];
     reader.read_exact(&mut body)?;
-    Ok((first, String::from_utf8(body).map_err(Error::other)?))
+    Ok((start_line, String::from_utf8(body).map_err(Error::other)?))
 }
 
 /// A keep-alive connection that sends one request at a time.
@@ -47,7 +47,7 @@ impl Connection {
     pub fn open(address: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_read_timeout(Some(READ_TIMEOUT))?;
         let address = address.to_owned();
         Ok(Self { address, stream })
     }
@@ -58,10 +58,15 @@ impl Connection {
     ///
     /// Fails if there is no response or its status is not 2xx. In the second case, the error
     /// contains the status and the body.
-    pub fn ask(&mut self, what: &str, token: &str, body: &str) -> io::Result<String> {
+    pub fn send_json(
+        &mut self,
+        method_and_path: &str,
+        token: &str,
+        body: &str,
+    ) -> io::Result<String> {
         let headers =
             format!("XXL-JOB-ACCESS-TOKEN: {token}\r\nContent-Type: application/json\r\n");
-        self.send(what, &headers, body.as_bytes())
+        self.send(method_and_path, &headers, body.as_bytes())
     }
 
     /// Sends a `METHOD PATH` request and returns the response body. Each line of `headers` must end
@@ -71,18 +76,26 @@ impl Connection {
     ///
     /// Fails if there is no response or its status is not 2xx. In the second case, the error
     /// contains the status and the body.
-    pub fn send(&mut self, what: &str, headers: &str, body: &[u8]) -> io::Result<String> {
+    pub fn send(
+        &mut self,
+        method_and_path: &str,
+        headers: &str,
+        body: &[u8],
+    ) -> io::Result<String> {
         let head = format!(
-            "{what} HTTP/1.1\r\nHost: {}\r\n{headers}Content-Length: {}\r\n\r\n",
+            "{method_and_path} HTTP/1.1\r\nHost: {}\r\n{headers}Content-Length: {}\r\n\r\n",
             self.address,
             body.len()
         );
         (&self.stream).write_all(&[head.as_bytes(), body].concat())?;
-        let (status, answer) = read(&mut BufReader::new(&self.stream))?;
+        let (status, response) = read_message(&mut BufReader::new(&self.stream))?;
         if status.starts_with("HTTP/1.1 2") {
-            Ok(answer)
+            Ok(response)
         } else {
-            Err(Error::other(format!("{what}: {}: {answer}", status.trim())))
+            Err(Error::other(format!(
+                "{method_and_path}: {}: {response}",
+                status.trim()
+            )))
         }
     }
 }

@@ -15,9 +15,11 @@ pub fn trace_id(number: u64) -> [u8; 16] {
 
 /// Builds an export request for `traces`, which start at `now`. Each trace has one span with 8
 /// attributes per service.
-pub fn request(traces: Range<u64>, now: u64) -> ExportTraceServiceRequest {
-    let of = |place: usize, service: &str| {
-        let spans = traces.clone().map(|trace| span(trace, place as u64, now));
+pub fn export_request(traces: Range<u64>, now: u64) -> ExportTraceServiceRequest {
+    let resource_spans_for = |service_index: usize, service: &str| {
+        let spans = traces
+            .clone()
+            .map(|trace| build_span(trace, service_index as u64, now));
         ResourceSpans::new(
             Resource::new(vec![
                 KeyValue::text("service.name", service),
@@ -29,28 +31,28 @@ pub fn request(traces: Range<u64>, now: u64) -> ExportTraceServiceRequest {
     let services = SERVICES.iter().enumerate();
     ExportTraceServiceRequest {
         resource_spans: services
-            .map(|(place, service)| of(place, service))
+            .map(|(service_index, service)| resource_spans_for(service_index, service))
             .collect(),
     }
 }
 
-fn span(trace: u64, place: u64, now: u64) -> Span {
-    let id = |place: u64| {
-        let id = (trace * 8 + place + 1).wrapping_mul(0xd6e8_feb8_6659_fd93);
+fn build_span(trace: u64, service_index: u64, now: u64) -> Span {
+    let id = |service_index: u64| {
+        let id = (trace * 8 + service_index + 1).wrapping_mul(0xd6e8_feb8_6659_fd93);
         id.to_be_bytes().to_vec()
     };
-    let took = 1_000_000 * (SERVICES.len() as u64 - place) + trace % 100_000;
+    let duration_ns = 1_000_000 * (SERVICES.len() as u64 - service_index) + trace % 100_000;
     Span {
         trace_id: trace_id(trace).to_vec().into(),
-        span_id: id(place).into(),
-        parent_span_id: match place {
+        span_id: id(service_index).into(),
+        parent_span_id: match service_index {
             0 => Vec::new().into(),
-            place => id(place - 1).into(),
+            service_index => id(service_index - 1).into(),
         },
-        name: ["POST /orders", "order", "take", "pay", "book"][place as usize].to_owned(),
+        name: ["POST /orders", "order", "take", "pay", "book"][service_index as usize].to_owned(),
         kind: kind::SERVER,
-        start_time_unix_nano: now + place * 100_000,
-        end_time_unix_nano: now + place * 100_000 + took,
+        start_time_unix_nano: now + service_index * 100_000,
+        end_time_unix_nano: now + service_index * 100_000 + duration_ns,
         attributes: vec![
             KeyValue::text("rpc.system", "sofarpc"),
             KeyValue::text("rpc.service", "com.x.Orders:1.0"),

@@ -6,10 +6,10 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use diwan::rpc::Server;
-use diwan_bench::counting::{Counting, allocations, count_allocations};
+use diwan_bench::counting::{CountingAllocator, count_allocations, total_allocations};
 
 #[global_allocator]
-static COUNTING: Counting = Counting;
+static COUNTING: CountingAllocator = CountingAllocator;
 
 /// A service whose methods do not allocate.
 #[diwan::service(interface = "com.diwan.bench.Alloc")]
@@ -20,9 +20,9 @@ pub trait Alloc {
     async fn pending(&self, number: i64) -> i64;
 }
 
-struct Service;
+struct AllocService;
 
-impl Alloc for Service {
+impl Alloc for AllocService {
     async fn ready(&self, number: i64) -> i64 {
         number
     }
@@ -38,26 +38,26 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     count_allocations(true);
     let server = Server::builder("127.0.0.1:0")
         .workers(1)
-        .publish(AllocServer::new(Service))
+        .publish(AllocServer::new(AllocService))
         .start()?;
     let mut stream = TcpStream::connect(server.local_addr())?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     for method in ["ready", "pending"] {
-        let request = diwan_bench::number_request("com.diwan.bench.Alloc:1.0", method)?;
-        let mut answer = vec![0; 65_536];
+        let request = diwan_bench::encode_long_request("com.diwan.bench.Alloc:1.0", method)?;
+        let mut response = vec![0; 65_536];
         let mut call = || -> std::io::Result<()> {
             stream.write_all(&request)?;
-            stream.read(&mut answer).map(drop)
+            stream.read(&mut response).map(drop)
         };
         for _ in 0..1000 {
             call()?;
         }
-        let before = allocations();
+        let before = total_allocations();
         for _ in 0..REQUESTS {
             call()?;
         }
-        let each = (allocations() - before) as f64 / REQUESTS as f64;
-        println!("{method}: {each:.2} allocations per request");
+        let per_request = (total_allocations() - before) as f64 / REQUESTS as f64;
+        println!("{method}: {per_request:.2} allocations per request");
     }
     Ok(())
 }

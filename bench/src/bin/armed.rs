@@ -18,19 +18,19 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 
-/// Runs `act` and measures its CPU time, which other processes do not affect.
-fn timed<T>(act: impl FnOnce() -> T) -> (T, Duration) {
+/// Runs `action` and measures its CPU time, which other processes do not affect.
+fn measure_cpu_time<T>(action: impl FnOnce() -> T) -> (T, Duration) {
     let cpu = || cpu_us(std::process::id()).expect("cannot read the CPU time from /proc");
-    let began = cpu();
-    let value = act();
-    (value, Duration::from_micros(cpu() - began))
+    let cpu_before = cpu();
+    let value = action();
+    (value, Duration::from_micros(cpu() - cpu_before))
 }
 
-fn memory() -> f64 {
+fn resident_bytes() -> f64 {
     rss_mb(std::process::id()).expect("cannot read the memory usage from /proc") * 1_048_576.0
 }
 
-fn apply(state: &mut Scheduler, command: Command) {
+fn apply_command(state: &mut Scheduler, command: Command) {
     let context = Context {
         index: 1,
         now: LogTime(NOW_MS * 1_000),
@@ -38,18 +38,18 @@ fn apply(state: &mut Scheduler, command: Command) {
         epoch: 1,
         version: Scheduler::version(),
     };
-    let answer = state.apply(context, command, &mut Output::default());
-    answer.expect("the scheduler rejected the command");
+    let result = state.apply(context, command, &mut Output::default());
+    result.expect("the scheduler rejected the command");
 }
 
 /// Returns a schedule of the given kind and the parameters for the job's handler.
-fn schedule(kind: &str, number: u64) -> (Schedule, String) {
+fn schedule_and_params(kind: &str, number: u64) -> (Schedule, String) {
     let cron = |cron: String| Schedule {
         cron: Some(cron),
         zone: Some("Asia/Shanghai".into()),
         ..Schedule::default()
     };
-    let minute = format!(
+    let time_fields = format!(
         "{} {} {}",
         number % 60,
         number / 60 % 60,
@@ -64,9 +64,9 @@ fn schedule(kind: &str, number: u64) -> (Schedule, String) {
             every_ms: Some(3_600_000),
             ..Schedule::default()
         },
-        "daily" => cron(format!("{minute} * * ?")),
-        "weekdays" => cron(format!("{minute} ? * MON-FRI")),
-        _ => cron(format!("{minute} 1 * ?")),
+        "daily" => cron(format!("{time_fields} * * ?")),
+        "weekdays" => cron(format!("{time_fields} ? * MON-FRI")),
+        _ => cron(format!("{time_fields} 1 * ?")),
     };
     let params = match kind {
         "once" => format!("order {number}"),
@@ -75,11 +75,11 @@ fn schedule(kind: &str, number: u64) -> (Schedule, String) {
     (schedule, params)
 }
 
-fn measure(kind: &str, count: u64) {
-    let before = memory();
+fn measure_schedule_kind(kind: &str, count: u64) {
+    let before = resident_bytes();
     let (state, _signals) = State::new(Scheduler::default(), None);
     for number in 0..count {
-        let (schedule, params) = schedule(kind, number);
+        let (schedule, params) = schedule_and_params(kind, number);
         let spec = Spec {
             app: "bank".into(),
             handler: "interest".into(),
@@ -100,18 +100,18 @@ fn measure(kind: &str, count: u64) {
             spec: Box::new(spec),
             paused: None,
         };
-        apply(&mut state.lock(), put);
-        apply(&mut state.lock(), plan.answer());
+        apply_command(&mut state.lock(), put);
+        apply_command(&mut state.lock(), plan.compute_plan());
     }
-    let bytes = (memory() - before) / count as f64;
-    let began = Instant::now();
+    let bytes = (resident_bytes() - before) / count as f64;
+    let started = Instant::now();
     let write = Scheduler::snapshot(&state);
-    let froze = began.elapsed();
+    let freeze_time = started.elapsed();
     let mut snapshot = Vec::new();
-    let (written, wrote) = timed(|| write(&mut snapshot));
+    let (written, write_time) = measure_cpu_time(|| write(&mut snapshot));
     written.expect("cannot write the snapshot to memory");
-    let (restored, read) =
-        timed(|| Scheduler::restore(&state, &mut &snapshot[..], &mut Vec::new()));
+    let (restored, load_time) =
+        measure_cpu_time(|| Scheduler::restore(&state, &mut &snapshot[..], &mut Vec::new()));
     let restored = restored.expect("cannot restore the snapshot");
     assert!(
         restored.due().is_some(),
@@ -119,7 +119,7 @@ fn measure(kind: &str, count: u64) {
     );
     println!(
         "{count} {kind}: {bytes:.0} B of memory each, {} B in a snapshot; log blocked for \
-         {froze:.1?}, written in {wrote:.2?}, loaded in {read:.2?}",
+         {freeze_time:.1?}, written in {write_time:.2?}, loaded in {load_time:.2?}",
         snapshot.len() as u64 / count
     );
 }
@@ -130,12 +130,12 @@ fn main() {
         .map_or(Ok(1_000_000), |count| count.parse());
     let count = count.expect("COUNT must be a number");
     if let Some(kind) = std::env::args().nth(2) {
-        return measure(&kind, count);
+        return measure_schedule_kind(&kind, count);
     }
     // Each kind runs in a new process, so that reused memory does not distort the measurement.
     for kind in ["once", "hourly", "daily", "weekdays", "monthly"] {
-        let own = std::env::current_exe().expect("cannot find the current executable");
-        let run = std::process::Command::new(own)
+        let executable = std::env::current_exe().expect("cannot find the current executable");
+        let run = std::process::Command::new(executable)
             .args([&count.to_string(), kind])
             .status();
         assert!(run.is_ok_and(|status| status.success()), "{kind}");

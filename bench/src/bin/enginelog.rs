@@ -39,9 +39,9 @@ struct Arguments {
 const COMMAND_BYTES: usize = 100;
 
 /// A state machine that ignores all commands.
-struct Null;
+struct NoOpStateMachine;
 
-impl StateMachine for Null {
+impl StateMachine for NoOpStateMachine {
     fn apply(&mut self, _: Command<'_>) -> Bytes {
         Bytes::new()
     }
@@ -58,22 +58,22 @@ impl StateMachine for Null {
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let arguments = Arguments::parse();
-    LocalSet::new().run_until(measure(arguments)).await;
+    LocalSet::new().run_until(run_benchmark(arguments)).await;
 }
 
-async fn measure(arguments: Arguments) {
+async fn run_benchmark(arguments: Arguments) {
     let timeout = Duration::from_secs(5);
     let client = Client::connect(&arguments.url, timeout).await.unwrap();
-    let own = format!("own-{}", std::process::id());
-    client.open(&own).await.unwrap();
-    let Reply::Head(head) = client.call(&own, Request::Look).await.unwrap() else {
+    let baseline_log = format!("own-{}", std::process::id());
+    client.open(&baseline_log).await.unwrap();
+    let Reply::Head(head) = client.call(&baseline_log, Request::Look).await.unwrap() else {
         panic!("expected a Head reply");
     };
     let take = Request::Take {
         seen: head.seen,
         owner: "v1 0 1000 bench".to_owned(),
     };
-    let Reply::Taken { term } = client.call(&own, take).await.unwrap() else {
+    let Reply::Taken { term } = client.call(&baseline_log, take).await.unwrap() else {
         panic!("cannot take ownership of the log");
     };
 
@@ -90,10 +90,10 @@ async fn measure(arguments: Arguments) {
     let log = LogOptions {
         name: name.clone(),
         plain: false,
-        machine: Box::new(|| Box::new(Null)),
+        machine: Box::new(|| Box::new(NoOpStateMachine)),
     };
-    let failed = |why: String| panic!("{why}");
-    let host = Host::start(client.clone(), options, vec![log], failed)
+    let on_failure = |reason: String| panic!("{reason}");
+    let host = Host::start(client.clone(), options, vec![log], on_failure)
         .await
         .unwrap();
     let (_, log) = host.logs().next().unwrap();
@@ -101,100 +101,105 @@ async fn measure(arguments: Arguments) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 
-    let time = Duration::from_secs(arguments.seconds);
-    let (mut singles, mut ones, mut many) = (Vec::new(), Vec::new(), Vec::new());
+    let duration = Duration::from_secs(arguments.seconds);
+    let (mut transaction_medians, mut sequential_medians, mut concurrent_rates) =
+        (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..arguments.rounds {
-        let mut took = Vec::new();
-        let began = Instant::now();
-        while began.elapsed() < time {
-            let asked = Instant::now();
-            let done = client.call(&own, Request::Beat { term }).await.unwrap();
-            assert_eq!(done, Reply::Done);
-            took.push(asked.elapsed());
+        let mut latencies = Vec::new();
+        let started = Instant::now();
+        while started.elapsed() < duration {
+            let sent_at = Instant::now();
+            let outcome = client
+                .call(&baseline_log, Request::Beat { term })
+                .await
+                .unwrap();
+            assert_eq!(outcome, Reply::Done);
+            latencies.push(sent_at.elapsed());
         }
-        let single = median(took);
+        let transaction_median = median(latencies);
         let before = host.status()[0].counts;
-        let one = median(drive(&log, 1, time).await.1);
-        let began = Instant::now();
-        let (done, took) = drive(&log, arguments.in_flight, time).await;
-        let rate = done as f64 / began.elapsed().as_secs_f64();
+        let sequential_median = median(keep_commands_in_flight(&log, 1, duration).await.1);
+        let started = Instant::now();
+        let (outcome, latencies) =
+            keep_commands_in_flight(&log, arguments.in_flight, duration).await;
+        let rate = outcome as f64 / started.elapsed().as_secs_f64();
         let after = host.status()[0].counts;
         let blocks = after.applied.0 - before.applied.0;
         println!(
             "store transaction p50 {:.0} us; one in flight p50 {:.0} us = {:.2}x; {} in \
              flight {rate:.0}/s, p50 {:.1} ms, {blocks} blocks",
-            micros(single),
-            micros(one),
-            micros(one) / micros(single),
+            to_micros(transaction_median),
+            to_micros(sequential_median),
+            to_micros(sequential_median) / to_micros(transaction_median),
             arguments.in_flight,
-            micros(median(took)) / 1000.0,
+            to_micros(median(latencies)) / 1000.0,
         );
-        singles.push(single);
-        ones.push(one);
-        many.push(rate);
+        transaction_medians.push(transaction_median);
+        sequential_medians.push(sequential_median);
+        concurrent_rates.push(rate);
     }
-    many.sort_by(f64::total_cmp);
+    concurrent_rates.sort_by(f64::total_cmp);
     println!(
         "medians: store transaction {:.0} us, one in flight {:.0} us = {:.2}x, {} in flight {:.0}/s",
-        micros(median(singles.clone())),
-        micros(median(ones.clone())),
-        micros(median(ones)) / micros(median(singles)),
+        to_micros(median(transaction_medians.clone())),
+        to_micros(median(sequential_medians.clone())),
+        to_micros(median(sequential_medians)) / to_micros(median(transaction_medians)),
         arguments.in_flight,
-        many[many.len() / 2],
+        concurrent_rates[concurrent_rates.len() / 2],
     );
     host.stop(Duration::from_secs(1)).await;
 }
 
-/// Keeps `in_flight` commands in flight for `time`. Returns the number of applied commands and the
+/// Keeps `in_flight` commands in flight for `duration`. Returns the number of applied commands and the
 /// latency of each.
-async fn drive(
+async fn keep_commands_in_flight(
     log: &Rc<dyn ExternalLog>,
     in_flight: usize,
-    time: Duration,
+    duration: Duration,
 ) -> (u64, Vec<Duration>) {
-    struct Run {
+    struct LoadState {
         log: Rc<dyn ExternalLog>,
-        until: Instant,
-        open: Cell<usize>,
-        took: RefCell<Vec<Duration>>,
-        end: Notify,
+        deadline: Instant,
+        outstanding: Cell<usize>,
+        latencies: RefCell<Vec<Duration>>,
+        finished: Notify,
     }
-    fn propose(run: Rc<Run>) {
-        let (asked, log) = (Instant::now(), run.log.clone());
+    fn propose_next(run: Rc<LoadState>) {
+        let (sent_at, log) = (Instant::now(), run.log.clone());
         let command = Bytes::from(vec![7; COMMAND_BYTES]);
-        let done = move |result: Result<_, _>| {
+        let on_committed = move |result: Result<_, _>| {
             let _committed: diwan_log::Committed = result.unwrap();
-            run.took.borrow_mut().push(asked.elapsed());
-            if Instant::now() < run.until {
-                return propose(run);
+            run.latencies.borrow_mut().push(sent_at.elapsed());
+            if Instant::now() < run.deadline {
+                return propose_next(run);
             }
-            run.open.set(run.open.get() - 1);
-            if run.open.get() == 0 {
-                run.end.notify_one();
+            run.outstanding.set(run.outstanding.get() - 1);
+            if run.outstanding.get() == 0 {
+                run.finished.notify_one();
             }
         };
-        log.propose(Kind::Command, command, Box::new(done));
+        log.propose(Kind::Command, command, Box::new(on_committed));
     }
-    let run = Rc::new(Run {
+    let run = Rc::new(LoadState {
         log: log.clone(),
-        until: Instant::now() + time,
-        open: Cell::new(in_flight),
-        took: RefCell::default(),
-        end: Notify::new(),
+        deadline: Instant::now() + duration,
+        outstanding: Cell::new(in_flight),
+        latencies: RefCell::default(),
+        finished: Notify::new(),
     });
     for _ in 0..in_flight {
-        propose(run.clone());
+        propose_next(run.clone());
     }
-    run.end.notified().await;
-    let took = run.took.take();
-    (took.len() as u64, took)
+    run.finished.notified().await;
+    let latencies = run.latencies.take();
+    (latencies.len() as u64, latencies)
 }
 
-fn median(mut all: Vec<Duration>) -> Duration {
-    all.sort();
-    all[all.len() / 2]
+fn median(mut durations: Vec<Duration>) -> Duration {
+    durations.sort();
+    durations[durations.len() / 2]
 }
 
-fn micros(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e6
+fn to_micros(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1e6
 }

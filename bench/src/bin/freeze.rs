@@ -15,18 +15,18 @@ use serde_json::json;
 
 const WRITES: u64 = 200_000;
 
-fn timed<T>(act: impl FnOnce() -> T) -> (T, Duration) {
-    let began = Instant::now();
-    let value = act();
-    (value, began.elapsed())
+fn measure_elapsed<T>(action: impl FnOnce() -> T) -> (T, Duration) {
+    let started_at = Instant::now();
+    let value = action();
+    (value, started_at.elapsed())
 }
 
 /// Maps consecutive numbers to scattered keys.
-fn key(number: u64, entries: u64) -> u64 {
+fn scattered_key(number: u64, entries: u64) -> u64 {
     number.wrapping_mul(0x9E37_79B9_7F4A_7C15) % entries
 }
 
-fn start(sagas: &mut Sagas, number: u64) {
+fn start_saga(sagas: &mut Sagas, number: u64) {
     let command = Command::Start {
         id: number.to_string().into(),
         machine: "one".into(),
@@ -38,7 +38,7 @@ fn start(sagas: &mut Sagas, number: u64) {
     started.expect("cannot start the saga");
 }
 
-fn freeze_sagas(count: u64) {
+fn measure_saga_snapshot(count: u64) {
     let state = json!({"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "m", "Input": [{"a": "$.[a]"}]});
     let machine = json!({"Name": "one", "StartState": "S", "Version": "1", "States": {"S": state}});
     let config = Config {
@@ -52,20 +52,20 @@ fn freeze_sagas(count: u64) {
     };
     let defined = shared.lock().apply(0, define, &mut Vec::new());
     defined.expect("cannot define the saga");
-    (0..count).for_each(|number| start(&mut shared.lock(), number));
-    let (write, froze) = timed(|| shared.machine().snapshot());
-    let writer = std::thread::spawn(move || timed(|| write(&mut std::io::sink())));
+    (0..count).for_each(|number| start_saga(&mut shared.lock(), number));
+    let (write, freeze_time) = measure_elapsed(|| shared.machine().snapshot());
+    let writer = std::thread::spawn(move || measure_elapsed(|| write(&mut std::io::sink())));
     let (mut slowest, mut number) = (Duration::ZERO, count);
     while !writer.is_finished() {
         number += 1;
-        let ((), took) = timed(|| start(&mut shared.lock(), number));
-        slowest = slowest.max(took);
+        let ((), elapsed) = measure_elapsed(|| start_saga(&mut shared.lock(), number));
+        slowest = slowest.max(elapsed);
         std::thread::sleep(Duration::from_micros(100));
     }
-    let (written, wrote) = writer.join().expect("the snapshot writer panicked");
+    let (written, write_time) = writer.join().expect("the snapshot writer panicked");
     written.expect("cannot write the snapshot");
     println!(
-        "{count} sagas frozen in {froze:.1?}, written in {wrote:.1?}; meanwhile {} started, the slowest in {slowest:.1?}",
+        "{count} sagas frozen in {freeze_time:.1?}, written in {write_time:.1?}; meanwhile {} started, the slowest in {slowest:.1?}",
         number - count
     );
 }
@@ -77,36 +77,40 @@ fn main() {
     let value = || bytes::Bytes::from(vec![7; usize::try_from(value_bytes).unwrap_or(0)]);
 
     let mut table = Table::new(1);
-    let ((), filled) = timed(|| {
+    let ((), fill_time) = measure_elapsed(|| {
         for number in 0..entries {
             table.insert(number, value());
         }
     });
     let write = |table: &mut Table<u64, bytes::Bytes>| {
         let mut slowest = Duration::ZERO;
-        let ((), all) = timed(|| {
+        let ((), total_time) = measure_elapsed(|| {
             for number in 0..WRITES {
-                let ((), took) = timed(|| drop(table.insert(key(number, entries), value())));
-                slowest = slowest.max(took);
+                let ((), elapsed) =
+                    measure_elapsed(|| drop(table.insert(scattered_key(number, entries), value())));
+                slowest = slowest.max(elapsed);
             }
         });
-        (all / u32::try_from(WRITES).unwrap_or(1), slowest)
+        (total_time / u32::try_from(WRITES).unwrap_or(1), slowest)
     };
     let (mean, slowest) = write(&mut table);
     println!(
-        "{entries} entries of {value_bytes} B, filled in {filled:.1?}; write mean {mean:.0?}, \
+        "{entries} entries of {value_bytes} B, filled in {fill_time:.1?}; write mean {mean:.0?}, \
          max {slowest:.1?}"
     );
-    let (frozen, froze) = timed(|| table.clone());
+    let (frozen, freeze_time) = measure_elapsed(|| table.clone());
     let (mean, slowest) = write(&mut table);
-    println!("Table frozen in {froze:.1?}; write mean {mean:.0?}, max {slowest:.1?}");
+    println!("Table frozen in {freeze_time:.1?}; write mean {mean:.0?}, max {slowest:.1?}");
 
     let map: HashMap<u64, bytes::Bytes> = frozen
         .iter()
         .map(|(key, value)| (*key, value.clone()))
         .collect();
-    let (copy, copied) = timed(|| map.clone());
-    println!("HashMap cloned in {copied:.1?} ({} entries)", copy.len());
+    let (copy, clone_time) = measure_elapsed(|| map.clone());
+    println!(
+        "HashMap cloned in {clone_time:.1?} ({} entries)",
+        copy.len()
+    );
     drop((table, frozen, map, copy));
-    freeze_sagas(entries);
+    measure_saga_snapshot(entries);
 }

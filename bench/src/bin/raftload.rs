@@ -47,33 +47,35 @@ const KEYS: u64 = 10_000;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments = Arguments::parse();
-    let mut lanes = lanes(&arguments)?;
-    run(&mut lanes, &arguments, 64, false, Until::AllKeys)?;
+    let mut lanes = connect_to_leaders(&arguments)?;
+    run_on_all_leaders(&mut lanes, &arguments, 64, false, StopCondition::AllKeys)?;
     for in_flight in &arguments.in_flight {
-        let until = |seconds: f64| Until::Time(Instant::now() + Duration::from_secs_f64(seconds));
+        let stop_condition =
+            |seconds: f64| StopCondition::Time(Instant::now() + Duration::from_secs_f64(seconds));
         let reads = arguments.reads;
-        run(
+        run_on_all_leaders(
             &mut lanes,
             &arguments,
             *in_flight,
             reads,
-            until(arguments.warmup),
+            stop_condition(arguments.warmup),
         )?;
-        let before = cpu_us(&arguments.pids)?;
-        let began = Instant::now();
-        let mut latencies = run(
+        let before = total_cpu_us(&arguments.pids)?;
+        let started = Instant::now();
+        let mut latencies = run_on_all_leaders(
             &mut lanes,
             &arguments,
             *in_flight,
             reads,
-            until(arguments.seconds),
+            stop_condition(arguments.seconds),
         )?;
-        let seconds = began.elapsed().as_secs_f64();
-        let cpu = cpu_us(&arguments.pids)? - before;
+        let seconds = started.elapsed().as_secs_f64();
+        let cpu = total_cpu_us(&arguments.pids)? - before;
         let rss = arguments.pids.iter().map(|pid| process::rss_mb(*pid));
         let rss = rss.collect::<Result<Vec<f64>, String>>()?;
         latencies.sort_unstable();
-        let at = |share: f64| latencies[((latencies.len() - 1) as f64 * share) as usize];
+        let latency_at =
+            |quantile: f64| latencies[((latencies.len() - 1) as f64 * quantile) as usize];
         let ops = latencies.len();
         println!(
             "{{\"case\":\"{}\",\"client\":\"native\",\"value_bytes\":{},\"in_flight\":{in_flight},\"ops\":{ops},\"ops_per_s\":{:.0},\
@@ -81,9 +83,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             if reads { "read" } else { "put" },
             arguments.value_bytes,
             ops as f64 / seconds,
-            at(0.5),
-            at(0.99),
-            at(1.0),
+            latency_at(0.5),
+            latency_at(0.99),
+            latency_at(1.0),
             cpu as f64 / ops as f64,
             rss,
         );
@@ -92,17 +94,19 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 /// Returns the total CPU time of the members, in microseconds.
-fn cpu_us(pids: &[u32]) -> Result<u64, String> {
+fn total_cpu_us(pids: &[u32]) -> Result<u64, String> {
     pids.iter().map(|pid| process::cpu_us(*pid)).sum()
 }
 
 /// A connection to a leader, and the keys of the groups that it leads.
-struct Lane {
-    client: Client,
+struct LeaderConnection {
+    client: BoltClient,
     keys: Vec<String>,
 }
 
-fn lanes(arguments: &Arguments) -> Result<Vec<Lane>, Box<dyn std::error::Error>> {
+fn connect_to_leaders(
+    arguments: &Arguments,
+) -> Result<Vec<LeaderConnection>, Box<dyn std::error::Error>> {
     let groups = arguments.groups;
     let mut keys = vec![Vec::new(); groups];
     for key in (0..KEYS).map(|key| format!("key-{key:012}")) {
@@ -112,37 +116,49 @@ fn lanes(arguments: &Arguments) -> Result<Vec<Lane>, Box<dyn std::error::Error>>
         });
         keys[(hash % groups as u64) as usize].push(key);
     }
-    let mut led = std::collections::BTreeMap::<String, Vec<String>>::new();
-    for (nth, keys) in keys.into_iter().enumerate() {
-        let group = match nth {
+    let mut keys_by_leader = std::collections::BTreeMap::<String, Vec<String>>::new();
+    for (group_index, keys) in keys.into_iter().enumerate() {
+        let group = match group_index {
             0 => arguments.group.clone(),
-            nth => format!("{}-{nth}", arguments.group),
+            group_index => format!("{}-{group_index}", arguments.group),
         };
-        led.entry(find_leader(arguments, &group)?)
+        keys_by_leader
+            .entry(find_leader(arguments, &group)?)
             .or_default()
             .extend(keys);
     }
-    let lane = |(leader, keys): (String, Vec<String>)| {
-        Client::connect(&leader).map(|client| Lane { client, keys })
+    let connect = |(leader, keys): (String, Vec<String>)| {
+        BoltClient::connect(&leader).map(|client| LeaderConnection { client, keys })
     };
-    Ok(led.into_iter().map(lane).collect::<io::Result<_>>()?)
+    Ok(keys_by_leader
+        .into_iter()
+        .map(connect)
+        .collect::<io::Result<_>>()?)
 }
 
 /// Keeps a total of `in_flight` requests in flight across all lanes. Returns the latency of each
 /// request, in microseconds.
-fn run(
-    lanes: &mut [Lane],
+fn run_on_all_leaders(
+    lanes: &mut [LeaderConnection],
     arguments: &Arguments,
     in_flight: usize,
     reads: bool,
-    until: Until,
+    stop_condition: StopCondition,
 ) -> Result<Vec<u32>, Box<dyn std::error::Error>> {
-    let each = in_flight.div_ceil(lanes.len());
+    let in_flight_per_leader = in_flight.div_ceil(lanes.len());
     let mut latencies = Vec::new();
     std::thread::scope(|scope| {
         let mut threads = Vec::new();
-        for Lane { client, keys } in lanes {
-            let run = move || client.run(keys, arguments.value_bytes, each, reads, until);
+        for LeaderConnection { client, keys } in lanes {
+            let run = move || {
+                client.generate_load(
+                    keys,
+                    arguments.value_bytes,
+                    in_flight_per_leader,
+                    reads,
+                    stop_condition,
+                )
+            };
             threads.push(scope.spawn(run));
         }
         for thread in threads {
@@ -158,7 +174,7 @@ fn run(
 fn find_leader(arguments: &Arguments, group: &str) -> Result<String, Box<dyn std::error::Error>> {
     for _ in 0..100 {
         for peer in &arguments.peers {
-            let Ok(mut client) = Client::connect(peer) else {
+            let Ok(mut client) = BoltClient::connect(peer) else {
                 continue;
             };
             let request = GetLeaderRequest {
@@ -189,12 +205,12 @@ fn find_leader(arguments: &Arguments, group: &str) -> Result<String, Box<dyn std
 }
 
 #[derive(Clone, Copy)]
-enum Until {
+enum StopCondition {
     AllKeys,
     Time(Instant),
 }
 
-struct Client {
+struct BoltClient {
     stream: TcpStream,
     out: Vec<u8>,
     input: Vec<u8>,
@@ -203,7 +219,7 @@ struct Client {
     random: u64,
 }
 
-impl Client {
+impl BoltClient {
     fn connect(addr: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(addr)?;
         stream.set_nodelay(true)?;
@@ -232,11 +248,11 @@ impl Client {
         Ok(())
     }
 
-    /// Reads from the socket once and passes each complete response to `answer`. Returns the IDs of
+    /// Reads from the socket once and passes each complete response to `on_response`. Returns the IDs of
     /// these responses.
     fn receive(
         &mut self,
-        mut answer: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
+        mut on_response: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
     ) -> io::Result<Vec<u32>> {
         let mut ids = Vec::new();
         let bytes = self.stream.read(&mut self.input[self.filled..])?;
@@ -244,53 +260,54 @@ impl Client {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         self.filled += bytes;
-        let mut done = 0;
+        let mut consumed = 0;
         while let Decoded::Frame { frame, bytes } =
-            decode(&self.input[done..self.filled], 1 << 20).map_err(io::Error::other)?
+            decode(&self.input[consumed..self.filled], 1 << 20).map_err(io::Error::other)?
         {
             if !matches!(frame.head.kind, Kind::Response { status: 0 }) {
                 return Err(io::Error::other(format!("{:?}", frame.head)));
             }
-            answer(frame.class, frame.content)?;
+            on_response(frame.class, frame.content)?;
             ids.push(frame.head.id);
-            done += bytes;
+            consumed += bytes;
         }
-        self.input.copy_within(done..self.filled, 0);
-        self.filled -= done;
+        self.input.copy_within(consumed..self.filled, 0);
+        self.filled -= consumed;
         Ok(ids)
     }
 
     /// Keeps `in_flight` requests in flight. Returns the latency of each request, in microseconds.
-    fn run(
+    fn generate_load(
         &mut self,
         keys: &[String],
         value_bytes: usize,
         in_flight: usize,
         reads: bool,
-        until: Until,
+        stop_condition: StopCondition,
     ) -> io::Result<Vec<u32>> {
-        let mut began: std::collections::HashMap<u32, Instant> = std::collections::HashMap::new();
+        let mut send_times: std::collections::HashMap<u32, Instant> =
+            std::collections::HashMap::new();
         let mut latencies = Vec::new();
         let mut sent = 0;
         let value = vec![b'v'; value_bytes];
         let mut content = Vec::new();
         loop {
-            let more = match until {
-                Until::AllKeys => sent < keys.len(),
-                Until::Time(end) => Instant::now() < end,
+            let should_send = match stop_condition {
+                StopCondition::AllKeys => sent < keys.len(),
+                StopCondition::Time(end) => Instant::now() < end,
             };
-            if !more && began.is_empty() {
+            if !should_send && send_times.is_empty() {
                 return Ok(latencies);
             }
             let now = Instant::now();
-            while more && began.len() < in_flight {
+            while should_send && send_times.len() < in_flight {
                 self.random = self
                     .random
                     .wrapping_mul(6_364_136_223_846_793_005)
                     .wrapping_add(1);
-                let key = match until {
-                    Until::AllKeys => sent % keys.len(),
-                    Until::Time(_) => (self.random >> 33) as usize % keys.len(),
+                let key = match stop_condition {
+                    StopCondition::AllKeys => sent % keys.len(),
+                    StopCondition::Time(_) => (self.random >> 33) as usize % keys.len(),
                 };
                 let key = &keys[key];
                 content.clear();
@@ -302,7 +319,7 @@ impl Client {
                 }
                 let class = b"harness.KvRequest";
                 self.send(class, &content)?;
-                began.insert(self.next_id, now);
+                send_times.insert(self.next_id, now);
                 sent += 1;
             }
             if !self.out.is_empty() {
@@ -316,8 +333,9 @@ impl Client {
             })?;
             let now = Instant::now();
             for id in ids {
-                if let Some(began) = began.remove(&id) {
-                    latencies.push(u32::try_from((now - began).as_micros()).unwrap_or(u32::MAX));
+                if let Some(send_times) = send_times.remove(&id) {
+                    latencies
+                        .push(u32::try_from((now - send_times).as_micros()).unwrap_or(u32::MAX));
                 }
             }
         }

@@ -39,9 +39,9 @@ trait Killed {
     async fn ping(&self);
 }
 
-struct Alive;
+struct PingService;
 
-impl Killed for Alive {
+impl Killed for PingService {
     async fn ping(&self) {}
 }
 
@@ -50,84 +50,90 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The latest connection and registration of a client.
 #[derive(Default)]
-struct Story {
+struct ClientHistory {
     /// Address of the client's node, and the time of connecting.
     connected: Option<(SocketAddr, Instant)>,
     registered: Option<Instant>,
 }
 
-type Stories = Arc<Mutex<BTreeMap<usize, Story>>>;
+type ClientHistories = Arc<Mutex<BTreeMap<usize, ClientHistory>>>;
 
-fn client(
+fn start_client(
     arguments: &Arguments,
-    stories: &Stories,
+    histories: &ClientHistories,
     number: usize,
 ) -> Result<RegistryClient, String> {
     let mut endpoints = arguments.endpoints.clone();
     endpoints.rotate_left(number % arguments.endpoints.len());
     let mut options = RegistryOptions::new(Servers::Ask(endpoints));
-    let stories = stories.clone();
+    let histories = histories.clone();
     options.events = Some(Arc::new(move |event| {
-        let mut stories = stories.lock().unwrap_or_else(PoisonError::into_inner);
-        let story = stories.entry(number).or_default();
+        let mut histories = histories.lock().unwrap_or_else(PoisonError::into_inner);
+        let history = histories.entry(number).or_default();
         match event {
-            RegistryEvent::Connected { addr } => story.connected = Some((*addr, Instant::now())),
-            RegistryEvent::Registered { .. } => story.registered = Some(Instant::now()),
+            RegistryEvent::Connected { addr } => history.connected = Some((*addr, Instant::now())),
+            RegistryEvent::Registered { .. } => history.registered = Some(Instant::now()),
             _ => {}
         }
     }));
     RegistryClient::start(options).map_err(|error| error.to_string())
 }
 
-fn publish(registry: &RegistryClient) -> Result<Server, String> {
-    let server = Server::builder("127.0.0.1:0").publish(KilledServer::new(Alive));
+fn start_provider(registry: &RegistryClient) -> Result<Server, String> {
+    let server = Server::builder("127.0.0.1:0").publish(KilledServer::new(PingService));
     let server = server.register(registry, Announcement::default()).start();
     server.map_err(|error| error.to_string())
 }
 
-type List = watch::Receiver<Arc<[Provider]>>;
+type ProviderList = watch::Receiver<Arc<[Provider]>>;
 
 /// Waits until the list has `count` instances. Returns that time and the smallest number of
 /// instances seen until then.
-async fn lists(list: &mut List, count: usize) -> Result<(Instant, usize), String> {
+async fn wait_for_instance_count(
+    list: &mut ProviderList,
+    count: usize,
+) -> Result<(Instant, usize), String> {
     let mut fewest = usize::MAX;
     let wait = list.wait_for(|providers| {
         fewest = fewest.min(providers.len());
         providers.len() == count
     });
-    let told = timeout(WAIT_TIMEOUT, wait).await;
-    let told = told
+    let result = timeout(WAIT_TIMEOUT, wait).await;
+    let result = result
         .map_err(|_| format!("the list did not reach {count} instances within {WAIT_TIMEOUT:?}"))?;
-    drop(told.map_err(|error| error.to_string())?);
+    drop(result.map_err(|error| error.to_string())?);
     Ok((Instant::now(), fewest))
 }
 
-async fn run(arguments: &Arguments) -> Result<String, String> {
-    let stories = Stories::default();
-    let all = arguments.instances + arguments.clients;
-    let clients: Vec<RegistryClient> = (0..all)
-        .map(|number| client(arguments, &stories, number))
+async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
+    let histories = ClientHistories::default();
+    let client_count = arguments.instances + arguments.clients;
+    let clients: Vec<RegistryClient> = (0..client_count)
+        .map(|number| start_client(arguments, &histories, number))
         .collect::<Result<_, _>>()?;
-    let (publishing, subscribing) = clients.split_at(arguments.instances);
-    let servers: Vec<Server> = publishing.iter().map(publish).collect::<Result<_, _>>()?;
-    let mut seen: Vec<List> = subscribing
+    let (publishers, subscribers) = clients.split_at(arguments.instances);
+    let servers: Vec<Server> = publishers
+        .iter()
+        .map(start_provider)
+        .collect::<Result<_, _>>()?;
+    let mut provider_lists: Vec<ProviderList> = subscribers
         .iter()
         .map(|client| client.subscribe(SERVICE))
         .collect();
-    for list in &mut seen {
-        lists(list, servers.len()).await?;
+    for list in &mut provider_lists {
+        wait_for_instance_count(list, servers.len()).await?;
     }
-    let at_victim: Vec<usize> = {
-        let stories = stories.lock().unwrap_or_else(PoisonError::into_inner);
-        let there = |story: &Story| {
-            story
+    let victim_clients: Vec<usize> = {
+        let histories = histories.lock().unwrap_or_else(PoisonError::into_inner);
+        let on_victim = |history: &ClientHistory| {
+            history
                 .connected
                 .is_some_and(|(addr, _)| addr == arguments.victim)
         };
-        let there = stories.iter().filter(|(_, story)| there(story));
-        there.map(|(number, _)| *number).collect()
+        let on_victim = histories.iter().filter(|(_, history)| on_victim(history));
+        on_victim.map(|(number, _)| *number).collect()
     };
-    let killed = Instant::now();
+    let killed_at = Instant::now();
     let status = Command::new("kill")
         .args(["-9", &arguments.pid.to_string()])
         .status();
@@ -136,59 +142,60 @@ async fn run(arguments: &Arguments) -> Result<String, String> {
     }
     // Publish a new instance on a surviving node. A subscriber has recovered when it receives that
     // instance.
-    let survivor = (0..arguments.instances).find(|number| !at_victim.contains(number));
+    let survivor = (0..arguments.instances).find(|number| !victim_clients.contains(number));
     let survivor = survivor.ok_or("all publishers were connected to the killed node")?;
-    let _news = publish(&publishing[survivor])?;
-    let mut served = Vec::new();
+    let _new_provider = start_provider(&publishers[survivor])?;
+    let mut recovery_times = Vec::new();
     let mut fewest = usize::MAX;
-    for (number, list) in seen.iter_mut().enumerate() {
-        let (at, had) = lists(list, servers.len() + 1).await?;
-        fewest = fewest.min(had);
-        if at_victim.contains(&(arguments.instances + number)) {
-            served.push(at.duration_since(killed));
+    for (number, list) in provider_lists.iter_mut().enumerate() {
+        let (recovered_at, fewest_seen) = wait_for_instance_count(list, servers.len() + 1).await?;
+        fewest = fewest.min(fewest_seen);
+        if victim_clients.contains(&(arguments.instances + number)) {
+            recovery_times.push(recovered_at.duration_since(killed_at));
         }
     }
     // Wait until the grace period of the killed node's instances has expired.
     tokio::time::sleep(Duration::from_secs(3)).await;
-    fewest = seen
+    fewest = provider_lists
         .iter()
         .map(|list| list.borrow().len())
         .fold(fewest, usize::min);
-    let stories = stories.lock().unwrap_or_else(PoisonError::into_inner);
+    let histories = histories.lock().unwrap_or_else(PoisonError::into_inner);
     let mut connected = Vec::new();
     let mut registered = Vec::new();
-    for number in &at_victim {
-        let Some(Story {
-            connected: Some((_, back)),
-            registered: Some(again),
-        }) = stories.get(number)
+    for number in &victim_clients {
+        let Some(ClientHistory {
+            connected: Some((_, connected_at)),
+            registered: Some(registered_at),
+        }) = histories.get(number)
         else {
             return Err(format!("client {number} did not reconnect"));
         };
-        connected.push(back.duration_since(killed));
-        registered.push(again.duration_since(*back));
+        connected.push(connected_at.duration_since(killed_at));
+        registered.push(registered_at.duration_since(*connected_at));
     }
-    let longest = |times: &[Duration]| times.iter().max().map_or(0.0, Duration::as_secs_f64) * 1e3;
+    let longest_ms =
+        |times: &[Duration]| times.iter().max().map_or(0.0, Duration::as_secs_f64) * 1e3;
     Ok(format!(
         "{{\"at_victim\": {}, \"connected_ms_max\": {:.1}, \"registered_after_connect_ms_max\": {:.1}, \
          \"served_ms_max\": {:.1}, \"instances\": {}, \"fewest_seen\": {fewest}}}",
-        at_victim.len(),
-        longest(&connected),
-        longest(&registered),
-        longest(&served),
+        victim_clients.len(),
+        longest_ms(&connected),
+        longest_ms(&registered),
+        longest_ms(&recovery_times),
         servers.len(),
     ))
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    match run(&Arguments::parse()).await {
-        Ok(said) => {
-            println!("{said}");
+    match measure_failover(&Arguments::parse()).await {
+        Ok(report) => {
+            println!("{report}");
             ExitCode::SUCCESS
         }
-        Err(why) => {
-            eprintln!("{why}");
+        Err(error) => {
+            eprintln!("{error}");
             ExitCode::FAILURE
         }
     }

@@ -22,7 +22,7 @@ use serde_json::{Map, Value, json};
 const GROUP: &str = "saga";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// One saga in this many is checked for syncs.
-const WATCHED: u64 = 1_000;
+const CHECK_ONE_IN: u64 = 1_000;
 
 #[derive(Parser)]
 struct Arguments {
@@ -44,7 +44,7 @@ struct Arguments {
 }
 
 /// Returns the number of disk syncs so far.
-async fn syncs(node: &NodeHandle) -> u64 {
+async fn sync_count(node: &NodeHandle) -> u64 {
     let metrics = node.ask(|node| node.metrics()).await;
     metrics.map_or(0, |metrics| metrics.disk.sync_seconds.count)
 }
@@ -53,44 +53,46 @@ async fn syncs(node: &NodeHandle) -> u64 {
 struct Participants {
     node: NodeHandle,
     /// For each checked saga in flight, the sync count at its start or at its latest call.
-    watched: Vec<AtomicU64>,
-    asserted: AtomicU64,
+    sync_counts: Vec<AtomicU64>,
+    checked_calls: AtomicU64,
 }
 
 impl Participants {
-    fn place(&self, id: &str) -> Option<&AtomicU64> {
+    fn sync_count_slot(&self, id: &str) -> Option<&AtomicU64> {
         let number: u64 = id.rsplit('-').next()?.parse().ok()?;
-        let place = usize::try_from(number / WATCHED).ok()? % self.watched.len();
-        number.is_multiple_of(WATCHED).then(|| &self.watched[place])
+        let slot = usize::try_from(number / CHECK_ONE_IN).ok()? % self.sync_counts.len();
+        number
+            .is_multiple_of(CHECK_ONE_IN)
+            .then(|| &self.sync_counts[slot])
     }
 }
 
-struct Invokes(Arc<Participants>);
+struct ParticipantInvoker(Arc<Participants>);
 
-impl Invoker for Invokes {
+impl Invoker for ParticipantInvoker {
     fn invoke(&self, call: Call) -> Promise<Outcome> {
         let value = call.args.first().cloned().unwrap_or_default();
-        if self.0.place(&call.saga).is_none() {
+        if self.0.sync_count_slot(&call.saga).is_none() {
             return Box::pin(std::future::ready(Outcome::Value(value)));
         }
         let participants = self.0.clone();
         Box::pin(async move {
-            if let Some(place) = participants.place(&call.saga) {
-                let now = syncs(&participants.node).await;
-                let before = place.swap(now, Relaxed);
+            if let Some(slot) = participants.sync_count_slot(&call.saga) {
+                let now = sync_count(&participants.node).await;
+                let before = slot.swap(now, Relaxed);
                 assert!(
                     now > before,
                     "saga {} was called before the disk was synced",
                     call.saga
                 );
-                participants.asserted.fetch_add(1, Relaxed);
+                participants.checked_calls.fetch_add(1, Relaxed);
             }
             Outcome::Value(value)
         })
     }
 }
 
-fn machine() -> Value {
+fn three_step_definition() -> Value {
     let state = |number: u32| {
         let mut state = json!({
             "Type": "ServiceTask", "ServiceName": "demoService", "ServiceMethod": "foo",
@@ -119,9 +121,9 @@ fn proposer(node: NodeHandle) -> Proposer {
     })
 }
 
-async fn one(host: &Host, participants: &Participants, id: String) {
-    if let Some(place) = participants.place(&id) {
-        place.store(syncs(&participants.node).await, Relaxed);
+async fn run_saga(host: &Host, participants: &Participants, id: String) {
+    if let Some(slot) = participants.sync_count_slot(&id) {
+        slot.store(sync_count(&participants.node).await, Relaxed);
     }
     let mut params = Map::new();
     params.insert("a".into(), 1.into());
@@ -131,18 +133,19 @@ async fn one(host: &Host, participants: &Participants, id: String) {
         params,
         ..Start::default()
     };
-    let done = host.start(start, WAIT_TIMEOUT).await;
+    let result = host.start(start, WAIT_TIMEOUT).await;
     assert!(
-        done.as_ref()
-            .is_ok_and(|done| done.status == Status::Succeeded && !done.is_running),
-        "{done:?}"
+        result
+            .as_ref()
+            .is_ok_and(|result| result.status == Status::Succeeded && !result.is_running),
+        "{result:?}"
     );
 }
 
 fn cpu_seconds() -> f64 {
     let text = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let after = text.rsplit(')').next().unwrap_or_default();
-    let ticks = after.split_whitespace().skip(11).take(2);
+    let fields = text.rsplit(')').next().unwrap_or_default();
+    let ticks = fields.split_whitespace().skip(11).take(2);
     ticks
         .filter_map(|ticks| ticks.parse::<f64>().ok())
         .sum::<f64>()
@@ -165,44 +168,48 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let node = diwan_runtime::start(options, vec![group])?;
     let participants = Arc::new(Participants {
         node: node.clone(),
-        watched: (0..64).map(|_| AtomicU64::new(0)).collect(),
-        asserted: AtomicU64::new(0),
+        sync_counts: (0..64).map(|_| AtomicU64::new(0)).collect(),
+        checked_calls: AtomicU64::new(0),
     });
     let host = host::start(host::Options {
         shared,
         signals,
         propose: proposer(node.clone()),
-        invoker: Arc::new(Invokes(participants.clone())),
+        invoker: Arc::new(ParticipantInvoker(participants.clone())),
     });
-    host.define(String::new(), machine().to_string()).await?;
+    host.define(String::new(), three_step_definition().to_string())
+        .await?;
     for round in 0..arguments.rounds {
         let number = Arc::new(AtomicU64::new(0));
-        let ended = Arc::new(AtomicU64::new(0));
-        let (began, cpu, synced) = (Instant::now(), cpu_seconds(), syncs(&node).await);
-        let until = began + Duration::from_secs(arguments.seconds);
+        let finished = Arc::new(AtomicU64::new(0));
+        let (started, cpu, syncs_before) = (Instant::now(), cpu_seconds(), sync_count(&node).await);
+        let deadline = started + Duration::from_secs(arguments.seconds);
         let workers = (0..arguments.in_flight).map(|_| {
             let (host, participants) = (host.clone(), participants.clone());
-            let (number, ended) = (number.clone(), ended.clone());
+            let (number, finished) = (number.clone(), finished.clone());
             tokio::spawn(async move {
-                while Instant::now() < until {
+                while Instant::now() < deadline {
                     let id = format!("{round}-{}", number.fetch_add(1, Relaxed));
-                    one(&host, &participants, id).await;
-                    ended.fetch_add(1, Relaxed);
+                    run_saga(&host, &participants, id).await;
+                    finished.fetch_add(1, Relaxed);
                 }
             })
         });
         for worker in workers.collect::<Vec<_>>() {
             worker.await?;
         }
-        let (ended, seconds) = (ended.load(Relaxed) as f64, began.elapsed().as_secs_f64());
-        let said = json!({
+        let (finished, seconds) = (
+            finished.load(Relaxed) as f64,
+            started.elapsed().as_secs_f64(),
+        );
+        let report = json!({
             "mode": "durable-sagas", "steps": 3, "in_flight": arguments.in_flight,
-            "sagas_per_s": (ended / seconds).round(),
-            "cpu_us": ((cpu_seconds() - cpu) * 1e6 / ended * 10.0).round() / 10.0,
-            "syncs_per_s": ((syncs(&node).await - synced) as f64 / seconds).round(),
-            "calls_asserted": participants.asserted.swap(0, Relaxed),
+            "sagas_per_s": (finished / seconds).round(),
+            "cpu_us": ((cpu_seconds() - cpu) * 1e6 / finished * 10.0).round() / 10.0,
+            "syncs_per_s": ((sync_count(&node).await - syncs_before) as f64 / seconds).round(),
+            "calls_asserted": participants.checked_calls.swap(0, Relaxed),
         });
-        println!("{said}");
+        println!("{report}");
     }
     node.stop().await;
     Ok(())

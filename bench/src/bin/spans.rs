@@ -14,7 +14,7 @@ use diwan_otlp::{ExportTraceServiceRequest, KeyValue, ResourceSpans, Span};
 use prost::Message as _;
 
 const ROUNDS: usize = 9;
-const ROUND: Duration = Duration::from_millis(300);
+const ROUND_DURATION: Duration = Duration::from_millis(300);
 /// Spans per request.
 const SPANS: usize = 1_000;
 /// Number of spans between pauses, in which the exporter drains the ring buffer.
@@ -25,7 +25,7 @@ const CALLS: u32 = 200_000;
 static BOOK: Operation = Operation::new("book");
 
 /// Records a span with 4 attributes, including both clock reads.
-fn span() {
+fn record_span() {
     let work = || {
         for key in ["a", "b", "c", "d"] {
             diwan::trace::set(key, 7);
@@ -36,10 +36,13 @@ fn span() {
 
 /// Connects the tracer to a server that closes every connection. Spans are queued until the queue
 /// overflows, and then counted as dropped.
-fn connect(tracer: &Tracer, options: impl FnOnce(Options) -> Options) -> std::io::Result<()> {
-    let node = TcpListener::bind("127.0.0.1:0")?;
-    let options = options(Options::new(node.local_addr()?.to_string(), "bench"));
-    std::thread::spawn(move || node.incoming().for_each(drop));
+fn connect_to_closing_server(
+    tracer: &Tracer,
+    options: impl FnOnce(Options) -> Options,
+) -> std::io::Result<()> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let options = options(Options::new(listener.local_addr()?.to_string(), "bench"));
+    std::thread::spawn(move || listener.incoming().for_each(drop));
     tracer.connect(Options {
         keep_one_in: 0,
         ..options
@@ -47,19 +50,19 @@ fn connect(tracer: &Tracer, options: impl FnOnce(Options) -> Options) -> std::io
 }
 
 fn main() -> std::io::Result<()> {
-    connect(Tracer::global(), |options| options)?;
-    report("record a span with 4 attributes", || {
-        let (mut spent, mut done) = (Duration::ZERO, 0);
-        while spent < ROUND / 10 {
+    connect_to_closing_server(Tracer::global(), |options| options)?;
+    print_median("record a span with 4 attributes", || {
+        let (mut spent, mut span_count) = (Duration::ZERO, 0);
+        while spent < ROUND_DURATION / 10 {
             sleep(Duration::from_millis(2));
-            let began = Instant::now();
-            (0..BATCH).for_each(|_| span());
-            spent += began.elapsed();
-            done += BATCH;
+            let started = Instant::now();
+            (0..BATCH).for_each(|_| record_span());
+            spent += started.elapsed();
+            span_count += BATCH;
         }
-        spent.as_nanos() as f64 / f64::from(done)
+        spent.as_nanos() as f64 / f64::from(span_count)
     });
-    digest_log()?;
+    measure_digest_log()?;
     let span = |number: usize| Span {
         trace_id: vec![number as u8; 16].into(),
         span_id: vec![number as u8; 8].into(),
@@ -79,59 +82,59 @@ fn main() -> std::io::Result<()> {
     };
     let bytes = bytes::Bytes::from(request.encode_to_vec());
     println!("a span has {} bytes", bytes.len() / SPANS);
-    report("decode an OTLP span", || {
-        let (began, mut done) = (Instant::now(), 0);
-        while began.elapsed() < ROUND {
+    print_median("decode an OTLP span", || {
+        let (started, mut span_count) = (Instant::now(), 0);
+        while started.elapsed() < ROUND_DURATION {
             black_box(diwan_otlp::read_protobuf(bytes.clone()).is_ok());
-            done += SPANS;
+            span_count += SPANS;
         }
-        began.elapsed().as_nanos() as f64 / done as f64
+        started.elapsed().as_nanos() as f64 / span_count as f64
     });
     Ok(())
 }
 
 /// Prints the median of several rounds.
-fn report(what: &str, mut round: impl FnMut() -> f64) {
+fn print_median(label: &str, mut round: impl FnMut() -> f64) {
     let mut rounds: Vec<f64> = (0..ROUNDS).map(|_| round()).collect();
     rounds.sort_by(f64::total_cmp);
-    println!("{what}: {:.0} ns", rounds[ROUNDS / 2]);
+    println!("{label}: {:.0} ns", rounds[ROUNDS / 2]);
 }
 
 /// Measures the CPU time that a digest log adds to a call, in alternating rounds with and without
 /// the log. The clock reads that time the phases of a call are not included.
-fn digest_log() -> std::io::Result<()> {
+fn measure_digest_log() -> std::io::Result<()> {
     let directory = std::env::temp_dir().join(format!("diwan-spans-{}", std::process::id()));
-    let took = |us| Some(Duration::from_micros(us));
-    let cost = |logs: Option<PathBuf>| {
+    let micros = |us| Some(Duration::from_micros(us));
+    let measure_cost = |logs: Option<PathBuf>| {
         let (tracer, has_logs) = (Tracer::default(), logs.is_some());
-        connect(&tracer, |options| Options { logs, ..options })?;
+        connect_to_closing_server(&tracer, |options| Options { logs, ..options })?;
         let (service, method): (Arc<str>, Arc<str>) =
             ("x.Teller:1.0".into(), "x.Teller#pay()".into());
-        let began = cpu_ns();
+        let cpu_before = cpu_ns();
         for number in 0..CALLS {
-            let began_ns = now_ns();
+            let started_ns = now_ns();
             let details = has_logs.then(|| {
                 Box::new(CallDetails {
                     route: "DIRECT",
                     local: "127.0.0.1:35350".parse().ok(),
                     request_bytes: Some(819),
                     response_bytes: Some(176),
-                    filters: took(144),
-                    selection: took(37),
-                    connection: took(0),
-                    serialization: took(128),
-                    deserialization: took(2_051),
+                    filters: micros(144),
+                    selection: micros(37),
+                    connection: micros(0),
+                    serialization: micros(128),
+                    deserialization: micros(2_051),
                     ..CallDetails::here("sync")
                 })
             });
             let ended = Ended {
-                context: Arc::new(SpanContext::root(began_ns)),
+                context: Arc::new(SpanContext::root(started_ns)),
                 kind: Kind::Client,
                 service: service.clone(),
                 method: method.clone(),
                 record: Record {
-                    began_ns,
-                    ended_ns: began_ns + 1_000_000,
+                    began_ns: started_ns,
+                    ended_ns: started_ns + 1_000_000,
                     outcome: Outcome::Done,
                 },
                 result: ResultCode::Success,
@@ -142,11 +145,11 @@ fn digest_log() -> std::io::Result<()> {
                 sleep(Duration::from_millis(1_200));
             }
         }
-        Ok::<f64, std::io::Error>((cpu_ns() - began) as f64 / f64::from(CALLS))
+        Ok::<f64, std::io::Error>((cpu_ns() - cpu_before) as f64 / f64::from(CALLS))
     };
     let mut rounds = Vec::new();
     for _ in 0..5 {
-        rounds.push(cost(Some(directory.clone()))? - cost(None)?);
+        rounds.push(measure_cost(Some(directory.clone()))? - measure_cost(None)?);
     }
     rounds.sort_by(f64::total_cmp);
     println!(
@@ -164,21 +167,21 @@ fn cpu_ns() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use diwan_bench::counting::{Counting, allocations_here, count_allocations};
+    use diwan_bench::counting::{CountingAllocator, count_allocations, thread_allocations};
 
     use super::*;
 
     #[global_allocator]
-    static COUNTING: Counting = Counting;
+    static COUNTING: CountingAllocator = CountingAllocator;
 
     #[test]
-    fn a_span_allocates_nothing() {
-        connect(Tracer::global(), |options| options).unwrap();
+    fn recording_a_span_does_not_allocate() {
+        connect_to_closing_server(Tracer::global(), |options| options).unwrap();
         // The first spans allocate the thread's ring buffers.
-        (0..10).for_each(|_| span());
+        (0..10).for_each(|_| record_span());
         count_allocations(true);
-        let before = allocations_here();
-        (0..500).for_each(|_| span());
-        assert_eq!(allocations_here() - before, 0);
+        let before = thread_allocations();
+        (0..500).for_each(|_| record_span());
+        assert_eq!(thread_allocations() - before, 0);
     }
 }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use diwan_load::histogram::Histogram;
 use diwan_load::process::{cpu_us, rss_mb};
-use diwan_seata::frame::{Decoded, FRAME_BYTES_MAX, Form, Kind, decode, write};
-use diwan_seata::{GlobalStatus, Identify, Message, Xid, binary};
+use diwan_seata::frame::{Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind, decode, write};
+use diwan_seata::{GlobalStatus, IdentifyRequest, Message, Xid, binary};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
@@ -44,26 +44,32 @@ struct Arguments {
     pid: Option<u32>,
 }
 
-struct Link {
+struct Connection {
     stream: TcpStream,
     input: Vec<u8>,
     output: Vec<u8>,
     next_id: i32,
     /// Start time of the transaction of each outstanding request, by request ID.
-    asked: HashMap<i32, Instant>,
+    start_times: HashMap<i32, Instant>,
 }
 
-impl Link {
-    fn send(&mut self, message: &Message, began: Instant) {
+impl Connection {
+    fn send(&mut self, message: &Message, started_at: Instant) {
         let id = self.next_id;
         self.next_id = id.checked_add(1).unwrap_or(1);
-        self.asked.insert(id, began);
-        write(&mut self.output, Kind::Request, Form::USUAL, id, |out| {
-            binary::encode(message, out);
-        });
+        self.start_times.insert(id, started_at);
+        write(
+            &mut self.output,
+            Kind::Request,
+            EncodingCodes::DEFAULT,
+            id,
+            |out| {
+                binary::encode(message, out);
+            },
+        );
     }
 
-    fn begin(&mut self) {
+    fn begin_transaction(&mut self) {
         let begin = Message::GlobalBegin {
             timeout_ms: 60_000,
             name: "bench".to_owned(),
@@ -84,37 +90,37 @@ impl Link {
     }
 }
 
-struct Load {
+struct LoadGenerator {
     poll: Poll,
     events: Events,
-    links: Vec<Link>,
+    links: Vec<Connection>,
     buffer: Vec<u8>,
     histogram: Histogram,
-    done: u64,
-    wrong: u64,
+    completed: u64,
+    errors: u64,
     begun: u64,
 }
 
-impl Load {
+impl LoadGenerator {
     fn connect(tc: SocketAddr, connections: usize) -> io::Result<Self> {
         let poll = Poll::new()?;
         let mut links = Vec::new();
-        for place in 0..connections {
+        for index in 0..connections {
             let stream = std::net::TcpStream::connect(tc)?;
             stream.set_nodelay(true)?;
             stream.set_nonblocking(true)?;
             let mut stream = TcpStream::from_std(stream);
             let interest = Interest::READABLE | Interest::WRITABLE;
             poll.registry()
-                .register(&mut stream, Token(place), interest)?;
-            let mut link = Link {
+                .register(&mut stream, Token(index), interest)?;
+            let mut link = Connection {
                 stream,
                 input: Vec::new(),
                 output: Vec::new(),
                 next_id: 1,
-                asked: HashMap::new(),
+                start_times: HashMap::new(),
             };
-            let identify = Identify {
+            let identify = IdentifyRequest {
                 version: "2.6.0".to_owned(),
                 application_id: "bench".to_owned(),
                 transaction_group: "bench".to_owned(),
@@ -130,19 +136,19 @@ impl Load {
             links,
             buffer: vec![0; 256 << 10],
             histogram: Histogram::new(),
-            done: 0,
-            wrong: 0,
+            completed: 0,
+            errors: 0,
             begun: 0,
         })
     }
 
     /// Processes the responses of one poll. After each finished transaction, it begins a new one if
-    /// `again` returns true.
-    fn turn(
+    /// `should_continue` returns true.
+    fn poll_once(
         &mut self,
         timeout: Duration,
         commit: bool,
-        mut again: impl FnMut() -> bool,
+        mut should_continue: impl FnMut() -> bool,
     ) -> io::Result<()> {
         match self.poll.poll(&mut self.events, Some(timeout)) {
             Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(()),
@@ -160,17 +166,17 @@ impl Load {
                     Err(error) => return Err(error),
                 }
             }
-            let mut taken = 0;
+            let mut consumed = 0;
             while let Ok(Decoded::Frame { frame, bytes }) =
-                decode(&link.input[taken..], FRAME_BYTES_MAX)
+                decode(&link.input[consumed..], FRAME_BYTES_MAX)
             {
-                let answer = binary::decode(frame.body).map_err(io::Error::other)?;
+                let response = binary::decode(frame.body).map_err(io::Error::other)?;
                 let id = frame.id;
-                taken += bytes;
-                let Some(began) = link.asked.remove(&id) else {
+                consumed += bytes;
+                let Some(started_at) = link.start_times.remove(&id) else {
                     continue;
                 };
-                match answer {
+                match response {
                     Message::GlobalBeginResult { outcome, xid, .. }
                         if outcome.failure.is_none() =>
                     {
@@ -180,79 +186,84 @@ impl Load {
                             extra_data: String::new(),
                         };
                         if commit {
-                            link.send(&Message::GlobalCommit(xid), began);
-                        } else if again() {
-                            link.begin();
+                            link.send(&Message::GlobalCommit(xid), started_at);
+                        } else if should_continue() {
+                            link.begin_transaction();
                         }
                     }
                     Message::GlobalCommitResult(_, status) => {
-                        self.done += 1;
-                        self.wrong += u64::from(status != GlobalStatus::Committed);
-                        let ns = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
+                        self.completed += 1;
+                        self.errors += u64::from(status != GlobalStatus::Committed);
+                        let ns = u64::try_from(started_at.elapsed().as_nanos()).unwrap_or(u64::MAX);
                         self.histogram.record(ns);
-                        if again() {
-                            link.begin();
+                        if should_continue() {
+                            link.begin_transaction();
                         }
                     }
                     Message::RegisterTmResult(_) => {}
-                    _ => self.wrong += 1,
+                    _ => self.errors += 1,
                 }
             }
-            link.input.drain(..taken);
+            link.input.drain(..consumed);
         }
-        self.links.iter_mut().try_for_each(Link::flush)
+        self.links.iter_mut().try_for_each(Connection::flush)
     }
 
-    fn round(&mut self, in_flight: usize, seconds: f64, rate: u64) -> io::Result<f64> {
+    fn run_round(&mut self, in_flight: usize, seconds: f64, rate: u64) -> io::Result<f64> {
         self.histogram.clear();
-        (self.done, self.wrong) = (0, 0);
-        let began = Instant::now();
-        let span = Duration::from_secs_f64(seconds);
+        (self.completed, self.errors) = (0, 0);
+        let started_at = Instant::now();
+        let duration = Duration::from_secs_f64(seconds);
         let links = self.links.len().min(in_flight);
         let mut started = 0;
         if rate == 0 {
             for number in 0..in_flight {
-                self.links[number % links].begin();
+                self.links[number % links].begin_transaction();
             }
-            self.links.iter_mut().try_for_each(Link::flush)?;
-            while began.elapsed() < span {
-                self.turn(Duration::from_millis(10), true, || began.elapsed() < span)?;
+            self.links.iter_mut().try_for_each(Connection::flush)?;
+            while started_at.elapsed() < duration {
+                self.poll_once(Duration::from_millis(10), true, || {
+                    started_at.elapsed() < duration
+                })?;
             }
         } else {
-            while began.elapsed() < span {
-                let due = (began.elapsed().as_secs_f64() * rate as f64) as u64;
+            while started_at.elapsed() < duration {
+                let due = (started_at.elapsed().as_secs_f64() * rate as f64) as u64;
                 while started < due {
-                    self.links[started as usize % links].begin();
+                    self.links[started as usize % links].begin_transaction();
                     started += 1;
                 }
-                self.links.iter_mut().try_for_each(Link::flush)?;
-                self.turn(Duration::from_millis(1), true, || false)?;
+                self.links.iter_mut().try_for_each(Connection::flush)?;
+                self.poll_once(Duration::from_millis(1), true, || false)?;
             }
         }
-        let took = began.elapsed().as_secs_f64();
+        let elapsed_s = started_at.elapsed().as_secs_f64();
         // Wait for the outstanding responses before the next round.
-        while self.links.iter().any(|link| !link.asked.is_empty()) {
-            self.turn(Duration::from_millis(10), true, || false)?;
+        while self.links.iter().any(|link| !link.start_times.is_empty()) {
+            self.poll_once(Duration::from_millis(10), true, || false)?;
         }
-        Ok(took)
+        Ok(elapsed_s)
     }
 }
 
-fn run(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>> {
-    let most = arguments.in_flight.iter().copied().max().unwrap_or(1);
-    let mut load = Load::connect(arguments.tc, arguments.connections.min(most.max(1)))?;
+fn run_benchmark(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>> {
+    let in_flight_max = arguments.in_flight.iter().copied().max().unwrap_or(1);
+    let mut load = LoadGenerator::connect(
+        arguments.tc,
+        arguments.connections.min(in_flight_max.max(1)),
+    )?;
     if let Some(open) = arguments.open {
-        let mut left = open.saturating_sub(most as u64);
-        for number in 0..most {
+        let mut remaining = open.saturating_sub(in_flight_max as u64);
+        for number in 0..in_flight_max {
             let links = load.links.len();
-            load.links[number % links].begin();
+            load.links[number % links].begin_transaction();
         }
-        load.links.iter_mut().try_for_each(Link::flush)?;
+        load.links.iter_mut().try_for_each(Connection::flush)?;
         while load.begun < open {
-            load.turn(Duration::from_millis(10), false, || {
-                let more = left > 0;
-                left -= u64::from(more);
-                more
+            load.poll_once(Duration::from_millis(10), false, || {
+                let has_more = remaining > 0;
+                remaining -= u64::from(has_more);
+                has_more
             })?;
         }
         let rss = arguments.pid.map(rss_mb).transpose()?;
@@ -264,14 +275,14 @@ fn run(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>> {
         return Ok(());
     }
     if arguments.warmup > 0.0 {
-        load.round(most, arguments.warmup, 0)?;
+        load.run_round(in_flight_max, arguments.warmup, 0)?;
     }
     for in_flight in &arguments.in_flight {
         let before = arguments.pid.map(cpu_us).transpose()?;
-        let took = load.round(*in_flight, arguments.seconds, arguments.rate)?;
+        let elapsed_s = load.run_round(*in_flight, arguments.seconds, arguments.rate)?;
         let after = arguments.pid.map(cpu_us).transpose()?;
         let cpu = match (before, after) {
-            (Some(before), Some(after)) => (after - before) as f64 / load.done.max(1) as f64,
+            (Some(before), Some(after)) => (after - before) as f64 / load.completed.max(1) as f64,
             _ => 0.0,
         };
         let rss = arguments.pid.map(rss_mb).transpose()?.unwrap_or(0.0);
@@ -279,9 +290,9 @@ fn run(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>> {
             "{{\"in_flight\": {in_flight}, \"rate\": {}, \"tx\": {}, \"wrong\": {}, \"tx_per_s\": {:.0}, \"p50_us\": {:.0}, \
              \"p99_us\": {:.0}, \"max_us\": {:.0}, \"server_cpu_us_per_tx\": {cpu:.2}, \"server_rss_mb\": {rss:.1}}}",
             arguments.rate,
-            load.done,
-            load.wrong,
-            load.done as f64 / took,
+            load.completed,
+            load.errors,
+            load.completed as f64 / elapsed_s,
             load.histogram.quantile_us(0.5),
             load.histogram.quantile_us(0.99),
             load.histogram.max_us(),
@@ -291,7 +302,7 @@ fn run(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>> {
 }
 
 fn main() -> ExitCode {
-    match run(&Arguments::parse()) {
+    match run_benchmark(&Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error}");

@@ -7,8 +7,8 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::SocketAddr;
 
 use clap::Parser;
-use diwan_seata::frame::{Decoded, FRAME_BYTES_MAX, Form, Kind, decode, write};
-use diwan_seata::{GlobalStatus, Identified, Message, Outcome, binary};
+use diwan_seata::frame::{Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind, decode, write};
+use diwan_seata::{GlobalStatus, IdentifyResponse, Message, Outcome, binary};
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
 
@@ -21,15 +21,15 @@ struct Arguments {
 
 const LISTENER: Token = Token(usize::MAX);
 
-struct Link {
+struct Connection {
     stream: TcpStream,
     input: Vec<u8>,
     output: Vec<u8>,
 }
 
-impl Link {
+impl Connection {
     /// Responds to the available requests. Returns false if the client has disconnected.
-    fn turn(&mut self, buffer: &mut [u8], next: &mut i64) -> io::Result<bool> {
+    fn serve_requests(&mut self, buffer: &mut [u8], last_xid: &mut i64) -> io::Result<bool> {
         loop {
             match self.stream.read(buffer) {
                 Ok(0) => return Ok(false),
@@ -38,24 +38,36 @@ impl Link {
                 Err(error) => return Err(error),
             }
         }
-        let mut taken = 0;
+        let mut consumed = 0;
         while let Ok(Decoded::Frame { frame, bytes }) =
-            decode(&self.input[taken..], FRAME_BYTES_MAX)
+            decode(&self.input[consumed..], FRAME_BYTES_MAX)
         {
-            taken += bytes;
+            consumed += bytes;
             let id = frame.id;
             if frame.kind == Kind::Ping {
-                write(&mut self.output, Kind::Pong, Form::USUAL, id, |_| {});
+                write(
+                    &mut self.output,
+                    Kind::Pong,
+                    EncodingCodes::DEFAULT,
+                    id,
+                    |_| {},
+                );
                 continue;
             }
-            let said = binary::decode(frame.body).map_err(io::Error::other)?;
-            if let Some(answer) = answer(&said, next) {
-                write(&mut self.output, Kind::Response, Form::USUAL, id, |out| {
-                    binary::encode(&answer, out);
-                });
+            let request = binary::decode(frame.body).map_err(io::Error::other)?;
+            if let Some(response) = response_to(&request, last_xid) {
+                write(
+                    &mut self.output,
+                    Kind::Response,
+                    EncodingCodes::DEFAULT,
+                    id,
+                    |out| {
+                        binary::encode(&response, out);
+                    },
+                );
             }
         }
-        self.input.drain(..taken);
+        self.input.drain(..consumed);
         while !self.output.is_empty() {
             match self.stream.write(&self.output) {
                 Ok(count) => drop(self.output.drain(..count)),
@@ -67,19 +79,19 @@ impl Link {
     }
 }
 
-fn answer(said: &Message, next: &mut i64) -> Option<Message> {
-    let identified = || Identified {
+fn response_to(request: &Message, last_xid: &mut i64) -> Option<Message> {
+    let identified = || IdentifyResponse {
         accepted: true,
         version: "2.6.0".to_owned(),
     };
-    Some(match said {
+    Some(match request {
         Message::RegisterTm(_) => Message::RegisterTmResult(identified()),
         Message::RegisterRm { .. } => Message::RegisterRmResult(identified()),
         Message::GlobalBegin { .. } => {
-            *next += 1;
+            *last_xid += 1;
             Message::GlobalBeginResult {
                 outcome: Outcome::SUCCESS,
-                xid: format!("127.0.0.1:8091:{next}"),
+                xid: format!("127.0.0.1:8091:{last_xid}"),
                 extra_data: String::new(),
             }
         }
@@ -100,8 +112,8 @@ fn main() -> io::Result<()> {
     let mut listener = TcpListener::bind(arguments.listen)?;
     poll.registry()
         .register(&mut listener, LISTENER, Interest::READABLE)?;
-    let mut links: Vec<Option<Link>> = Vec::new();
-    let (mut buffer, mut next) = (vec![0; 256 << 10], 0);
+    let mut links: Vec<Option<Connection>> = Vec::new();
+    let (mut buffer, mut last_xid) = (vec![0; 256 << 10], 0);
     loop {
         match poll.poll(&mut events, None) {
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
@@ -114,7 +126,7 @@ fn main() -> io::Result<()> {
                     let interest = Interest::READABLE | Interest::WRITABLE;
                     poll.registry()
                         .register(&mut stream, Token(links.len()), interest)?;
-                    links.push(Some(Link {
+                    links.push(Some(Connection {
                         stream,
                         input: Vec::new(),
                         output: Vec::new(),
@@ -122,7 +134,9 @@ fn main() -> io::Result<()> {
                 }
             } else if let Some(link) = links.get_mut(event.token().0)
                 && let Some(open) = link
-                && !open.turn(&mut buffer, &mut next).unwrap_or(false)
+                && !open
+                    .serve_requests(&mut buffer, &mut last_xid)
+                    .unwrap_or(false)
             {
                 *link = None;
             }

@@ -16,7 +16,7 @@ const SEGMENT_BYTES: u32 = 64 << 20;
 /// Size of the headers in a batch of the log. It is subtracted from the payload, so that both sides
 /// write the same number of bytes.
 const HEADER_BYTES: usize = 64 + 36;
-const BATCHES_BEGIN: u64 = 8192;
+const FIRST_BATCH_OFFSET: u64 = 8192;
 
 /// Compares the write-ahead log with raw disk writes.
 #[derive(Parser)]
@@ -35,76 +35,79 @@ struct Arguments {
     small: usize,
 }
 
-type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
+type BenchResult<T> = Result<T, Box<dyn std::error::Error>>;
 
-fn main() -> Outcome<()> {
+fn main() -> BenchResult<()> {
     let arguments = Arguments::parse();
-    let folder = arguments
+    let directory = arguments
         .directory
         .join(format!("wal-bench-{}", std::process::id()));
-    let outcome = measure(&arguments, &folder);
-    std::fs::remove_dir_all(&folder)?;
+    let outcome = run_benchmark(&arguments, &directory);
+    std::fs::remove_dir_all(&directory)?;
     outcome
 }
 
-fn measure(arguments: &Arguments, folder: &Path) -> Outcome<()> {
+fn run_benchmark(arguments: &Arguments, directory: &Path) -> BenchResult<()> {
     let options = Options {
         segment_bytes: SEGMENT_BYTES,
         salt: 1,
     };
-    let began = Instant::now();
-    let (mut wal, _) = Wal::open(OsDirectory::open(folder.join("wal"))?, options)?;
-    while wal.maintain(1 << 20)?.more {}
-    println!("first open, creating three segments: {:?}", began.elapsed());
-    let mut log = Log { wal, next: 1 };
-    let mut raw = Raw::new(folder)?;
+    let started = Instant::now();
+    let (mut wal, _) = Wal::open(OsDirectory::open(directory.join("wal"))?, options)?;
+    while wal.maintain(1 << 20)?.has_more_work {}
+    println!(
+        "first open, creating three segments: {:?}",
+        started.elapsed()
+    );
+    let mut log = WalWriter { wal, next_index: 1 };
+    let mut raw = RawWriter::new(directory)?;
     let cases = [
         ("1 MiB", 1 << 20, arguments.large),
         ("4 KiB", 4 << 10, arguments.small),
     ];
     for (name, bytes, batches) in cases {
-        let mut of_log = Vec::new();
-        let mut of_raw = Vec::new();
+        let mut log_rounds = Vec::new();
+        let mut raw_rounds = Vec::new();
         for round in 0..arguments.rounds {
             // Alternate which side runs first.
             if round % 2 == 0 {
-                of_raw.push(raw.round(bytes, batches)?);
-                of_log.push(log.round(bytes, batches)?);
+                raw_rounds.push(raw.run_round(bytes, batches)?);
+                log_rounds.push(log.run_round(bytes, batches)?);
             } else {
-                of_log.push(log.round(bytes, batches)?);
-                of_raw.push(raw.round(bytes, batches)?);
+                log_rounds.push(log.run_round(bytes, batches)?);
+                raw_rounds.push(raw.run_round(bytes, batches)?);
             }
         }
-        print_case(name, bytes, &of_raw, &of_log);
+        print_case(name, bytes, &raw_rounds, &log_rounds);
     }
     println!("{:?}", log.wal.stats());
     drop(log);
-    let began = Instant::now();
-    let (_, recovery) = Wal::open(OsDirectory::open(folder.join("wal"))?, options)?;
+    let started = Instant::now();
+    let (_, recovery) = Wal::open(OsDirectory::open(directory.join("wal"))?, options)?;
     println!(
         "reopen: {:?}, {} batches",
-        began.elapsed(),
+        started.elapsed(),
         recovery.batches
     );
     Ok(())
 }
 
 /// Time spent in each phase of writing a batch.
-struct Times {
+struct BatchTimes {
     gather: Duration,
     write: Duration,
     sync: Duration,
 }
 
-struct Log {
+struct WalWriter {
     wal: Wal<OsDirectory>,
-    next: u64,
+    next_index: u64,
 }
 
-impl Log {
+impl WalWriter {
     /// Writes batches of one entry each and returns their times. Maintenance runs between batches,
     /// as in the real driver, and is not timed.
-    fn round(&mut self, bytes: usize, batches: usize) -> Outcome<Vec<Times>> {
+    fn run_round(&mut self, bytes: usize, batches: usize) -> BenchResult<Vec<BatchTimes>> {
         let group = GroupId(1);
         let mut times = Vec::new();
         let mut batch = Batch::new();
@@ -116,21 +119,21 @@ impl Log {
             data,
         };
         for _ in 0..batches {
-            entry.index = self.next;
-            let began = Instant::now();
-            batch.append(group, self.next, std::slice::from_ref(&entry));
-            let gathered = began.elapsed();
+            entry.index = self.next_index;
+            let started = Instant::now();
+            batch.append(group, self.next_index, std::slice::from_ref(&entry));
+            let gathered = started.elapsed();
             self.wal.write(&mut batch)?;
-            let written = began.elapsed();
+            let written = started.elapsed();
             self.wal.sync()?;
-            times.push(Times {
+            times.push(BatchTimes {
                 gather: gathered,
                 write: written - gathered,
-                sync: began.elapsed() - written,
+                sync: started.elapsed() - written,
             });
-            self.next += 1;
-            if self.next.is_multiple_of(32) {
-                batch.compact(group, self.next - 16, 1);
+            self.next_index += 1;
+            if self.next_index.is_multiple_of(32) {
+                batch.compact(group, self.next_index - 16, 1);
                 self.wal.write(&mut batch)?;
                 self.wal.sync()?;
             }
@@ -140,49 +143,49 @@ impl Log {
     }
 }
 
-struct Raw {
+struct RawWriter {
     files: Vec<File>,
-    nth: usize,
+    file_index: usize,
     offset: u64,
 }
 
-impl Raw {
-    fn new(folder: &Path) -> Outcome<Raw> {
+impl RawWriter {
+    fn new(directory: &Path) -> BenchResult<RawWriter> {
         let mut files = Vec::new();
         let zeros = vec![0; 1 << 20];
-        for nth in 0..4 {
-            let file = File::create_new(folder.join(format!("raw-{nth}")))?;
-            for at in (0..u64::from(SEGMENT_BYTES)).step_by(1 << 20) {
-                file.write_all_at(&zeros, at)?;
+        for file_index in 0..4 {
+            let file = File::create_new(directory.join(format!("raw-{file_index}")))?;
+            for offset in (0..u64::from(SEGMENT_BYTES)).step_by(1 << 20) {
+                file.write_all_at(&zeros, offset)?;
             }
             file.sync_all()?;
             files.push(file);
         }
-        File::open(folder)?.sync_all()?;
-        Ok(Raw {
+        File::open(directory)?.sync_all()?;
+        Ok(RawWriter {
             files,
-            nth: 0,
-            offset: BATCHES_BEGIN,
+            file_index: 0,
+            offset: FIRST_BATCH_OFFSET,
         })
     }
 
-    fn round(&mut self, bytes: usize, batches: usize) -> Outcome<Vec<Times>> {
+    fn run_round(&mut self, bytes: usize, batches: usize) -> BenchResult<Vec<BatchTimes>> {
         let buffer = vec![7; bytes];
         let mut times = Vec::new();
         for _ in 0..batches {
             if self.offset + bytes as u64 > u64::from(SEGMENT_BYTES) {
-                self.nth = (self.nth + 1) % self.files.len();
-                self.offset = BATCHES_BEGIN;
+                self.file_index = (self.file_index + 1) % self.files.len();
+                self.offset = FIRST_BATCH_OFFSET;
             }
-            let file = &self.files[self.nth];
-            let began = Instant::now();
+            let file = &self.files[self.file_index];
+            let started = Instant::now();
             file.write_all_at(&buffer, self.offset)?;
-            let written = began.elapsed();
+            let written = started.elapsed();
             file.sync_data()?;
-            times.push(Times {
+            times.push(BatchTimes {
                 gather: Duration::ZERO,
                 write: written,
-                sync: began.elapsed() - written,
+                sync: started.elapsed() - written,
             });
             self.offset += bytes as u64;
         }
@@ -195,32 +198,32 @@ fn median<T: PartialOrd + Copy>(mut values: Vec<T>) -> T {
     values[values.len() / 2]
 }
 
-fn print_case(name: &str, bytes: usize, raw: &[Vec<Times>], log: &[Vec<Times>]) {
+fn print_case(name: &str, bytes: usize, raw: &[Vec<BatchTimes>], log: &[Vec<BatchTimes>]) {
     // Median throughput of the rounds, in MB/s. Building a batch is excluded, because the driver
     // does that during the previous sync.
-    let rate = |rounds: &[Vec<Times>]| {
+    let rate = |rounds: &[Vec<BatchTimes>]| {
         median(Vec::from_iter(rounds.iter().map(|times| {
-            let all: Duration = times.iter().map(|times| times.write + times.sync).sum();
-            (bytes * times.len()) as f64 / all.as_secs_f64() / 1e6
+            let total: Duration = times.iter().map(|times| times.write + times.sync).sum();
+            (bytes * times.len()) as f64 / total.as_secs_f64() / 1e6
         })))
     };
     // Median of the per-round medians, in milliseconds.
-    let half = |rounds: &[Vec<Times>], part: fn(&Times) -> Duration| {
-        let halves = rounds
+    let median_ms = |rounds: &[Vec<BatchTimes>], phase: fn(&BatchTimes) -> Duration| {
+        let round_medians = rounds
             .iter()
-            .map(|times| median(times.iter().map(part).collect()));
-        median(Vec::from_iter(halves)).as_secs_f64() * 1e3
+            .map(|times| median(times.iter().map(phase).collect()));
+        median(Vec::from_iter(round_medians)).as_secs_f64() * 1e3
     };
     let ratio = rate(log) / rate(raw);
     println!("{name}: throughput ratio {ratio:.3}");
-    for (who, rounds) in [("raw", raw), ("log", log)] {
+    for (label, rounds) in [("raw", raw), ("log", log)] {
         println!(
-            "  {who}: {:.1} MB/s; p50 {:.3} ms: write {:.3}, sync {:.3}; building the batch {:.3}",
+            "  {label}: {:.1} MB/s; p50 {:.3} ms: write {:.3}, sync {:.3}; building the batch {:.3}",
             rate(rounds),
-            half(rounds, |times| times.write + times.sync),
-            half(rounds, |times| times.write),
-            half(rounds, |times| times.sync),
-            half(rounds, |times| times.gather),
+            median_ms(rounds, |times| times.write + times.sync),
+            median_ms(rounds, |times| times.write),
+            median_ms(rounds, |times| times.sync),
+            median_ms(rounds, |times| times.gather),
         );
     }
 }

@@ -90,12 +90,12 @@ impl<'a> Request<'a> {
 
     fn send(self) -> Result<Value> {
         // A command that polls prints the same note only once.
-        static NOTED: Mutex<Option<String>> = Mutex::new(None);
+        static LAST_NOTE: Mutex<Option<String>> = Mutex::new(None);
         let fetch = self.inner.fetch(&self.api.node.admin, self.api.timeout);
         let mut reply = crate::block_on(fetch)??;
         if let Some(reason) = reply.stale {
-            let mut noted = NOTED.lock().unwrap_or_else(PoisonError::into_inner);
-            if noted.replace(reason.clone()).as_ref() != Some(&reason) {
+            let mut last_note = LAST_NOTE.lock().unwrap_or_else(PoisonError::into_inner);
+            if last_note.replace(reason.clone()).as_ref() != Some(&reason) {
                 eprintln!("note: {reason}");
             }
         }
@@ -105,7 +105,7 @@ impl<'a> Request<'a> {
 
     /// Returns the response without printing it.
     pub(crate) fn fetch<T: DeserializeOwned>(self) -> Result<T> {
-        decode(self.send()?)
+        decode_response(self.send()?)
     }
 
     /// Like [`Self::fetch`], but returns `None` if the object does not exist.
@@ -114,7 +114,11 @@ impl<'a> Request<'a> {
         self.fetch()
             .map(Some)
             .or_else(|error| match error.downcast_ref() {
-                Some(Rejected(_, why)) if why.code == diwan_admin::ErrorCode::NotFound => Ok(None),
+                Some(Rejected(_, api_error))
+                    if api_error.code == diwan_admin::ErrorCode::NotFound =>
+                {
+                    Ok(None)
+                }
                 _ => Err(error),
             })
     }
@@ -126,7 +130,7 @@ impl<'a> Request<'a> {
     ) -> Result<T> {
         let node = self.api.node;
         let response = self.send()?;
-        let typed = decode(response.clone())?;
+        let typed = decode_response(response.clone())?;
         node.print(&response, || text(&typed));
         Ok(typed)
     }
@@ -139,14 +143,14 @@ impl<'a> Request<'a> {
         if node.json {
             println!("{response:#}");
         } else {
-            print_text(&text(decode(response)?));
+            print_text(&text(decode_response(response)?));
         }
         note.into_iter().for_each(|note| eprintln!("{note}"));
         Ok(())
     }
 
     /// Prints a line that names what was changed, or the response as JSON.
-    pub(crate) fn confirm(self, line: String) -> Result {
+    pub(crate) fn print_confirmation(self, line: String) -> Result {
         self.print(|_: Value| line + "\n")
     }
 }
@@ -172,7 +176,7 @@ fn truncation_note(response: &Value) -> Option<String> {
     })
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(response: Value) -> Result<T> {
+pub(crate) fn decode_response<T: DeserializeOwned>(response: Value) -> Result<T> {
     let decoded = serde_json::from_value(response);
     Ok(decoded.map_err(|error| format!("invalid response from the node: {error}"))?)
 }

@@ -38,7 +38,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 fn main() -> ExitCode {
     let matches = commands::command_line().get_matches();
-    commands::run(&matches).unwrap_or_else(|error| {
+    commands::dispatch_command(&matches).unwrap_or_else(|error| {
         eprintln!("error: {error}");
         ExitCode::FAILURE
     })

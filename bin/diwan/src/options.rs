@@ -10,7 +10,7 @@ use diwan_admin_client::{Address, AddressError};
 pub(crate) struct Node {
     /// Admin API of the node: HOST, HOST:PORT or a URL
     #[arg(long, value_name = "ADDRESS", global = true)]
-    #[arg(default_value = "127.0.0.1:8790", value_parser = admin_address)]
+    #[arg(default_value = "127.0.0.1:8790", value_parser = parse_admin_address)]
     pub(crate) admin: Address,
     /// Print JSON instead of text
     #[arg(long, global = true)]
@@ -21,7 +21,7 @@ pub(crate) struct Node {
     pub(crate) request_timeout: u64,
 }
 
-pub(crate) fn admin_address(text: &str) -> Result<Address, AddressError> {
+pub(crate) fn parse_admin_address(text: &str) -> Result<Address, AddressError> {
     Address::parse(text, 8790)
 }
 
@@ -43,12 +43,12 @@ impl Filter {
 }
 
 /// Returns a function for `mut_arg` that gives a shared option a default in one command.
-pub(crate) fn default(value: &'static str) -> impl FnOnce(Arg) -> Arg {
+pub(crate) fn with_default(value: &'static str) -> impl FnOnce(Arg) -> Arg {
     move |argument| argument.default_value(value)
 }
 
 /// Returns a function for `mut_arg` that describes a shared option in one command.
-pub(crate) fn help(text: &'static str) -> impl FnOnce(Arg) -> Arg {
+pub(crate) fn with_help(text: &'static str) -> impl FnOnce(Arg) -> Arg {
     move |argument| argument.help(text)
 }
 

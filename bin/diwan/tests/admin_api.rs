@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use diwan_testkit::{Node, free_host, http};
+use diwan_testkit::{Node, free_host, raw_http_request};
 use serde_json::{Value, json};
 
 use crate::support::{diwan, start_on_host_with};
@@ -11,7 +11,7 @@ use crate::support::{diwan, start_on_host_with};
 const NAMES: [&str; 3] = ["item-a", "item-b", "item-c"];
 
 /// Starts a node that has one object of each kind for each of [`NAMES`].
-fn populated(root: &std::path::Path, keep_ended_ms: u64) -> Node {
+fn start_populated_node(root: &std::path::Path, keep_ended_ms: u64) -> Node {
     let mut program = diwan();
     program.env("DIWAN__SAGA__KEEP_ENDED_MS", keep_ended_ms.to_string());
     let node = start_on_host_with(program, &root.join("data"), &free_host(), &[]);
@@ -55,14 +55,14 @@ fn populated(root: &std::path::Path, keep_ended_ms: u64) -> Node {
             format!("{}:9411", node.host),
             "Content-Type: application/json\r\n",
         );
-        let sent = http(&zipkin, "POST /api/v2/spans", json, &span.to_string());
+        let sent = raw_http_request(&zipkin, "POST /api/v2/spans", json, &span.to_string());
         assert_eq!(sent.unwrap().0, 202);
     }
     node
 }
 
 /// Returns the entries of a list and its total. `key` is empty for a bare array or map.
-fn list(node: &Node, path: &str, key: &str) -> (Vec<Value>, Option<u64>) {
+fn fetch_list(node: &Node, path: &str, key: &str) -> (Vec<Value>, Option<u64>) {
     let mut stream = TcpStream::connect(&node.admin).unwrap();
     write!(
         stream,
@@ -90,7 +90,7 @@ fn list(node: &Node, path: &str, key: &str) -> (Vec<Value>, Option<u64>) {
 }
 
 /// Returns the field that identifies an entry. Other fields may change between two requests.
-fn identity(entry: &Value) -> &Value {
+fn entry_id(entry: &Value) -> &Value {
     let mut fields = ["name", "id", "trace"].iter();
     fields.find_map(|key| entry.get(key)).unwrap_or(entry)
 }
@@ -98,7 +98,7 @@ fn identity(entry: &Value) -> &Value {
 #[test]
 fn lists_are_filtered_paged_and_counted() {
     let root = tempfile::tempdir().unwrap();
-    let node = populated(root.path(), 600_000);
+    let node = start_populated_node(root.path(), 600_000);
     node.wait_for_json("/observe/v1/traces?service=item-shop", |traces| {
         traces.get(2).is_some()
     });
@@ -121,7 +121,7 @@ fn lists_are_filtered_paged_and_counted() {
 #[test]
 fn archived_sagas_are_filtered_paged_and_counted() {
     let root = tempfile::tempdir().unwrap();
-    let node = populated(root.path(), 1);
+    let node = start_populated_node(root.path(), 1);
     let path = "/saga/v1/sagas?ended=true&contains=item-";
     node.wait_for_json(path, |sagas| sagas["total"] == 3);
     check_paging(&node, path, "sagas");
@@ -129,24 +129,24 @@ fn archived_sagas_are_filtered_paged_and_counted() {
 
 /// Checks a list that has three matches.
 fn check_paging(node: &Node, path: &str, key: &str) {
-    let with = |parameters: &str| list(node, &format!("{path}{parameters}"), key);
-    let (all, total) = with("");
+    let fetch_with = |parameters: &str| fetch_list(node, &format!("{path}{parameters}"), key);
+    let (all, total) = fetch_with("");
     assert_eq!((all.len(), total), (3, Some(3)), "{path}");
     for (offset, entry) in all.iter().enumerate() {
-        let (page, total) = with(&format!("&offset={offset}&limit=1&count=true"));
+        let (page, total) = fetch_with(&format!("&offset={offset}&limit=1&count=true"));
         assert_eq!((page.len(), total), (1, Some(3)), "{path} at {offset}");
-        assert_eq!(identity(&page[0]), identity(entry), "{path} at {offset}");
+        assert_eq!(entry_id(&page[0]), entry_id(entry), "{path} at {offset}");
     }
-    assert_eq!(with("&offset=3"), (Vec::new(), Some(3)), "{path}");
+    assert_eq!(fetch_with("&offset=3"), (Vec::new(), Some(3)), "{path}");
     if path.ends_with('-') {
-        let (matches, total) = with("b");
+        let (matches, total) = fetch_with("b");
         assert_eq!((matches.len(), total), (1, Some(1)), "{path}");
     }
 }
 
 /// Checks the subset of JSON Schema that the document uses. Undeclared keys are an error.
-fn conforms(document: &Value, schema: &Value, value: &Value) -> bool {
-    let check = |schema, value| conforms(document, schema, value);
+fn conforms_to_schema(document: &Value, schema: &Value, value: &Value) -> bool {
+    let check = |schema, value| conforms_to_schema(document, schema, value);
     if let Some(reference) = schema["$ref"].as_str() {
         return check(document.pointer(&reference[1..]).unwrap(), value);
     }
@@ -163,7 +163,7 @@ fn conforms(document: &Value, schema: &Value, value: &Value) -> bool {
         Value::String(_) => allows("string"),
         Value::Number(number) => allows("number") || allows("integer") && !number.is_f64(),
         Value::Array(items) => {
-            allows("array") && items.iter().all(|it| check(&schema["items"], it))
+            allows("array") && items.iter().all(|item| check(&schema["items"], item))
         }
         Value::Object(fields) => {
             let mut required = schema["required"].as_array().into_iter().flatten();
@@ -172,7 +172,7 @@ fn conforms(document: &Value, schema: &Value, value: &Value) -> bool {
                 && fields
                     .iter()
                     .all(|(key, value)| match schema.get("properties") {
-                        Some(declared) => declared.get(key).is_some_and(|it| check(it, value)),
+                        Some(declared) => declared.get(key).is_some_and(|item| check(item, value)),
                         None => check(&schema["additionalProperties"], value),
                     })
         }
@@ -182,7 +182,7 @@ fn conforms(document: &Value, schema: &Value, value: &Value) -> bool {
 #[test]
 fn responses_conform_to_the_served_document() {
     let root = tempfile::tempdir().unwrap();
-    let node = populated(root.path(), 600_000);
+    let node = start_populated_node(root.path(), 600_000);
     let document = node.get("/openapi.json");
     let mut successes = 0;
     for (pattern, methods) in document["paths"].as_object().unwrap() {
@@ -208,7 +208,7 @@ fn responses_conform_to_the_served_document() {
         let error = &document["components"]["schemas"]["ApiError"];
         let schema = if status == 200 { schema } else { error };
         assert!(
-            conforms(&document, schema, &body),
+            conforms_to_schema(&document, schema, &body),
             "{path}: {status} {body:#}"
         );
         successes += usize::from(status == 200);
@@ -219,7 +219,7 @@ fn responses_conform_to_the_served_document() {
 #[test]
 fn errors_have_a_code() {
     let root = tempfile::tempdir().unwrap();
-    let node = populated(root.path(), 600_000);
+    let node = start_populated_node(root.path(), 600_000);
     for (request, body, status, code) in [
         ("GET /config/v1/items/public/g/none", "", 404, "not_found"),
         ("GET /config/v1/items?offset=-1", "", 400, "invalid_request"),
@@ -242,9 +242,13 @@ fn errors_have_a_code() {
         ("POST /saga/v1/sagas", "{}", 422, "invalid_request"),
         ("POST /tx/v1/transactions/1/shrug", "", 404, "not_found"),
     ] {
-        let (found, error) = node.try_request(request, body).unwrap();
+        let (actual_status, error) = node.try_request(request, body).unwrap();
         let error: Value = serde_json::from_str(&error).expect(request);
-        assert_eq!((found, &error["code"]), (status, &json!(code)), "{request}");
+        assert_eq!(
+            (actual_status, &error["code"]),
+            (status, &json!(code)),
+            "{request}"
+        );
         assert!(error["error"].is_string(), "{request}");
     }
 }

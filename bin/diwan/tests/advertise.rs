@@ -1,10 +1,10 @@
 //! Addresses that a node reports to clients, when they differ from its listen addresses.
 
 use diwan_rocketmq::codes::request::SEND_MESSAGE_V2;
-use diwan_testkit::{Cluster, eventually, eventually_value, free_host, http};
+use diwan_testkit::{Cluster, eventually, eventually_value, free_host, raw_http_request};
 
-use crate::mq::SEND;
-use crate::mq_segments::connect;
+use crate::mq::SEND_FIELDS;
+use crate::mq_segments::connect_to_broker;
 use crate::support::node_builder;
 
 #[test]
@@ -26,7 +26,7 @@ fn server_lists_have_the_advertised_addresses_of_other_nodes() {
     ] {
         let address = format!("{}:{port}", cluster[0].host);
         eventually_value(
-            || http(&address, request, &format!("Host: {address}\r\n"), ""),
+            || raw_http_request(&address, request, &format!("Host: {address}\r\n"), ""),
             |response| {
                 response
                     .as_ref()
@@ -37,15 +37,15 @@ fn server_lists_have_the_advertised_addresses_of_other_nodes() {
 }
 
 #[test]
-fn an_offset_message_id_has_the_address_of_an_advertised_name() {
+fn offset_message_id_contains_the_advertised_address() {
     let root = tempfile::tempdir().unwrap();
     let node = node_builder()
         .env("DIWAN__MQ__ADVERTISE", "localhost:10911")
         .start_on_host(&root.path().join("data"), &free_host());
-    let mut client = connect(&node);
+    let mut client = connect_to_broker(&node);
 
     eventually("an ID that starts with 127.0.0.1:10911", || {
-        let (response, _) = client.ask(SEND_MESSAGE_V2, &SEND, b"order");
+        let (response, _) = client.call(SEND_MESSAGE_V2, &SEND_FIELDS, b"order");
         let response = format!("{response:?}");
         response
             .contains("7F00000100002A9F")

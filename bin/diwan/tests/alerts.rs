@@ -7,7 +7,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use diwan_testkit::{Node, Signal, eventually, eventually_value, free_address, http};
+use diwan_testkit::{Node, Signal, eventually, eventually_value, free_address, raw_http_request};
 use serde_json::{Value, json};
 
 use crate::support::start_node_with_all_roles;
@@ -35,12 +35,12 @@ struct MockState {
     messages: Vec<(String, Value)>,
 }
 
-struct Mock {
+struct MockEndpoint {
     url: String,
     state: Arc<Mutex<MockState>>,
 }
 
-impl Mock {
+impl MockEndpoint {
     fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (url, state) = (
@@ -55,10 +55,10 @@ impl Mock {
                     .by_ref()
                     .lines()
                     .map_while(Result::ok)
-                    .take_while(|it| !it.is_empty()),
+                    .take_while(|line| !line.is_empty()),
             );
-            let length = head.iter().find_map(|it| {
-                it.to_lowercase()
+            let length = head.iter().find_map(|line| {
+                line.to_lowercase()
                     .strip_prefix("content-length: ")?
                     .parse()
                     .ok()
@@ -115,14 +115,14 @@ impl Mock {
     }
 }
 
-struct Server {
+struct MetricsNode {
     node: Node,
     /// The address of Prometheus' API.
     api: String,
 }
 
-impl Server {
-    fn start(root: &Path, id: &str, peers: &str, mock: &Mock) -> Self {
+impl MetricsNode {
+    fn start(root: &Path, id: &str, peers: &str, mock: &MockEndpoint) -> Self {
         let (api, jobs, config) = (
             free_address(),
             free_address(),
@@ -148,12 +148,12 @@ impl Server {
         }
     }
 
-    fn run(&self, command: &str) -> (i32, String, String) {
+    fn cli(&self, command: &str) -> (i32, String, String) {
         self.node.cli(&Vec::from_iter(command.split(' ')))
     }
 
-    fn done(&self, command: &str) -> String {
-        let (code, out, err) = self.run(command);
+    fn cli_ok(&self, command: &str) -> String {
+        let (code, out, err) = self.cli(command);
         assert_eq!(code, 0, "{command}: {err}");
         out
     }
@@ -166,8 +166,8 @@ impl Server {
     }
 
     /// Returns the data of a route of Prometheus' API, or null.
-    fn prometheus(&self, route: &str) -> Value {
-        let response = http(
+    fn prometheus_data(&self, route: &str) -> Value {
+        let response = raw_http_request(
             &self.api,
             &format!("GET /api/v1/{route}"),
             "Host: localhost\r\n",
@@ -183,7 +183,7 @@ impl Server {
             alert["state"] == "firing" && alert["annotations"]["summary"] == summary
         };
         eventually(summary, || {
-            let alerts = self.prometheus("alerts")["alerts"].take();
+            let alerts = self.prometheus_data("alerts")["alerts"].take();
             let firing = alerts.as_array().into_iter().flatten().find(is_wanted);
             firing.cloned().ok_or(alerts)
         })
@@ -193,7 +193,7 @@ impl Server {
     fn wait_for_series(&self, selector: &str, count: usize) {
         let route = format!("query?query={}", selector.replace('"', "%22"));
         eventually_value(
-            || self.prometheus(&route),
+            || self.prometheus_data(&route),
             |data| data["result"].as_array().map(Vec::len) == Some(count),
         );
     }
@@ -218,7 +218,7 @@ impl Server {
             rules.all(|rule| rule["health"] == "ok" && rule["state"] == "inactive")
         };
         eventually_value(
-            || self.prometheus("rules")["groups"].take(),
+            || self.prometheus_data("rules")["groups"].take(),
             |groups| {
                 groups
                     .as_array()
@@ -230,8 +230,12 @@ impl Server {
 
 #[test]
 fn an_alert_fires_survives_a_restart_and_is_resolved() {
-    let (root, id, mock) = (tempfile::tempdir().unwrap(), free_address(), Mock::start());
-    let mut server = Server::start(root.path(), &id, &id, &mock);
+    let (root, id, mock) = (
+        tempfile::tempdir().unwrap(),
+        free_address(),
+        MockEndpoint::start(),
+    );
+    let mut server = MetricsNode::start(root.path(), &id, &id, &mock);
     server.assert_healthy(1);
     let file = |name: &str, text: &str| {
         fs::write(root.path().join(name), text).unwrap();
@@ -243,13 +247,13 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
         ("dingtalk", "/robot?access_token=token-123"),
     ] {
         let url = file("url", &format!("{}{path}\r\n", mock.url));
-        server.done(&format!(
+        server.cli_ok(&format!(
             "metrics receivers put {kind} --kind {kind} --url-file {url}"
         ));
     }
-    let stored = server.done(&format!("metrics rules put {}", file("shop.yml", RULES)));
+    let stored = server.cli_ok(&format!("metrics rules put {}", file("shop.yml", RULES)));
     assert_eq!(stored, "Stored the rule file shop with 2 rules\n");
-    assert_eq!(server.done("metrics rules get shop"), RULES);
+    assert_eq!(server.cli_ok("metrics rules get shop"), RULES);
 
     mock.state().page = (0..300)
         .map(|part| format!("errors{{part=\"p{part}\"}} 1\n"))
@@ -275,11 +279,11 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
     server.wait_for_series(r#"ALERTS{alertstate="pending"}"#, 0);
     assert!(
         server
-            .done("metrics alerts")
+            .cli_ok("metrics alerts")
             .contains("part=p0 severity=page")
     );
     let groups =
-        server.prometheus("rules?type=alert&file[]=shop&exclude_alerts=true")["groups"].take();
+        server.prometheus_data("rules?type=alert&file[]=shop&exclude_alerts=true")["groups"].take();
     let rule = &groups[0]["rules"][0];
     assert_eq!(
         [&rule["state"], &rule["duration"], &rule["alerts"]],
@@ -290,16 +294,19 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
     server
         .node
         .wait_for_text("GET /metrics", "\ndiwan_metrics_notifications_queued 0\n");
-    let applied = |server: &Server| {
+    let applied_index = |server: &MetricsNode| {
         let text = server.node.http("GET /metrics", "").1;
         text.lines()
-            .find(|it| it.starts_with("diwan_raft_applied_index{group=\"metrics\""))
+            .find(|entry| entry.starts_with("diwan_raft_applied_index{group=\"metrics\""))
             .map(str::to_owned)
     };
-    let (before, page) = (applied(&server), mock.state().page.replace("} 1", "} 2"));
+    let (before, page) = (
+        applied_index(&server),
+        mock.state().page.replace("} 1", "} 2"),
+    );
     mock.state().page = page;
     server.wait_for_firing("p0 has 2 errors");
-    assert_eq!(applied(&server), before);
+    assert_eq!(applied_index(&server), before);
     assert!(before.is_some() || std::env::var("LOG_URL").is_ok());
 
     server.node.kill();
@@ -315,24 +322,24 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
     mock.state().page = "errors{part=\"p0\"} 3\n".to_owned();
     mock.wait_for_message("/robot", "[RESOLVED:299] Errors");
     server.wait_for_series("shop:errors", 1);
-    server.done("metrics rules delete shop");
+    server.cli_ok("metrics rules delete shop");
     mock.wait_for_message(
         "/hook",
         "\"status\":\"resolved\",\"labels\":{\"alertname\":\"Errors\",\"part\":\"p0\"",
     );
     server.wait_for_series("ALERTS", 0);
     server.wait_for_series("shop:errors", 0);
-    let is_firing = |it: &&(String, Value)| it.0 == "/hook" && it.1["status"] == "firing";
+    let is_firing = |entry: &&(String, Value)| entry.0 == "/hook" && entry.1["status"] == "firing";
     assert_eq!(mock.state().messages.iter().filter(is_firing).count(), 1);
 }
 
 #[test]
 fn a_new_leader_delivers_the_queued_notification_and_reports_the_lost_node() {
-    let (root, mock) = (tempfile::tempdir().unwrap(), Mock::start());
+    let (root, mock) = (tempfile::tempdir().unwrap(), MockEndpoint::start());
     let ids = [(); 3].map(|()| free_address());
     let mut servers = Vec::from_iter(
         ids.iter()
-            .map(|id| Server::start(root.path(), id, &ids.join(","), &mock)),
+            .map(|id| MetricsNode::start(root.path(), id, &ids.join(","), &mock)),
     );
     servers[0].assert_healthy(3);
     *mock.state() = MockState {
@@ -351,14 +358,14 @@ fn a_new_leader_delivers_the_queued_notification_and_reports_the_lost_node() {
     let alerts = Vec::from_iter(
         servers
             .iter()
-            .map(|it| it.wait_for_firing("cart has 1 errors")),
+            .map(|entry| entry.wait_for_firing("cart has 1 errors")),
     );
     servers[0]
         .node
         .wait_for_text("GET /metrics/v1/receivers", "HTTP status 503");
 
     let leader = servers[0].wait_for_leader();
-    servers.retain(|it| it.node.id != leader);
+    servers.retain(|entry| entry.node.id != leader);
     *mock.state() = MockState {
         page: "errors{part=\"cart\"} 2\n".to_owned(),
         ..MockState::default()
@@ -375,8 +382,8 @@ fn a_new_leader_delivers_the_queued_notification_and_reports_the_lost_node() {
         "/hook",
         &format!("\"alertname\":\"DiwanNodeDown\",\"instance\":\"{leader}\""),
     );
-    let is_resolved = |it: &(String, Value)| {
-        it.1["groupLabels"]["alertname"] == "Errors" && it.1.to_string().contains("resolved")
+    let is_resolved = |entry: &(String, Value)| {
+        entry.1["groupLabels"]["alertname"] == "Errors" && entry.1.to_string().contains("resolved")
     };
     assert!(!mock.state().messages.iter().any(is_resolved));
 
@@ -392,12 +399,16 @@ fn a_new_leader_delivers_the_queued_notification_and_reports_the_lost_node() {
 
 #[test]
 fn errors_of_rules_and_receivers_are_reported_without_credentials() {
-    let (root, id, mock) = (tempfile::tempdir().unwrap(), free_address(), Mock::start());
-    let server = Server::start(root.path(), &id, &id, &mock);
+    let (root, id, mock) = (
+        tempfile::tempdir().unwrap(),
+        free_address(),
+        MockEndpoint::start(),
+    );
+    let server = MetricsNode::start(root.path(), &id, &id, &mock);
     server.wait_for_leader();
     let (invalid, path) = (RULES.replace("400ms", "soon"), root.path().join("bad.yml"));
     fs::write(&path, &invalid).unwrap();
-    let (code, _, err) = server.run(&format!("metrics rules check {}", path.display()));
+    let (code, _, err) = server.cli(&format!("metrics rules check {}", path.display()));
     assert!(code == 1 && err.contains("bad.yml: line 9: `for`"), "{err}");
     let (status, body) = server.node.http(
         "PUT /metrics/v1/rules/bad",
@@ -410,21 +421,21 @@ fn errors_of_rules_and_receivers_are_reported_without_credentials() {
         "rules disable Absent",
         "receivers test absent",
     ] {
-        assert_eq!(server.run(&format!("metrics {command}")).0, 1, "{command}");
+        assert_eq!(server.cli(&format!("metrics {command}")).0, 1, "{command}");
     }
-    server.done("metrics rules disable DiwanDiskFull");
+    server.cli_ok("metrics rules disable DiwanDiskFull");
     assert!(
         server
-            .done("metrics rules list")
+            .cli_ok("metrics rules list")
             .ends_with("\nDisabled: DiwanDiskFull\n")
     );
     assert_eq!(
-        server.prometheus("rules?rule_name[]=DiwanDiskFull")["groups"],
+        server.prometheus_data("rules?rule_name[]=DiwanDiskFull")["groups"],
         json!([])
     );
-    server.done("metrics rules enable DiwanDiskFull");
+    server.cli_ok("metrics rules enable DiwanDiskFull");
     assert_eq!(
-        server.prometheus("rules?rule_name[]=DiwanDiskFull")["groups"][0]["file"],
+        server.prometheus_data("rules?rule_name[]=DiwanDiskFull")["groups"][0]["file"],
         "builtin"
     );
 
@@ -441,36 +452,48 @@ fn errors_of_rules_and_receivers_are_reported_without_credentials() {
     let listed = server
         .node
         .wait_for_text("GET /metrics/v1/receivers", "error 300001");
-    let (code, _, tested) = server.run("metrics receivers test chat");
-    assert!(code == 1 && tested.contains("error 300001"), "{tested}");
-    let audit = server.done("audit");
+    let (code, _, test_output) = server.cli("metrics receivers test chat");
+    assert!(
+        code == 1 && test_output.contains("error 300001"),
+        "{test_output}"
+    );
+    let audit = server.cli_ok("audit");
     assert!(audit.contains("/metrics/v1/receivers/chat"), "{audit}");
-    for text in [listed, tested, audit, server.node.stop_with(Signal::TERM).1] {
+    for text in [
+        listed,
+        test_output,
+        audit,
+        server.node.stop_with(Signal::TERM).1,
+    ] {
         assert!(!text.contains("token-123"), "{text}");
     }
 }
 
 #[test]
 fn job_alarms_reach_the_receivers_and_the_webhook_of_the_job() {
-    let (root, id, mock) = (tempfile::tempdir().unwrap(), free_address(), Mock::start());
-    let server = Server::start(root.path(), &id, &id, &mock);
+    let (root, id, mock) = (
+        tempfile::tempdir().unwrap(),
+        free_address(),
+        MockEndpoint::start(),
+    );
+    let server = MetricsNode::start(root.path(), &id, &id, &mock);
     server.node.wait_for_ready();
     server.wait_for_leader();
     server.put(
         "receivers/ops",
         &json!({ "kind": "webhook", "url": format!("{}/hook", mock.url) }),
     );
-    server.done("metrics receivers test ops");
+    server.cli_ok("metrics receivers test ops");
     mock.wait_for_message("/hook", "DiwanTest");
     // The application has no executor, so each run fails.
     for (name, alarm) in [
         ("both", &*format!("{}/own", mock.url)),
         ("shared", "receivers"),
     ] {
-        server.done(&format!(
+        server.cli_ok(&format!(
             "job add {name} --app bank --handler h --alarm {alarm}"
         ));
-        server.run(&format!("job trigger {name}"));
+        server.cli(&format!("job trigger {name}"));
         let labels = json!({ "alarm": "FAILED", "alertname": "DiwanJobAlarm", "job_name": name, "severity": "warning" });
         mock.wait_for_message("/hook", &labels.to_string());
     }

@@ -10,16 +10,20 @@ use serde_json::{Value, json};
 
 use crate::observe::send_span;
 use crate::support::{diwan, start_on_host, start_on_host_at, start_on_host_with};
-use crate::tx::Client;
+use crate::tx::SeataClient;
 
 /// The acknowledged values, by the admin API path that returns them.
-type Written = BTreeMap<String, String>;
+type AcknowledgedValues = BTreeMap<String, String>;
 
 /// Writes to every log in a loop until `stop` is set, and returns the written values.
 /// `acknowledged` counts the completed rounds.
-fn write(node: &Node, stop: &AtomicBool, acknowledged: &AtomicU32) -> Written {
-    let mut written = Written::new();
-    let mut tx = Client::connect(&format!("{}:8091", node.host));
+fn write_until_stopped(
+    node: &Node,
+    stop: &AtomicBool,
+    acknowledged: &AtomicU32,
+) -> AcknowledgedValues {
+    let mut written = AcknowledgedValues::new();
+    let mut tx = SeataClient::connect(&format!("{}:8091", node.host));
     let mut number = 0;
     while !stop.load(Relaxed) {
         node.wait_for_ok(
@@ -59,7 +63,7 @@ fn write(node: &Node, stop: &AtomicBool, acknowledged: &AtomicU32) -> Written {
 }
 
 /// Defines a saga whose participant is unreachable, so that its instances never finish.
-pub(crate) fn load_machine(node: &Node) {
+pub(crate) fn define_waiting_saga(node: &Node) {
     let state = json!({
         "Type": "ServiceTask", "ServiceName": "bolt://127.0.0.1:1/com.x.Nobody:1.0", "ServiceMethod": "step",
         "IsForUpdate": true, "CompensateState": "Undo", "Next": "Done",
@@ -71,7 +75,7 @@ pub(crate) fn load_machine(node: &Node) {
 }
 
 /// Returns true if the node's response for `path` contains `value`.
-fn has(node: &Node, path: &str, value: &str) -> bool {
+fn response_contains(node: &Node, path: &str, value: &str) -> bool {
     match path.strip_prefix("message ") {
         Some(_) => unreachable!("messages are read together"),
         None => {
@@ -81,35 +85,35 @@ fn has(node: &Node, path: &str, value: &str) -> bool {
     }
 }
 
-pub(crate) fn messages(node: &Node) -> Vec<String> {
+pub(crate) fn read_message_bodies(node: &Node) -> Vec<String> {
     let mut bodies = Vec::new();
     let mut from = 0;
     loop {
         let path = format!("GET /mq/v1/topics/orders/messages?after={from}&limit=100");
-        let said: Value = serde_json::from_str(&node.wait_for_ok(&path, "")).unwrap();
-        let all = said["messages"].as_array().unwrap().clone();
-        if all.is_empty() {
+        let output: Value = serde_json::from_str(&node.wait_for_ok(&path, "")).unwrap();
+        let page = output["messages"].as_array().unwrap().clone();
+        if page.is_empty() {
             return bodies;
         }
-        from += all.len();
+        from += page.len();
         bodies.extend(
-            all.iter()
-                .map(|one| one["body"].as_str().unwrap().to_owned()),
+            page.iter()
+                .map(|message| message["body"].as_str().unwrap().to_owned()),
         );
     }
 }
 
 #[test]
-fn a_backup_under_load_has_all_that_was_acknowledged_before() {
+fn backup_under_load_contains_all_acknowledged_writes() {
     let root = tempfile::tempdir().unwrap();
     let node = start_on_host(root.path(), &free_host(), &[]);
     node.wait_for_roles();
     node.wait_for_ok("PUT /mq/v1/topics/orders", "{\"queues\":1}");
-    load_machine(&node);
+    define_waiting_saga(&node);
     let backup = root.path().join("backup.diwan").display().to_string();
     let (stop, acknowledged) = (AtomicBool::new(false), AtomicU32::new(0));
     let (before, written) = std::thread::scope(|scope| {
-        let writer = scope.spawn(|| write(&node, &stop, &acknowledged));
+        let writer = scope.spawn(|| write_until_stopped(&node, &stop, &acknowledged));
         eventually("30 acknowledged writes", || {
             assert!(!writer.is_finished());
             acknowledged.load(Relaxed) >= 30
@@ -119,8 +123,8 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before() {
         node.wait_for_ok("POST /raft/mq/snapshot", "");
         let before = acknowledged.load(Relaxed);
         assert!(send_span(&format!("{}:4318", node.host), &"7".repeat(32)));
-        let said = node.cli_ok(&["backup", &backup, "--traces"]);
-        assert!(said.contains("mq"), "{said}");
+        let output = node.cli_ok(&["backup", &backup, "--traces"]);
+        assert!(output.contains("mq"), "{output}");
         stop.store(true, Relaxed);
         (before, writer.join().unwrap())
     });
@@ -148,7 +152,7 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before() {
     let restored = start_on_host_at(&data, &host, &[]);
     restored.wait_for_roles();
     restored.wait_for_ok(&format!("GET /observe/v1/traces/{}", "7".repeat(32)), "");
-    let messages = messages(&restored);
+    let messages = read_message_bodies(&restored);
     let is_before = |text: &str| {
         let number = text
             .rsplit_once(|char: char| !char.is_ascii_digit())
@@ -166,14 +170,14 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before() {
         let found = if path.starts_with("message ") {
             messages.contains(path)
         } else {
-            has(&restored, path, value)
+            response_contains(&restored, path, value)
         };
         assert!(found, "{path} {value}");
     }
     assert_eq!(compared, before as usize * 6);
     // The restored cluster must not reuse an ID of the old cluster. The bits of an ID above the
     // lowest 22 are milliseconds since 2020.
-    let xid = Client::connect(&format!("{host}:8091")).begin("later");
+    let xid = SeataClient::connect(&format!("{host}:8091")).begin("later");
     let id: u64 = xid.rsplit(':').next().unwrap().parse().unwrap();
     assert!((id >> 22) + 1_577_836_800_000 >= restored_ms, "{xid}");
     let item = restored.wait_for_ok("GET /config/v1/items/public/DEFAULT_GROUP/item0", "");
@@ -181,18 +185,18 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before() {
     assert!(item["revision"].as_u64() > Some(restored_ms), "{item}");
     // The restored cluster accepts writes, and neither cluster can add a member of the other.
     restored.wait_for_ok("PUT /meta/later", "yes");
-    for (one, other) in [(&restored, &node), (&node, &restored)] {
+    for (member, other) in [(&restored, &node), (&node, &restored)] {
         let add = format!("POST /raft/system/add-peer?peer={}", other.id);
-        let (code, why) = one.try_request(&add, "").unwrap();
-        assert!(code >= 400, "{code} {why}");
-        one.wait_for_ok("PUT /meta/later", "still");
+        let (code, reason) = member.try_request(&add, "").unwrap();
+        assert!(code >= 400, "{code} {reason}");
+        member.wait_for_ok("PUT /meta/later", "still");
     }
 
     // A restore changes nothing if the backup is corrupt or truncated, or if the target already
     // contains data.
-    let whole = fs::read(&backup).unwrap();
+    let backup_bytes = fs::read(&backup).unwrap();
     let half = root.path().join("half.diwan").display().to_string();
-    fs::write(&half, &whole[..whole.len() / 2]).unwrap();
+    fs::write(&half, &backup_bytes[..backup_bytes.len() / 2]).unwrap();
     let other = root.path().join("other");
     let (code, _, err) = restore(&half, &other);
     assert!(
@@ -205,9 +209,9 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before() {
     assert!(!half_restored.wait_for_exit().success());
     let (code, _, err) = restore(&backup, &data);
     assert!(code == 1 && err.contains("is not empty"), "{code} {err}");
-    let mut under_the_old_name = diwan();
-    under_the_old_name.args(["restore", &backup, "--data"]);
-    let (code, _, err) = decode_output(under_the_old_name.arg(&other).output().unwrap());
+    let mut restore_command = diwan();
+    restore_command.args(["restore", &backup, "--data"]);
+    let (code, _, err) = decode_output(restore_command.arg(&other).output().unwrap());
     assert_eq!(code, 0, "again after a try that was broken off: {err}");
 }
 
@@ -216,12 +220,15 @@ fn a_backup_names_the_roles_that_it_lacks() {
     let root = tempfile::tempdir().unwrap();
     let node = start_on_host(root.path(), &free_host(), &["--no-mq", "--no-job"]);
     node.wait_for_ok("GET /readyz", "");
-    let made = node.cli_ok(&["backup", &root.path().join("backup").display().to_string()]);
-    assert!(made.contains("were off on that node: job, mq\n"), "{made}");
+    let output = node.cli_ok(&["backup", &root.path().join("backup").display().to_string()]);
+    assert!(
+        output.contains("were off on that node: job, mq\n"),
+        "{output}"
+    );
 }
 
 #[test]
-fn a_node_does_not_start_with_fewer_logs_of_messages_than_it_has() {
+fn node_does_not_start_with_fewer_queue_logs_than_it_stores() {
     let (root, mut program) = (tempfile::tempdir().unwrap(), diwan());
     program.env("DIWAN__MQ__LOGS", "2");
     let mut node = start_on_host_with(program, &root.path().join("data"), &free_host(), &[]);

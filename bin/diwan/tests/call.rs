@@ -53,7 +53,7 @@ impl Shop for Service {
     }
 }
 
-fn call(server: &Server, arguments: &[&str]) -> (i32, String, String) {
+fn call_server(server: &Server, arguments: &[&str]) -> (i32, String, String) {
     call_url(&format!("bolt://{}", server.local_addr()), arguments)
 }
 
@@ -73,31 +73,31 @@ fn call_url(url: &str, arguments: &[&str]) -> (i32, String, String) {
 }
 
 #[test]
-fn answers_exceptions_and_mistakes_each_say_what_they_are() {
+fn results_exceptions_and_usage_errors_have_distinct_output() {
     let server = Server::builder("127.0.0.1:0")
         .workers(1)
         .publish(ShopServer::new(Service))
         .start()
         .unwrap();
-    let says = |arguments: &[&str]| call(&server, arguments);
+    let run_call = |arguments: &[&str]| call_server(&server, arguments);
 
-    let (code, out, err) = says(&["com.x.Shop:1.0", "add", "[1, 2]"]);
+    let (code, out, err) = run_call(&["com.x.Shop:1.0", "add", "[1, 2]"]);
     assert_eq!(
         (code, out.as_str(), err.as_str()),
         (0, "3", "calling add(int,int)")
     );
-    let (code, out, err) = says(&["com.x.Shop:1.0", "add(long,long)", r#"[1, 2]"#]);
+    let (code, out, err) = run_call(&["com.x.Shop:1.0", "add(long,long)", r#"[1, 2]"#]);
     assert_eq!((code, out.as_str(), err.as_str()), (0, "3", ""));
     let order = r#"[{"$class": "com.x.Order", "id": {"$long": 9}, "skus": ["a", "b"]}]"#;
-    let (code, out, _) = says(&["com.x.Shop", "order", order]);
-    let answer: serde_json::Value = serde_json::from_str(&out).unwrap();
+    let (code, out, _) = run_call(&["com.x.Shop", "order", order]);
+    let response: serde_json::Value = serde_json::from_str(&out).unwrap();
     let expected = serde_json::json!({"$class": "com.x.Order", "id": 9, "skus": ["b", "a"]});
-    assert_eq!((code, answer), (0, expected));
-    let (code, out, err) = says(&["com.x.Shop:1.0", "add", "[1, 2]", "--repeat", "50"]);
+    assert_eq!((code, response), (0, expected));
+    let (code, out, err) = run_call(&["com.x.Shop:1.0", "add", "[1, 2]", "--repeat", "50"]);
     assert_eq!((code, out.as_str()), (0, "3"));
     assert!(err.contains("50 sequential calls"), "{err}");
 
-    let (code, out, err) = says(&["com.x.Shop:1.0", "fail"]);
+    let (code, out, err) = run_call(&["com.x.Shop:1.0", "fail"]);
     assert_eq!((code, out.as_str()), (2, ""));
     assert!(
         err.starts_with("exception: com.x.ShopException: sold out\n  code: 7"),
@@ -131,14 +131,14 @@ fn answers_exceptions_and_mistakes_each_say_what_they_are() {
             "argument 1: \"x\" is not a valid long",
         ),
     ] {
-        let (code, _, err) = says(arguments);
+        let (code, _, err) = run_call(arguments);
         assert_eq!(code, 1, "{arguments:?}");
         assert!(err.contains(problem), "{arguments:?}: {err}");
     }
 }
 
 #[test]
-fn a_server_that_is_not_there_is_said_so() {
+fn unreachable_server_is_reported() {
     let server = Server::builder("127.0.0.1:0").workers(1).start().unwrap();
     let addr = server.local_addr();
     drop(server);
@@ -158,7 +158,7 @@ fn a_server_that_is_not_there_is_said_so() {
 }
 
 #[test]
-fn help_version_and_completion_are_there() {
+fn help_version_and_completions_are_printed() {
     let run = |arguments: &[&str]| {
         let output = Command::new(env!("CARGO_BIN_EXE_diwan"))
             .args(arguments)
@@ -197,8 +197,8 @@ fn the_scheme_selects_the_binding() {
         let order = r#"[{"$class": "com.x.Order", "id": {"$long": 9}, "skus": ["a", "b"]}]"#;
         let (code, out, err) = call_url(&url, &["com.x.Shop:1.0", "order", order]);
         assert_eq!(code, 0, "{url}: {err}");
-        let answer: serde_json::Value = serde_json::from_str(&out).unwrap();
-        assert_eq!(answer["skus"], serde_json::json!(["b", "a"]), "{url}");
+        let response: serde_json::Value = serde_json::from_str(&out).unwrap();
+        assert_eq!(response["skus"], serde_json::json!(["b", "a"]), "{url}");
         let (code, _, err) = call_url(&url, &["com.x.Shop:1.0", "fail"]);
         assert!(code != 0 && err.contains("sold out"), "{url}: {err}");
     }
@@ -206,11 +206,11 @@ fn the_scheme_selects_the_binding() {
 
 #[tokio::test]
 async fn every_binding_works_over_tls() {
-    let own = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+    let certificate = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let pem = Pem {
-        ca: Some(own.cert.pem().into_bytes()),
-        chain: Some(own.cert.pem().into_bytes()),
-        key: Some(own.signing_key.serialize_pem().into_bytes()),
+        ca: Some(certificate.cert.pem().into_bytes()),
+        chain: Some(certificate.cert.pem().into_bytes()),
+        key: Some(certificate.signing_key.serialize_pem().into_bytes()),
         alpn: vec![b"h2".to_vec()],
     };
     let mut options = ConsumerOptions::default();

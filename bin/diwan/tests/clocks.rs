@@ -8,22 +8,22 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use diwan_testkit::{Node, free_host};
 use serde_json::{Value, json};
 
-use crate::backup::load_machine;
+use crate::backup::define_waiting_saga;
 use crate::cluster::ITEM;
 use crate::support::{compile_preload_library, diwan, start_on_host, start_on_host_with};
-use crate::tx::Client;
+use crate::tx::SeataClient;
 
 const HOUR_S: i64 = 3_600;
 const YEAR_S: i64 = 366 * 24 * HOUR_S;
 
 /// A wall clock that a test can set for the nodes that it starts with it.
-pub struct Clock {
+pub struct ShiftableClock {
     root: PathBuf,
     library: PathBuf,
     shift: File,
 }
 
-impl Clock {
+impl ShiftableClock {
     pub fn new(root: &Path) -> Self {
         let clock = Self {
             root: root.to_owned(),
@@ -38,14 +38,14 @@ impl Clock {
         self.shift.write_all_at(&seconds.to_ne_bytes(), 0).unwrap();
     }
 
-    pub fn start(&self, host: &str, more: &[&str]) -> Node {
+    pub fn start(&self, host: &str, arguments: &[&str]) -> Node {
         let mut program = diwan();
         program.env("LD_PRELOAD", &self.library);
         program.env("SHIFT_FILE", self.root.join("shift"));
-        start_on_host_with(program, &self.root.join(host), host, more)
+        start_on_host_with(program, &self.root.join(host), host, arguments)
     }
 
-    fn start_alone(&self, host: &str) -> Node {
+    fn start_single_node(&self, host: &str) -> Node {
         let node = self.start(host, &[]);
         node.wait_for_roles();
         node.wait_for_upgrade();
@@ -65,7 +65,7 @@ fn assert_date(date_ms: &Value, shift_s: i64) {
 }
 
 /// Publishes a new value and returns its date.
-fn publish(node: &Node) -> Value {
+fn publish_and_get_date(node: &Node) -> Value {
     let content = json!({ "content": format!("{:?}", SystemTime::now()) });
     node.wait_for_ok(&format!("PUT {ITEM}"), &content.to_string());
     node.get(ITEM)["live"]["at_ms"].clone()
@@ -79,9 +79,9 @@ fn send_timer(node: &Node, topic: &str, delay_s: i64) {
     );
 }
 
-fn delivered(topics: &Value, topic: &str) -> u64 {
+fn delivered_count(topics: &Value, topic: &str) -> u64 {
     let mut topics = topics["topics"].as_array().unwrap().iter();
-    let topic = topics.find(|one| one["name"] == topic);
+    let topic = topics.find(|entry| entry["name"] == topic);
     topic.map_or(0, |topic| topic["messages"].as_u64().unwrap())
 }
 
@@ -99,7 +99,7 @@ fn schedule_work(node: &Node) {
     }
 }
 
-fn runs(node: &Node, job: &str) -> u64 {
+fn run_count(node: &Node, job: &str) -> u64 {
     node.get(&format!("/job/v1/jobs/{job}"))["runs"]
         .as_u64()
         .unwrap()
@@ -109,12 +109,12 @@ fn runs(node: &Node, job: &str) -> u64 {
 #[track_caller]
 fn wait_for_progress(node: &Node) {
     let before = (
-        delivered(&node.get("/mq/v1/topics"), "soon"),
-        runs(node, "beat"),
+        delivered_count(&node.get("/mq/v1/topics"), "soon"),
+        run_count(node, "beat"),
     );
     send_timer(node, "soon", 1);
     node.wait_for_json("/mq/v1/topics", |topics| {
-        delivered(topics, "soon") > before.0
+        delivered_count(topics, "soon") > before.0
     });
     node.wait_for_json("/job/v1/jobs/beat", |job| {
         job["runs"].as_u64() > Some(before.1 + 1)
@@ -124,55 +124,59 @@ fn wait_for_progress(node: &Node) {
 #[track_caller]
 fn assert_nothing_is_early(node: &Node) {
     wait_for_progress(node);
-    assert_eq!(delivered(&node.get("/mq/v1/topics"), "monthly"), 0);
-    assert_eq!(runs(node, "daily"), 0);
-    assert_date(&publish(node), 0);
+    assert_eq!(delivered_count(&node.get("/mq/v1/topics"), "monthly"), 0);
+    assert_eq!(run_count(node, "daily"), 0);
+    assert_date(&publish_and_get_date(node), 0);
 }
 
 #[test]
-fn a_leader_whose_clock_the_majority_contradicts_hands_over() {
+fn leader_with_an_outvoted_clock_transfers_leadership() {
     let root = tempfile::tempdir().unwrap();
-    let clock = Clock::new(root.path());
+    let clock = ShiftableClock::new(root.path());
     let hosts = [(); 3].map(|()| free_host());
     let peers = hosts.clone().map(|host| host + ":8701").join(",");
-    let wrong = clock.start(&hosts[0], &["--peers", &peers]);
-    let others = [1, 2].map(|at| start_on_host(root.path(), &hosts[at], &["--peers", &peers]));
-    others.iter().chain([&wrong]).for_each(Node::wait_for_roles);
-    wrong.wait_for_upgrade();
-    schedule_work(&wrong);
+    let skewed_node = clock.start(&hosts[0], &["--peers", &peers]);
+    let others =
+        [1, 2].map(|index| start_on_host(root.path(), &hosts[index], &["--peers", &peers]));
+    others
+        .iter()
+        .chain([&skewed_node])
+        .for_each(Node::wait_for_roles);
+    skewed_node.wait_for_upgrade();
+    schedule_work(&skewed_node);
     for group in ["mq", "job", "config"] {
-        let transfer = format!("POST /raft/{group}/transfer-leader?peer={}", wrong.id);
-        wrong.wait_for_json(&format!("/raft/{group}"), |group| {
+        let transfer = format!("POST /raft/{group}/transfer-leader?peer={}", skewed_node.id);
+        skewed_node.wait_for_json(&format!("/raft/{group}"), |group| {
             others
                 .iter()
                 .for_each(|node| drop(node.try_request(&transfer, "")));
             group["leading"] == true
         });
     }
-    wrong.wait_for_json("/clock", |clock| {
+    skewed_node.wait_for_json("/clock", |clock| {
         (0..2).all(|peer| !clock["peers"][peer]["ahead_ms"].is_null())
     });
 
     clock.shift(YEAR_S);
-    assert_nothing_is_early(&wrong);
-    wrong.wait_for_text("GET /metrics", "diwan_clock_outvoted 1");
+    assert_nothing_is_early(&skewed_node);
+    skewed_node.wait_for_text("GET /metrics", "diwan_clock_outvoted 1");
     for group in ["mq", "job", "config"] {
-        wrong.wait_for_json(&format!("/raft/{group}"), |group| {
+        skewed_node.wait_for_json(&format!("/raft/{group}"), |group| {
             group["role"] == "follower"
         });
     }
-    others[0].wait_for_text("GET /cluster", &format!("The clock of {}", wrong.id));
-    assert_nothing_is_early(&wrong);
+    others[0].wait_for_text("GET /cluster", &format!("The clock of {}", skewed_node.id));
+    assert_nothing_is_early(&skewed_node);
     others[0].cli_ok(&["clock", "repair"]);
     clock.shift(0);
-    wrong.wait_for_text("GET /metrics", "diwan_clock_outvoted 0");
+    skewed_node.wait_for_text("GET /metrics", "diwan_clock_outvoted 0");
 }
 
 #[test]
 fn a_single_node_ignores_a_jump_until_it_is_confirmed() {
     let root = tempfile::tempdir().unwrap();
-    let (clock, host) = (Clock::new(root.path()), free_host());
-    let mut node = clock.start_alone(&host);
+    let (clock, host) = (ShiftableClock::new(root.path()), free_host());
+    let mut node = clock.start_single_node(&host);
     schedule_work(&node);
     clock.shift(-YEAR_S);
     assert_nothing_is_early(&node);
@@ -184,7 +188,7 @@ fn a_single_node_ignores_a_jump_until_it_is_confirmed() {
         clock["state"] == "held" && node.data.join("clock-hold").exists()
     });
     node.stop();
-    node = clock.start_alone(&host);
+    node = clock.start_single_node(&host);
     assert!(
         node.cli_ok(&["clock", "status"])
             .contains("diwan clock confirm")
@@ -192,52 +196,54 @@ fn a_single_node_ignores_a_jump_until_it_is_confirmed() {
     assert_nothing_is_early(&node);
 
     node.cli_ok(&["clock", "confirm"]);
-    node.wait_for_json("/mq/v1/topics", |topics| delivered(topics, "monthly") == 1);
+    node.wait_for_json("/mq/v1/topics", |topics| {
+        delivered_count(topics, "monthly") == 1
+    });
     node.wait_for_json("/job/v1/jobs/daily", |job| job["runs"] == 366);
-    assert_date(&publish(&node), YEAR_S);
+    assert_date(&publish_and_get_date(&node), YEAR_S);
     // Undo the jump, as an operator would after finding that the clock was wrong.
     clock.shift(0);
     wait_for_progress(&node);
-    assert_date(&publish(&node), 0);
+    assert_date(&publish_and_get_date(&node), 0);
 }
 
 #[test]
 fn a_log_that_was_created_in_the_future_can_be_repaired() {
     let root = tempfile::tempdir().unwrap();
-    let (clock, host) = (Clock::new(root.path()), free_host());
+    let (clock, host) = (ShiftableClock::new(root.path()), free_host());
     clock.shift(YEAR_S);
-    let mut node = clock.start_alone(&host);
+    let mut node = clock.start_single_node(&host);
     schedule_work(&node);
-    assert_date(&publish(&node), YEAR_S);
+    assert_date(&publish_and_get_date(&node), YEAR_S);
     node.stop();
     clock.shift(0);
-    node = clock.start_alone(&host);
+    node = clock.start_single_node(&host);
     node.wait_for_text("GET /cluster", "diwan clock repair");
     wait_for_progress(&node);
-    assert_date(&publish(&node), YEAR_S);
+    assert_date(&publish_and_get_date(&node), YEAR_S);
 
     node.cli_ok(&["clock", "repair"]);
     assert_eq!(node.get("/clock")["problems"], json!([]));
     assert_nothing_is_early(&node);
     node.wait_for_ok("POST /raft/config/snapshot", "");
     node.stop();
-    assert_date(&publish(&clock.start_alone(&host)), 0);
+    assert_date(&publish_and_get_date(&clock.start_single_node(&host)), 0);
 }
 
 #[test]
-fn dates_are_right_after_a_long_stop_and_nothing_times_out() {
+fn dates_are_correct_and_nothing_times_out_after_long_downtime() {
     let root = tempfile::tempdir().unwrap();
-    let (clock, host) = (Clock::new(root.path()), free_host());
-    let mut node = clock.start_alone(&host);
-    publish(&node);
-    load_machine(&node);
-    let begin = || Client::connect(&format!("{host}:8091")).begin("transfer");
+    let (clock, host) = (ShiftableClock::new(root.path()), free_host());
+    let mut node = clock.start_single_node(&host);
+    publish_and_get_date(&node);
+    define_waiting_saga(&node);
+    let begin = || SeataClient::connect(&format!("{host}:8091")).begin("transfer");
     let earlier = begin();
     node.stop();
     clock.shift(8 * HOUR_S);
-    let node = clock.start_alone(&host);
+    let node = clock.start_single_node(&host);
 
-    assert_date(&publish(&node), 8 * HOUR_S);
+    assert_date(&publish_and_get_date(&node), 8 * HOUR_S);
     let later = node.get(&format!("/tx/v1/transactions/{}", begin()));
     assert_date(&later["begun_ms"], 8 * HOUR_S);
     let earlier = node.get(&format!("/tx/v1/transactions/{earlier}"));

@@ -13,7 +13,7 @@ use crate::support::{diwan, start_on_host, start_on_host_at, start_on_host_with}
 pub(crate) const ITEM: &str = "/config/v1/items/public/DEFAULT_GROUP/limit";
 
 #[test]
-fn a_cluster_grows_loses_a_node_and_gets_another() {
+fn nodes_can_be_added_replaced_and_removed() {
     let root = tempfile::tempdir().unwrap();
     let first = start_on_host(root.path(), &free_host(), &[]);
     first.wait_for_roles();
@@ -84,8 +84,8 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
     fourth.wait_for_ok("GET /livez", "");
     let (code, out, err) = first.cli(&["cluster", "replace", "127.0.0.1:1", &fourth.id]);
     assert!(code == 1 && (out + &err).contains("is not a member of the cluster"));
-    let (_, _, why) = first.cli(&["cluster", "replace", &lost, &lost]);
-    assert!(why.contains("cannot replace itself"), "{why}");
+    let (_, _, error) = first.cli(&["cluster", "replace", &lost, &lost]);
+    assert!(error.contains("cannot replace itself"), "{error}");
     first.cli_ok(&["cluster", "replace", &lost, &fourth.id]);
     fourth.wait_for_roles();
     assert_eq!(fourth.wait_for_ok("GET /meta/owner", ""), "Ann");
@@ -100,8 +100,11 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
     assert!(code == 1 && out.contains("not connected"), "{out}");
     let again = first.cli_ok(&["cluster", "remove", &fourth.id]);
     assert!(again.contains("is not a member of the cluster"), "{again}");
-    let (code, _, why) = first.cli(&["cluster", "add", "host:port"]);
-    assert!(code == 2 && why.contains("invalid peer ID"), "{code} {why}");
+    let (code, _, error) = first.cli(&["cluster", "add", "host:port"]);
+    assert!(
+        code == 2 && error.contains("invalid peer ID"),
+        "{code} {error}"
+    );
 
     // Without a majority, the status still reports which node is unreachable.
     others[1].kill();
@@ -114,19 +117,19 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
 }
 
 #[test]
-fn a_second_node_of_one_name_does_not_start() {
+fn node_with_a_duplicate_name_does_not_start() {
     let root = tempfile::tempdir().unwrap();
     let first = start_on_host(root.path(), &free_host(), &[]);
     first.wait_for_roles();
     let host = free_host();
-    let mut twin = diwan();
-    twin.env("DIWAN__LISTEN", format!("{host}:8701"));
-    twin.args(["server", "--host", &host]);
-    twin.args(["--node", &first.id, "--lifeline", "--data"]);
-    let (code, _, why) = decode_output(twin.arg(root.path().join("twin")).output().unwrap());
-    assert_eq!(code, 8, "{why}");
-    let refusal = format!("{}: another running node already has this name", first.id);
-    assert!(why.contains(&refusal), "{why}");
+    let mut duplicate = diwan();
+    duplicate.env("DIWAN__LISTEN", format!("{host}:8701"));
+    duplicate.args(["server", "--host", &host]);
+    duplicate.args(["--node", &first.id, "--lifeline", "--data"]);
+    let (code, _, error) = decode_output(duplicate.arg(root.path().join("twin")).output().unwrap());
+    assert_eq!(code, 8, "{error}");
+    let expected = format!("{}: another running node already has this name", first.id);
+    assert!(error.contains(&expected), "{error}");
 }
 
 /// Sets the content of [`ITEM`].
@@ -138,7 +141,7 @@ pub(crate) fn put_config(node: &Node, content: &str) {
 
 /// Bootstraps a cluster of three nodes. Returns the nodes and a function that starts another node
 /// with these peers.
-pub(crate) fn three(root: &Path) -> ([Node; 3], impl Fn(&Path, &str) -> Node) {
+pub(crate) fn start_three_nodes(root: &Path) -> ([Node; 3], impl Fn(&Path, &str) -> Node) {
     let hosts = [(); 3].map(|()| free_host());
     let peers = hosts.clone().map(|host| host + ":8701").join(",");
     let start = move |data: &Path, host: &str| start_on_host_at(data, host, &["--peers", &peers]);
@@ -149,18 +152,18 @@ pub(crate) fn three(root: &Path) -> ([Node; 3], impl Fn(&Path, &str) -> Node) {
 }
 
 #[test]
-fn a_node_that_has_lost_its_disk_elects_nobody_who_lacks_a_write() {
+fn emptied_node_does_not_elect_a_member_that_lacks_a_write() {
     let root = tempfile::tempdir().unwrap();
-    let ([mut keeper, mut loser, mut behind], start) = three(root.path());
-    behind.kill();
+    let ([mut keeper, mut loser, mut lagging], start) = start_three_nodes(root.path());
+    lagging.kill();
     keeper.wait_for_ok(&format!("PUT {ITEM}"), r#"{"content":"precious"}"#);
     keeper.kill();
     loser.kill();
     let empty = start(&root.path().join("empty"), &loser.host);
-    let behind = start(&behind.data, &behind.host);
+    let lagging = start(&lagging.data, &lagging.host);
     empty.wait_for_log("does not vote for", 9);
     let _keeper = start(&keeper.data, &keeper.host);
-    for node in [&behind, &empty] {
+    for node in [&lagging, &empty] {
         assert!(
             node.wait_for_ok(&format!("GET {ITEM}"), "")
                 .contains("precious")
@@ -172,18 +175,26 @@ fn a_node_that_has_lost_its_disk_elects_nobody_who_lacks_a_write() {
 /// start that many.
 #[track_caller]
 fn wait_for_failed_elections(node: &Node) {
-    let stands = "diwan_raft_pre_votes_total{group=\"config\"} ";
-    let times = |metrics: &str| metrics.split(stands).nth(1)?.lines().next()?.parse().ok();
+    let metric_prefix = "diwan_raft_pre_votes_total{group=\"config\"} ";
+    let pre_votes = |metrics: &str| {
+        metrics
+            .split(metric_prefix)
+            .nth(1)?
+            .lines()
+            .next()?
+            .parse()
+            .ok()
+    };
     node.wait_for_response("GET /metrics", "", |_, metrics| {
-        times(metrics) >= Some(5_u32)
+        pre_votes(metrics) >= Some(5_u32)
     });
 }
 
 #[test]
-fn nor_does_it_while_it_catches_up_and_it_is_not_ready_before() {
+fn catching_up_node_is_unready_and_does_not_elect_a_lagging_member() {
     let root = tempfile::tempdir().unwrap();
-    let ([mut keeper, mut loser, mut behind], start) = three(root.path());
-    behind.kill();
+    let ([mut keeper, mut loser, mut lagging], start) = start_three_nodes(root.path());
+    lagging.kill();
     let precious = format!(r#"{{"content":"{}"}}"#, "precious".repeat(100_000));
     keeper.wait_for_ok(&format!("PUT {ITEM}"), &precious);
     keeper.wait_for_ok(&format!("GET {ITEM}"), "");
@@ -198,11 +209,11 @@ fn nor_does_it_while_it_catches_up_and_it_is_not_ready_before() {
     keeper.wait_for_roles();
     keeper.wait_for_ok("POST /raft/config/snapshot", "");
     loser.kill();
-    let mut behind = start(&behind.data, &behind.host);
+    let mut lagging = start(&lagging.data, &lagging.host);
     let mut empty = start(&root.path().join("empty"), &loser.host);
     empty.wait_for_text("GET /readyz", "config: catching up: received 0 of");
-    let fetches = format!("{} is fetching a snapshot", empty.id);
-    let status = keeper.wait_for_text("GET /cluster", &fetches);
+    let expected = format!("{} is fetching a snapshot", empty.id);
+    let status = keeper.wait_for_text("GET /cluster", &expected);
     assert!(
         status.contains("Degraded: tolerates no node failure"),
         "{status}"
@@ -210,20 +221,20 @@ fn nor_does_it_while_it_catches_up_and_it_is_not_ready_before() {
 
     keeper.kill();
     // After a restart, the empty node must still know that it has not caught up.
-    behind.kill();
+    lagging.kill();
     empty.kill();
     let empty = start(&empty.data, &empty.host);
     empty.wait_for_ok("GET /livez", "");
-    let behind = start(&behind.data, &behind.host);
-    wait_for_failed_elections(&behind);
+    let lagging = start(&lagging.data, &lagging.host);
+    wait_for_failed_elections(&lagging);
     let _keeper = start(&keeper.data, &keeper.host);
-    for node in [&behind, &empty] {
+    for node in [&lagging, &empty] {
         node.wait_for_text(&format!("GET {ITEM}"), "precious");
     }
 }
 
 #[test]
-fn two_empty_nodes_that_begin_with_all_wait_for_the_one_that_was_restored() {
+fn empty_nodes_with_begin_with_all_wait_for_the_restored_node() {
     let root = tempfile::tempdir().unwrap();
     let hosts = [(); 3].map(|()| free_host());
     let names = hosts.clone().map(|host| host + ":8701");
@@ -257,10 +268,10 @@ fn two_empty_nodes_that_begin_with_all_wait_for_the_one_that_was_restored() {
 /// A restarted Kubernetes pod also keeps its name and changes its IP address.
 #[test]
 #[ignore = "needs user namespaces"]
-fn a_member_comes_back_at_another_address() {
+fn member_rejoins_after_its_ip_address_changes() {
     let root = tempfile::tempdir().unwrap();
-    let (hosts, stays) = (root.path().join("hosts"), free_host());
-    let with_names = || {
+    let (hosts, stable_host) = (root.path().join("hosts"), free_host());
+    let with_hosts_file = || {
         let mut command = Command::new("unshare");
         let inside = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";
         command.args(["--user", "--map-root-user", "--mount", "sh", "-c", inside]);
@@ -270,13 +281,18 @@ fn a_member_comes_back_at_another_address() {
     let move_to = |host: &str| fs::write(&hosts, format!("{host} pod.test\n")).unwrap();
     let before = free_host();
     move_to(&before);
-    let peers = format!("{stays}:8701,pod.test:8701");
+    let peers = format!("{stable_host}:8701,pod.test:8701");
     let data = root.path().join("stays");
-    let first = start_on_host_with(with_names(), &data, &stays, &["--peers", &peers]);
+    let first = start_on_host_with(with_hosts_file(), &data, &stable_host, &["--peers", &peers]);
     for host in [before, free_host()] {
         move_to(&host);
-        let more = ["--peers", &peers, "--node", "pod.test:8701"];
-        let pod = start_on_host_with(with_names(), &root.path().join("pod"), &host, &more);
+        let arguments = ["--peers", &peers, "--node", "pod.test:8701"];
+        let pod = start_on_host_with(
+            with_hosts_file(),
+            &root.path().join("pod"),
+            &host,
+            &arguments,
+        );
         pod.wait_for_roles();
         first.wait_for_roles();
     }
@@ -284,17 +300,17 @@ fn a_member_comes_back_at_another_address() {
 }
 
 #[test]
-fn the_last_node_makes_no_backup_and_goes_on_as_the_manual_says() {
+fn sole_survivor_rejects_backups_until_its_peers_are_reset() {
     let root = tempfile::tempdir().unwrap();
-    let (mut nodes, start) = three(root.path());
+    let (mut nodes, start) = start_three_nodes(root.path());
     let file = root.path().join("backup").display().to_string();
     nodes[0].cli_ok(&["backup", &file]);
     let good = fs::read(&file).unwrap();
     nodes.iter_mut().for_each(Node::kill);
     let last = start(&nodes[0].data, &nodes[0].host);
     last.wait_for_ok("GET /livez", "");
-    let (code, _, why) = last.cli(&["backup", &file]);
-    assert!(code == 1 && why.contains("no leader is known"), "{why}");
+    let (code, _, error) = last.cli(&["backup", &file]);
+    assert!(code == 1 && error.contains("no leader is known"), "{error}");
     assert_eq!(fs::read(&file).unwrap(), good);
 
     let status = last.cli_ok(&["cluster", "status"]);
@@ -309,8 +325,11 @@ fn the_last_node_makes_no_backup_and_goes_on_as_the_manual_says() {
         assert_eq!(decode_output(reset.output().unwrap()).0, 0, "{group}");
     }
     last.wait_for_roles();
-    let made = last.cli_ok(&["backup", &file]);
-    assert!(made.contains("mq") && !made.contains("Not in it"), "{made}");
+    let output = last.cli_ok(&["backup", &file]);
+    assert!(
+        output.contains("mq") && !output.contains("Not in it"),
+        "{output}"
+    );
     let audit = last.cli_ok(&["audit", "reset-peers"]);
     assert!(
         audit.contains(&format!("reset-peers --group mq {name}")),
@@ -340,7 +359,7 @@ fn a_new_node_that_pauses_is_added_to_every_group() {
 
 /// Grows a cluster to three nodes without the configuration role, and then restarts each node with
 /// that role. This simulates an upgrade to a release with a new role.
-fn grown_without_configurations(root: &Path, first: Node, second: &[&str]) -> [Node; 3] {
+fn grow_cluster_then_enable_config(root: &Path, first: Node, second: &[&str]) -> [Node; 3] {
     let join = || start_on_host(root, &free_host(), &["--no-config", "--join"]);
     let mut nodes = [first, join(), join()];
     nodes[0].wait_for_ok("GET /readyz", "");
@@ -349,19 +368,19 @@ fn grown_without_configurations(root: &Path, first: Node, second: &[&str]) -> [N
         nodes[0].cli_ok(&["cluster", "add", &other.id]);
         other.wait_for_ok("GET /readyz", "");
     }
-    for (node, more) in nodes.iter_mut().zip([&[][..], second, &[]]) {
+    for (node, arguments) in nodes.iter_mut().zip([&[][..], second, &[]]) {
         node.stop();
-        *node = start_on_host_at(&node.data, &node.host, more);
+        *node = start_on_host_at(&node.data, &node.host, arguments);
         node.wait_for_ok("GET /readyz", "");
     }
     nodes
 }
 
 #[test]
-fn a_new_log_has_the_members_of_the_cluster_however_they_are_started() {
+fn new_log_inherits_the_cluster_members_regardless_of_start_options() {
     let root = tempfile::tempdir().unwrap();
     let first = start_on_host(root.path(), &free_host(), &["--no-config"]);
-    let nodes = grown_without_configurations(root.path(), first, &["--join"]);
+    let nodes = grow_cluster_then_enable_config(root.path(), first, &["--join"]);
     nodes[0].wait_for_ok(&format!("PUT {ITEM}"), r#"{"content":"one for all"}"#);
     for node in &nodes {
         assert!(
@@ -372,13 +391,13 @@ fn a_new_log_has_the_members_of_the_cluster_however_they_are_started() {
 }
 
 #[test]
-fn a_log_that_one_node_has_from_before_is_not_begun_again_by_the_others() {
+fn log_that_exists_on_one_node_is_not_bootstrapped_again() {
     let root = tempfile::tempdir().unwrap();
     let mut first = start_on_host(root.path(), &free_host(), &[]);
     first.wait_for_ok(&format!("PUT {ITEM}"), r#"{"content":"from before"}"#);
     first.stop();
     let first = start_on_host_at(&first.data, &first.host, &["--no-config"]);
-    let nodes = grown_without_configurations(root.path(), first, &[]);
+    let nodes = grow_cluster_then_enable_config(root.path(), first, &[]);
     // The command waits for a leader for longer than the two nodes would need to elect one.
     let status = nodes[1].cli_ok(&["cluster", "status"]);
     assert!(status.contains("config: no leader is known"), "{status}");

@@ -20,7 +20,7 @@ fn queue_node() -> NodeBuilder {
         .env("DIWAN__MQ__OPEN", true)
 }
 
-fn start(builder: NodeBuilder, root: &Path) -> Node {
+fn start_live_node(builder: NodeBuilder, root: &Path) -> Node {
     let host = free_host();
     let node = builder.start_on_host(&root.join(&host), &host);
     node.wait_for_ok("GET /livez", "");
@@ -58,10 +58,10 @@ fn a_hung_disk_counts_as_a_failure_even_without_writes() {
 }
 
 #[test]
-fn a_different_setting_is_reported_until_it_is_gone() {
+fn differing_setting_is_reported_until_the_member_is_removed() {
     let root = tempfile::tempdir().unwrap();
-    let first = start(queue_node().env("DIWAN__MQ__KEEP_HOURS", 2160), root.path());
-    let second = start(queue_node().args(["--join"]), root.path());
+    let first = start_live_node(queue_node().env("DIWAN__MQ__KEEP_HOURS", 2160), root.path());
+    let second = start_live_node(queue_node().args(["--join"]), root.path());
     first.wait_for_ready();
 
     let output = first.cli_ok(&["cluster", "add", &second.id]);
@@ -83,8 +83,8 @@ fn a_different_setting_is_reported_until_it_is_gone() {
 #[test]
 fn a_node_that_is_missing_from_one_group_is_not_ready() {
     let root = tempfile::tempdir().unwrap();
-    let first = start(queue_node(), root.path());
-    let second = start(queue_node().args(["--join"]), root.path());
+    let first = start_live_node(queue_node(), root.path());
+    let second = start_live_node(queue_node().args(["--join"]), root.path());
     first.wait_for_groups();
 
     first.wait_for_ok(
@@ -106,13 +106,13 @@ fn a_topic_has_the_same_queues_on_any_number_of_nodes() {
     for (retry_brokers, expected) in [(0, vec![4]), (2, vec![4, 4, 4])] {
         let root = tempfile::tempdir().unwrap();
         let builder = || queue_node().env("DIWAN__MQ__RETRY_BROKERS", retry_brokers);
-        let first = start(builder(), root.path());
+        let first = start_live_node(builder(), root.path());
         first.wait_for_ok("PUT /mq/v1/topics/orders", r#"{"queues":4}"#);
 
         let mut client = Client(TcpStream::connect((&*first.host, 9876)).unwrap());
         let mut write_queues_with = |member: &Node| {
             let route = eventually("a route with the member", || {
-                let (_, route) = client.ask(GET_ROUTEINFO_BY_TOPIC, &[("topic", "orders")], b"");
+                let (_, route) = client.call(GET_ROUTEINFO_BY_TOPIC, &[("topic", "orders")], b"");
                 let address = format!("{}:", member.host);
                 let has_member = String::from_utf8_lossy(&route).contains(&address);
                 has_member.then(|| Route::read(&route).unwrap())
@@ -121,7 +121,7 @@ fn a_topic_has_the_same_queues_on_any_number_of_nodes() {
         };
         assert_eq!(write_queues_with(&first), expected);
 
-        let second = start(builder().args(["--join"]), root.path());
+        let second = start_live_node(builder().args(["--join"]), root.path());
         first.cli_ok(&["cluster", "add", &second.id]);
         assert_eq!(write_queues_with(&second), expected);
     }

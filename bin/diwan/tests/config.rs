@@ -6,33 +6,33 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::Stdio;
 
-use diwan_testkit::{Node, eventually, eventually_value, free_address, http};
+use diwan_testkit::{Node, eventually, eventually_value, free_address, raw_http_request};
 use serde_json::Value;
 
 use crate::support::{diwan, stable_leader_settings, start_node};
 
 /// A node with its own Nacos and Apollo ports.
-struct Server {
+struct ConfigNode {
     node: Node,
     nacos: String,
     apollo: String,
 }
 
-impl Server {
+impl ConfigNode {
     fn start(root: &Path, id: &str, peers: &str) -> Self {
         Self::start_with(root, id, peers, "")
     }
 
-    /// Starts a node with the additional `[config]` settings in `more`.
-    fn start_with(root: &Path, id: &str, peers: &str, more: &str) -> Self {
+    /// Starts a node with the additional `[config]` settings in `extra`.
+    fn start_with(root: &Path, id: &str, peers: &str, extra: &str) -> Self {
         let (nacos, apollo) = (free_address(), free_address());
         let config = root.join(format!("{id}.toml"));
-        let text = format!("[config]\nnacos = \"{nacos}\"\napollo = \"{apollo}\"\n{more}");
+        let text = format!("[config]\nnacos = \"{nacos}\"\napollo = \"{apollo}\"\n{extra}");
         fs::write(&config, text).unwrap();
         let config = config.to_string_lossy();
         let off = ["--no-registry", "--no-tx", "--no-saga"];
-        let more = ["--peers", peers, "--config", &config];
-        let node = start_node(root, id, &[&more[..], &off].concat());
+        let extra = ["--peers", peers, "--config", &config];
+        let node = start_node(root, id, &[&extra[..], &off].concat());
         Self {
             node,
             nacos,
@@ -45,58 +45,58 @@ impl Server {
         self.node.wait_for_ok("GET /config/v1/items", "");
     }
 
-    fn nacos(&self, request: &str, headers: &str, body: &str) -> (u16, String) {
+    fn nacos_request(&self, request: &str, headers: &str, body: &str) -> (u16, String) {
         let form = "Content-Type: application/x-www-form-urlencoded\r\n";
         let headers = format!("Host: {}\r\n{form}{headers}", self.nacos);
-        http(&self.nacos, request, &headers, body).unwrap()
+        raw_http_request(&self.nacos, request, &headers, body).unwrap()
     }
 
-    fn read(&self, headers: &str) -> String {
+    fn read_nacos_config(&self, headers: &str) -> String {
         let request = "GET /nacos/v1/cs/configs?dataId=limits.properties&group=DEFAULT_GROUP";
-        self.nacos(request, headers, "").1
+        self.nacos_request(request, headers, "").1
     }
 
     /// Reads the same configuration as an Apollo client does.
-    fn map(&self) -> Value {
+    fn read_apollo_config(&self) -> Value {
         let request = "GET /configs/public/DEFAULT_GROUP/limits";
         let headers = format!("Host: {}\r\n", self.apollo);
-        let (_, body) = http(&self.apollo, request, &headers, "").unwrap();
+        let (_, body) = raw_http_request(&self.apollo, request, &headers, "").unwrap();
         serde_json::from_str(&body).unwrap()
     }
 
-    /// Returns the number of requests rejected for the reason `why`.
-    fn refused(&self, why: &str) -> u64 {
-        let line = format!("diwan_config_refused_total{{why=\"{why}\"}} ");
+    /// Returns the number of requests rejected for the reason `reason`.
+    fn rejected_count(&self, reason: &str) -> u64 {
+        let line = format!("diwan_config_refused_total{{why=\"{reason}\"}} ");
         let metrics = self.node.http("GET /metrics", "").1;
         let mut counts = metrics.lines().filter_map(|text| text.strip_prefix(&line));
         counts.next().unwrap().parse().unwrap()
     }
 
-    fn config(&self, arguments: &[&str]) -> (i32, String, String) {
+    fn config_cli(&self, arguments: &[&str]) -> (i32, String, String) {
         self.node.cli(&[&["config"], arguments].concat())
     }
 
-    fn done(&self, arguments: &[&str]) -> String {
-        let (code, out, err) = self.config(arguments);
+    fn config_cli_ok(&self, arguments: &[&str]) -> String {
+        let (code, out, err) = self.config_cli(arguments);
         assert_eq!(code, 0, "{arguments:?}: {out}{err}");
         out
     }
 }
 
 #[test]
-fn some_clients_get_a_new_value_and_give_it_back() {
+fn gray_release_rollback_export_and_import_work_end_to_end() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let server = Server::start(root.path(), &id, &id);
+    let server = ConfigNode::start(root.path(), &id, &id);
     server.wait_for_api();
     let file = root.path().join("limits.properties");
-    let put = |value: &str, more: &[&str]| {
+    let put = |value: &str, extra: &[&str]| {
         fs::write(&file, value).unwrap();
         let put = ["put", "limits.properties", file.to_str().unwrap()];
-        server.done(&[&put[..], more].concat())
+        server.config_cli_ok(&[&put[..], extra].concat())
     };
     put("limit=100", &["--description", "per transfer"]);
-    assert_eq!(server.read(""), "limit=100");
+    assert_eq!(server.read_nacos_config(""), "limit=100");
 
     // A long-polling client is notified immediately. Only the canary client gets the new value.
     std::thread::scope(|scope| {
@@ -112,15 +112,19 @@ fn some_clients_get_a_new_value_and_give_it_back() {
         let canary = "Vipserver-Tag: canary\r\nLong-Pulling-Timeout: 30000\r\n";
         let listening = format!("Listening-Configs=limits.properties%02DEFAULT_GROUP%02{md5}%01");
         let server = &server;
-        let waiting = scope
-            .spawn(move || server.nacos("POST /nacos/v1/cs/configs/listener", canary, &listening));
+        let waiting = scope.spawn(move || {
+            server.nacos_request("POST /nacos/v1/cs/configs/listener", canary, &listening)
+        });
         eventually_value(
-            || server.done(&["watchers", "limits.properties"]),
+            || server.config_cli_ok(&["watchers", "limits.properties"]),
             |watchers| watchers.contains("127.0.0.1"),
         );
         let dry = put("limit=200", &["--label", "tag=canary", "--dry-run"]);
         assert!(dry.contains("127.0.0.1"), "{dry}");
-        assert_eq!(server.read("Vipserver-Tag: canary\r\n"), "limit=100");
+        assert_eq!(
+            server.read_nacos_config("Vipserver-Tag: canary\r\n"),
+            "limit=100"
+        );
         put("limit=200", &["--label", "tag=canary"]);
         let (code, changed) = waiting.join().unwrap();
         assert_eq!(
@@ -128,52 +132,61 @@ fn some_clients_get_a_new_value_and_give_it_back() {
             (200, "limits.properties%02DEFAULT_GROUP%01")
         );
     });
-    assert_eq!(server.read("Vipserver-Tag: canary\r\n"), "limit=200");
-    assert_eq!(server.read(""), "limit=100");
-    server.done(&["halt", "limits.properties"]);
-    assert_eq!(server.read("Vipserver-Tag: canary\r\n"), "limit=100");
+    assert_eq!(
+        server.read_nacos_config("Vipserver-Tag: canary\r\n"),
+        "limit=200"
+    );
+    assert_eq!(server.read_nacos_config(""), "limit=100");
+    server.config_cli_ok(&["halt", "limits.properties"]);
+    assert_eq!(
+        server.read_nacos_config("Vipserver-Tag: canary\r\n"),
+        "limit=100"
+    );
 
     put("limit=300", &["--percent", "1"]);
-    server.done(&["rollout", "limits.properties", "--all"]);
-    assert_eq!(server.read(""), "limit=300");
-    let (code, difference, _) = server.config(&["diff", "limits.properties", "--from", "1"]);
+    server.config_cli_ok(&["rollout", "limits.properties", "--all"]);
+    assert_eq!(server.read_nacos_config(""), "limit=300");
+    let (code, difference, _) = server.config_cli(&["diff", "limits.properties", "--from", "1"]);
     assert_eq!(
         (code, &*difference),
         (1, "-    1 limit=100\n+    1 limit=300\n")
     );
-    server.done(&["rollback", "limits.properties", "--to", "1"]);
-    assert_eq!(server.done(&["get", "limits.properties"]), "limit=100");
-    let history = server.done(&["history", "limits.properties"]);
+    server.config_cli_ok(&["rollback", "limits.properties", "--to", "1"]);
+    assert_eq!(
+        server.config_cli_ok(&["get", "limits.properties"]),
+        "limit=100"
+    );
+    let history = server.config_cli_ok(&["history", "limits.properties"]);
     assert_eq!(history.matches("per transfer").count(), 2, "{history}");
     let zip = root.path().join("all.zip");
     let zip = zip.to_str().unwrap();
-    server.done(&["export", zip]);
-    let (code, _, err) = server.config(&["import", zip]);
+    server.config_cli_ok(&["export", zip]);
+    let (code, _, err) = server.config_cli(&["import", zip]);
     assert!(
         code == 1 && err.contains("public/DEFAULT_GROUP/limits.properties"),
         "{err}"
     );
-    server.done(&["import", zip, "--namespace", "copy"]);
+    server.config_cli_ok(&["import", zip, "--namespace", "copy"]);
     assert_eq!(
-        server.done(&["get", "copy/DEFAULT_GROUP/limits.properties"]),
+        server.config_cli_ok(&["get", "copy/DEFAULT_GROUP/limits.properties"]),
         "limit=100"
     );
     // The export must not include `precopy`, whose name ends with `copy`.
-    server.done(&["import", zip, "--namespace", "precopy"]);
-    server.done(&["export", zip, "--namespace", "copy"]);
-    let imported = server.done(&["import", zip, "--namespace", "third"]);
+    server.config_cli_ok(&["import", zip, "--namespace", "precopy"]);
+    server.config_cli_ok(&["export", zip, "--namespace", "copy"]);
+    let imported = server.config_cli_ok(&["import", zip, "--namespace", "third"]);
     assert_eq!(
         imported,
         "Imported 1 configuration into namespace third; 0 already existed.\n"
     );
     assert_eq!(
-        diwan_zip::entries(&std::fs::read(zip).unwrap())
+        diwan_zip::list_entries(&std::fs::read(zip).unwrap())
             .unwrap()
             .len(),
         2
     );
     put("limit=7", &[]);
-    let (code, difference, _) = server.config(&["diff", "--namespaces", "copy", "public"]);
+    let (code, difference, _) = server.config_cli(&["diff", "--namespaces", "copy", "public"]);
     assert_eq!(
         (code, &*difference),
         (
@@ -182,32 +195,38 @@ fn some_clients_get_a_new_value_and_give_it_back() {
         )
     );
     fs::write(&file, "{\n \"a\": }").unwrap();
-    let (code, _, err) = server.config(&["put", "limits.json", file.to_str().unwrap()]);
+    let (code, _, err) = server.config_cli(&["put", "limits.json", file.to_str().unwrap()]);
     assert!(code == 1 && err.contains("line 2, column 7"), "{err}");
     let import = "POST /nacos/v1/cs/configs?import=true";
-    let (code, why) = server.nacos(import, "", "no file");
-    assert!(code == 200 && why.contains("\"code\":100005"), "{why}");
-    assert_eq!(server.refused("malformed"), 1);
-    let (code, _, err) = server.config(&["rollback", "limits.properties", "--to", "99"]);
+    let (code, reason) = server.nacos_request(import, "", "no file");
+    assert!(
+        code == 200 && reason.contains("\"code\":100005"),
+        "{reason}"
+    );
+    assert_eq!(server.rejected_count("malformed"), 1);
+    let (code, _, err) = server.config_cli(&["rollback", "limits.properties", "--to", "99"]);
     let expected = "earlier release of public/DEFAULT_GROUP/limits.properties does not exist";
     assert!(code == 1 && err.contains(expected), "{err}");
 }
 
 /// Waits until every server lists exactly `servers` to Nacos' and Apollo's clients.
 #[track_caller]
-fn wait_for_server_lists(servers: &[Server]) {
+fn wait_for_server_lists(servers: &[ConfigNode]) {
     for server in servers {
         let is_complete = || {
-            let nacos = server.nacos("GET /nacos/serverlist", "", "").1;
+            let nacos = server.nacos_request("GET /nacos/serverlist", "", "").1;
             let host = format!("Host: {}\r\n", server.apollo);
-            let apollo = http(&server.apollo, "GET /services/config", &host, "");
+            let apollo = raw_http_request(&server.apollo, "GET /services/config", &host, "");
             let apollo = apollo.unwrap().1;
-            let is_listed = |it: &Server| nacos.contains(&it.nacos) && apollo.contains(&it.apollo);
-            let loads = server.nacos("GET /nacos/v2/core/loader/cluster", "", "").1;
+            let is_listed =
+                |peer: &ConfigNode| nacos.contains(&peer.nacos) && apollo.contains(&peer.apollo);
+            let loads = server
+                .nacos_request("GET /nacos/v2/core/loader/cluster", "", "")
+                .1;
             [nacos.lines().count(), apollo.matches("homepageUrl").count()] == [servers.len(); 2]
                 && servers
                     .iter()
-                    .all(|it| is_listed(it) && loads.contains(&it.nacos))
+                    .all(|peer| is_listed(peer) && loads.contains(&peer.nacos))
         };
         eventually("complete server lists", is_complete);
     }
@@ -222,9 +241,9 @@ fn an_import_writes_all_entries_or_none() {
     fs::write(&file, diwan_zip::write(&entries).unwrap()).unwrap();
     for (settings, expected) in [("", 0), ("validate_format = false", 2)] {
         let id = free_address();
-        let server = Server::start_with(root.path(), &id, &id, settings);
+        let server = ConfigNode::start_with(root.path(), &id, &id, settings);
         server.wait_for_api();
-        let (code, _, err) = server.config(&["import", file.to_str().unwrap()]);
+        let (code, _, err) = server.config_cli(&["import", file.to_str().unwrap()]);
         assert_eq!(
             code == 1 && err.contains("g/b.json: invalid json"),
             expected == 0,
@@ -232,27 +251,27 @@ fn an_import_writes_all_entries_or_none() {
         );
         assert!(err.contains("skipped .DS_Store"), "{err}");
         assert_eq!(
-            server.done(&["list"]).matches("public/g/").count(),
+            server.config_cli_ok(&["list"]).matches("public/g/").count(),
             expected
         );
     }
 }
 
 #[test]
-fn a_value_outlives_the_node_that_leads_and_apollo_reads_it_too() {
+fn value_survives_leader_loss_and_is_readable_through_apollo() {
     let root = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..3).map(|_| free_address()).collect();
-    let mut servers: Vec<Server> = ids
+    let mut servers: Vec<ConfigNode> = ids
         .iter()
-        .map(|id| Server::start(root.path(), id, &ids.join(",")))
+        .map(|id| ConfigNode::start(root.path(), id, &ids.join(",")))
         .collect();
     for server in &servers {
         server.node.wait_for_groups();
         server.wait_for_api();
     }
-    let publish = |server: &Server, dataid: &str, value: &str| {
+    let publish = |server: &ConfigNode, dataid: &str, value: &str| {
         let body = format!("dataId={dataid}&group=DEFAULT_GROUP&content={value}");
-        server.nacos("POST /nacos/v1/cs/configs", "", &body)
+        server.nacos_request("POST /nacos/v1/cs/configs", "", &body)
     };
     for (number, server) in servers.iter().enumerate() {
         let value = format!("limit%3D{number}");
@@ -261,56 +280,59 @@ fn a_value_outlives_the_node_that_leads_and_apollo_reads_it_too() {
             (200, "true".into())
         );
         // After a node has acknowledged a change, it never returns an older value.
-        assert_eq!(server.read(""), format!("limit={number}"));
+        assert_eq!(server.read_nacos_config(""), format!("limit={number}"));
     }
     // A listener on one node is visible from another node.
     std::thread::scope(|scope| {
         let wait = "Long-Pulling-Timeout: 30000\r\n";
         let listening = "Listening-Configs=watched%02DEFAULT_GROUP%02%01";
         let listener = "POST /nacos/v1/cs/configs/listener";
-        let waiting = scope.spawn(|| servers[0].nacos(listener, wait, listening));
+        let waiting = scope.spawn(|| servers[0].nacos_request(listener, wait, listening));
         let seen = eventually_value(
-            || servers[1].done(&["watchers", "watched"]),
+            || servers[1].config_cli_ok(&["watchers", "watched"]),
             |watchers| watchers.contains("127.0.0.1 "),
         );
         assert!(seen.contains(&ids[0]), "{seen}");
         let by_ip = servers[2]
-            .nacos("GET /nacos/v1/cs/listener?ip=127.0.0.1", "", "")
+            .nacos_request("GET /nacos/v1/cs/listener?ip=127.0.0.1", "", "")
             .1;
         assert!(by_ip.contains("watched+DEFAULT_GROUP"), "{by_ip}");
         assert_eq!(publish(&servers[2], "watched", "x"), (200, "true".into()));
         assert_eq!(waiting.join().unwrap().0, 200);
     });
     wait_for_server_lists(&servers);
-    let leads = servers.iter().position(|server| {
+    let leader_index = servers.iter().position(|server| {
         let group = server.node.http("GET /raft/config", "").1;
         group.contains("\"role\":\"leader\"")
     });
-    servers.remove(leads.unwrap());
+    servers.remove(leader_index.unwrap());
     wait_for_server_lists(&servers);
     let down = "GET /nacos/v2/core/cluster/node/list?state=down";
-    let down: Value = serde_json::from_str(&servers[0].nacos(down, "", "").1).unwrap();
+    let down: Value = serde_json::from_str(&servers[0].nacos_request(down, "", "").1).unwrap();
     assert_eq!(down["data"].as_array().unwrap().len(), 1, "{down}");
     for server in &servers {
         // A follower that missed the commit of the change applies it once there is a new leader.
-        eventually_value(|| server.read(""), |content| content == "limit=2");
+        eventually_value(
+            || server.read_nacos_config(""),
+            |content| content == "limit=2",
+        );
         assert_eq!(publish(server, "limits", "limit%3D7"), (200, "true".into()));
-        assert_eq!(server.map()["configurations"]["limit"], "7");
+        assert_eq!(server.read_apollo_config()["configurations"]["limit"], "7");
     }
 }
 
 #[test]
-fn who_has_not_logged_in_reads_and_changes_nothing() {
+fn unauthenticated_clients_cannot_read_or_write() {
     let root = tempfile::tempdir().unwrap();
     let ids = [free_address(), free_address()];
     let settings = format!("login = true\n{}", stable_leader_settings());
     let servers = ids
         .each_ref()
-        .map(|id| Server::start_with(root.path(), id, &ids.join(","), &settings));
+        .map(|id| ConfigNode::start_with(root.path(), id, &ids.join(","), &settings));
     for server in &servers {
         server.wait_for_api();
     }
-    let add = |name: &str, password: &str, more: &[&str]| {
+    let add = |name: &str, password: &str, extra: &[&str]| {
         let mut command = diwan();
         let command = command.args([
             "config",
@@ -320,7 +342,7 @@ fn who_has_not_logged_in_reads_and_changes_nothing() {
             "--admin",
             &servers[0].node.admin,
         ]);
-        let mut child = command.args(more).stdin(Stdio::piped()).spawn().unwrap();
+        let mut child = command.args(extra).stdin(Stdio::piped()).spawn().unwrap();
         child
             .stdin
             .take()
@@ -331,70 +353,75 @@ fn who_has_not_logged_in_reads_and_changes_nothing() {
     };
     assert!(!add("ann", "short", &[]));
     assert!(add("ann", "correct horse\n", &[]));
-    servers[0].done(&["users", "grant", "ann", "public/DEFAULT_GROUP"]);
+    servers[0].config_cli_ok(&["users", "grant", "ann", "public/DEFAULT_GROUP"]);
 
-    let log_in = |server: &Server, password: &str| {
+    let log_in = |server: &ConfigNode, password: &str| {
         let body = format!("password={password}");
-        server.nacos("POST /nacos/v1/auth/login?username=ann", "", &body)
+        server.nacos_request("POST /nacos/v1/auth/login?username=ann", "", &body)
     };
     assert_eq!(log_in(&servers[0], "wrong").0, 403);
     assert_eq!(
         servers[1]
-            .nacos("POST /nacos/v1/auth/login?username=bob", "", "password=x")
+            .nacos_request("POST /nacos/v1/auth/login?username=bob", "", "password=x")
             .0,
         403
     );
-    let answer = log_in(&servers[0], "correct+horse").1;
-    let answer: Value = serde_json::from_str(&answer).unwrap();
-    let token = answer["accessToken"].as_str().unwrap();
+    let response = log_in(&servers[0], "correct+horse").1;
+    let response: Value = serde_json::from_str(&response).unwrap();
+    let token = response["accessToken"].as_str().unwrap();
 
     let file = root.path().join("limits.properties");
     fs::write(&file, "limit=1\n").unwrap();
-    servers[0].done(&["put", "limits.properties", &file.to_string_lossy()]);
+    servers[0].config_cli_ok(&["put", "limits.properties", &file.to_string_lossy()]);
     // The other node also accepts the token.
     let read = "GET /nacos/v1/cs/configs?dataId=limits.properties&group=DEFAULT_GROUP";
     let bearer = format!("Authorization: Bearer {token}\r\n");
-    let answers = || {
+    let read_statuses = || {
         let headers = ["", &bearer, "Authorization: Bearer a.b\r\n"];
-        headers.map(|headers| servers[1].nacos(read, headers, "").0)
+        headers.map(|headers| servers[1].nacos_request(read, headers, "").0)
     };
-    eventually_value(answers, |statuses| statuses[1] != 404);
-    assert_eq!(answers(), [403, 200, 403]);
-    assert!(servers[1].refused("forbidden") >= 2);
+    eventually_value(read_statuses, |statuses| statuses[1] != 404);
+    assert_eq!(read_statuses(), [403, 200, 403]);
+    assert!(servers[1].rejected_count("forbidden") >= 2);
     let other = format!("{read}2&tenant=team&accessToken={token}");
-    assert_eq!(servers[0].nacos(&other, "", "").0, 403);
+    assert_eq!(servers[0].nacos_request(&other, "", "").0, 403);
     let publish = "POST /nacos/v1/cs/configs";
     let body = format!("dataId=a&group=DEFAULT_GROUP&content=x&accessToken={token}");
-    assert_eq!(servers[0].nacos(publish, "", &body).0, 403);
-    servers[0].done(&["users", "grant", "ann", "public/DEFAULT_GROUP", "--write"]);
-    assert_eq!(servers[0].nacos(publish, "", &body), (200, "true".into()));
+    assert_eq!(servers[0].nacos_request(publish, "", &body).0, 403);
+    servers[0].config_cli_ok(&["users", "grant", "ann", "public/DEFAULT_GROUP", "--write"]);
+    assert_eq!(
+        servers[0].nacos_request(publish, "", &body),
+        (200, "true".into())
+    );
     assert!(
         servers[0]
-            .done(&["users", "list"])
+            .config_cli_ok(&["users", "list"])
             .contains("public/DEFAULT_GROUP (write)")
     );
-    servers[0].done(&["users", "rm", "ann"]);
-    assert_eq!(servers[0].nacos(read, &bearer, "").0, 403);
+    servers[0].config_cli_ok(&["users", "rm", "ann"]);
+    assert_eq!(servers[0].nacos_request(read, &bearer, "").0, 403);
 
     // While the login is on, Apollo's port rejects every request without a valid signature.
-    servers[0].done(&["put", "limits", &file.to_string_lossy()]);
-    let ask = |path: &str, headers: &str| {
+    servers[0].config_cli_ok(&["put", "limits", &file.to_string_lossy()]);
+    let apollo_status = |path: &str, headers: &str| {
         let headers = format!("Host: {}\r\n{headers}", servers[0].apollo);
-        http(&servers[0].apollo, path, &headers, "").unwrap().0
+        raw_http_request(&servers[0].apollo, path, &headers, "")
+            .unwrap()
+            .0
     };
     let path = "GET /configs/public/DEFAULT_GROUP/limits";
-    assert_eq!(ask(path, ""), 401);
-    servers[0].done(&["access-key", "add", "public"]);
-    assert_eq!(ask(path, ""), 401);
+    assert_eq!(apollo_status(path, ""), 401);
+    servers[0].config_cli_ok(&["access-key", "add", "public"]);
+    assert_eq!(apollo_status(path, ""), 401);
     assert_eq!(
-        ask(
+        apollo_status(
             path,
             "Timestamp: 1\r\nAuthorization: Apollo public:eA==\r\n"
         ),
         401
     );
-    servers[0].done(&["access-key", "rm", "public"]);
-    assert_eq!(ask(path, ""), 401);
+    servers[0].config_cli_ok(&["access-key", "rm", "public"]);
+    assert_eq!(apollo_status(path, ""), 401);
 }
 
 #[test]

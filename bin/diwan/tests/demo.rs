@@ -14,9 +14,9 @@ fn a_terminal_shows_a_short_summary_and_details_only_on_request() {
     std::fs::write(root.path().join("transfers.csv"), transfers).unwrap();
     let demo = |options: &str| {
         let diwan = env!("CARGO_BIN_EXE_diwan");
-        let typed = format!("{diwan} demo --file transfers.csv {options}");
+        let command_line = format!("{diwan} demo --file transfers.csv {options}");
         let mut terminal = Command::new("script");
-        terminal.args(["-qec", &typed, "/dev/null"]);
+        terminal.args(["-qec", &command_line, "/dev/null"]);
         let (code, out, _) = decode_output(terminal.current_dir(root.path()).output().unwrap());
         assert_eq!(code, 0, "{out}");
         out

@@ -3,25 +3,25 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-pub fn root() -> PathBuf {
+pub fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 /// Returns the files with an extension below a directory.
-pub fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
-    let mut found = Vec::new();
+pub fn files_with_extension(directory: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
     for entry in directory.read_dir().unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            found.extend(files(&path, extension));
-        } else if path.extension().is_some_and(|it| it == extension) {
-            found.push(path);
+            paths.extend(files_with_extension(&path, extension));
+        } else if path.extension().is_some_and(|actual| actual == extension) {
+            paths.push(path);
         }
     }
-    found
+    paths
 }
 
-fn pages() -> Vec<PathBuf> {
+fn documentation_pages() -> Vec<PathBuf> {
     let top = [
         "README",
         "README.zh-CN",
@@ -29,19 +29,19 @@ fn pages() -> Vec<PathBuf> {
         "CONTRIBUTING",
         "CHANGELOG",
     ];
-    let mut pages = files(&root().join("docs"), "md");
-    pages.extend(top.map(|name| root().join(format!("{name}.md"))));
+    let mut pages = files_with_extension(&repository_root().join("docs"), "md");
+    pages.extend(top.map(|name| repository_root().join(format!("{name}.md"))));
     pages
 }
 
 /// Returns the prose or the code blocks of a page.
-fn parts(page: &Path, is_code: bool) -> String {
+fn read_prose_or_code(page: &Path, is_code: bool) -> String {
     let text = fs::read_to_string(page).unwrap();
     text.split("```").skip(is_code.into()).step_by(2).collect()
 }
 
 /// Returns the anchor that GitHub gives a heading.
-fn anchor(heading: &str) -> String {
+fn heading_anchor(heading: &str) -> String {
     let heading = heading.trim_start_matches('#').trim().to_lowercase();
     let is_kept = |char: &char| char.is_alphanumeric() || matches!(char, '-' | '_');
     heading.replace(' ', "-").chars().filter(is_kept).collect()
@@ -50,12 +50,12 @@ fn anchor(heading: &str) -> String {
 #[test]
 fn links_lead_to_files_and_headings() {
     let mut broken = Vec::new();
-    for page in pages() {
-        let text = parts(&page, false);
+    for page in documentation_pages() {
+        let text = read_prose_or_code(&page, false);
         let links = text
             .split("](")
             .skip(1)
-            .filter_map(|it| Some(it.split_once(')')?.0));
+            .filter_map(|link_start| Some(link_start.split_once(')')?.0));
         for link in links.filter(|link| !link.starts_with("http")) {
             let (file, wanted) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() {
@@ -64,8 +64,9 @@ fn links_lead_to_files_and_headings() {
                 page.with_file_name(file)
             };
             let has_heading = || {
-                let is_wanted = |line: &str| line.starts_with('#') && anchor(line) == wanted;
-                parts(&target, false).lines().any(is_wanted)
+                let is_wanted =
+                    |line: &str| line.starts_with('#') && heading_anchor(line) == wanted;
+                read_prose_or_code(&target, false).lines().any(is_wanted)
             };
             if !target.exists() || !wanted.is_empty() && !has_heading() {
                 broken.push(format!("{}: {link}", page.display()));
@@ -77,10 +78,10 @@ fn links_lead_to_files_and_headings() {
 
 #[test]
 fn prose_lines_have_at_most_120_columns() {
-    for page in pages() {
-        for line in parts(&page, false)
+    for page in documentation_pages() {
+        for line in read_prose_or_code(&page, false)
             .lines()
-            .filter(|it| !it.starts_with('|'))
+            .filter(|text_line| !text_line.starts_with('|'))
         {
             assert!(line.chars().count() <= 120, "{}: {line}", page.display());
         }
@@ -91,9 +92,10 @@ fn prose_lines_have_at_most_120_columns() {
 fn all_guides_have_the_same_sections() {
     let guides = "config registry mq scheduler tx saga guard trace mesh db sharding rpc boot raft";
     for guide in guides.split(' ') {
-        let text = parts(&root().join(format!("docs/{guide}.md")), false);
+        let text = read_prose_or_code(&repository_root().join(format!("docs/{guide}.md")), false);
         let sections = text.lines().filter_map(|line| line.strip_prefix("## "));
-        let sections = Vec::from_iter(sections.map(|it| it.split(" from ").next().unwrap()));
+        let sections =
+            Vec::from_iter(sections.map(|heading| heading.split(" from ").next().unwrap()));
         assert_eq!(
             sections.join(", "),
             "What it replaces, Quick start, Everyday tasks, Guarantees, Differences, Settings, Limits",
@@ -105,6 +107,6 @@ fn all_guides_have_the_same_sections() {
 /// `interop/check-tutorial` runs the commands of the English page.
 #[test]
 fn the_chinese_tutorial_has_the_same_commands() {
-    let blocks = |name| parts(&root().join("docs").join(name), true);
+    let blocks = |name| read_prose_or_code(&repository_root().join("docs").join(name), true);
     assert_eq!(blocks("tutorial.zh-CN.md"), blocks("tutorial.md"));
 }

@@ -7,7 +7,7 @@ use diwan::config::{Instance, Key, NacosClient};
 use diwan::rpc::client::CallOptions;
 use diwan::rpc::registry::DubboSettings;
 use diwan::rpc::{ConsumerOptions, ErrorKind, Server, ServiceClient as _};
-use diwan_testkit::{eventually_value_async, free_host, http, wait_timeout};
+use diwan_testkit::{eventually_value_async, free_host, raw_http_request, wait_timeout};
 use serde_json::{Value, json};
 
 use crate::support::start_on_host;
@@ -21,9 +21,9 @@ trait Shop {
     async fn hang(&self);
 }
 
-struct Named(&'static str);
+struct NamedProvider(&'static str);
 
-impl Shop for Named {
+impl Shop for NamedProvider {
     async fn who(&self) -> String {
         self.0.to_owned()
     }
@@ -33,17 +33,17 @@ impl Shop for Named {
     }
 }
 
-fn settings(host: &str, provider: &[(&str, &str)]) -> DubboSettings {
+fn dubbo_settings(host: &str, provider: &[(&str, &str)]) -> DubboSettings {
     let provider = BTreeMap::from_iter(provider.iter().copied());
     let table = json!({ "registry": format!("nacos://{host}"), "provider": provider });
     serde_json::from_value(table).unwrap()
 }
 
-fn provide(host: &str, name: &'static str, attributes: &[(&str, &str)]) -> Server {
-    let settings = settings(host, attributes);
+fn start_provider(host: &str, name: &'static str, attributes: &[(&str, &str)]) -> Server {
+    let settings = dubbo_settings(host, attributes);
     Server::builder("127.0.0.1:0")
         .workers(1)
-        .publish(ShopServer::new(Named(name)))
+        .publish(ShopServer::new(NamedProvider(name)))
         .register_dubbo(&settings.connect("shop").unwrap(), settings.announcement())
         .start()
         .unwrap()
@@ -61,8 +61,8 @@ async fn wait_for_providers(client: &ShopClient, expected: &[&str]) {
     eventually_value_async(reached, |names| names == expected).await;
 }
 
-fn post(host: &str, path: &str, body: &Value) -> Value {
-    let (code, body) = http(
+fn post_saga_api(host: &str, path: &str, body: &Value) -> Value {
+    let (code, body) = raw_http_request(
         &format!("{host}:8792"),
         &format!("POST /saga/v1/{path}"),
         "Content-Type: application/json\r\n",
@@ -74,17 +74,17 @@ fn post(host: &str, path: &str, body: &Value) -> Value {
 }
 
 /// Returns the providers that saga steps with this service name reach.
-fn reached_by_sagas(host: &str, machine: &str, service: &str) -> Vec<String> {
+fn providers_reached_by_sagas(host: &str, machine: &str, service: &str) -> Vec<String> {
     let step = json!({ "Type": "ServiceTask", "ServiceType": "dubbo", "ServiceName": service,
         "ServiceMethod": "who", "Output": { "who": "$.#root" }, "Next": "Done" });
     let states = json!({ "Ask": step, "Done": { "Type": "Succeed" } });
     let definition = json!({ "Name": machine, "StartState": "Ask", "States": states });
-    post(host, "machines", &definition);
+    post_saga_api(host, "machines", &definition);
 
     let names = (0..10).map(|index| {
         let id = format!("{machine}-{index}");
         let start = json!({ "id": id, "machine": machine, "wait_ms": 30_000 });
-        let saga = post(host, "sagas", &start);
+        let saga = post_saga_api(host, "sagas", &start);
         assert_eq!(saga["status"], "SU", "{saga}");
         saga["variables"]["who"].as_str().unwrap().to_owned()
     });
@@ -98,9 +98,9 @@ async fn consumers_and_sagas_follow_tags_conditions_and_overrides() {
     node.wait_for_roles();
     let host = node.host.to_string();
     let _servers = [
-        provide(&host, "east", &[("region", "east")]),
-        provide(&host, "west", &[("region", "west")]),
-        provide(&host, "gray", &[("dubbo.tag", "gray")]),
+        start_provider(&host, "east", &[("region", "east")]),
+        start_provider(&host, "west", &[("region", "west")]),
+        start_provider(&host, "gray", &[("dubbo.tag", "gray")]),
     ];
 
     let nacos = NacosClient::start(format!("nacos://{host}").parse().unwrap()).unwrap();
@@ -108,7 +108,7 @@ async fn consumers_and_sagas_follow_tags_conditions_and_overrides() {
         let key = Key::new("dubbo", format!("com.x.Shop:1.0:.{kind}"));
         nacos.publish(key, rule).await.unwrap();
     };
-    let registry = settings(&host, &[]).connect("front").unwrap();
+    let registry = dubbo_settings(&host, &[]).connect("front").unwrap();
     let options = ConsumerOptions {
         timeout: Duration::from_secs(600),
         ..ConsumerOptions::default()
@@ -124,9 +124,15 @@ async fn consumers_and_sagas_follow_tags_conditions_and_overrides() {
 
     publish("condition-router", "conditions: ['=> region != east']").await;
     wait_for_providers(&client, &["west"]).await;
-    assert_eq!(reached_by_sagas(&host, "plain", "com.x.Shop:1.0"), ["west"]);
+    assert_eq!(
+        providers_reached_by_sagas(&host, "plain", "com.x.Shop:1.0"),
+        ["west"]
+    );
     let tagged_service = "com.x.Shop:1.0?dubbo.tag=gray";
-    assert_eq!(reached_by_sagas(&host, "gray", tagged_service), ["gray"]);
+    assert_eq!(
+        providers_reached_by_sagas(&host, "gray", tagged_service),
+        ["gray"]
+    );
 
     publish("condition-router", "enabled: false").await;
     wait_for_providers(&client, &["east", "west"]).await;
@@ -159,6 +165,6 @@ async fn consumers_and_sagas_follow_tags_conditions_and_overrides() {
 
 #[test]
 fn a_provider_does_not_announce_a_token_that_it_would_not_check() {
-    let refused = settings("127.0.0.1", &[("token", "true")]).connect("shop");
-    assert!(refused.is_err_and(|error| error.to_string().contains("dubbo.provider.token")));
+    let result = dubbo_settings("127.0.0.1", &[("token", "true")]).connect("shop");
+    assert!(result.is_err_and(|error| error.to_string().contains("dubbo.provider.token")));
 }

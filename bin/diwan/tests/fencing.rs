@@ -5,17 +5,20 @@ use std::net::TcpStream;
 use std::path::Path;
 
 use diwan_rocketmq::codes::request::GET_BROKER_CLUSTER_INFO;
-use diwan_testkit::{Cluster, Node, Signal, eventually, eventually_value, http, wait_timeout};
+use diwan_testkit::{
+    Cluster, Node, Signal, eventually, eventually_value, raw_http_request, wait_timeout,
+};
 use serde_json::{Value, json};
 
 use crate::cluster::{ITEM, put_config};
 use crate::support::node_builder;
 use crate::support::remoting::Client;
 
-const READ: &str = "GET /nacos/v1/cs/configs?dataId=limit&group=DEFAULT_GROUP";
-const REGISTER: &str = "POST /nacos/v1/ns/instance?serviceName=orders&ip=127.0.0.9&port=9001";
-const LOOK_UP: &str = "GET /nacos/v1/ns/instance/list?serviceName=orders";
-const COORDINATORS: &str =
+const READ_CONFIG: &str = "GET /nacos/v1/cs/configs?dataId=limit&group=DEFAULT_GROUP";
+const REGISTER_INSTANCE: &str =
+    "POST /nacos/v1/ns/instance?serviceName=orders&ip=127.0.0.9&port=9001";
+const LIST_INSTANCES: &str = "GET /nacos/v1/ns/instance/list?serviceName=orders";
+const LIST_COORDINATORS: &str =
     "GET /nacos/v1/ns/instance/list?serviceName=seata-server&groupName=SEATA_GROUP";
 const LOG_IN: &str = "POST /nacos/v1/auth/login?username=ann&password=a-long-password";
 
@@ -44,21 +47,21 @@ fn start_cluster(root: &Path) -> (Cluster, String) {
     let token = session["accessToken"].as_str().unwrap().to_owned();
 
     for node in cluster.iter() {
-        assert_eq!(wait_for_status(node, READ, &token, 200), "first");
+        assert_eq!(wait_for_status(node, READ_CONFIG, &token, 200), "first");
     }
     (cluster, token)
 }
 
 /// Sends a request to the Nacos port. The status is 0 if the port is closed.
-fn nacos(node: &Node, request: &str, token: &str) -> (u16, String) {
+fn nacos_request(node: &Node, request: &str, token: &str) -> (u16, String) {
     let request = format!("{request}&accessToken={token}");
-    http(&format!("{}:8848", node.host), &request, "", "").unwrap_or_default()
+    raw_http_request(&format!("{}:8848", node.host), &request, "", "").unwrap_or_default()
 }
 
 #[track_caller]
 fn wait_for_status(node: &Node, request: &str, token: &str, expected: u16) -> String {
     eventually_value(
-        || nacos(node, request, token),
+        || nacos_request(node, request, token),
         |(status, _)| *status == expected,
     )
     .1
@@ -68,7 +71,7 @@ fn wait_for_status(node: &Node, request: &str, token: &str, expected: u16) -> St
 fn wait_for_coordinator(node: &Node, token: &str, coordinator: &Node, is_listed: bool) {
     let address = format!("\"{}\"", coordinator.host);
     eventually_value(
-        || nacos(node, COORDINATORS, token),
+        || nacos_request(node, LIST_COORDINATORS, token),
         |(status, list)| *status == 200 && list.contains(&address) == is_listed,
     );
 }
@@ -76,8 +79,10 @@ fn wait_for_coordinator(node: &Node, token: &str, coordinator: &Node, is_listed:
 #[track_caller]
 fn wait_for_discovery(node: &Node, token: &str) {
     eventually("the instance to be listed", || {
-        nacos(node, REGISTER, token);
-        nacos(node, LOOK_UP, token).1.contains("127.0.0.9")
+        nacos_request(node, REGISTER_INSTANCE, token);
+        nacos_request(node, LIST_INSTANCES, token)
+            .1
+            .contains("127.0.0.9")
     });
 }
 
@@ -98,7 +103,7 @@ fn old_members_stop_serving_after_a_forced_recovery() {
     old_members.iter_mut().for_each(Node::restart);
     for node in &*old_members {
         node.wait_for_text("GET /readyz", "a forced recovery started epoch 1");
-        wait_for_status(node, READ, &token, 503);
+        wait_for_status(node, READ_CONFIG, &token, 503);
         wait_for_coordinator(survivor, &token, node, false);
         node.wait_for_json("/raft/job", |group| group["leader"].is_null());
         eventually("the fence to be stored", || {
@@ -106,7 +111,10 @@ fn old_members_stop_serving_after_a_forced_recovery() {
             memory.is_ok_and(|memory| memory.contains("\"number\":1"))
         });
     }
-    assert_eq!(wait_for_status(survivor, READ, &token, 200), "recovered");
+    assert_eq!(
+        wait_for_status(survivor, READ_CONFIG, &token, 200),
+        "recovered"
+    );
     let (code, _, error) = old_members[0].cli(&["cluster", "recover", "--accept-loss"]);
     assert!(
         code == 1 && error.contains("already been recovered"),
@@ -146,14 +154,14 @@ fn a_removed_node_serves_nothing_until_it_is_added_again() {
         }
 
         removed.wait_for_text("GET /readyz", "has stopped serving clients");
-        for request in [READ, LOOK_UP, LOG_IN] {
+        for request in [READ_CONFIG, LIST_INSTANCES, LOG_IN] {
             wait_for_status(removed, request, &token, 503);
         }
         wait_for_coordinator(member, &token, removed, false);
 
         member.cli_ok(&["cluster", "add", &removed.id]);
         removed.wait_for_roles();
-        assert_eq!(wait_for_status(removed, READ, &token, 200), "first");
+        assert_eq!(wait_for_status(removed, READ_CONFIG, &token, 200), "first");
     }
 }
 
@@ -165,21 +173,21 @@ fn a_node_that_is_cut_off_sends_its_clients_away_but_keeps_discovery() {
     let connect_to_name_server = || {
         let mut client = Client(TcpStream::connect((&*node.host, 9876)).unwrap());
         client.0.set_read_timeout(Some(wait_timeout())).unwrap();
-        assert_eq!(client.ask(GET_BROKER_CLUSTER_INFO, &[], b"").0.code, 0);
+        assert_eq!(client.call(GET_BROKER_CLUSTER_INFO, &[], b"").0.code, 0);
         client.0
     };
     let connection = connect_to_name_server();
     wait_for_coordinator(node, &token, node, true);
 
     others.iter().for_each(|other| other.signal(Signal::STOP));
-    wait_for_status(node, READ, &token, 503);
+    wait_for_status(node, READ_CONFIG, &token, 503);
     assert_eq!(connection.peek(&mut [0]).unwrap(), 0);
     wait_for_coordinator(node, &token, node, false);
     wait_for_discovery(node, &token);
 
     others.iter().for_each(|other| other.signal(Signal::CONT));
     node.wait_for_roles();
-    assert_eq!(wait_for_status(node, READ, &token, 200), "first");
+    assert_eq!(wait_for_status(node, READ_CONFIG, &token, 200), "first");
     wait_for_coordinator(node, &token, node, true);
     connect_to_name_server();
 }
@@ -198,11 +206,14 @@ fn discovery_requires_a_login_after_a_restart_without_a_majority() {
     let node = &cluster[0];
     wait_for_discovery(node, &token);
 
-    assert_eq!(nacos(node, LOG_IN, "").0, 200);
-    assert_eq!(nacos(node, REGISTER, "").0, 403);
-    assert_eq!(nacos(node, LOOK_UP, "invalid").0, 403);
-    assert_eq!(nacos(node, READ, &token).0, 503);
+    assert_eq!(nacos_request(node, LOG_IN, "").0, 200);
+    assert_eq!(nacos_request(node, REGISTER_INSTANCE, "").0, 403);
+    assert_eq!(nacos_request(node, LIST_INSTANCES, "invalid").0, 403);
+    assert_eq!(nacos_request(node, READ_CONFIG, &token).0, 503);
 
     cluster[1].restart();
-    assert_eq!(wait_for_status(&cluster[0], READ, &token, 200), "first");
+    assert_eq!(
+        wait_for_status(&cluster[0], READ_CONFIG, &token, 200),
+        "first"
+    );
 }

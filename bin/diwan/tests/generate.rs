@@ -34,7 +34,7 @@ impl Users for Service {
     }
 }
 
-fn generate(jar: &str, interface: &str) -> (i32, String, String) {
+fn run_generate(jar: &str, interface: &str) -> (i32, String, String) {
     decode_output(
         diwan()
             .args(["generate", jar, "--interface", interface])
@@ -45,7 +45,7 @@ fn generate(jar: &str, interface: &str) -> (i32, String, String) {
 
 #[tokio::test]
 async fn the_generated_code_compiles_and_calls_the_service() {
-    let (code, out, err) = generate(JAR, "com.shop.facade.OddService");
+    let (code, out, err) = run_generate(JAR, "com.shop.facade.OddService");
     assert_eq!(code, 0, "{err}");
     assert_eq!(
         out.trim_end(),
@@ -72,12 +72,12 @@ async fn the_generated_code_compiles_and_calls_the_service() {
 
 #[test]
 fn a_wrong_name_or_file_is_explained() {
-    let (code, out, err) = generate(JAR, "com.shop.ShopService");
+    let (code, out, err) = run_generate(JAR, "com.shop.ShopService");
     assert!(
         code != 0 && out.is_empty() && err.contains("it has com.shop.facade.ShopService"),
         "{err}"
     );
-    let (code, _, err) = generate(
+    let (code, _, err) = run_generate(
         concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"),
         "com.x.Shop",
     );

@@ -9,7 +9,9 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use diwan_guard::{Call, Decision, Entry, Guard};
-use diwan_testkit::{Node, decode_output, eventually, free_address, http, wait_timeout};
+use diwan_testkit::{
+    Node, decode_output, eventually, free_address, raw_http_request, wait_timeout,
+};
 
 use crate::support::{diwan, start_node_with_all_roles};
 
@@ -48,8 +50,8 @@ impl TokenServer {
             "--no-mq",
             "--no-observe",
         ];
-        let more = [&off[..], &["--config", config.to_str().unwrap()]].concat();
-        let node = start_node_with_all_roles(root, &free_address(), &more);
+        let arguments = [&off[..], &["--config", config.to_str().unwrap()]].concat();
+        let node = start_node_with_all_roles(root, &free_address(), &arguments);
         node.wait_for_ready();
         let server = Self {
             node,
@@ -58,14 +60,14 @@ impl TokenServer {
         };
         // The role starts shortly after the node.
         eventually("the token server", || {
-            server.ask(&["quota", "status"]).0 == 0
-                && server.command("version") == Some((200, "1.8.9".into()))
+            server.cli(&["quota", "status"]).0 == 0
+                && server.send_command("version") == Some((200, "1.8.9".into()))
         });
         server
     }
 
     /// Runs `diwan` and returns its exit code, standard output and standard error.
-    pub fn ask(&self, arguments: &[&str]) -> (i32, String, String) {
+    pub fn cli(&self, arguments: &[&str]) -> (i32, String, String) {
         self.node.cli(arguments)
     }
 
@@ -91,14 +93,14 @@ impl TokenServer {
     }
 
     /// Sends a command as Sentinel's dashboard does.
-    pub fn command(&self, command: &str) -> Option<(u16, String)> {
+    pub fn send_command(&self, command: &str) -> Option<(u16, String)> {
         let host = format!("Host: {}\r\n", self.commands);
-        http(&self.commands, &format!("GET /{command}"), &host, "")
+        raw_http_request(&self.commands, &format!("GET /{command}"), &host, "")
     }
 }
 
 #[test]
-fn rules_are_listed_checked_and_remembered() {
+fn rules_can_be_listed_and_validated_and_keep_their_history() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start(root.path());
     let file = root.path().join("rules.json");
@@ -106,10 +108,10 @@ fn rules_are_listed_checked_and_remembered() {
     for count in [5, 6] {
         let rules = format!(r#"{{"flow": [{{"resource": "pay", "count": {count}}}]}}"#);
         fs::write(file, rules).unwrap();
-        let (code, _, why) = server.ask(&["guard", "rules", "put", "shop", file]);
-        assert_eq!(code, 0, "{why}");
+        let (code, _, stderr) = server.cli(&["guard", "rules", "put", "shop", file]);
+        assert_eq!(code, 0, "{stderr}");
     }
-    let rules = |action: &[&str]| server.ask(&[&["guard", "rules"], action].concat()).1;
+    let rules = |action: &[&str]| server.cli(&[&["guard", "rules"], action].concat()).1;
     let listed = rules(&["list"]);
     assert!(
         listed.contains("APPLICATION") && listed.contains("shop"),
@@ -123,29 +125,32 @@ fn rules_are_listed_checked_and_remembered() {
         "{earlier}"
     );
     assert_eq!(earlier.lines().count(), 1);
-    let checked = server.ask(&["guard", "rules", "check", file]);
+    let checked = server.cli(&["guard", "rules", "check", file]);
     assert_eq!(checked, (0, format!("{file}: 1 rule\n"), String::new()));
     fs::write(
         file,
         r#"{"flow": [{"resource": "pay", "count": -1}, {"resource": "pay", "count": 1}]}"#,
     )
     .unwrap();
-    let (code, said, why) = server.ask(&["guard", "rules", "check", "--json", file]);
-    let said: serde_json::Value = serde_json::from_str(&said).unwrap();
-    assert_eq!((code, &said["rules"]), (1, &1.into()));
+    let (code, output, stderr) = server.cli(&["guard", "rules", "check", "--json", file]);
+    let output: serde_json::Value = serde_json::from_str(&output).unwrap();
+    assert_eq!((code, &output["rules"]), (1, &1.into()));
     assert!(
-        said["skipped"][0]
+        output["skipped"][0]
             .as_str()
             .unwrap()
             .contains("flow rule 0, count"),
-        "{said}"
+        "{output}"
     );
-    assert!(why.contains("flow rule 0, count"), "{why}");
-    let lenient = server.ask(&["guard", "rules", "check", "--lenient", file]);
+    assert!(stderr.contains("flow rule 0, count"), "{stderr}");
+    let lenient = server.cli(&["guard", "rules", "check", "--lenient", file]);
     assert_eq!((lenient.0, lenient.1), (0, format!("{file}: 1 rule\n")));
     fs::write(file, "[").unwrap();
-    let (code, said, why) = server.ask(&["guard", "rules", "check", "--lenient", file]);
-    assert!(code == 1 && said.is_empty() && why.contains(file), "{why}");
+    let (code, output, stderr) = server.cli(&["guard", "rules", "check", "--lenient", file]);
+    assert!(
+        code == 1 && output.is_empty() && stderr.contains(file),
+        "{stderr}"
+    );
 }
 
 /// The expected responses are those of a Sentinel 1.8.9 token server without resources of its own.
@@ -158,7 +163,7 @@ fn a_flow_config_without_a_namespace_applies_to_later_namespaces() {
         "modifyFlowConfig?data=%7B%22maxAllowedQps%22%3A1234%7D",
         "modifyFlowRules?namespace=shop&data=%5B%5D",
     ] {
-        let response = server.command(&format!("cluster/server/{command}"));
+        let response = server.send_command(&format!("cluster/server/{command}"));
         assert_eq!(response, Some((200, "success".to_owned())));
     }
     for command in [
@@ -167,19 +172,19 @@ fn a_flow_config_without_a_namespace_applies_to_later_namespaces() {
         "fetchConfig?namespace=new",
     ] {
         let (_, config) = server
-            .command(&format!("cluster/server/{command}"))
+            .send_command(&format!("cluster/server/{command}"))
             .unwrap();
         assert!(config.contains("1234"), "{command}: {config}");
     }
 }
 
 #[test]
-fn general_commands_are_answered_as_the_original_does() {
+fn general_commands_respond_like_sentinel() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start(root.path());
     let rule = "%5B%7B%22resource%22%3A%22pay%22%2C%22count%22%3A5%7D%5D";
     let hot = "%5B%7B%22resource%22%3A%22pay%22%2C%22paramIdx%22%3A0%2C%22count%22%3A5%7D%5D";
-    for (command, code, wanted) in [
+    for (command, code, expected) in [
         ("getRules", 400, "invalid type"),
         ("getRules?type=flow", 200, "[]"),
         ("getParamFlowRules", 200, "[]"),
@@ -198,11 +203,11 @@ fn general_commands_are_answered_as_the_original_does() {
         (&format!("setRules?type=flow&data={rule}"), 200, "success"),
         (&format!("setParamFlowRules?data={hot}"), 200, "success"),
     ] {
-        let answer = server.command(command);
-        assert_eq!(answer, Some((code, wanted.to_owned())), "{command}");
+        let response = server.send_command(command);
+        assert_eq!(response, Some((code, expected.to_owned())), "{command}");
     }
     let json = |command: &str| -> serde_json::Value {
-        let (code, text) = server.command(command).unwrap();
+        let (code, text) = server.send_command(command).unwrap();
         assert_eq!(code, 200, "{command}: {text}");
         serde_json::from_str(&text).unwrap()
     };
@@ -218,13 +223,13 @@ fn general_commands_are_answered_as_the_original_does() {
         .as_array()
         .unwrap()
         .iter()
-        .filter_map(|one| one["url"].as_str())
+        .filter_map(|entry| entry["url"].as_str())
         .collect();
     assert!(
         all.contains(&"/metric") && all.contains(&"/cluster/server/info"),
         "{all:?}"
     );
-    let (_, metric) = server.command("metric?startTime=1").unwrap();
+    let (_, metric) = server.send_command("metric?startTime=1").unwrap();
     if cfg!(target_os = "linux") {
         let line = metric.lines().find(|line| line.contains("|__cpu_usage__|"));
         assert_eq!(line.unwrap_or_default().split('|').count(), 10, "{metric}");
@@ -233,7 +238,7 @@ fn general_commands_are_answered_as_the_original_does() {
 
 /// Uses the same frames as `Raw.java` in `interop/sentinel`.
 #[test]
-fn frames_come_in_halves_or_ten_thousand_at_once() {
+fn split_and_pipelined_frames_are_handled() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start(root.path());
     let flow = |id: i32| {
@@ -247,7 +252,7 @@ fn frames_come_in_halves_or_ten_thousand_at_once() {
         stream.set_nodelay(true).unwrap();
         stream
     };
-    let answer = |stream: &mut TcpStream| {
+    let read_reply = |stream: &mut TcpStream| {
         let mut frame = [0; 16];
         stream.read_exact(&mut frame).unwrap();
         diwan_sentinel::read_reply(&frame[2..]).unwrap()
@@ -262,7 +267,7 @@ fn frames_come_in_halves_or_ten_thousand_at_once() {
     let all: Vec<u8> = (0..count).flat_map(flow).collect();
     let writer = std::thread::spawn(move || writing.write_all(&all).unwrap());
     for id in 0..count {
-        let reply = answer(&mut other);
+        let reply = read_reply(&mut other);
         assert_eq!(
             (reply.id, reply.status),
             (id, diwan_sentinel::Status::NoRule)
@@ -270,7 +275,7 @@ fn frames_come_in_halves_or_ten_thousand_at_once() {
     }
     writer.join().unwrap();
     slow.write_all(&flow(2)[9..]).unwrap();
-    assert_eq!(answer(&mut slow).id, 2);
+    assert_eq!(read_reply(&mut slow).id, 2);
     // A frame with an invalid length closes its connection and is counted.
     slow.write_all(&[0xff; 8]).unwrap();
     assert_eq!(slow.read(&mut [0; 8]).unwrap_or(0), 0);
@@ -282,27 +287,29 @@ fn frames_come_in_halves_or_ten_thousand_at_once() {
 /// it.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_program_is_asked_only_where_it_called_from() {
+fn application_is_contacted_only_at_its_heartbeat_source_address() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start(root.path());
     // A listener on a second loopback address with the same port simulates the other host.
-    let (own, other) = loop {
-        let own = TcpListener::bind("127.0.0.1:0").unwrap();
-        if let Ok(other) = TcpListener::bind(("127.0.0.2", own.local_addr().unwrap().port())) {
-            break (own, other);
+    let (caller_listener, other) = loop {
+        let caller_listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        if let Ok(other) =
+            TcpListener::bind(("127.0.0.2", caller_listener.local_addr().unwrap().port()))
+        {
+            break (caller_listener, other);
         }
     };
-    let port = own.local_addr().unwrap().port();
-    let (tell, told) = mpsc::channel();
+    let port = caller_listener.local_addr().unwrap().port();
+    let (sender, requests) = mpsc::channel();
     std::thread::spawn(move || {
-        for stream in own.incoming() {
+        for stream in caller_listener.incoming() {
             let mut stream = stream.unwrap();
             let mut request = vec![0; 64 << 10];
             let length = stream.read(&mut request).unwrap();
             let request = String::from_utf8_lossy(&request[..length]).into_owned();
-            let answer = "HTTP/1.0 200 OK\r\n\r\nsuccess";
-            let _ = stream.write_all(answer.as_bytes());
-            if tell.send(request).is_err() {
+            let response = "HTTP/1.0 200 OK\r\n\r\nsuccess";
+            let _ = stream.write_all(response.as_bytes());
+            if sender.send(request).is_err() {
                 return;
             }
         }
@@ -310,32 +317,32 @@ fn a_program_is_asked_only_where_it_called_from() {
     let file = root.path().join("rules.json");
     fs::write(&file, r#"{"flow": [{"resource": "pay", "count": 5}]}"#).unwrap();
     let put = ["guard", "rules", "put", "shop", file.to_str().unwrap()];
-    assert_eq!(server.ask(&put).0, 0);
-    let registered = server.command(&format!(
+    assert_eq!(server.cli(&put).0, 0);
+    let registered = server.send_command(&format!(
         "registry/machine?app=shop&ip=127.0.0.2&port={port}&v=1.8.9"
     ));
     assert!(registered.unwrap().1.contains("\"success\":true"));
-    let first = told.recv_timeout(wait_timeout()).unwrap();
+    let first = requests.recv_timeout(wait_timeout()).unwrap();
     assert!(first.starts_with("POST /setRules"), "{first}");
-    assert_eq!(server.ask(&["guard", "top", "--once"]).0, 0);
+    assert_eq!(server.cli(&["guard", "top", "--once"]).0, 0);
     let is_metric = |request: String| request.starts_with("GET /metric?");
     eventually("the application to be polled", || {
-        told.try_recv().is_ok_and(is_metric)
+        requests.try_recv().is_ok_and(is_metric)
     });
     other.set_nonblocking(true).unwrap();
     assert!(other.accept().is_err(), "the node called another address");
 }
 
 #[test]
-fn a_node_gives_programs_their_rules_and_shows_what_they_do() {
+fn node_pushes_rules_to_applications_and_reports_their_calls() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start(root.path());
     let (node, commands) = (&server.node, &server.commands);
-    let ask = |arguments: &[&str]| server.ask(arguments);
+    let cli = |arguments: &[&str]| server.cli(arguments);
     let rules = root.path().join("rules.json");
     let rules = rules.to_str().unwrap();
     fs::write(rules, r#"{"flow": [{"resource": "pay", "count": 0}]}"#).unwrap();
-    assert_eq!(ask(&["guard", "rules", "put", "shop", rules]).0, 0);
+    assert_eq!(cli(&["guard", "rules", "put", "shop", rules]).0, 0);
     let guard = Guard::default();
     guard.connect(commands.clone(), "shop").unwrap();
     let pay = guard.resource("pay");
@@ -352,10 +359,10 @@ fn a_node_gives_programs_their_rules_and_shows_what_they_do() {
     });
     eventually("the reason to be reported", || {
         call();
-        let (_, why, _) = ask(&["guard", "explain", "pay"]);
-        why.contains("at most 0 calls per second")
+        let (_, stderr, _) = cli(&["guard", "explain", "pay"]);
+        stderr.contains("at most 0 calls per second")
     });
-    let (_, top, _) = ask(&["guard", "top", "--once"]);
+    let (_, top, _) = cli(&["guard", "top", "--once"]);
     let has = |text: &str| top.contains(text);
     assert!(["shop", "pay", "WAITING"].into_iter().all(has), "{top}");
     // Rejected calls are recorded. A replay shows that they would pass with a higher limit.
@@ -376,27 +383,30 @@ fn a_node_gives_programs_their_rules_and_shows_what_they_do() {
         call();
         std::thread::sleep(Duration::from_millis(10));
     }
-    let (code, calls, why) = recording.join().unwrap();
-    assert_eq!(code, 0, "{why}");
+    let (code, calls, stderr) = recording.join().unwrap();
+    assert_eq!(code, 0, "{stderr}");
     let file = root.path().join("calls.jsonl");
     fs::write(&file, &calls).unwrap();
     let file = file.to_str().unwrap();
-    let (_, replayed, why) = ask(&["guard", "replay", file]);
-    assert!(replayed.contains("\tflow*"), "{calls} {replayed} {why}");
+    let (_, replayed, stderr) = cli(&["guard", "replay", file]);
+    assert!(replayed.contains("\tflow*"), "{calls} {replayed} {stderr}");
     fs::write(rules, r#"{"flow": [{"resource": "pay", "count": 1000}]}"#).unwrap();
-    let (_, replayed, _) = ask(&["guard", "replay", "--rules", rules, file]);
+    let (_, replayed, _) = cli(&["guard", "replay", "--rules", rules, file]);
     assert!(replayed.contains("\tpass*"), "{replayed}");
     fs::write(rules, r#"{"flow": [{"resource": "pay", "count": -1}]}"#).unwrap();
-    let (code, _, why) = ask(&["guard", "rules", "put", "shop", rules]);
-    assert!(code == 1 && why.contains("flow rule 0, count"), "{why}");
+    let (code, _, stderr) = cli(&["guard", "rules", "put", "shop", rules]);
+    assert!(
+        code == 1 && stderr.contains("flow rule 0, count"),
+        "{stderr}"
+    );
     fs::write(rules, "{}").unwrap();
-    assert_eq!(ask(&["guard", "rules", "put", "shop", rules]).0, 0);
-    let (code, ..) = ask(&["guard", "rules", "rollback", "shop"]);
+    assert_eq!(cli(&["guard", "rules", "put", "shop", rules]).0, 0);
+    let (code, ..) = cli(&["guard", "rules", "rollback", "shop"]);
     assert_eq!(code, 0);
     let rule = "%5B%7B%22resource%22%3A%22r%22%2C%22count%22%3A5%2C%22clusterMode%22%3Atrue%2C%22clusterConfig%22%3A%7B%22flowId%22%3A7%7D%7D%5D";
     let path = format!("cluster/server/modifyFlowRules?namespace=shop&data={rule}");
-    assert_eq!(server.command(&path), Some((200, "success".into())));
-    let moved = server.command("cluster/server/modifyTransportConfig?port=1&idleSeconds=600");
+    assert_eq!(server.send_command(&path), Some((200, "success".into())));
+    let moved = server.send_command("cluster/server/modifyTransportConfig?port=1&idleSeconds=600");
     assert_eq!(moved.unwrap().0, 400);
     for (command, status) in [
         ("modifyTransportConfig?idleSeconds=600", 200),
@@ -406,13 +416,13 @@ fn a_node_gives_programs_their_rules_and_shows_what_they_do() {
         ("modifyNamespaceSet?data=%7B%7D", 400),
         ("modifyNamespaceSet", 400),
     ] {
-        let response = server.command(&format!("cluster/server/{command}"));
+        let response = server.send_command(&format!("cluster/server/{command}"));
         assert_eq!(response.unwrap().0, status, "{command}");
     }
     // The application's local share of the limit is zero, so every call that passes has a token.
     let shared = r#"{"flow": [{"resource": "r", "count": 0, "clusterMode": true, "clusterConfig": {"flowId": 7}}]}"#;
     fs::write(rules, shared).unwrap();
-    assert_eq!(ask(&["guard", "rules", "put", "shop", rules]).0, 0);
+    assert_eq!(cli(&["guard", "rules", "put", "shop", rules]).0, 0);
     let shared = guard.resource("r");
     let call = || {
         let mut entry = Entry::default();
@@ -426,18 +436,18 @@ fn a_node_gives_programs_their_rules_and_shows_what_they_do() {
     eventually("the rule to arrive", || {
         matches!(call(), Decision::Refused(_))
     });
-    let (began, mut passed) = (Instant::now(), 0);
+    let (started, mut passed) = (Instant::now(), 0);
     while passed < 10 {
         assert!(
-            began.elapsed() < wait_timeout(),
+            started.elapsed() < wait_timeout(),
             "{passed} calls have passed"
         );
         passed += u32::from(call() == Decision::Pass);
         std::thread::sleep(Duration::from_millis(1));
     }
     // The limit allows five calls in any 850 ms, and a token is valid for 20 ms.
-    assert!(began.elapsed() >= Duration::from_millis(800));
-    let (_, status, _) = ask(&["quota", "status"]);
+    assert!(started.elapsed() >= Duration::from_millis(800));
+    let (_, status, _) = cli(&["quota", "status"]);
     let row = status.lines().find(|row| row.starts_with("shop"));
     let row: Vec<&str> = row.unwrap_or_default().split_whitespace().collect();
     assert_eq!(row.get(2..5), Some(&["r", "7", "5.0"][..]), "{status}");

@@ -27,52 +27,52 @@ impl Fixture {
     }
 
     /// Runs a command whose last argument is a file with `content`.
-    fn with_file(&self, command: &str, content: impl ToString) -> (i32, String, String) {
+    fn run_with_file(&self, command: &str, content: impl ToString) -> (i32, String, String) {
         let file = self.root.path().join("rules.json");
         fs::write(&file, content.to_string()).unwrap();
         let words = Vec::from_iter(command.split(' ').chain(file.to_str()));
-        self.server.ask(&words)
+        self.server.cli(&words)
     }
 
-    fn put(&self, command: &str, content: impl ToString) {
-        let (code, _, error) = self.with_file(command, content);
+    fn run_with_file_ok(&self, command: &str, content: impl ToString) {
+        let (code, _, error) = self.run_with_file(command, content);
         assert_eq!(code, 0, "{error}");
     }
 
-    fn json(&self, command: &str) -> Value {
+    fn run_json(&self, command: &str) -> Value {
         let words = Vec::from_iter(command.split(' '));
-        serde_json::from_str(&self.server.ask(&words).1).unwrap_or_default()
+        serde_json::from_str(&self.server.cli(&words).1).unwrap_or_default()
     }
 
-    fn heartbeat(&self, java: &Java) {
+    fn send_heartbeat(&self, java: &MockJavaApplication) {
         let port = java.address.port();
         let command = format!("registry/machine?app=shop&port={port}&v=1.8.9");
-        assert!(self.server.command(&command).is_some());
+        assert!(self.server.send_command(&command).is_some());
     }
 
     /// Sends heartbeats until the application has `expected`, and the node has recorded that.
     #[track_caller]
-    fn wait_for_delivery(&self, java: &Java, expected: Value) {
-        let revision = self.json("quota get shop")["revision"].clone();
+    fn wait_for_delivery(&self, java: &MockJavaApplication, expected: Value) {
+        let revision = self.run_json("quota get shop")["revision"].clone();
         eventually(&format!("the delivery of {expected}"), || {
-            self.heartbeat(java);
-            let listed = self.json("quota application list --json");
+            self.send_heartbeat(java);
+            let listed = self.run_json("quota application list --json");
             java.rules() == expected && listed[0]["rules_revision"] == revision
         });
     }
 }
 
-/// While a [`Java`] has rules under this key, all its commands fail.
+/// While a [`MockJavaApplication`] has rules under this key, all its commands fail.
 const BROKEN: &str = "broken";
 
 /// A command centre with the commands of Sentinel's core, which lack parameter and gateway rules.
-struct Java {
+struct MockJavaApplication {
     address: SocketAddr,
     rules: Arc<Mutex<BTreeMap<String, Value>>>,
     _runtime: tokio::runtime::Runtime,
 }
 
-impl Java {
+impl MockJavaApplication {
     fn start() -> Self {
         let rules = Arc::new(Mutex::new(BTreeMap::<String, Value>::new()));
         let shared = rules.clone();
@@ -120,15 +120,15 @@ impl Java {
     }
 }
 
-fn flow(count: u32) -> Value {
+fn flow_rules(count: u32) -> Value {
     json!([{"resource": "pay", "count": count}])
 }
 
-fn degrade(count: u32) -> Value {
+fn degrade_rules(count: u32) -> Value {
     json!([{"resource": "pay", "count": count, "timeWindow": 5}])
 }
 
-fn cluster(flow_id: i64, count: u32) -> Value {
+fn cluster_rule(flow_id: i64, count: u32) -> Value {
     json!({"resource": "pay", "count": count, "clusterMode": true,
         "clusterConfig": {"flowId": flow_id, "thresholdType": "1"}})
 }
@@ -136,44 +136,48 @@ fn cluster(flow_id: i64, count: u32) -> Value {
 #[test]
 fn a_plain_list_replaces_only_its_own_kind() {
     let node = Fixture::start();
-    node.put("guard rules put shop", format!("\u{feff}{}", flow(5)));
-    node.put("guard rules put shop", degrade(1));
-    node.put("guard rules put shop --kind gw-flow", flow(7));
-    let expected = json!({"flow": flow(5), "degrade": degrade(1), "gw-flow": flow(7)});
-    assert_eq!(node.json("guard rules get shop"), expected);
-    node.put("guard rules put shop", json!({"flow": flow(6)}));
-    assert_eq!(node.json("guard rules get shop"), json!({"flow": flow(6)}));
+    node.run_with_file_ok("guard rules put shop", format!("\u{feff}{}", flow_rules(5)));
+    node.run_with_file_ok("guard rules put shop", degrade_rules(1));
+    node.run_with_file_ok("guard rules put shop --kind gw-flow", flow_rules(7));
+    let expected =
+        json!({"flow": flow_rules(5), "degrade": degrade_rules(1), "gw-flow": flow_rules(7)});
+    assert_eq!(node.run_json("guard rules get shop"), expected);
+    node.run_with_file_ok("guard rules put shop", json!({"flow": flow_rules(6)}));
+    assert_eq!(
+        node.run_json("guard rules get shop"),
+        json!({"flow": flow_rules(6)})
+    );
 }
 
 #[test]
 fn both_commands_name_unknown_fields_and_duplicate_flow_ids() {
     let node = Fixture::start();
-    let (mut misspelt, mut noted) = (cluster(1, 5), cluster(1, 5));
+    let (mut misspelt, mut noted) = (cluster_rule(1, 5), cluster_rule(1, 5));
     misspelt["cuont"] = misspelt["count"].take();
     noted["note"] = "x".into();
-    let twice = json!([cluster(1, 5), cluster(1, 6)]);
+    let twice = json!([cluster_rule(1, 5), cluster_rule(1, 6)]);
     let (check, put, quota) = (
         "guard rules check",
         "guard rules put shop",
         "quota put --namespace shop",
     );
-    for (commands, rules, code, named) in [
+    for (commands, rules, code, expected) in [
         (&[check, put, quota][..], json!([misspelt]), 1, "\"cuont\""),
         (&[check, put, quota], json!([noted]), 0, "\"note\""),
         // An application may draw the tokens of two resources from one rule.
         (&[check, put], twice.clone(), 0, "also the flowId of rule 0"),
         (&[quota], twice, 1, "also the flowId of rule 0"),
-        (&[quota], degrade(1), 1, "degrade rules"),
+        (&[quota], degrade_rules(1), 1, "degrade rules"),
         (
             &["quota put --namespace bank"],
-            json!([cluster(1, 5)]),
+            json!([cluster_rule(1, 5)]),
             1,
             "flowId 1 belongs to a flow rule of namespace shop",
         ),
     ] {
         for command in commands {
-            let (actual, _, error) = node.with_file(command, &rules);
-            let is_right = actual == code && error.contains(named);
+            let (actual, _, error) = node.run_with_file(command, &rules);
+            let is_right = actual == code && error.contains(expected);
             assert!(is_right, "{command} {rules}: {actual} {error}");
         }
     }
@@ -184,18 +188,21 @@ fn the_token_server_follows_the_configuration_store() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start_with_store(root.path());
     let node = Fixture { server, root };
-    let until_limit = |limit: Value, data_id: Value| {
+    let wait_for_limit = |limit: Value, data_id: Value| {
         eventually(&format!("a limit of {limit}"), || {
-            let status = node.json("quota status --json");
+            let status = node.run_json("quota status --json");
             let rule = &status["limits"]["shop"]["resources"]["pay"][0];
             (&rule["limit"], &rule["dataId"]) == (&limit, &data_id) && rule["perClient"] != true
         });
     };
     let publish = "config put SENTINEL_GROUP/shop-flow-rules";
-    node.put("config put OTHER/shop-flow-rules", json!([cluster(2, 1)]));
+    node.run_with_file_ok(
+        "config put OTHER/shop-flow-rules",
+        json!([cluster_rule(2, 1)]),
+    );
     for count in [5, 0] {
-        node.put(publish, json!([flow(1)[0], cluster(1, count)]));
-        until_limit(json!(f64::from(count)), json!("shop-flow-rules"));
+        node.run_with_file_ok(publish, json!([flow_rules(1)[0], cluster_rule(1, count)]));
+        wait_for_limit(json!(f64::from(count)), json!("shop-flow-rules"));
     }
     eventually("the limit of 0 to block", || {
         node.server.request_token(1) == diwan_sentinel::Status::Blocked
@@ -204,80 +211,87 @@ fn the_token_server_follows_the_configuration_store() {
     assert_eq!(other, diwan_sentinel::Status::NoRule);
     let listed = node
         .server
-        .command("cluster/server/flowRules?namespace=shop");
-    assert_eq!(listed, Some((200, json!([cluster(1, 0)]).to_string())));
+        .send_command("cluster/server/flowRules?namespace=shop");
+    assert_eq!(listed, Some((200, json!([cluster_rule(1, 0)]).to_string())));
 
-    let (code, _, warning) = node.with_file("quota put --namespace shop", json!([cluster(1, 9)]));
+    let (code, _, warning) =
+        node.run_with_file("quota put --namespace shop", json!([cluster_rule(1, 9)]));
     assert!(code == 0 && warning.contains("overrides"), "{warning}");
-    until_limit(json!(9.0), Value::Null);
-    let status = node.server.ask(&["quota", "status"]).1;
+    wait_for_limit(json!(9.0), Value::Null);
+    let status = node.server.cli(&["quota", "status"]).1;
     assert!(status.contains("duplicate flow flowId 1"), "{status}");
-    node.put("quota put --namespace shop", "[]");
-    until_limit(json!(0.0), json!("shop-flow-rules"));
+    node.run_with_file_ok("quota put --namespace shop", "[]");
+    wait_for_limit(json!(0.0), json!("shop-flow-rules"));
     let delete = ["config", "delete", "SENTINEL_GROUP/shop-flow-rules"];
-    assert_eq!(node.server.ask(&delete).0, 0);
-    until_limit(Value::Null, Value::Null);
+    assert_eq!(node.server.cli(&delete).0, 0);
+    wait_for_limit(Value::Null, Value::Null);
 }
 
 #[test]
 fn a_java_application_gets_its_rules_again_and_loses_removed_ones() {
-    let (node, java) = (Fixture::start(), Java::start());
+    let (node, java) = (Fixture::start(), MockJavaApplication::start());
     let shadow = json!({"resource": "pay", "count": 1, "shadow": true});
-    let rules = json!({"flow": [flow(5)[0], shadow], "degrade": degrade(1), "param": []});
-    node.put("guard rules put shop", rules);
-    let both = json!({"flow": flow(5), "degrade": degrade(1)});
+    let rules =
+        json!({"flow": [flow_rules(5)[0], shadow], "degrade": degrade_rules(1), "param": []});
+    node.run_with_file_ok("guard rules put shop", rules);
+    let both = json!({"flow": flow_rules(5), "degrade": degrade_rules(1)});
     node.wait_for_delivery(&java, both.clone());
     java.load(json!({}));
     node.wait_for_delivery(&java, both);
-    node.put("guard rules put shop", json!({"flow": [shadow]}));
+    node.run_with_file_ok("guard rules put shop", json!({"flow": [shadow]}));
     node.wait_for_delivery(&java, json!({}));
 }
 
 /// The node has no record of a successful push to this instance, as after a change of the leader.
 #[test]
 fn rules_that_another_leader_pushed_are_removed() {
-    let (node, java) = (Fixture::start(), Java::start());
+    let (node, java) = (Fixture::start(), MockJavaApplication::start());
     // Earlier versions of the log do not date a change by the wall clock.
     node.server.wait_for_upgrade();
     java.load(json!({ BROKEN: [] }));
-    node.heartbeat(&java);
-    let rules = json!({"flow": flow(5), "degrade": degrade(1)});
-    node.put("guard rules put shop", rules);
+    node.send_heartbeat(&java);
+    let rules = json!({"flow": flow_rules(5), "degrade": degrade_rules(1)});
+    node.run_with_file_ok("guard rules put shop", rules);
     eventually("the push to fail", || {
-        node.json("quota application list --json")[0]["rules_error"].is_string()
+        node.run_json("quota application list --json")[0]["rules_error"].is_string()
     });
-    node.put("guard rules put shop", "{}");
-    java.load(json!({"flow": flow(5), "degrade": degrade(2)}));
-    node.wait_for_delivery(&java, json!({"degrade": degrade(2)}));
+    node.run_with_file_ok("guard rules put shop", "{}");
+    java.load(json!({"flow": flow_rules(5), "degrade": degrade_rules(2)}));
+    node.wait_for_delivery(&java, json!({"degrade": degrade_rules(2)}));
 }
 
 #[test]
 fn rules_that_were_moved_to_another_source_are_kept() {
-    let (node, java) = (Fixture::start(), Java::start());
-    node.put("guard rules put shop", json!({"flow": flow(5)}));
-    node.put("guard rules put shop", "{}");
-    let changed_ms = node.json("quota get shop")["changed_ms"].as_u64().unwrap();
+    let (node, java) = (Fixture::start(), MockJavaApplication::start());
+    node.run_with_file_ok("guard rules put shop", json!({"flow": flow_rules(5)}));
+    node.run_with_file_ok("guard rules put shop", "{}");
+    let changed_ms = node.run_json("quota get shop")["changed_ms"]
+        .as_u64()
+        .unwrap();
     eventually("the clock to advance", || {
         diwan_clock::unix_ms() > changed_ms
     });
-    java.load(json!({"flow": flow(5)}));
-    node.wait_for_delivery(&java, json!({"flow": flow(5)}));
-    node.put("guard rules put shop", degrade(1));
-    node.wait_for_delivery(&java, json!({"flow": flow(5), "degrade": degrade(1)}));
+    java.load(json!({"flow": flow_rules(5)}));
+    node.wait_for_delivery(&java, json!({"flow": flow_rules(5)}));
+    node.run_with_file_ok("guard rules put shop", degrade_rules(1));
+    node.wait_for_delivery(
+        &java,
+        json!({"flow": flow_rules(5), "degrade": degrade_rules(1)}),
+    );
 }
 
 #[test]
 fn a_rejected_kind_is_reported_and_does_not_block_the_others() {
-    let (node, java) = (Fixture::start(), Java::start());
+    let (node, java) = (Fixture::start(), MockJavaApplication::start());
     let param = json!([{"resource": "pay", "count": 1, "paramIdx": 0}]);
     let system = json!([{"qps": 9}]);
-    node.put(
+    node.run_with_file_ok(
         "guard rules put shop",
         json!({"param": param, "system": system}),
     );
-    node.heartbeat(&java);
+    node.send_heartbeat(&java);
     eventually("the rejection to be listed", || {
-        let listed = node.server.ask(&["quota", "application", "list"]).1;
+        let listed = node.server.cli(&["quota", "application", "list"]).1;
         listed.contains("param rules: the application does not support")
     });
     assert_eq!(java.rules(), json!({"system": system}));
@@ -286,7 +300,7 @@ fn a_rejected_kind_is_reported_and_does_not_block_the_others() {
 #[test]
 fn a_rust_application_loses_a_removed_kind() {
     let node = Fixture::start();
-    node.put("quota put --namespace shop", "[]");
+    node.run_with_file_ok("quota put --namespace shop", "[]");
     let guard = Guard::default();
     guard.connect(&node.server.commands, "shop").unwrap();
     let pay = guard.resource("pay");
@@ -295,12 +309,14 @@ fn a_rust_application_loses_a_removed_kind() {
         pay.ask(&Call::default(), &mut Entry::default(), now_ns) == Decision::Pass
     };
     for removal in [&["guard", "rules", "rollback", "shop"][..], &[]] {
-        let rules = json!({"flow": flow(0), "gw-flow": flow(1)});
-        node.put("guard rules put shop", rules);
+        let rules = json!({"flow": flow_rules(0), "gw-flow": flow_rules(1)});
+        node.run_with_file_ok("guard rules put shop", rules);
         eventually("the rule to arrive", || !passes());
         match removal {
-            [] => node.put("guard rules put shop", json!({"degrade": degrade(1)})),
-            rollback => assert_eq!(node.server.ask(rollback).0, 0),
+            [] => {
+                node.run_with_file_ok("guard rules put shop", json!({"degrade": degrade_rules(1)}))
+            }
+            rollback => assert_eq!(node.server.cli(rollback).0, 0),
         }
         eventually("the rule to be removed", passes);
     }
@@ -308,23 +324,27 @@ fn a_rust_application_loses_a_removed_kind() {
 
 #[test]
 fn an_import_changes_nothing_unless_all_sources_agree() {
-    let (node, one, other) = (Fixture::start(), Java::start(), Java::start());
+    let (node, first, second) = (
+        Fixture::start(),
+        MockJavaApplication::start(),
+        MockJavaApplication::start(),
+    );
     let shadow = json!({"resource": "pay", "count": 1, "shadow": true});
-    let stored = json!({"flow": [flow(9)[0], shadow], "degrade": degrade(1)});
-    node.put("guard rules put shop", &stored);
-    one.load(json!({"flow": flow(5)}));
-    other.load(json!({"flow": flow(6)}));
+    let stored = json!({"flow": [flow_rules(9)[0], shadow], "degrade": degrade_rules(1)});
+    node.run_with_file_ok("guard rules put shop", &stored);
+    first.load(json!({"flow": flow_rules(5)}));
+    second.load(json!({"flow": flow_rules(6)}));
     let import = |options: &str| {
         let command = format!("guard rules import shop{options}");
-        node.server.ask(&Vec::from_iter(command.split(' ')))
+        node.server.cli(&Vec::from_iter(command.split(' ')))
     };
-    let from = format!(" --from {}", one.address);
+    let from = format!(" --from {}", first.address);
     let closed = free_address();
     for (options, code, expected) in [
         (String::new(), 1, "no instance"),
         (format!("{from} --overwrite --from {closed}"), 1, &*closed),
         (
-            format!("{from} --overwrite --from {}", other.address),
+            format!("{from} --overwrite --from {}", second.address),
             1,
             "have different flow rules",
         ),
@@ -338,9 +358,9 @@ fn an_import_changes_nothing_unless_all_sources_agree() {
         let (actual, out, error) = import(&options);
         let is_right = actual == code && format!("{out}{error}").contains(expected);
         assert!(is_right, "{options}: {actual} {out} {error}");
-        assert_eq!(node.json("guard rules get shop"), stored);
+        assert_eq!(node.run_json("guard rules get shop"), stored);
     }
     assert_eq!(import(&format!("{from} --overwrite")).0, 0);
-    let expected = json!({"flow": [flow(5)[0], shadow], "degrade": degrade(1)});
-    assert_eq!(node.json("guard rules get shop"), expected);
+    let expected = json!({"flow": [flow_rules(5)[0], shadow], "degrade": degrade_rules(1)});
+    assert_eq!(node.run_json("guard rules get shop"), expected);
 }

@@ -10,7 +10,9 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use diwan_net::{ClientAuth, Pem, ServerTls};
-use diwan_testkit::{Node, decode_output, eventually_value, free_address, http, wait_timeout};
+use diwan_testkit::{
+    Node, decode_output, eventually_value, free_address, raw_http_request, wait_timeout,
+};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -19,12 +21,12 @@ use crate::support::{diwan, start_node, start_node_with_all_roles};
 const TOKEN: &str = "secret";
 
 /// A node with its own port for executors.
-struct Server {
+struct SchedulerNode {
     node: Node,
     admin: String,
 }
 
-impl Server {
+impl SchedulerNode {
     fn start(root: &Path, id: &str, peers: &str) -> Self {
         Self::start_with(root, id, peers, "")
     }
@@ -37,8 +39,8 @@ impl Server {
         fs::write(&config, text).unwrap();
         let config = config.to_string_lossy();
         let off = ["--no-registry", "--no-tx", "--no-saga", "--no-config"];
-        let more = ["--peers", peers, "--config", &config];
-        let node = start_node(root, id, &[&more[..], &off].concat());
+        let arguments = ["--peers", peers, "--config", &config];
+        let node = start_node(root, id, &[&arguments[..], &off].concat());
         Self { node, admin }
     }
 
@@ -47,51 +49,52 @@ impl Server {
         self.node.wait_for_ok("GET /job/v1/jobs", "");
     }
 
-    fn job(&self, arguments: &[&str]) -> (i32, String, String) {
+    fn job_cli(&self, arguments: &[&str]) -> (i32, String, String) {
         self.node.cli(&[&["job"], arguments].concat())
     }
 
-    fn done(&self, arguments: &[&str]) -> String {
-        let (code, out, err) = self.job(arguments);
+    fn job_cli_ok(&self, arguments: &[&str]) -> String {
+        let (code, out, err) = self.job_cli(arguments);
         assert_eq!(code, 0, "{arguments:?}: {out}{err}");
         out
     }
 
-    fn runs(&self, job: &str) -> Vec<Value> {
+    fn fetch_runs(&self, job: &str) -> Vec<Value> {
         let (_, body) = self
             .node
             .http(&format!("GET /job/v1/runs?limit=1000&job={job}"), "");
-        let answer: Value = serde_json::from_str(&body).unwrap();
-        answer["runs"].as_array().unwrap().clone()
+        let response: Value = serde_json::from_str(&body).unwrap();
+        response["runs"].as_array().unwrap().clone()
     }
 
     /// Waits until the runs of a job satisfy `wanted`.
     #[track_caller]
     fn wait_for_runs(&self, job: &str, wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> {
-        eventually_value(|| self.runs(job), |runs| wanted(runs))
+        eventually_value(|| self.fetch_runs(job), |runs| wanted(runs))
     }
 }
 
 /// Sends an executor's request to the node, and returns the `code` field of the response.
-fn tell(admin: &str, what: &str, token: &str, body: &Value) -> Option<i64> {
+fn call_executor_api(admin: &str, route: &str, token: &str, body: &Value) -> Option<i64> {
     let headers = format!("Host: {admin}\r\nXXL-JOB-ACCESS-TOKEN: {token}\r\n");
-    let request = format!("POST /xxl-job-admin/api/{what}");
-    let (status, body) = http(admin, &request, &headers, &body.to_string())?;
-    let answer: Value = serde_json::from_str(&body).ok()?;
-    answer["code"].as_i64().filter(|_| status == 200)
+    let request = format!("POST /xxl-job-admin/api/{route}");
+    let (status, body) = raw_http_request(admin, &request, &headers, &body.to_string())?;
+    let response: Value = serde_json::from_str(&body).ok()?;
+    response["code"].as_i64().filter(|_| status == 200)
 }
 
 /// Registers an executor, retrying until the node accepts it.
-fn register(admin: &str, app: &str, address: &str) {
-    let one = json!({ "registryGroup": "EXECUTOR", "registryKey": app, "registryValue": address });
+fn register_executor(admin: &str, app: &str, address: &str) {
+    let registration =
+        json!({ "registryGroup": "EXECUTOR", "registryKey": app, "registryValue": address });
     eventually_value(
-        || tell(admin, "registry", TOKEN, &one),
+        || call_executor_api(admin, "registry", TOKEN, &registration),
         |code| *code == Some(200),
     );
 }
 
 /// Reads an HTTP request and returns its head and its body.
-fn request(stream: &TcpStream) -> Option<(String, Value)> {
+fn read_request(stream: &TcpStream) -> Option<(String, Value)> {
     let mut reader = BufReader::new(stream);
     let (mut head, mut length) = (String::new(), 0);
     loop {
@@ -111,7 +114,7 @@ fn request(stream: &TcpStream) -> Option<(String, Value)> {
 }
 
 /// The due time, the parameters and the number of deliveries of each run, by run ID.
-type Seen = BTreeMap<u64, (u64, String, u32)>;
+type ReceivedRuns = BTreeMap<u64, (u64, String, u32)>;
 
 /// An executor of the application `bank`.
 ///
@@ -121,7 +124,7 @@ type Seen = BTreeMap<u64, (u64, String, u32)>;
 #[derive(Clone)]
 struct Executor {
     address: String,
-    runs: Arc<Mutex<Seen>>,
+    runs: Arc<Mutex<ReceivedRuns>>,
     /// Due times of the runs, in order of arrival.
     order: Arc<Mutex<Vec<u64>>>,
     /// The `traceparent` header of each run.
@@ -131,7 +134,7 @@ struct Executor {
 }
 
 impl Executor {
-    fn start(admins: &[&Server]) -> Self {
+    fn start(admins: &[&SchedulerNode]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let executor = Self {
             address: format!("http://{}/", listener.local_addr().unwrap()),
@@ -141,23 +144,23 @@ impl Executor {
             strategies: Arc::default(),
         };
         let admins: Vec<String> = admins.iter().map(|server| server.admin.clone()).collect();
-        register(&admins[0], "bank", &executor.address);
+        register_executor(&admins[0], "bank", &executor.address);
         let serving = executor.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming() {
                 let (executor, admins) = (serving.clone(), admins.clone());
-                std::thread::spawn(move || executor.answer(stream.unwrap(), &admins));
+                std::thread::spawn(move || executor.handle_request(stream.unwrap(), &admins));
             }
         });
         executor
     }
 
-    fn answer(&self, mut stream: TcpStream, admins: &[String]) -> Option<()> {
-        let (head, body) = request(&stream)?;
+    fn handle_request(&self, mut stream: TcpStream, admins: &[String]) -> Option<()> {
+        let (head, body) = read_request(&stream)?;
         assert!(head.contains(TOKEN), "{head}");
         let is_run = head.starts_with("POST /run ");
         let run = body["logId"].as_u64();
-        let mut is_refused = false;
+        let mut is_rejected = false;
         if let (true, Some(run)) = (is_run, run) {
             let due = body["logDateTime"].as_u64().unwrap();
             let params = body["executorParams"].as_str().unwrap().to_owned();
@@ -180,41 +183,42 @@ impl Executor {
             let strategy = body["executorBlockStrategy"].clone();
             self.strategies.lock().unwrap().push(strategy);
 
-            let times = &mut runs.entry(run).or_insert((due, params, 0)).2;
-            *times += 1;
-            if *times == 1 {
+            let deliveries = &mut runs.entry(run).or_insert((due, params, 0)).2;
+            *deliveries += 1;
+            if *deliveries == 1 {
                 self.order.lock().unwrap().push(due);
             }
-            is_refused = (body["executorHandler"] == "busy" && *times == 1)
+            is_rejected = (body["executorHandler"] == "busy" && *deliveries == 1)
                 || body["executorParams"] == "refuse";
         }
-        let has_begun = run.is_some_and(|run| self.runs.lock().unwrap().contains_key(&run));
-        let text = if has_begun { "begun" } else { "" };
+        let has_started = run.is_some_and(|run| self.runs.lock().unwrap().contains_key(&run));
+        let text = if has_started { "begun" } else { "" };
         let content =
             json!({ "fromLineNum": 1, "toLineNum": 1, "logContent": text, "isEnd": true });
-        let answer = if is_refused {
+        let response = if is_rejected {
             json!([{ "logId": run, "handleCode": 500, "handleMsg": "There are tasks running" }])
         } else if head.starts_with("POST /idleBeat ") {
             json!({ "code": 500, "msg": "busy" })
         } else {
             json!({ "code": 200, "content": content })
         };
-        let answer = answer.to_string();
-        let length = answer.len();
+        let response = response.to_string();
+        let length = response.len();
         write!(
             stream,
-            "HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n{answer}"
+            "HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n{response}"
         )
         .ok()?;
-        if is_run && !is_refused && body["executorHandler"] != "mute" {
+        if is_run && !is_rejected && body["executorHandler"] != "mute" {
             let code = if body["executorHandler"] == "fail" {
                 500
             } else {
                 200
             };
             let result = json!([{ "logId": run, "logDateTim": 1, "handleCode": code, "handleMsg": "as told" }]);
-            let tells = |admin: &String| tell(admin, "callback", TOKEN, &result) == Some(200);
-            while !admins.iter().any(tells) {
+            let reports_result =
+                |admin: &String| call_executor_api(admin, "callback", TOKEN, &result) == Some(200);
+            while !admins.iter().any(reports_result) {
                 std::thread::sleep(Duration::from_millis(100));
             }
         }
@@ -222,28 +226,28 @@ impl Executor {
     }
 }
 
-fn has_ended(run: &Value) -> bool {
+fn is_finished(run: &Value) -> bool {
     run["state"] == "SUCCEEDED" || run["state"] == "FAILED"
 }
 
 #[test]
-fn a_job_runs_when_it_is_due_and_when_somebody_asks() {
+fn job_runs_on_schedule_and_on_manual_trigger() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let server = Server::start(root.path(), &id, &id);
+    let server = SchedulerNode::start(root.path(), &id, &id);
     server.wait_for_api();
     let executor = Executor::start(&[&server]);
     let registration = json!({ "registryGroup": "EXECUTOR", "registryKey": "x", "registryValue": "http://127.0.0.1:1" });
     assert_eq!(
-        tell(&server.admin, "registry", "wrong", &registration),
+        call_executor_api(&server.admin, "registry", "wrong", &registration),
         Some(500)
     );
-    assert!(!server.done(&["executors"]).contains("127.0.0.1:1\n"));
+    assert!(!server.job_cli_ok(&["executors"]).contains("127.0.0.1:1\n"));
 
     let add = ["add", "interest", "--app", "bank", "--handler", "interest"];
-    server.done(&[&add[..], &["--params", "x", "--cron", "* * * * * ?"]].concat());
+    server.job_cli_ok(&[&add[..], &["--params", "x", "--cron", "* * * * * ?"]].concat());
     let runs = server.wait_for_runs("interest", |runs| {
-        runs.iter().filter(|run| has_ended(run)).count() >= 3
+        runs.iter().filter(|run| is_finished(run)).count() >= 3
     });
     for pair in runs.windows(2) {
         assert_eq!(
@@ -259,16 +263,20 @@ fn a_job_runs_when_it_is_due_and_when_somebody_asks() {
 
     // Repeating a request ID does not start a second run. A manual run can override the job's
     // parameters.
-    server.done(&["pause", "interest"]);
-    let ask = ["run", "interest", "--params", "y", "--request-id", "r-1"];
-    let run = server.done(&ask);
-    assert_eq!(server.done(&ask), run);
+    server.job_cli_ok(&["pause", "interest"]);
+    let request = ["run", "interest", "--params", "y", "--request-id", "r-1"];
+    let run = server.job_cli_ok(&request);
+    assert_eq!(server.job_cli_ok(&request), run);
     let run: u64 = run.trim().strip_prefix("run ").unwrap().parse().unwrap();
-    let runs = server.wait_for_runs("interest", |runs| runs.iter().all(has_ended));
+    let runs = server.wait_for_runs("interest", |runs| runs.iter().all(is_finished));
     assert_eq!(runs.last().unwrap()["id"], run);
     assert_eq!(executor.runs.lock().unwrap()[&run].1, "y");
     std::thread::sleep(Duration::from_millis(1_300));
-    assert_eq!(server.runs("interest").len(), runs.len(), "it is paused");
+    assert_eq!(
+        server.fetch_runs("interest").len(),
+        runs.len(),
+        "it is paused"
+    );
 
     let add = [
         "add",
@@ -280,10 +288,10 @@ fn a_job_runs_when_it_is_due_and_when_somebody_asks() {
         "--retries",
         "2",
     ];
-    server.done(&add);
-    server.done(&["run", "fails"]);
+    server.job_cli_ok(&add);
+    server.job_cli_ok(&["run", "fails"]);
     let runs = server.wait_for_runs("fails", |runs| {
-        runs.len() == 3 && runs.iter().all(has_ended)
+        runs.len() == 3 && runs.iter().all(is_finished)
     });
     for (run, attempt) in runs.iter().zip(1..) {
         assert_eq!(
@@ -297,9 +305,9 @@ fn a_job_runs_when_it_is_due_and_when_somebody_asks() {
     }
 
     // A run that a busy executor rejects is dispatched again later.
-    server.done(&["add", "busy", "--app", "bank", "--handler", "busy"]);
-    server.done(&["run", "busy"]);
-    let runs = server.wait_for_runs("busy", |runs| runs.iter().all(has_ended));
+    server.job_cli_ok(&["add", "busy", "--app", "bank", "--handler", "busy"]);
+    server.job_cli_ok(&["run", "busy"]);
+    let runs = server.wait_for_runs("busy", |runs| runs.iter().all(is_finished));
     assert_eq!((runs.len(), &runs[0]["state"]), (1, &json!("SUCCEEDED")));
     assert_eq!(
         executor.runs.lock().unwrap()[&runs[0]["id"].as_u64().unwrap()].2,
@@ -307,7 +315,7 @@ fn a_job_runs_when_it_is_due_and_when_somebody_asks() {
     );
 
     let add = ["add", "x", "--app", "bank", "--handler", "x"];
-    for (more, why) in [
+    for (arguments, reason) in [
         (&["--cron", "0 0 0 30 2 ?"][..], "no due time in the future"),
         (&["--cron", "0 60 0 * * ?"], "minute `60`: is out of range"),
         (
@@ -317,45 +325,45 @@ fn a_job_runs_when_it_is_due_and_when_somebody_asks() {
         (&["--every", "5"], "schedule.every_ms"),
         (&["--route", "BEST"], "unknown variant `BEST`"),
     ] {
-        let (code, _, err) = server.job(&[&add[..], more].concat());
-        assert!(code == 1 && err.contains(why), "{more:?}: {err}");
+        let (code, _, err) = server.job_cli(&[&add[..], arguments].concat());
+        assert!(code == 1 && err.contains(reason), "{arguments:?}: {err}");
     }
-    let why = server.done(&["why", "interest", &first_due]);
-    assert!(why.starts_with("RAN: succeeded at http://"), "{why}");
-    let long_ago = server.done(&["why", "interest", "2020-01-01T00:00:00Z"]);
+    let reason = server.job_cli_ok(&["why", "interest", &first_due]);
+    assert!(reason.starts_with("RAN: succeeded at http://"), "{reason}");
+    let long_ago = server.job_cli_ok(&["why", "interest", "2020-01-01T00:00:00Z"]);
     assert!(long_ago.starts_with("TOO_EARLY: "), "{long_ago}");
 
     let script = root.path().join("report.sh");
     for text in ["echo 1", "echo 2"] {
         fs::write(&script, text).unwrap();
-        let more = ["--script-type", "GLUE_SHELL", "--script"];
+        let arguments = ["--script-type", "GLUE_SHELL", "--script"];
         let add = ["add", "report", "--app", "bank"];
-        server.done(&[&add[..], &more, &[&*script.to_string_lossy()]].concat());
+        server.job_cli_ok(&[&add[..], &arguments, &[&*script.to_string_lossy()]].concat());
     }
-    let scripts = server.done(&["show", "report", "--scripts"]);
+    let scripts = server.job_cli_ok(&["show", "report", "--scripts"]);
     let sources = scripts.lines().filter(|line| !line.starts_with('#'));
     assert_eq!(sources.collect::<Vec<_>>(), ["echo 2", "echo 1"]);
 
     // The JSON output can be imported again. The executors' port serves the same routes to callers
     // that have the token.
     let file = root.path().join("jobs.json");
-    fs::write(&file, server.done(&["list", "--json"])).unwrap();
-    server.done(&["put", &file.to_string_lossy()]);
-    let ask = |token: &str| {
+    fs::write(&file, server.job_cli_ok(&["list", "--json"])).unwrap();
+    server.job_cli_ok(&["put", &file.to_string_lossy()]);
+    let request = |token: &str| {
         let headers = format!(
             "Host: {}\r\nAuthorization: Bearer {token}\r\n",
             server.admin
         );
-        http(&server.admin, "GET /job/v1/jobs/interest", &headers, "").unwrap()
+        raw_http_request(&server.admin, "GET /job/v1/jobs/interest", &headers, "").unwrap()
     };
-    assert_eq!(ask("wrong").0, 401);
-    let (status, job) = ask(TOKEN);
+    assert_eq!(request("wrong").0, 401);
+    let (status, job) = request(TOKEN);
     assert!(status == 200 && job.contains("\"version\":1"), "{job}");
 
-    let run = server.done(&["trigger", "interest", "--wait", "20000"]);
+    let run = server.job_cli_ok(&["trigger", "interest", "--wait", "20000"]);
     assert!(run.contains("SUCCEEDED"), "{run}");
-    server.done(&["delete", "interest"]);
-    let (code, _, err) = server.job(&["run", "interest"]);
+    server.job_cli_ok(&["delete", "interest"]);
+    let (code, _, err) = server.job_cli(&["run", "interest"]);
     assert!(
         code == 1 && err.contains("job \"interest\" does not exist"),
         "{err}"
@@ -371,9 +379,9 @@ fn a_job_runs_when_it_is_due_and_when_somebody_asks() {
 fn no_due_time_is_lost_or_doubled_when_the_leader_dies() {
     let root = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..3).map(|_| free_address()).collect();
-    let mut servers: Vec<Server> = ids
+    let mut servers: Vec<SchedulerNode> = ids
         .iter()
-        .map(|id| Server::start(root.path(), id, &ids.join(",")))
+        .map(|id| SchedulerNode::start(root.path(), id, &ids.join(",")))
         .collect();
     for server in &servers {
         server.node.wait_for_groups();
@@ -382,17 +390,17 @@ fn no_due_time_is_lost_or_doubled_when_the_leader_dies() {
     let executor = Executor::start(&servers.iter().collect::<Vec<_>>());
     let add = ["add", "poll", "--app", "bank", "--handler", "poll"];
     // With `FIRE_ALL`, no run is missed, however long the election takes.
-    servers[0].done(&[&add[..], &["--every", "200", "--misfire", "FIRE_ALL"]].concat());
+    servers[0].job_cli_ok(&[&add[..], &["--every", "200", "--misfire", "FIRE_ALL"]].concat());
     servers[1].wait_for_runs("poll", |runs| runs.len() > 5);
-    let leads = servers.iter().position(|server| {
+    let leader_index = servers.iter().position(|server| {
         let group = server.node.http("GET /raft/job", "").1;
         group.contains("\"role\":\"leader\"")
     });
-    servers.remove(leads.unwrap());
-    let before = servers[0].runs("poll").len();
+    servers.remove(leader_index.unwrap());
+    let before = servers[0].fetch_runs("poll").len();
     servers[0].wait_for_runs("poll", |runs| runs.len() > before + 15);
-    servers[1].done(&["pause", "poll"]);
-    let runs = servers[0].wait_for_runs("poll", |runs| runs.iter().all(has_ended));
+    servers[1].job_cli_ok(&["pause", "poll"]);
+    let runs = servers[0].wait_for_runs("poll", |runs| runs.iter().all(is_finished));
     let dues = runs.iter().map(|run| run["due"].as_u64().unwrap());
     let dues: BTreeSet<u64> = dues.collect();
     assert_eq!(dues.len(), runs.len(), "a due time was decided twice");
@@ -400,14 +408,14 @@ fn no_due_time_is_lost_or_doubled_when_the_leader_dies() {
     assert_eq!(dues.len() as u64, (last - first) / 200 + 1, "one was lost");
     let seen = executor.runs.lock().unwrap();
     for run in &runs {
-        let (due, _, times) = &seen[&run["id"].as_u64().unwrap()];
+        let (due, _, deliveries) = &seen[&run["id"].as_u64().unwrap()];
         assert_eq!(run["due"], *due);
-        assert!((1..=2).contains(times), "{run}");
+        assert!((1..=2).contains(deliveries), "{run}");
     }
 }
 
 #[test]
-fn a_run_that_fails_is_a_trace_of_which_its_executor_is_told() {
+fn failed_run_is_traced_and_the_executor_gets_the_traceparent() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
     let [admin, grpc, http, zipkin, jaeger, lookout] = std::array::from_fn(|_| free_address());
@@ -419,16 +427,16 @@ fn a_run_that_fails_is_a_trace_of_which_its_executor_is_told() {
     fs::write(&config, text).unwrap();
     let off = ["--no-registry", "--no-tx", "--no-saga", "--no-config"];
     let config = config.to_string_lossy();
-    let more = ["--no-quota", "--no-mq", "--peers", &id, "--config", &config];
-    let node = start_node_with_all_roles(root.path(), &id, &[&off[..], &more].concat());
-    let server = Server { node, admin };
+    let arguments = ["--no-quota", "--no-mq", "--peers", &id, "--config", &config];
+    let node = start_node_with_all_roles(root.path(), &id, &[&off[..], &arguments].concat());
+    let server = SchedulerNode { node, admin };
     server.wait_for_api();
     // The node traces its own calls once the trace store is ready.
     server.node.wait_for_ok("GET /observe/v1/status", "");
     let executor = Executor::start(&[&server]);
     let add = ["add", "night (1)", "--app", "bank", "--handler", "fail"];
-    server.done(&add);
-    server.done(&["run", "night (1)"]);
+    server.job_cli_ok(&add);
+    server.job_cli_ok(&["run", "night (1)"]);
     let found = server
         .node
         .wait_for_text("GET /observe/v1/traces?error", "night (1)");
@@ -449,22 +457,22 @@ fn a_run_that_fails_is_a_trace_of_which_its_executor_is_told() {
 }
 
 #[test]
-fn what_was_missed_reaches_the_executor_in_order() {
+fn missed_runs_reach_the_executor_in_order() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let mut server = Server::start(root.path(), &id, &id);
+    let mut server = SchedulerNode::start(root.path(), &id, &id);
     server.wait_for_api();
     let executor = Executor::start(&[&server]);
     let add = ["add", "poll", "--app", "bank", "--handler", "poll"];
-    server.done(&[&add[..], &["--every", "100", "--misfire", "FIRE_ALL"]].concat());
+    server.job_cli_ok(&[&add[..], &["--every", "100", "--misfire", "FIRE_ALL"]].concat());
     server.wait_for_runs("poll", |runs| runs.len() > 3);
     server.node.kill();
     std::thread::sleep(Duration::from_secs(4));
     server.node.restart();
     server.wait_for_api();
     server.wait_for_runs("poll", |runs| runs.len() > 60);
-    server.done(&["pause", "poll"]);
-    server.wait_for_runs("poll", |runs| runs.iter().all(has_ended));
+    server.job_cli_ok(&["pause", "poll"]);
+    server.wait_for_runs("poll", |runs| runs.iter().all(is_finished));
     let order = executor.order.lock().unwrap();
     assert!(order.len() > 50 && order.is_sorted(), "{order:?}");
 }
@@ -473,7 +481,7 @@ fn what_was_missed_reaches_the_executor_in_order() {
 fn caught_up_runs_neither_discard_nor_kill_each_other() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let server = Server::start(root.path(), &id, &id);
+    let server = SchedulerNode::start(root.path(), &id, &id);
     server.wait_for_api();
     server.node.wait_for_upgrade();
     let executor = Executor::start(&[&server]);
@@ -492,11 +500,13 @@ fn caught_up_runs_neither_discard_nor_kill_each_other() {
         server
             .node
             .wait_for_ok(&format!("POST {path}/resume"), &resume.to_string());
-        server.wait_for_runs(block, |runs| runs.len() == 5 && runs.iter().all(has_ended));
+        server.wait_for_runs(block, |runs| {
+            runs.len() == 5 && runs.iter().all(is_finished)
+        });
 
         // The job's own strategy applies again to the next run.
-        server.done(&["run", block]);
-        let runs = server.wait_for_runs(block, |runs| runs.len() == 6 && has_ended(&runs[5]));
+        server.job_cli_ok(&["run", block]);
+        let runs = server.wait_for_runs(block, |runs| runs.len() == 6 && is_finished(&runs[5]));
         assert!(runs.iter().all(|run| run["state"] == "SUCCEEDED"));
 
         let strategies = std::mem::take(&mut *executor.strategies.lock().unwrap());
@@ -509,14 +519,15 @@ fn caught_up_runs_neither_discard_nor_kill_each_other() {
 fn a_copy_of_a_job_from_xxl_job_is_retried_after_a_kill() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let server = Server::start(root.path(), &id, &id);
+    let server = SchedulerNode::start(root.path(), &id, &id);
     server.wait_for_api();
     server.node.wait_for_upgrade();
     Executor::start(&[&server]);
 
     let post_form = |route: &str, form: &str| {
         let headers = format!("Host: localhost\r\nXXL-JOB-ACCESS-TOKEN: {TOKEN}\r\n");
-        let (_, body) = http(&server.admin, &format!("POST {route}"), &headers, form).unwrap();
+        let (_, body) =
+            raw_http_request(&server.admin, &format!("POST {route}"), &headers, form).unwrap();
         assert!(body.contains(r#""code":200"#), "{route}: {body}");
     };
     post_form("/jobgroup/save", "appname=bank&title=Bank");
@@ -530,51 +541,51 @@ fn a_copy_of_a_job_from_xxl_job_is_retried_after_a_kill() {
     copy["name"] = json!("copy");
     let file = root.path().join("copy.json");
     fs::write(&file, copy.to_string()).unwrap();
-    server.done(&["put", &file.to_string_lossy()]);
+    server.job_cli_ok(&["put", &file.to_string_lossy()]);
 
     copy["xxl_rules"] = json!(false);
     let (status, _) = server.node.http("PUT /job/v1/jobs/copy", &copy.to_string());
     assert_eq!(status, 400);
 
-    server.done(&["run", "copy"]);
+    server.job_cli_ok(&["run", "copy"]);
     let runs = server.wait_for_runs("copy", |runs| {
         runs.iter().any(|run| run["state"] == "RUNNING")
     });
     post_form("/joblog/logKill", &format!("id={}", runs[0]["id"]));
 
-    let runs = server.runs("copy");
+    let runs = server.fetch_runs("copy");
     assert_eq!(runs[0]["state"], "KILLED");
     assert_eq!(runs[1]["attempt"], 2);
 }
 
 #[test]
-fn a_run_is_lost_if_its_executor_has_gone_on_to_a_later_one() {
+fn run_becomes_unknown_when_its_executor_starts_a_later_run() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let server = Server::start(root.path(), &id, &id);
+    let server = SchedulerNode::start(root.path(), &id, &id);
     server.wait_for_api();
     let _executor = Executor::start(&[&server]);
     let add = ["add", "mute", "--app", "bank", "--handler", "mute"];
-    server.done(&[&add[..], &["--block", "DISCARD_LATER"]].concat());
-    server.done(&["trigger", "mute"]);
+    server.job_cli_ok(&[&add[..], &["--block", "DISCARD_LATER"]].concat());
+    server.job_cli_ok(&["trigger", "mute"]);
     let first = server.wait_for_runs("mute", |runs| runs[0]["state"] == "RUNNING");
 
     // A skipped run reports which run was still in progress.
-    server.done(&["trigger", "mute", "--params", "refuse"]);
+    server.job_cli_ok(&["trigger", "mute", "--params", "refuse"]);
     let runs = server.wait_for_runs("mute", |runs| runs[1]["state"] == "SKIPPED");
-    let why = server.done(&["why", "mute", &runs[1]["due"].to_string()]);
-    let on = format!(
+    let reason = server.job_cli_ok(&["why", "mute", &runs[1]["due"].to_string()]);
+    let expected = format!(
         "was still running the job: run {} was still running: There are",
         first[0]["id"]
     );
     assert!(
-        why.starts_with("SKIPPED: http://") && why.contains(&on),
-        "{why}"
+        reason.starts_with("SKIPPED: http://") && reason.contains(&expected),
+        "{reason}"
     );
 
     // Wait, because a run that is triggered within 200 ms could overtake the previous one.
     std::thread::sleep(Duration::from_secs(1));
-    server.done(&["trigger", "mute"]);
+    server.job_cli_ok(&["trigger", "mute"]);
     let runs = server.wait_for_runs("mute", |runs| runs[0]["state"] != "RUNNING");
     let states: Vec<&Value> = runs.iter().map(|run| &run["state"]).collect();
     assert_eq!(states, ["UNKNOWN", "SKIPPED", "RUNNING"], "{runs:?}");
@@ -582,14 +593,14 @@ fn a_run_is_lost_if_its_executor_has_gone_on_to_a_later_one() {
 }
 
 #[test]
-fn what_was_due_while_no_node_ran_is_missed() {
+fn runs_due_during_downtime_count_as_missed() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let mut server = Server::start(root.path(), &id, &id);
+    let mut server = SchedulerNode::start(root.path(), &id, &id);
     server.wait_for_api();
     let _executor = Executor::start(&[&server]);
     let add = ["add", "poll", "--app", "bank", "--handler", "poll"];
-    server.done(&[&add[..], &["--every", "500"]].concat());
+    server.job_cli_ok(&[&add[..], &["--every", "500"]].concat());
     server.wait_for_runs("poll", |runs| runs.len() > 3);
     server.node.kill();
     // Stay down for long enough that the runs count as missed and not only as late.
@@ -602,23 +613,23 @@ fn what_was_due_while_no_node_ran_is_missed() {
             let job: Value = serde_json::from_str(job).unwrap_or_default();
             job["missed"].as_u64() > Some(0)
         });
-    let count = server.runs("poll").len();
+    let count = server.fetch_runs("poll").len();
     server.wait_for_runs("poll", |runs| runs.len() > count);
 }
 
 /// Starts a TLS server for alarms. Returns its URL, its certificate and a receiver of the alarms.
 fn start_alarm_server() -> (String, String, mpsc::Receiver<Value>) {
-    let own = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();
-    let certificate = own.cert.pem();
+    let generated = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();
+    let certificate = generated.cert.pem();
     let pem = Pem {
         chain: Some(certificate.clone().into_bytes()),
-        key: Some(own.signing_key.serialize_pem().into_bytes()),
+        key: Some(generated.signing_key.serialize_pem().into_bytes()),
         ..Pem::default()
     };
     let tls = ServerTls::from_pem(vec![(None, pem)], ClientAuth::None).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}/alarms", listener.local_addr().unwrap());
-    let (tell, told) = mpsc::channel();
+    let (sender, alarms) = mpsc::channel();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -636,36 +647,36 @@ fn start_alarm_server() -> (String, String, mpsc::Receiver<Value>) {
                     let body = request.split_once("\r\n\r\n").map_or("", |(_, body)| body);
                     if let Ok(alarm) = serde_json::from_str(body) {
                         assert!(request.starts_with("POST /alarms HTTP/1.1"));
-                        let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
-                        stream.write_all(answer).await.unwrap();
-                        let _ = tell.send(alarm);
+                        let response = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+                        stream.write_all(response).await.unwrap();
+                        let _ = sender.send(alarm);
                         break;
                     }
                 }
             }
         });
     });
-    (url, certificate, told)
+    (url, certificate, alarms)
 }
 
 #[test]
-fn alarms_go_to_https_addresses_that_are_trusted() {
+fn alarms_are_sent_only_to_trusted_https_servers() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let (trusted, certificate, told) = start_alarm_server();
-    let (foreign, _, told_foreign) = start_alarm_server();
+    let (trusted, certificate, alarms) = start_alarm_server();
+    let (untrusted, _, untrusted_alarms) = start_alarm_server();
     let ca = root.path().join("ca.pem");
     fs::write(&ca, certificate).unwrap();
     let keys = format!("ca_file = '{}'\n", ca.display());
-    let server = Server::start_with(root.path(), &id, &id, &keys);
+    let server = SchedulerNode::start_with(root.path(), &id, &id, &keys);
     server.wait_for_api();
     let _executor = Executor::start(&[&server]);
-    for (name, url) in [("foreign", &foreign), ("night", &trusted)] {
+    for (name, url) in [("foreign", &untrusted), ("night", &trusted)] {
         let add = ["add", name, "--app", "bank", "--handler", "fail"];
-        server.done(&[&add[..], &["--alarm", url]].concat());
-        server.done(&["trigger", name]);
+        server.job_cli_ok(&[&add[..], &["--alarm", url]].concat());
+        server.job_cli_ok(&["trigger", name]);
     }
-    let alarm = told.recv_timeout(wait_timeout()).unwrap();
+    let alarm = alarms.recv_timeout(wait_timeout()).unwrap();
     assert_eq!(
         (&alarm["job"], &alarm["alarm"], &alarm["message"]),
         (&json!("night"), &json!("FAILED"), &json!("as told"))
@@ -677,63 +688,66 @@ fn alarms_go_to_https_addresses_that_are_trusted() {
             let count = metrics.split_once(name).map(|(_, count)| count);
             count.is_some_and(|count| !count.starts_with('0'))
         });
-    assert!(told_foreign.try_recv().is_err());
+    assert!(untrusted_alarms.try_recv().is_err());
 }
 
-/// Starts an executor that responds to each request with `answer`. If `answer` is empty, it never
+/// Starts an executor that responds to each request with `response`. If `response` is empty, it never
 /// responds.
-fn start_wrong_executor(admin: &str, app: &str, answer: Vec<u8>) {
+fn start_faulty_executor(admin: &str, app: &str, response: Vec<u8>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}/", listener.local_addr().unwrap());
     std::thread::spawn(move || {
-        let mut silent = Vec::new();
+        let mut held_streams = Vec::new();
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
-            if answer.is_empty() {
-                silent.push(stream);
-            } else if request(&stream).is_some() {
+            if response.is_empty() {
+                held_streams.push(stream);
+            } else if read_request(&stream).is_some() {
                 // The node closes the connection early if the response is too long.
-                let _ = stream.write_all(&answer);
+                let _ = stream.write_all(&response);
             }
         }
     });
-    register(admin, app, &address);
+    register_executor(admin, app, &address);
 }
 
 #[test]
-fn executors_that_answer_wrongly_disturb_no_other_job() {
+fn invalid_executor_responses_do_not_affect_other_jobs() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let server = Server::start(root.path(), &id, &id);
+    let server = SchedulerNode::start(root.path(), &id, &id);
     server.wait_for_api();
     let _executor = Executor::start(&[&server]);
-    let answer = |status: &str, body: &str| {
+    let response = |status: &str, body: &str| {
         let length = body.len();
         format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\n\r\n{body}").into_bytes()
     };
-    for (app, answer) in [
-        ("html", answer("404 Not Found", "<html>no such page</html>")),
-        ("huge", answer("200 OK", &" ".repeat(5 << 20))),
+    for (app, response) in [
+        (
+            "html",
+            response("404 Not Found", "<html>no such page</html>"),
+        ),
+        ("huge", response("200 OK", &" ".repeat(5 << 20))),
         ("mute", Vec::new()),
     ] {
-        start_wrong_executor(&server.admin, app, answer);
-        server.done(&["add", app, "--app", app, "--handler", "x"]);
-        server.done(&["trigger", app]);
+        start_faulty_executor(&server.admin, app, response);
+        server.job_cli_ok(&["add", app, "--app", app, "--handler", "x"]);
+        server.job_cli_ok(&["trigger", app]);
     }
-    server.done(&["add", "good", "--app", "bank", "--handler", "x"]);
+    server.job_cli_ok(&["add", "good", "--app", "bank", "--handler", "x"]);
     for _ in 0..3 {
-        let run = server.done(&["trigger", "good", "--wait", "60000"]);
+        let run = server.job_cli_ok(&["trigger", "good", "--wait", "60000"]);
         assert!(run.contains("SUCCEEDED"), "{run}");
     }
-    let runs = server.wait_for_runs("html", |runs| has_ended(&runs[0]));
+    let runs = server.wait_for_runs("html", |runs| is_finished(&runs[0]));
     let message = runs[0]["message"].as_str().unwrap();
     assert!(message.contains("HTTP 404 Not Found with a body that is not an executor response"));
     for app in ["huge", "mute"] {
         server.wait_for_runs(app, |runs| runs[0]["state"] == "RUNNING");
     }
-    let nonsense = json!("<html>");
-    let refused = tell(&server.admin, "callback", TOKEN, &nonsense);
-    assert_eq!(refused, Some(500));
+    let invalid_body = json!("<html>");
+    let code = call_executor_api(&server.admin, "callback", TOKEN, &invalid_body);
+    assert_eq!(code, Some(500));
     let metrics = server.node.http("GET /metrics", "").1;
     let count = |name: &str| -> u64 {
         let name = format!("\ndiwan_scheduler_{name} ");
@@ -760,7 +774,7 @@ fn an_expression_is_explained_without_a_node() {
     };
     let two = "2026-12-21T02:00:00Z\n2026-12-22T02:00:00Z\n";
     assert_eq!(next("0 0 2 * * ?"), (0, two.into(), String::new()));
-    let (code, out, why) = next("0 60 2 * * ?");
+    let (code, out, reason) = next("0 60 2 * * ?");
     assert_eq!((code, &*out), (1, ""));
-    assert!(why.contains("minute `60`"), "{why}");
+    assert!(reason.contains("minute `60`"), "{reason}");
 }

@@ -2,9 +2,9 @@
 
 use std::io::{Write as _, read_to_string};
 
-use diwan_testkit::{eventually_value, free_host, http, wait_for_listener};
+use diwan_testkit::{eventually_value, free_host, raw_http_request, wait_for_listener};
 
-use crate::clocks::Clock;
+use crate::clocks::ShiftableClock;
 
 /// Logs in, and returns the value of the cookie.
 fn log_in(address: &str) -> String {
@@ -26,7 +26,7 @@ fn a_login_lasts_until_its_logout_and_five_hours_for_other_apis() {
     let config = root.path().join("node.toml");
     std::fs::write(&config, "[job]\nlogin = true\n").unwrap();
 
-    let clock = Clock::new(root.path());
+    let clock = ShiftableClock::new(root.path());
     let node = clock.start(&host, &["--config", &config.to_string_lossy()]);
     node.wait_for_roles();
     node.wait_for_upgrade();
@@ -39,7 +39,8 @@ fn a_login_lasts_until_its_logout_and_five_hours_for_other_apis() {
     let token = log_in(&address);
     let cookie = format!("Host: localhost\r\nCookie: XXL_JOB_LOGIN_IDENTITY={token}\r\n");
     let bearer = format!("Host: localhost\r\nAuthorization: Bearer {token}\r\n");
-    let status = |request: &str, headers: &str| http(&address, request, headers, "").unwrap().0;
+    let status =
+        |request: &str, headers: &str| raw_http_request(&address, request, headers, "").unwrap().0;
 
     for (hours, other_api_status) in [(0, 200), (4, 200), (6, 401), (1_000, 401)] {
         clock.shift(hours * 3_600);

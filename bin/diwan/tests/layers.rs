@@ -29,25 +29,27 @@ const LAYERS: [(&str, &[&str]); 10] = [
 ];
 
 /// Directories with programs that use the product and may depend on any part of it.
-const USERS: [&str; 3] = ["bench", "examples", "interop"];
+const UNRESTRICTED_DIRECTORIES: [&str; 3] = ["bench", "examples", "interop"];
 
 /// Crates that may use one more layer, but only behind a feature.
 const EXCEPTIONS: [(&str, &str); 2] = [("app/diwan", "storage"), ("service/saga", "app")];
 
-fn layer(directory: &str) -> &str {
+fn layer_of(directory: &str) -> &str {
     directory.split('/').next().unwrap()
 }
 
 /// Returns true if the crate in `from` may depend on the crate in `to`.
 fn is_allowed(from: &str, to: &str, is_optional: bool) -> bool {
-    if USERS.contains(&layer(from)) || is_optional && EXCEPTIONS.contains(&(from, layer(to))) {
+    if UNRESTRICTED_DIRECTORIES.contains(&layer_of(from))
+        || is_optional && EXCEPTIONS.contains(&(from, layer_of(to)))
+    {
         return true;
     }
-    if layer(from) == "service" && layer(to) == "service" {
+    if layer_of(from) == "service" && layer_of(to) == "service" {
         return to == "service/role";
     }
-    let rule = LAYERS.iter().find(|(name, _)| *name == layer(from));
-    rule.is_some_and(|(name, below)| *name == layer(to) || below.contains(&layer(to)))
+    let rule = LAYERS.iter().find(|(name, _)| *name == layer_of(from));
+    rule.is_some_and(|(name, below)| *name == layer_of(to) || below.contains(&layer_of(to)))
 }
 
 #[test]

@@ -10,32 +10,34 @@ use std::time::{Duration, Instant};
 
 use diwan_testkit::{
     Cluster, Etcd, Node, Postgres, Signal, decode_output, eventually, eventually_value,
-    free_address, http,
+    free_address, raw_http_request,
 };
 
 use crate::support::{diwan, node_builder, start_node};
 
 /// Starts three nodes with a lease of one second and only the system log.
-fn nodes(root: &Path, url: &str) -> Vec<Node> {
+fn start_three_nodes(root: &Path, url: &str) -> Vec<Node> {
     let config = root.join("node.toml");
     fs::write(&config, "[engine]\nlease_ms = 1000\ntimeout_ms = 1000\n").unwrap();
     let ids: Vec<String> = (0..3).map(|_| free_address()).collect();
     let (peers, config) = (ids.join(","), config.to_string_lossy().into_owned());
-    let more = ["--log", url, "--peers", &peers, "--config", &config];
-    let more = [&more[..], &OFF].concat();
-    ids.iter().map(|id| start_node(root, id, &more)).collect()
+    let arguments = ["--log", url, "--peers", &peers, "--config", &config];
+    let arguments = [&arguments[..], &DISABLED_ROLES].concat();
+    ids.iter()
+        .map(|id| start_node(root, id, &arguments))
+        .collect()
 }
 
-/// Waits until a node other than `but` leads the system log, and returns its index.
-fn owner(nodes: &[Node], but: Option<usize>) -> usize {
+/// Waits until a node other than `excluded` leads the system log, and returns its index.
+fn wait_for_owner(nodes: &[Node], excluded: Option<usize>) -> usize {
     let is_leading = |node: &Node| {
         let response = node.try_request("GET /log", "");
         response.is_some_and(|(_, body)| body.contains("\"leading\":true"))
     };
 
-    // Skip the node `but`, which may be paused and would not respond.
+    // Skip the node `excluded`, which may be paused and would not respond.
     eventually("a leader", || {
-        (0..nodes.len()).find(|&index| Some(index) != but && is_leading(&nodes[index]))
+        (0..nodes.len()).find(|&index| Some(index) != excluded && is_leading(&nodes[index]))
     })
 }
 
@@ -61,40 +63,40 @@ fn inspect_owner(node: &Node) -> Result<(), String> {
 
 /// Writes registers sequentially until `stop` is set. Returns the numbers of the acknowledged
 /// writes.
-fn write(admins: &[String], stop: &AtomicBool) -> Vec<usize> {
-    let mut done = Vec::new();
-    let mut place = 0;
+fn write_registers(admins: &[String], stop: &AtomicBool) -> Vec<usize> {
+    let mut acknowledged = Vec::new();
+    let mut index = 0;
     for number in 0..900 {
         loop {
             if stop.load(Relaxed) {
-                return done;
+                return acknowledged;
             }
-            let admin = &admins[place % admins.len()];
+            let admin = &admins[index % admins.len()];
             let request = format!("PUT /meta/key-{number}");
             let value = format!("value {number}");
-            match http(admin, &request, &format!("Host: {admin}\r\n"), &value) {
+            match raw_http_request(admin, &request, &format!("Host: {admin}\r\n"), &value) {
                 Some((200, _)) => {
-                    done.push(number);
+                    acknowledged.push(number);
                     break;
                 }
                 // The outcome is unknown. The write is idempotent, so retry it on the next node.
-                _ => place += 1,
+                _ => index += 1,
             }
             std::thread::sleep(Duration::from_millis(5));
         }
         std::thread::sleep(Duration::from_millis(10));
     }
-    done
+    acknowledged
 }
 
 /// Kills and pauses nodes and the external store while registers are being written.
-fn nothing_acknowledged_is_lost(
+fn check_no_acknowledged_write_is_lost(
     url: &str,
-    mut end_engine: impl FnMut(),
-    mut start_engine: impl FnMut(),
+    mut kill_store: impl FnMut(),
+    mut start_store: impl FnMut(),
 ) {
     let root = tempfile::tempdir().unwrap();
-    let mut nodes = nodes(root.path(), url);
+    let mut nodes = start_three_nodes(root.path(), url);
     nodes.iter().for_each(Node::wait_for_ready);
     assert!(
         nodes[0]
@@ -108,47 +110,47 @@ fn nothing_acknowledged_is_lost(
     );
     let admins: Vec<String> = nodes.iter().map(|node| node.admin.clone()).collect();
     let stop = AtomicBool::new(false);
-    let done = std::thread::scope(|scope| {
-        let writing = scope.spawn(|| write(&admins, &stop));
+    let acknowledged = std::thread::scope(|scope| {
+        let writing = scope.spawn(|| write_registers(&admins, &stop));
         std::thread::sleep(Duration::from_secs(1));
 
-        let first = owner(&nodes, None);
+        let first = wait_for_owner(&nodes, None);
         nodes[first].kill();
-        let began = Instant::now();
-        let second = owner(&nodes, Some(first));
+        let started = Instant::now();
+        let second = wait_for_owner(&nodes, Some(first));
         println!(
             "another node leads {:?} after the owner was killed",
-            began.elapsed()
+            started.elapsed()
         );
         nodes[first].restart();
 
         // Pause the owner beyond its lease and resume it after a takeover, so that two nodes
         // believe they are the leader.
         nodes[second].signal(Signal::STOP);
-        let began = Instant::now();
-        let third = owner(&nodes, Some(second));
+        let started = Instant::now();
+        let third = wait_for_owner(&nodes, Some(second));
         println!(
             "another node leads {:?} after the owner stood still",
-            began.elapsed()
+            started.elapsed()
         );
         std::thread::sleep(Duration::from_millis(500));
         nodes[second].signal(Signal::CONT);
         std::thread::sleep(Duration::from_millis(500));
 
-        end_engine();
+        kill_store();
         std::thread::sleep(Duration::from_secs(2));
-        start_engine();
-        let again = owner(&nodes, None);
+        start_store();
+        let again = wait_for_owner(&nodes, None);
         println!("node {third} led, node {again} leads after the engine came back");
         std::thread::sleep(Duration::from_secs(2));
         stop.store(true, Relaxed);
         writing.join().unwrap()
     });
-    println!("{} writes were acknowledged", done.len());
-    assert!(done.len() > 20, "{}", done.len());
+    println!("{} writes were acknowledged", acknowledged.len());
+    assert!(acknowledged.len() > 20, "{}", acknowledged.len());
     for node in &nodes {
         node.wait_for_ready();
-        for number in &done {
+        for number in &acknowledged {
             let read = node.wait_for_response(&format!("GET /meta/key-{number}"), "", |code, _| {
                 code != 503
             });
@@ -157,31 +159,31 @@ fn nothing_acknowledged_is_lost(
     }
 
     // A lease of one second can expire on a busy host, so the owner may change between two requests.
-    let leads = eventually("the owner's status", || {
-        let index = owner(&nodes, None);
+    let owner_index = eventually("the owner's status", || {
+        let index = wait_for_owner(&nodes, None);
         inspect_owner(&nodes[index]).map(|()| index)
     });
-    nodes[leads].wait_for_response("GET /log", "", |_, body| {
+    nodes[owner_index].wait_for_response("GET /log", "", |_, body| {
         !body.contains("\"snapshot\":null")
     });
 
     // On a graceful shutdown, the owner releases its log, and another node takes over without
     // waiting for the lease.
-    let left = nodes.remove(leads);
-    let began = Instant::now();
-    let (code, log) = left.stop_with(Signal::TERM);
+    let departing = nodes.remove(owner_index);
+    let started = Instant::now();
+    let (code, log) = departing.stop_with(Signal::TERM);
     assert_eq!(code, Some(0), "{log}");
-    owner(&nodes, None);
+    wait_for_owner(&nodes, None);
     println!(
         "another node leads {:?} after the owner was asked to stop",
-        began.elapsed()
+        started.elapsed()
     );
 
     // A new node without data restores the snapshot.
     let ids = nodes.iter().map(|node| node.id.clone()).collect::<Vec<_>>();
     let id = free_address();
     let peers = [ids, vec![id.clone()]].concat().join(",");
-    let more = [
+    let arguments = [
         "--log",
         url,
         "--peers",
@@ -193,9 +195,9 @@ fn nothing_acknowledged_is_lost(
         "--no-job",
         "--no-quota",
     ];
-    let new = start_node(root.path(), &id, &more);
+    let new = start_node(root.path(), &id, &arguments);
     new.wait_for_ready();
-    let first = done[0];
+    let first = acknowledged[0];
     assert_eq!(
         new.http(&format!("GET /meta/key-{first}"), ""),
         (200, format!("value {first}"))
@@ -204,12 +206,12 @@ fn nothing_acknowledged_is_lost(
 
 /// Runs the bank demo, with sagas or TCC, on a node that uses the external store. The demo kills a
 /// service and the node.
-fn no_money_is_lost(url: &str, more: &[&str]) {
+fn run_bank_demo(url: &str, arguments: &[&str]) {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("bank").to_string_lossy().into_owned();
     let demo = diwan()
         .args(["demo", "--log", url, "--data", &data])
-        .args(more)
+        .args(arguments)
         .output();
     let (code, out, err) = decode_output(demo.unwrap());
     assert_eq!(code, 0, "{out}{err}");
@@ -217,21 +219,21 @@ fn no_money_is_lost(url: &str, more: &[&str]) {
 
 #[test]
 #[ignore = "needs etcd and PostgreSQL"]
-fn on_etcd() {
+fn no_acknowledged_write_is_lost_on_etcd() {
     let etcd = std::cell::RefCell::new(Etcd::start(&[]));
     let url = etcd.borrow().url();
-    no_money_is_lost(&format!("{url}-bank"), &[]);
-    let (end, start) = (|| etcd.borrow_mut().kill(), || etcd.borrow_mut().run());
-    nothing_acknowledged_is_lost(&url, end, start);
+    run_bank_demo(&format!("{url}-bank"), &[]);
+    let (end, start) = (|| etcd.borrow_mut().kill(), || etcd.borrow_mut().launch());
+    check_no_acknowledged_write_is_lost(&url, end, start);
 }
 
 #[test]
 #[ignore = "needs etcd and PostgreSQL"]
-fn on_postgres() {
+fn no_acknowledged_write_is_lost_on_postgres() {
     let postgres = Postgres::start("");
     let url = postgres.url();
-    no_money_is_lost(&format!("{url}&schema=bank"), &["--tcc"]);
-    nothing_acknowledged_is_lost(&url, || postgres.kill(), || postgres.run());
+    run_bank_demo(&format!("{url}&schema=bank"), &["--tcc"]);
+    check_no_acknowledged_write_is_lost(&url, || postgres.kill(), || postgres.launch());
 }
 
 #[test]
@@ -243,7 +245,7 @@ fn nodes_on_an_external_store_compare_their_settings() {
     let cluster = Cluster::start(root.path(), 2, |index| {
         node_builder()
             .args(["--log", &etcd.url()])
-            .args(OFF)
+            .args(DISABLED_ROLES)
             .env("DIWAN__ARCHIVE__KEEP_HOURS", index + 1)
     });
 
@@ -260,15 +262,15 @@ fn logs_move_from_etcd_to_postgres() {
     let node = start_node(
         root.path(),
         &id,
-        &[&["--log", &etcd.url()], &OFF[..]].concat(),
+        &[&["--log", &etcd.url()], &DISABLED_ROLES[..]].concat(),
     );
     node.wait_for_ready();
     assert_eq!(node.http("PUT /meta/owner", "Ann").0, 200);
     let urls = [&*etcd.url(), &postgres.url(), "system"];
-    let (code, _, err) = copy(&urls);
+    let (code, _, err) = run_log_copy(&urls);
     assert!(code == 1 && err.contains("stop all nodes first"), "{err}");
     assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
-    let (code, out, err) = copy(&urls);
+    let (code, out, err) = run_log_copy(&urls);
     assert!(
         code == 0 && out.contains("system: copied up to command 1, 1 blocks"),
         "{out}{err}"
@@ -276,7 +278,7 @@ fn logs_move_from_etcd_to_postgres() {
     let node = start_node(
         root.path(),
         &id,
-        &[&["--log", &postgres.url()], &OFF[..]].concat(),
+        &[&["--log", &postgres.url()], &DISABLED_ROLES[..]].concat(),
     );
     node.wait_for_ready();
     assert_eq!(node.http("GET /meta/owner", ""), (200, "Ann".into()));
@@ -284,7 +286,7 @@ fn logs_move_from_etcd_to_postgres() {
 }
 
 /// Flags that disable the roles that these tests do not need.
-const OFF: [&str; 7] = [
+const DISABLED_ROLES: [&str; 7] = [
     "--no-registry",
     "--no-tx",
     "--no-saga",
@@ -294,7 +296,7 @@ const OFF: [&str; 7] = [
     "--no-metrics",
 ];
 
-fn copy(arguments: &[&str]) -> (i32, String, String) {
+fn run_log_copy(arguments: &[&str]) -> (i32, String, String) {
     decode_output(
         diwan()
             .args(["log", "copy"])
@@ -306,35 +308,42 @@ fn copy(arguments: &[&str]) -> (i32, String, String) {
 
 /// Moves a log from the local disk to an external store and back, with and without a snapshot. No
 /// entry may be lost or duplicated.
-fn a_log_moves_there_and_back(urls: [&str; 2]) {
+fn check_log_round_trip(urls: [&str; 2]) {
     for (url, with_snapshot) in urls.into_iter().zip([false, true]) {
         let root = tempfile::tempdir().unwrap();
         let id = free_address();
-        let own = root.path().join(&id).to_string_lossy().into_owned();
-        let node = start_node(root.path(), &id, &OFF);
+        let data_directory = root.path().join(&id).to_string_lossy().into_owned();
+        let node = start_node(root.path(), &id, &DISABLED_ROLES);
         node.wait_for_ready();
         assert_eq!(node.http("PUT /meta/owner", "Ann").0, 200);
         if with_snapshot {
             node.cli_ok(&["raft", "snapshot"]);
         }
         assert_eq!(node.http("PUT /meta/seat", "3").0, 200);
-        let (code, _, err) = copy(&[&own, url, "system"]);
+        let (code, _, err) = run_log_copy(&[&data_directory, url, "system"]);
         assert!(code == 1 && err.contains("another process"), "{err}");
         assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
-        let (code, out, err) = copy(&[&own, url, "system", "tx"]);
+        let (code, out, err) = run_log_copy(&[&data_directory, url, "system", "tx"]);
         assert!(code == 0 && out.contains("digest"), "{out}{err}");
         assert!(out.contains("tx: the source has no such log"), "{out}");
-        let (code, _, err) = copy(&[&own, url, "system"]);
+        let (code, _, err) = run_log_copy(&[&data_directory, url, "system"]);
         assert!(code == 1 && err.contains("the log already exists"), "{err}");
 
-        let node = start_node(root.path(), &id, &[&["--log", url], &OFF[..]].concat());
+        let node = start_node(
+            root.path(),
+            &id,
+            &[&["--log", url], &DISABLED_ROLES[..]].concat(),
+        );
         node.wait_for_ready();
         assert_eq!(node.http("GET /meta/owner", ""), (200, "Ann".into()));
         assert_eq!(node.http("GET /meta/seat", ""), (200, "3".into()));
         assert_eq!(node.http("PUT /meta/owner", "Bob").0, 200);
         if with_snapshot {
-            let asked = ["log", "snapshot", "system", "--admin", &node.admin];
-            assert_eq!(decode_output(diwan().args(asked).output().unwrap()).0, 0);
+            let snapshot_command = ["log", "snapshot", "system", "--admin", &node.admin];
+            assert_eq!(
+                decode_output(diwan().args(snapshot_command).output().unwrap()).0,
+                0
+            );
             node.wait_for_response("GET /log", "", |_, body| {
                 !body.contains("\"snapshot\":null")
             });
@@ -342,13 +351,13 @@ fn a_log_moves_there_and_back(urls: [&str; 2]) {
         }
         assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
 
-        let (code, _, err) = copy(&[url, &own, "system", "--as", &id]);
+        let (code, _, err) = run_log_copy(&[url, &data_directory, "system", "--as", &id]);
         assert!(code == 1 && err.contains("has logs already"), "{err}");
         let new = free_address();
         let back = root.path().join(&new).to_string_lossy().into_owned();
-        let (code, out, err) = copy(&[url, &back, "system", "--as", &new]);
+        let (code, out, err) = run_log_copy(&[url, &back, "system", "--as", &new]);
         assert!(code == 0 && out.contains("digest"), "{out}{err}");
-        let mut node = start_node(root.path(), &new, &OFF);
+        let mut node = start_node(root.path(), &new, &DISABLED_ROLES);
         for _ in 0..2 {
             node.wait_for_ready();
             assert_eq!(node.http("GET /meta/owner", ""), (200, "Bob".into()));
@@ -363,14 +372,14 @@ fn a_log_moves_there_and_back(urls: [&str; 2]) {
 
 /// Copying a cluster's log requires the data directories of a majority, because a single node may
 /// lack acknowledged entries.
-fn a_cluster_moves(url: &str) {
+fn check_cluster_log_copy(url: &str) {
     let root = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..3).map(|_| free_address()).collect();
     let peers = ids.join(",");
-    let more = [&["--peers", &peers], &OFF[..]].concat();
+    let arguments = [&["--peers", &peers], &DISABLED_ROLES[..]].concat();
     let nodes: Vec<Node> = ids
         .iter()
-        .map(|id| start_node(root.path(), id, &more))
+        .map(|id| start_node(root.path(), id, &arguments))
         .collect();
     nodes.iter().for_each(Node::wait_for_ready);
     let written = |node: &Node| node.http("PUT /meta/owner", "Ann").0 == 200;
@@ -379,15 +388,15 @@ fn a_cluster_moves(url: &str) {
         assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
     }
     let path = |id: &String| root.path().join(id).to_string_lossy().into_owned();
-    let (code, _, err) = copy(&[&path(&ids[0]), url, "system"]);
+    let (code, _, err) = run_log_copy(&[&path(&ids[0]), url, "system"]);
     assert!(
         code == 1 && err.contains("data directories of a majority"),
         "{err}"
     );
     let two = format!("{},{}", path(&ids[0]), path(&ids[2]));
-    let (code, out, err) = copy(&[&two, url]);
+    let (code, out, err) = run_log_copy(&[&two, url]);
     assert!(code == 0 && out.lines().count() == 1, "{out}{err}");
-    let (code, out, err) = copy(&[
+    let (code, out, err) = run_log_copy(&[
         url,
         &path(&"127.0.0.1:1".into()),
         "nothing",
@@ -398,10 +407,15 @@ fn a_cluster_moves(url: &str) {
         code == 1 && err.contains("does not exist in the source store"),
         "{out}{err}"
     );
-    let (code, out, err) = copy(&[url, &path(&"127.0.0.1:1".into()), "--as", "127.0.0.1:1"]);
+    let (code, out, err) =
+        run_log_copy(&[url, &path(&"127.0.0.1:1".into()), "--as", "127.0.0.1:1"]);
     assert!(code == 0 && out.lines().count() == 1, "{out}{err}");
     let id = free_address();
-    let node = start_node(root.path(), &id, &[&["--log", url], &OFF[..]].concat());
+    let node = start_node(
+        root.path(),
+        &id,
+        &[&["--log", url], &DISABLED_ROLES[..]].concat(),
+    );
     node.wait_for_ready();
     assert_eq!(node.http("GET /meta/owner", ""), (200, "Ann".into()));
 }
@@ -410,9 +424,9 @@ fn a_cluster_moves(url: &str) {
 #[ignore = "needs etcd and PostgreSQL"]
 fn logs_move_between_disks_and_etcd() {
     let etcd = Etcd::start(&[]);
-    let [one, two, three] = ["one", "two", "three"].map(|it| format!("{}-{it}", etcd.url()));
-    a_log_moves_there_and_back([&one, &two]);
-    a_cluster_moves(&three);
+    let [one, two, three] = ["one", "two", "three"].map(|name| format!("{}-{name}", etcd.url()));
+    check_log_round_trip([&one, &two]);
+    check_cluster_log_copy(&three);
 }
 
 #[test]
@@ -420,42 +434,42 @@ fn logs_move_between_disks_and_etcd() {
 fn logs_move_between_disks_and_postgres() {
     let postgres = Postgres::start("");
     let [one, two, three] =
-        ["one", "two", "three"].map(|it| format!("{}&schema={it}", postgres.url()));
-    a_log_moves_there_and_back([&one, &two]);
-    a_cluster_moves(&three);
+        ["one", "two", "three"].map(|name| format!("{}&schema={name}", postgres.url()));
+    check_log_round_trip([&one, &two]);
+    check_cluster_log_copy(&three);
 }
 
 /// Fills etcd's quota under three nodes. Writes are rejected with a disk-full error, reads
 /// continue, and no acknowledged write is lost.
 #[test]
 #[ignore = "needs etcd and PostgreSQL"]
-fn a_full_etcd_loses_nothing() {
+fn full_etcd_rejects_writes_and_loses_no_data() {
     let mut etcd = Etcd::start(&["--quota-backend-bytes", "6000000"]);
     let root = tempfile::tempdir().unwrap();
-    let nodes = nodes(root.path(), &etcd.url());
+    let nodes = start_three_nodes(root.path(), &etcd.url());
     nodes.iter().for_each(Node::wait_for_ready);
     let value = |number: usize| format!("{number} ").repeat(15_000);
-    let put = |leads: usize, number: usize| {
+    let put = |owner_index: usize, number: usize| {
         let request = format!("PUT /meta/key-{number}");
-        nodes[leads].http(&request, &value(number))
+        nodes[owner_index].http(&request, &value(number))
     };
     let (mut stored, mut redirected) = (0, 0);
-    let (leads, refused) = loop {
-        let leads = owner(&nodes, None);
-        match put(leads, stored) {
+    let (owner_index, rejection) = loop {
+        let owner_index = wait_for_owner(&nodes, None);
+        match put(owner_index, stored) {
             (200, _) => stored += 1,
             // The lease has expired on a busy host, and the write was not applied.
             (421, _) => redirected += 1,
-            other => break (leads, other),
+            other => break (owner_index, other),
         }
         assert!(stored < 900 && redirected < 20);
     };
-    println!("{stored} writes, then {refused:?}");
+    println!("{stored} writes, then {rejection:?}");
     assert!(
-        refused.0 == 507 && refused.1.contains("the disk is full"),
-        "{refused:?}"
+        rejection.0 == 507 && rejection.1.contains("the disk is full"),
+        "{rejection:?}"
     );
-    let there = |stored: usize| {
+    let assert_stored = |stored: usize| {
         for node in &nodes {
             for number in 0..stored {
                 let read =
@@ -466,14 +480,14 @@ fn a_full_etcd_loses_nothing() {
             }
         }
     };
-    there(stored);
+    assert_stored(stored);
     // While the store is full, the owner cannot renew its lease and no other node can take over, so
     // the owner keeps the log.
     std::thread::sleep(Duration::from_secs(3));
-    assert_eq!(owner(&nodes, None), leads);
+    assert_eq!(wait_for_owner(&nodes, None), owner_index);
     // The node retries periodically, and may not report the store as full between attempts.
     let status_after_write = || {
-        let index = owner(&nodes, None);
+        let index = wait_for_owner(&nodes, None);
         let _ = put(index, stored);
         nodes[index].cli(&["log", "status"])
     };
@@ -483,13 +497,13 @@ fn a_full_etcd_loses_nothing() {
 
     etcd.kill();
     etcd.arguments = vec!["--quota-backend-bytes".into(), "60000000".into()];
-    etcd.run();
-    etcd.ctl(&["alarm", "disarm"]);
+    etcd.launch();
+    etcd.etcdctl(&["alarm", "disarm"]);
     eventually_value(
-        || put(owner(&nodes, None), stored),
+        || put(wait_for_owner(&nodes, None), stored),
         |response| response.0 == 200,
     );
-    there(stored + 1);
+    assert_stored(stored + 1);
 }
 
 /// Log ownership is spread over the nodes, and is spread again after a node restarts.
@@ -508,7 +522,7 @@ fn logs_are_spread_over_nodes() {
             free_address()
         );
         fs::write(&config, text).unwrap();
-        let more = [
+        let arguments = [
             "--log",
             &url,
             "--peers",
@@ -525,19 +539,19 @@ fn logs_are_spread_over_nodes() {
         nodes.push(start_node(
             root.path(),
             id,
-            &[&more[..], &[&config]].concat(),
+            &[&arguments[..], &[&config]].concat(),
         ));
         // The first node initially owns all logs.
         nodes[nodes.len() - 1].wait_for_ready();
     }
     let owned = |nodes: &[Node]| -> Vec<usize> {
-        let of = |node: &Node| {
+        let owned_count = |node: &Node| {
             node.http("GET /log", "")
                 .1
                 .matches("\"leading\":true")
                 .count()
         };
-        nodes.iter().map(of).collect()
+        nodes.iter().map(owned_count).collect()
     };
     let wait_for_owners = |nodes: &[Node], is_expected: &dyn Fn(&[usize]) -> bool| {
         eventually_value(
@@ -564,10 +578,11 @@ fn logs_are_spread_over_nodes() {
 /// appending.
 #[test]
 #[ignore = "needs etcd and PostgreSQL"]
-fn blocks_that_were_edited_or_deleted_end_a_node() {
+fn edited_or_deleted_block_makes_the_node_exit() {
     let (etcd, postgres) = (Etcd::start(&[]), Postgres::start(""));
-    let sql =
-        |what: &str| postgres.sql(&what.replace("THERE", "WHERE log = 'system' AND number = 3"));
+    let sql = |what: &str| {
+        postgres.run_sql(&what.replace("THERE", "WHERE log = 'system' AND number = 3"))
+    };
     type Damage<'a> = Box<dyn Fn() + 'a>;
     let damages: [(String, Damage<'_>, &str); 3] = [
         (
@@ -587,58 +602,58 @@ fn blocks_that_were_edited_or_deleted_end_a_node() {
         (
             etcd.url(),
             Box::new(|| {
-                let keys = etcd.ctl(&["get", "--prefix", "--keys-only", "test/system/block/"]);
+                let keys = etcd.etcdctl(&["get", "--prefix", "--keys-only", "test/system/block/"]);
                 let key = keys.lines().filter(|key| !key.is_empty()).nth(3).unwrap();
-                etcd.ctl(&["put", key, "something else"]);
+                etcd.etcdctl(&["put", key, "something else"]);
             }),
             "block 3: invalid magic bytes",
         ),
     ];
-    for (place, (url, damage, says)) in damages.into_iter().enumerate() {
+    for (index, (url, damage, expected)) in damages.into_iter().enumerate() {
         let root = tempfile::tempdir().unwrap();
         let id = free_address();
-        let more = [&["--log", &url], &OFF[..]].concat();
-        let node = start_node(root.path(), &id, &more);
+        let arguments = [&["--log", &url], &DISABLED_ROLES[..]].concat();
+        let node = start_node(root.path(), &id, &arguments);
         node.wait_for_ready();
         for number in 0..6 {
             assert_eq!(node.http(&format!("PUT /meta/key-{number}"), "x").0, 200);
         }
         assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
         damage();
-        let ends = |more: &[&str]| {
+        let run_until_exit = |arguments: &[&str]| {
             let ended = diwan()
                 .args(["server", "--node", &id, "--admin", &free_address()])
                 .args(["--data", &root.path().join(&id).to_string_lossy()])
-                .args(more)
-                .args(OFF)
+                .args(arguments)
+                .args(DISABLED_ROLES)
                 .output();
             let (code, _, err) = decode_output(ended.unwrap());
             (code, err)
         };
-        let (code, err) = ends(&["--log", &url]);
-        assert!(code != 0 && err.contains(says), "{url}: {code} {err}");
+        let (code, err) = run_until_exit(&["--log", &url]);
+        assert!(code != 0 && err.contains(expected), "{url}: {code} {err}");
         // A copy also reports the block, and a node rejects the incomplete copy.
-        let half = format!("{}-copy-{}", etcd.url(), place);
-        let (code, _, err) = copy(&[&url, &half, "system"]);
+        let half = format!("{}-copy-{}", etcd.url(), index);
+        let (code, _, err) = run_log_copy(&[&url, &half, "system"]);
         assert!(code == 1 && err.contains("block 3"), "{err}");
-        let (code, err) = ends(&["--log", &half]);
+        let (code, err) = run_until_exit(&["--log", &half]);
         assert!(code != 0 && err.contains("incomplete copy"), "{code} {err}");
     }
 }
 
 /// A node exits with an error if the external store is unreachable or unsupported.
 #[test]
-fn an_engine_that_is_not_to_be_had_is_named() {
+fn unreachable_or_unsupported_external_store_is_reported() {
     let root = tempfile::tempdir().unwrap();
-    let (nobody, node) = (free_address(), free_address());
-    for (url, code, says) in [
+    let (unreachable, node) = (free_address(), free_address());
+    for (url, code, expected) in [
         (
-            format!("etcd://{nobody}/x"),
+            format!("etcd://{unreachable}/x"),
             9,
             "request to the external log store failed: ",
         ),
         (
-            format!("postgres://u:secret@{nobody}/x?sslmode=disable"),
+            format!("postgres://u:secret@{unreachable}/x?sslmode=disable"),
             9,
             "cannot connect",
         ),
@@ -654,8 +669,11 @@ fn an_engine_that_is_not_to_be_had_is_named() {
             .args(["server", "--node", &node, "--admin", &free_address()])
             .args(["--data", &data.to_string_lossy(), "--log", &url])
             .output();
-        let (found, _, err) = decode_output(output.unwrap());
-        assert!(found == code && err.contains(says), "{url}: {found} {err}");
+        let (actual_code, _, err) = decode_output(output.unwrap());
+        assert!(
+            actual_code == code && err.contains(expected),
+            "{url}: {actual_code} {err}"
+        );
         assert!(!err.contains("secret"), "{err}");
     }
 }

@@ -5,12 +5,12 @@ use std::path::Path;
 use diwan::config::{Instance, Key, NacosClient, Registration};
 use diwan::rpc::Server;
 use diwan::rpc::registry::{Announcement, DubboOptions, DubboRegistry, Levels};
-use diwan_testkit::{Node, Process, eventually, eventually_value, free_host, http};
+use diwan_testkit::{Node, Process, eventually, eventually_value, free_host, raw_http_request};
 use serde_json::{Value, json};
 
 use crate::support::{diwan, node_builder, start_on_host};
 
-const FILE: &str = "DIWAN_MESH/edge.yaml";
+const GATEWAY_CONFIG: &str = "DIWAN_MESH/edge.yaml";
 
 /// Returns a file in which `/NAME` leads to the cluster of that name, and `/` returns `version`.
 fn gateway_file(address: &str, version: &str, clusters: &[Value], filters: Value) -> Value {
@@ -36,7 +36,13 @@ fn gateway_file(address: &str, version: &str, clusters: &[Value], filters: Value
 fn publish_file(node: &Node, root: &Path, content: &Value, options: &[&str]) {
     let path = root.join("edge.yaml");
     std::fs::write(&path, content.to_string()).unwrap();
-    node.cli_ok(&[&["config", "put", FILE, path.to_str().unwrap()], options].concat());
+    node.cli_ok(
+        &[
+            &["config", "put", GATEWAY_CONFIG, path.to_str().unwrap()],
+            options,
+        ]
+        .concat(),
+    );
 }
 
 fn start_proxy(node: &Node, root: &Path, name: &str, options: &[&str]) -> Process {
@@ -56,7 +62,7 @@ fn start_proxy(node: &Node, root: &Path, name: &str, options: &[&str]) -> Proces
 #[track_caller]
 fn wait_for_body(address: &str, request: &str, expected: &str) {
     eventually_value(
-        || http(address, request, "", ""),
+        || raw_http_request(address, request, "", ""),
         |reply| *reply == Some((200, expected.to_owned())),
     );
 }
@@ -66,15 +72,15 @@ trait Shop {
     async fn who(&self, numbers: Vec<i64>) -> String;
 }
 
-struct Named(&'static str);
+struct NamedProvider(&'static str);
 
-impl Shop for Named {
+impl Shop for NamedProvider {
     async fn who(&self, numbers: Vec<i64>) -> String {
         format!("{}{numbers:?}", self.0)
     }
 }
 
-fn transcoder(kind: &str) -> Value {
+fn transcoder_filters(kind: &str) -> Value {
     let method = json!({
         "path": "/who", "service": "com.x.Shop", "method": "who(java.util.List<java.lang.Long>)", "parameters": ["n"],
         "http_methods": ["GET"], "version": (kind == "json2dubbo").then_some("1.0"),
@@ -98,7 +104,7 @@ fn start_instance(
 ) -> (Server, Registration) {
     let server = Server::builder("127.0.0.1:0")
         .workers(1)
-        .publish(ShopServer::new(Named(name)))
+        .publish(ShopServer::new(NamedProvider(name)))
         .start()
         .unwrap();
     let instance = Instance {
@@ -129,7 +135,14 @@ fn a_proxy_keeps_its_last_good_file_and_hosts_while_the_node_is_down() {
         json!({ "name": "orders", "type": "REGISTRY", "namespace": "prod", "group": "SHOP", "service": "orders" }),
         json!({ "name": "sofa", "type": "REGISTRY", "discovery": "sofarpc" }),
     ];
-    let file = |version| gateway_file(&address, version, &clusters, transcoder("json2bolt"));
+    let file = |version| {
+        gateway_file(
+            &address,
+            version,
+            &clusters,
+            transcoder_filters("json2bolt"),
+        )
+    };
 
     // The proxy waits for its first file.
     let mut proxy = start_proxy(&node, root, "a", &[]);
@@ -144,7 +157,10 @@ fn a_proxy_keeps_its_last_good_file_and_hosts_while_the_node_is_down() {
         json!({ "address": { "socket_address": { "address": node.host, "port_value": 8848 } } });
     publish_file(&node, root, &invalid, &[]);
     node.wait_for_text("GET /registry/v1/proxies", "cannot open the admin");
-    assert_eq!(http(&address, "GET /", "", "").unwrap().1, "one");
+    assert_eq!(
+        raw_http_request(&address, "GET /", "", "").unwrap().1,
+        "one"
+    );
     let shown = node.cli_ok(&["mesh", "proxies", "a"]);
     for expected in [
         "#1",
@@ -169,7 +185,7 @@ fn a_proxy_keeps_its_last_good_file_and_hosts_while_the_node_is_down() {
     wait_for_body(&address, "GET /", "one");
     for service in ["orders", "sofa"] {
         assert_eq!(
-            http(&address, &format!("GET /{service}?n=1"), "", "")
+            raw_http_request(&address, &format!("GET /{service}?n=1"), "", "")
                 .unwrap()
                 .0,
             200
@@ -235,7 +251,7 @@ fn a_proxy_needs_its_grants_and_follows_a_gray_release() {
         start_proxy(&node, root, zone, &options)
     });
     node.wait_for_text("GET /registry/v1/proxies", "permissions");
-    assert_eq!(http(&base, "GET /", "", ""), None);
+    assert_eq!(raw_http_request(&base, "GET /", "", ""), None);
 
     node.cli_ok(&["config", "user", "grant", "proxy", "public/DIWAN_MESH"]);
     wait_for_body(&base, "GET /", "base");
@@ -247,7 +263,7 @@ fn a_proxy_needs_its_grants_and_follows_a_gray_release() {
         "PUT /config/v1/users/proxy",
         r#"{"password": "the next password"}"#,
     );
-    node.cli_ok(&["config", "rollout", FILE, "--all"]);
+    node.cli_ok(&["config", "rollout", GATEWAY_CONFIG, "--all"]);
     node.wait_for_text("GET /registry/v1/proxies?name=west", "in use");
 }
 
@@ -304,7 +320,7 @@ fn dubbo_providers_are_found_at_both_levels_and_tagged_ones_are_left_out() {
 
         let builder = Server::builder("127.0.0.1:0")
             .workers(1)
-            .publish(ShopServer::new(Named(name)));
+            .publish(ShopServer::new(NamedProvider(name)));
         builder
             .register_dubbo(&registry, announcement)
             .start()
@@ -319,7 +335,7 @@ fn dubbo_providers_are_found_at_both_levels_and_tagged_ones_are_left_out() {
     publish_file(
         &node,
         root,
-        &gateway_file(&address, "", &[cluster], transcoder("json2dubbo")),
+        &gateway_file(&address, "", &[cluster], transcoder_filters("json2dubbo")),
         &[],
     );
     let _proxy = start_proxy(&node, root, "a", &[]);
@@ -328,7 +344,9 @@ fn dubbo_providers_are_found_at_both_levels_and_tagged_ones_are_left_out() {
     wait_for_body(&address, "GET /shop?n=1", r#""new[1]""#);
     for _ in 0..6 {
         assert_ne!(
-            http(&address, "GET /shop?n=1", "", "").unwrap().1,
+            raw_http_request(&address, "GET /shop?n=1", "", "")
+                .unwrap()
+                .1,
             r#""gray[1]""#
         );
     }

@@ -7,14 +7,14 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::mpsc;
 
-use diwan_testkit::{Node, eventually, free_host, http, wait_timeout};
+use diwan_testkit::{Node, eventually, free_host, raw_http_request, wait_timeout};
 use serde_json::{Value, json};
 
 use crate::support::start_on_host;
 
 const JSON: &str = "Host: a\r\nContent-Type: application/json\r\n";
 
-fn start(root: &Path, host: &str, settings: &str, more: &[&str]) -> Node {
+fn start_node_with_settings(root: &Path, host: &str, settings: &str, arguments: &[&str]) -> Node {
     let config = root.join(format!("{host}.toml"));
     fs::write(
         &config,
@@ -24,11 +24,11 @@ fn start(root: &Path, host: &str, settings: &str, more: &[&str]) -> Node {
     start_on_host(
         root,
         host,
-        &[&["--config", config.to_str().unwrap()], more].concat(),
+        &[&["--config", config.to_str().unwrap()], arguments].concat(),
     )
 }
 
-fn command(server: &Node, arguments: &[&str]) -> (i32, String, String) {
+fn metrics_cli(server: &Node, arguments: &[&str]) -> (i32, String, String) {
     server.cli(&[&["metrics"], arguments].concat())
 }
 
@@ -36,18 +36,25 @@ fn command(server: &Node, arguments: &[&str]) -> (i32, String, String) {
 #[track_caller]
 fn wait_for_values(server: &Node, query: &str, expected: &[&str]) -> Value {
     eventually(&format!("{query} to be {expected:?}"), || {
-        let (_, stdout, stderr) = command(server, &["query", query, "--json"]);
+        let (_, stdout, stderr) = metrics_cli(server, &["query", query, "--json"]);
         let result: Value = serde_json::from_str(&stdout).unwrap_or_default();
 
         match result["series"].as_array() {
-            Some(all) if all.iter().map(|series| &series["values"][0]).eq(expected) => Ok(result),
+            Some(series_list)
+                if series_list
+                    .iter()
+                    .map(|series| &series["values"][0])
+                    .eq(expected) =>
+            {
+                Ok(result)
+            }
             _ => Err(stdout + &stderr),
         }
     })
 }
 
-fn post(server: &Node, port: u16, path: &str, headers: &str, body: &str) -> (u16, String) {
-    http(
+fn post_to_port(server: &Node, port: u16, path: &str, headers: &str, body: &str) -> (u16, String) {
+    raw_http_request(
         &format!("{}:{port}", server.host),
         &format!("POST {path}"),
         headers,
@@ -57,7 +64,7 @@ fn post(server: &Node, port: u16, path: &str, headers: &str, body: &str) -> (u16
 }
 
 /// Serves HTTP on loopback with the bodies that `respond` returns for each request.
-fn serve(respond: impl Fn(String) -> String + Send + 'static) -> u16 {
+fn serve_http(respond: impl Fn(String) -> String + Send + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
@@ -69,7 +76,7 @@ fn serve(respond: impl Fn(String) -> String + Send + 'static) -> u16 {
                 if let Some(head) = text.strip_suffix("\r\n\r\n") {
                     let length = head
                         .lines()
-                        .find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+                        .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
                     let _ = (&stream)
                         .take(length.unwrap_or(0))
                         .read_to_end(&mut request);
@@ -87,7 +94,7 @@ fn serve(respond: impl Fn(String) -> String + Send + 'static) -> u16 {
     port
 }
 
-fn gauge(name: &str, value: u64) -> String {
+fn otlp_gauge_body(name: &str, value: u64) -> String {
     let point = json!({ "timeUnixNano": diwan_clock::unix_ns().to_string(), "asInt": value });
     json!({ "resourceMetrics": [{ "scopeMetrics": [{ "metrics": [{ "name": name, "gauge": { "dataPoints": [point] } }] }] }] }).to_string()
 }
@@ -95,7 +102,7 @@ fn gauge(name: &str, value: u64) -> String {
 #[test]
 fn every_source_of_a_node_reaches_the_store() {
     let (root, (sender, forwarded)) = (tempfile::tempdir().unwrap(), mpsc::channel());
-    let collector = serve(move |request| {
+    let collector = serve_http(move |request| {
         sender
             .send(request)
             .map(|()| String::new())
@@ -104,9 +111,9 @@ fn every_source_of_a_node_reaches_the_store() {
     let settings = format!(
         "metrics.scrape_services = ['order']\nobserve.forward = 'http://127.0.0.1:{collector}/otlp'"
     );
-    let server = start(root.path(), &free_host(), &settings, &[]);
+    let server = start_node_with_settings(root.path(), &free_host(), &settings, &[]);
     server.wait_for_roles();
-    let application = serve(|request| match request.split_once("startTime=") {
+    let application = serve_http(|request| match request.split_once("startTime=") {
         Some((_, rest)) => format!("{}|pay|7|2|7|0|5|0|0|0\n", &rest[..13]),
         None if request.starts_with("GET /actuator/prometheus ") => "orders_total 3\n".to_owned(),
         None => "[]".to_owned(),
@@ -114,14 +121,23 @@ fn every_source_of_a_node_reaches_the_store() {
     let instance = format!(
         "/nacos/v1/ns/instance?serviceName=order&ip=127.0.0.1&port={application}&ephemeral=false"
     );
-    assert_eq!(post(&server, 8848, &instance, "Host: a\r\n", "").0, 200);
     assert_eq!(
-        post(&server, 4318, "/v1/metrics", JSON, &gauge("queue.size", 5)),
+        post_to_port(&server, 8848, &instance, "Host: a\r\n", "").0,
+        200
+    );
+    assert_eq!(
+        post_to_port(
+            &server,
+            4318,
+            "/v1/metrics",
+            JSON,
+            &otlp_gauge_body("queue.size", 5)
+        ),
         (200, "{}".to_owned())
     );
     let lookout = r#"{"tags":{"app":"shop"},"shop.orders":{"count":54}}"#;
     assert_eq!(
-        post(
+        post_to_port(
             &server,
             7200,
             "/datas",
@@ -139,18 +155,18 @@ fn every_source_of_a_node_reaches_the_store() {
     let spans =
         json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": [span] }] }] });
     assert_eq!(
-        post(&server, 4318, "/v1/traces", JSON, &spans.to_string()).0,
+        post_to_port(&server, 4318, "/v1/traces", JSON, &spans.to_string()).0,
         200
     );
     let logs =
         r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"paid"}}]}]}]}"#;
     assert_eq!(
-        post(&server, 4318, "/v1/logs", JSON, logs),
+        post_to_port(&server, 4318, "/v1/logs", JSON, logs),
         (200, "{}".to_owned())
     );
     let heartbeat = format!("/registry/machine?app=shop&ip=127.0.0.1&port={application}&v=1.8.9");
     assert!(
-        post(&server, 8719, &heartbeat, "Host: localhost\r\n", "")
+        post_to_port(&server, 8719, &heartbeat, "Host: localhost\r\n", "")
             .1
             .contains("success")
     );
@@ -176,7 +192,7 @@ fn every_source_of_a_node_reaches_the_store() {
         "sum(sentinel_passed_total{app='shop', resource='pay'}) / sum(sentinel_blocked_total)",
         &["3.5"],
     );
-    let exemplars = post(
+    let exemplars = post_to_port(
         &server,
         9090,
         "/api/v1/query_exemplars?query=diwan_service_calls_seconds_bucket",
@@ -195,36 +211,36 @@ fn every_source_of_a_node_reaches_the_store() {
             .retain(|(start, content)| !(request.starts_with(start) && request.contains(content)));
     }
 
-    let table = command(&server, &["query", "queue_size"]).1;
+    let table = metrics_cli(&server, &["query", "queue_size"]).1;
     assert!(
         table.starts_with("SERIES") && table.contains("queue_size{}"),
         "{table}"
     );
-    let chart = command(&server, &["query", "queue_size", "--since", "5m"]).1;
+    let chart = metrics_cli(&server, &["query", "queue_size", "--since", "5m"]).1;
     assert!(
         chart.contains("* queue_size{}  min 5, max 5, last 5"),
         "{chart}"
     );
-    let status = command(&server, &["status"]).1;
+    let status = metrics_cli(&server, &["status"]).1;
     assert!(
         ["lookout", "sentinel", "No sample has been dropped"]
             .iter()
-            .all(|it| status.contains(it)),
+            .all(|text| status.contains(text)),
         "{status}"
     );
-    let (code, _, error) = command(&server, &["query", "sum("]);
+    let (code, _, error) = metrics_cli(&server, &["query", "sum("]);
     assert!(code == 1 && error.contains("parse error"), "{error}");
 }
 
 #[test]
-fn an_older_data_directory_gets_the_new_defaults_only_when_they_are_set() {
+fn upgraded_data_directory_enables_new_defaults_only_explicitly() {
     let (root, host) = (tempfile::tempdir().unwrap(), free_host());
     let explicit = format!("metrics.listen = '{host}:9090'\ntx.register = true");
     for (settings, is_on) in [("", true), ("", false), (&*explicit, true)] {
-        let server = start(root.path(), &host, settings, &[]);
+        let server = start_node_with_settings(root.path(), &host, settings, &[]);
         server.wait_for_roles();
         assert_eq!(
-            post(&server, 4318, "/v1/metrics", JSON, &gauge("a", 1)).0,
+            post_to_port(&server, 4318, "/v1/metrics", JSON, &otlp_gauge_body("a", 1)).0,
             200
         );
         assert_eq!(
@@ -240,33 +256,34 @@ fn an_older_data_directory_gets_the_new_defaults_only_when_they_are_set() {
         // Earlier releases did not write this file.
         let _ = fs::remove_file(server.data.join("created-by"));
     }
-    let server = start(root.path(), &host, "", &["--no-metrics"]);
+    let server = start_node_with_settings(root.path(), &host, "", &["--no-metrics"]);
     server.wait_for_roles();
     assert_eq!(
-        post(&server, 4318, "/v1/metrics", JSON, &gauge("a", 1)).0,
+        post_to_port(&server, 4318, "/v1/metrics", JSON, &otlp_gauge_body("a", 1)).0,
         404
     );
 }
 
 #[test]
-fn a_cluster_names_a_killed_node_and_gets_its_samples_back() {
+fn query_warns_about_a_killed_node_and_its_samples_return() {
     let (root, hosts) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| free_host()));
     let peers = hosts
         .each_ref()
         .map(|host| format!("{host}:8701"))
         .join(",");
-    let node = |host: &String| start(root.path(), host, "", &["--peers", &peers]);
+    let node =
+        |host: &String| start_node_with_settings(root.path(), host, "", &["--peers", &peers]);
     let nodes = hosts.each_ref().map(node);
     nodes.iter().for_each(Node::wait_for_groups);
     let [first, _second, third] = nodes;
     wait_for_values(&first, "count(up{job='diwan'})", &["3"]);
     assert_eq!(
-        post(
+        post_to_port(
             &third,
             9090,
             "/api/v1/otlp/v1/metrics",
             JSON,
-            &gauge("last", 7)
+            &otlp_gauge_body("last", 7)
         )
         .0,
         200

@@ -6,42 +6,42 @@ use std::net::TcpListener;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
-use diwan_testkit::{KillOnDrop, Node, decode_output, eventually, free_host, http};
+use diwan_testkit::{KillOnDrop, Node, decode_output, eventually, free_host, raw_http_request};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::{diwan, start_on_host};
 
-fn start(root: &TempDir) -> Node {
+fn start_ready_node(root: &TempDir) -> Node {
     let host = free_host();
     let node = start_on_host(root.path(), &host, &[]);
     node.wait_for_roles();
     node
 }
 
-fn address(node: &Node) -> String {
+fn nacos_address(node: &Node) -> String {
     format!("{}:8848", node.host)
 }
 
 /// Sends `METHOD ROUTE` to version 1 of a node's Open API, and returns the body.
-fn nacos(node: &Node, request: &str) -> String {
+fn nacos_request(node: &Node, request: &str) -> String {
     let request = request.replacen(' ', " /nacos/v1/", 1);
-    http(&address(node), &request, "Host: node\r\n", "")
+    raw_http_request(&nacos_address(node), &request, "Host: node\r\n", "")
         .unwrap()
         .1
 }
 
 /// Returns the instances of a service in `public`, including disabled ones.
-fn instances(node: &Node, service: &str) -> Vec<Value> {
+fn list_instances(node: &Node, service: &str) -> Vec<Value> {
     let query = format!("serviceName={service}&clusterName=DEFAULT&pageNo=1&pageSize=9");
-    let page = nacos(node, &format!("GET ns/catalog/instances?{query}"));
+    let page = nacos_request(node, &format!("GET ns/catalog/instances?{query}"));
     let page: Value = serde_json::from_str(&page).unwrap_or_default();
     page["list"].as_array().cloned().unwrap_or_default()
 }
 
 /// The data of a simulated Nacos 2.4.3: a namespace, a configuration with a beta in it, and a disabled
 /// persistent instance in `public`.
-struct Source {
+struct MockNacos {
     content: &'static str,
     weight: f64,
     /// Whether the tenants "" and "public" have different values under one name.
@@ -50,7 +50,7 @@ struct Source {
     failing: &'static str,
 }
 
-impl Source {
+impl MockNacos {
     /// Source: the controllers and models in alibaba/nacos:{config,console,naming}.
     fn respond(&self, target: &str) -> Option<Value> {
         let has = |part: &str| target.contains(part);
@@ -120,7 +120,9 @@ impl Source {
                 } else {
                     "500 Error"
                 };
-                let body = body.map_or("caused: no connection".to_owned(), |it| it.to_string());
+                let body = body.map_or("caused: no connection".to_owned(), |value| {
+                    value.to_string()
+                });
                 let _ = write!(
                     stream,
                     "HTTP/1.1 {status}\r\nConnection: close\r\n\r\n{body}"
@@ -132,23 +134,30 @@ impl Source {
 }
 
 #[test]
-fn a_copy_is_complete_repeatable_and_keeps_what_was_changed_in_diwan() {
+fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
     let root = tempfile::tempdir().unwrap();
-    let node = start(&root);
-    let source = Arc::new(Mutex::new(Source {
+    let node = start_ready_node(&root);
+    let source = Arc::new(Mutex::new(MockNacos {
         content: "a: 1",
         weight: 2.0,
         has_both_publics: false,
         failing: "/catalog/instances",
     }));
-    let from = Source::serve(source.clone());
+    let from = MockNacos::serve(source.clone());
     let migrate = |options: &[&str]| {
-        let arguments = ["migrate", "nacos", "--from", &from, "--to", &address(&node)];
+        let arguments = [
+            "migrate",
+            "nacos",
+            "--from",
+            &from,
+            "--to",
+            &nacos_address(&node),
+        ];
         let (code, out, err) =
             decode_output(diwan().args(arguments).args(options).output().unwrap());
         (code, out + &err)
     };
-    let expect = |options: &[&str], code: i32, text: &str| {
+    let assert_migration = |options: &[&str], code: i32, text: &str| {
         let result = migrate(options);
         assert!(
             result.0 == code && result.1.contains(text),
@@ -156,33 +165,34 @@ fn a_copy_is_complete_repeatable_and_keeps_what_was_changed_in_diwan() {
         );
     };
     let key = "cs/configs?tenant=prod&group=PAY&dataId=limits.yaml";
-    let read = |query: &str| nacos(&node, &format!("GET {key}{query}"));
+    let read = |query: &str| nacos_request(&node, &format!("GET {key}{query}"));
 
     // The last request of the comparison fails.
-    expect(&[], 1, "returned status 500");
+    assert_migration(&[], 1, "returned status 500");
     source.lock().unwrap().failing = "no request";
-    expect(&["--dry-run"], 0, "would make 4 changes");
+    assert_migration(&["--dry-run"], 0, "would make 4 changes");
     assert_eq!(node.get("/config/v1/items")["items"], json!([]));
 
-    expect(&[], 0, "Made 4 changes");
-    assert!(nacos(&node, "GET console/namespaces").contains("生产"));
+    assert_migration(&[], 0, "Made 4 changes");
+    assert!(nacos_request(&node, "GET console/namespaces").contains("生产"));
     let details: Value = serde_json::from_str(&read("&show=all")).unwrap();
-    let fields = ["content", "type", "appName", "desc", "configTags"].map(|it| &details[it]);
+    let fields = ["content", "type", "appName", "desc", "configTags"].map(|field| &details[field]);
     assert_eq!(fields, ["a: 1", "yaml", "shop", "why", "a,b"]);
     assert!(read("&beta=true").contains("127.0.0.10"));
-    let copy = &instances(&node, "db")[0];
-    let fields = ["/weight", "/enabled", "/ephemeral", "/metadata/role"].map(|it| copy.pointer(it));
+    let copy = &list_instances(&node, "db")[0];
+    let fields =
+        ["/weight", "/enabled", "/ephemeral", "/metadata/role"].map(|field| copy.pointer(field));
     assert_eq!(json!(fields), json!([2.0, false, false, "primary"]));
-    assert!(nacos(&node, "GET ns/catalog/service?serviceName=db").contains("NONE"));
-    expect(&[], 0, "Made 0 changes");
+    assert!(nacos_request(&node, "GET ns/catalog/service?serviceName=db").contains("NONE"));
+    assert_migration(&[], 0, "Made 0 changes");
 
-    *source.lock().unwrap() = Source {
+    *source.lock().unwrap() = MockNacos {
         content: "a: 2",
         weight: 3.0,
         has_both_publics: false,
         failing: "no request",
     };
-    expect(&[], 0, "Made 2 changes");
+    assert_migration(&[], 0, "Made 2 changes");
     for (edit, finding) in [
         (
             format!("POST {key}&content=mine"),
@@ -193,22 +203,22 @@ fn a_copy_is_complete_repeatable_and_keeps_what_was_changed_in_diwan() {
             "limits.yaml: deleted on the target",
         ),
     ] {
-        nacos(&node, &edit);
-        expect(&[], 1, finding);
+        nacos_request(&node, &edit);
+        assert_migration(&[], 1, finding);
         assert_ne!(read(""), "a: 2");
-        expect(&["--overwrite"], 0, "Made 1 change");
+        assert_migration(&["--overwrite"], 0, "Made 1 change");
         assert_eq!(read(""), "a: 2");
     }
     let instance = "ns/instance?serviceName=db&ip=127.0.0.5&port=3306&ephemeral=false";
-    nacos(&node, &format!("PUT {instance}&weight=9"));
-    expect(&[], 1, "127.0.0.5:3306: changed on the target");
-    expect(&["--overwrite"], 0, "Made 1 change");
-    assert_eq!(instances(&node, "db")[0]["weight"], 3.0);
+    nacos_request(&node, &format!("PUT {instance}&weight=9"));
+    assert_migration(&[], 1, "127.0.0.5:3306: changed on the target");
+    assert_migration(&["--overwrite"], 0, "Made 1 change");
+    assert_eq!(list_instances(&node, "db")[0]["weight"], 3.0);
 
     source.lock().unwrap().content = "a: [";
-    expect(&[], 1, "config.validate_format");
+    assert_migration(&[], 1, "config.validate_format");
     source.lock().unwrap().has_both_publics = true;
-    expect(
+    assert_migration(
         &[],
         1,
         "public/PAY/limits.yaml: not copied: the source has different values",
@@ -218,7 +228,7 @@ fn a_copy_is_complete_repeatable_and_keeps_what_was_changed_in_diwan() {
 #[test]
 fn following_copies_changes_mirrors_instances_and_survives_an_outage() {
     let root = tempfile::tempdir().unwrap();
-    let (mut source, target) = (start(&root), start(&root));
+    let (mut source, target) = (start_ready_node(&root), start_ready_node(&root));
     let config = |id: &str| format!("cs/configs?group=g&dataId={id}");
     // These instances send no heartbeats.
     let instance = |service: &str, port: u16| {
@@ -226,27 +236,32 @@ fn following_copies_changes_mirrors_instances_and_survives_an_outage() {
         format!("ns/instance?serviceName={service}&ip=127.0.0.5&port={port}&metadata={metadata}")
     };
     for id in ["changed", "deleted", "edited"] {
-        nacos(&source, &format!("POST {}&content=old", config(id)));
+        nacos_request(&source, &format!("POST {}&content=old", config(id)));
     }
-    nacos(
+    nacos_request(
         &source,
         &format!("POST {}", instance("seata-server", 18_091)),
     );
-    nacos(&source, &format!("POST {}", instance("orders", 1)));
-    nacos(&target, &format!("POST {}", instance("orders", 2)));
+    nacos_request(&source, &format!("POST {}", instance("orders", 1)));
+    nacos_request(&target, &format!("POST {}", instance("orders", 2)));
     let warnings = root.path().join("warnings");
     let mut follow = diwan();
     follow.args(["migrate", "nacos", "--follow", "--interval", "50ms"]);
-    follow.args(["--from", &address(&source), "--to", &address(&target)]);
+    follow.args([
+        "--from",
+        &nacos_address(&source),
+        "--to",
+        &nacos_address(&target),
+    ]);
     follow
         .stdout(Stdio::null())
         .stderr(fs::File::create(&warnings).unwrap());
     let _follower = KillOnDrop(follow.spawn().unwrap());
     // Each instance as its port, negated for a mirror.
     let ports = |node: &Node| {
-        let mut ports = Vec::from_iter(instances(node, "orders").iter().map(|it| {
-            let is_mirror = it["metadata"]["diwan.mirrored"] == "true";
-            it["port"].as_i64().unwrap() * if is_mirror { -1 } else { 1 }
+        let mut ports = Vec::from_iter(list_instances(node, "orders").iter().map(|entry| {
+            let is_mirror = entry["metadata"]["diwan.mirrored"] == "true";
+            entry["port"].as_i64().unwrap() * if is_mirror { -1 } else { 1 }
         }));
         ports.sort_unstable();
         ports
@@ -255,21 +270,21 @@ fn following_copies_changes_mirrors_instances_and_survives_an_outage() {
         ports(&source) == [-2, 1] && ports(&target) == [-1, 2]
     });
     assert!(
-        !json!(instances(&target, "seata-server"))
+        !json!(list_instances(&target, "seata-server"))
             .to_string()
             .contains("18091")
     );
 
-    let read = |id: &str| nacos(&target, &format!("GET {}", config(id)));
-    nacos(&target, &format!("POST {}&content=mine", config("edited")));
-    nacos(&source, &format!("DELETE {}", config("edited")));
-    nacos(&source, &format!("DELETE {}", config("deleted")));
-    nacos(&source, &format!("POST {}&content=new", config("changed")));
+    let read = |id: &str| nacos_request(&target, &format!("GET {}", config(id)));
+    nacos_request(&target, &format!("POST {}&content=mine", config("edited")));
+    nacos_request(&source, &format!("DELETE {}", config("edited")));
+    nacos_request(&source, &format!("DELETE {}", config("deleted")));
+    nacos_request(&source, &format!("POST {}&content=new", config("changed")));
     eventually("the changes", || {
         read("changed") == "new" && read("deleted").contains("not exist")
     });
     assert_eq!(read("edited"), "mine");
-    nacos(&target, &format!("DELETE {}", instance("orders", 2)));
+    nacos_request(&target, &format!("DELETE {}", instance("orders", 2)));
     eventually("the removal of a mirror", || ports(&source) == [1]);
 
     source.kill();
@@ -314,7 +329,7 @@ fn an_apollo_export_is_served_with_the_existing_key_behind_a_login() {
         (PASSWORD, 0, "Made 0 changes"),
     ] {
         let (to, password) = (
-            address(&node.server),
+            nacos_address(&node.server),
             write("password", password.as_bytes()),
         );
         let target = [
@@ -337,7 +352,7 @@ fn an_apollo_export_is_served_with_the_existing_key_behind_a_login() {
     let headers: String = signature
         .map(|(name, value)| format!("{name}: {value}\r\n"))
         .collect();
-    let response = http(
+    let response = raw_http_request(
         &node.address("config.apollo"),
         &format!("GET {path}"),
         &headers,

@@ -19,24 +19,25 @@ use diwan_testkit::{
 use crate::support::remoting::Client;
 use crate::support::{diwan, start_node_with_all_roles};
 
-pub struct Queue {
+pub struct QueueNode {
     pub node: Node,
-    names: String,
+    name_server: String,
     broker: String,
     pub grpc: String,
     config: PathBuf,
 }
 
-pub fn start(root: &Path) -> Queue {
-    start_with(root, "")
+pub fn start_queue(root: &Path) -> QueueNode {
+    start_queue_with(root, "")
 }
 
-pub fn start_with(root: &Path, settings: &str) -> Queue {
+pub fn start_queue_with(root: &Path, settings: &str) -> QueueNode {
     // A second log uses the ports that follow those of the first.
-    let [names, broker, _, grpc, _] = free_ports().map(|port| format!("127.0.0.1:{port}"));
+    let [name_server, broker, _, grpc, _] = free_ports().map(|port| format!("127.0.0.1:{port}"));
     let config = root.join("mq.toml");
-    let text =
-        format!("[mq]\nname_server = '{names}'\nbroker = '{broker}'\ngrpc = '{grpc}'\n{settings}");
+    let text = format!(
+        "[mq]\nname_server = '{name_server}'\nbroker = '{broker}'\ngrpc = '{grpc}'\n{settings}"
+    );
     fs::write(&config, text).unwrap();
     let off = [
         "--no-registry",
@@ -47,25 +48,31 @@ pub fn start_with(root: &Path, settings: &str) -> Queue {
         "--no-observe",
         "--config",
     ];
-    let mut more = [&off[..], &[config.to_str().unwrap()]].concat();
+    let mut arguments = [&off[..], &[config.to_str().unwrap()]].concat();
     if !settings.contains("[config]") {
-        more.push("--no-config");
+        arguments.push("--no-config");
     }
-    let node = start_node_with_all_roles(root, &free_address(), &more);
+    let node = start_node_with_all_roles(root, &free_address(), &arguments);
     node.wait_for_ok("GET /mq/v1/topics", "");
-    Queue {
+    QueueNode {
         node,
-        names,
+        name_server,
         broker,
         grpc,
         config,
     }
 }
 
-impl Queue {
-    pub fn mq(&self, arguments: &[&str]) -> String {
-        let own = ["mq", "--admin", &self.node.admin];
-        let (code, out, err) = decode_output(diwan().args(own).args(arguments).output().unwrap());
+impl QueueNode {
+    pub fn mq_cli(&self, arguments: &[&str]) -> String {
+        let admin_arguments = ["mq", "--admin", &self.node.admin];
+        let (code, out, err) = decode_output(
+            diwan()
+                .args(admin_arguments)
+                .args(arguments)
+                .output()
+                .unwrap(),
+        );
         assert_eq!(code, 0, "{arguments:?}: {err}");
         out
     }
@@ -92,7 +99,7 @@ impl Queue {
     }
 }
 
-pub const SEND: [(&str, &str); 5] = [
+pub const SEND_FIELDS: [(&str, &str); 5] = [
     ("a", "p"),
     ("b", "orders"),
     ("e", "0"),
@@ -100,7 +107,7 @@ pub const SEND: [(&str, &str); 5] = [
     ("i", "UNIQ_KEY\u{1}u\u{2}"),
 ];
 
-pub fn pull<'a>(offset: &'a str, queue: &'a str) -> [(&'static str, &'a str); 5] {
+pub fn pull_fields<'a>(offset: &'a str, queue: &'a str) -> [(&'static str, &'a str); 5] {
     [
         ("consumerGroup", "billing"),
         ("topic", "orders"),
@@ -111,24 +118,24 @@ pub fn pull<'a>(offset: &'a str, queue: &'a str) -> [(&'static str, &'a str); 5]
 }
 
 #[test]
-fn an_operator_sees_what_clients_send_and_a_restart_keeps_it() {
+fn sent_messages_are_visible_in_the_cli_and_survive_a_restart() {
     let root = tempfile::tempdir().unwrap();
-    let mut queue = start(root.path());
+    let mut queue = start_queue(root.path());
     assert_eq!(
-        queue.mq(&["topic", "create", "orders", "--queues", "1"]),
+        queue.mq_cli(&["topic", "create", "orders", "--queues", "1"]),
         "Created topic orders: queues 1, type any, perm 6, durability default.\n"
     );
-    let id = queue.mq(&[
+    let id = queue.mq_cli(&[
         "send", "orders", "order 17", "--tag", "paid", "--key", "k17",
     ]);
     let mut client = queue.connect();
-    let (sent, _) = client.ask(code::SEND_MESSAGE_V2, &SEND, b"order 18");
+    let (sent, _) = client.call(code::SEND_MESSAGE_V2, &SEND_FIELDS, b"order 18");
     assert_eq!(
         (sent.code, sent.fields.get("queueOffset")),
         (response::SUCCESS, Some("1"))
     );
 
-    let all = queue.mq(&["tail", "orders", "--once", "--from", "2020-01-01T00:00:00Z"]);
+    let all = queue.mq_cli(&["tail", "orders", "--once", "--from", "2020-01-01T00:00:00Z"]);
     let lines: Vec<&str> = all.lines().collect();
     assert!(
         lines.len() == 2 && lines[0].ends_with("tag paid keys k17: order 17"),
@@ -143,9 +150,9 @@ fn an_operator_sees_what_clients_send_and_a_restart_keeps_it() {
         "--tag",
         "other",
     ];
-    assert_eq!(queue.mq(&by_tag), "");
+    assert_eq!(queue.mq_cli(&by_tag), "");
 
-    let (found, body) = client.ask(code::PULL_MESSAGE, &pull("0", "0"), b"");
+    let (found, body) = client.call(code::PULL_MESSAGE, &pull_fields("0", "0"), b"");
     assert_eq!(
         (found.code, found.fields.get("nextBeginOffset")),
         (0, Some("2"))
@@ -164,7 +171,7 @@ fn an_operator_sees_what_clients_send_and_a_restart_keeps_it() {
     ];
     assert_eq!(
         client
-            .ask(code::UPDATE_CONSUMER_OFFSET, &committed, b"")
+            .call(code::UPDATE_CONSUMER_OFFSET, &committed, b"")
             .0
             .code,
         0
@@ -173,19 +180,19 @@ fn an_operator_sees_what_clients_send_and_a_restart_keeps_it() {
     queue.node.kill();
     queue.node.restart();
     queue.node.wait_for_ok("GET /mq/v1/topics", "");
-    let lag = queue.mq(&["lag", "billing"]);
+    let lag = queue.mq_cli(&["lag", "billing"]);
     assert!(
         lag.lines()
             .nth(1)
             .is_some_and(|line| line.starts_with("orders")),
         "{lag}"
     );
-    let shown = queue.mq(&["show", id.trim()]);
+    let shown = queue.mq_cli(&["show", id.trim()]);
     assert!(
         shown.contains("order 17") && shown.contains("consumed"),
         "{shown}"
     );
-    let shown = queue.mq(&["show", "u"]);
+    let shown = queue.mq_cli(&["show", "u"]);
     assert!(
         shown.contains("order 18") && shown.contains("waiting"),
         "{shown}"
@@ -199,8 +206,8 @@ fn an_operator_sees_what_clients_send_and_a_restart_keeps_it() {
 #[test]
 fn messages_have_the_time_of_the_wall_clock_after_an_outage() {
     let root = tempfile::tempdir().unwrap();
-    let mut queue = start(root.path());
-    queue.mq(&["send", "orders", "before"]);
+    let mut queue = start_queue(root.path());
+    queue.mq_cli(&["send", "orders", "before"]);
     // A new log starts at version 1, which has no wall-clock time.
     let is_raised = |code, body: &str| code == 200 && !body.contains(r#""version":1,"#);
     queue.node.wait_for_response("GET /raft/mq", "", is_raised);
@@ -210,37 +217,44 @@ fn messages_have_the_time_of_the_wall_clock_after_an_outage() {
     queue.node.wait_for_ok("GET /mq/v1/topics", "");
     // The first message of a new leader must also have the wall-clock time.
     let from = jiff::Timestamp::now() - Duration::from_secs(1);
-    queue.mq(&["send", "orders", "after"]);
+    queue.mq_cli(&["send", "orders", "after"]);
     let tail = ["tail", "orders", "--once", "--from", &from.to_string()];
-    assert!(queue.mq(&tail).contains("after"));
+    assert!(queue.mq_cli(&tail).contains("after"));
 }
 
 #[test]
-fn bad_requests_are_answered_in_the_protocols_own_codes() {
+fn invalid_requests_get_rocketmq_error_codes() {
     let root = tempfile::tempdir().unwrap();
-    let queue = start(root.path());
-    queue.mq(&["topic", "create", "orders", "--queues", "1"]);
+    let queue = start_queue(root.path());
+    queue.mq_cli(&["topic", "create", "orders", "--queues", "1"]);
     let mut client = queue.connect();
     let without = |name: &str| -> Vec<(&'static str, &str)> {
-        SEND.into_iter()
+        SEND_FIELDS
+            .into_iter()
             .filter(|(field, _)| *field != name)
             .collect()
     };
     let with = |name: &str, value: &'static str| -> Vec<(&'static str, &str)> {
-        let fields = SEND.into_iter();
+        let fields = SEND_FIELDS.into_iter();
         fields
-            .map(|(field, its)| (field, if field == name { value } else { its }))
+            .map(|(field, original)| (field, if field == name { value } else { original }))
             .collect()
     };
     let large = vec![b'x'; (4 << 20) + 1];
-    let end = |place, what| {
+    let end = |offset, decision| {
         vec![
             ("producerGroup", "p"),
-            ("commitLogOffset", place),
-            ("commitOrRollback", what),
+            ("commitLogOffset", offset),
+            ("commitOrRollback", decision),
         ]
     };
-    let back = |place| vec![("group", "billing"), ("offset", place), ("delayLevel", "0")];
+    let back = |offset| {
+        vec![
+            ("group", "billing"),
+            ("offset", offset),
+            ("delayLevel", "0"),
+        ]
+    };
     let send = code::SEND_MESSAGE_V2;
     for (request, fields, body, expected) in [
         (
@@ -253,29 +267,34 @@ fn bad_requests_are_answered_in_the_protocols_own_codes() {
         (send, with("e", "x"), b"x", response::INVALID_PARAMETER),
         (send, with("e", "16384"), b"x", response::INVALID_PARAMETER),
         (send, with("b", "a b"), b"x", response::INVALID_PARAMETER),
-        (send, SEND.to_vec(), b"", response::MESSAGE_ILLEGAL),
-        (send, SEND.to_vec(), &large, response::MESSAGE_ILLEGAL),
+        (send, SEND_FIELDS.to_vec(), b"", response::MESSAGE_ILLEGAL),
+        (
+            send,
+            SEND_FIELDS.to_vec(),
+            &large,
+            response::MESSAGE_ILLEGAL,
+        ),
         (
             code::SEND_BATCH_MESSAGE,
-            SEND.to_vec(),
+            SEND_FIELDS.to_vec(),
             b"\0\0\0\x7f",
             response::INVALID_PARAMETER,
         ),
         (
             code::PULL_MESSAGE,
-            pull("7", "0").to_vec(),
+            pull_fields("7", "0").to_vec(),
             b"",
             response::PULL_OFFSET_MOVED,
         ),
         (
             code::PULL_MESSAGE,
-            pull("0", "0").to_vec(),
+            pull_fields("0", "0").to_vec(),
             b"",
             response::PULL_NOT_FOUND,
         ),
         (
             code::PULL_MESSAGE,
-            pull("0", "-7").to_vec(),
+            pull_fields("0", "-7").to_vec(),
             b"",
             response::SYSTEM_ERROR,
         ),
@@ -328,13 +347,13 @@ fn bad_requests_are_answered_in_the_protocols_own_codes() {
             response::ILLEGAL_OPERATION,
         ),
     ] {
-        let (answer, _) = client.ask(request, &fields, body);
+        let (reply, _) = client.call(request, &fields, body);
         assert_eq!(
-            answer.code, expected,
+            reply.code, expected,
             "{request} {fields:?}: {:?}",
-            answer.remark
+            reply.remark
         );
-        assert!(answer.remark.is_some(), "{request} {fields:?}");
+        assert!(reply.remark.is_some(), "{request} {fields:?}");
     }
     // After these frames the start of the next command is unknown, so the node closes the
     // connection.
@@ -344,66 +363,79 @@ fn bad_requests_are_answered_in_the_protocols_own_codes() {
         b"\x01\xff\xff\xff\0\0\0\0",
         b"GET / HTTP/1.1\r\n\r\n",
     ] {
-        let mut stranger = queue.connect();
-        stranger.0.write_all(frame).unwrap();
-        assert!(stranger.answer().is_none(), "{frame:?}");
+        let mut connection = queue.connect();
+        connection.0.write_all(frame).unwrap();
+        assert!(connection.read_command().is_none(), "{frame:?}");
     }
-    let mut stranger = TcpStream::connect(&queue.grpc).unwrap();
-    stranger
+    let mut connection = TcpStream::connect(&queue.grpc).unwrap();
+    connection
         .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nnot a frame of HTTP/2")
         .unwrap();
-    stranger.read_to_end(&mut Vec::new()).unwrap();
-    assert_eq!(client.ask(send, &SEND, b"x").0.code, 0);
+    connection.read_to_end(&mut Vec::new()).unwrap();
+    assert_eq!(client.call(send, &SEND_FIELDS, b"x").0.code, 0);
     let (_, metrics) = queue.node.http("GET /metrics", "");
-    let refused = metrics
+    let rejected = metrics
         .lines()
         .find_map(|line| line.strip_prefix("diwan_mq_requests_refused_total "));
     assert!(
-        refused.unwrap().parse::<u32>().unwrap() >= 18,
-        "{refused:?}"
+        rejected.unwrap().parse::<u32>().unwrap() >= 18,
+        "{rejected:?}"
     );
 }
 
 #[test]
-fn without_room_messages_are_refused_and_consumers_go_on() {
+fn full_disk_rejects_sends_while_consumers_continue() {
     let root = tempfile::tempdir().unwrap();
-    let mut queue = start(root.path());
-    queue.mq(&["topic", "create", "orders", "--queues", "1"]);
+    let mut queue = start_queue(root.path());
+    queue.mq_cli(&["topic", "create", "orders", "--queues", "1"]);
     let mut client = queue.connect();
     assert_eq!(
-        client.ask(code::SEND_MESSAGE_V2, &SEND, b"before").0.code,
+        client
+            .call(code::SEND_MESSAGE_V2, &SEND_FIELDS, b"before")
+            .0
+            .code,
         0
     );
     // Require more free space than any disk has.
     let settings = fs::read_to_string(&queue.config).unwrap();
-    let short = format!("{settings}reserve_mb = 1000000000000\n");
-    fs::write(&queue.config, short).unwrap();
+    let full_disk_settings = format!("{settings}reserve_mb = 1000000000000\n");
+    fs::write(&queue.config, full_disk_settings).unwrap();
     queue.node.kill();
     queue.node.restart();
-    let is_short = "diwan_mq_disk_full 1\n";
-    queue.node.wait_for_text("GET /metrics", is_short);
+    let disk_full_metric = "diwan_mq_disk_full 1\n";
+    queue.node.wait_for_text("GET /metrics", disk_full_metric);
     let mut client = queue.connect();
-    let (refused, _) = client.ask(code::SEND_MESSAGE_V2, &SEND, b"while");
-    assert_eq!(refused.code, response::SERVICE_NOT_AVAILABLE);
-    assert!(refused.remark.unwrap().contains("disk is full"));
-    let (found, body) = client.ask(code::PULL_MESSAGE, &pull("0", "0"), b"");
+    let (rejected, _) = client.call(code::SEND_MESSAGE_V2, &SEND_FIELDS, b"while");
+    assert_eq!(rejected.code, response::SERVICE_NOT_AVAILABLE);
+    assert!(rejected.remark.unwrap().contains("disk is full"));
+    let (found, body) = client.call(code::PULL_MESSAGE, &pull_fields("0", "0"), b"");
     assert_eq!(found.code, 0);
     assert_eq!(Message::read(&body).unwrap().0.body, b"before");
-    let (given, body) = client.ask(code::POP_MESSAGE, &pop("1000"), b"");
-    assert_eq!(given.code, 0, "{:?}", given.remark);
-    let extra = extra_info(&given, &Message::read(&body).unwrap().0);
-    assert_eq!(client.ask(code::ACK_MESSAGE, &ack(&extra), b"").0.code, 0);
+    let (popped, body) = client.call(code::POP_MESSAGE, &pop_fields("1000"), b"");
+    assert_eq!(popped.code, 0, "{:?}", popped.remark);
+    let extra = extra_info(&popped, &Message::read(&body).unwrap().0);
+    assert_eq!(
+        client
+            .call(code::ACK_MESSAGE, &ack_fields(&extra), b"")
+            .0
+            .code,
+        0
+    );
 
     fs::write(&queue.config, settings).unwrap();
     queue.node.kill();
     queue.node.restart();
     queue.node.wait_for_ok("GET /mq/v1/topics", "");
     // The disk-full state is stored in the log, and remains until the node clears it.
-    let send = || queue.connect().ask(code::SEND_MESSAGE_V2, &SEND, b"after");
+    let send = || {
+        queue
+            .connect()
+            .call(code::SEND_MESSAGE_V2, &SEND_FIELDS, b"after")
+    };
     eventually_value(|| send().0.code, |code| *code == 0);
 }
 
-pub fn pop(invisible_ms: &str) -> [(&'static str, &str); 8] {
+pub fn pop_fields(invisible_ms: &str) -> [(&'static str, &str); 8] {
     [
         ("consumerGroup", "popping"),
         ("topic", "orders"),
@@ -417,8 +449,8 @@ pub fn pop(invisible_ms: &str) -> [(&'static str, &str); 8] {
 }
 
 /// Builds the `extraInfo` string that a client derives from a pop response for one message.
-fn extra_info(answer: &Command, message: &Message<'_>) -> String {
-    let field = |name| answer.fields.get(name).unwrap();
+fn extra_info(reply: &Command, message: &Message<'_>) -> String {
+    let field = |name| reply.fields.get(name).unwrap();
     let kind = u8::from(message.topic.starts_with("%RETRY%"));
     format!(
         "{offset} {} {} {} {kind} diwan {} {offset}",
@@ -430,7 +462,7 @@ fn extra_info(answer: &Command, message: &Message<'_>) -> String {
     )
 }
 
-fn ack(extra: &str) -> [(&'static str, &str); 5] {
+fn ack_fields(extra: &str) -> [(&'static str, &str); 5] {
     [
         ("consumerGroup", "popping"),
         ("topic", "orders"),
@@ -441,44 +473,68 @@ fn ack(extra: &str) -> [(&'static str, &str); 5] {
 }
 
 #[test]
-fn messages_that_are_given_one_by_one_come_again_until_they_are_done() {
+fn popped_messages_are_redelivered_until_acknowledged() {
     let root = tempfile::tempdir().unwrap();
-    let queue = start(root.path());
-    queue.mq(&["topic", "create", "orders", "--queues", "1"]);
+    let queue = start_queue(root.path());
+    queue.mq_cli(&["topic", "create", "orders", "--queues", "1"]);
     let mut client = queue.connect();
-    assert_eq!(client.ask(code::SEND_MESSAGE_V2, &SEND, b"m").0.code, 0);
-    let (first, body) = client.ask(code::POP_MESSAGE, &pop("100"), b"");
+    assert_eq!(
+        client
+            .call(code::SEND_MESSAGE_V2, &SEND_FIELDS, b"m")
+            .0
+            .code,
+        0
+    );
+    let (first, body) = client.call(code::POP_MESSAGE, &pop_fields("100"), b"");
     let message = Message::read(&body).unwrap().0;
     let late = extra_info(&first, &message);
     assert_eq!((message.body, message.reconsume_times), (&b"m"[..], 0));
-    let (again, body) = client.ask(code::POP_MESSAGE, &pop("60000"), b"");
+    let (again, body) = client.call(code::POP_MESSAGE, &pop_fields("60000"), b"");
     let message = Message::read(&body).unwrap().0;
     assert_eq!((message.body, message.reconsume_times), (&b"m"[..], 1));
-    let refused = client.ask(code::ACK_MESSAGE, &ack(&late), b"").0;
-    assert_eq!(refused.code, response::NO_MESSAGE);
+    let rejected = client.call(code::ACK_MESSAGE, &ack_fields(&late), b"").0;
+    assert_eq!(rejected.code, response::NO_MESSAGE);
     let extra = extra_info(&again, &message);
-    let hide = [&ack(&extra)[..], &[("invisibleTime", "30000")]].concat();
-    let (hidden, _) = client.ask(code::CHANGE_MESSAGE_INVISIBLETIME, &hide, b"");
+    let hide = [&ack_fields(&extra)[..], &[("invisibleTime", "30000")]].concat();
+    let (hidden, _) = client.call(code::CHANGE_MESSAGE_INVISIBLETIME, &hide, b"");
     assert_eq!(hidden.code, 0);
-    assert_ne!(client.ask(code::ACK_MESSAGE, &ack(&extra), b"").0.code, 0);
+    assert_ne!(
+        client
+            .call(code::ACK_MESSAGE, &ack_fields(&extra), b"")
+            .0
+            .code,
+        0
+    );
     let newer = extra_info(&hidden, &message);
-    assert_eq!(client.ask(code::ACK_MESSAGE, &ack(&newer), b"").0.code, 0);
-    let mut nothing = pop("1000");
-    nothing[5].1 = "0";
-    let (empty, _) = client.ask(code::POP_MESSAGE, &nothing, b"");
+    assert_eq!(
+        client
+            .call(code::ACK_MESSAGE, &ack_fields(&newer), b"")
+            .0
+            .code,
+        0
+    );
+    let mut no_wait = pop_fields("1000");
+    no_wait[5].1 = "0";
+    let (empty, _) = client.call(code::POP_MESSAGE, &no_wait, b"");
     assert_eq!(empty.code, response::POLLING_TIMEOUT);
     for (name, wrong) in [
         ("invisibleTime", "0"),
         ("invisibleTime", "x"),
         ("topic", "nowhere"),
     ] {
-        let fields =
-            pop("1000").map(|(field, its)| (field, if field == name { wrong } else { its }));
-        let (answer, _) = client.ask(code::POP_MESSAGE, &fields, b"");
-        assert_ne!(answer.code, 0, "{name} {wrong}");
+        let fields = pop_fields("1000")
+            .map(|(field, original)| (field, if field == name { wrong } else { original }));
+        let (reply, _) = client.call(code::POP_MESSAGE, &fields, b"");
+        assert_ne!(reply.code, 0, "{name} {wrong}");
     }
     for extra in ["", "x", "0 1 2", "0 18446744073709551615 9 0 0 diwan 0 0"] {
-        assert_ne!(client.ask(code::ACK_MESSAGE, &ack(extra), b"").0.code, 0);
+        assert_ne!(
+            client
+                .call(code::ACK_MESSAGE, &ack_fields(extra), b"")
+                .0
+                .code,
+            0
+        );
     }
 }
 
@@ -492,16 +548,16 @@ fn wait_for_messages(seen: &Mutex<Vec<String>>, count: usize) -> impl Future<Out
 }
 
 #[test]
-fn a_rust_program_sends_transacts_and_consumes() {
+fn rust_client_sends_commits_transactions_and_consumes() {
     let root = tempfile::tempdir().unwrap();
     let checks = "transaction_check_after_ms = 200\ntransaction_check_every_ms = 200\n";
-    let mut queue = start_with(root.path(), checks);
+    let mut queue = start_queue_with(root.path(), checks);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
     runtime.block_on(async {
-        let options = MqOptions::new([queue.names.clone()]);
+        let options = MqOptions::new([queue.name_server.clone()]);
         let message = |text: &str| diwan::mq::Message::new("orders", text.to_owned()).key(text);
         // On a busy machine, a check can arrive before the test finishes its own transaction.
         let producer =
@@ -552,23 +608,27 @@ fn a_rust_program_sends_transacts_and_consumes() {
         assert_eq!(all, ["after", "committed", "forgotten", "sent", "sent"]);
         consumer.stop().await;
 
-        let nobody = Producer::start("shop", MqOptions::new(Vec::<String>::new())).await;
-        assert!(matches!(nobody.err(), Some(MqError::Options(_))));
+        let without_name_servers =
+            Producer::start("shop", MqOptions::new(Vec::<String>::new())).await;
+        assert!(matches!(
+            without_name_servers.err(),
+            Some(MqError::Options(_))
+        ));
     });
 }
 
 #[test]
 fn a_topic_has_queues_in_each_log() {
     let root = tempfile::tempdir().unwrap();
-    let queue = start_with(root.path(), "logs = 2\n");
-    queue.mq(&["topic", "create", "orders", "--queues", "1"]);
+    let queue = start_queue_with(root.path(), "logs = 2\n");
+    queue.mq_cli(&["topic", "create", "orders", "--queues", "1"]);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
     let expected: Vec<String> = (0..10).map(|number| number.to_string()).collect();
     runtime.block_on(async {
-        let options = MqOptions::new([queue.names.clone()]);
+        let options = MqOptions::new([queue.name_server.clone()]);
         let producer = Producer::start("shop", options.clone()).await.unwrap();
         for text in &expected {
             let message = diwan::mq::Message::new("orders", text.clone());
@@ -590,31 +650,37 @@ fn a_topic_has_queues_in_each_log() {
         assert_eq!(all, expected);
         consumer.stop().await;
     });
-    let lag = queue.mq(&["lag", "billing"]);
+    let lag = queue.mq_cli(&["lag", "billing"]);
     for broker in ["diwan ", "diwan_1 "] {
-        let own = lag
+        let row = lag
             .lines()
             .find(|line| line.starts_with("orders") && line.contains(broker));
-        let own = own.unwrap_or_else(|| panic!("{broker}: {lag}"));
-        let columns: Vec<&str> = own.split_whitespace().collect();
+        let row = row.unwrap_or_else(|| panic!("{broker}: {lag}"));
+        let columns: Vec<&str> = row.split_whitespace().collect();
         assert_eq!(columns[2..6], ["0", "5", "5", "0"], "{lag}");
     }
-    let all = queue.mq(&["tail", "orders", "--once", "--from", "2020-01-01T00:00:00Z"]);
+    let all = queue.mq_cli(&["tail", "orders", "--once", "--from", "2020-01-01T00:00:00Z"]);
     assert_eq!(all.lines().count(), 10, "{all}");
 }
 
 /// Creating or deleting an access key takes effect immediately.
 #[test]
-fn keys_are_given_and_taken_away_while_the_queue_runs() {
+fn access_keys_can_be_created_and_deleted_at_runtime() {
     let root = tempfile::tempdir().unwrap();
     let (nacos, apollo) = (free_address(), free_address());
     let settings = format!("login = true\n[config]\nnacos = '{nacos}'\napollo = '{apollo}'\n");
-    let queue = start_with(root.path(), &settings);
+    let queue = start_queue_with(root.path(), &settings);
     queue.node.wait_for_ok("GET /config/v1/users", "");
-    let key = |may: &[&str]| {
-        let own = ["user", "--admin", &queue.node.admin, "key", "shop"];
-        let (code, out, err) = decode_output(diwan().args(own).args(may).output().unwrap());
-        assert_eq!(code, 0, "{may:?}: {err}");
+    let key = |permissions: &[&str]| {
+        let admin_arguments = ["user", "--admin", &queue.node.admin, "key", "shop"];
+        let (code, out, err) = decode_output(
+            diwan()
+                .args(admin_arguments)
+                .args(permissions)
+                .output()
+                .unwrap(),
+        );
+        assert_eq!(code, 0, "{permissions:?}: {err}");
         out.trim().to_owned()
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -622,7 +688,7 @@ fn keys_are_given_and_taken_away_while_the_queue_runs() {
         .build()
         .unwrap();
     let send = |topic: &str, secret: &str| {
-        let mut options = MqOptions::new([queue.names.clone()]);
+        let mut options = MqOptions::new([queue.name_server.clone()]);
         options.access = (!secret.is_empty()).then(|| Access {
             key: "shop".to_owned(),
             secret: secret.to_owned(),
@@ -644,22 +710,22 @@ fn keys_are_given_and_taken_away_while_the_queue_runs() {
 }
 
 #[test]
-fn a_topic_may_be_content_with_the_leader() {
+fn async_topic_acknowledges_once_the_leader_has_the_message() {
     let root = tempfile::tempdir().unwrap();
-    let queue = start(root.path());
-    queue.mq(&["topic", "create", "orders", "--durability", "async"]);
+    let queue = start_queue(root.path());
+    queue.mq_cli(&["topic", "create", "orders", "--durability", "async"]);
     let topic = queue.node.http("GET /mq/v1/topics/orders", "").1;
     assert!(topic.contains(r#""durability":"async""#), "{topic}");
-    let refused = queue
+    let rejected = queue
         .node
         .http("PUT /mq/v1/topics/orders", r#"{"durability": "none"}"#);
-    assert_eq!(refused.0, 400, "{refused:?}");
+    assert_eq!(rejected.0, 400, "{rejected:?}");
     let mut client = queue.connect();
-    let (answer, _) = client.ask(code::SEND_MESSAGE_V2, &SEND, b"one");
-    assert_eq!(answer.code, response::SUCCESS, "{answer:?}");
+    let (reply, _) = client.call(code::SEND_MESSAGE_V2, &SEND_FIELDS, b"one");
+    assert_eq!(reply.code, response::SUCCESS, "{reply:?}");
     // The offset is -1 until the message is durable, which it may already be.
-    let offset = answer.fields.get("queueOffset").unwrap();
-    assert!(["-1", "0"].contains(&offset), "{answer:?}");
+    let offset = reply.fields.get("queueOffset").unwrap();
+    assert!(["-1", "0"].contains(&offset), "{reply:?}");
     queue
         .node
         .wait_for_response("GET /mq/v1/topics/orders", "", |_, topic| {
@@ -673,9 +739,9 @@ fn a_topic_may_be_content_with_the_leader() {
 }
 
 #[test]
-fn what_a_client_changes_is_in_the_audit_log() {
+fn topic_change_by_a_client_is_audited() {
     let root = tempfile::tempdir().unwrap();
-    let queue = start(root.path());
+    let queue = start_queue(root.path());
     let topic = [
         ("topic", "bills"),
         ("readQueueNums", "2"),
@@ -683,10 +749,10 @@ fn what_a_client_changes_is_in_the_audit_log() {
         ("perm", "6"),
         ("topicFilterType", "SINGLE_TAG"),
     ];
-    let (answer, _) = queue
+    let (reply, _) = queue
         .connect()
-        .ask(code::UPDATE_AND_CREATE_TOPIC, &topic, b"");
-    assert_eq!(answer.code, response::SUCCESS, "{answer:?}");
+        .call(code::UPDATE_AND_CREATE_TOPIC, &topic, b"");
+    assert_eq!(reply.code, response::SUCCESS, "{reply:?}");
     queue
         .node
         .wait_for_response("GET /audit?contains=RocketMQ", "", |_, log| {

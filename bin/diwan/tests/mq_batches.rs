@@ -1,13 +1,13 @@
 //! A client's batch is stored whole and in order, or not at all.
 
-use diwan_mq::state::{Position, Target};
+use diwan_mq::state::{Position, PositionTarget};
 use diwan_rocketmq::codes::{request as code, response};
 use diwan_rocketmq::proto::{self, Code, SendMessageRequest, SendMessageResponse};
 use diwan_rocketmq::{Message, OffsetId};
 
-use crate::mq::{SEND, pull};
-use crate::mq_groups::with_orders;
-use crate::mq_grpc::{call_unary, message};
+use crate::mq::{SEND_FIELDS, pull_fields};
+use crate::mq_groups::start_with_orders_topic;
+use crate::mq_grpc::{call_unary, test_message};
 use crate::support::remoting::Client;
 
 /// Encodes `count` messages without properties. Each body is its number, padded to `body_bytes`.
@@ -30,15 +30,15 @@ fn numbered_body(number: usize, bytes: usize) -> Vec<u8> {
 
 fn max_offset(client: &mut Client, queue: &str) -> usize {
     let fields = [("topic", "orders"), ("queueId", queue)];
-    let (response, _) = client.ask(code::GET_MAX_OFFSET, &fields, b"");
+    let (response, _) = client.call(code::GET_MAX_OFFSET, &fields, b"");
     response.fields.get("offset").unwrap().parse().unwrap()
 }
 
 fn entry_index(offset_id: &str) -> u64 {
     let offset = offset_id.parse::<OffsetId>().unwrap().offset;
     match Position(offset.cast_unsigned()).target() {
-        Target::Entry { index, .. } => index,
-        Target::Copy(_) => panic!("{offset_id} is not the ID of a new message"),
+        PositionTarget::Entry { index, .. } => index,
+        PositionTarget::Copy(_) => panic!("{offset_id} is not the ID of a new message"),
     }
 }
 
@@ -48,14 +48,14 @@ fn send_over_grpc(address: &str, messages: Vec<proto::Message>) -> SendMessageRe
 
 #[test]
 fn a_remoting_batch_is_one_log_entry() {
-    let (_root, _queue, mut client) = with_orders();
+    let (_root, _queue, mut client) = start_with_orders_topic();
 
     // The last batch nearly fills an entry.
     for (count, body_bytes) in [(2_500, 10), (40, 100_000), (58_000, 18)] {
         let start = max_offset(&mut client, "0");
-        let (sent, _) = client.ask(
+        let (sent, _) = client.call(
             code::SEND_BATCH_MESSAGE,
-            &SEND,
+            &SEND_FIELDS,
             &encode_batch(count, body_bytes),
         );
         assert_eq!(sent.code, response::SUCCESS, "{:?}", sent.remark);
@@ -65,7 +65,7 @@ fn a_remoting_batch_is_one_log_entry() {
         assert_eq!(entry_index(ids[0]), entry_index(ids[count - 1]));
 
         let last_offset = (start + count - 1).to_string();
-        let (_, pulled) = client.ask(code::PULL_MESSAGE, &pull(&last_offset, "0"), b"");
+        let (_, pulled) = client.call(code::PULL_MESSAGE, &pull_fields(&last_offset, "0"), b"");
         assert_eq!(
             Message::read(&pulled).unwrap().0.body,
             numbered_body(count - 1, body_bytes)
@@ -75,9 +75,13 @@ fn a_remoting_batch_is_one_log_entry() {
 
 #[test]
 fn a_remoting_batch_that_exceeds_an_entry_is_rejected_whole() {
-    let (_root, _queue, mut client) = with_orders();
+    let (_root, _queue, mut client) = start_with_orders_topic();
 
-    let (rejected, _) = client.ask(code::SEND_BATCH_MESSAGE, &SEND, &encode_batch(70_000, 5));
+    let (rejected, _) = client.call(
+        code::SEND_BATCH_MESSAGE,
+        &SEND_FIELDS,
+        &encode_batch(70_000, 5),
+    );
     assert_eq!(rejected.code, response::MESSAGE_ILLEGAL);
     assert!(rejected.remark.unwrap().contains("send smaller batches"));
     assert_eq!(max_offset(&mut client, "0"), 0);
@@ -85,9 +89,9 @@ fn a_remoting_batch_that_exceeds_an_entry_is_rejected_whole() {
 
 #[test]
 fn a_grpc_batch_has_consecutive_offsets_in_one_queue_and_keeps_repeated_ids() {
-    let (_root, queue, _) = with_orders();
+    let (_root, queue, _) = start_with_orders_topic();
     let ids = (0..1_500).map(|number| (number / 2).to_string());
-    let messages = ids.map(|id| message("orders", &id, b"order".to_vec()));
+    let messages = ids.map(|id| test_message("orders", &id, b"order".to_vec()));
 
     let response = send_over_grpc(&queue.grpc, messages.collect());
     assert_eq!(response.status.unwrap().code(), Code::Ok);
@@ -102,23 +106,26 @@ fn a_grpc_batch_has_consecutive_offsets_in_one_queue_and_keeps_repeated_ids() {
 
 #[test]
 fn a_grpc_batch_with_one_invalid_message_is_rejected_whole() {
-    let (_root, queue, mut client) = with_orders();
+    let (_root, queue, mut client) = start_with_orders_topic();
 
     for (topic, id, body_bytes, expected) in [
         ("orders", "", 1, Code::IllegalMessageId),
         ("invoices", "2", 1, Code::MessageCorrupted),
         ("orders", "2", 4 << 20, Code::MessageBodyTooLarge),
     ] {
-        let valid = message("orders", "1", vec![0; 4 << 20]);
-        let invalid = message(topic, id, vec![0; body_bytes]);
+        let valid = test_message("orders", "1", vec![0; 4 << 20]);
+        let invalid = test_message(topic, id, vec![0; body_bytes]);
 
         let response = send_over_grpc(&queue.grpc, vec![valid, invalid]);
         assert_eq!(response.status.unwrap().code(), expected);
         let codes = response
             .entries
             .into_iter()
-            .map(|it| it.status.unwrap().code());
+            .map(|entry| entry.status.unwrap().code());
         assert_eq!(codes.collect::<Vec<_>>(), [expected; 2]);
     }
-    assert_eq!(["0", "1"].map(|it| max_offset(&mut client, it)), [0, 0]);
+    assert_eq!(
+        ["0", "1"].map(|entry| max_offset(&mut client, entry)),
+        [0, 0]
+    );
 }

@@ -13,9 +13,9 @@ use diwan_rocketmq::proto::{
 use diwan_testkit::eventually_value;
 use serde_json::{Value, json};
 
-use crate::mq::start_with;
-use crate::mq_federation::{ACCEPT_LOOPBACK, Group, start};
-use crate::mq_grpc::{call_unary, message, resource};
+use crate::mq::start_queue_with;
+use crate::mq_federation::{ACCEPT_LOOPBACK, BrokerGroup, start_broker_group};
+use crate::mq_grpc::{call_unary, resource, test_message};
 use crate::support::remoting::Client;
 
 const TWO_QUEUES: &str = r#"{"queues":2}"#;
@@ -24,7 +24,7 @@ const LONG_JOIN: &str = "join_read_only_ms = 3600000";
 
 fn join_billing(client: &mut Client, id: &str) {
     let heartbeat = json!({"clientID": id, "consumerDataSet": [{"groupName": "billing"}]});
-    let (response, _) = client.ask(code::HEART_BEAT, &[], heartbeat.to_string().as_bytes());
+    let (response, _) = client.call(code::HEART_BEAT, &[], heartbeat.to_string().as_bytes());
     assert_eq!(response.code, 0);
 }
 
@@ -34,15 +34,20 @@ fn remoting_assignment(client: &mut Client, strategy: &str) -> String {
         "topic": "orders", "consumerGroup": "billing", "clientId": "first",
         "strategyName": strategy, "messageModel": "CLUSTERING",
     });
-    let (_, body) = client.ask(code::QUERY_ASSIGNMENT, &[], query.to_string().as_bytes());
+    let (_, body) = client.call(code::QUERY_ASSIGNMENT, &[], query.to_string().as_bytes());
 
     let body: Value = serde_json::from_slice(&body).unwrap();
     let Some(assignments) = body["messageQueueAssignments"].as_array() else {
         return "unchanged".to_owned();
     };
-    let queues = assignments.iter().map(|it| &it["messageQueue"]);
-    let queues =
-        queues.map(|it| format!("{}/{}", it["brokerName"].as_str().unwrap(), it["queueId"]));
+    let queues = assignments.iter().map(|entry| &entry["messageQueue"]);
+    let queues = queues.map(|entry| {
+        format!(
+            "{}/{}",
+            entry["brokerName"].as_str().unwrap(),
+            entry["queueId"]
+        )
+    });
     queues.collect::<Vec<_>>().join(" ")
 }
 
@@ -90,7 +95,7 @@ fn grpc_assignment(server: &str, access_point: &str) -> Vec<String> {
         response
             .assignments
             .into_iter()
-            .filter_map(|it| it.message_queue),
+            .filter_map(|entry| entry.message_queue),
     )
 }
 
@@ -99,13 +104,18 @@ fn next_port(address: &str) -> String {
     format!("{host}:{}", port.parse::<u16>().unwrap() + 1)
 }
 
-fn start_registered(root: &Path, name: &str, name_server: &Group, settings: &str) -> Group {
+fn start_registered(
+    root: &Path,
+    name: &str,
+    name_server: &BrokerGroup,
+    settings: &str,
+) -> BrokerGroup {
     let registration = format!("register_with = ['{}']", name_server.names);
-    start(root, name, &format!("{registration}\n{settings}"))
+    start_broker_group(root, name, &format!("{registration}\n{settings}"))
 }
 
 /// Restarts a group with other settings after its broker name.
-fn restart_with_settings(group: &mut Group, settings: &str) {
+fn restart_with_settings(group: &mut BrokerGroup, settings: &str) {
     let text = fs::read_to_string(&group.config).unwrap();
     let start = text.find("broker_name").unwrap();
     let end = start + text[start..].find('\n').unwrap();
@@ -119,8 +129,8 @@ fn restart_with_settings(group: &mut Group, settings: &str) {
 #[test]
 fn a_remoting_assignment_covers_all_logs() {
     let root = tempfile::tempdir().unwrap();
-    let queue = start_with(root.path(), "logs = 2\n");
-    queue.mq(&["topic", "create", "orders", "--queues", "2"]);
+    let queue = start_queue_with(root.path(), "logs = 2\n");
+    queue.mq_cli(&["topic", "create", "orders", "--queues", "2"]);
     let mut client = queue.connect();
     assert_eq!(remoting_assignment(&mut client, "AVG"), "unchanged");
 
@@ -138,7 +148,7 @@ fn a_remoting_assignment_covers_all_logs() {
     );
 
     let mode = json!({"topic": "orders", "consumerGroup": "billing", "mode": "POP"});
-    client.ask(
+    client.call(
         code::SET_MESSAGE_REQUEST_MODE,
         &[],
         mode.to_string().as_bytes(),
@@ -152,8 +162,8 @@ fn a_remoting_assignment_covers_all_logs() {
 #[test]
 fn a_grpc_client_reaches_all_logs_through_its_access_point() {
     let root = tempfile::tempdir().unwrap();
-    let queue = start_with(root.path(), "logs = 2\n");
-    queue.mq(&["topic", "create", "orders", "--queues", "1"]);
+    let queue = start_queue_with(root.path(), "logs = 2\n");
+    queue.mq_cli(&["topic", "create", "orders", "--queues", "1"]);
     let second_log = next_port(&queue.grpc);
 
     for server in [&queue.grpc, &second_log] {
@@ -166,8 +176,10 @@ fn a_grpc_client_reaches_all_logs_through_its_access_point() {
         );
     }
 
-    let mut delayed = message("orders", "1", b"order".to_vec());
-    let due = Timestamp::of_ms(jiff::Timestamp::now().as_millisecond().cast_unsigned() + 3_600_000);
+    let mut delayed = test_message("orders", "1", b"order".to_vec());
+    let due = Timestamp::from_unix_ms(
+        jiff::Timestamp::now().as_millisecond().cast_unsigned() + 3_600_000,
+    );
     delayed
         .system_properties
         .as_mut()
@@ -188,7 +200,7 @@ fn a_grpc_client_reaches_all_logs_through_its_access_point() {
 #[test]
 fn consumers_get_the_queues_of_all_groups_behind_a_shared_name_server() {
     let root = tempfile::tempdir().unwrap();
-    let names = start(root.path(), "names", ACCEPT_LOOPBACK);
+    let names = start_broker_group(root.path(), "names", ACCEPT_LOOPBACK);
     let a = start_registered(root.path(), "a", &names, "join_read_only_ms = 0");
     let b = start_registered(
         root.path(),
@@ -197,7 +209,7 @@ fn consumers_get_the_queues_of_all_groups_behind_a_shared_name_server() {
         "join_read_only_ms = 0\ndrain = true",
     );
     for group in [&a, &b] {
-        group.admin("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
+        group.admin_request("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
     }
     names.wait_for_route("orders", "a:1:6 b:1:4");
 
@@ -206,7 +218,7 @@ fn consumers_get_the_queues_of_all_groups_behind_a_shared_name_server() {
         join_billing(&mut client, "first");
         eventually_value(
             || remoting_assignment(&mut client, "AVG"),
-            |it| it == "a/0 b/0",
+            |entry| entry == "a/0 b/0",
         );
 
         // The client names the same access point to each group.
@@ -228,31 +240,37 @@ fn consumers_get_the_queues_of_all_groups_behind_a_shared_name_server() {
 
     // Without the name server, a group still serves its own queues.
     drop(names);
-    let own = ["b/0 ReadWrite proxy:80"];
-    eventually_value(|| grpc_route(&b.grpc, "proxy:80"), |route| *route == own);
+    let own_route = ["b/0 ReadWrite proxy:80"];
+    eventually_value(
+        || grpc_route(&b.grpc, "proxy:80"),
+        |route| *route == own_route,
+    );
 }
 
 #[test]
 fn a_group_is_read_only_when_it_joins_but_not_when_it_restarts() {
     let root = tempfile::tempdir().unwrap();
-    let old = start(root.path(), "old", ACCEPT_LOOPBACK);
-    let mut new = start(root.path(), "new", "");
-    old.admin("PUT /mq/v1/topics/orders", TWO_QUEUES);
-    new.admin("PUT /mq/v1/topics/orders", TWO_QUEUES);
-    new.admin("PUT /mq/v1/topics/invoices", TWO_QUEUES);
+    let old = start_broker_group(root.path(), "old", ACCEPT_LOOPBACK);
+    let mut new = start_broker_group(root.path(), "new", "");
+    old.admin_request("PUT /mq/v1/topics/orders", TWO_QUEUES);
+    new.admin_request("PUT /mq/v1/topics/orders", TWO_QUEUES);
+    new.admin_request("PUT /mq/v1/topics/invoices", TWO_QUEUES);
     let registration = format!("register_with = ['{}']", old.names);
 
     // Each step waits until the name server has dropped the previous registration.
-    let restart = |new: &mut Group, settings: &str| {
+    let restart = |new: &mut BrokerGroup, settings: &str| {
         new.node.kill();
         old.wait_for_route("orders", "old:2:6");
         restart_with_settings(new, &format!("{registration}\n{settings}"));
-        eventually_value(|| old.route("orders"), |route| route.starts_with("new"))
+        eventually_value(
+            || old.describe_route("orders"),
+            |route| route.starts_with("new"),
+        )
     };
 
     assert_eq!(restart(&mut new, LONG_JOIN), "new:2:4 old:2:6");
     assert_eq!(
-        old.route("invoices"),
+        old.describe_route("invoices"),
         "new:2:6",
         "its producers have no other queues"
     );
@@ -268,7 +286,7 @@ fn a_group_is_read_only_when_it_joins_but_not_when_it_restarts() {
 
     // A group that has left joins again.
     restart_with_settings(&mut new, "");
-    let topics = || String::from_utf8(new.ask(code::GET_ALL_TOPIC_CONFIG, &[]).1).unwrap();
+    let topics = || String::from_utf8(new.send_request(code::GET_ALL_TOPIC_CONFIG, &[]).1).unwrap();
     eventually_value(topics, |text| text.contains(r#""diwan.joined":"""#));
     assert_eq!(restart(&mut new, LONG_JOIN), "new:2:4 old:2:6");
 }
@@ -278,12 +296,12 @@ fn a_joining_group_does_not_turn_on_automatic_topic_creation() {
     for (creates_topics, expected) in [(false, &[][..]), (true, &["new", "old"])] {
         let root = tempfile::tempdir().unwrap();
         let settings = format!("{ACCEPT_LOOPBACK}create_topics = {creates_topics}");
-        let old = start(root.path(), "old", &settings);
+        let old = start_broker_group(root.path(), "old", &settings);
         let new = start_registered(root.path(), "new", &old, "");
-        new.admin("PUT /mq/v1/topics/orders", TWO_QUEUES);
+        new.admin_request("PUT /mq/v1/topics/orders", TWO_QUEUES);
         old.wait_for_route("orders", "new:2:6");
 
-        let (_, body) = old.ask(code::GET_ROUTEINFO_BY_TOPIC, &[("topic", "TBW102")]);
+        let (_, body) = old.send_request(code::GET_ROUTEINFO_BY_TOPIC, &[("topic", "TBW102")]);
         let brokers = Route::read(&body).unwrap_or_default().brokers;
         let names: Vec<&str> = brokers.iter().map(|broker| &*broker.name).collect();
         assert_eq!(names, expected);

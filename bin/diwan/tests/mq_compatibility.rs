@@ -12,14 +12,14 @@ use diwan_rocketmq::{Message, Properties};
 use prost::Message as _;
 use serde_json::{Value, json};
 
-use crate::mq::{SEND, pop, pull, start_with};
-use crate::mq_groups::{send, with, with_orders};
+use crate::mq::{SEND_FIELDS, pop_fields, pull_fields, start_queue_with};
+use crate::mq_groups::{override_fields, send_message, start_with_orders_topic};
 use crate::mq_grpc as grpc;
 use crate::support::remoting::Client;
 
 type Fields<'a> = [(&'static str, &'a str)];
 
-fn decode(mut body: &[u8]) -> Vec<Message<'_>> {
+fn decode_messages(mut body: &[u8]) -> Vec<Message<'_>> {
     let mut messages = Vec::new();
     while !body.is_empty() {
         let length = u32::from_be_bytes(body[..4].try_into().unwrap()) as usize;
@@ -30,20 +30,20 @@ fn decode(mut body: &[u8]) -> Vec<Message<'_>> {
 }
 
 /// Sends a request that must succeed, and returns the body of its response.
-fn body(client: &mut Client, code: i32, fields: &Fields<'_>, body: &str) -> Vec<u8> {
-    let (response, body) = client.ask(code, fields, body.as_bytes());
+fn request_ok(client: &mut Client, code: i32, fields: &Fields<'_>, body: &str) -> Vec<u8> {
+    let (response, body) = client.call(code, fields, body.as_bytes());
     assert_eq!(response.code, 0, "request {code}: {:?}", response.remark);
     body
 }
 
-fn query(client: &mut Client, code: i32, fields: &Fields<'_>) -> Value {
-    diwan_rocketmq::json::read(&body(client, code, fields, "")).unwrap()
+fn request_json(client: &mut Client, code: i32, fields: &Fields<'_>) -> Value {
+    diwan_rocketmq::json::parse(&request_ok(client, code, fields, "")).unwrap()
 }
 
-fn consume(client: &mut Client, code: i32, fields: &Fields<'_>) -> Vec<String> {
-    let body = body(client, code, fields, "");
+fn consume_bodies(client: &mut Client, code: i32, fields: &Fields<'_>) -> Vec<String> {
+    let body = request_ok(client, code, fields, "");
     let text = |message: Message<'_>| String::from_utf8_lossy(message.body).into_owned();
-    decode(&body).into_iter().map(text).collect()
+    decode_messages(&body).into_iter().map(text).collect()
 }
 
 /// Pulls from `offset` until the broker reports `end` as the next offset. On a busy host, one pull
@@ -58,8 +58,12 @@ fn pull_until(
     let mut bodies = Vec::new();
     let mut offset = offset.to_owned();
     while offset != end {
-        let (response, body) = client.ask(code, &with(fields, &[("queueOffset", &offset)]), b"");
-        let messages = decode(&body).into_iter();
+        let (response, body) = client.call(
+            code,
+            &override_fields(fields, &[("queueOffset", &offset)]),
+            b"",
+        );
+        let messages = decode_messages(&body).into_iter();
         bodies.extend(messages.map(|message| String::from_utf8_lossy(message.body).into_owned()));
 
         let next = response.fields.get("nextBeginOffset").unwrap();
@@ -69,7 +73,7 @@ fn pull_until(
     bodies
 }
 
-fn subscribe(client: &mut Client, expression: &str, version: u64) {
+fn subscribe_with_filter(client: &mut Client, expression: &str, version: u64) {
     let subscription = json!({
         "topic": "orders", "subString": expression, "expressionType": "SQL92", "subVersion": version,
     });
@@ -78,19 +82,22 @@ fn subscribe(client: &mut Client, expression: &str, version: u64) {
         "producerDataSet": [{"groupName": "shop"}],
         "consumerDataSet": [{"groupName": "billing", "subscriptionDataSet": [subscription]}],
     });
-    body(client, code::HEART_BEAT, &[], &heartbeat.to_string());
+    request_ok(client, code::HEART_BEAT, &[], &heartbeat.to_string());
 }
 
-fn waiting_pull<'a>(topic: &'a str, offset: &'a str) -> Vec<(&'static str, &'a str)> {
-    with(&pull(offset, "0"), &[("topic", topic), ("sysFlag", "2")])
+fn long_poll_fields<'a>(topic: &'a str, offset: &'a str) -> Vec<(&'static str, &'a str)> {
+    override_fields(
+        &pull_fields(offset, "0"),
+        &[("topic", topic), ("sysFlag", "2")],
+    )
 }
 
-async fn receive(
+async fn receive_over_grpc(
     client: &mut grpc::Client,
     request: &ReceiveMessageRequest,
 ) -> Vec<proto::Message> {
-    let request = grpc::frame(&request.encode_to_vec());
-    let (_, responses) = grpc::stream(client, "ReceiveMessage", request).await;
+    let request = grpc::grpc_frame(&request.encode_to_vec());
+    let (_, responses) = grpc::call_streaming(client, "ReceiveMessage", request).await;
     let messages =
         responses.into_iter().filter_map(|response| {
             match ReceiveMessageResponse::decode(response).unwrap().content? {
@@ -104,12 +111,12 @@ async fn receive(
 #[test]
 fn sql92_filters_select_the_same_messages_on_every_consume_path() {
     const FILTER: &str = "n BETWEEN 2 AND 3 OR n = 60";
-    let (_root, queue, mut client) = with_orders();
+    let (_root, queue, mut client) = start_with_orders_topic();
     queue.wait_for_current_version();
     let values = (0..70).map(|n| n.to_string()).chain(["text".to_owned()]);
     let offsets: Vec<String> = values
         .map(|n| {
-            send(
+            send_message(
                 &mut client,
                 &[("i", &format!("n\u{1}{n}\u{2}"))],
                 n.as_bytes(),
@@ -118,10 +125,10 @@ fn sql92_filters_select_the_same_messages_on_every_consume_path() {
         .collect();
     let expected = ["2", "3", "60"];
 
-    let sql = with(&pull("0", "0"), &[("expressionType", "SQL92")]);
-    let (unknown, _) = client.ask(code::PULL_MESSAGE, &sql, b"");
+    let sql = override_fields(&pull_fields("0", "0"), &[("expressionType", "SQL92")]);
+    let (unknown, _) = client.call(code::PULL_MESSAGE, &sql, b"");
     assert_eq!(unknown.code, response::SUBSCRIPTION_NOT_EXIST);
-    let enclosed = with(&sql, &[("subscription", FILTER)]);
+    let enclosed = override_fields(&sql, &[("subscription", FILTER)]);
     assert_eq!(
         pull_until(&mut client, code::LITE_PULL_MESSAGE, &enclosed, "0", "71"),
         expected
@@ -130,11 +137,11 @@ fn sql92_filters_select_the_same_messages_on_every_consume_path() {
     assert!(metrics.contains("diwan_mq_filter_errors_total 1\n"));
     assert!(pull_until(&mut client, code::PULL_MESSAGE, &enclosed, "61", "71").is_empty());
 
-    subscribe(&mut client, "FALSE", 1);
-    let newer = with(&sql, &[("subVersion", "2")]);
-    let (outdated, _) = client.ask(code::PULL_MESSAGE, &newer, b"");
+    subscribe_with_filter(&mut client, "FALSE", 1);
+    let newer = override_fields(&sql, &[("subVersion", "2")]);
+    let (outdated, _) = client.call(code::PULL_MESSAGE, &newer, b"");
     assert_eq!(outdated.code, response::SUBSCRIPTION_NOT_LATEST);
-    subscribe(&mut client, FILTER, 2);
+    subscribe_with_filter(&mut client, FILTER, 2);
     assert_eq!(
         pull_until(&mut client, code::PULL_MESSAGE, &newer, "0", "71"),
         expected
@@ -145,32 +152,35 @@ fn sql92_filters_select_the_same_messages_on_every_consume_path() {
         ("offset", &offsets[3]),
         ("delayLevel", "1"),
     ];
-    body(&mut client, code::CONSUMER_SEND_MSG_BACK, &back, "");
+    request_ok(&mut client, code::CONSUMER_SEND_MSG_BACK, &back, "");
 
     let filtered = [("expType", "SQL92"), ("exp", FILTER), ("maxMsgNums", "32")];
-    let filtered = with(&pop("200"), &filtered);
+    let filtered = override_fields(&pop_fields("200"), &filtered);
     // The second round waits for the redelivery of the unacknowledged messages.
     for _ in 0..2 {
         let mut popped = std::collections::BTreeSet::new();
         while popped.len() < expected.len() {
-            popped.extend(consume(&mut client, code::POP_MESSAGE, &filtered));
+            popped.extend(consume_bodies(&mut client, code::POP_MESSAGE, &filtered));
         }
         assert_eq!(Vec::from_iter(popped), expected);
     }
-    let retries = waiting_pull("%RETRY%billing", "0");
-    assert_eq!(consume(&mut client, code::PULL_MESSAGE, &retries), ["3"]);
+    let retries = long_poll_fields("%RETRY%billing", "0");
+    assert_eq!(
+        consume_bodies(&mut client, code::PULL_MESSAGE, &retries),
+        ["3"]
+    );
 
-    let request = grpc::receive("receiving", "orders", 30_000);
+    let request = grpc::receive_request_body("receiving", "orders", 30_000);
     let mut request = ReceiveMessageRequest::decode(&*request).unwrap();
-    request.long_polling_timeout = Some(proto::Duration::of_ms(15_000));
+    request.long_polling_timeout = Some(proto::Duration::from_ms(15_000));
     request.filter_expression = Some(FilterExpression {
         r#type: FilterType::Sql.into(),
         expression: FILTER.to_owned(),
     });
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let mut client = grpc::connect(&queue.grpc).await;
+        let mut client = grpc::connect_grpc(&queue.grpc).await;
         for n in expected {
-            assert_eq!(receive(&mut client, &request).await[0].body, n);
+            assert_eq!(receive_over_grpc(&mut client, &request).await[0].body, n);
         }
     });
 }
@@ -179,11 +189,11 @@ fn sql92_filters_select_the_same_messages_on_every_consume_path() {
 fn system_topics_follow_the_configured_names_and_are_listed_once_they_are_used() {
     let root = tempfile::tempdir().unwrap();
     let settings = "cluster = 'east'\nbroker_name = 'east-a'\ncreate_topics = false";
-    let queue = start_with(root.path(), settings);
+    let queue = start_queue_with(root.path(), settings);
     let mut client = queue.connect();
-    let system = query(&mut client, code::GET_SYSTEM_TOPIC_LIST_FROM_BROKER, &[]);
+    let system = request_json(&mut client, code::GET_SYSTEM_TOPIC_LIST_FROM_BROKER, &[]);
     for topic in ["east", "east-a", "east_REPLY_TOPIC", "RMQ_SYS_TRACE_TOPIC"] {
-        let route = query(
+        let route = request_json(
             &mut client,
             code::GET_ROUTEINFO_BY_TOPIC,
             &[("topic", topic)],
@@ -209,12 +219,12 @@ fn system_topics_follow_the_configured_names_and_are_listed_once_they_are_used()
     // A trace message has the IDs of all messages that it describes as its keys.
     let ids: Vec<String> = (0..500).map(|number| format!("id{number}")).collect();
     let keys = format!("KEYS\u{1}{}\u{2}", ids.join(" "));
-    let trace = with(&SEND, &[("b", "RMQ_SYS_TRACE_TOPIC"), ("i", &keys)]);
-    let (sent, _) = client.ask(code::SEND_MESSAGE_V2, &trace, b"Pub");
+    let trace = override_fields(&SEND_FIELDS, &[("b", "RMQ_SYS_TRACE_TOPIC"), ("i", &keys)]);
+    let (sent, _) = client.call(code::SEND_MESSAGE_V2, &trace, b"Pub");
     assert_eq!(sent.fields.get("TRACE_ON"), Some("true"));
     let by_key = [("topic", "RMQ_SYS_TRACE_TOPIC"), ("key", "id499")];
-    let found = body(&mut client, code::QUERY_MESSAGE, &by_key, "");
-    let region = Properties::find(decode(&found)[0].properties, "MSG_REGION");
+    let found = request_ok(&mut client, code::QUERY_MESSAGE, &by_key, "");
+    let region = Properties::find(decode_messages(&found)[0].properties, "MSG_REGION");
     assert_eq!(region, Some("DefaultRegion"));
     assert_eq!(["", "system=true", "system=false"].map(listed), [1, 1, 0]);
 }
@@ -222,20 +232,20 @@ fn system_topics_follow_the_configured_names_and_are_listed_once_they_are_used()
 #[test]
 fn custom_delay_levels_apply_to_sends_and_retries_and_dead_letters_are_readable() {
     let root = tempfile::tempdir().unwrap();
-    let queue = start_with(root.path(), "delay_levels = '1h 1s 0s'");
+    let queue = start_queue_with(root.path(), "delay_levels = '1h 1s 0s'");
     queue.wait_for_current_version();
     let mut client = queue.connect();
-    subscribe(&mut client, "TRUE", 0);
+    subscribe_with_filter(&mut client, "TRUE", 0);
     let sent_ms = jiff::Timestamp::now().as_millisecond();
-    send(&mut client, &[("i", "DELAY\u{1}1\u{2}")], b"in an hour");
-    send(&mut client, &[("i", "DELAY\u{1}2\u{2}")], b"in a second");
-    let found = body(
+    send_message(&mut client, &[("i", "DELAY\u{1}1\u{2}")], b"in an hour");
+    send_message(&mut client, &[("i", "DELAY\u{1}2\u{2}")], b"in a second");
+    let found = request_ok(
         &mut client,
         code::PULL_MESSAGE,
-        &waiting_pull("orders", "0"),
+        &long_poll_fields("orders", "0"),
         "",
     );
-    let message = &decode(&found)[0];
+    let message = &decode_messages(&found)[0];
     assert_eq!(message.body, b"in a second");
     assert_eq!(Properties::find(message.properties, "DELAY"), Some("2"));
     assert!(
@@ -250,10 +260,10 @@ fn custom_delay_levels_apply_to_sends_and_retries_and_dead_letters_are_readable(
             ("offset", &offset),
             ("delayLevel", level),
         ];
-        body(&mut client, code::CONSUMER_SEND_MSG_BACK, &back, "");
-        let immediately = with(&pull("0", "0"), &[("topic", topic)]);
+        request_ok(&mut client, code::CONSUMER_SEND_MSG_BACK, &back, "");
+        let immediately = override_fields(&pull_fields("0", "0"), &[("topic", topic)]);
         assert_eq!(
-            consume(&mut client, code::PULL_MESSAGE, &immediately),
+            consume_bodies(&mut client, code::PULL_MESSAGE, &immediately),
             ["in a second"]
         );
     }
@@ -261,7 +271,7 @@ fn custom_delay_levels_apply_to_sends_and_retries_and_dead_letters_are_readable(
 
 #[test]
 fn a_send_with_an_older_route_is_stored_in_a_readable_queue() {
-    let (_root, queue, mut client) = with_orders();
+    let (_root, queue, mut client) = start_with_orders_topic();
     queue.wait_for_current_version();
     for (read, write, requested, expected) in [
         ("8", "2", "5", Ok("5")),
@@ -274,17 +284,17 @@ fn a_send_with_an_older_route_is_stored_in_a_readable_queue() {
             ("readQueueNums", read),
             ("writeQueueNums", write),
         ];
-        body(&mut client, code::UPDATE_AND_CREATE_TOPIC, &topic, "");
-        let fields = with(&SEND, &[("e", requested), ("i", "")]);
-        let (sent, _) = client.ask(code::SEND_MESSAGE_V2, &fields, b"order");
+        request_ok(&mut client, code::UPDATE_AND_CREATE_TOPIC, &topic, "");
+        let fields = override_fields(&SEND_FIELDS, &[("e", requested), ("i", "")]);
+        let (sent, _) = client.call(code::SEND_MESSAGE_V2, &fields, b"order");
         assert_eq!(sent.fields.get("queueId").ok_or(sent.code), expected);
     }
 }
 
 #[test]
 fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
-    let (_root, queue, mut remoting) = with_orders();
-    queue.mq(&["topic", "create", "dev%orders", "--queues", "1"]);
+    let (_root, queue, mut remoting) = start_with_orders_topic();
+    queue.mq_cli(&["topic", "create", "dev%orders", "--queues", "1"]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     for (namespace, topic, group) in [
         ("dev", "dev%orders", "dev%billing"),
@@ -296,23 +306,27 @@ fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
                 name: name.to_owned(),
             })
         };
-        let mut message = grpc::message("", namespace, b"order".to_vec());
-        let due = Some(Timestamp::of_ms(1_000));
+        let mut message = grpc::test_message("", namespace, b"order".to_vec());
+        let due = Some(Timestamp::from_unix_ms(1_000));
         message.topic = resource("orders");
         message
             .system_properties
             .as_mut()
             .unwrap()
             .delivery_timestamp = due;
-        let mut request = ReceiveMessageRequest::decode(&*grpc::receive("", "", 30_000)).unwrap();
+        let mut request =
+            ReceiveMessageRequest::decode(&*grpc::receive_request_body("", "", 30_000)).unwrap();
         request.group = resource("billing");
         request.message_queue.as_mut().unwrap().topic = resource("orders");
         runtime.block_on(async {
-            let (mut client, ok) = (grpc::connect(&queue.grpc).await, (0, Code::Ok.into()));
+            let (mut client, ok) = (grpc::connect_grpc(&queue.grpc).await, (0, Code::Ok.into()));
             let messages = vec![message];
-            let send = grpc::frame(&SendMessageRequest { messages }.encode_to_vec());
-            assert_eq!(grpc::call(&mut client, "SendMessage", send).await, ok);
-            let received = receive(&mut client, &request).await.remove(0);
+            let send = grpc::grpc_frame(&SendMessageRequest { messages }.encode_to_vec());
+            assert_eq!(
+                grpc::call_for_status(&mut client, "SendMessage", send).await,
+                ok
+            );
+            let received = receive_over_grpc(&mut client, &request).await.remove(0);
             let system = received.system_properties.unwrap();
             assert_eq!(received.topic, resource("orders"));
             assert_eq!(system.delivery_timestamp, due);
@@ -324,10 +338,13 @@ fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
                     receipt_handle: system.receipt_handle.unwrap(),
                 }],
             };
-            let ack = grpc::frame(&ack.encode_to_vec());
-            assert_eq!(grpc::call(&mut client, "AckMessage", ack).await, ok);
+            let ack = grpc::grpc_frame(&ack.encode_to_vec());
+            assert_eq!(
+                grpc::call_for_status(&mut client, "AckMessage", ack).await,
+                ok
+            );
         });
-        let groups = query(
+        let groups = request_json(
             &mut remoting,
             code::QUERY_TOPIC_CONSUME_BY_WHO,
             &[("topic", topic)],
@@ -338,22 +355,22 @@ fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
 
 #[test]
 fn admin_requests_report_real_figures_and_changes_are_audited() {
-    let (_root, queue, mut client) = with_orders();
+    let (_root, queue, mut client) = start_with_orders_topic();
     let client = &mut client;
     let topics = |names: [&str; 2]| {
         let topic = |name| json!({"topicName": name, "readQueueNums": 1, "writeQueueNums": 1});
         json!({"topicConfigList": names.map(topic)}).to_string()
     };
-    body(
+    request_ok(
         client,
         code::UPDATE_AND_CREATE_TOPIC_LIST,
         &[],
         &topics(["a", "b"]),
     );
     let invalid = topics(["c", "d d"]);
-    let (rejected, _) = client.ask(code::UPDATE_AND_CREATE_TOPIC_LIST, &[], invalid.as_bytes());
+    let (rejected, _) = client.call(code::UPDATE_AND_CREATE_TOPIC_LIST, &[], invalid.as_bytes());
     assert_eq!(rejected.code, response::INVALID_PARAMETER);
-    let all = query(client, code::GET_ALL_TOPIC_CONFIG, &[]);
+    let all = request_json(client, code::GET_ALL_TOPIC_CONFIG, &[]);
     let names: BTreeSet<_> = all["topicConfigTable"]
         .as_object()
         .unwrap()
@@ -362,21 +379,21 @@ fn admin_requests_report_real_figures_and_changes_are_audited() {
         .collect();
     assert!(names.contains("b") && !names.contains("c"));
 
-    subscribe(client, "n > 0", 1);
+    subscribe_with_filter(client, "n > 0", 1);
     for n in ["0", "1", "2"] {
-        send(client, &[("i", &format!("n\u{1}{n}\u{2}"))], b"12345");
+        send_message(client, &[("i", &format!("n\u{1}{n}\u{2}"))], b"12345");
     }
     assert_eq!(
-        consume(client, code::PULL_MESSAGE, &pull("0", "0")).len(),
+        consume_bodies(client, code::PULL_MESSAGE, &pull_fields("0", "0")).len(),
         2
     );
-    let commit = with(&pull("0", "0"), &[("commitOffset", "1")]);
-    body(client, code::UPDATE_CONSUMER_OFFSET, &commit, "");
+    let commit = override_fields(&pull_fields("0", "0"), &[("commitOffset", "1")]);
+    request_ok(client, code::UPDATE_CONSUMER_OFFSET, &commit, "");
     let clone = [("srcGroup", "billing"), ("destGroup", "copy")];
-    body(client, code::CLONE_GROUP_OFFSET, &clone, "");
+    request_ok(client, code::CLONE_GROUP_OFFSET, &clone, "");
 
     let subscription = [("group", "billing"), ("topic", "orders")];
-    let records = with(&pull("0", "0"), &[("index", "0"), ("count", "3")]);
+    let records = override_fields(&pull_fields("0", "0"), &[("index", "0"), ("count", "3")]);
     let counter = |name, key| vec![("statsName", name), ("statsKey", key)];
     let (runtime, stats) = (code::GET_BROKER_RUNTIME_INFO, code::VIEW_BROKER_STATS_DATA);
     for (code, fields, pointer, expected) in [
@@ -444,14 +461,14 @@ fn admin_requests_report_real_figures_and_changes_are_audited() {
             json!(-1),
         ),
     ] {
-        let response = query(client, code, &fields);
+        let response = request_json(client, code, &fields);
         assert_eq!(
             response.pointer(pointer),
             Some(&expected),
             "{code}: {response}"
         );
     }
-    let settings = String::from_utf8(body(client, code::GET_BROKER_CONFIG, &[], "")).unwrap();
+    let settings = String::from_utf8(request_ok(client, code::GET_BROKER_CONFIG, &[], "")).unwrap();
     assert!(settings.contains("\nmessageDelayLevel=1s 5s 10s 30s 1m "));
     queue
         .node

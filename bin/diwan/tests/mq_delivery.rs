@@ -7,28 +7,28 @@ use diwan_rocketmq::codes::{request as code, response};
 use diwan_testkit::decode_output;
 use serde_json::json;
 
-use crate::mq::pull;
-use crate::mq_groups::{send, with, with_orders};
+use crate::mq::pull_fields;
+use crate::mq_groups::{override_fields, send_message, start_with_orders_topic};
 use crate::support::diwan;
 use crate::support::remoting::Client;
 
-const QUEUE: [(&str, &str); 3] = [
+const QUEUE_FIELDS: [(&str, &str); 3] = [
     ("consumerGroup", "billing"),
     ("topic", "orders"),
     ("queueId", "0"),
 ];
 
-fn committed(client: &mut Client, queue: &str) -> Option<String> {
-    let fields = with(&QUEUE, &[("queueId", queue)]);
-    let (response, _) = client.ask(code::QUERY_CONSUMER_OFFSET, &fields, b"");
+fn committed_offset(client: &mut Client, queue: &str) -> Option<String> {
+    let fields = override_fields(&QUEUE_FIELDS, &[("queueId", queue)]);
+    let (response, _) = client.call(code::QUERY_CONSUMER_OFFSET, &fields, b"");
     response.fields.get("offset").map(str::to_owned)
 }
 
-fn commit(client: &mut Client, offset: &str) {
-    let fields = with(&QUEUE, &[("commitOffset", offset)]);
+fn commit_offset(client: &mut Client, offset: &str) {
+    let fields = override_fields(&QUEUE_FIELDS, &[("commitOffset", offset)]);
     assert_eq!(
         client
-            .ask(code::UPDATE_CONSUMER_OFFSET, &fields, b"")
+            .call(code::UPDATE_CONSUMER_OFFSET, &fields, b"")
             .0
             .code,
         0
@@ -37,20 +37,20 @@ fn commit(client: &mut Client, offset: &str) {
 
 #[test]
 fn a_message_that_is_sent_again_is_stored_again() {
-    let (_root, queue, mut client) = with_orders();
+    let (_root, queue, mut client) = start_with_orders_topic();
 
     let positions = BTreeSet::from([
-        send(&mut client, &[], b"order"),
-        send(&mut client, &[], b"order"),
-        send(&mut queue.connect(), &[], b"order"),
+        send_message(&mut client, &[], b"order"),
+        send_message(&mut client, &[], b"order"),
+        send_message(&mut queue.connect(), &[], b"order"),
     ]);
     assert_eq!(positions.len(), 3);
 }
 
 #[test]
 fn an_invalid_filter_is_rejected_and_counted_and_leaves_the_offset_unchanged() {
-    let (_root, queue, mut client) = with_orders();
-    send(&mut client, &[], b"order");
+    let (_root, queue, mut client) = start_with_orders_topic();
+    send_message(&mut client, &[], b"order");
     let deep = "(".repeat(20_000);
     let too_deep = [("expressionType", "SQL92"), ("subscription", &deep)];
     let subscription =
@@ -58,7 +58,10 @@ fn an_invalid_filter_is_rejected_and_counted_and_leaves_the_offset_unchanged() {
     let group = json!({"groupName": "billing", "subscriptionDataSet": [subscription]});
     let heartbeat = json!({"clientID": "c", "consumerDataSet": [group]}).to_string();
     let check = json!({ "subscriptionData": subscription }).to_string();
-    let commits = with(&pull("0", "0"), &[("sysFlag", "1"), ("commitOffset", "1")]);
+    let commits = override_fields(
+        &pull_fields("0", "0"),
+        &[("sysFlag", "1"), ("commitOffset", "1")],
+    );
     let pop = [
         ("expType", "SQL92"),
         ("exp", "a LIKE 'x'"),
@@ -66,23 +69,23 @@ fn an_invalid_filter_is_rejected_and_counted_and_leaves_the_offset_unchanged() {
     ];
     for (code, fields, body) in [
         (code::CHECK_CLIENT_CONFIG, Vec::new(), &*check),
-        (code::PULL_MESSAGE, with(&commits, &too_deep), ""),
+        (code::PULL_MESSAGE, override_fields(&commits, &too_deep), ""),
         (
             code::LITE_PULL_MESSAGE,
-            with(&commits, &[("expressionType", "CLASS")]),
+            override_fields(&commits, &[("expressionType", "CLASS")]),
             "",
         ),
-        (code::POP_MESSAGE, with(&commits, &pop), ""),
+        (code::POP_MESSAGE, override_fields(&commits, &pop), ""),
         (code::HEART_BEAT, Vec::new(), &*heartbeat),
         // These two pulls use the expression type from the heartbeat.
         (code::PULL_MESSAGE, commits.clone(), ""),
         (
             code::PULL_MESSAGE,
-            with(&commits, &[("subscription", "a LIKE 'x'")]),
+            override_fields(&commits, &[("subscription", "a LIKE 'x'")]),
             "",
         ),
     ] {
-        let (rejected, _) = client.ask(code, &fields, body.as_bytes());
+        let (rejected, _) = client.call(code, &fields, body.as_bytes());
         assert_eq!(
             rejected.code,
             response::SUBSCRIPTION_PARSE_FAILED,
@@ -92,21 +95,21 @@ fn an_invalid_filter_is_rejected_and_counted_and_leaves_the_offset_unchanged() {
     }
     let (_, metrics) = queue.node.http("GET /metrics", "");
     assert!(metrics.contains("diwan_mq_invalid_filters_total 7\n"));
-    assert_eq!(committed(&mut client, "0").as_deref(), Some("0"));
+    assert_eq!(committed_offset(&mut client, "0").as_deref(), Some("0"));
 }
 
 #[test]
 fn a_new_group_gets_an_offset_in_an_empty_queue() {
-    let (_root, _queue, mut client) = with_orders();
-    assert_eq!(committed(&mut client, "1").as_deref(), Some("0"));
+    let (_root, _queue, mut client) = start_with_orders_topic();
+    assert_eq!(committed_offset(&mut client, "1").as_deref(), Some("0"));
 }
 
 #[test]
-fn a_consumer_that_outlives_a_restore_is_sent_back_to_its_committed_offset() {
-    let (root, mut queue, mut client) = with_orders();
+fn consumer_is_reset_to_its_committed_offset_after_a_restore() {
+    let (root, mut queue, mut client) = start_with_orders_topic();
     queue.wait_for_current_version();
-    send(&mut client, &[("i", "")], b"before the backup");
-    commit(&mut client, "1");
+    send_message(&mut client, &[("i", "")], b"before the backup");
+    commit_offset(&mut client, "1");
     let backup = root.path().join("backup.diwan");
     let run = |command: &mut std::process::Command| {
         let (code, _, error) = decode_output(command.output().unwrap());
@@ -130,18 +133,18 @@ fn a_consumer_that_outlives_a_restore_is_sent_back_to_its_committed_offset() {
 
     let mut client = queue.connect();
     for _ in 0..3 {
-        send(&mut client, &[("i", "")], b"after the restore");
+        send_message(&mut client, &[("i", "")], b"after the restore");
     }
     // The first offset is inside the queue again, and the second is beyond its end.
     for stale in ["3", "9"] {
-        commit(&mut client, stale);
-        let fields = with(
-            &pull(stale, "0"),
+        commit_offset(&mut client, stale);
+        let fields = override_fields(
+            &pull_fields(stale, "0"),
             &[("sysFlag", "1"), ("commitOffset", stale)],
         );
-        let (moved, _) = client.ask(code::PULL_MESSAGE, &fields, b"");
+        let (moved, _) = client.call(code::PULL_MESSAGE, &fields, b"");
         assert_eq!(moved.code, response::PULL_OFFSET_MOVED);
         assert_eq!(moved.fields.get("nextBeginOffset"), Some("1"));
-        assert_eq!(committed(&mut client, "0").as_deref(), Some("1"));
+        assert_eq!(committed_offset(&mut client, "0").as_deref(), Some("1"));
     }
 }

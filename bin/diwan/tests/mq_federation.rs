@@ -21,7 +21,7 @@ use crate::support::{diwan, start_node_with_all_roles};
 pub const ACCEPT_LOOPBACK: &str = "accept_brokers = true\naccept_brokers_from = ['127.0.0.1']\n";
 
 /// A cluster of one node.
-pub struct Group {
+pub struct BrokerGroup {
     pub node: Node,
     pub names: String,
     pub broker: String,
@@ -29,11 +29,11 @@ pub struct Group {
     pub config: PathBuf,
 }
 
-pub fn start(root: &Path, name: &str, settings: &str) -> Group {
-    start_at(root, &free_address(), name, settings)
+pub fn start_broker_group(root: &Path, name: &str, settings: &str) -> BrokerGroup {
+    start_broker_group_at(root, &free_address(), name, settings)
 }
 
-pub fn start_at(root: &Path, names: &str, name: &str, settings: &str) -> Group {
+pub fn start_broker_group_at(root: &Path, names: &str, name: &str, settings: &str) -> BrokerGroup {
     let [broker, grpc, id] = std::array::from_fn(|_| free_address());
     let config = root.join(format!("{id}.toml"));
     let roles = [
@@ -51,7 +51,7 @@ pub fn start_at(root: &Path, names: &str, name: &str, settings: &str) -> Group {
     node.wait_for_ready();
     node.wait_for_ok("GET /mq/v1/topics", "");
     let names = names.to_owned();
-    Group {
+    BrokerGroup {
         node,
         names,
         broker,
@@ -60,40 +60,40 @@ pub fn start_at(root: &Path, names: &str, name: &str, settings: &str) -> Group {
     }
 }
 
-pub fn secret_file(root: &Path, name: &str, content: &str) -> String {
+pub fn write_secret_file(root: &Path, name: &str, content: &str) -> String {
     let path = root.join(name);
     fs::write(&path, content).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     path.to_str().unwrap().to_owned()
 }
 
-impl Group {
+impl BrokerGroup {
     pub fn connect(&self) -> Client {
         let stream = TcpStream::connect(&self.names).unwrap();
         stream.set_read_timeout(Some(wait_timeout())).unwrap();
         Client(stream)
     }
 
-    pub fn ask(&self, code: i32, fields: &[(&'static str, &str)]) -> (Command, Vec<u8>) {
-        self.connect().ask(code, fields, b"")
+    pub fn send_request(&self, code: i32, fields: &[(&'static str, &str)]) -> (Command, Vec<u8>) {
+        self.connect().call(code, fields, b"")
     }
 
-    pub fn admin(&self, request: &str, body: &str) {
+    pub fn admin_request(&self, request: &str, body: &str) {
         let (status, text) = self.node.http(request, body);
         assert_eq!(status, 200, "{request}: {text}");
     }
 
     /// Returns each broker of a route as `NAME:QUEUES:PERM`.
-    pub fn route(&self, topic: &str) -> String {
-        let (_, body) = self.ask(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)]);
+    pub fn describe_route(&self, topic: &str) -> String {
+        let (_, body) = self.send_request(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)]);
         let queues = Route::read(&body).unwrap_or_default().queues.into_iter();
         let queues = queues.map(|(name, _, write, perm)| format!("{name}:{write}:{perm}"));
         queues.collect::<Vec<_>>().join(" ")
     }
 
     #[track_caller]
-    pub fn wait_for_route(&self, topic: &str, wanted: &str) {
-        eventually_value(|| self.route(topic), |route| route == wanted);
+    pub fn wait_for_route(&self, topic: &str, expected: &str) {
+        eventually_value(|| self.describe_route(topic), |route| route == expected);
     }
 
     #[track_caller]
@@ -113,7 +113,7 @@ impl Group {
 }
 
 /// Registers a master with four queues of `orders`, and returns the response code.
-fn register(client: &mut Client, name: &str, address: &str) -> i32 {
+fn register_broker(client: &mut Client, name: &str, address: &str) -> i32 {
     let queues = Queues {
         read: 4,
         write: 4,
@@ -123,14 +123,14 @@ fn register(client: &mut Client, name: &str, address: &str) -> i32 {
         topics: [("orders".to_owned(), queues)].into(),
         ..TopicTable::default()
     };
-    let fields = header(name, address);
+    let fields = registration_fields(name, address);
     client
-        .ask(code::REGISTER_BROKER, &fields, &table.write())
+        .call(code::REGISTER_BROKER, &fields, &table.write())
         .0
         .code
 }
 
-fn header<'a>(name: &'a str, address: &'a str) -> [(&'static str, &'a str); 4] {
+fn registration_fields<'a>(name: &'a str, address: &'a str) -> [(&'static str, &'a str); 4] {
     [
         ("clusterName", "old"),
         ("brokerName", name),
@@ -144,10 +144,10 @@ async fn two_clusters_share_the_queues_of_a_topic() {
     let root = tempfile::tempdir().unwrap();
     let names = [free_address(), free_address()];
     let settings = format!("{ACCEPT_LOOPBACK}register_with = {names:?}\njoin_read_only_ms = 0");
-    let a = start_at(root.path(), &names[0], "a", &settings);
-    let b = start_at(root.path(), &names[1], "b", &settings);
+    let a = start_broker_group_at(root.path(), &names[0], "a", &settings);
+    let b = start_broker_group_at(root.path(), &names[1], "b", &settings);
     for group in [&a, &b] {
-        group.admin("PUT /mq/v1/topics/orders", r#"{"queues":2}"#);
+        group.admin_request("PUT /mq/v1/topics/orders", r#"{"queues":2}"#);
     }
     for group in [&a, &b] {
         group.wait_for_route("orders", "a:2:6 b:2:6");
@@ -182,18 +182,18 @@ async fn two_clusters_share_the_queues_of_a_topic() {
     consumer.stop().await;
 
     // A third cluster that is configured with a name in use does not register.
-    let twin = start(
+    let duplicate = start_broker_group(
         root.path(),
         "b",
         &format!("register_with = ['{}']", a.names),
     );
-    twin.wait_for_counter("diwan_mq_registration_failures_total", "name_conflict");
+    duplicate.wait_for_counter("diwan_mq_registration_failures_total", "name_conflict");
 
-    b.admin("DELETE /mq/v1/topics/orders", "");
+    b.admin_request("DELETE /mq/v1/topics/orders", "");
     a.wait_for_route("orders", "a:2:6");
-    b.admin("PUT /mq/v1/topics/bills", r#"{"queues":1}"#);
+    b.admin_request("PUT /mq/v1/topics/bills", r#"{"queues":1}"#);
     a.wait_for_route("bills", "b:1:6");
-    drop(twin);
+    drop(duplicate);
     b.node.stop_with(Signal::TERM);
     a.wait_for_route("bills", "");
 }
@@ -201,95 +201,111 @@ async fn two_clusters_share_the_queues_of_a_topic() {
 #[test]
 fn a_registration_cannot_take_another_brokers_name_or_delete_its_topic() {
     let root = tempfile::tempdir().unwrap();
-    let own = start(root.path(), "own", ACCEPT_LOOPBACK);
-    own.admin("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
-    let (mut old, mut other) = (own.connect(), own.connect());
-    assert_eq!(register(&mut old, "old", "127.0.0.1:1"), response::SUCCESS);
+    let group = start_broker_group(root.path(), "own", ACCEPT_LOOPBACK);
+    group.admin_request("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
+    let (mut old, mut other) = (group.connect(), group.connect());
+    assert_eq!(
+        register_broker(&mut old, "old", "127.0.0.1:1"),
+        response::SUCCESS
+    );
     for (name, address, expected) in [
         ("old", "127.0.0.1:2", response::NO_PERMISSION),
         ("own", "127.0.0.1:2", response::NO_PERMISSION),
         ("new", "127.0.0.1:1", response::NO_PERMISSION),
-        ("new", &own.broker, response::NO_PERMISSION),
+        ("new", &group.broker, response::NO_PERMISSION),
         ("new", "no-port", response::INVALID_PARAMETER),
         ("", "127.0.0.1:2", response::INVALID_PARAMETER),
     ] {
-        assert_eq!(register(&mut other, name, address), expected, "{name}");
+        assert_eq!(
+            register_broker(&mut other, name, address),
+            expected,
+            "{name}"
+        );
     }
-    let (reply, _) = other.ask(code::REGISTER_BROKER, &header("new", "127.0.0.1:2"), b"{");
+    let (reply, _) = other.call(
+        code::REGISTER_BROKER,
+        &registration_fields("new", "127.0.0.1:2"),
+        b"{",
+    );
     assert_eq!(reply.code, response::INVALID_PARAMETER);
-    let (reply, _) = other.ask(code::UNREGISTER_BROKER, &header("old", "127.0.0.1:1"), b"");
+    let (reply, _) = other.call(
+        code::UNREGISTER_BROKER,
+        &registration_fields("old", "127.0.0.1:1"),
+        b"",
+    );
     assert_eq!(reply.code, response::NO_PERMISSION);
     for reason in ["name_conflict", "invalid"] {
-        own.wait_for_counter("diwan_mq_registrations_rejected_total", reason);
+        group.wait_for_counter("diwan_mq_registrations_rejected_total", reason);
     }
-    assert_eq!(own.route("orders"), "old:4:6 own:1:6");
-    let brokers = read_brokers(&own.ask(request::GET_BROKER_CLUSTER_INFO, &[]).1).unwrap();
+    assert_eq!(group.describe_route("orders"), "old:4:6 own:1:6");
+    let brokers =
+        read_brokers(&group.send_request(request::GET_BROKER_CLUSTER_INFO, &[]).1).unwrap();
     let listed = brokers.iter().find(|broker| broker.name == "old").unwrap();
     assert_eq!(listed.addresses[&0], "127.0.0.1:1");
-    let (_, list) = own.ask(request::GET_TOPICS_BY_CLUSTER, &[("cluster", "old")]);
+    let (_, list) = group.send_request(request::GET_TOPICS_BY_CLUSTER, &[("cluster", "old")]);
     assert_eq!(list, br#"{"topicList":["orders"]}"#);
 
-    let (reply, _) = own.ask(code::WIPE_WRITE_PERM_OF_BROKER, &[("brokerName", "old")]);
+    let (reply, _) = group.send_request(code::WIPE_WRITE_PERM_OF_BROKER, &[("brokerName", "old")]);
     assert_eq!(reply.fields.get("wipeTopicCount"), Some("1"));
-    assert_eq!(own.route("orders"), "old:4:4 own:1:6");
-    own.ask(code::ADD_WRITE_PERM_OF_BROKER, &[("brokerName", "old")]);
-    assert_eq!(own.route("orders"), "old:4:6 own:1:6");
+    assert_eq!(group.describe_route("orders"), "old:4:4 own:1:6");
+    group.send_request(code::ADD_WRITE_PERM_OF_BROKER, &[("brokerName", "old")]);
+    assert_eq!(group.describe_route("orders"), "old:4:6 own:1:6");
 
     let key = [("namespace", "ORDER_TOPIC_CONFIG"), ("key", "orders")];
-    own.ask(code::PUT_KV_CONFIG, &[key[0], key[1], ("value", "own:1")]);
-    let (reply, _) = own.ask(code::GET_KV_CONFIG, &key);
+    group.send_request(code::PUT_KV_CONFIG, &[key[0], key[1], ("value", "own:1")]);
+    let (reply, _) = group.send_request(code::GET_KV_CONFIG, &key);
     assert_eq!(reply.fields.get("value"), Some("own:1"));
 
     // RocketMQ 4 tools do not name the cluster from which they have deleted the topic.
-    own.ask(request::DELETE_TOPIC_IN_NAMESRV, &[("topic", "orders")]);
-    assert_eq!(own.route("orders"), "own:1:6");
-    register(&mut old, "old", "127.0.0.1:1");
-    assert_eq!(own.route("orders"), "old:4:6 own:1:6");
+    group.send_request(request::DELETE_TOPIC_IN_NAMESRV, &[("topic", "orders")]);
+    assert_eq!(group.describe_route("orders"), "own:1:6");
+    register_broker(&mut old, "old", "127.0.0.1:1");
+    assert_eq!(group.describe_route("orders"), "old:4:6 own:1:6");
     drop(old);
-    own.wait_for_route("orders", "own:1:6");
-    own.wait_for_audit_entry("expire broker old 127.0.0.1:1");
+    group.wait_for_route("orders", "own:1:6");
+    group.wait_for_audit_entry("expire broker old 127.0.0.1:1");
 }
 
 #[test]
 fn registering_is_off_by_default_and_needs_an_admin_key_or_a_listed_address() {
     let root = tempfile::tempdir().unwrap();
-    let users = secret_file(root.path(), "users", "root s1 admin\nshop s2 send:*\n");
+    let users = write_secret_file(root.path(), "users", "root s1 admin\nshop s2 send:*\n");
     let settings = format!(
         "users_file = '{users}'\naccept_brokers = true\naccept_brokers_from = ['127.0.0.9']"
     );
-    let guarded = start(root.path(), "guarded", &settings);
-    let code = register(&mut guarded.connect(), "old", "127.0.0.1:1");
+    let guarded = start_broker_group(root.path(), "guarded", &settings);
+    let code = register_broker(&mut guarded.connect(), "old", "127.0.0.1:1");
     assert_eq!(code, response::NO_PERMISSION);
     guarded.wait_for_counter("diwan_mq_registrations_rejected_total", "unauthorized");
     let [shop, admin] = [("shop", "s2"), ("root", "s1")].map(|(key, secret)| {
-        let file = secret_file(root.path(), key, &format!("{key} {secret}"));
+        let file = write_secret_file(root.path(), key, &format!("{key} {secret}"));
         let names = &guarded.names;
         let settings = format!("register_with = ['{names}']\nregister_key_file = '{file}'");
-        start(root.path(), key, &settings)
+        start_broker_group(root.path(), key, &settings)
     });
     shop.wait_for_counter("diwan_mq_registration_failures_total", "request");
-    admin.admin("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
+    admin.admin_request("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
     guarded.wait_for_route("orders", "root:1:6");
 
-    let code = register(&mut admin.connect(), "old", "127.0.0.1:1");
+    let code = register_broker(&mut admin.connect(), "old", "127.0.0.1:1");
     assert_eq!(code, response::ILLEGAL_OPERATION);
     admin.wait_for_counter("diwan_mq_registrations_rejected_total", "disabled");
 }
 
 /// RocketMQ 4 clients move a pending send to another broker only after a reset.
 #[test]
-fn a_killed_node_resets_its_connections_and_a_running_one_closes_them_in_order() {
+fn killed_node_resets_connections_and_running_node_closes_gracefully() {
     let root = tempfile::tempdir().unwrap();
-    let own = start(root.path(), "own", "");
-    let [mut closed, mut reset] = [own.connect(), own.connect()];
+    let group = start_broker_group(root.path(), "own", "");
+    let [mut closed, mut reset] = [group.connect(), group.connect()];
     // The second response proves that the node has finished setting up the connection.
     for _ in 0..2 {
-        closed.ask(request::GET_BROKER_CLUSTER_INFO, &[], b"");
-        reset.ask(request::GET_BROKER_CLUSTER_INFO, &[], b"");
+        closed.call(request::GET_BROKER_CLUSTER_INFO, &[], b"");
+        reset.call(request::GET_BROKER_CLUSTER_INFO, &[], b"");
     }
     closed.0.write_all(&[0xff; 8]).unwrap();
     assert_eq!(closed.0.read(&mut [0]).unwrap(), 0);
-    own.node.stop_with(Signal::KILL);
+    group.node.stop_with(Signal::KILL);
     let error = reset.0.read(&mut [0]).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::ConnectionReset);
 }
@@ -314,18 +330,18 @@ fn invalid_settings_are_rejected_at_startup() {
 }
 
 #[test]
-fn a_migration_copies_metadata_once_and_reports_what_is_left() {
+fn migration_copies_metadata_once_and_reports_the_backlog() {
     let root = tempfile::tempdir().unwrap();
-    let old = start(root.path(), "old", "drain = true");
-    let new = start(root.path(), "new", "");
-    old.admin(
+    let old = start_broker_group(root.path(), "old", "drain = true");
+    let new = start_broker_group(root.path(), "new", "");
+    old.admin_request(
         "PUT /mq/v1/topics/orders",
         r#"{"queues":1,"durability":"quorum"}"#,
     );
     old.wait_for_route("orders", "old:1:4");
     for body in [b"1", b"2", b"3"] {
         let fields = [("b", "orders"), ("e", "0")];
-        let (reply, _) = old.connect().ask(request::SEND_MESSAGE_V2, &fields, body);
+        let (reply, _) = old.connect().call(request::SEND_MESSAGE_V2, &fields, body);
         assert_eq!(reply.code, response::SUCCESS);
     }
     let queue = [
@@ -335,36 +351,37 @@ fn a_migration_copies_metadata_once_and_reports_what_is_left() {
     ];
     let commit = |offset| {
         let fields = [queue[0], queue[1], queue[2], ("commitOffset", offset)];
-        old.ask(request::UPDATE_CONSUMER_OFFSET, &fields);
+        old.send_request(request::UPDATE_CONSUMER_OFFSET, &fields);
     };
     commit("1");
-    let migrate = |more: &[&str]| {
+    let migrate = |arguments: &[&str]| {
         let sides = [
             "migrate", "rocketmq", "--from", &old.names, "--to", &new.names,
         ];
-        let (code, out, error) = decode_output(diwan().args(sides).args(more).output().unwrap());
+        let (code, out, error) =
+            decode_output(diwan().args(sides).args(arguments).output().unwrap());
         (code, out + &error)
     };
     let acl = "accounts:\n- {accessKey: shop, secretKey: s, topicPerms: [orders=SUB]}";
     let (acl, users) = (
-        secret_file(root.path(), "acl", acl),
+        write_secret_file(root.path(), "acl", acl),
         root.path().join("users"),
     );
     let keys = ["--acl-file", &acl, "--users-file", users.to_str().unwrap()];
 
     let (_, out) = migrate(&[&keys[..], &["--dry-run"]].concat());
     assert!(out.ends_with("would make 4 changes.\n"), "{out}");
-    assert!(new.route("orders").is_empty() && !users.exists());
+    assert!(new.describe_route("orders").is_empty() && !users.exists());
     let (code, out) = migrate(&keys);
     assert!(code == 0 && out.contains("Made 4 changes"), "{out}");
     assert!(out.contains("left out: the attribute durability"), "{out}");
-    assert_eq!(new.route("orders"), "new:1:6");
+    assert_eq!(new.describe_route("orders"), "new:1:6");
     let line = "shop s consume:orders send:RMQ_SYS_TRACE_TOPIC\n";
     assert_eq!(fs::read_to_string(&users).unwrap(), line);
-    let (_, progress) = new.ask(request::GET_CONSUME_STATS, &queue[..1]);
+    let (_, progress) = new.send_request(request::GET_CONSUME_STATS, &queue[..1]);
     assert!(String::from_utf8_lossy(&progress).contains(r#""consumerOffset":0"#));
     assert!(migrate(&keys).1.contains("Made 0 changes"));
-    new.admin("PUT /mq/v1/topics/orders", r#"{"perm":4}"#);
+    new.admin_request("PUT /mq/v1/topics/orders", r#"{"perm":4}"#);
     let (code, out) = migrate(&[]);
     assert!(code == 1 && out.contains("changed on the target"), "{out}");
     assert_eq!(migrate(&["--overwrite"]).0, 0);
@@ -380,14 +397,14 @@ fn a_migration_copies_metadata_once_and_reports_what_is_left() {
 #[test]
 fn a_migration_keeps_the_retention_time_and_omits_abandoned_groups() {
     let root = tempfile::tempdir().unwrap();
-    let old = start(
+    let old = start_broker_group(
         root.path(),
         "old",
         "keep_hours = 720\ncreate_topics = false",
     );
-    let new = start(root.path(), "new", "");
+    let new = start_broker_group(root.path(), "new", "");
     for group in [&old, &new] {
-        group.admin("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
+        group.admin_request("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
     }
     for group in ["nightly", "retired"] {
         let fields = [
@@ -396,7 +413,7 @@ fn a_migration_keeps_the_retention_time_and_omits_abandoned_groups() {
             ("queueId", "0"),
             ("commitOffset", "0"),
         ];
-        old.ask(request::UPDATE_CONSUMER_OFFSET, &fields);
+        old.send_request(request::UPDATE_CONSUMER_OFFSET, &fields);
     }
     let migrate_without = |abandoned: &str| {
         let mut command = diwan();
@@ -404,7 +421,7 @@ fn a_migration_keeps_the_retention_time_and_omits_abandoned_groups() {
         command.args(["--from", &old.names, "--to", &new.names]);
         decode_output(command.output().unwrap())
     };
-    let read_target = |code| String::from_utf8(new.ask(code, &[]).1).unwrap();
+    let read_target = |code| String::from_utf8(new.send_request(code, &[]).1).unwrap();
 
     let (code, output, error) = migrate_without("retired");
     assert_eq!(code, 0, "{output}{error}");

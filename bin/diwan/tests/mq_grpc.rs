@@ -18,11 +18,11 @@ use prost::Message as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::mq::{start, start_with};
+use crate::mq::{start_queue, start_queue_with};
 
 pub type Client = SendRequest<Full<Bytes>>;
 
-pub async fn connect(address: &str) -> Client {
+pub async fn connect_grpc(address: &str) -> Client {
     let stream = TcpStream::connect(address).await.unwrap();
     let (client, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream))
         .await
@@ -31,15 +31,15 @@ pub async fn connect(address: &str) -> Client {
     client
 }
 
-pub fn frame(message: &[u8]) -> Vec<u8> {
+pub fn grpc_frame(message: &[u8]) -> Vec<u8> {
     let length = (message.len() as u32).to_be_bytes();
     [&[0][..], &length, message].concat()
 }
 
 /// Returns the gRPC status of a call and the RocketMQ status code of its first message. Every
 /// response type starts with a status.
-pub async fn call(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, i32) {
-    let (status, first) = ask(client, method, body).await;
+pub async fn call_for_status(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, i32) {
+    let (status, first) = call_for_first_message(client, method, body).await;
     let first = first.map(|first| StatusResponse::decode(first).unwrap());
     (status, first.map_or(0, |first| first.status.unwrap().code))
 }
@@ -52,20 +52,24 @@ pub fn call_unary<R: prost::Message + Default>(
 ) -> R {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let (_, response) = runtime.block_on(async {
-        let mut client = connect(address).await;
-        ask(&mut client, method, frame(&request.encode_to_vec())).await
+        let mut client = connect_grpc(address).await;
+        call_for_first_message(&mut client, method, grpc_frame(&request.encode_to_vec())).await
     });
     R::decode(response.unwrap()).unwrap()
 }
 
 /// Returns the gRPC status of a call and its first message.
-async fn ask(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, Option<Bytes>) {
-    let (status, messages) = stream(client, method, body).await;
+async fn call_for_first_message(
+    client: &mut Client,
+    method: &str,
+    body: Vec<u8>,
+) -> (u16, Option<Bytes>) {
+    let (status, messages) = call_streaming(client, method, body).await;
     (status, messages.into_iter().next())
 }
 
 /// Returns the gRPC status of a call and all of its messages.
-pub async fn stream(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, Vec<Bytes>) {
+pub async fn call_streaming(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, Vec<Bytes>) {
     let path = if method.starts_with('/') {
         method.to_owned()
     } else {
@@ -76,9 +80,9 @@ pub async fn stream(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, V
         .header("x-mq-client-id", "stranger")
         .body(Full::new(body.into()));
     client.ready().await.unwrap();
-    let answer = client.send_request(request.unwrap());
-    let answer = timeout(wait_timeout(), answer).await;
-    let body = answer.unwrap().unwrap().into_body().collect().await;
+    let response = client.send_request(request.unwrap());
+    let response = timeout(wait_timeout(), response).await;
+    let body = response.unwrap().unwrap().into_body().collect().await;
     let body = body.unwrap();
     let trailers = body.trailers().unwrap();
     let status = trailers["grpc-status"].to_str().unwrap().parse().unwrap();
@@ -97,7 +101,7 @@ pub fn resource(name: &str) -> Option<Resource> {
     })
 }
 
-pub fn message(topic: &str, id: &str, body: Vec<u8>) -> Message {
+pub fn test_message(topic: &str, id: &str, body: Vec<u8>) -> Message {
     Message {
         topic: resource(topic),
         system_properties: Some(SystemProperties {
@@ -109,12 +113,12 @@ pub fn message(topic: &str, id: &str, body: Vec<u8>) -> Message {
     }
 }
 
-fn send(topic: &str, id: &str, body: Vec<u8>) -> Vec<u8> {
-    let messages = vec![message(topic, id, body)];
+fn send_request_body(topic: &str, id: &str, body: Vec<u8>) -> Vec<u8> {
+    let messages = vec![test_message(topic, id, body)];
     SendMessageRequest { messages }.encode_to_vec()
 }
 
-pub fn receive(group: &str, topic: &str, hide_ms: u64) -> Vec<u8> {
+pub fn receive_request_body(group: &str, topic: &str, invisible_ms: u64) -> Vec<u8> {
     let queue = MessageQueue {
         topic: resource(topic),
         ..MessageQueue::default()
@@ -123,40 +127,40 @@ pub fn receive(group: &str, topic: &str, hide_ms: u64) -> Vec<u8> {
         group: resource(group),
         message_queue: Some(queue),
         batch_size: 1,
-        invisible_duration: Some(ProtoDuration::of_ms(hide_ms)),
-        long_polling_timeout: Some(ProtoDuration::of_ms(1)),
+        invisible_duration: Some(ProtoDuration::from_ms(invisible_ms)),
+        long_polling_timeout: Some(ProtoDuration::from_ms(1)),
         ..ReceiveMessageRequest::default()
     };
     request.encode_to_vec()
 }
 
 #[test]
-fn bad_calls_are_answered_in_the_protocols_own_codes() {
+fn invalid_calls_get_grpc_or_rocketmq_status_codes() {
     let root = tempfile::tempdir().unwrap();
-    let queue = start(root.path());
+    let queue = start_queue(root.path());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let mut client = connect(&queue.grpc).await;
+        let mut client = connect_grpc(&queue.grpc).await;
         // Unknown methods and malformed frames.
         for (method, body, status) in [
-            ("/other.Service/Do", frame(b""), 12),
-            ("NoSuchMethod", frame(b""), 12),
+            ("/other.Service/Do", grpc_frame(b""), 12),
+            ("NoSuchMethod", grpc_frame(b""), 12),
             ("SendMessage", Vec::new(), 3),
             ("SendMessage", vec![0, 0, 0], 3),
             ("SendMessage", vec![0, 0, 0, 0, 9, 1], 3),
             ("SendMessage", vec![0, 255, 255, 255, 255, 1], 8),
             ("SendMessage", vec![1, 0, 0, 0, 1, 0], 12),
-            ("SendMessage", frame(&[0xff; 40]), 3),
-            ("ReceiveMessage", frame(&[0x0a, 0x7f]), 3),
-            ("Telemetry", frame(&[0x0a, 0x7f]), 3),
+            ("SendMessage", grpc_frame(&[0xff; 40]), 3),
+            ("ReceiveMessage", grpc_frame(&[0x0a, 0x7f]), 3),
+            ("Telemetry", grpc_frame(&[0x0a, 0x7f]), 3),
         ] {
-            let said = call(&mut client, method, body.clone()).await;
-            assert_eq!(said, (status, 0), "{method} {body:?}");
+            let outcome = call_for_status(&mut client, method, body.clone()).await;
+            assert_eq!(outcome, (status, 0), "{method} {body:?}");
         }
 
-        let good = send("orders", "id", b"order 17".to_vec());
+        let good = send_request_body("orders", "id", b"order 17".to_vec());
         assert_eq!(
-            call(&mut client, "SendMessage", frame(&good)).await,
+            call_for_status(&mut client, "SendMessage", grpc_frame(&good)).await,
             (0, 20_000)
         );
         let forged = AckMessageRequest {
@@ -183,42 +187,42 @@ fn bad_calls_are_answered_in_the_protocols_own_codes() {
             topic: resource("orders"),
             recall_handle: "forged".into(),
         };
-        let nothing = SendMessageRequest::default().encode_to_vec();
+        let empty_batch = SendMessageRequest::default().encode_to_vec();
         for (method, request, code) in [
-            ("SendMessage", nothing, Code::BadRequest),
+            ("SendMessage", empty_batch, Code::BadRequest),
             (
                 "SendMessage",
-                send("", "id", Vec::new()),
+                send_request_body("", "id", Vec::new()),
                 Code::IllegalTopic,
             ),
             (
                 "SendMessage",
-                send("a b", "id", Vec::new()),
+                send_request_body("a b", "id", Vec::new()),
                 Code::IllegalTopic,
             ),
             (
                 "SendMessage",
-                send("orders", "", Vec::new()),
+                send_request_body("orders", "", Vec::new()),
                 Code::IllegalMessageId,
             ),
             (
                 "SendMessage",
-                send("orders", "large", vec![0; 5 << 20]),
+                send_request_body("orders", "large", vec![0; 5 << 20]),
                 Code::MessageBodyTooLarge,
             ),
             (
                 "ReceiveMessage",
-                receive("a b", "orders", 30_000),
+                receive_request_body("a b", "orders", 30_000),
                 Code::IllegalConsumerGroup,
             ),
             (
                 "ReceiveMessage",
-                receive("billing", "orders", 1),
+                receive_request_body("billing", "orders", 1),
                 Code::IllegalInvisibleTime,
             ),
             (
                 "ReceiveMessage",
-                receive("billing", "unheard-of", 30_000),
+                receive_request_body("billing", "unheard-of", 30_000),
                 Code::TopicNotFound,
             ),
             (
@@ -246,17 +250,17 @@ fn bad_calls_are_answered_in_the_protocols_own_codes() {
             // The queue contains only the message that was sent earlier.
             (
                 "ReceiveMessage",
-                receive("billing", "orders", 30_000),
+                receive_request_body("billing", "orders", 30_000),
                 Code::Ok,
             ),
             (
                 "ReceiveMessage",
-                receive("billing", "orders", 30_000),
+                receive_request_body("billing", "orders", 30_000),
                 Code::MessageNotFound,
             ),
         ] {
-            let said = call(&mut client, method, frame(&request)).await;
-            assert_eq!(said, (0, code.into()), "{method}, wanted {code:?}");
+            let outcome = call_for_status(&mut client, method, grpc_frame(&request)).await;
+            assert_eq!(outcome, (0, code.into()), "{method}, wanted {code:?}");
         }
     });
 }
@@ -264,13 +268,13 @@ fn bad_calls_are_answered_in_the_protocols_own_codes() {
 #[test]
 fn invalid_filters_are_rejected() {
     let root = tempfile::tempdir().unwrap();
-    let queue = start(root.path());
-    queue.mq(&["send", "orders", "order 17"]);
+    let queue = start_queue(root.path());
+    queue.mq_cli(&["send", "orders", "order 17"]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let mut client = connect(&queue.grpc).await;
+        let mut client = connect_grpc(&queue.grpc).await;
         let rejected = i32::from(Code::IllegalFilterExpression);
-        let plain = receive("billing", "orders", 10_000);
+        let plain = receive_request_body("billing", "orders", 10_000);
         for kind in [FilterType::Sql.into(), 99] {
             let filter = Some(FilterExpression {
                 r#type: kind,
@@ -278,10 +282,10 @@ fn invalid_filters_are_rejected() {
             });
             let mut request = ReceiveMessageRequest::decode(&*plain).unwrap();
             request.filter_expression = filter.clone();
-            let (_, first) = ask(
+            let (_, first) = call_for_first_message(
                 &mut client,
                 "ReceiveMessage",
-                frame(&request.encode_to_vec()),
+                grpc_frame(&request.encode_to_vec()),
             )
             .await;
             let response = StatusResponse::decode(first.unwrap()).unwrap();
@@ -303,10 +307,15 @@ fn invalid_filters_are_rejected() {
                 status: None,
                 command: Some(Telemetry::Settings(settings)),
             };
-            let response = call(&mut client, "Telemetry", frame(&command.encode_to_vec())).await;
+            let response = call_for_status(
+                &mut client,
+                "Telemetry",
+                grpc_frame(&command.encode_to_vec()),
+            )
+            .await;
             assert_eq!(response.1, rejected);
         }
-        let received = call(&mut client, "ReceiveMessage", frame(&plain)).await;
+        let received = call_for_status(&mut client, "ReceiveMessage", grpc_frame(&plain)).await;
         assert_eq!(
             received.1,
             i32::from(Code::Ok),
@@ -318,24 +327,34 @@ fn invalid_filters_are_rejected() {
 /// A client's termination notice renews its messages for zero time. This immediately reveals the
 /// messages that a heartbeat would keep invisible.
 #[test]
-fn only_what_was_given_over_a_connection_is_renewed_there() {
+fn connection_renews_only_the_messages_delivered_over_it() {
     let root = tempfile::tempdir().unwrap();
-    let queue = start(root.path());
-    let mut push = ReceiveMessageRequest::decode(&*receive("billing", "orders", 0)).unwrap();
+    let queue = start_queue(root.path());
+    let mut push =
+        ReceiveMessageRequest::decode(&*receive_request_body("billing", "orders", 0)).unwrap();
     push.auto_renew = true;
-    push.long_polling_timeout = Some(ProtoDuration::of_ms(500));
-    let push = frame(&push.encode_to_vec());
+    push.long_polling_timeout = Some(ProtoDuration::from_ms(500));
+    let push = grpc_frame(&push.encode_to_vec());
     let group = resource("billing");
-    let farewell = frame(&NotifyClientTerminationRequest { group }.encode_to_vec());
-    let (ok, nothing) = ((0, Code::Ok.into()), (0, Code::MessageNotFound.into()));
+    let termination = grpc_frame(&NotifyClientTerminationRequest { group }.encode_to_vec());
+    let (ok, not_found) = ((0, Code::Ok.into()), (0, Code::MessageNotFound.into()));
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let (mut first, mut second) = (connect(&queue.grpc).await, connect(&queue.grpc).await);
-        let order = frame(&send("orders", "1", b"order".to_vec()));
-        assert_eq!(call(&mut first, "SendMessage", order).await, ok);
-        assert_eq!(call(&mut first, "ReceiveMessage", push.clone()).await, ok);
-        for (client, expected) in [(&mut second, nothing), (&mut first, ok)] {
-            call(client, "NotifyClientTermination", farewell.clone()).await;
-            assert_eq!(call(client, "ReceiveMessage", push.clone()).await, expected);
+        let (mut first, mut second) = (
+            connect_grpc(&queue.grpc).await,
+            connect_grpc(&queue.grpc).await,
+        );
+        let order = grpc_frame(&send_request_body("orders", "1", b"order".to_vec()));
+        assert_eq!(call_for_status(&mut first, "SendMessage", order).await, ok);
+        assert_eq!(
+            call_for_status(&mut first, "ReceiveMessage", push.clone()).await,
+            ok
+        );
+        for (client, expected) in [(&mut second, not_found), (&mut first, ok)] {
+            call_for_status(client, "NotifyClientTermination", termination.clone()).await;
+            assert_eq!(
+                call_for_status(client, "ReceiveMessage", push.clone()).await,
+                expected
+            );
         }
     });
 }
@@ -351,15 +370,19 @@ fn a_signature_with_an_old_date_is_rejected_and_counted() {
     std::fs::write(&users, "ann secret admin\n").unwrap();
     std::fs::set_permissions(&users, std::fs::Permissions::from_mode(0o600)).unwrap();
     let settings = format!("users_file = {users:?}\nclient_time_zone = 'Asia/Shanghai'");
-    let queue = start_with(root.path(), &settings);
+    let queue = start_queue_with(root.path(), &settings);
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, b"secret");
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let mut client = connect(&queue.grpc).await;
+        let mut client = connect_grpc(&queue.grpc).await;
         for (hours, code) in [(0, Code::Ok), (8, Code::Ok), (-1, Code::Unauthorized)] {
             let date = jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours);
             let date = date.strftime("%Y%m%dT%H%M%SZ").to_string();
             let tag = hmac::sign(&key, date.as_bytes());
-            let hex: String = tag.as_ref().iter().map(|it| format!("{it:02X}")).collect();
+            let hex: String = tag
+                .as_ref()
+                .iter()
+                .map(|byte| format!("{byte:02X}"))
+                .collect();
             let request = Request::post(format!("http://diwan/{SERVICE}/NotifyClientTermination"))
                 .header("content-type", "application/grpc")
                 .header("x-mq-client-id", "shop")
@@ -368,7 +391,7 @@ fn a_signature_with_an_old_date_is_rejected_and_counted() {
                     "authorization",
                     format!("MQv2-HMAC-SHA1 Credential=ann, Signature={hex}"),
                 )
-                .body(Full::new(frame(b"").into()));
+                .body(Full::new(grpc_frame(b"").into()));
             let response = client.send_request(request.unwrap()).await.unwrap();
             let body = response.into_body().collect().await.unwrap().to_bytes();
             let status = StatusResponse::decode(&body[5..]).unwrap().status.unwrap();

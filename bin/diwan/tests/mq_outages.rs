@@ -8,9 +8,9 @@ use diwan_rocketmq::Message;
 use diwan_rocketmq::codes::{request as code, response};
 use diwan_testkit::{Signal, eventually, free_host, wait_for_leader};
 
-use crate::mq::{Queue, pop, start_with};
-use crate::mq_groups::{send, with, with_orders};
-use crate::mq_segments::{connect, files, start};
+use crate::mq::{QueueNode, pop_fields, start_queue_with};
+use crate::mq_groups::{override_fields, send_message, start_with_orders_topic};
+use crate::mq_segments::{connect_to_broker, segment_files, start_queue_node};
 use crate::support::remoting::Client;
 
 const HALF: &str = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}shop\u{2}";
@@ -25,7 +25,7 @@ const SETTINGS: &str = "transaction_check_after_ms = 100\ntransaction_check_ever
 
 /// A node whose only segment file is unavailable. The segment holds one message of `orders`.
 struct Outage {
-    queue: Queue,
+    queue: QueueNode,
     log_offset: String,
     file: PathBuf,
     hidden_file: PathBuf,
@@ -33,15 +33,15 @@ struct Outage {
 
 impl Outage {
     fn start(root: &Path, properties: &str) -> Self {
-        let mut queue = start_with(root, SETTINGS);
+        let mut queue = start_queue_with(root, SETTINGS);
         queue.wait_for_current_version();
-        queue.mq(&["topic", "put", "orders", "--queues", "1"]);
+        queue.mq_cli(&["topic", "put", "orders", "--queues", "1"]);
         let mut client = queue.connect();
-        let log_offset = send(&mut client, &[("i", properties)], b"unreadable");
+        let log_offset = send_message(&mut client, &[("i", properties)], b"unreadable");
 
         // The second seal lets the node delete the log entries of the first segment.
         for _ in 0..40 {
-            send(
+            send_message(
                 &mut client,
                 &[("b", "filler"), ("i", "")],
                 &vec![7; 1 << 20],
@@ -50,7 +50,7 @@ impl Outage {
         queue
             .node
             .wait_for_json("/raft/mq", |log| log["compacted"].as_u64() > Some(15));
-        let file = files(&queue.node).remove(0);
+        let file = segment_files(&queue.node).remove(0);
 
         queue.node.kill();
         let hidden_file = root.join("hidden");
@@ -65,7 +65,7 @@ impl Outage {
         }
     }
 
-    fn end(&self) {
+    fn restore_file(&self) {
         fs::rename(&self.hidden_file, &self.file).unwrap();
     }
 
@@ -86,7 +86,7 @@ impl Outage {
     }
 }
 
-fn commit(offset: &str) -> [(&'static str, &str); 3] {
+fn commit_fields(offset: &str) -> [(&'static str, &str); 3] {
     [
         ("producerGroup", "shop"),
         ("commitLogOffset", offset),
@@ -97,7 +97,7 @@ fn commit(offset: &str) -> [(&'static str, &str); 3] {
 /// Returns the body and the number of earlier attempts of the next popped message.
 fn pop_next(client: &mut Client, fields: &[(&'static str, &str)]) -> (String, i32) {
     eventually("a popped message", || {
-        let (reply, body) = client.ask(code::POP_MESSAGE, fields, b"");
+        let (reply, body) = client.call(code::POP_MESSAGE, fields, b"");
         if reply.code != response::SUCCESS {
             return Err(reply.remark);
         }
@@ -115,30 +115,34 @@ fn an_unreadable_message_spends_no_check_or_attempt_and_blocks_no_other() {
     let queue = &outage.queue;
 
     let mut producer = queue.connect();
-    assert_eq!(producer.ask(code::HEART_BEAT, &[], PRODUCER).0.code, 0);
+    assert_eq!(producer.call(code::HEART_BEAT, &[], PRODUCER).0.code, 0);
     outage.wait_for_failed_reads(20, || ());
     assert_eq!(
         queue.node.get("/mq/v1/transactions")["transactions"][0]["asked"],
         0
     );
 
-    let (committed, _) = producer.ask(code::END_TRANSACTION, &commit(&outage.log_offset), b"");
+    let (committed, _) = producer.call(
+        code::END_TRANSACTION,
+        &commit_fields(&outage.log_offset),
+        b"",
+    );
     assert_eq!(committed.code, 0, "{:?}", committed.remark);
-    send(&mut producer, &[("i", "")], b"readable");
+    send_message(&mut producer, &[("i", "")], b"readable");
 
     let mut consumer = queue.connect();
-    let plain = with(&pop("600000"), &[("pollTime", "100")]);
-    let filtered = with(&plain, &SQL_FILTER);
+    let plain = override_fields(&pop_fields("600000"), &[("pollTime", "100")]);
+    let filtered = override_fields(&plain, &SQL_FILTER);
     for (group, fields) in [("popping", &plain), ("filtering", &filtered)] {
-        queue.mq(&["group", "put", group, "--retries-max", "0"]);
+        queue.mq_cli(&["group", "put", group, "--retries-max", "0"]);
         assert_eq!(pop_next(&mut consumer, fields), ("readable".into(), 0));
         outage.wait_for_failed_reads(2, || {
-            let (reply, _) = consumer.ask(code::POP_MESSAGE, fields, b"");
+            let (reply, _) = consumer.call(code::POP_MESSAGE, fields, b"");
             assert_ne!(reply.code, response::SUCCESS);
         });
     }
 
-    outage.end();
+    outage.restore_file();
     for fields in [&plain, &filtered] {
         assert_eq!(pop_next(&mut consumer, fields), ("unreadable".into(), 0));
     }
@@ -149,15 +153,15 @@ fn an_unreadable_index_blocks_no_newer_message() {
     let root = tempfile::tempdir().unwrap();
     let outage = Outage::start(root.path(), "");
     let mut client = outage.queue.connect();
-    send(&mut client, &[("i", "")], b"readable");
+    send_message(&mut client, &[("i", "")], b"readable");
 
-    let plain = with(&pop("600000"), &[("pollTime", "100")]);
-    let filtered = with(&plain, &SQL_FILTER);
+    let plain = override_fields(&pop_fields("600000"), &[("pollTime", "100")]);
+    let filtered = override_fields(&plain, &SQL_FILTER);
     for fields in [&plain, &filtered] {
         assert_eq!(pop_next(&mut client, fields), ("readable".into(), 0));
     }
 
-    outage.end();
+    outage.restore_file();
     for fields in [&plain, &filtered] {
         assert_eq!(pop_next(&mut client, fields), ("unreadable".into(), 0));
     }
@@ -165,20 +169,20 @@ fn an_unreadable_index_blocks_no_newer_message() {
 
 #[test]
 fn the_long_poll_of_a_disconnected_consumer_spends_no_attempt() {
-    let (_root, queue, mut client) = with_orders();
+    let (_root, queue, mut client) = start_with_orders_topic();
     queue.wait_for_current_version();
-    let long_poll = pop("600000");
+    let long_poll = pop_fields("600000");
     let connections = || queue.node.wait_for_ok("GET /metrics", "");
 
     let mut stopped = queue.connect();
-    stopped.say(code::POP_MESSAGE, &long_poll, b"");
+    stopped.send(code::POP_MESSAGE, &long_poll, b"");
     queue.node.wait_for_ok("GET /mq/v1/groups/popping", "");
     drop(stopped);
     eventually("the disconnection", || {
         connections().contains("diwan_mq_connections 1\n")
     });
 
-    send(&mut client, &[], b"order");
+    send_message(&mut client, &[], b"order");
     assert_eq!(pop_next(&mut client, &long_poll), ("order".into(), 0));
 }
 
@@ -190,7 +194,8 @@ fn a_commit_waits_until_its_node_has_caught_up() {
     let root = tempfile::tempdir().unwrap();
     let hosts = [free_host(), free_host(), free_host()];
     let peers = hosts.clone().map(|host| host + ":8701").join(",");
-    let mut nodes = hosts.map(|host| start(root.path(), &host, &[], &["--peers", &peers]));
+    let mut nodes =
+        hosts.map(|host| start_queue_node(root.path(), &host, &[], &["--peers", &peers]));
     for node in &nodes {
         node.wait_for_upgrade();
     }
@@ -199,14 +204,14 @@ fn a_commit_waits_until_its_node_has_caught_up() {
     let [leader, follower, lagging] = &nodes;
     leader.cli_ok(&["mq", "topic", "put", "orders", "--queues", "1"]);
 
-    let mut producer = connect(lagging);
-    producer.ask(code::GET_BROKER_CONFIG, &[], b"");
+    let mut producer = connect_to_broker(lagging);
+    producer.call(code::GET_BROKER_CONFIG, &[], b"");
     lagging.signal(Signal::STOP);
-    let half_offset = send(&mut connect(leader), &[("i", HALF)], b"payment");
+    let half_offset = send_message(&mut connect_to_broker(leader), &[("i", HALF)], b"payment");
 
     leader.signal(Signal::STOP);
     follower.signal(Signal::STOP);
-    producer.say(code::END_TRANSACTION, &commit(&half_offset), b"");
+    producer.send(code::END_TRANSACTION, &commit_fields(&half_offset), b"");
     lagging.signal(Signal::CONT);
     std::thread::sleep(OUTAGE);
     drop(producer);

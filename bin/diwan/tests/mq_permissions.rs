@@ -8,18 +8,18 @@ use diwan_rocketmq::{Command, OffsetId};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::mq::{Queue, SEND, start_with};
-use crate::mq_federation::secret_file;
-use crate::mq_groups::with;
+use crate::mq::{QueueNode, SEND_FIELDS, start_queue_with};
+use crate::mq_federation::write_secret_file;
+use crate::mq_groups::override_fields;
 use crate::support::remoting::Client;
 
-fn start_with_keys() -> (TempDir, Queue) {
+fn start_with_keys() -> (TempDir, QueueNode) {
     let root = tempfile::tempdir().unwrap();
     let keys = "root secret admin\nshop secret consume:orders\n";
-    let users = secret_file(root.path(), "users", keys);
+    let users = write_secret_file(root.path(), "users", keys);
 
     let checks = "transaction_check_after_ms = 100\ntransaction_check_every_ms = 300\n";
-    let queue = start_with(root.path(), &format!("{checks}users_file = '{users}'\n"));
+    let queue = start_queue_with(root.path(), &format!("{checks}users_file = '{users}'\n"));
     (root, queue)
 }
 
@@ -39,7 +39,7 @@ fn signed_request(
     let mut frame = Vec::new();
     command.write(body, &mut frame);
     client.0.write_all(&frame).unwrap();
-    client.answer().unwrap().0
+    client.read_command().unwrap().0
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn a_lookup_by_offset_id_needs_the_permission_for_the_stored_topic() {
             &mut client,
             "root",
             code::SEND_MESSAGE_V2,
-            &with(&SEND, &[("b", topic)]),
+            &override_fields(&SEND_FIELDS, &[("b", topic)]),
             b"x",
         );
         let id: OffsetId = sent.fields.get("msgId").unwrap().parse().unwrap();
@@ -116,8 +116,8 @@ fn only_a_key_that_may_send_to_the_topic_receives_its_transaction_checks() {
     };
 
     let _stranger = join("shop");
-    let half = with(
-        &SEND,
+    let half = override_fields(
+        &SEND_FIELDS,
         &[("i", "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}payments\u{2}")],
     );
     signed_request(
@@ -134,6 +134,6 @@ fn only_a_key_that_may_send_to_the_topic_receives_its_transaction_checks() {
         .wait_for_json("/mq/v1/transactions?stuck=true", |list| list["total"] == 1);
     assert_eq!(stuck["transactions"][0]["asked"], 0);
 
-    let (check, _) = join("root").answer().unwrap();
+    let (check, _) = join("root").read_command().unwrap();
     assert_eq!(check.code, code::CHECK_TRANSACTION_STATE);
 }

@@ -6,9 +6,9 @@ use diwan_rocketmq::Message;
 use diwan_rocketmq::codes::{request as code, response};
 use diwan_testkit::eventually;
 
-use crate::mq::{pull, start_with};
-use crate::mq_groups::{send, with, with_orders};
-use crate::mq_segments::files;
+use crate::mq::{pull_fields, start_queue_with};
+use crate::mq_groups::{override_fields, send_message, start_with_orders_topic};
+use crate::mq_segments::segment_files;
 use crate::support::remoting::Client;
 
 const KEYED: (&str, &str) = ("i", "KEYS\u{1}order\u{2}");
@@ -26,8 +26,8 @@ pub fn message_bodies(mut encoded: &[u8]) -> Vec<String> {
 
 /// Returns the bodies of the messages with the key `order`, or the code of the error.
 fn query_by_key(client: &mut Client, conditions: &[(&'static str, &str)]) -> Result<String, i32> {
-    let fields = with(&[("topic", "orders"), ("key", "order")], conditions);
-    match client.ask(code::QUERY_MESSAGE, &fields, b"") {
+    let fields = override_fields(&[("topic", "orders"), ("key", "order")], conditions);
+    match client.call(code::QUERY_MESSAGE, &fields, b"") {
         (response, body) if response.code == response::SUCCESS => {
             Ok(message_bodies(&body).join(" "))
         }
@@ -36,7 +36,7 @@ fn query_by_key(client: &mut Client, conditions: &[(&'static str, &str)]) -> Res
 }
 
 fn stored_ms(client: &mut Client, offset: &str) -> i64 {
-    let (_, body) = client.ask(code::PULL_MESSAGE, &pull(offset, "0"), b"");
+    let (_, body) = client.call(code::PULL_MESSAGE, &pull_fields(offset, "0"), b"");
     Message::read(&body).unwrap().0.stored_ms
 }
 
@@ -49,14 +49,14 @@ fn wait_until_after(time_ms: i64) {
 
 #[test]
 fn a_key_query_applies_its_period_before_its_limit() {
-    let (_root, _queue, mut client) = with_orders();
+    let (_root, _queue, mut client) = start_with_orders_topic();
     for number in 0..70 {
-        send(&mut client, &[KEYED], number.to_string().as_bytes());
+        send_message(&mut client, &[KEYED], number.to_string().as_bytes());
     }
     let last_old_ms = stored_ms(&mut client, "69");
     wait_until_after(last_old_ms + 1);
-    send(&mut client, &[KEYED], b"70");
-    send(&mut client, &[KEYED], b"71");
+    send_message(&mut client, &[KEYED], b"70");
+    send_message(&mut client, &[KEYED], b"71");
 
     let between = (last_old_ms + 1).to_string();
     for (conditions, expected) in [
@@ -76,22 +76,22 @@ fn a_key_query_applies_its_period_before_its_limit() {
 #[test]
 fn a_key_query_reads_only_the_segments_that_it_needs_and_reports_a_missing_one() {
     let root = tempfile::tempdir().unwrap();
-    let mut queue = start_with(root.path(), "[wal]\nsegment_bytes = 16777216\n");
+    let mut queue = start_queue_with(root.path(), "[wal]\nsegment_bytes = 16777216\n");
     queue.wait_for_current_version();
     let mut client = queue.connect();
-    send(&mut client, &[KEYED], b"old");
+    send_message(&mut client, &[KEYED], b"old");
     let half = ("i", "KEYS\u{1}order\u{2}TRAN_MSG\u{1}true\u{2}");
-    let position = send(&mut client, &[("b", "payments"), half], b"payment");
+    let position = send_message(&mut client, &[("b", "payments"), half], b"payment");
 
     // The log must drop the sealed entries, or the node would write the file again.
     eventually("the first segment has left the log", || {
-        send(&mut client, &[("b", "busy")], &vec![0; 1 << 20]);
+        send_message(&mut client, &[("b", "busy")], &vec![0; 1 << 20]);
         queue.node.get("/raft/mq")["compacted"].as_u64() > Some(10)
     });
     let sealed_before_ms = jiff::Timestamp::now().as_millisecond();
     wait_until_after(sealed_before_ms + 200);
-    send(&mut client, &[KEYED], b"new");
-    send(&mut client, &[KEYED, ("b", "invoices")], b"invoice");
+    send_message(&mut client, &[KEYED], b"new");
+    send_message(&mut client, &[KEYED, ("b", "invoices")], b"invoice");
 
     let recent = (sealed_before_ms + 300).to_string();
     assert_eq!(query_by_key(&mut client, &[]).unwrap(), "old new");
@@ -102,14 +102,14 @@ fn a_key_query_reads_only_the_segments_that_it_needs_and_reports_a_missing_one()
 
     // This message enters its queue after its segment was sealed.
     let commit = [("commitLogOffset", &*position), ("commitOrRollback", "8")];
-    client.ask(code::END_TRANSACTION, &commit, b"");
+    client.call(code::END_TRANSACTION, &commit, b"");
     assert_eq!(
         query_by_key(&mut client, &[("topic", "payments")]).unwrap(),
         "payment"
     );
 
     queue.node.kill();
-    fs::remove_file(&files(&queue.node)[0]).unwrap();
+    fs::remove_file(&segment_files(&queue.node)[0]).unwrap();
     queue.restart();
     let mut client = queue.connect();
     for (condition, expected) in [
@@ -128,11 +128,11 @@ fn a_key_query_reads_only_the_segments_that_it_needs_and_reports_a_missing_one()
 
 #[test]
 fn the_upper_boundary_of_a_time_is_its_last_offset() {
-    let (_root, _queue, mut client) = with_orders();
-    send(&mut client, &[], b"first");
+    let (_root, _queue, mut client) = start_with_orders_topic();
+    send_message(&mut client, &[], b"first");
     let first_ms = stored_ms(&mut client, "0");
     wait_until_after(first_ms + 1);
-    send(&mut client, &[], b"second");
+    send_message(&mut client, &[], b"second");
 
     for (time_ms, lower, upper) in [
         (0, "0", "0"),
@@ -142,11 +142,11 @@ fn the_upper_boundary_of_a_time_is_its_last_offset() {
     ] {
         let time = time_ms.to_string();
         for (boundary, expected) in [("LOWER", lower), ("UPPER", upper)] {
-            let fields = with(
-                &pull("0", "0"),
+            let fields = override_fields(
+                &pull_fields("0", "0"),
                 &[("timestamp", &time), ("boundaryType", boundary)],
             );
-            let (found, _) = client.ask(code::SEARCH_OFFSET_BY_TIMESTAMP, &fields, b"");
+            let (found, _) = client.call(code::SEARCH_OFFSET_BY_TIMESTAMP, &fields, b"");
             assert_eq!(
                 found.fields.get("offset"),
                 Some(expected),
@@ -158,15 +158,18 @@ fn the_upper_boundary_of_a_time_is_its_last_offset() {
 
 #[test]
 fn a_missing_offset_is_reported_on_request() {
-    let (_root, _queue, mut client) = with_orders();
+    let (_root, _queue, mut client) = start_with_orders_topic();
 
     for (value, expected) in [
         ("true", response::SUCCESS),
         ("false", response::QUERY_NOT_FOUND),
     ] {
-        let fields = with(&pull("0", "0"), &[("setZeroIfNotFound", value)]);
+        let fields = override_fields(&pull_fields("0", "0"), &[("setZeroIfNotFound", value)]);
         assert_eq!(
-            client.ask(code::QUERY_CONSUMER_OFFSET, &fields, b"").0.code,
+            client
+                .call(code::QUERY_CONSUMER_OFFSET, &fields, b"")
+                .0
+                .code,
             expected
         );
     }

@@ -6,22 +6,22 @@ use diwan_rocketmq::Message;
 use diwan_rocketmq::codes::{request as code, response};
 use serde_json::Value;
 
-use crate::mq::{Queue, SEND, pull, start_with};
-use crate::mq_groups::{send, with};
+use crate::mq::{QueueNode, SEND_FIELDS, pull_fields, start_queue_with};
+use crate::mq_groups::{override_fields, send_message};
 use crate::support::remoting::Client;
 
-const SEGMENT: u64 = 16 << 20;
+const SEGMENT_BYTES: u64 = 16 << 20;
 
-fn log_status(queue: &Queue, field: &str) -> u64 {
+fn log_status(queue: &QueueNode, field: &str) -> u64 {
     let status = queue.node.wait_for_ok("GET /raft/mq", "");
     serde_json::from_str::<Value>(&status).unwrap()[field]
         .as_u64()
         .unwrap()
 }
 
-/// The messages of the topic `orders`, exactly as a consumer receives them.
-fn orders(client: &mut Client) -> Vec<u8> {
-    let (found, body) = client.ask(code::PULL_MESSAGE, &pull("0", "0"), b"");
+/// The messages of the topic `pull_orders`, exactly as a consumer receives them.
+fn pull_orders(client: &mut Client) -> Vec<u8> {
+    let (found, body) = client.call(code::PULL_MESSAGE, &pull_fields("0", "0"), b"");
     assert_eq!(found.code, 0, "{:?}", found.remark);
     body
 }
@@ -32,40 +32,40 @@ fn send_back(client: &mut Client, offset: &str) {
         ("offset", offset),
         ("delayLevel", "-1"),
     ];
-    let (response, _) = client.ask(code::CONSUMER_SEND_MSG_BACK, &fields, b"");
+    let (response, _) = client.call(code::CONSUMER_SEND_MSG_BACK, &fields, b"");
     assert_eq!(response.code, 0, "{:?}", response.remark);
 }
 
 #[test]
 fn disk_space_is_freed_even_while_sends_are_rejected() {
     let root = tempfile::tempdir().unwrap();
-    let settings = format!("reserve_mb = 1\n[wal]\nsegment_bytes = {SEGMENT}\n");
-    let mut queue = start_with(root.path(), &settings);
+    let settings = format!("reserve_mb = 1\n[wal]\nsegment_bytes = {SEGMENT_BYTES}\n");
+    let mut queue = start_queue_with(root.path(), &settings);
     queue.wait_for_current_version();
     let mut client = queue.connect();
-    let quiet = send(
+    let quiet = send_message(
         &mut client,
         &[("i", "UNIQ_KEY\u{1}quiet\u{2}KEYS\u{1}k\u{2}")],
         b"quiet",
     );
     let half = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}p\u{2}";
-    let [committed, rolled_back] =
-        [&b"committed"[..], b"rolled back"].map(|body| send(&mut client, &[("i", half)], body));
+    let [committed, rolled_back] = [&b"committed"[..], b"rolled back"]
+        .map(|body| send_message(&mut client, &[("i", half)], body));
     let timer = "UNIQ_KEY\u{1}timer\u{2}TIMER_DELAY_SEC\u{1}2592000\u{2}";
-    send(&mut client, &[("i", timer)], b"in 30 days");
-    let poison = send(&mut client, &[("b", "busy"), ("i", "")], b"poison");
+    send_message(&mut client, &[("i", timer)], b"in 30 days");
+    let poison = send_message(&mut client, &[("b", "busy"), ("i", "")], b"poison");
     let offset = [
         ("consumerGroup", "billing"),
         ("topic", "orders"),
         ("queueId", "0"),
         ("commitOffset", "0"),
     ];
-    client.ask(code::UPDATE_CONSUMER_OFFSET, &offset, b"");
+    client.call(code::UPDATE_CONSUMER_OFFSET, &offset, b"");
     send_back(&mut client, &poison);
     for _ in 0..20 {
-        send(&mut client, &[("b", "busy"), ("i", "")], &vec![7; 1 << 20]);
+        send_message(&mut client, &[("b", "busy"), ("i", "")], &vec![7; 1 << 20]);
     }
-    let (before, last) = (orders(&mut client), log_status(&queue, "last"));
+    let (before, last) = (pull_orders(&mut client), log_status(&queue, "last"));
 
     let config = root.path().join("mq.toml");
     let text = fs::read_to_string(&config).unwrap();
@@ -78,9 +78,11 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
     queue
         .node
         .wait_for_text("GET /metrics", "diwan_mq_disk_full 1\n");
-    let rejected = queue
-        .connect()
-        .ask(code::SEND_MESSAGE_V2, &with(&SEND, &[("i", "")]), b"x");
+    let rejected = queue.connect().call(
+        code::SEND_MESSAGE_V2,
+        &override_fields(&SEND_FIELDS, &[("i", "")]),
+        b"x",
+    );
     assert_eq!(rejected.0.code, response::SERVICE_NOT_AVAILABLE);
     assert_eq!(queue.node.http("DELETE /mq/v1/topics/busy", "").0, 200);
     queue
@@ -99,25 +101,25 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
     // A restart empties the caches.
     queue.restart();
     let mut client = queue.connect();
-    assert_eq!(orders(&mut client), before);
-    let by_offset = client.ask(code::VIEW_MESSAGE_BY_ID, &[("offset", &quiet)], b"");
+    assert_eq!(pull_orders(&mut client), before);
+    let by_offset = client.call(code::VIEW_MESSAGE_BY_ID, &[("offset", &quiet)], b"");
     assert_eq!(by_offset.1, before);
-    let by_key = client.ask(
+    let by_key = client.call(
         code::QUERY_MESSAGE,
         &[("topic", "orders"), ("key", "k")],
         b"",
     );
     assert_eq!(by_key.1, before);
-    assert!(queue.mq(&["show", "timer"]).contains("in 30 days"));
+    assert!(queue.mq_cli(&["show", "timer"]).contains("in 30 days"));
     for (offset, decision) in [(&rolled_back, "12"), (&committed, "8")] {
         let end = [
             ("producerGroup", "p"),
             ("commitLogOffset", offset),
             ("commitOrRollback", decision),
         ];
-        assert_eq!(client.ask(code::END_TRANSACTION, &end, b"").0.code, 0);
+        assert_eq!(client.call(code::END_TRANSACTION, &end, b"").0.code, 0);
     }
-    let (found, body) = client.ask(code::PULL_MESSAGE, &pull("1", "0"), b"");
+    let (found, body) = client.call(code::PULL_MESSAGE, &pull_fields("1", "0"), b"");
     assert_eq!(found.fields.get("maxOffset"), Some("2"));
     let (message, _) = Message::read(&body).unwrap();
     assert_eq!(message.body, b"committed");

@@ -16,21 +16,26 @@ use diwan_testkit::{
     free_host, send_signal, wait_for_listener, wait_timeout,
 };
 
-use crate::mq::{SEND, pop, pull};
-use crate::mq_groups::with;
+use crate::mq::{SEND_FIELDS, pop_fields, pull_fields};
+use crate::mq_groups::override_fields;
 use crate::support::remoting::Client;
 use crate::support::{diwan, node_builder};
 
 /// Messages of this size fill a segment of 16 MiB after 32 sends.
 const BODY_BYTES: usize = 512 << 10;
 
-pub fn start(root: &Path, host: &str, settings: &[(&str, &str)], more: &[&str]) -> Node {
+pub fn start_queue_node(
+    root: &Path,
+    host: &str,
+    settings: &[(&str, &str)],
+    arguments: &[&str],
+) -> Node {
     let builder = settings
         .iter()
         .fold(node_builder(), |builder, (name, value)| {
             builder.env(name, value)
         });
-    start_queue_only(builder.args(more), root, host)
+    start_queue_only(builder.args(arguments), root, host)
 }
 
 pub fn start_queue_only(builder: NodeBuilder, root: &Path, host: &str) -> Node {
@@ -42,7 +47,7 @@ pub fn start_queue_only(builder: NodeBuilder, root: &Path, host: &str) -> Node {
         .start_on_host(&root.join(host), host)
 }
 
-pub fn connect(node: &Node) -> Client {
+pub fn connect_to_broker(node: &Node) -> Client {
     node.wait_for_ok("GET /mq/v1/topics", "");
     let stream = wait_for_listener((&*node.host, 10911));
     stream.set_read_timeout(Some(3 * wait_timeout())).unwrap();
@@ -58,7 +63,7 @@ fn wait_for_success(
     body: &[u8],
 ) -> Vec<u8> {
     eventually("a successful response", || {
-        let (response, body) = client.ask(code, fields, body);
+        let (response, body) = client.call(code, fields, body);
         (response.code == response::SUCCESS)
             .then_some(body)
             .ok_or(response.remark)
@@ -66,14 +71,14 @@ fn wait_for_success(
 }
 
 /// Sends one message per number. Each number is the offset of its message in queue 0.
-pub fn send(node: &Node, numbers: std::ops::Range<u16>) {
-    let mut client = connect(node);
+pub fn send_numbered_messages(node: &Node, numbers: std::ops::Range<u16>) {
+    let mut client = connect_to_broker(node);
     for number in numbers {
         let properties = format!("UNIQ_KEY\u{1}{number:032X}\u{2}KEYS\u{1}key{number}\u{2}");
-        let fields = with(&SEND, &[("i", &properties)]);
+        let fields = override_fields(&SEND_FIELDS, &[("i", &properties)]);
         let body = vec![number as u8; BODY_BYTES];
         eventually("the message is stored", || {
-            let (sent, _) = client.ask(code::SEND_MESSAGE_V2, &fields, &body);
+            let (sent, _) = client.call(code::SEND_MESSAGE_V2, &fields, &body);
             if sent.code == response::SUCCESS {
                 assert_eq!(sent.fields.get("queueOffset"), Some(&*number.to_string()));
                 return Ok(());
@@ -99,15 +104,20 @@ fn has_offset(client: &mut Client, offset: u16) -> bool {
     wait_for_success(client, name_server::code::GET_DIWAN_SUMMARY, &[], b"");
 
     let offset = offset.to_string();
-    let (pulled, _) = client.ask(code::PULL_MESSAGE, &pull(&offset, "0"), b"");
+    let (pulled, _) = client.call(code::PULL_MESSAGE, &pull_fields(&offset, "0"), b"");
     pulled.code == response::SUCCESS
 }
 
-pub fn assert_has(node: &Node, count: u8) {
-    let mut client = connect(node);
+pub fn assert_has_messages(node: &Node, count: u8) {
+    let mut client = connect_to_broker(node);
     for number in 0..count {
         let offset = number.to_string();
-        let body = wait_for_success(&mut client, code::PULL_MESSAGE, &pull(&offset, "0"), b"");
+        let body = wait_for_success(
+            &mut client,
+            code::PULL_MESSAGE,
+            &pull_fields(&offset, "0"),
+            b"",
+        );
         let (message, _) = Message::read(&body).unwrap();
         assert!(message.body == vec![number; BODY_BYTES], "message {number}");
     }
@@ -115,7 +125,7 @@ pub fn assert_has(node: &Node, count: u8) {
     assert_eq!(found["messages"][0]["offset"], 3, "{found}");
 }
 
-fn metric(metrics: &str, name: &str) -> f64 {
+fn metric_value(metrics: &str, name: &str) -> f64 {
     let value = metrics
         .lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
@@ -126,12 +136,12 @@ fn metric(metrics: &str, name: &str) -> f64 {
 pub fn wait_for_metric(node: &Node, name: &str, is_wanted: impl Fn(f64) -> bool) {
     // A request to a store that does not respond fails only after its retries.
     eventually_within(6 * wait_timeout(), name, || {
-        let value = metric(&node.wait_for_ok("GET /metrics", ""), name);
+        let value = metric_value(&node.wait_for_ok("GET /metrics", ""), name);
         is_wanted(value).then_some(()).ok_or(value)
     });
 }
 
-pub fn files(node: &Node) -> Vec<PathBuf> {
+pub fn segment_files(node: &Node) -> Vec<PathBuf> {
     let entries = fs::read_dir(node.data.join("groups/mq/attached"));
     let paths = entries.into_iter().flatten().map(|it| it.unwrap().path());
     let mut files: Vec<_> = paths
@@ -149,21 +159,22 @@ fn cluster_with_segments<'a>(
 ) -> ([Node; 2], impl Fn() -> Node + 'a) {
     let hosts = [free_host(), free_host(), free_host()];
     let peers = hosts.clone().map(|host| host + ":8701").join(",");
-    let member = move |nth: usize| start(root, &hosts[nth], settings, &["--peers", &peers]);
+    let member =
+        move |index: usize| start_queue_node(root, &hosts[index], settings, &["--peers", &peers]);
     // The log gets its newest version only while all members are running.
     let [first, second, mut third] = [0, 1, 2].map(&member);
     for node in [&first, &second, &third] {
         node.wait_for_upgrade();
     }
     third.kill();
-    send(&first, 0..80);
+    send_numbered_messages(&first, 0..80);
     for node in [&first, &second] {
         node.wait_for_json("/raft/mq", |log| log["compacted"].as_u64() > Some(30));
     }
     ([first, second], move || member(2))
 }
 
-fn restore(root: &Path, backup: &str, settings: &[(&str, &str)]) -> Node {
+fn restore_and_start(root: &Path, backup: &str, settings: &[(&str, &str)]) -> Node {
     let host = free_host();
     let mut restore = diwan();
     restore.args([
@@ -175,7 +186,7 @@ fn restore(root: &Path, backup: &str, settings: &[(&str, &str)]) -> Node {
     ]);
     let (code, _, error) = decode_output(restore.arg(root.join(&host)).output().unwrap());
     assert_eq!(code, 0, "{error}");
-    let node = start(root, &host, settings, &[]);
+    let node = start_queue_node(root, &host, settings, &[]);
     node.wait_for_ok("GET /readyz", "");
     node
 }
@@ -186,14 +197,17 @@ fn a_late_member_and_a_backup_receive_the_sealed_messages() {
     let (others, start_third) = cluster_with_segments(root.path(), &[]);
     let third = start_third();
     third.wait_for_json("/raft/mq", |log| log["applied"].as_u64() > Some(80));
-    assert_has(&third, 80);
+    assert_has_messages(&third, 80);
     let backup = root.path().join("backup").display().to_string();
     third.cli_ok(&["backup", &backup]);
     drop((others, third));
 
-    let mut restored = restore(root.path(), &backup, &[]);
-    assert_has(&restored, 80);
-    let (mut client, from_first) = (connect(&restored), with(&pop("60000"), &[("queueId", "0")]));
+    let mut restored = restore_and_start(root.path(), &backup, &[]);
+    assert_has_messages(&restored, 80);
+    let (mut client, from_first) = (
+        connect_to_broker(&restored),
+        override_fields(&pop_fields("60000"), &[("queueId", "0")]),
+    );
     for number in 0..3 {
         let body = wait_for_success(&mut client, code::POP_MESSAGE, &from_first, b"");
         assert_eq!(Message::read(&body).unwrap().0.queue_offset, number);
@@ -201,22 +215,22 @@ fn a_late_member_and_a_backup_receive_the_sealed_messages() {
 
     restored.kill();
     let (oldest, intact) = (
-        &files(&restored)[0],
-        fs::read(&files(&restored)[0]).unwrap(),
+        &segment_files(&restored)[0],
+        fs::read(&segment_files(&restored)[0]).unwrap(),
     );
     fs::remove_file(oldest).unwrap();
-    let restored = start(root.path(), &restored.host, &[], &[]);
-    let mut client = connect(&restored);
+    let restored = start_queue_node(root.path(), &restored.host, &[], &[]);
+    let mut client = connect_to_broker(&restored);
     restored.wait_for_ok("GET /readyz", "");
-    let (failed, _) = client.ask(code::PULL_MESSAGE, &pull("0", "0"), b"");
+    let (failed, _) = client.call(code::PULL_MESSAGE, &pull_fields("0", "0"), b"");
     assert_eq!(failed.code, response::SYSTEM_ERROR, "{:?}", failed.remark);
     wait_for_metric(
         &restored,
         r#"diwan_mq_segment_errors_total{kind="missing"}"#,
-        |it| it > 0.0,
+        |count| count > 0.0,
     );
     fs::write(oldest, intact).unwrap();
-    assert_has(&restored, 4);
+    assert_has_messages(&restored, 4);
 }
 
 #[test]
@@ -225,19 +239,19 @@ fn the_log_of_the_last_release_is_sealed_after_an_upgrade() {
     let (root, host) = (tempfile::tempdir().unwrap(), free_host());
     let released = Command::new(std::env::var("RELEASED_DIWAN").unwrap());
     let mut node = start_queue_only(node_builder().program(released), root.path(), &host);
-    send(&node, 0..250);
+    send_numbered_messages(&node, 0..250);
     node.kill();
 
-    let mut node = start(root.path(), &host, &[], &[]);
-    eventually_value(|| files(&node), |files| files.len() >= 2);
+    let mut node = start_queue_node(root.path(), &host, &[], &[]);
+    eventually_value(|| segment_files(&node), |files| files.len() >= 2);
 
     // The log is truncated only at a snapshot that a later seal covers. The release's last snapshot
     // can be far behind its last message, so fill one more segment.
-    send(&node, 250..290);
+    send_numbered_messages(&node, 250..290);
     node.wait_for_json("/raft/mq", |log| log["compacted"].as_u64() > Some(200));
-    assert_has(&node, 250);
+    assert_has_messages(&node, 250);
     node.kill();
-    assert_has(&start(root.path(), &host, &[], &[]), 250);
+    assert_has_messages(&start_queue_node(root.path(), &host, &[], &[]), 250);
 }
 
 #[test]
@@ -261,32 +275,32 @@ fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
     }
     let third = start_third();
     third.wait_for_json("/raft/mq", |log| log["applied"].as_u64() > Some(80));
-    assert_has(&third, 80);
+    assert_has_messages(&third, 80);
     assert_eq!(
-        files(&third),
+        segment_files(&third),
         [] as [PathBuf; 0],
         "a new member does not copy tiered segments"
     );
 
     send_signal(store, Signal::STOP);
-    send(&third, 80..150);
+    send_numbered_messages(&third, 80..150);
     let leader = third.get("/raft/mq")["leader"].as_str().unwrap().to_owned();
     let all = [&nodes[0], &nodes[1], &third];
     let leader = all.iter().find(|node| node.id == leader).unwrap();
-    wait_for_metric(leader, "diwan_mq_tier_failing", |it| it == 1.0);
-    assert!(all.iter().all(|node| files(node).len() >= 2));
+    wait_for_metric(leader, "diwan_mq_tier_failing", |value| value == 1.0);
+    assert!(all.iter().all(|node| segment_files(node).len() >= 2));
     send_signal(store, Signal::CONT);
     for node in all {
         wait_for_metric(node, "diwan_mq_segment_bytes", |bytes| bytes == 0.0);
-        wait_for_metric(node, "diwan_mq_tier_failing", |it| it == 0.0);
+        wait_for_metric(node, "diwan_mq_tier_failing", |value| value == 0.0);
     }
-    assert_has(leader, 150);
+    assert_has_messages(leader, 150);
 
     let backup = format!("s3://{bucket}/backups/monday");
     third.cli_ok(&["backup", &backup]);
     drop((nodes, third));
-    let restored = restore(root.path(), &backup, &settings);
-    assert_has(&restored, 150);
+    let restored = restore_and_start(root.path(), &backup, &settings);
+    assert_has_messages(&restored, 150);
     let objects = Bucket::open(tier.parse().unwrap()).unwrap();
     let count_objects = || objects.list("mq").map(Result::unwrap).count();
     assert!(count_objects() >= 4);
@@ -298,7 +312,7 @@ fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
 
 /// Starts a relay to the S3 server that stalls each connection after `bytes` have passed to the
 /// server, or from it. Returns its URL, and a channel that receives the stalled connections.
-fn stalling_relay(is_upload: bool, bytes: u64) -> (String, mpsc::Receiver<TcpStream>) {
+fn start_stalling_relay(is_upload: bool, bytes: u64) -> (String, mpsc::Receiver<TcpStream>) {
     let server = std::env::var("AWS_ENDPOINT")
         .unwrap()
         .replace("http://", "");
@@ -334,25 +348,25 @@ fn a_kill_during_an_upload_or_its_verification_loses_nothing() {
             ("DIWAN__MQ__TIER_LOCAL_MB", "0"),
             ("AWS_ENDPOINT", endpoint),
         ];
-        start(root.path(), &host, &settings, &[])
+        start_queue_node(root.path(), &host, &settings, &[])
     };
     for is_upload in [true, false] {
-        let (endpoint, stalled) = stalling_relay(is_upload, 1 << 20);
+        let (endpoint, stalled) = start_stalling_relay(is_upload, 1 << 20);
         let mut node = start(&endpoint);
         if is_upload {
             node.wait_for_upgrade();
-            send(&node, 0..80);
+            send_numbered_messages(&node, 0..80);
         }
         let _connection = stalled.recv_timeout(6 * wait_timeout()).unwrap();
         let metrics = node.wait_for_ok("GET /metrics", "");
-        assert_eq!(metric(&metrics, "diwan_mq_tiered_bytes"), 0.0);
+        assert_eq!(metric_value(&metrics, "diwan_mq_tiered_bytes"), 0.0);
         node.kill();
-        assert!(!files(&node).is_empty());
+        assert!(!segment_files(&node).is_empty());
     }
     let node = start(&std::env::var("AWS_ENDPOINT").unwrap());
     wait_for_metric(&node, "diwan_mq_tiered_bytes", |bytes| {
         bytes > f64::from(30 << 20)
     });
     wait_for_metric(&node, "diwan_mq_segment_bytes", |bytes| bytes == 0.0);
-    assert_has(&node, 80);
+    assert_has_messages(&node, 80);
 }

@@ -12,9 +12,12 @@ use diwan_testkit::{
 };
 use tempfile::TempDir;
 
-use crate::mq::{pop, pull};
-use crate::mq_groups::with;
-use crate::mq_segments::{assert_has, connect, files, send, start_queue_only, wait_for_metric};
+use crate::mq::{pop_fields, pull_fields};
+use crate::mq_groups::override_fields;
+use crate::mq_segments::{
+    assert_has_messages, connect_to_broker, segment_files, send_numbered_messages,
+    start_queue_only, wait_for_metric,
+};
 use crate::support::{diwan, node_builder};
 
 /// Number of messages that fill two segments. The last ones stay in the log.
@@ -22,13 +25,13 @@ const MESSAGES: u8 = 72;
 const GRACE_HOURS: &str = "DIWAN__MQ__TIER_GRACE_HOURS";
 
 /// An object store, and the directory for the nodes and the backup of one test.
-struct Site {
+struct TierFixture {
     root: TempDir,
     store: S3Server,
     backup: String,
 }
 
-impl Site {
+impl TierFixture {
     fn new() -> Self {
         let root = tempfile::tempdir().unwrap();
         Self {
@@ -39,7 +42,7 @@ impl Site {
     }
 
     /// Describes a node that keeps no local copy of a tiered segment.
-    fn tiered(&self) -> NodeBuilder {
+    fn tiered_node_builder(&self) -> NodeBuilder {
         let builder = node_builder()
             .env("DIWAN__MQ__TIER", self.store.url("queue"))
             .env("DIWAN__MQ__TIER_LOCAL_MB", 0);
@@ -54,15 +57,15 @@ impl Site {
 
         // A segment takes up to 48 messages if they arrive before it is sealed.
         for (numbers, tiered_mb) in [(0..34, 15), (34..68, 30)] {
-            send(&node, numbers);
-            wait_for_metric(&node, "diwan_mq_tiered_bytes", |it| {
-                it > f64::from(tiered_mb << 20)
+            send_numbered_messages(&node, numbers);
+            wait_for_metric(&node, "diwan_mq_tiered_bytes", |value| {
+                value > f64::from(tiered_mb << 20)
             });
         }
-        send(&node, 68..MESSAGES.into());
+        send_numbered_messages(&node, 68..MESSAGES.into());
 
         eventually("the files to be released", || {
-            let paths = files(&node);
+            let paths = segment_files(&node);
             paths
                 .iter()
                 .all(|path| path.to_str().unwrap().contains(".tiered-"))
@@ -95,7 +98,7 @@ impl Site {
     }
 
     /// Returns the size of each object and record, by its key.
-    fn sizes(&self) -> BTreeMap<String, usize> {
+    fn object_sizes(&self) -> BTreeMap<String, usize> {
         let state = self.store.state();
         state
             .objects
@@ -126,25 +129,27 @@ fn delete_topic(node: &Node) {
 
 #[test]
 fn a_restored_copy_deletes_only_its_own_objects_until_it_adopts_the_others() {
-    let site = Site::new();
-    let live = site.start_filled(site.tiered());
-    live.cli_ok(&["backup", &site.backup]);
-    let live_objects = site.sizes();
-    let (_, code, output) = site.restore(&[]);
+    let fixture = TierFixture::new();
+    let live = fixture.start_filled(fixture.tiered_node_builder());
+    live.cli_ok(&["backup", &fixture.backup]);
+    let live_objects = fixture.object_sizes();
+    let (_, code, output) = fixture.restore(&[]);
     assert_outcome((code, output), 0, "diwan mq tier adopt");
 
-    let copy = site.start_copy(site.tiered().env(GRACE_HOURS, 0));
-    assert_has(&copy, MESSAGES);
-    wait_for_metric(&copy, "diwan_mq_tier_inherited_objects", |it| it == 2.0);
-    send(&copy, MESSAGES.into()..110);
-    wait_for_metric(&copy, "diwan_mq_tiered_bytes", |it| {
-        it > f64::from(45 << 20)
+    let copy = fixture.start_copy(fixture.tiered_node_builder().env(GRACE_HOURS, 0));
+    assert_has_messages(&copy, MESSAGES);
+    wait_for_metric(&copy, "diwan_mq_tier_inherited_objects", |value| {
+        value == 2.0
     });
-    assert_has(&copy, 110);
+    send_numbered_messages(&copy, MESSAGES.into()..110);
+    wait_for_metric(&copy, "diwan_mq_tiered_bytes", |value| {
+        value > f64::from(45 << 20)
+    });
+    assert_has_messages(&copy, 110);
 
     delete_topic(&copy);
-    eventually_value(|| site.sizes(), |sizes| *sizes == live_objects);
-    assert_has(&live, MESSAGES);
+    eventually_value(|| fixture.object_sizes(), |sizes| *sizes == live_objects);
+    assert_has_messages(&live, MESSAGES);
 
     drop(live);
     assert_eq!(
@@ -155,65 +160,71 @@ fn a_restored_copy_deletes_only_its_own_objects_until_it_adopts_the_others() {
         copy.cli_ok(&["mq", "tier", "adopt", "--all"]),
         "Adopted objects: 2\n"
     );
-    eventually_value(|| site.sizes(), BTreeMap::is_empty);
+    eventually_value(|| fixture.object_sizes(), BTreeMap::is_empty);
 }
 
 #[test]
 fn a_backup_can_be_restored_after_its_topic_was_deleted() {
-    let site = Site::new();
-    let mut live = site.start_filled(site.tiered());
-    live.cli_ok(&["backup", &site.backup]);
+    let fixture = TierFixture::new();
+    let mut live = fixture.start_filled(fixture.tiered_node_builder());
+    live.cli_ok(&["backup", &fixture.backup]);
     delete_topic(&live);
 
     live.restart();
-    wait_for_metric(&live, "diwan_mq_tier_released_bytes", |it| {
-        it > f64::from(30 << 20)
+    wait_for_metric(&live, "diwan_mq_tier_released_bytes", |value| {
+        value > f64::from(30 << 20)
     });
-    assert_outcome(site.verify(&[]), 0, "s3://diwan/queue has its 2 objects");
+    assert_outcome(fixture.verify(&[]), 0, "s3://diwan/queue has its 2 objects");
 
-    let copy = site.start_copy(site.tiered());
-    assert_has(&copy, MESSAGES);
-    wait_for_metric(&copy, "diwan_mq_tier_endangered_objects", |it| it == 2.0);
+    let copy = fixture.start_copy(fixture.tiered_node_builder());
+    assert_has_messages(&copy, MESSAGES);
+    wait_for_metric(&copy, "diwan_mq_tier_endangered_objects", |value| {
+        value == 2.0
+    });
 
     assert_eq!(
         copy.cli_ok(&["mq", "tier", "adopt"]),
         "Adopted objects: 2\n"
     );
-    wait_for_metric(&copy, "diwan_mq_tier_inherited_objects", |it| it == 0.0);
+    wait_for_metric(&copy, "diwan_mq_tier_inherited_objects", |value| {
+        value == 0.0
+    });
 }
 
 #[test]
 fn missing_objects_and_an_unreachable_store_fail_a_verification_and_a_restore() {
-    let site = Site::new();
-    site.start_filled(site.tiered())
-        .cli_ok(&["backup", &site.backup]);
+    let fixture = TierFixture::new();
+    fixture
+        .start_filled(fixture.tiered_node_builder())
+        .cli_ok(&["backup", &fixture.backup]);
     let assert_both_fail = |options: &[&str], expected: &str| {
-        assert_outcome(site.verify(options), 1, expected);
-        let (_, code, output) = site.restore(options);
+        assert_outcome(fixture.verify(options), 1, expected);
+        let (_, code, output) = fixture.restore(options);
         assert_outcome((code, output), 1, expected);
     };
 
     assert_both_fail(
-        &["--tier", &site.store.url("other")],
+        &["--tier", &fixture.store.url("other")],
         "s3://diwan/other/mq/",
     );
-    site.store.state().health = S3Health::Failing;
+    fixture.store.state().health = S3Health::Failing;
     assert_both_fail(&[], "cannot check the objects");
-    site.store.state().health = S3Health::Serving;
+    fixture.store.state().health = S3Health::Serving;
 
-    let keys: Vec<String> = site.sizes().into_keys().collect();
-    site.store.state().objects.remove(&keys[0]);
-    site.store
+    let keys: Vec<String> = fixture.object_sizes().into_keys().collect();
+    fixture.store.state().objects.remove(&keys[0]);
+    fixture
+        .store
         .state()
         .objects
         .insert(keys[1].clone(), vec![0; 7]);
     assert_both_fail(&[], &format!("{} is missing", keys[0]));
     assert_both_fail(&[], &format!("{} has 7 bytes", keys[1]));
 
-    let (host, code, output) = site.restore(&["--accept-loss"]);
+    let (host, code, output) = fixture.restore(&["--accept-loss"]);
     assert_outcome((code, output), 0, &format!("{} is missing", keys[0]));
-    let copy = start_queue_only(site.tiered(), site.root.path(), &host);
-    wait_for_metric(&copy, "diwan_mq_tier_missing_objects", |it| it == 2.0);
+    let copy = start_queue_only(fixture.tiered_node_builder(), fixture.root.path(), &host);
+    wait_for_metric(&copy, "diwan_mq_tier_missing_objects", |value| value == 2.0);
 }
 
 #[test]
@@ -224,7 +235,7 @@ fn the_objects_of_a_backup_of_release_cb9f411f_are_checked_at_the_given_location
     );
     const KEY: &str = "tier/mq/00000000000000000031-1798591985887/c41ea44f.seg";
 
-    let site = Site::new();
+    let fixture = TierFixture::new();
     let extract = |name: &str| {
         let output = Command::new("tar")
             .args(["-xzOf", ARCHIVE, name])
@@ -233,65 +244,65 @@ fn the_objects_of_a_backup_of_release_cb9f411f_are_checked_at_the_given_location
         assert!(output.status.success(), "{output:?}");
         output.stdout
     };
-    fs::write(&site.backup, extract("backup.diwan")).unwrap();
-    let location = ["--tier", &site.store.url("tier")];
+    fs::write(&fixture.backup, extract("backup.diwan")).unwrap();
+    let location = ["--tier", &fixture.store.url("tier")];
 
-    assert_outcome(site.verify(&[]), 0, "its objects were not checked");
-    assert_outcome(site.verify(&location), 1, &format!("{KEY} is missing"));
+    assert_outcome(fixture.verify(&[]), 0, "its objects were not checked");
+    assert_outcome(fixture.verify(&location), 1, &format!("{KEY} is missing"));
 
     let object = extract(&format!("objects/{KEY}"));
-    site.store.state().objects.insert(KEY.to_owned(), object);
-    assert_outcome(site.verify(&location), 0, "OK");
+    fixture.store.state().objects.insert(KEY.to_owned(), object);
+    assert_outcome(fixture.verify(&location), 0, "OK");
 }
 
 #[test]
 fn a_self_contained_backup_needs_no_bucket() {
-    let site = Site::new();
-    let live = site.start_filled(site.tiered());
-    let back_up = || live.cli(&["backup", "--self-contained", &site.backup]);
+    let fixture = TierFixture::new();
+    let live = fixture.start_filled(fixture.tiered_node_builder());
+    let back_up = || live.cli(&["backup", "--self-contained", &fixture.backup]);
     assert_eq!(back_up().0, 0);
 
     // A copy that uses the bucket uploads its own objects.
-    let live_objects = site.sizes();
-    let tiered_copy = site.start_copy(site.tiered());
-    eventually_value(|| files(&tiered_copy), Vec::is_empty);
+    let live_objects = fixture.object_sizes();
+    let tiered_copy = fixture.start_copy(fixture.tiered_node_builder());
+    eventually_value(|| segment_files(&tiered_copy), Vec::is_empty);
     for key in live_objects.keys() {
-        site.store.state().objects.remove(key);
+        fixture.store.state().objects.remove(key);
     }
-    assert_has(&tiered_copy, MESSAGES);
+    assert_has_messages(&tiered_copy, MESSAGES);
 
     let (code, _, error) = back_up();
     assert_outcome((code, error), 1, "cannot include an object");
 
-    site.store.state().health = S3Health::Failing;
-    assert_outcome(site.verify(&[]), 0, "OK");
-    let copy = site.start_copy(node_builder());
-    assert_has(&copy, MESSAGES);
+    fixture.store.state().health = S3Health::Failing;
+    assert_outcome(fixture.verify(&[]), 0, "OK");
+    let copy = fixture.start_copy(node_builder());
+    assert_has_messages(&copy, MESSAGES);
 
     copy.wait_for_ok("DELETE /mq/v1/topics/orders", "");
-    eventually_value(|| files(&copy), Vec::is_empty);
+    eventually_value(|| segment_files(&copy), Vec::is_empty);
 }
 
 #[test]
 fn pull_and_pop_consumers_read_ahead() {
-    let site = Site::new();
-    let mut node = site.start_filled(site.tiered());
+    let fixture = TierFixture::new();
+    let mut node = fixture.start_filled(fixture.tiered_node_builder());
     // Each message is a block of its own, so reading block by block takes 64 requests.
     let assert_few_reads = || {
-        let reads = std::mem::take(&mut site.store.state().reads);
+        let reads = std::mem::take(&mut fixture.store.state().reads);
         assert!((1..=36).contains(&reads), "{reads} requests");
     };
 
-    site.store.state().reads = 0;
-    assert_has(&node, MESSAGES);
+    fixture.store.state().reads = 0;
+    assert_has_messages(&node, MESSAGES);
     assert_few_reads();
 
     node.restart();
     node.wait_for_ready();
-    let mut client = connect(&node);
-    let from_first = with(&pop("600000"), &[("queueId", "0")]);
+    let mut client = connect_to_broker(&node);
+    let from_first = override_fields(&pop_fields("600000"), &[("queueId", "0")]);
     for number in 0..MESSAGES {
-        let (_, body) = client.ask(request::POP_MESSAGE, &from_first, b"");
+        let (_, body) = client.call(request::POP_MESSAGE, &from_first, b"");
         assert_eq!(
             Message::read(&body).unwrap().0.queue_offset,
             i64::from(number)
@@ -305,60 +316,61 @@ fn reads_from_a_hung_store_fail_and_do_not_block_local_reads() {
     const CONSUMERS: usize = 200;
     const CONCURRENT_READS_MAX: usize = 16;
 
-    let site = Site::new();
-    let node = site.start_filled(site.tiered());
+    let fixture = TierFixture::new();
+    let node = fixture.start_filled(fixture.tiered_node_builder());
     wait_for_metric(&node, "diwan_mq_segment_bytes", |bytes| bytes == 0.0);
-    site.store.state().health = S3Health::Hung;
+    fixture.store.state().health = S3Health::Hung;
 
     let consumers = (0..CONSUMERS).map(|_| {
-        let mut client = connect(&node);
+        let mut client = connect_to_broker(&node);
         thread::spawn(move || {
             client
-                .ask(request::PULL_MESSAGE, &pull("0", "0"), b"")
+                .call(request::PULL_MESSAGE, &pull_fields("0", "0"), b"")
                 .0
                 .code
         })
     });
     let consumers: Vec<_> = consumers.collect();
     eventually_value(
-        || site.store.state().ignored_requests,
+        || fixture.store.state().ignored_requests,
         |count| *count >= CONCURRENT_READS_MAX,
     );
 
     let newest = (MESSAGES - 1).to_string();
-    let (local, _) = connect(&node).ask(request::PULL_MESSAGE, &pull(&newest, "0"), b"");
+    let (local, _) =
+        connect_to_broker(&node).call(request::PULL_MESSAGE, &pull_fields(&newest, "0"), b"");
     assert_eq!(local.code, response::SUCCESS);
 
     for consumer in consumers {
         assert_eq!(consumer.join().unwrap(), response::SYSTEM_ERROR);
     }
-    let requests = site.store.state().ignored_requests;
+    let requests = fixture.store.state().ignored_requests;
     assert!(
         requests < CONSUMERS,
         "each consumer waited for its own timeout"
     );
 
-    site.store.state().health = S3Health::Serving;
-    assert_has(&node, MESSAGES);
+    fixture.store.state().health = S3Health::Serving;
+    assert_has_messages(&node, MESSAGES);
 }
 
 #[test]
 fn a_corrupt_local_copy_is_reported_until_the_object_can_replace_it() {
-    let site = Site::new();
-    let builder = site
-        .tiered()
+    let fixture = TierFixture::new();
+    let builder = fixture
+        .tiered_node_builder()
         .env("DIWAN__MQ__TIER_LOCAL_MB", 512)
         .env("DIWAN__STORAGE__SCRUB_INTERVAL_S", 1);
-    let node = site.start_filled(builder);
-    site.store.state().health = S3Health::Failing;
+    let node = fixture.start_filled(builder);
+    fixture.store.state().health = S3Health::Failing;
 
-    let copy = &files(&node)[0];
+    let copy = &segment_files(&node)[0];
     fs::write(copy, "corrupt").unwrap();
-    wait_for_metric(&node, "diwan_storage_damaged_files", |it| it == 1.0);
+    wait_for_metric(&node, "diwan_storage_damaged_files", |value| value == 1.0);
     node.wait_for_text("GET /cluster", copy.file_name().unwrap().to_str().unwrap());
 
-    site.store.state().health = S3Health::Serving;
-    wait_for_metric(&node, "diwan_storage_damaged_files", |it| it == 0.0);
+    fixture.store.state().health = S3Health::Serving;
+    wait_for_metric(&node, "diwan_storage_damaged_files", |value| value == 0.0);
     assert!(!copy.exists());
-    assert_has(&node, MESSAGES);
+    assert_has_messages(&node, MESSAGES);
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::support::start_on_host;
 
 /// Sends a request to the Nacos port. Returns the status code and the body.
-fn nacos(server: &Node, request: &str, body: &[u8]) -> (String, Vec<u8>) {
+fn nacos_request(server: &Node, request: &str, body: &[u8]) -> (String, Vec<u8>) {
     let mut stream = TcpStream::connect((&*server.host, 8848)).unwrap();
     let head = format!(
         "{request} HTTP/1.1\r\nHost: node\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
@@ -23,7 +23,7 @@ fn nacos(server: &Node, request: &str, body: &[u8]) -> (String, Vec<u8>) {
     (status, response.split_off(end.unwrap() + 4))
 }
 
-fn form(fields: &[(&str, &str)], file: &[u8]) -> Vec<u8> {
+fn multipart_form(fields: &[(&str, &str)], file: &[u8]) -> Vec<u8> {
     let part =
         |name: &str| format!("--b0undary\r\nContent-Disposition: form-data; name={name}\r\n\r\n");
     let fields = fields
@@ -53,7 +53,7 @@ fn an_import_takes_its_namespace_and_policy_from_the_form() {
         )
     };
     put("exported");
-    let login = nacos(
+    let login = nacos_request(
         &server,
         "POST /nacos/v1/auth/login",
         b"username=ann&password=a+long+one",
@@ -63,7 +63,7 @@ fn an_import_takes_its_namespace_and_policy_from_the_form() {
         "/nacos/v1/cs/configs?accessToken={}",
         login["accessToken"].as_str().unwrap()
     );
-    let (_, file) = nacos(
+    let (_, file) = nacos_request(
         &server,
         &format!("GET {route}&exportV2=true&tenant=team"),
         b"",
@@ -71,12 +71,12 @@ fn an_import_takes_its_namespace_and_policy_from_the_form() {
     put("changed");
 
     let import = |query: &str, fields: &[(&str, &str)]| {
-        let (status, body) = nacos(
+        let (status, body) = nacos_request(
             &server,
             &format!("POST {route}&import=true{query}"),
-            &form(fields, &file),
+            &multipart_form(fields, &file),
         );
-        let value = nacos(
+        let value = nacos_request(
             &server,
             &format!("GET {route}&tenant=team&group=g&dataId=a"),
             b"",
@@ -100,7 +100,7 @@ fn an_import_takes_its_namespace_and_policy_from_the_form() {
         "403 null exported"
     );
     let export = format!("GET {route}&export=true&namespace=other&namespaceId=team");
-    assert_eq!(nacos(&server, &export, b"").0, "403");
+    assert_eq!(nacos_request(&server, &export, b"").0, "403");
     let items = server.wait_for_ok("GET /config/v1/items", "");
     assert!(
         !items.contains("public/") && !items.contains("other/"),
@@ -119,7 +119,7 @@ fn the_context_path_applies_to_routes_body_limits_and_the_audit_log() {
     let content = "x".repeat(3 << 20);
     let publish = "POST /platform/nacos/v1/cs/configs/?dataId=large&group=g";
     assert_eq!(
-        nacos(&server, publish, format!("content={content}").as_bytes()).1,
+        nacos_request(&server, publish, format!("content={content}").as_bytes()).1,
         b"true"
     );
     for route in [
@@ -127,11 +127,14 @@ fn the_context_path_applies_to_routes_body_limits_and_the_audit_log() {
         "v1/ns/instance/list?serviceName=s",
     ] {
         assert_eq!(
-            nacos(&server, &format!("GET /platform/nacos/{route}"), b"").0,
+            nacos_request(&server, &format!("GET /platform/nacos/{route}"), b"").0,
             "200"
         );
     }
     assert!(server.cli_ok(&["audit"]).contains("dataId=large"));
-    assert_eq!(nacos(&server, publish, b"type=json&content=[").0, "400");
+    assert_eq!(
+        nacos_request(&server, publish, b"type=json&content=[").0,
+        "400"
+    );
     server.wait_for_log("rejected a publish: invalid json", 1);
 }

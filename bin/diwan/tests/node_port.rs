@@ -26,22 +26,22 @@ impl Namespace {
     }
 
     /// Creates the namespace with the bridge that connects all hosts.
-    fn switch() -> Self {
+    fn create_switch() -> Self {
         let mut unshare = Command::new("unshare");
         unshare.args(["--user", "--map-root-user", "--mount"]);
         let switch = Self::start(unshare);
-        switch.run("ip link add name hub type bridge && ip link set dev hub up");
+        switch.run_script("ip link add name hub type bridge && ip link set dev hub up");
         switch
     }
 
     /// Creates the host 10.77.0.`number`.
-    fn host(&self, number: u8) -> Self {
+    fn create_host(&self, number: u8) -> Self {
         let host = Self::start(self.command("unshare"));
         let pid = host.0.id();
-        self.run(&format!(
+        self.run_script(&format!(
             "ip link add name port{number} type veth peer name eth0 netns {pid} && ip link set dev port{number} master hub up"
         ));
-        host.run(&format!(
+        host.run_script(&format!(
             "ip address add 10.77.0.{number}/24 dev eth0 && ip link set dev eth0 up"
         ));
         host
@@ -56,18 +56,18 @@ impl Namespace {
         command
     }
 
-    fn run(&self, script: &str) -> String {
+    fn run_script(&self, script: &str) -> String {
         let (code, out, err) =
             decode_output(self.command("bash").args(["-c", script]).output().unwrap());
         assert_eq!(code, 0, "{script}: {err}");
         out
     }
 
-    fn serve(&self, root: &Path, number: u8, config: &str, more: &str) -> Node {
+    fn start_node(&self, root: &Path, number: u8, config: &str, extra_arguments: &str) -> Node {
         let file = root.join(format!("{number}.toml"));
         fs::write(&file, config).unwrap();
         let roles = "--no-job --no-quota --no-mq --no-saga --no-tx --no-observe --no-db";
-        let arguments = format!("{roles} --config {} {more}", file.display());
+        let arguments = format!("{roles} --config {} {extra_arguments}", file.display());
         let arguments: Vec<&str> = arguments.split_whitespace().collect();
         let (program, data) = (diwan(), root.join(number.to_string()));
         let host = format!("10.77.0.{number}");
@@ -97,14 +97,14 @@ impl Namespace {
         );
     }
 
-    fn put(&self, root: &Path, value: &str) {
+    fn put_config(&self, root: &Path, value: &str) {
         let file = root.join("value");
         fs::write(&file, value).unwrap();
         self.wait_for_output(&format!("config put db.txt {}", file.display()), "");
     }
 
-    fn rejected(&self) -> u64 {
-        let metrics = self.run(
+    fn rejected_count(&self) -> u64 {
+        let metrics = self.run_script(
             r"exec 3<>/dev/tcp/127.0.0.1/8790; printf 'GET /metrics HTTP/1.0\r\nHost: 127.0.0.1:8790\r\n\r\n' >&3; cat <&3",
         );
         let mut lines = metrics.lines();
@@ -123,17 +123,17 @@ impl Drop for Namespace {
 #[test]
 #[ignore = "needs user namespaces"]
 fn only_members_and_listed_addresses_use_the_port() {
-    let (root, switch) = (tempfile::tempdir().unwrap(), Namespace::switch());
-    let [first, second, stranger, listed] = [1, 2, 8, 9].map(|number| switch.host(number));
+    let (root, switch) = (tempfile::tempdir().unwrap(), Namespace::create_switch());
+    let [first, second, stranger, listed] = [1, 2, 8, 9].map(|number| switch.create_host(number));
     let config = format!("{LOGIN}[raft]\njraft = ['10.77.0.9']\n");
-    let node = first.serve(root.path(), 1, &config, "");
+    let node = first.start_node(root.path(), 1, &config, "");
     node.wait_for_log("cluster.token_file", 1);
-    first.put(root.path(), "secret");
-    let _joined = second.serve(root.path(), 2, LOGIN, "--join");
+    first.put_config(root.path(), "secret");
+    let _joined = second.start_node(root.path(), 2, LOGIN, "--join");
     first.wait_for_output("cluster add 10.77.0.2:8701", "");
-    second.put(root.path(), "forwarded");
+    second.put_config(root.path(), "forwarded");
     first.wait_for_output("config get db.txt", "forwarded");
-    assert_eq!(first.rejected(), 0, "{}", node.log());
+    assert_eq!(first.rejected_count(), 0, "{}", node.log());
 
     let target = "--peers 10.77.0.1:8701 --group config";
     let add = format!("raft learners add 10.77.0.8:8701 {target}");
@@ -153,15 +153,15 @@ fn only_members_and_listed_addresses_use_the_port() {
     listed.wait_for_output(&format!("raft snapshot {target}"), "");
 
     // A node that lists the members as its peers can neither replicate nor forward requests.
-    let before = first.rejected();
+    let before = first.rejected_count();
     assert!(before > 0);
     let peers = "--peers 10.77.0.1:8701,10.77.0.2:8701,10.77.0.8:8701";
-    let _intruder = stranger.serve(root.path(), 8, LOGIN, peers);
+    let _intruder = stranger.start_node(root.path(), 8, LOGIN, peers);
     assert_ne!(stranger.diwan("config get db.txt").0, 0);
-    assert!(first.rejected() > before);
+    assert!(first.rejected_count() > before);
 
     // A second node with a member's name still detects that the name is in use.
-    let (data, other) = (root.path().join("twin"), switch.host(7));
+    let (data, other) = (root.path().join("twin"), switch.create_host(7));
     let file = root.path().join("twin.toml");
     fs::write(&file, "node = '10.77.0.1:8701'\nlisten = '10.77.0.7:8701'").unwrap();
     let twin = format!(
@@ -179,9 +179,9 @@ fn only_members_and_listed_addresses_use_the_port() {
 #[test]
 #[ignore = "needs user namespaces"]
 fn a_node_without_a_login_accepts_every_address() {
-    let (root, switch) = (tempfile::tempdir().unwrap(), Namespace::switch());
-    let [first, other] = [1, 2].map(|number| switch.host(number));
-    let node = first.serve(root.path(), 1, "", "");
+    let (root, switch) = (tempfile::tempdir().unwrap(), Namespace::create_switch());
+    let [first, other] = [1, 2].map(|number| switch.create_host(number));
+    let node = first.start_node(root.path(), 1, "", "");
     other.wait_for_output("raft snapshot --peers 10.77.0.1:8701 --group config", "");
     assert!(!node.log().contains("cluster.token_file"));
 }
@@ -189,24 +189,24 @@ fn a_node_without_a_login_accepts_every_address() {
 #[test]
 #[ignore = "needs user namespaces"]
 fn a_node_that_was_down_accepts_a_leader_that_joined_meanwhile() {
-    let (root, switch) = (tempfile::tempdir().unwrap(), Namespace::switch());
+    let (root, switch) = (tempfile::tempdir().unwrap(), Namespace::create_switch());
     let root = root.path();
     let hosts = root.join("hosts");
     fs::write(&hosts, "127.0.0.1 localhost\n10.77.0.4 late.test\n").unwrap();
-    switch.run(&format!("mount --bind {} /etc/hosts", hosts.display()));
-    let [first, second, third, late] = [1, 2, 3, 4].map(|number| switch.host(number));
+    switch.run_script(&format!("mount --bind {} /etc/hosts", hosts.display()));
+    let [first, second, third, late] = [1, 2, 3, 4].map(|number| switch.create_host(number));
     // The new nodes need snapshots, which they pull before they are members.
     let config = format!("{LOGIN}[raft]\nsnapshot_keep_entries = 0\n");
-    let _first = first.serve(root, 1, &config, "");
-    first.put(root, "old");
-    let _second = second.serve(root, 2, &config, "--join");
-    let mut stopped = third.serve(root, 3, &config, "--join");
+    let _first = first.start_node(root, 1, &config, "");
+    first.put_config(root, "old");
+    let _second = second.start_node(root, 2, &config, "--join");
+    let mut stopped = third.start_node(root, 3, &config, "--join");
     first.wait_for_output("cluster add 10.77.0.2:8701", "");
     first.wait_for_output("cluster add 10.77.0.3:8701", "");
     stopped.stop();
 
     first.wait_for_output("raft snapshot --group config", "");
-    let _late = late.serve(root, 4, &config, "--join --node late.test:8701");
+    let _late = late.start_node(root, 4, &config, "--join --node late.test:8701");
     first.wait_for_output("cluster add late.test:8701", "");
     // The stopped node must not learn of the new member from any log.
     for group in ["system", "config", "registry"] {
@@ -215,8 +215,8 @@ fn a_node_that_was_down_accepts_a_leader_that_joined_meanwhile() {
             "",
         );
     }
-    first.put(root, "new");
-    let _third = third.serve(root, 3, &config, "");
+    first.put_config(root, "new");
+    let _third = third.start_node(root, 3, &config, "");
     third.wait_for_output("config get db.txt", "new");
-    assert!(third.rejected() > 0);
+    assert!(third.rejected_count() > 0);
 }

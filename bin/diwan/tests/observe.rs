@@ -15,7 +15,8 @@ use diwan::rpc::client::block_on;
 use diwan::rpc::{ConsumerOptions, Server, ServiceClient as _};
 use diwan::trace::{Options, SpanContext, Tracer};
 use diwan_testkit::{
-    Node, eventually, eventually_value, free_address, http, wait_for_listener, wait_timeout,
+    Node, eventually, eventually_value, free_address, raw_http_request, wait_for_listener,
+    wait_timeout,
 };
 use serde_json::{Value, json};
 
@@ -60,14 +61,14 @@ async fn charge(bank: &BankClient, amount: i64) -> i64 {
 }
 
 /// Starts a node with only the trace store. Returns the node and its OTLP address.
-fn start(root: &Path, id: &str, peers: &str) -> (Node, String) {
+fn start_trace_node(root: &Path, id: &str, peers: &str) -> (Node, String) {
     let config = root.join(format!("{id}.toml"));
     let [grpc, http, zipkin, jaeger, lookout] = std::array::from_fn(|_| free_address());
     let text = format!(
         "[observe]\notlp_grpc = '{grpc}'\notlp_http = '{http}'\nzipkin = '{zipkin}'\njaeger = '{jaeger}'\nlookout = '{lookout}'\n"
     );
     fs::write(&config, text).unwrap();
-    let more = [
+    let arguments = [
         "--no-registry",
         "--no-tx",
         "--no-saga",
@@ -80,7 +81,7 @@ fn start(root: &Path, id: &str, peers: &str) -> (Node, String) {
         "--config",
         config.to_str().unwrap(),
     ];
-    (start_node_with_all_roles(root, id, &more), http)
+    (start_node_with_all_roles(root, id, &arguments), http)
 }
 
 /// Sends a span of `trace` and returns true if the node accepted it.
@@ -89,8 +90,8 @@ pub fn send_span(otlp: &str, trace: &str) -> bool {
         "startTimeUnixNano": "1700000000000000000", "endTimeUnixNano": "1700000000000000100" });
     let body = json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": [span] }] }] }).to_string();
     let headers = "Host: a\r\nContent-Type: application/json\r\n";
-    let answer = http(otlp, "POST /v1/traces", headers, &body);
-    answer.is_some_and(|(code, _)| code == 200)
+    let response = raw_http_request(otlp, "POST /v1/traces", headers, &body);
+    response.is_some_and(|(code, _)| code == 200)
 }
 
 /// Repeats a command until its output satisfies `wanted`. Roles start shortly after their node, and
@@ -107,10 +108,10 @@ fn wait_for_output(node: &Node, arguments: &[&str], wanted: impl Fn(&Value) -> b
 }
 
 #[test]
-fn the_one_failed_call_is_kept_with_all_that_led_to_it() {
+fn failed_call_is_sampled_with_its_whole_trace() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let (node, http) = start(root.path(), &id, &id);
+    let (node, http) = start_trace_node(root.path(), &id, &id);
     node.wait_for_ready();
 
     let mut options = Options::new(http, "bank-of-x");
@@ -126,8 +127,8 @@ fn the_one_failed_call_is_kept_with_all_that_led_to_it() {
     let shop = shop.start().unwrap();
     let shop = ShopClient::direct(&client(shop.local_addr()), ConsumerOptions::default()).unwrap();
     for amount in 1..=50 {
-        let got = block_on(shop.buy(amount)).unwrap();
-        assert_eq!(got, if amount == 13 { 0 } else { amount });
+        let paid = block_on(shop.buy(amount)).unwrap();
+        assert_eq!(paid, if amount == 13 { 0 } else { amount });
     }
 
     let found = wait_for_output(&node, &["trace", "find", "--error", "--json"], |found| {
@@ -163,14 +164,14 @@ fn the_one_failed_call_is_kept_with_all_that_led_to_it() {
         .filter_map(|line| line.split_once("s "))
         .map(|(_, name)| name)
         .collect();
-    let wanted = [
+    let expected = [
         "bank-of-x buy",
         "  bank-of-x buy",
         "    bank-of-x charge",
         "      ERROR bank-of-x pay: failed",
         "        ERROR bank-of-x pay: com.x.NoMoney: no money",
     ];
-    assert_eq!((code, names), (0, wanted.to_vec()), "{drawn}");
+    assert_eq!((code, names), (0, expected.to_vec()), "{drawn}");
     let (_, all, _) = node.cli(&["trace", "find", "amount = 13", "--json"]);
     assert_eq!(serde_json::from_str::<Value>(&all).unwrap(), found);
     // A span is counted as sent once the node has responded.
@@ -219,8 +220,13 @@ fn the_one_failed_call_is_kept_with_all_that_led_to_it() {
 
 /// Starts a proxy whose only upstream host is unreachable. Returns the process and its address. The
 /// proxy exits when its standard input closes.
-fn proxy_of_nobody(root: &Path, protocol: &str, matches: &Value, otlp: &str) -> (Child, String) {
-    let [listen, nobody] = std::array::from_fn(|_| free_address());
+fn start_proxy_without_upstream(
+    root: &Path,
+    protocol: &str,
+    matches: &Value,
+    otlp: &str,
+) -> (Child, String) {
+    let [listen, unreachable] = std::array::from_fn(|_| free_address());
     let proxy = json!({ "type": "proxy", "config": { "downstream_protocol": protocol, "router_config_name": "all" } });
     let route = json!({ "match": matches, "route": { "cluster_name": "bank" } });
     let config = json!({
@@ -228,7 +234,7 @@ fn proxy_of_nobody(root: &Path, protocol: &str, matches: &Value, otlp: &str) -> 
             "listeners": [{ "name": "in", "address": listen, "bind_port": true, "filter_chains": [{ "filters": [proxy] }] }],
             "routers": [{ "router_config_name": "all", "virtual_hosts": [{ "name": "any", "domains": ["*"], "routers": [route] }] }],
         }],
-        "cluster_manager": { "clusters": [{ "name": "bank", "type": "SIMPLE", "hosts": [{ "address": nobody }] }] },
+        "cluster_manager": { "clusters": [{ "name": "bank", "type": "SIMPLE", "hosts": [{ "address": unreachable }] }] },
     });
     let file = root.join("mosn.json");
     fs::write(&file, config.to_string()).unwrap();
@@ -241,13 +247,13 @@ fn proxy_of_nobody(root: &Path, protocol: &str, matches: &Value, otlp: &str) -> 
 }
 
 #[test]
-fn a_one_way_call_that_the_proxy_cannot_pass_on_is_in_its_trace() {
+fn one_way_call_that_the_proxy_cannot_forward_is_traced() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let (node, otlp) = start(root.path(), &id, &id);
+    let (node, otlp) = start_trace_node(root.path(), &id, &id);
     node.wait_for_ready();
     let any = json!({ "headers": [{ "name": "service", "value": ".*" }] });
-    let (mut mesh, listen) = proxy_of_nobody(root.path(), "bolt", &any, &otlp);
+    let (mut mesh, listen) = start_proxy_without_upstream(root.path(), "bolt", &any, &otlp);
     let trace = "ef".repeat(16);
     let parent = format!("00-{trace}-{}-01", "cd".repeat(8));
     let counted = |text: &str| [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat();
@@ -293,20 +299,25 @@ fn a_one_way_call_that_the_proxy_cannot_pass_on_is_in_its_trace() {
 }
 
 #[test]
-fn the_proxy_tells_of_its_last_failures_before_it_ends() {
+fn proxy_exports_its_last_failures_before_it_exits() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let (node, otlp) = start(root.path(), &id, &id);
+    let (node, otlp) = start_trace_node(root.path(), &id, &id);
     node.wait_for_ready();
     let any = json!({ "prefix": "/" });
-    let (mut mesh, listen) = proxy_of_nobody(root.path(), "Http1", &any, &otlp);
+    let (mut mesh, listen) = start_proxy_without_upstream(root.path(), "Http1", &any, &otlp);
     let trace = "ab".repeat(16);
     let headers = format!(
         "Host: a\r\ntraceparent: 00-{trace}-{}-01\r\n",
         "cd".repeat(8)
     );
     for _ in 0..2 {
-        assert_eq!(http(&listen, "GET /pay", &headers, "").unwrap().0, 502);
+        assert_eq!(
+            raw_http_request(&listen, "GET /pay", &headers, "")
+                .unwrap()
+                .0,
+            502
+        );
     }
     // `wait` closes the proxy's standard input, which stops it.
     assert!(mesh.wait().unwrap().success());
@@ -315,13 +326,16 @@ fn the_proxy_tells_of_its_last_failures_before_it_ends() {
         &["trace", "show", &trace, "--json"],
         Value::is_object,
     );
-    let [one, other] = &shown["spans"].as_array().unwrap()[..] else {
+    let [first, second] = &shown["spans"].as_array().unwrap()[..] else {
         panic!("{shown}");
     };
-    assert_ne!(one["span"], other["span"]);
-    assert_eq!(one["attributes"]["url.path"], "/pay");
-    assert_eq!(one["attributes"]["http.response.status_code"], 502);
-    assert!(one["message"].as_str().unwrap().contains("bank"), "{one}");
+    assert_ne!(first["span"], second["span"]);
+    assert_eq!(first["attributes"]["url.path"], "/pay");
+    assert_eq!(first["attributes"]["http.response.status_code"], 502);
+    assert!(
+        first["message"].as_str().unwrap().contains("bank"),
+        "{first}"
+    );
 }
 
 #[test]
@@ -329,7 +343,7 @@ fn a_trace_of_100_000_spans_is_drawn() {
     const SPANS: usize = 100_000;
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let (node, otlp) = start(root.path(), &id, &id);
+    let (node, otlp) = start_trace_node(root.path(), &id, &id);
     let trace = format!("{:032x}", 7);
     eventually("an accepted span", || send_span(&otlp, &trace));
     for first in (2..=SPANS).step_by(10_000) {
@@ -345,25 +359,25 @@ fn a_trace_of_100_000_spans_is_drawn() {
         let spans = (first..last).map(span).collect::<Vec<_>>().join(",");
         let body = format!(r#"{{"resourceSpans":[{{"scopeSpans":[{{"spans":[{spans}]}}]}}]}}"#);
         let headers = "Host: a\r\nContent-Type: application/json\r\n";
-        let (code, answer) = http(&otlp, "POST /v1/traces", headers, &body).unwrap();
-        assert_eq!(code, 200, "{answer}");
+        let (code, response) = raw_http_request(&otlp, "POST /v1/traces", headers, &body).unwrap();
+        assert_eq!(code, 200, "{response}");
     }
-    let (code, drawn, why) = node.cli(&["trace", "show", &trace]);
-    assert_eq!((code, drawn.lines().count()), (0, SPANS + 1), "{why}");
+    let (code, drawn, stderr) = node.cli(&["trace", "show", &trace]);
+    assert_eq!((code, drawn.lines().count()), (0, SPANS + 1), "{stderr}");
 }
 
 #[test]
-fn any_node_of_a_cluster_knows_all_traces() {
+fn any_node_returns_the_traces_of_all_nodes() {
     let root = tempfile::tempdir().unwrap();
     let ids: [String; 3] = std::array::from_fn(|_| free_address());
     let peers = ids.join(",");
     let mut nodes: Vec<(Node, String)> = ids
         .iter()
-        .map(|id| start(root.path(), id, &peers))
+        .map(|id| start_trace_node(root.path(), id, &peers))
         .collect();
     nodes.iter().for_each(|(node, _)| node.wait_for_groups());
-    for (place, (_, otlp)) in nodes.iter().enumerate() {
-        let trace = format!("{:032x}", place + 1);
+    for (index, (_, otlp)) in nodes.iter().enumerate() {
+        let trace = format!("{:032x}", index + 1);
         eventually("an accepted span", || send_span(otlp, &trace));
     }
     for (node, _) in &nodes {
@@ -371,8 +385,8 @@ fn any_node_of_a_cluster_knows_all_traces() {
             found.as_array().is_some_and(|found| found.len() == 3)
         });
     }
-    let (gone, _) = &mut nodes[1];
-    gone.kill();
+    let (killed, _) = &mut nodes[1];
+    killed.kill();
     let (_, _, note) = eventually_value(
         || nodes[0].0.cli(&["trace", "find", "--json"]),
         |(code, stdout, _)| {
@@ -387,16 +401,16 @@ fn any_node_of_a_cluster_knows_all_traces() {
 }
 
 #[test]
-fn spans_that_were_answered_survive_kills() {
+fn acknowledged_spans_survive_kills() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let (mut node, otlp) = start(root.path(), &id, &id);
-    let (answered, is_over) = (Mutex::new(Vec::new()), AtomicBool::new(false));
+    let (mut node, otlp) = start_trace_node(root.path(), &id, &id);
+    let (acknowledged, is_finished) = (Mutex::new(Vec::new()), AtomicBool::new(false));
     let send = |sender: u64| {
-        for number in (1..).take_while(|_| !is_over.load(Relaxed)) {
+        for number in (1..).take_while(|_| !is_finished.load(Relaxed)) {
             let trace = format!("{sender:016x}{number:016x}");
             if send_span(&otlp, &trace) {
-                answered.lock().unwrap().push(trace)
+                acknowledged.lock().unwrap().push(trace)
             } else {
                 std::thread::sleep(Duration::from_millis(10))
             }
@@ -408,20 +422,20 @@ fn spans_that_were_answered_survive_kills() {
         }
         for kill in 1..=3 {
             eventually_value(
-                || answered.lock().unwrap().len(),
+                || acknowledged.lock().unwrap().len(),
                 |count| *count >= 100 * kill,
             );
             node.kill();
             node.restart();
         }
-        is_over.store(true, Relaxed);
+        is_finished.store(true, Relaxed);
     });
-    let answered = answered.into_inner().unwrap();
-    let first = &answered[0];
+    let acknowledged = acknowledged.into_inner().unwrap();
+    let first = &acknowledged[0];
     node.wait_for_ok(&format!("GET /observe/v1/traces/{first}"), "");
-    let lost = answered.iter().filter(|trace| {
+    let lost = acknowledged.iter().filter(|trace| {
         let (code, _) = node.http(&format!("GET /observe/v1/traces/{trace}"), "");
         code != 200
     });
-    assert_eq!(lost.count(), 0, "of {}", answered.len());
+    assert_eq!(lost.count(), 0, "of {}", acknowledged.len());
 }

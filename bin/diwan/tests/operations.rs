@@ -7,13 +7,15 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use diwan_testkit::{Node, Signal, decode_output, eventually_value, free_host, http, send_signal};
+use diwan_testkit::{
+    Node, Signal, decode_output, eventually_value, free_host, raw_http_request, send_signal,
+};
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 
 use crate::support::{diwan, start_on_host, start_on_host_at, start_on_host_with};
 
 #[test]
-fn a_node_at_another_address_of_loopback_is_there_with_all_it_has() {
+fn node_on_a_loopback_host_opens_all_ports_and_can_be_renamed() {
     let root = tempfile::tempdir().unwrap();
     let mut node = start_on_host(root.path(), &free_host(), &[]);
     node.wait_for_ok("GET /readyz", "");
@@ -24,8 +26,8 @@ fn a_node_at_another_address_of_loopback_is_there_with_all_it_has() {
     for port in [
         8091, 7091, 8792, 9600, 9603, 8848, 9848, 8080, 9876, 10911, 4317, 16686, 18730,
     ] {
-        let at = format!("{}:{port}", node.host);
-        std::net::TcpStream::connect(&at).unwrap_or_else(|error| panic!("{at}: {error}"));
+        let address = format!("{}:{port}", node.host);
+        std::net::TcpStream::connect(&address).unwrap_or_else(|error| panic!("{address}: {error}"));
     }
     let logged = node.log();
     assert!(
@@ -42,9 +44,9 @@ fn a_node_at_another_address_of_loopback_is_there_with_all_it_has() {
 
     // Starting under another name requires `--rename`.
     let (host, data) = (free_host(), node.data.clone());
-    let mut refused = start_on_host_at(&data, &host, &[]);
-    assert_eq!(refused.wait_for_exit().code(), Some(4));
-    assert!(refused.log().contains("--rename"), "{}", refused.log());
+    let mut rejected = start_on_host_at(&data, &host, &[]);
+    assert_eq!(rejected.wait_for_exit().code(), Some(4));
+    assert!(rejected.log().contains("--rename"), "{}", rejected.log());
     let mut renamed = start_on_host_at(&data, &host, &["--rename"]);
     renamed.wait_for_roles();
     assert_eq!(renamed.wait_for_ok("GET /meta/owner", ""), "Ann");
@@ -56,7 +58,7 @@ fn a_node_at_another_address_of_loopback_is_there_with_all_it_has() {
 }
 
 #[test]
-fn other_machines_see_health_and_nothing_else() {
+fn probe_port_serves_only_health_and_metrics() {
     let root = tempfile::tempdir().unwrap();
     let token = root.path().join("token");
     fs::write(&token, "0123456789abcdef\n").unwrap();
@@ -73,19 +75,19 @@ fn other_machines_see_health_and_nothing_else() {
         &["--config", &settings, "--probe", &probes],
     );
     node.wait_for_roles();
-    let ask = |request: &str, more: &str| {
-        let headers = format!("Host: diwan.example\r\n{more}");
-        http(&probes, request, &headers, "").unwrap()
+    let probe = |request: &str, extra: &str| {
+        let headers = format!("Host: diwan.example\r\n{extra}");
+        raw_http_request(&probes, request, &headers, "").unwrap()
     };
     for path in ["livez", "readyz", "startupz"] {
-        assert_eq!(ask(&format!("GET /{path}"), "").0, 200, "{path}");
+        assert_eq!(probe(&format!("GET /{path}"), "").0, 200, "{path}");
     }
-    assert_eq!(ask("GET /metrics", "").0, 401);
+    assert_eq!(probe("GET /metrics", "").0, 401);
     assert_eq!(
-        ask("GET /metrics", "Authorization: Bearer 0123456789abcdeX\r\n").0,
+        probe("GET /metrics", "Authorization: Bearer 0123456789abcdeX\r\n").0,
         401
     );
-    let (code, metrics) = ask("GET /metrics", "Authorization: Bearer 0123456789abcdef\r\n");
+    let (code, metrics) = probe("GET /metrics", "Authorization: Bearer 0123456789abcdef\r\n");
     assert!(code == 200 && metrics.contains("diwan_raft_leading{group=\"tx\"} 1"));
     for request in [
         "GET /",
@@ -94,9 +96,9 @@ fn other_machines_see_health_and_nothing_else() {
         "PUT /meta/x",
         "POST /cluster/remove",
     ] {
-        assert_eq!(ask(request, "").0, 404, "{request}");
+        assert_eq!(probe(request, "").0, 404, "{request}");
     }
-    assert_eq!(ask("POST /livez", "").0, 405);
+    assert_eq!(probe("POST /livez", "").0, 405);
     let shown = node.cli_ok(&["audit"]);
     assert!(!shown.contains("/meta/x"), "{shown}");
     node.wait_for_ok("PUT /meta/owner", "Ann");
@@ -108,28 +110,28 @@ fn certificates_are_read_again_when_their_files_change() {
     let root = tempfile::tempdir().unwrap();
     let hosts = [free_host(), free_host()];
     let certificates = root.path().join("certs").display().to_string();
-    let make = || {
+    let generate_certificates = || {
         let command = ["cert", "dev", &hosts[0], &hosts[1], "--dir", &certificates];
         let (code, tables, err) = decode_output(diwan().args(command).output().unwrap());
         assert_eq!(code, 0, "{err}");
         tables
     };
-    let tables = make();
+    let tables = generate_certificates();
     let tables = tables.split("[tls]").skip(1);
     let nodes: Vec<Node> = hosts
         .iter()
         .zip(tables)
         .zip([&[][..], &["--join"]])
-        .map(|((host, table), more)| {
+        .map(|((host, table), extra)| {
             let settings = root.path().join(format!("{host}.toml"));
             fs::write(&settings, format!("[tls]{table}")).unwrap();
             let settings = settings.display().to_string();
-            let more: Vec<&str> = more
+            let extra: Vec<&str> = extra
                 .iter()
                 .copied()
                 .chain(["--config", &settings])
                 .collect();
-            start_on_host(root.path(), host, &more)
+            start_on_host(root.path(), host, &extra)
         })
         .collect();
     nodes[0].wait_for_roles();
@@ -155,12 +157,12 @@ fn certificates_are_read_again_when_their_files_change() {
     // An authority whose key is stored elsewhere must not be replaced by accident.
     fs::remove_file(format!("{certificates}/ca.key")).unwrap();
     let command = ["cert", "dev", &hosts[0], "--dir", &certificates];
-    let (code, _, why) = decode_output(diwan().args(command).output().unwrap());
-    assert!(code == 1 && why.contains("restore the key"), "{why}");
+    let (code, _, reason) = decode_output(diwan().args(command).output().unwrap());
+    assert!(code == 1 && reason.contains("restore the key"), "{reason}");
 
     // Create a new authority, so that the old certificates are no longer trusted.
     fs::remove_file(format!("{certificates}/ca.pem")).unwrap();
-    make();
+    generate_certificates();
     for node in &nodes {
         node.wait_for_log("reloaded the certificate", 1);
     }
@@ -169,7 +171,7 @@ fn certificates_are_read_again_when_their_files_change() {
 }
 
 /// Replaces the certificate of `host` with one that expired yesterday.
-fn put_ended_certificate(directory: &Path, host: &str) {
+fn write_expired_certificate(directory: &Path, host: &str) {
     let read = |file: &str| fs::read_to_string(directory.join(file)).unwrap();
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
     authority
@@ -185,18 +187,18 @@ fn put_ended_certificate(directory: &Path, host: &str) {
 }
 
 #[test]
-fn a_node_whose_certificate_has_ended_or_is_anothers_stays_out_until_it_has_a_new_one() {
+fn node_with_an_expired_or_wrong_certificate_joins_only_after_renewal() {
     let root = tempfile::tempdir().unwrap();
     let [host, other, stranger] = [(); 3].map(|()| free_host());
     let certificates = root.path().join("certs");
-    let make = |names: &[&str]| {
+    let generate_certificates = |names: &[&str]| {
         let command = ["cert", "dev", "--dir", certificates.to_str().unwrap()];
         let (code, _, err) = decode_output(diwan().args(command).args(names).output().unwrap());
         assert_eq!(code, 0, "{err}");
     };
-    make(&[&host, &other, &stranger]);
-    put_ended_certificate(&certificates, &other);
-    let start = |host: &str, more: &[&str]| {
+    generate_certificates(&[&host, &other, &stranger]);
+    write_expired_certificate(&certificates, &other);
+    let start = |host: &str, extra: &[&str]| {
         let settings = root.path().join(format!("{host}.toml"));
         let file = |name: &str| certificates.join(name).display().to_string();
         let (chain, key, ca) = (
@@ -207,31 +209,31 @@ fn a_node_whose_certificate_has_ended_or_is_anothers_stays_out_until_it_has_a_ne
         let table = format!("[tls]\ncertificate = {chain:?}\nkey = {key:?}\nca = {ca:?}\n");
         fs::write(&settings, table).unwrap();
         let config = ["--config", settings.to_str().unwrap()];
-        start_on_host(root.path(), host, &[more, &config].concat())
+        start_on_host(root.path(), host, &[extra, &config].concat())
     };
     let (first, second) = (start(&host, &[]), start(&other, &["--join"]));
     first.wait_for_roles();
     second.wait_for_log("certificate has expired", 1);
-    let refused = |why: &str| {
+    let assert_add_fails = |reason: &str| {
         let (code, out, err) = first.cli(&["cluster", "add", &second.id]);
         assert_eq!(code, 1, "{out}{err}");
-        assert!(first.log().contains(why), "{why}: {}", first.log());
+        assert!(first.log().contains(reason), "{reason}: {}", first.log());
     };
-    refused("certificate expired");
+    assert_add_fails("certificate expired");
     let renew = |files: &dyn Fn()| {
-        let said = "reloaded the certificate";
-        let before = second.log().matches(said).count();
+        let message = "reloaded the certificate";
+        let before = second.log().matches(message).count();
         files();
-        second.wait_for_log(said, before + 1);
+        second.wait_for_log(message, before + 1);
     };
     renew(&|| {
-        for end in ["key", "pem"] {
-            let file = |host: &str| certificates.join(format!("{host}.{end}"));
+        for extension in ["key", "pem"] {
+            let file = |host: &str| certificates.join(format!("{host}.{extension}"));
             fs::copy(file(&stranger), file(&other)).unwrap();
         }
     });
-    refused("certificate not valid for name");
-    renew(&|| make(&[&other]));
+    assert_add_fails("certificate not valid for name");
+    renew(&|| generate_certificates(&[&other]));
     first.cli_ok(&["cluster", "add", &second.id]);
     second.wait_for_roles();
 }
@@ -239,7 +241,7 @@ fn a_node_whose_certificate_has_ended_or_is_anothers_stays_out_until_it_has_a_ne
 /// In Kubernetes, a node starts before its DNS name resolves.
 #[test]
 #[ignore = "needs user namespaces"]
-fn a_node_waits_for_its_own_name() {
+fn node_waits_until_its_host_name_resolves() {
     let root = tempfile::tempdir().unwrap();
     let hosts = root.path().join("hosts");
     fs::write(&hosts, "127.0.0.1 localhost\n").unwrap();
@@ -253,8 +255,8 @@ fn a_node_waits_for_its_own_name() {
     };
     let program = diwan().get_program().to_str().unwrap().to_owned();
     let data = root.path().join("data");
-    let more = ["--node", "late.test:8701"];
-    let node = start_on_host_with(command(&[&program]), &data, "127.0.0.1", &more);
+    let extra = ["--node", "late.test:8701"];
+    let node = start_on_host_with(command(&[&program]), &data, "127.0.0.1", &extra);
     node.wait_for_log("host name does not resolve yet", 1);
     fs::write(&hosts, "127.0.0.1 localhost late.test\n").unwrap();
     node.wait_for_log("started node=late.test:8701", 1);
@@ -263,7 +265,7 @@ fn a_node_waits_for_its_own_name() {
 /// On a terminal, `diwan server` prints its addresses. `script` provides the terminal.
 #[test]
 #[ignore = "needs script(1)"]
-fn a_terminal_shows_where_everything_is() {
+fn start_banner_lists_the_addresses_on_a_terminal() {
     let root = tempfile::tempdir().unwrap();
     let host = free_host();
     let data = root.path().join("data");
@@ -280,7 +282,7 @@ fn a_terminal_shows_where_everything_is() {
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    let said = eventually_value(
+    let banner = eventually_value(
         || fs::read_to_string(&shown).unwrap_or_default(),
         |output| output.contains("Ctrl-C"),
     );
@@ -292,14 +294,17 @@ fn a_terminal_shows_where_everything_is() {
         &format!("console  http://{host}:8790/"),
         &format!("{host}:8091   Seata transaction coordinator"),
     ] {
-        assert!(said.contains(line.as_str()), "{line}: {said}");
+        assert!(banner.contains(line.as_str()), "{line}: {banner}");
     }
-    assert!(!said.contains("WARN") && !said.contains("INFO"), "{said}");
+    assert!(
+        !banner.contains("WARN") && !banner.contains("INFO"),
+        "{banner}"
+    );
 }
 
 #[test]
 #[ignore = "needs script(1)"]
-fn ctrl_c_at_the_question_for_a_password_leaves_the_terminal_as_it_was() {
+fn ctrl_c_at_the_password_prompt_restores_the_terminal() {
     let command = format!("{} user add ann; stty -a", env!("CARGO_BIN_EXE_diwan"));
     let mut script = Command::new("script");
     script.args(["-qfec", &command, "/dev/null"]);

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use diwan_testkit::Node;
 
-use crate::cluster::{ITEM, put_config, three};
+use crate::cluster::{ITEM, put_config, start_three_nodes};
 use crate::support::start_on_host_at;
 
 fn cluster_id(node: &Node) -> String {
@@ -14,8 +14,8 @@ fn cluster_id(node: &Node) -> String {
 }
 
 /// Returns the intact node, which has the value `old`, and the two that have the value `new`.
-fn two_clusters(root: &Path) -> [Node; 3] {
-    let (mut nodes, start) = three(root);
+fn start_conflicting_clusters(root: &Path) -> [Node; 3] {
+    let (mut nodes, start) = start_three_nodes(root);
     put_config(&nodes[0], "old");
     nodes[0].wait_for_upgrade();
     nodes[0].wait_for_text(&format!("GET {ITEM}"), "old");
@@ -44,7 +44,7 @@ fn two_clusters(root: &Path) -> [Node; 3] {
 }
 
 /// Resolves the conflict in favour of `kept`, the way `diwan cluster status` describes.
-fn recover(kept: &Node, left_out: &mut [Node], expected: &str) {
+fn resolve_conflict(kept: &Node, left_out: &mut [Node], expected: &str) {
     assert_eq!(kept.cli(&["cluster", "recover"]).0, 2);
     let output = kept.cli_ok(&["cluster", "recover", "--accept-loss"]);
     kept.wait_for_roles();
@@ -71,8 +71,8 @@ fn recover(kept: &Node, left_out: &mut [Node], expected: &str) {
 #[test]
 fn the_intact_node_keeps_its_data_and_marks_it_as_restored() {
     let root = tempfile::tempdir().unwrap();
-    let [intact, younger @ ..] = &mut two_clusters(root.path());
-    recover(intact, younger, "old");
+    let [intact, younger @ ..] = &mut start_conflicting_clusters(root.path());
+    resolve_conflict(intact, younger, "old");
     // The marker raises revisions above every one that the lost entries may have used.
     let revision = &intact.get(ITEM)["revision"];
     assert!(revision.as_u64() > Some(1_700_000_000_000), "{revision}");
@@ -81,7 +81,7 @@ fn the_intact_node_keeps_its_data_and_marks_it_as_restored() {
 #[test]
 fn the_younger_cluster_stays_stopped_until_an_operator_keeps_it() {
     let root = tempfile::tempdir().unwrap();
-    let [mut intact, mut first, mut second] = two_clusters(root.path());
+    let [mut intact, mut first, mut second] = start_conflicting_clusters(root.path());
     for node in [&first, &second] {
         node.wait_for_text(
             "GET /metrics",
@@ -100,6 +100,6 @@ fn the_younger_cluster_stays_stopped_until_an_operator_keeps_it() {
     assert_ne!(code, 200, "{body}");
     intact = start_on_host_at(&intact.data, &intact.host, &[]);
     intact.wait_for_ok("GET /livez", "");
-    recover(&first, &mut [intact], "new");
+    resolve_conflict(&first, &mut [intact], "new");
     second.wait_for_roles();
 }

@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 
 use crate::support::{diwan, stable_leader_settings, start_node};
 
-const NAME: &str = "com.x.Hello:1.0@DEFAULT#@#DEFAULT_INSTANCE_ID#@#SOFA";
+const SERVICE_NAME: &str = "com.x.Hello:1.0@DEFAULT#@#DEFAULT_INSTANCE_ID#@#SOFA";
 
-struct Registry {
+struct RegistryNode {
     node: Node,
     listen: String,
     session: String,
@@ -23,7 +23,7 @@ struct Registry {
     mosn: String,
 }
 
-impl Registry {
+impl RegistryNode {
     fn start(root: &Path, id: &str, peers: &[&str]) -> Self {
         Self::start_with(root, id, peers, "")
     }
@@ -36,10 +36,10 @@ impl Registry {
             "[registry]\nenabled = true\nlisten = \"{listen}\"\nsession_http = \"{session}\"\nmeta_http = \"{meta}\"\nmosn = \"{mosn}\"\n[tx]\nenabled = false\n[saga]\nenabled = false\n"
         );
         fs::write(&config, text + settings).unwrap();
-        let mut more = vec!["--config", config.to_str().unwrap()];
-        more.extend(peers);
+        let mut arguments = vec!["--config", config.to_str().unwrap()];
+        arguments.extend(peers);
         Self {
-            node: start_node(root, id, &more),
+            node: start_node(root, id, &arguments),
             listen,
             session,
             meta,
@@ -48,12 +48,12 @@ impl Registry {
     }
 
     /// Runs `diwan registry` and returns its exit code, standard output and standard error.
-    fn run(&self, arguments: &[&str]) -> (i32, String, String) {
+    fn cli(&self, arguments: &[&str]) -> (i32, String, String) {
         self.node.cli(&[&["registry"], arguments].concat())
     }
 
     /// Runs `diwan registry` with `input` on its standard input.
-    fn run_with(&self, arguments: &[&str], input: &str) -> (i32, String, String) {
+    fn cli_with_input(&self, arguments: &[&str], input: &str) -> (i32, String, String) {
         let mut command = diwan();
         command.arg("registry").args(arguments);
         command.args(["--admin", &self.node.admin]);
@@ -71,31 +71,31 @@ impl Registry {
         decode_output(child.wait_with_output().unwrap())
     }
 
-    fn text(&self, arguments: &[&str]) -> String {
-        let (code, out, err) = self.run(arguments);
+    fn cli_ok(&self, arguments: &[&str]) -> String {
+        let (code, out, err) = self.cli(arguments);
         assert_eq!(code, 0, "{arguments:?}: {out} {err}");
         out
     }
 
-    fn json(&self, arguments: &[&str]) -> Value {
-        serde_json::from_str(&self.text(&[arguments, &["--json"]].concat())).unwrap()
+    fn cli_json(&self, arguments: &[&str]) -> Value {
+        serde_json::from_str(&self.cli_ok(&[arguments, &["--json"]].concat())).unwrap()
     }
 
     fn publish(&self, port: u16) {
         let provider = json!({ "serviceName": "com.x.Hello:1.0", "port": port.to_string(),
             "providerMetaInfo": { "protocol": "1", "version": "4.0", "serializeType": "protobuf", "appName": "app" } });
-        let said = ask(
+        let response = send_request(
             &self.mosn,
             "POST /services/publish",
             JSON,
             &provider.to_string(),
         );
-        assert_eq!(said.1, r#"{"success":true,"errorMessage":""}"#);
+        assert_eq!(response.1, r#"{"success":true,"errorMessage":""}"#);
     }
 
     /// Connects a registry client and registers `instances` instances. The client stays connected
     /// until the stream is dropped.
-    fn connect(&self, instances: usize) -> TcpStream {
+    fn register_instances(&self, instances: usize) -> TcpStream {
         let mut stream = TcpStream::connect(&self.listen).unwrap();
         stream.set_read_timeout(Some(wait_timeout())).unwrap();
         for number in 0..instances {
@@ -122,10 +122,11 @@ impl Registry {
             frame.extend(class.as_bytes());
             frame.extend(content);
             stream.write_all(&frame).unwrap();
-            let mut answer = [0; 20];
-            stream.read_exact(&mut answer).unwrap();
-            assert_eq!(answer[10..12], [0, 0], "{answer:?}");
-            let length = |at: usize| usize::from(answer[at]) << 8 | usize::from(answer[at + 1]);
+            let mut header = [0; 20];
+            stream.read_exact(&mut header).unwrap();
+            assert_eq!(header[10..12], [0, 0], "{header:?}");
+            let length =
+                |offset: usize| usize::from(header[offset]) << 8 | usize::from(header[offset + 1]);
             let mut rest = vec![0; length(12) + length(14) + length(18)];
             stream.read_exact(&mut rest).unwrap();
         }
@@ -133,20 +134,20 @@ impl Registry {
     }
 
     fn subscribe(&self) -> Value {
-        let said = ask(
+        let response = send_request(
             &self.mosn,
             "POST /services/subscribe",
             JSON,
             r#"{"serviceName":"com.x.Hello:1.0"}"#,
         );
-        serde_json::from_str(&said.1).unwrap()
+        serde_json::from_str(&response.1).unwrap()
     }
 }
 
 const JSON: &str = "Content-Type: application/json\r\n";
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded\r\n";
 
-fn try_ask(addr: &str, request: &str, headers: &str, body: &str) -> Option<(u16, String)> {
+fn try_request(addr: &str, request: &str, headers: &str, body: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(addr).ok()?;
     stream.set_read_timeout(Some(wait_timeout())).unwrap();
     write!(
@@ -155,48 +156,48 @@ fn try_ask(addr: &str, request: &str, headers: &str, body: &str) -> Option<(u16,
         body.len()
     )
     .ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+    let mut header = String::new();
+    stream.read_to_string(&mut header).ok()?;
+    let (head, body) = header.split_once("\r\n\r\n")?;
     Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
 }
 
-fn ask(addr: &str, request: &str, headers: &str, body: &str) -> (u16, String) {
-    try_ask(addr, request, headers, body).unwrap()
+fn send_request(addr: &str, request: &str, headers: &str, body: &str) -> (u16, String) {
+    try_request(addr, request, headers, body).unwrap()
 }
 
-fn get(addr: &str, path: &str) -> Value {
-    let (code, body) = ask(addr, &format!("GET {path}"), "", "");
+fn get_json(addr: &str, path: &str) -> Value {
+    let (code, body) = send_request(addr, &format!("GET {path}"), "", "");
     assert_eq!(code, 200, "{path}: {body}");
     serde_json::from_str(&body).unwrap_or(Value::String(body))
 }
 
 /// Returns the service name with `#` escaped, because `#` would start the URL's fragment.
-fn encoded() -> String {
-    NAME.replace('#', "%23")
+fn encoded_service_name() -> String {
+    SERVICE_NAME.replace('#', "%23")
 }
 
 #[test]
-fn one_node_is_asked_and_operated() {
+fn single_registry_node_serves_queries_and_operator_commands() {
     let root = tempfile::tempdir().unwrap();
-    let registry = Registry::start(root.path(), &free_address(), &[]);
+    let registry = RegistryNode::start(root.path(), &free_address(), &[]);
     registry.node.wait_for_ready();
     eventually_value(
-        || try_ask(&registry.session, "GET /health/check", "", ""),
-        |said| said.as_ref().is_some_and(|(code, _)| *code == 200),
+        || try_request(&registry.session, "GET /health/check", "", ""),
+        |response| response.as_ref().is_some_and(|(code, _)| *code == 200),
     );
     eventually_value(
-        || registry.json(&["nodes"]),
-        |said| {
-            said["nodes"]
+        || registry.cli_json(&["nodes"]),
+        |response| {
+            response["nodes"]
                 .as_object()
                 .unwrap()
                 .values()
                 .all(|node| node["serving"] == true)
         },
     );
-    assert_eq!(registry.text(&["services"]), "no services\n");
-    let application = ask(
+    assert_eq!(registry.cli_ok(&["services"]), "no services\n");
+    let application = send_request(
         &registry.mosn,
         "POST /configs/application",
         JSON,
@@ -209,24 +210,24 @@ fn one_node_is_asked_and_operated() {
     assert_eq!(subscribed["datas"], json!([url]), "{subscribed}");
 
     // List services, instances and subscribers.
-    let services = registry.text(&["services", "--contains", "Hello"]);
+    let services = registry.cli_ok(&["services", "--contains", "Hello"]);
     assert!(
         services.contains("com.x.Hello:1.0@DEFAULT SOFA"),
         "{services}"
     );
-    let instances = registry.text(&["instances", "com.x.Hello:1.0"]);
+    let instances = registry.cli_ok(&["instances", "com.x.Hello:1.0"]);
     assert!(
         instances.contains(url) && instances.contains("connected"),
         "{instances}"
     );
-    let subscribers = registry.text(&["subscribers", NAME]);
+    let subscribers = registry.cli_ok(&["subscribers", SERVICE_NAME]);
     assert!(subscribers.contains("global"), "{subscribers}");
     let history = eventually_value(
-        || registry.json(&["push-history", "com.x.Hello:1.0"]),
+        || registry.cli_json(&["push-history", "com.x.Hello:1.0"]),
         |history| history["nodes"][&registry.node.id][0]["acknowledged"] == 1,
     );
     assert!(history["nodes"][&registry.node.id][0]["acknowledged_ms"].is_u64());
-    let (code, _, err) = registry.run(&["instances", "com.x.Nobody"]);
+    let (code, _, err) = registry.cli(&["instances", "com.x.Nobody"]);
     assert!(
         code == 1 && err.contains("service com.x.Nobody does not exist"),
         "{err}"
@@ -234,73 +235,88 @@ fn one_node_is_asked_and_operated() {
 
     // Query SOFARegistry's HTTP routes.
     let (session, meta) = (&registry.session, &registry.meta);
-    let publishers = get(
+    let publishers = get_json(
         session,
-        &format!("/digest/pub/data/query?dataInfoId={}", encoded()),
+        &format!(
+            "/digest/pub/data/query?dataInfoId={}",
+            encoded_service_name()
+        ),
     );
-    assert_eq!(publishers["PUB"][0]["dataInfoId"], NAME);
+    assert_eq!(publishers["PUB"][0]["dataInfoId"], SERVICE_NAME);
     assert_eq!(publishers.as_object().unwrap().len(), 1);
-    let all = get(
+    let all = get_json(
         session,
-        &format!("/digest/sub/data/query?dataInfoId={}", encoded()),
+        &format!(
+            "/digest/sub/data/query?dataInfoId={}",
+            encoded_service_name()
+        ),
     );
     assert_eq!(all["SUB"][0]["scope"], "global");
     assert_eq!(
-        get(session, "/digest/data/count"),
+        get_json(session, "/digest/data/count"),
         "Subscriber count: 1, Publisher count: 1, Watcher count: 0"
     );
-    assert_eq!(get(session, "/digest/getDataInfoIdList"), json!([NAME]));
-    assert_eq!(get(session, "/digest/pushSwitch")["pushSwitch"], "open");
-    let found = get(
+    assert_eq!(
+        get_json(session, "/digest/getDataInfoIdList"),
+        json!([SERVICE_NAME])
+    );
+    assert_eq!(
+        get_json(session, "/digest/pushSwitch")["pushSwitch"],
+        "open"
+    );
+    let found = get_json(
         session,
-        &format!("/digest/data/queryPublisher?dataInfoId={}", encoded()),
+        &format!(
+            "/digest/data/queryPublisher?dataInfoId={}",
+            encoded_service_name()
+        ),
     );
     assert_eq!(found["data"].as_array().unwrap().len(), 1);
-    let slots = get(meta, "/openapi/v1/slot/table");
+    let slots = get_json(meta, "/openapi/v1/slot/table");
     assert_eq!(slots["data"]["slots"].as_array().unwrap().len(), 256);
-    let summary = get(meta, "/datum/api/summary/query");
-    assert_eq!(summary[NAME], 1);
-    let datum = ask(
+    let summary = get_json(meta, "/datum/api/summary/query");
+    assert_eq!(summary[SERVICE_NAME], 1);
+    let datum = send_request(
         meta,
         "POST /datum/api/get",
         JSON,
-        &json!({ "dataInfoId": NAME }).to_string(),
+        &json!({ "dataInfoId": SERVICE_NAME }).to_string(),
     );
     assert!(datum.1.contains("12200"), "{datum:?}");
 
     // Pushes can be stopped and resumed, but not by a request from a browser.
-    assert_eq!(get(meta, "/stopPushDataSwitch/open")["success"], true);
+    assert_eq!(get_json(meta, "/stopPushDataSwitch/open")["success"], true);
     eventually_value(
-        || get(session, "/digest/pushSwitch"),
-        |said| said["pushSwitch"] == "closed",
+        || get_json(session, "/digest/pushSwitch"),
+        |response| response["pushSwitch"] == "closed",
     );
-    let said = ask(
+    let response = send_request(
         meta,
         "POST /stopPushDataSwitch/grayOpen",
         JSON,
         r#"{"ips":["10.0.0.1"]}"#,
     );
-    assert_eq!(said.0, 200);
+    assert_eq!(response.0, 200);
     eventually_value(
-        || registry.text(&["switch", "status"]),
-        |said| said == "closed: pushes go to 10.0.0.1 only\n",
+        || registry.cli_ok(&["switch", "status"]),
+        |response| response == "closed: pushes go to 10.0.0.1 only\n",
     );
     let browser = "Origin: http://x.example\r\n";
     assert_eq!(
-        ask(meta, "GET /stopPushDataSwitch/close", browser, "").0,
+        send_request(meta, "GET /stopPushDataSwitch/close", browser, "").0,
         403
     );
     assert_eq!(
-        registry.text(&["switch", "open"]),
+        registry.cli_ok(&["switch", "open"]),
         "open: pushes are enabled\n"
     );
     eventually_value(
-        || registry.text(&["switch", "status"]),
-        |said| said == "open: pushes are enabled\n",
+        || registry.cli_ok(&["switch", "status"]),
+        |response| response == "open: pushes are enabled\n",
     );
 
     // Update the address blacklist and take clients offline.
-    let bad = ask(
+    let bad = send_request(
         meta,
         "POST /blacklist/update",
         JSON,
@@ -308,7 +324,10 @@ fn one_node_is_asked_and_operated() {
     );
     assert_eq!(bad.0, 400);
     let good = r#"{"FORBIDDEN_PUB":{"IP_FULL":["1.1.1.1"]}}"#;
-    assert_eq!(ask(meta, "POST /blacklist/update", JSON, good).0, 200);
+    assert_eq!(
+        send_request(meta, "POST /blacklist/update", JSON, good).0,
+        200
+    );
     for path in [
         "clientOff",
         "clientOpen",
@@ -316,33 +335,39 @@ fn one_node_is_asked_and_operated() {
         "zone/clientOpen",
     ] {
         let path = format!("POST /api/clientManager/{path}");
-        assert_eq!(ask(session, &path, FORM, "ips=1.1.1.1;2.2.2.2").0, 200);
-        assert_eq!(ask(session, &path, FORM, "ips=x").0, 400);
+        assert_eq!(
+            send_request(session, &path, FORM, "ips=1.1.1.1;2.2.2.2").0,
+            200
+        );
+        assert_eq!(send_request(session, &path, FORM, "ips=x").0, 400);
     }
     assert_eq!(
-        registry.text(&["offline", "10.0.0.7"]),
+        registry.cli_ok(&["offline", "10.0.0.7"]),
         "offline: 10.0.0.7\n"
     );
-    let off = get(meta, "/api/clientManager/query");
+    let off = get_json(meta, "/api/clientManager/query");
     assert_eq!(off["data"]["clientOffAddress"]["10.0.0.7"]["pub"], true);
     assert_eq!(
-        ask(meta, "POST /api/clientManager/reduce", FORM, "ips=10.0.0.7").0,
+        send_request(meta, "POST /api/clientManager/reduce", FORM, "ips=10.0.0.7").0,
         200
     );
     eventually_value(
-        || registry.text(&["offline"]),
-        |said| said == "no clients are offline\n",
+        || registry.cli_ok(&["offline"]),
+        |response| response == "no clients are offline\n",
     );
     for path in ["clientOff", "clientOpen", "reduce"] {
         let path = format!("POST /api/clientManager/persistence/{path}");
-        let said = ask(session, &path, FORM, "ips=10.0.0.9");
-        assert_eq!(said.0, 200);
-        let said: Value = serde_json::from_str(&said.1).unwrap();
+        let response = send_request(session, &path, FORM, "ips=10.0.0.9");
+        assert_eq!(response.0, 200);
+        let response: Value = serde_json::from_str(&response.1).unwrap();
         let check = format!(
             "/api/clientManager/persistence/checkVersion?version={}",
-            said["data"]
+            response["data"]
         );
-        eventually_value(|| get(session, &check), |said| said["success"] == true);
+        eventually_value(
+            || get_json(session, &check),
+            |response| response["success"] == true,
+        );
     }
     let service = "dataId=com.x.Other&group=SOFA&instanceId=";
     for (path, listed) in [
@@ -350,14 +375,14 @@ fn one_node_is_asked_and_operated() {
         ("delete", json!([])),
     ] {
         let path = format!("POST /datainfoid/blacklist/{path}");
-        assert_eq!(ask(meta, &path, FORM, service).0, 200);
+        assert_eq!(send_request(meta, &path, FORM, service).0, 200);
         eventually_value(
-            || get(meta, "/datainfoid/blacklist/query"),
-            |said| said["data"] == listed,
+            || get_json(meta, "/datainfoid/blacklist/query"),
+            |response| response["data"] == listed,
         );
     }
     assert_eq!(
-        registry.text(&["guard", "list"]),
+        registry.cli_ok(&["guard", "list"]),
         "no service is under shrink protection\n"
     );
     let (_, metrics) = registry.node.http("GET /metrics", "");
@@ -369,41 +394,53 @@ fn one_node_is_asked_and_operated() {
     }
 
     // Unpublish and unsubscribe.
-    let wanted = r#"{"serviceName":"com.x.Hello:1.0"}"#;
+    let service_body = r#"{"serviceName":"com.x.Hello:1.0"}"#;
     assert_eq!(
-        ask(&registry.mosn, "POST /services/unpublish", JSON, wanted).0,
+        send_request(
+            &registry.mosn,
+            "POST /services/unpublish",
+            JSON,
+            service_body
+        )
+        .0,
         200
     );
     assert_eq!(registry.subscribe()["datas"], json!([]));
     assert_eq!(
-        ask(&registry.mosn, "POST /services/unsubscribe", JSON, wanted).0,
+        send_request(
+            &registry.mosn,
+            "POST /services/unsubscribe",
+            JSON,
+            service_body
+        )
+        .0,
         200
     );
     eventually_value(
-        || registry.text(&["services"]),
-        |said| said == "no services\n",
+        || registry.cli_ok(&["services"]),
+        |response| response == "no services\n",
     );
 }
 
 #[test]
-fn three_nodes_are_asked_together() {
+fn queries_and_commands_cover_all_three_nodes() {
     let root = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..3).map(|_| free_address()).collect();
     let peers = ids.join(",");
     let settings = stable_leader_settings();
-    let nodes: Vec<Registry> = ids
+    let nodes: Vec<RegistryNode> = ids
         .iter()
-        .map(|id| Registry::start_with(root.path(), id, &["--peers", &peers], &settings))
+        .map(|id| RegistryNode::start_with(root.path(), id, &["--peers", &peers], &settings))
         .collect();
     nodes
         .iter()
         .for_each(|registry| registry.node.wait_for_groups());
     let first = &nodes[0];
     eventually_value(
-        || first.run(&["nodes", "--json"]).1,
-        |said| {
-            let said: Value = serde_json::from_str(said).unwrap_or_default();
-            let nodes = said["nodes"]
+        || first.cli(&["nodes", "--json"]).1,
+        |response| {
+            let response: Value = serde_json::from_str(response).unwrap_or_default();
+            let nodes = response["nodes"]
                 .as_object()
                 .map(|nodes| nodes.values().cloned().collect());
             let nodes: Vec<Value> = nodes.unwrap_or_default();
@@ -414,33 +451,33 @@ fn three_nodes_are_asked_together() {
     nodes[1].publish(2);
     nodes[2].subscribe();
     eventually_value(
-        || first.json(&["instances", "com.x.Hello:1.0"]),
-        |said| said["instances"].as_array().unwrap().len() == 2,
+        || first.cli_json(&["instances", "com.x.Hello:1.0"]),
+        |response| response["instances"].as_array().unwrap().len() == 2,
     );
-    let subscribers = first.json(&["subscribers", "com.x.Hello:1.0"]);
+    let subscribers = first.cli_json(&["subscribers", "com.x.Hello:1.0"]);
     assert_eq!(
         subscribers["nodes"][&ids[2]][0]["scope"], "global",
         "{subscribers}"
     );
     eventually_value(
-        || first.run(&["diff", &ids[1], &ids[2]]),
-        |(code, said, _)| *code == 0 && said == "no difference\n",
+        || first.cli(&["diff", &ids[1], &ids[2]]),
+        |(code, response, _)| *code == 0 && response == "no difference\n",
     );
-    let (code, _, err) = first.run(&["diff", &ids[1], "10.0.0.9:1"]);
+    let (code, _, err) = first.cli(&["diff", &ids[1], "10.0.0.9:1"]);
     assert!(
         code == 1 && err.contains("node 10.0.0.9:1 is not a member"),
         "{err}"
     );
     // Many instances disconnect from the second node. That node holds back their removal until a
     // release command is sent to the first node.
-    drop(nodes[1].connect(12));
+    drop(nodes[1].register_instances(12));
     let held = eventually_value(
-        || first.text(&["guard", "list"]),
-        |said| said != "no service is under shrink protection\n",
+        || first.cli_ok(&["guard", "list"]),
+        |response| response != "no service is under shrink protection\n",
     );
     assert!(held.contains(&ids[1]) && !held.contains(&ids[2]), "{held}");
     assert!(held.contains("many DEFAULT_GROUP         12"), "{held}");
-    let released = first.text(&["guard", "release", "many"]);
+    let released = first.cli_ok(&["guard", "release", "many"]);
     assert!(
         released.contains(&format!("{}: released", ids[1])),
         "{released}"
@@ -451,47 +488,50 @@ fn three_nodes_are_asked_together() {
         "{released}"
     );
     eventually_value(
-        || nodes[2].text(&["instances", "many"]),
-        |said| said == "many DEFAULT_GROUP has no instances\n",
+        || nodes[2].cli_ok(&["instances", "many"]),
+        |response| response == "many DEFAULT_GROUP has no instances\n",
     );
-    let table = first.text(&["nodes"]);
+    let table = first.cli_ok(&["nodes"]);
     assert_eq!(table.matches(&ids[2]).count(), 5, "{table}");
     let stable = eventually_value(
-        || get(&first.meta, "/openapi/v1/slot/table/status"),
-        |said| said["data"]["slotTableStable"] == true,
+        || get_json(&first.meta, "/openapi/v1/slot/table/status"),
+        |response| response["data"]["slotTableStable"] == true,
     );
     assert_eq!(stable["data"]["nodes"].as_object().unwrap().len(), 3);
     // A setting changed through one node applies on all nodes.
-    first.text(&["switch", "close"]);
+    first.cli_ok(&["switch", "close"]);
     for other in &nodes {
         eventually_value(
-            || other.text(&["switch", "status"]),
-            |said| said == "closed: pushes are stopped\n",
+            || other.cli_ok(&["switch", "status"]),
+            |response| response == "closed: pushes are stopped\n",
         );
     }
-    first.text(&["offline", "10.0.0.7"]);
-    nodes[1].text(&["offline", "10.0.0.8"]);
+    first.cli_ok(&["offline", "10.0.0.7"]);
+    nodes[1].cli_ok(&["offline", "10.0.0.8"]);
     eventually_value(
-        || nodes[2].text(&["offline"]),
-        |said| said == "offline: 10.0.0.7, 10.0.0.8\n",
+        || nodes[2].cli_ok(&["offline"]),
+        |response| response == "offline: 10.0.0.7, 10.0.0.8\n",
     );
-    let said = ask(
+    let response = send_request(
         &first.session,
         "POST /api/clientManager/zone/clientOff",
         FORM,
         "ips=10.0.0.1",
     );
-    assert_eq!(said, (200, r#"{"success":true,"message":""}"#.to_owned()));
+    assert_eq!(
+        response,
+        (200, r#"{"success":true,"message":""}"#.to_owned())
+    );
 }
 
 /// An access key added through one node applies on all nodes, including to existing registrations.
 /// The secret is never sent to clients.
 #[test]
-fn access_keys_are_in_the_log() {
+fn access_keys_are_replicated_and_enforced_on_all_nodes() {
     let root = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..3).map(|_| free_address()).collect();
-    let start = |id: &String| Registry::start(root.path(), id, &["--peers", &ids.join(",")]);
-    let mut nodes: Vec<Registry> = ids.iter().map(start).collect();
+    let start = |id: &String| RegistryNode::start(root.path(), id, &["--peers", &ids.join(",")]);
+    let mut nodes: Vec<RegistryNode> = ids.iter().map(start).collect();
     nodes
         .iter()
         .for_each(|registry| registry.node.wait_for_groups());
@@ -500,50 +540,53 @@ fn access_keys_are_in_the_log() {
     let put =
         r#"{"dataId":"registry.access.keys","instanceId":"9600","group":"CONFIG","data":"{}"}"#;
     assert_eq!(
-        ask(&first.meta, "POST /persistentData/put", JSON, put).0,
+        send_request(&first.meta, "POST /persistentData/put", JSON, put).0,
         403
     );
     assert_eq!(
-        ask(&first.meta, "POST /persistentData/remove", JSON, put).0,
+        send_request(&first.meta, "POST /persistentData/remove", JSON, put).0,
         403
     );
-    eventually_value(|| other.run(&["nodes"]).0, |code| *code == 0);
+    eventually_value(|| other.cli(&["nodes"]).0, |code| *code == 0);
     let count =
-        || other.json(&["services", "--contains", "many"])["services"][0]["instances"].as_u64();
-    let before = other.connect(2);
+        || other.cli_json(&["services", "--contains", "many"])["services"][0]["instances"].as_u64();
+    let before = other.register_instances(2);
     eventually_value(count, |instances| *instances == Some(2));
 
-    let (code, _, err) = first.run_with(&["keys", "add", "shop"], "too short");
+    let (code, _, err) = first.cli_with_input(&["keys", "add", "shop"], "too short");
     assert!(
         code == 1 && err.contains("must not be empty or contain whitespace"),
         "{err}"
     );
-    let (code, out, err) = first.run_with(&["keys", "add", "shop"], "0123456789abcdef\n");
+    let (code, out, err) = first.cli_with_input(&["keys", "add", "shop"], "0123456789abcdef\n");
     assert_eq!(
         (code, out.as_str()),
         (0, "Saved access key shop.\n"),
         "{err}"
     );
-    eventually_value(|| other.text(&["keys", "list"]), |said| said == "shop\n");
+    eventually_value(
+        || other.cli_ok(&["keys", "list"]),
+        |response| response == "shop\n",
+    );
     // Clients that did not sign must register again, and are rejected.
     eventually_value(count, |instances| {
         *instances == Some(0) || instances.is_none()
     });
     drop(before);
-    let refused = other.connect(1);
+    let rejected = other.register_instances(1);
     assert_eq!(count().unwrap_or(0), 0);
     let (_, metrics) = other.node.http("GET /metrics", "");
     assert!(
         metrics.contains("diwan_registry_refused_total 1"),
         "{metrics}"
     );
-    drop(refused);
+    drop(rejected);
 
     assert_eq!(
-        ask(&first.meta, "POST /persistentData/put", JSON, put).0,
+        send_request(&first.meta, "POST /persistentData/put", JSON, put).0,
         401
     );
-    let (code, _, err) = first.run(&["keys", "remove", "nobody"]);
+    let (code, _, err) = first.cli(&["keys", "remove", "nobody"]);
     assert!(
         code == 1 && err.contains("access key nobody does not exist"),
         "{err}"
@@ -551,58 +594,58 @@ fn access_keys_are_in_the_log() {
     other.node.kill();
     other.node.restart();
     eventually_value(
-        || other.run(&["keys", "list"]),
-        |(code, said, _)| *code == 0 && said == "shop\n",
+        || other.cli(&["keys", "list"]),
+        |(code, response, _)| *code == 0 && response == "shop\n",
     );
-    first.text(&["keys", "remove", "shop"]);
+    first.cli_ok(&["keys", "remove", "shop"]);
     eventually_value(
-        || other.text(&["keys", "list"]),
-        |said| said == "no access keys are stored\n",
+        || other.cli_ok(&["keys", "list"]),
+        |response| response == "no access keys are stored\n",
     );
-    let after = other.connect(3);
+    let after = other.register_instances(3);
     eventually_value(
-        || first.json(&["services", "--contains", "many"])["services"][0]["instances"].as_u64(),
+        || first.cli_json(&["services", "--contains", "many"])["services"][0]["instances"].as_u64(),
         |instances| *instances == Some(3),
     );
     drop(after);
 }
 
 #[test]
-fn what_was_stopped_is_stopped_after_a_restart_from_the_beginning() {
+fn push_switch_and_offline_list_apply_immediately_after_a_restart() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
     let start = || {
-        let registry = Registry::start(root.path(), &id, &[]);
+        let registry = RegistryNode::start(root.path(), &id, &[]);
         // Wait for the first successful response.
         eventually_value(
-            || registry.run(&["switch", "status"]),
+            || registry.cli(&["switch", "status"]),
             |(code, ..)| *code == 0,
         );
         registry
     };
     let registry = start();
     registry.node.wait_for_ready();
-    registry.text(&["switch", "close"]);
-    registry.text(&["offline", "10.0.0.7"]);
+    registry.cli_ok(&["switch", "close"]);
+    registry.cli_ok(&["offline", "10.0.0.7"]);
     registry.node.stop_with(Signal::KILL);
     let registry = start();
     assert_eq!(
-        registry.text(&["switch", "status"]),
+        registry.cli_ok(&["switch", "status"]),
         "closed: pushes are stopped\n"
     );
-    assert_eq!(registry.text(&["offline"]), "offline: 10.0.0.7\n");
+    assert_eq!(registry.cli_ok(&["offline"]), "offline: 10.0.0.7\n");
 }
 
 /// A client that half-closes its connection is treated as disconnected, whether or not it still
 /// reads. A client that stalls in the middle of a message registers nothing and does not affect
 /// other clients.
 #[test]
-fn half_closed_connections_are_ended_and_their_instances_go() {
+fn half_closed_connections_are_closed_and_their_instances_removed() {
     let root = tempfile::tempdir().unwrap();
-    let registry = Registry::start(root.path(), &free_address(), &[]);
+    let registry = RegistryNode::start(root.path(), &free_address(), &[]);
     registry.node.wait_for_ready();
     let count = || {
-        let services = registry.json(&["services", "--contains", "many"]);
+        let services = registry.cli_json(&["services", "--contains", "many"]);
         services["services"]
             .as_array()
             .and_then(|services| services.first()?["instances"].as_u64())
@@ -612,7 +655,7 @@ fn half_closed_connections_are_ended_and_their_instances_go() {
     drop(eventually_value(connect, Result::is_ok).unwrap());
     let mut half = TcpStream::connect(&registry.listen).unwrap();
     half.write_all(&[1, 1, 0, 1, 1, 0, 0]).unwrap();
-    let mut stream = registry.connect(3);
+    let mut stream = registry.register_instances(3);
     assert_eq!(eventually_value(count, |instances| *instances == 3), 3);
     stream.shutdown(Shutdown::Write).unwrap();
     // The node closes its side, and removes the instances after the grace period.
@@ -620,7 +663,7 @@ fn half_closed_connections_are_ended_and_their_instances_go() {
     eventually_value(count, |instances| *instances == 0);
     half.shutdown(Shutdown::Write).unwrap();
     assert_eq!(half.read_to_end(&mut Vec::new()).unwrap(), 0);
-    let unread = registry.connect(2);
+    let unread = registry.register_instances(2);
     eventually_value(count, |instances| *instances == 2);
     unread.shutdown(Shutdown::Read).unwrap();
     // The node cannot detect a closed read side, so the instances stay registered.

@@ -9,18 +9,21 @@ use diwan_testkit::{
     Cluster, Node, NodeBuilder, decode_output, eventually, free_host, wait_for_leader,
 };
 
-use crate::mq::pull;
-use crate::mq_segments::{assert_has, connect, files as segments, send, wait_for_metric};
+use crate::mq::pull_fields;
+use crate::mq_segments::{
+    assert_has_messages, connect_to_broker, segment_files as segments, send_numbered_messages,
+    wait_for_metric,
+};
 use crate::support::{diwan, node_builder};
 
-const DAMAGED: &str = "diwan_storage_damaged_files";
-const REPAIRS: &str = "diwan_storage_repairs_total";
+const DAMAGED_FILES_METRIC: &str = "diwan_storage_damaged_files";
+const REPAIRS_METRIC: &str = "diwan_storage_repairs_total";
 const ITEM: &str = "/config/v1/items/public/group/item";
 /// Number of messages that fill two segments, after which the queue's log is truncated.
 const MESSAGES: u8 = 72;
 
 /// Describes a node with one role. A `scrub_interval_s` of 0 leaves detection to the other checks.
-fn builder(role: &str, scrub_interval_s: u32) -> NodeBuilder {
+fn single_role_builder(role: &str, scrub_interval_s: u32) -> NodeBuilder {
     let roles = [
         "registry", "tx", "saga", "job", "quota", "observe", "metrics", "config", "mq", "db",
     ];
@@ -32,27 +35,27 @@ fn builder(role: &str, scrub_interval_s: u32) -> NodeBuilder {
         .env("DIWAN__STORAGE__SCRUB_INTERVAL_S", scrub_interval_s)
 }
 
-fn start(root: &Path, builder: NodeBuilder) -> Node {
+fn start_on_free_host(root: &Path, builder: NodeBuilder) -> Node {
     let host = free_host();
     builder.start_on_host(&root.join(&host), &host)
 }
 
-fn flip_at(path: &Path, offset: u64) {
+fn flip_bit_at(path: &Path, offset: u64) {
     let file = File::options().read(true).write(true).open(path).unwrap();
     let mut byte = [0];
     file.read_exact_at(&mut byte, offset).unwrap();
     file.write_all_at(&[byte[0] ^ 4], offset).unwrap();
 }
 
-fn flip(path: &Path) {
-    flip_at(path, fs::metadata(path).unwrap().len() / 2);
+fn flip_middle_bit(path: &Path) {
+    flip_bit_at(path, fs::metadata(path).unwrap().len() / 2);
 }
 
-fn delete(path: &Path) {
+fn delete_file(path: &Path) {
     fs::remove_file(path).unwrap();
 }
 
-fn compacted(node: &Node, log: &str) -> u64 {
+fn compacted_index(node: &Node, log: &str) -> u64 {
     node.get(&format!("/raft/{log}"))["compacted"]
         .as_u64()
         .unwrap()
@@ -62,15 +65,15 @@ fn compacted(node: &Node, log: &str) -> u64 {
 fn base_snapshot(node: &Node, log: &str) -> PathBuf {
     node.data.join(format!(
         "groups/{log}/snapshot-{:020}",
-        compacted(node, log)
+        compacted_index(node, log)
     ))
 }
 
 fn fill_queue(nodes: &[Node]) {
     nodes[0].wait_for_upgrade();
-    send(&nodes[wait_for_leader(nodes, "mq")], 0..MESSAGES.into());
+    send_numbered_messages(&nodes[wait_for_leader(nodes, "mq")], 0..MESSAGES.into());
     for node in nodes {
-        eventually("a truncated log", || compacted(node, "mq") > 30);
+        eventually("a truncated log", || compacted_index(node, "mq") > 30);
     }
 }
 
@@ -86,19 +89,19 @@ fn fill_config(nodes: &[Node]) {
         node.wait_for_text(&format!("GET {ITEM}"), "release 15");
         eventually("a truncated log", || {
             node.http("POST /raft/config/snapshot", "");
-            compacted(node, "config") > 0
+            compacted_index(node, "config") > 0
         });
     }
 }
 
 #[track_caller]
 fn wait_for_repairs(node: &Node, count: u32) {
-    wait_for_metric(node, REPAIRS, |repairs| repairs >= f64::from(count));
-    wait_for_metric(node, DAMAGED, |files| files < 1.0);
+    wait_for_metric(node, REPAIRS_METRIC, |repairs| repairs >= f64::from(count));
+    wait_for_metric(node, DAMAGED_FILES_METRIC, |files| files < 1.0);
 }
 
 /// Runs a command without a node, and returns its exit code and all of its output.
-fn run(arguments: &[&str]) -> (i32, String) {
+fn run_diwan(arguments: &[&str]) -> (i32, String) {
     let (code, stdout, stderr) = decode_output(diwan().args(arguments).output().unwrap());
     (code, stdout + &stderr)
 }
@@ -106,7 +109,7 @@ fn run(arguments: &[&str]) -> (i32, String) {
 #[test]
 fn the_queue_is_repaired_from_any_member() {
     let root = tempfile::tempdir().unwrap();
-    let mut nodes = Cluster::start(root.path(), 3, |_| builder("mq", 0));
+    let mut nodes = Cluster::start(root.path(), 3, |_| single_role_builder("mq", 0));
     fill_queue(&nodes);
     let leader_index = wait_for_leader(&nodes, "mq");
     nodes.swap(0, leader_index);
@@ -114,24 +117,25 @@ fn the_queue_is_repaired_from_any_member() {
     let oldest = &segments(leader)[0];
 
     // The read that finds the damage succeeds.
-    flip_at(oldest, 1_000);
-    let (pulled, _) = connect(leader).ask(request::PULL_MESSAGE, &pull("0", "0"), b"");
+    flip_bit_at(oldest, 1_000);
+    let (pulled, _) =
+        connect_to_broker(leader).call(request::PULL_MESSAGE, &pull_fields("0", "0"), b"");
     assert_eq!(pulled.code, response::SUCCESS, "{:?}", pulled.remark);
     wait_for_repairs(leader, 1);
 
-    delete(oldest);
+    delete_file(oldest);
     wait_for_repairs(leader, 2);
 
     // A new member gets good copies, although the leader has not noticed its damage yet.
-    flip(oldest);
-    flip(&base_snapshot(leader, "mq").join("data"));
-    let joiner = start(root.path(), builder("mq", 0).args(["--join"]));
+    flip_middle_bit(oldest);
+    flip_middle_bit(&base_snapshot(leader, "mq").join("data"));
+    let joiner = start_on_free_host(root.path(), single_role_builder("mq", 0).args(["--join"]));
     eventually("the new member", || {
         let result = leader.cli(&["cluster", "add", &joiner.id]);
         (result.0 == 0).then_some(()).ok_or(result)
     });
-    assert_has(&joiner, MESSAGES);
-    wait_for_metric(&joiner, DAMAGED, |files| files < 1.0);
+    assert_has_messages(&joiner, MESSAGES);
+    wait_for_metric(&joiner, DAMAGED_FILES_METRIC, |files| files < 1.0);
 
     // A stopped member loses all of its snapshots and segments.
     let follower = &mut nodes[1];
@@ -139,24 +143,24 @@ fn the_queue_is_repaired_from_any_member() {
     fs::remove_dir_all(follower.data.join("groups/mq")).unwrap();
     follower.restart();
     wait_for_repairs(follower, 3);
-    assert_has(follower, MESSAGES);
+    assert_has_messages(follower, MESSAGES);
 }
 
 #[test]
 fn a_stopped_member_with_the_only_good_copy_is_removed_only_with_accepted_loss() {
     let root = tempfile::tempdir().unwrap();
-    let mut nodes = Cluster::start(root.path(), 3, |_| builder("mq", 0));
+    let mut nodes = Cluster::start(root.path(), 3, |_| single_role_builder("mq", 0));
     fill_queue(&nodes);
 
     for node in nodes.iter_mut() {
         node.kill();
     }
     for node in &mut nodes[..2] {
-        delete(&segments(node)[0]);
+        delete_file(&segments(node)[0]);
         node.restart();
     }
     for node in &nodes[..2] {
-        wait_for_metric(node, DAMAGED, |files| files > 0.0);
+        wait_for_metric(node, DAMAGED_FILES_METRIC, |files| files > 0.0);
     }
 
     let (code, _, error) = nodes[0].cli(&["cluster", "remove", &nodes[2].id]);
@@ -223,7 +227,7 @@ fn assert_damage_is_rejected(path: &str, segment: &str) {
         (&without_files(&current), 1, format!("{segment} is missing")),
     ] {
         fs::write(path, backup).unwrap();
-        let (code, output) = run(&["backup", "--verify", path]);
+        let (code, output) = run_diwan(&["backup", "--verify", path]);
         assert!(
             code == expected_code && output.contains(&expected),
             "{expected}: {output}"
@@ -234,7 +238,10 @@ fn assert_damage_is_rejected(path: &str, segment: &str) {
 #[test]
 fn a_backup_is_complete_or_names_the_damaged_segment() {
     let root = tempfile::tempdir().unwrap();
-    let nodes = [start(root.path(), builder("mq", 5))];
+    let nodes = [start_on_free_host(
+        root.path(),
+        single_role_builder("mq", 5),
+    )];
     fill_queue(&nodes);
     let [node] = nodes;
     let backup = root.path().join("backup").display().to_string();
@@ -242,43 +249,43 @@ fn a_backup_is_complete_or_names_the_damaged_segment() {
     let name = oldest.file_name().unwrap().to_str().unwrap();
 
     // A single node replaces its snapshot without another member.
-    flip(&base_snapshot(&node, "mq").join("data"));
+    flip_middle_bit(&base_snapshot(&node, "mq").join("data"));
     node.cli_ok(&["backup", &backup]);
     wait_for_repairs(&node, 1);
 
     let intact = fs::read(oldest).unwrap();
-    for damage in [flip, delete] {
+    for damage in [flip_middle_bit, delete_file] {
         damage(oldest);
-        wait_for_metric(&node, DAMAGED, |files| files > 0.0);
+        wait_for_metric(&node, DAMAGED_FILES_METRIC, |files| files > 0.0);
         let (code, _, error) = node.cli(&["backup", &backup]);
         assert!(code == 1 && error.contains(name), "{error}");
     }
     fs::write(oldest, intact).unwrap();
-    wait_for_metric(&node, DAMAGED, |files| files < 1.0);
+    wait_for_metric(&node, DAMAGED_FILES_METRIC, |files| files < 1.0);
     drop(node);
 
     assert_damage_is_rejected(&backup, name);
     let data = root.path().join("restored").display().to_string();
-    let (code, output) = run(&["restore", &backup, "--data", &data]);
+    let (code, output) = run_diwan(&["restore", &backup, "--data", &data]);
     assert!(code == 1 && output.contains(name), "{output}");
-    let (code, output) = run(&["restore", &backup, "--data", &data, "--accept-loss"]);
+    let (code, output) = run_diwan(&["restore", &backup, "--data", &data, "--accept-loss"]);
     assert!(code == 0 && output.contains(name), "{output}");
 }
 
 #[test]
 fn a_snapshot_is_replaced_while_running_and_at_the_start() {
     let root = tempfile::tempdir().unwrap();
-    let mut nodes = Cluster::start(root.path(), 3, |_| builder("config", 1));
+    let mut nodes = Cluster::start(root.path(), 3, |_| single_role_builder("config", 1));
     fill_config(&nodes);
     let node = &mut nodes[0];
 
-    flip(&base_snapshot(node, "config").join("data"));
+    flip_middle_bit(&base_snapshot(node, "config").join("data"));
     wait_for_repairs(node, 1);
 
     for (file, damage) in [
-        ("data", flip as fn(&Path)),
-        ("list", flip),
-        ("data", delete),
+        ("data", flip_middle_bit as fn(&Path)),
+        ("list", flip_middle_bit),
+        ("data", delete_file),
     ] {
         node.stop();
         for snapshot in fs::read_dir(node.data.join("groups/config")).unwrap() {
@@ -295,7 +302,7 @@ fn flip_first_release(file: &Path) {
     let bytes = fs::read(file).unwrap();
     for (offset, window) in (0..).zip(bytes.windows(10)) {
         if window == b"release 01" {
-            flip_at(file, offset);
+            flip_bit_at(file, offset);
         }
     }
 }
@@ -303,13 +310,13 @@ fn flip_first_release(file: &Path) {
 #[test]
 fn an_archive_is_set_aside_and_copied_from_the_other_members() {
     let root = tempfile::tempdir().unwrap();
-    let mut nodes = Cluster::start(root.path(), 3, |_| builder("config", 1));
+    let mut nodes = Cluster::start(root.path(), 3, |_| single_role_builder("config", 1));
     fill_config(&nodes);
     let node = &mut nodes[0];
     let archive = node.data.join("archive/config.redb");
     let first_release = format!("GET {ITEM}/releases/1");
 
-    for damage in [flip_first_release, delete] {
+    for damage in [flip_first_release, delete_file] {
         node.kill();
         damage(&archive);
         node.restart();
@@ -332,14 +339,14 @@ fn an_archive_is_set_aside_and_copied_from_the_other_members() {
 #[test]
 fn a_corrupt_last_write_is_not_taken_for_a_torn_one() {
     let root = tempfile::tempdir().unwrap();
-    let mut node = start(root.path(), builder("config", 0));
+    let mut node = start_on_free_host(root.path(), single_role_builder("config", 0));
     node.wait_for_upgrade();
     node.wait_for_ok("PUT /meta/last", "release 01");
     node.stop();
 
     flip_first_release(&node.data.join("wal/00000001.segment"));
 
-    let mut rejected = builder("config", 0).start_on_host(&node.data, &node.host);
+    let mut rejected = single_role_builder("config", 0).start_on_host(&node.data, &node.host);
     assert_eq!(rejected.wait_for_exit().code(), Some(7));
 }
 
@@ -347,7 +354,7 @@ fn a_corrupt_last_write_is_not_taken_for_a_torn_one() {
 fn a_member_of_another_epoch_supplies_no_copy() {
     let root = tempfile::tempdir().unwrap();
     let mut nodes = Cluster::start(root.path(), 2, |_| {
-        builder("config", 0).env("DIWAN_LOG", "info,diwan_runtime::integrity=debug")
+        single_role_builder("config", 0).env("DIWAN_LOG", "info,diwan_runtime::integrity=debug")
     });
     fill_config(&nodes);
     nodes[1].kill();
@@ -355,14 +362,14 @@ fn a_member_of_another_epoch_supplies_no_copy() {
 
     // Without a token, only members may connect. A new node takes the old one's address for that.
     let host = nodes[1].host.clone();
-    let mut successor = builder("config", 0)
+    let mut successor = single_role_builder("config", 0)
         .args(["--join"])
         .start_on_host(&root.path().join("successor"), &host);
     nodes[0].cli_ok(&["cluster", "add", &successor.id]);
     successor.kill();
 
     fs::remove_dir_all(nodes[1].data.join("groups/config")).unwrap();
-    let outsider = builder("config", 0).start_on_host(&nodes[1].data, &host);
+    let outsider = single_role_builder("config", 0).start_on_host(&nodes[1].data, &host);
 
     nodes[0].wait_for_log("rejected a request for a copy", 2);
     assert!(!outsider.data.join("groups/config").exists());
@@ -371,20 +378,20 @@ fn a_member_of_another_epoch_supplies_no_copy() {
 #[test]
 fn damage_to_the_log_and_the_identity_is_never_silent() {
     let root = tempfile::tempdir().unwrap();
-    let mut node = start(root.path(), builder("config", 1));
+    let mut node = start_on_free_host(root.path(), single_role_builder("config", 1));
     node.wait_for_ready();
     let identity = node.data.join("node");
     let log = node.data.join("wal/00000001.segment");
 
-    flip(&identity);
+    flip_middle_bit(&identity);
     wait_for_repairs(&node, 1);
 
-    flip_at(&log, 8_200);
-    wait_for_metric(&node, DAMAGED, |files| files > 0.0);
+    flip_bit_at(&log, 8_200);
+    wait_for_metric(&node, DAMAGED_FILES_METRIC, |files| files > 0.0);
     node.kill();
 
     let assert_rejected = |reason: &str| {
-        let mut rejected = builder("config", 1).start_on_host(&node.data, &node.host);
+        let mut rejected = single_role_builder("config", 1).start_on_host(&node.data, &node.host);
         assert_eq!(rejected.wait_for_exit().code(), Some(7));
         assert!(rejected.log().contains(reason) && rejected.log().contains("diwan cluster remove"));
     };
@@ -397,42 +404,42 @@ fn damage_to_the_log_and_the_identity_is_never_silent() {
             .extension()
             .is_some_and(|extension| extension == "segment")
         {
-            delete(&path);
+            delete_file(&path);
         }
     }
     assert_rejected("the end of the log is missing");
 
-    flip(&identity);
+    flip_middle_bit(&identity);
     assert_rejected("node is corrupt");
 }
 
 #[test]
 fn lost_and_corrupt_samples_are_reported_and_stop_nothing() {
     let root = tempfile::tempdir().unwrap();
-    let mut node = start(root.path(), builder("metrics", 0));
+    let mut node = start_on_free_host(root.path(), single_role_builder("metrics", 0));
     let store = node.data.join("metrics");
     eventually("a tracked file", || {
         store.join(".expected/00000001.wal").exists()
     });
 
     node.kill();
-    delete(&store.join("00000001.wal"));
+    delete_file(&store.join("00000001.wal"));
     fs::write(store.join("00000000-00000000.block"), [1; 100]).unwrap();
     node.restart();
     node.wait_for_ready();
-    wait_for_metric(&node, DAMAGED, |files| files > 1.0);
+    wait_for_metric(&node, DAMAGED_FILES_METRIC, |files| files > 1.0);
 
-    delete(&store.join("00000001.wal.missing"));
-    delete(&store.join("00000000-00000000.corrupt"));
-    wait_for_metric(&node, DAMAGED, |files| files < 1.0);
+    delete_file(&store.join("00000001.wal.missing"));
+    delete_file(&store.join("00000000-00000000.corrupt"));
+    wait_for_metric(&node, DAMAGED_FILES_METRIC, |files| files < 1.0);
 }
 
 #[test]
 fn a_restored_node_keeps_the_retention_of_its_backup() {
     let root = tempfile::tempdir().unwrap();
-    let node = start(
+    let node = start_on_free_host(
         root.path(),
-        builder("mq", 0).env("DIWAN__MQ__KEEP_HOURS", 2_160),
+        single_role_builder("mq", 0).env("DIWAN__MQ__KEEP_HOURS", 2_160),
     );
     node.wait_for_ready();
     let backup = root.path().join("backup").display().to_string();
@@ -447,20 +454,20 @@ fn a_restored_node_keeps_the_retention_of_its_backup() {
     };
     let data = root.path().join("restored").display().to_string();
     let check = ["server", "--check-config", "--data", &data];
-    assert_retention(run(&["restore", &backup, "--data", &data]), "2160");
-    assert_retention(run(&check), "2160");
+    assert_retention(run_diwan(&["restore", &backup, "--data", &data]), "2160");
+    assert_retention(run_diwan(&check), "2160");
 
     let settings = root.path().join("diwan.toml").display().to_string();
     fs::write(&settings, "mq.keep_hours = 4321").unwrap();
     assert_retention(
-        run(&[&check[..], &["--config", &settings]].concat()),
+        run_diwan(&[&check[..], &["--config", &settings]].concat()),
         "4321",
     );
 
-    for damage in [flip, delete] {
+    for damage in [flip_middle_bit, delete_file] {
         damage(&Path::new(&data).join("restored-settings"));
-        assert_eq!(run(&check).0, 2);
+        assert_eq!(run_diwan(&check).0, 2);
     }
-    delete(&Path::new(&data).join("restored-settings.created"));
-    assert_eq!(run(&check).0, 0);
+    delete_file(&Path::new(&data).join("restored-settings.created"));
+    assert_eq!(run_diwan(&check).0, 0);
 }

@@ -15,7 +15,8 @@ use diwan::net::ServerOptions;
 use diwan::rpc::Server;
 use diwan::rpc::registry::{Announcement, RegistryClient, RegistryOptions, Servers};
 use diwan_testkit::{
-    Node, Signal, decode_output, eventually, free_address, http, send_signal, wait_for_listener,
+    Node, Signal, decode_output, eventually, free_address, raw_http_request, send_signal,
+    wait_for_listener,
 };
 use serde_json::{Value, json};
 
@@ -42,34 +43,38 @@ pub trait Steps {
 }
 
 #[derive(Clone, Default)]
-struct Book(Arc<Mutex<Pages>>);
+struct RecordingParticipant(Arc<Mutex<ParticipantState>>);
 
 #[derive(Default)]
-struct Pages {
-    asked: Vec<String>,
+struct ParticipantState {
+    calls: Vec<String>,
     /// Number of remaining failures for each step.
     failures: BTreeMap<String, u32>,
     /// Delay of each slow step.
     slow: BTreeMap<String, Duration>,
 }
 
-impl Book {
-    fn asked(&self) -> Vec<String> {
-        self.0.lock().unwrap().asked.clone()
+impl RecordingParticipant {
+    fn calls(&self) -> Vec<String> {
+        self.0.lock().unwrap().calls.clone()
     }
 }
 
-impl Steps for Book {
+impl Steps for RecordingParticipant {
     async fn step(&self, saga: String, name: String) -> Result<String, StepException> {
         let pause = {
-            let mut pages = self.0.lock().unwrap();
-            pages.asked.push(format!("{saga} {name}"));
-            if let Some(left) = pages.failures.get_mut(&name).filter(|left| **left > 0) {
-                *left -= 1;
+            let mut state = self.0.lock().unwrap();
+            state.calls.push(format!("{saga} {name}"));
+            if let Some(remaining) = state
+                .failures
+                .get_mut(&name)
+                .filter(|remaining| **remaining > 0)
+            {
+                *remaining -= 1;
                 let message = format!("{name} fails");
                 return Err(StepException { message });
             }
-            pages.slow.get(&name).copied()
+            state.slow.get(&name).copied()
         };
         if let Some(pause) = pause {
             tokio::time::sleep(pause).await;
@@ -78,28 +83,28 @@ impl Steps for Book {
     }
 }
 
-pub struct World {
+pub struct SagaNode {
     pub node: Node,
     listen: String,
 }
 
-fn start(root: &Path) -> World {
-    start_with(root, "")
+fn start_saga_node(root: &Path) -> SagaNode {
+    start_saga_node_with(root, "")
 }
 
-pub fn start_with(root: &Path, settings: &str) -> World {
+pub fn start_saga_node_with(root: &Path, settings: &str) -> SagaNode {
     let id = free_address();
-    let world = start_one(root, &id, &id, settings);
-    world.node.wait_for_ready();
-    world
+    let saga_node = spawn_saga_node(root, &id, &id, settings);
+    saga_node.node.wait_for_ready();
+    saga_node
 }
 
-fn start_one(root: &Path, id: &str, peers: &str, settings: &str) -> World {
+fn spawn_saga_node(root: &Path, id: &str, peers: &str, settings: &str) -> SagaNode {
     let listen = free_address();
     let config = root.join(format!("{id}.toml"));
     let text = format!("[saga]\nlisten = \"{listen}\"\n{settings}");
     fs::write(&config, text).unwrap();
-    let more = [
+    let extra = [
         "--no-registry",
         "--no-tx",
         "--peers",
@@ -107,14 +112,14 @@ fn start_one(root: &Path, id: &str, peers: &str, settings: &str) -> World {
         "--config",
         config.to_str().unwrap(),
     ];
-    let node = start_node(root, id, &more);
-    World { node, listen }
+    let node = start_node(root, id, &extra);
+    SagaNode { node, listen }
 }
 
-impl World {
-    fn ask(&self, request: &str, body: &str) -> Option<(u16, Value)> {
+impl SagaNode {
+    fn send_request(&self, request: &str, body: &str) -> Option<(u16, Value)> {
         let headers = "Content-Type: application/json\r\n";
-        let (code, body) = http(&self.listen, request, headers, body)?;
+        let (code, body) = raw_http_request(&self.listen, request, headers, body)?;
         Some((
             code,
             serde_json::from_str(&body).unwrap_or(Value::String(body)),
@@ -128,7 +133,7 @@ impl World {
         body: &str,
         wanted: impl Fn(u16, &Value) -> bool,
     ) -> Value {
-        eventually(request, || match self.ask(request, body) {
+        eventually(request, || match self.send_request(request, body) {
             Some((status, response)) if wanted(status, &response) => Ok(response),
             other => Err(other),
         })
@@ -140,17 +145,17 @@ impl World {
         wait_for_listener(&self.listen);
     }
 
-    pub fn store(&self, definition: &Value) {
+    pub fn store_definition(&self, definition: &Value) {
         let definition = definition.to_string();
         self.wait_for_response("POST /saga/v1/machines", &definition, |code, _| code == 200);
     }
 
-    fn define(&self, name: &str, participant: &str) {
-        let machine = machine(name, participant);
+    fn define_saga(&self, name: &str, participant: &str) {
+        let machine = saga_definition(name, participant);
         self.wait_for_response("POST /saga/v1/machines", &machine, |code, _| code == 200);
     }
 
-    fn start(&self, id: &str, machine: &str, wait_ms: u64) -> Value {
+    fn start_saga(&self, id: &str, machine: &str, wait_ms: u64) -> Value {
         let start =
             json!({ "id": id, "machine": machine, "params": { "id": id }, "wait_ms": wait_ms });
         self.wait_for_response("POST /saga/v1/sagas", &start.to_string(), |code, _| {
@@ -159,8 +164,8 @@ impl World {
     }
 }
 
-fn machine(name: &str, participant: &str) -> String {
-    let step = |name: &str, more: Value| {
+fn saga_definition(name: &str, participant: &str) -> String {
+    let step = |name: &str, extra: Value| {
         let mut state = json!({
             "Type": "ServiceTask",
             "ServiceName": format!("bolt://{participant}/com.x.Steps:1.0"),
@@ -171,7 +176,7 @@ fn machine(name: &str, participant: &str) -> String {
         state
             .as_object_mut()
             .unwrap()
-            .extend(more.as_object().unwrap().clone());
+            .extend(extra.as_object().unwrap().clone());
         state
     };
     let undo = json!([{ "Exceptions": ["com.x.StepException"], "Next": "Undo" }]);
@@ -191,86 +196,109 @@ fn machine(name: &str, participant: &str) -> String {
     .to_string()
 }
 
-fn participant(book: &Book) -> Server {
+fn start_participant(recorder: &RecordingParticipant) -> Server {
     Server::builder("127.0.0.1:0")
-        .publish(StepsServer::new(book.clone()))
+        .publish(StepsServer::new(recorder.clone()))
         .start()
         .unwrap()
 }
 
 #[test]
-fn a_saga_calls_its_participants_and_undoes_what_it_must() {
+fn saga_calls_its_participants_and_compensates_on_failure() {
     let root = tempfile::tempdir().unwrap();
-    let (world, book) = (start(root.path()), Book::default());
-    let server = participant(&book);
-    world.define("order", &server.local_addr().to_string());
-    let bad = machine("bad", "x").replace("\"Next\":\"B\"", "\"Next\":\"Nowhere\"");
-    let (code, said) = world.ask("POST /saga/v1/machines", &bad).unwrap();
-    assert_eq!(code, 409, "{said}");
+    let (saga_node, recorder) = (
+        start_saga_node(root.path()),
+        RecordingParticipant::default(),
+    );
+    let server = start_participant(&recorder);
+    saga_node.define_saga("order", &server.local_addr().to_string());
+    let bad = saga_definition("bad", "x").replace("\"Next\":\"B\"", "\"Next\":\"Nowhere\"");
+    let (code, response) = saga_node
+        .send_request("POST /saga/v1/machines", &bad)
+        .unwrap();
+    assert_eq!(code, 409, "{response}");
     assert!(
-        said["error"].as_str().unwrap().contains("Nowhere"),
-        "{said}"
+        response["error"].as_str().unwrap().contains("Nowhere"),
+        "{response}"
     );
 
-    let done = world.start("S1", "order", 10_000);
+    let done = saga_node.start_saga("S1", "order", 10_000);
     assert_eq!(
         (&done["status"], &done["variables"]["a"]),
         (&json!("SU"), &json!("A done")),
         "{done}"
     );
-    assert_eq!(book.asked(), ["S1 A", "S1 B"]);
+    assert_eq!(recorder.calls(), ["S1 A", "S1 B"]);
     // Starting the same ID again returns the existing saga.
-    let again = world.start("S1", "order", 10_000);
-    assert_eq!((&again["status"], book.asked().len()), (&json!("SU"), 2));
+    let again = saga_node.start_saga("S1", "order", 10_000);
+    assert_eq!(
+        (&again["status"], recorder.calls().len()),
+        (&json!("SU"), 2)
+    );
 
-    book.0.lock().unwrap().failures.insert("B".into(), 1);
-    let undone = world.start("S2", "order", 10_000);
+    recorder.0.lock().unwrap().failures.insert("B".into(), 1);
+    let undone = saga_node.start_saga("S2", "order", 10_000);
     assert_eq!(undone["compensation_status"], "SU", "{undone}");
     assert_eq!(
-        book.asked()[2..],
+        recorder.calls()[2..],
         ["S2 A", "S2 B", "S2 undo B", "S2 undo A"]
     );
     assert!(
         undone["trouble"]
             .as_str()
-            .is_some_and(|why| !why.is_empty()),
+            .is_some_and(|reason| !reason.is_empty()),
         "{undone}"
     );
-    let (code, _) = world.ask("GET /saga/v1/sagas/S9", "").unwrap();
+    let (code, _) = saga_node.send_request("GET /saga/v1/sagas/S9", "").unwrap();
     assert_eq!(code, 404);
     let start = json!({ "id": "S3", "machine": "nothing" }).to_string();
-    let (code, said) = world.ask("POST /saga/v1/sagas", &start).unwrap();
+    let (code, response) = saga_node
+        .send_request("POST /saga/v1/sagas", &start)
+        .unwrap();
     assert_eq!(
-        (code, said["error"].as_str().unwrap().contains("nothing")),
+        (
+            code,
+            response["error"].as_str().unwrap().contains("nothing")
+        ),
         (409, true)
     );
-    let (code, _) = world.ask("POST /saga/v1/sagas", "{\"id\": 7").unwrap();
+    let (code, _) = saga_node
+        .send_request("POST /saga/v1/sagas", "{\"id\": 7")
+        .unwrap();
     assert!(code == 400 || code == 422, "{code}");
 }
 
 #[test]
-fn a_saga_that_cannot_go_on_is_listed_and_decided() {
+fn stuck_saga_is_listed_and_resolved_by_an_operator() {
     let root = tempfile::tempdir().unwrap();
-    let (world, book) = (start(root.path()), Book::default());
+    let (saga_node, recorder) = (
+        start_saga_node(root.path()),
+        RecordingParticipant::default(),
+    );
     // No participant listens at this address.
-    let nowhere = free_address();
-    world.define("order", &nowhere);
-    let said = world.start("S1", "order", 10_000);
-    assert_eq!(said["is_running"], false, "{said}");
-    book.0
+    let unreachable = free_address();
+    saga_node.define_saga("order", &unreachable);
+    let response = saga_node.start_saga("S1", "order", 10_000);
+    assert_eq!(response["is_running"], false, "{response}");
+    recorder
+        .0
         .lock()
         .unwrap()
         .failures
         .insert("undo B".into(), 1_000);
-    book.0.lock().unwrap().failures.insert("B".into(), 1);
-    let server = participant(&book);
-    world.define("order", &server.local_addr().to_string());
-    let said = world.start("S2", "order", 10_000);
-    assert_eq!(said["status"], "UN", "{said}");
-    let stuck = world.wait_for_response(
+    recorder.0.lock().unwrap().failures.insert("B".into(), 1);
+    let server = start_participant(&recorder);
+    saga_node.define_saga("order", &server.local_addr().to_string());
+    let response = saga_node.start_saga("S2", "order", 10_000);
+    assert_eq!(response["status"], "UN", "{response}");
+    let stuck = saga_node.wait_for_response(
         "GET /saga/v1/sagas?stuck=true&contains=S2",
         "",
-        |_, said| said["sagas"].as_array().is_some_and(|all| all.len() == 1),
+        |_, response| {
+            response["sagas"]
+                .as_array()
+                .is_some_and(|all| all.len() == 1)
+        },
     );
     assert!(stuck["sagas"][0]["recovers_ms"].is_u64(), "{stuck}");
     let diwan = |arguments: &[&str]| {
@@ -278,7 +306,7 @@ fn a_saga_that_cannot_go_on_is_listed_and_decided() {
         command
             .arg("saga")
             .args(arguments)
-            .args(["--admin", &world.node.admin]);
+            .args(["--admin", &saga_node.node.admin]);
         decode_output(command.output().unwrap())
     };
     let (code, listed, _) = diwan(&["list", "--stuck"]);
@@ -292,46 +320,58 @@ fn a_saga_that_cannot_go_on_is_listed_and_decided() {
     assert!(machines.contains("order"), "{machines}");
     assert_eq!(diwan(&["skip", "S9"]).0, 1);
     // The participant is fixed, so the compensation can succeed.
-    book.0.lock().unwrap().failures.clear();
-    world.wait_for_response("POST /saga/v1/sagas/S2/compensate", "", |code, _| {
+    recorder.0.lock().unwrap().failures.clear();
+    saga_node.wait_for_response("POST /saga/v1/sagas/S2/compensate", "", |code, _| {
         code == 200 || code == 409
     });
-    let done = world.wait_for_response("GET /saga/v1/sagas/S2", "", |_, said| {
-        said["compensation_status"] == "SU"
+    let done = saga_node.wait_for_response("GET /saga/v1/sagas/S2", "", |_, response| {
+        response["compensation_status"] == "SU"
     });
     assert!(!done["history"].as_array().unwrap().is_empty());
 }
 
 /// A finished saga stays in the archive across restarts, and can be reloaded to be compensated.
 #[test]
-fn a_saga_that_has_left_is_kept_and_can_come_back() {
+fn finished_saga_is_archived_and_can_be_reloaded() {
     let root = tempfile::tempdir().unwrap();
-    let mut world = start_with(root.path(), "keep_ended_ms = 100\n");
-    let book = Book::default();
-    let server = participant(&book);
-    world.define("order", &server.local_addr().to_string());
-    assert_eq!(world.start("S1", "order", 10_000)["status"], "SU");
-    let living = |world: &World| world.ask("GET /saga/v1/sagas", "").unwrap().1["living"].clone();
+    let mut saga_node = start_saga_node_with(root.path(), "keep_ended_ms = 100\n");
+    let recorder = RecordingParticipant::default();
+    let server = start_participant(&recorder);
+    saga_node.define_saga("order", &server.local_addr().to_string());
+    assert_eq!(saga_node.start_saga("S1", "order", 10_000)["status"], "SU");
+    let live_count = |saga_node: &SagaNode| {
+        saga_node.send_request("GET /saga/v1/sagas", "").unwrap().1["living"].clone()
+    };
     for _ in 0..2 {
-        world.wait_for_response("GET /saga/v1/sagas", "", |_, said| said["living"] == 0);
-        let ended = world.wait_for_response("GET /saga/v1/sagas?ended=true", "", |_, said| {
-            said["sagas"].as_array().is_some_and(|all| all.len() == 1)
+        saga_node.wait_for_response("GET /saga/v1/sagas", "", |_, response| {
+            response["living"] == 0
         });
+        let ended =
+            saga_node.wait_for_response("GET /saga/v1/sagas?ended=true", "", |_, response| {
+                response["sagas"]
+                    .as_array()
+                    .is_some_and(|all| all.len() == 1)
+            });
         assert_eq!(
             (&ended["sagas"][0]["id"], &ended["sagas"][0]["machine"]),
             (&json!("S1"), &json!("order"))
         );
-        let (code, said) = world.ask("GET /saga/v1/sagas/S1", "").unwrap();
-        assert_eq!((code, said["history"].as_array().unwrap().len()), (200, 2));
-        world.node.kill();
-        world.node.restart();
-        world.node.wait_for_ready();
+        let (code, response) = saga_node.send_request("GET /saga/v1/sagas/S1", "").unwrap();
+        assert_eq!(
+            (code, response["history"].as_array().unwrap().len()),
+            (200, 2)
+        );
+        saga_node.node.kill();
+        saga_node.node.restart();
+        saga_node.node.wait_for_ready();
     }
     // Replaying the log restores the saga until it is archived again.
-    world.wait_for_response("GET /saga/v1/sagas", "", |_, said| said["living"] == 0);
+    saga_node.wait_for_response("GET /saga/v1/sagas", "", |_, response| {
+        response["living"] == 0
+    });
     let decide = |operation: &str| {
         let request = format!("POST /saga/v1/sagas/{operation}");
-        world.wait_for_response(&request, "", |code, _| code == 200 || code == 409)
+        saga_node.wait_for_response(&request, "", |code, _| code == 200 || code == 409)
     };
     assert!(
         decide("S9/reload")["error"]
@@ -340,37 +380,41 @@ fn a_saga_that_has_left_is_kept_and_can_come_back() {
             .contains("archive")
     );
     assert_eq!(decide("S1/reload")["id"], "S1");
-    assert_eq!(living(&world), 1);
+    assert_eq!(live_count(&saga_node), 1);
     assert!(decide("S1/reload")["error"].is_string(), "it lives");
     assert_eq!(decide("S1/compensate")["id"], "S1");
-    world.wait_for_response("GET /saga/v1/sagas/S1", "", |_, said| {
-        said["compensation_status"] == "SU"
+    saga_node.wait_for_response("GET /saga/v1/sagas/S1", "", |_, response| {
+        response["compensation_status"] == "SU"
     });
-    assert_eq!(book.asked(), ["S1 A", "S1 B", "S1 undo B", "S1 undo A"]);
+    assert_eq!(recorder.calls(), ["S1 A", "S1 B", "S1 undo B", "S1 undo A"]);
 }
 
 #[test]
-fn a_saga_survives_its_node() {
+fn saga_continues_after_its_node_is_killed() {
     let root = tempfile::tempdir().unwrap();
-    let (mut world, book) = (start(root.path()), Book::default());
-    let server = participant(&book);
-    world.define("order", &server.local_addr().to_string());
-    book.0
+    let (mut saga_node, recorder) = (
+        start_saga_node(root.path()),
+        RecordingParticipant::default(),
+    );
+    let server = start_participant(&recorder);
+    saga_node.define_saga("order", &server.local_addr().to_string());
+    recorder
+        .0
         .lock()
         .unwrap()
         .slow
         .insert("A".into(), Duration::from_millis(700));
-    let said = world.start("S1", "order", 0);
-    assert_eq!(said["is_running"], true, "{said}");
-    eventually("the first call", || !book.asked().is_empty());
+    let response = saga_node.start_saga("S1", "order", 0);
+    assert_eq!(response["is_running"], true, "{response}");
+    eventually("the first call", || !recorder.calls().is_empty());
     // Kill the node while a call is in flight. The call is repeated after the restart.
-    world.node.kill();
-    world.node.restart();
-    let done = world.wait_for_response("GET /saga/v1/sagas/S1", "", |_, said| {
-        said["is_running"] == false
+    saga_node.node.kill();
+    saga_node.node.restart();
+    let done = saga_node.wait_for_response("GET /saga/v1/sagas/S1", "", |_, response| {
+        response["is_running"] == false
     });
     assert_eq!(done["status"], "SU", "{done}");
-    assert_eq!(book.asked(), ["S1 A", "S1 A", "S1 B"]);
+    assert_eq!(recorder.calls(), ["S1 A", "S1 A", "S1 B"]);
 }
 
 /// Sagas are sharded over the logs and survive a restart. A saga cannot be started again in another
@@ -378,14 +422,18 @@ fn a_saga_survives_its_node() {
 #[test]
 fn sagas_are_spread_over_logs() {
     let root = tempfile::tempdir().unwrap();
-    let (mut world, book) = (start_with(root.path(), "logs = 3\n"), Book::default());
-    let server = participant(&book);
-    world.define("order", &server.local_addr().to_string());
+    let (mut saga_node, recorder) = (
+        start_saga_node_with(root.path(), "logs = 3\n"),
+        RecordingParticipant::default(),
+    );
+    let server = start_participant(&recorder);
+    saga_node.define_saga("order", &server.local_addr().to_string());
     for number in 0..24 {
-        let done = world.start(&format!("S{number}"), "order", 10_000);
+        let done = saga_node.start_saga(&format!("S{number}"), "order", 10_000);
         assert_eq!(done["status"], "SU", "{done}");
     }
-    book.0
+    recorder
+        .0
         .lock()
         .unwrap()
         .slow
@@ -393,59 +441,60 @@ fn sagas_are_spread_over_logs() {
     let keyed = |id: &str| {
         let start =
             json!({ "id": id, "machine": "order", "business_key": "K", "params": { "id": id } });
-        world
-            .ask("POST /saga/v1/sagas", &start.to_string())
+        saga_node
+            .send_request("POST /saga/v1/sagas", &start.to_string())
             .unwrap()
     };
     assert_eq!(keyed("K1").0, 200);
-    let (code, said) = keyed("K2");
+    let (code, response) = keyed("K2");
     assert!(
-        code == 409 && said.to_string().contains("is in use"),
-        "{said}"
+        code == 409 && response.to_string().contains("is in use"),
+        "{response}"
     );
-    let (code, said) = keyed("S7");
-    assert_eq!(code, 409, "{said}");
+    let (code, response) = keyed("S7");
+    assert_eq!(code, 409, "{response}");
     for number in 24..36 {
-        world.start(&format!("S{number}"), "order", 0);
+        saga_node.start_saga(&format!("S{number}"), "order", 0);
     }
-    world.node.kill();
-    world.node.restart();
-    let all = world.wait_for_response("GET /saga/v1/sagas?limit=100", "", |code, said| {
-        let ended = |one: &Value| one["status"] == "SU";
+    saga_node.node.kill();
+    saga_node.node.restart();
+    let all = saga_node.wait_for_response("GET /saga/v1/sagas?limit=100", "", |code, response| {
+        let ended = |saga: &Value| saga["status"] == "SU";
         code == 200
-            && said["sagas"]
+            && response["sagas"]
                 .as_array()
                 .is_some_and(|all| all.len() == 37 && all.iter().all(ended))
     });
     assert_eq!(all["living"], 37, "{all}");
-    let asked = world.wait_for_response("POST /saga/v1/sagas/S30/compensate", "", |code, _| {
-        code == 200
+    let compensated =
+        saga_node.wait_for_response("POST /saga/v1/sagas/S30/compensate", "", |code, _| {
+            code == 200
+        });
+    assert_eq!(compensated["id"], "S30");
+    saga_node.wait_for_response("GET /saga/v1/sagas/S30", "", |_, response| {
+        response["compensation_status"] == "SU"
     });
-    assert_eq!(asked["id"], "S30");
-    world.wait_for_response("GET /saga/v1/sagas/S30", "", |_, said| {
-        said["compensation_status"] == "SU"
-    });
-    let metrics = world.node.wait_for_ok("GET /metrics", "");
+    let metrics = saga_node.node.wait_for_ok("GET /metrics", "");
     for group in ["saga", "saga-1", "saga-2"] {
         let named = format!("=\"{group}\"");
-        let is = |line: &&str| {
+        let is_applied_index = |line: &&str| {
             line.contains(&named)
                 && (line.starts_with("diwan_raft_applied_index")
                     || line.starts_with("diwan_log_applied_index"))
         };
         let applied = metrics
             .lines()
-            .find(is)
-            .and_then(|it| it.rsplit(' ').next());
+            .find(is_applied_index)
+            .and_then(|entry| entry.rsplit(' ').next());
         let applied: u64 = applied.unwrap_or_default().parse().unwrap();
         assert!(applied > 8, "{group}: {applied}");
     }
 
     // The number of logs cannot change once a saga has started.
-    let (code, _) = world.node.stop_with(Signal::TERM);
+    let (code, _) = saga_node.node.stop_with(Signal::TERM);
     assert_eq!(code, Some(0));
     for logs in [1, 4] {
-        let other = start_refused(root.path(), logs);
+        let other = startup_error_with_logs(root.path(), logs);
         assert!(other.contains("saga.logs = 3"), "{other}");
     }
 }
@@ -455,44 +504,50 @@ fn sagas_are_spread_over_logs() {
 #[test]
 fn a_busy_participant_fails_no_saga() {
     let root = tempfile::tempdir().unwrap();
-    let (world, book) = (start(root.path()), Book::default());
+    let (saga_node, recorder) = (
+        start_saga_node(root.path()),
+        RecordingParticipant::default(),
+    );
     let slow = ("A".to_owned(), Duration::from_millis(300));
-    book.0.lock().unwrap().slow.extend([slow]);
+    recorder.0.lock().unwrap().slow.extend([slow]);
     let options = ServerOptions {
         in_flight_max: 20,
         ..ServerOptions::default()
     };
     let server = Server::builder("127.0.0.1:0")
         .options(options)
-        .publish(StepsServer::new(book.clone()))
+        .publish(StepsServer::new(recorder.clone()))
         .start()
         .unwrap();
-    world.define("order", &server.local_addr().to_string());
+    saga_node.define_saga("order", &server.local_addr().to_string());
     // Start the sagas from many threads, because one thread is too slow on a busy host.
     std::thread::scope(|scope| {
         for tens in 0..20 {
-            let world = &world;
+            let saga_node = &saga_node;
             scope.spawn(move || {
                 for number in 0..10 {
-                    world.start(&format!("S{tens}{number}"), "order", 0);
+                    saga_node.start_saga(&format!("S{tens}{number}"), "order", 0);
                 }
             });
         }
     });
     let count = |name: &str| {
-        let asked = book.asked();
-        asked.iter().filter(|asked| asked.ends_with(name)).count()
+        let calls = recorder.calls();
+        calls.iter().filter(|calls| calls.ends_with(name)).count()
     };
-    world.wait_for_response("GET /saga/v1/sagas?running=true", "", |_, said| {
-        said["sagas"].as_array().is_some_and(Vec::is_empty)
+    saga_node.wait_for_response("GET /saga/v1/sagas?running=true", "", |_, response| {
+        response["sagas"].as_array().is_some_and(Vec::is_empty)
     });
     assert_eq!((count(" A"), count("undo A")), (200, 0));
     assert_eq!((count(" B"), count("undo B")), (200, 0));
-    let (_, metrics) = world.node.http("GET /metrics", "");
+    let (_, metrics) = saga_node.node.http("GET /metrics", "");
     let busy = metrics
         .lines()
         .find_map(|line| line.strip_prefix("diwan_saga_participant_busy_total"));
-    assert!(busy.is_some_and(|it| !it.ends_with(" 0")), "{metrics}");
+    assert!(
+        busy.is_some_and(|entry| !entry.ends_with(" 0")),
+        "{metrics}"
+    );
 }
 
 /// A node can return a saga that was started through it, even if it applies the start later than
@@ -503,56 +558,60 @@ fn every_node_starts_sagas() {
     let ids = [(); 3].map(|()| free_address());
     let peers = ids.join(",");
     let settings = format!("keep_ended_ms = 0\n{}", stable_leader_settings());
-    let worlds = ids
+    let saga_nodes = ids
         .each_ref()
-        .map(|id| start_one(root.path(), id, &peers, &settings));
-    worlds.iter().for_each(World::wait_for_api);
-    let book = Book::default();
+        .map(|id| spawn_saga_node(root.path(), id, &peers, &settings));
+    saga_nodes.iter().for_each(SagaNode::wait_for_api);
+    let recorder = RecordingParticipant::default();
     // Slow down the first step, so that no following entry informs the followers of the commit.
     let slow = ("A".to_owned(), Duration::from_millis(20));
-    book.0.lock().unwrap().slow.extend([slow]);
-    let server = participant(&book);
-    worlds[0].define("order", &server.local_addr().to_string());
+    recorder.0.lock().unwrap().slow.extend([slow]);
+    let server = start_participant(&recorder);
+    saga_nodes[0].define_saga("order", &server.local_addr().to_string());
     for number in 0..60 {
         let id = format!("S{number}");
         let wait_ms = [0, 10_000][number % 2];
         let start =
             json!({ "id": id, "machine": "order", "params": { "id": id }, "wait_ms": wait_ms });
-        let said = worlds[number % 3].ask("POST /saga/v1/sagas", &start.to_string());
-        let (code, said) = said.unwrap();
-        assert_eq!((code, &said["id"]), (200, &json!(id)), "{said}");
+        let response =
+            saga_nodes[number % 3].send_request("POST /saga/v1/sagas", &start.to_string());
+        let (code, response) = response.unwrap();
+        assert_eq!((code, &response["id"]), (200, &json!(id)), "{response}");
     }
 }
 
 /// Two of three nodes, possibly including the leader, are paused together. No start is acknowledged
 /// without a majority, and all sagas continue once the nodes resume.
 #[test]
-fn sagas_go_on_after_two_nodes_froze_at_once() {
+fn sagas_continue_after_two_nodes_were_paused_together() {
     let root = tempfile::tempdir().unwrap();
     let ids = [(); 3].map(|()| free_address());
     let peers = ids.join(",");
-    let worlds = ids
+    let saga_nodes = ids
         .each_ref()
-        .map(|id| start_one(root.path(), id, &peers, ""));
-    worlds.iter().for_each(World::wait_for_api);
-    let book = Book::default();
+        .map(|id| spawn_saga_node(root.path(), id, &peers, ""));
+    saga_nodes.iter().for_each(SagaNode::wait_for_api);
+    let recorder = RecordingParticipant::default();
     let slow = ("A".to_owned(), Duration::from_millis(300));
-    book.0.lock().unwrap().slow.extend([slow]);
-    let server = participant(&book);
-    worlds[0].define("order", &server.local_addr().to_string());
-    let start = |world: &World, id: &str| {
+    recorder.0.lock().unwrap().slow.extend([slow]);
+    let server = start_participant(&recorder);
+    saga_nodes[0].define_saga("order", &server.local_addr().to_string());
+    let start = |saga_node: &SagaNode, id: &str| {
         let start = json!({ "id": id, "machine": "order", "params": { "id": id } });
-        world.ask("POST /saga/v1/sagas", &start.to_string())
+        saga_node.send_request("POST /saga/v1/sagas", &start.to_string())
     };
     for number in 0..10 {
-        let (code, said) = start(&worlds[number % 3], &format!("S{number}")).unwrap();
-        assert_eq!(code, 200, "{said}");
+        let (code, response) = start(&saga_nodes[number % 3], &format!("S{number}")).unwrap();
+        assert_eq!(code, 200, "{response}");
     }
-    for frozen in &worlds[..2] {
+    for frozen in &saga_nodes[..2] {
         frozen.node.signal(Signal::STOP);
     }
     std::thread::spawn({
-        let ids: Vec<u32> = worlds[..2].iter().map(|world| world.node.pid()).collect();
+        let ids: Vec<u32> = saga_nodes[..2]
+            .iter()
+            .map(|saga_node| saga_node.node.pid())
+            .collect();
         move || {
             std::thread::sleep(Duration::from_secs(2));
             for id in ids {
@@ -560,34 +619,35 @@ fn sagas_go_on_after_two_nodes_froze_at_once() {
             }
         }
     });
-    let began = Instant::now();
-    let said = start(&worlds[2], "late");
+    let started = Instant::now();
+    let response = start(&saga_nodes[2], "late");
     // The start is either rejected or acknowledged only after a majority is back.
-    let is_started = said.is_some_and(|(code, _)| code == 200);
+    let is_started = response.is_some_and(|(code, _)| code == 200);
     assert!(
-        !is_started || began.elapsed() > Duration::from_secs(1),
+        !is_started || started.elapsed() > Duration::from_secs(1),
         "{:?}",
-        began.elapsed()
+        started.elapsed()
     );
-    start(&worlds[2], "late");
+    start(&saga_nodes[2], "late");
     for id in (0..10)
         .map(|number| format!("S{number}"))
         .chain(["late".to_owned()])
     {
-        let done =
-            worlds[2].wait_for_response(&format!("GET /saga/v1/sagas/{id}"), "", |code, said| {
-                code == 200 && said["is_running"] == false
-            });
+        let done = saga_nodes[2].wait_for_response(
+            &format!("GET /saga/v1/sagas/{id}"),
+            "",
+            |code, response| code == 200 && response["is_running"] == false,
+        );
         assert_eq!(done["status"], "SU", "{done}");
     }
 }
 
 /// Saga definitions from Seata refer to services by their Spring bean names.
 #[test]
-fn a_bean_s_name_finds_its_service() {
+fn bean_names_resolve_to_services() {
     let root = tempfile::tempdir().unwrap();
-    let book = Book::default();
-    let server = participant(&book);
+    let recorder = RecordingParticipant::default();
+    let server = start_participant(&recorder);
     let address = server.local_addr();
     let [id, listen, registry, session, meta] = std::array::from_fn(|_| free_address());
     let config = root.path().join("diwan.toml");
@@ -596,18 +656,18 @@ fn a_bean_s_name_finds_its_service() {
          [registry]\nlisten = \"{registry}\"\nsession_http = \"{session}\"\nmeta_http = \"{meta}\"\n"
     );
     fs::write(&config, text).unwrap();
-    let more = ["--no-tx", "--config", config.to_str().unwrap()];
-    let world = World {
-        node: start_node(root.path(), &id, &more),
+    let extra = ["--no-tx", "--config", config.to_str().unwrap()];
+    let saga_node = SagaNode {
+        node: start_node(root.path(), &id, &extra),
         listen,
     };
-    world.node.wait_for_ready();
+    saga_node.node.wait_for_ready();
     let define = |name: &str, bean: &str, extensions: Value| {
         let url = "bolt://x/com.x.Steps:1.0";
         let mut machine: Value =
-            serde_json::from_str(&machine(name, "x").replace(url, bean)).unwrap();
+            serde_json::from_str(&saga_definition(name, "x").replace(url, bean)).unwrap();
         machine["Extensions"] = extensions;
-        world.wait_for_response("POST /saga/v1/machines", &machine.to_string(), |code, _| {
+        saga_node.wait_for_response("POST /saga/v1/machines", &machine.to_string(), |code, _| {
             code == 200
         });
     };
@@ -620,74 +680,84 @@ fn a_bean_s_name_finds_its_service() {
     define("found", "steps", Value::Null);
     define("nobody", "orders", Value::Null);
     for name in ["configured", "said"] {
-        let done = world.start(name, name, 10_000);
+        let done = saga_node.start_saga(name, name, 10_000);
         assert_eq!(done["status"], "SU", "{done}");
     }
     let options = RegistryOptions::new(Servers::Ask(vec![session]));
     let registry = RegistryClient::start(options).unwrap();
     let _published = Server::builder("127.0.0.1:0")
-        .publish(StepsServer::new(book.clone()))
+        .publish(StepsServer::new(recorder.clone()))
         .register(&registry, Announcement::default())
         .start()
         .unwrap();
-    world
+    saga_node
         .node
         .wait_for_text("GET /registry/v1/services", "com.x.Steps:1.0");
-    let done = world.start("found", "found", 10_000);
+    let done = saga_node.start_saga("found", "found", 10_000);
     assert_eq!(done["status"], "SU", "{done}");
-    let said = world.start("nobody", "nobody", 10_000);
-    let trouble = said["trouble"].as_str().unwrap();
+    let response = saga_node.start_saga("nobody", "nobody", 10_000);
+    let error = response["trouble"].as_str().unwrap();
     assert!(
-        trouble.contains("bean `orders`")
-            && trouble.contains("com.x.Steps:1.0")
-            && trouble.contains("saga.services"),
-        "{said}"
+        error.contains("bean `orders`")
+            && error.contains("com.x.Steps:1.0")
+            && error.contains("saga.services"),
+        "{response}"
     );
 }
 
 #[test]
-fn a_port_with_users_wants_a_name_and_its_password() {
+fn port_with_a_users_file_requires_a_login() {
     let root = tempfile::tempdir().unwrap();
     let users = root.path().join("users");
     fs::write(&users, "ann open sesame\n").unwrap();
     fs::set_permissions(&users, fs::Permissions::from_mode(0o600)).unwrap();
     let settings = format!("users_file = {users:?}\n");
-    let world = start_with(root.path(), &settings);
-    let ask = |headers: &str| http(&world.listen, "GET /saga/v1/sagas", headers, "").unwrap();
-    let (code, said) = ask("");
+    let saga_node = start_saga_node_with(root.path(), &settings);
+    let list_sagas = |headers: &str| {
+        raw_http_request(&saga_node.listen, "GET /saga/v1/sagas", headers, "").unwrap()
+    };
+    let (code, response) = list_sagas("");
     assert!(
-        code == 401 && said.contains("a login is required"),
-        "{code} {said}"
+        code == 401 && response.contains("a login is required"),
+        "{code} {response}"
     );
-    assert_eq!(ask("Authorization: Basic YW5uOndyb25n\r\n").0, 401);
+    assert_eq!(list_sagas("Authorization: Basic YW5uOndyb25n\r\n").0, 401);
     // Base64 of `ann:open sesame`.
-    assert_eq!(ask("Authorization: Basic YW5uOm9wZW4gc2VzYW1l\r\n").0, 200);
+    assert_eq!(
+        list_sagas("Authorization: Basic YW5uOm9wZW4gc2VzYW1l\r\n").0,
+        200
+    );
     // Operator commands need no login, because they use the admin API on the loopback interface.
-    assert_eq!(world.node.http("GET /saga/v1/sagas", "").0, 200);
+    assert_eq!(saga_node.node.http("GET /saga/v1/sagas", "").0, 200);
 }
 
 /// Seata accepts definitions with comments and unquoted keys.
 #[test]
-fn a_machine_with_comments_is_defined_and_runs() {
+fn definition_with_comments_is_accepted_and_runs() {
     let root = tempfile::tempdir().unwrap();
-    let (world, book) = (start(root.path()), Book::default());
-    let server = participant(&book);
-    let machine = machine("order", &server.local_addr().to_string());
+    let (saga_node, recorder) = (
+        start_saga_node(root.path()),
+        RecordingParticipant::default(),
+    );
+    let server = start_participant(&recorder);
+    let machine = saga_definition("order", &server.local_addr().to_string());
     let machine = machine.replacen("{\"Name\":", "{ // who\n Name:", 1);
-    let (code, said) = world.ask("POST /saga/v1/machines", &machine).unwrap();
-    assert_eq!(code, 200, "{said}");
-    assert_eq!(world.start("S1", "order", 10_000)["status"], "SU");
-    let (code, said) = world
-        .ask("POST /saga/v1/machines", "{\"Name\": /* no end")
+    let (code, response) = saga_node
+        .send_request("POST /saga/v1/machines", &machine)
+        .unwrap();
+    assert_eq!(code, 200, "{response}");
+    assert_eq!(saga_node.start_saga("S1", "order", 10_000)["status"], "SU");
+    let (code, response) = saga_node
+        .send_request("POST /saga/v1/machines", "{\"Name\": /* no end")
         .unwrap();
     assert!(
-        code == 409 && said["error"].as_str().unwrap().contains("1:10"),
-        "{said}"
+        code == 409 && response["error"].as_str().unwrap().contains("1:10"),
+        "{response}"
     );
 }
 
 #[test]
-fn types_are_read_from_an_application_s_jar() {
+fn types_are_extracted_from_an_application_jar() {
     let types = |arguments: &[&str]| {
         let mut command = diwan();
         command.args(["saga", "types"]).args(arguments);
@@ -697,8 +767,8 @@ fn types_are_read_from_an_application_s_jar() {
     let jar = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/shop.jar");
     let (code, out, err) = types(&[jar]);
     assert_eq!(code, 0, "{err}");
-    let known: Value = serde_json::from_str(&out).unwrap();
-    let class = |name: &str| known["classes"][format!("com.shop.facade.{name}")].clone();
+    let document: Value = serde_json::from_str(&out).unwrap();
+    let class = |name: &str| document["classes"][format!("com.shop.facade.{name}")].clone();
     assert_eq!(
         class("Types$Order")["fields"]["lines"],
         "java.util.List<com.shop.facade.Types$Line>"
@@ -720,34 +790,34 @@ fn types_are_read_from_an_application_s_jar() {
     let root = tempfile::tempdir().unwrap();
     let broken = root.path().join("broken.jar");
     let broken = broken.to_str().unwrap();
-    let whole = fs::read(jar).unwrap();
+    let intact = fs::read(jar).unwrap();
     assert_eq!(types(&[broken]).0, 2);
-    let mut refused = 0;
-    for at in (0..whole.len()).step_by(whole.len() / 40) {
-        let mut bytes = whole.clone();
-        bytes[at] ^= 0xff;
-        for bytes in [&bytes[..], &whole[..at]] {
+    let mut rejected = 0;
+    for offset in (0..intact.len()).step_by(intact.len() / 40) {
+        let mut bytes = intact.clone();
+        bytes[offset] ^= 0xff;
+        for bytes in [&bytes[..], &intact[..offset]] {
             fs::write(broken, bytes).unwrap();
             let (code, _, err) = types(&[broken]);
             assert!(
                 code == 0 || code == 1 && err.contains("broken.jar"),
-                "{at}: {code} {err}"
+                "{offset}: {code} {err}"
             );
-            refused += code;
+            rejected += code;
         }
     }
-    assert!(refused > 40, "{refused}");
+    assert!(rejected > 40, "{rejected}");
 }
 
 /// Starts a node with a different `saga.logs` setting, and returns the error with which it exits.
-fn start_refused(root: &Path, logs: usize) -> String {
+fn startup_error_with_logs(root: &Path, logs: usize) -> String {
     let config = root.join("diwan.toml");
     let text = format!("[saga]\nlisten = \"{}\"\nlogs = {logs}\n", free_address());
     fs::write(&config, text).unwrap();
     let data = fs::read_dir(root).unwrap().flatten();
     let data = data
-        .map(|it| it.path())
-        .find(|it| it.join("node").exists())
+        .map(|entry| entry.path())
+        .find(|entry| entry.join("node").exists())
         .unwrap();
     let id = fs::read_to_string(data.join("node")).unwrap();
     let mut command = diwan();

@@ -13,7 +13,7 @@ use diwan::rpc::client::Discovery as _;
 use diwan::rpc::registry::{Announcement, DubboOptions, DubboRegistry};
 use diwan::rpc::server::{Published, ServerBuilder};
 use diwan::rpc::{Binding, Server};
-use diwan_testkit::{free_host, http, wait_timeout};
+use diwan_testkit::{free_host, raw_http_request, wait_timeout};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -44,7 +44,7 @@ impl Stock for Recorder {
     }
 }
 
-fn definition() -> Value {
+fn order_definition() -> Value {
     let task = |kind: &str, name: &str, method: &str, count: Value, next: Option<&str>| {
         json!({ "Type": "ServiceTask", "ServiceType": kind, "ServiceName": name, "ServiceMethod": method,
             "Input": ["$.[item]", count], "Output": { "count": "$.#root" }, "Next": next })
@@ -155,7 +155,7 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
             format!("POST /saga/v1/{path}"),
             "Content-Type: application/json\r\n",
         );
-        let (code, body) = http(
+        let (code, body) = raw_http_request(
             &format!("{}:8792", node.host),
             &request,
             headers,
@@ -172,7 +172,7 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
         );
         (saga, std::mem::take(&mut *calls.lock().unwrap()))
     };
-    post("machines", definition());
+    post("machines", order_definition());
     let (saga, calls) = run("tea");
     assert_eq!(calls, ["dubbo tea 1", "tri tea 2", "http tea 3"], "{saga}");
     assert_eq!(

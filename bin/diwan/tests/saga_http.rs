@@ -7,20 +7,20 @@ use std::sync::{Arc, Mutex};
 use diwan::net::ServerTls;
 use serde_json::{Value, json};
 
-use crate::saga::{World, start_with};
+use crate::saga::{SagaNode, start_saga_node_with};
 use crate::support::web;
-use crate::tls::issue;
+use crate::tls::issue_certificates;
 
 type Requests = Arc<Mutex<Vec<web::Request>>>;
 
-fn run(world: &World, id: &str, params: &str) -> Value {
+fn run_saga(saga_node: &SagaNode, id: &str, params: &str) -> Value {
     let request = format!(r#"{{"id":"{id}","machine":"order","wait_ms":60000,"params":{params}}}"#);
-    world.wait_for_response("POST /saga/v1/sagas", &request, |code, saga| {
+    saga_node.wait_for_response("POST /saga/v1/sagas", &request, |code, saga| {
         code == 200 && saga["is_running"] == false
     })
 }
 
-fn task(service: &str, route: &str, input: Value) -> Value {
+fn service_task(service: &str, route: &str, input: Value) -> Value {
     json!({"Type": "ServiceTask", "ServiceName": service, "ServiceMethod": route, "Input": input})
 }
 
@@ -30,7 +30,7 @@ fn values_and_headers_arrive_unchanged_over_mutual_tls() {
         r#"{"total":1234567890.12345678,"a":{"$ref":"x"},"b":{"$date":"today"},"$class":"c.D"}"#;
 
     let root = tempfile::tempdir().unwrap();
-    issue(root.path(), "127.0.0.1", "1");
+    issue_certificates(root.path(), "127.0.0.1", "1");
     let file = |name: &str| root.path().join(name);
     let tls = ServerTls::from_files(
         &file("127.0.0.1.pem"),
@@ -41,7 +41,7 @@ fn values_and_headers_arrive_unchanged_over_mutual_tls() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let requests = Requests::default();
     let received = requests.clone();
-    let address = runtime.block_on(web::serve(Some(tls.unwrap()), move |request| {
+    let address = runtime.block_on(web::start_server(Some(tls.unwrap()), move |request| {
         received.lock().unwrap().push(request);
         async { Some((200, RESPONSE.to_owned())) }
     }));
@@ -60,19 +60,18 @@ fn values_and_headers_arrive_unchanged_over_mutual_tls() {
         file("client.pem"),
         file("client.key"),
     );
-    let world = start_with(root.path(), &settings);
+    let saga_node = start_saga_node_with(root.path(), &settings);
 
     let input = json!(["$.[account]", "$.[items]", {"amount": "$.[amount]"}]);
-    let mut first = task("shop", "PUT /acct-{0}?item={1}", input);
+    let mut first = service_task("shop", "PUT /acct-{0}?item={1}", input);
     first["Extensions"] = json!({"headers": {"X-Tenant": "$.[tenant]", "X-Absent": "$.[absent]"}});
     first["Output"] = json!({"receipt": "$.#root"});
     first["Next"] = "Second".into();
-    let states =
-        json!({"First": first, "Second": task("shop", "/receipts", json!(["$.[receipt]"]))});
-    world.store(&json!({"Name": "order", "StartState": "First", "States": states}));
+    let states = json!({"First": first, "Second": service_task("shop", "/receipts", json!(["$.[receipt]"]))});
+    saga_node.store_definition(&json!({"Name": "order", "StartState": "First", "States": states}));
 
-    let saga = run(
-        &world,
+    let saga = run_saga(
+        &saga_node,
         "ä 1",
         r#"{"account":"a/b","items":[1,2],"amount":19.90,"tenant":"t1"}"#,
     );
@@ -91,7 +90,11 @@ fn values_and_headers_arrive_unchanged_over_mutual_tls() {
     assert_eq!(headers["diwan-saga-id"], "%C3%A4%201");
     assert!(!headers.contains_key("x-absent") && !headers.contains_key("x-other"));
 
-    let injected = run(&world, "2", r#"{"account":"a","tenant":"t\r\nX-Admin: 1"}"#);
+    let injected = run_saga(
+        &saga_node,
+        "2",
+        r#"{"account":"a","tenant":"t\r\nX-Admin: 1"}"#,
+    );
     assert_eq!(injected["status"], "FA", "{injected}");
     assert!(requests.lock().unwrap().is_empty());
 }
@@ -99,13 +102,13 @@ fn values_and_headers_arrive_unchanged_over_mutual_tls() {
 #[test]
 fn each_operation_keeps_its_own_idempotency_key() {
     let root = tempfile::tempdir().unwrap();
-    let world = start_with(root.path(), "");
+    let saga_node = start_saga_node_with(root.path(), "");
 
     // The first attempt is retried by its rule, and the second by recovery.
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let requests = Requests::default();
     let received = requests.clone();
-    let address = runtime.block_on(web::serve(None, move |request| {
+    let address = runtime.block_on(web::start_server(None, move |request| {
         let mut received = received.lock().unwrap();
         received.push(request);
         let status = if received.len() <= 2 { 503 } else { 200 };
@@ -113,23 +116,23 @@ fn each_operation_keeps_its_own_idempotency_key() {
         async move { Some((status, count.to_string())) }
     }));
 
-    let mut pay = task(&format!("http://{address}"), "/pay", json!([]));
+    let mut pay = service_task(&format!("http://{address}"), "/pay", json!([]));
     pay["IsForUpdate"] = true.into();
     pay["Retry"] = json!([{"MaxAttempts": 1}]);
     pay["Output"] = json!({"count": "$.#root"});
     pay["Next"] = "Again".into();
     let again = json!({"Type": "Choice", "Choices": [{"Expression": "[count] < 4", "Next": "Pay"}], "Default": "Done"});
     let states = json!({"Pay": pay, "Again": again, "Done": {"Type": "Succeed"}});
-    world.store(&json!({"Name": "order", "StartState": "Pay", "States": states}));
+    saga_node.store_definition(&json!({"Name": "order", "StartState": "Pay", "States": states}));
 
-    run(&world, "1", "{}");
-    world.wait_for_response("GET /saga/v1/sagas/1", "", |_, saga| saga["status"] == "SU");
-    run(&world, "2", "{}");
+    run_saga(&saga_node, "1", "{}");
+    saga_node.wait_for_response("GET /saga/v1/sagas/1", "", |_, saga| saga["status"] == "SU");
+    run_saga(&saga_node, "2", "{}");
 
     let requests = requests.lock().unwrap();
     let keys: Vec<_> = requests
         .iter()
-        .map(|it| &it.headers()["idempotency-key"])
+        .map(|request| &request.headers()["idempotency-key"])
         .collect();
     let first_uses = keys
         .iter()
@@ -140,14 +143,14 @@ fn each_operation_keeps_its_own_idempotency_key() {
 #[test]
 fn only_a_clear_response_decides_the_status_of_an_update() {
     let root = tempfile::tempdir().unwrap();
-    let world = start_with(root.path(), "");
+    let saga_node = start_saga_node_with(root.path(), "");
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let address = runtime.block_on(web::serve(None, |request| async move {
+    let address = runtime.block_on(web::start_server(None, |request| async move {
         serde_json::from_str::<(u16, String)>(request.body()).ok()
     }));
 
     // In release 0.2, the first rule did not apply to network failures.
-    let mut pay = task(
+    let mut pay = service_task(
         &format!("http://{address}"),
         "/pay",
         json!(["$.[response]"]),
@@ -155,7 +158,9 @@ fn only_a_clear_response_decides_the_status_of_an_update() {
     pay["IsForUpdate"] = true.into();
     pay["Status"] = json!({"$Exception{java.lang.RuntimeException}": "FA", "#root != null": "SU"});
     let store = |pay: &Value| {
-        world.store(&json!({"Name": "order", "StartState": "Pay", "States": {"Pay": pay}}));
+        saga_node.store_definition(
+            &json!({"Name": "order", "StartState": "Pay", "States": {"Pay": pay}}),
+        );
     };
     store(&pay);
 
@@ -169,14 +174,14 @@ fn only_a_clear_response_decides_the_status_of_an_update() {
         ("gateway", json!([504, ""]), "UN"),
         ("closed", json!("no response"), "UN"),
     ] {
-        let saga = run(&world, name, &json!({"response": response}).to_string());
+        let saga = run_saga(&saga_node, name, &json!({"response": response}).to_string());
         assert_eq!(saga["status"], status, "{saga}");
     }
 
     for (header, value) in [("idempotency-key", "1"), ("X-Key", "$Sequence.A|B")] {
         pay["Extensions"] = json!({"headers": {header: value}});
         store(&pay);
-        let saga = run(&world, header, r#"{"response": [200, "ok"]}"#);
+        let saga = run_saga(&saga_node, header, r#"{"response": [200, "ok"]}"#);
         assert!(
             saga.to_string().contains(&format!("header {header}: ")),
             "{saga}"

@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
-use crate::saga::{World, start_with};
+use crate::saga::{SagaNode, start_saga_node_with};
 use crate::support::web;
 
 const TIMEOUT_MS: u64 = 1_500;
@@ -49,12 +49,12 @@ const HTTP_REJECTIONS: [&str; 2] = ["409", "422"];
 /// `after:500,before:429`. A step `always:` applies to all attempts.
 #[derive(Clone, Default)]
 struct Ledger {
-    books: Arc<Mutex<Books>>,
+    books: Arc<Mutex<LedgerState>>,
     cut_connections: Arc<Notify>,
 }
 
 #[derive(Default)]
-struct Books {
+struct LedgerState {
     /// Credits minus debits, by saga.
     balances: BTreeMap<String, i32>,
     /// Whether an operation is booked or blocked, by its key.
@@ -65,7 +65,13 @@ struct Books {
 
 impl Ledger {
     /// Runs one attempt, and returns the failure to report.
-    async fn book(&self, saga: &str, key: &str, change: i32, plan: &str) -> Option<String> {
+    async fn attempt_booking(
+        &self,
+        saga: &str,
+        key: &str,
+        change: i32,
+        plan: &str,
+    ) -> Option<String> {
         let step = {
             let mut books = self.books.lock().unwrap();
             books.running_calls += 1;
@@ -95,7 +101,7 @@ impl Ledger {
         (!failure.is_empty()).then(|| failure.to_owned())
     }
 
-    fn undo(&self, saga: &str, debit_key: &str) {
+    fn undo_debit(&self, saga: &str, debit_key: &str) {
         let mut books = self.books.lock().unwrap();
         if books.operations.insert(debit_key.to_owned(), false) == Some(true) {
             *books.balances.entry(saga.to_owned()).or_default() += 1;
@@ -104,7 +110,11 @@ impl Ledger {
 
     async fn book_in_java(&self, saga: &str, change: i32, plan: &str) -> Result<bool, Throwable> {
         let key = format!("{saga} {change}");
-        match self.book(saga, &key, change, plan).await.as_deref() {
+        match self
+            .attempt_booking(saga, &key, change, plan)
+            .await
+            .as_deref()
+        {
             None | Some("timeout") => Ok(true),
             Some("panic") => std::panic::resume_unwind(Box::new("failed on purpose")),
             Some("close") => {
@@ -121,21 +131,25 @@ impl Ledger {
         let header = |name: &str| request.headers()[name].to_str().unwrap().to_owned();
         let (operation, saga) = request.uri().path()[1..].split_once('/').unwrap();
         if operation == "refund" {
-            self.undo(saga, &header("diwan-compensates"));
+            self.undo_debit(saga, &header("diwan-compensates"));
             return Some((200, "true".into()));
         }
 
         let change = if operation == "debit" { -1 } else { 1 };
         let plan: String = serde_json::from_str(request.body()).unwrap();
         let key = header("idempotency-key");
-        match self.book(saga, &key, change, &plan).await.as_deref() {
+        match self
+            .attempt_booking(saga, &key, change, &plan)
+            .await
+            .as_deref()
+        {
             None | Some("timeout") => Some((200, "true".into())),
             Some(status) => Some((status.parse().ok()?, String::new())),
         }
     }
 
     /// Starts a relay to `server` whose connections a call can cut.
-    async fn relay(&self, server: SocketAddr) -> SocketAddr {
+    async fn start_relay(&self, server: SocketAddr) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let cut = self.cut_connections.clone();
@@ -173,13 +187,13 @@ impl Bank for Ledger {
     }
 
     async fn refund(&self, saga: String) -> bool {
-        self.undo(&saga, &format!("{saga} -1"));
+        self.undo_debit(&saga, &format!("{saga} -1"));
         true
     }
 }
 
 /// Returns a transfer whose debit and credit have `rules`.
-fn transfer(service: &str, rules: &Value) -> Value {
+fn transfer_definition(service: &str, rules: &Value) -> Value {
     let task = |method: &str, inputs: &[&str]| {
         let route = format!("POST /{method}/{{0}}");
         json!({
@@ -228,7 +242,7 @@ fn generated_rules() -> Vec<Value> {
     ];
     let rule = |class: &str, status: &str| (format!("$Exception{{{class}}}"), json!(status));
 
-    let mut all = Vec::new();
+    let mut rules = Vec::new();
     for (class, [named, others]) in classes
         .iter()
         .flat_map(|class| [(class, ["FA", "UN"]), (class, ["UN", "FA"])])
@@ -237,7 +251,7 @@ fn generated_rules() -> Vec<Value> {
         let status = Map::from_iter([rule(class, named), rule(THROWABLE, others), success]);
         for caught in [THROWABLE, UNCHECKED, class] {
             for attempts in [0, 2] {
-                all.push(json!({
+                rules.push(json!({
                     "Status": status,
                     "Catch": [{"Exceptions": [caught], "Next": "Undo"}],
                     "Retry": [{"MaxAttempts": attempts, "IntervalSeconds": 0.1}],
@@ -245,7 +259,7 @@ fn generated_rules() -> Vec<Value> {
             }
         }
     }
-    all
+    rules
 }
 
 fn is_accepted(definition: &Value) -> bool {
@@ -255,11 +269,13 @@ fn is_accepted(definition: &Value) -> bool {
         text: &text,
     };
     let findings = check_with(&[source], true, &Superclasses::new([(NO_FUNDS, REFUSED)]));
-    findings.iter().all(|it| it.severity != Severity::Error)
+    findings
+        .iter()
+        .all(|finding| finding.severity != Severity::Error)
 }
 
 /// Returns the plans of the debit and the credit for each case.
-fn cases(is_http: bool) -> Vec<(String, String)> {
+fn failure_cases(is_http: bool) -> Vec<(String, String)> {
     let (failures, rejections) = if is_http {
         (&HTTP_FAILURES[..], HTTP_REJECTIONS)
     } else {
@@ -287,21 +303,21 @@ fn cases(is_http: bool) -> Vec<(String, String)> {
 }
 
 /// Runs all cases of the definitions, and returns those in which money was lost or created.
-fn unbalanced_cases(world: &World, ledger: &Ledger, definitions: &[Value]) -> Vec<String> {
+fn unbalanced_cases(saga_node: &SagaNode, ledger: &Ledger, definitions: &[Value]) -> Vec<String> {
     static STARTED_COUNT: AtomicUsize = AtomicUsize::new(0);
 
     let mut started = Vec::new();
     for definition in definitions {
-        world.store(definition);
+        saga_node.store_definition(definition);
         let service = definition["States"]["Debit"]["ServiceName"]
             .as_str()
             .unwrap();
 
-        for (debit, credit) in cases(service.starts_with("http")) {
+        for (debit, credit) in failure_cases(service.starts_with("http")) {
             let id = format!("saga-{}", STARTED_COUNT.fetch_add(1, Ordering::Relaxed));
             let params = json!({"id": id, "debit": debit, "credit": credit});
             let request = json!({"id": id, "machine": "transfer", "params": params});
-            world.wait_for_response("POST /saga/v1/sagas", &request.to_string(), |code, _| {
+            saga_node.wait_for_response("POST /saga/v1/sagas", &request.to_string(), |code, _| {
                 code == 200
             });
             started.push((id, params, definition));
@@ -311,7 +327,7 @@ fn unbalanced_cases(world: &World, ledger: &Ledger, definitions: &[Value]) -> Ve
     for (id, params, _) in &started {
         // A debit that is always rejected may be retried until the saga times out.
         let may_recover = params["debit"].as_str().unwrap().starts_with("always");
-        world.wait_for_response(&format!("GET /saga/v1/sagas/{id}"), "", |_, saga| {
+        saga_node.wait_for_response(&format!("GET /saga/v1/sagas/{id}"), "", |_, saga| {
             saga["is_running"] == false && (may_recover || saga["recovers_ms"].is_null())
         });
     }
@@ -327,7 +343,7 @@ fn unbalanced_cases(world: &World, ledger: &Ledger, definitions: &[Value]) -> Ve
     started.iter().map(describe).collect()
 }
 
-fn check_binding(scheme: &str) {
+fn check_money_is_conserved(scheme: &str) {
     let root = tempfile::tempdir().unwrap();
     let types = root.path().join("types.json");
     fs::write(
@@ -335,7 +351,7 @@ fn check_binding(scheme: &str) {
         json!({"classes": {NO_FUNDS: {"extends": REFUSED}}}).to_string(),
     )
     .unwrap();
-    let world = start_with(root.path(), &format!("types_file = {types:?}\n"));
+    let saga_node = start_saga_node_with(root.path(), &format!("types_file = {types:?}\n"));
 
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let ledger = Ledger::default();
@@ -348,10 +364,10 @@ fn check_binding(scheme: &str) {
         .unwrap();
     let service = if scheme == "http" {
         let ledger = ledger.clone();
-        let serve = web::serve(None, move |request| ledger.clone().respond(request));
+        let serve = web::start_server(None, move |request| ledger.clone().respond(request));
         format!("http://{}", runtime.block_on(serve))
     } else {
-        let relay = runtime.block_on(ledger.relay(server.local_addr()));
+        let relay = runtime.block_on(ledger.start_relay(server.local_addr()));
         format!("{scheme}://{relay}/com.x.Bank:1.0")
     };
 
@@ -359,48 +375,48 @@ fn check_binding(scheme: &str) {
     let is_long = std::env::var("TEST_TIER").is_ok_and(|tier| tier == "long");
     let definitions = generated_rules()
         .into_iter()
-        .map(|it| transfer(&service, &it));
+        .map(|rules| transfer_definition(&service, &rules));
     let accepted: Vec<Value> = definitions.filter(is_accepted).collect();
     assert!(accepted.len() >= 12, "{} accepted", accepted.len());
     let step = if is_long { 1 } else { accepted.len() / 3 + 1 };
     let sample: Vec<Value> = accepted.into_iter().step_by(step).collect();
     for definitions in sample.chunks(4) {
-        assert_eq!(unbalanced_cases(&world, &ledger, definitions), [""; 0]);
+        assert_eq!(unbalanced_cases(&saga_node, &ledger, definitions), [""; 0]);
     }
 
     // Release 0.2 accepted this definition.
     let status = json!({"$Exception{java.net.SocketTimeoutException}": "UN",
         "$Exception{java.lang.Throwable}": "FA", "#root == true": "SU"});
     let catch = json!([{"Exceptions": [THROWABLE], "Next": "Undo"}]);
-    let unsafe_transfer = transfer(&service, &json!({"Status": status, "Catch": catch}));
-    assert!(!unbalanced_cases(&world, &ledger, &[unsafe_transfer]).is_empty());
+    let unsafe_transfer = transfer_definition(&service, &json!({"Status": status, "Catch": catch}));
+    assert!(!unbalanced_cases(&saga_node, &ledger, &[unsafe_transfer]).is_empty());
 
-    let listed = world.node.cli_ok(&["saga", "definition", "list"]);
+    let listed = saga_node.node.cli_ok(&["saga", "definition", "list"]);
     assert!(
         listed.contains("These definitions can lose money"),
         "{listed}"
     );
-    world
+    saga_node
         .node
         .wait_for_text("GET /metrics", "diwan_saga_rejected_definitions 1");
 }
 
 #[test]
 fn accepted_definitions_conserve_money_over_bolt() {
-    check_binding("bolt");
+    check_money_is_conserved("bolt");
 }
 
 #[test]
 fn accepted_definitions_conserve_money_over_dubbo() {
-    check_binding("dubbo");
+    check_money_is_conserved("dubbo");
 }
 
 #[test]
 fn accepted_definitions_conserve_money_over_triple() {
-    check_binding("tri");
+    check_money_is_conserved("tri");
 }
 
 #[test]
 fn accepted_definitions_conserve_money_over_http() {
-    check_binding("http");
+    check_money_is_conserved("http");
 }

@@ -10,8 +10,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use diwan_testkit::{
-    Node, Signal, decode_output, eventually, eventually_value, free_address, http, lock_fixed_port,
-    send_signal, wait_for_leader,
+    Node, Signal, decode_output, eventually, eventually_value, free_address, lock_fixed_port,
+    raw_http_request, send_signal, wait_for_leader,
 };
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
@@ -19,12 +19,12 @@ use crate::support::{core_roles_builder, diwan, start_node};
 
 /// Returns the leader among `nodes`.
 #[track_caller]
-fn leader(nodes: &[Node]) -> &Node {
+fn find_leader(nodes: &[Node]) -> &Node {
     &nodes[wait_for_leader(nodes, "system")]
 }
 
 /// Writes a register through `node`, which must be the leader.
-fn put(node: &Node, key: &str, value: &str) {
+fn put_register(node: &Node, key: &str, value: &str) {
     let (code, body) = node.http(&format!("PUT /meta/{key}"), value);
     assert!(
         code == 200 && body.contains("\"done\":true"),
@@ -33,34 +33,34 @@ fn put(node: &Node, key: &str, value: &str) {
 }
 
 /// Starts a node without the roles whose default ports would conflict between nodes.
-fn start(root: &Path, id: &str, more: &[&str]) -> Node {
-    let arguments = [more, &["--no-registry", "--no-tx", "--no-saga"]].concat();
+fn start_core_node(root: &Path, id: &str, extra: &[&str]) -> Node {
+    let arguments = [extra, &["--no-registry", "--no-tx", "--no-saga"]].concat();
     core_roles_builder(root, &arguments)
         .stable_leader()
         .start_on_address(root, id)
 }
 
 #[test]
-fn three_nodes_do_what_an_operator_asks() {
+fn raft_commands_operate_a_three_node_cluster() {
     let root = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..5).map(|_| free_address()).collect();
     let peers = ids[..3].join(",");
     let mut nodes: Vec<Node> = ids[..3]
         .iter()
-        .map(|id| start(root.path(), id, &["--peers", &peers]))
+        .map(|id| start_core_node(root.path(), id, &["--peers", &peers]))
         .collect();
     nodes.iter().for_each(Node::wait_for_groups);
 
     // Only the leader accepts writes. Every node serves reads.
-    let first = leader(&nodes).id.clone();
+    let first = find_leader(&nodes).id.clone();
     let follower = nodes.iter().find(|node| node.id != first).unwrap();
-    put(leader(&nodes), "owner", "Ann");
+    put_register(find_leader(&nodes), "owner", "Ann");
     assert_eq!(follower.http("GET /meta/owner", ""), (200, "Ann".into()));
     assert_eq!(follower.http("GET /meta/nobody", "").0, 404);
-    let (code, why) = follower.http("PUT /meta/owner", "Bob");
+    let (code, error) = follower.http("PUT /meta/owner", "Bob");
     assert!(
-        code == 421 && why.contains(&first) && why.contains("not committed"),
-        "{code} {why}"
+        code == 421 && error.contains(&first) && error.contains("not committed"),
+        "{code} {error}"
     );
 
     // Show the group's status from one node and from all nodes.
@@ -88,22 +88,22 @@ fn three_nodes_do_what_an_operator_asks() {
             .cli_ok(&["raft", "snapshot"])
             .contains("took a snapshot of group system")
     );
-    let (_, body) = leader(&nodes).http("GET /raft/system", "");
+    let (_, body) = find_leader(&nodes).http("GET /raft/system", "");
     assert!(body.contains("\"taken\":1"), "{body}");
 
     // Add two nodes: one as a voter, and one as a learner that is promoted later. They join only
     // the system group, so they would not become ready with other roles.
     for id in &ids[3..] {
-        nodes.push(start(
+        nodes.push(start_core_node(
             root.path(),
             id,
             &["--join", "--no-config", "--no-job", "--no-metrics"],
         ));
     }
-    let (code, why) = nodes[3].http("GET /readyz", "");
+    let (code, error) = nodes[3].http("GET /readyz", "");
     assert!(
-        code == 503 && why.contains("not a member yet"),
-        "{code} {why}"
+        code == 503 && error.contains("not a member yet"),
+        "{code} {error}"
     );
     let added = nodes[0].cli_ok(&["raft", "add-peer", &ids[3]]);
     assert!(added.contains(&format!("{}  added", ids[3])), "{added}");
@@ -138,43 +138,59 @@ fn three_nodes_do_what_an_operator_asks() {
 
     // Contact the members directly, as with JRaft. Remove the leader, and then change the remaining
     // members in one step.
-    let leaving = leader(&nodes).id.clone();
-    let asked: Vec<&str> = ids
+    let leaving = find_leader(&nodes).id.clone();
+    let members: Vec<&str> = ids
         .iter()
         .map(String::as_str)
         .filter(|id| *id != leaving)
         .collect();
-    let removed = nodes[0].cli_ok(&["raft", "remove-peer", &leaving, "--addr", &asked.join(",")]);
+    let removed = nodes[0].cli_ok(&[
+        "raft",
+        "remove-peer",
+        &leaving,
+        "--addr",
+        &members.join(","),
+    ]);
     assert!(
         removed.contains(&format!("{leaving}  removed")),
         "{removed}"
     );
-    let changed = nodes[0].cli_ok(&["raft", "change-peers", &peers, "--peers", &asked.join(",")]);
+    let changed = nodes[0].cli_ok(&[
+        "raft",
+        "change-peers",
+        &peers,
+        "--peers",
+        &members.join(","),
+    ]);
     assert!(changed.contains("removed"), "{changed}");
     nodes.truncate(3);
     nodes.iter().for_each(Node::wait_for_ready);
 
     // Change the members over HTTP.
-    let at = leader(&nodes);
-    let other = nodes.iter().find(|node| node.id != at.id).unwrap();
-    let (code, body) = at.http(
+    let leader_node = find_leader(&nodes);
+    let other = nodes.iter().find(|node| node.id != leader_node.id).unwrap();
+    let (code, body) = leader_node.http(
         &format!("POST /raft/system/remove-peer?peer={}", other.id),
         "",
     );
     assert!(code == 200 && body.contains("\"before\""), "{code} {body}");
-    let (code, body) = at.http(&format!("POST /raft/system/add-peer?peer={}", other.id), "");
+    let (code, body) =
+        leader_node.http(&format!("POST /raft/system/add-peer?peer={}", other.id), "");
     assert!(code == 200 && body.contains(&other.id), "{code} {body}");
     assert_eq!(
-        at.http("POST /raft/system/snapshot", ""),
+        leader_node.http("POST /raft/system/snapshot", ""),
         (200, r#"{"done":true}"#.into())
     );
-    let (code, body) = at.http("GET /raft/system/peers?alive=true", "");
+    let (code, body) = leader_node.http("GET /raft/system/peers?alive=true", "");
     assert!(
         code == 200 && body.contains("\"learners\":[]"),
         "{code} {body}"
     );
     let (code, body) = other.http("POST /raft/system/transfer-leader", "");
-    assert!(code == 421 && body.contains(&at.id), "{code} {body}");
+    assert!(
+        code == 421 && body.contains(&leader_node.id),
+        "{code} {body}"
+    );
     for (request, code) in [
         ("POST /raft/system/add-peer", 400),
         ("POST /raft/system/explode", 400),
@@ -182,24 +198,32 @@ fn three_nodes_do_what_an_operator_asks() {
         ("POST /raft/nothing/snapshot", 404),
         ("GET /raft/nothing", 404),
     ] {
-        assert_eq!(at.http(request, "").0, code, "{request}");
+        assert_eq!(leader_node.http(request, "").0, code, "{request}");
     }
-    let foreign = format!("Host: {}\r\nOrigin: http://example.com\r\n", at.admin);
+    let foreign = format!(
+        "Host: {}\r\nOrigin: http://example.com\r\n",
+        leader_node.admin
+    );
     assert_eq!(
-        http(&at.admin, "POST /raft/system/snapshot", &foreign, "")
-            .unwrap()
-            .0,
+        raw_http_request(
+            &leader_node.admin,
+            "POST /raft/system/snapshot",
+            &foreign,
+            ""
+        )
+        .unwrap()
+        .0,
         403
     );
     assert_eq!(
-        http(&at.admin, "GET /raft", "Host: example.com\r\n", "")
+        raw_http_request(&leader_node.admin, "GET /raft", "Host: example.com\r\n", "")
             .unwrap()
             .0,
         403
     );
 
     // Check the metrics.
-    let (_, metrics) = at.http("GET /metrics", "");
+    let (_, metrics) = leader_node.http("GET /metrics", "");
     for line in [
         "diwan_raft_role{group=\"system\",role=\"leader\"} 1\n",
         &format!(
@@ -215,11 +239,11 @@ fn three_nodes_do_what_an_operator_asks() {
     }
 
     // A leader transfers its leadership when it shuts down, and rejoins the same cluster.
-    let place = nodes
+    let index = nodes
         .iter()
-        .position(|node| node.id == leader(&nodes).id)
+        .position(|node| node.id == find_leader(&nodes).id)
         .unwrap();
-    let stopped = nodes.remove(place);
+    let stopped = nodes.remove(index);
     let id = stopped.id.clone();
     let (code, logged) = stopped.stop_with(Signal::TERM);
     assert_eq!(code, Some(0), "{logged}");
@@ -227,34 +251,37 @@ fn three_nodes_do_what_an_operator_asks() {
         logged.contains("shutting down: transferring leadership") && logged.contains("stopped"),
         "{logged}"
     );
-    let successor = leader(&nodes);
+    let successor = find_leader(&nodes);
     assert_eq!(successor.http("PUT /meta/owner", "Cid").0, 200);
-    let back = start(root.path(), &id, &["--peers", &peers]);
-    back.wait_for_ready();
-    assert_eq!(back.http("GET /meta/owner", ""), (200, "Cid".into()));
+    let rejoined = start_core_node(root.path(), &id, &["--peers", &peers]);
+    rejoined.wait_for_ready();
+    assert_eq!(rejoined.http("GET /meta/owner", ""), (200, "Cid".into()));
 
     // After the permanent loss of the majority, `reset-peers` lets the survivor continue alone.
     drop(nodes);
-    let (code, _, why) = back.cli(&["raft", "reset-peers", &id, "--at", &id]);
-    assert!(code == 1 && why.contains("--accept-loss"), "{code} {why}");
-    back.cli_ok(&["raft", "reset-peers", &id, "--at", &id, "--accept-loss"]);
-    back.wait_for_text("GET /raft/system", "\"leading\":true");
-    assert_eq!(back.http("GET /meta/owner", ""), (200, "Cid".into()));
+    let (code, _, error) = rejoined.cli(&["raft", "reset-peers", &id, "--at", &id]);
+    assert!(
+        code == 1 && error.contains("--accept-loss"),
+        "{code} {error}"
+    );
+    rejoined.cli_ok(&["raft", "reset-peers", &id, "--at", &id, "--accept-loss"]);
+    rejoined.wait_for_text("GET /raft/system", "\"leading\":true");
+    assert_eq!(rejoined.http("GET /meta/owner", ""), (200, "Cid".into()));
 }
 
 #[test]
-fn a_cluster_of_one_keeps_what_it_acknowledged_and_stops_on_ctrl_c() {
+fn single_node_keeps_acknowledged_writes_and_stops_on_ctrl_c() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
     let config = root.path().join("diwan.toml");
     fs::write(&config, "[log]\nformat = 'json'\n").unwrap();
     let with = ["--config", config.to_str().unwrap()];
-    let node = start(root.path(), &id, &with);
+    let node = start_core_node(root.path(), &id, &with);
     node.wait_for_ready();
     assert_eq!(node.http("PUT /meta/owner", "Ann").0, 200);
     let (code, _) = node.stop_with(Signal::KILL);
     assert_eq!(code, None);
-    let node = start(root.path(), &id, &with);
+    let node = start_core_node(root.path(), &id, &with);
     node.wait_for_ready();
     assert_eq!(node.http("GET /meta/owner", ""), (200, "Ann".into()));
     let (code, logged) = node.stop_with(Signal::INT);
@@ -265,7 +292,7 @@ fn a_cluster_of_one_keeps_what_it_acknowledged_and_stops_on_ctrl_c() {
 }
 
 #[test]
-fn nodes_with_a_token_and_certificates_take_nobody_else() {
+fn nodes_with_a_token_and_tls_reject_unauthenticated_clients() {
     let root = tempfile::tempdir().unwrap();
     let write = |name: &str, content: String| {
         let path = root.path().join(name);
@@ -295,10 +322,10 @@ fn nodes_with_a_token_and_certificates_take_nobody_else() {
     let arguments = ["--peers", &ids.join(","), "--config", &config];
     let nodes: Vec<Node> = ids
         .iter()
-        .map(|id| start(root.path(), id, &arguments))
+        .map(|id| start_core_node(root.path(), id, &arguments))
         .collect();
     nodes.iter().for_each(Node::wait_for_ready);
-    assert_eq!(leader(&nodes).http("PUT /meta/owner", "Ann").0, 200);
+    assert_eq!(find_leader(&nodes).http("PUT /meta/owner", "Ann").0, 200);
     // The admin API on loopback needs neither TLS nor the token. Direct requests to members need
     // both.
     assert!(nodes[0].cli_ok(&["raft", "status"]).contains("leader"));
@@ -312,34 +339,34 @@ fn nodes_with_a_token_and_certificates_take_nobody_else() {
         !metrics.contains("diwan_node_untokened_total 0\n")
     };
     assert!(!nodes.iter().any(untokened));
-    for (config, says) in [
+    for (config, expected) in [
         (&without, "has not authenticated with the cluster token"),
         (&wrong, "the cluster tokens differ"),
     ] {
-        let (code, _, why) = nodes[0].cli(&["raft", "peers", "--config", config]);
-        assert!(code == 1 && why.contains(says), "{code} {why}");
+        let (code, _, error) = nodes[0].cli(&["raft", "peers", "--config", config]);
+        assert!(code == 1 && error.contains(expected), "{code} {error}");
     }
     assert!(nodes.iter().all(untokened));
     let plain = nodes[0].cli(&["raft", "peers"]);
     assert_eq!(plain.0, 1, "{plain:?}");
-    let (code, _, why) = nodes[0].cli(&["raft", "peers", "--config", &key]);
-    assert!(code == 1 && why.contains("node.key: "), "{code} {why}");
+    let (code, _, error) = nodes[0].cli(&["raft", "peers", "--config", &key]);
+    assert!(code == 1 && error.contains("node.key: "), "{code} {error}");
 }
 
 #[test]
-fn mistakes_of_an_operator_are_said() {
+fn invalid_raft_commands_are_explained() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
-    let node = start(root.path(), &id, &[]);
+    let node = start_core_node(root.path(), &id, &[]);
     node.wait_for_ready();
-    let nobody = free_address();
-    for (arguments, code, says) in [
+    let unreachable = free_address();
+    for (arguments, code, expected) in [
         (
             &["peers", "--group", "nothing"][..],
             1,
             "group nothing does not exist on this node",
         ),
-        (&["peers", "--addr", &nobody], 1, "not connected"),
+        (&["peers", "--addr", &unreachable], 1, "not connected"),
         (
             &["status", "--group", "nothing"],
             1,
@@ -363,29 +390,29 @@ fn mistakes_of_an_operator_are_said() {
         ),
         (&["change-peers"], 2, "PEER"),
     ] {
-        let (found, _, why) = node.cli(&[&["raft"], arguments].concat());
+        let (actual_code, _, error) = node.cli(&[&["raft"], arguments].concat());
         assert!(
-            found == code && why.contains(says),
-            "{arguments:?}: {found} {why}"
+            actual_code == code && error.contains(expected),
+            "{arguments:?}: {actual_code} {error}"
         );
     }
     let output = diwan()
-        .args(["raft", "status", "--admin", &nobody])
+        .args(["raft", "status", "--admin", &unreachable])
         .output()
         .unwrap();
-    let (code, _, why) = decode_output(output);
+    let (code, _, error) = decode_output(output);
     assert!(
-        code == 1 && why.contains("Connection refused"),
-        "{code} {why}"
+        code == 1 && error.contains("Connection refused"),
+        "{code} {error}"
     );
 }
 
 #[test]
-fn a_directory_that_is_not_this_nodes_is_refused() {
+fn locked_or_foreign_data_directory_is_rejected() {
     let root = tempfile::tempdir().unwrap();
     let (id, other) = (free_address(), free_address());
     let data = root.path().join(&id);
-    let refused = |id: &str, data: &Path| {
+    let try_start = |id: &str, data: &Path| {
         let output = diwan()
             .args([
                 "server",
@@ -403,20 +430,20 @@ fn a_directory_that_is_not_this_nodes_is_refused() {
         let (code, _, err) = decode_output(output.unwrap());
         (code, err)
     };
-    let expect = |id: &str, data: &Path, code: i32, says: &str| {
-        let (found, why) = refused(id, data);
+    let assert_start_fails = |id: &str, data: &Path, code: i32, expected: &str| {
+        let (actual_code, error) = try_start(id, data);
         assert!(
-            found == code && why.contains(says),
-            "{code} {says}: {found} {why}"
+            actual_code == code && error.contains(expected),
+            "{code} {expected}: {actual_code} {error}"
         );
     };
-    let node = start(root.path(), &id, &[]);
+    let node = start_core_node(root.path(), &id, &[]);
     node.wait_for_ready();
-    expect(&id, &data, 3, "is used by another process");
+    assert_start_fails(&id, &data, 3, "is used by another process");
     // If the port is in use, the node exits before it touches the data directory.
-    expect(&id, &root.path().join("another"), 8, "in use");
+    assert_start_fails(&id, &root.path().join("another"), 8, "in use");
     drop(node);
-    expect(
+    assert_start_fails(
         &other,
         &data,
         4,
@@ -425,28 +452,28 @@ fn a_directory_that_is_not_this_nodes_is_refused() {
 
     let identity = fs::read_to_string(data.join("node")).unwrap();
     fs::write(data.join("node"), "diwan 99\n").unwrap();
-    expect(&id, &data, 5, "has layout diwan 99");
+    assert_start_fails(&id, &data, 5, "has layout diwan 99");
     fs::write(data.join("node"), &identity).unwrap();
 
     let foreign = root.path().join("foreign");
     fs::create_dir(&foreign).unwrap();
     fs::write(foreign.join("letter.txt"), "Dear").unwrap();
-    expect(&id, &foreign, 6, "is not a data directory");
+    assert_start_fails(&id, &foreign, 6, "is not a data directory");
     assert_eq!(fs::read_dir(&foreign).unwrap().count(), 1);
 
     let set_aside = root.path().join("set aside");
     fs::rename(data.join("wal"), &set_aside).unwrap();
-    expect(&id, &data, 6, "its write-ahead log is missing");
+    assert_start_fails(&id, &data, 6, "its write-ahead log is missing");
     fs::rename(&set_aside, data.join("wal")).unwrap();
-    let node = start(root.path(), &id, &[]);
+    let node = start_core_node(root.path(), &id, &[]);
     node.wait_for_ready();
 }
 
 #[test]
-fn a_wrong_configuration_is_refused() {
+fn invalid_configuration_is_rejected() {
     let root = tempfile::tempdir().unwrap();
     let config = root.path().join("diwan.toml");
-    for (text, says) in [
+    for (text, expected) in [
         (
             "node = '127.0.0.1:8701'\n[raft]\nelection_timout_ms = 400\n",
             "diwan.toml: line 3: unknown key `raft.election_timout_ms`; did you mean `raft.election_timeout_ms`?",
@@ -473,20 +500,23 @@ fn a_wrong_configuration_is_refused() {
                 "diwan.toml",
             ])
             .output();
-        let (code, _, why) = decode_output(output.unwrap());
-        assert!(code == 2 && why.contains(says), "{text}: {code} {why}");
+        let (code, _, error) = decode_output(output.unwrap());
+        assert!(
+            code == 2 && error.contains(expected),
+            "{text}: {code} {error}"
+        );
         assert!(!root.path().join("d").exists(), "{text}");
     }
 }
 
 #[test]
-fn damaged_data_are_refused_and_the_place_is_named() {
+fn corrupt_data_is_rejected_and_the_file_is_named() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
     let data = root.path().join(&id);
     let config = root.path().join("diwan.toml");
     fs::write(&config, "[raft]\nsnapshot_keep_entries = 0\n").unwrap();
-    let node = start(root.path(), &id, &["--config", config.to_str().unwrap()]);
+    let node = start_core_node(root.path(), &id, &["--config", config.to_str().unwrap()]);
     node.wait_for_ready();
     for number in 0..3 {
         assert_eq!(node.http(&format!("PUT /meta/{number}"), "x").0, 200);
@@ -495,12 +525,12 @@ fn damaged_data_are_refused_and_the_place_is_named() {
     assert_eq!(node.http("PUT /meta/last", "x").0, 200);
     assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
 
-    let flip = |path: &Path, at: usize| {
+    let flip = |path: &Path, offset: usize| {
         let mut bytes = fs::read(path).unwrap();
-        bytes[at] ^= 1;
+        bytes[offset] ^= 1;
         fs::write(path, bytes).unwrap();
     };
-    let expect = |says: &str| {
+    let assert_start_fails = |expected: &str| {
         let output = diwan()
             .args([
                 "server",
@@ -515,34 +545,37 @@ fn damaged_data_are_refused_and_the_place_is_named() {
             ])
             .arg(&data)
             .output();
-        let (code, _, why) = decode_output(output.unwrap());
-        assert!(code == 7 && why.contains(says), "{says}: {code} {why}");
+        let (code, _, error) = decode_output(output.unwrap());
+        assert!(
+            code == 7 && error.contains(expected),
+            "{expected}: {code} {error}"
+        );
     };
-    let only = |directory: &Path| {
+    let only_entry = |directory: &Path| {
         let mut entries = fs::read_dir(directory).unwrap();
         entries.next().unwrap().unwrap().path()
     };
     let snapshots = data.join("groups/system");
-    let snapshot = only(&snapshots).join("data");
+    let snapshot = only_entry(&snapshots).join("data");
     flip(&snapshot, 3);
-    expect("data has checksum");
+    assert_start_fails("data has checksum");
     flip(&snapshot, 3);
     // The log starts after the snapshot, so the node cannot start without the snapshot.
     let set_aside = root.path().join("set aside");
     fs::rename(&snapshots, &set_aside).unwrap();
-    expect("group system");
+    assert_start_fails("group system");
     fs::rename(&set_aside, &snapshots).unwrap();
     let segment = data.join("wal/00000001.segment");
     flip(&segment, 8200);
-    expect("00000001.segment");
+    assert_start_fails("00000001.segment");
     flip(&segment, 8200);
-    let node = start(root.path(), &id, &[]);
+    let node = start_core_node(root.path(), &id, &[]);
     node.wait_for_ready();
     assert_eq!(node.http("GET /meta/last", ""), (200, "x".into()));
 }
 
 #[test]
-fn a_node_outlives_whoever_reads_its_log() {
+fn node_keeps_running_after_its_stderr_is_closed() {
     let root = tempfile::tempdir().unwrap();
     let (node, admin) = (free_address(), free_address());
     let mut child = diwan()
@@ -562,7 +595,7 @@ fn a_node_outlives_whoever_reads_its_log() {
     let mut log = BufReader::new(child.stderr.take().unwrap());
     log.read_line(&mut String::new()).unwrap();
     drop(log);
-    let ready = || http(&admin, "GET /readyz", &format!("Host: {admin}\r\n"), "");
+    let ready = || raw_http_request(&admin, "GET /readyz", &format!("Host: {admin}\r\n"), "");
     eventually_value(ready, |response| matches!(response, Some((200, _))));
     // The node logs its shutdown although its output has no reader.
     send_signal(child.id(), Signal::TERM);
@@ -571,7 +604,7 @@ fn a_node_outlives_whoever_reads_its_log() {
 }
 
 #[test]
-fn a_command_whose_output_nobody_reads_ends_well() {
+fn command_succeeds_when_its_stdout_is_closed() {
     let mut child = diwan()
         .args(["completions", "bash"])
         .stdout(Stdio::piped())
@@ -579,12 +612,12 @@ fn a_command_whose_output_nobody_reads_ends_well() {
         .spawn()
         .unwrap();
     drop(child.stdout.take());
-    let (code, _, said) = decode_output(child.wait_with_output().unwrap());
-    assert_eq!((code, &*said), (0, ""));
+    let (code, _, stderr) = decode_output(child.wait_with_output().unwrap());
+    assert_eq!((code, &*stderr), (0, ""));
 }
 
 #[test]
-fn a_role_whose_default_port_is_taken_stays_off_and_one_that_was_set_ends_the_start() {
+fn used_default_port_disables_the_role_but_explicit_port_fails_startup() {
     let root = tempfile::tempdir().unwrap();
     let _port_lock = lock_fixed_port(8091);
     // The bind may fail, but then the port is in use anyway.
@@ -599,8 +632,8 @@ fn a_role_whose_default_port_is_taken_stays_off_and_one_that_was_set_ends_the_st
     assert!(code == Some(0) && log.contains("tx.listen"), "{log}");
     let config = root.path().join("diwan.toml");
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
-    let taken = other.local_addr().unwrap();
-    fs::write(&config, format!("[tx]\nlisten = '{taken}'\n")).unwrap();
+    let used_address = other.local_addr().unwrap();
+    fs::write(&config, format!("[tx]\nlisten = '{used_address}'\n")).unwrap();
     let output = diwan()
         .args([
             "server",
@@ -614,21 +647,21 @@ fn a_role_whose_default_port_is_taken_stays_off_and_one_that_was_set_ends_the_st
         .arg("--config")
         .arg(&config)
         .output();
-    let (code, _, why) = decode_output(output.unwrap());
-    assert!(code == 8 && why.contains("tx.listen"), "{code} {why}");
+    let (code, _, error) = decode_output(output.unwrap());
+    assert!(code == 8 && error.contains("tx.listen"), "{code} {error}");
 }
 
 #[test]
-fn a_node_is_ready_whose_cluster_does_not_know_all_its_roles_yet() {
+fn node_is_ready_although_other_members_lack_some_of_its_roles() {
     let root = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..3).map(|_| free_address()).collect();
     let peers = ids.join(",");
     let older = ["--peers", &peers, "--no-config", "--no-job", "--no-quota"];
     let _others: Vec<Node> = ids[1..]
         .iter()
-        .map(|id| start(root.path(), id, &older))
+        .map(|id| start_core_node(root.path(), id, &older))
         .collect();
-    start(root.path(), &ids[0], &["--peers", &peers]).wait_for_ready();
+    start_core_node(root.path(), &ids[0], &["--peers", &peers]).wait_for_ready();
 }
 
 #[test]
@@ -660,7 +693,7 @@ fn a_clean_start_and_restart_have_no_warning() {
         node.wait_for_ready();
         // The registry is the last role to start.
         eventually("the registry to respond", || {
-            http(&session, "GET /health/check", "", "")
+            raw_http_request(&session, "GET /health/check", "", "")
         });
         let (code, log) = node.stop_with(Signal::TERM);
         assert!(code == Some(0) && !log.contains("WARN"), "{log}");

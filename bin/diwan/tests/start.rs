@@ -8,7 +8,7 @@ use diwan_testkit::{decode_output, free_host, wait_timeout};
 use crate::support::diwan;
 
 #[test]
-fn systemd_names_the_folder_and_is_told_when_the_node_is_ready() {
+fn node_uses_the_systemd_state_directory_and_notifies_readiness() {
     let root = tempfile::tempdir().unwrap();
     let (socket, state) = (root.path().join("notify"), root.path().join("state"));
     // A new volume contains `lost+found`.
@@ -21,15 +21,15 @@ fn systemd_names_the_folder_and_is_told_when_the_node_is_ready() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let mut told = [0; 7];
-    while &told != b"READY=1" && systemd.recv(&mut told).is_ok() {}
+    let mut notification = [0; 7];
+    while &notification != b"READY=1" && systemd.recv(&mut notification).is_ok() {}
     node.kill().unwrap();
     node.wait().unwrap();
-    assert!(&told == b"READY=1" && state.join("wal").is_dir());
+    assert!(&notification == b"READY=1" && state.join("wal").is_dir());
 }
 
 #[test]
-fn check_config_says_what_counts_from_where_and_no_secret() {
+fn check_config_shows_values_and_sources_without_secrets() {
     let root = tempfile::tempdir().unwrap();
     let checked = diwan()
         .args([
@@ -61,9 +61,9 @@ fn check_config_says_what_counts_from_where_and_no_secret() {
 fn a_new_directory_gets_the_default_name_with_and_without_a_terminal() {
     let root = tempfile::tempdir().unwrap();
     let arguments = ["server", "--check-config", "--data", "new"];
-    let typed = format!("{} {}", env!("CARGO_BIN_EXE_diwan"), arguments.join(" "));
+    let command_line = format!("{} {}", env!("CARGO_BIN_EXE_diwan"), arguments.join(" "));
     let mut terminal = Command::new("script");
-    terminal.args(["-qec", &typed, "/dev/null"]);
+    terminal.args(["-qec", &command_line, "/dev/null"]);
     for command in [&mut terminal, diwan().args(arguments)] {
         let (code, out, err) = decode_output(command.current_dir(root.path()).output().unwrap());
         let node = out.lines().find(|line| line.starts_with("node "));
@@ -76,10 +76,10 @@ fn a_new_directory_gets_the_default_name_with_and_without_a_terminal() {
 
 #[test]
 #[ignore = "needs user namespaces"]
-fn a_folder_that_is_read_only_ends_the_start_with_its_name() {
+fn read_only_data_directory_fails_startup_and_is_named() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().to_str().unwrap();
-    let inside = || {
+    let read_only_command = || {
         let mut command = Command::new("unshare");
         command.args([
             "-rm",
@@ -92,7 +92,7 @@ fn a_folder_that_is_read_only_ends_the_start_with_its_name() {
     };
     let server = ["server", "--host", &free_host(), "--data", data];
     let (code, _, err) = decode_output(
-        inside()
+        read_only_command()
             .arg(diwan().get_program())
             .args(server)
             .output()

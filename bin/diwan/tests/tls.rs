@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use diwan_net::ClientTls;
 use diwan_rocketmq::Command;
 use diwan_testkit::{
-    Node, decode_output, eventually_value_async, free_address, free_host, http, wait_timeout,
+    Node, decode_output, eventually_value_async, free_address, free_host, raw_http_request,
+    wait_timeout,
 };
 use serde_json::Value;
 use tempfile::TempDir;
@@ -70,7 +71,7 @@ fn all_ports() -> impl Iterator<Item = Port> {
 
 impl Protocol {
     /// Returns a request that needs no credential.
-    fn request(self) -> Vec<u8> {
+    fn sample_request(self) -> Vec<u8> {
         match self {
             Http => b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n".to_vec(),
             // The connection preface and empty settings.
@@ -100,7 +101,9 @@ impl Protocol {
     async fn is_served(self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> bool {
         let mut start = [0; 12];
         // Sentinel's response is shorter than 12 bytes.
-        let request = self.request().repeat(if self == Sentinel { 2 } else { 1 });
+        let request = self
+            .sample_request()
+            .repeat(if self == Sentinel { 2 } else { 1 });
         let exchange = async {
             stream.write_all(&request).await?;
             stream.read_exact(&mut start).await
@@ -117,7 +120,7 @@ struct TlsNode {
 }
 
 /// Creates an authority in `directory`, and certificates for `host` and for `client`.
-pub fn issue(directory: &Path, host: &str, days: &str) {
+pub fn issue_certificates(directory: &Path, host: &str, days: &str) {
     let mut command = diwan();
     command.args(["cert", "dev", host, "client", "--days", days, "--dir"]);
     let (code, _, error) = decode_output(command.arg(directory).output().unwrap());
@@ -126,9 +129,9 @@ pub fn issue(directory: &Path, host: &str, days: &str) {
 
 /// Writes `diwan.toml`. In `text`, `CERTIFICATE` stands for the settings `certificate` and `key`,
 /// `CA` for the authority's file and `TOKEN` for a token file.
-fn configure(root: &Path, host: &str, text: &str) -> PathBuf {
+fn write_settings(root: &Path, host: &str, text: &str) -> PathBuf {
     let certs = root.join("certs");
-    issue(&certs, host, "30");
+    issue_certificates(&certs, host, "30");
     let token = root.join("token");
     fs::write(&token, "0123456789abcdef0123456789abcdef").unwrap();
     fs::set_permissions(&token, fs::Permissions::from_mode(0o600)).unwrap();
@@ -146,7 +149,7 @@ fn configure(root: &Path, host: &str, text: &str) -> PathBuf {
 impl TlsNode {
     fn start(text: &str) -> Self {
         let (root, host) = (tempfile::tempdir().unwrap(), free_host());
-        let config = configure(root.path(), &host, &text.replace("HOST", &host));
+        let config = write_settings(root.path(), &host, &text.replace("HOST", &host));
         let (config, probe) = (config.to_str().unwrap(), format!("{host}:8791"));
         let server = start_on_host(root.path(), &host, &["--config", config, "--probe", &probe]);
         server.wait_for_json("/security/v1/ports", |report| {
@@ -160,7 +163,12 @@ impl TlsNode {
     /// Returns a client that trusts the authority in `ca`, with the certificate from `identity`.
     fn client(&self, ca: &str, identity: Option<&str>) -> ClientTls {
         let file = |directory: &str, name: &str| self.root.path().join(directory).join(name);
-        let files = identity.map(|at| (file(at, "client.pem"), file(at, "client.key")));
+        let files = identity.map(|directory_name| {
+            (
+                file(directory_name, "client.pem"),
+                file(directory_name, "client.key"),
+            )
+        });
         let identity = files.as_ref().map(|(chain, key)| (&**chain, &**key));
         ClientTls::from_files(&file(ca, "ca.pem"), &self.server.host, identity).unwrap()
     }
@@ -209,7 +217,7 @@ impl TlsNode {
     }
 
     /// Returns the sum of the series whose line contains all of `parts`.
-    fn metric(&self, parts: &[&str]) -> f64 {
+    fn sum_metric(&self, parts: &[&str]) -> f64 {
         let metrics = self.server.wait_for_ok("GET /metrics", "");
         let samples = metrics.lines().filter(|line| !line.starts_with('#'));
         let matching = samples.filter(|line| parts.iter().all(|part| line.contains(part)));
@@ -219,7 +227,7 @@ impl TlsNode {
 
     /// Waits until `diwan_port_rejections_total` has reached `count` for `reason`.
     async fn wait_for_rejections(&self, reason: &str, count: usize) {
-        let rejected = || self.metric(&["diwan_port_rejections_total", reason]) as usize;
+        let rejected = || self.sum_metric(&["diwan_port_rejections_total", reason]) as usize;
         eventually_value_async(async || rejected(), |rejected| *rejected >= count).await;
         assert_eq!(rejected(), count, "{reason}");
     }
@@ -235,7 +243,7 @@ async fn tls_and_plaintext_share_each_port_and_the_certificate_is_reloaded() {
     }
     let console = ("console.listen", 8443, Http);
     assert!(node.serves_tls(&old, console).await);
-    let accepted = |transport| node.metric(&["diwan_port_connections_total", transport]);
+    let accepted = |transport| node.sum_metric(&["diwan_port_connections_total", transport]);
     assert_eq!(accepted("\"tls\""), 19.0);
     // The node's own trace exporter may also have connected by now.
     assert!(accepted("\"plaintext\"") >= 19.0);
@@ -246,9 +254,9 @@ async fn tls_and_plaintext_share_each_port_and_the_certificate_is_reloaded() {
     }
 
     // A certificate without its key is not used.
-    let expiry = || node.metric(&["diwan_security_certificate_end_seconds"]);
+    let expiry = || node.sum_metric(&["diwan_security_certificate_end_seconds"]);
     let old_expiry = expiry();
-    issue(&node.root.path().join("new"), &node.server.host, "90");
+    issue_certificates(&node.root.path().join("new"), &node.server.host, "90");
     let replace = |extension| {
         let name = format!("{}.{extension}", node.server.host);
         let path = |directory| node.root.path().join(directory).join(&name);
@@ -317,7 +325,7 @@ async fn client_certificates_are_required_except_on_the_listed_ports() {
         "[security]\nCERTIFICATE\nclient_ca = CA\n\
          tls_only_except = ['probe.listen']\nclient_certificate_except = ['mq.grpc']",
     );
-    issue(&node.root.path().join("foreign"), "other", "30");
+    issue_certificates(&node.root.path().join("foreign"), "other", "30");
     let trusted = node.client("certs", Some("certs"));
     let foreign = node.client("certs", Some("foreign"));
     let anonymous = node.client("certs", None);
@@ -345,7 +353,7 @@ async fn an_optional_client_certificate_must_still_be_valid() {
     let node = TlsNode::start(
         "[security]\nCERTIFICATE\nclient_ca = CA\nrequire_client_certificate = false",
     );
-    issue(&node.root.path().join("foreign"), "other", "30");
+    issue_certificates(&node.root.path().join("foreign"), "other", "30");
     for (identity, is_served) in [
         (Some("certs"), true),
         (None, true),
@@ -377,7 +385,7 @@ fn a_node_with_a_tls_only_otlp_port_reports_its_own_traces_port() {
     let span = r#"{"resourceSpans":[{"scopeSpans":[{"spans":[{"name":"own",
         "traceId":"0123456789abcdef0123456789abcdef","spanId":"0123456789abcdef"}]}]}]}"#;
     let headers = "Host: localhost\r\nContent-Type: application/json\r\n";
-    let response = http(address, "POST /v1/traces", headers, span).unwrap();
+    let response = raw_http_request(address, "POST /v1/traces", headers, span).unwrap();
     assert_eq!(response.0, 200, "{response:?}");
 }
 
@@ -402,8 +410,11 @@ async fn allow_lists_apply_to_every_client_port() {
                 "{source} {port:?}"
             );
         }
-        for own in ["127.0.0.1", &node.server.host] {
-            assert!(node.serves_from(own, port).await, "{own} {port:?}");
+        for local_source in ["127.0.0.1", &node.server.host] {
+            assert!(
+                node.serves_from(local_source, port).await,
+                "{local_source} {port:?}"
+            );
         }
     }
     node.wait_for_rejections("allow_list", 3 * all_ports().count())
@@ -413,7 +424,7 @@ async fn allow_lists_apply_to_every_client_port() {
 /// Runs `--check-config`, which validates a file like a real start and binds nothing.
 fn check_config(text: &str) -> (i32, String) {
     let root = tempfile::tempdir().unwrap();
-    let config = configure(root.path(), "192.0.2.1", text);
+    let config = write_settings(root.path(), "192.0.2.1", text);
     let mut command = diwan();
     command.args(["server", "--check-config", "--config"]);
     let (code, out, error) = decode_output(command.arg(config).output().unwrap());
@@ -526,8 +537,8 @@ fn the_check_command_reports_the_bound_ports() {
     let anywhere = || free_address().replace("127.0.0.1", "0.0.0.0");
     let (saga, seata) = (anywhere(), anywhere());
     let ports = format!("saga.listen = '{saga}'\ntx.listen = '{seata}'\n");
-    let check = |more: &str, statuses: [&str; 2]| {
-        let node = TlsNode::start(&format!("{ports}{more}"));
+    let check = |extra_settings: &str, statuses: [&str; 2]| {
+        let node = TlsNode::start(&format!("{ports}{extra_settings}"));
         let (code, json, _) = node.server.cli(&["security", "check", "--json"]);
         let report: Value = serde_json::from_str(&json).unwrap();
         let listed = report["ports"].as_array().unwrap();

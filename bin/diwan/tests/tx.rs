@@ -7,37 +7,39 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 
-use diwan_seata::frame::{Decoded, FRAME_BYTES_MAX, Form, Kind, decode, write};
+use diwan_seata::frame::{Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind, decode, write};
 use diwan_seata::{
-    BranchEnded, BranchRegister, BranchStatus, BranchType, GlobalStatus, Identify, Message,
-    Outcome, Xid, binary,
+    BranchEndResponse, BranchRegister, BranchStatus, BranchType, GlobalStatus, IdentifyRequest,
+    Message, Outcome, Xid, binary,
 };
-use diwan_testkit::{Node, eventually_value, free_address, http, wait_for_listener, wait_timeout};
+use diwan_testkit::{
+    Node, eventually_value, free_address, raw_http_request, wait_for_listener, wait_timeout,
+};
 use serde_json::Value;
 
 use crate::support::start_node;
 
 /// A client of the coordinator.
-pub struct Client {
+pub struct SeataClient {
     stream: TcpStream,
     input: Vec<u8>,
-    next: i32,
+    next_id: i32,
 }
 
-impl Client {
+impl SeataClient {
     pub fn connect(addr: &str) -> Self {
         let stream = wait_for_listener(addr);
         stream.set_read_timeout(Some(wait_timeout())).unwrap();
         Self {
             stream,
             input: Vec::new(),
-            next: 1,
+            next_id: 1,
         }
     }
 
     pub fn send(&mut self, kind: Kind, id: i32, message: &Message) {
         let mut frame = Vec::new();
-        write(&mut frame, kind, Form::USUAL, id, |out| {
+        write(&mut frame, kind, EncodingCodes::DEFAULT, id, |out| {
             binary::encode(message, out)
         });
         self.stream.write_all(&frame).unwrap();
@@ -48,9 +50,9 @@ impl Client {
         loop {
             if let Decoded::Frame { frame, bytes } = decode(&self.input, FRAME_BYTES_MAX).unwrap() {
                 let message = binary::decode(frame.body).unwrap();
-                let got = (frame.kind, frame.id, message);
+                let received = (frame.kind, frame.id, message);
                 self.input.drain(..bytes);
-                return Some(got);
+                return Some(received);
             }
             let mut buffer = [0; 4096];
             match self.stream.read(&mut buffer).unwrap() {
@@ -60,56 +62,56 @@ impl Client {
         }
     }
 
-    pub fn ask(&mut self, message: &Message) -> Message {
-        let id = self.next;
-        self.next += 1;
+    pub fn call(&mut self, message: &Message) -> Message {
+        let id = self.next_id;
+        self.next_id += 1;
         self.send(Kind::Request, id, message);
-        let (kind, answered, answer) = self.receive().unwrap();
-        assert_eq!((kind, answered), (Kind::Response, id), "{answer:?}");
-        answer
+        let (kind, response_id, response) = self.receive().unwrap();
+        assert_eq!((kind, response_id), (Kind::Response, id), "{response:?}");
+        response
     }
 
-    fn identify(&mut self, resource_ids: &str) {
-        let identify = Identify {
+    fn register_resource_manager(&mut self, resource_ids: &str) {
+        let identify = IdentifyRequest {
             version: "2.6.0".into(),
             application_id: "app".into(),
             transaction_group: "group".into(),
             extra_data: String::new(),
         };
-        let answer = self.ask(&Message::RegisterRm {
+        let response = self.call(&Message::RegisterRm {
             identify,
             resource_ids: resource_ids.into(),
         });
-        assert!(matches!(answer, Message::RegisterRmResult(one) if one.accepted));
+        assert!(matches!(response, Message::RegisterRmResult(result) if result.accepted));
     }
 
     pub fn begin(&mut self, name: &str) -> String {
-        let answer = self.ask(&Message::GlobalBegin {
+        let response = self.call(&Message::GlobalBegin {
             timeout_ms: 60_000,
             name: name.into(),
         });
-        let Message::GlobalBeginResult { outcome, xid, .. } = answer else {
-            panic!("{answer:?}");
+        let Message::GlobalBeginResult { outcome, xid, .. } = response else {
+            panic!("{response:?}");
         };
         assert_eq!(outcome, Outcome::SUCCESS);
         xid
     }
 
-    pub fn register(
+    pub fn register_branch(
         &mut self,
         xid: &str,
         branch_type: BranchType,
         resource: &str,
         lock_key: &str,
     ) -> i64 {
-        let answer = self.ask(&Message::BranchRegister(BranchRegister {
+        let response = self.call(&Message::BranchRegister(BranchRegister {
             xid: xid.into(),
             branch_type,
             resource_id: resource.into(),
             lock_key: lock_key.into(),
             application_data: "{}".into(),
         }));
-        match answer {
+        match response {
             Message::BranchRegisterResult { outcome, branch_id } if outcome.failure.is_none() => {
                 branch_id
             }
@@ -118,20 +120,20 @@ impl Client {
     }
 }
 
-pub fn xid(xid: &str) -> Xid {
+pub fn xid_request(xid: &str) -> Xid {
     Xid {
         xid: xid.into(),
         extra_data: String::new(),
     }
 }
 
-struct World {
+struct CoordinatorNode {
     node: Node,
     listen: String,
     console: String,
 }
 
-fn start(root: &Path) -> World {
+fn start_coordinator(root: &Path) -> CoordinatorNode {
     let (listen, http) = (free_address(), free_address());
     let config = root.join("diwan.toml");
     fs::write(
@@ -139,65 +141,65 @@ fn start(root: &Path) -> World {
         format!("[tx]\nlisten = \"{listen}\"\nhttp = \"{http}\"\n"),
     )
     .unwrap();
-    let more = [
+    let arguments = [
         "--no-registry",
         "--no-saga",
         "--config",
         config.to_str().unwrap(),
     ];
-    World {
-        node: start_node(root, &free_address(), &more),
+    CoordinatorNode {
+        node: start_node(root, &free_address(), &arguments),
         listen,
         console: http,
     }
 }
 
-impl World {
-    fn run(&self, arguments: &[&str]) -> (i32, String, String) {
+impl CoordinatorNode {
+    fn cli(&self, arguments: &[&str]) -> (i32, String, String) {
         self.node.cli(&[&["tx"], arguments].concat())
     }
 
     /// Runs a command that changes a transaction, and returns the new status.
     fn status_after(&self, arguments: &[&str]) -> String {
-        let output = self.text(arguments);
+        let output = self.cli_ok(arguments);
         output.split_whitespace().next_back().unwrap().to_owned()
     }
 
-    fn text(&self, arguments: &[&str]) -> String {
-        let (code, out, err) = self.run(arguments);
+    fn cli_ok(&self, arguments: &[&str]) -> String {
+        let (code, out, err) = self.cli(arguments);
         assert_eq!(code, 0, "{arguments:?}: {out} {err}");
         out
     }
 
-    fn json(&self, arguments: &[&str]) -> Value {
-        serde_json::from_str(&self.text(&[arguments, &["--json"]].concat())).unwrap()
+    fn cli_json(&self, arguments: &[&str]) -> Value {
+        serde_json::from_str(&self.cli_ok(&[arguments, &["--json"]].concat())).unwrap()
     }
 
     #[track_caller]
     fn wait_for_output(&self, arguments: &[&str], wanted: impl Fn(&str) -> bool) -> String {
-        eventually_value(|| self.run(arguments), |(_, stdout, _)| wanted(stdout)).1
+        eventually_value(|| self.cli(arguments), |(_, stdout, _)| wanted(stdout)).1
     }
 }
 
 #[test]
-fn an_operator_sees_and_decides_what_nobody_finishes() {
+fn operator_can_inspect_and_resolve_an_unfinished_transaction() {
     let root = tempfile::tempdir().unwrap();
-    let world = start(root.path());
-    world.node.wait_for_ready();
-    let mut client = Client::connect(&world.listen);
-    client.identify("other");
+    let coordinator = start_coordinator(root.path());
+    coordinator.node.wait_for_ready();
+    let mut client = SeataClient::connect(&coordinator.listen);
+    client.register_resource_manager("other");
     assert_eq!(
-        world.wait_for_output(&["list"], |said| !said.is_empty()),
+        coordinator.wait_for_output(&["list"], |output| !output.is_empty()),
         "no transactions\n"
     );
     let id = client.begin("transfer");
-    client.register(&id, BranchType::At, "jdbc:db", "account:1,2");
-    let open = world.text(&["list"]);
+    client.register_branch(&id, BranchType::At, "jdbc:db", "account:1,2");
+    let open = coordinator.cli_ok(&["list"]);
     assert!(
         open.contains(&id) && open.contains("transfer") && open.contains("Begin"),
         "{open}"
     );
-    let locks = world.json(&["locks", "--contains", "account"]);
+    let locks = coordinator.cli_json(&["locks", "--contains", "account"]);
     assert_eq!(
         (&locks["locked"], &locks["locks"][0]["xid"]),
         (&2.into(), &id.clone().into())
@@ -208,59 +210,71 @@ fn an_operator_sees_and_decides_what_nobody_finishes() {
         ("xid=1", 0),
         ("table=acc", 0),
     ] {
-        let (_, list) = world.node.http(&format!("GET /tx/v1/locks?{query}"), "");
+        let (_, list) = coordinator
+            .node
+            .http(&format!("GET /tx/v1/locks?{query}"), "");
         assert!(
             list.contains(&format!("\"total\":{total}")),
             "{query}: {list}"
         );
     }
-    assert_eq!(world.run(&["retry", &id]).0, 1, "it is not decided yet");
-    // No resource manager is connected for the branch.
-    let answer = client.ask(&Message::GlobalRollback(xid(&id)));
     assert_eq!(
-        answer,
+        coordinator.cli(&["retry", &id]).0,
+        1,
+        "it is not decided yet"
+    );
+    // No resource manager is connected for the branch.
+    let response = client.call(&Message::GlobalRollback(xid_request(&id)));
+    assert_eq!(
+        response,
         Message::GlobalRollbackResult(Outcome::SUCCESS, GlobalStatus::RollbackRetrying)
     );
-    let stuck = world.wait_for_output(&["list", "--stuck"], |said| said.contains(&id));
+    let stuck = coordinator.wait_for_output(&["list", "--stuck"], |output| output.contains(&id));
     assert!(
         stuck.contains("no resource manager for jdbc:db is connected"),
         "{stuck}"
     );
-    let shown = world.text(&["show", &id]);
+    let shown = coordinator.cli_ok(&["show", &id]);
     assert!(
         shown.contains("account:1,2") && shown.contains("jdbc:db"),
         "{shown}"
     );
-    assert_eq!(world.status_after(&["forget", &id]), "Finished");
-    assert_eq!(world.text(&["locks"]), "no locks\n");
-    let archived = world.text(&["show", &id]);
+    assert_eq!(coordinator.status_after(&["forget", &id]), "Finished");
+    assert_eq!(coordinator.cli_ok(&["locks"]), "no locks\n");
+    let archived = coordinator.cli_ok(&["show", &id]);
     assert!(
         archived.contains("duration") && archived.contains("jdbc:db"),
         "{archived}"
     );
-    let ended = world.text(&["list", "--ended", "--status", "Finished"]);
+    let ended = coordinator.cli_ok(&["list", "--ended", "--status", "Finished"]);
     assert!(ended.contains(&id), "{ended}");
-    let ended = world.text(&["list", "--ended", "--status", "Committed"]);
+    let ended = coordinator.cli_ok(&["list", "--ended", "--status", "Committed"]);
     assert_eq!(ended, "no transactions\n");
-    assert_eq!(world.run(&["show", "nonsense"]).0, 1);
+    assert_eq!(coordinator.cli(&["show", "nonsense"]).0, 1);
     assert_eq!(
-        client.ask(&Message::GlobalStatus(xid(&id))),
+        client.call(&Message::GlobalStatus(xid_request(&id))),
         Message::GlobalStatusResult(Outcome::SUCCESS, GlobalStatus::Finished)
     );
-    let ask = |path: &str| {
-        let (code, body) = http(&world.console, path, "", "").unwrap();
+    let console_get = |path: &str| {
+        let (code, body) = raw_http_request(&coordinator.console, path, "", "").unwrap();
         (code, serde_json::from_str::<Value>(&body).unwrap())
     };
-    let (code, page) = ask("GET /api/v1/console/globalSession/query?pageSize=5");
+    let (code, page) = console_get("GET /api/v1/console/globalSession/query?pageSize=5");
     assert_eq!(
         (code, &page["total"], &page["pages"]),
         (200, &0.into(), &0.into())
     );
-    let (_, cluster) = ask("GET /metadata/v1/cluster?group=default");
+    let (_, cluster) = console_get("GET /metadata/v1/cluster?group=default");
     assert_eq!(cluster["nodes"][0]["role"], "LEADER");
-    let port: u16 = world.listen.rsplit(':').next().unwrap().parse().unwrap();
+    let port: u16 = coordinator
+        .listen
+        .rsplit(':')
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap();
     assert_eq!(cluster["nodes"][0]["transaction"]["port"], port);
-    let (_, metrics) = world.node.http("GET /metrics", "");
+    let (_, metrics) = coordinator.node.http("GET /metrics", "");
     for line in [
         "diwan_tx_begun_total 1",
         "diwan_tx_ended_total{status=\"Finished\"} 1",
@@ -271,56 +285,59 @@ fn an_operator_sees_and_decides_what_nobody_finishes() {
 }
 
 #[test]
-fn the_console_stops_starts_and_deletes_and_so_does_an_operator() {
+fn console_and_cli_can_stop_resume_and_delete_transactions() {
     let root = tempfile::tempdir().unwrap();
-    let world = start(root.path());
-    world.node.wait_for_ready();
-    let mut client = Client::connect(&world.listen);
-    client.identify("other");
-    let order = |order: &str, of: &str| {
+    let coordinator = start_coordinator(root.path());
+    coordinator.node.wait_for_ready();
+    let mut client = SeataClient::connect(&coordinator.listen);
+    client.register_resource_manager("other");
+    let order = |order: &str, query: &str| {
         let (method, order) = order.split_once(' ').unwrap();
-        let path = format!("{method} /api/v1/console/{order}?{of}");
-        let (code, body) = http(&world.console, &path, "", "").unwrap();
-        let said = serde_json::from_str::<Value>(&body).unwrap();
-        (code, said["data"].as_str().unwrap_or_default().to_owned())
+        let path = format!("{method} /api/v1/console/{order}?{query}");
+        let (code, body) = raw_http_request(&coordinator.console, &path, "", "").unwrap();
+        let output = serde_json::from_str::<Value>(&body).unwrap();
+        (code, output["data"].as_str().unwrap_or_default().to_owned())
     };
     let stopped = (200, "StopRollbackOrRollbackRetry".to_owned());
     let finished = (200, "Finished".to_owned());
 
     let id = client.begin("transfer");
-    let branch = client.register(&id, BranchType::Tcc, "inventory", "");
-    let of = format!("xid={id}");
+    let branch = client.register_branch(&id, BranchType::Tcc, "inventory", "");
+    let query = format!("xid={id}");
     for early in [
         "PUT globalSession/stopGlobalSession",
         "DELETE globalSession/deleteGlobalSession",
     ] {
-        assert!(order(early, &of).0 >= 400, "it is not decided yet");
+        assert!(order(early, &query).0 >= 400, "it is not decided yet");
     }
-    client.ask(&Message::GlobalRollback(xid(&id)));
+    client.call(&Message::GlobalRollback(xid_request(&id)));
     for wrong in ["changeGlobalStatus", "startGlobalSession"] {
-        assert_eq!(order(&format!("PUT globalSession/{wrong}"), &of).0, 400);
+        assert_eq!(order(&format!("PUT globalSession/{wrong}"), &query).0, 400);
     }
-    assert_eq!(order("PUT globalSession/stopGlobalSession", &of), stopped);
-    let stuck = world.text(&["list", "--stuck"]);
+    assert_eq!(
+        order("PUT globalSession/stopGlobalSession", &query),
+        stopped
+    );
+    let stuck = coordinator.cli_ok(&["list", "--stuck"]);
     assert!(stuck.contains(&stopped.1), "{stuck}");
-    let (code, _) = order("PUT globalSession/startGlobalSession", &of);
+    let (code, _) = order("PUT globalSession/startGlobalSession", &query);
     assert_eq!(code, 200);
-    assert_eq!(world.status_after(&["stop", &id]), stopped.1);
-    let of_branch = format!("{of}&branchId={branch}");
-    assert_eq!(order("GET globalLock/check", &of_branch).0, 200);
+    assert_eq!(coordinator.status_after(&["stop", &id]), stopped.1);
+    let branch_query = format!("{query}&branchId={branch}");
+    assert_eq!(order("GET globalLock/check", &branch_query).0, 200);
     let (stop, start) = ("stopBranchSession", "startBranchSession");
     for (what, code) in [(start, 409), (stop, 200), (stop, 409), (start, 200)] {
-        let said = order(&format!("PUT branchSession/{what}"), &of_branch);
-        assert_eq!(said.0, code, "{what}");
+        let output = order(&format!("PUT branchSession/{what}"), &branch_query);
+        assert_eq!(output.0, code, "{what}");
     }
     let delete = "DELETE branchSession/deleteBranchSession";
-    assert_eq!(order(delete, &format!("{of}&branchId=7")).0, 409);
-    assert_eq!(order(delete, &of_branch), finished);
-    let ended = world.wait_for_output(&["show", &id], |said| said.contains("duration"));
+    assert_eq!(order(delete, &format!("{query}&branchId=7")).0, 409);
+    assert_eq!(order(delete, &branch_query), finished);
+    let ended = coordinator.wait_for_output(&["show", &id], |output| output.contains("duration"));
     assert!(ended.contains("Rollbacked"), "{ended}");
 
     let id = client.begin("another");
-    let undecided = client.register(&id, BranchType::At, "jdbc:db", "account:1,2,3");
+    let undecided = client.register_branch(&id, BranchType::At, "jdbc:db", "account:1,2,3");
     assert_eq!(
         order(delete, &format!("xid={id}&branchId={undecided}")).0,
         400
@@ -330,127 +347,135 @@ fn the_console_stops_starts_and_deletes_and_so_does_an_operator() {
     assert_eq!(order(free, &row(2)).0, 200);
     assert_eq!(order(free, &row(2)).0, 409);
     let unlock = ["unlock", &id, "--resource", "jdbc:db", "--row", "account:3"];
-    assert_eq!(world.status_after(&unlock), "Begin");
-    let locks = world.text(&["locks"]);
+    assert_eq!(coordinator.status_after(&unlock), "Begin");
+    let locks = coordinator.cli_ok(&["locks"]);
     assert!(locks.contains("account:1") && !locks.contains("account:2"));
-    client.ask(&Message::GlobalRollback(xid(&id)));
-    world.text(&["forget", &id]);
+    client.call(&Message::GlobalRollback(xid_request(&id)));
+    coordinator.cli_ok(&["forget", &id]);
 
     let id = client.begin("a third");
     let branch = client
-        .register(&id, BranchType::Tcc, "inventory", "")
+        .register_branch(&id, BranchType::Tcc, "inventory", "")
         .to_string();
-    client.ask(&Message::GlobalCommit(xid(&id)));
-    let shown = |status: &str| assert!(world.text(&["show", &id]).contains(status));
-    world.text(&["stop", &id, "--branch", &branch]);
+    client.call(&Message::GlobalCommit(xid_request(&id)));
+    let shown = |status: &str| assert!(coordinator.cli_ok(&["show", &id]).contains(status));
+    coordinator.cli_ok(&["stop", &id, "--branch", &branch]);
     shown("STOP_RETRY");
-    world.text(&["retry", &id, "--branch", &branch]);
+    coordinator.cli_ok(&["retry", &id, "--branch", &branch]);
     shown("Registered");
-    assert_eq!(world.run(&["forget", &id, "--branch", "0"]).0, 1);
+    assert_eq!(coordinator.cli(&["forget", &id, "--branch", "0"]).0, 1);
     assert_eq!(
-        world.status_after(&["forget", &id, "--branch", &branch]),
+        coordinator.status_after(&["forget", &id, "--branch", &branch]),
         "Finished"
     );
 
     let id = client.begin("a fourth");
     let force = "DELETE globalSession/forceDeleteGlobalSession";
     assert_eq!(order(force, &format!("xid={id}")), finished);
-    assert_eq!(world.text(&["list"]), "no transactions\n");
+    assert_eq!(coordinator.cli_ok(&["list"]), "no transactions\n");
 }
 
 #[test]
-fn who_comes_back_is_told_at_once_also_after_the_node_was_killed() {
+fn reconnecting_participant_gets_the_decision_after_a_node_kill() {
     let root = tempfile::tempdir().unwrap();
-    let mut world = start(root.path());
-    let mut client = Client::connect(&world.listen);
-    client.identify("inventory");
+    let mut coordinator = start_coordinator(root.path());
+    let mut client = SeataClient::connect(&coordinator.listen);
+    client.register_resource_manager("inventory");
     let id = client.begin("order");
-    let branch = client.register(&id, BranchType::Tcc, "inventory", "");
-    client.send(Kind::Request, 77, &Message::GlobalCommit(xid(&id)));
-    let (kind, _, told) = client.receive().unwrap();
+    let branch = client.register_branch(&id, BranchType::Tcc, "inventory", "");
+    client.send(Kind::Request, 77, &Message::GlobalCommit(xid_request(&id)));
+    let (kind, _, request) = client.receive().unwrap();
     assert!(
-        matches!(&told, Message::BranchCommit(end) if end.branch_id == branch),
-        "{told:?}"
+        matches!(&request, Message::BranchCommit(end) if end.branch_id == branch),
+        "{request:?}"
     );
     assert_eq!(kind, Kind::Request);
     // Kill the coordinator between its decision and the branch's response.
-    world.node.kill();
+    coordinator.node.kill();
     assert!(client.receive().is_none());
-    world.node.restart();
-    let mut client = Client::connect(&world.listen);
-    client.identify("inventory");
-    let (_, number, told) = client.receive().unwrap();
-    let Message::BranchCommit(end) = told else {
-        panic!("{told:?}");
+    coordinator.node.restart();
+    let mut client = SeataClient::connect(&coordinator.listen);
+    client.register_resource_manager("inventory");
+    let (_, number, request) = client.receive().unwrap();
+    let Message::BranchCommit(end) = request else {
+        panic!("{request:?}");
     };
     assert_eq!(
         (&end.xid, end.branch_id, &*end.application_data),
         (&id, branch, "{}")
     );
-    let ended = BranchEnded {
+    let ended = BranchEndResponse {
         outcome: Outcome::SUCCESS,
         xid: id.clone(),
         branch_id: branch,
         status: BranchStatus::PhaseTwoCommitted,
     };
     client.send(Kind::Response, number, &Message::BranchCommitResult(ended));
-    world.wait_for_output(&["list"], |said| said == "no transactions\n");
+    coordinator.wait_for_output(&["list"], |output| output == "no transactions\n");
     // Archive records that were not yet durable are recovered from the log.
     for _ in 0..2 {
-        let archived = world.wait_for_output(&["show", &id], |said| said.contains("duration"));
+        let archived =
+            coordinator.wait_for_output(&["show", &id], |output| output.contains("duration"));
         assert!(
             archived.contains("inventory") && archived.contains("PhaseTwo_Committed"),
             "{archived}"
         );
-        world.node.kill();
-        world.node.restart();
+        coordinator.node.kill();
+        coordinator.node.restart();
     }
 }
 
 /// Invalid input from one client does not affect other clients.
 #[test]
-fn clients_that_talk_nonsense_disturb_nobody() {
+fn invalid_frames_do_not_affect_other_clients() {
     let root = tempfile::tempdir().unwrap();
-    let world = start(root.path());
-    let mut client = Client::connect(&world.listen);
-    client.identify("inventory");
+    let coordinator = start_coordinator(root.path());
+    let mut client = SeataClient::connect(&coordinator.listen);
+    client.register_resource_manager("inventory");
     let id = client.begin("t");
-    let mut liar = Client::connect(&world.listen);
+    let mut faulty_client = SeataClient::connect(&coordinator.listen);
     // Send an unsolicited response, a response as a request, an unknown message type and an empty
     // merged request.
-    let ended = |branch_id| BranchEnded {
+    let ended = |branch_id| BranchEndResponse {
         outcome: Outcome::SUCCESS,
         xid: id.clone(),
         branch_id,
         status: BranchStatus::PhaseTwoCommitted,
     };
-    liar.send(Kind::Response, 1, &Message::BranchCommitResult(ended(1)));
-    liar.send(
+    faulty_client.send(Kind::Response, 1, &Message::BranchCommitResult(ended(1)));
+    faulty_client.send(
         Kind::Request,
         2,
         &Message::BranchReportResult(Outcome::SUCCESS),
     );
     let mut frame = Vec::new();
-    write(&mut frame, Kind::Request, Form::USUAL, 3, |out| {
-        out.extend([0xff; 30])
-    });
-    liar.stream.write_all(&frame).unwrap();
+    write(
+        &mut frame,
+        Kind::Request,
+        EncodingCodes::DEFAULT,
+        3,
+        |out| out.extend([0xff; 30]),
+    );
+    faulty_client.stream.write_all(&frame).unwrap();
     let empty = Message::Merge {
         messages: Vec::new(),
         ids: Vec::new(),
     };
-    assert_eq!(liar.ask(&empty), Message::MergeResult(Vec::new()));
-    let unknown = liar.ask(&Message::GlobalCommit(xid("nonsense")));
+    assert_eq!(faulty_client.call(&empty), Message::MergeResult(Vec::new()));
+    let unknown = faulty_client.call(&Message::GlobalCommit(xid_request("nonsense")));
     assert_eq!(
         unknown,
         Message::GlobalCommitResult(Outcome::SUCCESS, GlobalStatus::Finished)
     );
     // Bytes that are not a Seata frame close the connection.
-    liar.stream.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-    assert!(liar.receive().is_none());
-    let answer = client.ask(&Message::GlobalCommit(xid(&id)));
+    faulty_client
+        .stream
+        .write_all(b"GET / HTTP/1.1\r\n\r\n")
+        .unwrap();
+    assert!(faulty_client.receive().is_none());
+    let response = client.call(&Message::GlobalCommit(xid_request(&id)));
     assert_eq!(
-        answer,
+        response,
         Message::GlobalCommitResult(Outcome::SUCCESS, GlobalStatus::Committed)
     );
 }

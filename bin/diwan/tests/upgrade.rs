@@ -7,11 +7,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_testkit::{Cluster, Node, diwan_command, eventually, eventually_value, http};
+use diwan_testkit::{Cluster, Node, diwan_command, eventually, eventually_value, raw_http_request};
 use serde_json::{Value, json};
 
 use crate::access::node::apollo_signature;
-use crate::backup::load_machine;
+use crate::backup::define_waiting_saga;
 use crate::support::{diwan, node_builder};
 
 const KINDS: [&str; 5] = ["config", "message", "timer", "trigger", "saga"];
@@ -23,7 +23,7 @@ const USER_NAMESPACES_SINCE: u64 = 4;
 /// The kind, number and response of each acknowledged write.
 type Acknowledged = Mutex<Vec<(&'static str, usize, Value)>>;
 
-fn request(kind: &str, number: usize) -> (String, Value) {
+fn write_request(kind: &str, number: usize) -> (String, Value) {
     let name = format!("{kind}-{number}");
     let (request, body) = match kind {
         "config" => (
@@ -51,12 +51,14 @@ fn request(kind: &str, number: usize) -> (String, Value) {
 }
 
 /// Writes through one node until `stop` is set. A failed write may or may not have been applied.
-fn write(admin: &str, first: usize, stop: &AtomicBool, acknowledged: &Acknowledged) {
+fn write_until_stopped(admin: &str, first: usize, stop: &AtomicBool, acknowledged: &Acknowledged) {
     let headers = format!("Host: {admin}\r\nContent-Type: application/json\r\n");
     for number in (first..).step_by(3).take_while(|_| !stop.load(Relaxed)) {
         for kind in KINDS {
-            let (request, body) = request(kind, number);
-            if let Some((200, response)) = http(admin, &request, &headers, &body.to_string()) {
+            let (request, body) = write_request(kind, number);
+            if let Some((200, response)) =
+                raw_http_request(admin, &request, &headers, &body.to_string())
+            {
                 let response = serde_json::from_str(&response).unwrap();
                 acknowledged.lock().unwrap().push((kind, number, response));
             }
@@ -72,7 +74,7 @@ fn wait_for_progress(acknowledged: &Acknowledged) {
     for kind in KINDS {
         let count = || {
             let all = acknowledged.lock().unwrap();
-            all[before..].iter().filter(|it| it.0 == kind).count()
+            all[before..].iter().filter(|entry| entry.0 == kind).count()
         };
         eventually(&format!("ten acknowledged writes of a {kind}"), || {
             count() >= 10
@@ -89,14 +91,14 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-fn released() -> Command {
+fn released_binary() -> Command {
     diwan_command(std::env::var("RELEASED_DIWAN").unwrap())
 }
 
 /// Starts three nodes of the release with one additional environment variable.
 fn start_released_cluster(root: &Path, name: &str, value: &str) -> Cluster {
     let cluster = Cluster::start(root, 3, |_| {
-        node_builder().program(released()).env(name, value)
+        node_builder().program(released_binary()).env(name, value)
     });
     cluster.wait_for_roles();
     cluster
@@ -107,7 +109,7 @@ fn start_released_cluster(root: &Path, name: &str, value: &str) -> Cluster {
 fn a_rolling_upgrade_under_load_loses_nothing() {
     let root = tempfile::tempdir().unwrap();
     let mut nodes = start_released_cluster(root.path(), "DIWAN__RAFT__SNAPSHOT_KEEP_ENTRIES", "0");
-    load_machine(&nodes[0]);
+    define_waiting_saga(&nodes[0]);
     for (name, schedule) in [("settle", json!({})), ("beat", json!({ "every_ms": 500 }))] {
         let job = json!({ "app": "bank", "handler": name, "schedule": schedule });
         nodes[0].wait_for_ok(&format!("PUT /job/v1/jobs/{name}"), &job.to_string());
@@ -120,7 +122,7 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
             let admin = node.admin.clone();
             let stop = &stop;
             let acknowledged = &acknowledged;
-            scope.spawn(move || write(&admin, first, stop, acknowledged));
+            scope.spawn(move || write_until_stopped(&admin, first, stop, acknowledged));
         }
         wait_for_progress(&acknowledged);
         // The first node is rolled back once. Each node returns after the others have compacted
@@ -128,21 +130,21 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
         let steps = [
             (0, diwan()),
             (1, diwan()),
-            (0, released()),
-            (2, released()),
+            (0, released_binary()),
+            (2, released_binary()),
             (0, diwan()),
             (2, diwan()),
         ];
-        for (at, program) in steps {
-            assert_eq!(nodes[at].stop(), Some(0), "{}", nodes[at].log());
+        for (index, program) in steps {
+            assert_eq!(nodes[index].stop(), Some(0), "{}", nodes[index].log());
             wait_for_progress(&acknowledged);
-            for other in nodes.iter().filter(|other| other.id != nodes[at].id) {
+            for other in nodes.iter().filter(|other| other.id != nodes[index].id) {
                 for group in SNAPSHOT_GROUPS {
                     other.wait_for_ok(&format!("POST /raft/{group}/snapshot"), "");
                 }
             }
-            nodes[at].restart_with(program);
-            nodes[at].wait_for_roles();
+            nodes[index].restart_with(program);
+            nodes[index].wait_for_roles();
             wait_for_progress(&acknowledged);
         }
         nodes.iter().for_each(Node::wait_for_upgrade);
@@ -155,7 +157,7 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
             node.get("/cluster")["cluster_id"],
             nodes[0].get("/cluster")["cluster_id"]
         );
-        assert_has_all(node, &acknowledged);
+        assert_has_all_writes(node, &acknowledged);
         let runs = node.get("/job/v1/jobs/beat")["runs"].as_u64();
         node.wait_for_json("/job/v1/jobs/beat", |job| job["runs"].as_u64() > runs);
     }
@@ -188,9 +190,9 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
 
     let mut tokens = Vec::new();
     for upgraded in 0..=nodes.len() {
-        if let Some(at) = upgraded.checked_sub(1) {
-            assert_eq!(nodes[at].stop(), Some(0), "{}", nodes[at].log());
-            nodes[at].restart_with(diwan());
+        if let Some(index) = upgraded.checked_sub(1) {
+            assert_eq!(nodes[index].stop(), Some(0), "{}", nodes[index].log());
+            nodes[index].restart_with(diwan());
             nodes.wait_for_roles();
         }
         if upgraded == 1 && !release_supports_limit {
@@ -203,7 +205,7 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
         for node in nodes.iter() {
             node.wait_for_text("GET /config/v1/users", "\"shop\"");
             let log_in = "POST /nacos/v1/auth/login?username=ann&password=open-sesame";
-            let (_, session) = http(
+            let (_, session) = raw_http_request(
                 &format!("{}:8848", node.host),
                 log_in,
                 "Host: nacos\r\n",
@@ -218,7 +220,8 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
                 let read = format!(
                     "GET /nacos/v1/cs/configs?tenant=shop&group=default&dataId=db.yaml&accessToken={token}"
                 );
-                let response = http(&format!("{host}:8848"), &read, "Host: nacos\r\n", "");
+                let response =
+                    raw_http_request(&format!("{host}:8848"), &read, "Host: nacos\r\n", "");
                 assert_eq!(
                     response,
                     Some((200, "a: 1".to_owned())),
@@ -231,7 +234,7 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
                 .iter()
                 .map(|(name, value)| format!("{name}: {value}\r\n"));
             let headers = format!("Host: apollo\r\n{}", headers.collect::<String>());
-            let response = http(
+            let response = raw_http_request(
                 &format!("{host}:8080"),
                 &format!("GET {path}"),
                 &headers,
@@ -246,7 +249,7 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
     }
 }
 
-fn assert_has_all(node: &Node, acknowledged: &[(&str, usize, Value)]) {
+fn assert_has_all_writes(node: &Node, acknowledged: &[(&str, usize, Value)]) {
     let mut missing_messages = BTreeSet::new();
     for (kind, number, response) in acknowledged {
         let name = format!("{kind}-{number}");
@@ -257,7 +260,7 @@ fn assert_has_all(node: &Node, acknowledged: &[(&str, usize, Value)]) {
             }
             "message" | "timer" => drop(missing_messages.insert(name)),
             "trigger" => {
-                let (request, body) = request(kind, *number);
+                let (request, body) = write_request(kind, *number);
                 let again: Value =
                     serde_json::from_str(&node.wait_for_ok(&request, &body.to_string())).unwrap();
                 assert_eq!(again["id"], response["id"], "{name} ran twice");
@@ -267,7 +270,7 @@ fn assert_has_all(node: &Node, acknowledged: &[(&str, usize, Value)]) {
     }
 
     let still_missing = || {
-        for body in crate::backup::messages(node) {
+        for body in crate::backup::read_message_bodies(node) {
             missing_messages.remove(&body);
         }
         missing_messages.clone()

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_entries_are_named() {
+    fn error_names_the_invalid_entry() {
         for entry in [
             "",
             "10.0.0.0/33",

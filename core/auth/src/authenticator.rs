@@ -9,12 +9,12 @@ use diwan_clock::unix_seconds;
 use ring::hmac;
 use tokio::sync::SetOnce;
 
-use crate::password::{Throttle, failed_login};
+use crate::password::{PasswordThrottle, count_and_delay_failed_login};
 use crate::token::{self, TOKEN_BYTES_MAX};
 use crate::{AuthError, Principal, Role, UserChange, Users, random_bytes, random_token};
 
 /// Maximum number of cached credentials. A full cache is emptied.
-const CACHED_MAX: usize = 10_000;
+const CACHED_CREDENTIALS_MAX: usize = 10_000;
 /// Maximum length of a name from an identity provider. It keeps a token below its size limit.
 const EXTERNAL_NAME_BYTES_MAX: usize = 256;
 
@@ -31,8 +31,8 @@ pub trait UserStore: Send + Sync {
     /// Returns this node's current copy. Every change produces a new `Arc`.
     fn users(&self) -> Arc<Users>;
 
-    /// Completes when [`users`](Self::users) no longer returns `known`.
-    fn changed<'a>(&'a self, known: &'a Arc<Users>) -> BoxFuture<'a, ()>;
+    /// Completes when [`users`](Self::users) no longer returns `previous`.
+    fn changed<'a>(&'a self, previous: &'a Arc<Users>) -> BoxFuture<'a, ()>;
 
     /// Commits a change and waits until this node has applied it.
     fn change(&self, change: UserChange) -> BoxFuture<'_, Result<(), StoreError>>;
@@ -40,18 +40,18 @@ pub trait UserStore: Send + Sync {
 
 /// Credentials that were verified against one version of the users.
 #[derive(Default)]
-struct Cache {
+struct TokenCache {
     users: Arc<Users>,
     /// The principal and the expiry time of each token.
     tokens: HashMap<Box<str>, (Principal, u64)>,
 }
 
 #[derive(Default)]
-struct Inner {
+struct AuthenticatorState {
     store: SetOnce<Box<dyn UserStore>>,
     is_suspended: AtomicBool,
-    throttle: Throttle,
-    cache: Mutex<Cache>,
+    throttle: PasswordThrottle,
+    cache: Mutex<TokenCache>,
     /// The token that was issued for a name and password, by their keyed hash. Clients of HTTP's
     /// Basic scheme send the password with every request, and checking it takes 20 ms.
     basic: Mutex<HashMap<Vec<u8>, String>>,
@@ -61,11 +61,11 @@ struct Inner {
 /// Authenticates the users of a [`UserStore`]. All ports of a node share one. It is cheap to clone.
 #[derive(Clone, Default)]
 pub struct Authenticator {
-    inner: Arc<Inner>,
+    inner: Arc<AuthenticatorState>,
     fallback: Option<Arc<Users>>,
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -99,13 +99,13 @@ impl Authenticator {
         if self.inner.is_suspended.load(Relaxed) {
             return Err(AuthError::Unavailable);
         }
-        match self.attached() {
+        match self.attached_store() {
             Ok(store) => Ok(store.users()),
             Err(error) => self.fallback.clone().ok_or(error),
         }
     }
 
-    fn attached(&self) -> Result<&dyn UserStore, AuthError> {
+    fn attached_store(&self) -> Result<&dyn UserStore, AuthError> {
         let store = self.inner.store.get().ok_or(AuthError::Unavailable)?;
         Ok(&**store)
     }
@@ -118,8 +118,8 @@ impl Authenticator {
         let users = self.current_users()?;
         let hash = users.get(name).map(|user| user.password.as_str());
         match (self.inner.throttle.check(name, hash, password).await, hash) {
-            (true, Some(hash)) => Ok(token::issue(&users, name, hash, unix_seconds())),
-            _ => Err(failed_login().await),
+            (true, Some(hash)) => Ok(token::issue_token(&users, name, hash, unix_seconds())),
+            _ => Err(count_and_delay_failed_login().await),
         }
     }
 
@@ -130,7 +130,7 @@ impl Authenticator {
     /// The token is not valid.
     pub fn scoped_token(&self, token: &str, scope: &str) -> Result<String, AuthError> {
         let users = self.current_users()?;
-        let holder = token::verify(&users, token, unix_seconds())?;
+        let holder = token::verify_token(&users, token, unix_seconds())?;
         Ok(token::issue_scoped(&users, &holder, scope))
     }
 
@@ -148,7 +148,7 @@ impl Authenticator {
             )));
         }
         let store = self
-            .attached()
+            .attached_store()
             .map_err(|error| StoreError(error.to_string()))?;
         let users = store.users();
         if users.secret.is_empty() || !users.is_upgraded() {
@@ -180,9 +180,10 @@ impl Authenticator {
 
     async fn revoke(&self, token: &str, scope: Option<&str>) -> Result<(), StoreError> {
         let store = self
-            .attached()
+            .attached_store()
             .map_err(|error| StoreError(error.to_string()))?;
-        let Ok(claims) = token::verify_in(&store.users(), token, scope, unix_seconds()) else {
+        let Ok(claims) = token::verify_for_scope(&store.users(), token, scope, unix_seconds())
+        else {
             return Ok(());
         };
         store.change(claims.logout()).await
@@ -193,7 +194,7 @@ impl Authenticator {
     /// # Errors
     /// The token is not valid. The failure is counted.
     pub fn authenticate(&self, token: &str) -> Result<Principal, AuthError> {
-        self.holder(token).map_err(AuthError::counted)
+        self.token_holder(token).map_err(AuthError::counted)
     }
 
     /// Returns the holder of an ordinary token, or of a token of `scope`.
@@ -204,18 +205,18 @@ impl Authenticator {
         // The cache is bypassed, because other APIs accept every token in it.
         let claims = self
             .current_users()
-            .and_then(|users| token::verify_in(&users, token, Some(scope), unix_seconds()))
+            .and_then(|users| token::verify_for_scope(&users, token, Some(scope), unix_seconds()))
             .map_err(AuthError::counted)?;
         Ok(Principal::user(&claims.name, claims.user))
     }
 
-    fn holder(&self, token: &str) -> Result<Principal, AuthError> {
+    fn token_holder(&self, token: &str) -> Result<Principal, AuthError> {
         if token.is_empty() {
             return Err(AuthError::Missing);
         }
         let (users, now) = (self.current_users()?, unix_seconds());
-        let mut cache = lock(&self.inner.cache);
-        if !Arc::ptr_eq(&cache.users, &users) || cache.tokens.len() >= CACHED_MAX {
+        let mut cache = lock_ignoring_poison(&self.inner.cache);
+        if !Arc::ptr_eq(&cache.users, &users) || cache.tokens.len() >= CACHED_CREDENTIALS_MAX {
             cache.tokens.clear();
             cache.users = users;
         }
@@ -225,7 +226,7 @@ impl Authenticator {
         {
             return Ok(principal.clone());
         }
-        let claims = token::verify(&cache.users, token, now)?;
+        let claims = token::verify_token(&cache.users, token, now)?;
         let principal = Principal::user(&claims.name, claims.user);
         let cached = (principal.clone(), claims.expires);
         cache.tokens.insert(token.into(), cached);
@@ -244,14 +245,16 @@ impl Authenticator {
         let new_key = || hmac::Key::new(hmac::HMAC_SHA256, &random_bytes::<32>());
         let key = self.inner.basic_key.get_or_init(new_key);
         let digest = hmac::sign(key, format!("{name}:{password}").as_bytes());
-        let cached = lock(&self.inner.basic).get(digest.as_ref()).cloned();
-        if let Some(Ok(principal)) = cached.map(|token| self.holder(&token)) {
+        let cached = lock_ignoring_poison(&self.inner.basic)
+            .get(digest.as_ref())
+            .cloned();
+        if let Some(Ok(principal)) = cached.map(|token| self.token_holder(&token)) {
             return Ok(principal);
         }
         let token = self.log_in(name, password).await?;
-        let principal = self.holder(&token)?;
-        let mut basic = lock(&self.inner.basic);
-        if basic.len() >= CACHED_MAX {
+        let principal = self.token_holder(&token)?;
+        let mut basic = lock_ignoring_poison(&self.inner.basic);
+        if basic.len() >= CACHED_CREDENTIALS_MAX {
             basic.clear();
         }
         basic.insert(digest.as_ref().to_vec(), token);

@@ -38,19 +38,21 @@ impl BrowserPolicy {
         let headers = request.headers();
         // HTTP/2 has the host in the URI.
         let authority = request.uri().authority().map(Authority::as_str);
-        let host = text(headers, "host").or(authority).unwrap_or_default();
+        let host = header_str(headers, "host")
+            .or(authority)
+            .unwrap_or_default();
         if self.loopback_only && !is_loopback(host) {
             return Err(ForeignRequest::Host);
         }
         let is_foreign = if self.serves_pages {
             // On a port that serves pages, GET changes nothing, and browsers send `Origin` with
             // every other method.
-            text(headers, "origin").is_some_and(|origin| !is_origin_of(origin, host))
+            header_str(headers, "origin").is_some_and(|origin| !is_origin_of(origin, host))
         } else {
             // The value `none` means that the user typed the address.
             headers.contains_key(header::ORIGIN)
                 || headers.contains_key(header::REFERER)
-                || text(headers, "sec-fetch-site").is_some_and(|site| site != "none")
+                || header_str(headers, "sec-fetch-site").is_some_and(|site| site != "none")
         };
         if is_foreign {
             return Err(ForeignRequest::Origin);
@@ -60,14 +62,16 @@ impl BrowserPolicy {
 }
 
 /// Returns a header's value. A value that is not ASCII is present but empty.
-fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+fn header_str<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     let value = headers.get(name)?;
     Some(value.to_str().unwrap_or_default())
 }
 
 fn is_origin_of(origin: &str, host: &str) -> bool {
     let parts = origin.split_once("://");
-    parts.is_some_and(|(scheme, own)| matches!(scheme, "http" | "https") && own == host)
+    parts.is_some_and(|(scheme, origin_host)| {
+        matches!(scheme, "http" | "https") && origin_host == host
+    })
 }
 
 fn is_loopback(host: &str) -> bool {

@@ -47,7 +47,7 @@ mod users;
 pub use {
     authenticator::{Authenticator, BoxFuture, StoreError, UserStore},
     error::{AuthError, rejected_logins, rejected_tokens},
-    login::{Login, PasswordFile, Rejection, json_rejection},
+    login::{ErrorResponder, Login, PasswordFile, json_rejection},
     named_roles::{InvalidPermission, NamedRole, Permission, matches_wildcard},
     password::hash_password,
     principal::{Denied, ItemKind, Items, Principal, Readable, Resource, Scope, Writable},

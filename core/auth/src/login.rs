@@ -15,9 +15,9 @@ use base64::engine::general_purpose::STANDARD;
 use diwan_admin::{ApiError, ErrorCode};
 use tokio::time::Instant;
 
-use crate::authenticator::lock;
-use crate::password::failed_login;
-use crate::secret::credentials;
+use crate::authenticator::lock_ignoring_poison;
+use crate::password::count_and_delay_failed_login;
+use crate::secret::credentials_for_scheme;
 use crate::{AuthError, Authenticator, Principal, Role, User};
 use crate::{bearer_token, constant_time_eq, random_token};
 
@@ -27,7 +27,7 @@ const FILE_TOKEN_LIFETIME: Duration = Duration::from_secs(30 * 60);
 const FILE_TOKENS_MAX: usize = 10_000;
 
 /// Builds the protocol's error response from a status and a message.
-pub type Rejection = fn(StatusCode, &str) -> Response;
+pub type ErrorResponder = fn(StatusCode, &str) -> Response;
 
 /// Returns the error response of Diwan's own APIs.
 pub fn json_rejection(status: StatusCode, message: &str) -> Response {
@@ -80,7 +80,7 @@ impl Login {
     }
 
     /// Returns a login for the users of the cluster if `is_enabled`, and no login otherwise.
-    pub fn shared(authenticator: &Authenticator, is_enabled: bool) -> Self {
+    pub fn for_cluster_users(authenticator: &Authenticator, is_enabled: bool) -> Self {
         Self::new(
             PasswordFile::default(),
             is_enabled.then(|| authenticator.clone()),
@@ -103,11 +103,11 @@ impl Login {
         let Some(principal) = self.file.principal(name, password) else {
             return match &self.shared {
                 Some(shared) => shared.log_in(name, password).await,
-                None => Err(failed_login().await),
+                None => Err(count_and_delay_failed_login().await),
             };
         };
         let token = random_token();
-        let mut tokens = lock(&self.file_tokens);
+        let mut tokens = lock_ignoring_poison(&self.file_tokens);
         if tokens.len() >= FILE_TOKENS_MAX {
             let oldest = tokens.values().map(|(_, expires)| *expires).min();
             let cutoff = oldest.max(Some(Instant::now()));
@@ -128,7 +128,7 @@ impl Login {
         if !self.is_enabled() {
             return Ok(Principal::unrestricted());
         }
-        if let Some(encoded) = credentials(headers, "Basic") {
+        if let Some(encoded) = credentials_for_scheme(headers, "Basic") {
             return self.authenticate_basic(encoded).await;
         }
         // Seata's port also accepts a token without a scheme.
@@ -136,7 +136,7 @@ impl Login {
         let token = bearer_token(headers)
             .or_else(bare)
             .ok_or(AuthError::Missing)?;
-        let from_file = lock(&self.file_tokens).get(token).cloned();
+        let from_file = lock_ignoring_poison(&self.file_tokens).get(token).cloned();
         match (from_file, &self.shared) {
             (Some((principal, expires)), _) if expires > Instant::now() => Ok(principal),
             (Some(_), _) => Err(AuthError::ExpiredToken.counted()),
@@ -152,7 +152,7 @@ impl Login {
         match (self.file.principal(name, password), &self.shared) {
             (Some(principal), _) => Ok(principal),
             (None, Some(shared)) => shared.authenticate_basic(name, password).await,
-            (None, None) => Err(failed_login().await),
+            (None, None) => Err(count_and_delay_failed_login().await),
         }
     }
 
@@ -162,7 +162,7 @@ impl Login {
     pub async fn admit(
         &self,
         role: Role,
-        reject: Rejection,
+        reject: ErrorResponder,
         mut request: Request,
         next: Next,
     ) -> Response {
@@ -190,7 +190,12 @@ impl Login {
     }
 
     /// Returns a router whose routes all need `role`.
-    pub fn require<S>(&self, role: Role, reject: Rejection, router: Router<S>) -> Router<S>
+    pub fn require_role<S>(
+        &self,
+        role: Role,
+        reject: ErrorResponder,
+        router: Router<S>,
+    ) -> Router<S>
     where
         S: Clone + Send + Sync + 'static,
     {
@@ -225,50 +230,66 @@ impl Role {
 mod tests {
     use super::*;
 
-    async fn caller(login: &Login, authorization: &str) -> Result<String, AuthError> {
+    async fn authenticated_name(login: &Login, authorization: &str) -> Result<String, AuthError> {
         let value = HeaderValue::from_str(authorization).unwrap();
         let headers = HeaderMap::from_iter([(header::AUTHORIZATION, value)]);
         let principal = login.authenticate(&headers).await?;
         Ok(principal.name().unwrap_or_default().to_owned())
     }
 
-    fn aladdin() -> Login {
+    fn login_for_aladdin() -> Login {
         let file = PasswordFile([("Aladdin".to_owned(), "open sesame".to_owned())].into());
         Login::new(file, None)
     }
 
     #[tokio::test(start_paused = true)]
     async fn wrong_passwords_for_a_file_are_delayed_and_counted() {
-        let login = aladdin();
+        let login = login_for_aladdin();
         // RFC 7617, section 2
-        for right in ["Basic", "basic"].map(|it| format!("{it} QWxhZGRpbjpvcGVuIHNlc2FtZQ==")) {
-            assert_eq!(caller(&login, &right).await.as_deref(), Ok("Aladdin"));
+        for right in
+            ["Basic", "basic"].map(|scheme| format!("{scheme} QWxhZGRpbjpvcGVuIHNlc2FtZQ=="))
+        {
+            assert_eq!(
+                authenticated_name(&login, &right).await.as_deref(),
+                Ok("Aladdin")
+            );
         }
         for wrong in ["Basic QWxhZGRpbjpvcGVu", "Basic ?", "Basic Og=="] {
             let (start, count) = (Instant::now(), crate::rejected_logins());
-            assert_eq!(caller(&login, wrong).await, Err(AuthError::WrongPassword));
+            assert_eq!(
+                authenticated_name(&login, wrong).await,
+                Err(AuthError::WrongPassword)
+            );
             assert_eq!(start.elapsed(), Duration::from_secs(1));
             assert!(crate::rejected_logins() > count);
         }
         assert_eq!(
-            caller(&Login::default(), "Basic ?").await.as_deref(),
+            authenticated_name(&Login::default(), "Basic ?")
+                .await
+                .as_deref(),
             Ok("")
         );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_token_for_a_file_expires() {
-        let login = aladdin();
+    async fn token_of_a_password_file_user_expires() {
+        let login = login_for_aladdin();
         let token = format!(
             "Bearer {}",
             login.log_in("Aladdin", "open sesame").await.unwrap()
         );
-        assert_eq!(caller(&login, &token).await.as_deref(), Ok("Aladdin"));
         assert_eq!(
-            caller(&login, "Bearer x").await,
+            authenticated_name(&login, &token).await.as_deref(),
+            Ok("Aladdin")
+        );
+        assert_eq!(
+            authenticated_name(&login, "Bearer x").await,
             Err(AuthError::InvalidToken)
         );
         tokio::time::advance(FILE_TOKEN_LIFETIME).await;
-        assert_eq!(caller(&login, &token).await, Err(AuthError::ExpiredToken));
+        assert_eq!(
+            authenticated_name(&login, &token).await,
+            Err(AuthError::ExpiredToken)
+        );
     }
 }

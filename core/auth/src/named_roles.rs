@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_permission_covers_exactly_the_matching_items() {
-        let all = [
+        let catalog = [
             ("dev", "PAY", Config, "db.yaml"),
             ("dev", "PAY", Service, "db.yaml"),
             ("dev", "PAY2", Config, "app.yaml"),
@@ -140,7 +140,7 @@ mod tests {
             ("public:PAY:*", "-----y"),
         ] {
             let allowed = |action: &str, writes| {
-                String::from_iter(all.map(|(namespace, group, kind, name)| {
+                String::from_iter(catalog.map(|(namespace, group, kind, name)| {
                     let items = Items {
                         namespace,
                         group,

@@ -28,7 +28,7 @@ pub fn hash_password(password: &str) -> String {
         .to_string()
 }
 
-fn is_password(hash: &str, password: &str) -> bool {
+fn verify_password(hash: &str, password: &str) -> bool {
     PasswordHash::new(hash).is_ok_and(|hash| {
         Argon2::default()
             .verify_password(password.as_bytes(), &hash)
@@ -37,7 +37,7 @@ fn is_password(hash: &str, password: &str) -> bool {
 }
 
 /// Counts a failed login and delays its response.
-pub(crate) async fn failed_login() -> AuthError {
+pub(crate) async fn count_and_delay_failed_login() -> AuthError {
     let error = AuthError::WrongPassword.counted();
     tokio::time::sleep(FAILURE_DELAY).await;
     error
@@ -46,21 +46,21 @@ pub(crate) async fn failed_login() -> AuthError {
 /// Schedules password checks. Each user has a queue, and all unknown names share one, so guessing
 /// delays only the logins of the attacked user.
 #[derive(Debug)]
-pub(crate) struct Throttle {
-    all: Arc<Semaphore>,
+pub(crate) struct PasswordThrottle {
+    global_permits: Arc<Semaphore>,
     queues: Mutex<HashMap<String, Arc<Semaphore>>>,
 }
 
-impl Default for Throttle {
+impl Default for PasswordThrottle {
     fn default() -> Self {
         Self {
-            all: Arc::new(Semaphore::new(CHECKS_MAX)),
+            global_permits: Arc::new(Semaphore::new(CHECKS_MAX)),
             queues: Mutex::default(),
         }
     }
 }
 
-impl Throttle {
+impl PasswordThrottle {
     /// Checks a password against `hash`, which is `None` for an unknown user.
     pub(crate) async fn check(&self, name: &str, hash: Option<&str>, password: &str) -> bool {
         let permits = self.acquire(hash.map_or("", |_| name)).await;
@@ -72,7 +72,7 @@ impl Throttle {
                 hash_password(&password);
                 return false;
             };
-            is_password(&hash, &password)
+            verify_password(&hash, &password)
         });
         check.await.unwrap_or(false)
     }
@@ -81,11 +81,17 @@ impl Throttle {
         let queue = {
             let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
             queues.retain(|_, queue| Arc::strong_count(queue) > 1);
-            let new = || Arc::new(Semaphore::new(CHECKS_PER_USER_MAX));
-            queues.entry(name.to_owned()).or_insert_with(new).clone()
+            let new_queue = || Arc::new(Semaphore::new(CHECKS_PER_USER_MAX));
+            queues
+                .entry(name.to_owned())
+                .or_insert_with(new_queue)
+                .clone()
         };
-        let own = queue.acquire_owned().await.ok();
-        [own, self.all.clone().acquire_owned().await.ok()]
+        let user_permit = queue.acquire_owned().await.ok();
+        [
+            user_permit,
+            self.global_permits.clone().acquire_owned().await.ok(),
+        ]
     }
 }
 
@@ -97,13 +103,13 @@ mod tests {
     fn a_hash_matches_only_its_password() {
         let hash = hash_password("secret");
         assert!(hash.starts_with("$argon2id$") && !hash.contains("secret"));
-        assert!(is_password(&hash, "secret") && !is_password(&hash, "Secret"));
-        assert!(!is_password("", "") && !is_password("none", "none"));
+        assert!(verify_password(&hash, "secret") && !verify_password(&hash, "Secret"));
+        assert!(!verify_password("", "") && !verify_password("none", "none"));
     }
 
     #[test]
     fn a_thousand_guesses_do_not_delay_another_user() {
-        let throttle = Throttle::default();
+        let throttle = PasswordThrottle::default();
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         let mut checks: Vec<_> = ["ann"; 1_000]
             .into_iter()

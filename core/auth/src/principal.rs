@@ -9,10 +9,10 @@ use crate::users::ANY;
 use crate::{Grant, Role, User};
 
 /// Replaces the password hash in a principal.
-const HIDDEN: &str = "hidden";
+const HIDDEN_PASSWORD: &str = "hidden";
 /// The namespace of the grants for jobs. The group of such a grant is an application. No
 /// configuration can have this namespace, and the wildcard does not match it.
-const JOBS: &str = "@jobs";
+const JOBS_NAMESPACE: &str = "@jobs";
 
 /// The kind of the items that a namespace contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ impl fmt::Display for Scope<'_> {
         let (namespace, group) = match *self {
             Self::Items(items) if items.namespace.is_empty() => ("public", items.group),
             Self::Items(items) => (items.namespace, items.group),
-            Self::Jobs(app) => (JOBS, app),
+            Self::Jobs(app) => (JOBS_NAMESPACE, app),
             Self::Users => return out.write_str("users and keys"),
         };
         write!(out, "{namespace:.128}/{group:.128}")
@@ -181,7 +181,7 @@ impl Principal {
     pub(crate) fn user(name: &str, mut user: User) -> Self {
         // A principal may appear in a log, so it records only whether there is a password.
         if !user.password.is_empty() {
-            HIDDEN.clone_into(&mut user.password);
+            HIDDEN_PASSWORD.clone_into(&mut user.password);
         }
         Self(Some(Arc::new((name.to_owned(), user))))
     }
@@ -194,8 +194,8 @@ impl Principal {
     /// Returns whether the caller is the stored user `name`, and not an application or a user from
     /// an identity provider with the same name.
     pub fn is_stored_user(&self, name: &str) -> bool {
-        let named = self.0.as_deref();
-        named.is_some_and(|(own, user)| own == name && !user.password.is_empty())
+        let identity = self.0.as_deref();
+        identity.is_some_and(|(own_name, user)| own_name == name && !user.password.is_empty())
     }
 
     /// Returns the caller's role. A viewer may still be limited to [namespaces](Self::namespaces).
@@ -207,7 +207,7 @@ impl Principal {
 
     /// Returns the namespaces to which a viewer is limited, or nothing for any other caller.
     pub fn namespaces(&self) -> impl Iterator<Item = &str> {
-        let namespaces = self.0.iter().flat_map(|named| &named.1.namespaces);
+        let namespaces = self.0.iter().flat_map(|identity| &identity.1.namespaces);
         namespaces.map(String::as_str)
     }
 
@@ -217,18 +217,18 @@ impl Principal {
     /// The caller has a lower role or none, or is limited to namespaces.
     pub fn require(&self, role: Role) -> Result<(), Denied> {
         if self.role() < Some(role) {
-            return Err(self.denied(format!("needs the role \"{}\" for this", role.name())));
+            return Err(self.denial(format!("needs the role \"{}\" for this", role.name())));
         }
         if self.namespaces().next().is_some() {
             let reason = "may read only the configurations and services of some namespaces";
-            return Err(self.denied(reason.to_owned()));
+            return Err(self.denial(reason.to_owned()));
         }
         Ok(())
     }
 
     /// Returns true if the caller may read `resource`.
     pub fn may_read(&self, resource: &impl Resource) -> bool {
-        self.may(resource.scope(), false)
+        self.is_allowed(resource.scope(), false)
     }
 
     /// Authorises reading `resource`.
@@ -236,8 +236,8 @@ impl Principal {
     /// # Errors
     /// Neither the caller's role nor a grant allows it.
     pub fn read<R: Resource>(&self, resource: R) -> Result<Readable<R>, Denied> {
-        if !self.may(resource.scope(), false) {
-            return Err(self.denied(format!("may not read {}", resource.scope())));
+        if !self.is_allowed(resource.scope(), false) {
+            return Err(self.denial(format!("may not read {}", resource.scope())));
         }
         Ok(Readable(resource))
     }
@@ -247,13 +247,13 @@ impl Principal {
     /// # Errors
     /// Neither the caller's role nor a grant allows it.
     pub fn write<R: Resource>(&self, resource: R) -> Result<Writable<R>, Denied> {
-        if !self.may(resource.scope(), true) {
-            return Err(self.denied(format!("may not change {}", resource.scope())));
+        if !self.is_allowed(resource.scope(), true) {
+            return Err(self.denial(format!("may not change {}", resource.scope())));
         }
         Ok(Writable(Readable(resource)))
     }
 
-    fn may(&self, scope: Scope<'_>, writes: bool) -> bool {
+    fn is_allowed(&self, scope: Scope<'_>, writes: bool) -> bool {
         let Some((_, user)) = self.0.as_deref() else {
             return true;
         };
@@ -273,17 +273,20 @@ impl Principal {
         };
         match scope {
             Scope::Users => user.role() == Some(Role::Admin),
-            Scope::Jobs(app) => by_role(JOBS) || by_grant(JOBS, app),
+            Scope::Jobs(app) => by_role(JOBS_NAMESPACE) || by_grant(JOBS_NAMESPACE, app),
             Scope::Items(items) => {
                 by_role(items.namespace)
-                    || user.permissions.iter().any(|it| it.allows(items, writes))
+                    || user
+                        .permissions
+                        .iter()
+                        .any(|permission| permission.allows(items, writes))
                     || by_grant(items.namespace, items.group)
                     || by_grant(ANY, items.group)
             }
         }
     }
 
-    fn denied(&self, reason: String) -> Denied {
+    fn denial(&self, reason: String) -> Denied {
         let name = self.name().unwrap_or_default().to_owned();
         Denied { name, reason }
     }

@@ -62,7 +62,7 @@ impl QueueKey {
     }
 
     /// Returns true if the key has `right` for the named topic or group.
-    pub fn may(&self, right: Right, name: &str) -> bool {
+    pub fn has_right(&self, right: Right, name: &str) -> bool {
         self.rights.iter().any(|(granted, pattern)| {
             let matches = match pattern.strip_suffix('*') {
                 Some(prefix) => name.starts_with(prefix),
@@ -73,7 +73,7 @@ impl QueueKey {
     }
 
     /// Checks in constant time that `signature` is the HMAC-SHA1 of the concatenated `parts`.
-    pub fn has_signed<'a>(
+    pub fn verify_signature<'a>(
         &self,
         parts: impl IntoIterator<Item = &'a [u8]>,
         signature: &[u8],
@@ -100,8 +100,8 @@ mod tests {
             (Right::Group, "billing2", false),
             (Right::Admin, "", false),
         ] {
-            assert_eq!(ann.may(right, name), ann_may, "{right:?} {name}");
-            assert!(root.may(right, name));
+            assert_eq!(ann.has_right(right, name), ann_may, "{right:?} {name}");
+            assert!(root.has_right(right, name));
         }
         for invalid in ["secret", "secret rule:x", "secret send"] {
             QueueKey::parse(invalid).unwrap_err();
@@ -115,8 +115,10 @@ mod tests {
             b"\xef\xfc\xdf\x6a\xe5\xeb\x2f\xa2\xd2\x74\x16\xd5\xf1\x84\xdf\x9c\x25\x9a\x7c\x79";
         let parts = [&b"what do ya want "[..], b"for nothing?"];
         let key = QueueKey::parse("Jefe admin").unwrap();
-        assert!(key.has_signed(parts, signature));
-        assert!(!key.has_signed(parts, &signature[..19]) && !key.has_signed(parts, b""));
-        assert!(!key.has_signed([parts[0]], signature));
+        assert!(key.verify_signature(parts, signature));
+        assert!(
+            !key.verify_signature(parts, &signature[..19]) && !key.verify_signature(parts, b"")
+        );
+        assert!(!key.verify_signature([parts[0]], signature));
     }
 }

@@ -89,7 +89,7 @@ impl RegistryKeys {
     }
 
     /// Checks in constant time that `signature` is the named key's HMAC-SHA256 of `content`.
-    pub fn has_signed(&self, name: &str, content: &[u8], signature: &[u8]) -> bool {
+    pub fn verify_signature(&self, name: &str, content: &[u8], signature: &[u8]) -> bool {
         let key = self.0.get(name);
         key.is_some_and(|key| hmac::verify(key, content, signature).is_ok())
     }

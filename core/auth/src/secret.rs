@@ -30,14 +30,15 @@ pub fn random_token() -> String {
 
 /// Returns the token of the header `Authorization: Bearer TOKEN`.
 pub fn bearer_token(headers: &HeaderMap) -> Option<&str> {
-    credentials(headers, "Bearer")
+    credentials_for_scheme(headers, "Bearer")
 }
 
 /// Returns the credentials in the `Authorization` header if it uses `scheme`, in any letter case.
-pub(crate) fn credentials<'h>(headers: &'h HeaderMap, scheme: &str) -> Option<&'h str> {
+pub(crate) fn credentials_for_scheme<'h>(headers: &'h HeaderMap, scheme: &str) -> Option<&'h str> {
     let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
-    let (used, credentials) = value.split_once(' ')?;
-    used.eq_ignore_ascii_case(scheme)
+    let (used_scheme, credentials) = value.split_once(' ')?;
+    used_scheme
+        .eq_ignore_ascii_case(scheme)
         .then(|| credentials.trim())
 }
 
@@ -54,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_differ() {
+    fn random_tokens_are_unique() {
         assert_eq!(random_token().len(), 43);
         assert_ne!(random_token(), random_token());
     }

@@ -66,39 +66,45 @@ impl Claims {
 }
 
 /// Issues a token for a user of the store whose password has the hash `password`.
-pub(crate) fn issue(users: &Users, name: &str, password: &str, now: u64) -> String {
+pub(crate) fn issue_token(users: &Users, name: &str, password: &str, now: u64) -> String {
     let mut claims = format!("{}\n{name}", now + TOKEN_SECONDS);
     if users.is_upgraded() {
         // Without a nonce, two logins in the same second would share a token and a logout.
-        claims = format!("{claims}\n{}", nonce());
+        claims = format!("{claims}\n{}", random_nonce());
     }
-    sign(users, &claims, password)
+    sign_claims(users, &claims, password)
 }
 
 /// Issues a token for a user whom an identity provider has authenticated.
 pub(crate) fn issue_external(users: &Users, name: &str, role: Role, now: u64) -> String {
     let expires = now + TOKEN_SECONDS;
-    let claims = format!("{expires}\n{name}\n{}\n{}", nonce(), role.name());
-    sign(users, &claims, "")
+    let claims = format!("{expires}\n{name}\n{}\n{}", random_nonce(), role.name());
+    sign_claims(users, &claims, "")
 }
 
 /// Issues a scoped token for the holder of another token.
 pub(crate) fn issue_scoped(users: &Users, holder: &Claims, scope: &str) -> String {
     let Claims { expires, name, .. } = holder;
-    let claims = format!("{expires}\n{name}\n{}\n{SCOPE_PREFIX}{scope}", nonce());
-    sign(users, &claims, &holder.user.password)
+    let claims = format!(
+        "{expires}\n{name}\n{}\n{SCOPE_PREFIX}{scope}",
+        random_nonce()
+    );
+    sign_claims(users, &claims, &holder.user.password)
 }
 
-fn nonce() -> String {
+fn random_nonce() -> String {
     URL_SAFE_NO_PAD.encode(random_bytes::<12>())
 }
 
-fn key(users: &Users) -> hmac::Key {
+fn signing_key(users: &Users) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, users.secret.as_bytes())
 }
 
-fn sign(users: &Users, claims: &str, password: &str) -> String {
-    let signature = hmac::sign(&key(users), format!("{claims}\n{password}").as_bytes());
+fn sign_claims(users: &Users, claims: &str, password: &str) -> String {
+    let signature = hmac::sign(
+        &signing_key(users),
+        format!("{claims}\n{password}").as_bytes(),
+    );
     let (claims, signature) = (
         URL_SAFE_NO_PAD.encode(claims),
         URL_SAFE_NO_PAD.encode(signature),
@@ -107,12 +113,12 @@ fn sign(users: &Users, claims: &str, password: &str) -> String {
 }
 
 /// Verifies a token at the time `now`, in seconds since 1970.
-pub(crate) fn verify(users: &Users, token: &str, now: u64) -> Result<Claims, AuthError> {
-    verify_in(users, token, None, now)
+pub(crate) fn verify_token(users: &Users, token: &str, now: u64) -> Result<Claims, AuthError> {
+    verify_for_scope(users, token, None, now)
 }
 
 /// Verifies a token for the API `scope`.
-pub(crate) fn verify_in(
+pub(crate) fn verify_for_scope(
     users: &Users,
     token: &str,
     scope: Option<&str>,
@@ -148,16 +154,16 @@ fn signed_claims(users: &Users, token: &str) -> Option<Claims> {
 
     let (expires, name, user, scope) = match claims.split('\n').collect::<Vec<_>>()[..] {
         [expires, name] | [expires, name, _] => {
-            (expires, name, users.with_permissions(name)?, None)
+            (expires, name, users.user_with_permissions(name)?, None)
         }
         [expires, name, _, last] if last.starts_with(SCOPE_PREFIX) => {
             let scope = last.strip_prefix(SCOPE_PREFIX);
-            (expires, name, users.with_permissions(name)?, scope)
+            (expires, name, users.user_with_permissions(name)?, scope)
         }
         [expires, name, _, role] => {
             let mut roles = [Role::Viewer, Role::Operator, Role::Admin].into_iter();
             let user = User {
-                role: Some(roles.find(|known| known.name() == role)?),
+                role: Some(roles.find(|candidate| candidate.name() == role)?),
                 ..User::default()
             };
             (expires, name, user, None)
@@ -166,7 +172,7 @@ fn signed_claims(users: &Users, token: &str) -> Option<Claims> {
     };
 
     let signed = format!("{claims}\n{}", user.password);
-    hmac::verify(&key(users), signed.as_bytes(), &signature).ok()?;
+    hmac::verify(&signing_key(users), signed.as_bytes(), &signature).ok()?;
     Some(Claims {
         name: name.to_owned(),
         user,
@@ -183,7 +189,7 @@ mod tests {
 
     use super::*;
 
-    fn users(secret: &str) -> Users {
+    fn users_with_secret(secret: &str) -> Users {
         let ann = json!({ "password": "hash", "is_admin": true, "grants": [] });
         let users = json!({ "secret": secret, "users": { "ann": ann }, "access_keys": {} });
         serde_json::from_value(users).unwrap()
@@ -193,39 +199,39 @@ mod tests {
     fn tokens_keep_the_released_format_until_all_nodes_are_upgraded() {
         // printf '18000\nann\nhash' | openssl dgst -sha256 -hmac ours -binary | basenc --base64url
         let released = "MTgwMDAKYW5u.A4xob5FKzGXFWU2jtiUJIOGwps4m6QyrzRUqJdECPJU";
-        let mut users = users("ours");
-        assert_eq!(issue(&users, "ann", "hash", 0), released);
+        let mut users = users_with_secret("ours");
+        assert_eq!(issue_token(&users, "ann", "hash", 0), released);
         users.set_upgraded();
-        assert_eq!(verify(&users, released, 0).unwrap().name, "ann");
+        assert_eq!(verify_token(&users, released, 0).unwrap().name, "ann");
         assert_ne!(
-            issue(&users, "ann", "hash", 0),
-            issue(&users, "ann", "hash", 0)
+            issue_token(&users, "ann", "hash", 0),
+            issue_token(&users, "ann", "hash", 0)
         );
     }
 
     #[test]
     fn forged_expired_revoked_and_oversized_tokens_are_rejected() {
-        let mut ours = users("ours");
-        ours.set_upgraded();
-        let [revoked, valid] = [(); 2].map(|()| issue(&ours, "ann", "hash", 0));
+        let mut genuine = users_with_secret("ours");
+        genuine.set_upgraded();
+        let [revoked, valid] = [(); 2].map(|()| issue_token(&genuine, "ann", "hash", 0));
         let Claims {
             name, expires, id, ..
-        } = verify(&ours, &revoked, 0).unwrap();
+        } = verify_token(&genuine, &revoked, 0).unwrap();
         let logout = UserChange::Logout {
             name,
             token_id: id,
             expires,
         };
-        ours.apply(logout, 0).unwrap();
-        let guessed = users("guessed");
+        genuine.apply(logout, 0).unwrap();
+        let guessed = users_with_secret("guessed");
         for (token, now, expected) in [
             (valid.clone(), TOKEN_SECONDS - 1, None),
-            (issue_external(&ours, "sso", Role::Viewer, 0), 0, None),
+            (issue_external(&genuine, "sso", Role::Viewer, 0), 0, None),
             (valid, TOKEN_SECONDS, Some(AuthError::ExpiredToken)),
             (revoked.clone(), 0, Some(AuthError::RevokedToken)),
             (format!("{revoked}="), 0, Some(AuthError::InvalidToken)),
             (
-                issue(&guessed, "ann", "hash", 0),
+                issue_token(&guessed, "ann", "hash", 0),
                 0,
                 Some(AuthError::InvalidToken),
             ),
@@ -235,12 +241,12 @@ mod tests {
                 Some(AuthError::InvalidToken),
             ),
             (
-                issue(&ours, "ann", "old hash", 0),
+                issue_token(&genuine, "ann", "old hash", 0),
                 0,
                 Some(AuthError::InvalidToken),
             ),
             (
-                issue(&ours, "bob", "hash", 0),
+                issue_token(&genuine, "bob", "hash", 0),
                 0,
                 Some(AuthError::InvalidToken),
             ),
@@ -250,41 +256,48 @@ mod tests {
                 Some(AuthError::OversizedToken),
             ),
         ] {
-            assert_eq!(verify(&ours, &token, now).err(), expected, "{token}");
+            assert_eq!(
+                verify_token(&genuine, &token, now).err(),
+                expected,
+                "{token}"
+            );
         }
     }
 
     #[test]
     fn a_scoped_token_lasts_until_a_logout_or_a_new_password() {
         const YEAR: u64 = 365 * 86_400;
-        let mut users = users("ours");
-        let ordinary = issue(&users, "ann", "hash", 0);
-        let mut holder = verify_in(&users, &ordinary, Some("jobs"), 0).unwrap();
+        let mut users = users_with_secret("ours");
+        let ordinary = issue_token(&users, "ann", "hash", 0);
+        let mut holder = verify_for_scope(&users, &ordinary, Some("jobs"), 0).unwrap();
         let scoped = issue_scoped(&users, &holder, "jobs");
-        let claims = verify_in(&users, &scoped, Some("jobs"), YEAR).unwrap();
+        let claims = verify_for_scope(&users, &scoped, Some("jobs"), YEAR).unwrap();
         assert_eq!(claims.name, "ann");
 
         holder.user.password = "old hash".into();
         let outdated = issue_scoped(&users, &holder, "jobs");
         assert_eq!(
-            verify_in(&users, &outdated, Some("jobs"), 0),
+            verify_for_scope(&users, &outdated, Some("jobs"), 0),
             Err(AuthError::InvalidToken)
         );
 
         for scope in [None, Some("other")] {
-            assert!(verify_in(&users, &scoped, scope, TOKEN_SECONDS - 1).is_ok());
+            assert!(verify_for_scope(&users, &scoped, scope, TOKEN_SECONDS - 1).is_ok());
             assert_eq!(
-                verify_in(&users, &scoped, scope, TOKEN_SECONDS),
+                verify_for_scope(&users, &scoped, scope, TOKEN_SECONDS),
                 Err(AuthError::ExpiredToken)
             );
         }
         assert_eq!(
-            verify_in(&users, &ordinary, Some("jobs"), TOKEN_SECONDS),
+            verify_for_scope(&users, &ordinary, Some("jobs"), TOKEN_SECONDS),
             Err(AuthError::ExpiredToken)
         );
 
         users.apply(claims.logout(), 0).unwrap();
-        assert_eq!(verify(&users, &scoped, 0), Err(AuthError::RevokedToken));
+        assert_eq!(
+            verify_token(&users, &scoped, 0),
+            Err(AuthError::RevokedToken)
+        );
 
         // The logout outlasts a full set of later ones, which does not affect ordinary tokens.
         for later in 0..1_002 {
@@ -296,27 +309,30 @@ mod tests {
             users.apply(logout, YEAR).unwrap();
         }
         assert_eq!(
-            verify_in(&users, &scoped, Some("jobs"), YEAR),
+            verify_for_scope(&users, &scoped, Some("jobs"), YEAR),
             Err(AuthError::RevokedToken)
         );
-        assert!(verify(&users, &ordinary, 0).is_ok());
+        assert!(verify_token(&users, &ordinary, 0).is_ok());
     }
 
     #[test]
     fn no_token_is_valid_before_the_cluster_has_a_key() {
         let empty = Users::default();
         let token = issue_external(&empty, "ann", Role::Admin, 0);
-        assert_eq!(verify(&empty, &token, 0), Err(AuthError::InvalidToken));
+        assert_eq!(
+            verify_token(&empty, &token, 0),
+            Err(AuthError::InvalidToken)
+        );
     }
 
     proptest! {
         #[test]
         fn every_edit_invalidates_a_token(at in any::<prop::sample::Index>(), text in ".{0,3}") {
-            let users = users("ours");
-            let token = issue(&users, "ann", "hash", 0);
+            let users = users_with_secret("ours");
+            let token = issue_token(&users, "ann", "hash", 0);
             let (mut edited, at) = (token.clone(), at.index(token.len()));
             edited.replace_range(at..=at, &text);
-            prop_assert_eq!(verify(&users, &edited, 0).is_ok(), edited == token);
+            prop_assert_eq!(verify_token(&users, &edited, 0).is_ok(), edited == token);
         }
     }
 }

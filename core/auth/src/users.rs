@@ -9,7 +9,7 @@ use crate::{NamedRole, Permission};
 /// Matches every namespace or every group in a grant.
 pub(crate) const ANY: &str = "*";
 /// Maximum number of revoked tokens that are stored for one user.
-const REVOKED_MAX: usize = 1_000;
+const REVOKED_TOKENS_MAX: usize = 1_000;
 
 /// Permission to read, and optionally change, the configurations and services of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -71,7 +71,7 @@ impl User {
         self.is_admin.then_some(Role::Admin).or(self.role)
     }
 
-    fn revoke(&mut self, namespace: &str, group: &str) {
+    fn remove_grant(&mut self, namespace: &str, group: &str) {
         self.grants
             .retain(|grant| grant.namespace != namespace || grant.group != group);
     }
@@ -79,7 +79,7 @@ impl User {
 
 /// The tokens of one user that were revoked and have not expired.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Revoked {
+struct RevokedTokens {
     /// Expiry time and ID of each token.
     tokens: BTreeSet<(u64, String)>,
     /// All tokens that expire at or before this time count as revoked. It replaces the oldest
@@ -97,7 +97,7 @@ pub struct Users {
     #[serde(default)]
     message_keys: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    revoked: BTreeMap<String, Revoked>,
+    revoked: BTreeMap<String, RevokedTokens>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     named_roles: BTreeMap<String, NamedRole>,
     /// See [`Users::is_upgraded`].
@@ -248,7 +248,7 @@ impl Users {
     }
 
     /// Returns a user with the permissions of the user's named roles.
-    pub(crate) fn with_permissions(&self, name: &str) -> Option<User> {
+    pub(crate) fn user_with_permissions(&self, name: &str) -> Option<User> {
         let mut user = self.users.get(name)?.clone();
         let roles = self.named_roles.values();
         let roles = roles.filter(|role| role.members.contains(name));
@@ -327,7 +327,7 @@ impl Users {
             }
             UserChange::Grant(name, grant) => {
                 let user = self.users.get_mut(&name).ok_or(UnknownUser(name))?;
-                user.revoke(&grant.namespace, &grant.group);
+                user.remove_grant(&grant.namespace, &grant.group);
                 user.grants.push(grant);
             }
             UserChange::Revoke {
@@ -336,7 +336,7 @@ impl Users {
                 group,
             } => {
                 let user = self.users.get_mut(&name).ok_or(UnknownUser(name))?;
-                user.revoke(&namespace, &group);
+                user.remove_grant(&namespace, &group);
             }
             UserChange::AccessKey {
                 application,
@@ -374,10 +374,10 @@ impl Users {
             }
             UserChange::Unassign { role, name: None } => _ = self.named_roles.remove(&role),
             UserChange::Unassign {
-                role: wanted,
+                role: target_role,
                 name: Some(name),
             } => self.change_roles(|role_name, role| {
-                if role_name == wanted {
+                if role_name == target_role {
                     role.members.remove(&name);
                 }
             }),
@@ -385,8 +385,8 @@ impl Users {
                 let role = self.named_roles.get_mut(&role).ok_or(UnknownRole(role))?;
                 role.permissions.insert(permission);
             }
-            UserChange::Forbid(wanted, permission) => self.change_roles(|role_name, role| {
-                if role_name == wanted {
+            UserChange::Forbid(target_role, permission) => self.change_roles(|role_name, role| {
+                if role_name == target_role {
                     role.permissions.remove(&permission);
                 }
             }),
@@ -417,7 +417,7 @@ impl Users {
         });
         let revoked = self.revoked.entry(name).or_default();
         revoked.tokens.insert(token);
-        if revoked.tokens.len() > REVOKED_MAX
+        if revoked.tokens.len() > REVOKED_TOKENS_MAX
             && let Some((expires, _)) = revoked.tokens.pop_first()
         {
             revoked.through = revoked.through.max(expires);
@@ -449,8 +449,12 @@ mod tests {
     fn revocations_are_bounded_and_a_full_set_revives_no_token() {
         let mut users = Users::default();
         (1..=3_000).for_each(|expires| logout(&mut users, "ann", expires, 0));
-        assert_eq!(users.revoked["ann"].tokens.len(), REVOKED_MAX);
-        assert!((1..=3_000).all(|at| users.is_revoked("ann", &format!("id{at}"), at)));
+        assert_eq!(users.revoked["ann"].tokens.len(), REVOKED_TOKENS_MAX);
+        assert!((1..=3_000).all(|expires| users.is_revoked(
+            "ann",
+            &format!("id{expires}"),
+            expires
+        )));
         assert!(!users.is_revoked("ann", "other", 3_000));
         assert!(!users.is_revoked("bob", "id1", 1));
 
@@ -467,7 +471,7 @@ mod tests {
                 password: Some("hash".to_owned()),
                 is_admin: false,
                 role: Some(role),
-                namespaces: namespaces.map(|all| all.iter().map(ToString::to_string).collect()),
+                namespaces: namespaces.map(|names| names.iter().map(ToString::to_string).collect()),
                 secret: "secret".to_owned(),
             };
             users.apply(change, 0).unwrap();

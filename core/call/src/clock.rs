@@ -17,16 +17,16 @@ use std::time::{Duration, Instant};
 use rustix::time::{ClockId, clock_gettime};
 
 /// Time for which a thread extrapolates from the counter before it reads the system clock again.
-const ALONE_NS: u64 = 1_000_000;
+const EXTRAPOLATION_NS: u64 = 1_000_000;
 /// Calibration time after which the counter's frequency is considered known.
-const MEASURED_NS: u64 = 100_000_000;
+const CALIBRATION_NS: u64 = 100_000_000;
 /// Maximum ticks between a clock reading and a counter reading for them to count as simultaneous.
 /// This is less than a microsecond.
-const AT_ONCE_TICKS: u64 = 1_000;
-const TRIES: usize = 8;
+const SIMULTANEOUS_TICKS_MAX: u64 = 1_000;
+const READ_ATTEMPTS: usize = 8;
 
 /// The clock's origin, as wall-clock time, as monotonic time and as an [`Instant`].
-struct Start {
+struct ClockOrigin {
     epoch_ns: u64,
     monotonic_ns: u64,
     instant: Instant,
@@ -34,16 +34,16 @@ struct Start {
     ticks: Option<u64>,
 }
 
-fn start() -> &'static Start {
-    static START: OnceLock<Start> = OnceLock::new();
+fn clock_origin() -> &'static ClockOrigin {
+    static START: OnceLock<ClockOrigin> = OnceLock::new();
     START.get_or_init(|| {
         let epoch_ns = diwan_clock::unix_ns();
         let (monotonic_ns, ticks) = if counter::is_trusted() {
-            read_both()
+            read_clock_and_counter()
         } else {
             (monotonic_ns(), None)
         };
-        Start {
+        ClockOrigin {
             epoch_ns,
             monotonic_ns,
             instant: Instant::now(),
@@ -54,14 +54,14 @@ fn start() -> &'static Start {
 
 /// Reads the monotonic clock and the counter together. Retries if the thread was interrupted
 /// between the two, which is rare.
-fn read_both() -> (u64, Option<u64>) {
+fn read_clock_and_counter() -> (u64, Option<u64>) {
     let mut ns = 0;
-    for _ in 0..TRIES {
+    for _ in 0..READ_ATTEMPTS {
         let before = counter::ticks();
         ns = monotonic_ns();
         // Use the later counter value, so that extrapolated times are never ahead of the clock.
         let ticks = counter::ticks();
-        if ticks.wrapping_sub(before) < AT_ONCE_TICKS {
+        if ticks.wrapping_sub(before) < SIMULTANEOUS_TICKS_MAX {
             return (ns, Some(ticks));
         }
     }
@@ -109,18 +109,18 @@ mod counter {
 
 /// A thread's last reading of the system's clock.
 #[derive(Clone, Copy)]
-struct Reading {
+struct ClockReading {
     ns: u64,
     ticks: u64,
     /// Nanoseconds per 2^32 ticks.
     speed: u64,
     /// Number of ticks for which this reading may be extrapolated.
-    good_for: u64,
+    valid_ticks: u64,
 }
 
 thread_local! {
-    static LAST: Cell<Reading> = const {
-        Cell::new(Reading { ns: 0, ticks: 0, speed: 0, good_for: 0 })
+    static LAST: Cell<ClockReading> = const {
+        Cell::new(ClockReading { ns: 0, ticks: 0, speed: 0, valid_ticks: 0 })
     };
 }
 
@@ -132,65 +132,66 @@ thread_local! {
 #[inline]
 pub fn now_ns() -> u64 {
     let last = LAST.get();
-    if last.good_for > 0 {
+    if last.valid_ticks > 0 {
         let ticks = counter::ticks().wrapping_sub(last.ticks);
-        if ticks < last.good_for {
+        if ticks < last.valid_ticks {
             return last.ns + ((ticks * last.speed) >> 32);
         }
     }
-    read()
+    resynchronize()
 }
 
 #[cold]
-fn read() -> u64 {
-    let start = start();
-    let Some(first) = start.ticks else {
-        return start.epoch_ns + monotonic_ns().saturating_sub(start.monotonic_ns);
+fn resynchronize() -> u64 {
+    let origin = clock_origin();
+    let Some(origin_ticks) = origin.ticks else {
+        return origin.epoch_ns + monotonic_ns().saturating_sub(origin.monotonic_ns);
     };
-    let (monotonic_ns, ticks) = read_both();
-    let passed_ns = monotonic_ns.saturating_sub(start.monotonic_ns);
-    let ns = start.epoch_ns + passed_ns;
-    let speed = ticks.and_then(|ticks| SPEED.measure(passed_ns, ticks.wrapping_sub(first)));
-    LAST.set(Reading {
+    let (monotonic_ns, ticks) = read_clock_and_counter();
+    let elapsed_ns = monotonic_ns.saturating_sub(origin.monotonic_ns);
+    let ns = origin.epoch_ns + elapsed_ns;
+    let speed = ticks.and_then(|ticks| SPEED.measure(elapsed_ns, ticks.wrapping_sub(origin_ticks)));
+    LAST.set(ClockReading {
         ns,
         ticks: ticks.unwrap_or_default(),
         speed: speed.unwrap_or_default(),
-        good_for: speed.map_or(0, |speed| (ALONE_NS << 32) / speed),
+        valid_ticks: speed.map_or(0, |speed| (EXTRAPOLATION_NS << 32) / speed),
     });
     ns
 }
 
 /// The first measured counter speed, in nanoseconds per 2^32 ticks.
-struct Speed(AtomicU64);
+struct CounterSpeed(AtomicU64);
 
-static SPEED: Speed = Speed(AtomicU64::new(0));
+static SPEED: CounterSpeed = CounterSpeed(AtomicU64::new(0));
 
-impl Speed {
+impl CounterSpeed {
     /// Returns the counter's speed once it is calibrated. If the counter jumps, for example after a
     /// suspend or a VM migration, it is never used again.
-    fn measure(&self, passed_ns: u64, ticks: u64) -> Option<u64> {
+    fn measure(&self, elapsed_ns: u64, ticks: u64) -> Option<u64> {
         const HAS_JUMPED: u64 = u64::MAX;
-        if passed_ns < MEASURED_NS {
+        if elapsed_ns < CALIBRATION_NS {
             return None;
         }
-        let now = (passed_ns as f64 * 2_f64.powi(32) / ticks as f64) as u64;
-        let first = self.0.compare_exchange(0, now, Relaxed, Relaxed);
-        let first = first.err().unwrap_or(now);
-        let is_even = now > 0 && now.abs_diff(first) < first / 256;
-        if !is_even {
+        let current_speed = (elapsed_ns as f64 * 2_f64.powi(32) / ticks as f64) as u64;
+        let first_speed = self.0.compare_exchange(0, current_speed, Relaxed, Relaxed);
+        let first_speed = first_speed.err().unwrap_or(current_speed);
+        let is_stable =
+            current_speed > 0 && current_speed.abs_diff(first_speed) < first_speed / 256;
+        if !is_stable {
             self.0.store(HAS_JUMPED, Relaxed);
         }
-        is_even.then_some(now)
+        is_stable.then_some(current_speed)
     }
 }
 
 /// Converts an existing `Instant` to the time scale of [`now_ns`].
-pub fn at_ns(moment: Instant) -> u64 {
-    let start = start();
-    start.epoch_ns + nanos(moment.saturating_duration_since(start.instant))
+pub fn instant_to_ns(instant: Instant) -> u64 {
+    let origin = clock_origin();
+    origin.epoch_ns + saturating_nanos(instant.saturating_duration_since(origin.instant))
 }
 
-fn nanos(duration: Duration) -> u64 {
+fn saturating_nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -199,11 +200,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_clock_of_the_system() {
-        let start = start();
-        let system = || start.epoch_ns + monotonic_ns() - start.monotonic_ns;
+    fn extrapolated_time_stays_within_a_microsecond_of_the_system_clock() {
+        let origin = clock_origin();
+        let system = || origin.epoch_ns + monotonic_ns() - origin.monotonic_ns;
         let (mut last, mut by_counter) = (now_ns(), 0);
-        while last < start.epoch_ns + 3 * MEASURED_NS {
+        while last < origin.epoch_ns + 3 * CALIBRATION_NS {
             let (before, now, after) = (system(), now_ns(), system());
             let is_between = now + 1_000 > before && now < after + 1_000;
             assert!(
@@ -211,17 +212,17 @@ mod tests {
                 "{last} {before} {now} {after}"
             );
             last = now;
-            by_counter += u64::from(LAST.get().good_for > 0);
+            by_counter += u64::from(LAST.get().valid_ticks > 0);
         }
         assert_eq!(by_counter > 0, counter::is_trusted());
     }
 
     #[test]
-    fn a_counter_that_jumps_is_not_used_any_more() {
-        let (speed, ns) = (Speed(AtomicU64::new(0)), MEASURED_NS);
+    fn counter_is_disabled_after_a_jump() {
+        let (speed, ns) = (CounterSpeed(AtomicU64::new(0)), CALIBRATION_NS);
         assert_eq!(speed.measure(ns - 1, 1), None);
-        let known = speed.measure(ns, 3 * ns).unwrap();
-        assert_eq!(known, (1 << 32) / 3);
+        let calibrated = speed.measure(ns, 3 * ns).unwrap();
+        assert_eq!(calibrated, (1 << 32) / 3);
         assert!(speed.measure(2 * ns, 6 * ns + 5).is_some());
         assert_eq!(speed.measure(3 * ns, 2 * ns), None);
         assert_eq!(speed.measure(4 * ns, 12 * ns), None);

@@ -8,8 +8,8 @@ mod times;
 
 use std::time::Duration;
 
-pub use clock::{at_ns, now_ns};
-pub use machine::{ProcessorTime, load as machine_load};
+pub use clock::{instant_to_ns, now_ns};
+pub use machine::{ProcessorTime, load_average as machine_load};
 pub use times::Times;
 
 /// Outcome of a call.

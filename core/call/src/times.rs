@@ -3,15 +3,15 @@
 use crate::log_buckets::{self, PER_DOUBLING};
 
 /// Number of buckets. They range from one microsecond to more than a minute.
-const COUNTS: usize = 27 * PER_DOUBLING;
+const BUCKET_COUNT: usize = 27 * PER_DOUBLING;
 
 /// A histogram of call durations with a resolution of 25%. Recording a call costs one addition.
 #[derive(Clone, Debug)]
-pub struct Times([u32; COUNTS]);
+pub struct Times([u32; BUCKET_COUNT]);
 
 impl Default for Times {
     fn default() -> Self {
-        Self([0; COUNTS])
+        Self([0; BUCKET_COUNT])
     }
 }
 
@@ -19,8 +19,8 @@ impl Times {
     /// Records a call that took `ns` nanoseconds.
     #[inline]
     pub fn add(&mut self, ns: u64) {
-        let place = log_buckets::index(ns / 1_000).min(COUNTS - 1);
-        self.0[place] = self.0[place].wrapping_add(1);
+        let bucket = log_buckets::bucket_index(ns / 1_000).min(BUCKET_COUNT - 1);
+        self.0[bucket] = self.0[bucket].wrapping_add(1);
     }
 
     /// Returns the index and call count of each non-empty bucket, for merging histograms.
@@ -30,14 +30,14 @@ impl Times {
     }
 
     /// Returns the upper bound of a bucket, in microseconds.
-    pub fn step_us(place: usize) -> u64 {
-        log_buckets::range(place.min(COUNTS - 1)).end
+    pub fn step_us(bucket: usize) -> u64 {
+        log_buckets::bucket_range(bucket.min(BUCKET_COUNT - 1)).end
     }
 
     /// Adds bucket counts that [`steps`](Self::steps) returned.
     pub fn add_steps(&mut self, steps: impl IntoIterator<Item = (usize, u32)>) {
-        for (place, calls) in steps {
-            let count = &mut self.0[place.min(COUNTS - 1)];
+        for (bucket, calls) in steps {
+            let count = &mut self.0[bucket.min(BUCKET_COUNT - 1)];
             *count = count.saturating_add(calls);
         }
     }
@@ -46,15 +46,15 @@ impl Times {
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let mut since = Self::default();
-        for (place, count) in since.0.iter_mut().enumerate() {
-            *count = self.0[place].wrapping_sub(earlier.0[place]);
+        for (bucket, count) in since.0.iter_mut().enumerate() {
+            *count = self.0[bucket].wrapping_sub(earlier.0[bucket]);
         }
         since
     }
 
-    /// Returns the quantile `share` (0 to 1) in microseconds, or `None` if the histogram is empty.
-    pub fn within_us(&self, share: f64) -> Option<u64> {
-        log_buckets::quantile(&self.0, share, 1.0).map(Self::step_us)
+    /// Returns the quantile `quantile` (0 to 1) in microseconds, or `None` if the histogram is empty.
+    pub fn within_us(&self, quantile: f64) -> Option<u64> {
+        log_buckets::quantile_bucket(&self.0, quantile, 1.0).map(Self::step_us)
     }
 }
 
@@ -63,16 +63,16 @@ mod tests {
     use super::Times;
 
     #[test]
-    fn shares_are_known_to_within_a_quarter() {
+    fn quantiles_are_accurate_to_25_percent() {
         let mut times = Times::default();
         assert_eq!(times.within_us(0.99), None);
         for ms in 1..=100 {
             times.add(ms * 1_000_000);
         }
-        let half = times.within_us(0.5).unwrap();
-        assert!((50_000..=62_500).contains(&half), "{half}");
-        let most = times.within_us(0.99).unwrap();
-        assert!((99_000..=123_750).contains(&most), "{most}");
+        let median = times.within_us(0.5).unwrap();
+        assert!((50_000..=62_500).contains(&median), "{median}");
+        let p99 = times.within_us(0.99).unwrap();
+        assert!((99_000..=123_750).contains(&p99), "{p99}");
         let before = times.clone();
         times.add(5_000);
         assert_eq!(times.since(&before).within_us(1.0), Some(6));

@@ -30,22 +30,22 @@ pub fn unix_seconds() -> u64 {
 /// Returns the milliseconds since the Unix epoch.
 #[inline]
 pub fn unix_ms() -> u64 {
-    saturate(unix_time().as_millis())
+    saturating_u64(unix_time().as_millis())
 }
 
 /// Returns the microseconds since the Unix epoch.
 #[inline]
 pub fn unix_us() -> u64 {
-    saturate(unix_time().as_micros())
+    saturating_u64(unix_time().as_micros())
 }
 
 /// Returns the nanoseconds since the Unix epoch.
 #[inline]
 pub fn unix_ns() -> u64 {
-    saturate(unix_time().as_nanos())
+    saturating_u64(unix_time().as_nanos())
 }
 
 #[inline]
-fn saturate(value: u128) -> u64 {
+fn saturating_u64(value: u128) -> u64 {
     u64::try_from(value).unwrap_or(u64::MAX)
 }

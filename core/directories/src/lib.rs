@@ -35,6 +35,8 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
 }
 
 fn parent_of(path: &Path) -> &Path {
-    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+    let parent = path
+        .parent()
+        .filter(|directory| !directory.as_os_str().is_empty());
     parent.unwrap_or(Path::new("."))
 }

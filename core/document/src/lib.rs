@@ -5,19 +5,19 @@ mod json;
 mod tree;
 mod yaml;
 
-pub use tree::{Entry, Malformed, Node, TAG, Value};
+pub use tree::{Entry, Node, SyntaxError, TAG, Value};
 
 /// Parses `text` as YAML or JSON.
 ///
 /// # Errors
 ///
 /// Fails if the text is malformed.
-pub fn parse(text: &str, is_yaml: bool) -> Result<Node, Malformed> {
+pub fn parse(text: &str, is_yaml: bool) -> Result<Node, SyntaxError> {
     // Some editors start a file with a byte order mark.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if is_yaml {
-        yaml::parse(text)
+        yaml::parse_yaml(text)
     } else {
-        json::parse(text)
+        json::parse_json(text)
     }
 }

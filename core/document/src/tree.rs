@@ -44,7 +44,7 @@ pub const TAG: &str = "!";
 
 /// A syntax error in a JSON or YAML file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Malformed {
+pub struct SyntaxError {
     /// Line at which the error was detected.
     pub line: u32,
     /// Description of the error.

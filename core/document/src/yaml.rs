@@ -2,18 +2,18 @@ use std::collections::HashMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span, SpannedEventReceiver};
 
-use super::tree::{DEPTH_MAX, Entry, Malformed, Node, TAG, Value};
+use super::tree::{DEPTH_MAX, Entry, Node, SyntaxError, TAG, Value};
 
 /// Maximum number of values in a file after alias expansion. A few lines of YAML could otherwise
 /// exhaust memory.
 const VALUES_MAX: usize = 1 << 20;
 
 /// Reads a YAML file and keeps the line of every value.
-pub(crate) fn parse(text: &str) -> Result<Node, Malformed> {
-    let mut builder = Builder::default();
+pub(crate) fn parse_yaml(text: &str) -> Result<Node, SyntaxError> {
+    let mut builder = TreeBuilder::default();
     let mut parser = Parser::new_from_str(text);
     if let Err(error) = parser.load(&mut builder, false) {
-        return Err(Malformed {
+        return Err(SyntaxError {
             line: error.marker().line() as u32,
             problem: format!(
                 "invalid YAML at column {}: {}",
@@ -22,8 +22,8 @@ pub(crate) fn parse(text: &str) -> Result<Node, Malformed> {
             ),
         });
     }
-    if let Some(problem) = builder.problem {
-        return Err(problem);
+    if let Some(error) = builder.error {
+        return Err(error);
     }
     Ok(builder.root.unwrap_or(Node {
         line: 1,
@@ -32,34 +32,36 @@ pub(crate) fn parse(text: &str) -> Result<Node, Malformed> {
 }
 
 #[derive(Default)]
-struct Builder {
+struct TreeBuilder {
     root: Option<Node>,
-    open: Vec<Open>,
+    open: Vec<OpenContainer>,
     anchors: HashMap<usize, Node>,
     values: usize,
-    problem: Option<Malformed>,
+    error: Option<SyntaxError>,
 }
 
-struct Open {
+struct OpenContainer {
     node: Node,
     anchor: usize,
     /// The key whose value comes next.
     key: Option<(String, u32)>,
 }
 
-impl<'input> SpannedEventReceiver<'input> for Builder {
+impl<'input> SpannedEventReceiver<'input> for TreeBuilder {
     fn on_event(&mut self, event: Event<'input>, span: Span) {
-        if self.problem.is_some() {
+        if self.error.is_some() {
             return;
         }
         let line = span.start.line() as u32;
-        let begin = |value, anchor| Open {
+        let new_container = |value, anchor| OpenContainer {
             node: Node { line, value },
             anchor,
             key: None,
         };
         match event {
-            Event::SequenceStart(anchor, _) => self.begin(begin(Value::List(Vec::new()), anchor)),
+            Event::SequenceStart(anchor, _) => {
+                self.open_container(new_container(Value::List(Vec::new()), anchor))
+            }
             Event::MappingStart(anchor, tag) => {
                 let tag = tag
                     .filter(|tag| !tag.is_yaml_core_schema())
@@ -71,25 +73,25 @@ impl<'input> SpannedEventReceiver<'input> for Builder {
                             value: Value::Text(tag.suffix.clone()),
                         },
                     });
-                self.begin(begin(Value::Map(tag.into_iter().collect()), anchor));
+                self.open_container(new_container(Value::Map(tag.into_iter().collect()), anchor));
             }
             Event::SequenceEnd | Event::MappingEnd => {
                 if let Some(open) = self.open.pop() {
-                    self.add(open.node, open.anchor);
+                    self.add_node(open.node, open.anchor);
                 }
             }
             Event::Scalar(text, style, anchor, _) => {
                 let value = match style {
-                    ScalarStyle::Plain => plain(&text),
+                    ScalarStyle::Plain => parse_plain_scalar(&text),
                     _ => Value::Text(text.into_owned()),
                 };
-                self.add(Node { line, value }, anchor);
+                self.add_node(Node { line, value }, anchor);
             }
             Event::Alias(anchor) => match self.anchors.get(&anchor) {
                 Some(node) => {
-                    self.values += count(node);
+                    self.values += expanded_size(node);
                     if self.values <= VALUES_MAX {
-                        self.add(node.clone(), 0);
+                        self.add_node(node.clone(), 0);
                     } else {
                         self.fail(line, "aliases expand to too many values");
                     }
@@ -101,22 +103,22 @@ impl<'input> SpannedEventReceiver<'input> for Builder {
     }
 }
 
-impl Builder {
-    fn fail(&mut self, line: u32, problem: &str) {
-        self.problem.get_or_insert(Malformed {
+impl TreeBuilder {
+    fn fail(&mut self, line: u32, message: &str) {
+        self.error.get_or_insert(SyntaxError {
             line,
-            problem: problem.to_owned(),
+            problem: message.to_owned(),
         });
     }
 
-    fn begin(&mut self, open: Open) {
+    fn open_container(&mut self, open: OpenContainer) {
         if self.open.len() >= DEPTH_MAX as usize {
             self.fail(open.node.line, "too many levels of nesting");
         }
         self.open.push(open);
     }
 
-    fn add(&mut self, node: Node, anchor: usize) {
+    fn add_node(&mut self, node: Node, anchor: usize) {
         self.values += 1;
         if self.values > VALUES_MAX {
             return self.fail(node.line, "too many values");
@@ -135,8 +137,8 @@ impl Builder {
                 if key == "<<"
                     && let Value::Map(merged) = node.value
                 {
-                    let new = |entry: &Entry| !entries.iter().any(|old| old.key == entry.key);
-                    let merged: Vec<_> = merged.into_iter().filter(new).collect();
+                    let is_new = |entry: &Entry| !entries.iter().any(|old| old.key == entry.key);
+                    let merged: Vec<_> = merged.into_iter().filter(is_new).collect();
                     entries.extend(merged);
                 } else {
                     entries.push(Entry { key, line, node });
@@ -151,13 +153,13 @@ impl Builder {
     }
 }
 
-fn count(node: &Node) -> usize {
+fn expanded_size(node: &Node) -> usize {
     match &node.value {
-        Value::List(items) => 1 + items.iter().map(count).sum::<usize>(),
+        Value::List(items) => 1 + items.iter().map(expanded_size).sum::<usize>(),
         Value::Map(entries) => {
             1 + entries
                 .iter()
-                .map(|entry| entry.key.len() / 64 + count(&entry.node))
+                .map(|entry| entry.key.len() / 64 + expanded_size(&entry.node))
                 .sum::<usize>()
         }
         // An alias copies the string, so a long one counts as many values.
@@ -167,14 +169,15 @@ fn count(node: &Node) -> usize {
 }
 
 /// Interprets an unquoted scalar according to YAML's core schema.
-fn plain(text: &str) -> Value {
+fn parse_plain_scalar(text: &str) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,
         "true" | "True" | "TRUE" => Value::Bool(true),
         "false" | "False" | "FALSE" => Value::Bool(false),
         _ => {
-            let digits = text.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c));
-            if digits && text.parse::<f64>().is_ok() {
+            let starts_like_number =
+                text.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c));
+            if starts_like_number && text.parse::<f64>().is_ok() {
                 Value::Number(text.to_owned())
             } else {
                 Value::Text(text.to_owned())

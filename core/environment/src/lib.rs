@@ -4,7 +4,7 @@
 //! `SHOP_PORT` for a Service named `shop`.
 //!
 //! A variable has no type: `123456` can be a number or a password. A reader that knows the
-//! setting's default uses [`Variable::value_like`]. Others try [`Variable::candidates`].
+//! setting's default uses [`Variable::value_with_type_of`]. Others try [`Variable::candidates`].
 
 use toml::{Table, Value};
 
@@ -31,20 +31,20 @@ pub struct Variable {
 
 /// Returns the name of the variable that sets the dotted `key` of `application`.
 pub fn variable_name(application: &str, key: &str) -> String {
-    prefix(application) + &key.replace('.', SEPARATOR).to_uppercase()
+    variable_prefix(application) + &key.replace('.', SEPARATOR).to_uppercase()
 }
 
-fn prefix(application: &str) -> String {
+fn variable_prefix(application: &str) -> String {
     application.to_uppercase().replace('-', "_") + SEPARATOR
 }
 
 /// Selects the variables of `application` from pairs of names and values.
-pub fn variables(
+pub fn application_variables(
     application: &str,
-    all: impl Iterator<Item = (String, String)>,
+    environment: impl Iterator<Item = (String, String)>,
 ) -> impl Iterator<Item = Variable> {
-    let prefix = prefix(application);
-    all.filter_map(move |(name, text)| {
+    let prefix = variable_prefix(application);
+    environment.filter_map(move |(name, text)| {
         let path = name.strip_prefix(&prefix)?.to_lowercase();
         Some(Variable { name, path, text })
     })
@@ -63,13 +63,13 @@ impl Variable {
 
     /// Returns the value with the type of `default`. A setting without a default is a string.
     /// Strings need no quotes, and lists of strings need no brackets.
-    pub fn value_like(&self, default: Option<&Value>) -> Value {
+    pub fn value_with_type_of(&self, default: Option<&Value>) -> Value {
         let line = toml::from_str::<Table>(&format!("value = {}", self.text));
         let line = line.ok().filter(|table| table.len() == 1);
         match (line.and_then(|mut table| table.remove("value")), default) {
             (Some(literal @ Value::Array(_)), Some(Value::Array(_)))
             | (Some(literal @ Value::String(_)), None | Some(Value::String(_))) => literal,
-            (_, Some(Value::Array(_))) => self.list(),
+            (_, Some(Value::Array(_))) => self.comma_separated_list(),
             (_, None | Some(Value::String(_))) | (None, _) => self.text.as_str().into(),
             (Some(literal), _) => literal,
         }
@@ -78,12 +78,12 @@ impl Variable {
     /// Returns the possible values, with the most likely one last: a comma-separated list, a
     /// string, and a TOML literal if the text is one.
     pub fn candidates(&self) -> Vec<Value> {
-        let mut values = vec![self.list(), self.text.as_str().into()];
+        let mut values = vec![self.comma_separated_list(), self.text.as_str().into()];
         values.extend(self.text.parse::<Value>().ok());
         values
     }
 
-    fn list(&self) -> Value {
+    fn comma_separated_list(&self) -> Value {
         let items = self.text.split(',').map(str::trim);
         let items: Vec<_> = items.filter(|item| !item.is_empty()).collect();
         items.into()
@@ -93,7 +93,7 @@ impl Variable {
 /// Sets the value at `path`, and creates missing tables on the way.
 /// # Errors
 /// The path has no final key, or it passes through a value that is not a table.
-pub fn set<'a>(
+pub fn set_at_path<'a>(
     mut table: &mut Table,
     path: impl Iterator<Item = &'a str>,
     value: Value,

@@ -19,11 +19,11 @@ const CHUNK_BYTES_MIN: usize = 4 << 10;
 
 /// The data and the trailers of a stream. The peer's window opens as [`Self::poll_data`] returns data.
 pub struct Receiver {
-    buffer: Arc<Mutex<Buffer>>,
+    buffer: Arc<Mutex<FrameBuffer>>,
     task: Option<AbortHandle>,
 }
 
-struct Buffer {
+struct FrameBuffer {
     stream: RecvStream,
     chunks: VecDeque<Bytes>,
     /// The small frames that follow `chunks`.
@@ -36,7 +36,7 @@ struct Buffer {
 impl Receiver {
     /// Wraps a stream. It is not read ahead yet.
     pub fn new(stream: RecvStream) -> Self {
-        let buffer = Buffer {
+        let buffer = FrameBuffer {
             stream,
             chunks: VecDeque::new(),
             tail: BytesMut::new(),
@@ -59,7 +59,7 @@ impl Receiver {
         if self.task.is_some() {
             return;
         }
-        let mut buffer = lock(&self.buffer);
+        let mut buffer = lock_buffer(&self.buffer);
         let noop = &mut Context::from_waker(Waker::noop());
         if buffer.stream.is_end_stream() || buffer.poll_fill(noop).is_ready() {
             return;
@@ -71,7 +71,7 @@ impl Receiver {
             let Some(shared) = shared.upgrade() else {
                 return Poll::Ready(());
             };
-            let mut buffer = lock(&shared);
+            let mut buffer = lock_buffer(&shared);
             let filled = buffer.poll_fill(cx);
             buffer.has_task = filled.is_pending();
             if let Some(reader) = buffer.reader.take() {
@@ -84,7 +84,7 @@ impl Receiver {
 
     /// Returns the next chunk, or `None` at the end of the data.
     pub fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
-        let mut buffer = lock(&self.buffer);
+        let mut buffer = lock_buffer(&self.buffer);
         let next = match buffer.chunks.pop_front().or_else(|| buffer.take_tail()) {
             Some(chunk) => Some(Ok(chunk)),
             None if buffer.has_task => {
@@ -105,12 +105,12 @@ impl Receiver {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<HeaderMap>, h2::Error>> {
-        lock(&self.buffer).stream.poll_trailers(cx)
+        lock_buffer(&self.buffer).stream.poll_trailers(cx)
     }
 
     /// Returns whether the stream has ended and nothing is left to read.
     pub fn is_end_stream(&self) -> bool {
-        let buffer = lock(&self.buffer);
+        let buffer = lock_buffer(&self.buffer);
         buffer.chunks.is_empty() && buffer.tail.is_empty() && buffer.stream.is_end_stream()
     }
 }
@@ -123,7 +123,7 @@ impl Drop for Receiver {
     }
 }
 
-impl Buffer {
+impl FrameBuffer {
     /// Buffers frames until the data ends or fails. `h2` reports both again on the next poll.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while let Some(Ok(frame)) = ready!(self.stream.poll_data(cx)) {
@@ -146,6 +146,6 @@ impl Buffer {
     }
 }
 
-fn lock(buffer: &Mutex<Buffer>) -> MutexGuard<'_, Buffer> {
+fn lock_buffer(buffer: &Mutex<FrameBuffer>) -> MutexGuard<'_, FrameBuffer> {
     buffer.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -23,7 +23,7 @@ impl JwtVerifier for Verifier {
 impl signature::Verifier<Vec<u8>> for Verifier {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), signature::Error> {
         let Self(algorithm, key) = self;
-        let rsa = |parameters| match key.kind() {
+        let verify_rsa = |parameters| match key.kind() {
             DecodingKeyKind::RsaModulusExponent { n, e } => {
                 // Some providers encode the modulus with a sign byte.
                 let n = n.strip_prefix(&[0]).unwrap_or(n);
@@ -32,7 +32,7 @@ impl signature::Verifier<Vec<u8>> for Verifier {
             }
             DecodingKeyKind::SecretOrDer(_) => false,
         };
-        let curve = |family, parameters: &'static dyn algorithms::VerificationAlgorithm| {
+        let verify_curve = |family, parameters: &'static dyn algorithms::VerificationAlgorithm| {
             let is_valid = |point| {
                 let key = algorithms::UnparsedPublicKey::new(parameters, point);
                 key.verify(message, signature).is_ok()
@@ -40,25 +40,29 @@ impl signature::Verifier<Vec<u8>> for Verifier {
             key.family() == family && is_valid(key.as_bytes())
         };
         // The family check keeps a public key from being used as a shared secret.
-        let mac = |algorithm| {
+        let verify_mac = |algorithm| {
             let is_valid = |secret| {
                 hmac::verify(&hmac::Key::new(algorithm, secret), message, signature).is_ok()
             };
             key.family() == AlgorithmFamily::Hmac && is_valid(key.as_bytes())
         };
         let is_valid = match algorithm {
-            Algorithm::RS256 => rsa(&algorithms::RSA_PKCS1_2048_8192_SHA256),
-            Algorithm::RS384 => rsa(&algorithms::RSA_PKCS1_2048_8192_SHA384),
-            Algorithm::RS512 => rsa(&algorithms::RSA_PKCS1_2048_8192_SHA512),
-            Algorithm::PS256 => rsa(&algorithms::RSA_PSS_2048_8192_SHA256),
-            Algorithm::PS384 => rsa(&algorithms::RSA_PSS_2048_8192_SHA384),
-            Algorithm::PS512 => rsa(&algorithms::RSA_PSS_2048_8192_SHA512),
-            Algorithm::ES256 => curve(AlgorithmFamily::Ec, &algorithms::ECDSA_P256_SHA256_FIXED),
-            Algorithm::ES384 => curve(AlgorithmFamily::Ec, &algorithms::ECDSA_P384_SHA384_FIXED),
-            Algorithm::EdDSA => curve(AlgorithmFamily::Ed, &algorithms::ED25519),
-            Algorithm::HS256 => mac(hmac::HMAC_SHA256),
-            Algorithm::HS384 => mac(hmac::HMAC_SHA384),
-            Algorithm::HS512 => mac(hmac::HMAC_SHA512),
+            Algorithm::RS256 => verify_rsa(&algorithms::RSA_PKCS1_2048_8192_SHA256),
+            Algorithm::RS384 => verify_rsa(&algorithms::RSA_PKCS1_2048_8192_SHA384),
+            Algorithm::RS512 => verify_rsa(&algorithms::RSA_PKCS1_2048_8192_SHA512),
+            Algorithm::PS256 => verify_rsa(&algorithms::RSA_PSS_2048_8192_SHA256),
+            Algorithm::PS384 => verify_rsa(&algorithms::RSA_PSS_2048_8192_SHA384),
+            Algorithm::PS512 => verify_rsa(&algorithms::RSA_PSS_2048_8192_SHA512),
+            Algorithm::ES256 => {
+                verify_curve(AlgorithmFamily::Ec, &algorithms::ECDSA_P256_SHA256_FIXED)
+            }
+            Algorithm::ES384 => {
+                verify_curve(AlgorithmFamily::Ec, &algorithms::ECDSA_P384_SHA384_FIXED)
+            }
+            Algorithm::EdDSA => verify_curve(AlgorithmFamily::Ed, &algorithms::ED25519),
+            Algorithm::HS256 => verify_mac(hmac::HMAC_SHA256),
+            Algorithm::HS384 => verify_mac(hmac::HMAC_SHA384),
+            Algorithm::HS512 => verify_mac(hmac::HMAC_SHA512),
         };
         is_valid.then_some(()).ok_or_else(signature::Error::new)
     }

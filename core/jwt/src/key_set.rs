@@ -16,19 +16,19 @@ pub enum VerifyError {
 
 /// The signature keys of a JWKS document (RFC 7517). Keys of an unknown type are skipped.
 #[derive(Debug, Deserialize)]
-#[serde(from = "Document")]
+#[serde(from = "JwksDocument")]
 pub struct KeySet {
     /// Each key with its ID.
     keys: Vec<(Option<String>, DecodingKey)>,
 }
 
 #[derive(Deserialize)]
-struct Document {
+struct JwksDocument {
     keys: Vec<Value>,
 }
 
-impl From<Document> for KeySet {
-    fn from(document: Document) -> Self {
+impl From<JwksDocument> for KeySet {
+    fn from(document: JwksDocument) -> Self {
         let keys = document
             .keys
             .iter()

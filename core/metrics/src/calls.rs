@@ -23,7 +23,7 @@ pub enum Side {
 
 impl Side {
     /// Returns the prefix of this side's metric names.
-    fn name(self) -> &'static str {
+    fn metric_prefix(self) -> &'static str {
         match self {
             Self::Consumer => "rpc.consumer.service.stats",
             Self::Provider => "rpc.provider.service.stats",
@@ -33,13 +33,13 @@ impl Side {
     }
 
     /// Returns the name of the duration metric, which carries the trace exemplars.
-    fn total_time(self) -> String {
-        format!("{}.total_time", self.name())
+    fn duration_metric_name(self) -> String {
+        format!("{}.total_time", self.metric_prefix())
     }
 }
 
 /// Bucket bounds for message sizes, from 256 bytes to 16 MiB.
-const SIZES: [u64; 9] = [
+const SIZE_BOUNDS: [u64; 9] = [
     256,
     1 << 10,
     4 << 10,
@@ -56,7 +56,7 @@ const SIZES: [u64; 9] = [
 pub struct CallMeter {
     times: Timer,
     failures: Counter,
-    refusals: Counter,
+    rejections: Counter,
     rpc: Option<RpcMeter>,
 }
 
@@ -77,18 +77,18 @@ impl CallMeter {
 
     /// Creates the call metrics of a method in `meter`.
     pub fn of(meter: &Meter, side: Side, service: &str, method: &str) -> Self {
-        Self::labelled(meter, side, &[("service", service), ("method", method)])
+        Self::with_labels(meter, side, &[("service", service), ("method", method)])
     }
 
     /// Creates the metrics of a SOFARPC method, including all of SOFALookout's. `peer` is the
     /// remote application, if known.
     pub fn rpc(meter: &Meter, side: Side, service: &str, method: &str, peer: &str) -> Self {
-        let own = [
+        let base_labels = [
             ("service", service),
             ("method", method),
             ("protocol", "bolt"),
         ];
-        let [service, method, protocol] = own;
+        let [service, method, protocol] = base_labels;
         let labels: &[(&str, &str)] = match side {
             Side::Consumer => &[
                 service,
@@ -99,8 +99,8 @@ impl CallMeter {
             ],
             _ => &[service, method, protocol, ("caller_app", peer)],
         };
-        let name = |what| format!("{}.{what}", side.name());
-        let size = |what, help| meter.histogram(&name(what), help, labels, &SIZES);
+        let name = |suffix| format!("{}.{suffix}", side.metric_prefix());
+        let size = |suffix, help| meter.histogram(&name(suffix), help, labels, &SIZE_BOUNDS);
         let sizes = (side == Side::Consumer).then(|| {
             [
                 size("request_size", "Size of requests in bytes"),
@@ -113,20 +113,24 @@ impl CallMeter {
                 failure_times: meter.timer(&name("fail_time"), "Duration of failed calls", labels),
                 sizes,
             }),
-            ..Self::labelled(meter, side, labels)
+            ..Self::with_labels(meter, side, labels)
         }
     }
 
-    fn labelled(meter: &Meter, side: Side, labels: Labels<'_>) -> Self {
-        let name = |what| format!("{}.{what}", side.name());
+    fn with_labels(meter: &Meter, side: Side, labels: Labels<'_>) -> Self {
+        let name = |suffix| format!("{}.{suffix}", side.metric_prefix());
         Self {
-            times: meter.timer(&side.total_time(), "Duration of executed calls", labels),
+            times: meter.timer(
+                &side.duration_metric_name(),
+                "Duration of executed calls",
+                labels,
+            ),
             failures: meter.counter(
                 &name("fail_count"),
                 "Number of executed calls that failed",
                 labels,
             ),
-            refusals: meter.counter(
+            rejections: meter.counter(
                 &name("refuse_count"),
                 "Number of calls blocked by a rate limit or a circuit breaker",
                 labels,
@@ -145,7 +149,7 @@ impl CallMeter {
             }
         }
         match record.outcome {
-            Outcome::Refused => return self.refusals.add(1),
+            Outcome::Refused => return self.rejections.add(1),
             Outcome::Failed => self.failures.add(1),
             Outcome::Done => {}
         }
@@ -166,21 +170,27 @@ impl CallMeter {
         }
     }
 
-    /// Attaches a kept trace as an exemplar to the duration bucket for `took`.
-    pub fn exemplar(&self, took: Duration, trace: &str) {
-        self.times.exemplar(took, trace);
+    /// Attaches a kept trace as an exemplar to the duration bucket for `duration`.
+    pub fn exemplar(&self, duration: Duration, trace: &str) {
+        self.times.exemplar(duration, trace);
     }
 
     /// Attaches an exemplar to the matching duration metric in the global meter. Does nothing if
     /// there is no such metric.
-    pub fn show(side: Side, [service, method]: [&str; 2], peer: &str, took: Duration, trace: &str) {
-        let own = [("service", service), ("method", method)];
-        let [first, second] = own;
-        let of_peer = [first, second, ("protocol", "bolt"), ("caller_app", peer)];
-        let name = side.total_time();
-        let find = |labels| Meter::global().timer_with(&name, labels);
-        if let Some(times) = find(&of_peer).or_else(|| find(&own)) {
-            times.exemplar(took, trace);
+    pub fn show(
+        side: Side,
+        [service, method]: [&str; 2],
+        peer: &str,
+        duration: Duration,
+        trace: &str,
+    ) {
+        let base_labels = [("service", service), ("method", method)];
+        let [first, second] = base_labels;
+        let peer_labels = [first, second, ("protocol", "bolt"), ("caller_app", peer)];
+        let name = side.duration_metric_name();
+        let find = |labels| Meter::global().find_timer(&name, labels);
+        if let Some(times) = find(&peer_labels).or_else(|| find(&base_labels)) {
+            times.exemplar(duration, trace);
         }
     }
 }
@@ -190,7 +200,7 @@ mod tests {
     use super::*;
     use crate::Format;
 
-    fn count(calls: &CallMeter) {
+    fn record_each_outcome(calls: &CallMeter) {
         for outcome in [Outcome::Done, Outcome::Failed, Outcome::Refused] {
             calls.record(&Record {
                 began_ns: 1_000_000,
@@ -203,7 +213,7 @@ mod tests {
     #[test]
     fn each_outcome_is_counted() {
         let meter = Meter::default();
-        count(&CallMeter::of(&meter, Side::Mesh, "x.Teller:1.0", "pay"));
+        record_each_outcome(&CallMeter::of(&meter, Side::Mesh, "x.Teller:1.0", "pay"));
         let text = meter.text(Format::Text, &[]);
         let labels = "{service=\"x.Teller:1.0\",method=\"pay\"}";
         for (line, count) in [
@@ -217,16 +227,18 @@ mod tests {
     }
 
     #[test]
-    fn calls_of_sofarpc_have_lookouts_names_and_tags() {
+    fn sofarpc_metrics_use_sofalookout_names_and_labels() {
         let meter = Meter::default();
         let consumer = CallMeter::rpc(&meter, Side::Consumer, "x.Teller:1.0", "pay", "bank");
         let provider = CallMeter::rpc(&meter, Side::Provider, "x.Teller:1.0", "pay", "shop");
-        [&consumer, &provider].into_iter().for_each(count);
+        [&consumer, &provider]
+            .into_iter()
+            .for_each(record_each_outcome);
         consumer.sizes(819, 0);
         let text = meter.text(Format::Text, &[]);
-        let own = "{service=\"x.Teller:1.0\",method=\"pay\",protocol=\"bolt\"";
-        let target = format!("{own},target_app=\"bank\",invoke_type=\"sync\"}}");
-        let caller = format!("{own},caller_app=\"shop\"}}");
+        let base_labels = "{service=\"x.Teller:1.0\",method=\"pay\",protocol=\"bolt\"";
+        let target = format!("{base_labels},target_app=\"bank\",invoke_type=\"sync\"}}");
+        let caller = format!("{base_labels},caller_app=\"shop\"}}");
         for (name, labels, count) in [
             ("consumer_service_stats_total_count_total", &target, 3),
             (
@@ -247,28 +259,28 @@ mod tests {
     }
 
     #[test]
-    fn a_trace_is_shown_beside_its_call_only() {
+    fn exemplar_is_attached_only_to_the_matching_series() {
         let meter = Meter::global();
-        let took = Duration::from_millis(2);
+        let duration = Duration::from_millis(2);
         let [shop, bank] = ["shop", "bank"]
             .map(|caller| CallMeter::rpc(meter, Side::Provider, "x.Shown:1.0", "pay", caller));
-        [&shop, &bank].into_iter().for_each(count);
+        [&shop, &bank].into_iter().for_each(record_each_outcome);
         for (method, caller) in [("pay", "bank"), ("pay", "nobody"), ("unknown", "bank")] {
             let names = ["x.Shown:1.0", method];
             CallMeter::show(
                 Side::Provider,
                 names,
                 caller,
-                took,
+                duration,
                 &format!("{method}-{caller}"),
             );
         }
         let text = meter.text(Format::OpenMetrics, &[]);
-        let shown = text.lines().filter(|line| line.contains("x.Shown"));
-        let shown: Vec<&str> = shown
+        let exemplars = text.lines().filter(|line| line.contains("x.Shown"));
+        let exemplars: Vec<&str> = exemplars
             .filter_map(|line| line.split("trace_id=\"").nth(1))
             .collect();
-        assert_eq!(shown.len(), 1, "{text}");
+        assert_eq!(exemplars.len(), 1, "{text}");
         assert!(!text.contains("unknown-bank"), "{text}");
     }
 }

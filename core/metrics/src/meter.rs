@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
-use crate::distribution::{Distribution, Spread};
+use crate::distribution::{Distribution, DistributionSnapshot};
 use crate::metric::TIMER_BOUNDS_NS;
 use crate::text::{self, Format, Labels};
 use crate::{Counter, Gauge, Histogram, Readings, Timer};
@@ -14,7 +14,7 @@ const SERIES_MAX: usize = 1_000;
 /// exhaust memory.
 const FAMILIES_MAX: usize = 10_000;
 /// Label value of the overflow series.
-const OTHER: &str = "other";
+const OVERFLOW_LABEL: &str = "other";
 
 /// A registry of metrics. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -22,19 +22,19 @@ pub struct Meter(Arc<Families>);
 
 #[derive(Debug)]
 struct Families {
-    all: RwLock<BTreeMap<String, Family>>,
+    families: RwLock<BTreeMap<String, Family>>,
     series_max: usize,
-    refused: Counter,
+    overflowed: Counter,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Value {
+pub(crate) enum SeriesValue {
     Counter(Counter),
     Gauge(Gauge),
     Timer(Timer),
     Histogram(Histogram),
     /// A snapshot of a histogram that is maintained elsewhere.
-    Read(Arc<Spread>),
+    Read(Arc<DistributionSnapshot>),
 }
 
 /// All series of one metric name.
@@ -42,9 +42,9 @@ pub(crate) enum Value {
 pub(crate) struct Family {
     pub(crate) help: String,
     /// Series by their formatted labels.
-    pub(crate) series: BTreeMap<String, Value>,
+    pub(crate) series: BTreeMap<String, SeriesValue>,
     /// Formatted labels of the overflow series.
-    other: String,
+    overflow_labels: String,
 }
 
 impl Default for Meter {
@@ -63,26 +63,27 @@ impl Meter {
     /// Creates a meter with at most `series_max` series per name, plus one overflow series.
     pub fn bounded(series_max: usize) -> Self {
         Self(Arc::new(Families {
-            all: RwLock::default(),
+            families: RwLock::default(),
             series_max: series_max.max(1),
-            refused: Counter::default(),
+            overflowed: Counter::default(),
         }))
     }
 
     /// Returns the counter with this name and labels, creating it if necessary. Names are adapted
     /// for Prometheus: `shop.orders` becomes `shop_orders_total`.
     pub fn counter(&self, name: &str, help: &str, labels: Labels<'_>) -> Counter {
-        let new = || Value::Counter(Counter::default());
-        match self.series(name, help, labels, new) {
-            Value::Counter(counter) => counter,
+        let new = || SeriesValue::Counter(Counter::default());
+        match self.get_or_create_series(name, help, labels, new) {
+            SeriesValue::Counter(counter) => counter,
             _ => Counter::default(),
         }
     }
 
     /// Returns the gauge with this name and labels, creating it if necessary.
     pub fn gauge(&self, name: &str, help: &str, labels: Labels<'_>) -> Gauge {
-        match self.series(name, help, labels, || Value::Gauge(Gauge::default())) {
-            Value::Gauge(gauge) => gauge,
+        match self.get_or_create_series(name, help, labels, || SeriesValue::Gauge(Gauge::default()))
+        {
+            SeriesValue::Gauge(gauge) => gauge,
             _ => Gauge::default(),
         }
     }
@@ -90,8 +91,8 @@ impl Meter {
     /// Returns the timer with this name and labels, creating it if necessary.
     pub fn timer(&self, name: &str, help: &str, labels: Labels<'_>) -> Timer {
         let new = || Timer(Arc::new(Distribution::new(&TIMER_BOUNDS_NS)));
-        match self.series(name, help, labels, || Value::Timer(new())) {
-            Value::Timer(timer) => timer,
+        match self.get_or_create_series(name, help, labels, || SeriesValue::Timer(new())) {
+            SeriesValue::Timer(timer) => timer,
             _ => new(),
         }
     }
@@ -106,67 +107,79 @@ impl Meter {
         bounds: &[u64],
     ) -> Histogram {
         let new = || Histogram(Arc::new(Distribution::new(bounds)));
-        match self.series(name, help, labels, || Value::Histogram(new())) {
-            Value::Histogram(histogram) => histogram,
+        match self.get_or_create_series(name, help, labels, || SeriesValue::Histogram(new())) {
+            SeriesValue::Histogram(histogram) => histogram,
             _ => new(),
         }
     }
 
     /// Returns the number of lookups that got no series of their own because a limit was reached.
     pub fn refused(&self) -> u64 {
-        self.0.refused.get()
+        self.0.overflowed.get()
     }
 
     /// Starts a scrape response to which external values can be added.
     pub fn readings(&self) -> Readings {
-        let all = self.0.all.read().unwrap_or_else(PoisonError::into_inner);
+        let families = self
+            .0
+            .families
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
         Readings(Self(Arc::new(Families {
-            all: RwLock::new(all.clone()),
+            families: RwLock::new(families.clone()),
             series_max: self.0.series_max,
-            refused: self.0.refused.clone(),
+            overflowed: self.0.overflowed.clone(),
         })))
     }
 
     /// Renders all metrics for Prometheus. The `common` labels are added to every series.
     pub fn text(&self, format: Format, common: Labels<'_>) -> String {
-        let all = self.0.all.read().unwrap_or_else(PoisonError::into_inner);
-        let mut out = text::Writer::new(format, common);
-        for (name, family) in &*all {
+        let families = self
+            .0
+            .families
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        let mut out = text::MeterWriter::new(format, common);
+        for (name, family) in &*families {
             out.family(name, family);
         }
-        if !all.is_empty() {
-            out.refused(self.refused());
+        if !families.is_empty() {
+            out.write_overflow_count(self.refused());
         }
         out.finish()
     }
 
     /// Returns or creates the series for `labels`. If the name has a different metric type, the
     /// returned value is not exported.
-    pub(crate) fn series(
+    pub(crate) fn get_or_create_series(
         &self,
         name: &str,
         help: &str,
         labels: Labels<'_>,
-        new: impl FnOnce() -> Value,
-    ) -> Value {
-        let name = text::name(name);
-        let key = text::labels(labels);
-        if let Some(known) = self.known(&name, &key) {
-            return known;
+        new: impl FnOnce() -> SeriesValue,
+    ) -> SeriesValue {
+        let name = text::sanitize_name(name);
+        let key = text::format_labels(labels);
+        if let Some(existing) = self.find_series(&name, &key) {
+            return existing;
         }
         let new = new();
-        let mut all = self.0.all.write().unwrap_or_else(PoisonError::into_inner);
-        if all.len() >= FAMILIES_MAX && !all.contains_key(&name) {
-            self.0.refused.add(1);
+        let mut families = self
+            .0
+            .families
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        if families.len() >= FAMILIES_MAX && !families.contains_key(&name) {
+            self.0.overflowed.add(1);
             return new;
         }
-        let family = all.entry(name.clone()).or_insert_with(|| Family {
+        let family = families.entry(name.clone()).or_insert_with(|| Family {
             help: help.to_owned(),
             series: BTreeMap::new(),
-            other: text::labels(
+            overflow_labels: text::format_labels(
                 &labels
                     .iter()
-                    .map(|(key, _)| (*key, OTHER))
+                    .map(|(key, _)| (*key, OVERFLOW_LABEL))
                     .collect::<Vec<_>>(),
             ),
         });
@@ -179,30 +192,42 @@ impl Meter {
             );
             return new;
         }
-        let is_room = family.series.len() < self.0.series_max;
-        let key = if is_room || family.series.contains_key(&key) {
+        let has_capacity = family.series.len() < self.0.series_max;
+        let key = if has_capacity || family.series.contains_key(&key) {
             key
         } else {
-            self.0.refused.add(1);
-            family.other.clone()
+            self.0.overflowed.add(1);
+            family.overflow_labels.clone()
         };
         family.series.entry(key).or_insert(new).clone()
     }
 
     /// Returns the first timer with this name whose labels start with `labels`.
-    pub(crate) fn timer_with(&self, name: &str, labels: Labels<'_>) -> Option<Timer> {
-        let (name, begin) = (text::name(name), text::labels(labels));
-        let all = self.0.all.read().unwrap_or_else(PoisonError::into_inner);
-        let (key, value) = all.get(&name)?.series.range(begin.clone()..).next()?;
+    pub(crate) fn find_timer(&self, name: &str, labels: Labels<'_>) -> Option<Timer> {
+        let (name, label_prefix) = (text::sanitize_name(name), text::format_labels(labels));
+        let families = self
+            .0
+            .families
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        let (key, value) = families
+            .get(&name)?
+            .series
+            .range(label_prefix.clone()..)
+            .next()?;
         match value {
-            Value::Timer(timer) if key.starts_with(&begin) => Some(timer.clone()),
+            SeriesValue::Timer(timer) if key.starts_with(&label_prefix) => Some(timer.clone()),
             _ => None,
         }
     }
 
-    fn known(&self, name: &str, key: &str) -> Option<Value> {
-        let all = self.0.all.read().unwrap_or_else(PoisonError::into_inner);
-        all.get(name)?.series.get(key).cloned()
+    fn find_series(&self, name: &str, key: &str) -> Option<SeriesValue> {
+        let families = self
+            .0
+            .families
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        families.get(name)?.series.get(key).cloned()
     }
 }
 
@@ -213,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_name_and_no_label_is_written_twice() {
+    fn duplicate_names_and_labels_are_written_once() {
         let meter = Meter::default();
         meter.counter("jobs", "", &[("app", "own")]).add(1);
         meter.counter("jobs.total", "", &[]).add(2);
@@ -227,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn prometheus_reads_what_was_counted() {
+    fn all_metric_types_are_rendered_in_both_formats() {
         let meter = Meter::default();
         meter
             .counter("shop.orders", "Orders", &[("region", "no\"rth")])
@@ -257,18 +282,21 @@ mod tests {
             "shop_amount_bucket{app=\"shop\",le=\"5\"} 0",
             "shop_amount_sum{app=\"shop\"} 7",
         ] {
-            assert!(text.lines().any(|one| one == line), "{line}: {text}");
+            assert!(text.lines().any(|actual| actual == line), "{line}: {text}");
         }
-        let open = meter.text(Format::OpenMetrics, &[]);
-        assert!(open.contains("# TYPE shop_orders counter\n"), "{open}");
-        assert!(open.contains("shop_orders_total{region=\"no\\\"rth\"} 3\n"));
+        let open_metrics = meter.text(Format::OpenMetrics, &[]);
+        assert!(
+            open_metrics.contains("# TYPE shop_orders counter\n"),
+            "{open_metrics}"
+        );
+        assert!(open_metrics.contains("shop_orders_total{region=\"no\\\"rth\"} 3\n"));
         let exemplar = "shop_pay_seconds_bucket{le=\"0.005\"} 1 # {trace_id=\"ab12\"} 0.003 ";
-        assert!(open.contains(exemplar), "{open}");
-        assert!(open.ends_with("# EOF\n"));
+        assert!(open_metrics.contains(exemplar), "{open_metrics}");
+        assert!(open_metrics.ends_with("# EOF\n"));
     }
 
     #[test]
-    fn labels_that_explode_are_counted_together() {
+    fn label_sets_beyond_the_limit_share_the_overflow_series() {
         let meter = Meter::bounded(3);
         for customer in 0..10 {
             let customer = customer.to_string();

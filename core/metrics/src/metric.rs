@@ -5,17 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use crate::Exemplar;
-use crate::distribution::{Distribution, Sum};
+use crate::distribution::{Distribution, ShardedCounter};
 
 /// A monotonically increasing counter.
 #[derive(Clone, Debug, Default)]
-pub struct Counter(pub(crate) Arc<Sum>);
+pub struct Counter(pub(crate) Arc<ShardedCounter>);
 
 impl Counter {
-    /// Increments the counter by `more`.
+    /// Increments the counter by `amount`.
     #[inline]
-    pub fn add(&self, more: u64) {
-        self.0.add(more);
+    pub fn add(&self, amount: u64) {
+        self.0.add(amount);
     }
 
     /// Returns the current total.
@@ -34,9 +34,9 @@ impl Gauge {
         self.0.store(value.to_bits(), Relaxed);
     }
 
-    /// Adds `more`, which may be negative.
-    pub fn add(&self, more: f64) {
-        let add = |bits| Some((f64::from_bits(bits) + more).to_bits());
+    /// Adds `amount`, which may be negative.
+    pub fn add(&self, amount: f64) {
+        let add = |bits| Some((f64::from_bits(bits) + amount).to_bits());
         let _ = self.0.fetch_update(Relaxed, Relaxed, add);
     }
 
@@ -69,14 +69,14 @@ impl Histogram {
 
     /// Returns a snapshot in which the bounds and the sum are divided by `scale`.
     pub fn state(&self, scale: f64) -> HistogramState {
-        let spread = self.0.spread(scale);
-        let buckets = spread.buckets.into_iter();
+        let snapshot = self.0.snapshot(scale);
+        let buckets = snapshot.buckets.into_iter();
         HistogramState {
             buckets: buckets
                 .filter_map(|(bound, count, _)| Some((bound?, count)))
                 .collect(),
-            count: spread.count,
-            sum: spread.sum,
+            count: snapshot.count,
+            sum: snapshot.sum,
         }
     }
 
@@ -114,36 +114,36 @@ pub(crate) const TIMER_BOUNDS_NS: [u64; 16] = [
 impl Timer {
     /// Records one duration.
     #[inline]
-    pub fn observe(&self, took: Duration) {
-        self.0.observe(nanos(took), 1);
+    pub fn observe(&self, duration: Duration) {
+        self.0.observe(saturating_nanos(duration), 1);
     }
 
     /// Records `count` observations of the same duration.
-    pub fn observe_many(&self, took: Duration, count: u64) {
-        self.0.observe(nanos(took), count);
+    pub fn observe_many(&self, duration: Duration, count: u64) {
+        self.0.observe(saturating_nanos(duration), count);
     }
 
     /// Runs `work` and records its duration.
     pub fn time<T>(&self, work: impl FnOnce() -> T) -> T {
-        let began = Instant::now();
-        let done = work();
-        self.observe(began.elapsed());
-        done
+        let started = Instant::now();
+        let result = work();
+        self.observe(started.elapsed());
+        result
     }
 
-    /// Attaches a kept trace as an exemplar to the bucket for `took`. It does not record an
+    /// Attaches a kept trace as an exemplar to the bucket for `duration`. It does not record an
     /// observation.
-    pub fn exemplar(&self, took: Duration, trace: &str) {
+    pub fn exemplar(&self, duration: Duration, trace: &str) {
         let exemplar = Exemplar {
             trace: trace.to_owned(),
-            value: took.as_secs_f64(),
+            value: duration.as_secs_f64(),
             at: diwan_clock::unix_time().as_secs_f64(),
         };
-        self.0.exemplar(nanos(took), exemplar);
+        self.0.set_exemplar(saturating_nanos(duration), exemplar);
     }
 }
 
-fn nanos(duration: Duration) -> u64 {
+fn saturating_nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_counts_all_that_is_at_most_its_bound() {
+    fn buckets_are_cumulative_and_include_their_bound() {
         let histogram = Histogram::unregistered(&[10, 100]);
         for value in [0, 10, 11, 100, 101] {
             histogram.observe(value);

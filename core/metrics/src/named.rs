@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_histogram_may_be_a_static() {
+    fn static_histogram_is_registered_with_its_bounds() {
         static ITEMS: Named<Histogram> = Named::bounded("cart.items", "Items", &[], &[1, 10]);
         ITEMS.observe(7);
         let text = Meter::global().text(crate::Format::Text, &[]);

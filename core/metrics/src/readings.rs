@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::distribution::Spread;
-use crate::meter::Value;
+use crate::distribution::DistributionSnapshot;
+use crate::meter::SeriesValue;
 use crate::{Format, Labels, Meter};
 
 /// One scrape response: a meter's metrics plus values added for this scrape. The meter's series
@@ -26,9 +26,9 @@ impl Readings {
     pub fn add_all<'a>(
         &self,
         prefix: &str,
-        figures: impl IntoIterator<Item = (&'a str, &'a str, u64)>,
+        values: impl IntoIterator<Item = (&'a str, &'a str, u64)>,
     ) {
-        for (name, help, value) in figures {
+        for (name, help, value) in values {
             self.add(&format!("{prefix}{name}"), help, &[], value as f64);
         }
     }
@@ -47,13 +47,13 @@ impl Readings {
             .iter()
             .map(|&(bound, at_most)| (Some(bound), at_most));
         let buckets = bounded.chain([(None, count)]);
-        let spread = Spread {
+        let snapshot = DistributionSnapshot {
             buckets: buckets.map(|(bound, count)| (bound, count, None)).collect(),
             count,
             sum,
         };
         self.0
-            .series(name, help, &[], || Value::Read(Arc::new(spread)));
+            .get_or_create_series(name, help, &[], || SeriesValue::Read(Arc::new(snapshot)));
     }
 
     /// Renders all metrics for Prometheus. The `common` labels are added to every series.
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_read_stands_beside_what_is_counted_for_one_answer() {
+    fn readings_are_added_to_one_scrape_only() {
         let meter = Meter::default();
         meter.counter("orders", "Orders", &[]).add(2);
         let readings = meter.readings();
@@ -83,13 +83,16 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        let open = readings.text(Format::OpenMetrics, &[]);
-        assert!(open.contains("# TYPE log_syncs counter\n"), "{open}");
+        let open_metrics = readings.text(Format::OpenMetrics, &[]);
+        assert!(
+            open_metrics.contains("# TYPE log_syncs counter\n"),
+            "{open_metrics}"
+        );
         assert!(!meter.text(Format::Text, &[]).contains("log_"));
     }
 
     #[test]
-    fn what_is_read_has_the_bound_of_its_meter() {
+    fn readings_respect_the_series_limit_of_the_meter() {
         let meter = Meter::bounded(2);
         let readings = meter.readings();
         for topic in ["a", "b", "c", "d"] {

@@ -5,8 +5,8 @@
 use std::collections::HashSet;
 use std::fmt::{Display, Write as _};
 
-use crate::distribution::Spread;
-use crate::meter::{Family, Value};
+use crate::distribution::DistributionSnapshot;
+use crate::meter::{Family, SeriesValue};
 
 /// Metric labels, as (name, value) pairs.
 pub type Labels<'a> = &'a [(&'a str, &'a str)];
@@ -41,7 +41,7 @@ impl Format {
 }
 
 /// Converts a name to a valid Prometheus name.
-pub(crate) fn name(name: &str) -> String {
+pub(crate) fn sanitize_name(name: &str) -> String {
     let mut text = String::with_capacity(name.len());
     for char in name.chars() {
         match char {
@@ -57,16 +57,21 @@ pub(crate) fn name(name: &str) -> String {
 }
 
 /// Formats labels, without the surrounding braces.
-pub(crate) fn labels(labels: Labels<'_>) -> String {
+pub(crate) fn format_labels(labels: Labels<'_>) -> String {
     let mut text = String::new();
-    for (place, (key, value)) in labels.iter().enumerate() {
-        let separator = if place == 0 { "" } else { "," };
-        let _ = write!(text, "{separator}{}=\"{}\"", name(key), escaped(value));
+    for (index, (key, value)) in labels.iter().enumerate() {
+        let separator = if index == 0 { "" } else { "," };
+        let _ = write!(
+            text,
+            "{separator}{}=\"{}\"",
+            sanitize_name(key),
+            escape_label_value(value)
+        );
     }
     text
 }
 
-fn escaped(value: &str) -> String {
+fn escape_label_value(value: &str) -> String {
     let mut text = String::with_capacity(value.len());
     for char in value.chars() {
         match char {
@@ -101,11 +106,11 @@ impl Text {
 
     /// Writes the `HELP` and `TYPE` lines of a family.
     pub fn head(&mut self, name: &str, kind: &str, help: &str) {
-        self.help(name, help);
+        self.write_help(name, help);
         self.kind(name, kind);
     }
 
-    fn help(&mut self, name: &str, help: &str) {
+    fn write_help(&mut self, name: &str, help: &str) {
         let _ = writeln!(self.0, "# HELP {name} {help}");
     }
 
@@ -116,18 +121,18 @@ impl Text {
 
     /// Writes one sample.
     pub fn sample(&mut self, name: &str, labels: Labels<'_>, value: f64) {
-        self.series(name, [self::labels(labels).as_str()], value);
+        self.write_series(name, [self::format_labels(labels).as_str()], value);
         self.0.push('\n');
     }
 
     /// Writes one sample whose value is an integer, without rounding it.
     pub fn integer_sample(&mut self, name: &str, labels: Labels<'_>, value: u64) {
-        self.series(name, [self::labels(labels).as_str()], value);
+        self.write_series(name, [self::format_labels(labels).as_str()], value);
         self.0.push('\n');
     }
 
     /// Writes a sample without its line break. `labels` are already formatted, and may be empty.
-    fn series<'a>(
+    fn write_series<'a>(
         &mut self,
         name: &str,
         labels: impl IntoIterator<Item = &'a str>,
@@ -135,7 +140,7 @@ impl Text {
     ) {
         self.0.push_str(name);
         let mut separator = '{';
-        for labels in labels.into_iter().filter(|one| !one.is_empty()) {
+        for labels in labels.into_iter().filter(|entry| !entry.is_empty()) {
             let _ = write!(self.0, "{separator}{labels}");
             separator = ',';
         }
@@ -153,7 +158,7 @@ impl Text {
 }
 
 /// Writes the families of a meter to a [`Text`], with common labels and exemplars.
-pub(crate) struct Writer {
+pub(crate) struct MeterWriter {
     format: Format,
     /// Each common label as its `key="` prefix and its full text.
     common: Vec<(String, String)>,
@@ -162,13 +167,18 @@ pub(crate) struct Writer {
     text: Text,
 }
 
-impl Writer {
+impl MeterWriter {
     pub(crate) fn new(format: Format, common: Labels<'_>) -> Self {
         Self {
             format,
             common: common
                 .iter()
-                .map(|one| (format!("{}=\"", name(one.0)), labels(&[*one])))
+                .map(|entry| {
+                    (
+                        format!("{}=\"", sanitize_name(entry.0)),
+                        format_labels(&[*entry]),
+                    )
+                })
                 .collect(),
             written: HashSet::new(),
             text: Text::default(),
@@ -177,14 +187,14 @@ impl Writer {
 
     /// Writes a family's header. Returns false for a duplicate name, which would make scrapers
     /// reject the whole response.
-    fn head(&mut self, name: &str, suffix: &str, kind: &str, help: &str) -> bool {
+    fn write_header(&mut self, name: &str, suffix: &str, kind: &str, help: &str) -> bool {
         let suffix = match self.format {
             Format::Text => suffix,
             Format::OpenMetrics => "",
         };
         let name = format!("{name}{suffix}");
         if !self.written.insert(name.clone()) {
-            self.text.help(
+            self.text.write_help(
                 &format!("{name}_left_out"),
                 "Omitted because another metric has the same name",
             );
@@ -199,77 +209,92 @@ impl Writer {
         true
     }
 
-    fn sample(&mut self, name: &str, labels: &[&str], value: impl Display) {
+    fn write_sample(&mut self, name: &str, labels: &[&str], value: impl Display) {
         // A series' own label overrides a common one. Quotes in values are escaped, so a value
         // cannot match a key prefix.
-        let has = |key: &str| {
+        let has_label = |key: &str| {
             labels
                 .iter()
-                .flat_map(|own| own.split(','))
-                .any(|own| own.starts_with(key))
+                .flat_map(|series_label| series_label.split(','))
+                .any(|series_label| series_label.starts_with(key))
         };
-        let common = self.common.iter().filter(|(key, _)| !has(key));
-        let all = common
+        let common = self.common.iter().filter(|(key, _)| !has_label(key));
+        let all_labels = common
             .map(|(_, label)| label.as_str())
             .chain(labels.iter().copied());
-        self.text.series(name, all, value);
+        self.text.write_series(name, all_labels, value);
     }
 
     pub(crate) fn family(&mut self, name: &str, family: &Family) {
         let total = name.strip_suffix("_total").unwrap_or(name);
         let seconds = format!("{}_seconds", name.strip_suffix("_seconds").unwrap_or(name));
         let is_new = match family.series.values().next() {
-            Some(Value::Counter(_)) => self.head(total, "_total", "counter", &family.help),
-            Some(Value::Gauge(_)) => self.head(name, "", "gauge", &family.help),
-            Some(Value::Timer(_)) => self.head(&seconds, "", "histogram", &family.help),
-            Some(Value::Histogram(_) | Value::Read(_)) => {
-                self.head(name, "", "histogram", &family.help)
+            Some(SeriesValue::Counter(_)) => {
+                self.write_header(total, "_total", "counter", &family.help)
+            }
+            Some(SeriesValue::Gauge(_)) => self.write_header(name, "", "gauge", &family.help),
+            Some(SeriesValue::Timer(_)) => {
+                self.write_header(&seconds, "", "histogram", &family.help)
+            }
+            Some(SeriesValue::Histogram(_) | SeriesValue::Read(_)) => {
+                self.write_header(name, "", "histogram", &family.help)
             }
             None => false,
         };
         for (labels, value) in family.series.iter().filter(|_| is_new) {
             match value {
-                Value::Counter(counter) => {
-                    self.sample(&format!("{total}_total"), &[labels], counter.get());
+                SeriesValue::Counter(counter) => {
+                    self.write_sample(&format!("{total}_total"), &[labels], counter.get());
                     self.text.0.push('\n');
                 }
-                Value::Gauge(gauge) => {
-                    self.sample(name, &[labels], gauge.get());
+                SeriesValue::Gauge(gauge) => {
+                    self.write_sample(name, &[labels], gauge.get());
                     self.text.0.push('\n');
                 }
-                Value::Timer(timer) => self.spread(&seconds, labels, &timer.0.spread(1e9)),
-                Value::Histogram(histogram) => self.spread(name, labels, &histogram.0.spread(1.0)),
-                Value::Read(spread) => self.spread(name, labels, spread),
+                SeriesValue::Timer(timer) => {
+                    self.write_histogram(&seconds, labels, &timer.0.snapshot(1e9))
+                }
+                SeriesValue::Histogram(histogram) => {
+                    self.write_histogram(name, labels, &histogram.0.snapshot(1.0))
+                }
+                SeriesValue::Read(snapshot) => self.write_histogram(name, labels, snapshot),
             }
         }
     }
 
-    fn spread(&mut self, name: &str, labels: &str, spread: &Spread) {
+    fn write_histogram(&mut self, name: &str, labels: &str, snapshot: &DistributionSnapshot) {
         let bucket = format!("{name}_bucket");
-        for (bound, count, exemplar) in &spread.buckets {
+        for (bound, count, exemplar) in &snapshot.buckets {
             let bound = match bound {
                 Some(bound) => bound.to_string(),
                 None => "+Inf".to_owned(),
             };
-            self.sample(&bucket, &[labels, &format!("le=\"{bound}\"")], count);
+            self.write_sample(&bucket, &[labels, &format!("le=\"{bound}\"")], count);
             if let (Format::OpenMetrics, Some(exemplar)) = (self.format, exemplar) {
-                let (trace, value, at) = (escaped(&exemplar.trace), exemplar.value, exemplar.at);
-                let _ = write!(self.text.0, " # {{trace_id=\"{trace}\"}} {value} {at:.3}");
+                let (trace, value, timestamp) = (
+                    escape_label_value(&exemplar.trace),
+                    exemplar.value,
+                    exemplar.at,
+                );
+                let _ = write!(
+                    self.text.0,
+                    " # {{trace_id=\"{trace}\"}} {value} {timestamp:.3}"
+                );
             }
             self.text.0.push('\n');
         }
-        self.sample(&format!("{name}_sum"), &[labels], spread.sum);
+        self.write_sample(&format!("{name}_sum"), &[labels], snapshot.sum);
         self.text.0.push('\n');
-        self.sample(&format!("{name}_count"), &[labels], spread.count);
+        self.write_sample(&format!("{name}_count"), &[labels], snapshot.count);
         self.text.0.push('\n');
     }
 
-    pub(crate) fn refused(&mut self, count: u64) {
+    pub(crate) fn write_overflow_count(&mut self, count: u64) {
         let name = "diwan_meter_series_refused";
         let help =
             "Number of series merged into an overflow series because their metric has too many";
-        self.head(name, "_total", "counter", help);
-        self.sample(&format!("{name}_total"), &[], count);
+        self.write_header(name, "_total", "counter", help);
+        self.write_sample(&format!("{name}_total"), &[], count);
         self.text.0.push('\n');
     }
 
@@ -286,10 +311,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_made_fit() {
-        assert_eq!(name("rpc.consumer-1"), "rpc_consumer_1");
-        assert_eq!(name("9é"), "_9_");
-        assert_eq!(name(""), "_");
+    fn invalid_characters_in_names_become_underscores() {
+        assert_eq!(sanitize_name("rpc.consumer-1"), "rpc_consumer_1");
+        assert_eq!(sanitize_name("9é"), "_9_");
+        assert_eq!(sanitize_name(""), "_");
     }
 
     #[test]

@@ -70,7 +70,7 @@ impl Listening {
         match address {
             Address::Tcp(addr) => listen(*addr, false).map(Self::Tcp),
             Address::Unix(path) => {
-                remove_abandoned(path)?;
+                remove_stale_socket(path)?;
                 let listener = UnixListener::bind(path)?;
                 listener.set_nonblocking(true)?;
                 Ok(Self::Unix(listener))
@@ -115,7 +115,7 @@ impl AsFd for Listening {
 }
 
 /// Removes a stale socket file that an exited process left behind.
-fn remove_abandoned(path: &Path) -> io::Result<()> {
+fn remove_stale_socket(path: &Path) -> io::Result<()> {
     match UnixStream::connect(path) {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             std::fs::remove_file(path)
@@ -126,23 +126,23 @@ fn remove_abandoned(path: &Path) -> io::Result<()> {
 
 /// Wraps a Unix stream as a `TcpStream`. Both use the same system calls, so the rest of the crate
 /// needs only one type.
-pub(crate) fn as_tcp(stream: UnixStream) -> TcpStream {
+pub(crate) fn into_tcp_stream(stream: UnixStream) -> TcpStream {
     TcpStream::from(OwnedFd::from(stream))
 }
 
 /// Returns the peer's address. A Unix socket peer is reported as 127.0.0.1 with port 0.
-pub(crate) fn peer_of(stream: &TcpStream) -> io::Result<SocketAddr> {
+pub(crate) fn peer_address(stream: &TcpStream) -> io::Result<SocketAddr> {
     let peer = SockRef::from(stream).peer_addr()?;
-    Ok(peer.as_socket().unwrap_or(LOCAL))
+    Ok(peer.as_socket().unwrap_or(UNIX_PEER_ADDR))
 }
 
-pub(crate) const LOCAL: SocketAddr =
+pub(crate) const UNIX_PEER_ADDR: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
 
 /// Sets `TCP_NODELAY` on TCP streams. Unix sockets do not need it.
 pub(crate) fn set_nodelay(stream: &tokio::net::TcpStream) -> io::Result<()> {
-    let is_port = SockRef::from(stream).local_addr()?.as_socket().is_some();
-    if is_port {
+    let is_tcp = SockRef::from(stream).local_addr()?.as_socket().is_some();
+    if is_tcp {
         stream.set_nodelay(true)
     } else {
         Ok(())

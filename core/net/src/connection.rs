@@ -57,7 +57,7 @@ pub enum Instruction {
 
 /// State shared by all connections of one server.
 #[derive(Debug, Default)]
-pub(crate) struct Shared {
+pub(crate) struct SharedServerState {
     /// Destination of connections that are transferred to another process.
     pub(crate) released: OnceLock<UnboundedSender<Released>>,
     pub(crate) stats: Arc<Stats>,
@@ -74,7 +74,7 @@ pub(crate) struct Shared {
 pub struct Connection {
     remote: SocketAddr,
     pub(crate) limits: ConnectionLimits,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedServerState>,
     outbox: RefCell<Outbox>,
     in_flight: Cell<usize>,
     close: RefCell<Option<CloseReason>>,
@@ -87,10 +87,10 @@ pub struct Connection {
     releasing: Cell<bool>,
     /// Destination for this connection if it is released individually instead of with its server.
     pub(crate) released: RefCell<Option<UnboundedSender<Released>>>,
-    told_to_drain: Cell<bool>,
+    is_drain_requested: Cell<bool>,
     /// The other socket of a proxied connection inherited from another process, with its unread
     /// bytes.
-    pub(crate) other: RefCell<Option<(StdTcpStream, Vec<u8>)>>,
+    pub(crate) paired_socket: RefCell<Option<(StdTcpStream, Vec<u8>)>>,
     /// Whether a socket without a session has unflushed data.
     pub(crate) unflushed: Cell<bool>,
     now: Cell<Instant>,
@@ -104,7 +104,7 @@ impl Connection {
     pub(crate) fn new(
         remote: SocketAddr,
         limits: ConnectionLimits,
-        shared: Arc<Shared>,
+        shared: Arc<SharedServerState>,
     ) -> Rc<Self> {
         let now = Instant::now();
         Rc::new(Self {
@@ -120,8 +120,8 @@ impl Connection {
             releasable: Cell::new(true),
             releasing: Cell::new(false),
             released: RefCell::new(None),
-            told_to_drain: Cell::new(false),
-            other: RefCell::new(None),
+            is_drain_requested: Cell::new(false),
+            paired_socket: RefCell::new(None),
             unflushed: Cell::new(false),
             now: Cell::new(now),
             last_read: Cell::new(now),
@@ -256,7 +256,7 @@ impl Connection {
     /// Takes the other socket of a proxied connection inherited from another process, with its
     /// unread bytes.
     pub fn take_other(&self) -> Option<(StdTcpStream, Vec<u8>)> {
-        self.other.take()
+        self.paired_socket.take()
     }
 
     /// Marks the connection as not transferable to another process, because it is never idle.
@@ -269,10 +269,10 @@ impl Connection {
         !self.unflushed.get()
     }
 
-    /// Sends the connection to `to` for transfer to another process, after pending data is written.
+    /// Sends the connection to `destination` for transfer to another process, after pending data is written.
     /// TLS connections are not transferred.
-    pub fn release_to(&self, to: UnboundedSender<Released>) {
-        self.released.replace(Some(to));
+    pub fn release_to(&self, destination: UnboundedSender<Released>) {
+        self.released.replace(Some(destination));
         self.release();
     }
 
@@ -285,7 +285,7 @@ impl Connection {
 
     /// Wakes the connection's task so that it notices that the server is stopping.
     pub(crate) fn drain(&self) {
-        if !self.told_to_drain.replace(true) {
+        if !self.is_drain_requested.replace(true) {
             self.wake();
         }
     }
@@ -336,16 +336,19 @@ impl Connection {
         self.close.borrow().is_some()
     }
 
-    pub(crate) fn take_close(&self) -> Option<CloseReason> {
+    pub(crate) fn take_close_reason(&self) -> Option<CloseReason> {
         self.close.borrow_mut().take()
     }
 
-    pub(crate) fn turn_begins(&self, waker: &Waker, now: Instant) {
+    pub(crate) fn begin_turn(&self, waker: &Waker, now: Instant) {
         self.driving.set(true);
         self.now.set(now);
-        let mut kept = self.waker.borrow_mut();
-        if !kept.as_ref().is_some_and(|kept| kept.will_wake(waker)) {
-            *kept = Some(waker.clone());
+        let mut stored_waker = self.waker.borrow_mut();
+        if !stored_waker
+            .as_ref()
+            .is_some_and(|stored_waker| stored_waker.will_wake(waker))
+        {
+            *stored_waker = Some(waker.clone());
         }
     }
 
@@ -355,16 +358,16 @@ impl Connection {
     }
 
     /// Records that a socket without a session received data at `now`.
-    pub(crate) fn has_read_at(&self, now: Instant) {
+    pub(crate) fn record_read_at(&self, now: Instant) {
         self.now.set(now);
         self.last_read.set(now);
     }
 
-    pub(crate) fn has_read(&self) {
+    pub(crate) fn record_read(&self) {
         self.last_read.set(self.now.get());
     }
 
-    pub(crate) fn turn_ends(&self) {
+    pub(crate) fn end_turn(&self) {
         self.driving.set(false);
     }
 }

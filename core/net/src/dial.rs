@@ -4,8 +4,8 @@ use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
-use crate::address::{LOCAL, as_tcp, peer_of};
-use crate::connection::{Connection, ConnectionLimits, Shared};
+use crate::address::{UNIX_PEER_ADDR, into_tcp_stream, peer_address};
+use crate::connection::{Connection, ConnectionLimits, SharedServerState};
 use crate::stats::Stats;
 use crate::stream::Stream;
 use crate::{Address, ClientTls, CloseReason, Socket};
@@ -14,16 +14,16 @@ use crate::{Address, ClientTls, CloseReason, Socket};
 /// that opened it.
 #[derive(Clone, Debug)]
 pub struct Dialer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedServerState>,
     limits: ConnectionLimits,
 }
 
 impl Dialer {
     /// Creates a dialer with the given limits and its own counters.
     pub fn new(limits: ConnectionLimits) -> Self {
-        let shared = Shared {
+        let shared = SharedServerState {
             in_flight_max: usize::MAX,
-            ..Shared::default()
+            ..SharedServerState::default()
         };
         Self {
             shared: Arc::new(shared),
@@ -40,26 +40,26 @@ impl Dialer {
     ///
     /// # Errors
     ///
-    /// Fails if connecting or the handshake fails, or if they take longer than `within`.
+    /// Fails if connecting or the handshake fails, or if they take longer than `connect_timeout`.
     pub async fn connect(
         &self,
         addr: impl Into<Address>,
         tls: Option<&ClientTls>,
-        within: Duration,
+        connect_timeout: Duration,
     ) -> Result<Socket, CloseReason> {
         let addr = addr.into();
-        let outcome = match timeout(within, connect(&addr, tls)).await {
+        let outcome = match timeout(connect_timeout, open_stream(&addr, tls)).await {
             Ok(outcome) => outcome,
             Err(_) => Err(CloseReason::Io(std::io::Error::new(
                 std::io::ErrorKind::TimedOut,
-                format!("no connection within {within:?}"),
+                format!("no connection within {connect_timeout:?}"),
             ))),
         };
         let stats = self.stats();
         match outcome {
             Ok(stream) => {
                 Stats::add(&stats.connections_opened, 1);
-                let peer = addr.port().unwrap_or(LOCAL);
+                let peer = addr.port().unwrap_or(UNIX_PEER_ADDR);
                 let connection = Connection::new(peer, self.limits, self.shared.clone());
                 Ok(Socket::new(stream, connection, Vec::new()))
             }
@@ -77,7 +77,7 @@ impl Dialer {
     ///
     /// Fails if the socket is no longer usable.
     pub fn adopt(&self, stream: std::net::TcpStream, unread: Vec<u8>) -> std::io::Result<Socket> {
-        let peer = peer_of(&stream)?;
+        let peer = peer_address(&stream)?;
         stream.set_nonblocking(true)?;
         let stream = Stream::Plain(TcpStream::from_std(stream)?);
         Stats::add(&self.stats().connections_opened, 1);
@@ -86,7 +86,7 @@ impl Dialer {
     }
 }
 
-async fn connect(addr: &Address, tls: Option<&ClientTls>) -> Result<Stream, CloseReason> {
+async fn open_stream(addr: &Address, tls: Option<&ClientTls>) -> Result<Stream, CloseReason> {
     let stream = match addr {
         Address::Tcp(addr) => {
             let stream = TcpStream::connect(addr).await?;
@@ -95,7 +95,7 @@ async fn connect(addr: &Address, tls: Option<&ClientTls>) -> Result<Stream, Clos
         }
         Address::Unix(path) => {
             let stream = UnixStream::connect(path).await?;
-            TcpStream::from_std(as_tcp(stream.into_std()?))?
+            TcpStream::from_std(into_tcp_stream(stream.into_std()?))?
         }
     };
     let Some(tls) = tls else {

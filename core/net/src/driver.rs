@@ -35,18 +35,18 @@ pub(crate) struct Driver {
     peer_closed: bool,
     /// Whether the socket is currently set to reset the connection when it is closed.
     resets: bool,
-    frame_began: Option<Instant>,
-    write_blocked: Option<Instant>,
+    frame_started_at: Option<Instant>,
+    write_blocked_at: Option<Instant>,
     timer: Option<Pin<Box<Sleep>>>,
     /// Pending responses that follow the connection to another process.
-    answers: Option<LateAnswers>,
+    late_responses: Option<LateAnswers>,
     /// Close reason and deadline while incoming data is discarded after the last write.
     lingering: Option<(CloseReason, Instant)>,
 }
 
 /// Maximum time for which a locally closed connection keeps reading until the peer closes. Unread
 /// data would make the kernel reset the connection and drop the last writes.
-const LINGER: Duration = Duration::from_millis(500);
+const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Driver {
     pub(crate) fn new(
@@ -54,8 +54,8 @@ impl Driver {
         connection: Rc<Connection>,
         session: Box<dyn Session>,
     ) -> Self {
-        let plain = matches!(stream, Stream::Plain(_));
-        connection.releasable.set(plain);
+        let is_plain = matches!(stream, Stream::Plain(_));
+        connection.releasable.set(is_plain);
         Self {
             stream,
             memory: connection.shared.memory.map(FrameMemory::new),
@@ -64,17 +64,17 @@ impl Driver {
             inbox: Inbox::default(),
             peer_closed: false,
             resets: false,
-            frame_began: None,
-            write_blocked: None,
+            frame_started_at: None,
+            write_blocked_at: None,
             timer: None,
-            answers: None,
+            late_responses: None,
             lingering: None,
         }
     }
 
     /// Counts the closed connection and notifies its session, unless the session has taken over the
     /// socket.
-    pub(crate) fn ended(&mut self, reason: &CloseReason) {
+    pub(crate) fn on_closed(&mut self, reason: &CloseReason) {
         if matches!(reason, CloseReason::HandedOver) {
             return;
         }
@@ -98,7 +98,7 @@ impl Driver {
             return None;
         };
         Some(Released {
-            answers: self.answers,
+            answers: self.late_responses,
             ..Released::new(stream.into_std().ok()?, self.inbox.into_unread())
         })
     }
@@ -115,8 +115,8 @@ impl Driver {
     }
 
     /// Passes previously received bytes to the session.
-    pub(crate) fn begin(&mut self, unread: &[u8]) -> Result<(), CloseReason> {
-        self.inbox.begin(unread, &mut *self.session)
+    pub(crate) fn feed_unread(&mut self, unread: &[u8]) -> Result<(), CloseReason> {
+        self.inbox.feed_unread(unread, &mut *self.session)
     }
 
     /// Gives the socket to a session that does its own I/O.
@@ -126,9 +126,9 @@ impl Driver {
         self.session.take_over(socket)
     }
 
-    fn turn(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<CloseReason> {
+    fn poll_turn(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<CloseReason> {
         if self.lingering.is_some() {
-            return self.linger(cx, now);
+            return self.poll_linger(cx, now);
         }
         for _ in 0..READS_PER_TURN {
             let session_deadline = match self.session.poll(cx, now) {
@@ -139,7 +139,7 @@ impl Driver {
                 // Requests that have already arrived still get a response.
                 for _ in 0..READS_PER_TURN {
                     let is_waiting = self.memory.as_ref().is_some_and(FrameMemory::is_waiting);
-                    if is_waiting || !matches!(self.read(cx), Poll::Ready(Ok(1..))) {
+                    if is_waiting || !matches!(self.poll_read_frames(cx), Poll::Ready(Ok(1..))) {
                         break;
                     }
                 }
@@ -149,30 +149,36 @@ impl Driver {
                 Ok(flushed) => flushed,
                 Err(reason) => return Poll::Ready(reason),
             };
-            if flushed && let Some(reason) = self.is_finished() {
-                self.lingering = Some((reason, now + LINGER));
-                return self.linger(cx, now);
+            if flushed && let Some(reason) = self.take_finish_reason() {
+                self.lingering = Some((reason, now + LINGER_TIMEOUT));
+                return self.poll_linger(cx, now);
             }
             if flushed && self.can_be_released() && !self.session.is_at_work() {
                 if self.connection.in_flight() > 0 {
-                    self.answers = self.session.leave_answers();
+                    self.late_responses = self.session.leave_answers();
                 }
-                if self.connection.in_flight() == 0 || self.answers.is_some() {
+                if self.connection.in_flight() == 0 || self.late_responses.is_some() {
                     return Poll::Ready(CloseReason::Released);
                 }
             }
             if let Some(memory) = &mut self.memory {
                 match memory.update(&mut self.inbox, now) {
                     Ok(None) => {}
-                    Ok(retry) => return self.sleep(cx, now, earliest(session_deadline, retry)),
+                    Ok(retry) => {
+                        return self.poll_timeouts(
+                            cx,
+                            now,
+                            earliest_deadline(session_deadline, retry),
+                        );
+                    }
                     Err(reason) => return Poll::Ready(reason),
                 }
             }
             if self.peer_closed || !self.may_read() {
-                return self.sleep(cx, now, session_deadline);
+                return self.poll_timeouts(cx, now, session_deadline);
             }
-            match self.read(cx) {
-                Poll::Pending => return self.sleep(cx, now, session_deadline),
+            match self.poll_read_frames(cx) {
+                Poll::Pending => return self.poll_timeouts(cx, now, session_deadline),
                 Poll::Ready(Err(reason)) => {
                     // Still send the responses that were queued before the error.
                     let _ = self.flush(cx, now);
@@ -180,13 +186,14 @@ impl Driver {
                 }
                 Poll::Ready(Ok(0)) => self.peer_closed = true,
                 Poll::Ready(Ok(count)) => {
-                    self.connection.has_read();
+                    self.connection.record_read();
                     Stats::add(&self.connection.stats().bytes_in, count as u64);
                     if !self.inbox.is_inside_frame() {
-                        self.frame_began = None;
-                    } else if self.frame_began.is_none() || self.inbox.partial_bytes() < count {
+                        self.frame_started_at = None;
+                    } else if self.frame_started_at.is_none() || self.inbox.partial_bytes() < count
+                    {
                         // The partial frame started in this read, so restart its timeout.
-                        self.frame_began = Some(now);
+                        self.frame_started_at = Some(now);
                     }
                 }
             }
@@ -196,28 +203,28 @@ impl Driver {
     }
 
     /// Shuts down the write side and discards further input.
-    fn linger(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<CloseReason> {
+    fn poll_linger(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<CloseReason> {
         let Some((_, until)) = self.lingering else {
             return Poll::Pending;
         };
         let closed = Pin::new(&mut self.stream).poll_shutdown(cx);
-        let mut over = self.peer_closed || now >= until || matches!(closed, Poll::Ready(Err(_)));
-        while !over {
-            let mut waste = [0; 4096];
-            let mut buffer = ReadBuf::new(&mut waste);
+        let mut is_done = self.peer_closed || now >= until || matches!(closed, Poll::Ready(Err(_)));
+        while !is_done {
+            let mut discarded = [0; 4096];
+            let mut buffer = ReadBuf::new(&mut discarded);
             match Pin::new(&mut self.stream).poll_read(cx, &mut buffer) {
                 Poll::Pending => break,
-                Poll::Ready(outcome) => over = outcome.is_err() || buffer.filled().is_empty(),
+                Poll::Ready(outcome) => is_done = outcome.is_err() || buffer.filled().is_empty(),
             }
         }
-        if !over && self.wake_at(cx, now, until).is_pending() {
+        if !is_done && self.wake_at(cx, now, until).is_pending() {
             return Poll::Pending;
         }
         let reason = self.lingering.take().map(|(reason, _)| reason);
         Poll::Ready(reason.unwrap_or(CloseReason::Requested))
     }
 
-    fn read(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, CloseReason>> {
+    fn poll_read_frames(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, CloseReason>> {
         SCRATCH.with_borrow_mut(|scratch| {
             if scratch.is_empty() {
                 scratch.resize(SCRATCH_BYTES, 0);
@@ -242,7 +249,7 @@ impl Driver {
         let mut written = 0;
         let outcome = outbox.poll_write(&mut self.stream, cx, &mut written);
         if written > 0 {
-            self.write_blocked = None;
+            self.write_blocked_at = None;
             Stats::add(&self.connection.stats().bytes_out, written as u64);
             self.session.written(outbox.bytes());
         }
@@ -250,7 +257,7 @@ impl Driver {
             Poll::Ready(Ok(())) => Ok(true),
             Poll::Ready(Err(error)) => Err(error.into()),
             Poll::Pending => {
-                self.write_blocked.get_or_insert(now);
+                self.write_blocked_at.get_or_insert(now);
                 Ok(false)
             }
         }
@@ -258,8 +265,8 @@ impl Driver {
 
     /// Returns the close reason if the connection is finished. Called when all data has been
     /// written.
-    fn is_finished(&self) -> Option<CloseReason> {
-        if let Some(reason) = self.connection.take_close() {
+    fn take_finish_reason(&self) -> Option<CloseReason> {
+        if let Some(reason) = self.connection.take_close_reason() {
             return Some(reason);
         }
         let idle = self.connection.in_flight() == 0;
@@ -273,11 +280,11 @@ impl Driver {
     }
 
     /// Checks the timeouts and schedules a wakeup for the next deadline.
-    fn sleep(
+    fn poll_timeouts(
         &mut self,
         cx: &mut Context<'_>,
         now: Instant,
-        session: Option<Instant>,
+        session_deadline: Option<Instant>,
     ) -> Poll<CloseReason> {
         let limits = &self.connection.limits;
         // Only reads reset the idle timer. Writes prove nothing, because the kernel accepts them
@@ -286,30 +293,30 @@ impl Driver {
         let busy = self.connection.in_flight() > 0
             || self.session.is_at_work()
             || self.connection.is_paused()
-            || self.write_blocked.is_some();
+            || self.write_blocked_at.is_some();
         if now >= idle_at && !busy {
             return Poll::Ready(CloseReason::Idle(limits.idle_timeout));
         }
         // A handler that runs longer than the idle timeout is no reason to close, so check again
         // later.
-        let mut next = if busy && now >= idle_at {
+        let mut wake_time = if busy && now >= idle_at {
             now + limits.idle_timeout
         } else {
             idle_at
         };
-        if let Some(began) = self.frame_began {
+        if let Some(started_at) = self.frame_started_at {
             let allowed = limits.frame_timeout
                 + Duration::from_secs(self.inbox.frame_bytes() / FRAME_BYTES_PER_S_MIN);
-            if now >= began + allowed {
+            if now >= started_at + allowed {
                 return Poll::Ready(CloseReason::SlowFrame(allowed));
             }
-            next = next.min(began + allowed);
+            wake_time = wake_time.min(started_at + allowed);
         }
-        if let Some(blocked) = self.write_blocked {
+        if let Some(blocked) = self.write_blocked_at {
             if now >= blocked + limits.write_timeout {
                 return Poll::Ready(CloseReason::SlowReader(limits.write_timeout));
             }
-            next = next.min(blocked + limits.write_timeout);
+            wake_time = wake_time.min(blocked + limits.write_timeout);
         }
         let progress = self.memory.as_ref().map_or(Ok(None), |memory| {
             memory.check_progress(&self.inbox, self.connection.last_read(), now)
@@ -318,33 +325,33 @@ impl Driver {
             Ok(deadline) => deadline,
             Err(reason) => return Poll::Ready(reason),
         };
-        if let Some(deadline) = earliest(session, progress) {
-            next = next.min(deadline);
+        if let Some(deadline) = earliest_deadline(session_deadline, progress) {
+            wake_time = wake_time.min(deadline);
         }
-        if self.wake_at(cx, now, next).is_ready() {
+        if self.wake_at(cx, now, wake_time).is_ready() {
             cx.waker().wake_by_ref();
         }
         Poll::Pending
     }
 
-    /// Ensures that the task is woken at `next` or earlier.
-    fn wake_at(&mut self, cx: &mut Context<'_>, now: Instant, next: Instant) -> Poll<()> {
+    /// Ensures that the task is woken at `wake_time` or earlier.
+    fn wake_at(&mut self, cx: &mut Context<'_>, now: Instant, wake_time: Instant) -> Poll<()> {
         let timer = self
             .timer
-            .get_or_insert_with(|| Box::pin(sleep_until(next)));
+            .get_or_insert_with(|| Box::pin(sleep_until(wake_time)));
         // An early wakeup costs one extra poll, which is cheaper than resetting the timer on every
         // poll.
-        if timer.is_elapsed() || next < timer.deadline() {
+        if timer.is_elapsed() || wake_time < timer.deadline() {
             timer
                 .as_mut()
-                .reset(next.max(now + Duration::from_millis(1)));
+                .reset(wake_time.max(now + Duration::from_millis(1)));
         }
         timer.as_mut().poll(cx)
     }
 }
 
-fn earliest(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
-    one.into_iter().chain(other).min()
+fn earliest_deadline(left: Option<Instant>, right: Option<Instant>) -> Option<Instant> {
+    left.into_iter().chain(right).min()
 }
 
 impl Future for Driver {
@@ -353,9 +360,9 @@ impl Future for Driver {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<CloseReason> {
         let this = self.get_mut();
         let now = Instant::now();
-        this.connection.turn_begins(cx.waker(), now);
-        let outcome = this.turn(cx, now);
-        this.connection.turn_ends();
+        this.connection.begin_turn(cx.waker(), now);
+        let outcome = this.poll_turn(cx, now);
+        this.connection.end_turn();
         // Only a crash resets the connection. A regular close must deliver the last writes.
         let resets = outcome.is_pending() && this.connection.resets_on_crash.get();
         if resets != this.resets {
@@ -364,7 +371,7 @@ impl Future for Driver {
             let _ = this.stream.set_reset_on_close(resets);
         }
         if let Poll::Ready(reason) = &outcome {
-            this.ended(reason);
+            this.on_closed(reason);
         }
         outcome
     }

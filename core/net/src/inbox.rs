@@ -29,12 +29,12 @@ impl Inbox {
     }
 
     /// Passes previously received bytes to a session.
-    pub(crate) fn begin(
+    pub(crate) fn feed_unread(
         &mut self,
         unread: &[u8],
         session: &mut dyn Session,
     ) -> Result<(), CloseReason> {
-        self.take(unread, session)
+        self.feed_session(unread, session)
     }
 
     /// Returns true while the bytes of a rejected frame are being discarded.
@@ -83,43 +83,47 @@ impl Inbox {
         session: &mut dyn Session,
     ) -> Poll<Result<usize, CloseReason>> {
         if self.skip > 0 {
-            let count = ready!(read(stream, cx, scratch))?;
+            let count = ready!(poll_read_into(stream, cx, scratch))?;
             let dropped = count.min(usize::try_from(self.skip).unwrap_or(usize::MAX));
             self.skip -= dropped as u64;
-            self.take(&scratch[dropped..count], session)?;
+            self.feed_session(&scratch[dropped..count], session)?;
             return Poll::Ready(Ok(count));
         }
         // Copy a small partial frame into the shared buffer, in front of the new data, so that the
         // connection stores only those bytes.
         if self.wanted <= scratch.len() && self.filled < scratch.len() {
-            let kept = self.filled;
-            let count = ready!(read(stream, cx, &mut scratch[kept..]))?;
+            let buffered = self.filled;
+            let count = ready!(poll_read_into(stream, cx, &mut scratch[buffered..]))?;
             if count > 0 {
-                scratch[..kept].copy_from_slice(&self.buffer[..kept]);
+                scratch[..buffered].copy_from_slice(&self.buffer[..buffered]);
                 self.filled = 0;
-                self.take(&scratch[..kept + count], session)?;
+                self.feed_session(&scratch[..buffered + count], session)?;
             }
             return Poll::Ready(Ok(count));
         }
         // A large frame has its own buffer, which grows by half, plus one read, as bytes arrive.
-        let room = self
+        let target_len = self
             .wanted
             .min(self.filled + self.filled / 2 + scratch.len())
             .max(self.filled + 1);
-        if self.buffer.len() < room {
-            self.buffer.resize(room, 0);
+        if self.buffer.len() < target_len {
+            self.buffer.resize(target_len, 0);
         }
-        let count = ready!(read(stream, cx, &mut self.buffer[self.filled..room]))?;
+        let count = ready!(poll_read_into(
+            stream,
+            cx,
+            &mut self.buffer[self.filled..target_len]
+        ))?;
         self.filled += count;
         if count > 0 && self.filled >= self.wanted {
-            let whole = std::mem::take(&mut self.buffer);
+            let frame_buffer = std::mem::take(&mut self.buffer);
             let filled = std::mem::take(&mut self.filled);
-            self.take(&whole[..filled], session)?;
+            self.feed_session(&frame_buffer[..filled], session)?;
         }
         Poll::Ready(Ok(count))
     }
 
-    fn take(&mut self, input: &[u8], session: &mut dyn Session) -> Result<(), CloseReason> {
+    fn feed_session(&mut self, input: &[u8], session: &mut dyn Session) -> Result<(), CloseReason> {
         if input.is_empty() {
             return Ok(());
         }
@@ -151,12 +155,12 @@ impl Inbox {
     }
 }
 
-fn read<S: AsyncRead + Unpin>(
+fn poll_read_into<S: AsyncRead + Unpin>(
     stream: &mut S,
     cx: &mut Context<'_>,
-    into: &mut [u8],
+    destination: &mut [u8],
 ) -> Poll<io::Result<usize>> {
-    let mut buffer = ReadBuf::new(into);
+    let mut buffer = ReadBuf::new(destination);
     ready!(Pin::new(stream).poll_read(cx, &mut buffer))?;
     Poll::Ready(Ok(buffer.filled().len()))
 }

@@ -9,21 +9,21 @@ use tokio::io::AsyncWrite;
 /// Size at which a new chunk is started, which bounds the cost of reallocating a growing buffer.
 const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum capacity of a buffer that is kept for reuse after it has been written.
-const KEEP_BYTES: usize = 64 << 10;
+const REUSED_BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of spare buffers per thread. A connection with nothing to write holds no buffer.
-const SPARE_MAX: usize = 32;
+const SPARE_BUFFERS_MAX: usize = 32;
 
 thread_local! {
     static SPARE: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
-fn spare() -> Vec<u8> {
+fn take_spare_buffer() -> Vec<u8> {
     SPARE.with_borrow_mut(Vec::pop).unwrap_or_default()
 }
 
-fn give_back(mut buffer: Vec<u8>) {
+fn recycle_buffer(mut buffer: Vec<u8>) {
     SPARE.with_borrow_mut(|spare| {
-        if buffer.capacity() <= KEEP_BYTES && spare.len() < SPARE_MAX {
+        if buffer.capacity() <= REUSED_BUFFER_BYTES_MAX && spare.len() < SPARE_BUFFERS_MAX {
             buffer.clear();
             spare.push(buffer);
         }
@@ -35,7 +35,7 @@ const SLICES_MAX: usize = 32;
 /// The pending output of one connection. Frames are serialized directly into it.
 #[derive(Debug, Default)]
 pub struct Outbox {
-    full: VecDeque<Vec<u8>>,
+    full_chunks: VecDeque<Vec<u8>>,
     tail: Vec<u8>,
     /// Number of bytes of the first chunk that have been written.
     written: usize,
@@ -49,26 +49,26 @@ impl Outbox {
             self.close_chunk();
         }
         if self.tail.capacity() == 0 {
-            self.tail = spare();
+            self.tail = take_spare_buffer();
         }
         &mut self.tail
     }
 
     /// Queues a serialized frame. A large frame is not copied.
     pub fn push(&mut self, frame: Vec<u8>) {
-        if frame.len() < KEEP_BYTES {
+        if frame.len() < REUSED_BUFFER_BYTES_MAX {
             self.buffer().extend_from_slice(&frame);
         } else {
             self.close_chunk();
             self.full_bytes += frame.len();
-            self.full.push_back(frame);
+            self.full_chunks.push_back(frame);
         }
     }
 
     fn close_chunk(&mut self) {
         if !self.tail.is_empty() {
             self.full_bytes += self.tail.len();
-            self.full.push_back(std::mem::take(&mut self.tail));
+            self.full_chunks.push_back(std::mem::take(&mut self.tail));
         }
     }
 
@@ -91,12 +91,12 @@ impl Outbox {
         written: &mut usize,
     ) -> Poll<io::Result<()>> {
         while !self.is_empty() {
-            let count = if self.full.is_empty() {
+            let count = if self.full_chunks.is_empty() {
                 ready!(Pin::new(&mut *stream).poll_write(cx, &self.tail[self.written..]))?
             } else {
                 let mut slices = [IoSlice::new(&[]); SLICES_MAX];
                 let mut used = 0;
-                let chunks = self.full.iter().chain(std::iter::once(&self.tail));
+                let chunks = self.full_chunks.iter().chain(std::iter::once(&self.tail));
                 for (slice, chunk) in slices.iter_mut().zip(chunks) {
                     let from = if used == 0 { self.written } else { 0 };
                     *slice = IoSlice::new(&chunk[from..]);
@@ -115,17 +115,17 @@ impl Outbox {
 
     fn advance(&mut self, count: usize) {
         self.written += count;
-        while let Some(first) = self.full.front() {
+        while let Some(first) = self.full_chunks.front() {
             if self.written < first.len() {
                 return;
             }
             self.written -= first.len();
             self.full_bytes -= first.len();
-            self.full.pop_front();
+            self.full_chunks.pop_front();
         }
         if self.written == self.tail.len() {
             self.written = 0;
-            give_back(std::mem::take(&mut self.tail));
+            recycle_buffer(std::mem::take(&mut self.tail));
         }
     }
 }
@@ -136,13 +136,13 @@ mod tests {
 
     /// A writer that accepts at most `step` bytes per write and returns `Pending` on every third
     /// call.
-    struct Trickle {
-        taken: Vec<u8>,
+    struct TrickleWriter {
+        accepted: Vec<u8>,
         step: usize,
         turn: usize,
     }
 
-    impl AsyncWrite for Trickle {
+    impl AsyncWrite for TrickleWriter {
         fn poll_write(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
@@ -153,7 +153,7 @@ mod tests {
                 return Poll::Pending;
             }
             let count = buf.len().min(self.step);
-            self.taken.extend_from_slice(&buf[..count]);
+            self.accepted.extend_from_slice(&buf[..count]);
             Poll::Ready(Ok(count))
         }
         fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -165,10 +165,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_queued_leaves_in_order_whatever_the_stream_takes() {
+    fn frames_are_written_in_order_despite_partial_writes() {
         for step in [1, 7, 1000, 100_000] {
-            let mut stream = Trickle {
-                taken: Vec::new(),
+            let mut stream = TrickleWriter {
+                accepted: Vec::new(),
                 step,
                 turn: 0,
             };
@@ -180,7 +180,7 @@ mod tests {
                 outbox.buffer().extend_from_slice(&small);
                 expected.extend_from_slice(&small);
                 let bytes = if round % 5 == 0 {
-                    KEEP_BYTES + round as usize
+                    REUSED_BUFFER_BYTES_MAX + round as usize
                 } else {
                     500
                 };
@@ -188,11 +188,11 @@ mod tests {
                 expected.extend_from_slice(&frame);
                 outbox.push(frame);
                 let _ = outbox.poll_write(&mut stream, &mut cx, &mut 0);
-                assert_eq!(outbox.bytes(), expected.len() - stream.taken.len());
+                assert_eq!(outbox.bytes(), expected.len() - stream.accepted.len());
             }
             while outbox.poll_write(&mut stream, &mut cx, &mut 0).is_pending() {}
             assert!(outbox.is_empty());
-            assert!(stream.taken == expected, "step {step}");
+            assert!(stream.accepted == expected, "step {step}");
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::stream::Stream;
 /// Record type of a TLS handshake, which is the first byte that a TLS client sends (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
 /// Response to a plaintext HTTP request on a TLS-only port.
-const TLS_REQUIRED: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\
+const TLS_REQUIRED_RESPONSE: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\
     Content-Length: 38\r\nConnection: close\r\n\r\nThis port requires TLS. Use https://.\n";
 /// Limits on reading the rest of a rejected plaintext request.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,10 +58,10 @@ pub struct PortCounters {
 ///
 /// The default policy accepts plaintext connections from every address.
 #[derive(Clone, Default)]
-pub struct PortPolicy(Arc<Inner>);
+pub struct PortPolicy(Arc<PolicyState>);
 
 #[derive(Default)]
-struct Inner {
+struct PolicyState {
     name: &'static str,
     filter: Option<AddressFilter>,
     encryption: Encryption,
@@ -93,11 +93,11 @@ impl PortPolicy {
     /// Clients at 127.0.0.1, at ::1 and at the port's own address bypass `filter`, because a node
     /// connects to some of its own ports.
     pub fn new(name: &'static str, filter: Option<AddressFilter>, encryption: Encryption) -> Self {
-        Self(Arc::new(Inner {
+        Self(Arc::new(PolicyState {
             name,
             filter,
             encryption,
-            ..Inner::default()
+            ..PolicyState::default()
         }))
     }
 
@@ -162,7 +162,7 @@ impl PortPolicy {
             || local().is_some_and(|local| local.ip().to_canonical() == ip);
         if !is_admitted {
             let reason = "the address is not in the port's allow list";
-            self.reject(&self.0.counters.rejected_address, remote, &reason);
+            self.record_rejection(&self.0.counters.rejected_address, remote, &reason);
         }
         is_admitted
     }
@@ -181,11 +181,11 @@ impl PortPolicy {
             Encryption::Required(tls) => (tls, true),
         };
         let counters = &self.0.counters;
-        let mut first = [0];
-        let failure = match timeout(handshake_timeout, stream.peek(&mut first)).await {
+        let mut first_byte = [0];
+        let failure = match timeout(handshake_timeout, stream.peek(&mut first_byte)).await {
             // TCP health checks disconnect without sending anything.
             Ok(Ok(0) | Err(_)) => return None,
-            Ok(Ok(_)) if first == [TLS_HANDSHAKE] => {
+            Ok(Ok(_)) if first_byte == [TLS_HANDSHAKE] => {
                 // The state of a handshake is large, and plaintext connections should not carry it.
                 match timeout(handshake_timeout, Box::pin(tls.accept(stream))).await {
                     Ok(Ok(stream)) => {
@@ -203,20 +203,20 @@ impl PortPolicy {
             }
             Ok(Ok(_)) => {
                 let reason = "the port requires TLS and the client sent plaintext";
-                self.reject(&counters.rejected_plaintext, remote, &reason);
+                self.record_rejection(&counters.rejected_plaintext, remote, &reason);
                 // Only an HTTP method starts with a capital letter.
-                if first[0].is_ascii_uppercase() {
+                if first_byte[0].is_ascii_uppercase() {
                     let _ = timeout(DISCARD_TIMEOUT, explain_rejection(&mut stream)).await;
                 }
                 return None;
             }
             Err(_) => "the client did not start a TLS handshake".to_owned(),
         };
-        self.reject(&counters.rejected_handshake, remote, &failure);
+        self.record_rejection(&counters.rejected_handshake, remote, &failure);
         None
     }
 
-    fn reject(&self, counter: &AtomicU64, remote: SocketAddr, reason: &dyn fmt::Display) {
+    fn record_rejection(&self, counter: &AtomicU64, remote: SocketAddr, reason: &dyn fmt::Display) {
         let port = self.0.name;
         if let Some(rejected) = count_for_log(counter) {
             tracing::warn!(port, %remote, rejected, "connection rejected: {reason}");
@@ -227,7 +227,7 @@ impl PortPolicy {
 }
 
 async fn explain_rejection(stream: &mut TcpStream) -> std::io::Result<u64> {
-    stream.write_all(TLS_REQUIRED).await?;
+    stream.write_all(TLS_REQUIRED_RESPONSE).await?;
     stream.shutdown().await?;
     // Closing a socket that has unread data resets the connection, and the client loses the response.
     tokio::io::copy(&mut stream.take(DISCARD_BYTES_MAX), &mut tokio::io::sink()).await

@@ -9,9 +9,9 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
-use crate::address::{LOCAL, as_tcp, peer_of};
+use crate::address::{UNIX_PEER_ADDR, into_tcp_stream, peer_address};
 use crate::admission::{Admission, ConnectionPool, ConnectionSlot};
-use crate::connection::{ConnectionLimits, Shared};
+use crate::connection::{ConnectionLimits, SharedServerState};
 use crate::server_worker::ServerWorker;
 use crate::session::Protocol;
 use crate::stats::Stats;
@@ -79,9 +79,9 @@ impl Default for ServerOptions {
 #[derive(Debug)]
 pub struct Server {
     binding: Binding,
-    shared: Arc<Shared>,
+    shared: Arc<SharedServerState>,
     connections: Arc<AtomicUsize>,
-    phase: watch::Sender<Phase>,
+    phase: watch::Sender<ServerPhase>,
     /// Accepts connections transferred from another process.
     adopter: Acceptor,
     /// Closed once all of the server's tasks have exited.
@@ -91,7 +91,7 @@ pub struct Server {
 
 /// Lifecycle phase of a server.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Phase {
+pub(crate) enum ServerPhase {
     Serving,
     /// New connections and requests are rejected. Connections close when they are idle, or at
     /// `deadline`.
@@ -151,8 +151,8 @@ impl Server {
         options: ServerOptions,
     ) -> io::Result<Self> {
         let workers = Workers::start("diwan-net", options.workers)?;
-        let first = listen(addr, options.reuse_port)?;
-        Self::start_on(&workers, first, protocols, options)
+        let primary_listener = listen(addr, options.reuse_port)?;
+        Self::start_on(&workers, primary_listener, protocols, options)
     }
 
     /// Serves `protocols` on an existing listener, using shared worker threads. `options.workers`
@@ -163,33 +163,33 @@ impl Server {
     /// Fails if the socket is unusable.
     pub fn start_on(
         workers: &Workers,
-        first: impl Into<Listening>,
+        primary_listener: impl Into<Listening>,
         protocols: Vec<Arc<dyn Protocol>>,
         options: ServerOptions,
     ) -> io::Result<Self> {
         let workers = workers.clone();
-        let first = first.into();
-        let local_addr = match &first {
+        let primary_listener = primary_listener.into();
+        let local_addr = match &primary_listener {
             Listening::Tcp(listener) => {
                 listener.set_nonblocking(true)?;
                 listener.local_addr()?
             }
             Listening::Unix(listener) => {
                 listener.set_nonblocking(true)?;
-                LOCAL
+                UNIX_PEER_ADDR
             }
         };
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedServerState {
             in_flight_max: options.in_flight_max,
             memory: options.admission.map(|admission| admission.memory),
-            ..Shared::default()
+            ..SharedServerState::default()
         });
         let connections = Arc::new(AtomicUsize::new(0));
-        let (phase, phase_seen) = watch::channel(Phase::Serving);
+        let (phase, phase_receiver) = watch::channel(ServerPhase::Serving);
         let (ended_sender, ended) = mpsc::channel(1);
         let protocols: Arc<[Arc<dyn Protocol>]> = protocols.into();
 
-        let mut listeners = vec![first];
+        let mut listeners = vec![primary_listener];
         if options.reuse_port {
             for _ in 1..workers.len() {
                 listeners.push(listen(local_addr, true)?.into());
@@ -200,10 +200,11 @@ impl Server {
             let (sender, accepted) = mpsc::unbounded_channel();
             to_workers.push(sender);
             let (protocols, options) = (protocols.clone(), options.clone());
-            let (shared, phase, ended) = (shared.clone(), phase_seen.clone(), ended_sender.clone());
+            let (shared, phase, ended) =
+                (shared.clone(), phase_receiver.clone(), ended_sender.clone());
             workers.spawn(index, move || async move {
-                let room = ServerWorker::new(&protocols, shared, options);
-                room.run(accepted, phase).await;
+                let worker = ServerWorker::new(&protocols, shared, options);
+                worker.run(accepted, phase).await;
                 drop(ended);
             });
         }
@@ -218,7 +219,7 @@ impl Server {
                 stats: shared.stats.clone(),
                 policy: options.policy.clone(),
             };
-            let phase = phase_seen.clone();
+            let phase = phase_receiver.clone();
             workers.spawn(index, move || acceptor.run(listener, phase));
         }
         let adopter = Acceptor {
@@ -274,17 +275,17 @@ impl Server {
     ///
     /// Fails if the socket is unusable.
     pub fn adopt(&self, connection: Released) -> io::Result<()> {
-        let remote = peer_of(&connection.stream)?;
-        self.adopter.hand_over(remote, connection, true);
+        let remote = peer_address(&connection.stream)?;
+        self.adopter.dispatch_to_worker(remote, connection, true);
         Ok(())
     }
 
-    /// Stops accepting, and sends each connection to `to` for transfer to another process once its
+    /// Stops accepting, and sends each connection to `destination` for transfer to another process once its
     /// requests are complete.
     ///
     /// Connections that cannot be transferred (TLS, and sockets owned by a library) are drained as
     /// in a shutdown. Returns when no connection is left.
-    pub async fn release(self, to: mpsc::UnboundedSender<Released>, within: Duration) {
+    pub async fn release(self, destination: mpsc::UnboundedSender<Released>, timeout: Duration) {
         let Self {
             shared,
             phase,
@@ -294,20 +295,20 @@ impl Server {
         } = self;
         drop(adopter);
         // This cannot fail: `release` consumes the server, so it runs only once.
-        let _ = shared.released.set(to);
-        let deadline = Instant::now() + within;
-        let _ = phase.send(Phase::Releasing { deadline });
+        let _ = shared.released.set(destination);
+        let deadline = Instant::now() + timeout;
+        let _ = phase.send(ServerPhase::Releasing { deadline });
         while ended.recv().await.is_some() {}
     }
 
     /// Shuts the server down gracefully, and returns when all connections are closed.
     ///
     /// No new connections are accepted. New requests get a busy response, so that clients fail
-    /// over. In-flight requests get up to `within` to finish.
-    pub async fn stop(mut self, within: Duration) {
+    /// over. In-flight requests get up to `timeout` to finish.
+    pub async fn stop(mut self, timeout: Duration) {
         self.shared.draining.store(true, Relaxed);
-        let deadline = Instant::now() + within;
-        let _ = self.phase.send(Phase::Draining { deadline });
+        let deadline = Instant::now() + timeout;
+        let _ = self.phase.send(ServerPhase::Draining { deadline });
         while self.ended.recv().await.is_some() {}
     }
 }
@@ -335,20 +336,20 @@ pub fn listen(addr: SocketAddr, reuse_port: bool) -> io::Result<std::net::TcpLis
 
 /// An accepted connection that is being passed to its worker.
 #[derive(Debug)]
-pub(crate) struct Accepted {
+pub(crate) struct AcceptedConnection {
     pub(crate) connection: Released,
     pub(crate) remote: SocketAddr,
     /// Whether the connection was transferred from another process.
-    pub(crate) was_open: bool,
+    pub(crate) is_transferred: bool,
     /// Limit and load counters, held for the lifetime of the connection.
-    pub(crate) guards: (Counted, LoadGuard, Option<ConnectionSlot>),
+    pub(crate) guards: (ConnectionCountGuard, LoadGuard, Option<ConnectionSlot>),
 }
 
 /// One slot of the server's connection limit, released on drop.
 #[derive(Debug)]
-pub(crate) struct Counted(Arc<AtomicUsize>);
+pub(crate) struct ConnectionCountGuard(Arc<AtomicUsize>);
 
-impl Drop for Counted {
+impl Drop for ConnectionCountGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }
@@ -376,7 +377,7 @@ impl Listener {
             }
             Self::Unix(listener) => {
                 let (stream, _) = listener.accept().await?;
-                Ok((as_tcp(stream.into_std()?), LOCAL))
+                Ok((into_tcp_stream(stream.into_std()?), UNIX_PEER_ADDR))
             }
         }
     }
@@ -385,7 +386,7 @@ impl Listener {
 #[derive(Debug)]
 struct Acceptor {
     fixed_worker: Option<usize>,
-    to_workers: Vec<mpsc::UnboundedSender<Accepted>>,
+    to_workers: Vec<mpsc::UnboundedSender<AcceptedConnection>>,
     workers: Workers,
     connections: Arc<AtomicUsize>,
     connections_max: usize,
@@ -395,7 +396,7 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    async fn run(self, listener: Listening, mut phase: watch::Receiver<Phase>) {
+    async fn run(self, listener: Listening, mut phase: watch::Receiver<ServerPhase>) {
         let listener = match Listener::new(listener) {
             Ok(listener) => listener,
             Err(error) => return tracing::error!(%error, "cannot listen"),
@@ -410,7 +411,7 @@ impl Acceptor {
                     if !self.policy.is_suspended()
                         && self.policy.admits(remote, || stream.local_addr().ok())
                     {
-                        self.hand_over(remote, Released::new(stream, Vec::new()), false);
+                        self.dispatch_to_worker(remote, Released::new(stream, Vec::new()), false);
                     }
                 }
                 Err(error) => {
@@ -422,8 +423,8 @@ impl Acceptor {
         }
     }
 
-    fn hand_over(&self, remote: SocketAddr, connection: Released, was_open: bool) {
-        let counted = Counted(self.connections.clone());
+    fn dispatch_to_worker(&self, remote: SocketAddr, connection: Released, is_transferred: bool) {
+        let count_guard = ConnectionCountGuard(self.connections.clone());
         if self.connections.fetch_add(1, Relaxed) >= self.connections_max {
             Stats::add(&self.stats.connections_refused, 1);
             tracing::warn!(%remote, limit = self.connections_max, "connection rejected: the server has reached its connection limit");
@@ -438,11 +439,11 @@ impl Acceptor {
             None => self.workers.least_loaded(),
         };
         // Sending fails only if the server is stopping, in which case the socket is closed.
-        let _ = self.to_workers[index].send(Accepted {
+        let _ = self.to_workers[index].send(AcceptedConnection {
             connection,
             remote,
-            was_open,
-            guards: (counted, load, slot),
+            is_transferred,
+            guards: (count_guard, load, slot),
         });
     }
 }

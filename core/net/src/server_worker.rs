@@ -11,9 +11,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::address::set_nodelay;
-use crate::connection::{Connection, Shared};
+use crate::connection::{Connection, SharedServerState};
 use crate::driver::Driver;
-use crate::server::{Accepted, Phase, Released};
+use crate::server::{AcceptedConnection, Released, ServerPhase};
 use crate::session::{Protocol, ProtocolWorker, Received, Recognition, Session};
 use crate::stats::Stats;
 use crate::stream::Stream;
@@ -21,11 +21,11 @@ use crate::{CloseReason, Encryption, LateAnswers, ServerOptions, Serving, Socket
 
 /// Idle time after which a connection is assumed to have no request in transit. It is generous
 /// because the peer may be starved of CPU.
-const QUIET: Duration = Duration::from_millis(300);
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 /// Interval at which connections are checked during a drain or release.
-const LOOK: Duration = Duration::from_millis(6);
+const CHECK_INTERVAL: Duration = Duration::from_millis(6);
 /// Grace period after the deadline, after which peers that do not read are abandoned.
-const LAST: Duration = Duration::from_millis(1_200);
+const ABANDON_GRACE_PERIOD: Duration = Duration::from_millis(1_200);
 /// Maximum number of bytes needed to identify a protocol.
 const RECOGNITION_BYTES_MAX: usize = 64;
 
@@ -33,15 +33,15 @@ const RECOGNITION_BYTES_MAX: usize = 64;
 pub(crate) struct ServerWorker {
     protocols: Vec<(Arc<dyn Protocol>, Box<dyn ProtocolWorker>)>,
     connections: RefCell<Vec<Weak<Connection>>>,
-    live: Cell<usize>,
-    shared: Arc<Shared>,
+    live_connections: Cell<usize>,
+    shared: Arc<SharedServerState>,
     options: ServerOptions,
 }
 
 impl ServerWorker {
     pub(crate) fn new(
         protocols: &[Arc<dyn Protocol>],
-        shared: Arc<Shared>,
+        shared: Arc<SharedServerState>,
         options: ServerOptions,
     ) -> Rc<Self> {
         Rc::new(Self {
@@ -50,7 +50,7 @@ impl ServerWorker {
                 .map(|protocol| (protocol.clone(), protocol.worker()))
                 .collect(),
             connections: RefCell::default(),
-            live: Cell::new(0),
+            live_connections: Cell::new(0),
             shared,
             options,
         })
@@ -59,8 +59,8 @@ impl ServerWorker {
     /// Serves accepted connections until the server stops, then drains or releases them.
     pub(crate) async fn run(
         self: Rc<Self>,
-        mut accepted: mpsc::UnboundedReceiver<Accepted>,
-        mut phase: watch::Receiver<Phase>,
+        mut accepted: mpsc::UnboundedReceiver<AcceptedConnection>,
+        mut phase: watch::Receiver<ServerPhase>,
     ) {
         let mut suspension = self.options.policy.watch_suspension();
         loop {
@@ -73,21 +73,25 @@ impl ServerWorker {
                 }
             };
             let Some(next) = next else { break };
-            let room = self.clone();
-            self.live.set(self.live.get() + 1);
+            let server_worker = self.clone();
+            self.live_connections.set(self.live_connections.get() + 1);
             tokio::task::spawn_local(async move {
-                room.serve(next).await;
-                room.live.set(room.live.get() - 1);
+                server_worker.serve(next).await;
+                server_worker
+                    .live_connections
+                    .set(server_worker.live_connections.get() - 1);
             });
         }
         let phase = *phase.borrow();
         let deadline = match phase {
-            Phase::Draining { deadline } => deadline,
-            Phase::Releasing { deadline } => return self.release(accepted, deadline).await,
+            ServerPhase::Draining { deadline } => deadline,
+            ServerPhase::Releasing { deadline } => {
+                return self.release_connections(accepted, deadline).await;
+            }
             // The server was dropped without a graceful stop.
-            Phase::Serving => Instant::now(),
+            ServerPhase::Serving => Instant::now(),
         };
-        self.drain(deadline).await;
+        self.drain_connections(deadline).await;
     }
 
     fn close_all_if_suspended(&self) {
@@ -100,87 +104,91 @@ impl ServerWorker {
 
     /// Releases each connection once it is idle. Connections that cannot be transferred are
     /// drained.
-    async fn release(
+    async fn release_connections(
         self: &Rc<Self>,
-        mut accepted: mpsc::UnboundedReceiver<Accepted>,
+        mut accepted: mpsc::UnboundedReceiver<AcceptedConnection>,
         deadline: Instant,
     ) {
         loop {
-            let ended = loop {
+            let acceptors_stopped = loop {
                 match accepted.try_recv() {
                     Ok(next) => {
-                        let room = self.clone();
-                        self.live.set(self.live.get() + 1);
+                        let server_worker = self.clone();
+                        self.live_connections.set(self.live_connections.get() + 1);
                         tokio::task::spawn_local(async move {
-                            room.serve(next).await;
-                            room.live.set(room.live.get() - 1);
+                            server_worker.serve(next).await;
+                            server_worker
+                                .live_connections
+                                .set(server_worker.live_connections.get() - 1);
                         });
                     }
                     Err(TryRecvError::Empty) => break false,
                     Err(TryRecvError::Disconnected) => break true,
                 }
             };
-            if ended && self.live.get() == 0 {
+            if acceptors_stopped && self.live_connections.get() == 0 {
                 return;
             }
             let now = Instant::now();
             // A client that is asked to reconnect must reach the new process, so nothing is
             // released until every acceptor of this server has stopped.
-            if !ended && now < deadline {
+            if !acceptors_stopped && now < deadline {
                 sleep(Duration::from_millis(1)).await;
                 continue;
             }
             for connection in self.connections.borrow().iter().filter_map(Weak::upgrade) {
                 connection.release();
-                let quiet = now >= connection.last_read() + QUIET && connection.in_flight() == 0;
+                let quiet =
+                    now >= connection.last_read() + QUIET_PERIOD && connection.in_flight() == 0;
                 if now >= deadline || quiet && !connection.releasable.get() {
                     connection.close(CloseReason::Drained);
                 }
             }
-            if now >= deadline + LAST {
+            if now >= deadline + ABANDON_GRACE_PERIOD {
                 return;
             }
-            sleep(LOOK).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
-    async fn drain(&self, deadline: Instant) {
-        while self.live.get() > 0 {
+    async fn drain_connections(&self, deadline: Instant) {
+        while self.live_connections.get() > 0 {
             let now = Instant::now();
             for connection in self.connections.borrow().iter().filter_map(Weak::upgrade) {
                 connection.drain();
-                let quiet = connection.may_end_any_time() || now >= connection.last_read() + QUIET;
+                let quiet =
+                    connection.may_end_any_time() || now >= connection.last_read() + QUIET_PERIOD;
                 if quiet && connection.in_flight() == 0 || now >= deadline {
                     connection.close(CloseReason::Drained);
                 }
             }
-            if now >= deadline + LAST {
-                let connections = self.live.get();
+            if now >= deadline + ABANDON_GRACE_PERIOD {
+                let connections = self.live_connections.get();
                 return tracing::warn!(
                     connections,
                     "abandoning connections whose peers are not reading"
                 );
             }
-            sleep(LOOK).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
-    async fn serve(self: &Rc<Self>, accepted: Accepted) {
-        let Accepted {
+    async fn serve(self: &Rc<Self>, accepted: AcceptedConnection) {
+        let AcceptedConnection {
             connection:
                 Released {
                     stream,
                     unread,
-                    answers,
-                    other,
+                    answers: responses,
+                    other: paired_socket,
                 },
             remote,
-            was_open,
+            is_transferred,
             guards: _guards,
         } = accepted;
         let stats = &self.shared.stats;
         Stats::add(&stats.connections_opened, 1);
-        let reason = match self.prepare(stream, remote, was_open).await {
+        let reason = match self.prepare_stream(stream, remote, is_transferred).await {
             Err(reason) => {
                 Stats::add(&stats.connections_closed, 1);
                 match reason {
@@ -191,20 +199,20 @@ impl ServerWorker {
             }
             Ok(stream) => {
                 let connection = Connection::new(remote, self.options.limits, self.shared.clone());
-                self.remember(&connection);
+                self.track_connection(&connection);
                 // The port may have been suspended during the handshake.
                 self.close_all_if_suspended();
-                connection.other.replace(other);
-                if let Some(answers) = answers {
-                    tokio::task::spawn_local(write_answers(connection.clone(), answers));
+                connection.paired_socket.replace(paired_socket);
+                if let Some(responses) = responses {
+                    tokio::task::spawn_local(write_late_responses(connection.clone(), responses));
                 }
-                let session = Box::new(Sniffer {
-                    room: self.clone(),
+                let session = Box::new(ProtocolSniffer {
+                    server_worker: self.clone(),
                     connection: connection.clone(),
-                    session: self.session_of_all(&connection),
+                    session: self.open_catch_all_session(&connection),
                 });
                 let driver = Driver::new(stream, connection, session);
-                run(driver, &unread).await
+                drive_connection(driver, &unread).await
             }
         };
         match reason {
@@ -219,27 +227,28 @@ impl ServerWorker {
         }
     }
 
-    async fn prepare(
+    async fn prepare_stream(
         &self,
         stream: StdTcpStream,
         remote: SocketAddr,
-        is_open: bool,
+        is_transferred: bool,
     ) -> Result<Stream, CloseReason> {
         stream.set_nonblocking(true)?;
         let stream = TcpStream::from_std(stream)?;
         set_nodelay(&stream)?;
         let policy = &self.options.policy;
-        if !is_open && !matches!(policy.encryption(), Encryption::Off) {
+        if !is_transferred && !matches!(policy.encryption(), Encryption::Off) {
             // The policy counts and logs the connections that it rejects.
             let negotiated = policy.negotiate(stream, remote, self.options.handshake_timeout);
             return negotiated.await.ok_or(CloseReason::Peer);
         }
-        let Some(tls) = self.options.tls.as_ref().filter(|_| !is_open) else {
+        let Some(tls) = self.options.tls.as_ref().filter(|_| !is_transferred) else {
             return Ok(Stream::Plain(stream));
         };
         if self.options.without_tls != WithoutTls::Alert {
-            let mut first = [0];
-            let peeked = timeout(self.options.handshake_timeout, stream.peek(&mut first)).await;
+            let mut first_byte = [0];
+            let peeked =
+                timeout(self.options.handshake_timeout, stream.peek(&mut first_byte)).await;
             // TCP health checks disconnect without sending anything.
             if matches!(peeked, Ok(Ok(0))) {
                 return Err(CloseReason::Peer);
@@ -249,7 +258,7 @@ impl ServerWorker {
                 return Ok(Stream::Plain(stream));
             }
             // A handshake begins with a record of type 22.
-            if matches!(peeked, Ok(Ok(1))) && first != [22] {
+            if matches!(peeked, Ok(Ok(1))) && first_byte != [22] {
                 return match self.options.without_tls {
                     WithoutTls::Serve => Ok(Stream::Plain(stream)),
                     _ => Err(CloseReason::Tls(
@@ -269,13 +278,13 @@ impl ServerWorker {
     }
 
     /// Opens the session of a protocol that claims every connection without waiting for data.
-    fn session_of_all(&self, connection: &Rc<Connection>) -> Option<Box<dyn Session>> {
+    fn open_catch_all_session(&self, connection: &Rc<Connection>) -> Option<Box<dyn Session>> {
         let mut protocols = self.protocols.iter();
         let (_, worker) = protocols.find(|(protocol, _)| protocol.takes_all())?;
         Some(worker.open(connection.clone()))
     }
 
-    fn remember(&self, connection: &Rc<Connection>) {
+    fn track_connection(&self, connection: &Rc<Connection>) {
         let mut connections = self.connections.borrow_mut();
         // Remove closed connections before the vector grows, which keeps it below twice the live
         // count.
@@ -288,22 +297,22 @@ impl ServerWorker {
 
 /// Writes the responses to requests that the previous process accepted. The connection stays open
 /// until the last one.
-async fn write_answers(connection: Rc<Connection>, mut answers: LateAnswers) {
+async fn write_late_responses(connection: Rc<Connection>, mut responses: LateAnswers) {
     connection.request_begins();
-    while let Some(answer) = answers.to_write.recv().await {
-        connection.write(|outbox| outbox.push(answer));
+    while let Some(response) = responses.to_write.recv().await {
+        connection.write(|outbox| outbox.push(response));
     }
     connection.request_ends();
 }
 
 /// Drives a connection until it closes, including after a handover. `unread` holds previously
 /// received bytes.
-pub(crate) async fn run(mut driver: Driver, unread: &[u8]) -> CloseReason {
+pub(crate) async fn drive_connection(mut driver: Driver, unread: &[u8]) -> CloseReason {
     let connection = driver.connection().clone();
-    let reason = match driver.begin(unread) {
+    let reason = match driver.feed_unread(unread) {
         Ok(()) => (&mut driver).await,
         Err(reason) => {
-            driver.ended(&reason);
+            driver.on_closed(&reason);
             reason
         }
     };
@@ -317,11 +326,11 @@ pub(crate) async fn run(mut driver: Driver, unread: &[u8]) -> CloseReason {
             reason
         }
         CloseReason::Released => {
-            let own = connection.released.take();
-            let to = own.or_else(|| connection.shared.released.get().cloned());
-            if let (Some(to), Some(released)) = (to, driver.into_released()) {
+            let own_destination = connection.released.take();
+            let destination = own_destination.or_else(|| connection.shared.released.get().cloned());
+            if let (Some(destination), Some(released)) = (destination, driver.into_released()) {
                 // If the receiver is gone, the connection is simply closed.
-                let _ = to.send(released);
+                let _ = destination.send(released);
             }
             CloseReason::Released
         }
@@ -331,19 +340,19 @@ pub(crate) async fn run(mut driver: Driver, unread: &[u8]) -> CloseReason {
 
 /// A session that detects the protocol from the first bytes and then delegates to that protocol's
 /// session.
-struct Sniffer {
-    room: Rc<ServerWorker>,
+struct ProtocolSniffer {
+    server_worker: Rc<ServerWorker>,
     connection: Rc<Connection>,
     session: Option<Box<dyn Session>>,
 }
 
-impl Session for Sniffer {
+impl Session for ProtocolSniffer {
     fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason> {
         if let Some(session) = &mut self.session {
             return session.receive(input);
         }
         let mut undecided = false;
-        for (protocol, worker) in &self.room.protocols {
+        for (protocol, worker) in &self.server_worker.protocols {
             match protocol.recognize(input) {
                 Recognition::Yes => {
                     let session = self.session.insert(worker.open(self.connection.clone()));
@@ -390,9 +399,9 @@ impl Session for Sniffer {
         self.session.as_mut()?.leave_answers()
     }
 
-    fn written(&mut self, left: usize) {
+    fn written(&mut self, remaining_bytes: usize) {
         if let Some(session) = &mut self.session {
-            session.written(left);
+            session.written(remaining_bytes);
         }
     }
 

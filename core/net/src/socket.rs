@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
 use crate::driver::Driver;
-use crate::server_worker::run;
+use crate::server_worker::drive_connection;
 use crate::stats::Stats;
 use crate::stream::Stream;
 use crate::{CloseReason, Connection, Released, Session};
@@ -56,9 +56,9 @@ impl Socket {
             return CloseReason::Drained;
         };
         match (self.connection.shared.released.get(), stream.into_std()) {
-            (Some(to), Ok(stream)) => {
+            (Some(destination), Ok(stream)) => {
                 // If the receiver is gone, the connection is simply closed.
-                let _ = to.send(Released::new(stream, unread));
+                let _ = destination.send(Released::new(stream, unread));
                 CloseReason::Released
             }
             _ => CloseReason::Drained,
@@ -67,17 +67,22 @@ impl Socket {
 
     /// Transfers both sockets of a proxied connection to another process, with the bytes received
     /// on each and not yet forwarded.
-    pub fn release_with(self, mut unread: Vec<u8>, other: Self, mut there: Vec<u8>) -> CloseReason {
+    pub fn release_with(
+        self,
+        mut unread: Vec<u8>,
+        other: Self,
+        mut other_unread: Vec<u8>,
+    ) -> CloseReason {
         unread.extend_from_slice(&self.unread[self.read..]);
-        there.extend_from_slice(&other.unread[other.read..]);
+        other_unread.extend_from_slice(&other.unread[other.read..]);
         let (Stream::Plain(stream), Stream::Plain(other)) = (self.stream, other.stream) else {
             return CloseReason::Drained;
         };
-        let to = self.connection.shared.released.get();
-        match (to, stream.into_std(), other.into_std()) {
-            (Some(to), Ok(stream), Ok(other)) => {
-                let _ = to.send(Released {
-                    other: Some((other, there)),
+        let destination = self.connection.shared.released.get();
+        match (destination, stream.into_std(), other.into_std()) {
+            (Some(destination), Ok(stream), Ok(other)) => {
+                let _ = destination.send(Released {
+                    other: Some((other, other_unread)),
                     ..Released::new(stream, unread)
                 });
                 CloseReason::Released
@@ -129,7 +134,7 @@ impl Socket {
     pub async fn run(self, open: impl FnOnce(Rc<Connection>) -> Box<dyn Session>) -> CloseReason {
         let session = open(self.connection.clone());
         let driver = Driver::new(self.stream, self.connection, session);
-        run(driver, &self.unread[self.read..]).await
+        drive_connection(driver, &self.unread[self.read..]).await
     }
 }
 
@@ -154,7 +159,7 @@ impl AsyncRead for Socket {
         ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
         let count = buf.filled().len() - before;
         if count > 0 {
-            this.connection.has_read_at(Instant::now());
+            this.connection.record_read_at(Instant::now());
             Stats::add(&this.connection.stats().bytes_in, count as u64);
         }
         Poll::Ready(Ok(()))

@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::tls::{ClientTls, TlsError};
 
 /// The bundles of Debian and Alpine, Fedora, SUSE, and other systems.
-const BUNDLES: [&str; 4] = [
+const CA_BUNDLE_PATHS: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
@@ -18,8 +18,12 @@ impl ClientTls {
     /// # Errors
     /// There is no such file, or it cannot be read.
     pub fn from_system_roots(server_name: &str) -> Result<Self, TlsError> {
-        let own = std::env::var("SSL_CERT_FILE").ok();
-        let mut files = own.iter().map(String::as_str).chain(BUNDLES).map(Path::new);
+        let configured_file = std::env::var("SSL_CERT_FILE").ok();
+        let mut files = configured_file
+            .iter()
+            .map(String::as_str)
+            .chain(CA_BUNDLE_PATHS)
+            .map(Path::new);
         let missing = || {
             TlsError::Config("no CA bundle was found on this system; set SSL_CERT_FILE".to_owned())
         };

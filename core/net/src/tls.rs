@@ -49,11 +49,11 @@ pub enum TlsError {
 /// Server-side TLS settings.
 #[derive(Clone)]
 pub struct ServerTls {
-    configs: Arc<RwLock<Configs>>,
+    configs: Arc<RwLock<ServerConfigs>>,
 }
 
 #[derive(Clone)]
-enum Configs {
+enum ServerConfigs {
     One(Arc<ServerConfig>),
     ByName(TlsContexts),
 }
@@ -61,7 +61,7 @@ enum Configs {
 impl From<TlsContexts> for ServerTls {
     fn from(contexts: TlsContexts) -> Self {
         Self {
-            configs: Arc::new(RwLock::new(Configs::ByName(contexts))),
+            configs: Arc::new(RwLock::new(ServerConfigs::ByName(contexts))),
         }
     }
 }
@@ -86,22 +86,22 @@ impl ServerTls {
     ) -> Result<Self, TlsError> {
         let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
-            .map_err(config)?;
+            .map_err(config_error)?;
         let builder = match client_ca {
             None => builder.with_no_client_auth(),
             Some(path) => {
-                let roots = Arc::new(roots(path)?);
+                let roots = Arc::new(load_root_store(path)?);
                 let provider = Arc::new(default_provider());
                 builder.with_client_cert_verifier(
                     WebPkiClientVerifier::builder_with_provider(roots, provider)
                         .build()
-                        .map_err(config)?,
+                        .map_err(config_error)?,
                 )
             }
         };
         let config = builder
-            .with_single_cert(certificates(chain)?, private_key(key)?)
-            .map_err(config)?;
+            .with_single_cert(load_certificates(chain)?, load_private_key(key)?)
+            .map_err(config_error)?;
         Ok(Self::new(config))
     }
 
@@ -129,34 +129,34 @@ impl ServerTls {
         clients: ClientAuth,
         curves: &Curves,
     ) -> Result<Self, TlsError> {
-        let mut choice = CertificateChoice::default();
+        let mut resolver = SniCertificateResolver::default();
         let mut alpn = Vec::new();
         let mut ca = None;
         for (name, pem) in certificates {
             let key = certified_key(&pem)?;
-            choice.first.get_or_insert_with(|| key.clone());
+            resolver.first.get_or_insert_with(|| key.clone());
             if let Some(name) = name {
-                choice.named.insert(name.to_ascii_lowercase(), key);
+                resolver.named.insert(name.to_ascii_lowercase(), key);
             }
             alpn = if alpn.is_empty() { pem.alpn } else { alpn };
             ca = ca.or(pem.ca);
         }
         let builder = ServerConfig::builder_with_provider(Arc::new(curves.provider()))
             .with_safe_default_protocol_versions()
-            .map_err(config)?
+            .map_err(config_error)?
             .with_client_cert_verifier(clients.verifier(ca.as_deref())?);
-        let mut config = builder.with_cert_resolver(Arc::new(choice));
+        let mut config = builder.with_cert_resolver(Arc::new(resolver));
         config.alpn_protocols = alpn;
         Ok(Self::new(config))
     }
 
     fn new(config: ServerConfig) -> Self {
         Self {
-            configs: Arc::new(RwLock::new(Configs::One(Arc::new(config)))),
+            configs: Arc::new(RwLock::new(ServerConfigs::One(Arc::new(config)))),
         }
     }
 
-    fn configs(&self) -> Configs {
+    fn configs(&self) -> ServerConfigs {
         let configs = self.configs.read();
         configs.unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -171,9 +171,9 @@ impl ServerTls {
         stream: S,
     ) -> io::Result<TlsStream<S>> {
         match self.configs() {
-            Configs::One(config) => TlsAcceptor::from(config).accept(stream).await,
+            ServerConfigs::One(config) => TlsAcceptor::from(config).accept(stream).await,
             // The state of this handshake is large, and would otherwise be part of every connection.
-            Configs::ByName(contexts) => {
+            ServerConfigs::ByName(contexts) => {
                 Box::pin(async {
                     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
                     let config = contexts.config_for(&start.client_hello());
@@ -187,8 +187,8 @@ impl ServerTls {
     /// Switches this value and all its clones to the certificates of `other`. Only new connections
     /// are affected.
     pub fn replace(&self, other: &Self) {
-        let new = other.configs();
-        *self.configs.write().unwrap_or_else(PoisonError::into_inner) = new;
+        let replacement = other.configs();
+        *self.configs.write().unwrap_or_else(PoisonError::into_inner) = replacement;
     }
 }
 
@@ -225,14 +225,14 @@ impl ClientAuth {
             return Ok(WebPkiClientVerifier::no_client_auth());
         }
 
-        let ca = ca.ok_or_else(|| config("clients cannot be verified without a CA"))?;
-        let roots = Arc::new(roots_of(ca)?);
+        let ca = ca.ok_or_else(|| config_error("clients cannot be verified without a CA"))?;
+        let roots = Arc::new(parse_root_store(ca)?);
         let mut verifier =
             WebPkiClientVerifier::builder_with_provider(roots, Arc::new(default_provider()));
         if self == Self::Optional {
             verifier = verifier.allow_unauthenticated();
         }
-        verifier.build().map_err(config)
+        verifier.build().map_err(config_error)
     }
 }
 
@@ -276,12 +276,12 @@ impl Curves {
 
 /// Selects a certificate by the client's requested server name (SNI).
 #[derive(Debug, Default)]
-struct CertificateChoice {
+struct SniCertificateResolver {
     named: HashMap<String, Arc<CertifiedKey>>,
     first: Option<Arc<CertifiedKey>>,
 }
 
-impl ResolvesServerCert for CertificateChoice {
+impl ResolvesServerCert for SniCertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().map(str::to_ascii_lowercase);
         let named = name.and_then(|name| self.named.get(&name));
@@ -293,29 +293,31 @@ pub(crate) fn certified_key(pem: &Pem) -> Result<Arc<CertifiedKey>, TlsError> {
     let chain = pem
         .chain
         .as_deref()
-        .ok_or_else(|| config("there is no certificate"))?;
+        .ok_or_else(|| config_error("there is no certificate"))?;
     let key = pem
         .key
         .as_deref()
-        .ok_or_else(|| config("there is no private key"))?;
-    let key = PrivateKeyDer::from_pem_slice(without_bom(key)).map_err(config)?;
-    let key = CertifiedKey::from_der(certificates_of(chain)?, key, &default_provider());
-    key.map(Arc::new).map_err(config)
+        .ok_or_else(|| config_error("there is no private key"))?;
+    let key = PrivateKeyDer::from_pem_slice(without_bom(key)).map_err(config_error)?;
+    let key = CertifiedKey::from_der(parse_certificates(chain)?, key, &default_provider());
+    key.map(Arc::new).map_err(config_error)
 }
 
-fn certificates_of(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+fn parse_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let certificates: Result<Vec<_>, _> =
         CertificateDer::pem_slice_iter(without_bom(pem)).collect();
     match certificates {
-        Ok(certificates) if certificates.is_empty() => Err(config("no certificate in the PEM")),
-        other => other.map_err(config),
+        Ok(certificates) if certificates.is_empty() => {
+            Err(config_error("no certificate in the PEM"))
+        }
+        other => other.map_err(config_error),
     }
 }
 
-fn roots_of(pem: &[u8]) -> Result<RootCertStore, TlsError> {
+fn parse_root_store(pem: &[u8]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates_of(pem)? {
-        roots.add(certificate).map_err(config)?;
+    for certificate in parse_certificates(pem)? {
+        roots.add(certificate).map_err(config_error)?;
     }
     Ok(roots)
 }
@@ -323,9 +325,9 @@ fn roots_of(pem: &[u8]) -> Result<RootCertStore, TlsError> {
 /// Accepts any server certificate, for MOSN's `insecure_skip`. The connection is encrypted but not
 /// authenticated.
 #[derive(Debug)]
-struct AnyServer(WebPkiSupportedAlgorithms);
+struct AcceptAnyServerVerifier(WebPkiSupportedAlgorithms);
 
-impl ServerCertVerifier for AnyServer {
+impl ServerCertVerifier for AcceptAnyServerVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -389,13 +391,13 @@ impl ClientTls {
     ) -> Result<Self, TlsError> {
         let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
-            .map_err(config)?
-            .with_root_certificates(roots(ca)?);
+            .map_err(config_error)?
+            .with_root_certificates(load_root_store(ca)?);
         let config = match identity {
             None => builder.with_no_client_auth(),
             Some((chain, key)) => builder
-                .with_client_auth_cert(certificates(chain)?, private_key(key)?)
-                .map_err(config)?,
+                .with_client_auth_cert(load_certificates(chain)?, load_private_key(key)?)
+                .map_err(config_error)?,
         };
         let server_name = ServerName::try_from(server_name.to_owned())
             .map_err(|_| TlsError::ServerName(server_name.to_owned()))?;
@@ -430,21 +432,23 @@ impl ClientTls {
         let algorithms = provider.signature_verification_algorithms;
         let builder = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
-            .map_err(config)?;
+            .map_err(config_error)?;
         let builder = if verify {
             let ca = pem.ca.as_deref();
-            let ca = ca.ok_or_else(|| config("servers cannot be verified without a CA"))?;
-            builder.with_root_certificates(roots_of(ca)?)
+            let ca = ca.ok_or_else(|| config_error("servers cannot be verified without a CA"))?;
+            builder.with_root_certificates(parse_root_store(ca)?)
         } else {
-            let any = Arc::new(AnyServer(algorithms));
-            builder.dangerous().with_custom_certificate_verifier(any)
+            let verifier = Arc::new(AcceptAnyServerVerifier(algorithms));
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(verifier)
         };
         let mut config = match (&pem.chain, &pem.key) {
             (Some(chain), Some(key)) => {
-                let key = PrivateKeyDer::from_pem_slice(without_bom(key)).map_err(config)?;
+                let key = PrivateKeyDer::from_pem_slice(without_bom(key)).map_err(config_error)?;
                 builder
-                    .with_client_auth_cert(certificates_of(chain)?, key)
-                    .map_err(config)?
+                    .with_client_auth_cert(parse_certificates(chain)?, key)
+                    .map_err(config_error)?
             }
             _ => builder.with_no_client_auth(),
         };
@@ -479,22 +483,22 @@ impl ClientTls {
     /// Switches to the certificates and trusted authorities of `other`. This affects new
     /// connections of all clones, including those for other servers.
     pub fn replace(&self, other: &Self) {
-        let new = other.connector();
+        let replacement = other.connector();
         *self
             .connector
             .write()
-            .unwrap_or_else(PoisonError::into_inner) = new;
+            .unwrap_or_else(PoisonError::into_inner) = replacement;
     }
 
     /// Returns a copy that offers the given ALPN protocols. An empty list keeps the current ones.
     pub fn with_alpn(&self, protocols: &[&[u8]]) -> Self {
-        let mut new = self.clone();
+        let mut replacement = self.clone();
         if !protocols.is_empty() {
             let mut config = ClientConfig::clone(self.connector().config());
             config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
-            new.connector = Arc::new(RwLock::new(TlsConnector::from(Arc::new(config))));
+            replacement.connector = Arc::new(RwLock::new(TlsConnector::from(Arc::new(config))));
         }
-        new
+        replacement
     }
 
     /// Returns a copy that verifies `server_name` instead.
@@ -519,44 +523,45 @@ impl ClientTls {
 ///
 /// Fails if verification fails or a file cannot be read.
 pub fn check_issuer(chain: &Path, ca: &Path) -> Result<(), TlsError> {
-    let all = certificates(chain)?;
-    let own = ParsedCertificate::try_from(&all[0]).map_err(|error| file(chain, error))?;
+    let full_chain = load_certificates(chain)?;
+    let leaf =
+        ParsedCertificate::try_from(&full_chain[0]).map_err(|error| file_error(chain, error))?;
     let algorithms = default_provider().signature_verification_algorithms.all;
     verify_server_cert_signed_by_trust_anchor(
-        &own,
-        &roots(ca)?,
-        &all[1..],
+        &leaf,
+        &load_root_store(ca)?,
+        &full_chain[1..],
         UnixTime::now(),
         algorithms,
     )
-    .map_err(|error| file(chain, error))
+    .map_err(|error| file_error(chain, error))
 }
 
-pub(crate) fn config(error: impl fmt::Display) -> TlsError {
+pub(crate) fn config_error(error: impl fmt::Display) -> TlsError {
     TlsError::Config(error.to_string())
 }
 
-fn file(path: &Path, problem: impl fmt::Display) -> TlsError {
+fn file_error(path: &Path, problem: impl fmt::Display) -> TlsError {
     TlsError::File {
         path: path.display().to_string(),
         problem: problem.to_string(),
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let pem = read_pem(path).map_err(|error| file(path, error))?;
+fn load_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let pem = read_pem(path).map_err(|error| file_error(path, error))?;
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(&pem)
         .collect::<Result<_, _>>()
-        .map_err(|error| file(path, error))?;
+        .map_err(|error| file_error(path, error))?;
     if certificates.is_empty() {
-        return Err(file(path, "the file contains no certificate"));
+        return Err(file_error(path, "the file contains no certificate"));
     }
     Ok(certificates)
 }
 
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let pem = read_pem(path).map_err(|error| file(path, error))?;
-    PrivateKeyDer::from_pem_slice(&pem).map_err(|error| file(path, error))
+fn load_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+    let pem = read_pem(path).map_err(|error| file_error(path, error))?;
+    PrivateKeyDer::from_pem_slice(&pem).map_err(|error| file_error(path, error))
 }
 
 /// Removes a byte order mark, after which a PEM parser would not recognise the first line.
@@ -573,10 +578,12 @@ pub fn read_pem(path: &Path) -> std::io::Result<Vec<u8>> {
     Ok(without_bom(&std::fs::read(path)?).to_vec())
 }
 
-fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
+fn load_root_store(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(path)? {
-        roots.add(certificate).map_err(|error| file(path, error))?;
+    for certificate in load_certificates(path)? {
+        roots
+            .add(certificate)
+            .map_err(|error| file_error(path, error))?;
     }
     Ok(roots)
 }

@@ -9,7 +9,7 @@ use rustls::server::ClientHello;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::SingleCertAndKey;
 
-use crate::tls::{certified_key, config};
+use crate::tls::{certified_key, config_error};
 use crate::{ClientAuth, Curves, Pem, TlsError};
 
 /// The settings of one [`TlsContext`].
@@ -49,12 +49,12 @@ impl TlsContext {
         names_of: fn(&[u8]) -> Vec<String>,
     ) -> Result<Self, TlsError> {
         let key = certified_key(&settings.pem)?;
-        let certificate_names = names_of(key.end_entity_cert().map_err(config)?);
+        let certificate_names = names_of(key.end_entity_cert().map_err(config_error)?);
         let verifier = settings.clients.verifier(settings.pem.ca.as_deref())?;
 
         let mut server = ServerConfig::builder_with_provider(Arc::new(settings.curves.provider()))
             .with_safe_default_protocol_versions()
-            .map_err(config)?
+            .map_err(config_error)?
             .with_client_cert_verifier(verifier.clone())
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
         server.alpn_protocols = if settings.pem.alpn.is_empty() {
@@ -97,10 +97,11 @@ impl TlsContext {
     }
 
     fn has_name(&self, name: &str) -> bool {
-        self.names().any(|own| match own.strip_prefix('*') {
-            Some(suffix) => suffix.starts_with('.') && name.ends_with(suffix),
-            None => own == name,
-        })
+        self.names()
+            .any(|candidate| match candidate.strip_prefix('*') {
+                Some(suffix) => suffix.starts_with('.') && name.ends_with(suffix),
+                None => candidate == name,
+            })
     }
 }
 
@@ -144,7 +145,12 @@ impl TlsContexts {
     pub(crate) fn config_for(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
         let has_protocol = |context: &&TlsContext| {
             let mut offered = hello.alpn().into_iter().flatten();
-            offered.any(|protocol| context.protocols.iter().any(|own| own == protocol))
+            offered.any(|protocol| {
+                context
+                    .protocols
+                    .iter()
+                    .any(|candidate| candidate == protocol)
+            })
         };
 
         let context = self.named(hello.server_name().unwrap_or_default());

@@ -10,7 +10,7 @@ use tokio::task::LocalSet;
 
 /// A factory for a future that runs on a worker. The future is created there because it need not be
 /// `Send`.
-type Spawn = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+type TaskFactory = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// Stack size of a worker. Decoding recurses as deeply as Hessian's nesting limit allows. Only the
 /// used part consumes memory.
@@ -25,7 +25,7 @@ pub struct Workers {
 
 #[derive(Debug)]
 struct Worker {
-    spawn: mpsc::UnboundedSender<Spawn>,
+    spawn: mpsc::UnboundedSender<TaskFactory>,
     /// Number of connections on this worker.
     connections: Arc<AtomicUsize>,
 }
@@ -84,15 +84,15 @@ impl Workers {
         LoadGuard(connections)
     }
 
-    /// Runs a connection's future on the worker with the fewest connections. `make` receives that
+    /// Runs a connection's future on the worker with the fewest connections. `factory` receives that
     /// worker's index.
     pub fn spawn_connection<F: Future<Output = ()> + 'static>(
         &self,
-        make: impl FnOnce(usize) -> F + Send + 'static,
+        factory: impl FnOnce(usize) -> F + Send + 'static,
     ) {
         let (index, load) = self.least_loaded();
         self.spawn(index, async move || {
-            make(index).await;
+            factory(index).await;
             drop(load);
         });
     }
@@ -101,12 +101,12 @@ impl Workers {
     pub fn spawn<F: Future<Output = ()> + 'static>(
         &self,
         index: usize,
-        make: impl FnOnce() -> F + Send + 'static,
+        factory: impl FnOnce() -> F + Send + 'static,
     ) {
         // The receiver lives as long as a clone of `self`.
         let _ = self.workers[index]
             .spawn
-            .send(Box::new(move || Box::pin(make())));
+            .send(Box::new(move || Box::pin(factory())));
     }
 }
 
@@ -121,7 +121,7 @@ impl Drop for LoadGuard {
 
 impl Worker {
     fn start(name: String) -> io::Result<Self> {
-        let (spawn, mut to_spawn) = mpsc::unbounded_channel::<Spawn>();
+        let (spawn, mut to_spawn) = mpsc::unbounded_channel::<TaskFactory>();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_io()
             .enable_time()
@@ -132,8 +132,8 @@ impl Worker {
             .spawn(move || {
                 let local = LocalSet::new();
                 local.spawn_local(async move {
-                    while let Some(make) = to_spawn.recv().await {
-                        tokio::task::spawn_local(make());
+                    while let Some(factory) = to_spawn.recv().await {
+                        tokio::task::spawn_local(factory());
                     }
                 });
                 runtime.block_on(local);

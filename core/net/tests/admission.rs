@@ -16,45 +16,45 @@ use http_body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::support::{Raw, server, write_request};
+use crate::support::{RawClient, start_bolt_server, write_request};
 
 const MIB: usize = 1 << 20;
 
-fn budget(bytes: usize) -> &'static MemoryBudget {
+fn leaked_budget(bytes: usize) -> &'static MemoryBudget {
     let budget = Box::leak(Box::new(MemoryBudget::new("test")));
     budget.set_limit(bytes);
     budget
 }
 
-fn admission(connections_max: usize) -> Admission {
+fn leaked_admission(connections_max: usize) -> Admission {
     let connections = Box::leak(Box::new(ConnectionPool::new("test")));
     connections.set_limit(connections_max);
     Admission {
         connections,
-        memory: budget(16 * MIB),
+        memory: leaked_budget(16 * MIB),
     }
 }
 
-fn start(admission: Admission) -> Server {
+fn start_server(admission: Admission) -> Server {
     let options = ServerOptions {
         admission: Some(admission),
         ..ServerOptions::default()
     };
-    server(options, SessionOptions::default())
+    start_bolt_server(options, SessionOptions::default())
 }
 
 /// A body whose chunks come from a channel.
-struct Chunks {
+struct ChannelBody {
     declared: Option<usize>,
     chunks: mpsc::UnboundedReceiver<Bytes>,
 }
 
-fn chunks(declared: Option<usize>) -> (mpsc::UnboundedSender<Bytes>, Chunks) {
+fn channel_body(declared: Option<usize>) -> (mpsc::UnboundedSender<Bytes>, ChannelBody) {
     let (sender, chunks) = mpsc::unbounded_channel();
-    (sender, Chunks { declared, chunks })
+    (sender, ChannelBody { declared, chunks })
 }
 
-impl Body for Chunks {
+impl Body for ChannelBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -74,30 +74,46 @@ impl Body for Chunks {
 
 #[tokio::test]
 async fn servers_share_a_connection_pool() {
-    let admission = admission(1);
-    let (one, other) = (start(admission), start(admission));
-    let mut first = Raw::connect(one.local_addr()).await;
+    let admission = leaked_admission(1);
+    let (first_server, second_server) = (start_server(admission), start_server(admission));
+    let mut first = RawClient::connect(first_server.local_addr()).await;
     assert!(first.is_alive().await);
-    assert_eq!(Raw::connect(other.local_addr()).await.receive().await, None);
+    assert_eq!(
+        RawClient::connect(second_server.local_addr())
+            .await
+            .receive()
+            .await,
+        None
+    );
     assert_eq!(admission.connections.rejected(), 1);
     drop(first);
     eventually_value_async(async || admission.connections.open(), |open| *open == 0).await;
-    assert!(Raw::connect(other.local_addr()).await.is_alive().await);
+    assert!(
+        RawClient::connect(second_server.local_addr())
+            .await
+            .is_alive()
+            .await
+    );
 }
 
 #[tokio::test]
 async fn a_large_frame_waits_for_memory_while_small_ones_pass() {
-    let admission = admission(10);
-    let server = start(admission);
+    let admission = leaked_admission(10);
+    let server = start_server(admission);
     let held = [2 * MIB, MIB].map(|bytes| admission.memory.try_reserve(bytes).unwrap());
-    let mut large = Raw::connect(server.local_addr()).await;
+    let mut large = RawClient::connect(server.local_addr()).await;
     let waiting = tokio::spawn(async move {
         let mut frame = Vec::new();
         write_request(&mut frame, 1, "echo", &vec![7; MIB]);
         large.send(&frame).await;
         large.receive().await.unwrap().2.len()
     });
-    assert!(Raw::connect(server.local_addr()).await.is_alive().await);
+    assert!(
+        RawClient::connect(server.local_addr())
+            .await
+            .is_alive()
+            .await
+    );
     sleep(Duration::from_millis(100)).await;
     assert!(!waiting.is_finished());
     drop(held);
@@ -107,7 +123,7 @@ async fn a_large_frame_waits_for_memory_while_small_ones_pass() {
 
 #[tokio::test(start_paused = true)]
 async fn large_requests_leave_room_for_small_ones_and_wait_for_a_bounded_time() {
-    let budget = budget(16 * MIB);
+    let budget = leaked_budget(16 * MIB);
     let largest = budget.try_reserve(1 << 30).unwrap();
     let _second = budget.try_reserve(MIB).unwrap();
     assert!(budget.try_reserve(1_000).is_ok());
@@ -124,9 +140,9 @@ async fn large_requests_leave_room_for_small_ones_and_wait_for_a_bounded_time() 
 
 #[tokio::test(start_paused = true)]
 async fn an_oversized_body_is_rejected_with_or_without_a_declared_length() {
-    let budget = budget(16 * MIB);
+    let budget = leaked_budget(16 * MIB);
     for declared in [Some(11), None] {
-        let (sender, mut body) = chunks(declared);
+        let (sender, mut body) = channel_body(declared);
         if declared.is_none() {
             sender.send(vec![0; 11].into()).unwrap();
         }
@@ -138,11 +154,11 @@ async fn an_oversized_body_is_rejected_with_or_without_a_declared_length() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_sender_loses_its_reservation() {
-    let budget = budget(16 * MIB);
+    let budget = leaked_budget(16 * MIB);
     // A trickle violates the minimum average rate. A stall times out regardless of earlier
     // progress.
     for (first_bytes, pause_s) in [(1, 1), (4 * MIB - 1, 3_600)] {
-        let (sender, mut body) = chunks(Some(4 * MIB));
+        let (sender, mut body) = channel_body(Some(4 * MIB));
         tokio::spawn(async move {
             let mut bytes = first_bytes;
             while sender.send(vec![0; bytes].into()).is_ok() {
@@ -161,9 +177,9 @@ async fn a_slow_sender_loses_its_reservation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grpc_stream_holds_memory_only_for_a_message() {
-    let budget = budget(16 * MIB);
-    let (sender, body) = chunks(None);
+async fn grpc_stream_reserves_memory_only_while_a_message_is_in_use() {
+    let budget = leaked_budget(16 * MIB);
+    let (sender, body) = channel_body(None);
     let mut reader = GrpcReader::new(body, 10, budget);
     let send = |bytes: &'static [u8]| sender.send(bytes.into()).unwrap();
     send(b"\0\0\0");

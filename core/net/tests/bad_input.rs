@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::support::*;
 
-fn count(server: &Server, name: &str) -> u64 {
+fn counter_value(server: &Server, name: &str) -> u64 {
     server
         .stats()
         .snapshot()
@@ -25,48 +25,48 @@ fn count(server: &Server, name: &str) -> u64 {
         .1
 }
 
-fn request(action: &str, content: &[u8]) -> Vec<u8> {
+fn request_frame(action: &str, content: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     write_request(&mut out, 5, action, content);
     out
 }
 
 #[tokio::test]
-async fn every_truncation_of_a_frame_ends_its_connection_and_no_other() {
-    let server = server(ServerOptions::default(), SessionOptions::default());
-    let mut other = Raw::connect(server.local_addr()).await;
-    let whole = request("echo", b"content");
-    for end in 1..whole.len() {
-        let mut raw = Raw::connect(server.local_addr()).await;
-        raw.send(&whole[..end]).await;
+async fn truncated_frames_do_not_affect_other_connections() {
+    let server = start_bolt_server(ServerOptions::default(), SessionOptions::default());
+    let mut bystander = RawClient::connect(server.local_addr()).await;
+    let frame_bytes = request_frame("echo", b"content");
+    for end in 1..frame_bytes.len() {
+        let mut raw = RawClient::connect(server.local_addr()).await;
+        raw.send(&frame_bytes[..end]).await;
         drop(raw);
     }
-    assert!(other.is_alive().await);
-    assert_eq!(count(&server, "framing_lost"), 0);
+    assert!(bystander.is_alive().await);
+    assert_eq!(counter_value(&server, "framing_lost"), 0);
 }
 
 #[tokio::test]
-async fn lost_framing_closes_the_connection_after_the_answers_before_it() {
-    let server = server(ServerOptions::default(), SessionOptions::default());
-    let mut other = Raw::connect(server.local_addr()).await;
+async fn framing_error_closes_the_connection_after_earlier_responses() {
+    let server = start_bolt_server(ServerOptions::default(), SessionOptions::default());
+    let mut bystander = RawClient::connect(server.local_addr()).await;
     for garbage in [
         &b"\x01\x09"[..],
         b"\x01\x01\0\x01\x01\0\0\0\x05\x01\0\0\0\0\xff\xff\0\0\0\0\0\0",
         b"\x03",
     ] {
-        let mut raw = Raw::connect(server.local_addr()).await;
-        raw.send(&[&request("echo", b"first"), garbage].concat())
+        let mut raw = RawClient::connect(server.local_addr()).await;
+        raw.send(&[&request_frame("echo", b"first"), garbage].concat())
             .await;
         assert_eq!(raw.receive().await, Some((5, 0, b"first".to_vec())));
         assert_eq!(raw.receive().await, None);
     }
-    assert_eq!(count(&server, "framing_lost"), 3);
-    assert!(other.is_alive().await);
+    assert_eq!(counter_value(&server, "framing_lost"), 3);
+    assert!(bystander.is_alive().await);
 }
 
 #[tokio::test]
 async fn a_wrong_crc_closes_the_connection() {
-    let server = server(ServerOptions::default(), SessionOptions::default());
+    let server = start_bolt_server(ServerOptions::default(), SessionOptions::default());
     let mut frame = Vec::new();
     let head = Head {
         version: diwan_bolt::Version::V2Crc,
@@ -76,50 +76,50 @@ async fn a_wrong_crc_closes_the_connection() {
     let mut writer = FrameWriter::begin(&mut frame, head, b"echo");
     writer.content().extend_from_slice(b"intact");
     writer.finish().unwrap();
-    let mut raw = Raw::connect(server.local_addr()).await;
+    let mut raw = RawClient::connect(server.local_addr()).await;
     raw.send(&frame).await;
     assert_eq!(raw.receive().await, Some((5, 0, b"intact".to_vec())));
     *frame.last_mut().unwrap() ^= 1;
     raw.send(&frame).await;
     assert_eq!(raw.receive().await, None);
-    assert_eq!(count(&server, "framing_lost"), 1);
+    assert_eq!(counter_value(&server, "framing_lost"), 1);
 }
 
 #[tokio::test]
-async fn another_protocol_is_refused() {
-    let server = server(ServerOptions::default(), SessionOptions::default());
-    let mut raw = Raw::connect(server.local_addr()).await;
+async fn unknown_protocol_is_rejected() {
+    let server = start_bolt_server(ServerOptions::default(), SessionOptions::default());
+    let mut raw = RawClient::connect(server.local_addr()).await;
     raw.send(b"GET / HTTP/1.1\r\n\r\n").await;
     assert_eq!(raw.receive().await, None);
-    assert_eq!(count(&server, "protocol_unknown"), 1);
+    assert_eq!(counter_value(&server, "protocol_unknown"), 1);
 }
 
 #[tokio::test]
-async fn a_frame_over_the_limit_is_answered_and_skipped() {
+async fn oversized_frame_is_rejected_and_skipped() {
     let session = SessionOptions {
         frame_bytes_max: 1000,
         ..SessionOptions::default()
     };
-    let server = server(ServerOptions::default(), session);
-    let mut raw = Raw::connect(server.local_addr()).await;
+    let server = start_bolt_server(ServerOptions::default(), session);
+    let mut raw = RawClient::connect(server.local_addr()).await;
     for bytes in [1001, 5_000_000] {
-        raw.send(&request("echo", &vec![1; bytes])).await;
+        raw.send(&request_frame("echo", &vec![1; bytes])).await;
         assert_eq!(
             raw.receive().await,
             Some((5, Status::ServerDeserialException.code(), vec![]))
         );
         assert!(raw.is_alive().await, "after {bytes}");
     }
-    assert_eq!(count(&server, "frames_too_large"), 2);
+    assert_eq!(counter_value(&server, "frames_too_large"), 2);
 }
 
 #[tokio::test]
-async fn a_declared_content_of_2_gb_is_answered_at_once() {
-    let server = server(ServerOptions::default(), SessionOptions::default());
-    let mut frame = request("echo", b"");
+async fn declared_length_of_2_gb_is_rejected_immediately() {
+    let server = start_bolt_server(ServerOptions::default(), SessionOptions::default());
+    let mut frame = request_frame("echo", b"");
     let length_at = 18;
     frame[length_at..length_at + 4].copy_from_slice(&i32::MAX.to_be_bytes());
-    let mut raw = Raw::connect(server.local_addr()).await;
+    let mut raw = RawClient::connect(server.local_addr()).await;
     raw.send(&frame).await;
     assert_eq!(
         raw.receive().await,
@@ -128,8 +128,8 @@ async fn a_declared_content_of_2_gb_is_answered_at_once() {
 }
 
 #[tokio::test]
-async fn an_answer_over_the_clients_limit_fails_only_its_call() {
-    let server = server(ServerOptions::default(), SessionOptions::default());
+async fn oversized_response_fails_only_its_call() {
+    let server = start_bolt_server(ServerOptions::default(), SessionOptions::default());
     let session = SessionOptions {
         frame_bytes_max: 1000,
         ..SessionOptions::default()
@@ -142,67 +142,72 @@ async fn an_answer_over_the_clients_limit_fails_only_its_call() {
         },
     )
     .unwrap();
-    let error = call(client.peer(), "echo", &[0; 2000]).await.unwrap_err();
+    let error = call_action(client.peer(), "echo", &[0; 2000])
+        .await
+        .unwrap_err();
     assert!(
         error
             .to_string()
             .ends_with("the response of 2020 bytes exceeds the limit of 1000"),
         "{error}"
     );
-    assert_eq!(call(client.peer(), "echo", b"x").await, Ok(b"x".to_vec()));
+    assert_eq!(
+        call_action(client.peer(), "echo", b"x").await,
+        Ok(b"x".to_vec())
+    );
 }
 
 #[tokio::test]
-async fn a_thousand_half_open_connections_cost_others_nothing() {
+async fn half_open_connections_do_not_block_other_clients() {
     let options = ServerOptions {
         connections_max: 1001,
         ..ServerOptions::default()
     };
-    let server = server(options, SessionOptions::default());
-    let mut other = Raw::connect(server.local_addr()).await;
-    assert!(other.is_alive().await);
+    let server = start_bolt_server(options, SessionOptions::default());
+    let mut bystander = RawClient::connect(server.local_addr()).await;
+    assert!(bystander.is_alive().await);
     let mut half_open = Vec::new();
     for index in 0..1000 {
-        let mut raw = Raw::connect(server.local_addr()).await;
+        let mut raw = RawClient::connect(server.local_addr()).await;
         if index % 2 == 0 {
-            raw.send(&request("echo", b"never whole")[..30]).await;
+            raw.send(&request_frame("echo", b"never whole")[..30]).await;
         }
         half_open.push(raw);
     }
-    assert!(other.is_alive().await);
+    assert!(bystander.is_alive().await);
     // A connection beyond the limit is closed immediately.
-    let mut refused = Raw::connect(server.local_addr()).await;
-    assert_eq!(refused.receive().await, None);
-    assert_eq!(count(&server, "connections_refused"), 1);
+    let mut rejected = RawClient::connect(server.local_addr()).await;
+    assert_eq!(rejected.receive().await, None);
+    assert_eq!(counter_value(&server, "connections_refused"), 1);
 }
 
 #[tokio::test]
-async fn a_frame_that_trickles_in_is_cut_off() {
+async fn slow_frame_closes_its_connection_after_the_timeout() {
     let mut options = ServerOptions::default();
     options.limits.frame_timeout = Duration::from_millis(100);
-    let server = server(options, SessionOptions::default());
-    let mut other = Raw::connect(server.local_addr()).await;
-    let mut raw = Raw::connect(server.local_addr()).await;
+    let server = start_bolt_server(options, SessionOptions::default());
+    let mut bystander = RawClient::connect(server.local_addr()).await;
+    let mut raw = RawClient::connect(server.local_addr()).await;
     assert!(raw.is_alive().await);
-    let whole = request("echo", &[0; 100]);
+    let frame_bytes = request_frame("echo", &[0; 100]);
     let trickle = async {
-        for byte in &whole[..60] {
+        for byte in &frame_bytes[..60] {
             raw.send(std::slice::from_ref(byte)).await;
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         raw.receive().await
     };
     assert_eq!(trickle.await, None);
-    assert_eq!(count(&server, "frame_slow"), 1);
-    assert!(other.is_alive().await);
+    assert_eq!(counter_value(&server, "frame_slow"), 1);
+    assert!(bystander.is_alive().await);
 }
 
 #[tokio::test]
-async fn a_connection_that_says_nothing_is_closed() {
+async fn idle_connection_is_closed() {
     let mut options = ServerOptions::default();
     options.limits.idle_timeout = Duration::from_millis(50);
-    let server = server(options, SessionOptions::default());
-    let mut raw = Raw::connect(server.local_addr()).await;
+    let server = start_bolt_server(options, SessionOptions::default());
+    let mut raw = RawClient::connect(server.local_addr()).await;
     assert_eq!(raw.receive().await, None);
 }
 
@@ -213,8 +218,8 @@ async fn a_client_may_be_idle_before_its_first_request() {
         handshake_timeout,
         ..ServerOptions::default()
     };
-    let server = server(options, SessionOptions::default());
-    let mut raw = Raw::connect(server.local_addr()).await;
+    let server = start_bolt_server(options, SessionOptions::default());
+    let mut raw = RawClient::connect(server.local_addr()).await;
 
     tokio::time::sleep(10 * handshake_timeout).await;
 
@@ -222,13 +227,13 @@ async fn a_client_may_be_idle_before_its_first_request() {
 }
 
 #[tokio::test]
-async fn a_peer_that_does_not_read_is_cut_off_with_bounded_memory() {
+async fn slow_reader_is_disconnected_with_bounded_memory() {
     let mut options = ServerOptions::default();
     options.limits.write_timeout = Duration::from_millis(200);
     options.limits.outbox_bytes_max = 1 << 20;
-    let server = server(options, SessionOptions::default());
-    let mut greedy = Raw::connect(server.local_addr()).await;
-    let frame = request("echo", &[7; 60_000]);
+    let server = start_bolt_server(options, SessionOptions::default());
+    let mut greedy = RawClient::connect(server.local_addr()).await;
+    let frame = request_frame("echo", &[7; 60_000]);
     let flood = async {
         // This would be 600 MB if the server read all of it.
         for _ in 0..10_000 {
@@ -236,31 +241,31 @@ async fn a_peer_that_does_not_read_is_cut_off_with_bounded_memory() {
         }
     };
     flood.await;
-    let mut other = Raw::connect(server.local_addr()).await;
-    assert!(other.is_alive().await);
-    assert_eq!(count(&server, "reader_slow"), 1);
+    let mut bystander = RawClient::connect(server.local_addr()).await;
+    assert!(bystander.is_alive().await);
+    assert_eq!(counter_value(&server, "reader_slow"), 1);
     // The server read only as much as the kernel buffers and the outbox hold.
     assert!(
-        count(&server, "bytes_in") < 100_000_000,
+        counter_value(&server, "bytes_in") < 100_000_000,
         "{}",
-        count(&server, "bytes_in")
+        counter_value(&server, "bytes_in")
     );
 }
 
 #[tokio::test]
-async fn requests_beyond_the_limits_are_answered_busy() {
+async fn requests_beyond_the_in_flight_limits_get_a_busy_response() {
     let mut options = ServerOptions {
         in_flight_max: 3,
         ..ServerOptions::default()
     };
     options.limits.in_flight_max = 2;
-    let server = server(options, SessionOptions::default());
+    let server = start_bolt_server(options, SessionOptions::default());
     let busy = Status::ServerThreadPoolBusy.code();
-    let mut first = Raw::connect(server.local_addr()).await;
+    let mut first = RawClient::connect(server.local_addr()).await;
     let three = [
-        request("later", b"60000"),
-        request("later", b"60000"),
-        request("later", b"1"),
+        request_frame("later", b"60000"),
+        request_frame("later", b"60000"),
+        request_frame("later", b"1"),
     ]
     .concat();
     first.send(&three).await;
@@ -269,22 +274,28 @@ async fn requests_beyond_the_limits_are_answered_busy() {
         Some((5, busy, vec![])),
         "the connection's limit"
     );
-    let mut second = Raw::connect(server.local_addr()).await;
+    let mut second = RawClient::connect(server.local_addr()).await;
     second
-        .send(&[request("later", b"60000"), request("later", b"1")].concat())
+        .send(
+            &[
+                request_frame("later", b"60000"),
+                request_frame("later", b"1"),
+            ]
+            .concat(),
+        )
         .await;
     assert_eq!(
         second.receive().await,
         Some((5, busy, vec![])),
         "the server's limit"
     );
-    assert_eq!(count(&server, "requests_busy"), 2);
+    assert_eq!(counter_value(&server, "requests_busy"), 2);
 }
 
 #[tokio::test]
-async fn oneway_is_never_answered_and_unknown_commands_are() {
-    let server = server(ServerOptions::default(), SessionOptions::default());
-    let mut raw = Raw::connect(server.local_addr()).await;
+async fn oneway_gets_no_response_and_unknown_command_gets_an_error() {
+    let server = start_bolt_server(ServerOptions::default(), SessionOptions::default());
+    let mut raw = RawClient::connect(server.local_addr()).await;
     let mut out = Vec::new();
     for action in ["echo", "no such action"] {
         let head = Head {
@@ -320,13 +331,13 @@ async fn oneway_is_never_answered_and_unknown_commands_are() {
     );
     assert_eq!(raw.receive().await, Some((11, 0, vec![])));
     assert!(raw.is_alive().await);
-    assert_eq!(count(&server, "responses_unknown"), 1);
+    assert_eq!(counter_value(&server, "responses_unknown"), 1);
 }
 
 /// A second protocol on the port, which responds to each line that starts with `?`.
-struct Lines;
+struct LineProtocol;
 
-impl Protocol for Lines {
+impl Protocol for LineProtocol {
     fn recognize(&self, first: &[u8]) -> Recognition {
         if first[0] == b'?' {
             Recognition::Yes
@@ -335,11 +346,11 @@ impl Protocol for Lines {
         }
     }
     fn worker(&self) -> Box<dyn ProtocolWorker> {
-        Box::new(Lines)
+        Box::new(LineProtocol)
     }
 }
 
-impl ProtocolWorker for Lines {
+impl ProtocolWorker for LineProtocol {
     fn open(&self, connection: Rc<Connection>) -> Box<dyn Session> {
         Box::new(LineSession(connection))
     }
@@ -379,31 +390,31 @@ impl Session for LineSession {
 }
 
 #[tokio::test]
-async fn a_peer_that_is_only_written_to_is_gone_when_it_is_not_heard() {
+async fn writes_do_not_reset_the_idle_timeout() {
     let mut options = ServerOptions::default();
     options.limits.idle_timeout = Duration::from_millis(150);
-    let server = server_with(options, vec![Arc::new(Chatter)]);
-    let mut silent = Raw::connect(server.local_addr()).await;
+    let server = start_server_with(options, vec![Arc::new(ChatterProtocol)]);
+    let mut silent = RawClient::connect(server.local_addr()).await;
     silent.send(b"?").await;
     eventually_async("the idle connection to be closed", async || {
-        count(&server, "idle_closed") > 0
+        counter_value(&server, "idle_closed") > 0
     })
     .await;
 }
 
 /// A protocol that writes every few milliseconds, regardless of input.
-struct Chatter;
+struct ChatterProtocol;
 
-impl Protocol for Chatter {
+impl Protocol for ChatterProtocol {
     fn recognize(&self, _: &[u8]) -> Recognition {
         Recognition::Yes
     }
     fn worker(&self) -> Box<dyn ProtocolWorker> {
-        Box::new(Chatter)
+        Box::new(ChatterProtocol)
     }
 }
 
-impl ProtocolWorker for Chatter {
+impl ProtocolWorker for ChatterProtocol {
     fn open(&self, connection: Rc<Connection>) -> Box<dyn Session> {
         Box::new(ChatterSession(connection))
     }
@@ -427,14 +438,22 @@ impl Session for ChatterSession {
 
 #[tokio::test]
 async fn one_port_serves_two_protocols() {
-    let bolt = Bolt::new(Arc::new(|| Rc::new(Actions)), SessionOptions::default());
-    let server = server_with(ServerOptions::default(), vec![bolt, Arc::new(Lines)]);
-    let mut lines = Raw::connect(server.local_addr()).await;
+    let bolt = Bolt::new(
+        Arc::new(|| Rc::new(ActionHandler)),
+        SessionOptions::default(),
+    );
+    let server = start_server_with(ServerOptions::default(), vec![bolt, Arc::new(LineProtocol)]);
+    let mut lines = RawClient::connect(server.local_addr()).await;
     lines.send(b"?who").await;
     lines.send(b" goes there\n").await;
     assert_eq!(
         lines.receive().await,
         Some((1, 0, b"?who goes there".to_vec()))
     );
-    assert!(Raw::connect(server.local_addr()).await.is_alive().await);
+    assert!(
+        RawClient::connect(server.local_addr())
+            .await
+            .is_alive()
+            .await
+    );
 }

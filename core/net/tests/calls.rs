@@ -12,18 +12,18 @@ use tokio::sync::mpsc;
 
 use crate::support::*;
 
-fn start() -> Server {
-    server(ServerOptions::default(), SessionOptions::default())
+fn start_server() -> Server {
+    start_bolt_server(ServerOptions::default(), SessionOptions::default())
 }
 
-fn connect(addr: SocketAddr) -> Client {
+fn connect_client(addr: SocketAddr) -> Client {
     Client::connect(addr, ClientOptions::default()).unwrap()
 }
 
 #[tokio::test]
-async fn an_answer_belongs_to_its_request_whatever_the_order() {
-    let server = start();
-    let client = connect(server.local_addr());
+async fn out_of_order_responses_match_their_requests() {
+    let server = start_server();
+    let client = connect_client(server.local_addr());
     let peer = client.peer();
     let mut calls = Vec::new();
     for index in 0..200usize {
@@ -35,46 +35,49 @@ async fn an_answer_belongs_to_its_request_whatever_the_order() {
             } else {
                 "echo"
             };
-            (wait.clone(), call(&peer, action, wait.as_bytes()).await)
+            (
+                wait.clone(),
+                call_action(&peer, action, wait.as_bytes()).await,
+            )
         }));
     }
-    for done in calls {
-        let (sent, received) = done.await.unwrap();
+    for task in calls {
+        let (sent, received) = task.await.unwrap();
         assert_eq!(received, Ok(sent.into_bytes()));
     }
     assert_eq!(server.in_flight(), 0);
 }
 
 #[tokio::test]
-async fn a_slow_call_does_not_delay_another_of_its_connection() {
-    let server = start();
-    let client = connect(server.local_addr());
+async fn slow_call_does_not_delay_others_on_its_connection() {
+    let server = start_server();
+    let client = connect_client(server.local_addr());
     let slow = tokio::spawn({
         let peer = client.peer().clone();
-        async move { call(&peer, "later", b"60000").await }
+        async move { call_action(&peer, "later", b"60000").await }
     });
     assert_eq!(
-        call(client.peer(), "echo", b"quick").await,
+        call_action(client.peer(), "echo", b"quick").await,
         Ok(b"quick".to_vec())
     );
     assert!(!slow.is_finished());
 }
 
 #[tokio::test]
-async fn frames_of_every_size_come_through_whole() {
-    let server = start();
-    let client = connect(server.local_addr());
+async fn frames_of_all_sizes_arrive_intact() {
+    let server = start_server();
+    let client = connect_client(server.local_addr());
     for bytes in [0, 1, 1000, 65_535, 131_072, 131_073, 1 << 20, 10_000_001] {
-        let content: Vec<u8> = (0..bytes).map(|at| (at % 251) as u8).collect();
-        let answer = call(client.peer(), "echo", &content).await.unwrap();
-        assert!(answer == content, "{bytes} bytes");
+        let content: Vec<u8> = (0..bytes).map(|index| (index % 251) as u8).collect();
+        let response = call_action(client.peer(), "echo", &content).await.unwrap();
+        assert!(response == content, "{bytes} bytes");
     }
 }
 
 #[tokio::test]
-async fn a_call_without_an_answer_times_out_and_the_late_answer_harms_nobody() {
-    let server = start();
-    let client = connect(server.local_addr());
+async fn call_times_out_and_its_late_response_is_ignored() {
+    let server = start_server();
+    let client = connect_client(server.local_addr());
     let addr = server.local_addr();
     let timeout = Duration::from_millis(20);
     assert_eq!(
@@ -82,7 +85,7 @@ async fn a_call_without_an_answer_times_out_and_the_late_answer_harms_nobody() {
         Err(CallError::Timeout { addr, timeout })
     );
     assert_eq!(
-        call(client.peer(), "later", b"100").await,
+        call_action(client.peer(), "later", b"100").await,
         Ok(b"100".to_vec())
     );
     let counters = client.stats().snapshot();
@@ -91,28 +94,31 @@ async fn a_call_without_an_answer_times_out_and_the_late_answer_harms_nobody() {
 }
 
 #[tokio::test]
-async fn a_dropped_call_is_forgotten() {
-    let server = start();
-    let client = connect(server.local_addr());
+async fn dropped_call_no_longer_counts_as_in_flight() {
+    let server = start_server();
+    let client = connect_client(server.local_addr());
     let peer = client.peer();
     let abandoned =
-        tokio::time::timeout(Duration::from_millis(20), call(peer, "later", b"60")).await;
+        tokio::time::timeout(Duration::from_millis(20), call_action(peer, "later", b"60")).await;
     assert!(abandoned.is_err());
     assert_eq!(peer.calls_in_flight(), 0);
-    assert_eq!(call(peer, "echo", b"next").await, Ok(b"next".to_vec()));
+    assert_eq!(
+        call_action(peer, "echo", b"next").await,
+        Ok(b"next".to_vec())
+    );
 }
 
 #[tokio::test]
 async fn the_server_calls_its_client_on_the_same_connection() {
-    let server = start();
+    let server = start_server();
     let options = ClientOptions {
-        handler: Some(Arc::new(|| Rc::new(Actions))),
+        handler: Some(Arc::new(|| Rc::new(ActionHandler))),
         ..ClientOptions::default()
     };
     let client = Client::connect(server.local_addr(), options).unwrap();
     for _ in 0..3 {
         assert_eq!(
-            call(client.peer(), "call me back", b"").await,
+            call_action(client.peer(), "call me back", b"").await,
             Ok(br#"Ok("are you there?")"#.to_vec())
         );
     }
@@ -120,8 +126,8 @@ async fn the_server_calls_its_client_on_the_same_connection() {
 }
 
 #[tokio::test]
-async fn calls_beyond_the_limit_fail_at_once() {
-    let server = start();
+async fn calls_beyond_the_limit_fail_immediately() {
+    let server = start_server();
     let session = SessionOptions {
         calls_max: 2,
         ..SessionOptions::default()
@@ -142,23 +148,26 @@ async fn calls_beyond_the_limit_fail_at_once() {
             })
         })
         .collect();
-    let refused = call(client.peer(), "echo", b"").await;
+    let rejected = call_action(client.peer(), "echo", b"").await;
     assert_eq!(
-        refused,
+        rejected,
         Err(CallError::TooManyCalls {
             addr: server.local_addr(),
             limit: 2
         })
     );
     drop(slow);
-    assert_eq!(call(client.peer(), "echo", b"x").await, Ok(b"x".to_vec()));
+    assert_eq!(
+        call_action(client.peer(), "echo", b"x").await,
+        Ok(b"x".to_vec())
+    );
 }
 
 #[tokio::test]
-async fn a_client_comes_back_when_its_server_does() {
-    let first = start();
+async fn client_reconnects_after_a_server_restart() {
+    let first = start_server();
     let addr = first.local_addr();
-    let (events, mut seen) = mpsc::unbounded_channel();
+    let (events, mut event_receiver) = mpsc::unbounded_channel();
     let options = ClientOptions {
         reconnect: (Duration::from_millis(5), Duration::from_millis(20)),
         events: Some(Arc::new(move |event: &ClientEvent| {
@@ -167,28 +176,34 @@ async fn a_client_comes_back_when_its_server_does() {
         ..ClientOptions::default()
     };
     let client = Client::connect(addr, options).unwrap();
-    assert!(matches!(seen.recv().await, Some(ClientEvent::Connected(_))));
-    first.stop(Duration::from_millis(100)).await;
-    assert!(matches!(seen.recv().await, Some(ClientEvent::Closed(..))));
     assert!(matches!(
-        seen.recv().await,
+        event_receiver.recv().await,
+        Some(ClientEvent::Connected(_))
+    ));
+    first.stop(Duration::from_millis(100)).await;
+    assert!(matches!(
+        event_receiver.recv().await,
+        Some(ClientEvent::Closed(..))
+    ));
+    assert!(matches!(
+        event_receiver.recv().await,
         Some(ClientEvent::ConnectFailed(..))
     ));
-    let refused = call(client.peer(), "echo", b"x").await.unwrap_err();
-    assert!(refused.was_not_sent(), "{refused}");
+    let rejected = call_action(client.peer(), "echo", b"x").await.unwrap_err();
+    assert!(rejected.was_not_sent(), "{rejected}");
 
     let second = Server::start(
         addr,
         vec![diwan_net::bolt::Bolt::new(
-            Arc::new(|| Rc::new(Actions)),
+            Arc::new(|| Rc::new(ActionHandler)),
             SessionOptions::default(),
         )],
         ServerOptions::default(),
     )
     .unwrap();
-    while !matches!(seen.recv().await, Some(ClientEvent::Connected(_))) {}
+    while !matches!(event_receiver.recv().await, Some(ClientEvent::Connected(_))) {}
     assert_eq!(
-        call(client.peer(), "echo", b"again").await,
+        call_action(client.peer(), "echo", b"again").await,
         Ok(b"again".to_vec())
     );
     drop(second);
@@ -197,9 +212,9 @@ async fn a_client_comes_back_when_its_server_does() {
 /// A load balancer skips a client that is not connecting or connected.
 #[test]
 fn a_client_is_never_reported_closed_while_it_connects() {
-    let server = start();
+    let server = start_server();
     for _ in 0..300 {
-        let client = connect(server.local_addr());
+        let client = connect_client(server.local_addr());
         loop {
             match client.state() {
                 PeerState::Connected => break,
@@ -211,7 +226,7 @@ fn a_client_is_never_reported_closed_while_it_connects() {
 
 #[tokio::test]
 async fn a_lazy_client_connects_at_its_first_call() {
-    let server = start();
+    let server = start_server();
     let options = ClientOptions {
         lazy: true,
         connections: 3,
@@ -219,23 +234,26 @@ async fn a_lazy_client_connects_at_its_first_call() {
     };
     let client = Client::connect(server.local_addr(), options).unwrap();
     assert_eq!(client.state(), PeerState::Connecting);
-    assert_eq!(call(client.peer(), "echo", b"x").await, Ok(b"x".to_vec()));
+    assert_eq!(
+        call_action(client.peer(), "echo", b"x").await,
+        Ok(b"x".to_vec())
+    );
     assert_eq!(server.connections(), 1);
 }
 
 #[tokio::test]
-async fn heartbeats_keep_an_idle_connection_and_a_silent_server_is_left() {
+async fn heartbeats_keep_idle_connections_and_detect_a_dead_server() {
     let mut options = ServerOptions::default();
     options.limits.idle_timeout = Duration::from_millis(150);
-    let server = server(options, SessionOptions::default());
+    let server = start_bolt_server(options, SessionOptions::default());
     let client_options = |heartbeat_ms| ClientOptions {
         heartbeat_interval: Duration::from_millis(heartbeat_ms),
         heartbeat_timeout: Duration::from_millis(20),
         ..ClientOptions::default()
     };
-    let kept = Client::connect(server.local_addr(), client_options(30)).unwrap();
-    let (closed, mut seen) = mpsc::unbounded_channel();
-    let left = Client::connect(
+    let with_heartbeats = Client::connect(server.local_addr(), client_options(30)).unwrap();
+    let (closed, mut event_receiver) = mpsc::unbounded_channel();
+    let without_heartbeats = Client::connect(
         server.local_addr(),
         ClientOptions {
             events: Some(Arc::new(move |event: &ClientEvent| {
@@ -246,16 +264,22 @@ async fn heartbeats_keep_an_idle_connection_and_a_silent_server_is_left() {
     )
     .unwrap();
     // The connection without heartbeats reaches the server's idle limit; the other does not.
-    assert!(matches!(seen.recv().await, Some(ClientEvent::Connected(_))));
-    assert!(matches!(seen.recv().await, Some(ClientEvent::Closed(..))));
-    assert_eq!(kept.peer().state(), PeerState::Connected);
-    let opened = kept.stats().snapshot();
+    assert!(matches!(
+        event_receiver.recv().await,
+        Some(ClientEvent::Connected(_))
+    ));
+    assert!(matches!(
+        event_receiver.recv().await,
+        Some(ClientEvent::Closed(..))
+    ));
+    assert_eq!(with_heartbeats.peer().state(), PeerState::Connected);
+    let opened = with_heartbeats.stats().snapshot();
     assert!(opened.contains(&("connections_opened", 1)), "{opened:?}");
-    drop(left);
+    drop(without_heartbeats);
 
     // A listener that accepts but never responds.
     let silent = tokio::net::TcpListener::bind(ANY).await.unwrap();
-    let (closed, mut seen) = mpsc::unbounded_channel();
+    let (closed, mut event_receiver) = mpsc::unbounded_channel();
     let _client = Client::connect(
         silent.local_addr().unwrap(),
         ClientOptions {
@@ -266,20 +290,23 @@ async fn heartbeats_keep_an_idle_connection_and_a_silent_server_is_left() {
         },
     )
     .unwrap();
-    assert!(matches!(seen.recv().await, Some(ClientEvent::Connected(_))));
-    let Some(ClientEvent::Closed(_, reason)) = seen.recv().await else {
+    assert!(matches!(
+        event_receiver.recv().await,
+        Some(ClientEvent::Connected(_))
+    ));
+    let Some(ClientEvent::Closed(_, reason)) = event_receiver.recv().await else {
         panic!()
     };
     assert_eq!(reason, "3 heartbeats without a response");
 }
 
 #[tokio::test]
-async fn a_stopping_server_finishes_what_has_begun_and_refuses_the_rest() {
-    let server = start();
-    let client = connect(server.local_addr());
-    let begun = tokio::spawn({
+async fn stopping_server_finishes_in_flight_calls_and_rejects_new_ones() {
+    let server = start_server();
+    let client = connect_client(server.local_addr());
+    let in_flight_call = tokio::spawn({
         let peer = client.peer().clone();
-        async move { call(&peer, "later", b"150").await }
+        async move { call_action(&peer, "later", b"150").await }
     });
     while server.in_flight() == 0 {
         tokio::task::yield_now().await;
@@ -288,19 +315,19 @@ async fn a_stopping_server_finishes_what_has_begun_and_refuses_the_rest() {
     let stopped = tokio::spawn(server.stop(Duration::from_secs(20)));
     // The new call is rejected with a status instead of a closed connection, after the in-flight
     // call completes.
-    let refused = loop {
-        let answer = client.peer().call(Duration::from_secs(5), |out, id| {
+    let rejected = loop {
+        let response = client.peer().call(Duration::from_secs(5), |out, id| {
             write_request(out, id, "echo", b"");
             Ok(())
         });
-        let answer = answer.await.unwrap();
-        match answer.frame().head.kind {
+        let response = response.await.unwrap();
+        match response.frame().head.kind {
             diwan_bolt::Kind::Response { status: 0 } => {}
             other => break other,
         }
     };
-    assert_eq!(refused, diwan_bolt::Kind::Response { status: 4 });
-    assert_eq!(begun.await.unwrap(), Ok(b"150".to_vec()));
+    assert_eq!(rejected, diwan_bolt::Kind::Response { status: 4 });
+    assert_eq!(in_flight_call.await.unwrap(), Ok(b"150".to_vec()));
     stopped.await.unwrap();
     assert!(
         stats
@@ -311,16 +338,21 @@ async fn a_stopping_server_finishes_what_has_begun_and_refuses_the_rest() {
 }
 
 #[tokio::test]
-async fn workers_can_listen_each_on_a_socket_of_its_own() {
+async fn server_with_reuse_port_serves_all_connections() {
     let options = ServerOptions {
         reuse_port: true,
         ..ServerOptions::default()
     };
-    let server = server(options, SessionOptions::default());
+    let server = start_bolt_server(options, SessionOptions::default());
     // The kernel spreads by a hash of the ports: with this many connections both workers get some.
-    let clients: Vec<_> = (0..20).map(|_| connect(server.local_addr())).collect();
+    let clients: Vec<_> = (0..20)
+        .map(|_| connect_client(server.local_addr()))
+        .collect();
     for client in &clients {
-        assert_eq!(call(client.peer(), "echo", b"x").await, Ok(b"x".to_vec()));
+        assert_eq!(
+            call_action(client.peer(), "echo", b"x").await,
+            Ok(b"x".to_vec())
+        );
     }
     assert_eq!(server.connections(), 20);
 }
@@ -339,12 +371,12 @@ async fn calls_to_a_peer_that_does_not_read_fail_before_memory_runs_out() {
             Ok(())
         }));
     }
-    let mut refused = 0;
+    let mut rejected = 0;
     for call in calls {
         if let Err(CallError::SendBufferFull { bytes, .. }) = call.await {
             assert!(bytes < 2 << 20, "{bytes}");
-            refused += 1;
+            rejected += 1;
         }
     }
-    assert!(refused > 50, "{refused}");
+    assert!(rejected > 50, "{rejected}");
 }

@@ -16,14 +16,14 @@ use diwan_net::bolt::{
 use crate::support::*;
 
 /// A handshake that sends these words in order and expects each to be echoed.
-struct Words(Vec<&'static str>, usize);
+struct EchoHandshake(Vec<&'static str>, usize);
 
-impl Opening for Words {
-    fn next(&mut self, id: u32, answer: Option<&Frame<'_>>) -> Result<Option<Vec<u8>>, String> {
-        if let Some(answer) = answer {
-            let said = self.0[self.1 - 1];
-            if answer.content != said.as_bytes() {
-                return Err(format!("no echo of {said}"));
+impl Opening for EchoHandshake {
+    fn next(&mut self, id: u32, response: Option<&Frame<'_>>) -> Result<Option<Vec<u8>>, String> {
+        if let Some(response) = response {
+            let sent_word = self.0[self.1 - 1];
+            if response.content != sent_word.as_bytes() {
+                return Err(format!("no echo of {sent_word}"));
             }
         }
         let word = self.0.get(self.1);
@@ -37,19 +37,19 @@ impl Opening for Words {
     }
 }
 
-fn client(addr: std::net::SocketAddr, words: &[&'static str]) -> Client {
+fn connect_with_handshake(addr: std::net::SocketAddr, words: &[&'static str]) -> Client {
     let words = words.to_vec();
     let options = ClientOptions {
-        opening: Some(Arc::new(move || Box::new(Words(words.clone(), 0)))),
+        opening: Some(Arc::new(move || Box::new(EchoHandshake(words.clone(), 0)))),
         ..ClientOptions::default()
     };
     Client::connect(addr, options).unwrap()
 }
 
 /// Counts the requests on one connection, to verify that the handshake comes first.
-struct Ordered(Cell<u32>);
+struct CountingHandler(Cell<u32>);
 
-impl Handler for Ordered {
+impl Handler for CountingHandler {
     fn request(&self, mut incoming: Incoming<'_>) {
         let nth = self.0.replace(self.0.get() + 1);
         let content = match incoming.frame.content {
@@ -68,25 +68,25 @@ impl Handler for Ordered {
 }
 
 #[tokio::test]
-async fn calls_follow_on_the_opening_of_their_connection() {
+async fn calls_wait_for_the_handshake_of_their_connection() {
     let protocol = Bolt::new(
-        Arc::new(|| Rc::new(Ordered(Cell::new(0)))),
+        Arc::new(|| Rc::new(CountingHandler(Cell::new(0)))),
         SessionOptions::default(),
     );
-    let server = server_with(ServerOptions::default(), vec![protocol]);
+    let server = start_server_with(ServerOptions::default(), vec![protocol]);
     // Each connection has its own handler, which counts from zero.
     for _ in 0..2 {
-        let client = client(server.local_addr(), &["friend", "friend"]);
-        let answer = call(client.peer(), "echo", b"x").await.unwrap();
-        assert_eq!(answer, b"2");
+        let client = connect_with_handshake(server.local_addr(), &["friend", "friend"]);
+        let response = call_action(client.peer(), "echo", b"x").await.unwrap();
+        assert_eq!(response, b"2");
     }
 }
 
 #[tokio::test]
-async fn a_connection_whose_opening_fails_is_none() {
-    let server = server(ServerOptions::default(), SessionOptions::default());
-    let client = client(server.local_addr(), &["friend", "foe"]);
-    let error = call(client.peer(), "echo", b"x").await.unwrap_err();
+async fn failed_handshake_counts_as_a_failed_connection_attempt() {
+    let server = start_bolt_server(ServerOptions::default(), SessionOptions::default());
+    let client = connect_with_handshake(server.local_addr(), &["friend", "foe"]);
+    let error = call_action(client.peer(), "echo", b"x").await.unwrap_err();
     assert!(
         matches!(&error, CallError::NotConnected { reason, .. } if reason == "no echo of foe"),
         "{error}"
@@ -96,15 +96,15 @@ async fn a_connection_whose_opening_fails_is_none() {
 }
 
 #[tokio::test]
-async fn a_listener_that_does_not_answer_the_opening_is_given_up() {
+async fn handshake_without_a_response_times_out() {
     let listener = std::net::TcpListener::bind(ANY).unwrap();
     let options = ClientOptions {
         connect_timeout: Duration::from_millis(50),
-        opening: Some(Arc::new(|| Box::new(Words(vec!["friend"], 0)))),
+        opening: Some(Arc::new(|| Box::new(EchoHandshake(vec!["friend"], 0)))),
         ..ClientOptions::default()
     };
     let client = Client::connect(listener.local_addr().unwrap(), options).unwrap();
-    let error = call(client.peer(), "echo", b"x").await.unwrap_err();
+    let error = call_action(client.peer(), "echo", b"x").await.unwrap_err();
     assert!(
         error.to_string().contains("no connection within"),
         "{error}"
@@ -112,25 +112,28 @@ async fn a_listener_that_does_not_answer_the_opening_is_given_up() {
 }
 
 /// A handler that allows its connections to be closed at any time.
-struct Replaceable;
+struct ClosableHandler;
 
-impl Handler for Replaceable {
+impl Handler for ClosableHandler {
     fn request(&self, incoming: Incoming<'_>) {
         incoming.responder.connection().set_may_end_any_time();
     }
 }
 
 #[tokio::test]
-async fn a_stopping_server_does_not_wait_for_clients_that_never_pause_if_they_do_not_mind() {
-    let protocol = Bolt::new(Arc::new(|| Rc::new(Replaceable)), SessionOptions::default());
-    let server = server_with(ServerOptions::default(), vec![protocol]);
+async fn stop_does_not_wait_for_busy_connections_that_may_end_any_time() {
+    let protocol = Bolt::new(
+        Arc::new(|| Rc::new(ClosableHandler)),
+        SessionOptions::default(),
+    );
+    let server = start_server_with(ServerOptions::default(), vec![protocol]);
     let client = Client::connect(server.local_addr(), ClientOptions::default()).unwrap();
-    assert!(call(client.peer(), "begin", b"").await.is_ok());
-    let over = Arc::new(AtomicBool::new(false));
-    let talk = {
-        let over = over.clone();
+    assert!(call_action(client.peer(), "begin", b"").await.is_ok());
+    let is_done = Arc::new(AtomicBool::new(false));
+    let sender_task = {
+        let is_done = is_done.clone();
         tokio::spawn(async move {
-            while !over.load(Relaxed) {
+            while !is_done.load(Relaxed) {
                 let _ = client.peer().oneway(|frame, id| {
                     write_request(frame, id, "more", b"");
                     Ok(())
@@ -144,6 +147,6 @@ async fn a_stopping_server_does_not_wait_for_clients_that_never_pause_if_they_do
     tokio::time::timeout(Duration::from_secs(30), stopped)
         .await
         .unwrap();
-    over.store(true, Relaxed);
-    talk.await.unwrap();
+    is_done.store(true, Relaxed);
+    sender_task.await.unwrap();
 }

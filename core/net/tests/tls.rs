@@ -11,43 +11,43 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use crate::support;
 use crate::support::*;
 
-struct Authority {
-    folder: PathBuf,
+struct TestCa {
+    directory: PathBuf,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl TestCa {
     fn new(name: &str) -> Self {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-        std::fs::create_dir_all(&folder).unwrap();
+        let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        std::fs::create_dir_all(&directory).unwrap();
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         std::fs::write(
-            folder.join("ca.pem"),
+            directory.join("ca.pem"),
             params.self_signed(&key).unwrap().pem(),
         )
         .unwrap();
         Self {
-            folder,
+            directory,
             issuer: Issuer::new(params, key),
         }
     }
 
-    fn file(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+    fn file_path(&self, name: &str) -> PathBuf {
+        self.directory.join(name)
     }
 
     /// Issues a certificate and returns the paths of the certificate and its key.
-    fn sign(&self, name: &str) -> (PathBuf, PathBuf) {
+    fn issue_certificate(&self, name: &str) -> (PathBuf, PathBuf) {
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new(vec![name.into()])
             .unwrap()
             .signed_by(&key, &self.issuer)
             .unwrap();
         let (chain_file, key_file) = (
-            self.file(&format!("{name}.pem")),
-            self.file(&format!("{name}.key")),
+            self.file_path(&format!("{name}.pem")),
+            self.file_path(&format!("{name}.key")),
         );
         std::fs::write(&chain_file, certificate.pem()).unwrap();
         std::fs::write(&key_file, key.serialize_pem()).unwrap();
@@ -55,11 +55,11 @@ impl Authority {
     }
 }
 
-fn server(authority: &Authority, mutual: bool) -> Server {
-    let (chain, key) = authority.sign("localhost");
-    let ca = authority.file("ca.pem");
+fn start_tls_server(authority: &TestCa, mutual: bool) -> Server {
+    let (chain, key) = authority.issue_certificate("localhost");
+    let ca = authority.file_path("ca.pem");
     let tls = ServerTls::from_files(&chain, &key, mutual.then_some(&*ca)).unwrap();
-    support::server(
+    support::start_bolt_server(
         ServerOptions {
             tls: Some(tls),
             ..ServerOptions::default()
@@ -68,7 +68,7 @@ fn server(authority: &Authority, mutual: bool) -> Server {
     )
 }
 
-fn client(server: &Server, tls: Option<ClientTls>) -> Client {
+fn connect_client(server: &Server, tls: Option<ClientTls>) -> Client {
     Client::connect(
         server.local_addr(),
         ClientOptions {
@@ -80,61 +80,83 @@ fn client(server: &Server, tls: Option<ClientTls>) -> Client {
 }
 
 #[tokio::test]
-async fn tls_carries_calls_and_refuses_plain_text_and_strangers() {
-    let ours = Authority::new("tls");
-    let theirs = Authority::new("tls-other");
-    let server = server(&ours, false);
-    let trusting = ClientTls::from_files(&ours.file("ca.pem"), "localhost", None).unwrap();
+async fn tls_serves_calls_and_rejects_plaintext_and_untrusted_certificates() {
+    let trusted_ca = TestCa::new("tls");
+    let other_ca = TestCa::new("tls-other");
+    let server = start_tls_server(&trusted_ca, false);
+    let trusting =
+        ClientTls::from_files(&trusted_ca.file_path("ca.pem"), "localhost", None).unwrap();
     let big = vec![9; 3_000_000];
-    assert!(call(client(&server, Some(trusting)).peer(), "echo", &big).await == Ok(big));
+    assert!(
+        call_action(connect_client(&server, Some(trusting)).peer(), "echo", &big).await == Ok(big)
+    );
 
-    let plain = call(client(&server, None).peer(), "echo", b"x").await;
+    let plain = call_action(connect_client(&server, None).peer(), "echo", b"x").await;
     assert!(plain.is_err(), "{plain:?}");
-    let stranger = ClientTls::from_files(&theirs.file("ca.pem"), "localhost", None).unwrap();
-    let error = call(client(&server, Some(stranger)).peer(), "echo", b"x")
-        .await
-        .unwrap_err();
+    let untrusting =
+        ClientTls::from_files(&other_ca.file_path("ca.pem"), "localhost", None).unwrap();
+    let error = call_action(
+        connect_client(&server, Some(untrusting)).peer(),
+        "echo",
+        b"x",
+    )
+    .await
+    .unwrap_err();
     assert!(
         error.to_string().contains("invalid peer certificate"),
         "{error}"
     );
-    let misnamed = ClientTls::from_files(&ours.file("ca.pem"), "elsewhere", None).unwrap();
-    let error = call(client(&server, Some(misnamed)).peer(), "echo", b"x")
+    let misnamed =
+        ClientTls::from_files(&trusted_ca.file_path("ca.pem"), "elsewhere", None).unwrap();
+    let error = call_action(connect_client(&server, Some(misnamed)).peer(), "echo", b"x")
         .await
         .unwrap_err();
     assert!(error.to_string().contains("not valid for name"), "{error}");
 }
 
 #[tokio::test]
-async fn mutual_tls_wants_a_certificate_of_the_authority() {
-    let ours = Authority::new("mtls");
-    let theirs = Authority::new("mtls-other");
-    let server = server(&ours, true);
-    let ca = ours.file("ca.pem");
-    let (chain, key) = ours.sign("a-client");
-    let known = ClientTls::from_files(&ca, "localhost", Some((&chain, &key))).unwrap();
+async fn mutual_tls_requires_a_certificate_from_the_trusted_ca() {
+    let trusted_ca = TestCa::new("mtls");
+    let other_ca = TestCa::new("mtls-other");
+    let server = start_tls_server(&trusted_ca, true);
+    let ca = trusted_ca.file_path("ca.pem");
+    let (chain, key) = trusted_ca.issue_certificate("a-client");
+    let valid_identity = ClientTls::from_files(&ca, "localhost", Some((&chain, &key))).unwrap();
     assert_eq!(
-        call(client(&server, Some(known)).peer(), "echo", b"x").await,
+        call_action(
+            connect_client(&server, Some(valid_identity)).peer(),
+            "echo",
+            b"x"
+        )
+        .await,
         Ok(b"x".to_vec())
     );
 
-    let (chain, key) = theirs.sign("a-client");
-    let foreign = ClientTls::from_files(&ca, "localhost", Some((&chain, &key))).unwrap();
+    let (chain, key) = other_ca.issue_certificate("a-client");
+    let untrusted_identity = ClientTls::from_files(&ca, "localhost", Some((&chain, &key))).unwrap();
     assert!(
-        call(client(&server, Some(foreign)).peer(), "echo", b"x")
-            .await
-            .is_err()
+        call_action(
+            connect_client(&server, Some(untrusted_identity)).peer(),
+            "echo",
+            b"x"
+        )
+        .await
+        .is_err()
     );
-    let none = ClientTls::from_files(&ca, "localhost", None).unwrap();
+    let no_identity = ClientTls::from_files(&ca, "localhost", None).unwrap();
     assert!(
-        call(client(&server, Some(none)).peer(), "echo", b"x")
-            .await
-            .is_err()
+        call_action(
+            connect_client(&server, Some(no_identity)).peer(),
+            "echo",
+            b"x"
+        )
+        .await
+        .is_err()
     );
 }
 
 #[test]
-fn unusable_files_are_named() {
+fn errors_name_the_unusable_file() {
     let missing = Path::new("no/such/file.pem");
     let error = ServerTls::from_files(missing, missing, None)
         .unwrap_err()
@@ -153,7 +175,7 @@ fn unusable_files_are_named() {
 
 #[tokio::test]
 async fn a_plaintext_client_may_be_idle_before_its_first_request_if_tls_is_optional() {
-    let (chain, key) = Authority::new("idle-plaintext").sign("localhost");
+    let (chain, key) = TestCa::new("idle-plaintext").issue_certificate("localhost");
     let handshake_timeout = Duration::from_millis(20);
     let options = ServerOptions {
         tls: Some(ServerTls::from_files(&chain, &key, None).unwrap()),
@@ -161,8 +183,8 @@ async fn a_plaintext_client_may_be_idle_before_its_first_request_if_tls_is_optio
         handshake_timeout,
         ..ServerOptions::default()
     };
-    let server = support::server(options, SessionOptions::default());
-    let mut raw = Raw::connect(server.local_addr()).await;
+    let server = support::start_bolt_server(options, SessionOptions::default());
+    let mut raw = RawClient::connect(server.local_addr()).await;
     tokio::time::sleep(10 * handshake_timeout).await;
     assert!(raw.is_alive().await);
 }

@@ -5,11 +5,11 @@ use promql_parser::parser::{BinaryExpr, LabelModifier, VectorMatchCardinality, t
 
 use crate::evaluate::Evaluator;
 use crate::labels::is_metadata;
-use crate::vector::{Groups, Row, Sink, Steps, merge, select_labels};
+use crate::vector::{Groups, Row, Sink, Steps, merge_rows, select_labels};
 use crate::{Labels, METRIC_NAME, QueryError};
 
 #[derive(Clone, Copy)]
-enum Operator {
+enum BinaryOperator {
     Arithmetic(fn(f64, f64) -> f64),
     /// A comparison that removes the values for which it is false.
     Filter(fn(&f64, &f64) -> bool),
@@ -17,8 +17,8 @@ enum Operator {
     Bool(fn(&f64, &f64) -> bool),
 }
 
-impl Operator {
-    fn of(binary: &BinaryExpr) -> Result<Self, QueryError> {
+impl BinaryOperator {
+    fn from_expr(binary: &BinaryExpr) -> Result<Self, QueryError> {
         let comparison = if binary.return_bool() {
             Self::Bool
         } else {
@@ -57,13 +57,13 @@ impl Operator {
     }
 }
 
-fn matching(binary: &BinaryExpr) -> Option<&LabelModifier> {
+fn matching_modifier(binary: &BinaryExpr) -> Option<&LabelModifier> {
     binary.modifier.as_ref()?.matching.as_ref()
 }
 
 /// Returns the labels by which a series is matched with those of the other operand.
-fn signature(labels: &Labels, binary: &BinaryExpr) -> Labels {
-    match matching(binary) {
+fn match_signature(labels: &Labels, binary: &BinaryExpr) -> Labels {
+    match matching_modifier(binary) {
         Some(modifier) => select_labels(labels, modifier),
         None => labels.filtered(|name| name != METRIC_NAME),
     }
@@ -73,20 +73,20 @@ fn signature(labels: &Labels, binary: &BinaryExpr) -> Labels {
 /// one-to-one matching.
 fn result_labels(
     binary: &BinaryExpr,
-    many: &Labels,
-    one: &Labels,
+    many_side: &Labels,
+    one_side: &Labels,
     included: Option<&[String]>,
 ) -> Labels {
     let is_arithmetic = !binary.op.is_comparison_operator();
-    let mut labels = many.filtered(|name| {
+    let mut labels = many_side.filtered(|name| {
         let is_listed =
-            |modifier: &LabelModifier| modifier.labels().labels.iter().any(|it| it == name);
-        let modifier = matching(binary).filter(|_| included.is_none());
+            |modifier: &LabelModifier| modifier.labels().labels.iter().any(|item| item == name);
+        let modifier = matching_modifier(binary).filter(|_| included.is_none());
         !(is_arithmetic && is_metadata(name))
-            && modifier.is_none_or(|it| it.is_include() == is_listed(it))
+            && modifier.is_none_or(|item| item.is_include() == is_listed(item))
     });
     for name in included.unwrap_or_default() {
-        labels.set(&**name, one.get(name));
+        labels.set(&**name, one_side.get(name));
     }
     labels
 }
@@ -96,22 +96,22 @@ fn is_set_at(rows: &[Row], step: usize) -> bool {
 }
 
 impl Evaluator<'_> {
-    pub(crate) fn scalar_binary(
+    pub(crate) fn eval_scalar_binary(
         &self,
         binary: &BinaryExpr,
         steps: Steps,
     ) -> Result<Vec<f64>, QueryError> {
-        let operator = Operator::of(binary)?;
+        let operator = BinaryOperator::from_expr(binary)?;
         let (left, right) = (
-            self.scalar(&binary.lhs, steps)?,
-            self.scalar(&binary.rhs, steps)?,
+            self.eval_scalar(&binary.lhs, steps)?,
+            self.eval_scalar(&binary.rhs, steps)?,
         );
         let apply = |(left, right)| operator.apply(left, right, left).unwrap_or(f64::NAN);
         Ok(left.into_iter().zip(right).map(apply).collect())
     }
 
     /// Evaluates an operator with at least one vector operand.
-    pub(crate) fn binary(
+    pub(crate) fn eval_vector_binary(
         &self,
         binary: &BinaryExpr,
         steps: Steps,
@@ -121,7 +121,9 @@ impl Evaluator<'_> {
             match (binary.lhs.value_type(), binary.rhs.value_type()) {
                 (ValueType::Scalar, _) => (&binary.rhs, &binary.lhs, true),
                 (_, ValueType::Scalar) => (&binary.lhs, &binary.rhs, false),
-                _ if binary.op.is_set_operator() => return self.set_operation(binary, steps, sink),
+                _ if binary.op.is_set_operator() => {
+                    return self.eval_set_operation(binary, steps, sink);
+                }
                 _ => {
                     return self
                         .match_vectors(binary, steps)?
@@ -129,9 +131,12 @@ impl Evaluator<'_> {
                         .try_for_each(sink);
                 }
             };
-        let (operator, scalar) = (Operator::of(binary)?, self.scalar(scalar, steps)?);
-        self.vector(vector, steps, &mut |mut row| {
-            row.drops_name |= !matches!(operator, Operator::Filter(_));
+        let (operator, scalar) = (
+            BinaryOperator::from_expr(binary)?,
+            self.eval_scalar(scalar, steps)?,
+        );
+        self.eval_vector(vector, steps, &mut |mut row| {
+            row.drops_name |= !matches!(operator, BinaryOperator::Filter(_));
             sink(row.map(|step, value| {
                 if is_scalar_left {
                     operator.apply(scalar[step], value, value)
@@ -144,7 +149,7 @@ impl Evaluator<'_> {
 
     /// Records the steps at which `row` has a value under `key`. Returns whether another row with
     /// that key had one at any of them.
-    fn mark(
+    fn mark_steps(
         &self,
         marks: &mut Groups<Labels, Vec<bool>>,
         key: Labels,
@@ -152,7 +157,7 @@ impl Evaluator<'_> {
     ) -> Result<bool, QueryError> {
         let count = row.values.len();
         let marked = marks.entry(key, |_| {
-            self.reserve(count / 8).map(|()| vec![false; count])
+            self.reserve_values(count / 8).map(|()| vec![false; count])
         })?;
         let mut overlaps = false;
         for (is_marked, slot) in marked.iter_mut().zip(&row.values) {
@@ -162,7 +167,7 @@ impl Evaluator<'_> {
         Ok(overlaps)
     }
 
-    fn set_operation(
+    fn eval_set_operation(
         &self,
         binary: &BinaryExpr,
         steps: Steps,
@@ -177,25 +182,25 @@ impl Evaluator<'_> {
         let (mut present, mut union) = (Groups::default(), Vec::new());
         let mut keep = |row| {
             union.push(row);
-            self.reserve(steps.count)
+            self.reserve_values(steps.count)
         };
-        self.vector(deciding, steps, &mut |row| {
-            self.mark(&mut present, signature(&row.labels, binary), &row)?;
+        self.eval_vector(deciding, steps, &mut |row| {
+            self.mark_steps(&mut present, match_signature(&row.labels, binary), &row)?;
             if is_or { keep(row) } else { Ok(()) }
         })?;
         let wants_match = binary.op.id() == token::T_LAND;
-        self.vector(filtered, steps, &mut |row| {
-            let marks = present.get(&signature(&row.labels, binary));
+        self.eval_vector(filtered, steps, &mut |row| {
+            let marks = present.get(&match_signature(&row.labels, binary));
             let is_kept = |step: usize| marks.is_some_and(|marks| marks[step]) == wants_match;
             let row = row.map(|step, value| is_kept(step).then_some(value));
             if is_or { keep(row) } else { sink(row) }
         })?;
-        merge(union)?.into_iter().try_for_each(sink)
+        merge_rows(union)?.into_iter().try_for_each(sink)
     }
 
     /// Groups the side on which each signature must be unique, at the steps at which the other side
     /// has values.
-    fn unique_side(
+    fn group_unique_side(
         &self,
         binary: &BinaryExpr,
         rows: Vec<Row>,
@@ -205,7 +210,7 @@ impl Evaluator<'_> {
         let mut groups: Groups<Labels, Vec<Row>> = Groups::default();
         for row in rows {
             groups
-                .entry(signature(&row.labels, binary), |_| Ok(Vec::new()))?
+                .entry(match_signature(&row.labels, binary), |_| Ok(Vec::new()))?
                 .push(row);
         }
         for rows in groups.values().iter().filter(|rows| rows.len() > 1) {
@@ -217,7 +222,7 @@ impl Evaluator<'_> {
                 {
                     let mut series = [first.labels.clone(), second.labels.clone()];
                     series.sort();
-                    let group = signature(&first.labels, binary);
+                    let group = match_signature(&first.labels, binary);
                     return Err(QueryError::ManyToMany {
                         group,
                         side,
@@ -230,26 +235,26 @@ impl Evaluator<'_> {
     }
 
     fn match_vectors(&self, binary: &BinaryExpr, steps: Steps) -> Result<Vec<Row>, QueryError> {
-        let operator = Operator::of(binary)?;
+        let operator = BinaryOperator::from_expr(binary)?;
         let (left, right) = (
-            self.collect(&binary.lhs, steps)?,
-            self.collect(&binary.rhs, steps)?,
+            self.collect_rows(&binary.lhs, steps)?,
+            self.collect_rows(&binary.rhs, steps)?,
         );
         let cardinality = binary.modifier.as_ref().map(|modifier| &modifier.card);
         let included = cardinality
-            .and_then(|it| it.labels())
-            .map(|it| &it.labels[..]);
+            .and_then(|item| item.labels())
+            .map(|item| &item.labels[..]);
         let is_swapped = matches!(cardinality, Some(VectorMatchCardinality::OneToMany(_)));
-        let (many, one, side) = if is_swapped {
+        let (many_side, one_side, side) = if is_swapped {
             (right, left, "left")
         } else {
             (left, right, "right")
         };
-        let one = self.unique_side(binary, one, &many, side)?;
+        let one_side = self.group_unique_side(binary, one_side, &many_side, side)?;
         let (mut matched, mut results) = (Groups::default(), Vec::new());
-        for row in &many {
-            let signature = signature(&row.labels, binary);
-            for other in one.get(&signature).into_iter().flatten() {
+        for row in &many_side {
+            let signature = match_signature(&row.labels, binary);
+            for other in one_side.get(&signature).into_iter().flatten() {
                 self.check_cancelled()?;
                 let paired = Row {
                     labels: result_labels(binary, &row.labels, &other.labels, included),
@@ -264,10 +269,10 @@ impl Evaluator<'_> {
                     Some(_) => (&paired.labels, QueryError::AmbiguousGrouping),
                     None => (&signature, QueryError::ImplicitManyToOne),
                 };
-                if self.mark(&mut matched, key.clone(), &paired)? {
+                if self.mark_steps(&mut matched, key.clone(), &paired)? {
                     return Err(error);
                 }
-                self.reserve(steps.count)?;
+                self.reserve_values(steps.count)?;
                 results.push(paired.map(|step, value| {
                     let other = other.values[step].get()?;
                     let (left, right) = if is_swapped {
@@ -279,6 +284,6 @@ impl Evaluator<'_> {
                 }));
             }
         }
-        merge(results)
+        merge_rows(results)
     }
 }

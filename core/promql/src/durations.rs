@@ -13,13 +13,13 @@ const DAY_MS: u64 = 86_400_000;
 
 /// The values of `step()` and `range()`, in seconds.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Timing {
+pub(crate) struct QueryTiming {
     pub(crate) step: f64,
     pub(crate) range: f64,
 }
 
 /// A query that contains only literal durations.
-pub(crate) struct Resolved {
+pub(crate) struct ResolvedQuery {
     pub(crate) text: String,
     /// Whether a duration depends on `step()` or `range()`.
     pub(crate) uses_timing: bool,
@@ -47,8 +47,9 @@ fn literal_seconds(text: &str) -> Option<f64> {
     }
     let (mut rest, mut units, mut ms) = (text, UNITS.iter(), 0.0);
     loop {
-        let (number, tail) = rest.split_at(rest.find(|it: char| !it.is_ascii_digit())?);
-        let end = tail.find(|it: char| it.is_ascii_digit());
+        let (number, tail) =
+            rest.split_at(rest.find(|character: char| !character.is_ascii_digit())?);
+        let end = tail.find(|character: char| character.is_ascii_digit());
         let (unit, tail) = tail.split_at(end.unwrap_or(tail.len()));
         ms += number.parse::<f64>().ok()? * units.find(|(name, _)| *name == unit)?.1;
         if tail.is_empty() {
@@ -58,38 +59,41 @@ fn literal_seconds(text: &str) -> Option<f64> {
     }
 }
 
-fn is_word(character: char) -> bool {
+fn is_word_character(character: char) -> bool {
     character.is_alphanumeric() || "_.".contains(character)
 }
 
 /// Evaluates one expression. The limit on a query's tokens bounds the recursion.
-struct Calculator<'a> {
+struct DurationCalculator<'a> {
     rest: &'a str,
-    timing: Timing,
+    timing: QueryTiming,
     uses_timing: bool,
 }
 
-impl Calculator<'_> {
-    fn take(&mut self, symbols: &str) -> Option<char> {
+impl DurationCalculator<'_> {
+    fn take_symbol(&mut self, symbols: &str) -> Option<char> {
         let rest = self.rest.trim_start();
-        let symbol = rest.chars().next().filter(|it| symbols.contains(*it))?;
+        let symbol = rest
+            .chars()
+            .next()
+            .filter(|character| symbols.contains(*character))?;
         self.rest = &rest[1..];
         Some(symbol)
     }
 
-    fn sum(&mut self) -> Option<f64> {
-        let mut value = self.product()?;
-        while let Some(operator) = self.take("+-") {
-            let right = self.product()?;
+    fn parse_sum(&mut self) -> Option<f64> {
+        let mut value = self.parse_product()?;
+        while let Some(operator) = self.take_symbol("+-") {
+            let right = self.parse_product()?;
             value += if operator == '+' { right } else { -right };
         }
         Some(value)
     }
 
-    fn product(&mut self) -> Option<f64> {
-        let mut value = self.signed(Self::power)?;
-        while let Some(operator) = self.take("*/%") {
-            let right = self.signed(Self::power)?;
+    fn parse_product(&mut self) -> Option<f64> {
+        let mut value = self.parse_signed(Self::parse_power)?;
+        while let Some(operator) = self.take_symbol("*/%") {
+            let right = self.parse_signed(Self::parse_power)?;
             match operator {
                 '*' => value *= right,
                 '/' => value /= right,
@@ -99,45 +103,49 @@ impl Calculator<'_> {
         Some(value)
     }
 
-    fn signed(&mut self, operand: fn(&mut Self) -> Option<f64>) -> Option<f64> {
-        match self.take("+-") {
-            Some('-') => Some(-self.signed(operand)?),
-            Some(_) => self.signed(operand),
+    fn parse_signed(&mut self, operand: fn(&mut Self) -> Option<f64>) -> Option<f64> {
+        match self.take_symbol("+-") {
+            Some('-') => Some(-self.parse_signed(operand)?),
+            Some(_) => self.parse_signed(operand),
             None => operand(self),
         }
     }
 
-    fn power(&mut self) -> Option<f64> {
-        let base = self.atom()?;
-        match self.take("^") {
-            Some(_) => Some(base.powf(self.signed(Self::power)?)),
+    fn parse_power(&mut self) -> Option<f64> {
+        let base = self.parse_atom()?;
+        match self.take_symbol("^") {
+            Some(_) => Some(base.powf(self.parse_signed(Self::parse_power)?)),
             None => Some(base),
         }
     }
 
-    fn atom(&mut self) -> Option<f64> {
+    fn parse_atom(&mut self) -> Option<f64> {
         let rest = self.rest.trim_start();
-        let (word, rest) = rest.split_at(rest.find(|it| !is_word(it)).unwrap_or(rest.len()));
+        let (word, rest) = rest.split_at(
+            rest.find(|character| !is_word_character(character))
+                .unwrap_or(rest.len()),
+        );
         self.rest = rest;
         if let Some(seconds) = literal_seconds(word) {
             return Some(seconds);
         }
-        self.take("(")?;
+        self.take_symbol("(")?;
         let value = match &*word.to_ascii_lowercase() {
-            "" => self.sum()?,
+            "" => self.parse_sum()?,
             name @ ("step" | "range") => {
                 self.uses_timing = true;
-                let Timing { step, range } = self.timing;
+                let QueryTiming { step, range } = self.timing;
                 if name == "step" { step } else { range }
             }
             name @ ("min_of" | "max_of") => {
-                let (left, _, right) = (self.sum()?, self.take(",")?, self.sum()?);
+                let (left, _, right) =
+                    (self.parse_sum()?, self.take_symbol(",")?, self.parse_sum()?);
                 let pick = if name == "min_of" { f64::min } else { f64::max };
                 pick(left, right)
             }
             _ => return None,
         };
-        self.take(")").map(|_| value)
+        self.take_symbol(")").map(|_| value)
     }
 }
 
@@ -152,15 +160,17 @@ fn token_length(text: &str) -> usize {
                 _ => break characters.next(),
             }
         },
-        Some((_, '#')) => characters.find(|(_, it)| "\r\n".contains(*it)),
-        Some((_, first)) if is_word(first) => characters.find(|(_, it)| !is_word(*it)),
+        Some((_, '#')) => characters.find(|(_, character)| "\r\n".contains(*character)),
+        Some((_, first)) if is_word_character(first) => {
+            characters.find(|(_, character)| !is_word_character(*character))
+        }
         _ => characters.next(),
     };
     end.map_or(text.len(), |(index, _)| index)
 }
 
 /// Splits a query into strings, comments, words and single characters.
-pub(crate) fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn split_tokens(mut text: &str) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
         let token;
         (token, text) = text.split_at(token_length(text));
@@ -170,26 +180,30 @@ pub(crate) fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
 
 /// Replaces each duration expression with its value. Invalid syntax is left for the parser to
 /// report. Without `timing`, a duration that depends on it becomes one second.
-pub(crate) fn resolve(query: &str, timing: Option<Timing>) -> Result<Resolved, QueryError> {
+pub(crate) fn resolve_durations(
+    query: &str,
+    timing: Option<QueryTiming>,
+) -> Result<ResolvedQuery, QueryError> {
     let (mut text, mut uses_timing) = (String::new(), false);
     let (mut rest, mut is_in_brackets, mut follows_operand) = (query, false, false);
-    while let Some(token) = tokens(rest).next() {
+    while let Some(token) = split_tokens(rest).next() {
         rest = &rest[token.len()..];
         // A metric can be called `offset`.
         let is_offset = follows_operand && token.eq_ignore_ascii_case("offset");
         is_in_brackets = token == "[" || is_in_brackets && token != "]";
-        if !token.starts_with(|it: char| it.is_whitespace() || it == '#') {
-            follows_operand = token.ends_with(|it| is_word(it) || ")]}".contains(it));
+        if !token.starts_with(|character: char| character.is_whitespace() || character == '#') {
+            follows_operand = token
+                .ends_with(|character| is_word_character(character) || ")]}".contains(character));
         }
-        let mut calculator = Calculator {
+        let mut calculator = DurationCalculator {
             rest,
             timing: timing.unwrap_or_default(),
             uses_timing: false,
         };
         let seconds = match token {
             // In `x offset 1 + 2`, the addition applies to the series.
-            _ if is_offset => calculator.signed(Calculator::atom),
-            "[" | ":" if is_in_brackets => calculator.sum(),
+            _ if is_offset => calculator.parse_signed(DurationCalculator::parse_atom),
+            "[" | ":" if is_in_brackets => calculator.parse_sum(),
             _ => None,
         };
         let Some(mut seconds) = seconds else {
@@ -202,11 +216,11 @@ pub(crate) fn resolve(query: &str, timing: Option<Timing>) -> Result<Resolved, Q
         // The addition absorbs the rounding error of a value such as 1.001.
         let ms = (seconds * 1e3 + 1e-6_f64.copysign(seconds)).trunc();
         if ms.is_nan() || ms.abs() > TIME_MS_MAX as f64 {
-            let why = "a duration is out of range or divides by zero";
-            return Err(QueryError::Invalid(why.to_owned()));
+            let reason = "a duration is out of range or divides by zero";
+            return Err(QueryError::Invalid(reason.to_owned()));
         } else if ms <= 0.0 && !is_offset {
-            let why = "duration must be greater than 0";
-            return Err(QueryError::Invalid(why.to_owned()));
+            let reason = "duration must be greater than 0";
+            return Err(QueryError::Invalid(reason.to_owned()));
         } else if ms != 0.0 {
             // The parser reads the number of each unit into 32 bits.
             let sign = if ms < 0.0 { "-" } else { "" };
@@ -215,5 +229,5 @@ pub(crate) fn resolve(query: &str, timing: Option<Timing>) -> Result<Resolved, Q
         }
         (rest, follows_operand) = (calculator.rest, true);
     }
-    Ok(Resolved { text, uses_timing })
+    Ok(ResolvedQuery { text, uses_timing })
 }

@@ -61,7 +61,9 @@ impl Annotation {
 
     /// Returns the warning for the first of `quantiles` that is out of range.
     pub(crate) fn for_quantiles(quantiles: &[f64]) -> Option<Self> {
-        let invalid = quantiles.iter().find(|it| !(0.0..=1.0).contains(*it))?;
+        let invalid = quantiles
+            .iter()
+            .find(|quantile| !(0.0..=1.0).contains(*quantile))?;
         let got = format_value(*invalid);
         Some(Self::warning(&format!(
             "quantile value should be between 0 and 1, got {got}"

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use promql_parser::parser::Expr;
 
 use crate::vector::{Row, Sink, Steps};
-use crate::{Annotation, Options, Outcome, QueryError, Storage, Value};
+use crate::{Annotation, Options, QueryError, QueryOutcome, Storage, Value};
 
 /// Maximum number of annotations in a result.
 const ANNOTATIONS_MAX: usize = 20;
@@ -25,7 +25,7 @@ pub(crate) struct Evaluator<'a> {
 }
 
 /// Returns an expression without the parentheses around it.
-pub(crate) fn unwrapped(mut expr: &Expr) -> &Expr {
+pub(crate) fn strip_parentheses(mut expr: &Expr) -> &Expr {
     while let Expr::Paren(inner) = expr {
         expr = &inner.expr;
     }
@@ -33,7 +33,7 @@ pub(crate) fn unwrapped(mut expr: &Expr) -> &Expr {
 }
 
 /// Returns the error for an expression of the wrong type, which the parser should have rejected.
-pub(crate) fn expected(kind: &str, expr: &Expr) -> QueryError {
+pub(crate) fn type_mismatch(kind: &str, expr: &Expr) -> QueryError {
     QueryError::Invalid(format!("expected {kind}, got {}", expr.value_type()))
 }
 
@@ -55,15 +55,15 @@ impl<'a> Evaluator<'a> {
         Self { end_ms, ..self }
     }
 
-    pub(crate) fn into_outcome(self, value: Value) -> Outcome {
+    pub(crate) fn into_outcome(self, value: Value) -> QueryOutcome {
         let annotations = self.annotations.into_inner();
-        Outcome { value, annotations }
+        QueryOutcome { value, annotations }
     }
 
     pub(crate) fn annotate(&self, annotation: impl Into<Option<Annotation>>) {
-        let mut all = self.annotations.borrow_mut();
-        if all.len() < ANNOTATIONS_MAX {
-            all.extend(annotation.into());
+        let mut annotations = self.annotations.borrow_mut();
+        if annotations.len() < ANNOTATIONS_MAX {
+            annotations.extend(annotation.into());
         }
     }
 
@@ -85,7 +85,7 @@ impl<'a> Evaluator<'a> {
 
     /// Counts a row or group of `count` values that is kept in memory. The count is never reduced,
     /// so it is an upper bound.
-    pub(crate) fn reserve(&self, count: usize) -> Result<(), QueryError> {
+    pub(crate) fn reserve_values(&self, count: usize) -> Result<(), QueryError> {
         let count = count.saturating_add(ROW_OVERHEAD) as u64;
         self.values.set(self.values.get().saturating_add(count));
         if self.values.get() > self.options.values_max {
@@ -95,51 +95,57 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Passes the rows of an instant vector to `sink`. Each has at least one value.
-    pub(crate) fn vector(
+    pub(crate) fn eval_vector(
         &self,
         expr: &Expr,
         steps: Steps,
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
         let sink = &mut |row: Row| if row.has_values() { sink(row) } else { Ok(()) };
-        match unwrapped(expr) {
-            Expr::VectorSelector(selector) => self.select(selector, steps, |it| it.value, sink),
-            Expr::Call(call) => self.call(call, steps, sink),
-            Expr::Aggregate(aggregation) => self.aggregate(aggregation, steps, sink),
-            Expr::Binary(binary) => self.binary(binary, steps, sink),
-            Expr::Unary(negated) => self.vector(&negated.expr, steps, &mut |row| {
+        match strip_parentheses(expr) {
+            Expr::VectorSelector(selector) => {
+                self.eval_selector(selector, steps, |item| item.value, sink)
+            }
+            Expr::Call(call) => self.eval_vector_call(call, steps, sink),
+            Expr::Aggregate(aggregation) => self.eval_aggregation(aggregation, steps, sink),
+            Expr::Binary(binary) => self.eval_vector_binary(binary, steps, sink),
+            Expr::Unary(negated) => self.eval_vector(&negated.expr, steps, &mut |row| {
                 sink(row.map(|_, value| Some(-value)).without_name())
             }),
-            other => Err(expected("an instant vector", other)),
+            other => Err(type_mismatch("an instant vector", other)),
         }
     }
 
     /// Returns all rows of an instant vector.
-    pub(crate) fn collect(&self, expr: &Expr, steps: Steps) -> Result<Vec<Row>, QueryError> {
+    pub(crate) fn collect_rows(&self, expr: &Expr, steps: Steps) -> Result<Vec<Row>, QueryError> {
         let mut rows = Vec::new();
-        self.vector(expr, steps, &mut |row| {
+        self.eval_vector(expr, steps, &mut |row| {
             rows.push(row);
-            self.reserve(steps.count)
+            self.reserve_values(steps.count)
         })?;
         Ok(rows)
     }
 
     /// Returns the value of a scalar at each step.
-    pub(crate) fn scalar(&self, expr: &Expr, steps: Steps) -> Result<Vec<f64>, QueryError> {
-        self.reserve(steps.count)?;
-        match unwrapped(expr) {
+    pub(crate) fn eval_scalar(&self, expr: &Expr, steps: Steps) -> Result<Vec<f64>, QueryError> {
+        self.reserve_values(steps.count)?;
+        match strip_parentheses(expr) {
             Expr::NumberLiteral(number) => Ok(vec![number.val; steps.count]),
-            Expr::Call(call) => self.scalar_call(call, steps),
-            Expr::Binary(binary) => self.scalar_binary(binary, steps),
-            Expr::Unary(it) => Ok(self.scalar(&it.expr, steps)?.iter().map(|it| -it).collect()),
-            other => Err(expected("a scalar", other)),
+            Expr::Call(call) => self.eval_scalar_call(call, steps),
+            Expr::Binary(binary) => self.eval_scalar_binary(binary, steps),
+            Expr::Unary(item) => Ok(self
+                .eval_scalar(&item.expr, steps)?
+                .iter()
+                .map(|item| -item)
+                .collect()),
+            other => Err(type_mismatch("a scalar", other)),
         }
     }
 
-    pub(crate) fn string<'e>(&self, expr: &'e Expr) -> Result<&'e str, QueryError> {
-        match unwrapped(expr) {
+    pub(crate) fn eval_string<'e>(&self, expr: &'e Expr) -> Result<&'e str, QueryError> {
+        match strip_parentheses(expr) {
             Expr::StringLiteral(string) => Ok(&string.val),
-            other => Err(expected("a string", other)),
+            other => Err(type_mismatch("a string", other)),
         }
     }
 }

@@ -7,14 +7,14 @@ use jiff::tz::Offset;
 use promql_parser::parser::value::ValueType;
 use promql_parser::parser::{Call, Expr};
 
-use crate::evaluate::{Evaluator, unwrapped};
-use crate::math::nan_last;
-use crate::storage::anchored;
-use crate::vector::{Row, Sink, Steps, merge};
+use crate::evaluate::{Evaluator, strip_parentheses};
+use crate::math::compare_nan_last;
+use crate::storage::compile_anchored_regex;
+use crate::vector::{Row, Sink, Steps, merge_rows};
 use crate::{Annotation, Labels, METRIC_NAME, Matcher, Operator, QueryError};
 
 /// Returns a function of a single value.
-fn elementwise(name: &str) -> Option<fn(f64) -> f64> {
+fn elementwise_function(name: &str) -> Option<fn(f64) -> f64> {
     Some(match name {
         "abs" => f64::abs,
         "ceil" => f64::ceil,
@@ -39,14 +39,16 @@ fn elementwise(name: &str) -> Option<fn(f64) -> f64> {
         "atanh" => f64::atanh,
         "deg" => f64::to_degrees,
         "rad" => f64::to_radians,
-        "year" => |time| date_part(time, |it| it.year()),
-        "month" => |time| date_part(time, |it| it.month().into()),
-        "day_of_month" => |time| date_part(time, |it| it.day().into()),
-        "day_of_week" => |time| date_part(time, |it| it.weekday().to_sunday_zero_offset().into()),
-        "day_of_year" => |time| date_part(time, |it| it.day_of_year()),
-        "days_in_month" => |time| date_part(time, |it| it.days_in_month().into()),
-        "hour" => |time| date_part(time, |it| it.hour().into()),
-        "minute" => |time| date_part(time, |it| it.minute().into()),
+        "year" => |time| date_part(time, |item| item.year()),
+        "month" => |time| date_part(time, |item| item.month().into()),
+        "day_of_month" => |time| date_part(time, |item| item.day().into()),
+        "day_of_week" => {
+            |time| date_part(time, |item| item.weekday().to_sunday_zero_offset().into())
+        }
+        "day_of_year" => |time| date_part(time, |item| item.day_of_year()),
+        "days_in_month" => |time| date_part(time, |item| item.days_in_month().into()),
+        "hour" => |time| date_part(time, |item| item.hour().into()),
+        "minute" => |time| date_part(time, |item| item.minute().into()),
         _ => return None,
     })
 }
@@ -59,16 +61,16 @@ fn date_part(seconds: f64, part: fn(DateTime) -> i16) -> f64 {
 }
 
 /// Limits a value to a range. There is no result for an empty range.
-fn clamp(value: f64, min: f64, max: f64) -> Option<f64> {
+fn clamp_value(value: f64, min: f64, max: f64) -> Option<f64> {
     if max < min {
         None
     } else {
-        Some(larger(min, -larger(-max, -value)))
+        Some(go_max(min, -go_max(-max, -value)))
     }
 }
 
 /// Returns the larger number as Go's `math.Max` does: infinity takes precedence over NaN.
-fn larger(left: f64, right: f64) -> f64 {
+fn go_max(left: f64, right: f64) -> f64 {
     if left == f64::INFINITY || right == f64::INFINITY {
         f64::INFINITY
     } else if left.is_nan() || right.is_nan() {
@@ -78,19 +80,19 @@ fn larger(left: f64, right: f64) -> f64 {
     }
 }
 
-fn seconds(steps: Steps) -> impl Iterator<Item = f64> {
+fn step_times_in_seconds(steps: Steps) -> impl Iterator<Item = f64> {
     steps.times_ms().map(|time_ms| time_ms as f64 / 1000.0)
 }
 
-/// Returns the labels of the result of `absent`: those that a selector fixes unambiguously.
+/// Returns the labels of the result of `eval_absent`: those that a selector fixes unambiguously.
 fn absent_labels(expr: &Expr) -> Result<Labels, QueryError> {
-    let matchers = match unwrapped(expr) {
-        Expr::VectorSelector(selector) => Matcher::of(selector)?,
-        Expr::MatrixSelector(matrix) => Matcher::of(&matrix.vs)?,
+    let matchers = match strip_parentheses(expr) {
+        Expr::VectorSelector(selector) => Matcher::from_selector(selector)?,
+        Expr::MatrixSelector(matrix) => Matcher::from_selector(&matrix.vs)?,
         _ => Vec::new(),
     };
     let (mut labels, mut fixed) = (Labels::default(), Vec::new());
-    for matcher in matchers.iter().filter(|it| it.name() != METRIC_NAME) {
+    for matcher in matchers.iter().filter(|item| item.name() != METRIC_NAME) {
         let value = Some(matcher.value())
             .filter(|_| matcher.operator() == Operator::Equal)
             .filter(|_| !fixed.contains(&matcher.name()));
@@ -102,71 +104,80 @@ fn absent_labels(expr: &Expr) -> Result<Labels, QueryError> {
 
 fn check_label_name(name: &str, role: &str, function: &str) -> Result<(), QueryError> {
     if name.is_empty() {
-        let why = format!("invalid {role} label name in {function}(): {name}");
-        return Err(QueryError::Invalid(why));
+        let reason = format!("invalid {role} label name in {function}(): {name}");
+        return Err(QueryError::Invalid(reason));
     }
     Ok(())
 }
 
 impl Evaluator<'_> {
     /// Evaluates a function that returns an instant vector.
-    pub(crate) fn call(
+    pub(crate) fn eval_vector_call(
         &self,
         call: &Call,
         steps: Steps,
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
         let name = call.func.name;
-        let arguments: Vec<&Expr> = call.args.args.iter().map(|it| unwrapped(it)).collect();
-        let scalar = |expr| self.scalar(expr, steps);
+        let arguments: Vec<&Expr> = call
+            .args
+            .args
+            .iter()
+            .map(|item| strip_parentheses(item))
+            .collect();
+        let scalar = |expr| self.eval_scalar(expr, steps);
         let mut map = |expr, change: &dyn Fn(usize, f64) -> Option<f64>| {
-            self.vector(expr, steps, &mut |row| sink(row.map(change).without_name()))
+            self.eval_vector(expr, steps, &mut |row| sink(row.map(change).without_name()))
         };
         let is_range = |expr: &Expr| expr.value_type() == ValueType::Matrix;
-        match (name, elementwise(name), &arguments[..]) {
+        match (name, elementwise_function(name), &arguments[..]) {
             (_, Some(function), [vector]) => map(vector, &|_, value| Some(function(value))),
             (_, Some(function), []) => sink(Row::new(
                 Labels::default(),
-                seconds(steps).map(function).map(Some),
+                step_times_in_seconds(steps).map(function).map(Some),
             )),
             ("vector", _, [value]) => sink(Row::new(
                 Labels::default(),
                 scalar(value)?.into_iter().map(Some),
             )),
             ("round", _, [vector, nearest @ ..]) => {
-                let nearest = nearest.first().map(|it| scalar(it)).transpose()?;
+                let nearest = nearest.first().map(|item| scalar(item)).transpose()?;
                 map(vector, &|step, value| {
                     // Dividing by the inverse gives 0.3 instead of 0.30000000000000004.
-                    let inverse = nearest.as_ref().map_or(1.0, |it| 1.0 / it[step]);
+                    let inverse = nearest.as_ref().map_or(1.0, |item| 1.0 / item[step]);
                     Some((value * inverse + 0.5).floor() / inverse)
                 })
             }
             ("clamp", _, [vector, min, max]) => {
                 let (min, max) = (scalar(min)?, scalar(max)?);
-                map(vector, &|step, value| clamp(value, min[step], max[step]))
+                map(vector, &|step, value| {
+                    clamp_value(value, min[step], max[step])
+                })
             }
             ("clamp_min", _, [vector, min]) => {
                 let min = scalar(min)?;
                 map(vector, &|step, value| {
-                    clamp(value, min[step], f64::INFINITY)
+                    clamp_value(value, min[step], f64::INFINITY)
                 })
             }
             ("clamp_max", _, [vector, max]) => {
                 let max = scalar(max)?;
                 map(vector, &|step, value| {
-                    clamp(value, f64::NEG_INFINITY, max[step])
+                    clamp_value(value, f64::NEG_INFINITY, max[step])
                 })
             }
             ("timestamp", _, [Expr::VectorSelector(selector)]) => {
                 let sink = &mut |row: Row| sink(row.without_name());
-                self.select(selector, steps, |it| it.time_ms as f64 / 1000.0, sink)
+                self.eval_selector(selector, steps, |item| item.time_ms as f64 / 1000.0, sink)
             }
             ("timestamp", _, [vector]) => {
                 map(vector, &|step, _| Some(steps.time_ms(step) as f64 / 1000.0))
             }
-            ("absent" | "absent_over_time", _, [argument]) => sink(self.absent(argument, steps)?),
+            ("absent" | "absent_over_time", _, [argument]) => {
+                sink(self.eval_absent(argument, steps)?)
+            }
             ("sort" | "sort_desc", _, [vector]) => {
-                let rows = self.sorted(vector, steps, name == "sort_desc")?;
+                let rows = self.sorted_rows(vector, steps, name == "sort_desc")?;
                 rows.into_iter().try_for_each(sink)
             }
             ("label_replace" | "label_join", _, [vector, strings @ ..]) => {
@@ -174,38 +185,47 @@ impl Evaluator<'_> {
                 rows.into_iter().try_for_each(sink)
             }
             ("histogram_quantile" | "histogram_fraction", _, [scalars @ .., buckets]) => {
-                self.histogram(scalars, buckets, steps, sink)
+                self.eval_histogram_function(scalars, buckets, steps, sink)
             }
-            (_, _, [range]) if is_range(range) => self.over_time(name, (range, None), steps, sink),
+            (_, _, [range]) if is_range(range) => {
+                self.eval_over_time(name, (range, None), steps, sink)
+            }
             (_, _, [range, scalar] | [scalar, range]) if is_range(range) => {
-                self.over_time(name, (range, Some(scalar)), steps, sink)
+                self.eval_over_time(name, (range, Some(scalar)), steps, sink)
             }
             _ => Err(QueryError::Unsupported(format!("the function {name}"))),
         }
     }
 
     /// Evaluates a function that returns a scalar.
-    pub(crate) fn scalar_call(&self, call: &Call, steps: Steps) -> Result<Vec<f64>, QueryError> {
+    pub(crate) fn eval_scalar_call(
+        &self,
+        call: &Call,
+        steps: Steps,
+    ) -> Result<Vec<f64>, QueryError> {
         match (call.func.name, &call.args.args[..]) {
-            ("time", []) => Ok(seconds(steps).collect()),
+            ("time", []) => Ok(step_times_in_seconds(steps).collect()),
             ("pi", []) => Ok(vec![PI; steps.count]),
             ("scalar", [vector]) => {
-                let mut only: Vec<Option<f64>> = vec![None; steps.count];
-                self.vector(vector, steps, &mut |row| {
-                    for (only, slot) in only.iter_mut().zip(row.values) {
+                let mut single_value: Vec<Option<f64>> = vec![None; steps.count];
+                self.eval_vector(vector, steps, &mut |row| {
+                    for (single_value, slot) in single_value.iter_mut().zip(row.values) {
                         if let Some(value) = slot.get() {
-                            *only = Some(only.map_or(value, |_| f64::NAN));
+                            *single_value = Some(single_value.map_or(value, |_| f64::NAN));
                         }
                     }
                     Ok(())
                 })?;
-                Ok(only.into_iter().map(|it| it.unwrap_or(f64::NAN)).collect())
+                Ok(single_value
+                    .into_iter()
+                    .map(|item| item.unwrap_or(f64::NAN))
+                    .collect())
             }
             (name, _) => Err(QueryError::Unsupported(format!("the function {name}"))),
         }
     }
 
-    fn absent(&self, argument: &Expr, steps: Steps) -> Result<Row, QueryError> {
+    fn eval_absent(&self, argument: &Expr, steps: Steps) -> Result<Row, QueryError> {
         let mut is_present = vec![false; steps.count];
         let sink = &mut |row: Row| {
             for (is_present, slot) in is_present.iter_mut().zip(row.values) {
@@ -214,28 +234,28 @@ impl Evaluator<'_> {
             Ok(())
         };
         if argument.value_type() == ValueType::Matrix {
-            self.over_time("present_over_time", (argument, None), steps, sink)?;
+            self.eval_over_time("present_over_time", (argument, None), steps, sink)?;
         } else {
-            self.vector(argument, steps, sink)?;
+            self.eval_vector(argument, steps, sink)?;
         }
-        let values = is_present.into_iter().map(|it| (!it).then_some(1.0));
+        let values = is_present.into_iter().map(|item| (!item).then_some(1.0));
         Ok(Row::new(absent_labels(argument)?, values))
     }
 
-    fn sorted(
+    fn sorted_rows(
         &self,
         vector: &Expr,
         steps: Steps,
         is_descending: bool,
     ) -> Result<Vec<Row>, QueryError> {
-        let mut rows = self.collect(vector, steps)?;
+        let mut rows = self.collect_rows(vector, steps)?;
         if self.start_ms != self.end_ms {
             self.annotate(Annotation::warning(
                 "sort is ineffective for range queries since results are always ordered by labels",
             ));
         }
         let value = |row: &Row| row.values[0].get().unwrap_or(f64::NAN);
-        rows.sort_by(|left, right| nan_last(value(left), value(right), is_descending));
+        rows.sort_by(|left, right| compare_nan_last(value(left), value(right), is_descending));
         Ok(rows)
     }
 
@@ -247,7 +267,8 @@ impl Evaluator<'_> {
         strings: &[&Expr],
         steps: Steps,
     ) -> Result<Vec<Row>, QueryError> {
-        let strings: Result<Vec<&str>, _> = strings.iter().map(|it| self.string(it)).collect();
+        let strings: Result<Vec<&str>, _> =
+            strings.iter().map(|item| self.eval_string(item)).collect();
         let strings = strings?;
         let [destination, template, sources @ ..] = &strings[..] else {
             return Err(QueryError::Invalid(format!(
@@ -256,18 +277,18 @@ impl Evaluator<'_> {
         };
         check_label_name(destination, "destination", name)?;
         let replacement = if let ("label_replace", [source, pattern]) = (name, sources) {
-            let why = || format!("invalid regular expression in label_replace(): {pattern}");
+            let reason = || format!("invalid regular expression in label_replace(): {pattern}");
             Some((
                 source,
-                anchored(pattern).map_err(|_| QueryError::Invalid(why()))?,
+                compile_anchored_regex(pattern).map_err(|_| QueryError::Invalid(reason()))?,
             ))
         } else {
             sources
                 .iter()
-                .try_for_each(|it| check_label_name(it, "source", name))?;
+                .try_for_each(|item| check_label_name(item, "source", name))?;
             None
         };
-        let mut rows = self.collect(vector, steps)?;
+        let mut rows = self.collect_rows(vector, steps)?;
         for row in &mut rows {
             // Nested calls can multiply the length of a value, so reserve an upper bound first.
             let mut value = String::new();
@@ -276,14 +297,16 @@ impl Evaluator<'_> {
                 let Some(captures) = regex.captures(source) else {
                     continue;
                 };
-                self.reserve((template.matches('$').count() * source.len() + template.len()) / 8)?;
+                self.reserve_values(
+                    (template.matches('$').count() * source.len() + template.len()) / 8,
+                )?;
                 captures.expand(template, &mut value);
             } else {
-                let parts: Vec<&str> = sources.iter().map(|it| row.labels.get(it)).collect();
-                self.reserve(
+                let parts: Vec<&str> = sources.iter().map(|item| row.labels.get(item)).collect();
+                self.reserve_values(
                     parts
                         .iter()
-                        .map(|it| it.len() + template.len())
+                        .map(|item| item.len() + template.len())
                         .sum::<usize>()
                         / 8,
                 )?;
@@ -292,6 +315,6 @@ impl Evaluator<'_> {
             row.labels.set(*destination, value);
             row.drops_name &= *destination != METRIC_NAME;
         }
-        merge(rows)
+        merge_rows(rows)
     }
 }

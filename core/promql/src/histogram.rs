@@ -3,11 +3,11 @@
 use promql_parser::parser::Expr;
 
 use crate::evaluate::Evaluator;
-use crate::math::out_of_range;
+use crate::math::out_of_range_result;
 use crate::vector::{Groups, Row, Sink, Slot, Steps};
 use crate::{Annotation, Labels, METRIC_NAME, QueryError};
 
-const UPPER_BOUND: &str = "le";
+const UPPER_BOUND_LABEL: &str = "le";
 /// Relative difference between the counts of two buckets that is treated as a rounding error.
 const TOLERANCE: f64 = 1e-12;
 
@@ -33,14 +33,14 @@ fn make_monotonic(buckets: &mut [Bucket]) -> bool {
 }
 
 /// Interpolates linearly within the bucket that contains the quantile.
-fn quantile(quantile: f64, buckets: &[Bucket]) -> f64 {
-    let [finite @ .., all] = buckets else {
+fn bucket_quantile(quantile: f64, buckets: &[Bucket]) -> f64 {
+    let [finite @ .., last_bucket] = buckets else {
         return f64::NAN;
     };
-    let Some(highest) = finite.last().filter(|_| all.count != 0.0) else {
+    let Some(highest) = finite.last().filter(|_| last_bucket.count != 0.0) else {
         return f64::NAN;
     };
-    let rank = quantile * all.count;
+    let rank = quantile * last_bucket.count;
     let Some(index) = finite.iter().position(|bucket| bucket.count >= rank) else {
         return highest.upper_bound;
     };
@@ -54,7 +54,7 @@ fn quantile(quantile: f64, buckets: &[Bucket]) -> f64 {
 }
 
 /// Estimates the number of observations up to `value`.
-fn rank(value: f64, buckets: &[Bucket], total: f64) -> f64 {
+fn estimate_rank(value: f64, buckets: &[Bucket], total: f64) -> f64 {
     let is_signed = buckets[0].upper_bound <= 0.0;
     let (mut start, mut below) = (if is_signed { f64::NEG_INFINITY } else { 0.0 }, 0.0);
     for bucket in buckets {
@@ -70,12 +70,12 @@ fn rank(value: f64, buckets: &[Bucket], total: f64) -> f64 {
     total
 }
 
-fn fraction(lower: f64, upper: f64, buckets: &[Bucket]) -> f64 {
-    let total = buckets.last().map_or(0.0, |all| all.count);
+fn bucket_fraction(lower: f64, upper: f64, buckets: &[Bucket]) -> f64 {
+    let total = buckets.last().map_or(0.0, |last_bucket| last_bucket.count);
     if total == 0.0 || lower.is_nan() || upper.is_nan() {
         return f64::NAN;
     }
-    let rank = |value| rank(value, buckets, total).min(total);
+    let rank = |value| estimate_rank(value, buckets, total).min(total);
     if lower >= upper {
         0.0
     } else {
@@ -84,7 +84,7 @@ fn fraction(lower: f64, upper: f64, buckets: &[Bucket]) -> f64 {
 }
 
 /// Returns the buckets at a step, with one for each upper bound.
-fn buckets_at(series: &[(f64, Vec<Slot>)], step: usize, buckets: &mut Vec<Bucket>) {
+fn fill_buckets_at(series: &[(f64, Vec<Slot>)], step: usize, buckets: &mut Vec<Bucket>) {
     buckets.clear();
     for (upper_bound, values) in series {
         match (values[step].get(), buckets.last_mut()) {
@@ -98,7 +98,7 @@ fn buckets_at(series: &[(f64, Vec<Slot>)], step: usize, buckets: &mut Vec<Bucket
     }
 }
 
-fn for_metric(text: &str, labels: &Labels) -> String {
+fn with_metric_name(text: &str, labels: &Labels) -> String {
     match labels.get(METRIC_NAME) {
         "" => text.to_owned(),
         name => format!("{text} for metric name {name:?}"),
@@ -107,28 +107,31 @@ fn for_metric(text: &str, labels: &Labels) -> String {
 
 impl Evaluator<'_> {
     /// Evaluates `histogram_quantile` if there is one scalar, and `histogram_fraction` for two.
-    pub(crate) fn histogram(
+    pub(crate) fn eval_histogram_function(
         &self,
         scalars: &[&Expr],
         vector: &Expr,
         steps: Steps,
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
-        let scalars: Result<Vec<_>, _> = scalars.iter().map(|it| self.scalar(it, steps)).collect();
+        let scalars: Result<Vec<_>, _> = scalars
+            .iter()
+            .map(|scalar| self.eval_scalar(scalar, steps))
+            .collect();
         let scalars = scalars?;
         if let [quantiles] = &scalars[..] {
             self.annotate(Annotation::for_quantiles(quantiles));
         }
         let mut histograms = Groups::default();
-        for Row { labels, values, .. } in self.collect(vector, steps)? {
-            let text = labels.get(UPPER_BOUND);
+        for Row { labels, values, .. } in self.collect_rows(vector, steps)? {
+            let text = labels.get(UPPER_BOUND_LABEL);
             let Ok(upper_bound) = text.parse::<f64>() else {
-                let why =
+                let message =
                     format!("bucket label \"le\" is missing or has a malformed value of {text:?}");
-                self.annotate(Annotation::warning(&for_metric(&why, &labels)));
+                self.annotate(Annotation::warning(&with_metric_name(&message, &labels)));
                 continue;
             };
-            let key = labels.filtered(|name| name != UPPER_BOUND);
+            let key = labels.filtered(|name| name != UPPER_BOUND_LABEL);
             let (_, series) = histograms.entry(key, |key| Ok((key.clone(), Vec::new())))?;
             series.push((upper_bound, values));
         }
@@ -137,24 +140,26 @@ impl Evaluator<'_> {
             series.sort_by(|left, right| left.0.total_cmp(&right.0));
             let mut was_forced = false;
             let value = |step: usize| {
-                buckets_at(&series, step, &mut buckets);
+                fill_buckets_at(&series, step, &mut buckets);
                 let is_complete = buckets.last()?.upper_bound == f64::INFINITY;
                 Some(match &scalars[..] {
-                    [quantiles] => out_of_range(quantiles[step]).unwrap_or_else(|| {
+                    [quantiles] => out_of_range_result(quantiles[step]).unwrap_or_else(|| {
                         if !is_complete {
                             return f64::NAN;
                         }
                         was_forced |= make_monotonic(&mut buckets);
-                        quantile(quantiles[step], &buckets)
+                        bucket_quantile(quantiles[step], &buckets)
                     }),
-                    [lower, upper] if is_complete => fraction(lower[step], upper[step], &buckets),
+                    [lower, upper] if is_complete => {
+                        bucket_fraction(lower[step], upper[step], &buckets)
+                    }
                     _ => f64::NAN,
                 })
             };
             let row = Row::new(labels, (0..steps.count).map(value));
             if was_forced {
-                let why = "input to histogram_quantile needed to be fixed for monotonicity";
-                self.annotate(Annotation::info(&for_metric(why, &row.labels)));
+                let message = "input to histogram_quantile needed to be fixed for monotonicity";
+                self.annotate(Annotation::info(&with_metric_name(message, &row.labels)));
             }
             sink(row.without_name())?;
         }

@@ -42,8 +42,8 @@ impl Labels {
         let mut count = 0;
         for (name, value) in pairs {
             match self.0.get_mut(count) {
-                Some(known) if *known.0 != *name => *known = (name.into(), value.into()),
-                Some(known) if *known.1 != *value => known.1 = value.into(),
+                Some(existing) if *existing.0 != *name => *existing = (name.into(), value.into()),
+                Some(existing) if *existing.1 != *value => existing.1 = value.into(),
                 Some(_) => {}
                 None => self.0.push((name.into(), value.into())),
             }
@@ -64,7 +64,8 @@ impl Labels {
     }
 
     fn position(&self, name: &str) -> Result<usize, usize> {
-        self.0.binary_search_by(|(known, _)| (**known).cmp(name))
+        self.0
+            .binary_search_by(|(existing, _)| (**existing).cmp(name))
     }
 }
 

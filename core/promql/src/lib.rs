@@ -1,6 +1,6 @@
 //! Evaluation of PromQL, Prometheus' query language, over float samples and classic histograms.
 //!
-//! [`Query::parse`] checks a query, and [`Query::instant`] and [`Query::range`] evaluate it against
+//! [`Query::parse`] checks a query, and [`Query::eval_instant`] and [`Query::eval_range`] evaluate it against
 //! a [`Storage`]. The crate performs no I/O and reads no clock.
 //!
 //! An expression is evaluated one series at a time, for all steps at once. Selectors, functions and
@@ -27,10 +27,10 @@ mod select;
 mod storage;
 mod vector;
 
-pub use diwan_samples::{METRIC_NAME, STALE, Sample};
+pub use diwan_samples::{METRIC_NAME, STALE_MARKER, Sample};
 pub use durations::parse_duration_ms;
 pub use error::{Annotation, QueryError};
 pub use labels::Labels;
 pub use math::format_value;
-pub use query::{Options, Outcome, Query, Series, Value};
+pub use query::{Options, Query, QueryOutcome, Series, Value};
 pub use storage::{Matcher, Operator, Storage, Visitor};

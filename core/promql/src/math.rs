@@ -13,12 +13,12 @@ pub fn format_value(value: f64) -> String {
 
 /// A sum that keeps its rounding error (Neumaier's algorithm).
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Sum {
+pub(crate) struct CompensatedSum {
     sum: f64,
     error: f64,
 }
 
-impl Sum {
+impl CompensatedSum {
     pub(crate) fn add(&mut self, value: f64) {
         let sum = self.sum + value;
         self.error = if sum.is_infinite() {
@@ -58,9 +58,9 @@ pub(crate) enum Reduction {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Accumulator {
     count: f64,
-    main: Sum,
+    main: CompensatedSum,
     /// The sum of squared differences from the mean, for a variance.
-    squares: Sum,
+    squares: CompensatedSum,
     /// Whether `main` holds the mean of an average, because its sum would overflow.
     holds_mean: bool,
 }
@@ -112,7 +112,7 @@ impl Reduction {
 }
 
 /// Compares values in ascending or descending order. NaN is last in both.
-pub(crate) fn nan_last(left: f64, right: f64, is_descending: bool) -> Ordering {
+pub(crate) fn compare_nan_last(left: f64, right: f64, is_descending: bool) -> Ordering {
     match left.partial_cmp(&right) {
         Some(order) if is_descending => order.reverse(),
         Some(order) => order,
@@ -121,15 +121,15 @@ pub(crate) fn nan_last(left: f64, right: f64, is_descending: bool) -> Ordering {
 }
 
 /// Returns the result for a quantile that is not between 0 and 1.
-pub(crate) fn out_of_range(quantile: f64) -> Option<f64> {
+pub(crate) fn out_of_range_result(quantile: f64) -> Option<f64> {
     (!(0.0..=1.0).contains(&quantile)).then(|| f64::INFINITY * quantile.signum())
 }
 
 /// Interpolates a quantile of `values`, among which NaN is the smallest.
-pub(crate) fn quantile(quantile: f64, values: &mut [f64]) -> Option<f64> {
+pub(crate) fn interpolate_quantile(quantile: f64, values: &mut [f64]) -> Option<f64> {
     let last = values.len().checked_sub(1)?;
-    Some(out_of_range(quantile).unwrap_or_else(|| {
-        values.sort_unstable_by(|left, right| nan_last(*right, *left, true));
+    Some(out_of_range_result(quantile).unwrap_or_else(|| {
+        values.sort_unstable_by(|left, right| compare_nan_last(*right, *left, true));
         let rank = quantile * last as f64;
         let (lower, weight) = (rank as usize, rank.fract());
         values[lower] * (1.0 - weight) + values[last.min(lower + 1)] * weight

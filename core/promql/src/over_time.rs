@@ -3,7 +3,7 @@
 use promql_parser::parser::Expr;
 
 use crate::evaluate::Evaluator;
-use crate::math::{self, Accumulator, Reduction, Sum};
+use crate::math::{self, Accumulator, CompensatedSum, Reduction};
 use crate::select::Window;
 use crate::vector::{Row, Sink, Steps};
 use crate::{Annotation, Labels, METRIC_NAME, QueryError, Sample};
@@ -13,13 +13,13 @@ const SAMPLES_PER_CHECK: usize = 1 << 20;
 
 /// A function of one window. It also receives the time of the step in milliseconds, and the scalar
 /// argument if the function has one.
-type Function = fn(Window<'_>, i64, f64) -> Option<f64>;
+type WindowFunction = fn(Window<'_>, i64, f64) -> Option<f64>;
 
-fn seconds(ms: i64) -> f64 {
+fn ms_to_seconds(ms: i64) -> f64 {
     ms as f64 / 1000.0
 }
 
-fn reduce(window: Window<'_>, reduction: Reduction) -> Option<f64> {
+fn reduce_window(window: Window<'_>, reduction: Reduction) -> Option<f64> {
     let mut state = Accumulator::default();
     for sample in window.samples {
         reduction.add(&mut state, sample.value);
@@ -28,7 +28,7 @@ fn reduce(window: Window<'_>, reduction: Reduction) -> Option<f64> {
 }
 
 /// Returns the change over the whole window, extrapolated from its first and last samples.
-fn extrapolated(window: Window<'_>, is_counter: bool) -> Option<f64> {
+fn extrapolated_change(window: Window<'_>, is_counter: bool) -> Option<f64> {
     let [first, .., last] = window.samples else {
         return None;
     };
@@ -37,10 +37,10 @@ fn extrapolated(window: Window<'_>, is_counter: bool) -> Option<f64> {
         let resets = window
             .samples
             .windows(2)
-            .filter(|it| it[1].value < it[0].value);
+            .filter(|item| item[1].value < item[0].value);
         change = resets.fold(change, |change, pair| change + pair[0].value);
     }
-    let sampled = seconds(last.time_ms - first.time_ms);
+    let sampled = ms_to_seconds(last.time_ms - first.time_ms);
     let interval = sampled / (window.samples.len() - 1) as f64;
     // A larger gap means that the series starts or ends inside the window.
     let covered = |gap: f64| {
@@ -50,17 +50,17 @@ fn extrapolated(window: Window<'_>, is_counter: bool) -> Option<f64> {
             gap
         }
     };
-    let mut before = covered(seconds(first.time_ms - window.start_ms));
+    let mut before = covered(ms_to_seconds(first.time_ms - window.start_ms));
     if is_counter && change > 0.0 && first.value >= 0.0 {
         // A counter is never negative, so it cannot have started earlier than this.
         before = before.min(sampled * (first.value / change));
     }
-    let after = covered(seconds(window.end_ms - last.time_ms));
+    let after = covered(ms_to_seconds(window.end_ms - last.time_ms));
     Some(change * ((sampled + before + after) / sampled))
 }
 
-fn rate(window: Window<'_>) -> Option<f64> {
-    Some(extrapolated(window, true)? / seconds(window.end_ms - window.start_ms))
+fn rate_per_second(window: Window<'_>) -> Option<f64> {
+    Some(extrapolated_change(window, true)? / ms_to_seconds(window.end_ms - window.start_ms))
 }
 
 fn instant_rate(window: Window<'_>) -> Option<f64> {
@@ -70,7 +70,7 @@ fn instant_rate(window: Window<'_>) -> Option<f64> {
     } else {
         previous.value
     };
-    Some((last.value - base) / seconds(last.time_ms - previous.time_ms))
+    Some((last.value - base) / ms_to_seconds(last.time_ms - previous.time_ms))
 }
 
 /// Counts the pairs of consecutive values that satisfy `is_counted`.
@@ -83,57 +83,57 @@ fn count_pairs(window: Window<'_>, is_counted: fn(f64, f64) -> bool) -> Option<f
 }
 
 /// Fits a line to the samples. Returns its slope per second and its value at `origin_ms`.
-fn regression(samples: &[Sample], origin_ms: i64) -> Option<(f64, f64)> {
+fn linear_regression(samples: &[Sample], origin_ms: i64) -> Option<(f64, f64)> {
     let [first, _, ..] = samples else {
         return None;
     };
     // Rounding errors would give a constant series a slope.
-    if first.value.is_finite() && samples.iter().all(|it| it.value == first.value) {
+    if first.value.is_finite() && samples.iter().all(|item| item.value == first.value) {
         return Some((0.0, first.value));
     }
-    let mut sums = [Sum::default(); 4];
+    let mut sums = [CompensatedSum::default(); 4];
     for sample in samples {
-        let (x, y) = (seconds(sample.time_ms - origin_ms), sample.value);
+        let (x, y) = (ms_to_seconds(sample.time_ms - origin_ms), sample.value);
         for (sum, term) in sums.iter_mut().zip([x, y, x * y, x * x]) {
             sum.add(term);
         }
     }
-    let ([x, y, xy, xx], count) = (sums.map(Sum::total), samples.len() as f64);
+    let ([x, y, xy, xx], count) = (sums.map(CompensatedSum::total), samples.len() as f64);
     let slope = (xy - x * y / count) / (xx - x * x / count);
     Some((slope, y / count - slope * x / count))
 }
 
-fn function(name: &str) -> Option<Function> {
+fn window_function(name: &str) -> Option<WindowFunction> {
     Some(match name {
-        "rate" => |window, _, _| rate(window),
-        "increase" => |window, _, _| extrapolated(window, true),
-        "delta" => |window, _, _| extrapolated(window, false),
+        "rate" => |window, _, _| rate_per_second(window),
+        "increase" => |window, _, _| extrapolated_change(window, true),
+        "delta" => |window, _, _| extrapolated_change(window, false),
         "irate" => |window, _, _| instant_rate(window),
         "idelta" => |window, _, _| window.samples.last_chunk().map(|[a, b]| b.value - a.value),
         "resets" => |window, _, _| count_pairs(window, |a, b| b < a),
         "changes" => {
             |window, _, _| count_pairs(window, |a, b| a != b && !(a.is_nan() && b.is_nan()))
         }
-        "deriv" => {
-            |window, _, _| Some(regression(window.samples, window.samples.first()?.time_ms)?.0)
-        }
+        "deriv" => |window, _, _| {
+            Some(linear_regression(window.samples, window.samples.first()?.time_ms)?.0)
+        },
         "predict_linear" => |window, time_ms, ahead| {
-            regression(window.samples, time_ms).map(|(slope, value)| slope * ahead + value)
+            linear_regression(window.samples, time_ms).map(|(slope, value)| slope * ahead + value)
         },
         "quantile_over_time" => |window, _, quantile| {
-            let mut values: Vec<f64> = window.samples.iter().map(|it| it.value).collect();
-            math::quantile(quantile, &mut values)
+            let mut values: Vec<f64> = window.samples.iter().map(|item| item.value).collect();
+            math::interpolate_quantile(quantile, &mut values)
         },
         "first_over_time" => |window, _, _| Some(window.samples.first()?.value),
         "last_over_time" => |window, _, _| Some(window.samples.last()?.value),
-        "sum_over_time" => |window, _, _| reduce(window, Reduction::Sum),
-        "avg_over_time" => |window, _, _| reduce(window, Reduction::Avg),
-        "min_over_time" => |window, _, _| reduce(window, Reduction::Min),
-        "max_over_time" => |window, _, _| reduce(window, Reduction::Max),
-        "count_over_time" => |window, _, _| reduce(window, Reduction::Count),
+        "sum_over_time" => |window, _, _| reduce_window(window, Reduction::Sum),
+        "avg_over_time" => |window, _, _| reduce_window(window, Reduction::Avg),
+        "min_over_time" => |window, _, _| reduce_window(window, Reduction::Min),
+        "max_over_time" => |window, _, _| reduce_window(window, Reduction::Max),
+        "count_over_time" => |window, _, _| reduce_window(window, Reduction::Count),
         "present_over_time" => |window, _, _| window.samples.first().map(|_| 1.0),
-        "stdvar_over_time" => |window, _, _| reduce(window, Reduction::Stdvar),
-        "stddev_over_time" => |window, _, _| reduce(window, Reduction::Stddev),
+        "stdvar_over_time" => |window, _, _| reduce_window(window, Reduction::Stdvar),
+        "stddev_over_time" => |window, _, _| reduce_window(window, Reduction::Stddev),
         _ => return None,
     })
 }
@@ -143,7 +143,7 @@ fn check_counter(labels: &Labels) -> Option<Annotation> {
     let name = labels.get(METRIC_NAME);
     let is_counter = ["_total", "_sum", "_count", "_bucket"]
         .iter()
-        .any(|it| name.ends_with(it));
+        .any(|item| name.ends_with(item));
     (!is_counter && !name.is_empty() && labels.get("__type__") != "counter").then(|| {
         Annotation::info(&format!(
             "metric might not be a counter, name does not end in _total/_sum/_count/_bucket: {name:?}"
@@ -153,7 +153,7 @@ fn check_counter(labels: &Labels) -> Option<Annotation> {
 
 impl Evaluator<'_> {
     /// Evaluates a function whose arguments are a range vector and at most one scalar.
-    pub(crate) fn over_time(
+    pub(crate) fn eval_over_time(
         &self,
         name: &str,
         (range, scalar): (&Expr, Option<&Expr>),
@@ -161,15 +161,17 @@ impl Evaluator<'_> {
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
         let unknown = || QueryError::Unsupported(format!("the function {name}"));
-        let function = function(name).ok_or_else(unknown)?;
-        let scalar = scalar.map(|it| self.scalar(it, steps)).transpose()?;
+        let function = window_function(name).ok_or_else(unknown)?;
+        let scalar = scalar
+            .map(|item| self.eval_scalar(item, steps))
+            .transpose()?;
         let scalar = scalar.unwrap_or_default();
         let keeps_name = matches!(name, "first_over_time" | "last_over_time");
         // The name of the last metric that was examined for remarks.
         let mut examined = None;
-        self.ranges(range, steps, &mut |row| {
+        self.eval_ranges(range, steps, &mut |row| {
             let (mut values, mut processed) = (Vec::with_capacity(steps.count), 0);
-            for (step, window) in row.windows.over(row.samples).enumerate() {
+            for (step, window) in row.windows.for_samples(row.samples).enumerate() {
                 processed += window.samples.len();
                 if processed > SAMPLES_PER_CHECK {
                     processed = 0;

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use promql_parser::parser::value::ValueType;
 use promql_parser::parser::{self, Expr, token};
 
-use crate::durations::{Timing, resolve, tokens};
+use crate::durations::{QueryTiming, resolve_durations, split_tokens};
 use crate::evaluate::Evaluator;
 use crate::labels::is_metadata;
-use crate::vector::{Row, Steps, merge};
+use crate::vector::{Row, Steps, merge_rows};
 use crate::{Annotation, Labels, Matcher, QueryError, Sample, Storage};
 
 const QUERY_BYTES_MAX: usize = 64 << 10;
@@ -79,7 +79,7 @@ pub enum Value {
 
 /// The result of a query, with remarks about it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Outcome {
+pub struct QueryOutcome {
     pub value: Value,
     pub annotations: BTreeSet<Annotation>,
 }
@@ -98,14 +98,14 @@ fn count_tokens(text: &str) -> usize {
     let is_counted = |token: &&str| {
         is_in_braces = *token == "{" || is_in_braces && *token != "}";
         !is_in_braces
-            && token.starts_with(|it: char| it.is_alphabetic() || "_+-*/%^<>=([".contains(it))
+            && token.starts_with(|item: char| item.is_alphabetic() || "_+-*/%^<>=([".contains(item))
     };
-    tokens(text).filter(is_counted).count()
+    split_tokens(text).filter(is_counted).count()
 }
 
 /// Returns the name of experimental syntax in a query that the parser has rejected.
 fn experimental_syntax(text: &str) -> Option<String> {
-    let tokens = Vec::from_iter(tokens(text).chain([""]));
+    let tokens = Vec::from_iter(split_tokens(text).chain([""]));
     tokens.windows(2).find_map(|pair| match *pair {
         [word @ ("anchored" | "smoothed"), _] => Some(format!("the experimental modifier {word}")),
         ["info", "("] => Some("the experimental function info".to_owned()),
@@ -114,48 +114,53 @@ fn experimental_syntax(text: &str) -> Option<String> {
     })
 }
 
-fn parse(text: &str, timing: Option<Timing>) -> Result<Query, QueryError> {
-    let resolved = resolve(text, timing)?;
-    let expr = parser::parse(&resolved.text).map_err(|why| match experimental_syntax(text) {
+fn parse_query(text: &str, timing: Option<QueryTiming>) -> Result<Query, QueryError> {
+    let resolved = resolve_durations(text, timing)?;
+    let expr = parser::parse(&resolved.text).map_err(|reason| match experimental_syntax(text) {
         Some(feature) => QueryError::Unsupported(feature),
-        None => QueryError::Invalid(format!("parse error: {why}")),
+        None => QueryError::Invalid(format!("parse error: {reason}")),
     })?;
-    check(&expr, 0)?;
+    check_supported(&expr, 0)?;
     Ok(Query {
         expr,
         variable_text: resolved.uses_timing.then(|| text.to_owned()),
     })
 }
 
-/// Adds the matchers of each selector in `expr` to `found`.
-fn find_selectors(expr: &Expr, found: &mut Vec<Vec<Matcher>>) -> Result<(), QueryError> {
+/// Adds the matchers of each selector in `expr` to `selectors`.
+fn find_selectors(expr: &Expr, selectors: &mut Vec<Vec<Matcher>>) -> Result<(), QueryError> {
     if let Expr::VectorSelector(selector)
     | Expr::MatrixSelector(parser::MatrixSelector { vs: selector, .. }) = expr
     {
-        found.push(Matcher::of(selector)?);
+        selectors.push(Matcher::from_selector(selector)?);
     }
-    children(expr)
+    child_expressions(expr)
         .into_iter()
-        .try_for_each(|it| find_selectors(it, found))
+        .try_for_each(|item| find_selectors(item, selectors))
 }
 
-fn children(expr: &Expr) -> Vec<&Expr> {
+fn child_expressions(expr: &Expr) -> Vec<&Expr> {
     match expr {
-        Expr::Call(call) => call.args.args.iter().map(|it| &**it).collect(),
-        Expr::Aggregate(it) => it.param.as_deref().into_iter().chain([&*it.expr]).collect(),
-        Expr::Binary(it) => vec![&it.lhs, &it.rhs],
-        Expr::Unary(it) => vec![&it.expr],
-        Expr::Paren(it) => vec![&it.expr],
-        Expr::Subquery(it) => vec![&it.expr],
+        Expr::Call(call) => call.args.args.iter().map(|item| &**item).collect(),
+        Expr::Aggregate(item) => item
+            .param
+            .as_deref()
+            .into_iter()
+            .chain([&*item.expr])
+            .collect(),
+        Expr::Binary(item) => vec![&item.lhs, &item.rhs],
+        Expr::Unary(item) => vec![&item.expr],
+        Expr::Paren(item) => vec![&item.expr],
+        Expr::Subquery(item) => vec![&item.expr],
         _ => Vec::new(),
     }
 }
 
 /// Rejects the features that the evaluator does not have.
-fn check(expr: &Expr, depth: usize) -> Result<(), QueryError> {
+fn check_supported(expr: &Expr, depth: usize) -> Result<(), QueryError> {
     if depth > DEPTH_MAX {
-        let why = format!("the query is nested more than {DEPTH_MAX} levels deep");
-        return Err(QueryError::Invalid(why));
+        let reason = format!("the query is nested more than {DEPTH_MAX} levels deep");
+        return Err(QueryError::Invalid(reason));
     }
     let feature = match expr {
         Expr::Call(call) if call.func.experimental => {
@@ -164,12 +169,13 @@ fn check(expr: &Expr, depth: usize) -> Result<(), QueryError> {
         Expr::Call(call) if NATIVE_FUNCTIONS.contains(&call.func.name) => {
             format!("{}, which is for native histograms,", call.func.name)
         }
-        Expr::Aggregate(it) if matches!(it.op.id(), token::T_LIMITK | token::T_LIMIT_RATIO) => {
-            format!("the experimental aggregation {}", it.op)
+        Expr::Aggregate(item) if matches!(item.op.id(), token::T_LIMITK | token::T_LIMIT_RATIO) => {
+            format!("the experimental aggregation {}", item.op)
         }
         Expr::Binary(parser::BinaryExpr {
-            modifier: Some(it), ..
-        }) if it.fill_values.lhs.or(it.fill_values.rhs).is_some() => {
+            modifier: Some(item),
+            ..
+        }) if item.fill_values.lhs.or(item.fill_values.rhs).is_some() => {
             "the experimental modifier fill".to_owned()
         }
         Expr::VectorSelector(selector)
@@ -179,9 +185,9 @@ fn check(expr: &Expr, depth: usize) -> Result<(), QueryError> {
             "`or` between label matchers".to_owned()
         }
         _ => {
-            return children(expr)
+            return child_expressions(expr)
                 .into_iter()
-                .try_for_each(|it| check(it, depth + 1));
+                .try_for_each(|item| check_supported(item, depth + 1));
         }
     };
     Err(QueryError::Unsupported(feature))
@@ -197,7 +203,7 @@ fn check_time(time_ms: i64) -> Result<(), QueryError> {
 }
 
 /// Removes the names that are marked for it, which can make rows equal.
-fn finish(mut rows: Vec<Row>, steps: Steps) -> Result<Vec<Series>, QueryError> {
+fn rows_to_series(mut rows: Vec<Row>, steps: Steps) -> Result<Vec<Series>, QueryError> {
     for row in &mut rows {
         if std::mem::take(&mut row.drops_name) {
             row.labels = row.labels.filtered(|name| !is_metadata(name));
@@ -212,10 +218,10 @@ fn finish(mut rows: Vec<Row>, steps: Steps) -> Result<Vec<Series>, QueryError> {
             samples: samples.collect(),
         }
     };
-    Ok(merge(rows)?.into_iter().map(series).collect())
+    Ok(merge_rows(rows)?.into_iter().map(series).collect())
 }
 
-fn matrix(mut series: Vec<Series>) -> Value {
+fn sorted_matrix(mut series: Vec<Series>) -> Value {
     series.sort_by(|left, right| left.labels.cmp(&right.labels));
     Value::Matrix(series)
 }
@@ -232,7 +238,7 @@ impl Query {
                 "the query has more than {QUERY_BYTES_MAX} bytes or {TOKENS_MAX} operators and names"
             )));
         }
-        parse(text, None)
+        parse_query(text, None)
     }
 
     /// Returns the matchers of each selector in the expression.
@@ -241,8 +247,8 @@ impl Query {
     ///
     /// A regular expression is too large.
     pub fn selectors(&self) -> Result<Vec<Vec<Matcher>>, QueryError> {
-        let mut found = Vec::new();
-        find_selectors(&self.expr, &mut found).map(|()| found)
+        let mut selectors = Vec::new();
+        find_selectors(&self.expr, &mut selectors).map(|()| selectors)
     }
 
     /// Returns true if the expression is one instant vector selector.
@@ -250,9 +256,9 @@ impl Query {
         matches!(self.expr, Expr::VectorSelector(_))
     }
 
-    fn expr(&self, timing: Timing) -> Result<Cow<'_, Expr>, QueryError> {
+    fn resolved_expr(&self, timing: QueryTiming) -> Result<Cow<'_, Expr>, QueryError> {
         match &self.variable_text {
-            Some(text) => Ok(Cow::Owned(parse(text, Some(timing))?.expr)),
+            Some(text) => Ok(Cow::Owned(parse_query(text, Some(timing))?.expr)),
             None => Ok(Cow::Borrowed(&self.expr)),
         }
     }
@@ -262,25 +268,28 @@ impl Query {
     /// # Errors
     ///
     /// The evaluation fails or exceeds a limit.
-    pub fn instant(
+    pub fn eval_instant(
         &self,
         storage: &dyn Storage,
         time_ms: i64,
         options: Options<'_>,
-    ) -> Result<Outcome, QueryError> {
+    ) -> Result<QueryOutcome, QueryError> {
         check_time(time_ms)?;
         let steps = Steps {
             first_ms: time_ms,
             interval_ms: 1,
             count: 1,
         };
-        let expr = self.expr(Timing::default())?;
+        let expr = self.resolved_expr(QueryTiming::default())?;
         let evaluator = Evaluator::new(storage, options, steps);
         let value = match expr.value_type() {
-            ValueType::Scalar => Value::Scalar(evaluator.scalar(&expr, steps)?[0]),
-            ValueType::String => Value::String(evaluator.string(&expr)?.to_owned()),
-            ValueType::Vector => Value::Vector(finish(evaluator.collect(&expr, steps)?, steps)?),
-            ValueType::Matrix => matrix(evaluator.range_vector(&expr, steps)?),
+            ValueType::Scalar => Value::Scalar(evaluator.eval_scalar(&expr, steps)?[0]),
+            ValueType::String => Value::String(evaluator.eval_string(&expr)?.to_owned()),
+            ValueType::Vector => Value::Vector(rows_to_series(
+                evaluator.collect_rows(&expr, steps)?,
+                steps,
+            )?),
+            ValueType::Matrix => sorted_matrix(evaluator.range_vector(&expr, steps)?),
         };
         Ok(evaluator.into_outcome(value))
     }
@@ -291,16 +300,16 @@ impl Query {
     ///
     /// The times are invalid, the expression is a string or a range vector, or the evaluation fails
     /// or exceeds a limit.
-    pub fn range(
+    pub fn eval_range(
         &self,
         storage: &dyn Storage,
         (start_ms, end_ms, step_ms): (i64, i64, i64),
         options: Options<'_>,
-    ) -> Result<Outcome, QueryError> {
+    ) -> Result<QueryOutcome, QueryError> {
         [start_ms, end_ms, step_ms]
             .into_iter()
             .try_for_each(check_time)?;
-        let invalid = |why: &str| Err(QueryError::Invalid(why.to_owned()));
+        let invalid = |reason: &str| Err(QueryError::Invalid(reason.to_owned()));
         if end_ms < start_ms {
             return invalid("end timestamp must not be before start time");
         } else if step_ms <= 0 {
@@ -316,21 +325,21 @@ impl Query {
             interval_ms: step_ms,
             count: ((end_ms - start_ms) / step_ms + 1) as usize,
         };
-        let expr = self.expr(Timing {
+        let expr = self.resolved_expr(QueryTiming {
             step: step_ms as f64 / 1e3,
             range: (end_ms - start_ms) as f64 / 1e3,
         })?;
         let evaluator = Evaluator::new(storage, options, steps).ending_at(end_ms);
         let rows = match expr.value_type() {
             ValueType::Scalar => {
-                let values = evaluator.scalar(&expr, steps)?;
+                let values = evaluator.eval_scalar(&expr, steps)?;
                 vec![Row::new(Labels::default(), values.into_iter().map(Some))]
             }
-            ValueType::Vector => evaluator.collect(&expr, steps)?,
+            ValueType::Vector => evaluator.collect_rows(&expr, steps)?,
             ValueType::String | ValueType::Matrix => {
                 return invalid("a range query needs a scalar or an instant vector");
             }
         };
-        Ok(evaluator.into_outcome(matrix(finish(rows, steps)?)))
+        Ok(evaluator.into_outcome(sorted_matrix(rows_to_series(rows, steps)?)))
     }
 }

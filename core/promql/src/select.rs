@@ -4,13 +4,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use promql_parser::parser::{AtModifier, Expr, Offset, SubqueryExpr, VectorSelector};
 
-use crate::evaluate::{Evaluator, expected, unwrapped};
+use crate::evaluate::{Evaluator, strip_parentheses, type_mismatch};
 use crate::labels::is_metadata;
 use crate::query::TIME_MS_MAX;
 use crate::vector::{Row, Sink, Steps};
 use crate::{Labels, Matcher, QueryError, Sample, Series};
 
-fn millis(duration: Duration) -> i64 {
+fn clamped_millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).map_or(TIME_MS_MAX, |ms| ms.min(TIME_MS_MAX))
 }
 
@@ -33,11 +33,14 @@ pub(crate) struct Windows {
 
 impl Windows {
     /// Returns the window of each step. `samples` are those of one series.
-    pub(crate) fn over(self, samples: &[Sample]) -> impl Iterator<Item = Window<'_>> {
+    pub(crate) fn for_samples(self, samples: &[Sample]) -> impl Iterator<Item = Window<'_>> {
         let (mut first, mut after) = (0, 0);
         self.ends.times_ms().map(move |end_ms| {
             let start_ms = end_ms - self.length_ms;
-            while samples.get(after).is_some_and(|it| it.time_ms <= end_ms) {
+            while samples
+                .get(after)
+                .is_some_and(|item| item.time_ms <= end_ms)
+            {
                 after += 1;
             }
             while first < after && samples[first].time_ms <= start_ms {
@@ -67,7 +70,7 @@ pub(crate) struct RangeRow<'a> {
 type RangeSink<'a> = dyn FnMut(RangeRow<'_>) -> Result<(), QueryError> + 'a;
 
 impl Evaluator<'_> {
-    fn windows(
+    fn windows_for(
         &self,
         steps: Steps,
         (offset, at): (&Option<Offset>, &Option<AtModifier>),
@@ -77,13 +80,13 @@ impl Evaluator<'_> {
             AtModifier::Start => self.start_ms,
             AtModifier::End => self.end_ms,
             AtModifier::At(time) => match time.duration_since(UNIX_EPOCH) {
-                Ok(after) => millis(after),
-                Err(before) => -millis(before.duration()),
+                Ok(after) => clamped_millis(after),
+                Err(before) => -clamped_millis(before.duration()),
             },
         });
         let offset_ms = match offset {
-            Some(Offset::Pos(duration)) => millis(*duration),
-            Some(Offset::Neg(duration)) => -millis(*duration),
+            Some(Offset::Pos(duration)) => clamped_millis(*duration),
+            Some(Offset::Neg(duration)) => -clamped_millis(*duration),
             None => 0,
         };
         let ends = Steps {
@@ -94,7 +97,7 @@ impl Evaluator<'_> {
         Windows { ends, length_ms }
     }
 
-    fn read(
+    fn read_series(
         &self,
         selector: &VectorSelector,
         windows: Windows,
@@ -105,50 +108,56 @@ impl Evaluator<'_> {
             self.count_samples(samples.len())?;
             visit(labels, samples)
         };
-        self.storage
-            .select(&Matcher::of(selector)?, first_ms, last_ms, &mut counted)
+        self.storage.select(
+            &Matcher::from_selector(selector)?,
+            first_ms,
+            last_ms,
+            &mut counted,
+        )
     }
 
     /// Passes on `field` of the newest sample of each series at each step.
-    pub(crate) fn select(
+    pub(crate) fn eval_selector(
         &self,
         selector: &VectorSelector,
         steps: Steps,
         field: fn(&Sample) -> f64,
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
-        let windows = self.windows(
+        let windows = self.windows_for(
             steps,
             (&selector.offset, &selector.at),
             self.options.lookback_ms,
         );
-        self.read(selector, windows, &mut |labels, samples| {
-            let newest = windows.over(samples).map(|window| window.samples.last());
-            let values = newest.map(|sample| sample.filter(|it| !it.is_stale()).map(field));
+        self.read_series(selector, windows, &mut |labels, samples| {
+            let newest = windows
+                .for_samples(samples)
+                .map(|window| window.samples.last());
+            let values = newest.map(|sample| sample.filter(|item| !item.is_stale()).map(field));
             sink(Row::new(labels.clone(), values))
         })
     }
 
     /// Passes the series of a range selector or a subquery to `sink`.
-    pub(crate) fn ranges(
+    pub(crate) fn eval_ranges(
         &self,
         expr: &Expr,
         steps: Steps,
         sink: &mut RangeSink<'_>,
     ) -> Result<(), QueryError> {
-        let matrix = match unwrapped(expr) {
+        let matrix = match strip_parentheses(expr) {
             Expr::MatrixSelector(matrix) => matrix,
-            Expr::Subquery(subquery) => return self.subquery(subquery, steps, sink),
-            other => return Err(expected("a range vector", other)),
+            Expr::Subquery(subquery) => return self.eval_subquery(subquery, steps, sink),
+            other => return Err(type_mismatch("a range vector", other)),
         };
         let selector = &matrix.vs;
-        let windows = self.windows(
+        let windows = self.windows_for(
             steps,
             (&selector.offset, &selector.at),
-            millis(matrix.range),
+            clamped_millis(matrix.range),
         );
         let mut current = Vec::new();
-        self.read(selector, windows, &mut |labels, samples| {
+        self.read_series(selector, windows, &mut |labels, samples| {
             let samples = if samples.iter().any(Sample::is_stale) {
                 current.clear();
                 current.extend(samples.iter().filter(|sample| !sample.is_stale()));
@@ -166,20 +175,20 @@ impl Evaluator<'_> {
     }
 
     /// Evaluates a subquery once for all windows, at the multiples of its step.
-    fn subquery(
+    fn eval_subquery(
         &self,
         subquery: &SubqueryExpr,
         steps: Steps,
         sink: &mut RangeSink<'_>,
     ) -> Result<(), QueryError> {
-        let windows = self.windows(
+        let windows = self.windows_for(
             steps,
             (&subquery.offset, &subquery.at),
-            millis(subquery.range),
+            clamped_millis(subquery.range),
         );
         let interval_ms = subquery
             .step
-            .map_or(self.options.subquery_step_ms, millis)
+            .map_or(self.options.subquery_step_ms, clamped_millis)
             .max(1);
         let first = (windows.first_ms() - 1).div_euclid(interval_ms) + 1;
         let last = windows.ends.last_ms().div_euclid(interval_ms);
@@ -187,14 +196,14 @@ impl Evaluator<'_> {
             return Ok(());
         };
         // One row and its samples exist at a time.
-        self.reserve(count.saturating_mul(3))?;
+        self.reserve_values(count.saturating_mul(3))?;
         let inner = Steps {
             first_ms: first * interval_ms,
             interval_ms,
             count,
         };
         let mut samples = Vec::new();
-        self.vector(&subquery.expr, inner, &mut |row| {
+        self.eval_vector(&subquery.expr, inner, &mut |row| {
             samples.clear();
             let values = inner.times_ms().zip(&row.values);
             samples.extend(
@@ -217,11 +226,11 @@ impl Evaluator<'_> {
         expr: &Expr,
         steps: Steps,
     ) -> Result<Vec<Series>, QueryError> {
-        let mut all = Vec::new();
-        self.ranges(expr, steps, &mut |row| {
-            self.reserve(2 * row.samples.len())?;
+        let mut series = Vec::new();
+        self.eval_ranges(expr, steps, &mut |row| {
+            self.reserve_values(2 * row.samples.len())?;
             if !row.samples.is_empty() {
-                all.push(Series {
+                series.push(Series {
                     labels: row
                         .labels
                         .filtered(|name| !row.drops_name || !is_metadata(name)),
@@ -230,6 +239,6 @@ impl Evaluator<'_> {
             }
             Ok(())
         })?;
-        Ok(all)
+        Ok(series)
     }
 }

@@ -45,7 +45,7 @@ pub struct Matcher {
 }
 
 /// Compiles a regular expression that must match a whole value, including its line breaks.
-pub(crate) fn anchored(pattern: &str) -> Result<Regex, regex::Error> {
+pub(crate) fn compile_anchored_regex(pattern: &str) -> Result<Regex, regex::Error> {
     Regex::new(&format!("^(?s:{pattern})$"))
 }
 
@@ -57,12 +57,12 @@ impl Matcher {
     /// The regular expression is invalid or too large.
     pub fn new(name: &str, operator: Operator, value: &str) -> Result<Self, QueryError> {
         let is_regex = matches!(operator, Operator::Matches | Operator::DoesNotMatch);
-        let regex = is_regex.then(|| anchored(value)).transpose();
+        let regex = is_regex.then(|| compile_anchored_regex(value)).transpose();
         Ok(Self {
             name: name.to_owned(),
             operator,
             value: value.to_owned(),
-            regex: regex.map_err(|it| QueryError::Invalid(it.to_string()))?,
+            regex: regex.map_err(|error| QueryError::Invalid(error.to_string()))?,
         })
     }
 
@@ -90,10 +90,10 @@ impl Matcher {
     }
 
     /// Returns the matchers of a selector, including that of its metric name.
-    pub(crate) fn of(selector: &VectorSelector) -> Result<Vec<Self>, QueryError> {
+    pub(crate) fn from_selector(selector: &VectorSelector) -> Result<Vec<Self>, QueryError> {
         let name = selector.name.iter();
         let name = name.map(|name| Self::new(METRIC_NAME, Operator::Equal, name));
-        let others = selector.matchers.matchers.iter().map(|matcher| {
+        let label_matchers = selector.matchers.matchers.iter().map(|matcher| {
             let (operator, value) = match &matcher.op {
                 MatchOp::Equal => (Operator::Equal, &*matcher.value),
                 MatchOp::NotEqual => (Operator::NotEqual, &*matcher.value),
@@ -103,6 +103,6 @@ impl Matcher {
             };
             Self::new(&matcher.name, operator, value)
         });
-        name.chain(others).collect()
+        name.chain(label_matchers).collect()
     }
 }

@@ -6,7 +6,7 @@ use std::hash::Hash;
 use foldhash::quality::RandomState;
 use promql_parser::parser::LabelModifier;
 
-use crate::{Labels, METRIC_NAME, QueryError, STALE};
+use crate::{Labels, METRIC_NAME, QueryError, STALE_MARKER};
 
 /// The times at which an expression is evaluated.
 #[derive(Clone, Copy, Debug)]
@@ -35,11 +35,11 @@ impl Steps {
 pub(crate) struct Slot(f64);
 
 impl Slot {
-    pub(crate) const EMPTY: Self = Self(STALE);
+    pub(crate) const EMPTY: Self = Self(STALE_MARKER);
 
     #[inline]
     pub(crate) fn get(self) -> Option<f64> {
-        (self.0.to_bits() != STALE.to_bits()).then_some(self.0)
+        (self.0.to_bits() != STALE_MARKER.to_bits()).then_some(self.0)
     }
 
     pub(crate) fn is_set(self) -> bool {
@@ -50,7 +50,7 @@ impl Slot {
 impl From<Option<f64>> for Slot {
     #[inline]
     fn from(value: Option<f64>) -> Self {
-        Self(value.unwrap_or(STALE))
+        Self(value.unwrap_or(STALE_MARKER))
     }
 }
 
@@ -140,16 +140,16 @@ impl<K: Hash + Eq, V> Groups<K, V> {
 }
 
 /// Combines rows that have the same labels. They must not have values at the same step.
-pub(crate) fn merge(rows: Vec<Row>) -> Result<Vec<Row>, QueryError> {
+pub(crate) fn merge_rows(rows: Vec<Row>) -> Result<Vec<Row>, QueryError> {
     let mut merged: Groups<_, Option<Row>> = Groups::default();
     for row in rows {
         let entry = merged.entry((row.labels.clone(), row.drops_name), |_| Ok(None))?;
-        let Some(known) = entry else {
+        let Some(existing) = entry else {
             *entry = Some(row);
             continue;
         };
-        for (known, new) in known.values.iter_mut().zip(row.values) {
-            if new.is_set() && std::mem::replace(known, new).is_set() {
+        for (existing, new) in existing.values.iter_mut().zip(row.values) {
+            if new.is_set() && std::mem::replace(existing, new).is_set() {
                 return Err(QueryError::DuplicateSeries);
             }
         }
@@ -159,9 +159,11 @@ pub(crate) fn merge(rows: Vec<Row>) -> Result<Vec<Row>, QueryError> {
 
 /// Returns the labels that `by` or `on` selects, or those that `without` or `ignoring` leaves.
 pub(crate) fn select_labels(labels: &Labels, modifier: &LabelModifier) -> Labels {
-    let is_listed = |name: &str| modifier.labels().labels.iter().any(|it| it == name);
+    let is_listed = |name: &str| modifier.labels().labels.iter().any(|label| label == name);
     match modifier {
         LabelModifier::Include(_) => labels.filtered(is_listed),
-        LabelModifier::Exclude(_) => labels.filtered(|it| it != METRIC_NAME && !is_listed(it)),
+        LabelModifier::Exclude(_) => {
+            labels.filtered(|label| label != METRIC_NAME && !is_listed(label))
+        }
     }
 }

@@ -3,11 +3,11 @@
 use diwan_promql::{Options, Query, QueryError, Sample};
 use proptest::prelude::*;
 
-use crate::memory::Memory;
+use crate::memory::MemoryStorage;
 
 /// Returns 100 series of `x`, each with 100 samples a second apart.
-fn memory() -> Memory {
-    let mut memory = Memory::default();
+fn sample_storage() -> MemoryStorage {
+    let mut memory = MemoryStorage::default();
     for number in 0..100 {
         let labels = [("__name__", "x"), ("le", &number.to_string())]
             .into_iter()
@@ -21,15 +21,15 @@ fn memory() -> Memory {
     memory
 }
 
-fn error(text: &str, options: Options<'_>) -> Option<QueryError> {
+fn range_query_error(text: &str, options: Options<'_>) -> Option<QueryError> {
     let query = Query::parse(text);
     query
-        .and_then(|query| query.range(&memory(), (0, 99_000, 1000), options))
+        .and_then(|query| query.eval_range(&sample_storage(), (0, 99_000, 1000), options))
         .err()
 }
 
 #[test]
-fn unsupported_features_are_named() {
+fn errors_name_the_unsupported_feature() {
     for (text, name) in [
         ("histogram_count(x)", "histogram_count"),
         ("1 + sum(sort_by_label(x, 'le'))", "sort_by_label"),
@@ -38,7 +38,7 @@ fn unsupported_features_are_named() {
     ] {
         let error = Query::parse(text).unwrap_err();
         assert!(
-            matches!(&error, QueryError::Unsupported(it) if it.contains(name)),
+            matches!(&error, QueryError::Unsupported(feature) if feature.contains(name)),
             "{error}"
         );
     }
@@ -50,7 +50,10 @@ fn a_sum_needs_memory_only_for_its_result() {
         values_max: 2_000,
         ..Options::default()
     };
-    assert_eq!(error("sum(2 * abs(rate(x[1m])))", options), None);
+    assert_eq!(
+        range_query_error("sum(2 * abs(rate(x[1m])))", options),
+        None
+    );
     let doubled = (0..40).fold("x".to_owned(), |inner, _| {
         format!("label_join({inner}, 'le', '', 'le', 'le')")
     });
@@ -61,7 +64,7 @@ fn a_sum_needs_memory_only_for_its_result() {
         "sum_over_time(vector(1)[1y:1ms])",
     ] {
         assert_eq!(
-            error(text, options),
+            range_query_error(text, options),
             Some(QueryError::TooManyValues(2_000)),
             "{text}"
         );
@@ -71,26 +74,29 @@ fn a_sum_needs_memory_only_for_its_result() {
         ..options
     };
     assert_eq!(
-        error(&doubled, options),
+        range_query_error(&doubled, options),
         Some(QueryError::TooManyValues(1_000_000))
     );
 }
 
 #[test]
-fn a_query_ends_at_the_limit_of_samples_or_when_it_is_cancelled() {
+fn query_fails_at_the_sample_limit_or_on_cancellation() {
     let options = Options {
         samples_max: 9_999,
         ..Options::default()
     };
     assert_eq!(
-        error("sum(x)", options),
+        range_query_error("sum(x)", options),
         Some(QueryError::TooManySamples(9_999))
     );
     let options = Options {
         is_cancelled: &|| true,
         ..Options::default()
     };
-    assert_eq!(error("sum(x)", options), Some(QueryError::Cancelled));
+    assert_eq!(
+        range_query_error("sum(x)", options),
+        Some(QueryError::Cancelled)
+    );
 }
 
 #[test]
@@ -104,7 +110,7 @@ fn deep_queries_do_not_overflow_the_stack() {
             format!("{}x", "-".repeat(depth)),
         ] {
             let is_rejected = matches!(
-                error(&text, Options::default()),
+                range_query_error(&text, Options::default()),
                 Some(QueryError::Invalid(_))
             );
             assert_eq!(is_rejected, depth > 128, "{text:.20} at depth {depth}");
@@ -112,7 +118,7 @@ fn deep_queries_do_not_overflow_the_stack() {
     }
 }
 
-fn expression() -> impl Strategy<Value = String> {
+fn arbitrary_expression() -> impl Strategy<Value = String> {
     let number = r"(0|1|0\.5|-3|NaN|Inf|-Inf|1e300|time\(\))";
     let modifier = "( offset -?(1s|999999999y))?( @ (0|50|1e15|-1e15|end\\(\\)))?";
     let selector = format!(r"x\{{le=~'[0-3]'\}}{modifier}");
@@ -151,9 +157,9 @@ fn expression() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn no_expression_panics(text in expression()) {
+    fn no_expression_panics(text in arbitrary_expression()) {
         let options = Options { values_max: 100_000, ..Options::default() };
-        let error = error(&text, options);
+        let error = range_query_error(&text, options);
         let is_unsupported = matches!(error, Some(QueryError::Unsupported(_)));
         prop_assert!(!is_unsupported);
     }

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use diwan_promql::{Labels, Matcher, QueryError, Sample, Storage, Visitor};
 
 #[derive(Default)]
-pub struct Memory {
+pub struct MemoryStorage {
     pub series: BTreeMap<Labels, Vec<Sample>>,
     /// The series that have native histograms or start times, which the evaluator does not support.
     pub unsupported: BTreeSet<Labels>,
     pub was_unsupported_selected: Cell<bool>,
 }
 
-impl Storage for Memory {
+impl Storage for MemoryStorage {
     fn select(
         &self,
         matchers: &[Matcher],
@@ -21,14 +21,17 @@ impl Storage for Memory {
         last_ms: i64,
         visit: &mut Visitor<'_>,
     ) -> Result<(), QueryError> {
-        let is_selected =
-            |labels: &Labels| matchers.iter().all(|it| it.matches(labels.get(it.name())));
+        let is_selected = |labels: &Labels| {
+            matchers
+                .iter()
+                .all(|item| item.matches(labels.get(item.name())))
+        };
         if self.unsupported.iter().any(is_selected) {
             self.was_unsupported_selected.set(true);
         }
-        for (labels, samples) in self.series.iter().filter(|(it, _)| is_selected(it)) {
-            let first = samples.partition_point(|it| it.time_ms < first_ms);
-            let after = samples.partition_point(|it| it.time_ms <= last_ms);
+        for (labels, samples) in self.series.iter().filter(|(item, _)| is_selected(item)) {
+            let first = samples.partition_point(|item| item.time_ms < first_ms);
+            let after = samples.partition_point(|item| item.time_ms <= last_ms);
             visit(labels, &samples[first..after.max(first)])?;
         }
         Ok(())

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use diwan_promql::{
-    Annotation, Labels, METRIC_NAME, Options, Outcome, Query, QueryError, STALE, Sample, Series,
-    Value,
+    Annotation, Labels, METRIC_NAME, Options, Query, QueryError, QueryOutcome, STALE_MARKER,
+    Sample, Series, Value,
 };
 use promql_parser::parser::{self, Expr};
 
-use crate::memory::Memory;
+use crate::memory::MemoryStorage;
 
 fn duration_ms(text: &str) -> i64 {
     if let Some(rest) = text.strip_prefix('-') {
@@ -32,13 +32,13 @@ fn duration_ms(text: &str) -> i64 {
 /// Splits a line into its series and its values.
 fn split_series(line: &str) -> (Labels, &str) {
     let (mut is_quoted, mut is_in_braces, mut previous) = (false, false, ' ');
-    let end = line.find(|it: char| {
-        is_quoted ^= it == '"' && previous != '\\';
-        previous = it;
-        if !is_quoted && "{}".contains(it) {
-            is_in_braces = it == '{';
+    let end = line.find(|item: char| {
+        is_quoted ^= item == '"' && previous != '\\';
+        previous = item;
+        if !is_quoted && "{}".contains(item) {
+            is_in_braces = item == '{';
         }
-        it.is_whitespace() && !is_in_braces
+        item.is_whitespace() && !is_in_braces
     });
     let (series, values) = line.split_at(end.unwrap_or(line.len()));
     let series = series.trim_end_matches("@st");
@@ -51,7 +51,7 @@ fn split_series(line: &str) -> (Labels, &str) {
         panic!("invalid series: {line}");
     };
     let matchers = selector.matchers.matchers.into_iter();
-    let mut labels: Labels = matchers.map(|it| (it.name, it.value)).collect();
+    let mut labels: Labels = matchers.map(|item| (item.name, item.value)).collect();
     labels.set("_extra_", "");
     if let Some(name) = selector.name {
         labels.set(METRIC_NAME, name);
@@ -60,34 +60,34 @@ fn split_series(line: &str) -> (Labels, &str) {
 }
 
 /// Expands values such as `1 2+3x4 _ stale` to samples.
-fn samples(values: &str, first_ms: i64, step_ms: i64) -> Vec<Sample> {
-    let mut all = Vec::new();
+fn expand_samples(values: &str, first_ms: i64, step_ms: i64) -> Vec<Sample> {
+    let mut expanded = Vec::new();
     for word in values.split_whitespace() {
         let (word, repeats) = word
             .split_once('x')
-            .map_or((word, None), |(it, n)| (it, n.parse().ok()));
-        let sign = word
-            .char_indices()
-            .rfind(|(at, it)| "+-".contains(*it) && *at > 0 && !word[..*at].ends_with(['e', 'E']));
-        let (start, increment) = sign.map_or((word, "0"), |(at, _)| word.split_at(at));
+            .map_or((word, None), |(item, n)| (item, n.parse().ok()));
+        let sign = word.char_indices().rfind(|(index, item)| {
+            "+-".contains(*item) && *index > 0 && !word[..*index].ends_with(['e', 'E'])
+        });
+        let (start, increment) = sign.map_or((word, "0"), |(index, _)| word.split_at(index));
         match start {
-            "_" => all.extend(std::iter::repeat_n(None, repeats.unwrap_or(1))),
-            "stale" => all.push(Some(STALE)),
+            "_" => expanded.extend(std::iter::repeat_n(None, repeats.unwrap_or(1))),
+            "stale" => expanded.push(Some(STALE_MARKER)),
             _ => {
                 let increment: f64 = increment.parse().expect(values);
                 let values =
-                    std::iter::successors(start.parse().ok(), |it: &f64| Some(it + increment));
-                all.extend(values.take(repeats.unwrap_or(0) + 1).map(Some));
+                    std::iter::successors(start.parse().ok(), |item: &f64| Some(item + increment));
+                expanded.extend(values.take(repeats.unwrap_or(0) + 1).map(Some));
             }
         }
     }
-    let timed = (0..).map(|step| first_ms + step * step_ms).zip(all);
+    let timed = (0..).map(|step| first_ms + step * step_ms).zip(expanded);
     timed
         .filter_map(|(time_ms, value)| value.map(|value| Sample { time_ms, value }))
         .collect()
 }
 
-fn load(memory: &mut Memory, command: &str, lines: &[&str]) {
+fn load_series(memory: &mut MemoryStorage, command: &str, lines: &[&str]) {
     let (kind, step) = command.split_once(char::is_whitespace).unwrap();
     for line in lines {
         let (mut labels, values) = split_series(line);
@@ -96,7 +96,7 @@ fn load(memory: &mut Memory, command: &str, lines: &[&str]) {
             continue;
         }
         let series = memory.series.entry(labels.clone()).or_default();
-        series.extend(samples(values, 0, duration_ms(step.trim())));
+        series.extend(expand_samples(values, 0, duration_ms(step.trim())));
         series.sort_by_key(|sample| sample.time_ms);
         // This command also derives a native histogram from the buckets.
         let name = labels
@@ -117,7 +117,7 @@ fn is_close(left: f64, right: f64) -> bool {
         || (left - right).abs() < 1e-6 * (left.abs() + right.abs()).min(f64::MAX)
 }
 
-fn is_same(found: &[Series], expected: &[Series]) -> bool {
+fn series_match(found: &[Series], expected: &[Series]) -> bool {
     found.len() == expected.len()
         && found.iter().zip(expected).all(|(found, expected)| {
             let mut pairs = found.samples.iter().zip(&expected.samples);
@@ -130,7 +130,7 @@ fn is_same(found: &[Series], expected: &[Series]) -> bool {
 }
 
 /// Parses `from START to END step STEP`, and returns the rest of the text too.
-fn range(text: &str) -> ((i64, i64, i64), &str) {
+fn parse_range(text: &str) -> ((i64, i64, i64), &str) {
     let words: Vec<&str> = text.splitn(7, ' ').collect();
     let times = (
         duration_ms(words[1]),
@@ -140,25 +140,25 @@ fn range(text: &str) -> ((i64, i64, i64), &str) {
     (times, words.get(6).unwrap_or(&""))
 }
 
-/// Compares the outcome of an `eval` with the lines that follow it.
-fn check(
-    outcome: Result<Outcome, QueryError>,
+/// Compares the outcome of an `run_eval` with the lines that follow it.
+fn check_outcome(
+    outcome: Result<QueryOutcome, QueryError>,
     lines: &[&str],
     mut times: (i64, i64, i64),
 ) -> Result<(), String> {
     let expectations: Vec<&str> = lines
         .iter()
-        .filter_map(|it| it.strip_prefix("expect "))
+        .filter_map(|item| item.strip_prefix("expect "))
         .collect();
-    let expected = |kind: &str| expectations.iter().find_map(|it| it.strip_prefix(kind));
-    let Outcome { value, annotations } = match (outcome, expected("fail")) {
+    let expected = |kind: &str| expectations.iter().find_map(|item| item.strip_prefix(kind));
+    let QueryOutcome { value, annotations } = match (outcome, expected("fail")) {
         (Ok(outcome), None) => outcome,
         // The parser library words its own errors.
         (Err(error), Some(_)) if error.to_string().starts_with("parse error") => return Ok(()),
         (Err(error), Some(rest))
             if rest
                 .strip_prefix(" msg:")
-                .is_none_or(|it| it.trim() == error.to_string()) =>
+                .is_none_or(|item| item.trim() == error.to_string()) =>
         {
             return Ok(());
         }
@@ -166,10 +166,10 @@ fn check(
     };
     let warns = annotations
         .iter()
-        .any(|it| matches!(it, Annotation::Warning(_)));
+        .any(|item| matches!(item, Annotation::Warning(_)));
     let informs = annotations
         .iter()
-        .any(|it| matches!(it, Annotation::Info(_)));
+        .any(|item| matches!(item, Annotation::Info(_)));
     for (kind, is_true) in [
         ("warn", warns),
         ("no_warn", !warns),
@@ -181,20 +181,20 @@ fn check(
         }
     }
     if let Some(text) = expected("range vector ") {
-        times = range(text).0;
+        times = parse_range(text).0;
     }
     let mut rows = lines.iter().filter(|line| !line.starts_with("expect "));
     let is_right = match &value {
         Value::String(text) => {
-            expected("string ").is_some_and(|it| it.trim_matches(['"', '`']) == text)
+            expected("string ").is_some_and(|item| item.trim_matches(['"', '`']) == text)
         }
         Value::Scalar(value) => rows
             .next()
-            .is_some_and(|it| is_close(it.parse().expect(it), *value)),
+            .is_some_and(|item| is_close(item.parse().expect(item), *value)),
         Value::Vector(found) | Value::Matrix(found) => {
             let parse = |line: &&str| {
                 let (labels, values) = split_series(line);
-                let samples = samples(values, times.0, times.2);
+                let samples = expand_samples(values, times.0, times.2);
                 Series { labels, samples }
             };
             let (mut found, mut wanted) = (found.clone(), Vec::from_iter(rows.map(parse)));
@@ -203,7 +203,7 @@ fn check(
                 found.sort_by_key(|series| series.labels.clone());
                 wanted.sort_by_key(|series| series.labels.clone());
             }
-            is_same(&found, &wanted)
+            series_match(&found, &wanted)
         }
     };
     if is_right {
@@ -213,19 +213,19 @@ fn check(
     }
 }
 
-/// Runs an `eval`. Returns `None` if it needs a feature that is out of scope.
-fn eval(memory: &Memory, command: &str, lines: &[&str]) -> Option<Result<(), String>> {
+/// Runs an `run_eval`. Returns `None` if it needs a feature that is out of scope.
+fn run_eval(memory: &MemoryStorage, command: &str, lines: &[&str]) -> Option<Result<(), String>> {
     let options = Options::default();
     let (times, text) = match command.strip_prefix("instant at ") {
         Some(rest) => rest
             .split_once(' ')
-            .map(|(it, text)| ((duration_ms(it), duration_ms(it), 0), text))?,
-        None => range(command.strip_prefix("range ").expect(command)),
+            .map(|(item, text)| ((duration_ms(item), duration_ms(item), 0), text))?,
+        None => parse_range(command.strip_prefix("range ").expect(command)),
     };
     let query = Query::parse(text);
     let outcome = query.clone().and_then(|query| match times {
-        (time_ms, _, 0) => query.instant(memory, time_ms, options),
-        _ => query.range(memory, times, options),
+        (time_ms, _, 0) => query.eval_instant(memory, time_ms, options),
+        _ => query.eval_range(memory, times, options),
     });
     if memory.was_unsupported_selected.take() || matches!(outcome, Err(QueryError::Unsupported(_)))
     {
@@ -233,7 +233,7 @@ fn eval(memory: &Memory, command: &str, lines: &[&str]) -> Option<Result<(), Str
     }
     // An instant query must agree with the middle step of a range query.
     if let (
-        Ok(Outcome {
+        Ok(QueryOutcome {
             value: Value::Vector(vector),
             ..
         }),
@@ -241,11 +241,11 @@ fn eval(memory: &Memory, command: &str, lines: &[&str]) -> Option<Result<(), Str
     ) = (&outcome, query)
         && !["start()", "end()", "step()", "range()"]
             .iter()
-            .any(|it| text.contains(it))
-        && let Ok(Outcome {
+            .any(|item| text.contains(item))
+        && let Ok(QueryOutcome {
             value: Value::Matrix(mut matrix),
             ..
-        }) = query.range(
+        }) = query.eval_range(
             memory,
             (times.0 - 60_000, times.0 + 60_000, 60_000),
             options,
@@ -253,31 +253,31 @@ fn eval(memory: &Memory, command: &str, lines: &[&str]) -> Option<Result<(), Str
     {
         matrix
             .iter_mut()
-            .for_each(|series| series.samples.retain(|it| it.time_ms == times.0));
+            .for_each(|series| series.samples.retain(|item| item.time_ms == times.0));
         matrix.retain(|series| !series.samples.is_empty());
         let mut vector = vector.clone();
         vector.sort_by_key(|series| series.labels.clone());
-        if !is_same(&matrix, &vector) {
+        if !series_match(&matrix, &vector) {
             return Some(Err(format!("as a range query: {matrix:?}")));
         }
     }
-    Some(check(outcome, lines, times))
+    Some(check_outcome(outcome, lines, times))
 }
 
 /// The numbers of passed evaluations and of those that are out of scope, and the failures.
 #[derive(Debug, Default)]
-struct Report {
+struct ScriptReport {
     passed: usize,
     out_of_scope: usize,
     failures: Vec<String>,
 }
 
-fn run(script: &str) -> Report {
-    let (mut memory, mut report) = (Memory::default(), Report::default());
+fn run_script(script: &str) -> ScriptReport {
+    let (mut memory, mut report) = (MemoryStorage::default(), ScriptReport::default());
     let is_command = |line: &str| {
         ["load", "eval", "clear"]
             .iter()
-            .any(|it| line.starts_with(it))
+            .any(|item| line.starts_with(item))
     };
     // `eval_fail` is the older form of `expect fail`.
     let script = String::from_iter(script.lines().map(
@@ -289,14 +289,16 @@ fn run(script: &str) -> Report {
     let mut lines = script
         .lines()
         .map(str::trim)
-        .filter(|it| !it.is_empty() && !it.starts_with('#'))
+        .filter(|item| !item.is_empty() && !item.starts_with('#'))
         .peekable();
     while let Some(command) = lines.next() {
-        let body = Vec::from_iter(std::iter::from_fn(|| lines.next_if(|it| !is_command(it))));
+        let body = Vec::from_iter(std::iter::from_fn(|| {
+            lines.next_if(|item| !is_command(item))
+        }));
         if command == "clear" {
-            memory = Memory::default();
+            memory = MemoryStorage::default();
         } else if let Some(command) = command.strip_prefix("eval ") {
-            match eval(&memory, command, &body) {
+            match run_eval(&memory, command, &body) {
                 None => report.out_of_scope += 1,
                 Some(Ok(())) => report.passed += 1,
                 Some(Err(found)) => report
@@ -304,15 +306,15 @@ fn run(script: &str) -> Report {
                     .push(format!("{command}\n    {body:?}\n    {found:.300}")),
             }
         } else {
-            load(&mut memory, command, &body);
+            load_series(&mut memory, command, &body);
         }
     }
     report
 }
 
 #[test]
-fn everyday_queries() {
-    let report = run(include_str!("everyday.test"));
+fn common_queries_return_the_expected_results() {
+    let report = run_script(include_str!("everyday.test"));
     assert!(report.failures.is_empty(), "{}", report.failures.join("\n"));
     assert_eq!(
         (report.passed, report.out_of_scope),
@@ -322,18 +324,18 @@ fn everyday_queries() {
 
 #[test]
 #[ignore = "needs PROMQL_CONFORMANCE"]
-fn the_language_tests_of_prometheus() {
+fn prometheus_conformance_scripts_pass() {
     let directory = std::env::var_os("PROMQL_CONFORMANCE").expect("PROMQL_CONFORMANCE is set");
     let mut reports = BTreeMap::new();
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
-        if path.extension().is_some_and(|it| it == "test") {
+        if path.extension().is_some_and(|item| item == "test") {
             let name = path.file_stem().unwrap().to_string_lossy().into_owned();
-            reports.insert(name, run(&std::fs::read_to_string(path).unwrap()));
+            reports.insert(name, run_script(&std::fs::read_to_string(path).unwrap()));
         }
     }
     for (name, report) in &reports {
-        let Report {
+        let ScriptReport {
             passed,
             out_of_scope,
             failures,

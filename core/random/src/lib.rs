@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sequence_is_splitmix64() {
+    fn sequence_matches_the_splitmix64_reference() {
         let mut generator = SplitMix64::new(0);
         assert_eq!(generator.next_u64(), 0xe220_a839_7b1d_cdaf);
         assert_eq!(generator.next_u64(), 0x6e78_9e6a_a1b9_65f4);

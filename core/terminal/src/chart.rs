@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::printable;
+use crate::replace_control_chars;
 use crate::time::format_time;
 
 /// Width of the plot, in characters.
@@ -12,23 +12,23 @@ const ROWS: usize = 12;
 const MARKS: [char; 8] = ['*', '+', 'o', 'x', '#', '@', '%', '='];
 
 /// A named series of times in milliseconds and values.
-pub type Line = (String, Vec<(u64, f64)>);
+pub type ChartLine = (String, Vec<(u64, f64)>);
 
 /// Formats a value with four significant digits and an SI prefix.
-fn short(value: f64) -> String {
+fn format_si(value: f64) -> String {
     let prefixes = [(1e12, "T"), (1e9, "G"), (1e6, "M"), (1e4, "k")];
     let found = prefixes.into_iter().find(|(size, _)| value.abs() >= *size);
-    let (divisor, prefix) = found.map_or((1.0, ""), |(size, it)| {
-        (if it == "k" { 1e3 } else { size }, it)
+    let (divisor, prefix) = found.map_or((1.0, ""), |(size, unit)| {
+        (if unit == "k" { 1e3 } else { size }, unit)
     });
     let rounded = format!("{:.3e}", value / divisor).parse().unwrap_or(value);
     format!("{rounded}{prefix}")
 }
 
 /// Draws `lines` between two times, with a legend.
-pub fn chart(lines: &[Line], (first_ms, last_ms): (u64, u64)) -> String {
+pub fn render_chart(lines: &[ChartLine], (first_ms, last_ms): (u64, u64)) -> String {
     let drawn = &lines[..lines.len().min(MARKS.len())];
-    let finite = |line: &Line| {
+    let finite = |line: &ChartLine| {
         Vec::from_iter(
             line.1
                 .iter()
@@ -48,8 +48,9 @@ pub fn chart(lines: &[Line], (first_ms, last_ms): (u64, u64)) -> String {
     };
     let (low, high) = (low - margin, high + margin);
     let (mut plot, mut legend) = ([[' '; CHART_COLUMNS]; ROWS], String::new());
-    let cell =
-        |share: f64, count: usize| ((share * (count - 1) as f64).round() as usize).min(count - 1);
+    let cell = |fraction: f64, count: usize| {
+        ((fraction * (count - 1) as f64).round() as usize).min(count - 1)
+    };
     for (line, mark) in drawn.iter().zip(MARKS) {
         let points = finite(line);
         for (time_ms, value) in &points {
@@ -57,14 +58,14 @@ pub fn chart(lines: &[Line], (first_ms, last_ms): (u64, u64)) -> String {
                 / last_ms.saturating_sub(first_ms).max(1) as f64;
             plot[cell((high - value) / (high - low), ROWS)][cell(elapsed, CHART_COLUMNS)] = mark;
         }
-        let _ = write!(legend, "{mark} {}", printable(&line.0));
+        let _ = write!(legend, "{mark} {}", replace_control_chars(&line.0));
         let _ = match range(&points).zip(points.last()) {
             Some(((min, max), (_, last))) => writeln!(
                 legend,
                 "  min {}, max {}, last {}",
-                short(min),
-                short(max),
-                short(*last)
+                format_si(min),
+                format_si(max),
+                format_si(*last)
             ),
             None => writeln!(legend, "  no finite value"),
         };
@@ -75,7 +76,7 @@ pub fn chart(lines: &[Line], (first_ms, last_ms): (u64, u64)) -> String {
         let _ = writeln!(
             text,
             "{:>10} |{}",
-            short(value),
+            format_si(value),
             String::from_iter(row).trim_end()
         );
     }
@@ -108,7 +109,7 @@ mod tests {
             "up\x1b".to_owned(),
             vec![(0, 0.0), (500, f64::NAN), (1_000, 22_000.0)],
         );
-        let text = chart(&[rising, ("empty".to_owned(), Vec::new())], (0, 1_000));
+        let text = render_chart(&[rising, ("empty".to_owned(), Vec::new())], (0, 1_000));
         let rows = Vec::from_iter(text.lines());
         assert_eq!(rows[0], format!("       22k |{:>CHART_COLUMNS$}", "*"));
         assert_eq!(rows[ROWS - 1], "         0 |*");

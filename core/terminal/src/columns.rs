@@ -6,14 +6,14 @@ use std::net::{IpAddr, SocketAddr};
 use serde_json::Value;
 
 /// A value that can be shown in a table.
-pub trait Cell {
+pub trait TableCell {
     /// Formats the value. A missing value is `-`.
     fn cell(&self) -> String;
 }
 
 macro_rules! displayed {
     ($($type:ty),*) => {$(
-        impl Cell for $type {
+        impl TableCell for $type {
             fn cell(&self) -> String {
                 self.to_string()
             }
@@ -36,19 +36,19 @@ displayed!(
     i64
 );
 
-impl Cell for bool {
+impl TableCell for bool {
     fn cell(&self) -> String {
         if *self { "yes" } else { "no" }.to_owned()
     }
 }
 
-impl Cell for f64 {
+impl TableCell for f64 {
     fn cell(&self) -> String {
         format!("{self:?}")
     }
 }
 
-impl Cell for Value {
+impl TableCell for Value {
     fn cell(&self) -> String {
         match self {
             Self::String(text) => text.clone(),
@@ -59,15 +59,16 @@ impl Cell for Value {
     }
 }
 
-impl<T: Cell + ?Sized> Cell for &T {
+impl<T: TableCell + ?Sized> TableCell for &T {
     fn cell(&self) -> String {
         (**self).cell()
     }
 }
 
-impl<T: Cell> Cell for Option<T> {
+impl<T: TableCell> TableCell for Option<T> {
     fn cell(&self) -> String {
-        self.as_ref().map_or_else(|| "-".to_owned(), Cell::cell)
+        self.as_ref()
+            .map_or_else(|| "-".to_owned(), TableCell::cell)
     }
 }
 
@@ -77,8 +78,8 @@ macro_rules! columns {
     (for $row:pat in $rows:expr; $($heading:literal => $cell:expr),+ $(,)?) => {{
         let mut rows = Vec::new();
         for $row in $rows {
-            rows.push(vec![$($crate::Cell::cell(&$cell)),+]);
+            rows.push(vec![$($crate::TableCell::cell(&$cell)),+]);
         }
-        $crate::table(&[$($heading),+], &rows)
+        $crate::format_table(&[$($heading),+], &rows)
     }};
 }

@@ -21,7 +21,7 @@ pub enum InputError {
     Json(String, usize, usize, String),
 }
 
-fn name(file: &Path) -> String {
+fn display_name(file: &Path) -> String {
     if file.as_os_str() == "-" {
         "standard input".to_owned()
     } else {
@@ -37,14 +37,14 @@ pub fn read_exact_text(file: &Path) -> Result<String, InputError> {
     } else {
         std::fs::read(file)
     };
-    let bytes = bytes.map_err(|error| InputError::Io(name(file), error))?;
+    let bytes = bytes.map_err(|error| InputError::Io(display_name(file), error))?;
     String::from_utf8(bytes).map_err(|error| {
         let (bytes, valid) = (error.as_bytes(), error.utf8_error().valid_up_to());
         if matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-            return InputError::Utf16(name(file));
+            return InputError::Utf16(display_name(file));
         }
         let line = bytes[..valid].split(|byte| *byte == b'\n').count();
-        InputError::NotUtf8(name(file), line, valid)
+        InputError::NotUtf8(display_name(file), line, valid)
     })
 }
 
@@ -58,17 +58,21 @@ pub fn read_json(file: &Path) -> Result<Value, InputError> {
     serde_json::from_str(&read_text(file)?).map_err(|error| {
         let (line, column, message) = (error.line(), error.column(), error.to_string());
         let reason = message.trim_end_matches(&format!(" at line {line} column {column}"));
-        InputError::Json(name(file), line, column, reason.to_owned())
+        InputError::Json(display_name(file), line, column, reason.to_owned())
     })
 }
 
 /// Asks a yes-or-no question. Returns true without asking if standard input or standard error is
 /// not a terminal, so that scripts do not block.
-pub fn confirm(question: &str) -> io::Result<bool> {
+pub fn ask_confirmation(prompt: &str) -> io::Result<bool> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(true);
     }
-    write!(io::stderr(), "{} [y/N] ", crate::printable(question))?;
+    write!(
+        io::stderr(),
+        "{} [y/N] ",
+        crate::replace_control_chars(prompt)
+    )?;
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
     Ok(matches!(&*line.trim().to_lowercase(), "y" | "yes"))
@@ -76,7 +80,7 @@ pub fn confirm(question: &str) -> io::Result<bool> {
 
 /// Reads a secret from standard input. On a terminal, it prints `prompt` and reads one line
 /// without echo.
-pub fn password(prompt: &str) -> io::Result<String> {
+pub fn read_password(prompt: &str) -> io::Result<String> {
     let input = io::stdin();
     let text = match tcgetattr(&input) {
         Err(_) => io::read_to_string(input)?,

@@ -13,9 +13,11 @@ mod table;
 mod text;
 pub mod time;
 
-pub use chart::{CHART_COLUMNS, Line, chart};
-pub use columns::Cell;
+pub use chart::{CHART_COLUMNS, ChartLine, render_chart};
+pub use columns::TableCell;
 pub use diff::line_diff;
-pub use input::{InputError, confirm, password, read_exact_text, read_json, read_text};
-pub use table::table;
-pub use text::{CLEAR_SCREEN, plural, print_text, printable};
+pub use input::{
+    InputError, ask_confirmation, read_exact_text, read_json, read_password, read_text,
+};
+pub use table::format_table;
+pub use text::{CLEAR_SCREEN, format_count, print_text, replace_control_chars};

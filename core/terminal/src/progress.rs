@@ -6,7 +6,7 @@ use std::time::Duration;
 pub use indicatif::ProgressBar;
 use indicatif::ProgressStyle;
 
-fn start(label: &str, total: Option<u64>, template: &str) -> ProgressBar {
+fn start_bar(label: &str, total: Option<u64>, template: &str) -> ProgressBar {
     let bar = total.map_or_else(ProgressBar::no_length, ProgressBar::new);
     let style = ProgressStyle::with_template(template);
     bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
@@ -19,22 +19,22 @@ fn start(label: &str, total: Option<u64>, template: &str) -> ProgressBar {
 }
 
 /// Starts a bar that counts bytes. The total is `None` for a stream of unknown length.
-pub fn bytes(label: &str, total: Option<u64>) -> ProgressBar {
+pub fn start_byte_bar(label: &str, total: Option<u64>) -> ProgressBar {
     let template = if total.is_some() {
         "{msg} [{bar:30}] {decimal_bytes} of {decimal_total_bytes}, {eta} left"
     } else {
         "{msg} {decimal_bytes}, {elapsed}"
     };
-    start(label, total, template)
+    start_bar(label, total, template)
 }
 
 /// Starts a bar that counts items.
-pub fn items(label: &str, total: usize) -> ProgressBar {
+pub fn start_item_bar(label: &str, total: usize) -> ProgressBar {
     let template = "{msg} [{bar:30}] {pos} of {len}, {eta} left";
-    start(label, Some(total as u64), template)
+    start_bar(label, Some(total as u64), template)
 }
 
 /// Starts a display of the elapsed time, for an operation that reports no progress.
-pub fn waiting(label: &str) -> ProgressBar {
-    start(label, None, "{msg} {elapsed}")
+pub fn start_elapsed_timer(label: &str) -> ProgressBar {
+    start_bar(label, None, "{msg} {elapsed}")
 }

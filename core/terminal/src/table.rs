@@ -2,11 +2,11 @@
 
 use unicode_width::UnicodeWidthStr as _;
 
-use crate::printable;
+use crate::replace_control_chars;
 
 /// Formats a table with a heading. Columns of numbers are aligned to the right, and control
 /// characters in cells are replaced.
-pub fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
+pub fn format_table(heading: &[&str], rows: &[Vec<String>]) -> String {
     let is_number = |text: &str| text == "-" || text.parse::<f64>().is_ok();
     let columns: Vec<(usize, bool)> = heading
         .iter()
@@ -14,11 +14,11 @@ pub fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
         .map(|(column, name)| {
             let cells = || rows.iter().filter_map(|row| row.get(column));
             let width = cells()
-                .map(|cell| printable(cell).width())
+                .map(|cell| replace_control_chars(cell).width())
                 .max()
                 .unwrap_or(0);
-            let numbers = !rows.is_empty() && cells().all(|cell| is_number(cell));
-            (width.max(name.width()), numbers)
+            let is_numeric = !rows.is_empty() && cells().all(|cell| is_number(cell));
+            (width.max(name.width()), is_numeric)
         })
         .collect();
     let mut out = String::new();
@@ -26,11 +26,11 @@ pub fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
     for row in std::iter::once(&heading).chain(rows) {
         let cells: Vec<String> = row
             .iter()
-            .map(|cell| printable(cell))
+            .map(|cell| replace_control_chars(cell))
             .zip(&columns)
-            .map(|(cell, (width, numbers))| {
+            .map(|(cell, (width, is_numeric))| {
                 let padding = " ".repeat(width.saturating_sub(cell.width()));
-                if *numbers {
+                if *is_numeric {
                     padding + &cell
                 } else {
                     cell + &padding
@@ -45,7 +45,7 @@ pub fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::table;
+    use super::format_table;
 
     #[test]
     fn columns_are_as_wide_as_their_widest_cell() {
@@ -54,7 +54,7 @@ mod tests {
             vec!["host:8701".to_owned(), "1234567".to_owned()],
         ];
         assert_eq!(
-            table(&["PEER", "LAG"], &rows),
+            format_table(&["PEER", "LAG"], &rows),
             "PEER           LAG\nh:1              7\nhost:8701  1234567\n"
         );
     }
@@ -63,14 +63,17 @@ mod tests {
     fn chinese_characters_take_two_columns() {
         let rows = [["订单服务", "up"], ["pay", "down"]].map(|row| row.map(String::from).to_vec());
         assert_eq!(
-            table(&["NAME", "STATE"], &rows),
+            format_table(&["NAME", "STATE"], &rows),
             "NAME      STATE\n订单服务  up\npay       down\n"
         );
     }
 
     #[test]
-    fn no_cell_forges_a_line() {
+    fn control_characters_in_cells_are_replaced() {
         let rows = [vec!["x\u{1b}[2J\nroot".to_owned()]];
-        assert_eq!(table(&["WHAT"], &rows), "WHAT\nx\u{fffd}[2J\u{fffd}root\n");
+        assert_eq!(
+            format_table(&["WHAT"], &rows),
+            "WHAT\nx\u{fffd}[2J\u{fffd}root\n"
+        );
     }
 }

@@ -20,7 +20,7 @@ pub fn print_text(text: &str) {
 }
 
 /// Replaces all control characters, including line breaks.
-pub fn printable(text: &str) -> String {
+pub fn replace_control_chars(text: &str) -> String {
     text.replace(is_control, "\u{fffd}")
 }
 
@@ -31,7 +31,7 @@ fn is_control(char: char) -> bool {
 }
 
 /// Formats a count with a regular noun: `1 job` or `2 jobs`.
-pub fn plural(count: impl ToString, noun: &str) -> String {
+pub fn format_count(count: impl ToString, noun: &str) -> String {
     let count = count.to_string();
     let suffix = if count == "1" { "" } else { "s" };
     format!("{count} {noun}{suffix}")

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_have_units_and_a_bare_number_keeps_its_own() {
+    fn durations_are_parsed_with_explicit_or_default_units() {
         for (text, ms) in [
             ("5000", 5_000),
             ("500ms", 500),
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_absolute_local_or_relative() {
+    fn absolute_local_and_relative_times_are_parsed() {
         let now = "2026-12-20T18:00:00Z".parse().unwrap();
         let parse = |text| parse_time_at(text, now, TimeZone::get("Asia/Shanghai").unwrap());
         for (text, expected) in [

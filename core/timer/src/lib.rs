@@ -18,7 +18,7 @@ const NONE: u32 = u32::MAX;
 
 /// Handle for cancelling a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Key {
+pub struct TimerKey {
     index: u32,
     generation: u32,
 }
@@ -39,7 +39,7 @@ pub struct Wheel<T> {
 
 #[derive(Debug)]
 struct Entry<T> {
-    at: u64,
+    due_tick: u64,
     value: Option<T>,
     list: u32,
     previous: u32,
@@ -70,18 +70,18 @@ impl<T> Wheel<T> {
         self.len == 0
     }
 
-    /// Adds a value that is due at tick `at`.
+    /// Adds a value that is due at tick `due_tick`.
     ///
     /// # Panics
     ///
     /// Panics if the wheel holds more than `u32::MAX` values.
-    pub fn insert(&mut self, at: u64, value: T) -> Key {
+    pub fn insert(&mut self, due_tick: u64, value: T) -> TimerKey {
         let index = match self.free {
             NONE => {
                 let index = u32::try_from(self.entries.len())
                     .expect("a timer wheel holds at most u32::MAX entries");
                 self.entries.push(Entry {
-                    at,
+                    due_tick,
                     value: None,
                     list: 0,
                     previous: NONE,
@@ -96,17 +96,17 @@ impl<T> Wheel<T> {
             }
         };
         let entry = &mut self.entries[index as usize];
-        entry.at = at;
+        entry.due_tick = due_tick;
         entry.value = Some(value);
         let generation = entry.generation;
         self.link(index);
         self.len += 1;
-        Key { index, generation }
+        TimerKey { index, generation }
     }
 
     /// Cancels a timeout and returns its value, or `None` if it has already fired or been
     /// cancelled.
-    pub fn cancel(&mut self, key: Key) -> Option<T> {
+    pub fn cancel(&mut self, key: TimerKey) -> Option<T> {
         let entry = self.entries.get(key.index as usize)?;
         if entry.generation != key.generation || entry.value.is_none() {
             return None;
@@ -117,7 +117,7 @@ impl<T> Wheel<T> {
 
     /// Returns the tick at which to call [`advance`](Self::advance) next. It may be earlier than
     /// the first due value, but never later.
-    pub fn next(&self) -> Option<u64> {
+    pub fn next_wakeup(&self) -> Option<u64> {
         if self.heads[OVERDUE] != NONE {
             return Some(self.now);
         }
@@ -127,23 +127,23 @@ impl<T> Wheel<T> {
     /// Advances to tick `now` and passes each due value to `due`. Values that were overdue on
     /// insertion come first, then the rest in tick order.
     pub fn advance(&mut self, now: u64, mut due: impl FnMut(T)) {
-        self.take(OVERDUE, &mut due);
+        self.drain_list(OVERDUE, &mut due);
         while let Some((list, start)) = self.next_slot()
             && start <= now
         {
             self.now = start;
-            self.take(list, &mut due);
+            self.drain_list(list, &mut due);
         }
         self.now = self.now.max(now);
     }
 
     /// Empties a list. Due values are passed to `due`, and the rest move to a lower level.
-    fn take(&mut self, list: usize, due: &mut impl FnMut(T)) {
+    fn drain_list(&mut self, list: usize, due: &mut impl FnMut(T)) {
         while let index = self.heads[list]
             && index != NONE
         {
             self.unlink(index);
-            if self.entries[index as usize].at > self.now {
+            if self.entries[index as usize].due_tick > self.now {
                 self.link(index);
             } else if let Some(value) = self.release(index) {
                 due(value);
@@ -164,13 +164,13 @@ impl<T> Wheel<T> {
     }
 
     fn link(&mut self, index: u32) {
-        let at = self.entries[index as usize].at;
-        let list = if at <= self.now {
+        let due_tick = self.entries[index as usize].due_tick;
+        let list = if due_tick <= self.now {
             OVERDUE
         } else {
             // The level is the highest group of bits in which the two ticks differ.
-            let level = (63 - (at ^ self.now).leading_zeros()) / SLOT_BITS;
-            let slot = at >> (level * SLOT_BITS) & (SLOTS as u64 - 1);
+            let level = (63 - (due_tick ^ self.now).leading_zeros()) / SLOT_BITS;
+            let slot = due_tick >> (level * SLOT_BITS) & (SLOTS as u64 - 1);
             self.occupied[level as usize] |= 1 << slot;
             level as usize * SLOTS + slot as usize
         };

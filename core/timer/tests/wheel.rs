@@ -11,11 +11,11 @@ enum Step {
     Insert(u64),
     Cancel(usize),
     Advance(u64),
-    /// Advances to the tick that `Wheel::next` returns.
+    /// Advances to the tick that `Wheel::next_wakeup` returns.
     Next,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn arbitrary_step() -> impl Strategy<Value = Step> {
     // Distances of every order of magnitude.
     let distance = || (0..40u32, any::<u64>()).prop_map(|(bits, value)| value & ((1 << bits) - 1));
     prop_oneof![
@@ -28,7 +28,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn everything_comes_when_it_is_due_and_once(start in any::<u32>(), steps in prop::collection::vec(step(), 1..200)) {
+    fn everything_comes_when_it_is_due_and_once(start in any::<u32>(), steps in prop::collection::vec(arbitrary_step(), 1..200)) {
         let mut now = u64::from(start);
         let mut wheel = Wheel::new(now);
         let mut model = BTreeMap::new();
@@ -48,7 +48,7 @@ proptest! {
                 }
                 Step::Cancel(_) => continue,
                 Step::Advance(distance) => now + distance,
-                Step::Next => match wheel.next() {
+                Step::Next => match wheel.next_wakeup() {
                     Some(next) => {
                         let first = model.first_key_value().unwrap().0.0;
                         prop_assert!(next <= first.max(now));
@@ -75,13 +75,13 @@ proptest! {
 }
 
 #[test]
-fn what_is_due_comes_in_order_also_centuries_ahead() {
+fn values_fire_in_tick_order_across_all_levels() {
     let mut wheel = Wheel::new(5);
-    for at in [u64::MAX, 1 << 40, 70, 6, 64, 4097, 5] {
-        wheel.insert(at, at);
+    for tick in [u64::MAX, 1 << 40, 70, 6, 64, 4097, 5] {
+        wheel.insert(tick, tick);
     }
     let mut due = Vec::new();
-    wheel.advance(u64::MAX, |at| due.push(at));
+    wheel.advance(u64::MAX, |tick| due.push(tick));
     assert_eq!(due, [5, 6, 64, 70, 4097, 1 << 40, u64::MAX]);
-    assert!(wheel.is_empty() && wheel.next().is_none());
+    assert!(wheel.is_empty() && wheel.next_wakeup().is_none());
 }

@@ -13,9 +13,9 @@ use diwan::rpc::registry::Announcement;
 use diwan::rpc::server::Published;
 
 use crate::ledger::{Balance, Entry, Ledger, LedgerError, Side, Step};
-use crate::lifeline::end_with_parent;
-use crate::shard::{Shard, registry};
-use crate::tcc::participant;
+use crate::lifeline::exit_with_parent;
+use crate::shard::{Shard, start_registry_client};
+use crate::tcc::register_participant;
 
 /// An account, as returned over RPC.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hessian)]
@@ -132,7 +132,7 @@ struct AccountService {
 }
 
 impl AccountService {
-    async fn book(
+    async fn book_entry(
         &self,
         transfer: String,
         side: Side,
@@ -151,7 +151,7 @@ impl AccountService {
     }
 }
 
-fn view(balance: Balance) -> AccountView {
+fn account_view(balance: Balance) -> AccountView {
     AccountView {
         account: balance.account,
         balance_cents: balance.cents,
@@ -161,7 +161,7 @@ fn view(balance: Balance) -> AccountView {
 
 impl Accounts for AccountService {
     async fn view(&self, account: String) -> Result<AccountView, AccountException> {
-        Ok(view(self.ledger.balance(&account)?))
+        Ok(account_view(self.ledger.balance(&account)?))
     }
 
     async fn find(&self, account: String) -> Result<(), AccountException> {
@@ -195,12 +195,12 @@ impl Accounts for AccountService {
         account: String,
         cents: i64,
     ) -> Result<(), AccountException> {
-        let booked = self.book(transfer.clone(), Side::Debit, account, cents);
+        let booked = self.book_entry(transfer.clone(), Side::Debit, account, cents);
         match booked.await {
-            Err(refused) if refused.code == "INSUFFICIENT_FUNDS" => {
+            Err(rejection) if rejection.code == "INSUFFICIENT_FUNDS" => {
                 // Make the rejection final, so that a delayed earlier attempt is also rejected.
                 self.ledger.apply(Step::Cancel { transfer }).await?;
-                Err(refused)
+                Err(rejection)
             }
             booked => booked,
         }
@@ -216,11 +216,17 @@ impl Accounts for AccountService {
         account: String,
         cents: i64,
     ) -> Result<(), AccountException> {
-        self.book(transfer, Side::Credit, account, cents).await
+        self.book_entry(transfer, Side::Credit, account, cents)
+            .await
     }
 
     fn all(&self) -> Result<Vec<AccountView>, AccountException> {
-        Ok(self.ledger.balances()?.into_iter().map(view).collect())
+        Ok(self
+            .ledger
+            .balances()?
+            .into_iter()
+            .map(account_view)
+            .collect())
     }
 
     fn entries(
@@ -280,14 +286,14 @@ pub struct AccountOptions {
 }
 
 /// Maximum number of balance reads per second.
-pub(crate) const VIEWS_A_SECOND: u32 = 100;
+pub(crate) const VIEWS_PER_SECOND_MAX: u32 = 100;
 
 /// Installs a rate limit and a circuit breaker for balance reads. The breaker opens if most reads
 /// fail. Transfers are not limited.
-fn guard(node: Option<SocketAddr>) -> Result<(), Box<dyn std::error::Error>> {
+fn install_guard_rules(node: Option<SocketAddr>) -> Result<(), Box<dyn std::error::Error>> {
     let view = "com.diwan.bank.Accounts#view(java.lang.String)";
     let rules = format!(
-        r#"{{"flow": [{{"resource": "{view}", "count": {VIEWS_A_SECOND}}}],
+        r#"{{"flow": [{{"resource": "{view}", "count": {VIEWS_PER_SECOND_MAX}}}],
             "degrade": [{{"resource": "{view}", "grade": 1, "count": 0.9, "timeWindow": 1, "statIntervalMs": 10000}}]}}"#
     );
     let guard = diwan::guard::Guard::global();
@@ -306,9 +312,9 @@ fn guard(node: Option<SocketAddr>) -> Result<(), Box<dyn std::error::Error>> {
 /// Fails if the store cannot be opened or the port cannot be bound.
 pub fn run(options: &AccountOptions) -> Result<(), Box<dyn std::error::Error>> {
     if options.lifeline {
-        end_with_parent();
+        exit_with_parent();
     }
-    guard(options.guard)?;
+    install_guard_rules(options.guard)?;
     diwan::trace::Tracer::global().connect_by_environment("bank-account")?;
     let ledger = Ledger::open(
         &options.store,
@@ -322,18 +328,18 @@ pub fn run(options: &AccountOptions) -> Result<(), Box<dyn std::error::Error>> {
     let service = Published::from(AccountsServer::shared(service)).unique_id(&unique_id);
     let mut server = Server::builder(options.addr.as_str()).publish(service);
     if !options.coordinator.is_empty() {
-        let branches = participant(&options.coordinator, &ledger, &unique_id)?;
+        let branches = register_participant(&options.coordinator, &ledger, &unique_id)?;
         server = server.publish(Published::from(branches).unique_id(&unique_id));
     }
     let server = server
         .register(
-            &registry("bank-account", &options.registry)?,
+            &start_registry_client("bank-account", &options.registry)?,
             Announcement::default(),
         )
         .start()?;
     println!("listening on {}", server.local_addr());
-    crate::runtime()?.block_on(async {
-        crate::stop_signal().await;
+    crate::build_runtime()?.block_on(async {
+        crate::wait_for_stop_signal().await;
         server.stop(Duration::from_secs(20)).await;
     });
     Ok(())

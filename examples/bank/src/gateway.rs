@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 
 use crate::account::AccountsClient;
-use crate::lifeline::end_with_parent;
-use crate::limit::Limit;
+use crate::lifeline::exit_with_parent;
+use crate::limit::TransferLimit;
 use crate::money::{Cents, account_number};
 use crate::notices::Notices;
-use crate::saga::{Ending, Sagas};
-use crate::shard::{Shard, registry};
-use crate::tcc::Transactions;
+use crate::saga::{SagaClient, TransferOutcome};
+use crate::shard::{Shard, start_registry_client};
+use crate::tcc::TccExecutor;
 use crate::transfers_file::Transfer;
 
 /// Body of `POST /transfers`.
@@ -41,7 +41,7 @@ pub struct TransferRequest {
 
 /// Response to `POST /transfers`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct TransferAnswer {
+pub struct TransferResponse {
     /// `done`, `rejected` or `unknown`.
     pub status: String,
     /// The reason, if the status is not `done`.
@@ -51,7 +51,7 @@ pub struct TransferAnswer {
 
 /// Response to `GET /accounts/{id}`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct AccountAnswer {
+pub struct AccountResponse {
     /// Account name.
     pub account: String,
     /// Balance, including the held amount.
@@ -102,54 +102,54 @@ pub struct GatewayOptions {
 }
 
 /// The account service of a shard.
-struct Accounts {
+struct ShardClient {
     shard: Shard,
     client: AccountsClient,
 }
 
 /// The mechanism that executes transfers.
-enum Maker {
-    Sagas(Sagas),
-    Transactions(Transactions),
+enum TransferExecutor {
+    Sagas(SagaClient),
+    Transactions(TccExecutor),
 }
 
-impl Maker {
+impl TransferExecutor {
     /// Returns true if the transfer has started or may have started.
-    async fn knows(&self, id: &str) -> bool {
+    async fn may_have_started(&self, id: &str) -> bool {
         match self {
-            Self::Sagas(sagas) => sagas.knows(id).await,
-            Self::Transactions(transactions) => transactions.knows(id),
+            Self::Sagas(sagas) => sagas.may_have_started(id).await,
+            Self::Transactions(transactions) => transactions.may_have_started(id),
         }
     }
 
-    async fn make(
+    async fn execute(
         &self,
         transfer: &Transfer,
         (from, to): (Shard, Shard),
         wait_max: Duration,
-    ) -> Ending {
+    ) -> TransferOutcome {
         match self {
-            Self::Sagas(sagas) => sagas.make(transfer, from, to, wait_max).await,
+            Self::Sagas(sagas) => sagas.execute(transfer, from, to, wait_max).await,
             Self::Transactions(transactions) => {
-                transactions.make(transfer, from, to, wait_max).await
+                transactions.execute(transfer, from, to, wait_max).await
             }
         }
     }
 }
 
 struct Gateway {
-    accounts: Vec<Accounts>,
-    maker: Maker,
-    limit: Limit,
+    accounts: Vec<ShardClient>,
+    executor: TransferExecutor,
+    limit: TransferLimit,
     notices: Option<Notices>,
     wait_max: Duration,
 }
 
 impl Gateway {
-    fn find(&self, account: &str) -> Option<&Accounts> {
+    fn shard_for(&self, account: &str) -> Option<&ShardClient> {
         let number = account_number(account).ok()?;
-        let mut all = self.accounts.iter();
-        all.find(|accounts| accounts.shard.range().contains(&number))
+        let mut shards = self.accounts.iter();
+        shards.find(|accounts| accounts.shard.range().contains(&number))
     }
 }
 
@@ -160,21 +160,21 @@ impl Gateway {
 /// Fails if the port is in use or the registry's address is invalid.
 pub fn run(options: &GatewayOptions) -> Result<(), Box<dyn std::error::Error>> {
     if options.lifeline {
-        end_with_parent();
+        exit_with_parent();
     }
     diwan::trace::Tracer::global().connect_by_environment("bank-gateway")?;
     if let Some(node) = options.guard {
         diwan::guard::Guard::global().connect(node.to_string(), "bank-gateway")?;
     }
     let mut accounts = Vec::new();
-    let registry = registry("bank-gateway", &options.registry)?;
+    let registry = start_registry_client("bank-gateway", &options.registry)?;
     for shard in &options.accounts {
         let consumer = ConsumerOptions {
             unique_id: shard.unique_id(),
             timeout: Duration::from_secs(2),
             ..ConsumerOptions::default()
         };
-        accounts.push(Accounts {
+        accounts.push(ShardClient {
             shard: *shard,
             client: match options.mesh {
                 Some(mesh) => AccountsClient::direct(&format!("bolt://{mesh}"), consumer)?,
@@ -182,64 +182,64 @@ pub fn run(options: &GatewayOptions) -> Result<(), Box<dyn std::error::Error>> {
             },
         });
     }
-    let maker = match options.sagas {
-        Some(sagas) => Maker::Sagas(Sagas::at(sagas)),
-        None => Maker::Transactions(Transactions::start(
+    let executor = match options.sagas {
+        Some(sagas) => TransferExecutor::Sagas(SagaClient::new(sagas)),
+        None => TransferExecutor::Transactions(TccExecutor::start(
             &options.coordinator,
             &registry,
             options.mesh,
             &options.accounts,
         )?),
     };
-    let runtime = crate::runtime()?;
+    let runtime = crate::build_runtime()?;
     let notices = match options.notices {
         Some(names) => Some(runtime.block_on(Notices::start(names, options.sagas))?),
         None => None,
     };
     let gateway = Arc::new(Gateway {
         accounts,
-        maker,
-        limit: Limit::none(),
+        executor,
+        limit: TransferLimit::unlimited(),
         notices,
         wait_max: Duration::from_millis(options.patience_ms),
     });
     let router = Router::new()
-        .route("/transfers", post(transfer))
-        .route("/accounts/{account}", get(account))
+        .route("/transfers", post(handle_transfer))
+        .route("/accounts/{account}", get(handle_get_account))
         .layer(diwan::trace::TraceLayer)
         .with_state(gateway.clone());
     runtime.block_on(async {
         if let Some(service) = options.config {
-            tokio::spawn(gateway.limit.clone().follow(service));
+            tokio::spawn(gateway.limit.clone().follow_changes(service));
         }
-        if let Maker::Sagas(sagas) = &gateway.maker {
-            sagas.define(&options.accounts).await;
+        if let TransferExecutor::Sagas(sagas) = &gateway.executor {
+            sagas.register_definitions(&options.accounts).await;
         }
         let listener = TcpListener::bind(&options.addr).await?;
         println!("listening on {}", listener.local_addr()?);
         axum::serve(listener, router)
-            .with_graceful_shutdown(crate::stop_signal())
+            .with_graceful_shutdown(crate::wait_for_stop_signal())
             .await
     })?;
     Ok(())
 }
 
-async fn transfer(
+async fn handle_transfer(
     State(gateway): State<Arc<Gateway>>,
     Json(request): Json<TransferRequest>,
-) -> (StatusCode, Json<TransferAnswer>) {
+) -> (StatusCode, Json<TransferResponse>) {
     let TransferRequest {
         id,
         from,
         to,
         amount,
     } = request;
-    let ending = match Cents::parse_positive(&amount) {
-        Err(error) => Ending::Rejected(error.to_string()),
+    let outcome = match Cents::parse_positive(&amount) {
+        Err(error) => TransferOutcome::Rejected(error.to_string()),
         Ok(_) if id.is_empty() || from == to => {
-            Ending::Rejected("a transfer needs an ID and two different accounts".into())
+            TransferOutcome::Rejected("a transfer needs an ID and two different accounts".into())
         }
-        Ok(amount) => match (gateway.find(&from), gateway.find(&to)) {
+        Ok(amount) => match (gateway.shard_for(&from), gateway.shard_for(&to)) {
             (Some(source), Some(target)) => {
                 let shards = (source.shard, target.shard);
                 let transfer = Transfer {
@@ -248,55 +248,65 @@ async fn transfer(
                     to,
                     amount,
                 };
-                let refusal = gateway.limit.refusal(amount);
+                let limit_rejection = gateway.limit.rejection_reason(amount);
                 // The future is large, so box it to avoid copying it between functions.
-                let made = Box::pin(gateway.maker.make(&transfer, shards, gateway.wait_max));
+                let execution = Box::pin(gateway.executor.execute(
+                    &transfer,
+                    shards,
+                    gateway.wait_max,
+                ));
                 match &gateway.notices {
                     // The limit does not apply to a transfer that started under an earlier limit.
-                    _ if refusal.is_some() && !gateway.maker.knows(&transfer.id).await => {
-                        Ending::Rejected(refusal.unwrap_or_default())
+                    _ if limit_rejection.is_some()
+                        && !gateway.executor.may_have_started(&transfer.id).await =>
+                    {
+                        TransferOutcome::Rejected(limit_rejection.unwrap_or_default())
                     }
-                    Some(notices) => notices.with(&transfer, made).await,
-                    None => made.await,
+                    Some(notices) => notices.run_with_notification(&transfer, execution).await,
+                    None => execution.await,
                 }
             }
-            (None, _) => Ending::Rejected(format!("account {from} does not exist")),
-            (_, None) => Ending::Rejected(format!("account {to} does not exist")),
+            (None, _) => TransferOutcome::Rejected(format!("account {from} does not exist")),
+            (_, None) => TransferOutcome::Rejected(format!("account {to} does not exist")),
         },
     };
-    let (code, status, reason) = match ending {
-        Ending::Done => (StatusCode::OK, "done", None),
-        Ending::Rejected(reason) => (StatusCode::UNPROCESSABLE_ENTITY, "rejected", Some(reason)),
-        Ending::Unknown(reason) => (StatusCode::SERVICE_UNAVAILABLE, "unknown", Some(reason)),
+    let (code, status, reason) = match outcome {
+        TransferOutcome::Done => (StatusCode::OK, "done", None),
+        TransferOutcome::Rejected(reason) => {
+            (StatusCode::UNPROCESSABLE_ENTITY, "rejected", Some(reason))
+        }
+        TransferOutcome::Unknown(reason) => {
+            (StatusCode::SERVICE_UNAVAILABLE, "unknown", Some(reason))
+        }
     };
     (
         code,
-        Json(TransferAnswer {
+        Json(TransferResponse {
             status: status.into(),
             reason,
         }),
     )
 }
 
-async fn account(
+async fn handle_get_account(
     State(gateway): State<Arc<Gateway>>,
     Path(name): Path<String>,
-) -> Result<Json<AccountAnswer>, (StatusCode, String)> {
-    let missing = || {
+) -> Result<Json<AccountResponse>, (StatusCode, String)> {
+    let not_found = || {
         (
             StatusCode::NOT_FOUND,
             format!("account {name} does not exist\n"),
         )
     };
-    let accounts = gateway.find(&name).ok_or_else(missing)?;
+    let accounts = gateway.shard_for(&name).ok_or_else(not_found)?;
     match accounts.client.view(name.clone()).await {
-        Ok(view) => Ok(Json(AccountAnswer {
+        Ok(view) => Ok(Json(AccountResponse {
             account: view.account,
             balance: Cents(view.balance_cents).to_string(),
             held: Cents(view.held_cents).to_string(),
         })),
         Err(RpcError::Exception(exception)) if exception.code == "NO_SUCH_ACCOUNT" => {
-            Err(missing())
+            Err(not_found())
         }
         Err(error) => Err((StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))),
     }

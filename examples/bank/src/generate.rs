@@ -16,7 +16,7 @@ const ACCOUNTS: u32 = 1000;
 ///
 /// Accounts follow a Pareto distribution, so a few of them appear in most transfers. 2% of the
 /// lines contain typical input errors.
-pub fn generate(seed: u64) -> Vec<u8> {
+pub fn generate_transfers_file(seed: u64) -> Vec<u8> {
     let mut random = Random(SplitMix64::new(seed));
     let mut file = b"id,from,to,amount,currency,memo\n".to_vec();
     let memos = [
@@ -30,9 +30,9 @@ pub fn generate(seed: u64) -> Vec<u8> {
     ];
     for number in 1..=LINES {
         let id = format!("T{number:06}");
-        let from = account_name(random.pareto());
+        let from = account_name(random.pareto_account());
         let to = loop {
-            let to = account_name(random.pareto());
+            let to = account_name(random.pareto_account());
             if to != from {
                 break to;
             }
@@ -41,7 +41,7 @@ pub fn generate(seed: u64) -> Vec<u8> {
         let memo = memos[random.below(memos.len() as u32) as usize];
         let line = format!("{id},{from},{to},{amount},CNY,{memo}");
         if random.below(50) == 0 {
-            spoil(
+            write_invalid_line(
                 &mut random,
                 &mut file,
                 &line,
@@ -56,7 +56,7 @@ pub fn generate(seed: u64) -> Vec<u8> {
     file
 }
 
-fn spoil(
+fn write_invalid_line(
     random: &mut Random,
     file: &mut Vec<u8>,
     line: &str,
@@ -107,7 +107,7 @@ impl Random {
     /// Picks an account from a Pareto distribution with shape 1.16, so that 20% of the accounts
     /// appear in 80% of the transfers. Ranks are scattered over the account numbers, so that both
     /// services have popular accounts.
-    fn pareto(&mut self) -> u32 {
+    fn pareto_account(&mut self) -> u32 {
         let uniform = (self.next() >> 11) as f64 / (1u64 << 53) as f64;
         let rank = (1.0 - uniform).powf(-1.0 / 1.16) * 20.0 - 20.0;
         let rank = (rank as u64 % u64::from(ACCOUNTS)) as u32;
@@ -123,15 +123,15 @@ mod tests {
     use crate::transfers_file::read_lines;
 
     #[test]
-    fn the_committed_file_is_what_the_generator_makes() {
+    fn committed_file_matches_the_generator_output() {
         assert!(
-            generate(1) == TRANSFERS_CSV,
+            generate_transfers_file(1) == TRANSFERS_CSV,
             "run `cargo run -p diwan-bank --bin generate`"
         );
     }
 
     #[test]
-    fn two_in_a_hundred_lines_are_bad_in_every_way() {
+    fn about_two_percent_of_lines_cover_every_input_error() {
         let lines = read_lines(TRANSFERS_CSV);
         assert_eq!(lines.len(), LINES as usize);
         let bad: Vec<_> = lines

@@ -3,25 +3,25 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_http::client::{Client, Limits, Origin, Reuse};
+use diwan_http::client::{Client, Limits, Origin, ReusePolicy};
 use diwan_http::{Method, Request, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Callers that need a shorter timeout apply their own.
 const LIMITS: Limits = Limits::new(Duration::from_secs(600), 64 << 20);
-const REUSE: Reuse = Reuse {
+const REUSE: ReusePolicy = ReusePolicy {
     idle_timeout: Duration::from_secs(60),
     needs_keep_alive_header: false,
 };
 
 /// A JSON client for one server. It keeps its connection open.
-pub(crate) struct Http {
+pub(crate) struct JsonClient {
     origin: Origin,
     client: Client,
 }
 
-impl Http {
+impl JsonClient {
     pub(crate) fn new(addr: SocketAddr) -> Self {
         Self {
             origin: Origin::plain(addr),
@@ -41,7 +41,7 @@ impl Http {
     pub(crate) async fn get<T: DeserializeOwned>(&mut self, path: &str) -> io::Result<T> {
         self.send(Method::GET, path, Vec::new())
             .await
-            .map(|(_, answer)| answer)
+            .map(|(_, response)| response)
     }
 
     pub(crate) async fn put<T: DeserializeOwned>(
@@ -59,18 +59,18 @@ impl Http {
         path: &str,
         body: Vec<u8>,
     ) -> io::Result<(StatusCode, T)> {
-        let (status, body) = self.ask(method, path, body).await?;
-        let answer = serde_json::from_slice(&body).map_err(|error| {
+        let (status, body) = self.request_raw(method, path, body).await?;
+        let response = serde_json::from_slice(&body).map_err(|error| {
             io::Error::other(format!(
                 "{status}: {error}: {}",
                 String::from_utf8_lossy(&body)
             ))
         })?;
-        Ok((status, answer))
+        Ok((status, response))
     }
 
     /// Sends a request and returns the status and the raw body.
-    pub(crate) async fn ask(
+    pub(crate) async fn request_raw(
         &mut self,
         method: Method,
         path: &str,
@@ -80,7 +80,10 @@ impl Http {
             .method(method)
             .uri(path)
             .header("content-type", "application/json");
-        for (name, value) in diwan::trace::current().iter().flat_map(|one| one.to_http()) {
+        for (name, value) in diwan::trace::current()
+            .iter()
+            .flat_map(|span| span.to_http())
+        {
             request = request.header(name, value);
         }
         let response = self.client.send(&self.origin, request, body.into(), LIMITS);

@@ -148,18 +148,20 @@ impl From<redb::Error> for LedgerError {
 }
 
 /// Converts any of redb's error types to a `LedgerError`.
-pub(crate) fn store<T, E: Into<redb::Error>>(result: Result<T, E>) -> Result<T, LedgerError> {
+pub(crate) fn store_result<T, E: Into<redb::Error>>(
+    result: Result<T, E>,
+) -> Result<T, LedgerError> {
     result.map_err(|error| LedgerError::Store(error.into().to_string()))
 }
 
-type Done = oneshot::Sender<Result<(), LedgerError>>;
+type ResultSender = oneshot::Sender<Result<(), LedgerError>>;
 
 /// Account balances in an embedded database. A step completes once it is durable. Steps that arrive
 /// during a commit share the next commit.
 #[derive(Clone)]
 pub struct Ledger {
     database: Arc<Database>,
-    steps: mpsc::Sender<(Step, Done)>,
+    steps: mpsc::Sender<(Step, ResultSender)>,
 }
 
 impl Ledger {
@@ -174,28 +176,28 @@ impl Ledger {
         accounts: Range<u32>,
         opening_cents: i64,
     ) -> Result<Self, LedgerError> {
-        let database = store(Database::create(path))?;
-        let opening = store(database.begin_write())?;
+        let database = store_result(Database::create(path))?;
+        let opening = store_result(database.begin_write())?;
         {
-            let mut table = store(opening.open_table(ACCOUNTS))?;
+            let mut table = store_result(opening.open_table(ACCOUNTS))?;
             for number in accounts {
                 let name = account_name(number);
-                if store(table.get(name.as_str()))?.is_none() {
-                    store(table.insert(name.as_str(), (opening_cents, 0)))?;
+                if store_result(table.get(name.as_str()))?.is_none() {
+                    store_result(table.insert(name.as_str(), (opening_cents, 0)))?;
                 }
             }
-            store(opening.open_table(ENTRIES))?;
-            store(opening.open_table(HOLDS))?;
-            store(opening.open_table(CANCELLED))?;
-            store(opening.open_table(fence::ROWS))?;
+            store_result(opening.open_table(ENTRIES))?;
+            store_result(opening.open_table(HOLDS))?;
+            store_result(opening.open_table(CANCELLED))?;
+            store_result(opening.open_table(fence::FENCE_TABLE))?;
         }
-        store(opening.commit())?;
+        store_result(opening.commit())?;
         let database = Arc::new(database);
         let (steps, to_apply) = mpsc::channel();
         let writer = database.clone();
         thread::Builder::new()
             .name("ledger".into())
-            .spawn(move || write(&writer, &to_apply))
+            .spawn(move || run_writer(&writer, &to_apply))
             .map_err(|error| LedgerError::Store(error.to_string()))?;
         Ok(Self { database, steps })
     }
@@ -218,9 +220,9 @@ impl Ledger {
     ///
     /// Fails if this ledger does not store the account, or if the store fails.
     pub fn balance(&self, account: &str) -> Result<Balance, LedgerError> {
-        let read = store(self.database.begin_read())?;
-        let table = store(read.open_table(ACCOUNTS))?;
-        match store(table.get(account))? {
+        let read = store_result(self.database.begin_read())?;
+        let table = store_result(read.open_table(ACCOUNTS))?;
+        match store_result(table.get(account))? {
             None => Err(LedgerError::NoSuchAccount(account.to_owned())),
             Some(row) => {
                 let (cents, held_cents) = row.value();
@@ -239,11 +241,11 @@ impl Ledger {
     ///
     /// Fails if the store cannot be read.
     pub fn balances(&self) -> Result<Vec<Balance>, LedgerError> {
-        let read = store(self.database.begin_read())?;
-        let table = store(read.open_table(ACCOUNTS))?;
-        store(table.iter())?
+        let read = store_result(self.database.begin_read())?;
+        let table = store_result(read.open_table(ACCOUNTS))?;
+        store_result(table.iter())?
             .map(|row| {
-                let (account, amounts) = store(row)?;
+                let (account, amounts) = store_result(row)?;
                 let (cents, held_cents) = amounts.value();
                 Ok(Balance {
                     account: account.value().to_owned(),
@@ -264,13 +266,13 @@ impl Ledger {
         after: Option<(&str, Side)>,
         limit: usize,
     ) -> Result<Vec<Entry>, LedgerError> {
-        let read = store(self.database.begin_read())?;
-        let table = store(read.open_table(ENTRIES))?;
+        let read = store_result(self.database.begin_read())?;
+        let table = store_result(read.open_table(ENTRIES))?;
         let (transfer, side) = after.map_or(("", 0), |(transfer, side)| (transfer, side as u8 + 1));
-        store(table.range((transfer, side)..))?
+        store_result(table.range((transfer, side)..))?
             .take(limit)
             .map(|row| {
-                let (key, value) = store(row)?;
+                let (key, value) = store_result(row)?;
                 let (transfer, side) = key.value();
                 let (account, cents) = value.value();
                 Ok(Entry {
@@ -285,12 +287,12 @@ impl Ledger {
 }
 
 /// Runs the writer thread, which commits the queued steps in batches.
-fn write(database: &Database, steps: &mpsc::Receiver<(Step, Done)>) {
+fn run_writer(database: &Database, steps: &mpsc::Receiver<(Step, ResultSender)>) {
     while let Ok(first) = steps.recv() {
         let batch: Vec<_> = std::iter::once(first)
             .chain(steps.try_iter().take(BATCH_MAX - 1))
             .collect();
-        match commit(database, &batch) {
+        match commit_batch(database, &batch) {
             Ok(results) => {
                 for ((_, done), result) in batch.into_iter().zip(results) {
                     let _ = done.send(result);
@@ -306,28 +308,28 @@ fn write(database: &Database, steps: &mpsc::Receiver<(Step, Done)>) {
     }
 }
 
-fn commit(
+fn commit_batch(
     database: &Database,
-    batch: &[(Step, Done)],
+    batch: &[(Step, ResultSender)],
 ) -> Result<Vec<Result<(), LedgerError>>, LedgerError> {
-    let transaction = store(database.begin_write())?;
+    let transaction = store_result(database.begin_write())?;
     let mut results = Vec::with_capacity(batch.len());
     for (step, _) in batch {
-        match apply(&transaction, step) {
+        match apply_step(&transaction, step) {
             Err(LedgerError::Store(problem)) => return Err(LedgerError::Store(problem)),
             result => results.push(result),
         }
     }
-    store(transaction.commit())?;
+    store_result(transaction.commit())?;
     Ok(results)
 }
 
 /// Applies one step. If the step is rejected, nothing changes.
-pub(crate) fn apply(transaction: &WriteTransaction, step: &Step) -> Result<(), LedgerError> {
-    let mut accounts = store(transaction.open_table(ACCOUNTS))?;
-    let mut entries = store(transaction.open_table(ENTRIES))?;
-    let mut holds = store(transaction.open_table(HOLDS))?;
-    let mut cancelled = store(transaction.open_table(CANCELLED))?;
+pub(crate) fn apply_step(transaction: &WriteTransaction, step: &Step) -> Result<(), LedgerError> {
+    let mut accounts = store_result(transaction.open_table(ACCOUNTS))?;
+    let mut entries = store_result(transaction.open_table(ENTRIES))?;
+    let mut holds = store_result(transaction.open_table(HOLDS))?;
+    let mut cancelled = store_result(transaction.open_table(CANCELLED))?;
     match step {
         Step::Branch {
             key,
@@ -337,18 +339,19 @@ pub(crate) fn apply(transaction: &WriteTransaction, step: &Step) -> Result<(), L
             // The fence calls this function again, and redb allows a table to be open only once at
             // a time.
             drop((accounts, entries, holds, cancelled));
-            return fence::apply(transaction, key, *operation, entry);
+            return fence::apply_fenced(transaction, key, *operation, entry);
         }
         Step::Cancel { transfer } => {
-            store(cancelled.insert(transfer.as_str(), ()))?;
-            let debit =
-                store(entries.remove((transfer.as_str(), Side::Debit as u8)))?.map(|entry| {
+            store_result(cancelled.insert(transfer.as_str(), ()))?;
+            let debit = store_result(entries.remove((transfer.as_str(), Side::Debit as u8)))?.map(
+                |entry| {
                     let (account, cents) = entry.value();
                     (account.to_owned(), cents)
-                });
+                },
+            );
             if let Some((account, cents)) = debit {
-                let (balance, held) = amounts(&accounts, &account)?;
-                store(accounts.insert(account.as_str(), (balance + cents, held)))?;
+                let (balance, held) = read_amounts(&accounts, &account)?;
+                store_result(accounts.insert(account.as_str(), (balance + cents, held)))?;
             }
         }
         Step::Hold {
@@ -356,10 +359,11 @@ pub(crate) fn apply(transaction: &WriteTransaction, step: &Step) -> Result<(), L
             account,
             cents,
         } => {
-            let repeated = match store(entries.get((transfer.as_str(), Side::Debit as u8)))? {
+            let repeated = match store_result(entries.get((transfer.as_str(), Side::Debit as u8)))?
+            {
                 // The debit is already booked, so the hold was consumed.
                 Some(entry) => Some(entry.value() == (account.as_str(), *cents)),
-                None => store(holds.get(transfer.as_str()))?
+                None => store_result(holds.get(transfer.as_str()))?
                     .map(|hold| hold.value() == (account.as_str(), *cents)),
             };
             match repeated {
@@ -367,19 +371,19 @@ pub(crate) fn apply(transaction: &WriteTransaction, step: &Step) -> Result<(), L
                 Some(false) => return Err(LedgerError::Conflict(transfer.clone())),
                 None => {}
             }
-            let (balance, held) = amounts(&accounts, account)?;
-            let held = enough(account, balance, held, *cents)?;
-            store(accounts.insert(account.as_str(), (balance, held)))?;
-            store(holds.insert(transfer.as_str(), (account.as_str(), *cents)))?;
+            let (balance, held) = read_amounts(&accounts, account)?;
+            let held = reserve_funds(account, balance, held, *cents)?;
+            store_result(accounts.insert(account.as_str(), (balance, held)))?;
+            store_result(holds.insert(transfer.as_str(), (account.as_str(), *cents)))?;
         }
         Step::Release { transfer } => {
-            let hold = store(holds.remove(transfer.as_str()))?.map(|hold| {
+            let hold = store_result(holds.remove(transfer.as_str()))?.map(|hold| {
                 let (account, cents) = hold.value();
                 (account.to_owned(), cents)
             });
             if let Some((account, cents)) = hold {
-                let (balance, held) = amounts(&accounts, &account)?;
-                store(accounts.insert(account.as_str(), (balance, held - cents)))?;
+                let (balance, held) = read_amounts(&accounts, &account)?;
+                store_result(accounts.insert(account.as_str(), (balance, held - cents)))?;
             }
         }
         Step::Book(Entry {
@@ -389,7 +393,7 @@ pub(crate) fn apply(transaction: &WriteTransaction, step: &Step) -> Result<(), L
             cents,
         }) => {
             let key = (transfer.as_str(), *side as u8);
-            if let Some(entry) = store(entries.get(key))? {
+            if let Some(entry) = store_result(entries.get(key))? {
                 let same = entry.value() == (account.as_str(), *cents);
                 return if same {
                     Ok(())
@@ -397,10 +401,10 @@ pub(crate) fn apply(transaction: &WriteTransaction, step: &Step) -> Result<(), L
                     Err(LedgerError::Conflict(transfer.clone()))
                 };
             }
-            if *side == Side::Debit && store(cancelled.get(transfer.as_str()))?.is_some() {
+            if *side == Side::Debit && store_result(cancelled.get(transfer.as_str()))?.is_some() {
                 return Err(LedgerError::Cancelled(transfer.clone()));
             }
-            let (balance, held) = amounts(&accounts, account)?;
+            let (balance, held) = read_amounts(&accounts, account)?;
             let after = match side {
                 Side::Credit if *cents <= 0 => return Err(LedgerError::Amount(*cents)),
                 Side::Credit => (
@@ -410,23 +414,23 @@ pub(crate) fn apply(transaction: &WriteTransaction, step: &Step) -> Result<(), L
                     held,
                 ),
                 Side::Debit => {
-                    let hold = store(holds.get(transfer.as_str()))?
+                    let hold = store_result(holds.get(transfer.as_str()))?
                         .map(|hold| hold.value() == (account, *cents));
                     match hold {
                         Some(true) => {
-                            store(holds.remove(transfer.as_str()))?;
+                            store_result(holds.remove(transfer.as_str()))?;
                             (balance - cents, held - cents)
                         }
                         Some(false) => return Err(LedgerError::Conflict(transfer.clone())),
                         None => {
-                            enough(account, balance, held, *cents)?;
+                            reserve_funds(account, balance, held, *cents)?;
                             (balance - cents, held)
                         }
                     }
                 }
             };
-            store(accounts.insert(account.as_str(), after))?;
-            store(entries.insert(key, (account.as_str(), *cents)))?;
+            store_result(accounts.insert(account.as_str(), after))?;
+            store_result(entries.insert(key, (account.as_str(), *cents)))?;
         }
     }
     Ok(())
@@ -434,7 +438,10 @@ pub(crate) fn apply(transaction: &WriteTransaction, step: &Step) -> Result<(), L
 
 /// Checks that a branch's try may proceed. No other transaction may have booked or reserved the
 /// same side of the transfer.
-pub(crate) fn is_free(transaction: &WriteTransaction, entry: &Entry) -> Result<(), LedgerError> {
+pub(crate) fn check_try_allowed(
+    transaction: &WriteTransaction,
+    entry: &Entry,
+) -> Result<(), LedgerError> {
     let Entry {
         transfer,
         side,
@@ -442,24 +449,25 @@ pub(crate) fn is_free(transaction: &WriteTransaction, entry: &Entry) -> Result<(
         cents,
     } = entry;
     let content = (account.as_str(), *cents);
-    let entries = store(transaction.open_table(ENTRIES))?;
-    if let Some(booked) = store(entries.get((transfer.as_str(), *side as u8)))? {
+    let entries = store_result(transaction.open_table(ENTRIES))?;
+    if let Some(booked) = store_result(entries.get((transfer.as_str(), *side as u8)))? {
         return Err(if booked.value() == content {
             LedgerError::Booked(transfer.clone())
         } else {
             LedgerError::Conflict(transfer.clone())
         });
     }
-    let accounts = store(transaction.open_table(ACCOUNTS))?;
-    let (balance, _) = amounts(&accounts, account)?;
+    let accounts = store_result(transaction.open_table(ACCOUNTS))?;
+    let (balance, _) = read_amounts(&accounts, account)?;
     match side {
         Side::Credit if *cents <= 0 || balance.checked_add(*cents).is_none() => {
             Err(LedgerError::Amount(*cents))
         }
         Side::Credit => Ok(()),
         Side::Debit => {
-            let holds = store(transaction.open_table(HOLDS))?;
-            let held = store(holds.get(transfer.as_str()))?.map(|hold| hold.value() == content);
+            let holds = store_result(transaction.open_table(HOLDS))?;
+            let held =
+                store_result(holds.get(transfer.as_str()))?.map(|hold| hold.value() == content);
             match held {
                 None => Ok(()),
                 Some(true) => Err(LedgerError::UnderWay(transfer.clone())),
@@ -469,17 +477,17 @@ pub(crate) fn is_free(transaction: &WriteTransaction, entry: &Entry) -> Result<(
     }
 }
 
-fn amounts(
+fn read_amounts(
     accounts: &impl ReadableTable<&'static str, (i64, i64)>,
     account: &str,
 ) -> Result<(i64, i64), LedgerError> {
-    let row = store(accounts.get(account))?;
+    let row = store_result(accounts.get(account))?;
     row.map(|row| row.value())
         .ok_or_else(|| LedgerError::NoSuchAccount(account.to_owned()))
 }
 
 /// Checks that `cents` are available, and returns the held amount after reserving them.
-fn enough(account: &str, balance: i64, held: i64, cents: i64) -> Result<i64, LedgerError> {
+fn reserve_funds(account: &str, balance: i64, held: i64, cents: i64) -> Result<i64, LedgerError> {
     if cents <= 0 {
         return Err(LedgerError::Amount(cents));
     }
@@ -498,7 +506,7 @@ fn enough(account: &str, balance: i64, held: i64, cents: i64) -> Result<i64, Led
 mod tests {
     use super::*;
 
-    fn book(transfer: &str, side: Side, account: &str, cents: i64) -> Step {
+    fn book_step(transfer: &str, side: Side, account: &str, cents: i64) -> Step {
         Step::Book(Entry {
             transfer: transfer.into(),
             side,
@@ -507,7 +515,7 @@ mod tests {
         })
     }
 
-    fn hold(transfer: &str, account: &str, cents: i64) -> Step {
+    fn hold_step(transfer: &str, account: &str, cents: i64) -> Step {
         Step::Hold {
             transfer: transfer.into(),
             account: account.into(),
@@ -515,54 +523,54 @@ mod tests {
         }
     }
 
-    fn amounts_of(ledger: &Ledger, account: &str) -> (i64, i64) {
+    fn balance_and_hold(ledger: &Ledger, account: &str) -> (i64, i64) {
         let balance = ledger.balance(account).unwrap();
         (balance.cents, balance.held_cents)
     }
 
     #[tokio::test]
-    async fn a_debit_is_taken_back_once_and_never_comes_after_that() {
-        let folder = tempfile::tempdir().unwrap();
-        let ledger = Ledger::open(&folder.path().join("l.redb"), 1..3, 1000).unwrap();
+    async fn cancel_reverses_a_debit_once_and_rejects_later_debits() {
+        let directory = tempfile::tempdir().unwrap();
+        let ledger = Ledger::open(&directory.path().join("l.redb"), 1..3, 1000).unwrap();
         let cancel = |transfer: &str| Step::Cancel {
             transfer: transfer.into(),
         };
-        let debit = |transfer| book(transfer, Side::Debit, "A0001", 300);
+        let debit = |transfer| book_step(transfer, Side::Debit, "A0001", 300);
         ledger.apply(debit("t1")).await.unwrap();
         for _ in 0..2 {
             ledger.apply(cancel("t1")).await.unwrap();
-            assert_eq!(amounts_of(&ledger, "A0001"), (1000, 0));
+            assert_eq!(balance_and_hold(&ledger, "A0001"), (1000, 0));
         }
         // Cancel a transfer whose debit has not arrived.
         ledger.apply(cancel("t2")).await.unwrap();
         for transfer in ["t1", "t2"] {
-            let refused = ledger.apply(debit(transfer)).await;
-            assert_eq!(refused, Err(LedgerError::Cancelled(transfer.into())));
+            let result = ledger.apply(debit(transfer)).await;
+            assert_eq!(result, Err(LedgerError::Cancelled(transfer.into())));
         }
-        assert_eq!(amounts_of(&ledger, "A0001"), (1000, 0));
+        assert_eq!(balance_and_hold(&ledger, "A0001"), (1000, 0));
         assert_eq!(ledger.entries(None, 10).unwrap(), []);
     }
 
     #[tokio::test]
-    async fn each_step_counts_once_however_often_it_comes() {
-        let folder = tempfile::tempdir().unwrap();
-        let ledger = Ledger::open(&folder.path().join("l.redb"), 1..3, 1000).unwrap();
+    async fn repeated_steps_are_applied_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let ledger = Ledger::open(&directory.path().join("l.redb"), 1..3, 1000).unwrap();
         for _ in 0..3 {
-            ledger.apply(hold("t1", "A0001", 300)).await.unwrap();
-            assert_eq!(amounts_of(&ledger, "A0001"), (1000, 300));
+            ledger.apply(hold_step("t1", "A0001", 300)).await.unwrap();
+            assert_eq!(balance_and_hold(&ledger, "A0001"), (1000, 300));
         }
         for _ in 0..3 {
             ledger
-                .apply(book("t1", Side::Debit, "A0001", 300))
+                .apply(book_step("t1", Side::Debit, "A0001", 300))
                 .await
                 .unwrap();
             ledger
-                .apply(book("t1", Side::Credit, "A0002", 300))
+                .apply(book_step("t1", Side::Credit, "A0002", 300))
                 .await
                 .unwrap();
-            ledger.apply(hold("t1", "A0001", 300)).await.unwrap();
-            assert_eq!(amounts_of(&ledger, "A0001"), (700, 0));
-            assert_eq!(amounts_of(&ledger, "A0002"), (1300, 0));
+            ledger.apply(hold_step("t1", "A0001", 300)).await.unwrap();
+            assert_eq!(balance_and_hold(&ledger, "A0001"), (700, 0));
+            assert_eq!(balance_and_hold(&ledger, "A0002"), (1300, 0));
         }
         let entries = ledger.entries(None, 10).unwrap();
         assert_eq!(entries.len(), 2);
@@ -573,19 +581,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_refused_changes_nothing() {
-        let folder = tempfile::tempdir().unwrap();
-        let ledger = Ledger::open(&folder.path().join("l.redb"), 1..3, 1000).unwrap();
-        ledger.apply(hold("t1", "A0001", 900)).await.unwrap();
+    async fn rejected_steps_change_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let ledger = Ledger::open(&directory.path().join("l.redb"), 1..3, 1000).unwrap();
+        ledger.apply(hold_step("t1", "A0001", 900)).await.unwrap();
         ledger
-            .apply(book("t0", Side::Credit, "A0002", 1))
+            .apply(book_step("t0", Side::Credit, "A0002", 1))
             .await
             .unwrap();
         let before = ledger.balances().unwrap();
         let conflict = |id: &str| LedgerError::Conflict(id.into());
         for (step, error) in [
             (
-                hold("t2", "A0001", 101),
+                hold_step("t2", "A0001", 101),
                 LedgerError::InsufficientFunds {
                     account: "A0001".into(),
                     available: 100,
@@ -593,29 +601,29 @@ mod tests {
                 },
             ),
             (
-                book("t2", Side::Debit, "A0001", 101),
+                book_step("t2", Side::Debit, "A0001", 101),
                 LedgerError::InsufficientFunds {
                     account: "A0001".into(),
                     available: 100,
                     wanted: 101,
                 },
             ),
-            (hold("t1", "A0002", 900), conflict("t1")),
-            (book("t1", Side::Debit, "A0001", 899), conflict("t1")),
-            (book("t0", Side::Credit, "A0002", 2), conflict("t0")),
+            (hold_step("t1", "A0002", 900), conflict("t1")),
+            (book_step("t1", Side::Debit, "A0001", 899), conflict("t1")),
+            (book_step("t0", Side::Credit, "A0002", 2), conflict("t0")),
             (
-                book("t3", Side::Credit, "A0009", 1),
+                book_step("t3", Side::Credit, "A0009", 1),
                 LedgerError::NoSuchAccount("A0009".into()),
             ),
             (
-                book("t3", Side::Credit, "A0001", i64::MAX),
+                book_step("t3", Side::Credit, "A0001", i64::MAX),
                 LedgerError::Amount(i64::MAX),
             ),
             (
-                book("t3", Side::Credit, "A0001", -5),
+                book_step("t3", Side::Credit, "A0001", -5),
                 LedgerError::Amount(-5),
             ),
-            (hold("t3", "A0001", 0), LedgerError::Amount(0)),
+            (hold_step("t3", "A0001", 0), LedgerError::Amount(0)),
         ] {
             assert_eq!(ledger.apply(step).await, Err(error));
             assert_eq!(ledger.balances().unwrap(), before);
@@ -632,29 +640,29 @@ mod tests {
             })
             .await
             .unwrap();
-        assert_eq!(amounts_of(&ledger, "A0001"), (1000, 0));
+        assert_eq!(balance_and_hold(&ledger, "A0001"), (1000, 0));
     }
 
     #[tokio::test]
-    async fn what_was_answered_is_there_after_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("l.redb");
+    async fn acknowledged_steps_survive_a_restart() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("l.redb");
         let ledger = Ledger::open(&path, 1..3, 1000).unwrap();
         let steps: Vec<_> = (0..100)
-            .map(|n| ledger.apply(book(&format!("t{n}"), Side::Debit, "A0001", 1)))
+            .map(|n| ledger.apply(book_step(&format!("t{n}"), Side::Debit, "A0001", 1)))
             .collect();
         for step in steps {
             step.await.unwrap();
         }
         drop(ledger);
         // Retry until the writer thread has closed the file.
-        let again = loop {
+        let reopened = loop {
             match Ledger::open(&path, 1..3, 1000) {
                 Ok(ledger) => break ledger,
                 Err(_) => tokio::task::yield_now().await,
             }
         };
-        assert_eq!(amounts_of(&again, "A0001"), (900, 0));
-        assert_eq!(again.entries(None, 1000).unwrap().len(), 100);
+        assert_eq!(balance_and_hold(&reopened, "A0001"), (900, 0));
+        assert_eq!(reopened.entries(None, 1000).unwrap().len(), 100);
     }
 }

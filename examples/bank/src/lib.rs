@@ -24,21 +24,21 @@ mod shard;
 pub mod tcc;
 mod transfers_file;
 
-pub use generate::{TRANSFERS_CSV, generate};
+pub use generate::{TRANSFERS_CSV, generate_transfers_file};
 pub use ledger::{Ledger, LedgerError, Side};
 pub use money::{Cents, MoneyError, account_name, account_number};
 pub use shard::Shard;
 pub use transfers_file::{BadLine, Line, Transfer, read_lines};
 
 /// Builds the Tokio runtime of a service.
-fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+fn build_runtime() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
 }
 
 /// Completes when the process receives SIGINT or SIGTERM.
-async fn stop_signal() {
+async fn wait_for_stop_signal() {
     let interrupted = tokio::signal::ctrl_c();
     #[cfg(unix)]
     {

@@ -4,7 +4,7 @@ use std::io::Read;
 
 /// Exits this process when its standard input is closed. That happens whenever the parent process
 /// exits, even if it is killed.
-pub(crate) fn end_with_parent() {
+pub(crate) fn exit_with_parent() {
     std::thread::spawn(|| {
         let mut byte = [0];
         while !matches!(std::io::stdin().read(&mut byte), Ok(0) | Err(_)) {}

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_are_read_exactly_or_refused() {
+    fn amounts_are_parsed_exactly_or_rejected() {
         let cases = [
             ("12.34", Ok(1234)),
             ("12.3", Ok(1230)),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use diwan::mq::{Decision, HalfMessage, Message, MqError, MqOptions, Producer, ReceivedMessage};
 use serde_json::json;
 
-use crate::saga::{Ending, Sagas};
+use crate::saga::{SagaClient, TransferOutcome};
 use crate::transfers_file::Transfer;
 
 /// Topic of the notifications.
@@ -37,89 +37,89 @@ impl OpenNotices {
 /// The producer of transfer notifications.
 pub(crate) struct Notices {
     producer: Producer,
-    known: OpenNotices,
+    pending: OpenNotices,
 }
 
-fn text(transfer: &Transfer) -> String {
+fn notification_body(transfer: &Transfer) -> String {
     json!({"id": transfer.id, "from": transfer.from, "to": transfer.to, "cents": transfer.amount.0})
         .to_string()
 }
 
 impl Notices {
-    /// Starts a producer that uses the name server at `names`. Transaction checks look up unknown
+    /// Starts a producer that uses the name server at `name_server`. Transaction checks look up unknown
     /// transfers in the saga API at `sagas`.
     pub(crate) async fn start(
-        names: SocketAddr,
+        name_server: SocketAddr,
         sagas: Option<SocketAddr>,
     ) -> Result<Self, MqError> {
-        let known = OpenNotices::default();
-        let decided = known.clone();
-        let sagas = sagas.map(|addr| Arc::new(Sagas::at(addr)));
+        let pending = OpenNotices::default();
+        let decided = pending.clone();
+        let sagas = sagas.map(|addr| Arc::new(SagaClient::new(addr)));
         let options = MqOptions {
             send_timeout: WAIT_TIMEOUT,
-            ..MqOptions::new([names.to_string()])
+            ..MqOptions::new([name_server.to_string()])
         };
         let check = move |message: ReceivedMessage| {
             let (decided, sagas) = (decided.clone(), sagas.clone());
-            async move { decision(&decided, sagas.as_deref(), &message).await }
+            async move { check_transaction(&decided, sagas.as_deref(), &message).await }
         };
         let producer = Producer::with_checks("bank-gateway", options, check).await?;
-        Ok(Self { producer, known })
+        Ok(Self { producer, pending })
     }
 
     /// Runs a transfer, and commits or rolls back its notification according to the result.
-    pub(crate) async fn with(
+    pub(crate) async fn run_with_notification(
         &self,
         transfer: &Transfer,
-        made: impl Future<Output = Ending>,
-    ) -> Ending {
-        let text = text(transfer);
+        execution: impl Future<Output = TransferOutcome>,
+    ) -> TransferOutcome {
+        let text = notification_body(transfer);
         // A transfer that is retried after an unknown outcome already has a half message.
-        if !self.known.lock().contains_key(&text) {
+        if !self.pending.lock().contains_key(&text) {
             let message = Message::new(TOPIC, text.clone()).key(&transfer.id);
             match self.producer.begin(message).await {
-                Ok(half) => drop(self.known.lock().insert(text.clone(), Notice::Open(half))),
+                Ok(half) => drop(self.pending.lock().insert(text.clone(), Notice::Open(half))),
                 Err(error) => {
-                    return Ending::Unknown(format!(
+                    return TransferOutcome::Unknown(format!(
                         "cannot store the transfer's notification: {error}"
                     ));
                 }
             }
         }
-        let ending = made.await;
-        let decision = match ending {
-            Ending::Done => Decision::Commit,
-            Ending::Rejected(_) => Decision::Rollback,
-            Ending::Unknown(_) => return ending,
+        let outcome = execution.await;
+        let decision = match outcome {
+            TransferOutcome::Done => Decision::Commit,
+            TransferOutcome::Rejected(_) => Decision::Rollback,
+            TransferOutcome::Unknown(_) => return outcome,
         };
-        let known = self
-            .known
+        let pending = self
+            .pending
             .lock()
             .insert(text.clone(), Notice::Decided(decision));
-        if let Some(Notice::Open(half)) = known {
-            let known = self.known.clone();
+        if let Some(Notice::Open(half)) = pending {
+            let pending = self.pending.clone();
             tokio::spawn(async move {
-                let told = match decision {
+                let result = match decision {
                     Decision::Commit => half.commit().await,
                     _ => half.rollback().await,
                 };
                 // After a failure, keep the decision for the node's transaction check.
-                if told.is_ok() {
-                    known.lock().remove(&text);
+                if result.is_ok() {
+                    pending.lock().remove(&text);
                 }
             });
         }
-        ending
+        outcome
     }
 }
 
-async fn decision(
-    known: &OpenNotices,
-    sagas: Option<&Sagas>,
+async fn check_transaction(
+    pending: &OpenNotices,
+    sagas: Option<&SagaClient>,
     message: &ReceivedMessage,
 ) -> Decision {
     let text = String::from_utf8_lossy(&message.body);
-    match known.lock().get(&*text) {
+    match pending.lock().get(&*text) {
         Some(Notice::Decided(decision)) => return *decision,
         Some(Notice::Open(_)) => return Decision::Unknown,
         None => {}
@@ -127,12 +127,12 @@ async fn decision(
     // The gateway has restarted since it sent the message, so look up the saga.
     let id = message.keys().next().unwrap_or_default();
     let ended = match sagas {
-        Some(sagas) => sagas.ended(id).await,
+        Some(sagas) => sagas.finished_outcome(id).await,
         None => None,
     };
     match ended {
-        Some(Ending::Done) => Decision::Commit,
-        Some(Ending::Rejected(_)) => Decision::Rollback,
+        Some(TransferOutcome::Done) => Decision::Commit,
+        Some(TransferOutcome::Rejected(_)) => Decision::Rollback,
         _ => Decision::Unknown,
     }
 }

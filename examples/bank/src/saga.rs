@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::http::Http;
+use crate::http::JsonClient;
 use crate::shard::Shard;
 use crate::transfers_file::Transfer;
 
@@ -24,17 +24,17 @@ const IDLE_MAX: usize = 256;
 /// Time for which the node waits for the saga to finish before it responds. The gateway then
 /// repeats the request.
 const WAIT_MS: u64 = 5_000;
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A client for a node's saga API.
-pub(crate) struct Sagas {
+pub(crate) struct SagaClient {
     addr: SocketAddr,
-    idle: Mutex<Vec<Http>>,
+    idle: Mutex<Vec<JsonClient>>,
 }
 
 /// The result of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum TransferOutcome {
     /// Both sides are booked.
     Done,
     /// Nothing is booked.
@@ -45,7 +45,7 @@ pub(crate) enum Ending {
 
 /// A response of the saga API.
 #[derive(Debug, Deserialize)]
-struct MachineReply {
+struct SagaResponse {
     #[serde(default)]
     status: String,
     #[serde(default)]
@@ -59,124 +59,128 @@ struct MachineReply {
     error: Option<String>,
 }
 
-impl Sagas {
-    pub(crate) fn at(addr: SocketAddr) -> Self {
+impl SagaClient {
+    pub(crate) fn new(addr: SocketAddr) -> Self {
         Self {
             addr,
             idle: Mutex::default(),
         }
     }
 
-    fn connection(&self) -> Http {
+    fn take_connection(&self) -> JsonClient {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.pop().unwrap_or_else(|| Http::new(self.addr))
+        idle.pop().unwrap_or_else(|| JsonClient::new(self.addr))
     }
 
-    fn give_back(&self, connection: Http) {
+    fn return_connection(&self, connection: JsonClient) {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         if idle.len() < IDLE_MAX {
             idle.push(connection);
         }
     }
 
-    async fn post(&self, path: &str, body: &Value) -> std::io::Result<MachineReply> {
-        let mut connection = self.connection();
-        let said = connection.post::<MachineReply>(path, body).await;
-        if said.is_ok() {
-            self.give_back(connection);
+    async fn post(&self, path: &str, body: &Value) -> std::io::Result<SagaResponse> {
+        let mut connection = self.take_connection();
+        let response = connection.post::<SagaResponse>(path, body).await;
+        if response.is_ok() {
+            self.return_connection(connection);
         }
-        said.map(|(_, said)| said)
+        response.map(|(_, response)| response)
     }
 
     /// Registers a saga definition for each pair of shards, retrying until the node accepts it.
-    pub(crate) async fn define(&self, shards: &[Shard]) {
+    pub(crate) async fn register_definitions(&self, shards: &[Shard]) {
         for (from, to) in shards
             .iter()
             .flat_map(|from| shards.iter().map(move |to| (from, to)))
         {
-            let machine = machine(*from, *to);
+            let machine = saga_definition(*from, *to);
             loop {
                 match self.post("/saga/v1/machines", &machine).await {
-                    Ok(MachineReply { error: None, .. }) => break,
-                    Ok(MachineReply {
-                        error: Some(why), ..
-                    }) => eprintln!("gateway: the node rejected a saga definition: {why}"),
+                    Ok(SagaResponse { error: None, .. }) => break,
+                    Ok(SagaResponse {
+                        error: Some(reason),
+                        ..
+                    }) => eprintln!("gateway: the node rejected a saga definition: {reason}"),
                     // The node may still be starting.
                     Err(_) => {}
                 }
-                sleep(PAUSE).await;
+                sleep(RETRY_INTERVAL).await;
             }
         }
     }
 
     /// Returns true if a saga with this ID exists. Also returns true if the node does not respond,
     /// because the saga may exist.
-    pub(crate) async fn knows(&self, id: &str) -> bool {
-        let mut connection = self.connection();
-        let path = format!("/saga/v1/sagas/{}", encoded(id));
-        let said = connection.ask(Method::GET, &path, Vec::new()).await;
-        let is_unknown = matches!(&said, Ok((StatusCode::NOT_FOUND, _)));
-        if said.is_ok() {
-            self.give_back(connection);
+    pub(crate) async fn may_have_started(&self, id: &str) -> bool {
+        let mut connection = self.take_connection();
+        let path = format!("/saga/v1/sagas/{}", encode_path_segment(id));
+        let response = connection.request_raw(Method::GET, &path, Vec::new()).await;
+        let is_unknown = matches!(&response, Ok((StatusCode::NOT_FOUND, _)));
+        if response.is_ok() {
+            self.return_connection(connection);
         }
         !is_unknown
     }
 
     /// Returns the result of a transfer, or `None` if it has not finished or the node does not
     /// respond.
-    pub(crate) async fn ended(&self, id: &str) -> Option<Ending> {
-        let mut connection = self.connection();
-        let path = format!("/saga/v1/sagas/{}", encoded(id));
-        let said = connection.get::<MachineReply>(&path).await.ok()?;
-        self.give_back(connection);
-        ending(said).ok()
+    pub(crate) async fn finished_outcome(&self, id: &str) -> Option<TransferOutcome> {
+        let mut connection = self.take_connection();
+        let path = format!("/saga/v1/sagas/{}", encode_path_segment(id));
+        let response = connection.get::<SagaResponse>(&path).await.ok()?;
+        self.return_connection(connection);
+        to_outcome(response).ok()
     }
 
     /// Starts a transfer between two shards and waits for its result. If the saga already exists,
     /// returns its result.
-    pub(crate) async fn make(
+    pub(crate) async fn execute(
         &self,
         transfer: &Transfer,
         from: Shard,
         to: Shard,
         wait_max: Duration,
-    ) -> Ending {
+    ) -> TransferOutcome {
         let deadline = Instant::now() + wait_max;
         let start = json!({
             "id": transfer.id,
-            "machine": name(from, to),
+            "machine": definition_name(from, to),
             "params": { "id": transfer.id, "from": transfer.from, "to": transfer.to, "cents": transfer.amount.0 },
             "wait_ms": WAIT_MS,
         });
         loop {
-            let why = match self.post("/saga/v1/sagas", &start).await {
-                Ok(said) => match ending(said) {
-                    Ok(ending) => return ending,
-                    Err(why) => why,
+            let reason = match self.post("/saga/v1/sagas", &start).await {
+                Ok(response) => match to_outcome(response) {
+                    Ok(outcome) => return outcome,
+                    Err(reason) => reason,
                 },
                 Err(error) => error.to_string(),
             };
             if Instant::now() > deadline {
-                return Ending::Unknown(why);
+                return TransferOutcome::Unknown(reason);
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 }
 
 /// Converts a saga's status to a transfer result. The error explains why the result is not known
 /// yet.
-fn ending(said: MachineReply) -> Result<Ending, String> {
-    if let Some(why) = said.error {
-        return Err(why);
+fn to_outcome(response: SagaResponse) -> Result<TransferOutcome, String> {
+    if let Some(reason) = response.error {
+        return Err(reason);
     }
-    let trouble = said.trouble.unwrap_or_default();
-    if said.is_running {
+    let trouble = response.trouble.unwrap_or_default();
+    if response.is_running {
         return Err("the saga is still running".into());
     }
-    match (said.status.as_str(), said.compensation_status.as_deref()) {
-        ("SU", None) => Ok(Ending::Done),
-        ("FA", None) | (_, Some("SU")) => Ok(Ending::Rejected(trouble)),
+    match (
+        response.status.as_str(),
+        response.compensation_status.as_deref(),
+    ) {
+        ("SU", None) => Ok(TransferOutcome::Done),
+        ("FA", None) | (_, Some("SU")) => Ok(TransferOutcome::Rejected(trouble)),
         (status, _) => Err(format!(
             "the saga has status {status} and will be retried: {trouble}"
         )),
@@ -184,21 +188,22 @@ fn ending(said: MachineReply) -> Result<Ending, String> {
 }
 
 /// Encodes an ID as a path segment.
-fn encoded(id: &str) -> String {
+fn encode_path_segment(id: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
     utf8_percent_encode(id, ESCAPED).to_string()
 }
 
-fn name(from: Shard, to: Shard) -> String {
+fn definition_name(from: Shard, to: Shard) -> String {
     format!("transfer-{}-{}", from.unique_id(), to.unique_id())
 }
 
 /// Returns the saga definition for transfers from one shard to another, in Seata's state language.
-fn machine(from: Shard, to: Shard) -> Value {
+fn saga_definition(from: Shard, to: Shard) -> Value {
     let service = |shard: Shard| format!("com.diwan.bank.Accounts:1.0:{}", shard.unique_id());
-    let refused = json!([{ "Exceptions": ["com.diwan.bank.AccountException"], "Next": "Refused" }]);
+    let catch_rules =
+        json!([{ "Exceptions": ["com.diwan.bank.AccountException"], "Next": "Refused" }]);
     json!({
-        "Name": name(from, to),
+        "Name": definition_name(from, to),
         "Comment": "Debit, then credit. The debit is reversed unless the credit may have been applied",
         "StartState": "LookAtTarget",
         "RecoverStrategy": "Forward",
@@ -210,7 +215,7 @@ fn machine(from: Shard, to: Shard) -> Value {
                 "ServiceMethod": "find",
                 "ParameterTypes": ["java.lang.String"],
                 "Input": ["$.[to]"],
-                "Catch": refused,
+                "Catch": catch_rules,
                 "Retry": [{ "IntervalSeconds": 0.1, "MaxAttempts": 50, "BackoffRate": 1.0 }],
                 "Next": "Debit",
             },
@@ -230,7 +235,7 @@ fn machine(from: Shard, to: Shard) -> Value {
                     "$Exception{java.lang.Throwable}": "UN",
                     "#root == null": "SU",
                 },
-                "Catch": refused,
+                "Catch": catch_rules,
                 "Retry": [{ "IntervalSeconds": 0.1, "MaxAttempts": 50, "BackoffRate": 1.0 }],
                 "Next": "Credit",
             },
@@ -266,14 +271,14 @@ mod tests {
 
     /// The saga definition must pass `diwan saga check --strict`.
     #[test]
-    fn a_transfer_loses_no_money_whatever_happens() {
-        let text = machine(Shard::new(0, 500), Shard::new(500, 1000)).to_string();
+    fn transfer_definition_passes_the_strict_money_check() {
+        let text = saga_definition(Shard::new(0, 500), Shard::new(500, 1000)).to_string();
         let source = Source {
             file: "transfer",
             text: &text,
         };
         let findings = check(&[source], true);
-        let said: Vec<String> = findings.iter().map(ToString::to_string).collect();
-        assert!(said.is_empty(), "{}", said.join("\n"));
+        let response: Vec<String> = findings.iter().map(ToString::to_string).collect();
+        assert!(response.is_empty(), "{}", response.join("\n"));
     }
 }

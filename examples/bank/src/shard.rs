@@ -51,7 +51,10 @@ impl FromStr for Shard {
 }
 
 /// Starts a registry client that fetches the server list from `addresses`.
-pub(crate) fn registry(app: &str, addresses: &[String]) -> Result<RegistryClient, SetupError> {
+pub(crate) fn start_registry_client(
+    app: &str,
+    addresses: &[String],
+) -> Result<RegistryClient, SetupError> {
     RegistryClient::start(RegistryOptions {
         app: Some(app.to_owned()),
         ..RegistryOptions::new(Servers::Ask(addresses.to_vec()))

@@ -21,13 +21,13 @@ use tokio::time::{Instant, sleep};
 
 use crate::account::AccountException;
 use crate::ledger::{Entry, Ledger, LedgerError, Side, Step};
-use crate::saga::Ending;
+use crate::saga::TransferOutcome;
 use crate::shard::Shard;
 use crate::transfers_file::Transfer;
 
 /// Transaction timeout. An undecided transaction is rolled back after this time.
-const TIMEOUT: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(50);
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The two sides of a transfer as branches of the caller's transaction.
 #[diwan::service(interface = "com.diwan.bank.Branches", version = "1.0")]
@@ -65,7 +65,7 @@ struct BookSide {
 }
 
 impl BookSide {
-    async fn step(
+    async fn apply_operation(
         &self,
         branch: &Branch,
         operation: Operation,
@@ -98,15 +98,18 @@ impl TccAction for BookSide {
     }
 
     async fn prepare(&self, branch: &Branch, booking: &Booking) -> Result<(), LedgerError> {
-        self.step(branch, Operation::Try, booking.clone()).await
+        self.apply_operation(branch, Operation::Try, booking.clone())
+            .await
     }
 
     async fn commit(&self, branch: &Branch, booking: Booking) -> Result<(), LedgerError> {
-        self.step(branch, Operation::Commit, booking).await
+        self.apply_operation(branch, Operation::Commit, booking)
+            .await
     }
 
     async fn rollback(&self, branch: &Branch, booking: Booking) -> Result<(), LedgerError> {
-        self.step(branch, Operation::Rollback, booking).await
+        self.apply_operation(branch, Operation::Rollback, booking)
+            .await
     }
 }
 
@@ -158,13 +161,13 @@ async fn try_side(
 
 /// Registers the debit and credit actions of a ledger with the coordinator, and returns their RPC
 /// service.
-pub(crate) fn participant(
+pub(crate) fn register_participant(
     coordinators: &[String],
     ledger: &Ledger,
     shard: &str,
 ) -> Result<BranchesServer<impl Branches>, TxSetupError> {
     let client = TxClient::start(TxOptions::new("bank-account", coordinators))?;
-    let offer = |word: &str, side| {
+    let register_action = |word: &str, side| {
         client.tcc(BookSide {
             name: format!("{word}-{shard}"),
             side,
@@ -172,8 +175,8 @@ pub(crate) fn participant(
         })
     };
     Ok(BranchesServer::new(Participant {
-        debit: offer("debit", Side::Debit)?,
-        credit: offer("credit", Side::Credit)?,
+        debit: register_action("debit", Side::Debit)?,
+        credit: register_action("credit", Side::Credit)?,
     }))
 }
 
@@ -201,14 +204,14 @@ impl From<RpcError<AccountException>> for WorkError {
 }
 
 /// Executes transfers as TCC transactions.
-pub(crate) struct Transactions {
+pub(crate) struct TccExecutor {
     client: TxClient,
     participants: Vec<(Shard, BranchesClient)>,
     /// IDs of the transfers whose outcome was reported as unknown.
     open: Mutex<HashSet<String>>,
 }
 
-impl Transactions {
+impl TccExecutor {
     pub(crate) fn start(
         coordinators: &[String],
         registry: &RegistryClient,
@@ -236,17 +239,20 @@ impl Transactions {
         })
     }
 
-    fn open(&self) -> MutexGuard<'_, HashSet<String>> {
+    fn lock_unknown_transfers(&self) -> MutexGuard<'_, HashSet<String>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns true if the transfer may already have been executed.
-    pub(crate) fn knows(&self, id: &str) -> bool {
-        self.open().contains(id)
+    pub(crate) fn may_have_started(&self, id: &str) -> bool {
+        self.lock_unknown_transfers().contains(id)
     }
 
-    fn of(&self, shard: Shard) -> Result<&BranchesClient, WorkError> {
-        let found = self.participants.iter().find(|(one, _)| *one == shard);
+    fn client_for(&self, shard: Shard) -> Result<&BranchesClient, WorkError> {
+        let found = self
+            .participants
+            .iter()
+            .find(|(candidate, _)| *candidate == shard);
         let client = found.map(|(_, client)| client);
         client.ok_or_else(|| {
             WorkError::Trouble(format!(
@@ -255,9 +261,14 @@ impl Transactions {
         })
     }
 
-    async fn once(&self, transfer: &Transfer, from: Shard, to: Shard) -> Result<(), WorkError> {
+    async fn attempt_transfer(
+        &self,
+        transfer: &Transfer,
+        from: Shard,
+        to: Shard,
+    ) -> Result<(), WorkError> {
         let transactional = Transactional {
-            timeout: TIMEOUT,
+            timeout: TRANSACTION_TIMEOUT,
             ..Transactional::new("transfer")
         };
         let Transfer {
@@ -266,7 +277,7 @@ impl Transactions {
             to: target,
             amount,
         } = transfer;
-        let (from, to) = (self.of(from)?, self.of(to)?);
+        let (from, to) = (self.client_for(from)?, self.client_for(to)?);
         let work = async {
             from.try_debit(id.clone(), source.clone(), amount.0).await?;
             to.try_credit(id.clone(), target.clone(), amount.0).await?;
@@ -278,33 +289,33 @@ impl Transactions {
     /// Executes a transfer, or returns its earlier result. Each attempt is a separate transaction.
     /// The debit's account service allows only one attempt at a time, and none after the debit is
     /// booked.
-    pub(crate) async fn make(
+    pub(crate) async fn execute(
         &self,
         transfer: &Transfer,
         from: Shard,
         to: Shard,
         wait_max: Duration,
-    ) -> Ending {
+    ) -> TransferOutcome {
         let deadline = Instant::now() + wait_max;
         loop {
-            let why = match self.once(transfer, from, to).await {
-                Ok(()) => return Ending::Done,
+            let reason = match self.attempt_transfer(transfer, from, to).await {
+                Ok(()) => return TransferOutcome::Done,
                 Err(WorkError::Refused(exception)) => match &*exception.code {
                     // An earlier attempt booked the debit. That attempt was committed, so the
                     // credit is or will be booked as well.
-                    "BOOKED" => return Ending::Done,
+                    "BOOKED" => return TransferOutcome::Done,
                     "NO_SUCH_ACCOUNT" | "INSUFFICIENT_FUNDS" | "CONFLICT" | "AMOUNT" => {
-                        return Ending::Rejected(exception.message);
+                        return TransferOutcome::Rejected(exception.message);
                     }
                     _ => exception.message,
                 },
-                Err(WorkError::Trouble(why)) => why,
+                Err(WorkError::Trouble(reason)) => reason,
             };
             if Instant::now() > deadline {
-                self.open().insert(transfer.id.clone());
-                return Ending::Unknown(why);
+                self.lock_unknown_transfers().insert(transfer.id.clone());
+                return TransferOutcome::Unknown(reason);
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 }

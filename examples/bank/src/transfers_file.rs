@@ -31,7 +31,7 @@ pub struct Line {
     pub content: Result<Transfer, BadLine>,
 }
 
-const HEADING: &str = "id,from,to,amount,currency,memo";
+const HEADER: &str = "id,from,to,amount,currency,memo";
 const FIELDS: usize = 6;
 const ID_BYTES_MAX: usize = 40;
 const MEMO_BYTES_MAX: usize = 140;
@@ -49,10 +49,10 @@ pub fn read_lines(file: &[u8]) -> Vec<Line> {
     for (index, bytes) in body.split(|byte| *byte == b'\n').enumerate() {
         let number = index + 1;
         let bytes = bytes.strip_suffix(b"\r").unwrap_or(bytes);
-        if number == 1 && bytes.eq_ignore_ascii_case(HEADING.as_bytes()) {
+        if number == 1 && bytes.eq_ignore_ascii_case(HEADER.as_bytes()) {
             continue;
         }
-        let content = read_line(bytes).and_then(|transfer| match seen.get(&transfer.id) {
+        let content = parse_line(bytes).and_then(|transfer| match seen.get(&transfer.id) {
             Some(first) => Err(format!("transfer id was used before, in line {first}")),
             None => {
                 seen.insert(transfer.id.clone(), number);
@@ -67,7 +67,7 @@ pub fn read_lines(file: &[u8]) -> Vec<Line> {
     lines
 }
 
-fn read_line(bytes: &[u8]) -> Result<Transfer, String> {
+fn parse_line(bytes: &[u8]) -> Result<Transfer, String> {
     let line = std::str::from_utf8(bytes).map_err(|_| "not UTF-8")?;
     if line.trim().is_empty() {
         return Err("empty line".into());
@@ -120,13 +120,13 @@ fn read_line(bytes: &[u8]) -> Result<Transfer, String> {
 mod tests {
     use super::*;
 
-    fn reasons(file: &[u8]) -> Vec<(usize, Option<String>)> {
+    fn error_reasons(file: &[u8]) -> Vec<(usize, Option<String>)> {
         let reason = |line: Line| (line.number, line.content.err().map(|bad| bad.reason));
         read_lines(file).into_iter().map(reason).collect()
     }
 
     #[test]
-    fn each_bad_line_has_its_number_and_reason_and_spares_its_neighbours() {
+    fn invalid_lines_report_number_and_reason_without_affecting_others() {
         let file = b"\xef\xbb\xbfid,from,to,amount,currency,memo\r\n\
             T1,A0001,A0002,12.34,CNY,rent\r\n\
             T2,A0001,A0002,12.34,CNY,\"open\n\
@@ -159,13 +159,13 @@ mod tests {
             .enumerate()
             .map(|(index, reason)| (index + 2, reason.map(str::to_owned)))
             .collect();
-        assert_eq!(reasons(file), expected);
+        assert_eq!(error_reasons(file), expected);
     }
 
     #[test]
-    fn a_file_without_lines_or_heading_is_read() {
-        assert_eq!(reasons(b""), []);
-        assert_eq!(reasons(b"id,from,to,amount,currency,memo\n"), []);
-        assert_eq!(reasons(b"T1,A0001,A0002,1,CNY,"), [(1, None)]);
+    fn empty_file_and_file_without_a_header_are_parsed() {
+        assert_eq!(error_reasons(b""), []);
+        assert_eq!(error_reasons(b"id,from,to,amount,currency,memo\n"), []);
+        assert_eq!(error_reasons(b"T1,A0001,A0002,1,CNY,"), [(1, None)]);
     }
 }

@@ -12,23 +12,23 @@ use diwan::raft::log::{
 /// A shared handle to the map. The node's thread uses it for commands and reads, and another thread
 /// for digests.
 #[derive(Clone)]
-pub struct Shared(Arc<Mutex<Map>>);
+pub struct SharedMap(Arc<Mutex<Map>>);
 
 type Map = Table<Bytes, Bytes>;
 
-impl Default for Shared {
+impl Default for SharedMap {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(empty())))
+        Self(Arc::new(Mutex::new(empty_map())))
     }
 }
 
 /// Creates an empty map. Clients choose the keys, so the hash seed is random to prevent collision
 /// attacks.
-fn empty() -> Map {
+fn empty_map() -> Map {
     Table::new(std::hash::RandomState::new().hash_one(()))
 }
 
-impl Shared {
+impl SharedMap {
     /// Locks the map.
     pub fn map(&self) -> MutexGuard<'_, Map> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -67,17 +67,17 @@ impl Shared {
 }
 
 /// A replica of the map.
-pub struct Kv {
-    shared: Shared,
+pub struct KvStateMachine {
+    shared: SharedMap,
 }
 
-impl Kv {
+impl KvStateMachine {
     /// Creates a replica that stores its data in `shared`.
-    pub fn new(shared: Shared) -> Self {
+    pub fn new(shared: SharedMap) -> Self {
         Self { shared }
     }
 
-    fn replace(&self, map: Map) {
+    fn replace_map(&self, map: Map) {
         println!("SNAPSHOT loaded entries={}", map.len());
         *self.shared.map() = map;
     }
@@ -88,7 +88,7 @@ const DONE: Bytes = Bytes::from_static(&[0]);
 const MALFORMED: Bytes = Bytes::from_static(b"\x03not a command");
 
 /// Parses a command with the layout `u8 operation, u32 key length, key, value`.
-pub fn parse(command: &Bytes) -> Option<(u8, Bytes, Bytes)> {
+pub fn parse_command(command: &Bytes) -> Option<(u8, Bytes, Bytes)> {
     let (head, _) = command.split_first_chunk::<5>()?;
     let key_end = usize::try_from(u32::from_be_bytes([head[1], head[2], head[3], head[4]]))
         .ok()?
@@ -97,9 +97,9 @@ pub fn parse(command: &Bytes) -> Option<(u8, Bytes, Bytes)> {
         .then(|| (head[0], command.slice(5..key_end), command.slice(key_end..)))
 }
 
-impl StateMachine for Kv {
+impl StateMachine for KvStateMachine {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
-        match parse(command.data) {
+        match parse_command(command.data) {
             Some((1, key, value)) => {
                 // Copy the key and the value, because a slice would keep the whole receive buffer
                 // alive.
@@ -121,9 +121,9 @@ impl StateMachine for Kv {
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
-        let mut map = empty();
+        let mut map = empty_map();
         read_entries(snapshot, &mut map)?;
-        self.replace(map);
+        self.replace_map(map);
         Ok(())
     }
 
@@ -154,9 +154,9 @@ impl StateMachine for Kv {
 }
 
 /// A replica whose snapshot has two files. The parity of a key's last byte selects the file.
-pub struct Halves(pub Kv);
+pub struct TwoFileStateMachine(pub KvStateMachine);
 
-impl StateMachine for Halves {
+impl StateMachine for TwoFileStateMachine {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
         self.0.apply(command)
     }
@@ -177,11 +177,11 @@ impl StateMachine for Halves {
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
-        let mut map = empty();
+        let mut map = empty_map();
         while let Some((_, bytes)) = next_file(snapshot)? {
             read_entries(&mut snapshot.take(bytes), &mut map)?;
         }
-        self.0.replace(map);
+        self.0.replace_map(map);
         Ok(())
     }
 

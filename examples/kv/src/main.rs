@@ -90,15 +90,17 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let members = Configuration::of(peers);
     let mut groups = Vec::new();
     let mut shards = Vec::new();
-    for nth in 0..arguments.groups {
-        let name = requests::group_name(&arguments.group, nth);
-        let shared = machine::Shared::default();
-        let own = shared.clone();
+    for index in 0..arguments.groups {
+        let name = requests::group_name(&arguments.group, index);
+        let shared = machine::SharedMap::default();
+        let node_name = shared.clone();
         let mut group = GroupOptions::new(&name, members.clone(), move || {
             if arguments.snapshot_files {
-                Box::new(machine::Halves(machine::Kv::new(own)))
+                Box::new(machine::TwoFileStateMachine(machine::KvStateMachine::new(
+                    node_name,
+                )))
             } else {
-                Box::new(machine::Kv::new(own))
+                Box::new(machine::KvStateMachine::new(node_name))
             }
         });
         group.snapshot_files = arguments.snapshot_files;
@@ -116,7 +118,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .unwrap_or_default();
     let mut options = NodeOptions::new(arguments.id.clone(), arguments.data);
     options.wal.segment_bytes = arguments.segment_bytes;
-    options.app = Some(requests::handler(shards));
+    options.app = Some(requests::request_handler(shards));
     let (node, logs) = match arguments.log {
         None => (diwan::raft::start(options, groups)?, None),
         Some(address) => {
@@ -132,16 +134,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 seed,
             };
             let timeout = Duration::from_secs(2);
-            let (own, members) = (options.node.clone(), options.members.clone());
+            let (node_name, members) = (options.node.clone(), options.members.clone());
             let logs = Logs::start(&node, address, timeout, options, groups).await?;
-            logs.spread(&node, own, members);
+            logs.spread(&node, node_name, members);
             (node, Some(logs))
         }
     };
     println!("READY {}", arguments.id);
 
     if let Some(port) = arguments.http {
-        web::serve(port, node.clone(), arguments.group.clone(), shared).await?;
+        web::start_http_server(port, node.clone(), arguments.group.clone(), shared).await?;
     }
     let mut interval =
         tokio::time::interval(Duration::from_secs(arguments.snapshot_interval_s.max(1)));

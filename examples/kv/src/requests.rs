@@ -9,16 +9,16 @@ use diwan::raft::bolt::Status;
 use diwan::raft::log::{ProposalError, ReadError};
 use diwan::raft::{AppHandler, Node};
 
-use crate::machine::{self, Shared};
+use crate::machine::{self, SharedMap};
 
 const REQUEST: &[u8] = b"harness.KvRequest";
 const RESPONSE: &[u8] = b"harness.KvResponse";
 
-/// Returns the name of the group for shard `nth`.
-pub fn group_name(first: &str, nth: usize) -> String {
-    match nth {
+/// Returns the name of the group for shard `index`.
+pub fn group_name(first: &str, index: usize) -> String {
+    match index {
         0 => first.to_owned(),
-        nth => format!("{first}-{nth}"),
+        index => format!("{first}-{index}"),
     }
 }
 
@@ -31,49 +31,49 @@ fn shard_of(key: &[u8], groups: usize) -> usize {
 }
 
 /// Returns the handler for client requests.
-pub fn handler(shards: Vec<(String, Shared)>) -> AppHandler {
+pub fn request_handler(shards: Vec<(String, SharedMap)>) -> AppHandler {
     Arc::new(move |node, mut incoming| {
         if incoming.frame.class != REQUEST {
             return incoming.responder.send_status(Status::NoProcessor);
         }
         let command = Bytes::copy_from_slice(incoming.frame.content);
-        let shard = match machine::parse(&command) {
+        let shard = match machine::parse_command(&command) {
             Some((_, key, _)) if shards.len() > 1 => shard_of(&key, shards.len()),
             _ => 0,
         };
         let (group, shared) = &shards[shard];
         let mut responder = incoming.responder;
         responder.defer();
-        carry_out(node, group, shared, command, move |answer| {
-            respond(&mut responder, &answer)
+        execute_command(node, group, shared, command, move |response| {
+            send_response(&mut responder, &response)
         });
     })
 }
 
-fn respond(responder: &mut Responder, answer: &[u8]) {
+fn send_response(responder: &mut Responder, response: &[u8]) {
     // Sending cannot fail, because the value arrived in a frame and therefore fits into one.
     let _ = responder.send(Status::Success, RESPONSE, |writer| {
-        writer.content().extend_from_slice(answer)
+        writer.content().extend_from_slice(response)
     });
 }
 
 /// Executes a client's command and calls `done` with the response, which is a status byte followed
 /// by its payload.
-pub fn carry_out(
+pub fn execute_command(
     node: &Rc<Node>,
     group: &str,
-    shared: &Shared,
+    shared: &SharedMap,
     command: Bytes,
     done: impl FnOnce(Bytes) + 'static,
 ) {
-    match machine::parse(&command) {
+    match machine::parse_command(&command) {
         Some((1, ..)) => node.propose(group, command, move |result| {
             done(match result {
                 Ok(committed) => committed.answer,
                 Err(ProposalError::NotLeader { leader }) => {
-                    answer(1, leader.unwrap_or_default().as_bytes())
+                    encode_response(1, leader.unwrap_or_default().as_bytes())
                 }
-                Err(other) => answer(3, other.to_string().as_bytes()),
+                Err(other) => encode_response(3, other.to_string().as_bytes()),
             });
         }),
         Some((2, key, _)) => {
@@ -81,18 +81,18 @@ pub fn carry_out(
             node.read(group, move |result| {
                 done(match result {
                     Ok(()) => match shared.map().get(&key) {
-                        Some(value) => answer(0, value),
-                        None => answer(2, b""),
+                        Some(value) => encode_response(0, value),
+                        None => encode_response(2, b""),
                     },
-                    Err(ReadError::NoLeader) => answer(1, b""),
-                    Err(other) => answer(3, other.to_string().as_bytes()),
+                    Err(ReadError::NoLeader) => encode_response(1, b""),
+                    Err(other) => encode_response(3, other.to_string().as_bytes()),
                 });
             });
         }
-        _ => done(answer(3, b"not a command")),
+        _ => done(encode_response(3, b"not a command")),
     }
 }
 
-fn answer(status: u8, rest: &[u8]) -> Bytes {
+fn encode_response(status: u8, rest: &[u8]) -> Bytes {
     [&[status], rest].concat().into()
 }

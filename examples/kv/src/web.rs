@@ -9,15 +9,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 use diwan::raft::NodeHandle;
 use tokio::net::TcpListener;
 
-use crate::machine::Shared;
-use crate::requests::carry_out;
+use crate::machine::SharedMap;
+use crate::requests::execute_command;
 
 /// Starts the HTTP server on a loopback port.
-pub async fn serve(
+pub async fn start_http_server(
     port: u16,
     node: NodeHandle,
     group: String,
-    shared: Shared,
+    shared: SharedMap,
 ) -> std::io::Result<()> {
     let listener = TcpListener::bind(("127.0.0.1", port)).await?;
     let (status_node, status_group, status_shared) = (node.clone(), group.clone(), shared.clone());
@@ -25,7 +25,7 @@ pub async fn serve(
         .route(
             "/status",
             get(move || {
-                status(
+                report_status(
                     status_node.clone(),
                     status_group.clone(),
                     status_shared.clone(),
@@ -36,7 +36,7 @@ pub async fn serve(
             "/kv/{key}",
             any(move |method: Method, Path(key): Path<String>, body: Body| {
                 let operation = if method == Method::PUT { 1 } else { 2 };
-                ask(
+                run_command(
                     node.clone(),
                     group.clone(),
                     shared.clone(),
@@ -50,14 +50,14 @@ pub async fn serve(
     Ok(())
 }
 
-async fn status(node: NodeHandle, group: String, shared: Shared) -> String {
+async fn report_status(node: NodeHandle, group: String, shared: SharedMap) -> String {
     let own = shared.clone();
     // Read the state and the applied index in one step on the node's thread, so that they are
     // consistent.
-    let asked = node
+    let snapshot = node
         .ask(move |node| (node.status(&group), node.id().to_string(), own.freeze()))
         .await;
-    let Some((Some(status), own, frozen)) = asked else {
+    let Some((Some(status), own, frozen)) = snapshot else {
         return "{}\n".to_owned();
     };
     let (entries, digest) = frozen.digest();
@@ -72,10 +72,10 @@ async fn status(node: NodeHandle, group: String, shared: Shared) -> String {
     )
 }
 
-async fn ask(
+async fn run_command(
     node: NodeHandle,
     group: String,
-    shared: Shared,
+    shared: SharedMap,
     operation: u8,
     key: String,
     value: Body,
@@ -87,20 +87,20 @@ async fn ask(
     if operation == 1 {
         command.extend_from_slice(&value);
     }
-    let (tell, told) = tokio::sync::oneshot::channel();
+    let (sender, receiver) = tokio::sync::oneshot::channel();
     node.run(move |node| {
-        carry_out(node, &group, &shared, command.freeze(), move |answer| {
-            let _ = tell.send(answer);
+        execute_command(node, &group, &shared, command.freeze(), move |response| {
+            let _ = sender.send(response);
         });
     });
-    let answer = told
+    let response = receiver
         .await
         .unwrap_or_else(|_| Bytes::from_static(b"\x03the node is gone"));
-    let code = match answer.first() {
+    let code = match response.first() {
         Some(0) => StatusCode::OK,
         Some(1) => StatusCode::MISDIRECTED_REQUEST,
         Some(2) => StatusCode::NOT_FOUND,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
-    (code, answer.slice(1.min(answer.len())..))
+    (code, response.slice(1.min(response.len())..))
 }

@@ -28,7 +28,7 @@ pub struct Client {
 /// Request timeout.
 pub const TIMEOUT: Duration = Duration::from_millis(1500);
 
-const CLASS: &[u8] = b"harness.KvRequest";
+const REQUEST_CLASS: &[u8] = b"harness.KvRequest";
 
 impl Client {
     /// Creates a client for the members at `addresses`.
@@ -42,39 +42,42 @@ impl Client {
 
     /// Sends a put to the member on `port`.
     pub fn put(&mut self, port: u16, key: &str, value: &[u8]) -> RequestResult {
-        self.ask(port, 1, key, value)
+        self.send_request(port, 1, key, value)
     }
 
     /// Sends a linearizable get to the member on `port`.
     pub fn get(&mut self, port: u16, key: &str) -> RequestResult {
-        self.ask(port, 2, key, &[])
+        self.send_request(port, 2, key, &[])
     }
 
-    fn ask(&mut self, port: u16, operation: u8, key: &str, value: &[u8]) -> RequestResult {
-        let place = self
+    fn send_request(&mut self, port: u16, operation: u8, key: &str, value: &[u8]) -> RequestResult {
+        let index = self
             .connections
             .iter()
-            .position(|(known, _)| *known == port);
-        let mut stream = match place {
-            Some(place) => self.connections.swap_remove(place).1,
+            .position(|(candidate, _)| *candidate == port);
+        let mut stream = match index {
+            Some(index) => self.connections.swap_remove(index).1,
             None => match self.connect(port) {
                 Ok(stream) => stream,
                 Err(_) => return RequestResult::NotDone(None),
             },
         };
         self.next_id += 1;
-        match exchange(&mut stream, self.next_id, operation, key, value) {
+        match exchange_frames(&mut stream, self.next_id, operation, key, value) {
             Ok(content) => {
                 self.connections.push((port, stream));
-                interpret(operation, &content)
+                parse_result(operation, &content)
             }
             Err(_) => RequestResult::Unknown,
         }
     }
 
     fn connect(&self, port: u16) -> io::Result<TcpStream> {
-        let known = self.addresses.iter().find(|known| known.port() == port);
-        let address = SocketAddr::V4(*known.ok_or(io::ErrorKind::NotFound)?);
+        let candidate = self
+            .addresses
+            .iter()
+            .find(|candidate| candidate.port() == port);
+        let address = SocketAddr::V4(*candidate.ok_or(io::ErrorKind::NotFound)?);
         let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
         stream.set_nodelay(true)?;
         stream.set_write_timeout(Some(TIMEOUT))?;
@@ -82,19 +85,19 @@ impl Client {
     }
 }
 
-fn exchange(
+fn exchange_frames(
     stream: &mut TcpStream,
     id: u32,
     operation: u8,
     key: &str,
     value: &[u8],
 ) -> io::Result<Vec<u8>> {
-    let until = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + TIMEOUT;
     let mut out = Vec::new();
     let mut writer = FrameWriter::begin(
         &mut out,
         Head::request(id, 1, TIMEOUT.as_millis() as i32),
-        CLASS,
+        REQUEST_CLASS,
     );
     let content = writer.content();
     content.push(operation);
@@ -104,15 +107,15 @@ fn exchange(
     writer.finish().map_err(io::Error::other)?;
     stream.write_all(&out)?;
     let mut input = Vec::new();
-    let mut piece = [0; 4096];
+    let mut buffer = [0; 4096];
     loop {
-        let left = until.saturating_duration_since(Instant::now());
-        stream.set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
-        let bytes = stream.read(&mut piece)?;
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        stream.set_read_timeout(Some(remaining.max(Duration::from_millis(1))))?;
+        let bytes = stream.read(&mut buffer)?;
         if bytes == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        input.extend_from_slice(&piece[..bytes]);
+        input.extend_from_slice(&buffer[..bytes]);
         match decode(&input, 1 << 20).map_err(io::Error::other)? {
             Decoded::Frame { frame, .. } if frame.head.id == id => {
                 return match frame.head.kind {
@@ -120,13 +123,13 @@ fn exchange(
                     _ => Err(io::Error::other("unexpected response from the store")),
                 };
             }
-            _ if Instant::now() >= until => return Err(io::ErrorKind::TimedOut.into()),
+            _ if Instant::now() >= deadline => return Err(io::ErrorKind::TimedOut.into()),
             _ => {}
         }
     }
 }
 
-fn interpret(operation: u8, content: &[u8]) -> RequestResult {
+fn parse_result(operation: u8, content: &[u8]) -> RequestResult {
     match content.split_first() {
         Some((0, value)) if operation == 2 => RequestResult::Done(Some(value.to_vec())),
         Some((0, _)) => RequestResult::Done(None),
@@ -137,7 +140,9 @@ fn interpret(operation: u8, content: &[u8]) -> RequestResult {
         Some((2, _)) => RequestResult::Done(None),
         // These are the prefixes of `ProposalError` in this and in earlier releases. After any
         // other error, the write may have been applied.
-        Some((3, why)) if why.starts_with(b"rejected: ") || why.starts_with(b"not carried out") => {
+        Some((3, reason))
+            if reason.starts_with(b"rejected: ") || reason.starts_with(b"not carried out") =>
+        {
             RequestResult::NotDone(None)
         }
         _ => RequestResult::Unknown,

@@ -15,21 +15,21 @@ const KEYS_OPEN: usize = 4;
 
 #[derive(Default)]
 struct Register {
-    asked: usize,
+    started: usize,
     unknown: usize,
     operations: Vec<Operation>,
 }
 
-struct State {
-    open: [u64; KEYS_OPEN],
+struct HistoryState {
+    open_keys: [u64; KEYS_OPEN],
     next_value: u64,
     registers: BTreeMap<u64, Register>,
-    counts: Counts,
+    counts: OperationCounts,
 }
 
 /// Numbers of operations, by outcome.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Counts {
+pub struct OperationCounts {
     /// Acknowledged puts.
     pub puts: u64,
     /// Successful gets.
@@ -40,51 +40,51 @@ pub struct Counts {
 
 /// The operations on all keys.
 pub struct History {
-    began: Instant,
-    state: Mutex<State>,
+    started_at: Instant,
+    state: Mutex<HistoryState>,
 }
 
 impl History {
     /// Creates an empty history.
     pub fn new() -> History {
         History {
-            began: Instant::now(),
-            state: Mutex::new(State {
-                open: std::array::from_fn(|key| key as u64),
+            started_at: Instant::now(),
+            state: Mutex::new(HistoryState {
+                open_keys: std::array::from_fn(|key| key as u64),
                 next_value: 1,
                 registers: BTreeMap::new(),
-                counts: Counts::default(),
+                counts: OperationCounts::default(),
             }),
         }
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
+    fn state(&self) -> std::sync::MutexGuard<'_, HistoryState> {
         self.state
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// Returns the time since the history was created, in nanoseconds.
-    pub fn now(&self) -> u64 {
-        self.began.elapsed().as_nanos() as u64
+    pub fn now_ns(&self) -> u64 {
+        self.started_at.elapsed().as_nanos() as u64
     }
 
     /// Picks a key for the next operation.
-    pub fn key(&self, random: &mut Random) -> u64 {
+    pub fn pick_key(&self, random: &mut Random) -> u64 {
         let mut state = self.state();
         let slot = random.below(KEYS_OPEN as u64) as usize;
-        let key = state.open[slot];
+        let key = state.open_keys[slot];
         let register = state.registers.entry(key).or_default();
-        register.asked += 1;
-        if register.asked >= OPERATIONS_MAX || register.unknown >= UNKNOWN_MAX {
-            let last = state.open.iter().copied().max().unwrap_or_default();
-            state.open[slot] = last + 1;
+        register.started += 1;
+        if register.started >= OPERATIONS_MAX || register.unknown >= UNKNOWN_MAX {
+            let highest_key = state.open_keys.iter().copied().max().unwrap_or_default();
+            state.open_keys[slot] = highest_key + 1;
         }
         key
     }
 
     /// Returns a value that has not been used before.
-    pub fn value(&self) -> u64 {
+    pub fn next_unique_value(&self) -> u64 {
         let mut state = self.state();
         state.next_value += 1;
         state.next_value - 1
@@ -108,7 +108,7 @@ impl History {
     }
 
     /// Returns the numbers of operations so far.
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> OperationCounts {
         self.state().counts
     }
 
@@ -118,16 +118,16 @@ impl History {
     }
 
     /// Describes the first key whose history is not linearizable, with its operations.
-    pub fn violation(&self) -> Option<String> {
+    pub fn first_violation(&self) -> Option<String> {
         let state = self.state();
-        let broken = state
+        let violating = state
             .registers
             .iter()
             .find(|(_, register)| !is_linearizable(&register.operations));
-        broken.map(|(key, register)| {
+        violating.map(|(key, register)| {
             let mut operations = register.operations.clone();
             operations.sort_by_key(|operation| operation.called);
-            let lines: Vec<String> = operations.iter().map(line).collect();
+            let lines: Vec<String> = operations.iter().map(format_operation).collect();
             format!(
                 "the history of key {key} is not linearizable:\n{}",
                 lines.join("\n")
@@ -136,7 +136,7 @@ impl History {
     }
 }
 
-fn line(operation: &Operation) -> String {
+fn format_operation(operation: &Operation) -> String {
     let called = operation.called / 1000;
     match operation.returned {
         u64::MAX => format!("  {called} us: {:?}, outcome unknown", operation.action),
@@ -149,15 +149,15 @@ fn line(operation: &Operation) -> String {
 }
 
 /// Encodes a value as its number followed by padding that is derived from the number.
-pub fn bytes_of(value: u64) -> Vec<u8> {
+pub fn encode_value(value: u64) -> Vec<u8> {
     let mut bytes = value.to_be_bytes().to_vec();
     let mut random = Random::new(value);
-    bytes.extend((0..random.below(1500)).map(|place| (value ^ place) as u8));
+    bytes.extend((0..random.below(1500)).map(|index| (value ^ index) as u8));
     bytes
 }
 
 /// Decodes a value. Returns `None` if no client can have written these bytes.
-pub fn value_of(bytes: &[u8]) -> Option<u64> {
+pub fn decode_value(bytes: &[u8]) -> Option<u64> {
     let value = u64::from_be_bytes(*bytes.first_chunk::<8>()?);
-    (bytes_of(value) == bytes).then_some(value)
+    (encode_value(value) == bytes).then_some(value)
 }

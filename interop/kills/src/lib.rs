@@ -9,22 +9,22 @@ use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Returns the given seed, or one derived from the clock.
-pub fn seed(given: Option<u64>) -> u64 {
-    given.unwrap_or_else(|| {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH);
-        since.map_or(1, |since| since.as_nanos() as u64)
+pub fn seed_or_random(explicit: Option<u64>) -> u64 {
+    explicit.unwrap_or_else(|| {
+        let elapsed = SystemTime::now().duration_since(UNIX_EPOCH);
+        elapsed.map_or(1, |elapsed| elapsed.as_nanos() as u64)
     })
 }
 
 /// Prints the summary of a run or the violation that it found, and returns the exit code.
-pub fn report(seed: u64, outcome: Result<String, String>) -> ExitCode {
+pub fn report_outcome(seed: u64, outcome: Result<String, String>) -> ExitCode {
     match outcome {
-        Ok(said) => {
-            println!("seed {seed}: {said}");
+        Ok(summary) => {
+            println!("seed {seed}: {summary}");
             ExitCode::SUCCESS
         }
-        Err(why) => {
-            println!("seed {seed}: BROKEN: {why}");
+        Err(violation) => {
+            println!("seed {seed}: BROKEN: {violation}");
             ExitCode::FAILURE
         }
     }

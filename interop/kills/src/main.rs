@@ -24,12 +24,12 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use diwan_kills::network::Network;
-use diwan_kills::rewind::{Losses, Share};
+use diwan_kills::rewind::{LossShare, Losses};
 use diwan_sim::{Action, Random};
 
 use crate::client::{Client, RequestResult};
-use crate::history::{History, bytes_of, value_of};
-use crate::member::{Member, Program};
+use crate::history::{History, decode_value, encode_value};
+use crate::member::{LaunchSettings, Member};
 
 /// Kills members of a Raft group and checks linearizability. The exit code is 1 for a violation,
 /// and 2 if the run was inconclusive.
@@ -81,10 +81,10 @@ struct Arguments {
 
 const CLIENTS: u64 = 8;
 /// Maximum time from the end of a fault until a put succeeds.
-const RECOVERY: Duration = Duration::from_secs(20);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// State shared by the client threads and the fault injector.
-struct Shared {
+struct TestState {
     history: History,
     addresses: Vec<SocketAddrV4>,
     ports: Vec<u16>,
@@ -94,12 +94,12 @@ struct Shared {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let seed = diwan_kills::seed(arguments.seed);
+    let seed = diwan_kills::seed_or_random(arguments.seed);
     println!("seed {seed}");
-    let mut group = match Group::begin(&arguments, seed) {
+    let mut group = match RaftGroup::start(&arguments, seed) {
         Ok(group) => group,
-        Err(why) => {
-            eprintln!("{why}");
+        Err(reason) => {
+            eprintln!("{reason}");
             return ExitCode::from(2);
         }
     };
@@ -107,20 +107,20 @@ fn main() -> ExitCode {
         .map(|number| {
             let shared = group.shared.clone();
             let random = Random::new(seed ^ (number + 1) << 32);
-            thread::spawn(move || work(&shared, random))
+            thread::spawn(move || run_client(&shared, random))
         })
         .collect();
-    let outcome = group.live_through(arguments.kills, arguments.lies);
+    let outcome = group.inject_faults(arguments.kills, arguments.lies);
     group.shared.stop.store(true, Ordering::Relaxed);
     for client in clients {
         // A client that panicked has already printed its message.
         let _ = client.join();
     }
     // A linearizability violation takes precedence over any other error.
-    let outcome = match (outcome, group.shared.history.violation()) {
-        (_, Some(broken)) => Err(broken),
-        (Ok(()), None) => group.check(),
-        (Err(why), None) => Err(why),
+    let outcome = match (outcome, group.shared.history.first_violation()) {
+        (_, Some(violation)) => Err(violation),
+        (Ok(()), None) => group.check_final_history(),
+        (Err(reason), None) => Err(reason),
     };
     let (history, losses, faults) = (group.shared.history.counts(), group.losses, group.faults);
     println!("{faults:?}\n{losses:?}\n{history:?}");
@@ -129,7 +129,7 @@ fn main() -> ExitCode {
             // With an external log store, members write nothing to their own disks.
             if arguments.log.is_none()
                 && (losses.sectors_lost == 0
-                    || faults.full_disks > 10 && faults.full_disks_felt == 0)
+                    || faults.full_disks > 10 && faults.full_disks_effective == 0)
                 || history.puts == 0
                 || history.gets == 0 =>
         {
@@ -143,11 +143,11 @@ fn main() -> ExitCode {
             );
             ExitCode::SUCCESS
         }
-        Err(why) => {
+        Err(reason) => {
             println!(
-                "{why}\nseed {seed}: BROKEN after {} kills: {}",
+                "{reason}\nseed {seed}: BROKEN after {} kills: {}",
                 faults.kills,
-                why.lines().next().unwrap_or_default()
+                reason.lines().next().unwrap_or_default()
             );
             ExitCode::FAILURE
         }
@@ -155,70 +155,77 @@ fn main() -> ExitCode {
 }
 
 /// Runs one client, which sends sequential requests until `stop` is set.
-fn work(shared: &Shared, mut random: Random) {
+fn run_client(shared: &TestState, mut random: Random) {
     let mut client = Client::new(&shared.addresses);
     while !shared.stop.load(Ordering::Relaxed) {
-        let key = shared.history.key(&mut random);
+        let key = shared.history.pick_key(&mut random);
         if random.chance(2, 5) {
             // Gets go to any member.
             let port = *random.pick(&shared.ports);
-            let called = shared.history.now();
-            get(shared, &mut client, port, key, called);
+            let called = shared.history.now_ns();
+            get_and_record(shared, &mut client, port, key, called);
         } else {
-            put(shared, &mut client, &mut random, key);
+            put_and_record(shared, &mut client, &mut random, key);
         }
     }
 }
 
-fn name(key: u64) -> String {
+fn key_name(key: u64) -> String {
     format!("key-{key:012}")
 }
 
-fn put(shared: &Shared, client: &mut Client, random: &mut Random, key: u64) {
-    let value = shared.history.value();
-    let bytes = bytes_of(value);
+fn put_and_record(shared: &TestState, client: &mut Client, random: &mut Random, key: u64) {
+    let value = shared.history.next_unique_value();
+    let bytes = encode_value(value);
     while !shared.stop.load(Ordering::Relaxed) {
         let port = shared.leader.load(Ordering::Relaxed);
-        let called = shared.history.now();
-        let answer = client.put(port, &name(key), &bytes);
-        let returned = shared.history.now();
-        match answer {
+        let called = shared.history.now_ns();
+        let result = client.put(port, &key_name(key), &bytes);
+        let returned = shared.history.now_ns();
+        match result {
             RequestResult::Done(_) => {
                 return shared
                     .history
                     .record(key, Action::Put(value), called, Some(returned));
             }
             RequestResult::Unknown => {
-                look_elsewhere(shared, random, port);
+                guess_another_leader(shared, random, port);
                 return shared.history.record(key, Action::Put(value), called, None);
             }
             RequestResult::NotDone(Some(leader)) if shared.ports.contains(&leader) => {
                 shared.leader.store(leader, Ordering::Relaxed);
             }
-            RequestResult::NotDone(_) => look_elsewhere(shared, random, port),
+            RequestResult::NotDone(_) => guess_another_leader(shared, random, port),
         }
         thread::sleep(Duration::from_millis(5));
     }
 }
 
-fn look_elsewhere(shared: &Shared, random: &mut Random, from: u16) {
-    let other = *random.pick(&shared.ports);
-    let _ = shared
-        .leader
-        .compare_exchange(from, other, Ordering::Relaxed, Ordering::Relaxed);
+fn guess_another_leader(shared: &TestState, random: &mut Random, failed_port: u16) {
+    let new_port = *random.pick(&shared.ports);
+    let _ =
+        shared
+            .leader
+            .compare_exchange(failed_port, new_port, Ordering::Relaxed, Ordering::Relaxed);
 }
 
 /// Sends a get and records it. Returns true if it succeeded.
-fn get(shared: &Shared, client: &mut Client, port: u16, key: u64, called: u64) -> bool {
-    let RequestResult::Done(found) = client.get(port, &name(key)) else {
+fn get_and_record(
+    shared: &TestState,
+    client: &mut Client,
+    port: u16,
+    key: u64,
+    called: u64,
+) -> bool {
+    let RequestResult::Done(stored) = client.get(port, &key_name(key)) else {
         thread::sleep(Duration::from_millis(5));
         return false;
     };
-    let returned = shared.history.now();
-    let value = match found {
+    let returned = shared.history.now_ns();
+    let value = match stored {
         None => 0,
         // A corrupt value is recorded as one that no client has put, which fails the check.
-        Some(bytes) => value_of(&bytes).unwrap_or(u64::MAX),
+        Some(bytes) => decode_value(&bytes).unwrap_or(u64::MAX),
     };
     shared
         .history
@@ -228,7 +235,7 @@ fn get(shared: &Shared, client: &mut Client, port: u16, key: u64, called: u64) -
 
 /// Numbers of injected faults, by kind.
 #[derive(Clone, Copy, Debug, Default)]
-struct Faults {
+struct FaultCounts {
     kills: u32,
     freezes: u32,
     power_failures: u32,
@@ -236,56 +243,56 @@ struct Faults {
     partitions: u32,
     one_way_partitions: u32,
     full_disks: u32,
-    full_disks_felt: u32,
+    full_disks_effective: u32,
     engine_kills: u32,
 }
 
-struct Group {
+struct RaftGroup {
     members: Vec<Member>,
-    program: Program,
-    shared: Arc<Shared>,
+    program: LaunchSettings,
+    shared: Arc<TestState>,
     network: Network,
     random: Random,
     lose_all: bool,
     power_only: bool,
     engine: Option<PathBuf>,
     losses: Losses,
-    faults: Faults,
+    faults: FaultCounts,
 }
 
-impl Group {
-    fn begin(arguments: &Arguments, seed: u64) -> Result<Group, String> {
+impl RaftGroup {
+    fn start(arguments: &Arguments, seed: u64) -> Result<RaftGroup, String> {
         let absolute = |path: &PathBuf| {
             path.canonicalize()
                 .map_err(|error| format!("{}: {error}", path.display()))
         };
-        let place = absolute(&arguments.place)?;
+        let directory = absolute(&arguments.place)?;
         let ports: Vec<u16> = (0..arguments.members)
             .map(|number| arguments.port + number as u16)
             .collect();
         let network = if arguments.partitions {
-            Network::of_namespaces(&ports)?
+            Network::with_namespaces(&ports)?
         } else {
             Network::loopback(&ports)
         };
         let addresses = network.addresses().to_vec();
         let peers: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         let member = |(number, address): (usize, &SocketAddrV4)| {
-            let place = place.join(address.port().to_string());
-            Member::new(place, *address, network.namespace(number))
+            let directory = directory.join(address.port().to_string());
+            Member::new(directory, *address, network.namespace(number))
         };
         let members: Result<Vec<Member>, _> = addresses.iter().enumerate().map(member).collect();
-        let mut group = Group {
+        let mut group = RaftGroup {
             members: members.map_err(|error| error.to_string())?,
-            program: Program {
+            program: LaunchSettings {
                 path: absolute(&arguments.store)?,
                 disk: absolute(&arguments.disk)?,
-                lies: place.join("lies"),
+                fake_sync_marker: directory.join("lies"),
                 segment_bytes: arguments.segment_bytes,
                 peers: peers.join(","),
                 log: arguments.log.clone(),
             },
-            shared: Arc::new(Shared {
+            shared: Arc::new(TestState {
                 history: History::new(),
                 addresses,
                 leader: AtomicU16::new(ports[0]),
@@ -298,26 +305,27 @@ impl Group {
             power_only: arguments.power_only,
             engine: arguments.engine.clone(),
             losses: Losses::default(),
-            faults: Faults::default(),
+            faults: FaultCounts::default(),
         };
         for member in &mut group.members {
             member.start(&group.program)?;
         }
         if group.network.can_cut() {
-            group.network.prove()?;
+            group.network.verify_cuts()?;
         }
         Ok(group)
     }
 
-    fn live_through(&mut self, kills: u32, lies: bool) -> Result<(), String> {
-        self.await_put()?;
-        if lies {
+    fn inject_faults(&mut self, kills: u32, fakes_syncs: bool) -> Result<(), String> {
+        self.wait_for_put()?;
+        if fakes_syncs {
             // Let the log create its spare segments first. A node would report a segment with an
             // unsynced header as corrupt.
             thread::sleep(Duration::from_secs(4));
-            std::fs::write(&self.program.lies, "").map_err(|error| error.to_string())?;
+            std::fs::write(&self.program.fake_sync_marker, "")
+                .map_err(|error| error.to_string())?;
         }
-        let mut told = 0;
+        let mut reported_kills = 0;
         // A short run may kill only members whose writes are all synced. Continue until a write has
         // been lost.
         while self.faults.kills < kills
@@ -325,165 +333,165 @@ impl Group {
                 && self.faults.kills < 10 * kills
                 && self.program.log.is_none()
         {
-            if self.faults.kills >= told + 50 {
-                told = self.faults.kills;
-                println!("{told} of {kills} kills");
+            if self.faults.kills >= reported_kills + 50 {
+                reported_kills = self.faults.kills;
+                println!("{reported_kills} of {kills} kills");
             }
-            self.rest(50, 800);
+            self.sleep_between(50, 800);
             match self.random.below(14) {
-                _ if self.power_only => self.power_fails()?,
+                _ if self.power_only => self.fail_power()?,
                 0..=2 => {
-                    let victim = self.anyone();
+                    let victim = self.random_member();
                     self.kill_and_restart(&[victim])?;
                 }
                 3 | 4 => {
-                    let leader = self.leader();
+                    let leader = self.leader_index();
                     self.kill_and_restart(&[leader])?;
                 }
-                5 => self.power_fails()?,
+                5 => self.fail_power()?,
                 6 => {
-                    let frozen = self.anyone();
-                    self.freeze(frozen);
+                    let frozen = self.random_member();
+                    self.pause_member(frozen);
                 }
                 7 => {
-                    let leader = self.leader();
-                    self.freeze(leader);
+                    let leader = self.leader_index();
+                    self.pause_member(leader);
                 }
-                8 => self.kill_beside_a_frozen_one()?,
+                8 => self.kill_while_another_is_paused()?,
                 9 => self.restart_all_in_turn()?,
-                10 | 11 if self.network.can_cut() => self.partition()?,
-                10 | 11 if self.engine.is_some() => self.kill_engine()?,
+                10 | 11 if self.network.can_cut() => self.inject_partition()?,
+                10 | 11 if self.engine.is_some() => self.kill_external_store()?,
                 _ => self.fill_disks()?,
             }
             for member in &mut self.members {
-                if let Some(status) = member.ended() {
+                if let Some(status) = member.exit_status() {
                     return Err(format!(
                         "the member on {} exited unexpectedly ({status}): {}",
                         member.address,
-                        member.last_words()
+                        member.log_tail()
                     ));
                 }
             }
-            self.await_put()?;
+            self.wait_for_put()?;
         }
         Ok(())
     }
 
-    fn anyone(&mut self) -> usize {
+    fn random_member(&mut self) -> usize {
         self.random.below(self.members.len() as u64) as usize
     }
 
-    fn leader(&self) -> usize {
+    fn leader_index(&self) -> usize {
         let port = self.shared.leader.load(Ordering::Relaxed);
         self.shared
             .ports
             .iter()
-            .position(|known| *known == port)
+            .position(|candidate| *candidate == port)
             .unwrap_or(0)
     }
 
-    fn rest(&mut self, low_ms: u64, high_ms: u64) {
+    fn sleep_between(&mut self, low_ms: u64, high_ms: u64) {
         thread::sleep(Duration::from_millis(self.random.between(low_ms, high_ms)));
     }
 
-    fn kill(&mut self, victims: &[usize]) -> Result<(), String> {
+    fn kill_members(&mut self, victims: &[usize]) -> Result<(), String> {
         for victim in victims {
             self.members[*victim].kill();
         }
         for victim in victims {
             self.faults.kills += 1;
-            self.lose(*victim)?;
+            self.discard_unsynced_writes(*victim)?;
         }
         Ok(())
     }
 
-    fn lose(&mut self, victim: usize) -> Result<(), String> {
+    fn discard_unsynced_writes(&mut self, victim: usize) -> Result<(), String> {
         let share = if self.lose_all {
-            Share::Everything
+            LossShare::Everything
         } else {
-            Share::any(&mut self.random)
+            LossShare::random(&mut self.random)
         };
-        let lost = self.members[victim].lose(share, &mut self.random)?;
+        let lost = self.members[victim].discard_unsynced_writes(share, &mut self.random)?;
         self.losses.add(lost);
         Ok(())
     }
 
     fn kill_and_restart(&mut self, victims: &[usize]) -> Result<(), String> {
-        self.kill(victims)?;
-        self.rest(0, 1000);
+        self.kill_members(victims)?;
+        self.sleep_between(0, 1000);
         for victim in victims {
             self.members[*victim].start(&self.program)?;
         }
         Ok(())
     }
 
-    fn power_fails(&mut self) -> Result<(), String> {
+    fn fail_power(&mut self) -> Result<(), String> {
         self.faults.power_failures += 1;
-        let all: Vec<usize> = (0..self.members.len()).collect();
-        self.kill_and_restart(&all)
+        let all_members: Vec<usize> = (0..self.members.len()).collect();
+        self.kill_and_restart(&all_members)
     }
 
     /// Pauses a member, sometimes for longer than the election timeout.
-    fn freeze(&mut self, victim: usize) {
+    fn pause_member(&mut self, victim: usize) {
         self.faults.freezes += 1;
-        self.members[victim].freeze();
-        self.rest(100, 1500);
-        self.members[victim].thaw();
+        self.members[victim].pause();
+        self.sleep_between(100, 1500);
+        self.members[victim].resume();
     }
 
     /// Kills and restarts one member while another is paused. A group of three has no majority in
     /// the meantime.
-    fn kill_beside_a_frozen_one(&mut self) -> Result<(), String> {
+    fn kill_while_another_is_paused(&mut self) -> Result<(), String> {
         self.faults.freezes += 1;
-        let frozen = self.anyone();
+        let frozen = self.random_member();
         let killed = (frozen + 1) % self.members.len();
-        self.members[frozen].freeze();
-        self.rest(50, 500);
+        self.members[frozen].pause();
+        self.sleep_between(50, 500);
         let result = self.kill_and_restart(&[killed]);
-        self.rest(50, 500);
-        self.members[frozen].thaw();
+        self.sleep_between(50, 500);
+        self.members[frozen].resume();
         result
     }
 
     /// Cuts some links for a while, and sometimes kills a member during the partition.
-    fn partition(&mut self) -> Result<(), String> {
+    fn inject_partition(&mut self) -> Result<(), String> {
         let count = self.members.len();
-        let one = if self.random.chance(1, 2) {
-            self.leader()
+        let victim_index = if self.random.chance(1, 2) {
+            self.leader_index()
         } else {
-            self.anyone()
+            self.random_member()
         };
-        let others: Vec<usize> = (0..count).filter(|other| *other != one).collect();
-        let (out, back) = match self.random.below(4) {
+        let others: Vec<usize> = (0..count).filter(|other| *other != victim_index).collect();
+        let (cuts_outbound, cuts_inbound) = match self.random.below(4) {
             0 => (true, false),
             1 => (false, true),
             _ => (true, true),
         };
         // Cut the member off from all others or only from some. In a partial partition, the
         // remaining members reach both sides.
-        let all = self.random.chance(2, 3);
+        let cuts_all = self.random.chance(2, 3);
         for other in others {
-            if !all && self.random.chance(1, 2) {
+            if !cuts_all && self.random.chance(1, 2) {
                 continue;
             }
-            if out {
-                self.network.cut(one, other)?;
+            if cuts_outbound {
+                self.network.cut(victim_index, other)?;
             }
-            if back {
-                self.network.cut(other, one)?;
+            if cuts_inbound {
+                self.network.cut(other, victim_index)?;
             }
         }
         self.faults.partitions += 1;
-        self.faults.one_way_partitions += u32::from(out != back);
-        self.rest(200, 3000);
+        self.faults.one_way_partitions += u32::from(cuts_outbound != cuts_inbound);
+        self.sleep_between(200, 3000);
         if self.random.chance(1, 3) {
-            let victim = self.anyone();
+            let victim = self.random_member();
             self.kill_and_restart(&[victim])?;
         }
         self.network.heal()
     }
 
-    fn kill_engine(&mut self) -> Result<(), String> {
+    fn kill_external_store(&mut self) -> Result<(), String> {
         let Some(engine) = &self.engine else {
             return Ok(());
         };
@@ -500,8 +508,8 @@ impl Group {
     fn fill_disks(&mut self) -> Result<(), String> {
         let victims: Vec<usize> = match self.random.below(3) {
             0 => (0..self.members.len()).collect(),
-            1 => vec![self.leader()],
-            _ => vec![self.anyone()],
+            1 => vec![self.leader_index()],
+            _ => vec![self.random_member()],
         };
         let error = |error: std::io::Error| error.to_string();
         for victim in &victims {
@@ -511,26 +519,28 @@ impl Group {
             } else {
                 self.random.below(3 << 20)
             };
-            self.members[*victim].fill(bytes).map_err(error)?;
+            self.members[*victim]
+                .limit_free_space(bytes)
+                .map_err(error)?;
         }
-        self.rest(300, 3000);
+        self.sleep_between(300, 3000);
         let killed = self.random.chance(1, 4);
         if killed {
-            self.kill(&victims)?;
+            self.kill_members(&victims)?;
         }
         for victim in &victims {
-            let felt = self.members[*victim].empty().map_err(error)?;
-            self.faults.full_disks_felt += u32::from(felt);
+            let was_effective = self.members[*victim].remove_space_limit().map_err(error)?;
+            self.faults.full_disks_effective += u32::from(was_effective);
             if killed {
                 self.members[*victim].start(&self.program)?;
             }
         }
-        self.await_life(victims)
+        self.wait_until_serving(victims)
     }
 
     /// Waits until all members in `victims` serve reads again. Fails if any member has exited.
-    fn await_life(&mut self, mut victims: Vec<usize>) -> Result<(), String> {
-        let (key, began) = (name(u64::MAX >> 32), Instant::now());
+    fn wait_until_serving(&mut self, mut victims: Vec<usize>) -> Result<(), String> {
+        let (key, started) = (key_name(u64::MAX >> 32), Instant::now());
         let mut client = Client::new(&self.shared.addresses);
         while let Some(awaited) = victims.last() {
             let port = self.members[*awaited].address.port();
@@ -539,13 +549,13 @@ impl Group {
                 continue;
             }
             for victim in 0..self.members.len() {
-                self.must_run(victim)?;
+                self.check_running(victim)?;
             }
-            if began.elapsed() > RECOVERY {
+            if started.elapsed() > RECOVERY_TIMEOUT {
                 return Err(format!(
-                    "the member on port {port} did not respond within {RECOVERY:?} after its \
+                    "the member on port {port} did not respond within {RECOVERY_TIMEOUT:?} after its \
                      disk was freed\n{}",
-                    self.last_words()
+                    self.log_tails()
                 ));
             }
             thread::sleep(Duration::from_millis(20));
@@ -554,44 +564,44 @@ impl Group {
     }
 
     /// Fails if the member has exited, because a full disk must not stop it.
-    fn must_run(&mut self, victim: usize) -> Result<(), String> {
+    fn check_running(&mut self, victim: usize) -> Result<(), String> {
         let member = &mut self.members[victim];
-        match member.ended() {
+        match member.exit_status() {
             None => Ok(()),
             Some(status) => Err(format!(
                 "the member on {} exited while its disk was full ({status}): {}",
                 member.address,
-                member.last_words()
+                member.log_tail()
             )),
         }
     }
 
     /// Returns the last lines of every member's log.
-    fn last_words(&self) -> String {
-        let words = |member: &Member| format!("{}:\n    {}", member.address, member.last_words());
-        let words: Vec<String> = self.members.iter().map(words).collect();
-        words.join("\n")
+    fn log_tails(&self) -> String {
+        let tails = |member: &Member| format!("{}:\n    {}", member.address, member.log_tail());
+        let tails: Vec<String> = self.members.iter().map(tails).collect();
+        tails.join("\n")
     }
 
     fn restart_all_in_turn(&mut self) -> Result<(), String> {
         self.faults.rolling_restarts += 1;
-        for place in 0..self.members.len() {
-            self.members[place].stop()?;
-            self.lose(place)?;
-            self.members[place].start(&self.program)?;
-            self.rest(0, 400);
+        for index in 0..self.members.len() {
+            self.members[index].stop()?;
+            self.discard_unsynced_writes(index)?;
+            self.members[index].start(&self.program)?;
+            self.sleep_between(0, 400);
         }
         Ok(())
     }
 
     /// Waits until one more put is acknowledged.
-    fn await_put(&self) -> Result<(), String> {
-        let (before, began) = (self.shared.history.counts().puts, Instant::now());
-        while self.shared.history.counts().puts == before {
-            if began.elapsed() > RECOVERY {
+    fn wait_for_put(&self) -> Result<(), String> {
+        let (puts_before, started) = (self.shared.history.counts().puts, Instant::now());
+        while self.shared.history.counts().puts == puts_before {
+            if started.elapsed() > RECOVERY_TIMEOUT {
                 return Err(format!(
-                    "no put was acknowledged within {RECOVERY:?}\n{}",
-                    self.last_words()
+                    "no put was acknowledged within {RECOVERY_TIMEOUT:?}\n{}",
+                    self.log_tails()
                 ));
             }
             thread::sleep(Duration::from_millis(5));
@@ -600,12 +610,12 @@ impl Group {
     }
 
     /// Reads every key once more, and then checks that the history is linearizable.
-    fn check(&self) -> Result<(), String> {
+    fn check_final_history(&self) -> Result<(), String> {
         let keys = self.shared.history.keys();
-        let asked: Vec<Result<(), String>> = thread::scope(|scope| {
+        let results: Vec<Result<(), String>> = thread::scope(|scope| {
             let readers: Vec<_> = keys
                 .chunks(keys.len().div_ceil(CLIENTS as usize).max(1))
-                .map(|keys| scope.spawn(|| read_all(&self.shared, keys)))
+                .map(|keys| scope.spawn(|| read_all_keys(&self.shared, keys)))
                 .collect();
             let panicked = |_| Err("a reader panicked".to_owned());
             readers
@@ -613,26 +623,28 @@ impl Group {
                 .map(|reader| reader.join().unwrap_or_else(panicked))
                 .collect()
         });
-        asked.into_iter().collect::<Result<(), String>>()?;
-        self.shared.history.violation().map_or(Ok(()), Err)
+        results.into_iter().collect::<Result<(), String>>()?;
+        self.shared.history.first_violation().map_or(Ok(()), Err)
     }
 }
 
-fn read_all(shared: &Shared, keys: &[u64]) -> Result<(), String> {
+fn read_all_keys(shared: &TestState, keys: &[u64]) -> Result<(), String> {
     let mut client = Client::new(&shared.addresses);
-    for (place, key) in keys.iter().enumerate() {
-        let began = Instant::now();
-        let mut attempt = place;
-        while !get(
+    for (index, key) in keys.iter().enumerate() {
+        let started = Instant::now();
+        let mut attempt = index;
+        while !get_and_record(
             shared,
             &mut client,
             shared.ports[attempt % shared.ports.len()],
             *key,
-            shared.history.now(),
+            shared.history.now_ns(),
         ) {
             attempt += 1;
-            if began.elapsed() > RECOVERY {
-                return Err(format!("key {key} cannot be read within {RECOVERY:?}"));
+            if started.elapsed() > RECOVERY_TIMEOUT {
+                return Err(format!(
+                    "key {key} cannot be read within {RECOVERY_TIMEOUT:?}"
+                ));
             }
         }
     }

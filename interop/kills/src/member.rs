@@ -7,19 +7,19 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use diwan_kills::process::{Process, command};
-use diwan_kills::rewind::{Losses, Share, rewind};
+use diwan_kills::process::{Process, command_in_namespace};
+use diwan_kills::rewind::{LossShare, Losses, undo_unsynced_changes};
 use diwan_sim::Random;
 use rustix::process::Signal;
 
 /// Settings for starting a member.
-pub struct Program {
+pub struct LaunchSettings {
     /// Path of the `kv` binary.
     pub path: PathBuf,
     /// Path of the library built from `disk.c`, which is preloaded.
     pub disk: PathBuf,
     /// While this file exists, the preloaded library makes `fdatasync` a no-op.
-    pub lies: PathBuf,
+    pub fake_sync_marker: PathBuf,
     /// Size of a log segment, in bytes.
     pub segment_bytes: u32,
     /// Addresses of all members, in the format of `--peers`.
@@ -34,28 +34,28 @@ pub struct Member {
     pub address: SocketAddrV4,
     namespace: Option<PathBuf>,
     /// While this file exists, it contains the number of free bytes on the member's disk.
-    full: PathBuf,
+    free_space_file: PathBuf,
     root: PathBuf,
-    beside: PathBuf,
+    journal_directory: PathBuf,
     process: Process,
 }
 
 impl Member {
-    /// Creates a member whose files are in the directory `place`, without starting it.
+    /// Creates a member whose files are in the directory `directory`, without starting it.
     pub fn new(
-        place: PathBuf,
+        directory: PathBuf,
         address: SocketAddrV4,
         namespace: Option<PathBuf>,
     ) -> io::Result<Member> {
         let member = Member {
             address,
             namespace,
-            full: place.join("full"),
-            root: place.join("data"),
-            beside: place.join("journal"),
-            process: Process::new(place.join("log")),
+            free_space_file: directory.join("full"),
+            root: directory.join("data"),
+            journal_directory: directory.join("journal"),
+            process: Process::new(directory.join("log")),
         };
-        fs::create_dir_all(&member.beside)?;
+        fs::create_dir_all(&member.journal_directory)?;
         Ok(member)
     }
 
@@ -64,19 +64,19 @@ impl Member {
     /// # Errors
     ///
     /// Fails if the member exits or is not ready within 20 s.
-    pub fn start(&mut self, program: &Program) -> Result<(), String> {
-        let io = |error: io::Error| error.to_string();
+    pub fn start(&mut self, program: &LaunchSettings) -> Result<(), String> {
+        let describe_error = |error: io::Error| error.to_string();
         // Empty the log, so that no line of an earlier run is taken for the start of this one.
-        File::create(self.process.log()).map_err(io)?;
+        File::create(self.process.log_path()).map_err(describe_error)?;
         // Use `env`, so that the library is preloaded into the member but not into `nsenter`.
-        let mut command = command(self.namespace.as_deref(), "env");
+        let mut command = command_in_namespace(self.namespace.as_deref(), "env");
         let variable = |name: &str, value: &PathBuf| format!("{name}={}", value.display());
         command
             .arg(variable("LD_PRELOAD", &program.disk))
             .arg(variable("DISK_ROOT", &self.root))
-            .arg(variable("DISK_JOURNAL", &self.beside))
-            .arg(variable("DISK_LIES", &program.lies))
-            .arg(variable("DISK_FULL", &self.full))
+            .arg(variable("DISK_JOURNAL", &self.journal_directory))
+            .arg(variable("DISK_LIES", &program.fake_sync_marker))
+            .arg(variable("DISK_FULL", &self.free_space_file))
             .arg("LOG_LEVEL=info")
             .arg(&program.path)
             .args(["--group", "kv", "--self", &self.address.to_string()])
@@ -96,18 +96,18 @@ impl Member {
         if let Some(log) = &program.log {
             command.args(["--log", log, "--lease-ms", "500"]);
         }
-        self.process.start(&mut command).map_err(io)?;
-        let until = Instant::now() + Duration::from_secs(20);
-        while Instant::now() < until {
-            if let Some(status) = self.ended() {
+        self.process.start(&mut command).map_err(describe_error)?;
+        let deadline = Instant::now() + Duration::from_secs(20);
+        while Instant::now() < deadline {
+            if let Some(status) = self.exit_status() {
                 return Err(format!(
                     "the member on {} failed to start ({status}): {}",
                     self.address,
-                    self.last_words()
+                    self.log_tail()
                 ));
             }
-            if fs::read_to_string(self.process.log())
-                .map_err(io)?
+            if fs::read_to_string(self.process.log_path())
+                .map_err(describe_error)?
                 .contains("READY")
             {
                 return Ok(());
@@ -117,38 +117,38 @@ impl Member {
         Err(format!(
             "the member on {} is not ready after 20 s: {}",
             self.address,
-            self.last_words()
+            self.log_tail()
         ))
     }
 
     /// Returns the member's exit status if it has exited.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
-        self.process.ended()
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.process.exit_status()
     }
 
     /// Returns the last lines of the member's log.
-    pub fn last_words(&self) -> String {
-        self.process.last_words()
+    pub fn log_tail(&self) -> String {
+        self.process.log_tail()
     }
 
     /// Limits the free space on the member's disk to `bytes`.
-    pub fn fill(&self, bytes: u64) -> io::Result<()> {
-        fs::write(&self.full, bytes.to_string())
+    pub fn limit_free_space(&self, bytes: u64) -> io::Result<()> {
+        fs::write(&self.free_space_file, bytes.to_string())
     }
 
     /// Removes the limit on free space. Returns true if a write failed because of the limit.
-    pub fn empty(&self) -> io::Result<bool> {
-        fs::remove_file(&self.full)?;
-        Ok(fs::remove_file(self.full.with_extension("felt")).is_ok())
+    pub fn remove_space_limit(&self) -> io::Result<bool> {
+        fs::remove_file(&self.free_space_file)?;
+        Ok(fs::remove_file(self.free_space_file.with_extension("felt")).is_ok())
     }
 
     /// Pauses the member with SIGSTOP.
-    pub fn freeze(&self) {
+    pub fn pause(&self) {
         self.process.signal(Signal::STOP);
     }
 
     /// Resumes the member with SIGCONT.
-    pub fn thaw(&self) {
+    pub fn resume(&self) {
         self.process.signal(Signal::CONT);
     }
 
@@ -160,24 +160,24 @@ impl Member {
     /// Sends SIGTERM and waits for a clean exit.
     pub fn stop(&mut self) -> Result<(), String> {
         self.process.signal(Signal::TERM);
-        let until = Instant::now() + Duration::from_secs(10);
-        while self.process.is_known() {
-            match self.ended() {
+        let deadline = Instant::now() + Duration::from_secs(10);
+        while self.process.is_started() {
+            match self.exit_status() {
                 Some(status) if status.success() => break,
                 Some(status) => {
                     return Err(format!(
                         "the member on {} exited with {status} after SIGTERM: {}",
                         self.address,
-                        self.last_words()
+                        self.log_tail()
                     ));
                 }
                 None => {}
             }
-            if Instant::now() > until {
+            if Instant::now() > deadline {
                 return Err(format!(
                     "the member on {} did not stop within 10 s: {}",
                     self.address,
-                    self.last_words()
+                    self.log_tail()
                 ));
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -186,9 +186,13 @@ impl Member {
     }
 
     /// Waits for the member to exit, and then discards unsynced writes as a power failure would.
-    pub fn lose(&mut self, share: Share, random: &mut Random) -> Result<Losses, String> {
+    pub fn discard_unsynced_writes(
+        &mut self,
+        loss: LossShare,
+        random: &mut Random,
+    ) -> Result<Losses, String> {
         self.process.wait();
-        rewind(&self.root, &self.beside, share, random)
+        undo_unsynced_changes(&self.root, &self.journal_directory, loss, random)
             .map_err(|error| format!("{}: {error}", self.root.display()))
     }
 }

@@ -15,8 +15,8 @@ pub struct Network {
     addresses: Vec<SocketAddrV4>,
     /// One process per member that keeps its namespace alive. Each exits when its standard input
     /// closes.
-    keepers: Vec<Child>,
-    cut: Vec<(usize, usize)>,
+    namespace_holders: Vec<Child>,
+    cut_links: Vec<(usize, usize)>,
 }
 
 impl Network {
@@ -25,8 +25,8 @@ impl Network {
         let address = |port: &u16| SocketAddrV4::new(Ipv4Addr::LOCALHOST, *port);
         Network {
             addresses: ports.iter().map(address).collect(),
-            keepers: Vec::new(),
-            cut: Vec::new(),
+            namespace_holders: Vec::new(),
+            cut_links: Vec::new(),
         }
     }
 
@@ -36,15 +36,15 @@ impl Network {
     /// # Errors
     ///
     /// Fails if the process lacks the privileges or a tool is missing.
-    pub fn of_namespaces(ports: &[u16]) -> Result<Network, String> {
-        let member = |place: usize, end: u8| Ipv4Addr::new(10, 77, place as u8, end);
+    pub fn with_namespaces(ports: &[u16]) -> Result<Network, String> {
+        let subnet_address = |index: usize, host: u8| Ipv4Addr::new(10, 77, index as u8, host);
         let mut network = Network::loopback(ports);
-        ip("link set lo up")?;
+        run_ip("link set lo up")?;
         std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")
             .map_err(|error| format!("ip_forward: {error}"))?;
-        for (place, address) in network.addresses.iter_mut().enumerate() {
-            address.set_ip(member(place, 2));
-            let mut keeper = Command::new("unshare")
+        for (index, address) in network.addresses.iter_mut().enumerate() {
+            address.set_ip(subnet_address(index, 2));
+            let mut holder = Command::new("unshare")
                 .args(["--net", "sh", "-c", "echo; exec cat"])
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
@@ -52,28 +52,28 @@ impl Network {
                 .map_err(|error| format!("unshare: {error}"))?;
             // The child prints a line once it has entered its namespace.
             let mut ready = [0];
-            let output = keeper.stdout.as_mut();
+            let output = holder.stdout.as_mut();
             let output = output.map(|output| output.read_exact(&mut ready));
-            let id = keeper.id();
-            network.keepers.push(keeper);
+            let id = holder.id();
+            network.namespace_holders.push(holder);
             if !matches!(output, Some(Ok(()))) {
                 return Err("unshare could not create a network namespace for a member".to_owned());
             }
-            let (router, own) = (member(place, 1), member(place, 2));
-            ip(&format!(
-                "link add m{place} type veth peer name eth0 netns {id}"
+            let (router, member_ip) = (subnet_address(index, 1), subnet_address(index, 2));
+            run_ip(&format!(
+                "link add m{index} type veth peer name eth0 netns {id}"
             ))?;
-            ip(&format!("addr add {router}/24 dev m{place}"))?;
-            ip(&format!("link set m{place} up"))?;
-            let inside = |command: &str| {
+            run_ip(&format!("addr add {router}/24 dev m{index}"))?;
+            run_ip(&format!("link set m{index} up"))?;
+            let run_in_namespace = |command: &str| {
                 let namespace = format!("--net=/proc/{id}/ns/net");
                 let mut nsenter = Command::new("nsenter");
-                run(nsenter.args([&namespace, "ip"]).args(command.split(' ')))
+                run_checked(nsenter.args([&namespace, "ip"]).args(command.split(' ')))
             };
-            inside("link set lo up")?;
-            inside(&format!("addr add {own}/24 dev eth0"))?;
-            inside("link set eth0 up")?;
-            inside(&format!("route add default via {router}"))?;
+            run_in_namespace("link set lo up")?;
+            run_in_namespace(&format!("addr add {member_ip}/24 dev eth0"))?;
+            run_in_namespace("link set eth0 up")?;
+            run_in_namespace(&format!("route add default via {router}"))?;
         }
         Ok(network)
     }
@@ -84,26 +84,26 @@ impl Network {
     }
 
     /// Returns the path of a member's namespace, if it has one.
-    pub fn namespace(&self, place: usize) -> Option<PathBuf> {
-        let keeper = self.keepers.get(place)?;
-        Some(format!("/proc/{}/ns/net", keeper.id()).into())
+    pub fn namespace(&self, index: usize) -> Option<PathBuf> {
+        let holder = self.namespace_holders.get(index)?;
+        Some(format!("/proc/{}/ns/net", holder.id()).into())
     }
 
     /// Returns true if links can be cut.
     pub fn can_cut(&self) -> bool {
-        !self.keepers.is_empty()
+        !self.namespace_holders.is_empty()
     }
 
     /// Verifies that cutting and healing a link works in each direction. The first two members must
     /// be running.
-    pub fn prove(&mut self) -> Result<(), String> {
+    pub fn verify_cuts(&mut self) -> Result<(), String> {
         let reaches = |network: &Network| {
-            let (Some(own), other) = (network.namespace(0), network.addresses[1]) else {
+            let (Some(namespace), target) = (network.namespace(0), network.addresses[1]) else {
                 return false;
             };
-            let (host, port) = (other.ip(), other.port());
+            let (host, port) = (target.ip(), target.port());
             Command::new("nsenter")
-                .arg(format!("--net={}", own.display()))
+                .arg(format!("--net={}", namespace.display()))
                 .args(["timeout", "0.3", "bash", "-c"])
                 .arg(format!("exec 3<>/dev/tcp/{host}/{port}"))
                 .stderr(Stdio::null())
@@ -112,70 +112,70 @@ impl Network {
         };
         // The members may still be starting.
         let before = (0..50).any(|_| {
-            let is_there = reaches(self);
-            if !is_there {
+            let is_reachable = reaches(self);
+            if !is_reachable {
                 std::thread::sleep(Duration::from_millis(100));
             }
-            is_there
+            is_reachable
         });
         self.cut(0, 1)?;
-        let there = reaches(self);
+        let with_outbound_cut = reaches(self);
         self.heal()?;
         self.cut(1, 0)?;
-        let back = reaches(self);
+        let with_inbound_cut = reaches(self);
         self.heal()?;
-        match (before, there, back, reaches(self)) {
+        match (before, with_outbound_cut, with_inbound_cut, reaches(self)) {
             (true, false, false, true) => Ok(()),
-            seen => Err(format!(
-                "partitions do not work; reachable (before, cut outbound, cut inbound, healed): {seen:?}"
+            observed => Err(format!(
+                "partitions do not work; reachable (before, cut outbound, cut inbound, healed): {observed:?}"
             )),
         }
     }
 
     /// Drops all packets from `from` to `to`.
     pub fn cut(&mut self, from: usize, to: usize) -> Result<(), String> {
-        if from != to && !self.cut.contains(&(from, to)) {
-            self.rule("add", from, to)?;
-            self.cut.push((from, to));
+        if from != to && !self.cut_links.contains(&(from, to)) {
+            self.change_blackhole_rule("add", from, to)?;
+            self.cut_links.push((from, to));
         }
         Ok(())
     }
 
     /// Restores all links.
     pub fn heal(&mut self) -> Result<(), String> {
-        for (from, to) in std::mem::take(&mut self.cut) {
-            self.rule("del", from, to)?;
+        for (from, to) in std::mem::take(&mut self.cut_links) {
+            self.change_blackhole_rule("del", from, to)?;
         }
         Ok(())
     }
 
-    fn rule(&self, what: &str, from: usize, to: usize) -> Result<(), String> {
+    fn change_blackhole_rule(&self, action: &str, from: usize, to: usize) -> Result<(), String> {
         let (from, to) = (self.addresses[from].ip(), self.addresses[to].ip());
-        ip(&format!("rule {what} from {from} to {to} blackhole"))
+        run_ip(&format!("rule {action} from {from} to {to} blackhole"))
     }
 }
 
 impl Drop for Network {
     fn drop(&mut self) {
-        for keeper in &mut self.keepers {
-            drop(keeper.stdin.take());
-            let _ = keeper.wait();
+        for holder in &mut self.namespace_holders {
+            drop(holder.stdin.take());
+            let _ = holder.wait();
         }
     }
 }
 
-fn ip(command: &str) -> Result<(), String> {
-    run(Command::new("ip").args(command.split(' ')))
+fn run_ip(command: &str) -> Result<(), String> {
+    run_checked(Command::new("ip").args(command.split(' ')))
 }
 
-fn run(command: &mut Command) -> Result<(), String> {
+fn run_checked(command: &mut Command) -> Result<(), String> {
     let output = command
         .output()
         .map_err(|error| format!("{command:?}: {error}"))?;
     if output.status.success() {
         Ok(())
     } else {
-        let why = String::from_utf8_lossy(&output.stderr);
-        Err(format!("{command:?}: {}", why.trim()))
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        Err(format!("{command:?}: {}", stderr.trim()))
     }
 }

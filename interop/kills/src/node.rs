@@ -9,7 +9,7 @@ use diwan_sim::Random;
 use rustix::process::Signal;
 
 use crate::process::Process;
-use crate::rewind::{Losses, Share, rewind};
+use crate::rewind::{LossShare, Losses, undo_unsynced_changes};
 
 /// Number of nodes in a cluster.
 const NODES: u16 = 3;
@@ -20,13 +20,13 @@ const ROLES: [&str; 9] = [
 
 /// A simulated disk that journals unsynced writes, so that they can be undone.
 #[derive(Clone, Debug)]
-pub struct ForgetfulDisk {
+pub struct SimulatedDisk {
     /// Path of the library built from `disk.c`, which is preloaded.
     pub library: PathBuf,
     /// The node's data directory.
     pub data: PathBuf,
     /// Directory of the journal.
-    pub beside: PathBuf,
+    pub journal_directory: PathBuf,
 }
 
 /// A `diwan server` process and its settings.
@@ -38,7 +38,7 @@ pub struct Node {
     /// The node's process.
     pub process: Process,
     /// The simulated disk, or `None` if a kill loses no writes.
-    pub disk: Option<ForgetfulDisk>,
+    pub disk: Option<SimulatedDisk>,
 }
 
 /// Creates the files of a cluster whose nodes run only `role`.
@@ -50,40 +50,44 @@ pub struct Node {
 /// # Errors
 ///
 /// Fails if the files cannot be written.
-pub fn cluster(
+pub fn configure_cluster(
     role: &str,
-    (place, first_port): (&Path, u16),
+    (root, first_port): (&Path, u16),
     library: Option<&Path>,
     config: impl Fn(u16) -> String,
 ) -> Result<Vec<Node>, String> {
     let ports: Vec<u16> = (0..NODES).map(|node| first_port + 10 * node).collect();
-    let peers: Vec<String> = ports.iter().copied().map(address).collect();
-    let off = ROLES.iter().filter(|other| **other != role);
-    let off: Vec<String> = off.map(|role| format!("--no-{role}")).collect();
+    let peers: Vec<String> = ports.iter().copied().map(loopback_address).collect();
+    let disabled_roles = ROLES.iter().filter(|other| **other != role);
+    let disabled_roles: Vec<String> = disabled_roles.map(|role| format!("--no-{role}")).collect();
     let node = |port: u16| {
-        let directory = place.join(port.to_string());
+        let directory = root.join(port.to_string());
         let (data, file) = (directory.join("data"), directory.join("config.toml"));
         fs::create_dir_all(&data)
             .and_then(|()| fs::write(&file, config(port)))
             .map_err(|error| format!("{}: {error}", directory.display()))?;
-        let own = [
-            ("--node", address(port)),
-            ("--admin", address(port + 1)),
+        let node_arguments = [
+            ("--node", loopback_address(port)),
+            ("--admin", loopback_address(port + 1)),
             ("--peers", peers.join(",")),
             ("--data", data.to_string_lossy().into_owned()),
             ("--config", file.to_string_lossy().into_owned()),
         ];
-        let own = own
+        let node_arguments = node_arguments
             .into_iter()
             .flat_map(|(name, value)| [name.to_owned(), value]);
         Ok(Node {
-            arguments: off.iter().cloned().chain(own).collect(),
-            admin: address(port + 1),
+            arguments: disabled_roles
+                .iter()
+                .cloned()
+                .chain(node_arguments)
+                .collect(),
+            admin: loopback_address(port + 1),
             process: Process::new(directory.join("log")),
-            disk: library.map(|library| ForgetfulDisk {
+            disk: library.map(|library| SimulatedDisk {
                 library: library.to_owned(),
                 data,
-                beside: directory.join("journal"),
+                journal_directory: directory.join("journal"),
             }),
         })
     };
@@ -91,7 +95,7 @@ pub fn cluster(
 }
 
 /// Returns the loopback address with this port.
-pub fn address(port: u16) -> String {
+pub fn loopback_address(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
@@ -102,34 +106,35 @@ impl Node {
     ///
     /// Fails if the process cannot be started.
     pub fn start(&mut self, program: &Path) -> Result<(), String> {
-        let failed = |error: std::io::Error| format!("{}: {error}", program.display());
+        let describe_error = |error: std::io::Error| format!("{}: {error}", program.display());
         let mut command = Command::new(program);
         command.arg("server").args(&self.arguments);
         if let Some(disk) = &self.disk {
-            fs::create_dir_all(&disk.beside).map_err(failed)?;
+            fs::create_dir_all(&disk.journal_directory).map_err(describe_error)?;
             command
                 .env("LD_PRELOAD", &disk.library)
                 .env("DISK_ROOT", &disk.data)
-                .env("DISK_JOURNAL", &disk.beside);
+                .env("DISK_JOURNAL", &disk.journal_directory);
         }
-        self.process.start(&mut command).map_err(failed)
+        self.process.start(&mut command).map_err(describe_error)
     }
 
     /// Returns true if the node is the leader of `group`.
-    pub fn leads(&self, group: &str) -> bool {
-        let asked = Connection::open(&self.admin);
-        let group = asked.and_then(|mut admin| admin.ask(&format!("GET /raft/{group}"), "", ""));
+    pub fn is_leader_of(&self, group: &str) -> bool {
+        let connection = Connection::open(&self.admin);
+        let group =
+            connection.and_then(|mut admin| admin.send_json(&format!("GET /raft/{group}"), "", ""));
         group.is_ok_and(|group| group.contains("\"role\":\"leader\""))
     }
 
     /// Returns the value of one of the node's metrics without labels, or 0 if it is not available.
     pub fn metric(&self, name: &str) -> u64 {
-        let metrics =
-            Connection::open(&self.admin).and_then(|mut it| it.ask("GET /metrics", "", ""));
+        let metrics = Connection::open(&self.admin)
+            .and_then(|mut source| source.send_json("GET /metrics", "", ""));
         let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
         metrics
             .ok()
-            .and_then(|it| it.lines().find_map(value))
+            .and_then(|source| source.lines().find_map(value))
             .unwrap_or(0)
     }
 
@@ -144,11 +149,16 @@ impl Node {
     /// # Errors
     ///
     /// Fails if the node's files cannot be read or written.
-    pub fn lose(&self, random: &mut Random) -> Result<Losses, String> {
+    pub fn discard_unsynced_writes(&self, random: &mut Random) -> Result<Losses, String> {
         let Some(disk) = &self.disk else {
             return Ok(Losses::default());
         };
-        let lost = rewind(&disk.data, &disk.beside, Share::any(random), random);
+        let lost = undo_unsynced_changes(
+            &disk.data,
+            &disk.journal_directory,
+            LossShare::random(random),
+            random,
+        );
         lost.map_err(|error| format!("{}: {error}", disk.data.display()))
     }
 }

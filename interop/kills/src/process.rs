@@ -33,22 +33,22 @@ impl Process {
     }
 
     /// Returns the path of the log.
-    pub fn log(&self) -> &Path {
+    pub fn log_path(&self) -> &Path {
         &self.log
     }
 
     /// Returns true if the process was started and `wait` has not been called since.
-    pub fn is_known(&self) -> bool {
+    pub fn is_started(&self) -> bool {
         self.child.is_some()
     }
 
     /// Returns the exit status if the process has exited.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.as_mut()?.exit_status()
     }
 
     /// Returns the last eight lines of the log.
-    pub fn last_words(&self) -> String {
+    pub fn log_tail(&self) -> String {
         let text = fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(8)..].join("\n    ")
@@ -58,7 +58,7 @@ impl Process {
     pub fn signal(&self, signal: Signal) {
         let child = self.child.as_ref();
         if let Some(pid) = child.and_then(|child| Pid::from_raw(child.pid() as i32)) {
-            // The process may already have exited. Callers detect that with `ended`.
+            // The process may already have exited. Callers detect that with `exit_status`.
             let _ = kill_process(pid, signal);
         }
     }
@@ -72,7 +72,7 @@ impl Process {
 }
 
 /// Returns a command that runs `program`, inside `namespace` if one is given.
-pub fn command(namespace: Option<&Path>, program: impl AsRef<Path>) -> Command {
+pub fn command_in_namespace(namespace: Option<&Path>, program: impl AsRef<Path>) -> Command {
     let program = program.as_ref();
     match namespace {
         Some(namespace) => {

@@ -42,7 +42,7 @@ impl Losses {
 
 /// The share of unsynced changes that is lost.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Share {
+pub enum LossShare {
     /// No change is lost, as in a process crash.
     Nothing,
     /// All unsynced changes are lost.
@@ -51,7 +51,7 @@ pub enum Share {
     Some,
 }
 
-struct Change {
+struct FileChange {
     number: u64,
     offset: u64,
     old_length: u64,
@@ -75,7 +75,7 @@ enum NameChange {
 
 #[derive(Default)]
 struct Journal {
-    changes: BTreeMap<u64, Vec<Change>>,
+    changes: BTreeMap<u64, Vec<FileChange>>,
     names: Vec<(u64, u64, NameChange)>,
     /// For each inode, the number of the first journal record that is not durable.
     durable: HashMap<u64, u64>,
@@ -87,104 +87,116 @@ impl Journal {
     }
 }
 
-impl Share {
+impl LossShare {
     /// Picks a random share, which is `Some` in 70% of the cases.
-    pub fn any(random: &mut Random) -> Share {
+    pub fn random(random: &mut Random) -> LossShare {
         match random.below(10) {
-            0 => Share::Nothing,
-            1 | 2 => Share::Everything,
-            _ => Share::Some,
+            0 => LossShare::Nothing,
+            1 | 2 => LossShare::Everything,
+            _ => LossShare::Some,
         }
     }
 }
 
-/// Undoes unsynced changes in `root` and empties the journal directory `beside`. The process that
+/// Undoes unsynced changes in `root` and empties the journal directory `journal_directory`. The process that
 /// wrote them must have exited.
-pub fn rewind(root: &Path, beside: &Path, share: Share, random: &mut Random) -> io::Result<Losses> {
-    let journal = read(&fs::read(beside.join("journal"))?)?;
+pub fn undo_unsynced_changes(
+    root: &Path,
+    journal_directory: &Path,
+    share: LossShare,
+    random: &mut Random,
+) -> io::Result<Losses> {
+    let journal = parse_journal(&fs::read(journal_directory.join("journal"))?)?;
     let mut losses = Losses::default();
-    let places = places(&[root, beside])?;
+    let paths = paths_by_inode(&[root, journal_directory])?;
     for (inode, changes) in &journal.changes {
-        let unsynced: Vec<&Change> = changes
+        let unsynced: Vec<&FileChange> = changes
             .iter()
             .filter(|change| !journal.is_durable(*inode, change.number))
             .collect();
-        if let Some(path) = places.get(inode).filter(|_| !unsynced.is_empty()) {
+        if let Some(path) = paths.get(inode).filter(|_| !unsynced.is_empty()) {
             rewind_file(path, &unsynced, share, random, &mut losses)?;
         }
     }
-    rewind_names(root, beside, &journal, share, random, &mut losses)?;
-    fs::remove_dir_all(beside)?;
-    fs::create_dir(beside)?;
+    rewind_names(
+        root,
+        journal_directory,
+        &journal,
+        share,
+        random,
+        &mut losses,
+    )?;
+    fs::remove_dir_all(journal_directory)?;
+    fs::create_dir(journal_directory)?;
     Ok(losses)
 }
 
 fn rewind_file(
     path: &Path,
-    unsynced: &[&Change],
-    share: Share,
+    unsynced: &[&FileChange],
+    share: LossShare,
     random: &mut Random,
     losses: &mut Losses,
 ) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
-    let now = fs::read(path)?;
+    let current = fs::read(path)?;
     // The states of each sector, newest first.
     let mut states: BTreeMap<u64, Vec<Vec<u8>>> = BTreeMap::new();
     for change in unsynced.iter().rev() {
-        let grown = change.new_length.saturating_sub(change.old_length);
-        let zeros = vec![0; grown as usize];
+        let grown_bytes = change.new_length.saturating_sub(change.old_length);
+        let zeros = vec![0; grown_bytes as usize];
         for (offset, old) in [
             (change.offset, &change.old),
             (change.old_length.min(change.new_length), &zeros),
         ] {
-            let mut done = 0;
-            while done < old.len() as u64 {
-                let sector = (offset + done) / SECTOR_BYTES;
-                let within = (offset + done) % SECTOR_BYTES;
-                let bytes = (SECTOR_BYTES - within).min(old.len() as u64 - done);
-                let known = states.entry(sector).or_insert_with(|| {
-                    let begin = now.len().min((sector * SECTOR_BYTES) as usize);
-                    let end = now.len().min(begin + SECTOR_BYTES as usize);
-                    let mut state = now[begin..end].to_vec();
+            let mut consumed = 0;
+            while consumed < old.len() as u64 {
+                let sector = (offset + consumed) / SECTOR_BYTES;
+                let sector_offset = (offset + consumed) % SECTOR_BYTES;
+                let bytes = (SECTOR_BYTES - sector_offset).min(old.len() as u64 - consumed);
+                let versions = states.entry(sector).or_insert_with(|| {
+                    let start = current.len().min((sector * SECTOR_BYTES) as usize);
+                    let end = current.len().min(start + SECTOR_BYTES as usize);
+                    let mut state = current[start..end].to_vec();
                     state.resize(SECTOR_BYTES as usize, 0);
                     vec![state]
                 });
-                let mut state = known[known.len() - 1].clone();
-                state[within as usize..(within + bytes) as usize]
-                    .copy_from_slice(&old[done as usize..(done + bytes) as usize]);
-                if state != known[known.len() - 1] {
-                    known.push(state);
+                let mut state = versions[versions.len() - 1].clone();
+                state[sector_offset as usize..(sector_offset + bytes) as usize]
+                    .copy_from_slice(&old[consumed as usize..(consumed + bytes) as usize]);
+                if state != versions[versions.len() - 1] {
+                    versions.push(state);
                 }
-                done += bytes;
+                consumed += bytes;
             }
         }
     }
     let durable_length = unsynced[0].old_length;
     let length = match share {
-        Share::Nothing => now.len() as u64,
-        Share::Everything => durable_length,
-        Share::Some if random.chance(1, 2) => durable_length,
-        Share::Some => now.len() as u64,
+        LossShare::Nothing => current.len() as u64,
+        LossShare::Everything => durable_length,
+        LossShare::Some if random.chance(1, 2) => durable_length,
+        LossShare::Some => current.len() as u64,
     };
-    if length != now.len() as u64 {
+    if length != current.len() as u64 {
         losses.lengths_lost += 1;
         file.set_len(length)?;
     }
     for (sector, states) in states {
-        let begin = sector * SECTOR_BYTES;
-        if states.len() == 1 || begin >= length {
+        let start = sector * SECTOR_BYTES;
+        if states.len() == 1 || start >= length {
             continue;
         }
         losses.sectors += 1;
         let chosen = match share {
-            Share::Nothing => 0,
-            Share::Everything => states.len() - 1,
-            Share::Some => random.below(states.len() as u64) as usize,
+            LossShare::Nothing => 0,
+            LossShare::Everything => states.len() - 1,
+            LossShare::Some => random.below(states.len() as u64) as usize,
         };
         if chosen > 0 {
             losses.sectors_lost += 1;
-            let bytes = (length - begin).min(SECTOR_BYTES);
-            file.write_all_at(&states[chosen][..bytes as usize], begin)?;
+            let bytes = (length - start).min(SECTOR_BYTES);
+            file.write_all_at(&states[chosen][..bytes as usize], start)?;
         }
     }
     Ok(())
@@ -192,9 +204,9 @@ fn rewind_file(
 
 fn rewind_names(
     root: &Path,
-    beside: &Path,
+    journal_directory: &Path,
     journal: &Journal,
-    share: Share,
+    share: LossShare,
     random: &mut Random,
     losses: &mut Losses,
 ) -> io::Result<()> {
@@ -210,27 +222,27 @@ fn rewind_names(
         .into_iter()
         .map(|(directory, count)| {
             let lost = match share {
-                Share::Nothing => 0,
-                Share::Everything => count,
-                Share::Some => random.between(0, count),
+                LossShare::Nothing => 0,
+                LossShare::Everything => count,
+                LossShare::Some => random.between(0, count),
             };
             (directory, lost)
         })
         .collect();
     for (_, directory, change) in journal.names.iter().rev() {
-        let Some(left) = lost.get_mut(directory).filter(|left| **left > 0) else {
+        let Some(remaining) = lost.get_mut(directory).filter(|remaining| **remaining > 0) else {
             continue;
         };
-        *left -= 1;
+        *remaining -= 1;
         // Include the parent of the root, because the root's own directory entry may be unsynced.
-        let mut places = places(&[root, beside])?;
+        let mut paths = paths_by_inode(&[root, journal_directory])?;
         if let Some(parent) = root.parent() {
-            places.insert(fs::metadata(parent)?.ino(), parent.to_owned());
+            paths.insert(fs::metadata(parent)?.ino(), parent.to_owned());
         }
-        let Some(path) = places.get(directory) else {
+        let Some(path) = paths.get(directory) else {
             continue;
         };
-        if take_back(path, beside, change)? {
+        if undo_name_change(path, journal_directory, change)? {
             losses.names_lost += 1;
         }
     }
@@ -238,8 +250,12 @@ fn rewind_names(
 }
 
 /// Undoes a directory change. Returns false if the change was journaled but never executed.
-fn take_back(directory: &Path, beside: &Path, change: &NameChange) -> io::Result<bool> {
-    let kept = |number: &u64| beside.join(number.to_string());
+fn undo_name_change(
+    directory: &Path,
+    journal_directory: &Path,
+    change: &NameChange,
+) -> io::Result<bool> {
+    let kept = |number: &u64| journal_directory.join(number.to_string());
     let restore = |number: &u64, name: &Path| {
         if *number != 0 && kept(number).exists() {
             fs::rename(kept(number), name)?;
@@ -251,7 +267,7 @@ fn take_back(directory: &Path, beside: &Path, change: &NameChange) -> io::Result
             let path = directory.join(name);
             match fs::symlink_metadata(&path) {
                 Err(_) => return Ok(false),
-                Ok(found) if found.is_dir() => fs::remove_dir_all(path)?,
+                Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path)?,
                 Ok(_) => fs::remove_file(path)?,
             }
         }
@@ -269,7 +285,7 @@ fn take_back(directory: &Path, beside: &Path, change: &NameChange) -> io::Result
             to,
         } => {
             let (from, to) = (directory.join(from), directory.join(to));
-            if fs::symlink_metadata(&to).map_or(0, |found| found.ino()) != *inode {
+            if fs::symlink_metadata(&to).map_or(0, |metadata| metadata.ino()) != *inode {
                 return Ok(false);
             }
             fs::rename(&to, from)?;
@@ -280,41 +296,41 @@ fn take_back(directory: &Path, beside: &Path, change: &NameChange) -> io::Result
 }
 
 /// Returns the path of each inode below `roots`.
-fn places(roots: &[&Path]) -> io::Result<HashMap<u64, PathBuf>> {
-    let mut found = HashMap::new();
-    let mut left: Vec<PathBuf> = roots.iter().map(|root| (*root).to_owned()).collect();
-    while let Some(path) = left.pop() {
+fn paths_by_inode(roots: &[&Path]) -> io::Result<HashMap<u64, PathBuf>> {
+    let mut paths = HashMap::new();
+    let mut pending: Vec<PathBuf> = roots.iter().map(|root| (*root).to_owned()).collect();
+    while let Some(path) = pending.pop() {
         let Ok(metadata) = fs::symlink_metadata(&path) else {
             continue;
         };
         if metadata.is_dir() {
             for entry in fs::read_dir(&path)? {
-                left.push(entry?.path());
+                pending.push(entry?.path());
             }
         }
-        found.insert(metadata.ino(), path);
+        paths.insert(metadata.ino(), path);
     }
-    Ok(found)
+    Ok(paths)
 }
 
-fn read(mut bytes: &[u8]) -> io::Result<Journal> {
-    let wrong = || io::Error::new(io::ErrorKind::InvalidData, "malformed disk.c journal");
+fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
+    let malformed = || io::Error::new(io::ErrorKind::InvalidData, "malformed disk.c journal");
     let mut journal = Journal::default();
     let mut number = 0;
     // A truncated record belongs to a change that was never executed.
     while let Some((length, rest)) = bytes.split_first_chunk::<4>() {
         let length = u32::from_le_bytes(*length) as usize;
-        let Some((note, rest)) = rest.split_at_checked(length) else {
+        let Some((record, rest)) = rest.split_at_checked(length) else {
             break;
         };
         bytes = rest;
-        let mut fields = Fields(note);
-        let kind = fields.0.split_off_first().copied().ok_or_else(wrong)?;
-        let inode = fields.number().ok_or_else(wrong)?;
+        let mut fields = RecordFields(record);
+        let kind = fields.0.split_off_first().copied().ok_or_else(malformed)?;
+        let inode = fields.read_u64().ok_or_else(malformed)?;
         match kind {
             b'w' => {
-                let mut next = || fields.number().ok_or_else(wrong);
-                let change = Change {
+                let mut next = || fields.read_u64().ok_or_else(malformed);
+                let change = FileChange {
                     number,
                     offset: next()?,
                     old_length: next()?,
@@ -324,51 +340,53 @@ fn read(mut bytes: &[u8]) -> io::Result<Journal> {
                 journal.changes.entry(inode).or_default().push(change);
             }
             b's' => {
-                let end = fields.number().ok_or_else(wrong)?;
-                let known = journal.durable.entry(inode).or_default();
-                *known = end.max(*known);
+                let end = fields.read_u64().ok_or_else(malformed)?;
+                let durable_end = journal.durable.entry(inode).or_default();
+                *durable_end = end.max(*durable_end);
             }
-            b'c' => journal
-                .names
-                .push((number, inode, NameChange::Appears(fields.text()))),
+            b'c' => {
+                journal
+                    .names
+                    .push((number, inode, NameChange::Appears(fields.rest_as_string())))
+            }
             b'u' => {
-                fields.number().ok_or_else(wrong)?;
+                fields.read_u64().ok_or_else(malformed)?;
                 let change = NameChange::Goes {
-                    kept: fields.number().ok_or_else(wrong)?,
-                    name: fields.text(),
+                    kept: fields.read_u64().ok_or_else(malformed)?,
+                    name: fields.rest_as_string(),
                 };
                 journal.names.push((number, inode, change));
             }
             b'r' => {
-                let moved = fields.number().ok_or_else(wrong)?;
-                let kept = fields.number().ok_or_else(wrong)?;
-                let text = fields.text();
-                let (from, to) = text.split_once('\0').ok_or_else(wrong)?;
+                let moved_inode = fields.read_u64().ok_or_else(malformed)?;
+                let kept = fields.read_u64().ok_or_else(malformed)?;
+                let text = fields.rest_as_string();
+                let (from, to) = text.split_once('\0').ok_or_else(malformed)?;
                 let change = NameChange::Becomes {
-                    inode: moved,
+                    inode: moved_inode,
                     kept,
                     from: from.to_owned(),
                     to: to.to_owned(),
                 };
                 journal.names.push((number, inode, change));
             }
-            _ => return Err(wrong()),
+            _ => return Err(malformed()),
         }
         number += 1;
     }
     Ok(journal)
 }
 
-struct Fields<'a>(&'a [u8]);
+struct RecordFields<'a>(&'a [u8]);
 
-impl Fields<'_> {
-    fn number(&mut self) -> Option<u64> {
+impl RecordFields<'_> {
+    fn read_u64(&mut self) -> Option<u64> {
         let (number, rest) = self.0.split_first_chunk::<8>()?;
         self.0 = rest;
         Some(u64::from_le_bytes(*number))
     }
 
-    fn text(&self) -> String {
+    fn rest_as_string(&self) -> String {
         String::from_utf8_lossy(self.0).into_owned()
     }
 }

@@ -8,8 +8,8 @@ use diwan::hessian::Throwable;
 use diwan::rpc::server::{MethodWorker, ServiceDescriptor};
 use diwan::rpc::{RpcError, Service, Streaming};
 
-use crate::protobuf::cooked;
-use crate::service::remade;
+use crate::protobuf::transform_cook_request;
+use crate::service::remake_dish;
 use crate::{Cook, Dish, samples};
 
 /// The name under which SOFARPC knows [`Belt`]. Its Java interface has another observer type.
@@ -42,16 +42,16 @@ pub trait Menu {
 }
 
 /// The implementation of all three services.
-pub struct Counter;
+pub struct CounterService;
 
-impl Belt for Counter {
+impl Belt for CounterService {
     async fn serve(&self, count: Option<i32>) -> Result<Streaming<Dish>, &'static str> {
         let count = count.filter(|count| *count >= 0).ok_or("jammed")?;
-        Ok(Streaming::iter((0..count).map(samples::dish)))
+        Ok(Streaming::iter((0..count).map(samples::sample_dish)))
     }
 
     async fn remake(&self, dishes: Streaming<Dish>) -> Streaming<Dish> {
-        dishes.map(remade)
+        dishes.map(remake_dish)
     }
 
     async fn sum(&self, mut numbers: Streaming<Option<i32>>) -> Result<i64, RpcError> {
@@ -63,16 +63,16 @@ impl Belt for Counter {
     }
 }
 
-pub(crate) fn portions(portions: i32) -> Cook {
+pub(crate) fn cook_with_portions(portions: i32) -> Cook {
     Cook {
         portions,
         ..Cook::default()
     }
 }
 
-impl PbBelt for Counter {
+impl PbBelt for CounterService {
     async fn repeat(&self, request: Cook) -> Streaming<Cook> {
-        Streaming::iter((0..request.portions).map(portions))
+        Streaming::iter((0..request.portions).map(cook_with_portions))
     }
 
     async fn total(&self, requests: Streaming<Cook>) -> Result<Cook, RpcError> {
@@ -80,24 +80,24 @@ impl PbBelt for Counter {
             .sum(requests.map(|request| Some(request.portions)))
             .await?;
         i32::try_from(sum)
-            .map(portions)
+            .map(cook_with_portions)
             .map_err(RpcError::in_stream)
     }
 
     async fn cook_each(&self, requests: Streaming<Cook>) -> Streaming<Cook> {
-        requests.map(cooked)
+        requests.map(transform_cook_request)
     }
 }
 
-impl Menu for Counter {
+impl Menu for CounterService {
     async fn find(&self, number: i32, name: Option<String>) -> Option<Dish> {
-        let mut dish = (number >= 0).then(|| samples::dish(number))?;
+        let mut dish = (number >= 0).then(|| samples::sample_dish(number))?;
         dish.item.name = name.or(dish.item.name);
         Some(dish)
     }
 
     async fn remake(&self, dish: Dish) -> Dish {
-        remade(dish)
+        remake_dish(dish)
     }
 
     async fn note(&self, key: String, text: String) -> String {
@@ -116,7 +116,7 @@ impl Menu for Counter {
 }
 
 /// Publishes [`Belt`] as [`SOFA_BELT`].
-pub(crate) struct SofaBelt(pub(crate) BeltServer<Counter>);
+pub(crate) struct SofaBelt(pub(crate) BeltServer<CounterService>);
 
 impl Service for SofaBelt {
     fn descriptor(&self) -> ServiceDescriptor {

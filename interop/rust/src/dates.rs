@@ -38,8 +38,8 @@ pub(crate) fn next_minute(time: &LocalTime) -> LocalTime {
     }
 }
 
-pub(crate) fn next_hour(moment: &LocalDateTime) -> LocalDateTime {
-    let mut next = moment.clone();
+pub(crate) fn next_hour(date_time: &LocalDateTime) -> LocalDateTime {
+    let mut next = date_time.clone();
     next.time.hour = (next.time.hour + 1) % 24;
     if next.time.hour == 0 {
         next.date = next_day(&next.date);
@@ -54,7 +54,7 @@ pub(crate) fn next_second(instant: &Instant) -> Instant {
     }
 }
 
-pub(crate) fn twice(duration: &Duration) -> Duration {
+pub(crate) fn double_duration(duration: &Duration) -> Duration {
     let nanos = duration.nanos * 2;
     Duration {
         seconds: duration.seconds * 2 + i64::from(nanos / NANOS_PER_SECOND),

@@ -54,7 +54,7 @@ impl Greeting {
         self.encode(&mut Encoder::new(Dialect::Draft, writer.content()));
     }
 
-    fn answer(&self) -> Self {
+    fn to_response(&self) -> Self {
         let text = self.text.as_deref().unwrap_or_default();
         Self {
             text: Some(text.chars().rev().collect()),
@@ -90,8 +90,8 @@ impl GreetingCalls for Peer {
                 .finish()
                 .map_err(|error| CallError::Unsendable(error.to_string()))
         });
-        let answer: OwnedFrame = call.await.map_err(|error| error.to_string())?;
-        Greeting::read(&answer.frame())
+        let response: OwnedFrame = call.await.map_err(|error| error.to_string())?;
+        Greeting::read(&response.frame())
     }
 }
 
@@ -119,12 +119,12 @@ impl Greeter {
     }
 }
 
-fn send(responder: &mut Responder, greeting: &Greeting) {
+fn send_greeting(responder: &mut Responder, greeting: &Greeting) {
     // A greeting always fits into a frame.
     let _ = responder.send(Status::Success, CLASS, |writer| greeting.write(writer));
 }
 
-fn fail(responder: &mut Responder, message: &str) {
+fn send_exception(responder: &mut Responder, message: &str) {
     let _ = responder.send(
         Status::ServerException,
         EXCEPTION_CLASS.as_bytes(),
@@ -144,22 +144,22 @@ impl Handler for Greeter {
         let greeting = match greeting {
             None => {
                 let message = format!("No user processor found for request: {class}");
-                return fail(&mut responder, &message);
+                return send_exception(&mut responder, &message);
             }
-            Some(Err(problem)) => return fail(&mut responder, &problem),
+            Some(Err(error)) => return send_exception(&mut responder, &error),
             Some(Ok(greeting)) => greeting,
         };
         let text = greeting.text.as_deref().unwrap_or_default();
         if self.is_client {
-            let answer = Greeting::new(&format!("client got: {text}"), greeting.count * 2);
-            return send(&mut responder, &answer);
+            let response = Greeting::new(&format!("client got: {text}"), greeting.count * 2);
+            return send_greeting(&mut responder, &response);
         }
         match text {
-            "count" => send(
+            "count" => send_greeting(
                 &mut responder,
                 &Greeting::new("count", self.oneway.load(Relaxed)),
             ),
-            "throw" => fail(
+            "throw" => send_exception(
                 &mut responder,
                 &format!(
                     "[Server]OriginErrorMsg: java.lang.IllegalStateException: thrown {}",
@@ -171,13 +171,13 @@ impl Handler for Greeter {
                 tokio::task::spawn_local(async move {
                     let delay_ms = u64::try_from(greeting.count).unwrap_or_default();
                     tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-                    send(&mut responder, &greeting.answer());
+                    send_greeting(&mut responder, &greeting.to_response());
                 });
             }
             "call me" => {
                 responder.defer();
                 tokio::task::spawn_local(async move {
-                    let question = Greeting::new("from the server", greeting.count);
+                    let request = Greeting::new("from the server", greeting.count);
                     // Use the protocol version of the request, because the client may support no
                     // other.
                     let timeout_ms = CALL_BACK_TIMEOUT.as_millis() as i32;
@@ -185,23 +185,23 @@ impl Handler for Greeter {
                         kind: Kind::Request { timeout_ms },
                         ..*responder.head()
                     };
-                    match peer.greet(head, CLASS, &question, CALL_BACK_TIMEOUT).await {
-                        Ok(answer) => send(&mut responder, &answer),
-                        Err(problem) => fail(&mut responder, &problem),
+                    match peer.greet(head, CLASS, &request, CALL_BACK_TIMEOUT).await {
+                        Ok(response) => send_greeting(&mut responder, &response),
+                        Err(error) => send_exception(&mut responder, &error),
                     }
                 });
             }
             "oneway" => {
                 self.oneway.fetch_add(1, Relaxed);
-                send(&mut responder, &greeting.answer());
+                send_greeting(&mut responder, &greeting.to_response());
             }
-            _ => send(&mut responder, &greeting.answer()),
+            _ => send_greeting(&mut responder, &greeting.to_response()),
         }
     }
 }
 
 /// Returns a Bolt v1 request header. Callers modify it for other versions.
-pub(crate) fn head(timeout: Duration) -> Head {
+pub(crate) fn v1_request_head(timeout: Duration) -> Head {
     Head::request(0, HESSIAN, timeout.as_millis() as i32)
 }
 

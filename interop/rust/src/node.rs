@@ -18,47 +18,53 @@ pub struct Node {
     pub peers: Vec<Shared<Node>>,
 }
 
-/// Maximum size of a [`ring`], limited by the stack depth of the peers.
+/// Maximum size of a [`build_ring`], limited by the stack depth of the peers.
 const RING_MAX: i32 = 1000;
 
-fn address(node: &SharedRef<Node>) -> usize {
+fn node_address(node: &SharedRef<Node>) -> usize {
     std::ptr::from_ref::<Node>(node).addr()
 }
 
 /// Returns a copy of the graph in which every node has its peers reversed and `'` appended to its
 /// name.
 pub fn swap_peers(start: &Shared<Node>) -> Option<Shared<Node>> {
-    swapped(start, &mut HashMap::new())
+    copy_with_swapped_peers(start, &mut HashMap::new())
 }
 
-fn swapped(edge: &Shared<Node>, made: &mut HashMap<usize, Shared<Node>>) -> Option<Shared<Node>> {
+fn copy_with_swapped_peers(
+    edge: &Shared<Node>,
+    copies: &mut HashMap<usize, Shared<Node>>,
+) -> Option<Shared<Node>> {
     let node = edge.get()?;
-    if let Some(known) = made.get(&address(&node)) {
-        return Some(known.clone());
+    if let Some(existing) = copies.get(&node_address(&node)) {
+        return Some(existing.clone());
     }
-    let done = Shared::new_cyclic(|this| {
-        made.insert(address(&node), this);
+    let finished = Shared::new_cyclic(|this| {
+        copies.insert(node_address(&node), this);
         let name = node.name.as_deref().unwrap_or("null");
         Node {
             name: Some(format!("{name}'")),
-            next: node.next.as_ref().and_then(|next| swapped(next, made)),
+            next: node
+                .next
+                .as_ref()
+                .and_then(|next| copy_with_swapped_peers(next, copies)),
             peers: (node.peers.iter().rev())
-                .filter_map(|peer| swapped(peer, made))
+                .filter_map(|peer| copy_with_swapped_peers(peer, copies))
                 .collect(),
         }
     });
-    made.insert(address(&node), done.clone());
-    Some(done)
+    copies.insert(node_address(&node), finished.clone());
+    Some(finished)
 }
 
 /// Returns the number of distinct nodes that are reachable from `start`.
-pub fn reach(start: &Shared<Node>) -> usize {
+pub fn count_reachable(start: &Shared<Node>) -> usize {
     let mut seen = HashMap::new();
-    let mut open = vec![start.clone()];
-    while let Some(edge) = open.pop() {
+    let mut pending = vec![start.clone()];
+    while let Some(edge) = pending.pop() {
         let Some(node) = edge.get() else { continue };
-        if seen.insert(address(&node), ()).is_none() {
-            open.extend(node.next.iter().chain(&node.peers).cloned());
+        if seen.insert(node_address(&node), ()).is_none() {
+            pending.extend(node.next.iter().chain(&node.peers).cloned());
         }
     }
     seen.len()
@@ -66,28 +72,28 @@ pub fn reach(start: &Shared<Node>) -> usize {
 
 /// Builds a ring of `size` nodes named `0`, `1` and so on. Each node has its predecessor and itself
 /// as peers.
-pub fn ring(size: i32) -> Option<Shared<Node>> {
+pub fn build_ring(size: i32) -> Option<Shared<Node>> {
     (1..=RING_MAX)
         .contains(&size)
-        .then(|| segment(0, size as usize, &mut Vec::new()))
+        .then(|| build_ring_segment(0, size as usize, &mut Vec::new()))
 }
 
-fn segment(index: usize, size: usize, made: &mut Vec<Shared<Node>>) -> Shared<Node> {
-    let done = Shared::new_cyclic(|this| {
-        made.push(this.clone());
+fn build_ring_segment(index: usize, size: usize, nodes: &mut Vec<Shared<Node>>) -> Shared<Node> {
+    let finished = Shared::new_cyclic(|this| {
+        nodes.push(this.clone());
         let next = match index + 1 {
-            end if end == size => made[0].clone(),
-            next => segment(next, size, made),
+            end if end == size => nodes[0].clone(),
+            next => build_ring_segment(next, size, nodes),
         };
-        let before = made[(index + size - 1) % size].clone();
+        let predecessor = nodes[(index + size - 1) % size].clone();
         Node {
             name: Some(index.to_string()),
             next: Some(next),
-            peers: vec![before, this],
+            peers: vec![predecessor, this],
         }
     });
-    made[index] = done.clone();
-    done
+    nodes[index] = finished.clone();
+    finished
 }
 
 /// Formats a graph. A node that was already visited is printed as its number.
@@ -102,11 +108,11 @@ fn write_edge(edge: Option<&Shared<Node>>, seen: &mut HashMap<usize, usize>, out
         return out.push_str("null ");
     };
     let number = seen.len();
-    if let Some(known) = seen.get(&address(&node)) {
-        let _ = write!(out, "#{known} ");
+    if let Some(existing) = seen.get(&node_address(&node)) {
+        let _ = write!(out, "#{existing} ");
         return;
     }
-    seen.insert(address(&node), number);
+    seen.insert(node_address(&node), number);
     let _ = write!(out, "#{number}{:?}(", node.name);
     write_edge(node.next.as_ref(), seen, out);
     for peer in &node.peers {

@@ -4,7 +4,7 @@
 use diwan::hessian::{BigDecimal, BigInteger};
 
 /// Negates a decimal. Zero stays unsigned.
-pub(crate) fn negate(value: &BigDecimal) -> BigDecimal {
+pub(crate) fn negate_decimal(value: &BigDecimal) -> BigDecimal {
     let text = value.as_str();
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
     let mantissa = digits.split(['e', 'E']).next().unwrap_or_default();
@@ -18,7 +18,7 @@ pub(crate) fn negate(value: &BigDecimal) -> BigDecimal {
 }
 
 /// Formats a decimal without an exponent, like Java's `toPlainString`.
-pub(crate) fn plain(value: &BigDecimal) -> String {
+pub(crate) fn to_plain_string(value: &BigDecimal) -> String {
     let text = value.as_str();
     let Some((mantissa, exponent)) = text.split_once(['e', 'E']) else {
         return text.to_owned();
@@ -43,7 +43,7 @@ pub(crate) fn plain(value: &BigDecimal) -> String {
 }
 
 /// Squares an integer by long multiplication.
-pub(crate) fn square(value: &BigInteger) -> BigInteger {
+pub(crate) fn square_integer(value: &BigInteger) -> BigInteger {
     let text = value.to_string();
     let digits: Vec<u32> = text
         .bytes()
@@ -74,8 +74,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn big_numbers() {
-        for (value, negated, plainly) in [
+    fn decimals_are_negated_and_formatted_and_integers_are_squared() {
+        for (value, negated, plain_text) in [
             ("0", "0", "0"),
             ("-0.00", "0.00", "-0.00"),
             ("1E+3", "-1E+3", "1000"),
@@ -84,12 +84,12 @@ mod tests {
             ("3.10", "-3.10", "3.10"),
         ] {
             let value = BigDecimal::new(value).unwrap_or_default();
-            assert_eq!(negate(&value).as_str(), negated);
-            assert_eq!(plain(&value), plainly);
+            assert_eq!(negate_decimal(&value).as_str(), negated);
+            assert_eq!(to_plain_string(&value), plain_text);
         }
         for (value, squared) in [(0, 0), (-3, 9), (i64::MAX, i128::from(i64::MAX).pow(2))] {
             assert_eq!(
-                square(&BigInteger::from(i128::from(value))),
+                square_integer(&BigInteger::from(i128::from(value))),
                 BigInteger::from(squared)
             );
         }

@@ -78,7 +78,7 @@ pub struct PbService;
 
 impl PbKitchen for PbService {
     async fn cook(&self, request: Cook) -> Cook {
-        cooked(request)
+        transform_cook_request(request)
     }
 
     async fn refuse(&self, request: Cook) -> Result<Cook, NotCooked> {
@@ -88,11 +88,11 @@ impl PbKitchen for PbService {
     async fn slow(&self, request: Cook) -> Cook {
         let delay_ms = u64::try_from(request.portions).unwrap_or_default();
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-        cooked(request)
+        transform_cook_request(request)
     }
 }
 
-pub(crate) fn cooked(mut request: Cook) -> Cook {
+pub(crate) fn transform_cook_request(mut request: Cook) -> Cook {
     request.dish = request.dish.chars().rev().collect();
     request.portions = request.portions.wrapping_add(1);
     request.raw.iter_mut().for_each(|byte| *byte ^= 0x5a);
@@ -100,6 +100,8 @@ pub(crate) fn cooked(mut request: Cook) -> Cook {
     request.counts.values_mut().for_each(|count| *count += 1);
     request.weight_kg /= 2.0;
     request.heat = (request.heat + 1).min(2);
-    request.side = request.side.map(|side| Box::new(cooked(*side)));
+    request.side = request
+        .side
+        .map(|side| Box::new(transform_cook_request(*side)));
     request
 }

@@ -27,21 +27,23 @@ impl Random {
     }
 
     /// Returns a random number.
-    pub fn number(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0.next_u64()
     }
 
     /// Returns a random number below `bound`.
     pub fn below(&mut self, bound: u32) -> u32 {
-        (self.number() % u64::from(bound)) as u32
+        (self.next_u64() % u64::from(bound)) as u32
     }
 
     /// Returns a random string of fewer than `chars_max` characters from all Unicode planes.
-    pub fn text(&mut self, chars_max: u32) -> String {
-        (0..self.below(chars_max)).map(|_| self.letter()).collect()
+    pub fn random_text(&mut self, chars_max: u32) -> String {
+        (0..self.below(chars_max))
+            .map(|_| self.random_char())
+            .collect()
     }
 
-    fn letter(&mut self) -> char {
+    fn random_char(&mut self) -> char {
         let (first, count) = match self.below(5) {
             0 => (0x1_0000, 0x10_0000),
             1 => (0x4e00, 0x5000),
@@ -60,22 +62,22 @@ pub fn long_text(is_odd: bool) -> String {
 }
 
 /// Returns `length` bytes in a fixed pattern.
-pub fn bytes(length: usize) -> Bytes {
+pub fn patterned_bytes(length: usize) -> Bytes {
     Bytes((0..length).map(|i| (i * 31 + (i >> 8)) as u8).collect())
 }
 
 /// Parses a decimal number. Returns 0 if the string is invalid.
-pub fn decimal(text: &str) -> BigDecimal {
+pub fn parse_decimal(text: &str) -> BigDecimal {
     BigDecimal::new(text).unwrap_or_default()
 }
 
 /// Returns the sample dish with number `n`.
-pub fn dish(n: i32) -> Dish {
+pub fn sample_dish(n: i32) -> Dish {
     Dish {
         price_cents: 100 * n + 99,
         vegan: n % 2 == 0,
         spice: Some([Spice::Salt, Spice::Pepper, Spice::Chili][n as usize % 3]),
-        weight_kg: Some(decimal(&format!("{}.{:03}", n / 4, n % 4 * 250))),
+        weight_kg: Some(parse_decimal(&format!("{}.{:03}", n / 4, n % 4 * 250))),
         notes: Some(vec![format!("note {n}"), "hot".into()]),
         item: Item {
             id: 1_000_000_000_000 + i64::from(n),
@@ -85,12 +87,12 @@ pub fn dish(n: i32) -> Dish {
 }
 
 /// Returns the first `count` sample dishes.
-pub fn dishes(count: i32) -> Vec<Option<Dish>> {
-    (0..count).map(|n| Some(dish(n))).collect()
+pub fn sample_dishes(count: i32) -> Vec<Option<Dish>> {
+    (0..count).map(|n| Some(sample_dish(n))).collect()
 }
 
 /// Returns a sample with every field set. Its `inner` object has default values.
-pub fn everything(n: i32) -> Everything {
+pub fn sample_everything(n: i32) -> Everything {
     Everything {
         flag: true,
         tiny: (n - 128) as i8,
@@ -109,9 +111,9 @@ pub fn everything(n: i32) -> Everything {
         boxed_exact: Some(1e300),
         boxed_letter: Some('k'),
         text: Some(format!("{UNICODE}{n}")),
-        raw: Some(bytes(20 + n as usize)),
+        raw: Some(patterned_bytes(20 + n as usize)),
         when: Some(Date(1_585_267_200_123 + i64::from(n))),
-        price: Some(decimal("-12345678901234567890.0123456789")),
+        price: Some(parse_decimal("-12345678901234567890.0123456789")),
         huge: format!(
             "{}",
             123_456_789_012_345_678_901_234_567_890 + i128::from(n)
@@ -120,66 +122,68 @@ pub fn everything(n: i32) -> Everything {
         .ok(),
         spice: Some(Spice::Pepper),
         locale: Locale::new("zh_CN"),
-        dishes: Some(dishes(3)),
-        tags: Some(words(&["red", "green", "b\u{fc}ro"])),
+        dishes: Some(sample_dishes(3)),
+        tags: Some(word_set(&["red", "green", "b\u{fc}ro"])),
         counts: Some(HashMap::from([
             ("one".into(), Some(1)),
             ("many".into(), Some(100_000 + n)),
         ])),
         names: Some(JavaArray(vec![Some("x".into()), None, Some("z".into())])),
         numbers: Some(JavaArray(vec![-1, 0, 1, 300_000])),
-        menu: Some(JavaArray(vec![Some(dish(7)), None])),
-        tool: Some(knife(12.5)),
+        menu: Some(JavaArray(vec![Some(sample_dish(7)), None])),
+        tool: Some(new_knife(12.5)),
         inner: Some(Box::default()),
     }
 }
 
 /// Collects the words into a set.
-pub fn words(words: &[&str]) -> HashSet<Option<String>> {
+pub fn word_set(words: &[&str]) -> HashSet<Option<String>> {
     words.iter().map(|word| Some((*word).to_owned())).collect()
 }
 
 /// Creates a knife.
-pub fn knife(length_cm: f64) -> Tool {
+pub fn new_knife(length_cm: f64) -> Tool {
     Tool::Knife(Knife { length_cm })
 }
 
 /// Creates a pan.
-pub fn pan(diameter_cm: i32, lid: bool) -> Tool {
+pub fn new_pan(diameter_cm: i32, lid: bool) -> Tool {
     Tool::Pan(Pan { diameter_cm, lid })
 }
 
 /// Returns a drawer whose favourite is not one of its tools.
-pub fn drawer(further: &[Tool]) -> Drawer {
+pub fn sample_drawer(extra_tools: &[Tool]) -> Drawer {
     let tools = [
-        Some(knife(20.25)),
-        Some(pan(24, false)),
+        Some(new_knife(20.25)),
+        Some(new_pan(24, false)),
         None,
-        Some(knife(9.0)),
+        Some(new_knife(9.0)),
     ];
-    let tools = tools.into_iter().chain(further.iter().cloned().map(Some));
+    let tools = tools
+        .into_iter()
+        .chain(extra_tools.iter().cloned().map(Some));
     Drawer {
-        favourite: Some(Shared::new(pan(28, true))),
+        favourite: Some(Shared::new(new_pan(28, true))),
         tools: tools.map(|tool| tool.map(Shared::new)).collect(),
     }
 }
 
 /// Returns a sample with every `java.time` type.
-pub fn times() -> Times {
+pub fn sample_times() -> Times {
     let local = |nano| LocalDateTime {
-        date: date(2020, 3, 27),
-        time: time(8, 0, 0, nano),
+        date: new_local_date(2020, 3, 27),
+        time: new_local_time(8, 0, 0, nano),
     };
     let offset = |seconds| ZoneOffset { seconds };
     Times {
-        local_date: Some(date(2024, 2, 28)),
-        local_time: Some(time(23, 59, 58, 123_456_789)),
+        local_date: Some(new_local_date(2024, 2, 28)),
+        local_time: Some(new_local_time(23, 59, 58, 123_456_789)),
         local_date_time: Some(LocalDateTime {
-            date: date(1969, 12, 31),
-            time: time(23, 30, 0, 1),
+            date: new_local_date(1969, 12, 31),
+            time: new_local_time(23, 30, 0, 1),
         }),
-        instant: Some(instant(-1, 999_999_999)),
-        duration: Some(duration(-3, 5)),
+        instant: Some(new_instant(-1, 999_999_999)),
+        duration: Some(new_duration(-3, 5)),
         period: Some(Period {
             years: 1,
             months: -2,
@@ -196,7 +200,7 @@ pub fn times() -> Times {
             offset: offset(19_800),
         }),
         offset_time: Some(OffsetTime {
-            time: time(8, 0, 0, 6),
+            time: new_local_time(8, 0, 0, 6),
             offset: offset(-10_800),
         }),
         zoned_date_time: Some(ZonedDateTime {
@@ -212,12 +216,12 @@ pub fn times() -> Times {
 }
 
 /// Creates a `LocalDate`.
-pub fn date(year: i32, month: i32, day: i32) -> LocalDate {
+pub fn new_local_date(year: i32, month: i32, day: i32) -> LocalDate {
     LocalDate { year, month, day }
 }
 
 /// Creates a `LocalTime`.
-pub fn time(hour: i32, minute: i32, second: i32, nano: i32) -> LocalTime {
+pub fn new_local_time(hour: i32, minute: i32, second: i32, nano: i32) -> LocalTime {
     LocalTime {
         hour,
         minute,
@@ -227,17 +231,17 @@ pub fn time(hour: i32, minute: i32, second: i32, nano: i32) -> LocalTime {
 }
 
 /// Creates an `Instant`.
-pub fn instant(seconds: i64, nanos: i32) -> Instant {
+pub fn new_instant(seconds: i64, nanos: i32) -> Instant {
     Instant { seconds, nanos }
 }
 
 /// Creates a `Duration`.
-pub fn duration(seconds: i64, nanos: i32) -> Duration {
+pub fn new_duration(seconds: i64, nanos: i32) -> Duration {
     Duration { seconds, nanos }
 }
 
 /// Returns the cycle a -> b -> c -> a. Some peers are shared, and one node is its own peer.
-pub fn cycle() -> Shared<Node> {
+pub fn sample_cycle() -> Shared<Node> {
     let node = |name: &str, next: Shared<Node>, peers: Vec<Shared<Node>>| Node {
         name: Some(name.into()),
         next: Some(next),
@@ -251,7 +255,7 @@ pub fn cycle() -> Shared<Node> {
 }
 
 /// Returns a node without neighbours.
-pub fn lonely(name: &str) -> Shared<Node> {
+pub fn isolated_node(name: &str) -> Shared<Node> {
     Shared::new(Node {
         name: Some(name.into()),
         ..Node::default()
@@ -259,11 +263,11 @@ pub fn lonely(name: &str) -> Shared<Node> {
 }
 
 /// Returns a protobuf message with every field set.
-pub fn cook() -> Cook {
+pub fn sample_cook_request() -> Cook {
     Cook {
         dish: "dish \u{83dc}\u{1f35c}".into(),
         portions: -1,
-        raw: bytes(300).0,
+        raw: patterned_bytes(300).0,
         notes: vec!["a".into(), String::new(), "c".into()],
         counts: HashMap::from([("k".into(), 1 << 40)]),
         weight_kg: 0.3,

@@ -11,11 +11,11 @@ use diwan::hessian::{
 };
 use diwan::rpc::Context;
 
-use crate::dates::{next_day, next_hour, next_minute, next_second, twice};
-use crate::numbers::{negate, plain, square};
+use crate::dates::{double_duration, next_day, next_hour, next_minute, next_second};
+use crate::numbers::{negate_decimal, square_integer, to_plain_string};
 use crate::{
     Dish, Drawer, Everything, Item, Kitchen, KitchenException, Knife, LinkedList, Node, Pan, Spice,
-    Tag, Times, Tool, reach, ring, swap_peers,
+    Tag, Times, Tool, build_ring, count_reachable, swap_peers,
 };
 
 const DAY_MS: i64 = 86_400_000;
@@ -26,47 +26,47 @@ pub struct KitchenService {
     counter: AtomicI64,
 }
 
-fn backwards(text: &str) -> String {
+fn reverse_text(text: &str) -> String {
     text.chars().rev().collect()
 }
 
-fn after(letter: char) -> char {
+fn next_code_point(letter: char) -> char {
     char::from_u32(letter as u32 + 1).unwrap_or('\0')
 }
 
-fn reversed<T>(mut values: Vec<T>) -> Vec<T> {
+fn reverse_vec<T>(mut values: Vec<T>) -> Vec<T> {
     values.reverse();
     values
 }
 
-fn array_map<T>(values: JavaArray<T>, change: impl FnMut(T) -> T) -> JavaArray<T> {
+fn map_array<T>(values: JavaArray<T>, change: impl FnMut(T) -> T) -> JavaArray<T> {
     JavaArray(values.0.into_iter().map(change).collect())
 }
 
-fn flipped(data: &Bytes) -> Bytes {
+fn flip_bytes(data: &Bytes) -> Bytes {
     Bytes(data.0.iter().map(|byte| byte ^ 0x5a).collect())
 }
 
-fn language(value: &Locale) -> Locale {
-    let language = value.as_str().split('_').next().unwrap_or_default();
-    Locale::new(language).unwrap_or_default()
+fn language_only_locale(value: &Locale) -> Locale {
+    let language_only_locale = value.as_str().split('_').next().unwrap_or_default();
+    Locale::new(language_only_locale).unwrap_or_default()
 }
 
-pub(crate) fn remade(dish: Dish) -> Dish {
+pub(crate) fn remake_dish(dish: Dish) -> Dish {
     Dish {
         price_cents: dish.price_cents.wrapping_mul(2),
         vegan: !dish.vegan,
         spice: dish.spice.map(Spice::next),
-        weight_kg: dish.weight_kg.as_ref().map(negate),
-        notes: dish.notes.map(reversed),
+        weight_kg: dish.weight_kg.as_ref().map(negate_decimal),
+        notes: dish.notes.map(reverse_vec),
         item: Item {
             id: dish.item.id.wrapping_add(1),
-            name: dish.item.name.as_deref().map(backwards),
+            name: dish.item.name.as_deref().map(reverse_text),
         },
     }
 }
 
-fn exchanged(tool: Tool) -> Tool {
+fn exchange_tool(tool: Tool) -> Tool {
     match tool {
         Tool::Knife(knife) => Tool::Pan(Pan {
             diameter_cm: knife.length_cm as i32,
@@ -78,7 +78,7 @@ fn exchanged(tool: Tool) -> Tool {
     }
 }
 
-fn bigger(tool: &Tool) -> Tool {
+fn enlarge_tool(tool: &Tool) -> Tool {
     match tool {
         Tool::Knife(knife) => Tool::Knife(Knife {
             length_cm: knife.length_cm + 0.5,
@@ -95,7 +95,7 @@ fn upper_case(words: HashSet<Option<String>>) -> HashSet<Option<String>> {
     words.into_iter().map(upper).collect()
 }
 
-fn transformed(value: Everything) -> Everything {
+fn transform_all_fields(value: Everything) -> Everything {
     Everything {
         flag: !value.flag,
         tiny: value.tiny.wrapping_add(1),
@@ -104,7 +104,7 @@ fn transformed(value: Everything) -> Everything {
         big: value.big.wrapping_add(1),
         ratio: value.ratio / 2.0,
         exact: value.exact / 2.0,
-        letter: after(value.letter),
+        letter: next_code_point(value.letter),
         boxed_flag: value.boxed_flag.map(|flag| !flag),
         boxed_tiny: value.boxed_tiny.map(|tiny| tiny.wrapping_add(1)),
         boxed_small: value.boxed_small.map(|small| small.wrapping_add(1)),
@@ -112,27 +112,29 @@ fn transformed(value: Everything) -> Everything {
         boxed_big: value.boxed_big.map(|big| big.wrapping_add(1)),
         boxed_ratio: value.boxed_ratio.map(|ratio| ratio / 2.0),
         boxed_exact: value.boxed_exact.map(|exact| exact / 2.0),
-        boxed_letter: value.boxed_letter.map(after),
-        text: value.text.as_deref().map(backwards),
-        raw: value.raw.as_ref().map(flipped),
+        boxed_letter: value.boxed_letter.map(next_code_point),
+        text: value.text.as_deref().map(reverse_text),
+        raw: value.raw.as_ref().map(flip_bytes),
         when: value.when.map(|when| Date(when.0 + DAY_MS)),
-        price: value.price.as_ref().map(negate),
-        huge: value.huge.as_ref().map(square),
+        price: value.price.as_ref().map(negate_decimal),
+        huge: value.huge.as_ref().map(square_integer),
         spice: value.spice.map(Spice::next),
-        locale: value.locale.as_ref().map(language),
-        dishes: value.dishes.map(reversed),
+        locale: value.locale.as_ref().map(language_only_locale),
+        dishes: value.dishes.map(reverse_vec),
         tags: value.tags.map(upper_case),
         counts: value.counts.map(|counts| {
             let next = |(key, count): (String, Option<i32>)| (key, count.map(|count| count + 1));
             counts.into_iter().map(next).collect()
         }),
-        names: value.names.map(|names| JavaArray(reversed(names.0))),
+        names: value.names.map(|names| JavaArray(reverse_vec(names.0))),
         numbers: value
             .numbers
-            .map(|numbers| array_map(numbers, |number| number.wrapping_add(1))),
-        menu: value.menu.map(|menu| JavaArray(reversed(menu.0))),
-        tool: value.tool.map(exchanged),
-        inner: value.inner.map(|inner| Box::new(transformed(*inner))),
+            .map(|numbers| map_array(numbers, |number| number.wrapping_add(1))),
+        menu: value.menu.map(|menu| JavaArray(reverse_vec(menu.0))),
+        tool: value.tool.map(exchange_tool),
+        inner: value
+            .inner
+            .map(|inner| Box::new(transform_all_fields(*inner))),
     }
 }
 
@@ -166,7 +168,7 @@ impl Kitchen for KitchenService {
     }
 
     async fn next_char(&self, value: char) -> String {
-        after(value).into()
+        next_code_point(value).into()
     }
 
     async fn not_boxed(&self, value: Option<bool>) -> Option<bool> {
@@ -198,7 +200,7 @@ impl Kitchen for KitchenService {
     }
 
     async fn next_boxed_char(&self, value: Option<char>) -> Option<String> {
-        value.map(|value| after(value).into())
+        value.map(|value| next_code_point(value).into())
     }
 
     fn echo(&self, text: Option<String>) -> Option<String> {
@@ -206,7 +208,7 @@ impl Kitchen for KitchenService {
     }
 
     async fn reverse(&self, text: Option<String>) -> Option<String> {
-        text.as_deref().map(backwards)
+        text.as_deref().map(reverse_text)
     }
 
     async fn utf16_length(&self, text: Option<String>) -> i32 {
@@ -214,7 +216,7 @@ impl Kitchen for KitchenService {
     }
 
     async fn flip(&self, data: Option<Bytes>) -> Option<Bytes> {
-        data.as_ref().map(flipped)
+        data.as_ref().map(flip_bytes)
     }
 
     async fn sum(&self, data: Option<Bytes>) -> i64 {
@@ -226,15 +228,15 @@ impl Kitchen for KitchenService {
     }
 
     async fn negate(&self, value: Option<BigDecimal>) -> Option<BigDecimal> {
-        value.as_ref().map(negate)
+        value.as_ref().map(negate_decimal)
     }
 
     async fn square(&self, value: Option<BigInteger>) -> Option<BigInteger> {
-        value.as_ref().map(square)
+        value.as_ref().map(square_integer)
     }
 
     async fn language(&self, value: Option<Locale>) -> Option<Locale> {
-        value.as_ref().map(language)
+        value.as_ref().map(language_only_locale)
     }
 
     async fn next_local_date(&self, value: Option<LocalDate>) -> Option<LocalDate> {
@@ -254,7 +256,7 @@ impl Kitchen for KitchenService {
     }
 
     async fn twice(&self, value: Option<Duration>) -> Option<Duration> {
-        value.as_ref().map(twice)
+        value.as_ref().map(double_duration)
     }
 
     async fn shift(&self, value: Option<Times>) -> Option<Times> {
@@ -292,7 +294,7 @@ impl Kitchen for KitchenService {
     }
 
     async fn reverse_dishes(&self, dishes: Option<Vec<Option<Dish>>>) -> Option<Vec<Option<Dish>>> {
-        dishes.map(reversed)
+        dishes.map(reverse_vec)
     }
 
     async fn rotate_dishes(
@@ -339,26 +341,26 @@ impl Kitchen for KitchenService {
         &self,
         values: Option<JavaArray<Option<String>>>,
     ) -> Option<JavaArray<Option<String>>> {
-        values.map(|values| JavaArray(reversed(values.0)))
+        values.map(|values| JavaArray(reverse_vec(values.0)))
     }
 
     async fn next_ints(&self, values: Option<JavaArray<i32>>) -> Option<JavaArray<i32>> {
-        values.map(|values| array_map(values, |value| value.wrapping_add(1)))
+        values.map(|values| map_array(values, |value| value.wrapping_add(1)))
     }
 
     async fn next_longs(&self, values: Option<JavaArray<i64>>) -> Option<JavaArray<i64>> {
-        values.map(|values| array_map(values, |value| value.wrapping_add(1)))
+        values.map(|values| map_array(values, |value| value.wrapping_add(1)))
     }
 
     async fn half_doubles(&self, values: Option<JavaArray<f64>>) -> Option<JavaArray<f64>> {
-        values.map(|values| array_map(values, |value| value / 2.0))
+        values.map(|values| map_array(values, |value| value / 2.0))
     }
 
     async fn reverse_dish_array(
         &self,
         values: Option<JavaArray<Option<Dish>>>,
     ) -> Option<JavaArray<Option<Dish>>> {
-        values.map(|values| JavaArray(reversed(values.0)))
+        values.map(|values| JavaArray(reverse_vec(values.0)))
     }
 
     async fn transpose(
@@ -375,7 +377,7 @@ impl Kitchen for KitchenService {
     }
 
     async fn remake(&self, dish: Option<Dish>) -> Option<Dish> {
-        dish.map(remade)
+        dish.map(remake_dish)
     }
 
     async fn swap_peers(&self, start: Option<Shared<Node>>) -> Option<Shared<Node>> {
@@ -383,11 +385,11 @@ impl Kitchen for KitchenService {
     }
 
     async fn reach(&self, start: Option<Shared<Node>>) -> i32 {
-        start.map_or(0, |start| reach(&start) as i32)
+        start.map_or(0, |start| count_reachable(&start) as i32)
     }
 
     async fn ring(&self, size: i32) -> Option<Shared<Node>> {
-        ring(size)
+        build_ring(size)
     }
 
     async fn twins(&self, dish: Option<Shared<Dish>>) -> Vec<Option<Shared<Dish>>> {
@@ -402,11 +404,11 @@ impl Kitchen for KitchenService {
     }
 
     async fn tidy(&self, drawer: Option<Drawer>) -> Option<Drawer> {
-        let made = |tool: &Option<Shared<Tool>>| {
+        let enlarge = |tool: &Option<Shared<Tool>>| {
             let tool = tool.as_ref()?.get()?;
-            Some(Shared::new(bigger(&tool)))
+            Some(Shared::new(enlarge_tool(&tool)))
         };
-        let tools: Vec<_> = drawer?.tools.iter().rev().map(made).collect();
+        let tools: Vec<_> = drawer?.tools.iter().rev().map(enlarge).collect();
         Some(Drawer {
             favourite: tools.first().cloned().flatten(),
             tools,
@@ -414,11 +416,11 @@ impl Kitchen for KitchenService {
     }
 
     async fn exchange(&self, tool: Option<Tool>) -> Option<Tool> {
-        tool.map(exchanged)
+        tool.map(exchange_tool)
     }
 
     async fn transform(&self, value: Option<Everything>) -> Option<Everything> {
-        value.map(transformed)
+        value.map(transform_all_fields)
     }
 
     async fn pair(&self, first: Value<'static>, second: Value<'static>) -> Vec<Value<'static>> {
@@ -437,7 +439,7 @@ impl Kitchen for KitchenService {
         price: BigDecimal,
     ) -> String {
         let text = text.as_deref().unwrap_or("null");
-        let (names, price) = (names.join("+"), plain(&price));
+        let (names, price) = (names.join("+"), to_plain_string(&price));
         format!(
             "{whole},{big},{real:?},{flag},{text},{},{names},{price}",
             when.0
@@ -457,7 +459,7 @@ impl Kitchen for KitchenService {
         reason: Option<String>,
         code: i32,
     ) -> Result<String, KitchenException> {
-        let why = format!(
+        let cause_message = format!(
             "{}:{}",
             reason.as_deref().unwrap_or("null"),
             code.wrapping_add(1)
@@ -466,16 +468,16 @@ impl Kitchen for KitchenService {
             message: reason,
             cause: Some(Box::new(Throwable::new(
                 "java.lang.IllegalArgumentException",
-                why,
+                cause_message,
             ))),
             code,
         })
     }
 
-    async fn burn(&self, what: Option<String>) -> Result<String, Throwable> {
+    async fn burn(&self, message: Option<String>) -> Result<String, Throwable> {
         Err(Throwable {
             class: "java.lang.IllegalStateException".into(),
-            message: what,
+            message,
             ..Throwable::default()
         })
     }

@@ -8,7 +8,7 @@ use axum::response::Response;
 use diwan_auth::{Denied, Principal, Role, json_rejection};
 
 /// Prefixes of the routes that only an administrator may use.
-const SECRET: [&str; 8] = [
+const ADMIN_ONLY_PREFIXES: [&str; 8] = [
     "/access-keys",
     "/audit",
     "/backup",
@@ -20,7 +20,7 @@ const SECRET: [&str; 8] = [
 ];
 
 /// Prefixes of the routes on which only an administrator may make changes.
-const CLUSTER: [&str; 7] = [
+const ADMIN_WRITE_PREFIXES: [&str; 7] = [
     "/clock/",
     "/cluster/",
     "/meta/",
@@ -33,7 +33,7 @@ const CLUSTER: [&str; 7] = [
 /// Routes that a viewer who is restricted to namespaces may read.
 ///
 /// These routes either return no application data, or their handlers authorise each resource name.
-const NAMESPACED: [&str; 20] = [
+const NAMESPACED_ROUTES: [&str; 20] = [
     "/",
     "/cluster",
     "/config/v1/items",
@@ -56,24 +56,24 @@ const NAMESPACED: [&str; 20] = [
     "/watch",
 ];
 /// Prefixes of further such routes.
-const NAMESPACED_BELOW: [&str; 3] = ["/assets/", "/config/v1/items/", "/config/v1/namespaces/"];
+const NAMESPACED_PREFIXES: [&str; 3] = ["/assets/", "/config/v1/items/", "/config/v1/namespaces/"];
 
 /// Rejects a request to the admin API that its caller's role does not allow.
-pub(crate) async fn authorize(
+pub(crate) async fn authorize_request(
     Extension(caller): Extension<Principal>,
     request: Request,
     next: Next,
 ) -> Response {
-    match check(&caller, request.method(), request.uri()) {
+    match check_access(&caller, request.method(), request.uri()) {
         Ok(()) => next.run(request).await,
         Err(denied) => json_rejection(StatusCode::FORBIDDEN, &denied.to_string()),
     }
 }
 
-fn check(caller: &Principal, method: &Method, uri: &Uri) -> Result<(), Denied> {
+fn check_access(caller: &Principal, method: &Method, uri: &Uri) -> Result<(), Denied> {
     let (role, path) = (required_role(method, uri), uri.path());
-    let is_namespaced = NAMESPACED.contains(&path)
-        || NAMESPACED_BELOW
+    let is_namespaced = NAMESPACED_ROUTES.contains(&path)
+        || NAMESPACED_PREFIXES
             .iter()
             .any(|prefix| path.starts_with(prefix));
     if role == Role::Viewer && is_namespaced && caller.role().is_some() {
@@ -83,14 +83,17 @@ fn check(caller: &Principal, method: &Method, uri: &Uri) -> Result<(), Denied> {
 }
 
 fn required_role(method: &Method, uri: &Uri) -> Role {
-    let is_in = |prefixes: &[&str]| prefixes.iter().any(|prefix| uri.path().starts_with(prefix));
+    let matches_any =
+        |prefixes: &[&str]| prefixes.iter().any(|prefix| uri.path().starts_with(prefix));
     // Every user may change their own password.
     let role = if uri.path() == "/password" {
         Role::Viewer
     } else {
         Role::for_method(method)
     };
-    if is_in(&SECRET) || role > Role::Viewer && is_in(&CLUSTER) {
+    if matches_any(&ADMIN_ONLY_PREFIXES)
+        || role > Role::Viewer && matches_any(&ADMIN_WRITE_PREFIXES)
+    {
         return Role::Admin;
     }
     if uri.path() != "/watch" {

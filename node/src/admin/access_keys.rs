@@ -2,19 +2,22 @@
 
 use axum::Json;
 use diwan_admin::registry::RegistryKeyList;
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::users::{AccessKey, AccessKeyKind, UserList};
 use diwan_admin::{Rows, SortField};
 
-use super::reader::{Reader, Routes};
+use super::reader::{RouteReader, RouteReaderState};
 
-const FIELDS: [SortField<AccessKey>; 2] = [
+const SORT_FIELDS: [SortField<AccessKey>; 2] = [
     ("name", |key| key.name.as_str().into()),
     ("kind", |key| (key.kind as u64).into()),
 ];
 
-pub(super) async fn list(routes: Routes, call: Call) -> Reply<Rows<AccessKey>> {
-    let (reader, query) = (Reader::new(routes, &call)?, call.list()?);
+pub(super) async fn list_access_keys(
+    routes: RouteReaderState,
+    call: ApiRequest,
+) -> Reply<Rows<AccessKey>> {
+    let (reader, query) = (RouteReader::new(routes, &call)?, call.list_query()?);
     // The routes of users exist even if the configuration role is off.
     let users: UserList = reader.request("config", "/config/v1/users?limit=0").await?;
     let registry = reader.get::<RegistryKeyList>("/registry/v1/keys").await;
@@ -27,15 +30,22 @@ pub(super) async fn list(routes: Routes, call: Call) -> Reply<Rows<AccessKey>> {
     let matches = queue
         .chain(registry)
         .chain(apollo)
-        .filter(|(_, name, may)| may.iter().chain([name]).any(|text| query.matches(text)))
-        .map(|(kind, name, may)| AccessKey {
+        .filter(|(_, name, permissions)| {
+            permissions
+                .iter()
+                .chain([name])
+                .any(|text| query.matches(text))
+        })
+        .map(|(kind, name, permissions)| AccessKey {
             kind,
             name,
-            permissions: may
+            permissions: permissions
                 .iter()
-                .flat_map(|it| it.split(' '))
+                .flat_map(|permission_list| permission_list.split(' '))
                 .map(str::to_owned)
                 .collect(),
         });
-    Ok(Json(call.sorted_page(matches.collect(), &FIELDS)?.into()))
+    Ok(Json(
+        call.sorted_page(matches.collect(), &SORT_FIELDS)?.into(),
+    ))
 }

@@ -2,7 +2,7 @@
 
 use axum::Json;
 use diwan_admin::node::{AuditEntry, AuditLog, AuditQuery};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::{ApiError, Period};
 use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
@@ -12,9 +12,9 @@ use super::Admin;
 const DEFAULT_LIMIT: usize = 50;
 
 /// Returns whether a recorded request concerns `object`. See [`AuditQuery::object`].
-fn concerns(what: &str, object: &str) -> bool {
+fn concerns_object(request: &str, object: &str) -> bool {
     let decode = |text| percent_decode_str(text).decode_utf8_lossy();
-    let (path, query) = what.split_once('?').unwrap_or((what, ""));
+    let (path, query) = request.split_once('?').unwrap_or((request, ""));
     if object.starts_with('/') {
         let mut segments = path.split('/').map(decode);
         let mut wanted = object.trim_end_matches('/').split('/').map(decode);
@@ -29,19 +29,21 @@ fn concerns(what: &str, object: &str) -> bool {
         .any(|part| decode(part) == object)
 }
 
-pub(super) async fn list(admin: Admin, call: Call) -> Reply<AuditLog> {
-    let query = call.list()?.limited(DEFAULT_LIMIT, usize::MAX);
+pub(super) async fn list_changes(admin: Admin, call: ApiRequest) -> Reply<AuditLog> {
+    let query = call
+        .list_query()?
+        .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
     let (AuditQuery { who, object }, period) = (call.query()?, call.query::<Period>()?);
     let is_wanted = move |entry: &AuditEntry| {
         let time = || entry.time.parse::<Timestamp>().unwrap_or_default();
         (who.is_none() || entry.who == who)
             && object
                 .as_ref()
-                .is_none_or(|object| concerns(&entry.what, object))
+                .is_none_or(|object| concerns_object(&entry.what, object))
             && period.includes(time().as_millisecond().cast_unsigned())
     };
-    let found = tokio::task::spawn_blocking(move || admin.audit.page(&query, is_wanted)).await;
-    found.map(Json).map_err(ApiError::internal)
+    let page = tokio::task::spawn_blocking(move || admin.audit.read_page(&query, is_wanted)).await;
+    page.map(Json).map_err(ApiError::internal)
 }
 
 #[cfg(test)]
@@ -50,7 +52,7 @@ mod tests {
 
     #[test]
     fn an_object_matches_whole_segments_and_values() {
-        for (what, object, expected) in [
+        for (request, object, expected) in [
             ("/job/v1/jobs/daily", "/job/v1/jobs/daily", true),
             ("/job/v1/jobs/daily/pause", "/job/v1/jobs/daily", true),
             (
@@ -74,7 +76,11 @@ mod tests {
             ("/config/v1/items/public/G/db.yaml.old", "db.yaml", false),
             ("/registry/v1/endpoints?service=a%23%40%23b", "a#@#b", true),
         ] {
-            assert_eq!(concerns(what, object), expected, "{what} {object}");
+            assert_eq!(
+                concerns_object(request, object),
+                expected,
+                "{request} {object}"
+            );
         }
     }
 }

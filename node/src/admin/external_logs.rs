@@ -3,23 +3,23 @@
 use axum::Json;
 use diwan_admin::ApiError;
 use diwan_admin::logs::{ExternalLog, ExternalLogList, ExternalSnapshot, SnapshotRequested};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_external::{LogStatus, Logs};
 
-use super::{Admin, no_group, stopped};
+use super::{Admin, node_stopped_error, unknown_group_error};
 
-fn logs(admin: &Admin) -> Result<&Logs, ApiError> {
+fn require_external_logs(admin: &Admin) -> Result<&Logs, ApiError> {
     let missing = || {
         ApiError::not_found("this node does not use an external log store; see /raft for its logs")
     };
     admin.logs.as_ref().ok_or_else(missing)
 }
 
-pub(super) async fn list(admin: Admin, call: Call) -> Reply<ExternalLogList> {
-    let (logs, query) = (logs(&admin)?, call.list()?);
-    let all = logs.status().await.ok_or_else(stopped)?;
-    let matches = all.into_iter().filter(|log| query.matches(&log.name));
-    let page = query.page(matches.map(describe).collect());
+pub(super) async fn list_external_logs(admin: Admin, call: ApiRequest) -> Reply<ExternalLogList> {
+    let (logs, query) = (require_external_logs(&admin)?, call.list_query()?);
+    let statuses = logs.status().await.ok_or_else(node_stopped_error)?;
+    let matches = statuses.into_iter().filter(|log| query.matches(&log.name));
+    let page = query.page(matches.map(describe_log).collect());
     Ok(Json(ExternalLogList {
         engine: logs.engine.clone(),
         logs: page.items,
@@ -28,15 +28,18 @@ pub(super) async fn list(admin: Admin, call: Call) -> Reply<ExternalLogList> {
     }))
 }
 
-pub(super) async fn snapshot(admin: Admin, call: Call) -> Reply<SnapshotRequested> {
-    let name = call.path("name");
-    if !logs(&admin)?.snapshot(name.to_owned()).await {
-        return Err(no_group(name));
+pub(super) async fn request_snapshot(admin: Admin, call: ApiRequest) -> Reply<SnapshotRequested> {
+    let name = call.path_parameter("name");
+    if !require_external_logs(&admin)?
+        .snapshot(name.to_owned())
+        .await
+    {
+        return Err(unknown_group_error(name));
     }
     Ok(Json(SnapshotRequested { asked: true }))
 }
 
-fn describe(log: LogStatus) -> ExternalLog {
+fn describe_log(log: LogStatus) -> ExternalLog {
     let LogStatus {
         name,
         status,

@@ -16,28 +16,28 @@ use crate::cluster::conflict;
 use crate::cluster::monitor::HealthReport;
 use crate::{clock, limits, metrics};
 
-pub(crate) async fn live(State(admin): State<Admin>) -> Result<&'static str, ApiError> {
+pub(crate) async fn check_liveness(State(admin): State<Admin>) -> Result<&'static str, ApiError> {
     admin
         .node
         .failure()
-        .map_or(Ok("live\n"), |why| Err(ApiError::unavailable(why)))
+        .map_or(Ok("live\n"), |reason| Err(ApiError::unavailable(reason)))
 }
 
-pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, ApiError> {
+pub(crate) async fn check_readiness(State(admin): State<Admin>) -> Result<&'static str, ApiError> {
     if admin.stopping.load(Relaxed) {
         return Err(ApiError::unavailable("the node is stopping"));
     }
-    if let Some(why) = admin.node.failure() {
-        return Err(ApiError::unavailable(why));
+    if let Some(reason) = admin.node.failure() {
+        return Err(ApiError::unavailable(reason));
     }
     let metrics = admin.metrics().await?;
     if metrics
         .groups
         .iter()
-        .any(|it| conflict::is_stopped(&it.status))
+        .any(|group| conflict::is_stopped_by_conflict(&group.status))
     {
-        let why = "two clusters are in conflict: run `diwan cluster status`";
-        return Err(ApiError::unavailable(why));
+        let reason = "two clusters are in conflict: run `diwan cluster status`";
+        return Err(ApiError::unavailable(reason));
     }
     let health = admin.monitor.own_report();
     if let Some(fence) = health.describe_fence() {
@@ -54,25 +54,28 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
         .filter_map(|group| group.status.leader.as_ref());
     let awaits_reports = leaders.any(|leader| !admin.monitor.has_contacted(&leader.to_string()));
     let led_elsewhere = admin.monitor.logs_led_elsewhere();
-    let later = admin.roles.iter().filter(|role| role.role.came_later);
-    let later: Vec<&str> = later.flat_map(|role| role.role.logs).copied().collect();
+    let newer_logs = admin.roles.iter().filter(|role| role.role.came_later);
+    let newer_logs: Vec<&str> = newer_logs
+        .flat_map(|role| role.role.logs)
+        .copied()
+        .collect();
     // During a rolling upgrade, older nodes lack the logs of roles that were added in a later
     // release. Such a log has no leader yet, and must not make this node unready.
     let is_used = |group: &&GroupMetrics| {
         let is_member = group.status.configuration.contains(&metrics.id);
-        let has_begun = group.status.last.index > 0 || group.status.leader.is_some();
-        is_member && has_begun
+        let has_started = group.status.last.index > 0 || group.status.leader.is_some();
+        is_member && has_started
             || awaits_reports
             || led_elsewhere.contains(&group.name)
-            || !later.contains(&&*group.name)
+            || !newer_logs.contains(&&*group.name)
     };
     let mut waiting: Vec<String> = metrics
         .groups
         .iter()
         .filter(is_used)
         .filter_map(|group| {
-            let reason =
-                unready(&metrics.id, group).or_else(|| describe_stall(&health, &group.name))?;
+            let reason = unready_reason(&metrics.id, group)
+                .or_else(|| describe_stall(&health, &group.name))?;
             Some(format!("{}: {reason}", group.name))
         })
         .collect();
@@ -89,7 +92,7 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
                 .any(|group| group.name == *log)
         };
         if role
-            .reads
+            .required_logs
             .as_ref()
             .is_some_and(|logs| logs.iter().all(is_in_use))
         {
@@ -122,7 +125,7 @@ fn describe_stall(health: &HealthReport, group: &str) -> Option<String> {
 }
 
 /// Returns the reason why a group is not ready on this node.
-fn unready(node: &PeerId, group: &GroupMetrics) -> Option<String> {
+fn unready_reason(node: &PeerId, group: &GroupMetrics) -> Option<String> {
     let status = &group.status;
     if !status.configuration.contains(node) {
         return Some(
@@ -156,18 +159,18 @@ fn unready(node: &PeerId, group: &GroupMetrics) -> Option<String> {
     }
 }
 
-pub(crate) async fn prometheus(
+pub(crate) async fn export_metrics(
     State(admin): State<Admin>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let accept = headers.get(header::ACCEPT);
     let format = Format::accepted(accept.and_then(|kinds| kinds.to_str().ok()));
-    let kind = [(header::CONTENT_TYPE, format.content_type())];
-    Ok((kind, metrics_text(&admin, format).await?).into_response())
+    let content_type = [(header::CONTENT_TYPE, format.content_type())];
+    Ok((content_type, metrics_text(&admin, format).await?).into_response())
 }
 
 /// Returns the source from which the metrics store reads this node's metrics.
-pub(crate) fn own_metrics(admin: Admin) -> diwan_role::OwnMetrics {
+pub(crate) fn own_metrics_source(admin: Admin) -> diwan_role::OwnMetrics {
     Box::new(move || {
         let admin = admin.clone();
         Box::pin(async move { metrics_text(&admin, Format::OpenMetrics).await.ok() })
@@ -181,26 +184,26 @@ async fn metrics_text(admin: &Admin, format: Format) -> Result<String, ApiError>
         .connections()
         .map(|(stats, open)| (open as u64, stats.snapshot()));
     let readings = Meter::global().readings();
-    metrics::read(&metrics, connections, &readings);
+    metrics::read_node_metrics(&metrics, connections, &readings);
     limits::read_metrics(&readings);
     crate::login::read_metrics(&readings);
     admin.transport.read_metrics(&readings);
     admin.monitor.read_metrics(&readings);
-    admin.pages.read(&readings);
-    if let Some(status) = clock::status(&admin.node).await {
+    admin.pages.read_metrics(&readings);
+    if let Some(status) = clock::read_clock_status(&admin.node).await {
         clock::read_metrics(&status, &readings);
     }
     if let Some(logs) = admin.external_logs().await {
-        metrics::engine::read(&logs, &readings);
+        metrics::external_logs::read_external_log_metrics(&logs, &readings);
     }
-    if let Some(left) = admin.certificate.days_left() {
+    if let Some(days_left) = admin.certificate.days_left() {
         let help = "Days until the node's certificate expires";
-        let days = (left * 100.0).round() / 100.0;
+        let days = (days_left * 100.0).round() / 100.0;
         readings.add("diwan_certificate_days_left", help, &[], days);
     }
     for running in admin.roles.iter().filter_map(|role| role.running.get()) {
         running.metrics(&readings).await;
-        metrics::archive::read(&running.archives(), &readings);
+        metrics::archive::read_archive_metrics(&running.archives(), &readings);
     }
     Ok(readings.text(format, &[]))
 }

@@ -14,7 +14,8 @@ use diwan_registry::api::{MethodCaller, MethodRequest};
 use diwan_rpc::client::CallOptions;
 use diwan_rpc::{Consumer, ConsumerOptions, RpcError};
 
-pub(super) const CALLER: MethodCaller = MethodCaller(|request| Box::pin(send(request)));
+pub(super) const METHOD_CALLER: MethodCaller =
+    MethodCaller(|request| Box::pin(call_method(request)));
 
 const TIMEOUT_MS_DEFAULT: u64 = 3_000;
 const TIMEOUT_MS_MAX: u64 = 60_000;
@@ -22,12 +23,12 @@ const TIMEOUT_MS_MAX: u64 = 60_000;
 const ARGUMENTS_MAX: usize = 255;
 const STACK_FRAMES_MAX: usize = 50;
 
-fn failed(detail: impl std::fmt::Display) -> ApiError {
+fn call_failed_error(detail: impl std::fmt::Display) -> ApiError {
     ApiError::new(ErrorCode::UpstreamFailed, &detail)
-        .because(Reason::CallFailed, &[("detail", &detail)])
+        .with_reason(Reason::CallFailed, &[("detail", &detail)])
 }
 
-fn describe(thrown: &Throwable) -> CallException {
+fn describe_exception(thrown: &Throwable) -> CallException {
     let frames = thrown.stack.iter().take(STACK_FRAMES_MAX).map(|frame| {
         let file = frame.file_name.as_deref().unwrap_or("?");
         format!(
@@ -48,7 +49,7 @@ fn parse_body(body: &[u8]) -> serde_json::Result<CallMethod> {
     serde_json::from_value(parse_exact_json(body)?)
 }
 
-async fn send(request: MethodRequest) -> Reply<CallResult> {
+async fn call_method(request: MethodRequest) -> Reply<CallResult> {
     let MethodRequest {
         address,
         interface,
@@ -58,7 +59,7 @@ async fn send(request: MethodRequest) -> Reply<CallResult> {
     } = request;
     let body = parse_body(&body).map_err(ApiError::invalid)?;
     let (method, declared) =
-        parse_method(&method).map_err(|why| ApiError::invalid_field("method", why))?;
+        parse_method(&method).map_err(|reason| ApiError::invalid_field("method", reason))?;
     let count = body.arguments.len();
     if count > ARGUMENTS_MAX || declared.as_ref().is_some_and(|types| types.len() != count) {
         return Err(ApiError::invalid_field(
@@ -76,16 +77,16 @@ async fn send(request: MethodRequest) -> Reply<CallResult> {
         timeout,
         ..ConsumerOptions::default()
     };
-    let consumer =
-        Consumer::direct(&interface, &format!("bolt://{address}"), options).map_err(failed)?;
+    let consumer = Consumer::direct(&interface, &format!("bolt://{address}"), options)
+        .map_err(call_failed_error)?;
     let arguments: Vec<_> = body.arguments.into_iter().map(Arc::new).collect();
     let method_call = MethodCall {
         interface: &interface,
         method,
         arguments: &arguments,
-        declared: declared.as_deref(),
+        declared_types: declared.as_deref(),
         types: &Types::default(),
-        fills: false,
+        allows_arity_mismatch: false,
     };
     let (consumer, options) = (&consumer, &CallOptions::default());
     let attempt = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
@@ -95,13 +96,17 @@ async fn send(request: MethodRequest) -> Reply<CallResult> {
     let started = Instant::now();
     let (value, exception) = match method_call.call(&SignatureCache::default(), attempt).await {
         Ok(value) => (from_value(&value), None),
-        Err(CallError::Argument(why)) => return Err(ApiError::invalid_field("arguments", why)),
+        Err(CallError::Argument(reason)) => {
+            return Err(ApiError::invalid_field("arguments", reason));
+        }
         Err(CallError::NoMethod(error, ..)) => {
             return Err(ApiError::invalid_field("method", error));
         }
         Err(CallError::Call(error)) => match *error {
-            RpcError::Exception(thrown) => (serde_json::Value::Null, Some(describe(&thrown))),
-            error => return Err(failed(error)),
+            RpcError::Exception(thrown) => {
+                (serde_json::Value::Null, Some(describe_exception(&thrown)))
+            }
+            error => return Err(call_failed_error(error)),
         },
     };
     Ok(Json(CallResult {

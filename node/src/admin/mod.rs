@@ -26,26 +26,26 @@ use axum::routing::{any, get};
 use axum::{Extension, Json, Router, middleware};
 use diwan_admin::cluster::{ClusterStatus, MembershipQuery};
 use diwan_admin::node::BackupQuery;
-use diwan_admin::server::{Call, Handlers, Reply};
+use diwan_admin::server::{ApiRequest, Handlers, Reply};
 use diwan_admin::{ApiError, ErrorCode};
 use diwan_auth::{Authenticator, LOCAL_ONLY, Principal, reject_foreign_pages};
 use diwan_external::{LogStatus, Logs};
-use diwan_http::server::{serve_in, with_body_rules};
-use diwan_role::read_barrier::{Groups, current};
+use diwan_http::server::{serve_with_pool, with_body_rules};
+use diwan_role::read_barrier::{RouteLogs, wait_until_current};
 use diwan_role::{Availability, Cluster, ClusterView, RoleDescriptor, Running};
 use diwan_runtime::{NodeHandle, NodeMetrics};
 use tokio::net::TcpListener;
 use tower::ServiceExt as _;
 
-use crate::audit::{Audit, audited};
-use crate::backup::Backups;
+use crate::audit::{Audit, audit_admin_requests};
+use crate::backup::BackupSources;
 use crate::cluster::monitor::Monitor;
 use crate::console::{self, Console, PageCounts};
 use crate::meta::Registers;
 use crate::transport::{self, Transport};
 use crate::{certificate, clock, cluster, console_assets, limits};
-use access::authorize;
-use diwan_role::NotDone;
+use access::authorize_request;
+use diwan_role::ChangeFailed;
 
 /// State shared by the handlers of the admin API.
 #[derive(Clone)]
@@ -60,37 +60,40 @@ pub(crate) struct Admin {
     /// The logs in etcd or PostgreSQL, if the node uses them.
     pub(crate) logs: Option<Logs>,
     pub(crate) stopping: Arc<AtomicBool>,
-    pub(crate) roles: Arc<[Role]>,
-    pub(crate) backups: Backups,
-    pub(crate) certificate: certificate::End,
+    pub(crate) roles: Arc<[RoleState]>,
+    pub(crate) backups: BackupSources,
+    pub(crate) certificate: certificate::ActiveCertificateExpiry,
     pub(crate) transport: Transport,
     pub(crate) ports: Arc<crate::role_ports::RolePorts>,
     pub(crate) audit: Audit,
     pub(crate) pages: Arc<PageCounts>,
-    pub(crate) process: Arc<nodes::Process>,
+    pub(crate) process: Arc<nodes::ProcessInfo>,
     pub(crate) users: Authenticator,
 }
 
 /// A role's state for the admin API.
-pub(crate) struct Role {
+pub(crate) struct RoleState {
     role: &'static RoleDescriptor,
     /// Logs that the role's routes read, or `None` if the role is disabled.
-    reads: Option<Vec<&'static str>>,
+    required_logs: Option<Vec<&'static str>>,
     /// The running role. Set once the role has started.
     pub(crate) running: OnceLock<Box<dyn Running>>,
 }
 
-impl Role {
-    pub(crate) fn new(role: &'static RoleDescriptor, reads: Option<Vec<&'static str>>) -> Self {
+impl RoleState {
+    pub(crate) fn new(
+        role: &'static RoleDescriptor,
+        required_logs: Option<Vec<&'static str>>,
+    ) -> Self {
         Self {
             role,
-            reads,
+            required_logs,
             running: OnceLock::new(),
         }
     }
 }
 
-const ROUTES: &str = "GET  /livez                       liveness: 200 unless the node has failed
+const ROUTE_SUMMARY: &str = "GET  /livez                       liveness: 200 unless the node has failed
 GET  /readyz                      readiness: 200 if every group has a leader and this node has caught up
 GET  /status                      health of this node and its roles
 GET  /overview                    current problems of all roles
@@ -124,7 +127,7 @@ GET  /meta/KEY, PUT /meta/KEY     read or write the cluster's small key-value st
 ";
 
 /// Serves the loopback port until the process ends.
-pub(crate) async fn serve(listener: TcpListener, admin: Admin) {
+pub(crate) async fn serve_loopback_port(listener: TcpListener, admin: Admin) {
     let router = router(admin)
         .layer(Extension(Principal::unrestricted()))
         .layer(middleware::from_fn_with_state(
@@ -132,71 +135,78 @@ pub(crate) async fn serve(listener: TcpListener, admin: Admin) {
             reject_foreign_pages,
         ));
     let router = with_body_rules(router, limits::admin_body_rules);
-    serve_in(&limits::ADMIN_CONNECTIONS, listener, router).await;
+    serve_with_pool(&limits::ADMIN_CONNECTIONS, listener, router).await;
 }
 
 /// Returns the admin API and the console. Each request needs its caller's [`Principal`].
 pub(crate) fn router(admin: Admin) -> Router {
     let roles = admin.roles.iter().map(|role| role.role.routes);
-    let routes: String = std::iter::once(ROUTES).chain(roles).collect();
+    let routes: String = std::iter::once(ROUTE_SUMMARY).chain(roles).collect();
     let on = Handlers(admin.clone());
     let mut router = Router::new()
-        .route("/livez", get(health::live))
-        .route("/readyz", get(health::ready))
-        .route("/metrics", get(health::prometheus))
+        .route("/livez", get(health::check_liveness))
+        .route("/readyz", get(health::check_readiness))
+        .route("/metrics", get(health::export_metrics))
         .with_state(admin.clone())
-        .route("/openapi.json", on.get(openapi))
-        .route("/status", on.get(status::show))
-        .route("/raft", on.get(raft::groups))
-        .route("/raft/{group}", on.get(raft::group))
-        .route("/raft/{group}/peers", on.get(raft::peers))
-        .route("/raft/{group}/{operation}", on.post(raft::operate))
+        .route("/openapi.json", on.get(openapi_document))
+        .route("/status", on.get(status::show_status))
+        .route("/raft", on.get(raft::list_groups))
+        .route("/raft/{group}", on.get(raft::show_group))
+        .route("/raft/{group}/peers", on.get(raft::list_peers))
+        .route("/raft/{group}/{operation}", on.post(raft::run_operation))
         .route("/cluster", on.get(cluster_status))
-        .route("/cluster/{change}", on.post(cluster_change))
-        .route("/clock", on.get(clock::show))
-        .route("/clock/confirm", on.post(clock::confirm))
-        .route("/clock/repair", on.post(clock::repair))
-        .route("/backup", on.get(backup))
-        .route("/audit", on.get(changes::list))
-        .route("/nodes", on.get(nodes::list))
-        .route("/settings", on.get(nodes::settings))
-        .route("/password", on.post(password::change))
-        .route("/security/v1/ports", on.get(transport::ports))
-        .route("/log", on.get(external_logs::list))
-        .route("/log/{name}/snapshot", on.post(external_logs::snapshot))
+        .route("/cluster/{change}", on.post(change_membership))
+        .route("/clock", on.get(clock::show_clock))
+        .route("/clock/confirm", on.post(clock::confirm_clock_jump))
+        .route("/clock/repair", on.post(clock::repair_clock))
+        .route("/backup", on.get(stream_backup))
+        .route("/audit", on.get(changes::list_changes))
+        .route("/nodes", on.get(nodes::list_nodes))
+        .route("/settings", on.get(nodes::list_settings))
+        .route("/password", on.post(password::change_password))
+        .route("/security/v1/ports", on.get(transport::list_ports))
+        .route("/log", on.get(external_logs::list_external_logs))
+        .route(
+            "/log/{name}/snapshot",
+            on.post(external_logs::request_snapshot),
+        )
         .route(
             "/meta/{key}",
-            on.get(store::read).merge(on.put(store::write)),
+            on.get(store::read_key).merge(on.put(store::write_key)),
         );
-    for (place, role) in admin.roles.iter().enumerate() {
-        let groups = Groups::new(&*admin.cluster, role.reads.as_deref().unwrap_or_default());
+    for (index, role) in admin.roles.iter().enumerate() {
+        let groups = RouteLogs::new(
+            &*admin.cluster,
+            role.required_logs.as_deref().unwrap_or_default(),
+        );
         let roles = admin.roles.clone();
         let view = admin.view.clone();
-        let handler = async move |request| forward(&roles[place], &view, request).await;
-        let handler = any(handler).layer(middleware::from_fn_with_state(groups, current));
+        let handler = async move |request| forward_to_role(&roles[index], &view, request).await;
+        let handler =
+            any(handler).layer(middleware::from_fn_with_state(groups, wait_until_current));
         router = router.route(&format!("/{}/v1/{{*what}}", role.role.name), handler);
     }
     let router = router.layer((
-        Extension(rule_engine::ENGINE),
-        Extension(method_caller::CALLER),
+        Extension(rule_engine::RULE_ENGINE),
+        Extension(method_caller::METHOD_CALLER),
     ));
-    let audit = middleware::from_fn_with_state(admin.audit.clone(), audited);
+    let audit = middleware::from_fn_with_state(admin.audit.clone(), audit_admin_requests);
     let list = async move |headers: HeaderMap| {
-        console_assets::page(&headers).unwrap_or_else(|| routes.into_response())
+        console_assets::index_page(&headers).unwrap_or_else(|| routes.into_response())
     };
     let pages = admin.pages.clone();
-    let authorized = middleware::from_fn(authorize);
+    let authorized = middleware::from_fn(authorize_request);
     let on = Handlers((admin, router.clone().layer(authorized.clone())));
     let router = router
-        .route("/access-keys", on.get(access_keys::list))
-        .route("/overview", on.get(overview::show))
-        .route("/search", on.get(search::search));
+        .route("/access-keys", on.get(access_keys::list_access_keys))
+        .route("/overview", on.get(overview::show_overview))
+        .route("/search", on.get(search::search_objects));
     Console::new(router.clone().layer(authorized.clone()), pages.clone())
         .routes()
-        .merge(console_assets::routes())
+        .merge(console_assets::asset_routes())
         .merge(router)
         .route("/", get(list))
-        .fallback(no_route)
+        .fallback(reject_unknown_route)
         // `limits::admin_body_rules` has already applied the limit of the route.
         .layer(DefaultBodyLimit::disable())
         .layer(middleware::from_fn_with_state(pages, console::notify_pages))
@@ -206,15 +216,15 @@ pub(crate) fn router(admin: Admin) -> Router {
 
 impl Admin {
     async fn metrics(&self) -> Result<NodeMetrics, ApiError> {
-        self.node.metrics().await.ok_or_else(stopped)
+        self.node.metrics().await.ok_or_else(node_stopped_error)
     }
 
     async fn cluster_status(&self) -> ClusterStatus {
         match (&self.logs, self.external_logs().await) {
-            (Some(logs), Some(all)) => {
-                cluster::status_in_engine(&self.node, &self.monitor, &logs.engine, &all)
+            (Some(logs), Some(statuses)) => {
+                cluster::external_store_status(&self.node, &self.monitor, &logs.engine, &statuses)
             }
-            _ => cluster::status(&self.node, &self.monitor, &self.meta_group).await,
+            _ => cluster::collect_cluster_status(&self.node, &self.monitor, &self.meta_group).await,
         }
     }
 
@@ -224,15 +234,15 @@ impl Admin {
     }
 }
 
-pub(crate) fn stopped() -> ApiError {
+pub(crate) fn node_stopped_error() -> ApiError {
     ApiError::unavailable("the node has stopped")
 }
 
-fn no_group(name: &str) -> ApiError {
+fn unknown_group_error(name: &str) -> ApiError {
     ApiError::not_found(format!("Raft group {name} does not exist on this node"))
 }
 
-async fn no_route(request: Request) -> ApiError {
+async fn reject_unknown_route(request: Request) -> ApiError {
     let path = request.uri().path();
     ApiError::not_found(format!(
         "unknown route {path}; /openapi.json lists the routes"
@@ -240,13 +250,17 @@ async fn no_route(request: Request) -> ApiError {
 }
 
 /// Passes a request to the routes of a role.
-async fn forward(role: &Role, view: &ClusterView, request: Request) -> Result<Response, ApiError> {
+async fn forward_to_role(
+    role: &RoleState,
+    view: &ClusterView,
+    request: Request,
+) -> Result<Response, ApiError> {
     if view.availability(role.role.logs) == Availability::Fenced {
         let message = "this node is no longer a member of the cluster; run `diwan cluster status`";
         return Err(ApiError::unavailable(message));
     }
 
-    let off = || {
+    let disabled_error = || {
         ApiError::unavailable(format!(
             "the {} is disabled or still starting",
             role.role.title
@@ -255,28 +269,28 @@ async fn forward(role: &Role, view: &ClusterView, request: Request) -> Result<Re
     let Ok(response) = role
         .running
         .get()
-        .ok_or_else(off)?
+        .ok_or_else(disabled_error)?
         .routes()
         .oneshot(request)
         .await;
     Ok(response)
 }
 
-async fn openapi(_: Admin, _: Call) -> Result<impl IntoResponse, ApiError> {
+async fn openapi_document(_: Admin, _: ApiRequest) -> Result<impl IntoResponse, ApiError> {
     let document = include_str!("../../../docs/openapi.json");
     Ok(([(header::CONTENT_TYPE, "application/json")], document))
 }
 
-async fn backup(admin: Admin, call: Call) -> Result<Response, ApiError> {
+async fn stream_backup(admin: Admin, call: ApiRequest) -> Result<Response, ApiError> {
     Ok(admin.backups.stream(&call.query::<BackupQuery>()?).await)
 }
 
-async fn cluster_status(admin: Admin, _: Call) -> Reply<ClusterStatus> {
+async fn cluster_status(admin: Admin, _: ApiRequest) -> Reply<ClusterStatus> {
     Ok(Json(admin.cluster_status().await))
 }
 
-async fn cluster_change(admin: Admin, call: Call) -> Result<Response, ApiError> {
-    let conflict = |why| ApiError::new(ErrorCode::Conflict, why);
+async fn change_membership(admin: Admin, call: ApiRequest) -> Result<Response, ApiError> {
+    let conflict = |reason| ApiError::new(ErrorCode::Conflict, reason);
     if let Some(logs) = &admin.logs {
         return Err(conflict(format!(
             "the logs are in {}, so membership changes do not apply: add a node by starting \
@@ -284,7 +298,10 @@ async fn cluster_change(admin: Admin, call: Call) -> Result<Response, ApiError> 
             logs.engine
         )));
     }
-    let (change, query) = (call.path("change"), call.query::<MembershipQuery>()?);
+    let (change, query) = (
+        call.path_parameter("change"),
+        call.query::<MembershipQuery>()?,
+    );
     tracing::info!(
         change,
         ?query,
@@ -292,16 +309,17 @@ async fn cluster_change(admin: Admin, call: Call) -> Result<Response, ApiError> 
     );
     let result = if change == "recover" {
         if query.accept_loss.as_deref() != Some("yes") {
-            let why = "recovery discards data that only the other nodes have; add ?accept_loss=yes to confirm";
-            return Err(ApiError::invalid(why));
+            let reason = "recovery discards data that only the other nodes have; add ?accept_loss=yes to confirm";
+            return Err(ApiError::invalid(reason));
         }
-        let result = cluster::recover(&admin.node, &admin.monitor).await;
+        let result = cluster::recover_cluster(&admin.node, &admin.monitor).await;
         result.map_err(|error| conflict(error.to_string()))?
     } else {
-        let change = cluster::Change::parse(change, &query).map_err(ApiError::invalid)?;
-        let result = cluster::apply(&admin.node, &admin.monitor, &change, &query).await;
-        result.map_err(|why| conflict(why.to_owned()))?
+        let change = cluster::MembershipChange::parse(change, &query).map_err(ApiError::invalid)?;
+        let result =
+            cluster::apply_membership_change(&admin.node, &admin.monitor, &change, &query).await;
+        result.map_err(|reason| conflict(reason.to_owned()))?
     };
-    let audit_outcome = (!result.done).then_some(Extension(NotDone));
+    let audit_outcome = (!result.done).then_some(Extension(ChangeFailed));
     Ok((audit_outcome, Json(result)).into_response())
 }

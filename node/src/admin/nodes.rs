@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Json;
 use bytes::Bytes;
 use diwan_admin::node::{CertificateExpiry, NodeDetails, NodeList, Setting, SettingList};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_raft::PeerId;
 use diwan_runtime::{NodeHandle, ServiceReply};
 use tokio::task::JoinSet;
@@ -18,17 +18,17 @@ use crate::settings::help::{self, Effective};
 use crate::{backup, certificate};
 
 /// Class name of the request for a node's details. Nodes of earlier releases reject it.
-const CLASS: &str = "diwan.NodeDetails";
-const TIMEOUT: Duration = Duration::from_millis(500);
+const NODE_DETAILS_CLASS: &str = "diwan.NodeDetails";
+const DETAILS_TIMEOUT: Duration = Duration::from_millis(500);
 /// The settings that name a certificate with which the node identifies itself.
-const CERTIFICATES: [&str; 3] = [
+const CERTIFICATE_KEYS: [&str; 3] = [
     "tls.certificate",
     "console.certificate",
     "security.certificate",
 ];
 
 /// The facts about this process that do not change while it runs.
-pub(crate) struct Process {
+pub(crate) struct ProcessInfo {
     name: String,
     version: &'static str,
     started_ms: u64,
@@ -36,7 +36,7 @@ pub(crate) struct Process {
     settings: Vec<Setting>,
 }
 
-impl Process {
+impl ProcessInfo {
     pub(crate) fn new(
         settings: &Settings,
         effective: Effective,
@@ -46,7 +46,7 @@ impl Process {
         let rows = rows.map(|[key, value, source]| {
             let (table, name) = key.rsplit_once('.').unwrap_or(("", &key));
             Setting {
-                help: help::meaning(table, name).to_owned(),
+                help: help::help_text(table, name).to_owned(),
                 value: without_credentials(value),
                 key,
                 source,
@@ -68,27 +68,28 @@ impl Process {
             let process = self.clone();
             runtime.spawn_blocking(move || {
                 reply.send(
-                    serde_json::to_vec(&process.details())
+                    serde_json::to_vec(&process.read_details())
                         .unwrap_or_default()
                         .into(),
                 )
             });
         };
-        node.serve(CLASS, Arc::new(handler));
+        node.serve(NODE_DETAILS_CLASS, Arc::new(handler));
     }
 
     /// Reads the current details from the operating system.
-    fn details(&self) -> NodeDetails {
+    fn read_details(&self) -> NodeDetails {
         let disk = rustix::fs::statvfs(&self.data).ok();
         let files = self
             .settings
             .iter()
-            .filter(|it| CERTIFICATES.contains(&&*it.key));
+            .filter(|setting| CERTIFICATE_KEYS.contains(&&*setting.key));
         let certificates = files.filter_map(|setting| {
-            let end = u64::try_from(certificate::end_of(setting.value.as_ref())?).ok()?;
+            let expiry_s =
+                u64::try_from(certificate::read_expiry_time(setting.value.as_ref())?).ok()?;
             Some(CertificateExpiry {
                 key: setting.key.clone(),
-                expires_ms: end.saturating_mul(1_000),
+                expires_ms: expiry_s.saturating_mul(1_000),
             })
         });
         NodeDetails {
@@ -125,23 +126,28 @@ fn resident_bytes() -> Option<u64> {
     Some(line.split_whitespace().next()?.parse::<u64>().ok()? << 10)
 }
 
-async fn details_of(
+async fn fetch_node_details(
     admin: &Admin,
     name: &str,
 ) -> Result<NodeDetails, Box<dyn std::error::Error + Send + Sync>> {
     let process = admin.process.clone();
     if name == process.name {
-        return Ok(tokio::task::spawn_blocking(move || process.details()).await?);
+        return Ok(tokio::task::spawn_blocking(move || process.read_details()).await?);
     }
     let response = admin
         .node
-        .call(name.parse::<PeerId>()?, CLASS, Bytes::new(), TIMEOUT)
+        .call(
+            name.parse::<PeerId>()?,
+            NODE_DETAILS_CLASS,
+            Bytes::new(),
+            DETAILS_TIMEOUT,
+        )
         .await?;
     Ok(serde_json::from_slice(&response)?)
 }
 
 /// Returns the details of this node and of the nodes in `names`, ordered by name.
-pub(super) async fn gather(admin: &Admin, mut names: Vec<String>) -> Vec<NodeDetails> {
+pub(super) async fn gather_node_details(admin: &Admin, mut names: Vec<String>) -> Vec<NodeDetails> {
     names.push(admin.process.name.clone());
     names.sort_unstable();
     names.dedup();
@@ -149,7 +155,7 @@ pub(super) async fn gather(admin: &Admin, mut names: Vec<String>) -> Vec<NodeDet
     for node in names {
         let admin = admin.clone();
         requests.spawn(async move {
-            let details = details_of(&admin, &node).await;
+            let details = fetch_node_details(&admin, &node).await;
             details.unwrap_or_else(|error| NodeDetails {
                 node,
                 error: Some(error.to_string()),
@@ -157,20 +163,20 @@ pub(super) async fn gather(admin: &Admin, mut names: Vec<String>) -> Vec<NodeDet
             })
         });
     }
-    let mut all = requests.join_all().await;
-    all.sort_by(|one, other| one.node.cmp(&other.node));
-    all
+    let mut node_details = requests.join_all().await;
+    node_details.sort_by(|left, right| left.node.cmp(&right.node));
+    node_details
 }
 
-pub(super) async fn list(admin: Admin, call: Call) -> Reply<NodeList> {
-    let (query, cluster) = (call.list()?, admin.cluster_status().await);
-    let mut all = gather(
+pub(super) async fn list_nodes(admin: Admin, call: ApiRequest) -> Reply<NodeList> {
+    let (query, cluster) = (call.list_query()?, admin.cluster_status().await);
+    let mut node_details = gather_node_details(
         &admin,
-        cluster.nodes.into_iter().map(|it| it.node).collect(),
+        cluster.nodes.into_iter().map(|node| node.node).collect(),
     )
     .await;
-    all.retain(|details| query.matches(&details.node));
-    let page = query.page(all);
+    node_details.retain(|details| query.matches(&details.node));
+    let page = query.page(node_details);
     Ok(Json(NodeList {
         nodes: page.items,
         more: page.more,
@@ -178,13 +184,13 @@ pub(super) async fn list(admin: Admin, call: Call) -> Reply<NodeList> {
     }))
 }
 
-pub(super) async fn settings(admin: Admin, call: Call) -> Reply<SettingList> {
-    let query = call.list()?;
+pub(super) async fn list_settings(admin: Admin, call: ApiRequest) -> Reply<SettingList> {
+    let query = call.list_query()?;
     let matches = admin
         .process
         .settings
         .iter()
-        .filter(|it| query.matches(&it.key));
+        .filter(|setting| query.matches(&setting.key));
     let page = query.page(matches.cloned().collect());
     Ok(Json(SettingList {
         settings: page.items,

@@ -9,14 +9,14 @@ use diwan_admin::namespaces::NamespaceList;
 use diwan_admin::observe::ServiceCalls;
 use diwan_admin::overview::{Affected, Overview, OverviewTotals};
 use diwan_admin::saga::SagaList;
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::tx::TransactionList;
 use diwan_auth::Role;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::nodes;
-use super::reader::{Reader, Routes};
+use super::reader::{RouteReader, RouteReaderState};
 
 /// The number of objects that are listed for each kind of problem.
 const ITEMS_MAX: usize = 5;
@@ -25,31 +25,31 @@ const NORMAL_LAG_MS: u64 = 10_000;
 /// The number of groups whose lag's age is read from disk. Further groups with lag count as lagging.
 const GROUPS_INSPECTED: usize = 20;
 
-fn affected<T>(mut items: Vec<T>, total: Option<usize>) -> Affected<T> {
+fn summarize_affected<T>(mut items: Vec<T>, total: Option<usize>) -> Affected<T> {
     let count = total.unwrap_or(items.len());
     items.truncate(ITEMS_MAX);
     Affected { count, items }
 }
 
 /// Requests the first page of a filtered list, with its total.
-async fn first<T: DeserializeOwned>(reader: &Reader, path: &str) -> Option<T> {
+async fn fetch_first_page<T: DeserializeOwned>(reader: &RouteReader, path: &str) -> Option<T> {
     reader
         .get(&format!("{path}&count=true&limit={ITEMS_MAX}"))
         .await
 }
 
-async fn lagging_groups(reader: &Reader) -> Option<Affected<ConsumerGroup>> {
+async fn lagging_groups(reader: &RouteReader) -> Option<Affected<ConsumerGroup>> {
     let path = format!("/mq/v1/groups?behind=true&sort=-lag&limit={GROUPS_INSPECTED}");
     let ConsumerGroupList {
         mut groups, total, ..
     } = reader.get(&path).await?;
-    let others = total?.saturating_sub(groups.len());
+    let uninspected = total?.saturating_sub(groups.len());
     groups.retain(|group| group.dead > 0 || group.lag_ms >= NORMAL_LAG_MS);
-    let count = groups.len() + others;
-    Some(affected(groups, Some(count)))
+    let count = groups.len() + uninspected;
+    Some(summarize_affected(groups, Some(count)))
 }
 
-async fn totals(reader: &Reader) -> OverviewTotals {
+async fn fetch_totals(reader: &RouteReader) -> OverviewTotals {
     let (namespaces, services, jobs, topics, groups) = tokio::join!(
         reader.get::<NamespaceList>("/config/v1/namespaces"),
         reader.get::<Catalog>("/registry/v1/catalog?limit=0"),
@@ -58,7 +58,12 @@ async fn totals(reader: &Reader) -> OverviewTotals {
         reader.get::<ConsumerGroupList>("/mq/v1/groups?limit=0"),
     );
     OverviewTotals {
-        configs: namespaces.map(|list| list.namespaces.iter().map(|it| it.configs).sum()),
+        configs: namespaces.map(|list| {
+            list.namespaces
+                .iter()
+                .map(|namespace| namespace.configs)
+                .sum()
+        }),
         services: services.and_then(|list| list.total),
         jobs: jobs.and_then(|list| list.total),
         topics: topics.and_then(|list| list.total),
@@ -67,15 +72,18 @@ async fn totals(reader: &Reader) -> OverviewTotals {
     }
 }
 
-pub(super) async fn show(routes: Routes, call: Call) -> Reply<Overview> {
-    let reader = Reader::new(routes, &call)?;
+pub(super) async fn show_overview(routes: RouteReaderState, call: ApiRequest) -> Reply<Overview> {
+    let reader = RouteReader::new(routes, &call)?;
     let cluster = async {
         let cluster = reader.admin.cluster_status().await;
-        let names = cluster.nodes.iter().map(|it| it.node.clone()).collect();
+        let names = cluster.nodes.iter().map(|node| node.node.clone()).collect();
         if reader.caller.require(Role::Viewer).is_err() {
             return (cluster, None);
         }
-        (cluster, Some(nodes::gather(&reader.admin, names).await))
+        (
+            cluster,
+            Some(nodes::gather_node_details(&reader.admin, names).await),
+        )
     };
     let (
         (cluster, nodes),
@@ -92,20 +100,21 @@ pub(super) async fn show(routes: Routes, call: Call) -> Reply<Overview> {
         calls,
     ) = tokio::join!(
         cluster,
-        totals(&reader),
-        first::<JobList>(&reader, "/job/v1/jobs?failing=true&sort=-last_run"),
-        first::<JobList>(&reader, "/job/v1/jobs?unserved=true"),
+        fetch_totals(&reader),
+        fetch_first_page::<JobList>(&reader, "/job/v1/jobs?failing=true&sort=-last_run"),
+        fetch_first_page::<JobList>(&reader, "/job/v1/jobs?unserved=true"),
         lagging_groups(&reader),
-        first::<TransactionList>(&reader, "/tx/v1/transactions?stuck=true"),
-        first::<SagaList>(&reader, "/saga/v1/sagas?stuck=true"),
-        first::<SagaList>(&reader, "/saga/v1/sagas?retrying=true"),
-        first::<Catalog>(&reader, "/registry/v1/catalog?unavailable=true"),
+        fetch_first_page::<TransactionList>(&reader, "/tx/v1/transactions?stuck=true"),
+        fetch_first_page::<SagaList>(&reader, "/saga/v1/sagas?stuck=true"),
+        fetch_first_page::<SagaList>(&reader, "/saga/v1/sagas?retrying=true"),
+        fetch_first_page::<Catalog>(&reader, "/registry/v1/catalog?unavailable=true"),
         reader.get::<Vec<Value>>("/quota/v1/guarded?open=true"),
         reader.get::<AlertList>("/metrics/v1/alerts"),
         reader.get::<Vec<ServiceCalls>>("/observe/v1/services"),
     );
     // Processes write their reports themselves, and an invalid one must not hide the others.
-    let breakers = breakers.map(|all| all.into_iter().flat_map(serde_json::from_value).collect());
+    let breakers =
+        breakers.map(|items| items.into_iter().flat_map(serde_json::from_value).collect());
     Ok(Json(Overview {
         cluster: Some(cluster),
         nodes,
@@ -114,22 +123,23 @@ pub(super) async fn show(routes: Routes, call: Call) -> Reply<Overview> {
             live_sagas: stuck.as_ref().map(|list| list.living),
             ..totals
         },
-        failing_jobs: failing.map(|list| affected(list.jobs, list.total)),
-        unserved_jobs: unserved.map(|list| affected(list.jobs, list.total)),
+        failing_jobs: failing.map(|list| summarize_affected(list.jobs, list.total)),
+        unserved_jobs: unserved.map(|list| summarize_affected(list.jobs, list.total)),
         lagging_groups: groups,
-        stuck_transactions: transactions.map(|list| affected(list.transactions, list.total)),
-        stuck_sagas: stuck.map(|list| affected(list.sagas, list.total)),
-        retrying_sagas: retrying.map(|list| affected(list.sagas, list.total)),
-        unavailable_services: services.map(|list| affected(list.services, list.total)),
-        open_breakers: breakers.map(|all| affected(all, None)),
+        stuck_transactions: transactions
+            .map(|list| summarize_affected(list.transactions, list.total)),
+        stuck_sagas: stuck.map(|list| summarize_affected(list.sagas, list.total)),
+        retrying_sagas: retrying.map(|list| summarize_affected(list.sagas, list.total)),
+        unavailable_services: services.map(|list| summarize_affected(list.services, list.total)),
+        open_breakers: breakers.map(|items| summarize_affected(items, None)),
         firing_alerts: alerts.map(|mut list| {
             list.alerts.retain(|alert| alert.fired_ms.is_some());
-            affected(list.alerts, None)
+            summarize_affected(list.alerts, None)
         }),
-        failing_services: calls.map(|mut all| {
-            all.retain(|service| service.errors > 0);
-            all.sort_by(|one, other| other.error_share.total_cmp(&one.error_share));
-            affected(all, None)
+        failing_services: calls.map(|mut items| {
+            items.retain(|service| service.errors > 0);
+            items.sort_by(|left, right| right.error_share.total_cmp(&left.error_share));
+            summarize_affected(items, None)
         }),
         warnings: reader.into_warnings(),
     }))

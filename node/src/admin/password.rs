@@ -2,14 +2,14 @@
 
 use axum::Json;
 use diwan_admin::node::ChangePassword;
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::{ApiError, Empty, ErrorCode, Reason};
 use diwan_auth::{AuthError, Principal, UserChange, hash_password};
 use diwan_config::api::PASSWORD_BYTES_MIN;
 
 use super::Admin;
 
-pub(super) async fn change(admin: Admin, call: Call) -> Reply<Empty> {
+pub(super) async fn change_password(admin: Admin, call: ApiRequest) -> Reply<Empty> {
     let caller = call.extension::<Principal>()?;
     // The name of a user from an identity provider may equal that of a stored user.
     let Some(name) = caller.name().filter(|name| caller.is_stored_user(name)) else {
@@ -26,7 +26,7 @@ pub(super) async fn change(admin: Admin, call: Call) -> Reply<Empty> {
         let error = ApiError::invalid(format!(
             "the password must have at least {PASSWORD_BYTES_MIN} characters"
         ));
-        return Err(error.because(Reason::WeakPassword, &[("length_min", &PASSWORD_BYTES_MIN)]));
+        return Err(error.with_reason(Reason::WeakPassword, &[("length_min", &PASSWORD_BYTES_MIN)]));
     }
     match admin.users.log_in(name, &old_password).await {
         Ok(_) => {}
@@ -34,7 +34,7 @@ pub(super) async fn change(admin: Admin, call: Call) -> Reply<Empty> {
         // Status 401 would tell the console that the session has ended.
         Err(_) => {
             return Err(ApiError::invalid("the current password is wrong")
-                .because(Reason::WrongPassword, &[]));
+                .with_reason(Reason::WrongPassword, &[]));
         }
     }
     let password = tokio::task::spawn_blocking(move || hash_password(&new_password)).await;

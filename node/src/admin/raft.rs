@@ -9,19 +9,19 @@ use diwan_admin::ApiError;
 use diwan_admin::logs::{
     RaftError, RaftFollower, RaftGroup, RaftGroupList, RaftPeersQuery, RaftSnapshot,
 };
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_jraft::Message;
 use diwan_raft::{ErrorCode, PeerId};
 use diwan_runtime::GroupMetrics;
 use tokio::sync::oneshot;
 
-use super::{Admin, no_group, stopped};
+use super::{Admin, node_stopped_error, unknown_group_error};
 use crate::cluster;
 use crate::metrics::role_name;
 use crate::raft_operation::{MemberResponse, Operation};
 
-pub(super) async fn groups(admin: Admin, call: Call) -> Reply<RaftGroupList> {
-    let (metrics, query) = (admin.metrics().await?, call.list()?);
+pub(super) async fn list_groups(admin: Admin, call: ApiRequest) -> Reply<RaftGroupList> {
+    let (metrics, query) = (admin.metrics().await?, call.list_query()?);
     let names = metrics.groups.into_iter().map(|group| group.name);
     let page = query.page(names.filter(|name| query.matches(name)).collect());
     Ok(Json(RaftGroupList {
@@ -32,16 +32,16 @@ pub(super) async fn groups(admin: Admin, call: Call) -> Reply<RaftGroupList> {
     }))
 }
 
-pub(super) async fn group(admin: Admin, call: Call) -> Reply<RaftGroup> {
-    let (metrics, name) = (admin.metrics().await?, call.path("group"));
+pub(super) async fn show_group(admin: Admin, call: ApiRequest) -> Reply<RaftGroup> {
+    let (metrics, name) = (admin.metrics().await?, call.path_parameter("group"));
     let group = metrics.groups.iter().find(|group| group.name == name);
-    Ok(Json(describe(
+    Ok(Json(describe_group(
         &metrics.id,
-        group.ok_or_else(|| no_group(name))?,
+        group.ok_or_else(|| unknown_group_error(name))?,
     )))
 }
 
-pub(crate) fn describe(node: &PeerId, group: &GroupMetrics) -> RaftGroup {
+pub(crate) fn describe_group(node: &PeerId, group: &GroupMetrics) -> RaftGroup {
     let status = &group.status;
     let names = |peers: &[PeerId]| peers.iter().map(PeerId::to_string).collect::<Vec<_>>();
     let followers: Vec<RaftFollower> = status
@@ -91,24 +91,29 @@ pub(crate) fn describe(node: &PeerId, group: &GroupMetrics) -> RaftGroup {
     }
 }
 
-pub(super) async fn peers(admin: Admin, call: Call) -> Result<Response, ApiError> {
+pub(super) async fn list_peers(admin: Admin, call: ApiRequest) -> Result<Response, ApiError> {
     let alive = call.query::<RaftPeersQuery>()?.alive == "true";
-    execute(&admin, call.path("group"), Operation::Peers { alive }).await
+    execute_locally(
+        &admin,
+        call.path_parameter("group"),
+        Operation::Peers { alive },
+    )
+    .await
 }
 
-pub(super) async fn operate(admin: Admin, call: Call) -> Result<Response, ApiError> {
+pub(super) async fn run_operation(admin: Admin, call: ApiRequest) -> Result<Response, ApiError> {
     // The query is parsed into a map so that an operation can reject unknown parameters.
     let mut parameters: BTreeMap<String, String> = call.query()?;
-    let (group, member) = (call.path("group"), parameters.remove("at"));
-    let operation =
-        Operation::parse(call.path("operation"), &parameters).map_err(ApiError::invalid)?;
+    let (group, member) = (call.path_parameter("group"), parameters.remove("at"));
+    let operation = Operation::parse(call.path_parameter("operation"), &parameters)
+        .map_err(ApiError::invalid)?;
     tracing::info!(
         group,
         ?operation,
         "Raft operation requested through the admin API"
     );
     let Some(member) = member else {
-        return execute(&admin, group, operation).await;
+        return execute_locally(&admin, group, operation).await;
     };
     let member: PeerId = member.parse().map_err(ApiError::invalid)?;
     let name = group.to_owned();
@@ -117,21 +122,21 @@ pub(super) async fn operate(admin: Admin, call: Call) -> Result<Response, ApiErr
         .of(group)
         .ask(move |node| node.status(&name))
         .await;
-    let status = status.flatten().ok_or_else(|| no_group(group))?;
+    let status = status.flatten().ok_or_else(|| unknown_group_error(group))?;
     if !status.configuration.contains(&member) {
         return Err(ApiError::invalid(format!(
             "{member} is not a member of {group}"
         )));
     }
     Ok(
-        match cluster::forward(&admin.node, &member, group, &operation).await {
+        match cluster::forward_operation(&admin.node, &member, group, &operation).await {
             Ok(result) => Json(result).into_response(),
-            Err((code, why)) => rejection(code.number(), why, None),
+            Err((code, reason)) => rejection_response(code.number(), reason, None),
         },
     )
 }
 
-fn rejection(code: i32, error: String, leader: Option<String>) -> Response {
+fn rejection_response(code: i32, error: String, leader: Option<String>) -> Response {
     let status = match ErrorCode::of(code) {
         ErrorCode::NotPermitted => StatusCode::MISDIRECTED_REQUEST,
         ErrorCode::Invalid => StatusCode::BAD_REQUEST,
@@ -151,7 +156,11 @@ fn rejection(code: i32, error: String, leader: Option<String>) -> Response {
 }
 
 /// Executes an operation on this node.
-async fn execute(admin: &Admin, group: &str, operation: Operation) -> Result<Response, ApiError> {
+async fn execute_locally(
+    admin: &Admin,
+    group: &str,
+    operation: Operation,
+) -> Result<Response, ApiError> {
     let (sender, result) = oneshot::channel();
     let name = group.to_owned();
     admin.node.of(group).run(move |node| {
@@ -163,10 +172,10 @@ async fn execute(admin: &Admin, group: &str, operation: Operation) -> Result<Res
             drop(sender.send((response, leader)))
         });
     });
-    let (response, leader) = result.await.map_err(|_| stopped())?;
-    let leader = leader.ok_or_else(|| no_group(group))?;
+    let (response, leader) = result.await.map_err(|_| node_stopped_error())?;
+    let leader = leader.ok_or_else(|| unknown_group_error(group))?;
     match response {
-        Message::ErrorResponse(error) if error.error_code != 0 => Ok(rejection(
+        Message::ErrorResponse(error) if error.error_code != 0 => Ok(rejection_response(
             error.error_code,
             error.error_message.unwrap_or_default(),
             leader,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
-use diwan_admin::server::Call;
+use diwan_admin::server::ApiRequest;
 use diwan_admin::{ApiError, STALE_HEADER};
 use diwan_auth::Principal;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -17,14 +17,14 @@ use tower::ServiceExt as _;
 use super::Admin;
 
 /// Maximum wait for one route. It is longer than a role's wait for a missing leader.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// The state of a handler that reads other routes: the node, and those routes with their
 /// authorisation.
-pub(super) type Routes = (Admin, Router);
+pub(super) type RouteReaderState = (Admin, Router);
 
-pub(super) struct Reader {
+pub(super) struct RouteReader {
     pub(super) admin: Admin,
     pub(super) caller: Principal,
     routes: Router,
@@ -32,12 +32,15 @@ pub(super) struct Reader {
 }
 
 /// Encodes a path segment or the value of a query parameter.
-pub(super) fn encode(text: &str) -> String {
+pub(super) fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
-impl Reader {
-    pub(super) fn new((admin, routes): Routes, call: &Call) -> Result<Self, ApiError> {
+impl RouteReader {
+    pub(super) fn new(
+        (admin, routes): RouteReaderState,
+        call: &ApiRequest,
+    ) -> Result<Self, ApiError> {
         Ok(Self {
             admin,
             caller: call.extension::<Principal>()?.clone(),
@@ -53,13 +56,13 @@ impl Reader {
         self.admin
             .roles
             .iter()
-            .find(|it| it.role.name == name && it.reads.is_some())?;
-        let result = tokio::time::timeout(TIMEOUT, self.request(name, path)).await;
+            .find(|state| state.role.name == name && state.required_logs.is_some())?;
+        let result = tokio::time::timeout(ROUTE_TIMEOUT, self.request(name, path)).await;
         let result = result.unwrap_or_else(|_| Err(ApiError::unavailable("timed out")));
         result
             .inspect_err(|error| {
                 if error.status >= 500 {
-                    self.warn(name, &error.message)
+                    self.add_warning(name, &error.message)
                 }
             })
             .ok()
@@ -87,18 +90,18 @@ impl Reader {
             let error = serde_json::from_slice::<ApiError>(&body);
             return Err(ApiError::with_status(
                 head.status,
-                error.map(|it| it.message).unwrap_or_default(),
+                error.map(|error| error.message).unwrap_or_default(),
             ));
         }
-        if let Some(Ok(why)) = head.headers.get(STALE_HEADER).map(|why| why.to_str()) {
-            self.warn(role, why);
+        if let Some(Ok(reason)) = head.headers.get(STALE_HEADER).map(|reason| reason.to_str()) {
+            self.add_warning(role, reason);
         }
         serde_json::from_slice(&body).map_err(ApiError::internal)
     }
 
-    fn warn(&self, role: &str, why: &str) {
-        let mut all = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
-        all.insert(format!("{role}: {why}"));
+    fn add_warning(&self, role: &str, reason: &str) {
+        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        warnings.insert(format!("{role}: {reason}"));
     }
 
     pub(super) fn into_warnings(self) -> Vec<String> {

@@ -7,34 +7,38 @@ use diwan_quota::api::RuleEngine;
 use diwan_sentinel::rules::RuleError;
 use serde_json::Value;
 
-pub(super) const ENGINE: RuleEngine = RuleEngine { problems, replay };
+pub(super) const RULE_ENGINE: RuleEngine = RuleEngine {
+    problems: validate_rules,
+    replay: replay_recordings,
+};
 
-fn problems(rules: &Value) -> (Vec<RuleError>, Vec<RuleError>) {
+fn validate_rules(rules: &Value) -> (Vec<RuleError>, Vec<RuleError>) {
     match RuleFile::parse(&rules.to_string(), None) {
         Ok(file) => (file.errors, file.warnings),
         Err(error) => (vec![error], Vec::new()),
     }
 }
 
-fn replay(
+fn replay_recordings(
     Replay {
         resource,
         rules,
         recordings,
     }: Replay,
 ) -> Result<ReplayResult, ApiError> {
-    let invalid = |why: &dyn std::fmt::Display| ApiError::invalid_field("recordings", why);
-    let mut all = Recording::default();
-    for one in recordings {
+    let invalid = |reason: &dyn std::fmt::Display| ApiError::invalid_field("recordings", reason);
+    let mut merged = Recording::default();
+    for recording in recordings {
         // A repeated step could turn a small request into millions of calls.
-        if one.calls.iter().any(|call| !call["times"].is_null()) {
+        if recording.calls.iter().any(|call| !call["times"].is_null()) {
             return Err(invalid(&"a recorded call cannot be repeated"));
         }
-        all.add(one.app, one.program, one.calls, 0)
+        merged
+            .add(recording.app, recording.program, recording.calls, 0)
             .map_err(|error| invalid(&error))?;
     }
     let mut result = ReplayResult::default();
-    for timeline in all.into_timelines(&resource, |_| rules.clone()) {
+    for timeline in merged.into_timelines(&resource, |_| rules.clone()) {
         for run in timeline
             .play()
             .map_err(|error| invalid(&error))?

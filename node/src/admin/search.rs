@@ -9,13 +9,13 @@ use diwan_admin::job::{JobList, Run};
 use diwan_admin::mq::{ConsumerGroupList, Message, MessageList, TopicList};
 use diwan_admin::overview::{SearchHit, SearchKind, SearchQuery, SearchResults};
 use diwan_admin::saga::{MachineList, Saga, SagaList};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::tx::Transaction;
 use diwan_admin::{ApiError, ListQuery};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::reader::{Reader, Routes, encode};
+use super::reader::{RouteReader, RouteReaderState, percent_encode};
 
 const DEFAULT_LIMIT: usize = 5;
 const LIMIT_MAX: usize = 50;
@@ -31,7 +31,7 @@ struct TraceRoot {
     operation: String,
 }
 
-fn hit(kind: SearchKind, id: &str, name: &str) -> SearchHit {
+fn search_hit(kind: SearchKind, id: &str, name: &str) -> SearchHit {
     SearchHit {
         kind,
         id: id.to_owned(),
@@ -43,15 +43,15 @@ fn hit(kind: SearchKind, id: &str, name: &str) -> SearchHit {
 }
 
 struct Search<'a> {
-    reader: &'a Reader,
+    reader: &'a RouteReader,
     text: &'a str,
     limit: usize,
 }
 
 impl Search<'_> {
     /// Requests the entries of a list whose name contains the text.
-    async fn list<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
-        let (text, limit) = (encode(self.text), self.limit);
+    async fn fetch_matching<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
+        let (text, limit) = (percent_encode(self.text), self.limit);
         let separator = if path.contains('?') { '&' } else { '?' };
         self.reader
             .get(&format!(
@@ -61,20 +61,20 @@ impl Search<'_> {
     }
 
     /// Requests the object that has the text as its ID, if the text `is_id`.
-    async fn object<T: DeserializeOwned>(&self, path: &str, is_id: bool) -> Option<T> {
-        let path = is_id.then(|| format!("{path}/{}", encode(self.text)))?;
+    async fn fetch_by_id<T: DeserializeOwned>(&self, path: &str, is_id: bool) -> Option<T> {
+        let path = is_id.then(|| format!("{path}/{}", percent_encode(self.text)))?;
         self.reader.get(&path).await
     }
 
-    async fn by_name(&self) -> Vec<SearchHit> {
+    async fn find_by_name(&self) -> Vec<SearchHit> {
         let (configs, services, jobs, topics, groups, machines, applications) = tokio::join!(
-            self.list::<ConfigItemList>("/config/v1/items"),
-            self.list::<Catalog>("/registry/v1/catalog"),
-            self.list::<JobList>("/job/v1/jobs"),
-            self.list::<TopicList>("/mq/v1/topics?system=false"),
-            self.list::<ConsumerGroupList>("/mq/v1/groups"),
-            self.list::<MachineList>("/saga/v1/machines"),
-            self.list::<BTreeMap<String, IgnoredAny>>("/quota/v1/rules"),
+            self.fetch_matching::<ConfigItemList>("/config/v1/items"),
+            self.fetch_matching::<Catalog>("/registry/v1/catalog"),
+            self.fetch_matching::<JobList>("/job/v1/jobs"),
+            self.fetch_matching::<TopicList>("/mq/v1/topics?system=false"),
+            self.fetch_matching::<ConsumerGroupList>("/mq/v1/groups"),
+            self.fetch_matching::<MachineList>("/saga/v1/machines"),
+            self.fetch_matching::<BTreeMap<String, IgnoredAny>>("/quota/v1/rules"),
         );
         let mut hits = Vec::new();
         for item in configs.into_iter().flat_map(|list| list.items) {
@@ -82,111 +82,114 @@ impl Search<'_> {
             hits.push(SearchHit {
                 namespace,
                 group: Some(item.group),
-                ..hit(SearchKind::Config, &item.name, &item.data_id)
+                ..search_hit(SearchKind::Config, &item.name, &item.data_id)
             });
         }
         hits.extend(
             services
                 .into_iter()
                 .flat_map(|list| list.services)
-                .map(|it| SearchHit {
-                    namespace: Some(it.namespace),
-                    group: Some(it.group),
-                    ..hit(SearchKind::Service, &it.service, &it.name)
+                .map(|entry| SearchHit {
+                    namespace: Some(entry.namespace),
+                    group: Some(entry.group),
+                    ..search_hit(SearchKind::Service, &entry.service, &entry.name)
                 }),
         );
-        let named = |kind, name: &str| hit(kind, name, name);
+        let named_hit = |kind, name: &str| search_hit(kind, name, name);
         hits.extend(
             jobs.iter()
                 .flat_map(|list| &list.jobs)
-                .map(|it| named(SearchKind::Job, &it.name)),
+                .map(|entry| named_hit(SearchKind::Job, &entry.name)),
         );
         hits.extend(
             topics
                 .iter()
                 .flat_map(|list| &list.topics)
-                .map(|it| named(SearchKind::Topic, &it.name)),
+                .map(|entry| named_hit(SearchKind::Topic, &entry.name)),
         );
         hits.extend(
             groups
                 .iter()
                 .flat_map(|list| &list.groups)
-                .map(|it| named(SearchKind::Group, &it.name)),
+                .map(|entry| named_hit(SearchKind::Group, &entry.name)),
         );
         hits.extend(
             machines
                 .into_iter()
                 .flat_map(|list| list.machines)
-                .map(|it| SearchHit {
-                    namespace: Some(it.tenant),
-                    ..named(SearchKind::Machine, &it.name)
+                .map(|entry| SearchHit {
+                    namespace: Some(entry.tenant),
+                    ..named_hit(SearchKind::Machine, &entry.name)
                 }),
         );
         hits.extend(
             applications
                 .iter()
                 .flat_map(BTreeMap::keys)
-                .map(|name| named(SearchKind::Application, name)),
+                .map(|name| named_hit(SearchKind::Application, name)),
         );
         hits
     }
 
-    async fn by_id(&self) -> Vec<SearchHit> {
+    async fn find_by_id(&self) -> Vec<SearchHit> {
         let text = self.text;
         let is_number = |text: &str| text.parse::<u64>().is_ok();
         let is_trace =
             (16..=32).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_hexdigit());
         let by_key = format!(
             "/mq/v1/messages?key={}&limit={}&body_bytes_max=0",
-            encode(text),
+            percent_encode(text),
             self.limit
         );
         let (run, message, keyed, transaction, saga, live_sagas, trace) = tokio::join!(
-            self.object::<Run>("/job/v1/runs", is_number(text)),
-            self.object::<Message>("/mq/v1/messages", text.len() >= MESSAGE_ID_BYTES_MIN),
+            self.fetch_by_id::<Run>("/job/v1/runs", is_number(text)),
+            self.fetch_by_id::<Message>("/mq/v1/messages", text.len() >= MESSAGE_ID_BYTES_MIN),
             self.reader.get::<MessageList>(&by_key),
-            self.object::<Transaction>(
+            self.fetch_by_id::<Transaction>(
                 "/tx/v1/transactions",
                 text.rsplit(':').next().is_some_and(is_number)
             ),
-            self.object::<Saga>("/saga/v1/sagas", true),
-            self.list::<SagaList>("/saga/v1/sagas"),
-            self.object::<TraceRoot>("/observe/v1/traces", is_trace),
+            self.fetch_by_id::<Saga>("/saga/v1/sagas", true),
+            self.fetch_matching::<SagaList>("/saga/v1/sagas"),
+            self.fetch_by_id::<TraceRoot>("/observe/v1/traces", is_trace),
         );
         let mut hits = Vec::new();
         hits.extend(trace.map(|it| {
-            hit(
+            search_hit(
                 SearchKind::Trace,
                 &it.trace,
                 &format!("{} {}", it.service, it.operation),
             )
         }));
-        hits.extend(transaction.map(|it| hit(SearchKind::Transaction, &it.xid, &it.name)));
-        hits.extend(run.map(|it| hit(SearchKind::Run, &it.id.to_string(), &it.job)));
+        hits.extend(transaction.map(|it| search_hit(SearchKind::Transaction, &it.xid, &it.name)));
+        hits.extend(run.map(|it| search_hit(SearchKind::Run, &it.id.to_string(), &it.job)));
         let messages = message
             .into_iter()
             .chain(keyed.into_iter().flat_map(|list| list.messages));
         hits.extend(messages.map(|it| SearchHit {
             topic: Some(it.topic),
-            ..hit(SearchKind::Message, &it.id, text)
+            ..search_hit(SearchKind::Message, &it.id, text)
         }));
         // The list also matches the name of the definition, which has a hit of its own.
         let has_text = |name: &str| ListQuery::contains_ignoring_case(name, text);
-        let others = live_sagas.into_iter().flat_map(|list| list.sagas);
-        let others = others.filter(|it| {
+        let other_sagas = live_sagas.into_iter().flat_map(|list| list.sagas);
+        let other_sagas = other_sagas.filter(|it| {
             it.id != text && (has_text(&it.id) || it.business_key.as_deref().is_some_and(has_text))
         });
         hits.extend(
             saga.into_iter()
-                .chain(others)
-                .map(|it| hit(SearchKind::Saga, &it.id, &it.id)),
+                .chain(other_sagas)
+                .map(|it| search_hit(SearchKind::Saga, &it.id, &it.id)),
         );
         hits
     }
 }
 
-pub(super) async fn search(routes: Routes, call: Call) -> Reply<SearchResults> {
-    let (SearchQuery { q, limit }, reader) = (call.query()?, Reader::new(routes, &call)?);
+pub(super) async fn search_objects(
+    routes: RouteReaderState,
+    call: ApiRequest,
+) -> Reply<SearchResults> {
+    let (SearchQuery { q, limit }, reader) = (call.query()?, RouteReader::new(routes, &call)?);
     let text = q.trim();
     if text.is_empty() || text.len() > TEXT_BYTES_MAX {
         return Err(ApiError::invalid_field(
@@ -199,8 +202,8 @@ pub(super) async fn search(routes: Routes, call: Call) -> Reply<SearchResults> {
         text,
         limit: limit.unwrap_or(DEFAULT_LIMIT).min(LIMIT_MAX),
     };
-    let (mut hits, named) = tokio::join!(search.by_id(), search.by_name());
-    hits.extend(named);
+    let (mut hits, name_hits) = tokio::join!(search.find_by_id(), search.find_by_name());
+    hits.extend(name_hits);
     Ok(Json(SearchResults {
         hits,
         warnings: reader.into_warnings(),

@@ -3,27 +3,31 @@
 use axum::Json;
 use axum::extract::State;
 use diwan_admin::node::{NodeStatus, RoleStatus};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 
 use super::{Admin, cluster_status, health};
 
-pub(super) async fn show(admin: Admin, call: Call) -> Reply<NodeStatus> {
-    let readiness = health::ready(State(admin.clone())).await.err();
+pub(super) async fn show_status(admin: Admin, call: ApiRequest) -> Reply<NodeStatus> {
+    let readiness = health::check_readiness(State(admin.clone())).await.err();
     let Json(cluster) = cluster_status(admin.clone(), call).await?;
-    let mut problems = Vec::from_iter(readiness.as_ref().map(|why| format!("not ready: {why}")));
+    let mut problems = Vec::from_iter(
+        readiness
+            .as_ref()
+            .map(|reason| format!("not ready: {reason}")),
+    );
     problems.extend(cluster.problems());
-    problems.extend(admin.ports.taken().iter().map(|key| {
+    problems.extend(admin.ports.keys_in_use().iter().map(|key| {
         format!("{key} is not served, because another process uses its default port; set another address")
     }));
     let ports = Vec::from_iter(admin.transport.bound_ports());
     let roles = admin.roles.iter().map(|role| {
         let (name, is_running) = (role.role.name, role.running.get().is_some());
-        let own = ports
+        let role_ports = ports
             .iter()
             .filter(|port| port.key.split('.').next() == Some(name));
-        let mut addresses = Vec::from_iter(own.map(|port| port.address.to_string()));
+        let mut addresses = Vec::from_iter(role_ports.map(|port| port.address.to_string()));
         addresses.dedup();
-        let state = match role.reads {
+        let state = match role.required_logs {
             None => "off",
             Some(_) if is_running => "running",
             Some(_) => "starting",

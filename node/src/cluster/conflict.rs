@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 
 /// A node's report on its copy of a group.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct History {
+pub(crate) struct GroupHistory {
     cluster_id: Option<String>,
     has_entries: bool,
 }
 
-impl History {
-    pub(super) fn of(status: &Status) -> Self {
+impl GroupHistory {
+    pub(super) fn from_status(status: &Status) -> Self {
         Self {
             cluster_id: status.cluster_id.map(|id| id.to_string()),
             has_entries: status.last.index > 0,
@@ -23,10 +23,10 @@ impl History {
     }
 
     /// Returns the histories of all groups by name.
-    pub(crate) fn of_groups(groups: &[GroupMetrics]) -> BTreeMap<String, Self> {
+    pub(crate) fn from_groups(groups: &[GroupMetrics]) -> BTreeMap<String, Self> {
         let histories = groups
             .iter()
-            .map(|it| (it.name.clone(), Self::of(&it.status)));
+            .map(|group| (group.name.clone(), Self::from_status(&group.status)));
         histories.collect()
     }
 }
@@ -34,11 +34,11 @@ impl History {
 /// Returns whether a conflict with another cluster has stopped a group.
 ///
 /// An older cluster that still has a leader keeps working.
-pub(crate) fn is_stopped(status: &Status) -> bool {
+pub(crate) fn is_stopped_by_conflict(status: &Status) -> bool {
     status.displaced_by.is_some() || !status.foreign_members.is_empty() && status.leader.is_none()
 }
 
-fn describe(id: ClusterId) -> String {
+fn describe_cluster(id: ClusterId) -> String {
     let created = Timestamp::from_millisecond(id.created_ms.cast_signed()).unwrap_or_default();
     format!("cluster {id} (created {created:.0})")
 }
@@ -47,18 +47,27 @@ fn describe(id: ClusterId) -> String {
 /// there is no conflict.
 ///
 /// `system` names the group whose ID identifies the cluster.
-pub(crate) fn explain(node: &PeerId, groups: &[GroupMetrics], system: &str) -> Vec<String> {
+pub(crate) fn explain_conflict(
+    node: &PeerId,
+    groups: &[GroupMetrics],
+    system: &str,
+) -> Vec<String> {
     let other_id = |status: &Status| {
         let reported = status.foreign_members.first().map(|(_, id)| *id);
         status.displaced_by.or(reported)
     };
-    let in_conflict = groups.iter().filter(|it| other_id(&it.status).is_some());
-    let shown = in_conflict.min_by_key(|it| it.name != system);
-    let Some((own, other)) = shown.and_then(|it| it.status.cluster_id.zip(other_id(&it.status)))
+    let in_conflict = groups
+        .iter()
+        .filter(|group| other_id(&group.status).is_some());
+    let shown = in_conflict.min_by_key(|group| group.name != system);
+    let Some((own, other)) =
+        shown.and_then(|group| group.status.cluster_id.zip(other_id(&group.status)))
     else {
         return Vec::new();
     };
-    let foreign = groups.iter().flat_map(|it| &it.status.foreign_members);
+    let foreign = groups
+        .iter()
+        .flat_map(|group| &group.status.foreign_members);
     let foreign: BTreeSet<String> = foreign.map(|(peer, _)| peer.to_string()).collect();
     let foreign = if foreign.is_empty() {
         "a member that is now unreachable or empty".to_owned()
@@ -74,10 +83,13 @@ pub(crate) fn explain(node: &PeerId, groups: &[GroupMetrics], system: &str) -> V
         "Two clusters use the same node names. This node, {node}, belongs to the {own_age} {}. The \
          {other_age} {} has the data of {foreign}. This happens when nodes start with empty data \
          directories. Neither cluster has overwritten the other.",
-        describe(own),
-        describe(other),
+        describe_cluster(own),
+        describe_cluster(other),
     )];
-    if groups.iter().any(|it| is_stopped(&it.status)) {
+    if groups
+        .iter()
+        .any(|group| is_stopped_by_conflict(&group.status))
+    {
         lines.push(format!(
             "To keep the data of the {own_age} cluster, run `diwan cluster recover --accept-loss` \
              on this node. To keep the data of the {other_age} cluster, run it on one of that \

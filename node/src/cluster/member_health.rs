@@ -7,14 +7,14 @@ use diwan_role::Availability;
 use diwan_runtime::NodeHandle;
 
 use super::monitor::{HealthReport, Monitor, STALLED_AFTER, refuses_connections};
-use super::{NodeReport, PROBE_TIMEOUT, probe};
+use super::{NodeReport, PROBE_TIMEOUT, probe_nodes};
 
 #[derive(Default)]
-pub(super) struct Member {
+pub(super) struct MemberHealth {
     /// Whether the member is reachable. `None` until a leader or the member itself has reported.
     pub(super) is_alive: Option<bool>,
-    pub(super) leads: Vec<String>,
-    pub(super) behind: u64,
+    pub(super) led_groups: Vec<String>,
+    pub(super) lag: u64,
     pub(super) silent_ms: u64,
     pub(super) is_fetching_snapshot: bool,
     /// Whether the member counts as failed, because the cluster cannot rely on it for a majority or
@@ -23,16 +23,16 @@ pub(super) struct Member {
 }
 
 /// Probes the members, marks those that have failed, and returns their problems.
-pub(super) async fn examine(
+pub(super) async fn examine_members(
     node: &NodeHandle,
     monitor: &Monitor,
-    members: &mut BTreeMap<String, Member>,
+    members: &mut BTreeMap<String, MemberHealth>,
 ) -> Vec<String> {
     let names: Vec<String> = members.keys().cloned().collect();
-    let (responses, ()) = tokio::join!(probe(node, &names, PROBE_TIMEOUT), monitor.refresh());
+    let (responses, ()) = tokio::join!(probe_nodes(node, &names, PROBE_TIMEOUT), monitor.refresh());
     let health_reports = monitor.reports();
 
-    let mut troubles = Vec::new();
+    let mut problems = Vec::new();
     // Every node reports a log with a future timestamp, so these problems can repeat.
     let mut clock_problems = BTreeSet::new();
     for (name, member) in &mut *members {
@@ -53,25 +53,25 @@ pub(super) async fn examine(
         let health = health_reports.get(name).filter(|_| is_reachable);
         let failure = describe_failure(name, member, report, health);
         member.has_failed = failure.is_some();
-        troubles.extend(failure);
+        problems.extend(failure);
 
         if let Some(report) = report {
             member.has_failed |= !report.damaged_logs.is_empty();
             let files = report.damage.iter();
-            troubles.extend(files.map(|file| format!("{name} has a damaged file in {file}")));
+            problems.extend(files.map(|file| format!("{name} has a damaged file in {file}")));
         }
     }
-    troubles.extend(find_broken_links(members, &health_reports));
-    troubles.extend(clock_problems.into_iter().cloned());
-    troubles
+    problems.extend(find_broken_links(members, &health_reports));
+    problems.extend(clock_problems.into_iter().cloned());
+    problems
 }
 
 /// Two followers that cannot reach each other cannot elect a new leader, so one counts as failed.
 fn find_broken_links(
-    members: &mut BTreeMap<String, Member>,
+    members: &mut BTreeMap<String, MemberHealth>,
     reports: &BTreeMap<String, HealthReport>,
 ) -> Vec<String> {
-    let mut troubles = Vec::new();
+    let mut problems = Vec::new();
     for (name, report) in reports {
         let is_working = |node: &String| members.get(node).is_some_and(|member| !member.has_failed);
         if is_working(name)
@@ -79,18 +79,18 @@ fn find_broken_links(
             && let Some(member) = members.get_mut(name)
         {
             member.has_failed = true;
-            troubles.push(format!(
+            problems.push(format!(
                 "{name} cannot reach {other}; check the network between them"
             ));
         }
     }
-    troubles
+    problems
 }
 
 /// Returns the most basic reason why a member counts as failed.
 fn describe_failure(
     name: &str,
-    member: &Member,
+    member: &MemberHealth,
     report: Option<&NodeReport>,
     health: Option<&HealthReport>,
 ) -> Option<String> {
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn a_broken_link_between_followers_counts_as_one_failure() {
         let mut members = ["a", "b", "c"]
-            .map(|name| (name.to_owned(), Member::default()))
+            .map(|name| (name.to_owned(), MemberHealth::default()))
             .into();
         let reports = [("b", "c"), ("c", "b")].map(|(name, other)| {
             let report = HealthReport {
@@ -143,10 +143,10 @@ mod tests {
             (name.to_owned(), report)
         });
 
-        let troubles = find_broken_links(&mut members, &reports.into());
+        let problems = find_broken_links(&mut members, &reports.into());
 
         assert_eq!(
-            troubles,
+            problems,
             ["b cannot reach c; check the network between them"]
         );
         assert_eq!(

@@ -9,8 +9,8 @@ use diwan_runtime::NodeHandle;
 
 use super::monitor::Monitor;
 use super::{
-    ASK_TIMEOUT, GroupReport, LeaderRequest, NO_LEADER, NO_MEMBER, NodeReport, PROBE_TIMEOUT,
-    at_leader, groups, may_fail, probe,
+    GroupReport, LeaderRequest, NO_LEADER, NO_MEMBER, NodeReport, PROBE_TIMEOUT, REQUEST_TIMEOUT,
+    probe_nodes, send_to_leader_with_retries, tolerated_failures, voters_by_group,
 };
 use crate::raft_operation::Operation;
 
@@ -26,13 +26,13 @@ const ONLY_GOOD_COPY: &str = "all other reachable members have damaged files, so
 
 /// A change to the members of all groups.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum MembershipChange {
     Add(PeerId),
     Remove(PeerId),
     Replace(PeerId, PeerId),
 }
 
-impl Change {
+impl MembershipChange {
     pub(crate) fn parse(name: &str, query: &MembershipQuery) -> Result<Self, String> {
         let peer = |key: &str| {
             let text = if key == "with" {
@@ -61,7 +61,7 @@ impl Change {
     }
 
     /// Returns the node that is removed and the node that is added.
-    fn peers(&self) -> (Option<&PeerId>, Option<&PeerId>) {
+    fn removed_and_added(&self) -> (Option<&PeerId>, Option<&PeerId>) {
         match self {
             Self::Add(new) => (None, Some(new)),
             Self::Remove(old) => (Some(old), None),
@@ -70,12 +70,12 @@ impl Change {
     }
 
     /// Returns the operation for a group with these voters, or `None` if it needs none.
-    fn operation(&self, voters: &[String]) -> Option<Operation> {
-        let votes = |peer: &PeerId| voters.contains(&peer.to_string());
+    fn operation_for(&self, voters: &[String]) -> Option<Operation> {
+        let is_voter = |peer: &PeerId| voters.contains(&peer.to_string());
         match self {
-            Self::Add(peer) => (!votes(peer)).then(|| Operation::AddPeer(peer.clone())),
-            Self::Remove(peer) => votes(peer).then(|| Operation::RemovePeer(peer.clone())),
-            Self::Replace(old, new) => (votes(old) || !votes(new)).then(|| {
+            Self::Add(peer) => (!is_voter(peer)).then(|| Operation::AddPeer(peer.clone())),
+            Self::Remove(peer) => is_voter(peer).then(|| Operation::RemovePeer(peer.clone())),
+            Self::Replace(old, new) => (is_voter(old) || !is_voter(new)).then(|| {
                 let others = voters.iter().filter_map(|voter| voter.parse().ok());
                 let others = others.filter(|voter| voter != old && voter != new);
                 Operation::ChangePeers(others.chain([new.clone()]).collect())
@@ -91,7 +91,7 @@ async fn wait_for_start(peer: &PeerId, wait: Duration) {
     let address = (peer.host().trim_matches(['[', ']']), peer.port());
     let connected = async {
         while tokio::net::TcpStream::connect(address).await.is_err() {
-            tokio::time::sleep(super::PAUSE).await;
+            tokio::time::sleep(super::RETRY_INTERVAL).await;
         }
     };
     let _ = tokio::time::timeout(wait, connected).await;
@@ -99,27 +99,27 @@ async fn wait_for_start(peer: &PeerId, wait: Duration) {
 
 /// Changes the members of all groups, one group at a time. Repeating a change is safe, because
 /// groups that already have it are left alone.
-pub(crate) async fn apply(
+pub(crate) async fn apply_membership_change(
     node: &NodeHandle,
     monitor: &Monitor,
-    change: &Change,
+    change: &MembershipChange,
     query: &MembershipQuery,
 ) -> Result<MembershipResult, &'static str> {
     let mut last_progress = Instant::now();
     let wait = query.wait_ms.map_or(START_TIMEOUT, Duration::from_millis);
     let (mut rows, mut done) = (Vec::new(), true);
-    let (groups, unknown) = groups(node).await;
+    let (groups, unknown) = voters_by_group(node).await;
     if groups.is_empty() {
         return Err(NO_MEMBER);
     }
-    let votes = |peer: &PeerId| {
+    let is_voter = |peer: &PeerId| {
         groups
             .iter()
             .any(|(_, voters)| voters.contains(&peer.to_string()))
     };
     let replaces_non_member =
-        matches!(change, Change::Replace(old, new) if !votes(old) && !votes(new));
-    if let (_, Some(new)) = change.peers()
+        matches!(change, MembershipChange::Replace(old, new) if !is_voter(old) && !is_voter(new));
+    if let (_, Some(new)) = change.removed_and_added()
         && !replaces_non_member
         && !groups
             .iter()
@@ -129,8 +129,8 @@ pub(crate) async fn apply(
     }
     // Probe the members directly, because leaders take a moment to notice that a node is down.
     let members: BTreeSet<&String> = groups.iter().flat_map(|(_, voters)| voters).collect();
-    let reports = probe(node, members, ASK_TIMEOUT).await;
-    if let (Some(old), _) = change.peers()
+    let reports = probe_nodes(node, members, REQUEST_TIMEOUT).await;
+    if let (Some(old), _) = change.removed_and_added()
         && query.accept_loss.as_deref() != Some("yes")
         && may_have_the_only_good_copy(old, &reports)
     {
@@ -147,20 +147,20 @@ pub(crate) async fn apply(
             .get(name)
             .is_some_and(|report| report.is_disk_hung || report.is_disk_full)
     };
-    let gone: Vec<String> = reports
+    let failed_members: Vec<String> = reports
         .into_iter()
         .filter(|(name, report)| report.is_err() || cannot_write(name))
         .map(|(name, _)| name)
         .collect();
-    for (group, known) in &groups {
+    for (group, current_voters) in &groups {
         let result = match change {
             // A mistyped name would add the new node without removing the lost one.
-            Change::Replace(old, _) if replaces_non_member => {
+            MembershipChange::Replace(old, _) if replaces_non_member => {
                 Err(format!("{old} is not a member of the cluster"))
             }
             _ => {
                 let wait = wait.saturating_sub(last_progress.elapsed());
-                change_group(node, group, change, &gone, wait).await
+                change_group(node, group, change, &failed_members, wait).await
             }
         };
         // The time that one group needs to catch up must not use up the retries of the next.
@@ -168,7 +168,9 @@ pub(crate) async fn apply(
             last_progress = Instant::now();
         }
         done &= result.is_ok();
-        let (changed, voters) = result.clone().unwrap_or_else(|_| (false, known.clone()));
+        let (changed, voters) = result
+            .clone()
+            .unwrap_or_else(|_| (false, current_voters.clone()));
         rows.push(GroupChange {
             group: group.clone(),
             changed,
@@ -177,7 +179,7 @@ pub(crate) async fn apply(
         });
     }
     let note = match change {
-        Change::Remove(peer) if !votes(peer) => {
+        MembershipChange::Remove(peer) if !is_voter(peer) => {
             Some(format!("{peer} is not a member of the cluster"))
         }
         _ if !unknown.is_empty() => Some(format!(
@@ -189,7 +191,7 @@ pub(crate) async fn apply(
     };
 
     let mut notes = Vec::from_iter(note);
-    if let (Some(old), _) = change.peers()
+    if let (Some(old), _) = change.removed_and_added()
         && has_damage
     {
         notes.push(format!(
@@ -197,7 +199,7 @@ pub(crate) async fn apply(
              `diwan cluster status` lists none, because it may have the only good copy."
         ));
     }
-    if let (_, Some(new)) = change.peers()
+    if let (_, Some(new)) = change.removed_and_added()
         && rows.iter().any(|row| row.error.is_none())
     {
         monitor.wait_for_settings_of(&new.to_string()).await;
@@ -224,7 +226,7 @@ fn may_have_the_only_good_copy(
     let is_damaged_on_leaving = |log| {
         leaving
             .as_ref()
-            .is_ok_and(|it| it.damaged_logs.contains(log))
+            .is_ok_and(|report| report.damaged_logs.contains(log))
     };
 
     let others = reports
@@ -243,39 +245,42 @@ fn may_have_the_only_good_copy(
 async fn change_group(
     node: &NodeHandle,
     group: &str,
-    change: &Change,
-    gone: &[String],
+    change: &MembershipChange,
+    failed_members: &[String],
     wait: Duration,
 ) -> Result<(bool, Vec<String>), String> {
-    let said = at_leader(node, &LeaderRequest::status(group), BUSY_TIMEOUT).await?;
-    let voters = said.status.unwrap_or_default().peers;
-    let Some(operation) = change.operation(&voters) else {
+    let status_report =
+        send_to_leader_with_retries(node, &LeaderRequest::status(group), BUSY_TIMEOUT).await?;
+    let voters = status_report.status.unwrap_or_default().peers;
+    let Some(operation) = change.operation_for(&voters) else {
         return Ok((false, voters));
     };
-    let (leaves, comes) = change.peers();
+    let (removed, added) = change.removed_and_added();
     let others = voters.iter().filter(|voter| {
-        ![leaves, comes]
+        ![removed, added]
             .iter()
             .flatten()
             .any(|peer| peer.to_string() == **voter)
     });
-    let mut staying: Vec<bool> = others.map(|voter| !gone.contains(voter)).collect();
+    let mut staying: Vec<bool> = others
+        .map(|voter| !failed_members.contains(voter))
+        .collect();
     // A new member votes only once it has caught up.
-    staying.extend(comes.map(|_| true));
-    let answering = staying.iter().filter(|answers| **answers).count();
-    if !staying.is_empty() && may_fail(staying.len(), answering).is_none() {
+    staying.extend(added.map(|_| true));
+    let working_count = staying.iter().filter(|is_working| **is_working).count();
+    if !staying.is_empty() && tolerated_failures(staying.len(), working_count).is_none() {
         return Err(
             "the working members would not form a majority after this change; first remove or \
              replace those that are unreachable or cannot write"
                 .to_owned(),
         );
     }
-    let request = LeaderRequest::of(group, &operation);
-    let report = match comes {
+    let request = LeaderRequest::for_operation(group, &operation);
+    let report = match added {
         Some(new) => add_member(node, &request, new, wait).await?,
-        None => at_leader(node, &request, BUSY_TIMEOUT).await?,
+        None => send_to_leader_with_retries(node, &request, BUSY_TIMEOUT).await?,
     };
-    let voters = report.answer.and_then(|it| it.peers);
+    let voters = report.answer.and_then(|result| result.peers);
     Ok((true, voters.unwrap_or_default()))
 }
 
@@ -297,29 +302,29 @@ async fn add_member(
         NO_LEADER.to_owned(),
     ];
     loop {
-        let why = match at_leader(node, request, BUSY_TIMEOUT).await {
+        let error = match send_to_leader_with_retries(node, request, BUSY_TIMEOUT).await {
             Ok(report) => return Ok(report),
-            Err(why) => why,
+            Err(error) => error,
         };
         let remaining = wait.saturating_sub(started.elapsed());
-        let probed = Instant::now();
-        let reports = probe(node, [&new.to_string()], remaining.max(PROBE_TIMEOUT)).await;
+        let probe_started = Instant::now();
+        let reports = probe_nodes(node, [&new.to_string()], remaining.max(PROBE_TIMEOUT)).await;
         // A node that is not running rejects the connection immediately. The connection to a node
         // that pauses fails only after several heartbeats, and that node may still continue.
-        let may_continue = probed.elapsed() >= PROBE_TIMEOUT && started.elapsed() < wait;
+        let may_continue = probe_started.elapsed() >= PROBE_TIMEOUT && started.elapsed() < wait;
         // Nodes that run an earlier release do not report their groups.
         let reason = reports.into_values().find_map(|report| match report {
-            Ok(it) if it.histories.is_empty() || it.histories.contains_key(&request.group) => None,
+            Ok(node_report) if node_report.histories.is_empty() || node_report.histories.contains_key(&request.group) => None,
             Ok(_) => Some(format!(
                 "the role that uses this group is disabled on {new}; run `diwan status` on that node"
             )),
-            Err(why) => (!may_continue).then_some(why),
+            Err(error) => (!may_continue).then_some(error),
         });
         if let Some(reason) = reason {
-            return Err(format!("{why} ({reason})"));
+            return Err(format!("{error} ({reason})"));
         }
-        if !transient_errors.contains(&why) || remaining.is_zero() {
-            return Err(why);
+        if !transient_errors.contains(&error) || remaining.is_zero() {
+            return Err(error);
         }
     }
 }
@@ -329,19 +334,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_done_is_not_done_again() {
+    fn applied_membership_change_needs_no_operation() {
         let peer = |text: &str| text.parse::<PeerId>().unwrap();
         let voters = ["a:1".to_owned(), "b:1".to_owned()];
-        let (add, remove) = (Change::Add(peer("b:1")), Change::Remove(peer("c:1")));
-        assert_eq!(add.operation(&voters), None);
-        assert_eq!(remove.operation(&voters), None);
-        let replace = Change::Replace(peer("b:1"), peer("c:1"));
+        let (add, remove) = (
+            MembershipChange::Add(peer("b:1")),
+            MembershipChange::Remove(peer("c:1")),
+        );
+        assert_eq!(add.operation_for(&voters), None);
+        assert_eq!(remove.operation_for(&voters), None);
+        let replace = MembershipChange::Replace(peer("b:1"), peer("c:1"));
         let both = vec![peer("a:1"), peer("c:1")];
         assert_eq!(
-            replace.operation(&voters),
+            replace.operation_for(&voters),
             Some(Operation::ChangePeers(both))
         );
         let replaced = ["a:1".to_owned(), "c:1".to_owned()];
-        assert_eq!(replace.operation(&replaced), None);
+        assert_eq!(replace.operation_for(&replaced), None);
     }
 }

@@ -26,20 +26,20 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use crate::admin::raft::describe;
+use crate::admin::raft::describe_group;
 use crate::clock;
 use crate::raft_operation::{MemberResponse, Operation};
 use crate::settings::Settings;
-pub(crate) use membership::{Change, apply};
-pub(crate) use recovery::recover;
-pub(crate) use status::{status, status_in_engine};
+pub(crate) use membership::{MembershipChange, apply_membership_change};
+pub(crate) use recovery::recover_cluster;
+pub(crate) use status::{collect_cluster_status, external_store_status};
 
 /// RPC class name of cluster requests between nodes.
-const CLASS: &str = "diwan.Cluster";
+const CLUSTER_REQUEST_CLASS: &str = "diwan.Cluster";
 /// Timeout of a membership change, including the time that a new member needs to catch up.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
-pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time that a status request waits for each node's report.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of damaged files that the status lists for one node.
@@ -68,7 +68,7 @@ impl LeaderRequest {
         }
     }
 
-    fn of(group: &str, operation: &Operation) -> Self {
+    fn for_operation(group: &str, operation: &Operation) -> Self {
         let operation = operation.to_parameters();
         Self {
             group: group.to_owned(),
@@ -100,7 +100,7 @@ pub(crate) struct NodeReport {
     name: String,
     disk_full: bool,
     clock_problems: Vec<String>,
-    pub(crate) histories: BTreeMap<String, conflict::History>,
+    pub(crate) histories: BTreeMap<String, conflict::GroupHistory>,
     epoch: Option<Epoch>,
     /// The groups in which the node lacks entries that were committed before it started.
     catching_up: Vec<String>,
@@ -112,7 +112,7 @@ pub(crate) struct NodeReport {
 
 impl NodeReport {
     /// Returns `None` if the node has stopped.
-    async fn of(node: &NodeHandle) -> Option<Self> {
+    async fn collect(node: &NodeHandle) -> Option<Self> {
         let metrics = node.metrics().await?;
         let mut disks = std::iter::once(&metrics.disk).chain(&metrics.entries_disk);
         let catching_up = metrics
@@ -135,8 +135,8 @@ impl NodeReport {
         Some(Self {
             name: metrics.id.to_string(),
             disk_full: disks.any(|disk| disk.wal.full),
-            clock_problems: clock::status(node).await?.problems,
-            histories: conflict::History::of_groups(&metrics.groups),
+            clock_problems: clock::read_clock_status(node).await?.problems,
+            histories: conflict::GroupHistory::from_groups(&metrics.groups),
             epoch: Some(Epoch::from_suffix(&node.cluster_suffix().await?)),
             catching_up,
             damage,
@@ -145,42 +145,42 @@ impl NodeReport {
     }
 }
 
-fn parse<T: serde::de::DeserializeOwned>(content: Value) -> Result<T, String> {
+fn parse_response<T: serde::de::DeserializeOwned>(content: Value) -> Result<T, String> {
     serde_json::from_value(content).map_err(|error| format!("invalid response: {error}"))
 }
 
 impl LeaderResponse {
-    fn refused(code: ErrorCode, why: impl ToString) -> Self {
-        let (code, answer) = (code.number(), why.to_string().into());
+    fn rejected(code: ErrorCode, reason: impl ToString) -> Self {
+        let (code, answer) = (code.number(), reason.to_string().into());
         Self { code, answer }
     }
 }
 
 /// Serves the requests of the other nodes.
-pub(crate) fn serve(node: &NodeHandle) {
-    let own = node.clone();
+pub(crate) fn serve_cluster_requests(node: &NodeHandle) {
+    let handle = node.clone();
     let handler = move |content: Bytes, reply: ServiceReply| {
-        let question = serde_json::from_slice(&content);
-        let say = move |said: LeaderResponse| {
-            reply.send(serde_json::to_vec(&said).unwrap_or_default().into());
+        let request = serde_json::from_slice(&content);
+        let respond = move |response: LeaderResponse| {
+            reply.send(serde_json::to_vec(&response).unwrap_or_default().into());
         };
-        match question {
-            Ok(question) => answer(&own, question, say),
-            Err(error) => say(LeaderResponse::refused(ErrorCode::Invalid, error)),
+        match request {
+            Ok(request) => handle_request(&handle, request, respond),
+            Err(error) => respond(LeaderResponse::rejected(ErrorCode::Invalid, error)),
         }
     };
-    node.serve(CLASS, Arc::new(handler));
+    node.serve(CLUSTER_REQUEST_CLASS, Arc::new(handler));
 }
 
 /// Returns whether another running node with the same name is reachable at this node's address.
 ///
 /// Both nodes would vote as one member, so a term could have two leaders.
-pub(crate) async fn has_twin(settings: &Settings) -> bool {
+pub(crate) async fn has_duplicate_node(settings: &Settings) -> bool {
     // No check is needed if the node listens on its advertised address or its port is in use: a
     // duplicate then fails to bind.
     if settings
         .listen
-        .is_none_or(|at| TcpListener::bind(at).is_err())
+        .is_none_or(|address| TcpListener::bind(address).is_err())
     {
         return false;
     }
@@ -190,53 +190,62 @@ pub(crate) async fn has_twin(settings: &Settings) -> bool {
         // log a warning.
         let host = node.host().trim_matches(['[', ']']);
         TcpStream::connect((host, node.port())).await.ok()?;
-        let client = CliClient::new(ASK_TIMEOUT, security.token.clone(), security.tls.as_ref());
+        let client = CliClient::new(
+            REQUEST_TIMEOUT,
+            security.token.clone(),
+            security.tls.as_ref(),
+        );
         let mut client = client.ok()?;
-        let question = serde_json::to_vec(&LeaderRequest::default()).ok()?;
-        let Ok(said) = client.call(node, CLASS, &question).await.ok()?.await else {
+        let request = serde_json::to_vec(&LeaderRequest::default()).ok()?;
+        let Ok(response) = client
+            .call(node, CLUSTER_REQUEST_CLASS, &request)
+            .await
+            .ok()?
+            .await
+        else {
             // A node that serves only its members still reports its name.
             let name = client.call(node, NAME_CLASS, &[]).await.ok()?.await.ok()?;
             return std::str::from_utf8(&name).ok()?.parse().ok();
         };
-        let said: LeaderResponse = serde_json::from_slice(&said).ok()?;
-        NodeReport::deserialize(said.answer)
+        let response: LeaderResponse = serde_json::from_slice(&response).ok()?;
+        NodeReport::deserialize(response.answer)
             .ok()?
             .name
             .parse::<PeerId>()
             .ok()
     };
-    matches!(tokio::time::timeout(ASK_TIMEOUT, name).await, Ok(Some(name)) if name == *node)
+    matches!(tokio::time::timeout(REQUEST_TIMEOUT, name).await, Ok(Some(name)) if name == *node)
 }
 
 /// Handles a request from another node or from this one.
-fn answer(
+fn handle_request(
     node: &NodeHandle,
-    question: LeaderRequest,
-    say: impl FnOnce(LeaderResponse) + Send + 'static,
+    request: LeaderRequest,
+    respond: impl FnOnce(LeaderResponse) + Send + 'static,
 ) {
     let LeaderRequest {
         group,
         operation,
         new_epoch,
-    } = question;
+    } = request;
     if let Some(epoch) = new_epoch {
         tracing::warn!(epoch = epoch.number, "a forced recovery starts a new epoch");
         return node.run(move |node| {
-            say(match node.set_cluster_suffix(&epoch.to_suffix()) {
+            respond(match node.set_cluster_suffix(&epoch.to_suffix()) {
                 Ok(()) => LeaderResponse {
                     code: 0,
                     answer: Value::Null,
                 },
-                Err(error) => LeaderResponse::refused(ErrorCode::Internal, error),
+                Err(error) => LeaderResponse::rejected(ErrorCode::Internal, error),
             });
         });
     }
     if group.is_empty() {
         let node = node.clone();
         tokio::spawn(async move {
-            if let Some(report) = NodeReport::of(&node).await {
+            if let Some(report) = NodeReport::collect(&node).await {
                 let answer = json!(report);
-                say(LeaderResponse { code: 0, answer });
+                respond(LeaderResponse { code: 0, answer });
             }
         });
         return;
@@ -245,20 +254,25 @@ fn answer(
         None => Operation::Peers { alive: true },
         Some((name, parameters)) => match Operation::parse(&name, &parameters) {
             Ok(operation) => operation,
-            Err(why) => return say(LeaderResponse::refused(ErrorCode::Invalid, why)),
+            Err(reason) => return respond(LeaderResponse::rejected(ErrorCode::Invalid, reason)),
         },
     };
     node.of(&group).run(move |node| {
         let message = operation.message(&group, node.id());
         let metrics = node.metrics();
-        let status = metrics.groups.iter().find(|one| one.name == group);
-        let status = status.map(|status| describe(&metrics.id, status));
+        let status = metrics
+            .groups
+            .iter()
+            .find(|candidate| candidate.name == group);
+        let status = status.map(|status| describe_group(&metrics.id, status));
         node.operate(message, move |message| {
-            say(match message {
-                Message::ErrorResponse(refused) if refused.error_code != 0 => LeaderResponse {
-                    code: refused.error_code,
-                    answer: refused.error_message.unwrap_or_default().into(),
-                },
+            respond(match message {
+                Message::ErrorResponse(error_response) if error_response.error_code != 0 => {
+                    LeaderResponse {
+                        code: error_response.error_code,
+                        answer: error_response.error_message.unwrap_or_default().into(),
+                    }
+                }
                 other => {
                     let answer = MemberResponse::of(other).map(MemberResponse::into_result);
                     let answer = json!(GroupReport { answer, status });
@@ -270,77 +284,80 @@ fn answer(
 }
 
 /// Sends a request to the group's current leader, and retries for up to `wait_max`.
-async fn at_leader(
+async fn send_to_leader_with_retries(
     node: &NodeHandle,
-    question: &LeaderRequest,
+    request: &LeaderRequest,
     wait_max: Duration,
 ) -> Result<GroupReport, String> {
-    let timeout = match question.operation {
+    let timeout = match request.operation {
         Some(_) => CHANGE_TIMEOUT,
-        None => ASK_TIMEOUT,
+        None => REQUEST_TIMEOUT,
     };
-    let began = Instant::now();
+    let started = Instant::now();
     loop {
-        let said = once(node, question, timeout).await;
-        let why = match said {
-            Ok(LeaderResponse { code: 0, answer }) => return parse(answer),
+        let response = send_to_leader(node, request, timeout).await;
+        let reason = match response {
+            Ok(LeaderResponse { code: 0, answer }) => return parse_response(answer),
             Ok(LeaderResponse { code, answer }) => {
-                let why = answer.as_str().unwrap_or("refused").to_owned();
-                let may_pass = [ErrorCode::NotPermitted, ErrorCode::Busy, ErrorCode::Again];
-                if !may_pass.contains(&ErrorCode::of(code)) {
-                    return Err(why);
+                let reason = answer.as_str().unwrap_or("refused").to_owned();
+                let transient_codes = [ErrorCode::NotPermitted, ErrorCode::Busy, ErrorCode::Again];
+                if !transient_codes.contains(&ErrorCode::of(code)) {
+                    return Err(reason);
                 }
-                why
+                reason
             }
-            Err(why) => why,
+            Err(reason) => reason,
         };
-        if began.elapsed() >= wait_max {
-            return Err(why);
+        if started.elapsed() >= wait_max {
+            return Err(reason);
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-async fn once(
+async fn send_to_leader(
     node: &NodeHandle,
-    question: &LeaderRequest,
+    request: &LeaderRequest,
     timeout: Duration,
 ) -> Result<LeaderResponse, String> {
-    let name = question.group.clone();
+    let name = request.group.clone();
     let host = node.of(&name);
     let leader = host.ask(move |node| node.status(&name)?.leader).await;
     let leader = leader.flatten().ok_or(NO_LEADER)?;
-    let said = at(node, &leader, question, timeout).await;
-    said.map_err(|why| format!("leader {leader}: {why}"))
+    let response = send_request(node, &leader, request, timeout).await;
+    response.map_err(|reason| format!("leader {leader}: {reason}"))
 }
 
 /// Queries the nodes concurrently, and returns each node's report or error.
-pub(crate) async fn probe<'n>(
+pub(crate) async fn probe_nodes<'n>(
     node: &NodeHandle,
     names: impl IntoIterator<Item = &'n String>,
     timeout: Duration,
 ) -> BTreeMap<String, Result<NodeReport, String>> {
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for peer in names
         .into_iter()
         .filter_map(|name| name.parse::<PeerId>().ok())
     {
         let node = node.clone();
-        asked.spawn(async move {
-            let said = at(&node, &peer, &LeaderRequest::default(), timeout).await;
-            (peer.to_string(), said.and_then(|said| parse(said.answer)))
+        requests.spawn(async move {
+            let response = send_request(&node, &peer, &LeaderRequest::default(), timeout).await;
+            (
+                peer.to_string(),
+                response.and_then(|response| parse_response(response.answer)),
+            )
         });
     }
-    asked.join_all().await.into_iter().collect()
+    requests.join_all().await.into_iter().collect()
 }
 
 /// Executes a request on one member, whether it is the leader or not.
-async fn execute_at(
+async fn execute_on_member(
     node: &NodeHandle,
     member: &PeerId,
     request: &LeaderRequest,
 ) -> Result<(), String> {
-    let response = at(node, member, request, monitor::STALLED_AFTER).await?;
+    let response = send_request(node, member, request, monitor::STALLED_AFTER).await?;
     match response.code {
         0 => Ok(()),
         _ => Err(response.answer.as_str().unwrap_or("rejected").to_owned()),
@@ -348,47 +365,51 @@ async fn execute_at(
 }
 
 /// Executes an operation on one member, and returns its result or its error code and message.
-pub(crate) async fn forward(
+pub(crate) async fn forward_operation(
     node: &NodeHandle,
     member: &PeerId,
     group: &str,
     operation: &Operation,
 ) -> Result<Option<RaftResult>, (ErrorCode, String)> {
-    let request = LeaderRequest::of(group, operation);
-    let response = at(node, member, &request, CHANGE_TIMEOUT).await;
-    let LeaderResponse { code, answer } = response.map_err(|why| (ErrorCode::TimedOut, why))?;
+    let request = LeaderRequest::for_operation(group, operation);
+    let response = send_request(node, member, &request, CHANGE_TIMEOUT).await;
+    let LeaderResponse { code, answer } =
+        response.map_err(|reason| (ErrorCode::TimedOut, reason))?;
     if code == 0 {
-        let report = parse::<GroupReport>(answer).map_err(|why| (ErrorCode::Invalid, why))?;
+        let report =
+            parse_response::<GroupReport>(answer).map_err(|reason| (ErrorCode::Invalid, reason))?;
         return Ok(report.answer);
     }
-    let why = answer.as_str().unwrap_or("rejected");
-    Err((ErrorCode::of(code), why.to_owned()))
+    let reason = answer.as_str().unwrap_or("rejected");
+    Err((ErrorCode::of(code), reason.to_owned()))
 }
 
 /// Sends a request to a node, which may be this node.
-async fn at(
+async fn send_request(
     node: &NodeHandle,
     peer: &PeerId,
-    question: &LeaderRequest,
+    request: &LeaderRequest,
     timeout: Duration,
 ) -> Result<LeaderResponse, String> {
-    let content = serde_json::to_vec(question).unwrap_or_default();
+    let content = serde_json::to_vec(request).unwrap_or_default();
     if node.ask(|node| node.id().clone()).await.as_ref() != Some(peer) {
-        let answer = node
-            .call(peer.clone(), CLASS, content.into(), timeout)
+        let response_body = node
+            .call(peer.clone(), CLUSTER_REQUEST_CLASS, content.into(), timeout)
             .await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        return serde_json::from_slice(&answer).map_err(|error| error.to_string());
+        let response_body = response_body.map_err(|error| error.to_string())?;
+        return serde_json::from_slice(&response_body).map_err(|error| error.to_string());
     }
-    let (tell, told) = oneshot::channel();
-    let question = serde_json::from_slice(&content).map_err(|error| error.to_string())?;
-    answer(node, question, |said| drop(tell.send(said)));
-    told.await.map_err(|_| "the node has stopped".to_owned())
+    let (sender, receiver) = oneshot::channel();
+    let request = serde_json::from_slice(&content).map_err(|error| error.to_string())?;
+    handle_request(node, request, |response| drop(sender.send(response)));
+    receiver
+        .await
+        .map_err(|_| "the node has stopped".to_owned())
 }
 
 /// Returns the groups whose voters this node knows, each with its voters, and the names of the
 /// remaining groups.
-async fn groups(node: &NodeHandle) -> (Vec<(String, Vec<String>)>, Vec<String>) {
+async fn voters_by_group(node: &NodeHandle) -> (Vec<(String, Vec<String>)>, Vec<String>) {
     let metrics = node.metrics().await;
     let (mut known, mut unknown) = (Vec::new(), Vec::new());
     for group in metrics.into_iter().flat_map(|metrics| metrics.groups) {
@@ -401,7 +422,7 @@ async fn groups(node: &NodeHandle) -> (Vec<(String, Vec<String>)>, Vec<String>) 
 }
 
 /// Returns how many more voters can fail, or `None` if the live voters are not a majority.
-fn may_fail(voters: usize, alive: usize) -> Option<usize> {
+fn tolerated_failures(voters: usize, alive: usize) -> Option<usize> {
     alive.checked_sub(voters / 2 + 1)
 }
 
@@ -410,8 +431,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_majority_has_to_be_left() {
-        for (voters, alive, left) in [
+    fn tolerated_failures_leave_a_majority() {
+        for (voters, alive, expected) in [
             (1, 1, Some(0)),
             (2, 2, Some(0)),
             (3, 3, Some(1)),
@@ -420,7 +441,11 @@ mod tests {
             (5, 5, Some(2)),
             (5, 4, Some(1)),
         ] {
-            assert_eq!(may_fail(voters, alive), left, "{alive} of {voters}");
+            assert_eq!(
+                tolerated_failures(voters, alive),
+                expected,
+                "{alive} of {voters}"
+            );
         }
     }
 }

@@ -12,9 +12,11 @@ use diwan_runtime::{GroupMetrics, NodeHandle};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::conflict::History;
+use super::conflict::GroupHistory;
 use super::monitor::Monitor;
-use super::{ASK_TIMEOUT, LeaderRequest, NodeReport, PAUSE, execute_at, probe};
+use super::{
+    LeaderRequest, NodeReport, REQUEST_TIMEOUT, RETRY_INTERVAL, execute_on_member, probe_nodes,
+};
 use crate::raft_operation::Operation;
 
 /// Time within which a voter must respond. One that has just started may not be connected yet, and
@@ -75,7 +77,7 @@ impl GroupPlan<'_> {
 }
 
 /// Recovers all groups, unless all of them work.
-pub(crate) async fn recover(
+pub(crate) async fn recover_cluster(
     node: &NodeHandle,
     monitor: &Monitor,
 ) -> Result<MembershipResult, RecoveryError> {
@@ -109,7 +111,7 @@ pub(crate) async fn recover(
     }
 
     let new_epoch = epoch.next(diwan_clock::unix_ms(), diwan_runtime::random());
-    execute(node, &metrics.id, &plans, &new_epoch).await?;
+    execute_recovery(node, &metrics.id, &plans, &new_epoch).await?;
     wait_for_leaders(node, &plans).await?;
     Ok(describe_recovery(&plans, &new_epoch))
 }
@@ -117,14 +119,14 @@ pub(crate) async fn recover(
 /// Rejects a node whose list of members is known to be outdated. A recovery from that list would
 /// discard the nodes with the newest data.
 async fn check_is_current(node: &NodeHandle, monitor: &Monitor) -> Result<(), RecoveryError> {
-    let own = monitor.own_report();
-    if own.describe_fence().is_some() {
+    let own_report = monitor.own_report();
+    if own_report.describe_fence().is_some() {
         return Err(RecoveryError::Fenced);
     }
 
     let mut newer = monitor.reports();
-    newer.retain(|_, report| report.has_newer_voters_than(&own));
-    let responses = probe(node, newer.keys(), ASK_TIMEOUT).await;
+    newer.retain(|_, report| report.has_newer_voters_than(&own_report));
+    let responses = probe_nodes(node, newer.keys(), REQUEST_TIMEOUT).await;
     match responses.into_iter().find(|(_, response)| response.is_ok()) {
         Some((name, _)) => Err(RecoveryError::OutdatedMembers(name)),
         None => Ok(()),
@@ -137,29 +139,29 @@ async fn collect_reports(
     groups: &[GroupMetrics],
     epoch: &Epoch,
 ) -> Result<Reports, RecoveryError> {
-    let voters_of = |group: &GroupMetrics| names(&group.status.configuration.peers);
+    let voters_of = |group: &GroupMetrics| peer_names(&group.status.configuration.peers);
     let voters: BTreeSet<String> = groups.iter().flat_map(voters_of).collect();
 
     let started = Instant::now();
-    let mut responses = probe(node, &voters, ASK_TIMEOUT).await;
+    let mut responses = probe_nodes(node, &voters, REQUEST_TIMEOUT).await;
     while responses.values().any(Result::is_err) && started.elapsed() < RESPONSE_TIMEOUT {
-        sleep(PAUSE).await;
-        responses = probe(node, &voters, ASK_TIMEOUT).await;
+        sleep(RETRY_INTERVAL).await;
+        responses = probe_nodes(node, &voters, REQUEST_TIMEOUT).await;
     }
 
     let mut reports = Reports::new();
     for (voter, response) in responses {
         let Ok(report) = response else { continue };
-        let its_epoch = report.epoch.as_ref().unwrap_or(epoch);
+        let voter_epoch = report.epoch.as_ref().unwrap_or(epoch);
         let is_related = groups.iter().any(|group| shares_history(&report, group));
-        if is_related && its_epoch.supersedes(epoch) {
+        if is_related && voter_epoch.supersedes(epoch) {
             return Err(RecoveryError::AlreadyRecovered(voter));
         }
 
         // An interrupted recovery leaves nodes in the old epoch. One that it has already removed from
         // a group may have a different log there.
         let votes_everywhere = groups.iter().all(|group| voters_of(group).contains(&voter));
-        if its_epoch == epoch || epoch.supersedes(its_epoch) && votes_everywhere {
+        if voter_epoch == epoch || epoch.supersedes(voter_epoch) && votes_everywhere {
             reports.insert(voter, report);
         }
     }
@@ -169,7 +171,7 @@ async fn collect_reports(
 fn shares_history(report: &NodeReport, group: &GroupMetrics) -> bool {
     // The first releases report no histories.
     report.histories.is_empty()
-        || report.histories.get(&group.name) == Some(&History::of(&group.status))
+        || report.histories.get(&group.name) == Some(&GroupHistory::from_status(&group.status))
 }
 
 async fn plan_group<'a>(
@@ -200,17 +202,17 @@ async fn has_confirmed_leader(node: &NodeHandle, group: &str) -> bool {
     let name = group.to_owned();
     node.of(group)
         .run(move |node| node.read(&name, move |result| _ = sender.send(result.is_ok())));
-    matches!(timeout(ASK_TIMEOUT, confirmation).await, Ok(Ok(true)))
+    matches!(timeout(REQUEST_TIMEOUT, confirmation).await, Ok(Ok(true)))
 }
 
-async fn execute(
+async fn execute_recovery(
     node: &NodeHandle,
     own_id: &PeerId,
     plans: &[GroupPlan<'_>],
     epoch: &Epoch,
 ) -> Result<(), RecoveryError> {
     let send = async |target: &PeerId, request: &LeaderRequest| {
-        let result = execute_at(node, target, request).await;
+        let result = execute_on_member(node, target, request).await;
         result.map_err(|reason| RecoveryError::Interrupted {
             node: target.clone(),
             reason,
@@ -233,7 +235,7 @@ async fn execute(
     for plan in plans {
         if plan.needs_reset() {
             let operation = Operation::ResetPeers(plan.survivors.clone());
-            let reset = LeaderRequest::of(&plan.group.name, &operation);
+            let reset = LeaderRequest::for_operation(&plan.group.name, &operation);
             for survivor in &plan.survivors {
                 send(survivor, &reset).await?;
             }
@@ -250,20 +252,20 @@ async fn wait_for_leaders(node: &NodeHandle, plans: &[GroupPlan<'_>]) -> Result<
             if started.elapsed() >= ELECTION_TIMEOUT {
                 return Err(RecoveryError::NoLeader(plan.group.name.clone()));
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
     Ok(())
 }
 
-fn names(nodes: &[PeerId]) -> Vec<String> {
+fn peer_names(nodes: &[PeerId]) -> Vec<String> {
     nodes.iter().map(PeerId::to_string).collect()
 }
 
 fn describe_unchanged(plans: &[GroupPlan<'_>]) -> MembershipResult {
     let groups = plans.iter().map(|plan| GroupChange {
         group: plan.group.name.clone(),
-        voters: names(&plan.group.status.configuration.peers),
+        voters: peer_names(&plan.group.status.configuration.peers),
         ..GroupChange::default()
     });
     MembershipResult {
@@ -277,13 +279,13 @@ fn describe_recovery(plans: &[GroupPlan<'_>], epoch: &Epoch) -> MembershipResult
     let groups = plans.iter().map(|plan| GroupChange {
         group: plan.group.name.clone(),
         changed: plan.needs_reset(),
-        voters: names(&plan.survivors),
+        voters: peer_names(&plan.survivors),
         error: None,
     });
     let left_out: BTreeSet<String> = plans
         .iter()
         .flat_map(|plan| [&plan.lost, &plan.group.status.configuration.learners])
-        .flat_map(|nodes| names(nodes))
+        .flat_map(|nodes| peer_names(nodes))
         .collect();
 
     let mut note = format!("The cluster continues in epoch {}.", epoch.number);

@@ -7,35 +7,39 @@ use diwan_external::LogStatus;
 use diwan_runtime::NodeHandle;
 use tokio::task::JoinSet;
 
-use super::member_health::{self, Member};
+use super::member_health::{self, MemberHealth};
 use super::monitor::Monitor;
 use super::{
-    ASK_TIMEOUT, DAMAGE_LISTED_MAX, GroupReport, LeaderRequest, NO_LEADER, NO_MEMBER, at_leader,
-    conflict, groups, may_fail,
+    DAMAGE_LISTED_MAX, GroupReport, LeaderRequest, NO_LEADER, NO_MEMBER, REQUEST_TIMEOUT, conflict,
+    send_to_leader_with_retries, tolerated_failures, voters_by_group,
 };
 
 /// Queries the leaders of all groups concurrently.
-async fn of_leaders(node: &NodeHandle) -> Vec<(String, Vec<String>, Result<GroupReport, String>)> {
-    let mut asked = JoinSet::new();
-    for (group, known) in groups(node).await.0 {
+async fn query_leaders(
+    node: &NodeHandle,
+) -> Vec<(String, Vec<String>, Result<GroupReport, String>)> {
+    let mut requests = JoinSet::new();
+    for (group, known_voters) in voters_by_group(node).await.0 {
         let node = node.clone();
-        asked.spawn(async move {
-            let said = at_leader(&node, &LeaderRequest::status(&group), ASK_TIMEOUT).await;
-            (group, known, said)
+        requests.spawn(async move {
+            let reports =
+                send_to_leader_with_retries(&node, &LeaderRequest::status(&group), REQUEST_TIMEOUT)
+                    .await;
+            (group, known_voters, reports)
         });
     }
-    let mut said = asked.join_all().await;
-    said.sort_by(|one, other| one.0.cmp(&other.0));
-    said
+    let mut reports = requests.join_all().await;
+    reports.sort_by(|left, right| left.0.cmp(&right.0));
+    reports
 }
 
-/// Returns the one-line summary of the cluster's health. It is "Healthy" only without `troubles`.
-fn verdict(
+/// Returns the one-line summary of the cluster's health. It is "Healthy" only without `problems`.
+fn summarize_health(
     groups: &[ClusterGroup],
-    members: &BTreeMap<String, Member>,
-    troubles: &[String],
+    members: &BTreeMap<String, MemberHealth>,
+    problems: &[String],
 ) -> String {
-    let Some(least) = groups.iter().map(|group| group.may_fail).min() else {
+    let Some(tolerated_failures) = groups.iter().map(|group| group.may_fail).min() else {
         return NO_MEMBER.to_owned();
     };
 
@@ -49,45 +53,50 @@ fn verdict(
         return format!("Unavailable: some groups do not work {cause}");
     }
 
-    let state = if troubles.is_empty() {
+    let state = if problems.is_empty() {
         "Healthy"
     } else {
         "Degraded"
     };
-    match (least.unwrap_or(0), members.len()) {
+    match (tolerated_failures.unwrap_or(0), members.len()) {
         (0, 1) => format!("{state}: single node. Use three nodes for fault tolerance"),
-        (0, 2) if troubles.is_empty() => {
+        (0, 2) if problems.is_empty() => {
             "Healthy: two nodes. Use three nodes for fault tolerance".to_owned()
         }
         (0, _) => "Degraded: tolerates no node failure".to_owned(),
         (1, _) => format!("{state}: tolerates 1 node failure"),
-        (more, _) => format!("{state}: tolerates {more} node failures"),
+        (count, _) => format!("{state}: tolerates {count} node failures"),
     }
 }
 
 /// Returns the status of all groups and the cluster's fault tolerance.
-pub(crate) async fn status(
+pub(crate) async fn collect_cluster_status(
     node: &NodeHandle,
     monitor: &Monitor,
     system_group: &str,
 ) -> ClusterStatus {
-    let (mut rows, mut troubles) = (Vec::new(), Vec::new());
-    let (mut members, mut memberships) = (BTreeMap::<String, Member>::new(), BTreeSet::new());
-    for (group, known, said) in of_leaders(node).await {
-        match said {
-            Ok(said) => {
-                let status = said.status.unwrap_or_default();
-                let alive = said.answer.and_then(|it| it.peers).unwrap_or_default();
+    let (mut rows, mut problems) = (Vec::new(), Vec::new());
+    let (mut members, mut memberships) = (BTreeMap::<String, MemberHealth>::new(), BTreeSet::new());
+    for (group, known_voters, report) in query_leaders(node).await {
+        match report {
+            Ok(report) => {
+                let status = report.status.unwrap_or_default();
+                let alive = report
+                    .answer
+                    .and_then(|entry| entry.peers)
+                    .unwrap_or_default();
                 for voter in &status.peers {
                     let member = members.entry(voter.clone()).or_default();
                     *member.is_alive.get_or_insert(true) &= alive.contains(voter);
-                    if let Some(follower) = status.followers.iter().find(|it| it.peer == *voter) {
-                        member.behind += follower.lag;
+                    if let Some(follower) =
+                        status.followers.iter().find(|entry| entry.peer == *voter)
+                    {
+                        member.lag += follower.lag;
                         member.silent_ms = member.silent_ms.max(follower.silent_ms);
                         member.is_fetching_snapshot |= follower.state == "snapshot";
                     }
                     if status.leader.as_ref() == Some(voter) {
-                        member.leads.push(group.clone());
+                        member.led_groups.push(group.clone());
                     }
                 }
                 memberships.insert(status.peers.iter().cloned().collect::<BTreeSet<String>>());
@@ -101,21 +110,21 @@ pub(crate) async fn status(
                     ..ClusterGroup::default()
                 });
             }
-            Err(why) => {
-                for voter in &known {
+            Err(reason) => {
+                for voter in &known_voters {
                     members.entry(voter.clone()).or_default();
                 }
-                troubles.push(format!("{group}: {why}"));
+                problems.push(format!("{group}: {reason}"));
                 rows.push(ClusterGroup {
                     group,
-                    voters: known,
-                    error: Some(why),
+                    voters: known_voters,
+                    error: Some(reason),
                     ..ClusterGroup::default()
                 });
             }
         }
     }
-    let all_work = troubles.is_empty();
+    let all_work = problems.is_empty();
     if !all_work {
         // The other leaders' reports aged while this node waited for the missing leaders, so probe
         // the members again.
@@ -130,56 +139,68 @@ pub(crate) async fn status(
             .iter()
             .any(|log| rows.iter().all(|row| row.group != *log));
     if memberships.len() > 1 || is_partial_member {
-        troubles.push(
+        problems.push(
             "the groups have different members; repeat the last `diwan cluster add` or `diwan cluster remove`".to_owned(),
         );
     }
-    troubles.extend(member_health::examine(node, monitor, &mut members).await);
-    troubles.extend(monitor.settings_differences());
+    problems.extend(member_health::examine_members(node, monitor, &mut members).await);
+    problems.extend(monitor.settings_differences());
     for row in rows.iter_mut().filter(|row| row.error.is_none()) {
-        let counts = |name: &&String| members.get(*name).is_some_and(|member| !member.has_failed);
-        let counting = row.alive.iter().flatten().filter(counts).count();
-        row.may_fail = may_fail(row.voters.len(), counting).filter(|_| !is_partial_member);
+        let is_working =
+            |name: &&String| members.get(*name).is_some_and(|member| !member.has_failed);
+        let working_count = row.alive.iter().flatten().filter(is_working).count();
+        row.may_fail =
+            tolerated_failures(row.voters.len(), working_count).filter(|_| !is_partial_member);
     }
-    let least = rows.iter().map(|row| row.may_fail.unwrap_or(0));
-    let least = least.min();
+    let tolerated_failures = rows.iter().map(|row| row.may_fail.unwrap_or(0));
+    let tolerated_failures = tolerated_failures.min();
 
     let mut stop_reason = None;
     let mut cluster_id = None;
-    if let Some(own) = node.metrics().await {
-        let system = own.groups.iter().find(|group| group.name == system_group);
+    if let Some(own_metrics) = node.metrics().await {
+        let system = own_metrics
+            .groups
+            .iter()
+            .find(|group| group.name == system_group);
         cluster_id = system.and_then(|group| group.status.cluster_id);
-        if own.groups.iter().any(|it| conflict::is_stopped(&it.status)) {
+        if own_metrics
+            .groups
+            .iter()
+            .any(|entry| conflict::is_stopped_by_conflict(&entry.status))
+        {
             stop_reason = Some("two clusters are in conflict");
         }
-        troubles.splice(..0, conflict::explain(&own.id, &own.groups, system_group));
+        problems.splice(
+            ..0,
+            conflict::explain_conflict(&own_metrics.id, &own_metrics.groups, system_group),
+        );
     }
     if let Some(fence) = monitor.own_report().describe_fence() {
         stop_reason = Some("this node is no longer a member of the cluster");
-        troubles.retain(|trouble| *trouble != fence);
-        troubles.insert(0, fence);
+        problems.retain(|trouble| *trouble != fence);
+        problems.insert(0, fence);
     }
     let verdict = match stop_reason {
         Some(reason) => {
             // The missing leaders are only a consequence.
-            troubles.retain(|trouble| !trouble.ends_with(NO_LEADER));
+            problems.retain(|trouble| !trouble.ends_with(NO_LEADER));
             format!("Stopped: {reason}")
         }
-        None => verdict(&rows, &members, &troubles),
+        None => summarize_health(&rows, &members, &problems),
     };
 
     let nodes = members.into_iter().map(|(node, member)| ClusterNode {
         node,
         alive: member.is_alive,
-        leads: member.leads,
-        behind: member.behind,
+        leads: member.led_groups,
+        behind: member.lag,
         silent_ms: Some(member.silent_ms).filter(|ms| member.is_alive == Some(false) && *ms > 0),
     });
     ClusterStatus {
         verdict,
         cluster_id: cluster_id.map(|id| id.to_string()),
-        may_fail: least.unwrap_or(0),
-        troubles,
+        may_fail: tolerated_failures.unwrap_or(0),
+        troubles: problems,
         nodes: nodes.collect(),
         groups: rows,
     }
@@ -187,21 +208,21 @@ pub(crate) async fn status(
 
 /// Returns the status of a cluster that uses an external log store. Such a cluster has no voters,
 /// so only the owners of logs are listed.
-pub(crate) fn status_in_engine(
+pub(crate) fn external_store_status(
     node: &NodeHandle,
     monitor: &Monitor,
     engine: &str,
     logs: &[LogStatus],
 ) -> ClusterStatus {
-    let mut troubles = monitor.settings_differences();
+    let mut problems = monitor.settings_differences();
     let damage = node.damage().into_iter().take(DAMAGE_LISTED_MAX);
-    troubles.extend(damage.map(|file| format!("this node has a damaged file in {file}")));
+    problems.extend(damage.map(|file| format!("this node has a damaged file in {file}")));
 
     let mut owners = BTreeMap::<&str, Vec<String>>::new();
     for log in logs {
         match &log.status.owner {
             Some(owner) => owners.entry(owner).or_default().push(log.name.clone()),
-            None => troubles.push(format!("{}: the log has no owner", log.name)),
+            None => problems.push(format!("{}: the log has no owner", log.name)),
         }
     }
     let may_fail = owners.len().saturating_sub(1);
@@ -221,7 +242,7 @@ pub(crate) fn status_in_engine(
         verdict: format!("Tolerates the failure of all nodes but one: the logs are in {engine}"),
         cluster_id: None,
         may_fail,
-        troubles,
+        troubles: problems,
         nodes: nodes.collect(),
         groups: groups.collect(),
     }

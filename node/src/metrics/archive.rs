@@ -4,7 +4,7 @@ use diwan_archive::Status;
 use diwan_metrics::Readings;
 
 /// Adds the metrics of each archive, labelled with the name of its log.
-pub(crate) fn read(archives: &[(&'static str, Status)], readings: &Readings) {
+pub(crate) fn read_archive_metrics(archives: &[(&'static str, Status)], readings: &Readings) {
     for (log, status) in archives {
         for (name, help, value) in [
             ("entries", "Finished records in the archive", status.entries),

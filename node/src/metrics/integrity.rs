@@ -3,7 +3,7 @@
 use diwan_metrics::Readings;
 use diwan_runtime::IntegrityMetrics;
 
-pub(super) fn read(metrics: IntegrityMetrics, readings: &Readings) {
+pub(super) fn read_integrity_metrics(metrics: IntegrityMetrics, readings: &Readings) {
     for (name, help, value) in [
         (
             "diwan_storage_damaged_files",

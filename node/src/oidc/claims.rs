@@ -17,13 +17,13 @@ impl Claims {
         })
     }
 
-    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get_str(&self, name: &str) -> Option<&str> {
         self.get(name)?.as_str().filter(|text| !text.is_empty())
     }
 
     /// Returns the claim `claim`, or else the subject.
-    pub(crate) fn name(&self, claim: &str) -> &str {
-        let name = self.text(claim).or_else(|| self.text("sub"));
+    pub(crate) fn user_name(&self, claim: &str) -> &str {
+        let name = self.get_str(claim).or_else(|| self.get_str("sub"));
         name.unwrap_or_default()
     }
 
@@ -37,7 +37,7 @@ impl Claims {
 
     /// Adds the claims of a UserInfo response. Returns false if it describes another user.
     pub(crate) fn add_user_info(&mut self, info: Self) -> bool {
-        let is_same_user = info.text("sub") == self.text("sub");
+        let is_same_user = info.get_str("sub") == self.get_str("sub");
         if is_same_user {
             for (name, value) in info.0 {
                 self.0.entry(name).or_insert(value);
@@ -53,13 +53,13 @@ mod tests {
 
     use super::*;
 
-    fn claims(value: Value) -> Claims {
+    fn parse_claims(value: Value) -> Claims {
         serde_json::from_value(value).unwrap()
     }
 
     #[test]
     fn groups_are_a_list_a_string_or_nested() {
-        let claims = claims(json!({
+        let claims = parse_claims(json!({
             "groups": ["a", 1, "b"], "team": "c", "realm": { "roles": ["d"] },
             "https://example.com/groups": ["e"],
         }));
@@ -77,10 +77,10 @@ mod tests {
 
     #[test]
     fn user_info_of_another_subject_is_not_used() {
-        let mut own = claims(json!({ "sub": "1" }));
-        assert!(!own.add_user_info(claims(json!({ "sub": "2", "name": "bob" }))));
-        assert_eq!(own.name("name"), "1");
-        assert!(own.add_user_info(claims(json!({ "sub": "1", "name": "ann" }))));
-        assert_eq!(own.name("name"), "ann");
+        let mut token_claims = parse_claims(json!({ "sub": "1" }));
+        assert!(!token_claims.add_user_info(parse_claims(json!({ "sub": "2", "name": "bob" }))));
+        assert_eq!(token_claims.user_name("name"), "1");
+        assert!(token_claims.add_user_info(parse_claims(json!({ "sub": "1", "name": "ann" }))));
+        assert_eq!(token_claims.user_name("name"), "ann");
     }
 }

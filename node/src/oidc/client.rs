@@ -14,7 +14,7 @@ use super::LoginError;
 const LIMITS: Limits = Limits::new(Duration::from_secs(5), 256 << 10);
 
 #[derive(Debug)]
-pub(crate) struct Client(pub(crate) ClientTls);
+pub(crate) struct ProviderClient(pub(crate) ClientTls);
 
 /// The body of an OAuth error response (RFC 6749, 5.2).
 #[derive(Default, Deserialize)]
@@ -23,21 +23,21 @@ struct ErrorBody {
 }
 
 /// Parses an `https://` URL without credentials or a fragment.
-pub(crate) fn https_url(text: &str) -> Option<Uri> {
+pub(crate) fn parse_https_url(text: &str) -> Option<Uri> {
     let url: Uri = text.parse().ok().filter(|_| !text.contains('#'))?;
     let has_credentials = url.authority()?.as_str().contains('@');
     (url.scheme_str() == Some("https") && !has_credentials).then_some(url)
 }
 
-impl Client {
+impl ProviderClient {
     /// Sends a GET request, or a POST request if there is a form. Redirects are not followed.
-    pub(crate) async fn json<T: DeserializeOwned>(
+    pub(crate) async fn fetch_json<T: DeserializeOwned>(
         &self,
         url: &str,
         authorization: Option<String>,
         form: Option<String>,
     ) -> Result<T, LoginError> {
-        let failed = |why: String| LoginError::Provider(format!("{url}: {why}"));
+        let failed = |reason: String| LoginError::Provider(format!("{url}: {reason}"));
         let response = self.send(url, authorization, form).await.map_err(failed)?;
         let (status, body) = (response.status(), response.into_body());
         if status == StatusCode::OK {
@@ -58,7 +58,7 @@ impl Client {
         authorization: Option<String>,
         form: Option<String>,
     ) -> Result<Response<Bytes>, String> {
-        let uri = https_url(url).ok_or("not an https:// URL")?;
+        let uri = parse_https_url(url).ok_or("not an https:// URL")?;
         let authority = uri.authority().ok_or("no host")?;
         let (origin, path) = Origin::parse(url).map_err(|error| error.to_string())?;
         let mut request = Request::get(path)

@@ -31,7 +31,7 @@ impl LoginError {
     pub(crate) fn denied(code: &str) -> Self {
         let plain = code
             .chars()
-            .filter(|it| it.is_ascii_alphanumeric() || *it == '_');
+            .filter(|character| character.is_ascii_alphanumeric() || *character == '_');
         Self::Denied(plain.take(64).collect())
     }
 

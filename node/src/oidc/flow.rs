@@ -10,21 +10,21 @@ use ring::digest::{SHA256, digest};
 pub(crate) const COOKIE: &str = "__Host-diwan-oidc";
 const LIFETIME_SECONDS: u64 = 600;
 
-pub(crate) struct Flow {
+pub(crate) struct LoginFlow {
     secret: String,
 }
 
-fn hash(text: &str) -> String {
+fn sha256_base64(text: &str) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, text.as_bytes()))
 }
 
 /// Formats the flow's cookie. It needs `SameSite=Lax`, because the provider's redirect is a
 /// cross-site navigation.
-pub(crate) fn cookie(value: &str, seconds: u64) -> String {
+pub(crate) fn format_flow_cookie(value: &str, seconds: u64) -> String {
     format!("{COOKIE}={value}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Lax")
 }
 
-impl Flow {
+impl LoginFlow {
     pub(crate) fn new() -> Self {
         Self {
             secret: random_token(),
@@ -38,24 +38,24 @@ impl Flow {
     }
 
     pub(crate) fn cookie(&self) -> String {
-        cookie(&self.secret, LIFETIME_SECONDS)
+        format_flow_cookie(&self.secret, LIFETIME_SECONDS)
     }
 
     pub(crate) fn state(&self) -> String {
-        hash(&format!("state:{}", self.secret))
+        sha256_base64(&format!("state:{}", self.secret))
     }
 
     pub(crate) fn nonce(&self) -> String {
-        hash(&format!("nonce:{}", self.secret))
+        sha256_base64(&format!("nonce:{}", self.secret))
     }
 
     pub(crate) fn code_verifier(&self) -> String {
-        hash(&format!("verifier:{}", self.secret))
+        sha256_base64(&format!("verifier:{}", self.secret))
     }
 
     /// Returns the PKCE code challenge, using the `S256` method of RFC 7636.
     pub(crate) fn code_challenge(&self) -> String {
-        hash(&self.code_verifier())
+        sha256_base64(&self.code_verifier())
     }
 }
 
@@ -65,11 +65,11 @@ mod tests {
 
     #[test]
     fn a_flow_resumes_only_with_its_own_state() {
-        let (flow, other) = (Flow::new(), Flow::new());
-        let resumed = Flow::resume(Some(&flow.secret), &flow.state()).unwrap();
+        let (flow, other) = (LoginFlow::new(), LoginFlow::new());
+        let resumed = LoginFlow::resume(Some(&flow.secret), &flow.state()).unwrap();
         assert_eq!(resumed.code_verifier(), flow.code_verifier());
-        assert!(Flow::resume(Some(&flow.secret), &other.state()).is_none());
-        assert!(Flow::resume(None, &flow.state()).is_none());
-        assert!(Flow::resume(Some(""), &hash("state:")).is_none());
+        assert!(LoginFlow::resume(Some(&flow.secret), &other.state()).is_none());
+        assert!(LoginFlow::resume(None, &flow.state()).is_none());
+        assert!(LoginFlow::resume(Some(""), &sha256_base64("state:")).is_none());
     }
 }

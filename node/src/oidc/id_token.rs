@@ -10,7 +10,7 @@ use super::claims::Claims;
 const LEEWAY_SECONDS: u64 = 60;
 
 /// The values that a token must contain.
-pub(crate) struct Expected<'a> {
+pub(crate) struct ExpectedClaims<'a> {
     pub(crate) issuer: &'a str,
     pub(crate) client_id: &'a str,
     pub(crate) nonce: &'a str,
@@ -36,7 +36,11 @@ impl From<diwan_jwt::KeySet> for KeySet {
 }
 
 impl KeySet {
-    pub(crate) fn verify(&self, token: &str, expected: &Expected) -> Result<Claims, TokenError> {
+    pub(crate) fn verify(
+        &self,
+        token: &str,
+        expected: &ExpectedClaims,
+    ) -> Result<Claims, TokenError> {
         let claims = self.0.verify(token, |validation| {
             validation.set_required_spec_claims(&["iss", "aud", "exp", "sub"]);
             validation.set_issuer(&[expected.issuer]);
@@ -48,12 +52,12 @@ impl KeySet {
 }
 
 /// Checks that the token was issued for this login and to this client.
-fn check_binding(claims: Claims, expected: &Expected) -> Result<Claims, TokenError> {
-    if !constant_time_eq(claims.text("nonce").unwrap_or_default(), expected.nonce) {
+fn check_binding(claims: Claims, expected: &ExpectedClaims) -> Result<Claims, TokenError> {
+    if !constant_time_eq(claims.get_str("nonce").unwrap_or_default(), expected.nonce) {
         return Err(TokenError::Claim("nonce"));
     }
     if claims
-        .text("azp")
+        .get_str("azp")
         .is_some_and(|to| to != expected.client_id)
     {
         return Err(TokenError::Claim("azp"));
@@ -71,18 +75,18 @@ mod tests {
 
     use super::*;
 
-    const EXPECTED: Expected = Expected {
+    const EXPECTED: ExpectedClaims = ExpectedClaims {
         issuer: "https://id.test",
         client_id: "diwan",
         nonce: "n",
     };
 
-    fn key(seed: u8) -> Ed25519KeyPair {
+    fn signing_key(seed: u8) -> Ed25519KeyPair {
         Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap()
     }
 
-    fn keys() -> KeySet {
-        let x = BASE64.encode(key(1).public_key());
+    fn provider_keys() -> KeySet {
+        let x = BASE64.encode(signing_key(1).public_key());
         let keys = vec![
             json!({ "kty": "unknown" }),
             json!({ "kty": "oct", "kid": "shared", "k": BASE64.encode("secret") }),
@@ -91,7 +95,7 @@ mod tests {
         serde_json::from_value(json!({ "keys": keys })).unwrap()
     }
 
-    fn claims() -> Value {
+    fn valid_claims() -> Value {
         let expires = jiff::Timestamp::now().as_second() + 600;
         json!({ "iss": "https://id.test", "aud": "diwan", "sub": "ann", "nonce": "n", "exp": expires })
     }
@@ -101,11 +105,11 @@ mod tests {
             .map(|part| BASE64.encode(part.to_string()))
             .join(".");
         let token = format!("{message}.{}", BASE64.encode(sign(message.as_bytes())));
-        keys().verify(&token, &EXPECTED).is_ok()
+        provider_keys().verify(&token, &EXPECTED).is_ok()
     }
 
     fn signer(seed: u8) -> impl Fn(&[u8]) -> Vec<u8> {
-        move |message| key(seed).sign(message).as_ref().to_vec()
+        move |message| signing_key(seed).sign(message).as_ref().to_vec()
     }
 
     #[test]
@@ -123,7 +127,7 @@ mod tests {
             ("exp", json!("never"), false),
             ("nbf", json!(now + 120), false),
         ] {
-            let mut claims = claims();
+            let mut claims = valid_claims();
             claims[name] = value;
             assert_eq!(
                 is_accepted(&header, &claims, signer(1)),
@@ -132,15 +136,15 @@ mod tests {
             );
         }
         for name in ["iss", "aud", "sub", "nonce", "exp"] {
-            let mut claims = claims();
+            let mut claims = valid_claims();
             claims.as_object_mut().unwrap().remove(name);
             assert!(!is_accepted(&header, &claims, signer(1)), "{name}");
         }
     }
 
     #[test]
-    fn only_a_public_key_of_the_provider_signs() {
-        let claims = claims();
+    fn only_signatures_by_the_providers_public_keys_are_accepted() {
+        let claims = valid_claims();
         for (header, seed, accepted) in [
             (json!({ "alg": "EdDSA" }), 1, true),
             (json!({ "alg": "EdDSA", "kid": "one" }), 2, false),
@@ -157,7 +161,7 @@ mod tests {
         assert!(!is_accepted(&json!({ "alg": "none" }), &claims, |_| {
             Vec::new()
         }));
-        for secret in [b"secret", key(1).public_key().as_ref()] {
+        for secret in [b"secret", signing_key(1).public_key().as_ref()] {
             let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
             let sign = |message: &[u8]| hmac::sign(&key, message).as_ref().to_vec();
             assert!(!is_accepted(&json!({ "alg": "HS256" }), &claims, sign));

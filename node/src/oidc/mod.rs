@@ -23,14 +23,14 @@ use tokio::sync::Semaphore;
 
 pub(crate) use self::error::LoginError;
 pub(crate) use self::flow::COOKIE as FLOW_COOKIE;
-use self::flow::Flow;
+use self::flow::LoginFlow;
 use self::provider::Provider;
 use self::settings::Settings;
 use super::settings::ConsoleOidc;
 use crate::ConfigError;
 
 /// The maximum number of logins that wait for the provider at the same time.
-const CONCURRENT_MAX: usize = 32;
+const CONCURRENT_LOGINS_MAX: usize = 32;
 
 /// The node's client of one provider.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(crate) struct Oidc {
 
 /// The query with which the provider redirects the browser back.
 #[derive(Deserialize)]
-struct Callback {
+struct CallbackQuery {
     #[serde(default)]
     state: String,
     code: Option<String>,
@@ -52,14 +52,14 @@ struct Callback {
 
 impl Oidc {
     /// Returns `None` if the section is empty. The provider is not contacted before the first login.
-    pub(crate) fn read(section: &ConsoleOidc) -> Result<Option<Self>, ConfigError> {
-        let Some(settings) = Settings::read(section)? else {
+    pub(crate) fn from_settings(section: &ConsoleOidc) -> Result<Option<Self>, ConfigError> {
+        let Some(settings) = Settings::from_section(section)? else {
             return Ok(None);
         };
         Ok(Some(Self {
             provider: Provider::new(&settings),
             settings,
-            permits: Semaphore::new(CONCURRENT_MAX),
+            permits: Semaphore::new(CONCURRENT_LOGINS_MAX),
         }))
     }
 
@@ -70,9 +70,9 @@ impl Oidc {
     }
 
     /// Redirects the browser to the provider.
-    pub(crate) async fn start(&self) -> Result<Response, LoginError> {
+    pub(crate) async fn start_login(&self) -> Result<Response, LoginError> {
         let _permit = self.permits.try_acquire().map_err(|_| LoginError::Busy)?;
-        let flow = Flow::new();
+        let flow = LoginFlow::new();
         let url = self.provider.authorization_url(&self.settings, &flow);
         let redirect = Redirect::to(&url.await?);
         let headers = [
@@ -83,7 +83,7 @@ impl Oidc {
     }
 
     /// Handles the callback and returns a session token. `secret` is the value of [`FLOW_COOKIE`].
-    pub(crate) async fn finish(
+    pub(crate) async fn finish_login(
         &self,
         uri: &Uri,
         secret: Option<&str>,
@@ -95,8 +95,8 @@ impl Oidc {
             "Successful console logins through OpenID Connect",
         );
         let Query(callback) =
-            Query::<Callback>::try_from_uri(uri).map_err(|_| LoginError::State)?;
-        let flow = Flow::resume(secret, &callback.state).ok_or(LoginError::State)?;
+            Query::<CallbackQuery>::try_from_uri(uri).map_err(|_| LoginError::State)?;
+        let flow = LoginFlow::resume(secret, &callback.state).ok_or(LoginError::State)?;
         // A different `iss` parameter means that the response came from another provider (RFC
         // 9207).
         if callback.iss.is_some_and(|iss| iss != self.settings.issuer) {
@@ -106,11 +106,14 @@ impl Oidc {
             return Err(LoginError::denied(&callback.error.unwrap_or_default()));
         };
         let _permit = self.permits.try_acquire().map_err(|_| LoginError::Busy)?;
-        let claims = self.provider.redeem(&self.settings, &flow, &code).await?;
+        let claims = self
+            .provider
+            .redeem_code(&self.settings, &flow, &code)
+            .await?;
         // The prefix distinguishes these users from local users in the audit log.
-        let name = format!("oidc:{}", claims.name(&self.settings.name_claim));
+        let name = format!("oidc:{}", claims.user_name(&self.settings.name_claim));
         let groups = claims.groups(&self.settings.groups_claim);
-        let Some(role) = self.settings.role_of(&groups.unwrap_or_default()) else {
+        let Some(role) = self.settings.highest_role(&groups.unwrap_or_default()) else {
             return Err(LoginError::NoRole(name));
         };
         let token = users.external_session(&name, role).await?;
@@ -121,6 +124,6 @@ impl Oidc {
 
     /// Returns the `Set-Cookie` value that ends a flow.
     pub(crate) fn expired_cookie() -> String {
-        flow::cookie("", 0)
+        flow::format_flow_cookie("", 0)
     }
 }

@@ -10,9 +10,9 @@ use serde::Deserialize;
 
 use super::LoginError;
 use super::claims::Claims;
-use super::client::{Client, https_url};
-use super::flow::Flow;
-use super::id_token::{Expected, KeySet, TokenError};
+use super::client::{ProviderClient, parse_https_url};
+use super::flow::LoginFlow;
+use super::id_token::{ExpectedClaims, KeySet, TokenError};
 use super::settings::Settings;
 
 /// Time for which the provider's metadata and keys are cached. A withdrawn key is accepted for at
@@ -22,15 +22,15 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b
 
 #[derive(Debug)]
 pub(crate) struct Provider {
-    client: Client,
-    cache: Mutex<Option<Arc<Discovered>>>,
+    client: ProviderClient,
+    cache: Mutex<Option<Arc<DiscoveryResult>>>,
 }
 
 #[derive(Debug)]
-struct Discovered {
+struct DiscoveryResult {
     metadata: Metadata,
     keys: KeySet,
-    at: Instant,
+    fetched_at: Instant,
 }
 
 /// Provider metadata (OpenID Connect Discovery 1.0, section 3).
@@ -46,57 +46,60 @@ struct Metadata {
 }
 
 #[derive(Deserialize)]
-struct Tokens {
+struct TokenResponse {
     id_token: String,
     access_token: Option<String>,
 }
 
-fn encode(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
-fn form(fields: &[(&str, &str)]) -> String {
+fn encode_form(fields: &[(&str, &str)]) -> String {
     let fields = fields.iter();
-    let fields = fields.map(|(name, value)| format!("{name}={}", encode(value)));
+    let fields = fields.map(|(name, value)| format!("{name}={}", percent_encode(value)));
     fields.collect::<Vec<_>>().join("&")
 }
 
 impl Provider {
     pub(crate) fn new(settings: &Settings) -> Self {
         Self {
-            client: Client(settings.trust.clone()),
+            client: ProviderClient(settings.trust.clone()),
             cache: Mutex::default(),
         }
     }
 
-    async fn discovered(&self, issuer: &str) -> Result<Arc<Discovered>, LoginError> {
+    async fn cached_discovery(&self, issuer: &str) -> Result<Arc<DiscoveryResult>, LoginError> {
         let cached = self
             .cache
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        match cached.filter(|cached| cached.at.elapsed() < CACHE_LIFETIME) {
+        match cached.filter(|cached| cached.fetched_at.elapsed() < CACHE_LIFETIME) {
             Some(cached) => Ok(cached),
             None => self.discover(issuer).await,
         }
     }
 
-    async fn discover(&self, issuer: &str) -> Result<Arc<Discovered>, LoginError> {
+    async fn discover(&self, issuer: &str) -> Result<Arc<DiscoveryResult>, LoginError> {
         let base = issuer.trim_end_matches('/');
         let url = format!("{base}/.well-known/openid-configuration");
-        let metadata: Metadata = self.client.json(&url, None, None).await?;
+        let metadata: Metadata = self.client.fetch_json(&url, None, None).await?;
         if metadata.issuer != issuer {
-            let why = format!("{url} reports a different issuer: {:?}", metadata.issuer);
-            return Err(LoginError::Provider(why));
+            let reason = format!("{url} reports a different issuer: {:?}", metadata.issuer);
+            return Err(LoginError::Provider(reason));
         }
-        if https_url(&metadata.authorization_endpoint).is_none() {
-            let why = format!("{url}: authorization_endpoint is not an https:// URL");
-            return Err(LoginError::Provider(why));
+        if parse_https_url(&metadata.authorization_endpoint).is_none() {
+            let reason = format!("{url}: authorization_endpoint is not an https:// URL");
+            return Err(LoginError::Provider(reason));
         }
-        let discovered = Arc::new(Discovered {
-            keys: self.client.json(&metadata.jwks_uri, None, None).await?,
+        let discovered = Arc::new(DiscoveryResult {
+            keys: self
+                .client
+                .fetch_json(&metadata.jwks_uri, None, None)
+                .await?,
             metadata,
-            at: Instant::now(),
+            fetched_at: Instant::now(),
         });
         *self.cache.lock().unwrap_or_else(PoisonError::into_inner) = Some(discovered.clone());
         Ok(discovered)
@@ -105,11 +108,11 @@ impl Provider {
     pub(crate) async fn authorization_url(
         &self,
         settings: &Settings,
-        flow: &Flow,
+        flow: &LoginFlow,
     ) -> Result<String, LoginError> {
-        let discovered = self.discovered(&settings.issuer).await?;
+        let discovered = self.cached_discovery(&settings.issuer).await?;
         let endpoint = &discovered.metadata.authorization_endpoint;
-        let query = form(&[
+        let query = encode_form(&[
             ("response_type", "code"),
             ("client_id", &settings.client_id),
             ("redirect_uri", &settings.redirect_url()),
@@ -124,16 +127,16 @@ impl Provider {
     }
 
     /// Exchanges an authorization code for the verified claims of its user.
-    pub(crate) async fn redeem(
+    pub(crate) async fn redeem_code(
         &self,
         settings: &Settings,
-        flow: &Flow,
+        flow: &LoginFlow,
         code: &str,
     ) -> Result<Claims, LoginError> {
-        let discovered = self.discovered(&settings.issuer).await?;
+        let discovered = self.cached_discovery(&settings.issuer).await?;
         let metadata = &discovered.metadata;
-        let tokens = self.tokens(settings, metadata, flow, code).await?;
-        let expected = Expected {
+        let tokens = self.request_tokens(settings, metadata, flow, code).await?;
+        let expected = ExpectedClaims {
             issuer: &settings.issuer,
             client_id: &settings.client_id,
             nonce: &flow.nonce(),
@@ -152,7 +155,9 @@ impl Provider {
         if claims.groups(&settings.groups_claim).is_none()
             && let (Some(url), Some(token)) = (&metadata.userinfo_endpoint, tokens.access_token)
         {
-            let info = self.client.json(url, Some(format!("Bearer {token}")), None);
+            let info = self
+                .client
+                .fetch_json(url, Some(format!("Bearer {token}")), None);
             if !claims.add_user_info(info.await?) {
                 return Err(LoginError::Provider(format!(
                     "{url} returned a different subject than the ID token"
@@ -162,13 +167,13 @@ impl Provider {
         Ok(claims)
     }
 
-    async fn tokens(
+    async fn request_tokens(
         &self,
         settings: &Settings,
         metadata: &Metadata,
-        flow: &Flow,
+        flow: &LoginFlow,
         code: &str,
-    ) -> Result<Tokens, LoginError> {
+    ) -> Result<TokenResponse, LoginError> {
         let (redirect_url, verifier) = (settings.redirect_url(), flow.code_verifier());
         let mut fields = vec![
             ("grant_type", "authorization_code"),
@@ -177,11 +182,16 @@ impl Provider {
             ("code_verifier", &verifier),
         ];
         let methods = &metadata.token_endpoint_auth_methods_supported;
-        let has_basic = methods.is_empty() || methods.iter().any(|it| it == "client_secret_basic");
+        let has_basic =
+            methods.is_empty() || methods.iter().any(|method| method == "client_secret_basic");
         let mut authorization = None;
         match settings.client_secret() {
             Some(secret) if has_basic => {
-                let credentials = format!("{}:{}", encode(&settings.client_id), encode(secret));
+                let credentials = format!(
+                    "{}:{}",
+                    percent_encode(&settings.client_id),
+                    percent_encode(secret)
+                );
                 authorization = Some(format!("Basic {}", STANDARD.encode(credentials)));
             }
             secret => {
@@ -191,7 +201,7 @@ impl Provider {
         }
         let url = &metadata.token_endpoint;
         self.client
-            .json(url, authorization, Some(form(&fields)))
+            .fetch_json(url, authorization, Some(encode_form(&fields)))
             .await
     }
 }

@@ -6,10 +6,10 @@ use std::path::Path;
 use diwan_auth::Role;
 use diwan_net::ClientTls;
 
-use super::client::https_url;
+use super::client::parse_https_url;
 use crate::ConfigError;
 use crate::settings::ConsoleOidc;
-use diwan_role::secrets::secret;
+use diwan_role::secrets::read_secret_file;
 
 const SECRET_BYTES_MAX: u64 = 4_096;
 
@@ -37,20 +37,20 @@ pub(crate) struct Settings {
     roles: [(Role, Vec<String>); 3],
 }
 
-fn invalid(key: &str, why: impl fmt::Display) -> ConfigError {
-    ConfigError(format!("console.oidc.{key}: {why}"))
+fn invalid_setting(key: &str, reason: impl fmt::Display) -> ConfigError {
+    ConfigError(format!("console.oidc.{key}: {reason}"))
 }
 
-fn required<'a>(key: &str, value: Option<&'a str>) -> Result<&'a str, ConfigError> {
+fn require_setting<'a>(key: &str, value: Option<&'a str>) -> Result<&'a str, ConfigError> {
     let value = value.filter(|value| !value.is_empty());
-    value.ok_or_else(|| invalid(key, "is required for OpenID Connect"))
+    value.ok_or_else(|| invalid_setting(key, "is required for OpenID Connect"))
 }
 
 fn read_secret(path: &Path) -> Result<ClientSecret, ConfigError> {
-    let bytes = secret("console.oidc.client_secret_file", path, SECRET_BYTES_MAX)?;
+    let bytes = read_secret_file("console.oidc.client_secret_file", path, SECRET_BYTES_MAX)?;
     match str::from_utf8(bytes.trim_ascii()) {
         Ok(text) if !text.is_empty() => Ok(ClientSecret(text.to_owned())),
-        _ => Err(invalid(
+        _ => Err(invalid_setting(
             "client_secret_file",
             "must contain one line of text",
         )),
@@ -58,18 +58,22 @@ fn read_secret(path: &Path) -> Result<ClientSecret, ConfigError> {
 }
 
 impl Settings {
-    pub(crate) fn read(section: &ConsoleOidc) -> Result<Option<Self>, ConfigError> {
+    pub(crate) fn from_section(section: &ConsoleOidc) -> Result<Option<Self>, ConfigError> {
         if section.issuer.is_none() && section.client_id.is_none() && section.public_url.is_none() {
             return Ok(None);
         }
-        let issuer = required("issuer", section.issuer.as_deref())?;
-        if https_url(issuer).is_none_or(|url| url.query().is_some()) {
-            return Err(invalid("issuer", "must be an https:// URL without a query"));
+        let issuer = require_setting("issuer", section.issuer.as_deref())?;
+        if parse_https_url(issuer).is_none_or(|url| url.query().is_some()) {
+            return Err(invalid_setting(
+                "issuer",
+                "must be an https:// URL without a query",
+            ));
         }
-        let client_id = required("client_id", section.client_id.as_deref())?;
-        let public_url = required("public_url", section.public_url.as_deref())?;
-        if https_url(public_url).is_none_or(|url| url.path() != "/" || url.query().is_some()) {
-            return Err(invalid(
+        let client_id = require_setting("client_id", section.client_id.as_deref())?;
+        let public_url = require_setting("public_url", section.public_url.as_deref())?;
+        if parse_https_url(public_url).is_none_or(|url| url.path() != "/" || url.query().is_some())
+        {
+            return Err(invalid_setting(
                 "public_url",
                 "must be https://HOST or https://HOST:PORT",
             ));
@@ -80,8 +84,8 @@ impl Settings {
             (Role::Viewer, section.viewer_groups.clone()),
         ];
         if roles.iter().all(|(_, groups)| groups.is_empty()) {
-            let why = "no user could log in; set at least one of admin_groups, operator_groups and viewer_groups";
-            return Err(invalid("admin_groups", why));
+            let reason = "no user could log in; set at least one of admin_groups, operator_groups and viewer_groups";
+            return Err(invalid_setting("admin_groups", reason));
         }
         let trust = match &section.ca_file {
             Some(path) => ClientTls::from_files(path, "localhost", None),
@@ -94,7 +98,7 @@ impl Settings {
             client_id: client_id.to_owned(),
             client_secret: secret_file.map(read_secret).transpose()?,
             public_url: public_url.trim_end_matches('/').to_owned(),
-            trust: trust.map_err(|error| invalid("ca_file", error))?,
+            trust: trust.map_err(|error| invalid_setting("ca_file", error))?,
             scope: scopes.fold("openid".to_owned(), |all, scope| all + " " + scope),
             name_claim: section.name_claim.clone(),
             groups_claim: section.groups_claim.clone(),
@@ -111,7 +115,7 @@ impl Settings {
     }
 
     /// Returns the highest role that one of `groups` has.
-    pub(crate) fn role_of(&self, groups: &[&str]) -> Option<Role> {
+    pub(crate) fn highest_role(&self, groups: &[&str]) -> Option<Role> {
         let has_any = |listed: &[String]| listed.iter().any(|group| groups.contains(&&**group));
         let found = self.roles.iter().find(|(_, listed)| has_any(listed));
         found.map(|(role, _)| *role)
@@ -127,7 +131,7 @@ mod tests {
         public_url = 'https://diwan.test'\nadmin_groups = ['ops']\nca_file = '/no/such'";
 
     #[test]
-    fn invalid_settings_are_named() {
+    fn errors_name_the_invalid_setting() {
         for (from, to, message) in [
             ("https://id", "http://id", "console.oidc.issuer: must be"),
             ("'diwan'", "''", "console.oidc.client_id: is required"),
@@ -137,7 +141,7 @@ mod tests {
             ("", "", "console.oidc.ca_file: /no/such"),
         ] {
             let text = VALID.replacen(from, to, 1);
-            let error = Settings::from(&Overrides::default(), &text).err();
+            let error = Settings::from_text(&Overrides::default(), &text).err();
             let error = error.unwrap().0;
             assert!(error.contains(message), "{error}");
         }
@@ -146,7 +150,7 @@ mod tests {
     #[test]
     fn the_environment_sets_nested_keys() {
         let variable = ("DIWAN__CONSOLE__OIDC__ADMIN_GROUPS".into(), "a, b".into());
-        let merged = environment::merge(VALID, [variable].into_iter()).unwrap();
+        let merged = environment::merge_variables(VALID, [variable].into_iter()).unwrap();
         let merged: toml::Table = merged.unwrap().parse().unwrap();
         let section = &merged["console"]["oidc"];
         assert_eq!(section["admin_groups"], vec!["a", "b"].into());

@@ -21,7 +21,7 @@ use super::CHECK_INTERVAL;
 /// Frame class of a [`PageRequest`]. The response has the records, and is empty after the last.
 const READ_ARCHIVE: &str = "diwan.ReadArchive";
 /// The response of a member whose own archive is damaged. No list of records has this encoding.
-const DAMAGED: &[u8] = b"damaged";
+const DAMAGED_RESPONSE: &[u8] = b"damaged";
 const PAGE_BYTES: usize = 1 << 20;
 /// Timeout of a request. The member verifies its archive before it returns the first page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,13 +30,13 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 struct PageRequest {
     log: String,
     /// The requester's progress, unless the log is in an external store.
-    progress: Option<Progress>,
+    progress: Option<LogProgress>,
     /// Log index and number of the last record of the previous page.
     after: Option<(u64, u32)>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Progress {
+struct LogProgress {
     cluster_id: Option<u64>,
     cluster_suffix: String,
     applied: u64,
@@ -62,7 +62,7 @@ enum RepairError {
     Task(#[from] JoinError),
 }
 
-pub(super) fn start(
+pub(super) fn start_archive_repair(
     node: &diwan_role::Node,
     handle: &NodeHandle,
     archives: Vec<(String, Archive)>,
@@ -70,7 +70,7 @@ pub(super) fn start(
 ) {
     for log in crate::all_logs() {
         if let Some((_, archive)) = archives.iter().find(|(name, _)| name == log) {
-            let watcher = Watcher {
+            let watcher = ArchiveWatcher {
                 node: node.clone(),
                 handle: handle.clone(),
                 log,
@@ -88,10 +88,10 @@ pub(super) fn start(
     });
 }
 
-async fn progress_of(node: &NodeHandle, log: &str) -> Option<Progress> {
+async fn log_progress(node: &NodeHandle, log: &str) -> Option<LogProgress> {
     let name = log.to_owned();
     let status = node.of(log).ask(move |node| node.status(&name)).await??;
-    Some(Progress {
+    Some(LogProgress {
         cluster_id: status.cluster_id.map(|id| id.random),
         cluster_suffix: node.cluster_suffix().await?,
         applied: status.applied,
@@ -106,10 +106,10 @@ async fn read_page(
     let request: PageRequest = serde_json::from_slice(&request).ok()?;
     let (_, archive) = archives.into_iter().find(|(log, _)| *log == request.log)?;
     if let Some(wanted) = &request.progress {
-        let own = progress_of(&node, &request.log).await?;
-        let shares_history =
-            own.cluster_id == wanted.cluster_id && own.cluster_suffix == wanted.cluster_suffix;
-        if !shares_history || own.applied < wanted.applied {
+        let own_progress = log_progress(&node, &request.log).await?;
+        let shares_history = own_progress.cluster_id == wanted.cluster_id
+            && own_progress.cluster_suffix == wanted.cluster_suffix;
+        if !shares_history || own_progress.applied < wanted.applied {
             return None;
         }
     }
@@ -129,7 +129,7 @@ async fn read_page(
         let records = archive.read_after(after, last, PAGE_BYTES).ok()?;
 
         Some(match archive.damaged_file() {
-            Some(_) => Bytes::from_static(DAMAGED),
+            Some(_) => Bytes::from_static(DAMAGED_RESPONSE),
             None => encode_records(records),
         })
     };
@@ -137,7 +137,7 @@ async fn read_page(
 }
 
 /// The task that verifies and repairs one archive.
-struct Watcher {
+struct ArchiveWatcher {
     node: diwan_role::Node,
     handle: NodeHandle,
     log: &'static str,
@@ -148,7 +148,7 @@ struct Watcher {
     copied_members: BTreeSet<String>,
 }
 
-impl Watcher {
+impl ArchiveWatcher {
     async fn run(mut self, scrub_interval: Option<Duration>) {
         // The archive is verified when it is opened.
         let mut verified_at = Instant::now();
@@ -160,13 +160,13 @@ impl Watcher {
                 verified_at = Instant::now();
             }
 
-            if let Err(error) = self.check(is_scrub_due).await {
+            if let Err(error) = self.verify_and_repair(is_scrub_due).await {
                 tracing::warn!(log = self.log, %error, "cannot verify or repair an archive");
             }
         }
     }
 
-    async fn check(&mut self, is_scrub_due: bool) -> Result<(), RepairError> {
+    async fn verify_and_repair(&mut self, is_scrub_due: bool) -> Result<(), RepairError> {
         let archive = self.archive.clone();
         let inspect = move || {
             if is_scrub_due || !archive.path().exists() {
@@ -222,7 +222,7 @@ impl Watcher {
     async fn copy_from(&self, member: &str) -> Result<(), RepairError> {
         let mut request = PageRequest {
             log: self.log.to_owned(),
-            progress: progress_of(&self.handle, self.log).await,
+            progress: log_progress(&self.handle, self.log).await,
             after: None,
         };
 
@@ -232,7 +232,7 @@ impl Watcher {
                 .handle
                 .call(member.parse()?, READ_ARCHIVE, content, PAGE_TIMEOUT)
                 .await?;
-            if page == DAMAGED {
+            if page == DAMAGED_RESPONSE {
                 return Err(RepairError::AlsoDamaged);
             }
 

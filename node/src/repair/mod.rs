@@ -26,7 +26,7 @@ pub(crate) fn scrub_options(settings: &settings::Storage) -> ScrubOptions {
     }
 }
 
-pub(crate) fn start(
+pub(crate) fn start_damage_detection(
     node: &diwan_role::Node,
     handle: &NodeHandle,
     storage: &Storage,
@@ -37,7 +37,7 @@ pub(crate) fn start(
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .clone();
-    archives::start(node, handle, archives, options.interval);
+    archives::start_archive_repair(node, handle, archives, options.interval);
 
     for store in ["metrics", "observe"] {
         tokio::spawn(watch_telemetry(

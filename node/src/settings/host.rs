@@ -6,14 +6,14 @@ use std::net::{IpAddr, SocketAddr};
 use diwan_raft::PeerId;
 use toml::{Table, Value};
 
-use crate::settings::tables;
+use crate::settings::settings_tables;
 use crate::transport::all_ports;
 
 /// Default port for traffic between nodes.
 pub(crate) const NODE_PORT: u16 = 8701;
 
 /// Returns the default node name for `host`.
-pub(crate) fn node(host: IpAddr) -> PeerId {
+pub(crate) fn default_node_name(host: IpAddr) -> PeerId {
     let host = match host {
         IpAddr::V4(ip) => ip.to_string(),
         IpAddr::V6(ip) => format!("[{ip}]"),
@@ -25,15 +25,15 @@ pub(crate) fn node(host: IpAddr) -> PeerId {
 ///
 /// Returns the keys of the ports that stay on loopback, each with the authentication settings that
 /// it lacks.
-pub(crate) fn add(file: &mut Table, host: IpAddr) -> Vec<(String, String)> {
+pub(crate) fn add_host_addresses(file: &mut Table, host: IpAddr) -> Vec<(String, String)> {
     let mut kept_local = Vec::new();
-    for (table, keys) in tables() {
+    for (table, keys) in settings_tables() {
         for (key, default) in (keys.defaults)() {
             let default = default.as_str().and_then(|text| text.parse().ok());
             let Some(default) = default.filter(|addr: &SocketAddr| addr.ip().is_loopback()) else {
                 continue;
             };
-            let of_table = match table {
+            let section = match table {
                 "" => &mut *file,
                 table => {
                     let inner = file.entry(table).or_insert_with(|| Table::new().into());
@@ -44,7 +44,7 @@ pub(crate) fn add(file: &mut Table, host: IpAddr) -> Vec<(String, String)> {
                     inner
                 }
             };
-            if of_table.contains_key(&key) {
+            if section.contains_key(&key) {
                 continue;
             }
             if !host.is_loopback() {
@@ -54,7 +54,7 @@ pub(crate) fn add(file: &mut Table, host: IpAddr) -> Vec<(String, String)> {
                 let port = all_ports().find(|port| port.key.split_once('.') == Some((table, &key)));
                 let guards = port.map_or(&[][..], |port| port.leaves_loopback_with);
                 let is_set = |guard: &&str| {
-                    !matches!(of_table.get(*guard), None | Some(Value::Boolean(false)))
+                    !matches!(section.get(*guard), None | Some(Value::Boolean(false)))
                 };
                 if !guards.is_empty() && !guards.iter().any(is_set) {
                     let guards = guards.iter().map(|guard| format!("{table}.{guard}"));
@@ -64,7 +64,7 @@ pub(crate) fn add(file: &mut Table, host: IpAddr) -> Vec<(String, String)> {
                 }
             }
             let moved = SocketAddr::new(host, default.port());
-            of_table.insert(key, moved.to_string().into());
+            section.insert(key, moved.to_string().into());
         }
     }
     kept_local
@@ -74,16 +74,16 @@ pub(crate) fn add(file: &mut Table, host: IpAddr) -> Vec<(String, String)> {
 mod tests {
     use super::*;
 
-    fn moved(text: &str, host: &str) -> (Table, Vec<(String, String)>) {
+    fn apply_host(text: &str, host: &str) -> (Table, Vec<(String, String)>) {
         let mut file: Table = toml::from_str(text).unwrap();
-        let kept_local = add(&mut file, host.parse().unwrap());
+        let kept_local = add_host_addresses(&mut file, host.parse().unwrap());
         (file, kept_local)
     }
 
     #[test]
     fn ports_that_need_a_login_stay_on_loopback() {
         let text = "[saga]\nusers_file = 'x'\n[tx]\nlisten = '127.0.0.1:1'\n[config]\nopen = false";
-        let (file, kept_local) = moved(text, "10.0.0.1");
+        let (file, kept_local) = apply_host(text, "10.0.0.1");
         assert_eq!(file["saga"]["listen"].as_str(), Some("10.0.0.1:8792"));
         assert_eq!(file["tx"]["listen"].as_str(), Some("127.0.0.1:1"));
         assert_eq!(file["registry"]["listen"].as_str(), Some("10.0.0.1:9600"));
@@ -98,11 +98,14 @@ mod tests {
     }
 
     #[test]
-    fn another_address_of_loopback_has_everything() {
-        let (file, kept_local) = moved("", "127.0.0.2");
+    fn loopback_host_moves_all_ports() {
+        let (file, kept_local) = apply_host("", "127.0.0.2");
         assert_eq!(file["admin"].as_str(), Some("127.0.0.2:8790"));
         assert_eq!(file["tx"]["http"].as_str(), Some("127.0.0.2:7091"));
         assert!(kept_local.is_empty());
-        assert_eq!(node("::1".parse().unwrap()).to_string(), "[::1]:8701");
+        assert_eq!(
+            default_node_name("::1".parse().unwrap()).to_string(),
+            "[::1]:8701"
+        );
     }
 }

@@ -17,11 +17,11 @@ use diwan_raft::{Configuration, PeerId};
 use diwan_runtime::JraftAddress;
 use toml::Table;
 
-use crate::probe::Access;
+use crate::probe::ProbeAccess;
 use crate::security::Security;
 use crate::transport::{self, NodePorts, Transport};
 use crate::{ROLES, console_port, environment};
-use diwan_role::settings::{ConfigError, Keys, malformed, within};
+use diwan_role::settings::{ConfigError, Keys, check_in_range, redacted_toml_error};
 use diwan_role::{Role, RoleDescriptor};
 use sections::TABLES;
 pub(crate) use sections::{
@@ -56,7 +56,7 @@ pub struct Overrides {
 #[derive(Debug)]
 pub(crate) struct Settings {
     /// Keys that are set explicitly, as `table.key`.
-    pub(crate) given: BTreeSet<String>,
+    pub(crate) explicit_keys: BTreeSet<String>,
     /// The configured values, plus the addresses derived from `--host`.
     pub(crate) table: Table,
     pub(crate) shared: SharedSettings,
@@ -64,7 +64,7 @@ pub(crate) struct Settings {
     /// it lacks.
     pub(crate) kept_local: Vec<(String, String)>,
     /// Roles that are disabled because an external log store does not retain log entries.
-    pub(crate) off_by_engine: Vec<&'static str>,
+    pub(crate) disabled_by_external_store: Vec<&'static str>,
     pub(crate) node: PeerId,
     pub(crate) data: PathBuf,
     pub(crate) initial: Configuration,
@@ -89,23 +89,24 @@ pub(crate) struct Settings {
     pub(crate) clock: Clock,
     pub(crate) engine: Engine,
     /// Address and access rules of the probe port.
-    pub(crate) probe: Option<(SocketAddr, Access)>,
+    pub(crate) probe: Option<(SocketAddr, ProbeAccess)>,
     /// Settings of the console port for remote users.
-    pub(crate) console: Option<console_port::Port>,
+    pub(crate) console: Option<console_port::ConsolePort>,
     /// Address of the external log store, if the node uses one.
-    pub(crate) engine_at: Option<Address>,
+    pub(crate) external_store_address: Option<Address>,
 }
 
 /// Returns all settings tables with their keys. The first is the top level of the file, whose keys
 /// include the other tables.
-pub(crate) fn tables() -> impl Iterator<Item = (&'static str, Keys)> {
+pub(crate) fn settings_tables() -> impl Iterator<Item = (&'static str, Keys)> {
     let roles = ROLES.iter().map(|role| (role.name, role.keys));
     TABLES.into_iter().chain(roles)
 }
 
 /// Returns every valid key with its table. A table's name is a key of the top level.
-pub(crate) fn keys() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let keys = tables().flat_map(|(table, keys)| keys.accepted().map(move |key| (table, key)));
+pub(crate) fn all_keys() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let keys =
+        settings_tables().flat_map(|(table, keys)| keys.accepted().map(move |key| (table, key)));
     keys.chain(ROLES.iter().map(|role| ("", role.name)))
 }
 
@@ -124,37 +125,37 @@ impl Settings {
             }
             None => (String::new(), Path::new("")),
         };
-        let named = |error| match arguments.config {
+        let with_file_name = |error| match arguments.config {
             Some(_) => ConfigError(format!("{}: {error}", name.display())),
             None => error,
         };
-        parse(&text).map_err(named)?;
+        parse_settings_file(&text).map_err(with_file_name)?;
         // A variable that is not valid Unicode is ignored.
         let variables = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
-        match environment::merge(&text, variables)? {
-            Some(merged) => Self::from(arguments, &merged).map_err(|error| {
+        match environment::merge_variables(&text, variables)? {
+            Some(merged) => Self::from_text(arguments, &merged).map_err(|error| {
                 ConfigError(format!(
                     "after applying the DIWAN__ environment variables: {error}"
                 ))
             }),
-            None => Self::from(arguments, &text).map_err(named),
+            None => Self::from_text(arguments, &text).map_err(with_file_name),
         }
     }
 
-    pub(crate) fn from(arguments: &Overrides, text: &str) -> Result<Self, ConfigError> {
-        let (mut file, mut given) = parse(text)?;
-        let mut table: Table = toml::from_str(text).map_err(malformed)?;
+    pub(crate) fn from_text(arguments: &Overrides, text: &str) -> Result<Self, ConfigError> {
+        let (mut file, mut explicit_keys) = parse_settings_file(text)?;
+        let mut table: Table = toml::from_str(text).map_err(redacted_toml_error)?;
         // Logins decide which ports `host` moves off loopback, so their defaults come first.
         let implied = transport::add_defaults(&mut table, &file.security);
         // systemd passes a service's state directory in this variable.
-        let of_service = || std::env::var_os("STATE_DIRECTORY").map(PathBuf::from);
+        let state_directory = || std::env::var_os("STATE_DIRECTORY").map(PathBuf::from);
         let data = arguments
             .data
             .clone()
             .or(file.data.take())
-            .or_else(of_service);
+            .or_else(state_directory);
         let data = data.unwrap_or_else(|| "diwan-data".into());
         let restored = restored::add_defaults(&mut table, &data)?;
         let host = arguments.host.or(file.host);
@@ -166,23 +167,23 @@ impl Settings {
                      it must be a specific address that they can reach"
                 )));
             }
-            Some(host) => host::add(&mut table, host),
+            Some(host) => host::add_host_addresses(&mut table, host),
         };
         let completed;
         let text = if host.is_some() || !implied.is_empty() || !restored.is_empty() {
             completed = table.to_string();
-            file = toml::from_str(&completed).map_err(malformed)?;
+            file = toml::from_str(&completed).map_err(redacted_toml_error)?;
             &completed
         } else {
             text
         };
-        let wrong = |what: &dyn fmt::Display| ConfigError(what.to_string());
+        let config_error = |what: &dyn fmt::Display| ConfigError(what.to_string());
         let node = match (&arguments.node, &file.node) {
             (Some(node), _) => node.clone(),
-            (None, Some(node)) => node.parse().map_err(|error| wrong(&error))?,
+            (None, Some(node)) => node.parse().map_err(|error| config_error(&error))?,
             (None, None) => match (host, diwan_runtime::node_of(&data)) {
-                (Some(host), _) => host::node(host),
-                (None, Some(node)) => node.parse().map_err(|error| wrong(&error))?,
+                (Some(host), _) => host::default_node_name(host),
+                (None, Some(node)) => node.parse().map_err(|error| config_error(&error))?,
                 (None, None) => PeerId::new("127.0.0.1", host::NODE_PORT),
             },
         };
@@ -192,10 +193,10 @@ impl Settings {
         } else {
             &arguments.peers
         };
-        let initial = initial(&node, peers, join)?;
+        let initial = initial_members(&node, peers, join)?;
         let admin = arguments.admin.unwrap_or(file.admin);
         if arguments.admin.is_some() {
-            given.insert("admin".to_owned());
+            explicit_keys.insert("admin".to_owned());
         }
         if !admin.ip().is_loopback() {
             return Err(ConfigError(format!(
@@ -204,21 +205,21 @@ impl Settings {
                 admin.port()
             )));
         }
-        check_group(&file.raft.group)?;
-        within(
+        check_group_name(&file.raft.group)?;
+        check_in_range(
             "raft.election_timeout_ms",
             file.raft.election_timeout_ms,
             50,
             60_000,
         )?;
-        within(
+        check_in_range(
             "raft.snapshot_log_bytes",
             file.raft.snapshot_log_bytes,
             1 << 10,
             1 << 40,
         )?;
         // The largest batch must fit into a segment.
-        within(
+        check_in_range(
             "wal.segment_bytes",
             file.wal.segment_bytes.into(),
             16 << 20,
@@ -229,75 +230,75 @@ impl Settings {
                 "wal.segment_bytes: must be a multiple of 4096".to_owned(),
             ));
         }
-        within(
+        check_in_range(
             "limits.connections_max",
             file.limits.connections_max as u64,
             1,
             1 << 24,
         )?;
-        within(
+        check_in_range(
             "limits.in_flight_max",
             file.limits.in_flight_max as u64,
             1,
             1 << 30,
         )?;
-        within(
+        check_in_range(
             "limits.request_memory_bytes_max",
             file.limits.request_memory_bytes_max as u64,
             16 << 20,
             1 << 40,
         )?;
-        within(
+        check_in_range(
             "limits.cache_bytes_max",
             file.limits.cache_bytes_max as u64,
             1 << 20,
             1 << 40,
         )?;
-        within(
+        check_in_range(
             "archive.keep_hours",
             file.archive.keep_hours,
             1,
             24 * 36_500,
         )?;
-        within(
+        check_in_range(
             "clock.skew_ms_max",
             file.clock.skew_ms_max,
             1_000,
             86_400_000,
         )?;
-        within(
+        check_in_range(
             "clock.jump_minutes_max",
             file.clock.jump_minutes_max,
             1,
             1 << 30,
         )?;
-        within("archive.entries_max", file.archive.entries_max, 1, 1 << 40)?;
-        within(
+        check_in_range("archive.entries_max", file.archive.entries_max, 1, 1 << 40)?;
+        check_in_range(
             "storage.scrub_interval_s",
             file.storage.scrub_interval_s,
             0,
             1 << 30,
         )?;
-        within(
+        check_in_range(
             "storage.scrub_bytes_per_second",
             file.storage.scrub_bytes_per_second,
             1 << 20,
             1 << 40,
         )?;
-        within("limits.stop_ms", file.limits.stop_ms, 0, 600_000)?;
-        within("engine.lease_ms", file.engine.lease_ms, 100, 600_000)?;
-        within("engine.timeout_ms", file.engine.timeout_ms, 50, 600_000)?;
-        within(
+        check_in_range("limits.stop_ms", file.limits.stop_ms, 0, 600_000)?;
+        check_in_range("engine.lease_ms", file.engine.lease_ms, 100, 600_000)?;
+        check_in_range("engine.timeout_ms", file.engine.timeout_ms, 50, 600_000)?;
+        check_in_range(
             "engine.snapshot_log_bytes",
             file.engine.snapshot_log_bytes,
             1 << 10,
             1 << 40,
         )?;
         let url = arguments.log.as_ref().or(file.engine.url.as_ref());
-        let engine_at = url.map(|url| url.parse()).transpose();
-        let engine_at = engine_at
+        let external_store_address = url.map(|url| url.parse()).transpose();
+        let external_store_address = external_store_address
             .map_err(|error: AddressError| ConfigError(format!("engine.url or --log: {error}")))?;
-        if engine_at.is_some() && join {
+        if external_store_address.is_some() && join {
             return Err(ConfigError(
                 "join cannot be used with an external log store; list all nodes in peers instead"
                     .to_owned(),
@@ -308,29 +309,29 @@ impl Settings {
         let jraft = jraft.map_err(|error: diwan_runtime::JraftAddressError| {
             ConfigError(format!("raft.jraft: {error}"))
         })?;
-        let (mut roles, mut off_by_engine) = (Vec::new(), Vec::new());
+        let (mut roles, mut disabled_by_external_store) = (Vec::new(), Vec::new());
         for role in ROLES {
             let config = (role.read)(text)?;
-            let mut is_on = config.is_enabled() && !arguments.off.contains(&role.name);
-            if is_on && engine_at.is_some() && role.keeps_entries {
+            let mut is_enabled = config.is_enabled() && !arguments.off.contains(&role.name);
+            if is_enabled && external_store_address.is_some() && role.keeps_entries {
                 let name = role.name;
-                if given.contains(&format!("{name}.enabled")) {
+                if explicit_keys.contains(&format!("{name}.enabled")) {
                     return Err(ConfigError(format!(
                         "{name}.enabled = true: this role retains log entries, which requires \
                          logs on local disk instead of an external log store"
                     )));
                 }
-                is_on = false;
-                off_by_engine.push(name);
+                is_enabled = false;
+                disabled_by_external_store.push(name);
             }
-            roles.push((role, is_on.then_some(config)));
+            roles.push((role, is_enabled.then_some(config)));
         }
         if file.console.certificate.is_none() && file.console.key.is_none() {
             file.console.certificate = file.security.certificate.clone();
             file.console.key = file.security.key.clone();
         }
-        let console = console_port::Port::read(&file.console, &file.tls)?;
-        let access = Access::read(&file.probe)?;
+        let console = console_port::ConsolePort::from_settings(&file.console, &file.tls)?;
+        let access = ProbeAccess::from_settings(&file.probe)?;
         let probe = arguments.probe.or(file.probe.listen);
         let own_ports = NodePorts {
             node: &node,
@@ -338,19 +339,19 @@ impl Settings {
             admin,
             probe,
         };
-        let on = roles.iter().filter(|(_, config)| config.is_some());
-        let shared = SharedSettings::collect(&table, on.clone().map(|(role, _)| *role));
-        let on: Vec<&str> = on.map(|(role, _)| role.name).collect();
-        let transport = Transport::new(&file.security, &table, &own_ports, &on)?;
+        let enabled_roles = roles.iter().filter(|(_, config)| config.is_some());
+        let shared = SharedSettings::collect(&table, enabled_roles.clone().map(|(role, _)| *role));
+        let enabled_roles: Vec<&str> = enabled_roles.map(|(role, _)| role.name).collect();
+        let transport = Transport::new(&file.security, &table, &own_ports, &enabled_roles)?;
         Ok(Self {
             transport,
             implied,
             restored,
-            given,
+            explicit_keys,
             table,
             shared,
             kept_local,
-            off_by_engine,
+            disabled_by_external_store,
             jraft,
             security: Security::load(&file.cluster, &file.tls)?,
             tls: file.tls,
@@ -369,7 +370,7 @@ impl Settings {
             engine: file.engine,
             probe: probe.map(|at| (at, access)),
             console,
-            engine_at,
+            external_store_address,
         })
     }
 }
@@ -379,7 +380,7 @@ impl Settings {
 pub fn security(path: &Path) -> Result<Security, ConfigError> {
     let read = || {
         let text = std::fs::read_to_string(path).map_err(|error| ConfigError(error.to_string()))?;
-        let (file, _) = parse(&text)?;
+        let (file, _) = parse_settings_file(&text)?;
         Security::load(&file.cluster, &file.tls)
     };
     read().map_err(|error| ConfigError(format!("{}: {error}", path.display())))
@@ -392,7 +393,11 @@ impl Raft {
 }
 
 /// Returns the initial members of a new cluster according to this node's settings.
-fn initial(node: &PeerId, peers: &[String], join: bool) -> Result<Configuration, ConfigError> {
+fn initial_members(
+    node: &PeerId,
+    peers: &[String],
+    join: bool,
+) -> Result<Configuration, ConfigError> {
     if join {
         return match peers {
             [] => Ok(Configuration::default()),
@@ -423,7 +428,7 @@ fn initial(node: &PeerId, peers: &[String], join: bool) -> Result<Configuration,
 }
 
 /// Validates a group name. JRaft accepts the same names.
-fn check_group(name: &str) -> Result<(), ConfigError> {
+fn check_group_name(name: &str) -> Result<(), ConfigError> {
     let plain = |char: char| char.is_ascii_alphanumeric() || matches!(char, '-' | '_');
     if name.starts_with(|char: char| char.is_ascii_alphabetic())
         && name.chars().all(plain)
@@ -437,37 +442,37 @@ fn check_group(name: &str) -> Result<(), ConfigError> {
 }
 
 /// Parses the settings file. Also returns the keys that it sets, as `table.key`.
-fn parse(text: &str) -> Result<(File, BTreeSet<String>), ConfigError> {
-    let mut given = BTreeSet::new();
-    let document = toml::de::DeTable::parse(text).map_err(malformed)?;
-    check_table(text, "", document.get_ref(), &mut given)?;
-    let file = toml::from_str(text).map_err(malformed)?;
-    Ok((file, given))
+fn parse_settings_file(text: &str) -> Result<(File, BTreeSet<String>), ConfigError> {
+    let mut explicit_keys = BTreeSet::new();
+    let document = toml::de::DeTable::parse(text).map_err(redacted_toml_error)?;
+    check_table(text, "", document.get_ref(), &mut explicit_keys)?;
+    let file = toml::from_str(text).map_err(redacted_toml_error)?;
+    Ok((file, explicit_keys))
 }
 
 /// Returns the dotted name of a key.
-pub(crate) fn full_name(table: &str, key: &str) -> String {
+pub(crate) fn dotted_key_name(table: &str, key: &str) -> String {
     match table {
         "" => key.to_owned(),
         table => format!("{table}.{key}"),
     }
 }
 
-/// Checks the keys of a table and of the tables in it, and adds their names to `given`.
+/// Checks the keys of a table and of the tables in it, and adds their names to `explicit_keys`.
 fn check_table(
     text: &str,
     table: &str,
     content: &toml::de::DeTable<'_>,
-    given: &mut BTreeSet<String>,
+    explicit_keys: &mut BTreeSet<String>,
 ) -> Result<(), ConfigError> {
     for (key, value) in content {
         check_key(text, table, key)?;
-        let name = full_name(table, key.get_ref());
+        let name = dotted_key_name(table, key.get_ref());
         match value.get_ref().as_table() {
-            Some(inner) if tables().any(|(known, _)| known == name) => {
-                check_table(text, &name, inner, given)?;
+            Some(inner) if settings_tables().any(|(candidate, _)| candidate == name) => {
+                check_table(text, &name, inner, explicit_keys)?;
             }
-            _ => drop(given.insert(name)),
+            _ => drop(explicit_keys.insert(name)),
         }
     }
     Ok(())
@@ -480,19 +485,19 @@ fn check_key(
     key: &toml::Spanned<toml::de::DeString<'_>>,
 ) -> Result<(), ConfigError> {
     let name: &str = key.get_ref();
-    if keys().any(|known| known == (table, name)) {
+    if all_keys().any(|candidate| candidate == (table, name)) {
         return Ok(());
     }
     let line = text[..key.span().start].matches('\n').count() + 1;
     // Prefer the same key in another table to a different key in this table.
-    let nearest = keys().min_by_key(|(its_table, key)| {
-        (strsim::damerau_levenshtein(key, name), *its_table != table)
+    let nearest = all_keys().min_by_key(|(key_table, key)| {
+        (strsim::damerau_levenshtein(key, name), *key_table != table)
     });
-    let (its_table, nearest) = nearest.unwrap_or_default();
+    let (key_table, nearest) = nearest.unwrap_or_default();
     Err(ConfigError(format!(
         "line {line}: unknown key `{}`; did you mean `{}`?",
-        full_name(table, name),
-        full_name(its_table, nearest)
+        dotted_key_name(table, name),
+        dotted_key_name(key_table, nearest)
     )))
 }
 

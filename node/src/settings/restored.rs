@@ -10,11 +10,11 @@ use diwan_backup::{SETTINGS_FILE, restored_settings};
 use diwan_role::settings::ConfigError;
 use toml::{Table, Value};
 
-use super::tables;
+use super::settings_tables;
 
 /// This setting must be given explicitly, so that a trial restore uses the bucket of the running
 /// cluster only on request.
-pub(crate) const TIER: &str = "mq.tier";
+pub(crate) const TIER_KEY: &str = "mq.tier";
 
 /// Adds the restored values of the keys that `file` does not set, and returns those keys.
 pub(super) fn add_defaults(file: &mut Table, data: &Path) -> Result<BTreeSet<String>, ConfigError> {
@@ -28,7 +28,7 @@ pub(super) fn add_defaults(file: &mut Table, data: &Path) -> Result<BTreeSet<Str
 
     let mut added = BTreeSet::new();
     for (name, value) in restored {
-        if name != TIER && add_default(file, &name, &value).is_some() {
+        if name != TIER_KEY && add_default(file, &name, &value).is_some() {
             added.insert(name);
         }
     }
@@ -38,7 +38,8 @@ pub(super) fn add_defaults(file: &mut Table, data: &Path) -> Result<BTreeSet<Str
 /// Returns `None` if the setting is unknown, is set already, or has its usual default.
 fn add_default(file: &mut Table, name: &str, value: &str) -> Option<()> {
     let (table, key) = name.split_once('.')?;
-    let (_, keys) = tables().find(|(known, keys)| *known == table && keys.names.contains(&key))?;
+    let (_, keys) = settings_tables()
+        .find(|(candidate, keys)| *candidate == table && keys.names.contains(&key))?;
 
     // The digest of a secret does not parse.
     let value: Value = value.parse().ok()?;

@@ -9,7 +9,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use super::{Archive, full_name};
+use super::{Archive, dotted_key_name};
 
 /// Prefix of a value that stands for a secret or for the content of a file with secrets.
 const DIGEST_PREFIX: &str = "sha256:";
@@ -47,7 +47,7 @@ impl SharedSettings {
                     }
                     Some(value) => value.to_string(),
                 };
-                values.insert(full_name(table, key), value);
+                values.insert(dotted_key_name(table, key), value);
             }
         }
         Self(values)
@@ -101,8 +101,12 @@ mod tests {
     use super::*;
     use crate::settings::{Overrides, Settings};
 
-    fn differences(first: &str, second: &str) -> Vec<String> {
-        let read = |text| Settings::from(&Overrides::default(), text).unwrap().shared;
+    fn differences_between(first: &str, second: &str) -> Vec<String> {
+        let read = |text| {
+            Settings::from_text(&Overrides::default(), text)
+                .unwrap()
+                .shared
+        };
         let names = ["a".to_owned(), "b".to_owned()];
         describe_differences(names.iter().zip(&[read(first), read(second)]))
     }
@@ -117,19 +121,19 @@ mod tests {
     }
 
     #[test]
-    fn defaults_local_settings_and_disabled_roles_are_no_difference() {
+    fn defaults_local_settings_and_disabled_roles_do_not_differ() {
         for other in [
             "mq.keep_hours = 72",
             "mq.reserve_mb = 1",
             "mq = { enabled = false, keep_hours = 1 }",
         ] {
-            assert_eq!(differences("", other), [""; 0], "{other}");
+            assert_eq!(differences_between("", other), [""; 0], "{other}");
         }
     }
 
     #[test]
     fn a_difference_names_its_values_but_no_secret() {
-        let found = differences("", "mq.keep_hours = 2160\njob.access_token = 'hunter2'");
+        let found = differences_between("", "mq.keep_hours = 2160\njob.access_token = 'hunter2'");
 
         assert_eq!(found.len(), 2, "{found:?}");
         assert!(found[0].starts_with("job.access_token differs"));

@@ -1,18 +1,18 @@
 use super::*;
 use crate::logging::Format;
 
-fn read(text: &str) -> Result<Settings, String> {
+fn read_settings(text: &str) -> Result<Settings, String> {
     let arguments = Overrides {
         node: Some(PeerId::new("127.0.0.1", 8701)),
         data: Some("d".into()),
         ..Overrides::default()
     };
-    Settings::from(&arguments, text).map_err(|error| error.to_string())
+    Settings::from_text(&arguments, text).map_err(|error| error.to_string())
 }
 
 #[test]
-fn an_unknown_key_is_refused_with_the_nearest_one() {
-    for (text, says) in [
+fn unknown_key_is_rejected_with_a_suggestion() {
+    for (text, expected) in [
         (
             "nod = 'a:1'",
             "line 1: unknown key `nod`; did you mean `node`?",
@@ -42,13 +42,13 @@ fn an_unknown_key_is_refused_with_the_nearest_one() {
             "line 1: unknown key `lgo`; did you mean `log`?",
         ),
     ] {
-        assert_eq!(read(text).unwrap_err(), says);
+        assert_eq!(read_settings(text).unwrap_err(), expected);
     }
 }
 
 #[test]
-fn values_that_make_no_sense_are_refused() {
-    for (text, says) in [
+fn invalid_values_are_rejected() {
+    for (text, expected) in [
         (
             "admin = '0.0.0.0:8790'",
             "must be a loopback address, such as 127.0.0.1:8790",
@@ -86,63 +86,78 @@ fn values_that_make_no_sense_are_refused() {
         ("raft = 7", "invalid type"),
         ("a = [", "line 1"),
     ] {
-        let error = read(text).unwrap_err();
-        assert!(error.contains(says), "{text}: {error}");
+        let error = read_settings(text).unwrap_err();
+        assert!(error.contains(expected), "{text}: {error}");
     }
 }
 
 #[test]
-fn a_node_that_is_told_nothing_is_the_one_of_its_directory() {
+fn node_name_defaults_to_the_one_in_the_data_directory() {
     let root = tempfile::tempdir().unwrap();
-    let named = |data: &Path| {
+    let node_name_in = |data: &Path| {
         let arguments = Overrides {
             data: Some(data.to_owned()),
             ..Overrides::default()
         };
-        let settings = Settings::from(&arguments, "");
+        let settings = Settings::from_text(&arguments, "");
         settings.map(|settings| settings.node.to_string())
     };
-    assert_eq!(named(root.path()).unwrap(), "127.0.0.1:8701");
-    let own = Settings::from(&Overrides::default(), "").unwrap();
-    assert_eq!(own.node.to_string(), "127.0.0.1:8701");
+    assert_eq!(node_name_in(root.path()).unwrap(), "127.0.0.1:8701");
+    let default_settings = Settings::from_text(&Overrides::default(), "").unwrap();
+    assert_eq!(default_settings.node.to_string(), "127.0.0.1:8701");
     std::fs::write(root.path().join("node"), "diwan 1\n10.0.0.1:9\n").unwrap();
-    assert_eq!(named(root.path()).unwrap(), "10.0.0.1:9");
+    assert_eq!(node_name_in(root.path()).unwrap(), "10.0.0.1:9");
 }
 
 #[test]
-fn the_command_line_counts_more_and_no_peers_are_a_cluster_of_one() {
+fn command_line_overrides_the_file_and_peers_default_to_this_node() {
     let text = "node = '127.0.0.1:9999'\n[log]\nformat = 'json'";
-    let settings = read(text).unwrap();
+    let settings = read_settings(text).unwrap();
     assert_eq!(settings.node.port(), 8701);
     assert_eq!(settings.log.format, Format::Json);
     assert_eq!(settings.initial.to_string(), "127.0.0.1:8701");
-    assert!(read("join = true").unwrap().initial.is_empty());
+    assert!(read_settings("join = true").unwrap().initial.is_empty());
 }
 
 #[test]
-fn a_role_whose_log_keeps_its_entries_is_off_with_an_engine() {
+fn role_that_retains_entries_is_disabled_with_an_external_store() {
     let engine = "[engine]\nurl = 'etcd://127.0.0.1:2379'\n";
-    assert_eq!(read(engine).unwrap().off_by_engine, ["mq"]);
-    let wanted = read(&format!("{engine}[mq]\nenabled = true")).err();
-    let why = wanted.map(|error| error.to_string()).unwrap_or_default();
-    assert!(why.starts_with("mq.enabled = true"), "{why}");
-    assert!(read("").unwrap().off_by_engine.is_empty());
-}
-
-#[test]
-fn a_secret_that_stands_twice_is_not_quoted() {
-    let why = read("[job]\naccess_token = 'one'\naccess_token = 'sesame'").unwrap_err();
-    assert!(why.contains("line 3") && !why.contains("sesame"), "{why}");
-}
-
-#[test]
-fn the_host_is_a_key_too() {
     assert_eq!(
-        read("host = '127.0.0.2'").unwrap().admin.to_string(),
+        read_settings(engine).unwrap().disabled_by_external_store,
+        ["mq"]
+    );
+    let rejection = read_settings(&format!("{engine}[mq]\nenabled = true")).err();
+    let message = rejection.map(|error| error.to_string()).unwrap_or_default();
+    assert!(message.starts_with("mq.enabled = true"), "{message}");
+    assert!(
+        read_settings("")
+            .unwrap()
+            .disabled_by_external_store
+            .is_empty()
+    );
+}
+
+#[test]
+fn duplicate_key_error_does_not_reveal_the_secret() {
+    let message =
+        read_settings("[job]\naccess_token = 'one'\naccess_token = 'sesame'").unwrap_err();
+    assert!(
+        message.contains("line 3") && !message.contains("sesame"),
+        "{message}"
+    );
+}
+
+#[test]
+fn host_can_be_set_in_the_file() {
+    assert_eq!(
+        read_settings("host = '127.0.0.2'")
+            .unwrap()
+            .admin
+            .to_string(),
         "127.0.0.2:8790"
     );
     assert!(
-        read("host = '0.0.0.0'")
+        read_settings("host = '0.0.0.0'")
             .unwrap_err()
             .contains("that they can reach")
     );
@@ -151,9 +166,9 @@ fn the_host_is_a_key_too() {
 #[test]
 fn the_released_name_of_a_key_sets_the_same_value() {
     for key in ["check_forms", "validate_format"] {
-        let settings = read(&format!("[config]\n{key} = false")).unwrap();
+        let settings = read_settings(&format!("[config]\n{key} = false")).unwrap();
         let roles = format!("{:?}", settings.roles);
         assert!(roles.contains("validate_format: false"), "{key}");
     }
-    assert!(read("[config]\ncheck_forms = false\nvalidate_format = true").is_err());
+    assert!(read_settings("[config]\ncheck_forms = false\nvalidate_format = true").is_err());
 }

@@ -3,9 +3,9 @@
 use diwan_role::{PortKind, TlsSupport};
 
 use crate::ROLES;
-use crate::settings::keys;
+use crate::settings::all_keys;
 
-static OWN_PORTS: [PortKind; 4] = [
+static NODE_PORTS: [PortKind; 4] = [
     PortKind::new("node", TlsSupport::Separate, &[&["cluster.token_file"]]),
     PortKind::new("admin", TlsSupport::Loopback, &[]),
     PortKind::new(
@@ -21,27 +21,27 @@ static OWN_PORTS: [PortKind; 4] = [
 ];
 
 pub(crate) fn all_ports() -> impl Iterator<Item = &'static PortKind> {
-    OWN_PORTS
+    NODE_PORTS
         .iter()
         .chain(ROLES.into_iter().flat_map(|role| role.ports))
 }
 
 /// Returns the setting for the port's own allow list, which overrides `security.allow`.
 pub(crate) fn own_allow_key(port: &PortKind) -> Option<String> {
-    let exists = keys().any(|key| key == (port.table(), "allow"));
+    let exists = all_keys().any(|key| key == (port.table(), "allow"));
     exists.then(|| format!("{}.allow", port.table()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::of_roles;
+    use crate::ports::enabled_role_ports;
     use crate::settings::Settings;
 
     #[test]
     fn every_port_of_a_role_is_listed() {
-        let settings = Settings::from(&Default::default(), "registry.mosn = '127.0.0.1:1'");
-        for (key, ..) in of_roles(&settings.unwrap()) {
+        let settings = Settings::from_text(&Default::default(), "registry.mosn = '127.0.0.1:1'");
+        for (key, ..) in enabled_role_ports(&settings.unwrap()) {
             assert!(all_ports().any(|port| port.key == key), "{key}");
         }
     }
@@ -52,7 +52,7 @@ mod tests {
             let authentication = port.authentication.iter().copied().flatten().copied();
             for name in authentication {
                 assert!(
-                    keys().any(|key| Some(key) == name.split_once('.')),
+                    all_keys().any(|key| Some(key) == name.split_once('.')),
                     "{name}"
                 );
             }

@@ -6,7 +6,7 @@ use diwan_metrics::{Gauge, Named};
 use diwan_net::{ClientAuth, Pem, ServerTls};
 
 use crate::ConfigError;
-use crate::certificate::{end_of, renew};
+use crate::certificate::{read_expiry_time, reload_on_change};
 use crate::settings::ClientSecurity;
 
 static EXPIRY: Named<Gauge> = Named::new(
@@ -15,7 +15,7 @@ static EXPIRY: Named<Gauge> = Named::new(
 );
 
 #[derive(Clone, Debug)]
-struct Files {
+struct CertificateFiles {
     chain: PathBuf,
     key: PathBuf,
     client_ca: Option<PathBuf>,
@@ -25,7 +25,7 @@ struct Files {
 /// The TLS configurations of the client ports. Clones share them, so a reload affects every port.
 #[derive(Clone, Debug)]
 pub(crate) struct Certificate {
-    files: Files,
+    files: CertificateFiles,
     /// TLS configuration for the ports that verify clients against `security.client_ca`.
     verifying: ServerTls,
     /// TLS configuration for the ports in `security.client_certificate_except`.
@@ -35,17 +35,17 @@ pub(crate) struct Certificate {
 impl Certificate {
     /// Loads the files named in the `[security]` table. Returns `None` if it has no certificate.
     pub(crate) fn load(table: &ClientSecurity) -> Result<Option<Self>, ConfigError> {
-        let needs = |key: &str, missing: &str| {
+        let missing_key_error = |key: &str, missing: &str| {
             Err(ConfigError(format!(
                 "security.{key} requires security.{missing}"
             )))
         };
         let (chain, key) = match (&table.certificate, &table.key) {
             (Some(chain), Some(key)) => (chain.clone(), key.clone()),
-            (Some(_), None) => return needs("certificate", "key"),
-            (None, Some(_)) => return needs("key", "certificate"),
-            _ if table.client_ca.is_some() => return needs("client_ca", "certificate"),
-            _ if table.tls_only => return needs("tls_only", "certificate"),
+            (Some(_), None) => return missing_key_error("certificate", "key"),
+            (None, Some(_)) => return missing_key_error("key", "certificate"),
+            _ if table.client_ca.is_some() => return missing_key_error("client_ca", "certificate"),
+            _ if table.tls_only => return missing_key_error("tls_only", "certificate"),
             _ => return Ok(None),
         };
         let client_auth = match table.client_ca {
@@ -53,16 +53,16 @@ impl Certificate {
             Some(_) if table.require_client_certificate => ClientAuth::Required,
             Some(_) => ClientAuth::Optional,
         };
-        let files = Files {
+        let files = CertificateFiles {
             chain,
             key,
             client_ca: table.client_ca.clone(),
             client_auth,
         };
-        Self::read(files).map(Some)
+        Self::from_files(files).map(Some)
     }
 
-    fn read(files: Files) -> Result<Self, ConfigError> {
+    fn from_files(files: CertificateFiles) -> Result<Self, ConfigError> {
         let read = |key: &str, path: &Path| {
             std::fs::read(path)
                 .map_err(|error| ConfigError(format!("security.{key} = {path:?}: {error}")))
@@ -80,7 +80,7 @@ impl Certificate {
         };
         let anonymous = build("security.certificate, security.key", ClientAuth::None)?;
         let verifying = build("security.client_ca", files.client_auth)?;
-        if let Some(end) = end_of(&files.chain) {
+        if let Some(end) = read_expiry_time(&files.chain) {
             EXPIRY.set(end as f64);
         }
         Ok(Self {
@@ -105,11 +105,11 @@ impl Certificate {
         let files = self.files.clone();
         let paths = [files.chain, files.key].into_iter().chain(files.client_ca);
         let reload = || {
-            let new = Self::read(self.files.clone())?;
+            let new = Self::from_files(self.files.clone())?;
             self.verifying.replace(&new.verifying);
             self.anonymous.replace(&new.anonymous);
             Ok(())
         };
-        renew(paths.collect(), reload).await;
+        reload_on_change(paths.collect(), reload).await;
     }
 }

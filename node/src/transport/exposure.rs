@@ -10,13 +10,13 @@ use super::port::Port;
 use diwan_role::TlsSupport;
 
 /// Assesses `port` as bound to `address`.
-pub(crate) fn assess(port: &Port, address: SocketAddr) -> PortReport {
+pub(crate) fn assess_port(port: &Port, address: SocketAddr) -> PortReport {
     let is_authenticated = !port.authentication.is_empty();
     let status = if address.ip().to_canonical().is_loopback() {
         PortStatus::Loopback
     } else if is_authenticated && port.tls == Tls::Required {
         PortStatus::Protected
-    } else if restricts(port.allow.networks()) {
+    } else if is_restrictive(port.allow.networks()) {
         PortStatus::Restricted
     } else if is_authenticated {
         PortStatus::Unencrypted
@@ -31,17 +31,17 @@ pub(crate) fn assess(port: &Port, address: SocketAddr) -> PortReport {
         tls: port.tls,
         allow: allow.map(ToString::to_string).collect(),
         status,
-        fix: status.is_exposed().then(|| fix(port, status)),
+        fix: status.is_exposed().then(|| suggest_fix(port, status)),
     }
 }
 
 /// Returns false if the list is empty, or covers all IPv4 or all IPv6 addresses.
-fn restricts(networks: &[IpNet]) -> bool {
+fn is_restrictive(networks: &[IpNet]) -> bool {
     let merged = IpNet::aggregate(&networks.to_vec());
     !merged.is_empty() && merged.iter().all(|network| network.prefix_len() > 0)
 }
 
-fn fix(port: &Port, status: PortStatus) -> String {
+fn suggest_fix(port: &Port, status: PortStatus) -> String {
     let key = port.kind.key;
     if port.kind.tls == TlsSupport::Separate {
         let tls = "tls.certificate, tls.key and tls.ca";

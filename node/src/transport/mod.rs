@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use axum::Json;
 use diwan_admin::security::{PortReport, PortStatus, SecurityReport, Tls};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_metrics::Readings;
 use diwan_net::{Listener, PortPolicy};
 use diwan_raft::PeerId;
@@ -25,14 +25,14 @@ use toml::{Table, Value};
 pub(crate) use defaults::add_defaults;
 
 use super::admin::Admin;
-use super::settings::{ClientSecurity, tables};
+use super::settings::{ClientSecurity, settings_tables};
 use crate::ConfigError;
 pub(crate) use catalog::all_ports;
 use certificate::Certificate;
 use diwan_role::TlsSupport;
-use exposure::assess;
+use exposure::assess_port;
 pub(crate) use port::is_set;
-use port::{Port, setting};
+use port::{Port, setting_value};
 
 /// The addresses that the command line can override.
 pub(crate) struct NodePorts<'a> {
@@ -60,7 +60,7 @@ impl Transport {
     pub(crate) fn new(
         security: &ClientSecurity,
         file: &Table,
-        own: &NodePorts,
+        node_ports: &NodePorts,
         roles: &[&str],
     ) -> Result<Self, ConfigError> {
         check_port_names("tls_only_except", &security.tls_only_except)?;
@@ -71,7 +71,7 @@ impl Transport {
         let certificate = Certificate::load(security)?;
         let port = |kind| Port::new(kind, security, certificate.as_ref(), file);
         let ports: Arc<[Port]> = all_ports().map(port).collect::<Result<_, _>>()?;
-        let planned = |port| Some((port, planned_address(port, file, own, roles)?));
+        let planned = |port| Some((port, planned_address(port, file, node_ports, roles)?));
         let planned: Vec<_> = ports.iter().filter_map(planned).collect();
         check_shared_sockets(&planned)?;
         let warnings = if security.strict {
@@ -127,7 +127,7 @@ impl Transport {
                 let labels = [("port", port.kind.key), label];
                 readings.add(name, help, &labels, counter.load(Relaxed) as f64);
             };
-            let rejected = |reason, counter| {
+            let add_rejections = |reason, counter| {
                 let help = "Connections rejected by a port's allow list or TLS settings";
                 add(
                     "diwan_port_rejections_total",
@@ -136,7 +136,7 @@ impl Transport {
                     counter,
                 );
             };
-            let accepted = |transport, counter| {
+            let add_connections = |transport, counter| {
                 let help = "Connections accepted by a port that offers TLS";
                 add(
                     "diwan_port_connections_total",
@@ -146,13 +146,13 @@ impl Transport {
                 );
             };
             if !port.allow.is_empty() {
-                rejected("allow_list", &counters.rejected_address);
+                add_rejections("allow_list", &counters.rejected_address);
             }
             if port.tls != Tls::Off {
-                rejected("plaintext", &counters.rejected_plaintext);
-                rejected("handshake", &counters.rejected_handshake);
-                accepted("tls", &counters.tls);
-                accepted("plaintext", &counters.plaintext);
+                add_rejections("plaintext", &counters.rejected_plaintext);
+                add_rejections("handshake", &counters.rejected_handshake);
+                add_connections("tls", &counters.tls);
+                add_connections("plaintext", &counters.plaintext);
             }
         }
     }
@@ -164,14 +164,16 @@ impl Transport {
         self.ports.iter().flat_map(|port| {
             let mut addresses = port.policy.addresses();
             addresses.sort();
-            addresses.into_iter().map(|address| assess(port, address))
+            addresses
+                .into_iter()
+                .map(|address| assess_port(port, address))
         })
     }
 }
 
 /// Handles `GET /security/v1/ports`.
-pub(crate) async fn ports(admin: Admin, call: Call) -> Reply<SecurityReport> {
-    let query = call.list()?;
+pub(crate) async fn list_ports(admin: Admin, call: ApiRequest) -> Reply<SecurityReport> {
+    let query = call.list_query()?;
     let bound = admin.transport.bound_ports();
     let page = query.page(bound.filter(|port| query.matches(&port.key)).collect());
     Ok(Json(SecurityReport {
@@ -186,25 +188,28 @@ pub(crate) async fn ports(admin: Admin, call: Call) -> Reply<SecurityReport> {
 fn planned_address(
     port: &Port,
     file: &Table,
-    own: &NodePorts,
+    node_ports: &NodePorts,
     roles: &[&str],
 ) -> Option<SocketAddr> {
     let (key, table) = (port.kind.key, port.kind.table());
     match key {
-        "node" => own.listen.or_else(|| {
+        "node" => node_ports.listen.or_else(|| {
             // A host name may not resolve yet, so it counts as an address outside loopback.
-            let ip = match own.node.host().trim_matches(['[', ']']) {
+            let ip = match node_ports.node.host().trim_matches(['[', ']']) {
                 "localhost" => Ipv4Addr::LOCALHOST.into(),
                 host => host.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
             };
-            Some(SocketAddr::new(ip, own.node.port()))
+            Some(SocketAddr::new(ip, node_ports.node.port()))
         }),
-        "admin" => Some(own.admin),
-        "probe.listen" => own.probe,
+        "admin" => Some(node_ports.admin),
+        "probe.listen" => node_ports.probe,
         _ if table == "console" || roles.contains(&table) => {
-            let defaults = (tables().find(|(name, _)| *name == table)?.1.defaults)();
+            let defaults = (settings_tables()
+                .find(|(name, _)| *name == table)?
+                .1
+                .defaults)();
             let default = defaults.get(key.split_once('.')?.1);
-            let value = setting(file, key).or(default);
+            let value = setting_value(file, key).or(default);
             value.and_then(Value::as_str)?.parse().ok()
         }
         _ => None,
@@ -231,12 +236,15 @@ fn check_shared_sockets(planned: &[(&Port, SocketAddr)]) -> Result<(), ConfigErr
     let clients = planned
         .iter()
         .filter(|(port, address)| can_share(port) && address.port() != 0);
-    for (index, (one, address)) in clients.clone().enumerate() {
-        let mut sharing = clients.clone().take(index).filter(|(_, at)| at == address);
-        if let Some((other, _)) = sharing.find(|(other, _)| !one.has_same_transport(other)) {
+    for (index, (current, address)) in clients.clone().enumerate() {
+        let mut sharing = clients
+            .clone()
+            .take(index)
+            .filter(|(_, other_address)| other_address == address);
+        if let Some((other, _)) = sharing.find(|(other, _)| !current.has_same_transport(other)) {
             return Err(ConfigError(format!(
                 "{} and {} share {address}, but their allow lists or TLS settings differ. Give them the same settings or different addresses",
-                other.kind.key, one.kind.key
+                other.kind.key, current.kind.key
             )));
         }
     }
@@ -246,7 +254,9 @@ fn check_shared_sockets(planned: &[(&Port, SocketAddr)]) -> Result<(), ConfigErr
 /// Fails if a non-loopback port has neither authentication nor an allow list. Otherwise returns the
 /// ports that are authenticated but not encrypted.
 fn check_strict(planned: &[(&Port, SocketAddr)]) -> Result<Vec<PortReport>, ConfigError> {
-    let reports = planned.iter().map(|(port, address)| assess(port, *address));
+    let reports = planned
+        .iter()
+        .map(|(port, address)| assess_port(port, *address));
     let exposed = reports.filter(|report| report.status.is_exposed());
     let (open, unencrypted): (Vec<_>, _) =
         exposed.partition(|report| report.status == PortStatus::Open);

@@ -50,7 +50,7 @@ impl Port {
             _ => (Encryption::Off, false),
         };
         let has_node_tls = kind.key == "node" && is_set(file, "tls.certificate");
-        let node_tls_mode = setting(file, "tls.mode").and_then(Value::as_str);
+        let node_tls_mode = setting_value(file, "tls.mode").and_then(Value::as_str);
         let accepts_plaintext = node_tls_mode.is_some_and(|mode| mode != "required");
         let tls = match encryption {
             Encryption::Off if has_node_tls && accepts_plaintext => Tls::Optional,
@@ -73,7 +73,7 @@ impl Port {
         if requires_client_certificate && tls == Tls::Required {
             authentication.push("security.client_ca");
         }
-        let node_requires = setting(file, "tls.require_client_certificate");
+        let node_requires = setting_value(file, "tls.require_client_certificate");
         if has_node_tls
             && !accepts_plaintext
             && node_requires.and_then(Value::as_bool) != Some(false)
@@ -109,32 +109,32 @@ impl Port {
 
 /// Returns the allow list that applies to a port, with the setting that contains it.
 fn allow_list(kind: &PortKind, file: &Table) -> Result<(String, AllowList), ConfigError> {
-    let mut found = (String::new(), AllowList::default());
+    let mut effective = (String::new(), AllowList::default());
     if kind.is_for_clients() {
         for key in ["security.allow".to_owned()]
             .into_iter()
             .chain(own_allow_key(kind))
         {
-            let entries = setting(file, &key).and_then(Value::as_array);
+            let entries = setting_value(file, &key).and_then(Value::as_array);
             let entries = entries.into_iter().flatten().filter_map(Value::as_str);
             let list = AllowList::parse(entries);
             let list = list.map_err(|error| ConfigError(format!("{key}: {error}")))?;
             if !list.is_empty() {
-                found = (key, list);
+                effective = (key, list);
             }
         }
     }
-    Ok(found)
+    Ok(effective)
 }
 
 /// Returns the value of `table.key` in the file.
-pub(crate) fn setting<'a>(file: &'a Table, key: &str) -> Option<&'a Value> {
+pub(crate) fn setting_value<'a>(file: &'a Table, key: &str) -> Option<&'a Value> {
     let (table, key) = key.split_once('.')?;
     file.get(table)?.get(key)
 }
 
 /// Returns true if the file gives `key` a value other than `false` or the empty string.
 pub(crate) fn is_set(file: &Table, key: &str) -> bool {
-    setting(file, key)
+    setting_value(file, key)
         .is_some_and(|value| value.as_bool() != Some(false) && value.as_str() != Some(""))
 }

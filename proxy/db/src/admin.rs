@@ -10,7 +10,7 @@ use axum::{Json, Router};
 use diwan_admin::db::{
     ClientCounts, Database, OpenTransaction, ProxyStatus, Resolved, TransactionCounts,
 };
-use diwan_admin::server::{Call, Handlers, Reply, with_total};
+use diwan_admin::server::{ApiRequest, Handlers, Reply, with_total};
 use diwan_admin::{ApiError, ErrorCode};
 use diwan_metrics::{Format, Meter, Readings};
 
@@ -18,24 +18,24 @@ use crate::{Proxy, ResolveError};
 
 /// Returns the routes of the admin port.
 pub fn router(proxy: Proxy) -> Router {
-    let on = Handlers(proxy.clone());
+    let handlers = Handlers(proxy.clone());
     Router::new()
-        .route("/readyz", get(ready))
-        .route("/metrics", get(metrics))
+        .route("/readyz", get(get_readiness))
+        .route("/metrics", get(get_metrics))
         .with_state(proxy)
-        .route("/status", on.get(status))
-        .route("/tx", on.get(list))
-        .route("/tx/{id}/{verb}", on.post(resolve))
+        .route("/status", handlers.get(get_status))
+        .route("/tx", handlers.get(list_transactions))
+        .route("/tx/{id}/{verb}", handlers.post(resolve_transaction))
 }
 
-async fn ready(State(proxy): State<Proxy>) -> (StatusCode, String) {
-    match &proxy.problems()[..] {
+async fn get_readiness(State(proxy): State<Proxy>) -> (StatusCode, String) {
+    match &proxy.readiness_problems()[..] {
         [] => (StatusCode::OK, "ready\n".to_owned()),
         problems => (StatusCode::SERVICE_UNAVAILABLE, problems.join("\n") + "\n"),
     }
 }
 
-async fn status(proxy: Proxy, _: Call) -> Reply<ProxyStatus> {
+async fn get_status(proxy: Proxy, _: ApiRequest) -> Reply<ProxyStatus> {
     let databases = proxy.databases().into_iter().map(Database::from);
     let (clients, transactions) = (proxy.totals(), proxy.transaction_totals());
     Ok(Json(ProxyStatus {
@@ -58,8 +58,8 @@ async fn status(proxy: Proxy, _: Call) -> Reply<ProxyStatus> {
     }))
 }
 
-async fn list(proxy: Proxy, call: Call) -> Result<Response, ApiError> {
-    let query = call.list()?;
+async fn list_transactions(proxy: Proxy, call: ApiRequest) -> Result<Response, ApiError> {
+    let query = call.list_query()?;
     let open = proxy
         .open_transactions()
         .await
@@ -70,8 +70,8 @@ async fn list(proxy: Proxy, call: Call) -> Result<Response, ApiError> {
     Ok(with_total(page.items, page.total))
 }
 
-async fn resolve(proxy: Proxy, call: Call) -> Reply<Resolved> {
-    let commits = match call.path("verb") {
+async fn resolve_transaction(proxy: Proxy, call: ApiRequest) -> Reply<Resolved> {
+    let commits = match call.path_parameter("verb") {
         "commit" => true,
         "rollback" => false,
         _ => {
@@ -81,7 +81,7 @@ async fn resolve(proxy: Proxy, call: Call) -> Reply<Resolved> {
         }
     };
     let branches = proxy
-        .resolve(call.path("id"), commits)
+        .resolve_transaction(call.path_parameter("id"), commits)
         .await
         .map_err(|error| {
             let code = match error {
@@ -95,9 +95,9 @@ async fn resolve(proxy: Proxy, call: Call) -> Reply<Resolved> {
 }
 
 /// Returns the metrics in the Prometheus text format.
-async fn metrics(State(proxy): State<Proxy>) -> String {
+async fn get_metrics(State(proxy): State<Proxy>) -> String {
     let (readings, totals) = (Meter::global().readings(), proxy.totals());
-    let figures = [
+    let client_metrics = [
         ("clients", "Number of connected clients", totals.open),
         (
             "logins_total",
@@ -126,7 +126,7 @@ async fn metrics(State(proxy): State<Proxy>) -> String {
             totals.errors,
         ),
     ];
-    readings.add_all("diwan_db_", figures);
+    readings.add_all("diwan_db_", client_metrics);
     let databases = proxy.databases();
     for database in &databases {
         let pool = &database.connections;
@@ -162,12 +162,12 @@ async fn metrics(State(proxy): State<Proxy>) -> String {
         }
     }
     if let Some(cluster) = proxy.cluster() {
-        read_transactions(&proxy, &readings);
+        add_transaction_metrics(&proxy, &readings);
         let counters = &cluster.counters;
         let unfinished: usize = cluster
             .databases
             .iter()
-            .map(|database| database.unfinished_ddl())
+            .map(|database| database.unfinished_ddl_count())
             .sum();
         readings.add_all(
             "diwan_db_",
@@ -218,9 +218,9 @@ async fn metrics(State(proxy): State<Proxy>) -> String {
     readings.text(Format::Text, &[])
 }
 
-fn read_transactions(proxy: &Proxy, readings: &Readings) {
+fn add_transaction_metrics(proxy: &Proxy, readings: &Readings) {
     let totals = proxy.transaction_totals();
-    for (end, count) in [
+    for (outcome, count) in [
         ("one_phase", totals.one_phase),
         ("two_phase", totals.two_phase),
         ("rolled_back", totals.rolled_back),
@@ -230,9 +230,9 @@ fn read_transactions(proxy: &Proxy, readings: &Readings) {
             "diwan_db_transactions_total",
             "Number of transactions, by outcome",
         );
-        readings.add(name, help, &[("end", end)], count as f64);
+        readings.add(name, help, &[("end", outcome)], count as f64);
     }
-    for (end, count) in [
+    for (outcome, count) in [
         ("committed", totals.committed_late),
         ("rolled_back", totals.rolled_back_late),
         ("lost", totals.lost),
@@ -243,6 +243,6 @@ fn read_transactions(proxy: &Proxy, readings: &Readings) {
         let help = "Number of XA branches resolved by recovery, by outcome. Lost branches were decided \
              to commit but rolled back by the server; unconfirmed branches disappeared before \
              their commit was confirmed";
-        readings.add(name, help, &[("end", end)], count as f64);
+        readings.add(name, help, &[("end", outcome)], count as f64);
     }
 }

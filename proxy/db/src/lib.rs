@@ -19,8 +19,8 @@ mod config;
 mod live;
 mod login;
 mod packets;
-mod quiet;
 mod relay;
+mod relay_idle;
 mod serve;
 mod session;
 #[cfg(test)]
@@ -33,14 +33,14 @@ mod xa;
 pub use backend::PoolCounts;
 pub use cluster::{StartError, StartOptions};
 pub use config::{
-    Budget, DataSource, Diagnostic, Group, InTransaction, LoadBalancer, LogicalDatabase, ServerKey,
-    Settings, Severity, TransactionKind, User, load,
+    DataSource, Diagnostic, FederationBudget, Group, InTransaction, LoadBalancer, LogicalDatabase,
+    ServerKey, Settings, Severity, TransactionKind, User, load_settings,
 };
 pub use diwan_db_decisions::{NODE_CLASS, read_reply, write_request};
 /// Request and response types of the store that holds the shared decision logs.
 pub use diwan_external_protocol::{Reply as LogReply, Request as LogRequest};
 pub use live::ChangeError;
-pub use serve::{Proxy, Totals};
+pub use serve::{ClientTotals, Proxy};
 pub use status::{DatabaseStatus, OpenTransaction, ResolveError, TransactionTotals};
 pub use table_reader::{NamedRow, ReadError, TableReader};
 pub use xa::{LogFuture, LogStore, OpenError, SharedLogs, TransactionId};

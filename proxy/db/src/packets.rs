@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Re
 /// Maximum size of a command, row or parameter, in bytes.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Size of buffered output at which the writer flushes and waits for the peer, in bytes.
-const OUTPUT_BYTES: usize = 32 << 10;
+const FLUSH_THRESHOLD_BYTES: usize = 32 << 10;
 const READ_BYTES: usize = 16 << 10;
 const HEADER_BYTES: usize = 4;
 
@@ -20,37 +20,37 @@ pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Duplex for T {}
 
 /// A connection that reads and writes MySQL packets. Reading is cancel-safe.
-pub(crate) struct Packets {
+pub(crate) struct PacketStream {
     stream: Box<dyn Duplex>,
     input: BytesMut,
     /// The parts received so far of a payload that spans several packets.
-    begun: BytesMut,
-    excess: Option<Excess>,
+    partial_payload: BytesMut,
+    excess: Option<OversizedPayload>,
     output: Vec<u8>,
     /// Sequence number of the next packet to write.
     pub(crate) sequence: u8,
 }
 
 /// The remainder of an oversized payload that is being discarded.
-struct Excess {
+struct OversizedPayload {
     /// Number of bytes left in the current packet.
     bytes: usize,
     is_last: bool,
 }
 
-fn too_long() -> io::Error {
+fn payload_too_long() -> io::Error {
     io::Error::new(
         io::ErrorKind::FileTooLarge,
         format!("packet exceeds the limit of {MESSAGE_BYTES_MAX} bytes"),
     )
 }
 
-impl Packets {
+impl PacketStream {
     pub(crate) fn new(stream: Box<dyn Duplex>) -> Self {
         Self {
             stream,
             input: BytesMut::new(),
-            begun: BytesMut::new(),
+            partial_payload: BytesMut::new(),
             excess: None,
             output: Vec::new(),
             sequence: 0,
@@ -71,26 +71,27 @@ impl Packets {
     pub(crate) async fn read(&mut self) -> io::Result<Bytes> {
         'more: loop {
             if let Some(excess) = &mut self.excess {
-                let come = excess.bytes.min(self.input.len());
-                self.input.advance(come);
-                excess.bytes -= come;
+                let arrived = excess.bytes.min(self.input.len());
+                self.input.advance(arrived);
+                excess.bytes -= arrived;
                 if excess.bytes == 0 && excess.is_last {
                     self.excess = None;
-                    return Err(too_long());
+                    return Err(payload_too_long());
                 }
             }
-            while self.excess.as_ref().is_none_or(|it| it.bytes == 0)
+            while self.excess.as_ref().is_none_or(|excess| excess.bytes == 0)
                 && let Some(header) = self.input.get(..HEADER_BYTES)
             {
                 let length = usize::from(header[0])
                     | usize::from(header[1]) << 8
                     | usize::from(header[2]) << 16;
                 let is_last = length < PAYLOAD_BYTES_MAX;
-                if self.excess.is_some() || self.begun.len() + length > MESSAGE_BYTES_MAX {
+                if self.excess.is_some() || self.partial_payload.len() + length > MESSAGE_BYTES_MAX
+                {
                     self.sequence = header[3].wrapping_add(1);
                     self.input.advance(HEADER_BYTES);
-                    self.begun = BytesMut::new();
-                    self.excess = Some(Excess {
+                    self.partial_payload = BytesMut::new();
+                    self.excess = Some(OversizedPayload {
                         bytes: length,
                         is_last,
                     });
@@ -104,12 +105,12 @@ impl Packets {
                 self.sequence = header[3].wrapping_add(1);
                 self.input.advance(HEADER_BYTES);
                 let payload = self.input.split_to(length);
-                if is_last && self.begun.is_empty() {
+                if is_last && self.partial_payload.is_empty() {
                     return Ok(payload.freeze());
                 }
-                self.begun.extend_from_slice(&payload);
+                self.partial_payload.extend_from_slice(&payload);
                 if is_last {
-                    return Ok(std::mem::take(&mut self.begun).freeze());
+                    return Ok(std::mem::take(&mut self.partial_payload).freeze());
                 }
             }
             // While earlier payloads are in use, fill the rest of the buffer before allocating one.
@@ -127,15 +128,15 @@ impl Packets {
     pub(crate) fn write(&mut self, payload: &[u8]) {
         let mut rest = payload;
         loop {
-            let (now, later) = rest.split_at(rest.len().min(PAYLOAD_BYTES_MAX));
-            let length = now.len().to_le_bytes();
+            let (chunk, remainder) = rest.split_at(rest.len().min(PAYLOAD_BYTES_MAX));
+            let length = chunk.len().to_le_bytes();
             self.output.extend_from_slice(&length[..3]);
             self.output.push(self.sequence);
-            self.output.extend_from_slice(now);
+            self.output.extend_from_slice(chunk);
             self.sequence = self.sequence.wrapping_add(1);
-            rest = later;
+            rest = remainder;
             // A full packet is followed by another one, which may be empty.
-            if now.len() < PAYLOAD_BYTES_MAX {
+            if chunk.len() < PAYLOAD_BYTES_MAX {
                 return;
             }
         }
@@ -158,8 +159,8 @@ impl Packets {
     }
 
     /// Flushes the output buffer if it has reached its size limit.
-    pub(crate) async fn relieve(&mut self) -> io::Result<()> {
-        if self.output.len() < OUTPUT_BYTES {
+    pub(crate) async fn flush_if_full(&mut self) -> io::Result<()> {
+        if self.output.len() < FLUSH_THRESHOLD_BYTES {
             Ok(())
         } else {
             self.flush().await
@@ -174,7 +175,7 @@ impl Packets {
     }
 
     /// Frees empty buffers, so that an idle connection uses no buffer memory.
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn free_buffers(&mut self) {
         if self.output.is_empty() {
             self.output = Vec::new();
         }
@@ -184,9 +185,10 @@ impl Packets {
     }
 
     /// Frees the buffers if a large message has grown them.
-    pub(crate) fn trim(&mut self) {
-        if self.output.capacity() > OUTPUT_BYTES || self.input.try_reclaim(4 * READ_BYTES) {
-            self.rest();
+    pub(crate) fn shrink_buffers(&mut self) {
+        if self.output.capacity() > FLUSH_THRESHOLD_BYTES || self.input.try_reclaim(4 * READ_BYTES)
+        {
+            self.free_buffers();
         }
     }
 
@@ -211,7 +213,7 @@ impl Packets {
 
     /// Returns whether the connection is open and has no pending input, as expected between
     /// commands.
-    pub(crate) async fn is_silent(&mut self) -> bool {
+    pub(crate) async fn is_idle_and_open(&mut self) -> bool {
         if !self.input.is_empty() {
             return false;
         }
@@ -232,28 +234,31 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn payloads_of_any_length_arrive() {
-        let (one, other) = tokio::io::duplex(1 << 16);
-        let (mut one, mut other) = (Packets::new(Box::new(one)), Packets::new(Box::new(other)));
+    async fn payloads_round_trip_and_oversized_ones_are_skipped() {
+        let (writer, reader) = tokio::io::duplex(1 << 16);
+        let (mut writer, mut reader) = (
+            PacketStream::new(Box::new(writer)),
+            PacketStream::new(Box::new(reader)),
+        );
         for length in [0, 1, 70_000, PAYLOAD_BYTES_MAX - 1, PAYLOAD_BYTES_MAX] {
             let payload = vec![7; length];
-            one.write_command(&payload);
-            let (written, read) = tokio::join!(one.flush(), other.read());
+            writer.write_command(&payload);
+            let (written, read) = tokio::join!(writer.flush(), reader.read());
             written.unwrap();
             assert_eq!(read.unwrap().len(), length);
-            assert!(other.is_silent().await);
+            assert!(reader.is_idle_and_open().await);
         }
-        one.write_command(&vec![7; MESSAGE_BYTES_MAX + 1]);
-        one.write_command(b"next");
-        let (written, read) = tokio::join!(one.flush(), async {
-            (other.read().await, other.sequence, other.read().await)
+        writer.write_command(&vec![7; MESSAGE_BYTES_MAX + 1]);
+        writer.write_command(b"next");
+        let (written, read) = tokio::join!(writer.flush(), async {
+            (reader.read().await, reader.sequence, reader.read().await)
         });
         written.unwrap();
         assert_eq!(read.0.unwrap_err().kind(), io::ErrorKind::FileTooLarge);
         // The sequence number that the response must have.
         assert_eq!((read.1, &read.2.unwrap()[..]), (5, &b"next"[..]));
-        drop(one);
-        assert!(!other.is_silent().await);
-        assert!(other.read().await.is_err());
+        drop(writer);
+        assert!(!reader.is_idle_and_open().await);
+        assert!(reader.read().await.is_err());
     }
 }

@@ -6,11 +6,11 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Poll, ready};
 
-use diwan_mysql::Passage;
+use diwan_mysql::ScanResult;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-use crate::quiet::Traffic;
+use crate::relay_idle::RelayTraffic;
 
 const BUFFER_BYTES: usize = 64 << 10;
 /// Maximum payload of one TLS record, in bytes.
@@ -20,7 +20,7 @@ thread_local! {
     static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_BYTES]);
 }
 
-enum Step {
+enum RelayStep {
     End,
     /// Bytes that could not be written immediately.
     Rest(Vec<u8>),
@@ -30,64 +30,64 @@ enum Step {
 }
 
 /// Reason why relaying stopped.
-pub(crate) enum Passed {
+pub(crate) enum RelayOutcome {
     All,
     /// The client sent `COM_CHANGE_USER`. Holds the bytes of the command read so far.
     ChangeOfUser(Vec<u8>),
 }
 
 /// Returns a passage that relays all of `bytes`.
-pub(crate) fn all(bytes: &[u8]) -> Passage {
-    Passage {
+pub(crate) fn forward_all(bytes: &[u8]) -> ScanResult {
+    ScanResult {
         bytes: bytes.len(),
         changes_user: false,
     }
 }
 
-/// Relays data until the end of the stream or a change of user. `look` determines how much of each
+/// Relays data until the end of the stream or a change of user. `inspect` determines how much of each
 /// read is forwarded.
-pub(crate) async fn pump(
+pub(crate) async fn relay_plain(
     from: &mut OwnedReadHalf,
     to: &mut OwnedWriteHalf,
-    mut look: impl FnMut(&[u8]) -> Passage,
-    traffic: &Traffic,
-) -> io::Result<Passed> {
+    mut inspect: impl FnMut(&[u8]) -> ScanResult,
+    traffic: &RelayTraffic,
+) -> io::Result<RelayOutcome> {
     // Bytes held back from the previous read: at most a packet header.
-    let mut kept = Vec::new();
+    let mut held_back = Vec::new();
     loop {
         let step = poll_fn(|context| {
             BUFFER.with_borrow_mut(|buffer| {
-                buffer[..kept.len()].copy_from_slice(&kept);
+                buffer[..held_back.len()].copy_from_slice(&held_back);
                 // Unlike `try_read`, `poll_read` treats a short read as a drained socket, which
                 // saves a system call.
-                let mut room = ReadBuf::new(&mut buffer[kept.len()..]);
-                ready!(Pin::new(&mut *from).poll_read(context, &mut room))?;
-                let count = room.filled().len();
+                let mut read_buf = ReadBuf::new(&mut buffer[held_back.len()..]);
+                ready!(Pin::new(&mut *from).poll_read(context, &mut read_buf))?;
+                let count = read_buf.filled().len();
                 if count == 0 {
-                    return Poll::Ready(Ok(Step::End));
+                    return Poll::Ready(Ok(RelayStep::End));
                 }
-                let bytes = &buffer[..kept.len() + count];
-                let passage = look(bytes);
-                let (now, later) = bytes.split_at(passage.bytes);
-                let rest = now[write_now(to, now)?..].to_vec();
+                let bytes = &buffer[..held_back.len() + count];
+                let passage = inspect(bytes);
+                let (forwarded, remainder) = bytes.split_at(passage.bytes);
+                let rest = forwarded[write_now(to, forwarded)?..].to_vec();
                 if passage.changes_user {
-                    return Poll::Ready(Ok(Step::Stop(rest, later.to_vec())));
+                    return Poll::Ready(Ok(RelayStep::Stop(rest, remainder.to_vec())));
                 }
-                kept.clear();
-                kept.extend_from_slice(later);
-                Poll::Ready(io::Result::Ok(Step::Rest(rest)))
+                held_back.clear();
+                held_back.extend_from_slice(remainder);
+                Poll::Ready(io::Result::Ok(RelayStep::Rest(rest)))
             })
         });
         match step.await? {
-            Step::End => return Ok(Passed::All),
-            Step::Rest(rest) if rest.is_empty() => {}
-            Step::Rest(rest) => {
-                let _writing = traffic.writing();
+            RelayStep::End => return Ok(RelayOutcome::All),
+            RelayStep::Rest(rest) if rest.is_empty() => {}
+            RelayStep::Rest(rest) => {
+                let _writing = traffic.begin_write();
                 to.write_all(&rest).await?;
             }
-            Step::Stop(rest, begun) => {
+            RelayStep::Stop(rest, command_start) => {
                 to.write_all(&rest).await?;
-                return Ok(Passed::ChangeOfUser(begun));
+                return Ok(RelayOutcome::ChangeOfUser(command_start));
             }
         }
     }
@@ -104,30 +104,32 @@ fn write_now(to: &OwnedWriteHalf, bytes: &[u8]) -> io::Result<usize> {
     }
 }
 
-/// Relays data like `pump` when one side uses TLS, with a buffer per connection.
-pub(crate) async fn pump_tls(
+/// Relays data like `relay_plain` when one side uses TLS, with a buffer per connection.
+pub(crate) async fn relay_tls(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),
-    mut look: impl FnMut(&[u8]) -> Passage,
-    traffic: &Traffic,
-) -> io::Result<Passed> {
+    mut inspect: impl FnMut(&[u8]) -> ScanResult,
+    traffic: &RelayTraffic,
+) -> io::Result<RelayOutcome> {
     let mut buffer = vec![0; TLS_BUFFER_BYTES];
-    let mut kept = 0;
+    let mut held_back = 0;
     loop {
-        let count = from.read(&mut buffer[kept..]).await?;
+        let count = from.read(&mut buffer[held_back..]).await?;
         if count == 0 {
-            return Ok(Passed::All);
+            return Ok(RelayOutcome::All);
         }
-        let come = kept + count;
-        let passage = look(&buffer[..come]);
-        let writing = traffic.writing();
+        let filled = held_back + count;
+        let passage = inspect(&buffer[..filled]);
+        let writing = traffic.begin_write();
         to.write_all(&buffer[..passage.bytes]).await?;
         to.flush().await?;
         drop(writing);
         if passage.changes_user {
-            return Ok(Passed::ChangeOfUser(buffer[passage.bytes..come].to_vec()));
+            return Ok(RelayOutcome::ChangeOfUser(
+                buffer[passage.bytes..filled].to_vec(),
+            ));
         }
-        buffer.copy_within(passage.bytes..come, 0);
-        kept = come - passage.bytes;
+        buffer.copy_within(passage.bytes..filled, 0);
+        held_back = filled - passage.bytes;
     }
 }

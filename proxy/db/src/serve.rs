@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use diwan_mysql::{Commands, Done, Greeting};
+use diwan_mysql::{CommandScanner, OkPacket, ServerHandshake};
 use diwan_net::{ServerTls, Workers};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -13,21 +13,24 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::Settings;
 use crate::cluster::{Cluster, StartError, StartOptions, Verification};
-use crate::live::{ChangeError, Live};
-use crate::login::{Arrival, LoginError, Side, admit, greet, own_greeting, prepare};
-use crate::packets::Packets;
+use crate::live::{ChangeError, LiveConfig};
+use crate::login::{
+    ClientHandshake, LoginChannel, LoginError, authenticate_client, client_handshake,
+    configure_socket, exchange_handshake,
+};
+use crate::packets::PacketStream;
 use crate::session::Session;
-use crate::single::enter_single;
+use crate::single::log_in_relayed;
 
 /// Maximum number of client connections, equal to the upper limit of MariaDB's `max_connections`.
 const CLIENTS_MAX: usize = 100_000;
 /// Maximum time for which a reload waits until the outdated relayed connections have closed.
 const RELAY_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Client counters since the proxy started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct ClientTotals {
     /// Number of currently connected clients.
     pub open: u64,
     /// Number of successful logins.
@@ -52,14 +55,14 @@ struct Counters {
 }
 
 #[derive(Clone)]
-enum Behind {
+enum ProxyMode {
     /// A single database to which all traffic is relayed, and the signal that closes each of its
     /// connections once that is idle.
     Database(Arc<Settings>, watch::Sender<bool>),
-    Cluster(Arc<Live>),
+    Cluster(Arc<LiveConfig>),
 }
 
-impl Behind {
+impl ProxyMode {
     async fn start(settings: Settings, options: &StartOptions) -> Result<Self, StartError> {
         if settings.is_relay {
             return Ok(Self::Database(
@@ -67,7 +70,7 @@ impl Behind {
                 watch::Sender::new(false),
             ));
         }
-        Ok(Self::Cluster(Live::start(settings, options).await?))
+        Ok(Self::Cluster(LiveConfig::start(settings, options).await?))
     }
 }
 
@@ -82,7 +85,7 @@ fn keeps_relayed_connections(old: &Settings, new: &Settings) -> bool {
 /// A database proxy. Cheap to clone.
 #[derive(Clone)]
 pub struct Proxy {
-    behind: Arc<RwLock<Behind>>,
+    mode: Arc<RwLock<ProxyMode>>,
     options: Arc<StartOptions>,
     /// Certificate that enables TLS for clients.
     tls: Option<ServerTls>,
@@ -98,7 +101,7 @@ impl Proxy {
     /// Fails if the decision log is not configured or cannot be opened.
     pub async fn start(settings: Settings, options: &StartOptions) -> Result<Self, StartError> {
         Ok(Self {
-            behind: Arc::new(RwLock::new(Behind::start(settings, options).await?)),
+            mode: Arc::new(RwLock::new(ProxyMode::start(settings, options).await?)),
             options: Arc::new(options.clone()),
             tls: options.tls.clone(),
             counters: Arc::default(),
@@ -113,73 +116,76 @@ impl Proxy {
     /// Fails if the decision log is not configured or cannot be opened, if the settings would
     /// misplace existing rows, or if another proxy has not confirmed them.
     pub async fn reload(&self, settings: Settings) -> Result<(), StartError> {
-        let (former, ending) = match self.behind() {
-            Behind::Cluster(live) => return live.reload(settings.files).await,
-            Behind::Database(former, ending) => (former, ending),
+        let (former, close_signal) = match self.mode() {
+            ProxyMode::Cluster(live) => return live.reload(settings.files).await,
+            ProxyMode::Database(former, close_signal) => (former, close_signal),
         };
 
         let keeps_connections = keeps_relayed_connections(&former, &settings);
-        let behind = if keeps_connections {
-            Behind::Database(Arc::new(settings), ending.clone())
+        let mode = if keeps_connections {
+            ProxyMode::Database(Arc::new(settings), close_signal.clone())
         } else {
-            Verification::of_relay(&former, &settings).await?;
-            Behind::start(settings, &self.options).await?
+            Verification::verify_from_relay(&former, &settings).await?;
+            ProxyMode::start(settings, &self.options).await?
         };
-        *self.behind.write().unwrap_or_else(PoisonError::into_inner) = behind;
+        *self.mode.write().unwrap_or_else(PoisonError::into_inner) = mode;
 
         if !keeps_connections {
-            ending.send_replace(true);
-            if timeout(RELAY_CLOSE_TIMEOUT, ending.closed()).await.is_err() {
-                return Err(ChangeError::BusyConnections(ending.receiver_count()).into());
+            close_signal.send_replace(true);
+            if timeout(RELAY_CLOSE_TIMEOUT, close_signal.closed())
+                .await
+                .is_err()
+            {
+                return Err(ChangeError::BusyConnections(close_signal.receiver_count()).into());
             }
         }
         Ok(())
     }
 
-    fn behind(&self) -> Behind {
-        let behind = self.behind.read();
-        behind.unwrap_or_else(PoisonError::into_inner).clone()
+    fn mode(&self) -> ProxyMode {
+        let mode = self.mode.read();
+        mode.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Returns the client counters.
     #[must_use]
-    pub fn totals(&self) -> Totals {
-        let of = |counter: &AtomicU64| counter.load(Relaxed);
+    pub fn totals(&self) -> ClientTotals {
+        let load = |counter: &AtomicU64| counter.load(Relaxed);
         let (commands, errors) = match self.cluster() {
-            None => (of(&self.counters.commands), 0),
+            None => (load(&self.counters.commands), 0),
             Some(cluster) => {
                 let counters = &cluster.counters;
-                (of(&counters.statements), of(&counters.errors))
+                (load(&counters.statements), load(&counters.errors))
             }
         };
-        Totals {
-            open: of(&self.counters.open),
-            logins: of(&self.counters.logins),
-            refused: of(&self.counters.refused),
-            defects: of(&self.counters.defects),
+        ClientTotals {
+            open: load(&self.counters.open),
+            logins: load(&self.counters.logins),
+            refused: load(&self.counters.refused),
+            defects: load(&self.counters.defects),
             commands,
             errors,
         }
     }
 
     pub(crate) fn cluster(&self) -> Option<Arc<Cluster>> {
-        match self.behind() {
-            Behind::Database(..) => None,
-            Behind::Cluster(live) => Some(live.cluster()),
+        match self.mode() {
+            ProxyMode::Database(..) => None,
+            ProxyMode::Cluster(live) => Some(live.cluster()),
         }
     }
 
     /// Accepts clients until the future is dropped. Existing connections stay open.
     pub async fn serve(&self, listener: &TcpListener) {
-        let free = Arc::new(Semaphore::new(CLIENTS_MAX));
+        let client_permits = Arc::new(Semaphore::new(CLIENTS_MAX));
         loop {
-            let permit = free.clone().acquire_owned().await;
+            let permit = client_permits.clone().acquire_owned().await;
             let accepted = listener.accept().await;
-            let begun =
+            let spawned =
                 accepted.and_then(|(client, peer)| self.spawn_session(client, peer, permit.ok()));
-            if let Err(error) = begun {
+            if let Err(error) = spawned {
                 tracing::warn!(%error, "failed to accept a connection");
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -197,8 +203,8 @@ impl Proxy {
         let counters = proxy.counters.clone();
         counters.open.fetch_add(1, Relaxed);
         workers.spawn_connection(async move |core| {
-            let attended = tokio::spawn(async move { proxy.attend(client, peer, core).await });
-            if let Err(error) = attended.await {
+            let outcome = tokio::spawn(async move { proxy.serve_client(client, peer, core).await });
+            if let Err(error) = outcome.await {
                 tracing::error!(%peer, %error, "session closed because of an internal proxy error");
                 counters.defects.fetch_add(1, Relaxed);
             }
@@ -210,12 +216,12 @@ impl Proxy {
 
     /// Waits until the decision log fails and returns the reason. The process must then exit; the
     /// next run reads the decisions from the log.
-    pub async fn failed(&self) -> String {
+    pub async fn wait_for_log_failure(&self) -> String {
         match self
             .cluster()
             .and_then(|cluster| cluster.recovery_logs.clone())
         {
-            Some(logs) => logs.failed().await,
+            Some(logs) => logs.wait_for_failure().await,
             None => std::future::pending().await,
         }
     }
@@ -225,39 +231,41 @@ impl Proxy {
     ///
     /// Transactions across databases cannot be committed after this returns.
     pub async fn drain(&self, timeout: Duration) -> u64 {
-        let until = Instant::now() + timeout;
-        if let Behind::Database(_, ending) = self.behind() {
-            ending.send_replace(true);
+        let deadline = Instant::now() + timeout;
+        if let ProxyMode::Database(_, close_signal) = self.mode() {
+            close_signal.send_replace(true);
         }
-        while self.totals().open > 0 && Instant::now() < until {
+        while self.totals().open > 0 && Instant::now() < deadline {
             if let Some(cluster) = self.cluster() {
                 // An idle session can be closed without losing work.
-                cluster.sessions.each(|session| {
+                cluster.sessions.for_each(|session| {
                     if session.is_idle() {
-                        session.end();
+                        session.request_close();
                     }
                 });
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
-        let left = self.totals().open;
-        if let Behind::Cluster(live) = self.behind() {
+        let remaining = self.totals().open;
+        if let ProxyMode::Cluster(live) = self.mode() {
             live.leave().await;
         }
-        left
+        remaining
     }
 
-    async fn attend(&self, client: std::net::TcpStream, peer: SocketAddr, core: usize) {
-        let client = TcpStream::from_std(client).inspect(|client| drop(prepare(client)));
-        let attended = match (client, self.behind()) {
+    async fn serve_client(&self, client: std::net::TcpStream, peer: SocketAddr, core: usize) {
+        let client = TcpStream::from_std(client).inspect(|client| drop(configure_socket(client)));
+        let outcome = match (client, self.mode()) {
             (Err(error), _) => Err(error.into()),
-            (Ok(client), Behind::Database(settings, ending)) => {
-                self.pass_on(&settings, ending.subscribe(), client, peer)
+            (Ok(client), ProxyMode::Database(settings, close_signal)) => {
+                self.serve_relayed(&settings, close_signal.subscribe(), client, peer)
                     .await
             }
-            (Ok(client), Behind::Cluster(live)) => self.converse(live, client, peer, core).await,
+            (Ok(client), ProxyMode::Cluster(live)) => {
+                self.serve_managed(live, client, peer, core).await
+            }
         };
-        let Err(error) = attended else {
+        let Err(error) = outcome else {
             return;
         };
         self.counters.refused.fetch_add(1, Relaxed);
@@ -271,70 +279,78 @@ impl Proxy {
     }
 
     /// Serves a client by relaying its traffic to the single database.
-    async fn pass_on(
+    async fn serve_relayed(
         &self,
         settings: &Settings,
-        ending: watch::Receiver<bool>,
+        close_signal: watch::Receiver<bool>,
         client: TcpStream,
         peer: SocketAddr,
     ) -> Result<(), LoginError> {
         // Box the login future so that its memory is freed once the client has logged in.
-        let entering = Box::pin(enter_single(settings, self.tls.as_ref(), client, peer.ip()));
-        let single = entering.await?;
+        let login = Box::pin(log_in_relayed(
+            settings,
+            self.tls.as_ref(),
+            client,
+            peer.ip(),
+        ));
+        let single = login.await?;
         self.counters.logins.fetch_add(1, Relaxed);
-        let mut commands = Commands::default();
-        let ended = single.run(settings, peer.ip(), &mut commands, ending);
-        note_end(peer, ended.await);
-        self.counters.commands.fetch_add(commands.count(), Relaxed);
+        let mut commands = CommandScanner::default();
+        let outcome = single.run(settings, peer.ip(), &mut commands, close_signal);
+        log_connection_end(peer, outcome.await);
+        self.counters
+            .commands
+            .fetch_add(commands.command_count(), Relaxed);
         Ok(())
     }
 
     /// Serves a client with a proxy-managed session.
-    async fn converse(
+    async fn serve_managed(
         &self,
-        live: Arc<Live>,
+        live: Arc<LiveConfig>,
         client: TcpStream,
         peer: SocketAddr,
         core: usize,
     ) -> Result<(), LoginError> {
-        let session = Box::pin(self.come_in(live, client, peer, core)).await?;
-        note_end(peer, session.run().await.map_err(LoginError::Io));
+        let session = Box::pin(self.log_in_session(live, client, peer, core)).await?;
+        log_connection_end(peer, session.run().await.map_err(LoginError::Io));
         Ok(())
     }
 
-    async fn come_in(
+    async fn log_in_session(
         &self,
-        live: Arc<Live>,
+        live: Arc<LiveConfig>,
         client: TcpStream,
         peer: SocketAddr,
         core: usize,
     ) -> Result<Session, LoginError> {
         let cluster = live.cluster();
         let settings = &cluster.settings;
-        let id = cluster.sessions.number();
-        let greeting = Greeting {
+        let id = cluster.sessions.allocate_connection_id();
+        let greeting = ServerHandshake {
             connection: id,
-            ..own_greeting(&cluster.greeting, cluster.greeting.capabilities)
+            ..client_handshake(&cluster.greeting, cluster.greeting.capabilities)
         };
-        let Arrival {
-            mut line,
+        let ClientHandshake {
+            mut connection,
             login,
             sequence,
-        } = greet(client, &greeting, self.tls.as_ref()).await?;
-        let mut side = Side::new(&mut line, sequence);
-        let user = admit(settings, &mut side, peer.ip(), &greeting, &login).await?;
+        } = exchange_handshake(client, &greeting, self.tls.as_ref()).await?;
+        let mut channel = LoginChannel::new(&mut connection, sequence);
+        let user =
+            authenticate_client(settings, &mut channel, peer.ip(), &greeting, &login).await?;
         let selected = match cluster.initial_database(&user, &login.database) {
             Ok(selected) => selected,
-            Err(error) => return side.refuse(error).await,
+            Err(error) => return channel.reject(error).await,
         };
-        let done = Done {
+        let done = OkPacket {
             status: cluster.greeting.status,
-            ..Done::default()
+            ..OkPacket::default()
         };
-        side.write(&done.write(false, false)).await?;
+        channel.write(&done.write(false, false)).await?;
         self.counters.logins.fetch_add(1, Relaxed);
         tracing::debug!(session = id, %peer, user = user.name, "client logged in");
-        let packets = Packets::new(line.into_duplex());
+        let packets = PacketStream::new(connection.into_duplex());
         Ok(Session::new(
             live,
             cluster,
@@ -347,8 +363,8 @@ impl Proxy {
     }
 }
 
-fn note_end(peer: SocketAddr, ended: Result<(), LoginError>) {
-    if let Err(error) = ended {
+fn log_connection_end(peer: SocketAddr, outcome: Result<(), LoginError>) {
+    if let Err(error) = outcome {
         tracing::debug!(%peer, %error, "client connection closed with an error");
     }
 }

@@ -4,93 +4,99 @@
 use std::io;
 use std::net::IpAddr;
 
-use diwan_mysql::{Capabilities, ChangeUser, Commands, Greeting, Login, ServerError};
+use diwan_mysql::{Capabilities, ChangeUser, CommandScanner, Login, ServerError, ServerHandshake};
 use diwan_net::ServerTls;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, join, split};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use crate::login::{
-    Arrival, Connection, LoginError, Side, admit, change_user, enter, enter_again, greet, greeted,
-    own_greeting, set_session_variables,
+    ClientHandshake, Connection, LoginChannel, LoginError, authenticate_change_user,
+    authenticate_client, client_handshake, connect_and_read_handshake, exchange_handshake,
+    log_in_again, log_in_to_server, set_session_variables,
 };
-use crate::quiet::{Traffic, has_transaction};
-use crate::relay::{Passed, all, pump, pump_tls};
+use crate::relay::{RelayOutcome, forward_all, relay_plain, relay_tls};
+use crate::relay_idle::{RelayTraffic, has_transaction};
 use crate::{DataSource, Settings};
 
 /// Capabilities of the server that are not passed on to the client.
-const LEFT_OUT: u32 = Capabilities::COMPRESS | Capabilities::TLS | Capabilities::ZSTD;
+const UNSUPPORTED_CAPABILITIES: u32 =
+    Capabilities::COMPRESS | Capabilities::TLS | Capabilities::ZSTD;
 
 /// A client and its dedicated database connection.
-pub(crate) struct Single {
+pub(crate) struct RelayedConnection {
     client: Connection,
     server: Connection,
     /// The server's handshake.
-    greeting: Greeting,
+    greeting: ServerHandshake,
 }
 
 /// Authenticates the client, then logs in to the database with the client's capabilities.
-pub(crate) async fn enter_single(
+pub(crate) async fn log_in_relayed(
     settings: &Settings,
     tls: Option<&ServerTls>,
     mut client: TcpStream,
     peer: IpAddr,
-) -> Result<Single, LoginError> {
+) -> Result<RelayedConnection, LoginError> {
     let source = &settings.sources[0];
-    let (stream, first) = match greeted(source).await {
+    let (stream, first_packet) = match connect_and_read_handshake(source).await {
         Ok(greeted) => greeted,
         Err(error) => {
-            let error = away(source, &error);
-            return Side::new(&mut client, 0).refuse(error).await;
+            let error = unreachable_error(source, &error);
+            return LoginChannel::new(&mut client, 0).reject(error).await;
         }
     };
-    let Ok(mut greeting) = Greeting::read(&first) else {
+    let Ok(mut greeting) = ServerHandshake::read(&first_packet) else {
         // The server sent an error such as "Too many connections", so forward it.
-        Side::new(&mut client, 0).write(&first).await?;
-        let why = format!("{} did not send a valid handshake", source.name);
-        return Err(LoginError::Refused(why));
+        LoginChannel::new(&mut client, 0)
+            .write(&first_packet)
+            .await?;
+        let reason = format!("{} did not send a valid handshake", source.name);
+        return Err(LoginError::Refused(reason));
     };
-    let own = own_greeting(&greeting, greeting.capabilities & !LEFT_OUT);
-    let Arrival {
-        mut line,
+    let proxy_handshake =
+        client_handshake(&greeting, greeting.capabilities & !UNSUPPORTED_CAPABILITIES);
+    let ClientHandshake {
+        mut connection,
         login,
         sequence,
-    } = greet(client, &own, tls).await?;
-    let mut client = Side::new(&mut line, sequence);
-    admit(settings, &mut client, peer, &own, &login).await?;
+    } = exchange_handshake(client, &proxy_handshake, tls).await?;
+    let mut client = LoginChannel::new(&mut connection, sequence);
+    authenticate_client(settings, &mut client, peer, &proxy_handshake, &login).await?;
     let login = Login {
-        database: database_there(settings, &login.database),
+        database: physical_database_name(settings, &login.database),
         ..login
     };
-    let entered = async {
-        let (mut server, done) = match enter(source, stream, &greeting, login.clone()).await {
-            // This happens once after the server has started, because it then caches the password.
-            Err(LoginError::NeedsTls) => {
-                let secure = source.with_tls().ok_or(LoginError::NeedsTls)?;
-                let (stream, first) = greeted(&secure).await?;
-                greeting = Greeting::read(&first)?;
-                enter(&secure, stream, &greeting, login).await?
-            }
-            entered => entered?,
-        };
-        let done = set_session_variables(source, &mut server, done).await?;
-        Ok((server, done))
+    let logged_in = async {
+        let (mut server, ok_packet) =
+            match log_in_to_server(source, stream, &greeting, login.clone()).await {
+                // This happens once after the server has started, because it then caches the password.
+                Err(LoginError::NeedsTls) => {
+                    let secure = source.with_tls().ok_or(LoginError::NeedsTls)?;
+                    let (stream, first_packet) = connect_and_read_handshake(&secure).await?;
+                    greeting = ServerHandshake::read(&first_packet)?;
+                    log_in_to_server(&secure, stream, &greeting, login).await?
+                }
+                logged_in => logged_in?,
+            };
+        let ok_packet = set_session_variables(source, &mut server, ok_packet).await?;
+        Ok((server, ok_packet))
     };
-    let (server, done) = match entered.await {
-        Ok(entered) => entered,
-        Err(LoginError::Server(error)) => return client.refuse(error).await,
-        Err(error) => return client.refuse(away(source, &error)).await,
+    let (server, ok_packet) = match logged_in.await {
+        Ok(logged_in) => logged_in,
+        Err(LoginError::Server(error)) => return client.reject(error).await,
+        Err(error) => return client.reject(unreachable_error(source, &error)).await,
     };
-    client.write(&done).await?;
-    Ok(Single {
-        client: line,
+    client.write(&ok_packet).await?;
+    Ok(RelayedConnection {
+        client: connection,
         server,
         greeting,
     })
 }
 
 /// Maps the logical database name to the name on the server. Other names are unchanged.
-fn database_there(settings: &Settings, name: &[u8]) -> Vec<u8> {
+fn physical_database_name(settings: &Settings, name: &[u8]) -> Vec<u8> {
     if name == settings.databases[0].name.as_bytes() {
         settings.sources[0].database.clone().into_bytes()
     } else {
@@ -98,41 +104,41 @@ fn database_there(settings: &Settings, name: &[u8]) -> Vec<u8> {
     }
 }
 
-fn away(source: &DataSource, error: &LoginError) -> ServerError {
-    let why = format!("{} at {}: {error}", source.name, source.address);
-    ServerError::new(1158, b"08S01", why)
+fn unreachable_error(source: &DataSource, error: &LoginError) -> ServerError {
+    let reason = format!("{} at {}: {error}", source.name, source.address);
+    ServerError::new(1158, b"08S01", reason)
 }
 
-impl Single {
+impl RelayedConnection {
     /// Relays traffic until one side disconnects, or until the proxy shuts down and the connection
     /// is idle.
     pub(crate) async fn run(
         self,
         settings: &Settings,
         peer: IpAddr,
-        commands: &mut Commands,
-        mut ending: watch::Receiver<bool>,
+        commands: &mut CommandScanner,
+        mut shutdown: watch::Receiver<bool>,
     ) -> Result<(), LoginError> {
         let greeting = self.greeting;
-        let traffic = Traffic::default();
-        traffic.server_speaks(&[]);
-        let mut look_client = |bytes: &[u8]| {
-            traffic.client_speaks();
-            commands.look(bytes)
+        let traffic = RelayTraffic::default();
+        traffic.record_server_data(&[]);
+        let mut inspect_client = |bytes: &[u8]| {
+            traffic.record_client_data();
+            commands.scan(bytes)
         };
-        let look_server = |bytes: &[u8]| {
-            traffic.server_speaks(bytes);
-            all(bytes)
+        let inspect_server = |bytes: &[u8]| {
+            traffic.record_server_data(bytes);
+            forward_all(bytes)
         };
         match (self.client, self.server) {
             (Connection::Plain(client), Connection::Plain(server)) => {
                 let (mut client_half, mut to_client) = client.into_split();
                 let (mut server_half, mut to_server) = server.into_split();
                 loop {
-                    let passed = tokio::select! {
-                                            passed = pump(&mut client_half, &mut to_server, &mut look_client, &traffic) => passed?,
-                                            passed = pump(&mut server_half, &mut to_client, look_server, &traffic) => passed?,
-                                            () = traffic.over(&mut ending) => {
+                    let outcome = tokio::select! {
+                                            outcome = relay_plain(&mut client_half, &mut to_server, &mut inspect_client, &traffic) => outcome?,
+                                            outcome = relay_plain(&mut server_half, &mut to_client, inspect_server, &traffic) => outcome?,
+                                            () = traffic.wait_for_idle_shutdown(&mut shutdown) => {
                                                 let mut server = join(&mut server_half, &mut to_server);
                                                 if has_transaction(&mut server, &mut to_client).await? {
                     continue;
@@ -141,22 +147,29 @@ impl Single {
                     }
                                             }
                                         };
-                    let Passed::ChangeOfUser(begun) = passed else {
+                    let RelayOutcome::ChangeOfUser(command_start) = outcome else {
                         return Ok(());
                     };
-                    let client = (&begun[..], &mut client_half, &mut to_client);
+                    let client = (&command_start[..], &mut client_half, &mut to_client);
                     let mut server = join(&mut server_half, &mut to_server);
-                    Box::pin(change(settings, &greeting, peer, client, &mut server)).await?;
+                    Box::pin(relay_change_user(
+                        settings,
+                        &greeting,
+                        peer,
+                        client,
+                        &mut server,
+                    ))
+                    .await?;
                 }
             }
             (client, server) => {
                 let (mut client_half, mut to_client) = split(client);
                 let (mut server_half, mut to_server) = split(server);
                 loop {
-                    let passed = tokio::select! {
-                                            passed = pump_tls(&mut client_half, &mut to_server, &mut look_client, &traffic) => passed?,
-                                            passed = pump_tls(&mut server_half, &mut to_client, look_server, &traffic) => passed?,
-                                            () = traffic.over(&mut ending) => {
+                    let outcome = tokio::select! {
+                                            outcome = relay_tls(&mut client_half, &mut to_server, &mut inspect_client, &traffic) => outcome?,
+                                            outcome = relay_tls(&mut server_half, &mut to_client, inspect_server, &traffic) => outcome?,
+                                            () = traffic.wait_for_idle_shutdown(&mut shutdown) => {
                                                 let mut server = join(&mut server_half, &mut to_server);
                                                 if has_transaction(&mut server, &mut to_client).await? {
                     continue;
@@ -165,12 +178,19 @@ impl Single {
                     }
                                             }
                                         };
-                    let Passed::ChangeOfUser(begun) = passed else {
+                    let RelayOutcome::ChangeOfUser(command_start) = outcome else {
                         return Ok(());
                     };
-                    let client = (&begun[..], &mut client_half, &mut to_client);
+                    let client = (&command_start[..], &mut client_half, &mut to_client);
                     let mut server = join(&mut server_half, &mut to_server);
-                    Box::pin(change(settings, &greeting, peer, client, &mut server)).await?;
+                    Box::pin(relay_change_user(
+                        settings,
+                        &greeting,
+                        peer,
+                        client,
+                        &mut server,
+                    ))
+                    .await?;
                 }
             }
         }
@@ -178,38 +198,38 @@ impl Single {
 }
 
 /// Authenticates `COM_CHANGE_USER` against the proxy's users and starts a new database session.
-/// `begun` holds the bytes of the command read so far.
-async fn change(
+/// `command_start` holds the bytes of the command read so far.
+async fn relay_change_user(
     settings: &Settings,
-    greeting: &Greeting,
+    greeting: &ServerHandshake,
     peer: IpAddr,
-    (mut begun, from_client, to_client): (
+    (mut command_start, from_client, to_client): (
         &[u8],
         &mut (impl AsyncRead + Unpin),
         &mut (impl AsyncWrite + Unpin),
     ),
     server: &mut (impl AsyncRead + AsyncWrite + Unpin),
 ) -> Result<(), LoginError> {
-    let mut client = join((&mut begun).chain(from_client), to_client);
-    let mut side = Side::new(&mut client, 0);
-    let wish = ChangeUser::read(&side.read().await?)?;
-    change_user(settings, &mut side, peer, &wish).await?;
+    let mut client = join((&mut command_start).chain(from_client), to_client);
+    let mut channel = LoginChannel::new(&mut client, 0);
+    let request = ChangeUser::read(&channel.read().await?)?;
+    authenticate_change_user(settings, &mut channel, peer, &request).await?;
     let source = &settings.sources[0];
-    let wish = ChangeUser {
-        database: database_there(settings, &wish.database),
-        ..wish
+    let request = ChangeUser {
+        database: physical_database_name(settings, &request.database),
+        ..request
     };
-    let entered = async {
-        let done = enter_again(source, server, greeting, &wish).await?;
-        set_session_variables(source, server, done).await
+    let logged_in = async {
+        let ok_packet = log_in_again(source, server, greeting, &request).await?;
+        set_session_variables(source, server, ok_packet).await
     };
-    let done = match entered.await {
-        Ok(done) => done,
-        Err(LoginError::Server(error)) => return side.refuse(error).await,
-        Err(error) => return side.refuse(away(source, &error)).await,
+    let ok_packet = match logged_in.await {
+        Ok(ok_packet) => ok_packet,
+        Err(LoginError::Server(error)) => return channel.reject(error).await,
+        Err(error) => return channel.reject(unreachable_error(source, &error)).await,
     };
-    side.write(&done).await?;
-    if begun.is_empty() {
+    channel.write(&ok_packet).await?;
+    if command_start.is_empty() {
         Ok(())
     } else {
         // The client sent more data without waiting for the response, which violates the protocol.

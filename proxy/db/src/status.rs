@@ -9,7 +9,7 @@ use crate::Proxy;
 use crate::backend::{Backend, BackendError, PoolCounts};
 use crate::cluster::{Cluster, Lag};
 use crate::live::EXPIRED;
-use crate::xa::{Branch, End, Resolution, Server as _, end};
+use crate::xa::{Branch, BranchOutcome, Resolution, XaServer as _, resolve_branch};
 
 /// Maximum number of transactions in a report to the log store.
 const REPORTED_TRANSACTIONS_MAX: usize = 100;
@@ -112,15 +112,15 @@ pub enum ResolveError {
     Database(String),
 }
 
-fn name_of(branch: &Branch, own: Option<Resolution>) -> String {
-    match own {
+fn displayed_transaction_id(branch: &Branch, resolution: Option<Resolution>) -> String {
+    match resolution {
         None | Some(Resolution::Unknown) => format!("{:016x}-{}", branch.log, branch.id),
         Some(_) => branch.id.to_string(),
     }
 }
 
 impl Cluster {
-    fn statuses(&self) -> Vec<DatabaseStatus> {
+    fn database_statuses(&self) -> Vec<DatabaseStatus> {
         let primaries = self.primaries();
         let status = |source: usize| {
             let health = self.health(source);
@@ -142,7 +142,7 @@ impl Cluster {
         self.settings.active_sources().map(status).collect()
     }
 
-    fn problems(&self) -> Vec<String> {
+    fn readiness_problems(&self) -> Vec<String> {
         let grants = self
             .primaries()
             .into_iter()
@@ -153,7 +153,7 @@ impl Cluster {
     }
 
     /// Returns the proxy's report to the log store. It uses the results of the last health checks.
-    pub(crate) fn report(&self, name: &str, epoch: u64) -> ProxyReport {
+    pub(crate) fn build_report(&self, name: &str, epoch: u64) -> ProxyReport {
         let prepared = |source: usize| (source, self.health(source).observed().unresolved.clone());
         let open = self.open_transactions(self.primaries().into_iter().map(prepared));
         let unfinished = open.into_iter().filter(|open| !open.databases.is_empty());
@@ -164,8 +164,12 @@ impl Cluster {
             reported_ms: unix_ms(),
             running: true,
             clients: self.sessions.all().len(),
-            problems: self.problems(),
-            databases: self.statuses().into_iter().map(Into::into).collect(),
+            problems: self.readiness_problems(),
+            databases: self
+                .database_statuses()
+                .into_iter()
+                .map(Into::into)
+                .collect(),
             transactions: unfinished
                 .take(REPORTED_TRANSACTIONS_MAX)
                 .map(Into::into)
@@ -182,9 +186,9 @@ impl Cluster {
             return Vec::new();
         };
 
-        let mut all: Vec<OpenTransaction> = Vec::new();
+        let mut collected: Vec<OpenTransaction> = Vec::new();
         for (id, databases) in logs.open_transactions() {
-            all.push(OpenTransaction {
+            collected.push(OpenTransaction {
                 id: id.to_string(),
                 state: if databases.is_empty() {
                     "open"
@@ -197,16 +201,16 @@ impl Cluster {
 
         for (source, branches) in prepared {
             for branch in branches {
-                let fate = logs.fate(&branch);
-                let id = name_of(&branch, fate);
+                let resolution = logs.resolution_for(&branch);
+                let id = displayed_transaction_id(&branch, resolution);
                 let name = self.settings.sources[source].name.clone();
-                match all.iter_mut().find(|known| known.id == id) {
-                    Some(known) if known.databases.contains(&name) => {}
-                    Some(known) => known.databases.push(name),
-                    None => all.push(OpenTransaction {
+                match collected.iter_mut().find(|existing| existing.id == id) {
+                    Some(existing) if existing.databases.contains(&name) => {}
+                    Some(existing) => existing.databases.push(name),
+                    None => collected.push(OpenTransaction {
                         id,
-                        state: match fate {
-                            None if logs.is_of_neighbour(&branch) => "elsewhere",
+                        state: match resolution {
+                            None if logs.belongs_to_peer(&branch) => "elsewhere",
                             None | Some(Resolution::Unknown) => "foreign",
                             Some(_) => "ending",
                         },
@@ -215,26 +219,26 @@ impl Cluster {
                 }
             }
         }
-        all
+        collected
     }
 
     /// Returns the prepared branches of all reachable primaries, each with a connection.
-    async fn prepared(&self) -> Vec<(Backend, Vec<Branch>)> {
-        let mut all = Vec::new();
+    async fn list_prepared_branches(&self) -> Vec<(Backend, Vec<Branch>)> {
+        let mut collected = Vec::new();
         for source in self.reachable_primaries() {
-            let found = async {
+            let listed = async {
                 let mut backend = self.connect(source).await?;
-                let branches = backend.branches().await?;
+                let branches = backend.list_prepared().await?;
                 Ok::<_, BackendError>((backend, branches))
             };
-            match found.await {
-                Ok(found) => all.push(found),
+            match listed.await {
+                Ok(listed) => collected.push(listed),
                 Err(error) => {
                     tracing::warn!(%error, "failed to list the prepared transactions of a database")
                 }
             }
         }
-        all
+        collected
     }
 }
 
@@ -243,15 +247,15 @@ impl Proxy {
     #[must_use]
     pub fn databases(&self) -> Vec<DatabaseStatus> {
         self.cluster()
-            .map(|cluster| cluster.statuses())
+            .map(|cluster| cluster.database_statuses())
             .unwrap_or_default()
     }
 
     /// Returns the reasons why the proxy is not ready, if there are any.
     #[must_use]
-    pub fn problems(&self) -> Vec<String> {
+    pub fn readiness_problems(&self) -> Vec<String> {
         self.cluster()
-            .map(|cluster| cluster.problems())
+            .map(|cluster| cluster.readiness_problems())
             .unwrap_or_default()
     }
 
@@ -261,18 +265,18 @@ impl Proxy {
         let Some(cluster) = self.cluster() else {
             return TransactionTotals::default();
         };
-        let of = |counter: &AtomicU64| counter.load(Relaxed);
+        let load = |counter: &AtomicU64| counter.load(Relaxed);
         let counters = &cluster.counters;
         TransactionTotals {
-            one_phase: of(&counters.one_phase),
-            two_phase: of(&counters.two_phase),
-            rolled_back: of(&counters.rolled_back),
-            unknown: of(&counters.unknown),
-            committed_late: of(&counters.committed_late),
-            rolled_back_late: of(&counters.rolled_back_late),
-            lost: of(&counters.lost),
-            unconfirmed: of(&counters.unconfirmed),
-            inherited: of(&counters.inherited),
+            one_phase: load(&counters.one_phase),
+            two_phase: load(&counters.two_phase),
+            rolled_back: load(&counters.rolled_back),
+            unknown: load(&counters.unknown),
+            committed_late: load(&counters.committed_late),
+            rolled_back_late: load(&counters.rolled_back_late),
+            lost: load(&counters.lost),
+            unconfirmed: load(&counters.unconfirmed),
+            inherited: load(&counters.inherited),
         }
     }
 
@@ -282,7 +286,7 @@ impl Proxy {
         let Some(cluster) = self.cluster() else {
             return Vec::new();
         };
-        let prepared = cluster.prepared().await.into_iter();
+        let prepared = cluster.list_prepared_branches().await.into_iter();
         cluster.open_transactions(prepared.map(|(backend, branches)| (backend.source, branches)))
     }
 
@@ -293,7 +297,11 @@ impl Proxy {
     ///
     /// Fails if a proxy still manages the transaction, if no reachable database has a branch of it,
     /// or if a database fails.
-    pub async fn resolve(&self, id: &str, commits: bool) -> Result<usize, ResolveError> {
+    pub async fn resolve_transaction(
+        &self,
+        id: &str,
+        commits: bool,
+    ) -> Result<usize, ResolveError> {
         let unknown = || ResolveError::Unknown(id.to_owned());
         let cluster = self.cluster();
         let cluster = cluster.as_ref();
@@ -302,43 +310,47 @@ impl Proxy {
         else {
             return Err(unknown());
         };
-        let mut ended = 0;
-        for (mut backend, branches) in cluster.prepared().await {
+        let mut resolved_count = 0;
+        for (mut backend, branches) in cluster.list_prepared_branches().await {
             for branch in branches {
-                let fate = logs.fate(&branch);
-                if name_of(&branch, fate) != id {
+                let resolution = logs.resolution_for(&branch);
+                if displayed_transaction_id(&branch, resolution) != id {
                     continue;
                 }
-                let own = |why| Err(ResolveError::Own(id.to_owned(), why));
-                match fate {
-                    None if logs.is_of_neighbour(&branch) => {
-                        return own("another proxy that shares the decision logs will resolve it");
+                let managed_error = |reason| Err(ResolveError::Own(id.to_owned(), reason));
+                match resolution {
+                    None if logs.belongs_to_peer(&branch) => {
+                        return managed_error(
+                            "another proxy that shares the decision logs will resolve it",
+                        );
                     }
                     Some(Resolution::Live) => {
-                        return own("its session is still active; use KILL to close the session");
+                        return managed_error(
+                            "its session is still active; use KILL to close the session",
+                        );
                     }
                     Some(Resolution::Commit) if !commits => {
-                        return own("the decision log records a commit");
+                        return managed_error("the decision log records a commit");
                     }
                     Some(Resolution::Rollback) if commits => {
-                        return own(
+                        return managed_error(
                             "no commit decision exists, and some branches may never have been prepared",
                         );
                     }
                     _ => {}
                 }
-                let outcome = end(&mut backend, &branch, commits).await;
+                let outcome = resolve_branch(&mut backend, &branch, commits).await;
                 let outcome = outcome.map_err(|error| ResolveError::Database(error.to_string()))?;
-                if commits && outcome == End::AsWanted {
-                    logs.finish(&branch, &backend.name);
+                if commits && outcome == BranchOutcome::AsWanted {
+                    logs.confirm_branch(&branch, &backend.name);
                 }
                 tracing::warn!(transaction = id, database = %backend.name, commits, "transaction branch resolved manually");
-                ended += 1;
+                resolved_count += 1;
             }
         }
-        match ended {
+        match resolved_count {
             0 => Err(unknown()),
-            ended => Ok(ended),
+            resolved_count => Ok(resolved_count),
         }
     }
 }

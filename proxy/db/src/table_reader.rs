@@ -1,7 +1,7 @@
 //! A plain client connection, with which tools read tables of a MySQL or MariaDB server.
 
 use crate::DataSource;
-use crate::backend::{Backend, BackendError, Kind};
+use crate::backend::{Backend, BackendError, ConnectionOptions};
 
 /// The number of the collation `utf8mb4_general_ci`.
 const UTF8MB4: u8 = 45;
@@ -32,9 +32,9 @@ impl TableReader {
     /// The URL is invalid, or the login fails.
     pub async fn connect(url: &str, user: &str, password: &str) -> Result<Self, ReadError> {
         let source = DataSource::from_url(url, user, password).map_err(ReadError)?;
-        let mut backend = Backend::connect(0, &source, Kind::new(0, UTF8MB4)).await?;
+        let mut backend = Backend::connect(0, &source, ConnectionOptions::new(0, UTF8MB4)).await?;
         let start = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
-        backend.control(&[start]).await?;
+        backend.run_control(&[start]).await?;
         Ok(Self(backend))
     }
 
@@ -42,14 +42,14 @@ impl TableReader {
     ///
     /// # Errors
     /// The server rejects the query for another reason, or the connection fails.
-    pub async fn rows(&mut self, sql: &str) -> Result<Option<Vec<NamedRow>>, ReadError> {
+    pub async fn query_rows(&mut self, sql: &str) -> Result<Option<Vec<NamedRow>>, ReadError> {
         let mut rows = Vec::new();
         let visit = |names: &[String], row: Vec<Option<Vec<u8>>>| {
             rows.push(names.iter().cloned().zip(row).collect())
         };
-        match self.0.each_row(sql.as_bytes(), visit).await {
+        match self.0.for_each_row(sql.as_bytes(), visit).await {
             Ok(()) => Ok(Some(rows)),
-            Err(error) if error.number() == Some(NO_SUCH_TABLE) => Ok(None),
+            Err(error) if error.error_number() == Some(NO_SUCH_TABLE) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }

@@ -3,10 +3,10 @@
 use std::io::Write as _;
 use std::net::TcpStream;
 
-use diwan_mysql::{Command, Kind, PAYLOAD_BYTES_MAX, Parameter, write_packet};
+use diwan_mysql::{ColumnType, Command, PAYLOAD_BYTES_MAX, Parameter, write_packet};
 use diwan_testkit::eventually_value;
 
-use crate::support::{Client, Running, Server, servers};
+use crate::support::{RunningProxy, Server, TestClient, shared_servers};
 
 /// SQL fragments that are combined into mostly invalid statements.
 const WORDS: [&str; 40] = [
@@ -53,14 +53,14 @@ const WORDS: [&str; 40] = [
 ];
 
 /// Knuth's MMIX generator.
-fn draw(seed: &mut u64, below: usize) -> usize {
+fn random_below(seed: &mut u64, below: usize) -> usize {
     *seed = seed
         .wrapping_mul(6_364_136_223_846_793_005)
         .wrapping_add(1_442_695_040_888_963_407);
     (*seed >> 33) as usize % below
 }
 
-fn nonsense(seed: &mut u64) -> Vec<u8> {
+fn random_command(seed: &mut u64) -> Vec<u8> {
     let codes = [
         Command::QUERY,
         Command::QUERY,
@@ -75,60 +75,60 @@ fn nonsense(seed: &mut u64) -> Vec<u8> {
         Command::CHANGE_USER,
         Command::PROCESS_KILL,
         Command::RESET_CONNECTION,
-        draw(seed, 256) as u8,
+        random_below(seed, 256) as u8,
     ];
-    let mut payload = vec![codes[draw(seed, codes.len())]];
+    let mut payload = vec![codes[random_below(seed, codes.len())]];
     match payload[0] {
         Command::QUERY | Command::STMT_PREPARE => {
-            for _ in 0..draw(seed, 12) {
-                payload.extend_from_slice(WORDS[draw(seed, WORDS.len())].as_bytes());
+            for _ in 0..random_below(seed, 12) {
+                payload.extend_from_slice(WORDS[random_below(seed, WORDS.len())].as_bytes());
                 payload.push(b' ');
             }
         }
-        _ => payload.extend((0..draw(seed, 40)).map(|_| draw(seed, 256) as u8)),
+        _ => payload.extend((0..random_below(seed, 40)).map(|_| random_below(seed, 256) as u8)),
     }
     payload
 }
 
 #[test]
 #[ignore = "needs a database server"]
-fn nonsense_ends_no_other_session() {
-    let running = Running::start("nonsense");
+fn random_input_does_not_affect_other_sessions() {
+    let running = RunningProxy::start("nonsense");
     let mut witness = running.client();
-    witness.ok("CREATE TABLE item (id BIGINT PRIMARY KEY, name VARCHAR(20))");
+    witness.query_ok("CREATE TABLE item (id BIGINT PRIMARY KEY, name VARCHAR(20))");
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
     println!("SEED={seed}");
     let mut random = seed;
     for _ in 0..60 {
-        let mut client = Client::connect(running.address, "ann", "ann", "bank").unwrap();
+        let mut client = TestClient::connect(running.address, "ann", "ann", "bank").unwrap();
         for _ in 0..25 {
             // Do not read responses, because some commands have none.
-            client.write_only(&nonsense(&mut random));
+            client.send_command(&random_command(&mut random));
         }
     }
     for _ in 0..60 {
         // Send malformed packets before logging in.
         let mut stream = TcpStream::connect(running.address).unwrap();
         let mut bytes = Vec::new();
-        let payload: Vec<u8> = (0..draw(&mut random, 90))
-            .map(|_| draw(&mut random, 256) as u8)
+        let payload: Vec<u8> = (0..random_below(&mut random, 90))
+            .map(|_| random_below(&mut random, 256) as u8)
             .collect();
-        write_packet(&mut bytes, draw(&mut random, 3) as u8, &payload);
-        bytes.truncate(draw(&mut random, bytes.len() + 1));
+        write_packet(&mut bytes, random_below(&mut random, 3) as u8, &payload);
+        bytes.truncate(random_below(&mut random, bytes.len() + 1));
         stream.write_all(&bytes).unwrap();
     }
     eventually_value(|| running.proxy.totals(), |totals| totals.open <= 1);
     assert_eq!(running.proxy.totals().defects, 0);
-    assert_eq!(witness.text("SELECT 1"), "1");
-    assert_eq!(witness.ok("SHOW SESSIONS").rows.len(), 1);
+    assert_eq!(witness.query_text("SELECT 1"), "1");
+    assert_eq!(witness.query_ok("SHOW SESSIONS").rows.len(), 1);
 }
 
 #[test]
 #[ignore = "needs a database server"]
-fn what_is_too_long_is_refused() {
-    let running = Running::start("long");
+fn oversized_commands_are_rejected() {
+    let running = RunningProxy::start("long");
     let mut client = running.client();
-    client.ok("CREATE TABLE item (id BIGINT PRIMARY KEY)");
+    client.query_ok("CREATE TABLE item (id BIGINT PRIMARY KEY)");
     let mut stream = client.stream();
     let mut send = |payload: &[u8]| {
         for (number, part) in (0..).zip(payload.chunks(PAYLOAD_BYTES_MAX)) {
@@ -139,37 +139,40 @@ fn what_is_too_long_is_refused() {
     };
     // Exceed the proxy's packet limit.
     send(&vec![b' '; 5 * PAYLOAD_BYTES_MAX + 1]);
-    assert_eq!(client.next().unwrap_err().number, 1153);
+    assert_eq!(client.next_result().unwrap_err().number, 1153);
     // Exceed the database's packet limit. The proxy rejects the command itself, and the transaction
     // continues.
-    client.ok("BEGIN");
-    client.ok("INSERT INTO item VALUES (1), (2)");
+    client.query_ok("BEGIN");
+    client.query_ok("INSERT INTO item VALUES (1), (2)");
     let long = "x".repeat(PAYLOAD_BYTES_MAX);
     send(format!("\x03SELECT '{long}' FROM item WHERE id = 1").as_bytes());
-    assert_eq!(client.next().unwrap_err().number, 1153);
-    client.ok("COMMIT");
-    assert_eq!(client.text("SELECT COUNT(*) FROM item"), "2");
+    assert_eq!(client.next_result().unwrap_err().number, 1153);
+    client.query_ok("COMMIT");
+    assert_eq!(client.query_text("SELECT COUNT(*) FROM item"), "2");
 }
 
 #[test]
 #[ignore = "needs a database server"]
-fn what_is_wrong_costs_one_statement() {
-    let running = Running::start("wrong");
+fn invalid_statements_fail_without_ending_the_session() {
+    let running = RunningProxy::start("wrong");
     let mut client = running.client();
-    client.ok("CREATE TABLE item (id BIGINT PRIMARY KEY, name VARCHAR(20), price DECIMAL(10,2))");
-    client.ok("INSERT INTO item VALUES (1, 'a''b', 1.5), (2, 'c\\\\d', 2.5), (3, NULL, NULL)");
+    client.query_ok(
+        "CREATE TABLE item (id BIGINT PRIMARY KEY, name VARCHAR(20), price DECIMAL(10,2))",
+    );
+    client
+        .query_ok("INSERT INTO item VALUES (1, 'a''b', 1.5), (2, 'c\\\\d', 2.5), (3, NULL, NULL)");
     // Give one shard a different schema.
-    servers()[0]
+    shared_servers()[0]
         .client("wrong")
-        .ok("CREATE TABLE transfer (id BIGINT PRIMARY KEY, amount INT)");
-    for server in &servers()[1..] {
-        let mut own = server.client("wrong");
-        own.ok("CREATE TABLE transfer (id BIGINT PRIMARY KEY)");
-        own.ok("INSERT INTO transfer VALUES (1), (2)");
+        .query_ok("CREATE TABLE transfer (id BIGINT PRIMARY KEY, amount INT)");
+    for server in &shared_servers()[1..] {
+        let mut root = server.client("wrong");
+        root.query_ok("CREATE TABLE transfer (id BIGINT PRIMARY KEY)");
+        root.query_ok("INSERT INTO transfer VALUES (1), (2)");
     }
     let ids: Vec<String> = (3..100_003).map(|id| id.to_string()).collect();
     let long = format!("SELECT COUNT(*) FROM item WHERE id IN ({})", ids.join(","));
-    for (sql, answer) in [
+    for (sql, expected) in [
         (&*long, "1"),
         (
             "SELECT /* ' */ name FROM item -- '\n WHERE # \"\n id = 1 /* ; */",
@@ -182,18 +185,23 @@ fn what_is_wrong_costs_one_statement() {
         ("SELECT COUNT(*) FROM item WHERE id = 'x'", "0"),
         ("SELECT COUNT(*) FROM item WHERE id = NULL", "0"),
     ] {
-        assert_eq!(client.text(sql), answer, "{}", &sql[..sql.len().min(80)]);
+        assert_eq!(
+            client.query_text(sql),
+            expected,
+            "{}",
+            &sql[..sql.len().min(80)]
+        );
     }
-    client.ok("SET sql_mode = 'ANSI_QUOTES,NO_BACKSLASH_ESCAPES'");
+    client.query_ok("SET sql_mode = 'ANSI_QUOTES,NO_BACKSLASH_ESCAPES'");
     assert_eq!(
-        client.text("SELECT \"name\" FROM item WHERE name = 'c\\d'"),
+        client.query_text("SELECT \"name\" FROM item WHERE name = 'c\\d'"),
         "c\\d"
     );
-    client.ok("SET sql_mode = DEFAULT, max_heap_table_size = 16384");
-    client.ok("CREATE TABLE account (id BIGINT PRIMARY KEY, name CHAR(250)) ENGINE = MEMORY");
+    client.query_ok("SET sql_mode = DEFAULT, max_heap_table_size = 16384");
+    client.query_ok("CREATE TABLE account (id BIGINT PRIMARY KEY, name CHAR(250)) ENGINE = MEMORY");
     let rows: Vec<String> = (0..1000).map(|id| format!("({id}, 'x')")).collect();
     let full = format!("INSERT INTO account VALUES {}", rows.join(","));
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for (sql, number) in [
         (&b"SELECT name FROM item WHERE"[..], 1064),
         (b"SELECT 'a", 1064),
@@ -208,20 +216,20 @@ fn what_is_wrong_costs_one_statement() {
         (full.as_bytes(), 1114),
     ] {
         let payload = [&[Command::QUERY][..], sql].concat();
-        client.write_only(&payload);
-        let found = client.next().map_err(|error| error.number);
+        client.send_command(&payload);
+        let found = client.next_result().map_err(|error| error.number);
         if found.as_ref().err() != Some(&number) {
             let sql = String::from_utf8_lossy(&sql[..sql.len().min(80)]).into_owned();
-            wrong.push(format!("{sql}: {found:?}, not {number}"));
+            mismatches.push(format!("{sql}: {found:?}, not {number}"));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
     // Pass a date where a number is expected, and then too few parameters.
     let statement = client
         .prepare("SELECT name FROM item WHERE id = ?")
         .unwrap();
     let day = Parameter {
-        kind: Kind::DATE,
+        kind: ColumnType::DATE,
         is_unsigned: false,
         value: Some(vec![4, 0xea, 7, 1, 1]),
     };
@@ -237,35 +245,37 @@ fn what_is_wrong_costs_one_statement() {
         client.execute(statement.statement, &[]).unwrap_err().number,
         1210
     );
-    assert_eq!(client.text("SELECT SUM(price) FROM item"), "4.00");
+    assert_eq!(client.query_text("SELECT SUM(price) FROM item"), "4.00");
     assert!(running.proxy.totals().errors >= 11);
 }
 
 #[test]
 #[ignore = "needs a database server"]
-fn a_database_that_takes_no_changes_undoes_them_on_others() {
-    let own = Server::with("");
-    let addresses = [servers()[0].address(), own.address()];
-    for (at, address) in addresses.iter().enumerate() {
-        let mut client = Client::connect(*address, "root", "", "").unwrap();
-        client.recreate("closed");
-        client.ok("CREATE TABLE closed.account (id BIGINT PRIMARY KEY, balance BIGINT)");
-        client.ok(&format!("INSERT INTO closed.account VALUES ({at}, 100)"));
+fn write_rejected_by_one_database_is_rolled_back_on_the_others() {
+    let read_only_server = Server::start_with("");
+    let addresses = [shared_servers()[0].address(), read_only_server.address()];
+    for (index, address) in addresses.iter().enumerate() {
+        let mut client = TestClient::connect(*address, "root", "", "").unwrap();
+        client.recreate_database("closed");
+        client.query_ok("CREATE TABLE closed.account (id BIGINT PRIMARY KEY, balance BIGINT)");
+        client.query_ok(&format!("INSERT INTO closed.account VALUES ({index}, 100)"));
     }
-    own.client("").ok("SET GLOBAL TRANSACTION READ ONLY");
-    let running = Running::with(&addresses, "closed", |text| text, None);
+    read_only_server
+        .client("")
+        .query_ok("SET GLOBAL TRANSACTION READ ONLY");
+    let running = RunningProxy::start_with(&addresses, "closed", |text| text, None);
     let mut client = running.client();
     assert_eq!(
-        client.error("INSERT INTO account VALUES (2, 1), (3, 1)"),
+        client.query_error("INSERT INTO account VALUES (2, 1), (3, 1)"),
         1792
     );
-    client.ok("UPDATE account SET balance = 50 WHERE id = 0");
+    client.query_ok("UPDATE account SET balance = 50 WHERE id = 0");
     assert_eq!(
-        client.error("UPDATE account SET balance = 150 WHERE id = 1"),
+        client.query_error("UPDATE account SET balance = 150 WHERE id = 1"),
         1792
     );
     assert_eq!(
-        client.text("SELECT id, balance FROM account ORDER BY id"),
+        client.query_text("SELECT id, balance FROM account ORDER BY id"),
         "0 50, 1 100"
     );
 }

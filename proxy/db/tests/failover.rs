@@ -4,37 +4,37 @@
 use diwan_db::StartError;
 use diwan_testkit::{eventually, eventually_value};
 
-use crate::sessions::number;
-use crate::support::{Client, Relay, Running, Server, Watch, servers};
+use crate::sessions::integer_parameter;
+use crate::support::{Relay, RunningProxy, Server, TestClient, Trigger, shared_servers};
 
-const READ: &str = "SELECT @@port FROM item";
-const LOCK: &str = "SELECT @@port FROM item FOR UPDATE";
+const READ_PORT: &str = "SELECT @@port FROM item";
+const LOCK_PORT: &str = "SELECT @@port FROM item FOR UPDATE";
 
 fn create_item(server: &Server, database: &str, id: u32) {
     let mut root = server.client("");
-    root.recreate(database);
-    root.ok(&format!(
+    root.recreate_database(database);
+    root.query_ok(&format!(
         "CREATE TABLE {database}.item (id BIGINT PRIMARY KEY, amount INT)"
     ));
-    root.ok(&format!("INSERT INTO {database}.item VALUES ({id}, 0)"));
+    root.query_ok(&format!("INSERT INTO {database}.item VALUES ({id}, 0)"));
 }
 
-fn private_pair() -> [Server; 2] {
+fn start_primary_and_replica() -> [Server; 2] {
     ["", "--read-only"].map(|options| {
-        let server = Server::with(options);
+        let server = Server::start_with(options);
         create_item(&server, "shop", 0);
         server
     })
 }
 
-fn group(members: &[Server; 2], keys: &str) -> Running {
+fn start_group_proxy(members: &[Server; 2], keys: &str) -> RunningProxy {
     let change = |text: String| {
         let sources = text.split("rules:").next().unwrap();
         format!(
             "{sources}rules: [!READWRITE_SPLITTING {{dataSources: {{g: {{{keys}}}}}}}]\nusers: ['root@%:diwan']\n"
         )
     };
-    Running::with(
+    RunningProxy::start_with(
         &members.each_ref().map(Server::address),
         "shop",
         change,
@@ -42,31 +42,31 @@ fn group(members: &[Server; 2], keys: &str) -> Running {
     )
 }
 
-fn port(server: &Server) -> String {
+fn port_text(server: &Server) -> String {
     server.address().port().to_string()
 }
 
-fn wait_for_server(client: &mut Client, sql: &str, server: &Server) {
+fn wait_for_server(client: &mut TestClient, sql: &str, server: &Server) {
     eventually("the expected server", || {
         client
             .query(sql)
-            .is_ok_and(|rows| rows.text() == port(server))
+            .is_ok_and(|rows| rows.text() == port_text(server))
     });
 }
 
 #[test]
 #[ignore = "needs a database server"]
 fn a_group_follows_its_only_writable_member() {
-    let members @ [old, new] = &private_pair();
-    let running = group(
+    let members @ [old, new] = &start_primary_and_replica();
+    let running = start_group_proxy(
         members,
         "writeDataSourceName: ds_0, readDataSourceNames: [ds_0, ds_1], followPrimary: true",
     );
     let mut in_transaction = running.client();
-    in_transaction.ok("BEGIN");
-    in_transaction.ok("INSERT INTO item VALUES (5, 5)");
+    in_transaction.query_ok("BEGIN");
+    in_transaction.query_ok("INSERT INTO item VALUES (5, 5)");
 
-    new.client("").ok("SET GLOBAL read_only = OFF");
+    new.client("").query_ok("SET GLOBAL read_only = OFF");
     eventually("the dispute", || {
         !running.proxy.databases()[0].accepts_writes
     });
@@ -79,85 +79,90 @@ fn a_group_follows_its_only_writable_member() {
         "{error}"
     );
 
-    old.client("").ok("SET GLOBAL read_only = ON");
-    wait_for_server(&mut client, LOCK, new);
+    old.client("").query_ok("SET GLOBAL read_only = ON");
+    wait_for_server(&mut client, LOCK_PORT, new);
     assert_eq!(&in_transaction.query("COMMIT").unwrap_err().state, b"40001");
     // The former primary does not replicate, so it must not serve reads.
     assert_eq!(
-        [client.text(READ), client.text(READ)],
-        [port(new), port(new)]
+        [client.query_text(READ_PORT), client.query_text(READ_PORT)],
+        [port_text(new), port_text(new)]
     );
 }
 
 #[test]
 #[ignore = "needs a database server"]
 fn a_new_primary_is_found_behind_the_same_or_a_reloaded_address() {
-    let [old, new] = &private_pair();
-    let endpoint = Relay::to(old.address());
-    let by_name = Running::with(&[endpoint.address], "shop", |text| text, None);
-    let by_address = Running::with(&[old.address()], "shop", |text| text, None);
+    let [old, new] = &start_primary_and_replica();
+    let endpoint = Relay::start(old.address());
+    let by_name = RunningProxy::start_with(&[endpoint.address], "shop", |text| text, None);
+    let by_address = RunningProxy::start_with(&[old.address()], "shop", |text| text, None);
     let mut clients = [by_name.client(), by_address.client()];
-    assert_eq!(clients[0].text(LOCK), port(old));
+    assert_eq!(clients[0].query_text(LOCK_PORT), port_text(old));
 
-    let moved = |text: String| text.replace(&port(old), &port(new));
+    let moved = |text: String| text.replace(&port_text(old), &port_text(new));
     assert!(matches!(
         by_address.reload(moved),
         Err(StartError::Moved(_))
     ));
 
-    old.client("").ok("SET GLOBAL read_only = ON");
-    new.client("").ok("SET GLOBAL read_only = OFF");
+    old.client("").query_ok("SET GLOBAL read_only = ON");
+    new.client("").query_ok("SET GLOBAL read_only = OFF");
     endpoint.redirect(new.address());
     by_address.reload(moved).unwrap();
 
-    assert_eq!(clients[1].text(LOCK), port(new));
-    wait_for_server(&mut clients[0], LOCK, new);
+    assert_eq!(clients[1].query_text(LOCK_PORT), port_text(new));
+    wait_for_server(&mut clients[0], LOCK_PORT, new);
 }
 
 #[test]
 #[ignore = "needs a database server"]
 fn old_rules_use_the_primary_in_a_transaction_and_a_hung_replica_is_skipped() {
-    let members @ [primary, replica] = &private_pair();
-    let running = group(
+    let members @ [primary, replica] = &start_primary_and_replica();
+    let running = start_group_proxy(
         members,
         "type: Static, props: {write-data-source-name: ds_0, read-data-source-names: ds_1}",
     );
     let mut client = running.client();
-    client.ok("BEGIN");
-    assert_eq!(client.text(READ), port(primary));
-    client.ok("COMMIT");
-    assert_eq!(client.text(READ), port(replica));
+    client.query_ok("BEGIN");
+    assert_eq!(client.query_text(READ_PORT), port_text(primary));
+    client.query_ok("COMMIT");
+    assert_eq!(client.query_text(READ_PORT), port_text(replica));
 
     replica.pause();
-    assert_eq!(client.text(READ), port(primary));
+    assert_eq!(client.query_text(READ_PORT), port_text(primary));
 }
 
 #[test]
 #[ignore = "needs a database server"]
 fn a_primary_in_the_read_list_is_recovered() {
-    let [first, second, _] = servers();
+    let [first, second, _] = shared_servers();
     create_item(first, "read_list", 0);
     create_item(second, "read_list", 1);
-    let relay = Relay::to(second.address());
+    let relay = Relay::start(second.address());
     let change = |text: String| {
         let group = "- !READWRITE_SPLITTING {dataSourceGroups: {ds_1: {writeDataSourceName: one, readDataSourceNames: [one]}}}\n- !SINGLE";
         text.replace("  ds_1:", "  one:")
             .replace("- !SINGLE", group)
     };
-    let running = Running::with(&[first.address(), relay.address], "read_list", change, None);
+    let running =
+        RunningProxy::start_with(&[first.address(), relay.address], "read_list", change, None);
 
-    let cut = relay.watch(Watch {
+    let cut = relay.set_trigger(Trigger {
         word: "XA COMMIT".into(),
         cuts: true,
     });
     running
         .client()
-        .ok("UPDATE item SET amount = 7 WHERE id IN (0, 1)");
+        .query_ok("UPDATE item SET amount = 7 WHERE id IN (0, 1)");
     cut.recv().unwrap();
-    relay.mend();
+    relay.restore();
 
     eventually_value(
-        || second.client("read_list").text("SELECT amount FROM item"),
+        || {
+            second
+                .client("read_list")
+                .query_text("SELECT amount FROM item")
+        },
         |amount| amount == "7",
     );
 }
@@ -165,26 +170,26 @@ fn a_primary_in_the_read_list_is_recovered() {
 #[test]
 #[ignore = "needs a database server"]
 fn a_dead_first_shard_fails_only_the_statements_that_need_it() {
-    let mut first = Server::with("");
+    let mut first = Server::start_with("");
     create_item(&first, "dead_first", 0);
-    create_item(servers()[0], "dead_first", 1);
-    let addresses = [first.address(), servers()[0].address()];
-    let earlier = Running::with(&addresses, "dead_first", |text| text, None);
-    earlier.client().ok("CREATE TABLE rate (percent INT)");
-    earlier.client().ok("CREATE TABLE single (id INT)");
+    create_item(shared_servers()[0], "dead_first", 1);
+    let addresses = [first.address(), shared_servers()[0].address()];
+    let earlier = RunningProxy::start_with(&addresses, "dead_first", |text| text, None);
+    earlier.client().query_ok("CREATE TABLE rate (percent INT)");
+    earlier.client().query_ok("CREATE TABLE single (id INT)");
     let mut lock_owner = earlier.client();
-    lock_owner.ok("DO GET_LOCK('name', 0)");
+    lock_owner.query_ok("DO GET_LOCK('name', 0)");
     let mut idle = earlier.client();
-    idle.ok("BEGIN");
-    idle.ok("INSERT INTO item VALUES (2, 2), (3, 3)");
+    idle.query_ok("BEGIN");
+    idle.query_ok("INSERT INTO item VALUES (2, 2), (3, 3)");
 
     first.kill();
-    assert!(lock_owner.is_ended());
+    assert!(lock_owner.is_closed());
     eventually("the failed check", || !earlier.proxy.databases()[0].is_up);
 
     for running in [
         earlier,
-        Running::with(&addresses, "dead_first", |text| text, None),
+        RunningProxy::start_with(&addresses, "dead_first", |text| text, None),
     ] {
         let mut client = running.client();
         for sql in [
@@ -195,13 +200,20 @@ fn a_dead_first_shard_fails_only_the_statements_that_need_it() {
             "SELECT * FROM rate",
             "REPLACE INTO item VALUES (3, 3)",
         ] {
-            client.ok(sql);
+            client.query_ok(sql);
         }
         let select = client
             .prepare("SELECT amount FROM item WHERE id = ?")
             .unwrap()
             .statement;
-        assert_eq!(client.execute(select, &[number(1)]).unwrap().rows.len(), 1);
+        assert_eq!(
+            client
+                .execute(select, &[integer_parameter(1)])
+                .unwrap()
+                .rows
+                .len(),
+            1
+        );
 
         for sql in [
             "SELECT COUNT(*) FROM item",
@@ -210,7 +222,7 @@ fn a_dead_first_shard_fails_only_the_statements_that_need_it() {
             "INSERT INTO rate VALUES (1)",
             "CREATE TABLE IF NOT EXISTS single (id INT)",
         ] {
-            assert_eq!(client.error(sql), 1429, "{sql}");
+            assert_eq!(client.query_error(sql), 1429, "{sql}");
         }
         assert!(
             running

@@ -12,12 +12,14 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use diwan_db::{Proxy, StartOptions, load};
+use diwan_db::{Proxy, StartOptions, load_settings};
 use diwan_mysql::Command as Query;
 use diwan_testkit::{eventually, eventually_value, wait_timeout};
 use tokio::net::TcpListener;
 
-use crate::support::{Client, Relay, Running, Watch, configuration, servers, write};
+use crate::support::{
+    Relay, RunningProxy, TestClient, Trigger, bank_configuration, shared_servers, write_config,
+};
 
 const ACCOUNTS: u64 = 30;
 const CLIENTS: u64 = 4;
@@ -25,15 +27,16 @@ const KILLS: usize = 12;
 const CUTS: usize = 40;
 /// Environment variable that makes the test binary run as a proxy. Its value is the configuration
 /// path.
-const BE_A_PROXY: &str = "DIWAN_TEST_PROXY";
+const PROXY_CONFIG_VARIABLE: &str = "DIWAN_TEST_PROXY";
 
 /// The proxy process that `start` spawns.
 #[test]
 #[ignore = "child process of another test"]
 fn be_a_proxy() {
-    let path = std::env::var(BE_A_PROXY).expect("the parent test sets the configuration's path");
+    let path = std::env::var(PROXY_CONFIG_VARIABLE)
+        .expect("the parent test sets the configuration's path");
     let path = Path::new(&path);
-    let (settings, _) = load(path).unwrap();
+    let (settings, _) = load_settings(path).unwrap();
     let options = StartOptions {
         data: Some(path.with_file_name("data")),
         ..StartOptions::default()
@@ -47,10 +50,10 @@ fn be_a_proxy() {
     });
 }
 
-fn start(configuration: &Path) -> (Child, SocketAddr) {
+fn spawn_proxy_process(configuration: &Path) -> (Child, SocketAddr) {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "kills::be_a_proxy", "--ignored", "--nocapture"])
-        .env(BE_A_PROXY, configuration)
+        .env(PROXY_CONFIG_VARIABLE, configuration)
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -71,109 +74,114 @@ struct ClientRecord {
 }
 
 /// Clients that move money between the accounts of a bank.
-struct Movers {
+struct TransferClients {
     address: Arc<Mutex<SocketAddr>>,
     next: Arc<AtomicU64>,
-    is_over: Arc<AtomicBool>,
+    is_stopped: Arc<AtomicBool>,
     clients: Vec<JoinHandle<ClientRecord>>,
 }
 
-impl Movers {
+impl TransferClients {
     /// Creates the accounts and starts the clients.
     fn start(address: SocketAddr) -> Self {
-        let mut client = Client::connect(address, "root", "diwan", "bank").unwrap();
-        client.ok("CREATE TABLE account (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL)");
-        client.ok("CREATE TABLE transfer (id BIGINT PRIMARY KEY, amount BIGINT NOT NULL)");
+        let mut client = TestClient::connect(address, "root", "diwan", "bank").unwrap();
+        client.query_ok("CREATE TABLE account (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL)");
+        client.query_ok("CREATE TABLE transfer (id BIGINT PRIMARY KEY, amount BIGINT NOT NULL)");
         for id in 0..ACCOUNTS {
-            client.ok(&format!("INSERT INTO account VALUES ({id}, 1000)"));
+            client.query_ok(&format!("INSERT INTO account VALUES ({id}, 1000)"));
         }
         let address = Arc::new(Mutex::new(address));
         let next = Arc::new(AtomicU64::new(0));
-        let is_over = Arc::new(AtomicBool::new(false));
+        let is_stopped = Arc::new(AtomicBool::new(false));
         let client = |seed| {
-            let (address, next, is_over) = (address.clone(), next.clone(), is_over.clone());
-            thread::spawn(move || move_money(seed, &address, &next, &is_over))
+            let (address, next, is_stopped) = (address.clone(), next.clone(), is_stopped.clone());
+            thread::spawn(move || run_transfers(seed, &address, &next, &is_stopped))
         };
         let clients = (0..CLIENTS).map(client).collect();
         Self {
             address,
             next,
-            is_over,
+            is_stopped,
             clients,
         }
     }
 
     /// Waits until `transfers` more transfers have started.
-    fn work(&self, transfers: u64) {
-        let begun = self.next.load(Relaxed);
+    fn wait_for_transfers(&self, transfers: u64) {
+        let started_before = self.next.load(Relaxed);
         eventually_value(
             || self.next.load(Relaxed),
-            |started| *started >= begun + transfers,
+            |started| *started >= started_before + transfers,
         );
     }
 
     /// Stops the clients. Checks that no branch stays prepared, that the total is conserved and
     /// that each transfer matches its reported outcome.
-    fn check(self, transfers_min: usize) {
-        self.is_over.store(true, Relaxed);
-        let mut told = ClientRecord::default();
+    fn stop_and_verify(self, transfers_min: usize) {
+        self.is_stopped.store(true, Relaxed);
+        let mut reported = ClientRecord::default();
         for client in self.clients {
-            let own = client.join().unwrap();
-            told.committed.extend(own.committed);
-            told.rolled_back.extend(own.rolled_back);
+            let record = client.join().unwrap();
+            reported.committed.extend(record.committed);
+            reported.rolled_back.extend(record.rolled_back);
         }
         println!(
             "{} transfers: {} committed, {} rolled back at the end",
             self.next.load(Relaxed),
-            told.committed.len(),
-            told.rolled_back.len()
+            reported.committed.len(),
+            reported.rolled_back.len()
         );
         let is_open = || {
-            let mut all = servers().into_iter();
-            all.any(|server| server.client("").text("XA RECOVER").contains("diwan-"))
+            let mut all_servers = shared_servers().into_iter();
+            all_servers.any(|server| {
+                server
+                    .client("")
+                    .query_text("XA RECOVER")
+                    .contains("diwan-")
+            })
         };
         eventually("all branches to finish", || !is_open());
         let address = *self.address.lock().unwrap();
-        let mut client = Client::connect(address, "root", "diwan", "bank").unwrap();
-        let sum = client.text("SELECT SUM(balance), COUNT(*) FROM account");
+        let mut client = TestClient::connect(address, "root", "diwan", "bank").unwrap();
+        let sum = client.query_text("SELECT SUM(balance), COUNT(*) FROM account");
         assert_eq!(sum, format!("{} {ACCOUNTS}", ACCOUNTS * 1000));
-        let there = client.ok("SELECT id FROM transfer").rows;
-        let there: BTreeSet<u64> = there.iter().map(|row| row[0].parse().unwrap()).collect();
-        let lost: Vec<_> = told.committed.difference(&there).collect();
+        let stored = client.query_ok("SELECT id FROM transfer").rows;
+        let stored: BTreeSet<u64> = stored.iter().map(|row| row[0].parse().unwrap()).collect();
+        let lost: Vec<_> = reported.committed.difference(&stored).collect();
         assert!(lost.is_empty(), "committed, and not there: {lost:?}");
-        let false_alarms: Vec<_> = told.rolled_back.intersection(&there).collect();
+        let false_alarms: Vec<_> = reported.rolled_back.intersection(&stored).collect();
         assert!(
             false_alarms.is_empty(),
             "rolled back, and there: {false_alarms:?}"
         );
-        assert!(told.committed.len() >= transfers_min);
+        assert!(reported.committed.len() >= transfers_min);
     }
 }
 
 /// Knuth's MMIX generator: the same seed gives the same numbers.
-fn draw(seed: &mut u64, below: u64) -> u64 {
+fn random_below(seed: &mut u64, below: u64) -> u64 {
     *seed = seed
         .wrapping_mul(6_364_136_223_846_793_005)
         .wrapping_add(1_442_695_040_888_963_407);
     (*seed >> 33) % below
 }
 
-fn move_money(
+fn run_transfers(
     mut seed: u64,
     address: &Mutex<SocketAddr>,
     next: &AtomicU64,
-    is_over: &AtomicBool,
+    is_stopped: &AtomicBool,
 ) -> ClientRecord {
-    let mut told = ClientRecord::default();
-    while !is_over.load(Relaxed) {
+    let mut reported = ClientRecord::default();
+    while !is_stopped.load(Relaxed) {
         let to = *address.lock().unwrap();
-        let Ok(mut client) = Client::connect(to, "root", "diwan", "bank") else {
+        let Ok(mut client) = TestClient::connect(to, "root", "diwan", "bank") else {
             thread::sleep(Duration::from_millis(20));
             continue;
         };
-        while !is_over.load(Relaxed) {
-            let [from, to] = [(); 2].map(|()| draw(&mut seed, ACCOUNTS));
-            let amount = draw(&mut seed, 50);
+        while !is_stopped.load(Relaxed) {
+            let [from, to] = [(); 2].map(|()| random_below(&mut seed, ACCOUNTS));
+            let amount = random_below(&mut seed, 50);
             let id = next.fetch_add(1, Relaxed);
             let statements = [
                 "BEGIN".to_owned(),
@@ -183,19 +191,21 @@ fn move_money(
             ];
             let mut outcome = Ok(Ok(()));
             for sql in &statements {
-                outcome = client.try_query(sql).map(|answer| answer.map(|_| ()));
+                outcome = client.try_query(sql).map(|response| response.map(|_| ()));
                 if !matches!(outcome, Ok(Ok(()))) {
                     break;
                 }
             }
             if matches!(outcome, Ok(Ok(()))) {
-                outcome = client.try_query("COMMIT").map(|answer| answer.map(|_| ()));
+                outcome = client
+                    .try_query("COMMIT")
+                    .map(|response| response.map(|_| ()));
                 match &outcome {
                     Ok(Ok(())) => {
-                        told.committed.insert(id);
+                        reported.committed.insert(id);
                     }
                     Ok(Err(error)) if &error.state == b"40001" => {
-                        told.rolled_back.insert(id);
+                        reported.rolled_back.insert(id);
                     }
                     _ => {}
                 }
@@ -204,22 +214,25 @@ fn move_money(
                 Ok(Ok(())) => {}
                 // The transaction may still be open after a deadlock or lock timeout, so roll it
                 // back.
-                Ok(Err(_)) if client.try_query("ROLLBACK").is_ok_and(|it| it.is_ok()) => {}
+                Ok(Err(_))
+                    if client
+                        .try_query("ROLLBACK")
+                        .is_ok_and(|result| result.is_ok()) => {}
                 _ => break,
             }
         }
     }
-    told
+    reported
 }
 
-fn relays(name: &str) -> (Vec<Relay>, Vec<SocketAddr>) {
-    for server in servers() {
+fn start_relays(name: &str) -> (Vec<Relay>, Vec<SocketAddr>) {
+    for server in shared_servers() {
         let mut client = server.client("");
-        client.recreate(name);
+        client.recreate_database(name);
     }
-    let relays: Vec<Relay> = servers()
+    let relays: Vec<Relay> = shared_servers()
         .iter()
-        .map(|server| Relay::to(server.address()))
+        .map(|server| Relay::start(server.address()))
         .collect();
     let addresses = relays.iter().map(|relay| relay.address).collect();
     (relays, addresses)
@@ -227,34 +240,34 @@ fn relays(name: &str) -> (Vec<Relay>, Vec<SocketAddr>) {
 
 #[test]
 #[ignore = "needs a database server"]
-fn money_survives_kills_between_prepare_and_commit() {
-    let (relays, addresses) = relays("kills");
-    let folder = tempfile::tempdir().unwrap();
-    let path = write(folder.path(), &configuration(&addresses, "kills"));
-    let (mut proxy, first) = start(&path);
-    let movers = Movers::start(first);
+fn total_is_conserved_when_the_proxy_is_killed_during_commit() {
+    let (relays, addresses) = start_relays("kills");
+    let directory = tempfile::tempdir().unwrap();
+    let path = write_config(directory.path(), &bank_configuration(&addresses, "kills"));
+    let (mut proxy, first) = spawn_proxy_process(&path);
+    let transfer_clients = TransferClients::start(first);
     for kill in 0..KILLS {
         // Run some transfers, then kill the proxy when it sends the chosen statement.
-        movers.work(20);
+        transfer_clients.wait_for_transfers(20);
         let relay = &relays[kill % relays.len()];
         let word = if kill % 3 == 2 {
             "XA PREPARE"
         } else {
             "XA COMMIT"
         };
-        let heard = relay.watch(Watch {
+        let triggered = relay.set_trigger(Trigger {
             word: word.into(),
             cuts: kill % 2 == 0,
         });
-        heard.recv_timeout(wait_timeout()).unwrap();
+        triggered.recv_timeout(wait_timeout()).unwrap();
         proxy.kill().unwrap();
         proxy.wait().unwrap();
-        relay.mend();
-        let (again, at) = start(&path);
-        proxy = again;
-        *movers.address.lock().unwrap() = at;
+        relay.restore();
+        let (restarted, new_address) = spawn_proxy_process(&path);
+        proxy = restarted;
+        *transfer_clients.address.lock().unwrap() = new_address;
     }
-    movers.check(KILLS * 5);
+    transfer_clients.stop_and_verify(KILLS * 5);
     proxy.kill().unwrap();
     proxy.wait().unwrap();
 }
@@ -262,15 +275,15 @@ fn money_survives_kills_between_prepare_and_commit() {
 /// A slow client applies backpressure to the databases, so the proxy's memory does not grow.
 #[test]
 #[ignore = "needs a database server"]
-fn a_client_that_does_not_read_costs_no_memory() {
-    let (_relays, addresses) = relays("slow");
-    let folder = tempfile::tempdir().unwrap();
-    let path = write(folder.path(), &configuration(&addresses, "slow"));
-    let (mut proxy, address) = start(&path);
-    let mut client = Client::connect(address, "root", "diwan", "bank").unwrap();
-    client.ok("CREATE TABLE item (id BIGINT PRIMARY KEY)");
+fn slow_client_does_not_grow_proxy_memory() {
+    let (_relays, addresses) = start_relays("slow");
+    let directory = tempfile::tempdir().unwrap();
+    let path = write_config(directory.path(), &bank_configuration(&addresses, "slow"));
+    let (mut proxy, address) = spawn_proxy_process(&path);
+    let mut client = TestClient::connect(address, "root", "diwan", "bank").unwrap();
+    client.query_ok("CREATE TABLE item (id BIGINT PRIMARY KEY)");
     let ids: Vec<String> = (0..600).map(|id| format!("({id})")).collect();
-    client.ok(&format!("INSERT INTO item VALUES {}", ids.join(",")));
+    client.query_ok(&format!("INSERT INTO item VALUES {}", ids.join(",")));
     let status = format!("/proc/{}/status", proxy.id());
     let memory_kib = || -> u64 {
         let status = std::fs::read_to_string(&status).unwrap();
@@ -284,11 +297,11 @@ fn a_client_that_does_not_read_costs_no_memory() {
     for (condition, rows) in [("WHERE id = 3 OR id = 6", 2), ("ORDER BY id", 600)] {
         // The result has up to 600 MB, and the client does not read any of it for a while.
         let sql = format!("SELECT id, REPEAT('x', 1000000) FROM item {condition}");
-        client.write_only(&[&[Query::QUERY][..], sql.as_bytes()].concat());
+        client.send_command(&[&[Query::QUERY][..], sql.as_bytes()].concat());
         thread::sleep(Duration::from_millis(1500));
         let grown = memory_kib().saturating_sub(before);
         assert!(grown < 64 << 10, "{grown} KiB for {condition}");
-        assert_eq!(client.next().unwrap().rows.len(), rows);
+        assert_eq!(client.next_result().unwrap().rows.len(), rows);
     }
     proxy.kill().unwrap();
     proxy.wait().unwrap();
@@ -296,15 +309,15 @@ fn a_client_that_does_not_read_costs_no_memory() {
 
 #[test]
 #[ignore = "needs a database server"]
-fn money_survives_lost_lines_at_any_word() {
-    let (relays, addresses) = relays("lines");
-    let running = Running::with(&addresses, "lines", |text| text, None);
-    let movers = Movers::start(running.address);
+fn total_is_conserved_when_connections_drop_at_any_statement() {
+    let (relays, addresses) = start_relays("lines");
+    let running = RunningProxy::start_with(&addresses, "lines", |text| text, None);
+    let transfer_clients = TransferClients::start(running.address);
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
     println!("SEED={seed}");
     let mut random = seed;
     for _ in 0..CUTS {
-        movers.work(draw(&mut random, 15));
+        transfer_clients.wait_for_transfers(random_below(&mut random, 15));
         let words = [
             "XA START",
             "balance - ",
@@ -315,15 +328,15 @@ fn money_survives_lost_lines_at_any_word() {
             "XA COMMIT",
             "ONE PHASE",
         ];
-        let word = words[draw(&mut random, words.len() as u64) as usize];
-        let relay = &relays[draw(&mut random, relays.len() as u64) as usize];
-        let heard = relay.watch(Watch {
+        let word = words[random_below(&mut random, words.len() as u64) as usize];
+        let relay = &relays[random_below(&mut random, relays.len() as u64) as usize];
+        let triggered = relay.set_trigger(Trigger {
             word: word.into(),
             cuts: true,
         });
-        heard.recv_timeout(wait_timeout()).unwrap();
-        thread::sleep(Duration::from_millis(draw(&mut random, 100)));
-        relay.mend();
+        triggered.recv_timeout(wait_timeout()).unwrap();
+        thread::sleep(Duration::from_millis(random_below(&mut random, 100)));
+        relay.restore();
     }
-    movers.check(CUTS * 2);
+    transfer_clients.stop_and_verify(CUTS * 2);
 }

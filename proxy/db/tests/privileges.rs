@@ -1,8 +1,8 @@
 //! Tests of a user who is restricted to one database, with one data source and with several.
 
-use crate::support::{Client, Running, Server, alone, servers};
+use crate::support::{RunningProxy, Server, TestClient, shared_servers, without_rules};
 
-pub fn restricted(text: String) -> String {
+pub fn with_restricted_user(text: String) -> String {
     text + "  privilege: {type: DATABASE_PERMITTED, props: {user-database-mappings: 'ann@%=bank'}}\n"
 }
 
@@ -10,32 +10,37 @@ pub fn restricted(text: String) -> String {
 #[ignore = "needs a database server"]
 fn a_restricted_user_reaches_only_its_database() {
     let name = "privileges";
-    for server in servers() {
+    for server in shared_servers() {
         let mut root = server.client("");
-        root.recreate(name);
-        root.recreate("private");
-        root.ok("CREATE TABLE private.wage (cents INT)");
+        root.recreate_database(name);
+        root.recreate_database("private");
+        root.query_ok("CREATE TABLE private.wage (cents INT)");
     }
-    let addresses = servers().map(Server::address);
+    let addresses = shared_servers().map(Server::address);
 
     for running in [
-        Running::with(&addresses[..1], name, |text| restricted(alone(text)), None),
-        Running::with(&addresses, name, restricted, None),
+        RunningProxy::start_with(
+            &addresses[..1],
+            name,
+            |text| with_restricted_user(without_rules(text)),
+            None,
+        ),
+        RunningProxy::start_with(&addresses, name, with_restricted_user, None),
     ] {
-        let mut ann = Client::connect(running.address, "ann", "ann", "bank").unwrap();
-        ann.ok("CREATE TABLE item (id INT PRIMARY KEY)");
-        ann.ok("INSERT INTO bank.item VALUES (1), (2)");
+        let mut ann = TestClient::connect(running.address, "ann", "ann", "bank").unwrap();
+        ann.query_ok("CREATE TABLE item (id INT PRIMARY KEY)");
+        ann.query_ok("INSERT INTO bank.item VALUES (1), (2)");
         assert_eq!(
-            ann.text("SELECT private.id FROM item private ORDER BY private.id"),
+            ann.query_text("SELECT private.id FROM item private ORDER BY private.id"),
             "1, 2"
         );
         assert_eq!(
-            ann.text("SELECT TABLE_NAME FROM information_schema.TABLES"),
+            ann.query_text("SELECT TABLE_NAME FROM information_schema.TABLES"),
             "item"
         );
-        ann.ok("SET @tables = (SELECT COUNT(*) FROM information_schema.TABLES)");
-        assert_eq!(ann.text("SELECT @tables"), "1");
-        assert_eq!(ann.text("SHOW DATABASES LIKE 'priv%'"), "");
+        ann.query_ok("SET @tables = (SELECT COUNT(*) FROM information_schema.TABLES)");
+        assert_eq!(ann.query_text("SELECT @tables"), "1");
+        assert_eq!(ann.query_text("SHOW DATABASES LIKE 'priv%'"), "");
 
         for (sql, number) in [
             ("SELECT * FROM private.wage", 1044),
@@ -46,19 +51,21 @@ fn a_restricted_user_reaches_only_its_database() {
             ("SET GLOBAL max_connections = 300", 1227),
             ("CREATE USER eve", 1227),
         ] {
-            assert_eq!(ann.error(sql), number, "{sql}");
+            assert_eq!(ann.query_error(sql), number, "{sql}");
             assert_eq!(ann.prepare(sql).unwrap_err().number, number, "{sql}");
         }
-        ann.ok("DROP TABLE item");
+        ann.query_ok("DROP TABLE item");
         assert_eq!(
-            running.client().text("SELECT COUNT(*) FROM private.wage"),
+            running
+                .client()
+                .query_text("SELECT COUNT(*) FROM private.wage"),
             "0"
         );
 
         // The SQL mode determines where this string ends.
         let prepared = ann.prepare(r"SELECT 'a\' FROM private.wage -- '").unwrap();
         ann.execute(prepared.statement, &[]).unwrap();
-        ann.ok("SET sql_mode = 'NO_BACKSLASH_ESCAPES'");
+        ann.query_ok("SET sql_mode = 'NO_BACKSLASH_ESCAPES'");
         assert_eq!(
             ann.execute(prepared.statement, &[]).unwrap_err().number,
             1044

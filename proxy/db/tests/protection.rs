@@ -1,9 +1,12 @@
 //! Tests of encrypted and masked columns on real servers.
 
-use diwan_mysql::{Execute, Kind, Parameter, write_counted};
+use diwan_mysql::{ColumnType, ExecuteRequest, Parameter, write_length_encoded_bytes};
 
-use crate::sessions::number;
-use crate::support::{Client, Running, Server, alone, configuration, is_mysql, servers, write};
+use crate::sessions::integer_parameter;
+use crate::support::{
+    RunningProxy, Server, TestClient, bank_configuration, is_mysql, shared_servers, without_rules,
+    write_config,
+};
 
 const RULES: &str = "- !ENCRYPT
   tables:
@@ -66,47 +69,53 @@ fn with_rules(text: String) -> String {
 }
 
 /// Runs a test through a proxy for one data source, and through one for three.
-fn in_both_modes(name: &str, test: impl Fn(&mut Client)) {
-    let addresses = servers().map(Server::address);
+fn in_both_modes(name: &str, test: impl Fn(&mut TestClient)) {
+    let addresses = shared_servers().map(Server::address);
     for count in [1, 3] {
-        for server in servers() {
-            server.client("").recreate(name);
+        for server in shared_servers() {
+            server.client("").recreate_database(name);
         }
-        let configure = |text| with_rules(if count == 1 { alone(text) } else { text });
-        let running = Running::with(&addresses[..count], name, configure, None);
+        let configure = |text| {
+            with_rules(if count == 1 {
+                without_rules(text)
+            } else {
+                text
+            })
+        };
+        let running = RunningProxy::start_with(&addresses[..count], name, configure, None);
         test(&mut running.client());
     }
 }
 
-fn counted(values: &[&str]) -> Vec<u8> {
+fn length_prefixed(values: &[&str]) -> Vec<u8> {
     let mut out = Vec::new();
     values
         .iter()
-        .for_each(|value| write_counted(&mut out, value.as_bytes()));
+        .for_each(|value| write_length_encoded_bytes(&mut out, value.as_bytes()));
     out
 }
 
-fn string(text: &str) -> Parameter {
+fn string_parameter(text: &str) -> Parameter {
     Parameter {
-        kind: Kind::VAR_STRING,
+        kind: ColumnType::VAR_STRING,
         is_unsigned: false,
-        value: Some(counted(&[text])),
+        value: Some(length_prefixed(&[text])),
     }
 }
 
 fn binary_row(values: &[&str]) -> Vec<u8> {
-    [vec![0, 0], counted(values)].concat()
+    [vec![0, 0], length_prefixed(values)].concat()
 }
 
 /// Returns the rows of a prepared statement, which must be the same with a cursor.
-fn prepared_rows(client: &mut Client, sql: &str) -> Vec<Vec<u8>> {
+fn prepared_rows(client: &mut TestClient, sql: &str) -> Vec<Vec<u8>> {
     let statement = client.prepare(sql).expect(sql).statement;
     let rows = client.execute(statement, &[]).expect(sql).payloads;
 
-    let mut payload = Execute::write(statement, &[]);
-    payload[5] = Execute::CURSOR;
-    client.write_only(&payload);
-    client.next().expect(sql);
+    let mut payload = ExecuteRequest::write(statement, &[]);
+    payload[5] = ExecuteRequest::CURSOR;
+    client.send_command(&payload);
+    client.next_result().expect(sql);
     assert_eq!(
         client.fetch(statement, 100).unwrap().payloads,
         rows,
@@ -117,31 +126,34 @@ fn prepared_rows(client: &mut Client, sql: &str) -> Vec<Vec<u8>> {
 
 #[test]
 #[ignore = "needs a database server"]
-fn an_encrypted_table_behaves_like_a_clear_one() {
-    servers()[0].client("").recreate("unencrypted");
+fn encrypted_table_behaves_like_a_plaintext_table() {
+    shared_servers()[0]
+        .client("")
+        .recreate_database("unencrypted");
 
     in_both_modes("encrypted", |client| {
-        let mut reference = servers()[0].client("unencrypted");
-        reference.ok(
+        let mut reference = shared_servers()[0].client("unencrypted");
+        reference.query_ok(
             "CREATE TABLE item (id INT PRIMARY KEY, name VARCHAR(20) COLLATE utf8mb4_bin, n INT)",
         );
-        client.ok(CREATE_ITEM);
+        client.query_ok(CREATE_ITEM);
 
         for sql in WRITES {
             assert_eq!(
-                client.ok(sql).done.affected_rows,
-                reference.ok(sql).done.affected_rows,
+                client.query_ok(sql).done.affected_rows,
+                reference.query_ok(sql).done.affected_rows,
                 "{sql}"
             );
         }
         for sql in READS {
-            let [actual, expected] = [client.ok(sql), reference.ok(sql)].map(|result| {
-                let names = result
-                    .columns
-                    .into_iter()
-                    .map(|column| String::from_utf8(column.name));
-                (Vec::from_iter(names), result.rows)
-            });
+            let [actual, expected] =
+                [client.query_ok(sql), reference.query_ok(sql)].map(|result| {
+                    let names = result
+                        .columns
+                        .into_iter()
+                        .map(|column| String::from_utf8(column.name));
+                    (Vec::from_iter(names), result.rows)
+                });
             assert_eq!(actual, expected, "{sql}");
 
             let statement = reference.prepare(sql).unwrap().statement;
@@ -154,26 +166,33 @@ fn an_encrypted_table_behaves_like_a_clear_one() {
 
         let catalog = "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_NAME = 'item' ORDER BY ORDINAL_POSITION";
         for sql in ["SHOW FULL COLUMNS FROM item", catalog] {
-            let names = client.ok(sql).rows.into_iter().map(|row| row[0].clone());
+            let names = client
+                .query_ok(sql)
+                .rows
+                .into_iter()
+                .map(|row| row[0].clone());
             assert_eq!(Vec::from_iter(names), ["id", "name", "n"]);
         }
-        reference.ok("DROP TABLE item");
+        reference.query_ok("DROP TABLE item");
     });
 }
 
 #[test]
 #[ignore = "needs a database server"]
-fn stored_values_are_those_of_shardingsphere() {
+fn ciphertexts_are_compatible_with_shardingsphere() {
     in_both_modes("ciphertexts", |client| {
-        let mut server = servers()[0].client("ciphertexts");
-        client.ok(CREATE_ITEM);
-        server.ok("INSERT INTO item VALUES (0, '6teWOMvV0B6j0/eZhjRvkA==', 0, '4d26e140ab858ac95cad9d46753b3d50')");
+        let mut server = shared_servers()[0].client("ciphertexts");
+        client.query_ok(CREATE_ITEM);
+        server.query_ok("INSERT INTO item VALUES (0, '6teWOMvV0B6j0/eZhjRvkA==', 0, '4d26e140ab858ac95cad9d46753b3d50')");
         let select = client
             .prepare("SELECT name FROM item WHERE name = ?")
             .unwrap()
             .statement;
         assert_eq!(
-            client.execute(select, &[string("hello")]).unwrap().payloads,
+            client
+                .execute(select, &[string_parameter("hello")])
+                .unwrap()
+                .payloads,
             [binary_row(&["hello"])]
         );
 
@@ -184,43 +203,49 @@ fn stored_values_are_those_of_shardingsphere() {
         client
             .execute(
                 insert.statement,
-                &[number(3), string("longer than one block")],
+                &[
+                    integer_parameter(3),
+                    string_parameter("longer than one block"),
+                ],
             )
             .unwrap();
         let decrypted = "SELECT AES_DECRYPT(FROM_BASE64(name_cipher), LEFT(UNHEX(SHA1('example-key')), 16)) FROM item WHERE id = 3";
-        assert_eq!(server.text(decrypted), "longer than one block");
+        assert_eq!(server.query_text(decrypted), "longer than one block");
 
         if is_mysql() {
-            client.ok("INSERT INTO item VALUES (3, 'again', 0) AS new ON DUPLICATE KEY UPDATE name = new.name");
+            client.query_ok("INSERT INTO item VALUES (3, 'again', 0) AS new ON DUPLICATE KEY UPDATE name = new.name");
         } else {
-            client.ok("DELETE FROM item WHERE id = 3");
-            let mut bulk = crate::prepared::bulk(insert.statement, [3]);
+            client.query_ok("DELETE FROM item WHERE id = 3");
+            let mut bulk = crate::prepared::bulk_payload(insert.statement, [3]);
             bulk.pop();
-            client.write_only(&[bulk, vec![0], counted(&["again"])].concat());
-            client.next().unwrap();
+            client.send_command(&[bulk, vec![0], length_prefixed(&["again"])].concat());
+            client.next_result().unwrap();
         }
-        assert_eq!(server.text(decrypted), "again");
+        assert_eq!(server.query_text(decrypted), "again");
 
         assert_eq!(
-            client.error(&format!(
+            client.query_error(&format!(
                 "INSERT IGNORE INTO item VALUES (6, '{}', 0)",
                 "x".repeat(48)
             )),
             1406
         );
-        server.ok("UPDATE item SET name_cipher = 'clear' WHERE id = 3");
-        assert_eq!(client.error("SELECT * FROM item ORDER BY id"), 1105);
-        assert_eq!(client.text("SELECT name FROM item WHERE id = 0"), "hello");
+        server.query_ok("UPDATE item SET name_cipher = 'clear' WHERE id = 3");
+        assert_eq!(client.query_error("SELECT * FROM item ORDER BY id"), 1105);
+        assert_eq!(
+            client.query_text("SELECT name FROM item WHERE id = 0"),
+            "hello"
+        );
     });
 }
 
 #[test]
 #[ignore = "needs a database server"]
-fn masked_values_reach_no_client() {
+fn masked_values_never_reach_clients() {
     in_both_modes("masked", |client| {
-        client.ok("CREATE TABLE account (id INT, phone VARCHAR(20), card BIGINT, born DATETIME(2), n INT, UNIQUE (phone, n))");
+        client.query_ok("CREATE TABLE account (id INT, phone VARCHAR(20), card BIGINT, born DATETIME(2), n INT, UNIQUE (phone, n))");
         for id in [0, 1, 3] {
-            client.ok(&format!("INSERT INTO account VALUES ({id}, '123-567-8901', 111222333, '2000-01-02 03:04:05', {id})"));
+            client.query_ok(&format!("INSERT INTO account VALUES ({id}, '123-567-8901', 111222333, '2000-01-02 03:04:05', {id})"));
         }
 
         let masked = ["123*****8901", "111**2333", "200***************5.00"];
@@ -229,7 +254,7 @@ fn masked_values_reach_no_client() {
             "SELECT b.phone AS p, b.card, b.born FROM account a JOIN account b ON b.id = a.id + 1",
             "/* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=ds_0 */ SELECT phone, card, born FROM masked.account LIMIT 1",
         ] {
-            assert_eq!(client.ok(sql).rows, [masked], "{sql}");
+            assert_eq!(client.query_ok(sql).rows, [masked], "{sql}");
             assert_eq!(prepared_rows(client, sql), [binary_row(&masked)], "{sql}");
         }
 
@@ -242,19 +267,19 @@ fn masked_values_reach_no_client() {
                 .contains("Duplicate entry '***' for key"),
             "{duplicate}"
         );
-        client.ok("SELECT id FROM account WHERE phone = 0");
-        let warnings = client.text("SHOW WARNINGS");
+        client.query_ok("SELECT id FROM account WHERE phone = 0");
+        let warnings = client.query_text("SHOW WARNINGS");
         assert!(
             warnings.contains("'***'") && !warnings.contains("567"),
             "{warnings}"
         );
 
-        servers()[0]
+        shared_servers()[0]
             .client("masked")
-            .ok("ALTER TABLE account MODIFY phone VARCHAR(20) FIRST");
+            .query_ok("ALTER TABLE account MODIFY phone VARCHAR(20) FIRST");
         assert!(
             !client
-                .text("SELECT * FROM account WHERE id = 0")
+                .query_text("SELECT * FROM account WHERE id = 0")
                 .contains("567")
         );
     });
@@ -263,21 +288,21 @@ fn masked_values_reach_no_client() {
 #[test]
 #[ignore = "needs a database server"]
 fn a_backfill_encrypts_existing_rows_and_resumes() {
-    let before = Running::start("backfill");
+    let before = RunningProxy::start("backfill");
     let mut stored = before.client();
-    stored.ok("CREATE TABLE item (id MEDIUMINT, tag BINARY(1) DEFAULT x'ff', name TEXT, name_cipher VARCHAR(24), \
+    stored.query_ok("CREATE TABLE item (id MEDIUMINT, tag BINARY(1) DEFAULT x'ff', name TEXT, name_cipher VARCHAR(24), \
                name_hash CHAR(32), edited DATETIME ON UPDATE CURRENT_TIMESTAMP, PRIMARY KEY (id, tag))");
     let rows: Vec<String> = (0..250)
         .map(|index| format!("({}, 'é{index}')", 3 * index))
         .collect();
-    stored.ok(&format!(
+    stored.query_ok(&format!(
         "INSERT INTO item (id, name) VALUES {}, (1, 'longer than one block'), (2, ''), (5, NULL)",
         rows.join(", ")
     ));
 
     let with_plain = |text| with_rules(text).replace("{cipher:", "{plainColumn: name, cipher:");
-    let running = Running::with(
-        &servers().map(Server::address),
+    let running = RunningProxy::start_with(
+        &shared_servers().map(Server::address),
         "backfill",
         with_plain,
         None,
@@ -285,34 +310,34 @@ fn a_backfill_encrypts_existing_rows_and_resumes() {
     let mut client = running.client();
     let backfill = "BACKFILL ENCRYPTED COLUMNS item";
     assert_eq!(
-        Client::connect(running.address, "ann", "ann", "bank")
+        TestClient::connect(running.address, "ann", "ann", "bank")
             .unwrap()
-            .error(backfill),
+            .query_error(backfill),
         1227
     );
 
-    assert_eq!(client.error(backfill), 1406);
-    client.ok("ALTER TABLE item MODIFY name_cipher TEXT");
-    assert_eq!(client.ok(backfill).done.affected_rows, 2);
-    assert_eq!(client.ok(backfill).done.affected_rows, 0);
+    assert_eq!(client.query_error(backfill), 1406);
+    client.query_ok("ALTER TABLE item MODIFY name_cipher TEXT");
+    assert_eq!(client.query_ok(backfill).done.affected_rows, 2);
+    assert_eq!(client.query_ok(backfill).done.affected_rows, 0);
 
-    client.ok("SET sql_mode = ''");
+    client.query_ok("SET sql_mode = ''");
     for change in [
         "MODIFY name_cipher VARCHAR(8)",
         "MODIFY COLUMN name_cipher INT",
         "CHANGE name_cipher name_cipher CHAR",
     ] {
         assert_eq!(
-            client.error(&format!("ALTER TABLE item {change}")),
+            client.query_error(&format!("ALTER TABLE item {change}")),
             1235,
             "{change}"
         );
     }
 
-    let all = "SELECT id, name FROM item ORDER BY id";
-    assert_eq!(client.text(all), stored.text(all));
+    let select_all = "SELECT id, name FROM item ORDER BY id";
+    assert_eq!(client.query_text(select_all), stored.query_text(select_all));
     assert_eq!(
-        client.text("SELECT id, edited FROM item WHERE name = 'é249'"),
+        client.query_text("SELECT id, edited FROM item WHERE name = 'é249'"),
         "747 NULL"
     );
 }
@@ -321,40 +346,43 @@ fn a_backfill_encrypts_existing_rows_and_resumes() {
 #[ignore = "needs a database server"]
 fn new_rules_and_privileges_reach_prepared_statements() {
     let name = "prepared_rules";
-    let running = Running::start(name);
-    let original = configuration(&servers().map(Server::address), name);
+    let running = RunningProxy::start(name);
+    let original = bank_configuration(&shared_servers().map(Server::address), name);
     let reload = |text: String| {
-        let (settings, _) = diwan_db::load(&write(running.folder.path(), &text)).unwrap();
+        let (settings, _) =
+            diwan_db::load_settings(&write_config(running.folder.path(), &text)).unwrap();
         running
             .runtime
             .block_on(running.proxy.reload(settings))
             .unwrap();
     };
 
-    let mut ann = Client::connect(running.address, "ann", "ann", "bank").unwrap();
-    ann.ok("CREATE TABLE account (id INT, phone TEXT)");
-    ann.ok("INSERT INTO account VALUES (1, '12345678901')");
-    let [column, expression, foreign] = [
+    let mut ann = TestClient::connect(running.address, "ann", "ann", "bank").unwrap();
+    ann.query_ok("CREATE TABLE account (id INT, phone TEXT)");
+    ann.query_ok("INSERT INTO account VALUES (1, '12345678901')");
+    let [column, expression, other_database] = [
         "SELECT phone FROM account WHERE id = ?",
         "SELECT LOWER(phone) FROM account WHERE id = ?",
         "SELECT 1 FROM mysql.user LIMIT ?",
     ]
     .map(|sql| ann.prepare(sql).unwrap().statement);
     let mut execute = |statement| {
-        ann.execute(statement, &[number(1)])
+        ann.execute(statement, &[integer_parameter(1)])
             .map(|result| result.payloads)
             .map_err(|error| error.number)
     };
     // Repeated executions store their routes.
-    for statement in [column, expression, foreign].repeat(4) {
+    for statement in [column, expression, other_database].repeat(4) {
         execute(statement).unwrap();
     }
 
-    reload(crate::privileges::restricted(with_rules(original.clone())));
+    reload(crate::privileges::with_restricted_user(with_rules(
+        original.clone(),
+    )));
     for _ in 0..4 {
         assert_eq!(execute(column), Ok(vec![binary_row(&["123****8901"])]));
         assert_eq!(execute(expression), Err(1235));
-        assert_eq!(execute(foreign), Err(1044));
+        assert_eq!(execute(other_database), Err(1044));
     }
 
     reload(original);

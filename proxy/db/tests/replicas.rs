@@ -2,24 +2,26 @@
 
 use diwan_testkit::{eventually, eventually_value};
 
-use crate::support::{Running, Server, is_mysql};
+use crate::support::{RunningProxy, Server, is_mysql};
 
 #[test]
 #[ignore = "needs a database server"]
-fn replicas_answer_reads_and_nothing_else() {
-    let primary = Server::with("--server-id=1 --log-bin");
-    let mut replica = Server::with("--server-id=2 --read-only=0");
+fn replicas_serve_only_plain_reads() {
+    let primary = Server::start_with("--server-id=1 --log-bin");
+    let mut replica = Server::start_with("--server-id=2 --read-only=0");
     let mut on_replica = replica.client("");
     let (change, prefix) = if is_mysql() {
         ("CHANGE REPLICATION SOURCE TO", "SOURCE")
     } else {
         ("CHANGE MASTER TO MASTER_USE_GTID = slave_pos,", "MASTER")
     };
-    on_replica.ok(&format!("{change} {prefix}_HOST = '127.0.0.1', {prefix}_PORT = {}, {prefix}_USER = 'root', {prefix}_CONNECT_RETRY = 1", primary.address().port()));
-    on_replica.ok("START REPLICA");
-    primary.client("").ok("CREATE DATABASE split");
+    on_replica.query_ok(&format!("{change} {prefix}_HOST = '127.0.0.1', {prefix}_PORT = {}, {prefix}_USER = 'root', {prefix}_CONNECT_RETRY = 1", primary.address().port()));
+    on_replica.query_ok("START REPLICA");
+    primary.client("").query_ok("CREATE DATABASE split");
     eventually("the replica to follow", || {
-        !on_replica.text("SHOW DATABASES LIKE 'split'").is_empty()
+        !on_replica
+            .query_text("SHOW DATABASES LIKE 'split'")
+            .is_empty()
     });
 
     let change = |text: String| {
@@ -27,20 +29,20 @@ fn replicas_answer_reads_and_nothing_else() {
                     !SINGLE\n  tables: [\"*.*\"]\nauthority: {users: [{user: root@%, password: diwan}]}\n";
         text.split("rules:").next().unwrap().to_owned() + rule
     };
-    let running = Running::with(
+    let running = RunningProxy::start_with(
         &[primary.address(), replica.address()],
         "split",
         change,
         None,
     );
-    let (here, there) = (
+    let (primary_port, replica_port) = (
         primary.address().port().to_string(),
         replica.address().port().to_string(),
     );
     let mut client = running.client();
-    client.ok("CREATE TABLE item (id BIGINT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(20))");
-    client.ok("INSERT INTO item (name) VALUES ('a')");
-    assert_eq!(client.text("SELECT LAST_INSERT_ID()"), "1");
+    client.query_ok("CREATE TABLE item (id BIGINT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(20))");
+    client.query_ok("INSERT INTO item (name) VALUES ('a')");
+    assert_eq!(client.query_text("SELECT LAST_INSERT_ID()"), "1");
     eventually_value(
         || {
             client
@@ -50,36 +52,39 @@ fn replicas_answer_reads_and_nothing_else() {
         |count| count.as_ref().is_ok_and(|count| count == "1"),
     )
     .unwrap();
-    assert_eq!(client.text("SELECT @@port FROM item"), there);
-    assert_eq!(client.text("SELECT @@port FROM item FOR UPDATE"), here);
-    client.ok("BEGIN");
-    assert_eq!(client.text("SELECT @@port FROM item"), there);
-    client.ok("UPDATE item SET name = 'b'");
+    assert_eq!(client.query_text("SELECT @@port FROM item"), replica_port);
     assert_eq!(
-        client.text("SELECT @@port, name FROM item"),
-        format!("{here} b")
+        client.query_text("SELECT @@port FROM item FOR UPDATE"),
+        primary_port
     );
-    client.ok("COMMIT");
+    client.query_ok("BEGIN");
+    assert_eq!(client.query_text("SELECT @@port FROM item"), replica_port);
+    client.query_ok("UPDATE item SET name = 'b'");
+    assert_eq!(
+        client.query_text("SELECT @@port, name FROM item"),
+        format!("{primary_port} b")
+    );
+    client.query_ok("COMMIT");
 
     // Named locks and stored functions use the primary.
     let mut other = running.client();
     assert_eq!(
-        other.text("SELECT GET_LOCK('job', 0), @@port"),
-        format!("1 {here}")
+        other.query_text("SELECT GET_LOCK('job', 0), @@port"),
+        format!("1 {primary_port}")
     );
-    assert_eq!(client.text("SELECT IS_FREE_LOCK('job')"), "0");
-    assert_eq!(other.text("SELECT RELEASE_LOCK('job')"), "1");
-    client.ok("CREATE FUNCTION rename_item() RETURNS INT DETERMINISTIC BEGIN UPDATE item SET name = 'c'; RETURN @@port; END");
-    client.ok("BEGIN");
-    assert_eq!(client.text("SELECT rename_item()"), here);
-    assert_eq!(client.text("SELECT name FROM item"), "c");
-    client.ok("ROLLBACK");
-    assert_eq!(client.text("SELECT name FROM item FOR UPDATE"), "b");
+    assert_eq!(client.query_text("SELECT IS_FREE_LOCK('job')"), "0");
+    assert_eq!(other.query_text("SELECT RELEASE_LOCK('job')"), "1");
+    client.query_ok("CREATE FUNCTION rename_item() RETURNS INT DETERMINISTIC BEGIN UPDATE item SET name = 'c'; RETURN @@port; END");
+    client.query_ok("BEGIN");
+    assert_eq!(client.query_text("SELECT rename_item()"), primary_port);
+    assert_eq!(client.query_text("SELECT name FROM item"), "c");
+    client.query_ok("ROLLBACK");
+    assert_eq!(client.query_text("SELECT name FROM item FOR UPDATE"), "b");
 
     // With two round-robin replicas, a transaction keeps using the same one.
     let two = |text| change(text).replace("[ds_1]", "[ds_1, ds_2]");
     let addresses = [primary.address(), replica.address(), primary.address()];
-    let two = Running::with(&addresses, "split", two, None);
+    let two = RunningProxy::start_with(&addresses, "split", two, None);
     // The second "replica" is the primary, which reports no lag.
     let unknown = two
         .proxy
@@ -89,13 +94,13 @@ fn replicas_answer_reads_and_nothing_else() {
     assert!(unknown.eq([false, false, true]));
     let mut client = two.client();
     for (before, is_same) in [("COMMIT", false), ("BEGIN", true)] {
-        client.ok(before);
-        let ports = [(); 2].map(|()| client.text("SELECT @@port FROM item"));
+        client.query_ok(before);
+        let ports = [(); 2].map(|()| client.query_text("SELECT @@port FROM item"));
         assert_eq!(ports[0] == ports[1], is_same, "{ports:?}");
     }
 
     // Replicas that have stopped replicating or are unreachable are skipped.
-    let asked = |running: &Running, wanted: &str| {
+    let wait_for_port = |running: &RunningProxy, wanted: &str| {
         let mut client = running.client();
         eventually_value(
             || {
@@ -107,10 +112,10 @@ fn replicas_answer_reads_and_nothing_else() {
         )
         .unwrap();
     };
-    on_replica.ok("STOP REPLICA SQL_THREAD");
-    asked(&running, &here);
-    on_replica.ok("START REPLICA SQL_THREAD");
-    asked(&running, &there);
+    on_replica.query_ok("STOP REPLICA SQL_THREAD");
+    wait_for_port(&running, &primary_port);
+    on_replica.query_ok("START REPLICA SQL_THREAD");
+    wait_for_port(&running, &replica_port);
     replica.kill();
-    asked(&running, &here);
+    wait_for_port(&running, &primary_port);
 }

@@ -3,67 +3,79 @@
 use diwan_db::{Proxy, StartOptions};
 use diwan_testkit::eventually;
 
-use crate::sessions::number;
-use crate::support::{Client, Running, Server, alone, servers, write};
+use crate::sessions::integer_parameter;
+use crate::support::{
+    RunningProxy, Server, TestClient, shared_servers, without_rules, write_config,
+};
 
-const CREATE: &str = "CREATE TABLE IF NOT EXISTS visit (id BIGINT PRIMARY KEY)";
+const CREATE_VISIT: &str = "CREATE TABLE IF NOT EXISTS visit (id BIGINT PRIMARY KEY)";
 
-fn rule(verb: &str, last_table: u32, divisor: u32) -> String {
+fn table_rule_sql(verb: &str, last_table: u32, divisor: u32) -> String {
     format!(
         "{verb} SHARDING TABLE RULE visit (DATANODES('ds_0.visit_${{0..{last_table}}}'), TABLE_STRATEGY(TYPE='standard', \
          SHARDING_COLUMN=id, SHARDING_ALGORITHM(TYPE(NAME='INLINE', PROPERTIES('algorithm-expression'='visit_${{id % {divisor}}}')))))"
     )
 }
 
-fn with_visits(name: &str) -> (Running, Client) {
-    let running = Running::start(name);
+fn start_with_visit_table(name: &str) -> (RunningProxy, TestClient) {
+    let running = RunningProxy::start(name);
     let mut admin = running.client();
-    admin.ok(&rule("CREATE", 1, 4));
-    admin.ok(CREATE);
-    admin.ok("INSERT INTO visit VALUES (1)");
+    admin.query_ok(&table_rule_sql("CREATE", 1, 4));
+    admin.query_ok(CREATE_VISIT);
+    admin.query_ok("INSERT INTO visit VALUES (1)");
     (running, admin)
 }
 
 #[test]
 #[ignore = "needs a database server"]
 fn a_new_table_reaches_open_transactions_and_prepared_statements() {
-    let (running, mut admin) = with_visits("new_table");
-    let mut client = Client::connect(running.address, "ann", "ann", "bank").unwrap();
-    assert_eq!(client.error("EXPORT DATABASE CONFIGURATION"), 1227);
+    let (running, mut admin) = start_with_visit_table("new_table");
+    let mut client = TestClient::connect(running.address, "ann", "ann", "bank").unwrap();
+    assert_eq!(client.query_error("EXPORT DATABASE CONFIGURATION"), 1227);
     let select = client
         .prepare("SELECT id FROM visit WHERE id = ?")
         .unwrap()
         .statement;
     assert!(
         client
-            .execute(select, &[number(2)])
+            .execute(select, &[integer_parameter(2)])
             .unwrap()
             .rows
             .is_empty()
     );
-    admin.ok("CREATE TABLE item (id BIGINT)");
-    client.ok("BEGIN");
-    client.ok("INSERT INTO item VALUES (1), (2)");
+    admin.query_ok("CREATE TABLE item (id BIGINT)");
+    client.query_ok("BEGIN");
+    client.query_ok("INSERT INTO item VALUES (1), (2)");
 
-    admin.ok(&rule("ALTER", 2, 4));
-    assert_eq!(admin.error(&CREATE.replace("BIGINT", "TINYINT")), 1235);
-    admin.ok(CREATE);
-    admin.ok("INSERT INTO visit VALUES (2)");
+    admin.query_ok(&table_rule_sql("ALTER", 2, 4));
+    assert_eq!(
+        admin.query_error(&CREATE_VISIT.replace("BIGINT", "TINYINT")),
+        1235
+    );
+    admin.query_ok(CREATE_VISIT);
+    admin.query_ok("INSERT INTO visit VALUES (2)");
 
-    assert_eq!(client.execute(select, &[number(2)]).unwrap().rows.len(), 1);
-    client.ok("COMMIT");
-    assert_eq!(admin.text("SELECT COUNT(*) FROM item"), "2");
+    assert_eq!(
+        client
+            .execute(select, &[integer_parameter(2)])
+            .unwrap()
+            .rows
+            .len(),
+        1
+    );
+    client.query_ok("COMMIT");
+    assert_eq!(admin.query_text("SELECT COUNT(*) FROM item"), "2");
 
     // Unchanged files do not undo the statement.
     running.reload(|text| text + "# comment\n").unwrap();
-    let preview = admin.text("PREVIEW SELECT id FROM visit WHERE id = 2");
+    let preview = admin.query_text("PREVIEW SELECT id FROM visit WHERE id = 2");
     assert!(
         preview.starts_with("ds_0 SELECT id FROM ") && preview.contains("visit_2"),
         "{preview}"
     );
     assert!(
         admin
-            .text("SHOW SHARDING TABLE RULE visit")
+            .query_text("SHOW SHARDING TABLE RULE visit")
             .starts_with("visit ds_0.visit_${0..2} ")
     );
 
@@ -79,19 +91,19 @@ fn a_new_table_reaches_open_transactions_and_prepared_statements() {
 #[test]
 #[ignore = "needs a database server"]
 fn a_row_that_is_committed_during_a_change_is_not_misplaced() {
-    let (running, mut admin) = with_visits("concurrent_row");
+    let (running, mut admin) = start_with_visit_table("concurrent_row");
     let mut writer = running.client();
-    writer.ok("BEGIN");
-    writer.ok("INSERT INTO visit VALUES (4)");
+    writer.query_ok("BEGIN");
+    writer.query_ok("INSERT INTO visit VALUES (4)");
 
-    let change = std::thread::spawn(move || admin.query(&rule("ALTER", 2, 3)));
+    let change = std::thread::spawn(move || admin.query(&table_rule_sql("ALTER", 2, 3)));
     let mut other = running.client();
     eventually("the suspension", || {
         other
             .query("DELETE FROM visit WHERE id = 9")
             .is_err_and(|error| error.number == 1205)
     });
-    writer.ok("COMMIT");
+    writer.query_ok("COMMIT");
 
     let error = change.join().unwrap().unwrap_err();
     assert!(
@@ -100,30 +112,30 @@ fn a_row_that_is_committed_during_a_change_is_not_misplaced() {
     );
     assert_eq!(
         other
-            .ok("DELETE FROM visit WHERE id = 4")
+            .query_ok("DELETE FROM visit WHERE id = 4")
             .done
             .affected_rows,
         1
     );
 
-    let mut root = servers()[0].client("concurrent_row");
-    root.ok("CREATE TABLE visit_2 SELECT * FROM visit_1");
-    assert_eq!(other.error(&rule("ALTER", 2, 4)), 9001);
-    root.ok("DELETE FROM visit_2");
-    other.ok(&rule("ALTER", 2, 3));
+    let mut root = shared_servers()[0].client("concurrent_row");
+    root.query_ok("CREATE TABLE visit_2 SELECT * FROM visit_1");
+    assert_eq!(other.query_error(&table_rule_sql("ALTER", 2, 4)), 9001);
+    root.query_ok("DELETE FROM visit_2");
+    other.query_ok(&table_rule_sql("ALTER", 2, 3));
 }
 
 #[test]
 #[ignore = "needs a database server"]
 fn a_storage_unit_must_be_reachable_and_have_the_broadcast_tables() {
-    let running = Running::start("units");
+    let running = RunningProxy::start("units");
     let mut admin = running.client();
-    admin.ok("CREATE TABLE rate (percent INT)");
-    let port = servers()[0].address().port();
+    admin.query_ok("CREATE TABLE rate (percent INT)");
+    let port = shared_servers()[0].address().port();
     let register = format!(
         "REGISTER STORAGE UNIT extra (HOST='127.0.0.1', PORT={port}, DB='units_extra', USER='root')"
     );
-    let mut root = servers()[0].client("");
+    let mut root = shared_servers()[0].client("");
 
     for (cause, remedy) in [
         ("cannot connect to extra", "CREATE DATABASE units_extra"),
@@ -134,25 +146,30 @@ fn a_storage_unit_must_be_reachable_and_have_the_broadcast_tables() {
     ] {
         let error = admin.query(&register).unwrap_err();
         assert!(error.to_string().contains(cause), "{error}");
-        root.ok(remedy);
+        root.query_ok(remedy);
     }
-    admin.ok(&register);
+    admin.query_ok(&register);
     let twin = admin
         .query(&register.replacen("extra", "twin", 1))
         .unwrap_err();
     assert!(twin.to_string().contains("the same database"), "{twin}");
 
-    admin.ok("INSERT INTO rate VALUES (3)");
-    assert_eq!(root.text("SELECT percent FROM units_extra.rate"), "3");
+    admin.query_ok("INSERT INTO rate VALUES (3)");
+    assert_eq!(root.query_text("SELECT percent FROM units_extra.rate"), "3");
 }
 
 #[test]
 #[ignore = "needs a database server"]
 fn a_removed_user_is_disconnected_with_and_without_pooling() {
-    let sharded = Running::start("revoked");
-    let relayed = Running::with(&[servers()[0].address()], "revoked", alone, None);
+    let sharded = RunningProxy::start("revoked");
+    let relayed = RunningProxy::start_with(
+        &[shared_servers()[0].address()],
+        "revoked",
+        without_rules,
+        None,
+    );
     for running in [sharded, relayed] {
-        let mut client = Client::connect(running.address, "ann", "ann", "bank").unwrap();
+        let mut client = TestClient::connect(running.address, "ann", "ann", "bank").unwrap();
         running.reload(|text| text.replace("ann", "bob")).unwrap();
         assert!(!matches!(client.try_query("SELECT 1"), Ok(Ok(_))));
     }
@@ -160,10 +177,10 @@ fn a_removed_user_is_disconnected_with_and_without_pooling() {
 
 #[test]
 #[ignore = "needs a database server"]
-fn a_proxy_without_a_shared_log_notices_foreign_ddl() {
-    let first = Running::start("foreign_ddl");
-    let second = Running::with(
-        &servers().map(Server::address),
+fn proxy_without_a_shared_log_detects_external_ddl() {
+    let first = RunningProxy::start("foreign_ddl");
+    let second = RunningProxy::start_with(
+        &shared_servers().map(Server::address),
         "foreign_ddl",
         |text| text,
         None,
@@ -177,13 +194,13 @@ fn a_proxy_without_a_shared_log_notices_foreign_ddl() {
 
     first
         .client()
-        .ok("CREATE TABLE item (id BIGINT, other BIGINT)");
-    second.client().ok("REFRESH TABLE METADATA");
+        .query_ok("CREATE TABLE item (id BIGINT, other BIGINT)");
+    second.client().query_ok("REFRESH TABLE METADATA");
     assert!(route().unwrap().starts_with("ds_1"));
 
     first
         .client()
-        .ok("ALTER TABLE item MODIFY other BIGINT FIRST");
+        .query_ok("ALTER TABLE item MODIFY other BIGINT FIRST");
     eventually("the new column order", || {
         route().unwrap().starts_with("ds_2")
     });
@@ -192,7 +209,7 @@ fn a_proxy_without_a_shared_log_notices_foreign_ddl() {
 #[test]
 #[ignore = "needs a database server"]
 fn a_restart_keeps_distsql_and_verifies_changed_files() {
-    let (running, _) = with_visits("restarted");
+    let (running, _) = start_with_visit_table("restarted");
     let original =
         std::fs::read_to_string(running.folder.path().join("database-bank.yaml")).unwrap();
     let restart = |text: &str| {
@@ -201,7 +218,8 @@ fn a_restart_keeps_distsql_and_verifies_changed_files() {
         let stored = running.folder.path().join("data/configuration.json");
         std::fs::copy(stored, data.path().join("configuration.json")).unwrap();
 
-        let (settings, _) = diwan_db::load(&write(running.folder.path(), text)).unwrap();
+        let (settings, _) =
+            diwan_db::load_settings(&write_config(running.folder.path(), text)).unwrap();
         let options = StartOptions {
             data: Some(data.path().into()),
             ..StartOptions::default()

@@ -8,16 +8,16 @@ use diwan_net::ServerTls;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
 
-use crate::support::{Running, Server, alone};
+use crate::support::{RunningProxy, Server, without_rules};
 
 /// Files with a CA certificate, and a certificate and key for 127.0.0.1.
 struct Certificates {
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Certificates {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let key = KeyPair::generate().unwrap();
         let mut authority = CertificateParams::new(Vec::new()).unwrap();
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -25,24 +25,29 @@ impl Certificates {
         let name = &mut authority.distinguished_name;
         name.push(DnType::CommonName, "an authority for tests");
         let pem = authority.self_signed(&key).unwrap().pem();
-        std::fs::write(folder.path().join("ca.pem"), pem).unwrap();
+        std::fs::write(directory.path().join("ca.pem"), pem).unwrap();
         let issuer = Issuer::new(authority, key);
         let key = KeyPair::generate().unwrap();
-        let own = CertificateParams::new(vec!["127.0.0.1".into(), "localhost".into()]).unwrap();
-        let own = own.signed_by(&key, &issuer).unwrap();
-        std::fs::write(folder.path().join("own.pem"), own.pem()).unwrap();
-        std::fs::write(folder.path().join("own.key"), key.serialize_pem()).unwrap();
-        Self { folder }
+        let certificate =
+            CertificateParams::new(vec!["127.0.0.1".into(), "localhost".into()]).unwrap();
+        let certificate = certificate.signed_by(&key, &issuer).unwrap();
+        std::fs::write(directory.path().join("own.pem"), certificate.pem()).unwrap();
+        std::fs::write(directory.path().join("own.key"), key.serialize_pem()).unwrap();
+        Self { directory }
     }
 
-    fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+    fn file_path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
     }
 }
 
 /// Runs a statement with the `mariadb` client, which requires TLS and verifies the server against
 /// the CA.
-fn told(running: &Running, certificates: &Certificates, sql: &str) -> String {
+fn query_with_mariadb_cli(
+    running: &RunningProxy,
+    certificates: &Certificates,
+    sql: &str,
+) -> String {
     let output = Command::new("mariadb")
         .args([
             "--no-defaults",
@@ -56,32 +61,32 @@ fn told(running: &Running, certificates: &Certificates, sql: &str) -> String {
         .arg("--port")
         .arg(running.address.port().to_string())
         .arg("--ssl-ca")
-        .arg(certificates.file("ca.pem"))
+        .arg(certificates.file_path("ca.pem"))
         .args(["--ssl-verify-server-cert", "bank", "-e", sql])
         .output()
         .unwrap();
-    let said = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    assert!(output.status.success(), "{}", said(&output.stderr));
-    said(&output.stdout)
+    let to_text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    assert!(output.status.success(), "{}", to_text(&output.stderr));
+    to_text(&output.stdout)
 }
 
 #[test]
 #[ignore = "needs a database server"]
-fn both_sides_have_tls() {
+fn client_and_database_connections_use_tls() {
     let certificates = Certificates::new();
-    let (own, key, ca) = (
-        certificates.file("own.pem"),
-        certificates.file("own.key"),
-        certificates.file("ca.pem"),
+    let (certificate, key, ca) = (
+        certificates.file_path("own.pem"),
+        certificates.file_path("own.key"),
+        certificates.file_path("ca.pem"),
     );
     let options = format!(
         "--ssl-cert={} --ssl-key={} --ssl-ca={}",
-        own.display(),
+        certificate.display(),
         key.display(),
         ca.display()
     );
-    let server = Server::with(&options);
-    let tls = || ServerTls::from_files(&own, &key, None).unwrap();
+    let server = Server::start_with(&options);
+    let tls = || ServerTls::from_files(&certificate, &key, None).unwrap();
     for count in [1, 2] {
         // One server under two names counts as two data sources.
         let addresses = vec![server.address(); count];
@@ -89,20 +94,20 @@ fn both_sides_have_tls() {
             let wanted = format!("?sslMode=VERIFY_IDENTITY&serverSslCert={}", ca.display());
             let text = text.replace("?useSSL=false", &wanted);
             match count {
-                1 => alone(text),
+                1 => without_rules(text),
                 _ => text,
             }
         };
         let mut client = server.client("");
-        client.recreate("tls");
-        let running = Running::with(&addresses, "tls", change, Some(tls()));
-        let version = told(
+        client.recreate_database("tls");
+        let running = RunningProxy::start_with(&addresses, "tls", change, Some(tls()));
+        let version = query_with_mariadb_cli(
             &running,
             &certificates,
             "SHOW SESSION STATUS LIKE 'Ssl_version'",
         );
         assert!(version.contains("TLSv1"), "{count}: {version}");
         // Clients without TLS can also connect.
-        assert_eq!(running.client().text("SELECT 1"), "1");
+        assert_eq!(running.client().query_text("SELECT 1"), "1");
     }
 }

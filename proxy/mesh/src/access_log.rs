@@ -3,7 +3,7 @@
 
 mod digest;
 
-pub(crate) use digest::Digests;
+pub(crate) use digest::DigestLogs;
 
 use std::fmt::Write as _;
 use std::fs::OpenOptions;
@@ -27,26 +27,26 @@ const FORMAT_DEFAULT: &str = "%start_time% %trace_id%  %connection_id% %upstream
     %response_code% %upstream_local_address% %downstream_local_address% %downstream_remote_address% %upstream_host%";
 /// Maximum number of lines queued for writing. Further lines are counted and dropped, so that
 /// requests never wait for the disk.
-const LINES_MAX: usize = 16 << 10;
+const QUEUED_LINES_MAX: usize = 16 << 10;
 /// Maximum number of lines per write.
 const BATCH_MAX: usize = 1024;
 
 /// An access or digest log of a listener. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct AccessLog {
-    form: Arc<Form>,
+    log_format: Arc<LogFormat>,
     lines: SyncSender<String>,
-    lost: Arc<AtomicU64>,
+    dropped: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
-enum Form {
-    Access(Vec<Part>),
-    Digest(digest::Side),
+enum LogFormat {
+    Access(Vec<FormatPart>),
+    Digest(digest::CallSide),
 }
 
 #[derive(Debug)]
-enum Part {
+enum FormatPart {
     Text(String),
     Name(String),
     RequestHeader(String),
@@ -54,7 +54,7 @@ enum Part {
 
 /// Data collected for the log lines of an in-flight request.
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub(crate) struct AccessLogEntry {
     logs: Arc<[AccessLog]>,
     started: SystemTime,
     headers: Vec<(String, String)>,
@@ -70,46 +70,48 @@ pub(crate) struct Entry {
 
 impl AccessLog {
     pub(crate) fn read(section: &Section<'_>) -> Option<Self> {
-        let path = section.required("log_path")?.to_owned();
-        let form = Form::Access(parse(section.text("log_format").unwrap_or(FORMAT_DEFAULT)));
-        let log = Self::start(path, form);
+        let path = section.required_text("log_path")?.to_owned();
+        let log_format = LogFormat::Access(parse_format(
+            section.text("log_format").unwrap_or(FORMAT_DEFAULT),
+        ));
+        let log = Self::start(path, log_format);
         log.map_err(|error| section.error("log_path", error.to_string()))
             .ok()
     }
 
     /// Starts the log's writer thread.
-    fn start(path: String, form: Form) -> std::io::Result<Self> {
-        let (lines, waiting) = sync_channel(LINES_MAX);
-        let lost = Arc::<AtomicU64>::default();
+    fn start(path: String, log_format: LogFormat) -> std::io::Result<Self> {
+        let (lines, queued) = sync_channel(QUEUED_LINES_MAX);
+        let dropped = Arc::<AtomicU64>::default();
         let log = Self {
-            form: Arc::new(form),
+            log_format: Arc::new(log_format),
             lines,
-            lost: lost.clone(),
+            dropped: dropped.clone(),
         };
         let writer = thread::Builder::new().name("access-log".into());
-        writer.spawn(move || write_lines(&path, &waiting, &lost))?;
+        writer.spawn(move || write_lines(&path, &queued, &dropped))?;
         Ok(log)
     }
 }
 
-fn parse(format: &str) -> Vec<Part> {
+fn parse_format(format: &str) -> Vec<FormatPart> {
     let mut parts = Vec::new();
     // Variable names are enclosed in `%`, so they have the odd indexes.
     for (index, word) in format.split('%').enumerate() {
         parts.push(match word.strip_prefix("request_header_") {
-            _ if index % 2 == 0 => Part::Text(word.to_owned()),
-            Some(header) => Part::RequestHeader(header.to_owned()),
-            None => Part::Name(word.to_owned()),
+            _ if index % 2 == 0 => FormatPart::Text(word.to_owned()),
+            Some(header) => FormatPart::RequestHeader(header.to_owned()),
+            None => FormatPart::Name(word.to_owned()),
         });
     }
     parts
 }
 
 /// Writes queued lines. Reopens the file for each batch, so that it can be rotated at any time.
-fn write_lines(path: &str, waiting: &Receiver<String>, lost: &AtomicU64) {
-    while let Ok(first) = waiting.recv() {
+fn write_lines(path: &str, queued: &Receiver<String>, dropped: &AtomicU64) {
+    while let Ok(first) = queued.recv() {
         let mut text = first;
-        for line in waiting.try_iter().take(BATCH_MAX) {
+        for line in queued.try_iter().take(BATCH_MAX) {
             text.push_str(&line);
         }
         let written = if matches!(path, "stdout" | "/dev/stdout") {
@@ -118,8 +120,8 @@ fn write_lines(path: &str, waiting: &Receiver<String>, lost: &AtomicU64) {
             let open = || OpenOptions::new().create(true).append(true).open(path);
             let file = match open() {
                 Err(error) if error.kind() == ErrorKind::NotFound => {
-                    let folder = Path::new(path).parent().unwrap_or(Path::new("."));
-                    std::fs::create_dir_all(folder).and_then(|()| open())
+                    let directory = Path::new(path).parent().unwrap_or(Path::new("."));
+                    std::fs::create_dir_all(directory).and_then(|()| open())
                 }
                 file => file,
             };
@@ -128,18 +130,18 @@ fn write_lines(path: &str, waiting: &Receiver<String>, lost: &AtomicU64) {
         if let Err(error) = written {
             tracing::warn!(path, %error, "failed to write the access log");
         }
-        let lost = lost.swap(0, Relaxed);
-        if lost > 0 {
+        let dropped = dropped.swap(0, Relaxed);
+        if dropped > 0 {
             tracing::warn!(
                 path,
-                lost,
+                dropped,
                 "dropped access log lines because the disk is too slow"
             );
         }
     }
 }
 
-impl Entry {
+impl AccessLogEntry {
     pub(crate) fn new(
         logs: &Arc<[AccessLog]>,
         listener: (&str, &Address),
@@ -147,17 +149,19 @@ impl Entry {
         request: &dyn Request,
     ) -> Self {
         let mut headers = Vec::new();
-        let mut note = |name: &str| {
+        let mut capture_header = |name: &str| {
             if let Some(value) = request.header(name) {
-                headers.push((name.to_owned(), one_line(&value)));
+                headers.push((name.to_owned(), escape_control_chars(&value)));
             }
         };
         for log in &**logs {
-            match &*log.form {
-                Form::Digest(_) => digest::HEADERS.into_iter().for_each(&mut note),
-                Form::Access(parts) => parts.iter().for_each(|part| match part {
-                    Part::RequestHeader(name) => note(name),
-                    Part::Name(name) if name == "trace_id" => note(digest::TRACE),
+            match &*log.log_format {
+                LogFormat::Digest(_) => digest::HEADERS.into_iter().for_each(&mut capture_header),
+                LogFormat::Access(parts) => parts.iter().for_each(|part| match part {
+                    FormatPart::RequestHeader(name) => capture_header(name),
+                    FormatPart::Name(name) if name == "trace_id" => {
+                        capture_header(digest::TRACE_ID_HEADER)
+                    }
                     _ => {}
                 }),
             }
@@ -178,20 +182,24 @@ impl Entry {
     }
 
     /// Writes the log lines of a finished request.
-    pub(crate) fn write(self, code: u16, failed: bool, took: Duration) {
+    pub(crate) fn write(self, code: u16, failed: bool, duration: Duration) {
         for log in &*self.logs {
             let mut line = String::with_capacity(200);
-            match &*log.form {
-                Form::Digest(side) => digest::write(&mut line, *side, &self, code, took),
-                Form::Access(parts) => parts.iter().for_each(|part| match part {
-                    Part::Text(text) => line.push_str(text),
-                    Part::RequestHeader(name) => line.push_str(self.header(name)),
-                    Part::Name(name) => self.field(&mut line, name, code, failed, took),
+            match &*log.log_format {
+                LogFormat::Digest(side) => {
+                    digest::write_digest(&mut line, *side, &self, code, duration)
+                }
+                LogFormat::Access(parts) => parts.iter().for_each(|part| match part {
+                    FormatPart::Text(text) => line.push_str(text),
+                    FormatPart::RequestHeader(name) => line.push_str(self.header(name)),
+                    FormatPart::Name(name) => {
+                        self.write_field(&mut line, name, code, failed, duration)
+                    }
                 }),
             }
             line.push('\n');
             if let Err(TrySendError::Full(_)) = log.lines.try_send(line) {
-                log.lost.fetch_add(1, Relaxed);
+                log.dropped.fetch_add(1, Relaxed);
             }
         }
     }
@@ -201,12 +209,19 @@ impl Entry {
         found.map_or("-", |(_, value)| value)
     }
 
-    fn field(&self, line: &mut String, name: &str, code: u16, failed: bool, took: Duration) {
+    fn write_field(
+        &self,
+        line: &mut String,
+        name: &str,
+        code: u16,
+        failed: bool,
+        duration: Duration,
+    ) {
         let or_none = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
         let _ = match name {
-            "start_time" => write!(line, "{}", date(self.started)),
+            "start_time" => write!(line, "{}", format_timestamp(self.started)),
             "trace_id" => write!(line, "{}", self.header("rpc_trace_context.sofaTraceId")),
-            "duration" | "response_received_duration" => write!(line, "{took:?}"),
+            "duration" | "response_received_duration" => write!(line, "{duration:?}"),
             "request_received_duration" => write!(line, "0s"),
             "bytes_sent" => write!(line, "{}", self.bytes_sent),
             "bytes_received" => write!(line, "{}", self.bytes_received),
@@ -225,23 +240,23 @@ impl Entry {
 }
 
 /// Escapes control characters, so that untrusted input cannot inject log lines.
-pub(crate) fn one_line(text: &str) -> String {
+pub(crate) fn escape_control_chars(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
-    for sign in text.chars() {
-        if sign.is_control() {
-            line.extend(sign.escape_default())
+    for character in text.chars() {
+        if character.is_control() {
+            line.extend(character.escape_default())
         } else {
-            line.push(sign)
+            line.push(character)
         }
     }
     line
 }
 
 /// Formats a time as `2006/01/02 15:04:05.000`, in UTC.
-pub(crate) fn date(time: SystemTime) -> String {
-    let at = DateTime::from_unix_ms(diwan_clock::since_epoch(time).as_millis() as i64);
-    let Date { year, month, day } = at.date;
-    format!("{year}/{month:02}/{day:02} {}", at.time())
+pub(crate) fn format_timestamp(time: SystemTime) -> String {
+    let date_time = DateTime::from_unix_ms(diwan_clock::since_epoch(time).as_millis() as i64);
+    let Date { year, month, day } = date_time.date;
+    format!("{year}/{month:02}/{day:02} {}", date_time.time())
 }
 
 #[cfg(test)]
@@ -249,15 +264,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_ends_no_line() {
+    fn control_characters_in_headers_are_escaped() {
         assert_eq!(
-            one_line("a\r\nforged \u{1b}[1m\tb"),
+            escape_control_chars("a\r\nforged \u{1b}[1m\tb"),
             "a\\r\\nforged \\u{1b}[1m\\tb"
         );
     }
 
     #[test]
-    fn dates_are_those_of_the_calendar() {
+    fn timestamps_are_formatted_in_utc() {
         let cases = [
             (0, "1970/01/01 00:00:00.000"),
             (951_827_696_789, "2000/02/29 12:34:56.789"),
@@ -266,7 +281,7 @@ mod tests {
         ];
         for (millis, expected) in cases {
             assert_eq!(
-                date(SystemTime::UNIX_EPOCH + Duration::from_millis(millis)),
+                format_timestamp(SystemTime::UNIX_EPOCH + Duration::from_millis(millis)),
                 expected
             );
         }

@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 use crate::config::HttpVersion;
 use crate::failure::{Cause, Failure};
 use crate::headers::Headers;
-use crate::http::{Attempts, Body, RequestHead, WholeResponse};
+use crate::http::{Body, BufferedResponse, RequestHead, RetryingSender};
 use crate::worker::Worker;
 
 /// Maximum size of a response body, in bytes.
@@ -53,33 +53,33 @@ impl Callout {
         })
     }
 
-    pub(crate) async fn send(self) -> Result<WholeResponse, Failure> {
+    pub(crate) async fn send(self) -> Result<BufferedResponse, Failure> {
         let Self {
             destination,
             head,
             body,
-            timeout: within,
+            timeout: time_limit,
         } = self;
         let exchange = async {
             match &destination {
                 Destination::Cluster(cluster) => {
-                    cluster.known(within).await;
+                    cluster.wait_for_hosts(time_limit).await;
                     let worker = Worker::current();
                     let (response, mut attempt) =
-                        Attempts::new(&worker, cluster, 0, HttpVersion::One)
+                        RetryingSender::new(&worker, cluster, 0, HttpVersion::One)
                             .send(|_| Cow::Borrowed(&head), Body::full(body))
                             .await?;
                     let response = response.collect(RESPONSE_BYTES_MAX).await?;
                     attempt.finish(response.status);
                     Ok(response)
                 }
-                Destination::Origin(origin) => send_direct(origin, &head, body, within).await,
+                Destination::Origin(origin) => send_direct(origin, &head, body, time_limit).await,
             }
         };
-        timeout(within, exchange).await.unwrap_or_else(|_| {
+        timeout(time_limit, exchange).await.unwrap_or_else(|_| {
             Err(Failure::new(
                 Cause::Timeout,
-                format!("no response within {within:?}"),
+                format!("no response within {time_limit:?}"),
             ))
         })
     }
@@ -89,8 +89,8 @@ async fn send_direct(
     origin: &Origin,
     head: &RequestHead,
     body: Bytes,
-    within: Duration,
-) -> Result<WholeResponse, Failure> {
+    time_limit: Duration,
+) -> Result<BufferedResponse, Failure> {
     static CLIENT: LazyLock<Client> = LazyLock::new(Client::default);
     let request = hyper::Request::builder()
         .method(head.method.clone())
@@ -103,13 +103,13 @@ async fn send_direct(
             origin,
             request,
             body,
-            Limits::new(within, RESPONSE_BYTES_MAX),
+            Limits::new(time_limit, RESPONSE_BYTES_MAX),
         )
         .await;
     let (parts, body) = response
         .map_err(|error| Failure::new(Cause::Lost, format!("{}: {error}", origin.address())))?
         .into_parts();
-    Ok(WholeResponse {
+    Ok(BufferedResponse {
         status: parts.status.as_u16(),
         headers: parts.headers.iter().collect(),
         body,

@@ -63,7 +63,7 @@ impl Cause {
     }
 
     /// Converts a configured status code to its named cause, if it has one.
-    pub(crate) fn named(self) -> Self {
+    pub(crate) fn normalized(self) -> Self {
         match self {
             Self::Status(404) => Self::NoRoute,
             Self::Status(502) => Self::NoHost,
@@ -93,12 +93,12 @@ impl Failure {
     ) -> Self {
         Self {
             response: Some(Box::new(response)),
-            ..Self::new(Cause::Status(status).named(), text)
+            ..Self::new(Cause::Status(status).normalized(), text)
         }
     }
 
     /// Prefixes the message with `context`.
-    pub(crate) fn within(mut self, context: impl std::fmt::Display) -> Self {
+    pub(crate) fn with_context(mut self, context: impl std::fmt::Display) -> Self {
         self.text = format!("{context}: {}", self.text).into();
         self
     }

@@ -1,8 +1,8 @@
 //! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
 
 use crate::cluster::Clusters;
-use crate::config::{Report, Section, parse};
-use crate::filter::Environment;
+use crate::config::{DiagnosticReport, Section, parse};
+use crate::filter::FilterEnvironment;
 use crate::route::read_router;
 use crate::wasm::Plugins;
 
@@ -13,7 +13,7 @@ pub fn fuzz_configuration(data: &[u8]) {
     crate::http::fuzz_messages(data);
     crate::wasm::fuzz_inputs(data);
     let text = String::from_utf8_lossy(data);
-    crate::route::path::server_readings(&text);
+    crate::route::path::server_interpretations(&text);
     crate::transcode::Template::parse(&text);
     crate::config::certificate::host_names(data);
 
@@ -21,23 +21,23 @@ pub fn fuzz_configuration(data: &[u8]) {
         let Ok(tree) = parse(&text, is_yaml) else {
             continue;
         };
-        let report = Report::default();
+        let report = DiagnosticReport::default();
         if let Some(section) = Section::root(&report, "fuzz", &tree) {
-            let environment = Environment {
+            let environment = FilterEnvironment {
                 clusters: &Clusters::new(),
                 plugins: &Plugins::default(),
                 log_base: ".",
             };
             read_router(&report, &section, &environment);
         }
-        for problem in report.problems.borrow().iter() {
-            assert!(!problem.to_string().is_empty());
+        for diagnostic in report.diagnostics.borrow().iter() {
+            assert!(!diagnostic.to_string().is_empty());
         }
     }
 }
 
 /// Returns seed inputs with each kind of route, in JSON and YAML, and for the other parsers.
-pub fn seeds() -> Vec<Vec<u8>> {
+pub fn seed_inputs() -> Vec<Vec<u8>> {
     let json = br#"{"router_config_name": "r", "Virtual_Hosts": [{"name": "all", "domains": ["*", "*.x.com"], "routers": [
         {"match": {"prefix": "/a/", "headers": [{"name": "h", "value": "b.*", "regex": true}]}, "route": {"cluster_name": "c",
          "timeout": "1m0.5s", "prefix_rewrite": "/", "retry_policy": {"retry_on": true, "num_retries": 2, "status_codes": [500]},

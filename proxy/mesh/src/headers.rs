@@ -54,16 +54,16 @@ impl Headers {
     }
 
     /// Returns the values of all fields with this name.
-    pub(crate) fn all<'h>(&'h self, name: &str) -> impl Iterator<Item = &'h [u8]> {
-        let found = self
+    pub(crate) fn get_all<'h>(&'h self, name: &str) -> impl Iterator<Item = &'h [u8]> {
+        let matching = self
             .iter()
-            .filter(move |(own, _)| own.eq_ignore_ascii_case(name.as_bytes()));
-        found.map(|(_, value)| value)
+            .filter(move |(field_name, _)| field_name.eq_ignore_ascii_case(name.as_bytes()));
+        matching.map(|(_, value)| value)
     }
 
     /// Returns the value of the first field with this name.
     pub(crate) fn get(&self, name: &str) -> Option<&[u8]> {
-        self.all(name).next()
+        self.get_all(name).next()
     }
 
     pub(crate) fn text(&self, name: &str) -> Option<Cow<'_, str>> {
@@ -71,13 +71,13 @@ impl Headers {
     }
 
     pub(crate) fn number(&self, name: &str) -> Option<u64> {
-        decimal(self.get(name)?)
+        parse_decimal(self.get(name)?)
     }
 
     /// Returns the elements of a field whose value is a comma-separated list.
-    pub(crate) fn list<'h>(&'h self, name: &str) -> impl Iterator<Item = &'h [u8]> {
+    pub(crate) fn list_elements<'h>(&'h self, name: &str) -> impl Iterator<Item = &'h [u8]> {
         let elements = self
-            .all(name)
+            .get_all(name)
             .flat_map(|value| value.split(|byte| *byte == b','));
         elements
             .map(<[u8]>::trim_ascii)
@@ -85,18 +85,18 @@ impl Headers {
     }
 
     pub(crate) fn list_contains(&self, name: &str, element: &str) -> bool {
-        self.list(name)
-            .any(|own| own.eq_ignore_ascii_case(element.as_bytes()))
+        self.list_elements(name)
+            .any(|candidate| candidate.eq_ignore_ascii_case(element.as_bytes()))
     }
 
     pub(crate) fn push(&mut self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
-        let field = self.store(name.as_ref(), value.as_ref());
+        let field = self.store_field(name.as_ref(), value.as_ref());
         self.fields.push(field);
     }
 
     /// Adds a field with its name in lower case.
     pub(crate) fn push_lowercase(&mut self, name: &[u8], value: &[u8]) {
-        let field = self.store(name, value);
+        let field = self.store_field(name, value);
         self.bytes[field.name..field.value].make_ascii_lowercase();
         self.fields.push(field);
     }
@@ -105,17 +105,17 @@ impl Headers {
     pub(crate) fn set(&mut self, name: &str, value: impl AsRef<[u8]>) {
         let first = self
             .iter()
-            .position(|(own, _)| own.eq_ignore_ascii_case(name.as_bytes()));
+            .position(|(field_name, _)| field_name.eq_ignore_ascii_case(name.as_bytes()));
         if first.is_some() {
             self.remove(name);
         }
-        let field = self.store(name.as_bytes(), value.as_ref());
+        let field = self.store_field(name.as_bytes(), value.as_ref());
         self.fields
             .insert(first.unwrap_or(self.fields.len()), field);
     }
 
     pub(crate) fn remove(&mut self, name: &str) {
-        self.retain(|own, _| !own.eq_ignore_ascii_case(name.as_bytes()));
+        self.retain(|field_name, _| !field_name.eq_ignore_ascii_case(name.as_bytes()));
     }
 
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&[u8], &[u8]) -> bool) {
@@ -128,7 +128,7 @@ impl Headers {
         });
     }
 
-    fn store(&mut self, name: &[u8], value: &[u8]) -> Field {
+    fn store_field(&mut self, name: &[u8], value: &[u8]) -> Field {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(name);
         self.bytes.extend_from_slice(value);
@@ -151,7 +151,7 @@ impl<N: AsRef<[u8]>, V: AsRef<[u8]>> FromIterator<(N, V)> for Headers {
 }
 
 /// Parses a number that consists of digits only. Unlike `str::parse`, it rejects a sign.
-pub(crate) fn decimal(digits: &[u8]) -> Option<u64> {
+pub(crate) fn parse_decimal(digits: &[u8]) -> Option<u64> {
     let add = |sum: u64, digit: &u8| {
         sum.checked_mul(10)?
             .checked_add(char::from(*digit).to_digit(10)?.into())

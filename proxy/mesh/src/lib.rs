@@ -44,8 +44,8 @@ mod metrics;
 mod request;
 mod route;
 mod rpc;
-mod saved;
 mod span;
+mod state_directory;
 mod tcp;
 mod timers;
 mod transcode;
@@ -58,5 +58,5 @@ mod zipkin;
 
 pub use config::{Diagnostic, Origin};
 pub use managed::Manager;
-pub use mesh::{Applications, LogLevel, Mesh, check, check_with_notes};
+pub use mesh::{Applications, LogLevel, Mesh, check_config, check_config_with_notes};
 pub use why::{RouteQuery, why};

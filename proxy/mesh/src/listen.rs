@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use diwan_net::{Connection, HandOver, Protocol, ProtocolWorker, Recognition, Session};
 
-use crate::config::{Http, Listener, Mode};
+use crate::config::{HttpVersions, Listener, Mode};
 use crate::rpc::{CODECS, Codec, Downstream};
 use crate::worker::Worker;
 use crate::{http, tcp};
 
 /// Returns the protocol handlers of a listener.
-pub(crate) fn protocols(listener: &Arc<Listener>) -> Vec<Arc<dyn Protocol>> {
-    let port = |speaks| -> Arc<dyn Protocol> {
-        Arc::new(Port {
-            speaks,
+pub(crate) fn protocol_handlers(listener: &Arc<Listener>) -> Vec<Arc<dyn Protocol>> {
+    let port = |protocol| -> Arc<dyn Protocol> {
+        Arc::new(PortProtocol {
+            protocol,
             listener: listener.clone(),
         })
     };
@@ -24,7 +24,7 @@ pub(crate) fn protocols(listener: &Arc<Listener>) -> Vec<Arc<dyn Protocol>> {
             accepts, fallback, ..
         } => {
             let calls = accepts
-                .calls
+                .rpc_codecs
                 .iter()
                 .map(|&codec| port(ListenerProtocol::Calls(codec)));
             let http = accepts.http.map(|http| port(ListenerProtocol::Http(http)));
@@ -37,41 +37,41 @@ pub(crate) fn protocols(listener: &Arc<Listener>) -> Vec<Arc<dyn Protocol>> {
 #[derive(Clone, Copy)]
 enum ListenerProtocol {
     Calls(&'static dyn Codec),
-    Http(Http),
+    Http(HttpVersions),
     Anything,
 }
 
 /// One protocol of a listener. `PortWorker` is its per-worker state.
-struct Port {
-    speaks: ListenerProtocol,
+struct PortProtocol {
+    protocol: ListenerProtocol,
     listener: Arc<Listener>,
 }
 
 struct PortWorker {
-    speaks: ListenerProtocol,
+    protocol: ListenerProtocol,
     listener: Arc<Listener>,
     worker: Rc<Worker>,
 }
 
-impl Protocol for Port {
-    fn recognize(&self, first: &[u8]) -> Recognition {
+impl Protocol for PortProtocol {
+    fn recognize(&self, first_bytes: &[u8]) -> Recognition {
         let falls_back = self.listener.tcp_proxy().is_some();
-        match self.speaks {
-            ListenerProtocol::Calls(codec) => codec.recognize(first),
+        match self.protocol {
+            ListenerProtocol::Calls(codec) => codec.recognize(first_bytes),
             ListenerProtocol::Anything => {
-                let mut others = CODECS
+                let mut recognitions = CODECS
                     .iter()
-                    .map(|codec| codec.recognize(first))
-                    .chain([recognize_method(first)]);
-                if others.any(|other| other == Recognition::More) {
+                    .map(|codec| codec.recognize(first_bytes))
+                    .chain([recognize_method(first_bytes)]);
+                if recognitions.any(|recognition| recognition == Recognition::More) {
                     Recognition::More
                 } else {
                     Recognition::Yes
                 }
             }
             // Other protocols also start with a capital letter, so only a known method counts.
-            ListenerProtocol::Http(_) if falls_back => recognize_method(first),
-            ListenerProtocol::Http(_) => match first {
+            ListenerProtocol::Http(_) if falls_back => recognize_method(first_bytes),
+            ListenerProtocol::Http(_) => match first_bytes {
                 // Wait for more bytes to distinguish the HTTP/2 preface `PRI` from methods that
                 // start with P.
                 b"P" | b"PR" => Recognition::More,
@@ -82,11 +82,11 @@ impl Protocol for Port {
     }
 
     fn takes_all(&self) -> bool {
-        match self.speaks {
+        match self.protocol {
             ListenerProtocol::Calls(_) => false,
             ListenerProtocol::Http(http) => {
-                let has_others = matches!(&self.listener.mode, Mode::Requests { accepts, fallback, .. } if !accepts.calls.is_empty() || fallback.is_some());
-                http != Http::Any && !has_others
+                let has_other_protocols = matches!(&self.listener.mode, Mode::Requests { accepts, fallback, .. } if !accepts.rpc_codecs.is_empty() || fallback.is_some());
+                http != HttpVersions::Any && !has_other_protocols
             }
             ListenerProtocol::Anything => matches!(self.listener.mode, Mode::Tcp(_)),
         }
@@ -94,14 +94,14 @@ impl Protocol for Port {
 
     fn worker(&self) -> Box<dyn ProtocolWorker> {
         Box::new(PortWorker {
-            speaks: self.speaks,
+            protocol: self.protocol,
             listener: self.listener.clone(),
             worker: Worker::current(),
         })
     }
 }
 
-fn recognize_method(first: &[u8]) -> Recognition {
+fn recognize_method(first_bytes: &[u8]) -> Recognition {
     const METHODS: [&[u8]; 10] = [
         b"GET ",
         b"HEAD ",
@@ -114,9 +114,9 @@ fn recognize_method(first: &[u8]) -> Recognition {
         b"CONNECT ",
         b"PRI ",
     ];
-    if METHODS.iter().any(|method| first.starts_with(method)) {
+    if METHODS.iter().any(|method| first_bytes.starts_with(method)) {
         Recognition::Yes
-    } else if METHODS.iter().any(|method| method.starts_with(first)) {
+    } else if METHODS.iter().any(|method| method.starts_with(first_bytes)) {
         Recognition::More
     } else {
         Recognition::No
@@ -127,21 +127,21 @@ impl ProtocolWorker for PortWorker {
     fn open(&self, connection: Rc<Connection>) -> Box<dyn Session> {
         let worker = self.worker.clone();
         // The configuration may have changed since this port was opened.
-        let newest = worker
+        let current_listener = worker
             .snapshot()
             .listeners
             .get(&self.listener.name)
             .cloned();
-        let listener = newest.unwrap_or_else(|| self.listener.clone());
-        match self.speaks {
+        let listener = current_listener.unwrap_or_else(|| self.listener.clone());
+        match self.protocol {
             ListenerProtocol::Calls(codec) => {
                 Box::new(Downstream::new(connection, codec, &worker, &listener))
             }
             ListenerProtocol::Http(http) => Box::new(HandOver::new(move |socket| {
-                http::serve(worker, listener, http, socket)
+                http::serve_connection(worker, listener, http, socket)
             })),
             ListenerProtocol::Anything => Box::new(HandOver::new(move |socket| {
-                tcp::serve(worker, listener, socket)
+                tcp::serve_tcp(worker, listener, socket)
             })),
         }
     }

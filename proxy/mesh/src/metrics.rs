@@ -86,7 +86,7 @@ counters! {
 }
 
 impl Downstream {
-    pub(crate) fn code(code: u16) -> Self {
+    pub(crate) fn from_status(code: u16) -> Self {
         match code {
             200 => Self::Code200,
             206 => Self::Code206,
@@ -156,7 +156,7 @@ impl ShardedMetrics {
 
     /// Records a duration.
     #[inline]
-    pub(crate) fn took(&self, worker: usize, duration: Duration) {
+    pub(crate) fn record_duration(&self, worker: usize, duration: Duration) {
         let shard = &self.shards[worker];
         let nanos = duration.as_nanos() as u64;
         shard
@@ -169,7 +169,7 @@ impl ShardedMetrics {
         if nanos > shard.nanos_max.load(Relaxed) {
             shard.nanos_max.store(nanos, Relaxed);
         }
-        let bucket = &shard.buckets[log_buckets::index(nanos).min(BUCKETS - 1)];
+        let bucket = &shard.buckets[log_buckets::bucket_index(nanos).min(BUCKETS - 1)];
         bucket.store(bucket.load(Relaxed).wrapping_add(1), Relaxed);
     }
 
@@ -182,8 +182,8 @@ impl ShardedMetrics {
         values.fold(0, u64::wrapping_add)
     }
 
-    pub(crate) fn durations(&self) -> Durations {
-        let mut durations = Durations::default();
+    pub(crate) fn durations(&self) -> DurationHistogram {
+        let mut durations = DurationHistogram::default();
         for shard in &self.shards {
             durations.total += shard.nanos_total.load(Relaxed);
             durations.max = durations.max.max(shard.nanos_max.load(Relaxed));
@@ -200,14 +200,14 @@ impl ShardedMetrics {
 
 /// A histogram of durations, in nanoseconds.
 #[derive(Clone, Debug)]
-pub(crate) struct Durations {
+pub(crate) struct DurationHistogram {
     pub(crate) total: u64,
     pub(crate) min: Option<u64>,
     pub(crate) max: u64,
     buckets: [u64; BUCKETS],
 }
 
-impl Default for Durations {
+impl Default for DurationHistogram {
     fn default() -> Self {
         Self {
             total: 0,
@@ -218,20 +218,20 @@ impl Default for Durations {
     }
 }
 
-impl Durations {
+impl DurationHistogram {
     pub(crate) fn merge(&mut self, other: &Self) {
         self.total += other.total;
         self.max = self.max.max(other.max);
         self.min = [self.min, other.min].into_iter().flatten().min();
-        for (sum, more) in self.buckets.iter_mut().zip(&other.buckets) {
-            *sum += more;
+        for (sum, count) in self.buckets.iter_mut().zip(&other.buckets) {
+            *sum += count;
         }
     }
 
     /// Returns a percentile, accurate to about one eighth of its value.
     pub(crate) fn percentile(&self, percent: f64) -> u64 {
-        log_buckets::quantile(&self.buckets, percent, 100.0).map_or(0, |index| {
-            let range = log_buckets::range(index);
+        log_buckets::quantile_bucket(&self.buckets, percent, 100.0).map_or(0, |index| {
+            let range = log_buckets::bucket_range(index);
             let middle = range.start.midpoint(range.end);
             middle.clamp(self.min.unwrap_or(0), self.max)
         })
@@ -243,26 +243,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_right_to_an_eighth() {
-        let sheet = ShardedMetrics::new(2);
+    fn percentiles_are_accurate_to_one_eighth() {
+        let metrics = ShardedMetrics::new(2);
         for micros in 1..=1000 {
-            sheet.took(micros as usize % 2, Duration::from_micros(micros));
+            metrics.record_duration(micros as usize % 2, Duration::from_micros(micros));
         }
-        let durations = sheet.durations();
+        let durations = metrics.durations();
         assert_eq!((durations.min, durations.max), (Some(1000), 1_000_000));
         assert_eq!(durations.total, 500_500_000);
         for percent in [1.0, 50.0, 90.0, 99.0] {
             let exact = percent * 10_000.0;
-            let found = durations.percentile(percent) as f64;
-            assert!((found / exact - 1.0).abs() <= 0.125, "P{percent}: {found}");
+            let estimate = durations.percentile(percent) as f64;
+            assert!(
+                (estimate / exact - 1.0).abs() <= 0.125,
+                "P{percent}: {estimate}"
+            );
         }
     }
 
     #[test]
-    fn what_goes_up_and_down_is_right_over_all_workers() {
-        let sheet = ShardedMetrics::new(2);
-        sheet.add(0, Upstream::RequestActive, 3);
-        sheet.sub(1, Upstream::RequestActive);
-        assert_eq!(sheet.sum(Upstream::RequestActive), 2);
+    fn gauges_sum_correctly_across_workers() {
+        let metrics = ShardedMetrics::new(2);
+        metrics.add(0, Upstream::RequestActive, 3);
+        metrics.sub(1, Upstream::RequestActive);
+        assert_eq!(metrics.sum(Upstream::RequestActive), 2);
     }
 }

@@ -36,7 +36,7 @@ pub(crate) trait Request {
 
     /// Returns the time at which processing last resumed. The value is cached to avoid reading the
     /// clock.
-    fn moment(&self) -> Instant;
+    fn resumed_at(&self) -> Instant;
 
     /// Returns the body size in bytes, or 0 if it is not known in advance.
     fn body_bytes(&self) -> u64;
@@ -50,7 +50,7 @@ pub(crate) trait Request {
     }
 
     /// Returns whether this is an RPC call instead of an HTTP request.
-    fn is_call(&self) -> bool {
+    fn is_rpc_call(&self) -> bool {
         self.path().is_none()
     }
 
@@ -89,18 +89,18 @@ impl<'a> HttpParts<'a> {
     pub(crate) fn parameter(self, name: &str) -> Option<Cow<'a, str>> {
         let mut parameters = form_urlencoded::parse(self.query()?.as_bytes());
         parameters
-            .find(|(own, _)| own == name)
+            .find(|(key, _)| key == name)
             .map(|(_, value)| value)
     }
 }
 
 /// Returns the value of a cookie.
-pub(crate) fn cookie(request: &dyn Request, name: &str) -> Option<String> {
+pub(crate) fn cookie_value(request: &dyn Request, name: &str) -> Option<String> {
     let cookies = request.header("cookie")?;
     let mut cookies = cookies
         .split(';')
         .filter_map(|pair| pair.trim().split_once('='));
     cookies
-        .find(|(own, _)| *own == name)
+        .find(|(key, _)| *key == name)
         .map(|(_, value)| value.to_owned())
 }

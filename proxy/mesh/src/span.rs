@@ -12,16 +12,16 @@ use crate::request::Request;
 
 /// Lowest child number of the proxy's spans. It avoids the host's calls, which are numbered from 1
 /// under the same parent.
-const FIRST_NUMBER: u32 = 1_000_000;
+const CHILD_NUMBER_MIN: u32 = 1_000_000;
 
 /// Returns a random child number, so that several proxies or requests under one span are unlikely
 /// to collide.
-fn number() -> u32 {
-    FIRST_NUMBER + random() as u32 % 1_000_000_000
+fn random_child_number() -> u32 {
+    CHILD_NUMBER_MIN + random() as u32 % 1_000_000_000
 }
 
 /// Returns a span for a request, or `None` if it has no trace context or tracing is disabled.
-pub(crate) fn of(request: &impl Request) -> Option<Arc<SpanContext>> {
+pub(crate) fn start_for_request(request: &impl Request) -> Option<Arc<SpanContext>> {
     if !Tracer::global().is_on() {
         return None;
     }
@@ -34,15 +34,20 @@ pub(crate) fn of(request: &impl Request) -> Option<Arc<SpanContext>> {
         let parent = request.header("traceparent")?;
         SpanContext::from_http(|name| (name == "traceparent").then_some(&*parent))
     };
-    let came = SpanContext::from_any_entries(headers)
+    let parent_context = SpanContext::from_any_entries(headers)
         .or_else(attachment)
         .or_else(w3c)?;
-    Some(came.after_children(number()).child().shared())
+    Some(
+        parent_context
+            .after_children(random_child_number())
+            .child()
+            .shared(),
+    )
 }
 
 /// Finishes a request's span. `failure` is set if the proxy generated the response, and `service`
 /// is the label of its metrics.
-pub(crate) fn ended(
+pub(crate) fn finish_span(
     context: Arc<SpanContext>,
     [service, name]: [&str; 2],
     record: Record,

@@ -14,7 +14,7 @@ use diwan_random::random;
 use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::cluster::{Choice, tick};
+use crate::cluster::{BalanceInput, to_tick};
 use crate::config::Listener;
 use crate::metrics::{Downstream, Upstream as Counter};
 use crate::route::Target;
@@ -32,7 +32,11 @@ thread_local! {
 }
 
 /// Proxies a connection to a host of the listener's cluster. Either side may half-close it.
-pub(crate) fn serve(worker: Rc<Worker>, listener: Arc<Listener>, mut caller: Socket) -> Serving {
+pub(crate) fn serve_tcp(
+    worker: Rc<Worker>,
+    listener: Arc<Listener>,
+    mut caller: Socket,
+) -> Serving {
     Box::pin(async move {
         let Some(proxy) = listener.tcp_proxy() else {
             // A reload has changed the listener's mode since the port was opened.
@@ -42,8 +46,8 @@ pub(crate) fn serve(worker: Rc<Worker>, listener: Arc<Listener>, mut caller: Soc
         let local = caller.local_addr().unwrap_or(connection.remote());
         let Some(target) = proxy.target(connection.remote(), local) else {
             tracing::debug!(peer = %connection.remote(), "no TCP route matches; closing the connection");
-            listener.sheet.add(worker.index, Downstream::Code403, 1);
-            end(&mut caller).await;
+            listener.metrics.add(worker.index, Downstream::Code403, 1);
+            close_gracefully(&mut caller).await;
             return CloseReason::Requested;
         };
 
@@ -53,11 +57,11 @@ pub(crate) fn serve(worker: Rc<Worker>, listener: Arc<Listener>, mut caller: Soc
         let host = match connection.take_other() {
             // Resume the upstream connection that the previous process handed over.
             Some((stream, unread)) => Dialer::new(connection.limits()).adopt(stream, unread).ok(),
-            None => connect(&worker, &listener, target).await,
+            None => connect_to_host(&worker, &listener, target).await,
         };
         let Some(mut host) = host else {
             connection.request_ends();
-            end(&mut caller).await;
+            close_gracefully(&mut caller).await;
             return CloseReason::Requested;
         };
         if !host.is_tls() {
@@ -65,19 +69,19 @@ pub(crate) fn serve(worker: Rc<Worker>, listener: Arc<Listener>, mut caller: Soc
         }
         let upstream = host.connection().clone();
         let idle_timeout = proxy.idle_timeout.unwrap_or(listener.idle_timeout);
-        let (mut there, mut back) = (Way::default(), Way::default());
-        let mut wake = pin!(sleep_until(Instant::now() + idle_timeout));
+        let (mut to_host, mut to_caller) = (Direction::default(), Direction::default());
+        let mut idle_timer = pin!(sleep_until(Instant::now() + idle_timeout));
         let reason = poll_fn(|cx| {
             match connection.poll_instruction(cx) {
                 Some(Instruction::Close) => return Poll::Ready(CloseReason::Drained),
                 Some(Instruction::Release) => return Poll::Ready(CloseReason::Released),
                 Some(Instruction::Drain) | None => {}
             }
-            let ways = [
-                there.poll(cx, &mut caller, &mut host),
-                back.poll(cx, &mut host, &mut caller),
+            let directions = [
+                to_host.poll(cx, &mut caller, &mut host),
+                to_caller.poll(cx, &mut host, &mut caller),
             ];
-            match ways {
+            match directions {
                 [Poll::Ready(Err(error)), _] | [_, Poll::Ready(Err(error))] => {
                     return Poll::Ready(CloseReason::Io(error));
                 }
@@ -86,19 +90,19 @@ pub(crate) fn serve(worker: Rc<Worker>, listener: Arc<Listener>, mut caller: Soc
                 }
                 _ => {}
             }
-            while wake.as_mut().poll(cx).is_ready() {
-                let last = connection.last_read().max(upstream.last_read());
-                if last + idle_timeout <= Instant::now() {
+            while idle_timer.as_mut().poll(cx).is_ready() {
+                let last_activity = connection.last_read().max(upstream.last_read());
+                if last_activity + idle_timeout <= Instant::now() {
                     return Poll::Ready(CloseReason::Idle(idle_timeout));
                 }
-                wake.as_mut().reset(last + idle_timeout);
+                idle_timer.as_mut().reset(last_activity + idle_timeout);
             }
             Poll::Pending
         })
         .await;
         connection.request_ends();
         match reason {
-            CloseReason::Released => caller.release_with(there.waiting, host, back.waiting),
+            CloseReason::Released => caller.release_with(to_host.unsent, host, to_caller.unsent),
             reason => reason,
         }
     })
@@ -106,15 +110,15 @@ pub(crate) fn serve(worker: Rc<Worker>, listener: Arc<Listener>, mut caller: Soc
 
 /// One direction of a connection.
 #[derive(Default)]
-struct Way {
+struct Direction {
     /// Bytes received but not yet accepted by the other side.
-    waiting: Vec<u8>,
+    unsent: Vec<u8>,
     is_flushed: bool,
-    has_ended: bool,
-    is_over: bool,
+    source_ended: bool,
+    is_finished: bool,
 }
 
-impl Way {
+impl Direction {
     /// Copies data until the source reaches the end of its stream.
     fn poll(
         &mut self,
@@ -122,16 +126,16 @@ impl Way {
         from: &mut Socket,
         to: &mut Socket,
     ) -> Poll<io::Result<()>> {
-        while !self.is_over {
-            while !self.waiting.is_empty() {
-                let written = ready!(Pin::new(&mut *to).poll_write(cx, &self.waiting))?;
-                self.waiting.drain(..written);
+        while !self.is_finished {
+            while !self.unsent.is_empty() {
+                let written = ready!(Pin::new(&mut *to).poll_write(cx, &self.unsent))?;
+                self.unsent.drain(..written);
                 self.is_flushed = false;
             }
-            self.waiting = Vec::new();
-            if self.has_ended {
+            self.unsent = Vec::new();
+            if self.source_ended {
                 ready!(Pin::new(&mut *to).poll_shutdown(cx))?;
-                self.is_over = true;
+                self.is_finished = true;
                 break;
             }
             let read = SCRATCH.with_borrow_mut(|scratch| {
@@ -143,7 +147,7 @@ impl Way {
                     return Poll::Pending;
                 }
                 let received = buffer.filled();
-                self.has_ended = received.is_empty();
+                self.source_ended = received.is_empty();
                 let written = if received.is_empty() {
                     0
                 } else {
@@ -153,7 +157,7 @@ impl Way {
                     }
                 };
                 self.is_flushed = false;
-                self.waiting.extend_from_slice(&received[written..]);
+                self.unsent.extend_from_slice(&received[written..]);
                 Poll::Ready(io::Result::Ok(()))
             });
             match read {
@@ -173,20 +177,20 @@ impl Way {
 
 /// Closes a connection cleanly. Discards pending input first, because unread data would cause a TCP
 /// reset.
-async fn end(caller: &mut Socket) {
+async fn close_gracefully(caller: &mut Socket) {
     let _ = caller.shutdown().await;
-    let reading = async { while matches!(caller.read(&mut [0; 4096]).await, Ok(1..)) {} };
-    let _ = timeout(LINGER, reading).await;
+    let discard_input = async { while matches!(caller.read(&mut [0; 4096]).await, Ok(1..)) {} };
+    let _ = timeout(LINGER, discard_input).await;
 }
 
-async fn connect(worker: &Worker, listener: &Listener, target: &Target) -> Option<Socket> {
+async fn connect_to_host(worker: &Worker, listener: &Listener, target: &Target) -> Option<Socket> {
     let cluster = target.cluster.as_ref()?;
-    cluster.known(Duration::MAX).await;
+    cluster.wait_for_hosts(Duration::MAX).await;
 
     let mut tried = Vec::new();
     loop {
-        let choice = Choice {
-            tick: tick(std::time::Instant::now()),
+        let choice = BalanceInput {
+            tick: to_tick(std::time::Instant::now()),
             random: random(),
             hash: None,
             tried: &tried,
@@ -202,7 +206,7 @@ async fn connect(worker: &Worker, listener: &Listener, target: &Target) -> Optio
         match host.connect(cluster, &[]).await {
             Ok(socket) => return Some(socket),
             Err(reason) => {
-                host.sheet.add(worker.index, Counter::ConnectionRetry, 1);
+                host.metrics.add(worker.index, Counter::ConnectionRetry, 1);
                 if host.avoid() {
                     tracing::warn!(cluster = %cluster.name, host = %host.address, %reason, "failed to connect to an upstream host");
                 }

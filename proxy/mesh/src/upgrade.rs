@@ -30,23 +30,23 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
-use crate::rpc::{self, DueAnswers};
+use crate::rpc::{self, PendingResponses};
 
 /// Time within which the new process must start serving the sockets. Otherwise the old process
 /// continues.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of a handover message, in bytes: slightly more than the maximum frame size.
-const BYTES_MAX: usize = 65 << 20;
+const MESSAGE_BYTES_MAX: usize = 65 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum MessageKind {
     /// A listening socket, with its address as the payload.
     Listener = 1,
     /// All listeners have been sent.
     Complete = 2,
     /// The new process is serving the listeners.
     Ready = 3,
-    /// An open connection, with its upstream connection if it has one: [`Moved`].
+    /// An open connection, with its upstream connection if it has one: [`MovedConnection`].
     Connection = 4,
     /// All connections have been sent.
     Done = 5,
@@ -56,63 +56,65 @@ enum Kind {
     Answer = 7,
     /// No more responses follow for the connection with this handover ID.
     Answered = 8,
-    /// An upstream connection with pending responses: [`DueAnswers`].
+    /// An upstream connection with pending responses: [`PendingResponses`].
     Host = 9,
 }
 
-const KINDS: [Kind; 9] = [
-    Kind::Listener,
-    Kind::Complete,
-    Kind::Ready,
-    Kind::Connection,
-    Kind::Done,
-    Kind::Taken,
-    Kind::Answer,
-    Kind::Answered,
-    Kind::Host,
+const MESSAGE_KINDS: [MessageKind; 9] = [
+    MessageKind::Listener,
+    MessageKind::Complete,
+    MessageKind::Ready,
+    MessageKind::Connection,
+    MessageKind::Done,
+    MessageKind::Taken,
+    MessageKind::Answer,
+    MessageKind::Answered,
+    MessageKind::Host,
 ];
 
 /// An item that is handed over once the new process is serving.
 #[derive(Debug)]
-pub(crate) enum Moving {
-    Connection(Moved),
+pub(crate) enum HandoverItem {
+    Connection(MovedConnection),
     Answer(u64, Vec<u8>),
     Answered(u64),
-    Answers(DueAnswers),
+    Answers(PendingResponses),
 }
 
 /// An open connection that is being handed over.
 #[derive(Debug)]
-pub(crate) struct Moved {
+pub(crate) struct MovedConnection {
     /// Address of the connection's listener.
     pub(crate) address: Address,
     /// Handover ID under which pending responses follow, or 0 if there are none.
-    pub(crate) number: u64,
+    pub(crate) handover_id: u64,
     pub(crate) connection: Released,
 }
 
 /// The socket to the other process of a hot upgrade.
 #[derive(Debug)]
-pub(crate) struct Channel(UnixStream);
+pub(crate) struct HandoverChannel(UnixStream);
 
-struct Message {
-    kind: Kind,
+struct HandoverMessage {
+    kind: MessageKind,
     payload: Vec<u8>,
     fds: Vec<OwnedFd>,
 }
 
-fn path(folder: &str) -> PathBuf {
-    Path::new(folder).join("diwan-mesh.sock")
+fn socket_path(directory: &str) -> PathBuf {
+    Path::new(directory).join("diwan-mesh.sock")
 }
 
-fn malformed(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what.to_owned())
+fn malformed_error(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message.to_owned())
 }
 
 /// Requests the listening sockets from the running process. Returns `None` if no process is
 /// running.
-pub(crate) fn inherit(folder: &str) -> io::Result<Option<(Channel, BTreeMap<Address, Listening>)>> {
-    let stream = match UnixStream::connect(path(folder)) {
+pub(crate) fn inherit_listeners(
+    directory: &str,
+) -> io::Result<Option<(HandoverChannel, BTreeMap<Address, Listening>)>> {
+    let stream = match UnixStream::connect(socket_path(directory)) {
         Ok(stream) => stream,
         Err(error) => {
             use io::ErrorKind::{ConnectionRefused, NotFound};
@@ -124,39 +126,39 @@ pub(crate) fn inherit(folder: &str) -> io::Result<Option<(Channel, BTreeMap<Addr
         }
     };
     stream.set_read_timeout(Some(START_TIMEOUT))?;
-    let mut channel = Channel(stream);
+    let mut channel = HandoverChannel(stream);
     let mut sockets = BTreeMap::new();
     loop {
         let mut message = channel.receive()?;
         match (message.kind, message.fds.pop()) {
-            (Kind::Complete, _) => return Ok(Some((channel, sockets))),
-            (Kind::Listener, Some(fd)) => {
-                let address = address_of(&message.payload)?;
+            (MessageKind::Complete, _) => return Ok(Some((channel, sockets))),
+            (MessageKind::Listener, Some(fd)) => {
+                let address = parse_address(&message.payload)?;
                 let socket = Listening::inherited(fd, &address);
                 sockets.insert(address, socket);
             }
-            _ => return Err(malformed("hot upgrade: expected a listening socket")),
+            _ => return Err(malformed_error("hot upgrade: expected a listening socket")),
         }
     }
 }
 
-fn address_of(text: &[u8]) -> io::Result<Address> {
+fn parse_address(text: &[u8]) -> io::Result<Address> {
     let text = std::str::from_utf8(text).ok();
     let address = text.and_then(Address::parse);
-    address.ok_or_else(|| malformed("hot upgrade: invalid listener address"))
+    address.ok_or_else(|| malformed_error("hot upgrade: invalid listener address"))
 }
 
 /// Splits a payload into its handover ID and the remainder.
-fn numbered(payload: &[u8]) -> io::Result<(u64, &[u8])> {
-    let (number, rest) = payload
+fn split_handover_id(payload: &[u8]) -> io::Result<(u64, &[u8])> {
+    let (handover_id, rest) = payload
         .split_first_chunk()
-        .ok_or_else(|| malformed("hot upgrade: message lacks a connection ID"))?;
-    Ok((u64::from_be_bytes(*number), rest))
+        .ok_or_else(|| malformed_error("hot upgrade: message lacks a connection ID"))?;
+    Ok((u64::from_be_bytes(*handover_id), rest))
 }
 
 /// Binds the socket on which new processes request a handover.
-pub(crate) fn offer(folder: &str) -> io::Result<UnixListener> {
-    let path = path(folder);
+pub(crate) fn bind_handover_socket(directory: &str) -> io::Result<UnixListener> {
+    let path = socket_path(directory);
     // The previous owner of the socket has handed over or exited.
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -168,7 +170,7 @@ pub(crate) fn offer(folder: &str) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-impl Channel {
+impl HandoverChannel {
     pub(crate) fn new(stream: UnixStream) -> Self {
         Self(stream)
     }
@@ -182,45 +184,45 @@ impl Channel {
         self.0.set_write_timeout(Some(START_TIMEOUT))?;
         for (address, socket) in sockets {
             self.send(
-                Kind::Listener,
+                MessageKind::Listener,
                 &[address.to_string().as_bytes()],
                 &[socket.as_fd()],
             )?;
         }
-        self.send(Kind::Complete, &[], &[])?;
+        self.send(MessageKind::Complete, &[], &[])?;
         match self.receive()?.kind {
-            Kind::Ready => Ok(()),
-            _ => Err(malformed(
+            MessageKind::Ready => Ok(()),
+            _ => Err(malformed_error(
                 "hot upgrade: the new process did not report that it is ready",
             )),
         }
     }
 
     /// Reports that this process is serving the listeners.
-    pub(crate) fn ready(&mut self) -> io::Result<()> {
-        self.send(Kind::Ready, &[], &[])
+    pub(crate) fn send_ready(&mut self) -> io::Result<()> {
+        self.send(MessageKind::Ready, &[], &[])
     }
 
     /// Sends a connection to the new process and waits for its acknowledgement.
-    pub(crate) fn send_connection(&mut self, moved: &Moved) -> io::Result<()> {
-        let Moved {
+    pub(crate) fn send_connection(&mut self, moved: &MovedConnection) -> io::Result<()> {
+        let MovedConnection {
             address,
-            number,
+            handover_id,
             connection,
         } = moved;
-        let head = format!("{address}\n{number}\n{}\n", connection.unread.len());
-        let (mut fds, mut there) = (vec![connection.stream.as_fd()], &[][..]);
+        let head = format!("{address}\n{handover_id}\n{}\n", connection.unread.len());
+        let (mut fds, mut upstream_unread) = (vec![connection.stream.as_fd()], &[][..]);
         if let Some((other, unread)) = &connection.other {
             fds.push(other.as_fd());
-            there = unread;
+            upstream_unread = unread;
         }
-        let payload = [head.as_bytes(), &connection.unread, there];
-        self.send(Kind::Connection, &payload, &fds)?;
+        let payload = [head.as_bytes(), &connection.unread, upstream_unread];
+        self.send(MessageKind::Connection, &payload, &fds)?;
         // Until the acknowledgement arrives, this process can still resume the connection if the
         // new one crashes.
         match self.receive()?.kind {
-            Kind::Taken => Ok(()),
-            _ => Err(malformed(
+            MessageKind::Taken => Ok(()),
+            _ => Err(malformed_error(
                 "hot upgrade: the new process did not acknowledge a connection",
             )),
         }
@@ -228,98 +230,116 @@ impl Channel {
 
     /// Sends a response for a moved connection to the new process. `None` signals that no more
     /// follow.
-    pub(crate) fn send_answer(&mut self, number: u64, answer: Option<&[u8]>) -> io::Result<()> {
-        let kind = match answer {
-            Some(_) => Kind::Answer,
-            None => Kind::Answered,
+    pub(crate) fn send_response(
+        &mut self,
+        handover_id: u64,
+        response: Option<&[u8]>,
+    ) -> io::Result<()> {
+        let kind = match response {
+            Some(_) => MessageKind::Answer,
+            None => MessageKind::Answered,
         };
         self.send(
             kind,
-            &[&number.to_be_bytes(), answer.unwrap_or_default()],
+            &[&handover_id.to_be_bytes(), response.unwrap_or_default()],
             &[],
         )
     }
 
     /// Sends an upstream connection to the new process, which forwards its pending responses.
-    pub(crate) fn send_due(&mut self, due: &DueAnswers) -> io::Result<()> {
-        let calls = serde_json::to_string(&due.calls)?;
-        let head = format!("{}\n{calls}\n", due.codec.name());
-        let payload = [head.as_bytes(), &due.connection.unread];
-        self.send(Kind::Host, &payload, &[due.connection.stream.as_fd()])
+    pub(crate) fn send_pending_responses(&mut self, pending: &PendingResponses) -> io::Result<()> {
+        let calls = serde_json::to_string(&pending.calls)?;
+        let head = format!("{}\n{calls}\n", pending.codec.name());
+        let payload = [head.as_bytes(), &pending.connection.unread];
+        self.send(
+            MessageKind::Host,
+            &payload,
+            &[pending.connection.stream.as_fd()],
+        )
     }
 
-    pub(crate) fn done(&mut self) -> io::Result<()> {
-        self.send(Kind::Done, &[], &[])
+    pub(crate) fn send_done(&mut self) -> io::Result<()> {
+        self.send(MessageKind::Done, &[], &[])
     }
 
     /// Acknowledges the most recently received connection.
-    pub(crate) fn taken(&mut self) -> io::Result<()> {
-        self.send(Kind::Taken, &[], &[])
+    pub(crate) fn acknowledge_connection(&mut self) -> io::Result<()> {
+        self.send(MessageKind::Taken, &[], &[])
     }
 
     /// Receives the next handover item, or `None` when the handover is complete.
-    pub(crate) fn receive_moving(&mut self) -> io::Result<Option<Moving>> {
+    pub(crate) fn receive_item(&mut self) -> io::Result<Option<HandoverItem>> {
         // Disable the timeout, because an in-flight request may take a long time.
         self.0.set_read_timeout(None)?;
-        let Message { kind, payload, fds } = self.receive()?;
+        let HandoverMessage { kind, payload, fds } = self.receive()?;
         let mut fds = fds.into_iter().map(TcpStream::from);
         match (kind, fds.next()) {
-            (Kind::Done, _) => Ok(None),
-            (Kind::Answer, _) => {
-                let (number, answer) = numbered(&payload)?;
-                Ok(Some(Moving::Answer(number, answer.to_vec())))
+            (MessageKind::Done, _) => Ok(None),
+            (MessageKind::Answer, _) => {
+                let (handover_id, response) = split_handover_id(&payload)?;
+                Ok(Some(HandoverItem::Answer(handover_id, response.to_vec())))
             }
-            (Kind::Answered, _) => Ok(Some(Moving::Answered(numbered(&payload)?.0))),
-            (Kind::Host, Some(stream)) => {
+            (MessageKind::Answered, _) => {
+                Ok(Some(HandoverItem::Answered(split_handover_id(&payload)?.0)))
+            }
+            (MessageKind::Host, Some(stream)) => {
                 let mut parts = payload.splitn(3, |byte| *byte == b'\n');
                 let mut part = || {
                     parts.next().ok_or_else(|| {
-                        malformed("hot upgrade: truncated upstream connection message")
+                        malformed_error("hot upgrade: truncated upstream connection message")
                     })
                 };
-                let codec = std::str::from_utf8(part()?).ok().and_then(rpc::codec);
-                Ok(Some(Moving::Answers(DueAnswers {
-                    codec: codec.ok_or_else(|| malformed("hot upgrade: unknown RPC protocol"))?,
+                let codec = std::str::from_utf8(part()?)
+                    .ok()
+                    .and_then(rpc::codec_by_name);
+                Ok(Some(HandoverItem::Answers(PendingResponses {
+                    codec: codec
+                        .ok_or_else(|| malformed_error("hot upgrade: unknown RPC protocol"))?,
                     calls: serde_json::from_slice(part()?)?,
                     connection: Released::new(stream, part()?.to_vec()),
                 })))
             }
-            (Kind::Connection, Some(stream)) => {
+            (MessageKind::Connection, Some(stream)) => {
                 let mut parts = payload.splitn(4, |byte| *byte == b'\n');
                 let mut part = || {
                     parts
                         .next()
-                        .ok_or_else(|| malformed("hot upgrade: truncated connection message"))
+                        .ok_or_else(|| malformed_error("hot upgrade: truncated connection message"))
                 };
-                let address = address_of(part()?)?;
-                let number = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
-                let (number, length) = (number(part()?), number(part()?));
+                let address = parse_address(part()?)?;
+                let handover_id = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
+                let (handover_id, length) = (handover_id(part()?), handover_id(part()?));
                 let bytes = part()?;
-                let (Some(number), Some((unread, there))) = (
-                    number,
+                let (Some(handover_id), Some((unread, upstream_unread))) = (
+                    handover_id,
                     length.and_then(|length| bytes.split_at_checked(usize::try_from(length).ok()?)),
                 ) else {
-                    return Err(malformed(
+                    return Err(malformed_error(
                         "hot upgrade: invalid ID or length in a connection message",
                     ));
                 };
                 let connection = Released {
-                    other: fds.next().map(|other| (other, there.to_vec())),
+                    other: fds.next().map(|other| (other, upstream_unread.to_vec())),
                     ..Released::new(stream, unread.to_vec())
                 };
-                Ok(Some(Moving::Connection(Moved {
+                Ok(Some(HandoverItem::Connection(MovedConnection {
                     address,
-                    number,
+                    handover_id,
                     connection,
                 })))
             }
-            _ => Err(malformed(
+            _ => Err(malformed_error(
                 "hot upgrade: unexpected message during the connection handover",
             )),
         }
     }
 
-    fn send(&mut self, kind: Kind, payload: &[&[u8]], fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+    fn send(
+        &mut self,
+        kind: MessageKind,
+        payload: &[&[u8]],
+        fds: &[BorrowedFd<'_>],
+    ) -> io::Result<()> {
         let length: usize = payload.iter().map(|part| part.len()).sum();
         let mut head = [kind as u8, 0, 0, 0, 0];
         head[1..].copy_from_slice(&(length as u32).to_be_bytes());
@@ -341,7 +361,7 @@ impl Channel {
         Ok(())
     }
 
-    fn receive(&mut self) -> io::Result<Message> {
+    fn receive(&mut self) -> io::Result<HandoverMessage> {
         let mut head = [0; 5];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -357,14 +377,16 @@ impl Channel {
             }
         }
         self.0.read_exact(&mut head[received..])?;
-        let kind = KINDS.into_iter().find(|kind| *kind as u8 == head[0]);
-        let kind = kind.ok_or_else(|| malformed("hot upgrade: unknown message type"))?;
+        let kind = MESSAGE_KINDS
+            .into_iter()
+            .find(|kind| *kind as u8 == head[0]);
+        let kind = kind.ok_or_else(|| malformed_error("hot upgrade: unknown message type"))?;
         let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
-        if length > BYTES_MAX {
-            return Err(malformed("hot upgrade: message is too large"));
+        if length > MESSAGE_BYTES_MAX {
+            return Err(malformed_error("hot upgrade: message is too large"));
         }
         let mut payload = vec![0; length];
         self.0.read_exact(&mut payload)?;
-        Ok(Message { kind, payload, fds })
+        Ok(HandoverMessage { kind, payload, fds })
     }
 }

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use tokio::time::Instant;
 
 use crate::Diagnostic;
-use crate::config::{Http, Listener, Mode, Origin, load};
+use crate::config::{HttpVersions, Listener, Mode, Origin, load_snapshot};
 use crate::request::{HttpParts, Request};
 use crate::route::{
     Action, HeaderMatch, Mismatch, PathMatch, Pattern, Route, Router, Target, path,
@@ -34,20 +34,20 @@ impl RouteQuery {
             return false;
         };
         if self.is_http() {
-            let is_two = self.protocol.ends_with('2');
-            return accepts
-                .http
-                .is_some_and(|http| http == Http::Any || (http == Http::Two) == is_two);
+            let is_http2 = self.protocol.ends_with('2');
+            return accepts.http.is_some_and(|http| {
+                http == HttpVersions::Any || (http == HttpVersions::Two) == is_http2
+            });
         }
         accepts
-            .calls
+            .rpc_codecs
             .iter()
             .any(|codec| codec.name() == self.protocol)
     }
 }
 
 /// A query as the request that a listener would receive.
-struct Hypothetical<'a> {
+struct HypotheticalRequest<'a> {
     query: &'a RouteQuery,
     listener: &'a Listener,
     host: &'a str,
@@ -55,13 +55,13 @@ struct Hypothetical<'a> {
     path: Cow<'a, str>,
 }
 
-impl<'a> Hypothetical<'a> {
+impl<'a> HypotheticalRequest<'a> {
     fn new(query: &'a RouteQuery, listener: &'a Listener) -> Self {
         let (host, target) = query
             .target
             .split_at(query.target.find('/').unwrap_or(query.target.len()));
         let target = if target.is_empty() { "/" } else { target };
-        let path = path::normalize(target.split('?').next().unwrap_or(target));
+        let path = path::normalize_path(target.split('?').next().unwrap_or(target));
         Self {
             query,
             listener,
@@ -71,18 +71,18 @@ impl<'a> Hypothetical<'a> {
         }
     }
 
-    fn given(&self, name: &str) -> Option<&'a str> {
+    fn query_header(&self, name: &str) -> Option<&'a str> {
         let mut headers = self.query.headers.iter();
-        let found = headers
+        let header = headers
             .find(|(key, _)| key == name || self.query.is_http() && key.eq_ignore_ascii_case(name));
-        found.map(|(_, value)| value.as_str())
+        header.map(|(_, value)| value.as_str())
     }
 }
 
-impl Request for Hypothetical<'_> {
+impl Request for HypotheticalRequest<'_> {
     fn http(&self) -> Option<HttpParts<'_>> {
         self.query.is_http().then(|| HttpParts {
-            method: self.given("method").unwrap_or("GET"),
+            method: self.query_header("method").unwrap_or("GET"),
             scheme: if self.listener.tls.is_some() {
                 "https"
             } else {
@@ -100,7 +100,7 @@ impl Request for Hypothetical<'_> {
         let value = match name {
             "service" if !self.query.is_http() => &self.query.target,
             "host" if self.query.is_http() && !self.host.is_empty() => self.host,
-            _ => self.given(name)?,
+            _ => self.query_header(name)?,
         };
         Some(value.into())
     }
@@ -117,7 +117,7 @@ impl Request for Hypothetical<'_> {
         SocketAddr::from(([127, 0, 0, 1], 0))
     }
 
-    fn moment(&self) -> Instant {
+    fn resumed_at(&self) -> Instant {
         Instant::now()
     }
 
@@ -136,11 +136,11 @@ impl Request for Hypothetical<'_> {
 /// # Errors
 ///
 /// Returns all diagnostics if the configuration is invalid.
-pub fn why(file: impl Into<Origin>, question: &RouteQuery) -> Result<String, Vec<Diagnostic>> {
-    let (snapshot, _) = load(&file.into(), None)?;
+pub fn why(file: impl Into<Origin>, query: &RouteQuery) -> Result<String, Vec<Diagnostic>> {
+    let (snapshot, _) = load_snapshot(&file.into(), None)?;
     let mut text = String::new();
     for listener in snapshot.listeners.values() {
-        if !question.is_accepted_by(listener) {
+        if !query.is_accepted_by(listener) {
             continue;
         }
         let _ = writeln!(text, "listener {} at {}", listener.name, listener.address);
@@ -148,19 +148,23 @@ pub fn why(file: impl Into<Origin>, question: &RouteQuery) -> Result<String, Vec
             let _ = writeln!(text, "  filter {kind} runs");
         }
         match listener.router(&snapshot) {
-            Some(router) => explain(&mut text, router, &Hypothetical::new(question, listener)),
+            Some(router) => explain_routing(
+                &mut text,
+                router,
+                &HypotheticalRequest::new(query, listener),
+            ),
             None => text.push_str("  has no routes: 404\n"),
         }
     }
     if text.is_empty() {
-        let _ = writeln!(text, "no listener accepts {}", question.protocol);
+        let _ = writeln!(text, "no listener accepts {}", query.protocol);
     }
     Ok(text)
 }
 
-fn explain(text: &mut String, router: &Router, question: &dyn Request) {
-    let Some(host) = router.host(question) else {
-        let authority = question
+fn explain_routing(text: &mut String, router: &Router, request: &dyn Request) {
+    let Some(host) = router.select_virtual_host(request) else {
+        let authority = request
             .authority()
             .unwrap_or("a request without a host".into());
         let _ = writeln!(
@@ -172,48 +176,48 @@ fn explain(text: &mut String, router: &Router, question: &dyn Request) {
     };
     let _ = writeln!(text, "  router {}, virtual host {}", router.name, host.name);
     for route in &host.routes {
-        let Some(mismatch) = route.matcher.mismatch(question) else {
+        let Some(mismatch) = route.matcher.first_mismatch(request) else {
             let _ = writeln!(text, "  {} matches", route.name);
-            return follow(text, route, question);
+            return explain_action(text, route, request);
         };
         let _ = writeln!(
             text,
             "  {} does not match: {}",
             route.name,
-            reason(&mismatch, question)
+            describe_mismatch(&mismatch, request)
         );
     }
     text.push_str("  no route matches: 404\n");
 }
 
-fn reason(mismatch: &Mismatch<'_>, question: &dyn Request) -> String {
+fn describe_mismatch(mismatch: &Mismatch<'_>, request: &dyn Request) -> String {
     match mismatch {
         Mismatch::Method(method) => format!("the method is not {method}"),
         Mismatch::Variables => "the variables have other values".to_owned(),
         Mismatch::Expression(text) => format!("{text} is false"),
-        Mismatch::Path(_) if question.path().is_none() => {
+        Mismatch::Path(_) if request.path().is_none() => {
             "the route requires a path, and RPC calls have none".to_owned()
         }
-        Mismatch::Path(wanted) => match wanted {
+        Mismatch::Path(expected) => match expected {
             PathMatch::Prefix(prefix) => format!("the path does not start with {prefix}"),
             PathMatch::Exact(path) => format!("the path is not {path}"),
             PathMatch::Regex(regex, _) => format!("the path does not match {regex}"),
         },
         Mismatch::Header(HeaderMatch { name, value }) => {
-            let found = match question.header(name) {
-                Some(found) => format!("is {found}"),
+            let actual = match request.header(name) {
+                Some(actual) => format!("is {actual}"),
                 None => "is missing".to_owned(),
             };
             match value {
-                Pattern::Any => format!("{name} {found}"),
-                Pattern::Text(wanted) => format!("{name} {found}, not {wanted}"),
-                Pattern::Regex(regex) => format!("{name} {found} and does not match {regex}"),
+                Pattern::Any => format!("{name} {actual}"),
+                Pattern::Text(expected) => format!("{name} {actual}, not {expected}"),
+                Pattern::Regex(regex) => format!("{name} {actual} and does not match {regex}"),
             }
         }
     }
 }
 
-fn follow(text: &mut String, route: &Route, request: &dyn Request) {
+fn explain_action(text: &mut String, route: &Route, request: &dyn Request) {
     match &route.action {
         Action::Direct { status, .. } => {
             let _ = writeln!(text, "  direct response: {status}");
@@ -230,7 +234,7 @@ fn follow(text: &mut String, route: &Route, request: &dyn Request) {
                     text,
                     "  {weight} % to cluster {}{}",
                     target.name,
-                    hosts(target)
+                    describe_hosts(target)
                 );
             }
             let _ = writeln!(text, "  timeout {:?}", forward.timeout());
@@ -238,16 +242,16 @@ fn follow(text: &mut String, route: &Route, request: &dyn Request) {
     }
 }
 
-fn hosts(target: &Target) -> String {
+fn describe_hosts(target: &Target) -> String {
     let Some(cluster) = &target.cluster else {
         return ", which does not exist: 404".to_owned();
     };
     let members = cluster.members();
     let hosts: Vec<_> = members
-        .of(target.group)
+        .hosts_in_group(target.group)
         .map(|host| host.address.as_str())
         .collect();
-    if !cluster.is_known() {
+    if !cluster.has_host_list() {
         return ", whose hosts are discovered from a registry".to_owned();
     }
     if hosts.is_empty() {

@@ -13,7 +13,7 @@ use crate::config::Snapshot;
 use crate::http::Pool;
 use crate::rpc::{Codec, Upstream};
 use crate::timers::Timers;
-use crate::upgrade::Moving;
+use crate::upgrade::HandoverItem;
 use crate::wasm::Instances;
 
 /// Per-thread state of the proxy, shared by that thread's connections only.
@@ -29,7 +29,7 @@ pub(crate) struct Worker {
 }
 
 /// Interval at which connections to removed hosts are closed.
-const SWEEP: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Worker>>> = const { RefCell::new(None) };
@@ -52,14 +52,14 @@ impl Worker {
             wasm: Instances::default(),
         });
         worker.wasm.start(&worker.snapshot().plugins);
-        let timed = worker.clone();
-        tokio::task::spawn_local(async move { timed.timers.run().await });
-        let swept = Rc::downgrade(&worker);
+        let timer_worker = worker.clone();
+        tokio::task::spawn_local(async move { timer_worker.timers.run().await });
+        let sweep_worker = Rc::downgrade(&worker);
         tokio::task::spawn_local(async move {
-            while let Some(worker) = swept.upgrade() {
-                worker.sweep();
+            while let Some(worker) = sweep_worker.upgrade() {
+                worker.close_removed_hosts();
                 drop(worker);
-                sleep(SWEEP).await;
+                sleep(SWEEP_INTERVAL).await;
             }
         });
         CURRENT.set(Some(worker));
@@ -83,34 +83,34 @@ impl Worker {
     pub(crate) fn set_snapshot(&self, snapshot: Arc<Snapshot>) {
         self.wasm.start(&snapshot.plugins);
         self.snapshot.replace(snapshot);
-        self.sweep();
+        self.close_removed_hosts();
     }
 
     /// Closes the connections to removed hosts once their requests have finished.
-    fn sweep(&self) {
-        let mut leaving = Vec::new();
+    fn close_removed_hosts(&self) {
+        let mut removed = Vec::new();
         self.upstreams.borrow_mut().retain(|_, upstream| {
-            let stays = !upstream.host.has_left();
-            if !stays {
-                leaving.push(upstream.clone());
+            let is_kept = !upstream.host.is_removed();
+            if !is_kept {
+                removed.push(upstream.clone());
             }
-            stays
+            is_kept
         });
-        self.http.sweep();
-        for upstream in leaving {
-            upstream.leave();
+        self.http.remove_closed();
+        for upstream in removed {
+            upstream.close_when_idle();
         }
     }
 
     /// Hands all pending upstream calls over to the new process.
-    pub(crate) fn move_calls(&self, to: &Sender<Moving>) {
+    pub(crate) fn hand_over_calls(&self, handover: &Sender<HandoverItem>) {
         for upstream in self.upstreams.borrow().values() {
-            tokio::task::spawn_local(upstream.clone().move_calls(to.clone()));
+            tokio::task::spawn_local(upstream.clone().hand_over_calls(handover.clone()));
         }
     }
 
     /// Returns the connection to a host, which may still be connecting.
-    pub(crate) fn upstream(
+    pub(crate) fn upstream_for_host(
         self: &Rc<Self>,
         cluster: &Arc<Cluster>,
         host: &Arc<Host>,
@@ -127,7 +127,7 @@ impl Worker {
     }
 
     /// Removes an upstream connection, so that the next call to its host opens a new one.
-    pub(crate) fn forget(&self, upstream: &Rc<Upstream>) {
+    pub(crate) fn remove_upstream(&self, upstream: &Rc<Upstream>) {
         let key = upstream.host.id << 2 | upstream.codec.index();
         let mut upstreams = self.upstreams.borrow_mut();
         if upstreams

@@ -19,7 +19,7 @@ use crate::worker::random_percent;
 const QUEUE_MAX: usize = 10_000;
 
 /// Number of spans that did not reach the collector.
-pub(crate) static DROPPED: AtomicU64 = AtomicU64::new(0);
+pub(crate) static DROPPED_SPANS: AtomicU64 = AtomicU64::new(0);
 
 /// Sends spans to a collector from a background thread.
 #[derive(Debug)]
@@ -107,10 +107,10 @@ impl Reporter {
             batch_interval,
         };
         let (queue, spans) = sync_channel(QUEUE_MAX);
-        let started = thread::Builder::new()
+        let spawn_result = thread::Builder::new()
             .name("zipkin".into())
             .spawn(move || collector.run(&spans));
-        started
+        spawn_result
             .map_err(|error| section.error("", error.to_string()))
             .ok()?;
         Some(Self {
@@ -122,7 +122,7 @@ impl Reporter {
 
     /// Starts the span of a request, unless the request is not sampled. The context is read from the
     /// B3 headers (`openzipkin/b3-propagation:README.md`).
-    pub(crate) fn start(&self, request: &dyn Request) -> Option<Box<Span>> {
+    pub(crate) fn start_span(&self, request: &dyn Request) -> Option<Box<Span>> {
         let [trace, id, mut sampled, parent] = match request.header("b3") {
             Some(only_decision) if only_decision.len() == 1 => {
                 [None, None, Some(only_decision.into_owned()), None]
@@ -150,20 +150,20 @@ impl Reporter {
         ) {
             return None;
         }
-        let valid = |id: Option<String>, lengths: &[usize]| {
+        let validate_id = |id: Option<String>, lengths: &[usize]| {
             let id = id.filter(|id| {
                 lengths.contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit())
             });
             id.map(|id| id.to_ascii_lowercase())
         };
-        let context = valid(trace, &[16, 32]).zip(valid(id, &[16]));
+        let context = validate_id(trace, &[16, 32]).zip(validate_id(id, &[16]));
         let shared = context.is_some();
         let new_id = || format!("{:016x}", random().max(1));
         let (trace_id, id) = context.unwrap_or_else(|| (new_id() + &new_id(), new_id()));
         Some(Box::new(Span {
             trace_id,
             id,
-            parent_id: valid(parent, &[16]).filter(|_| shared),
+            parent_id: validate_id(parent, &[16]).filter(|_| shared),
             shared,
             name: request.http()?.raw_path().chars().take(1024).collect(),
             kind: "SERVER",
@@ -176,16 +176,16 @@ impl Reporter {
         }))
     }
 
-    pub(crate) fn finish(
+    pub(crate) fn finish_span(
         &self,
         mut span: Box<Span>,
-        took: Duration,
+        elapsed: Duration,
         tags: impl IntoIterator<Item = (&'static str, String)>,
     ) {
-        span.duration = took.as_micros().max(1);
+        span.duration = elapsed.as_micros().max(1);
         span.tags.extend(tags);
         if self.queue.try_send(span).is_err() {
-            DROPPED.fetch_add(1, Relaxed);
+            DROPPED_SPANS.fetch_add(1, Relaxed);
         }
     }
 }
@@ -194,22 +194,22 @@ impl Collector {
     fn run(&self, spans: &Receiver<Box<Span>>) {
         let mut is_failing = false;
         while let Ok(first) = spans.recv() {
-            let until = Instant::now() + self.batch_interval;
-            let more = std::iter::from_fn(|| {
+            let deadline = Instant::now() + self.batch_interval;
+            let further_spans = std::iter::from_fn(|| {
                 spans
-                    .recv_timeout(until.saturating_duration_since(Instant::now()))
+                    .recv_timeout(deadline.saturating_duration_since(Instant::now()))
                     .ok()
             });
             let batch: Vec<_> = [first]
                 .into_iter()
-                .chain(more)
+                .chain(further_spans)
                 .take(self.batch_size.min(QUEUE_MAX))
                 .collect();
             let request = hyper::Request::post(&self.path)
                 .header("content-type", "application/json")
                 .header("b3", "0");
             let body = serde_json::to_vec(&batch).unwrap_or_default();
-            let problem = match send_blocking(
+            let failure = match send_blocking(
                 &self.origin,
                 request,
                 body.into(),
@@ -219,13 +219,13 @@ impl Collector {
                     .then(|| format!("status {}", response.status())),
                 Err(error) => Some(error.to_string()),
             };
-            if let Some(problem) = &problem {
-                DROPPED.fetch_add(batch.len() as u64, Relaxed);
+            if let Some(failure) = &failure {
+                DROPPED_SPANS.fetch_add(batch.len() as u64, Relaxed);
                 if !is_failing {
-                    tracing::warn!(collector = self.origin.address(), %problem, "failed to send spans to Zipkin");
+                    tracing::warn!(collector = self.origin.address(), %failure, "failed to send spans to Zipkin");
                 }
             }
-            is_failing = problem.is_some();
+            is_failing = failure.is_some();
         }
     }
 }

@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::web::{Web, app, check, cluster, serve, soon};
+use crate::web::{
+    WebProxy, check_setup, cluster_config, json_echo_host, start_http1_host, with_timeout,
+};
 
 fn token_filter(rules: Value) -> Value {
     let keys = json!({ "keys": [{ "kty": "oct", "k": "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0" }] });
@@ -15,11 +17,11 @@ fn token_filter(rules: Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_host_receives_only_paths_that_every_server_reads_as_the_rules_did() {
-    let host = serve(|request| hyper::Response::new(request.uri().to_string())).await;
+async fn ambiguous_paths_are_normalized_or_rejected_before_forwarding() {
+    let host = start_http1_host(|request| hyper::Response::new(request.uri().to_string())).await;
     let token = json!({ "provider_name": "p" });
-    let web = Web::start(&json!({
-        "clusters": [cluster("app", &[host])],
+    let web = WebProxy::start(&json!({
+        "clusters": [cluster_config("app", &[host])],
         "filters": [token_filter(json!([
             { "match": { "prefix": "/admin/help/" } },
             { "match": { "prefix": "/admin/" }, "requires": token },
@@ -113,7 +115,7 @@ async fn only_the_configured_hops_are_trusted() {
     for (mut config, lines, expected) in cases {
         config["header"] = "x-forwarded-for".into();
         config["ips"] = json!([{ "action": "deny", "addrs": ["192.0.2.0/24"] }]);
-        let web = Web::with_filters(json!([{ "type": "ip_access", "config": config }])).await;
+        let web = WebProxy::with_filters(json!([{ "type": "ip_access", "config": config }])).await;
 
         let headers: Vec<_> = lines
             .iter()
@@ -147,16 +149,16 @@ fn a_restriction_that_cannot_be_enforced_is_an_error() {
         ),
         tcp(json!({ "routes": [{ "cluster": "app", "sources": ["10.0.0.0/8"] }] })),
     ] {
-        let errors = check(&setup).expect_err(&setup.to_string());
+        let errors = check_setup(&setup).expect_err(&setup.to_string());
         assert!(errors.contains("cannot enforce"), "{errors}");
     }
 
-    assert!(check(&json!({ "filters": [{ "type": "grpc_metric" }] })).is_ok());
+    assert!(check_setup(&json!({ "filters": [{ "type": "grpc_metric" }] })).is_ok());
 }
 
-struct Authority(CertifiedIssuer<'static, KeyPair>);
+struct TestAuthority(CertifiedIssuer<'static, KeyPair>);
 
-impl Authority {
+impl TestAuthority {
     fn new(name: &str) -> Self {
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name.push(DnType::CommonName, name);
@@ -177,7 +179,7 @@ impl Authority {
         )
     }
 
-    fn context(&self, common_name: &str, alternative_name: &str, is_required: bool) -> Value {
+    fn tls_context(&self, common_name: &str, alternative_name: &str, is_required: bool) -> Value {
         let (chain, key) = self.issue(common_name, alternative_name);
         json!({
             "status": true, "cert_chain": chain, "private_key": key, "ca_cert": self.0.pem(),
@@ -188,12 +190,14 @@ impl Authority {
 
 /// Returns the status of a request, or `None` if the handshake is rejected.
 async fn status_over_tls(
-    web: &Web,
-    issuer: Option<&Authority>,
+    web: &WebProxy,
+    issuer: Option<&TestAuthority>,
     server_name: &str,
     host: &str,
 ) -> Option<u16> {
-    let (chain, key) = issuer.map(|it| it.issue("caller", "caller")).unzip();
+    let (chain, key) = issuer
+        .map(|authority| authority.issue("caller", "caller"))
+        .unzip();
     let pem = Pem {
         chain: chain.map(Into::into),
         key: key.map(Into::into),
@@ -208,25 +212,25 @@ async fn status_over_tls(
     let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
     stream.write_all(request.as_bytes()).await.ok()?;
     let mut start = [0; 12];
-    soon(stream.read_exact(&mut start)).await.ok()?;
+    with_timeout(stream.read_exact(&mut start)).await.ok()?;
     String::from_utf8_lossy(&start[9..]).parse().ok()
 }
 
 #[tokio::test]
-async fn each_name_has_its_own_client_policy() {
-    let staff = Authority::new("staff");
-    let partners = Authority::new("partners");
-    let mut shadowed = staff.context("*.www.test", "*.www.test", true);
+async fn each_server_name_has_its_own_client_certificate_policy() {
+    let staff = TestAuthority::new("staff");
+    let partners = TestAuthority::new("partners");
+    let mut shadowed = staff.tls_context("*.www.test", "*.www.test", true);
     shadowed["server_name"] = "ops.www.test".into();
 
     let routes = json!([{ "route": { "cluster_name": "app" } }]);
-    let web = Web::start(&json!({
-        "clusters": [cluster("app", &[app().await])],
+    let web = WebProxy::start(&json!({
+        "clusters": [cluster_config("app", &[json_echo_host().await])],
         "virtual_hosts": [{ "domains": ["admin.test", "alias"], "routers": routes }, { "domains": ["*"], "routers": routes }],
         "tls": [
-            staff.context("www.test", "*.www.test", false),
-            staff.context("admin.test", "alias.invalid", true),
-            partners.context("partner.test", "*.partner.test", true),
+            staff.tls_context("www.test", "*.www.test", false),
+            staff.tls_context("admin.test", "alias.invalid", true),
+            partners.tls_context("partner.test", "*.partner.test", true),
             shadowed,
         ],
     }));

@@ -11,14 +11,14 @@ use tokio::net::TcpStream;
 use crate::support::*;
 
 #[tokio::test]
-async fn every_answer_finds_its_caller_and_request() {
+async fn responses_are_matched_to_their_caller_and_request() {
     let hosts = [echo_host().await, echo_host().await];
-    let proxy = proxy(&hosts, "", "");
+    let proxy = start_proxy(&hosts, "", "");
     let mut callers = Vec::new();
     for caller in 0..20u64 {
         let addr = proxy.addr;
         callers.push(tokio::spawn(async move {
-            let mut peer = Peer::connect(addr).await;
+            let mut peer = DubboPeer::connect(addr).await;
             for round in 0..10 {
                 // All callers use the same ids.
                 let ids: HashSet<u64> = (0..50).collect();
@@ -26,15 +26,15 @@ async fn every_answer_finds_its_caller_and_request() {
                     |id: u64| format!("{caller} {round} {id}").repeat(id as usize % 40 + 1);
                 let requests: Vec<_> = ids
                     .iter()
-                    .map(|&id| request(id, content(id).as_bytes()))
+                    .map(|&id| dubbo_request(id, content(id).as_bytes()))
                     .collect();
                 peer.send(&requests.concat()).await;
-                let mut left = ids;
-                while !left.is_empty() {
+                let mut pending_ids = ids;
+                while !pending_ids.is_empty() {
                     let (kind, id, body) = peer.receive().await.unwrap();
                     assert_eq!(kind, Kind::Response { status: 20 });
-                    assert!(left.remove(&id), "{id} twice");
-                    let expected = request(id, content(id).as_bytes());
+                    assert!(pending_ids.remove(&id), "{id} twice");
+                    let expected = dubbo_request(id, content(id).as_bytes());
                     assert!(
                         body == expected[16..],
                         "the response to {id} belongs to another caller"
@@ -49,69 +49,78 @@ async fn every_answer_finds_its_caller_and_request() {
 }
 
 #[tokio::test]
-async fn a_refused_connection_costs_no_call_while_there_is_another_host() {
-    let dead = ([127, 0, 0, 1], free_port()).into();
-    let proxy = proxy(&[dead, echo_host().await], "", "");
-    let began = Instant::now();
+async fn calls_fail_over_when_a_host_refuses_connections() {
+    let closed_addr = ([127, 0, 0, 1], free_port()).into();
+    let proxy = start_proxy(&[closed_addr, echo_host().await], "", "");
+    let started_at = Instant::now();
     for id in 0..20 {
-        let mut peer = Peer::connect(proxy.addr).await;
-        peer.send(&request(id, b"x")).await;
+        let mut peer = DubboPeer::connect(proxy.addr).await;
+        peer.send(&dubbo_request(id, b"x")).await;
         let (kind, ..) = peer.receive().await.unwrap();
         assert_eq!(kind, Kind::Response { status: 20 });
     }
     assert!(
-        began.elapsed() < Duration::from_secs(5),
+        started_at.elapsed() < Duration::from_secs(5),
         "{:?}",
-        began.elapsed()
+        started_at.elapsed()
     );
 }
 
 #[tokio::test]
-async fn without_a_host_the_caller_hears_who_refused() {
-    let dead = ([127, 0, 0, 1], free_port()).into();
-    let proxy = proxy(&[dead], "", "");
-    let mut peer = Peer::connect(proxy.addr).await;
-    peer.send(&request(7, b"x")).await;
-    let (id, status, text) = peer.failure().await;
+async fn connect_error_names_the_cluster_and_the_host() {
+    let closed_addr = ([127, 0, 0, 1], free_port()).into();
+    let proxy = start_proxy(&[closed_addr], "", "");
+    let mut peer = DubboPeer::connect(proxy.addr).await;
+    peer.send(&dubbo_request(7, b"x")).await;
+    let (id, status, text) = peer.receive_failure().await;
     assert_eq!((id, status), (7, 60));
-    for part in ["502|com.x.Echo", "cluster c", &dead.to_string(), "refused"] {
+    for part in [
+        "502|com.x.Echo",
+        "cluster c",
+        &closed_addr.to_string(),
+        "refused",
+    ] {
         assert!(text.contains(part), "{part:?} in {text:?}");
     }
 }
 
 #[tokio::test]
-async fn a_host_that_takes_leave_gets_no_new_calls_and_answers_the_others() {
-    let (listener, addr) = host().await;
-    let proxy = proxy(&[addr], "", "");
-    let mut caller = Peer::connect(proxy.addr).await;
-    caller.send(&request(1, b"first")).await;
-    let mut old = Peer::new(listener.accept().await.unwrap().0);
-    let (_, first, _) = old.receive().await.unwrap();
+async fn draining_host_gets_no_new_calls_and_completes_pending_ones() {
+    let (listener, addr) = bind_host().await;
+    let proxy = start_proxy(&[addr], "", "");
+    let mut caller = DubboPeer::connect(proxy.addr).await;
+    caller.send(&dubbo_request(1, b"first")).await;
+    let mut old_connection = DubboPeer::new(listener.accept().await.unwrap().0);
+    let (_, first_id, _) = old_connection.receive().await.unwrap();
     let mut readonly = Vec::new();
     diwan_dubbo::write_readonly(&mut readonly, 99);
-    old.send(&readonly).await;
+    old_connection.send(&readonly).await;
     // A new connection for the next call shows that the event has been processed.
-    let mut new = loop {
-        caller.send(&request(2, b"second")).await;
+    let mut new_connection = loop {
+        caller.send(&dubbo_request(2, b"second")).await;
         tokio::select! {
-            accepted = listener.accept() => break Peer::new(accepted.unwrap().0),
-            stray = old.receive() => {
+            accepted = listener.accept() => break DubboPeer::new(accepted.unwrap().0),
+            stray = old_connection.receive() => {
                 let (_, id, _) = stray.expect("the first call is still open");
-                old.send(&answer(id, b"N")).await;
+                old_connection.send(&dubbo_response(id, b"N")).await;
                 assert_eq!(caller.receive().await.unwrap().1, 2);
             }
         }
     };
-    let (_, second, _) = new.receive().await.unwrap();
-    new.send(&answer(second, b"N")).await;
+    let (_, second_id, _) = new_connection.receive().await.unwrap();
+    new_connection.send(&dubbo_response(second_id, b"N")).await;
     assert_eq!(caller.receive().await.unwrap().1, 2);
-    old.send(&answer(first, b"N")).await;
+    old_connection.send(&dubbo_response(first_id, b"N")).await;
     assert_eq!(caller.receive().await.unwrap().1, 1);
-    assert_eq!(old.receive().await, None, "it ends with its last answer");
+    assert_eq!(
+        old_connection.receive().await,
+        None,
+        "it ends with its last answer"
+    );
 }
 
 #[tokio::test]
-async fn a_call_that_may_have_been_carried_out_is_made_again_only_where_the_route_says_so() {
+async fn possibly_executed_call_is_retried_only_with_a_retry_policy() {
     for (route, expected) in [
         ("", 60),
         (
@@ -119,22 +128,22 @@ async fn a_call_that_may_have_been_carried_out_is_made_again_only_where_the_rout
             20,
         ),
     ] {
-        let (listener, addr) = host().await;
-        let proxy = proxy(&[addr, echo_host().await], "", route);
+        let (listener, addr) = bind_host().await;
+        let proxy = start_proxy(&[addr, echo_host().await], "", route);
         // One of the first two calls reaches the host that then disconnects.
-        let mut caller = Peer::connect(proxy.addr).await;
+        let mut caller = DubboPeer::connect(proxy.addr).await;
         caller
-            .send(&[request(1, b"x"), request(2, b"x")].concat())
+            .send(&[dubbo_request(1, b"x"), dubbo_request(2, b"x")].concat())
             .await;
-        let mut dying = Peer::new(listener.accept().await.unwrap().0);
-        let (_, _, body) = dying.receive().await.unwrap();
-        drop((dying, listener));
+        let mut failing_host = DubboPeer::new(listener.accept().await.unwrap().0);
+        let (_, _, body) = failing_host.receive().await.unwrap();
+        drop((failing_host, listener));
         let mut statuses = Vec::new();
         for _ in 0..2 {
-            let Some((Kind::Response { status }, _, answer)) = caller.receive().await else {
+            let Some((Kind::Response { status }, _, response)) = caller.receive().await else {
                 panic!("no answer");
             };
-            assert!(status != 20 || answer == body);
+            assert!(status != 20 || response == body);
             statuses.push(status);
         }
         statuses.sort_unstable();
@@ -144,7 +153,7 @@ async fn a_call_that_may_have_been_carried_out_is_made_again_only_where_the_rout
 
 #[tokio::test]
 async fn each_call_has_a_line_in_the_access_log() {
-    let mut proxy = proxy(&[echo_host().await], "", "");
+    let mut proxy = start_proxy(&[echo_host().await], "", "");
     let log = proxy.file().with_file_name("access.log");
     let format = "%protocol% %response_code% %response_flag% %request_header_service% %upstream_cluster% %nosuch%";
     let logs = format!(
@@ -154,42 +163,42 @@ async fn each_call_has_a_line_in_the_access_log() {
     let text = std::fs::read_to_string(proxy.file()).unwrap();
     std::fs::write(proxy.file(), text.replace(r#""bind_port": true"#, &logs)).unwrap();
     proxy.restart().await;
-    let mut caller = Peer::connect(proxy.addr).await;
-    caller.send(&request(1, b"x")).await;
-    assert_eq!(caller.failure_or_answer().await, 20);
+    let mut caller = DubboPeer::connect(proxy.addr).await;
+    caller.send(&dubbo_request(1, b"x")).await;
+    assert_eq!(caller.receive_status().await, 20);
     let mut unreadable = Vec::new();
     let kind = Kind::Request { two_way: true };
     diwan_dubbo::write_event(&mut unreadable, kind, 2, 3, b"\xff");
     caller.send(&unreadable).await;
-    assert_eq!(caller.failure_or_answer().await, 60);
+    assert_eq!(caller.receive_status().await, 60);
     let expected = "dubbo 200 false com.x.Echo c -\ndubbo 404 true - - -\n";
     let read_log = async || std::fs::read_to_string(&log).unwrap_or_default();
     eventually_value_async(read_log, |text| text == expected).await;
 }
 
 /// Reads the next complete Bolt frame.
-async fn bolt_frame(stream: &mut TcpStream) -> Vec<u8> {
-    let mut read = Vec::new();
+async fn read_bolt_frame(stream: &mut TcpStream) -> Vec<u8> {
+    let mut buffer = Vec::new();
     loop {
-        if let Decoded::Frame { bytes, .. } = diwan_bolt::decode(&read, usize::MAX).unwrap() {
-            read.truncate(bytes);
-            return read;
+        if let Decoded::Frame { bytes, .. } = diwan_bolt::decode(&buffer, usize::MAX).unwrap() {
+            buffer.truncate(bytes);
+            return buffer;
         }
-        assert_ne!(stream.read_buf(&mut read).await.unwrap(), 0, "closed");
+        assert_ne!(stream.read_buf(&mut buffer).await.unwrap(), 0, "closed");
     }
 }
 
 #[tokio::test]
-async fn answers_of_bolt_get_the_headers_of_their_route() {
-    let (listener, host) = host().await;
+async fn route_adds_headers_to_bolt_responses() {
+    let (listener, host) = bind_host().await;
     let add = r#", "response_headers_to_add": [{"header": {"key": "zone", "value": "b"}}]"#;
     let port = free_port();
-    let text = configuration(port, &[host], "", add).replace(r#""dubbo""#, r#""bolt""#);
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("mosn.json");
+    let text = dubbo_configuration(port, &[host], "", add).replace(r#""dubbo""#, r#""bolt""#);
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("mosn.json");
     std::fs::write(&file, text).unwrap();
-    let (_mesh, problems) = Mesh::start(file.to_str().unwrap()).unwrap();
-    assert_eq!(problems, []);
+    let (_mesh, diagnostics) = Mesh::start(file.to_str().unwrap()).unwrap();
+    assert_eq!(diagnostics, []);
 
     let mut caller = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let head = diwan_bolt::Head::request(7, 1, 3000);
@@ -200,19 +209,19 @@ async fn answers_of_bolt_get_the_headers_of_their_route() {
     caller.write_all(&out).await.unwrap();
 
     let mut host = listener.accept().await.unwrap().0;
-    let request = bolt_frame(&mut host).await;
+    let request = read_bolt_frame(&mut host).await;
     let Ok(Decoded::Frame { frame, .. }) = diwan_bolt::decode(&request, usize::MAX) else {
         panic!("no frame")
     };
     let mut out = Vec::new();
-    let mut answer = FrameWriter::begin(&mut out, frame.head.response(Status::Success), b"class");
-    answer.header(|out| write_entry(out, "zone", "a"));
-    answer.content().extend_from_slice(b"content");
-    answer.finish().unwrap();
+    let mut response = FrameWriter::begin(&mut out, frame.head.response(Status::Success), b"class");
+    response.header(|out| write_entry(out, "zone", "a"));
+    response.content().extend_from_slice(b"content");
+    response.finish().unwrap();
     host.write_all(&out).await.unwrap();
 
-    let answer = bolt_frame(&mut caller).await;
-    let Ok(Decoded::Frame { frame, .. }) = diwan_bolt::decode(&answer, usize::MAX) else {
+    let response = read_bolt_frame(&mut caller).await;
+    let Ok(Decoded::Frame { frame, .. }) = diwan_bolt::decode(&response, usize::MAX) else {
         panic!("no frame")
     };
     let headers: Vec<_> = HeaderMap::new(frame.header).iter().flatten().collect();

@@ -1,28 +1,28 @@
-use diwan_mesh::{check, fuzz};
+use diwan_mesh::{check_config, fuzz};
 use proptest::prelude::*;
 
 use crate::support::*;
 
-fn problems(text: &str, name: &str) -> (bool, Vec<String>) {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join(name);
+fn check_configuration(text: &str, name: &str) -> (bool, Vec<String>) {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join(name);
     std::fs::write(&file, text).unwrap();
     let path = file.to_str().unwrap();
-    let outcome = check(path);
-    let runs = outcome.is_ok();
-    let problems = outcome.unwrap_or_else(|problems| problems);
-    let short = problems
+    let outcome = check_config(path);
+    let is_valid = outcome.is_ok();
+    let diagnostics = outcome.unwrap_or_else(|diagnostics| diagnostics);
+    let messages = diagnostics
         .iter()
-        .map(|problem| problem.to_string().replace(path, name));
-    (runs, short.collect())
+        .map(|diagnostic| diagnostic.to_string().replace(path, name));
+    (is_valid, messages.collect())
 }
 
-fn good() -> String {
-    configuration(22045, &["127.0.0.1:22080".parse().unwrap()], "", "")
+fn valid_configuration() -> String {
+    dubbo_configuration(22045, &["127.0.0.1:22080".parse().unwrap()], "", "")
 }
 
 #[test]
-fn every_mistake_is_named_with_its_place() {
+fn each_configuration_error_is_reported_with_its_location() {
     // Each case has the original text, its replacement, whether the result is valid, and the
     // expected diagnostic.
     let cases = [
@@ -84,21 +84,26 @@ fn every_mistake_is_named_with_its_place() {
         ),
         ("[", "[,", false, "expected a value, found ','"),
     ];
-    for (from, to, runs, expected) in cases {
-        let text = good().replacen(from, to, 1);
-        assert_ne!(text, good(), "{from}");
-        let (really, problems) = problems(&text, "mosn.json");
-        assert_eq!(really, runs, "{to}: {problems:#?}");
+    for (from, to, is_valid, expected) in cases {
+        let text = valid_configuration().replacen(from, to, 1);
+        assert_ne!(text, valid_configuration(), "{from}");
+        let (was_accepted, diagnostics) = check_configuration(&text, "mosn.json");
+        assert_eq!(was_accepted, is_valid, "{to}: {diagnostics:#?}");
         assert!(
-            problems.iter().any(|problem| problem.contains(expected)),
-            "{to}: {problems:#?}"
+            diagnostics
+                .iter()
+                .any(|diagnostic| diagnostic.contains(expected)),
+            "{to}: {diagnostics:#?}"
         );
     }
-    assert_eq!(problems(&good(), "mosn.json"), (true, vec![]));
+    assert_eq!(
+        check_configuration(&valid_configuration(), "mosn.json"),
+        (true, vec![])
+    );
 }
 
 #[test]
-fn yaml_says_the_same() {
+fn yaml_configuration_is_parsed_and_diagnosed_like_json() {
     let yaml = "\
 servers:
 - routers:
@@ -124,15 +129,15 @@ cluster_manager:
 ";
     let expected = "mosn.yaml:17: servers[0].listeners[0].filter_chains[0].filters[0].config.unknown: has no effect";
     assert_eq!(
-        problems(yaml, "mosn.yaml"),
+        check_configuration(yaml, "mosn.yaml"),
         (true, vec![expected.to_owned()])
     );
 }
 
 #[tokio::test]
-async fn a_file_that_is_wrong_changes_nothing() {
-    let proxy = proxy(&[echo_host().await], "", "");
-    let mut caller = Peer::connect(proxy.addr).await;
+async fn invalid_reload_keeps_the_running_configuration() {
+    let proxy = start_proxy(&[echo_host().await], "", "");
+    let mut caller = DubboPeer::connect(proxy.addr).await;
     let file = proxy.file();
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::write(
@@ -142,14 +147,14 @@ async fn a_file_that_is_wrong_changes_nothing() {
     )
     .unwrap();
     assert!(proxy.mesh.reload().is_err());
-    caller.send(&request(1, b"x")).await;
-    assert_eq!(caller.failure_or_answer().await, 20);
+    caller.send(&dubbo_request(1, b"x")).await;
+    assert_eq!(caller.receive_status().await, 20);
     std::fs::write(&file, text.replace("com.x.Echo", "com.x.Other")).unwrap();
     proxy.mesh.reload().unwrap();
     // Workers switch to the new configuration asynchronously.
     for id in 2.. {
-        caller.send(&request(id, b"x")).await;
-        if caller.failure_or_answer().await == 60 {
+        caller.send(&dubbo_request(id, b"x")).await;
+        if caller.receive_status().await == 60 {
             break;
         }
         assert!(id < 1000);
@@ -159,7 +164,7 @@ async fn a_file_that_is_wrong_changes_nothing() {
 proptest! {
     #[test]
     fn no_text_makes_it_panic(seed in 0..2usize, changes in prop::collection::vec((any::<u16>(), any::<u8>()), 0..5), cut in any::<u16>()) {
-        let mut data = fuzz::seeds().swap_remove(seed);
+        let mut data = fuzz::seed_inputs().swap_remove(seed);
         for (at, byte) in changes {
             let at = usize::from(at) % data.len();
             data[at] = byte;

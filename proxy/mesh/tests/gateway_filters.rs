@@ -12,19 +12,19 @@ use ring::hmac;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use serde_json::{Value, json};
 
-use crate::support::{Peer, answer, echo_host, host, request};
+use crate::support::{DubboPeer, bind_host, dubbo_request, dubbo_response, echo_host};
 use crate::web::*;
 
-fn key(seed: u8) -> Ed25519KeyPair {
+fn signing_key(seed: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap()
 }
 
 fn key_set(seed: u8) -> String {
     let secret = json!({ "kty": "oct", "kid": "shared", "k": BASE64.encode("secret") });
-    json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(key(seed).public_key()) }, secret] }).to_string()
+    json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(signing_key(seed).public_key()) }, secret] }).to_string()
 }
 
-fn signed(algorithm: &str, claims: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String {
+fn signed_token(algorithm: &str, claims: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String {
     let message = [&json!({ "alg": algorithm }), claims]
         .map(|part| BASE64.encode(part.to_string()))
         .join(".");
@@ -35,19 +35,19 @@ fn signed(algorithm: &str, claims: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> S
 }
 
 /// Returns a token whose valid claims are changed by `changes`.
-fn token(seed: u8, changes: Value) -> String {
+fn ed25519_token(seed: u8, changes: Value) -> String {
     let mut claims = json!({ "iss": "shop", "aud": "api", "sub": "ann", "exp": 4_000_000_000u64 });
     claims
         .as_object_mut()
         .unwrap()
         .extend(changes.as_object().unwrap().clone());
-    signed("EdDSA", &claims, |message| {
-        key(seed).sign(message).as_ref().to_vec()
+    signed_token("EdDSA", &claims, |message| {
+        signing_key(seed).sign(message).as_ref().to_vec()
     })
 }
 
-fn mac(secret: &[u8]) -> String {
-    signed(
+fn hmac_token(secret: &[u8]) -> String {
+    signed_token(
         "HS256",
         &json!({ "iss": "shop", "aud": "api" }),
         |message| {
@@ -58,7 +58,7 @@ fn mac(secret: &[u8]) -> String {
     )
 }
 
-fn jwt(source: &str, keys: Value) -> Value {
+fn jwt_filters(source: &str, keys: Value) -> Value {
     let provider = json!({ "issuer": "shop", "audiences": ["api"], source: keys, "claimToHeaders": [{ "headerName": "x-user", "claimName": "sub" }] });
     let optional = json!({ "requiresAny": { "requirements": [{ "providerName": "p" }, { "allowMissing": {} }] } });
     let rules = json!([{ "match": { "prefix": "/open/" } }, { "match": { "path": "/maybe" }, "requires": optional }, { "match": { "prefix": "/" }, "requires": { "provider_name": "p" } }]);
@@ -67,14 +67,18 @@ fn jwt(source: &str, keys: Value) -> Value {
 
 #[tokio::test]
 async fn only_valid_tokens_are_admitted() {
-    let web = Web::with_filters(jwt("localJwks", json!({ "inlineString": key_set(1) }))).await;
-    let valid = token(1, json!({}));
-    let seen = web
+    let web = WebProxy::with_filters(jwt_filters(
+        "localJwks",
+        json!({ "inlineString": key_set(1) }),
+    ))
+    .await;
+    let valid = ed25519_token(1, json!({}));
+    let echoed = web
         .get("/", &[("authorization", &valid), ("x-user", "root")])
         .await
         .json();
     assert_eq!(
-        (&seen["x-user"], &seen["authorization"]),
+        (&echoed["x-user"], &echoed["authorization"]),
         (&json!("ann"), &Value::Null)
     );
     assert_eq!(
@@ -84,7 +88,7 @@ async fn only_valid_tokens_are_admitted() {
         200
     );
     assert_eq!(
-        web.get("/", &[("authorization", &mac(b"secret"))])
+        web.get("/", &[("authorization", &hmac_token(b"secret"))])
             .await
             .status,
         200
@@ -96,20 +100,20 @@ async fn only_valid_tokens_are_admitted() {
         );
     }
     let forged = [
-        (token(2, json!({})), 401),
-        (token(1, json!({ "exp": 1000 })), 401),
-        (token(1, json!({ "exp": "never" })), 401),
-        (token(1, json!({ "nbf": 4_000_000_000u64 })), 401),
-        (token(1, json!({ "iss": "other" })), 401),
-        (token(1, json!({ "aud": "other" })), 403),
-        (token(1, json!({ "aud": null })), 403),
+        (ed25519_token(2, json!({})), 401),
+        (ed25519_token(1, json!({ "exp": 1000 })), 401),
+        (ed25519_token(1, json!({ "exp": "never" })), 401),
+        (ed25519_token(1, json!({ "nbf": 4_000_000_000u64 })), 401),
+        (ed25519_token(1, json!({ "iss": "other" })), 401),
+        (ed25519_token(1, json!({ "aud": "other" })), 403),
+        (ed25519_token(1, json!({ "aud": null })), 403),
         (
-            signed("none", &json!({ "iss": "shop", "aud": "api" }), |_| {
+            signed_token("none", &json!({ "iss": "shop", "aud": "api" }), |_| {
                 Vec::new()
             }),
             401,
         ),
-        (mac(key(1).public_key().as_ref()), 401),
+        (hmac_token(signing_key(1).public_key().as_ref()), 401),
         ("Bearer token".to_owned(), 401),
     ];
     for (token, status) in &forged {
@@ -130,16 +134,19 @@ async fn only_valid_tokens_are_admitted() {
         "Jwt is missing\n"
     );
     assert_eq!(
-        soon(call(web.addr).await.0).await.unwrap().headers()["grpc-status"],
+        with_timeout(start_grpc_call(web.addr).await.0)
+            .await
+            .unwrap()
+            .headers()["grpc-status"],
         "16"
     );
-    let mut consumer = Peer::connect(web.addr).await;
-    consumer.send(&request(1, b"")).await;
-    assert!(consumer.failure().await.2.starts_with("401|"));
+    let mut consumer = DubboPeer::connect(web.addr).await;
+    consumer.send(&dubbo_request(1, b"")).await;
+    assert!(consumer.receive_failure().await.2.starts_with("401|"));
     web.expect_metric("downstream_jwt_denied_total", forged.len() as u64 + 3)
         .await;
     assert!(
-        !web.admin("/api/v1/config_dump")
+        !web.admin_get("/api/v1/config_dump")
             .await
             .contains(&BASE64.encode("secret"))
     );
@@ -149,11 +156,11 @@ async fn only_valid_tokens_are_admitted() {
 async fn remote_keys_are_cached_and_follow_a_rotation() {
     let (seed, downloads) = (Arc::new(AtomicU8::new(1)), Arc::new(AtomicU8::new(0)));
     let (current, counter) = (seed.clone(), downloads.clone());
-    let issuer = serve(move |_| {
+    let issuer = start_http1_host(move |_| {
         counter.fetch_add(1, Relaxed);
         Response::new(key_set(current.load(Relaxed)))
     });
-    let web = Web::with_filters(jwt(
+    let web = WebProxy::with_filters(jwt_filters(
         "remote_jwks",
         json!({ "http_uri": { "uri": format!("http://{}/keys", issuer.await), "timeout": "30s" } }),
     ))
@@ -161,25 +168,25 @@ async fn remote_keys_are_cached_and_follow_a_rotation() {
     let status = async |token: String| web.get("/", &[("authorization", &token)]).await.status;
     assert_eq!(
         [
-            status(token(1, json!({}))).await,
-            status(token(1, json!({}))).await
+            status(ed25519_token(1, json!({}))).await,
+            status(ed25519_token(1, json!({}))).await
         ],
         [200; 2]
     );
     assert_eq!(downloads.load(Relaxed), 1);
     assert_eq!(
-        status(mac(b"secret")).await,
+        status(hmac_token(b"secret")).await,
         401,
         "a published secret proves nothing"
     );
     seed.store(2, Relaxed);
-    soon(async { while status(token(2, json!({}))).await != 200 {} }).await;
-    assert_eq!(status(token(1, json!({}))).await, 401);
+    with_timeout(async { while status(ed25519_token(2, json!({}))).await != 200 {} }).await;
+    assert_eq!(status(ed25519_token(1, json!({}))).await, 401);
 }
 
 #[test]
-fn a_jwt_filter_that_cannot_work_prevents_the_start() {
-    let valid = jwt("local_jwks", json!({ "inline_string": key_set(1) }));
+fn invalid_jwt_filter_configuration_is_rejected() {
+    let valid = jwt_filters("local_jwks", json!({ "inline_string": key_set(1) }));
     for (from, to) in [
         ("provider_name", "provider_nme"),
         ("\"path\"", "\"headers\""),
@@ -188,22 +195,22 @@ fn a_jwt_filter_that_cannot_work_prevents_the_start() {
         (":\"p\"", ":\"q\""),
     ] {
         let filters: Value = serde_json::from_str(&valid.to_string().replace(from, to)).unwrap();
-        assert!(check(&json!({ "filters": filters })).is_err(), "{to}");
+        assert!(check_setup(&json!({ "filters": filters })).is_err(), "{to}");
     }
 }
 
 #[tokio::test]
 async fn responses_are_compressed_for_callers_that_accept_it() {
-    let web = Web::with_filters(json!([{ "type": "gzip", "config": { "content_types": ["application/json"], "content_length": 1000 } }])).await;
-    let long = "text ".repeat(100_000);
+    let web = WebProxy::with_filters(json!([{ "type": "gzip", "config": { "content_types": ["application/json"], "content_length": 1000 } }])).await;
+    let long_text = "text ".repeat(100_000);
     for (accepted, body, is_compressed) in [
-        ("gzip, deflate, br", &*long, true),
-        ("*;q=0.5", &long, true),
-        ("gzip;q=0, *", &long, false),
-        ("br", &long, false),
+        ("gzip, deflate, br", &*long_text, true),
+        ("*;q=0.5", &long_text, true),
+        ("gzip;q=0, *", &long_text, false),
+        ("br", &long_text, false),
         ("gzip", "short", false),
     ] {
-        let mut reply = send(
+        let mut reply = send_http1(
             web.addr,
             "POST",
             "/",
@@ -230,9 +237,9 @@ async fn responses_are_compressed_for_callers_that_accept_it() {
 
 #[tokio::test]
 async fn a_compressed_stream_is_not_delayed() {
-    let mut main = Scripted::start(1).await;
-    let web = Web::start(
-        &json!({ "clusters": [cluster("app", &[main.addr])], "filters": [{ "type": "gzip" }] }),
+    let mut host = ScriptedHost::start(1).await;
+    let web = WebProxy::start(
+        &json!({ "clusters": [cluster_config("app", &[host.addr])], "filters": [{ "type": "gzip" }] }),
     );
     let request = hyper::Request::get("http://a/")
         .header("accept-encoding", "gzip")
@@ -242,7 +249,7 @@ async fn a_compressed_stream_is_not_delayed() {
         .await
         .send_request(request, true)
         .unwrap();
-    let mut accepted = main.next().await;
+    let mut accepted = host.next_stream().await;
     let mut events = accepted
         .respond
         .send_response(
@@ -255,11 +262,13 @@ async fn a_compressed_stream_is_not_delayed() {
         .unwrap();
     events.send_data("first".into(), false).unwrap();
     let (mut body, mut decoder) = (
-        soon(response).await.unwrap().into_body(),
+        with_timeout(response).await.unwrap().into_body(),
         flate2::write::GzDecoder::new(Vec::new()),
     );
     while decoder.get_ref() != b"first" {
-        decoder.write_all(&take(&mut body, 1).await).unwrap();
+        decoder
+            .write_all(&read_at_least(&mut body, 1).await)
+            .unwrap();
         decoder.flush().unwrap();
     }
 }
@@ -267,12 +276,13 @@ async fn a_compressed_stream_is_not_delayed() {
 #[tokio::test]
 async fn a_host_with_many_errors_is_ejected() {
     let filters = json!([{ "type": "fault_tolerance", "config": { "enabled": true, "timeWindow": 300, "leastWindowCount": 1, "exceptionRateMultiple": 1.3 } }]);
-    let failing = serve(|_| Response::builder().status(503).body(String::new()).unwrap()).await;
-    let web = Web::start(
-        &json!({ "clusters": [cluster("app", &[app().await, failing])], "filters": filters }),
+    let failing_host =
+        start_http1_host(|_| Response::builder().status(503).body(String::new()).unwrap()).await;
+    let web = WebProxy::start(
+        &json!({ "clusters": [cluster_config("app", &[json_echo_host().await, failing_host])], "filters": filters }),
     );
     let mut successes = 0;
-    soon(async {
+    with_timeout(async {
         while successes < 20 {
             successes = if web.get("/", &[]).await.status == 200 {
                 successes + 1
@@ -284,23 +294,23 @@ async fn a_host_with_many_errors_is_ejected() {
     .await;
     web.expect_metric("upstream_request_failure_eject", 1).await;
 
-    let (listener, busy) = host().await;
+    let (listener, busy_host) = bind_host().await;
     tokio::spawn(async move {
-        let mut peer = Peer::new(listener.accept().await.unwrap().0);
+        let mut peer = DubboPeer::new(listener.accept().await.unwrap().0);
         while let Some((_, id, _)) = peer.receive().await {
-            let mut frame = answer(id, b"N");
+            let mut frame = dubbo_response(id, b"N");
             frame[3] = 100;
             peer.send(&frame).await;
         }
     });
-    let web = Web::start(
-        &json!({ "clusters": [cluster("app", &[echo_host().await, busy])], "filters": filters }),
+    let web = WebProxy::start(
+        &json!({ "clusters": [cluster_config("app", &[echo_host().await, busy_host])], "filters": filters }),
     );
-    let (mut consumer, mut successes) = (Peer::connect(web.addr).await, 0);
-    soon(async {
+    let (mut consumer, mut successes) = (DubboPeer::connect(web.addr).await, 0);
+    with_timeout(async {
         while successes < 20 {
-            consumer.send(&request(1, b"")).await;
-            successes = if consumer.failure_or_answer().await == 20 {
+            consumer.send(&dubbo_request(1, b"")).await;
+            successes = if consumer.receive_status().await == 20 {
                 successes + 1
             } else {
                 0
@@ -313,7 +323,7 @@ async fn a_host_with_many_errors_is_ejected() {
 #[tokio::test]
 async fn sampled_requests_are_reported_to_zipkin() {
     let (spans, mut received) = tokio::sync::mpsc::unbounded_channel();
-    let collector = serve(move |request| {
+    let collector = start_http1_host(move |request| {
         assert_eq!(request.uri(), "/api/v2/spans");
         spans
             .send(serde_json::from_slice::<Value>(request.body()).unwrap()[0].take())
@@ -321,8 +331,8 @@ async fn sampled_requests_are_reported_to_zipkin() {
         Response::default()
     });
     let config = json!({ "service_name": "edge", "reporter": "http", "sample_rate": 1, "addresses": [format!("http://{}/api/v2/spans", collector.await)], "http": { "batch_size": 1 } });
-    let web = Web::start(
-        &json!({ "clusters": [cluster("app", &[app().await])], "tracing": { "enable": true, "driver": "Zipkin", "config": config } }),
+    let web = WebProxy::start(
+        &json!({ "clusters": [cluster_config("app", &[json_echo_host().await])], "tracing": { "enable": true, "driver": "Zipkin", "config": config } }),
     );
     web.get("/skipped", &[("x-b3-sampled", "0")]).await;
     web.get(
@@ -334,36 +344,39 @@ async fn sampled_requests_are_reported_to_zipkin() {
     )
     .await;
     web.get("/new", &[("x-b3-traceid", "nonsense")]).await;
-    let (joined, new) = (
-        soon(received.recv()).await.unwrap(),
-        soon(received.recv()).await.unwrap(),
+    let (joined_span, new_span) = (
+        with_timeout(received.recv()).await.unwrap(),
+        with_timeout(received.recv()).await.unwrap(),
     );
     assert_eq!(
         [
-            &joined["name"],
-            &joined["id"],
-            &joined["parentId"],
-            &joined["kind"]
+            &joined_span["name"],
+            &joined_span["id"],
+            &joined_span["parentId"],
+            &joined_span["kind"]
         ],
         ["/joined", "e457b5a2e4d86bd1", "05e3ac9a4f6e3b90", "SERVER"]
     );
     assert_eq!(
         [
-            &joined["tags"]["result_status"],
-            &joined["localEndpoint"]["serviceName"]
+            &joined_span["tags"]["result_status"],
+            &joined_span["localEndpoint"]["serviceName"]
         ],
         ["200", "edge"]
     );
     assert_eq!(
-        (new["traceId"].as_str().unwrap().len(), &new["shared"]),
+        (
+            new_span["traceId"].as_str().unwrap().len(),
+            &new_span["shared"]
+        ),
         (32, &json!(false))
     );
 }
 
 #[tokio::test]
-async fn json_that_does_not_fit_the_method_reaches_no_host() {
+async fn invalid_json_arguments_are_rejected_before_forwarding() {
     let method = json!({ "path": "/pay", "service": "com.x.Pay", "method": "pay(long,java.lang.Object)", "parameters": ["id", "note"] });
-    let web = Web::with_filters(
+    let web = WebProxy::with_filters(
         json!([{ "type": "transcoder", "config": { "type": "json2dubbo", "methods": [method] } }]),
     )
     .await;
@@ -392,7 +405,7 @@ async fn json_that_does_not_fit_the_method_reaches_no_host() {
     ];
     for (line, body, status, message) in cases {
         let (method, path) = line.split_once(' ').unwrap();
-        let reply = send(web.addr, method, path, &[], body).await;
+        let reply = send_http1(web.addr, method, path, &[], body).await;
         assert!(
             reply.status == status && reply.json()["message"].as_str().unwrap().contains(message),
             "{body:.40}: {}",

@@ -16,18 +16,18 @@ use tokio::time::{sleep, timeout};
 use crate::support::*;
 
 /// Starts a host that echoes each request in its response.
-async fn mirror_host() -> SocketAddr {
-    let (listener, addr) = host().await;
+async fn http_echo_host() -> SocketAddr {
+    let (listener, addr) = bind_host().await;
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             tokio::spawn(async move {
-                let mut seen = Vec::new();
+                let mut received = Vec::new();
                 while stream
-                    .read_buf(&mut seen)
+                    .read_buf(&mut received)
                     .await
                     .is_ok_and(|count| count > 0)
                 {
-                    let text = String::from_utf8_lossy(&seen).to_lowercase();
+                    let text = String::from_utf8_lossy(&received).to_lowercase();
                     let Some(head) = text.find("\r\n\r\n") else {
                         continue;
                     };
@@ -36,18 +36,18 @@ async fn mirror_host() -> SocketAddr {
                         .nth(1)
                         .and_then(|rest| rest.lines().next());
                     let length: usize = length.map_or(0, |length| length.parse().unwrap());
-                    let whole = if text.contains("transfer-encoding: chunked") {
+                    let is_complete = if text.contains("transfer-encoding: chunked") {
                         text.ends_with("0\r\n\r\n")
                     } else {
-                        seen.len() >= head + 4 + length
+                        received.len() >= head + 4 + length
                     };
-                    if whole {
-                        let answer = format!(
+                    if is_complete {
+                        let response = format!(
                             "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{text}",
                             text.len()
                         );
-                        let _ = stream.write_all(answer.as_bytes()).await;
-                        seen.clear();
+                        let _ = stream.write_all(response.as_bytes()).await;
+                        received.clear();
                     }
                 }
             });
@@ -57,7 +57,7 @@ async fn mirror_host() -> SocketAddr {
 }
 
 pub async fn proxy_for_http() -> Proxy {
-    let mut proxy = proxy(&[mirror_host().await], "", "");
+    let mut proxy = start_proxy(&[http_echo_host().await], "", "");
     let file = proxy.file();
     let text = std::fs::read_to_string(&file).unwrap();
     let text = text.replace("\"dubbo\"", "\"Http1\"");
@@ -74,8 +74,8 @@ pub async fn proxy_for_http() -> Proxy {
 }
 
 /// Starts an HTTP/2 proxy with a host that always returns 200.
-pub async fn proxy_for_http_two() -> Proxy {
-    let (listener, addr) = host().await;
+pub async fn proxy_for_http2() -> Proxy {
+    let (listener, addr) = bind_host().await;
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let service = service_fn(|_| async {
@@ -87,7 +87,7 @@ pub async fn proxy_for_http_two() -> Proxy {
             tokio::spawn(serving);
         }
     });
-    let mut proxy = proxy(&[addr], "", "");
+    let mut proxy = start_proxy(&[addr], "", "");
     let text = std::fs::read_to_string(proxy.file()).unwrap();
     let text = text.replace("\"dubbo\"", "\"Http2\"").replace(
         r#""headers": [{"name": "service", "value": "com.x.Echo"}]"#,
@@ -98,86 +98,95 @@ pub async fn proxy_for_http_two() -> Proxy {
     proxy
 }
 
-pub async fn connect_two(addr: SocketAddr) -> SendRequest<Empty<Bytes>> {
+pub async fn connect_http2(addr: SocketAddr) -> SendRequest<Empty<Bytes>> {
     let stream = TokioIo::new(TcpStream::connect(addr).await.unwrap());
-    let shaken = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await;
-    let (sender, connection) = shaken.unwrap();
+    let handshake_result =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await;
+    let (sender, connection) = handshake_result.unwrap();
     tokio::spawn(connection);
     sender
 }
 
 /// Sends a request and returns everything received until the connection closes or goes idle.
-async fn talk(addr: SocketAddr, request: &[u8]) -> String {
+async fn send_raw_request(addr: SocketAddr, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(addr).await.unwrap();
     stream.write_all(request).await.unwrap();
 
     // The connection counts as idle only after the response has started.
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let mut read_timeout = wait_timeout();
-    while let Ok(Ok(1..)) = timeout(read_timeout, stream.read_buf(&mut answer)).await {
+    while let Ok(Ok(1..)) = timeout(read_timeout, stream.read_buf(&mut response)).await {
         read_timeout = Duration::from_millis(500);
     }
 
-    String::from_utf8_lossy(&answer).to_lowercase()
+    String::from_utf8_lossy(&response).to_lowercase()
 }
 
 #[tokio::test]
-async fn a_request_that_can_be_read_in_two_ways_is_refused_or_read_in_one() {
+async fn ambiguous_requests_are_rejected_or_normalized() {
     let proxy = proxy_for_http().await;
-    let refused: [&[u8]; 5] = [
+    let invalid_requests: [&[u8]; 5] = [
         b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab",
         b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: -1\r\n\r\n",
         b"GET / HTTP/1.1\r\nHost: x\r\nA: b\r\n folded\r\n\r\n",
         b"GET / HTTP/1.1\r\nHost: x\r\nA : b\r\n\r\n",
         b"\x16\x03\x01\x02\0",
     ];
-    for request in refused {
-        let answer = talk(proxy.addr, request).await;
+    for request in invalid_requests {
+        let response = send_raw_request(proxy.addr, request).await;
         assert!(
-            answer.is_empty() || answer.starts_with("http/1.1 400"),
-            "{answer}"
+            response.is_empty() || response.starts_with("http/1.1 400"),
+            "{response}"
         );
     }
     // `Content-Length` together with chunked encoding could be used for request smuggling.
     let smuggled = b"POST /one HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n";
-    let answer = talk(proxy.addr, smuggled).await;
+    let response = send_raw_request(proxy.addr, smuggled).await;
     assert!(
-        answer.starts_with("http/1.1 400") || !answer.contains("content-length: 4"),
-        "{answer}"
+        response.starts_with("http/1.1 400") || !response.contains("content-length: 4"),
+        "{response}"
     );
 }
 
 #[tokio::test]
-async fn headers_of_one_connection_stay_with_it() {
+async fn hop_by_hop_headers_are_not_forwarded() {
     let proxy = proxy_for_http().await;
     let request = b"GET /a?b=c HTTP/1.1\r\nHost: x\r\nConnection: keep-alive, X-Secret\r\nX-Secret: 1\r\nKeep-Alive: 5\r\nX-Kept: 1\r\n\r\n";
-    let answer = talk(proxy.addr, request).await;
+    let response = send_raw_request(proxy.addr, request).await;
     assert!(
-        answer.contains("get /a?b=c http/1.1") && answer.contains("x-kept: 1"),
-        "{answer}"
+        response.contains("get /a?b=c http/1.1") && response.contains("x-kept: 1"),
+        "{response}"
     );
     assert!(
-        !answer.contains("x-secret") && !answer.contains("keep-alive: 5"),
-        "{answer}"
+        !response.contains("x-secret") && !response.contains("keep-alive: 5"),
+        "{response}"
     );
 }
 
 #[tokio::test]
-async fn bodies_of_any_length_pass() {
+async fn large_and_chunked_bodies_are_forwarded() {
     let proxy = proxy_for_http().await;
     let body = "x".repeat(300_000);
     let request = format!(
         "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     );
-    assert!(talk(proxy.addr, request.as_bytes()).await.ends_with(&body));
+    assert!(
+        send_raw_request(proxy.addr, request.as_bytes())
+            .await
+            .ends_with(&body)
+    );
     let chunked =
         "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n";
-    assert!(talk(proxy.addr, chunked.as_bytes()).await.contains("hello"));
+    assert!(
+        send_raw_request(proxy.addr, chunked.as_bytes())
+            .await
+            .contains("hello")
+    );
 }
 
 #[tokio::test]
-async fn a_grpc_caller_hears_grpc() {
+async fn grpc_callers_receive_errors_as_grpc_status() {
     let mut proxy = proxy_for_http().await;
     let text = std::fs::read_to_string(proxy.file()).unwrap();
     std::fs::write(
@@ -187,9 +196,9 @@ async fn a_grpc_caller_hears_grpc() {
     .unwrap();
     proxy.restart().await;
     let request = b"POST /x.Y/z HTTP/1.1\r\nHost: x\r\nContent-Type: application/grpc\r\nContent-Length: 0\r\n\r\n";
-    let answer = talk(proxy.addr, request).await;
+    let response = send_raw_request(proxy.addr, request).await;
     assert!(
-        answer.starts_with("http/1.1 200") && answer.contains("grpc-status: 12"),
-        "{answer}"
+        response.starts_with("http/1.1 200") && response.contains("grpc-status: 12"),
+        "{response}"
     );
 }

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod access;
-mod administration;
+mod admin_api;
 mod bad_input;
 mod calls;
 mod configuration;
@@ -11,7 +11,7 @@ mod gateway_filters;
 mod hosts;
 mod http;
 mod routes;
-mod stopping;
+mod shutdown;
 mod streams;
 mod support;
 mod tcp;

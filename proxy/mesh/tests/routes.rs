@@ -4,17 +4,17 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
-use crate::support::host;
+use crate::support::bind_host;
 use crate::web::*;
 
-fn found(conditions: &Value, body: &str) -> Value {
+fn direct_route(conditions: &Value, body: &str) -> Value {
     json!({ "match": conditions, "direct_response": { "status": 200, "body": body } })
 }
 
 #[tokio::test]
 async fn every_form_of_condition_matches_as_in_mosn() {
     let variable = |name: &str, value: &str, model: &str| json!({ "name": name, "value": value, "model": model });
-    let either = json!({ "variables": [
+    let or_conditions = json!({ "variables": [
         variable("x-mosn-method", "PUT", "and"), variable("Http1_request_arg_v", "a b", "or"), { "name": "Http1_cookie_c", "regex": "^[0-9]+$" },
     ]});
     let expression = r#"conditional(request.method == "GET" && !(request.headers["a"] == 'b'), request.path.startsWith("/x"), false) || request.host.matches("^t.?$")"#;
@@ -63,7 +63,7 @@ async fn every_form_of_condition_matches_as_in_mosn() {
             &["GET / service=org.x v=1"],
         ),
         (
-            either,
+            or_conditions,
             &["PUT /?v=a+b", "GET / cookie=a=x;c=12"],
             &["PUT /?v=a", "GET /?v=a+b cookie=c=x"],
         ),
@@ -73,9 +73,9 @@ async fn every_form_of_condition_matches_as_in_mosn() {
             &["GET /x a=b", "GET /y", "PUT /x"],
         ),
     ];
-    for (conditions, matching, others) in cases {
-        let web = Web::start(&json!({ "routes": [found(&conditions, "")] }));
-        for (requests, expected) in [(matching, 200), (others, 404)] {
+    for (conditions, matching, non_matching) in cases {
+        let web = WebProxy::start(&json!({ "routes": [direct_route(&conditions, "")] }));
+        for (requests, expected) in [(matching, 200), (non_matching, 404)] {
             for request in requests {
                 let words: Vec<_> = request.split(' ').collect();
                 let headers: Vec<_> = words[2..]
@@ -83,7 +83,7 @@ async fn every_form_of_condition_matches_as_in_mosn() {
                     .map(|pair| pair.split_once('=').unwrap())
                     .collect();
                 assert_eq!(
-                    send(web.addr, words[0], words[1], &headers, "")
+                    send_http1(web.addr, words[0], words[1], &headers, "")
                         .await
                         .status,
                     expected,
@@ -99,8 +99,8 @@ async fn virtual_hosts_rank_by_name_and_then_by_port() {
     let hosts = |domains: &[&str]| {
         let hosts = domains
             .iter()
-            .map(|domain| json!({ "domains": [domain], "routers": [found(&Value::Null, domain)] }));
-        Web::start(&json!({ "virtual_hosts": hosts.collect::<Vec<_>>() }))
+            .map(|domain| json!({ "domains": [domain], "routers": [direct_route(&Value::Null, domain)] }));
+        WebProxy::start(&json!({ "virtual_hosts": hosts.collect::<Vec<_>>() }))
     };
     let web = hosts(&[
         "*",
@@ -140,7 +140,7 @@ async fn virtual_hosts_rank_by_name_and_then_by_port() {
 #[tokio::test]
 async fn added_headers_append_by_default_and_resolve_variables() {
     let add = |key: &str, value: &str| json!({ "header": { "key": key, "value": value } });
-    let app = app().await;
+    let app = json_echo_host().await;
     let route = json!({ "route": {
         "cluster_variable": "request_header_to",
         "request_headers_to_add": [
@@ -150,8 +150,8 @@ async fn added_headers_append_by_default_and_resolve_variables() {
         "response_headers_to_add": [add("set-cookie", "b=2"), add("code", "%response_code%")],
     }});
     let virtual_host = json!({ "domains": ["*"], "routers": [route], "request_headers_to_add": [add("joined", "outer")], "request_headers_to_remove": ["Dropped"] });
-    let web = Web::start(
-        &json!({ "clusters": [cluster("app", &[app])], "virtual_hosts": [virtual_host] }),
+    let web = WebProxy::start(
+        &json!({ "clusters": [cluster_config("app", &[app])], "virtual_hosts": [virtual_host] }),
     );
     let reply = web
         .get(
@@ -164,14 +164,14 @@ async fn added_headers_append_by_default_and_resolve_variables() {
             ],
         )
         .await;
-    let seen = reply.json();
+    let echoed = reply.json();
     assert_eq!(
-        [&seen["joined"], &seen["set"], &seen["literal"]],
+        [&echoed["joined"], &echoed["set"], &echoed["literal"]],
         ["caller,route,outer", "new", "%no_such%"]
     );
-    assert_eq!(seen["host-address"], app.to_string());
+    assert_eq!(echoed["host-address"], app.to_string());
     assert_eq!(
-        [&seen["dropped"], &seen["argument"], &seen["forged"]],
+        [&echoed["dropped"], &echoed["argument"], &echoed["forged"]],
         [&Value::Null; 3]
     );
     assert_eq!(
@@ -188,19 +188,20 @@ async fn added_headers_append_by_default_and_resolve_variables() {
 
 #[tokio::test]
 async fn the_host_gets_the_checked_path_unless_the_route_rewrites_it() {
-    let to = |conditions: Value, key: &str, rewrite: Value| json!({ "match": conditions, "route": { "cluster_name": "app", key: rewrite } });
+    let route_with_rewrite = |conditions: Value, key: &str, rewrite: Value| json!({ "match": conditions, "route": { "cluster_name": "app", key: rewrite } });
     let routes = [
-        to(json!({ "prefix": "/api" }), "prefix_rewrite", "/v1".into()),
-        to(json!({ "path": "/old" }), "prefix_rewrite", "/new".into()),
-        to(
+        route_with_rewrite(json!({ "prefix": "/api" }), "prefix_rewrite", "/v1".into()),
+        route_with_rewrite(json!({ "path": "/old" }), "prefix_rewrite", "/new".into()),
+        route_with_rewrite(
             json!({ "prefix": "/r/" }),
             "regex_rewrite",
             json!({ "pattern": { "regex": "^/r/(.*)" }, "substitution": "/s/$1" }),
         ),
         json!({ "route": { "cluster_name": "app" } }),
     ];
-    let web =
-        Web::start(&json!({ "clusters": [cluster("app", &[app().await])], "routes": routes }));
+    let web = WebProxy::start(
+        &json!({ "clusters": [cluster_config("app", &[json_echo_host().await])], "routes": routes }),
+    );
     for (sent, expected) in [
         ("//a/%2e/b%2Fc?q=%20", "/a/b%2Fc?q=%20"),
         ("/api/a%2Fb?q", "/v1/a%2Fb?q"),
@@ -218,9 +219,9 @@ async fn the_host_gets_the_checked_path_unless_the_route_rewrites_it() {
 }
 
 #[tokio::test]
-async fn a_message_passes_byte_for_byte() {
-    let (listener, addr) = host().await;
-    let web = Web::start(&json!({ "clusters": [cluster("app", &[addr])] }));
+async fn http1_messages_are_forwarded_byte_for_byte() {
+    let (listener, addr) = bind_host().await;
+    let web = WebProxy::start(&json!({ "clusters": [cluster_config("app", &[addr])] }));
     let request = "GET /find?q={\"a\":<1>} HTTP/1.1\r\nX-b: 1\r\nHOST: a\r\nx-B: 2\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nquery\r\n0\r\nSum: 5\r\n\r\n";
     let response = "HTTP/1.1 299 Quite Fine\r\ncontent-LENGTH: 2\r\nETag: x\r\n\r\nok";
     let mut caller = TcpStream::connect(web.addr).await.unwrap();
@@ -229,7 +230,7 @@ async fn a_message_passes_byte_for_byte() {
         .write_all(request.repeat(2).as_bytes())
         .await
         .unwrap();
-    let mut upstream = soon(listener.accept()).await.unwrap().0;
+    let mut upstream = with_timeout(listener.accept()).await.unwrap().0;
     for interim in ["", "HTTP/1.1 103 Early Hints\r\n\r\n"] {
         assert_eq!(read_until(&mut upstream, "5\r\n\r\n").await, request);
         upstream
@@ -242,7 +243,7 @@ async fn a_message_passes_byte_for_byte() {
 
 #[tokio::test]
 async fn malformed_requests_get_an_error_and_a_counter() {
-    let web = Web::with_filters(json!([])).await;
+    let web = WebProxy::with_filters(json!([])).await;
     let chunked = "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
     let heads = [
         (
@@ -296,9 +297,9 @@ async fn malformed_requests_get_an_error_and_a_counter() {
 
 #[tokio::test]
 async fn other_protocols_fall_back_to_tcp() {
-    let (listener, addr) = host().await;
-    let web = Web::start(&json!({
-        "clusters": [cluster("app", &[app().await]), cluster("other", &[addr])],
+    let (listener, addr) = bind_host().await;
+    let web = WebProxy::start(&json!({
+        "clusters": [cluster_config("app", &[json_echo_host().await]), cluster_config("other", &[addr])],
         "proxy": { "fallback_for_unknown_protocol": true },
         "network_filter": { "type": "tcp_proxy", "config": { "cluster": "other" } },
     }));
@@ -306,13 +307,13 @@ async fn other_protocols_fall_back_to_tcp() {
     let mut caller = TcpStream::connect(web.addr).await.unwrap();
     caller.write_all(b"PING\r\n").await.unwrap();
     assert_eq!(
-        read_until(&mut soon(listener.accept()).await.unwrap().0, "\n").await,
+        read_until(&mut with_timeout(listener.accept()).await.unwrap().0, "\n").await,
         "PING\r\n"
     );
 }
 
 #[test]
-fn check_names_what_it_ignores() {
+fn check_warns_about_ignored_settings() {
     for (setup, message) in [
         (
             json!({ "filters": [{ "type": "company_login" }] }),
@@ -327,19 +328,19 @@ fn check_names_what_it_ignores() {
             "Go plugins is not supported",
         ),
         (
-            json!({ "routes": [found(&json!({ "dsl_expressions": [{ "expression": "request.size > 1" }] }), "")] }),
+            json!({ "routes": [direct_route(&json!({ "dsl_expressions": [{ "expression": "request.size > 1" }] }), "")] }),
             "the route never matches",
         ),
         (
-            json!({ "routes": [found(&json!({ "variables": [{ "name": "nope", "value": "1" }] }), "")] }),
+            json!({ "routes": [direct_route(&json!({ "variables": [{ "name": "nope", "value": "1" }] }), "")] }),
             "unknown variable",
         ),
     ] {
-        let warnings = check(&setup).unwrap();
+        let warnings = check_setup(&setup).unwrap();
         assert!(warnings.contains(message), "{warnings}");
     }
 
     let restricted = json!({ "direct_response": {}, "per_filter_config": { "ip_access": {} } });
-    let error = check(&json!({ "routes": [restricted] })).unwrap_err();
+    let error = check_setup(&json!({ "routes": [restricted] })).unwrap_err();
     assert!(error.contains("runs before routing"), "{error}");
 }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 pub struct Proxy {
     pub addr: SocketAddr,
     pub mesh: Mesh,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Proxy {
@@ -29,11 +29,11 @@ impl Proxy {
     }
 
     pub fn file(&self) -> PathBuf {
-        self.folder.path().join("mosn.json")
+        self.directory.path().join("mosn.json")
     }
 }
 
-pub fn configuration(port: u16, hosts: &[SocketAddr], cluster: &str, route: &str) -> String {
+pub fn dubbo_configuration(port: u16, hosts: &[SocketAddr], cluster: &str, route: &str) -> String {
     let hosts: Vec<_> = hosts
         .iter()
         .map(|host| format!(r#"{{"address": "{host}"}}"#))
@@ -50,22 +50,22 @@ pub fn configuration(port: u16, hosts: &[SocketAddr], cluster: &str, route: &str
     )
 }
 
-pub fn proxy(hosts: &[SocketAddr], cluster: &str, route: &str) -> Proxy {
-    let folder = tempfile::tempdir().unwrap();
+pub fn start_proxy(hosts: &[SocketAddr], cluster: &str, route: &str) -> Proxy {
+    let directory = tempfile::tempdir().unwrap();
     let port = free_port();
-    let file = folder.path().join("mosn.json");
-    std::fs::write(&file, configuration(port, hosts, cluster, route)).unwrap();
-    let (mesh, problems) = Mesh::start(file.to_str().unwrap()).unwrap();
-    assert_eq!(problems, []);
+    let file = directory.path().join("mosn.json");
+    std::fs::write(&file, dubbo_configuration(port, hosts, cluster, route)).unwrap();
+    let (mesh, diagnostics) = Mesh::start(file.to_str().unwrap()).unwrap();
+    assert_eq!(diagnostics, []);
     Proxy {
         addr: ([127, 0, 0, 1], port).into(),
         mesh,
-        folder,
+        directory,
     }
 }
 
 /// Builds a `com.x.Echo` request with a byte array argument.
-pub fn request(id: u64, content: &[u8]) -> Vec<u8> {
+pub fn dubbo_request(id: u64, content: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     for word in ["2.0.2", "com.x.Echo", "1.0.0", "echo", "[B"] {
         body.push(word.len() as u8);
@@ -78,19 +78,19 @@ pub fn request(id: u64, content: &[u8]) -> Vec<u8> {
     frame
 }
 
-pub fn answer(id: u64, body: &[u8]) -> Vec<u8> {
+pub fn dubbo_response(id: u64, body: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
     write_event(&mut frame, Kind::Response { status: 20 }, 2, id, body);
     frame
 }
 
 /// One end of a Dubbo connection.
-pub struct Peer {
+pub struct DubboPeer {
     pub stream: TcpStream,
     buffer: Vec<u8>,
 }
 
-impl Peer {
+impl DubboPeer {
     pub fn new(stream: TcpStream) -> Self {
         Self {
             stream,
@@ -111,10 +111,10 @@ impl Peer {
     pub async fn receive(&mut self) -> Option<(Kind, u64, Vec<u8>)> {
         loop {
             if let Decoded::Frame { frame, bytes } = decode(&self.buffer, usize::MAX).unwrap() {
-                let found = (frame.head.kind, frame.head.id, frame.body.to_vec());
+                let received = (frame.head.kind, frame.head.id, frame.body.to_vec());
                 self.buffer.drain(..bytes);
-                if !matches!(found.0, Kind::Event { .. }) {
-                    return Some(found);
+                if !matches!(received.0, Kind::Event { .. }) {
+                    return Some(received);
                 }
                 continue;
             }
@@ -130,7 +130,7 @@ impl Peer {
     }
 
     /// Returns the status of the next response.
-    pub async fn failure_or_answer(&mut self) -> u8 {
+    pub async fn receive_status(&mut self) -> u8 {
         match self.receive().await {
             Some((Kind::Response { status }, ..)) => status,
             other => panic!("{other:?}"),
@@ -138,7 +138,7 @@ impl Peer {
     }
 
     /// Returns the ID, status and message of a failed call.
-    pub async fn failure(&mut self) -> (u64, u8, String) {
+    pub async fn receive_failure(&mut self) -> (u64, u8, String) {
         let Some((Kind::Response { status }, id, body)) = self.receive().await else {
             panic!("no answer");
         };
@@ -150,7 +150,7 @@ impl Peer {
 }
 
 /// Binds a listener through which the test acts as a host.
-pub async fn host() -> (TcpListener, SocketAddr) {
+pub async fn bind_host() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     (listener, addr)
@@ -158,22 +158,22 @@ pub async fn host() -> (TcpListener, SocketAddr) {
 
 /// Starts a host that echoes each request's body, responding to each batch in reverse order.
 pub async fn echo_host() -> SocketAddr {
-    let (listener, addr) = host().await;
+    let (listener, addr) = bind_host().await;
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(async move {
-                let mut peer = Peer::new(stream);
+                let mut peer = DubboPeer::new(stream);
                 while let Some((_, id, body)) = peer.receive().await {
-                    let mut answers = vec![answer(id, &body)];
+                    let mut responses = vec![dubbo_response(id, &body)];
                     while let Ok(Decoded::Frame { frame, bytes }) = decode(&peer.buffer, usize::MAX)
                     {
                         if matches!(frame.head.kind, Kind::Request { .. }) {
-                            answers.push(answer(frame.head.id, frame.body));
+                            responses.push(dubbo_response(frame.head.id, frame.body));
                         }
                         peer.buffer.drain(..bytes);
                     }
-                    answers.reverse();
-                    if peer.stream.write_all(&answers.concat()).await.is_err() {
+                    responses.reverse();
+                    if peer.stream.write_all(&responses.concat()).await.is_err() {
                         return;
                     }
                 }

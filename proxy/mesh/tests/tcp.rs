@@ -6,8 +6,8 @@ use tokio::net::TcpStream;
 use crate::support::*;
 
 /// Starts a host that echoes bytes until the end of the stream.
-pub async fn byte_host() -> SocketAddr {
-    let (listener, addr) = host().await;
+pub async fn tcp_echo_host() -> SocketAddr {
+    let (listener, addr) = bind_host().await;
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             tokio::spawn(async move {
@@ -21,7 +21,7 @@ pub async fn byte_host() -> SocketAddr {
 }
 
 pub async fn proxy_for_tcp(hosts: &[SocketAddr]) -> Proxy {
-    let mut proxy = proxy(hosts, "", "");
+    let mut proxy = start_proxy(hosts, "", "");
     let text = std::fs::read_to_string(proxy.file()).unwrap();
     let text = text.replace(
         r#"{"type": "proxy", "config": {"downstream_protocol": "dubbo", "router_config_name": "r"}}"#,
@@ -33,8 +33,8 @@ pub async fn proxy_for_tcp(hosts: &[SocketAddr]) -> Proxy {
 }
 
 #[tokio::test]
-async fn either_side_may_end_first_and_still_hear_the_other() {
-    let proxy = proxy_for_tcp(&[byte_host().await]).await;
+async fn half_closed_connection_still_receives_the_remaining_data() {
+    let proxy = proxy_for_tcp(&[tcp_echo_host().await]).await;
     let mut stream = TcpStream::connect(proxy.addr).await.unwrap();
     let sent: Vec<u8> = (0..5_000_000u32).map(|n| n as u8).collect();
     let (mut reader, mut writer) = stream.split();

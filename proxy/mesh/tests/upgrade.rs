@@ -14,19 +14,19 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::http::{connect_two, proxy_for_http, proxy_for_http_two};
+use crate::http::{connect_http2, proxy_for_http, proxy_for_http2};
 use crate::support::*;
-use crate::tcp::{byte_host, proxy_for_tcp};
+use crate::tcp::{proxy_for_tcp, tcp_echo_host};
 
 /// Callers that send continuously and never reconnect.
-struct Load {
+struct BackgroundLoad {
     stop: Arc<AtomicBool>,
     calls: Arc<AtomicU64>,
     callers: Vec<JoinHandle<()>>,
 }
 
-impl Load {
-    async fn on(proxy: &Proxy) -> Self {
+impl BackgroundLoad {
+    async fn start(proxy: &Proxy) -> Self {
         let load = Self {
             stop: Arc::default(),
             calls: Arc::default(),
@@ -34,7 +34,7 @@ impl Load {
         };
         let mut callers = Vec::new();
         for _ in 0..20 {
-            let mut peer = Peer::connect(proxy.addr).await;
+            let mut peer = DubboPeer::connect(proxy.addr).await;
             let (stop, calls) = (load.stop.clone(), load.calls.clone());
             callers.push(tokio::spawn(async move {
                 for round in 0.. {
@@ -42,7 +42,7 @@ impl Load {
                         return;
                     }
                     let ids = round * 5..round * 5 + 5;
-                    let requests: Vec<_> = ids.clone().map(|id| request(id, b"x")).collect();
+                    let requests: Vec<_> = ids.clone().map(|id| dubbo_request(id, b"x")).collect();
                     // Send in two parts, so that the second may arrive after a handover.
                     let requests = requests.concat();
                     let (first, second) = requests.split_at(requests.len() / 2 + 3);
@@ -50,10 +50,11 @@ impl Load {
                     tokio::task::yield_now().await;
                     peer.send(second).await;
                     for _ in ids.clone() {
-                        let answer = peer.receive().await.expect("the connection was lost");
+                        let response = peer.receive().await.expect("the connection was lost");
                         assert!(
-                            answer.0 == Kind::Response { status: 20 } && ids.contains(&answer.1),
-                            "{answer:?}"
+                            response.0 == Kind::Response { status: 20 }
+                                && ids.contains(&response.1),
+                            "{response:?}"
                         );
                         calls.fetch_add(1, Relaxed);
                     }
@@ -63,7 +64,7 @@ impl Load {
         Self { callers, ..load }
     }
 
-    async fn goes_on(&self) {
+    async fn wait_for_progress(&self) {
         let before = self.calls.load(Relaxed);
         eventually_async("500 more calls", async || {
             assert!(
@@ -75,7 +76,7 @@ impl Load {
         .await;
     }
 
-    async fn end(self) {
+    async fn stop_and_join(self) {
         self.stop.store(true, Relaxed);
         for caller in self.callers {
             caller.await.unwrap();
@@ -83,69 +84,69 @@ impl Load {
     }
 }
 
-fn with_upgrade(proxy: &Proxy) -> String {
+fn enable_hot_upgrade(proxy: &Proxy) -> String {
     let file = proxy.file();
-    let folder = file.parent().unwrap().display().to_string();
+    let directory = file.parent().unwrap().display().to_string();
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::write(
         &file,
-        text.replacen('{', &format!("{{\"uds_dir\": \"{folder}\", "), 1),
+        text.replacen('{', &format!("{{\"uds_dir\": \"{directory}\", "), 1),
     )
     .unwrap();
     file.display().to_string()
 }
 
 #[tokio::test]
-async fn a_new_process_takes_over_without_a_failed_call_or_a_new_connection() {
-    let mut proxy = proxy(&[echo_host().await, echo_host().await], "", "");
-    let file = with_upgrade(&proxy);
+async fn hot_upgrade_loses_no_call_and_no_connection() {
+    let mut proxy = start_proxy(&[echo_host().await, echo_host().await], "", "");
+    let file = enable_hot_upgrade(&proxy);
     proxy.restart().await;
-    let load = Load::on(&proxy).await;
+    let load = BackgroundLoad::start(&proxy).await;
     for _ in 0..3 {
-        load.goes_on().await;
-        let began = Instant::now();
-        let (new, _) = Mesh::start(&file).unwrap();
-        let old = std::mem::replace(&mut proxy.mesh, new);
-        old.replaced().await;
-        drop(old);
+        load.wait_for_progress().await;
+        let started_at = Instant::now();
+        let (new_mesh, _) = Mesh::start(&file).unwrap();
+        let old_mesh = std::mem::replace(&mut proxy.mesh, new_mesh);
+        old_mesh.wait_until_replaced().await;
+        drop(old_mesh);
         assert!(
-            began.elapsed() < Duration::from_secs(15),
+            started_at.elapsed() < Duration::from_secs(15),
             "{:?}",
-            began.elapsed()
+            started_at.elapsed()
         );
     }
-    load.goes_on().await;
-    load.end().await;
+    load.wait_for_progress().await;
+    load.stop_and_join().await;
 }
 
 #[tokio::test]
-async fn a_new_process_that_dies_takes_nothing_with_it() {
-    let mut proxy = proxy(&[echo_host().await], "", "");
-    with_upgrade(&proxy);
+async fn old_process_keeps_serving_if_the_new_one_crashes() {
+    let mut proxy = start_proxy(&[echo_host().await], "", "");
+    enable_hot_upgrade(&proxy);
     proxy.restart().await;
-    let load = Load::on(&proxy).await;
+    let load = BackgroundLoad::start(&proxy).await;
     let socket = proxy.file().with_file_name("diwan-mesh.sock");
-    for says_ready in [false, true] {
-        load.goes_on().await;
-        let mut new = UnixStream::connect(&socket).unwrap();
+    for sends_ready in [false, true] {
+        load.wait_for_progress().await;
+        let mut new_process = UnixStream::connect(&socket).unwrap();
         // Read one listener message and the end-of-listeners message.
         let mut offered = vec![0; 5 + proxy.addr.to_string().len() + 5];
-        new.read_exact(&mut offered).unwrap();
-        if says_ready {
-            new.write_all(&[3, 0, 0, 0, 0]).unwrap();
+        new_process.read_exact(&mut offered).unwrap();
+        if sends_ready {
+            new_process.write_all(&[3, 0, 0, 0, 0]).unwrap();
         }
-        drop(new);
-        load.goes_on().await;
+        drop(new_process);
+        load.wait_for_progress().await;
     }
     // New callers are also served.
-    Load::on(&proxy).await.end().await;
-    load.end().await;
+    BackgroundLoad::start(&proxy).await.stop_and_join().await;
+    load.stop_and_join().await;
 }
 
 #[tokio::test]
 async fn http_connections_move_between_two_requests() {
     let mut proxy = proxy_for_http().await;
-    let file = with_upgrade(&proxy);
+    let file = enable_hot_upgrade(&proxy);
     proxy.restart().await;
     let stop = Arc::new(AtomicBool::new(false));
     let mut callers = Vec::new();
@@ -165,13 +166,13 @@ async fn http_connections_move_between_two_requests() {
                 stream.write_all(first.as_bytes()).await.unwrap();
                 tokio::task::yield_now().await;
                 stream.write_all(second.as_bytes()).await.unwrap();
-                let mut answer = Vec::new();
+                let mut response = Vec::new();
                 loop {
                     assert!(
-                        stream.read_buf(&mut answer).await.unwrap() > 0,
+                        stream.read_buf(&mut response).await.unwrap() > 0,
                         "the connection was lost"
                     );
-                    let text = String::from_utf8_lossy(&answer);
+                    let text = String::from_utf8_lossy(&response);
                     let Some((head, rest)) = text.split_once("\r\n\r\n") else {
                         continue;
                     };
@@ -196,9 +197,9 @@ async fn http_connections_move_between_two_requests() {
     }
     for _ in 0..3 {
         sleep(Duration::from_millis(200)).await;
-        let (new, _) = Mesh::start(&file).unwrap();
-        let old = std::mem::replace(&mut proxy.mesh, new);
-        tokio::time::timeout(Duration::from_secs(15), old.replaced())
+        let (new_mesh, _) = Mesh::start(&file).unwrap();
+        let old_mesh = std::mem::replace(&mut proxy.mesh, new_mesh);
+        tokio::time::timeout(Duration::from_secs(15), old_mesh.wait_until_replaced())
             .await
             .unwrap();
     }
@@ -210,12 +211,12 @@ async fn http_connections_move_between_two_requests() {
 }
 
 /// Performs `times` hot upgrades, letting some traffic pass before each.
-async fn replace(proxy: &mut Proxy, file: &str, times: usize) {
+async fn hot_upgrade(proxy: &mut Proxy, file: &str, times: usize) {
     for _ in 0..times {
         sleep(Duration::from_millis(100)).await;
-        let (new, _) = Mesh::start(file).unwrap();
-        let old = std::mem::replace(&mut proxy.mesh, new);
-        tokio::time::timeout(Duration::from_secs(15), old.replaced())
+        let (new_mesh, _) = Mesh::start(file).unwrap();
+        let old_mesh = std::mem::replace(&mut proxy.mesh, new_mesh);
+        tokio::time::timeout(Duration::from_secs(15), old_mesh.wait_until_replaced())
             .await
             .unwrap();
     }
@@ -223,9 +224,9 @@ async fn replace(proxy: &mut Proxy, file: &str, times: usize) {
 }
 
 #[tokio::test]
-async fn connections_that_are_passed_on_move_with_all_that_is_on_its_way() {
-    let mut proxy = proxy_for_tcp(&[byte_host().await]).await;
-    let file = with_upgrade(&proxy);
+async fn tcp_connections_are_handed_over_with_their_buffered_data() {
+    let mut proxy = proxy_for_tcp(&[tcp_echo_host().await]).await;
+    let file = enable_hot_upgrade(&proxy);
     proxy.restart().await;
     let stop = Arc::new(AtomicBool::new(false));
     let mut callers = Vec::new();
@@ -237,21 +238,21 @@ async fn connections_that_are_passed_on_move_with_all_that_is_on_its_way() {
         let writing = tokio::spawn(async move {
             let mut sent = 0u64;
             while !stop.load(Relaxed) || sent <= 100_000 {
-                let piece: Vec<u8> = (0..50_000).map(|n| (sent + n) as u8 ^ caller).collect();
-                writer.write_all(&piece).await.unwrap();
-                sent += piece.len() as u64;
+                let chunk: Vec<u8> = (0..50_000).map(|n| (sent + n) as u8 ^ caller).collect();
+                writer.write_all(&chunk).await.unwrap();
+                sent += chunk.len() as u64;
             }
             writer.shutdown().await.unwrap();
             sent
         });
         let reading = tokio::spawn(async move {
-            let (mut received, mut piece) = (0u64, vec![0; 1 << 16]);
+            let (mut received, mut chunk) = (0u64, vec![0; 1 << 16]);
             loop {
-                let count = reader.read(&mut piece).await.unwrap();
+                let count = reader.read(&mut chunk).await.unwrap();
                 if count == 0 {
                     return received;
                 }
-                for byte in &piece[..count] {
+                for byte in &chunk[..count] {
                     assert_eq!(*byte, received as u8 ^ caller, "at {received}");
                     received += 1;
                 }
@@ -259,7 +260,7 @@ async fn connections_that_are_passed_on_move_with_all_that_is_on_its_way() {
         });
         callers.push((writing, reading));
     }
-    replace(&mut proxy, &file, 3).await;
+    hot_upgrade(&mut proxy, &file, 3).await;
     stop.store(true, Relaxed);
     for (writing, reading) in callers {
         let sent = writing.await.unwrap();
@@ -271,28 +272,28 @@ async fn connections_that_are_passed_on_move_with_all_that_is_on_its_way() {
 /// Starts a host that responds to its first slow request when signalled, and to others immediately.
 /// It disconnects if the sender is dropped.
 async fn slow_host() -> (SocketAddr, oneshot::Sender<()>) {
-    let (listener, addr) = host().await;
-    let (answer_now, told) = oneshot::channel();
+    let (listener, addr) = bind_host().await;
+    let (release_response, release_signal) = oneshot::channel();
     tokio::spawn(async move {
-        let mut told = Some(told);
+        let mut release_signal = Some(release_signal);
         while let Ok((stream, _)) = listener.accept().await {
-            let mut told = told.take();
+            let mut release_signal = release_signal.take();
             tokio::spawn(async move {
-                let mut peer = Peer::new(stream);
-                let mut slow = None;
+                let mut peer = DubboPeer::new(stream);
+                let mut slow_id = None;
                 loop {
                     tokio::select! {
                         frame = peer.receive() => match frame {
                             Some((_, id, body)) if body.windows(4).any(|part| part == b"slow") => {
-                                slow = Some(id);
+                                slow_id = Some(id);
                             }
-                            Some((_, id, body)) => peer.send(&answer(id, &body)).await,
+                            Some((_, id, body)) => peer.send(&dubbo_response(id, &body)).await,
                             None => return,
                         },
-                        answer_now = async { told.as_mut().unwrap().await }, if told.is_some() && slow.is_some() => {
-                            told = None;
-                            match answer_now {
-                                Ok(()) => peer.send(&answer(slow.unwrap(), b"late")).await,
+                        release_response = async { release_signal.as_mut().unwrap().await }, if release_signal.is_some() && slow_id.is_some() => {
+                            release_signal = None;
+                            match release_response {
+                                Ok(()) => peer.send(&dubbo_response(slow_id.unwrap(), b"late")).await,
                                 Err(_) => return,
                             }
                         }
@@ -301,78 +302,78 @@ async fn slow_host() -> (SocketAddr, oneshot::Sender<()>) {
             });
         }
     });
-    (addr, answer_now)
+    (addr, release_response)
 }
 
 #[tokio::test]
-async fn answers_that_are_due_follow_their_connection() {
+async fn pending_responses_reach_a_handed_over_connection() {
     // The host responds to the first request last, after the process has been replaced.
-    let (addr, answer_now) = slow_host().await;
-    let mut proxy = proxy(&[addr], "", "");
-    let file = with_upgrade(&proxy);
+    let (addr, release_response) = slow_host().await;
+    let mut proxy = start_proxy(&[addr], "", "");
+    let file = enable_hot_upgrade(&proxy);
     proxy.restart().await;
-    let mut caller = Peer::connect(proxy.addr).await;
-    caller.send(&request(1, b"slow")).await;
-    caller.send(&request(2, b"x")).await;
+    let mut caller = DubboPeer::connect(proxy.addr).await;
+    caller.send(&dubbo_request(1, b"slow")).await;
+    caller.send(&dubbo_request(2, b"x")).await;
     assert_eq!(caller.receive().await.unwrap().1, 2);
-    let (new, _) = Mesh::start(&file).unwrap();
-    let old = std::mem::replace(&mut proxy.mesh, new);
+    let (new_mesh, _) = Mesh::start(&file).unwrap();
+    let old_mesh = std::mem::replace(&mut proxy.mesh, new_mesh);
     // Meanwhile, the new process serves other requests.
     for id in 3..50 {
-        caller.send(&request(id, b"x")).await;
+        caller.send(&dubbo_request(id, b"x")).await;
         assert_eq!(caller.receive().await.unwrap().1, id);
         sleep(Duration::from_millis(5)).await;
     }
-    answer_now.send(()).unwrap();
+    release_response.send(()).unwrap();
     let (kind, id, body) = caller.receive().await.unwrap();
     assert_eq!(
         (kind, id, &*body),
         (Kind::Response { status: 20 }, 1, &b"late"[..])
     );
-    old.replaced().await;
-    caller.send(&request(50, b"x")).await;
+    old_mesh.wait_until_replaced().await;
+    caller.send(&dubbo_request(50, b"x")).await;
     assert_eq!(caller.receive().await.unwrap().1, 50);
 }
 
 /// Sets up a caller whose slow response is still pending when the old process exits.
-async fn outlived(route: &str) -> (Proxy, Peer, oneshot::Sender<()>) {
-    let (addr, answer_now) = slow_host().await;
-    let mut proxy = proxy(&[addr], "", route);
-    let file = with_upgrade(&proxy);
+async fn upgrade_with_pending_call(route: &str) -> (Proxy, DubboPeer, oneshot::Sender<()>) {
+    let (addr, release_response) = slow_host().await;
+    let mut proxy = start_proxy(&[addr], "", route);
+    let file = enable_hot_upgrade(&proxy);
     let text = std::fs::read_to_string(&file).unwrap();
     let wait_max = r#""graceful_timeout": "100ms", "processor""#;
     std::fs::write(&file, text.replace(r#""processor""#, wait_max)).unwrap();
     proxy.restart().await;
-    let mut caller = Peer::connect(proxy.addr).await;
-    caller.send(&request(1, b"slow")).await;
-    caller.send(&request(2, b"x")).await;
+    let mut caller = DubboPeer::connect(proxy.addr).await;
+    caller.send(&dubbo_request(1, b"slow")).await;
+    caller.send(&dubbo_request(2, b"x")).await;
     assert_eq!(caller.receive().await.unwrap().1, 2);
-    let (new, _) = Mesh::start(&file).unwrap();
-    let old = std::mem::replace(&mut proxy.mesh, new);
-    old.replaced().await;
-    drop(old);
-    (proxy, caller, answer_now)
+    let (new_mesh, _) = Mesh::start(&file).unwrap();
+    let old_mesh = std::mem::replace(&mut proxy.mesh, new_mesh);
+    old_mesh.wait_until_replaced().await;
+    drop(old_mesh);
+    (proxy, caller, release_response)
 }
 
 #[tokio::test]
-async fn an_answer_that_comes_when_the_old_process_is_gone_reaches_its_caller() {
-    let (_proxy, mut caller, answer_now) = outlived("").await;
-    caller.send(&request(3, b"x")).await;
+async fn response_after_the_old_process_exits_reaches_its_caller() {
+    let (_proxy, mut caller, release_response) = upgrade_with_pending_call("").await;
+    caller.send(&dubbo_request(3, b"x")).await;
     assert_eq!(caller.receive().await.unwrap().1, 3);
-    answer_now.send(()).unwrap();
+    release_response.send(()).unwrap();
     let (kind, id, body) = caller.receive().await.unwrap();
     assert_eq!(
         (kind, id, &*body),
         (Kind::Response { status: 20 }, 1, &b"late"[..])
     );
-    caller.send(&request(4, b"x")).await;
+    caller.send(&dubbo_request(4, b"x")).await;
     assert_eq!(caller.receive().await.unwrap().1, 4);
 }
 
 #[tokio::test]
-async fn a_host_that_dies_then_leaves_nobody_waiting() {
-    let (_proxy, mut caller, answer_now) = outlived("").await;
-    drop(answer_now);
+async fn host_disconnect_after_handover_fails_the_pending_call() {
+    let (_proxy, mut caller, release_response) = upgrade_with_pending_call("").await;
+    drop(release_response);
     let (kind, id, _) = caller.receive().await.unwrap();
     assert!(
         matches!(kind, Kind::Response { status } if status != 20),
@@ -382,38 +383,39 @@ async fn a_host_that_dies_then_leaves_nobody_waiting() {
 }
 
 #[tokio::test]
-async fn the_time_of_a_call_goes_on_in_the_new_process() {
-    let began = Instant::now();
-    let (_proxy, mut caller, _answer_now) = outlived(r#", "timeout": "3s""#).await;
+async fn pending_call_times_out_in_the_new_process() {
+    let started_at = Instant::now();
+    let (_proxy, mut caller, _release_response) =
+        upgrade_with_pending_call(r#", "timeout": "3s""#).await;
     let (kind, id, _) = caller.receive().await.unwrap();
     assert!(
         matches!(kind, Kind::Response { status: 30 | 31 }),
         "{kind:?}"
     );
     assert_eq!(id, 1);
-    assert!(began.elapsed() >= Duration::from_secs(3));
+    assert!(started_at.elapsed() >= Duration::from_secs(3));
 }
 
 #[tokio::test]
-async fn http_two_hears_that_it_has_to_connect_again_and_loses_nothing() {
-    let mut proxy = proxy_for_http_two().await;
-    let file = with_upgrade(&proxy);
+async fn http2_clients_reconnect_without_losing_requests() {
+    let mut proxy = proxy_for_http2().await;
+    let file = enable_hot_upgrade(&proxy);
     proxy.restart().await;
     let (stop, addr) = (Arc::new(AtomicBool::new(false)), proxy.addr);
     let mut callers = Vec::new();
     for _ in 0..5 {
         let stop = stop.clone();
         callers.push(tokio::spawn(async move {
-            let (mut sender, mut count, mut connections) = (connect_two(addr).await, 0, 1);
+            let (mut sender, mut count, mut connections) = (connect_http2(addr).await, 0, 1);
             while !stop.load(Relaxed) || count <= 10 {
                 if sender.ready().await.is_err() {
-                    (sender, connections) = (connect_two(addr).await, connections + 1);
+                    (sender, connections) = (connect_http2(addr).await, connections + 1);
                 }
                 let request = hyper::Request::get("http://x/")
                     .body(http_body_util::Empty::<bytes::Bytes>::new())
                     .unwrap();
                 match sender.try_send_request(request).await {
-                    Ok(answer) => assert_eq!(answer.status(), 200),
+                    Ok(response) => assert_eq!(response.status(), 200),
                     // The request was never sent, because the connection had received GOAWAY.
                     Err(mut error) => match error.take_message() {
                         Some(_) => continue,
@@ -425,7 +427,7 @@ async fn http_two_hears_that_it_has_to_connect_again_and_loses_nothing() {
             (count, connections)
         }));
     }
-    replace(&mut proxy, &file, 2).await;
+    hot_upgrade(&mut proxy, &file, 2).await;
     stop.store(true, Relaxed);
     for caller in callers {
         let (count, connections) = caller.await.unwrap();
@@ -437,30 +439,30 @@ async fn http_two_hears_that_it_has_to_connect_again_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn callers_over_tls_lose_no_call_that_was_begun() {
-    let (certificate, key) = crate::hosts::certificate(4000);
+async fn tls_callers_lose_no_in_flight_call() {
+    let (certificate, key) = crate::hosts::localhost_certificate(4000);
     let json = |text: &str| serde_json::to_string(text).unwrap();
-    let mut secret = proxy(&[echo_host().await], "", "");
+    let mut tls_proxy = start_proxy(&[echo_host().await], "", "");
     let context = format!(
         "\"tls_context\": {{\"status\": true, \"cert_chain\": {}, \"private_key\": {}}}, \"filters\"",
         json(&certificate),
         json(&key)
     );
-    crate::hosts::change(&mut secret, "\"filters\"", &context).await;
-    let file = with_upgrade(&secret);
-    secret.restart().await;
+    crate::hosts::edit_config_and_restart(&mut tls_proxy, "\"filters\"", &context).await;
+    let file = enable_hot_upgrade(&tls_proxy);
+    tls_proxy.restart().await;
     // Dubbo consumers receive a read-only event. A second proxy acts as the consumer here and
     // reconnects.
     let context = format!(
         ", \"tls_context\": {{\"status\": true, \"server_name\": \"localhost\", \"ca_cert\": {}}}",
         json(&certificate)
     );
-    let open = proxy(&[secret.addr], &context, "");
-    let load = Load::on(&open).await;
+    let plain_proxy = start_proxy(&[tls_proxy.addr], &context, "");
+    let load = BackgroundLoad::start(&plain_proxy).await;
     for _ in 0..2 {
-        load.goes_on().await;
-        replace(&mut secret, &file, 1).await;
+        load.wait_for_progress().await;
+        hot_upgrade(&mut tls_proxy, &file, 1).await;
     }
-    load.goes_on().await;
-    load.end().await;
+    load.wait_for_progress().await;
+    load.stop_and_join().await;
 }

@@ -5,45 +5,47 @@ use diwan_dubbo::RequestBody;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
-use crate::support::{Peer, answer, host, request};
+use crate::support::{DubboPeer, bind_host, dubbo_request, dubbo_response};
 use crate::web::*;
 
 const MODULE: &str = include_str!("wasm.wat");
 
-fn file(bytes: &[u8]) -> NamedTempFile {
+fn temp_file(bytes: &[u8]) -> NamedTempFile {
     let file = NamedTempFile::new().unwrap();
     std::fs::write(&file, bytes).unwrap();
     file
 }
 
-fn module(text: &str) -> NamedTempFile {
-    file(&wat::parse_str(text).unwrap())
+fn compile_module(text: &str) -> NamedTempFile {
+    temp_file(&wat::parse_str(text).unwrap())
 }
 
-fn filters(module: &NamedTempFile) -> Value {
+fn wasm_filters(module: &NamedTempFile) -> Value {
     json!([{ "type": "proxywasm", "config": { "vm_config": { "path": module.path(), "fuel": 100_000, "memory_mib": 1 } } }])
 }
 
-fn behind(host: &Scripted, module: &NamedTempFile) -> Value {
-    json!({ "clusters": [cluster("app", &[host.addr])], "filters": filters(module), "proxy": { "upstream_protocol": "Http2" } })
+fn setup_with_host(host: &ScriptedHost, module: &NamedTempFile) -> Value {
+    json!({ "clusters": [cluster_config("app", &[host.addr])], "filters": wasm_filters(module), "proxy": { "upstream_protocol": "Http2" } })
 }
 
 #[tokio::test]
 async fn a_filter_changes_pauses_and_responds_to_requests() {
-    let module = module(MODULE);
-    let web = Web::with_filters(filters(&module)).await;
+    let module = compile_module(MODULE);
+    let web = WebProxy::with_filters(wasm_filters(&module)).await;
     let reply = web.get("/", &[("do", "pause")]).await;
     assert_eq!(
         (&reply.json()["n"], reply.headers["n"].to_str().unwrap()),
         (&json!("V"), "11V")
     );
-    let long = "x".repeat(300_000);
+    let long_body = "x".repeat(300_000);
     assert_eq!(
-        send(web.addr, "PUT", "/", &[], &long).await.json()["body"],
-        format!("V{long}")
+        send_http1(web.addr, "PUT", "/", &[], &long_body)
+            .await
+            .json()["body"],
+        format!("V{long_body}")
     );
     assert_eq!(
-        send(web.addr, "PUT", "/", &[], &"x".repeat(9 << 20))
+        send_http1(web.addr, "PUT", "/", &[], &"x".repeat(9 << 20))
             .await
             .status,
         413
@@ -56,8 +58,8 @@ async fn a_filter_changes_pauses_and_responds_to_requests() {
 
 #[tokio::test]
 async fn a_failing_filter_fails_only_its_own_request() {
-    let (module, mut host) = (module(MODULE), Scripted::start(10).await);
-    let web = Web::start(&behind(&host, &module));
+    let (module, mut host) = (compile_module(MODULE), ScriptedHost::start(10).await);
+    let web = WebProxy::start(&setup_with_host(&host, &module));
     let mut in_flight = Vec::new();
     for (action, message) in [
         ("trap", "unreachable"),
@@ -65,8 +67,8 @@ async fn a_failing_filter_fails_only_its_own_request() {
         ("grow", "memory limit"),
     ] {
         in_flight.push((
-            tokio::spawn(send(web.addr, "GET", "/", &[], "")),
-            host.next().await,
+            tokio::spawn(send_http1(web.addr, "GET", "/", &[], "")),
+            host.next_stream().await,
         ));
         let reply = web.get("/", &[("do", action)]).await;
         assert!(
@@ -77,12 +79,12 @@ async fn a_failing_filter_fails_only_its_own_request() {
     }
     // The instance that reached its memory limit is replaced for new requests.
     in_flight.push((
-        tokio::spawn(send(web.addr, "GET", "/", &[], "")),
-        host.next().await,
+        tokio::spawn(send_http1(web.addr, "GET", "/", &[], "")),
+        host.next_stream().await,
     ));
     // The counts in memory and in the global include no failed request.
     for ((reply, accepted), expected) in in_flight.into_iter().zip(["33V", "33V", "33V", "11V"]) {
-        accepted.finish(200);
+        accepted.respond_with_status(200);
         assert_eq!(reply.await.unwrap().headers["n"], expected);
     }
     web.expect_metric("downstream_wasm_failed_total", 3).await;
@@ -93,8 +95,8 @@ async fn a_failing_filter_fails_only_its_own_request() {
 
 #[tokio::test]
 async fn a_reload_replaces_the_module_for_new_requests_only() {
-    let (module, mut host) = (module(MODULE), Scripted::start(10).await);
-    let web = Web::start(&behind(&host, &module));
+    let (module, mut host) = (compile_module(MODULE), ScriptedHost::start(10).await);
+    let web = WebProxy::start(&setup_with_host(&host, &module));
     let mut connection = connect_h2(web.addr).await;
     let mut start = || {
         connection
@@ -102,7 +104,7 @@ async fn a_reload_replaces_the_module_for_new_requests_only() {
             .unwrap()
             .0
     };
-    let (before, held) = (start(), host.next().await);
+    let (old_response, held_stream) = (start(), host.next_stream().await);
     std::fs::write(&module, b"broken").unwrap();
     assert!(web.mesh.reload().is_err());
     web.expect_metric("config_reload_failed_total", 1).await;
@@ -111,20 +113,20 @@ async fn a_reload_replaces_the_module_for_new_requests_only() {
         wat::parse_str(MODULE.replace("\"V\"", "\"W\"")).unwrap(),
     )
     .unwrap();
-    web.reload(&behind(&host, &module));
+    web.reload(&setup_with_host(&host, &module));
     // The worker switches to the new configuration asynchronously.
-    let after = loop {
+    let new_version = loop {
         let response = start();
-        host.next().await.finish(200);
-        let version = soon(response).await.unwrap().headers()["n"].clone();
+        host.next_stream().await.respond_with_status(200);
+        let version = with_timeout(response).await.unwrap().headers()["n"].clone();
         if !version.as_bytes().ends_with(b"V") {
             break version;
         }
     };
-    held.finish(200);
-    assert_eq!(after, "11W");
+    held_stream.respond_with_status(200);
+    assert_eq!(new_version, "11W");
     assert!(
-        soon(before).await.unwrap().headers()["n"]
+        with_timeout(old_response).await.unwrap().headers()["n"]
             .as_bytes()
             .ends_with(b"V")
     );
@@ -132,72 +134,79 @@ async fn a_reload_replaces_the_module_for_new_requests_only() {
 
 #[tokio::test]
 async fn a_filter_sees_and_changes_the_attachments_of_dubbo() {
-    let (module, (listener, addr)) = (module(MODULE), host().await);
-    let web =
-        Web::start(&json!({ "clusters": [cluster("app", &[addr])], "filters": filters(&module) }));
-    let mut consumer = Peer::connect(web.addr).await;
-    consumer.send(&request(1, b"argument")).await;
-    let mut provider = Peer::new(soon(listener.accept()).await.unwrap().0);
+    let (module, (listener, addr)) = (compile_module(MODULE), bind_host().await);
+    let web = WebProxy::start(
+        &json!({ "clusters": [cluster_config("app", &[addr])], "filters": wasm_filters(&module) }),
+    );
+    let mut consumer = DubboPeer::connect(web.addr).await;
+    consumer.send(&dubbo_request(1, b"argument")).await;
+    let mut provider = DubboPeer::new(with_timeout(listener.accept()).await.unwrap().0);
     let (_, id, body) = provider.receive().await.unwrap();
     assert_eq!(
         RequestBody::new(2, &body).attachment("n").unwrap().unwrap(),
         "V"
     );
     provider
-        .send(&answer(id, b"\x94\x02okH\x01a\x91\x01b\x01cZ"))
+        .send(&dubbo_response(id, b"\x94\x02okH\x01a\x91\x01b\x01cZ"))
         .await;
     assert_eq!(
         consumer.receive().await.unwrap().2,
         b"\x94\x02okH\x01a\x91\x01b\x01c\x01n\x0311VZ"
     );
 
-    let mut rejected = request(2, b"");
+    let mut rejected = dubbo_request(2, b"");
     rejected.splice(rejected.len() - 1.., *b"\x02do\x01sZ");
     rejected[15] += 5;
     consumer.send(&rejected).await;
-    assert_eq!(consumer.failure().await, (2, 80, "403|requests".to_owned()));
+    assert_eq!(
+        consumer.receive_failure().await,
+        (2, 80, "403|requests".to_owned())
+    );
 }
 
 #[test]
-fn invalid_modules_are_named_before_the_start() {
+fn check_reports_invalid_modules() {
     let valid = wat::parse_str(MODULE).unwrap();
-    let changed = |from: &str, to: &str| module(&MODULE.replace(from, to));
+    let modified_module = |from: &str, to: &str| compile_module(&MODULE.replace(from, to));
     for (module, message) in [
-        (file(MODULE.as_bytes()), "not a binary WebAssembly module"),
-        (file(&valid[..valid.len() / 2]), "truncated"),
         (
-            changed("(i32.const 1024)", "(i64.const 0)"),
+            temp_file(MODULE.as_bytes()),
+            "not a binary WebAssembly module",
+        ),
+        (temp_file(&valid[..valid.len() / 2]), "truncated"),
+        (
+            modified_module("(i32.const 1024)", "(i64.const 0)"),
             "invalid module",
         ),
         (
-            changed("proxy_abi_version_0_2_1", "other"),
+            modified_module("proxy_abi_version_0_2_1", "other"),
             "not a proxy-wasm module",
         ),
         (
-            changed("proxy_define_metric", "system"),
+            modified_module("proxy_define_metric", "system"),
             "imports env.system",
         ),
         (
-            changed("(export \"memory\") 1", "(export \"memory\") 100"),
+            modified_module("(export \"memory\") 1", "(export \"memory\") 100"),
             "does not start",
         ),
         (
-            changed("(i32.eqz (local.get $bytes))", "(i32.const 0)"),
+            modified_module("(i32.eqz (local.get $bytes))", "(i32.const 0)"),
             "proxy_on_configure: it returned false",
         ),
         (
-            changed(
+            modified_module(
                 "(i32.eqz (local.get $bytes))",
                 "(loop $forever (br $forever)) (i32.const 1)",
             ),
             "used up its fuel",
         ),
     ] {
-        let errors = check(&json!({ "filters": filters(&module) })).unwrap_err();
+        let errors = check_setup(&json!({ "filters": wasm_filters(&module) })).unwrap_err();
         assert!(errors.contains(message), "{errors}");
     }
-    let module = changed("proxy_define_metric", "proxy_grpc_call");
-    let warnings = check(&json!({ "filters": filters(&module) })).unwrap();
+    let module = modified_module("proxy_define_metric", "proxy_grpc_call");
+    let warnings = check_setup(&json!({ "filters": wasm_filters(&module) })).unwrap();
     assert!(
         warnings.contains("proxy_grpc_call, which is not supported"),
         "{warnings}"

@@ -20,37 +20,37 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
 
-use crate::support::host;
+use crate::support::bind_host;
 
 /// Fails a test that would otherwise hang.
-pub async fn soon<T>(future: impl Future<Output = T>) -> T {
+pub async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
     timeout(wait_timeout(), future)
         .await
         .expect("no progress within 60 s")
 }
 
-pub fn cluster(name: &str, hosts: &[SocketAddr]) -> Value {
+pub fn cluster_config(name: &str, hosts: &[SocketAddr]) -> Value {
     json!({ "name": name, "hosts": hosts.iter().map(|host| json!({ "address": host.to_string() })).collect::<Vec<_>>() })
 }
 
 /// A proxy with one worker and one listener for all protocols. The parts that `setup` may have are
 /// `clusters`, `filters`, `routes`, `virtual_hosts`, `proxy`, `network_filter`, `tls` and `tracing`.
-pub struct Web {
+pub struct WebProxy {
     pub addr: SocketAddr,
     admin: SocketAddr,
     pub mesh: Mesh,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 fn write_configuration(
-    folder: &TempDir,
+    directory: &TempDir,
     setup: &Value,
     addr: SocketAddr,
     admin: SocketAddr,
 ) -> String {
-    let or = |key: &str, default: Value| setup.get(key).cloned().unwrap_or(default);
-    let routes = or("routes", json!([{ "route": { "cluster_name": "app" } }]));
-    let mut proxy = or("proxy", json!({}));
+    let setting_or = |key: &str, default: Value| setup.get(key).cloned().unwrap_or(default);
+    let routes = setting_or("routes", json!([{ "route": { "cluster_name": "app" } }]));
+    let mut proxy = setting_or("proxy", json!({}));
     (proxy["downstream_protocol"], proxy["router_config_name"]) = ("Auto".into(), "r".into());
     let chain: Vec<_> = [json!({ "type": "proxy", "config": proxy })]
         .into_iter()
@@ -59,64 +59,71 @@ fn write_configuration(
     let configuration = json!({
         "servers": [{
             "processor": 1,
-            "routers": [{ "router_config_name": "r", "virtual_hosts": or("virtual_hosts", json!([{ "domains": ["*"], "routers": routes }])) }],
+            "routers": [{ "router_config_name": "r", "virtual_hosts": setting_or("virtual_hosts", json!([{ "domains": ["*"], "routers": routes }])) }],
             "listeners": [{ "name": "l", "address": addr.to_string(), "bind_port": true, "filter_chains": [{ "filters": chain, "tls_context_set": setup["tls"] }], "stream_filters": setup["filters"] }],
         }],
-        "cluster_manager": { "clusters": or("clusters", json!([{ "name": "app" }])) },
+        "cluster_manager": { "clusters": setting_or("clusters", json!([{ "name": "app" }])) },
         "admin": { "address": { "socket_address": { "port_value": admin.port() } } },
         "tracing": setup["tracing"],
     });
-    let file = folder.path().join("mosn.json");
+    let file = directory.path().join("mosn.json");
     std::fs::write(&file, configuration.to_string()).unwrap();
     file.to_str().unwrap().to_owned()
 }
 
 /// Returns the messages of `diwan mesh check`, as an error if one is fatal.
-pub fn check(setup: &Value) -> Result<String, String> {
-    let (folder, addr) = (tempfile::tempdir().unwrap(), ([127, 0, 0, 1], 1).into());
-    let join = |all: Vec<Diagnostic>| all.iter().map(|one| format!("{one}\n")).collect();
-    diwan_mesh::check(&write_configuration(&folder, setup, addr, addr))
+pub fn check_setup(setup: &Value) -> Result<String, String> {
+    let (directory, addr) = (tempfile::tempdir().unwrap(), ([127, 0, 0, 1], 1).into());
+    let join = |diagnostics: Vec<Diagnostic>| {
+        diagnostics
+            .iter()
+            .map(|diagnostic| format!("{diagnostic}\n"))
+            .collect()
+    };
+    diwan_mesh::check_config(&write_configuration(&directory, setup, addr, addr))
         .map(join)
         .map_err(join)
 }
 
-impl Web {
+impl WebProxy {
     pub fn start(setup: &Value) -> Self {
         let [addr, admin] = [free_port(), free_port()].map(|port| ([127, 0, 0, 1], port).into());
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let (mesh, warnings) =
-            Mesh::start(&write_configuration(&folder, setup, addr, admin)).unwrap();
+            Mesh::start(&write_configuration(&directory, setup, addr, admin)).unwrap();
         assert_eq!(warnings, []);
         Self {
             addr,
             admin,
             mesh,
-            folder,
+            directory,
         }
     }
 
-    /// Starts a proxy with these filters in front of an [`app`].
+    /// Starts a proxy with these filters in front of an [`json_echo_host`].
     pub async fn with_filters(filters: Value) -> Self {
-        Self::start(&json!({ "clusters": [cluster("app", &[app().await])], "filters": filters }))
+        Self::start(
+            &json!({ "clusters": [cluster_config("app", &[json_echo_host().await])], "filters": filters }),
+        )
     }
 
     pub fn reload(&self, setup: &Value) {
-        write_configuration(&self.folder, setup, self.addr, self.admin);
+        write_configuration(&self.directory, setup, self.addr, self.admin);
         assert_eq!(self.mesh.reload().unwrap(), []);
     }
 
-    pub async fn get(&self, target: &str, headers: &[(&str, &str)]) -> Reply {
-        send(self.addr, "GET", target, headers, "").await
+    pub async fn get(&self, target: &str, headers: &[(&str, &str)]) -> HttpResponse {
+        send_http1(self.addr, "GET", target, headers, "").await
     }
 
-    pub async fn admin(&self, path: &str) -> String {
-        send(self.admin, "GET", path, &[], "").await.text()
+    pub async fn admin_get(&self, path: &str) -> String {
+        send_http1(self.admin, "GET", path, &[], "").await.text()
     }
 
     /// Waits until the first sample whose line starts with `series` has this value.
     pub async fn expect_metric(&self, series: &str, value: u64) {
         eventually_async(&format!("{series} to be {value}"), async || {
-            let metrics = self.admin("/metrics").await;
+            let metrics = self.admin_get("/metrics").await;
             match metrics.lines().find(|line| line.starts_with(series)) {
                 Some(line) if line.ends_with(&format!(" {value}")) => Ok(()),
                 other => Err(other.map(str::to_owned)),
@@ -126,13 +133,13 @@ impl Web {
     }
 }
 
-pub struct Reply {
+pub struct HttpResponse {
     pub status: u16,
     pub headers: HeaderMap,
     pub body: Bytes,
 }
 
-impl Reply {
+impl HttpResponse {
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
@@ -144,13 +151,13 @@ impl Reply {
 }
 
 /// Sends an HTTP/1 request on a new connection.
-pub async fn send(
+pub async fn send_http1(
     addr: SocketAddr,
     method: &str,
     target: &str,
     headers: &[(&str, &str)],
     body: &str,
-) -> Reply {
+) -> HttpResponse {
     let stream = TokioIo::new(TcpStream::connect(addr).await.unwrap());
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
     tokio::spawn(connection);
@@ -163,7 +170,7 @@ pub async fn send(
         .fold(request, |request, (name, value)| {
             request.header(*name, *value)
         });
-    let response = soon(
+    let response = with_timeout(
         sender.send_request(
             request
                 .body(Full::new(Bytes::from(body.to_owned())))
@@ -172,18 +179,18 @@ pub async fn send(
     )
     .await;
     let (parts, body) = response.unwrap().into_parts();
-    Reply {
+    HttpResponse {
         status: parts.status.as_u16(),
         headers: parts.headers,
-        body: soon(body.collect()).await.unwrap().to_bytes(),
+        body: with_timeout(body.collect()).await.unwrap().to_bytes(),
     }
 }
 
 /// Starts an HTTP/1 host.
-pub async fn serve(
+pub async fn start_http1_host(
     respond: impl Fn(Request<Bytes>) -> Response<String> + Clone + Send + Sync + 'static,
 ) -> SocketAddr {
-    let (listener, addr) = host().await;
+    let (listener, addr) = bind_host().await;
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let respond = respond.clone();
@@ -210,15 +217,15 @@ pub async fn serve(
 }
 
 /// Starts a host that describes each request in JSON. Repeated headers are joined with `|`.
-pub async fn app() -> SocketAddr {
-    serve(|request| {
-        let mut seen = json!({ "method": request.method().as_str(), "target": request.uri().to_string(), "body": String::from_utf8_lossy(request.body()) });
+pub async fn json_echo_host() -> SocketAddr {
+    start_http1_host(|request| {
+        let mut description = json!({ "method": request.method().as_str(), "target": request.uri().to_string(), "body": String::from_utf8_lossy(request.body()) });
         for name in request.headers().keys() {
             let values: Vec<_> = request.headers().get_all(name).iter().map(|value| value.to_str().unwrap()).collect();
-            seen[name.as_str()] = values.join("|").into();
+            description[name.as_str()] = values.join("|").into();
         }
         let response = Response::builder().header("content-type", "application/json; charset=utf-8").header("set-cookie", "a=1");
-        response.body(seen.to_string()).unwrap()
+        response.body(description.to_string()).unwrap()
     })
     .await
 }
@@ -228,7 +235,7 @@ pub async fn read_until(stream: &mut TcpStream, end: &str) -> String {
     let mut bytes = Vec::new();
     while !bytes.ends_with(end.as_bytes()) {
         bytes.push(
-            soon(stream.read_u8())
+            with_timeout(stream.read_u8())
                 .await
                 .unwrap_or_else(|_| panic!("closed after {:?}", String::from_utf8_lossy(&bytes))),
         );
@@ -237,14 +244,14 @@ pub async fn read_until(stream: &mut TcpStream, end: &str) -> String {
 }
 
 /// A stream that an HTTP/2 host has accepted, with the number of its connection.
-pub struct Accepted {
+pub struct AcceptedStream {
     pub request: Request<RecvStream>,
     pub respond: SendResponse<Bytes>,
     pub connection: usize,
 }
 
-impl Accepted {
-    pub fn begin_grpc(&mut self) -> SendStream<Bytes> {
+impl AcceptedStream {
+    pub fn start_grpc_response(&mut self) -> SendStream<Bytes> {
         self.respond
             .send_response(
                 Response::builder()
@@ -256,7 +263,7 @@ impl Accepted {
             .unwrap()
     }
 
-    pub fn finish(mut self, status: u16) {
+    pub fn respond_with_status(mut self, status: u16) {
         self.respond
             .send_response(Response::builder().status(status).body(()).unwrap(), true)
             .unwrap();
@@ -264,14 +271,14 @@ impl Accepted {
 }
 
 /// An HTTP/2 host whose streams the test handles itself.
-pub struct Scripted {
+pub struct ScriptedHost {
     pub addr: SocketAddr,
-    streams: UnboundedReceiver<Accepted>,
+    streams: UnboundedReceiver<AcceptedStream>,
 }
 
-impl Scripted {
+impl ScriptedHost {
     pub async fn start(streams_max: u32) -> Self {
-        let ((listener, addr), (accepted, streams)) = (host().await, unbounded_channel());
+        let ((listener, addr), (accepted, streams)) = (bind_host().await, unbounded_channel());
         tokio::spawn(async move {
             for connection in 0.. {
                 let (stream, accepted) = (listener.accept().await.unwrap().0, accepted.clone());
@@ -284,7 +291,7 @@ impl Scripted {
                         .await
                         .unwrap();
                     while let Some(Ok((request, respond))) = server.accept().await {
-                        let _ = accepted.send(Accepted {
+                        let _ = accepted.send(AcceptedStream {
                             request,
                             respond,
                             connection,
@@ -296,8 +303,8 @@ impl Scripted {
         Self { addr, streams }
     }
 
-    pub async fn next(&mut self) -> Accepted {
-        soon(self.streams.recv()).await.unwrap()
+    pub async fn next_stream(&mut self) -> AcceptedStream {
+        with_timeout(self.streams.recv()).await.unwrap()
     }
 }
 
@@ -310,7 +317,7 @@ pub async fn connect_h2(addr: SocketAddr) -> h2::client::SendRequest<Bytes> {
 }
 
 /// Starts a gRPC call on a new connection.
-pub async fn call(addr: SocketAddr) -> (h2::client::ResponseFuture, SendStream<Bytes>) {
+pub async fn start_grpc_call(addr: SocketAddr) -> (h2::client::ResponseFuture, SendStream<Bytes>) {
     let request = Request::post("http://test/x.Y/z")
         .header("content-type", "application/grpc")
         .header("te", "trailers");
@@ -321,10 +328,10 @@ pub async fn call(addr: SocketAddr) -> (h2::client::ResponseFuture, SendStream<B
 }
 
 /// Reads at least `count` bytes, or less if the stream ends.
-pub async fn take(stream: &mut RecvStream, count: usize) -> Vec<u8> {
+pub async fn read_at_least(stream: &mut RecvStream, count: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     while bytes.len() < count
-        && let Some(data) = soon(stream.data()).await
+        && let Some(data) = with_timeout(stream.data()).await
     {
         let data = data.unwrap();
         stream.flow_control().release_capacity(data.len()).unwrap();

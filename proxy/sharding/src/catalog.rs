@@ -21,7 +21,11 @@ pub(crate) struct View {
     pub table_column: &'static str,
 }
 
-const fn view(name: &'static str, schema_column: &'static str, table_column: &'static str) -> View {
+const fn catalog_view(
+    name: &'static str,
+    schema_column: &'static str,
+    table_column: &'static str,
+) -> View {
     View {
         name,
         schema_column,
@@ -29,41 +33,41 @@ const fn view(name: &'static str, schema_column: &'static str, table_column: &'s
     }
 }
 
-const fn of_tables(name: &'static str) -> View {
-    view(name, "TABLE_SCHEMA", "TABLE_NAME")
+const fn table_view(name: &'static str) -> View {
+    catalog_view(name, "TABLE_SCHEMA", "TABLE_NAME")
 }
 
 static VIEWS: [View; 22] = [
-    of_tables("TABLES"),
-    of_tables("TABLES_EXTENSIONS"),
-    of_tables("COLUMNS"),
-    of_tables("COLUMNS_EXTENSIONS"),
-    of_tables("STATISTICS"),
-    of_tables("KEY_COLUMN_USAGE"),
-    of_tables("TABLE_CONSTRAINTS"),
-    of_tables("PARTITIONS"),
-    of_tables("VIEWS"),
-    of_tables("ST_GEOMETRY_COLUMNS"),
-    of_tables("TABLE_PRIVILEGES"),
-    of_tables("COLUMN_PRIVILEGES"),
-    view("REFERENTIAL_CONSTRAINTS", "CONSTRAINT_SCHEMA", "TABLE_NAME"),
-    view(
+    table_view("TABLES"),
+    table_view("TABLES_EXTENSIONS"),
+    table_view("COLUMNS"),
+    table_view("COLUMNS_EXTENSIONS"),
+    table_view("STATISTICS"),
+    table_view("KEY_COLUMN_USAGE"),
+    table_view("TABLE_CONSTRAINTS"),
+    table_view("PARTITIONS"),
+    table_view("VIEWS"),
+    table_view("ST_GEOMETRY_COLUMNS"),
+    table_view("TABLE_PRIVILEGES"),
+    table_view("COLUMN_PRIVILEGES"),
+    catalog_view("REFERENTIAL_CONSTRAINTS", "CONSTRAINT_SCHEMA", "TABLE_NAME"),
+    catalog_view(
         "TABLE_CONSTRAINTS_EXTENSIONS",
         "CONSTRAINT_SCHEMA",
         "TABLE_NAME",
     ),
-    view("CHECK_CONSTRAINTS", "CONSTRAINT_SCHEMA", ""),
-    view("COLUMN_STATISTICS", "SCHEMA_NAME", "TABLE_NAME"),
-    view("SCHEMATA", "SCHEMA_NAME", ""),
-    view("SCHEMATA_EXTENSIONS", "SCHEMA_NAME", ""),
-    view("ROUTINES", "ROUTINE_SCHEMA", ""),
-    view("PARAMETERS", "SPECIFIC_SCHEMA", ""),
-    view("TRIGGERS", "TRIGGER_SCHEMA", "EVENT_OBJECT_TABLE"),
-    view("EVENTS", "EVENT_SCHEMA", ""),
+    catalog_view("CHECK_CONSTRAINTS", "CONSTRAINT_SCHEMA", ""),
+    catalog_view("COLUMN_STATISTICS", "SCHEMA_NAME", "TABLE_NAME"),
+    catalog_view("SCHEMATA", "SCHEMA_NAME", ""),
+    catalog_view("SCHEMATA_EXTENSIONS", "SCHEMA_NAME", ""),
+    catalog_view("ROUTINES", "ROUTINE_SCHEMA", ""),
+    catalog_view("PARAMETERS", "SPECIFIC_SCHEMA", ""),
+    catalog_view("TRIGGERS", "TRIGGER_SCHEMA", "EVENT_OBJECT_TABLE"),
+    catalog_view("EVENTS", "EVENT_SCHEMA", ""),
 ];
 
 /// Columns of `TABLES` whose values are added up over all shards.
-const SIZES: [&str; 4] = ["TABLE_ROWS", "DATA_LENGTH", "INDEX_LENGTH", "DATA_FREE"];
+const SIZE_COLUMNS: [&str; 4] = ["TABLE_ROWS", "DATA_LENGTH", "INDEX_LENGTH", "DATA_FREE"];
 
 pub(crate) fn find_view(name: &str) -> Option<&'static View> {
     VIEWS
@@ -102,37 +106,39 @@ impl CatalogRows {
 
 /// The role of a physical table in the logical view.
 #[derive(PartialEq)]
-enum Shard {
+enum ShardRole {
     Representative,
     Further,
     Hidden,
 }
 
-fn shard(rules: &Rules, names: &LogicalNames, source: usize, table: &[u8]) -> Shard {
-    let logical = String::from_utf8_lossy(names.table(table));
-    let is_it = |node: &crate::rules::DataNode| {
+fn shard_role(rules: &Rules, names: &LogicalNames, source: usize, table: &[u8]) -> ShardRole {
+    let logical = String::from_utf8_lossy(names.logical_table(table));
+    let is_this_node = |node: &crate::rules::DataNode| {
         node.source == source && node.table.as_bytes().eq_ignore_ascii_case(table)
     };
-    match rules.table(&logical) {
-        Some(at) => match rules.tables[at].nodes.iter().position(is_it) {
-            Some(0) => Shard::Representative,
-            Some(_) => Shard::Further,
-            None => Shard::Hidden,
+    match rules.table_index(&logical) {
+        Some(index) => match rules.tables[index].nodes.iter().position(is_this_node) {
+            Some(0) => ShardRole::Representative,
+            Some(_) => ShardRole::Further,
+            None => ShardRole::Hidden,
         },
-        None if logical.starts_with(DDL_RECORD_PREFIX) => Shard::Hidden,
-        None if source > 0 && rules.broadcast.contains(&logical.to_lowercase()) => Shard::Hidden,
-        None => Shard::Representative,
+        None if logical.starts_with(DDL_RECORD_PREFIX) => ShardRole::Hidden,
+        None if source > 0 && rules.broadcast.contains(&logical.to_lowercase()) => {
+            ShardRole::Hidden
+        }
+        None => ShardRole::Representative,
     }
 }
 
-fn number(value: Option<&Vec<u8>>) -> Option<u64> {
+fn parse_number(value: Option<&Vec<u8>>) -> Option<u64> {
     std::str::from_utf8(value?).ok()?.parse().ok()
 }
 
 impl CatalogRead {
     /// Returns the query that each data source of a database runs, or `None` if the database has
     /// no matching rows.
-    pub(crate) fn query(&self, rules: &Rules, database: &str) -> Option<String> {
+    pub(crate) fn source_query(&self, rules: &Rules, database: &str) -> Option<String> {
         let View {
             name,
             schema_column,
@@ -142,11 +148,12 @@ impl CatalogRead {
         if name.starts_with("SCHEMATA") {
             return Some(sql + "IN (DATABASE(), 'information_schema')");
         }
-        let is_it = |wanted: &String| wanted.trim_end().eq_ignore_ascii_case(database);
+        let is_this_database =
+            |requested: &String| requested.trim_end().eq_ignore_ascii_case(database);
         if self
             .databases
             .as_ref()
-            .is_some_and(|wanted| !wanted.iter().any(is_it))
+            .is_some_and(|requested| !requested.iter().any(is_this_database))
         {
             return None;
         }
@@ -154,7 +161,9 @@ impl CatalogRead {
         if let Some(tables) = &self.tables {
             let mut physical = Vec::new();
             for table in tables {
-                let nodes = rules.table(table).map(|at| &rules.tables[at].nodes[..]);
+                let nodes = rules
+                    .table_index(table)
+                    .map(|index| &rules.tables[index].nodes[..]);
                 let count = if *name == "TABLES" { usize::MAX } else { 1 };
                 let nodes = nodes.unwrap_or_default().iter().take(count);
                 physical.extend(nodes.map(|node| string_literal(node.table.as_bytes())));
@@ -167,46 +176,51 @@ impl CatalogRead {
         Some(sql)
     }
 
-    /// Adds one row of a data source to `all`. `columns` has the view's column names.
-    pub(crate) fn add(
+    /// Adds one row of a data source to `collected`. `columns` has the view's column names.
+    pub(crate) fn add_row(
         &self,
         (rules, names): (&Rules, &LogicalNames),
         source: usize,
         columns: &[String],
         mut row: Row,
-        all: &mut CatalogRows,
+        collected: &mut CatalogRows,
     ) {
-        let find = |name: &str| columns.iter().position(|column| column == name);
-        let value = |row: &Row, name: &str| row.get(find(name)?).cloned().flatten();
+        let column_index = |name: &str| columns.iter().position(|column| column == name);
+        let value = |row: &Row, name: &str| row.get(column_index(name)?).cloned().flatten();
         let table = value(&row, "TABLE_NAME").or_else(|| value(&row, "EVENT_OBJECT_TABLE"));
         let referenced = value(&row, "REFERENCED_TABLE_NAME");
-        let role = table.as_ref().map_or(Shard::Representative, |table| {
-            shard(rules, names, source, table)
+        let role = table.as_ref().map_or(ShardRole::Representative, |table| {
+            shard_role(rules, names, source, table)
         });
         let is_tables = self.view.name == "TABLES";
-        if role == Shard::Hidden || role == Shard::Further && !is_tables {
+        if role == ShardRole::Hidden || role == ShardRole::Further && !is_tables {
             return;
         }
         for (column, value) in columns.iter().zip(&mut row) {
             let Some(value) = value else { continue };
             let logical = match (&**column, &table) {
                 ("TABLE_NAME" | "REFERENCED_TABLE_NAME" | "EVENT_OBJECT_TABLE", _) => {
-                    Some(names.table(value).to_vec())
+                    Some(names.logical_table(value).to_vec())
                 }
-                ("CONSTRAINT_NAME" | "INDEX_NAME", Some(table)) => names.constraint(value, table),
+                ("CONSTRAINT_NAME" | "INDEX_NAME", Some(table)) => {
+                    names.logical_constraint(value, table)
+                }
                 ("COLUMN_NAME", Some(table)) if self.view.name.starts_with("COLUMNS") => {
-                    match rules.protection.logical_column(names.table(table), value) {
+                    match rules
+                        .protection
+                        .logical_column(names.logical_table(table), value)
+                    {
                         None => return,
                         logical => logical,
                     }
                 }
-                ("CONSTRAINT_NAME", None) => names.any_constraint(value),
+                ("CONSTRAINT_NAME", None) => names.logical_constraint_of_any_table(value),
                 ("UNIQUE_CONSTRAINT_NAME", _) => referenced
                     .as_ref()
-                    .and_then(|table| names.constraint(value, table)),
+                    .and_then(|table| names.logical_constraint(value, table)),
                 ("VIEW_DEFINITION", _) => Some(names.definition(value)),
                 (column, _) if column.ends_with("_SCHEMA") || column == "SCHEMA_NAME" => {
-                    Some(names.database(value).to_vec())
+                    Some(names.logical_database(value).to_vec())
                 }
                 _ => None,
             };
@@ -215,8 +229,8 @@ impl CatalogRead {
             }
         }
         if !is_tables && !self.view.name.starts_with("SCHEMATA") {
-            if all.seen.insert(row.clone()) {
-                all.rows.push(row);
+            if collected.seen.insert(row.clone()) {
+                collected.rows.push(row);
             }
             return;
         }
@@ -224,14 +238,16 @@ impl CatalogRead {
             value(&row, self.view.schema_column),
             value(&row, "TABLE_NAME"),
         ];
-        let Some(&at) = all.positions.get(&key) else {
-            all.positions.insert(key, all.rows.len());
-            return all.rows.push(row);
+        let Some(&index) = collected.positions.get(&key) else {
+            collected.positions.insert(key, collected.rows.len());
+            return collected.rows.push(row);
         };
-        for column in SIZES.iter().filter_map(|name| find(name)) {
-            let sizes = [&all.rows[at], &row].map(|row| number(row.get(column)?.as_ref()));
-            if let [Some(one), Some(other)] = sizes {
-                all.rows[at][column] = Some(one.saturating_add(other).to_string().into_bytes());
+        for column in SIZE_COLUMNS.iter().filter_map(|name| column_index(name)) {
+            let sizes =
+                [&collected.rows[index], &row].map(|row| parse_number(row.get(column)?.as_ref()));
+            if let [Some(total), Some(size)] = sizes {
+                collected.rows[index][column] =
+                    Some(total.saturating_add(size).to_string().into_bytes());
             }
         }
     }

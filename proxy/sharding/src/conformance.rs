@@ -6,22 +6,22 @@ use std::sync::Arc;
 
 use diwan_document::{Node, Value as Json, parse};
 
-use crate::algorithm::{Algorithm, Naming};
+use crate::algorithm::{Algorithm, NamingScheme};
 use crate::key::Key;
 use crate::{Action, Argument, Context, Options, Planner, Rules, Schema, Value};
 
-fn text(node: &Node) -> String {
+fn scalar_text(node: &Node) -> String {
     match &node.value {
         Json::Text(text) | Json::Number(text) => text.clone(),
         _ => String::new(),
     }
 }
 
-fn lines(file: &str) -> impl Iterator<Item = Node> {
+fn parse_json_lines(file: &str) -> impl Iterator<Item = Node> {
     file.lines().map(|line| parse(line, false).unwrap())
 }
 
-fn key(kind: &str, value: &str) -> Key {
+fn parse_key(kind: &str, value: &str) -> Key {
     match kind {
         "int" => Key::Int(value.parse().unwrap()),
         "long" => Key::Long(value.parse().unwrap()),
@@ -39,14 +39,14 @@ fn key(kind: &str, value: &str) -> Key {
 }
 
 /// Parses a range in Guava's notation, such as `[3..5)`.
-fn range(kind: &str, text: &str) -> (Bound<Key>, Bound<Key>) {
+fn parse_range(kind: &str, text: &str) -> (Bound<Key>, Bound<Key>) {
     let inner = &text[1..text.len() - 1];
     let (low, high) = inner.split_once("..").unwrap();
     let kind = if kind.is_empty() { "int" } else { kind };
     let bound = |value: &str, is_closed: bool| match value {
         "-∞" | "+∞" => Bound::Unbounded,
-        value if is_closed => Bound::Included(key(kind, value)),
-        value => Bound::Excluded(key(kind, value)),
+        value if is_closed => Bound::Included(parse_key(kind, value)),
+        value => Bound::Excluded(parse_key(kind, value)),
     };
     (
         bound(low, text.starts_with('[')),
@@ -55,78 +55,86 @@ fn range(kind: &str, text: &str) -> (Bound<Key>, Bound<Key>) {
 }
 
 #[test]
-fn algorithms_answer_as_the_originals() {
+fn algorithms_match_shardingsphere() {
     let mut count = 0;
-    for line in lines(include_str!("../tests/data/algorithms.jsonl")) {
-        let kind = text(line.get("algorithm").unwrap());
+    for line in parse_json_lines(include_str!("../tests/data/algorithms.jsonl")) {
+        let kind = scalar_text(line.get("algorithm").unwrap());
         let Json::Map(properties) = &line.get("props").unwrap().value else {
             panic!("no properties");
         };
         let properties: Vec<(String, String)> = properties
             .iter()
-            .map(|entry| (entry.key.clone(), text(&entry.node)))
+            .map(|entry| (entry.key.clone(), scalar_text(&entry.node)))
             .collect();
         let targets: Vec<Arc<str>> = line
             .get("targets")
             .unwrap()
             .items()
             .iter()
-            .map(|it| text(it).into())
+            .map(|item| scalar_text(item).into())
             .collect();
-        let naming = Naming {
+        let naming = NamingScheme {
             prefix: "t_".to_owned(),
             digits: 1,
         };
         let algorithm = Algorithm::read(&kind, &properties);
         for case in line.get("cases").unwrap().items() {
             count += 1;
-            let [what, java, input, result, ..] = case.items() else {
+            let [case_kind, java_type, input, result, ..] = case.items() else {
                 panic!("a case is too short");
             };
-            let error = case.items().get(4).map(text);
-            let place = format!("{kind} {properties:?} {} {}", text(java), text(input));
-            if text(what) == "setup" {
-                assert!(algorithm.is_err(), "{place}");
+            let error = case.items().get(4).map(scalar_text);
+            let case_label = format!(
+                "{kind} {properties:?} {} {}",
+                scalar_text(java_type),
+                scalar_text(input)
+            );
+            if scalar_text(case_kind) == "setup" {
+                assert!(algorithm.is_err(), "{case_label}");
                 continue;
             }
             let algorithm = algorithm.as_ref().unwrap();
-            if text(what) == "range" {
-                let (low, high) = range(&text(java), &text(input));
-                let found = algorithm
-                    .range(&naming, &targets, low.as_ref(), high.as_ref())
+            if scalar_text(case_kind) == "range" {
+                let (low, high) = parse_range(&scalar_text(java_type), &scalar_text(input));
+                let actual = algorithm
+                    .targets_for_range(&naming, &targets, low.as_ref(), high.as_ref())
                     .unwrap();
-                let found: Vec<&str> = (0..found.len())
-                    .filter(|&at| found[at])
-                    .map(|at| &*targets[at])
+                let actual: Vec<&str> = (0..actual.len())
+                    .filter(|&index| actual[index])
+                    .map(|index| &*targets[index])
                     .collect();
                 // Where ShardingSphere fails, Diwan queries all targets.
-                let wanted: Vec<String> = match error {
+                let expected: Vec<String> = match error {
                     Some(_) => targets.iter().map(ToString::to_string).collect(),
-                    None => result.items().iter().map(text).collect(),
+                    None => result.items().iter().map(scalar_text).collect(),
                 };
-                assert_eq!(found, wanted, "{place}");
+                assert_eq!(actual, expected, "{case_label}");
                 continue;
             }
-            if text(java) == "null" {
+            if scalar_text(java_type) == "null" {
                 // NULL cannot be represented as a key here.
                 assert_eq!(error.as_deref(), Some("NullShardingValueException"));
                 continue;
             }
-            let key = key(&text(java), &text(input));
-            let column = if properties.iter().any(|(_, it)| it.contains("other")) {
+            let key = parse_key(&scalar_text(java_type), &scalar_text(input));
+            let column = if properties.iter().any(|(_, item)| item.contains("other")) {
                 "x"
             } else {
                 "id"
             };
-            let found = algorithm.exact(&naming, &targets, &[(column, &key)]);
-            match (found, error) {
+            let actual = algorithm.target_for_keys(&naming, &targets, &[(column, &key)]);
+            match (actual, error) {
                 (Err(_), Some(_)) => {}
-                (Ok(found), None) => {
-                    let wanted =
-                        Some(text(result)).filter(|name| targets.iter().any(|it| **it == **name));
-                    assert_eq!(found.map(|at| targets[at].to_string()), wanted, "{place}");
+                (Ok(actual), None) => {
+                    let expected = Some(scalar_text(result))
+                        .filter(|name| targets.iter().any(|item| **item == **name));
+                    assert_eq!(
+                        actual.map(|index| targets[index].to_string()),
+                        expected,
+                        "{case_label}"
+                    );
                 }
-                (found, error) => panic!("{place}: {found:?}, {error:?}"),
+                (actual, error) => panic!("{case_label}: {actual:?}, {error:?}"),
             }
         }
     }
@@ -158,7 +166,7 @@ const TABLES: [(&str, &[&str]); 16] = [
     ("t_order_type", &["id bigint"]),
 ];
 
-fn schema() -> Schema {
+fn test_schema() -> Schema {
     let mut schema = Schema::default();
     for (table, columns) in TABLES {
         for suffix in ["", "_0", "_1"] {
@@ -184,18 +192,18 @@ fn schema() -> Schema {
     schema
 }
 
-pub(crate) fn rules(text: &str, sources: &[&str]) -> Rules {
+pub(crate) fn parse_rules(text: &str, sources: &[&str]) -> Rules {
     let root = parse(text, true).unwrap();
     let rules: Vec<&Node> = root.get("rules").unwrap().items().iter().collect();
-    let (rules, problems) = Rules::read(&rules, sources);
-    assert_eq!(problems, []);
+    let (rules, diagnostics) = Rules::read(&rules, sources);
+    assert_eq!(diagnostics, []);
     rules
 }
 
-fn value(node: &Node) -> Value {
+fn parameter_value(node: &Node) -> Value {
     match &node.value {
         Json::Number(text) => Value::Integer(text.parse().unwrap()),
-        _ => Value::Text(text(node).into_bytes()),
+        _ => Value::Text(scalar_text(node).into_bytes()),
     }
 }
 
@@ -204,14 +212,14 @@ fn distinct_words(statements: &[(String, Vec<Value>)]) -> BTreeSet<&str> {
     words.filter(|word| !word.is_empty()).collect()
 }
 
-const COUNT: &str = "a single database rejects the row for too few values (1136)";
-const LIMIT: &str = "a single database applies LIMIT once, not per shard";
-const JOIN: &str =
+const VALUE_COUNT_REASON: &str = "a single database rejects the row for too few values (1136)";
+const LIMIT_REASON: &str = "a single database applies LIMIT once, not per shard";
+const JOIN_REASON: &str =
     "ON has no shard key, so a single database would also join rows of different shards";
 
 /// Cases that deliberately differ from ShardingSphere to match a single database, as name suffix
 /// and reason.
-const OTHERWISE: [(&str, &str); 15] = [
+const KNOWN_DIFFERENCES: [(&str, &str); 15] = [
     (
         "alter_table_with_single_and_single_data_node_table_with_add_foreign_constraint",
         "the constraints of a single table keep their names",
@@ -224,40 +232,49 @@ const OTHERWISE: [(&str, &str); 15] = [
         "show_tables_with_pattern_matching_filter",
         "the pattern applies to t_account, not to t_account_0",
     ),
-    ("values_without_columns_without_id_for_literals", COUNT),
-    ("values_without_columns_without_id_for_parameters", COUNT),
+    (
+        "values_without_columns_without_id_for_literals",
+        VALUE_COUNT_REASON,
+    ),
+    (
+        "values_without_columns_without_id_for_parameters",
+        VALUE_COUNT_REASON,
+    ),
     (
         "select_with_pagination_with_all_columns_without_sharding_column_for_parameters",
-        LIMIT,
+        LIMIT_REASON,
     ),
     (
         "select_with_pagination_with_all_columns_without_sharding_column_for_literals",
-        LIMIT,
+        LIMIT_REASON,
     ),
     (
         "select_with_pagination_without_columns_without_sharding_column_for_parameters",
-        LIMIT,
+        LIMIT_REASON,
     ),
     (
         "select_with_pagination_without_columns_without_sharding_column_for_literals",
-        LIMIT,
+        LIMIT_REASON,
     ),
     (
         "select_binding_table_without_sharding_value_for_parameters",
-        JOIN,
+        JOIN_REASON,
     ),
     (
         "select_binding_table_without_sharding_value_for_literals",
-        JOIN,
+        JOIN_REASON,
     ),
-    ("contains_order_by_projection_with_multiple_route", JOIN),
+    (
+        "contains_order_by_projection_with_multiple_route",
+        JOIN_REASON,
+    ),
     (
         "shorthand_contains_group_by_projection_with_multiple_route",
-        JOIN,
+        JOIN_REASON,
     ),
     (
         "shorthand_not_contains_group_by_projection_with_multiple_route",
-        JOIN,
+        JOIN_REASON,
     ),
     (
         "select_with_case_when_then_in_group_by_item_and_order_by_item",
@@ -266,48 +283,52 @@ const OTHERWISE: [(&str, &str); 15] = [
 ];
 
 #[test]
-fn statements_read_as_shardingsphere_writes_them() {
+fn rewritten_statements_match_shardingsphere() {
     let planner = Planner::new(
-        rules(include_str!("../tests/data/rewrite.yaml"), &["db"]),
+        parse_rules(include_str!("../tests/data/rewrite.yaml"), &["db"]),
         Options {
             database: "sharding_db".to_owned(),
-            schema: schema(),
+            schema: test_schema(),
             cache_bytes_max: 1 << 20,
             ..Options::default()
         },
     );
-    let mut used = vec![false; OTHERWISE.len()];
+    let mut used = vec![false; KNOWN_DIFFERENCES.len()];
     let mut differing = Vec::new();
     let mut count = 0;
-    for case in lines(include_str!("../tests/data/rewrite.jsonl")) {
+    for case in parse_json_lines(include_str!("../tests/data/rewrite.jsonl")) {
         count += 1;
         let (id, sql) = (
-            text(case.get("id").unwrap()),
-            text(case.get("sql").unwrap()),
+            scalar_text(case.get("id").unwrap()),
+            scalar_text(case.get("sql").unwrap()),
         );
         let parameters = case.get("parameters").map(Node::items).unwrap_or_default();
-        let parameters: Vec<Value> = parameters.iter().map(value).collect();
-        let wanted: Vec<(String, Vec<Value>)> = case
+        let parameters: Vec<Value> = parameters.iter().map(parameter_value).collect();
+        let expected: Vec<(String, Vec<Value>)> = case
             .get("outputs")
             .unwrap()
             .items()
             .iter()
             .map(|output| {
                 (
-                    text(&output.items()[0]),
-                    output.items()[1].items().iter().map(value).collect(),
+                    scalar_text(&output.items()[0]),
+                    output.items()[1]
+                        .items()
+                        .iter()
+                        .map(parameter_value)
+                        .collect(),
                 )
             })
             .collect();
-        let found = planner.plan(sql.as_bytes(), &parameters, &Context::default());
-        let found: Result<Vec<(String, Vec<Value>)>, String> = match found {
+        let actual = planner.plan(sql.as_bytes(), &parameters, &Context::default());
+        let actual: Result<Vec<(String, Vec<Value>)>, String> = match actual {
             Ok(plan) => match plan.action {
                 Action::Run { parts, .. } => Ok(parts
                     .into_iter()
                     .map(|part| {
                         let parameters =
                             part.parameters.into_iter().map(|argument| match argument {
-                                Argument::Client(at) => parameters[at].clone(),
+                                Argument::Client(index) => parameters[index].clone(),
                                 Argument::New(value) => value,
                             });
                         (String::from_utf8(part.sql).unwrap(), parameters.collect())
@@ -315,31 +336,33 @@ fn statements_read_as_shardingsphere_writes_them() {
                     .collect()),
                 Action::Session(command) => Err(format!("{command:?}")),
             },
-            Err(refusal) => Err(refusal.to_string()),
+            Err(rejection) => Err(rejection.to_string()),
         };
         // One case has a parameter that its statement does not use.
-        let is_same = found.as_ref().is_ok_and(|found| {
+        let is_same = actual.as_ref().is_ok_and(|actual| {
             // The planner analyses the same physical tables, but each only once.
             if sql.starts_with("ANALYZE") {
-                return distinct_words(found) == distinct_words(&wanted);
+                return distinct_words(actual) == distinct_words(&expected);
             }
-            found.len() == wanted.len()
-                && found.iter().zip(&wanted).all(|(found, wanted)| {
+            actual.len() == expected.len()
+                && actual.iter().zip(&expected).all(|(actual, expected)| {
                     // Unlike ShardingSphere, the planner names the columns of every INSERT.
-                    let unnamed = found.0.replace(" (`account_id`, `amount`)", "");
-                    unnamed == wanted.0 && (found.1 == wanted.1 || !sql.contains('?'))
+                    let unnamed = actual.0.replace(" (`account_id`, `amount`)", "");
+                    unnamed == expected.0 && (actual.1 == expected.1 || !sql.contains('?'))
                 })
         });
-        let known = OTHERWISE.iter().position(|(end, _)| id.ends_with(end));
-        match (is_same, known) {
+        let exception = KNOWN_DIFFERENCES
+            .iter()
+            .position(|(end, _)| id.ends_with(end));
+        match (is_same, exception) {
             (true, None) => {}
-            (false, Some(at)) => used[at] = true,
-            (true, Some(at)) => differing.push(format!(
+            (false, Some(index)) => used[index] = true,
+            (true, Some(index)) => differing.push(format!(
                 "{id} now matches, but is listed as an exception: '{}'",
-                OTHERWISE[at].1
+                KNOWN_DIFFERENCES[index].1
             )),
             (false, None) => differing.push(format!(
-                "{id}\n  {sql}\n  wanted {wanted:?}\n  found  {found:?}"
+                "{id}\n  {sql}\n  wanted {expected:?}\n  found  {actual:?}"
             )),
         }
     }

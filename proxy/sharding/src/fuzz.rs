@@ -38,7 +38,7 @@ const RULE_CHANGE: &str = "ALTER SHARDING TABLE RULE t_a (STORAGE_UNITS(ds_0, ds
     SHARDING_COLUMN=id, TYPE(NAME='MOD', PROPERTIES('sharding-count'=4)))";
 
 /// Returns a planner for a few small tables in two data sources.
-fn planner(rules: &str) -> Option<Planner> {
+fn build_planner(rules: &str) -> Option<Planner> {
     let root = parse(rules, true).ok()?;
     let rules: Vec<&Node> = root.get("rules")?.items().iter().collect();
     let (rules, _) = Rules::read(&rules, &["ds_0", "ds_1"]);
@@ -79,7 +79,7 @@ pub fn fuzz_all(data: &[u8]) {
         && change.apply(&mut root).is_ok()
     {
         let _ = crate::describe_table_rules(&root);
-        let _ = planner(&crate::write_yaml(&root));
+        let _ = build_planner(&crate::write_yaml(&root));
     }
     let parameters = [
         Value::Integer(7),
@@ -87,7 +87,7 @@ pub fn fuzz_all(data: &[u8]) {
         Value::Double(7.0),
         Value::Null,
     ];
-    static PLANNER: LazyLock<Option<Planner>> = LazyLock::new(|| planner(RULES));
+    static PLANNER: LazyLock<Option<Planner>> = LazyLock::new(|| build_planner(RULES));
     if let Some(planner) = &*PLANNER {
         let _ = planner.prepare(sql, &context);
         let _ = planner.qualifiers(sql, &context);
@@ -111,7 +111,7 @@ pub fn fuzz_all(data: &[u8]) {
             }
         }
     }
-    if let Some(planner) = std::str::from_utf8(sql).ok().and_then(planner) {
+    if let Some(planner) = std::str::from_utf8(sql).ok().and_then(build_planner) {
         let _ = planner.plan(b"SELECT * FROM t_a WHERE id = 1", &[], &context);
     }
     let _ = crate::json_expression(sql);
@@ -130,10 +130,10 @@ pub fn fuzz_all(data: &[u8]) {
 /// Feeds arbitrary bytes to a merger as rows.
 fn merge_rows(merge: &crate::RowMerge, parts: usize, data: &[u8]) {
     let kinds = [8, 246, 253, 12, 5, 11];
-    let column = |at: usize| Column {
-        name: [&b"id"[..], b"u", b"n"][at % 3].to_vec(),
-        kind: kinds[(at + data.len()) % kinds.len()],
-        collation: if at.is_multiple_of(2) { 63 } else { 45 },
+    let column = |index: usize| Column {
+        name: [&b"id"[..], b"u", b"n"][index % 3].to_vec(),
+        kind: kinds[(index + data.len()) % kinds.len()],
+        collation: if index.is_multiple_of(2) { 63 } else { 45 },
         ..Column::default()
     };
     for format in [Format::Text, Format::Binary] {

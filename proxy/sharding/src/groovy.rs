@@ -12,13 +12,13 @@ pub(crate) use parse::Expression;
 /// A string with embedded expressions.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Template {
-    pieces: Vec<Piece>,
+    parts: Vec<TemplatePart>,
     /// Whether an expression calls `hashCode`.
     pub is_hashed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Piece {
+enum TemplatePart {
     Text(String),
     Expression(Expression),
 }
@@ -38,25 +38,27 @@ const NAMES_MAX: usize = 100_000;
 impl Template {
     /// Parses a template of the form `text${..}text$->{..}`.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
-        let mut pieces = Vec::new();
+        let mut parts = Vec::new();
         let mut rest = text;
-        while let Some(at) = rest.find("${").or_else(|| rest.find("$->{")) {
+        while let Some(start) = rest.find("${").or_else(|| rest.find("$->{")) {
             // Use whichever of the two markers comes first.
-            let at = rest.find("$->{").map_or(at, |other| at.min(other));
-            if at > 0 {
-                pieces.push(Piece::Text(rest[..at].to_owned()));
+            let start = rest
+                .find("$->{")
+                .map_or(start, |arrow_start| start.min(arrow_start));
+            if start > 0 {
+                parts.push(TemplatePart::Text(rest[..start].to_owned()));
             }
-            let body = &rest[at..];
+            let body = &rest[start..];
             let body = &body[body.find('{').unwrap_or_default() + 1..];
-            let (expression, used) = Expression::read(body)?;
-            pieces.push(Piece::Expression(expression));
-            rest = &body[used..];
+            let (expression, consumed) = Expression::read(body)?;
+            parts.push(TemplatePart::Expression(expression));
+            rest = &body[consumed..];
         }
         if !rest.is_empty() {
-            pieces.push(Piece::Text(rest.to_owned()));
+            parts.push(TemplatePart::Text(rest.to_owned()));
         }
         Ok(Self {
-            pieces,
+            parts,
             is_hashed: text.contains("hashCode"),
         })
     }
@@ -64,10 +66,10 @@ impl Template {
     /// Evaluates the template with the given variables.
     pub(crate) fn evaluate(&self, variables: &[(&str, &Key)]) -> Result<String, String> {
         let mut text = String::new();
-        for piece in &self.pieces {
-            match piece {
-                Piece::Text(piece) => text.push_str(piece),
-                Piece::Expression(expression) => {
+        for part in &self.parts {
+            match part {
+                TemplatePart::Text(part) => text.push_str(part),
+                TemplatePart::Expression(expression) => {
                     text.push_str(&expression.evaluate(variables)?.to_string());
                 }
             }
@@ -79,10 +81,10 @@ impl Template {
     /// slowest.
     fn expand(&self) -> Result<Vec<String>, String> {
         let mut texts = vec![String::new()];
-        for piece in &self.pieces {
-            let choices = match piece {
-                Piece::Text(text) => vec![text.clone()],
-                Piece::Expression(expression) => match expression.evaluate(&[])? {
+        for part in &self.parts {
+            let choices = match part {
+                TemplatePart::Text(text) => vec![text.clone()],
+                TemplatePart::Expression(expression) => match expression.evaluate(&[])? {
                     Value::List(items) => items.iter().map(ToString::to_string).collect(),
                     value => vec![value.to_string()],
                 },
@@ -102,38 +104,40 @@ impl Template {
 
     /// Returns whether two templates are equal apart from their name prefix and key column. `uses`
     /// holds the prefix and column of each.
-    pub(crate) fn is_alike(&self, other: &Self, uses: [(&str, &str); 2]) -> bool {
-        let plain = |template: &Self, (prefix, column): (&str, &str)| -> Vec<Piece> {
-            let pieces = template.pieces.iter().enumerate();
-            let pieces = pieces.map(|(at, piece)| match piece {
-                Piece::Text(text) if at == 0 => {
-                    Piece::Text(text.strip_prefix(prefix).unwrap_or(text).to_owned())
+    pub(crate) fn is_equivalent(&self, other: &Self, uses: [(&str, &str); 2]) -> bool {
+        let normalize = |template: &Self, (prefix, column): (&str, &str)| -> Vec<TemplatePart> {
+            let parts = template.parts.iter().enumerate();
+            let parts = parts.map(|(index, part)| match part {
+                TemplatePart::Text(text) if index == 0 => {
+                    TemplatePart::Text(text.strip_prefix(prefix).unwrap_or(text).to_owned())
                 }
-                Piece::Expression(expression) => {
-                    Piece::Expression(expression.renamed(column, "key"))
+                TemplatePart::Expression(expression) => {
+                    TemplatePart::Expression(expression.with_renamed_variable(column, "key"))
                 }
-                piece => piece.clone(),
+                part => part.clone(),
             });
-            pieces
-                .filter(|piece| *piece != Piece::Text(String::new()))
+            parts
+                .filter(|part| *part != TemplatePart::Text(String::new()))
                 .collect()
         };
-        plain(self, uses[0]) == plain(other, uses[1])
+        normalize(self, uses[0]) == normalize(other, uses[1])
     }
 
     /// Returns whether the template refers to a variable.
     pub(crate) fn has_variable(&self, name: &str) -> bool {
-        self.pieces.iter().any(|piece| match piece {
-            Piece::Text(_) => false,
-            Piece::Expression(expression) => expression.renamed(name, "") != *expression,
+        self.parts.iter().any(|part| match part {
+            TemplatePart::Text(_) => false,
+            TemplatePart::Expression(expression) => {
+                expression.with_renamed_variable(name, "") != *expression
+            }
         })
     }
 }
 
 /// Expands a list of names such as `ds_${0..1}.t_${0..3}, ds_2.t_9`.
-pub(crate) fn expand(text: &str) -> Result<Vec<String>, String> {
+pub(crate) fn expand_names(text: &str) -> Result<Vec<String>, String> {
     let mut names = Vec::new();
-    for part in split(text) {
+    for part in split_top_level_commas(text) {
         let part = part.trim().trim_matches('"');
         if part.is_empty() {
             continue;
@@ -149,16 +153,16 @@ pub(crate) fn expand(text: &str) -> Result<Vec<String>, String> {
 }
 
 /// Splits a list at the commas outside of braces.
-fn split(text: &str) -> Vec<&str> {
+fn split_top_level_commas(text: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let (mut depth, mut from) = (0u32, 0);
-    for (at, byte) in text.bytes().enumerate() {
+    for (offset, byte) in text.bytes().enumerate() {
         match byte {
             b'{' => depth += 1,
             b'}' => depth = depth.saturating_sub(1),
             b',' if depth == 0 => {
-                parts.push(&text[from..at]);
-                from = at + 1;
+                parts.push(&text[from..offset]);
+                from = offset + 1;
             }
             _ => {}
         }
@@ -172,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_ranges_lists_and_their_products() {
+    fn ranges_and_lists_expand_to_their_cartesian_product() {
         let cases: [(&str, &[&str]); 9] = [
             ("ds_0.t", &["ds_0.t"]),
             (
@@ -195,23 +199,23 @@ mod tests {
         ];
         for (text, names) in cases {
             if names.is_empty() {
-                assert!(expand(text).is_err(), "{text}")
+                assert!(expand_names(text).is_err(), "{text}")
             } else {
-                assert_eq!(expand(text).unwrap(), names, "{text}")
+                assert_eq!(expand_names(text).unwrap(), names, "{text}")
             }
         }
-        assert!(expand("t_${0..99999999}").is_err());
-        let most = i128::MAX;
-        assert!(expand(&format!("t_${{-{most}..{most}}}")).is_err());
-        assert!(expand("t_${0..999}_${0..999}").is_err());
+        assert!(expand_names("t_${0..99999999}").is_err());
+        let largest = i128::MAX;
+        assert!(expand_names(&format!("t_${{-{largest}..{largest}}}")).is_err());
+        assert!(expand_names("t_${0..999}_${0..999}").is_err());
     }
 
     #[test]
-    fn templates_are_alike_but_for_their_table_and_column() {
+    fn templates_are_equivalent_up_to_table_and_column_names() {
         let read = |text| Template::read(text).unwrap();
         let (order, item) = (read("t_order_${order_id % 2}"), read("t_item_${ id%2 }"));
-        assert!(order.is_alike(&item, [("t_order_", "order_id"), ("t_item_", "id")]));
-        assert!(!order.is_alike(
+        assert!(order.is_equivalent(&item, [("t_order_", "order_id"), ("t_item_", "id")]));
+        assert!(!order.is_equivalent(
             &read("t_item_${id % 3}"),
             [("t_order_", "order_id"), ("t_item_", "id")]
         ));

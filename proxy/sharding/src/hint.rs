@@ -15,9 +15,9 @@ pub(crate) struct Hint<'a> {
     /// Index of the data source selected by DATA_SOURCE_NAME.
     pub source: Option<usize>,
     /// Whether SKIP_SQL_REWRITE disables rewriting.
-    pub as_written: bool,
+    pub skips_rewrite: bool,
     /// Whether DISABLE_AUDIT_NAMES exempts the statement from the auditors.
-    pub allows_all: bool,
+    pub skips_auditors: bool,
     /// Whether WRITE_ROUTE_ONLY routes the statement to the primary.
     pub to_primary: bool,
     /// Hinted shard keys: the lower-case table name (`None` for all tables), whether the key
@@ -46,48 +46,51 @@ impl<'a> Hint<'a> {
                 .filter(|pair| !pair.is_empty())
             {
                 let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-                hint.take(key.trim(), value.trim())?;
+                hint.apply_hint(key.trim(), value.trim())?;
             }
         }
         Ok(hint)
     }
 
-    fn take(&mut self, key: &str, value: &str) -> Result<(), Rejection> {
+    fn apply_hint(&mut self, key: &str, value: &str) -> Result<(), Rejection> {
         let is_true = value.eq_ignore_ascii_case("true");
-        let refuse = |what: String| Err(Rejection::syntax(format!("SHARDINGSPHERE_HINT: {what}")));
+        let reject =
+            |message: String| Err(Rejection::syntax(format!("SHARDINGSPHERE_HINT: {message}")));
         let (table, name) = match key.rsplit_once('.') {
             Some((table, name)) => (Some(table.to_lowercase()), name),
             None => (None, key),
         };
         match name.to_ascii_uppercase().replace('_', "").as_str() {
             "DATASOURCENAME" => match self.sources.iter().position(|source| **source == *value) {
-                Some(at) => self.source = Some(at),
-                None => return refuse(format!("unknown data source '{value}'")),
+                Some(index) => self.source = Some(index),
+                None => return reject(format!("unknown data source '{value}'")),
             },
-            "SKIPSQLREWRITE" => self.as_written = is_true,
-            "DISABLEAUDITNAMES" => self.allows_all = !value.is_empty(),
+            "SKIPSQLREWRITE" => self.skips_rewrite = is_true,
+            "DISABLEAUDITNAMES" => self.skips_auditors = !value.is_empty(),
             "WRITEROUTEONLY" => self.to_primary = is_true,
             "SKIPMETADATAVALIDATE" => {}
             "SHARDINGDATABASEVALUE" | "SHARDINGTABLEVALUE" => {
                 let is_source = name.to_ascii_uppercase().contains("DATABASE");
                 let key = match value.parse() {
-                    Ok(number) => Key::integer(number),
+                    Ok(number) => Key::from_integer(number),
                     Err(_) => Key::Text(value.to_owned()),
                 };
                 self.values.push((table, is_source, [key]));
             }
-            _ => return refuse(format!("unknown key {key}")),
+            _ => return reject(format!("unknown key {key}")),
         }
         Ok(())
     }
 
     /// Returns the hinted key, if any, that selects a table's database (`is_source`) or its
     /// physical table.
-    pub(crate) fn values(&self, table: &str, is_source: bool) -> &[Key] {
-        let own = table.to_lowercase();
+    pub(crate) fn hinted_keys(&self, table: &str, is_source: bool) -> &[Key] {
+        let table_name = table.to_lowercase();
         let mut values = self.values.iter().filter(|value| value.1 == is_source);
-        let named = values.clone().rfind(|value| value.0.as_ref() == Some(&own));
-        let found = named.or_else(|| values.rfind(|value| value.0.is_none()));
-        found.map_or(&[], |value| &value.2)
+        let named = values
+            .clone()
+            .rfind(|value| value.0.as_ref() == Some(&table_name));
+        let hint = named.or_else(|| values.rfind(|value| value.0.is_none()));
+        hint.map_or(&[], |value| &value.2)
     }
 }

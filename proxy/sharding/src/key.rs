@@ -26,7 +26,7 @@ pub(crate) enum Key {
 
 impl Key {
     /// Returns an integer as the narrowest type that holds it, as ShardingSphere does for literals.
-    pub(crate) fn integer(value: i128) -> Self {
+    pub(crate) fn from_integer(value: i128) -> Self {
         match (i32::try_from(value), i64::try_from(value)) {
             (Ok(value), _) => Self::Int(value),
             (_, Ok(value)) => Self::Long(value),
@@ -35,7 +35,7 @@ impl Key {
     }
 
     /// Returns the result of Java's `hashCode()`.
-    pub(crate) fn hash(&self) -> i32 {
+    pub(crate) fn java_hash_code(&self) -> i32 {
         match self {
             Self::Int(value) => *value,
             Self::Long(value) => hash_long(*value),
@@ -52,20 +52,20 @@ impl Key {
     }
 
     /// Returns the result of Java's `longValue()`, or `None` if the key is not a number.
-    pub(crate) fn long(&self) -> Option<i64> {
+    pub(crate) fn long_value(&self) -> Option<i64> {
         match self {
             Self::Int(value) => Some(i64::from(*value)),
             Self::Long(value) => Some(*value),
             Self::Big(value) => Some(*value as i64),
             Self::Double(value) => Some(*value as i64),
-            Self::Decimal(digits, scale) => Some(whole(*digits, *scale) as i64),
+            Self::Decimal(digits, scale) => Some(integer_part(*digits, *scale) as i64),
             Self::Text(_) | Self::Time(_) => None,
         }
     }
 }
 
 /// Returns the integer part of a decimal.
-pub(crate) fn whole(digits: i128, scale: u32) -> i128 {
+pub(crate) fn integer_part(digits: i128, scale: u32) -> i128 {
     10i128
         .checked_pow(scale)
         .map_or(0, |divisor| digits / divisor)
@@ -117,11 +117,11 @@ impl fmt::Display for Key {
             Self::Decimal(digits, scale) => {
                 let scale = *scale as usize;
                 let text = format!("{:0>1$}", digits.unsigned_abs(), scale + 1);
-                let (whole, rest) = text.split_at(text.len() - scale);
+                let (integer_digits, fraction_digits) = text.split_at(text.len() - scale);
                 let sign = if *digits < 0 { "-" } else { "" };
                 match scale {
-                    0 => write!(f, "{sign}{whole}"),
-                    _ => write!(f, "{sign}{whole}.{rest}"),
+                    0 => write!(f, "{sign}{integer_digits}"),
+                    _ => write!(f, "{sign}{integer_digits}.{fraction_digits}"),
                 }
             }
             Self::Text(text) => f.write_str(text),

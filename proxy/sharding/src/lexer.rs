@@ -3,14 +3,14 @@
 
 use std::ops::Range;
 
-use crate::compound::Blocks;
+use crate::compound::BlockNesting;
 use crate::{Context, Rejection};
 
 /// Maximum number of tokens in a statement. Each token takes 12 bytes.
 const TOKENS_MAX: usize = 8 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Kind {
+pub(crate) enum TokenKind {
     /// A keyword or an unquoted identifier.
     Word,
     /// A quoted identifier.
@@ -37,7 +37,7 @@ pub(crate) enum Kind {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Token {
-    pub kind: Kind,
+    pub kind: TokenKind,
     start: u32,
     end: u32,
 }
@@ -66,19 +66,19 @@ impl Token {
 
 /// Collations in which a character's second byte can look like a backslash: big5, sjis, gbk, cp932
 /// and gb18030.
-pub(crate) const TWO_BYTES: [u16; 19] = [
+pub(crate) const DOUBLE_BYTE_COLLATIONS: [u16; 19] = [
     1, 84, 1025, 1108, 13, 88, 1037, 1112, 28, 87, 1052, 1111, 95, 96, 1119, 1120, 248, 249, 250,
 ];
 
 struct Lexer<'a> {
     sql: &'a [u8],
-    at: usize,
+    position: usize,
     has_backslashes: bool,
     has_ansi_quotes: bool,
-    is_two_bytes: bool,
+    is_double_byte: bool,
     /// Whether the lexer is inside `/*! .. */`, whose terminator produces no token.
-    conditional: bool,
-    blocks: Blocks,
+    in_executable_comment: bool,
+    blocks: BlockNesting,
     lexed: Lexed<'a>,
 }
 
@@ -87,12 +87,12 @@ impl<'a> Lexed<'a> {
     pub(crate) fn read(sql: &'a [u8], context: &Context) -> Result<Self, Rejection> {
         let mut lexer = Lexer {
             sql,
-            at: 0,
+            position: 0,
             has_backslashes: !context.no_backslash_escapes,
             has_ansi_quotes: context.ansi_quotes,
-            is_two_bytes: TWO_BYTES.contains(&context.collation),
-            conditional: false,
-            blocks: Blocks::default(),
+            is_double_byte: DOUBLE_BYTE_COLLATIONS.contains(&context.collation),
+            in_executable_comment: false,
+            blocks: BlockNesting::default(),
             lexed: Self {
                 sql,
                 tokens: Vec::with_capacity(sql.len() / 5 + 4),
@@ -109,39 +109,39 @@ impl<'a> Lexed<'a> {
         Ok(lexer.lexed)
     }
 
-    pub(crate) fn text(&self, at: usize) -> &'a [u8] {
+    pub(crate) fn text(&self, index: usize) -> &'a [u8] {
         self.tokens
-            .get(at)
+            .get(index)
             .map_or(b"", |token| &self.sql[token.range()])
     }
 
-    pub(crate) fn kind(&self, at: usize) -> Option<Kind> {
-        self.tokens.get(at).map(|token| token.kind)
+    pub(crate) fn kind(&self, index: usize) -> Option<TokenKind> {
+        self.tokens.get(index).map(|token| token.kind)
     }
 
-    /// Returns whether the token at `at` is this keyword or symbol, ignoring case.
-    pub(crate) fn is(&self, at: usize, word: &str) -> bool {
-        matches!(self.kind(at), Some(Kind::Word | Kind::Sign))
-            && self.text(at).eq_ignore_ascii_case(word.as_bytes())
+    /// Returns whether the token at `index` is this keyword or symbol, ignoring case.
+    pub(crate) fn token_is(&self, index: usize, word: &str) -> bool {
+        matches!(self.kind(index), Some(TokenKind::Word | TokenKind::Sign))
+            && self.text(index).eq_ignore_ascii_case(word.as_bytes())
     }
 
-    /// Returns whether the token at `at` is one of these keywords or symbols.
-    pub(crate) fn is_any(&self, at: usize, words: &[&str]) -> bool {
-        words.iter().any(|word| self.is(at, word))
+    /// Returns whether the token at `index` is one of these keywords or symbols.
+    pub(crate) fn token_is_any(&self, index: usize, words: &[&str]) -> bool {
+        words.iter().any(|word| self.token_is(index, word))
     }
 
-    /// Returns whether the token before `at` is one of these keywords or symbols.
-    pub(crate) fn follows(&self, at: usize, words: &[&str]) -> bool {
-        at > 0 && self.is_any(at - 1, words)
+    /// Returns whether the token before `index` is one of these keywords or symbols.
+    pub(crate) fn follows(&self, index: usize, words: &[&str]) -> bool {
+        index > 0 && self.token_is_any(index - 1, words)
     }
 
-    /// Returns whether the token at `at` is a keyword or an identifier.
-    pub(crate) fn is_identifier(&self, at: usize) -> bool {
-        matches!(self.kind(at), Some(Kind::Word | Kind::Name))
+    /// Returns whether the token at `index` is a keyword or an identifier.
+    pub(crate) fn is_identifier(&self, index: usize) -> bool {
+        matches!(self.kind(index), Some(TokenKind::Word | TokenKind::Name))
     }
 
     /// Returns the byte range of the tokens `from..to`.
-    pub(crate) fn bytes(&self, from: usize, to: usize) -> Range<usize> {
+    pub(crate) fn byte_range(&self, from: usize, to: usize) -> Range<usize> {
         let start = self
             .tokens
             .get(from)
@@ -154,10 +154,10 @@ impl<'a> Lexed<'a> {
     }
 
     /// Returns an identifier without its quotes.
-    pub(crate) fn name(&self, at: usize) -> String {
-        let text = self.text(at);
-        match self.kind(at) {
-            Some(Kind::Name | Kind::Text) if text.len() >= 2 => {
+    pub(crate) fn unquoted_name(&self, index: usize) -> String {
+        let text = self.text(index);
+        match self.kind(index) {
+            Some(TokenKind::Name | TokenKind::Text) if text.len() >= 2 => {
                 let quote = text[0];
                 let inner = &text[1..text.len() - 1];
                 let mut name = Vec::with_capacity(inner.len());
@@ -175,8 +175,8 @@ impl<'a> Lexed<'a> {
     }
 
     /// Returns the value of a string literal, with quotes and escapes resolved.
-    pub(crate) fn string(&self, at: usize, context: &Context) -> Vec<u8> {
-        let text = self.text(at);
+    pub(crate) fn string_value(&self, index: usize, context: &Context) -> Vec<u8> {
+        let text = self.text(index);
         let Some((&quote, rest)) = text.split_first() else {
             return Vec::new();
         };
@@ -209,13 +209,13 @@ impl<'a> Lexed<'a> {
     }
 
     /// Returns the parameter index of a `?` token.
-    pub(crate) fn parameter(&self, at: usize) -> Option<usize> {
-        self.parameters.binary_search(&at).ok()
+    pub(crate) fn parameter_index(&self, index: usize) -> Option<usize> {
+        self.parameters.binary_search(&index).ok()
     }
 
-    /// Returns a syntax error that quotes the statement from token `at`.
-    pub(crate) fn syntax(&self, at: usize) -> Rejection {
-        let start = self.bytes(at, at).start;
+    /// Returns a syntax error that quotes the statement from token `index`.
+    pub(crate) fn syntax_error(&self, index: usize) -> Rejection {
+        let start = self.byte_range(index, index).start;
         let near = String::from_utf8_lossy(&self.sql[start..self.end.max(start)]);
         let near: String = near.chars().take(80).collect();
         let line = self.sql[..start]
@@ -228,22 +228,25 @@ impl<'a> Lexed<'a> {
     }
 }
 
-fn is_name(byte: u8) -> bool {
+fn is_identifier_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$') || byte >= 0x80
 }
 
 impl Lexer<'_> {
     fn peek(&self, ahead: usize) -> u8 {
-        self.sql.get(self.at + ahead).copied().unwrap_or_default()
+        self.sql
+            .get(self.position + ahead)
+            .copied()
+            .unwrap_or_default()
     }
 
-    fn open(&self, what: &str, start: usize) -> Rejection {
-        Rejection::syntax(format!("unterminated {what} starting at byte {start}"))
+    fn unterminated_error(&self, construct: &str, start: usize) -> Rejection {
+        Rejection::syntax(format!("unterminated {construct} starting at byte {start}"))
     }
 
-    fn push(&mut self, kind: Kind, start: usize) -> Result<(), Rejection> {
+    fn push_token(&mut self, kind: TokenKind, start: usize) -> Result<(), Rejection> {
         let tokens = &mut self.lexed.tokens;
-        if kind == Kind::Parameter {
+        if kind == TokenKind::Parameter {
             self.lexed.parameters.push(tokens.len());
         }
         if tokens.len() >= TOKENS_MAX {
@@ -255,25 +258,25 @@ impl Lexer<'_> {
         tokens.push(Token {
             kind,
             start: start as u32,
-            end: self.at as u32,
+            end: self.position as u32,
         });
         Ok(())
     }
 
     fn run(&mut self) -> Result<(), Rejection> {
-        while self.at < self.sql.len() {
-            let start = self.at;
+        while self.position < self.sql.len() {
+            let start = self.position;
             let byte = self.peek(0);
             if byte.is_ascii_whitespace() || byte == 0x0b {
-                self.at += 1;
+                self.position += 1;
                 continue;
             }
-            if self.comment()? {
+            if self.skip_comment()? {
                 continue;
             }
-            if self.conditional && self.sql[start..].starts_with(b"*/") {
-                self.at += 2;
-                self.conditional = false;
+            if self.in_executable_comment && self.sql[start..].starts_with(b"*/") {
+                self.position += 2;
+                self.in_executable_comment = false;
                 continue;
             }
             let kind = match byte {
@@ -281,18 +284,20 @@ impl Lexer<'_> {
                     self.lexed.end = start;
                     return Ok(());
                 }
-                b'\'' => self.quoted(b'\'', true, Kind::Text)?,
-                b'"' if self.has_ansi_quotes => self.quoted(b'"', false, Kind::Name)?,
-                b'"' => self.quoted(b'"', true, Kind::Text)?,
-                b'`' => self.quoted(b'`', false, Kind::Name)?,
+                b'\'' => self.lex_quoted(b'\'', true, TokenKind::Text)?,
+                b'"' if self.has_ansi_quotes => self.lex_quoted(b'"', false, TokenKind::Name)?,
+                b'"' => self.lex_quoted(b'"', true, TokenKind::Text)?,
+                b'`' => self.lex_quoted(b'`', false, TokenKind::Name)?,
                 b'?' => {
-                    self.at += 1;
-                    Kind::Parameter
+                    self.position += 1;
+                    TokenKind::Parameter
                 }
-                b'@' => self.variable()?,
-                b'0'..=b'9' => self.number()?,
-                b'.' if self.peek(1).is_ascii_digit() && !self.is_after_name() => self.number()?,
-                byte if is_name(byte) => self.word()?,
+                b'@' => self.lex_variable()?,
+                b'0'..=b'9' => self.lex_number()?,
+                b'.' if self.peek(1).is_ascii_digit() && !self.is_after_name() => {
+                    self.lex_number()?
+                }
+                byte if is_identifier_byte(byte) => self.lex_word()?,
                 _ => {
                     let signs: [&[u8]; 13] = [
                         b"<=>", b"->>", b"<=", b">=", b"<>", b"!=", b":=", b"||", b"&&", b"<<",
@@ -301,16 +306,16 @@ impl Lexer<'_> {
                     let rest = &self.sql[start..];
                     let sign = signs.iter().find(|sign| rest.starts_with(sign));
                     // `.*` forms two tokens, like a dot followed by a name.
-                    self.at += sign
+                    self.position += sign
                         .filter(|sign| **sign != b".*")
                         .map_or(1, |sign| sign.len());
-                    Kind::Sign
+                    TokenKind::Sign
                 }
             };
-            self.push(kind, start)?;
+            self.push_token(kind, start)?;
         }
-        if self.conditional {
-            Err(self.open("comment", 0))
+        if self.in_executable_comment {
+            Err(self.unterminated_error("comment", 0))
         } else {
             Ok(())
         }
@@ -320,12 +325,13 @@ impl Lexer<'_> {
     /// `table.column`.
     fn is_after_name(&self) -> bool {
         self.lexed.tokens.last().is_some_and(|last| {
-            last.range().end == self.at && matches!(last.kind, Kind::Word | Kind::Name)
+            last.range().end == self.position
+                && matches!(last.kind, TokenKind::Word | TokenKind::Name)
         })
     }
 
-    fn comment(&mut self) -> Result<bool, Rejection> {
-        let rest = &self.sql[self.at..];
+    fn skip_comment(&mut self) -> Result<bool, Rejection> {
+        let rest = &self.sql[self.position..];
         let is_dashes = rest.starts_with(b"--")
             && rest
                 .get(2)
@@ -335,7 +341,7 @@ impl Lexer<'_> {
                 .iter()
                 .position(|&byte| byte == b'\n')
                 .unwrap_or(rest.len());
-            self.at += end;
+            self.position += end;
             return Ok(true);
         }
         if !rest.starts_with(b"/*") {
@@ -345,8 +351,8 @@ impl Lexer<'_> {
             .strip_prefix(b"/*!")
             .or_else(|| rest.strip_prefix(b"/*M!"));
         if let Some(code) = code {
-            if self.conditional {
-                return Err(self.open("nested executable comment", self.at));
+            if self.in_executable_comment {
+                return Err(self.unterminated_error("nested executable comment", self.position));
             }
             let digits = code
                 .iter()
@@ -359,80 +365,85 @@ impl Lexer<'_> {
             self.lexed.is_ambiguous |= rest[2] == b'!' && (50_700..100_000).contains(&version)
                 || rest[2] == b'M'
                 || version >= 100_000;
-            self.at += rest.len() - code.len() + digits;
-            self.conditional = true;
+            self.position += rest.len() - code.len() + digits;
+            self.in_executable_comment = true;
             return Ok(true);
         }
         let end = rest.windows(2).skip(2).position(|pair| pair == b"*/");
-        let end = end.ok_or_else(|| self.open("comment", self.at))? + 4;
+        let end = end.ok_or_else(|| self.unterminated_error("comment", self.position))? + 4;
         let text = rest[2..end].trim_ascii_start();
         let has_prefix = |prefix: &[u8]| {
             text.get(..prefix.len())
                 .is_some_and(|start| start.eq_ignore_ascii_case(prefix))
         };
         if has_prefix(b"SHARDINGSPHERE_HINT:") || has_prefix(b"ShardingSphere hint:") {
-            self.lexed.hints.push(self.at..self.at + end);
+            self.lexed.hints.push(self.position..self.position + end);
         }
-        self.at += end;
+        self.position += end;
         Ok(true)
     }
 
-    fn quoted(&mut self, quote: u8, may_escape: bool, kind: Kind) -> Result<Kind, Rejection> {
-        let start = self.at;
-        self.at += 1;
-        while self.at < self.sql.len() {
+    fn lex_quoted(
+        &mut self,
+        quote: u8,
+        may_escape: bool,
+        kind: TokenKind,
+    ) -> Result<TokenKind, Rejection> {
+        let start = self.position;
+        self.position += 1;
+        while self.position < self.sql.len() {
             let byte = self.peek(0);
             if byte == b'\\' && may_escape && self.has_backslashes {
-                self.at += 2;
+                self.position += 2;
             } else if byte == quote {
-                self.at += 1;
-                if self.peek(0) != quote || self.at >= self.sql.len() {
+                self.position += 1;
+                if self.peek(0) != quote || self.position >= self.sql.len() {
                     return Ok(kind);
                 }
-                self.at += 1;
+                self.position += 1;
             } else {
-                self.character();
+                self.skip_character();
             }
         }
-        Err(self.open("quoted string", start))
+        Err(self.unterminated_error("quoted string", start))
     }
 
     /// Advances by one character, which may have two bytes.
-    fn character(&mut self) {
-        let is_lead = self.is_two_bytes && self.peek(0) >= 0x81 && self.peek(1) >= 0x40;
-        self.at += if is_lead { 2 } else { 1 };
+    fn skip_character(&mut self) {
+        let is_lead = self.is_double_byte && self.peek(0) >= 0x81 && self.peek(1) >= 0x40;
+        self.position += if is_lead { 2 } else { 1 };
     }
 
-    fn word(&mut self) -> Result<Kind, Rejection> {
-        let start = self.at;
-        while is_name(self.peek(0)) {
-            self.character();
+    fn lex_word(&mut self) -> Result<TokenKind, Rejection> {
+        let start = self.position;
+        while is_identifier_byte(self.peek(0)) {
+            self.skip_character();
         }
-        self.at = self.at.min(self.sql.len());
-        let word = &self.sql[start..self.at];
+        self.position = self.position.min(self.sql.len());
+        let word = &self.sql[start..self.position];
         let is_bits = word.eq_ignore_ascii_case(b"x") || word.eq_ignore_ascii_case(b"b");
         if self.peek(0) == b'\'' && is_bits {
-            return self.quoted(b'\'', false, Kind::Bits);
+            return self.lex_quoted(b'\'', false, TokenKind::Bits);
         }
-        Ok(Kind::Word)
+        Ok(TokenKind::Word)
     }
 
-    fn digits(&mut self) {
+    fn skip_digits(&mut self) {
         while self.peek(0).is_ascii_digit() {
-            self.at += 1;
+            self.position += 1;
         }
     }
 
     /// Lexes a number, or an identifier that starts with digits.
-    fn number(&mut self) -> Result<Kind, Rejection> {
-        let start = self.at;
+    fn lex_number(&mut self) -> Result<TokenKind, Rejection> {
+        let start = self.position;
         let after_point = self
             .lexed
             .tokens
             .last()
             .is_some_and(|last| last.range().end == start && self.sql[last.range()] == *b".");
         if after_point {
-            return self.word();
+            return self.lex_word();
         }
         let prefix = self.sql.get(start..start + 2).unwrap_or_default();
         if prefix == b"0x" || prefix == b"0b" {
@@ -440,50 +451,50 @@ impl Lexer<'_> {
                 b'x' => byte.is_ascii_hexdigit(),
                 _ => matches!(byte, b'0' | b'1'),
             };
-            self.at += 2;
+            self.position += 2;
             while is_digit(self.peek(0)) {
-                self.at += 1;
+                self.position += 1;
             }
-            if self.at > start + 2 && !is_name(self.peek(0)) {
-                return Ok(Kind::Bits);
+            if self.position > start + 2 && !is_identifier_byte(self.peek(0)) {
+                return Ok(TokenKind::Bits);
             }
-            self.at = start;
+            self.position = start;
         }
-        self.digits();
-        let mut kind = Kind::Integer;
+        self.skip_digits();
+        let mut kind = TokenKind::Integer;
         if self.peek(0) == b'.' {
-            self.at += 1;
-            self.digits();
-            kind = Kind::Decimal;
+            self.position += 1;
+            self.skip_digits();
+            kind = TokenKind::Decimal;
         }
         if matches!(self.peek(0), b'e' | b'E') {
             let sign = usize::from(matches!(self.peek(1), b'+' | b'-'));
             if self.peek(1 + sign).is_ascii_digit() {
-                self.at += 1 + sign;
-                self.digits();
-                kind = Kind::Float;
+                self.position += 1 + sign;
+                self.skip_digits();
+                kind = TokenKind::Float;
             }
         }
         match kind {
-            Kind::Integer if is_name(self.peek(0)) => self.word(),
+            TokenKind::Integer if is_identifier_byte(self.peek(0)) => self.lex_word(),
             kind => Ok(kind),
         }
     }
 
-    fn variable(&mut self) -> Result<Kind, Rejection> {
-        self.at += 1;
+    fn lex_variable(&mut self) -> Result<TokenKind, Rejection> {
+        self.position += 1;
         let kind = match self.peek(0) {
             b'@' => {
-                self.at += 1;
-                Kind::SystemVariable
+                self.position += 1;
+                TokenKind::SystemVariable
             }
-            _ => Kind::UserVariable,
+            _ => TokenKind::UserVariable,
         };
         match self.peek(0) {
-            quote @ (b'`' | b'\'' | b'"') => self.quoted(quote, quote != b'`', kind),
+            quote @ (b'`' | b'\'' | b'"') => self.lex_quoted(quote, quote != b'`', kind),
             _ => {
-                while is_name(self.peek(0)) || self.peek(0) == b'.' {
-                    self.at += 1;
+                while is_identifier_byte(self.peek(0)) || self.peek(0) == b'.' {
+                    self.position += 1;
                 }
                 Ok(kind)
             }
@@ -521,17 +532,19 @@ pub fn placeholders(sql: &[u8], context: &Context) -> Result<Vec<usize>, Rejecti
 mod tests {
     use super::*;
 
-    fn read(sql: &str, context: &Context) -> Vec<(Kind, String)> {
+    fn tokenize(sql: &str, context: &Context) -> Vec<(TokenKind, String)> {
         let lexed = Lexed::read(sql.as_bytes(), context).unwrap();
         let tokens = 0..lexed.tokens.len();
-        let text = |at| String::from_utf8_lossy(lexed.text(at)).into_owned();
-        tokens.map(|at| (lexed.tokens[at].kind, text(at))).collect()
+        let text = |index| String::from_utf8_lossy(lexed.text(index)).into_owned();
+        tokens
+            .map(|index| (lexed.tokens[index].kind, text(index)))
+            .collect()
     }
 
     #[test]
-    fn tokens_are_those_of_mysql() {
-        use Kind::*;
-        let cases: [(&str, &[(Kind, &str)]); 14] = [
+    fn statements_are_tokenized_like_in_mysql() {
+        use TokenKind::*;
+        let cases: [(&str, &[(TokenKind, &str)]); 14] = [
             ("a.b", &[(Word, "a"), (Sign, "."), (Word, "b")]),
             ("t.1a", &[(Word, "t"), (Sign, "."), (Word, "1a")]),
             (
@@ -590,20 +603,23 @@ mod tests {
                 .iter()
                 .map(|(kind, text)| (*kind, text.to_string()))
                 .collect();
-            assert_eq!(read(sql, &Context::default()), tokens, "{sql}");
+            assert_eq!(tokenize(sql, &Context::default()), tokens, "{sql}");
         }
     }
 
     #[test]
-    fn modes_and_encodings_decide_where_a_quote_ends() {
+    fn sql_mode_and_encoding_determine_where_a_quote_ends() {
         let ansi = Context {
             ansi_quotes: true,
             no_backslash_escapes: true,
             ..Context::default()
         };
         assert_eq!(
-            read("\"a\" 'b\\'", &ansi),
-            [(Kind::Name, "\"a\"".into()), (Kind::Text, "'b\\'".into())]
+            tokenize("\"a\" 'b\\'", &ansi),
+            [
+                (TokenKind::Name, "\"a\"".into()),
+                (TokenKind::Text, "'b\\'".into())
+            ]
         );
         // 0x95 0x5C is one character of gbk.
         let sql = b"'\x95\x5c' a";
@@ -613,16 +629,16 @@ mod tests {
         };
         assert_eq!(Lexed::read(sql, &gbk).unwrap().tokens.len(), 2);
         assert!(Lexed::read(sql, &Context::default()).is_err());
-        for open in ["'a", "`a", "/* a", "\"a", "'a\\'", "/*!50000 a"] {
+        for unterminated in ["'a", "`a", "/* a", "\"a", "'a\\'", "/*!50000 a"] {
             assert!(
-                Lexed::read(open.as_bytes(), &Context::default()).is_err(),
-                "{open}"
+                Lexed::read(unterminated.as_bytes(), &Context::default()).is_err(),
+                "{unterminated}"
             );
         }
     }
 
     #[test]
-    fn a_statement_ends_at_its_own_semicolon() {
+    fn semicolons_in_literals_comments_and_blocks_do_not_end_a_statement() {
         for (first, rest) in [
             ("a 'x;''y\\';' ", "b; c"),
             ("a /* ; */ -- ;\n", "b"),
@@ -643,15 +659,15 @@ mod tests {
             ("BEGIN", "COMMIT"),
         ] {
             let sql = format!("{first}; ;{rest}");
-            let found = first_statement(sql.as_bytes(), &Context::default());
-            assert_eq!(found, (first.as_bytes(), rest.as_bytes()), "{sql}");
+            let actual = first_statement(sql.as_bytes(), &Context::default());
+            assert_eq!(actual, (first.as_bytes(), rest.as_bytes()), "{sql}");
         }
-        for whole in [
+        for unsplit in [
             "a 'x;",
             "CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW IF 1 THEN DO 1; END IF",
         ] {
-            let found = first_statement(whole.as_bytes(), &Context::default());
-            assert_eq!(found, (whole.as_bytes(), &b""[..]));
+            let actual = first_statement(unsplit.as_bytes(), &Context::default());
+            assert_eq!(actual, (unsplit.as_bytes(), &b""[..]));
         }
     }
 }

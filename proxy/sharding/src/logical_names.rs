@@ -4,14 +4,14 @@ use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
 
-use crate::merge::{read_text, write_text};
+use crate::merge::{read_length_encoded, write_length_encoded};
 use crate::rules::Rules;
 
 /// Maximum length of an identifier, in characters.
-const NAME_LETTERS_MAX: usize = 64;
+const NAME_CHARS_MAX: usize = 64;
 
 /// The infixes of the constraint names that InnoDB and MySQL generate, as in `t_0_ibfk_1`.
-const GENERATED: [&str; 2] = ["_ibfk_", "_chk_"];
+const GENERATED_NAME_INFIXES: [&str; 2] = ["_ibfk_", "_chk_"];
 
 /// The logical names of one database's physical databases, tables, indexes and constraints.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -25,9 +25,14 @@ pub struct LogicalNames {
 
 /// Returns the name under which a shard stores a new foreign key or CHECK constraint. Such a name
 /// must be unique within a database, so it gets the suffix that ShardingSphere uses if that fits.
-pub(crate) fn new_constraint(name: &str, physical: &str, node: usize, is_alone: bool) -> String {
+pub(crate) fn new_constraint_name(
+    name: &str,
+    physical: &str,
+    node: usize,
+    is_alone: bool,
+) -> String {
     let suffixed = format!("{name}_{physical}");
-    if suffixed.chars().count() <= NAME_LETTERS_MAX {
+    if suffixed.chars().count() <= NAME_CHARS_MAX {
         suffixed
     } else if is_alone {
         name.to_owned()
@@ -78,11 +83,11 @@ impl LogicalNames {
         self.databases.is_empty() && self.tables.is_empty()
     }
 
-    pub(crate) fn database<'a>(&'a self, name: &'a [u8]) -> &'a [u8] {
+    pub(crate) fn logical_database<'a>(&'a self, name: &'a [u8]) -> &'a [u8] {
         let is_physical = self
             .databases
             .iter()
-            .any(|it| it.as_bytes().eq_ignore_ascii_case(name));
+            .any(|physical| physical.as_bytes().eq_ignore_ascii_case(name));
         if is_physical {
             self.database.as_bytes()
         } else {
@@ -90,15 +95,15 @@ impl LogicalNames {
         }
     }
 
-    pub(crate) fn table<'a>(&'a self, name: &'a [u8]) -> &'a [u8] {
+    pub(crate) fn logical_table<'a>(&'a self, name: &'a [u8]) -> &'a [u8] {
         self.tables.get(name).map_or(name, String::as_bytes)
     }
 
     /// Returns the logical name of an index or constraint of a physical table, if it differs.
-    pub(crate) fn constraint(&self, name: &[u8], table: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn logical_constraint(&self, name: &[u8], table: &[u8]) -> Option<Vec<u8>> {
         let logical = self.tables.get(table)?;
         if let Some(rest) = name.strip_prefix(table)
-            && GENERATED
+            && GENERATED_NAME_INFIXES
                 .iter()
                 .any(|infix| rest.starts_with(infix.as_bytes()))
         {
@@ -108,20 +113,21 @@ impl LogicalNames {
             .strip_suffix(table)
             .and_then(|rest| rest.strip_suffix(b"_"));
         let numbered = || {
-            let at = name.iter().rposition(|byte| *byte == b'$')?;
-            let is_number = at + 1 < name.len() && name[at + 1..].iter().all(u8::is_ascii_digit);
-            (is_number && at + 1 + table.len() > NAME_LETTERS_MAX).then(|| &name[..at])
+            let dollar = name.iter().rposition(|byte| *byte == b'$')?;
+            let is_number =
+                dollar + 1 < name.len() && name[dollar + 1..].iter().all(u8::is_ascii_digit);
+            (is_number && dollar + 1 + table.len() > NAME_CHARS_MAX).then(|| &name[..dollar])
         };
         suffixed.or_else(numbered).map(<[u8]>::to_vec)
     }
 
     /// Returns the logical name of a constraint whose table is unknown, if it differs.
-    pub(crate) fn any_constraint(&self, name: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn logical_constraint_of_any_table(&self, name: &[u8]) -> Option<Vec<u8>> {
         // The shortest result has lost the longest suffix.
         let names = self
             .tables
             .keys()
-            .filter_map(|table| self.constraint(name, table));
+            .filter_map(|table| self.logical_constraint(name, table));
         names.min_by_key(Vec::len)
     }
 
@@ -129,29 +135,29 @@ impl LogicalNames {
     pub fn write_column(&self, payload: &[u8], out: &mut Vec<u8>) {
         let mut rest = payload;
         let [Some(catalog), Some(database), Some(alias), Some(table)] =
-            [(); 4].map(|()| read_text(&mut rest))
+            [(); 4].map(|()| read_length_encoded(&mut rest))
         else {
             return out.extend_from_slice(payload);
         };
-        let logical = self.table(table);
+        let logical = self.logical_table(table);
         let alias = if alias == table { logical } else { alias };
-        for text in [catalog, self.database(database), alias, logical] {
-            write_text(out, text);
+        for text in [catalog, self.logical_database(database), alias, logical] {
+            write_length_encoded(out, text);
         }
         out.extend_from_slice(rest);
     }
 
     /// Replaces the physical names in an error message.
     pub fn message(&self, text: &[u8]) -> Vec<u8> {
-        self.replace(text, false)
+        self.replace_physical_names(text, false)
     }
 
     /// Replaces the physical names in DDL, except inside string literals.
     pub fn definition(&self, text: &[u8]) -> Vec<u8> {
-        self.replace(text, true)
+        self.replace_physical_names(text, true)
     }
 
-    fn replace(&self, text: &[u8], skips_strings: bool) -> Vec<u8> {
+    fn replace_physical_names(&self, text: &[u8], skips_strings: bool) -> Vec<u8> {
         let is_name =
             |byte: &u8| byte.is_ascii_alphanumeric() || b"_$-".contains(byte) || *byte >= 0x80;
         let mut out = Vec::with_capacity(text.len());
@@ -167,15 +173,15 @@ impl LogicalNames {
                 out.extend_from_slice(word);
             } else if self.tables.contains_key(word) {
                 owner.get_or_insert(word);
-                out.extend_from_slice(self.table(word));
+                out.extend_from_slice(self.logical_table(word));
             } else if let Some(name) = match owner {
-                Some(owner) => self.constraint(word, owner),
+                Some(owner) => self.logical_constraint(word, owner),
                 None if skips_strings => None,
-                None => self.any_constraint(word),
+                None => self.logical_constraint_of_any_table(word),
             } {
                 out.extend(name);
             } else if after.starts_with(b".") || after.starts_with(b"`.") {
-                out.extend_from_slice(self.database(word));
+                out.extend_from_slice(self.logical_database(word));
             } else {
                 out.extend_from_slice(word);
             }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use crate::constant::{Constants, Literal};
 use crate::hint::Hint;
 use crate::lexer::Lexed;
-use crate::names::{TableLocation, place};
-use crate::protection::Handover;
-use crate::rewrite::identifier;
-use crate::route::Route;
+use crate::names::{TableLocation, locate_table};
+use crate::protection::ColumnHandover;
+use crate::rewrite::quote_identifier;
+use crate::route::TableRouter;
 use crate::rules::{ShardedTable, Strategy};
-use crate::schema::Class;
+use crate::schema::TypeClass;
 use crate::{Context, Planner};
 
 /// A query on one physical table, whose result decides whether a change of rules is safe.
@@ -29,7 +29,7 @@ pub struct PlacementCheck {
     pub requirement: Requirement,
     /// Whether a write under the old rules could violate the requirement after the check.
     pub conflicts_with_writes: bool,
-    handover: Option<Handover>,
+    handover: Option<ColumnHandover>,
 }
 
 /// The condition of a [`PlacementCheck`].
@@ -55,7 +55,7 @@ fn strategy_extends(new: &Strategy, old: &Strategy) -> bool {
 }
 
 /// Returns whether the rules alone show that each key keeps its data node, if that still exists.
-fn routes_alike(new: &ShardedTable, old: &ShardedTable) -> bool {
+fn has_same_routing(new: &ShardedTable, old: &ShardedTable) -> bool {
     // A sole target accepts every key, whatever the algorithm returns.
     let has_sole_table = old.layout.iter().any(|group| group.tables.len() == 1);
     let splits_table = has_sole_table
@@ -84,11 +84,11 @@ impl Planner {
         let sharded = former.rules.tables.iter().map(|table| &*table.name);
         let nodes = former.rules.tables.iter().flat_map(|table| &table.nodes);
         let physical: BTreeSet<String> = nodes.map(|node| node.table.to_lowercase()).collect();
-        let others = schema
+        let unsharded = schema
             .table_names()
             .filter(|name| !physical.contains(&name.to_lowercase()));
 
-        let tables: BTreeSet<&str> = sharded.chain(others).collect();
+        let tables: BTreeSet<&str> = sharded.chain(unsharded).collect();
         let mut checks = Vec::new();
         for table in tables {
             checks.extend(self.table_checks(table, former, successors));
@@ -100,7 +100,7 @@ impl Planner {
 
     fn encryption_checks(&self, table: &str, former: &Self) -> Vec<PlacementCheck> {
         let schema = self.schema();
-        let (location, definition) = place(&self.rules, &schema, table);
+        let (location, definition) = locate_table(&self.rules, &schema, table);
 
         let mut checks = Vec::new();
         for handover in self
@@ -112,11 +112,11 @@ impl Planner {
             else {
                 continue;
             };
-            for (source, physical) in self.homes(table, location) {
+            for (source, physical) in self.physical_tables(table, location) {
                 checks.push(PlacementCheck {
-                    query: format!("SELECT {columns} FROM {}", identifier(physical)),
+                    query: format!("SELECT {columns} FROM {}", quote_identifier(physical)),
                     handover: Some(handover.clone()),
-                    ..self.check(
+                    ..self.new_check(
                         table,
                         &self.rules.sources[source],
                         physical,
@@ -130,12 +130,18 @@ impl Planner {
 
     /// Returns whether queries use the same stored columns and keys as those of `former`.
     pub fn has_encryption_of(&self, former: &Self) -> bool {
-        self.rules.protection.reads_like(&former.rules.protection)
+        self.rules
+            .protection
+            .reads_same_columns(&former.rules.protection)
     }
 
     /// Returns the checks of existing tables that become data nodes, such as a copy of another one.
     fn added_node_checks(&self, table: &str, former: &Self) -> Vec<PlacementCheck> {
-        let Some((new, old)) = self.rules.table(table).zip(former.rules.table(table)) else {
+        let Some((new, old)) = self
+            .rules
+            .table_index(table)
+            .zip(former.rules.table_index(table))
+        else {
             return Vec::new();
         };
         let old_nodes = former.rules.tables[old].nodes.iter();
@@ -151,7 +157,7 @@ impl Planner {
             {
                 checks.push(PlacementCheck {
                     conflicts_with_writes: false,
-                    ..self.check(table, source, &node.table, Requirement::RoutesTo(index))
+                    ..self.new_check(table, source, &node.table, Requirement::RoutesTo(index))
                 });
             }
         }
@@ -159,7 +165,11 @@ impl Planner {
     }
 
     /// Returns the data source and the name of each physical table that can have a table's rows.
-    fn homes<'a>(&'a self, table: &'a str, location: TableLocation) -> Vec<(usize, &'a str)> {
+    fn physical_tables<'a>(
+        &'a self,
+        table: &'a str,
+        location: TableLocation,
+    ) -> Vec<(usize, &'a str)> {
         match location {
             TableLocation::Sharded(index) => self.rules.tables[index]
                 .nodes
@@ -179,8 +189,8 @@ impl Planner {
         former: &Self,
         successors: &HashMap<Arc<str>, Arc<str>>,
     ) -> Vec<PlacementCheck> {
-        let (old, _) = place(&former.rules, &former.schema(), table);
-        let (new, _) = place(&self.rules, &self.schema(), table);
+        let (old, _) = locate_table(&former.rules, &former.schema(), table);
+        let (new, _) = locate_table(&self.rules, &self.schema(), table);
 
         match (old, new) {
             (TableLocation::Sharded(_), _) => {}
@@ -191,7 +201,7 @@ impl Planner {
                 {
                     return Vec::new();
                 }
-                return vec![self.check(
+                return vec![self.new_check(
                     table,
                     &self.rules.sources[0],
                     table,
@@ -203,34 +213,36 @@ impl Planner {
         }
 
         let mut checks = Vec::new();
-        for (source, physical) in former.homes(table, old) {
+        for (source, physical) in former.physical_tables(table, old) {
             let old_name = &former.rules.sources[source];
             let new_name = successors.get(old_name);
-            let new_source = new_name.and_then(|name| self.rules.source(name));
+            let new_source = new_name.and_then(|name| self.rules.source_index(name));
 
             let requirement = match new {
-                TableLocation::Single(home) if Some(home) == new_source && physical == table => {
+                TableLocation::Single(single_source)
+                    if Some(single_source) == new_source && physical == table =>
+                {
                     continue;
                 }
                 TableLocation::Sharded(index) => {
                     let rule = &self.rules.tables[index];
-                    let is_alike = matches!(old, TableLocation::Sharded(old) if routes_alike(rule, &former.rules.tables[old]));
+                    let is_same_routing = matches!(old, TableLocation::Sharded(old) if has_same_routing(rule, &former.rules.tables[old]));
                     match rule.nodes.iter().position(|node| {
                         Some(node.source) == new_source && *node.table == *physical
                     }) {
-                        Some(_) if is_alike && new_name == Some(old_name) => continue,
+                        Some(_) if is_same_routing && new_name == Some(old_name) => continue,
                         Some(node) => Requirement::RoutesTo(node),
                         None => Requirement::Empty,
                     }
                 }
                 _ => Requirement::Empty,
             };
-            checks.push(self.check(table, new_name.unwrap_or(old_name), physical, requirement));
+            checks.push(self.new_check(table, new_name.unwrap_or(old_name), physical, requirement));
         }
         checks
     }
 
-    fn check(
+    fn new_check(
         &self,
         table: &str,
         source: &Arc<str>,
@@ -239,16 +251,22 @@ impl Planner {
     ) -> PlacementCheck {
         let keys = self
             .rules
-            .table(table)
+            .table_index(table)
             .map(|index| self.rules.tables[index].key_columns());
-        let keys: Vec<String> = keys.into_iter().flatten().map(identifier).collect();
+        let keys: Vec<String> = keys.into_iter().flatten().map(quote_identifier).collect();
 
         let query = match requirement {
-            Requirement::EqualCopies => format!("SELECT COUNT(*) FROM {}", identifier(physical)),
-            Requirement::RoutesTo(_) if !keys.is_empty() => {
-                format!("SELECT {} FROM {}", keys.join(", "), identifier(physical))
+            Requirement::EqualCopies => {
+                format!("SELECT COUNT(*) FROM {}", quote_identifier(physical))
             }
-            _ => format!("SELECT 1 FROM {} LIMIT 1", identifier(physical)),
+            Requirement::RoutesTo(_) if !keys.is_empty() => {
+                format!(
+                    "SELECT {} FROM {}",
+                    keys.join(", "),
+                    quote_identifier(physical)
+                )
+            }
+            _ => format!("SELECT 1 FROM {} LIMIT 1", quote_identifier(physical)),
         };
         PlacementCheck {
             table: table.to_owned(),
@@ -267,17 +285,17 @@ impl Planner {
         check: &PlacementCheck,
         row: &[Option<Vec<u8>>],
     ) -> Option<String> {
-        let home = format!("{}.{}", check.source, check.physical);
+        let location = format!("{}.{}", check.source, check.physical);
         if let Some(handover) = &check.handover {
             return handover
-                .violation(row)
-                .map(|cause| format!("in {home}, {cause}"));
+                .describe_mismatch(row)
+                .map(|cause| format!("in {location}, {cause}"));
         }
         let (Requirement::RoutesTo(expected), Some(index)) =
-            (check.requirement, self.rules.table(&check.table))
+            (check.requirement, self.rules.table_index(&check.table))
         else {
             return Some(format!(
-                "{home} has rows, and the new rules would not read them"
+                "{location} has rows, and the new rules would not read them"
             ));
         };
 
@@ -297,7 +315,7 @@ impl Planner {
                 return Some(Literal::Null);
             };
             match column(name)?.class {
-                Class::Integer { .. } => String::from_utf8_lossy(text)
+                TypeClass::Integer { .. } => String::from_utf8_lossy(text)
                     .parse()
                     .ok()
                     .map(Literal::Integer),
@@ -315,14 +333,14 @@ impl Planner {
             parameters: &[],
             context,
         };
-        let route = Route {
+        let route = TableRouter {
             table,
             hint: &Hint::default(),
             constants,
             column: &|name| column(name),
         };
 
-        match route.node(&value) {
+        match route.node_for_row(&value) {
             Ok(node) if node == expected => None,
             Ok(node) => {
                 let node = &table.nodes[node];
@@ -332,14 +350,14 @@ impl Planner {
                     .map(|text| String::from_utf8_lossy(text))
                     .collect();
                 Some(format!(
-                    "the key {} is in {home}, but would belong in {}.{}",
+                    "the key {} is in {location}, but would belong in {}.{}",
                     key.join(", "),
                     self.rules.sources[node.source],
                     node.table
                 ))
             }
             Err(rejection) => Some(format!(
-                "a row of {home} cannot be routed: {}",
+                "a row of {location} cannot be routed: {}",
                 rejection.reason
             )),
         }

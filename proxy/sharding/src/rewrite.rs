@@ -4,18 +4,18 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::lexer::Lexed;
-use crate::names::{MemberKind, Names, TableLocation};
+use crate::names::{MemberKind, NameResolver, TableLocation};
 use crate::{Argument, Value};
 
 /// A byte range of the statement and its replacement.
 #[derive(Clone, Debug)]
 pub(crate) struct Edit {
     pub range: Range<usize>,
-    pub with: Vec<Bit>,
+    pub replacement: Vec<EditPart>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Bit {
+pub(crate) enum EditPart {
     Text(String),
     /// A copy of a range of the statement, with physical table names substituted.
     Copy(Range<usize>),
@@ -42,7 +42,7 @@ impl Written {
     /// Returns the values of the arguments, given those of the original statement.
     pub(crate) fn values(&self, original: &[Value]) -> Vec<Value> {
         let value = |argument: &Argument| match argument {
-            Argument::Client(at) => original.get(*at).cloned().unwrap_or(Value::Null),
+            Argument::Client(index) => original.get(*index).cloned().unwrap_or(Value::Null),
             Argument::New(value) => value.clone(),
         };
         self.parameters.iter().map(value).collect()
@@ -50,7 +50,7 @@ impl Written {
 }
 
 /// Quotes a name as an SQL identifier.
-pub(crate) fn identifier(name: &str) -> String {
+pub(crate) fn quote_identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
@@ -73,41 +73,41 @@ pub(crate) struct Rewriter<'a> {
 }
 
 /// Function that returns a member's physical table name in a shard.
-pub(crate) type Tables<'a> = &'a dyn Fn(usize) -> Option<Arc<str>>;
+pub(crate) type PhysicalNames<'a> = &'a dyn Fn(usize) -> Option<Arc<str>>;
 
 impl Edit {
     pub(crate) fn replace(range: Range<usize>, text: impl Into<String>) -> Self {
-        let with = vec![Bit::Text(text.into())];
-        Self { range, with }
+        let replacement = vec![EditPart::Text(text.into())];
+        Self { range, replacement }
     }
 }
 
 /// Returns the edits that substitute physical table names and remove the logical database
 /// qualifier.
-pub(crate) fn table_edits(names: &Names<'_, '_>) -> Vec<Edit> {
+pub(crate) fn table_edits(names: &NameResolver<'_, '_>) -> Vec<Edit> {
     let lexed = names.lexed;
-    let edit = |mention: &crate::names::Mention| {
-        let MemberKind::Table { place, .. } = names.members[mention.member].kind else {
+    let edit = |mention: &crate::names::TableMention| {
+        let MemberKind::Table { location, .. } = names.members[mention.member].kind else {
             return None;
         };
-        let name = lexed.bytes(mention.name.name, mention.name.name + 1);
+        let name = lexed.byte_range(mention.name.name, mention.name.name + 1);
         let start = match mention.name.database {
-            Some(_) if names.is_foreign(mention.name) => return None,
-            Some(database) => lexed.bytes(database, database + 1).start,
+            Some(_) if names.is_in_other_database(mention.name) => return None,
+            Some(database) => lexed.byte_range(database, database + 1).start,
             None => name.start,
         };
-        match place {
+        match location {
             TableLocation::Sharded(_) => {
                 let quote = lexed.sql[name.start];
                 let quote = matches!(quote, b'`' | b'"').then_some(quote);
                 Some(Edit {
                     range: start..name.end,
-                    with: vec![Bit::Table(mention.member, quote)],
+                    replacement: vec![EditPart::Table(mention.member, quote)],
                 })
             }
             _ if start < name.start => Some(Edit {
                 range: start..name.start,
-                with: Vec::new(),
+                replacement: Vec::new(),
             }),
             _ => None,
         }
@@ -116,16 +116,21 @@ pub(crate) fn table_edits(names: &Names<'_, '_>) -> Vec<Edit> {
 }
 
 impl<'a> Rewriter<'a> {
-    pub(crate) fn new(lexed: &'a Lexed<'a>, mut tables: Vec<Edit>, more: Vec<Edit>) -> Self {
-        let order =
+    pub(crate) fn new(lexed: &'a Lexed<'a>, mut tables: Vec<Edit>, other_edits: Vec<Edit>) -> Self {
+        let sort =
             |edits: &mut Vec<Edit>| edits.sort_by_key(|edit| (edit.range.start, edit.range.end));
-        order(&mut tables);
+        sort(&mut tables);
         let hints = lexed.hints.iter().map(|range| Edit {
             range: range.clone(),
-            with: Vec::new(),
+            replacement: Vec::new(),
         });
-        let mut edits: Vec<Edit> = tables.iter().cloned().chain(more).chain(hints).collect();
-        order(&mut edits);
+        let mut edits: Vec<Edit> = tables
+            .iter()
+            .cloned()
+            .chain(other_edits)
+            .chain(hints)
+            .collect();
+        sort(&mut edits);
         Self {
             lexed,
             tables,
@@ -134,7 +139,7 @@ impl<'a> Rewriter<'a> {
     }
 
     /// Rewrites a byte range of the statement for a shard.
-    pub(crate) fn write(&self, range: Range<usize>, tables: Tables<'_>) -> Written {
+    pub(crate) fn write(&self, range: Range<usize>, tables: PhysicalNames<'_>) -> Written {
         let mut written = Written::default();
         // Skip a leading hint together with the whitespace after it.
         let start = match self.lexed.hints.first() {
@@ -153,46 +158,54 @@ impl<'a> Rewriter<'a> {
     pub(crate) fn write_range(
         &self,
         range: Range<usize>,
-        tables: Tables<'_>,
+        tables: PhysicalNames<'_>,
         written: &mut Written,
     ) {
         written.sql.reserve(range.len() + 64);
-        self.copy(range, &self.edits, tables, written);
+        self.copy_with_edits(range, &self.edits, tables, written);
     }
 
-    fn copy(&self, range: Range<usize>, edits: &[Edit], tables: Tables<'_>, written: &mut Written) {
-        let mut at = range.start;
+    fn copy_with_edits(
+        &self,
+        range: Range<usize>,
+        edits: &[Edit],
+        tables: PhysicalNames<'_>,
+        written: &mut Written,
+    ) {
+        let mut offset = range.start;
         let first = edits.partition_point(|edit| edit.range.start < range.start);
         let edits = edits[first..]
             .iter()
             .take_while(|edit| edit.range.start <= range.end);
         for edit in edits {
             // Skip edits that lie inside an already replaced range.
-            if edit.range.start < at || edit.range.end > range.end {
+            if edit.range.start < offset || edit.range.end > range.end {
                 continue;
             }
-            self.plain(at..edit.range.start, written);
-            for bit in &edit.with {
-                match bit {
-                    Bit::Text(text) => written.sql.extend(text.as_bytes()),
-                    Bit::Copy(range) => self.copy(range.clone(), &self.tables, tables, written),
-                    Bit::Value(value) => {
+            self.copy_unchanged(offset..edit.range.start, written);
+            for part in &edit.replacement {
+                match part {
+                    EditPart::Text(text) => written.sql.extend(text.as_bytes()),
+                    EditPart::Copy(range) => {
+                        self.copy_with_edits(range.clone(), &self.tables, tables, written)
+                    }
+                    EditPart::Value(value) => {
                         written.sql.push(b'?');
                         written.parameters.push(Argument::New(value.clone()));
                     }
-                    Bit::Table(member, quote) => {
+                    EditPart::Table(member, quote) => {
                         let name = tables(*member).unwrap_or_default();
                         write_name(&name, *quote, &mut written.sql);
                     }
                 }
             }
-            at = edit.range.end;
+            offset = edit.range.end;
         }
-        self.plain(at..range.end, written);
+        self.copy_unchanged(offset..range.end, written);
     }
 
     /// Copies a byte range unchanged, along with its parameters.
-    fn plain(&self, range: Range<usize>, written: &mut Written) {
+    fn copy_unchanged(&self, range: Range<usize>, written: &mut Written) {
         written.sql.extend(&self.lexed.sql[range.clone()]);
         let start = |&token: &usize| self.lexed.tokens[token].range().start;
         let parameters = &self.lexed.parameters;

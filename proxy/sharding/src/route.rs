@@ -7,11 +7,11 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::Rejection;
-use crate::algorithm::{Algorithm, Naming};
-use crate::constant::{Constants, Literal, Reach, reach, written};
+use crate::algorithm::{Algorithm, NamingScheme};
+use crate::constant::{Constants, KeyMatch, Literal, matching_keys, stored_key};
 use crate::hint::Hint;
 use crate::key::Key;
-use crate::names::Limit;
+use crate::names::Constraint;
 use crate::rules::{ShardedTable, Strategy};
 use crate::schema::Column;
 use crate::syntax::{Comparison, Expression, ExpressionKind};
@@ -20,7 +20,7 @@ use crate::syntax::{Comparison, Expression, ExpressionKind};
 const COMBINATIONS_MAX: usize = 10_000;
 
 /// Router for one sharded table in one statement.
-pub(crate) struct Route<'a, 'f> {
+pub(crate) struct TableRouter<'a, 'f> {
     pub table: &'a ShardedTable,
     pub hint: &'a Hint<'a>,
     pub constants: Constants<'a>,
@@ -30,13 +30,13 @@ pub(crate) struct Route<'a, 'f> {
 
 /// The constraints on a key column: sets of possible values, and lower and upper bounds.
 #[derive(Default)]
-struct Known {
-    values: Vec<Vec<Reach>>,
+struct KeyConstraints {
+    values: Vec<Vec<KeyMatch>>,
     lows: Vec<Bound<Key>>,
     highs: Vec<Bound<Key>>,
 }
 
-impl Known {
+impl KeyConstraints {
     /// Widens the constraints to the start of each time's day. Releases before 0.3 ignored the time
     /// of day when they routed a row, so their rows are in the shard of that midnight.
     fn include_midnights(&mut self) {
@@ -47,8 +47,8 @@ impl Known {
 
         for values in &mut self.values {
             for index in 0..values.len() {
-                if let Reach::Key(key) = &values[index] {
-                    values.extend(midnight(key).map(Reach::Key));
+                if let KeyMatch::Key(key) = &values[index] {
+                    values.extend(midnight(key).map(KeyMatch::Key));
                 }
             }
         }
@@ -60,22 +60,28 @@ impl Known {
     }
 }
 
-impl Route<'_, '_> {
+impl TableRouter<'_, '_> {
     /// Marks the nodes that may hold matching rows, given the constraints on each key column.
-    pub(crate) fn nodes<'s>(&self, limits: &dyn Fn(&str) -> Vec<Limit<'s>>) -> Vec<bool> {
+    pub(crate) fn matching_nodes<'s>(
+        &self,
+        limits: &dyn Fn(&str) -> Vec<Constraint<'s>>,
+    ) -> Vec<bool> {
         let table = self.table;
-        let mut found = vec![false; table.nodes.len()];
-        let known = |strategy: &Strategy| -> Vec<Known> {
-            let wants_text = matches!(strategy, Strategy::Columns(_, it) if matches!(**it, Algorithm::Inline(_)));
+        let mut selected = vec![false; table.nodes.len()];
+        let constraints_of = |strategy: &Strategy| -> Vec<KeyConstraints> {
+            let wants_text = matches!(strategy, Strategy::Columns(_, algorithm) if matches!(**algorithm, Algorithm::Inline(_)));
             let columns = strategy.columns().iter();
             columns
-                .map(|name| self.known(name, limits(name), wants_text))
+                .map(|name| self.constraints(name, limits(name), wants_text))
                 .collect()
         };
-        let (sources, tables) = (known(&table.by_source), known(&table.by_table));
+        let (sources, tables) = (
+            constraints_of(&table.by_source),
+            constraints_of(&table.by_table),
+        );
         let by_source = match table.by_source {
             Strategy::None => vec![true; table.layout.len()],
-            _ => self.choose(
+            _ => self.choose_targets(
                 &table.by_source,
                 &table.source_naming,
                 &table.source_names,
@@ -89,7 +95,7 @@ impl Route<'_, '_> {
             }
             let chosen = match table.by_table {
                 Strategy::None => vec![true; group.tables.len()],
-                _ => self.choose(
+                _ => self.choose_targets(
                     &table.by_table,
                     &table.table_naming,
                     &group.tables,
@@ -98,96 +104,110 @@ impl Route<'_, '_> {
                 ),
             };
             for (node, is_chosen) in group.nodes.iter().zip(chosen) {
-                found[*node] = is_chosen;
+                selected[*node] = is_chosen;
             }
         }
-        found
+        selected
     }
 
-    fn known(&self, name: &str, limits: Vec<Limit<'_>>, wants_text: bool) -> Known {
+    fn constraints(
+        &self,
+        name: &str,
+        limits: Vec<Constraint<'_>>,
+        wants_text: bool,
+    ) -> KeyConstraints {
         let column = (self.column)(name);
-        let reach_of = |expression: &Expression| match self.constants.known(expression) {
-            Some(literal) => reach(&literal, column, wants_text),
-            None => Reach::Anything,
+        let keys_of = |expression: &Expression| match self.constants.known_value(expression) {
+            Some(literal) => matching_keys(&literal, column, wants_text),
+            None => KeyMatch::Anything,
         };
-        let mut known = Known::default();
+        let mut constraints = KeyConstraints::default();
         for limit in limits {
             match limit {
-                Limit::Values(values) => known.values.push(values.iter().map(reach_of).collect()),
-                Limit::Rows(rows, at) => {
+                Constraint::Values(values) => constraints
+                    .values
+                    .push(values.iter().map(keys_of).collect()),
+                Constraint::Rows(rows, index) => {
                     let value = |row: &Expression| match &row.kind {
                         ExpressionKind::Row(items) => {
-                            items.get(at).map_or(Reach::Anything, reach_of)
+                            items.get(index).map_or(KeyMatch::Anything, keys_of)
                         }
-                        _ => Reach::Anything,
+                        _ => KeyMatch::Anything,
                     };
-                    known.values.push(rows.iter().map(value).collect());
+                    constraints.values.push(rows.iter().map(value).collect());
                 }
-                Limit::Any(branches) => {
+                Constraint::Any(branches) => {
                     let mut values = Vec::new();
-                    collect(branches, &reach_of, &mut values);
-                    known.values.push(values);
+                    collect_or_values(branches, &keys_of, &mut values);
+                    constraints.values.push(values);
                 }
-                Limit::Low(value, included) | Limit::High(value, included) => {
-                    let bound = match reach_of(value) {
-                        Reach::Key(key) if included => Bound::Included(key),
-                        Reach::Key(key) => Bound::Excluded(key),
+                Constraint::Low(value, included) | Constraint::High(value, included) => {
+                    let bound = match keys_of(value) {
+                        KeyMatch::Key(key) if included => Bound::Included(key),
+                        KeyMatch::Key(key) => Bound::Excluded(key),
                         _ => continue,
                     };
                     match limit {
-                        Limit::Low(..) => known.lows.push(bound),
-                        _ => known.highs.push(bound),
+                        Constraint::Low(..) => constraints.lows.push(bound),
+                        _ => constraints.highs.push(bound),
                     }
                 }
             }
         }
 
         if self.table.has_exact_key != Some(true) {
-            known.include_midnights();
+            constraints.include_midnights();
         }
-        known
+        constraints
     }
 
-    fn choose(
+    fn choose_targets(
         &self,
         strategy: &Strategy,
-        naming: &Naming,
+        naming: &NamingScheme,
         targets: &[Arc<str>],
-        known: &[Known],
+        constraints: &[KeyConstraints],
         is_source: bool,
     ) -> Vec<bool> {
-        let all = vec![true; targets.len()];
+        let all_targets = vec![true; targets.len()];
         match strategy {
-            Strategy::None => all,
+            Strategy::None => all_targets,
             Strategy::Hint(algorithm) => {
-                let values = self.hint.values(&self.table.name, is_source);
+                let values = self.hint.hinted_keys(&self.table.name, is_source);
                 if values.is_empty() {
-                    return all;
+                    return all_targets;
                 }
                 let mut chosen = vec![false; targets.len()];
                 for value in values {
-                    if let Ok(Some(at)) = algorithm.exact(naming, targets, &[("value", value)]) {
-                        chosen[at] = true;
+                    if let Ok(Some(index)) =
+                        algorithm.target_for_keys(naming, targets, &[("value", value)])
+                    {
+                        chosen[index] = true;
                     }
                 }
                 chosen
             }
-            Strategy::Columns(names, algorithm) => match (&names[..], known) {
-                ([name], [known]) => choose_by_one(algorithm, naming, targets, name, known),
-                _ => choose_by_several(algorithm, naming, targets, names, known),
+            Strategy::Columns(names, algorithm) => match (&names[..], constraints) {
+                ([name], [constraints]) => {
+                    choose_by_single_key(algorithm, naming, targets, name, constraints)
+                }
+                _ => choose_by_composite_key(algorithm, naming, targets, names, constraints),
             },
         }
     }
 
     /// Returns the node for an inserted row.
-    pub(crate) fn node(&self, value: &dyn Fn(&str) -> Option<Literal>) -> Result<usize, Rejection> {
+    pub(crate) fn node_for_row(
+        &self,
+        value: &dyn Fn(&str) -> Option<Literal>,
+    ) -> Result<usize, Rejection> {
         let table = self.table;
         if table.nodes.len() == 1 {
             return Ok(0);
         }
         let group = match table.layout.len() {
             1 => 0,
-            _ => self.target(
+            _ => self.target_for_row(
                 &table.by_source,
                 &table.source_naming,
                 &table.source_names,
@@ -196,9 +216,9 @@ impl Route<'_, '_> {
             )?,
         };
         let group = &table.layout[group];
-        let at = match group.tables.len() {
+        let index = match group.tables.len() {
             1 => 0,
-            _ => self.target(
+            _ => self.target_for_row(
                 &table.by_table,
                 &table.table_naming,
                 &group.tables,
@@ -206,34 +226,34 @@ impl Route<'_, '_> {
                 false,
             )?,
         };
-        Ok(group.nodes[at])
+        Ok(group.nodes[index])
     }
 
-    fn target(
+    fn target_for_row(
         &self,
         strategy: &Strategy,
-        naming: &Naming,
+        naming: &NamingScheme,
         targets: &[Arc<str>],
         value: &dyn Fn(&str) -> Option<Literal>,
         is_source: bool,
     ) -> Result<usize, Rejection> {
         let table = &self.table.name;
-        let refuse = |reason: String, remedy: &str| Err(Rejection::unsupported(reason, remedy));
+        let reject = |reason: String, remedy: &str| Err(Rejection::unsupported(reason, remedy));
         let (keys, algorithm): (Vec<(&str, Key)>, _) = match strategy {
             Strategy::None => {
-                return refuse(
+                return reject(
                     format!("{table} has no sharding strategy to route the row"),
                     "Configure a databaseStrategy or tableStrategy for the table",
                 );
             }
             Strategy::Hint(algorithm) => {
-                let [key] = self.hint.values(table, is_source) else {
-                    let what = if is_source { "DATABASE" } else { "TABLE" };
-                    return refuse(
+                let [key] = self.hint.hinted_keys(table, is_source) else {
+                    let level = if is_source { "DATABASE" } else { "TABLE" };
+                    return reject(
                         format!("{table} is sharded by hints, and the statement has none"),
                         &format!(
                             "Prefix the statement with /* SHARDINGSPHERE_HINT: \
-                             {table}.SHARDING_{what}_VALUE=.. */"
+                             {table}.SHARDING_{level}_VALUE=.. */"
                         ),
                     );
                 };
@@ -244,19 +264,19 @@ impl Route<'_, '_> {
                 let mut keys = Vec::with_capacity(names.len());
                 for name in names {
                     let Some(literal) = value(name) else {
-                        return refuse(
+                        return reject(
                             format!("the shard key {table}.{name} has no constant value"),
                             "Provide a literal or a parameter",
                         );
                     };
-                    match written(&literal, (self.column)(name), wants_text) {
+                    match stored_key(&literal, (self.column)(name), wants_text) {
                         Ok(key) => {
                             (self.column)(name).map_or(Ok(()), |column| column.check_fits(&key))?;
                             keys.push((&**name, key));
                         }
-                        Err(why) => {
-                            return refuse(
-                                format!("the value of the shard key {table}.{name} {why}"),
+                        Err(reason) => {
+                            return reject(
+                                format!("the value of the shard key {table}.{name} {reason}"),
                                 "Use a different value",
                             );
                         }
@@ -266,21 +286,21 @@ impl Route<'_, '_> {
             }
         };
         let keys: Vec<(&str, &Key)> = keys.iter().map(|(name, key)| (*name, key)).collect();
-        let shown = || {
+        let describe_keys = || {
             let texts: Vec<String> = keys
                 .iter()
                 .map(|(name, key)| format!("{name} = {key}"))
                 .collect();
             texts.join(", ")
         };
-        match algorithm.exact(naming, targets, &keys) {
-            Ok(Some(at)) => Ok(at),
-            Ok(None) => refuse(
-                format!("{table} has no data node for {}", shown()),
+        match algorithm.target_for_keys(naming, targets, &keys) {
+            Ok(Some(index)) => Ok(index),
+            Ok(None) => reject(
+                format!("{table} has no data node for {}", describe_keys()),
                 "The algorithm's result is not among the table's data nodes",
             ),
-            Err(why) => refuse(
-                format!("{table}, {}: {why}", shown()),
+            Err(reason) => reject(
+                format!("{table}, {}: {reason}", describe_keys()),
                 "Use a different value",
             ),
         }
@@ -288,66 +308,68 @@ impl Route<'_, '_> {
 }
 
 /// Collects the values of a condition such as `a = 1 OR a IN (2, 3)`.
-fn collect(
+fn collect_or_values(
     branches: &[Expression],
-    reach_of: &dyn Fn(&Expression) -> Reach,
-    values: &mut Vec<Reach>,
+    keys_of: &dyn Fn(&Expression) -> KeyMatch,
+    values: &mut Vec<KeyMatch>,
 ) {
     for branch in branches {
         match &branch.kind {
-            ExpressionKind::Or(items) => collect(items, reach_of, values),
-            ExpressionKind::In(items) => values.extend(items[1..].iter().map(reach_of)),
+            ExpressionKind::Or(items) => collect_or_values(items, keys_of, values),
+            ExpressionKind::In(items) => values.extend(items[1..].iter().map(keys_of)),
             ExpressionKind::Compare(Comparison::Equal, sides) => {
                 let constant = sides.iter().find(|side| side.is_constant());
-                values.push(constant.map_or(Reach::Anything, reach_of));
+                values.push(constant.map_or(KeyMatch::Anything, keys_of));
             }
-            _ => values.push(Reach::Anything),
+            _ => values.push(KeyMatch::Anything),
         }
     }
 }
 
-fn choose_by_one(
+fn choose_by_single_key(
     algorithm: &Algorithm,
-    naming: &Naming,
+    naming: &NamingScheme,
     targets: &[Arc<str>],
     name: &str,
-    known: &Known,
+    constraints: &KeyConstraints,
 ) -> Vec<bool> {
     let mut chosen = vec![true; targets.len()];
-    let mut restrict = |by: &[bool]| {
-        for (chosen, by) in chosen.iter_mut().zip(by) {
-            *chosen &= by;
+    let mut restrict = |allowed: &[bool]| {
+        for (chosen, allowed) in chosen.iter_mut().zip(allowed) {
+            *chosen &= allowed;
         }
     };
-    for values in &known.values {
-        let mut found = vec![false; targets.len()];
+    for values in &constraints.values {
+        let mut selected = vec![false; targets.len()];
         for value in values {
-            let at = match value {
-                Reach::Nothing => continue,
-                Reach::Anything => Err(String::new()),
-                Reach::Key(key) => algorithm.exact(naming, targets, &[(name, key)]),
+            let index = match value {
+                KeyMatch::Nothing => continue,
+                KeyMatch::Anything => Err(String::new()),
+                KeyMatch::Key(key) => algorithm.target_for_keys(naming, targets, &[(name, key)]),
             };
-            match at {
-                Ok(Some(at)) => found[at] = true,
+            match index {
+                Ok(Some(index)) => selected[index] = true,
                 Ok(None) => {}
-                Err(_) => found.fill(true),
+                Err(_) => selected.fill(true),
             }
         }
-        restrict(&found);
+        restrict(&selected);
     }
-    let open = [Bound::Unbounded];
-    let or_open = |bounds: &'_ [Bound<Key>]| {
+    let unbounded = [Bound::Unbounded];
+    let or_unbounded = |bounds: &'_ [Bound<Key>]| {
         if bounds.is_empty() {
-            open.to_vec()
+            unbounded.to_vec()
         } else {
             bounds.iter().take(4).cloned().collect()
         }
     };
-    if !known.lows.is_empty() || !known.highs.is_empty() {
-        for low in &or_open(&known.lows) {
-            for high in &or_open(&known.highs) {
-                if let Ok(found) = algorithm.range(naming, targets, low.as_ref(), high.as_ref()) {
-                    restrict(&found);
+    if !constraints.lows.is_empty() || !constraints.highs.is_empty() {
+        for low in &or_unbounded(&constraints.lows) {
+            for high in &or_unbounded(&constraints.highs) {
+                if let Ok(selected) =
+                    algorithm.targets_for_range(naming, targets, low.as_ref(), high.as_ref())
+                {
+                    restrict(&selected);
                 }
             }
         }
@@ -355,40 +377,41 @@ fn choose_by_one(
     chosen
 }
 
-fn choose_by_several(
+fn choose_by_composite_key(
     algorithm: &Algorithm,
-    naming: &Naming,
+    naming: &NamingScheme,
     targets: &[Arc<str>],
     names: &[String],
-    known: &[Known],
+    constraints: &[KeyConstraints],
 ) -> Vec<bool> {
-    let all = vec![true; targets.len()];
+    let all_targets = vec![true; targets.len()];
     let mut combinations: Vec<Vec<&Key>> = vec![Vec::new()];
-    for known in known {
-        let Some(values) = known.values.iter().min_by_key(|values| values.len()) else {
-            return all;
+    for constraints in constraints {
+        let Some(values) = constraints.values.iter().min_by_key(|values| values.len()) else {
+            return all_targets;
         };
-        if values.contains(&Reach::Anything) || combinations.len() * values.len() > COMBINATIONS_MAX
+        if values.contains(&KeyMatch::Anything)
+            || combinations.len() * values.len() > COMBINATIONS_MAX
         {
-            return all;
+            return all_targets;
         }
         let keys = values.iter().filter_map(|value| match value {
-            Reach::Key(key) => Some(key),
+            KeyMatch::Key(key) => Some(key),
             _ => None,
         });
         let keys: Vec<&Key> = keys.collect();
         combinations = combinations
             .iter()
-            .flat_map(|before| keys.iter().map(|key| [&before[..], &[*key]].concat()))
+            .flat_map(|prefix| keys.iter().map(|key| [&prefix[..], &[*key]].concat()))
             .collect();
     }
     let mut chosen = vec![false; targets.len()];
     for keys in combinations {
         let keys: Vec<(&str, &Key)> = names.iter().map(|name| &**name).zip(keys).collect();
-        match algorithm.exact(naming, targets, &keys) {
-            Ok(Some(at)) => chosen[at] = true,
+        match algorithm.target_for_keys(naming, targets, &keys) {
+            Ok(Some(index)) => chosen[index] = true,
             Ok(None) => {}
-            Err(_) => return all,
+            Err(_) => return all_targets,
         }
     }
     chosen

@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use crate::constant::Constants;
 use crate::hint::Hint;
-use crate::lexer::{Kind, Lexed};
-use crate::names::{Limit, Names, Role};
-use crate::route::Route;
+use crate::lexer::{Lexed, TokenKind};
+use crate::names::{BlockRole, Constraint, NameResolver};
+use crate::route::TableRouter;
 use crate::schema::Column;
 use crate::syntax::{Expression, ExpressionKind, Span, Statement};
 use crate::{Action, Argument, Context, Merge, Plan, Planner, Rejection, Schema, Value};
@@ -104,30 +104,30 @@ impl Planner {
 impl RouteTemplate {
     fn new(planner: &Planner, sql: &[u8], context: &Context) -> Option<Self> {
         let lexed = planner
-            .read(sql, context)
+            .tokenize(sql, context)
             .ok()
             .filter(|lexed| lexed.hints.is_empty())?;
         let statement = planner.cache.parse(&lexed).ok()?;
         let schema = planner.schema();
-        let mut names = Names::new(&lexed, &planner.rules, &schema, &planner.database);
+        let mut names = NameResolver::new(&lexed, &planner.rules, &schema, &planner.database);
         resolve_names(&statement, &mut names)?;
 
         let mut key_parameters = Vec::new();
         let mut tables = Vec::new();
-        for (member, index) in names.sharded() {
+        for (member, index) in names.sharded_members() {
             let mut keys = Vec::new();
             for name in names.key_columns(member) {
-                let at = key_parameters.len();
-                key_parameters.push(only_parameter(&lexed, &names.limits(member, name))?);
+                let index = key_parameters.len();
+                key_parameters.push(only_parameter(&lexed, &names.constraints_on(member, name))?);
                 keys.push(KeyColumn {
                     name: name.to_owned(),
-                    definition: names.definition(member, name)?.clone(),
+                    definition: names.member_column_definition(member, name)?.clone(),
                     value: [Expression {
                         span: Span {
-                            from: at,
-                            to: at + 1,
+                            from: index,
+                            to: index + 1,
                         },
-                        kind: ExpressionKind::Constant(at),
+                        kind: ExpressionKind::Constant(index),
                     }],
                 });
             }
@@ -159,7 +159,7 @@ impl RouteTemplate {
         parameter: impl Fn(usize) -> Option<Value>,
         context: &Context,
     ) -> Option<&Plan> {
-        self.plans[self.node(planner, parameter, context)?]
+        self.plans[self.selected_node(planner, parameter, context)?]
             .get()?
             .as_deref()
     }
@@ -177,7 +177,9 @@ impl RouteTemplate {
     ) -> Result<Plan, Rejection> {
         let plan = planner.plan(&self.sql, parameters, context)?;
 
-        if let Some(node) = self.node(planner, |at| parameters.get(at).cloned(), context) {
+        if let Some(node) =
+            self.selected_node(planner, |index| parameters.get(index).cloned(), context)
+        {
             self.plans[node].get_or_init(|| {
                 self.is_reusable(&plan, context)
                     .then(|| Box::new(plan.clone()))
@@ -187,7 +189,7 @@ impl RouteTemplate {
     }
 
     /// Returns the index of the data node, if the parameters select exactly that one in all tables.
-    fn node(
+    fn selected_node(
         &self,
         planner: &Planner,
         parameter: impl Fn(usize) -> Option<Value>,
@@ -196,7 +198,7 @@ impl RouteTemplate {
         let values: Option<Vec<Value>> = self
             .key_parameters
             .iter()
-            .map(|&at| parameter(at))
+            .map(|&index| parameter(index))
             .collect();
         let constants = Constants {
             lexed: &self.placeholders,
@@ -204,25 +206,26 @@ impl RouteTemplate {
             context,
         };
         let hint = Hint::default();
-        let mut common = None;
+        let mut common_node = None;
 
         for table in &self.tables {
             let key = |name: &str| table.keys.iter().find(|key| key.name == name);
-            let route = Route {
+            let route = TableRouter {
                 table: &planner.rules.tables[table.index],
                 hint: &hint,
                 constants,
                 column: &|name| key(name).map(|key| &key.definition),
             };
-            let selected =
-                route.nodes(&|name| Vec::from_iter(key(name).map(|key| Limit::Values(&key.value))));
+            let selected = route.matching_nodes(&|name| {
+                Vec::from_iter(key(name).map(|key| Constraint::Values(&key.value)))
+            });
 
             let node = selected.iter().position(|is_selected| *is_selected)?;
-            if selected[node + 1..].contains(&true) || *common.get_or_insert(node) != node {
+            if selected[node + 1..].contains(&true) || *common_node.get_or_insert(node) != node {
                 return None;
             }
         }
-        Some(common.unwrap_or(0))
+        Some(common_node.unwrap_or(0))
     }
 
     /// Returns whether a plan is the client's statement with other names, so that it contains no
@@ -244,18 +247,18 @@ impl RouteTemplate {
                 .parameters
                 .iter()
                 .all(|argument| matches!(argument, Argument::Client(_)))
-            && without_names(&part.sql, context) == without_names(&self.sql, context)
+            && non_name_tokens(&part.sql, context) == non_name_tokens(&self.sql, context)
     }
 }
 
 /// Resolves the names of a statement, unless parameters other than shard keys can affect its plan.
-fn resolve_names<'s>(statement: &'s Statement, names: &mut Names<'s, '_>) -> Option<()> {
+fn resolve_names<'s>(statement: &'s Statement, names: &mut NameResolver<'s, '_>) -> Option<()> {
     let (source, assignments, filter) = match statement {
         Statement::Query(query)
-            if query.others.is_empty()
+            if query.further_operands.is_empty()
                 && query.limit.is_none_or(|limit| limit.offset.is_none()) =>
         {
-            names.query(query, None, Role::Top);
+            names.analyze_query(query, None, BlockRole::Top);
             return Some(());
         }
         Statement::Update(update) => (&update.source, &update.set[..], &update.filter),
@@ -265,13 +268,13 @@ fn resolve_names<'s>(statement: &'s Statement, names: &mut Names<'s, '_>) -> Opt
         _ => return None,
     };
 
-    let block = names.block(None, Role::Top);
-    names.source(source, block, false);
-    names.assignments(assignments, block);
-    names.selection(filter, block);
+    let block = names.add_block(None, BlockRole::Top);
+    names.analyze_source(source, block, false);
+    names.analyze_assignments(assignments, block);
+    names.analyze_selection(filter, block);
 
     for (column, _) in assignments {
-        let (member, name) = names.column(block, column)?;
+        let (member, name) = names.resolve_column(block, column)?;
         if names.key_columns(member).contains(&&*name) {
             return None;
         }
@@ -280,29 +283,29 @@ fn resolve_names<'s>(statement: &'s Statement, names: &mut Names<'s, '_>) -> Opt
 }
 
 /// Returns the index of the parameter, if a column's only constraint is that it equals one.
-fn only_parameter(lexed: &Lexed<'_>, limits: &[Limit<'_>]) -> Option<usize> {
+fn only_parameter(lexed: &Lexed<'_>, limits: &[Constraint<'_>]) -> Option<usize> {
     match limits {
         [
-            Limit::Values(
+            Constraint::Values(
                 [
                     Expression {
-                        kind: ExpressionKind::Constant(at),
+                        kind: ExpressionKind::Constant(index),
                         ..
                     },
                 ],
             ),
-        ] => lexed.parameter(*at),
+        ] => lexed.parameter_index(*index),
         _ => None,
     }
 }
 
 /// Returns the literals, variables and operators of a statement.
-fn without_names<'a>(sql: &'a [u8], context: &Context) -> Option<Vec<&'a [u8]>> {
+fn non_name_tokens<'a>(sql: &'a [u8], context: &Context) -> Option<Vec<&'a [u8]>> {
     let lexed = Lexed::read(sql, context).ok()?;
     let tokens = lexed
         .tokens
         .iter()
-        .filter(|token| !matches!(token.kind, Kind::Word | Kind::Name));
+        .filter(|token| !matches!(token.kind, TokenKind::Word | TokenKind::Name));
     Some(
         tokens
             .map(|token| &sql[token.range()])

@@ -85,7 +85,7 @@ impl Table {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Column {
     pub name: String,
-    pub class: Class,
+    pub class: TypeClass,
     /// The type as in a column definition, such as `decimal(10,2) unsigned`.
     pub sql_type: String,
     /// The collation's name. Empty for columns that hold no text.
@@ -107,7 +107,7 @@ impl Column {
 
 /// Type class of a column, which determines how its values are compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Class {
+pub(crate) enum TypeClass {
     /// An integer type. Java represents narrow ones as Integer and the others as Long.
     Integer {
         is_narrow: bool,
@@ -137,8 +137,8 @@ pub(crate) enum Class {
     Other,
 }
 
-impl Class {
-    pub(crate) fn of(kind: &str, collation: Option<&str>) -> Self {
+impl TypeClass {
+    pub(crate) fn from_sql_type(kind: &str, collation: Option<&str>) -> Self {
         let kind = kind.to_ascii_lowercase();
         let name = kind.split(['(', ' ']).next().unwrap_or_default();
         let is_unsigned = kind.contains("unsigned");
@@ -200,8 +200,8 @@ impl Schema {
     /// Adds one row of a data source's [`SCHEMA_QUERY`] result: eight values, with `None` for NULL.
     /// Rows without a table or column name are ignored.
     pub fn add(&mut self, source: &str, row: &[Option<&[u8]>]) {
-        let text = |at: usize| {
-            let value = row.get(at).copied().flatten().unwrap_or_default();
+        let text = |index: usize| {
+            let value = row.get(index).copied().flatten().unwrap_or_default();
             String::from_utf8_lossy(value).into_owned()
         };
         let (table, name) = (text(0), text(1));
@@ -213,7 +213,7 @@ impl Schema {
         let default = text(7).to_ascii_uppercase();
         let is_called = |function: &&str| default.contains(&format!("{function}("));
         let column = Column {
-            class: Class::of(&text(2), Some(&collation)),
+            class: TypeClass::from_sql_type(&text(2), Some(&collation)),
             name,
             sql_type: text(2),
             collation,
@@ -234,12 +234,13 @@ impl Schema {
 
     /// Adds one row of a data source's [`NAMES_QUERY`] result.
     pub fn add_name(&mut self, source: &str, row: &[Option<&[u8]>]) {
-        let text = |at: usize| Some(String::from_utf8_lossy(row.get(at).copied()??).to_lowercase());
+        let text =
+            |index: usize| Some(String::from_utf8_lossy(row.get(index).copied()??).to_lowercase());
         let Some(name) = text(1) else { return };
         let Some(table) = text(0) else {
             if text(2).as_deref() == Some("2") {
                 let function = self.functions.entry(name.clone()).or_default();
-                function.add(
+                function.add_definition(
                     source,
                     &text(3).unwrap_or_default(),
                     row.get(4).copied().flatten(),
@@ -285,7 +286,7 @@ impl Schema {
                 let table = tables.and_then(|tables| tables.get_mut(&node.table.to_lowercase()));
 
                 for column in table.into_iter().flat_map(|table| &mut table.columns) {
-                    if let Class::Text { is_exact, .. } = &mut column.class {
+                    if let TypeClass::Text { is_exact, .. } = &mut column.class {
                         *is_exact |= keys.contains(&&*column.name.to_lowercase());
                     }
                 }
@@ -295,7 +296,7 @@ impl Schema {
     }
 
     /// Returns the data source that has a procedure, function or trigger.
-    pub(crate) fn program(&self, name: &str) -> Option<&str> {
+    pub(crate) fn program_source(&self, name: &str) -> Option<&str> {
         self.programs
             .get(&name.to_lowercase())
             .map(|source| &**source)

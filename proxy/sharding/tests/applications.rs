@@ -68,7 +68,7 @@ fn tuned_rules() -> String {
     RULES.replace("# ", "")
 }
 
-fn shop(rules: &str) -> Planner {
+fn shop_planner(rules: &str) -> Planner {
     let mut schema = Schema::default();
     for source in SOURCES {
         for table in ["sale", "person", "coupon", "kind", "visit_10", "visit_11"] {
@@ -102,7 +102,7 @@ fn shop(rules: &str) -> Planner {
         schema.add_name("ds_1", &view.map(|value| Some(value.as_bytes())));
     }
 
-    crate::planner(
+    crate::build_planner(
         rules,
         &SOURCES,
         Options {
@@ -118,27 +118,27 @@ fn plan_with(rules: &str, sql: &str) -> Result<Plan, Rejection> {
         now_ms: 1_800_000_000_000,
         ..Context::default()
     };
-    shop(rules).plan(sql.as_bytes(), &[], &context)
+    shop_planner(rules).plan(sql.as_bytes(), &[], &context)
 }
 
-fn plan(sql: &str) -> Result<Plan, Rejection> {
+fn plan_sql(sql: &str) -> Result<Plan, Rejection> {
     plan_with(RULES, sql)
 }
 
-fn text(sql: &[u8]) -> String {
+fn normalized_sql(sql: &[u8]) -> String {
     String::from_utf8_lossy(sql)
         .split_whitespace()
         .collect::<Vec<_>>()
         .join(" ")
 }
 
-fn parts(plan: &Plan) -> Vec<String> {
+fn describe_parts(plan: &Plan) -> Vec<String> {
     let Action::Run { parts, .. } = &plan.action else {
         panic!("{plan:?}")
     };
     parts
         .iter()
-        .map(|Part { source, sql, .. }| format!("{source}: {}", text(sql)))
+        .map(|Part { source, sql, .. }| format!("{source}: {}", normalized_sql(sql)))
         .collect()
 }
 
@@ -158,10 +158,10 @@ fn locks_and_functions_run_on_one_primary() {
             Access::Read,
         ),
     ] {
-        let plan = plan(sql).unwrap();
+        let plan = plan_sql(sql).unwrap();
         assert_eq!(plan.access, access, "{sql}");
         assert!(
-            matches!(&parts(&plan)[..], [part] if part.starts_with(source)),
+            matches!(&describe_parts(&plan)[..], [part] if part.starts_with(source)),
             "{sql}"
         );
     }
@@ -171,7 +171,7 @@ fn locks_and_functions_run_on_one_primary() {
 fn only_functions_without_side_effects_are_federated() {
     let federate = |function: &str| {
         let sql = format!("SELECT {function}(code) FROM sale");
-        let federation = shop(RULES)
+        let federation = shop_planner(RULES)
             .federate(sql.as_bytes(), &[], &Context::default(), true)
             .ok()??;
         assert_eq!(&*federation.query.source, "ds_1");
@@ -189,14 +189,15 @@ fn a_view_has_the_side_effects_of_its_functions() {
     for (index, (view, _)) in VIEWS.into_iter().enumerate() {
         let has_side_effects = index >= 2;
 
-        let access = plan(&format!("SELECT * FROM {view}")).unwrap().access;
+        let access = plan_sql(&format!("SELECT * FROM {view}")).unwrap().access;
         assert_eq!(access == Access::Write, has_side_effects, "{view}");
 
         let join = format!("SELECT sale.id FROM sale JOIN {view} v ON v.id = sale.seller");
-        let federation = shop(RULES).federate(join.as_bytes(), &[], &Context::default(), true);
+        let federation =
+            shop_planner(RULES).federate(join.as_bytes(), &[], &Context::default(), true);
         assert_eq!(federation.is_err(), has_side_effects, "{view}");
 
-        let definition = plan(&format!("SHOW CREATE VIEW {view}")).unwrap();
+        let definition = plan_sql(&format!("SHOW CREATE VIEW {view}")).unwrap();
         assert_ne!(definition.access, Access::Write, "{view}");
     }
 }
@@ -241,13 +242,13 @@ fn rejections_name_their_cause() {
             "exactShardingKey",
         ),
     ] {
-        let rejection = plan(sql).unwrap_err();
+        let rejection = plan_sql(sql).unwrap_err();
         assert!(rejection.to_string().contains(cause), "{sql}: {rejection}");
     }
 }
 
 #[test]
-fn ddl_is_guarded_by_the_rows_that_it_would_damage() {
+fn ddl_guard_selects_the_rows_that_the_change_would_misplace() {
     for (change, condition) in [
         ("sale ADD n INT AUTO_INCREMENT UNIQUE", Some("TRUE")),
         (
@@ -273,22 +274,24 @@ fn ddl_is_guarded_by_the_rows_that_it_would_damage() {
         ),
         ("sale ADD FOREIGN KEY (id) REFERENCES person (id)", None),
     ] {
-        let guard = plan(&format!("ALTER TABLE {change}")).unwrap().guard;
-        let found = guard.map(|guard| {
-            text(&guard.parts[0].sql)
+        let guard = plan_sql(&format!("ALTER TABLE {change}")).unwrap().guard;
+        let actual = guard.map(|guard| {
+            normalized_sql(&guard.parts[0].sql)
                 .split_once(" WHERE ")
                 .unwrap()
                 .1
                 .replace(" LIMIT 1", "")
         });
-        assert_eq!(found.as_deref(), condition, "{change}");
+        assert_eq!(actual.as_deref(), condition, "{change}");
     }
 }
 
 #[test]
 fn an_insert_by_position_names_its_columns() {
     assert_eq!(
-        parts(&plan("INSERT INTO visit VALUES (1, 2, 'a', '2026-01-01 11:30:00')").unwrap()),
+        describe_parts(
+            &plan_sql("INSERT INTO visit VALUES (1, 2, 'a', '2026-01-01 11:30:00')").unwrap()
+        ),
         [
             "ds_0: INSERT INTO visit_11 (`id`, `seller`, `code`, `made`) VALUES (1, 2, 'a', '2026-01-01 11:30:00')"
         ]
@@ -298,16 +301,16 @@ fn an_insert_by_position_names_its_columns() {
 #[test]
 fn the_time_of_day_selects_the_shard() {
     let sql = "SELECT 1 FROM visit WHERE made = '2026-01-01 11:30:00'";
-    assert!(parts(&plan(sql).unwrap())[0].contains("visit_11"));
+    assert!(describe_parts(&plan_sql(sql).unwrap())[0].contains("visit_11"));
 }
 
 #[test]
 fn an_exact_string_key_selects_one_shard() {
     // Java's hash code of "a" is 97.
     let lookup = "SELECT 1 FROM coupon WHERE code = 'a'";
-    assert_eq!(parts(&plan(lookup).unwrap()).len(), 2);
+    assert_eq!(describe_parts(&plan_sql(lookup).unwrap()).len(), 2);
     assert_eq!(
-        parts(&plan_with(&tuned_rules(), lookup).unwrap()),
+        describe_parts(&plan_with(&tuned_rules(), lookup).unwrap()),
         [format!("ds_1: {lookup}")]
     );
 
@@ -315,11 +318,11 @@ fn an_exact_string_key_selects_one_shard() {
         &tuned_rules(),
         "SELECT 1 FROM coupon a JOIN coupon b USING (code) FOR UPDATE",
     );
-    assert_eq!(parts(&join.unwrap()).len(), 2);
+    assert_eq!(describe_parts(&join.unwrap()).len(), 2);
 }
 
 #[test]
-fn an_eastern_epoch_gives_larger_keys() {
+fn eastern_epoch_offset_increases_snowflake_timestamps() {
     let time_ms = |rules: &str| {
         plan_with(rules, "INSERT INTO sale (seller) VALUES (1)")
             .unwrap()
@@ -336,8 +339,8 @@ fn optional_settings_are_suggested_and_validated() {
     let read = |text: &str| {
         let root = parse(text, true).unwrap();
         let rules: Vec<&Node> = root.get("rules").unwrap().items().iter().collect();
-        let (rules, problems) = Rules::read(&rules, &SOURCES);
-        (rules.suggestions(), problems.len())
+        let (rules, diagnostics) = Rules::read(&rules, &SOURCES);
+        (rules.suggestions(), diagnostics.len())
     };
 
     let (suggestions, _) = read(RULES);
@@ -355,8 +358,8 @@ fn optional_settings_are_suggested_and_validated() {
 }
 
 #[test]
-fn a_limit_is_divided_by_the_selected_rows() {
-    let step = shop(RULES).write_step(
+fn write_limit_is_split_by_the_rows_selected_per_shard() {
+    let step = shop_planner(RULES).write_step(
         b"DELETE FROM sale ORDER BY seller LIMIT 3",
         &[],
         &Context::default(),
@@ -364,13 +367,13 @@ fn a_limit_is_divided_by_the_selected_rows() {
     let Ok(Some(WriteStep::Limit(mut write))) = step else {
         panic!("{step:?}")
     };
-    assert!(parts(&write.selection)[1].starts_with("ds_1: SELECT 1000001 "));
+    assert!(describe_parts(&write.selection)[1].starts_with("ds_1: SELECT 1000001 "));
 
     for shard in ["1000001", "1000000", "1000001"] {
         write.count_row(shard).unwrap();
     }
     assert_eq!(
-        parts(&write.into_plan()),
+        describe_parts(&write.into_plan()),
         [
             "ds_0: DELETE FROM sale ORDER BY seller LIMIT 1",
             "ds_1: DELETE FROM sale ORDER BY seller LIMIT 2"
@@ -380,7 +383,7 @@ fn a_limit_is_divided_by_the_selected_rows() {
 
 #[test]
 fn a_page_limits_the_first_table_only_if_no_join_removes_rows() {
-    for (rest, wanted) in [
+    for (rest, expected) in [
         (
             "LEFT JOIN person p ON p.id = s.seller ORDER BY s.made DESC",
             Some("ORDER BY s.made DESC LIMIT 20, 10"),
@@ -409,7 +412,8 @@ fn a_page_limits_the_first_table_only_if_no_join_removes_rows() {
         ("JOIN person p ON p.id = s.seller", None),
     ] {
         let sql = format!("SELECT s.*, p.code name FROM sale s {rest} LIMIT 20, 10");
-        let federation = shop(RULES).federate(sql.as_bytes(), &[], &Context::default(), true);
+        let federation =
+            shop_planner(RULES).federate(sql.as_bytes(), &[], &Context::default(), true);
         let page = federation
             .unwrap()
             .unwrap()
@@ -419,7 +423,11 @@ fn a_page_limits_the_first_table_only_if_no_join_removes_rows() {
                 FragmentRows::Table { page, .. } => page,
                 _ => None,
             });
-        assert_eq!(page.as_deref().map(text).as_deref(), wanted, "{rest}");
+        assert_eq!(
+            page.as_deref().map(normalized_sql).as_deref(),
+            expected,
+            "{rest}"
+        );
     }
 }
 
@@ -434,7 +442,7 @@ proptest! {
         ]), 1..6),
         position: prop::sample::Index,
     ) {
-        let alter = |clauses: &[&str]| plan(&format!("ALTER TABLE sale {}", clauses.join(", ")));
+        let alter = |clauses: &[&str]| plan_sql(&format!("ALTER TABLE sale {}", clauses.join(", ")));
         prop_assert!(alter(&clauses).is_ok());
 
         clauses.insert(position.index(clauses.len() + 1), "DROP COLUMN id");

@@ -2,11 +2,11 @@
 
 use diwan_sharding::{Column, Context, FragmentRows};
 
-use crate::planning::bank;
+use crate::planning::bank_planner;
 
 /// Returns the query of each fragment, followed by the final query.
-fn steps(sql: &str) -> Vec<String> {
-    let federation = bank()
+fn federation_queries(sql: &str) -> Vec<String> {
+    let federation = bank_planner()
         .federate(sql.as_bytes(), &[], &Context::default(), true)
         .unwrap()
         .unwrap();
@@ -39,7 +39,7 @@ fn steps(sql: &str) -> Vec<String> {
 #[test]
 fn the_filtered_table_is_read_first_and_supplies_the_keys() {
     assert_eq!(
-        steps(
+        federation_queries(
             "SELECT amount FROM entry e JOIN account a ON a.id = e.id WHERE owner = 'x' AND RAND() < balance"
         ),
         [
@@ -59,9 +59,12 @@ fn the_columns_of_a_join_have_an_index() {
         "USING (id)",
     ] {
         let sql = format!("SELECT amount FROM account a JOIN entry e {join}");
-        let federation = bank().federate(sql.as_bytes(), &[], &Context::default(), true);
+        let federation = bank_planner().federate(sql.as_bytes(), &[], &Context::default(), true);
         let fragments = federation.unwrap().unwrap().fragments;
-        let entry = fragments.iter().find(|it| it.origin == "entry").unwrap();
+        let entry = fragments
+            .iter()
+            .find(|fragment| fragment.origin == "entry")
+            .unwrap();
         let create = String::from_utf8_lossy(&entry.create.sql);
         assert!(create.ends_with(", KEY (`id`))"), "{join}: {create}");
     }
@@ -70,7 +73,7 @@ fn the_columns_of_a_join_have_an_index() {
 #[test]
 fn an_outer_join_reduces_only_its_nullable_side() {
     assert_eq!(
-        steps(
+        federation_queries(
             "SELECT 1 FROM entry e RIGHT JOIN account a ON a.id = e.id AND a.id > 1 AND e.id > 2 WHERE e.id IS NULL"
         )[..2],
         [
@@ -83,7 +86,7 @@ fn an_outer_join_reduces_only_its_nullable_side() {
 #[test]
 fn the_shards_group_the_rows_of_a_subquery() {
     assert_eq!(
-        steps("SELECT COUNT(*) FROM (SELECT owner FROM account GROUP BY owner) total"),
+        federation_queries("SELECT COUNT(*) FROM (SELECT owner FROM account GROUP BY owner) total"),
         [
             "SELECT owner FROM account GROUP BY owner",
             "SELECT COUNT(*) FROM (SELECT * FROM diwan_fragment_0) total"
@@ -94,7 +97,10 @@ fn the_shards_group_the_rows_of_a_subquery() {
 #[test]
 fn an_uncorrelated_subquery_is_replaced_with_its_value() {
     let sql = b"SELECT id FROM account a WHERE balance > (SELECT AVG(amount) FROM entry) AND EXISTS (SELECT 1 FROM entry e WHERE e.id = a.id)";
-    let [average] = &bank().subqueries(sql, &[], &Context::default()).unwrap()[..] else {
+    let [average] = &bank_planner()
+        .subqueries(sql, &[], &Context::default())
+        .unwrap()[..]
+    else {
         panic!("one subquery is uncorrelated")
     };
     assert_eq!(
@@ -120,7 +126,7 @@ fn writes_and_locking_reads_are_not_federated() {
         "DELETE FROM account WHERE id IN (SELECT id FROM entry)",
     ] {
         assert_eq!(
-            bank().federate(sql.as_bytes(), &[], &Context::default(), true),
+            bank_planner().federate(sql.as_bytes(), &[], &Context::default(), true),
             Ok(None),
             "{sql}"
         );

@@ -15,16 +15,16 @@ use diwan_document::{Node, parse};
 use diwan_sharding::{Options, Planner, Rules, Schema};
 
 /// Creates a planner from rules that must produce no diagnostics.
-fn planner(text: &str, sources: &[&str], options: Options) -> Planner {
+fn build_planner(text: &str, sources: &[&str], options: Options) -> Planner {
     let root = parse(text, true).unwrap();
     let rules: Vec<&Node> = root.get("rules").unwrap().items().iter().collect();
-    let (rules, problems) = Rules::read(&rules, sources);
-    assert_eq!(problems, []);
+    let (rules, diagnostics) = Rules::read(&rules, sources);
+    assert_eq!(diagnostics, []);
     Planner::new(rules, options)
 }
 
 /// Adds tables given as `name: column type; column type`.
-fn schema(source: &str, tables: &[&str], schema: &mut Schema) {
+fn add_tables(source: &str, tables: &[&str], schema: &mut Schema) {
     for table in tables {
         let (table, columns) = table.split_once(": ").unwrap();
         for column in columns.split("; ") {

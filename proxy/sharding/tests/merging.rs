@@ -6,7 +6,7 @@ use diwan_sharding::{
 };
 use proptest::prelude::*;
 
-use crate::{planner, schema};
+use crate::{add_tables, build_planner};
 
 const RULES: &str = "
 rules:
@@ -18,11 +18,11 @@ rules:
   shardingAlgorithms: {by_id: {type: MOD, props: {sharding-count: 3}}}
 ";
 
-fn numbers() -> Planner {
+fn numbers_planner() -> Planner {
     let sources = ["ds_0", "ds_1", "ds_2"];
     let mut tables = Schema::default();
     for source in sources {
-        schema(
+        add_tables(
             source,
             &["t: id bigint; n decimal(9,2); d double"],
             &mut tables,
@@ -32,12 +32,12 @@ fn numbers() -> Planner {
         schema: tables,
         ..Options::default()
     };
-    planner(RULES, &sources, options)
+    build_planner(RULES, &sources, options)
 }
 
 /// Returns the merge that the planner creates for a statement.
-fn merge(sql: &str) -> Arc<RowMerge> {
-    let plan = numbers()
+fn plan_merge(sql: &str) -> Arc<RowMerge> {
+    let plan = numbers_planner()
         .plan(sql.as_bytes(), &[], &Context::default())
         .unwrap();
     match plan.action {
@@ -49,7 +49,7 @@ fn merge(sql: &str) -> Arc<RowMerge> {
     }
 }
 
-fn column(name: &str, kind: u8, decimals: u8) -> Column {
+fn result_column(name: &str, kind: u8, decimals: u8) -> Column {
     Column {
         name: name.as_bytes().to_vec(),
         kind,
@@ -64,7 +64,7 @@ const NEWDECIMAL: u8 = 246;
 const BLOB: u8 = 252;
 
 /// Encodes a text protocol row whose values are shorter than 251 bytes.
-fn row(values: &[&str]) -> Vec<u8> {
+fn text_row(values: &[&str]) -> Vec<u8> {
     let mut row = Vec::new();
     for value in values {
         match *value {
@@ -79,7 +79,7 @@ fn row(values: &[&str]) -> Vec<u8> {
 }
 
 /// Runs a merge. Returns its rows and the maximum number of rows consumed but not yet emitted.
-fn run(
+fn run_merge(
     merge: &RowMerge,
     columns: &[Column],
     parts: &[Vec<Vec<u8>>],
@@ -92,82 +92,84 @@ fn run(
         bytes_max,
     )?;
     let mut parts: Vec<_> = parts.iter().map(|rows| rows.iter()).collect();
-    let (mut out, mut taken, mut held) = (Vec::new(), 0usize, 0);
+    let (mut out, mut consumed, mut held_max) = (Vec::new(), 0usize, 0);
     loop {
         match merger.step()? {
             Step::Need(part) => match parts[part].next() {
                 Some(row) => {
                     merger.push(part, row.clone())?;
-                    taken += 1;
-                    held = held.max(taken - out.len());
+                    consumed += 1;
+                    held_max = held_max.max(consumed - out.len());
                 }
                 None => merger.end(part),
             },
             Step::Row(row) => out.push(row),
-            Step::Done => return Ok((out, held)),
+            Step::Done => return Ok((out, held_max)),
         }
     }
 }
 
 #[test]
-fn aggregates_have_the_scale_and_the_nulls_of_one_database() {
+fn merged_aggregates_keep_scale_and_null_semantics() {
     let columns = [
-        column("AVG(n)", NEWDECIMAL, 6),
-        column("c", LONGLONG, 0),
-        column("s", NEWDECIMAL, 2),
+        result_column("AVG(n)", NEWDECIMAL, 6),
+        result_column("c", LONGLONG, 0),
+        result_column("s", NEWDECIMAL, 2),
     ];
-    let average = merge("SELECT AVG(n) FROM t");
+    let average = plan_merge("SELECT AVG(n) FROM t");
     let parts = [
-        vec![row(&["1.000000", "1", "1.00"])],
-        vec![row(&["0.500000", "2", "1.00"])],
-        vec![row(&["NULL", "0", "NULL"])],
+        vec![text_row(&["1.000000", "1", "1.00"])],
+        vec![text_row(&["0.500000", "2", "1.00"])],
+        vec![text_row(&["NULL", "0", "NULL"])],
     ];
     assert_eq!(
-        run(&average, &columns, &parts, 1 << 16).unwrap().0,
-        [row(&["0.666667"])]
+        run_merge(&average, &columns, &parts, 1 << 16).unwrap().0,
+        [text_row(&["0.666667"])]
     );
-    let none = vec![vec![row(&["NULL", "0", "NULL"])]; 3];
+    let empty_parts = vec![vec![text_row(&["NULL", "0", "NULL"])]; 3];
     assert_eq!(
-        run(&average, &columns, &none, 1 << 16).unwrap().0,
-        [row(&["NULL"])]
+        run_merge(&average, &columns, &empty_parts, 1 << 16)
+            .unwrap()
+            .0,
+        [text_row(&["NULL"])]
     );
 
-    let sums = merge("SELECT COUNT(*), SUM(n), MIN(n), MAX(n) FROM t");
+    let sums = plan_merge("SELECT COUNT(*), SUM(n), MIN(n), MAX(n) FROM t");
     let columns = [
-        column("c", LONGLONG, 0),
-        column("s", NEWDECIMAL, 2),
-        column("a", NEWDECIMAL, 2),
-        column("z", NEWDECIMAL, 2),
+        result_column("c", LONGLONG, 0),
+        result_column("s", NEWDECIMAL, 2),
+        result_column("a", NEWDECIMAL, 2),
+        result_column("z", NEWDECIMAL, 2),
     ];
     let parts = [
-        vec![row(&["2", "-1.50", "-9.00", "10.00"])],
-        vec![row(&["0", "NULL", "NULL", "NULL"])],
-        vec![row(&["1", "9.00", "9.00", "9.00"])],
+        vec![text_row(&["2", "-1.50", "-9.00", "10.00"])],
+        vec![text_row(&["0", "NULL", "NULL", "NULL"])],
+        vec![text_row(&["1", "9.00", "9.00", "9.00"])],
     ];
     assert_eq!(
-        run(&sums, &columns, &parts, 1 << 16).unwrap().0,
-        [row(&["3", "7.50", "-9.00", "10.00"])]
+        run_merge(&sums, &columns, &parts, 1 << 16).unwrap().0,
+        [text_row(&["3", "7.50", "-9.00", "10.00"])]
     );
 }
 
 #[test]
-fn a_joined_text_is_as_long_as_one_server_makes_it() {
-    let merge = merge("SELECT GROUP_CONCAT(n) FROM t");
+fn group_concat_is_rejected_beyond_the_server_length_limit() {
+    let merge = plan_merge("SELECT GROUP_CONCAT(n) FROM t");
     let parts = [
-        vec![row(&["1.00,2.00"])],
-        vec![row(&["NULL"])],
-        vec![row(&["3.00"])],
+        vec![text_row(&["1.00,2.00"])],
+        vec![text_row(&["NULL"])],
+        vec![text_row(&["3.00"])],
     ];
     // The column lengths that MariaDB reports for a group_concat_max_len of 1024 and of 8.
-    for (length, is_there) in [(16 * 1024, true), (16 * 8, false)] {
+    for (length, fits) in [(16 * 1024, true), (16 * 8, false)] {
         let column = Column {
             length,
             collation: 45,
-            ..column("GROUP_CONCAT(n)", BLOB, 0)
+            ..result_column("GROUP_CONCAT(n)", BLOB, 0)
         };
-        let joined = run(&merge, &[column], &parts, 1000);
-        if is_there {
-            assert_eq!(joined.unwrap().0, [row(&["1.00,2.00,3.00"])])
+        let joined = run_merge(&merge, &[column], &parts, 1000);
+        if fits {
+            assert_eq!(joined.unwrap().0, [text_row(&["1.00,2.00,3.00"])])
         } else {
             assert_eq!(joined.unwrap_err().number, 1235)
         }
@@ -175,15 +177,18 @@ fn a_joined_text_is_as_long_as_one_server_makes_it() {
 }
 
 #[test]
-fn memory_is_bounded_and_malformed_rows_are_named() {
-    let columns = [column("n", NEWDECIMAL, 2), column("c", LONGLONG, 0)];
-    let groups = merge("SELECT n, COUNT(*) c FROM t GROUP BY n ORDER BY c");
+fn merger_rejects_excess_memory_malformed_rows_and_mixed_types() {
+    let columns = [
+        result_column("n", NEWDECIMAL, 2),
+        result_column("c", LONGLONG, 0),
+    ];
+    let groups = plan_merge("SELECT n, COUNT(*) c FROM t GROUP BY n ORDER BY c");
     let rows = (0..1000)
-        .map(|number| row(&[&number.to_string(), "1"]))
+        .map(|number| text_row(&[&number.to_string(), "1"]))
         .collect();
-    let refusal = run(&groups, &columns, &[rows], 10_000).unwrap_err();
-    assert_eq!(refusal.number, 1038);
-    for bad in [
+    let rejection = run_merge(&groups, &columns, &[rows], 10_000).unwrap_err();
+    assert_eq!(rejection.number, 1038);
+    for malformed in [
         &b"\x05ab"[..],
         b"",
         b"\x01a\x01b\x01c",
@@ -191,20 +196,20 @@ fn memory_is_bounded_and_malformed_rows_are_named() {
         b"\x01a\x011",
     ] {
         assert_eq!(
-            run(&groups, &columns, &[vec![bad.to_vec()]], 10_000)
+            run_merge(&groups, &columns, &[vec![malformed.to_vec()]], 10_000)
                 .unwrap_err()
                 .number,
             2027
         );
     }
-    let other = [
-        vec![column("n", LONGLONG, 0)],
-        vec![column("n", NEWDECIMAL, 2)],
+    let mismatched = [
+        vec![result_column("n", LONGLONG, 0)],
+        vec![result_column("n", NEWDECIMAL, 2)],
     ];
     assert!(
         Merger::new(
-            &merge("SELECT n FROM t ORDER BY n"),
-            &other,
+            &plan_merge("SELECT n FROM t ORDER BY n"),
+            &mismatched,
             Format::Text,
             1
         )
@@ -222,14 +227,14 @@ proptest! {
         offset in 0usize..10,
         limit in 0usize..70,
     ) {
-        let merge = merge(&format!("SELECT id FROM t ORDER BY id LIMIT {offset}, {limit}"));
+        let merge = plan_merge(&format!("SELECT id FROM t ORDER BY id LIMIT {offset}, {limit}"));
         let mut values = values;
         values.sort_by_key(|(_, value)| *value);
         let parts: Vec<Vec<Vec<u8>>> = (0..3)
-            .map(|part| values.iter().filter(|it| it.0 == part).map(|it| row(&[&it.1.to_string()])).collect())
+            .map(|part| values.iter().filter(|it| it.0 == part).map(|it| text_row(&[&it.1.to_string()])).collect())
             .collect();
-        let (found, held) = run(&merge, &[column("id", LONGLONG, 0)], &parts, 1 << 16).unwrap();
-        let wanted: Vec<Vec<u8>> = values.iter().skip(offset).take(limit).map(|it| row(&[&it.1.to_string()])).collect();
+        let (found, held) = run_merge(&merge, &[result_column("id", LONGLONG, 0)], &parts, 1 << 16).unwrap();
+        let wanted: Vec<Vec<u8>> = values.iter().skip(offset).take(limit).map(|it| text_row(&[&it.1.to_string()])).collect();
         prop_assert_eq!(found, wanted);
         prop_assert!(held <= 3 + offset);
     }
@@ -244,17 +249,17 @@ proptest! {
             *parts[part].entry(key).or_insert(0) += value;
         }
         let rows = |groups: &std::collections::BTreeMap<i32, i64>| -> Vec<Vec<u8>> {
-            groups.iter().map(|(key, sum)| row(&[&key.to_string(), &sum.to_string()])).collect()
+            groups.iter().map(|(key, sum)| text_row(&[&key.to_string(), &sum.to_string()])).collect()
         };
         let parts: Vec<_> = parts.iter().map(rows).collect();
-        let columns = [column("id", LONGLONG, 0), column("s", NEWDECIMAL, 0)];
-        let sorted = merge("SELECT id, SUM(n) s FROM t GROUP BY id");
-        prop_assert_eq!(run(&sorted, &columns, &parts, 1 << 16).unwrap().0, rows(&groups));
-        let unsorted = merge("SELECT id, SUM(n) s FROM t GROUP BY id ORDER BY s, id");
+        let columns = [result_column("id", LONGLONG, 0), result_column("s", NEWDECIMAL, 0)];
+        let sorted = plan_merge("SELECT id, SUM(n) s FROM t GROUP BY id");
+        prop_assert_eq!(run_merge(&sorted, &columns, &parts, 1 << 16).unwrap().0, rows(&groups));
+        let unsorted = plan_merge("SELECT id, SUM(n) s FROM t GROUP BY id ORDER BY s, id");
         let mut wanted: Vec<(i64, i32)> = groups.iter().map(|(key, sum)| (*sum, *key)).collect();
         wanted.sort_unstable();
-        let wanted: Vec<_> = wanted.iter().map(|(sum, key)| row(&[&key.to_string(), &sum.to_string()])).collect();
-        prop_assert_eq!(run(&unsorted, &columns, &parts, 1 << 16).unwrap().0, wanted);
+        let wanted: Vec<_> = wanted.iter().map(|(sum, key)| text_row(&[&key.to_string(), &sum.to_string()])).collect();
+        prop_assert_eq!(run_merge(&unsorted, &columns, &parts, 1 << 16).unwrap().0, wanted);
     }
 
     /// Arbitrary bytes as a statement, rule or row cause no panic.

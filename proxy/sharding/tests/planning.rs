@@ -2,7 +2,7 @@ use diwan_sharding::{
     Access, Action, Context, Merge, Options, Plan, Planner, Rejection, Schema, Value,
 };
 
-use crate::{planner, schema};
+use crate::{add_tables, build_planner};
 
 const RULES: &str = "
 rules:
@@ -37,24 +37,24 @@ rules:
 - !BROADCAST {tables: [currency]}
 ";
 
-pub fn bank() -> Planner {
+pub fn bank_planner() -> Planner {
     let mut tables = Schema::default();
     for source in ["ds_0", "ds_1", "ds_2"] {
-        let here = [
+        let common_tables = [
             "account: id bigint; owner varchar(50); balance decimal(20,2)",
             "entry: id bigint; account_id bigint; amount decimal(20,2)",
             "currency: id int auto; code varchar(50)",
         ];
-        schema(source, &here, &mut tables);
+        add_tables(source, &common_tables, &mut tables);
     }
     for number in 0..4 {
-        schema(
+        add_tables(
             "ds_0",
             &[&*format!("ticket_{number}: code varchar(50) bin; seat int")],
             &mut tables,
         );
     }
-    schema(
+    add_tables(
         "ds_1",
         &[
             "log_2026: at datetime; text varchar(50)",
@@ -62,12 +62,12 @@ pub fn bank() -> Planner {
         ],
         &mut tables,
     );
-    schema(
+    add_tables(
         "ds_0",
         &["person: id int auto; name varchar(50)"],
         &mut tables,
     );
-    schema("ds_2", &["branch: id int; name varchar(50)"], &mut tables);
+    add_tables("ds_2", &["branch: id int; name varchar(50)"], &mut tables);
     let options = Options {
         database: "bank".to_owned(),
         schema: tables,
@@ -75,10 +75,10 @@ pub fn bank() -> Planner {
         cache_bytes_max: 1 << 20,
         ..Options::default()
     };
-    planner(RULES, &["ds_0", "ds_1", "ds_2"], options)
+    build_planner(RULES, &["ds_0", "ds_1", "ds_2"], options)
 }
 
-fn plan(planner: &Planner, sql: &str, parameters: &[Value]) -> Result<Plan, Rejection> {
+fn plan_sql(planner: &Planner, sql: &str, parameters: &[Value]) -> Result<Plan, Rejection> {
     let context = Context {
         now_ms: 1_800_000_000_000,
         last_insert_id: 77,
@@ -89,7 +89,7 @@ fn plan(planner: &Planner, sql: &str, parameters: &[Value]) -> Result<Plan, Reje
 }
 
 /// Formats each part as `source: statement`.
-fn parts(plan: &Plan) -> Vec<String> {
+fn describe_parts(plan: &Plan) -> Vec<String> {
     match &plan.action {
         Action::Run { parts, .. } => parts
             .iter()
@@ -100,8 +100,8 @@ fn parts(plan: &Plan) -> Vec<String> {
 }
 
 #[test]
-fn the_same_key_finds_one_shard_however_a_driver_sends_it() {
-    let planner = bank();
+fn equal_keys_of_different_parameter_types_select_the_same_shard() {
+    let planner = bank_planner();
     let sql = "SELECT * FROM account WHERE id = ?";
     for key in [
         Value::Integer(7),
@@ -110,19 +110,19 @@ fn the_same_key_finds_one_shard_however_a_driver_sends_it() {
         Value::Text(b"7.00".to_vec()),
     ] {
         assert_eq!(
-            parts(&plan(&planner, sql, std::slice::from_ref(&key)).unwrap()),
+            describe_parts(&plan_sql(&planner, sql, std::slice::from_ref(&key)).unwrap()),
             [format!("ds_1: {sql}")],
             "{key:?}"
         );
     }
     // The server compares '7abc' as the number 7, so all shards are queried.
-    let many = plan(&planner, sql, &[Value::Text(b"7abc".to_vec())]).unwrap();
-    assert_eq!(parts(&many).len(), 3);
+    let scattered = plan_sql(&planner, sql, &[Value::Text(b"7abc".to_vec())]).unwrap();
+    assert_eq!(describe_parts(&scattered).len(), 3);
 }
 
 #[test]
-fn conditions_choose_shards() {
-    let planner = bank();
+fn where_conditions_select_the_matching_shards() {
+    let planner = bank_planner();
     let cases: [(&str, &[u32]); 24] = [
         ("id = 4", &[1]),
         ("4 = id", &[1]),
@@ -150,29 +150,29 @@ fn conditions_choose_shards() {
         ("id = (SELECT 1)", &[0, 1, 2]),
     ];
     for (condition, sources) in cases {
-        let plan = plan(
+        let plan = plan_sql(
             &planner,
             &format!("SELECT owner FROM account WHERE {condition}"),
             &[],
         )
         .unwrap();
-        let found: Vec<String> = parts(&plan)
+        let actual: Vec<String> = describe_parts(&plan)
             .iter()
             .map(|part| part[..4].to_owned())
             .collect();
-        let wanted: Vec<String> = sources
+        let expected: Vec<String> = sources
             .iter()
             .map(|source| format!("ds_{source}"))
             .collect();
-        assert_eq!(found, wanted, "{condition}");
+        assert_eq!(actual, expected, "{condition}");
     }
 }
 
 #[test]
-fn texts_and_times_are_keys_as_their_collation_and_type_say() {
-    let planner = bank();
+fn string_and_time_keys_are_routed_by_collation_and_type() {
+    let planner = bank_planner();
     let count = |sql: &str| {
-        parts(&plan(&planner, sql, &[]).unwrap())[0]
+        describe_parts(&plan_sql(&planner, sql, &[]).unwrap())[0]
             .matches("UNION ALL")
             .count()
             + 1
@@ -199,19 +199,32 @@ fn texts_and_times_are_keys_as_their_collation_and_type_say() {
             &[],
             &context,
         );
-        assert_eq!(parts(&plan.unwrap())[0].matches("SELECT").count(), shards);
+        assert_eq!(
+            describe_parts(&plan.unwrap())[0].matches("SELECT").count(),
+            shards
+        );
     }
-    let refusal = plan(&planner, "INSERT INTO log VALUES ('2031-01-01', 'a')", &[]).unwrap_err();
-    assert!(refusal.reason.contains("log has no data node"), "{refusal}");
+    let rejection =
+        plan_sql(&planner, "INSERT INTO log VALUES ('2031-01-01', 'a')", &[]).unwrap_err();
+    assert!(
+        rejection.reason.contains("log has no data node"),
+        "{rejection}"
+    );
 }
 
 #[test]
-fn joins_run_where_their_rows_lie_together() {
-    let planner = bank();
+fn only_colocated_joins_and_mergeable_queries_run_on_shards() {
+    let planner = bank_planner();
     let joined = "SELECT a.owner, e.amount FROM account a JOIN entry e ON a.id = e.account_id";
-    assert_eq!(parts(&plan(&planner, joined, &[]).unwrap()).len(), 3);
     assert_eq!(
-        parts(&plan(&planner, &format!("{joined} WHERE e.account_id = 4"), &[]).unwrap()).len(),
+        describe_parts(&plan_sql(&planner, joined, &[]).unwrap()).len(),
+        3
+    );
+    assert_eq!(
+        describe_parts(
+            &plan_sql(&planner, &format!("{joined} WHERE e.account_id = 4"), &[]).unwrap()
+        )
+        .len(),
         1
     );
     for sql in [
@@ -222,7 +235,11 @@ fn joins_run_where_their_rows_lie_together() {
         "SELECT a.owner, (SELECT SUM(amount) FROM entry e WHERE e.account_id = a.id) total FROM account a",
         "SELECT * FROM (SELECT account_id, SUM(amount) s FROM entry GROUP BY account_id) x JOIN account a ON a.id = x.account_id",
     ] {
-        assert_eq!(parts(&plan(&planner, sql, &[]).unwrap()).len(), 3, "{sql}");
+        assert_eq!(
+            describe_parts(&plan_sql(&planner, sql, &[]).unwrap()).len(),
+            3,
+            "{sql}"
+        );
     }
     for (sql, reason) in [
         (
@@ -287,10 +304,10 @@ fn joins_run_where_their_rows_lie_together() {
         ),
         ("SELECT @a := id FROM account", "cannot set a user variable"),
     ] {
-        let refusal = plan(&planner, sql, &[]).unwrap_err();
-        assert!(refusal.to_string().contains(reason), "{sql}: {refusal}");
-        assert_eq!(refusal.number, 1235);
-        assert!(!refusal.remedy.is_empty(), "{sql}: {refusal}");
+        let rejection = plan_sql(&planner, sql, &[]).unwrap_err();
+        assert!(rejection.to_string().contains(reason), "{sql}: {rejection}");
+        assert_eq!(rejection.number, 1235);
+        assert!(!rejection.remedy.is_empty(), "{sql}: {rejection}");
     }
     for having in [
         "c > 1",
@@ -303,21 +320,24 @@ fn joins_run_where_their_rows_lie_together() {
         "CASE WHEN c > 3 THEN ROUND(AVG(balance), 1) ELSE IF(c = 2, 1, NULL) END > 0",
     ] {
         let sql = format!("SELECT owner, COUNT(*) c FROM account GROUP BY owner HAVING {having}");
-        let found = parts(&plan(&planner, &sql, &[]).unwrap());
+        let statements = describe_parts(&plan_sql(&planner, &sql, &[]).unwrap());
         assert!(
-            found.len() == 3 && !found[0].contains("HAVING "),
-            "{found:?}"
+            statements.len() == 3 && !statements[0].contains("HAVING "),
+            "{statements:?}"
         );
     }
     // Each group is contained in one shard.
-    let whole = "SELECT account_id, SUM(amount) / COUNT(*) FROM entry GROUP BY account_id HAVING COUNT(*) > 1";
-    assert_eq!(parts(&plan(&planner, whole, &[]).unwrap()).len(), 3);
+    let grouped_by_key = "SELECT account_id, SUM(amount) / COUNT(*) FROM entry GROUP BY account_id HAVING COUNT(*) > 1";
+    assert_eq!(
+        describe_parts(&plan_sql(&planner, grouped_by_key, &[]).unwrap()).len(),
+        3
+    );
 }
 
 #[test]
-fn values_that_count_once_are_counted_over_all_shards() {
-    let planner = bank();
-    let first = |sql: &str| parts(&plan(&planner, sql, &[]).unwrap()).remove(0);
+fn distinct_aggregates_fetch_their_values_from_all_shards() {
+    let planner = bank_planner();
+    let first = |sql: &str| describe_parts(&plan_sql(&planner, sql, &[]).unwrap()).remove(0);
     // LIMIT applies to the merged result, not to the distinct values.
     assert_eq!(
         first("SELECT COUNT(DISTINCT id) c FROM account LIMIT 1"),
@@ -330,8 +350,8 @@ fn values_that_count_once_are_counted_over_all_shards() {
 }
 
 #[test]
-fn what_only_looks_like_parts_is_refused() {
-    let planner = bank();
+fn queries_that_cannot_be_split_by_shard_are_rejected() {
+    let planner = bank_planner();
     for (sql, reason) in [
         (
             "WITH s AS (SELECT * FROM account) SELECT * FROM s x JOIN s y ON x.owner = y.owner",
@@ -371,15 +391,15 @@ fn what_only_looks_like_parts_is_refused() {
             "several columns are called owner",
         ),
     ] {
-        let refusal = plan(&planner, sql, &[]).unwrap_err();
-        assert!(refusal.to_string().contains(reason), "{sql}: {refusal}");
+        let rejection = plan_sql(&planner, sql, &[]).unwrap_err();
+        assert!(rejection.to_string().contains(reason), "{sql}: {rejection}");
     }
 }
 
 #[test]
-fn an_outer_joins_condition_does_not_choose_the_shard_of_the_rows_that_stay() {
-    let planner = bank();
-    let count = |sql: &str| parts(&plan(&planner, sql, &[]).unwrap()).len();
+fn outer_join_condition_does_not_route_the_preserved_side() {
+    let planner = bank_planner();
+    let count = |sql: &str| describe_parts(&plan_sql(&planner, sql, &[]).unwrap()).len();
     let join = "SELECT a.id FROM account a LEFT JOIN entry e ON a.id = e.account_id";
     assert_eq!(count(&format!("{join} AND e.account_id = 1")), 3);
     assert_eq!(count(&format!("{join} AND a.id = 1")), 3);
@@ -399,16 +419,16 @@ fn an_outer_joins_condition_does_not_choose_the_shard_of_the_rows_that_stay() {
 }
 
 #[test]
-fn rows_are_inserted_where_they_belong_with_keys_of_their_own() {
-    let planner = bank();
-    let rows = plan(
+fn inserted_rows_are_routed_by_key_and_get_generated_keys() {
+    let planner = bank_planner();
+    let rows = plan_sql(
         &planner,
         "INSERT INTO account VALUES (1, 'a', 0), (2, 'b', 0), (4, 'c', 0)",
         &[],
     )
     .unwrap();
     assert_eq!(
-        parts(&rows),
+        describe_parts(&rows),
         [
             "ds_1: INSERT INTO account (`id`, `owner`, `balance`) VALUES (1, 'a', 0), (4, 'c', 0)",
             "ds_2: INSERT INTO account (`id`, `owner`, `balance`) VALUES (2, 'b', 0)"
@@ -422,28 +442,28 @@ fn rows_are_inserted_where_they_belong_with_keys_of_their_own() {
             ..
         }
     ));
-    let made = plan(
+    let generated = plan_sql(
         &planner,
         "INSERT INTO entry (account_id, amount) VALUES (?, 5)",
         &[Value::Integer(1)],
     )
     .unwrap();
-    let key = made.generated_key.unwrap();
+    let key = generated.generated_key.unwrap();
     assert_eq!(key >> 12 & 1023, 3);
     assert_eq!(
-        parts(&made),
+        describe_parts(&generated),
         ["ds_1: INSERT INTO entry (account_id, amount, id) VALUES (?, 5, ?)"]
     );
     let named = "INSERT INTO account (id, balance) VALUES (1, 2) AS new ON DUPLICATE KEY UPDATE balance = new.balance";
     assert_eq!(
-        parts(&plan(&planner, named, &[]).unwrap()),
+        describe_parts(&plan_sql(&planner, named, &[]).unwrap()),
         [format!("ds_1: {named}")]
     );
-    assert!(plan(&planner, "INSERT INTO entry () VALUES ()", &[]).is_err());
-    let asked = plan(&planner, "INSERT INTO entry VALUES (NULL, 1, 5)", &[]).unwrap();
-    let key = asked.generated_key.unwrap();
+    assert!(plan_sql(&planner, "INSERT INTO entry () VALUES ()", &[]).is_err());
+    let requested = plan_sql(&planner, "INSERT INTO entry VALUES (NULL, 1, 5)", &[]).unwrap();
+    let key = requested.generated_key.unwrap();
     assert_eq!(
-        parts(&asked),
+        describe_parts(&requested),
         [format!(
             "ds_1: INSERT INTO entry (`id`, `account_id`, `amount`) VALUES ({key}, 1, 5)"
         )]
@@ -478,28 +498,28 @@ fn rows_are_inserted_where_they_belong_with_keys_of_their_own() {
             "a non-deterministic function",
         ),
     ] {
-        let refusal = plan(&planner, sql, &[]).unwrap_err();
-        assert!(refusal.to_string().contains(reason), "{sql}: {refusal}");
+        let rejection = plan_sql(&planner, sql, &[]).unwrap_err();
+        assert!(rejection.to_string().contains(reason), "{sql}: {rejection}");
     }
-    let everywhere = plan(&planner, "INSERT INTO currency VALUES (1, 'EUR')", &[]).unwrap();
+    let broadcast = plan_sql(&planner, "INSERT INTO currency VALUES (1, 'EUR')", &[]).unwrap();
     assert!(
-        matches!(&everywhere.action, Action::Run { parts, merge: Merge::Copies { generates_keys: false } } if parts.len() == 3)
+        matches!(&broadcast.action, Action::Run { parts, merge: Merge::Copies { generates_keys: false } } if parts.len() == 3)
     );
 }
 
 #[test]
-fn changes_reach_all_shards_that_may_match() {
-    let planner = bank();
-    let count = |sql: &str| parts(&plan(&planner, sql, &[]).unwrap()).len();
+fn updates_and_deletes_run_on_all_shards_that_may_match() {
+    let planner = bank_planner();
+    let count = |sql: &str| describe_parts(&plan_sql(&planner, sql, &[]).unwrap()).len();
     assert_eq!(
         count("UPDATE account SET balance = balance - 5 WHERE id = 1"),
         1
     );
     assert_eq!(count("UPDATE account SET balance = 0 WHERE owner = 'a'"), 3);
     assert_eq!(count("UPDATE account SET id = 4 WHERE id = 1"), 1);
-    let saved = plan(&planner, "UPDATE account SET id = 5 WHERE id = 1", &[]).unwrap();
+    let saved = plan_sql(&planner, "UPDATE account SET id = 5 WHERE id = 1", &[]).unwrap();
     assert_eq!(
-        parts(&saved),
+        describe_parts(&saved),
         ["ds_1: UPDATE account SET id = 5 WHERE (id = 1) AND (id <=> (5))"]
     );
     assert_eq!(
@@ -519,25 +539,25 @@ fn changes_reach_all_shards_that_may_match() {
             "a broadcast table cannot read a,",
         ),
     ] {
-        let refusal = plan(&planner, sql, &[]).unwrap_err();
-        assert!(refusal.to_string().contains(reason), "{sql}: {refusal}");
+        let rejection = plan_sql(&planner, sql, &[]).unwrap_err();
+        assert!(rejection.to_string().contains(reason), "{sql}: {rejection}");
     }
 }
 
 #[test]
-fn sessions_functions_and_names_are_those_of_one_database() {
-    let planner = bank();
-    let only = |sql: &str| parts(&plan(&planner, sql, &[]).unwrap()).remove(0);
+fn session_functions_and_qualifiers_are_rewritten_for_the_shards() {
+    let planner = bank_planner();
+    let first_part = |sql: &str| describe_parts(&plan_sql(&planner, sql, &[]).unwrap()).remove(0);
     assert_eq!(
-        only("SELECT LAST_INSERT_ID(), CONNECTION_ID() AS c, DATABASE()"),
+        first_part("SELECT LAST_INSERT_ID(), CONNECTION_ID() AS c, DATABASE()"),
         "ds_0: SELECT 77 AS `LAST_INSERT_ID()`, 5 AS c, 'bank' AS `DATABASE()`"
     );
     assert_eq!(
-        only("SELECT bank.person.name FROM bank.person"),
+        first_part("SELECT bank.person.name FROM bank.person"),
         "ds_0: SELECT person.name FROM person"
     );
     assert_eq!(
-        only("SELECT ticket.seat + 1 FROM ticket WHERE code = 'a'")
+        first_part("SELECT ticket.seat + 1 FROM ticket WHERE code = 'a'")
             .replace("_0", "")
             .replace("_1", "")
             .replace("_2", "")
@@ -545,26 +565,26 @@ fn sessions_functions_and_names_are_those_of_one_database() {
         "ds: SELECT ticket.seat + 1 AS `ticket.seat + 1` FROM ticket WHERE code = 'a'"
     );
     assert_eq!(
-        only("/* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=ds_2 */CALL p()"),
+        first_part("/* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=ds_2 */CALL p()"),
         "ds_2: CALL p()"
     );
     assert_eq!(
-        only("SELECT ROW_COUNT() n, @@session.identity i"),
+        first_part("SELECT ROW_COUNT() n, @@session.identity i"),
         "ds_0: SELECT (0) n, 77 i"
     );
     assert_eq!(
-        only("LOCK TABLES account WRITE, bank.person p READ LOCAL"),
+        first_part("LOCK TABLES account WRITE, bank.person p READ LOCAL"),
         "ds_0: LOCK TABLES `account` WRITE, person p READ LOCAL"
     );
-    assert!(plan(&planner, "SELECT 1; DELETE FROM account", &[]).is_err());
+    assert!(plan_sql(&planner, "SELECT 1; DELETE FROM account", &[]).is_err());
     assert!(
-        plan(&planner, "CREATE USER a", &[])
+        plan_sql(&planner, "CREATE USER a", &[])
             .unwrap_err()
             .remedy
             .contains("DATA_SOURCE_NAME")
     );
     assert!(
-        plan(
+        plan_sql(
             &planner,
             "SELECT * FROM account /*!80000 WHERE id = 1 */",
             &[]
@@ -574,33 +594,33 @@ fn sessions_functions_and_names_are_those_of_one_database() {
 }
 
 #[test]
-fn definitions_reach_every_part() {
-    let planner = bank();
-    let found = plan(
+fn ddl_runs_on_every_shard_of_a_table() {
+    let planner = bank_planner();
+    let create_plan = plan_sql(
         &planner,
         "CREATE TABLE IF NOT EXISTS ticket (code INT)",
         &[],
     )
     .unwrap();
-    assert!(found.changes_schema && found.access == Access::Define);
+    assert!(create_plan.changes_schema && create_plan.access == Access::Define);
     assert_eq!(
-        parts(&found)[3],
+        describe_parts(&create_plan)[3],
         "ds_0: CREATE TABLE IF NOT EXISTS ticket_3 (code INT)"
     );
     assert_eq!(
-        parts(&plan(&planner, "ALTER TABLE currency ADD x INT", &[]).unwrap()).len(),
+        describe_parts(&plan_sql(&planner, "ALTER TABLE currency ADD x INT", &[]).unwrap()).len(),
         3
     );
     assert_eq!(
-        parts(&plan(&planner, "DROP TABLE branch", &[]).unwrap()),
+        describe_parts(&plan_sql(&planner, "DROP TABLE branch", &[]).unwrap()),
         ["ds_2: DROP TABLE branch"]
     );
     assert_eq!(
-        parts(&plan(&planner, "SHOW TABLES LIKE 'ticket'", &[]).unwrap()).len(),
+        describe_parts(&plan_sql(&planner, "SHOW TABLES LIKE 'ticket'", &[]).unwrap()).len(),
         3
     );
     assert_eq!(
-        parts(&plan(&planner, "DROP TABLE log, person", &[]).unwrap()),
+        describe_parts(&plan_sql(&planner, "DROP TABLE log, person", &[]).unwrap()),
         [
             "ds_1: DROP TABLE log_2026",
             "ds_1: DROP TABLE log_2027",
@@ -612,13 +632,13 @@ fn definitions_reach_every_part() {
         "ALTER TABLE account RENAME TO b",
         "CREATE VIEW v AS SELECT * FROM account",
     ] {
-        assert!(plan(&planner, sql, &[]).is_err(), "{sql}");
+        assert!(plan_sql(&planner, sql, &[]).is_err(), "{sql}");
     }
 }
 
 #[test]
-fn prepared_statements_say_what_will_come() {
-    let planner = bank();
+fn prepare_returns_the_parameter_count_and_a_describe_query() {
+    let planner = bank_planner();
     let context = Context::default();
     let prepared = planner
         .prepare(b"SELECT owner FROM account WHERE id = ? LIMIT ?", &context)

@@ -2,7 +2,7 @@
 
 use diwan_sharding::{Context, Denial, Options};
 
-use crate::{planner, schema};
+use crate::{add_tables, build_planner};
 
 #[test]
 fn a_restricted_user_is_confined_to_the_database() {
@@ -12,12 +12,12 @@ fn a_restricted_user_is_confined_to_the_database() {
         physical_databases: physical.to_vec(),
         ..Options::default()
     };
-    schema(
+    add_tables(
         "ds_0",
         &["orders: id int; day date; note text"],
         &mut options.schema,
     );
-    let planner = planner("rules: []", &["ds_0"], options);
+    let planner = build_planner("rules: []", &["ds_0"], options);
 
     let mut expected = "";
     for line in include_str!("data/privileges.txt").lines() {
@@ -48,7 +48,7 @@ fn a_restricted_user_is_confined_to_the_database() {
 
 #[test]
 fn the_queries_of_shardingspheres_suite_are_allowed() {
-    let planner = planner("rules: []", &["db"], Options::default());
+    let planner = build_planner("rules: []", &["db"], Options::default());
     let cases = [
         include_str!("data/query.jsonl"),
         include_str!("data/rewrite.jsonl"),

@@ -5,12 +5,12 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
 
-use crate::{planner, schema};
+use crate::{add_tables, build_planner};
 
 const COLUMN: &str = "{cipher: {name: secret_cipher, encryptorName: aes}, assistedQuery: {name: secret_hash, encryptorName: md5}}";
 const MASK: &str = "KEEP_FIRST_N_LAST_M, props: {first-n: 3, last-m: 4, replace-char: '*'}";
 
-fn rules(column: &str, mask: &str) -> String {
+fn rules_yaml(column: &str, mask: &str) -> String {
     format!(
         "rules:
 - !SHARDING
@@ -31,7 +31,7 @@ fn rules(column: &str, mask: &str) -> String {
     )
 }
 
-fn shop(column: &str, mask: &str) -> Planner {
+fn shop_planner(column: &str, mask: &str) -> Planner {
     let mut options = Options {
         database: "shop".to_owned(),
         physical_databases: vec!["shop_0".to_owned()],
@@ -41,11 +41,11 @@ fn shop(column: &str, mask: &str) -> Planner {
         "person_0: id int; secret_cipher text; secret_hash char(32); phone text; note text",
         "visit: id int; note text",
     ];
-    schema("ds_0", &tables, &mut options.schema);
-    planner(&rules(column, mask), &["ds_0"], options)
+    add_tables("ds_0", &tables, &mut options.schema);
+    build_planner(&rules_yaml(column, mask), &["ds_0"], options)
 }
 
-fn stored(planner: &Planner, sql: &str) -> String {
+fn rewritten_sql(planner: &Planner, sql: &str) -> String {
     let protected = planner.protect(sql.as_bytes(), &[], &Context::default());
     let protected = protected.unwrap_or_else(|error| panic!("{sql}: {error}"));
     let written = protected.unwrap_or_default().statement;
@@ -83,7 +83,7 @@ fn rejected_uses() -> Vec<String> {
 /// ShardingSphere-JDBC 5.5.2 has stored these values.
 #[test]
 fn ciphertexts_equal_those_of_shardingsphere() {
-    let planner = shop(COLUMN, MASK);
+    let planner = shop_planner(COLUMN, MASK);
     let rule = value_rule(&planner, "secret");
 
     for (literal, cipher, hash) in [
@@ -109,7 +109,7 @@ fn ciphertexts_equal_those_of_shardingsphere() {
         ),
     ] {
         assert_eq!(
-            stored(
+            rewritten_sql(
                 &planner,
                 &format!("UPDATE person SET secret = {literal} WHERE secret <> {literal}")
             ),
@@ -127,17 +127,17 @@ fn ciphertexts_equal_those_of_shardingsphere() {
 
 #[test]
 fn a_plain_column_is_written_and_can_be_queried() {
-    let planner = shop(
+    let planner = shop_planner(
         "{cipherColumn: secret_cipher, plainColumn: note, encryptorName: aes, queryWithCipherColumn: false}",
         MASK,
     );
 
     assert_eq!(
-        stored(&planner, "INSERT INTO person (id, secret) VALUES (1, 42)"),
+        rewritten_sql(&planner, "INSERT INTO person (id, secret) VALUES (1, 42)"),
         "INSERT INTO person (id, secret_cipher, note) VALUES (1, 'gYzEjbDNhi8h5XXy7S1hCQ==', 42)"
     );
     assert_eq!(
-        stored(&planner, "SELECT secret FROM person WHERE secret LIKE '4%'"),
+        rewritten_sql(&planner, "SELECT secret FROM person WHERE secret LIKE '4%'"),
         "SELECT person.note AS secret FROM person WHERE person.note LIKE '4%'"
     );
 }
@@ -192,7 +192,7 @@ fn masks_hide_the_configured_characters() {
             "7#7",
         ),
     ] {
-        let planner = shop(
+        let planner = shop_planner(
             COLUMN,
             &format!("{kind}, props: {{{properties}, replace-char: '*'}}"),
         );
@@ -206,7 +206,7 @@ fn masks_hide_the_configured_characters() {
 
 #[test]
 fn uses_with_a_wrong_or_unmasked_result_are_rejected() {
-    let planner = shop(COLUMN, MASK);
+    let planner = shop_planner(COLUMN, MASK);
     for sql in rejected_uses() {
         let outcome = planner.protect(sql.as_bytes(), &[], &Context::default());
         assert_eq!(
@@ -219,7 +219,7 @@ fn uses_with_a_wrong_or_unmasked_result_are_rejected() {
 
 #[test]
 fn harmless_statements_are_unchanged() {
-    let planner = shop(COLUMN, MASK);
+    let planner = shop_planner(COLUMN, MASK);
     for sql in [
         "SELECT UPPER(note) AS secret FROM person FORCE INDEX (phone) WHERE phone IN ('1', '2') ORDER BY phone",
         "SELECT v.phone FROM (SELECT id, note AS phone FROM visit) v JOIN person p ON p.id = v.id",
@@ -233,12 +233,12 @@ fn harmless_statements_are_unchanged() {
         "SHOW CREATE TABLE person",
         "TRUNCATE TABLE person",
     ] {
-        assert_eq!(stored(&planner, sql), sql);
+        assert_eq!(rewritten_sql(&planner, sql), sql);
     }
 }
 
 #[test]
-fn unsupported_rules_prevent_the_start() {
+fn unsupported_rules_are_fatal_errors() {
     for (from, to, expected) in [
         ("type: AES", "type: RC4", "unsupported type RC4"),
         ("assistedQuery", "likeQuery", "LIKE on an encrypted column"),
@@ -253,16 +253,17 @@ fn unsupported_rules_prevent_the_start() {
         ("first-n: 3", "first-n: -3", "whole number"),
         ("'*'", "'**'", "one character"),
     ] {
-        let root = diwan_document::parse(&rules(COLUMN, MASK).replace(from, to), true).unwrap();
-        let (_, problems) = Rules::read(
+        let root =
+            diwan_document::parse(&rules_yaml(COLUMN, MASK).replace(from, to), true).unwrap();
+        let (_, diagnostics) = Rules::read(
             &Vec::from_iter(root.get("rules").unwrap().items()),
             &["ds_0"],
         );
         assert!(
-            problems
+            diagnostics
                 .iter()
-                .any(|problem| problem.is_fatal && problem.text.contains(expected)),
-            "{problems:?}"
+                .any(|diagnostic| diagnostic.is_fatal && diagnostic.text.contains(expected)),
+            "{diagnostics:?}"
         );
     }
 }
@@ -272,7 +273,7 @@ proptest! {
 
     #[test]
     fn any_text_survives_encryption(text: String) {
-        let planner = shop(COLUMN, MASK);
+        let planner = shop_planner(COLUMN, MASK);
         let parameters = [Value::Text(text.clone().into())];
         let protected = planner.protect(b"UPDATE person SET secret = ?", &parameters, &Context::default());
 
@@ -286,7 +287,7 @@ proptest! {
     /// Joins the start of one statement with each end of another.
     #[test]
     fn spliced_statements_cause_no_panic(first: Index, second: Index, cut: Index) {
-        let planner = shop(COLUMN, MASK);
+        let planner = shop_planner(COLUMN, MASK);
         let mut statements = rejected_uses();
         statements.extend(include_str!("data/privileges.txt").lines().map(str::to_owned));
         let start: Vec<&str> = first.get(&statements).split(' ').collect();

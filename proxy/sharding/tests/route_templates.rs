@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use diwan_sharding::{Context, Options, Planner, Schema, Value};
 
-use crate::{planner, schema};
+use crate::{add_tables, build_planner};
 
 const RULES: &str = "rules:
 - !SHARDING
@@ -19,9 +19,9 @@ const RULES: &str = "rules:
     table: {type: HASH_MOD, props: {sharding-count: 3}}
 ";
 
-fn tables() -> Schema {
+fn shop_schema() -> Schema {
     let mut tables = Schema::default();
-    schema(
+    add_tables(
         "ds_0",
         &[
             "orders_0: id bigint; n int",
@@ -33,12 +33,12 @@ fn tables() -> Schema {
     tables
 }
 
-fn shop() -> Planner {
-    planner(
+fn shop_planner() -> Planner {
+    build_planner(
         RULES,
         &["ds_0", "ds_1"],
         Options {
-            schema: tables(),
+            schema: shop_schema(),
             ..Options::default()
         },
     )
@@ -65,7 +65,8 @@ fn reuses_plans(planner: &Planner, sql: &str) -> bool {
             context.last_insert_id += 1;
             context.now_ms += 1000;
             let parameters = [first.clone(), second.clone()];
-            let stored = template.stored_plan(planner, |at| parameters.get(at).cloned(), &context);
+            let stored =
+                template.stored_plan(planner, |index| parameters.get(index).cloned(), &context);
             let planned = template.plan(planner, &parameters, &context);
 
             assert!(
@@ -80,7 +81,7 @@ fn reuses_plans(planner: &Planner, sql: &str) -> bool {
 
 #[test]
 fn a_plan_is_reused_only_if_it_depends_on_nothing_but_the_shard() {
-    let planner = shop();
+    let planner = shop_planner();
     for (sql, expected) in [
         ("SELECT n FROM orders WHERE id = ?", true),
         (
@@ -112,7 +113,7 @@ fn a_plan_is_reused_only_if_it_depends_on_nothing_but_the_shard() {
 
 #[test]
 fn sessions_share_a_template_until_the_schema_changes() {
-    let planner = shop();
+    let planner = shop_planner();
     let template = |select_limit| {
         let context = Context {
             select_limit,
@@ -127,6 +128,6 @@ fn sessions_share_a_template_until_the_schema_changes() {
     assert!(Arc::ptr_eq(&first, &template(None)));
     assert!(!Arc::ptr_eq(&first, &template(Some(1))));
 
-    planner.set_schema(tables());
+    planner.set_schema(shop_schema());
     assert!(!Arc::ptr_eq(&first, &template(None)));
 }

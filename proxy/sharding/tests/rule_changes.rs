@@ -10,7 +10,7 @@ use proptest::prelude::*;
 const SOURCES: [&str; 2] = ["ds_0", "ds_1"];
 const NO_RULES: &str = "rules: []";
 
-fn changed(yaml: &str, sql: &str) -> Result<String, Rejection> {
+fn apply_distsql(yaml: &str, sql: &str) -> Result<String, Rejection> {
     let Some(DistSql::Change(change)) = DistSql::parse(sql.as_bytes(), &Context::default())? else {
         panic!("not a change: {sql}");
     };
@@ -19,21 +19,21 @@ fn changed(yaml: &str, sql: &str) -> Result<String, Rejection> {
     Ok(write_yaml(&root))
 }
 
-fn shown(yaml: &str) -> Vec<String> {
-    crate::planner(yaml, &SOURCES, Options::default());
+fn show_rules(yaml: &str) -> Vec<String> {
+    crate::build_planner(yaml, &SOURCES, Options::default());
     describe_table_rules(&parse(yaml, true).unwrap())
         .iter()
         .map(|row| row.join("|"))
         .collect()
 }
 
-fn modulo(count: u32) -> String {
+fn modulo_rule(count: u32) -> String {
     format!(
         "item (STORAGE_UNITS(ds_0, ds_1), SHARDING_COLUMN=id, TYPE(NAME='MOD', PROPERTIES('sharding-count'={count})))"
     )
 }
 
-fn months(last: u32) -> String {
+fn monthly_rule(last: u32) -> String {
     format!(
         "item (DATANODES('ds_0.item_20260${{1..{last}}}'), TABLE_STRATEGY(TYPE='standard', SHARDING_COLUMN=day, \
          SHARDING_ALGORITHM(TYPE(NAME='INTERVAL', PROPERTIES('datetime-pattern'='yyyy-MM-dd HH:mm:ss', \
@@ -42,8 +42,8 @@ fn months(last: u32) -> String {
     )
 }
 
-fn created(definition: &str) -> String {
-    changed(
+fn create_rule(definition: &str) -> String {
+    apply_distsql(
         NO_RULES,
         &format!("CREATE SHARDING TABLE RULE {definition}"),
     )
@@ -52,9 +52,9 @@ fn created(definition: &str) -> String {
 
 #[test]
 fn rules_are_created_altered_and_shown() {
-    let automatic = created(&modulo(4));
+    let automatic = create_rule(&modulo_rule(4));
     assert_eq!(
-        shown(&automatic),
+        show_rules(&automatic),
         ["item||ds_0,ds_1|||||STANDARD|id|MOD|sharding-count=4|||||"]
     );
 
@@ -66,14 +66,20 @@ fn rules_are_created_altered_and_shown() {
         AUDIT_STRATEGY(TYPE(NAME="DML_SHARDING_CONDITIONS"), ALLOW_HINT_DISABLE=true));"#;
     let expected = "item|ds_0.item,ds_1.item||COMPLEX|a,b|complex_inline|algorithm-expression=ds_${(a + b) % 2}|\
         NONE||||id|uuid||DML_SHARDING_CONDITIONS|true";
-    assert_eq!(shown(&changed(&automatic, alter).unwrap()), [expected]);
+    assert_eq!(
+        show_rules(&apply_distsql(&automatic, alter).unwrap()),
+        [expected]
+    );
 
-    let repeated = format!("CREATE SHARDING TABLE RULE IF NOT EXISTS {}", modulo(8));
-    assert_eq!(changed(&automatic, &repeated).unwrap(), automatic);
+    let repeated = format!(
+        "CREATE SHARDING TABLE RULE IF NOT EXISTS {}",
+        modulo_rule(8)
+    );
+    assert_eq!(apply_distsql(&automatic, &repeated).unwrap(), automatic);
 }
 
 #[test]
-fn mistakes_are_named() {
+fn invalid_distsql_is_rejected_with_its_reason() {
     for (sql, expected) in [
         (
             "CREATE SHARDING TABLE RULE item (DATANODES('ds_0.a'))",
@@ -96,7 +102,7 @@ fn mistakes_are_named() {
             "DB is missing",
         ),
     ] {
-        let rejection = changed(&created(&modulo(2)), sql).unwrap_err();
+        let rejection = apply_distsql(&create_rule(&modulo_rule(2)), sql).unwrap_err();
         assert!(rejection.reason.contains(expected), "{sql}: {rejection}");
     }
 
@@ -113,10 +119,10 @@ fn mistakes_are_named() {
 }
 
 /// Returns a planner whose first data source has these tables.
-fn planner(yaml: &str, tables: &[&str]) -> Planner {
+fn planner_with_tables(yaml: &str, tables: &[&str]) -> Planner {
     let mut schema = Schema::default();
-    crate::schema("ds_0", tables, &mut schema);
-    crate::planner(
+    crate::add_tables("ds_0", tables, &mut schema);
+    crate::build_planner(
         yaml,
         &SOURCES,
         Options {
@@ -133,21 +139,37 @@ fn only_changes_that_could_misplace_rows_need_checks() {
     let successors = SOURCES.map(|name| (name.into(), name.into())).into();
     let single = |source: &str| format!("rules: [!SINGLE {{tables: [{source}.item]}}]");
     for (old, new, expected) in [
-        (created(&modulo(2)), created(&modulo(2)), vec![]),
-        (created(&months(2)), created(&months(3)), vec![]),
         (
-            created(&months(3)),
-            created(&months(2)),
+            create_rule(&modulo_rule(2)),
+            create_rule(&modulo_rule(2)),
+            vec![],
+        ),
+        (
+            create_rule(&monthly_rule(2)),
+            create_rule(&monthly_rule(3)),
+            vec![],
+        ),
+        (
+            create_rule(&monthly_rule(3)),
+            create_rule(&monthly_rule(2)),
             vec![RoutesTo(0), RoutesTo(1), Empty],
         ),
-        (created(&months(1)), created(&months(2)), vec![RoutesTo(0)]),
         (
-            created(&modulo(2)),
-            created(&modulo(4)),
+            create_rule(&monthly_rule(1)),
+            create_rule(&monthly_rule(2)),
+            vec![RoutesTo(0)],
+        ),
+        (
+            create_rule(&modulo_rule(2)),
+            create_rule(&modulo_rule(4)),
             vec![RoutesTo(0), RoutesTo(1)],
         ),
-        (created(&modulo(2)), NO_RULES.into(), vec![Empty, Empty]),
-        (NO_RULES.into(), created(&modulo(2)), vec![Empty]),
+        (
+            create_rule(&modulo_rule(2)),
+            NO_RULES.into(),
+            vec![Empty, Empty],
+        ),
+        (NO_RULES.into(), create_rule(&modulo_rule(2)), vec![Empty]),
         (NO_RULES.into(), single("ds_0"), vec![]),
         (NO_RULES.into(), single("ds_1"), vec![Empty]),
         (
@@ -157,12 +179,15 @@ fn only_changes_that_could_misplace_rows_need_checks() {
         ),
     ] {
         let tables = ["item: id bigint"];
-        let checks = planner(&new, &tables).placement_checks(&planner(&old, &tables), &successors);
+        let checks = planner_with_tables(&new, &tables)
+            .placement_checks(&planner_with_tables(&old, &tables), &successors);
         let requirements: Vec<_> = checks.iter().map(|check| check.requirement).collect();
         assert_eq!(requirements, expected, "{old}\n{new}");
     }
 
-    let [old, new] = [2, 4].map(|count| planner(&created(&modulo(count)), &["item_0: id bigint"]));
+    let [old, new] = [2, 4].map(|count| {
+        planner_with_tables(&create_rule(&modulo_rule(count)), &["item_0: id bigint"])
+    });
     let check = &new.placement_checks(&old, &successors)[0];
     assert_eq!(new.placement_violation(check, &[Some("8".into())]), None);
     assert_eq!(
@@ -182,25 +207,42 @@ fn a_new_key_or_an_unfilled_cipher_column_needs_a_check() {
     let successors = SOURCES.map(|name| (name.into(), name.into())).into();
     let tables = ["person: mail text; secret text"];
 
-    let hello = "6teWOMvV0B6j0/eZhjRvkA==";
+    let hello_ciphertext = "6teWOMvV0B6j0/eZhjRvkA==";
     let key = &encrypted("example-key")[..];
     let checks = |old: &str, new: &str| {
-        planner(new, &tables).placement_checks(&planner(old, &tables), &successors)
+        planner_with_tables(new, &tables)
+            .placement_checks(&planner_with_tables(old, &tables), &successors)
     };
     assert!(checks(key, key).is_empty());
 
     for (old, new, row, is_accepted) in [
-        (NO_RULES, key, [Some("hello"), Some(hello)], true),
+        (NO_RULES, key, [Some("hello"), Some(hello_ciphertext)], true),
         (NO_RULES, key, [None, None], true),
         (NO_RULES, key, [Some("hello"), None], false),
         (NO_RULES, key, [Some("hello"), Some("")], false),
-        (NO_RULES, key, [Some("changed"), Some(hello)], false),
-        (key, NO_RULES, [Some(hello), Some("hello")], true),
-        (key, NO_RULES, [Some(hello), Some("stale")], false),
-        (key, &encrypted("other"), [Some(hello), Some(hello)], false),
+        (
+            NO_RULES,
+            key,
+            [Some("changed"), Some(hello_ciphertext)],
+            false,
+        ),
+        (key, NO_RULES, [Some(hello_ciphertext), Some("hello")], true),
+        (
+            key,
+            NO_RULES,
+            [Some(hello_ciphertext), Some("stale")],
+            false,
+        ),
+        (
+            key,
+            &encrypted("other"),
+            [Some(hello_ciphertext), Some(hello_ciphertext)],
+            false,
+        ),
     ] {
         let values = row.map(|value| value.map(Vec::from));
-        let violation = planner(new, &tables).placement_violation(&checks(old, new)[0], &values);
+        let violation =
+            planner_with_tables(new, &tables).placement_violation(&checks(old, new)[0], &values);
         assert_eq!(violation.is_none(), is_accepted, "{row:?}");
     }
 }
@@ -208,7 +250,10 @@ fn a_new_key_or_an_unfilled_cipher_column_needs_a_check() {
 #[test]
 fn a_key_that_the_server_would_change_is_rejected() {
     for (column, key, number) in [("tinyint", "200", 1264), ("varchar(2)", "'123'", 1406)] {
-        let planner = planner(&created(&modulo(2)), &[&format!("item_0: id {column}")]);
+        let planner = planner_with_tables(
+            &create_rule(&modulo_rule(2)),
+            &[&format!("item_0: id {column}")],
+        );
         let sql = format!("INSERT IGNORE INTO item VALUES ({key})");
         assert_eq!(
             planner
@@ -226,19 +271,19 @@ proptest! {
         let literal = password.replace('\\', "\\\\").replace('\'', "''");
         let sql = format!("REGISTER STORAGE UNIT ds (URL='x', USER='u', PASSWORD='{literal}'), CHECK_PRIVILEGES=SELECT,XA");
 
-        let root = parse(&changed(NO_RULES, &sql).unwrap(), true).unwrap();
+        let root = parse(&apply_distsql(NO_RULES, &sql).unwrap(), true).unwrap();
         let stored = root.get("dataSources").and_then(|all| all.get("ds")?.get("password"));
         prop_assert_eq!(&stored.unwrap().value, &Value::Text(password));
     }
 
     #[test]
     fn a_damaged_definition_is_rejected_or_yields_valid_yaml(cut: prop::sample::Index, inserted in "[(),='a1 -]{0,6}") {
-        let mut definition = months(2);
+        let mut definition = monthly_rule(2);
         definition.insert_str(cut.index(definition.len()), &inserted);
         let sql = format!("CREATE SHARDING TABLE RULE {definition}");
 
         if let Ok(Some(_)) = DistSql::parse(sql.as_bytes(), &Context::default())
-            && let Ok(yaml) = changed(NO_RULES, &sql)
+            && let Ok(yaml) = apply_distsql(NO_RULES, &sql)
         {
             prop_assert_eq!(write_yaml(&parse(&yaml, true).unwrap()), yaml);
         }
@@ -246,12 +291,12 @@ proptest! {
 }
 
 #[test]
-fn a_lookup_finds_the_rows_that_earlier_releases_routed_by_their_midnight() {
-    let hourly = months(1)
+fn lookup_also_reads_the_midnight_shard_used_by_earlier_releases() {
+    let hourly = monthly_rule(1)
         .replace("20260${1..1}", "0${0..3}")
         .replace("yyyyMM", "HH")
         .replace("MONTHS", "HOURS");
-    let rules = created(&hourly);
+    let rules = create_rule(&hourly);
     let exact = rules.replace(
         "actualDataNodes",
         "exactShardingKey: true\n        actualDataNodes",
@@ -272,7 +317,7 @@ fn a_lookup_finds_the_rows_that_earlier_releases_routed_by_their_midnight() {
         ),
         (&exact, select, [false, true]),
     ] {
-        let plan = planner(rules, &["item_00: day datetime"]).plan(
+        let plan = planner_with_tables(rules, &["item_00: day datetime"]).plan(
             sql.as_bytes(),
             &[],
             &Context::default(),

@@ -1,19 +1,19 @@
 use diwan_document::{Node, parse};
 use diwan_sharding::Rules;
 
-fn problems(rules: &str) -> Vec<String> {
+fn rule_diagnostics(rules: &str) -> Vec<String> {
     let text = format!("rules:\n{rules}");
     let root = parse(&text, true).unwrap();
     let rules: Vec<&Node> = root.get("rules").unwrap().items().iter().collect();
-    let (_, problems) = Rules::read(&rules, &["ds_0", "ds_1"]);
-    problems
+    let (_, diagnostics) = Rules::read(&rules, &["ds_0", "ds_1"]);
+    diagnostics
         .iter()
-        .map(|problem| format!("{}: {}", problem.line, problem.text))
+        .map(|diagnostic| format!("{}: {}", diagnostic.line, diagnostic.text))
         .collect()
 }
 
 #[test]
-fn rules_of_users_are_read() {
+fn typical_rules_are_parsed_without_diagnostics() {
     let rules = "
 - !SHARDING
   tables:
@@ -40,11 +40,11 @@ fn rules_of_users_are_read() {
 - !BROADCAST {tables: [t_config]}
 - !SINGLE {tables: ['*.*', ds_1.t_user], defaultDataSource: ds_1}
 ";
-    assert_eq!(problems(rules), Vec::<String>::new());
+    assert_eq!(rule_diagnostics(rules), Vec::<String>::new());
 }
 
 #[test]
-fn what_cannot_be_honoured_is_named_with_its_line() {
+fn invalid_rules_are_reported_with_their_line() {
     let table = "- !SHARDING\n  tables:\n    t:\n      actualDataNodes: ds_0.t_${0..1}\n";
     let cases = [
         (
@@ -87,10 +87,10 @@ fn what_cannot_be_honoured_is_named_with_its_line() {
         ),
         ("- !SHADOW {}\n", "2: rules: unsupported rule !SHADOW"),
     ];
-    for (rules, problem) in cases {
+    for (rules, expected) in cases {
         assert_eq!(
-            problems(rules).first().map(|it| &**it),
-            Some(problem),
+            rule_diagnostics(rules).first().map(|message| &**message),
+            Some(expected),
             "{rules}"
         );
     }

@@ -3,7 +3,7 @@
 use diwan_properties as properties;
 
 use crate::api::export_format;
-use crate::check;
+use crate::check_syntax;
 
 /// Runs every format validator and the reader of export files on `data`, and checks that a parsed
 /// properties file survives a round trip.
@@ -11,14 +11,14 @@ pub fn fuzz_values(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     for kind in ["json", "yaml", "toml", "xml"] {
         // Either result is acceptable. The validator must only not panic.
-        let _ = check(kind, &text);
+        let _ = check_syntax(kind, &text);
     }
     let metadata = diwan_zip::write(&[(".metadata.yml".to_owned(), data.to_vec())]);
     for file in [data, &metadata.unwrap_or_default()] {
-        let _ = export_format::read(file, 1 << 20);
+        let _ = export_format::read_export(file, 1 << 20);
     }
-    let pairs = properties::read(&text);
-    assert_eq!(properties::read(&properties::write(&pairs)), pairs);
+    let pairs = properties::parse(&text);
+    assert_eq!(properties::parse(&properties::write(&pairs)), pairs);
 }
 
 /// Returns typical configuration files as fuzz seeds.

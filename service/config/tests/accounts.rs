@@ -5,53 +5,57 @@ use diwan_config::api::ChangeError;
 use diwan_config::state::Command;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, ClusterOptions, Node, anyone};
+use crate::cluster::{Cluster, ClusterOptions, Node, unrestricted_caller};
 
 /// Starts a node whose administrator is `nacos` with the password `nacos`.
-async fn start() -> Cluster {
+async fn start_cluster_with_admin() -> Cluster {
     let options = ClusterOptions {
         has_login: true,
         ..ClusterOptions::default()
     };
-    let cluster = Cluster::with(1, options);
+    let cluster = Cluster::with_options(1, options);
     let node = &cluster.nodes[0];
-    let first = node.ask(
+    let first_admin_request = node.request_text(
         "10.0.0.1",
         "POST",
         "/nacos/v1/auth/users/admin",
         &[],
         "password=mine",
     );
-    assert_eq!(first.await.0, 403);
+    assert_eq!(first_admin_request.await.0, 403);
     for (is_allowed, status) in [(false, 400), (true, 200)] {
         let user =
             json!({ "password": "nacos", "admin": true, "allow_short_password": is_allowed });
         let (path, user) = ("/config/v1/users/nacos", user.to_string());
         assert_eq!(
-            node.ask("10.0.0.1", "PUT", path, &[], &user).await.0,
+            node.request_text("10.0.0.1", "PUT", path, &[], &user)
+                .await
+                .0,
             status
         );
     }
     cluster
 }
 
-async fn token(node: &Node, name: &str, password: &str) -> String {
+async fn log_in(node: &Node, name: &str, password: &str) -> String {
     let path = format!("/nacos/v1/auth/login?username={name}&password={password}");
-    let login = node.json("POST", &path).await;
+    let login = node.request_json("POST", &path).await;
     login["accessToken"].as_str().unwrap_or_default().to_owned()
 }
 
-async fn send(node: &Node, token: &str, request: &str) -> (u16, Value) {
+async fn send_with_token(node: &Node, token: &str, request: &str) -> (u16, Value) {
     let (method, route) = request.split_once(' ').unwrap();
     let (path, headers) = (format!("/nacos/{route}"), [("accessToken", token)]);
-    let (status, body) = node.ask("10.0.0.1", method, &path, &headers, "").await;
+    let (status, body) = node
+        .request_text("10.0.0.1", method, &path, &headers, "")
+        .await;
     (status, serde_json::from_str(&body).unwrap_or_default())
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_role_gives_its_members_its_permissions_until_either_is_removed() {
-    let mut cluster = start().await;
-    let admin = token(&cluster.nodes[0], "nacos", "nacos").await;
+async fn role_permissions_apply_until_the_member_or_permission_is_removed() {
+    let mut cluster = start_cluster_with_admin().await;
+    let admin = log_in(&cluster.nodes[0], "nacos", "nacos").await;
     // Each step is followed by the statuses of ann's publish in `dev` and in `prod`.
     for (request, status, expected) in [
         (
@@ -122,7 +126,7 @@ async fn a_role_gives_its_members_its_permissions_until_either_is_removed() {
         ),
     ] {
         assert_eq!(
-            send(&cluster.nodes[0], &admin, request).await.0,
+            send_with_token(&cluster.nodes[0], &admin, request).await.0,
             status,
             "{request}"
         );
@@ -130,8 +134,13 @@ async fn a_role_gives_its_members_its_permissions_until_either_is_removed() {
         for (tenant, expected) in ["dev", "prod"].into_iter().zip(expected) {
             let form =
                 format!("tenant={tenant}&dataId=x&group=g&content=1&username=ann&password=a");
-            let publish =
-                cluster.nodes[0].ask("10.0.0.1", "POST", "/nacos/v1/cs/configs", &[], &form);
+            let publish = cluster.nodes[0].request_text(
+                "10.0.0.1",
+                "POST",
+                "/nacos/v1/cs/configs",
+                &[],
+                &form,
+            );
             assert_eq!(publish.await.0, expected, "{tenant} after {request}");
         }
     }
@@ -165,34 +174,38 @@ async fn a_role_gives_its_members_its_permissions_until_either_is_removed() {
             json!("ann"),
         ),
     ] {
-        let (_, response) = send(&cluster.nodes[0], &admin, &format!("GET {route}")).await;
+        let (_, response) =
+            send_with_token(&cluster.nodes[0], &admin, &format!("GET {route}")).await;
         assert_eq!(response.pointer(pointer), Some(&expected), "{route}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn users_change_only_their_own_password() {
-    let cluster = start().await;
+    let cluster = start_cluster_with_admin().await;
     let node = &cluster.nodes[0];
-    let admin = token(node, "nacos", "nacos").await;
-    send(node, &admin, "POST v1/auth/users?username=ann&password=a").await;
-    let ann = token(node, "ann", "a").await;
+    let admin = log_in(node, "nacos", "nacos").await;
+    send_with_token(node, &admin, "POST v1/auth/users?username=ann&password=a").await;
+    let ann = log_in(node, "ann", "a").await;
     for (caller, name, status) in [
         (&ann, "nacos", 403),
         (&ann, "ann", 200),
         (&admin, "nacos", 200),
     ] {
         let request = format!("PUT v1/auth/users?username={name}&newPassword=new");
-        assert_eq!(send(node, caller, &request).await.0, status);
+        assert_eq!(send_with_token(node, caller, &request).await.0, status);
     }
-    assert_eq!(token(node, "ann", "a").await, "");
+    assert_eq!(log_in(node, "ann", "a").await, "");
     // The administrator has kept the role.
     for (password, status) in [("nacos", 403), ("new", 200)] {
         let path = format!("/nacos/v3/auth/role/list?username=nacos&password={password}");
-        assert_eq!(node.ask("10.0.0.1", "GET", &path, &[], "").await.0, status);
+        assert_eq!(
+            node.request_text("10.0.0.1", "GET", &path, &[], "").await.0,
+            status
+        );
     }
     assert_eq!(
-        node.json("POST", "/nacos/v3/auth/user/admin").await["code"],
+        node.request_json("POST", "/nacos/v3/auth/user/admin").await["code"],
         409
     );
 }
@@ -207,7 +220,7 @@ async fn roles_need_a_log_version_that_all_nodes_support() {
     let permit = Command::Users(UserChange::Permit("team".to_owned(), permission));
     let result = cluster.nodes[0]
         .configuration
-        .change(&anyone(), permit)
+        .apply_change(&unrestricted_caller(), permit)
         .await;
     assert_eq!(result, Err(ChangeError::NotUpgraded));
 }
@@ -215,22 +228,25 @@ async fn roles_need_a_log_version_that_all_nodes_support() {
 /// This test is here because only a cluster with a login has the newest log version.
 #[tokio::test(start_paused = true)]
 async fn the_history_lists_a_deletion_with_the_deleted_value() {
-    let mut cluster = start().await;
-    let admin = token(&cluster.nodes[0], "nacos", "nacos").await;
+    let mut cluster = start_cluster_with_admin().await;
+    let admin = log_in(&cluster.nodes[0], "nacos", "nacos").await;
     for (method, content) in [("POST", "a"), ("POST", "b"), ("DELETE", ""), ("POST", "c")] {
         let request = format!("{method} v1/cs/configs?dataId=x&group=g&content={content}");
-        assert_eq!(send(&cluster.nodes[0], &admin, &request).await.0, 200);
+        assert_eq!(
+            send_with_token(&cluster.nodes[0], &admin, &request).await.0,
+            200
+        );
     }
     cluster.restart(0);
     let (node, history) = (&cluster.nodes[0], "GET v1/cs/history?dataId=x&group=g");
-    let mut found = Vec::new();
-    for record in send(node, &admin, history).await.1["pageItems"]
+    let mut records = Vec::new();
+    for record in send_with_token(node, &admin, history).await.1["pageItems"]
         .as_array()
         .unwrap()
     {
         let request = format!("{history}&nid={}", record["id"].as_str().unwrap());
-        let record = send(node, &admin, &request).await.1;
-        found.push([record["opType"].clone(), record["content"].clone()]);
+        let record = send_with_token(node, &admin, &request).await.1;
+        records.push([record["opType"].clone(), record["content"].clone()]);
     }
-    assert_eq!(found, [["I", "c"], ["D", "b"], ["U", "b"], ["I", "a"]]);
+    assert_eq!(records, [["I", "c"], ["D", "b"], ["U", "b"], ["I", "a"]]);
 }

@@ -4,26 +4,35 @@ use serde_json::json;
 
 use crate::cluster::{Cluster, Node};
 
-async fn put(node: &Node, name: &str, content: &str) {
+async fn publish_item(node: &Node, name: &str, content: &str) {
     let path = format!("/config/v1/items/{name}");
     let body = json!({ "content": content }).to_string();
-    assert_eq!(node.ask("10.0.0.1", "PUT", &path, &[], &body).await.0, 200);
+    assert_eq!(
+        node.request_text("10.0.0.1", "PUT", &path, &[], &body)
+            .await
+            .0,
+        200
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn keys_keep_the_order_of_the_file() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
-    put(node, "public/default/chain", "z=shared\nb=shared").await;
-    put(node, "shop/default/chain", "y=own\nz=own\na=own").await;
+    publish_item(node, "public/default/chain", "z=shared\nb=shared").await;
+    publish_item(node, "shop/default/chain", "y=own\nz=own\na=own").await;
     let expected = r#"{"z":"own","b":"shared","y":"own","a":"own"}"#;
-    let response = node.json("GET", "/configs/shop/default/chain").await;
+    let response = node
+        .request_json("GET", "/configs/shop/default/chain")
+        .await;
     assert_eq!(response["configurations"].to_string(), expected);
     let map = node
-        .json("GET", "/configfiles/json/shop/default/chain")
+        .request_json("GET", "/configfiles/json/shop/default/chain")
         .await;
     assert_eq!(map.to_string(), expected);
-    let file = node.json("GET", "/configfiles/shop/default/chain").await;
+    let file = node
+        .request_json("GET", "/configfiles/shop/default/chain")
+        .await;
     assert_eq!(file, "z=own\nb=shared\ny=own\na=own\n");
 }
 
@@ -31,10 +40,10 @@ async fn keys_keep_the_order_of_the_file() {
 async fn letter_case_and_the_properties_suffix_are_ignored() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
-    put(node, "shop/default/application.properties", "from=suffixed").await;
-    put(node, "public/default/FX.apollo", "from=shared").await;
-    put(node, "shop/East/db", "from=lower").await;
-    put(node, "shop/East/DB", "from=upper").await;
+    publish_item(node, "shop/default/application.properties", "from=suffixed").await;
+    publish_item(node, "public/default/FX.apollo", "from=shared").await;
+    publish_item(node, "shop/East/db", "from=lower").await;
+    publish_item(node, "shop/East/DB", "from=upper").await;
     for (name, expected) in [
         ("shop/default/application", "suffixed"),
         ("SHOP/default/Application.PROPERTIES", "suffixed"),
@@ -42,12 +51,13 @@ async fn letter_case_and_the_properties_suffix_are_ignored() {
         ("shop/east/Db.properties", "upper"),
         ("shop/East/db", "lower"),
     ] {
-        let response = node.json("GET", &format!("/configs/{name}")).await;
+        let response = node.request_json("GET", &format!("/configs/{name}")).await;
         assert_eq!(response["configurations"]["from"], expected, "{name}");
     }
     // Another spelling of the application's ID does not avoid its access key.
-    node.json("PUT", "/config/v1/access-keys/shop").await;
-    let other_case = node.ask("10.0.0.1", "GET", "/configs/SHOP/East/db", &[], "");
+    node.request_json("PUT", "/config/v1/access-keys/shop")
+        .await;
+    let other_case = node.request_text("10.0.0.1", "GET", "/configs/SHOP/East/db", &[], "");
     assert_eq!(other_case.await.0, 401);
 }
 
@@ -55,13 +65,17 @@ async fn letter_case_and_the_properties_suffix_are_ignored() {
 async fn a_long_poll_is_notified_under_the_name_that_the_client_uses() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
-    put(node, "shop/default/db", "a=1").await;
+    publish_item(node, "shop/default/db", "a=1").await;
     for (polled, stored) in [("DB", "db"), ("new", "new.properties")] {
-        let known =
+        let notifications =
             format!("%5B%7B%22namespaceName%22:%22{polled}%22,%22notificationId%22:1%7D%5D");
-        let path = format!("/notifications/v2?appId=shop&cluster=default&notifications={known}");
+        let path =
+            format!("/notifications/v2?appId=shop&cluster=default&notifications={notifications}");
         let name = format!("shop/default/{stored}");
-        let (response, ()) = tokio::join!(node.json("GET", &path), put(node, &name, "a=2"));
+        let (response, ()) = tokio::join!(
+            node.request_json("GET", &path),
+            publish_item(node, &name, "a=2")
+        );
         assert_eq!(response[0]["namespaceName"], polled, "{response}");
     }
 }

@@ -6,21 +6,23 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, ClusterOptions};
 
-const KEY: &str = "dataId=limits&group=g&groupName=g";
+const KEY_QUERY: &str = "dataId=limits&group=g&groupName=g";
 
 #[tokio::test(start_paused = true)]
 async fn each_route_has_the_fields_of_its_version() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
-    let publish = format!("/nacos/v1/cs/configs?{KEY}&appName=shop&config_tags=a,b&desc=text");
+    let publish =
+        format!("/nacos/v1/cs/configs?{KEY_QUERY}&appName=shop&config_tags=a,b&desc=text");
     for (content, beta_ips) in [("old", ""), ("new", ""), ("beta", "10.0.0.7")] {
         let (headers, body) = ([("betaIps", beta_ips)], format!("content={content}"));
-        node.ask("10.0.0.1", "POST", &publish, &headers, &body)
+        node.request_text("10.0.0.1", "POST", &publish, &headers, &body)
             .await;
     }
     let poll = format!("Listening-Configs=limits%02g%02{}%01", md5_of("new"));
     let listener = "/nacos/v1/cs/configs/listener";
-    node.ask("10.0.0.2", "POST", listener, &[], &poll).await;
+    node.request_text("10.0.0.2", "POST", listener, &[], &poll)
+        .await;
     let md5 = || json!(md5_of("new"));
     for (route, pointer, expected) in [
         ("v1/console/health/liveness?", "", json!("OK")),
@@ -121,7 +123,9 @@ async fn each_route_has_the_fields_of_its_version() {
             json!("public"),
         ),
     ] {
-        let response = node.json("GET", &format!("/nacos/{route}&{KEY}")).await;
+        let response = node
+            .request_json("GET", &format!("/nacos/{route}&{KEY_QUERY}"))
+            .await;
         assert_eq!(
             response.pointer(pointer),
             Some(&expected),
@@ -197,7 +201,7 @@ async fn invalid_requests_get_the_error_of_nacos_and_change_nothing() {
     ] {
         let (method, route) = request.split_once(' ').unwrap();
         let path = format!("/nacos/{route}");
-        let response = node.ask("10.0.0.1", method, &path, &[], "").await;
+        let response = node.request_text("10.0.0.1", method, &path, &[], "").await;
         let body: Value = serde_json::from_str(&response.1).unwrap();
         assert_eq!(
             (response.0, &body["code"]),
@@ -206,7 +210,7 @@ async fn invalid_requests_get_the_error_of_nacos_and_change_nothing() {
         );
     }
     let invalid = "/nacos/v1/cs/configs?dataId=a&group=g&type=json&content=%7B";
-    let message = node.json("POST", invalid).await.to_string();
+    let message = node.request_json("POST", invalid).await.to_string();
     assert!(message.contains("config.validate_format"), "{message}");
     assert_eq!(node.configuration.revision(), 0);
 }
@@ -214,31 +218,31 @@ async fn invalid_requests_get_the_error_of_nacos_and_change_nothing() {
 #[tokio::test(start_paused = true)]
 async fn readiness_needs_a_leader() {
     let cluster = Cluster::new(2);
-    cluster.cut_off(1, true);
+    cluster.set_cut_off(1, true);
     for (node, probe, status) in [
         (0, "readiness", 200),
         (1, "readiness", 500),
         (1, "liveness", 200),
     ] {
         let path = format!("/nacos/v1/console/health/{probe}");
-        let response = cluster.nodes[node].ask("10.0.0.1", "GET", &path, &[], "");
+        let response = cluster.nodes[node].request_text("10.0.0.1", "GET", &path, &[], "");
         assert_eq!(response.await.0, status, "{node} {probe}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_namespace_without_an_id_gets_one() {
+async fn a_namespace_created_without_an_id_gets_a_random_uuid() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
     let route = "/nacos/v1/console/namespaces";
     let create = format!("{route}?customNamespaceId=&namespaceName=dev");
-    assert_eq!(node.json("POST", &create).await, true);
-    let all = node.json("GET", route).await;
-    let id = all["data"][1]["namespace"].as_str().unwrap();
+    assert_eq!(node.request_json("POST", &create).await, true);
+    let namespaces = node.request_json("GET", route).await;
+    let id = namespaces["data"][1]["namespace"].as_str().unwrap();
     assert!(id.split('-').map(str::len).eq([8, 4, 4, 4, 12]), "{id}");
     for (id, exists) in [(id, true), ("other", false), ("", false)] {
         let check = format!("{route}?checkNamespaceIdExist=true&customNamespaceId={id}");
-        assert_eq!(node.json("GET", &check).await, exists);
+        assert_eq!(node.request_json("GET", &check).await, exists);
     }
 }
 
@@ -248,8 +252,12 @@ async fn names_that_nacos_2_2_stores_are_accepted() {
     let tenant = "n".repeat(128);
     let path = format!("/nacos/v1/cs/configs?dataId=%E9%85%8D%E7%BD%AE&group=g&tenant={tenant}");
     let node = &cluster.nodes[0];
-    assert_eq!(node.json("POST", &format!("{path}&content=x")).await, true);
-    assert_eq!(node.json("GET", &path).await, "x");
+    assert_eq!(
+        node.request_json("POST", &format!("{path}&content=x"))
+            .await,
+        true
+    );
+    assert_eq!(node.request_json("GET", &path).await, "x");
 }
 
 #[tokio::test(start_paused = true)]
@@ -258,17 +266,18 @@ async fn a_capacity_keeps_the_limits_that_an_update_omits() {
     cluster.nodes[0].publish("value", None).await;
     for (node, change) in cluster.nodes.iter().zip(["quota=1", "maxSize=2"]) {
         let route = format!("/nacos/v1/cs/capacity?group=g&{change}");
-        assert_eq!(node.json("POST", &route).await["data"], true);
+        assert_eq!(node.request_json("POST", &route).await["data"], true);
     }
-    for (subject, expected) in [
+    for (scope, expected) in [
         ("groupName=g", [1, 1, 2, 1024]),
         ("groupName=other", [0, 200, 102_400, 1024]),
         ("namespaceId=public", [1, 200, 102_400, 1024]),
     ] {
-        let route = format!("/nacos/v3/admin/cs/capacity?{subject}");
-        let capacity = cluster.nodes[0].json("GET", &route).await["data"].take();
-        let found = ["usage", "quota", "maxSize", "maxAggrSize"].map(|it| capacity[it].clone());
-        assert_eq!(found, expected, "{subject}");
+        let route = format!("/nacos/v3/admin/cs/capacity?{scope}");
+        let capacity = cluster.nodes[0].request_json("GET", &route).await["data"].take();
+        let values =
+            ["usage", "quota", "maxSize", "maxAggrSize"].map(|field| capacity[field].clone());
+        assert_eq!(values, expected, "{scope}");
     }
 }
 
@@ -284,19 +293,19 @@ async fn the_history_includes_the_archive() {
         archive,
         ..ClusterOptions::default()
     };
-    let cluster = Cluster::with(1, options);
+    let cluster = Cluster::with_options(1, options);
     let node = &cluster.nodes[0];
     for number in 1..=15 {
         node.publish(&format!("value {number}"), None).await;
-        let other = format!("/nacos/v1/cs/configs?dataId=other&group=g&content={number}");
-        node.json("POST", &other).await;
+        let other_publish = format!("/nacos/v1/cs/configs?dataId=other&group=g&content={number}");
+        node.request_json("POST", &other_publish).await;
     }
-    let route = format!("/nacos/v1/cs/history?{KEY}");
+    let route = format!("/nacos/v1/cs/history?{KEY_QUERY}");
     let page = node
-        .json("GET", &format!("{route}&pageNo=2&pageSize=14"))
+        .request_json("GET", &format!("{route}&pageNo=2&pageSize=14"))
         .await;
     assert_eq!(page["totalCount"], 15);
     let id = page["pageItems"][0]["id"].as_str().unwrap();
-    let oldest = node.json("GET", &format!("{route}&nid={id}")).await;
+    let oldest = node.request_json("GET", &format!("{route}&nid={id}")).await;
     assert_eq!(oldest["content"], "value 1");
 }

@@ -4,7 +4,7 @@ use diwan_config::state::md5_of;
 
 use crate::cluster::Cluster;
 
-const READS: [&str; 9] = [
+const READ_PATHS: [&str; 9] = [
     "/nacos/v1/cs/configs?dataId=limits&group=g",
     "/nacos/v2/cs/config?dataId=limits&group=g",
     "/nacos/v3/admin/cs/config?dataId=limits&groupName=g",
@@ -20,34 +20,42 @@ const READS: [&str; 9] = [
 async fn only_a_node_with_a_leader_reports_a_miss() {
     let cluster = Cluster::new(2);
     let (leader, node) = (&cluster.nodes[0], &cluster.nodes[1]);
-    let expect = async |status: u16| {
-        for path in READS {
+    let expect_status = async |status: u16| {
+        for path in READ_PATHS {
             assert_eq!(
-                node.ask("10.0.0.1", "GET", path, &[], "").await.0,
+                node.request_text("10.0.0.1", "GET", path, &[], "").await.0,
                 status,
                 "{path}"
             );
         }
     };
-    expect(404).await;
-    cluster.cut_off(1, true);
+    expect_status(404).await;
+    cluster.set_cut_off(1, true);
     leader.publish("a=1", None).await;
     let namespace = "/nacos/v1/console/namespaces?customNamespaceId=team";
-    leader.ask("10.0.0.1", "POST", namespace, &[], "").await;
-    expect(503).await;
+    leader
+        .request_text("10.0.0.1", "POST", namespace, &[], "")
+        .await;
+    expect_status(503).await;
     for selector in ["search=accurate", "beta=true", "show=all"] {
-        let path = format!("{}&{selector}", READS[0]);
-        assert_eq!(node.ask("10.0.0.1", "GET", &path, &[], "").await.0, 503);
+        let path = format!("{}&{selector}", READ_PATHS[0]);
+        assert_eq!(
+            node.request_text("10.0.0.1", "GET", &path, &[], "").await.0,
+            503
+        );
     }
     // These routes report a miss with status 200.
     for route in ["v3/client/cs/config", "v1/cs/history"] {
         let path = format!("/nacos/{route}?dataId=limits&group=g");
-        assert_eq!(node.ask("10.0.0.1", "GET", &path, &[], "").await.0, 503);
+        assert_eq!(
+            node.request_text("10.0.0.1", "GET", &path, &[], "").await.0,
+            503
+        );
     }
-    cluster.cut_off(1, false);
+    cluster.set_cut_off(1, false);
     // A value that the node has is served without a leader.
-    cluster.cut_off(1, true);
-    expect(200).await;
+    cluster.set_cut_off(1, true);
+    expect_status(200).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -55,10 +63,12 @@ async fn a_long_poll_reports_a_deletion_only_with_a_leader() {
     let cluster = Cluster::new(2);
     let (leader, node) = (&cluster.nodes[0], &cluster.nodes[1]);
     leader.publish("a=1", None).await;
-    leader.ask("10.0.0.1", "DELETE", READS[0], &[], "").await;
+    leader
+        .request_text("10.0.0.1", "DELETE", READ_PATHS[0], &[], "")
+        .await;
     let body = format!("Listening-Configs=limits%02g%02{}%01", md5_of("a=1"));
     let poll = async || {
-        node.ask(
+        node.request_text(
             "10.0.0.1",
             "POST",
             "/nacos/v1/cs/configs/listener",
@@ -68,10 +78,10 @@ async fn a_long_poll_reports_a_deletion_only_with_a_leader() {
         .await
     };
     assert_eq!(poll().await, (200, "limits%02g%01".to_owned()));
-    cluster.cut_off(1, true);
+    cluster.set_cut_off(1, true);
     leader.publish("a=1", None).await;
     assert_eq!(poll().await.0, 503);
-    cluster.cut_off(1, false);
+    cluster.set_cut_off(1, false);
     assert_eq!(poll().await, (200, String::new()));
 }
 
@@ -81,12 +91,12 @@ async fn writes_are_applied_during_a_scan() {
     let node = &cluster.nodes[0];
     let put = async |number: usize| {
         let path = format!("/nacos/v1/cs/configs?dataId={number:04}&group=g&content=x");
-        node.ask("10.0.0.1", "POST", &path, &[], "").await;
+        node.request_text("10.0.0.1", "POST", &path, &[], "").await;
     };
     for number in 0..600 {
         put(number).await;
     }
-    let caller = crate::cluster::anyone();
+    let caller = crate::cluster::unrestricted_caller();
     let mut scan = node.configuration.scan(&caller);
     let first = scan.next();
     put(600).await;

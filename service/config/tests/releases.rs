@@ -7,14 +7,14 @@ use diwan_config::state::{
 use diwan_log::{Command as Entry, LogTime, StateMachine};
 use diwan_service_host::{Service, State};
 
-struct Log {
+struct TestLog {
     state: State<Configs>,
     machine: Box<dyn StateMachine>,
     index: u64,
     version: u32,
 }
 
-impl Log {
+impl TestLog {
     fn new() -> Self {
         let (state, _) = State::new(Configs::default(), None);
         let machine = state.machine();
@@ -28,19 +28,19 @@ impl Log {
 
     fn apply(&mut self, command: Command) -> CommandResult {
         self.index += 1;
-        let answer = self.machine.apply(Entry {
+        let response = self.machine.apply(Entry {
             index: self.index,
             epoch: 1,
             time: LogTime(self.index * 1_000_000),
             version: self.version,
             data: &Configs::encode(&[command]),
         });
-        Configs::decode_answers(&answer).remove(0)
+        Configs::decode_answers(&response).remove(0)
     }
 
     fn publish(&mut self, content: &str, gray: Option<(&str, Audience)>) -> CommandResult {
         self.apply(Command::Publish(Publish {
-            key: key(),
+            key: test_key(),
             about: About {
                 description: format!("about {content}"),
                 ..About::default()
@@ -51,55 +51,59 @@ impl Log {
         }))
     }
 
-    fn seen_by(&self, ip: &str) -> Option<Release> {
+    fn release_seen_by(&self, ip: &str) -> Option<Release> {
         let client = Client {
             ip: ip.to_owned(),
             ..Client::default()
         };
         let state = self.state.lock();
-        state.item(&key())?.release_for(&key(), &client).cloned()
+        state
+            .item(&test_key())?
+            .release_for(&test_key(), &client)
+            .cloned()
     }
 
-    fn content(&self, ip: &str) -> Option<String> {
-        self.seen_by(ip).map(|release| release.content.to_string())
+    fn content_seen_by(&self, ip: &str) -> Option<String> {
+        self.release_seen_by(ip)
+            .map(|release| release.content.to_string())
     }
 }
 
-fn key() -> Key {
+fn test_key() -> Key {
     Key::new("public", "g", "limits.yaml").unwrap()
 }
 
 #[test]
-fn an_old_md5_overwrites_nothing() {
-    let mut log = Log::new();
+fn compare_and_set_with_an_outdated_md5_is_rejected() {
+    let mut log = TestLog::new();
     log.publish("one", None).unwrap();
-    let set = |expected: &str, content: &str| {
+    let compare_and_set = |expected: &str, content: &str| {
         Command::Publish(Publish {
-            key: key(),
+            key: test_key(),
             about: About::default(),
             expected_md5: Some(md5_of(expected)),
             gray: None,
             content: content.into(),
         })
     };
-    log.apply(set("one", "two")).unwrap();
-    let refused = log.apply(set("one", "three"));
-    assert_eq!(refused, Err(Rejection::Changed(md5_of("two"))));
-    assert_eq!(log.content("10.0.0.1").as_deref(), Some("two"));
+    log.apply(compare_and_set("one", "two")).unwrap();
+    let rejected = log.apply(compare_and_set("one", "three"));
+    assert_eq!(rejected, Err(Rejection::Changed(md5_of("two"))));
+    assert_eq!(log.content_seen_by("10.0.0.1").as_deref(), Some("two"));
 }
 
 #[test]
-fn a_rollback_brings_back_all_that_was_said() {
-    let mut log = Log::new();
+fn a_rollback_restores_content_and_metadata() {
+    let mut log = TestLog::new();
     log.publish("good", None).unwrap();
     log.publish("bad", None).unwrap();
     let rollback = |number| Command::Rollback {
-        key: key(),
+        key: test_key(),
         number,
         author: "operator".into(),
     };
     log.apply(rollback(None)).unwrap();
-    let release = log.seen_by("10.0.0.1").unwrap();
+    let release = log.release_seen_by("10.0.0.1").unwrap();
     assert_eq!((&*release.content, release.number), ("good", 3));
     assert_eq!(release.about.description, "about good");
     let missing = log.apply(rollback(Some(9)));
@@ -110,59 +114,66 @@ fn a_rollback_brings_back_all_that_was_said() {
 }
 
 #[test]
-fn a_halted_rollout_leaves_nobody_behind() {
-    let mut log = Log::new();
+fn a_rollout_can_be_widened_halted_and_promoted() {
+    let mut log = TestLog::new();
     log.publish("old", None).unwrap();
     let ips: Vec<String> = (0..1_000)
         .map(|n| format!("10.0.{}.{}", n / 250, n % 250))
         .collect();
-    let with_new = |log: &Log| {
-        let all = ips
+    let clients_with_new_value = |log: &TestLog| {
+        let matching = ips
             .iter()
-            .filter(|ip| log.content(ip).as_deref() == Some("new"));
-        all.cloned().collect::<Vec<_>>()
+            .filter(|ip| log.content_seen_by(ip).as_deref() == Some("new"));
+        matching.cloned().collect::<Vec<_>>()
     };
     log.publish("new", Some(("rollout", Audience::Percent(10))))
         .unwrap();
-    let tenth = with_new(&log);
-    assert!((60..140).contains(&tenth.len()), "{}", tenth.len());
+    let ten_percent = clients_with_new_value(&log);
+    assert!(
+        (60..140).contains(&ten_percent.len()),
+        "{}",
+        ten_percent.len()
+    );
     let gray = || "rollout".to_owned();
     log.apply(Command::Widen {
-        key: key(),
+        key: test_key(),
         gray: gray(),
         audience: Audience::Percent(50),
     })
     .unwrap();
-    let half = with_new(&log);
-    assert!((400..600).contains(&half.len()) && tenth.iter().all(|ip| half.contains(ip)));
+    let fifty_percent = clients_with_new_value(&log);
+    assert!(
+        (400..600).contains(&fifty_percent.len())
+            && ten_percent.iter().all(|ip| fifty_percent.contains(ip))
+    );
     log.apply(Command::Remove {
-        key: key(),
+        key: test_key(),
         gray: Some(gray()),
     })
     .unwrap();
-    assert_eq!(with_new(&log).len(), 0);
+    assert_eq!(clients_with_new_value(&log).len(), 0);
 
     log.publish("new", Some(("rollout", Audience::Percent(1))))
         .unwrap();
     log.apply(Command::Promote {
-        key: key(),
+        key: test_key(),
         gray: gray(),
     })
     .unwrap();
-    assert_eq!(with_new(&log).len(), 1_000);
+    assert_eq!(clients_with_new_value(&log).len(), 1_000);
 }
 
 #[test]
-fn an_unchanged_value_is_no_release() {
-    let mut log = Log::new();
+fn publishing_an_unchanged_value_creates_no_release() {
+    let mut log = TestLog::new();
     let first = log.publish("same", None);
     assert_eq!(log.publish("same", None), first);
-    assert_eq!(log.seen_by("10.0.0.1").unwrap().number, 1);
+    assert_eq!(log.release_seen_by("10.0.0.1").unwrap().number, 1);
 }
 
 #[test]
-fn a_snapshot_holds_everything() {
-    let mut log = Log::new();
+fn a_snapshot_restores_the_whole_state() {
+    let mut log = TestLog::new();
     for number in 0..15 {
         log.publish(&format!("käse {number} 🧀\0"), None).unwrap();
     }
@@ -170,7 +181,7 @@ fn a_snapshot_holds_everything() {
     log.publish("beta", Some(("beta", Audience::Ips(ips))))
         .unwrap();
     log.apply(Command::Rollback {
-        key: key(),
+        key: test_key(),
         number: None,
         author: String::new(),
     })
@@ -179,24 +190,24 @@ fn a_snapshot_holds_everything() {
     Configs::snapshot(&log.state)(&mut bytes).unwrap();
     let restored = Configs::restore(&log.state, &mut &bytes[..], &mut Vec::new()).unwrap();
     assert!(restored == *log.state.lock());
-    assert_eq!(restored.item(&key()).unwrap().earlier.len(), 10);
+    assert_eq!(restored.item(&test_key()).unwrap().earlier.len(), 10);
     for length in 0..bytes.len() {
         // A truncated snapshot can be restored only if the cut falls on a configuration boundary.
-        let cut = Configs::restore(&log.state, &mut &bytes[..length], &mut Vec::new());
-        assert!(cut.is_err() || cut.unwrap().items().count() == 0);
+        let truncated = Configs::restore(&log.state, &mut &bytes[..length], &mut Vec::new());
+        assert!(truncated.is_err() || truncated.unwrap().items().count() == 0);
     }
 }
 
 #[test]
-fn an_equal_value_is_kept_and_written_once() {
-    let mut log = Log::new();
-    let long = "a=1\n".repeat(10_000);
-    let mut written = Vec::new();
+fn identical_values_are_stored_once_in_memory_and_in_snapshots() {
+    let mut log = TestLog::new();
+    let long_value = "a=1\n".repeat(10_000);
+    let mut snapshot_sizes = Vec::new();
     for version in [1, 2] {
         log.version = version;
-        for value in [&long, "short", &long, "short", &long] {
+        for value in [&long_value, "short", &long_value, "short", &long_value] {
             let publish = Publish {
-                key: key(),
+                key: test_key(),
                 about: About::default(),
                 expected_md5: None,
                 gray: None,
@@ -209,20 +220,26 @@ fn an_equal_value_is_kept_and_written_once() {
         let restored = Configs::restore(&log.state, &mut &bytes[..], &mut Vec::new()).unwrap();
         assert!(restored == *log.state.lock());
         for configs in [&restored, &*log.state.lock()] {
-            let item = configs.item(&key()).unwrap();
-            let contents = item.releases().map(|one| one.content.as_ptr());
+            let item = configs.item(&test_key()).unwrap();
+            let contents = item.releases().map(|release| release.content.as_ptr());
             let contents: std::collections::BTreeSet<_> = contents.collect();
             assert_eq!(contents.len(), 2);
         }
-        written.push(bytes.len());
+        snapshot_sizes.push(bytes.len());
     }
     // While an older binary may have to read the snapshot, each release stores its value in full.
-    assert!(written[0] > 3 * long.len(), "{written:?}");
-    assert!(written[1] < 2 * long.len(), "{written:?}");
+    assert!(
+        snapshot_sizes[0] > 3 * long_value.len(),
+        "{snapshot_sizes:?}"
+    );
+    assert!(
+        snapshot_sizes[1] < 2 * long_value.len(),
+        "{snapshot_sizes:?}"
+    );
 }
 
 #[test]
-fn names_are_those_that_nacos_takes() {
+fn key_validation_follows_the_rules_of_nacos() {
     assert_eq!(
         Key::new("public", "g", "d").unwrap(),
         Key::new("", "g", "d").unwrap()

@@ -4,23 +4,23 @@ use std::collections::BTreeMap;
 
 use diwan_config::state::{About, Command, CommandResult, Configs, Key, Publish, md5_of};
 use diwan_sim::Random;
-use diwan_sim::service::{Script, live};
+use diwan_sim::service::{Script, run_simulation};
 
 /// Simulated publishers, with the newest acknowledged revision and value of each configuration.
 #[derive(Clone, Default)]
 struct Publishers {
-    promised: BTreeMap<Key, (u64, String)>,
+    acknowledged: BTreeMap<Key, (u64, String)>,
     published: u64,
 }
 
 impl Script for Publishers {
     type Service = Configs;
 
-    fn service(&self) -> Configs {
+    fn initial_service(&self) -> Configs {
         Configs::default()
     }
 
-    fn command(&mut self, random: &mut Random) -> Command {
+    fn next_command(&mut self, random: &mut Random) -> Command {
         self.published += 1;
         let key = Key::new("", "g", &format!("key-{}", random.below(5))).unwrap();
         match random.below(10) {
@@ -40,19 +40,21 @@ impl Script for Publishers {
         }
     }
 
-    fn answered(&mut self, command: &Command, answer: CommandResult) {
-        if let (Command::Publish(publish), Ok(revision)) = (command, answer) {
-            let promised = self.promised.entry(publish.key.clone()).or_default();
-            *promised = promised.clone().max((revision, md5_of(&publish.content)));
+    fn on_response(&mut self, command: &Command, response: CommandResult) {
+        if let (Command::Publish(publish), Ok(revision)) = (command, response) {
+            let acknowledged = self.acknowledged.entry(publish.key.clone()).or_default();
+            *acknowledged = acknowledged
+                .clone()
+                .max((revision, md5_of(&publish.content)));
         }
     }
 
-    fn perform(&mut self, (): ()) -> Command {
+    fn perform_effect(&mut self, (): ()) -> Command {
         Command::Tick
     }
 
     fn check(&self, state: &Configs) -> Result<(), String> {
-        for (key, (revision, md5)) in &self.promised {
+        for (key, (revision, md5)) in &self.acknowledged {
             let item = state.item(key).ok_or(format!("{key} is gone"))?;
             let releases = item.live.iter().chain(&item.earlier);
             let newest = releases.map(|release| release.revision).max().unwrap_or(0);
@@ -67,11 +69,14 @@ impl Script for Publishers {
 
 #[test]
 fn no_acknowledged_release_is_lost() {
-    let mut deaths = 0;
-    for seed in diwan_sim::seeds(0..diwan_sim::sample_size(200)) {
-        let report = live(seed, Publishers::default());
+    let mut leader_crashes = 0;
+    for seed in diwan_sim::seed_range(0..diwan_sim::sample_size(200)) {
+        let report = run_simulation(seed, Publishers::default());
         assert!(report.violation.is_none(), "{report}");
-        deaths += report.counts.get("leaders crashed");
+        leader_crashes += report.counts.get("leaders crashed");
     }
-    assert!(deaths > diwan_sim::sample_size(200), "{deaths}");
+    assert!(
+        leader_crashes > diwan_sim::sample_size(200),
+        "{leader_crashes}"
+    );
 }

@@ -4,7 +4,7 @@
 use axum::{Json, Router};
 use bytes::Bytes;
 use diwan_admin::db::{ProxyList, ProxyLog, ProxyReport};
-use diwan_admin::server::{Call, Handlers, Reply};
+use diwan_admin::server::{ApiRequest, Handlers, Reply};
 use diwan_metrics::Readings;
 use diwan_role::settings::ConfigError;
 use diwan_role::{
@@ -30,7 +30,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     logs: &[GROUP],
     after_restore: Some(|_| Bytes::from_static(NodeLogs::RESTORED)),
     routes: ROUTES,
-    ..RoleDescriptor::new("db", Config::KEYS, read)
+    ..RoleDescriptor::new("db", Config::KEYS, read_role)
 };
 
 role_section! { db: Config {
@@ -38,7 +38,7 @@ role_section! { db: Config {
     enabled: bool = true,
 } }
 
-fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
+fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     Ok(Box::new(Config::read(text)?))
 }
 
@@ -53,7 +53,7 @@ impl Role for Config {
         let log = LogSpec::new(GROUP, move || replica.machine());
         Ok(Prepared::new(vec![log], async |node| {
             node.until_member(GROUP).await;
-            serve(&node, &logs);
+            serve_proxy_requests(&node, &logs);
             Ok(logs)
         }))
     }
@@ -61,20 +61,21 @@ impl Role for Config {
 
 /// Starts serving requests from proxies. A proxy that receives no response retries, possibly on
 /// another node.
-fn serve(node: &Node, logs: &NodeLogs) {
+fn serve_proxy_requests(node: &Node, logs: &NodeLogs) {
     let (logs, runtime) = (logs.clone(), Handle::current());
     let proposer = node.cluster.proposer(GROUP);
-    let is_current = node.cluster.barrier(GROUP);
+    let read_barrier = node.cluster.barrier(GROUP);
     node.cluster.serve(
         NODE_CLASS,
         Box::new(move |request: Bytes, reply| {
-            let (proposer, logs, is_current) = (proposer.clone(), logs.clone(), is_current.clone());
+            let (proposer, logs, read_barrier) =
+                (proposer.clone(), logs.clone(), read_barrier.clone());
             runtime.spawn(async move {
                 if NodeLogs::is_change(&request) {
                     if let Ok(response) = submit_entry(&*proposer, request).await {
                         reply(response);
                     }
-                } else if is_current.confirmed().await {
+                } else if read_barrier.confirmed().await {
                     reply(logs.read(request));
                 }
             });
@@ -84,7 +85,7 @@ fn serve(node: &Node, logs: &NodeLogs) {
 
 impl Running for NodeLogs {
     fn routes(&self) -> Router {
-        Router::new().route("/db/v1/proxies", Handlers(self.clone()).get(proxies))
+        Router::new().route("/db/v1/proxies", Handlers(self.clone()).get(list_proxies))
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
@@ -94,37 +95,37 @@ impl Running for NodeLogs {
     }
 }
 
-fn report_of(log: &NodeLogStatus) -> Option<ProxyReport> {
+fn parse_proxy_report(log: &NodeLogStatus) -> Option<ProxyReport> {
     let mut report: ProxyReport = serde_json::from_str(log.snapshot.as_ref()?).ok()?;
     let age_ms = diwan_clock::unix_ms().saturating_sub(report.reported_ms);
     report.running = log.owner.is_some() && age_ms < REPORT_AGE_MS_MAX;
     Some(report)
 }
 
-async fn proxies(logs: NodeLogs, call: Call) -> Reply<ProxyList> {
-    let query = call.list()?;
+async fn list_proxies(logs: NodeLogs, call: ApiRequest) -> Reply<ProxyList> {
+    let query = call.list_query()?;
     let (report_logs, other_logs): (Vec<_>, Vec<_>) = logs
         .status()
         .into_iter()
         .partition(|log| log.name.starts_with(REPORT_LOG_PREFIX));
 
-    let mut reports: Vec<ProxyReport> = report_logs.iter().filter_map(report_of).collect();
+    let mut reports: Vec<ProxyReport> = report_logs.iter().filter_map(parse_proxy_report).collect();
     reports.retain(|report| query.matches(&report.name));
     // A proxy that was restarted after a crash has left an older report.
     reports.sort_by_key(|report| (report.name.clone(), std::cmp::Reverse(report.reported_ms)));
     reports.dedup_by(|older, newer| older.name == newer.name);
 
-    let matches = other_logs
+    let matching_logs = other_logs
         .into_iter()
         .filter(|log| log.name != CONFIGURATION_LOG && query.matches(&log.name));
-    let matches = matches.map(|log| ProxyLog {
+    let matching_logs = matching_logs.map(|log| ProxyLog {
         log: log.name,
         owner: log.owner,
         term: log.term,
         blocks: log.blocks,
         bytes: log.bytes,
     });
-    let page = query.page(matches.collect());
+    let page = query.page(matching_logs.collect());
     Ok(Json(ProxyList {
         proxies: page.items,
         reports,

@@ -8,7 +8,7 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
 use diwan_log::{Command, SnapshotWriter, StateMachine};
 
-use super::wire::{OtherVersion, is_change, read_request, write_reply};
+use super::wire::{VersionMismatch, is_change, read_request, write_reply};
 
 /// Amount added to the term of every log when the store is restored from a backup. The next owner
 /// detects the restore from this jump.
@@ -17,11 +17,11 @@ pub const RESTORED_TERMS: u64 = 1 << 40;
 /// Maximum size of one log, in bytes. A proxy normally uses a few megabytes at most.
 const LOG_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of blocks, and of snapshot chunks, that one request deletes.
-const CLEAN_MAX: usize = 64;
+const DELETIONS_PER_REQUEST_MAX: usize = 64;
 /// Maximum number of logs: two for each proxy worker ID, and one for the configuration.
 const LOGS_MAX: usize = 2 * 1024 + 1;
 /// Version of the snapshot format.
-const VERSION: u8 = 1;
+const SNAPSHOT_VERSION: u8 = 1;
 
 /// The stored decision log of one proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,17 +30,17 @@ struct NodeLog {
     owner: Option<String>,
     snapshot: Option<String>,
     blocks: BTreeMap<u64, Bytes>,
-    pieces: BTreeMap<(u64, u32), Bytes>,
+    snapshot_chunks: BTreeMap<(u64, u32), Bytes>,
 }
 
 impl NodeLog {
-    fn bytes(&self) -> usize {
+    fn size_bytes(&self) -> usize {
         let blocks = self.blocks.values().map(Bytes::len).sum::<usize>();
-        blocks + self.pieces.values().map(Bytes::len).sum::<usize>()
+        blocks + self.snapshot_chunks.values().map(Bytes::len).sum::<usize>()
     }
 
     /// Applies `change` only if the log has an owner and `term` is the current term.
-    fn owned(&mut self, term: u64, change: impl FnOnce(&mut Self) -> Reply) -> Reply {
+    fn change_as_owner(&mut self, term: u64, change: impl FnOnce(&mut Self) -> Reply) -> Reply {
         if self.owner.is_some() && self.seen.term == term {
             change(self)
         } else {
@@ -48,7 +48,7 @@ impl NodeLog {
         }
     }
 
-    fn read(&self, request: &Request) -> Option<Reply> {
+    fn serve_read(&self, request: &Request) -> Option<Reply> {
         Some(match request {
             Request::Look => Reply::Head(Head {
                 seen: self.seen,
@@ -70,13 +70,13 @@ impl NodeLog {
                 Reply::Blocks(blocks)
             }
             Request::GetPiece { snapshot, piece } => {
-                Reply::Piece(self.pieces.get(&(*snapshot, *piece)).cloned())
+                Reply::Piece(self.snapshot_chunks.get(&(*snapshot, *piece)).cloned())
             }
             _ => return None,
         })
     }
 
-    fn change(&mut self, request: Request) -> Reply {
+    fn apply_change(&mut self, request: Request) -> Reply {
         match request {
             Request::Take { seen, owner } => {
                 if seen != self.seen || owner.is_empty() {
@@ -89,11 +89,11 @@ impl NodeLog {
                     term: self.seen.term,
                 }
             }
-            Request::Beat { term } => self.owned(term, |log| {
+            Request::Beat { term } => self.change_as_owner(term, |log| {
                 log.seen.beat += 1;
                 Reply::Done
             }),
-            Request::Resign { term } => self.owned(term, |log| {
+            Request::Resign { term } => self.change_as_owner(term, |log| {
                 log.seen.beat += 1;
                 log.owner = None;
                 Reply::Done
@@ -102,7 +102,7 @@ impl NodeLog {
                 term,
                 number,
                 block,
-            } => self.owned(term, |log| {
+            } => self.change_as_owner(term, |log| {
                 if number != log.seen.next {
                     return Reply::Refused;
                 }
@@ -116,92 +116,93 @@ impl NodeLog {
                 snapshot,
                 piece,
                 data,
-            } => self.owned(term, |log| {
+            } => self.change_as_owner(term, |log| {
                 let data = Bytes::copy_from_slice(&data);
-                log.pieces.insert((snapshot, piece), data);
+                log.snapshot_chunks.insert((snapshot, piece), data);
                 Reply::Done
             }),
             Request::Seal {
                 term,
                 over,
                 snapshot,
-            } => self.owned(term, |log| {
+            } => self.change_as_owner(term, |log| {
                 if log.snapshot != over {
                     return Reply::Refused;
                 }
                 log.snapshot = Some(snapshot);
                 Reply::Done
             }),
-            Request::Clean { term, keep, below } => self.owned(term, |log| {
-                let blocks: Vec<u64> = log.blocks.range(..below).map(|it| *it.0).collect();
-                let pieces = log.pieces.range(..(keep, 0)).map(|it| *it.0);
+            Request::Clean { term, keep, below } => self.change_as_owner(term, |log| {
+                let blocks: Vec<u64> = log.blocks.range(..below).map(|entry| *entry.0).collect();
+                let pieces = log.snapshot_chunks.range(..(keep, 0)).map(|entry| *entry.0);
                 let pieces: Vec<(u64, u32)> = pieces.collect();
-                for block in blocks.iter().take(CLEAN_MAX) {
+                for block in blocks.iter().take(DELETIONS_PER_REQUEST_MAX) {
                     log.blocks.remove(block);
                 }
-                for piece in pieces.iter().take(CLEAN_MAX) {
-                    log.pieces.remove(piece);
+                for piece in pieces.iter().take(DELETIONS_PER_REQUEST_MAX) {
+                    log.snapshot_chunks.remove(piece);
                 }
-                let more = blocks.len().max(pieces.len()) > CLEAN_MAX;
+                let more = blocks.len().max(pieces.len()) > DELETIONS_PER_REQUEST_MAX;
                 Reply::Cleaned { more }
             }),
-            other => self.read(&other).unwrap_or(Reply::Refused),
+            read_only => self.serve_read(&read_only).unwrap_or(Reply::Refused),
         }
     }
 
-    fn write(&self, name: &str, out: &mut BytesMut) {
-        let text = |out: &mut BytesMut, text: &[u8]| {
-            out.put_u32(u32::try_from(text.len()).unwrap_or(u32::MAX));
-            out.put_slice(text);
+    fn write_snapshot(&self, name: &str, out: &mut BytesMut) {
+        let put_prefixed = |out: &mut BytesMut, put_prefixed: &[u8]| {
+            out.put_u32(u32::try_from(put_prefixed.len()).unwrap_or(u32::MAX));
+            out.put_slice(put_prefixed);
         };
-        text(out, name.as_bytes());
+        put_prefixed(out, name.as_bytes());
         for number in [self.seen.term, self.seen.beat, self.seen.next] {
             out.put_u64(number);
         }
-        for one in [&self.owner, &self.snapshot] {
+        for field in [&self.owner, &self.snapshot] {
             // An empty string encodes `None`, because neither value can be empty.
-            text(out, one.as_deref().unwrap_or_default().as_bytes());
+            put_prefixed(out, field.as_deref().unwrap_or_default().as_bytes());
         }
         out.put_u32(u32::try_from(self.blocks.len()).unwrap_or(u32::MAX));
         for (number, block) in &self.blocks {
             out.put_u64(*number);
-            text(out, block);
+            put_prefixed(out, block);
         }
-        out.put_u32(u32::try_from(self.pieces.len()).unwrap_or(u32::MAX));
-        for ((snapshot, piece), data) in &self.pieces {
+        out.put_u32(u32::try_from(self.snapshot_chunks.len()).unwrap_or(u32::MAX));
+        for ((snapshot, piece), data) in &self.snapshot_chunks {
             out.put_u64(*snapshot);
             out.put_u32(*piece);
-            text(out, data);
+            put_prefixed(out, data);
         }
     }
 
-    fn restore(from: &mut Bytes) -> Option<(String, Self)> {
-        let text = |from: &mut Bytes| {
-            let length = from.try_get_u32().ok()? as usize;
-            (length <= from.len()).then(|| from.split_to(length))
+    fn read_snapshot(input: &mut Bytes) -> Option<(String, Self)> {
+        let take_prefixed = |input: &mut Bytes| {
+            let length = input.try_get_u32().ok()? as usize;
+            (length <= input.len()).then(|| input.split_to(length))
         };
-        let string = |from: &mut Bytes| String::from_utf8(text(from)?.to_vec()).ok();
-        let name = string(from)?;
+        let take_string =
+            |input: &mut Bytes| String::from_utf8(take_prefixed(input)?.to_vec()).ok();
+        let name = take_string(input)?;
         let seen = Seen {
-            term: from.try_get_u64().ok()?,
-            beat: from.try_get_u64().ok()?,
-            next: from.try_get_u64().ok()?,
+            term: input.try_get_u64().ok()?,
+            beat: input.try_get_u64().ok()?,
+            next: input.try_get_u64().ok()?,
         };
-        let owner = string(from)?;
-        let snapshot = string(from)?;
+        let owner = take_string(input)?;
+        let snapshot = take_string(input)?;
         let mut log = Self {
             seen,
             owner: Some(owner).filter(|owner| !owner.is_empty()),
             snapshot: Some(snapshot).filter(|snapshot| !snapshot.is_empty()),
             ..Self::default()
         };
-        for _ in 0..from.try_get_u32().ok()? {
-            let number = from.try_get_u64().ok()?;
-            log.blocks.insert(number, text(from)?);
+        for _ in 0..input.try_get_u32().ok()? {
+            let number = input.try_get_u64().ok()?;
+            log.blocks.insert(number, take_prefixed(input)?);
         }
-        for _ in 0..from.try_get_u32().ok()? {
-            let key = (from.try_get_u64().ok()?, from.try_get_u32().ok()?);
-            log.pieces.insert(key, text(from)?);
+        for _ in 0..input.try_get_u32().ok()? {
+            let key = (input.try_get_u64().ok()?, input.try_get_u32().ok()?);
+            log.snapshot_chunks.insert(key, take_prefixed(input)?);
         }
         Some((name, log))
     }
@@ -234,13 +235,13 @@ impl NodeLogs {
     /// first byte.
     pub const RESTORED: &[u8] = b"\xffrestored";
 
-    fn all(&self) -> MutexGuard<'_, BTreeMap<String, NodeLog>> {
+    fn lock_logs(&self) -> MutexGuard<'_, BTreeMap<String, NodeLog>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the state machine to which the node's replicated log is applied.
     pub fn machine(&self) -> Box<dyn StateMachine> {
-        Box::new(Replica(self.clone()))
+        Box::new(DecisionStateMachine(self.clone()))
     }
 
     /// Returns whether a request must go through the replicated log. Other requests are served from
@@ -251,11 +252,11 @@ impl NodeLogs {
 
     /// Serves a read-only request from the local state.
     pub fn read(&self, request: Bytes) -> Bytes {
-        let reply = read_request(request).map_err(foreign);
+        let reply = read_request(request).map_err(version_mismatch_failure);
         let reply = reply.map(|(name, request)| {
-            let all = self.all();
-            let none = NodeLog::default();
-            let reply = all.get(&name).unwrap_or(&none).read(&request);
+            let logs = self.lock_logs();
+            let empty_log = NodeLog::default();
+            let reply = logs.get(&name).unwrap_or(&empty_log).serve_read(&request);
             reply.unwrap_or(Reply::Refused)
         });
         write_reply(&reply)
@@ -268,57 +269,57 @@ impl NodeLogs {
             owner: log.owner.clone(),
             term: log.seen.term,
             blocks: log.seen.next,
-            bytes: log.bytes() as u64,
+            bytes: log.size_bytes() as u64,
             snapshot: log.snapshot.clone(),
         };
-        self.all().iter().map(status).collect()
+        self.lock_logs().iter().map(status).collect()
     }
 
-    fn change(&self, command: Bytes) -> Result<Reply, Failure> {
-        let mut all = self.all();
+    fn apply_command(&self, command: Bytes) -> Result<Reply, Failure> {
+        let mut logs = self.lock_logs();
         if command == Self::RESTORED {
-            all.values_mut()
+            logs.values_mut()
                 .for_each(|log| log.seen.term += RESTORED_TERMS);
             return Ok(Reply::Done);
         }
-        let (name, request) = read_request(command).map_err(foreign)?;
-        let full = || Failure::NoSpace(String::new());
-        if !all.contains_key(&name) && all.len() >= LOGS_MAX {
-            return Err(full());
+        let (name, request) = read_request(command).map_err(version_mismatch_failure)?;
+        let no_space = || Failure::NoSpace(String::new());
+        if !logs.contains_key(&name) && logs.len() >= LOGS_MAX {
+            return Err(no_space());
         }
-        let log = all.entry(name).or_default();
+        let log = logs.entry(name).or_default();
         let bytes = match &request {
             Request::Append { block, .. } => block.len(),
             Request::PutPiece { data, .. } => data.len(),
             _ => 0,
         };
-        if bytes > 0 && log.bytes() + bytes > LOG_BYTES_MAX {
-            return Err(full());
+        if bytes > 0 && log.size_bytes() + bytes > LOG_BYTES_MAX {
+            return Err(no_space());
         }
-        Ok(log.change(request))
+        Ok(log.apply_change(request))
     }
 }
 
-fn foreign(error: OtherVersion) -> Failure {
+fn version_mismatch_failure(error: VersionMismatch) -> Failure {
     Failure::Foreign(error.to_string())
 }
 
-struct Replica(NodeLogs);
+struct DecisionStateMachine(NodeLogs);
 
-impl StateMachine for Replica {
+impl StateMachine for DecisionStateMachine {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
-        write_reply(&self.0.change(command.data.clone()))
+        write_reply(&self.0.apply_command(command.data.clone()))
     }
 
     fn snapshot(&mut self) -> SnapshotWriter {
         // Cloning is cheap, because the blocks are reference-counted.
-        let frozen = self.0.all().clone();
+        let frozen = self.0.lock_logs().clone();
         Box::new(move |out: &mut dyn Write| {
-            out.write_all(&[VERSION])?;
+            out.write_all(&[SNAPSHOT_VERSION])?;
             for (name, log) in &frozen {
-                let mut one = BytesMut::new();
-                log.write(name, &mut one);
-                out.write_all(&one)?;
+                let mut encoded_log = BytesMut::new();
+                log.write_snapshot(name, &mut encoded_log);
+                out.write_all(&encoded_log)?;
             }
             Ok(())
         })
@@ -328,21 +329,21 @@ impl StateMachine for Replica {
         let mut bytes = Vec::new();
         snapshot.read_to_end(&mut bytes)?;
         let mut rest = Bytes::from(bytes);
-        let wrong = || {
+        let invalid_snapshot = || {
             io::Error::new(
                 io::ErrorKind::InvalidData,
                 "invalid snapshot of the database proxies' decision logs",
             )
         };
-        if rest.try_get_u8() != Ok(VERSION) {
-            return Err(wrong());
+        if rest.try_get_u8() != Ok(SNAPSHOT_VERSION) {
+            return Err(invalid_snapshot());
         }
-        let mut all = BTreeMap::new();
+        let mut logs = BTreeMap::new();
         while !rest.is_empty() {
-            let (name, log) = NodeLog::restore(&mut rest).ok_or_else(wrong)?;
-            all.insert(name, log);
+            let (name, log) = NodeLog::read_snapshot(&mut rest).ok_or_else(invalid_snapshot)?;
+            logs.insert(name, log);
         }
-        *self.0.all() = all;
+        *self.0.lock_logs() = logs;
         Ok(())
     }
 }
@@ -354,7 +355,7 @@ mod tests {
     use super::super::wire::{read_reply, write_request};
     use super::*;
 
-    fn ask(logs: &NodeLogs, log: &str, request: &Request) -> Result<Reply, Failure> {
+    fn send_request(logs: &NodeLogs, log: &str, request: &Request) -> Result<Reply, Failure> {
         let data = write_request(log, request);
         read_reply(if NodeLogs::is_change(&data) {
             logs.machine().apply(Command {
@@ -370,42 +371,46 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_is_an_engine() {
+    async fn store_meets_the_external_log_contract_and_restores_snapshots() {
         let logs = NodeLogs::default();
         let engine = |log: String, request: Request| {
-            let reply = ask(&logs, &log, &request);
+            let reply = send_request(&logs, &log, &request);
             async { reply }
         };
-        diwan_external_protocol::contract::check("db", engine).await;
+        diwan_external_protocol::contract::check_conformance("db", engine).await;
 
         let mut snapshot = Vec::new();
         logs.machine().snapshot()(&mut snapshot).unwrap();
-        let other = NodeLogs::default();
-        other.machine().restore(&mut &snapshot[..]).unwrap();
-        assert_eq!(*other.all(), *logs.all());
-        assert!(other.machine().restore(&mut &snapshot[1..]).is_err());
-        let cut = &snapshot[..snapshot.len() - 1];
-        assert!(other.machine().restore(&mut &*cut).is_err());
+        let restored = NodeLogs::default();
+        restored.machine().restore(&mut &snapshot[..]).unwrap();
+        assert_eq!(*restored.lock_logs(), *logs.lock_logs());
+        assert!(restored.machine().restore(&mut &snapshot[1..]).is_err());
+        let truncated = &snapshot[..snapshot.len() - 1];
+        assert!(restored.machine().restore(&mut &*truncated).is_err());
     }
 
     #[test]
-    fn a_log_is_bounded() {
+    fn full_log_rejects_appends_until_blocks_are_deleted() {
         let logs = NodeLogs::default();
         let take = Request::Take {
             seen: Seen::default(),
             owner: "v1".into(),
         };
-        assert_eq!(ask(&logs, "a", &take), Ok(Reply::Taken { term: 1 }));
+        assert_eq!(
+            send_request(&logs, "a", &take),
+            Ok(Reply::Taken { term: 1 })
+        );
         let block = Bytes::from(vec![0; 1 << 20]);
         let append = |number| Request::Append {
             term: 1,
             number,
             block: block.clone(),
         };
-        let full = (0..99).find(|number| ask(&logs, "a", &append(*number)) != Ok(Reply::Done));
-        assert_eq!(full, Some(64));
+        let first_rejected =
+            (0..99).find(|number| send_request(&logs, "a", &append(*number)) != Ok(Reply::Done));
+        assert_eq!(first_rejected, Some(64));
         assert!(matches!(
-            ask(&logs, "a", &append(64)),
+            send_request(&logs, "a", &append(64)),
             Err(Failure::NoSpace(_))
         ));
         let clean = Request::Clean {
@@ -413,7 +418,10 @@ mod tests {
             keep: 0,
             below: 9,
         };
-        assert_eq!(ask(&logs, "a", &clean), Ok(Reply::Cleaned { more: false }));
-        assert_eq!(ask(&logs, "a", &append(64)), Ok(Reply::Done));
+        assert_eq!(
+            send_request(&logs, "a", &clean),
+            Ok(Reply::Cleaned { more: false })
+        );
+        assert_eq!(send_request(&logs, "a", &append(64)), Ok(Reply::Done));
     }
 }

@@ -11,7 +11,7 @@ use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
 #[error(
     "incompatible decision log protocol: the cluster's nodes and this proxy run different versions"
 )]
-pub(super) struct OtherVersion;
+pub(super) struct VersionMismatch;
 
 const LOOK: u8 = 1;
 const TAKE: u8 = 2;
@@ -52,57 +52,60 @@ fn put_seen(out: &mut BytesMut, seen: Seen) {
     }
 }
 
-struct Reader(Bytes);
+struct MessageReader(Bytes);
 
-type Read<T> = Result<T, OtherVersion>;
+type DecodeResult<T> = Result<T, VersionMismatch>;
 
-impl Reader {
-    fn byte(&mut self) -> Read<u8> {
-        self.0.try_get_u8().map_err(|_| OtherVersion)
+impl MessageReader {
+    fn read_u8(&mut self) -> DecodeResult<u8> {
+        self.0.try_get_u8().map_err(|_| VersionMismatch)
     }
 
-    fn number(&mut self) -> Read<u64> {
-        self.0.try_get_u64().map_err(|_| OtherVersion)
+    fn read_u64(&mut self) -> DecodeResult<u64> {
+        self.0.try_get_u64().map_err(|_| VersionMismatch)
     }
 
-    fn short(&mut self) -> Read<u32> {
-        self.0.try_get_u32().map_err(|_| OtherVersion)
+    fn read_u32(&mut self) -> DecodeResult<u32> {
+        self.0.try_get_u32().map_err(|_| VersionMismatch)
     }
 
-    fn bytes(&mut self) -> Read<Bytes> {
-        let length = self.short()? as usize;
+    fn read_bytes(&mut self) -> DecodeResult<Bytes> {
+        let length = self.read_u32()? as usize;
         if length <= self.0.len() {
             Ok(self.0.split_to(length))
         } else {
-            Err(OtherVersion)
+            Err(VersionMismatch)
         }
     }
 
-    fn text(&mut self) -> Read<String> {
-        String::from_utf8(self.bytes()?.to_vec()).map_err(|_| OtherVersion)
+    fn read_string(&mut self) -> DecodeResult<String> {
+        String::from_utf8(self.read_bytes()?.to_vec()).map_err(|_| VersionMismatch)
     }
 
-    fn option<T>(&mut self, read: impl FnOnce(&mut Self) -> Read<T>) -> Read<Option<T>> {
-        match self.byte()? {
+    fn read_option<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> DecodeResult<T>,
+    ) -> DecodeResult<Option<T>> {
+        match self.read_u8()? {
             0 => Ok(None),
             1 => read(self).map(Some),
-            _ => Err(OtherVersion),
+            _ => Err(VersionMismatch),
         }
     }
 
-    fn seen(&mut self) -> Read<Seen> {
+    fn read_seen(&mut self) -> DecodeResult<Seen> {
         Ok(Seen {
-            term: self.number()?,
-            beat: self.number()?,
-            next: self.number()?,
+            term: self.read_u64()?,
+            beat: self.read_u64()?,
+            next: self.read_u64()?,
         })
     }
 
-    fn end<T>(&self, value: T) -> Read<T> {
+    fn finish<T>(&self, value: T) -> DecodeResult<T> {
         if self.0.is_empty() {
             Ok(value)
         } else {
-            Err(OtherVersion)
+            Err(VersionMismatch)
         }
     }
 }
@@ -110,36 +113,36 @@ impl Reader {
 /// Encodes a request for the named log, to be sent to a node.
 pub fn write_request(log: &str, request: &Request) -> Bytes {
     let mut out = BytesMut::new();
-    let mut begin = |kind: u8, numbers: &[u64]| {
+    let mut put_header = |kind: u8, numbers: &[u64]| {
         out.put_u8(kind);
         put_bytes(&mut out, log.as_bytes());
         numbers.iter().for_each(|number| out.put_u64(*number));
     };
     match request {
-        Request::Look => begin(LOOK, &[]),
+        Request::Look => put_header(LOOK, &[]),
         Request::Take { seen, owner } => {
-            begin(TAKE, &[]);
+            put_header(TAKE, &[]);
             put_seen(&mut out, *seen);
             put_bytes(&mut out, owner.as_bytes());
         }
-        Request::Beat { term } => begin(BEAT, &[*term]),
-        Request::Resign { term } => begin(RESIGN, &[*term]),
+        Request::Beat { term } => put_header(BEAT, &[*term]),
+        Request::Resign { term } => put_header(RESIGN, &[*term]),
         Request::Append {
             term,
             number,
             block,
         } => {
-            begin(APPEND, &[*term, *number]);
+            put_header(APPEND, &[*term, *number]);
             put_bytes(&mut out, block);
         }
-        Request::Read { from, bytes_max } => begin(READ, &[*from, *bytes_max as u64]),
+        Request::Read { from, bytes_max } => put_header(READ, &[*from, *bytes_max as u64]),
         Request::PutPiece {
             term,
             snapshot,
             piece,
             data,
         } => {
-            begin(PUT_PIECE, &[*term, *snapshot]);
+            put_header(PUT_PIECE, &[*term, *snapshot]);
             out.put_u32(*piece);
             put_bytes(&mut out, data);
         }
@@ -148,15 +151,15 @@ pub fn write_request(log: &str, request: &Request) -> Bytes {
             over,
             snapshot,
         } => {
-            begin(SEAL, &[*term]);
+            put_header(SEAL, &[*term]);
             put_option(&mut out, over.as_deref().map(str::as_bytes));
             put_bytes(&mut out, snapshot.as_bytes());
         }
         Request::GetPiece { snapshot, piece } => {
-            begin(GET_PIECE, &[*snapshot]);
+            put_header(GET_PIECE, &[*snapshot]);
             out.put_u32(*piece);
         }
-        Request::Clean { term, keep, below } => begin(CLEAN, &[*term, *keep, *below]),
+        Request::Clean { term, keep, below } => put_header(CLEAN, &[*term, *keep, *below]),
     }
     out.freeze()
 }
@@ -167,54 +170,54 @@ pub(super) fn is_change(request: &[u8]) -> bool {
 }
 
 /// Decodes a request encoded by [`write_request`].
-pub(super) fn read_request(bytes: Bytes) -> Read<(String, Request)> {
-    let mut from = Reader(bytes);
-    let kind = from.byte()?;
-    let log = from.text()?;
+pub(super) fn read_request(bytes: Bytes) -> DecodeResult<(String, Request)> {
+    let mut reader = MessageReader(bytes);
+    let kind = reader.read_u8()?;
+    let log = reader.read_string()?;
     let request = match kind {
         LOOK => Request::Look,
         TAKE => Request::Take {
-            seen: from.seen()?,
-            owner: from.text()?,
+            seen: reader.read_seen()?,
+            owner: reader.read_string()?,
         },
         BEAT => Request::Beat {
-            term: from.number()?,
+            term: reader.read_u64()?,
         },
         RESIGN => Request::Resign {
-            term: from.number()?,
+            term: reader.read_u64()?,
         },
         APPEND => Request::Append {
-            term: from.number()?,
-            number: from.number()?,
-            block: from.bytes()?,
+            term: reader.read_u64()?,
+            number: reader.read_u64()?,
+            block: reader.read_bytes()?,
         },
         READ => Request::Read {
-            from: from.number()?,
-            bytes_max: usize::try_from(from.number()?).unwrap_or(usize::MAX),
+            from: reader.read_u64()?,
+            bytes_max: usize::try_from(reader.read_u64()?).unwrap_or(usize::MAX),
         },
         PUT_PIECE => Request::PutPiece {
-            term: from.number()?,
-            snapshot: from.number()?,
-            piece: from.short()?,
-            data: from.bytes()?,
+            term: reader.read_u64()?,
+            snapshot: reader.read_u64()?,
+            piece: reader.read_u32()?,
+            data: reader.read_bytes()?,
         },
         SEAL => Request::Seal {
-            term: from.number()?,
-            over: from.option(Reader::text)?,
-            snapshot: from.text()?,
+            term: reader.read_u64()?,
+            over: reader.read_option(MessageReader::read_string)?,
+            snapshot: reader.read_string()?,
         },
         GET_PIECE => Request::GetPiece {
-            snapshot: from.number()?,
-            piece: from.short()?,
+            snapshot: reader.read_u64()?,
+            piece: reader.read_u32()?,
         },
         CLEAN => Request::Clean {
-            term: from.number()?,
-            keep: from.number()?,
-            below: from.number()?,
+            term: reader.read_u64()?,
+            keep: reader.read_u64()?,
+            below: reader.read_u64()?,
         },
-        _ => return Err(OtherVersion),
+        _ => return Err(VersionMismatch),
     };
-    from.end((log, request))
+    reader.finish((log, request))
 }
 
 /// Encodes a node's response.
@@ -258,38 +261,38 @@ pub(super) fn write_reply(reply: &Result<Reply, Failure>) -> Bytes {
 ///
 /// Fails if the node reported an error or the response cannot be decoded.
 pub fn read_reply(bytes: Bytes) -> Result<Reply, Failure> {
-    let mut from = Reader(bytes);
-    let mut read = || -> Read<Result<Reply, Failure>> {
-        let reply = match from.byte()? {
+    let mut reader = MessageReader(bytes);
+    let mut read = || -> DecodeResult<Result<Reply, Failure>> {
+        let reply = match reader.read_u8()? {
             HEAD => Reply::Head(Head {
-                seen: from.seen()?,
-                owner: from.option(Reader::text)?,
-                snapshot: from.option(Reader::text)?,
+                seen: reader.read_seen()?,
+                owner: reader.read_option(MessageReader::read_string)?,
+                snapshot: reader.read_option(MessageReader::read_string)?,
             }),
             TAKEN => Reply::Taken {
-                term: from.number()?,
+                term: reader.read_u64()?,
             },
             DONE => Reply::Done,
             REFUSED => Reply::Refused,
             BLOCKS => {
                 let mut blocks = Vec::new();
-                for _ in 0..from.short()? {
-                    blocks.push(from.bytes()?);
+                for _ in 0..reader.read_u32()? {
+                    blocks.push(reader.read_bytes()?);
                 }
                 Reply::Blocks(blocks)
             }
-            PIECE => Reply::Piece(from.option(Reader::bytes)?),
+            PIECE => Reply::Piece(reader.read_option(MessageReader::read_bytes)?),
             CLEANED => Reply::Cleaned {
-                more: from.byte()? != 0,
+                more: reader.read_u8()? != 0,
             },
             NO_SPACE => {
-                let why =
+                let reason =
                     "the decision log has reached the size limit of the cluster's nodes".to_owned();
-                return from.end(Err(Failure::NoSpace(why)));
+                return reader.finish(Err(Failure::NoSpace(reason)));
             }
-            _ => return Err(OtherVersion),
+            _ => return Err(VersionMismatch),
         };
-        from.end(Ok(reply))
+        reader.finish(Ok(reply))
     };
     read().unwrap_or_else(|error| Err(Failure::Foreign(error.to_string())))
 }
@@ -300,7 +303,7 @@ mod tests {
 
     use super::*;
 
-    fn requests() -> impl Strategy<Value = Request> {
+    fn arbitrary_request() -> impl Strategy<Value = Request> {
         let bytes = || proptest::collection::vec(any::<u8>(), 0..30).prop_map(Bytes::from);
         let numbers = any::<(u64, u64, u64)>();
         (
@@ -312,52 +315,52 @@ mod tests {
             proptest::option::of("[a-z]*"),
         )
             .prop_map(
-                |(kind, (one, two, three), piece, data, text, option)| match kind {
+                |(kind, (first, second, third), piece, data, text, option)| match kind {
                     0 => Request::Look,
                     1 => Request::Take {
                         seen: Seen {
-                            term: one,
-                            beat: two,
-                            next: three,
+                            term: first,
+                            beat: second,
+                            next: third,
                         },
                         owner: text,
                     },
-                    2 => Request::Beat { term: one },
-                    3 => Request::Resign { term: one },
+                    2 => Request::Beat { term: first },
+                    3 => Request::Resign { term: first },
                     4 => Request::Append {
-                        term: one,
-                        number: two,
+                        term: first,
+                        number: second,
                         block: data,
                     },
                     5 => Request::Read {
-                        from: one,
-                        bytes_max: two as usize,
+                        from: first,
+                        bytes_max: second as usize,
                     },
                     6 => Request::PutPiece {
-                        term: one,
-                        snapshot: two,
+                        term: first,
+                        snapshot: second,
                         piece,
                         data,
                     },
                     7 => Request::Seal {
-                        term: one,
+                        term: first,
                         over: option,
                         snapshot: text,
                     },
                     8 => Request::GetPiece {
-                        snapshot: one,
+                        snapshot: first,
                         piece,
                     },
                     _ => Request::Clean {
-                        term: one,
-                        keep: two,
-                        below: three,
+                        term: first,
+                        keep: second,
+                        below: third,
                     },
                 },
             )
     }
 
-    fn replies() -> impl Strategy<Value = Reply> {
+    fn arbitrary_reply() -> impl Strategy<Value = Reply> {
         let bytes = || proptest::collection::vec(any::<u8>(), 0..30).prop_map(Bytes::from);
         prop_oneof![
             (any::<(u64, u64, u64)>(), proptest::option::of("[a-z]*")).prop_map(
@@ -378,16 +381,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read(request in requests(), reply in replies(), cut: prop::sample::Index) {
+        fn requests_and_replies_round_trip(request in arbitrary_request(), reply in arbitrary_reply(), cut: prop::sample::Index) {
             let written = write_request("db-7", &request);
             let cut = cut.index(written.len());
-            prop_assert_eq!(read_request(written.slice(..cut)), Err(OtherVersion));
+            prop_assert_eq!(read_request(written.slice(..cut)), Err(VersionMismatch));
             prop_assert_eq!(read_request(written), Ok(("db-7".to_owned(), request)));
             prop_assert_eq!(read_reply(write_reply(&Ok(reply.clone()))), Ok(reply));
         }
 
         #[test]
-        fn any_bytes_are_read_or_refused(bytes: Vec<u8>) {
+        fn arbitrary_bytes_are_decoded_or_rejected(bytes: Vec<u8>) {
             let bytes = Bytes::from(bytes);
             if let Ok((log, request)) = read_request(bytes.clone()) {
                 prop_assert_eq!(write_request(&log, &request), bytes.clone());

@@ -5,21 +5,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use diwan_promql::{Annotation, Labels, Matcher, Outcome, Query, QueryError, Storage, Visitor};
+use diwan_promql::{
+    Annotation, Labels, Matcher, Query, QueryError, QueryOutcome, Storage, Visitor,
+};
 use diwan_samples::key;
 use diwan_tsdb::{Cursor, Selection};
 use tokio::sync::Semaphore;
 
 use crate::Metrics;
 use crate::peers::FailedNodes;
-use crate::service::lock;
+use crate::service::lock_ignoring_poison;
 
 /// Maximum number of values that a query keeps in memory, which also bounds its result.
 const VALUES_MAX: u64 = 10_000_000;
 
 /// The times at which a query is evaluated, in milliseconds.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Times {
+pub(crate) enum EvaluationTimes {
     Instant(i64),
     Range {
         start_ms: i64,
@@ -29,14 +31,14 @@ pub(crate) enum Times {
 }
 
 /// The view of one query on the cluster. It lives on a blocking thread.
-pub(crate) struct Reading<'a> {
+pub(crate) struct QueryContext<'a> {
     metrics: &'a Metrics,
     is_cancelled: &'a dyn Fn() -> bool,
-    pub(crate) failed: FailedNodes,
+    pub(crate) failed_nodes: FailedNodes,
     pub(crate) warnings: RefCell<BTreeSet<String>>,
 }
 
-impl Reading<'_> {
+impl QueryContext<'_> {
     /// Calls `visit` for each selected series until it returns false.
     pub(crate) fn scan(
         &self,
@@ -44,9 +46,9 @@ impl Reading<'_> {
         with_samples: bool,
         mut visit: impl FnMut(&mut dyn Cursor) -> Result<bool, QueryError>,
     ) -> Result<(), QueryError> {
-        let mut cursor = self
-            .metrics
-            .select_everywhere(selection, with_samples, &self.failed);
+        let mut cursor =
+            self.metrics
+                .select_on_all_nodes(selection, with_samples, &self.failed_nodes);
         while cursor.key().is_some() && visit(&mut cursor)? {
             if (self.is_cancelled)() {
                 return Err(QueryError::Cancelled);
@@ -58,7 +60,11 @@ impl Reading<'_> {
     }
 
     /// Evaluates a query. The reasons why its result is incomplete are among its warnings.
-    pub(crate) fn evaluate(&self, query: &Query, times: Times) -> Result<Outcome, QueryError> {
+    pub(crate) fn evaluate(
+        &self,
+        query: &Query,
+        times: EvaluationTimes,
+    ) -> Result<QueryOutcome, QueryError> {
         let options = diwan_promql::Options {
             samples_max: self.metrics.options.query_samples_max,
             values_max: VALUES_MAX,
@@ -66,12 +72,12 @@ impl Reading<'_> {
             ..Default::default()
         };
         let mut outcome = match times {
-            Times::Instant(time_ms) => query.instant(self, time_ms, options),
-            Times::Range {
+            EvaluationTimes::Instant(time_ms) => query.eval_instant(self, time_ms, options),
+            EvaluationTimes::Range {
                 start_ms,
                 end_ms,
                 step_ms,
-            } => query.range(self, (start_ms, end_ms, step_ms), options),
+            } => query.eval_range(self, (start_ms, end_ms, step_ms), options),
         }?;
         let warnings = self.warnings.borrow();
         outcome
@@ -81,7 +87,7 @@ impl Reading<'_> {
     }
 }
 
-impl Storage for Reading<'_> {
+impl Storage for QueryContext<'_> {
     fn select(
         &self,
         matchers: &[Matcher],
@@ -109,28 +115,28 @@ impl Storage for Reading<'_> {
 impl Metrics {
     /// Runs `read` on a blocking thread once `slots` has a permit. It is cancelled after `timeout`,
     /// or when the returned future is dropped because the client has disconnected.
-    pub(crate) async fn read<T: Send + 'static>(
+    pub(crate) async fn run_query<T: Send + 'static>(
         &self,
         slots: &Arc<Semaphore>,
         timeout: Duration,
-        read: impl FnOnce(&Reading<'_>) -> Result<T, QueryError> + Send + 'static,
+        read: impl FnOnce(&QueryContext<'_>) -> Result<T, QueryError> + Send + 'static,
     ) -> Result<T, QueryError> {
-        let (metrics, deadline, waiting) = (self.clone(), Instant::now() + timeout, Arc::new(()));
-        let client = Arc::downgrade(&waiting);
+        let (metrics, deadline, caller_alive) =
+            (self.clone(), Instant::now() + timeout, Arc::new(()));
+        let caller = Arc::downgrade(&caller_alive);
         let run = async {
             let permit = slots.clone().acquire_owned().await.ok()?;
-            let reading = tokio::task::spawn_blocking(move || {
-                let (_permit, is_cancelled) = (permit, || client.strong_count() == 0);
-                read(&Reading {
+            let task = tokio::task::spawn_blocking(move || {
+                let (_permit, is_cancelled) = (permit, || caller.strong_count() == 0);
+                read(&QueryContext {
                     metrics: &metrics,
                     is_cancelled: &is_cancelled,
-                    failed: FailedNodes::default(),
+                    failed_nodes: FailedNodes::default(),
                     warnings: RefCell::default(),
                 })
             });
             Some(
-                reading
-                    .await
+                task.await
                     .unwrap_or_else(|error| Err(QueryError::Storage(error.to_string()))),
             )
         };
@@ -139,13 +145,15 @@ impl Metrics {
             .ok()
             .flatten();
         let result = result.unwrap_or(Err(QueryError::Cancelled));
-        let label = match &result {
+        let result_label = match &result {
             Ok(_) => "ok",
             Err(QueryError::Cancelled) => "timeout",
             Err(QueryError::TooManySamples(_) | QueryError::TooManyValues(_)) => "limit",
             Err(_) => "error",
         };
-        *lock(&self.queries).entry(label).or_default() += 1;
+        *lock_ignoring_poison(&self.queries)
+            .entry(result_label)
+            .or_default() += 1;
         result
     }
 }

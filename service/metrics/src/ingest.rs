@@ -4,21 +4,21 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use diwan_otlp::metrics::{self, ExportMetricsPartialSuccess, ExportMetricsServiceResponse};
-use diwan_otlp::{Encoding, Shape, read_repaired};
+use diwan_otlp::{Encoding, MessageType, read_repaired};
 use diwan_role::{MetricsService, SamplesError, Task};
 use diwan_samples::{Batch, Drops};
 
 use crate::Metrics;
-use crate::service::{lock, now_ms};
+use crate::service::{lock_ignoring_poison, now_ms};
 
 /// Maximum number of metrics whose description is kept.
 const METADATA_MAX: usize = 20_000;
 
-fn unavailable(error: impl Display) -> SamplesError {
+fn unavailable_error(error: impl Display) -> SamplesError {
     SamplesError::Unavailable(error.to_string())
 }
 
-pub(crate) fn undecodable(error: diwan_samples::Error) -> SamplesError {
+pub(crate) fn from_decode_error(error: diwan_samples::Error) -> SamplesError {
     match error {
         diwan_samples::Error::TooLarge => SamplesError::TooLarge(error.to_string()),
         _ => SamplesError::Malformed(error.to_string()),
@@ -27,7 +27,7 @@ pub(crate) fn undecodable(error: diwan_samples::Error) -> SamplesError {
 
 impl Metrics {
     /// Runs a decoder off the node's main thread, so that a large request delays no other role.
-    pub(crate) async fn decode<T: Send + 'static>(
+    pub(crate) async fn run_decoder<T: Send + 'static>(
         &self,
         source: &'static str,
         decode: impl FnOnce() -> Result<T, SamplesError> + Send + 'static,
@@ -37,14 +37,14 @@ impl Metrics {
             .clone()
             .acquire_owned()
             .await
-            .map_err(unavailable)?;
+            .map_err(unavailable_error)?;
         let decoding = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             decode()
         });
-        let result = decoding.await.map_err(unavailable)?;
+        let result = decoding.await.map_err(unavailable_error)?;
         if let Err(error) = &result {
-            let mut sources = lock(&self.sources);
+            let mut sources = lock_ignoring_poison(&self.sources);
             let counts = sources.entry(source).or_default();
             counts.requests += 1;
             counts.malformed += 1;
@@ -54,15 +54,15 @@ impl Metrics {
     }
 
     /// Stores a batch durably, and returns the samples that were dropped.
-    pub(crate) async fn store(
+    pub(crate) async fn store_batch(
         &self,
         source: &'static str,
         mut batch: Batch,
     ) -> Result<Drops, SamplesError> {
         for description in batch.take_metadata() {
-            let mut known = lock(&self.metadata);
-            if known.len() < METADATA_MAX || known.contains_key(&description.name) {
-                known.insert(description.name.clone(), description);
+            let mut metadata = lock_ignoring_poison(&self.metadata);
+            if metadata.len() < METADATA_MAX || metadata.contains_key(&description.name) {
+                metadata.insert(description.name.clone(), description);
             }
         }
         let samples = batch.sample_count() as u64 + batch.drops.total();
@@ -70,15 +70,15 @@ impl Metrics {
             .store
             .append(batch, now_ms())
             .await
-            .map_err(unavailable);
-        let mut sources = lock(&self.sources);
+            .map_err(unavailable_error);
+        let mut sources = lock_ignoring_poison(&self.sources);
         let counts = sources.entry(source).or_default();
         counts.requests += 1;
         counts.samples += samples;
         counts.unavailable += u64::from(result.is_err());
         if let Some(error) = result
             .as_ref()
-            .map_or_else(|it| Some(it.to_string()), Drops::message)
+            .map_or_else(|error| Some(error.to_string()), Drops::message)
         {
             counts.last_error = Some(error);
         }
@@ -92,14 +92,17 @@ impl Metrics {
         request: impl FnOnce() -> Result<Bytes, SamplesError> + Send + 'static,
     ) -> Result<ExportMetricsServiceResponse, SamplesError> {
         let decode = move || {
-            let read = read_repaired(request()?, (encoding, Shape::MetricsRequest), |it| {
-                metrics::read(it, encoding)
-            });
-            let (request, _) = read.map_err(|error| SamplesError::Malformed(error.to_string()))?;
-            diwan_samples::from_otlp(&request).map_err(undecodable)
+            let parsed = read_repaired(
+                request()?,
+                (encoding, MessageType::MetricsRequest),
+                |body| metrics::decode_request(body, encoding),
+            );
+            let (request, _) =
+                parsed.map_err(|error| SamplesError::Malformed(error.to_string()))?;
+            diwan_samples::from_otlp(&request).map_err(from_decode_error)
         };
         let drops = self
-            .store("otlp", self.decode("otlp", decode).await?)
+            .store_batch("otlp", self.run_decoder("otlp", decode).await?)
             .await?;
         let partial_success = drops
             .message()
@@ -113,7 +116,7 @@ impl Metrics {
 
 impl MetricsService for Metrics {
     fn append(&self, source: &'static str, batch: Batch) -> Task<'_, Result<Drops, SamplesError>> {
-        Box::pin(self.store(source, batch))
+        Box::pin(self.store_batch(source, batch))
     }
 
     fn export(

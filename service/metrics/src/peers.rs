@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::Metrics;
-use crate::service::lock;
+use crate::service::lock_ignoring_poison;
 
 /// Size at which a page of series ends.
 const PAGE_BYTES: usize = 2 << 20;
@@ -39,20 +39,22 @@ pub struct Peers {
 
 /// A [`Selection`] in a message. An operator is its index in [`OPERATORS`].
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Selector {
+pub(crate) struct WireSelection {
     matchers: Vec<(String, usize, String)>,
     range_ms: (i64, i64),
     after: String,
 }
 
-impl From<&Selection> for Selector {
+impl From<&Selection> for WireSelection {
     fn from(selection: &Selection) -> Self {
-        let encode = |it: &Matcher| {
-            let operator = OPERATORS.iter().position(|known| *known == it.operator());
+        let encode = |matcher: &Matcher| {
+            let operator = OPERATORS
+                .iter()
+                .position(|candidate| *candidate == matcher.operator());
             (
-                it.name().to_owned(),
+                matcher.name().to_owned(),
                 operator.unwrap_or(0),
-                it.value().to_owned(),
+                matcher.value().to_owned(),
             )
         };
         Self {
@@ -63,7 +65,7 @@ impl From<&Selection> for Selector {
     }
 }
 
-impl Selector {
+impl WireSelection {
     fn into_selection(self) -> Option<Selection> {
         let decode = |(name, operator, value): &(String, usize, String)| {
             Matcher::new(name, *OPERATORS.get(*operator)?, value).ok()
@@ -78,18 +80,18 @@ impl Selector {
 
 /// A request in JSON. The response is JSON too, except that series follow a [`PageHeader`].
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) enum Request {
+pub(crate) enum PeerRequest {
     Series {
-        selector: Selector,
+        selector: WireSelection,
         with_samples: bool,
     },
     Labels {
-        selector: Selector,
+        selector: WireSelection,
         name: Option<String>,
         limit: usize,
     },
     Exemplars {
-        selector: Selector,
+        selector: WireSelection,
         limit: usize,
     },
     Metadata {
@@ -110,11 +112,11 @@ struct PageHeader {
     warnings: Vec<String>,
 }
 
-fn missing(node: &str, error: impl std::fmt::Display) -> String {
+fn missing_node_warning(node: &str, error: impl std::fmt::Display) -> String {
     format!("the result is incomplete, because node {node} has not responded: {error}")
 }
 
-impl Request {
+impl PeerRequest {
     pub(crate) fn encode(&self) -> Bytes {
         serde_json::to_vec(self).unwrap_or_default().into()
     }
@@ -122,15 +124,21 @@ impl Request {
 
 impl Peers {
     /// Sends a request immediately. Its response can be awaited later.
-    fn send(&self, node: &str, request: &Request) -> JoinHandle<<PendingCall as Future>::Output> {
+    fn send(
+        &self,
+        node: &str,
+        request: &PeerRequest,
+    ) -> JoinHandle<<PendingCall as Future>::Output> {
         tokio::spawn(self.caller.request(node, request.encode()))
     }
 }
 
-async fn receive(call: JoinHandle<<PendingCall as Future>::Output>) -> Result<Bytes, String> {
+async fn await_response(
+    call: JoinHandle<<PendingCall as Future>::Output>,
+) -> Result<Bytes, String> {
     call.await
-        .map_err(|it| it.to_string())?
-        .map_err(|it| it.to_string())
+        .map_err(|error| error.to_string())?
+        .map_err(|error| error.to_string())
 }
 
 impl Metrics {
@@ -139,19 +147,19 @@ impl Metrics {
         self.respond(serde_json::from_slice(request).ok()?).await
     }
 
-    async fn respond(&self, request: Request) -> Option<Bytes> {
+    async fn respond(&self, request: PeerRequest) -> Option<Bytes> {
         let metrics = self.clone();
         let response = tokio::task::spawn_blocking(move || metrics.respond_blocking(request));
         response.await.ok()?.map(Bytes::from)
     }
 
-    fn respond_blocking(&self, request: Request) -> Option<Vec<u8>> {
+    fn respond_blocking(&self, request: PeerRequest) -> Option<Vec<u8>> {
         let response = match request {
-            Request::Series {
+            PeerRequest::Series {
                 selector,
                 with_samples,
-            } => return self.page(&selector.into_selection()?, with_samples),
-            Request::Labels {
+            } => return self.encode_series_page(&selector.into_selection()?, with_samples),
+            PeerRequest::Labels {
                 selector,
                 name,
                 limit,
@@ -159,9 +167,10 @@ impl Metrics {
                 self.store
                     .labels(&selector.into_selection()?, name.as_deref(), limit)
             ),
-            Request::Exemplars { selector, limit } => {
-                let (found, warnings) = self.store.exemplars(&selector.into_selection()?, limit);
-                let found = found.into_iter().map(|(key, it)| {
+            PeerRequest::Exemplars { selector, limit } => {
+                let (exemplars, warnings) =
+                    self.store.exemplars(&selector.into_selection()?, limit);
+                let exemplars = exemplars.into_iter().map(|(key, it)| {
                     (
                         key,
                         it.labels,
@@ -169,14 +178,14 @@ impl Metrics {
                         diwan_promql::format_value(it.sample.value),
                     )
                 });
-                json!((found.collect::<Vec<FoundExemplar>>(), warnings))
+                json!((exemplars.collect::<Vec<FoundExemplar>>(), warnings))
             }
-            Request::Metadata { metric } => {
-                let known = lock(&self.metadata);
-                let wanted = known
+            PeerRequest::Metadata { metric } => {
+                let metadata = lock_ignoring_poison(&self.metadata);
+                let selected = metadata
                     .values()
                     .filter(|it| metric.as_ref().is_none_or(|name| *name == it.name));
-                wanted
+                selected
                     .map(|it| {
                         (
                             &*it.name,
@@ -185,14 +194,14 @@ impl Metrics {
                     })
                     .collect()
             }
-            Request::Targets => json!(lock(&self.targets).reports()),
-            Request::TargetIds => json!(lock(&self.targets).configured),
-            Request::Status => json!(self.status()),
+            PeerRequest::Targets => json!(lock_ignoring_poison(&self.targets).reports()),
+            PeerRequest::TargetIds => json!(lock_ignoring_poison(&self.targets).configured),
+            PeerRequest::Status => json!(self.status()),
         };
         serde_json::to_vec(&response).ok()
     }
 
-    fn page(&self, selection: &Selection, with_samples: bool) -> Option<Vec<u8>> {
+    fn encode_series_page(&self, selection: &Selection, with_samples: bool) -> Option<Vec<u8>> {
         let (mut cursor, mut series, mut samples) =
             (self.store.select(selection), Vec::new(), Vec::new());
         while cursor.key().is_some() && series.len() < PAGE_BYTES {
@@ -214,9 +223,9 @@ impl Metrics {
 
     /// Sends a request to every node, including this one. Returns the responses with the names of
     /// their nodes, and a warning for each node that has not responded.
-    pub(crate) async fn gather<T: DeserializeOwned>(
+    pub(crate) async fn gather_from_all_nodes<T: DeserializeOwned>(
         &self,
-        request: Request,
+        request: PeerRequest,
     ) -> (Vec<(String, T)>, Vec<String>) {
         let others = self.peers.others.borrow().clone();
         let calls = Vec::from_iter(
@@ -224,35 +233,35 @@ impl Metrics {
                 .into_iter()
                 .map(|node| (self.peers.send(&node, &request), node)),
         );
-        let own = self
+        let local_result = self
             .respond(request)
             .await
             .ok_or_else(|| "it is shutting down".to_owned());
-        let mut results = vec![(self.peers.own_name.clone(), own)];
+        let mut results = vec![(self.peers.own_name.clone(), local_result)];
         for (call, node) in calls {
-            results.push((node, receive(call).await));
+            results.push((node, await_response(call).await));
         }
         let (mut responses, mut warnings) = (Vec::new(), Vec::new());
         for (node, result) in results {
             match result.and_then(|it| serde_json::from_slice(&it).map_err(|it| it.to_string())) {
                 Ok(response) => responses.push((node, response)),
-                Err(error) => warnings.push(missing(&node, error)),
+                Err(error) => warnings.push(missing_node_warning(&node, error)),
             }
         }
         (responses, warnings)
     }
 
-    /// Returns the selected series of all nodes except the `failed` ones, and adds to `failed`. This
+    /// Returns the selected series of all nodes except the `failed_nodes` ones, and adds to `failed_nodes`. This
     /// and the cursor block, so they must run on one of the runtime's blocking threads.
-    pub(crate) fn select_everywhere(
+    pub(crate) fn select_on_all_nodes(
         &self,
         selection: &Selection,
         with_samples: bool,
-        failed: &FailedNodes,
+        failed_nodes: &FailedNodes,
     ) -> impl Cursor + use<> {
         let mut nodes = self.peers.others.borrow().clone();
-        nodes.retain(|node| !failed.borrow().contains(node));
-        let start = |node| {
+        nodes.retain(|node| !failed_nodes.borrow().contains(node));
+        let start_cursor = |node| {
             let mut cursor = RemoteCursor {
                 peers: self.peers.clone(),
                 node,
@@ -264,23 +273,23 @@ impl Metrics {
                 key: None,
                 samples: Vec::new(),
                 warnings: Vec::new(),
-                failed: failed.clone(),
+                failed_nodes: failed_nodes.clone(),
             };
             cursor.request_page();
             cursor
         };
-        let remote = Vec::from_iter(nodes.into_iter().map(start));
+        let remote_cursors = Vec::from_iter(nodes.into_iter().map(start_cursor));
         let mut sources = vec![(
             self.peers.own_name.clone(),
             Box::new(self.store.select(selection)) as Box<dyn Cursor>,
         )];
-        for mut cursor in remote {
+        for mut cursor in remote_cursors {
             cursor.advance();
             sources.push((cursor.node.clone(), Box::new(cursor)));
         }
         // Every node then prefers the same sample if two nodes have one for the same time.
         sources.sort_by(|left, right| left.0.cmp(&right.0));
-        diwan_tsdb::Merged::new(sources.into_iter().map(|(_, cursor)| cursor).collect())
+        diwan_tsdb::MergedCursor::new(sources.into_iter().map(|(_, cursor)| cursor).collect())
     }
 }
 
@@ -291,7 +300,7 @@ pub(crate) type FailedNodes = Rc<RefCell<BTreeSet<String>>>;
 struct RemoteCursor {
     peers: Peers,
     node: String,
-    selector: Selector,
+    selector: WireSelection,
     with_samples: bool,
     next_page: Option<JoinHandle<<PendingCall as Future>::Output>>,
     /// The unread series of the current page.
@@ -300,12 +309,12 @@ struct RemoteCursor {
     key: Option<String>,
     samples: Vec<Sample>,
     warnings: Vec<String>,
-    failed: FailedNodes,
+    failed_nodes: FailedNodes,
 }
 
 impl RemoteCursor {
     fn request_page(&mut self) {
-        let request = Request::Series {
+        let request = PeerRequest::Series {
             selector: self.selector.clone(),
             with_samples: self.with_samples,
         };
@@ -318,7 +327,7 @@ impl RemoteCursor {
             let Some(call) = self.next_page.take() else {
                 return Ok(None);
             };
-            let mut page = Handle::current().block_on(receive(call))?;
+            let mut page = Handle::current().block_on(await_response(call))?;
             let mut values = serde_json::Deserializer::from_slice(&page).into_iter();
             let header: PageHeader = values
                 .next()
@@ -329,7 +338,7 @@ impl RemoteCursor {
                 header
                     .warnings
                     .iter()
-                    .map(|it| format!("node {}: {it}", self.node)),
+                    .map(|warning| format!("node {}: {warning}", self.node)),
             );
             (self.page, self.has_more) = (page, header.has_more);
         }
@@ -358,8 +367,8 @@ impl Cursor for RemoteCursor {
 
     fn advance(&mut self) {
         self.key = self.next_key().unwrap_or_else(|error| {
-            self.warnings.push(missing(&self.node, error));
-            self.failed.borrow_mut().insert(self.node.clone());
+            self.warnings.push(missing_node_warning(&self.node, error));
+            self.failed_nodes.borrow_mut().insert(self.node.clone());
             None
         });
     }

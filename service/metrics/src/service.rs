@@ -10,18 +10,18 @@ use axum::http::StatusCode;
 use diwan_admin::metrics::{Forwarding, NodeMetricsStatus, SourceCounts};
 use diwan_samples::{Batch, DropReason, Metadata, remote_write};
 use diwan_spool::{Endpoint, Forwarder, Protocol};
-use diwan_tsdb::{Store, Tap};
+use diwan_tsdb::{SampleTap, Store};
 use tokio::sync::Semaphore;
 
 use crate::Peers;
-use crate::peers::Request;
+use crate::peers::PeerRequest;
 use crate::rules::Rules;
-use crate::scrape::Targets;
+use crate::scrape::ScrapeTargets;
 
 /// Number of metrics in the list of the largest ones.
-const LARGEST_METRICS: usize = 10;
+const LARGEST_METRICS_COUNT: usize = 10;
 /// Maximum number of requests that are decoded at the same time. It bounds their memory.
-const DECODERS: usize = 2;
+const CONCURRENT_DECODERS_MAX: usize = 2;
 
 /// Source: prometheus/docs:docs/specs/prw/remote_write_spec.md
 static REMOTE_WRITE: Protocol = Protocol {
@@ -37,12 +37,12 @@ static REMOTE_WRITE: Protocol = Protocol {
         let plain = records
             .iter()
             .flat_map(|it| snap::raw::Decoder::new().decompress_vec(it));
-        compress(&Vec::from_iter(plain).concat())
+        snappy_compress(&Vec::from_iter(plain).concat())
     },
     is_retried: |status| status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS,
 };
 
-fn compress(plain: &[u8]) -> Vec<u8> {
+fn snappy_compress(plain: &[u8]) -> Vec<u8> {
     // This fails only above 4 GiB.
     snap::raw::Encoder::new()
         .compress_vec(plain)
@@ -53,7 +53,7 @@ pub(crate) fn now_ms() -> i64 {
     diwan_clock::unix_ms() as i64
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -78,7 +78,7 @@ pub struct State {
     pub(crate) sources: Mutex<BTreeMap<&'static str, SourceCounts>>,
     /// The numbers of finished queries, by result.
     pub(crate) queries: Mutex<BTreeMap<&'static str, u64>>,
-    pub(crate) targets: Mutex<Targets>,
+    pub(crate) targets: Mutex<ScrapeTargets>,
     pub(crate) decoders: Arc<Semaphore>,
     pub(crate) evaluators: Arc<Semaphore>,
     pub(crate) rules: Rules,
@@ -103,14 +103,16 @@ impl Metrics {
     ///
     /// The store or the buffer cannot be opened.
     pub async fn open(options: Options, peers: Peers) -> io::Result<Self> {
-        let buffer = options.store.directory.join("remote-write");
+        let buffer_directory = options.store.directory.join("remote-write");
         let forwarder = options.remote_write.clone();
         let forwarder = forwarder
-            .map(|(target, bytes_max)| Forwarder::start(buffer, bytes_max, target, &REMOTE_WRITE))
+            .map(|(target, bytes_max)| {
+                Forwarder::start(buffer_directory, bytes_max, target, &REMOTE_WRITE)
+            })
             .transpose()?;
-        let tap = forwarder.clone().map(|forwarder| -> Tap {
+        let tap = forwarder.clone().map(|forwarder| -> SampleTap {
             Box::new(move |batch: &Batch| {
-                remote_write::encode_v1(batch, |request| forwarder.push(&compress(request)));
+                remote_write::encode_v1(batch, |request| forwarder.push(&snappy_compress(request)));
             })
         });
         let store = options.store.clone();
@@ -120,13 +122,13 @@ impl Metrics {
         Ok(Self(Arc::new(State {
             options,
             store,
-            peers: peers.failing_fast(Request::TargetIds.encode()),
+            peers: peers.with_fail_fast(PeerRequest::TargetIds.encode()),
             forwarder,
             metadata: Mutex::default(),
             sources: Mutex::default(),
             queries: Mutex::default(),
             targets: Mutex::default(),
-            decoders: Arc::new(Semaphore::new(DECODERS)),
+            decoders: Arc::new(Semaphore::new(CONCURRENT_DECODERS_MAX)),
             evaluators: Arc::new(Semaphore::new(evaluators.clamp(2, 8))),
             rules: Rules::default(),
         })))
@@ -146,7 +148,7 @@ impl Metrics {
         };
         let dropped = DropReason::ALL
             .map(|(reason, name)| (name.to_owned(), count(&counters.dropped[reason as usize])));
-        let (targets, failing_targets) = lock(&self.targets).counts();
+        let (targets, failing_targets) = lock_ignoring_poison(&self.targets).counts();
         NodeMetricsStatus {
             node: self.peers.own_name.clone(),
             series: size.series,
@@ -156,13 +158,13 @@ impl Metrics {
             corrupt: size.corrupt,
             stored: count(&counters.stored),
             dropped: dropped.into(),
-            sources: lock(&self.sources)
+            sources: lock_ignoring_poison(&self.sources)
                 .iter()
                 .map(|(name, counts)| ((*name).to_owned(), counts.clone()))
                 .collect(),
             largest: self
                 .store
-                .largest_metrics(LARGEST_METRICS)
+                .largest_metrics(LARGEST_METRICS_COUNT)
                 .into_iter()
                 .collect(),
             targets,
@@ -171,11 +173,11 @@ impl Metrics {
                 .forwarder
                 .as_ref()
                 .map(Forwarder::status)
-                .map(|it| Forwarding {
-                    queued_bytes: it.queued_bytes,
-                    dropped_bytes: it.dropped_bytes,
-                    rejected_requests: it.rejected_requests,
-                    error: it.error,
+                .map(|status| Forwarding {
+                    queued_bytes: status.queued_bytes,
+                    dropped_bytes: status.dropped_bytes,
+                    rejected_requests: status.rejected_requests,
+                    error: status.error,
                 }),
         }
     }

@@ -12,16 +12,16 @@ use diwan_service_host::{CallError, caller_fn};
 use tokio::time::Instant;
 
 use crate::Peers;
-use crate::service::lock;
+use crate::service::lock_ignoring_poison;
 
 /// Duration of a failed request from which its node counts as unresponsive.
-const SLOW_FAILURE: Duration = Duration::from_secs(1);
+const UNRESPONSIVE_THRESHOLD: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Peers {
     /// After a request to a node has timed out, makes further ones fail immediately until the node
     /// responds to `probe`.
-    pub(crate) fn failing_fast(self, probe: Bytes) -> Self {
+    pub(crate) fn with_fail_fast(self, probe: Bytes) -> Self {
         let (direct, unresponsive) = (
             self.clone(),
             Arc::new(Mutex::new(BTreeSet::<String>::new())),
@@ -34,7 +34,7 @@ impl Peers {
                 node.to_owned(),
             );
             async move {
-                if lock(&unresponsive).contains(&node) {
+                if lock_ignoring_poison(&unresponsive).contains(&node) {
                     return Err(CallError::NotSent(
                         "an earlier request has timed out".to_owned(),
                     ));
@@ -42,8 +42,8 @@ impl Peers {
                 let start = Instant::now();
                 let result = direct.caller.request(&node, request).await;
                 if result.is_err()
-                    && start.elapsed() >= SLOW_FAILURE
-                    && lock(&unresponsive).insert(node.clone())
+                    && start.elapsed() >= UNRESPONSIVE_THRESHOLD
+                    && lock_ignoring_poison(&unresponsive).insert(node.clone())
                 {
                     tokio::spawn(async move {
                         let is_member = || direct.others.borrow().contains(&node);
@@ -52,7 +52,7 @@ impl Peers {
                         {
                             tokio::time::sleep(PROBE_INTERVAL).await;
                         }
-                        lock(&unresponsive).remove(&node);
+                        lock_ignoring_poison(&unresponsive).remove(&node);
                     });
                 }
                 result
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_first_request_waits_for_a_silent_node() {
+    async fn only_the_first_request_waits_for_an_unresponsive_node() {
         let (timeout, recovery) = (
             Duration::from_secs(5),
             Instant::now() + Duration::from_secs(60),
@@ -85,7 +85,7 @@ mod tests {
             others,
             caller,
         }
-        .failing_fast(Bytes::new());
+        .with_fail_fast(Bytes::new());
         for expected in [
             (false, timeout),
             (false, Duration::ZERO),

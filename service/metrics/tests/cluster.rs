@@ -1,43 +1,52 @@
 use serde_json::json;
 
-use crate::harness::{Network, now_ms};
+use crate::harness::{TestNetwork, now_ms};
 
 #[tokio::test]
-async fn any_node_queries_all_nodes_and_names_a_missing_one() {
-    let (network, all, start) = (Network::default(), ["a", "b", "c"], now_ms() - 60_000);
+async fn queries_merge_all_nodes_and_warn_about_a_missing_node() {
+    let (network, node_names, start) = (TestNetwork::default(), ["a", "b", "c"], now_ms() - 60_000);
     let mut nodes = Vec::new();
-    for (index, name) in (0..).zip(all) {
-        let node = network.start(name, &all, |_| {}).await;
+    for (index, name) in (0..).zip(node_names) {
+        let node = network.start_node(name, &node_names, |_| {}).await;
         // One series is spread over the nodes, as behind a load balancer, with one sample on all.
         let text = format!(
             "spread 0 {start}\nspread {} {}\nonly_{name} 1",
             index + 1,
             start + 1_000 * (index + 1)
         );
-        assert_eq!(node.write(&text, start).await.0, 204);
+        assert_eq!(node.remote_write(&text, start).await.0, 204);
         nodes.push(node);
     }
     // These need several pages.
-    let large = (0..500).map(|id| {
+    let large_series = (0..500).map(|id| {
         format!(
             "large{{id=\"{id}\",text=\"{}\"}} {id}\n",
             "x".repeat(10_000)
         )
     });
     assert_eq!(
-        nodes[2].write(&String::from_iter(large), start).await.0,
+        nodes[2]
+            .remote_write(&String::from_iter(large_series), start)
+            .await
+            .0,
         204
     );
     for node in &nodes {
-        assert_eq!(node.values("count_over_time(spread[5m])").await, [4.0]);
-        assert_eq!(node.values("resets(spread[5m]) + spread").await, [3.0]);
-        assert_eq!(node.values("sum(large)").await, [124_750.0]);
         assert_eq!(
-            node.data("label/__name__/values", &[]).await,
+            node.query_values("count_over_time(spread[5m])").await,
+            [4.0]
+        );
+        assert_eq!(
+            node.query_values("resets(spread[5m]) + spread").await,
+            [3.0]
+        );
+        assert_eq!(node.query_values("sum(large)").await, [124_750.0]);
+        assert_eq!(
+            node.get_data("label/__name__/values", &[]).await,
             json!(["large", "only_a", "only_b", "only_c", "spread"])
         );
         assert_eq!(
-            node.data("series", &[("match[]", "{__name__=~'only.*|spread'}")])
+            node.get_data("series", &[("match[]", "{__name__=~'only.*|spread'}")])
                 .await
                 .as_array()
                 .unwrap()
@@ -46,7 +55,7 @@ async fn any_node_queries_all_nodes_and_names_a_missing_one() {
         );
     }
     network.0.lock().unwrap().remove("c");
-    assert_eq!(nodes[0].values("spread").await, [2.0]);
+    assert_eq!(nodes[0].query_values("spread").await, [2.0]);
     for path in [
         "/api/v1/query",
         "/api/v1/series",

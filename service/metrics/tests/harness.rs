@@ -19,9 +19,9 @@ use tower::ServiceExt as _;
 
 /// The nodes that can be reached, by name.
 #[derive(Clone, Default)]
-pub struct Network(pub Arc<Mutex<BTreeMap<String, Metrics>>>);
+pub struct TestNetwork(pub Arc<Mutex<BTreeMap<String, Metrics>>>);
 
-pub struct Node {
+pub struct TestNode {
     pub metrics: Metrics,
     _directory: TempDir,
 }
@@ -30,8 +30,13 @@ pub fn now_ms() -> i64 {
     diwan_clock::unix_ms() as i64
 }
 
-impl Network {
-    pub async fn start(&self, name: &str, all: &[&str], adjust: impl FnOnce(&mut Options)) -> Node {
+impl TestNetwork {
+    pub async fn start_node(
+        &self,
+        name: &str,
+        node_names: &[&str],
+        adjust: impl FnOnce(&mut Options),
+    ) -> TestNode {
         let directory = tempfile::tempdir().unwrap();
         let store = diwan_tsdb::Options {
             directory: directory.path().into(),
@@ -59,10 +64,10 @@ impl Network {
                     .unwrap())
             }
         });
-        let others = all
+        let others = node_names
             .iter()
-            .filter(|it| **it != name)
-            .map(|it| it.to_string());
+            .filter(|node_name| **node_name != name)
+            .map(|node_name| node_name.to_string());
         let peers = Peers {
             own_name: name.to_owned(),
             others: watch::channel(others.collect()).1,
@@ -73,26 +78,26 @@ impl Network {
             .lock()
             .unwrap()
             .insert(name.to_owned(), metrics.clone());
-        Node {
+        TestNode {
             metrics,
             _directory: directory,
         }
     }
 }
 
-pub async fn single(adjust: impl FnOnce(&mut Options)) -> Node {
-    Network::default().start("a", &[], adjust).await
+pub async fn start_single_node(adjust: impl FnOnce(&mut Options)) -> TestNode {
+    TestNetwork::default().start_node("a", &[], adjust).await
 }
 
 /// Serves `router` on loopback, and returns its address.
-pub async fn serve(router: Router) -> String {
+pub async fn serve_on_loopback(router: Router) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async { axum::serve(listener, router).await });
     address
 }
 
-impl Node {
+impl TestNode {
     pub fn routes(&self) -> Router {
         self.metrics
             .write_routes()
@@ -116,7 +121,7 @@ impl Node {
     }
 
     /// Sends samples in the text format by remote write.
-    pub async fn write(&self, text: &str, time_ms: i64) -> (u16, String) {
+    pub async fn remote_write(&self, text: &str, time_ms: i64) -> (u16, String) {
         let batch = exposition::decode(
             text.as_bytes(),
             Scrape {
@@ -144,14 +149,14 @@ impl Node {
         (status, serde_json::from_str(&body).expect(&body))
     }
 
-    pub async fn data(&self, route: &str, parameters: &[(&str, &str)]) -> Value {
+    pub async fn get_data(&self, route: &str, parameters: &[(&str, &str)]) -> Value {
         let (status, mut body) = self.get(&format!("/api/v1/{route}"), parameters).await;
         assert_eq!((status, &body["warnings"]), (200, &Value::Null), "{body}");
         body["data"].take()
     }
 
     /// Returns the values of an instant query.
-    pub async fn values(&self, query: &str) -> Vec<f64> {
+    pub async fn query_values(&self, query: &str) -> Vec<f64> {
         let (status, body) = self.get("/api/v1/query", &[("query", query)]).await;
         assert_eq!(status, 200, "{body}");
         let rows = body["data"]["result"].as_array().unwrap().iter();
@@ -162,7 +167,7 @@ impl Node {
     #[track_caller]
     pub fn wait_for_values(&self, query: &str, expected: &[f64]) -> impl Future<Output = Vec<f64>> {
         eventually_value_async(
-            async move || self.values(query).await,
+            async move || self.query_values(query).await,
             move |values| values == expected,
         )
     }

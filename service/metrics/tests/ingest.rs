@@ -4,9 +4,9 @@ use axum::http::Request;
 use diwan_spool::Endpoint;
 use serde_json::{Value, json};
 
-use crate::harness::{Node, now_ms, serve, single};
+use crate::harness::{TestNode, now_ms, serve_on_loopback, start_single_node};
 
-async fn export(node: &Node, metric: Value) -> (u16, String) {
+async fn export_otlp_metric(node: &TestNode, metric: Value) -> (u16, String) {
     let resource =
         json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "shop" } }] });
     let request = json!({ "resourceMetrics": [{ "resource": resource, "scopeMetrics": [{ "metrics": [metric] }] }] });
@@ -17,59 +17,65 @@ async fn export(node: &Node, metric: Value) -> (u16, String) {
     .await
 }
 
-fn delta(time_ms: i64, value: u64) -> Value {
+fn delta_counter(time_ms: i64, value: u64) -> Value {
     let point = json!({ "timeUnixNano": (time_ms * 1_000_000).to_string(), "asInt": value });
     json!({ "name": "orders", "description": "Orders placed", "sum": { "isMonotonic": true, "aggregationTemporality": 1, "dataPoints": [point] } })
 }
 
 #[tokio::test]
-async fn deltas_are_added_up_once_also_for_the_remote_target() {
-    let remote = single(|_| {}).await;
-    let url = format!("http://{}/api/v1/write", serve(remote.routes()).await);
-    let node =
-        single(|it| it.remote_write = Some((Endpoint::parse(&url, "").unwrap(), 1 << 20))).await;
+async fn deltas_are_accumulated_once_locally_and_for_remote_write() {
+    let remote = start_single_node(|_| {}).await;
+    let url = format!(
+        "http://{}/api/v1/write",
+        serve_on_loopback(remote.routes()).await
+    );
+    let node = start_single_node(|options| {
+        options.remote_write = Some((Endpoint::parse(&url, "").unwrap(), 1 << 20))
+    })
+    .await;
     let start = now_ms() - 10_000;
     for (offset, value) in [(0, 2), (1_000, 3), (1_000, 3), (2_000, 4)] {
         assert_eq!(
-            export(&node, delta(start + offset, value)).await,
+            export_otlp_metric(&node, delta_counter(start + offset, value)).await,
             (200, "{}".to_owned())
         );
     }
-    assert_eq!(node.values("orders_total{job='shop'}").await, [9.0]);
+    assert_eq!(node.query_values("orders_total{job='shop'}").await, [9.0]);
     remote
         .wait_for_values("sum_over_time(orders_total[1m])", &[16.0])
         .await;
-    let described =
+    let expected_metadata =
         json!({ "orders_total": [{ "type": "counter", "help": "Orders placed", "unit": "" }] });
-    assert_eq!(node.data("metadata", &[]).await, described);
-    let (status, late) = export(&node, delta(start, 1)).await;
+    assert_eq!(node.get_data("metadata", &[]).await, expected_metadata);
+    let (status, late_response) = export_otlp_metric(&node, delta_counter(start, 1)).await;
     assert!(
         status == 200
-            && late.contains(r#""rejectedDataPoints":"1""#)
-            && late.contains("out of order"),
-        "{late}"
+            && late_response.contains(r#""rejectedDataPoints":"1""#)
+            && late_response.contains("out of order"),
+        "{late_response}"
     );
 }
 
 #[tokio::test]
-async fn remote_write_stores_the_valid_samples_and_names_the_first_other() {
-    let node = single(|it| it.store.series_per_metric_max = 100).await;
+async fn remote_write_stores_valid_samples_and_reports_the_first_dropped() {
+    let node = start_single_node(|options| options.store.series_per_metric_max = 100).await;
     let flood = String::from_iter((0..150).map(|id| format!("flood{{id=\"{id}\"}} 1\n")));
-    let (status, why) = node
-        .write(
+    let (status, message) = node
+        .remote_write(
             &format!("{flood}calm 1\nearly 1 {}", now_ms() + 3_600_000),
             now_ms(),
         )
         .await;
     assert_eq!(status, 400);
     assert!(
-        why.starts_with(
+        message.starts_with(
             "51 samples were dropped; the first: flood{id=\"100\"}: its metric has reached"
         ),
-        "{why}"
+        "{message}"
     );
     assert_eq!(
-        node.values("count({__name__=~'flood|calm|early'})").await,
+        node.query_values("count({__name__=~'flood|calm|early'})")
+            .await,
         [101.0]
     );
     let status = node.status().await;
@@ -85,7 +91,7 @@ async fn remote_write_stores_the_valid_samples_and_names_the_first_other() {
 
 #[tokio::test]
 async fn malformed_requests_and_bombs_are_rejected_and_counted() {
-    let node = single(|_| {}).await;
+    let node = start_single_node(|_| {}).await;
     let zeros = vec![0; 17 << 20];
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(&zeros).unwrap();
@@ -94,7 +100,7 @@ async fn malformed_requests_and_bombs_are_rejected_and_counted() {
         || Request::post("/api/v1/write"),
         || Request::post("/api/v1/otlp/v1/metrics"),
     );
-    for (request, body, expected, why) in [
+    for (request, body, expected, expected_message) in [
         (write(), b"not snappy".to_vec(), 400, "malformed snappy"),
         (write(), snappy(b"\x0a\x7f"), 400, "protocol buffers"),
         (write(), snappy(&zeros), 413, "smaller batches"),
@@ -118,7 +124,10 @@ async fn malformed_requests_and_bombs_are_rejected_and_counted() {
         ),
     ] {
         let (status, text) = node.send(request, body).await;
-        assert!(status == expected && text.contains(why), "{status}: {text}");
+        assert!(
+            status == expected && text.contains(expected_message),
+            "{status}: {text}"
+        );
     }
     let sources = &node.status().await["sources"];
     assert_eq!(
@@ -129,5 +138,5 @@ async fn malformed_requests_and_bombs_are_rejected_and_counted() {
         (&json!(3), &json!(2))
     );
     node.metrics.close().await;
-    assert_eq!(node.write("a 1", now_ms()).await.0, 503);
+    assert_eq!(node.remote_write("a 1", now_ms()).await.0, 503);
 }

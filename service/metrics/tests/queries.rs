@@ -2,33 +2,33 @@ use axum::http::Request;
 use diwan_spool::Endpoint;
 use serde_json::json;
 
-use crate::harness::{Node, now_ms, serve, single};
+use crate::harness::{TestNode, now_ms, serve_on_loopback, start_single_node};
 
 /// A query that reads no sample, and would add up ten billion values.
-const SLOW: &str = "sum_over_time(sum_over_time(vector(1)[1h:10ms])[1h:100ms])";
+const SLOW_QUERY: &str = "sum_over_time(sum_over_time(vector(1)[1h:10ms])[1h:100ms])";
 
 /// Stores two series with samples at the returned second and 15 seconds later.
-async fn fill(node: &Node) -> i64 {
+async fn write_two_series(node: &TestNode) -> i64 {
     let start = now_ms() / 1_000 - 60;
     for (offset, value) in [(0, "1"), (15, "+Inf")] {
         let text = format!(
             "a{{\"b.c\"=\"<\\\"&\"}} {value} # {{trace_id=\"t{offset}\"}} 0.5\nd{{e=\"f\"}} 2"
         );
         assert_eq!(
-            node.write(&text, (start + offset) * 1_000).await,
+            node.remote_write(&text, (start + offset) * 1_000).await,
             (204, String::new())
         );
     }
     start
 }
 
-async fn check_shapes(node: &Node, start: i64) {
+async fn assert_prometheus_response_shapes(node: &TestNode, start: i64) {
     let (labels, [first, last]) = (
         json!({ "__name__": "a", "b.c": "<\"&" }),
-        [start, start + 15].map(|it| it.to_string()),
+        [start, start + 15].map(|second| second.to_string()),
     );
     let range = node
-        .data(
+        .get_data(
             "query_range",
             &[
                 ("query", "a"),
@@ -43,14 +43,14 @@ async fn check_shapes(node: &Node, start: i64) {
         json!({ "resultType": "matrix", "result": [{ "metric": labels, "values": [[start, "1"], [start + 15, "+Inf"]] }] })
     );
     let instant = node
-        .data("query", &[("query", "a"), ("time", &format!("{start}.25"))])
+        .get_data("query", &[("query", "a"), ("time", &format!("{start}.25"))])
         .await;
     assert_eq!(
         instant,
         json!({ "resultType": "vector", "result": [{ "metric": labels, "value": [start as f64 + 0.25, "1"] }] })
     );
     let scalar = node
-        .data(
+        .get_data(
             "query",
             &[("query", "1+1"), ("time", "1970-01-01T00:00:04Z")],
         )
@@ -60,26 +60,26 @@ async fn check_shapes(node: &Node, start: i64) {
         json!({ "resultType": "scalar", "result": [4, "2"] })
     );
     assert_eq!(
-        node.data("series", &[("match[]", "a"), ("match[]", "{'b.c'!=''}")])
+        node.get_data("series", &[("match[]", "a"), ("match[]", "{'b.c'!=''}")])
             .await,
         json!([labels])
     );
     assert_eq!(
-        node.data("labels", &[]).await,
+        node.get_data("labels", &[]).await,
         json!(["__name__", "b.c", "e"])
     );
     assert_eq!(
-        node.data("labels", &[("match[]", "d")]).await,
+        node.get_data("labels", &[("match[]", "d")]).await,
         json!(["__name__", "e"])
     );
-    assert_eq!(node.data("labels", &[("end", "1")]).await, json!([]));
+    assert_eq!(node.get_data("labels", &[("end", "1")]).await, json!([]));
     assert_eq!(
-        node.data("label/U__b_2e_c/values", &[("start", &first)])
+        node.get_data("label/U__b_2e_c/values", &[("start", &first)])
             .await,
         json!(["<\"&"])
     );
     let exemplars = node
-        .data(
+        .get_data(
             "query_exemplars",
             &[("query", "rate(a[1m]) + d"), ("start", &last)],
         )
@@ -119,22 +119,23 @@ async fn check_shapes(node: &Node, start: i64) {
 
 #[tokio::test]
 async fn responses_have_the_shapes_of_prometheus() {
-    let node = single(|_| {}).await;
-    check_shapes(&node, fill(&node).await).await;
+    let node = start_single_node(|_| {}).await;
+    assert_prometheus_response_shapes(&node, write_two_series(&node).await).await;
 }
 
 #[tokio::test]
 async fn remote_query_returns_the_responses_of_the_remote_server() {
-    let remote = single(|_| {}).await;
-    let address = serve(axum::Router::new().nest("/base", remote.routes())).await;
-    let start = |path: &str| {
+    let remote = start_single_node(|_| {}).await;
+    let address = serve_on_loopback(axum::Router::new().nest("/base", remote.routes())).await;
+    let start_node = |path: &str| {
         let remote = Endpoint::parse(&format!("http://{address}{path}"), "").unwrap();
-        single(|it| {
-            it.remote_query = Some(remote);
+        start_single_node(|options| {
+            options.remote_query = Some(remote);
         })
     };
-    check_shapes(&start("/base/").await, fill(&remote).await).await;
-    let (status, body) = start("/other")
+    assert_prometheus_response_shapes(&start_node("/base/").await, write_two_series(&remote).await)
+        .await;
+    let (status, body) = start_node("/other")
         .await
         .get("/api/v1/query", &[("query", "a")])
         .await;
@@ -146,9 +147,9 @@ async fn remote_query_returns_the_responses_of_the_remote_server() {
 
 #[tokio::test]
 async fn invalid_and_excessive_queries_get_clear_errors() {
-    let node = single(|it| it.query_samples_max = 3).await;
-    fill(&node).await;
-    for (route, parameters, expected, why) in [
+    let node = start_single_node(|options| options.query_samples_max = 3).await;
+    write_two_series(&node).await;
+    for (route, parameters, expected, expected_message) in [
         (
             "query",
             &[("query", "{e=~'.+'} or a or d")][..],
@@ -157,7 +158,7 @@ async fn invalid_and_excessive_queries_get_clear_errors() {
         ),
         (
             "query",
-            &[("query", SLOW), ("timeout", "50ms")],
+            &[("query", SLOW_QUERY), ("timeout", "50ms")],
             503,
             "timed out",
         ),
@@ -207,7 +208,7 @@ async fn invalid_and_excessive_queries_get_clear_errors() {
     ] {
         let (status, body) = node.get(&format!("/api/v1/{route}"), parameters).await;
         assert!(
-            status == expected && body["error"].as_str().unwrap().contains(why),
+            status == expected && body["error"].as_str().unwrap().contains(expected_message),
             "{parameters:?}: {status} {body}"
         );
     }

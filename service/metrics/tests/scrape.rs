@@ -8,9 +8,13 @@ use diwan_metrics_service::{ScrapeOptions, StaticTarget};
 use diwan_testkit::eventually_value_async;
 use serde_json::Value;
 
-use crate::harness::{Network, Node, serve, single};
+use crate::harness::{TestNetwork, TestNode, serve_on_loopback, start_single_node};
 
-fn scrape(node: &Node, address: &str, paths: &[impl AsRef<str>]) -> tokio::task::JoinHandle<()> {
+fn spawn_scraping(
+    node: &TestNode,
+    address: &str,
+    paths: &[impl AsRef<str>],
+) -> tokio::task::JoinHandle<()> {
     let target = |path: &str| {
         StaticTarget::parse(&format!("{path}=http://{address}/{path}"), "X-Key: secret").unwrap()
     };
@@ -20,35 +24,38 @@ fn scrape(node: &Node, address: &str, paths: &[impl AsRef<str>]) -> tokio::task:
         targets,
         ..ScrapeOptions::default()
     };
-    tokio::spawn(node.metrics.clone().scrape(options, Arc::default()))
+    tokio::spawn(node.metrics.clone().run_scraping(options, Arc::default()))
 }
 
-async fn targets(node: &Node) -> Vec<Value> {
+async fn active_targets(node: &TestNode) -> Vec<Value> {
     serde_json::from_value(node.get("/api/v1/targets", &[]).await.1["data"]["activeTargets"].take())
         .unwrap()
 }
 
 #[track_caller]
 fn wait_for_targets(
-    node: &Node,
+    node: &TestNode,
     is_done: impl Fn(&[Value]) -> bool,
 ) -> impl Future<Output = Vec<Value>> {
-    eventually_value_async(async move || targets(node).await, move |all| is_done(all))
+    eventually_value_async(
+        async move || active_targets(node).await,
+        move |reports| is_done(reports),
+    )
 }
 
 #[tokio::test]
 async fn series_end_when_a_target_drops_them_or_fails() {
     let page = Arc::new(Mutex::new((StatusCode::OK, "a 1\nb 2\n")));
-    let shown = page.clone();
+    let served_page = page.clone();
     let respond = async move |headers: HeaderMap| {
         assert_eq!(headers["x-key"], "secret");
-        *shown.lock().unwrap()
+        *served_page.lock().unwrap()
     };
     let (node, address) = (
-        single(|_| {}).await,
-        serve(Router::new().route("/shop", get(respond))).await,
+        start_single_node(|_| {}).await,
+        serve_on_loopback(Router::new().route("/shop", get(respond))).await,
     );
-    scrape(&node, &address, &["shop"]);
+    spawn_scraping(&node, &address, &["shop"]);
     let query = format!("{{__name__=~'a|b|up', job='shop', instance='{address}'}}");
     for (next, expected) in [
         ((StatusCode::OK, "a 3\n"), &[1.0, 2.0, 1.0][..]),
@@ -71,10 +78,10 @@ async fn bad_targets_are_reported_and_do_not_affect_a_good_one() {
         .route("/garbage", get("a 1\n<html>"))
         .route("/good", get("a 1"))
         .route("/hanging", get(std::future::pending::<()>));
-    let node = single(|_| {}).await;
-    scrape(
+    let node = start_single_node(|_| {}).await;
+    spawn_scraping(
         &node,
-        &serve(router).await,
+        &serve_on_loopback(router).await,
         &["bomb", "garbage", "good", "hanging"],
     );
     let expected = [
@@ -83,10 +90,15 @@ async fn bad_targets_are_reported_and_do_not_affect_a_good_one() {
         ("up", ""),
         ("down", "no response within 300ms"),
     ];
-    for (index, (health, why)) in expected.into_iter().enumerate() {
-        let is_reported =
-            |it: &Value| it["health"] == health && it["lastError"].as_str().unwrap().contains(why);
-        wait_for_targets(&node, |all| all.get(index).is_some_and(is_reported)).await;
+    for (index, (health, expected_error)) in expected.into_iter().enumerate() {
+        let is_reported = |report: &Value| {
+            report["health"] == health
+                && report["lastError"]
+                    .as_str()
+                    .unwrap()
+                    .contains(expected_error)
+        };
+        wait_for_targets(&node, |reports| reports.get(index).is_some_and(is_reported)).await;
     }
     node.wait_for_values("a or up{job!='good'} + 5", &[1.0, 5.0, 5.0, 5.0])
         .await;
@@ -94,14 +106,14 @@ async fn bad_targets_are_reported_and_do_not_affect_a_good_one() {
 
 #[tokio::test]
 async fn nodes_share_the_targets_and_take_over_those_of_a_failed_node() {
-    let (network, all) = (Network::default(), ["a", "b"]);
-    let address = serve(Router::new().fallback("a 1")).await;
+    let (network, all) = (TestNetwork::default(), ["a", "b"]);
+    let address = serve_on_loopback(Router::new().fallback("a 1")).await;
     let paths = Vec::from_iter((0..40).map(|index| format!("job{index}")));
     let [first, second] = [
-        network.start("a", &all, |_| {}).await,
-        network.start("b", &all, |_| {}).await,
+        network.start_node("a", &all, |_| {}).await,
+        network.start_node("b", &all, |_| {}).await,
     ];
-    let _running = [&first, &second].map(|node| scrape(node, &address, &paths));
+    let _running = [&first, &second].map(|node| spawn_scraping(node, &address, &paths));
     let target_counts = async || {
         [
             first.status().await["targets"].as_u64().unwrap(),

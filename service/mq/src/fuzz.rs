@@ -14,13 +14,13 @@ pub fn fuzz_log(data: &[u8]) {
     let is_small = |command: &&Command| !matches!(command, Command::Put(_));
     let small: Vec<Command> = commands.iter().filter(is_small).cloned().collect();
     assert_eq!(Broker::decode(&Broker::encode(&small)), small);
-    for at in (0..data.len()).step_by(16) {
-        let _ = StoredMessage::read(&entry, at);
+    for offset in (0..data.len()).step_by(16) {
+        let _ = StoredMessage::read(&entry, offset);
     }
-    let answers = Broker::decode_answers(data);
+    let results = Broker::decode_answers(data);
     assert_eq!(
-        Broker::decode_answers(&Broker::encode_answers(&answers)),
-        answers
+        Broker::decode_answers(&Broker::encode_answers(&results)),
+        results
     );
     let _ = crate::state::read_snapshot(&mut &data[..]);
     crate::segment::fuzz_file(data);
@@ -31,7 +31,7 @@ pub fn fuzz_log(data: &[u8]) {
 }
 
 /// Returns a valid log entry, snapshot, receipt handle and filters as fuzz seeds.
-pub fn seeds() -> Vec<Vec<u8>> {
+pub fn seed_inputs() -> Vec<Vec<u8>> {
     let commands = [
         Command::NewGroup("g".into()),
         Command::Tick,

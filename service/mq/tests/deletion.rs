@@ -2,25 +2,25 @@
 
 use diwan_mq::state::{Command, CommandResult, DeliveryTime, Put, Rejection, TopicConfig};
 
-use crate::log::{Log, message};
-use crate::retention::{commit, committed, expire};
+use crate::log::{TestLog, test_message};
+use crate::retention::{commit_offset, committed_offset, run_expiry};
 
 const HOUR_MS: u64 = 3_600_000;
 
 #[test]
 fn waiting_messages_do_not_recreate_their_deleted_topic() {
-    let mut log = Log::default();
+    let mut log = TestLog::default();
     log.put(Put {
         due: DeliveryTime::After(1_000),
-        ..message("delayed")
+        ..test_message("delayed")
     });
     let half = log.put(Put {
         is_half: true,
-        ..message("half")
+        ..test_message("half")
     });
     log.apply(Command::DeleteTopic("t".into()));
 
-    log.wait(1_000);
+    log.advance_time(1_000);
     let result = log.apply(Command::End {
         place: half.place,
         commit: true,
@@ -32,11 +32,11 @@ fn waiting_messages_do_not_recreate_their_deleted_topic() {
     );
     let state = log.state.lock();
     assert!(state.topic("t").is_none());
-    assert_eq!((state.timed_count(), state.half_count()), (0, 0));
+    assert_eq!((state.delayed_count(), state.half_count()), (0, 0));
 }
 
 #[test]
-fn a_deleted_group_resumes_at_its_offsets_unless_they_or_their_topic_were_deleted() {
+fn recreated_group_resumes_at_kept_offsets_unless_they_were_deleted() {
     let recreate_topic = vec![
         Command::DeleteTopic("t".into()),
         Command::Topic(TopicConfig::new("t", 2)),
@@ -48,27 +48,27 @@ fn a_deleted_group_resumes_at_its_offsets_unless_they_or_their_topic_were_delete
     ];
 
     for (commands, expected) in cases {
-        let mut log = Log::default();
-        log.put(message("consumed"));
-        commit(&mut log, "g", 0, 1);
+        let mut log = TestLog::default();
+        log.put(test_message("consumed"));
+        commit_offset(&mut log, "g", 0, 1);
         log.apply(Command::DeleteGroupKeepingOffsets("g".into()));
         assert!(log.state.lock().group("g").is_none());
 
-        log.restore();
+        log.restore_from_snapshot();
         log.apply_all(&commands);
         log.apply(Command::NewGroup("g".into()));
-        assert_eq!(committed(&log, "g", 0), expected, "{commands:?}");
+        assert_eq!(committed_offset(&log, "g", 0), expected, "{commands:?}");
     }
 }
 
 #[test]
 fn the_offsets_of_a_deleted_group_do_not_delay_retention() {
-    let mut log = Log::default();
-    log.put(message("unconsumed"));
-    commit(&mut log, "g", 0, 0);
+    let mut log = TestLog::default();
+    log.put(test_message("unconsumed"));
+    commit_offset(&mut log, "g", 0, 0);
     log.apply(Command::DeleteGroupKeepingOffsets("g".into()));
 
-    log.wait(2 * HOUR_MS);
-    expire(&mut log, HOUR_MS);
+    log.advance_time(2 * HOUR_MS);
+    run_expiry(&mut log, HOUR_MS);
     assert!(log.bodies("t", 0).is_empty());
 }

@@ -1,15 +1,15 @@
 //! Tests of consumer groups: offsets, pops, retries and dead letters.
 
 use diwan_mq::state::{
-    Back, Command, CommandResult, Delivery, GroupConfig, Pop, Position, READABLE, Receipt,
-    Rejection, Selection, VERSION, checksum,
+    Command, CommandResult, Delivery, FilterSelection, GroupConfig, Pop, Position, READABLE,
+    Receipt, Rejection, SendBack, VERSION, checksum,
 };
 
-use crate::log::{Log, message};
+use crate::log::{TestLog, test_message};
 
-pub const HIDDEN_MS: u64 = 10_000;
+pub const INVISIBLE_MS: u64 = 10_000;
 
-pub fn pop(count: u32) -> Pop {
+pub fn pop_request(count: u32) -> Pop {
     Pop {
         group: "g".into(),
         topic: "t".into(),
@@ -17,7 +17,7 @@ pub fn pop(count: u32) -> Pop {
         client: 1,
         count,
         tags: Vec::new(),
-        hide_ms: HIDDEN_MS,
+        hide_ms: INVISIBLE_MS,
         renews: false,
         from_first: false,
         attempt: 0,
@@ -26,20 +26,20 @@ pub fn pop(count: u32) -> Pop {
     }
 }
 
-impl Log {
+impl TestLog {
     pub fn pop(&mut self, pop: Pop) -> Vec<Delivery> {
         match self.apply(Command::Pop(pop)) {
-            CommandResult::Popped(found) => found,
+            CommandResult::Popped(deliveries) => deliveries,
             other => panic!("{other:?}"),
         }
     }
 
     /// Pops messages and returns each body with its delivery attempt.
-    pub fn popped(&mut self, count: u32) -> Vec<(String, u32)> {
-        let found = self.pop(pop(count));
-        found
+    pub fn pop_bodies(&mut self, count: u32) -> Vec<(String, u32)> {
+        let deliveries = self.pop(pop_request(count));
+        deliveries
             .iter()
-            .map(|one| (self.body(one.place), one.attempt))
+            .map(|delivery| (self.body(delivery.place), delivery.attempt))
             .collect()
     }
 
@@ -50,13 +50,13 @@ impl Log {
         }
     }
 
-    pub fn offset(&self) -> Option<u64> {
+    pub fn committed_offset(&self) -> Option<u64> {
         let state = self.state.lock();
         state.group("g")?.progress("t", 0)?.offset
     }
 }
 
-pub fn group(retries_max: u32, is_ordered: bool) -> Command {
+pub fn group_command(retries_max: u32, is_ordered: bool) -> Command {
     Command::Group(GroupConfig {
         retries_max,
         is_ordered,
@@ -65,37 +65,37 @@ pub fn group(retries_max: u32, is_ordered: bool) -> Command {
 }
 
 #[test]
-fn what_is_not_acknowledged_comes_again_and_is_a_dead_letter_in_the_end() {
-    let mut log = Log::default();
-    log.apply(group(1, false));
+fn unacknowledged_message_is_redelivered_and_then_dead_lettered() {
+    let mut log = TestLog::default();
+    log.apply(group_command(1, false));
     for body in ["done", "forgotten"] {
-        log.put(message(body));
+        log.put(test_message(body));
     }
-    let found = log.pop(pop(9));
-    assert_eq!(found.len(), 2);
-    assert!(log.popped(9).is_empty());
-    assert_eq!(log.offset(), Some(0));
-    let receipt = log.receipt("g", &found[0]);
-    log.restore();
+    let deliveries = log.pop(pop_request(9));
+    assert_eq!(deliveries.len(), 2);
+    assert!(log.pop_bodies(9).is_empty());
+    assert_eq!(log.committed_offset(), Some(0));
+    let receipt = log.receipt_for("g", &deliveries[0]);
+    log.restore_from_snapshot();
     assert_eq!(log.ack(receipt.clone()), Ok(()));
     assert_eq!(log.ack(receipt), Err(Rejection::OldReceipt));
-    assert_eq!(log.offset(), Some(1));
-    log.wait(HIDDEN_MS);
-    assert_eq!(log.popped(9), [("forgotten".to_owned(), 2)]);
-    let late = log.receipt("g", &found[1]);
-    assert_eq!(log.ack(late), Err(Rejection::OldReceipt));
-    log.wait(HIDDEN_MS);
-    assert!(log.popped(9).is_empty());
+    assert_eq!(log.committed_offset(), Some(1));
+    log.advance_time(INVISIBLE_MS);
+    assert_eq!(log.pop_bodies(9), [("forgotten".to_owned(), 2)]);
+    let stale_receipt = log.receipt_for("g", &deliveries[1]);
+    assert_eq!(log.ack(stale_receipt), Err(Rejection::OldReceipt));
+    log.advance_time(INVISIBLE_MS);
+    assert!(log.pop_bodies(9).is_empty());
     assert_eq!(log.bodies("%DLQ%g", 0), ["forgotten"]);
-    assert_eq!(log.offset(), Some(2));
+    assert_eq!(log.committed_offset(), Some(2));
 }
 
 #[test]
-fn a_new_time_to_hide_makes_the_old_receipt_void() {
-    let mut log = Log::default();
-    log.put(message("m"));
-    let found = log.pop(pop(1));
-    let receipt = log.receipt("g", &found[0]);
+fn changing_the_invisible_time_invalidates_the_old_receipt() {
+    let mut log = TestLog::default();
+    log.put(test_message("m"));
+    let deliveries = log.pop(pop_request(1));
+    let receipt = log.receipt_for("g", &deliveries[0]);
     let hide = |receipt: &Receipt, ms| Command::Hide {
         receipt: receipt.clone(),
         ms,
@@ -107,98 +107,104 @@ fn a_new_time_to_hide_makes_the_old_receipt_void() {
         log.apply(hide(&receipt, 1)),
         CommandResult::Refused(Rejection::OldReceipt)
     );
-    log.wait(24_999);
-    assert!(log.popped(1).is_empty());
+    log.advance_time(24_999);
+    assert!(log.pop_bodies(1).is_empty());
     let newer = Receipt { number, ..receipt };
     assert_eq!(log.apply(Command::Bury(newer)), CommandResult::Done);
     assert_eq!(log.bodies("%DLQ%g", 0), ["m"]);
-    log.wait(HIDDEN_MS);
-    assert!(log.popped(1).is_empty());
+    log.advance_time(INVISIBLE_MS);
+    assert!(log.pop_bodies(1).is_empty());
 }
 
 #[test]
-fn a_member_that_lives_keeps_its_messages_for_three_hours_at_most() {
-    let mut log = Log::default();
-    log.put(message("m"));
-    let mine = Pop {
+fn heartbeats_renew_invisibility_for_at_most_three_hours() {
+    let mut log = TestLog::default();
+    log.put(test_message("m"));
+    let renewing_pop = Pop {
         renews: true,
-        ..pop(1)
+        ..pop_request(1)
     };
-    log.pop(mine);
+    log.pop(renewing_pop);
     for _ in 1..3 * 3_600 / 8 {
-        log.wait(8_000);
-        assert!(log.popped(1).is_empty());
+        log.advance_time(8_000);
+        assert!(log.pop_bodies(1).is_empty());
         log.apply(Command::Renew {
             group: "g".into(),
             client: 1,
-            ms: HIDDEN_MS,
+            ms: INVISIBLE_MS,
         });
     }
-    log.wait(8_000);
-    assert_eq!(log.popped(1), [("m".to_owned(), 2)]);
+    log.advance_time(8_000);
+    assert_eq!(log.pop_bodies(1), [("m".to_owned(), 2)]);
 }
 
 #[test]
-fn where_order_counts_the_next_one_waits() {
-    the_next_one_waits(VERSION, 4);
+fn ordered_group_waits_for_acknowledgement_before_the_next_message() {
+    assert_ordered_delivery_blocks_later_messages(VERSION, 4);
     // Log version 2 has no dead letters for ordered groups.
-    the_next_one_waits(2, 1);
+    assert_ordered_delivery_blocks_later_messages(2, 1);
 }
 
-fn the_next_one_waits(version: u32, retries_max: u32) {
-    let mut log = Log::default();
+fn assert_ordered_delivery_blocks_later_messages(version: u32, retries_max: u32) {
+    let mut log = TestLog::default();
     log.version = version;
-    log.apply(group(retries_max, true));
+    log.apply(group_command(retries_max, true));
     for body in ["a", "b", "c"] {
-        log.put(message(body));
+        log.put(test_message(body));
     }
     let attempt = Pop {
         attempt: 7,
-        ..pop(2)
+        ..pop_request(2)
     };
     let first = log.pop(attempt.clone());
     assert_eq!(first.len(), 2);
-    assert!(log.popped(9).is_empty());
+    assert!(log.pop_bodies(9).is_empty());
     // Repeating the attempt after a lost response returns the same messages.
-    let again = log.pop(attempt);
+    let repeated = log.pop(attempt);
     assert_eq!(
-        again.iter().map(|one| one.offset).collect::<Vec<_>>(),
+        repeated
+            .iter()
+            .map(|delivery| delivery.offset)
+            .collect::<Vec<_>>(),
         [0, 1]
     );
-    let done = log.receipt("g", &again[0]);
-    assert_eq!(log.ack(done), Ok(()));
-    assert!(log.popped(9).is_empty());
+    let receipt = log.receipt_for("g", &repeated[0]);
+    assert_eq!(log.ack(receipt), Ok(()));
+    assert!(log.pop_bodies(9).is_empty());
     for attempt in 2..5 {
-        log.wait(HIDDEN_MS);
-        assert_eq!(log.popped(9), [("b".to_owned(), attempt)]);
+        log.advance_time(INVISIBLE_MS);
+        assert_eq!(log.pop_bodies(9), [("b".to_owned(), attempt)]);
     }
-    log.wait(HIDDEN_MS);
-    let last = log.pop(pop(1));
-    let done = log.receipt("g", &last[0]);
-    assert_eq!(log.ack(done), Ok(()));
-    assert_eq!(log.popped(9), [("c".to_owned(), 1)]);
+    log.advance_time(INVISIBLE_MS);
+    let last = log.pop(pop_request(1));
+    let receipt = log.receipt_for("g", &last[0]);
+    assert_eq!(log.ack(receipt), Ok(()));
+    assert_eq!(log.pop_bodies(9), [("c".to_owned(), 1)]);
 }
 
 #[test]
 fn an_ordered_retry_is_followed_by_the_messages_that_were_acknowledged_early() {
     for (version, repeated) in [(3, &["a"][..]), (4, &["a", "b", "c"])] {
-        let mut log = Log::at_version(version);
-        log.apply(group(1, true));
+        let mut log = TestLog::at_version(version);
+        log.apply(group_command(1, true));
         for body in ["a", "b", "c", "d"] {
-            log.put(message(body));
+            log.put(test_message(body));
         }
         for expected in [&["a", "b", "c"][..], repeated] {
-            let found = log.pop(pop(3));
-            let bodies: Vec<_> = found.iter().map(|one| log.body(one.place)).collect();
+            let deliveries = log.pop(pop_request(3));
+            let bodies: Vec<_> = deliveries
+                .iter()
+                .map(|delivery| log.body(delivery.place))
+                .collect();
             assert_eq!(bodies, expected);
-            for one in &found[1..] {
-                assert_eq!(log.ack(log.receipt("g", one)), Ok(()));
+            for delivery in &deliveries[1..] {
+                assert_eq!(log.ack(log.receipt_for("g", delivery)), Ok(()));
             }
-            log.restore();
-            log.wait(HIDDEN_MS);
+            log.restore_from_snapshot();
+            log.advance_time(INVISIBLE_MS);
         }
         // The first message has used its retry. The acknowledged ones are not repeated after that.
-        assert_eq!(log.popped(3), [("d".to_owned(), 1)]);
+        assert_eq!(log.pop_bodies(3), [("d".to_owned(), 1)]);
         assert_eq!(log.bodies("%DLQ%g", 0), ["a"]);
         let is_readable = log.topic("%DLQ%g").config.perm & READABLE != 0;
         assert_eq!(is_readable, version == 4);
@@ -206,62 +212,71 @@ fn an_ordered_retry_is_followed_by_the_messages_that_were_acknowledged_early() {
 }
 
 #[test]
-fn a_filtered_pop_never_passes_a_message_that_was_not_evaluated() {
-    let mut log = Log::default();
-    let places = ["a", "b", "c", "d", "e"].map(|body| log.put(message(body)).place);
+fn filtered_pop_never_skips_an_unevaluated_message() {
+    let mut log = TestLog::default();
+    let positions = ["a", "b", "c", "d", "e"].map(|body| log.put(test_message(body)).place);
     for (offsets, first, matches, expected, next) in [
         // These selections start too late, or describe other messages.
-        (1..3, places[1], vec![2], vec![], 0),
-        (0..3, places[4], vec![2], vec![], 0),
-        (0..3, places[0], vec![1], vec![1], 3),
+        (1..3, positions[1], vec![2], vec![], 0),
+        (0..3, positions[4], vec![2], vec![], 0),
+        (0..3, positions[0], vec![1], vec![1], 3),
         // A concurrent consumer has selected some of the same messages.
-        (0..4, places[0], vec![1, 3], vec![3], 4),
+        (0..4, positions[0], vec![1, 3], vec![3], 4),
     ] {
-        let selection = Selection {
+        let selection = FilterSelection {
             queue: 0,
             offsets,
             first,
             matches,
         };
-        let result = log.apply(Command::PopSelected(pop(9), vec![selection]));
-        let CommandResult::Popped(found) = result else {
+        let result = log.apply(Command::PopSelected(pop_request(9), vec![selection]));
+        let CommandResult::Popped(deliveries) = result else {
             panic!("{result:?}");
         };
-        assert_eq!(Vec::from_iter(found.iter().map(|it| it.offset)), expected);
+        assert_eq!(
+            Vec::from_iter(deliveries.iter().map(|delivery| delivery.offset)),
+            expected
+        );
         let state = log.state.lock();
         let progress = state.group("g").unwrap().progress("t", 0).unwrap();
-        assert_eq!(progress.untouched(), Some(next));
+        assert_eq!(progress.first_undelivered(), Some(next));
     }
 }
 
 #[test]
-fn tags_are_chosen_by_the_index() {
-    let mut log = Log::default();
+fn pop_filters_by_the_tag_checksum_in_the_index() {
+    let mut log = TestLog::default();
     for (body, tag) in [("a", "x"), ("b", "y"), ("c", "x")] {
-        let mut put = message(body);
+        let mut put = test_message(body);
         put.tag = checksum(tag);
         log.put(put);
     }
-    let found = log.pop(Pop {
+    let deliveries = log.pop(Pop {
         tags: vec![checksum("y")],
-        ..pop(9)
+        ..pop_request(9)
     });
-    assert_eq!(found.iter().map(|one| one.offset).collect::<Vec<_>>(), [1]);
+    assert_eq!(
+        deliveries
+            .iter()
+            .map(|delivery| delivery.offset)
+            .collect::<Vec<_>>(),
+        [1]
+    );
     // Messages that the filter skipped count as consumed.
-    let receipt = log.receipt("g", &found[0]);
+    let receipt = log.receipt_for("g", &deliveries[0]);
     assert_eq!(log.ack(receipt), Ok(()));
-    assert_eq!(log.offset(), Some(3));
+    assert_eq!(log.committed_offset(), Some(3));
 }
 
 #[test]
-fn a_message_that_is_sent_back_comes_again_later_and_then_never() {
-    let mut log = Log::default();
-    log.apply(group(16, false));
-    let mut place = log.put(message("m")).place;
-    let back = |place| {
-        Command::Back(Back {
+fn sent_back_message_is_retried_until_it_becomes_a_dead_letter() {
+    let mut log = TestLog::default();
+    log.apply(group_command(16, false));
+    let mut position = log.put(test_message("m")).place;
+    let send_back = |position| {
+        Command::Back(SendBack {
             group: "g".into(),
-            place,
+            place: position,
             tag: 0,
             id: 0,
             after_ms: Some(1_000),
@@ -271,21 +286,21 @@ fn a_message_that_is_sent_back_comes_again_later_and_then_never() {
         })
     };
     for times in 1..=2 {
-        assert_eq!(log.apply(back(place)), CommandResult::Done);
-        log.wait(999);
+        assert_eq!(log.apply(send_back(position)), CommandResult::Done);
+        log.advance_time(999);
         assert_eq!(log.bodies("%RETRY%g", 0).len(), times - 1);
-        log.wait(1);
-        log.restore();
+        log.advance_time(1);
+        log.restore_from_snapshot();
         let topic = log.topic("%RETRY%g");
-        place = topic
+        position = topic
             .queue(0)
             .unwrap()
-            .unsealed(times as u64 - 1)
+            .unsealed_record(times as u64 - 1)
             .unwrap()
             .place;
-        assert_eq!(log.body(place), "m");
+        assert_eq!(log.body(position), "m");
     }
-    assert_eq!(log.apply(back(place)), CommandResult::Done);
+    assert_eq!(log.apply(send_back(position)), CommandResult::Done);
     assert_eq!(log.bodies("%DLQ%g", 0), ["m"]);
     // Consumed retries are deleted, because no other group reads them.
     log.apply(Command::Consumed {
@@ -294,68 +309,68 @@ fn a_message_that_is_sent_back_comes_again_later_and_then_never() {
     });
     assert!(log.bodies("%RETRY%g", 0).is_empty());
     assert_eq!(
-        log.apply(back(place)),
+        log.apply(send_back(position)),
         CommandResult::Refused(Rejection::OldReceipt)
     );
     assert_eq!(
-        log.apply(back(Position::copy(99))),
+        log.apply(send_back(Position::copy(99))),
         CommandResult::Refused(Rejection::OldReceipt)
     );
 }
 
 #[test]
-fn a_queue_is_locked_for_a_minute() {
-    let mut log = Log::default();
+fn queue_lock_excludes_other_consumers_until_it_expires() {
+    let mut log = TestLog::default();
     let lock = |client: &str, ms| Command::Lock {
         group: "g".into(),
         client: client.to_owned(),
         queues: vec![("t".into(), 0), ("t".into(), 1)],
         ms,
     };
-    let both = CommandResult::Locked(vec![("t".into(), 0), ("t".into(), 1)]);
-    assert_eq!(log.apply(lock("one", 60_000)), both);
+    let both_locked = CommandResult::Locked(vec![("t".into(), 0), ("t".into(), 1)]);
+    assert_eq!(log.apply(lock("one", 60_000)), both_locked);
     assert_eq!(
         log.apply(lock("two", 60_000)),
         CommandResult::Locked(Vec::new())
     );
     assert_eq!(log.apply(lock("two", 0)), CommandResult::Locked(Vec::new()));
-    log.wait(59_999);
-    assert_eq!(log.apply(lock("one", 60_000)), both);
-    log.wait(60_000);
-    assert_eq!(log.apply(lock("two", 60_000)), both);
-    assert_eq!(log.apply(lock("two", 0)), both);
-    assert_eq!(log.apply(lock("one", 60_000)), both);
+    log.advance_time(59_999);
+    assert_eq!(log.apply(lock("one", 60_000)), both_locked);
+    log.advance_time(60_000);
+    assert_eq!(log.apply(lock("two", 60_000)), both_locked);
+    assert_eq!(log.apply(lock("two", 0)), both_locked);
+    assert_eq!(log.apply(lock("one", 60_000)), both_locked);
 }
 
 #[test]
-fn a_reset_counts_until_members_know_it() {
-    let mut log = Log::default();
+fn commits_are_ignored_until_a_reset_is_acknowledged() {
+    let mut log = TestLog::default();
     for body in ["a", "b", "c"] {
-        log.put(message(body));
+        log.put(test_message(body));
     }
-    let said = |offset| Command::Consumed {
+    let commit = |offset| Command::Consumed {
         group: "g".into(),
         offsets: vec![("t".into(), 0, offset)],
     };
-    log.apply(said(3));
+    log.apply(commit(3));
     log.apply(Command::Reset {
         group: "g".into(),
         offsets: vec![("t".into(), 0, 1)],
     });
-    log.apply(said(3));
-    assert_eq!(log.offset(), Some(1));
+    log.apply(commit(3));
+    assert_eq!(log.committed_offset(), Some(1));
     log.apply(Command::ResetKnown {
         group: "g".into(),
         topic: "t".into(),
         queue: 0,
     });
-    log.apply(said(2));
-    assert_eq!(log.offset(), Some(2));
+    log.apply(commit(2));
+    assert_eq!(log.committed_offset(), Some(2));
     // A pop consumer also resumes from that offset.
-    assert_eq!(log.popped(9), [("c".to_owned(), 1)]);
+    assert_eq!(log.pop_bodies(9), [("c".to_owned(), 1)]);
 }
 
-fn claim(queue: u32) -> Command {
+fn claim_command(queue: u32) -> Command {
     Command::Claim {
         group: "g".into(),
         topic: "t".into(),
@@ -365,17 +380,17 @@ fn claim(queue: u32) -> Command {
 }
 
 #[test]
-fn what_one_reads_by_offsets_and_refuses_another_is_given() {
-    let mut log = Log::default();
-    log.apply(group(2, false));
-    let place = log.put(message("refused")).place;
+fn message_sent_back_by_a_pull_consumer_reaches_a_pop_consumer() {
+    let mut log = TestLog::default();
+    log.apply(group_command(2, false));
+    let position = log.put(test_message("refused")).place;
     log.apply(Command::Consumed {
         group: "g".into(),
         offsets: vec![("t".into(), 0, 1)],
     });
-    log.apply(Command::Back(Back {
+    log.apply(Command::Back(SendBack {
         group: "g".into(),
-        place,
+        place: position,
         tag: 0,
         id: 0,
         after_ms: Some(1_000),
@@ -383,122 +398,128 @@ fn what_one_reads_by_offsets_and_refuses_another_is_given() {
         bytes: 0,
         from: None,
     }));
-    assert!(log.popped(9).is_empty());
-    log.wait(1_000);
-    log.put(message("new"));
-    let found = log.pop(pop(9));
-    let given: Vec<_> = found
+    assert!(log.pop_bodies(9).is_empty());
+    log.advance_time(1_000);
+    log.put(test_message("new"));
+    let deliveries = log.pop(pop_request(9));
+    let received: Vec<_> = deliveries
         .iter()
-        .map(|one| (log.body(one.place), one.is_retry))
+        .map(|delivery| (log.body(delivery.place), delivery.is_retry))
         .collect();
     assert_eq!(
-        given,
+        received,
         [("refused".to_owned(), true), ("new".to_owned(), false)]
     );
-    log.restore();
-    let done = log.receipt("g", &found[1]);
-    assert_eq!(log.ack(done), Ok(()));
+    log.restore_from_snapshot();
+    let receipt = log.receipt_for("g", &deliveries[1]);
+    assert_eq!(log.ack(receipt), Ok(()));
     // One pull and two pops exhaust the message's retries.
-    log.wait(HIDDEN_MS);
-    assert_eq!(log.popped(9), [("refused".to_owned(), 2)]);
-    log.wait(HIDDEN_MS);
-    assert!(log.popped(9).is_empty());
+    log.advance_time(INVISIBLE_MS);
+    assert_eq!(log.pop_bodies(9), [("refused".to_owned(), 2)]);
+    log.advance_time(INVISIBLE_MS);
+    assert!(log.pop_bodies(9).is_empty());
     assert_eq!(log.bodies("%DLQ%g", 0), ["refused"]);
     assert!(log.bodies("%RETRY%g", 0).is_empty());
 }
 
 #[test]
-fn what_one_was_given_and_has_not_done_another_reads() {
-    let mut log = Log::default();
-    log.apply(group(2, false));
+fn claim_turns_unacknowledged_popped_messages_into_retries() {
+    let mut log = TestLog::default();
+    log.apply(group_command(2, false));
     for body in ["a", "b", "c"] {
-        log.put(message(body));
+        log.put(test_message(body));
     }
-    let found = log.pop(pop(2));
-    let done = log.receipt("g", &found[1]);
-    assert_eq!(log.ack(done), Ok(()));
-    log.restore();
-    assert_eq!(log.apply(claim(0)), CommandResult::Claimed(2));
-    let late = log.receipt("g", &found[0]);
-    assert_eq!(log.ack(late), Err(Rejection::OldReceipt));
+    let deliveries = log.pop(pop_request(2));
+    let receipt = log.receipt_for("g", &deliveries[1]);
+    assert_eq!(log.ack(receipt), Ok(()));
+    log.restore_from_snapshot();
+    assert_eq!(log.apply(claim_command(0)), CommandResult::Claimed(2));
+    let stale_receipt = log.receipt_for("g", &deliveries[0]);
+    assert_eq!(log.ack(stale_receipt), Err(Rejection::OldReceipt));
     // A stale commit from before the claim does not move the offset back.
     log.apply(Command::Consumed {
         group: "g".into(),
         offsets: vec![("t".into(), 0, 0)],
     });
-    assert_eq!(log.offset(), Some(2));
-    assert!(log.popped(9).is_empty());
+    assert_eq!(log.committed_offset(), Some(2));
+    assert!(log.pop_bodies(9).is_empty());
     assert!(log.bodies("%RETRY%g", 0).is_empty());
-    log.wait(HIDDEN_MS);
+    log.advance_time(INVISIBLE_MS);
     assert_eq!(log.bodies("%RETRY%g", 0), ["a"]);
     log.apply(Command::Unclaim("g".into()));
-    assert_eq!(log.popped(9), [("a".to_owned(), 1), ("c".to_owned(), 1)]);
+    assert_eq!(
+        log.pop_bodies(9),
+        [("a".to_owned(), 1), ("c".to_owned(), 1)]
+    );
 }
 
 #[test]
-fn where_order_counts_the_next_reader_begins_with_what_is_not_done() {
-    let mut log = Log::default();
-    log.apply(group(2, true));
+fn ordered_claim_starts_at_the_first_unacknowledged_message() {
+    let mut log = TestLog::default();
+    log.apply(group_command(2, true));
     for body in ["a", "b", "c"] {
-        log.put(message(body));
+        log.put(test_message(body));
     }
-    let found = log.pop(pop(2));
-    let done = log.receipt("g", &found[0]);
-    assert_eq!(log.ack(done), Ok(()));
+    let deliveries = log.pop(pop_request(2));
+    let receipt = log.receipt_for("g", &deliveries[0]);
+    assert_eq!(log.ack(receipt), Ok(()));
     assert_eq!(
-        log.apply(claim(0)),
+        log.apply(claim_command(0)),
         CommandResult::Refused(Rejection::InUse)
     );
-    log.wait(HIDDEN_MS);
-    assert_eq!(log.apply(claim(0)), CommandResult::Claimed(1));
-    assert!(log.popped(9).is_empty());
-    log.wait(60_000);
-    assert_eq!(log.popped(9), [("b".to_owned(), 1), ("c".to_owned(), 1)]);
+    log.advance_time(INVISIBLE_MS);
+    assert_eq!(log.apply(claim_command(0)), CommandResult::Claimed(1));
+    assert!(log.pop_bodies(9).is_empty());
+    log.advance_time(60_000);
+    assert_eq!(
+        log.pop_bodies(9),
+        [("b".to_owned(), 1), ("c".to_owned(), 1)]
+    );
 }
 
 #[test]
-fn a_receipt_may_say_until_when_a_message_was_hidden() {
-    let mut log = Log::default();
-    log.put(message("m"));
-    let found = log.pop(pop(1));
-    assert_eq!(found[0].until_ms, log.now_ms + HIDDEN_MS);
+fn receipt_can_identify_a_delivery_by_its_invisibility_deadline() {
+    let mut log = TestLog::default();
+    log.put(test_message("m"));
+    let deliveries = log.pop(pop_request(1));
+    assert_eq!(deliveries[0].until_ms, log.now_ms + INVISIBLE_MS);
     let receipt = |until_ms| Receipt {
         number: 0,
         until_ms: Some(until_ms),
-        ..log.receipt("g", &found[0])
+        ..log.receipt_for("g", &deliveries[0])
     };
-    let (wrong, right) = (receipt(1), receipt(found[0].until_ms));
-    assert_eq!(log.ack(wrong), Err(Rejection::OldReceipt));
-    let hidden = log.apply(Command::Hide {
-        receipt: right.clone(),
+    let (stale, current) = (receipt(1), receipt(deliveries[0].until_ms));
+    assert_eq!(log.ack(stale), Err(Rejection::OldReceipt));
+    let result = log.apply(Command::Hide {
+        receipt: current.clone(),
         ms: 500,
     });
-    assert_eq!(hidden, CommandResult::Receipt(log.now_ms + 500));
-    assert_eq!(log.ack(right.clone()), Err(Rejection::OldReceipt));
+    assert_eq!(result, CommandResult::Receipt(log.now_ms + 500));
+    assert_eq!(log.ack(current.clone()), Err(Rejection::OldReceipt));
     let newer = Receipt {
         until_ms: Some(log.now_ms + 500),
-        ..right
+        ..current
     };
     assert_eq!(log.ack(newer), Ok(()));
 }
 
 #[test]
-fn a_group_with_order_gets_messages_again_in_order_until_they_are_dead_letters() {
-    let mut log = Log::default();
-    log.apply(group(1, true));
-    let [place, ..] = ["a", "b", "c"].map(|body| log.put(message(body)).place);
-    let given = log.pop(pop(2));
-    let receipt = log.receipt("g", &given[1]);
+fn ordered_group_redelivers_in_order_until_dead_lettering() {
+    let mut log = TestLog::default();
+    log.apply(group_command(1, true));
+    let [position, ..] = ["a", "b", "c"].map(|body| log.put(test_message(body)).place);
+    let deliveries = log.pop(pop_request(2));
+    let receipt = log.receipt_for("g", &deliveries[1]);
     log.apply(Command::Hide { receipt, ms: 1 });
-    log.wait(HIDDEN_MS);
-    assert_eq!(log.popped(2), [("a".into(), 2), ("b".into(), 1)]);
-    log.wait(HIDDEN_MS);
-    assert_eq!(log.popped(2), [("b".into(), 1)]);
+    log.advance_time(INVISIBLE_MS);
+    assert_eq!(log.pop_bodies(2), [("a".into(), 2), ("b".into(), 1)]);
+    log.advance_time(INVISIBLE_MS);
+    assert_eq!(log.pop_bodies(2), [("b".into(), 1)]);
     assert_eq!(log.bodies("%DLQ%g", 0), ["a"]);
     // An operator resends the dead letter.
-    log.apply(Command::Back(Back {
+    log.apply(Command::Back(SendBack {
         group: "g".into(),
-        place,
+        place: position,
         tag: 0,
         id: 0,
         after_ms: Some(0),
@@ -506,19 +527,19 @@ fn a_group_with_order_gets_messages_again_in_order_until_they_are_dead_letters()
         bytes: 0,
         from: None,
     }));
-    assert_eq!(log.popped(2), [("a".into(), 1)]);
+    assert_eq!(log.pop_bodies(2), [("a".into(), 1)]);
 }
 
 #[test]
-fn a_new_group_begins_with_old_messages_if_it_says_so() {
+fn new_group_starts_with_old_messages_only_if_requested() {
     for from_first in [false, true] {
-        let mut log = Log::default();
-        log.put(message("old"));
-        log.wait(7_200_000);
+        let mut log = TestLog::default();
+        log.put(test_message("old"));
+        log.advance_time(7_200_000);
         assert_eq!(
             log.pop(Pop {
                 from_first,
-                ..pop(1)
+                ..pop_request(1)
             })
             .len(),
             usize::from(from_first)
@@ -527,13 +548,13 @@ fn a_new_group_begins_with_old_messages_if_it_says_so() {
 }
 
 #[test]
-fn a_group_that_had_enough_of_one_queue_misses_nothing_in_the_next() {
-    let mut log = Log::default();
-    log.put(message("first"));
-    assert_eq!(log.popped(1).len(), 1);
-    let mut later = message("while it is away");
+fn full_pop_still_records_start_offsets_in_the_other_queues() {
+    let mut log = TestLog::default();
+    log.put(test_message("first"));
+    assert_eq!(log.pop_bodies(1).len(), 1);
+    let mut later = test_message("while it is away");
     later.queue = 1;
     log.put(later);
-    log.wait(7_200_000);
-    assert!(log.popped(9).contains(&("while it is away".into(), 1)));
+    log.advance_time(7_200_000);
+    assert!(log.pop_bodies(9).contains(&("while it is away".into(), 1)));
 }

@@ -7,22 +7,22 @@ use bytes::Bytes;
 use diwan_log::{Command as Entry, LogTime, StateMachine, WallTime};
 use diwan_mq::segment::Access;
 use diwan_mq::state::{
-    Broker, Command, CommandResult, Content, Delivery, DeliveryTime, Event, Location, Name,
-    NewMessage, Position, Put, Receipt, Record, Stored, StoredMessage, Topic, TopicConfig, VERSION,
-    checksum, retry_topic,
+    Broker, Command, CommandResult, Delivery, DeliveryTime, Event, IndexRecord, MessageContent,
+    MessageLocation, Name, NewMessage, Position, Put, Receipt, StoredLocation, StoredMessage,
+    Topic, TopicConfig, VERSION, checksum, retry_topic,
 };
 use diwan_service_host::{Service as _, Signal, Signals, State};
 
-use crate::segments::Segments;
+use crate::segments::TestSegmentStore;
 
-pub struct Log {
+pub struct TestLog {
     pub state: State<Broker>,
     machine: Box<dyn StateMachine>,
     signals: Signals<Broker>,
     pub entries: Vec<Bytes>,
     /// The log time of each entry, in milliseconds.
     pub times: Vec<u64>,
-    pub segments: Segments,
+    pub segments: TestSegmentStore,
     pub now_ms: u64,
     pub version: u32,
     pub epoch: u64,
@@ -31,13 +31,13 @@ pub struct Log {
     pub wall_offset_ms: Option<u64>,
 }
 
-impl Default for Log {
+impl Default for TestLog {
     fn default() -> Self {
         Self::at_version(VERSION)
     }
 }
 
-impl Log {
+impl TestLog {
     pub fn at_version(version: u32) -> Self {
         let (state, signals) = State::new(Broker::default(), None);
         let mut log = Self {
@@ -46,7 +46,7 @@ impl Log {
             signals,
             entries: Vec::new(),
             times: Vec::new(),
-            segments: Segments::default(),
+            segments: TestSegmentStore::default(),
             version,
             epoch: 1,
             wall_offset_ms: None,
@@ -77,17 +77,17 @@ impl Log {
             leader_ms: self.now_ms + offset_ms,
             is_repair: false,
         });
-        let mut answers = Vec::new();
-        self.machine.apply_dated(&[command], &[wall], &mut answers);
+        let mut results = Vec::new();
+        self.machine.apply_dated(&[command], &[wall], &mut results);
         if self.version >= 4 {
             let needed = self.state.lock().oldest_needed().unwrap();
             self.entries[..needed as usize - 1].fill(Bytes::new());
         }
-        Broker::decode_answers(&answers[0])
+        Broker::decode_answers(&results[0])
     }
 
     /// Advances the time by `ms` and fires the timers that become due.
-    pub fn wait(&mut self, ms: u64) {
+    pub fn advance_time(&mut self, ms: u64) {
         let until = self.now_ms + ms;
         loop {
             let due = self.state.lock().due().map(|due| due.0.div_ceil(1_000));
@@ -107,7 +107,7 @@ impl Log {
     }
 
     /// Replaces the state with one restored from a snapshot, as on a member that joins late.
-    pub fn restore(&mut self) {
+    pub fn restore_from_snapshot(&mut self) {
         let bytes = self.snapshot();
         let (state, signals) = State::new(Broker::default(), None);
         self.machine = state.machine();
@@ -116,17 +116,17 @@ impl Log {
         (self.state, self.signals) = (state, signals);
     }
 
-    pub fn events(&mut self) -> Vec<Event> {
+    pub fn take_events(&mut self) -> Vec<Event> {
         let mut events = Vec::new();
         while let Ok(signal) = self.signals.try_recv() {
-            if let Signal::Events(more) = signal {
-                events.extend(more);
+            if let Signal::Events(new_events) = signal {
+                events.extend(new_events);
             }
         }
         events
     }
 
-    pub fn put(&mut self, put: Put) -> Stored {
+    pub fn put(&mut self, put: Put) -> StoredLocation {
         match self.apply(Command::Put(Arc::new(put))) {
             CommandResult::Stored(stored) => stored,
             other => panic!("{other:?}"),
@@ -138,8 +138,8 @@ impl Log {
     }
 
     /// Returns a queue's records from offset `from` on, wherever they are stored.
-    pub fn records(&self, topic: &str, queue: u32, mut from: u64) -> Vec<(u64, Record)> {
-        let (state, mut all) = (self.state.lock().frozen(), Vec::new());
+    pub fn records(&self, topic: &str, queue: u32, mut from: u64) -> Vec<(u64, IndexRecord)> {
+        let (state, mut collected) = (self.state.lock().frozen_view(), Vec::new());
         loop {
             let records = self
                 .segments
@@ -147,10 +147,10 @@ impl Log {
                 .records(topic, queue, from, 700)
                 .unwrap();
             let Some((last, _)) = records.last() else {
-                return all;
+                return collected;
             };
             from = last + 1;
-            all.extend(records);
+            collected.extend(records);
         }
     }
 
@@ -160,15 +160,15 @@ impl Log {
         records.map(|(_, record)| self.body(record.place)).collect()
     }
 
-    pub fn stored(&self, place: Position) -> StoredMessage {
-        match self.state.lock().locate(place).unwrap() {
-            Location::Log { index, at } => {
+    pub fn stored_message(&self, position: Position) -> StoredMessage {
+        match self.state.lock().locate(position).unwrap() {
+            MessageLocation::Log { index, at } => {
                 StoredMessage::read(&self.entries[index as usize - 1], at).unwrap()
             }
-            Location::Segment(segment, origin) => {
+            MessageLocation::Segment(segment, origin) => {
                 let store = &self.segments.store;
                 store
-                    .message(&segment, origin, Access::Blocking)
+                    .read_message(&segment, origin, Access::Blocking)
                     .unwrap()
                     .unwrap()
                     .1
@@ -176,28 +176,28 @@ impl Log {
         }
     }
 
-    pub fn body(&self, place: Position) -> String {
-        String::from_utf8(self.stored(place).body.to_vec()).unwrap()
+    pub fn body(&self, position: Position) -> String {
+        String::from_utf8(self.stored_message(position).body.to_vec()).unwrap()
     }
 
-    pub fn receipt(&self, group: &str, one: &Delivery) -> Receipt {
+    pub fn receipt_for(&self, group: &str, delivery: &Delivery) -> Receipt {
         Receipt {
             group: group.into(),
-            topic: if one.is_retry {
+            topic: if delivery.is_retry {
                 retry_topic(group)
             } else {
                 "t".into()
             },
-            queue: one.queue,
-            offset: one.offset,
-            number: one.receipt,
+            queue: delivery.queue,
+            offset: delivery.offset,
+            number: delivery.receipt,
             until_ms: None,
         }
     }
 }
 
 /// Returns a message for queue 0 of topic `t` whose unique ID is its body.
-pub fn message(body: &str) -> Put {
+pub fn test_message(body: &str) -> Put {
     Put {
         topic: Name::from("t"),
         queue: 0,
@@ -208,7 +208,7 @@ pub fn message(body: &str) -> Put {
         is_half: false,
         check_after_s: 0,
         unique: None,
-        content: Content::New(NewMessage {
+        content: MessageContent::New(NewMessage {
             flag: 0,
             sys_flag: 0,
             born_ms: 1,

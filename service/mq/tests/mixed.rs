@@ -4,25 +4,25 @@
 use std::collections::BTreeSet;
 
 use diwan_mq::state::{
-    Back, Command, CommandResult, GroupConfig, Pop, Position, Receipt, Rejection, retry_topic,
+    Command, CommandResult, GroupConfig, Pop, Position, Receipt, Rejection, SendBack, retry_topic,
 };
 use diwan_sim::Random;
 
-use crate::log::{Log, message};
+use crate::log::{TestLog, test_message};
 
 const RETRIES_MAX: u32 = 3;
 
-struct World {
-    log: Log,
+struct MixedConsumers {
+    log: TestLog,
     random: Random,
     sent: u32,
-    done: BTreeSet<String>,
-    given: Vec<(String, Receipt)>,
+    consumed: BTreeSet<String>,
+    in_flight: Vec<(String, Receipt)>,
 }
 
-impl World {
+impl MixedConsumers {
     fn new(seed: u64) -> Self {
-        let mut log = Log::default();
+        let mut log = TestLog::default();
         log.apply(Command::Group(GroupConfig {
             retries_max: RETRIES_MAX,
             ..GroupConfig::new("g")
@@ -31,18 +31,19 @@ impl World {
             log,
             random: Random::new(seed),
             sent: 0,
-            done: BTreeSet::new(),
-            given: Vec::new(),
+            consumed: BTreeSet::new(),
+            in_flight: Vec::new(),
         }
     }
 
-    fn send(&mut self) {
+    fn send_message(&mut self) {
         self.sent += 1;
-        self.log.put(message(&self.sent.to_string()));
+        self.log.put(test_message(&self.sent.to_string()));
     }
 
-    fn pop(&mut self) -> usize {
-        self.log.load("g", 0, 1 + self.random.below(8) as usize);
+    fn pop_some(&mut self) -> usize {
+        self.log
+            .load_records_if_needed("g", 0, 1 + self.random.below(8) as usize);
         let popped = self.log.apply(Command::Pop(Pop {
             group: "g".into(),
             topic: "t".into(),
@@ -57,38 +58,43 @@ impl World {
             is_ordered: false,
             id: 0,
         }));
-        let CommandResult::Popped(found) = popped else {
+        let CommandResult::Popped(deliveries) = popped else {
             panic!("{popped:?}");
         };
-        for one in &found {
-            let given = (self.log.body(one.place), self.log.receipt("g", one));
-            self.given.push(given);
+        for delivery in &deliveries {
+            let entry = (
+                self.log.body(delivery.place),
+                self.log.receipt_for("g", delivery),
+            );
+            self.in_flight.push(entry);
         }
-        found.len()
+        deliveries.len()
     }
 
     /// Acknowledges a random in-flight message or changes its invisible time.
-    fn end(&mut self) {
-        if self.given.is_empty() {
+    fn finish_random_delivery(&mut self) {
+        if self.in_flight.is_empty() {
             return;
         }
-        let nth = self.random.below(self.given.len() as u64) as usize;
-        let (body, receipt) = self.given.swap_remove(nth);
+        let index = self.random.below(self.in_flight.len() as u64) as usize;
+        let (body, receipt) = self.in_flight.swap_remove(index);
         if self.random.chance(1, 4) {
             let ms = self.random.below(5_000);
             self.log.apply(Command::Hide { receipt, ms });
             return;
         }
         match self.log.apply(Command::Ack(vec![receipt])) {
-            CommandResult::Each(outcomes) if outcomes[0] == Ok(()) => drop(self.done.insert(body)),
+            CommandResult::Each(outcomes) if outcomes[0] == Ok(()) => {
+                drop(self.consumed.insert(body))
+            }
             CommandResult::Each(outcomes) => assert_eq!(outcomes[0], Err(Rejection::OldReceipt)),
             other => panic!("{other:?}"),
         }
     }
 
     /// Reads some messages as a pull consumer does: queries the offset, pulls, then commits.
-    fn read(&mut self, topic: &str) {
-        let asked = self.offset(topic);
+    fn pull_some(&mut self, topic: &str) {
+        let committed = self.committed_offset(topic);
         let claim = Command::Claim {
             group: "g".into(),
             topic: topic.into(),
@@ -104,15 +110,17 @@ impl World {
         let count = 1 + self.random.below(6) as usize;
         let records = self
             .log
-            .records(topic, 0, asked.max(from))
+            .records(topic, 0, committed.max(from))
             .into_iter()
             .take(count);
-        let found: Vec<(u64, Position)> = records.map(|(offset, it)| (offset, it.place)).collect();
-        for (offset, place) in &found {
+        let pulled: Vec<(u64, Position)> = records
+            .map(|(offset, record)| (offset, record.place))
+            .collect();
+        for (offset, position) in &pulled {
             if self.random.chance(1, 4) {
-                let back = Back {
+                let back = SendBack {
                     group: "g".into(),
-                    place: *place,
+                    place: *position,
                     tag: 0,
                     id: 0,
                     after_ms: Some(self.random.below(5_000)),
@@ -122,10 +130,10 @@ impl World {
                 };
                 assert_eq!(self.log.apply(Command::Back(back)), CommandResult::Done);
             } else {
-                self.done.insert(self.log.body(*place));
+                self.consumed.insert(self.log.body(*position));
             }
         }
-        if let Some((last, _)) = found.last() {
+        if let Some((last, _)) = pulled.last() {
             self.log.apply(Command::Consumed {
                 group: "g".into(),
                 offsets: vec![(topic.into(), 0, last + 1)],
@@ -133,44 +141,46 @@ impl World {
         }
     }
 
-    fn offset(&self, topic: &str) -> u64 {
+    fn committed_offset(&self, topic: &str) -> u64 {
         let state = self.log.state.lock();
         let progress = state.group("g").and_then(|group| group.progress(topic, 0));
         progress.and_then(|progress| progress.offset).unwrap_or(0)
     }
 
-    fn step(&mut self) {
+    fn run_random_step(&mut self) {
         match self.random.below(12) {
-            0..=3 => self.send(),
-            4 | 5 => drop(self.pop()),
-            6 | 7 => self.end(),
-            8 => self.read("t"),
-            9 => self.read(&retry_topic("g")),
+            0..=3 => self.send_message(),
+            4 | 5 => drop(self.pop_some()),
+            6 | 7 => self.finish_random_delivery(),
+            8 => self.pull_some("t"),
+            9 => self.pull_some(&retry_topic("g")),
             10 => drop(self.log.apply(Command::Unclaim("g".into()))),
             _ => {
                 let ms = self.random.below(8_000);
-                self.log.wait(ms);
+                self.log.advance_time(ms);
             }
         }
         if self.random.chance(1, 40) {
-            self.log.seal();
+            self.log.seal_and_write();
         }
         if self.random.chance(1, 20) {
-            self.log.restore();
+            self.log.restore_from_snapshot();
         }
     }
 
     /// Checks that every message before the committed offset is consumed, scheduled for a retry, or
     /// a dead letter.
-    fn check(&self) -> Result<(), String> {
-        let passed = self.offset("t");
-        let state = self.log.state.lock().frozen();
+    fn check_no_message_is_lost(&self) -> Result<(), String> {
+        let committed = self.committed_offset("t");
+        let state = self.log.state.lock().frozen_view();
         let group = "g".into();
         for (offset, record) in self.log.records("t", 0, 0) {
             let body = (offset + 1).to_string();
-            let comes_again = state.copies_of(record.place, &group).next().is_some();
-            if offset < passed && !self.done.contains(&body) && !comes_again {
-                return Err(format!("message {body} is lost, the group is at {passed}"));
+            let is_retried = state.copies_of(record.place, &group).next().is_some();
+            if offset < committed && !self.consumed.contains(&body) && !is_retried {
+                return Err(format!(
+                    "message {body} is lost, the group is at {committed}"
+                ));
             }
         }
         Ok(())
@@ -178,39 +188,44 @@ impl World {
 }
 
 #[test]
-fn no_message_is_lost_between_both_kinds_of_consumers() {
-    let mut dead = 0;
+fn no_message_is_lost_when_pull_and_pop_consumers_alternate() {
+    let mut dead_letter_count = 0;
     for seed in 0..diwan_sim::sample_size(200) {
-        let mut world = World::new(seed);
+        let mut simulation = MixedConsumers::new(seed);
         for step in 0..200 {
-            world.step();
-            world
-                .check()
-                .unwrap_or_else(|why| panic!("seed {seed}, step {step}: {why}"));
+            simulation.run_random_step();
+            simulation
+                .check_no_message_is_lost()
+                .unwrap_or_else(|error| panic!("seed {seed}, step {step}: {error}"));
         }
         // Finally, a pop consumer must receive all remaining messages.
-        world.log.apply(Command::Unclaim("g".into()));
+        simulation.log.apply(Command::Unclaim("g".into()));
         for _ in 0..100 {
-            while world.pop() > 0 {}
-            for (body, receipt) in std::mem::take(&mut world.given) {
-                if let CommandResult::Each(outcomes) = world.log.apply(Command::Ack(vec![receipt]))
+            while simulation.pop_some() > 0 {}
+            for (body, receipt) in std::mem::take(&mut simulation.in_flight) {
+                if let CommandResult::Each(outcomes) =
+                    simulation.log.apply(Command::Ack(vec![receipt]))
                     && outcomes[0].is_ok()
                 {
-                    world.done.insert(body);
+                    simulation.consumed.insert(body);
                 }
             }
-            world.log.wait(1_000);
+            simulation.log.advance_time(1_000);
         }
-        let letters: BTreeSet<String> = world.log.bodies("%DLQ%g", 0).into_iter().collect();
-        dead += letters.len();
-        for number in 1..=world.sent {
+        let dead_letters: BTreeSet<String> =
+            simulation.log.bodies("%DLQ%g", 0).into_iter().collect();
+        dead_letter_count += dead_letters.len();
+        for number in 1..=simulation.sent {
             let body = number.to_string();
             assert!(
-                world.done.contains(&body) || letters.contains(&body),
+                simulation.consumed.contains(&body) || dead_letters.contains(&body),
                 "seed {seed}: message {body} never came"
             );
         }
-        assert!(world.log.bodies("%RETRY%g", 0).is_empty(), "seed {seed}");
+        assert!(
+            simulation.log.bodies("%RETRY%g", 0).is_empty(),
+            "seed {seed}"
+        );
     }
-    assert!(dead > 0);
+    assert!(dead_letter_count > 0);
 }

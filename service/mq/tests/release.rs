@@ -2,22 +2,22 @@
 
 use diwan_mq::state::{Command, Delivery, Pop, Release};
 
-use crate::groups::{HIDDEN_MS, group, pop};
-use crate::log::{Log, message};
+use crate::groups::{INVISIBLE_MS, group_command, pop_request};
+use crate::log::{TestLog, test_message};
 
 const BACKOFF_MAX_MS: u64 = 30_000;
 const REPORT_TIMEOUT_MS: u64 = 5_000;
 
-fn log_with(version: u32, group: Command, bodies: &[&str]) -> Log {
-    let mut log = Log::at_version(version);
+fn log_with_messages(version: u32, group: Command, bodies: &[&str]) -> TestLog {
+    let mut log = TestLog::at_version(version);
     log.apply(group);
     for body in bodies {
-        log.put(message(body));
+        log.put(test_message(body));
     }
     log
 }
 
-fn release(pop: u64, sent: &[Delivery]) -> Command {
+fn release_command(pop: u64, sent: &[Delivery]) -> Command {
     Command::Release(Release {
         group: "g".into(),
         topic: "t".into(),
@@ -26,30 +26,36 @@ fn release(pop: u64, sent: &[Delivery]) -> Command {
     })
 }
 
-fn attempts(deliveries: &[Delivery]) -> Vec<(u64, u32)> {
+fn offsets_and_attempts(deliveries: &[Delivery]) -> Vec<(u64, u32)> {
     deliveries
         .iter()
-        .map(|it| (it.offset, it.attempt))
+        .map(|delivery| (delivery.offset, delivery.attempt))
         .collect()
 }
 
 #[test]
 fn only_attempts_that_were_sent_lead_to_a_dead_letter() {
     for is_ordered in [false, true] {
-        let mut log = log_with(5, group(1, is_ordered), &["a"]);
+        let mut log = log_with_messages(5, group_command(1, is_ordered), &["a"]);
 
         for attempt in 1..=2 {
             for id in 1..=20 {
-                assert_eq!(attempts(&log.pop(Pop { id, ..pop(9) })), [(0, attempt)]);
-                log.apply_all(&[release(id, &[]), release(id, &[])]);
-                log.restore();
-                log.wait(BACKOFF_MAX_MS);
+                assert_eq!(
+                    offsets_and_attempts(&log.pop(Pop {
+                        id,
+                        ..pop_request(9)
+                    })),
+                    [(0, attempt)]
+                );
+                log.apply_all(&[release_command(id, &[]), release_command(id, &[])]);
+                log.restore_from_snapshot();
+                log.advance_time(BACKOFF_MAX_MS);
             }
-            assert_eq!(log.popped(9), [("a".to_owned(), attempt)]);
-            log.wait(HIDDEN_MS);
+            assert_eq!(log.pop_bodies(9), [("a".to_owned(), attempt)]);
+            log.advance_time(INVISIBLE_MS);
         }
 
-        assert_eq!(log.popped(9), []);
+        assert_eq!(log.pop_bodies(9), []);
         assert_eq!(log.bodies("%DLQ%g", 0), ["a"]);
     }
 }
@@ -57,47 +63,75 @@ fn only_attempts_that_were_sent_lead_to_a_dead_letter() {
 #[test]
 fn an_attempt_counts_only_if_its_node_or_its_consumer_has_reported_it() {
     for is_ordered in [false, true] {
-        let mut log = log_with(5, group(2, is_ordered), &["a"]);
+        let mut log = log_with_messages(5, group_command(2, is_ordered), &["a"]);
 
         // The node crashes after each of these pops.
         for id in 1..=5 {
-            assert_eq!(attempts(&log.pop(Pop { id, ..pop(9) })), [(0, 1)]);
-            log.restore();
-            log.wait(HIDDEN_MS + REPORT_TIMEOUT_MS);
+            assert_eq!(
+                offsets_and_attempts(&log.pop(Pop {
+                    id,
+                    ..pop_request(9)
+                })),
+                [(0, 1)]
+            );
+            log.restore_from_snapshot();
+            log.advance_time(INVISIBLE_MS + REPORT_TIMEOUT_MS);
         }
 
-        let reported_late = log.pop(Pop { id: 6, ..pop(9) });
-        log.wait(HIDDEN_MS + 1);
-        assert_eq!(log.pop(pop(9)), []);
-        log.apply(release(6, &reported_late));
+        let reported_late = log.pop(Pop {
+            id: 6,
+            ..pop_request(9)
+        });
+        log.advance_time(INVISIBLE_MS + 1);
+        assert_eq!(log.pop(pop_request(9)), []);
+        log.apply(release_command(6, &reported_late));
 
-        let returned = log.pop(Pop { id: 7, ..pop(9) });
-        assert_eq!(attempts(&returned), [(0, 2)]);
-        let receipt = log.receipt("g", &returned[0]);
-        log.apply_all(&[Command::Hide { receipt, ms: 0 }, release(7, &returned)]);
-        assert_eq!(attempts(&log.pop(pop(9))), [(0, 3)]);
+        let returned = log.pop(Pop {
+            id: 7,
+            ..pop_request(9)
+        });
+        assert_eq!(offsets_and_attempts(&returned), [(0, 2)]);
+        let receipt = log.receipt_for("g", &returned[0]);
+        log.apply_all(&[
+            Command::Hide { receipt, ms: 0 },
+            release_command(7, &returned),
+        ]);
+        assert_eq!(offsets_and_attempts(&log.pop(pop_request(9))), [(0, 3)]);
     }
 }
 
 #[test]
 fn a_release_affects_neither_sent_messages_nor_other_pops() {
-    let mut log = log_with(5, group(16, false), &["a", "b", "c", "d"]);
-    let first = log.pop(Pop { id: 1, ..pop(2) });
-    log.pop(Pop { id: 2, ..pop(1) });
+    let mut log = log_with_messages(5, group_command(16, false), &["a", "b", "c", "d"]);
+    let first = log.pop(Pop {
+        id: 1,
+        ..pop_request(2)
+    });
+    log.pop(Pop {
+        id: 2,
+        ..pop_request(1)
+    });
 
-    log.apply(release(1, &first[1..]));
-    assert_eq!(attempts(&log.pop(pop(1))), [(3, 1)], "during the backoff");
+    log.apply(release_command(1, &first[1..]));
+    assert_eq!(
+        offsets_and_attempts(&log.pop(pop_request(1))),
+        [(3, 1)],
+        "during the backoff"
+    );
 
-    log.wait(500);
-    assert_eq!(attempts(&log.pop(pop(9))), [(0, 1)]);
-    assert_eq!(log.ack(log.receipt("g", &first[1])), Ok(()));
+    log.advance_time(500);
+    assert_eq!(offsets_and_attempts(&log.pop(pop_request(9))), [(0, 1)]);
+    assert_eq!(log.ack(log.receipt_for("g", &first[1])), Ok(()));
 }
 
 #[test]
 fn a_pull_consumer_takes_over_a_released_message_without_its_attempt() {
-    let mut log = log_with(5, group(0, false), &["a"]);
-    log.pop(Pop { id: 1, ..pop(1) });
-    log.apply(release(1, &[]));
+    let mut log = log_with_messages(5, group_command(0, false), &["a"]);
+    log.pop(Pop {
+        id: 1,
+        ..pop_request(1)
+    });
+    log.apply(release_command(1, &[]));
 
     log.apply(Command::Claim {
         group: "g".into(),
@@ -105,44 +139,44 @@ fn a_pull_consumer_takes_over_a_released_message_without_its_attempt() {
         queue: 0,
         ms: 1_000,
     });
-    log.wait(BACKOFF_MAX_MS);
+    log.advance_time(BACKOFF_MAX_MS);
     assert_eq!(log.bodies("%RETRY%g", 0), ["a"]);
 }
 
 #[test]
 fn an_ordered_pop_waits_for_the_previous_messages_in_any_group() {
-    let mut log = log_with(5, group(16, false), &["a", "b"]);
+    let mut log = log_with_messages(5, group_command(16, false), &["a", "b"]);
     let ordered = Pop {
         is_ordered: true,
-        ..pop(1)
+        ..pop_request(1)
     };
 
     let first = log.pop(ordered.clone());
     assert_eq!(log.pop(ordered.clone()), []);
 
-    log.ack(log.receipt("g", &first[0])).unwrap();
-    assert_eq!(attempts(&log.pop(ordered)), [(1, 1)]);
+    log.ack(log.receipt_for("g", &first[0])).unwrap();
+    assert_eq!(offsets_and_attempts(&log.pop(ordered)), [(1, 1)]);
 }
 
 #[test]
 fn version_4_ignores_the_commands_and_fields_of_version_5() {
     let snapshot = |commands: &[Command]| {
-        let mut log = log_with(4, group(16, false), &["a", "b"]);
+        let mut log = log_with_messages(4, group_command(16, false), &["a", "b"]);
         log.apply_all(commands);
         log.snapshot()
     };
     let new_pop = Command::Pop(Pop {
         is_ordered: true,
         id: 1,
-        ..pop(1)
+        ..pop_request(1)
     });
     let deletion = Command::DeleteGroupKeepingOffsets("g".into());
 
     assert_eq!(
-        snapshot(&[new_pop.clone(), new_pop, release(1, &[]), deletion]),
+        snapshot(&[new_pop.clone(), new_pop, release_command(1, &[]), deletion]),
         snapshot(&[
-            Command::Pop(pop(1)),
-            Command::Pop(pop(1)),
+            Command::Pop(pop_request(1)),
+            Command::Pop(pop_request(1)),
             Command::Tick,
             Command::Tick
         ])

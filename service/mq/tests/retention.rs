@@ -3,29 +3,29 @@
 use std::collections::BTreeSet;
 
 use diwan_mq::state::{
-    Back, Broker, Command, CommandResult, Position, Put, Retention, TopicConfig,
+    Broker, Command, CommandResult, Position, Put, RetentionRule, SendBack, TopicConfig,
 };
 use diwan_service_host::Service as _;
 
-use crate::log::{Log, message};
+use crate::log::{TestLog, test_message};
 
-const HOUR: u64 = 3_600_000;
+const HOUR_MS: u64 = 3_600_000;
 
-pub fn commit(log: &mut Log, group: &str, queue: u32, offset: u64) {
+pub fn commit_offset(log: &mut TestLog, group: &str, queue: u32, offset: u64) {
     log.apply(Command::Consumed {
         group: group.into(),
         offsets: vec![("t".into(), queue, offset)],
     });
 }
 
-pub fn committed(log: &Log, group: &str, queue: u32) -> Option<u64> {
+pub fn committed_offset(log: &TestLog, group: &str, queue: u32) -> Option<u64> {
     log.state.lock().group(group)?.progress("t", queue)?.offset
 }
 
-pub fn dead_letter(place: Position) -> Command {
-    Command::Back(Back {
+pub fn dead_letter_command(position: Position) -> Command {
+    Command::Back(SendBack {
         group: "g".into(),
-        place,
+        place: position,
         tag: 0,
         id: 0,
         after_ms: None,
@@ -35,7 +35,7 @@ pub fn dead_letter(place: Position) -> Command {
     })
 }
 
-pub fn drop_queue(log: &mut Log, queue: u32) {
+pub fn drop_queue(log: &mut TestLog, queue: u32) {
     log.apply(Command::Drop {
         topic: "t".into(),
         queue,
@@ -44,12 +44,12 @@ pub fn drop_queue(log: &mut Log, queue: u32) {
 }
 
 /// Runs expiry to completion, and returns the number of commands.
-pub fn expire(log: &mut Log, keep_ms: u64) -> usize {
-    expire_with_limit(log, keep_ms, None)
+pub fn run_expiry(log: &mut TestLog, keep_ms: u64) -> usize {
+    run_expiry_with_limit(log, keep_ms, None)
 }
 
-pub fn expire_with_limit(log: &mut Log, keep_ms: u64, keep_ms_max: Option<u64>) -> usize {
-    let rule = Retention {
+pub fn run_expiry_with_limit(log: &mut TestLog, keep_ms: u64, keep_ms_max: Option<u64>) -> usize {
+    let rule = RetentionRule {
         keep_ms,
         even_unconsumed: false,
         keeps_unread: false,
@@ -57,7 +57,7 @@ pub fn expire_with_limit(log: &mut Log, keep_ms: u64, keep_ms_max: Option<u64>) 
     let (mut from, mut count) = (None, 1);
     let batch = |from| Command::ExpireBatch {
         rule,
-        horizon_ms: 72 * HOUR,
+        horizon_ms: 72 * HOUR_MS,
         keep_ms_max,
         from,
     };
@@ -69,28 +69,28 @@ pub fn expire_with_limit(log: &mut Log, keep_ms: u64, keep_ms_max: Option<u64>) 
 
 #[test]
 fn sealed_messages_expire_by_runs_and_only_when_consumed() {
-    let mut log = Log::default();
-    commit(&mut log, "g", 0, 0);
+    let mut log = TestLog::default();
+    commit_offset(&mut log, "g", 0, 0);
     for bodies in [["a", "b"], ["c", "d"]] {
         for body in bodies {
-            log.put(message(body));
-            log.wait(10 * HOUR);
+            log.put(test_message(body));
+            log.advance_time(10 * HOUR_MS);
         }
-        log.seal();
+        log.seal_and_write();
     }
     // The ages are now 40, 30, 20 and 10 hours.
-    expire(&mut log, 15 * HOUR);
+    run_expiry(&mut log, 15 * HOUR_MS);
     assert_eq!(log.bodies("t", 0), ["a", "b", "c", "d"]);
-    commit(&mut log, "g", 0, 1);
-    expire(&mut log, 15 * HOUR);
+    commit_offset(&mut log, "g", 0, 1);
+    run_expiry(&mut log, 15 * HOUR_MS);
     assert_eq!(log.bodies("t", 0), ["b", "c", "d"]);
-    commit(&mut log, "g", 0, 4);
-    expire(&mut log, 15 * HOUR);
-    log.collect();
+    commit_offset(&mut log, "g", 0, 4);
+    run_expiry(&mut log, 15 * HOUR_MS);
+    log.collect_garbage();
     assert_eq!(log.bodies("t", 0), ["c", "d"]);
     assert_eq!(log.segments.files().len(), 1);
-    expire(&mut log, 5 * HOUR);
-    log.collect();
+    run_expiry(&mut log, 5 * HOUR_MS);
+    log.collect_garbage();
     assert!(log.bodies("t", 0).is_empty() && log.segments.files().is_empty());
 }
 
@@ -98,68 +98,72 @@ fn sealed_messages_expire_by_runs_and_only_when_consumed() {
 fn expiry_deletes_a_large_backlog_in_bounded_batches() {
     // Log version 4 also expires the keys.
     for (version, batches) in [(4, 3), (5, 2)] {
-        expire_a_large_backlog(Log::at_version(version), batches);
+        assert_large_backlog_expires_in_batches(TestLog::at_version(version), batches);
     }
 }
 
-fn expire_a_large_backlog(mut log: Log, batches: usize) {
+fn assert_large_backlog_expires_in_batches(mut log: TestLog, batches: usize) {
     for queue in [0, 1] {
         let put = Command::Put(
             Put {
                 queue,
                 keys: vec![7],
-                ..message("x")
+                ..test_message("x")
             }
             .into(),
         );
         log.apply_all(&vec![put; 30_000]);
     }
-    commit(&mut log, "g", 1, 29_999);
-    log.wait(2 * HOUR);
-    let before = log.state.lock().frozen();
-    assert_eq!(expire(&mut log, HOUR), batches);
-    let firsts = |state: &Broker| -> Vec<u64> {
+    commit_offset(&mut log, "g", 1, 29_999);
+    log.advance_time(2 * HOUR_MS);
+    let before = log.state.lock().frozen_view();
+    assert_eq!(run_expiry(&mut log, HOUR_MS), batches);
+    let first_offsets = |state: &Broker| -> Vec<u64> {
         let queues = state.topic("t").unwrap().queues();
-        queues.map(|(_, queue)| queue.first()).collect()
+        queues.map(|(_, queue)| queue.first_offset()).collect()
     };
-    assert_eq!(firsts(&log.state.lock()), [30_000, 29_999]);
+    assert_eq!(first_offsets(&log.state.lock()), [30_000, 29_999]);
     assert_eq!(log.state.lock().totals().unread, 30_000);
-    assert_eq!(firsts(&before), [0, 0], "a frozen state does not change");
+    assert_eq!(
+        first_offsets(&before),
+        [0, 0],
+        "a frozen state does not change"
+    );
 }
 
 #[test]
 fn a_group_starts_at_the_first_message_of_an_added_queue() {
-    let mut log = Log::default();
-    commit(&mut log, "offline", 0, 0);
+    let mut log = TestLog::default();
+    commit_offset(&mut log, "offline", 0, 0);
     log.apply(Command::NewGroup("unrelated".into()));
     log.apply(Command::Topic(TopicConfig::new("t", 3)));
     log.put(Put {
         queue: 2,
-        ..message("added")
+        ..test_message("added")
     });
-    log.wait(100 * HOUR);
-    expire(&mut log, 72 * HOUR);
-    assert_eq!(committed(&log, "offline", 2), Some(0));
-    assert_eq!(committed(&log, "unrelated", 2), None);
+    log.advance_time(100 * HOUR_MS);
+    run_expiry(&mut log, 72 * HOUR_MS);
+    assert_eq!(committed_offset(&log, "offline", 2), Some(0));
+    assert_eq!(committed_offset(&log, "unrelated", 2), None);
     assert_eq!(log.bodies("t", 2), ["added"]);
 }
 
 #[test]
 fn offsets_from_before_a_restore_skip_no_new_messages() {
-    let mut log = Log::default();
-    log.put(message("in the backup"));
-    log.put(message("also in the backup"));
-    commit(&mut log, "known", 0, 1);
+    let mut log = TestLog::default();
+    log.put(test_message("in the backup"));
+    log.put(test_message("also in the backup"));
+    commit_offset(&mut log, "known", 0, 1);
     log.apply(Command::Restored);
-    log.restore();
+    log.restore_from_snapshot();
     for _ in 0..5 {
-        log.put(message("after the restore"));
+        log.put(test_message("after the restore"));
     }
     // The queue has already grown past this stale offset.
-    commit(&mut log, "known", 0, 4);
-    assert_eq!(committed(&log, "known", 0), Some(1));
-    commit(&mut log, "created later", 0, 100);
-    assert_eq!(committed(&log, "created later", 0), Some(2));
+    commit_offset(&mut log, "known", 0, 4);
+    assert_eq!(committed_offset(&log, "known", 0), Some(1));
+    commit_offset(&mut log, "created later", 0, 100);
+    assert_eq!(committed_offset(&log, "created later", 0), Some(2));
     assert_eq!(
         log.state.lock().resume_offset("broadcast", &"t".into(), 0),
         2
@@ -169,17 +173,20 @@ fn offsets_from_before_a_restore_skip_no_new_messages() {
 #[test]
 fn version_3_is_not_affected_by_the_commands_of_version_4() {
     let snapshot = |commands: [Command; 3]| {
-        let mut log = Log::at_version(3);
-        log.put(message("queued"));
+        let mut log = TestLog::at_version(3);
+        log.put(test_message("queued"));
         log.put(Put {
             is_half: true,
-            ..message("half")
+            ..test_message("half")
         });
-        commit(&mut log, "g", 0, 9);
+        commit_offset(&mut log, "g", 0, 9);
         log.apply_all(&commands);
         log.apply(Command::Topic(TopicConfig::new("t", 3)));
         assert_eq!(
-            (committed(&log, "g", 0), committed(&log, "g", 2)),
+            (
+                committed_offset(&log, "g", 0),
+                committed_offset(&log, "g", 2)
+            ),
             (Some(9), None)
         );
         assert_eq!(log.state.lock().oldest_needed(), Some(2));
@@ -208,36 +215,37 @@ fn version_3_is_not_affected_by_the_commands_of_version_4() {
 fn removing_selected_dead_letters_loses_no_other_message() {
     for seed in 1..=4_u64 {
         let mut state = seed;
-        let mut below = |bound: usize| {
+        let mut random_below = |bound: usize| {
             state = state
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1);
             (state >> 33) as usize % bound
         };
-        let (mut log, mut sent) = (Log::default(), 0);
+        let (mut log, mut sent) = (TestLog::default(), 0);
         let (mut dead, mut resent) = (Vec::<String>::new(), Vec::<String>::new());
         for round in 0..12 {
-            for _ in 0..if round == 0 { 520 } else { below(20) } {
+            for _ in 0..if round == 0 { 520 } else { random_below(20) } {
                 sent += 1;
                 dead.push(format!("message {sent}"));
-                let place = log.put(message(&dead[dead.len() - 1])).place;
-                log.apply(dead_letter(place));
+                let position = log.put(test_message(&dead[dead.len() - 1])).place;
+                log.apply(dead_letter_command(position));
             }
             // From now on, only the dead letters and retries keep the messages.
             drop_queue(&mut log, 0);
-            if below(2) == 0 {
-                log.seal();
+            if random_below(2) == 0 {
+                log.seal_and_write();
             }
-            let stale = log.state.lock().frozen();
+            let stale = log.state.lock().frozen_view();
             let records = log.records("%DLQ%g", 0, 0);
-            let chosen = BTreeSet::from_iter((0..below(30)).map(|_| below(dead.len())));
-            let (places, resends) = (
-                chosen.iter().map(|at| records[*at].1.place).collect(),
-                below(2) == 0,
+            let chosen =
+                BTreeSet::from_iter((0..random_below(30)).map(|_| random_below(dead.len())));
+            let (positions, resends) = (
+                chosen.iter().map(|index| records[*index].1.place).collect(),
+                random_below(2) == 0,
             );
             let remove = Command::RemoveDead {
                 group: "g".into(),
-                places,
+                places: positions,
                 resends,
             };
             assert_eq!(
@@ -253,15 +261,18 @@ fn removing_selected_dead_letters_loses_no_other_message() {
                 chosen
                     .iter()
                     .filter(|_| resends)
-                    .map(|at| dead[*at].clone()),
+                    .map(|index| dead[*index].clone()),
             );
-            chosen.iter().rev().for_each(|at| drop(dead.remove(*at)));
+            chosen
+                .iter()
+                .rev()
+                .for_each(|index| drop(dead.remove(*index)));
 
-            log.collect_as_of(&stale);
-            log.wait(HOUR);
-            expire(&mut log, 72 * HOUR);
-            if below(2) == 0 {
-                log.restore();
+            log.collect_garbage_as_of(&stale);
+            log.advance_time(HOUR_MS);
+            run_expiry(&mut log, 72 * HOUR_MS);
+            if random_below(2) == 0 {
+                log.restore_from_snapshot();
             }
             assert_eq!(log.bodies("%DLQ%g", 0), dead, "seed {seed}, round {round}");
             assert_eq!(
@@ -270,6 +281,6 @@ fn removing_selected_dead_letters_loses_no_other_message() {
                 "seed {seed}, round {round}"
             );
         }
-        assert!(log.state.lock().sealed() > 1, "seed {seed}");
+        assert!(log.state.lock().last_sealed_index() > 1, "seed {seed}");
     }
 }

@@ -6,27 +6,32 @@ use std::fs;
 
 use diwan_mq::segment::{Access, SegmentError};
 use diwan_mq::state::{
-    Back, Command, CommandResult, DeliveryTime, Pop, Position, Put, Rejection, Segment,
+    Command, CommandResult, DeliveryTime, Pop, Position, Put, Rejection, Segment, SendBack,
     TopicConfig, checksum,
 };
 use diwan_sim::Random;
 
-use crate::log::{Log, message};
-use crate::retention::{dead_letter, drop_queue};
-use crate::segments::Fault;
+use crate::log::{TestLog, test_message};
+use crate::retention::{dead_letter_command, drop_queue};
+use crate::segments::TierFault;
 
 /// Makes the message at an offset of a queue of topic `t` a dead letter.
-fn bury(log: &mut Log, place: Position, queue: u32, offset: u64) -> CommandResult {
-    let Command::Back(back) = dead_letter(place) else {
+fn send_back_as_dead_letter(
+    log: &mut TestLog,
+    position: Position,
+    queue: u32,
+    offset: u64,
+) -> CommandResult {
+    let Command::Back(back) = dead_letter_command(position) else {
         unreachable!()
     };
     let from = Some(("t".into(), queue, offset));
-    log.apply(Command::Back(Back { from, ..back }))
+    log.apply(Command::Back(SendBack { from, ..back }))
 }
 
-fn pop(log: &mut Log, count: u32) -> Vec<diwan_mq::state::Delivery> {
-    log.load("g", 0, 100);
-    let CommandResult::Popped(found) = log.apply(Command::Pop(Pop {
+fn load_and_pop(log: &mut TestLog, count: u32) -> Vec<diwan_mq::state::Delivery> {
+    log.load_records_if_needed("g", 0, 100);
+    let CommandResult::Popped(deliveries) = log.apply(Command::Pop(Pop {
         group: "g".into(),
         topic: "t".into(),
         queue: Some(0),
@@ -42,88 +47,99 @@ fn pop(log: &mut Log, count: u32) -> Vec<diwan_mq::state::Delivery> {
     })) else {
         unreachable!()
     };
-    found
+    deliveries
 }
 
 #[test]
-fn a_pop_group_receives_a_sealed_backlog_in_order_and_again_after_a_timeout() {
-    let mut log = Log::default();
-    let all: Vec<String> = (0..900).map(|number| number.to_string()).collect();
-    for bodies in all.chunks(300) {
-        let puts = bodies.iter().map(|it| Command::Put(message(it).into()));
+fn sealed_backlog_is_popped_in_order_and_redelivered_after_a_timeout() {
+    let mut log = TestLog::default();
+    let all_bodies: Vec<String> = (0..900).map(|number| number.to_string()).collect();
+    for bodies in all_bodies.chunks(300) {
+        let puts = bodies
+            .iter()
+            .map(|body| Command::Put(test_message(body).into()));
         log.apply_all(&puts.collect::<Vec<_>>());
         if bodies[0] == "0" {
             assert_eq!(
-                pop(&mut log, 1).len(),
+                load_and_pop(&mut log, 1).len(),
                 1,
                 "this message is never acknowledged"
             );
         }
-        log.seal();
+        log.seal_and_write();
     }
-    log.restore();
+    log.restore_from_snapshot();
     let mut received = Vec::new();
-    while let found @ [_, ..] = &pop(&mut log, 32)[..] {
-        received.extend(found.iter().map(|one| log.body(one.place)));
+    while let deliveries @ [_, ..] = &load_and_pop(&mut log, 32)[..] {
+        received.extend(deliveries.iter().map(|delivery| log.body(delivery.place)));
         log.apply(Command::Ack(
-            found.iter().map(|one| log.receipt("g", one)).collect(),
+            deliveries
+                .iter()
+                .map(|delivery| log.receipt_for("g", delivery))
+                .collect(),
         ));
     }
-    assert_eq!(received, all[1..]);
+    assert_eq!(received, all_bodies[1..]);
     assert!(
         log.snapshot().len() < 20_000,
         "consumed records are dropped"
     );
-    log.wait(2_000);
-    let again = pop(&mut log, 32);
-    assert_eq!((again.len(), log.body(again[0].place)), (1, "0".into()));
-    log.apply(Command::Bury(log.receipt("g", &again[0])));
+    log.advance_time(2_000);
+    let redelivered = load_and_pop(&mut log, 32);
+    assert_eq!(
+        (redelivered.len(), log.body(redelivered[0].place)),
+        (1, "0".into())
+    );
+    log.apply(Command::Bury(log.receipt_for("g", &redelivered[0])));
     drop_queue(&mut log, 0);
-    log.collect();
+    log.collect_garbage();
     assert_eq!(log.bodies("%DLQ%g", 0), ["0"]);
 }
 
 #[test]
 fn a_sealed_message_cannot_be_sent_back_after_it_has_expired() {
-    let mut log = Log::default();
-    let [early, late] = ["early", "late"].map(|body| log.put(message(body)).place);
-    log.seal();
-    assert_eq!(bury(&mut log, early, 0, 0), CommandResult::Done);
+    let mut log = TestLog::default();
+    let [early, late] = ["early", "late"].map(|body| log.put(test_message(body)).place);
+    log.seal_and_write();
+    assert_eq!(
+        send_back_as_dead_letter(&mut log, early, 0, 0),
+        CommandResult::Done
+    );
     drop_queue(&mut log, 0);
     let rejected = CommandResult::Refused(Rejection::OldReceipt);
-    assert_eq!(bury(&mut log, late, 0, 1), rejected);
+    assert_eq!(send_back_as_dead_letter(&mut log, late, 0, 1), rejected);
     log.apply(Command::DeleteTopic("t".into()));
     log.apply(Command::Topic(TopicConfig::new("t", 1)));
     for body in ["new", "newer"] {
-        log.put(message(body));
+        log.put(test_message(body));
     }
-    assert_eq!(bury(&mut log, late, 0, 1), rejected);
-    log.seal();
-    assert_eq!(bury(&mut log, late, 0, 1), rejected);
-    log.collect();
+    assert_eq!(send_back_as_dead_letter(&mut log, late, 0, 1), rejected);
+    log.seal_and_write();
+    assert_eq!(send_back_as_dead_letter(&mut log, late, 0, 1), rejected);
+    log.collect_garbage();
     assert_eq!(log.bodies("%DLQ%g", 0), ["early"]);
 }
 
 #[test]
 fn a_segment_that_would_lack_a_message_is_not_written() {
-    let mut log = Log::default();
-    log.put(message("a"));
+    let mut log = TestLog::default();
+    log.put(test_message("a"));
     log.apply(Command::Seal { through: 2 });
-    let state = log.state.lock().frozen();
+    let state = log.state.lock().frozen_view();
     let (segment, retained) = (state.first_unwritten().unwrap(), state.retained_in(2));
-    let content = (&state.unwritten(2).unwrap()[..], &retained);
+    let content = (&state.unwritten_runs(2).unwrap()[..], &retained);
     assert!(
         log.segments
             .store
-            .write(segment, content, [].into_iter())
+            .write_segment(segment, content, [].into_iter())
             .is_err()
     );
     assert!(log.segments.files().is_empty());
 }
 
 /// Reads everything that a segment with the messages `a` and `b` in queue 0 contains.
-fn read_all(log: &Log, segment: &Segment) -> Result<Vec<Vec<u8>>, SegmentError> {
-    let state = log.state.lock().frozen();
+fn read_all_bodies(log: &TestLog, segment: &Segment) -> Result<Vec<Vec<u8>>, SegmentError> {
+    let state = log.state.lock().frozen_view();
     let (reader, topic) = (log.segments.reader(&state), state.topic("t").unwrap());
     let found = reader.search(
         Some(&topic.config.name),
@@ -133,45 +149,49 @@ fn read_all(log: &Log, segment: &Segment) -> Result<Vec<Vec<u8>>, SegmentError> 
     )?;
     assert_eq!(found.len(), 1);
     let records = reader.records("t", 0, 0, 9)?.into_iter();
-    let read = |place| log.segments.store.message(segment, place, Access::Blocking);
+    let read = |position| {
+        log.segments
+            .store
+            .read_message(segment, position, Access::Blocking)
+    };
     records
-        .map(|(_, it)| Ok(read(it.place)?.unwrap().1.body.to_vec()))
+        .map(|(_, record)| Ok(read(record.place)?.unwrap().1.body.to_vec()))
         .collect()
 }
 
 #[test]
-fn every_fault_of_a_file_or_an_object_is_an_error_and_never_a_wrong_result() {
-    let mut log = Log::default();
-    log.put(message("a"));
-    log.put(message("b"));
-    let local = log.seal();
+fn file_and_object_faults_cause_errors_instead_of_wrong_results() {
+    let mut log = TestLog::default();
+    log.put(test_message("a"));
+    log.put(test_message("b"));
+    let local = log.seal_and_write();
     let path = log.segments.files().remove(0);
     let intact = fs::read(&path).unwrap();
     // The last four bytes are the checksum of the whole file, which only a transfer verifies.
-    for at in 0..intact.len() - 4 {
+    for offset in 0..intact.len() - 4 {
         let mut flipped = intact.clone();
-        flipped[at] ^= 1 << (at % 8);
-        for bytes in [&flipped[..], &intact[..at]] {
+        flipped[offset] ^= 1 << (offset % 8);
+        for bytes in [&flipped[..], &intact[..offset]] {
             fs::write(&path, bytes).unwrap();
             log.segments.reopen();
-            let read = read_all(&log, &local);
+            let read = read_all_bodies(&log, &local);
             assert!(
                 matches!(read, Err(SegmentError::Corrupt(..))),
-                "{at}: {read:?}"
+                "{offset}: {read:?}"
             );
         }
     }
     assert!(
-        log.upload(&local).is_err(),
+        log.upload_segment(&local).is_err(),
         "a corrupt file is not accepted as uploaded"
     );
     fs::write(&path, &intact).unwrap();
-    let tiered = log.upload(&local).unwrap();
+    let tiered = log.upload_segment(&local).unwrap();
 
     fs::write(&path, b"corrupt").unwrap();
     log.segments.reopen();
     assert_eq!(
-        read_all(&log, &tiered).unwrap(),
+        read_all_bodies(&log, &tiered).unwrap(),
         [b"a", b"b"],
         "the object replaces the file"
     );
@@ -179,11 +199,11 @@ fn every_fault_of_a_file_or_an_object_is_an_error_and_never_a_wrong_result() {
     let tier = log.segments.tier.clone();
     let mut read = || {
         log.segments.reopen();
-        read_all(&log, &tiered)
+        read_all_bodies(&log, &tiered)
     };
-    *tier.fault.lock().unwrap() = Fault::Down;
+    *tier.fault.lock().unwrap() = TierFault::Down;
     assert!(matches!(read(), Err(SegmentError::Unavailable(..))));
-    *tier.fault.lock().unwrap() = Fault::None;
+    *tier.fault.lock().unwrap() = TierFault::None;
     tier.objects
         .lock()
         .unwrap()
@@ -195,8 +215,8 @@ fn every_fault_of_a_file_or_an_object_is_an_error_and_never_a_wrong_result() {
 }
 
 /// A log under random commands and faults, with the expected content of its queues.
-struct Simulation {
-    log: Log,
+struct SealingSimulation {
+    log: TestLog,
     random: Random,
     /// Body and store time of each message.
     sent: BTreeMap<Position, (String, u64)>,
@@ -204,11 +224,11 @@ struct Simulation {
     queues: [BTreeMap<u64, Position>; 2],
     /// The half messages, each with its queue.
     halves: Vec<(Position, u32)>,
-    dead: Vec<String>,
+    dead_letters: Vec<String>,
 }
 
-impl Simulation {
-    fn send(&mut self) {
+impl SealingSimulation {
+    fn send_random_message(&mut self) {
         let (number, queue) = (self.sent.len(), self.random.below(2) as u32);
         let body = format!("{number}:{}", "x".repeat(self.random.below(9_000) as usize));
         let is_half = self.random.chance(1, 4);
@@ -218,7 +238,7 @@ impl Simulation {
             keys: vec![1 + number as u32 % 3],
             check_after_s: 1_000_000,
             due: DeliveryTime::Now,
-            ..message(&body)
+            ..test_message(&body)
         });
         self.sent.insert(stored.place, (body, self.log.now_ms));
         if is_half {
@@ -228,58 +248,68 @@ impl Simulation {
         }
     }
 
-    fn use_tier(&mut self) {
+    fn exercise_tier_with_fault(&mut self) {
         let faults = [
-            Fault::None,
-            Fault::None,
-            Fault::Down,
-            Fault::LostResponse,
-            Fault::FlippedBit,
-            Fault::Truncated,
+            TierFault::None,
+            TierFault::None,
+            TierFault::Down,
+            TierFault::LostResponse,
+            TierFault::FlippedBit,
+            TierFault::Truncated,
         ];
         let (fault, tier) = (*self.random.pick(&faults), self.log.segments.tier.clone());
         *tier.fault.lock().unwrap() = fault;
-        let state = self.log.state.lock().frozen();
+        let state = self.log.state.lock().frozen_view();
         for segment in state.segments().filter(|_| self.random.chance(1, 2)) {
             let store = &self.log.segments.store;
             if segment.object.is_none() {
                 assert!(store.delete_copy(segment).is_err());
-                if store.has(segment) {
-                    assert_eq!(self.log.upload(segment).is_ok(), fault == Fault::None);
+                if store.has_file(segment) {
+                    assert_eq!(
+                        self.log.upload_segment(segment).is_ok(),
+                        fault == TierFault::None
+                    );
                 }
-            } else if store.has(segment) && segment.last % 2 == 0 {
-                assert_eq!(store.keep_as_copy(segment).is_err(), fault == Fault::Down);
+            } else if store.has_file(segment) && segment.last % 2 == 0 {
+                assert_eq!(
+                    store.keep_as_copy(segment).is_err(),
+                    fault == TierFault::Down
+                );
             } else {
-                assert_eq!(store.delete_copy(segment).is_err(), fault == Fault::Down);
+                assert_eq!(
+                    store.delete_copy(segment).is_err(),
+                    fault == TierFault::Down
+                );
             }
         }
-        self.log.collect();
-        *tier.fault.lock().unwrap() = Fault::None;
+        self.log.collect_garbage();
+        *tier.fault.lock().unwrap() = TierFault::None;
     }
 
-    fn step(&mut self) {
-        self.log.wait(self.random.below(100));
+    fn run_random_step(&mut self) {
+        self.log.advance_time(self.random.below(100));
         let queue = self.random.below(2) as u32;
         let retained = &mut self.queues[queue as usize];
         let chosen = retained.iter().nth(self.random.below(4) as usize);
         match (
             self.random.below(16),
-            chosen.map(|(offset, place)| (*offset, *place)),
+            chosen.map(|(offset, position)| (*offset, *position)),
         ) {
             (0, _) if !self.halves.is_empty() => {
-                let ((place, queue), commit) = (self.halves.remove(0), self.random.chance(3, 4));
-                if let CommandResult::Stored(stored) =
-                    self.log.apply(Command::End { place, commit })
-                {
-                    self.queues[queue as usize].insert(stored.offset, place);
+                let ((position, queue), commit) = (self.halves.remove(0), self.random.chance(3, 4));
+                if let CommandResult::Stored(stored) = self.log.apply(Command::End {
+                    place: position,
+                    commit,
+                }) {
+                    self.queues[queue as usize].insert(stored.offset, position);
                 }
             }
-            (1, Some((offset, place))) => {
+            (1, Some((offset, position))) => {
                 assert_eq!(
-                    bury(&mut self.log, place, queue, offset),
+                    send_back_as_dead_letter(&mut self.log, position, queue, offset),
                     CommandResult::Done
                 );
-                self.dead.push(self.sent[&place].0.clone());
+                self.dead_letters.push(self.sent[&position].0.clone());
             }
             (2 | 3, Some((before, _))) => {
                 *retained = retained.split_off(&before);
@@ -294,92 +324,96 @@ impl Simulation {
                 self.log.apply(Command::Seal { through });
             }
             (5, _) => drop(self.log.write_segment()),
-            (6, _) => self.log.collect(),
-            (7, _) => self.use_tier(),
+            (6, _) => self.log.collect_garbage(),
+            (7, _) => self.exercise_tier_with_fault(),
             (8, _) => {
-                self.log.restore();
+                self.log.restore_from_snapshot();
                 self.log.segments.reopen();
             }
-            _ => self.send(),
+            _ => self.send_random_message(),
         }
     }
 
-    fn check(&self) {
-        let (log, state) = (&self.log, self.log.state.lock().frozen());
+    fn assert_matches_model(&self) {
+        let (log, state) = (&self.log, self.log.state.lock().frozen_view());
         let (reader, topic) = (log.segments.reader(&state), state.topic("t").unwrap());
         for (queue, expected) in (0..).zip(&self.queues) {
             let records = log.records("t", queue, 0).into_iter();
             assert_eq!(
-                BTreeMap::from_iter(records.map(|(at, it)| (at, it.place))),
+                BTreeMap::from_iter(records.map(|(offset, it)| (offset, it.place))),
                 *expected
             );
-            for (offset, place) in expected {
-                assert_eq!(log.body(*place), self.sent[place].0);
+            for (offset, position) in expected {
+                assert_eq!(log.body(*position), self.sent[position].0);
                 let found = reader
-                    .find(Some(&topic.config.name), *place)
+                    .find_message(Some(&topic.config.name), *position)
                     .unwrap()
                     .unwrap();
                 assert_eq!((found.queue, found.offset), (queue, *offset));
-                if let Some(diwan_mq::state::Location::Segment(segment, _)) = state.locate(*place) {
-                    let ms = reader.store.stored_ms(&segment, *place, Access::Blocking);
-                    assert_eq!(ms.unwrap(), Some(self.sent[place].1));
+                if let Some(diwan_mq::state::MessageLocation::Segment(segment, _)) =
+                    state.locate(*position)
+                {
+                    let ms = reader
+                        .store
+                        .stored_ms(&segment, *position, Access::Blocking);
+                    assert_eq!(ms.unwrap(), Some(self.sent[position].1));
                 }
             }
         }
-        for (place, _) in &self.halves {
-            assert_eq!(log.body(*place), self.sent[place].0);
+        for (position, _) in &self.halves {
+            assert_eq!(log.body(*position), self.sent[position].0);
         }
-        assert_eq!(log.bodies("%DLQ%g", 0), self.dead);
+        assert_eq!(log.bodies("%DLQ%g", 0), self.dead_letters);
         if state.first_unwritten().is_none() {
-            let is_queued = |place| {
+            let is_queued = |position| {
                 self.queues
                     .iter()
-                    .any(|it| it.values().any(|it| it == place))
+                    .any(|it| it.values().any(|it| it == position))
             };
             let keyed = self
                 .sent
                 .keys()
                 .step_by(3)
-                .filter(|place| is_queued(*place));
+                .filter(|position| is_queued(*position));
             let found = reader
                 .search(Some(&topic.config.name), &[1].into(), 0..=u64::MAX, 1_000)
                 .unwrap();
-            assert!(found.iter().rev().map(|it| &it.place).eq(keyed));
+            assert!(found.iter().rev().map(|it| &it.position).eq(keyed));
         }
     }
 }
 
 #[test]
-fn no_message_is_lost_under_sealing_rewrites_restarts_and_faults_of_the_tier() {
-    for seed in diwan_sim::seeds(0..8) {
+fn no_message_is_lost_under_sealing_restarts_and_tier_faults() {
+    for seed in diwan_sim::seed_range(0..8) {
         println!("seed {seed}");
-        let mut simulation = Simulation {
-            log: Log::default(),
+        let mut simulation = SealingSimulation {
+            log: TestLog::default(),
             random: Random::new(seed),
             sent: BTreeMap::new(),
             queues: Default::default(),
             halves: Vec::new(),
-            dead: Vec::new(),
+            dead_letters: Vec::new(),
         };
         for step in 0..400 {
-            simulation.step();
+            simulation.run_random_step();
             if step % 10 == 0 {
-                simulation.check();
+                simulation.assert_matches_model();
             }
         }
-        let Simulation {
+        let SealingSimulation {
             mut log, halves, ..
         } = simulation;
-        for (place, _) in halves {
+        for (position, _) in halves {
             log.apply(Command::End {
-                place,
+                place: position,
                 commit: false,
             });
         }
         for topic in ["t", "%DLQ%g"] {
             log.apply(Command::DeleteTopic(topic.into()));
         }
-        log.collect();
+        log.collect_garbage();
         assert!(log.segments.files().is_empty());
         assert!(log.segments.tier.objects.lock().unwrap().is_empty());
     }

@@ -7,16 +7,16 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use diwan_mq::segment::{Access, LogEntry, Reader, SegmentError, Store, Tier};
-use diwan_mq::state::{Broker, Command, Load, Segment};
+use diwan_mq::segment::{Access, IndexReader, LogEntry, SegmentError, SegmentStore, Tier};
+use diwan_mq::state::{Broker, Command, RecordLoad, Segment};
 use diwan_objects::ListedObject;
 use diwan_role::Epoch;
 use tempfile::TempDir;
 
-use crate::log::Log;
+use crate::log::TestLog;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Fault {
+pub enum TierFault {
     #[default]
     None,
     /// Every request fails.
@@ -32,21 +32,21 @@ pub enum Fault {
 #[derive(Default)]
 pub struct MemoryTier {
     pub objects: Mutex<BTreeMap<String, Vec<u8>>>,
-    pub fault: Mutex<Fault>,
+    pub fault: Mutex<TierFault>,
     /// The size of each read.
     pub reads: Mutex<Vec<u64>>,
 }
 
 impl MemoryTier {
-    fn fail_if(&self, fault: Fault) -> io::Result<()> {
+    fn fail_if(&self, fault: TierFault) -> io::Result<()> {
         if *self.fault.lock().unwrap() == fault {
             return Err(io::ErrorKind::TimedOut.into());
         }
         Ok(())
     }
 
-    fn with<T>(&self, object: &str, read: impl FnOnce(&[u8]) -> T) -> io::Result<T> {
-        self.fail_if(Fault::Down)?;
+    fn with_object<T>(&self, object: &str, read: impl FnOnce(&[u8]) -> T) -> io::Result<T> {
+        self.fail_if(TierFault::Down)?;
         let objects = self.objects.lock().unwrap();
         Ok(read(objects.get(object).ok_or(io::ErrorKind::NotFound)?))
     }
@@ -54,47 +54,48 @@ impl MemoryTier {
 
 impl Tier for MemoryTier {
     fn size(&self, object: &str) -> io::Result<u64> {
-        self.with(object, |bytes| bytes.len() as u64)
+        self.with_object(object, |bytes| bytes.len() as u64)
     }
 
     fn read(&self, object: &str, range: Range<u64>) -> io::Result<Bytes> {
         self.reads.lock().unwrap().push(range.end - range.start);
-        self.with(object, |bytes| {
-            let [start, end] = [range.start, range.end].map(|at| bytes.len().min(at as usize));
+        self.with_object(object, |bytes| {
+            let [start, end] =
+                [range.start, range.end].map(|offset| bytes.len().min(offset as usize));
             Bytes::copy_from_slice(&bytes[start..end])
         })
     }
 
     fn write(&self, object: &str, content: &mut dyn Read) -> io::Result<()> {
-        self.fail_if(Fault::Down)?;
+        self.fail_if(TierFault::Down)?;
         let mut bytes = Vec::new();
         content.read_to_end(&mut bytes)?;
         match *self.fault.lock().unwrap() {
             _ if bytes.is_empty() => {}
-            Fault::FlippedBit => bytes[20] ^= 1,
-            Fault::Truncated => drop(bytes.pop()),
+            TierFault::FlippedBit => bytes[20] ^= 1,
+            TierFault::Truncated => drop(bytes.pop()),
             _ => {}
         }
         self.objects.lock().unwrap().insert(object.into(), bytes);
-        self.fail_if(Fault::LostResponse)
+        self.fail_if(TierFault::LostResponse)
     }
 
     fn delete(&self, object: &str) -> io::Result<()> {
-        self.fail_if(Fault::Down)?;
+        self.fail_if(TierFault::Down)?;
         self.objects.lock().unwrap().remove(object);
         Ok(())
     }
 
     fn list(&self, directory: &str) -> Box<dyn Iterator<Item = io::Result<ListedObject>>> {
-        if let Err(error) = self.fail_if(Fault::Down) {
+        if let Err(error) = self.fail_if(TierFault::Down) {
             return Box::new(std::iter::once(Err(error)));
         }
 
         let objects = self.objects.lock().unwrap();
-        let inside = objects
+        let in_directory = objects
             .iter()
             .filter(|(name, _)| name.starts_with(directory));
-        let listed = inside.map(|(name, content)| ListedObject {
+        let listed = in_directory.map(|(name, content)| ListedObject {
             name: name.clone(),
             bytes: content.len() as u64,
         });
@@ -102,31 +103,31 @@ impl Tier for MemoryTier {
     }
 }
 
-pub struct Segments {
-    pub store: Store,
+pub struct TestSegmentStore {
+    pub store: SegmentStore,
     pub tier: Arc<MemoryTier>,
     directory: TempDir,
 }
 
-impl Default for Segments {
+impl Default for TestSegmentStore {
     fn default() -> Self {
         let (tier, directory) = (Arc::<MemoryTier>::default(), tempfile::tempdir().unwrap());
         Self {
-            store: Store::new(directory.path().to_owned(), Some(tier.clone())),
+            store: SegmentStore::new(directory.path().to_owned(), Some(tier.clone())),
             tier,
             directory,
         }
     }
 }
 
-impl Segments {
+impl TestSegmentStore {
     /// Empties the caches, as a restart does.
     pub fn reopen(&mut self) {
-        self.store = Store::new(self.directory.path().to_owned(), Some(self.tier.clone()));
+        self.store = SegmentStore::new(self.directory.path().to_owned(), Some(self.tier.clone()));
     }
 
-    pub fn reader<'a>(&'a self, state: &'a Broker) -> Reader<'a> {
-        Reader {
+    pub fn reader<'a>(&'a self, state: &'a Broker) -> IndexReader<'a> {
+        IndexReader {
             state,
             store: &self.store,
             access: Access::Blocking,
@@ -139,18 +140,18 @@ impl Segments {
     }
 }
 
-impl Log {
+impl TestLog {
     /// Seals all entries and writes the segment.
-    pub fn seal(&mut self) -> Segment {
+    pub fn seal_and_write(&mut self) -> Segment {
         let through = self.entries.len() as u64;
         self.apply(Command::Seal { through });
         while self.write_segment() {}
-        *self.state.lock().segment_of(through).unwrap()
+        *self.state.lock().segment_containing(through).unwrap()
     }
 
     /// Writes the oldest unwritten segment. Returns false if there is none.
     pub fn write_segment(&mut self) -> bool {
-        let state = self.state.lock().frozen();
+        let state = self.state.lock().frozen_view();
         let Some(segment) = state.first_unwritten() else {
             return false;
         };
@@ -162,25 +163,25 @@ impl Log {
             })
         });
         let (runs, retained) = (
-            state.unwritten(segment.last),
+            state.unwritten_runs(segment.last),
             state.retained_in(segment.last),
         );
         let content = (&runs.unwrap()[..], &retained);
         self.segments
             .store
-            .write(segment, content, entries)
+            .write_segment(segment, content, entries)
             .unwrap();
         self.state.lock().mark_written(segment.last);
         true
     }
 
-    pub fn collect(&mut self) {
-        let state = self.state.lock().frozen();
-        self.collect_as_of(&state);
+    pub fn collect_garbage(&mut self) {
+        let state = self.state.lock().frozen_view();
+        self.collect_garbage_as_of(&state);
     }
 
     /// Drops everything that `state` does not refer to. Later commands may have been applied.
-    pub fn collect_as_of(&mut self, state: &Broker) {
+    pub fn collect_garbage_as_of(&mut self, state: &Broker) {
         let retained = state.retained_bytes();
         for segment in state.segments() {
             let store = &self.segments.store;
@@ -188,49 +189,51 @@ impl Log {
                 if store
                     .inventory(Epoch::default())
                     .unwrap()
-                    .release(segment, 0)
+                    .release_segment(segment, 0)
                     .is_ok()
                 {
                     self.apply(Command::Forget(vec![segment.last]));
                 }
-            } else if segment.object.is_none() && store.has(segment) {
+            } else if segment.object.is_none() && store.has_file(segment) {
                 store
-                    .rewrite(segment, &state.retained_in(segment.last), u64::MAX)
+                    .rewrite_segment(segment, &state.retained_in(segment.last), u64::MAX)
                     .unwrap();
             }
         }
 
         let store = &self.segments.store;
-        let state = self.state.lock().frozen();
-        store.sweep(&state).unwrap();
+        let state = self.state.lock().frozen_view();
+        store.delete_forgotten_files(&state).unwrap();
 
         let reviewed = store.inventory(Epoch::default()).unwrap().review(&state, 0);
-        let is_down = *self.segments.tier.fault.lock().unwrap() == Fault::Down;
+        let is_down = *self.segments.tier.fault.lock().unwrap() == TierFault::Down;
         assert_eq!(reviewed.is_err(), is_down);
     }
 
     /// Uploads a segment and returns its new description.
-    pub fn upload(&mut self, segment: &Segment) -> Result<Segment, SegmentError> {
+    pub fn upload_segment(&mut self, segment: &Segment) -> Result<Segment, SegmentError> {
         let object = self.segments.store.upload(segment, &Epoch::default())?;
         let segment = segment.last;
         self.apply(Command::Tiered { segment, object });
-        Ok(*self.state.lock().segment_of(segment).unwrap())
+        Ok(*self.state.lock().segment_containing(segment).unwrap())
     }
 
     /// Loads up to `count` records of a queue of topic `t`, if the group's next pop needs them.
-    pub fn load(&mut self, group: &str, number: u32, count: usize) {
-        let state = self.state.lock().frozen();
+    pub fn load_records_if_needed(&mut self, group: &str, number: u32, count: usize) {
+        let state = self.state.lock().frozen_view();
         let queue = state.topic("t").unwrap().queue(number).unwrap();
         let progress = state.group(group).and_then(|it| it.progress("t", number));
         let now_ms = state.timeout_ms(self.now_ms);
-        let from =
-            progress.and_then(|it| it.postponed_to_load(queue, now_ms).or(it.to_load(queue, 1)));
+        let from = progress.and_then(|it| {
+            it.postponed_to_load(queue, now_ms)
+                .or(it.next_offset_to_load(queue, 1))
+        });
         if let Some(from) = from {
             let records = self
                 .segments
                 .reader(&state)
                 .records("t", number, from, count);
-            self.apply(Command::Load(Load {
+            self.apply(Command::Load(RecordLoad {
                 group: group.into(),
                 topic: "t".into(),
                 queue: number,

@@ -2,39 +2,39 @@
 
 use std::time::Duration;
 
-use diwan_mq::segment::{Access, AdoptionScope, Findings, Inventory, SegmentError};
+use diwan_mq::segment::{Access, AdoptionScope, ObjectInventory, ReviewFindings, SegmentError};
 use diwan_mq::state::{Broker, Command, Position, Segment};
 use diwan_role::Epoch;
 
-use crate::log::{Log, message};
+use crate::log::{TestLog, test_message};
 
 const DUE_MS: u64 = 5_000;
 
-fn original() -> Epoch {
+fn original_epoch() -> Epoch {
     Epoch::default()
 }
 
-fn restored(origin: &str) -> Epoch {
+fn restored_epoch(origin: &str) -> Epoch {
     Epoch::from_suffix(origin)
 }
 
 /// A segment with one message, which each cluster may upload.
-struct Fixture {
-    log: Log,
+struct TieredSegmentFixture {
+    log: TestLog,
     segment: Segment,
-    place: Position,
+    position: Position,
 }
 
-impl Fixture {
+impl TieredSegmentFixture {
     fn new() -> Self {
-        let mut log = Log::default();
-        log.put(message("order"));
-        let segment = log.seal();
-        let place = log.records("t", 0, 0)[0].1.place;
+        let mut log = TestLog::default();
+        log.put(test_message("order"));
+        let segment = log.seal_and_write();
+        let position = log.records("t", 0, 0)[0].1.place;
         Self {
             log,
             segment,
-            place,
+            position,
         }
     }
 
@@ -62,24 +62,24 @@ impl Fixture {
         }
     }
 
-    fn inventory(&self, cluster: &Epoch) -> Inventory {
+    fn inventory(&self, cluster: &Epoch) -> ObjectInventory {
         self.log.segments.store.inventory(cluster.clone()).unwrap()
     }
 
     fn release(&self, cluster: &Epoch) {
         self.inventory(cluster)
-            .release(&self.segment, DUE_MS)
+            .release_segment(&self.segment, DUE_MS)
             .unwrap();
     }
 
     /// Runs the review of a cluster that still needs the segment.
-    fn review(&self, cluster: &Epoch) -> Findings {
-        let state = self.log.state.lock().frozen();
+    fn review(&self, cluster: &Epoch) -> ReviewFindings {
+        let state = self.log.state.lock().frozen_view();
         self.inventory(cluster).review(&state, u64::MAX).unwrap()
     }
 
     /// Runs the review of a cluster that has forgotten the segment.
-    fn review_without_segment(&self, cluster: &Epoch, now_ms: u64) -> Findings {
+    fn review_without_segment(&self, cluster: &Epoch, now_ms: u64) -> ReviewFindings {
         self.inventory(cluster)
             .review(&Broker::default(), now_ms)
             .unwrap()
@@ -92,21 +92,25 @@ impl Fixture {
             .adopted
     }
 
-    fn keys(&self) -> Vec<String> {
+    fn object_keys(&self) -> Vec<String> {
         let objects = self.log.segments.tier.objects.lock().unwrap();
         objects.keys().cloned().collect()
     }
 
-    fn exists(&self, segment: &Segment) -> bool {
-        self.keys()
+    fn has_object(&self, segment: &Segment) -> bool {
+        self.object_keys()
             .contains(&segment.object_name(segment.object.unwrap()))
     }
 }
 
 #[test]
 fn a_released_object_stays_until_its_grace_period_has_ended() {
-    for cluster in [original(), restored("a"), restored("a").next(1, 2)] {
-        let fixture = Fixture::tiered_by(&cluster);
+    for cluster in [
+        original_epoch(),
+        restored_epoch("a"),
+        restored_epoch("a").next(1, 2),
+    ] {
+        let fixture = TieredSegmentFixture::tiered_by(&cluster);
         fixture.release(&cluster);
 
         let findings = fixture.review_without_segment(&cluster, DUE_MS - 1);
@@ -114,50 +118,54 @@ fn a_released_object_stays_until_its_grace_period_has_ended() {
             findings.released_bytes,
             fixture.segment.object.unwrap().bytes
         );
-        assert!(fixture.exists(&fixture.segment));
+        assert!(fixture.has_object(&fixture.segment));
 
         fixture.review_without_segment(&cluster, DUE_MS);
-        assert_eq!(fixture.keys(), [""; 0], "{cluster:?}");
+        assert_eq!(fixture.object_keys(), [""; 0], "{cluster:?}");
     }
 }
 
 #[test]
-fn an_object_stays_while_the_state_has_its_segment() {
-    let fixture = Fixture::tiered_by(&original());
-    fixture.release(&original());
+fn object_is_kept_while_the_state_refers_to_its_segment() {
+    let fixture = TieredSegmentFixture::tiered_by(&original_epoch());
+    fixture.release(&original_epoch());
 
-    assert_eq!(fixture.review(&original()), Findings::default());
-    assert!(fixture.exists(&fixture.segment));
+    assert_eq!(fixture.review(&original_epoch()), ReviewFindings::default());
+    assert!(fixture.has_object(&fixture.segment));
 }
 
 #[test]
-fn an_unrelated_cluster_leaves_an_object_alone() {
-    let fixture = Fixture::tiered_by(&original());
+fn unrelated_cluster_does_not_delete_an_object() {
+    let fixture = TieredSegmentFixture::tiered_by(&original_epoch());
 
-    for unrelated in [original(), original().next(1, 2), restored("a")] {
+    for unrelated in [
+        original_epoch(),
+        original_epoch().next(1, 2),
+        restored_epoch("a"),
+    ] {
         fixture.review_without_segment(&unrelated, u64::MAX);
-        assert_eq!(fixture.keys().len(), 1, "{unrelated:?}");
+        assert_eq!(fixture.object_keys().len(), 1, "{unrelated:?}");
     }
 }
 
 #[test]
 fn only_the_owner_and_its_later_epochs_delete_an_object() {
-    let recovered = original().next(1, 2);
+    let recovered = original_epoch().next(1, 2);
     for (owner, cluster, is_deleted) in [
-        (original(), restored("a"), false),
-        (restored("a"), original(), false),
-        (restored("a"), restored("b"), false),
-        (restored("a"), recovered.clone(), false),
-        (recovered.clone(), original(), false),
-        (original(), recovered.clone(), true),
-        (restored("a"), restored("a").next(1, 2), true),
+        (original_epoch(), restored_epoch("a"), false),
+        (restored_epoch("a"), original_epoch(), false),
+        (restored_epoch("a"), restored_epoch("b"), false),
+        (restored_epoch("a"), recovered.clone(), false),
+        (recovered.clone(), original_epoch(), false),
+        (original_epoch(), recovered.clone(), true),
+        (restored_epoch("a"), restored_epoch("a").next(1, 2), true),
     ] {
-        let fixture = Fixture::tiered_by(&owner);
+        let fixture = TieredSegmentFixture::tiered_by(&owner);
         fixture.release(&cluster);
         fixture.review_without_segment(&cluster, DUE_MS);
 
         assert_eq!(
-            fixture.exists(&fixture.segment),
+            fixture.has_object(&fixture.segment),
             !is_deleted,
             "{owner:?}, {cluster:?}"
         );
@@ -166,36 +174,37 @@ fn only_the_owner_and_its_later_epochs_delete_an_object() {
 
 #[test]
 fn clusters_that_upload_the_same_segment_get_separate_objects() {
-    let mut fixture = Fixture::new();
-    let clusters = [original(), restored("a"), restored("b")];
+    let mut fixture = TieredSegmentFixture::new();
+    let clusters = [original_epoch(), restored_epoch("a"), restored_epoch("b")];
     let uploads = clusters.each_ref().map(|cluster| fixture.upload(cluster));
     fixture.log.segments.store.delete_copy(&uploads[0]).unwrap();
 
     let objects = fixture
-        .keys()
+        .object_keys()
         .into_iter()
         .filter(|key| key.ends_with(".seg"));
     assert_eq!(objects.count(), clusters.len());
 
     for (cluster, upload) in clusters.iter().zip(&uploads) {
         fixture.log.segments.reopen();
-        let read = fixture
-            .log
-            .segments
-            .store
-            .message(upload, fixture.place, Access::Blocking);
+        let read =
+            fixture
+                .log
+                .segments
+                .store
+                .read_message(upload, fixture.position, Access::Blocking);
         assert_eq!(read.unwrap().unwrap().1.body, "order");
 
         fixture.release(cluster);
         fixture.review_without_segment(cluster, DUE_MS);
-        assert!(!fixture.exists(upload));
+        assert!(!fixture.has_object(upload));
     }
-    assert_eq!(fixture.keys(), [""; 0]);
+    assert_eq!(fixture.object_keys(), [""; 0]);
 }
 
 #[test]
 fn a_restored_cluster_uploads_no_corrupt_file() {
-    let fixture = Fixture::new();
+    let fixture = TieredSegmentFixture::new();
     let path = &fixture.log.segments.files()[0];
     let intact = std::fs::read(path).unwrap();
 
@@ -208,77 +217,77 @@ fn a_restored_cluster_uploads_no_corrupt_file() {
             .log
             .segments
             .store
-            .upload(&fixture.segment, &restored("a"));
+            .upload(&fixture.segment, &restored_epoch("a"));
         assert!(
             matches!(upload, Err(SegmentError::Corrupt(..))),
             "byte {index}"
         );
     }
-    assert_eq!(fixture.keys(), [""; 0]);
+    assert_eq!(fixture.object_keys(), [""; 0]);
 }
 
 #[test]
-fn a_copy_reports_the_deletion_of_an_inherited_object_before_and_after_it_happens() {
-    let fixture = Fixture::tiered_by(&original());
+fn restored_cluster_reports_endangered_and_missing_inherited_objects() {
+    let fixture = TieredSegmentFixture::tiered_by(&original_epoch());
     let report = || {
-        let findings = fixture.review(&restored("a"));
+        let findings = fixture.review(&restored_epoch("a"));
         [findings.inherited, findings.endangered, findings.missing]
     };
     assert_eq!(report(), [1, 0, 0]);
 
-    fixture.release(&original());
+    fixture.release(&original_epoch());
     assert_eq!(report(), [1, 1, 0]);
 
-    fixture.review_without_segment(&original(), DUE_MS);
+    fixture.review_without_segment(&original_epoch(), DUE_MS);
     assert_eq!(report(), [0, 0, 1]);
 }
 
 #[test]
-fn the_members_that_a_recovery_left_out_delete_nothing_that_the_new_epoch_needs() {
-    let fixture = Fixture::tiered_by(&original());
-    let recovered = original().next(1, 2);
+fn superseded_epoch_cannot_delete_objects_of_the_recovered_cluster() {
+    let fixture = TieredSegmentFixture::tiered_by(&original_epoch());
+    let recovered = original_epoch().next(1, 2);
 
-    fixture.release(&original());
-    assert_eq!(fixture.review(&recovered), Findings::default());
-    fixture.release(&original());
-    fixture.review_without_segment(&original(), u64::MAX);
+    fixture.release(&original_epoch());
+    assert_eq!(fixture.review(&recovered), ReviewFindings::default());
+    fixture.release(&original_epoch());
+    fixture.review_without_segment(&original_epoch(), u64::MAX);
 
-    assert!(fixture.exists(&fixture.segment));
+    assert!(fixture.has_object(&fixture.segment));
 }
 
 #[test]
 fn an_adoption_cancels_the_deletion_and_transfers_the_right_to_delete() {
-    let fixture = Fixture::tiered_by(&original());
-    let state = fixture.log.state.lock().frozen();
-    let copy = restored("a");
-    fixture.release(&original());
+    let fixture = TieredSegmentFixture::tiered_by(&original_epoch());
+    let state = fixture.log.state.lock().frozen_view();
+    let copy = restored_epoch("a");
+    fixture.release(&original_epoch());
 
     assert_eq!(fixture.adopt(&copy, &state, AdoptionScope::Needed), 1);
     assert_eq!(fixture.adopt(&copy, &state, AdoptionScope::Needed), 0);
-    assert_eq!(fixture.review(&copy), Findings::default());
-    for cluster in [&original(), &copy] {
+    assert_eq!(fixture.review(&copy), ReviewFindings::default());
+    for cluster in [&original_epoch(), &copy] {
         fixture.review_without_segment(cluster, u64::MAX);
-        assert!(fixture.exists(&fixture.segment));
+        assert!(fixture.has_object(&fixture.segment));
     }
 
     fixture.release(&copy);
     fixture.review_without_segment(&copy, DUE_MS);
-    assert_eq!(fixture.keys(), [""; 0]);
+    assert_eq!(fixture.object_keys(), [""; 0]);
 }
 
 #[test]
 fn an_object_that_the_state_does_not_need_is_adopted_only_on_request() {
-    let fixture = Fixture::tiered_by(&original());
+    let fixture = TieredSegmentFixture::tiered_by(&original_epoch());
     let empty = Broker::default();
-    let copy = restored("a");
+    let copy = restored_epoch("a");
     assert_eq!(fixture.adopt(&copy, &empty, AdoptionScope::Needed), 0);
 
-    let all = AdoptionScope::All { due_ms: DUE_MS };
-    assert_eq!(fixture.adopt(&copy, &empty, all), 1);
-    assert_eq!(fixture.adopt(&copy, &empty, all), 0);
+    let scope_all = AdoptionScope::All { due_ms: DUE_MS };
+    assert_eq!(fixture.adopt(&copy, &empty, scope_all), 1);
+    assert_eq!(fixture.adopt(&copy, &empty, scope_all), 0);
     fixture.review_without_segment(&copy, DUE_MS - 1);
-    assert!(fixture.exists(&fixture.segment));
+    assert!(fixture.has_object(&fixture.segment));
 
     fixture.review_without_segment(&copy, DUE_MS);
-    assert_eq!(fixture.keys(), [""; 0]);
+    assert_eq!(fixture.object_keys(), [""; 0]);
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use diwan_mq::segment::{Access, SegmentError};
 use diwan_mq::state::{Command, Put, Segment};
 
-use crate::log::{Log, message};
+use crate::log::{TestLog, test_message};
 
 const BODY_BYTES: usize = 2 << 10;
-const MESSAGES: u64 = 12_000;
+const MESSAGE_COUNT: u64 = 12_000;
 const MIB: u64 = 1 << 20;
 
 fn numbered_body(number: u64) -> String {
@@ -16,12 +16,12 @@ fn numbered_body(number: u64) -> String {
 }
 
 /// Returns a log whose messages alternate between `queues` queues, and exist only in one object.
-fn tiered_log(queues: u64) -> (Log, Segment) {
-    let mut log = Log::default();
-    for first in (0..MESSAGES).step_by(500) {
+fn tiered_log(queues: u64) -> (TestLog, Segment) {
+    let mut log = TestLog::default();
+    for first in (0..MESSAGE_COUNT).step_by(500) {
         let puts = (first..first + 500).map(|number| Put {
             queue: (number % queues) as u32,
-            ..message(&numbered_body(number))
+            ..test_message(&numbered_body(number))
         });
         log.apply_all(
             &puts
@@ -30,35 +30,35 @@ fn tiered_log(queues: u64) -> (Log, Segment) {
         );
     }
 
-    let local = log.seal();
-    let segment = log.upload(&local).unwrap();
+    let local = log.seal_and_write();
+    let segment = log.upload_segment(&local).unwrap();
     log.segments.store.delete_copy(&segment).unwrap();
     take_reads(&log);
     (log, segment)
 }
 
 /// Returns the number and the total size of the requests since the last call.
-fn take_reads(log: &Log) -> (usize, u64) {
+fn take_reads(log: &TestLog) -> (usize, u64) {
     let reads = std::mem::take(&mut *log.segments.tier.reads.lock().unwrap());
     (reads.len(), reads.iter().sum())
 }
 
 /// Reads a message of queue 0 as a consumer does.
-fn read_body(log: &Log, segment: &Segment, offset: u64) -> Result<Vec<u8>, SegmentError> {
-    let state = log.state.lock().frozen();
+fn read_body(log: &TestLog, segment: &Segment, offset: u64) -> Result<Vec<u8>, SegmentError> {
+    let state = log.state.lock().frozen_view();
     let (_, record) = log.segments.reader(&state).records("t", 0, offset, 1)?[0];
-    let found = log
+    let message = log
         .segments
         .store
-        .message(segment, record.place, Access::Blocking)?;
-    Ok(found.unwrap().1.body.to_vec())
+        .read_message(segment, record.place, Access::Blocking)?;
+    Ok(message.unwrap().1.body.to_vec())
 }
 
 #[test]
 fn a_sequential_consumer_needs_few_requests_and_skips_other_queues() {
     for queues in [1, 2] {
         let (log, segment) = tiered_log(queues);
-        for offset in 0..MESSAGES / queues {
+        for offset in 0..MESSAGE_COUNT / queues {
             assert!(
                 read_body(&log, &segment, offset).unwrap()
                     == numbered_body(offset * queues).as_bytes()

@@ -2,16 +2,16 @@
 
 use diwan_mq::state::{Command, DeliveryTime, Put, RETENTION_ATTRIBUTE, TopicConfig};
 
-use crate::log::{Log, message};
-use crate::retention::{commit, expire, expire_with_limit};
+use crate::log::{TestLog, test_message};
+use crate::retention::{commit_offset, run_expiry, run_expiry_with_limit};
 
 const HOUR_MS: u64 = 3_600_000;
-const DEFAULT_MS: u64 = 72 * HOUR_MS;
+const DEFAULT_RETENTION_MS: u64 = 72 * HOUR_MS;
 /// The name of each topic is also the value of its attribute.
 const TOPICS: [&str; 5] = ["1", "720", "-1", "0", "invalid"];
 
-fn log_with_topics(is_sealed: bool) -> Log {
-    let mut log = Log::default();
+fn log_with_topics(is_sealed: bool) -> TestLog {
+    let mut log = TestLog::default();
     for name in TOPICS {
         log.apply(Command::Topic(TopicConfig {
             attributes: [(RETENTION_ATTRIBUTE.to_owned(), name.to_owned())].into(),
@@ -20,17 +20,17 @@ fn log_with_topics(is_sealed: bool) -> Log {
         log.put(Put {
             topic: name.into(),
             keys: vec![7],
-            ..message("x")
+            ..test_message("x")
         });
     }
 
     if is_sealed {
-        log.seal();
+        log.seal_and_write();
     }
     log
 }
 
-fn topics_with_messages(log: &Log) -> Vec<&'static str> {
+fn topics_with_messages(log: &TestLog) -> Vec<&'static str> {
     let topics = TOPICS.into_iter();
     topics
         .filter(|name| !log.bodies(name, 0).is_empty())
@@ -38,16 +38,16 @@ fn topics_with_messages(log: &Log) -> Vec<&'static str> {
 }
 
 #[test]
-fn each_topic_keeps_its_messages_for_its_own_time() {
+fn each_topic_applies_its_own_retention_time() {
     for is_sealed in [false, true] {
         let mut log = log_with_topics(is_sealed);
         let mut last_hours = TOPICS.map(|_| 0);
 
         for hour in 1..=730 {
-            log.wait(HOUR_MS);
-            expire(&mut log, DEFAULT_MS);
+            log.advance_time(HOUR_MS);
+            run_expiry(&mut log, DEFAULT_RETENTION_MS);
             for name in topics_with_messages(&log) {
-                last_hours[TOPICS.iter().position(|it| *it == name).unwrap()] = hour;
+                last_hours[TOPICS.iter().position(|topic| *topic == name).unwrap()] = hour;
             }
         }
 
@@ -62,32 +62,32 @@ fn each_topic_keeps_its_messages_for_its_own_time() {
 #[test]
 fn a_message_is_found_by_its_key_beyond_the_default_retention_time() {
     let mut log = log_with_topics(false);
-    log.wait(100 * HOUR_MS);
-    expire(&mut log, DEFAULT_MS);
+    log.advance_time(100 * HOUR_MS);
+    run_expiry(&mut log, DEFAULT_RETENTION_MS);
 
     let state = log.state.lock();
-    let place = state
+    let position = state
         .topic("720")
         .unwrap()
         .queue(0)
         .unwrap()
-        .unsealed(0)
+        .unsealed_record(0)
         .unwrap()
         .place;
-    assert!(state.unsealed_keys().any(|key| key == (7, place)));
+    assert!(state.unsealed_keys().any(|key| key == (7, position)));
 }
 
 #[test]
-fn a_full_disk_shortens_every_retention_time_but_spares_unconsumed_messages() {
+fn full_disk_shortens_retention_but_keeps_unconsumed_messages() {
     let mut log = log_with_topics(false);
-    log.put(message("unconsumed"));
-    commit(&mut log, "g", 0, 0);
-    log.wait(10 * HOUR_MS);
+    log.put(test_message("unconsumed"));
+    commit_offset(&mut log, "g", 0, 0);
+    log.advance_time(10 * HOUR_MS);
 
-    expire_with_limit(&mut log, DEFAULT_MS, Some(20 * HOUR_MS));
+    run_expiry_with_limit(&mut log, DEFAULT_RETENTION_MS, Some(20 * HOUR_MS));
     assert_eq!(topics_with_messages(&log), TOPICS[1..]);
 
-    expire_with_limit(&mut log, DEFAULT_MS, Some(5 * HOUR_MS));
+    run_expiry_with_limit(&mut log, DEFAULT_RETENTION_MS, Some(5 * HOUR_MS));
     assert!(topics_with_messages(&log).is_empty());
     assert_eq!(log.bodies("t", 0), ["unconsumed"]);
 }
@@ -95,39 +95,39 @@ fn a_full_disk_shortens_every_retention_time_but_spares_unconsumed_messages() {
 #[test]
 fn the_retention_of_a_consumed_delayed_message_starts_at_its_delivery() {
     for is_sealed in [false, true] {
-        let mut log = Log::default();
+        let mut log = TestLog::default();
         log.put(Put {
             due: DeliveryTime::After(100 * HOUR_MS),
-            ..message("late")
+            ..test_message("late")
         });
-        log.wait(100 * HOUR_MS);
-        commit(&mut log, "g", 0, 1);
+        log.advance_time(100 * HOUR_MS);
+        commit_offset(&mut log, "g", 0, 1);
         if is_sealed {
-            log.seal();
+            log.seal_and_write();
         }
 
-        log.wait(71 * HOUR_MS);
-        expire(&mut log, DEFAULT_MS);
+        log.advance_time(71 * HOUR_MS);
+        run_expiry(&mut log, DEFAULT_RETENTION_MS);
         assert_eq!(log.bodies("t", 0), ["late"]);
 
-        log.wait(2 * HOUR_MS);
-        expire(&mut log, DEFAULT_MS);
+        log.advance_time(2 * HOUR_MS);
+        run_expiry(&mut log, DEFAULT_RETENTION_MS);
         assert!(log.bodies("t", 0).is_empty());
     }
 }
 
 #[test]
 fn the_state_does_not_grow_with_each_second_of_retained_delayed_messages() {
-    let mut log = Log::default();
+    let mut log = TestLog::default();
     let mut snapshot_bytes_after = |seconds: u64| {
         for _ in 0..seconds {
             log.put(Put {
                 due: DeliveryTime::After(500),
-                ..message("x")
+                ..test_message("x")
             });
-            log.wait(1_000);
+            log.advance_time(1_000);
         }
-        log.seal();
+        log.seal_and_write();
         log.snapshot().len()
     };
 

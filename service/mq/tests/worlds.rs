@@ -8,18 +8,19 @@ use std::sync::Arc;
 
 use diwan_log::LogTime;
 use diwan_mq::state::{
-    Broker, Checks, Command, CommandResult, DeliveryTime, GroupConfig, Load, Object, Pop, Position,
-    Postpone, Put, Receipt, Record, Records, Release, TopicConfig, Unique, VERSION,
+    Broker, CheckSchedule, Command, CommandResult, DeduplicationKey, DeliveryTime, GroupConfig,
+    IndexRecord, Pop, Position, Postpone, Put, Receipt, RecordLoad, RecordLookup, Release,
+    TieredObject, TopicConfig, VERSION,
 };
 use diwan_sim::Random;
-use diwan_sim::service::{Script, live};
+use diwan_sim::service::{Script, run_simulation};
 
-use crate::log::message;
+use crate::log::test_message;
 
 const QUEUES: u32 = 3;
-const GROUPS: [&str; 2] = ["any order", "in order"];
+const POP_GROUPS: [&str; 2] = ["any order", "in order"];
 /// Name of the group whose consumers commit their own offsets.
-const READERS: &str = "by offsets";
+const PULL_GROUP: &str = "by offsets";
 /// A run has about 120 steps. No node sends checks, so the undecided half messages would keep it
 /// running. They are given up at a step by which all earlier decisions have been applied.
 const LAST_DECISION_STEP: u32 = 70;
@@ -27,18 +28,18 @@ const LAST_CHECK_STEP: u32 = 85;
 
 /// Simulated producers and consumers.
 #[derive(Clone, Default)]
-struct World {
+struct QueueScript {
     messages: u32,
     /// Numbers of the messages that must end up in a queue.
-    promised: BTreeSet<u32>,
+    acknowledged_sends: BTreeSet<u32>,
     halves: Vec<(u32, Position)>,
     /// Outcome of each decided transaction, by message number. True means committed.
     decided: BTreeMap<u32, bool>,
-    given: Vec<Receipt>,
+    in_flight: Vec<Receipt>,
     /// Number of pops so far. It is also the ID of the last one.
     pops: u64,
     /// Group, queue and offset of each message that was, or may have been, acknowledged.
-    done: BTreeSet<(usize, u32, u64)>,
+    acknowledged_deliveries: BTreeSet<(usize, u32, u64)>,
     /// Latest observed time of the log, in milliseconds.
     now_ms: u64,
     offset_ms: i64,
@@ -46,71 +47,75 @@ struct World {
     /// Earliest time at which each message may become visible, by message number.
     not_before_ms: BTreeMap<u32, u64>,
     /// Offset up to which each queue has been checked.
-    seen: BTreeMap<u32, u64>,
+    checked_offsets: BTreeMap<u32, u64>,
     /// Last observed offset of each group in each queue.
     offsets: BTreeMap<(usize, u32), u64>,
     /// Queue and offset of each commit that the pull consumers sent.
-    said: BTreeSet<(u32, u64)>,
+    sent_commits: BTreeSet<(u32, u64)>,
     /// A seeded bug: unique IDs are ignored, so retries are not deduplicated.
-    forgets: bool,
+    ignores_unique_ids: bool,
     /// A seeded bug: delayed messages become visible slightly earlier than expected.
-    hurries: bool,
+    expects_later_delivery: bool,
     /// A seeded bug: the leader forgets segments that have retained messages.
     drops_segments: bool,
     step: u32,
     /// The newest entry that has been observed.
     newest: u64,
     /// The records of each queue. They replace the files of the segments.
-    records: BTreeMap<u32, Vec<Record>>,
+    records: BTreeMap<u32, Vec<IndexRecord>>,
     /// The storage commands that the last scan produced. Other commands overtake them.
-    storage: Vec<Command>,
+    storage_commands: Vec<Command>,
 }
 
-impl World {
+impl QueueScript {
     fn next_pop_id(&mut self) -> u64 {
         self.pops += 1;
         self.pops
     }
 
     /// Returns the records that have entered a queue since the last observation.
-    fn new_records(&self, state: &Broker, queue: u32) -> Vec<Record> {
-        let (known, mut new) = (self.records.get(&queue).map_or(0, Vec::len), Vec::new());
-        while let Records::InMemory(more) =
-            state.records("t", queue, (known + new.len()) as u64, 100)
-            && !more.is_empty()
+    fn new_records(&self, state: &Broker, queue: u32) -> Vec<IndexRecord> {
+        let (known_count, mut new_entries) =
+            (self.records.get(&queue).map_or(0, Vec::len), Vec::new());
+        while let RecordLookup::InMemory(page) =
+            state.look_up_records("t", queue, (known_count + new_entries.len()) as u64, 100)
+            && !page.is_empty()
         {
-            new.extend(more.into_iter().map(|(_, record)| record));
+            new_entries.extend(page.into_iter().map(|(_, record)| record));
         }
-        new
+        new_entries
     }
 
     /// Checks that every retained message has bytes, and plans the next storage commands.
     fn observe_storage(&mut self, state: &Broker) -> Result<(), String> {
-        self.newest = state.newest();
-        if !self.storage.is_empty() {
+        self.newest = state.last_applied_index();
+        if !self.storage_commands.is_empty() {
             return Ok(());
         }
-        self.has_all_bytes(state)?;
+        self.check_all_bytes_exist(state)?;
         let retained = state.retained_bytes();
         let numbers = state.segments().map(|segment| segment.last);
         let unneeded = numbers.filter(|it| self.drops_segments || !retained.contains_key(it));
-        self.storage.push(Command::Forget(unneeded.collect()));
+        self.storage_commands
+            .push(Command::Forget(unneeded.collect()));
         if let Some(segment) = state.segments().find(|it| it.object.is_none()) {
-            let object = Object {
+            let object = TieredObject {
                 bytes: 1,
                 checksum: 1,
             };
             let segment = segment.last;
-            self.storage.push(Command::Tiered { segment, object });
+            self.storage_commands
+                .push(Command::Tiered { segment, object });
         }
         for (name, group) in state.groups() {
-            for (_, number, progress) in group.all().filter(|(topic, ..)| ***topic == *"t") {
+            for (_, number, progress) in group.all_progress().filter(|(topic, ..)| ***topic == *"t")
+            {
                 let queue = state.topic("t").unwrap().queue(number).unwrap();
                 let postponed = progress.postponed_to_load(queue, state.timeout_ms(self.now_ms));
-                if let Some(from) = postponed.or(progress.to_load(queue, 1)) {
+                if let Some(from) = postponed.or(progress.next_offset_to_load(queue, 1)) {
                     // Every third read of an index fails.
                     if (self.newest + from).is_multiple_of(3) {
-                        self.storage.push(Command::Postpone(Postpone {
+                        self.storage_commands.push(Command::Postpone(Postpone {
                             group: name.clone(),
                             topic: "t".into(),
                             queue: number,
@@ -119,7 +124,7 @@ impl World {
                         continue;
                     }
                     let run = queue.run_at(from).unwrap();
-                    self.storage.push(Command::Load(Load {
+                    self.storage_commands.push(Command::Load(RecordLoad {
                         group: name.clone(),
                         topic: "t".into(),
                         queue: number,
@@ -133,59 +138,59 @@ impl World {
         Ok(())
     }
 
-    fn has_all_bytes(&self, state: &Broker) -> Result<(), String> {
+    fn check_all_bytes_exist(&self, state: &Broker) -> Result<(), String> {
         let queues = state.topics().flat_map(|(_, topic)| topic.queues());
         let unsealed = queues.flat_map(|(_, queue)| queue.unsealed_from(0).map(|(_, it)| it.place));
         let queued = self.records.values().flatten().map(|record| record.place);
-        let timed = state.timed().map(|(_, place, _)| place);
-        let halves = state.halves().map(|(place, _)| place);
-        let mut places = unsealed.chain(queued).chain(timed).chain(halves);
-        match places.find(|place| state.locate(*place).is_none()) {
-            Some(place) => Err(format!("the bytes of {place:?} have been deleted")),
+        let timed = state.delayed_messages().map(|(_, position, _)| position);
+        let halves = state.half_messages().map(|(position, _)| position);
+        let mut positions = unsealed.chain(queued).chain(timed).chain(halves);
+        match positions.find(|position| state.locate(*position).is_none()) {
+            Some(position) => Err(format!("the bytes of {position:?} have been deleted")),
             None => Ok(()),
         }
     }
 }
 
-fn number_of(put: &Put) -> u32 {
+fn message_number(put: &Put) -> u32 {
     put.id
 }
 
-impl Script for World {
+impl Script for QueueScript {
     type Service = Broker;
 
     fn version(&self) -> u32 {
         VERSION
     }
 
-    fn service(&self) -> Broker {
+    fn initial_service(&self) -> Broker {
         Broker::default()
     }
 
-    fn command(&mut self, random: &mut Random) -> Command {
+    fn next_command(&mut self, random: &mut Random) -> Command {
         self.step += 1;
         match self.step {
             1 => return Command::Topic(TopicConfig::new("t", QUEUES)),
             2 | 3 => {
-                let nth = self.step as usize - 2;
+                let index = self.step as usize - 2;
                 return Command::Group(GroupConfig {
-                    is_ordered: nth == 1,
+                    is_ordered: index == 1,
                     // The order check relies on acknowledgements, so the ordered group must have no
                     // dead letters.
-                    retries_max: if nth == 1 { u32::MAX } else { 2 },
-                    ..GroupConfig::new(GROUPS[nth])
+                    retries_max: if index == 1 { u32::MAX } else { 2 },
+                    ..GroupConfig::new(POP_GROUPS[index])
                 });
             }
             LAST_CHECK_STEP => {
-                return Command::Checks(Checks {
+                return Command::Checks(CheckSchedule {
                     count_max: 0,
-                    ..Checks::default()
+                    ..CheckSchedule::default()
                 });
             }
             _ => {}
         }
         if random.chance(1, 3)
-            && let Some(command) = self.storage.pop()
+            && let Some(command) = self.storage_commands.pop()
         {
             return command;
         }
@@ -196,7 +201,7 @@ impl Script for World {
             0..=5 => {
                 self.messages += 1;
                 let number = self.messages;
-                let unique = Unique {
+                let unique = DeduplicationKey {
                     id: u128::from(number).to_be_bytes(),
                     body_crc: 0,
                 };
@@ -204,34 +209,46 @@ impl Script for World {
                     0 => random.below(20_000),
                     _ => 0,
                 };
-                let hurry_ms = if self.hurries { 1_000 } else { 0 };
+                let hurry_ms = if self.expects_later_delivery {
+                    1_000
+                } else {
+                    0
+                };
                 self.not_before_ms
                     .insert(number, self.now_ms + after_ms + hurry_ms);
                 Command::Put(Arc::new(Put {
                     queue: random.below(QUEUES.into()) as u32,
                     id: number,
-                    unique: (!self.forgets).then_some(unique),
+                    unique: (!self.ignores_unique_ids).then_some(unique),
                     due: match after_ms {
                         0 => DeliveryTime::Now,
                         after_ms => DeliveryTime::After(after_ms),
                     },
                     is_half: random.chance(1, 4) && self.step < LAST_DECISION_STEP,
-                    ..message(&number.to_string())
+                    ..test_message(&number.to_string())
                 }))
             }
             6 | 7 if !self.halves.is_empty() && self.step < LAST_DECISION_STEP => {
-                let nth = random.below(self.halves.len() as u64) as usize;
-                let (number, place) = self.halves.swap_remove(nth);
+                let index = random.below(self.halves.len() as u64) as usize;
+                let (number, position) = self.halves.swap_remove(index);
                 let commit = random.chance(1, 2);
                 self.decided.insert(number, commit);
-                Command::End { place, commit }
+                Command::End {
+                    place: position,
+                    commit,
+                }
             }
-            8 | 9 if !self.given.is_empty() => {
-                let nth = random.below(self.given.len() as u64) as usize;
-                let receipt = self.given.swap_remove(nth);
-                let group = GROUPS.iter().position(|group| **group == *receipt.group);
-                self.done
-                    .insert((group.unwrap(), receipt.queue, receipt.offset));
+            8 | 9 if !self.in_flight.is_empty() => {
+                let index = random.below(self.in_flight.len() as u64) as usize;
+                let receipt = self.in_flight.swap_remove(index);
+                let group = POP_GROUPS
+                    .iter()
+                    .position(|group| **group == *receipt.group);
+                self.acknowledged_deliveries.insert((
+                    group.unwrap(),
+                    receipt.queue,
+                    receipt.offset,
+                ));
                 Command::Ack(vec![receipt])
             }
             // Simulate a period without a leader.
@@ -241,22 +258,23 @@ impl Script for World {
             },
             10 => {
                 let queue = random.below(QUEUES.into()) as u32;
-                let offset = random.below(1 + self.seen.get(&queue).copied().unwrap_or(0));
-                self.said.insert((queue, offset));
+                let offset =
+                    random.below(1 + self.checked_offsets.get(&queue).copied().unwrap_or(0));
+                self.sent_commits.insert((queue, offset));
                 Command::Consumed {
-                    group: READERS.into(),
+                    group: PULL_GROUP.into(),
                     offsets: vec![("t".into(), queue, offset)],
                 }
             }
             // The pop may be unknown, or belong to the other group.
             12 if random.chance(1, 2) => Command::Release(Release {
-                group: (*random.pick(&GROUPS)).into(),
+                group: (*random.pick(&POP_GROUPS)).into(),
                 topic: "t".into(),
                 pop: self.pops.saturating_sub(random.below(3)).max(1),
                 sent: Vec::new(),
             }),
             _ => Command::Pop(Pop {
-                group: (*random.pick(&GROUPS)).into(),
+                group: (*random.pick(&POP_GROUPS)).into(),
                 topic: "t".into(),
                 queue: None,
                 client: 1,
@@ -273,37 +291,42 @@ impl Script for World {
         }
     }
 
-    fn answered(&mut self, command: &Command, answer: CommandResult) {
-        match (command, answer) {
+    fn on_response(&mut self, command: &Command, result: CommandResult) {
+        match (command, result) {
             (Command::Put(put), CommandResult::Stored(stored)) if put.is_half => {
-                self.halves.push((number_of(put), stored.place));
+                self.halves.push((message_number(put), stored.place));
             }
             (Command::Put(put), CommandResult::Stored(_)) => {
-                self.promised.insert(number_of(put));
+                self.acknowledged_sends.insert(message_number(put));
             }
-            (Command::Pop(pop), CommandResult::Popped(found)) => {
-                let group = GROUPS
+            (Command::Pop(pop), CommandResult::Popped(deliveries)) => {
+                let group = POP_GROUPS
                     .iter()
                     .position(|group| **group == *pop.group)
                     .unwrap();
-                for one in found {
-                    if group == 1 && one.attempt == 1 {
-                        let mut before = (0..one.offset)
-                            .filter(|offset| !self.done.contains(&(group, one.queue, *offset)));
+                for delivery in deliveries {
+                    if group == 1 && delivery.attempt == 1 {
+                        let mut unacknowledged_offsets = (0..delivery.offset).filter(|offset| {
+                            !self.acknowledged_deliveries.contains(&(
+                                group,
+                                delivery.queue,
+                                *offset,
+                            ))
+                        });
                         // A consumer processes the messages of one response in order, so a small
                         // gap is allowed.
-                        let first = before.next();
+                        let first = unacknowledged_offsets.next();
                         assert!(
-                            first.is_none_or(|first| first + 4 > one.offset),
-                            "{one:?} before {first:?}"
+                            first.is_none_or(|first| first + 4 > delivery.offset),
+                            "{delivery:?} before {first:?}"
                         );
                     }
-                    self.given.push(Receipt {
+                    self.in_flight.push(Receipt {
                         group: pop.group.clone(),
                         topic: "t".into(),
-                        queue: one.queue,
-                        offset: one.offset,
-                        number: one.receipt,
+                        queue: delivery.queue,
+                        offset: delivery.offset,
+                        number: delivery.receipt,
                         until_ms: None,
                     });
                 }
@@ -312,16 +335,16 @@ impl Script for World {
         }
     }
 
-    fn perform(&mut self, effect: std::convert::Infallible) -> Command {
+    fn perform_effect(&mut self, effect: std::convert::Infallible) -> Command {
         match effect {}
     }
 
     fn observe(&mut self, now: LogTime, state: &Broker) -> Result<(), String> {
-        let Some(known) = state.wall_clock(now) else {
+        let Some(clock) = state.wall_clock(now) else {
             // The node has restarted and has not applied any entry yet.
             return Ok(());
         };
-        (self.epoch, self.now_ms) = known;
+        (self.epoch, self.now_ms) = clock;
         // Delays shift when the clock is set back, within the precision of store times.
         let offset_ms = self.now_ms as i64 - (now.0 / 1_000) as i64;
         let step_ms = std::mem::replace(&mut self.offset_ms, offset_ms) - offset_ms;
@@ -334,9 +357,9 @@ impl Script for World {
             return Ok(());
         };
         for (number, queue) in topic.queues() {
-            let new = self.new_records(state, number);
-            let seen = self.seen.entry(number).or_default();
-            for record in new {
+            let new_entries = self.new_records(state, number);
+            let seen = self.checked_offsets.entry(number).or_default();
+            for record in new_entries {
                 self.records.entry(number).or_default().push(record);
                 let not_before_ms = self.not_before_ms[&record.id];
                 if self.now_ms < not_before_ms {
@@ -344,27 +367,27 @@ impl Script for World {
                     return Err(format!("message {} is {early_ms} ms too early", record.id));
                 }
             }
-            if queue.next() < *seen {
+            if queue.next_offset() < *seen {
                 return Err(format!("queue {number} had {seen} messages"));
             }
-            *seen = queue.next();
-            for (nth, name) in GROUPS.iter().enumerate() {
+            *seen = queue.next_offset();
+            for (index, name) in POP_GROUPS.iter().enumerate() {
                 let progress = state
                     .group(name)
                     .and_then(|group| group.progress("t", number));
                 let offset = progress.and_then(|progress| progress.offset).unwrap_or(0);
-                let before = self.offsets.insert((nth, number), offset).unwrap_or(0);
-                if offset < before {
+                let previous_offset = self.offsets.insert((index, number), offset).unwrap_or(0);
+                if offset < previous_offset {
                     return Err(format!(
-                        "{name} was at {before} in queue {number}, and is at {offset}"
+                        "{name} was at {previous_offset} in queue {number}, and is at {offset}"
                     ));
                 }
             }
-            let readers = state.group(READERS);
+            let readers = state.group(PULL_GROUP);
             let progress = readers.and_then(|group| group.progress("t", number));
             let offset = progress.and_then(|progress| progress.offset);
             if let Some(offset) = offset
-                && !self.said.contains(&(number, offset))
+                && !self.sent_commits.contains(&(number, offset))
             {
                 return Err(format!(
                     "the pull consumers of queue {number} are at offset {offset}, which was never committed"
@@ -375,33 +398,33 @@ impl Script for World {
     }
 
     fn check(&self, state: &Broker) -> Result<(), String> {
-        self.has_all_bytes(state)?;
+        self.check_all_bytes_exist(state)?;
         let topic = state.topic("t").ok_or("there is no topic")?;
-        let mut there = BTreeMap::<u32, u32>::new();
+        let mut occurrences = BTreeMap::<u32, u32>::new();
         for (number, queue) in topic.queues() {
             let mut records = self.records.get(&number).cloned().unwrap_or_default();
             records.extend(self.new_records(state, number));
-            if records.len() as u64 != queue.next() {
+            if records.len() as u64 != queue.next_offset() {
                 return Err(format!(
                     "queue {number} has records that were never readable"
                 ));
             }
             for record in records {
-                *there.entry(record.id).or_default() += 1;
+                *occurrences.entry(record.id).or_default() += 1;
             }
         }
-        if let Some((number, count)) = there.iter().find(|(_, count)| **count > 1) {
+        if let Some((number, count)) = occurrences.iter().find(|(_, count)| **count > 1) {
             return Err(format!("message {number} is there {count} times"));
         }
         if let Some(lost) = self
-            .promised
+            .acknowledged_sends
             .iter()
-            .find(|number| !there.contains_key(number))
+            .find(|number| !occurrences.contains_key(number))
         {
             return Err(format!("message {lost} was acknowledged and is lost"));
         }
         for (number, commit) in &self.decided {
-            match (commit, there.contains_key(number)) {
+            match (commit, occurrences.contains_key(number)) {
                 (false, true) => {
                     return Err(format!("message {number} was rolled back and is seen"));
                 }
@@ -409,19 +432,26 @@ impl Script for World {
                 _ => {}
             }
         }
-        for (nth, name) in GROUPS.iter().enumerate() {
-            for (_, queue, progress) in state.group(name).into_iter().flat_map(|group| group.all())
+        for (index, name) in POP_GROUPS.iter().enumerate() {
+            for (_, queue, progress) in state
+                .group(name)
+                .into_iter()
+                .flat_map(|group| group.all_progress())
             {
                 let offset = progress.offset.unwrap_or(0);
-                let is_done = |offset: u64| self.done.contains(&(nth, queue, offset));
-                let open: Vec<_> = (0..offset).filter(|offset| !is_done(*offset)).collect();
+                let is_done = |offset: u64| {
+                    self.acknowledged_deliveries
+                        .contains(&(index, queue, offset))
+                };
+                let unacknowledged: Vec<_> =
+                    (0..offset).filter(|offset| !is_done(*offset)).collect();
                 let dead = state.topic(&format!("%DLQ%{name}"));
                 let dead = dead
                     .and_then(|topic| topic.queue(0))
-                    .map_or(0, |queue| queue.next());
-                if open.len() as u64 > dead {
+                    .map_or(0, |queue| queue.next_offset());
+                if unacknowledged.len() as u64 > dead {
                     return Err(format!(
-                        "{name} has passed over the offsets {open:?} of queue {queue}, {dead} are dead letters"
+                        "{name} has passed over the offsets {unacknowledged:?} of queue {queue}, {dead} are dead letters"
                     ));
                 }
             }
@@ -431,29 +461,32 @@ impl Script for World {
 }
 
 #[test]
-fn an_acknowledged_message_is_there_once_while_leaders_die() {
-    let mut repeated = 0;
-    for seed in diwan_sim::seeds(0..diwan_sim::sample_size(100)) {
-        let report = live(seed, World::default());
+fn acknowledged_messages_are_stored_exactly_once_despite_leader_crashes() {
+    let mut leader_crashes = 0;
+    for seed in diwan_sim::seed_range(0..diwan_sim::sample_size(100)) {
+        let report = run_simulation(seed, QueueScript::default());
         assert!(report.violation.is_none(), "{report}");
-        repeated += report.counts.get("leaders crashed");
+        leader_crashes += report.counts.get("leaders crashed");
     }
-    assert!(repeated > diwan_sim::sample_size(100), "{repeated}");
-    for flaw in [
-        World {
+    assert!(
+        leader_crashes > diwan_sim::sample_size(100),
+        "{leader_crashes}"
+    );
+    for seeded_bug in [
+        QueueScript {
             drops_segments: true,
-            ..World::default()
+            ..QueueScript::default()
         },
-        World {
-            forgets: true,
-            ..World::default()
+        QueueScript {
+            ignores_unique_ids: true,
+            ..QueueScript::default()
         },
-        World {
-            hurries: true,
-            ..World::default()
+        QueueScript {
+            expects_later_delivery: true,
+            ..QueueScript::default()
         },
     ] {
-        let mut worlds = (0..20).map(|seed| live(seed, flaw.clone()));
-        assert!(worlds.any(|report| report.violation.is_some()));
+        let mut reports = (0..20).map(|seed| run_simulation(seed, seeded_bug.clone()));
+        assert!(reports.any(|report| report.violation.is_some()));
     }
 }

@@ -13,21 +13,21 @@ use diwan_metrics::{Counter, Meter, Timer};
 use diwan_otlp::{Resource, Value, kind, to_hex};
 use serde::{Deserialize, Serialize};
 
-use crate::oddities;
-use crate::store::{Call, TraceId};
+use crate::anomalies;
+use crate::store::{CallSpan, TraceId};
 
-/// Length of one counting window. Statistics cover the last `WINDOWS` windows.
-const WINDOW: Duration = Duration::from_secs(5);
-const WINDOWS: u64 = 12;
+/// Length of one counting window. Statistics cover the last `WINDOW_COUNT` windows.
+const WINDOW_LENGTH: Duration = Duration::from_secs(5);
+const WINDOW_COUNT: u64 = 12;
 /// Maximum number of services that are counted separately. Further services are counted as `other`.
 const SERVICES_MAX: usize = 1_000;
-const OTHER: &str = "other";
+const OTHER_SERVICES: &str = "other";
 /// Value of `telemetry.sdk.name` for Diwan's tracing library, which reports its own call totals.
 const OWN_LIBRARY: &str = "diwan";
 
 /// Call statistics of a service for one window.
 #[derive(Clone, Debug, Default)]
-struct Calls {
+struct WindowCounts {
     window: u64,
     calls: u64,
     errors: u64,
@@ -36,18 +36,18 @@ struct Calls {
 
 /// Recent windows and cumulative metrics of one service.
 #[derive(Debug)]
-struct Service {
-    windows: VecDeque<Calls>,
-    took: Timer,
+struct ServiceWindows {
+    windows: VecDeque<WindowCounts>,
+    latency: Timer,
     errors: Counter,
 }
 
-impl Service {
+impl ServiceWindows {
     fn new(name: &str) -> Self {
         let (meter, labels) = (Meter::global(), [("service", name)]);
         Self {
             windows: VecDeque::new(),
-            took: meter.timer(
+            latency: meter.timer(
                 "diwan.service.calls",
                 "Calls handled by services that send traces",
                 &labels,
@@ -62,7 +62,7 @@ impl Service {
 
     fn is_recent(&self, now: u64) -> bool {
         let last = self.windows.back();
-        last.is_some_and(|last| last.window + WINDOWS > now)
+        last.is_some_and(|last| last.window + WINDOW_COUNT > now)
     }
 }
 
@@ -82,20 +82,20 @@ pub struct ServiceActivity {
 }
 
 impl ServiceActivity {
-    /// Returns the latency at quantile `share` (0 to 1), in microseconds.
-    pub fn within_us(&self, share: f64) -> Option<u64> {
+    /// Returns the latency at quantile `quantile` (0 to 1), in microseconds.
+    pub fn quantile_us(&self, quantile: f64) -> Option<u64> {
         let mut times = Times::default();
         times.add_steps(self.times.iter().copied());
-        times.within_us(share)
+        times.within_us(quantile)
     }
 }
 
 /// Statistics of the spans of one resource in an export request.
 #[derive(Default)]
-pub(crate) struct Sent {
+pub(crate) struct SenderStatistics {
     service: String,
     /// Whether the sender is Diwan's library, which reports call totals and kept traces itself.
-    is_own: bool,
+    is_diwan_library: bool,
     calls: u64,
     errors: u64,
     times: Vec<(usize, u32)>,
@@ -105,63 +105,65 @@ pub(crate) struct Sent {
     pub(crate) failed: Vec<TraceId>,
 }
 
-impl Sent {
-    pub(crate) fn new(resource: &Resource, spans: &[Call<'_>]) -> Self {
-        let is_own = resource.attributes.iter().any(|attribute| {
+impl SenderStatistics {
+    pub(crate) fn new(resource: &Resource, spans: &[CallSpan<'_>]) -> Self {
+        let is_diwan_library = resource.attributes.iter().any(|attribute| {
             let value = attribute.value();
             attribute.key == "telemetry.sdk.name"
                 && matches!(value, Some(Value::String(name)) if name == OWN_LIBRARY)
         });
         let service = resource.service().to_owned();
-        let mut sent = Self {
+        let mut statistics = Self {
             service,
-            is_own,
+            is_diwan_library,
             ..Self::default()
         };
         let (now, mut times) = (now_ns(), Times::default());
-        let recent = now.saturating_sub(60_000_000_000)..now + oddities::CLOCKS_DIFFER_NS;
+        let recent = now.saturating_sub(60_000_000_000)..now + anomalies::CLOCK_SKEW_NS_MAX;
         for span in spans {
-            if span.duration_ns > oddities::LONG_NS {
-                oddities::LONG.add(1);
+            if span.duration_ns > anomalies::LONG_SPAN_NS {
+                anomalies::LONG_SPANS.add(1);
             } else if span.end >= recent.end {
-                oddities::FUTURE.add(1);
+                anomalies::FUTURE_SPANS.add(1);
             }
-            if span.is_error && !is_own {
-                sent.failed.push(*span.trace);
+            if span.is_error && !is_diwan_library {
+                statistics.failed.push(*span.trace);
             }
-            if is_asked(span) && recent.contains(&span.end) && !resource.attributes.is_empty() {
-                sent.slowest = sent.slowest.max(Some((span.duration_ns, *span.trace)));
-                sent.calls += 1;
-                sent.errors += u64::from(span.is_error);
+            if is_call(span) && recent.contains(&span.end) && !resource.attributes.is_empty() {
+                statistics.slowest = statistics
+                    .slowest
+                    .max(Some((span.duration_ns, *span.trace)));
+                statistics.calls += 1;
+                statistics.errors += u64::from(span.is_error);
                 times.add(span.duration_ns);
             }
         }
-        sent.failed.sort_unstable();
-        sent.failed.dedup();
-        sent.times = times.steps().collect();
-        sent
+        statistics.failed.sort_unstable();
+        statistics.failed.dedup();
+        statistics.times = times.steps().collect();
+        statistics
     }
 }
 
 /// Collector of call statistics per service.
 #[derive(Debug)]
-pub struct Activity {
-    began: Instant,
-    services: Mutex<BTreeMap<String, Service>>,
+pub struct ActivityTracker {
+    started_at: Instant,
+    services: Mutex<BTreeMap<String, ServiceWindows>>,
 }
 
-impl Default for Activity {
+impl Default for ActivityTracker {
     fn default() -> Self {
         Self {
-            began: Instant::now(),
+            started_at: Instant::now(),
             services: Mutex::default(),
         }
     }
 }
 
-impl Activity {
-    fn window(&self) -> u64 {
-        (self.began.elapsed().as_millis() / WINDOW.as_millis()) as u64
+impl ActivityTracker {
+    fn current_window(&self) -> u64 {
+        (self.started_at.elapsed().as_millis() / WINDOW_LENGTH.as_millis()) as u64
     }
 
     /// Adds calls, errors and latencies to the current window of `service`.
@@ -174,68 +176,73 @@ impl Activity {
         if calls == 0 {
             return;
         }
-        let window = self.window();
+        let window = self.current_window();
         let mut services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
-        let service = entry(&mut services, service, window);
+        let service = service_entry(&mut services, service, window);
         service.errors.add(errors);
-        service.windows.retain(|one| one.window + WINDOWS > window);
+        service
+            .windows
+            .retain(|counts| counts.window + WINDOW_COUNT > window);
         if service
             .windows
             .back()
             .is_none_or(|last| last.window != window)
         {
-            service.windows.push_back(Calls {
+            service.windows.push_back(WindowCounts {
                 window,
-                ..Calls::default()
+                ..WindowCounts::default()
             });
         }
         if let Some(last) = service.windows.back_mut() {
             last.calls = last.calls.saturating_add(calls);
             last.errors = last.errors.saturating_add(errors);
-            for (step, calls) in times {
-                last.times.add_steps([(step, calls)]);
-                let took = Duration::from_micros(Times::step_us(step));
-                service.took.observe_many(took, calls.into());
+            for (bucket, calls) in times {
+                last.times.add_steps([(bucket, calls)]);
+                let duration = Duration::from_micros(Times::step_us(bucket));
+                service.latency.observe_many(duration, calls.into());
             }
         }
     }
 
     /// Counts the calls in stored spans of third-party libraries, and records the slowest trace of
     /// any sender as an exemplar.
-    pub(crate) fn count(&self, sent: &Sent) {
-        if !sent.is_own {
+    pub(crate) fn count_sender(&self, statistics: &SenderStatistics) {
+        if !statistics.is_diwan_library {
             self.add(
-                &sent.service,
-                (sent.calls, sent.errors),
-                sent.times.iter().copied(),
+                &statistics.service,
+                (statistics.calls, statistics.errors),
+                statistics.times.iter().copied(),
             );
         }
         let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
-        if let (Some(service), Some((took_ns, trace))) = (services.get(&sent.service), sent.slowest)
+        if let (Some(service), Some((duration_ns, trace))) =
+            (services.get(&statistics.service), statistics.slowest)
         {
             service
-                .took
-                .exemplar(Duration::from_nanos(took_ns), &to_hex(&trace));
+                .latency
+                .exemplar(Duration::from_nanos(duration_ns), &to_hex(&trace));
         }
     }
 
     /// Returns the statistics of the services that were active in the last minute, sorted by name.
     pub fn last_minute(&self) -> Vec<ServiceActivity> {
-        let window = self.window();
+        let window = self.current_window();
         // The newest window is incomplete, so the measured period is shorter than a minute.
-        let forgotten = WINDOW * (window + 1).saturating_sub(WINDOWS) as u32;
-        let seconds = (self.began.elapsed() - forgotten).as_secs_f64().max(1.0);
+        let expired_time = WINDOW_LENGTH * (window + 1).saturating_sub(WINDOW_COUNT) as u32;
+        let seconds = (self.started_at.elapsed() - expired_time)
+            .as_secs_f64()
+            .max(1.0);
         let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
         let active = services
             .iter()
             .filter(|(_, service)| service.is_recent(window));
-        let sum = |(name, service): (&String, &Service)| {
-            let mut sum = Calls::default();
+        let sum = |(name, service): (&String, &ServiceWindows)| {
+            let mut sum = WindowCounts::default();
             let windows = service.windows.iter();
-            for one in windows.filter(|one| one.window + WINDOWS > window) {
-                sum.calls += one.calls;
-                sum.errors += one.errors;
-                sum.times.add_steps(one.times.steps());
+            for counts in windows.filter(|counts| counts.window + WINDOW_COUNT > window) {
+                sum.calls += counts.calls;
+                sum.errors += counts.errors;
+                sum.times.add_steps(counts.times.steps());
             }
             ServiceActivity {
                 service: name.clone(),
@@ -250,50 +257,50 @@ impl Activity {
 }
 
 /// Returns the entry for `name`, or the shared `other` entry if the table is full.
-fn entry<'s>(
-    services: &'s mut BTreeMap<String, Service>,
+fn service_entry<'s>(
+    services: &'s mut BTreeMap<String, ServiceWindows>,
     name: &str,
     window: u64,
-) -> &'s mut Service {
+) -> &'s mut ServiceWindows {
     if !services.contains_key(name) && services.len() >= SERVICES_MAX {
         services.retain(|_, service| service.is_recent(window));
     }
     let name = if services.contains_key(name) || services.len() < SERVICES_MAX {
         name
     } else {
-        OTHER
+        OTHER_SERVICES
     };
     services
         .entry(name.to_owned())
-        .or_insert_with(|| Service::new(name))
+        .or_insert_with(|| ServiceWindows::new(name))
 }
 
 /// Returns whether a span counts as a call: a server, consumer or root span.
-fn is_asked(span: &Call<'_>) -> bool {
+fn is_call(span: &CallSpan<'_>) -> bool {
     matches!(span.kind, kind::SERVER | kind::CONSUMER) || span.is_root
 }
 
 /// Sums the statistics reported by several nodes.
-pub(crate) fn merge(
-    own: Vec<ServiceActivity>,
-    others: Vec<Vec<ServiceActivity>>,
+pub(crate) fn merge_activities(
+    local: Vec<ServiceActivity>,
+    remote: Vec<Vec<ServiceActivity>>,
 ) -> Vec<ServiceActivity> {
-    let mut all: BTreeMap<String, ServiceActivity> = BTreeMap::new();
-    for one in own.into_iter().chain(others.into_iter().flatten()) {
-        let sum = all
-            .entry(one.service.clone())
+    let mut merged: BTreeMap<String, ServiceActivity> = BTreeMap::new();
+    for activity in local.into_iter().chain(remote.into_iter().flatten()) {
+        let sum = merged
+            .entry(activity.service.clone())
             .or_insert_with(|| ServiceActivity {
-                service: one.service.clone(),
+                service: activity.service.clone(),
                 ..ServiceActivity::default()
             });
-        sum.calls = sum.calls.saturating_add(one.calls);
-        sum.errors = sum.errors.saturating_add(one.errors);
-        sum.seconds = sum.seconds.max(one.seconds);
+        sum.calls = sum.calls.saturating_add(activity.calls);
+        sum.errors = sum.errors.saturating_add(activity.errors);
+        sum.seconds = sum.seconds.max(activity.seconds);
         let mut times = Times::default();
-        times.add_steps(sum.times.drain(..).chain(one.times));
+        times.add_steps(sum.times.drain(..).chain(activity.times));
         sum.times = times.steps().collect();
     }
-    all.into_values().collect()
+    merged.into_values().collect()
 }
 
 #[cfg(test)]
@@ -301,32 +308,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_of_all_nodes_are_added_up() {
-        let of = |service: &str, calls, took_ms: u64| {
-            let activity = Activity::default();
+    fn call_statistics_of_all_nodes_are_summed() {
+        let activity_of = |service: &str, calls, duration_ms: u64| {
+            let activity = ActivityTracker::default();
             let mut times = Times::default();
-            times.add(took_ms * 1_000_000);
+            times.add(duration_ms * 1_000_000);
             activity.add(service, (calls, 1), times.steps());
             activity.last_minute()
         };
-        let all = merge(of("shop", 2, 1), vec![of("shop", 3, 100), of("bank", 1, 1)]);
-        let said: Vec<_> = all
+        let merged = merge_activities(
+            activity_of("shop", 2, 1),
+            vec![activity_of("shop", 3, 100), activity_of("bank", 1, 1)],
+        );
+        let totals: Vec<_> = merged
             .iter()
-            .map(|one| (&*one.service, one.calls, one.errors))
+            .map(|activity| (&*activity.service, activity.calls, activity.errors))
             .collect();
-        assert_eq!(said, [("bank", 1, 1), ("shop", 5, 2)]);
-        assert!(all[1].within_us(0.99) >= Some(100_000));
-        assert!(all[1].within_us(0.5) <= Some(1_250));
+        assert_eq!(totals, [("bank", 1, 1), ("shop", 5, 2)]);
+        assert!(merged[1].quantile_us(0.99) >= Some(100_000));
+        assert!(merged[1].quantile_us(0.5) <= Some(1_250));
     }
 
     #[test]
-    fn services_that_are_too_many_are_counted_together() {
-        let activity = Activity::default();
+    fn services_beyond_the_limit_are_counted_as_other() {
+        let activity = ActivityTracker::default();
         for number in 0..SERVICES_MAX + 5 {
             activity.add(&format!("made up {number}"), (1, 0), []);
         }
-        let all = activity.last_minute();
-        let other = all.iter().find(|one| one.service == OTHER);
-        assert_eq!((all.len(), other.unwrap().calls), (SERVICES_MAX + 1, 5));
+        let activities = activity.last_minute();
+        let other = activities
+            .iter()
+            .find(|activity| activity.service == OTHER_SERVICES);
+        assert_eq!(
+            (activities.len(), other.unwrap().calls),
+            (SERVICES_MAX + 1, 5)
+        );
     }
 }

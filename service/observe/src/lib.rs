@@ -14,8 +14,8 @@
 //!   only then are both spans available.
 
 pub mod activity;
+mod anomalies;
 pub mod api;
-mod oddities;
 pub mod role;
 pub mod store;
 pub mod trace;
@@ -26,7 +26,7 @@ use diwan_otlp::{InstrumentationScope, Resource, Span};
 
 /// A span together with its resource and instrumentation scope.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Entry {
+pub struct SpanEntry {
     /// Resource (service instance) that sent the span.
     pub resource: Arc<Resource>,
     /// Instrumentation library that created the span.

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use diwan_otlp::{INFERRED_START, Span, Value, kind, to_hex};
 
 use crate::store::{ATTRIBUTES_MAX, EVENTS_MAX};
-use crate::{Entry, oddities};
+use crate::{SpanEntry, anomalies};
 
 /// A span and its position in the trace tree.
 #[derive(Clone, Debug)]
-pub struct Node {
+pub struct TraceNode {
     /// The span. Its ID and parent ID may differ from those that were sent.
-    pub entry: Entry,
+    pub entry: SpanEntry,
     /// Number of ancestors.
     pub depth: u32,
     /// Whether the span's parent is missing or is one of its own descendants.
@@ -24,10 +24,10 @@ pub struct Node {
 ///
 /// Duplicates are merged. A client span and a server span that share an ID get distinct IDs. A
 /// cycle is broken at its oldest span.
-pub fn arrange(mut entries: Vec<Entry>) -> Vec<Node> {
-    date_undated(&mut entries);
+pub fn arrange_as_tree(mut entries: Vec<SpanEntry>) -> Vec<TraceNode> {
+    infer_missing_start_times(&mut entries);
     entries.sort_by(|a, b| {
-        let key = |entry: &Entry| {
+        let key = |entry: &SpanEntry| {
             (
                 entry.span.start_time_unix_nano,
                 entry.span.kind != kind::CLIENT,
@@ -37,86 +37,86 @@ pub fn arrange(mut entries: Vec<Entry>) -> Vec<Node> {
             .cmp(&key(b))
             .then_with(|| a.span.span_id.cmp(&b.span.span_id))
     });
-    let mut entries = merge_copies(entries);
-    split_shared(&mut entries);
+    let mut entries = merge_duplicate_spans(entries);
+    split_shared_span_ids(&mut entries);
 
-    let places: HashMap<Bytes, usize> = entries
+    let indexes: HashMap<Bytes, usize> = entries
         .iter()
         .enumerate()
-        .map(|(place, entry)| (entry.span.span_id.clone(), place))
+        .map(|(index, entry)| (entry.span.span_id.clone(), index))
         .collect();
     let parents: Vec<Option<usize>> = entries
         .iter()
-        .map(|entry| places.get(&entry.span.parent_span_id).copied())
+        .map(|entry| indexes.get(&entry.span.parent_span_id).copied())
         .collect();
     let mut children: Vec<Vec<usize>> = vec![Vec::new(); entries.len()];
-    for (place, parent) in parents.iter().enumerate() {
+    for (index, parent) in parents.iter().enumerate() {
         if let Some(parent) = parent {
-            children[*parent].push(place);
+            children[*parent].push(index);
         }
     }
-    let mut entries: Vec<Option<Entry>> = entries.into_iter().map(Some).collect();
+    let mut entries: Vec<Option<SpanEntry>> = entries.into_iter().map(Some).collect();
     let mut nodes = Vec::with_capacity(entries.len());
-    let mut walk = |root: usize, entries: &mut Vec<Option<Entry>>| {
+    let mut walk = |root: usize, entries: &mut Vec<Option<SpanEntry>>| {
         // Avoid recursion, because a trace may be as deep as it has spans.
-        let mut waiting = vec![(root, 0)];
-        while let Some((place, depth)) = waiting.pop() {
-            let Some(mut entry) = entries[place].take() else {
+        let mut stack = vec![(root, 0)];
+        while let Some((index, depth)) = stack.pop() {
+            let Some(mut entry) = entries[index].take() else {
                 continue;
             };
             let is_orphan = depth == 0 && !entry.span.parent_span_id.is_empty();
-            if is_orphan && parents[place].is_some() {
+            if is_orphan && parents[index].is_some() {
                 // Break the cycle, or a viewer would loop forever.
                 entry.span.parent_span_id.clear();
-                oddities::CIRCLE.add(1);
+                anomalies::CYCLIC_SPANS.add(1);
             } else if is_orphan {
-                oddities::ORPHAN.add(1);
+                anomalies::ORPHAN_SPANS.add(1);
             }
-            nodes.push(Node {
+            nodes.push(TraceNode {
                 is_orphan,
                 entry,
                 depth,
             });
-            waiting.extend(
-                children[place]
+            stack.extend(
+                children[index]
                     .iter()
                     .rev()
                     .map(|child| (*child, depth + 1)),
             );
         }
     };
-    let roots = (0..parents.len()).filter(|place| parents[*place].is_none());
+    let roots = (0..parents.len()).filter(|index| parents[*index].is_none());
     // Spans that no root reaches are in a cycle or below one.
-    for place in roots.chain(0..parents.len()) {
-        walk(place, &mut entries);
+    for index in roots.chain(0..parents.len()) {
+        walk(index, &mut entries);
     }
     nodes
 }
 
 /// Infers missing start times. Zipkin libraries may omit the time of a late part of a span, or of a
 /// server span that shares its client's ID.
-fn date_undated(entries: &mut [Entry]) {
-    let is_dated = |entry: &Entry| {
+fn infer_missing_start_times(entries: &mut [SpanEntry]) {
+    let is_dated = |entry: &SpanEntry| {
         entry.span.start_time_unix_nano > 0 && entry.span.flags & INFERRED_START == 0
     };
     if entries.iter().all(is_dated) {
         return;
     }
     let (mut starts, mut kinds) = (HashMap::new(), HashMap::new());
-    for Entry { span, resource, .. } in entries.iter().filter(|entry| is_dated(entry)) {
+    for SpanEntry { span, resource, .. } in entries.iter().filter(|entry| is_dated(entry)) {
         starts.insert(span.span_id.clone(), span.start_time_unix_nano);
-        let own = (span.span_id.clone(), resource.service().to_owned());
-        kinds.insert(own, (span.kind, span.start_time_unix_nano));
+        let span_key = (span.span_id.clone(), resource.service().to_owned());
+        kinds.insert(span_key, (span.kind, span.start_time_unix_nano));
     }
-    for Entry { span, resource, .. } in entries.iter_mut().filter(|entry| !is_dated(entry)) {
-        let whole = kinds.get(&(span.span_id.clone(), resource.service().to_owned()));
-        let near = starts
+    for SpanEntry { span, resource, .. } in entries.iter_mut().filter(|entry| !is_dated(entry)) {
+        let complete = kinds.get(&(span.span_id.clone(), resource.service().to_owned()));
+        let related_start = starts
             .get(&span.span_id)
             .or(starts.get(&span.parent_span_id));
-        let (kind, start) = match whole {
-            Some(whole) if [kind::INTERNAL, whole.0].contains(&span.kind) => *whole,
+        let (kind, start) = match complete {
+            Some(complete) if [kind::INTERNAL, complete.0].contains(&span.kind) => *complete,
             _ if span.start_time_unix_nano > 0 => (span.kind, span.start_time_unix_nano),
-            _ => (span.kind, near.copied().unwrap_or(0)),
+            _ => (span.kind, related_start.copied().unwrap_or(0)),
         };
         span.end_time_unix_nano = start.saturating_add(span.duration_ns());
         (span.kind, span.start_time_unix_nano) = (kind, start);
@@ -125,8 +125,11 @@ fn date_undated(entries: &mut [Entry]) {
 }
 
 /// Merges duplicates and partial reports of the same span.
-fn merge_copies(entries: Vec<Entry>) -> Vec<Entry> {
-    let (mut places, mut merged) = (HashMap::new(), Vec::<Entry>::with_capacity(entries.len()));
+fn merge_duplicate_spans(entries: Vec<SpanEntry>) -> Vec<SpanEntry> {
+    let (mut indexes, mut merged) = (
+        HashMap::new(),
+        Vec::<SpanEntry>::with_capacity(entries.len()),
+    );
     for entry in entries {
         let (span, service) = (&entry.span, entry.resource.service().to_owned());
         // Include the start time in the key, because a retried call may have two server spans.
@@ -136,49 +139,58 @@ fn merge_copies(entries: Vec<Entry>) -> Vec<Entry> {
             span.start_time_unix_nano,
             service,
         );
-        let place = *places.entry(key).or_insert(merged.len());
-        let Some(Entry { span, .. }) = merged.get_mut(place) else {
+        let index = *indexes.entry(key).or_insert(merged.len());
+        let Some(SpanEntry { span, .. }) = merged.get_mut(index) else {
             merged.push(entry);
             continue;
         };
-        oddities::TWICE.add(1);
-        merge(span, entry.span);
+        anomalies::DUPLICATE_SPANS.add(1);
+        merge_span(span, entry.span);
     }
     merged
 }
 
-/// Adds the items of `more` that `known` does not have, up to `limit` in total.
-fn add_missing<T>(known: &mut Vec<T>, more: Vec<T>, limit: usize, is_same: fn(&T, &T) -> bool) {
-    let earlier = known.len();
-    for item in more {
-        if known.len() < limit && !known[..earlier].iter().any(|it| is_same(it, &item)) {
-            known.push(item);
+/// Adds the items of `additions` that `existing` does not have, up to `limit` in total.
+fn add_missing<T>(
+    existing: &mut Vec<T>,
+    additions: Vec<T>,
+    limit: usize,
+    is_same: fn(&T, &T) -> bool,
+) {
+    let earlier = existing.len();
+    for item in additions {
+        if existing.len() < limit
+            && !existing[..earlier]
+                .iter()
+                .any(|present| is_same(present, &item))
+        {
+            existing.push(item);
         }
     }
 }
 
 /// Completes a span with a later report of it.
-fn merge(span: &mut Span, more: Span) {
-    span.end_time_unix_nano = span.end_time_unix_nano.max(more.end_time_unix_nano);
-    if more.is_error() || span.status.as_ref().is_none_or(|status| status.code == 0) {
-        span.status = more.status;
+fn merge_span(span: &mut Span, later: Span) {
+    span.end_time_unix_nano = span.end_time_unix_nano.max(later.end_time_unix_nano);
+    if later.is_error() || span.status.as_ref().is_none_or(|status| status.code == 0) {
+        span.status = later.status;
     }
     if span.name.is_empty() {
-        span.name = more.name;
+        span.name = later.name;
     }
     if span.parent_span_id.is_empty() {
-        span.parent_span_id = more.parent_span_id;
+        span.parent_span_id = later.parent_span_id;
     }
     add_missing(
         &mut span.attributes,
-        more.attributes,
+        later.attributes,
         ATTRIBUTES_MAX,
         |a, b| a.key == b.key,
     );
-    add_missing(&mut span.links, more.links, EVENTS_MAX, |a, b| {
+    add_missing(&mut span.links, later.links, EVENTS_MAX, |a, b| {
         a.span_id == b.span_id
     });
-    add_missing(&mut span.events, more.events, EVENTS_MAX, |a, b| {
+    add_missing(&mut span.events, later.events, EVENTS_MAX, |a, b| {
         (a.time_unix_nano, &a.name) == (b.time_unix_nano, &b.name)
     });
     span.events.sort_by_key(|event| event.time_unix_nano);
@@ -187,46 +199,47 @@ fn merge(span: &mut Span, more: Span) {
 /// Splits span IDs that a client and a server share, as in SOFATracer and Zipkin. The server span
 /// gets a new ID and becomes a child of the client span. The server's own child spans are moved
 /// under it.
-fn split_shared(entries: &mut [Entry]) {
+fn split_shared_span_ids(entries: &mut [SpanEntry]) {
     let clients = entries
         .iter()
         .filter(|entry| entry.span.kind == kind::CLIENT);
     let clients: HashSet<Bytes> = clients.map(|entry| entry.span.span_id.clone()).collect();
     let mut servers: HashMap<Bytes, (Bytes, String)> = HashMap::new();
     let mut attempts: HashMap<Bytes, u64> = HashMap::new();
-    let mut own_ids = HashSet::new();
+    let mut server_ids = HashSet::new();
     for entry in &mut *entries {
         if entry.span.kind == kind::SERVER && clients.contains(&entry.span.span_id) {
             let shared = entry.span.span_id.clone();
             let number = attempts.entry(shared.clone()).or_default();
             // Derive the new ID from the old one, so that it is stable across reads.
             let id = shared.as_ref().try_into().map_or(0, u64::from_be_bytes);
-            let own = (!id).wrapping_sub(*number).to_be_bytes();
-            let own = Bytes::copy_from_slice(&own);
+            let server_id = (!id).wrapping_sub(*number).to_be_bytes();
+            let server_id = Bytes::copy_from_slice(&server_id);
             *number += 1;
-            own_ids.insert(own.clone());
-            entry.span.span_id = own.clone();
+            server_ids.insert(server_id.clone());
+            entry.span.span_id = server_id.clone();
             entry.span.parent_span_id = shared.clone();
-            let server = (own, entry.resource.service().to_owned());
+            let server = (server_id, entry.resource.service().to_owned());
             servers.entry(shared).or_insert(server);
         }
     }
     for entry in entries {
-        let Some((own, server)) = servers.get(&entry.span.parent_span_id) else {
+        let Some((server_id, server)) = servers.get(&entry.span.parent_span_id) else {
             continue;
         };
         // Move only the server's spans. The client may have its own children, such as a wait for a
         // connection, and so may a proxy.
-        let is_servers = entry.resource.service() == server || entry.span.kind == kind::SERVER;
-        if !own_ids.contains(&entry.span.span_id) && is_servers {
-            entry.span.parent_span_id = own.clone();
+        let belongs_to_server =
+            entry.resource.service() == server || entry.span.kind == kind::SERVER;
+        if !server_ids.contains(&entry.span.span_id) && belongs_to_server {
+            entry.span.parent_span_id = server_id.clone();
         }
     }
 }
 
 /// Summary of a trace, for lists of search results.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Summary {
+pub struct TraceOverview {
     /// Service of the root span, or of the first span if the root is missing.
     pub service: String,
     /// Name of the root span.
@@ -245,11 +258,11 @@ pub struct Summary {
     pub services: BTreeMap<String, (u32, u32)>,
 }
 
-/// Summarizes a trace that [`arrange`] has sorted.
-pub fn summarize(nodes: &[Node]) -> Summary {
-    let mut summary = Summary {
+/// Summarizes a trace that [`arrange_as_tree`] has sorted.
+pub fn summarize_trace(nodes: &[TraceNode]) -> TraceOverview {
+    let mut summary = TraceOverview {
         start_ns: u64::MAX,
-        ..Summary::default()
+        ..TraceOverview::default()
     };
     // Prefer a real root to a span whose parent is missing.
     let root = nodes
@@ -292,20 +305,24 @@ pub fn kind_name(kind: i32) -> &'static str {
 }
 
 /// Formats an attribute value for display.
-pub fn text(value: &Value) -> String {
+pub fn value_to_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Bool(flag) => flag.to_string(),
         Value::Int(int) => int.to_string(),
         Value::Double(double) => double.to_string(),
         Value::Bytes(bytes) => to_hex(bytes),
-        Value::Array(_) | Value::List(_) => json(value).to_string(),
+        Value::Array(_) | Value::List(_) => value_to_json(value).to_string(),
     }
 }
 
 /// Converts an attribute value to plain JSON.
-pub fn json(value: &Value) -> serde_json::Value {
-    let any = |any: &diwan_otlp::AnyValue| any.value.as_ref().map_or(serde_json::Value::Null, json);
+pub fn value_to_json(value: &Value) -> serde_json::Value {
+    let any = |any: &diwan_otlp::AnyValue| {
+        any.value
+            .as_ref()
+            .map_or(serde_json::Value::Null, value_to_json)
+    };
     match value {
         Value::String(text) => text.as_str().into(),
         Value::Bool(flag) => (*flag).into(),
@@ -318,10 +335,12 @@ pub fn json(value: &Value) -> serde_json::Value {
         Value::Array(array) => array.values.iter().map(any).collect(),
         Value::List(list) => {
             let pairs = list.values.iter();
-            let pairs = pairs.map(|one| {
+            let pairs = pairs.map(|attribute| {
                 (
-                    one.key.clone(),
-                    one.value().map_or(serde_json::Value::Null, json),
+                    attribute.key.clone(),
+                    attribute
+                        .value()
+                        .map_or(serde_json::Value::Null, value_to_json),
                 )
             });
             serde_json::Value::Object(pairs.collect())
@@ -337,7 +356,7 @@ mod tests {
 
     use super::*;
 
-    fn entry(service: &str, kind: i32, id: u8, parent: u8, start: u64) -> Entry {
+    fn sample_entry(service: &str, kind: i32, id: u8, parent: u8, start: u64) -> SpanEntry {
         let id_of = |id: u8| {
             if id == 0 {
                 Bytes::new()
@@ -345,7 +364,7 @@ mod tests {
                 vec![id; 8].into()
             }
         };
-        Entry {
+        SpanEntry {
             resource: Arc::new(Resource::new(vec![KeyValue::text("service.name", service)])),
             scope: Arc::default(),
             span: Span {
@@ -360,8 +379,8 @@ mod tests {
     }
 
     /// Renders the arranged trace as span names, each prefixed with one dot per level.
-    fn drawn(entries: Vec<Entry>) -> String {
-        let lines = arrange(entries).into_iter().map(|node| {
+    fn render_tree(entries: Vec<SpanEntry>) -> String {
+        let lines = arrange_as_tree(entries).into_iter().map(|node| {
             let mark = if node.is_orphan { "?" } else { "" };
             format!(
                 "{}{mark}{}",
@@ -373,55 +392,55 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_id_becomes_two_spans() {
+    fn shared_span_id_is_split_into_client_and_server_spans() {
         let entries = vec![
-            entry("shop", kind::INTERNAL, 1, 0, 0),
-            entry("bank", kind::SERVER, 2, 1, 2),
-            entry("shop", kind::CLIENT, 2, 1, 1),
-            entry("bank", kind::CLIENT, 3, 2, 3),
-            entry("shop", kind::INTERNAL, 4, 2, 4),
-            entry("mesh", kind::INTERNAL, 5, 2, 5),
+            sample_entry("shop", kind::INTERNAL, 1, 0, 0),
+            sample_entry("bank", kind::SERVER, 2, 1, 2),
+            sample_entry("shop", kind::CLIENT, 2, 1, 1),
+            sample_entry("bank", kind::CLIENT, 3, 2, 3),
+            sample_entry("shop", kind::INTERNAL, 4, 2, 4),
+            sample_entry("mesh", kind::INTERNAL, 5, 2, 5),
             // A retry of the call.
-            entry("bank", kind::SERVER, 2, 1, 9),
+            sample_entry("bank", kind::SERVER, 2, 1, 9),
             // A duplicate of an earlier span.
-            entry("shop", kind::CLIENT, 2, 1, 1),
+            sample_entry("shop", kind::CLIENT, 2, 1, 1),
         ];
         assert_eq!(
-            drawn(entries),
+            render_tree(entries),
             "shop1 .shop2 ..bank2 ...bank3 ..shop4 ..mesh5 ..bank2"
         );
     }
 
     #[test]
-    fn orphans_and_circles_are_shown() {
+    fn orphans_and_cycles_are_shown_as_roots() {
         let entries = vec![
-            entry("a", kind::INTERNAL, 1, 9, 5),
-            entry("a", kind::INTERNAL, 2, 4, 1),
-            entry("a", kind::INTERNAL, 3, 2, 2),
-            entry("a", kind::INTERNAL, 4, 3, 3),
-            entry("a", kind::INTERNAL, 5, 5, 4),
+            sample_entry("a", kind::INTERNAL, 1, 9, 5),
+            sample_entry("a", kind::INTERNAL, 2, 4, 1),
+            sample_entry("a", kind::INTERNAL, 3, 2, 2),
+            sample_entry("a", kind::INTERNAL, 4, 3, 3),
+            sample_entry("a", kind::INTERNAL, 5, 5, 4),
         ];
-        let roots = arrange(entries.clone())
+        let roots = arrange_as_tree(entries.clone())
             .into_iter()
             .filter(|node| node.depth == 0);
         let parents: Vec<usize> = roots
             .map(|node| node.entry.span.parent_span_id.len())
             .collect();
         assert_eq!(parents, [8, 0, 0]);
-        assert!(oddities::CIRCLE.get() >= 2 && oddities::ORPHAN.get() >= 1);
-        assert_eq!(drawn(entries), "?a1 ?a2 .a3 ..a4 ?a5");
+        assert!(anomalies::CYCLIC_SPANS.get() >= 2 && anomalies::ORPHAN_SPANS.get() >= 1);
+        assert_eq!(render_tree(entries), "?a1 ?a2 .a3 ..a4 ?a5");
     }
 
     #[test]
-    fn a_trace_may_be_as_deep_as_it_has_spans() {
+    fn very_deep_trace_is_arranged_without_recursion() {
         let numbered = |number: u64| Bytes::copy_from_slice(&number.to_be_bytes());
         let entries = (1..=100_000).map(|number| {
-            let mut entry = entry("a", kind::INTERNAL, 1, 0, number);
+            let mut entry = sample_entry("a", kind::INTERNAL, 1, 0, number);
             entry.span.span_id = numbered(number);
             entry.span.parent_span_id = numbered(number - 1);
             entry
         });
-        let nodes = arrange(entries.collect());
+        let nodes = arrange_as_tree(entries.collect());
         assert_eq!(nodes.last().unwrap().depth, 99_999);
     }
 }

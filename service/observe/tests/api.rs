@@ -4,22 +4,27 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use axum::response::Response;
-use diwan_observe::api::Observe;
-use diwan_observe::store::{Retention, Store};
+use diwan_observe::api::TraceService;
+use diwan_observe::store::{Retention, SpanStore};
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
-pub fn open() -> (Observe, tempfile::TempDir) {
+pub fn open_service() -> (TraceService, tempfile::TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let retention = Retention {
         keep: Duration::from_secs(3_600),
         bytes_max: 1 << 30,
     };
-    let store = Store::open(directory.path().to_owned(), retention).unwrap();
-    (Observe::new(store), directory)
+    let store = SpanStore::open(directory.path().to_owned(), retention).unwrap();
+    (TraceService::new(store), directory)
 }
 
-pub async fn send(router: &Router, method: &str, path: &str, body: impl Into<Body>) -> Response {
+pub async fn send_request(
+    router: &Router,
+    method: &str,
+    path: &str,
+    body: impl Into<Body>,
+) -> Response {
     let request = Request::builder().method(method).uri(path);
     let request = request
         .header("content-type", "application/json")
@@ -28,13 +33,13 @@ pub async fn send(router: &Router, method: &str, path: &str, body: impl Into<Bod
     router.clone().oneshot(request.unwrap()).await.unwrap()
 }
 
-pub async fn ask(
+pub async fn request_json(
     router: &Router,
     method: &str,
     path: &str,
     body: impl Into<Body>,
 ) -> (StatusCode, Value) {
-    let response = send(router, method, path, body).await;
+    let response = send_request(router, method, path, body).await;
     let status = response.status();
     let body = axum::body::to_bytes(response.into_body(), 1 << 30)
         .await
@@ -44,15 +49,15 @@ pub async fn ask(
 
 /// A Zipkin call with a shared span ID and the server's OTLP child span form one trace.
 #[tokio::test]
-async fn programs_of_two_kinds_make_one_trace() {
-    let (observe, _directory) = open();
+async fn zipkin_and_otlp_spans_form_one_trace_in_all_query_apis() {
+    let (observe, _directory) = open_service();
     let call = |service: &str, kind: &str, duration: u32| {
         json!({ "traceId": "00000000000000000000000000000abc", "id": "2", "kind": kind, "name": "pay",
         "timestamp": 1_700_000_000_000_000_u64, "duration": duration, "localEndpoint": { "serviceName": service } })
     };
     let spans = json!([call("shop", "CLIENT", 900), call("bank", "SERVER", 800)]);
-    let (status, _) = ask(
-        &observe.zipkin(),
+    let (status, _) = request_json(
+        &observe.zipkin_routes(),
         "POST",
         "/api/v2/spans",
         spans.to_string(),
@@ -67,14 +72,20 @@ async fn programs_of_two_kinds_make_one_trace() {
     let resource =
         json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "bank" } }] });
     let request = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": [span("0000000000000003"), span("")] }] }] });
-    let (status, answer) = ask(&observe.otlp(), "POST", "/v1/traces", request.to_string()).await;
+    let (status, response) = request_json(
+        &observe.otlp_http_routes(),
+        "POST",
+        "/v1/traces",
+        request.to_string(),
+    )
+    .await;
     assert_eq!(
-        (status, &answer["partialSuccess"]["rejectedSpans"]),
+        (status, &response["partialSuccess"]["rejectedSpans"]),
         (StatusCode::OK, &json!("1"))
     );
 
-    let jaeger = observe.jaeger();
-    let get = async |path: &str| ask(&jaeger, "GET", path, "").await;
+    let jaeger = observe.jaeger_routes();
+    let get = async |path: &str| request_json(&jaeger, "GET", path, "").await;
     assert_eq!(
         get("/api/services").await.1["data"],
         json!(["bank", "shop"])
@@ -84,8 +95,8 @@ async fn programs_of_two_kinds_make_one_trace() {
         get("/api/operations?service=bank").await.1["data"],
         operations
     );
-    let wanted = "service=bank&start=1600000000000000&tags=%7B%22error%22%3A%22true%22%2C%22amount%22%3A%227%22%7D&minDuration=50us";
-    let (_, found) = get(&format!("/api/traces?{wanted}")).await;
+    let parameters = "service=bank&start=1600000000000000&tags=%7B%22error%22%3A%22true%22%2C%22amount%22%3A%227%22%7D&minDuration=50us";
+    let (_, found) = get(&format!("/api/traces?{parameters}")).await;
     let trace = &found["data"][0];
     assert_eq!(trace["traceID"], "00000000000000000000000000000abc");
     let spans = trace["spans"].as_array().unwrap();
@@ -123,7 +134,7 @@ async fn programs_of_two_kinds_make_one_trace() {
     // Search with a filter expression: {"op":"and","args":[{"call":..service eq
     // bank..},{"call":..amount gte 7..}]}
     let filter = |value: &str| {
-        let compare = |op: &str, what: Value, value: &str| json!({ "call": { "op": op, "args": [what, { "scalar": { "value": value } }] } });
+        let compare = |op: &str, operand: Value, value: &str| json!({ "call": { "op": op, "args": [operand, { "scalar": { "value": value } }] } });
         let service = json!({ "field": { "name": "service", "level": "resource" } });
         let filter = json!({ "op": "and", "args": [compare("eq", service, "bank"),
             compare("gte", json!({ "attr": { "key": "amount" } }), value)] });
@@ -136,10 +147,14 @@ async fn programs_of_two_kinds_make_one_trace() {
         let filter = filter(value);
         let found = get(&format!("/api/v3/traces?{times}&query.filter={filter}")).await;
         assert_eq!(found.0, status, "{found:?}");
-        let twice = format!("/api/v3/traces?{times}&query.serviceName=a&query.filter={filter}");
-        let (status, refused) = get(&twice).await;
-        let why = refused["error"]["message"].as_str().unwrap();
-        assert!(status == 400 && why.contains("cannot be combined"), "{why}");
+        let conflicting =
+            format!("/api/v3/traces?{times}&query.serviceName=a&query.filter={filter}");
+        let (status, rejection) = get(&conflicting).await;
+        let message = rejection["error"]["message"].as_str().unwrap();
+        assert!(
+            status == 400 && message.contains("cannot be combined"),
+            "{message}"
+        );
     }
     let (_, services) = get("/api/v3/services").await;
     assert_eq!(services["services"], json!(["bank", "shop"]));
@@ -161,30 +176,32 @@ async fn programs_of_two_kinds_make_one_trace() {
     ] {
         assert_eq!(get(path).await.0, status, "{path}");
     }
-    let (status, answer) = ask(
-        &observe.otlp(),
+    let (status, response) = request_json(
+        &observe.otlp_http_routes(),
         "POST",
         "/v1/traces",
         "{\"resourceSpans\":7}",
     )
     .await;
     assert_eq!(
-        (status, &answer["code"]),
+        (status, &response["code"]),
         (StatusCode::BAD_REQUEST, &json!(3))
     );
     assert_eq!(
-        ask(&observe.zipkin(), "POST", "/api/v2/spans", "[").await.0,
+        request_json(&observe.zipkin_routes(), "POST", "/api/v2/spans", "[")
+            .await
+            .0,
         StatusCode::BAD_REQUEST
     );
 }
 
 /// Every API returns a very deep and wide trace in full.
 #[tokio::test]
-async fn a_trace_of_100_000_spans_is_shown() {
+async fn every_api_returns_a_trace_of_100_000_spans() {
     const SPANS: u64 = 100_000;
-    let (observe, _directory) = open();
+    let (observe, _directory) = open_service();
     let store = observe.store();
-    let id = |number: u64| diwan_otlp::Span {
+    let numbered_span = |number: u64| diwan_otlp::Span {
         trace_id: vec![7; 16].into(),
         span_id: number.to_be_bytes().to_vec().into(),
         // Each span has ten children.
@@ -198,18 +215,21 @@ async fn a_trace_of_100_000_spans_is_shown() {
         ..diwan_otlp::Span::default()
     };
     for first in (1..=SPANS).step_by(10_000) {
-        let spans = (first..first + 10_000).map(id).collect();
-        store.add(crate::store::of("shop", spans)).await.unwrap();
+        let spans = (first..first + 10_000).map(numbered_span).collect();
+        store
+            .add(crate::store::spans_of_service("shop", spans))
+            .await
+            .unwrap();
     }
     let trace = "07".repeat(16);
-    let (jaeger, operator) = (observe.jaeger(), observe.operator());
+    let (jaeger, admin) = (observe.jaeger_routes(), observe.admin_routes());
     // The admin API also returns the name of the root span in the summary.
     for (router, path, names) in [
         (&jaeger, "/api/traces/", SPANS),
         (&jaeger, "/api/v3/traces/", SPANS),
-        (&operator, "/observe/v1/traces/", SPANS + 1),
+        (&admin, "/observe/v1/traces/", SPANS + 1),
     ] {
-        let response = send(router, "GET", &format!("{path}{trace}"), "").await;
+        let response = send_request(router, "GET", &format!("{path}{trace}"), "").await;
         assert_eq!(response.status(), StatusCode::OK);
         let body = axum::body::to_bytes(response.into_body(), 1 << 30).await;
         let body = body.unwrap();
@@ -221,39 +241,44 @@ async fn a_trace_of_100_000_spans_is_shown() {
 
 /// Metrics from the SOFALookout Java client appear in the Prometheus output.
 #[tokio::test]
-async fn metrics_of_lookout_are_shown_again() {
-    let (observe, _directory) = open();
-    let lookout = observe.lookout();
-    assert_eq!(ask(&lookout, "GET", "/datas", "").await.0, StatusCode::OK);
-    let datas = r#"{"time":"2026-12-20T05:37:38+00:00","tags":{"app":"shop","_type_":"c"},"shop.orders":{"rate":27.0,"count":54}}"#;
+async fn lookout_metrics_are_exposed_in_prometheus_format() {
+    let (observe, _directory) = open_service();
+    let lookout = observe.lookout_routes();
     assert_eq!(
-        ask(&lookout, "POST", "/datas", datas).await.0,
+        request_json(&lookout, "GET", "/datas", "").await.0,
+        StatusCode::OK
+    );
+    let report = r#"{"time":"2026-12-20T05:37:38+00:00","tags":{"app":"shop","_type_":"c"},"shop.orders":{"rate":27.0,"count":54}}"#;
+    assert_eq!(
+        request_json(&lookout, "POST", "/datas", report).await.0,
         StatusCode::OK
     );
     assert_eq!(
-        ask(&lookout, "POST", "/datas", "{").await.0,
+        request_json(&lookout, "POST", "/datas", "{").await.0,
         StatusCode::BAD_REQUEST
     );
     let unnamed = Request::post("/datas").body(Body::empty()).unwrap();
-    let refused = lookout.clone().oneshot(unnamed).await.unwrap();
+    let rejection = lookout.clone().oneshot(unnamed).await.unwrap();
     assert_eq!(
-        (refused.status(), &refused.headers()["wait-minutes"]),
+        (rejection.status(), &rejection.headers()["wait-minutes"]),
         (StatusCode::FORBIDDEN, &"5".parse().unwrap())
     );
-    let shown = send(&lookout, "GET", "/metrics", "").await.into_body();
-    let shown = axum::body::to_bytes(shown, 1 << 20).await.unwrap();
-    let shown = String::from_utf8(shown.to_vec()).unwrap();
+    let exposition = send_request(&lookout, "GET", "/metrics", "")
+        .await
+        .into_body();
+    let exposition = axum::body::to_bytes(exposition, 1 << 20).await.unwrap();
+    let exposition = String::from_utf8(exposition.to_vec()).unwrap();
     assert!(
-        shown.contains("shop_orders_total{app=\"shop\"} 54\n"),
-        "{shown}"
+        exposition.contains("shop_orders_total{app=\"shop\"} 54\n"),
+        "{exposition}"
     );
 }
 
 /// An application polls for kept traces and receives those in which a third-party library reported
 /// a failure.
 #[tokio::test]
-async fn a_failure_that_a_foreign_library_saw_is_kept_by_all_and_the_future_hides_nothing() {
-    let (observe, _directory) = open();
+async fn third_party_failure_is_kept_and_future_spans_are_not_listed_first() {
+    let (observe, _directory) = open_service();
     let now_us = diwan_call::now_ns() / 1_000;
     let span = |trace: &str, at_us: u64, tags: Value| json!({ "traceId": trace, "id": "1", "kind": "SERVER", "timestamp": at_us, "tags": tags, "localEndpoint": { "serviceName": "shop" } });
     let spans = json!([
@@ -261,19 +286,20 @@ async fn a_failure_that_a_foreign_library_saw_is_kept_by_all_and_the_future_hide
         span("b", now_us - 1, json!({})),
         span("c", now_us + 86_400_000_000, json!({})),
     ]);
-    ask(
-        &observe.zipkin(),
+    request_json(
+        &observe.zipkin_routes(),
         "POST",
         "/api/v2/spans",
         spans.to_string(),
     )
     .await;
     let failed = format!("{:0>32}", "a");
-    let (_, answer) = ask(&observe.otlp(), "POST", "/diwan/v1/kept", "{}").await;
-    assert_eq!(answer["kept"], json!([failed]));
+    let (_, response) =
+        request_json(&observe.otlp_http_routes(), "POST", "/diwan/v1/kept", "{}").await;
+    assert_eq!(response["kept"], json!([failed]));
 
-    let (_, found) = ask(
-        &observe.operator(),
+    let (_, found) = request_json(
+        &observe.admin_routes(),
         "GET",
         "/observe/v1/traces?limit=1&came=1m",
         "",
@@ -283,7 +309,9 @@ async fn a_failure_that_a_foreign_library_saw_is_kept_by_all_and_the_future_hide
     for (kind, count) in [("server", 2), ("client", 0)] {
         let path = format!("/api/traces?service=shop&limit=0&minDuration=0&tag=span.kind:{kind}");
         assert_eq!(
-            ask(&observe.jaeger(), "GET", &path, "").await.1["total"],
+            request_json(&observe.jaeger_routes(), "GET", &path, "")
+                .await
+                .1["total"],
             count
         );
     }
@@ -295,14 +323,14 @@ async fn a_failure_that_a_foreign_library_saw_is_kept_by_all_and_the_future_hide
 }
 
 #[tokio::test]
-async fn the_tags_that_jaeger_shows_are_found() {
-    let (observe, _directory) = open();
+async fn synthetic_jaeger_tags_are_searchable() {
+    let (observe, _directory) = open_service();
     let text = |key: &str, value: &str| json!({ "key": key, "value": { "stringValue": value } });
-    let span = |trace: &str, more: Value| {
+    let span = |trace: &str, extra_fields: Value| {
         let mut span = json!({ "traceId": trace.repeat(32), "spanId": "1".repeat(16), "name": "pay", "startTimeUnixNano": "1000" });
         span.as_object_mut()
             .unwrap()
-            .extend(more.as_object().unwrap().clone());
+            .extend(extra_fields.as_object().unwrap().clone());
         span
     };
     let event = json!({ "name": "exception", "attributes": [text("exception.type", "IOError")] });
@@ -319,8 +347,14 @@ async fn the_tags_that_jaeger_shows_are_found() {
         json!({ "spans": [marked, span("c", json!({ "kind": 3 }))] }),
     ];
     let request = json!({ "resourceSpans": [{ "resource": { "attributes": [text("service.name", "s")] }, "scopeSpans": scopes }] });
-    ask(&observe.otlp(), "POST", "/v1/traces", request.to_string()).await;
-    for (tag, wanted) in [
+    request_json(
+        &observe.otlp_http_routes(),
+        "POST",
+        "/v1/traces",
+        request.to_string(),
+    )
+    .await;
+    for (tag, expected) in [
         ("error:true", "ab"),
         ("otel.status_code:ERROR", "a"),
         ("otel.status_description:boom", "a"),
@@ -332,18 +366,18 @@ async fn the_tags_that_jaeger_shows_are_found() {
         ("exception.type:Other", ""),
     ] {
         let path = format!("/api/traces?service=s&start=0&tag={tag}");
-        let (_, found) = ask(&observe.jaeger(), "GET", &path, "").await;
+        let (_, found) = request_json(&observe.jaeger_routes(), "GET", &path, "").await;
         let found = found["data"].as_array().unwrap().iter();
         let found: String = found
-            .map(|one| &one["traceID"].as_str().unwrap()[..1])
+            .map(|trace| &trace["traceID"].as_str().unwrap()[..1])
             .collect();
-        assert_eq!(found, wanted, "{tag}");
+        assert_eq!(found, expected, "{tag}");
     }
 }
 
 #[tokio::test]
-async fn calls_of_another_time_are_not_in_the_graph() {
-    let (observe, _directory) = open();
+async fn dependency_graph_excludes_calls_outside_the_time_range() {
+    let (observe, _directory) = open_service();
     let call = |trace: &str, service: &str, kind: &str, ms: u64| json!({ "traceId": trace.repeat(32), "id": "2", "kind": kind, "timestamp": ms * 1_000, "localEndpoint": { "serviceName": service } });
     let calls = [("a", "old", 1_000), ("b", "new", 9_000)];
     let spans = calls.map(|(trace, to, ms)| {
@@ -352,15 +386,15 @@ async fn calls_of_another_time_are_not_in_the_graph() {
             call(trace, to, "SERVER", ms),
         ]
     });
-    ask(
-        &observe.zipkin(),
+    request_json(
+        &observe.zipkin_routes(),
         "POST",
         "/api/v2/spans",
         json!(spans.concat()).to_string(),
     )
     .await;
     let path = "/api/dependencies?endTs=10000&lookback=5000";
-    let (_, found) = ask(&observe.jaeger(), "GET", path, "").await;
+    let (_, found) = request_json(&observe.jaeger_routes(), "GET", path, "").await;
     assert_eq!(
         found["data"],
         json!([{ "parent": "shop", "child": "new", "callCount": 1 }])
@@ -368,37 +402,43 @@ async fn calls_of_another_time_are_not_in_the_graph() {
 }
 
 #[tokio::test]
-async fn a_span_that_zipkins_library_sends_in_parts_is_one() {
-    let (observe, _directory) = open();
+async fn zipkin_span_sent_in_parts_is_merged() {
+    let (observe, _directory) = open_service();
     let parts = r#"[
         {"traceId":"a","id":"2","kind":"SERVER","name":"pay","timestamp":5000.0,"tags":null,"annotations":null},
         {"traceId":"a","id":"2","kind":"SERVER","timestamp":5000,"duration":7,"tags":{"error":"late"}},
         {"traceId":"a","id":"2","tags":{"code":200}}]"#;
-    ask(&observe.zipkin(), "POST", "/api/v2/spans", parts).await;
-    let (_, shown) = ask(&observe.operator(), "GET", "/observe/v1/traces/a", "").await;
-    let [span] = &shown["spans"].as_array().unwrap()[..] else {
-        panic!("{shown}");
+    request_json(&observe.zipkin_routes(), "POST", "/api/v2/spans", parts).await;
+    let (_, trace) = request_json(&observe.admin_routes(), "GET", "/observe/v1/traces/a", "").await;
+    let [span] = &trace["spans"].as_array().unwrap()[..] else {
+        panic!("{trace}");
     };
-    let told = ["name", "start_ns", "duration_ns", "message", "attributes"].map(|key| &span[key]);
+    let fields = ["name", "start_ns", "duration_ns", "message", "attributes"].map(|key| &span[key]);
     assert_eq!(
-        json!(told),
+        json!(fields),
         json!(["pay", 5_000_000, 7_000, "late", { "code": "200" }])
     );
 }
 
 #[tokio::test]
-async fn all_that_protobufs_json_allows_is_taken() {
-    let (observe, _directory) = open();
+async fn otlp_json_accepts_enum_names_nulls_and_quoted_numbers() {
+    let (observe, _directory) = open_service();
     let span = json!({ "traceId": "a".repeat(32), "spanId": "1".repeat(16), "kind": "SPAN_KIND_SERVER", "flags": "256",
         "traceState": null, "events": null, "status": { "code": "STATUS_CODE_ERROR", "message": null } });
     let request = json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": [span] }] }] });
-    ask(&observe.otlp(), "POST", "/v1/traces", request.to_string()).await;
+    request_json(
+        &observe.otlp_http_routes(),
+        "POST",
+        "/v1/traces",
+        request.to_string(),
+    )
+    .await;
     let path = format!("/observe/v1/traces/{}", "a".repeat(32));
-    let (_, shown) = ask(&observe.operator(), "GET", &path, "").await;
-    let span = &shown["spans"][0];
+    let (_, trace) = request_json(&observe.admin_routes(), "GET", &path, "").await;
+    let span = &trace["spans"][0];
     assert_eq!(
         (&span["kind"], &span["error"]),
         (&json!("server"), &json!(true)),
-        "{shown}"
+        "{trace}"
     );
 }

@@ -8,12 +8,12 @@ use prost::Message as _;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
-use crate::api::{ask, open};
+use crate::api::{open_service, request_json};
 
-const TRACE: &str = "0000000000000000000000000000000a";
+const TRACE_ID: &str = "0000000000000000000000000000000a";
 const PROTOBUF: &str = "application/x-protobuf";
 
-async fn post(router: &Router, path: &str, kind: &str, body: Vec<u8>) -> (u16, Bytes) {
+async fn post_bytes(router: &Router, path: &str, kind: &str, body: Vec<u8>) -> (u16, Bytes) {
     let request = Request::post(path).header("content-type", kind);
     let response = router
         .clone()
@@ -27,20 +27,20 @@ async fn post(router: &Router, path: &str, kind: &str, body: Vec<u8>) -> (u16, B
     (status, body.await.unwrap())
 }
 
-fn span(id: &str, name: &str) -> Value {
-    json!({ "traceId": TRACE, "spanId": id, "name": name, "startTimeUnixNano": "1700000000000000000" })
+fn span_json(id: &str, name: &str) -> Value {
+    json!({ "traceId": TRACE_ID, "spanId": id, "name": name, "startTimeUnixNano": "1700000000000000000" })
 }
 
-fn request(spans: Value) -> Value {
+fn export_request(spans: Value) -> Value {
     json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": spans }] }] })
 }
 
 async fn jaeger_spans(jaeger: &Router) -> Vec<Value> {
-    let (_, mut trace) = ask(jaeger, "GET", &format!("/api/traces/{TRACE}"), "").await;
+    let (_, mut trace) = request_json(jaeger, "GET", &format!("/api/traces/{TRACE_ID}"), "").await;
     serde_json::from_value(trace["data"][0]["spans"].take()).unwrap()
 }
 
-fn tag<'a>(span: &'a Value, key: &str) -> (&'a str, &'a Value) {
+fn find_tag<'a>(span: &'a Value, key: &str) -> (&'a str, &'a Value) {
     let mut tags = span["tags"].as_array().unwrap().iter();
     let tag = tags.find(|tag| tag["key"] == key).expect(key);
     (tag["type"].as_str().unwrap(), &tag["value"])
@@ -48,30 +48,33 @@ fn tag<'a>(span: &'a Value, key: &str) -> (&'a str, &'a Value) {
 
 #[tokio::test]
 async fn one_invalid_string_loses_no_span() {
-    let otlp = request(json!([span("1", "good"), span("2", "cut@@")])).to_string();
+    let otlp = export_request(json!([span_json("1", "good"), span_json("2", "cut@@")])).to_string();
     let zipkin = json!([
-        { "traceId": TRACE, "id": "1", "name": "good" },
-        { "traceId": TRACE, "id": "2", "name": "cut@@" },
+        { "traceId": TRACE_ID, "id": "1", "name": "good" },
+        { "traceId": TRACE_ID, "id": "2", "name": "cut@@" },
     ]);
     let mut protobuf = diwan_otlp::read_json(otlp.as_bytes())
         .unwrap()
         .encode_to_vec();
-    let at = protobuf.windows(2).position(|it| it == b"@@").unwrap();
-    protobuf[at..at + 2].copy_from_slice(b"\xd6\xd0");
-    let half = |json: &str| json.replace("@@", r"\ud83d").into_bytes();
+    let marker = protobuf
+        .windows(2)
+        .position(|window| window == b"@@")
+        .unwrap();
+    protobuf[marker..marker + 2].copy_from_slice(b"\xd6\xd0");
+    let with_lone_surrogate = |json: &str| json.replace("@@", r"\ud83d").into_bytes();
     for (path, kind, body) in [
-        ("/v1/traces", "application/json", half(&otlp)),
+        ("/v1/traces", "application/json", with_lone_surrogate(&otlp)),
         ("/v1/traces", PROTOBUF, protobuf),
         (
             "/api/v2/spans",
             "application/json",
-            half(&zipkin.to_string()),
+            with_lone_surrogate(&zipkin.to_string()),
         ),
     ] {
-        let (observe, _directory) = open();
-        let router = observe.zipkin().merge(observe.otlp());
-        assert!(post(&router, path, kind, body).await.0 < 300);
-        let spans = jaeger_spans(&observe.jaeger()).await;
+        let (observe, _directory) = open_service();
+        let router = observe.zipkin_routes().merge(observe.otlp_http_routes());
+        assert!(post_bytes(&router, path, kind, body).await.0 < 300);
+        let spans = jaeger_spans(&observe.jaeger_routes()).await;
         let names: Vec<&Value> = spans.iter().map(|span| &span["operationName"]).collect();
         assert_eq!(
             json!(names),
@@ -83,25 +86,31 @@ async fn one_invalid_string_loses_no_span() {
 
 #[tokio::test]
 async fn an_invalid_id_rejects_only_its_span() {
-    let (observe, _directory) = open();
-    let body = request(json!([span("1", "good"), span("no id", "bad")])).to_string();
-    let (_, response) = ask(&observe.otlp(), "POST", "/v1/traces", body).await;
+    let (observe, _directory) = open_service();
+    let body =
+        export_request(json!([span_json("1", "good"), span_json("no id", "bad")])).to_string();
+    let (_, response) = request_json(&observe.otlp_http_routes(), "POST", "/v1/traces", body).await;
     assert_eq!(response["partialSuccess"]["rejectedSpans"], "1");
-    assert_eq!(jaeger_spans(&observe.jaeger()).await.len(), 1);
+    assert_eq!(jaeger_spans(&observe.jaeger_routes()).await.len(), 1);
     let only_invalid = r#"[{"traceId":"x","id":"1"}]"#;
     assert_eq!(
-        ask(&observe.zipkin(), "POST", "/api/v2/spans", only_invalid)
-            .await
-            .0,
+        request_json(
+            &observe.zipkin_routes(),
+            "POST",
+            "/api/v2/spans",
+            only_invalid
+        )
+        .await
+        .0,
         400
     );
 }
 
 #[tokio::test]
-async fn every_field_of_otlp_is_kept() {
-    let (observe, _directory) = open();
+async fn all_otlp_fields_survive_ingestion() {
+    let (observe, _directory) = open_service();
     let attribute = |key: &str, value: Value| json!({ "key": key, "value": value });
-    let mut span = span("1", "pay");
+    let mut span = span_json("1", "pay");
     span["status"] = json!({ "code": 1 });
     span["attributes"] = json!([
         attribute("order", json!({ "intValue": "-9007199254740992" })),
@@ -119,12 +128,18 @@ async fn every_field_of_otlp_is_kept() {
             "spans": [span],
         }],
     }] });
-    ask(&observe.otlp(), "POST", "/v1/traces", sent.to_string()).await;
+    request_json(
+        &observe.otlp_http_routes(),
+        "POST",
+        "/v1/traces",
+        sent.to_string(),
+    )
+    .await;
 
-    let (_, read) = ask(
-        &observe.jaeger(),
+    let (_, fetched) = request_json(
+        &observe.jaeger_routes(),
         "GET",
-        &format!("/api/v3/traces/{TRACE}"),
+        &format!("/api/v3/traces/{TRACE_ID}"),
         "",
     )
     .await;
@@ -136,12 +151,12 @@ async fn every_field_of_otlp_is_kept() {
         "/resourceSpans/0/scopeSpans/0/scope/droppedAttributesCount",
     ] {
         assert_eq!(
-            read["result"].pointer(pointer),
+            fetched["result"].pointer(pointer),
             sent.pointer(pointer),
             "{pointer}"
         );
     }
-    let spans = jaeger_spans(&observe.jaeger()).await;
+    let spans = jaeger_spans(&observe.jaeger_routes()).await;
     for (key, kind, value) in [
         ("order", "int64", json!("-9007199254740992")),
         ("safe", "int64", json!(9_007_199_254_740_991_i64)),
@@ -150,26 +165,32 @@ async fn every_field_of_otlp_is_kept() {
         ("otel.status_code", "string", json!("OK")),
         ("otel.scope.version", "string", json!("1.2")),
     ] {
-        assert_eq!(tag(&spans[0], key), (kind, &value));
+        assert_eq!(find_tag(&spans[0], key), (kind, &value));
     }
 }
 
 #[tokio::test]
 async fn late_parts_of_a_zipkin_span_are_merged_and_dated() {
-    let (observe, _directory) = open();
+    let (observe, _directory) = open_service();
     let local = json!({ "serviceName": "shop", "ipv4": "192.0.2.1", "ipv6": "::2", "port": 80 });
     let part = |id: &str, annotated: u64, timestamp: Option<u64>| {
         let annotations = json!([{ "timestamp": annotated, "value": "retry" }]);
-        json!([{ "traceId": TRACE, "id": id, "timestamp": timestamp, "localEndpoint": local, "annotations": annotations }])
+        json!([{ "traceId": TRACE_ID, "id": id, "timestamp": timestamp, "localEndpoint": local, "annotations": annotations }])
     };
     for part in [
         part("1", 6_000, Some(5_000)),
         part("1", 9_000, None),
         part("2", 7_000, None),
     ] {
-        ask(&observe.zipkin(), "POST", "/api/v2/spans", part.to_string()).await;
+        request_json(
+            &observe.zipkin_routes(),
+            "POST",
+            "/api/v2/spans",
+            part.to_string(),
+        )
+        .await;
     }
-    let spans = jaeger_spans(&observe.jaeger()).await;
+    let spans = jaeger_spans(&observe.jaeger_routes()).await;
     let times = |span: &Value| {
         let logs = span["logs"].as_array().unwrap().iter();
         json!([
@@ -179,19 +200,21 @@ async fn late_parts_of_a_zipkin_span_are_merged_and_dated() {
     };
     let expected = json!([[5_000, [6_000, 9_000]], [7_000, [7_000]]]);
     assert_eq!(spans.iter().map(times).collect::<Value>(), expected);
-    assert_eq!(tag(&spans[0], "network.local.address").1, "192.0.2.1");
-    assert_eq!(tag(&spans[0], "network.local.ipv6").1, "::2");
-    assert_eq!(tag(&spans[0], "network.local.port").1, 80);
+    assert_eq!(find_tag(&spans[0], "network.local.address").1, "192.0.2.1");
+    assert_eq!(find_tag(&spans[0], "network.local.ipv6").1, "::2");
+    assert_eq!(find_tag(&spans[0], "network.local.port").1, 80);
     let search = "/api/traces?service=shop&start=6500&end=7500";
     assert_eq!(
-        ask(&observe.jaeger(), "GET", search, "").await.1["total"],
+        request_json(&observe.jaeger_routes(), "GET", search, "")
+            .await
+            .1["total"],
         1
     );
 }
 
 #[tokio::test]
-async fn errors_are_statuses_in_the_encoding_of_the_request() {
-    let (observe, _directory) = open();
+async fn otlp_errors_use_the_encoding_of_the_request() {
+    let (observe, _directory) = open_service();
     let too_large = vec![0; diwan_observe::api::REQUEST_BYTES_MAX + 1];
     for (path, body, status, text) in [
         ("/v1/metrics", Vec::new(), 404, "OTEL_METRICS_EXPORTER=none"),
@@ -199,7 +222,7 @@ async fn errors_are_statuses_in_the_encoding_of_the_request() {
         ("/v1/logs", vec![0xff], 400, "malformed"),
         ("/v1/traces", too_large, 413, "smaller batches"),
     ] {
-        let response = post(&observe.otlp(), path, PROTOBUF, body).await;
+        let response = post_bytes(&observe.otlp_http_routes(), path, PROTOBUF, body).await;
         assert_eq!(response.0, status, "{path}");
         assert!(
             RpcStatus::decode(response.1)
@@ -212,10 +235,11 @@ async fn errors_are_statuses_in_the_encoding_of_the_request() {
 
 #[tokio::test]
 async fn logs_are_declined_without_an_error_status() {
-    let (observe, _directory) = open();
+    let (observe, _directory) = open_service();
     // One resource with one scope and two empty records.
     let request = vec![0x0a, 6, 0x12, 4, 0x12, 0, 0x12, 0];
-    let (status, body) = post(&observe.otlp(), "/v1/logs", PROTOBUF, request).await;
+    let (status, body) =
+        post_bytes(&observe.otlp_http_routes(), "/v1/logs", PROTOBUF, request).await;
     let declined = ExportLogsServiceResponse::decode(body)
         .unwrap()
         .partial_success
@@ -225,6 +249,7 @@ async fn logs_are_declined_without_an_error_status() {
 
     let scopes = json!([{ "logRecords": [{ "body": {} }, {}] }, { "logRecords": null }]);
     let request = json!({ "resourceLogs": [{ "scopeLogs": scopes }] }).to_string();
-    let (_, response) = ask(&observe.otlp(), "POST", "/v1/logs", request).await;
+    let (_, response) =
+        request_json(&observe.otlp_http_routes(), "POST", "/v1/logs", request).await;
     assert_eq!(response["partialSuccess"]["rejectedLogRecords"], "2");
 }

@@ -15,10 +15,11 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 
 /// Limits of a query. The size fits the metrics of tens of thousands of resources.
-const QUERY: Limits = Limits::new(Duration::from_secs(1), 2 << 20);
+const QUERY_LIMITS: Limits = Limits::new(Duration::from_secs(1), 2 << 20);
 /// Limits of a command that reads or replaces rules. The first such command loads many classes, and
 /// it arrives while the application is busy starting.
-const RULES: Limits = Limits::new(Duration::from_secs(10), crate::api::COMMAND_BYTES_MAX);
+const RULE_COMMAND_LIMITS: Limits =
+    Limits::new(Duration::from_secs(10), crate::api::COMMAND_BYTES_MAX);
 /// Maximum length of an application's response in an error message, in characters.
 const QUOTED_CHARS_MAX: usize = 200;
 
@@ -45,25 +46,27 @@ impl CommandError {
 pub(crate) struct CommandCentre(Origin);
 
 impl CommandCentre {
-    pub(crate) fn at(address: impl Display) -> Self {
+    pub(crate) fn new(address: impl Display) -> Self {
         Self(Origin::plain(address))
     }
 
     /// Sends a short command, and returns the response if it succeeds.
     pub(crate) async fn query(&self, command: &str) -> Option<String> {
         let request = Request::get(format!("/{command}"));
-        self.send(request, String::new(), QUERY).await.ok()
+        self.send(request, String::new(), QUERY_LIMITS).await.ok()
     }
 
     /// Returns the rules of one kind that the application enforces.
-    pub(crate) async fn rules(&self, kind: RuleKind) -> Result<Vec<Json>, CommandError> {
+    pub(crate) async fn fetch_rules(&self, kind: RuleKind) -> Result<Vec<Json>, CommandError> {
         let request = Request::get(match kind {
             RuleKind::Param => "/getParamFlowRules".to_owned(),
             RuleKind::Gateway => "/gateway/getRules".to_owned(),
             RuleKind::ApiGroup => "/gateway/getApiDefinitions".to_owned(),
             _ => format!("/getRules?type={}", kind.name()),
         });
-        let response = self.send(request, String::new(), RULES).await?;
+        let response = self
+            .send(request, String::new(), RULE_COMMAND_LIMITS)
+            .await?;
         check_json(response.as_bytes())?;
         serde_json::from_str(&response).map_err(|_| CommandError::rejected(&response))
     }
@@ -83,7 +86,7 @@ impl CommandCentre {
         };
         let request =
             Request::post(path).header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let response = self.send(request, form, RULES).await?;
+        let response = self.send(request, form, RULE_COMMAND_LIMITS).await?;
         // After a partial success the rules are in effect, but the application could not save them.
         if response.trim() == "success" || response.starts_with("partial success") {
             Ok(())

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use diwan_admin::quota::{PutRules, RuleSet, local_rules};
-use diwan_sentinel::rules::{RuleKind, RuleLists, are_same, is_cluster, is_shadow};
+use diwan_sentinel::rules::{RuleKind, RuleLists, are_same_rules, is_cluster, is_shadow};
 use serde::Serialize;
 use serde_json::Value as Json;
 
@@ -51,13 +51,13 @@ pub struct ImportedList {
 
 /// The rules of an application, compared with those on the node.
 #[derive(Debug, Serialize)]
-pub struct Import {
+pub struct RuleImport {
     pub lists: Vec<ImportedList>,
     #[serde(skip)]
     request: PutRules,
 }
 
-impl Import {
+impl RuleImport {
     /// Reads the rules of all instances at `addresses`, which are their command ports. `stored` has
     /// the application's rules on the node.
     ///
@@ -68,9 +68,9 @@ impl Import {
         let (first, others) = addresses.split_first().ok_or(ImportError::NoInstance)?;
         let mut running = RuleLists::default();
         for kind in RuleKind::ALL {
-            let rules = fetch(first, kind).await?;
+            let rules = fetch_rules(first, kind).await?;
             for other in others {
-                if !are_same(&fetch(other, kind).await?, &rules) {
+                if !are_same_rules(&fetch_rules(other, kind).await?, &rules) {
                     return Err(ImportError::Disagreement {
                         first: first.clone(),
                         other: other.clone(),
@@ -88,22 +88,23 @@ impl Import {
             lists: Vec::new(),
             request: PutRules::default(),
         };
-        let mut local = RuleLists::stored(local_rules(stored));
+        let mut local = RuleLists::from_stored(local_rules(stored));
         let mut has_local_change = false;
         for (kind, rules) in running.lists {
-            let shared = Vec::from_iter(rules.iter().filter(|it| is_cluster(it)).cloned());
-            let known = local.lists.get(&kind).cloned().unwrap_or_default();
+            let cluster_rules =
+                Vec::from_iter(rules.iter().filter(|rule| is_cluster(rule)).cloned());
+            let existing = local.lists.get(&kind).cloned().unwrap_or_default();
             // An application never has the shadow rules, so they are kept.
-            let (shadows, known): (Vec<_>, Vec<_>) = known.into_iter().partition(is_shadow);
-            if import.add(kind.name().to_owned(), &rules, &known) {
+            let (shadows, existing): (Vec<_>, Vec<_>) = existing.into_iter().partition(is_shadow);
+            if import.add_list(kind.name().to_owned(), &rules, &existing) {
                 local.lists.insert(kind, [rules, shadows].concat());
                 has_local_change = true;
             }
-            let known = stored.get(kind.name()).map_or(&[][..], Vec::as_slice);
-            if import.add(format!("cluster {}", kind.name()), &shared, known) {
+            let existing = stored.get(kind.name()).map_or(&[][..], Vec::as_slice);
+            if import.add_list(format!("cluster {}", kind.name()), &cluster_rules, existing) {
                 match kind {
-                    RuleKind::Param => import.request.param = shared.into(),
-                    _ => import.request.flow = shared.into(),
+                    RuleKind::Param => import.request.param = cluster_rules.into(),
+                    _ => import.request.flow = cluster_rules.into(),
                 }
             }
         }
@@ -112,11 +113,11 @@ impl Import {
     }
 
     /// Records a list, and returns whether it has to be written. An empty list removes nothing.
-    fn add(&mut self, kind: String, rules: &[Json], known: &[Json]) -> bool {
-        let difference = match (rules, known) {
+    fn add_list(&mut self, kind: String, rules: &[Json], existing: &[Json]) -> bool {
+        let difference = match (rules, existing) {
             ([], _) => return false,
             (_, []) => Difference::New,
-            _ if are_same(rules, known) => Difference::Unchanged,
+            _ if are_same_rules(rules, existing) => Difference::Unchanged,
             _ => Difference::Different,
         };
         self.lists.push(ImportedList {
@@ -132,19 +133,24 @@ impl Import {
     /// # Errors
     ///
     /// Without `overwrites`, fails if the node has different rules of an imported kind.
-    pub fn request(&self, overwrites: bool) -> Result<Option<&PutRules>, ImportError> {
-        let with = |wanted| self.lists.iter().filter(move |it| it.difference == wanted);
-        let different = Vec::from_iter(with(Difference::Different).map(|it| it.kind.as_str()));
+    pub fn write_request(&self, overwrites: bool) -> Result<Option<&PutRules>, ImportError> {
+        let lists_with = |difference| {
+            self.lists
+                .iter()
+                .filter(move |list| list.difference == difference)
+        };
+        let different =
+            Vec::from_iter(lists_with(Difference::Different).map(|list| list.kind.as_str()));
         if !overwrites && !different.is_empty() {
             return Err(ImportError::Conflict(different.join(", ")));
         }
-        let has_changes = with(Difference::Unchanged).count() < self.lists.len();
+        let has_changes = lists_with(Difference::Unchanged).count() < self.lists.len();
         Ok(has_changes.then_some(&self.request))
     }
 }
 
-async fn fetch(address: &str, kind: RuleKind) -> Result<Vec<Json>, ImportError> {
-    match CommandCentre::at(address).rules(kind).await {
+async fn fetch_rules(address: &str, kind: RuleKind) -> Result<Vec<Json>, ImportError> {
+    match CommandCentre::new(address).fetch_rules(kind).await {
         // Every application supports flow rules. Other kinds can be in optional modules.
         Err(CommandError::Unsupported) if kind != RuleKind::Flow => Ok(Vec::new()),
         result => result.map_err(|source| ImportError::Read {
@@ -156,7 +162,7 @@ async fn fetch(address: &str, kind: RuleKind) -> Result<Vec<Json>, ImportError> 
 }
 
 /// Formats one line for each list.
-impl fmt::Display for Import {
+impl fmt::Display for RuleImport {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.lists.is_empty() {
             return writeln!(out, "The application has no rules.");

@@ -28,7 +28,7 @@ const FORGETS_EDITS_SINCE: u32 = 2;
 
 /// A change to a setting. It is stored as JSON to keep the log readable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
+pub struct SettingChange {
     name: ServiceName,
     /// New value, or `None` to remove the setting.
     value: Option<String>,
@@ -36,16 +36,16 @@ pub struct Change {
     if_version: Option<i64>,
 }
 
-impl Change {
+impl SettingChange {
     /// Creates a change that sets or removes a setting.
     ///
     /// # Errors
     ///
     /// The value exceeds the maximum size.
-    pub fn new(name: ServiceName, value: Option<String>) -> Result<Self, TooLong> {
+    pub fn new(name: ServiceName, value: Option<String>) -> Result<Self, ValueTooLarge> {
         let bytes = value.as_ref().map_or(0, String::len);
         if bytes > VALUE_BYTES_MAX {
-            return Err(TooLong(bytes));
+            return Err(ValueTooLarge(bytes));
         }
         Ok(Self {
             name,
@@ -68,11 +68,11 @@ impl Change {
 /// Error for a setting value that exceeds the maximum size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the setting's value is too large: {0} bytes, maximum {VALUE_BYTES_MAX}")]
-pub struct TooLong(usize);
+pub struct ValueTooLarge(usize);
 
-const FULL: Bytes = Bytes::from_static(b"there are too many settings");
+const TABLE_FULL: Bytes = Bytes::from_static(b"there are too many settings");
 /// Response to a conditional change whose expected version is outdated.
-pub const CHANGED: Bytes = Bytes::from_static(b"the setting has changed meanwhile");
+pub const VERSION_CONFLICT: Bytes = Bytes::from_static(b"the setting has changed meanwhile");
 /// The event for a setting that no longer has an entry.
 const FORGOTTEN: Setting = Setting {
     version: Version::NO_DATUM,
@@ -82,11 +82,11 @@ const MALFORMED: Bytes = Bytes::from_static(b"not a change of this version");
 
 /// The state machine that holds all settings.
 #[derive(Default)]
-pub struct Table(BTreeMap<ServiceName, Setting>);
+pub struct SettingsTable(BTreeMap<ServiceName, Setting>);
 
-impl Service for Table {
+impl Service for SettingsTable {
     /// `None` stands for a change that this release cannot decode.
-    type Command = Option<Change>;
+    type Command = Option<SettingChange>;
     /// Empty on success, and otherwise the reason for the rejection.
     type Response = Bytes;
     type Effect = ();
@@ -95,18 +95,18 @@ impl Service for Table {
     /// Every release writes one change per log entry.
     const BATCH_MAX: usize = 1;
 
-    fn encode(changes: &[Option<Change>]) -> Bytes {
+    fn encode(changes: &[Option<SettingChange>]) -> Bytes {
         // Serialising strings and numbers cannot fail.
         let change = changes.first().map(serde_json::to_vec);
         change.and_then(Result::ok).unwrap_or_default().into()
     }
 
-    fn decode(entry: &[u8]) -> Vec<Option<Change>> {
+    fn decode(entry: &[u8]) -> Vec<Option<SettingChange>> {
         vec![serde_json::from_slice(entry).unwrap_or_default()]
     }
 
-    fn encode_answers(answers: &[Bytes]) -> Bytes {
-        answers.first().cloned().unwrap_or_default()
+    fn encode_answers(responses: &[Bytes]) -> Bytes {
+        responses.first().cloned().unwrap_or_default()
     }
 
     fn decode_answers(content: &[u8]) -> Vec<Bytes> {
@@ -117,16 +117,21 @@ impl Service for Table {
         FORGETS_EDITS_SINCE
     }
 
-    fn apply(&mut self, at: Context, change: Option<Change>, output: &mut Output<Self>) -> Bytes {
+    fn apply(
+        &mut self,
+        context: Context,
+        change: Option<SettingChange>,
+        output: &mut Output<Self>,
+    ) -> Bytes {
         let Some(change) = change else {
             return MALFORMED;
         };
-        let known = self.0.get(&change.name).map(|setting| setting.version);
+        let current_version = self.0.get(&change.name).map(|setting| setting.version);
         let expected = change.if_version;
-        if expected.is_some_and(|version| version != known.unwrap_or_default().0) {
-            return CHANGED;
+        if expected.is_some_and(|version| version != current_version.unwrap_or_default().0) {
+            return VERSION_CONFLICT;
         }
-        if at.version >= FORGETS_EDITS_SINCE
+        if context.version >= FORGETS_EDITS_SINCE
             && change.value.is_none()
             && change.name.group == EDITS_GROUP
         {
@@ -134,11 +139,12 @@ impl Service for Table {
             output.event((change.name, FORGOTTEN));
             return Bytes::new();
         }
-        if known.is_none() && self.0.len() >= SETTINGS_MAX {
-            return FULL;
+        if current_version.is_none() && self.0.len() >= SETTINGS_MAX {
+            return TABLE_FULL;
         }
         // A removed setting keeps its version, so that a later value gets a higher one.
-        let version = Version::at(at.now.0 / 1_000).max(known.unwrap_or_default().next());
+        let version = Version::from_unix_ms(context.now.0 / 1_000)
+            .max(current_version.unwrap_or_default().next());
         let setting = Setting {
             version,
             value: change.value.map(Into::into),
@@ -152,7 +158,7 @@ impl Service for Table {
         None
     }
 
-    fn tick() -> Option<Change> {
+    fn tick() -> Option<SettingChange> {
         None
     }
 
@@ -161,9 +167,9 @@ impl Service for Table {
     }
 
     fn snapshot(state: &State<Self>) -> SnapshotWriter {
-        let all = state.lock().0.clone();
+        let settings = state.lock().0.clone();
         Box::new(move |out: &mut dyn Write| {
-            for (name, setting) in &all {
+            for (name, setting) in &settings {
                 let line = (name, setting.version.0, setting.value.as_deref());
                 serde_json::to_writer(&mut *out, &line)?;
                 out.write_all(b"\n")?;
@@ -178,15 +184,15 @@ impl Service for Table {
         events: &mut Vec<Self::Event>,
     ) -> io::Result<Self> {
         type Line = (ServiceName, i64, Option<String>);
-        let mut all = BTreeMap::new();
+        let mut settings = BTreeMap::new();
         for line in serde_json::Deserializer::from_reader(snapshot).into_iter::<Line>() {
             let (name, version, value) = line?;
             let setting = Setting {
                 version: Version(version),
                 value: value.map(Into::into),
             };
-            all.insert(name, setting);
-            if all.len() > SETTINGS_MAX {
+            settings.insert(name, setting);
+            if settings.len() > SETTINGS_MAX {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
                     "corrupt snapshot: too many registry settings",
@@ -194,10 +200,10 @@ impl Service for Table {
             }
         }
         let old = state.lock();
-        let forgotten = old.0.keys().filter(|name| !all.contains_key(name));
+        let forgotten = old.0.keys().filter(|name| !settings.contains_key(name));
         events.extend(forgotten.map(|name| (name.clone(), FORGOTTEN)));
-        events.extend(all.clone());
-        Ok(Self(all))
+        events.extend(settings.clone());
+        Ok(Self(settings))
     }
 }
 
@@ -207,7 +213,7 @@ type Watcher = Box<dyn Fn(&ServiceName, &Setting) + Send>;
 /// returns an empty set that has no log.
 #[derive(Clone)]
 pub struct Settings {
-    state: State<Table>,
+    state: State<SettingsTable>,
     watcher: Arc<Mutex<Option<Watcher>>>,
 }
 
@@ -219,8 +225,8 @@ impl Default for Settings {
 
 impl Settings {
     /// Creates empty settings, and the log signals to pass to [`Settings::start`].
-    pub fn new() -> (Self, Signals<Table>) {
-        let (state, signals) = State::new(Table::default(), None);
+    pub fn new() -> (Self, Signals<SettingsTable>) {
+        let (state, signals) = State::new(SettingsTable::default(), None);
         let watcher = Arc::default();
         (Self { state, watcher }, signals)
     }
@@ -229,10 +235,10 @@ impl Settings {
     /// submitting changes.
     pub fn start(
         &self,
-        signals: Signals<Table>,
+        signals: Signals<SettingsTable>,
         propose: Arc<dyn Proposer>,
         barrier: Arc<dyn Barrier>,
-    ) -> Host<Table> {
+    ) -> Host<SettingsTable> {
         let options = Options {
             state: self.state.clone(),
             signals,
@@ -240,7 +246,7 @@ impl Settings {
             barrier,
         };
         let settings = self.clone();
-        let changed = move |(name, setting)| settings.changed(&name, &setting);
+        let changed = move |(name, setting)| settings.notify_watcher(&name, &setting);
         diwan_service_host::start(options, |_, ()| {}, changed)
     }
 
@@ -248,7 +254,7 @@ impl Settings {
         self.watcher.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn changed(&self, name: &ServiceName, setting: &Setting) {
+    fn notify_watcher(&self, name: &ServiceName, setting: &Setting) {
         let watcher = self.watcher();
         // Skip an outdated event. The newer value is reported next, or was reported when watching
         // started.
@@ -266,11 +272,12 @@ impl Settings {
 
     /// Calls `watcher` with every current setting, and then with every change.
     pub fn watch(&self, watcher: impl Fn(&ServiceName, &Setting) + Send + 'static) {
-        let mut known = self.watcher();
-        let all = self.state.lock().0.clone();
-        all.iter()
+        let mut slot = self.watcher();
+        let settings = self.state.lock().0.clone();
+        settings
+            .iter()
             .for_each(|(name, setting)| watcher(name, setting));
-        *known = Some(Box::new(watcher));
+        *slot = Some(Box::new(watcher));
     }
 
     /// Returns the state machine to which the log applies its entries.

@@ -2,9 +2,9 @@
 //! dead instances must be removed.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use crate::world::{Counts, Faults, World};
+use crate::simulation::{EventCounts, Faults, Simulation};
 
-const NONE: Faults = Faults {
+const NO_FAULTS: Faults = Faults {
     crashes: false,
     partitions: false,
     cuts: false,
@@ -14,25 +14,25 @@ const NONE: Faults = Faults {
 
 /// Runs a period with faults and then a quiet period, and checks that all nodes have converged on
 /// the live instances.
-fn live(seed: u64, nodes: usize, services: usize, faults: Faults) -> Counts {
-    let mut world = World::new(seed, nodes, 12, services, faults);
-    let result = world
+fn run_until_converged(seed: u64, nodes: usize, services: usize, faults: Faults) -> EventCounts {
+    let mut simulation = Simulation::new(seed, nodes, 12, services, faults);
+    let result = simulation
         .run(90_000, true)
-        .and_then(|()| world.run(75_000, false))
-        .and_then(|()| world.check_converged());
-    if let Err(why) = result {
+        .and_then(|()| simulation.run(75_000, false))
+        .and_then(|()| simulation.check_converged());
+    if let Err(error) = result {
         panic!(
-            "seed {seed}, {nodes} nodes, {services} services, {faults:?}: {why}\n{:?}",
-            world.counts
+            "seed {seed}, {nodes} nodes, {services} services, {faults:?}: {error}\n{:?}",
+            simulation.counts
         );
     }
-    world.counts
+    simulation.counts
 }
 
 #[test]
-fn without_faults() {
-    for seed in diwan_sim::seeds(1..6) {
-        let counts = live(seed, 3, 3, NONE);
+fn nodes_converge_without_faults() {
+    for seed in diwan_sim::seed_range(1..6) {
+        let counts = run_until_converged(seed, 3, 3, NO_FAULTS);
         assert!(
             counts.established > 10 && counts.withdrawn > 5,
             "{counts:?}"
@@ -41,70 +41,70 @@ fn without_faults() {
 }
 
 #[test]
-fn with_cut_connections() {
-    for seed in diwan_sim::seeds(1..1 + diwan_sim::sample_size(10)) {
+fn nodes_converge_despite_client_disconnects() {
+    for seed in diwan_sim::seed_range(1..1 + diwan_sim::sample_size(10)) {
         let faults = Faults {
             cuts: true,
             clocks: true,
-            ..NONE
+            ..NO_FAULTS
         };
-        let counts = live(seed, 3, 3, faults);
+        let counts = run_until_converged(seed, 3, 3, faults);
         assert!(counts.cuts > 20 && counts.clocks > 0, "{counts:?}");
     }
 }
 
 #[test]
-fn with_crashes() {
-    for seed in diwan_sim::seeds(1..1 + diwan_sim::sample_size(10)) {
+fn nodes_converge_despite_crashes() {
+    for seed in diwan_sim::seed_range(1..1 + diwan_sim::sample_size(10)) {
         let faults = Faults {
             crashes: true,
             cuts: true,
             clocks: true,
-            ..NONE
+            ..NO_FAULTS
         };
-        assert!(live(seed, 3, 3, faults).crashes > 0);
+        assert!(run_until_converged(seed, 3, 3, faults).crashes > 0);
     }
 }
 
 #[test]
-fn with_partitions() {
-    for seed in diwan_sim::seeds(1..1 + diwan_sim::sample_size(10)) {
+fn nodes_converge_despite_partitions() {
+    for seed in diwan_sim::seed_range(1..1 + diwan_sim::sample_size(10)) {
         let faults = Faults {
             partitions: true,
             cuts: true,
             clocks: true,
-            ..NONE
+            ..NO_FAULTS
         };
-        assert!(live(seed, 5, 3, faults).partitions > 0);
+        assert!(run_until_converged(seed, 5, 3, faults).partitions > 0);
     }
 }
 
 #[test]
-fn with_power_failures() {
-    for seed in diwan_sim::seeds(1..1 + diwan_sim::sample_size(10)) {
+fn nodes_converge_despite_power_failures() {
+    for seed in diwan_sim::seed_range(1..1 + diwan_sim::sample_size(10)) {
         let faults = Faults {
             power: true,
-            ..NONE
+            ..NO_FAULTS
         };
-        assert!(live(seed, 3, 2, faults).power > 0);
+        assert!(run_until_converged(seed, 3, 2, faults).power > 0);
     }
 }
 
 #[test]
-fn one_node_that_crashes() {
-    for seed in diwan_sim::seeds(1..1 + diwan_sim::sample_size(10)) {
+fn single_node_recovers_its_instances_after_crashes() {
+    for seed in diwan_sim::seed_range(1..1 + diwan_sim::sample_size(10)) {
         let faults = Faults {
             crashes: true,
             cuts: true,
-            ..NONE
+            ..NO_FAULTS
         };
-        assert!(live(seed, 1, 2, faults).crashes > 0);
+        assert!(run_until_converged(seed, 1, 2, faults).crashes > 0);
     }
 }
 
 #[test]
-fn with_everything() {
-    for seed in diwan_sim::seeds(1..1 + diwan_sim::sample_size(20)) {
+fn nodes_converge_with_all_faults_combined() {
+    for seed in diwan_sim::seed_range(1..1 + diwan_sim::sample_size(20)) {
         let faults = Faults {
             crashes: true,
             partitions: true,
@@ -112,18 +112,18 @@ fn with_everything() {
             power: true,
             clocks: true,
         };
-        live(seed, if seed % 2 == 0 { 3 } else { 5 }, 4, faults);
+        run_until_converged(seed, if seed % 2 == 0 { 3 } else { 5 }, 4, faults);
     }
 }
 
 #[test]
-fn rolling_restarts() {
-    for seed in diwan_sim::seeds(1..6) {
-        let mut world = World::new(seed, 3, 20, 2, NONE);
-        world.run(10_000, false).unwrap();
-        assert!(world.established() > 10);
-        world.restart_in_turn().unwrap();
-        world.run(75_000, false).unwrap();
-        world.check_converged().unwrap();
+fn rolling_restarts_lose_no_instances() {
+    for seed in diwan_sim::seed_range(1..6) {
+        let mut simulation = Simulation::new(seed, 3, 20, 2, NO_FAULTS);
+        simulation.run(10_000, false).unwrap();
+        assert!(simulation.established_count() > 10);
+        simulation.rolling_restart().unwrap();
+        simulation.run(75_000, false).unwrap();
+        simulation.check_converged().unwrap();
     }
 }

@@ -2,13 +2,13 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod cluster;
-mod complaints;
 mod control;
 mod edit;
 mod nacos;
 mod nodes_input;
-mod one;
 mod settings;
+mod simulation;
+mod standalone;
 mod state;
+mod upstream_regressions;
 mod view;
-mod world;

@@ -4,12 +4,14 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use diwan_log::{Command, LogTime, StateMachine};
-use diwan_registry::settings::{CHANGED, Change, Settings, Table, VALUE_BYTES_MAX};
+use diwan_registry::settings::{
+    SettingChange, Settings, SettingsTable, VALUE_BYTES_MAX, VERSION_CONFLICT,
+};
 use diwan_registry::state::ServiceName;
 use diwan_registry_wire::Version;
 use diwan_service_host::{Service as _, barrier_fn, proposer_fn};
 
-fn apply(machine: &mut dyn StateMachine, data: &Bytes) -> Bytes {
+fn apply_entry(machine: &mut dyn StateMachine, data: &Bytes) -> Bytes {
     machine.apply(Command {
         index: 1,
         epoch: 1,
@@ -19,35 +21,35 @@ fn apply(machine: &mut dyn StateMachine, data: &Bytes) -> Bytes {
     })
 }
 
-fn name() -> ServiceName {
+fn setting_name() -> ServiceName {
     ServiceName::new("switch", None, None)
 }
 
-fn change(value: Option<&str>) -> Change {
-    Change::new(name(), value.map(Into::into)).unwrap()
+fn setting_change(value: Option<&str>) -> SettingChange {
+    SettingChange::new(setting_name(), value.map(Into::into)).unwrap()
 }
 
-fn entry(change: Change) -> Bytes {
-    Table::encode(&[Some(change)])
+fn encode_entry(change: SettingChange) -> Bytes {
+    SettingsTable::encode(&[Some(change)])
 }
 
 #[tokio::test]
-async fn each_change_is_newer_and_a_snapshot_brings_them_back() {
+async fn changes_get_increasing_versions_and_survive_a_snapshot() {
     let (settings, signals) = Settings::new();
-    let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
-    settings.watch(move |_, setting| tell.send(setting.clone()).unwrap());
+    let (sender, mut notifications) = tokio::sync::mpsc::unbounded_channel();
+    settings.watch(move |_, setting| sender.send(setting.clone()).unwrap());
     let machine = Arc::new(Mutex::new(settings.machine()));
     let log = machine.clone();
     let propose = proposer_fn(move |entry, _| {
-        let answer = apply(&mut **log.lock().unwrap(), &entry);
-        async { Ok(answer) }
+        let response = apply_entry(&mut **log.lock().unwrap(), &entry);
+        async { Ok(response) }
     });
     let barrier = barrier_fn(|| true);
     let host = settings.start(signals, propose, barrier);
     let mut last = Version::default();
     for value in [Some("on"), None, Some("off")] {
-        assert_eq!(host.submit(Some(change(value))).await.unwrap(), "");
-        let setting = told.recv().await.unwrap();
+        assert_eq!(host.submit(Some(setting_change(value))).await.unwrap(), "");
+        let setting = notifications.recv().await.unwrap();
         assert!(setting.version > last);
         assert_eq!(setting.value.as_deref(), value);
         last = setting.version;
@@ -55,43 +57,46 @@ async fn each_change_is_newer_and_a_snapshot_brings_them_back() {
     {
         let mut machine = machine.lock().unwrap();
         assert_eq!(
-            apply(&mut **machine, &Bytes::from_static(b"{}")),
+            apply_entry(&mut **machine, &Bytes::from_static(b"{}")),
             "not a change of this version"
         );
         let mut snapshot = Vec::new();
         machine.snapshot()(&mut snapshot).unwrap();
-        let other = Settings::default();
-        other.machine().restore(&mut snapshot.as_slice()).unwrap();
-        assert_eq!(other.get(&name()), settings.get(&name()));
-        assert_eq!(other.get(&name()).unwrap().version, last);
-        assert!(other.machine().restore(&mut &b"[1]"[..]).is_err());
+        let restored = Settings::default();
+        restored
+            .machine()
+            .restore(&mut snapshot.as_slice())
+            .unwrap();
+        assert_eq!(restored.get(&setting_name()), settings.get(&setting_name()));
+        assert_eq!(restored.get(&setting_name()).unwrap().version, last);
+        assert!(restored.machine().restore(&mut &b"[1]"[..]).is_err());
         // Watchers are notified of the settings in a restored snapshot.
         machine.restore(&mut snapshot.as_slice()).unwrap();
     }
-    assert_eq!(told.recv().await.unwrap().version, last);
+    assert_eq!(notifications.recv().await.unwrap().version, last);
 }
 
 #[test]
-fn a_condition_is_about_the_version() {
+fn conditional_change_requires_the_current_version() {
     let settings = Settings::default();
     let mut machine = settings.machine();
-    let first = entry(change(Some("on")).if_version(None));
-    assert_eq!(apply(&mut *machine, &first), "");
-    assert_eq!(apply(&mut *machine, &first), CHANGED);
-    let version = settings.get(&name()).unwrap().version;
-    let next = entry(change(None).if_version(Some(version)));
-    assert_eq!(apply(&mut *machine, &next), "");
-    assert_eq!(apply(&mut *machine, &next), CHANGED);
+    let first = encode_entry(setting_change(Some("on")).if_version(None));
+    assert_eq!(apply_entry(&mut *machine, &first), "");
+    assert_eq!(apply_entry(&mut *machine, &first), VERSION_CONFLICT);
+    let version = settings.get(&setting_name()).unwrap().version;
+    let next = encode_entry(setting_change(None).if_version(Some(version)));
+    assert_eq!(apply_entry(&mut *machine, &next), "");
+    assert_eq!(apply_entry(&mut *machine, &next), VERSION_CONFLICT);
     // An unconditional change keeps the format from before conditions were added.
     let old = br#"{"name":{"data_id":"switch","instance_id":"DEFAULT_INSTANCE_ID","group":"DEFAULT_GROUP"},"value":"x"}"#;
-    assert_eq!(entry(change(Some("x"))), &old[..]);
-    assert_eq!(apply(&mut *machine, &Bytes::from_static(old)), "");
+    assert_eq!(encode_entry(setting_change(Some("x"))), &old[..]);
+    assert_eq!(apply_entry(&mut *machine, &Bytes::from_static(old)), "");
 }
 
 #[test]
-fn what_is_too_long_is_refused() {
+fn oversized_setting_value_is_rejected() {
     let long = "x".repeat(VALUE_BYTES_MAX + 1);
-    let refused = Change::new(name(), Some(long));
-    let says = "the setting's value is too large: 1048577 bytes, maximum 1048576";
-    assert_eq!(refused.unwrap_err().to_string(), says);
+    let result = SettingChange::new(setting_name(), Some(long));
+    let expected = "the setting's value is too large: 1048577 bytes, maximum 1048576";
+    assert_eq!(result.unwrap_err().to_string(), expected);
 }

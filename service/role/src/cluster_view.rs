@@ -33,39 +33,39 @@ pub struct ClusterView {
     settings: Mutex<SettingsByNode>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl ClusterView {
     pub fn watch_availability(&self, log: &str) -> watch::Receiver<Availability> {
-        let mut channels = lock(&self.availability);
+        let mut channels = lock_ignoring_poison(&self.availability);
         channels.entry(log.to_owned()).or_default().subscribe()
     }
 
     /// Returns the worst availability among `logs`.
     pub fn availability(&self, logs: &[&str]) -> Availability {
-        let channels = lock(&self.availability);
-        let known = logs.iter().filter_map(|log| channels.get(*log));
-        let worst = known.map(|channel| *channel.borrow()).max();
+        let channels = lock_ignoring_poison(&self.availability);
+        let existing = logs.iter().filter_map(|log| channels.get(*log));
+        let worst = existing.map(|channel| *channel.borrow()).max();
         worst.unwrap_or_default()
     }
 
     /// Publishes the availability of a log, and returns whether it has changed.
     pub fn set_availability(&self, log: &str, availability: Availability) -> bool {
-        let mut channels = lock(&self.availability);
+        let mut channels = lock_ignoring_poison(&self.availability);
         let channel = channels.entry(log.to_owned()).or_default();
         channel.send_if_modified(|current| std::mem::replace(current, availability) != availability)
     }
 
     pub fn set_settings(&self, settings: SettingsByNode) {
-        *lock(&self.settings) = settings;
+        *lock_ignoring_poison(&self.settings) = settings;
     }
 
     /// Returns the last known value of a numeric or boolean setting on each of `members`. Returns
     /// `None` if one of them has not reported it.
     pub fn setting_values<T: FromStr>(&self, members: &[String], key: &str) -> Option<Vec<T>> {
-        let settings = lock(&self.settings);
+        let settings = lock_ignoring_poison(&self.settings);
         let value_on = |member| settings.get(member)?.get(key)?.parse().ok();
         members.iter().map(value_on).collect()
     }
@@ -73,7 +73,7 @@ impl ClusterView {
     /// Returns the largest limits that this node or a member has reported. Nothing expires before
     /// the first report.
     pub(crate) fn archive_retention(&self) -> Retention {
-        let settings = lock(&self.settings);
+        let settings = lock_ignoring_poison(&self.settings);
         let largest = |key: &str| {
             let values = settings
                 .values()
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_archive_keeps_what_any_member_would_keep() {
+    fn archive_retention_is_the_maximum_over_all_members() {
         let view = ClusterView::default();
         assert_eq!(view.archive_retention().keep_ms, u64::MAX);
 

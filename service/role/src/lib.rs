@@ -34,7 +34,7 @@ pub use node::{Node, ServiceLog, Storage};
 pub use notifier::{Alarm, Notifier};
 pub use own_traces::{AttributeValue, FinishedSpan, OwnTraces};
 pub use port::{
-    AuditHook, Listeners, NotDone, PathRewrite, PortKind, TlsSupport, WithoutMajority,
-    unless_suspended,
+    AuditHook, ChangeFailed, Listeners, PathRewrite, PortKind, TlsSupport, WithoutMajority,
+    reject_while_suspended,
 };
 pub use role::{LogSpec, Prepared, Role, RoleError, Running, Start, Task};

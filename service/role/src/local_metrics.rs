@@ -63,7 +63,7 @@ impl LocalMetrics {
             None if self.is_enabled.load(Relaxed) => Err(SamplesError::Unavailable(
                 "the metrics store is starting".to_owned(),
             )),
-            service => Ok(service.map(|it| &**it)),
+            service => Ok(service.map(|store| &**store)),
         }
     }
 }

@@ -42,8 +42,8 @@ impl Storage {
             retention: Box::new(move || view.archive_retention()),
         });
         let archive = archive.map_err(RoleError::io("cannot start an archive's thread"))?;
-        let mut all = self.archives.lock().unwrap_or_else(PoisonError::into_inner);
-        all.push((log.to_owned(), archive.clone()));
+        let mut archives = self.archives.lock().unwrap_or_else(PoisonError::into_inner);
+        archives.push((log.to_owned(), archive.clone()));
         Ok(archive)
     }
 
@@ -157,9 +157,9 @@ impl Node {
         tokio::spawn(async move {
             while !sender.is_closed() {
                 tokio::time::sleep(MEMBERS_INTERVAL).await;
-                let now = cluster.members(log).await;
-                sender.send_if_modified(|known| {
-                    !now.is_empty() && std::mem::replace(known, now.clone()) != now
+                let members = cluster.members(log).await;
+                sender.send_if_modified(|current| {
+                    !members.is_empty() && std::mem::replace(current, members.clone()) != members
                 });
             }
         });
@@ -173,7 +173,9 @@ impl Node {
             while !sender.is_closed() {
                 let mut others = node.cluster.all_members().await;
                 others.retain(|name| *name != node.name);
-                sender.send_if_modified(|known| std::mem::replace(known, others.clone()) != others);
+                sender.send_if_modified(|current| {
+                    std::mem::replace(current, others.clone()) != others
+                });
                 tokio::time::sleep(MEMBERS_INTERVAL).await;
             }
         });
@@ -207,13 +209,18 @@ impl Node {
 
     /// Returns the address that is advertised to the clients of `role`.
     pub fn advertised(&self, role: &str, listen: SocketAddr, advertise: Option<&str>) -> String {
-        advertised(role, listen, advertise, &self.host)
+        advertised_address(role, listen, advertise, &self.host)
     }
 }
 
 /// Computes the advertised address. A port that listens on all addresses, as in a container, is
 /// advertised with the node's host name.
-fn advertised(role: &str, listen: SocketAddr, advertise: Option<&str>, host: &str) -> String {
+fn advertised_address(
+    role: &str,
+    listen: SocketAddr,
+    advertise: Option<&str>,
+    host: &str,
+) -> String {
     match advertise {
         Some(advertise) => advertise.to_owned(),
         None if listen.ip().is_unspecified() => {
@@ -238,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_never_sent_to_all_addresses() {
+    fn wildcard_listen_address_is_advertised_as_the_host_name() {
         for (listen, advertise, host, expected) in [
             ("0.0.0.0:8091", None, "10.0.0.1", "10.0.0.1:8091"),
             ("[::]:8091", None, "10.0.0.1", "10.0.0.1:8091"),
@@ -248,7 +255,7 @@ mod tests {
             ("0.0.0.0:8091", Some("a:1"), "10.0.0.1", "a:1"),
         ] {
             assert_eq!(
-                advertised("tx", listen.parse().unwrap(), advertise, host),
+                advertised_address("tx", listen.parse().unwrap(), advertise, host),
                 expected
             );
         }

@@ -39,7 +39,7 @@ pub enum WithoutMajority {
 }
 
 /// Makes `router` respond with 503 while its port is suspended.
-pub fn unless_suspended(policy: PortPolicy, router: Router) -> Router {
+pub fn reject_while_suspended(policy: PortPolicy, router: Router) -> Router {
     let check = async |State(policy): State<PortPolicy>, request: Request| {
         if policy.is_suspended() {
             let message = "this node is not part of a majority of the cluster; use another node\n";
@@ -159,4 +159,4 @@ pub type PathRewrite = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 /// An extension for a response that has status 200 but whose body reports that the change failed.
 /// The audit log then records a failure.
 #[derive(Clone)]
-pub struct NotDone;
+pub struct ChangeFailed;

@@ -14,27 +14,32 @@ use crate::Cluster;
 /// Maximum wait for the leader's confirmation.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The header on a response that may be outdated.
-pub const STALE: &str = diwan_admin::STALE_HEADER;
+pub const STALE_HEADER: &str = diwan_admin::STALE_HEADER;
 
 /// The logs that a route reads.
 #[derive(Clone)]
-pub struct Groups(Arc<[Arc<dyn Barrier>]>);
+pub struct RouteLogs(Arc<[Arc<dyn Barrier>]>);
 
-impl Groups {
+impl RouteLogs {
     pub fn new(cluster: &dyn Cluster, names: &[&'static str]) -> Self {
         Self(names.iter().map(|name| cluster.barrier(name)).collect())
     }
 }
 
 /// Middleware that delays a GET until this node's copies of the logs are current.
-pub async fn current(State(groups): State<Groups>, request: Request, next: Next) -> Response {
+pub async fn wait_until_current(
+    State(groups): State<RouteLogs>,
+    request: Request,
+    next: Next,
+) -> Response {
     let is_read = request.method() == Method::GET;
-    let is_stale = is_read && !diwan_service_host::read(&groups.0, BARRIER_TIMEOUT).await;
+    let is_stale =
+        is_read && !diwan_service_host::wait_for_barriers(&groups.0, BARRIER_TIMEOUT).await;
     let mut response = next.run(request).await;
     if is_stale {
-        let why =
+        let reason =
             HeaderValue::from_static("no leader is known: this may be older than what others know");
-        response.headers_mut().insert(STALE, why);
+        response.headers_mut().insert(STALE_HEADER, reason);
     }
     response
 }

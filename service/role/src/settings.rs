@@ -82,14 +82,14 @@ macro_rules! role_section {
                     $role: $name,
                 }
                 let file = $crate::settings::toml::from_str(text);
-                file.map(|File { $role }| $role).map_err($crate::settings::malformed)
+                file.map(|File { $role }| $role).map_err($crate::settings::redacted_toml_error)
             }
         }
     };
 }
 
 /// Rejects a value outside `from..=to`.
-pub fn within(key: &str, value: u64, from: u64, to: u64) -> Result<(), ConfigError> {
+pub fn check_in_range(key: &str, value: u64, from: u64, to: u64) -> Result<(), ConfigError> {
     if (from..=to).contains(&value) {
         return Ok(());
     }
@@ -99,7 +99,7 @@ pub fn within(key: &str, value: u64, from: u64, to: u64) -> Result<(), ConfigErr
 }
 
 /// Converts a TOML error without quoting a line that may contain a secret.
-pub fn malformed(error: toml::de::Error) -> ConfigError {
+pub fn redacted_toml_error(error: toml::de::Error) -> ConfigError {
     let text = error.to_string();
     let is_secret = |line: &&str| {
         line.contains(" | ")

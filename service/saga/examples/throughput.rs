@@ -50,7 +50,7 @@ fn main() -> ExitCode {
     let [machine, tenant, a]: [Arc<str>; 3] = ["three", "t", "a"].map(Into::into);
     for round in 0..4 {
         let start = Instant::now();
-        let mut ended = 0_u64;
+        let mut finished = 0_u64;
         let mut number = 0_u64;
         loop {
             for _ in 0..1_024 {
@@ -77,7 +77,7 @@ fn main() -> ExitCode {
                         };
                         let _ = sagas.apply(number / 1_000, returned, &mut effects);
                     }
-                    Effect::Ended(_) => ended += 1,
+                    Effect::Ended(_) => finished += 1,
                     Effect::Stopped { .. } => {}
                 }
             }
@@ -85,11 +85,11 @@ fn main() -> ExitCode {
                 break;
             }
         }
-        if ended != number || !sagas.is_empty() {
-            eprintln!("not all sagas finished: {number} started, {ended} finished");
+        if finished != number || !sagas.is_empty() {
+            eprintln!("not all sagas finished: {number} started, {finished} finished");
             return ExitCode::FAILURE;
         }
-        let per_second = ended as f64 / start.elapsed().as_secs_f64();
+        let per_second = finished as f64 / start.elapsed().as_secs_f64();
         println!(
             r#"{{"mode":"saga-bench","steps":3,"threads":1,"in_flight":1024,"sagas_per_s":{per_second:.0}}}"#
         );

@@ -167,25 +167,25 @@ impl Machine {
 pub struct Task(Map<String, Value>);
 
 impl Task {
-    fn of(kind: &str) -> Self {
+    fn with_type(kind: &str) -> Self {
         let mut map = Map::new();
         map.insert("Type".into(), kind.into());
         Self(map)
     }
 
-    fn with(mut self, key: &str, value: impl Into<Value>) -> Self {
+    fn with_attribute(mut self, key: &str, value: impl Into<Value>) -> Self {
         self.0.insert(key.into(), value.into());
         self
     }
 
-    fn entry(mut self, key: &str, name: &str, value: Value) -> Self {
+    fn with_map_entry(mut self, key: &str, name: &str, value: Value) -> Self {
         if let Value::Object(map) = self.0.entry(key).or_insert_with(|| json!({})) {
             map.insert(name.into(), value);
         }
         self
     }
 
-    fn push(mut self, key: &str, value: Value) -> Self {
+    fn with_list_item(mut self, key: &str, value: Value) -> Self {
         if let Value::Array(list) = self.0.entry(key).or_insert_with(|| json!([])) {
             list.push(value);
         }
@@ -195,58 +195,58 @@ impl Task {
     /// Creates a task that calls `method` of the participant `service`.
     #[must_use]
     pub fn call(service: &str, method: &str) -> Self {
-        Self::of("ServiceTask")
-            .with("ServiceName", service)
-            .with("ServiceMethod", method)
+        Self::with_type("ServiceTask")
+            .with_attribute("ServiceName", service)
+            .with_attribute("ServiceMethod", method)
     }
 
     /// Creates a task that runs the saga definition `name` as a child saga.
     #[must_use]
     pub fn machine(name: &str) -> Self {
-        Self::of("SubStateMachine").with("StateMachineName", name)
+        Self::with_type("SubStateMachine").with_attribute("StateMachineName", name)
     }
 
     /// Creates a task that evaluates a Groovy script.
     #[must_use]
     pub fn script(content: &str) -> Self {
-        Self::of("ScriptTask").with("ScriptContent", content)
+        Self::with_type("ScriptTask").with_attribute("ScriptContent", content)
     }
 
     /// Appends an argument to the task's input.
     #[must_use]
     pub fn input(self, value: impl Into<Value>) -> Self {
-        self.push("Input", value.into())
+        self.with_list_item("Input", value.into())
     }
 
     /// Assigns `expression`, evaluated on the task's result, to a saga variable.
     #[must_use]
     pub fn output(self, variable: &str, expression: &str) -> Self {
-        self.entry("Output", variable, expression.into())
+        self.with_map_entry("Output", variable, expression.into())
     }
 
     /// Adds a rule that maps an outcome to a status. `when` is an expression on the result, or
     /// `$Exception{class}`. The first matching rule applies.
     #[must_use]
     pub fn status(self, when: &str, status: Status) -> Self {
-        self.entry("Status", when, status.name().into())
+        self.with_map_entry("Status", when, status.name().into())
     }
 
     /// Marks the task as one that modifies data (`IsForUpdate`).
     #[must_use]
     pub fn changes(self) -> Self {
-        self.with("IsForUpdate", true)
+        self.with_attribute("IsForUpdate", true)
     }
 
     /// Sets the state that compensates this task.
     #[must_use]
     pub fn undone_by(self, state: &State) -> Self {
-        self.with("CompensateState", state.0.as_str())
+        self.with_attribute("CompensateState", state.0.as_str())
     }
 
     /// Continues at `next` if the task throws an exception of one of these classes.
     #[must_use]
     pub fn catch(self, classes: &[&str], next: &State) -> Self {
-        self.push("Catch", json!({"Exceptions": classes, "Next": next.0}))
+        self.with_list_item("Catch", json!({"Exceptions": classes, "Next": next.0}))
     }
 
     /// Retries the call after an exception of one of `classes`, at most `attempts_max` times.
@@ -263,7 +263,7 @@ impl Task {
         let retry = json!({
             "Exceptions": classes, "MaxAttempts": attempts_max, "IntervalSeconds": interval_seconds, "BackoffRate": rate,
         });
-        self.push("Retry", retry)
+        self.with_list_item("Retry", retry)
     }
 
     /// Runs the task once for each element of `collection`, with at most `parallel` calls in
@@ -272,23 +272,23 @@ impl Task {
     pub fn for_each(self, collection: &str, element: &str, parallel: u32) -> Self {
         let repeat =
             json!({"Collection": collection, "ElementVariableName": element, "Parallel": parallel});
-        self.with("Loop", repeat)
+        self.with_attribute("Loop", repeat)
     }
 
     /// Declares that the task debits `amount` from `account`.
     #[must_use]
     pub fn debits(self, account: &str, amount: &str) -> Self {
-        self.money("debit", account, amount)
+        self.with_money_effect("debit", account, amount)
     }
 
     /// Declares that the task credits `amount` to `account`.
     #[must_use]
     pub fn credits(self, account: &str, amount: &str) -> Self {
-        self.money("credit", account, amount)
+        self.with_money_effect("credit", account, amount)
     }
 
-    fn money(self, effect: &str, account: &str, amount: &str) -> Self {
-        self.with(
+    fn with_money_effect(self, effect: &str, account: &str, amount: &str) -> Self {
+        self.with_attribute(
             "Extensions",
             json!({"effect": effect, "account": account, "amount": amount}),
         )
@@ -297,6 +297,6 @@ impl Task {
     /// Sets the state that follows this task.
     #[must_use]
     pub fn next(self, state: &State) -> Self {
-        self.with("Next", state.0.as_str())
+        self.with_attribute("Next", state.0.as_str())
     }
 }

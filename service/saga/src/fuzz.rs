@@ -20,10 +20,10 @@ pub fn fuzz_machines(data: &[u8]) {
             let _ = expression.eval(Root::Value(&root));
         }
     }
-    run(text);
+    run_definition(text);
 }
 
-fn run(text: &str) {
+fn run_definition(text: &str) {
     let mut sagas = Sagas::new(Config {
         records_max: 300,
         steps_max: 300,
@@ -71,8 +71,8 @@ fn run(text: &str) {
         }
     }
     // Every reachable state must survive a snapshot and restore.
-    let again = Sagas::restore(sagas.snapshot());
-    assert!(again.is_ok(), "{:?}", again.err());
+    let restored = Sagas::restore(sagas.snapshot());
+    assert!(restored.is_ok(), "{:?}", restored.err());
 }
 
 /// Returns the seed corpus of definitions and expressions.
@@ -93,6 +93,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "[map].kind.startsWith('in') && !(list[0] >= 1 || a % 2 == 0)",
         "has(map.kind) && 'x' in list || size(list) > 2 ? [1, 2] : map['kind']",
     ];
-    let all = machines.iter().chain(&expressions);
-    all.map(|text| text.as_bytes().to_vec()).collect()
+    let sources = machines.iter().chain(&expressions);
+    sources.map(|text| text.as_bytes().to_vec()).collect()
 }

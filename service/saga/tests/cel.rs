@@ -8,25 +8,25 @@ use diwan_saga::lang::load;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use crate::world::*;
+use crate::harness::*;
 
-fn cel(text: &str) -> Result<Value, String> {
+fn eval_cel(text: &str) -> Result<Value, String> {
     let mut vars = Vars::default();
-    vars.extend(map(json!({
+    vars.extend(json_object(json!({
         "a": 1, "b": 2.5, "text": "abc", "yes": true, "none": null, "list": [1, 2, 3],
         "people": {"name": "lilei", "age": 18, "children": [{"n": 1}]},
         "nrOfInstances": 3.0, "nrOfCompletedInstances": 3.0,
     })));
     let expression =
-        Expr::parse_in(Dialect::Cel, text).map_err(|why| format!("not read: {why}"))?;
+        Expr::parse_in(Dialect::Cel, text).map_err(|reason| format!("not read: {reason}"))?;
     let value = expression
         .eval(Root::vars(&vars))
-        .map_err(|why| why.to_string())?;
+        .map_err(|reason| reason.to_string())?;
     Ok(value.into_owned())
 }
 
 #[test]
-fn what_expressions_come_to() {
+fn cel_expressions_evaluate_to_the_expected_values() {
     for (text, value) in [
         // `cel_expression_test.go`
         ("elContext['text'] + ' World!'", json!("abc World!")),
@@ -61,14 +61,14 @@ fn what_expressions_come_to() {
         ("missing == 1 && a == 2", json!(false)),
         ("null == none", json!("no such variable: none")),
     ] {
-        let found = cel(text).unwrap_or_else(Value::from);
-        assert_eq!(found, value, "{text}");
+        let actual = eval_cel(text).unwrap_or_else(Value::from);
+        assert_eq!(actual, value, "{text}");
     }
 }
 
 #[test]
-fn what_cel_does_not_know_is_refused_or_an_error() {
-    for (text, why) in [
+fn invalid_cel_fails_to_parse_or_evaluate_with_a_reason() {
+    for (text, reason) in [
         ("missing", "no such variable: missing"),
         ("people.x", "property or field `x` cannot be found"),
         ("people['x']", "no such key"),
@@ -123,7 +123,7 @@ fn what_cel_does_not_know_is_refused_or_an_error() {
             "not read: at byte 1: in CEL, `#` is valid only in `#root`",
         ),
     ] {
-        assert_eq!(cel(text).unwrap_err(), why, "{text}");
+        assert_eq!(eval_cel(text).unwrap_err(), reason, "{text}");
     }
 }
 
@@ -132,7 +132,7 @@ proptest! {
 
     #[test]
     fn nothing_panics(text in "[a-z0-9 .,?:'\"\\\\()\\[\\]&|!<>=+*/%#$-]{0,40}") {
-        let _ = cel(&text);
+        let _ = eval_cel(&text);
     }
 }
 
@@ -141,12 +141,12 @@ proptest! {
 
     #[test]
     fn nothing_deep_is_read(symbol in "[\\[(!-]", count in 1_000_usize..20_000) {
-        prop_assert!(cel(&symbol.repeat(count)).is_err());
+        prop_assert!(eval_cel(&symbol.repeat(count)).is_err());
     }
 }
 
 /// An order saga in seata-go's format (`pkg/saga/statemachine/engine/config/testdata`).
-fn order() -> Value {
+fn order_definition() -> Value {
     json!({
         "Name": "order", "Version": "1.0", "StartState": "Create", "trans_operation_timeout": 30000,
         "Extensions": {"expression": "cel"},
@@ -181,21 +181,21 @@ fn order() -> Value {
 }
 
 #[test]
-fn a_machine_of_seata_gos_form_runs() {
+fn seata_go_definition_runs() {
     let params = json!({"order": {"items": ["x", "y"], "total": 9}});
-    let answer = |call: &diwan_saga::engine::Call| match &*call.service.method {
-        "create" => done(json!({"code": "SUCCESS"})),
-        "check" => done(json!({"available": true})),
-        _ => done(json!(true)),
+    let respond = |call: &diwan_saga::engine::Call| match &*call.service.method {
+        "create" => succeeds_with(json!({"code": "SUCCESS"})),
+        "check" => succeeds_with(json!({"available": true})),
+        _ => succeeds_with(json!(true)),
     };
-    let mut world = World::with(&order(), answer);
-    world.start("order", params.clone()).unwrap();
-    world.tells(
+    let mut harness = SagaHarness::with_definition(&order_definition(), respond);
+    harness.start("order", params.clone()).unwrap();
+    harness.assert_history(
         "SU",
         &["Create SU", "Check-loop-0 SU", "Check-loop-1 SU", "Pay SU"],
     );
     assert_eq!(
-        world.calls,
+        harness.calls,
         [
             r#"0 create [{"order":{"items":["x","y"],"total":9}}]"#,
             r#"0 check [{"item":"x","number":0}]"#,
@@ -203,39 +203,43 @@ fn a_machine_of_seata_gos_form_runs() {
             r#"0 pay [{"amount":10,"id":"s-0"}]"#,
         ]
     );
-    let mut world = World::with(&order(), move |call| match &*call.service.method {
-        "pay" => fails("*Declined"),
-        _ => answer(call),
+    let mut harness = SagaHarness::with_definition(&order_definition(), move |call| {
+        match &*call.service.method {
+            "pay" => fails_with("*Declined"),
+            _ => respond(call),
+        }
     });
-    world.start("order", params.clone()).unwrap();
-    let undo = world.calls.last().unwrap();
+    harness.start("order", params.clone()).unwrap();
+    let undo = harness.calls.last().unwrap();
     assert_eq!(undo, r#"0 cancel [{"order":"SUCCESS"}]"#);
     // By the definition's rules, FAIL means failed and an exception means unknown.
-    let mut world = World::with(&order(), |_| done(json!({"code": "FAIL"})));
-    world.start("order", params.clone()).unwrap();
-    assert!(world.calls.len() > 1);
-    assert_eq!(world.saga().records[0].status.name(), "FA");
-    let mut world = World::new(Config::default(), |_| fails("any"));
-    world.define(&order());
-    world.start("order", params).unwrap();
-    world.tells("UN", &["Create UN"]);
+    let mut harness = SagaHarness::with_definition(&order_definition(), |_| {
+        succeeds_with(json!({"code": "FAIL"}))
+    });
+    harness.start("order", params.clone()).unwrap();
+    assert!(harness.calls.len() > 1);
+    assert_eq!(harness.saga().records[0].status.name(), "FA");
+    let mut harness = SagaHarness::new(Config::default(), |_| fails_with("any"));
+    harness.define(&order_definition());
+    harness.start("order", params).unwrap();
+    harness.assert_history("UN", &["Create UN"]);
 }
 
 #[test]
-fn what_is_not_there_is_left_out_alone_and_an_error_in_an_expression() {
-    let mut world = World::with(&order(), |_| None);
-    world.start("order", json!({})).unwrap();
-    assert_eq!(world.calls, ["0 create [{}]"]);
-    let create = world.open[0];
-    world.returned(create, done(json!({"code": "SUCCESS"})).unwrap());
-    assert_eq!(world.calls.len(), 1);
-    let exception = world.saga().exception.as_ref().unwrap();
+fn missing_variable_is_omitted_alone_but_fails_in_an_expression() {
+    let mut harness = SagaHarness::with_definition(&order_definition(), |_| None);
+    harness.start("order", json!({})).unwrap();
+    assert_eq!(harness.calls, ["0 create [{}]"]);
+    let create = harness.unanswered[0];
+    harness.deliver_outcome(create, succeeds_with(json!({"code": "SUCCESS"})).unwrap());
+    assert_eq!(harness.calls.len(), 1);
+    let exception = harness.saga().exception.as_ref().unwrap();
     assert_eq!(exception.code, Some(Code::VariablesAssign));
 }
 
 #[test]
-fn a_machine_says_what_its_expressions_are_written_in() {
-    let machine = load(&order().to_string()).unwrap();
+fn definition_selects_its_expression_dialect() {
+    let machine = load(&order_definition().to_string()).unwrap();
     let warnings = machine
         .warnings
         .iter()
@@ -247,20 +251,20 @@ fn a_machine_says_what_its_expressions_are_written_in() {
             "invalid status (expected SU, FA or UN): all Status rules of this state are ignored",
         ]
     );
-    let said = |expression: Value, choice: &str| {
-        let mut machine = order();
+    let load_with = |expression: Value, choice: &str| {
+        let mut machine = order_definition();
         machine["Extensions"]["expression"] = expression;
         machine["States"]["Decide"]["Choices"][0]["Expression"] = choice.into();
         load(&machine.to_string())
             .map(|_| ())
             .map_err(|error| error.to_string())
     };
-    assert_eq!(said("cel".into(), "2 in order.items"), Ok(()));
-    assert!(said("cel".into(), "[a].?[#this > 1]").is_err());
-    let spring = said("spring".into(), "2 in order.items").unwrap_err();
+    assert_eq!(load_with("cel".into(), "2 in order.items"), Ok(()));
+    assert!(load_with("cel".into(), "[a].?[#this > 1]").is_err());
+    let spring = load_with("spring".into(), "2 in order.items").unwrap_err();
     assert!(spring.contains("`SUCCEEDED` is not a status"), "{spring}");
     assert!(
-        said(json!(1), "true")
+        load_with(json!(1), "true")
             .unwrap_err()
             .contains("expected `cel` or `spring`")
     );
@@ -271,23 +275,24 @@ fn a_machine_says_what_its_expressions_are_written_in() {
         "$CEL.elContext[key]",
         "$CEL.none"
     ]);
-    let states = json!({"A": task("a", json!({"Input": input}))});
-    let mut world = World::with(&machine_of(states), |_| done(json!(1)));
-    world
+    let states = json!({"A": service_task("a", json!({"Input": input}))});
+    let mut harness =
+        SagaHarness::with_definition(&machine_with_states(states), |_| succeeds_with(json!(1)));
+    harness
         .start("m", json!({"list": [1, 2], "key": "list"}))
         .unwrap();
-    assert_eq!(world.calls, ["0 a [2,2,[1,2],null]"]);
+    assert_eq!(harness.calls, ["0 a [2,2,[1,2],null]"]);
 }
 
-fn machine_of(states: Value) -> Value {
-    machine("m", json!(null), states)
+fn machine_with_states(states: Value) -> Value {
+    build_definition("m", json!(null), states)
 }
 
 #[test]
-fn javascript_is_refused_with_the_reason() {
+fn javascript_is_rejected_with_a_reason() {
     let script =
         json!({"Type": "ScriptTask", "ScriptType": "javascript", "ScriptContent": "a * b + c"});
-    let error = load(&machine_of(json!({"A": script})).to_string()).unwrap_err();
+    let error = load(&machine_with_states(json!({"A": script})).to_string()).unwrap_err();
     assert!(
         error
             .to_string()
@@ -298,7 +303,7 @@ fn javascript_is_refused_with_the_reason() {
 
 /// The checker's safe transfer definition, translated to CEL.
 #[test]
-fn what_is_checked_is_what_runs() {
+fn checker_evaluates_cel_status_rules() {
     let transfer = |expression: &str, thrown: &str| {
         let mut machine: Value =
             serde_json::from_str(include_str!("data/safe/straight.json")).unwrap();
@@ -309,30 +314,33 @@ fn what_is_checked_is_what_runs() {
             }
         }
         let text = machine.to_string().replace("$.[", "$.elContext[");
-        let mut machine: Value = serde_json::from_str(&quoted(&text)).unwrap();
+        let mut machine: Value = serde_json::from_str(&quote_context_keys(&text)).unwrap();
         machine["Extensions"]["expression"] = json!("cel");
         machine
     };
-    let found = |machine: &Value| {
+    let rules = |machine: &Value| {
         let (file, text) = ("m.json", machine.to_string());
-        let found = check(&[Source { file, text: &text }], false);
-        found.iter().map(|one| one.rule.name()).collect::<Vec<_>>()
+        let rules = check(&[Source { file, text: &text }], false);
+        rules
+            .iter()
+            .map(|finding| finding.rule.name())
+            .collect::<Vec<_>>()
     };
-    assert_eq!(found(&transfer("return == true", "UN")), [""; 0]);
+    assert_eq!(rules(&transfer("return == true", "UN")), [""; 0]);
     assert_eq!(
-        found(&transfer("elContext == true || false", "UN")),
+        rules(&transfer("elContext == true || false", "UN")),
         [""; 0]
     );
-    assert!(found(&transfer("return == true", "FA")).contains(&"status"));
+    assert!(rules(&transfer("return == true", "FA")).contains(&"status"));
 }
 
 /// Quotes the name in each `elContext[name]`.
-fn quoted(text: &str) -> String {
+fn quote_context_keys(text: &str) -> String {
     let mut parts = text.split("elContext[");
-    let mut made = parts.next().unwrap().to_owned();
+    let mut quoted = parts.next().unwrap().to_owned();
     for part in parts {
         let (name, rest) = part.split_once(']').unwrap();
-        made += &format!("elContext['{name}']{rest}");
+        quoted += &format!("elContext['{name}']{rest}");
     }
-    made
+    quoted
 }

@@ -8,9 +8,9 @@ use diwan_saga::check::{Finding, Rule, Severity, Source, check};
 use diwan_saga::lang::load;
 use serde_json::{Value, json};
 
-use crate::world::{machine, map, task};
+use crate::harness::{build_definition, json_object, service_task};
 
-fn found(machines: &[&Value], strict: bool) -> Vec<Finding> {
+fn check_definitions(machines: &[&Value], strict: bool) -> Vec<Finding> {
     let texts: Vec<String> = machines.iter().map(ToString::to_string).collect();
     let sources: Vec<Source<'_>> = texts
         .iter()
@@ -23,73 +23,90 @@ fn found(machines: &[&Value], strict: bool) -> Vec<Finding> {
 }
 
 /// Returns the severity, rule, state and path of each finding.
-fn told(machine: &Value, strict: bool) -> Vec<String> {
-    let tell = |finding: &Finding| {
+fn finding_summaries(machine: &Value, strict: bool) -> Vec<String> {
+    let summarize = |finding: &Finding| {
         let severity = if finding.severity == Severity::Error {
             "error"
         } else {
             "warning"
         };
-        let place = finding.place.path.to_string();
-        let state = place.strip_prefix("/States").unwrap_or(&place);
+        let location = finding.place.path.to_string();
+        let state = location.strip_prefix("/States").unwrap_or(&location);
         let path = finding.path.join(" > ");
         format!("{severity} {} {state} {path}", finding.rule.name())
             .trim_end()
             .to_owned()
     };
-    found(&[machine], strict).iter().map(tell).collect()
+    check_definitions(&[machine], strict)
+        .iter()
+        .map(summarize)
+        .collect()
 }
 
-fn with(mut value: Value, attributes: Value) -> Value {
-    value.as_object_mut().unwrap().extend(map(attributes));
+fn with_attributes(mut value: Value, attributes: Value) -> Value {
+    value
+        .as_object_mut()
+        .unwrap()
+        .extend(json_object(attributes));
     value
 }
 
 /// A debit state that `Refund` compensates.
-fn debit(attributes: Value) -> Value {
+fn debit_state(attributes: Value) -> Value {
     let money = json!({"effect": "debit", "account": "$.[from]", "amount": "$.[amount]"});
     let call = json!({"Input": ["$.[from]", "$.[amount]"], "CompensateState": "Refund", "Extensions": money, "Next": "B"});
-    with(task("debit", call), attributes)
+    with_attributes(service_task("debit", call), attributes)
 }
 
-fn credit(attributes: Value) -> Value {
+fn credit_state(attributes: Value) -> Value {
     let money = json!({"effect": "credit", "account": "$.[to]", "amount": "$.[amount]"});
     let call = json!({"Input": ["$.[to]", "$.[amount]"], "IsForUpdate": true, "Extensions": money});
-    with(task("credit", call), attributes)
+    with_attributes(service_task("credit", call), attributes)
 }
 
-fn refund() -> Value {
-    task("refund", json!({"Input": ["$.[from]", "$.[amount]"]}))
+fn refund_state() -> Value {
+    service_task("refund", json!({"Input": ["$.[from]", "$.[amount]"]}))
 }
 
-fn pivot() -> Value {
+fn pivot_attributes() -> Value {
     json!({"RecoverStrategy": "Forward", "Extensions": {"recover": "Pivot"}})
 }
 
-fn transfer(attributes: Value, states: Value) -> Value {
-    let mut all = map(json!({"A": debit(json!({})), "B": credit(json!({})), "Refund": refund()}));
-    all.extend(map(states));
-    all.retain(|_, state| !state.is_null());
-    machine("transfer", attributes, Value::Object(all))
+fn transfer_definition(attributes: Value, states: Value) -> Value {
+    let mut merged = json_object(
+        json!({"A": debit_state(json!({})), "B": credit_state(json!({})), "Refund": refund_state()}),
+    );
+    merged.extend(json_object(states));
+    merged.retain(|_, state| !state.is_null());
+    build_definition("transfer", attributes, Value::Object(merged))
 }
 
 #[test]
 fn a_transfer_with_a_pivot_is_accepted() {
-    assert_eq!(told(&transfer(pivot(), json!({})), true), [""; 0]);
+    assert_eq!(
+        finding_summaries(&transfer_definition(pivot_attributes(), json!({})), true),
+        [""; 0]
+    );
 }
 
 #[test]
 fn a_refund_that_may_have_undone_nothing_is_reported() {
     let not_found = "$Exception{org.springframework.web.client.HttpClientErrorException$NotFound}";
-    let lenient = with(
-        refund(),
+    let lenient = with_attributes(
+        refund_state(),
         json!({"Status": {not_found: "SU", "#root == true": "SU"}}),
     );
-    let findings = told(&transfer(pivot(), json!({"Refund": lenient})), true);
+    let findings = finding_summaries(
+        &transfer_definition(pivot_attributes(), json!({"Refund": lenient})),
+        true,
+    );
     assert_eq!(findings, ["error status /Refund"]);
 
-    let boolean = debit(json!({"Status": {"#root == true": "SU", "#root == false": "FA"}}));
-    let findings = told(&transfer(pivot(), json!({"A": boolean})), true);
+    let boolean = debit_state(json!({"Status": {"#root == true": "SU", "#root == false": "FA"}}));
+    let findings = finding_summaries(
+        &transfer_definition(pivot_attributes(), json!({"A": boolean})),
+        true,
+    );
     assert!(
         findings.contains(&"warning doubtful /A".to_owned()),
         "{findings:?}"
@@ -97,77 +114,77 @@ fn a_refund_that_may_have_undone_nothing_is_reported() {
 }
 
 #[test]
-fn each_rule_refuses_with_the_way_on_which_it_happens() {
+fn each_rule_reports_the_path_that_violates_it() {
     let undo = json!({"Type": "CompensationTrigger", "Next": "Failed"});
     let failed = json!({"Type": "Fail"});
     let any = json!(["java.lang.Throwable"]);
     let cases = [
         (
             "without a pivot the time may be over when the credit is paid",
-            transfer(json!({}), json!({})),
+            transfer_definition(json!({}), json!({})),
             vec![
                 "error credit-undone /B A > B is executed but does not respond > the saga times out",
             ],
         ),
         (
             "and a Catch may lead to compensation",
-            transfer(
+            transfer_definition(
                 json!({"RecoverStrategy": "Forward"}),
                 json!({
-            "B": credit(json!({"CompensateState": "TakeBack", "Catch": [{"Exceptions": any, "Next": "Undo"}]})),
-            "TakeBack": task("takeBack", json!({"Input": ["$.[to]", "$.[amount]"]})), "Undo": undo, "Failed": failed}),
+            "B": credit_state(json!({"CompensateState": "TakeBack", "Catch": [{"Exceptions": any, "Next": "Undo"}]})),
+            "TakeBack": service_task("takeBack", json!({"Input": ["$.[to]", "$.[amount]"]})), "Undo": undo, "Failed": failed}),
             ),
             vec!["error credit-undone /B A > B is executed but does not respond > Undo"],
         ),
         (
             "the credit comes first",
-            transfer(
-                pivot(),
-                json!({"A": credit(json!({"Next": "B"})), "B": debit(json!({"Next": null}))}),
+            transfer_definition(
+                pivot_attributes(),
+                json!({"A": credit_state(json!({"Next": "B"})), "B": debit_state(json!({"Next": null}))}),
             ),
             vec!["error credit-first /A", "error credit-first /B A"],
         ),
         (
             "the saga continues after a rejected debit",
-            transfer(
-                pivot(),
+            transfer_definition(
+                pivot_attributes(),
                 json!({
-            "A": debit(json!({"Status": {"#root == true": "SU", "#root == false": "FA", "$Exception{java.lang.Throwable}": "UN"}}))}),
+            "A": debit_state(json!({"Status": {"#root == true": "SU", "#root == false": "FA", "$Exception{java.lang.Throwable}": "UN"}}))}),
             ),
             vec!["error credit-first /B A returns false"],
         ),
         (
             "a failure ends the saga, and the debit stays",
-            transfer(
-                pivot(),
+            transfer_definition(
+                pivot_attributes(),
                 json!({
-            "B": credit(json!({"Catch": [{"Exceptions": any, "Next": "Failed"}]})), "Failed": failed}),
+            "B": credit_state(json!({"Catch": [{"Exceptions": any, "Next": "Failed"}]})), "Failed": failed}),
             ),
             vec!["error debit-lost /A A > B is unreachable > Failed"],
         ),
         (
             "the debit cannot be undone",
-            transfer(
-                pivot(),
-                json!({"A": debit(json!({"CompensateState": null, "IsForUpdate": true})), "Refund": null}),
+            transfer_definition(
+                pivot_attributes(),
+                json!({"A": debit_state(json!({"CompensateState": null, "IsForUpdate": true})), "Refund": null}),
             ),
             vec!["error uncompensated /A A > the saga times out and is compensated"],
         ),
         (
             "two credits, or one of them",
-            transfer(
-                pivot(),
+            transfer_definition(
+                pivot_attributes(),
                 json!({
             "B": {"Type": "Choice", "Choices": [{"Expression": "[fee] > 0", "Next": "Fee"}], "Default": "C"},
-            "Fee": credit(json!({"Next": "C"})), "C": credit(json!({}))}),
+            "Fee": credit_state(json!({"Next": "C"})), "C": credit_state(json!({}))}),
             ),
             vec!["error unbalanced /C A > B chooses C > C"],
         ),
         (
             "no answer is no failure",
-            transfer(
-                pivot(),
-                json!({"B": credit(json!({"Status": {"#root == true": "SU", "$Exception{java.lang.Throwable}": "FA"}}))}),
+            transfer_definition(
+                pivot_attributes(),
+                json!({"B": credit_state(json!({"Status": {"#root == true": "SU", "$Exception{java.lang.Throwable}": "FA"}}))}),
             ),
             vec![
                 "error unbalanced /B A > B is executed but does not respond",
@@ -176,24 +193,27 @@ fn each_rule_refuses_with_the_way_on_which_it_happens() {
         ),
         (
             "a retry without bound",
-            transfer(
-                pivot(),
-                json!({"A": debit(json!({"Retry": [{"MaxAttempts": 1000}]}))}),
+            transfer_definition(
+                pivot_attributes(),
+                json!({"A": debit_state(json!({"Retry": [{"MaxAttempts": 1000}]}))}),
             ),
             vec!["error retry /A"],
         ),
         (
             "a compensation of another account",
-            transfer(
-                pivot(),
+            transfer_definition(
+                pivot_attributes(),
                 json!({
-            "Refund": with(refund(), json!({"Extensions": {"effect": "credit", "account": "$.[to]", "amount": "$.[amount]"}}))}),
+            "Refund": with_attributes(refund_state(), json!({"Extensions": {"effect": "credit", "account": "$.[to]", "amount": "$.[amount]"}}))}),
             ),
             vec!["error call /A"],
         ),
         (
             "an asynchronous debit",
-            transfer(pivot(), json!({"A": debit(json!({"IsAsync": true}))})),
+            transfer_definition(
+                pivot_attributes(),
+                json!({"A": debit_state(json!({"IsAsync": true}))}),
+            ),
             vec![
                 "error call /A",
                 "error credit-first /B A is called asynchronously",
@@ -201,61 +221,66 @@ fn each_rule_refuses_with_the_way_on_which_it_happens() {
         ),
         (
             "a misspelt key",
-            transfer(pivot(), json!({"B": credit(json!({"Catches": []}))})),
+            transfer_definition(
+                pivot_attributes(),
+                json!({"B": credit_state(json!({"Catches": []}))}),
+            ),
             vec!["error unknown-key /B/Catches"],
         ),
         (
             "a state that nothing leads to",
-            transfer(pivot(), json!({"C": {"Type": "Succeed"}})),
+            transfer_definition(pivot_attributes(), json!({"C": {"Type": "Succeed"}})),
             vec!["warning unreachable /C"],
         ),
         (
             "work that nothing leads to",
-            transfer(
-                pivot(),
+            transfer_definition(
+                pivot_attributes(),
                 json!({"C": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "m"}}),
             ),
             vec!["error unreachable /C"],
         ),
         (
             "it is done, but does not know it",
-            transfer(
+            transfer_definition(
                 json!({"RecoverStrategy": "Forward"}),
                 json!({
-            "B": credit(json!({"Catch": [{"Exceptions": any, "Next": "B"}], "Next": "C"})), "C": {"Type": "Succeed"}}),
+            "B": credit_state(json!({"Catch": [{"Exceptions": any, "Next": "B"}], "Next": "C"})), "C": {"Type": "Succeed"}}),
             ),
             vec!["error stuck /A A > B rejects the call"],
         ),
     ];
-    let mut wrong = Vec::new();
-    for (what, machine, expected) in cases {
-        let told = told(&machine, false);
-        let fits = told.len() >= expected.len()
-            && expected
-                .iter()
-                .all(|one| told.iter().any(|told| told.starts_with(one)));
+    let mut mismatches = Vec::new();
+    for (description, machine, expected) in cases {
+        let summaries = finding_summaries(&machine, false);
+        let fits = summaries.len() >= expected.len()
+            && expected.iter().all(|prefix| {
+                summaries
+                    .iter()
+                    .any(|summaries| summaries.starts_with(prefix))
+            });
         if !fits {
-            wrong.push(format!(
-                "{what}:\n    {}\n  not\n    {}",
-                told.join("\n    "),
+            mismatches.push(format!(
+                "{description}:\n    {}\n  not\n    {}",
+                summaries.join("\n    "),
                 expected.join("\n    ")
             ));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 #[test]
-fn what_moves_no_money_is_warned_of_unless_one_is_strict() {
+fn definitions_without_money_get_warnings_unless_strict() {
     let states = json!({
-        "A": task("a", json!({"IsForUpdate": true, "Catches": [], "Retry": [{"MaxAttempts": 1000}],
+        "A": service_task("a", json!({"IsForUpdate": true, "Catches": [], "Retry": [{"MaxAttempts": 1000}],
             "Status": {"#root == true": "SU", "$Exception{java.lang.Throwable}": "FA"}})),
     });
-    let machine = machine("m", json!({}), states);
+    let machine = build_definition("m", json!({}), states);
     let rules = |strict| {
-        told(&machine, strict)
+        finding_summaries(&machine, strict)
             .into_iter()
-            .map(|told| told.split(" >").next().unwrap().to_owned())
+            .map(|summaries| summaries.split(" >").next().unwrap().to_owned())
     };
     let expected = [
         "unknown-key /A/Catches",
@@ -265,61 +290,61 @@ fn what_moves_no_money_is_warned_of_unless_one_is_strict() {
     ];
     assert_eq!(
         rules(false).collect::<Vec<_>>(),
-        expected.map(|one| format!("warning {one}"))
+        expected.map(|suffix| format!("warning {suffix}"))
     );
     assert_eq!(
         rules(true).collect::<Vec<_>>(),
-        expected.map(|one| format!("error {one}"))
+        expected.map(|suffix| format!("error {suffix}"))
     );
 }
 
 #[test]
 fn passes_of_a_cycle_are_compensated_with_the_last_variables() {
-    let machine = machine(
+    let machine = build_definition(
         "m",
         json!({}),
         json!({
-            "A": task("a", json!({"CompensateState": "Undo", "Next": "B"})),
+            "A": service_task("a", json!({"CompensateState": "Undo", "Next": "B"})),
             "B": {"Type": "Choice", "Choices": [{"Expression": "[more] == true", "Next": "A"}], "Default": "C"},
-            "C": {"Type": "Succeed"}, "Undo": task("undo", json!({"Input": ["$.[number]"]})),
+            "C": {"Type": "Succeed"}, "Undo": service_task("undo", json!({"Input": ["$.[number]"]})),
         }),
     );
     assert_eq!(
-        told(&machine, true),
+        finding_summaries(&machine, true),
         ["warning cycle-variables /A A > B > A"]
     );
 }
 
 #[test]
-fn machines_are_looked_for_among_the_files() {
-    let start = |name: &str, inner: &str| {
-        machine(
+fn child_definitions_are_resolved_among_the_checked_files() {
+    let start = |name: &str, child: &str| {
+        build_definition(
             name,
             json!({}),
-            json!({"A": {"Type": "SubStateMachine", "StateMachineName": inner}}),
+            json!({"A": {"Type": "SubStateMachine", "StateMachineName": child}}),
         )
     };
-    let (one, other) = (start("one", "other"), start("other", "one"));
+    let (first, second) = (start("one", "other"), start("other", "one"));
     let rules = |machines: &[&Value]| -> Vec<(Rule, Vec<String>)> {
-        let found = found(machines, false);
-        found
+        let findings = check_definitions(machines, false);
+        findings
             .into_iter()
             .map(|finding| (finding.rule, finding.path))
             .collect()
     };
-    let circle = |names: [&str; 3]| (Rule::Recursion, names.map(str::to_owned).to_vec());
-    assert_eq!(rules(&[&one]), [(Rule::Name, vec![])]);
+    let recursion = |names: [&str; 3]| (Rule::Recursion, names.map(str::to_owned).to_vec());
+    assert_eq!(rules(&[&first]), [(Rule::Name, vec![])]);
     assert_eq!(
-        rules(&[&one, &other]),
+        rules(&[&first, &second]),
         [
-            circle(["one", "other", "one"]),
-            circle(["other", "one", "other"])
+            recursion(["one", "other", "one"]),
+            recursion(["other", "one", "other"])
         ]
     );
 }
 
 /// Rules whose violation is an error in any definition.
-const ANY: &[Rule] = &[
+const FUNDAMENTAL_RULES: &[Rule] = &[
     Rule::Load,
     Rule::Name,
     Rule::Unreachable,
@@ -329,17 +354,17 @@ const ANY: &[Rule] = &[
 
 #[test]
 #[ignore = "needs SEATA_SAGA_CONFORMANCE"]
-fn no_machine_of_seatas_is_refused_for_less() {
+fn seata_definitions_have_only_fundamental_errors() {
     assert_only_fundamental_errors(&crate::histories::conformance_directory());
 }
 
 #[test]
-fn no_machine_of_ours_is_refused_for_less() {
-    let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/machines");
-    assert_only_fundamental_errors(&own);
+fn own_definitions_have_only_fundamental_errors() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/machines");
+    assert_only_fundamental_errors(&directory);
 }
 
-/// Checks the definitions in a directory: only rules from `ANY` may report an error.
+/// Checks the definitions in a directory: only rules from `FUNDAMENTAL_RULES` may report an error.
 fn assert_only_fundamental_errors(directory: &Path) {
     let files = std::fs::read_dir(directory).unwrap();
     let files = files.map(|file| file.unwrap().path());
@@ -357,12 +382,12 @@ fn assert_only_fundamental_errors(directory: &Path) {
         .iter()
         .map(|(file, text)| Source { file, text })
         .collect();
-    let found = check(&sources, false);
-    let errors = found
+    let findings = check(&sources, false);
+    let errors = findings
         .iter()
         .filter(|finding| finding.severity == Severity::Error);
     for finding in errors {
-        assert!(ANY.contains(&finding.rule), "{finding}");
+        assert!(FUNDAMENTAL_RULES.contains(&finding.rule), "{finding}");
         println!("{finding}");
     }
     assert!(
@@ -376,7 +401,7 @@ fn assert_only_fundamental_errors(directory: &Path) {
 fn a_definition_without_a_successful_path_is_an_error() {
     let step = |next: Value| {
         let catch = json!([{"Exceptions": ["java.lang.Throwable"], "Next": "Undo"}]);
-        task("step", json!({"Next": next, "Catch": catch}))
+        service_task("step", json!({"Next": next, "Catch": catch}))
     };
     let (error, warning) = ("error unreachable /A", "warning unreachable /Done");
     let cases = [
@@ -394,29 +419,33 @@ fn a_definition_without_a_successful_path_is_an_error() {
             "Undo": {"Type": "CompensationTrigger", "Next": after_undo},
             "Failed": {"Type": "Fail"}, "Done": {"Type": "Succeed"},
         });
-        let mut findings = told(&machine("m", json!({}), states.clone()), false);
+        let mut findings =
+            finding_summaries(&build_definition("m", json!({}), states.clone()), false);
         findings.retain(|finding| finding == error || finding.contains("/Done"));
         assert_eq!(findings, expected, "{states}");
     }
 }
 
 #[test]
-fn large_machines_are_looked_at_in_bounds() {
+fn too_large_definition_stops_the_check_with_a_warning() {
     let mut states = serde_json::Map::new();
     for number in 0..4_000 {
         let next = format!("S{}", number + 1);
         states.insert(
             format!("S{number}"),
-            task("x", json!({"CompensateState": "Undo", "Next": next})),
+            service_task("x", json!({"CompensateState": "Undo", "Next": next})),
         );
     }
     states.insert("S4000".into(), json!({"Type": "Succeed"}));
-    states.insert("Undo".into(), task("undo", json!({})));
-    let machine = with(
-        machine("m", json!({}), Value::Object(states)),
+    states.insert("Undo".into(), service_task("undo", json!({})));
+    let machine = with_attributes(
+        build_definition("m", json!({}), Value::Object(states)),
         json!({"StartState": "S0"}),
     );
-    let found = found(&[&machine], true);
-    let rules: Vec<(Severity, Rule)> = found.iter().map(|one| (one.severity, one.rule)).collect();
+    let findings = check_definitions(&[&machine], true);
+    let rules: Vec<(Severity, Rule)> = findings
+        .iter()
+        .map(|finding| (finding.severity, finding.rule))
+        .collect();
     assert_eq!(rules, [(Severity::Warning, Rule::TooLarge)]);
 }

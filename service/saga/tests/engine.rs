@@ -10,404 +10,432 @@ use diwan_saga::engine::{
 use diwan_saga::expr::Vars;
 use serde_json::{Value, json};
 
-use crate::world::*;
+use crate::harness::*;
 
 #[test]
-fn input_and_output_are_evaluated_and_null_is_left_out() {
+fn input_and_output_are_evaluated_and_nulls_are_omitted() {
     let states = json!({
-        "A": task("a", json!({"Input": [{"x": "$.[x]", "none": "$.[none]", "list": ["$.[none]", "$.[x]"], "fix": "a"}, "$.[none]"], "Output": {"r": "$.#root", "code": "$.code", "y": 1}, "Next": "B"})),
-        "B": task("b", json!({"Input": ["$.[r]", "$.[code] + 1", "$.[y]"]})),
+        "A": service_task("a", json!({"Input": [{"x": "$.[x]", "none": "$.[none]", "list": ["$.[none]", "$.[x]"], "fix": "a"}, "$.[none]"], "Output": {"r": "$.#root", "code": "$.code", "y": 1}, "Next": "B"})),
+        "B": service_task("b", json!({"Input": ["$.[r]", "$.[code] + 1", "$.[y]"]})),
     });
-    let world = run(states, json!({"x": 1, "none": null}), |call| {
+    let harness = run_saga(states, json!({"x": 1, "none": null}), |call| {
         match &*call.service.method {
-            "a" => done(json!({"code": 7})),
-            _ => done(Value::Null),
+            "a" => succeeds_with(json!({"code": 7})),
+            _ => succeeds_with(Value::Null),
         }
     });
     assert_eq!(
-        world.calls,
+        harness.calls,
         [
             r#"0 a [{"x":1,"list":[null,1],"fix":"a"},null]"#,
             r#"0 b [{"code":7},8,1]"#
         ]
     );
-    world.tells("SU", &["A SU", "B SU"]);
+    harness.assert_history("SU", &["A SU", "B SU"]);
 }
 
 #[test]
 fn an_input_that_cannot_be_evaluated_ends_the_saga_before_the_call() {
-    let states = json!({"A": task("a", json!({"Next": "B"})), "B": task("b", json!({"Input": ["$.[none].x"]}))});
-    let world = run(states, json!({}), echo);
-    world.tells("FA", &["A SU"]);
+    let states = json!({"A": service_task("a", json!({"Next": "B"})), "B": service_task("b", json!({"Input": ["$.[none].x"]}))});
+    let harness = run_saga(states, json!({}), echo_method_name);
+    harness.assert_history("FA", &["A SU"]);
     assert_eq!(
-        world.saga().exception.as_ref().unwrap().code,
+        harness.saga().exception.as_ref().unwrap().code,
         Some(Code::VariablesAssign)
     );
-    assert_eq!(world.calls, ["0 a []"]);
+    assert_eq!(harness.calls, ["0 a []"]);
 }
 
 #[test]
-fn a_state_that_ran_before_an_input_error_stays_to_be_compensated() {
-    let bad = Cell::new(true);
+fn state_that_ran_before_an_input_error_is_still_compensated() {
+    let should_fail = Cell::new(true);
     let states = json!({
-        "A": task("a", json!({"CompensateState": "Undo", "Input": ["$.[x].y"]})), "Undo": task("undo", json!(null)),
+        "A": service_task("a", json!({"CompensateState": "Undo", "Input": ["$.[x].y"]})), "Undo": service_task("undo", json!(null)),
     });
-    let mut world = run(states, json!({"x": {"y": 1}}), move |call| {
+    let mut harness = run_saga(states, json!({"x": {"y": 1}}), move |call| {
         match &*call.service.method {
-            "a" if bad.replace(false) => network(Kind::ReadTimeout),
-            method => done(json!(method)),
+            "a" if should_fail.replace(false) => network_failure(Kind::ReadTimeout),
+            method => succeeds_with(json!(method)),
         }
     });
-    world.tells("UN", &["A UN"]);
-    world.forward(json!({"x": null})).unwrap();
-    world.tells("UN", &["A UN"]);
-    world.compensate(json!({})).unwrap();
-    world.tells("UN/SU", &["A UN/SU", "Undo SU"]);
+    harness.assert_history("UN", &["A UN"]);
+    harness.forward(json!({"x": null})).unwrap();
+    harness.assert_history("UN", &["A UN"]);
+    harness.compensate(json!({})).unwrap();
+    harness.assert_history("UN/SU", &["A UN/SU", "Undo SU"]);
 }
 
 #[test]
-fn choices_take_the_first_that_holds() {
+fn choice_takes_the_first_true_condition() {
     let states = json!({
         "A": {"Type": "Choice", "Choices": [{"Expression": "[x] > 5", "Next": "B"}, {"Expression": "[x] > 1", "Next": "C"}], "Default": "D"},
-        "B": task("b", json!(null)), "C": task("c", json!(null)), "D": {"Type": "Fail", "ErrorCode": "E", "Message": "m"},
+        "B": service_task("b", json!(null)), "C": service_task("c", json!(null)), "D": {"Type": "Fail", "ErrorCode": "E", "Message": "m"},
     });
-    for (x, status, states_gone) in [
+    for (x, status, history) in [
         (9, "SU", vec!["B SU"]),
         (3, "SU", vec!["C SU"]),
         (0, "FA", vec![]),
     ] {
-        let world = run(states.clone(), json!({"x": x}), echo);
-        world.tells(status, &states_gone);
+        let harness = run_saga(states.clone(), json!({"x": x}), echo_method_name);
+        harness.assert_history(status, &history);
     }
-    let world = run(states, json!({"x": 0}), echo);
+    let harness = run_saga(states, json!({"x": 0}), echo_method_name);
     assert_eq!(
-        world.saga().vars.get("_statemachine_error_code_"),
+        harness.saga().vars.get("_statemachine_error_code_"),
         Some(&json!("E"))
     );
 }
 
 #[test]
 fn statuses_are_decided_by_rules_exceptions_and_updates() {
-    let with = |attributes: Value| json!({"A": task("a", attributes)});
+    let states_with = |attributes: Value| json!({"A": service_task("a", attributes)});
     let rules = json!({"Status": {"#root.code == 'S'": "SU", "#root.code == 'U'": "UN", "$Exception{Known}": "FA", "$Exception{java.lang.Throwable}": "UN"}});
-    for (attributes, answer, status) in [
-        (rules.clone(), done(json!({"code": "S"})), "SU"),
-        (rules.clone(), done(json!({"code": "U"})), "UN"),
+    for (attributes, outcome, status) in [
+        (rules.clone(), succeeds_with(json!({"code": "S"})), "SU"),
+        (rules.clone(), succeeds_with(json!({"code": "U"})), "UN"),
         // No rule matches.
         (
             json!({"Status": {"#root == 1": "SU"}}),
-            done(json!(2)),
+            succeeds_with(json!(2)),
             "FA",
         ),
         (
             json!({"Status": {"#root == 1": "SU"}, "IsForUpdate": true}),
-            done(json!(2)),
+            succeeds_with(json!(2)),
             "UN",
         ),
         // An expression on a null result cannot be evaluated, so an updating task is unknown.
         (
             json!({"Status": {"#root.code == 1": "SU"}, "IsForUpdate": true}),
-            done(json!(null)),
+            succeeds_with(json!(null)),
             "UN",
         ),
         (
             json!({"Status": {"$Exception{Known}": "FA"}, "IsForUpdate": true}),
-            fails("Known"),
+            fails_with("Known"),
             "FA",
         ),
         (
             json!({"Status": {"$Exception{Known}": "FA"}, "IsForUpdate": true}),
-            fails("Other"),
+            fails_with("Other"),
             "UN",
         ),
-        (json!(null), fails("Any"), "FA"),
-        (json!({"IsForUpdate": true}), fails("Any"), "UN"),
-        (json!({"IsForUpdate": true}), network(Kind::Connect), "FA"),
+        (json!(null), fails_with("Any"), "FA"),
+        (json!({"IsForUpdate": true}), fails_with("Any"), "UN"),
         (
             json!({"IsForUpdate": true}),
-            network(Kind::ConnectTimeout),
+            network_failure(Kind::Connect),
+            "FA",
+        ),
+        (
+            json!({"IsForUpdate": true}),
+            network_failure(Kind::ConnectTimeout),
             "UN",
         ),
         (
             json!({"IsForUpdate": true}),
-            network(Kind::ReadTimeout),
+            network_failure(Kind::ReadTimeout),
             "UN",
         ),
-        (json!(null), network(Kind::ReadTimeout), "FA"),
+        (json!(null), network_failure(Kind::ReadTimeout), "FA"),
     ] {
-        let told = format!("{attributes} {answer:?}");
-        let world = run(with(attributes), json!({}), move |_| answer.clone());
-        assert_eq!(world.saga().records[0].status.name(), status, "{told}");
-        assert_eq!(world.saga().status.name(), status, "{told}");
+        let context = format!("{attributes} {outcome:?}");
+        let harness = run_saga(states_with(attributes), json!({}), move |_| outcome.clone());
+        assert_eq!(harness.saga().records[0].status.name(), status, "{context}");
+        assert_eq!(harness.saga().status.name(), status, "{context}");
     }
 }
 
 #[test]
-fn a_caught_exception_leads_on_and_the_next_state_stands_for_itself() {
+fn caught_exception_does_not_affect_the_next_states_status() {
     let states = json!({
-        "A": task("a", json!({"Catch": [{"Exceptions": ["Other"], "Next": "C"}, {"Exceptions": ["Base"], "Next": "B"}], "Next": "C"})),
-        "B": task("b", json!({"CompensateState": "Undo", "Next": "C"})), "C": task("c", json!(null)), "Undo": task("undo", json!(null)),
+        "A": service_task("a", json!({"Catch": [{"Exceptions": ["Other"], "Next": "C"}, {"Exceptions": ["Base"], "Next": "B"}], "Next": "C"})),
+        "B": service_task("b", json!({"CompensateState": "Undo", "Next": "C"})), "C": service_task("c", json!(null)), "Undo": service_task("undo", json!(null)),
     });
-    let world = run(states, json!({}), |call| match &*call.service.method {
+    let harness = run_saga(states, json!({}), |call| match &*call.service.method {
         "a" => Some(Outcome::Exception(Exception {
             ancestors: vec!["Base".into()],
             ..Exception::business("Derived", "m")
         })),
-        method => done(json!(method)),
+        method => succeeds_with(json!(method)),
     });
-    world.tells("UN", &["A FA", "B SU", "C SU"]);
-    assert_eq!(&*world.saga().exception.as_ref().unwrap().class, "Derived");
+    harness.assert_history("UN", &["A FA", "B SU", "C SU"]);
+    assert_eq!(
+        &*harness.saga().exception.as_ref().unwrap().class,
+        "Derived"
+    );
 }
 
 #[test]
-fn calls_are_made_again_after_the_pauses_of_their_rule() {
+fn retries_follow_the_backoff_of_their_rule() {
     let retry = json!([{"Exceptions": ["Business"], "IntervalSeconds": 2, "MaxAttempts": 1, "BackoffRate": 1.0}, {"IntervalSeconds": 1.5, "MaxAttempts": 4, "BackoffRate": 2}]);
-    let states = json!({"A": task("a", json!({"Retry": retry, "IsForUpdate": true}))});
-    let mut world = run(states, json!({}), |call| {
+    let states = json!({"A": service_task("a", json!({"Retry": retry, "IsForUpdate": true}))});
+    let mut harness = run_saga(states, json!({}), |call| {
         if call.attempt == 2 {
-            fails("Business")
+            fails_with("Business")
         } else {
-            network(Kind::Connect)
+            network_failure(Kind::Connect)
         }
     });
-    assert!(world.saga().is_running);
-    world.until(17_499);
-    assert!(world.saga().is_running);
-    world.until(18_000);
-    let times: Vec<u64> = world
+    assert!(harness.saga().is_running);
+    harness.advance_to(17_499);
+    assert!(harness.saga().is_running);
+    harness.advance_to(18_000);
+    let times: Vec<u64> = harness
         .calls
         .iter()
         .map(|call| call.split(' ').next().unwrap().parse().unwrap())
         .collect();
     // Connect +1.5, Business +2, Connect +3, +6, +9: interval * rate * count.
     assert_eq!(times[..5], [0, 1_500, 3_500, 6_500, 12_500]);
-    world.until(21_500);
-    assert_eq!(world.calls.len(), 6);
+    harness.advance_to(21_500);
+    assert_eq!(harness.calls.len(), 6);
     // The second attempt may have been executed.
-    world.tells("UN", &["A UN"]);
+    harness.assert_history("UN", &["A UN"]);
 }
 
 #[test]
-fn an_attempt_in_doubt_is_not_forgotten() {
+fn unknown_outcome_survives_a_later_connection_failure() {
     let retry = json!([{"Exceptions": ["java.lang.Throwable"], "IntervalSeconds": 1, "MaxAttempts": 1, "BackoffRate": 1}]);
-    let known = json!({"$Exception{Known}": "FA"});
+    let rules = json!({"$Exception{Known}": "FA"});
     for (first, last, status) in [
-        (network(Kind::ReadTimeout), network(Kind::Connect), "UN"),
-        (fails("Unknown"), network(Kind::Connect), "UN"),
-        (network(Kind::Connect), network(Kind::Connect), "FA"),
+        (
+            network_failure(Kind::ReadTimeout),
+            network_failure(Kind::Connect),
+            "UN",
+        ),
+        (fails_with("Unknown"), network_failure(Kind::Connect), "UN"),
+        (
+            network_failure(Kind::Connect),
+            network_failure(Kind::Connect),
+            "FA",
+        ),
         // By the state's rules, the first attempt definitely failed.
-        (fails("Known"), network(Kind::Connect), "FA"),
+        (fails_with("Known"), network_failure(Kind::Connect), "FA"),
         // The participant's own response takes precedence over the earlier timeout.
-        (network(Kind::ReadTimeout), fails("Known"), "FA"),
+        (
+            network_failure(Kind::ReadTimeout),
+            fails_with("Known"),
+            "FA",
+        ),
     ] {
-        let told = format!("{first:?} {last:?}");
-        let states =
-            json!({"A": task("a", json!({"Retry": retry, "IsForUpdate": true, "Status": known}))});
-        let mut world = run(states, json!({}), move |call| {
+        let context = format!("{first:?} {last:?}");
+        let states = json!({"A": service_task("a", json!({"Retry": retry, "IsForUpdate": true, "Status": rules}))});
+        let mut harness = run_saga(states, json!({}), move |call| {
             if call.attempt == 1 {
                 first.clone()
             } else {
                 last.clone()
             }
         });
-        world.until(1_000);
-        assert_eq!(world.saga().records[0].status.name(), status, "{told}");
+        harness.advance_to(1_000);
+        assert_eq!(harness.saga().records[0].status.name(), status, "{context}");
     }
 }
 
 #[test]
-fn a_call_without_answer_is_unknown_in_the_end() {
-    let states = json!({"A": task("a", json!({"IsForUpdate": true}))});
-    let mut world = run(states, json!({}), |_| None);
-    world.until(299_999);
-    world.tells("RU", &["A RU"]);
-    world.until(300_000);
-    world.tells("UN", &["A UN"]);
-    let call = world.open[0];
-    assert_eq!(world.returned(call, done(json!(1)).unwrap()), Reply::Late);
-    world.tells("UN", &["A UN"]);
-}
-
-#[test]
-fn answers_that_come_twice_or_for_nobody_change_nothing() {
-    let states = json!({"A": task("a", json!({"Next": "B"})), "B": task("b", json!(null))});
-    let mut world = run(states, json!({}), |_| None);
-    let a = world.open[0];
-    assert_eq!(world.returned(a, done(json!(1)).unwrap()), Reply::Done);
-    assert_eq!(world.returned(a, done(json!(2)).unwrap()), Reply::Late);
-    let mut strange = a;
-    strange.saga.slot = 77;
+fn call_without_a_response_times_out_as_unknown() {
+    let states = json!({"A": service_task("a", json!({"IsForUpdate": true}))});
+    let mut harness = run_saga(states, json!({}), |_| None);
+    harness.advance_to(299_999);
+    harness.assert_history("RU", &["A RU"]);
+    harness.advance_to(300_000);
+    harness.assert_history("UN", &["A UN"]);
+    let call = harness.unanswered[0];
     assert_eq!(
-        world.returned(strange, done(json!(2)).unwrap()),
+        harness.deliver_outcome(call, succeeds_with(json!(1)).unwrap()),
         Reply::Late
     );
-    world.tells("RU", &["A SU", "B RU"]);
+    harness.assert_history("UN", &["A UN"]);
 }
 
 #[test]
-fn an_asynchronous_state_does_not_hold_the_machine_up() {
-    let states = json!({"A": task("a", json!({"IsAsync": true, "Output": {"r": "$.#root"}, "Next": "B"})), "B": task("b", json!(null))});
-    let mut world = World::new(Config::default(), |call| {
+fn duplicate_and_unknown_responses_are_ignored() {
+    let states =
+        json!({"A": service_task("a", json!({"Next": "B"})), "B": service_task("b", json!(null))});
+    let mut harness = run_saga(states, json!({}), |_| None);
+    let a = harness.unanswered[0];
+    assert_eq!(
+        harness.deliver_outcome(a, succeeds_with(json!(1)).unwrap()),
+        Reply::Done
+    );
+    assert_eq!(
+        harness.deliver_outcome(a, succeeds_with(json!(2)).unwrap()),
+        Reply::Late
+    );
+    let mut unknown_call = a;
+    unknown_call.saga.slot = 77;
+    assert_eq!(
+        harness.deliver_outcome(unknown_call, succeeds_with(json!(2)).unwrap()),
+        Reply::Late
+    );
+    harness.assert_history("RU", &["A SU", "B RU"]);
+}
+
+#[test]
+fn asynchronous_state_does_not_block_the_saga() {
+    let states = json!({"A": service_task("a", json!({"IsAsync": true, "Output": {"r": "$.#root"}, "Next": "B"})), "B": service_task("b", json!(null))});
+    let mut harness = SagaHarness::new(Config::default(), |call| {
         if &*call.service.method == "a" {
             None
         } else {
-            done(json!(1))
+            succeeds_with(json!(1))
         }
     });
-    world.define(&machine("m", json!(null), states));
-    world.start("m", json!({})).unwrap();
+    harness.define(&build_definition("m", json!(null), states));
+    harness.start("m", json!({})).unwrap();
     // The saga stays in the engine until the call has an outcome.
-    world.tells("SU", &["A SU", "B SU"]);
-    assert_eq!(world.sagas.outstanding().count(), 1);
+    harness.assert_history("SU", &["A SU", "B SU"]);
+    assert_eq!(harness.sagas.outstanding().count(), 1);
     let forget = Command::Forget { saga: "s".into() };
-    assert_eq!(world.apply(forget), Err(Refused::Running("s".into())));
-    let a = world.open[0];
-    world.returned(a, done(json!(1)).unwrap());
-    assert_eq!((world.ended.len(), world.sagas.len()), (1, 0));
-    assert_eq!(world.ended[0].saga.vars.get("r"), None);
+    assert_eq!(harness.apply(forget), Err(Refused::Running("s".into())));
+    let a = harness.unanswered[0];
+    harness.deliver_outcome(a, succeeds_with(json!(1)).unwrap());
+    assert_eq!((harness.ended.len(), harness.sagas.len()), (1, 0));
+    assert_eq!(harness.ended[0].saga.vars.get("r"), None);
 }
 
 #[test]
-fn what_changed_something_and_cannot_be_undone_stops_compensation() {
+fn update_without_a_compensation_stops_compensation() {
     let states = json!({
-        "A": task("a", json!({"IsForUpdate": true, "Next": "B"})), "B": task("b", json!({"Catch": [{"Exceptions": ["java.lang.Exception"], "Next": "C"}]})),
+        "A": service_task("a", json!({"IsForUpdate": true, "Next": "B"})), "B": service_task("b", json!({"Catch": [{"Exceptions": ["java.lang.Exception"], "Next": "C"}]})),
         "C": {"Type": "CompensationTrigger"},
     });
-    let world = run(states, json!({}), |call| {
+    let harness = run_saga(states, json!({}), |call| {
         if &*call.service.method == "b" {
-            fails("E")
+            fails_with("E")
         } else {
-            done(json!(1))
+            succeeds_with(json!(1))
         }
     });
-    world.tells("UN", &["A SU", "B FA"]);
+    harness.assert_history("UN", &["A SU", "B FA"]);
     assert_eq!(
-        world.saga().exception.as_ref().unwrap().code,
+        harness.saga().exception.as_ref().unwrap().code,
         Some(Code::CompensationNotFound)
     );
 }
 
 #[test]
-fn a_compensation_that_does_not_exist_is_no_compensation() {
-    let states = json!({"A": task("a", json!({"CompensateState": "Nowhere"}))});
-    let mut world = run(states, json!({}), echo);
-    world.compensate(json!({})).unwrap();
-    world.tells("SU/UN", &["A SU"]);
+fn missing_compensation_state_leaves_the_compensation_unknown() {
+    let states = json!({"A": service_task("a", json!({"CompensateState": "Nowhere"}))});
+    let mut harness = run_saga(states, json!({}), echo_method_name);
+    harness.compensate(json!({})).unwrap();
+    harness.assert_history("SU/UN", &["A SU"]);
 }
 
 #[test]
-fn histories_that_are_overwritten() {
+fn persist_mode_update_overwrites_retried_records() {
     let both = json!({"IsRetryPersistModeUpdate": true, "IsCompensatePersistModeUpdate": true});
     let count = Rc::new(Cell::new(0));
-    let seen = Rc::clone(&count);
-    let mut world = World::with(&two_steps(both), move |call| {
-        seen.set(seen.get() + 1);
+    let counter = Rc::clone(&count);
+    let mut harness = SagaHarness::with_definition(&two_step_definition(both), move |call| {
+        counter.set(counter.get() + 1);
         match &*call.service.method {
-            "b" if seen.get() < 5 => fails("E"),
-            "undoA" if seen.get() < 9 => fails("E"),
-            method => done(json!(method)),
+            "b" if counter.get() < 5 => fails_with("E"),
+            "undoA" if counter.get() < 9 => fails_with("E"),
+            method => succeeds_with(json!(method)),
         }
     });
-    world.start("two", json!({})).unwrap();
+    harness.start("two", json!({})).unwrap();
     for _ in 0..3 {
-        let _ = world.forward(json!({}));
+        let _ = harness.forward(json!({}));
     }
-    world.tells("SU", &["A SU", "B SU"]);
+    harness.assert_history("SU", &["A SU", "B SU"]);
     for _ in 0..4 {
-        world.compensate(json!({})).unwrap();
+        harness.compensate(json!({})).unwrap();
     }
-    world.tells("SU/SU", &["A SU/SU", "B SU/SU", "UndoB SU", "UndoA SU"]);
+    harness.assert_history("SU/SU", &["A SU/SU", "B SU/SU", "UndoB SU", "UndoA SU"]);
 }
 
 #[test]
-fn a_script_decides_without_a_call() {
+fn script_task_runs_without_a_participant_call() {
     let states = json!({
         "A": {"Type": "ScriptTask", "ScriptContent": "if (x > 3) { throw new IllegalStateException('large') }; return 'x' + x", "Input": [{"x": "$.[x]"}], "Output": {"y": "$.#root"}, "Next": "B", "Catch": [{"Exceptions": ["java.lang.RuntimeException"], "Next": "C"}]},
-        "B": task("b", json!({"Input": ["$.[y]"]})), "C": {"Type": "Fail"},
+        "B": service_task("b", json!({"Input": ["$.[y]"]})), "C": {"Type": "Fail"},
     });
-    let world = run(states.clone(), json!({"x": 1}), echo);
-    assert_eq!(world.calls, ["0 b [\"x1\"]"]);
-    let world = run(states.clone(), json!({"x": 4}), echo);
-    world.tells("FA", &[]);
+    let harness = run_saga(states.clone(), json!({"x": 1}), echo_method_name);
+    assert_eq!(harness.calls, ["0 b [\"x1\"]"]);
+    let harness = run_saga(states.clone(), json!({"x": 4}), echo_method_name);
+    harness.assert_history("FA", &[]);
     assert_eq!(
-        &*world.saga().exception.as_ref().unwrap().class,
+        &*harness.saga().exception.as_ref().unwrap().class,
         "java.lang.IllegalStateException"
     );
-    let world = run(states, json!({}), echo);
-    assert_eq!(world.calls, ["0 b [\"xnull\"]"]);
+    let harness = run_saga(states, json!({}), echo_method_name);
+    assert_eq!(harness.calls, ["0 b [\"xnull\"]"]);
 }
 
 #[test]
-fn a_machine_that_never_waits_ends() {
+fn endless_cycle_stops_at_the_step_or_history_limit() {
     let states = json!({
         "A": {"Type": "ScriptTask", "ScriptContent": "1", "Next": "B"},
         "B": {"Type": "Choice", "Choices": [{"Expression": "[never] == 1", "Next": "C"}], "Default": "A"}, "C": {"Type": "Succeed"},
     });
-    let world = run(states, json!({}), echo);
+    let harness = run_saga(states, json!({}), echo_method_name);
     assert_eq!(
-        world.saga().exception.as_ref().unwrap().code,
+        harness.saga().exception.as_ref().unwrap().code,
         Some(Code::TooLarge)
     );
     let states = json!({
-        "A": task("a", json!({"Next": "B"})),
+        "A": service_task("a", json!({"Next": "B"})),
         "B": {"Type": "Choice", "Choices": [{"Expression": "[never] == 1", "Next": "C"}], "Default": "A"}, "C": {"Type": "Succeed"},
     });
-    let world = run(states, json!({}), echo);
+    let harness = run_saga(states, json!({}), echo_method_name);
     assert_eq!(
-        (world.saga().records.len(), world.saga().is_running),
+        (harness.saga().records.len(), harness.saga().is_running),
         (10_000, false)
     );
 }
 
 #[test]
-fn bounds_have_answers() {
+fn exceeding_a_limit_is_rejected_with_a_specific_error() {
     let config = Config {
         sagas_max: 2,
         value_bytes_max: 100,
         machines_max: 1,
-        ..lasting()
+        ..config_retaining_ended()
     };
     let big = "x".repeat(200);
-    let seen = big.clone();
-    let mut world = World::new(config, move |_| done(json!(seen)));
-    world.define(&two_steps(json!(null)));
-    let other = Command::Define {
+    let result = big.clone();
+    let mut harness = SagaHarness::new(config, move |_| succeeds_with(json!(result)));
+    harness.define(&two_step_definition(json!(null)));
+    let second_definition = Command::Define {
         tenant: TENANT.into(),
-        text: machine("other", json!(null), json!({"A": {"Type": "Succeed"}})).to_string(),
+        text: build_definition("other", json!(null), json!({"A": {"Type": "Succeed"}})).to_string(),
     };
     assert_eq!(
-        world.apply(other),
+        harness.apply(second_definition),
         Err(Refused::TooMuch("saga definitions", 1))
     );
     assert_eq!(
-        world.start("two", json!({"x": big})),
+        harness.start("two", json!({"x": big})),
         Err(Refused::TooMuch("size of the parameters in bytes", 100))
     );
     assert_eq!(
-        world.start("none", json!({})),
+        harness.start("none", json!({})),
         Err(Refused::NoSuchMachine("none".into()))
     );
-    world.start("two", json!({})).unwrap();
+    harness.start("two", json!({})).unwrap();
     // A call with an oversized result was still executed.
-    world.tells("UN", &["A UN"]);
+    harness.assert_history("UN", &["A UN"]);
     assert_eq!(
-        world.start("two", json!({})),
+        harness.start("two", json!({})),
         Err(Refused::SagaExists("s".into()))
     );
-    world.start_as("t", "two", json!({})).unwrap();
+    harness.start_as("t", "two", json!({})).unwrap();
     assert_eq!(
-        world.start_as("u", "two", json!({})),
+        harness.start_as("u", "two", json!({})),
         Err(Refused::TooMuch("live sagas", 2))
     );
     let forget = |saga: &str| Command::Forget { saga: saga.into() };
     assert_eq!(
-        world.apply(forget("u")),
+        harness.apply(forget("u")),
         Err(Refused::NoSuchSaga("u".into()))
     );
-    world.apply(forget("t")).unwrap();
-    world.start_as("u", "two", json!({})).unwrap();
+    harness.apply(forget("t")).unwrap();
+    harness.start_as("u", "two", json!({})).unwrap();
     assert!(matches!(
-        world.apply(Command::Define {
+        harness.apply(Command::Define {
             tenant: TENANT.into(),
             text: "{".into()
         }),
@@ -416,13 +444,13 @@ fn bounds_have_answers() {
 }
 
 #[test]
-fn values_that_wrap_themselves_have_an_end() {
+fn value_nesting_and_variable_count_are_limited() {
     let states = json!({
-        "A": task("a", json!({"Input": [{"p": "$.[p]"}], "Output": {"p": "$.#root"}, "Next": "B"})),
+        "A": service_task("a", json!({"Input": [{"p": "$.[p]"}], "Output": {"p": "$.#root"}, "Next": "B"})),
         "B": {"Type": "Choice", "Choices": [{"Expression": "[never] == 1", "Next": "C"}], "Default": "A"}, "C": {"Type": "Succeed"},
     });
-    let deep = run(states, json!({"p": 1}), |call| {
-        done(Value::clone(&call.args[0]))
+    let deep = run_saga(states, json!({"p": 1}), |call| {
+        succeeds_with(Value::clone(&call.args[0]))
     });
     assert_eq!(
         deep.saga().exception.as_ref().unwrap().code,
@@ -432,18 +460,19 @@ fn values_that_wrap_themselves_have_an_end() {
     let many: serde_json::Map<String, Value> = (0..1_001)
         .map(|number| (number.to_string(), json!(1)))
         .collect();
-    let mut world = World::with(&two_steps(json!(null)), echo);
+    let mut harness =
+        SagaHarness::with_definition(&two_step_definition(json!(null)), echo_method_name);
     assert_eq!(
-        world.start("two", many.into()),
+        harness.start("two", many.into()),
         Err(Refused::TooMuch("variables", 1_000))
     );
 }
 
 #[test]
-fn business_keys_are_unique_while_they_live() {
+fn business_keys_are_unique_among_live_sagas() {
     let names = Rc::new(RefCell::new(Vec::new()));
-    let mut world = World::new(Config::default(), |_| None);
-    world.define(&machine("m", json!(null), json!({"A": task("a", json!({"Input": ["$.[_business_key_]", {"n": "$Sequence.BUSINESS_KEY|SIMPLE"}]}))})));
+    let mut harness = SagaHarness::new(Config::default(), |_| None);
+    harness.define(&build_definition("m", json!(null), json!({"A": service_task("a", json!({"Input": ["$.[_business_key_]", {"n": "$Sequence.BUSINESS_KEY|SIMPLE"}]}))})));
     let start = |id: &str| Command::Start {
         id: id.into(),
         machine: "m".into(),
@@ -451,61 +480,61 @@ fn business_keys_are_unique_while_they_live() {
         business_key: Some("order 1".into()),
         params: Vars::default(),
     };
-    world.apply(start("s")).unwrap();
-    names.borrow_mut().push(world.calls[0].clone());
+    harness.apply(start("s")).unwrap();
+    names.borrow_mut().push(harness.calls[0].clone());
     assert_eq!(*names.borrow(), [r#"0 a ["order 1",{"n":"s-0"}]"#]);
     assert_eq!(
-        world.apply(start("t")),
+        harness.apply(start("t")),
         Err(Refused::BusinessKeyInUse("order 1".into()))
     );
     assert_eq!(
-        world.saga().vars.get("A_business_key_"),
+        harness.saga().vars.get("A_business_key_"),
         Some(&json!("s-0"))
     );
-    let call = world.open[0];
-    world.returned(call, done(json!(1)).unwrap());
-    world.apply(start("t")).unwrap();
+    let call = harness.unanswered[0];
+    harness.deliver_outcome(call, succeeds_with(json!(1)).unwrap());
+    harness.apply(start("t")).unwrap();
 }
 
 /// A log keeps the old semantics while it has members of older releases. After the version is
 /// raised, the new semantics also apply to live sagas.
 #[test]
-fn what_a_newer_log_means_counts_from_its_version_on() {
+fn new_semantics_apply_only_after_the_log_version_is_raised() {
     let choice = r#"{"Name": "m", "StartState": "A", "States": {
         "A": {"Type": "Choice", "Choices": [{"Expression": "[order].amount > 100", "Next": "B"}], "Default": "C"},
         "B": {"Type": "Succeed"}, "C": {"Type": "Fail"}}}"#;
-    let mut world = World::new(lasting(), |_| None);
+    let mut harness = SagaHarness::new(config_retaining_ended(), |_| None);
     let define = |text: &str| Command::Define {
         tenant: TENANT.into(),
         text: text.into(),
     };
-    world.sagas.in_version(1);
+    harness.sagas.in_version(1);
     let commented = choice.replace("{\"Name\"", "{/* larger */ \"Name\"");
-    assert!(world.apply(define(&commented)).is_err());
-    world.apply(define(choice)).unwrap();
+    assert!(harness.apply(define(&commented)).is_err());
+    harness.apply(define(choice)).unwrap();
     let params = json!({"order": {"amount": {"$decimal": "199.90"}}});
-    world.start_as("old", "m", params.clone()).unwrap();
-    assert_eq!(world.sagas.get("old").unwrap().status, Status::Failed);
-    let snapshot = serde_json::to_string(&world.sagas.snapshot()).unwrap();
+    harness.start_as("old", "m", params.clone()).unwrap();
+    assert_eq!(harness.sagas.get("old").unwrap().status, Status::Failed);
+    let snapshot = serde_json::to_string(&harness.sagas.snapshot()).unwrap();
     assert!(
         !snapshot.contains("\"version\":2"),
         "an older release reads it"
     );
 
-    world.sagas.in_version(2);
-    world.start_as("new", "m", params).unwrap();
-    assert_eq!(world.sagas.get("new").unwrap().status, Status::Succeeded);
-    world.apply(define(&commented)).unwrap();
-    let snapshot = serde_json::to_string(&world.sagas.snapshot()).unwrap();
+    harness.sagas.in_version(2);
+    harness.start_as("new", "m", params).unwrap();
+    assert_eq!(harness.sagas.get("new").unwrap().status, Status::Succeeded);
+    harness.apply(define(&commented)).unwrap();
+    let snapshot = serde_json::to_string(&harness.sagas.snapshot()).unwrap();
     let restored = Sagas::restore(serde_json::from_str(&snapshot).unwrap()).unwrap();
-    assert_eq!(restored.snapshot(), world.sagas.snapshot());
+    assert_eq!(restored.snapshot(), harness.sagas.snapshot());
 }
 
 #[test]
 fn the_list_of_definitions_continues_after_any_entry() {
-    let all = [("", "b"), ("x", "a"), ("x", "c"), ("y", "a")];
+    let definitions = [("", "b"), ("x", "a"), ("x", "c"), ("y", "a")];
     let mut sagas = Sagas::new(Config::default());
-    for (tenant, name) in all {
+    for (tenant, name) in definitions {
         let text = json!({"Name": name, "StartState": "s", "States": {"s": {"Type": "Succeed"}}});
         let define = Command::Define {
             tenant: tenant.into(),
@@ -513,9 +542,11 @@ fn the_list_of_definitions_continues_after_any_entry() {
         };
         sagas.apply(0, define, &mut Vec::new()).unwrap();
     }
-    for listed in 0..=all.len() {
-        let rest = sagas.latest_machines(all[..listed].last().copied());
-        let rest: Vec<_> = rest.map(|(tenant, it)| (&**tenant, &*it.name)).collect();
-        assert_eq!(rest, all[listed..]);
+    for listed in 0..=definitions.len() {
+        let rest = sagas.latest_machines(definitions[..listed].last().copied());
+        let rest: Vec<_> = rest
+            .map(|(tenant, machine)| (&**tenant, &*machine.name))
+            .collect();
+        assert_eq!(rest, definitions[listed..]);
     }
 }

@@ -6,7 +6,7 @@ use diwan_saga::expr::{Expr, Program, Root, Vars};
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 
-fn vars(value: Value) -> Vars {
+fn vars_from_json(value: Value) -> Vars {
     let Value::Object(map) = value else {
         panic!("an object");
     };
@@ -15,8 +15,8 @@ fn vars(value: Value) -> Vars {
     vars
 }
 
-fn of_saga(text: &str) -> Result<Value, String> {
-    let vars = vars(json!({
+fn eval_on_saga_vars(text: &str) -> Result<Value, String> {
+    let vars = vars_from_json(json!({
         "a": 1, "b": 2.5, "text": "abc", "yes": true,
         "people": {"name": "lilei", "age": 18, "list": [{"n": 1}, {"n": 2}]},
         "collection": [1, 2, 3, 4, 5, 6, 7, 8], "nrOfCompletedInstances": 4.0, "nrOfInstances": 8.0,
@@ -30,7 +30,7 @@ fn of_saga(text: &str) -> Result<Value, String> {
 }
 
 #[test]
-fn the_corpus() {
+fn corpus_expressions_evaluate_to_the_expected_values() {
     for (text, value) in [
         ("[a] == 1", json!(true)),
         ("$.[a]", json!(1)),
@@ -77,41 +77,41 @@ fn the_corpus() {
             json!(9_223_372_036_854_775_808_u64),
         ),
     ] {
-        let found = of_saga(text).unwrap_or_else(Value::String);
-        assert_eq!(found, value, "{text}");
+        let actual = eval_on_saga_vars(text).unwrap_or_else(Value::String);
+        assert_eq!(actual, value, "{text}");
     }
 }
 
 #[test]
-fn results_are_values_with_properties() {
+fn call_results_expose_their_fields_as_properties() {
     let result = json!({"code": "S", "list": []});
-    let of = |text: &str| {
+    let eval = |text: &str| {
         let expression = Expr::parse(text).unwrap();
         expression
             .eval(Root::Value(&result))
             .map(|value| value.into_owned())
     };
-    assert_eq!(of("code == 'S'").unwrap(), json!(true));
+    assert_eq!(eval("code == 'S'").unwrap(), json!(true));
     assert_eq!(
-        of("#root != null && #root.size() > 0").unwrap(),
+        eval("#root != null && #root.size() > 0").unwrap(),
         json!(true)
     );
-    assert_eq!(of("#root.list.isEmpty()").unwrap(), json!(true));
+    assert_eq!(eval("#root.list.isEmpty()").unwrap(), json!(true));
     assert_eq!(
-        of("return.code == 'S'").unwrap_err().to_string(),
+        eval("return.code == 'S'").unwrap_err().to_string(),
         "property or field `return` cannot be found"
     );
-    let nothing = Value::Null;
-    let none = Expr::parse("#root == null || #root.size() == 0").unwrap();
-    assert!(none.holds(Root::Value(&nothing)).unwrap());
+    let null_result = Value::Null;
+    let is_empty = Expr::parse("#root == null || #root.size() == 0").unwrap();
+    assert!(is_empty.holds(Root::Value(&null_result)).unwrap());
 }
 
 /// Evaluates an expression on an order as a Java participant returns it. The expected results are
 /// those of Seata's engine.
-fn of_order(text: &str) -> Result<Value, String> {
+fn eval_on_java_order(text: &str) -> Result<Value, String> {
     let class = "com.shop.facade.Types$Order";
     let line = |sku: &str, count: u32, price: &str| json!({"$class": "com.shop.facade.Types$Line", "sku": sku, "count": count, "price": {"$decimal": price}});
-    let vars = vars(json!({
+    let vars = vars_from_json(json!({
         "order": {
             "$class": class, "id": 7, "buyer": "张三", "amount": {"$decimal": "199.90"},
             "status": {"$class": "com.shop.facade.Types$Status", "name": "PAID"},
@@ -132,7 +132,7 @@ fn of_order(text: &str) -> Result<Value, String> {
 }
 
 #[test]
-fn values_of_java_are_what_they_are() {
+fn tagged_java_values_evaluate_as_in_seata() {
     let decimal = |text: &str| json!({ "$decimal": text });
     for (text, value) in [
         ("[order].status == 'PAID'", json!(false)),
@@ -210,14 +210,14 @@ fn values_of_java_are_what_they_are() {
         ("0.1 + 0.2 == 0.3 and 1.1 * 3 == 3.3", json!(true)),
         ("1e300 + 1", json!(1e300)),
     ] {
-        let found = of_order(text).unwrap_or_else(Value::String);
-        assert_eq!(found, value, "{text}");
+        let actual = eval_on_java_order(text).unwrap_or_else(Value::String);
+        assert_eq!(actual, value, "{text}");
     }
 }
 
 /// A failed lookup is an error, because null would silently send the saga down the wrong path.
 #[test]
-fn what_an_object_has_not_is_no_null() {
+fn missing_object_field_is_an_error_instead_of_null() {
     for (text, reason) in [
         (
             "[order].totl > 5",
@@ -259,13 +259,13 @@ fn what_an_object_has_not_is_no_null() {
             "a comparison cannot be applied to null",
         ),
     ] {
-        assert_eq!(of_order(text).unwrap_err(), reason, "{text}");
+        assert_eq!(eval_on_java_order(text).unwrap_err(), reason, "{text}");
     }
 }
 
 #[test]
-fn what_is_not_supported_says_what_to_write_instead() {
-    for (text, instead) in [
+fn unsupported_syntax_errors_suggest_an_alternative() {
+    for (text, hint) in [
         ("new java.math.BigDecimal('1')", "write a literal such as"),
         ("T(java.lang.Math).random()", "write a literal such as"),
         ("[a] between {1, 5}", "write `x >= 1 and x <= 5`"),
@@ -277,13 +277,13 @@ fn what_is_not_supported_says_what_to_write_instead() {
         ("[a] matches '(?=a)'", "lookaround"),
         ("[a] matches '(a{1000}){1000}'", "unsupported pattern"),
     ] {
-        let error = of_order(text).unwrap_err();
-        assert!(error.contains(instead), "{text}: {error}");
+        let error = eval_on_java_order(text).unwrap_err();
+        assert!(error.contains(hint), "{text}: {error}");
     }
 }
 
 #[test]
-fn mistakes_have_reasons() {
+fn invalid_expressions_fail_with_a_specific_message() {
     for (text, reason) in [
         // A saga's variables are map entries, not properties.
         ("data1", "property or field `data1` cannot be found"),
@@ -330,12 +330,12 @@ fn mistakes_have_reasons() {
             "at byte 0: expected `.` or `{` after the expression type",
         ),
     ] {
-        assert_eq!(of_saga(text).unwrap_err(), reason, "{text}");
+        assert_eq!(eval_on_saga_vars(text).unwrap_err(), reason, "{text}");
     }
 }
 
 #[test]
-fn nothing_runs_for_long_or_deep() {
+fn nesting_length_and_evaluation_steps_are_limited() {
     let nested = "(".repeat(10_000) + "1" + &")".repeat(10_000);
     let chain = "1".to_owned() + &" + 1".repeat(10_000);
     let dots = "[a]".to_owned() + &".b".repeat(10_000);
@@ -345,23 +345,23 @@ fn nothing_runs_for_long_or_deep() {
     let or = "true".to_owned() + &" || true".repeat(5_000);
     for text in [&nested, &chain, &dots, &not, &minus, &either, &or] {
         assert!(
-            of_saga(text)
+            eval_on_saga_vars(text)
                 .unwrap_err()
                 .contains("more than 128 levels deep")
         );
     }
     assert!(
-        of_saga(&" ".repeat(70_000))
+        eval_on_saga_vars(&" ".repeat(70_000))
             .unwrap_err()
             .contains("the maximum is 65536")
     );
     let quadratic = "[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[true].size() > 0].size() > 0].size() > 0].size() > 0].size() > 0].size()";
     assert_eq!(
-        of_saga(quadratic).unwrap_err(),
+        eval_on_saga_vars(quadratic).unwrap_err(),
         "evaluation exceeded the limit of 100000 steps"
     );
     let wide: Vec<u32> = (0..50_000).collect();
-    let wide = vars(json!({"l": wide}));
+    let wide = vars_from_json(json!({"l": wide}));
     for text in [
         "[l] == [l] && [l] == [l] && [l] == [l]",
         "[l].?[#root[l] == 1]",
@@ -375,14 +375,19 @@ fn nothing_runs_for_long_or_deep() {
             "{text}"
         );
     }
-    let long = vars(json!({"t": "x".repeat(600_000)}));
+    let long = vars_from_json(json!({"t": "x".repeat(600_000)}));
     let twice = Expr::parse("[t] + [t]").unwrap();
     assert!(twice.eval(Root::vars(&long)).is_err());
 }
 
 #[test]
-fn groovy_of_the_corpus() {
-    let run = |text: &str, given: Value| Program::parse(text).unwrap().run(&vars(given)).unwrap();
+fn corpus_groovy_scripts_return_or_throw() {
+    let run = |text: &str, variables: Value| {
+        Program::parse(text)
+            .unwrap()
+            .run(&vars_from_json(variables))
+            .unwrap()
+    };
     let text =
         "if(throwException){ throw new RuntimeException(\"test\") } else { 'hello ' + inputA }";
     let thrown = run(text, json!({"throwException": true, "inputA": 1})).unwrap_err();
@@ -402,7 +407,7 @@ fn groovy_of_the_corpus() {
     assert_eq!(unknown.unwrap_err().to_string(), "no such variable: inputA");
 }
 
-fn near_expression() -> impl Strategy<Value = String> {
+fn almost_valid_expression() -> impl Strategy<Value = String> {
     let words = prop::sample::select(vec![
         "[",
         "]",
@@ -452,16 +457,16 @@ fn near_expression() -> impl Strategy<Value = String> {
 proptest! {
     #[test]
     fn no_text_panics(text in "\\PC*") {
-        check(&text);
+        parse_and_evaluate(&text);
     }
 
     #[test]
-    fn nothing_near_an_expression_panics(text in near_expression()) {
-        check(&text);
+    fn nothing_near_an_expression_panics(text in almost_valid_expression()) {
+        parse_and_evaluate(&text);
     }
 }
 
-fn check(text: &str) {
+fn parse_and_evaluate(text: &str) {
     let mut map = Map::new();
     map.insert("a".into(), json!(1));
     map.insert("list".into(), json!([1, "x", null, {"a": 2}]));
@@ -480,9 +485,9 @@ fn check(text: &str) {
 
 /// Evaluation time is bounded for any input, because it blocks the log's thread.
 #[test]
-fn large_values_of_java_cost_what_looking_into_them_costs() {
+fn lookups_in_large_java_values_count_toward_the_step_limit() {
     let pairs: Vec<Value> = (0..60_000).map(|key| json!([key, key])).collect();
-    let vars = vars(json!({
+    let vars = vars_from_json(json!({
         "map": {"$map": pairs}, "text": "a".repeat(60_000), "list": [1, 2, 3, 4, 5, 6, 7, 8, 9],
     }));
     for text in [
@@ -492,11 +497,14 @@ fn large_values_of_java_cost_what_looking_into_them_costs() {
         "[text] matches '(a|b)*c'",
     ] {
         let expression = Expr::parse(text).unwrap();
-        let found = expression.eval(Root::vars(&vars));
-        assert!(found.is_err(), "{text}: {found:?}");
+        let actual = expression.eval(Root::vars(&vars));
+        assert!(actual.is_err(), "{text}: {actual:?}");
     }
-    let one = Expr::parse("[map][59999]").unwrap();
-    assert_eq!(*one.eval(Root::vars(&vars)).unwrap(), json!(59_999));
+    let single_lookup = Expr::parse("[map][59999]").unwrap();
+    assert_eq!(
+        *single_lookup.eval(Root::vars(&vars)).unwrap(),
+        json!(59_999)
+    );
     // A typical pattern for email addresses.
     let mail =
         r"'ann@shop.org' matches '[A-Za-z0-9._%+-]{1,64}@[A-Za-z0-9.-]{1,255}\.[A-Za-z]{2,6}'";

@@ -7,34 +7,37 @@ use std::rc::Rc;
 use diwan_saga::engine::{Call, Code, Outcome, Reply};
 use serde_json::{Value, json};
 
-use crate::world::*;
+use crate::harness::*;
 
 /// A definition that runs A, then B concurrently with C and E, then D.
-fn forking(fork: Value, changes: Value) -> Value {
-    let mut states = map(json!({
-        "A": task("a", json!({"CompensateState": "Undo", "Next": "Fork"})),
-        "B": task("b", json!({"CompensateState": "UndoB", "Next": "Join"})),
-        "C": task("c", json!({"CompensateState": "UndoC", "Next": "E"})),
-        "E": task("e", json!({"CompensateState": "UndoE", "Next": "Join"})),
-        "Join": {"Type": "Join", "Next": "D"}, "D": task("d", json!(null)),
-        "Undo": task("undoA", json!(null)), "UndoB": task("undoB", json!(null)), "UndoC": task("undoC", json!(null)), "UndoE": task("undoE", json!(null)),
+fn fork_definition(fork: Value, changes: Value) -> Value {
+    let mut states = json_object(json!({
+        "A": service_task("a", json!({"CompensateState": "Undo", "Next": "Fork"})),
+        "B": service_task("b", json!({"CompensateState": "UndoB", "Next": "Join"})),
+        "C": service_task("c", json!({"CompensateState": "UndoC", "Next": "E"})),
+        "E": service_task("e", json!({"CompensateState": "UndoE", "Next": "Join"})),
+        "Join": {"Type": "Join", "Next": "D"}, "D": service_task("d", json!(null)),
+        "Undo": service_task("undoA", json!(null)), "UndoB": service_task("undoB", json!(null)), "UndoC": service_task("undoC", json!(null)), "UndoE": service_task("undoE", json!(null)),
         "Back": {"Type": "CompensationTrigger", "Next": "Failed"}, "Failed": {"Type": "Fail"},
     }));
-    let mut attributes = map(json!({"Type": "Fork", "Branches": ["B", "C"]}));
-    attributes.extend(map(fork));
+    let mut attributes = json_object(json!({"Type": "Fork", "Branches": ["B", "C"]}));
+    attributes.extend(json_object(fork));
     states.insert("Fork".into(), attributes.into());
-    states.extend(map(changes));
-    machine("fork", json!(null), states.into())
+    states.extend(json_object(changes));
+    build_definition("fork", json!(null), states.into())
 }
 
-fn run(machine: &Value, answer: impl FnMut(&Call) -> Option<Outcome> + 'static) -> World {
-    let mut world = World::with(machine, answer);
-    world.start("fork", json!({})).unwrap();
-    world
+fn start_fork_saga(
+    machine: &Value,
+    respond: impl FnMut(&Call) -> Option<Outcome> + 'static,
+) -> SagaHarness {
+    let mut harness = SagaHarness::with_definition(machine, respond);
+    harness.start("fork", json!({})).unwrap();
+    harness
 }
 
-fn methods(world: &World) -> Vec<&str> {
-    world
+fn called_methods(harness: &SagaHarness) -> Vec<&str> {
+    harness
         .calls
         .iter()
         .map(|call| call.split(' ').nth(1).unwrap())
@@ -42,72 +45,76 @@ fn methods(world: &World) -> Vec<&str> {
 }
 
 #[test]
-fn branches_run_at_once_and_the_join_waits() {
-    let mut world = run(&forking(json!(null), json!(null)), |call| {
-        match &*call.service.method {
-            "b" | "c" => None,
-            method => done(json!(method)),
-        }
-    });
-    assert_eq!(methods(&world), ["a", "b", "c"]);
-    let (b, c) = (world.open[0], world.open[1]);
-    world.returned(b, done(json!(1)).unwrap());
-    world.tells("RU", &["A SU", "B SU", "C RU"]);
-    world.returned(c, done(json!(1)).unwrap());
-    world.tells("SU", &["A SU", "B SU", "C SU", "E SU", "D SU"]);
+fn branches_run_concurrently_and_the_join_waits_for_all() {
+    let mut harness =
+        start_fork_saga(
+            &fork_definition(json!(null), json!(null)),
+            |call| match &*call.service.method {
+                "b" | "c" => None,
+                method => succeeds_with(json!(method)),
+            },
+        );
+    assert_eq!(called_methods(&harness), ["a", "b", "c"]);
+    let (b, c) = (harness.unanswered[0], harness.unanswered[1]);
+    harness.deliver_outcome(b, succeeds_with(json!(1)).unwrap());
+    harness.assert_history("RU", &["A SU", "B SU", "C RU"]);
+    harness.deliver_outcome(c, succeeds_with(json!(1)).unwrap());
+    harness.assert_history("SU", &["A SU", "B SU", "C SU", "E SU", "D SU"]);
 }
 
 #[test]
-fn only_as_many_run_as_may() {
-    let mut world = run(
-        &forking(json!({"Parallel": 1}), json!(null)),
+fn fork_respects_its_concurrency_limit() {
+    let mut harness = start_fork_saga(
+        &fork_definition(json!({"Parallel": 1}), json!(null)),
         |call| match &*call.service.method {
             "b" => None,
-            method => done(json!(method)),
+            method => succeeds_with(json!(method)),
         },
     );
-    assert_eq!(methods(&world), ["a", "b"]);
-    let b = world.open[0];
-    world.returned(b, done(json!(1)).unwrap());
-    assert_eq!(methods(&world), ["a", "b", "c", "e", "d"]);
+    assert_eq!(called_methods(&harness), ["a", "b"]);
+    let b = harness.unanswered[0];
+    harness.deliver_outcome(b, succeeds_with(json!(1)).unwrap());
+    assert_eq!(called_methods(&harness), ["a", "b", "c", "e", "d"]);
 }
 
 #[test]
-fn a_branch_that_fails_is_heard_when_the_others_are_done_and_is_done_again_alone() {
+fn failed_branch_waits_for_the_others_and_is_retried_alone() {
     let broken = Rc::new(Cell::new(true));
-    let seen = Rc::clone(&broken);
-    let mut world = run(
-        &forking(json!(null), json!(null)),
-        move |call| match &*call.service.method {
-            "b" if seen.get() => fails("E"),
-            "c" => None,
-            method => done(json!(method)),
-        },
-    );
-    world.tells("RU", &["A SU", "B UN", "C RU"]);
-    let c = world.open[0];
-    world.returned(c, done(json!(1)).unwrap());
-    world.tells("UN", &["A SU", "B UN", "C SU", "E SU"]);
+    let is_broken = Rc::clone(&broken);
+    let mut harness =
+        start_fork_saga(
+            &fork_definition(json!(null), json!(null)),
+            move |call| match &*call.service.method {
+                "b" if is_broken.get() => fails_with("E"),
+                "c" => None,
+                method => succeeds_with(json!(method)),
+            },
+        );
+    harness.assert_history("RU", &["A SU", "B UN", "C RU"]);
+    let c = harness.unanswered[0];
+    harness.deliver_outcome(c, succeeds_with(json!(1)).unwrap());
+    harness.assert_history("UN", &["A SU", "B UN", "C SU", "E SU"]);
     broken.set(false);
-    world.until(1_000);
-    world.tells("SU", &["A SU", "B UN", "C SU", "E SU", "B SU", "D SU"]);
-    assert_eq!(methods(&world), ["a", "b", "c", "e", "b", "d"]);
+    harness.advance_to(1_000);
+    harness.assert_history("SU", &["A SU", "B UN", "C SU", "E SU", "B SU", "D SU"]);
+    assert_eq!(called_methods(&harness), ["a", "b", "c", "e", "b", "d"]);
 }
 
 #[test]
 fn compensation_waits_for_the_other_branches_and_undoes_them_all() {
-    let changes = json!({"B": task("b", json!({"CompensateState": "UndoB", "Next": "Join", "Catch": [{"Exceptions": ["E"], "Next": "Back"}]}))});
-    let mut world = run(&forking(json!(null), changes), |call| {
-        match &*call.service.method {
-            "b" => fails("E"),
-            "c" => None,
-            method => done(json!(method)),
-        }
+    let changes = json!({"B": service_task("b", json!({"CompensateState": "UndoB", "Next": "Join", "Catch": [{"Exceptions": ["E"], "Next": "Back"}]}))});
+    let mut harness = start_fork_saga(&fork_definition(json!(null), changes), |call| match &*call
+        .service
+        .method
+    {
+        "b" => fails_with("E"),
+        "c" => None,
+        method => succeeds_with(json!(method)),
     });
-    assert_eq!(methods(&world), ["a", "b", "c"]);
-    let c = world.open[0];
-    world.returned(c, done(json!(1)).unwrap());
-    world.tells(
+    assert_eq!(called_methods(&harness), ["a", "b", "c"]);
+    let c = harness.unanswered[0];
+    harness.deliver_outcome(c, succeeds_with(json!(1)).unwrap());
+    harness.assert_history(
         "UN/SU",
         &[
             "A SU/SU", "B UN/SU", "C SU/SU", "E SU/SU", "UndoE SU", "UndoC SU", "UndoB SU",
@@ -117,52 +124,52 @@ fn compensation_waits_for_the_other_branches_and_undoes_them_all() {
 }
 
 #[test]
-fn a_join_that_waits_for_too_long_ends_the_saga() {
-    let mut world = run(
-        &forking(json!({"AwaitTimeout": 5_000}), json!(null)),
+fn join_timeout_stops_the_saga() {
+    let mut harness = start_fork_saga(
+        &fork_definition(json!({"AwaitTimeout": 5_000}), json!(null)),
         |call| match &*call.service.method {
             "e" => None,
-            method => done(json!(method)),
+            method => succeeds_with(json!(method)),
         },
     );
-    world.until(4_999);
-    world.tells("RU", &["A SU", "B SU", "C SU", "E RU"]);
-    world.until(5_000);
-    world.tells("UN", &["A SU", "B SU", "C SU", "E UN"]);
+    harness.advance_to(4_999);
+    harness.assert_history("RU", &["A SU", "B SU", "C SU", "E RU"]);
+    harness.advance_to(5_000);
+    harness.assert_history("UN", &["A SU", "B SU", "C SU", "E UN"]);
     assert_eq!(
-        world.saga().exception.as_ref().unwrap().code,
+        harness.saga().exception.as_ref().unwrap().code,
         Some(Code::Timeout)
     );
-    assert!(world.saga().recovery.is_some());
+    assert!(harness.saga().recovery.is_some());
 }
 
 /// Branch B is a nested fork of F and G, followed by H.
-fn nested(answer: impl FnMut(&Call) -> Option<Outcome> + 'static) -> World {
+fn start_nested_fork_saga(respond: impl FnMut(&Call) -> Option<Outcome> + 'static) -> SagaHarness {
     let changes = json!({
         "B": {"Type": "Fork", "Branches": ["F", "G"], "Parallel": 1},
-        "F": task("f", json!({"CompensateState": "UndoB", "Next": "Inner"})), "G": task("g", json!({"CompensateState": "UndoC", "Next": "Inner"})),
-        "Inner": {"Type": "Join", "Next": "H"}, "H": task("h", json!({"Next": "Join"})),
+        "F": service_task("f", json!({"CompensateState": "UndoB", "Next": "Inner"})), "G": service_task("g", json!({"CompensateState": "UndoC", "Next": "Inner"})),
+        "Inner": {"Type": "Join", "Next": "H"}, "H": service_task("h", json!({"Next": "Join"})),
     });
-    run(&forking(json!(null), changes), answer)
+    start_fork_saga(&fork_definition(json!(null), changes), respond)
 }
 
 #[test]
-fn forks_within_forks() {
-    let world = nested(|call| done(json!(&*call.service.method)));
-    world.tells(
+fn nested_forks_run_and_recover() {
+    let harness = start_nested_fork_saga(|call| succeeds_with(json!(&*call.service.method)));
+    harness.assert_history(
         "SU",
         &["A SU", "C SU", "F SU", "E SU", "G SU", "H SU", "D SU"],
     );
     let broken = Rc::new(Cell::new(true));
-    let seen = Rc::clone(&broken);
-    let mut world = nested(move |call| match &*call.service.method {
-        "g" if seen.get() => fails("E"),
-        method => done(json!(method)),
+    let is_broken = Rc::clone(&broken);
+    let mut harness = start_nested_fork_saga(move |call| match &*call.service.method {
+        "g" if is_broken.get() => fails_with("E"),
+        method => succeeds_with(json!(method)),
     });
-    world.tells("UN", &["A SU", "C SU", "F SU", "E SU", "G UN"]);
+    harness.assert_history("UN", &["A SU", "C SU", "F SU", "E SU", "G UN"]);
     broken.set(false);
-    world.until(1_000);
-    world.tells(
+    harness.advance_to(1_000);
+    harness.assert_history(
         "SU",
         &[
             "A SU", "C SU", "F SU", "E SU", "G UN", "G SU", "H SU", "D SU",
@@ -171,13 +178,13 @@ fn forks_within_forks() {
 }
 
 #[test]
-fn skipping_what_failed_in_a_branch() {
-    let mut world = nested(|call| match &*call.service.method {
-        "g" => fails("E"),
-        method => done(json!(method)),
+fn skip_continues_after_the_failed_state_of_a_branch() {
+    let mut harness = start_nested_fork_saga(|call| match &*call.service.method {
+        "g" => fails_with("E"),
+        method => succeeds_with(json!(method)),
     });
-    world.skip().unwrap();
-    world.tells(
+    harness.skip().unwrap();
+    harness.assert_history(
         "SU",
         &["A SU", "C SU", "F SU", "E SU", "G SK", "H SU", "D SU"],
     );
@@ -186,39 +193,45 @@ fn skipping_what_failed_in_a_branch() {
 #[test]
 fn a_branch_may_end_the_machine() {
     let changes = json!({"B": {"Type": "Choice", "Choices": [{"Expression": "true", "Next": "Failed"}], "Default": "Join"}});
-    let world = run(&forking(json!(null), changes), |call| {
-        done(json!(&*call.service.method))
+    let harness = start_fork_saga(&fork_definition(json!(null), changes), |call| {
+        succeeds_with(json!(&*call.service.method))
     });
-    world.tells("UN", &["A SU", "C SU", "E SU"]);
+    harness.assert_history("UN", &["A SU", "C SU", "E SU"]);
 }
 
 /// Branch B is a loop.
-fn with_loop(answer: impl FnMut(&Call) -> Option<Outcome> + 'static, params: Value) -> World {
+fn start_fork_saga_with_loop(
+    respond: impl FnMut(&Call) -> Option<Outcome> + 'static,
+    params: Value,
+) -> SagaHarness {
     let element = json!({"CompensateState": "UndoB", "Next": "Join", "Input": ["$.[one]"], "Loop": {"Collection": "$.[all]", "ElementVariableName": "one", "Parallel": 2}});
-    let changes =
-        json!({"B": task("b", element), "UndoB": task("undoB", json!({"Input": ["$.[one]"]}))});
-    let mut world = World::with(&forking(json!(null), changes), answer);
-    world.start("fork", params).unwrap();
-    world
+    let changes = json!({"B": service_task("b", element), "UndoB": service_task("undoB", json!({"Input": ["$.[one]"]}))});
+    let mut harness = SagaHarness::with_definition(&fork_definition(json!(null), changes), respond);
+    harness.start("fork", params).unwrap();
+    harness
 }
 
 #[test]
-fn a_loop_in_a_branch_runs_beside_the_other_branch() {
-    let mut world = with_loop(|_| None, json!({"all": [1, 2, 3]}));
-    assert_eq!(methods(&world), ["a"]);
-    let a = world.open[0];
-    world.returned(a, done(json!(1)).unwrap());
-    assert_eq!(methods(&world)[1..], ["b", "b", "c"]);
-    let (one, other, c) = (world.open[1], world.open[2], world.open[3]);
-    world.returned(c, done(json!(1)).unwrap());
-    let e = world.open[4];
-    world.returned(e, done(json!(1)).unwrap());
-    world.returned(other, done(json!(1)).unwrap());
-    world.returned(one, done(json!(1)).unwrap());
-    assert_eq!(methods(&world)[4..], ["e", "b"]);
-    let last = world.open[5];
-    world.returned(last, done(json!(1)).unwrap());
-    world.tells(
+fn loop_in_a_branch_runs_concurrently_with_other_branches() {
+    let mut harness = start_fork_saga_with_loop(|_| None, json!({"all": [1, 2, 3]}));
+    assert_eq!(called_methods(&harness), ["a"]);
+    let a = harness.unanswered[0];
+    harness.deliver_outcome(a, succeeds_with(json!(1)).unwrap());
+    assert_eq!(called_methods(&harness)[1..], ["b", "b", "c"]);
+    let (first, second, c) = (
+        harness.unanswered[1],
+        harness.unanswered[2],
+        harness.unanswered[3],
+    );
+    harness.deliver_outcome(c, succeeds_with(json!(1)).unwrap());
+    let e = harness.unanswered[4];
+    harness.deliver_outcome(e, succeeds_with(json!(1)).unwrap());
+    harness.deliver_outcome(second, succeeds_with(json!(1)).unwrap());
+    harness.deliver_outcome(first, succeeds_with(json!(1)).unwrap());
+    assert_eq!(called_methods(&harness)[4..], ["e", "b"]);
+    let last = harness.unanswered[5];
+    harness.deliver_outcome(last, succeeds_with(json!(1)).unwrap());
+    harness.assert_history(
         "RU",
         &[
             "A SU",
@@ -233,23 +246,23 @@ fn a_loop_in_a_branch_runs_beside_the_other_branch() {
 }
 
 #[test]
-fn elements_that_failed_in_a_branch_are_done_again_alone() {
+fn recovery_retries_only_the_failed_loop_elements_of_a_branch() {
     let broken = Rc::new(Cell::new(true));
-    let seen = Rc::clone(&broken);
-    let mut world = with_loop(
+    let is_broken = Rc::clone(&broken);
+    let mut harness = start_fork_saga_with_loop(
         move |call| match (&*call.service.method, call.element) {
-            ("b", Some(1)) if seen.get() => fails("E"),
-            (method, _) => done(json!(method)),
+            ("b", Some(1)) if is_broken.get() => fails_with("E"),
+            (method, _) => succeeds_with(json!(method)),
         },
         json!({"all": [1, 2]}),
     );
-    world.tells(
+    harness.assert_history(
         "UN",
         &["A SU", "B-loop-0 SU", "B-loop-1 UN", "C SU", "E SU"],
     );
     broken.set(false);
-    world.until(1_000);
-    world.tells(
+    harness.advance_to(1_000);
+    harness.assert_history(
         "SU",
         &[
             "A SU",
@@ -264,17 +277,17 @@ fn elements_that_failed_in_a_branch_are_done_again_alone() {
 }
 
 #[test]
-fn the_elements_of_a_branch_are_undone_one_by_one() {
-    let mut world = with_loop(
+fn loop_elements_in_a_branch_are_compensated_in_reverse_order() {
+    let mut harness = start_fork_saga_with_loop(
         |call| match &*call.service.method {
-            "c" => fails("E"),
-            method => done(json!(method)),
+            "c" => fails_with("E"),
+            method => succeeds_with(json!(method)),
         },
         json!({"all": [1, 2]}),
     );
-    world.tells("UN", &["A SU", "B-loop-0 SU", "B-loop-1 SU", "C UN"]);
-    world.compensate(json!({})).unwrap();
-    let undone: Vec<&str> = world
+    harness.assert_history("UN", &["A SU", "B-loop-0 SU", "B-loop-1 SU", "C UN"]);
+    harness.compensate(json!({})).unwrap();
+    let undone: Vec<&str> = harness
         .calls
         .iter()
         .map(|call| call.split_once(' ').unwrap().1)
@@ -284,53 +297,57 @@ fn the_elements_of_a_branch_are_undone_one_by_one() {
 }
 
 #[test]
-fn loops_in_two_branches_do_not_mix() {
+fn loops_in_two_branches_are_independent() {
     let element = |method: &str| {
-        task(
+        service_task(
             method,
             json!({"Next": "Join", "Input": ["$.[one]"], "Loop": {"Collection": format!("$.[{method}s]"), "ElementVariableName": "one"}}),
         )
     };
     let changes = json!({"B": element("b"), "C": element("c")});
-    let mut world = World::with(&forking(json!(null), changes), |_| None);
-    world
+    let mut harness =
+        SagaHarness::with_definition(&fork_definition(json!(null), changes), |_| None);
+    harness
         .start("fork", json!({"bs": [1, 2], "cs": ["x"]}))
         .unwrap();
     for _ in 0..4 {
-        let next = *world.open.last().unwrap();
-        world.returned(next, done(json!(1)).unwrap());
+        let next = *harness.unanswered.last().unwrap();
+        harness.deliver_outcome(next, succeeds_with(json!(1)).unwrap());
     }
-    let calls: Vec<&str> = world
+    let calls: Vec<&str> = harness
         .calls
         .iter()
         .map(|call| call.split_once(' ').unwrap().1)
         .collect();
     assert_eq!(calls, ["a []", "b [1]", "c [\"x\"]"]);
-    let b = world.open[1];
-    world.returned(b, done(json!(1)).unwrap());
-    let b = *world.open.last().unwrap();
-    world.returned(b, done(json!(1)).unwrap());
-    world.tells(
+    let b = harness.unanswered[1];
+    harness.deliver_outcome(b, succeeds_with(json!(1)).unwrap());
+    let b = *harness.unanswered.last().unwrap();
+    harness.deliver_outcome(b, succeeds_with(json!(1)).unwrap());
+    harness.assert_history(
         "RU",
         &["A SU", "B-loop-0 SU", "C-loop-0 SU", "B-loop-1 SU", "D RU"],
     );
 }
 
 #[test]
-fn a_join_that_waits_for_a_loop_for_too_long_ends_the_saga() {
+fn join_timeout_abandons_a_running_loop() {
     let element =
         json!({"Next": "Join", "CompensateState": "UndoB", "Loop": {"Collection": "$.[all]"}});
-    let machine = forking(
+    let machine = fork_definition(
         json!({"AwaitTimeout": 5_000}),
-        json!({"B": task("b", element)}),
+        json!({"B": service_task("b", element)}),
     );
-    let mut world = World::with(&machine, |call| match &*call.service.method {
+    let mut harness = SagaHarness::with_definition(&machine, |call| match &*call.service.method {
         "b" => None,
-        method => done(json!(method)),
+        method => succeeds_with(json!(method)),
     });
-    world.start("fork", json!({"all": [1, 2]})).unwrap();
-    world.until(5_000);
-    world.tells("UN", &["A SU", "B-loop-0 UN", "C SU", "E SU"]);
-    let b = world.open[0];
-    assert_eq!(world.returned(b, done(json!(1)).unwrap()), Reply::Late);
+    harness.start("fork", json!({"all": [1, 2]})).unwrap();
+    harness.advance_to(5_000);
+    harness.assert_history("UN", &["A SU", "B-loop-0 UN", "C SU", "E SU"]);
+    let b = harness.unanswered[0];
+    assert_eq!(
+        harness.deliver_outcome(b, succeeds_with(json!(1)).unwrap()),
+        Reply::Late
+    );
 }

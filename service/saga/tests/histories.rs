@@ -19,31 +19,31 @@ use diwan_saga::engine::{
 use diwan_saga::lang::{Fault, Machine, Work, load};
 use serde_json::{Map, Value, json};
 
-use crate::twin::{self, Twin};
-use crate::world;
+use crate::demo_service::{self, DemoService};
+use crate::harness;
 
 /// Tolerated difference in the number of loop elements. Seata runs elements on threads and checks
 /// the completion condition whenever one ends, so their number and order vary.
 const LOOP_SLACK: usize = 2;
 
-struct World {
+struct ComparisonHarness {
     sagas: Sagas,
-    twin: Twin,
+    twin: DemoService,
     now_ms: u64,
     started: u32,
 }
 
-impl World {
+impl ComparisonHarness {
     fn apply(&mut self, command: Command) -> Result<(), Refused> {
         let mut effects = Vec::new();
         self.sagas.apply(self.now_ms, command, &mut effects)?;
-        let mut open = std::collections::VecDeque::from(effects);
+        let mut pending = std::collections::VecDeque::from(effects);
         loop {
-            while let Some(effect) = open.pop_front() {
+            while let Some(effect) = pending.pop_front() {
                 let Effect::Call(call) = effect else {
                     continue;
                 };
-                let outcome = self.twin.answer(&call);
+                let outcome = self.twin.respond(&call);
                 let mut effects = Vec::new();
                 let returned = Command::Returned {
                     call: call.id,
@@ -52,7 +52,7 @@ impl World {
                 self.sagas
                     .apply(self.now_ms, returned, &mut effects)
                     .unwrap();
-                open.extend(effects);
+                pending.extend(effects);
             }
             // Advance the time through retry delays.
             if !self.sagas.iter().any(|saga| saga.is_running) {
@@ -63,7 +63,7 @@ impl World {
             self.sagas
                 .apply(self.now_ms, Command::Tick, &mut effects)
                 .unwrap();
-            open.extend(effects);
+            pending.extend(effects);
         }
     }
 
@@ -75,9 +75,9 @@ impl World {
 
 #[test]
 #[ignore = "needs SEATA_SAGA_CONFORMANCE"]
-fn histories_agree_with_seatas() {
-    let files = files(&conformance_directory()).unwrap();
-    let (agreed, differing) = compare(
+fn histories_match_those_of_seatas_engine() {
+    let files = read_json_files(&conformance_directory()).unwrap();
+    let (agreed, differing) = compare_histories(
         &files,
         include_str!("data/saga-scenarios.json"),
         include_str!("data/saga-histories.jsonl"),
@@ -91,8 +91,8 @@ fn histories_agree_with_seatas() {
 /// engine.
 #[test]
 #[ignore = "needs SEATA_SAGA_CONFORMANCE"]
-fn what_a_service_in_java_answered_comes_to_the_same() {
-    let files = files(&conformance_directory()).unwrap();
+fn replayed_java_responses_produce_the_recorded_histories() {
+    let files = read_json_files(&conformance_directory()).unwrap();
     let config = Config {
         recovers: false,
         retention_ms: u64::MAX / 2,
@@ -104,21 +104,21 @@ fn what_a_service_in_java_answered_comes_to_the_same() {
         .collect();
     assert_eq!(records.len(), 34);
     for record in &records {
-        let (mut answers, mut misses) = (record["answers"].as_array().unwrap().clone(), 0);
-        let last = answers.clone();
-        let answer = move |call: &Call| {
+        let (mut responses, mut misses) = (record["answers"].as_array().unwrap().clone(), 0);
+        let all_responses = responses.clone();
+        let respond = move |call: &Call| {
             let state = match call.element {
                 Some(index) => format!("{}-loop-{index}", call.service.state),
                 None => call.service.state.to_string(),
             };
-            let is_it = |one: &Value| one[0] == *state;
+            let is_for_state = |entry: &Value| entry[0] == *state;
             // For a retried state, the history holds the outcome of the last attempt.
-            let found = match answers.iter().position(is_it) {
-                Some(at) => answers.remove(at),
-                None => last
+            let response = match responses.iter().position(is_for_state) {
+                Some(index) => responses.remove(index),
+                None => all_responses
                     .iter()
                     .rev()
-                    .find(|one| is_it(one))
+                    .find(|entry| is_for_state(entry))
                     .cloned()
                     .unwrap_or_else(|| {
                         misses += 1;
@@ -129,18 +129,18 @@ fn what_a_service_in_java_answered_comes_to_the_same() {
                         json!([state, [], call.args[0], null])
                     }),
             };
-            Some(match found[3].as_array() {
-                None => Outcome::Value(found[2].clone().into()),
+            Some(match response[3].as_array() {
+                None => Outcome::Value(response[2].clone().into()),
                 Some(thrown) => Outcome::Exception(Exception {
                     kind: serde_json::from_value(thrown[2].clone()).unwrap(),
                     ..Exception::business(thrown[0].as_str().unwrap(), thrown[1].as_str().unwrap())
                 }),
             })
         };
-        let mut world = world::World::new(config.clone(), answer);
+        let mut harness = harness::SagaHarness::new(config.clone(), respond);
         for (_, text) in files.iter().filter(|(_, text)| load(text).is_ok()) {
-            let (tenant, text) = (world::TENANT.into(), text.clone());
-            world.apply(Command::Define { tenant, text }).unwrap();
+            let (tenant, text) = (harness::TENANT.into(), text.clone());
+            harness.apply(Command::Define { tenant, text }).unwrap();
         }
         // If two files define the same name, the last one wins.
         let text = files
@@ -149,41 +149,47 @@ fn what_a_service_in_java_answered_comes_to_the_same() {
             .unwrap()
             .1
             .clone();
-        let tenant = world::TENANT.into();
-        world.apply(Command::Define { tenant, text }).unwrap();
-        world
+        let tenant = harness::TENANT.into();
+        harness.apply(Command::Define { tenant, text }).unwrap();
+        harness
             .start(
                 record["machine"].as_str().unwrap(),
                 record["params"].clone(),
             )
             .unwrap();
-        world.until(60_000);
-        same(record, "", &world);
+        harness.advance_to(60_000);
+        assert_matches_record(record, "", &harness);
         match record["then"].as_str() {
-            Some("forward") => drop(world.forward(record["thenParams"].clone())),
-            Some(_) => drop(world.compensate(record["thenParams"].clone())),
+            Some("forward") => drop(harness.forward(record["thenParams"].clone())),
+            Some(_) => drop(harness.compensate(record["thenParams"].clone())),
             None => continue,
         }
-        world.until(120_000);
-        same(record, "then_", &world);
+        harness.advance_to(120_000);
+        assert_matches_record(record, "then_", &harness);
     }
 }
 
-fn same(record: &Value, prefix: &str, world: &world::World) {
-    let saga = world.saga();
-    let machine = world.sagas.machine(saga.machine).unwrap();
+fn assert_matches_record(record: &Value, prefix: &str, harness: &harness::SagaHarness) {
+    let saga = harness.saga();
+    let machine = harness.sagas.machine(saga.machine).unwrap();
     let status = json!([saga.status, saga.compensation]);
     assert_eq!(record[format!("{prefix}status")], status, "{record}");
     if record["machine"] == "simpleLoopTestStateMachine" {
         return;
     }
-    let state = |one: &Record| json!([one.name(machine), one.status, saga.compensation_of(one)]);
+    let state = |entry: &Record| {
+        json!([
+            entry.name(machine),
+            entry.status,
+            saga.compensation_of(entry)
+        ])
+    };
     let states: Value = saga.records.iter().map(state).collect();
     assert_eq!(record[format!("{prefix}states")], states, "{record}");
 }
 
 /// Known differences from Seata: definition, parameters, follow-up operation and reason.
-const DIFFERENT: &[(&str, &str, &str, &str)] = &[
+const KNOWN_DIFFERENCES: &[(&str, &str, &str, &str)] = &[
     (
         "caughtThenDone",
         r#"{"a":1}"#,
@@ -230,10 +236,10 @@ const DIFFERENT: &[(&str, &str, &str, &str)] = &[
 
 /// Diwan's own definitions cover cases that Seata's omit.
 #[test]
-fn histories_of_our_machines_agree_with_seatas() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/machines");
-    let files = files(&folder).unwrap();
-    let (agreed, differing) = compare(
+fn histories_of_own_definitions_match_those_of_seatas_engine() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/machines");
+    let files = read_json_files(&directory).unwrap();
+    let (agreed, differing) = compare_histories(
         &files,
         include_str!("data/own-scenarios.json"),
         include_str!("data/own-histories.jsonl"),
@@ -241,7 +247,7 @@ fn histories_of_our_machines_agree_with_seatas() {
     let unknown: Vec<&String> = differing
         .iter()
         .filter(|line| {
-            !DIFFERENT.iter().any(|(machine, params, then, _)| {
+            !KNOWN_DIFFERENCES.iter().any(|(machine, params, then, _)| {
                 line.starts_with(&format!("{machine} {params} {then}\n"))
             })
         })
@@ -251,19 +257,23 @@ fn histories_of_our_machines_agree_with_seatas() {
         println!("{line}");
     }
     assert!(unknown.is_empty());
-    assert_eq!(differing.len(), DIFFERENT.len());
+    assert_eq!(differing.len(), KNOWN_DIFFERENCES.len());
 }
 
 /// Returns the number of matching histories and a description of each mismatch.
-fn compare(files: &[(String, String)], scenarios: &str, histories: &str) -> (usize, Vec<String>) {
+fn compare_histories(
+    files: &[(String, String)],
+    scenarios: &str,
+    histories: &str,
+) -> (usize, Vec<String>) {
     let config = Config {
         recovers: false,
         retention_ms: u64::MAX / 2,
         ..Config::default()
     };
-    let mut world = World {
+    let mut harness = ComparisonHarness {
         sagas: Sagas::new(config),
-        twin: Twin::default(),
+        twin: DemoService::default(),
         now_ms: 1,
         started: 0,
     };
@@ -278,9 +288,9 @@ fn compare(files: &[(String, String)], scenarios: &str, histories: &str) -> (usi
     let mut differing = Vec::new();
     for (file, text) in files {
         match load(text) {
-            Ok(_) => world.define(text),
+            Ok(_) => harness.define(text),
             Err(error) => {
-                let theirs = expected.remove(file).unwrap();
+                let seata = expected.remove(file).unwrap();
                 let rule = match *error.what {
                     Fault::NoSuchState(_) => "StateNameExistsRule",
                     Fault::Endless(_) => "FiniteTerminationRule",
@@ -288,7 +298,7 @@ fn compare(files: &[(String, String)], scenarios: &str, histories: &str) -> (usi
                     _ => "none of Seata's",
                 };
                 assert!(
-                    theirs[0]["error"]
+                    seata[0]["error"]
                         .as_str()
                         .unwrap_or_default()
                         .contains(rule),
@@ -299,24 +309,24 @@ fn compare(files: &[(String, String)], scenarios: &str, histories: &str) -> (usi
         }
     }
     for (file, text) in files {
-        let Some(theirs) = expected.get(file) else {
+        let Some(seata) = expected.get(file) else {
             continue;
         };
-        world.define(text);
+        harness.define(text);
         let machine = load(text).unwrap().name.to_string();
-        let mut mine: Vec<Value> = scenarios
+        let mut own_scenarios: Vec<Value> = scenarios
             .iter()
             .filter(|scenario| scenario["machine"] == *machine)
             .cloned()
             .collect();
-        if mine.is_empty() {
-            mine.push(json!({"machine": machine, "params": {"a": 1}}));
+        if own_scenarios.is_empty() {
+            own_scenarios.push(json!({"machine": machine, "params": {"a": 1}}));
         }
-        assert_eq!(mine.len(), theirs.len(), "{file}");
-        for (scenario, theirs) in mine.iter().zip(theirs) {
-            let ours = comparable(run(&mut world, file, scenario));
-            let theirs = comparable(theirs.clone());
-            if ours == theirs {
+        assert_eq!(own_scenarios.len(), seata.len(), "{file}");
+        for (scenario, seata) in own_scenarios.iter().zip(seata) {
+            let diwan = normalize_history(run_scenario(&mut harness, file, scenario));
+            let seata = normalize_history(seata.clone());
+            if diwan == seata {
                 agreed += 1;
                 continue;
             }
@@ -325,18 +335,18 @@ fn compare(files: &[(String, String)], scenarios: &str, histories: &str) -> (usi
                 scenario["params"],
                 scenario["then"].as_str().unwrap_or_default()
             );
-            for (key, value) in theirs.as_object().unwrap() {
-                if ours.get(key) != Some(value) {
-                    line += &format!("  {key}\n    Seata's {value}\n    ours    {}\n", ours[key]);
+            for (key, value) in seata.as_object().unwrap() {
+                if diwan.get(key) != Some(value) {
+                    line += &format!("  {key}\n    Seata's {value}\n    ours    {}\n", diwan[key]);
                 }
             }
-            for key in ours
+            for key in diwan
                 .as_object()
                 .unwrap()
                 .keys()
-                .filter(|key| theirs.get(key).is_none())
+                .filter(|key| seata.get(key).is_none())
             {
-                line += &format!("  {key}\n    Seata's none\n    ours    {}\n", ours[key]);
+                line += &format!("  {key}\n    Seata's none\n    ours    {}\n", diwan[key]);
             }
             differing.push(line);
         }
@@ -345,15 +355,15 @@ fn compare(files: &[(String, String)], scenarios: &str, histories: &str) -> (usi
 }
 
 /// Runs a scenario and returns its result in the harness's output format.
-fn run(world: &mut World, file: &str, scenario: &Value) -> Value {
+fn run_scenario(harness: &mut ComparisonHarness, file: &str, scenario: &Value) -> Value {
     let mut line = Map::new();
     line.insert("file".into(), file.into());
     line.insert("machine".into(), scenario["machine"].clone());
     line.insert("params".into(), scenario["params"].clone());
-    world.started += 1;
-    let id = format!("saga-{}", world.started);
-    world.twin.calls.clear();
-    world
+    harness.started += 1;
+    let id = format!("saga-{}", harness.started);
+    harness.twin.calls.clear();
+    harness
         .apply(Command::Start {
             id: id.as_str().into(),
             machine: scenario["machine"].as_str().unwrap().into(),
@@ -362,21 +372,21 @@ fn run(world: &mut World, file: &str, scenario: &Value) -> Value {
             params: scenario["params"].as_object().unwrap().clone().into(),
         })
         .unwrap();
-    describe(&mut line, "", world, &id);
+    describe_saga(&mut line, "", harness, &id);
     let Some(then) = scenario["then"]
         .as_str()
         .filter(|_| line.get("threw").is_none())
     else {
         return line.into();
     };
-    world.twin.calls.clear();
+    harness.twin.calls.clear();
     line.insert("then".into(), then.into());
     let params = scenario["thenParams"]
         .as_object()
         .cloned()
         .unwrap_or_default();
     let saga = id.clone();
-    let done = world.apply(if then == "forward" {
+    let result = harness.apply(if then == "forward" {
         Command::Forward {
             saga,
             params,
@@ -385,8 +395,8 @@ fn run(world: &mut World, file: &str, scenario: &Value) -> Value {
     } else {
         Command::Compensate { saga, params }
     });
-    match done {
-        Ok(()) => describe(&mut line, "then_", world, &id),
+    match result {
+        Ok(()) => describe_saga(&mut line, "then_", harness, &id),
         Err(Refused::CannotForward(..)) => {
             line.insert("then_threw".into(), "ForwardInvalidException".into());
         }
@@ -395,9 +405,14 @@ fn run(world: &mut World, file: &str, scenario: &Value) -> Value {
     line.into()
 }
 
-fn describe(line: &mut Map<String, Value>, prefix: &str, world: &World, id: &str) {
-    let saga = world.sagas.get(id).unwrap();
-    let calls = Value::Array(world.twin.calls.clone());
+fn describe_saga(
+    line: &mut Map<String, Value>,
+    prefix: &str,
+    harness: &ComparisonHarness,
+    id: &str,
+) {
+    let saga = harness.sagas.get(id).unwrap();
+    let calls = Value::Array(harness.twin.calls.clone());
     if let Some(exception) = &saga.exception
         && exception.code.is_some()
     {
@@ -412,14 +427,17 @@ fn describe(line: &mut Map<String, Value>, prefix: &str, world: &World, id: &str
         saga.compensation.map(|status| status.name()).into(),
     );
     if let Some(exception) = &saga.exception {
-        line.insert(format!("{prefix}exception"), twin::root(exception).into());
+        line.insert(
+            format!("{prefix}exception"),
+            demo_service::root_cause_text(exception).into(),
+        );
     }
-    line.insert(format!("{prefix}states"), states(world, saga));
+    line.insert(format!("{prefix}states"), describe_states(harness, saga));
     line.insert(format!("{prefix}calls"), calls);
 }
 
-fn states(world: &World, saga: &Saga) -> Value {
-    let machine: &Machine = world.sagas.machine(saga.machine).unwrap();
+fn describe_states(harness: &ComparisonHarness, saga: &Saga) -> Value {
+    let machine: &Machine = harness.sagas.machine(saga.machine).unwrap();
     let name = |number: u32| saga.records[number as usize].name(machine);
     saga.records
         .iter()
@@ -436,19 +454,19 @@ fn states(world: &World, saga: &Saga) -> Value {
             entry.insert("status".into(), record.status.name().into());
             let compensation = saga.compensation_of(record).map(|status| status.name());
             entry.insert("compensation_status".into(), compensation.into());
-            if let Some(of) = record.compensates {
-                entry.insert("compensates".into(), name(of).into());
+            if let Some(related) = record.compensates {
+                entry.insert("compensates".into(), name(related).into());
             }
-            if let Some(of) = record.retries {
-                entry.insert("retries".into(), name(of).into());
+            if let Some(related) = record.retries {
+                entry.insert("retries".into(), name(related).into());
             }
             if let Some(child) = record.child {
-                let child = world.sagas.by_key(child).unwrap();
-                let of = world.sagas.machine(child.machine).unwrap();
+                let child = harness.sagas.by_key(child).unwrap();
+                let related = harness.sagas.machine(child.machine).unwrap();
                 let child = json!({
-                    "machine": &*of.name, "status": child.status.name(),
+                    "machine": &*related.name, "status": child.status.name(),
                     "compensation_status": child.compensation.map(|status| status.name()),
-                    "states": states(world, child),
+                    "states": describe_states(harness, child),
                 });
                 entry.insert("children".into(), json!([child]));
             }
@@ -459,17 +477,17 @@ fn states(world: &World, saga: &Saga) -> Value {
 
 /// Removes nondeterministic details: `$Sequence` values, and the order and exact end of a parallel
 /// loop.
-fn comparable(mut line: Value) -> Value {
-    fn mask(value: &mut Value) {
+fn normalize_history(mut line: Value) -> Value {
+    fn mask_generated_values(value: &mut Value) {
         match value {
-            Value::Array(list) => list.iter_mut().for_each(mask),
+            Value::Array(list) => list.iter_mut().for_each(mask_generated_values),
             Value::Object(map) => {
                 for (key, value) in map {
                     if key == "fooBusinessKey" {
                         assert!(value.as_str().is_some_and(|key| !key.is_empty()));
                         *value = "*".into();
                     }
-                    mask(value);
+                    mask_generated_values(value);
                 }
             }
             // Seata appends a number, and Diwan appends the state's name.
@@ -479,10 +497,10 @@ fn comparable(mut line: Value) -> Value {
             _ => {}
         }
     }
-    mask(&mut line);
+    mask_generated_values(&mut line);
     for (key, value) in line.as_object_mut().unwrap() {
         if let ("threw" | "then_threw", Some(text)) = (key.as_str(), value.as_str()) {
-            *value = same_words(text).into();
+            *value = normalize_error_message(text).into();
         }
     }
     // Where Seata's engine throws, the harness does not print the calls.
@@ -497,7 +515,7 @@ fn comparable(mut line: Value) -> Value {
         for (state, method, satisfied) in [("FirstState", "foo", 4), ("SecondState", "bar", 4)] {
             let mut of_state: Vec<Value> = states
                 .iter()
-                .filter(|one| one["name"].as_str().unwrap().starts_with(state))
+                .filter(|entry| entry["name"].as_str().unwrap().starts_with(state))
                 .cloned()
                 .collect();
             let mut of_method: Vec<Value> = calls
@@ -505,7 +523,7 @@ fn comparable(mut line: Value) -> Value {
                 .filter(|call| call["method"] == method)
                 .cloned()
                 .collect();
-            of_state.sort_by_key(|one| one["name"].to_string());
+            of_state.sort_by_key(|entry| entry["name"].to_string());
             of_method.sort_by_key(|call| call["input"][0]["loopCounter"].as_u64());
             assert!((satisfied..=satisfied + LOOP_SLACK).contains(&of_state.len()));
             kept.extend(of_state.into_iter().take(satisfied));
@@ -518,7 +536,7 @@ fn comparable(mut line: Value) -> Value {
 }
 
 /// Normalizes error messages that the two engines word differently.
-fn same_words(text: &str) -> &str {
+fn normalize_error_message(text: &str) -> &str {
     if text.ends_with("a property access cannot be applied to null")
         || text.ends_with("cannot be found on null")
     {
@@ -545,8 +563,8 @@ pub(crate) fn conformance_directory() -> PathBuf {
 }
 
 /// Returns the name and content of each JSON file, sorted by name.
-fn files(folder: &Path) -> Option<Vec<(String, String)>> {
-    let mut files: Vec<(String, String)> = fs::read_dir(folder)
+fn read_json_files(directory: &Path) -> Option<Vec<(String, String)>> {
+    let mut files: Vec<(String, String)> = fs::read_dir(directory)
         .ok()?
         .map(|entry| entry.unwrap().path())
         .filter(|path| {

@@ -3,17 +3,17 @@
 
 use diwan_saga::lang::{Fault, Recover, WarningKind, load, load_named};
 
-fn machine(states: &str) -> String {
+fn definition_with_states(states: &str) -> String {
     format!(r#"{{"Name": "m", "Version": "1", "StartState": "A", "States": {{{states}}}}}"#)
 }
 
-fn fault(states: &str) -> (String, Fault) {
-    let error = load(&machine(states)).unwrap_err();
+fn load_fault(states: &str) -> (String, Fault) {
+    let error = load(&definition_with_states(states)).unwrap_err();
     (error.place.path.to_string(), *error.what)
 }
 
 #[test]
-fn a_name_that_leads_nowhere_is_refused_with_its_place() {
+fn reference_to_a_missing_state_is_reported_with_its_location() {
     let text = "{\"Name\": \"m\", \"StartState\": \"A\",\n \"States\": {\n  \"A\": {\"Type\": \"Succeed\",\n   \"Next\": \"B\"}}}";
     let error = load_named(Some("m.json"), text).unwrap_err();
     assert_eq!(
@@ -22,24 +22,24 @@ fn a_name_that_leads_nowhere_is_refused_with_its_place() {
     );
     // Seata does not validate compensation states, and one of its own definitions names a missing
     // one.
-    let machine = load(&machine(
+    let machine = load(&definition_with_states(
         r#""A": {"Type": "ServiceTask", "CompensateState": "C"}"#,
     ))
     .unwrap();
-    let said: Vec<&WarningKind> = machine
+    let warnings: Vec<&WarningKind> = machine
         .warnings
         .iter()
         .map(|warning| &warning.what)
         .collect();
     assert!(
-        said.contains(&&WarningKind::NoSuchState("C".into())),
-        "{said:?}"
+        warnings.contains(&&WarningKind::NoSuchState("C".into())),
+        "{warnings:?}"
     );
 }
 
 /// Seata's default parser is fastjson. Reported lines and columns refer to the original file.
 #[test]
-fn a_machine_with_comments_is_read_as_fastjson_reads_it() {
+fn definition_with_comments_is_parsed_as_by_fastjson() {
     let text = |next: &str| {
         format!(
             "{{\n  // who\n  Name: 'm', /* where */ \"StartState\": 'A',,\n  \"States\": {{ /* it's\n  two */ 'A': {{\"Type\": 'Choice', \"Choices\": [],\n    /* x */ 'Default': '{next}', }},\n    \"B\": {{\"Type\": \"Succeed\"}} }} }} // end"
@@ -53,7 +53,7 @@ fn a_machine_with_comments_is_read_as_fastjson_reads_it() {
         error.to_string(),
         "m.json:6:24: /States/A/Default: state `C` does not exist"
     );
-    for (text, why) in [
+    for (text, message) in [
         (
             "{\n /* Name",
             "2:2: /: invalid JSON: unterminated comment at line 2 column 2",
@@ -63,7 +63,7 @@ fn a_machine_with_comments_is_read_as_fastjson_reads_it() {
             "2:2: /: invalid JSON: expected value at line 2 column 2",
         ),
     ] {
-        assert_eq!(load(text).unwrap_err().to_string(), why);
+        assert_eq!(load(text).unwrap_err().to_string(), message);
     }
     let large = format!("{{\"Name\": \"{}\"}}", "x".repeat(10 << 20));
     assert!(matches!(
@@ -73,40 +73,40 @@ fn a_machine_with_comments_is_read_as_fastjson_reads_it() {
 }
 
 #[test]
-fn cycles_need_a_way_out() {
+fn cycle_without_an_exit_is_rejected() {
     let cycle =
         r#""A": {"Type": "ServiceTask", "Next": "B"}, "B": {"Type": "ServiceTask", "Next": "A""#;
-    let (path, what) = fault(&format!("{cycle}}}"));
+    let (path, cause) = load_fault(&format!("{cycle}}}"));
     assert_eq!(
-        (path.as_str(), what),
+        (path.as_str(), cause),
         ("/States/A", Fault::Endless(vec!["A".into(), "B".into()]))
     );
-    let out = r#", "Catch": [{"Exceptions": ["E"], "Next": "C"}]}, "C": {"Type": "Fail"}"#;
-    load(&machine(&format!("{cycle}{out}"))).unwrap();
+    let exit = r#", "Catch": [{"Exceptions": ["E"], "Next": "C"}]}, "C": {"Type": "Fail"}"#;
+    load(&definition_with_states(&format!("{cycle}{exit}"))).unwrap();
     assert!(matches!(
-        fault(r#""A": {"Type": "ScriptTask", "ScriptContent": "1", "Next": "A"}"#).1,
+        load_fault(r#""A": {"Type": "ScriptTask", "ScriptContent": "1", "Next": "A"}"#).1,
         Fault::Endless(_)
     ));
 }
 
 #[test]
-fn a_machine_that_calls_itself_is_refused() {
-    let (path, what) = fault(r#""A": {"Type": "SubStateMachine", "StateMachineName": "m"}"#);
+fn definition_that_starts_itself_is_rejected() {
+    let (path, cause) = load_fault(r#""A": {"Type": "SubStateMachine", "StateMachineName": "m"}"#);
     assert_eq!(
-        (path.as_str(), what),
+        (path.as_str(), cause),
         ("/States/A/StateMachineName", Fault::Recursive)
     );
 }
 
 #[test]
-fn unknown_keys_are_named_with_the_nearest_known_one() {
-    let text = machine(
+fn unknown_key_warning_suggests_the_nearest_valid_key() {
+    let text = definition_with_states(
         r#""A": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "m", "Catches": [], "listener": "", "Retry": [{"MaxAttempt": 1, "MaxAttempts": 2}]}"#,
     );
     let machine = load(&text).unwrap();
-    let said: Vec<String> = machine.warnings.iter().map(ToString::to_string).collect();
+    let warnings: Vec<String> = machine.warnings.iter().map(ToString::to_string).collect();
     assert_eq!(
-        said,
+        warnings,
         [
             "1:188: /States/A/Retry/0/MaxAttempt: unknown key `MaxAttempt` is ignored; did you mean `MaxAttempts`?",
             "1:143: /States/A/Catches: unknown key `Catches` is ignored; did you mean `Catch`?",
@@ -116,8 +116,8 @@ fn unknown_keys_are_named_with_the_nearest_known_one() {
 }
 
 #[test]
-fn a_key_that_stands_twice_is_named() {
-    let text = machine(r#""A": {"Type": "Succeed"}, "A": {"Type": "Fail"}"#);
+fn duplicate_key_causes_a_warning() {
+    let text = definition_with_states(r#""A": {"Type": "Succeed"}, "A": {"Type": "Fail"}"#);
     let machine = load(&text).unwrap();
     assert_eq!(machine.warnings.len(), 1);
     assert_eq!(
@@ -127,8 +127,8 @@ fn a_key_that_stands_twice_is_named() {
 }
 
 #[test]
-fn what_has_no_meaning_is_refused_with_the_reason() {
-    for (states, path, what) in [
+fn invalid_definitions_are_rejected_with_a_path_and_a_reason() {
+    for (states, path, cause) in [
         (
             r#""A": {"Type": "Loop"}"#,
             "/States/A/Type",
@@ -176,13 +176,13 @@ fn what_has_no_meaning_is_refused_with_the_reason() {
             "`B` is not a task, but a compensation state must be one",
         ),
     ] {
-        let error = load(&machine(states)).unwrap_err();
+        let error = load(&definition_with_states(states)).unwrap_err();
         assert_eq!(
             (
                 error.place.path.to_string().as_str(),
                 error.what.to_string().as_str()
             ),
-            (path, what)
+            (path, cause)
         );
     }
     let error = load("{\n \"Name\": }").unwrap_err();
@@ -196,9 +196,9 @@ fn what_has_no_meaning_is_refused_with_the_reason() {
 }
 
 #[test]
-fn branches_of_forks_meet() {
+fn fork_branches_must_meet_at_a_single_join() {
     let fork = |rest: &str| {
-        fault(&format!(
+        load_fault(&format!(
             r#""A": {{"Type": "Fork", "Branches": ["B", "C"]}}, {rest}"#
         ))
         .1
@@ -230,26 +230,26 @@ fn branches_of_forks_meet() {
         "invalid fork: the fork contains itself or is nested too deeply"
     );
     assert_eq!(
-        fault(r#""A": {"Type": "Fork"}"#).1.to_string(),
+        load_fault(r#""A": {"Type": "Fork"}"#).1.to_string(),
         "`Branches` is missing"
     );
 }
 
 #[test]
-fn pivot_recovery_in_both_spellings() {
-    let with = |attributes: &str| {
+fn pivot_recovery_is_accepted_in_both_spellings() {
+    let load_with = |attributes: &str| {
         load(&format!(
             r#"{{"Name": "m", "StartState": "A", {attributes}, "States": {{"A": {{"Type": "Succeed"}}}}}}"#
         ))
     };
     let portable =
-        with(r#""RecoverStrategy": "Forward", "Extensions": {"recover": "Pivot"}"#).unwrap();
+        load_with(r#""RecoverStrategy": "Forward", "Extensions": {"recover": "Pivot"}"#).unwrap();
     assert_eq!(
         (portable.recover, portable.warnings.len()),
         (Some(Recover::Pivot), 0)
     );
-    let bare = with(r#""RecoverStrategy": "Pivot""#).unwrap();
+    let bare = load_with(r#""RecoverStrategy": "Pivot""#).unwrap();
     assert_eq!(bare.recover, Some(Recover::Pivot));
     assert!(matches!(bare.warnings[0].what, WarningKind::NotSeata(_)));
-    assert!(with(r#""RecoverStrategy": "Backward""#).is_err());
+    assert!(load_with(r#""RecoverStrategy": "Backward""#).is_err());
 }

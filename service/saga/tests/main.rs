@@ -2,12 +2,15 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod bank;
+mod builder;
 mod cel;
 mod check;
 mod composite;
+mod demo_service;
 mod engine;
 mod expressions;
 mod forks;
+mod harness;
 mod histories;
 mod language;
 mod mutants;
@@ -16,6 +19,3 @@ mod parallel;
 mod recovery;
 mod replay;
 mod seata_tests;
-mod twin;
-mod world;
-mod written;

@@ -17,8 +17,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use diwan_saga::check::{Finding, Severity, Source, check};
 use serde_json::Value;
 
-use crate::bank::{self, Broken, Dice};
-use crate::mutations::{Mutant, mutants};
+use crate::bank::{self, Random, Violation};
+use crate::mutations::{Mutant, single_mistake_mutants};
 
 /// Root definitions, each followed by its child definitions.
 const SAFE: &[&[&str]] = &[
@@ -40,10 +40,10 @@ const SAFE: &[&[&str]] = &[
     &["cel"],
 ];
 
-fn safe() -> Vec<Vec<Value>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/safe");
+fn safe_definitions() -> Vec<Vec<Value>> {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/safe");
     let read = |name: &&str| {
-        let text = std::fs::read_to_string(folder.join(format!("{name}.json"))).unwrap();
+        let text = std::fs::read_to_string(directory.join(format!("{name}.json"))).unwrap();
         serde_json::from_str(&text).unwrap()
     };
     SAFE.iter()
@@ -51,11 +51,11 @@ fn safe() -> Vec<Vec<Value>> {
         .collect()
 }
 
-fn schedules(default: u64) -> u64 {
+fn schedule_count(default: u64) -> u64 {
     std::env::var("SCHEDULES").map_or(default, |count| count.parse().unwrap())
 }
 
-fn errors(machines: &[Value]) -> Vec<Finding> {
+fn check_errors(machines: &[Value]) -> Vec<Finding> {
     let texts: Vec<String> = machines.iter().map(Value::to_string).collect();
     let sources: Vec<Source<'_>> = texts
         .iter()
@@ -64,27 +64,27 @@ fn errors(machines: &[Value]) -> Vec<Finding> {
             text,
         })
         .collect();
-    let mut found = check(&sources, false);
-    found.retain(|finding| finding.severity == Severity::Error);
-    found
+    let mut findings = check(&sources, false);
+    findings.retain(|finding| finding.severity == Severity::Error);
+    findings
 }
 
 /// Returns the first schedule that violates an invariant.
-fn breaks(machines: &[Value], count: u64) -> Option<(u64, Broken)> {
-    (1..=count).find_map(|seed| Some((seed, bank::run(machines, seed).err()?)))
+fn first_violation(machines: &[Value], count: u64) -> Option<(u64, Violation)> {
+    (1..=count).find_map(|seed| Some((seed, bank::run_random_schedule(machines, seed).err()?)))
 }
 
 #[test]
-fn safe_machines_are_accepted_and_lose_nothing() {
-    for machines in safe() {
+fn safe_definitions_are_accepted_and_lose_no_money() {
+    for machines in safe_definitions() {
         let name = &machines[0]["Name"];
-        assert_eq!(errors(&machines), [], "{name}");
-        let broken = breaks(&machines, schedules(300));
-        if let Some((seed, _)) = broken {
+        assert_eq!(check_errors(&machines), [], "{name}");
+        let violation = first_violation(&machines, schedule_count(300));
+        if let Some((seed, _)) = violation {
             println!("{name}, seed {seed}; HISTORY=1 shows it");
-            let _ = bank::run(&machines, seed);
+            let _ = bank::run_random_schedule(&machines, seed);
         }
-        assert_eq!(broken, None, "{name}");
+        assert_eq!(violation, None, "{name}");
     }
 }
 
@@ -102,46 +102,46 @@ enum Verdict {
     Missed(String),
 }
 
-fn judge(mutant: &Mutant) -> (Verdict, Option<Broken>, Vec<Finding>) {
-    let found = errors(&mutant.machines);
-    if found.is_empty() {
-        return match breaks(&mutant.machines, schedules(40)) {
-            None => (Verdict::Equivalent, None, found),
-            Some((seed, broken)) => {
-                let missed = format!("{}: {broken:?} with seed {seed}", mutant.what);
-                (Verdict::Missed(missed), Some(broken), found)
+fn judge_mutant(mutant: &Mutant) -> (Verdict, Option<Violation>, Vec<Finding>) {
+    let findings = check_errors(&mutant.machines);
+    if findings.is_empty() {
+        return match first_violation(&mutant.machines, schedule_count(40)) {
+            None => (Verdict::Equivalent, None, findings),
+            Some((seed, violation)) => {
+                let missed = format!("{}: {violation:?} with seed {seed}", mutant.description);
+                (Verdict::Missed(missed), Some(violation), findings)
             }
         };
     }
     let loads = |machine: &Value| diwan_saga::lang::load(&machine.to_string()).is_ok();
-    if found.iter().all(|finding| finding.rule.is_structural())
+    if findings.iter().all(|finding| finding.rule.is_structural())
         || !mutant.machines.iter().all(loads)
     {
-        return (Verdict::Structural, None, found);
+        return (Verdict::Structural, None, findings);
     }
-    match breaks(&mutant.machines, schedules(120)) {
-        Some((_, broken)) => (Verdict::Unsafe, Some(broken), found),
-        None if found.iter().any(|finding| finding.rule.is_structural()) => {
-            (Verdict::Structural, None, found)
+    match first_violation(&mutant.machines, schedule_count(120)) {
+        Some((_, violation)) => (Verdict::Unsafe, Some(violation), findings),
+        None if findings.iter().any(|finding| finding.rule.is_structural()) => {
+            (Verdict::Structural, None, findings)
         }
-        None => (Verdict::Unproven, None, found),
+        None => (Verdict::Unproven, None, findings),
     }
 }
 
 #[test]
 #[ignore = "slow mutation test of sagas"]
-fn unsafe_mutants_are_refused() {
-    let all: Vec<Mutant> = safe()
+fn unsafe_mutants_are_rejected() {
+    let all_mutants: Vec<Mutant> = safe_definitions()
         .iter()
-        .flat_map(|machines| mutants(machines))
+        .flat_map(|machines| single_mistake_mutants(machines))
         .collect();
     let (next, judged) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
-                while let Some(mutant) = all.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let verdict = judge(mutant);
+                while let Some(mutant) = all_mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    let verdict = judge_mutant(mutant);
                     judged.lock().unwrap().push((mutant, verdict));
                 }
             });
@@ -150,28 +150,30 @@ fn unsafe_mutants_are_refused() {
     let judged = judged.into_inner().unwrap();
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     let mut missed = Vec::new();
-    for (mutant, (verdict, broken, found)) in &judged {
+    for (mutant, (verdict, violation, findings)) in &judged {
         if std::env::var("SHOW").is_ok_and(|show| format!("{verdict:?}").starts_with(&show)) {
-            println!("{}", mutant.what);
-            found.iter().for_each(|finding| println!("    {finding}"));
+            println!("{}", mutant.description);
+            findings
+                .iter()
+                .for_each(|finding| println!("    {finding}"));
         }
-        if let Verdict::Missed(what) = verdict {
-            missed.push(what.clone());
+        if let Verdict::Missed(description) = verdict {
+            missed.push(description.clone());
             continue;
         }
         *counts.entry(format!("{verdict:?}")).or_default() += 1;
         if *verdict == Verdict::Unsafe {
-            if let Some(broken) = broken {
-                *counts.entry(format!("  by {broken:?}")).or_default() += 1;
+            if let Some(violation) = violation {
+                *counts.entry(format!("  by {violation:?}")).or_default() += 1;
             }
-            for finding in found.iter().take(1) {
+            for finding in findings.iter().take(1) {
                 *counts
                     .entry(format!("  refused by {}", finding.rule.name()))
                     .or_default() += 1;
             }
         }
     }
-    println!("{} mutants: {counts:#?}", all.len());
+    println!("{} mutants: {counts:#?}", all_mutants.len());
     assert!(
         missed.is_empty(),
         "{} missed:\n{}",
@@ -184,28 +186,29 @@ fn unsafe_mutants_are_refused() {
 
 #[test]
 #[ignore = "slow mutation test of sagas"]
-fn two_mistakes_are_not_missed_either() {
-    let safe = safe();
+fn unsafe_mutants_with_two_mistakes_are_rejected() {
+    let safe = safe_definitions();
     let count = std::env::var("MUTANTS").map_or(300, |count| count.parse().unwrap());
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     let mut missed = Vec::new();
     for seed in 1..=count {
-        let mut dice = Dice::new(seed);
-        let mut first = mutants(&safe[dice.below(safe.len())]);
-        let first = first.swap_remove(dice.below(first.len()));
+        let mut random = Random::new(seed);
+        let mut first = single_mistake_mutants(&safe[random.below(safe.len())]);
+        let first = first.swap_remove(random.below(first.len()));
         // A structurally invalid mutant is always rejected, so a second mutation tests nothing.
-        if errors(&first.machines)
+        if check_errors(&first.machines)
             .iter()
             .any(|finding| finding.rule.is_structural())
         {
             continue;
         }
-        let mut second = mutants(&first.machines);
-        let second = second.swap_remove(dice.below(second.len()));
-        match judge(&second).0 {
-            Verdict::Missed(what) => {
-                missed.push(format!("seed {seed}: {}, and {what}", first.what))
-            }
+        let mut second = single_mistake_mutants(&first.machines);
+        let second = second.swap_remove(random.below(second.len()));
+        match judge_mutant(&second).0 {
+            Verdict::Missed(description) => missed.push(format!(
+                "seed {seed}: {}, and {description}",
+                first.description
+            )),
             verdict => *counts.entry(format!("{verdict:?}")).or_default() += 1,
         }
     }

@@ -9,42 +9,45 @@ use diwan_saga::engine::{Call, Outcome};
 use diwan_saga::lang::load_named;
 use serde_json::{Value, json};
 
-use crate::world::*;
+use crate::harness::*;
 
 /// A definition that runs B, C and B again concurrently, then D.
-fn parallel(attributes: Value, changes: Value) -> Value {
-    let mut first = map(
+fn parallel_definition(attributes: Value, changes: Value) -> Value {
+    let mut first = json_object(
         json!({"Type": "Parallel", "Branches": ["B", "C", "B"], "Output": {"all": "$.#root"}, "Next": "D"}),
     );
-    first.extend(map(attributes));
-    let mut states = map(json!({
-        "B": task("b", json!({"Next": "C", "CompensateState": "UndoB", "Input": ["$.[x]"]})),
-        "C": task("c", json!({"Output": {"c": "$.#root"}})),
-        "D": task("d", json!({"Input": ["$.[all]", "$.[c]"]})),
-        "UndoB": task("undoB", json!(null)),
+    first.extend(json_object(attributes));
+    let mut states = json_object(json!({
+        "B": service_task("b", json!({"Next": "C", "CompensateState": "UndoB", "Input": ["$.[x]"]})),
+        "C": service_task("c", json!({"Output": {"c": "$.#root"}})),
+        "D": service_task("d", json!({"Input": ["$.[all]", "$.[c]"]})),
+        "UndoB": service_task("undoB", json!(null)),
         "Back": {"Type": "CompensationTrigger", "Next": "Failed"}, "Failed": {"Type": "Fail"},
     }));
     states.insert("A".into(), first.into());
-    states.extend(map(changes));
-    machine("parallel", json!(null), states.into())
+    states.extend(json_object(changes));
+    build_definition("parallel", json!(null), states.into())
 }
 
-fn run(machine: &Value, answer: impl FnMut(&Call) -> Option<Outcome> + 'static) -> World {
-    let mut world = World::with(machine, answer);
-    world
+fn start_parallel_saga(
+    machine: &Value,
+    respond: impl FnMut(&Call) -> Option<Outcome> + 'static,
+) -> SagaHarness {
+    let mut harness = SagaHarness::with_definition(machine, respond);
+    harness
         .start("parallel", json!({"x": 1, "list": [1, 2]}))
         .unwrap();
-    world
+    harness
 }
 
-fn echo(call: &Call) -> Option<Outcome> {
-    done(json!(&*call.service.method))
+fn echo_method(call: &Call) -> Option<Outcome> {
+    succeeds_with(json!(&*call.service.method))
 }
 
 #[test]
-fn branches_are_one_task_each_and_their_results_are_a_list() {
-    let world = run(&parallel(json!(null), json!(null)), echo);
-    world.tells(
+fn each_branch_runs_one_task_and_the_results_form_a_list() {
+    let harness = start_parallel_saga(&parallel_definition(json!(null), json!(null)), echo_method);
+    harness.assert_history(
         "SU",
         &[
             "A-parallel-0-B SU",
@@ -54,24 +57,30 @@ fn branches_are_one_task_each_and_their_results_are_a_list() {
         ],
     );
     assert_eq!(
-        world.calls,
+        harness.calls,
         ["0 b [1]", "0 c []", "0 b [1]", r#"0 d [["b","c","b"],"c"]"#]
     );
 }
 
 #[test]
-fn as_many_run_at_once_as_may() {
-    let mut world = run(&parallel(json!({"Parallel": 2}), json!(null)), |_| None);
-    assert_eq!(world.calls.len(), 2);
-    let c = world.open[1];
-    world.returned(c, done(json!(1)).unwrap());
-    assert_eq!(world.calls.len(), 3);
+fn parallel_state_respects_its_concurrency_limit() {
+    let mut harness = start_parallel_saga(
+        &parallel_definition(json!({"Parallel": 2}), json!(null)),
+        |_| None,
+    );
+    assert_eq!(harness.calls.len(), 2);
+    let c = harness.unanswered[1];
+    harness.deliver_outcome(c, succeeds_with(json!(1)).unwrap());
+    assert_eq!(harness.calls.len(), 3);
 }
 
 #[test]
-fn a_task_that_is_a_branch_is_also_a_state_of_its_own() {
-    let world = run(&parallel(json!({"Next": "B"}), json!(null)), echo);
-    world.tells(
+fn branch_task_can_also_run_as_a_regular_state() {
+    let harness = start_parallel_saga(
+        &parallel_definition(json!({"Next": "B"}), json!(null)),
+        echo_method,
+    );
+    harness.assert_history(
         "SU",
         &[
             "A-parallel-0-B SU",
@@ -84,14 +93,14 @@ fn a_task_that_is_a_branch_is_also_a_state_of_its_own() {
 }
 
 #[test]
-fn what_a_branch_catches_leads_the_whole_elsewhere_when_the_others_are_done() {
-    let caught = |next: &str| json!({"C": task("c", json!({"Catch": [{"Exceptions": ["E"], "Next": next}]}))});
-    let answer = |call: &Call| match &*call.service.method {
-        "c" => fails("E"),
-        _ => echo(call),
+fn catch_in_a_branch_leaves_the_parallel_after_the_others_finish() {
+    let caught = |next: &str| json!({"C": service_task("c", json!({"Catch": [{"Exceptions": ["E"], "Next": next}]}))});
+    let respond = |call: &Call| match &*call.service.method {
+        "c" => fails_with("E"),
+        _ => echo_method(call),
     };
-    let world = run(&parallel(json!(null), caught("D")), answer);
-    world.tells(
+    let harness = start_parallel_saga(&parallel_definition(json!(null), caught("D")), respond);
+    harness.assert_history(
         "UN",
         &[
             "A-parallel-0-B SU",
@@ -100,28 +109,31 @@ fn what_a_branch_catches_leads_the_whole_elsewhere_when_the_others_are_done() {
             "D SU",
         ],
     );
-    let world = run(&parallel(json!({"Parallel": 1}), caught("Back")), answer);
-    world.tells(
+    let harness = start_parallel_saga(
+        &parallel_definition(json!({"Parallel": 1}), caught("Back")),
+        respond,
+    );
+    harness.assert_history(
         "UN/SU",
         &["A-parallel-0-B SU/SU", "A-parallel-1-C FA", "UndoB SU"],
     );
 }
 
 #[test]
-fn what_failed_is_done_again_and_what_did_not_start_starts() {
+fn recovery_retries_the_failed_branch_and_starts_the_queued_ones() {
     let broken = Rc::new(Cell::new(true));
-    let seen = Rc::clone(&broken);
-    let mut world = run(
-        &parallel(json!({"Parallel": 1}), json!(null)),
+    let is_broken = Rc::clone(&broken);
+    let mut harness = start_parallel_saga(
+        &parallel_definition(json!({"Parallel": 1}), json!(null)),
         move |call| match &*call.service.method {
-            "c" if seen.get() => fails("E"),
-            _ => echo(call),
+            "c" if is_broken.get() => fails_with("E"),
+            _ => echo_method(call),
         },
     );
-    world.tells("UN", &["A-parallel-0-B SU", "A-parallel-1-C FA"]);
+    harness.assert_history("UN", &["A-parallel-0-B SU", "A-parallel-1-C FA"]);
     broken.set(false);
-    world.until(1_000);
-    world.tells(
+    harness.advance_to(1_000);
+    harness.assert_history(
         "SU",
         &[
             "A-parallel-0-B SU",
@@ -131,26 +143,29 @@ fn what_failed_is_done_again_and_what_did_not_start_starts() {
             "D SU",
         ],
     );
-    assert_eq!(world.calls.last().unwrap(), r#"1000 d [["b","c","b"],"c"]"#);
+    assert_eq!(
+        harness.calls.last().unwrap(),
+        r#"1000 d [["b","c","b"],"c"]"#
+    );
 }
 
 #[test]
 fn a_branch_may_loop() {
-    let changes = json!({"C": task("c", json!({"Loop": {"Collection": "$.[list]"}}))});
-    let world = run(&parallel(json!(null), changes), echo);
+    let changes = json!({"C": service_task("c", json!({"Loop": {"Collection": "$.[list]"}}))});
+    let harness = start_parallel_saga(&parallel_definition(json!(null), changes), echo_method);
     assert_eq!(
-        world.calls.last().unwrap(),
+        harness.calls.last().unwrap(),
         r#"0 d [["b",["c","c"],"b"],null]"#
     );
 }
 
 #[test]
-fn what_is_wrong_with_a_branch_is_said_where_it_stands() {
+fn branch_errors_are_reported_at_their_source_location() {
     let fault = |attributes: Value, changes: Value| {
-        let text = serde_json::to_string_pretty(&parallel(attributes, changes)).unwrap();
+        let text = serde_json::to_string_pretty(&parallel_definition(attributes, changes)).unwrap();
         load_named(Some("m.json"), &text).unwrap_err().to_string()
     };
-    for (attributes, changes, told) in [
+    for (attributes, changes, expected) in [
         (
             json!({"Branches": ["B", "Back"]}),
             json!(null),
@@ -168,39 +183,39 @@ fn what_is_wrong_with_a_branch_is_said_where_it_stands() {
         ),
         (
             json!(null),
-            json!({"C": task("c", json!({"Output": {"c": "$.[c"}}))}),
+            json!({"C": service_task("c", json!({"Output": {"c": "$.[c"}}))}),
             "/States/C/Output/c: invalid expression",
         ),
         (
             json!(null),
-            json!({"A-parallel-0-B": task("c", json!(null))}),
+            json!({"A-parallel-0-B": service_task("c", json!(null))}),
             "state `A-parallel-0-B` conflicts with",
         ),
         (
             json!({"Branches": ["0-parallel-1-B"]}),
             json!({
-                "0-parallel-1-B": task("b", json!(null)),
+                "0-parallel-1-B": service_task("b", json!(null)),
                 "A-parallel-0-0": {"Type": "Parallel", "Branches": ["C", "B"]},
             }),
             "two Parallel branches have the same generated name `A-parallel-0-0-parallel-1-B`",
         ),
     ] {
-        let said = fault(attributes, changes);
-        assert!(said.contains(told), "{said}");
+        let messages = fault(attributes, changes);
+        assert!(messages.contains(expected), "{messages}");
     }
-    let text = parallel(
+    let text = parallel_definition(
         json!({"Loop": {}}),
-        json!({"B": task("b", json!({"Catches": []}))}),
+        json!({"B": service_task("b", json!({"Catches": []}))}),
     )
     .to_string();
     let machine = load_named(None, &text).unwrap();
-    let said: Vec<String> = machine
+    let messages: Vec<String> = machine
         .warnings
         .iter()
         .map(|warning| warning.what.to_string())
         .collect();
     assert_eq!(
-        said,
+        messages,
         [
             "unknown key `Loop` is ignored",
             "unknown key `Catches` is ignored; did you mean `Catch`?"
@@ -209,19 +224,25 @@ fn what_is_wrong_with_a_branch_is_said_where_it_stands() {
 }
 
 #[test]
-fn a_parallel_is_checked_with_its_branches_in_it() {
-    let found = |machine: &Value| {
+fn checker_covers_the_branches_of_a_parallel_state() {
+    let findings = |machine: &Value| {
         let (file, text) = ("m.json", serde_json::to_string_pretty(machine).unwrap());
-        let found = check(&[Source { file, text: &text }], true);
-        let told = found.iter().map(ToString::to_string);
-        told.collect::<Vec<_>>()
+        let findings = check(&[Source { file, text: &text }], true);
+        let messages = findings.iter().map(ToString::to_string);
+        messages.collect::<Vec<_>>()
     };
-    let caught = json!({"C": task("c", json!({"Catch": [{"Exceptions": ["java.lang.Throwable"], "Next": "Back"}]}))});
-    assert_eq!(found(&parallel(json!(null), caught.clone())), [""; 0]);
-    let mut moving = parallel(json!(null), caught);
+    let caught = json!({"C": service_task("c", json!({"Catch": [{"Exceptions": ["java.lang.Throwable"], "Next": "Back"}]}))});
+    assert_eq!(
+        findings(&parallel_definition(json!(null), caught.clone())),
+        [""; 0]
+    );
+    let mut moving = parallel_definition(json!(null), caught);
     moving["States"]["B"]["Extensions"] = json!({"effect": "debit"});
-    let told = found(&moving);
+    let messages = findings(&moving);
     let twice = "`B` moves money and is called more than once with the same input: an idempotent \
          participant executes only one of the calls";
-    assert!(told.iter().any(|one| one.contains(twice)), "{told:?}");
+    assert!(
+        messages.iter().any(|message| message.contains(twice)),
+        "{messages:?}"
+    );
 }

@@ -18,12 +18,12 @@ use diwan_saga::lang::load;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use crate::world::{TENANT, machine, map, task};
+use crate::harness::{TENANT, build_definition, json_object, service_task};
 
 /// Xorshift random number generator.
-struct Dice(u64);
+struct Random(u64);
 
-impl Dice {
+impl Random {
     fn below(&mut self, count: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -32,71 +32,71 @@ impl Dice {
     }
 }
 
-fn seeds(count: u64) -> std::ops::Range<u64> {
-    diwan_sim::seeds(1..count + 1)
+fn seed_range(count: u64) -> std::ops::Range<u64> {
+    diwan_sim::seed_range(1..count + 1)
 }
 
-fn machines() -> Vec<Value> {
+fn test_definitions() -> Vec<Value> {
     let catch = json!([{"Exceptions": ["Caught"], "Next": "Back"}]);
     let retry = json!([{"IntervalSeconds": 1, "MaxAttempts": 2, "BackoffRate": 2}]);
     let back = json!({"Type": "CompensationTrigger", "Next": "Failed"});
     let failed = json!({"Type": "Fail"});
-    let undo = task("undo", json!({"Input": ["$.[element]"]}));
+    let undo = service_task("undo", json!({"Input": ["$.[element]"]}));
     vec![
-        machine(
+        build_definition(
             "child",
             json!({"IsRetryPersistModeUpdate": true}),
             json!({
-                "A": task("x", json!({"CompensateState": "Undo", "Catch": catch, "Next": "Y", "Output": {"x": "$.#root"}})),
-                "Y": task("y", json!({"CompensateState": "Undo", "Retry": retry})), "Undo": undo, "Back": back, "Failed": failed,
+                "A": service_task("x", json!({"CompensateState": "Undo", "Catch": catch, "Next": "Y", "Output": {"x": "$.#root"}})),
+                "Y": service_task("y", json!({"CompensateState": "Undo", "Retry": retry})), "Undo": undo, "Back": back, "Failed": failed,
             }),
         ),
-        machine(
+        build_definition(
             "parent",
             json!({"RecoverStrategy": "Forward"}),
             json!({
-                "A": task("a", json!({"CompensateState": "Undo", "Next": "B", "IsAsync": true})),
+                "A": service_task("a", json!({"CompensateState": "Undo", "Next": "B", "IsAsync": true})),
                 "B": {"Type": "SubStateMachine", "StateMachineName": "child", "Input": [{"p": "$.[x]"}], "Catch": catch, "Next": "C"},
-                "C": task("c", json!({"CompensateState": "Undo", "Catch": catch, "Retry": retry, "Status": {"#root == null": "UN", "$Exception{Caught}": "FA", "#root != null": "SU"}})),
+                "C": service_task("c", json!({"CompensateState": "Undo", "Catch": catch, "Retry": retry, "Status": {"#root == null": "UN", "$Exception{Caught}": "FA", "#root != null": "SU"}})),
                 "Undo": undo, "Back": back, "Failed": failed,
             }),
         ),
-        machine(
+        build_definition(
             "fork",
             json!({"IsRetryPersistModeUpdate": true}),
             json!({
                 "A": {"Type": "Fork", "Branches": ["B", "C", "D"], "Parallel": 2, "AwaitTimeout": 200_000},
-                "B": task("b", json!({"CompensateState": "Undo", "Catch": catch, "Next": "E"})),
+                "B": service_task("b", json!({"CompensateState": "Undo", "Catch": catch, "Next": "E"})),
                 "C": {"Type": "SubStateMachine", "StateMachineName": "child", "Next": "J"},
-                "D": task("d", json!({"CompensateState": "Undo", "Retry": retry, "Next": "J", "Loop": {"Parallel": 2, "Collection": "$.[list]", "ElementVariableName": "element"}})),
+                "D": service_task("d", json!({"CompensateState": "Undo", "Retry": retry, "Next": "J", "Loop": {"Parallel": 2, "Collection": "$.[list]", "ElementVariableName": "element"}})),
                 "E": {"Type": "Fork", "Branches": ["F", "G"]},
-                "F": task("f", json!({"CompensateState": "Undo", "Next": "K"})),
-                "G": task("g", json!({"CompensateState": "Undo", "Catch": catch, "Next": "K"})),
-                "K": {"Type": "Join", "Next": "H"}, "H": task("h", json!({"CompensateState": "Undo", "Next": "J"})),
-                "J": {"Type": "Join", "Next": "Z"}, "Z": task("z", json!({"CompensateState": "Undo"})),
+                "F": service_task("f", json!({"CompensateState": "Undo", "Next": "K"})),
+                "G": service_task("g", json!({"CompensateState": "Undo", "Catch": catch, "Next": "K"})),
+                "K": {"Type": "Join", "Next": "H"}, "H": service_task("h", json!({"CompensateState": "Undo", "Next": "J"})),
+                "J": {"Type": "Join", "Next": "Z"}, "Z": service_task("z", json!({"CompensateState": "Undo"})),
                 "Undo": undo, "Back": back, "Failed": failed,
             }),
         ),
-        machine(
+        build_definition(
             "parallel",
             json!(null),
             json!({
                 "A": {"Type": "Parallel", "Branches": ["B", "C", "D", "B"], "Parallel": 3, "Output": {"all": "$.#root"}, "Next": "E"},
-                "B": task("b", json!({"CompensateState": "Undo", "Catch": catch})),
+                "B": service_task("b", json!({"CompensateState": "Undo", "Catch": catch})),
                 "C": {"Type": "SubStateMachine", "StateMachineName": "child", "Loop": {"Parallel": 2, "Collection": "$.[list]"}},
-                "D": task("d", json!({"CompensateState": "Undo", "Loop": {"Collection": "$.[list]", "ElementVariableName": "element"}, "Catch": [{"Exceptions": ["Caught"], "Next": "E"}]})),
-                "E": task("e", json!({"CompensateState": "Undo", "Input": ["$.[all]"]})),
+                "D": service_task("d", json!({"CompensateState": "Undo", "Loop": {"Collection": "$.[list]", "ElementVariableName": "element"}, "Catch": [{"Exceptions": ["Caught"], "Next": "E"}]})),
+                "E": service_task("e", json!({"CompensateState": "Undo", "Input": ["$.[all]"]})),
                 "Undo": undo, "Back": back, "Failed": failed,
             }),
         ),
-        machine(
+        build_definition(
             "loop",
             json!({"IsCompensatePersistModeUpdate": true}),
             json!({
-                "A": task("a", json!({"CompensateState": "Undo", "Next": "B", "Catch": catch, "Loop": {"Parallel": 2, "Collection": "$.[list]", "ElementVariableName": "element"}, "Input": ["$.[element]"]})),
+                "A": service_task("a", json!({"CompensateState": "Undo", "Next": "B", "Catch": catch, "Loop": {"Parallel": 2, "Collection": "$.[list]", "ElementVariableName": "element"}, "Input": ["$.[element]"]})),
                 "B": {"Type": "SubStateMachine", "StateMachineName": "child", "Next": "C", "Loop": {"Parallel": 3, "Collection": "$.[list]", "CompletionCondition": "[nrOfCompletedInstances] >= 2"}},
                 "C": {"Type": "Choice", "Choices": [{"Expression": "[loopResult].size() > 1", "Next": "D"}], "Default": "Failed"},
-                "D": task("d", json!({"CompensateState": "Undo"})),
+                "D": service_task("d", json!({"CompensateState": "Undo"})),
                 "Undo": undo, "Back": back, "Failed": failed,
             }),
         ),
@@ -104,14 +104,20 @@ fn machines() -> Vec<Value> {
 }
 
 /// Generates a random next command.
-fn act(dice: &mut Dice, now_ms: &mut u64, open: &mut Vec<CallId>, started: &mut u32) -> Command {
-    let id = |dice: &mut Dice, started: u32| format!("s{}", dice.below(started.max(1) as usize));
-    match dice.below(20) {
+fn random_command(
+    random: &mut Random,
+    now_ms: &mut u64,
+    pending: &mut Vec<CallId>,
+    started: &mut u32,
+) -> Command {
+    let id =
+        |random: &mut Random, started: u32| format!("s{}", random.below(started.max(1) as usize));
+    match random.below(20) {
         0 | 1 => {
             let id = format!("s{started}");
             *started += 1;
-            let machine = ["child", "parent", "loop", "fork", "parallel"][dice.below(5)].into();
-            let params = map(json!({"x": 1, "list": [1, 2, 3]}));
+            let machine = ["child", "parent", "loop", "fork", "parallel"][random.below(5)].into();
+            let params = json_object(json!({"x": 1, "list": [1, 2, 3]}));
             Command::Start {
                 id: id.into(),
                 machine,
@@ -121,29 +127,29 @@ fn act(dice: &mut Dice, now_ms: &mut u64, open: &mut Vec<CallId>, started: &mut 
             }
         }
         2 => Command::Forward {
-            saga: id(dice, *started),
-            params: map(json!({})),
-            skip: dice.below(2) == 0,
+            saga: id(random, *started),
+            params: json_object(json!({})),
+            skip: random.below(2) == 0,
         },
         3 => Command::Compensate {
-            saga: id(dice, *started),
-            params: map(json!({"y": 1})),
+            saga: id(random, *started),
+            params: json_object(json!({"y": 1})),
         },
-        4 if dice.below(8) == 0 => Command::Forget {
-            saga: id(dice, *started),
+        4 if random.below(8) == 0 => Command::Forget {
+            saga: id(random, *started),
         },
         4..=6 => {
-            *now_ms += [10, 1_000, 60_000, 400_000][dice.below(4)];
+            *now_ms += [10, 1_000, 60_000, 400_000][random.below(4)];
             Command::Tick
         }
-        _ if open.is_empty() => Command::Tick,
+        _ if pending.is_empty() => Command::Tick,
         _ => {
-            let at = dice.below(open.len());
+            let index = random.below(pending.len());
             // Occasionally deliver a response twice.
-            let call = if dice.below(10) == 0 {
-                open[at]
+            let call = if random.below(10) == 0 {
+                pending[index]
             } else {
-                open.swap_remove(at)
+                pending.swap_remove(index)
             };
             let thrown = |class: &str, kind| {
                 Outcome::Exception(Exception {
@@ -151,20 +157,20 @@ fn act(dice: &mut Dice, now_ms: &mut u64, open: &mut Vec<CallId>, started: &mut 
                     ..Exception::business(class, "m")
                 })
             };
-            let outcome = match dice.below(8) {
+            let outcome = match random.below(8) {
                 0 => thrown("Caught", Kind::Business),
                 1 => thrown("Other", Kind::Business),
                 2 => thrown("Net", Kind::Connect),
                 3 => thrown("Net", Kind::ReadTimeout),
                 4 => Outcome::Value(Value::Null.into()),
-                _ => Outcome::Value(json!({"n": dice.below(5)}).into()),
+                _ => Outcome::Value(json!({"n": random.below(5)}).into()),
             };
             Command::Returned { call, outcome }
         }
     }
 }
 
-fn fresh() -> Sagas {
+fn new_engine() -> Sagas {
     let config = Config {
         retention_ms: 500_000,
         records_max: 60,
@@ -172,7 +178,7 @@ fn fresh() -> Sagas {
         ..Config::default()
     };
     let mut sagas = Sagas::new(config);
-    for machine in machines() {
+    for machine in test_definitions() {
         let define = Command::Define {
             tenant: TENANT.into(),
             text: machine.to_string(),
@@ -183,33 +189,33 @@ fn fresh() -> Sagas {
 }
 
 /// Takes the effects, and returns the calls among them.
-fn calls(effects: &mut Vec<Effect>) -> impl Iterator<Item = CallId> {
+fn drain_calls(effects: &mut Vec<Effect>) -> impl Iterator<Item = CallId> {
     effects.drain(..).filter_map(|effect| match effect {
         Effect::Call(call) => Some(call.id),
         _ => None,
     })
 }
 
-fn kept(sagas: &Sagas) -> String {
+fn snapshot_json(sagas: &Sagas) -> String {
     serde_json::to_string(&sagas.snapshot()).unwrap()
 }
 
 #[test]
 fn the_same_commands_give_the_same_state_with_or_without_a_snapshot() {
     let mut ends = BTreeMap::new();
-    for seed in seeds(diwan_sim::sample_size(300)) {
-        let mut dice = Dice(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
-        let (mut now_ms, mut open, mut started) = (0, Vec::new(), 0);
-        let mut sagas = fresh();
+    for seed in seed_range(diwan_sim::sample_size(300)) {
+        let mut random = Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
+        let (mut now_ms, mut pending, mut started) = (0, Vec::new(), 0);
+        let mut sagas = new_engine();
         let mut log = Vec::new();
-        let mut all = Vec::new();
+        let mut results = Vec::new();
         for _ in 0..300 {
-            let command = act(&mut dice, &mut now_ms, &mut open, &mut started);
+            let command = random_command(&mut random, &mut now_ms, &mut pending, &mut started);
             let mut effects = Vec::new();
             let reply = sagas.apply(now_ms, command.clone(), &mut effects);
             for effect in &effects {
                 match effect {
-                    Effect::Call(call) => open.push(call.id),
+                    Effect::Call(call) => pending.push(call.id),
                     Effect::Stopped {
                         status,
                         compensation,
@@ -224,65 +230,66 @@ fn the_same_commands_give_the_same_state_with_or_without_a_snapshot() {
             }
             // Every outstanding call was sent and has no response yet.
             for call in sagas.outstanding() {
-                assert!(open.contains(&call.id), "seed {seed}");
+                assert!(pending.contains(&call.id), "seed {seed}");
             }
             log.push((now_ms, command));
-            all.push((reply, effects));
+            results.push((reply, effects));
         }
-        let end = kept(&sagas);
-        let half = dice.below(log.len());
-        let mut again = fresh();
-        for (number, ((now_ms, command), (reply, effects))) in log.into_iter().zip(all).enumerate()
+        let end = snapshot_json(&sagas);
+        let half = random.below(log.len());
+        let mut replica = new_engine();
+        for (number, ((now_ms, command), (reply, effects))) in
+            log.into_iter().zip(results).enumerate()
         {
             if number == half {
-                let text = kept(&again);
+                let text = snapshot_json(&replica);
                 let snapshot: Snapshot = serde_json::from_str(&text).unwrap();
-                again = Sagas::restore(snapshot).unwrap();
-                assert_eq!(kept(&again), text, "seed {seed}");
+                replica = Sagas::restore(snapshot).unwrap();
+                assert_eq!(snapshot_json(&replica), text, "seed {seed}");
             }
-            let mut found = Vec::new();
+            let mut replayed = Vec::new();
             assert_eq!(
-                again.apply(now_ms, command, &mut found),
+                replica.apply(now_ms, command, &mut replayed),
                 reply,
                 "seed {seed}"
             );
-            assert_eq!(found, effects, "seed {seed}");
+            assert_eq!(replayed, effects, "seed {seed}");
         }
-        assert_eq!(kept(&again), end, "seed {seed}");
+        assert_eq!(snapshot_json(&replica), end, "seed {seed}");
     }
     println!("{ends:?}");
 }
 
 /// A snapshot writer that keeps running sagas while the snapshot is written.
-struct Meanwhile {
+struct InterleavingWriter {
     shared: Shared,
-    dice: Dice,
+    random: Random,
     now_ms: u64,
-    open: Vec<CallId>,
+    pending: Vec<CallId>,
     started: u32,
     written: Vec<u8>,
 }
 
-impl Meanwhile {
-    fn go_on(&mut self, commands: usize) {
+impl InterleavingWriter {
+    fn apply_random_commands(&mut self, commands: usize) {
         for _ in 0..commands {
-            let command = act(
-                &mut self.dice,
+            let command = random_command(
+                &mut self.random,
                 &mut self.now_ms,
-                &mut self.open,
+                &mut self.pending,
                 &mut self.started,
             );
             let mut effects = Vec::new();
             let _ = self.shared.lock().apply(self.now_ms, command, &mut effects);
-            self.open.extend(calls(&mut effects));
+            self.pending.extend(drain_calls(&mut effects));
         }
     }
 }
 
-impl Write for Meanwhile {
+impl Write for InterleavingWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.dice.below(20_000) == 0 {
-            self.go_on(20);
+        if self.random.below(20_000) == 0 {
+            self.apply_random_commands(20);
         }
         self.written.extend(bytes);
         Ok(bytes.len())
@@ -294,56 +301,64 @@ impl Write for Meanwhile {
 }
 
 #[test]
-fn a_snapshot_holds_what_was_there_though_sagas_go_on() {
-    for seed in seeds(3) {
+fn snapshot_is_consistent_while_sagas_keep_running() {
+    for seed in seed_range(3) {
         let (shared, _signals) = Shared::new(Config::default(), None);
-        *shared.lock() = fresh();
+        *shared.lock() = new_engine();
         let mut machine = shared.machine();
-        let mut world = Meanwhile {
+        let mut writer = InterleavingWriter {
             shared,
-            dice: Dice(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1),
+            random: Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1),
             now_ms: 0,
-            open: Vec::new(),
+            pending: Vec::new(),
             started: 0,
             written: Vec::new(),
         };
-        world.go_on(2_500);
+        writer.apply_random_commands(2_500);
         // Remove the stopped sagas, so that their slots are reused while the snapshot is written.
         let mut effects = Vec::new();
-        for number in 0..world.started {
+        for number in 0..writer.started {
             let saga = format!("s{number}");
             let forget = Command::Forget { saga };
-            let _ = world
+            let _ = writer
                 .shared
                 .lock()
-                .apply(world.now_ms, forget, &mut effects);
+                .apply(writer.now_ms, forget, &mut effects);
         }
-        assert!(effects.iter().any(|it| matches!(it, Effect::Ended(_))));
-        let then = kept(&world.shared.lock());
+        assert!(
+            effects
+                .iter()
+                .any(|effect| matches!(effect, Effect::Ended(_)))
+        );
+        let expected = snapshot_json(&writer.shared.lock());
         let earlier = machine.snapshot();
         let write = machine.snapshot();
-        write(&mut world).unwrap();
-        assert!(world.written == then.as_bytes(), "seed {seed}");
-        assert_ne!(kept(&world.shared.lock()), then, "seed {seed}");
+        write(&mut writer).unwrap();
+        assert!(writer.written == expected.as_bytes(), "seed {seed}");
+        assert_ne!(
+            snapshot_json(&writer.shared.lock()),
+            expected,
+            "seed {seed}"
+        );
         // Only the latest snapshot can be written.
         earlier(&mut Vec::new()).unwrap_err();
     }
 }
 
 #[test]
-fn every_saga_comes_to_an_end_once_participants_answer() {
-    for seed in seeds(diwan_sim::sample_size(200)) {
-        let mut dice = Dice(seed.wrapping_mul(0xD134_2543_DE82_EF95) | 1);
-        let (mut now_ms, mut open, mut started) = (0, Vec::new(), 0);
-        let mut sagas = fresh();
+fn every_saga_finishes_once_participants_respond() {
+    for seed in seed_range(diwan_sim::sample_size(200)) {
+        let mut random = Random(seed.wrapping_mul(0xD134_2543_DE82_EF95) | 1);
+        let (mut now_ms, mut pending, mut started) = (0, Vec::new(), 0);
+        let mut sagas = new_engine();
         let mut effects = Vec::new();
         for _ in 0..200 {
-            let command = act(&mut dice, &mut now_ms, &mut open, &mut started);
+            let command = random_command(&mut random, &mut now_ms, &mut pending, &mut started);
             let _ = sagas.apply(now_ms, command, &mut effects);
-            open.extend(calls(&mut effects));
+            pending.extend(drain_calls(&mut effects));
         }
         for _ in 0..5_000 {
-            for call in open.drain(..) {
+            for call in pending.drain(..) {
                 let outcome = Outcome::Value(json!({"n": 1}).into());
                 let _ = sagas.apply(now_ms, Command::Returned { call, outcome }, &mut effects);
             }
@@ -354,7 +369,7 @@ fn every_saga_comes_to_an_end_once_participants_answer() {
                 now_ms = now_ms.max(due_ms);
                 let _ = sagas.apply(now_ms, Command::Tick, &mut effects);
             }
-            open.extend(calls(&mut effects));
+            pending.extend(drain_calls(&mut effects));
             if sagas.is_empty() {
                 break;
             }
@@ -363,8 +378,11 @@ fn every_saga_comes_to_an_end_once_participants_answer() {
         // resume from.
         for saga in sagas.iter().filter(|saga| saga.parent.is_none()) {
             assert!(saga.recovery.is_some(), "seed {seed}: {saga:?}");
-            let refused = saga.recovery.as_ref().unwrap().refused.is_some();
-            assert!(refused || saga.records.len() >= 60, "seed {seed}: {saga:?}");
+            let is_rejected = saga.recovery.as_ref().unwrap().refused.is_some();
+            assert!(
+                is_rejected || saga.records.len() >= 60,
+                "seed {seed}: {saga:?}"
+            );
         }
     }
 }
@@ -375,7 +393,7 @@ fn every_saga_comes_to_an_end_once_participants_answer() {
 struct Bank(BTreeMap<(String, String), bool>);
 
 impl Bank {
-    fn carry_out(&mut self, call: &Call) -> bool {
+    fn execute(&mut self, call: &Call) -> bool {
         let key = |method: &str| (call.saga.to_string(), method.to_owned());
         match &*call.service.method {
             "refund" => self.0.insert(key("debit"), false),
@@ -388,30 +406,30 @@ impl Bank {
         true
     }
 
-    fn has(&self, saga: &str, method: &str) -> bool {
+    fn has_executed(&self, saga: &str, method: &str) -> bool {
         self.0.get(&(saga.into(), method.into())) == Some(&true)
     }
 }
 
 #[test]
-fn no_money_is_lost_whatever_happens_to_calls() {
+fn no_money_is_lost_under_random_call_failures() {
     let mut ends = [0; 2];
-    for seed in seeds(2_000) {
-        let mut dice = Dice(seed.wrapping_mul(0xA076_1D64_78BD_642F) | 1);
+    for seed in seed_range(2_000) {
+        let mut random = Random(seed.wrapping_mul(0xA076_1D64_78BD_642F) | 1);
         let retry = json!([{"IntervalSeconds": 1, "MaxAttempts": 1, "BackoffRate": 1}]);
-        let attributes = match dice.below(3) {
+        let attributes = match random.below(3) {
             0 => json!(null),
             1 => json!({"RecoverStrategy": "Forward"}),
             _ => json!({"RecoverStrategy": "Forward", "Extensions": {"recover": "Pivot"}}),
         };
         let is_pivot = attributes.get("Extensions").is_some();
-        let transfer = machine(
+        let transfer = build_definition(
             "transfer",
             attributes,
             json!({
-                "A": task("debit", json!({"CompensateState": "Refund", "Retry": retry, "Extensions": {"effect": "debit"}, "Next": "Credit"})),
-                "Credit": task("credit", json!({"CompensateState": "TakeBack", "Retry": retry, "Extensions": {"effect": "credit"}, "Next": "Tell"})),
-                "Tell": task("tell", json!(null)), "Refund": task("refund", json!(null)), "TakeBack": task("takeBack", json!(null)),
+                "A": service_task("debit", json!({"CompensateState": "Refund", "Retry": retry, "Extensions": {"effect": "debit"}, "Next": "Credit"})),
+                "Credit": service_task("credit", json!({"CompensateState": "TakeBack", "Retry": retry, "Extensions": {"effect": "credit"}, "Next": "Tell"})),
+                "Tell": service_task("tell", json!(null)), "Refund": service_task("refund", json!(null)), "TakeBack": service_task("takeBack", json!(null)),
             }),
         );
         let mut sagas = Sagas::new(Config {
@@ -438,7 +456,7 @@ fn no_money_is_lost_whatever_happens_to_calls() {
         };
         sagas.apply(0, start, &mut effects).unwrap();
         let mut bank = Bank::default();
-        let (mut now_ms, mut bad) = (0, dice.below(30));
+        let (mut now_ms, mut faults_left) = (0, random.below(30));
         loop {
             let mut calls: Vec<Call> = effects
                 .drain(..)
@@ -447,7 +465,7 @@ fn no_money_is_lost_whatever_happens_to_calls() {
                     _ => None,
                 })
                 .collect();
-            if bad > 0 && dice.below(5) == 0 {
+            if faults_left > 0 && random.below(5) == 0 {
                 // A new leader takes over and resends all calls.
                 sagas = Sagas::restore(sagas.snapshot()).unwrap();
                 calls = sagas.outstanding().collect();
@@ -459,12 +477,12 @@ fn no_money_is_lost_whatever_happens_to_calls() {
                         ..Exception::business("E", "m")
                     })
                 };
-                let is_bad = bad > 0;
-                bad = bad.saturating_sub(1);
-                let outcome = match dice.below(if is_bad { 6 } else { 1 }) {
-                    0 if bank.carry_out(&call) => Outcome::Value(json!(1).into()),
+                let is_faulty = faults_left > 0;
+                faults_left = faults_left.saturating_sub(1);
+                let outcome = match random.below(if is_faulty { 6 } else { 1 }) {
+                    0 if bank.execute(&call) => Outcome::Value(json!(1).into()),
                     // The response is lost, with or without the call having been executed.
-                    1 if bank.carry_out(&call) => exception(Kind::ReadTimeout),
+                    1 if bank.execute(&call) => exception(Kind::ReadTimeout),
                     2 => exception(Kind::ReadTimeout),
                     3 => exception(Kind::Connect),
                     4 => continue,
@@ -493,13 +511,18 @@ fn no_money_is_lost_whatever_happens_to_calls() {
             sagas.apply(now_ms, Command::Tick, &mut effects).unwrap();
         }
         let saga = sagas.get("s").unwrap();
-        let (debit, credit) = (bank.has("s", "debit"), bank.has("s", "credit"));
-        let done = saga.status == Status::Succeeded && saga.compensation.is_none();
+        let (debit, credit) = (
+            bank.has_executed("s", "debit"),
+            bank.has_executed("s", "credit"),
+        );
+        let is_done = saga.status == Status::Succeeded && saga.compensation.is_none();
         assert!(
-            done || saga.compensation == Some(Status::Succeeded) || saga.status == Status::Failed,
+            is_done
+                || saga.compensation == Some(Status::Succeeded)
+                || saga.status == Status::Failed,
             "seed {seed}: {saga:?}"
         );
-        assert_eq!((debit, credit), (done, done), "seed {seed}: {saga:?}");
+        assert_eq!((debit, credit), (is_done, is_done), "seed {seed}: {saga:?}");
         // A credit that may be spent is never taken back.
         let taken_back = bank.0.get(&("s".into(), "credit".into())) == Some(&false);
         let was_clear = saga.records.iter().all(|record| {
@@ -515,7 +538,7 @@ fn no_money_is_lost_whatever_happens_to_calls() {
             !(is_pivot && taken_back && !was_clear),
             "seed {seed}: {saga:?}"
         );
-        ends[usize::from(done)] += 1;
+        ends[usize::from(is_done)] += 1;
     }
     println!("{} undone, {} done", ends[0], ends[1]);
     assert!(
@@ -524,7 +547,7 @@ fn no_money_is_lost_whatever_happens_to_calls() {
     );
 }
 
-fn near_machine() -> impl Strategy<Value = String> {
+fn almost_valid_definition() -> impl Strategy<Value = String> {
     let keys = prop::sample::select(vec![
         "Name",
         "StartState",
@@ -613,7 +636,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_near_a_machine_panics(text in near_machine(), states in near_machine()) {
+    fn nothing_near_a_machine_panics(text in almost_valid_definition(), states in almost_valid_definition()) {
         let _ = load(&text);
         let whole = format!(r#"{{"Name": "m", "StartState": "A", "States": {states}}}"#);
         let _ = check(&[Source { file: "a", text: &text }, Source { file: "b", text: &whole }], true);
@@ -624,9 +647,9 @@ proptest! {
         let mut sagas = Sagas::new(Config::default());
         let mut effects = Vec::new();
         if sagas.apply(0, Command::Define { tenant: "t".into(), text: whole }, &mut effects).is_ok() {
-            let start = Command::Start { id: "s".into(), machine: "m".into(), tenant: "t".into(), business_key: None, params: map(json!({"a": 1})).into() };
+            let start = Command::Start { id: "s".into(), machine: "m".into(), tenant: "t".into(), business_key: None, params: json_object(json!({"a": 1})).into() };
             let _ = sagas.apply(0, start, &mut effects);
-            let _ = sagas.apply(1, Command::Compensate { saga: "s".into(), params: map(json!({})) }, &mut effects);
+            let _ = sagas.apply(1, Command::Compensate { saga: "s".into(), params: json_object(json!({})) }, &mut effects);
             for seconds in 0..50 {
                 let _ = sagas.apply(seconds * 60_000, Command::Tick, &mut effects);
             }

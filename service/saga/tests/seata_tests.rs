@@ -20,7 +20,7 @@ use diwan_saga::engine::{
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::twin::{Twin, demo};
+use crate::demo_service::{DemoService, demo_exception};
 
 const TENANT: &str = "000001";
 /// Number of runs of a case that involves randomness.
@@ -31,7 +31,7 @@ const WAIT_TIMEOUT_MS: u64 = 24 * 3_600_000;
 /// A test case of Seata.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Row {
+struct SeataTest {
     class: String,
     test: String,
     machine: Option<String>,
@@ -54,7 +54,7 @@ struct Step {
     start: Option<Map<String, Value>>,
     business_key: Option<String>,
     /// Number of sagas to start concurrently.
-    #[serde(default = "once")]
+    #[serde(default = "default_times")]
     times: u32,
     forward: Option<Map<String, Value>>,
     compensate: Option<Map<String, Value>>,
@@ -67,7 +67,7 @@ struct Step {
     status: Option<String>,
     /// Acceptable statuses.
     statuses: Option<Vec<String>>,
-    #[serde(default, deserialize_with = "said")]
+    #[serde(default, deserialize_with = "deserialize_nullable")]
     compensation: Option<Option<String>>,
     #[serde(default)]
     exception: bool,
@@ -90,41 +90,43 @@ struct Step {
     business_key_of_first: bool,
 }
 
-fn once() -> u32 {
+fn default_times() -> u32 {
     1
 }
 
 /// Distinguishes an explicit `null` from an absent field.
-fn said<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Option<String>>, D::Error> {
+fn deserialize_nullable<'de, D: serde::Deserializer<'de>>(
+    from: D,
+) -> Result<Option<Option<String>>, D::Error> {
     Deserialize::deserialize(from).map(Some)
 }
 
 /// The engine and a model of Seata's demo service, which can sleep, fail, or fail randomly.
-struct World {
+struct SeataHarness {
     sagas: Sagas,
     now_ms: u64,
-    twin: Twin,
-    chance: u64,
+    twin: DemoService,
+    random_state: u64,
     calls: VecDeque<Call>,
     /// Delayed responses, by delivery time.
     sleeping: BTreeMap<(u64, CallId), Outcome>,
 }
 
-impl World {
+impl SeataHarness {
     fn new(machines: &[String], config: Config, seed: u64) -> Self {
-        let mut world = Self {
+        let mut harness = Self {
             sagas: Sagas::new(config),
             now_ms: 1_000,
-            twin: Twin::default(),
-            chance: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1,
+            twin: DemoService::default(),
+            random_state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1,
             calls: VecDeque::new(),
             sleeping: BTreeMap::new(),
         };
         for text in machines {
             let (tenant, text) = (TENANT.into(), text.clone());
-            world.apply(Command::Define { tenant, text }).unwrap();
+            harness.apply(Command::Define { tenant, text }).unwrap();
         }
-        world
+        harness
     }
 
     fn apply(&mut self, command: Command) -> Result<(), Refused> {
@@ -140,24 +142,24 @@ impl World {
 
     /// Returns a number between 0 and 1, like Java's `Math.random`.
     fn random(&mut self) -> f64 {
-        self.chance ^= self.chance << 13;
-        self.chance ^= self.chance >> 7;
-        self.chance ^= self.chance << 17;
-        (self.chance >> 11) as f64 / (1_u64 << 53) as f64
+        self.random_state ^= self.random_state << 13;
+        self.random_state ^= self.random_state >> 7;
+        self.random_state ^= self.random_state << 17;
+        (self.random_state >> 11) as f64 / (1_u64 << 53) as f64
     }
 
     /// Handles a call as Seata's `DemoService.java` does.
-    fn answer(&mut self, call: &Call) {
+    fn handle_call(&mut self, call: &Call) {
         let method = call.service.method.to_string();
         let input = call.args.first().cloned().unwrap_or_default();
-        let mut outcome = self.twin.answer(call);
+        let mut outcome = self.twin.respond(call);
         let bound = if method.starts_with("compensate") {
             0.8
         } else {
             0.5
         };
         if input["throwExceptionRandomly"] == "true" && self.random() > bound {
-            outcome = Outcome::Exception(demo(&format!("{method} execute failed")));
+            outcome = Outcome::Exception(demo_exception(&format!("{method} execute failed")));
         }
         let takes_ms = input["sleepTime"].as_u64().unwrap_or(0);
         self.sleeping
@@ -165,17 +167,17 @@ impl World {
     }
 
     /// Runs until `until_ms` or until the condition is true.
-    fn live(&mut self, until_ms: u64, is_so: impl Fn(&Sagas) -> bool) -> bool {
+    fn run_until(&mut self, until_ms: u64, is_reached: impl Fn(&Sagas) -> bool) -> bool {
         loop {
             while let Some(call) = self.calls.pop_front() {
-                self.answer(&call);
+                self.handle_call(&call);
             }
-            if is_so(&self.sagas) {
+            if is_reached(&self.sagas) {
                 return true;
             }
-            let answered_ms = self.sleeping.keys().next().map(|(at_ms, _)| *at_ms);
+            let response_ms = self.sleeping.keys().next().map(|(at_ms, _)| *at_ms);
             let due_ms = self.sagas.due_ms();
-            let next_ms = answered_ms.into_iter().chain(due_ms).min();
+            let next_ms = response_ms.into_iter().chain(due_ms).min();
             let Some(next_ms) = next_ms.filter(|next_ms| *next_ms <= until_ms) else {
                 self.now_ms = self.now_ms.max(until_ms);
                 return false;
@@ -191,11 +193,11 @@ impl World {
     }
 
     /// Runs until all sagas have stopped. Like Seata's caller, it does not wait for recovery.
-    fn until_stopped(&mut self) {
-        let is_over = self.live(self.now_ms + WAIT_TIMEOUT_MS, |sagas| {
+    fn run_until_stopped(&mut self) {
+        let has_stopped = self.run_until(self.now_ms + WAIT_TIMEOUT_MS, |sagas| {
             sagas.iter().all(|saga| !saga.is_running)
         });
-        assert!(is_over);
+        assert!(has_stopped);
     }
 
     fn saga(&self) -> &Saga {
@@ -205,7 +207,7 @@ impl World {
 
 /// Returns the global status that Seata's coordinator would have
 /// (`DbAndReportTcStateLogStore.reportTransactionFinished`).
-fn global(saga: &Saga) -> &'static str {
+fn global_status(saga: &Saga) -> &'static str {
     match &saga.recovery {
         None => "Finished",
         Some(recovery) if recovery.is_forward => "CommitRetrying",
@@ -214,22 +216,22 @@ fn global(saga: &Saga) -> &'static str {
 }
 
 /// Runs one operation and checks its assertions.
-fn run(world: &mut World, row: &Row, step: &Step) -> Result<(), String> {
+fn run_step(harness: &mut SeataHarness, row: &SeataTest, step: &Step) -> Result<(), String> {
     let id = || "saga-1".to_owned();
     if let Some(id) = &step.unknown {
-        return match world.sagas.get(id) {
+        return match harness.sagas.get(id) {
             None => Ok(()),
             Some(_) => Err(format!("{id} is known")),
         };
     }
     if let Some(params) = &step.start {
-        let first = 1 + world
+        let first = 1 + harness
             .sagas
             .iter()
-            .filter(|one| one.parent.is_none())
+            .filter(|item| item.parent.is_none())
             .count();
         for number in 0..step.times as usize {
-            let started = world.apply(Command::Start {
+            let started = harness.apply(Command::Start {
                 id: format!("saga-{}", first + number).into(),
                 machine: row.machine.as_deref().unwrap().into(),
                 tenant: TENANT.into(),
@@ -242,26 +244,30 @@ fn run(world: &mut World, row: &Row, step: &Step) -> Result<(), String> {
                 (other, _) => return Err(format!("start: {other:?}")),
             }
         }
-        world.until_stopped();
+        harness.run_until_stopped();
     }
     let saga = id();
     if let Some(params) = step.forward.clone() {
         let skip = false;
         let command = Command::Forward { saga, params, skip };
-        world.apply(command).map_err(|why| why.to_string())?;
-        world.until_stopped();
+        harness
+            .apply(command)
+            .map_err(|reason| reason.to_string())?;
+        harness.run_until_stopped();
     } else if let Some(params) = step.compensate.clone() {
         let command = Command::Compensate { saga, params };
-        world.apply(command).map_err(|why| why.to_string())?;
-        world.until_stopped();
+        harness
+            .apply(command)
+            .map_err(|reason| reason.to_string())?;
+        harness.run_until_stopped();
     }
     if let Some(wait_ms) = step.wait_ms {
-        world.live(world.now_ms + wait_ms, |_| false);
+        harness.run_until(harness.now_ms + wait_ms, |_| false);
     }
     if let Some(until) = &step.until {
-        let is_so = |sagas: &Sagas| {
+        let is_reached = |sagas: &Sagas| {
             let saga = sagas.get("saga-1").unwrap();
-            let done = saga.status == Status::Succeeded && global(saga) == "Finished";
+            let done = saga.status == Status::Succeeded && global_status(saga) == "Finished";
             let undone = saga.compensation == Some(Status::Succeeded);
             !saga.is_running
                 && match until.as_str() {
@@ -271,47 +277,53 @@ fn run(world: &mut World, row: &Row, step: &Step) -> Result<(), String> {
                     other => panic!("{other}"),
                 }
         };
-        if !world.live(world.now_ms + WAIT_TIMEOUT_MS, is_so) {
+        if !harness.run_until(harness.now_ms + WAIT_TIMEOUT_MS, is_reached) {
             return Err(format!("never {until}"));
         }
     }
     if step.times > 1 {
-        let bad = world.sagas.iter().find(|saga| {
+        let failed = harness.sagas.iter().find(|saga| {
             saga.exception
                 .as_ref()
                 .is_some_and(|exception| exception.code.is_some())
         });
-        return bad.map_or(Ok(()), |saga| Err(format!("{:?}", saga.exception)));
+        return failed.map_or(Ok(()), |saga| Err(format!("{:?}", saga.exception)));
     }
-    check(world, row, step)
+    check_assertions(harness, row, step)
 }
 
-fn check(world: &World, row: &Row, step: &Step) -> Result<(), String> {
-    let saga = world.saga();
-    let mut wrong = Vec::new();
-    let mut same = |what: &str, theirs: String, ours: String| {
-        if theirs != ours {
-            wrong.push(format!("{what}: Java asserts {theirs}, here it is {ours}"));
+fn check_assertions(harness: &SeataHarness, row: &SeataTest, step: &Step) -> Result<(), String> {
+    let saga = harness.saga();
+    let mut mismatches = Vec::new();
+    let mut compare = |label: &str, expected: String, actual: String| {
+        if expected != actual {
+            mismatches.push(format!(
+                "{label}: Java asserts {expected}, here it is {actual}"
+            ));
         }
     };
     let status = saga.status.name();
-    if let Some(theirs) = &step.status {
-        same("status", theirs.clone(), status.into());
+    if let Some(expected) = &step.status {
+        compare("status", expected.clone(), status.into());
     }
-    if let Some(theirs) = &step.statuses {
-        let is_one = theirs.iter().any(|one| one == status);
-        same(
+    if let Some(expected) = &step.statuses {
+        let is_listed = expected.iter().any(|item| item == status);
+        compare(
             "status",
-            format!("one of {theirs:?}: true"),
-            format!("one of {theirs:?}: {is_one}"),
+            format!("one of {expected:?}: true"),
+            format!("one of {expected:?}: {is_listed}"),
         );
     }
-    if let Some(theirs) = &step.compensation {
-        let ours = saga.compensation.map(Status::name);
-        same("compensation", format!("{theirs:?}"), format!("{ours:?}"));
+    if let Some(expected) = &step.compensation {
+        let actual = saga.compensation.map(Status::name);
+        compare(
+            "compensation",
+            format!("{expected:?}"),
+            format!("{actual:?}"),
+        );
     }
     if step.exception {
-        same(
+        compare(
             "exception",
             "true".into(),
             saga.exception.is_some().to_string(),
@@ -321,71 +333,75 @@ fn check(world: &World, row: &Row, step: &Step) -> Result<(), String> {
     let code = code.map(|code| format!("{code:?}"));
     if row.timeout_ms.is_none() {
         // Seata's timeout tests accept the exception as a result.
-        same("throws", format!("{:?}", step.throws), format!("{code:?}"));
+        compare("throws", format!("{:?}", step.throws), format!("{code:?}"));
     }
-    if let Some(theirs) = step.states {
-        same("states", theirs.to_string(), saga.records.len().to_string());
+    if let Some(expected) = step.states {
+        compare(
+            "states",
+            expected.to_string(),
+            saga.records.len().to_string(),
+        );
     }
-    if let Some(theirs) = &step.global {
-        same("global", theirs.clone(), global(saga).into());
+    if let Some(expected) = &step.global {
+        compare("global", expected.clone(), global_status(saga).into());
     }
     let vars = Value::Object(saga.vars.to_map());
     for name in &step.present {
-        let is_there = vars.get(name).is_some_and(|value| !value.is_null());
-        same(name, "true".into(), is_there.to_string());
+        let is_present = vars.get(name).is_some_and(|value| !value.is_null());
+        compare(name, "true".into(), is_present.to_string());
     }
-    for (pointer, theirs) in &step.values {
-        let ours = vars.pointer(pointer).unwrap_or(&Value::Null);
-        same(pointer, theirs.to_string(), ours.to_string());
+    for (pointer, expected) in &step.values {
+        let actual = vars.pointer(pointer).unwrap_or(&Value::Null);
+        compare(pointer, expected.to_string(), actual.to_string());
     }
     if step.business_key_of_first {
-        let machine = world.sagas.machine(saga.machine).unwrap();
+        let machine = harness.sagas.machine(saga.machine).unwrap();
         let first = &saga.records[0];
         let name = format!("{}_business_key_", first.name(machine));
-        let ours = vars[&name].as_str();
-        same(
+        let actual = vars[&name].as_str();
+        compare(
             "business key",
             "true".into(),
             first.business_key.is_some().to_string(),
         );
-        same(
+        compare(
             &name,
             format!("{:?}", first.business_key.as_deref()),
-            format!("{ours:?}"),
+            format!("{actual:?}"),
         );
     }
     if let Some(key) = &step.business_key {
-        let mut all = world.sagas.iter();
-        let found = all.find(|saga| saga.business_key.as_deref() == Some(key.as_str()));
-        same(
+        let mut sagas = harness.sagas.iter();
+        let found = sagas.find(|saga| saga.business_key.as_deref() == Some(key.as_str()));
+        compare(
             "by business key",
             saga.id.to_string(),
             found.unwrap().id.to_string(),
         );
     }
-    if wrong.is_empty() {
+    if mismatches.is_empty() {
         Ok(())
     } else {
-        Err(wrong.join("; "))
+        Err(mismatches.join("; "))
     }
 }
 
 #[test]
 #[ignore = "needs SEATA_SAGA_CONFORMANCE"]
-fn seatas_own_tests_hold() {
-    let machines = conformance();
-    let rows: Vec<Row> = include_str!("data/seata-tests.jsonl")
+fn seata_engine_tests_pass() {
+    let machines = engine_test_definitions();
+    let rows: Vec<SeataTest> = include_str!("data/seata-tests.jsonl")
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
-    let (mut held, mut wrong, mut none) = (0, Vec::new(), Vec::new());
+    let (mut passed, mut mismatches, mut not_applicable) = (0, Vec::new(), Vec::new());
     for row in &rows {
-        if let Some(why) = &row.not {
-            none.push(format!("{}.{}: {why}", row.class, row.test));
+        if let Some(reason) = &row.not {
+            not_applicable.push(format!("{}.{}: {reason}", row.class, row.test));
             continue;
         }
         let coordinated = row.class == "db.StateMachineDBTests";
-        let mut is_fine = true;
+        let mut has_passed = true;
         for (number, case) in row.cases.iter().enumerate() {
             for seed in 0..if row.random { SEEDS } else { 1 } {
                 let default = Config::default();
@@ -397,12 +413,12 @@ fn seatas_own_tests_hold() {
                         .unwrap_or(default.transaction_timeout_ms),
                     ..default
                 };
-                let mut world = World::new(&machines, config, seed);
+                let mut harness = SeataHarness::new(&machines, config, seed);
                 for step in case {
-                    if let Err(why) = run(&mut world, row, step) {
-                        is_fine = false;
-                        wrong.push(format!(
-                            "{}.{} case {number} seed {seed}: {why}",
+                    if let Err(reason) = run_step(&mut harness, row, step) {
+                        has_passed = false;
+                        mismatches.push(format!(
+                            "{}.{} case {number} seed {seed}: {reason}",
                             row.class, row.test
                         ));
                         break;
@@ -410,30 +426,30 @@ fn seatas_own_tests_hold() {
                 }
             }
         }
-        held += usize::from(is_fine);
+        passed += usize::from(has_passed);
     }
     let disabled = rows.iter().filter(|row| row.disabled.is_some()).count();
     println!(
-        "{held} of {} hold, {disabled} of them are disabled in Seata",
+        "{passed} of {} hold, {disabled} of them are disabled in Seata",
         rows.len()
     );
-    println!("none here: {}", none.join("\n"));
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    println!("none here: {}", not_applicable.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
     // 91 with `@Test`, and one that is disabled without it.
-    assert_eq!((rows.len(), disabled, none.len()), (92, 11, 1));
-    assert_eq!(held, 91);
+    assert_eq!((rows.len(), disabled, not_applicable.len()), (92, 11, 1));
+    assert_eq!(passed, 91);
 }
 
 /// The saga definitions that the tests of Seata's engine use.
-fn conformance() -> Vec<String> {
+fn engine_test_definitions() -> Vec<String> {
     let entries = fs::read_dir(crate::histories::conformance_directory()).unwrap();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     // The other files belong to Seata's parser tests and reuse some names.
-    let is_of_engine = |path: &PathBuf| {
+    let is_engine_test = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         name.starts_with("simple_statelang") || name.starts_with("designer_")
     };
-    paths.retain(is_of_engine);
+    paths.retain(is_engine_test);
     paths.sort();
     paths
         .iter()

@@ -26,7 +26,7 @@ pub fn fuzz_jobs(data: &[u8]) {
 }
 
 /// Returns typical inputs of [`fuzz_jobs`].
-pub fn seeds() -> Vec<Vec<u8>> {
+pub fn job_seeds() -> Vec<Vec<u8>> {
     let seeds = [
         "0/5 1-7/2,9 22-2 L-3W,15W JAN-MAR ? 2027-2030/2",
         "*/5 0 99 ? 1,11 FRI#3",
@@ -48,7 +48,7 @@ mod tests {
             seed in 0..5_usize,
             changes in prop::collection::vec((any::<Index>(), 32..127_u8), 0..4),
         ) {
-            let mut data = super::seeds().swap_remove(seed);
+            let mut data = super::job_seeds().swap_remove(seed);
             for (position, byte) in changes {
                 *position.get_mut(&mut data) = byte;
             }

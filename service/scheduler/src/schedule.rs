@@ -8,7 +8,7 @@ use crate::cron::{Cron, CronError};
 use crate::state::{Command, LATE_MS, Misfire};
 
 /// Number of due times computed per plan.
-const PLANNED: usize = 32;
+const TIMES_PER_PLAN: usize = 32;
 /// Minimum period or delay of a schedule, in milliseconds.
 const PERIOD_MS_MIN: u64 = 100;
 const PERIOD_MS_MAX: u64 = 100 * 366 * 24 * 3_600_000;
@@ -30,11 +30,14 @@ pub struct Schedule {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay_ms: Option<u64>,
     /// Single due time, in milliseconds since the Unix epoch. An RFC 3339 string is also accepted.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "time")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "deserialize_time"
+    )]
     pub at: Option<u64>,
 }
 
-fn time<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
+fn deserialize_time<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
     enum Time {
@@ -105,8 +108,8 @@ impl Timing {
         match self {
             // A fixed rate keeps its phase.
             Self::Every(period_ms) if after_ms < now_ms => {
-                let beats = (now_ms - after_ms) / period_ms + 1;
-                after_ms.checked_add(beats * period_ms)
+                let periods = (now_ms - after_ms) / period_ms + 1;
+                after_ms.checked_add(periods * period_ms)
             }
             _ => self.next(after_ms.max(now_ms)),
         }
@@ -163,21 +166,21 @@ pub struct PlanRequest {
 impl PlanRequest {
     /// Computes the due times. Only the first missed time is reported, unless the misfire policy
     /// runs all of them.
-    pub fn answer(&self) -> Command {
+    pub fn compute_plan(&self) -> Command {
         let (mut missed_ms, mut times) = (None, Vec::new());
         match self.schedule.timing() {
             Ok(timing) => {
                 let mut next = timing.next(self.after_ms);
-                let late = self.now_ms.saturating_sub(LATE_MS);
+                let late_before_ms = self.now_ms.saturating_sub(LATE_MS);
                 if let Some(first) = next
-                    && first < late
+                    && first < late_before_ms
                     && self.misfire != Misfire::FireAll
                 {
                     missed_ms = Some(first);
-                    next = timing.next_from(self.after_ms, late - 1);
+                    next = timing.next_from(self.after_ms, late_before_ms - 1);
                 }
                 while let Some(due) = next
-                    && times.len() < PLANNED
+                    && times.len() < TIMES_PER_PLAN
                 {
                     times.push(due);
                     next = timing.next(due);
@@ -193,7 +196,7 @@ impl PlanRequest {
             version: self.version,
             after_ms: self.after_ms,
             missed_ms,
-            is_over: times.len() < PLANNED,
+            is_over: times.len() < TIMES_PER_PLAN,
             times,
             now_ms: self.now_ms,
         }

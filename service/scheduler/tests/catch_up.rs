@@ -3,63 +3,63 @@
 use diwan_scheduler::state::{Block, Command, Misfire, Route, RunState, Spec};
 use serde_json::json;
 
-use crate::migration::{job, resume, run_for};
-use crate::workflows::steps;
-use crate::world::{BEGINNING_MS, World};
+use crate::harness::{START_MS, SchedulerHarness};
+use crate::migration::{imported_job, resume_poll_from, run_for};
+use crate::workflows::parse_steps;
 
 /// Resumes the job `poll` from a time since which it was due three times.
-fn catch_up(world: &mut World, spec: Spec) {
-    world.set(Spec {
-        schedule: job(1, "poll").spec.schedule,
+fn resume_with_past_due_times(harness: &mut SchedulerHarness, spec: Spec) {
+    harness.put_poll_job(Spec {
+        schedule: imported_job(1, "poll").spec.schedule,
         ..spec
     });
-    world.apply(Command::Pause("poll".into())).unwrap();
-    world.sleep(31_000);
-    resume(world, BEGINNING_MS + 10_000).unwrap();
-    run_for(world, 0);
+    harness.apply(Command::Pause("poll".into())).unwrap();
+    harness.advance_time(31_000);
+    resume_poll_from(harness, START_MS + 10_000).unwrap();
+    run_for(harness, 0);
 }
 
 /// Returns whether each unfinished run waits for the earlier ones.
-fn waiting_flags(world: &World) -> Vec<bool> {
-    let open = world.state.runs(0).filter(|run| run.state.is_open());
-    open.map(|run| world.state.waits_for_catch_up(run))
+fn waiting_flags(harness: &SchedulerHarness) -> Vec<bool> {
+    let open = harness.state.runs(0).filter(|run| run.state.is_open());
+    open.map(|run| harness.state.waits_for_catch_up(run))
         .collect()
 }
 
 #[test]
-fn the_strategy_applies_again_after_the_last_past_due_time() {
+fn block_strategy_applies_again_after_catching_up() {
     for (block, route) in [
         (Block::DiscardLater, Route::First),
         (Block::CoverEarly, Route::First),
         (Block::SerialExecution, Route::Busyover),
     ] {
-        let mut world = World::new(Misfire::DoNothing);
-        catch_up(
-            &mut world,
+        let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+        resume_with_past_due_times(
+            &mut harness,
             Spec {
                 block,
                 route,
                 ..Spec::default()
             },
         );
-        run_for(&mut world, 10);
-        assert_eq!(waiting_flags(&world), [true; 4]);
+        run_for(&mut harness, 10);
+        assert_eq!(waiting_flags(&harness), [true; 4]);
 
-        for run in &world.runs()[..3] {
-            world.succeed(run.id);
+        for run in &harness.runs()[..3] {
+            harness.report_success(run.id);
         }
-        assert_eq!(waiting_flags(&world), [false]);
+        assert_eq!(waiting_flags(&harness), [false]);
     }
 }
 
 #[test]
-fn missed_times_their_retries_and_their_children_wait_from_version_4_on() {
+fn catch_up_runs_retries_and_children_wait_from_version_4() {
     for version in [3, 4] {
-        let mut world = World::new(Misfire::FireAll);
-        world.version = version;
+        let mut harness = SchedulerHarness::new(Misfire::FireAll);
+        harness.version = version;
         let block = Block::CoverEarly;
-        world
-            .define(
+        harness
+            .put_job(
                 "child",
                 Spec {
                     block,
@@ -67,29 +67,29 @@ fn missed_times_their_retries_and_their_children_wait_from_version_4_on() {
                 },
             )
             .unwrap();
-        world.set(Spec {
+        harness.put_poll_job(Spec {
             block,
             retries: 1,
             children: vec!["child".into()],
-            ..(*world.job().spec()).clone()
+            ..(*harness.poll_job().spec()).clone()
         });
 
-        world.sleep(27_000);
-        let runs = world.runs();
-        world.succeed(runs[0].id);
-        world.end(runs[1].id, 500);
+        harness.advance_time(27_000);
+        let runs = harness.runs();
+        harness.report_success(runs[0].id);
+        harness.report_result(runs[1].id, 500);
 
-        assert_eq!(waiting_flags(&world), [version == 4; 2]);
+        assert_eq!(waiting_flags(&harness), [version == 4; 2]);
     }
 }
 
 #[test]
 fn a_workflow_that_discards_later_runs_catches_up_one_at_a_time() {
-    let mut world = World::new(Misfire::DoNothing);
-    world.define("work", Spec::default()).unwrap();
-    let steps = steps(json!([{ "name": "only", "job": "work" }])).into();
-    catch_up(
-        &mut world,
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    harness.put_job("work", Spec::default()).unwrap();
+    let steps = parse_steps(json!([{ "name": "only", "job": "work" }])).into();
+    resume_with_past_due_times(
+        &mut harness,
         Spec {
             steps,
             block: Block::DiscardLater,
@@ -97,46 +97,49 @@ fn a_workflow_that_discards_later_runs_catches_up_one_at_a_time() {
         },
     );
 
-    let runs = world.runs();
+    let runs = harness.runs();
     assert_eq!(runs.len(), 3);
     for (index, run) in runs.iter().enumerate() {
         for pending in &runs[index..] {
-            world.apply(Command::Begin(pending.id)).unwrap();
+            harness.apply(Command::Begin(pending.id)).unwrap();
         }
-        assert_eq!(world.state.job("work").unwrap().open, 1);
+        assert_eq!(harness.state.job("work").unwrap().open, 1);
 
-        world.succeed(world.state.open_step_runs(run.id)[0].id);
-        assert_eq!(world.state.run(run.id).unwrap().state, RunState::Succeeded);
+        harness.report_success(harness.state.open_step_runs(run.id)[0].id);
+        assert_eq!(
+            harness.state.run(run.id).unwrap().state,
+            RunState::Succeeded
+        );
     }
 }
 
 #[test]
-fn a_pause_holds_the_past_due_times_of_a_workflow_and_a_deletion_cancels_them() {
-    let mut world = World::new(Misfire::DoNothing);
-    world.define("work", Spec::default()).unwrap();
-    let steps = steps(json!([{ "name": "only", "job": "work" }])).into();
-    catch_up(
-        &mut world,
+fn pause_holds_workflow_catch_up_runs_and_deletion_cancels_them() {
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    harness.put_job("work", Spec::default()).unwrap();
+    let steps = parse_steps(json!([{ "name": "only", "job": "work" }])).into();
+    resume_with_past_due_times(
+        &mut harness,
         Spec {
             steps,
             block: Block::DiscardLater,
             ..Spec::default()
         },
     );
-    let runs = world.runs();
+    let runs = harness.runs();
 
-    world.apply(Command::Pause("poll".into())).unwrap();
-    world.apply(Command::Begin(runs[0].id)).unwrap();
-    assert_eq!(world.state.job("work").unwrap().runs, 0);
+    harness.apply(Command::Pause("poll".into())).unwrap();
+    harness.apply(Command::Begin(runs[0].id)).unwrap();
+    assert_eq!(harness.state.job("work").unwrap().runs, 0);
 
-    world.apply(Command::Resume("poll".into())).unwrap();
-    world.apply(Command::Begin(runs[0].id)).unwrap();
-    world.apply(Command::Remove("poll".into())).unwrap();
-    world.succeed(world.state.open_step_runs(runs[0].id)[0].id);
+    harness.apply(Command::Resume("poll".into())).unwrap();
+    harness.apply(Command::Begin(runs[0].id)).unwrap();
+    harness.apply(Command::Remove("poll".into())).unwrap();
+    harness.report_success(harness.state.open_step_runs(runs[0].id)[0].id);
 
     assert_eq!(
-        world.state.run(runs[0].id).unwrap().state,
+        harness.state.run(runs[0].id).unwrap().state,
         RunState::Succeeded
     );
-    assert_eq!(world.state.open(), 0);
+    assert_eq!(harness.state.open_run_count(), 0);
 }

@@ -9,49 +9,63 @@ use diwan_scheduler::Cron;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-fn fires(zone: &str, after: &str, expression: &str, count: usize) -> String {
+fn format_fire_times(zone: &str, after: &str, expression: &str, count: usize) -> String {
     let Ok(cron) = expression.parse::<Cron>() else {
         return "refused".into();
     };
     let zone = TimeZone::get(zone).unwrap();
     let mut after: Timestamp = after.parse().unwrap();
-    let mut fires = Vec::new();
-    while fires.len() < count {
+    let mut fire_times = Vec::new();
+    while fire_times.len() < count {
         // Quartz looks a hundred years ahead.
         let next = cron.next(after, &zone);
         let Some(next) = next.filter(|next| zone.to_datetime(*next).year() <= 2126) else {
-            fires.push(if fires.is_empty() { "never" } else { "end" }.to_owned());
+            fire_times.push(
+                if fire_times.is_empty() {
+                    "never"
+                } else {
+                    "end"
+                }
+                .to_owned(),
+            );
             break;
         };
-        fires.push(next.to_string());
+        fire_times.push(next.to_string());
         after = next;
     }
-    fires.join(" ")
+    fire_times.join(" ")
 }
 
 #[test]
-fn expressions_fire_as_quartz_says_or_better() {
+fn fire_times_match_quartz_except_for_its_known_bugs() {
     let data = [
         include_str!("cron/quartz.tsv"),
         include_str!("cron/dst.tsv"),
     ];
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let mut compared = 0;
     for line in data.iter().flat_map(|data| data.lines()) {
-        let [zone, after, expression, quartz, right] = line.split('\t').collect::<Vec<_>>()[..]
+        let [zone, after, expression, quartz, expected] = line.split('\t').collect::<Vec<_>>()[..]
         else {
             panic!("{line}");
         };
-        let right = match right {
+        let expected = match expected {
             "=" | "any" => quartz,
-            right => right,
+            expected => expected,
         };
         compared += 1;
-        let ours = fires(zone, after, expression, 8);
-        if ours != right {
-            wrong.push(format!("{zone} {after} {expression}\n  {ours}\n  {right}"));
+        let actual = format_fire_times(zone, after, expression, 8);
+        if actual != expected {
+            mismatches.push(format!(
+                "{zone} {after} {expression}\n  {actual}\n  {expected}"
+            ));
         }
     }
     assert!(compared > 350, "{compared}");
-    assert!(wrong.is_empty(), "{}\n{}", wrong.len(), wrong.join("\n"));
+    assert!(
+        mismatches.is_empty(),
+        "{}\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
 }

@@ -3,10 +3,10 @@
 use diwan_scheduler::state::{Command, ImportedJob, Misfire, Spec};
 use serde_json::json;
 
-use crate::migration::{import, job};
-use crate::snapshots::restored;
-use crate::workflows::steps;
-use crate::world::{BEGINNING_MS, World};
+use crate::harness::{START_MS, SchedulerHarness};
+use crate::migration::{import_jobs, imported_job};
+use crate::snapshots::snapshot_round_trip;
+use crate::workflows::parse_steps;
 
 fn parent_of(child: &str) -> Spec {
     Spec {
@@ -16,76 +16,76 @@ fn parent_of(child: &str) -> Spec {
 }
 
 fn imported_parent(id: i32, name: &str, child: &str) -> ImportedJob {
-    let mut parent = job(id, name);
+    let mut parent = imported_job(id, name);
     parent.spec.children = vec![child.into()];
     parent
 }
 
 #[test]
-fn a_link_ends_with_its_child_from_version_4_on() {
+fn deleting_a_child_removes_its_link_from_version_4() {
     for (version, child_runs) in [(3, 2), (4, 0)] {
-        let mut world = World::new(Misfire::DoNothing);
-        world.version = version;
-        world.create("clean up", Spec::default());
-        world.create("settle", parent_of("clean up"));
-        let earlier = world.trigger("settle");
-        world.state = restored(&world.state, |snapshot| snapshot).0;
+        let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+        harness.version = version;
+        harness.create_xxl_job("clean up", Spec::default());
+        harness.create_xxl_job("settle", parent_of("clean up"));
+        let earlier = harness.trigger("settle");
+        harness.state = snapshot_round_trip(&harness.state, |snapshot| snapshot).0;
 
-        world.apply(Command::Remove("clean up".into())).unwrap();
-        let other = world.create("clean up", Spec::default());
-        let later = world.trigger("settle");
-        world.succeed(earlier);
-        world.succeed(later);
+        harness.apply(Command::Remove("clean up".into())).unwrap();
+        let replacement = harness.create_xxl_job("clean up", Spec::default());
+        let later = harness.trigger("settle");
+        harness.report_success(earlier);
+        harness.report_success(later);
 
-        assert_eq!(world.state.job(&other).unwrap().runs, child_runs);
+        assert_eq!(harness.state.job(&replacement).unwrap().runs, child_runs);
     }
 }
 
 #[test]
-fn only_a_job_that_a_user_names_takes_over_a_dangling_link() {
-    let mut world = World::new(Misfire::DoNothing);
+fn only_a_user_named_job_takes_over_a_dangling_link() {
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
     let workflow = Spec {
-        steps: steps(json!([{ "name": "only", "job": "step" }])).into(),
+        steps: parse_steps(json!([{ "name": "only", "job": "step" }])).into(),
         ..Spec::default()
     };
-    world.define("child", Spec::default()).unwrap();
-    world.define("step", Spec::default()).unwrap();
-    world.define("parent", parent_of("child")).unwrap();
-    world.define("flow", workflow).unwrap();
+    harness.put_job("child", Spec::default()).unwrap();
+    harness.put_job("step", Spec::default()).unwrap();
+    harness.put_job("parent", parent_of("child")).unwrap();
+    harness.put_job("flow", workflow).unwrap();
 
     for name in ["child", "step"] {
-        world.apply(Command::Remove(name.into())).unwrap();
-        assert_ne!(world.create(name, Spec::default()), name);
+        harness.apply(Command::Remove(name.into())).unwrap();
+        assert_ne!(harness.create_xxl_job(name, Spec::default()), name);
     }
 
-    world.define("child", Spec::default()).unwrap();
-    let run = world.trigger("parent");
-    world.succeed(run);
-    assert_eq!(world.state.job("child").unwrap().runs, 1);
+    harness.put_job("child", Spec::default()).unwrap();
+    let run = harness.trigger("parent");
+    harness.report_success(run);
+    assert_eq!(harness.state.job("child").unwrap().runs, 1);
 }
 
 #[test]
 fn a_repeated_import_follows_ids_through_swapped_descriptions_and_links() {
-    let mut world = World::new(Misfire::DoNothing);
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
     // The ID 1 is in use, so this job becomes job 8.
-    import(
-        &mut world,
-        &[imported_parent(1, "a", "b"), job(7, "b")],
+    import_jobs(
+        &mut harness,
+        &[imported_parent(1, "a", "b"), imported_job(7, "b")],
         true,
     )
     .unwrap();
-    world.state = restored(&world.state, |snapshot| snapshot).0;
+    harness.state = snapshot_round_trip(&harness.state, |snapshot| snapshot).0;
 
-    import(
-        &mut world,
-        &[imported_parent(7, "a", "b"), job(1, "b")],
+    import_jobs(
+        &mut harness,
+        &[imported_parent(7, "a", "b"), imported_job(1, "b")],
         false,
     )
     .unwrap();
 
-    let parent = world.state.job_by_id(7).unwrap();
-    let child = world.state.job_by_id(8).unwrap();
-    assert_eq!(world.state.job_count(), 3);
+    let parent = harness.state.job_by_id(7).unwrap();
+    let child = harness.state.job_by_id(8).unwrap();
+    assert_eq!(harness.state.job_count(), 3);
     assert_eq!([parent.description(), child.description()], ["a", "b"]);
     assert_eq!(parent.spec().children, [child.name()]);
 }
@@ -104,26 +104,26 @@ fn an_import_replaces_only_the_same_job() {
             (7, "report", "bank", 61_000, false),
             (9, "report", "bank", 61_000, false),
         ] {
-            let mut world = World::new(Misfire::DoNothing);
-            world.version = version;
+            let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+            harness.version = version;
             let first = ImportedJob {
-                created_ms: BEGINNING_MS,
-                ..job(7, "report")
+                created_ms: START_MS,
+                ..imported_job(7, "report")
             };
-            import(&mut world, &[first], false).unwrap();
+            import_jobs(&mut harness, &[first], false).unwrap();
 
-            world.version = 4;
-            let mut second = job(id, name);
-            second.created_ms = BEGINNING_MS + created_later_ms;
+            harness.version = 4;
+            let mut second = imported_job(id, name);
+            second.created_ms = START_MS + created_later_ms;
             second.spec.app = app.into();
             second.spec.handler = "second".into();
             for _ in 0..2 {
-                import(&mut world, &[second.clone()], true).unwrap();
+                import_jobs(&mut harness, &[second.clone()], true).unwrap();
             }
 
-            let is_replaced = world.state.job_by_id(7).unwrap().handler() == "second";
+            let is_replaced = harness.state.job_by_id(7).unwrap().handler() == "second";
             assert_eq!(is_replaced, is_same, "{second:?}");
-            assert_eq!(world.state.job_count(), if is_same { 2 } else { 3 });
+            assert_eq!(harness.state.job_count(), if is_same { 2 } else { 3 });
         }
     }
 }

@@ -3,51 +3,54 @@
 use diwan_scheduler::Schedule;
 use diwan_scheduler::state::{Command, Misfire, OPEN_MAX, RunState, Spec};
 
-use crate::world::{BEGINNING_MS, World};
+use crate::harness::{START_MS, SchedulerHarness};
 
 #[test]
-fn what_was_missed_is_counted_or_runs_once_or_runs_each() {
+fn missed_due_times_follow_the_misfire_policy() {
     for (misfire, dues, missed) in [
         (Misfire::DoNothing, vec![1, 361], 1),
         (Misfire::FireOnceNow, vec![1, 2, 361], 0),
         (Misfire::FireAll, (1..=361).collect(), 0),
     ] {
-        let mut world = World::new(misfire);
-        world.sleep(10_000);
-        world.sleep(3_600_000);
+        let mut harness = SchedulerHarness::new(misfire);
+        harness.advance_time(10_000);
+        harness.advance_time(3_600_000);
         assert_eq!(
-            (world.dues(), world.job().missed()),
+            (harness.due_periods(), harness.poll_job().missed()),
             (dues, missed),
             "{misfire:?}"
         );
         // The fixed rate keeps its phase.
-        world.sleep(10_000);
-        assert_eq!(world.dues().last(), Some(&362));
+        harness.advance_time(10_000);
+        assert_eq!(harness.due_periods().last(), Some(&362));
     }
 }
 
 #[test]
-fn what_is_a_little_late_is_not_missed() {
-    let mut world = World::new(Misfire::DoNothing);
-    world.sleep(14_900);
-    assert_eq!((world.dues(), world.job().missed()), (vec![1], 0));
+fn slightly_late_due_time_is_not_missed() {
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    harness.advance_time(14_900);
+    assert_eq!(
+        (harness.due_periods(), harness.poll_job().missed()),
+        (vec![1], 0)
+    );
 }
 
 #[test]
-fn a_job_whose_runs_do_not_end_is_held_up_and_goes_on() {
+fn job_waits_at_the_open_run_limit_and_continues_when_runs_end() {
     for misfire in [Misfire::FireAll, Misfire::DoNothing, Misfire::FireOnceNow] {
-        let mut world = World::new(misfire);
+        let mut harness = SchedulerHarness::new(misfire);
         for _ in 0..OPEN_MAX + 100 {
-            world.sleep(10_000);
+            harness.advance_time(10_000);
         }
-        let open = world.runs();
+        let open = harness.runs();
         assert!(open.iter().all(|run| run.state == RunState::Decided));
         assert!((OPEN_MAX..=OPEN_MAX + 1).contains(&(open.len() as u32)));
         for run in open {
-            world.succeed(run.id);
+            harness.report_success(run.id);
         }
-        world.sleep(10_000);
-        let dues = world.dues();
+        harness.advance_time(10_000);
+        let dues = harness.due_periods();
         assert_eq!(
             dues.last(),
             Some(&(u64::from(OPEN_MAX) + 101)),
@@ -61,40 +64,40 @@ fn a_job_whose_runs_do_not_end_is_held_up_and_goes_on() {
 }
 
 #[test]
-fn a_week_off_with_a_million_due_times_stays_bounded() {
+fn catching_up_on_a_million_missed_due_times_is_bounded() {
     const WEEK_MS: u64 = 7 * 24 * 3_600_000;
     for (misfire, count) in [
         (Misfire::DoNothing, 0),
         (Misfire::FireOnceNow, 1),
         (Misfire::FireAll, OPEN_MAX as usize),
     ] {
-        let mut world = World::new(misfire);
-        world.put(misfire, 500);
-        world.sleep(WEEK_MS);
-        let is_missed = |due_ms: u64| due_ms < BEGINNING_MS + WEEK_MS - 5_000;
-        let missed = |world: &World| -> Vec<u64> {
-            let dues = world.runs().into_iter().map(|run| run.due_ms);
+        let mut harness = SchedulerHarness::new(misfire);
+        harness.put_fixed_rate_job(misfire, 500);
+        harness.advance_time(WEEK_MS);
+        let is_missed = |due_ms: u64| due_ms < START_MS + WEEK_MS - 5_000;
+        let missed = |harness: &SchedulerHarness| -> Vec<u64> {
+            let dues = harness.runs().into_iter().map(|run| run.due_ms);
             dues.filter(|due_ms| is_missed(*due_ms)).collect()
         };
-        assert_eq!(missed(&world).len(), count, "{misfire:?}");
-        assert!(world.job().planned.len() < 100);
+        assert_eq!(missed(&harness).len(), count, "{misfire:?}");
+        assert!(harness.poll_job().planned.len() < 100);
         if misfire == Misfire::FireAll {
-            for run in world.runs() {
-                world.succeed(run.id);
+            for run in harness.runs() {
+                harness.report_success(run.id);
             }
-            world.plan();
-            let dues = missed(&world);
+            harness.apply_plans();
+            let dues = missed(&harness);
             assert_eq!(dues.len(), 2 * count);
-            let is_even = |pair: &[u64]| pair[1] == pair[0] + 500;
-            assert!(dues.windows(2).all(is_even), "each, in order");
+            let is_one_period_apart = |pair: &[u64]| pair[1] == pair[0] + 500;
+            assert!(dues.windows(2).all(is_one_period_apart), "each, in order");
         }
     }
 }
 
 #[test]
 fn ten_thousand_jobs_that_are_due_at_one_moment_all_run() {
-    let mut world = World::new(Misfire::DoNothing);
-    let at_ms = BEGINNING_MS + 5_000;
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    let at_ms = START_MS + 5_000;
     let schedule = Schedule {
         at: Some(at_ms),
         ..Schedule::default()
@@ -108,22 +111,22 @@ fn ten_thousand_jobs_that_are_due_at_one_moment_all_run() {
             }),
             paused: None,
         };
-        let id = i32::try_from(world.apply(put).unwrap()).unwrap();
+        let id = i32::try_from(harness.apply(put).unwrap()).unwrap();
         let planned = Command::Planned {
             job: id,
             version: 1,
-            after_ms: BEGINNING_MS,
+            after_ms: START_MS,
             missed_ms: None,
             times: vec![at_ms],
             is_over: true,
-            now_ms: BEGINNING_MS,
+            now_ms: START_MS,
         };
-        world.apply(planned).unwrap();
+        harness.apply(planned).unwrap();
     }
-    assert!(world.runs().is_empty());
-    world.now_ms = at_ms;
-    world.apply(Command::Tick).unwrap();
-    let runs = world.runs();
+    assert!(harness.runs().is_empty());
+    harness.now_ms = at_ms;
+    harness.apply(Command::Tick).unwrap();
+    let runs = harness.runs();
     assert!(runs.iter().all(|run| run.due_ms == at_ms));
     assert_eq!(runs.len(), 10_000);
 }

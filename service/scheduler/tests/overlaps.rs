@@ -2,9 +2,9 @@
 
 use diwan_scheduler::state::{Block, Command, Misfire, Outcome, Overlap, Route, Script, Spec};
 
-use crate::world::World;
+use crate::harness::SchedulerHarness;
 
-fn script(source: &str, timeout_ms: u64) -> Spec {
+fn script_spec(source: &str, timeout_ms: u64) -> Spec {
     let script = Some(Script {
         kind: "GLUE_SHELL".into(),
         source: source.into(),
@@ -17,65 +17,67 @@ fn script(source: &str, timeout_ms: u64) -> Spec {
     }
 }
 
-fn overlap(world: &World, run: u64) -> Option<Overlap> {
-    let run = world.state.run(run).unwrap();
-    world.state.overlap(run, run.executor.as_ref().unwrap())
+fn overlap_of_run(harness: &SchedulerHarness, run: u64) -> Option<Overlap> {
+    let run = harness.state.run(run).unwrap();
+    harness
+        .state
+        .find_overlap(run, run.executor.as_ref().unwrap())
 }
 
 #[test]
-fn only_a_new_script_changes_its_time_and_waits_for_the_old_one() {
-    let mut world = World::new(Misfire::DoNothing);
-    world.register("http://a/");
+fn only_a_changed_script_updates_its_timestamp_and_overlaps() {
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    harness.register("http://a/");
     let mut run_with = |spec| {
-        world.now_ms += 1_000;
-        world.set(spec);
-        let run = world.trigger("poll");
+        harness.now_ms += 1_000;
+        harness.put_poll_job(spec);
+        let run = harness.trigger("poll");
         (
-            world.state.to_send(run).unwrap().changed_ms,
-            overlap(&world, run),
+            harness.state.pending_dispatch(run).unwrap().changed_ms,
+            overlap_of_run(&harness, run),
         )
     };
-    let (first_ms, _) = run_with(script("date", 0));
-    assert_eq!(run_with(script("date", 5_000)), (first_ms, None));
-    assert_eq!(run_with(script("date", 9_000)), (first_ms, None));
+    let (first_ms, _) = run_with(script_spec("date", 0));
+    assert_eq!(run_with(script_spec("date", 5_000)), (first_ms, None));
+    assert_eq!(run_with(script_spec("date", 9_000)), (first_ms, None));
     assert_eq!(
-        run_with(script("true", 9_000)),
+        run_with(script_spec("true", 9_000)),
         (first_ms + 3_000, Some(Overlap::OtherCode))
     );
 }
 
 #[test]
-fn the_retry_of_an_undelivered_shard_moves_and_is_known_to_both_shards() {
-    let mut world = World::new(Misfire::DoNothing);
-    world.register("http://a/");
-    world.register("http://b/");
+fn undelivered_shard_is_retried_elsewhere_and_reports_the_overlap() {
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    harness.register("http://a/");
+    harness.register("http://b/");
     let (route, block) = (Route::ShardingBroadcast, Block::CoverEarly);
-    world.set(Spec {
+    harness.put_poll_job(Spec {
         app: "bank".into(),
         route,
         block,
         retries: 1,
         ..Spec::default()
     });
-    let first = world.trigger("poll");
-    assert_eq!(overlap(&world, first), None);
+    let first = harness.trigger("poll");
+    assert_eq!(overlap_of_run(&harness, first), None);
     let outcome = Outcome::new(500, "connection refused".into());
-    world
+    harness
         .apply(Command::Refused {
             run: first + 1,
             executor: None,
             outcome,
         })
         .unwrap();
-    let retry = world.state.run(first + 2).unwrap();
+    let retry = harness.state.run(first + 2).unwrap();
     assert_eq!(
         (retry.shard, retry.executor.as_deref()),
         (1, Some("http://a/"))
     );
     assert_eq!(
-        [first, first + 2].map(|run| overlap(&world, run)),
+        [first, first + 2].map(|run| overlap_of_run(&harness, run)),
         [Some(Overlap::OtherShard); 2]
     );
-    world.succeed(first);
-    assert_eq!(overlap(&world, first + 2), None);
+    harness.report_success(first);
+    assert_eq!(overlap_of_run(&harness, first + 2), None);
 }

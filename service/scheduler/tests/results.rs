@@ -2,23 +2,23 @@
 
 use diwan_scheduler::state::{Command, Effect, Misfire, OnUnknown, Outcome, Route, RunState, Spec};
 
-use crate::world::World;
+use crate::harness::SchedulerHarness;
 
-fn states(world: &World) -> Vec<RunState> {
-    world.runs().iter().map(|run| run.state).collect()
+fn run_states(harness: &SchedulerHarness) -> Vec<RunState> {
+    harness.runs().iter().map(|run| run.state).collect()
 }
 
-fn trigger(world: &mut World) -> u64 {
+fn trigger_poll(harness: &mut SchedulerHarness) -> u64 {
     let trigger = Command::Trigger {
         name: "poll".into(),
         params: None,
         request_id: None,
     };
-    world.now_ms += 1;
-    world.apply(trigger).unwrap()
+    harness.now_ms += 1;
+    harness.apply(trigger).unwrap()
 }
 
-fn lost(run: u64) -> Command {
+fn lost_command(run: u64) -> Command {
     let outcome = Outcome {
         code: 500,
         message: "gone".into(),
@@ -27,63 +27,67 @@ fn lost(run: u64) -> Command {
 }
 
 #[test]
-fn a_lost_run_is_tried_again_if_its_job_says_so() {
-    let mut world = World::new(Misfire::DoNothing);
-    world.set(Spec::default());
-    let run = trigger(&mut world);
-    world.apply(lost(run)).unwrap();
-    assert_eq!(states(&world), [RunState::Unknown]);
+fn lost_run_is_retried_only_if_on_unknown_is_retry() {
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    harness.put_poll_job(Spec::default());
+    let run = trigger_poll(&mut harness);
+    harness.apply(lost_command(run)).unwrap();
+    assert_eq!(run_states(&harness), [RunState::Unknown]);
 
-    world.set(Spec {
+    harness.put_poll_job(Spec {
         on_unknown: OnUnknown::Retry,
         ..Spec::default()
     });
-    let run = trigger(&mut world);
-    world.apply(lost(run)).unwrap();
-    assert_eq!(world.runs().len(), 3);
-    world.end(run, 500);
+    let run = trigger_poll(&mut harness);
+    harness.apply(lost_command(run)).unwrap();
+    assert_eq!(harness.runs().len(), 3);
+    harness.report_result(run, 500);
     assert_eq!(
-        world.runs().len(),
+        harness.runs().len(),
         3,
         "a late failure brings no further one"
     );
-    let second = world.runs()[2].id;
-    world.apply(lost(second)).unwrap();
-    assert_eq!(world.runs().len(), 3, "once, unless there are more retries");
+    let second = harness.runs()[2].id;
+    harness.apply(lost_command(second)).unwrap();
+    assert_eq!(
+        harness.runs().len(),
+        3,
+        "once, unless there are more retries"
+    );
 }
 
 #[test]
-fn jobs_follow_one_that_has_succeeded_with_all_its_shards() {
-    let mut world = World::new(Misfire::DoNothing);
+fn child_jobs_start_after_all_shards_succeed() {
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
     let report = Command::Put {
         name: "report".into(),
         spec: Box::default(),
         paused: None,
     };
-    world.apply(report).unwrap();
+    harness.apply(report).unwrap();
     for port in 1..=2 {
         let register = Command::Register {
             app: "bank".into(),
             address: format!("http://10.0.0.{port}:9999"),
         };
-        world.apply(register).unwrap();
+        harness.apply(register).unwrap();
     }
-    world.set(Spec {
+    harness.put_poll_job(Spec {
         app: "bank".into(),
         route: Route::ShardingBroadcast,
         children: vec!["report".into()],
         retries: 1,
         ..Spec::default()
     });
-    let first = trigger(&mut world);
-    world.succeed(first);
-    world.end(first + 1, 500);
-    assert_eq!(world.runs().len(), 3);
-    world.succeed(first + 2);
-    let runs = world.runs();
+    let first = trigger_poll(&mut harness);
+    harness.report_success(first);
+    harness.report_result(first + 1, 500);
+    assert_eq!(harness.runs().len(), 3);
+    harness.report_success(first + 2);
+    let runs = harness.runs();
     assert_eq!((runs.len(), &*runs[3].name), (4, "report"));
 
-    let round = Command::Put {
+    let cyclic_put = Command::Put {
         name: "report".into(),
         spec: Box::new(Spec {
             children: vec!["poll".into()],
@@ -91,22 +95,22 @@ fn jobs_follow_one_that_has_succeeded_with_all_its_shards() {
         }),
         paused: None,
     };
-    let refusal = world.apply(round).unwrap_err();
+    let error = harness.apply(cyclic_put).unwrap_err();
     assert!(
-        refusal.to_string().contains("would trigger itself"),
-        "{refusal}"
+        error.to_string().contains("would trigger itself"),
+        "{error}"
     );
 }
 
 #[test]
-fn an_alarm_is_told_until_somebody_has_taken_it() {
-    let mut world = World::new(Misfire::DoNothing);
-    world.set(Spec {
+fn alarm_stays_outstanding_until_it_is_acknowledged() {
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    harness.put_poll_job(Spec {
         alarm: Some("http://10.0.0.9/".into()),
         retries: 1,
         ..Spec::default()
     });
-    let run = trigger(&mut world);
+    let run = trigger_poll(&mut harness);
     let alarms = |effects: &[Effect]| -> Vec<(u64, String)> {
         let alarms = effects.iter().filter_map(|effect| match effect {
             Effect::Alarm(alarm) => Some((alarm.id, alarm.what.clone())),
@@ -114,99 +118,111 @@ fn an_alarm_is_told_until_somebody_has_taken_it() {
         });
         alarms.collect()
     };
-    world.end(run, 500);
-    assert_eq!(alarms(&world.outstanding()), [], "there is another attempt");
-    world.end(run + 1, 500);
-    assert_eq!(alarms(&world.outstanding()), [(1, "FAILED".into())]);
-    world.apply(Command::Alarmed(1)).unwrap();
-    assert_eq!(alarms(&world.outstanding()), []);
+    harness.report_result(run, 500);
+    assert_eq!(
+        alarms(&harness.outstanding()),
+        [],
+        "there is another attempt"
+    );
+    harness.report_result(run + 1, 500);
+    assert_eq!(alarms(&harness.outstanding()), [(1, "FAILED".into())]);
+    harness.apply(Command::Alarmed(1)).unwrap();
+    assert_eq!(alarms(&harness.outstanding()), []);
 }
 
 #[test]
-fn executors_get_their_runs_as_the_route_says() {
-    for (route, differ) in [
+fn runs_are_distributed_according_to_the_route() {
+    for (route, distinct_executors) in [
         (Route::LeastFrequentlyUsed, 3),
         (Route::LeastRecentlyUsed, 3),
         (Route::Round, 3),
         (Route::ConsistentHash, 1),
         (Route::Last, 1),
     ] {
-        let mut world = World::new(Misfire::DoNothing);
+        let mut harness = SchedulerHarness::new(Misfire::DoNothing);
         for port in 1..=3 {
             let register = Command::Register {
                 app: "bank".into(),
                 address: format!("http://10.0.0.{port}:9999"),
             };
-            world.apply(register).unwrap();
+            harness.apply(register).unwrap();
         }
-        world.set(Spec {
+        harness.put_poll_job(Spec {
             app: "bank".into(),
             route,
             ..Spec::default()
         });
         for _ in 0..3 {
-            trigger(&mut world);
+            trigger_poll(&mut harness);
         }
-        let executors = world.runs().into_iter().filter_map(|run| run.executor);
+        let executors = harness.runs().into_iter().filter_map(|run| run.executor);
         let executors: std::collections::BTreeSet<String> = executors.collect();
-        assert_eq!(executors.len(), differ, "{route:?}");
+        assert_eq!(executors.len(), distinct_executors, "{route:?}");
     }
 }
 
 #[test]
 fn a_retry_is_not_earlier_than_its_due_time() {
-    let mut world = World::new(Misfire::DoNothing);
-    let spec = (*world.job().spec()).clone();
-    world.set(Spec { retries: 1, ..spec });
-    world.sleep(9_900);
-    let first = world.runs()[0].clone();
-    assert!(first.due_ms > world.now_ms);
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    let spec = (*harness.poll_job().spec()).clone();
+    harness.put_poll_job(Spec { retries: 1, ..spec });
+    harness.advance_time(9_900);
+    let first = harness.runs()[0].clone();
+    assert!(first.due_ms > harness.now_ms);
     // An executor reports a result for a run that it was never sent.
-    world.end(first.id, 500);
-    let second = world.runs()[1].clone();
+    harness.report_result(first.id, 500);
+    let second = harness.runs()[1].clone();
     assert_eq!((second.attempt, second.send_at_ms), (2, first.due_ms));
 }
 
 #[test]
-fn an_executor_that_has_gone_on_to_later_runs_has_none_of_the_earlier_ones() {
-    let mut world = World::new(Misfire::DoNothing);
-    world.set(Spec::default());
+fn later_run_lookup_finds_only_runs_certainly_sent_afterwards() {
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    harness.put_poll_job(Spec::default());
     let executor = "http://10.0.0.1:9999";
-    let send = |world: &mut World, pause_ms| {
-        world.now_ms += pause_ms;
-        let run = trigger(world);
+    let send = |harness: &mut SchedulerHarness, pause_ms| {
+        harness.now_ms += pause_ms;
+        let run = trigger_poll(harness);
         let executor = executor.into();
-        world.apply(Command::Sent { run, executor }).unwrap();
+        harness.apply(Command::Sent { run, executor }).unwrap();
         run
     };
-    let first = send(&mut world, 0);
-    let taken_ms = world.now_ms;
-    let later = |world: &World, run| world.state.later(run, taken_ms).map(|run| run.id);
+    let first = send(&mut harness, 0);
+    let accepted_ms = harness.now_ms;
+    let later = |harness: &SchedulerHarness, run| {
+        harness
+            .state
+            .find_later_run(run, accepted_ms)
+            .map(|run| run.id)
+    };
     // This run may have been decided before the first was accepted, and may have overtaken it.
-    let second = send(&mut world, 100);
-    assert_eq!(later(&world, first), None);
-    assert_eq!(world.state.running(&world.runs()[1], executor), Some(first));
-    let third = send(&mut world, 1_000);
-    let fourth = send(&mut world, 1_000);
-    assert_eq!(later(&world, first), Some(third));
-    world.succeed(fourth);
-    assert_eq!(later(&world, first), Some(fourth));
-    assert_eq!(later(&world, second), Some(fourth));
+    let second = send(&mut harness, 100);
+    assert_eq!(later(&harness, first), None);
+    assert_eq!(
+        harness.state.blocking_run(&harness.runs()[1], executor),
+        Some(first)
+    );
+    let third = send(&mut harness, 1_000);
+    let fourth = send(&mut harness, 1_000);
+    assert_eq!(later(&harness, first), Some(third));
+    harness.report_success(fourth);
+    assert_eq!(later(&harness, first), Some(fourth));
+    assert_eq!(later(&harness, second), Some(fourth));
 }
 
 #[test]
-fn a_result_may_come_before_the_log_says_who_has_the_run() {
-    let mut world = World::new(Misfire::DoNothing);
-    world.set(Spec::default());
-    let run = trigger(&mut world);
-    world.succeed(run);
+fn result_may_arrive_before_the_sent_command() {
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    harness.put_poll_job(Spec::default());
+    let run = trigger_poll(&mut harness);
+    harness.report_success(run);
     let executor = "http://10.0.0.2:9999".to_owned();
     let sent = Command::Sent {
         run,
         executor: executor.clone(),
     };
-    assert!(world.apply(sent).is_err());
-    let run = world.runs()[0].clone();
+    assert!(harness.apply(sent).is_err());
+    let run = harness.runs()[0].clone();
     assert_eq!(
         (run.state, run.executor),
         (RunState::Succeeded, Some(executor))

@@ -4,9 +4,12 @@ use diwan_scheduler::Schedule;
 use diwan_scheduler::state::{Command, Job, Misfire, Route, Scheduler, Script, Spec};
 use diwan_service_host::{Service as _, State};
 
-use crate::world::{BEGINNING_MS, World};
+use crate::harness::{START_MS, SchedulerHarness};
 
-pub fn restored(state: &Scheduler, change: impl Fn(String) -> String) -> (Scheduler, String) {
+pub fn snapshot_round_trip(
+    state: &Scheduler,
+    change: impl Fn(String) -> String,
+) -> (Scheduler, String) {
     let (state, _signals) = State::new(state.clone(), None);
     let mut snapshot = Vec::new();
     Scheduler::snapshot(&state)(&mut snapshot).unwrap();
@@ -15,25 +18,25 @@ pub fn restored(state: &Scheduler, change: impl Fn(String) -> String) -> (Schedu
     (restored.unwrap(), snapshot)
 }
 
-fn jobs(state: &Scheduler) -> Vec<Job> {
+fn all_jobs(state: &Scheduler) -> Vec<Job> {
     state.jobs().iter().cloned().collect()
 }
 
 /// Builds a state with jobs of all kinds, some of which have run.
-fn world(version: u32) -> World {
-    let mut world = World::new(Misfire::DoNothing);
-    world.version = version;
+fn harness_with_varied_jobs(version: u32) -> SchedulerHarness {
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    harness.version = version;
     for port in 1..=2 {
         let register = Command::Register {
             app: "bank".into(),
             address: format!("http://10.0.0.{port}:9999"),
         };
-        world.apply(register).unwrap();
+        harness.apply(register).unwrap();
     }
     for number in 0..200 {
         let schedule = match number % 4 {
             0 => Schedule {
-                at: Some(BEGINNING_MS + 100_000 + number),
+                at: Some(START_MS + 100_000 + number),
                 ..Schedule::default()
             },
             1 => Schedule {
@@ -63,64 +66,67 @@ fn world(version: u32) -> World {
             spec: Box::new(spec),
             paused: Some(number % 10 == 9),
         };
-        world.apply(put).unwrap();
+        harness.apply(put).unwrap();
     }
-    for effect in world.outstanding() {
+    for effect in harness.outstanding() {
         if let diwan_scheduler::state::Effect::Plan(request) = effect {
-            world.apply(request.answer()).unwrap();
+            harness.apply(request.compute_plan()).unwrap();
         }
     }
-    world.sleep(12_000);
-    world.apply(Command::Remove("job-8".into())).unwrap();
-    world
+    harness.advance_time(12_000);
+    harness.apply(Command::Remove("job-8".into())).unwrap();
+    harness
 }
 
 #[test]
-fn a_state_is_the_same_after_it_was_read_again() {
+fn state_is_unchanged_by_a_snapshot_round_trip() {
     for version in [1, Scheduler::version()] {
-        let mut world = world(version);
-        let (mut read, text) = restored(&world.state, |text| text);
+        let mut harness = harness_with_varied_jobs(version);
+        let (mut restored_state, text) = snapshot_round_trip(&harness.state, |text| text);
         assert_eq!(text.contains("\"Timer\""), version > 1);
-        assert_eq!(jobs(&read), jobs(&world.state));
-        assert!(read.runs(0).eq(world.state.runs(0)));
-        assert_eq!((read.due(), read.job_count()), (world.state.due(), 200));
-        assert!(read.job("job-8").is_none() && read.job("job-199").is_some());
+        assert_eq!(all_jobs(&restored_state), all_jobs(&harness.state));
+        assert!(restored_state.runs(0).eq(harness.state.runs(0)));
+        assert_eq!(
+            (restored_state.due(), restored_state.job_count()),
+            (harness.state.due(), 200)
+        );
+        assert!(restored_state.job("job-8").is_none() && restored_state.job("job-199").is_some());
         // The restored state behaves identically.
-        std::mem::swap(&mut world.state, &mut read);
-        for state in [&mut world.state, &mut read] {
+        std::mem::swap(&mut harness.state, &mut restored_state);
+        for state in [&mut harness.state, &mut restored_state] {
             assert!(state.due().is_some());
         }
-        world.sleep(100_000);
-        let after = jobs(&world.state);
-        std::mem::swap(&mut world.state, &mut read);
-        world.now_ms -= 100_000;
-        world.sleep(100_000);
-        assert_eq!(jobs(&world.state), after);
+        harness.advance_time(100_000);
+        let after = all_jobs(&harness.state);
+        std::mem::swap(&mut harness.state, &mut restored_state);
+        harness.now_ms -= 100_000;
+        harness.advance_time(100_000);
+        assert_eq!(all_jobs(&harness.state), after);
     }
 }
 
 #[test]
 fn a_snapshot_without_the_history_of_scripts_is_read() {
-    let world = world(1);
-    let without = |text: String| {
+    let harness = harness_with_varied_jobs(1);
+    let remove_scripts = |text: String| {
         let (before, rest) = text.split_once("\"scripts\":[").unwrap();
         let (_, after) = rest.split_once("],").unwrap();
         format!("{before}{after}")
     };
-    let (read, _) = restored(&world.state, without);
-    let scripts = read.job("job-3").unwrap().scripts();
+    let (restored_state, _) = snapshot_round_trip(&harness.state, remove_scripts);
+    let scripts = restored_state.job("job-3").unwrap().scripts();
     assert_eq!(scripts[0].script.source, "date");
 }
 
 #[test]
-fn a_damaged_snapshot_is_refused() {
-    let world = world(Scheduler::version());
+fn corrupt_snapshot_is_rejected() {
+    let harness = harness_with_varied_jobs(Scheduler::version());
     let (state, _signals) = State::new(Scheduler::default(), None);
-    let (_, text) = restored(&world.state, |text| text);
+    let (_, text) = snapshot_round_trip(&harness.state, |text| text);
     for (from, to) in [("{\"Timer\":[0,", "{\"Timer\":[99,"), ("}", "")] {
         let damaged = text.replace(from, to);
-        let read = Scheduler::restore(&state, &mut damaged.as_bytes(), &mut Vec::new());
-        assert!(read.is_err(), "{from}");
+        let result = Scheduler::restore(&state, &mut damaged.as_bytes(), &mut Vec::new());
+        assert!(result.is_err(), "{from}");
     }
 }
 
@@ -128,19 +134,19 @@ fn a_damaged_snapshot_is_refused() {
 fn a_finished_run_keeps_a_bounded_part_of_its_definition() {
     // Before version 4, a finished run keeps nothing of its definition.
     for (version, run_bytes_max) in [(3, 500), (4, 4_500)] {
-        let mut world = World::new(Misfire::DoNothing);
-        world.version = version;
-        world.set(Spec {
+        let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+        harness.version = version;
+        harness.put_poll_job(Spec {
             handler: "h".repeat(50_000),
             params: "p".repeat(50_000),
             ..Spec::default()
         });
-        let (_, before) = restored(&world.state, |snapshot| snapshot);
+        let (_, before) = snapshot_round_trip(&harness.state, |snapshot| snapshot);
 
-        let run = world.trigger("poll");
-        world.succeed(run);
+        let run = harness.trigger("poll");
+        harness.report_success(run);
 
-        let (_, after) = restored(&world.state, |snapshot| snapshot);
+        let (_, after) = snapshot_round_trip(&harness.state, |snapshot| snapshot);
         assert!(after.len() - before.len() < run_bytes_max, "{version}");
     }
 }

@@ -5,8 +5,8 @@ use diwan_admin::job::StepState::*;
 use diwan_scheduler::state::{Command, RunState};
 use serde_json::json;
 
-use crate::snapshots::restored;
-use crate::workflows::Flow;
+use crate::snapshots::snapshot_round_trip;
+use crate::workflows::WorkflowHarness;
 
 #[test]
 fn a_rejection_excludes_every_join_except_one_with_its_handler() {
@@ -19,7 +19,7 @@ fn a_rejection_excludes_every_join_except_one_with_its_handler() {
         (4, ["audit", "rates"], Running),
         (3, ["reserve", "rates"], Running),
     ] {
-        let mut flow = Flow::start(json!([
+        let mut flow = WorkflowHarness::start(json!([
             { "name": "sign-off", "approval": true },
             { "name": "rates", "job": "work" },
             { "name": "notify", "job": "work", "after": ["sign-off"], "when": { "step": "sign-off", "failed": true } },
@@ -29,12 +29,12 @@ fn a_rejection_excludes_every_join_except_one_with_its_handler() {
             { "name": "confirm", "job": "work", "after": ["reserve"] },
             { "name": "join", "job": "work", "after": after },
         ]));
-        flow.world.version = version;
+        flow.harness.version = version;
 
-        flow.act("sign-off", StepAction::Reject).unwrap();
-        flow.world.state = restored(&flow.world.state, |snapshot| snapshot).0;
+        flow.apply_action("sign-off", StepAction::Reject).unwrap();
+        flow.harness.state = snapshot_round_trip(&flow.harness.state, |snapshot| snapshot).0;
         for index in 1..=4 {
-            flow.finish(index, 200, "");
+            flow.finish_step(index, 200, "");
         }
 
         assert_eq!(flow.states()[7], expected, "{after:?}");
@@ -43,11 +43,11 @@ fn a_rejection_excludes_every_join_except_one_with_its_handler() {
 
 #[test]
 fn a_rejected_approval_can_be_requested_again_but_not_skipped() {
-    let mut flow = Flow::start(json!([{ "name": "sign-off", "approval": true }]));
-    flow.act("sign-off", StepAction::Reject).unwrap();
+    let mut flow = WorkflowHarness::start(json!([{ "name": "sign-off", "approval": true }]));
+    flow.apply_action("sign-off", StepAction::Reject).unwrap();
 
-    assert!(flow.act("sign-off", StepAction::Skip).is_err());
-    flow.act("sign-off", StepAction::Retry).unwrap();
+    assert!(flow.apply_action("sign-off", StepAction::Skip).is_err());
+    flow.apply_action("sign-off", StepAction::Retry).unwrap();
     assert_eq!(flow.states(), [AwaitingApproval]);
 }
 
@@ -66,7 +66,7 @@ fn a_condition_compares_the_result_of_each_shard() {
     ] {
         // An approval passes the result on.
         for step in ["check", "sign-off"] {
-            let mut flow = Flow::start(json!([
+            let mut flow = WorkflowHarness::start(json!([
                 { "name": "check", "job": job },
                 { "name": "sign-off", "approval": true, "after": ["check"] },
                 { "name": "a", "job": "work", "after": [step], "when": { "step": step, "equals": "ok" } },
@@ -75,9 +75,9 @@ fn a_condition_compares_the_result_of_each_shard() {
             ]));
 
             for result in results {
-                flow.finish(0, 200, result);
+                flow.finish_step(0, 200, result);
             }
-            flow.act("sign-off", StepAction::Approve).unwrap();
+            flow.apply_action("sign-off", StepAction::Approve).unwrap();
 
             assert_eq!(flow.states()[2..], expected, "{step}: {results:?}");
         }
@@ -85,14 +85,14 @@ fn a_condition_compares_the_result_of_each_shard() {
 }
 
 /// Starts a workflow whose first step loses the result of its first shard. Also returns that run.
-fn with_lost_run(job: &str, retries: u32, version: u32) -> (Flow, u64) {
-    let mut flow = Flow::start(json!([
+fn workflow_with_lost_run(job: &str, retries: u32, version: u32) -> (WorkflowHarness, u64) {
+    let mut flow = WorkflowHarness::start(json!([
         { "name": "pay", "job": job, "retries": retries },
         { "name": "ship", "job": "work", "after": ["pay"] },
     ]));
     let lost = flow.run + 1;
-    flow.world.version = version;
-    flow.world.lose(lost);
+    flow.harness.version = version;
+    flow.harness.report_lost(lost);
     (flow, lost)
 }
 
@@ -104,22 +104,25 @@ fn a_late_result_continues_the_workflow() {
         (4, 0, 500, [Failed, Waiting], RunState::Failed),
         (3, 0, 200, [Unknown, Waiting], RunState::Failed),
     ] {
-        let (mut flow, lost) = with_lost_run("work", retries, version);
-        flow.world.end(lost, code);
-        assert_eq!((flow.states(), flow.own().state), (steps.into(), state));
+        let (mut flow, lost) = workflow_with_lost_run("work", retries, version);
+        flow.harness.report_result(lost, code);
+        assert_eq!(
+            (flow.states(), flow.workflow_run().state),
+            (steps.into(), state)
+        );
     }
 }
 
 #[test]
 fn a_late_success_does_not_hide_the_result_of_another_shard() {
     for (code, expected) in [(Some(200), Succeeded), (Some(500), Failed), (None, Unknown)] {
-        let (mut flow, lost) = with_lost_run("sharded", 0, 4);
+        let (mut flow, lost) = workflow_with_lost_run("sharded", 0, 4);
         match code {
-            Some(code) => flow.world.end(lost + 1, code),
-            None => flow.world.lose(lost + 1),
+            Some(code) => flow.harness.report_result(lost + 1, code),
+            None => flow.harness.report_lost(lost + 1),
         }
 
-        flow.world.succeed(lost);
+        flow.harness.report_success(lost);
         assert_eq!(flow.states()[0], expected);
     }
 }
@@ -128,30 +131,33 @@ fn a_late_success_does_not_hide_the_result_of_another_shard() {
 fn a_late_result_never_overrides_an_operator() {
     for code in [200, 500] {
         for action in [Some(StepAction::Retry), Some(StepAction::Skip), None] {
-            let (mut flow, lost) = with_lost_run("sharded", 1, 4);
+            let (mut flow, lost) = workflow_with_lost_run("sharded", 1, 4);
             if let Some(action) = action {
-                flow.world.succeed(lost + 1);
-                flow.act("pay", action).unwrap();
+                flow.harness.report_success(lost + 1);
+                flow.apply_action("pay", action).unwrap();
             } else {
-                flow.world.apply(Command::KillRun(flow.run)).unwrap();
+                flow.harness.apply(Command::KillRun(flow.run)).unwrap();
             }
-            let before = (flow.own().state, flow.world.runs().len());
+            let before = (flow.workflow_run().state, flow.harness.runs().len());
 
-            flow.world.end(lost, code);
-            assert_eq!((flow.own().state, flow.world.runs().len()), before);
+            flow.harness.report_result(lost, code);
+            assert_eq!(
+                (flow.workflow_run().state, flow.harness.runs().len()),
+                before
+            );
         }
     }
 }
 
 /// Runs a check with the given result, which an approval examines before a payment.
-fn checked(version: u32, comparison: &str, result: &str) -> Flow {
-    let mut flow = Flow::start(json!([
+fn workflow_after_check(version: u32, comparison: &str, result: &str) -> WorkflowHarness {
+    let mut flow = WorkflowHarness::start(json!([
         { "name": "check", "job": "work" },
         { "name": "sign-off", "approval": true, "after": ["check"], "when": { "step": "check", comparison: "MISMATCH" } },
         { "name": "pay", "job": "work", "after": ["check", "sign-off"] },
     ]));
-    flow.world.version = version;
-    flow.finish(0, 200, result);
+    flow.harness.version = version;
+    flow.finish_step(0, 200, result);
     flow
 }
 
@@ -169,7 +175,7 @@ fn a_condition_that_a_truncated_result_cannot_decide_fails_its_step() {
         (3, "contains", &late, [NotSelected, Running]),
     ] {
         assert_eq!(
-            checked(version, comparison, result).states()[1..],
+            workflow_after_check(version, comparison, result).states()[1..],
             expected,
             "{comparison}"
         );
@@ -178,26 +184,26 @@ fn a_condition_that_a_truncated_result_cannot_decide_fails_its_step() {
 
 #[test]
 fn only_a_retry_of_the_step_overrides_an_undecided_condition() {
-    let mut flow = checked(4, "contains", &"x".repeat(2_100));
+    let mut flow = workflow_after_check(4, "contains", &"x".repeat(2_100));
 
-    flow.world.apply(Command::ResumeRun(flow.run)).unwrap();
+    flow.harness.apply(Command::ResumeRun(flow.run)).unwrap();
     assert_eq!(flow.states()[1..], [Failed, Waiting]);
 
-    flow.act("sign-off", StepAction::Retry).unwrap();
+    flow.apply_action("sign-off", StepAction::Retry).unwrap();
     assert_eq!(flow.states()[1..], [AwaitingApproval, Waiting]);
 }
 
 #[test]
 fn resuming_a_killed_run_retries_the_killed_step() {
-    let mut flow = Flow::start(json!([
+    let mut flow = WorkflowHarness::start(json!([
         { "name": "pay", "job": "work" },
         { "name": "undo", "job": "work", "after": ["pay"], "when": { "step": "pay", "failed": true } },
     ]));
 
-    flow.world.apply(Command::KillRun(flow.run)).unwrap();
-    flow.world.apply(Command::ResumeRun(flow.run)).unwrap();
+    flow.harness.apply(Command::KillRun(flow.run)).unwrap();
+    flow.harness.apply(Command::ResumeRun(flow.run)).unwrap();
     assert_eq!(flow.states(), [Running, Waiting]);
 
-    flow.finish(0, 500, "");
+    flow.finish_step(0, 500, "");
     assert_eq!(flow.states(), [Failed, Running]);
 }

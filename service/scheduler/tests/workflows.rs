@@ -8,32 +8,32 @@ use diwan_scheduler::state::{
 };
 use serde_json::{Value, json};
 
-use crate::snapshots::restored;
-use crate::world::World;
+use crate::harness::SchedulerHarness;
+use crate::snapshots::snapshot_round_trip;
 
-pub fn steps(steps: Value) -> Vec<WorkflowStep> {
+pub fn parse_steps(steps: Value) -> Vec<WorkflowStep> {
     serde_json::from_value(steps).unwrap()
 }
 
 /// A world with the jobs `work` and `sharded`, and a run of a workflow.
-pub struct Flow {
-    pub world: World,
+pub struct WorkflowHarness {
+    pub harness: SchedulerHarness,
     pub run: u64,
 }
 
-impl Flow {
+impl WorkflowHarness {
     pub fn start(definition: Value) -> Self {
-        let mut world = World::new(Misfire::DoNothing);
-        world.register("http://a/");
-        world.register("http://b/");
+        let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+        harness.register("http://a/");
+        harness.register("http://b/");
         let work = Spec {
             app: "bank".into(),
             params: "own".into(),
             ..Spec::default()
         };
-        world.define("work", work.clone()).unwrap();
-        world
-            .define(
+        harness.put_job("work", work.clone()).unwrap();
+        harness
+            .put_job(
                 "sharded",
                 Spec {
                     route: Route::ShardingBroadcast,
@@ -41,10 +41,10 @@ impl Flow {
                 },
             )
             .unwrap();
-        let steps = steps(definition);
+        let steps = parse_steps(definition);
         check_graph(&steps).unwrap();
-        world
-            .define(
+        harness
+            .put_job(
                 "flow",
                 Spec {
                     steps: steps.into(),
@@ -53,34 +53,34 @@ impl Flow {
                 },
             )
             .unwrap();
-        let run = world.trigger("flow");
-        world.apply(Command::Begin(run)).unwrap();
-        Self { world, run }
+        let run = harness.trigger("flow");
+        harness.apply(Command::Begin(run)).unwrap();
+        Self { harness, run }
     }
 
-    pub fn own(&self) -> &Run {
-        self.world.state.run(self.run).unwrap()
+    pub fn workflow_run(&self) -> &Run {
+        self.harness.state.run(self.run).unwrap()
     }
 
     pub fn states(&self) -> Vec<StepState> {
-        self.own()
+        self.workflow_run()
             .progress
             .as_ref()
             .unwrap()
             .states
             .iter()
-            .map(|it| it.state)
+            .map(|status| status.state)
             .collect()
     }
 
     /// Ends the oldest unfinished run of a step, and returns the parameters that it had.
-    pub fn finish(&mut self, index: usize, code: i32, message: &str) -> Option<String> {
-        let open = self.world.state.open_step_runs(self.run);
+    pub fn finish_step(&mut self, index: usize, code: i32, message: &str) -> Option<String> {
+        let open = self.harness.state.open_step_runs(self.run);
         let run = open
             .iter()
             .find(|run| run.step.as_ref().unwrap().index == index)
             .unwrap();
-        self.world
+        self.harness
             .apply(Command::Result {
                 run: run.id,
                 outcome: Outcome::new(code, message.into()),
@@ -89,7 +89,7 @@ impl Flow {
         run.params.clone()
     }
 
-    pub fn act(&mut self, step: &str, action: StepAction) -> CommandResult {
+    pub fn apply_action(&mut self, step: &str, action: StepAction) -> CommandResult {
         let change = StepChange {
             run: self.run,
             step: step.into(),
@@ -97,20 +97,23 @@ impl Flow {
             note: "by ann".into(),
             result: "manual".into(),
         };
-        self.world.apply(Command::ChangeStep(Box::new(change)))
+        self.harness.apply(Command::ChangeStep(Box::new(change)))
     }
 
     fn outcome(&self) -> (RunState, &str) {
         (
-            self.own().state,
-            self.own().outcome.as_ref().map_or("", |it| &it.message),
+            self.workflow_run().state,
+            self.workflow_run()
+                .outcome
+                .as_ref()
+                .map_or("", |outcome| &outcome.message),
         )
     }
 }
 
 #[test]
 fn results_flow_through_branches_joins_and_approvals() {
-    let mut flow = Flow::start(json!([
+    let mut flow = WorkflowHarness::start(json!([
         { "name": "load", "job": "work" },
         { "name": "book", "job": "sharded", "after": ["load"], "when": { "step": "load", "not_equals": "0" } },
         { "name": "empty", "job": "work", "after": ["load"], "when": { "step": "load", "equals": "0" } },
@@ -119,7 +122,7 @@ fn results_flow_through_branches_joins_and_approvals() {
         { "name": "sign", "approval": true, "after": ["book", "notify", "audit"] },
         { "name": "close", "job": "work", "after": ["sign"] },
     ]));
-    assert_eq!(flow.finish(0, 200, "7").unwrap(), "in");
+    assert_eq!(flow.finish_step(0, 200, "7").unwrap(), "in");
     assert_eq!(
         flow.states(),
         [
@@ -132,53 +135,53 @@ fn results_flow_through_branches_joins_and_approvals() {
             Waiting
         ]
     );
-    assert_eq!(flow.finish(4, 200, "ok").unwrap(), "in/7/${x}");
+    assert_eq!(flow.finish_step(4, 200, "ok").unwrap(), "in/7/${x}");
     assert_eq!(
-        [flow.finish(1, 200, "3"), flow.finish(1, 200, "4")].map(Option::unwrap),
+        [flow.finish_step(1, 200, "3"), flow.finish_step(1, 200, "4")].map(Option::unwrap),
         ["7", "7"]
     );
     assert_eq!(flow.states()[5..], [AwaitingApproval, Waiting]);
-    flow.world.state = restored(&flow.world.state, |snapshot| snapshot).0;
-    flow.act("sign", StepAction::Approve).unwrap();
-    assert!(flow.act("sign", StepAction::Approve).is_err());
+    flow.harness.state = snapshot_round_trip(&flow.harness.state, |snapshot| snapshot).0;
+    flow.apply_action("sign", StepAction::Approve).unwrap();
+    assert!(flow.apply_action("sign", StepAction::Approve).is_err());
     assert_eq!(
-        flow.finish(6, 200, "closed").unwrap(),
+        flow.finish_step(6, 200, "closed").unwrap(),
         r#"{"audit":"ok","book":"[\"3\",\"4\"]"}"#
     );
     assert_eq!(flow.outcome(), (RunState::Succeeded, "closed"));
-    assert_eq!(flow.world.state.open(), 0);
+    assert_eq!(flow.harness.state.open_run_count(), 0);
 }
 
 #[test]
-fn a_failed_run_outlasts_the_history_and_repeats_only_its_failed_shard() {
-    let mut flow = Flow::start(json!([
+fn failed_run_stays_resumable_and_repeats_only_its_failed_shard() {
+    let mut flow = WorkflowHarness::start(json!([
         { "name": "book", "job": "sharded", "retries": 1 },
         { "name": "close", "job": "work", "after": ["book"] },
     ]));
     for (code, message) in [(200, "a"), (500, "first"), (500, "second")] {
-        flow.finish(0, code, message);
+        flow.finish_step(0, code, message);
     }
     assert_eq!(
         flow.outcome(),
         (RunState::Failed, r#"step "book" has not succeeded: second"#)
     );
     for _ in 0..=ENDED_KEPT {
-        let run = flow.world.trigger("work");
-        flow.world.succeed(run);
+        let run = flow.harness.trigger("work");
+        flow.harness.report_success(run);
     }
-    flow.world.apply(Command::ResumeRun(flow.run)).unwrap();
-    let open = flow.world.state.open_step_runs(flow.run);
+    flow.harness.apply(Command::ResumeRun(flow.run)).unwrap();
+    let open = flow.harness.state.open_step_runs(flow.run);
     assert_eq!(
         open.iter()
             .map(|run| (run.shard, run.shards))
             .collect::<Vec<_>>(),
         [(1, 2)]
     );
-    flow.finish(0, 200, "b");
-    assert_eq!(flow.finish(1, 500, "no").unwrap(), r#"["a","b"]"#);
-    flow.act("close", StepAction::Skip).unwrap();
+    flow.finish_step(0, 200, "b");
+    assert_eq!(flow.finish_step(1, 500, "no").unwrap(), r#"["a","b"]"#);
+    flow.apply_action("close", StepAction::Skip).unwrap();
     assert_eq!(flow.outcome(), (RunState::Succeeded, "manual"));
-    assert!(flow.act("close", StepAction::Retry).is_err());
+    assert!(flow.apply_action("close", StepAction::Retry).is_err());
 }
 
 #[test]
@@ -188,46 +191,46 @@ fn a_condition_handles_a_failure_but_never_a_lost_result() {
         { "name": "ship", "job": "work", "after": ["pay"] },
         { "name": "refund", "job": "work", "after": ["pay"], "when": { "step": "pay", "failed": true } },
     ]);
-    let mut flow = Flow::start(definition.clone());
-    flow.finish(0, 500, "declined");
+    let mut flow = WorkflowHarness::start(definition.clone());
+    flow.finish_step(0, 500, "declined");
     assert_eq!(flow.states(), [Failed, NotSelected, Running]);
-    assert!(flow.act("pay", StepAction::Retry).is_err());
-    assert_eq!(flow.finish(2, 200, "").unwrap(), "declined");
-    assert_eq!(flow.own().state, RunState::Succeeded);
+    assert!(flow.apply_action("pay", StepAction::Retry).is_err());
+    assert_eq!(flow.finish_step(2, 200, "").unwrap(), "declined");
+    assert_eq!(flow.workflow_run().state, RunState::Succeeded);
 
-    let mut flow = Flow::start(definition);
-    flow.world
+    let mut flow = WorkflowHarness::start(definition);
+    flow.harness
         .apply(Command::Lost {
             run: flow.run + 1,
             outcome: Outcome::new(500, String::new()),
         })
         .unwrap();
     assert_eq!(
-        (flow.states(), flow.own().state),
+        (flow.states(), flow.workflow_run().state),
         (vec![Unknown, Waiting, Waiting], RunState::Failed)
     );
 }
 
 #[test]
 fn a_run_keeps_its_version_and_only_an_operator_can_end_it() {
-    let mut flow = Flow::start(
+    let mut flow = WorkflowHarness::start(
         json!([{ "name": "a", "job": "work" }, { "name": "b", "job": "work", "after": ["a"] }]),
     );
-    let other = Spec {
-        steps: steps(json!([{ "name": "c", "job": "work" }])).into(),
+    let new_definition = Spec {
+        steps: parse_steps(json!([{ "name": "c", "job": "work" }])).into(),
         block: Block::DiscardLater,
         ..Spec::default()
     };
-    flow.world.define("flow", other).unwrap();
-    let later = flow.world.trigger("flow");
-    flow.world.apply(Command::Begin(later)).unwrap();
+    flow.harness.put_job("flow", new_definition).unwrap();
+    let later = flow.harness.trigger("flow");
+    flow.harness.apply(Command::Begin(later)).unwrap();
     assert_eq!(
-        flow.world.state.run(later).unwrap().state,
+        flow.harness.state.run(later).unwrap().state,
         RunState::Skipped
     );
-    assert!(flow.world.apply(Command::Begin(flow.run)).is_err());
+    assert!(flow.harness.apply(Command::Begin(flow.run)).is_err());
     assert!(
-        flow.world
+        flow.harness
             .apply(Command::Result {
                 run: flow.run,
                 outcome: Outcome::new(200, String::new())
@@ -235,26 +238,30 @@ fn a_run_keeps_its_version_and_only_an_operator_can_end_it() {
             .is_err()
     );
 
-    flow.world.apply(Command::KillRun(flow.run)).unwrap();
-    assert_eq!(
-        (flow.states(), flow.own().state, flow.world.state.open()),
-        (vec![Failed, Waiting], RunState::Killed, 0)
-    );
-    flow.world.apply(Command::ResumeRun(flow.run)).unwrap();
-    flow.finish(0, 200, "");
-    // Without a result, the next job gets its own parameters.
-    assert_eq!(flow.finish(1, 200, ""), None);
+    flow.harness.apply(Command::KillRun(flow.run)).unwrap();
     assert_eq!(
         (
-            flow.own().state,
-            flow.own().progress.as_ref().unwrap().version
+            flow.states(),
+            flow.workflow_run().state,
+            flow.harness.state.open_run_count()
+        ),
+        (vec![Failed, Waiting], RunState::Killed, 0)
+    );
+    flow.harness.apply(Command::ResumeRun(flow.run)).unwrap();
+    flow.finish_step(0, 200, "");
+    // Without a result, the next job gets its own parameters.
+    assert_eq!(flow.finish_step(1, 200, ""), None);
+    assert_eq!(
+        (
+            flow.workflow_run().state,
+            flow.workflow_run().progress.as_ref().unwrap().version
         ),
         (RunState::Succeeded, 1)
     );
 }
 
 #[test]
-fn an_invalid_definition_names_its_step() {
+fn errors_for_invalid_definitions_name_the_step() {
     let step = |name: &str, after: &[&str]| json!({ "name": name, "job": "work", "after": after });
     for (definition, expected) in [
         (
@@ -285,29 +292,33 @@ fn an_invalid_definition_names_its_step() {
             "when.step",
         ),
         (
-            (0..10_000).map(|it| step(&it.to_string(), &[])).collect(),
+            (0..10_000)
+                .map(|number| step(&number.to_string(), &[]))
+                .collect(),
             "at most 500 steps, and this one has 10000",
         ),
     ] {
-        let error = check_graph(&steps(definition)).unwrap_err().to_string();
+        let error = check_graph(&parse_steps(definition))
+            .unwrap_err()
+            .to_string();
         assert!(error.contains(expected), "{error}");
     }
 
-    let mut world = Flow::start(json!([step("a", &[])])).world;
-    let running = |job: &str| Spec {
-        steps: steps(json!([{ "name": "s", "job": job }])).into(),
+    let mut harness = WorkflowHarness::start(json!([step("a", &[])])).harness;
+    let workflow_with_job = |job: &str| Spec {
+        steps: parse_steps(json!([{ "name": "s", "job": job }])).into(),
         ..Spec::default()
     };
     for job in ["missing", "flow"] {
         assert!(
-            world
-                .define("outer", running(job))
+            harness
+                .put_job("outer", workflow_with_job(job))
                 .unwrap_err()
                 .to_string()
                 .starts_with("step \"s\": job")
         );
     }
-    let error = world.define(
+    let error = harness.put_job(
         "work",
         Spec {
             children: vec!["flow".into()],

@@ -11,48 +11,50 @@ use crate::simulation::Simulation;
 
 /// Leaders, committed entries and acknowledged writes observed so far in one Raft group.
 #[derive(Debug, Default)]
-pub(crate) struct Promises {
+pub(crate) struct SafetyChecker {
     leaders: BTreeMap<u64, usize>,
     /// All entries that Raft delivered to any member for applying, by index.
-    committed: BTreeMap<u64, Committed>,
+    committed: BTreeMap<u64, CommittedEntry>,
     /// Values of the puts that were acknowledged to a client, by log index.
     acknowledged: BTreeMap<u64, u64>,
 }
 
 /// A committed entry, with the term of the first member that applied it.
 #[derive(Debug)]
-struct Committed {
+struct CommittedEntry {
     entry: (u64, Option<Bytes>),
-    told_in: u64,
+    applied_in_term: u64,
 }
 
-fn data(entry: &Entry) -> Option<Bytes> {
+fn entry_data(entry: &Entry) -> Option<Bytes> {
     match &entry.payload {
         Payload::Data(data) => Some(data.clone()),
         Payload::NoOp | Payload::Configuration(_) | Payload::ClusterId(_) => None,
     }
 }
 
-impl Promises {
+impl SafetyChecker {
     pub(crate) fn last_committed(&self) -> u64 {
         self.committed.keys().next_back().copied().unwrap_or(0)
     }
 
     /// Checks election safety and leader completeness for a node that became the leader.
-    pub(crate) fn leads(&mut self, node: usize, raft: &Raft) -> Result<(), String> {
+    pub(crate) fn check_new_leader(&mut self, node: usize, raft: &Raft) -> Result<(), String> {
         let term = raft.term();
-        let first = *self.leaders.entry(term).or_insert(node);
-        if first != node {
-            return Err(format!("nodes {first} and {node} both lead term {term}"));
+        let first_leader = *self.leaders.entry(term).or_insert(node);
+        if first_leader != node {
+            return Err(format!(
+                "nodes {first_leader} and {node} both lead term {term}"
+            ));
         }
         let compacted = raft.status().compacted.index;
-        for (index, known) in self.committed.range(compacted + 1..) {
+        for (index, committed_entry) in self.committed.range(compacted + 1..) {
             // Delayed votes can elect a leader for a term that is already over. Such a leader
             // commits nothing, so it may lack entries that later terms committed.
-            if known.told_in > term {
+            if committed_entry.applied_in_term > term {
                 continue;
             }
-            let committed = known.entry.0;
+            let committed = committed_entry.entry.0;
             if raft.term_at(*index) != Some(committed) {
                 return Err(format!(
                     "node {node} leads term {term} without the committed entry {index} of term {committed}: it has {:?}",
@@ -64,41 +66,46 @@ impl Promises {
     }
 
     /// Checks state machine safety: all members apply the same entry at a given index.
-    pub(crate) fn applies(&mut self, node: usize, term: u64, entry: &Entry) -> Result<(), String> {
-        let found = (entry.id.term, data(entry));
-        let known = &self
+    pub(crate) fn check_applied_entry(
+        &mut self,
+        node: usize,
+        term: u64,
+        entry: &Entry,
+    ) -> Result<(), String> {
+        let applied = (entry.id.term, entry_data(entry));
+        let existing = &self
             .committed
             .entry(entry.id.index)
-            .or_insert_with(|| Committed {
-                entry: found.clone(),
-                told_in: term,
+            .or_insert_with(|| CommittedEntry {
+                entry: applied.clone(),
+                applied_in_term: term,
             })
             .entry;
-        if *known == found {
+        if *existing == applied {
             Ok(())
         } else {
             Err(format!(
-                "node {node} applies {found:?} at {}, others applied {known:?}",
+                "node {node} applies {applied:?} at {}, others applied {existing:?}",
                 entry.id.index
             ))
         }
     }
 
     /// Records that a put was acknowledged to a client.
-    pub(crate) fn acknowledges(&mut self, index: u64, value: u64) {
+    pub(crate) fn record_acknowledged_put(&mut self, index: u64, value: u64) {
         self.acknowledged.insert(index, value);
     }
 
     /// Checks that every acknowledged put was applied at the acknowledged index.
-    pub(crate) fn nothing_lost(&self) -> Result<(), String> {
+    pub(crate) fn check_no_put_lost(&self) -> Result<(), String> {
         for (index, value) in &self.acknowledged {
             let applied = self
                 .committed
                 .get(index)
-                .and_then(|known| known.entry.1.as_deref());
+                .and_then(|committed| committed.entry.1.as_deref());
             if applied
                 .and_then(|data| data.last_chunk::<8>())
-                .is_none_or(|last| u64::from_be_bytes(*last) != *value)
+                .is_none_or(|value_bytes| u64::from_be_bytes(*value_bytes) != *value)
             {
                 return Err(format!(
                     "the acknowledged put of {value} at index {index} is lost: the applied \
@@ -114,36 +121,36 @@ impl Simulation {
     /// Checks at the end of a run that no put was lost and that the history is linearizable.
     pub(crate) fn check_safety(&mut self) {
         if self.violation.is_none() {
-            let open: Vec<u64> = self.asks.keys().copied().collect();
-            for ask in open {
-                self.finish_unknown(ask);
+            let pending_ids: Vec<u64> = self.pending_operations.keys().copied().collect();
+            for operation_id in pending_ids {
+                self.finish_unknown(operation_id);
             }
             for group in self.all_groups() {
-                let result = self.groups[group].promises.nothing_lost();
-                self.check(result);
+                let result = self.groups[group].safety.check_no_put_lost();
+                self.record_if_violated(result);
             }
         }
         if let Some((key, operations)) = self.history.first_violation() {
-            let what = format!(
+            let description = format!(
                 "history is not linearizable: no order explains the operations on key {key}: {operations:?}"
             );
             // A safety violation takes precedence over an earlier liveness violation.
             self.violation = None;
-            self.violated(what);
+            self.record_violation(description);
         }
     }
 
     /// Checks that every group acknowledged at least `puts` puts in the fault-free phase. The
     /// threshold is lower in runs with idle clients.
-    pub(crate) fn check_busy(&mut self, puts: u64, when: &str) {
+    pub(crate) fn check_progress(&mut self, puts: u64, phase: &str) {
         for group in self.all_groups() {
-            let done = self.groups[group].acknowledged_in_calm;
-            if done < self.busy(puts) {
+            let acknowledged = self.groups[group].acknowledged_without_faults;
+            if acknowledged < self.scale_for_idle_clients(puts) {
                 let states = self.nodes.iter().map(|node| node.describe(group));
                 let states: Vec<String> = states.collect();
-                self.violated(format!(
-                    "only {done} puts were acknowledged {when} in group {}: {}",
-                    group::name(group),
+                self.record_violation(format!(
+                    "only {acknowledged} puts were acknowledged {phase} in group {}: {}",
+                    group::group_name(group),
                     states.join("; ")
                 ));
             }
@@ -152,31 +159,35 @@ impl Simulation {
 
     /// Checks liveness: after faults stop, every group must serve writes and its members must
     /// converge.
-    pub(crate) fn check_alive(&mut self) {
-        self.check_busy(50, "in the fault-free phase");
+    pub(crate) fn check_liveness(&mut self) {
+        self.check_progress(50, "in the fault-free phase");
         if self.violation.is_none() {
-            self.all_groups().for_each(|group| self.check_alike(group));
+            self.all_groups()
+                .for_each(|group| self.check_members_converged(group));
         }
     }
 
-    fn check_alike(&mut self, group: usize) {
-        let last = self.groups[group].promises.last_committed();
-        let mut members = self.nodes.iter().filter_map(|it| it.member(group));
-        let leader = members.find(|it| it.group.raft().role() == Role::Leader);
-        let members = leader.map(|it| it.group.raft().configuration().members());
+    fn check_members_converged(&mut self, group: usize) {
+        let last_committed = self.groups[group].safety.last_committed();
+        let mut members = self
+            .nodes
+            .iter()
+            .filter_map(|candidate| candidate.member(group));
+        let leader = members.find(|candidate| candidate.group.raft().role() == Role::Leader);
+        let members = leader.map(|candidate| candidate.group.raft().configuration().members());
         for member in members.unwrap_or_default() {
-            let node = &self.nodes[self.place_of(&member)];
+            let node = &self.nodes[self.node_index(&member)];
             if node.id != member {
-                return self.violated(format!(
+                return self.record_violation(format!(
                     "{member} is still a member although its disk was replaced"
                 ));
             }
-            let applied = node.member(group).map_or(0, |it| it.applied);
-            if applied + 500 < last {
-                return self.violated(format!(
+            let applied = node.member(group).map_or(0, |candidate| candidate.applied);
+            if applied + 500 < last_committed {
+                return self.record_violation(format!(
                     "{member} has applied only up to index {applied} after the fault-free \
-                     phase, but group {} has committed index {last}",
-                    group::name(group)
+                     phase, but group {} has committed index {last_committed}",
+                    group::group_name(group)
                 ));
             }
         }
@@ -191,10 +202,10 @@ impl Simulation {
         let logged = member.configurations.values().next_back();
         let is_reset = matches!(self.faults.disk_loss, Some(DiskLoss::Reset { .. }));
         if !is_reset && logged.is_some_and(|logged| logged != in_force) {
-            let what = format!(
+            let description = format!(
                 "node {node} has configuration [{in_force}] in force, but its log contains {logged:?}"
             );
-            self.violated(what);
+            self.record_violation(description);
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use diwan_raft::Role;
 
-use crate::linear::{Action, Operation, is_linearizable};
+use crate::linearizability::{Action, Operation, is_linearizable};
 use crate::machine;
 use crate::simulation::{Event, Simulation};
 
@@ -15,13 +15,13 @@ pub(crate) struct PendingOperation {
     pub(crate) key: u64,
     /// Value to write, or `None` for a get.
     pub(crate) put: Option<u64>,
-    pub(crate) called: u64,
+    pub(crate) called_at: u64,
 }
 
 /// Completed client operations, by key.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    done: BTreeMap<u64, Vec<Operation>>,
+    completed: BTreeMap<u64, Vec<Operation>>,
 }
 
 /// Strategy by which a client selects a node.
@@ -43,134 +43,148 @@ pub(crate) enum Client {
 pub(crate) const OPERATIONS_PER_KEY: u64 = 60;
 
 impl History {
-    pub(crate) fn record(&mut self, ask: PendingOperation, seen: Option<u64>, returned: u64) {
-        let action = match ask.put {
+    pub(crate) fn record(
+        &mut self,
+        operation: PendingOperation,
+        read_value: Option<u64>,
+        returned: u64,
+    ) {
+        let action = match operation.put {
             Some(value) => Action::Put(value),
-            None => Action::Get(seen.unwrap_or(0)),
+            None => Action::Get(read_value.unwrap_or(0)),
         };
-        self.done.entry(ask.key).or_default().push(Operation {
-            action,
-            called: ask.called,
-            returned,
-        });
+        self.completed
+            .entry(operation.key)
+            .or_default()
+            .push(Operation {
+                action,
+                called: operation.called_at,
+                returned,
+            });
     }
 
     /// Returns the first key whose history is not linearizable, with its operations.
     pub(crate) fn first_violation(&self) -> Option<(u64, &[Operation])> {
-        let broken = self
-            .done
+        let violating = self
+            .completed
             .iter()
             .find(|(_, operations)| operations.len() <= 512 && !is_linearizable(operations));
-        broken.map(|(key, operations)| (*key, operations.as_slice()))
+        violating.map(|(key, operations)| (*key, operations.as_slice()))
     }
 }
 
 impl Simulation {
-    pub(crate) fn client_asks(&mut self, client: Client) {
-        let ask = self.next_ask;
-        self.next_ask += 1;
-        let (group, searches) = match client {
+    pub(crate) fn start_client_operation(&mut self, client: Client) {
+        let operation_id = self.next_operation_id;
+        self.next_operation_id += 1;
+        let (group, is_searcher) = match client {
             Client::Guesser => (self.pick_group(), false),
             Client::Searcher { group } => (group, true),
         };
         let groups = self.groups.len() as u64;
-        let key = ask / (OPERATIONS_PER_KEY * groups) * groups + group as u64;
-        let put = (searches || self.random.permille(600)).then_some(ask);
-        self.asks.insert(
-            ask,
+        let key = operation_id / (OPERATIONS_PER_KEY * groups) * groups + group as u64;
+        let put = (is_searcher || self.random.permille(600)).then_some(operation_id);
+        self.pending_operations.insert(
+            operation_id,
             PendingOperation {
                 client,
                 key,
                 put,
-                called: self.now,
+                called_at: self.now,
             },
         );
         let uses_last_leader = self.random.permille(700);
-        let node = if searches {
-            self.groups[group].searched
+        let node = if is_searcher {
+            self.groups[group].search_node
         } else if uses_last_leader {
             self.groups[group].last_leader
         } else {
             usize::try_from(self.random.below(self.nodes.len() as u64)).unwrap_or(0)
         };
         let delay = self.random.between(100, 3_000);
-        self.after(delay, Event::Arrive { ask, node });
-        self.after(4_000_000, Event::GiveUp { ask });
+        self.schedule_after(delay, Event::Arrive { operation_id, node });
+        self.schedule_after(4_000_000, Event::GiveUp { operation_id });
     }
 
-    pub(crate) fn ask_arrives(&mut self, ask: u64, node: usize) {
-        let Some(asked) = self.asks.get(&ask).copied() else {
+    pub(crate) fn on_operation_arrival(&mut self, operation_id: u64, node: usize) {
+        let Some(operation) = self.pending_operations.get(&operation_id).copied() else {
             return;
         };
-        if let Some(until) = self.pause_of(node) {
-            return self.at(until, Event::Arrive { ask, node });
+        if let Some(until) = self.pause_end(node) {
+            return self.schedule_at(until, Event::Arrive { operation_id, node });
         }
-        let now = self.nodes[node].clock.local(self.now);
-        let group = self.group_of_key(asked.key);
+        let now = self.nodes[node].clock.local_time(self.now);
+        let group = self.group_of_key(operation.key);
         let is_reachable = !self.is_in_second_cluster(node);
-        let Some(alive) = self.nodes[node].alive.as_mut().filter(|_| is_reachable) else {
-            return self.finish_failed(ask);
+        let Some(process) = self.nodes[node].process.as_mut().filter(|_| is_reachable) else {
+            return self.finish_failed(operation_id);
         };
-        let member = &mut alive.members[group];
+        let member = &mut process.members[group];
         member.group.advance(now);
-        self.faults.hold(ask, node);
-        match asked.put {
+        self.faults.assign_operation(operation_id, node);
+        match operation.put {
             Some(value) => {
-                let put = machine::put(asked.key, value, self.options.padding_bytes);
-                if member.group.propose(put, ask).is_err() {
-                    if alive.queue.is_full() && member.group.raft().role() == Role::Leader {
+                let put = machine::encode_put(operation.key, value, self.options.padding_bytes);
+                if member.group.propose(put, operation_id).is_err() {
+                    if process.queue.is_disk_full() && member.group.raft().role() == Role::Leader {
                         self.counts.add("proposals rejected by a full disk");
                     }
                     let leader = member.group.raft().leader().cloned();
-                    if asked.client != Client::Guesser {
-                        self.groups[group].searched = (node + 1) % self.nodes.len();
+                    if operation.client != Client::Guesser {
+                        self.groups[group].search_node = (node + 1) % self.nodes.len();
                     }
                     self.groups[group].last_leader = match leader {
-                        Some(leader) => self.place_of(&leader),
+                        Some(leader) => self.node_index(&leader),
                         None => self.random.below(self.nodes.len() as u64) as usize,
                     };
-                    self.finish_failed(ask);
+                    self.finish_failed(operation_id);
                 }
             }
-            None => member.group.read(ask),
+            None => member.group.start_read(operation_id),
         }
-        self.turn(node, group);
+        self.process_ready(node, group);
     }
 
-    pub(crate) fn finish(&mut self, ask: u64) -> Option<PendingOperation> {
-        let asked = self.asks.remove(&ask)?;
-        self.faults.release(ask);
-        let laziness = if !self.options.idles {
+    pub(crate) fn finish_operation(&mut self, operation_id: u64) -> Option<PendingOperation> {
+        let operation = self.pending_operations.remove(&operation_id)?;
+        self.faults.release_operation(operation_id);
+        let idle_factor = if !self.options.idles {
             1
-        } else if asked.client != Client::Guesser {
+        } else if operation.client != Client::Guesser {
             15
         } else {
             150
         };
-        let think = self.random.between(1_000, 60_000) * laziness;
-        self.after(
-            think,
+        let think_micros = self.random.between(1_000, 60_000) * idle_factor;
+        self.schedule_after(
+            think_micros,
             Event::Client {
-                client: asked.client,
+                client: operation.client,
             },
         );
-        Some(asked)
+        Some(operation)
     }
 
-    pub(crate) fn finish_put(&mut self, ask: u64, index: u64) {
-        if let Some(asked) = self.finish(ask) {
+    pub(crate) fn finish_put(&mut self, operation_id: u64, index: u64) {
+        if let Some(operation) = self.finish_operation(operation_id) {
             self.counts.add("puts acknowledged");
-            let in_calm = self.in_calm();
-            let group = self.group_of_key(asked.key);
+            let in_calm = self.is_fault_free_phase();
+            let group = self.group_of_key(operation.key);
             let group = &mut self.groups[group];
-            group.acknowledged_in_calm += u64::from(in_calm);
-            group.promises.acknowledges(index, asked.put.unwrap_or(0));
-            self.history.record(asked, None, self.now);
+            group.acknowledged_without_faults += u64::from(in_calm);
+            group
+                .safety
+                .record_acknowledged_put(index, operation.put.unwrap_or(0));
+            self.history.record(operation, None, self.now);
         }
     }
 
-    pub(crate) fn finish_read(&mut self, node: usize, ask: u64) {
-        let Some(key) = self.asks.get(&ask).map(|asked| asked.key) else {
+    pub(crate) fn finish_read(&mut self, node: usize, operation_id: u64) {
+        let Some(key) = self
+            .pending_operations
+            .get(&operation_id)
+            .map(|operation| operation.key)
+        else {
             return;
         };
         let group = self.group_of_key(key);
@@ -178,28 +192,28 @@ impl Simulation {
         let Some(value) = member.map(|member| member.machine.get(key)) else {
             return;
         };
-        if let Some(asked) = self.finish(ask) {
+        if let Some(operation) = self.finish_operation(operation_id) {
             self.counts.add("gets completed");
-            self.history.record(asked, Some(value), self.now);
+            self.history.record(operation, Some(value), self.now);
         }
     }
 
-    pub(crate) fn finish_failed(&mut self, ask: u64) {
-        if self.finish(ask).is_some() {
+    pub(crate) fn finish_failed(&mut self, operation_id: u64) {
+        if self.finish_operation(operation_id).is_some() {
             self.counts.add("operations rejected");
         }
     }
 
-    pub(crate) fn finish_unknown(&mut self, ask: u64) {
-        if let Some(asked) = self.finish(ask) {
-            if let Client::Searcher { group } = asked.client {
+    pub(crate) fn finish_unknown(&mut self, operation_id: u64) {
+        if let Some(operation) = self.finish_operation(operation_id) {
+            if let Client::Searcher { group } = operation.client {
                 let nodes = self.nodes.len();
-                let searched = &mut self.groups[group].searched;
+                let searched = &mut self.groups[group].search_node;
                 *searched = (*searched + 1) % nodes;
             }
             self.counts.add("operations with unknown outcome");
-            if asked.put.is_some() {
-                self.history.record(asked, None, u64::MAX);
+            if operation.put.is_some() {
+                self.history.record(operation, None, u64::MAX);
             }
         }
     }

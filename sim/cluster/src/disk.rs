@@ -14,11 +14,11 @@ use diwan_wal::{Directory, File};
 use crate::random::Random;
 
 /// Unit of atomic writes, in bytes.
-const SECTOR: usize = 512;
+const SECTOR_BYTES: usize = 512;
 /// Unit of page cache writeback, in bytes.
-const BLOCK: u64 = 4096;
+const BLOCK_BYTES: u64 = 4096;
 
-type Sector = [u8; SECTOR];
+type Sector = [u8; SECTOR_BYTES];
 
 /// Counters of disk operations and injected faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -56,47 +56,51 @@ struct FileState {
 }
 
 impl FileState {
-    fn sector(&self, nth: usize) -> Sector {
-        if let Some(newest) = self.pending.get(&nth).and_then(|versions| versions.last()) {
+    fn visible_sector(&self, sector_index: usize) -> Sector {
+        if let Some(newest) = self
+            .pending
+            .get(&sector_index)
+            .and_then(|versions| versions.last())
+        {
             return *newest;
         }
-        if let Some(dropped) = self.dropped.get(&nth) {
+        if let Some(dropped) = self.dropped.get(&sector_index) {
             return *dropped;
         }
-        let mut sector = [0; SECTOR];
-        let from = (nth * SECTOR).min(self.durable.len());
-        let to = (from + SECTOR).min(self.durable.len());
+        let mut sector = [0; SECTOR_BYTES];
+        let from = (sector_index * SECTOR_BYTES).min(self.durable.len());
+        let to = (from + SECTOR_BYTES).min(self.durable.len());
         sector[..to - from].copy_from_slice(&self.durable[from..to]);
         sector
     }
 
-    fn keep(&mut self, nth: usize, sector: &Sector) {
-        let end = (nth + 1) * SECTOR;
+    fn make_sector_durable(&mut self, sector_index: usize, sector: &Sector) {
+        let end = (sector_index + 1) * SECTOR_BYTES;
         if self.durable.len() < end {
             self.durable.resize(end, 0);
         }
-        self.durable[end - SECTOR..end].copy_from_slice(sector);
+        self.durable[end - SECTOR_BYTES..end].copy_from_slice(sector);
     }
 
     fn write(&mut self, bytes: &[u8], offset: usize) {
-        let mut at = 0;
-        while at < bytes.len() {
-            let nth = (offset + at) / SECTOR;
-            let from = (offset + at) % SECTOR;
-            let count = (SECTOR - from).min(bytes.len() - at);
-            let mut sector = self.sector(nth);
-            sector[from..from + count].copy_from_slice(&bytes[at..at + count]);
-            self.pending.entry(nth).or_default().push(sector);
-            self.dropped.remove(&nth);
-            at += count;
+        let mut position = 0;
+        while position < bytes.len() {
+            let sector_index = (offset + position) / SECTOR_BYTES;
+            let from = (offset + position) % SECTOR_BYTES;
+            let count = (SECTOR_BYTES - from).min(bytes.len() - position);
+            let mut sector = self.visible_sector(sector_index);
+            sector[from..from + count].copy_from_slice(&bytes[position..position + count]);
+            self.pending.entry(sector_index).or_default().push(sector);
+            self.dropped.remove(&sector_index);
+            position += count;
         }
         self.bytes = self.bytes.max(offset + bytes.len());
     }
 
     fn sync(&mut self) {
-        for (nth, versions) in std::mem::take(&mut self.pending) {
+        for (sector_index, versions) in std::mem::take(&mut self.pending) {
             if let Some(newest) = versions.last() {
-                self.keep(nth, newest);
+                self.make_sector_durable(sector_index, newest);
             }
         }
         self.durable.resize(self.bytes, 0);
@@ -109,45 +113,45 @@ enum NameChange {
 }
 
 #[derive(Default)]
-struct State {
+struct DiskState {
     files: BTreeMap<u64, FileState>,
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
     /// Directory changes that are not yet durable. Each element is one atomic operation.
     name_changes: Vec<Vec<NameChange>>,
-    file_next: u64,
+    next_file_id: u64,
     /// Number of restarts. Handles from before the last restart are invalid.
-    life: u64,
+    incarnation: u64,
     capacity_bytes: Option<u64>,
     read_only: bool,
     /// Number of modifying operations left until the simulated power failure.
-    power: Option<u64>,
+    operations_until_power_failure: Option<u64>,
     power_failed: bool,
     sync_failures: u64,
     write_failures: u64,
     misdirections: u64,
-    cached_stays: bool,
+    keeps_dropped_sectors: bool,
     random: Option<Random>,
     counts: DiskCounts,
 }
 
-impl State {
-    fn alive(&self, life: u64) -> io::Result<()> {
-        if self.power_failed || life != self.life {
+impl DiskState {
+    fn check_handle(&self, incarnation: u64) -> io::Result<()> {
+        if self.power_failed || incarnation != self.incarnation {
             return Err(io::Error::other("simulated power failure"));
         }
         Ok(())
     }
 
     /// Checks that a modifying operation may proceed, and triggers a scheduled power failure.
-    fn change(&mut self, life: u64) -> io::Result<()> {
-        self.alive(life)?;
-        if let Some(power) = &mut self.power {
-            if *power == 0 {
+    fn check_modification(&mut self, incarnation: u64) -> io::Result<()> {
+        self.check_handle(incarnation)?;
+        if let Some(operations_until_power_failure) = &mut self.operations_until_power_failure {
+            if *operations_until_power_failure == 0 {
                 self.power_failed = true;
-                return self.alive(life);
+                return self.check_handle(incarnation);
             }
-            *power -= 1;
+            *operations_until_power_failure -= 1;
         }
         if self.read_only {
             self.counts.writes_refused_read_only += 1;
@@ -157,11 +161,11 @@ impl State {
     }
 
     fn used_bytes(&self) -> u64 {
-        let named = self.names.values();
-        named.map(|id| self.files[id].bytes as u64).sum()
+        let named_ids = self.names.values();
+        named_ids.map(|id| self.files[id].bytes as u64).sum()
     }
 
-    fn chance(&mut self) -> Random {
+    fn fork_random(&mut self) -> Random {
         let mut random = self.random.take().unwrap_or(Random::new(0));
         let child = Random::new(random.bits());
         self.random = Some(random);
@@ -173,39 +177,39 @@ impl State {
 /// the next crash.
 #[derive(Clone)]
 pub struct SimDisk {
-    state: Arc<Mutex<State>>,
-    life: u64,
+    state: Arc<Mutex<DiskState>>,
+    incarnation: u64,
 }
 
 /// A file of a [`SimDisk`].
 pub struct SimFile {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<DiskState>>,
     id: u64,
-    life: u64,
+    incarnation: u64,
 }
 
 impl SimDisk {
     /// Creates an empty disk. The seed determines which data survives crashes.
     pub fn new(seed: u64) -> SimDisk {
-        let state = State {
+        let state = DiskState {
             random: Some(Random::new(seed)),
-            ..State::default()
+            ..DiskState::default()
         };
         SimDisk {
             state: Arc::new(Mutex::new(state)),
-            life: 0,
+            incarnation: 0,
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, DiskState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns a valid handle. Handles from before the last crash are invalid.
-    pub fn current(&self) -> SimDisk {
+    pub fn current_handle(&self) -> SimDisk {
         SimDisk {
             state: self.state.clone(),
-            life: self.state().life,
+            incarnation: self.state().incarnation,
         }
     }
 
@@ -217,11 +221,11 @@ impl SimDisk {
     /// Schedules a power failure after `operations` more modifying operations. All later operations
     /// fail until [`SimDisk::crash`] is called.
     pub fn fail_power_after(&self, operations: u64) {
-        self.state().power = Some(operations);
+        self.state().operations_until_power_failure = Some(operations);
     }
 
     /// Returns whether the simulated power failure has occurred.
-    pub fn has_failed(&self) -> bool {
+    pub fn has_power_failed(&self) -> bool {
         self.state().power_failed
     }
 
@@ -240,17 +244,17 @@ impl SimDisk {
     /// visible, whether or not they were synced.
     pub fn kill(&self) -> SimDisk {
         let mut state = self.state();
-        state.life += 1;
-        state.power = None;
+        state.incarnation += 1;
+        state.operations_until_power_failure = None;
         state.power_failed = false;
         drop(state);
-        self.current()
+        self.current_handle()
     }
 
     fn lose_power(&self, garbling: bool) -> SimDisk {
         let mut state = self.state();
-        let mut random = state.chance();
-        let State {
+        let mut random = state.fork_random();
+        let DiskState {
             files,
             names,
             durable_names,
@@ -277,46 +281,47 @@ impl SimDisk {
         }
         *names = durable_names.clone();
         // Vary the survival rate between crashes, from none of the unsynced sectors to all.
-        let kept_of_8 = random.below(9);
+        let survival_eighths = random.below(9);
         for file in files.values_mut() {
             file.dropped.clear();
-            for (nth, versions) in std::mem::take(&mut file.pending) {
+            for (sector_index, versions) in std::mem::take(&mut file.pending) {
                 let version = random.below(versions.len() as u64) as usize;
-                if random.chance(kept_of_8, 8) {
+                if random.chance(survival_eighths, 8) {
                     // The newest version is the most likely to survive.
                     let version = if random.chance(3, 4) {
                         versions.len() - 1
                     } else {
                         version
                     };
-                    file.keep(nth, &versions[version]);
+                    file.make_sector_durable(sector_index, &versions[version]);
                     counts.sectors_kept += 1;
                 } else {
                     counts.sectors_lost += 1;
                     // The new file length may survive even if the content does not.
-                    if random.chance(1, 2) && file.durable.len() < (nth + 1) * SECTOR {
-                        file.durable.resize((nth + 1) * SECTOR, 0);
+                    if random.chance(1, 2) && file.durable.len() < (sector_index + 1) * SECTOR_BYTES
+                    {
+                        file.durable.resize((sector_index + 1) * SECTOR_BYTES, 0);
                     }
                 }
                 if garbling && random.chance(1, 16) {
-                    let per_block = BLOCK as usize / SECTOR;
-                    let first = nth / per_block * per_block;
-                    for nth in first..first + per_block {
-                        let mut garbage = [0; SECTOR];
+                    let per_block = BLOCK_BYTES as usize / SECTOR_BYTES;
+                    let first = sector_index / per_block * per_block;
+                    for sector_index in first..first + per_block {
+                        let mut garbage = [0; SECTOR_BYTES];
                         garbage.fill_with(|| random.bits() as u8);
-                        file.keep(nth, &garbage);
+                        file.make_sector_durable(sector_index, &garbage);
                     }
                     counts.blocks_garbled += 1;
                 }
             }
             file.bytes = file.durable.len();
         }
-        files.retain(|id, _| names.values().any(|named| named == id));
-        state.life += 1;
-        state.power = None;
+        files.retain(|id, _| names.values().any(|named_ids| named_ids == id));
+        state.incarnation += 1;
+        state.operations_until_power_failure = None;
         state.power_failed = false;
         drop(state);
-        self.current()
+        self.current_handle()
     }
 
     /// Makes the next `count` file syncs fail. A failed sync loses some of the unsynced data, and
@@ -335,10 +340,10 @@ impl SimDisk {
         self.state().misdirections = count;
     }
 
-    /// Makes `File::settle` only sync, so that data dropped by a failed sync stays in the page
+    /// Makes `File::sync_earlier_writes` only sync, so that data dropped by a failed sync stays in the page
     /// cache.
-    pub fn keep_cached(&self, stays: bool) {
-        self.state().cached_stays = stays;
+    pub fn set_keep_dropped_sectors(&self, keeps_sectors: bool) {
+        self.state().keeps_dropped_sectors = keeps_sectors;
     }
 
     /// Sets the disk capacity. `None` means unlimited.
@@ -365,18 +370,20 @@ impl SimDisk {
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.state();
         let file = &state.files[state.names.get(name)?];
-        let sectors = file.bytes.div_ceil(SECTOR);
-        let sectors: Vec<Sector> = (0..sectors).map(|nth| file.sector(nth)).collect();
+        let sectors = file.bytes.div_ceil(SECTOR_BYTES);
+        let sectors: Vec<Sector> = (0..sectors)
+            .map(|sector_index| file.visible_sector(sector_index))
+            .collect();
         let mut content = sectors.into_flattened();
         content.truncate(file.bytes);
         Some(content)
     }
 
     /// Creates a durable file, replacing any file with the same name.
-    pub fn put(&self, name: &str, content: &[u8]) {
+    pub fn put_file(&self, name: &str, content: &[u8]) {
         let mut state = self.state();
-        let id = state.file_next;
-        state.file_next += 1;
+        let id = state.next_file_id;
+        state.next_file_id += 1;
         let file = FileState {
             durable: content.to_vec(),
             bytes: content.len(),
@@ -387,20 +394,23 @@ impl SimDisk {
         state.durable_names.insert(name.to_owned(), id);
     }
 
-    /// Corrupts the byte at `offset` by XOR with `with`, in both the synced and the unsynced data.
-    pub fn corrupt(&self, name: &str, offset: u64, with: u8) {
+    /// Corrupts the byte at `offset` by XOR with `mask`, in both the synced and the unsynced data.
+    pub fn corrupt(&self, name: &str, offset: u64, mask: u8) {
         let mut state = self.state();
         let Some(&id) = state.names.get(name) else {
             return;
         };
         state.counts.sectors_corrupted += 1;
-        let (nth, at) = (offset as usize / SECTOR, offset as usize % SECTOR);
+        let (sector_index, position) = (
+            offset as usize / SECTOR_BYTES,
+            offset as usize % SECTOR_BYTES,
+        );
         if let Some(file) = state.files.get_mut(&id) {
             if let Some(byte) = file.durable.get_mut(offset as usize) {
-                *byte ^= with;
+                *byte ^= mask;
             }
-            for version in file.pending.get_mut(&nth).into_iter().flatten() {
-                version[at] ^= with;
+            for version in file.pending.get_mut(&sector_index).into_iter().flatten() {
+                version[position] ^= mask;
             }
         }
     }
@@ -417,19 +427,19 @@ impl Directory for SimDisk {
     type File = SimFile;
 
     fn list(&self) -> io::Result<Vec<String>> {
-        self.state().alive(self.life)?;
+        self.state().check_handle(self.incarnation)?;
         Ok(self.names())
     }
 
     fn create(&self, name: &str) -> io::Result<SimFile> {
         let mut state = self.state();
-        state.change(self.life)?;
+        state.check_modification(self.incarnation)?;
         state.counts.directory_operations += 1;
         if state.names.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        let id = state.file_next;
-        state.file_next += 1;
+        let id = state.next_file_id;
+        state.next_file_id += 1;
         state.files.insert(id, FileState::default());
         state.names.insert(name.to_owned(), id);
         let change = vec![NameChange::Set(name.to_owned(), id)];
@@ -437,13 +447,13 @@ impl Directory for SimDisk {
         Ok(SimFile {
             state: self.state.clone(),
             id,
-            life: self.life,
+            incarnation: self.incarnation,
         })
     }
 
     fn open(&self, name: &str) -> io::Result<SimFile> {
         let state = self.state();
-        state.alive(self.life)?;
+        state.check_handle(self.incarnation)?;
         if state.read_only {
             return Err(io::ErrorKind::ReadOnlyFilesystem.into());
         }
@@ -451,13 +461,13 @@ impl Directory for SimDisk {
         Ok(SimFile {
             state: self.state.clone(),
             id: id.ok_or(io::ErrorKind::NotFound)?,
-            life: self.life,
+            incarnation: self.incarnation,
         })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.state();
-        state.change(self.life)?;
+        state.check_modification(self.incarnation)?;
         state.counts.directory_operations += 1;
         let id = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         state.names.insert(to.to_owned(), id);
@@ -469,7 +479,7 @@ impl Directory for SimDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let mut state = self.state();
-        state.change(self.life)?;
+        state.check_modification(self.incarnation)?;
         state.counts.directory_operations += 1;
         state.names.remove(name).ok_or(io::ErrorKind::NotFound)?;
         let change = vec![NameChange::Unset(name.to_owned())];
@@ -479,18 +489,18 @@ impl Directory for SimDisk {
 
     fn sync(&self) -> io::Result<()> {
         let mut state = self.state();
-        state.change(self.life)?;
+        state.check_modification(self.incarnation)?;
         state.counts.directory_syncs += 1;
         state.name_changes.clear();
         state.durable_names = state.names.clone();
-        let State { files, names, .. } = &mut *state;
-        files.retain(|id, _| names.values().any(|named| named == id));
+        let DiskState { files, names, .. } = &mut *state;
+        files.retain(|id, _| names.values().any(|named_ids| named_ids == id));
         Ok(())
     }
 }
 
 impl SimFile {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, DiskState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -498,59 +508,60 @@ impl SimFile {
 impl File for SimFile {
     fn size_bytes(&self) -> io::Result<u64> {
         let state = self.state();
-        state.alive(self.life)?;
+        state.check_handle(self.incarnation)?;
         let file = state.files.get(&self.id).ok_or(io::ErrorKind::NotFound)?;
         Ok(file.bytes as u64)
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let mut state = self.state();
-        state.alive(self.life)?;
+        state.check_handle(self.incarnation)?;
         state.counts.reads += 1;
         let file = state.files.get(&self.id).ok_or(io::ErrorKind::NotFound)?;
         let offset = offset as usize;
         if offset + buffer.len() > file.bytes {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let mut at = 0;
-        while at < buffer.len() {
-            let from = (offset + at) % SECTOR;
-            let count = (SECTOR - from).min(buffer.len() - at);
-            let sector = file.sector((offset + at) / SECTOR);
-            buffer[at..at + count].copy_from_slice(&sector[from..from + count]);
-            at += count;
+        let mut position = 0;
+        while position < buffer.len() {
+            let from = (offset + position) % SECTOR_BYTES;
+            let count = (SECTOR_BYTES - from).min(buffer.len() - position);
+            let sector = file.visible_sector((offset + position) / SECTOR_BYTES);
+            buffer[position..position + count].copy_from_slice(&sector[from..from + count]);
+            position += count;
         }
         Ok(())
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut state = self.state();
-        let cut_off = state.power == Some(0) && !state.power_failed;
-        if cut_off && state.life == self.life && !state.read_only {
+        let power_fails_now =
+            state.operations_until_power_failure == Some(0) && !state.power_failed;
+        if power_fails_now && state.incarnation == self.incarnation && !state.read_only {
             // The power fails during this write, so only a prefix is written.
-            let bytes = &bytes[..state.chance().below(bytes.len() as u64 + 1) as usize];
+            let bytes = &bytes[..state.fork_random().below(bytes.len() as u64 + 1) as usize];
             if let Some(file) = state.files.get_mut(&self.id) {
                 file.write(bytes, offset as usize);
             }
         }
-        state.change(self.life)?;
+        state.check_modification(self.incarnation)?;
         state.counts.writes += 1;
         if state.write_failures > 0 {
             state.write_failures -= 1;
             state.counts.writes_failed += 1;
-            let part = state.chance().below(bytes.len() as u64 + 1) as usize;
+            let prefix_bytes = state.fork_random().below(bytes.len() as u64 + 1) as usize;
             if let Some(file) = state.files.get_mut(&self.id) {
-                file.write(&bytes[..part], offset as usize);
+                file.write(&bytes[..prefix_bytes], offset as usize);
             }
             return Err(io::Error::other("simulated write failure"));
         }
         let used = state.used_bytes();
         let file = state.files.get(&self.id).ok_or(io::ErrorKind::NotFound)?;
-        let grows = (offset + bytes.len() as u64).saturating_sub(file.bytes as u64);
+        let growth_bytes = (offset + bytes.len() as u64).saturating_sub(file.bytes as u64);
         if state
             .capacity_bytes
-            .is_some_and(|bytes| used + grows > bytes)
-            && grows > 0
+            .is_some_and(|bytes| used + growth_bytes > bytes)
+            && growth_bytes > 0
         {
             state.counts.writes_refused_full += 1;
             return Err(io::ErrorKind::StorageFull.into());
@@ -559,8 +570,8 @@ impl File for SimFile {
         if state.misdirections > 0 {
             state.misdirections -= 1;
             state.counts.writes_misdirected += 1;
-            let blocks = state.files[&self.id].bytes as u64 / BLOCK;
-            offset = (state.chance().below(blocks.max(1)) * BLOCK) as usize;
+            let blocks = state.files[&self.id].bytes as u64 / BLOCK_BYTES;
+            offset = (state.fork_random().below(blocks.max(1)) * BLOCK_BYTES) as usize;
         }
         if let Some(file) = state.files.get_mut(&self.id) {
             file.write(bytes, offset);
@@ -570,24 +581,24 @@ impl File for SimFile {
 
     fn sync(&self) -> io::Result<()> {
         let mut state = self.state();
-        state.change(self.life)?;
+        state.check_modification(self.incarnation)?;
         state.counts.syncs += 1;
         let fails = state.sync_failures > 0;
-        let mut random = state.chance();
+        let mut random = state.fork_random();
         let file = state.files.get_mut(&self.id);
         let file = file.ok_or(io::ErrorKind::NotFound)?;
         if !fails {
             file.sync();
             return Ok(());
         }
-        for (nth, versions) in std::mem::take(&mut file.pending) {
+        for (sector_index, versions) in std::mem::take(&mut file.pending) {
             let Some(newest) = versions.last() else {
                 continue;
             };
             if random.chance(1, 2) {
-                file.keep(nth, newest);
+                file.make_sector_durable(sector_index, newest);
             } else {
-                file.dropped.insert(nth, *newest);
+                file.dropped.insert(sector_index, *newest);
             }
         }
         state.sync_failures -= 1;
@@ -595,11 +606,15 @@ impl File for SimFile {
         Err(io::Error::other("simulated sync failure"))
     }
 
-    fn settle(&self) -> io::Result<()> {
+    fn sync_earlier_writes(&self) -> io::Result<()> {
         self.sync()?;
         let mut state = self.state();
-        let cached_stays = state.cached_stays;
-        if let Some(file) = state.files.get_mut(&self.id).filter(|_| !cached_stays) {
+        let keeps_dropped_sectors = state.keeps_dropped_sectors;
+        if let Some(file) = state
+            .files
+            .get_mut(&self.id)
+            .filter(|_| !keeps_dropped_sectors)
+        {
             file.dropped.clear();
         }
         Ok(())

@@ -31,33 +31,35 @@ impl Simulation {
         matches!(self.faults.disk_loss, Some(DiskLoss::Majority { intact, .. }) if intact != node)
     }
 
-    fn raft(&self, node: usize, group: usize) -> Option<&Raft> {
+    fn raft_of(&self, node: usize, group: usize) -> Option<&Raft> {
         Some(self.nodes[node].member(group)?.group.raft())
     }
 
     /// Whether all running nodes follow the current leaders. Raft cannot protect a node that loses
     /// its disk during an election, because it may vote twice in one term.
-    fn is_stable(&self) -> bool {
+    fn all_follow_leaders(&self) -> bool {
         self.all_groups().all(|group| {
-            let leader = self.leader(group).and_then(|it| self.raft(it, group));
+            let leader = self
+                .current_leader(group)
+                .and_then(|other| self.raft_of(other, group));
             leader.is_some_and(|leader| {
                 (0..self.nodes.len()).all(|node| {
-                    let raft = self.raft(node, group);
+                    let raft = self.raft_of(node, group);
                     if leader.configuration().contains(&self.nodes[node].id) {
-                        raft.is_some_and(|it| {
-                            (it.term(), it.leader()) == (leader.term(), leader.leader())
+                        raft.is_some_and(|other| {
+                            (other.term(), other.leader()) == (leader.term(), leader.leader())
                         })
                     } else {
-                        raft.is_none_or(|it| it.leader() != Some(it.id()))
+                        raft.is_none_or(|other| other.leader() != Some(other.id()))
                     }
                 })
             })
         })
     }
 
-    pub(crate) fn lose_disks(&mut self, node: usize) {
-        let is_recovering = self.faults.disk_loss.is_some() || self.faults.damaged.is_some();
-        if is_recovering || !self.can_do_without(node) || !self.is_stable() {
+    pub(crate) fn inject_disk_loss(&mut self, node: usize) {
+        let is_recovering = self.faults.disk_loss.is_some() || self.faults.corrupted.is_some();
+        if is_recovering || !self.can_tolerate_losing(node) || !self.all_follow_leaders() {
             return;
         }
         if self.random.permille(300) && self.lose_majority() {
@@ -67,27 +69,27 @@ impl Simulation {
         let restarts = self.random.below(3) as u32;
         self.faults.disk_loss = Some(DiskLoss::One { node, restarts });
         self.empty_disk(node);
-        self.after(DOWNTIME_MICROS, Event::DiskLoss);
+        self.schedule_after(DOWNTIME_MICROS, Event::DiskLoss);
     }
 
     fn empty_disk(&mut self, node: usize) {
-        self.crash(node, true);
+        self.crash_node(node, true);
         let seed = self.random.bits();
-        let it = &mut self.nodes[node];
-        it.life += 1;
-        it.store = Store::new(seed);
-        it.disk_may_fail = false;
-        it.has_lost_disk = true;
-        it.down_until = self.now + DOWNTIME_MICROS;
-        self.after(DOWNTIME_MICROS, Event::Start { node });
+        let host = &mut self.nodes[node];
+        host.incarnation += 1;
+        host.store = Store::new(seed);
+        host.disk_may_fail = false;
+        host.has_lost_disk = true;
+        host.down_until = self.now + DOWNTIME_MICROS;
+        self.schedule_after(DOWNTIME_MICROS, Event::Start { node });
     }
 
     /// Empties all nodes but the leader, if its disk has every committed entry.
     fn lose_majority(&mut self) -> bool {
         let time_left = (self.options.minutes * 60_000_000).saturating_sub(self.now);
         let Some((intact, status)) = self
-            .leader(0)
-            .and_then(|node| Some((node, self.raft(node, 0)?.status())))
+            .current_leader(0)
+            .and_then(|node| Some((node, self.raft_of(node, 0)?.status())))
         else {
             return false;
         };
@@ -101,11 +103,11 @@ impl Simulation {
         self.counts.add("majorities lost");
         let peers = status.configuration.peers;
         self.faults.disk_loss = Some(DiskLoss::Majority { intact, peers });
-        self.crash(intact, false);
+        self.crash_node(intact, false);
         self.nodes[intact].down_until = self.now + SECOND_CLUSTER_MICROS / 2;
-        self.after(SECOND_CLUSTER_MICROS / 2, Event::Start { node: intact });
+        self.schedule_after(SECOND_CLUSTER_MICROS / 2, Event::Start { node: intact });
         self.empty_all_but(intact);
-        self.after(SECOND_CLUSTER_MICROS, Event::DiskLoss);
+        self.schedule_after(SECOND_CLUSTER_MICROS, Event::DiskLoss);
         true
     }
 
@@ -117,12 +119,15 @@ impl Simulation {
 
     /// Called when a member starts to follow `leader`.
     pub(crate) fn check_same_cluster(&mut self, node: usize, leader: &PeerId) {
-        let leading = self.place_of(leader);
+        let leader_node = self.node_index(leader);
         // If the intact node returns before a second cluster exists, the empty nodes may join it.
-        let id = |node| self.raft(node, 0)?.identity()?.final_id();
-        let has_rejoined = id(node).is_some() && id(node) == id(leading);
-        if !self.is_in_second_cluster(node) && self.is_in_second_cluster(leading) && !has_rejoined {
-            self.violated(format!("node {node} follows {leader} of another cluster"));
+        let id = |node| self.raft_of(node, 0)?.identity()?.final_id();
+        let has_rejoined = id(node).is_some() && id(node) == id(leader_node);
+        if !self.is_in_second_cluster(node)
+            && self.is_in_second_cluster(leader_node)
+            && !has_rejoined
+        {
+            self.record_violation(format!("node {node} follows {leader} of another cluster"));
         }
     }
 
@@ -135,14 +140,14 @@ impl Simulation {
         }) = &mut self.faults.disk_loss
             && *empty == node
             && *restarts > 0
-            && self.calm_since.is_none()
+            && self.fault_free_since.is_none()
         {
             *restarts -= 1;
             self.counts.add("restarts after a disk loss");
             let delay = self.random.between(1_000, 8_000);
-            for node in [node, self.place_of(leader)] {
-                let life = self.nodes[node].life;
-                self.after(delay, Event::Crash { node, life });
+            for node in [node, self.node_index(leader)] {
+                let incarnation = self.nodes[node].incarnation;
+                self.schedule_after(delay, Event::Crash { node, incarnation });
             }
         }
     }
@@ -162,8 +167,8 @@ impl Simulation {
             }
             Some(DiskLoss::Majority { intact, .. }) => {
                 let is_stopped = |node| {
-                    self.raft(node, 0)
-                        .is_some_and(|it| it.displaced_by().is_some())
+                    self.raft_of(node, 0)
+                        .is_some_and(|raft| raft.displaced_by().is_some())
                 };
                 if (0..self.nodes.len()).any(|node| node != intact && is_stopped(node)) {
                     self.counts.add("younger clusters stopped");
@@ -173,28 +178,33 @@ impl Simulation {
             }
             Some(DiskLoss::Reset { intact }) => self.reset_members(intact),
         }
-        self.after(CHECK_INTERVAL_MICROS, Event::DiskLoss);
+        self.schedule_after(CHECK_INTERVAL_MICROS, Event::DiskLoss);
     }
 
     fn has_caught_up(&self, node: usize, group: usize) -> bool {
-        let leader = self.leader(group).and_then(|it| self.raft(it, group));
-        let is_member = leader.is_none_or(|it| it.configuration().contains(&self.nodes[node].id));
-        let status = self.raft(node, group).map(Raft::status);
+        let leader = self
+            .current_leader(group)
+            .and_then(|state| self.raft_of(state, group));
+        let is_member =
+            leader.is_none_or(|state| state.configuration().contains(&self.nodes[node].id));
+        let status = self.raft_of(node, group).map(Raft::status);
         !is_member
-            || status.is_some_and(|it| it.catching_up_to.is_none() && it.stable >= it.committed)
+            || status.is_some_and(|state| {
+                state.catching_up_to.is_none() && state.stable >= state.committed
+            })
     }
 
     fn reset_members(&mut self, intact: usize) {
-        let alone = Configuration::of(vec![self.nodes[intact].id.clone()]);
+        let single_member = Configuration::of(vec![self.nodes[intact].id.clone()]);
         let Some(member) = self.nodes[intact].member_mut(0) else {
             return;
         };
         let raft = member.group.raft();
         // A restart undoes a reset that is not in the log yet.
-        if *raft.configuration() != alone {
-            let result = member.group.raft_mut().reset_peers(alone);
-            self.check(result.map_err(|error| error.to_string()));
-            self.turn(intact, 0);
+        if *raft.configuration() != single_member {
+            let result = member.group.raft_mut().reset_peers(single_member);
+            self.record_if_violated(result.map_err(|error| error.to_string()));
+            self.process_ready(intact, 0);
         } else if raft.leader().is_some() && member.is_settled() {
             self.counts.add("recoveries from the intact node");
             self.faults.disk_loss = None;

@@ -7,10 +7,10 @@ use diwan_raft::{HardState, LogId, LogState, Start, Write};
 
 /// Durable state of one group, and the writes submitted since.
 #[derive(Debug, Default)]
-pub(crate) struct Durable {
+pub(crate) struct DurabilityChecker {
     hard_state: HardState,
     last: LogId,
-    asked: BTreeMap<u64, PendingWrite>,
+    pending: BTreeMap<u64, PendingWrite>,
 }
 
 /// Changes to the hard state and the last log ID made by one write.
@@ -20,7 +20,7 @@ struct PendingWrite {
     last: Option<LogId>,
 }
 
-fn last(log: &LogState) -> LogId {
+fn last_log_id(log: &LogState) -> LogId {
     let term = log.terms.last().map(|(_, term)| *term);
     LogId {
         term: term.unwrap_or(log.compacted.term),
@@ -28,57 +28,57 @@ fn last(log: &LogState) -> LogId {
     }
 }
 
-impl Durable {
-    pub(crate) fn asks(&mut self, write: &Write) {
+impl DurabilityChecker {
+    pub(crate) fn record_write(&mut self, write: &Write) {
         let appended = write.append.last().map(|entry| entry.id);
-        let asked = PendingWrite {
+        let pending_write = PendingWrite {
             hard_state: write.hard_state.clone(),
             last: appended.or(write.reset),
         };
-        self.asked.insert(write.sequence, asked);
+        self.pending.insert(write.sequence, pending_write);
     }
 
     /// Records that all writes up to `sequence` were reported as durable.
-    pub(crate) fn persisted(&mut self, sequence: u64) {
-        self.hard_state_persisted(sequence);
-        let later = self.asked.split_off(&(sequence + 1));
-        let done = std::mem::replace(&mut self.asked, later);
-        if let Some(last) = done.values().rev().find_map(|asked| asked.last) {
+    pub(crate) fn mark_persisted(&mut self, sequence: u64) {
+        self.mark_hard_state_persisted(sequence);
+        let still_pending = self.pending.split_off(&(sequence + 1));
+        let persisted_writes = std::mem::replace(&mut self.pending, still_pending);
+        if let Some(last) = persisted_writes.values().rev().find_map(|write| write.last) {
             self.last = last;
         }
     }
 
     /// Records that the terms and votes of all writes up to `sequence` were reported as durable.
-    pub(crate) fn hard_state_persisted(&mut self, sequence: u64) {
-        let mut done = self.asked.range(..=sequence).rev();
-        if let Some(state) = done.find_map(|(_, asked)| asked.hard_state.clone()) {
+    pub(crate) fn mark_hard_state_persisted(&mut self, sequence: u64) {
+        let mut persisted_writes = self.pending.range(..=sequence).rev();
+        if let Some(state) = persisted_writes.find_map(|(_, write)| write.hard_state.clone()) {
             self.hard_state = state;
         }
     }
 
     /// Checks the recovered state against what was reported as durable, and makes it the new
     /// baseline.
-    pub(crate) fn starts(&mut self, start: &Start) -> Result<(), String> {
-        let found = Self {
+    pub(crate) fn check_recovery(&mut self, start: &Start) -> Result<(), String> {
+        let recovered = Self {
             hard_state: start.hard_state.clone(),
-            last: last(&start.log),
-            asked: BTreeMap::new(),
+            last: last_log_id(&start.log),
+            pending: BTreeMap::new(),
         };
-        let told = std::mem::replace(self, found);
-        let (before, now) = (&told.hard_state, &self.hard_state);
-        let kept = now.term > before.term
-            || now.term == before.term && (before.vote.is_none() || now.vote == before.vote);
-        if !kept {
+        let reported = std::mem::replace(self, recovered);
+        let (before, after) = (&reported.hard_state, &self.hard_state);
+        let is_preserved = after.term > before.term
+            || after.term == before.term && (before.vote.is_none() || after.vote == before.vote);
+        if !is_preserved {
             return Err(format!(
-                "hard state {before:?} was reported as durable, but {now:?} was recovered"
+                "hard state {before:?} was reported as durable, but {after:?} was recovered"
             ));
         }
         // Pending writes may or may not have survived, and may have replaced entries. The end of
         // the log is therefore only known if no write was pending.
-        if told.asked.is_empty() && told.last != self.last {
+        if reported.pending.is_empty() && reported.last != self.last {
             return Err(format!(
                 "the durable log ended at {:?}, but the recovered log ends at {:?}",
-                told.last, self.last
+                reported.last, self.last
             ));
         }
         Ok(())

@@ -21,13 +21,13 @@ pub(crate) struct FaultRates {
     pause_micros: u64,
     /// Probability, in permille, of a power failure right after a member sends a message that
     /// others rely on, such as a vote.
-    pub(crate) crash_after_word_permille: u64,
+    pub(crate) crash_after_message_permille: u64,
     /// Probability, in permille, of a partition right after a membership change starts.
-    part_after_change_permille: u64,
+    partition_after_change_permille: u64,
 }
 
 impl FaultRates {
-    pub(crate) fn draw(random: &mut Random) -> Self {
+    pub(crate) fn draw_random(random: &mut Random) -> Self {
         // Order of the weights: crash, power failure of all nodes, pause, partition, heal, network
         // disturbance, slow disk, clock change, leadership transfer, full disk, disk corruption,
         // disk loss, membership change or snapshot.
@@ -42,139 +42,139 @@ impl FaultRates {
         }
         weights[4] = weights[4].max(1);
         let pause_micros = *random.pick(&[300_000, 1_000_000, 3_000_000]);
-        let crash_after_word_permille = *random.pick(&[0, 0, 2, 20]);
-        let part_after_change_permille = *random.pick(&[0, 500, 900]);
+        let crash_after_message_permille = *random.pick(&[0, 0, 2, 20]);
+        let partition_after_change_permille = *random.pick(&[0, 500, 900]);
         Self {
             weights,
             pause_micros,
-            crash_after_word_permille,
-            part_after_change_permille,
+            crash_after_message_permille,
+            partition_after_change_permille,
         }
     }
 
     /// Returns rates that stress elections: members often lose power right after sending a message,
     /// and links fail.
-    pub(crate) fn of_elections() -> Self {
+    pub(crate) fn hostile_to_elections() -> Self {
         Self {
             weights: [6, 1, 1, 6, 3, 3, 4, 0, 2, 1, 0, 2, 0],
             pause_micros: 800_000,
-            crash_after_word_permille: 150,
-            part_after_change_permille: 0,
+            crash_after_message_permille: 150,
+            partition_after_change_permille: 0,
         }
     }
 
     /// Returns rates that stress membership changes: changes are frequent and usually followed by a
     /// partition.
-    pub(crate) fn of_changes() -> Self {
+    pub(crate) fn hostile_to_membership_changes() -> Self {
         Self {
             weights: [3, 1, 1, 4, 2, 1, 1, 0, 2, 0, 0, 1, 8],
             pause_micros: 700_000,
-            crash_after_word_permille: 2,
-            part_after_change_permille: 900,
+            crash_after_message_permille: 2,
+            partition_after_change_permille: 900,
         }
     }
 
-    fn choose(&self, random: &mut Random) -> usize {
-        let mut at = random.below(self.weights.iter().sum::<u64>().max(1));
+    fn choose_fault_type(&self, random: &mut Random) -> usize {
+        let mut remaining = random.below(self.weights.iter().sum::<u64>().max(1));
         for (choice, weight) in self.weights.iter().enumerate() {
-            if at < *weight {
+            if remaining < *weight {
                 return choice;
             }
-            at -= weight;
+            remaining -= weight;
         }
         0
     }
 }
 
 /// State of the fault injector.
-pub(crate) struct Faults {
+pub(crate) struct FaultInjector {
     pub(crate) first_members: usize,
     /// Node that is processing each client operation, by operation ID.
-    held: BTreeMap<u64, usize>,
-    pub(crate) luck: FaultRates,
+    node_by_operation: BTreeMap<u64, usize>,
+    pub(crate) rates: FaultRates,
     /// Node whose disk was corrupted and has not been repaired yet. There is at most one at a time.
-    pub(crate) damaged: Option<Damaged>,
+    pub(crate) corrupted: Option<CorruptedNode>,
     pub(crate) disk_loss: Option<DiskLoss>,
 }
 
 /// A node whose disk was corrupted.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Damaged {
+pub(crate) struct CorruptedNode {
     pub(crate) node: usize,
     /// Whether the disk has been replaced, so that only the membership change remains.
     pub(crate) replaced: bool,
 }
 
-impl Faults {
-    pub(crate) fn new(first_members: usize, luck: FaultRates) -> Self {
+impl FaultInjector {
+    pub(crate) fn new(first_members: usize, rates: FaultRates) -> Self {
         Self {
             first_members,
-            held: BTreeMap::new(),
-            luck,
-            damaged: None,
+            node_by_operation: BTreeMap::new(),
+            rates,
+            corrupted: None,
             disk_loss: None,
         }
     }
 
-    pub(crate) fn damaged_node(&self) -> Option<usize> {
-        self.damaged.map(|damaged| damaged.node)
+    pub(crate) fn corrupted_node(&self) -> Option<usize> {
+        self.corrupted.map(|corrupted| corrupted.node)
     }
 
-    pub(crate) fn hold(&mut self, ask: u64, node: usize) {
-        self.held.insert(ask, node);
+    pub(crate) fn assign_operation(&mut self, operation_id: u64, node: usize) {
+        self.node_by_operation.insert(operation_id, node);
     }
 
-    pub(crate) fn holder(&self, ask: u64) -> Option<usize> {
-        self.held.get(&ask).copied()
+    pub(crate) fn node_of_operation(&self, operation_id: u64) -> Option<usize> {
+        self.node_by_operation.get(&operation_id).copied()
     }
 
-    pub(crate) fn release(&mut self, ask: u64) {
-        self.held.remove(&ask);
+    pub(crate) fn release_operation(&mut self, operation_id: u64) {
+        self.node_by_operation.remove(&operation_id);
     }
 }
 
 impl Simulation {
     /// Injects one fault and schedules the next.
-    pub(crate) fn inject(&mut self) {
-        if self.in_calm() {
+    pub(crate) fn inject_fault(&mut self) {
+        if self.is_fault_free_phase() {
             return;
         }
-        let luck = self.faults.luck;
-        let choice = luck.choose(&mut self.random);
-        self.trace(&[4, choice as u64]);
+        let rates = self.faults.rates;
+        let choice = rates.choose_fault_type(&mut self.random);
+        self.mix_into_digest(&[4, choice as u64]);
         let group = self.pick_group();
         let node = usize::try_from(self.random.below(self.nodes.len() as u64)).unwrap_or(0);
         let victim = if self.random.permille(400) {
-            self.leader(group).unwrap_or(node)
+            self.current_leader(group).unwrap_or(node)
         } else {
             node
         };
         match choice {
             0 => {
-                let power = self.random.permille(600);
-                self.crash(victim, power);
-                let down = self.random.between(1_000, 8_000_000);
-                self.after(down, Event::Start { node: victim });
+                let loses_power = self.random.permille(600);
+                self.crash_node(victim, loses_power);
+                let downtime_micros = self.random.between(1_000, 8_000_000);
+                self.schedule_after(downtime_micros, Event::Start { node: victim });
             }
             1 => {
                 // All nodes lose power simultaneously.
                 self.counts.add("power failures of all nodes");
                 for node in 0..self.nodes.len() {
-                    self.crash(node, true);
-                    let down = self.random.between(1_000, 1_000_000);
-                    self.after(down, Event::Start { node });
+                    self.crash_node(node, true);
+                    let downtime_micros = self.random.between(1_000, 1_000_000);
+                    self.schedule_after(downtime_micros, Event::Start { node });
                 }
             }
             2 => {
                 self.counts.add("pauses");
                 let until = self.now + self.random.between(10_000, 4 * ELECTION_TIMEOUT_MICROS);
                 self.nodes[victim].paused_until = until;
-                self.after(until - self.now, Event::Resume { node: victim });
+                self.schedule_after(until - self.now, Event::Resume { node: victim });
             }
-            3 => self.partition(victim),
-            4 => self.heal(),
-            5 => self.disturb(),
-            6 if self.random.permille(500) && self.faults.damaged_node() != Some(victim) => {
+            3 => self.inject_partition(victim),
+            4 => self.heal_network(),
+            5 => self.disturb_network(),
+            6 if self.random.permille(500) && self.faults.corrupted_node() != Some(victim) => {
                 self.counts.add("failing syncs");
                 self.nodes[victim].disk_may_fail = true;
                 self.nodes[victim].store.fail_next_sync();
@@ -185,62 +185,62 @@ impl Simulation {
             }
             7 => {
                 self.counts.add("clock changes");
-                self.drift(victim);
+                self.randomize_clock_rate(victim);
                 let year_ms = 366 * 86_400_000;
                 self.nodes[victim].wall_error_ms = *self.random.pick(&[0, 0, year_ms, -year_ms]);
             }
-            8 => self.transfer(group),
+            8 => self.transfer_leadership(group),
             9 => self.fill_disk(victim),
-            10 => self.damage_disk(victim),
-            11 => self.lose_disks(victim),
-            _ if self.random.permille(800) => self.change_members(group),
+            10 => self.corrupt_disk(victim),
+            11 => self.inject_disk_loss(victim),
+            _ if self.random.permille(800) => self.inject_membership_change(group),
             _ => self.take_snapshot(victim, group),
         }
         if self.random.permille(300) {
-            self.heal();
+            self.heal_network();
         }
-        let pause = self.random.between(100_000, luck.pause_micros);
-        self.after(pause, Event::Fault);
+        let pause = self.random.between(100_000, rates.pause_micros);
+        self.schedule_after(pause, Event::Fault);
     }
 
-    pub(crate) fn leader(&self, group: usize) -> Option<usize> {
-        let leads = |place: &usize| {
-            let member = self.nodes[*place].member(group);
-            member.is_some_and(|it| it.group.raft().role() == Role::Leader)
+    pub(crate) fn current_leader(&self, group: usize) -> Option<usize> {
+        let is_leader = |node: &usize| {
+            let member = self.nodes[*node].member(group);
+            member.is_some_and(|running| running.group.raft().role() == Role::Leader)
         };
-        (0..self.nodes.len()).filter(leads).max_by_key(|place| {
-            let member = self.nodes[*place].member(group);
-            member.map(|it| it.group.raft().term())
+        (0..self.nodes.len()).filter(is_leader).max_by_key(|node| {
+            let member = self.nodes[*node].member(group);
+            member.map(|running| running.group.raft().term())
         })
     }
 
-    pub(crate) fn partition(&mut self, victim: usize) {
-        let all = self.nodes.len();
-        self.network.cut.clear();
+    pub(crate) fn inject_partition(&mut self, victim: usize) {
+        let node_count = self.nodes.len();
+        self.network.cut_links.clear();
         match self.random.below(4) {
             0 => {
                 self.counts.add("partitions");
-                let side: Vec<bool> = (0..all).map(|_| self.random.permille(500)).collect();
-                for a in 0..all {
-                    for b in 0..all {
+                let side: Vec<bool> = (0..node_count).map(|_| self.random.permille(500)).collect();
+                for a in 0..node_count {
+                    for b in 0..node_count {
                         if side[a] != side[b] {
-                            self.network.cut.insert((a, b));
+                            self.network.cut_links.insert((a, b));
                         }
                     }
                 }
             }
             1 => {
                 self.counts.add("isolated members");
-                for other in (0..all).filter(|other| *other != victim) {
-                    self.network.cut.insert((victim, other));
-                    self.network.cut.insert((other, victim));
+                for other in (0..node_count).filter(|other| *other != victim) {
+                    self.network.cut_links.insert((victim, other));
+                    self.network.cut_links.insert((other, victim));
                 }
             }
             2 => {
                 self.counts.add("one-way partitions");
-                let deaf = self.random.permille(500);
-                for other in (0..all).filter(|other| *other != victim) {
-                    self.network.cut.insert(if deaf {
+                let cuts_inbound = self.random.permille(500);
+                for other in (0..node_count).filter(|other| *other != victim) {
+                    self.network.cut_links.insert(if cuts_inbound {
                         (other, victim)
                     } else {
                         (victim, other)
@@ -250,21 +250,23 @@ impl Simulation {
             _ => {
                 // Split the nodes into two halves. Only the victim can reach both.
                 self.counts.add("bridges");
-                for a in (0..all).filter(|a| *a != victim) {
-                    for b in (0..all).filter(|b| *b != victim && (*b < all / 2) != (a < all / 2)) {
-                        self.network.cut.insert((a, b));
+                for a in (0..node_count).filter(|a| *a != victim) {
+                    for b in (0..node_count)
+                        .filter(|b| *b != victim && (*b < node_count / 2) != (a < node_count / 2))
+                    {
+                        self.network.cut_links.insert((a, b));
                     }
                 }
             }
         }
     }
 
-    fn heal(&mut self) {
+    fn heal_network(&mut self) {
         self.counts.add("healings");
-        self.network = Network::calm();
+        self.network = Network::fault_free();
     }
 
-    fn disturb(&mut self) {
+    fn disturb_network(&mut self) {
         self.counts.add("disturbed networks");
         self.network.loss_permille = self.random.below(200);
         self.network.duplicate_permille = self.random.below(200);
@@ -272,8 +274,8 @@ impl Simulation {
         self.network.delay_micros = (100, self.random.between(200, 100_000));
     }
 
-    fn transfer(&mut self, group: usize) {
-        let Some(leader) = self.leader(group) else {
+    fn transfer_leadership(&mut self, group: usize) {
+        let Some(leader) = self.current_leader(group) else {
             return;
         };
         let Some(member) = self.nodes[leader].member_mut(group) else {
@@ -287,30 +289,33 @@ impl Simulation {
         if member.group.raft_mut().transfer_leader(&peer).is_ok() {
             self.counts.add("transfers");
         }
-        self.turn(leader, group);
+        self.process_ready(leader, group);
     }
 
-    fn change_members(&mut self, group: usize) {
+    fn inject_membership_change(&mut self, group: usize) {
         let is_recovering = self.faults.disk_loss.is_some();
-        let Some(leader) = self.leader(group).filter(|_| !is_recovering) else {
+        let Some(leader) = self.current_leader(group).filter(|_| !is_recovering) else {
             return;
         };
         let voters = self.random.between(1, 5).max(self.random.between(1, 5));
         // Exclude a node whose disk may have to be replaced.
-        let sound = (0..self.nodes.len()).filter(|node| self.faults.damaged_node() != Some(*node));
-        let mut places: Vec<PeerId> = sound.map(|node| self.nodes[node].id.clone()).collect();
-        for at in (1..places.len()).rev() {
-            let other = usize::try_from(self.random.below(at as u64 + 1)).unwrap_or(0);
-            places.swap(at, other);
+        let healthy_nodes =
+            (0..self.nodes.len()).filter(|node| self.faults.corrupted_node() != Some(*node));
+        let mut peers: Vec<PeerId> = healthy_nodes
+            .map(|node| self.nodes[node].id.clone())
+            .collect();
+        for index in (1..peers.len()).rev() {
+            let other = usize::try_from(self.random.below(index as u64 + 1)).unwrap_or(0);
+            peers.swap(index, other);
         }
-        let learners = places.split_off(usize::try_from(voters).unwrap_or(1).min(places.len()));
+        let learners = peers.split_off(usize::try_from(voters).unwrap_or(1).min(peers.len()));
         let learners = learners
             .into_iter()
             .filter(|_| self.random.permille(400))
             .collect();
         let target = Configuration {
             learners,
-            ..Configuration::of(places)
+            ..Configuration::of(peers)
         };
         let Some(member) = self.nodes[leader].member_mut(group) else {
             return;
@@ -319,56 +324,60 @@ impl Simulation {
             self.counts.add("membership changes");
             if self
                 .random
-                .permille(self.faults.luck.part_after_change_permille)
+                .permille(self.faults.rates.partition_after_change_permille)
             {
                 let delay = self.random.below(60_000);
-                self.after(delay, Event::Part { node: leader });
+                self.schedule_after(delay, Event::Part { node: leader });
             }
         }
-        self.turn(leader, group);
+        self.process_ready(leader, group);
     }
 
     /// Cuts all inbound links of a group's leader while its outbound links keep working. The other
     /// members must elect a new leader.
-    pub(crate) fn deafen_leader(&mut self) {
+    pub(crate) fn cut_inbound_links_of_leader(&mut self) {
         let group = self.pick_group();
-        let Some(leader) = self.leader(group) else {
+        let Some(leader) = self.current_leader(group) else {
             return;
         };
         let Some(member) = self.nodes[leader].member(group) else {
             return;
         };
-        let others = member.group.raft().configuration().peers.len() >= 3;
+        let has_enough_peers = member.group.raft().configuration().peers.len() >= 3;
         // During a membership change, the leader may be one of two members whose votes are both
         // required.
-        if others && self.faults.disk_loss.is_none() && self.can_do_without(leader) {
+        if has_enough_peers && self.faults.disk_loss.is_none() && self.can_tolerate_losing(leader) {
             self.counts.add("deaf leaders");
             for other in (0..self.nodes.len()).filter(|other| *other != leader) {
-                self.network.cut.insert((other, leader));
+                self.network.cut_links.insert((other, leader));
             }
         }
     }
 
     /// Returns whether all members of `configuration` are running and use it as their active
     /// configuration.
-    pub(crate) fn all_agree(&self, group: usize, configuration: &Configuration) -> bool {
+    pub(crate) fn all_use_configuration(
+        &self,
+        group: usize,
+        configuration: &Configuration,
+    ) -> bool {
         configuration.members().iter().all(|member| {
-            let other = &self.nodes[self.place_of(member)];
+            let other = &self.nodes[self.node_index(member)];
             let raft = other.member(group).map(|other| other.group.raft());
-            other.id == *member && raft.is_some_and(|it| it.configuration() == configuration)
+            other.id == *member && raft.is_some_and(|raft| raft.configuration() == configuration)
         })
     }
 
     /// Stops all faults and starts every node.
-    pub(crate) fn calm(&mut self) {
-        self.network = Network::calm();
+    pub(crate) fn stop_faults(&mut self) {
+        self.network = Network::fault_free();
         for node in 0..self.nodes.len() {
             self.nodes[node].disk_factor = 1;
             self.nodes[node].paused_until = 0;
-            self.nodes[node].store.heal();
+            self.nodes[node].store.cancel_sync_failures();
             self.nodes[node].store.set_full(None);
-            self.after(0, Event::Start { node });
-            self.after(0, Event::Resume { node });
+            self.schedule_after(0, Event::Start { node });
+            self.schedule_after(0, Event::Resume { node });
         }
     }
 }

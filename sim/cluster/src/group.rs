@@ -5,22 +5,22 @@ use std::ops::Range;
 
 use diwan_wal::GroupId;
 
-use crate::check::Promises;
+use crate::check::SafetyChecker;
 use crate::simulation::Simulation;
 
 /// State that the simulator tracks for one Raft group.
 #[derive(Debug, Default)]
-pub(crate) struct Watched {
-    pub(crate) promises: Promises,
+pub(crate) struct GroupState {
+    pub(crate) safety: SafetyChecker,
     /// Node that clients believe to be the leader.
     pub(crate) last_leader: usize,
     /// Node that the searching client tries next.
-    pub(crate) searched: usize,
-    pub(crate) acknowledged_in_calm: u64,
+    pub(crate) search_node: usize,
+    pub(crate) acknowledged_without_faults: u64,
 }
 
 /// Returns the group name used in Raft messages.
-pub(crate) fn name(group: usize) -> String {
+pub(crate) fn group_name(group: usize) -> String {
     match group {
         0 => "sim".into(),
         _ => format!("sim-{group}"),
@@ -33,7 +33,7 @@ pub(crate) fn wal_id(group: usize) -> GroupId {
 }
 
 /// Converts a WAL group ID to a group index, without checking that the group exists.
-pub(crate) fn of_wal_id(id: GroupId) -> usize {
+pub(crate) fn index_of_wal_id(id: GroupId) -> usize {
     usize::try_from(id.0.wrapping_sub(1)).unwrap_or(usize::MAX)
 }
 

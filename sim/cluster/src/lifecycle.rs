@@ -8,9 +8,9 @@ use diwan_replica::{Group, WriteQueue};
 
 use crate::disk_loss::DiskLoss;
 use crate::group;
-use crate::machine::Machine;
-use crate::node::{Alive, Member, Node};
-use crate::persist::groups_of;
+use crate::machine::RegisterMachine;
+use crate::node::{Member, Node, RunningProcess};
+use crate::persist::flushed_groups;
 use crate::simulation::{Event, Simulation};
 use crate::store::SEGMENT_BYTES;
 use crate::traffic::Outboxes;
@@ -19,35 +19,42 @@ use crate::traffic::Outboxes;
 const START_MS: u64 = 1_800_000_000_000;
 
 impl Simulation {
-    pub(crate) fn start(&mut self, node: usize) {
-        if self.nodes[node].alive.is_some() || self.now < self.nodes[node].down_until {
+    pub(crate) fn start_node(&mut self, node: usize) {
+        if self.nodes[node].process.is_some() || self.now < self.nodes[node].down_until {
             return;
         }
         let groups = self.groups.len();
-        let it = &mut self.nodes[node];
-        it.life += 1;
+        let host = &mut self.nodes[node];
+        host.incarnation += 1;
         #[cfg(feature = "seeded-bugs")]
         if self.options.trusts_page_cache {
-            it.store.trust_page_cache();
+            host.store.trust_page_cache();
         }
-        let opened = it.store.open(groups, it.life, &mut self.counts);
-        let Some(starts) = self.judge_opening(node, opened) else {
+        let recovery = host.store.open(groups, host.incarnation, &mut self.counts);
+        let Some(starts) = self.check_wal_recovery(node, recovery) else {
             return;
         };
         for (group, start) in starts.iter().enumerate() {
-            let told = self.nodes[node].store.told.entry(group).or_default();
-            if let Err(what) = told.starts(start) {
-                return self.violated(format!("node {node}, {}: {what}", group::name(group)));
+            let checker = self.nodes[node]
+                .store
+                .reported_durable
+                .entry(group)
+                .or_default();
+            if let Err(violation) = checker.check_recovery(start) {
+                return self.record_violation(format!(
+                    "node {node}, {}: {violation}",
+                    group::group_name(group)
+                ));
             }
         }
-        let now = self.nodes[node].clock.local(self.now);
+        let now = self.nodes[node].clock.local_time(self.now);
         let members = starts
             .into_iter()
             .enumerate()
             .map(|(group, start)| self.new_member(node, group, start, now))
             .collect();
         let liveness = self.new_liveness(node, now);
-        self.nodes[node].alive = Some(Alive {
+        self.nodes[node].process = Some(RunningProcess {
             members,
             queue: WriteQueue::new(u64::from(SEGMENT_BYTES) / 4),
             syncing: None,
@@ -56,53 +63,60 @@ impl Simulation {
         });
         self.counts.add("starts");
         if self.options.idles {
-            let life = self.nodes[node].life;
-            self.after(0, Event::Watch { node, life });
+            let incarnation = self.nodes[node].incarnation;
+            self.schedule_after(0, Event::Watch { node, incarnation });
         }
-        self.turn_all(node);
+        self.process_ready_of_all_groups(node);
     }
 
     /// Creates a group member from its recovered state.
     fn new_member(&self, node: usize, group: usize, start: Start, now: Time) -> Member {
         let snapshot = self.nodes[node].store.snapshots.get(&group);
-        let machine = snapshot.map_or_else(Machine::default, |it| it.state.clone());
-        let applied = snapshot.map_or(0, |it| it.meta.last.index);
+        let machine = snapshot.map_or_else(RegisterMachine::default, |stored| stored.state.clone());
+        let applied = snapshot.map_or(0, |stored| stored.meta.last.index);
         let configurations = start.log.configurations.iter().cloned().collect();
-        let raft = Raft::new(self.config(node, group), start, now);
+        let raft = Raft::new(self.raft_config(node, group), start, now);
         Member {
             group: Group::new(raft),
             machine,
             timer: u64::MAX,
             changing: false,
-            asked: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
             configurations,
             applied,
         }
     }
 
-    fn config(&self, node: usize, group: usize) -> Config {
-        let (it, options) = (&self.nodes[node], &self.options);
-        let first = self.faults.first_members;
+    fn raft_config(&self, node: usize, group: usize) -> Config {
+        let (host, options) = (&self.nodes[node], &self.options);
+        let initial_count = self.faults.first_members;
         let second_cluster = match &self.faults.disk_loss {
             Some(DiskLoss::Majority { intact, peers }) if *intact != node => Some(peers),
             _ => None,
         };
-        let initial = if let Some(peers) = second_cluster.filter(|peers| peers.contains(&it.id)) {
+        let initial = if let Some(peers) = second_cluster.filter(|peers| peers.contains(&host.id)) {
             Configuration::of(peers.clone())
-        } else if node < first && it.id.index() == 0 && !it.has_lost_disk {
-            Configuration::of((0..first).map(|place| Node::name(place, 0)).collect())
+        } else if node < initial_count && host.id.index() == 0 && !host.has_lost_disk {
+            Configuration::of(
+                (0..initial_count)
+                    .map(|index| Node::peer_id(index, 0))
+                    .collect(),
+            )
         } else {
             Configuration::default()
         };
-        let mut config = Config::new(it.id.clone(), initial);
-        config.seed =
-            options.seed ^ (node as u64) << 32 ^ (group as u64) << 40 ^ it.life << 48 ^ 0x5eed;
+        let mut config = Config::new(host.id.clone(), initial);
+        config.seed = options.seed
+            ^ (node as u64) << 32
+            ^ (group as u64) << 40
+            ^ host.incarnation << 48
+            ^ 0x5eed;
         config.lease_reads = options.lease_reads;
         // Use the election rules of a production node, with and without `raft.begin_with_all`.
         config.blank_abstains = true;
         config.begins_with_all = options.seed.is_multiple_of(7) && second_cluster.is_none();
         config.new_cluster_id = Some(ClusterId {
-            created_ms: (START_MS + self.now / 1_000).saturating_add_signed(it.wall_error_ms),
+            created_ms: (START_MS + self.now / 1_000).saturating_add_signed(host.wall_error_ms),
             random: config.seed,
         });
         // Short timeouts and small windows provoke rare cases, but would starve slow disks.
@@ -129,32 +143,35 @@ impl Simulation {
         config
     }
 
-    /// Crashes a node: a power loss if `power` is set, otherwise only a process crash.
-    pub(crate) fn crash(&mut self, node: usize, power: bool) {
-        let it = &mut self.nodes[node];
-        if let Some(alive) = it.alive.take() {
-            it.life += 1;
-            if alive.syncing.is_some_and(|it| groups_of(&it).len() > 1) {
+    /// Crashes a node: a power loss if `loses_power` is set, otherwise only a process crash.
+    pub(crate) fn crash_node(&mut self, node: usize, loses_power: bool) {
+        let state = &mut self.nodes[node];
+        if let Some(process) = state.process.take() {
+            state.incarnation += 1;
+            if process
+                .syncing
+                .is_some_and(|state| flushed_groups(&state).len() > 1)
+            {
                 self.counts.add("crashes amid syncs of several groups");
             }
-            if power {
-                it.store.crash()
+            if loses_power {
+                state.store.crash()
             } else {
-                it.store.kill()
+                state.store.kill()
             }
-            self.counts.add(if power {
+            self.counts.add(if loses_power {
                 "power failures"
             } else {
                 "killed processes"
             });
-            let asked: Vec<u64> = self
-                .asks
+            let pending_ids: Vec<u64> = self
+                .pending_operations
                 .keys()
                 .copied()
-                .filter(|ask| self.faults.holder(*ask) == Some(node))
+                .filter(|operation_id| self.faults.node_of_operation(*operation_id) == Some(node))
                 .collect();
-            for ask in asked {
-                self.finish_unknown(ask);
+            for operation_id in pending_ids {
+                self.finish_unknown(operation_id);
             }
         }
     }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use diwan_raft::{Configuration, Payload, PeerId, Priority, Time, Token, Write};
 use diwan_replica::wire::RequestKind;
-use diwan_replica::{Flushed, Group, Liveness, WriteQueue};
+use diwan_replica::{FlushOutcome, Group, Liveness, WriteQueue};
 
-use crate::machine::Machine;
+use crate::machine::RegisterMachine;
 use crate::store::{Snapshot, Store};
 use crate::traffic::Outboxes;
 
@@ -16,9 +16,9 @@ pub(crate) struct Node {
     pub(crate) store: Store,
     pub(crate) clock: Clock,
     /// State of the running process, which a crash discards.
-    pub(crate) alive: Option<Alive>,
+    pub(crate) process: Option<RunningProcess>,
     /// Incarnation number, incremented on every start. Events of earlier incarnations are ignored.
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     /// Time until which the process is paused. Its clock keeps running.
     pub(crate) paused_until: u64,
     /// Multiplier for the disk latency.
@@ -37,18 +37,20 @@ impl Node {
     /// Returns the peer ID of a node, built from the node index and the number of disk
     /// replacements. A node whose disk was replaced after corruption therefore rejoins under a new
     /// ID.
-    pub(crate) fn name(place: usize, disks_replaced: u32) -> PeerId {
-        let port = 7000 + u16::try_from(place).unwrap_or(0);
+    pub(crate) fn peer_id(node_index: usize, disks_replaced: u32) -> PeerId {
+        let port = 7000 + u16::try_from(node_index).unwrap_or(0);
         PeerId::with("10.0.0.1", port, disks_replaced, Priority::Off)
     }
 
     /// Returns the node's member of `group`, or `None` if the node is down.
     pub(crate) fn member(&self, group: usize) -> Option<&Member> {
-        self.alive.as_ref().map(|alive| &alive.members[group])
+        self.process.as_ref().map(|process| &process.members[group])
     }
 
     pub(crate) fn member_mut(&mut self, group: usize) -> Option<&mut Member> {
-        self.alive.as_mut().map(|alive| &mut alive.members[group])
+        self.process
+            .as_mut()
+            .map(|process| &mut process.members[group])
     }
 
     /// Returns a one-line status for diagnostics.
@@ -73,12 +75,12 @@ impl Node {
     }
 }
 
-pub(crate) struct Alive {
+pub(crate) struct RunningProcess {
     pub(crate) members: Vec<Member>,
     /// Writes waiting for the disk, which runs one sync at a time.
     pub(crate) queue: WriteQueue,
     /// Writes covered by the sync in progress.
-    pub(crate) syncing: Option<Flushed>,
+    pub(crate) syncing: Option<FlushOutcome>,
     /// Liveness of the other nodes as seen by this node.
     pub(crate) liveness: Liveness<usize>,
     /// Outgoing message batches. Used only when the node hosts several groups.
@@ -87,13 +89,13 @@ pub(crate) struct Alive {
 
 pub(crate) struct Member {
     pub(crate) group: Group,
-    pub(crate) machine: Machine,
+    pub(crate) machine: RegisterMachine,
     /// Time of the timer event that is currently scheduled.
     pub(crate) timer: u64,
     /// Whether a membership change requested from this leader is in progress.
     pub(crate) changing: bool,
     /// Requests that this member has not responded to yet.
-    pub(crate) asked: BTreeMap<(PeerId, Token), RequestKind>,
+    pub(crate) pending_requests: BTreeMap<(PeerId, Token), RequestKind>,
     /// Configurations in the member's log by index, tracked from its writes.
     pub(crate) configurations: BTreeMap<u64, Configuration>,
     pub(crate) applied: u64,
@@ -102,26 +104,27 @@ pub(crate) struct Member {
 impl Member {
     /// Requests a membership change from this leader. Returns whether the change started.
     pub(crate) fn change_members(&mut self, target: Configuration) -> bool {
-        let begun = self.group.raft_mut().change_members(target).is_ok();
-        self.changing |= begun;
-        begun
+        let has_started = self.group.raft_mut().change_members(target).is_ok();
+        self.changing |= has_started;
+        has_started
     }
 
     /// Returns whether this leader's configuration is committed and no membership change is in
     /// progress.
     pub(crate) fn is_settled(&self) -> bool {
         let raft = self.group.raft();
-        let since = self.configurations.keys().next_back();
+        let configuration_index = self.configurations.keys().next_back();
         !self.changing
             && !raft.configuration().is_joint()
-            && since.is_some_and(|since| raft.committed() >= *since)
+            && configuration_index
+                .is_some_and(|configuration_index| raft.committed() >= *configuration_index)
     }
 
     /// Updates the tracked configurations for a write to the log.
-    pub(crate) fn note_configurations(&mut self, write: &Write, snapshot: Option<&Snapshot>) {
+    pub(crate) fn track_configurations(&mut self, write: &Write, snapshot: Option<&Snapshot>) {
         if let Some(reset) = write.reset {
             self.configurations.clear();
-            if let Some(snapshot) = snapshot.filter(|it| it.meta.last == reset) {
+            if let Some(snapshot) = snapshot.filter(|stored| stored.meta.last == reset) {
                 let configuration = snapshot.meta.configuration.clone();
                 self.configurations.insert(reset.index, configuration);
             }
@@ -141,7 +144,7 @@ impl Member {
 /// A monotonic clock with drift.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    base_world: u64,
+    base_simulated: u64,
     base_local: u64,
     /// Clock rate, in local microseconds per million simulated microseconds.
     rate_ppm: u64,
@@ -150,25 +153,25 @@ pub(crate) struct Clock {
 impl Clock {
     pub(crate) fn new(offset: u64, rate_ppm: u64) -> Self {
         Self {
-            base_world: 0,
+            base_simulated: 0,
             base_local: offset,
             rate_ppm,
         }
     }
 
-    pub(crate) fn local(&self, world: u64) -> Time {
-        Time(self.base_local + (world - self.base_world) * self.rate_ppm / 1_000_000)
+    pub(crate) fn local_time(&self, simulated: u64) -> Time {
+        Time(self.base_local + (simulated - self.base_simulated) * self.rate_ppm / 1_000_000)
     }
 
     /// Returns the earliest simulated time at which this clock reads at least `local`.
-    pub(crate) fn world(&self, local: Time) -> u64 {
-        let ahead = local.0.saturating_sub(self.base_local);
-        self.base_world + ahead.saturating_mul(1_000_000).div_ceil(self.rate_ppm)
+    pub(crate) fn simulated_time(&self, local: Time) -> u64 {
+        let elapsed = local.0.saturating_sub(self.base_local);
+        self.base_simulated + elapsed.saturating_mul(1_000_000).div_ceil(self.rate_ppm)
     }
 
-    pub(crate) fn set_rate(&mut self, world: u64, rate_ppm: u64) {
-        self.base_local = self.local(world).0;
-        self.base_world = world;
+    pub(crate) fn set_rate(&mut self, simulated: u64, rate_ppm: u64) {
+        self.base_local = self.local_time(simulated).0;
+        self.base_simulated = simulated;
         self.rate_ppm = rate_ppm;
     }
 }

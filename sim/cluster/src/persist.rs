@@ -3,127 +3,136 @@
 
 use std::collections::BTreeSet;
 
-use diwan_replica::Flushed;
+use diwan_replica::FlushOutcome;
 
 use crate::group;
 use crate::simulation::{Event, Simulation};
 use crate::store::SEGMENT_BYTES;
 
 /// Returns the groups that have data in `flushed`.
-pub(crate) fn groups_of(flushed: &Flushed) -> BTreeSet<usize> {
+pub(crate) fn flushed_groups(flushed: &FlushOutcome) -> BTreeSet<usize> {
     let ids = flushed.groups.keys().chain(flushed.hard_states.keys());
-    ids.map(|id| group::of_wal_id(*id)).collect()
+    ids.map(|id| group::index_of_wal_id(*id)).collect()
 }
 
 impl Simulation {
     /// Flushes the queued writes and starts a sync, unless a sync is in progress.
     pub(crate) fn start_sync(&mut self, node: usize) {
-        let it = &mut self.nodes[node];
-        let Some(alive) = it.alive.as_mut().filter(|alive| alive.syncing.is_none()) else {
+        let host = &mut self.nodes[node];
+        let Some(process) = host
+            .process
+            .as_mut()
+            .filter(|process| process.syncing.is_none())
+        else {
             return;
         };
-        let was_full = alive.queue.is_full();
-        let flushed = match it.store.flush(&mut alive.queue) {
+        let was_full = process.queue.is_disk_full();
+        let flushed = match host.store.flush(&mut process.queue) {
             Ok(flushed) => flushed,
-            Err(error) => return self.disk_failed(node, error.to_string()),
+            Err(error) => return self.on_disk_failure(node, error.to_string()),
         };
-        let full = alive.queue.is_full();
-        if full != was_full {
-            for member in &mut alive.members {
-                member.group.raft_mut().disk_full(full);
+        let is_full = process.queue.is_disk_full();
+        if is_full != was_full {
+            for member in &mut process.members {
+                member.group.raft_mut().disk_full(is_full);
             }
-            if alive.members.len() > 1 {
+            if process.members.len() > 1 {
                 // The change affects all groups of the node, so let each of them run.
-                self.after(0, Event::Resume { node });
+                self.schedule_after(0, Event::Resume { node });
             }
         }
-        let it = &self.nodes[node];
-        let (life, factor) = (it.life, it.disk_factor);
-        match (was_full, full) {
+        let host = &self.nodes[node];
+        let (incarnation, factor) = (host.incarnation, host.disk_factor);
+        match (was_full, is_full) {
             (false, true) => {
                 self.counts.add("writes rejected by a full disk");
                 let delay = self.random.between(20_000, 500_000);
-                self.after(delay, Event::Room { node, life });
+                self.schedule_after(delay, Event::Room { node, incarnation });
             }
             (true, true) if flushed.bytes > 0 => self.counts.add("writes into the reserve"),
             (true, false) => self.counts.add("recoveries from a full disk"),
             _ => {}
         }
         if flushed.bytes > 0 {
-            if groups_of(&flushed).len() > 1 {
+            if flushed_groups(&flushed).len() > 1 {
                 self.counts.add("syncs of several groups");
             }
-            if let Some(alive) = &mut self.nodes[node].alive {
-                alive.syncing = Some(flushed);
+            if let Some(process) = &mut self.nodes[node].process {
+                process.syncing = Some(flushed);
             }
             let latency = self.sync_delay_micros + self.random.between(100, 5_000) * factor;
-            self.after(latency, Event::Synced { node, life });
+            self.schedule_after(latency, Event::Synced { node, incarnation });
         }
     }
 
     /// Retries the writes that failed because the disk was full.
-    pub(crate) fn look_for_room(&mut self, node: usize) {
-        let it = &mut self.nodes[node];
-        let life = it.life;
-        let Some(alive) = &it.alive else { return };
-        if alive.syncing.is_none() {
-            if let Err(error) = it.store.look_for_room() {
-                return self.disk_failed(node, error.to_string());
+    pub(crate) fn retry_after_full_disk(&mut self, node: usize) {
+        let host = &mut self.nodes[node];
+        let incarnation = host.incarnation;
+        let Some(process) = &host.process else { return };
+        if process.syncing.is_none() {
+            if let Err(error) = host.store.reclaim_space() {
+                return self.on_disk_failure(node, error.to_string());
             }
             self.start_sync(node);
         }
-        let alive = self.nodes[node].alive.as_ref();
-        if alive.is_some_and(|alive| alive.queue.is_full()) {
+        let process = self.nodes[node].process.as_ref();
+        if process.is_some_and(|process| process.queue.is_disk_full()) {
             let delay = self.random.between(2_000, 200_000);
-            self.after(delay, Event::Room { node, life });
+            self.schedule_after(delay, Event::Room { node, incarnation });
         }
     }
 
-    pub(crate) fn synced(&mut self, node: usize) {
-        let it = &mut self.nodes[node];
-        if let Err(error) = it.store.sync() {
-            return self.disk_failed(node, error.to_string());
+    pub(crate) fn on_sync_complete(&mut self, node: usize) {
+        let host = &mut self.nodes[node];
+        if let Err(error) = host.store.sync() {
+            return self.on_disk_failure(node, error.to_string());
         }
-        if let Some(alive) = &mut it.alive {
-            let flushed = alive.syncing.take().unwrap_or_default();
-            let groups = groups_of(&flushed);
+        if let Some(process) = &mut host.process {
+            let flushed = process.syncing.take().unwrap_or_default();
+            let groups = flushed_groups(&flushed);
             for (id, sequence) in flushed.hard_states {
-                let group = group::of_wal_id(id);
-                let told = it.store.told.entry(group).or_default();
-                told.hard_state_persisted(sequence);
-                let raft = alive.members[group].group.raft_mut();
+                let group = group::index_of_wal_id(id);
+                let checker = host.store.reported_durable.entry(group).or_default();
+                checker.mark_hard_state_persisted(sequence);
+                let raft = process.members[group].group.raft_mut();
                 raft.hard_state_persisted(sequence);
             }
             for (id, sequence) in flushed.groups {
-                let group = group::of_wal_id(id);
-                it.store.told.entry(group).or_default().persisted(sequence);
-                alive.members[group].group.raft_mut().persisted(sequence);
+                let group = group::index_of_wal_id(id);
+                host.store
+                    .reported_durable
+                    .entry(group)
+                    .or_default()
+                    .mark_persisted(sequence);
+                process.members[group].group.raft_mut().persisted(sequence);
             }
             self.start_sync(node);
             for group in groups {
-                self.turn(node, group);
+                self.process_ready(node, group);
             }
         }
     }
 
     /// Stops a node whose disk failed. The node must not continue as if its writes were durable.
-    pub(crate) fn disk_failed(&mut self, node: usize, error: String) {
+    pub(crate) fn on_disk_failure(&mut self, node: usize, error: String) {
         if !std::mem::take(&mut self.nodes[node].disk_may_fail) {
-            return self.violated(format!("unexpected disk failure on node {node}: {error}"));
+            return self
+                .record_violation(format!("unexpected disk failure on node {node}: {error}"));
         }
         self.counts.add("members stopped by their disk");
         // Either the host or only the process stops. In the second case, the page cache may still
         // show data that never reached the disk.
-        let power = self.random.chance(1, 2);
-        self.crash(node, power);
+        let loses_power = self.random.chance(1, 2);
+        self.crash_node(node, loses_power);
         let store = &mut self.nodes[node].store;
-        if power {
+        if loses_power {
             store.crash()
         } else {
             store.kill()
         }
-        let down = self.random.between(1_000, 3_000_000);
-        self.after(down, Event::Start { node });
+        let downtime_micros = self.random.between(1_000, 3_000_000);
+        self.schedule_after(downtime_micros, Event::Start { node });
     }
 
     /// Fills the disk temporarily, as another process would.
@@ -133,7 +142,7 @@ impl Simulation {
         let snapshots_fit = self.random.permille(250);
         let store = &mut self.nodes[node].store;
         store.set_full(Some((free, snapshots_fit)));
-        let until = self.random.between(500_000, 20_000_000);
-        self.after(until, Event::Free { node });
+        let duration_micros = self.random.between(500_000, 20_000_000);
+        self.schedule_after(duration_micros, Event::Free { node });
     }
 }

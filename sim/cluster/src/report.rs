@@ -56,7 +56,7 @@ pub struct Report {
     /// Hash of all events, in order.
     pub digest: u64,
     /// Simulated duration of the run, in microseconds.
-    pub lived_micros: u64,
+    pub duration_micros: u64,
     /// Counters of events and faults.
     pub counts: Counts,
     /// First violated invariant, if any.
@@ -69,7 +69,7 @@ impl fmt::Display for Report {
             f,
             "seed {} ran for {} s",
             self.seed,
-            self.lived_micros / 1_000_000
+            self.duration_micros / 1_000_000
         )?;
         for (name, count) in self.counts.iter() {
             writeln!(f, "  {count:>10} {name}")?;

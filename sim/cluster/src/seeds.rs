@@ -7,11 +7,12 @@ use std::ops::Range;
 ///
 /// # Panics
 /// Panics if `SEEDS` is invalid or an empty range, because the test would pass without running.
-pub fn seeds(default: Range<u64>) -> Range<u64> {
+pub fn seed_range(default: Range<u64>) -> Range<u64> {
     let Ok(text) = std::env::var("SEEDS") else {
         return default;
     };
-    parse(&text).unwrap_or_else(|| panic!("invalid SEEDS={text}: expected SEED or FIRST..END"))
+    parse_seed_range(&text)
+        .unwrap_or_else(|| panic!("invalid SEEDS={text}: expected SEED or FIRST..END"))
 }
 
 /// Returns whether the tests run in `./test long`, which optimises the simulators.
@@ -29,7 +30,7 @@ pub fn sample_size(count: u64) -> u64 {
     }
 }
 
-fn parse(text: &str) -> Option<Range<u64>> {
+fn parse_seed_range(text: &str) -> Option<Range<u64>> {
     let range = if let Some((first, end)) = text.split_once("..") {
         first.parse().ok()?..end.parse().ok()?
     } else {
@@ -43,10 +44,10 @@ fn parse(text: &str) -> Option<Range<u64>> {
 mod tests {
     #[test]
     fn only_a_seed_or_a_non_empty_range_is_accepted() {
-        assert_eq!(super::parse("17"), Some(17..18));
-        assert_eq!(super::parse("3..9"), Some(3..9));
+        assert_eq!(super::parse_seed_range("17"), Some(17..18));
+        assert_eq!(super::parse_seed_range("3..9"), Some(3..9));
         for text in ["", "x", "3..", "9..3", "3..3", "18446744073709551615"] {
-            assert_eq!(super::parse(text), None, "{text}");
+            assert_eq!(super::parse_seed_range(text), None, "{text}");
         }
     }
 }

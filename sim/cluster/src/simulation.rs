@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use diwan_raft::{PeerId, Purpose, Token};
 
 use crate::client::{Client, History, PendingOperation};
-use crate::fault::{FaultRates, Faults};
-use crate::group::Watched;
+use crate::fault::{FaultInjector, FaultRates};
+use crate::group::GroupState;
+use crate::liveness::Ping;
 use crate::network::Network;
 use crate::node::{Clock, Node};
 use crate::options::Options;
@@ -14,41 +15,40 @@ use crate::random::Random;
 use crate::report::{Counts, Report, Violation};
 use crate::store::Store;
 use crate::traffic::Packet;
-use crate::watch::Ping;
 
 /// Executes one simulation run.
-pub fn run(options: &Options) -> Report {
-    let mut world = Simulation::new(options);
-    world.live();
-    world.report()
+pub fn run_simulation(options: &Options) -> Report {
+    let mut simulation = Simulation::new(options);
+    simulation.run_to_end();
+    simulation.into_report()
 }
 
 pub(crate) const ELECTION_TIMEOUT_MICROS: u64 = 1_000_000;
 const CLIENTS: usize = 6;
-const CALM_MICROS: u64 = 40_000_000;
-const HALF_CALM_MICROS: u64 = CALM_MICROS / 2;
+const FAULT_FREE_MICROS: u64 = 40_000_000;
+const HALF_FAULT_FREE_MICROS: u64 = FAULT_FREE_MICROS / 2;
 
 pub(crate) enum Event {
     Arrives(Packet),
     /// A node sends the message batches that its members have accumulated.
     Departs {
         node: usize,
-        life: u64,
+        incarnation: u64,
     },
     Timer {
         node: usize,
         group: usize,
-        life: u64,
+        incarnation: u64,
         at: u64,
     },
     Synced {
         node: usize,
-        life: u64,
+        incarnation: u64,
     },
     ReadBack {
         node: usize,
         group: usize,
-        life: u64,
+        incarnation: u64,
         purpose: Purpose,
         low: u64,
         high: u64,
@@ -57,13 +57,13 @@ pub(crate) enum Event {
     Applied {
         node: usize,
         group: usize,
-        life: u64,
+        incarnation: u64,
         index: u64,
     },
     Fetched {
         node: usize,
         group: usize,
-        life: u64,
+        incarnation: u64,
         token: Token,
         from: usize,
     },
@@ -71,7 +71,7 @@ pub(crate) enum Event {
     Loaded {
         node: usize,
         group: usize,
-        life: u64,
+        incarnation: u64,
         token: Token,
     },
     Resume {
@@ -85,12 +85,12 @@ pub(crate) enum Event {
     },
     Crash {
         node: usize,
-        life: u64,
+        incarnation: u64,
     },
     /// A node with a full disk checks for free space.
     Room {
         node: usize,
-        life: u64,
+        incarnation: u64,
     },
     /// Space is freed on a full disk.
     Free {
@@ -103,18 +103,18 @@ pub(crate) enum Event {
     /// A node runs its periodic liveness check of the other nodes.
     Watch {
         node: usize,
-        life: u64,
+        incarnation: u64,
     },
     Ping(Ping),
     Client {
         client: Client,
     },
     Arrive {
-        ask: u64,
+        operation_id: u64,
         node: usize,
     },
     GiveUp {
-        ask: u64,
+        operation_id: u64,
     },
     Fault,
     Calm,
@@ -125,20 +125,20 @@ pub(crate) enum Event {
 pub(crate) struct Simulation {
     pub(crate) options: Options,
     pub(crate) now: u64,
-    order: u64,
+    event_sequence: u64,
     queue: BTreeMap<(u64, u64), Event>,
     pub(crate) nodes: Vec<Node>,
     pub(crate) network: Network,
     pub(crate) random: Random,
     pub(crate) counts: Counts,
-    pub(crate) faults: Faults,
-    pub(crate) groups: Vec<Watched>,
+    pub(crate) faults: FaultInjector,
+    pub(crate) groups: Vec<GroupState>,
     pub(crate) history: History,
-    pub(crate) asks: BTreeMap<u64, PendingOperation>,
-    pub(crate) next_ask: u64,
+    pub(crate) pending_operations: BTreeMap<u64, PendingOperation>,
+    pub(crate) next_operation_id: u64,
     digest: u64,
     pub(crate) violation: Option<Violation>,
-    pub(crate) calm_since: Option<u64>,
+    pub(crate) fault_free_since: Option<u64>,
     /// Time that is added to every sync on every node.
     pub(crate) sync_delay_micros: u64,
 }
@@ -147,12 +147,12 @@ impl Simulation {
     fn new(options: &Options) -> Self {
         let mut random = Random::new(options.seed);
         let members = if random.permille(500) { 3 } else { 5 }.min(options.nodes);
-        let node = |place: usize, random: &mut Random| Node {
-            id: Node::name(place, 0),
-            store: Store::new(options.seed ^ (place as u64 + 1) << 40),
+        let node = |index: usize, random: &mut Random| Node {
+            id: Node::peer_id(index, 0),
+            store: Store::new(options.seed ^ (index as u64 + 1) << 40),
             clock: Clock::new(random.below(1_000_000_000), 1_000_000),
-            alive: None,
-            life: 0,
+            process: None,
+            incarnation: 0,
             paused_until: 0,
             disk_factor: 1,
             disk_may_fail: false,
@@ -161,78 +161,79 @@ impl Simulation {
             wall_error_ms: 0,
         };
         let nodes: Vec<Node> = (0..options.nodes)
-            .map(|place| node(place, &mut random))
+            .map(|index| node(index, &mut random))
             .collect();
-        let faults = Faults::new(
+        let faults = FaultInjector::new(
             members,
             if options.hostile_elections {
-                FaultRates::of_elections()
+                FaultRates::hostile_to_elections()
             } else if options.hostile_changes {
-                FaultRates::of_changes()
+                FaultRates::hostile_to_membership_changes()
             } else {
-                FaultRates::draw(&mut random)
+                FaultRates::draw_random(&mut random)
             },
         );
-        let mut world = Self {
+        let mut simulation = Self {
             options: options.clone(),
             now: 0,
-            order: 0,
+            event_sequence: 0,
             queue: BTreeMap::new(),
             nodes,
-            network: Network::calm(),
+            network: Network::fault_free(),
             random,
             counts: Counts::default(),
             faults,
             groups: (0..options.groups.max(1))
-                .map(|_| Watched::default())
+                .map(|_| GroupState::default())
                 .collect(),
             history: History::default(),
-            asks: BTreeMap::new(),
-            next_ask: 1,
+            pending_operations: BTreeMap::new(),
+            next_operation_id: 1,
             digest: 0xcbf2_9ce4_8422_2325,
             violation: None,
-            calm_since: None,
+            fault_free_since: None,
             sync_delay_micros: 0,
         };
         for node in 0..options.nodes {
-            world.drift(node);
-            world.at(0, Event::Start { node });
+            simulation.randomize_clock_rate(node);
+            simulation.schedule_at(0, Event::Start { node });
         }
-        for _ in 0..CLIENTS * world.groups.len() {
+        for _ in 0..CLIENTS * simulation.groups.len() {
             let client = Client::Guesser;
-            world.after(1_000_000, Event::Client { client });
+            simulation.schedule_after(1_000_000, Event::Client { client });
         }
-        world.after(3_000_000, Event::Fault);
-        world.at(options.minutes * 60_000_000, Event::Calm);
-        world
+        simulation.schedule_after(3_000_000, Event::Fault);
+        simulation.schedule_at(options.minutes * 60_000_000, Event::Calm);
+        simulation
     }
 
-    pub(crate) fn after(&mut self, micros: u64, event: Event) {
-        self.at(self.now + micros, event);
+    pub(crate) fn schedule_after(&mut self, micros: u64, event: Event) {
+        self.schedule_at(self.now + micros, event);
     }
 
-    pub(crate) fn at(&mut self, micros: u64, event: Event) {
-        self.order += 1;
-        self.queue.insert((micros.max(self.now), self.order), event);
+    pub(crate) fn schedule_at(&mut self, micros: u64, event: Event) {
+        self.event_sequence += 1;
+        self.queue
+            .insert((micros.max(self.now), self.event_sequence), event);
     }
 
-    pub(crate) fn drift(&mut self, node: usize) {
+    pub(crate) fn randomize_clock_rate(&mut self, node: usize) {
         let drift = self.options.drift_ppm;
         let rate = 1_000_000 - drift + self.random.below(2 * drift + 1);
         self.nodes[node].clock.set_rate(self.now, rate);
     }
 
-    pub(crate) fn in_calm(&self) -> bool {
-        self.calm_since.is_some()
+    pub(crate) fn is_fault_free_phase(&self) -> bool {
+        self.fault_free_since.is_some()
     }
 
-    fn live(&mut self) {
+    fn run_to_end(&mut self) {
         if self.options.minutes > 0 || !self.options.slow_disks {
-            self.run_for(self.options.minutes * 60_000_000 + CALM_MICROS);
-            self.check_alive();
+            self.run_for(self.options.minutes * 60_000_000 + FAULT_FREE_MICROS);
+            self.check_liveness();
         }
         if self.options.slow_disks {
-            self.check_alive_on_slow_disks();
+            self.check_liveness_on_slow_disks();
         }
         self.check_safety();
     }
@@ -245,153 +246,155 @@ impl Simulation {
             && let Some(((now, _), event)) = self.queue.pop_first()
         {
             self.now = now;
-            self.happen(event);
+            self.handle_event(event);
         }
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
-            Event::Arrives(packet) => match self.pause_of(self.place_of(&packet.to)) {
-                Some(until) => self.at(until, Event::Arrives(packet)),
-                None => self.receive(packet),
+            Event::Arrives(packet) => match self.pause_end(self.node_index(&packet.to)) {
+                Some(until) => self.schedule_at(until, Event::Arrives(packet)),
+                None => self.receive_packet(packet),
             },
-            Event::Departs { node, life } => self.departs(node, life),
+            Event::Departs { node, incarnation } => self.send_batches(node, incarnation),
             Event::Timer {
                 node,
                 group,
-                life,
+                incarnation,
                 at,
             } => {
-                let it = &self.nodes[node];
-                if it.life == life && it.member(group).is_some_and(|it| it.timer == at) {
-                    match self.pause_of(node) {
-                        Some(until) => self.arm(node, group, until),
-                        None => self.turn(node, group),
+                let state = &self.nodes[node];
+                if state.incarnation == incarnation
+                    && state.member(group).is_some_and(|state| state.timer == at)
+                {
+                    match self.pause_end(node) {
+                        Some(until) => self.schedule_timer(node, group, until),
+                        None => self.process_ready(node, group),
                     }
                 }
             }
-            Event::Synced { node, life } => {
-                if self.nodes[node].life == life {
-                    self.synced(node);
+            Event::Synced { node, incarnation } => {
+                if self.nodes[node].incarnation == incarnation {
+                    self.on_sync_complete(node);
                 }
             }
             Event::ReadBack {
                 node,
                 group,
-                life,
+                incarnation,
                 purpose,
                 low,
                 high,
                 bytes_max,
             } => {
-                if self.nodes[node].life == life {
+                if self.nodes[node].incarnation == incarnation {
                     self.counts.add("entries read back");
                     let store = &self.nodes[node].store;
-                    let entries = match store.read(group, low, high, bytes_max) {
+                    let entries = match store.read_entries(group, low, high, bytes_max) {
                         Ok(entries) => entries,
                         Err(error) => {
-                            return self.violated(format!(
+                            return self.record_violation(format!(
                                 "node {node} cannot read entries {low}..={high} from its WAL: {error}"
                             ));
                         }
                     };
                     if let Some(member) = self.nodes[node].member_mut(group) {
                         member.group.raft_mut().entries_read(&purpose, entries);
-                        self.turn(node, group);
+                        self.process_ready(node, group);
                     }
                 }
             }
             Event::Applied {
                 node,
                 group,
-                life,
+                incarnation,
                 index,
             } => {
-                let it = &mut self.nodes[node];
-                if it.life == life
-                    && let Some(member) = it.member_mut(group)
+                let state = &mut self.nodes[node];
+                if state.incarnation == incarnation
+                    && let Some(member) = state.member_mut(group)
                 {
-                    member.group.applied(index);
-                    self.turn(node, group);
+                    member.group.report_applied(index);
+                    self.process_ready(node, group);
                 }
             }
             Event::Fetched {
                 node,
                 group,
-                life,
+                incarnation,
                 token,
                 from,
             } => {
-                if self.nodes[node].life == life {
-                    self.fetched(node, group, token, from);
+                if self.nodes[node].incarnation == incarnation {
+                    self.on_snapshot_fetched(node, group, token, from);
                 }
             }
             Event::Loaded {
                 node,
                 group,
-                life,
+                incarnation,
                 token,
             } => {
-                if self.nodes[node].life == life {
-                    self.loaded(node, group, token);
+                if self.nodes[node].incarnation == incarnation {
+                    self.on_snapshot_loaded(node, group, token);
                 }
             }
-            Event::Resume { node } => self.turn_all(node),
-            Event::Start { node } => self.start(node),
+            Event::Resume { node } => self.process_ready_of_all_groups(node),
+            Event::Start { node } => self.start_node(node),
             Event::Part { node } => {
-                if !self.in_calm() {
-                    self.partition(node);
+                if !self.is_fault_free_phase() {
+                    self.inject_partition(node);
                 }
             }
-            Event::Crash { node, life } => {
-                if self.nodes[node].life == life {
+            Event::Crash { node, incarnation } => {
+                if self.nodes[node].incarnation == incarnation {
                     self.counts.add("power failures after a message");
-                    self.crash(node, true);
-                    let down = self.random.between(1_000, 2_000_000);
-                    self.after(down, Event::Start { node });
+                    self.crash_node(node, true);
+                    let downtime_micros = self.random.between(1_000, 2_000_000);
+                    self.schedule_after(downtime_micros, Event::Start { node });
                 }
             }
-            Event::Room { node, life } => {
-                if self.nodes[node].life == life {
-                    self.look_for_room(node);
+            Event::Room { node, incarnation } => {
+                if self.nodes[node].incarnation == incarnation {
+                    self.retry_after_full_disk(node);
                 }
             }
             Event::Free { node } => self.nodes[node].store.set_full(None),
             Event::DiskLoss => self.advance_disk_loss(),
             Event::Operator => self.replace_member(),
-            Event::Watch { node, life } => self.watch(node, life),
-            Event::Ping(ping) => self.ping_arrives(ping),
-            Event::Client { client } => self.client_asks(client),
-            Event::Arrive { ask, node } => self.ask_arrives(ask, node),
-            Event::GiveUp { ask } => self.finish_unknown(ask),
-            Event::Fault => self.inject(),
+            Event::Watch { node, incarnation } => self.run_liveness_check(node, incarnation),
+            Event::Ping(ping) => self.on_ping_arrival(ping),
+            Event::Client { client } => self.start_client_operation(client),
+            Event::Arrive { operation_id, node } => self.on_operation_arrival(operation_id, node),
+            Event::GiveUp { operation_id } => self.finish_unknown(operation_id),
+            Event::Fault => self.inject_fault(),
             Event::Calm => {
-                self.calm();
-                self.calm_since = Some(self.now);
+                self.stop_faults();
+                self.fault_free_since = Some(self.now);
                 for group in self.all_groups() {
-                    self.client_asks(Client::Searcher { group });
+                    self.start_client_operation(Client::Searcher { group });
                 }
-                let deafens = self.options.hostile_changes || self.random.permille(500);
-                if deafens && self.sync_delay_micros == 0 {
-                    self.deafen_leader();
-                    self.after(HALF_CALM_MICROS, Event::HalfCalm);
+                let isolates_leader = self.options.hostile_changes || self.random.permille(500);
+                if isolates_leader && self.sync_delay_micros == 0 {
+                    self.cut_inbound_links_of_leader();
+                    self.schedule_after(HALF_FAULT_FREE_MICROS, Event::HalfCalm);
                 }
             }
             Event::HalfCalm => {
-                self.check_busy(20, "with one deaf member");
-                self.network = Network::calm();
+                self.check_progress(20, "with one deaf member");
+                self.network = Network::fault_free();
             }
         }
     }
 
     /// Returns the end of the node's pause, if it is paused. Its events are postponed until then.
-    pub(crate) fn pause_of(&self, node: usize) -> Option<u64> {
+    pub(crate) fn pause_end(&self, node: usize) -> Option<u64> {
         let until = self.nodes[node].paused_until;
         (until > self.now).then_some(until)
     }
 
     /// Mixes an event and the current time into the digest.
-    pub(crate) fn trace(&mut self, parts: &[u64]) {
+    pub(crate) fn mix_into_digest(&mut self, parts: &[u64]) {
         for part in parts.iter().chain([&self.now]) {
             for byte in part.to_le_bytes() {
                 self.digest = (self.digest ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
@@ -399,28 +402,28 @@ impl Simulation {
         }
     }
 
-    pub(crate) fn violated(&mut self, what: String) {
+    pub(crate) fn record_violation(&mut self, description: String) {
         let violation = Violation {
             seconds: self.now / 1_000_000,
             micros: self.now % 1_000_000,
-            what,
+            what: description,
         };
         self.violation.get_or_insert(violation);
     }
 
-    pub(crate) fn check(&mut self, result: Result<(), String>) {
-        if let Err(what) = result {
-            self.violated(what);
+    pub(crate) fn record_if_violated(&mut self, result: Result<(), String>) {
+        if let Err(description) = result {
+            self.record_violation(description);
         }
     }
 
-    pub(crate) fn place_of(&self, peer: &PeerId) -> usize {
+    pub(crate) fn node_index(&self, peer: &PeerId) -> usize {
         usize::from(peer.port() - 7000)
     }
 
-    fn report(mut self) -> Report {
-        for it in &self.nodes {
-            for member in it.alive.iter().flat_map(|alive| &alive.members) {
+    fn into_report(mut self) -> Report {
+        for host in &self.nodes {
+            for member in host.process.iter().flat_map(|process| &process.members) {
                 let counters = member.group.raft().status().counters;
                 self.counts.add_many(
                     "appends rejected for a log mismatch",
@@ -437,7 +440,7 @@ impl Simulation {
         Report {
             seed: self.options.seed,
             digest: self.digest,
-            lived_micros: self.now,
+            duration_micros: self.now,
             counts: self.counts,
             violation: self.violation,
         }

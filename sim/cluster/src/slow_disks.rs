@@ -12,7 +12,7 @@ const ELECTION_MICROS: u64 = 60 * ELECTION_TIMEOUT_MICROS;
 const STABLE_MICROS: u64 = 20 * ELECTION_TIMEOUT_MICROS;
 
 impl Simulation {
-    pub(crate) fn check_alive_on_slow_disks(&mut self) {
+    pub(crate) fn check_liveness_on_slow_disks(&mut self) {
         if self.violation.is_some() {
             return;
         }
@@ -24,7 +24,7 @@ impl Simulation {
             .all(|group| self.has_finished_election(group))
         {
             if self.now > deadline || self.violation.is_some() {
-                return self.violated("no election finished on slow disks".to_owned());
+                return self.record_violation("no election finished on slow disks".to_owned());
             }
             self.run_for(ELECTION_TIMEOUT_MICROS / 10);
         }
@@ -33,11 +33,11 @@ impl Simulation {
         self.run_for(STABLE_MICROS);
         let final_terms = self.leader_terms();
         if final_terms != elected_terms {
-            self.violated(format!(
+            self.record_violation(format!(
                 "the leaders' terms changed from {elected_terms:?} to {final_terms:?} on slow disks"
             ));
         }
-        self.check_busy(10, "on slow disks");
+        self.check_progress(10, "on slow disks");
     }
 
     fn restart_on_slow_disks(&mut self) {
@@ -45,11 +45,11 @@ impl Simulation {
         self.sync_delay_micros = SYNC_MICROS;
 
         for node in 0..self.nodes.len() {
-            self.crash(node, false);
-            self.start(node);
+            self.crash_node(node, false);
+            self.start_node(node);
         }
         for group in &mut self.groups {
-            group.acknowledged_in_calm = 0;
+            group.acknowledged_without_faults = 0;
         }
     }
 
@@ -57,13 +57,13 @@ impl Simulation {
     /// rival's vote requests wait for its sync, so they can arrive after the leader's first commit.
     fn has_finished_election(&self, group: usize) -> bool {
         let raft_of = |node: usize| Some(self.nodes[node].member(group)?.group.raft());
-        let Some(leader) = self.leader(group).and_then(raft_of) else {
+        let Some(leader) = self.current_leader(group).and_then(raft_of) else {
             return false;
         };
 
         let voters = leader.configuration().peers.iter();
-        let mut rivals = voters.filter_map(|voter| raft_of(self.place_of(voter)));
-        self.groups[group].acknowledged_in_calm > 0
+        let mut rivals = voters.filter_map(|voter| raft_of(self.node_index(voter)));
+        self.groups[group].acknowledged_without_faults > 0
             && leader.term_at(leader.committed()) == Some(leader.term())
             && rivals.all(|rival| rival.term() <= leader.term())
     }
@@ -71,7 +71,7 @@ impl Simulation {
     /// Returns the term of each group's leader.
     fn leader_terms(&self) -> Vec<Option<u64>> {
         let leader_term = |group| {
-            let member = self.nodes[self.leader(group)?].member(group)?;
+            let member = self.nodes[self.current_leader(group)?].member(group)?;
             Some(member.group.raft().term())
         };
         self.all_groups().map(leader_term).collect()

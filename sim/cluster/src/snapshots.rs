@@ -9,42 +9,46 @@ const SNAPSHOT_ENTRIES: u64 = 200;
 
 impl Simulation {
     pub(crate) fn maybe_snapshot(&mut self, node: usize, group: usize) {
-        let it = &self.nodes[node];
-        let taken = it.store.snapshots.get(&group);
-        let taken = taken.map_or(0, |snapshot| snapshot.meta.last.index);
-        let member = it.member(group);
-        if member.is_some_and(|member| member.applied >= taken + SNAPSHOT_ENTRIES) {
+        let host = &self.nodes[node];
+        let latest = host.store.snapshots.get(&group);
+        let latest = latest.map_or(0, |snapshot| snapshot.meta.last.index);
+        let member = host.member(group);
+        if member.is_some_and(|member| member.applied >= latest + SNAPSHOT_ENTRIES) {
             self.take_snapshot(node, group);
         }
     }
 
     pub(crate) fn take_snapshot(&mut self, node: usize, group: usize) {
-        let it = &mut self.nodes[node];
-        let Some(alive) = &mut it.alive else { return };
-        if it.store.refuses_snapshots() {
+        let host = &mut self.nodes[node];
+        let Some(process) = &mut host.process else {
+            return;
+        };
+        if host.store.rejects_snapshots() {
             return self.counts.add("snapshots rejected by a full disk");
         }
-        let member = &mut alive.members[group];
+        let member = &mut process.members[group];
         let index = member.group.raft().applied_index();
-        let taken = it.store.snapshots.get(&group);
-        if index != member.applied || taken.is_some_and(|taken| taken.meta.last.index >= index) {
+        let latest = host.store.snapshots.get(&group);
+        if index != member.applied || latest.is_some_and(|latest| latest.meta.last.index >= index) {
             return;
         }
         let Some(meta) = member.group.raft().snapshot_meta(index) else {
             return;
         };
         let state = member.machine.clone();
-        it.store.snapshots.insert(group, Snapshot { meta, state });
+        host.store.snapshots.insert(group, Snapshot { meta, state });
         member.group.raft_mut().compact(index, 20);
         self.counts.add("snapshots taken");
     }
 
     /// Offers a snapshot to a follower that needs entries the leader has compacted.
     pub(crate) fn offer_snapshot(&mut self, node: usize, group: usize, peer: &PeerId) {
-        let it = &mut self.nodes[node];
-        let Some(alive) = &mut it.alive else { return };
-        let raft = alive.members[group].group.raft_mut();
-        match it.store.snapshots.get(&group) {
+        let host = &mut self.nodes[node];
+        let Some(process) = &mut host.process else {
+            return;
+        };
+        let raft = process.members[group].group.raft_mut();
+        match host.store.snapshots.get(&group) {
             Some(snapshot) => {
                 self.counts.add("snapshots offered");
                 raft.offer_snapshot(peer, snapshot.meta.clone(), "remote://sim/1".into());
@@ -53,28 +57,36 @@ impl Simulation {
         }
     }
 
-    pub(crate) fn fetched(&mut self, node: usize, group: usize, token: Token, from: usize) {
-        let cut = &self.network.cut;
+    pub(crate) fn on_snapshot_fetched(
+        &mut self,
+        node: usize,
+        group: usize,
+        token: Token,
+        from: usize,
+    ) {
+        let cut = &self.network.cut_links;
         let reachable = !cut.contains(&(from, node)) && !cut.contains(&(node, from));
-        let there = self.nodes[from].store.snapshots.get(&group).cloned();
-        let snapshot = there.filter(|_| reachable && self.nodes[from].alive.is_some());
-        let it = &mut self.nodes[node];
-        let Some(alive) = &mut it.alive else { return };
-        let member = &mut alive.members[group];
-        let snapshot = snapshot.filter(|_| !it.store.refuses_snapshots());
-        let wanted = member.group.raft().fetching(token);
-        match snapshot.filter(|snapshot| Some(snapshot.meta.last) == wanted) {
+        let source_snapshot = self.nodes[from].store.snapshots.get(&group).cloned();
+        let snapshot = source_snapshot.filter(|_| reachable && self.nodes[from].process.is_some());
+        let host = &mut self.nodes[node];
+        let Some(process) = &mut host.process else {
+            return;
+        };
+        let member = &mut process.members[group];
+        let snapshot = snapshot.filter(|_| !host.store.rejects_snapshots());
+        let expected_last = member.group.raft().fetching(token);
+        match snapshot.filter(|snapshot| Some(snapshot.meta.last) == expected_last) {
             Some(snapshot) => {
                 if member.group.raft_mut().begin_install(token) {
-                    it.store.snapshots.insert(group, snapshot);
-                    let life = it.life;
+                    host.store.snapshots.insert(group, snapshot);
+                    let incarnation = host.incarnation;
                     let delay = self.random.between(0, 200_000);
-                    self.after(
+                    self.schedule_after(
                         delay,
                         Event::Loaded {
                             node,
                             group,
-                            life,
+                            incarnation,
                             token,
                         },
                     );
@@ -85,18 +97,18 @@ impl Simulation {
                 member.group.raft_mut().snapshot_failed(token, "gone");
             }
         }
-        self.turn(node, group);
+        self.process_ready(node, group);
     }
 
-    pub(crate) fn loaded(&mut self, node: usize, group: usize, token: Token) {
-        let it = &mut self.nodes[node];
-        let snapshot = it.store.snapshots.get(&group).cloned();
-        if let (Some(snapshot), Some(member)) = (snapshot, it.member_mut(group)) {
+    pub(crate) fn on_snapshot_loaded(&mut self, node: usize, group: usize, token: Token) {
+        let host = &mut self.nodes[node];
+        let snapshot = host.store.snapshots.get(&group).cloned();
+        if let (Some(snapshot), Some(member)) = (snapshot, host.member_mut(group)) {
             self.counts.add("snapshots installed");
             member.machine = snapshot.state;
             member.applied = snapshot.meta.last.index;
             member.group.snapshot_installed(token, snapshot.meta);
-            self.turn(node, group);
+            self.process_ready(node, group);
         }
     }
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use diwan_raft::{Entry, SnapshotMeta, Start};
 use diwan_replica::store::{self, StoreError};
-use diwan_replica::{Flushed, WriteQueue};
+use diwan_replica::{FlushOutcome, WriteQueue};
 use diwan_wal::{Options, Position, Reader, Wal};
 
 use crate::disk::{SimDisk, SimFile};
-use crate::durable::Durable;
+use crate::durable::DurabilityChecker;
 use crate::group;
 use crate::random::Random;
 use crate::report::Counts;
@@ -18,14 +18,14 @@ use crate::report::Counts;
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     pub(crate) meta: SnapshotMeta,
-    pub(crate) state: crate::machine::Machine,
+    pub(crate) state: crate::machine::RegisterMachine,
 }
 
 pub(crate) const SEGMENT_BYTES: u32 = 64 << 10;
 
 /// Amount of durable data that WAL recovery found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Survived {
+pub(crate) enum RecoveredData {
     /// All durable data was recovered.
     All,
     /// All data that the WAL itself proves to be durable was recovered, but a later durable batch
@@ -41,12 +41,12 @@ pub(crate) struct Store {
     open: Option<(Wal<SimDisk>, Reader<SimFile>)>,
     pub(crate) snapshots: BTreeMap<usize, Snapshot>,
     /// State reported as durable to each group.
-    pub(crate) told: BTreeMap<usize, Durable>,
+    pub(crate) reported_durable: BTreeMap<usize, DurabilityChecker>,
     /// Position up to which the WAL was durable. `proven` is the position that the WAL's own
     /// content proves to be durable.
     durable: Position,
     proven: Position,
-    refuses_snapshots: bool,
+    rejects_snapshots: bool,
 }
 
 impl Store {
@@ -55,10 +55,10 @@ impl Store {
             disk: SimDisk::new(seed),
             open: None,
             snapshots: BTreeMap::new(),
-            told: BTreeMap::new(),
+            reported_durable: BTreeMap::new(),
             durable: Position::default(),
             proven: Position::default(),
-            refuses_snapshots: false,
+            rejects_snapshots: false,
         }
     }
 
@@ -68,38 +68,41 @@ impl Store {
         groups: usize,
         salt: u64,
         counts: &mut Counts,
-    ) -> Result<(Vec<Start>, Survived), StoreError> {
+    ) -> Result<(Vec<Start>, RecoveredData), StoreError> {
         let options = Options {
             segment_bytes: SEGMENT_BYTES,
             salt,
         };
-        let (wal, recovery) = Wal::open(self.disk.current(), options)?;
+        let (wal, recovery) = Wal::open(self.disk.current_handle(), options)?;
         if recovery.torn.is_some() {
             counts.add("torn tails cut");
         }
-        let kept = match recovery.end {
-            end if end >= self.durable => Survived::All,
-            end if end >= self.proven => Survived::Proven,
-            _ => Survived::Less,
+        let survived = match recovery.end {
+            end if end >= self.durable => RecoveredData::All,
+            end if end >= self.proven => RecoveredData::Proven,
+            _ => RecoveredData::Less,
         };
         // Opening writes a batch that records the durable position before it.
-        (self.proven, self.durable) = (recovery.end, wal.durable());
+        (self.proven, self.durable) = (recovery.end, wal.durable_position());
         let reader = wal.reader();
         let start = |group| {
-            let snapshot = self.snapshots.get(&group).map(|it| it.meta.clone());
+            let snapshot = self.snapshots.get(&group).map(|stored| stored.meta.clone());
             let id = group::wal_id(group);
-            store::start(&reader, id, &recovery.groups, snapshot)
+            store::build_start_state(&reader, id, &recovery.groups, snapshot)
         };
         let starts: Result<_, _> = (0..groups).map(start).collect();
         self.open = Some((wal, reader));
-        Ok((starts?, kept))
+        Ok((starts?, survived))
     }
 
     /// Writes the queued data as far as space allows. Does nothing if the WAL is closed.
-    pub(crate) fn flush(&mut self, queue: &mut WriteQueue) -> Result<Flushed, diwan_wal::Error> {
+    pub(crate) fn flush(
+        &mut self,
+        queue: &mut WriteQueue,
+    ) -> Result<FlushOutcome, diwan_wal::Error> {
         match &mut self.open {
             Some((wal, _)) => queue.flush(wal),
-            None => Ok(Flushed::default()),
+            None => Ok(FlushOutcome::default()),
         }
     }
 
@@ -107,23 +110,23 @@ impl Store {
         let Some((wal, _)) = &mut self.open else {
             return Ok(());
         };
-        let before = wal.durable();
+        let previous = wal.durable_position();
         let durable = wal.sync()?;
-        if durable > before {
-            (self.proven, self.durable) = (before, durable);
+        if durable > previous {
+            (self.proven, self.durable) = (previous, durable);
         }
         wal.maintain(u64::from(SEGMENT_BYTES) / 2).map(drop)
     }
 
     /// Runs several rounds of WAL maintenance to reclaim space.
-    pub(crate) fn look_for_room(&mut self) -> Result<(), diwan_wal::Error> {
+    pub(crate) fn reclaim_space(&mut self) -> Result<(), diwan_wal::Error> {
         (0..4).try_for_each(|_| self.sync())
     }
 
     /// Makes data that a failed sync left in the page cache appear to be on disk.
     #[cfg(feature = "seeded-bugs")]
     pub(crate) fn trust_page_cache(&self) {
-        self.disk.keep_cached(true);
+        self.disk.set_keep_dropped_sectors(true);
     }
 
     /// Makes the next fdatasync fail, which may lose the unsynced data.
@@ -132,7 +135,7 @@ impl Store {
     }
 
     /// Cancels pending sync failures.
-    pub(crate) fn heal(&mut self) {
+    pub(crate) fn cancel_sync_failures(&mut self) {
         self.disk.fail_syncs(0);
     }
 
@@ -141,25 +144,29 @@ impl Store {
     pub(crate) fn set_full(&mut self, full: Option<(u64, bool)>) {
         let capacity = full.map(|(free, _)| self.disk.used_bytes() + free);
         self.disk.set_capacity(capacity);
-        self.refuses_snapshots = full.is_some_and(|(_, snapshots_fit)| !snapshots_fit);
+        self.rejects_snapshots = full.is_some_and(|(_, snapshots_fit)| !snapshots_fit);
     }
 
-    pub(crate) fn refuses_snapshots(&self) -> bool {
-        self.refuses_snapshots
+    pub(crate) fn rejects_snapshots(&self) -> bool {
+        self.rejects_snapshots
     }
 
     /// Corrupts the first sector of a random batch, with a bias towards the newest two. The batch
     /// may be obsolete. Returns false if there is no batch.
-    pub(crate) fn damage(&mut self, random: &mut Random) -> bool {
-        const BLOCK: usize = 4096;
+    pub(crate) fn corrupt_random_batch(&mut self, random: &mut Random) -> bool {
+        const BLOCK_BYTES: usize = 4096;
         let mut batches: Vec<(u64, String, usize)> = Vec::new();
         for name in self.disk.names() {
             let content = self.disk.content(&name).unwrap_or_default();
-            for (block, bytes) in content.chunks_exact(BLOCK).enumerate() {
+            for (block, bytes) in content.chunks_exact(BLOCK_BYTES).enumerate() {
                 if let Some(number) = bytes[24..].first_chunk()
                     && bytes.starts_with(b"BATC")
                 {
-                    batches.push((u64::from_le_bytes(*number), name.clone(), block * BLOCK));
+                    batches.push((
+                        u64::from_le_bytes(*number),
+                        name.clone(),
+                        block * BLOCK_BYTES,
+                    ));
                 }
             }
         }
@@ -174,8 +181,8 @@ impl Store {
             random.pick(&batches)
         };
         // The bit may be in the header, the records or the padding.
-        let at = *offset as u64 + random.below(512);
-        self.disk.corrupt(name, at, 1 << random.below(8));
+        let byte_offset = *offset as u64 + random.below(512);
+        self.disk.corrupt(name, byte_offset, 1 << random.below(8));
         true
     }
 
@@ -191,7 +198,7 @@ impl Store {
         self.disk = self.disk.kill();
     }
 
-    pub(crate) fn read(
+    pub(crate) fn read_entries(
         &self,
         group: usize,
         low: u64,

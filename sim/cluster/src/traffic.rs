@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Bytes, BytesMut};
 use diwan_jraft::Message;
 use diwan_raft::{Body, PeerId, StepError, Token};
-use diwan_replica::batch::{self, Item};
+use diwan_replica::batch::{self, BatchItem};
 use diwan_replica::identity;
 use diwan_replica::wire::{self, RequestKind};
 
@@ -16,17 +16,17 @@ use crate::group;
 use crate::simulation::{Event, Simulation};
 
 /// Maximum time for which a batch accumulates messages.
-const GATHER_MICROS: u64 = 4_000;
+const BATCH_DELAY_MICROS_MAX: u64 = 4_000;
 
 /// A packet in flight.
 pub(crate) struct Packet {
     pub(crate) to: PeerId,
     from: PeerId,
-    content: Content,
+    content: PacketContent,
 }
 
 #[derive(Clone)]
-enum Content {
+enum PacketContent {
     One {
         token: Token,
         class: &'static str,
@@ -35,7 +35,7 @@ enum Content {
     },
     Batch {
         bytes: Bytes,
-        said: Tokens,
+        sent_tokens: Tokens,
     },
 }
 
@@ -48,15 +48,15 @@ pub(crate) type Outboxes = BTreeMap<(PeerId, bool), Outbox>;
 #[derive(Default)]
 pub(crate) struct Outbox {
     bytes: Vec<u8>,
-    said: Tokens,
+    sent_tokens: Tokens,
 }
 
-fn groups(said: &Tokens) -> BTreeSet<usize> {
-    said.iter().map(|(group, _)| *group).collect()
+fn distinct_groups(sent_tokens: &Tokens) -> BTreeSet<usize> {
+    sent_tokens.iter().map(|(group, _)| *group).collect()
 }
 
 impl Simulation {
-    pub(crate) fn send(
+    pub(crate) fn send_message(
         &mut self,
         node: usize,
         group: usize,
@@ -64,59 +64,62 @@ impl Simulation {
         token: Token,
         body: Body,
     ) {
-        let word = match &body {
+        let is_relied_on = match &body {
             Body::VoteRequest(vote) => !vote.pre_vote,
             Body::VoteResponse { granted, .. } => *granted,
             Body::AppendResponse(append) => append.success && self.random.permille(20),
             _ => false,
         };
-        if word
-            && !self.in_calm()
+        if is_relied_on
+            && !self.is_fault_free_phase()
             && self
                 .random
-                .permille(self.faults.luck.crash_after_word_permille)
+                .permille(self.faults.rates.crash_after_message_permille)
         {
-            let (delay, life) = (self.random.below(4_000), self.nodes[node].life);
-            self.after(delay, Event::Crash { node, life });
+            let (delay, incarnation) = (self.random.below(4_000), self.nodes[node].incarnation);
+            self.schedule_after(delay, Event::Crash { node, incarnation });
         }
-        let request = RequestKind::of(&body).is_some();
-        let mut message = if request {
-            let own = &self.nodes[node].id;
-            match wire::request(&group::name(group), own, to, body) {
+        let is_request = RequestKind::from_body(&body).is_some();
+        let mut message = if is_request {
+            let own_id = &self.nodes[node].id;
+            match wire::encode_request(&group::group_name(group), own_id, to, body) {
                 Some(message) => message,
-                None => return self.violated("cannot encode the message as a Raft request".into()),
+                None => {
+                    return self
+                        .record_violation("cannot encode the message as a Raft request".into());
+                }
             }
         } else {
             let Some(member) = self.nodes[node].member_mut(group) else {
                 return;
             };
-            let Some(kind) = member.asked.remove(&(to.clone(), token)) else {
+            let Some(kind) = member.pending_requests.remove(&(to.clone(), token)) else {
                 // A duplicated request produces two responses. Drop the second, which has no
                 // pending request.
                 return;
             };
-            wire::answer(body, kind)
+            wire::encode_response(body, kind)
         };
         let sender = self.nodes[node].member(group);
         identity::attach(
             &mut message,
-            sender.and_then(|it| it.group.raft().identity()),
+            sender.and_then(|member| member.group.raft().identity()),
         );
         if self.groups.len() > 1 {
-            return self.gather(node, group, (to.clone(), request), token, &message);
+            return self.add_to_batch(node, group, (to.clone(), is_request), token, &message);
         }
         let mut bytes = BytesMut::new();
         message.encode(&mut bytes);
-        let content = Content::One {
+        let content = PacketContent::One {
             token,
             class: message.class(),
-            request,
+            request: is_request,
             message: bytes.freeze(),
         };
-        self.leave(node, to, &content);
+        self.send_packet(node, to, &content);
     }
 
-    fn gather(
+    fn add_to_batch(
         &mut self,
         node: usize,
         group: usize,
@@ -124,40 +127,42 @@ impl Simulation {
         token: Token,
         message: &Message,
     ) {
-        let it = &mut self.nodes[node];
-        let life = it.life;
-        let Some(alive) = &mut it.alive else { return };
-        let first = alive.outboxes.is_empty();
-        let outbox = alive.outboxes.entry(to).or_default();
-        outbox.said.push((group, token));
-        if !batch::push(&mut outbox.bytes, token, group::wal_id(group), message) {
-            return self.violated(format!("cannot add {message:?} to a batch"));
+        let host = &mut self.nodes[node];
+        let incarnation = host.incarnation;
+        let Some(process) = &mut host.process else {
+            return;
+        };
+        let is_first = process.outboxes.is_empty();
+        let outbox = process.outboxes.entry(to).or_default();
+        outbox.sent_tokens.push((group, token));
+        if !batch::append_item(&mut outbox.bytes, token, group::wal_id(group), message) {
+            return self.record_violation(format!("cannot add {message:?} to a batch"));
         }
-        if first {
-            let delay = self.random.below(GATHER_MICROS);
-            self.after(delay, Event::Departs { node, life });
+        if is_first {
+            let delay = self.random.below(BATCH_DELAY_MICROS_MAX);
+            self.schedule_after(delay, Event::Departs { node, incarnation });
         }
     }
 
     /// Sends the batches that a node has accumulated.
-    pub(crate) fn departs(&mut self, node: usize, life: u64) {
-        if self.nodes[node].life != life {
+    pub(crate) fn send_batches(&mut self, node: usize, incarnation: u64) {
+        if self.nodes[node].incarnation != incarnation {
             return;
         }
-        if let Some(until) = self.pause_of(node) {
-            return self.at(until, Event::Departs { node, life });
+        if let Some(until) = self.pause_end(node) {
+            return self.schedule_at(until, Event::Departs { node, incarnation });
         }
-        let Some(alive) = &mut self.nodes[node].alive else {
+        let Some(process) = &mut self.nodes[node].process else {
             return;
         };
-        for ((to, _), outbox) in std::mem::take(&mut alive.outboxes) {
-            let several = groups(&outbox.said).len() > 1;
-            let content = Content::Batch {
+        for ((to, _), outbox) in std::mem::take(&mut process.outboxes) {
+            let has_several_groups = distinct_groups(&outbox.sent_tokens).len() > 1;
+            let content = PacketContent::Batch {
                 bytes: outbox.bytes.into(),
-                said: outbox.said,
+                sent_tokens: outbox.sent_tokens,
             };
-            let copies = self.leave(node, &to, &content);
-            if several {
+            let copies = self.send_packet(node, &to, &content);
+            if has_several_groups {
                 self.counts.add(match copies {
                     0 => "batches of several groups lost",
                     1 => "batches of several groups",
@@ -168,9 +173,11 @@ impl Simulation {
     }
 
     /// Sends a packet. Returns the number of copies that will arrive.
-    fn leave(&mut self, node: usize, to: &PeerId, content: &Content) -> usize {
-        let place = self.place_of(to);
-        let arrivals = self.network.arrivals(node, place, &mut self.random);
+    fn send_packet(&mut self, node: usize, to: &PeerId, content: &PacketContent) -> usize {
+        let recipient = self.node_index(to);
+        let arrivals = self
+            .network
+            .delivery_delays(node, recipient, &mut self.random);
         let copies = arrivals.len();
         self.counts.add(match copies {
             0 => "packets lost",
@@ -183,31 +190,37 @@ impl Simulation {
                 from: self.nodes[node].id.clone(),
                 content: content.clone(),
             };
-            self.after(delay, Event::Arrives(packet));
+            self.schedule_after(delay, Event::Arrives(packet));
         }
         copies
     }
 
-    pub(crate) fn receive(&mut self, packet: Packet) {
+    pub(crate) fn receive_packet(&mut self, packet: Packet) {
         let Packet { to, from, content } = packet;
-        let (node, sender) = (self.place_of(&to), self.place_of(&from));
-        let ends = [node as u64, sender as u64];
+        let (node, sender) = (self.node_index(&to), self.node_index(&from));
+        let endpoints = [node as u64, sender as u64];
         match &content {
-            Content::One { token, message, .. } => {
-                self.trace(&[1, ends[0], ends[1], token.0, message.len() as u64]);
+            PacketContent::One { token, message, .. } => {
+                self.mix_into_digest(&[
+                    1,
+                    endpoints[0],
+                    endpoints[1],
+                    token.0,
+                    message.len() as u64,
+                ]);
             }
-            Content::Batch { bytes, .. } => {
-                self.trace(&[5, ends[0], ends[1], bytes.len() as u64]);
+            PacketContent::Batch { bytes, .. } => {
+                self.mix_into_digest(&[5, endpoints[0], endpoints[1], bytes.len() as u64]);
             }
         }
         if self.nodes[node].id != to {
             return self.counts.add("packets for members that are gone");
         }
-        if self.nodes[node].alive.is_none() {
+        if self.nodes[node].process.is_none() {
             return;
         }
-        let heard = match content {
-            Content::One {
+        let received_tokens = match content {
+            PacketContent::One {
                 token,
                 class,
                 request,
@@ -215,21 +228,24 @@ impl Simulation {
             } => Message::decode(class.as_bytes(), message)
                 .map_err(|error| error.to_string())
                 .and_then(|message| {
-                    let item = Item {
+                    let item = BatchItem {
                         is_request: request,
                         token,
                         group: group::wal_id(0),
                         message,
                     };
-                    self.receive_item(node, &from, item).map(|it| vec![it])
+                    self.receive_item(node, &from, item)
+                        .map(|received| vec![received])
                 }),
-            Content::Batch { bytes, said } => self.receive_batch(node, &from, &bytes, &said),
+            PacketContent::Batch { bytes, sent_tokens } => {
+                self.receive_batch(node, &from, &bytes, &sent_tokens)
+            }
         };
-        match heard {
-            Ok(heard) => groups(&heard)
+        match received_tokens {
+            Ok(received_tokens) => distinct_groups(&received_tokens)
                 .into_iter()
-                .for_each(|group| self.turn(node, group)),
-            Err(error) => self.violated(format!(
+                .for_each(|group| self.process_ready(node, group)),
+            Err(error) => self.record_violation(format!(
                 "node {node} cannot decode a packet from node {sender}: {error}"
             )),
         }
@@ -240,17 +256,19 @@ impl Simulation {
         node: usize,
         from: &PeerId,
         batch: &[u8],
-        said: &Tokens,
+        sent_tokens: &Tokens,
     ) -> Result<Tokens, String> {
-        let items = batch::read(batch).map(|item| item.map_err(|error| error.to_string()));
-        let heard: Result<Tokens, String> = items
+        let items = batch::read_items(batch).map(|item| item.map_err(|error| error.to_string()));
+        let received_tokens: Result<Tokens, String> = items
             .map(|item| self.receive_item(node, from, item?))
             .collect();
-        let heard = heard?;
-        if heard == *said {
-            Ok(heard)
+        let received_tokens = received_tokens?;
+        if received_tokens == *sent_tokens {
+            Ok(received_tokens)
         } else {
-            Err(format!("batch mismatch: sent {said:?}, received {heard:?}"))
+            Err(format!(
+                "batch mismatch: sent {sent_tokens:?}, received {received_tokens:?}"
+            ))
         }
     }
 
@@ -259,13 +277,13 @@ impl Simulation {
         &mut self,
         node: usize,
         sender: &PeerId,
-        mut item: Item,
+        mut item: BatchItem,
     ) -> Result<(usize, Token), String> {
-        let (token, group) = (item.token, group::of_wal_id(item.group));
+        let (token, group) = (item.token, group::index_of_wal_id(item.group));
         let identity = identity::take(&mut item.message);
         let body = if item.is_request {
-            let request = wire::read_request(item.message).map_err(|it| it.to_string())?;
-            if request.group != group::name(group) {
+            let request = wire::decode_request(item.message).map_err(|value| value.to_string())?;
+            if request.group != group::group_name(group) {
                 return Err(format!(
                     "the request for group {} is in a batch item of group {group}",
                     request.group
@@ -273,16 +291,18 @@ impl Simulation {
             }
             request.body
         } else {
-            wire::read_answer(item.message).map_err(|error| error.to_string())?
+            wire::decode_response(item.message).map_err(|error| error.to_string())?
         };
-        let it = &mut self.nodes[node];
-        let now = it.clock.local(self.now);
-        let members = it.alive.as_mut().map(|alive| &mut alive.members);
-        let Some(member) = members.and_then(|it| it.get_mut(group)) else {
+        let value = &mut self.nodes[node];
+        let now = value.clock.local_time(self.now);
+        let members = value.process.as_mut().map(|process| &mut process.members);
+        let Some(member) = members.and_then(|value| value.get_mut(group)) else {
             return Err(format!("unknown group {group}"));
         };
-        if let Some(kind) = RequestKind::of(&body) {
-            member.asked.insert((sender.clone(), token), kind);
+        if let Some(kind) = RequestKind::from_body(&body) {
+            member
+                .pending_requests
+                .insert((sender.clone(), token), kind);
         }
         member.group.advance(now);
         match member
@@ -297,7 +317,7 @@ impl Simulation {
             // The sender was the leader before the group was reduced to this member, or it belongs
             // to another cluster.
             Err(StepError::OwnLog { .. }) => self.counts.add("requests of former leaders"),
-            Err(error) => self.violated(format!(
+            Err(error) => self.record_violation(format!(
                 "node {node} unexpectedly rejected a message: {error}"
             )),
         }

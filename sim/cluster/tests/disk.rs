@@ -8,7 +8,7 @@ use diwan_wal::{Directory, File};
 
 /// Returns a disk with a synced file of four sectors filled with 1. Two sectors are then
 /// overwritten with 2, and one of those again with 3, without a sync.
-fn written(seed: u64) -> SimDisk {
+fn disk_with_unsynced_writes(seed: u64) -> SimDisk {
     let disk = SimDisk::new(seed);
     let file = disk.create("a").unwrap();
     file.write_at(&[1; 2048], 0).unwrap();
@@ -19,7 +19,7 @@ fn written(seed: u64) -> SimDisk {
     disk
 }
 
-fn sectors(disk: &SimDisk) -> Vec<u8> {
+fn sector_fill_bytes(disk: &SimDisk) -> Vec<u8> {
     let content = disk.content("a").unwrap();
     let sectors = content.chunks(512);
     assert!(
@@ -32,43 +32,46 @@ fn sectors(disk: &SimDisk) -> Vec<u8> {
 
 #[test]
 fn a_crash_keeps_any_version_of_each_sector() {
-    let mut seen = std::collections::BTreeSet::new();
+    let mut outcomes = std::collections::BTreeSet::new();
     for seed in 0..300 {
-        let disk = written(seed);
-        assert_eq!(sectors(&disk), [1, 2, 3, 1]);
-        let (same, disk) = (written(seed).crash(), disk.crash());
+        let disk = disk_with_unsynced_writes(seed);
+        assert_eq!(sector_fill_bytes(&disk), [1, 2, 3, 1]);
+        let (same_seed_disk, disk) = (disk_with_unsynced_writes(seed).crash(), disk.crash());
         assert_eq!(
-            sectors(&disk),
-            sectors(&same),
+            sector_fill_bytes(&disk),
+            sector_fill_bytes(&same_seed_disk),
             "the same seed does the same"
         );
-        seen.insert(sectors(&disk));
+        outcomes.insert(sector_fill_bytes(&disk));
     }
-    let all: Vec<Vec<u8>> = [1, 2]
+    let expected: Vec<Vec<u8>> = [1, 2]
         .iter()
         .flat_map(|&a| [1, 2, 3].map(|b| vec![1, a, b, 1]))
         .collect();
-    assert_eq!(Vec::from_iter(seen), all);
+    assert_eq!(Vec::from_iter(outcomes), expected);
 }
 
 #[test]
-fn what_was_synced_stays_and_killing_the_process_loses_nothing() {
+fn synced_data_survives_a_crash_and_all_data_survives_a_kill() {
     for seed in 0..50 {
-        let disk = written(seed);
+        let disk = disk_with_unsynced_writes(seed);
         let file = disk.open("a").unwrap();
         file.sync().unwrap();
-        assert_eq!(sectors(&disk.crash()), [1, 2, 3, 1]);
+        assert_eq!(sector_fill_bytes(&disk.crash()), [1, 2, 3, 1]);
         assert_eq!(
             file.sync().unwrap_err().kind(),
             ErrorKind::Other,
             "the handle is dead"
         );
-        assert_eq!(sectors(&written(seed).kill()), [1, 2, 3, 1]);
+        assert_eq!(
+            sector_fill_bytes(&disk_with_unsynced_writes(seed).kill()),
+            [1, 2, 3, 1]
+        );
     }
 }
 
 #[test]
-fn names_are_kept_or_lost_until_the_directory_is_synced() {
+fn rename_may_be_lost_until_the_directory_is_synced() {
     let (mut kept, mut lost) = (0, 0);
     for seed in 0..50 {
         let disk = SimDisk::new(seed);
@@ -88,33 +91,33 @@ fn names_are_kept_or_lost_until_the_directory_is_synced() {
 /// As on Linux, the second sync writes nothing, readers still see the data, and the next crash
 /// loses it.
 #[test]
-fn a_failed_sync_loses_what_a_later_one_does_not_write() {
+fn data_dropped_by_a_failed_sync_is_not_written_by_a_later_sync() {
     let mut lost = 0;
     for seed in 0..50 {
-        let disk = written(seed);
+        let disk = disk_with_unsynced_writes(seed);
         let file = disk.open("a").unwrap();
         disk.fail_syncs(1);
         file.sync().unwrap_err();
-        assert_eq!(sectors(&disk), [1, 2, 3, 1]);
+        assert_eq!(sector_fill_bytes(&disk), [1, 2, 3, 1]);
         file.sync().unwrap();
-        lost += u64::from(sectors(&disk.crash()) != [1, 2, 3, 1]);
+        lost += u64::from(sector_fill_bytes(&disk.crash()) != [1, 2, 3, 1]);
     }
     assert!(lost > 20);
 }
 
 #[test]
-fn faults_happen_on_demand_and_are_counted() {
-    let disk = written(1);
+fn faults_are_injected_on_demand_and_counted() {
+    let disk = disk_with_unsynced_writes(1);
     let file = disk.open("a").unwrap();
     disk.fail_writes(1);
     file.write_at(&[4; 512], 0).unwrap_err();
     disk.set_capacity(Some(2048));
     file.write_at(&[4; 512], 0).unwrap();
-    let full = file.write_at(&[4; 512], 2048).unwrap_err();
-    assert_eq!(full.kind(), ErrorKind::StorageFull);
+    let full_error = file.write_at(&[4; 512], 2048).unwrap_err();
+    assert_eq!(full_error.kind(), ErrorKind::StorageFull);
     disk.set_read_only(true);
-    let refused = file.write_at(&[4; 512], 0).unwrap_err();
-    assert_eq!(refused.kind(), ErrorKind::ReadOnlyFilesystem);
+    let read_only_error = file.write_at(&[4; 512], 0).unwrap_err();
+    assert_eq!(read_only_error.kind(), ErrorKind::ReadOnlyFilesystem);
     disk.set_read_only(false);
     disk.misdirect_writes(1);
     file.write_at(&[5; 512], 512).unwrap();
@@ -122,7 +125,7 @@ fn faults_happen_on_demand_and_are_counted() {
     disk.fail_power_after(1);
     file.sync().unwrap();
     file.sync().unwrap_err();
-    assert!(disk.has_failed());
+    assert!(disk.has_power_failed());
     let counts = disk.counts();
     let expected = DiskCounts {
         writes_failed: 1,

@@ -1,11 +1,11 @@
 //! Simulation runs with an external log store, from fixed seeds.
 
 use diwan_sim::Counts;
-use diwan_sim::engine::{Flaw, Options, run};
+use diwan_sim::engine::{Options, SeededBug, run_simulation};
 
 /// Events that must occur at least once across the fixed seeds. A fault that is never injected
 /// tests nothing.
-const HAPPENS: [&str; 24] = [
+const REQUIRED_EVENTS: [&str; 24] = [
     "appends rejected",
     "disturbed networks",
     "gets completed",
@@ -33,50 +33,56 @@ const HAPPENS: [&str; 24] = [
 ];
 
 #[test]
-fn no_command_is_lost_or_doubled_and_reads_are_linearizable() {
+fn no_command_is_lost_or_duplicated_and_reads_are_linearizable() {
     let mut counts = Counts::default();
-    for seed in diwan_sim::seeds(1..60) {
-        let report = run(&Options { seed, flaw: None });
+    for seed in diwan_sim::seed_range(1..60) {
+        let report = run_simulation(&Options {
+            seed,
+            seeded_bug: None,
+        });
         assert!(report.violation.is_none(), "{report}");
         counts.merge(&report.counts);
     }
     for (name, count) in counts.iter() {
         println!("{count:>10} {name}");
     }
-    for name in HAPPENS {
+    for name in REQUIRED_EVENTS {
         assert!(counts.get(name) > 0, "no {name}");
     }
 }
 
 #[test]
-fn the_same_seed_gives_the_same_world() {
+fn same_seed_produces_the_same_digest() {
     let options = Options {
         seed: 7,
-        flaw: None,
+        seeded_bug: None,
     };
-    assert_eq!(run(&options).digest, run(&options).digest);
+    assert_eq!(
+        run_simulation(&options).digest,
+        run_simulation(&options).digest
+    );
 }
 
 /// The simulation detects every seeded bug.
 #[test]
 #[ignore = "slow mutation test of external logs"]
-fn flaws_are_noticed() {
-    for (flaw, seeds) in [
-        (Flaw::AppendsOfFormerOwners, 400),
-        (Flaw::AppendsAnywhere, 20),
-        (Flaw::SealsOverAny, 400),
-        (Flaw::CleansOtherSnapshots, 400),
-        (Flaw::UnknownIsNo, 20),
-        (Flaw::OldLooks, 20),
-        (Flaw::ReadsWithoutBarrier, 100),
-        (Flaw::ShortLeases, 100),
+fn every_seeded_bug_is_detected() {
+    for (seeded_bug, seeds) in [
+        (SeededBug::AppendsOfFormerOwners, 400),
+        (SeededBug::AppendsAnywhere, 20),
+        (SeededBug::SealsOverAny, 400),
+        (SeededBug::CleansOtherSnapshots, 400),
+        (SeededBug::UnknownIsNo, 20),
+        (SeededBug::OldLooks, 20),
+        (SeededBug::ReadsWithoutBarrier, 100),
+        (SeededBug::ShortLeases, 100),
     ] {
-        let broken = (1..seeds).find_map(|seed| {
-            let flaw = Some(flaw);
-            let report = run(&Options { seed, flaw });
+        let detection = (1..seeds).find_map(|seed| {
+            let seeded_bug = Some(seeded_bug);
+            let report = run_simulation(&Options { seed, seeded_bug });
             report.violation.map(|violation| (seed, violation.what))
         });
-        println!("{flaw:?}: {broken:?}");
-        assert!(broken.is_some(), "{flaw:?}");
+        println!("{seeded_bug:?}: {detection:?}");
+        assert!(detection.is_some(), "{seeded_bug:?}");
     }
 }

@@ -5,7 +5,7 @@
 //! seeded_bugs`. `docs/seeded-bugs.md` describes the bugs.
 
 use diwan_raft::seeded_bugs::{Bug, Bugs};
-use diwan_sim::{Options, run};
+use diwan_sim::{Options, run_simulation};
 
 /// Each bug with a seed that detects it and a substring of the expected violation.
 const SEEDED_BUGS: [(Bug, u64, &str); 13] = [
@@ -25,49 +25,49 @@ const SEEDED_BUGS: [(Bug, u64, &str); 13] = [
 ];
 
 /// Seed that detects the page cache bug.
-const PAGE_CACHE: u64 = 2;
+const PAGE_CACHE_SEED: u64 = 2;
 
-fn world(seed: u64) -> Options {
+fn one_minute_options(seed: u64) -> Options {
     Options {
         minutes: 1,
         ..Options::new(seed)
     }
 }
 
-fn is_caught(what: &str, part: &str, with: &Options) {
-    let seed = with.seed;
-    let violation = run(with)
+fn assert_bug_is_detected(bug_name: &str, expected_violation: &str, options_with_bug: &Options) {
+    let seed = options_with_bug.seed;
+    let violation = run_simulation(options_with_bug)
         .violation
-        .unwrap_or_else(|| panic!("{what} is not noticed in world {seed}"));
+        .unwrap_or_else(|| panic!("{bug_name} is not noticed in world {seed}"));
     assert!(
-        violation.what.contains(part),
-        "{what} in world {seed}: {violation}"
+        violation.what.contains(expected_violation),
+        "{bug_name} in world {seed}: {violation}"
     );
-    let without = run(&world(seed));
+    let report_without_bug = run_simulation(&one_minute_options(seed));
     assert!(
-        without.violation.is_none(),
-        "world {seed} does not hold: {without}"
+        report_without_bug.violation.is_none(),
+        "world {seed} does not hold: {report_without_bug}"
     );
 }
 
 #[test]
-fn every_bug_is_caught_and_its_world_holds_without_it() {
-    for (bug, seed, part) in SEEDED_BUGS {
-        let with = Options {
+fn every_bug_is_detected_and_its_seed_passes_without_it() {
+    for (bug, seed, expected_violation) in SEEDED_BUGS {
+        let options_with_bug = Options {
             bugs: Bugs::of(bug),
-            ..world(seed)
+            ..one_minute_options(seed)
         };
-        is_caught(&format!("{bug:?}"), part, &with);
+        assert_bug_is_detected(&format!("{bug:?}"), expected_violation, &options_with_bug);
     }
 }
 
 /// A former Diwan bug: after a failed sync and a process restart, the WAL trusted data that was
 /// only in the page cache.
 #[test]
-fn a_log_that_trusts_the_page_cache_is_caught() {
-    let with = Options {
+fn wal_that_trusts_the_page_cache_is_detected() {
+    let options_with_bug = Options {
         trusts_page_cache: true,
-        ..world(PAGE_CACHE)
+        ..one_minute_options(PAGE_CACHE_SEED)
     };
-    is_caught("the page cache", "cannot start", &with);
+    assert_bug_is_detected("the page cache", "cannot start", &options_with_bug);
 }

@@ -1,10 +1,10 @@
 //! Raft simulation runs from fixed and fresh seeds.
 
-use diwan_sim::{Counts, Options, run};
+use diwan_sim::{Counts, Options, run_simulation};
 
 /// Events that must occur at least once across the fixed seeds. A fault that is never injected
 /// tests nothing.
-const HAPPENS: [&str; 64] = [
+const REQUIRED_EVENTS: [&str; 64] = [
     "batches of several groups",
     "batches of several groups duplicated",
     "batches of several groups lost",
@@ -75,10 +75,10 @@ const HAPPENS: [&str; 64] = [
 /// disk.
 const NEW_LEADER_REACHES_EMPTY_NODE: u64 = 656_070_659;
 
-fn live_through(seeds: impl Iterator<Item = u64>) -> Counts {
+fn run_seeds(seeds: impl Iterator<Item = u64>) -> Counts {
     let mut total = Counts::default();
     for seed in seeds {
-        let report = run(&Options {
+        let report = run_simulation(&Options {
             minutes: 1,
             ..Options::new(seed)
         });
@@ -89,12 +89,12 @@ fn live_through(seeds: impl Iterator<Item = u64>) -> Counts {
 }
 
 #[test]
-fn fixed_worlds_hold_and_everything_happens_in_them() {
+fn fixed_seeds_pass_and_cover_every_required_event() {
     // The extra seeds cover several groups that quiesce, a leader that is being removed, members
     // that lack each other's configuration, a single-member group that guessing clients never find,
     // delayed votes that elect a leader for a past term, and a member that starts after the first
     // leader has failed.
-    let total = live_through((0..diwan_sim::sample_size(64)).chain([
+    let total = run_seeds((0..diwan_sim::sample_size(64)).chain([
         95,
         184,
         1075,
@@ -108,22 +108,22 @@ fn fixed_worlds_hold_and_everything_happens_in_them() {
     if !diwan_sim::is_long_tier() {
         return;
     }
-    for name in HAPPENS {
+    for name in REQUIRED_EVENTS {
         assert!(total.get(name) > 0, "no {name} in the fixed worlds");
     }
 }
 
 #[test]
 #[ignore = "needs SEEDS"]
-fn fresh_worlds_hold() {
-    live_through(diwan_sim::seeds(1_000..1_024));
+fn fresh_seeds_violate_no_invariant() {
+    run_seeds(diwan_sim::seed_range(1_000..1_024));
 }
 
 #[test]
 fn new_groups_elect_and_keep_a_leader_on_slow_disks() {
     // In seed 433, both followers finish catching up just after the first commit.
-    for seed in diwan_sim::seeds(0..diwan_sim::sample_size(200)).chain([433]) {
-        let report = run(&Options {
+    for seed in diwan_sim::seed_range(0..diwan_sim::sample_size(200)).chain([433]) {
+        let report = run_simulation(&Options {
             minutes: 0,
             slow_disks: true,
             ..Options::new(seed)
@@ -133,13 +133,16 @@ fn new_groups_elect_and_keep_a_leader_on_slow_disks() {
 }
 
 #[test]
-fn the_same_seed_lives_the_same_life() {
+fn same_seed_produces_the_same_digest() {
     for groups in [1, 3] {
         let options = Options {
             minutes: 1,
             groups,
             ..Options::new(7)
         };
-        assert_eq!(run(&options).digest, run(&options).digest);
+        assert_eq!(
+            run_simulation(&options).digest,
+            run_simulation(&options).digest
+        );
     }
 }

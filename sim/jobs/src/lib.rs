@@ -8,43 +8,43 @@ mod workflows;
 use std::collections::{BTreeMap, BTreeSet};
 
 use diwan_service_host::Service as _;
-use diwan_sim::service::{Script, live};
+use diwan_sim::service::{Script, run_simulation};
 use diwan_sim::{Random, Report};
 
 use diwan_scheduler::Schedule;
 use diwan_scheduler::state::{
-    Command, CommandResult, Effect, Gap, Misfire, OnUnknown, Outcome, Reason, Route, RunState,
-    Scheduler, Spec, Why,
+    Command, CommandResult, DueTimeHistory, Effect, Gap, GapReason, Misfire, OnUnknown, Outcome,
+    Route, RunState, Scheduler, Spec,
 };
 
 pub use workflows::run_workflows;
 
-/// Executes one simulation run with a minute of faults. `is_mute` injects a bug that discards the
+/// Executes one simulation run with a minute of faults. `discards_results` injects a bug that discards the
 /// executors' results.
 #[must_use]
-pub fn run(seed: u64, is_mute: bool) -> Report {
-    let world = Simulation {
-        is_mute,
-        version: version(seed),
-        ..Simulation::default()
+pub fn run(seed: u64, discards_results: bool) -> Report {
+    let workload = ScheduleWorkload {
+        discards_results,
+        version: log_version_for_seed(seed),
+        ..ScheduleWorkload::default()
     };
-    live(seed, world)
+    run_simulation(seed, workload)
 }
 
 /// Executes a short simulation run, with five seconds of faults and correspondingly short
 /// schedules. It takes a tenth of the work of `run`.
 #[must_use]
-pub fn run_briefly(seed: u64) -> Report {
-    let world = Simulation {
+pub fn run_short_simulation(seed: u64) -> Report {
+    let workload = ScheduleWorkload {
         is_brief: true,
-        version: version(seed),
-        ..Simulation::default()
+        version: log_version_for_seed(seed),
+        ..ScheduleWorkload::default()
     };
-    live(seed, world)
+    run_simulation(seed, workload)
 }
 
 /// Odd seeds use the log version of release 4bc2629.
-fn version(seed: u64) -> u32 {
+fn log_version_for_seed(seed: u64) -> u32 {
     match seed % 2 {
         0 => Scheduler::version(),
         _ => 2,
@@ -53,22 +53,22 @@ fn version(seed: u64) -> u32 {
 
 /// Workload of simulated operators and executors.
 #[derive(Clone, Default)]
-struct Simulation {
+struct ScheduleWorkload {
     changes: u64,
     /// Job, due time and attempt of each run sent to an executor, by run ID.
-    seen: BTreeMap<u64, (i32, u64, u32)>,
+    sent_runs: BTreeMap<u64, (i32, u64, u32)>,
     /// Pending spurious results, for runs that the executor does not have or has already reported.
-    stray: Vec<Command>,
+    spurious_results: Vec<Command>,
     /// IDs of the runs that have spurious results.
-    mistaken: BTreeSet<u64>,
-    is_mute: bool,
+    runs_with_spurious_results: BTreeSet<u64>,
+    discards_results: bool,
     is_brief: bool,
     version: u32,
 }
 
-const BEGINNING_MS: u64 = 1_800_000_000_000;
+const START_MS: u64 = 1_800_000_000_000;
 
-fn job(random: &mut Random, is_brief: bool) -> Command {
+fn random_put_job(random: &mut Random, is_brief: bool) -> Command {
     // The schedules end within the first minutes of the simulation, which starts on 2027-01-15 at
     // 08:00.
     let cron = |text: &str| Schedule {
@@ -82,7 +82,7 @@ fn job(random: &mut Random, is_brief: bool) -> Command {
         0 => cron("* 0-1 8 15 1 ? 2027"),
         1 => cron("*/7 0-4 8 15 1 ? 2027"),
         2 => Schedule {
-            at: Some(BEGINNING_MS + random.below(if is_brief { 8_000 } else { 90_000 })),
+            at: Some(START_MS + random.below(if is_brief { 8_000 } else { 90_000 })),
             ..Schedule::default()
         },
         _ => Schedule::default(),
@@ -117,7 +117,7 @@ fn job(random: &mut Random, is_brief: bool) -> Command {
     }
 }
 
-impl Script for Simulation {
+impl Script for ScheduleWorkload {
     type Service = Scheduler;
 
     fn faults_s(&self) -> u64 {
@@ -128,15 +128,15 @@ impl Script for Simulation {
         self.version
     }
 
-    fn service(&self) -> Scheduler {
+    fn initial_service(&self) -> Scheduler {
         Scheduler::default()
     }
 
-    fn command(&mut self, random: &mut Random) -> Command {
+    fn next_command(&mut self, random: &mut Random) -> Command {
         self.changes += 1;
         let name = format!("job-{}", random.below(5));
         match random.below(14) {
-            12.. if !self.stray.is_empty() => self.stray.swap_remove(0),
+            12.. if !self.spurious_results.is_empty() => self.spurious_results.swap_remove(0),
             0 => Command::Pause(name),
             1..=2 => Command::Resume(name),
             3 => Command::Remove(name),
@@ -149,26 +149,26 @@ impl Script for Simulation {
                 app: "bank".into(),
                 address: format!("http://10.0.0.{}:9999", random.below(3)),
             },
-            _ => job(random, self.is_brief),
+            _ => random_put_job(random, self.is_brief),
         }
     }
 
-    fn answered(&mut self, _: &Command, _: CommandResult) {}
+    fn on_response(&mut self, _: &Command, _: CommandResult) {}
 
-    fn perform(&mut self, effect: Effect) -> Command {
+    fn perform_effect(&mut self, effect: Effect) -> Command {
         let trigger = match effect {
-            Effect::Plan(request) => return request.answer(),
+            Effect::Plan(request) => return request.compute_plan(),
             Effect::Alarm(alarm) => return Command::Alarmed(alarm.id),
             Effect::Send(trigger) => trigger,
         };
         let run = trigger.run;
-        let what = (run.job, run.due_ms, run.attempt);
-        let known = *self.seen.entry(run.id).or_insert(what);
+        let identity = (run.job, run.due_ms, run.attempt);
+        let first_identity = *self.sent_runs.entry(run.id).or_insert(identity);
         assert_eq!(
-            known, what,
+            first_identity, identity,
             "a resent run must have the same job, due time and attempt"
         );
-        if self.is_mute {
+        if self.discards_results {
             return Command::Tick;
         }
         let result = |run, code| {
@@ -179,9 +179,9 @@ impl Script for Simulation {
         if run.id.is_multiple_of(5) {
             // Queue a second result for this run, and a result for a run that may not be due yet or
             // may never exist.
-            self.stray
+            self.spurious_results
                 .extend([result(run.id, 502), result(run.id + 1, 500)]);
-            self.mistaken.extend([run.id, run.id + 1]);
+            self.runs_with_spurious_results.extend([run.id, run.id + 1]);
         }
         if run.id.is_multiple_of(7) {
             let outcome = Outcome {
@@ -204,8 +204,8 @@ impl Script for Simulation {
             if run.state.is_open() {
                 return Err(format!("run {} has no result", run.id));
             }
-            let was_sent = self.seen.get(&run.id) == Some(&(run.job, run.due_ms, run.attempt));
-            if !was_sent && !self.mistaken.contains(&run.id) {
+            let was_sent = self.sent_runs.get(&run.id) == Some(&(run.job, run.due_ms, run.attempt));
+            if !was_sent && !self.runs_with_spurious_results.contains(&run.id) {
                 return Err(format!("run {} was never sent", run.id));
             }
             let is_scheduled = run.request_id.is_none() && run.attempt == 1;
@@ -226,19 +226,21 @@ impl Script for Simulation {
             while let Some(due_ms) = due {
                 let is_decided = |due_ms| decided.contains(&(job.id, due_ms, 0));
                 let is_accounted = is_decided(due_ms)
-                    || match (job.spec().misfire, state.why(job.name(), due_ms)) {
-                        (_, Ok(Why::Gap(gap))) if gap.reason == Reason::RanEarly => true,
+                    || match (job.spec().misfire, state.history_at(job.name(), due_ms)) {
+                        (_, Ok(DueTimeHistory::Gap(gap))) if gap.reason == GapReason::RanEarly => {
+                            true
+                        }
                         (Misfire::FireAll, _) => false,
                         (
                             misfire,
-                            Ok(Why::Gap(Gap {
+                            Ok(DueTimeHistory::Gap(Gap {
                                 from_ms,
-                                reason: Reason::Missed,
+                                reason: GapReason::Missed,
                                 ..
                             })),
                         ) => misfire == Misfire::DoNothing || is_decided(from_ms),
                         // A manual trigger coincided with this due time.
-                        (_, why) => matches!(why, Ok(Why::Runs(_))),
+                        (_, explanation) => matches!(explanation, Ok(DueTimeHistory::Runs(_))),
                     };
                 if !is_accounted {
                     return Err(format!(

@@ -10,34 +10,34 @@ use diwan_scheduler::state::{
     StepChange, check_graph,
 };
 use diwan_service_host::Service as _;
-use diwan_sim::service::{Script, live};
+use diwan_sim::service::{Script, run_simulation};
 use diwan_sim::{Random, Report};
 
-const JOBS: u64 = 3;
+const JOB_COUNT: u64 = 3;
 
 /// Executes one simulation run with workflows. Checks that each step is decided exactly once, after
 /// its predecessors, and that every workflow ends or waits for an approval.
 #[must_use]
 pub fn run_workflows(seed: u64) -> Report {
-    live(seed, Simulation::default())
+    run_simulation(seed, WorkflowWorkload::default())
 }
 
 /// A workflow's run, the position of a step, the number of its start, a shard and an attempt.
 type Decision = (u64, usize, u32, u32, u32);
 
 #[derive(Clone, Default)]
-struct Simulation {
+struct WorkflowWorkload {
     requests: u64,
     /// The run that an executor has received for each decision.
     sent: BTreeMap<Decision, u64>,
     violation: Option<String>,
     /// The run and the name of each step on which an operator can act.
-    stuck: Vec<(u64, String, StepState)>,
+    actionable_steps: Vec<(u64, String, StepState)>,
     /// The runs in which an operator has tried to start a step again.
     retried: BTreeSet<u64>,
 }
 
-fn graph(random: &mut Random) -> Vec<WorkflowStep> {
+fn random_step_graph(random: &mut Random) -> Vec<WorkflowStep> {
     let step = |index: u64| {
         let after = Vec::from_iter(
             (0..index)
@@ -56,7 +56,7 @@ fn graph(random: &mut Random) -> Vec<WorkflowStep> {
             });
         WorkflowStep {
             name: format!("s{index}"),
-            job: (!approval).then(|| format!("job-{}", random.below(JOBS))),
+            job: (!approval).then(|| format!("job-{}", random.below(JOB_COUNT))),
             retries: (!approval).then(|| random.below(2) as u32),
             approval,
             after,
@@ -73,7 +73,7 @@ fn graph(random: &mut Random) -> Vec<WorkflowStep> {
         .collect()
 }
 
-fn put(name: String, spec: Spec) -> Command {
+fn put_command(name: String, spec: Spec) -> Command {
     Command::Put {
         name,
         spec: Box::new(spec),
@@ -81,9 +81,9 @@ fn put(name: String, spec: Spec) -> Command {
     }
 }
 
-impl Simulation {
-    fn intervene(&mut self, random: &mut Random) -> Command {
-        let (run, step, state) = random.pick(&self.stuck).clone();
+impl WorkflowWorkload {
+    fn random_operator_action(&mut self, random: &mut Random) -> Command {
+        let (run, step, state) = random.pick(&self.actionable_steps).clone();
         let action = match (state, random.below(6)) {
             (_, 0) => return Command::KillRun(run),
             (StepState::AwaitingApproval, 1) => StepAction::Reject,
@@ -110,28 +110,28 @@ impl Simulation {
         let awaits_approval = progress
             .states
             .iter()
-            .any(|it| it.state == StepState::AwaitingApproval);
+            .any(|status| status.state == StepState::AwaitingApproval);
         if run.state.is_open() && !awaits_approval {
             return Err(format!("run {} of a workflow is stuck", run.id));
         }
         for (index, (step, status)) in progress.steps.iter().zip(&progress.states).enumerate() {
-            let fail = |why: &str| Err(format!("step {} of run {} {why}", step.name, run.id));
-            let of_step = state
+            let fail = |reason: &str| Err(format!("step {} of run {} {reason}", step.name, run.id));
+            let step_runs = state
                 .runs(run.id)
-                .filter_map(|one| Some((one.step.as_ref()?, one)));
-            let of_step =
-                Vec::from_iter(of_step.filter(|(of, _)| (of.run, of.index) == (run.id, index)));
-            let decisions = BTreeSet::from_iter(
-                of_step
-                    .iter()
-                    .map(|(of, one)| (of.start, one.shard, one.attempt)),
+                .filter_map(|step_run| Some((step_run.step.as_ref()?, step_run)));
+            let step_runs = Vec::from_iter(
+                step_runs.filter(|(step_ref, _)| (step_ref.run, step_ref.index) == (run.id, index)),
             );
+            let decisions =
+                BTreeSet::from_iter(step_runs.iter().map(|(step_ref, step_run)| {
+                    (step_ref.start, step_run.shard, step_run.attempt)
+                }));
             let succeeded = Vec::from_iter(
-                of_step
+                step_runs
                     .iter()
-                    .filter(|(_, one)| one.state == RunState::Succeeded),
+                    .filter(|(_, step_run)| step_run.state == RunState::Succeeded),
             );
-            if decisions.len() < of_step.len()
+            if decisions.len() < step_runs.len()
                 || status.starts > 1 && !self.retried.contains(&run.id)
             {
                 return fail("was decided twice");
@@ -140,7 +140,7 @@ impl Simulation {
                 && step.job.is_some()
                 && succeeded
                     .first()
-                    .is_none_or(|(_, one)| one.shards as usize != succeeded.len())
+                    .is_none_or(|(_, step_run)| step_run.shards as usize != succeeded.len())
             {
                 return fail("does not have exactly one successful run for each shard");
             }
@@ -149,7 +149,7 @@ impl Simulation {
             {
                 return fail("was never finished");
             }
-            let before = progress
+            let predecessors = progress
                 .steps
                 .iter()
                 .zip(&progress.states)
@@ -163,7 +163,7 @@ impl Simulation {
                         | StepState::Unknown
                 )
             };
-            if status.starts > 0 && { before }.any(|(_, other)| is_unfinished(other.state)) {
+            if status.starts > 0 && { predecessors }.any(|(_, other)| is_unfinished(other.state)) {
                 return fail("has started before its predecessors");
             }
         }
@@ -171,7 +171,7 @@ impl Simulation {
     }
 }
 
-impl Script for Simulation {
+impl Script for WorkflowWorkload {
     type Service = Scheduler;
 
     fn faults_s(&self) -> u64 {
@@ -182,15 +182,15 @@ impl Script for Simulation {
         Scheduler::version()
     }
 
-    fn service(&self) -> Scheduler {
+    fn initial_service(&self) -> Scheduler {
         Scheduler::default()
     }
 
-    fn command(&mut self, random: &mut Random) -> Command {
+    fn next_command(&mut self, random: &mut Random) -> Command {
         self.requests += 1;
         let workflow = format!("workflow-{}", random.below(2));
         match random.below(12) {
-            choice if choice == 0 || self.requests <= JOBS => {
+            choice if choice == 0 || self.requests <= JOB_COUNT => {
                 let route = *random.pick(&[Route::First, Route::ShardingBroadcast]);
                 let spec = Spec {
                     app: "bank".into(),
@@ -198,17 +198,17 @@ impl Script for Simulation {
                     route,
                     ..Spec::default()
                 };
-                put(format!("job-{}", self.requests % JOBS), spec)
+                put_command(format!("job-{}", self.requests % JOB_COUNT), spec)
             }
             1 => Command::Register {
                 app: "bank".into(),
                 address: format!("http://10.0.0.{}:9999", random.below(3)),
             },
             2 | 3 => {
-                let steps = graph(random);
+                let steps = random_step_graph(random);
                 assert_eq!(check_graph(&steps), Ok(()));
                 let cron = (random.below(2) == 0).then(|| "0-20/2 0 8 15 1 ? 2027".to_owned());
-                put(
+                put_command(
                     workflow,
                     Spec {
                         steps: steps.into(),
@@ -220,7 +220,7 @@ impl Script for Simulation {
                     },
                 )
             }
-            7.. if !self.stuck.is_empty() => self.intervene(random),
+            7.. if !self.actionable_steps.is_empty() => self.random_operator_action(random),
             _ => Command::Trigger {
                 name: workflow,
                 params: None,
@@ -229,11 +229,11 @@ impl Script for Simulation {
         }
     }
 
-    fn answered(&mut self, _: &Command, _: CommandResult) {}
+    fn on_response(&mut self, _: &Command, _: CommandResult) {}
 
-    fn perform(&mut self, effect: Effect) -> Command {
+    fn perform_effect(&mut self, effect: Effect) -> Command {
         let run = match effect {
-            Effect::Plan(request) => return request.answer(),
+            Effect::Plan(request) => return request.compute_plan(),
             Effect::Alarm(alarm) => return Command::Alarmed(alarm.id),
             Effect::Send(trigger) => trigger.run,
         };
@@ -261,7 +261,7 @@ impl Script for Simulation {
     }
 
     fn observe(&mut self, _: LogTime, state: &Scheduler) -> Result<(), String> {
-        self.stuck.clear();
+        self.actionable_steps.clear();
         let recent = state
             .runs(0)
             .rev()
@@ -271,7 +271,8 @@ impl Script for Simulation {
                 if let StepState::AwaitingApproval | StepState::Failed | StepState::Unknown =
                     status.state
                 {
-                    self.stuck.push((run, step.name.clone(), status.state));
+                    self.actionable_steps
+                        .push((run, step.name.clone(), status.state));
                 }
             }
         }

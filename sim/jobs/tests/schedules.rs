@@ -1,11 +1,11 @@
 //! Scheduler simulation runs from fixed seeds.
 
-use diwan_job_sim::{run, run_briefly, run_workflows};
+use diwan_job_sim::{run, run_short_simulation, run_workflows};
 
 #[test]
-fn each_due_time_is_decided_once_while_leaders_die() {
+fn each_due_time_triggers_once_while_leaders_crash() {
     let mut runs = 0;
-    for seed in diwan_sim::seeds(0..diwan_sim::sample_size(100)) {
+    for seed in diwan_sim::seed_range(0..diwan_sim::sample_size(100)) {
         let report = run(seed, false);
         assert!(report.violation.is_none(), "{report}");
         assert!(report.counts.get("leaders crashed") > 0);
@@ -18,7 +18,7 @@ fn each_due_time_is_decided_once_while_leaders_die() {
 #[test]
 fn each_step_of_a_workflow_is_decided_once_while_leaders_crash() {
     let (mut crashes, mut effects) = (0, 0);
-    for seed in diwan_sim::seeds(0..diwan_sim::sample_size(200)) {
+    for seed in diwan_sim::seed_range(0..diwan_sim::sample_size(200)) {
         let report = run_workflows(seed);
         assert!(report.violation.is_none(), "{report}");
         crashes += report.counts.get("leaders crashed");
@@ -31,19 +31,19 @@ fn each_step_of_a_workflow_is_decided_once_while_leaders_crash() {
 }
 
 #[test]
-fn brief_schedules_hold() {
-    let mut deaths = 0;
-    for seed in diwan_sim::seeds(0..diwan_sim::sample_size(2_000)) {
-        let report = run_briefly(seed);
+fn short_simulations_violate_no_invariant() {
+    let mut crashes = 0;
+    for seed in diwan_sim::seed_range(0..diwan_sim::sample_size(2_000)) {
+        let report = run_short_simulation(seed);
         assert!(report.violation.is_none(), "{report}");
-        deaths += report.counts.get("leaders crashed");
+        crashes += report.counts.get("leaders crashed");
     }
-    assert!(deaths > diwan_sim::sample_size(200), "{deaths}");
+    assert!(crashes > diwan_sim::sample_size(200), "{crashes}");
 }
 
 #[test]
 fn timers_fire_in_a_log_that_started_on_a_clock_that_was_ahead() {
-    for report in [run_briefly(587_840_622), run(587_840_622, false)] {
+    for report in [run_short_simulation(587_840_622), run(587_840_622, false)] {
         assert!(report.violation.is_none(), "{report}");
     }
 }
@@ -51,7 +51,7 @@ fn timers_fire_in_a_log_that_started_on_a_clock_that_was_ahead() {
 #[test]
 fn a_clock_that_is_set_back_neither_skips_nor_repeats_a_run() {
     for report in [
-        run_briefly(9_388),
+        run_short_simulation(9_388),
         run(221_320_738, false),
         run(221_321_038, false),
     ] {

@@ -9,7 +9,7 @@ use diwan_tx_client::fence::{
     Entered, FenceError, FenceKey, FenceStatus, FenceStore, Operation, Rejection, enter,
 };
 
-use crate::simulation::Flaw;
+use crate::simulation::SeededBug;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Side {
@@ -19,7 +19,7 @@ pub(crate) enum Side {
 
 /// A request to a bank.
 #[derive(Clone, Debug)]
-pub(crate) struct Order {
+pub(crate) struct BankOrder {
     pub(crate) key: FenceKey,
     pub(crate) operation: Operation,
     pub(crate) side: Side,
@@ -29,7 +29,7 @@ pub(crate) struct Order {
 
 /// A bank's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reply {
+pub(crate) enum BankReply {
     /// The operation was executed, by this request or an earlier one.
     Done(Entered),
     /// A business rule rejected the operation. No account changed.
@@ -41,7 +41,7 @@ pub(crate) enum Reply {
 #[derive(Debug, Default)]
 pub(crate) struct Account {
     pub(crate) balance: i64,
-    pub(crate) held: i64,
+    pub(crate) reserved: i64,
     pub(crate) closed: bool,
 }
 
@@ -53,24 +53,29 @@ pub(crate) struct Banks {
 }
 
 /// Fence records as seen by one local transaction.
-struct Rows<'a> {
+struct FenceTransaction<'a> {
     rows: &'a mut BTreeMap<FenceKey, FenceStatus>,
-    before: Option<(FenceKey, Option<FenceStatus>)>,
+    undo: Option<(FenceKey, Option<FenceStatus>)>,
 }
 
-impl Rows<'_> {
-    fn write(&mut self, key: &FenceKey, from: Option<FenceStatus>, to: FenceStatus) -> bool {
-        let before = self.rows.get(key).copied();
-        let is_expected = before == from;
+impl FenceTransaction<'_> {
+    fn compare_and_set(
+        &mut self,
+        key: &FenceKey,
+        from: Option<FenceStatus>,
+        to: FenceStatus,
+    ) -> bool {
+        let previous = self.rows.get(key).copied();
+        let is_expected = previous == from;
         if is_expected {
-            self.before = Some((key.clone(), before));
+            self.undo = Some((key.clone(), previous));
             self.rows.insert(key.clone(), to);
         }
         is_expected
     }
 
     fn roll_back(self) {
-        match self.before {
+        match self.undo {
             Some((key, Some(status))) => drop(self.rows.insert(key, status)),
             Some((key, None)) => drop(self.rows.remove(&key)),
             None => {}
@@ -80,7 +85,7 @@ impl Rows<'_> {
 
 enum Never {}
 
-impl FenceStore for Rows<'_> {
+impl FenceStore for FenceTransaction<'_> {
     type Error = Never;
 
     fn row(
@@ -95,7 +100,7 @@ impl FenceStore for Rows<'_> {
         key: &FenceKey,
         status: FenceStatus,
     ) -> impl Future<Output = Result<bool, Never>> + Send {
-        ready(Ok(self.write(key, None, status)))
+        ready(Ok(self.compare_and_set(key, None, status)))
     }
 
     fn update(
@@ -104,12 +109,12 @@ impl FenceStore for Rows<'_> {
         from: FenceStatus,
         to: FenceStatus,
     ) -> impl Future<Output = Result<bool, Never>> + Send {
-        ready(Ok(self.write(key, Some(from), to)))
+        ready(Ok(self.compare_and_set(key, Some(from), to)))
     }
 }
 
 /// Returns the output of a future that is immediately ready, as all futures of the fence store are.
-fn at_once<T>(future: impl Future<Output = T>) -> T {
+fn poll_ready<T>(future: impl Future<Output = T>) -> T {
     let mut context = Context::from_waker(Waker::noop());
     match pin!(future).poll(&mut context) {
         Poll::Ready(value) => value,
@@ -124,70 +129,77 @@ impl Banks {
     }
 
     /// Executes an order in one local transaction.
-    pub(crate) fn carry_out(&mut self, order: &Order, flaw: Option<Flaw>) -> Reply {
-        if flaw == Some(Flaw::NoFence) {
+    pub(crate) fn execute(
+        &mut self,
+        order: &BankOrder,
+        seeded_bug: Option<SeededBug>,
+    ) -> BankReply {
+        if seeded_bug == Some(SeededBug::NoFence) {
             self.rows.remove(&order.key);
         }
         let is_credit = order.side == Side::Credit;
-        let tried = self.rows.get(&order.key) == Some(&FenceStatus::Tried);
-        if order.operation == Operation::Compensate && is_credit && tried {
+        let was_tried = self.rows.get(&order.key) == Some(&FenceStatus::Tried);
+        if order.operation == Operation::Compensate && is_credit && was_tried {
             // A credit cannot be compensated because the money may already be spent.
-            return Reply::Refused;
+            return BankReply::Refused;
         }
-        let mut rows = Rows {
+        let mut rows = FenceTransaction {
             rows: &mut self.rows,
-            before: None,
+            undo: None,
         };
-        let entered = match at_once(enter(&mut rows, &order.key, order.operation)) {
-            Ok(Entered::Nothing) => return Reply::Done(Entered::Nothing),
+        let entered = match poll_ready(enter(&mut rows, &order.key, order.operation)) {
+            Ok(Entered::Nothing) => return BankReply::Done(Entered::Nothing),
             Ok(Entered::Do) => Entered::Do,
-            Err(FenceError::Refused(refusal)) => return Reply::Fenced(refusal),
+            Err(FenceError::Refused(rejection)) => return BankReply::Fenced(rejection),
             Err(FenceError::Contended) => {
                 unreachable!("orders execute sequentially, so the fence has no contention")
             }
             Err(FenceError::Store(never)) => match never {},
         };
         let account = &mut self.accounts[order.account];
-        let Order { side, cents, .. } = *order;
-        let is_short = side == Side::Debit && account.balance - account.held < cents;
+        let BankOrder { side, cents, .. } = *order;
+        let lacks_funds = side == Side::Debit && account.balance - account.reserved < cents;
         let is_closed = is_credit && account.closed;
         match order.operation {
-            Operation::Try | Operation::Act if is_short || is_closed => {
+            Operation::Try | Operation::Act if lacks_funds || is_closed => {
                 rows.roll_back();
-                if order.operation == Operation::Act && flaw != Some(Flaw::RefusalsForgotten) {
+                if order.operation == Operation::Act
+                    && seeded_bug != Some(SeededBug::RefusalsForgotten)
+                {
                     // Make the rejection permanent: a delayed earlier attempt must not be executed.
                     self.rows.insert(order.key.clone(), FenceStatus::Suspended);
                 }
-                return Reply::Refused;
+                return BankReply::Refused;
             }
-            Operation::Try if side == Side::Debit => account.held += cents,
+            Operation::Try if side == Side::Debit => account.reserved += cents,
             Operation::Commit if side == Side::Debit => {
-                account.held -= cents;
+                account.reserved -= cents;
                 account.balance -= cents;
             }
-            Operation::Rollback if side == Side::Debit => account.held -= cents,
+            Operation::Rollback if side == Side::Debit => account.reserved -= cents,
             Operation::Act if side == Side::Debit => account.balance -= cents,
             Operation::Compensate if side == Side::Debit => account.balance += cents,
             Operation::Commit | Operation::Act => account.balance += cents,
             Operation::Try | Operation::Rollback | Operation::Compensate => {}
         }
-        Reply::Done(entered)
+        BankReply::Done(entered)
     }
 
     /// Returns whether the order credited an account.
-    pub(crate) fn has_paid(order: &Order, said: Reply) -> bool {
+    pub(crate) fn has_credited(order: &BankOrder, reply: BankReply) -> bool {
         let pays = matches!(order.operation, Operation::Commit | Operation::Act);
-        order.side == Side::Credit && pays && said == Reply::Done(Entered::Do)
+        order.side == Side::Credit && pays && reply == BankReply::Done(Entered::Do)
     }
 
     /// Returns an overdrawn account, if any.
-    pub(crate) fn short(&self) -> Option<usize> {
-        let is_short = |one: &Account| one.held < 0 || one.balance < one.held;
-        self.accounts.iter().position(is_short)
+    pub(crate) fn overdrawn_account(&self) -> Option<usize> {
+        let lacks_funds =
+            |account: &Account| account.reserved < 0 || account.balance < account.reserved;
+        self.accounts.iter().position(lacks_funds)
     }
 
     /// Returns the fence status of a TCC branch or saga step.
-    pub(crate) fn row(&self, key: &FenceKey) -> Option<FenceStatus> {
+    pub(crate) fn fence_status(&self, key: &FenceKey) -> Option<FenceStatus> {
         self.rows.get(key).copied()
     }
 }

@@ -9,12 +9,12 @@
 //! A payee may spend a credit immediately, so undoing a credit overdraws the account.
 
 mod bank;
-mod machines;
+mod check;
+mod definitions;
 mod requests;
 mod simulation;
 mod tcc;
-mod verdict;
 
+pub use definitions::saga_definitions;
 pub use diwan_sim::{Counts, Report, Violation};
-pub use machines::machines;
-pub use simulation::{Flaw, Options, run};
+pub use simulation::{Options, SeededBug, run_simulation};

@@ -1,13 +1,13 @@
 //! Conversion between saga or TCC calls and bank orders, and between bank responses and outcomes.
 
 use diwan_saga::engine::{Call, CallId, Exception, Kind, Outcome};
-use diwan_seata::{BranchEnd, BranchStatus};
+use diwan_seata::{BranchEndRequest, BranchStatus};
 use diwan_tx_client::Branch;
 use diwan_tx_client::fence::{FenceKey, KeyTooLong, Operation};
 use serde_json::Value;
 
-use crate::bank::{Order, Reply, Side};
-use crate::machines::REFUSED;
+use crate::bank::{BankOrder, BankReply, Side};
+use crate::definitions::REJECTION_EXCEPTION;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Waiter {
@@ -26,7 +26,7 @@ pub(crate) enum Waiter {
 
 /// Reason why a call received no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Silence {
+pub(crate) enum CallFailure {
     /// The connection failed, so the call was not delivered.
     Connect,
     /// The call timed out, so its outcome is unknown.
@@ -42,11 +42,11 @@ pub(crate) fn branch_key(xid: &str, branch: i64, side: Side) -> Result<FenceKey,
     FenceKey::branch(&Branch {
         xid: xid.into(),
         id: branch,
-        resource: resource(side).into(),
+        resource: resource_name(side).into(),
     })
 }
 
-pub(crate) fn resource(side: Side) -> &'static str {
+pub(crate) fn resource_name(side: Side) -> &'static str {
     match side {
         Side::Debit => "debit",
         Side::Credit => "credit",
@@ -54,8 +54,8 @@ pub(crate) fn resource(side: Side) -> &'static str {
 }
 
 /// Converts a saga call to a bank order.
-pub(crate) fn of_call(call: &Call) -> Option<Order> {
-    let number = |at: usize| call.args.get(at)?.as_i64();
+pub(crate) fn order_for_saga_call(call: &Call) -> Option<BankOrder> {
+    let number = |index: usize| call.args.get(index)?.as_i64();
     let (side, operation) = match &*call.service.method {
         "debit" => (Side::Debit, Operation::Act),
         "refund" => (Side::Debit, Operation::Compensate),
@@ -64,7 +64,7 @@ pub(crate) fn of_call(call: &Call) -> Option<Order> {
         _ => return None,
     };
     let account = usize::try_from(number(1)?).ok()?;
-    Some(Order {
+    Some(BankOrder {
         key: step_key(call.args.first()?.as_str()?, side, account).ok()?,
         operation,
         side,
@@ -74,18 +74,18 @@ pub(crate) fn of_call(call: &Call) -> Option<Order> {
 }
 
 /// Encodes the application data of a branch: the account and the amount in cents.
-pub(crate) fn data(account: usize, cents: i64) -> String {
+pub(crate) fn encode_branch_data(account: usize, cents: i64) -> String {
     format!("{account} {cents}")
 }
 
 /// Converts a phase-two request of the coordinator to a bank order.
-pub(crate) fn of_branch(end: &BranchEnd, commit: bool) -> Option<Order> {
+pub(crate) fn order_for_branch(end: &BranchEndRequest, commit: bool) -> Option<BankOrder> {
     let (account, cents) = end.application_data.split_once(' ')?;
     let side = match end.resource_id.as_str() {
         "debit" => Side::Debit,
         _ => Side::Credit,
     };
-    Some(Order {
+    Some(BankOrder {
         key: branch_key(&end.xid, end.branch_id, side).ok()?,
         operation: if commit {
             Operation::Commit
@@ -99,28 +99,38 @@ pub(crate) fn of_branch(end: &BranchEnd, commit: bool) -> Option<Order> {
 }
 
 /// Converts a bank's response to the outcome of a saga call.
-pub(crate) fn outcome(said: Result<Reply, Silence>) -> Outcome {
-    let network = |kind, class: &str| {
+pub(crate) fn saga_outcome(response: Result<BankReply, CallFailure>) -> Outcome {
+    let network_error = |kind, class: &str| {
         Outcome::Exception(Exception {
             kind,
             ..Exception::business(class, "no response")
         })
     };
-    match said {
-        Ok(Reply::Done(_)) => Outcome::Value(Value::Bool(true).into()),
-        Ok(Reply::Refused) => Outcome::Exception(Exception::business(REFUSED, "refused")),
-        Ok(Reply::Fenced(why)) => Outcome::Exception(Exception::business(REFUSED, why.to_string())),
-        Err(Silence::Connect) => network(Kind::Connect, "java.net.ConnectException"),
-        Err(Silence::Timeout) => network(Kind::ReadTimeout, "java.net.SocketTimeoutException"),
+    match response {
+        Ok(BankReply::Done(_)) => Outcome::Value(Value::Bool(true).into()),
+        Ok(BankReply::Refused) => {
+            Outcome::Exception(Exception::business(REJECTION_EXCEPTION, "refused"))
+        }
+        Ok(BankReply::Fenced(rejection)) => Outcome::Exception(Exception::business(
+            REJECTION_EXCEPTION,
+            rejection.to_string(),
+        )),
+        Err(CallFailure::Connect) => network_error(Kind::Connect, "java.net.ConnectException"),
+        Err(CallFailure::Timeout) => {
+            network_error(Kind::ReadTimeout, "java.net.SocketTimeoutException")
+        }
     }
 }
 
 /// Converts a bank's response to the branch status that a resource manager reports.
-pub(crate) fn branch_status(said: Result<Reply, Silence>, commit: bool) -> Option<BranchStatus> {
-    match (said, commit) {
+pub(crate) fn branch_status(
+    response: Result<BankReply, CallFailure>,
+    commit: bool,
+) -> Option<BranchStatus> {
+    match (response, commit) {
         (Err(_), _) => None,
-        (Ok(Reply::Done(_)), true) => Some(BranchStatus::PhaseTwoCommitted),
-        (Ok(Reply::Done(_)), false) => Some(BranchStatus::PhaseTwoRollbacked),
+        (Ok(BankReply::Done(_)), true) => Some(BranchStatus::PhaseTwoCommitted),
+        (Ok(BankReply::Done(_)), false) => Some(BranchStatus::PhaseTwoRollbacked),
         (Ok(_), true) => Some(BranchStatus::PhaseTwoCommitFailedRetryable),
         (Ok(_), false) => Some(BranchStatus::PhaseTwoRollbackFailedRetryable),
     }

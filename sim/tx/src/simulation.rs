@@ -13,16 +13,16 @@ use diwan_sim::service::{Group, NODES, ProposalOutcome, Replicated};
 use diwan_sim::{Counts, Random, Report, Violation};
 use diwan_tx::state::{
     Batch, CommandResult, CommandResults, Config as TxConfig, Coordinator as TxState, Effect, Kind,
-    Shared as Coordinator, Signal as TxSignal,
+    SharedCoordinator as Coordinator, Signal as TxSignal,
 };
 use prost::Message as _;
 use serde_json::{Map, Value, json};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use crate::bank::{Account, Banks, Order, Reply, Side};
-use crate::machines::{FORK, SPLIT, TRANSFER, machines};
-use crate::requests::{Silence, Waiter, of_branch, of_call};
-use crate::tcc::Tcc;
+use crate::bank::{Account, BankOrder, BankReply, Banks, Side};
+use crate::definitions::{FORK, SPLIT, TRANSFER, saga_definitions};
+use crate::requests::{CallFailure, Waiter, order_for_branch, order_for_saga_call};
+use crate::tcc::TccProgress;
 
 const SECOND_US: u64 = 1_000_000;
 /// Length of the phase with new transfers and faults.
@@ -31,20 +31,20 @@ const FAULTS_US: u64 = 60 * SECOND_US;
 const DAY_US: u64 = 24 * 3_600 * SECOND_US;
 const EVENTS_MAX: u64 = 200_000;
 const ACCOUNTS: usize = 4;
-const ACCOUNTS_OF_A_BANK: usize = 2;
-const OPENING: i64 = 60;
+const ACCOUNTS_PER_BANK: usize = 2;
+const OPENING_BALANCE: i64 = 60;
 /// Interval at which the simulated operator checks for stuck sagas.
-const OPERATOR_US: u64 = 600 * SECOND_US;
+const OPERATOR_INTERVAL_US: u64 = 600 * SECOND_US;
 /// Number of failed recovery attempts after which a saga is considered stuck.
 const STUCK_TRIES: u32 = 10;
 /// Timeout of a call to a bank.
-const CALL_US: u64 = 2 * SECOND_US;
+const CALL_TIMEOUT_US: u64 = 2 * SECOND_US;
 /// Start time of the simulation, in microseconds since the Unix epoch.
-const BEGINNING_US: u64 = 1_800_000_000_000_000;
+const START_US: u64 = 1_800_000_000_000_000;
 
 /// A seeded bug that the simulation must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flaw {
+pub enum SeededBug {
     /// Banks execute every order without consulting the fence.
     NoFence,
     /// A bank that rejected a saga step may still execute a delayed earlier attempt.
@@ -64,7 +64,7 @@ pub struct Options {
     /// Seed that determines the whole run.
     pub seed: u64,
     /// Bug to inject. `None` for a run that is expected to pass.
-    pub flaw: Option<Flaw>,
+    pub seeded_bug: Option<SeededBug>,
 }
 
 pub(crate) struct SagaService(SagaConfig);
@@ -73,11 +73,11 @@ impl Replicated for SagaService {
     type Shared = Sagas;
     type Signal = SagaSignal;
 
-    fn replica(&self) -> (Sagas, UnboundedReceiver<SagaSignal>) {
+    fn new_replica(&self) -> (Sagas, UnboundedReceiver<SagaSignal>) {
         Sagas::new(self.0.clone(), None)
     }
 
-    fn machine(shared: &Sagas) -> Box<dyn StateMachine> {
+    fn state_machine(shared: &Sagas) -> Box<dyn StateMachine> {
         shared.machine()
     }
 }
@@ -88,17 +88,17 @@ impl Replicated for TxService {
     type Shared = Coordinator;
     type Signal = TxSignal;
 
-    fn replica(&self) -> (Coordinator, UnboundedReceiver<TxSignal>) {
+    fn new_replica(&self) -> (Coordinator, UnboundedReceiver<TxSignal>) {
         Coordinator::new(TxState::new(TxConfig::default(), 7), None)
     }
 
-    fn machine(shared: &Coordinator) -> Box<dyn StateMachine> {
+    fn state_machine(shared: &Coordinator) -> Box<dyn StateMachine> {
         shared.machine()
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Which {
+pub(crate) enum ServiceKind {
     Sagas,
     Transactions,
 }
@@ -109,13 +109,13 @@ pub(crate) enum Event {
     /// The application retries the commit or rollback request of a transfer.
     Decide(usize),
     /// An order reaches its bank.
-    Request(u64, Order),
-    Answer(u64, Reply),
+    Request(u64, BankOrder),
+    Answer(u64, BankReply),
     Timeout(u64),
     /// The outcome of a call is proposed again after the previous proposal got no response.
     Returned(Command),
-    Elect(Which),
-    Restart(Which, usize),
+    Elect(ServiceKind),
+    Restart(ServiceKind, usize),
     /// A timer is due.
     Tick,
     Fault,
@@ -123,58 +123,58 @@ pub(crate) enum Event {
     Operate,
 }
 
-pub(crate) enum Way {
+pub(crate) enum TransferMode {
     Saga(&'static str),
-    Tcc(Tcc),
+    Tcc(TccProgress),
 }
 
 pub(crate) struct Transfer {
     pub(crate) id: String,
-    pub(crate) way: Way,
+    pub(crate) mode: TransferMode,
     pub(crate) from: usize,
-    pub(crate) other: usize,
+    pub(crate) second_payer: usize,
     pub(crate) to: usize,
     pub(crate) cents: i64,
     /// Whether the application that runs the transfer has crashed.
-    pub(crate) is_dead: bool,
+    pub(crate) has_crashed: bool,
 }
 
 pub(crate) struct Simulation {
     pub(crate) options: Options,
     pub(crate) random: Random,
     now_us: u64,
-    number: u64,
+    event_sequence: u64,
     events: BTreeMap<(u64, u64), Event>,
     pub(crate) sagas: Group<SagaService>,
     pub(crate) coordinator: Group<TxService>,
     pub(crate) banks: Banks,
     /// Time until which each bank is down.
-    down_us: [u64; ACCOUNTS / ACCOUNTS_OF_A_BANK],
+    down_until_us: [u64; ACCOUNTS / ACCOUNTS_PER_BANK],
     waiting: BTreeMap<u64, Waiter>,
     /// Number of orders in flight.
-    travelling: usize,
+    orders_in_flight: usize,
     pub(crate) transfers: Vec<Transfer>,
     pub(crate) spent: i64,
     pub(crate) counts: Counts,
     digest: u64,
     next_tick_us: u64,
-    pub(crate) broken: Option<String>,
+    pub(crate) violation: Option<String>,
 }
 
 /// Executes one simulation run.
 #[must_use]
-pub fn run(options: &Options) -> Report {
-    let mut world = Simulation::new(*options);
-    world.live();
+pub fn run_simulation(options: &Options) -> Report {
+    let mut simulation = Simulation::new(*options);
+    simulation.run_to_end();
     Report {
         seed: options.seed,
-        digest: world.digest,
-        lived_micros: world.now_us - BEGINNING_US,
-        counts: world.counts,
-        violation: world.broken.map(|what| Violation {
-            seconds: (world.now_us - BEGINNING_US) / SECOND_US,
-            micros: (world.now_us - BEGINNING_US) % SECOND_US,
-            what,
+        digest: simulation.digest,
+        duration_micros: simulation.now_us - START_US,
+        counts: simulation.counts,
+        violation: simulation.violation.map(|description| Violation {
+            seconds: (simulation.now_us - START_US) / SECOND_US,
+            micros: (simulation.now_us - START_US) % SECOND_US,
+            what: description,
         }),
     }
 }
@@ -190,65 +190,66 @@ impl Simulation {
             ..SagaConfig::default()
         };
         let account = |random: &mut Random| Account {
-            balance: OPENING,
-            held: 0,
+            balance: OPENING_BALANCE,
+            reserved: 0,
             closed: random.chance(1, 8),
         };
         let accounts = (0..ACCOUNTS).map(|_| account(&mut random)).collect();
         let count = random.between(2, 10);
         let transfers = (0..count)
-            .map(|number| transfer(&mut random, number))
+            .map(|number| random_transfer(&mut random, number))
             .collect();
         Self {
             options,
             random,
-            now_us: BEGINNING_US,
-            number: 0,
+            now_us: START_US,
+            event_sequence: 0,
             events: BTreeMap::new(),
             sagas: Group::new(
                 SagaService(config),
-                options.flaw != Some(Flaw::EarlierCallsForgotten),
+                options.seeded_bug != Some(SeededBug::EarlierCallsForgotten),
             ),
             coordinator: Group::new(TxService, true),
             banks: Banks::new(accounts),
-            down_us: [0; ACCOUNTS / ACCOUNTS_OF_A_BANK],
+            down_until_us: [0; ACCOUNTS / ACCOUNTS_PER_BANK],
             waiting: BTreeMap::new(),
-            travelling: 0,
+            orders_in_flight: 0,
             transfers,
             spent: 0,
             counts: Counts::default(),
             digest: 0xcbf2_9ce4_8422_2325,
             next_tick_us: u64::MAX,
-            broken: None,
+            violation: None,
         }
     }
 
-    pub(crate) fn opening(&self) -> i64 {
-        OPENING * ACCOUNTS as i64
+    pub(crate) fn opening_total(&self) -> i64 {
+        OPENING_BALANCE * ACCOUNTS as i64
     }
 
-    pub(crate) fn is_faulty(&self) -> bool {
-        self.now_us < BEGINNING_US + FAULTS_US
+    pub(crate) fn is_fault_phase(&self) -> bool {
+        self.now_us < START_US + FAULTS_US
     }
 
-    fn mark(&mut self, bytes: &[u8]) {
+    fn mix_into_digest(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.digest = (self.digest ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
         }
     }
 
-    pub(crate) fn after(&mut self, us: u64, event: Event) {
-        self.number += 1;
+    pub(crate) fn schedule_after(&mut self, us: u64, event: Event) {
+        self.event_sequence += 1;
         if matches!(event, Event::Request(..)) {
-            self.travelling += 1;
+            self.orders_in_flight += 1;
         }
-        self.events.insert((self.now_us + us, self.number), event);
+        self.events
+            .insert((self.now_us + us, self.event_sequence), event);
     }
 
-    fn live(&mut self) {
+    fn run_to_end(&mut self) {
         self.sagas.elect(0);
         self.coordinator.elect(0);
-        for machine in machines() {
+        for machine in saga_definitions() {
             let (tenant, text) = (String::new(), machine.to_string());
             let data = host::batch(&[Command::Define { tenant, text }]);
             self.sagas
@@ -256,44 +257,44 @@ impl Simulation {
         }
         for transfer in 0..self.transfers.len() {
             let at_us = self.random.below(FAULTS_US / 2);
-            self.after(at_us, Event::Start(transfer));
+            self.schedule_after(at_us, Event::Start(transfer));
         }
-        self.after(0, Event::Fault);
-        self.after(OPERATOR_US, Event::Operate);
-        let mut lived = 0;
-        while self.broken.is_none() {
+        self.schedule_after(0, Event::Fault);
+        self.schedule_after(OPERATOR_INTERVAL_US, Event::Operate);
+        let mut event_count = 0;
+        while self.violation.is_none() {
             self.on_signals();
-            self.keep_time();
-            if !self.is_faulty() && self.is_quiet() {
-                self.judge();
+            self.propose_due_ticks();
+            if !self.is_fault_phase() && self.is_idle() {
+                self.check_final_invariants();
                 return;
             }
             let Some(((at_us, _), event)) = self.events.pop_first() else {
-                self.broken = Some("no events remain, but a transfer is unfinished".into());
+                self.violation = Some("no events remain, but a transfer is unfinished".into());
                 return;
             };
             self.now_us = self.now_us.max(at_us);
-            lived += 1;
-            if lived > EVENTS_MAX || self.now_us > BEGINNING_US + FAULTS_US + DAY_US {
-                self.broken = Some(format!(
+            event_count += 1;
+            if event_count > EVENTS_MAX || self.now_us > START_US + FAULTS_US + DAY_US {
+                self.violation = Some(format!(
                     "transfers did not finish within the time or event limit: {}",
-                    self.open()
+                    self.describe_unfinished()
                 ));
                 return;
             }
-            self.happen(event);
+            self.handle_event(event);
         }
     }
 
     /// Returns whether no message is in flight and no work is pending.
-    fn is_quiet(&self) -> bool {
-        let sagas = self.sagas.shared().is_some_and(|sagas| {
+    fn is_idle(&self) -> bool {
+        let sagas = self.sagas.leader_state().is_some_and(|sagas| {
             let sagas = sagas.lock();
             sagas
                 .iter()
                 .all(|saga| !saga.is_running && saga.recovery.is_none())
         });
-        let transactions = self.coordinator.shared();
+        let transactions = self.coordinator.leader_state();
         let transactions = transactions.is_some_and(|state| state.lock().is_empty());
         let is_work = |event: &Event| {
             matches!(
@@ -304,46 +305,46 @@ impl Simulation {
         sagas
             && transactions
             && self.waiting.is_empty()
-            && self.travelling == 0
+            && self.orders_in_flight == 0
             && !self.events.values().any(is_work)
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
-            Event::Start(transfer) => match self.transfers[transfer].way {
-                Way::Saga(machine) => self.start_saga(transfer, machine),
-                Way::Tcc(_) => self.begin(transfer),
+            Event::Start(transfer) => match self.transfers[transfer].mode {
+                TransferMode::Saga(machine) => self.start_saga(transfer, machine),
+                TransferMode::Tcc(_) => self.begin_transaction(transfer),
             },
-            Event::Decide(transfer) => self.say_decision(transfer),
+            Event::Decide(transfer) => self.send_decision(transfer),
             Event::Request(token, order) => {
-                self.travelling -= 1;
-                self.arrive(token, &order);
+                self.orders_in_flight -= 1;
+                self.on_order_arrival(token, &order);
             }
-            Event::Answer(token, said) => match self.waiting.remove(&token) {
-                Some(waiter) => self.on_reply(waiter, Ok(said)),
+            Event::Answer(token, reply) => match self.waiting.remove(&token) {
+                Some(waiter) => self.on_reply(waiter, Ok(reply)),
                 None => self.counts.add("late responses"),
             },
             Event::Timeout(token) => {
                 if let Some(waiter) = self.waiting.remove(&token) {
                     self.counts.add("calls timed out");
-                    self.on_reply(waiter, Err(Silence::Timeout));
+                    self.on_reply(waiter, Err(CallFailure::Timeout));
                 }
             }
-            Event::Returned(command) => self.returned(command),
-            Event::Elect(which) => self.elect(which),
-            Event::Restart(which, node) => self.restart(which, node),
+            Event::Returned(command) => self.propose_call_outcome(command),
+            Event::Elect(service) => self.elect_leader(service),
+            Event::Restart(service, node) => self.restart_node(service, node),
             Event::Tick => self.next_tick_us = u64::MAX,
-            Event::Fault => self.fault(),
-            Event::Operate => self.operate(),
+            Event::Fault => self.inject_fault(),
+            Event::Operate => self.compensate_stuck_sagas(),
         }
     }
 
     // Replicated groups.
 
-    fn fate(&mut self, which: Which) -> ProposalOutcome {
-        let is_early = self.options.flaw == Some(Flaw::AnswersTooEarly);
-        let is_faulty = self.is_faulty();
-        let fate = if is_faulty && self.random.permille(30) && is_early {
+    fn draw_proposal_outcome(&mut self, service: ServiceKind) -> ProposalOutcome {
+        let is_early = self.options.seeded_bug == Some(SeededBug::AnswersTooEarly);
+        let is_faulty = self.is_fault_phase();
+        let outcome = if is_faulty && self.random.permille(30) && is_early {
             ProposalOutcome::Early
         } else if is_faulty && self.random.permille(30) {
             ProposalOutcome::Lost
@@ -352,81 +353,81 @@ impl Simulation {
         } else {
             ProposalOutcome::Answered
         };
-        match fate {
+        match outcome {
             ProposalOutcome::Answered => {}
             ProposalOutcome::Lost | ProposalOutcome::Early => {
                 self.counts.add("leaders crashed before a write")
             }
             ProposalOutcome::Unknown => self.counts.add("leaders crashed after a write"),
         }
-        if fate != ProposalOutcome::Answered {
+        if outcome != ProposalOutcome::Answered {
             let pause = self.random.between(1_000, 3 * SECOND_US);
-            self.after(pause, Event::Elect(which));
+            self.schedule_after(pause, Event::Elect(service));
         }
-        fate
+        outcome
     }
 
-    fn propose(&mut self, which: Which, data: Bytes) -> Option<Bytes> {
-        let leader = match which {
-            Which::Sagas => self.sagas.leader(),
-            Which::Transactions => self.coordinator.leader(),
+    fn propose(&mut self, service: ServiceKind, data: Bytes) -> Option<Bytes> {
+        let leader = match service {
+            ServiceKind::Sagas => self.sagas.leader(),
+            ServiceKind::Transactions => self.coordinator.leader(),
         }?;
-        self.mark(&data);
-        let fate = self.fate(which);
+        self.mix_into_digest(&data);
+        let outcome = self.draw_proposal_outcome(service);
         let now_us = self.now_us;
-        let answer = match which {
-            Which::Sagas => self.sagas.propose(now_us, data, fate),
-            Which::Transactions => self.coordinator.propose(now_us, data, fate),
+        let response = match service {
+            ServiceKind::Sagas => self.sagas.propose(now_us, data, outcome),
+            ServiceKind::Transactions => self.coordinator.propose(now_us, data, outcome),
         };
-        if fate != ProposalOutcome::Answered {
+        if outcome != ProposalOutcome::Answered {
             let pause = self.random.between(1_000, 5 * SECOND_US);
-            self.after(pause, Event::Restart(which, leader));
+            self.schedule_after(pause, Event::Restart(service, leader));
         }
-        answer
+        response
     }
 
-    fn elect(&mut self, which: Which) {
-        let all: Vec<usize> = (0..NODES)
-            .filter(|node| match which {
-                Which::Sagas => self.sagas.is_alive(*node),
-                Which::Transactions => self.coordinator.is_alive(*node),
+    fn elect_leader(&mut self, service: ServiceKind) {
+        let running_nodes: Vec<usize> = (0..NODES)
+            .filter(|node| match service {
+                ServiceKind::Sagas => self.sagas.is_alive(*node),
+                ServiceKind::Transactions => self.coordinator.is_alive(*node),
             })
             .collect();
-        if all.len() <= NODES / 2 {
+        if running_nodes.len() <= NODES / 2 {
             // Retry later, because no majority is running.
-            return self.after(100_000, Event::Elect(which));
+            return self.schedule_after(100_000, Event::Elect(service));
         }
-        let node = *self.random.pick(&all);
+        let node = *self.random.pick(&running_nodes);
         self.counts.add("leaders");
-        match which {
-            Which::Sagas => self.sagas.elect(node),
-            Which::Transactions => self.coordinator.elect(node),
+        match service {
+            ServiceKind::Sagas => self.sagas.elect(node),
+            ServiceKind::Transactions => self.coordinator.elect(node),
         }
     }
 
-    fn restart(&mut self, which: Which, node: usize) {
+    fn restart_node(&mut self, service: ServiceKind, node: usize) {
         self.counts.add("nodes restarted");
-        let restarted = match which {
-            Which::Sagas => self.sagas.restart(node),
-            Which::Transactions => self.coordinator.restart(node),
+        let restarted = match service {
+            ServiceKind::Sagas => self.sagas.restart(node),
+            ServiceKind::Transactions => self.coordinator.restart(node),
         };
-        if let Err(why) = restarted {
-            self.broken = Some(why);
+        if let Err(error) = restarted {
+            self.violation = Some(error);
         }
     }
 
     /// Proposes a tick to each log whose service has a due timer.
-    fn keep_time(&mut self) {
-        let sagas = self.sagas.shared();
+    fn propose_due_ticks(&mut self) {
+        let sagas = self.sagas.leader_state();
         let sagas_us = sagas.and_then(|sagas| Some(sagas.lock().due_ms()? * 1_000));
-        let transactions = self.coordinator.shared();
+        let transactions = self.coordinator.leader_state();
         let transactions_us = transactions.and_then(|state| state.lock().next_due_us());
         if sagas_us.is_some_and(|due_us| due_us <= self.now_us) {
-            self.propose(Which::Sagas, host::batch(&[Command::Tick]));
+            self.propose(ServiceKind::Sagas, host::batch(&[Command::Tick]));
             self.on_signals();
         }
         if transactions_us.is_some_and(|due_us| due_us <= self.now_us) {
-            self.ask_coordinator(Kind::Tick(0));
+            self.propose_to_coordinator(Kind::Tick(0));
             self.on_signals();
         }
         let due_us = [sagas_us, transactions_us].into_iter().flatten().min();
@@ -434,14 +435,17 @@ impl Simulation {
             && due_us < self.next_tick_us
         {
             self.next_tick_us = due_us;
-            self.after(due_us - self.now_us, Event::Tick);
+            self.schedule_after(due_us - self.now_us, Event::Tick);
         }
     }
 
     /// Performs the calls and effects that the leaders requested.
     fn on_signals(&mut self) {
         loop {
-            let (sagas, transactions) = (self.sagas.signals(), self.coordinator.signals());
+            let (sagas, transactions) = (
+                self.sagas.drain_leader_signals(),
+                self.coordinator.drain_leader_signals(),
+            );
             if sagas.is_empty() && transactions.is_empty() {
                 return;
             }
@@ -449,9 +453,9 @@ impl Simulation {
                 let calls = match signal {
                     SagaSignal::Calls(calls) => calls,
                     SagaSignal::Leads { epoch }
-                        if self.options.flaw != Some(Flaw::CallsForgotten) =>
+                        if self.options.seeded_bug != Some(SeededBug::CallsForgotten) =>
                     {
-                        let sagas = self.sagas.shared();
+                        let sagas = self.sagas.leader_state();
                         let calls = |sagas: &Sagas| sagas.lock().left_over(epoch, 0..usize::MAX);
                         sagas.and_then(calls).unwrap_or_default()
                     }
@@ -459,29 +463,31 @@ impl Simulation {
                 };
                 let epoch = self.sagas.epoch();
                 for call in calls {
-                    if let Some(order) = of_call(&call) {
+                    if let Some(order) = order_for_saga_call(&call) {
                         let call = call.id;
-                        self.send(order, Waiter::Call { epoch, call });
+                        self.send_order(order, Waiter::Call { epoch, call });
                     }
                 }
             }
             for signal in transactions {
                 let effects = match signal {
                     TxSignal::Effects(effects) => effects,
-                    TxSignal::Leads { .. } if self.options.flaw != Some(Flaw::CallsForgotten) => {
-                        let state = self.coordinator.shared();
-                        state.map_or(Vec::new(), |state| state.lock().outstanding())
+                    TxSignal::Leads { .. }
+                        if self.options.seeded_bug != Some(SeededBug::CallsForgotten) =>
+                    {
+                        let state = self.coordinator.leader_state();
+                        state.map_or(Vec::new(), |state| state.lock().outstanding_calls())
                     }
                     _ => Vec::new(),
                 };
                 for effect in effects {
-                    self.effect(effect);
+                    self.perform_effect(effect);
                 }
             }
         }
     }
 
-    fn effect(&mut self, effect: Effect) {
+    fn perform_effect(&mut self, effect: Effect) {
         match effect {
             Effect::Call {
                 transaction,
@@ -495,8 +501,8 @@ impl Simulation {
                     branch: end.branch_id,
                     commit,
                 };
-                if let Some(order) = of_branch(&end, commit) {
-                    self.send(order, waiter);
+                if let Some(order) = order_for_branch(&end, commit) {
+                    self.send_order(order, waiter);
                 }
             }
             Effect::Settled { .. } => {}
@@ -504,22 +510,22 @@ impl Simulation {
         }
     }
 
-    pub(crate) fn ask_coordinator(&mut self, kind: Kind) -> Option<CommandResult> {
+    pub(crate) fn propose_to_coordinator(&mut self, kind: Kind) -> Option<CommandResult> {
         let batch = Batch {
             operations: vec![kind.into()],
         };
-        let answer = self.propose(Which::Transactions, batch.encode_to_vec().into())?;
-        CommandResults::decode(answer).ok()?.answers.pop()
+        let response = self.propose(ServiceKind::Transactions, batch.encode_to_vec().into())?;
+        CommandResults::decode(response).ok()?.answers.pop()
     }
 
     fn start_saga(&mut self, transfer: usize, machine: &str) {
-        let one = &self.transfers[transfer];
+        let details = &self.transfers[transfer];
         let params = json!({
-            "id": one.id, "from": one.from, "other": one.other, "to": one.to,
-            "cents": one.cents, "half": one.cents / 2,
+            "id": details.id, "from": details.from, "other": details.second_payer, "to": details.to,
+            "cents": details.cents, "half": details.cents / 2,
         });
         let start = Command::Start {
-            id: one.id.as_str().into(),
+            id: details.id.as_str().into(),
             machine: machine.into(),
             tenant: "".into(),
             business_key: None,
@@ -528,11 +534,11 @@ impl Simulation {
                 _ => Vars::default(),
             },
         };
-        let answer = self.propose(Which::Sagas, host::batch(&[start]));
+        let response = self.propose(ServiceKind::Sagas, host::batch(&[start]));
         // Retry if the outcome is unknown. Starting with the same ID is idempotent. One in a
         // hundred starts is also repeated despite a response.
-        if answer.is_none() || self.random.permille(10) {
-            self.after(SECOND_US / 2, Event::Start(transfer));
+        if response.is_none() || self.random.permille(10) {
+            self.schedule_after(SECOND_US / 2, Event::Start(transfer));
         }
     }
 
@@ -540,9 +546,9 @@ impl Simulation {
     ///
     /// If a credit was in doubt and is then rejected permanently, the saga engine cannot rule out
     /// that it was made. The compensation asks the bank never to make that credit.
-    fn operate(&mut self) {
-        self.after(OPERATOR_US, Event::Operate);
-        let Some(sagas) = self.sagas.shared() else {
+    fn compensate_stuck_sagas(&mut self) {
+        self.schedule_after(OPERATOR_INTERVAL_US, Event::Operate);
+        let Some(sagas) = self.sagas.leader_state() else {
             return;
         };
         let is_stuck = |saga: &&Saga| {
@@ -560,85 +566,87 @@ impl Simulation {
         };
         for compensate in stuck {
             self.counts.add("sagas compensated by the operator");
-            self.propose(Which::Sagas, host::batch(&[compensate]));
+            self.propose(ServiceKind::Sagas, host::batch(&[compensate]));
         }
     }
 
     // Fault injection.
 
-    fn fault(&mut self) {
-        if !self.is_faulty() {
+    fn inject_fault(&mut self) {
+        if !self.is_fault_phase() {
             return;
         }
         let pause_us = self.random.below(4 * SECOND_US);
-        self.after(pause_us, Event::Fault);
-        let which = *self.random.pick(&[Which::Sagas, Which::Transactions]);
+        self.schedule_after(pause_us, Event::Fault);
+        let service = *self
+            .random
+            .pick(&[ServiceKind::Sagas, ServiceKind::Transactions]);
         let node = self.random.below(NODES as u64) as usize;
         match self.random.below(5) {
             0 => {
                 self.counts.add("snapshots");
-                match which {
-                    Which::Sagas => self.sagas.snapshot(node),
-                    Which::Transactions => self.coordinator.snapshot(node),
+                match service {
+                    ServiceKind::Sagas => self.sagas.take_snapshot(node),
+                    ServiceKind::Transactions => self.coordinator.take_snapshot(node),
                 }
             }
             1 => {
                 self.counts.add("nodes crashed");
-                let was_leader = match which {
-                    Which::Sagas => {
-                        let leads = self.sagas.leader() == Some(node);
+                let was_leader = match service {
+                    ServiceKind::Sagas => {
+                        let is_leader = self.sagas.leader() == Some(node);
                         self.sagas.crash(node);
-                        leads
+                        is_leader
                     }
-                    Which::Transactions => {
-                        let leads = self.coordinator.leader() == Some(node);
+                    ServiceKind::Transactions => {
+                        let is_leader = self.coordinator.leader() == Some(node);
                         self.coordinator.crash(node);
-                        leads
+                        is_leader
                     }
                 };
                 let pause_us = self.random.between(1_000, 5 * SECOND_US);
-                self.after(pause_us, Event::Restart(which, node));
+                self.schedule_after(pause_us, Event::Restart(service, node));
                 if was_leader {
-                    self.after(SECOND_US / 2, Event::Elect(which));
+                    self.schedule_after(SECOND_US / 2, Event::Elect(service));
                 }
             }
-            2 => self.elect(which),
+            2 => self.elect_leader(service),
             3 => {
                 let entries = self.random.below(20) as usize;
-                match which {
-                    Which::Sagas => self.sagas.follow(node, entries),
-                    Which::Transactions => self.coordinator.follow(node, entries),
+                match service {
+                    ServiceKind::Sagas => self.sagas.advance_follower(node, entries),
+                    ServiceKind::Transactions => self.coordinator.advance_follower(node, entries),
                 }
             }
             _ => {
                 self.counts.add("banks crashed");
                 let account = self.random.below(ACCOUNTS as u64) as usize;
-                self.bank_dies(account);
+                self.crash_bank(account);
             }
         }
     }
 }
 
-fn transfer(random: &mut Random, number: u64) -> Transfer {
+fn random_transfer(random: &mut Random, number: u64) -> Transfer {
     let mut accounts: Vec<usize> = (0..ACCOUNTS).collect();
     let mut draw = || {
-        let at = random.below(accounts.len() as u64) as usize;
-        accounts.swap_remove(at)
+        let index = random.below(accounts.len() as u64) as usize;
+        accounts.swap_remove(index)
     };
-    let (from, other, to) = (draw(), draw(), draw());
+    let (from, second_payer, to) = (draw(), draw(), draw());
     Transfer {
         id: format!("T{number}"),
-        way: match random.below(5) {
-            0 | 1 => Way::Tcc(Tcc::default()),
-            2 => Way::Saga(TRANSFER),
-            3 => Way::Saga(SPLIT),
-            _ => Way::Saga(FORK),
+        mode: match random.below(5) {
+            0 | 1 => TransferMode::Tcc(TccProgress::default()),
+            2 => TransferMode::Saga(TRANSFER),
+            3 => TransferMode::Saga(SPLIT),
+            _ => TransferMode::Saga(FORK),
         },
         from,
-        other,
+        second_payer,
         to,
         cents: 2 * random.between(5, 60) as i64,
-        is_dead: false,
+        has_crashed: false,
     }
 }
 
@@ -647,7 +655,7 @@ impl Transfer {
     pub(crate) fn payers(&self, machine: &str) -> Vec<(Side, usize)> {
         match machine {
             TRANSFER => vec![(Side::Debit, self.from)],
-            _ => vec![(Side::Debit, self.from), (Side::Debit, self.other)],
+            _ => vec![(Side::Debit, self.from), (Side::Debit, self.second_payer)],
         }
     }
 }

@@ -2,13 +2,16 @@
 //! must finish.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use diwan_tx_sim::{Counts, Flaw, Options, run};
+use diwan_tx_sim::{Counts, Options, SeededBug, run_simulation};
 
 #[test]
-fn no_schedule_loses_money() {
+fn no_fault_schedule_loses_money() {
     let mut counts = Counts::default();
-    for seed in diwan_sim::seeds(1..diwan_sim::sample_size(2_001)) {
-        let report = run(&Options { seed, flaw: None });
+    for seed in diwan_sim::seed_range(1..diwan_sim::sample_size(2_001)) {
+        let report = run_simulation(&Options {
+            seed,
+            seeded_bug: None,
+        });
         assert!(report.violation.is_none(), "{report}");
         counts.merge(&report.counts);
     }
@@ -19,31 +22,37 @@ fn no_schedule_loses_money() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_world() {
+fn same_seed_produces_the_same_digest() {
     for seed in 1..20 {
-        let options = Options { seed, flaw: None };
-        assert_eq!(run(&options).digest, run(&options).digest);
+        let options = Options {
+            seed,
+            seeded_bug: None,
+        };
+        assert_eq!(
+            run_simulation(&options).digest,
+            run_simulation(&options).digest
+        );
     }
 }
 
 /// The simulation detects every seeded bug.
 #[test]
-fn what_is_left_out_is_noticed() {
-    for (flaw, seeds) in [
-        (Flaw::NoFence, 50),
-        (Flaw::RefusalsForgotten, 20_000),
-        (Flaw::CallsForgotten, 200),
-        (Flaw::AnswersTooEarly, 2_000),
-        (Flaw::EarlierCallsForgotten, 5_000),
+fn every_seeded_bug_is_detected() {
+    for (seeded_bug, seeds) in [
+        (SeededBug::NoFence, 50),
+        (SeededBug::RefusalsForgotten, 20_000),
+        (SeededBug::CallsForgotten, 200),
+        (SeededBug::AnswersTooEarly, 2_000),
+        (SeededBug::EarlierCallsForgotten, 5_000),
     ] {
-        let broken = (1..seeds).find_map(|seed| {
+        let violation = (1..seeds).find_map(|seed| {
             let options = Options {
                 seed,
-                flaw: Some(flaw),
+                seeded_bug: Some(seeded_bug),
             };
-            run(&options).violation
+            run_simulation(&options).violation
         });
-        println!("{flaw:?}: {broken:?}");
-        assert!(broken.is_some(), "{flaw:?}");
+        println!("{seeded_bug:?}: {violation:?}");
+        assert!(violation.is_some(), "{seeded_bug:?}");
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn catch_panic<T>(operation: impl FnOnce() -> T) -> Result<T, Error> 
         .map_err(|_| Error::Corrupted("the database has panicked".to_owned()))
 }
 
-pub(crate) fn is_damage(error: &Error) -> bool {
+pub(crate) fn is_corruption(error: &Error) -> bool {
     match error {
         Error::Corrupted(_) | Error::UpgradeRequired(_) | Error::TableTypeMismatch { .. } => true,
         Error::Io(error) => {
@@ -42,7 +42,7 @@ pub(crate) fn is_damage(error: &Error) -> bool {
 }
 
 /// Opens or creates a database. A damaged one is replaced with an empty one.
-pub(crate) fn open(options: &Options) -> Result<Database, Error> {
+pub(crate) fn open_or_replace_database(options: &Options) -> Result<Database, Error> {
     let path = &options.path;
     if let Some(directory) = path.parent() {
         create_durably(directory)?;
@@ -65,7 +65,7 @@ pub(crate) fn open(options: &Options) -> Result<Database, Error> {
         Ok(database)
     };
     let database = match catch_panic(open_verified).flatten() {
-        Err(error) if is_damage(&error) => {
+        Err(error) if is_corruption(&error) => {
             set_aside(options, &error)?;
             Database::create(path)?
         }

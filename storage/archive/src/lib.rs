@@ -88,7 +88,7 @@ const LINGER: Duration = Duration::from_millis(100);
 /// The writer does not wait if this many records are queued.
 const LINGER_BELOW: u64 = 1_000;
 /// Maximum time between writing a record and syncing it to disk.
-const SYNC: Duration = Duration::from_secs(5);
+const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 
 enum Job {
     Add(Entry),
@@ -139,16 +139,16 @@ impl Archive {
     pub fn with_options(options: Options) -> std::io::Result<Self> {
         let store = Arc::new(Store::new(options));
         let counts = Arc::new(Counts::default());
-        let (jobs, todo) = mpsc::channel();
-        let writer = Writer {
+        let (jobs, job_receiver) = mpsc::channel();
+        let writer = ArchiveWriter {
             store: store.clone(),
             counts: counts.clone(),
-            unsynced: None,
-            settling: Vec::new(),
+            sync_deadline: None,
+            settle_waiters: Vec::new(),
         };
         let writer = thread::Builder::new()
             .name("archive".into())
-            .spawn(move || writer.run(&todo))?;
+            .spawn(move || writer.run(&job_receiver))?;
         Ok(Self {
             store,
             jobs: Arc::new(Mutex::new(jobs)),
@@ -184,15 +184,18 @@ impl Archive {
 
     /// Waits until every record added so far is on disk or has been dropped.
     pub fn settle(&self) {
-        self.until_written(true);
+        self.wait_until_written(true);
     }
 
-    fn until_written(&self, sync: bool) {
-        let (tell, told) = mpsc::channel();
-        self.send(Job::Settle { sync, tell });
+    fn wait_until_written(&self, sync: bool) {
+        let (done_sender, done_receiver) = mpsc::channel();
+        self.send(Job::Settle {
+            sync,
+            tell: done_sender,
+        });
         self.writer.unpark();
         // The writer exits only after processing all queued jobs.
-        let _ = told.recv();
+        let _ = done_receiver.recv();
     }
 
     fn send(&self, job: Job) {
@@ -206,7 +209,7 @@ impl Archive {
     ///
     /// Fails if the database cannot be read.
     pub fn get(&self, id: &str) -> Result<Option<Record>, ArchiveError> {
-        self.until_written(false);
+        self.wait_until_written(false);
         self.store.get(id)
     }
 
@@ -224,7 +227,7 @@ impl Archive {
         limit: usize,
         pick: impl Fn(Record) -> Option<T>,
     ) -> Result<Page<T>, ArchiveError> {
-        self.until_written(false);
+        self.wait_until_written(false);
         self.store.list(before, limit, pick)
     }
 
@@ -256,7 +259,7 @@ impl Archive {
         last: u64,
         each: impl FnMut(Record) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.until_written(false);
+        self.wait_until_written(false);
         self.store.read_through(last, each)
     }
 
@@ -272,7 +275,7 @@ impl Archive {
         last: u64,
         bytes_max: usize,
     ) -> Result<Vec<Record>, ArchiveError> {
-        self.until_written(false);
+        self.wait_until_written(false);
         self.store.read_after(after, last, bytes_max)
     }
 
@@ -329,21 +332,21 @@ impl Archive {
     }
 }
 
-struct Writer {
+struct ArchiveWriter {
     store: Arc<Store>,
     counts: Arc<Counts>,
     /// Deadline for the next sync, if there are unsynced writes.
-    unsynced: Option<Instant>,
-    settling: Vec<Sender<()>>,
+    sync_deadline: Option<Instant>,
+    settle_waiters: Vec<Sender<()>>,
 }
 
-impl Writer {
-    fn run(mut self, todo: &Receiver<Job>) {
+impl ArchiveWriter {
+    fn run(mut self, job_receiver: &Receiver<Job>) {
         loop {
-            let wait = self.unsynced.map_or(Duration::MAX, |due| {
+            let wait = self.sync_deadline.map_or(Duration::MAX, |due| {
                 due.saturating_duration_since(Instant::now())
             });
-            let first = match todo.recv_timeout(wait) {
+            let first = match job_receiver.recv_timeout(wait) {
                 Ok(job) => job,
                 Err(RecvTimeoutError::Timeout) => {
                     self.write(Vec::new(), true);
@@ -355,19 +358,22 @@ impl Writer {
                 thread::park_timeout(LINGER);
             }
             let mut batch = Vec::new();
-            let mut synced = self.unsynced.is_some_and(|due| due <= Instant::now());
-            for job in std::iter::once(first).chain(todo.try_iter().take(BATCH_MAX - 1)) {
+            let mut needs_sync = self.sync_deadline.is_some_and(|due| due <= Instant::now());
+            for job in std::iter::once(first).chain(job_receiver.try_iter().take(BATCH_MAX - 1)) {
                 match job {
                     Job::Add(entry) => batch.push(entry),
-                    Job::Settle { sync, tell } => {
-                        synced |= sync;
-                        self.settling.push(tell);
+                    Job::Settle {
+                        sync,
+                        tell: done_sender,
+                    } => {
+                        needs_sync |= sync;
+                        self.settle_waiters.push(done_sender);
                     }
                 }
             }
-            self.write(batch, synced);
-            for tell in self.settling.drain(..) {
-                let _ = tell.send(());
+            self.write(batch, needs_sync);
+            for done_sender in self.settle_waiters.drain(..) {
+                let _ = done_sender.send(());
             }
         }
         self.write(Vec::new(), true);
@@ -375,15 +381,16 @@ impl Writer {
 
     fn write(&mut self, batch: Vec<Entry>, sync: bool) {
         let count = batch.len() as u64;
-        if count == 0 && !(sync && self.unsynced.is_some()) {
+        if count == 0 && !(sync && self.sync_deadline.is_some()) {
             return;
         }
         match self.store.write(batch, sync) {
             Ok(entries) => {
-                self.unsynced = if sync {
+                self.sync_deadline = if sync {
                     None
                 } else {
-                    self.unsynced.or_else(|| Some(Instant::now() + SYNC))
+                    self.sync_deadline
+                        .or_else(|| Some(Instant::now() + SYNC_INTERVAL))
                 };
                 self.counts.entries.store(entries, Relaxed);
                 self.counts.written.fetch_add(count, Relaxed);

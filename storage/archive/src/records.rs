@@ -71,8 +71,8 @@ impl RecordReader {
         &self,
         keys: impl RangeBounds<Key>,
     ) -> Result<impl DoubleEndedIterator<Item = Result<Record, Error>>, Error> {
-        Ok(self.entries.range(keys)?.map(|found| {
-            let (key, row) = found?;
+        Ok(self.entries.range(keys)?.map(|item| {
+            let (key, row) = item?;
             self.verify(key.value(), row.value())
         }))
     }

@@ -59,10 +59,10 @@ pub enum ArchiveError {
 
 const IDS: TableDefinition<'static, &str, (u64, u32)> = TableDefinition::new("ids");
 /// Maximum number of records scanned for one page.
-const LOOKED_AT_MAX: usize = 100_000;
+const SCANNED_RECORDS_MAX: usize = 100_000;
 /// Number of records that a transaction may delete beyond the number it adds. This lets the archive
 /// shrink after the retention is reduced.
-const LEAVE_MORE: usize = 1_000;
+const EXTRA_DELETIONS_MAX: usize = 1_000;
 
 pub(crate) struct Store {
     options: Options,
@@ -107,7 +107,7 @@ impl Store {
         if database.is_some() {
             return Ok(());
         }
-        let opened = self.store_error(file::open(&self.options))?;
+        let opened = self.store_error(file::open_or_replace_database(&self.options))?;
         let transaction = self.begin_write(&opened)?;
         let last = {
             let writer = self.store_error(RecordWriter::open(&transaction))?;
@@ -137,11 +137,11 @@ impl Store {
 
     /// Runs an operation. A failure closes the database, because redb rejects all operations after
     /// an I/O error, and because the next opening verifies the file.
-    fn with<T>(&self, act: impl FnOnce(&Database) -> Result<T>) -> Result<T> {
+    fn with_database<T>(&self, operation: impl FnOnce(&Database) -> Result<T>) -> Result<T> {
         let attempt = catch_panic(|| {
             self.open()?;
             match &*self.database.read().unwrap_or_else(PoisonError::into_inner) {
-                Some(database) => act(database),
+                Some(database) => operation(database),
                 // A concurrent operation failed and closed the database again.
                 None => self.store_error(Err(redb::Error::PreviousIo)),
             }
@@ -149,7 +149,7 @@ impl Store {
 
         let result = self.store_error(attempt).flatten();
         if result.is_err() {
-            close(
+            close_database(
                 &mut self
                     .database
                     .write()
@@ -174,7 +174,7 @@ impl Store {
             .write()
             .unwrap_or_else(PoisonError::into_inner);
         let Some(database) = slot.as_mut().filter(|_| self.options.path.exists()) else {
-            close(&mut slot);
+            close_database(&mut slot);
             return Ok(());
         };
         let error = match catch_panic(|| check(database)).flatten() {
@@ -182,8 +182,8 @@ impl Store {
             Err(error) => error,
         };
 
-        close(&mut slot);
-        if file::is_damage(&error) {
+        close_database(&mut slot);
+        if file::is_corruption(&error) {
             self.store_error(file::set_aside(&self.options, &error))
         } else {
             self.store_error(Err(error))
@@ -191,7 +191,7 @@ impl Store {
     }
 
     pub(crate) fn merge(&self, records: &[Record]) -> Result<()> {
-        self.with(|database| {
+        self.with_database(|database| {
             let transaction = self.begin_write(database)?;
             let mut writer = self.store_error(RecordWriter::open(&transaction))?;
             let mut ids = self.store_error(transaction.open_table(IDS))?;
@@ -222,12 +222,12 @@ impl Store {
         last: u64,
         bytes_max: usize,
     ) -> Result<Vec<Record>> {
-        let start = after.map_or(Bound::Unbounded, |place| {
-            Bound::Excluded((place.index, place.number))
+        let start = after.map_or(Bound::Unbounded, |position| {
+            Bound::Excluded((position.index, position.number))
         });
         let range = (start, Bound::Included((last, u32::MAX)));
 
-        self.with(|database| {
+        self.with_database(|database| {
             let read = self.store_error(database.begin_read())?;
             let reader = self.store_error(RecordReader::open(&read))?;
 
@@ -246,7 +246,7 @@ impl Store {
     }
 
     pub(crate) fn len(&self) -> Result<u64> {
-        self.with(|database| {
+        self.with_database(|database| {
             let read = self.store_error(database.begin_read())?;
             let reader = self.store_error(RecordReader::open(&read))?;
             self.store_error(reader.entries.len())
@@ -255,10 +255,10 @@ impl Store {
 
     /// Adds records and deletes expired ones. Returns the number of stored records.
     pub(crate) fn write(&self, batch: Vec<Entry>, sync: bool) -> Result<u64> {
-        self.with(|database| self.written(database, batch, sync))
+        self.with_database(|database| self.write_batch(database, batch, sync))
     }
 
-    fn written(&self, database: &Database, batch: Vec<Entry>, sync: bool) -> Result<u64> {
+    fn write_batch(&self, database: &Database, batch: Vec<Entry>, sync: bool) -> Result<u64> {
         let mut newest_ms = self
             .newest_ms
             .lock()
@@ -268,7 +268,7 @@ impl Store {
             self.store_error(transaction.set_durability(Durability::None))?;
         }
         let retention = (self.options.retention)();
-        let leave_max = batch.len() + LEAVE_MORE;
+        let deletions_max = batch.len() + EXTRA_DELETIONS_MAX;
         let count = {
             let mut writer = self.store_error(RecordWriter::open(&transaction))?;
             let mut ids = self.store_error(transaction.open_table(IDS))?;
@@ -282,7 +282,7 @@ impl Store {
             }
             let mut count = self.store_error(writer.entries.len())?;
             let from_ms = newest_ms.saturating_sub(retention.keep_ms);
-            for _ in 0..leave_max {
+            for _ in 0..deletions_max {
                 let Some(first) = self.store_error(writer.entries.first())? else {
                     break;
                 };
@@ -295,10 +295,10 @@ impl Store {
                 drop(first);
                 self.store_error(writer.remove(key))?;
                 // The ID may now refer to a later record.
-                let is_its = self
+                let is_latest = self
                     .store_error(ids.get(id.as_str()))?
-                    .is_some_and(|at| at.value() == key);
-                if is_its {
+                    .is_some_and(|stored_key| stored_key.value() == key);
+                if is_latest {
                     self.store_error(ids.remove(id.as_str()))?;
                 }
                 count -= 1;
@@ -310,17 +310,20 @@ impl Store {
     }
 
     pub(crate) fn get(&self, id: &str) -> Result<Option<Record>> {
-        self.with(|database| {
+        self.with_database(|database| {
             let read = self.store_error(database.begin_read())?;
             let ids = self.store_error(read.open_table(IDS))?;
-            let Some(key) = self.store_error(ids.get(id))?.map(|at| at.value()) else {
+            let Some(key) = self
+                .store_error(ids.get(id))?
+                .map(|stored_key| stored_key.value())
+            else {
                 return Ok(None);
             };
             let reader = self.store_error(RecordReader::open(&read))?;
             let record = self.store_error(reader.range(key..=key))?.next();
             Ok(self
                 .store_error(record.transpose())?
-                .filter(|it| it.id == id))
+                .filter(|found| found.id == id))
         })
     }
 
@@ -330,7 +333,7 @@ impl Store {
         mut each: impl FnMut(Record) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
         // The callback may be slow, so hold the database lock only while starting the transaction.
-        let read = self.with(|database| self.store_error(database.begin_read()))?;
+        let read = self.with_database(|database| self.store_error(database.begin_read()))?;
         let reader = self.store_error(RecordReader::open(&read))?;
         for record in self.store_error(reader.range(..=(last, u32::MAX)))? {
             each(self.store_error(record)?)?;
@@ -344,17 +347,19 @@ impl Store {
         limit: usize,
         pick: impl Fn(Record) -> Option<T>,
     ) -> Result<Page<T>> {
-        self.with(|database| {
+        self.with_database(|database| {
             let read = self.store_error(database.begin_read())?;
             let reader = self.store_error(RecordReader::open(&read))?;
-            let end = before.map_or((u64::MAX, u32::MAX), |place| (place.index, place.number));
+            let end = before.map_or((u64::MAX, u32::MAX), |position| {
+                (position.index, position.number)
+            });
             let mut page = Page {
                 entries: Vec::new(),
                 more: None,
             };
             let mut last = None;
-            for (looked_at, record) in self.store_error(reader.range(..end))?.rev().enumerate() {
-                if page.entries.len() == limit || looked_at == LOOKED_AT_MAX {
+            for (scanned, record) in self.store_error(reader.range(..end))?.rev().enumerate() {
+                if page.entries.len() == limit || scanned == SCANNED_RECORDS_MAX {
                     page.more = last;
                     break;
                 }
@@ -367,7 +372,7 @@ impl Store {
     }
 }
 
-fn close(database: &mut Option<Database>) {
+fn close_database(database: &mut Option<Database>) {
     // Closing writes to the file, so it can also panic.
     let _ = catch_panic(|| drop(database.take()));
 }

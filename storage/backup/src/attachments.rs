@@ -110,7 +110,7 @@ impl AttachmentCheck {
         self.directories.push(attachment_directory(&log.name));
 
         if let (Some(names), Some(objects)) = (&log.required_files, &log.required_objects) {
-            self.require(log, names);
+            self.require_files(log, names);
             self.require_objects(log, objects.iter().map(|listed| listed.0.clone()));
         } else {
             self.replay = (self.machines)(&log.name).map(|machine| Replay {
@@ -125,13 +125,13 @@ impl AttachmentCheck {
         if let Some(mut replay) = self.replay.take() {
             replay.load_snapshot()?;
             let first_entry = replay.log.after.0.saturating_add(1);
-            self.require(&replay.log, &replay.machine.required_files(first_entry));
+            self.require_files(&replay.log, &replay.machine.required_files(first_entry));
             self.require_objects(&replay.log, replay.machine.required_objects());
         }
         Ok(())
     }
 
-    fn require(&mut self, log: &Log, names: &[String]) {
+    fn require_files(&mut self, log: &Log, names: &[String]) {
         let directory = attachment_directory(&log.name);
         self.required
             .extend(names.iter().map(|name| format!("{directory}/{name}")));
@@ -140,10 +140,10 @@ impl AttachmentCheck {
     fn require_objects(&mut self, log: &Log, objects: impl IntoIterator<Item = RequiredObject>) {
         for object in objects {
             if self.is_self_contained {
-                self.require(log, &[object.file]);
+                self.require_files(log, &[object.file]);
             } else {
-                let of_log = self.objects.entry(log.name.clone()).or_default();
-                of_log.insert(object.name, object.bytes);
+                let log_objects = self.objects.entry(log.name.clone()).or_default();
+                log_objects.insert(object.name, object.bytes);
             }
         }
     }

@@ -183,7 +183,7 @@ impl Part {
                     out.put_u64(id.index);
                     out.put_u64(id.term);
                     out.put_u8(command.is_some().into());
-                    put(&mut out, command.as_deref().unwrap_or_default());
+                    put_with_length(&mut out, command.as_deref().unwrap_or_default());
                 }
                 (ENTRIES, out.into())
             }
@@ -193,8 +193,8 @@ impl Part {
                     out.put_u64(record.place.index);
                     out.put_u32(record.place.number);
                     out.put_u64(record.ended_ms);
-                    put(&mut out, record.id.as_bytes());
-                    put(&mut out, &record.value);
+                    put_with_length(&mut out, record.id.as_bytes());
+                    put_with_length(&mut out, &record.value);
                 }
                 (ENDED, out.into())
             }
@@ -207,32 +207,32 @@ impl Part {
 
     pub(crate) fn decode(kind: u8, content: Bytes) -> Result<Self, String> {
         Ok(match kind {
-            HEAD => Self::Head(object(&content)?),
-            LOG => Self::Log(object(&content)?),
+            HEAD => Self::Head(decode_json(&content)?),
+            LOG => Self::Log(decode_json(&content)?),
             STATE => Self::State(content),
-            ENTRIES => Self::Entries(all(content, |rest| {
+            ENTRIES => Self::Entries(decode_list(content, |rest| {
                 let (index, term) = (rest.try_get_u64().ok()?, rest.try_get_u64().ok()?);
                 let has_command = rest.try_get_u8().ok()? != 0;
-                let command = take(rest)?;
+                let command = take_with_length(rest)?;
                 Some(Entry {
                     id: LogId { term, index },
                     command: has_command.then_some(command),
                 })
             })?),
-            ENDED => Self::Ended(all(content, |rest| {
+            ENDED => Self::Ended(decode_list(content, |rest| {
                 let index = rest.try_get_u64().ok()?;
                 let number = rest.try_get_u32().ok()?;
                 Some(Record {
                     place: Position { index, number },
                     ended_ms: rest.try_get_u64().ok()?,
-                    id: String::from_utf8(take(rest)?.into()).ok()?,
-                    value: take(rest)?.into(),
+                    id: String::from_utf8(take_with_length(rest)?.into()).ok()?,
+                    value: take_with_length(rest)?.into(),
                 })
             })?),
-            FILE => Self::File(path(content)?),
+            FILE => Self::File(decode_path(content)?),
             DATA => Self::Data(content),
             ABORTED => Self::Aborted(String::from_utf8_lossy(&content).into_owned()),
-            END => Self::End(object(&content)?),
+            END => Self::End(decode_json(&content)?),
             other => return Err(format!("unknown part kind {other}")),
         })
     }
@@ -251,33 +251,36 @@ pub fn decode_records(content: Bytes) -> Option<Vec<Record>> {
     }
 }
 
-fn put(out: &mut Vec<u8>, data: &[u8]) {
+fn put_with_length(out: &mut Vec<u8>, data: &[u8]) {
     out.put_u32(u32::try_from(data.len()).unwrap_or(u32::MAX));
     out.put_slice(data);
 }
 
-fn take(rest: &mut Bytes) -> Option<Bytes> {
+fn take_with_length(rest: &mut Bytes) -> Option<Bytes> {
     let length = rest.try_get_u32().ok()? as usize;
     (length <= rest.len()).then(|| rest.split_to(length))
 }
 
-fn all<T>(mut rest: Bytes, read: impl Fn(&mut Bytes) -> Option<T>) -> Result<Vec<T>, String> {
-    let mut found = Vec::new();
+fn decode_list<T>(
+    mut rest: Bytes,
+    read: impl Fn(&mut Bytes) -> Option<T>,
+) -> Result<Vec<T>, String> {
+    let mut items = Vec::new();
     while !rest.is_empty() {
-        found.push(read(&mut rest).ok_or("truncated list")?);
+        items.push(read(&mut rest).ok_or("truncated list")?);
     }
-    Ok(found)
+    Ok(items)
 }
 
-fn object<T: DeserializeOwned>(content: &[u8]) -> Result<T, String> {
+fn decode_json<T: DeserializeOwned>(content: &[u8]) -> Result<T, String> {
     serde_json::from_slice(content).map_err(|error| error.to_string())
 }
 
 /// Decodes a relative path and checks that it cannot escape the data directory.
-fn path(content: Bytes) -> Result<String, String> {
+fn decode_path(content: Bytes) -> Result<String, String> {
     let path = String::from_utf8(content.into()).map_err(|_| "file path is not valid UTF-8")?;
-    let plain = |name: &str| !name.is_empty() && name != "." && name != "..";
-    if path.split('/').all(plain) && !path.contains('\0') {
+    let is_plain_name = |name: &str| !name.is_empty() && name != "." && name != "..";
+    if path.split('/').all(is_plain_name) && !path.contains('\0') {
         Ok(path)
     } else {
         Err(format!("invalid file path {path:?}"))
@@ -285,19 +288,19 @@ fn path(content: Bytes) -> Result<String, String> {
 }
 
 /// Writer of a backup stream.
-pub(crate) struct Writer<W> {
+pub(crate) struct PartWriter<W> {
     out: W,
     sum: u32,
 }
 
-impl<W: Write> Writer<W> {
+impl<W: Write> PartWriter<W> {
     pub(crate) fn begin(mut out: W) -> io::Result<Self> {
         out.write_all(NAME)?;
         out.write_all(VERSION)?;
         Ok(Self { out, sum: 0 })
     }
 
-    pub(crate) fn part(&mut self, part: &Part) -> io::Result<()> {
+    pub(crate) fn write_part(&mut self, part: &Part) -> io::Result<()> {
         let (kind, content) = part.encode();
         let length = u32::try_from(content.len()).ok();
         let length = length.filter(|length| *length <= PART_BYTES_MAX);
@@ -319,13 +322,13 @@ impl<W: Write> Writer<W> {
 }
 
 /// Reader of a backup stream.
-pub(crate) struct Reader<R> {
+pub(crate) struct PartReader<R> {
     input: R,
     sum: u32,
-    pub(crate) at: u64,
+    pub(crate) offset: u64,
 }
 
-impl<R: Read> Reader<R> {
+impl<R: Read> PartReader<R> {
     pub(crate) fn begin(mut input: R) -> Result<Self, BackupError> {
         let mut name = Vec::new();
         let length = NAME.len() + VERSION.len();
@@ -335,14 +338,18 @@ impl<R: Read> Reader<R> {
             let version = String::from_utf8_lossy(version).trim().to_owned();
             return Err(BackupError::Newer(version));
         }
-        let at = length as u64;
-        Ok(Self { input, sum: 0, at })
+        let offset = length as u64;
+        Ok(Self {
+            input,
+            sum: 0,
+            offset,
+        })
     }
 
     /// Reads the next part. The caller must stop after the `End` part.
-    pub(crate) fn part(&mut self) -> Result<Part, BackupError> {
-        let from = self.at;
-        let head = self.exactly(5)?;
+    pub(crate) fn read_part(&mut self) -> Result<Part, BackupError> {
+        let from = self.offset;
+        let head = self.read_exactly(5)?;
         let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]);
         if length > PART_BYTES_MAX {
             return Err(BackupError::Malformed {
@@ -350,11 +357,14 @@ impl<R: Read> Reader<R> {
                 what: format!("part length of {length} bytes exceeds the maximum"),
             });
         }
-        let content = self.exactly(length.into())?;
+        let content = self.read_exactly(length.into())?;
         self.sum = crc32c::crc32c_append(self.sum, &head);
         self.sum = crc32c::crc32c_append(self.sum, &content);
-        if self.exactly(4)?[..] != self.sum.to_be_bytes() {
-            return Err(BackupError::Damaged { from, to: self.at });
+        if self.read_exactly(4)?[..] != self.sum.to_be_bytes() {
+            return Err(BackupError::Damaged {
+                from,
+                to: self.offset,
+            });
         }
         let part = Part::decode(head[0], content);
         part.map_err(|what| BackupError::Malformed { at: from, what })
@@ -362,24 +372,24 @@ impl<R: Read> Reader<R> {
 
     /// Reads exactly `length` bytes. Memory grows with the data actually read, not with the
     /// declared length.
-    fn exactly(&mut self, length: u64) -> Result<Bytes, BackupError> {
+    fn read_exactly(&mut self, length: u64) -> Result<Bytes, BackupError> {
         let mut data = Vec::new();
         (&mut self.input).take(length).read_to_end(&mut data)?;
-        self.at += data.len() as u64;
+        self.offset += data.len() as u64;
         if data.len() as u64 == length {
             Ok(data.into())
         } else {
-            Err(BackupError::Cut { at: self.at })
+            Err(BackupError::Cut { at: self.offset })
         }
     }
 
     /// Checks that the stream has no trailing data.
-    pub(crate) fn end(&mut self) -> Result<(), BackupError> {
-        let mut more = [0];
-        match self.input.read(&mut more)? {
+    pub(crate) fn expect_end(&mut self) -> Result<(), BackupError> {
+        let mut extra = [0];
+        match self.input.read(&mut extra)? {
             0 => Ok(()),
             _ => Err(BackupError::Malformed {
-                at: self.at,
+                at: self.offset,
                 what: "unexpected data after the last part".to_owned(),
             }),
         }
@@ -392,12 +402,12 @@ mod tests {
 
     use super::*;
 
-    fn id() -> impl Strategy<Value = LogId> {
+    fn any_log_id() -> impl Strategy<Value = LogId> {
         any::<(u64, u64)>().prop_map(|(term, index)| LogId { term, index })
     }
 
-    fn parts() -> impl Strategy<Value = Part> {
-        let entry = (id(), any::<Option<Vec<u8>>>()).prop_map(|(id, command)| Entry {
+    fn any_part() -> impl Strategy<Value = Part> {
+        let entry = (any_log_id(), any::<Option<Vec<u8>>>()).prop_map(|(id, command)| Entry {
             id,
             command: command.map(Bytes::from),
         });
@@ -426,45 +436,47 @@ mod tests {
         ]
     }
 
-    fn written(parts: &[Part]) -> Vec<u8> {
+    fn encode_parts(parts: &[Part]) -> Vec<u8> {
         let mut out = Vec::new();
-        let mut writer = Writer::begin(&mut out).unwrap();
-        parts.iter().for_each(|part| writer.part(part).unwrap());
+        let mut writer = PartWriter::begin(&mut out).unwrap();
+        parts
+            .iter()
+            .for_each(|part| writer.write_part(part).unwrap());
         writer.finish().unwrap();
         out
     }
 
     proptest! {
         #[test]
-        fn what_was_written_is_read(parts in proptest::collection::vec(parts(), 0..6)) {
-            let data = written(&parts);
-            let mut reader = Reader::begin(&data[..]).unwrap();
+        fn parts_round_trip(parts in proptest::collection::vec(any_part(), 0..6)) {
+            let data = encode_parts(&parts);
+            let mut reader = PartReader::begin(&data[..]).unwrap();
             for part in parts {
-                prop_assert_eq!(reader.part().unwrap(), part);
+                prop_assert_eq!(reader.read_part().unwrap(), part);
             }
-            reader.end().unwrap();
+            reader.expect_end().unwrap();
         }
 
         #[test]
-        fn a_changed_byte_is_noticed(parts in proptest::collection::vec(parts(), 1..4), place: prop::sample::Index, bit in 0..8_u32) {
-            let mut data = written(&parts);
+        fn flipped_bit_is_detected(parts in proptest::collection::vec(any_part(), 1..4), place: prop::sample::Index, bit in 0..8_u32) {
+            let mut data = encode_parts(&parts);
             let place = place.index(data.len());
             data[place] ^= 1_u8 << bit;
             let read = || {
-                let mut reader = Reader::begin(&data[..])?;
+                let mut reader = PartReader::begin(&data[..])?;
                 for _ in &parts {
-                    reader.part()?;
+                    reader.read_part()?;
                 }
-                reader.end()
+                reader.expect_end()
             };
             prop_assert!(read().is_err());
         }
     }
 
     #[test]
-    fn what_is_wrong_has_a_name() {
-        let data = written(&[Part::File("observe/1".to_owned())]);
-        let read = |data: &[u8]| Reader::begin(data).and_then(|mut reader| reader.part());
+    fn each_kind_of_invalid_input_has_its_own_error() {
+        let data = encode_parts(&[Part::File("observe/1".to_owned())]);
+        let read = |data: &[u8]| PartReader::begin(data).and_then(|mut reader| reader.read_part());
         assert!(matches!(read(b"PK\x03\x04"), Err(BackupError::Foreign)));
         let newer = read(b"DIWAN BACKUP 2\n").unwrap_err();
         assert!(newer.to_string().contains("newer release"), "{newer}");
@@ -473,7 +485,7 @@ mod tests {
             assert!(matches!(cut, BackupError::Cut { .. }), "{length}: {cut}");
         }
         for path in ["", "/etc/passwd", "a/../../b", "a//b", "a\0"] {
-            let outside = read(&written(&[Part::File(path.to_owned())]));
+            let outside = read(&encode_parts(&[Part::File(path.to_owned())]));
             assert!(
                 matches!(outside, Err(BackupError::Malformed { .. })),
                 "{path:?}"

@@ -4,19 +4,19 @@ use bytes::Bytes;
 use diwan_archive::{Position, Record};
 use diwan_raft::LogId;
 
-use crate::format::{Entry, Head, Log, Part, Total, Writer};
+use crate::format::{Entry, Head, Log, Part, PartWriter, Total};
 
 /// Checks that arbitrary bytes never cause a panic, either as a whole backup or as the content of a
 /// part with a valid checksum.
 pub fn fuzz_backup(data: &[u8]) {
-    let _ = crate::verify(data, |_| None);
+    let _ = crate::verify_backup(data, |_| None);
     if let Some((kind, content)) = data.split_first() {
         let _ = Part::decode(*kind, Bytes::copy_from_slice(content));
     }
 }
 
 /// Returns the fuzz seeds: a backup with every kind of part, and the content of each part.
-pub fn seeds() -> Vec<Vec<u8>> {
+pub fn backup_seeds() -> Vec<Vec<u8>> {
     let parts = [
         Part::Head(Head::default()),
         Part::Log(Log {
@@ -43,9 +43,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
     ];
     let mut whole = Vec::new();
     // Writing to a `Vec` cannot fail.
-    if let Ok(mut writer) = Writer::begin(&mut whole) {
+    if let Ok(mut writer) = PartWriter::begin(&mut whole) {
         for part in &parts {
-            let _ = writer.part(part);
+            let _ = writer.write_part(part);
         }
     }
     let contents = parts.iter().map(|part| {

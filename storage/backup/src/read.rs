@@ -3,34 +3,34 @@
 use std::io::Read;
 
 use crate::attachments::{AttachmentCheck, MachineFactory};
-use crate::format::{BackupError, Entry, Head, Log, Part, Reader, Total};
+use crate::format::{BackupError, Entry, Head, Log, Part, PartReader, Total};
 
 /// Consumer of the content of a backup.
 pub(crate) trait Sink {
     type Error: From<BackupError>;
 
-    fn log(&mut self, log: &Log) -> Result<(), Self::Error>;
-    fn state(&mut self, data: &[u8]) -> Result<(), Self::Error>;
-    fn entries(&mut self, entries: Vec<Entry>) -> Result<(), Self::Error>;
-    fn ended(&mut self, records: Vec<diwan_archive::Record>) -> Result<(), Self::Error>;
-    fn file(&mut self, path: &str) -> Result<(), Self::Error>;
-    fn data(&mut self, data: &[u8]) -> Result<(), Self::Error>;
+    fn begin_log(&mut self, log: &Log) -> Result<(), Self::Error>;
+    fn write_state(&mut self, data: &[u8]) -> Result<(), Self::Error>;
+    fn write_entries(&mut self, entries: Vec<Entry>) -> Result<(), Self::Error>;
+    fn write_records(&mut self, records: Vec<diwan_archive::Record>) -> Result<(), Self::Error>;
+    fn begin_file(&mut self, path: &str) -> Result<(), Self::Error>;
+    fn write_file_data(&mut self, data: &[u8]) -> Result<(), Self::Error>;
 }
 
 /// Reads a whole backup into a sink and checks that no log entry is missing. Returns the sink, the
 /// header and the summary.
-pub(crate) fn read<S: Sink>(
+pub(crate) fn read_backup<S: Sink>(
     input: impl Read,
     machines: MachineFactory,
     begin: impl FnOnce(&Head) -> Result<S, S::Error>,
 ) -> Result<(S, Head, Total), S::Error> {
-    let mut reader = Reader::begin(input)?;
-    let wrong = |at: u64, what: &str| BackupError::Malformed {
-        at,
-        what: what.to_owned(),
+    let mut reader = PartReader::begin(input)?;
+    let malformed = |offset: u64, description: &str| BackupError::Malformed {
+        at: offset,
+        what: description.to_owned(),
     };
-    let Part::Head(head) = reader.part()? else {
-        return Err(wrong(reader.at, "the first part is not the header").into());
+    let Part::Head(head) = reader.read_part()? else {
+        return Err(malformed(reader.offset, "the first part is not the header").into());
     };
     let mut sink = begin(&head)?;
     // Index of the last entry read from the current log, and the index at which that log must end.
@@ -38,76 +38,76 @@ pub(crate) fn read<S: Sink>(
     let mut in_file = false;
     let mut attachments = AttachmentCheck::new(machines, head.is_self_contained);
     loop {
-        let at = reader.at;
-        let part = reader.part()?;
+        let offset = reader.offset;
+        let part = reader.read_part()?;
         let ends_log = matches!(part, Part::Log(_) | Part::File(_) | Part::End(_));
         if ends_log && entries.take().is_some_and(|(read, last)| read != last) {
-            return Err(wrong(at, "log entries are missing").into());
+            return Err(malformed(offset, "log entries are missing").into());
         }
         attachments
             .observe(&part)
-            .map_err(|error| wrong(at, &format!("a log cannot be replayed: {error}")))?;
+            .map_err(|error| malformed(offset, &format!("a log cannot be replayed: {error}")))?;
         match part {
             Part::Aborted(reason) => return Err(BackupError::Aborted(reason).into()),
             Part::Log(log) => {
                 if log.after.0 > log.last.0 {
-                    return Err(wrong(at, "a log ends before its snapshot").into());
+                    return Err(malformed(offset, "a log ends before its snapshot").into());
                 }
                 in_file = false;
                 entries = Some((log.after.0, log.last.0));
-                sink.log(&log)?;
+                sink.begin_log(&log)?;
             }
-            Part::State(data) if entries.is_some() => sink.state(&data)?,
-            Part::Entries(all) => {
+            Part::State(data) if entries.is_some() => sink.write_state(&data)?,
+            Part::Entries(batch) => {
                 let Some((read, last)) = &mut entries else {
-                    return Err(wrong(at, "log entries appear outside a log").into());
+                    return Err(malformed(offset, "log entries appear outside a log").into());
                 };
-                for entry in &all {
+                for entry in &batch {
                     if entry.id.index != *read + 1 || entry.id.index > *last {
-                        return Err(wrong(at, "log entries are not consecutive").into());
+                        return Err(malformed(offset, "log entries are not consecutive").into());
                     }
                     *read += 1;
                 }
-                sink.entries(all)?;
+                sink.write_entries(batch)?;
             }
-            Part::Ended(records) if entries.is_some() => sink.ended(records)?,
+            Part::Ended(records) if entries.is_some() => sink.write_records(records)?,
             Part::File(path) => {
                 in_file = true;
-                sink.file(&path)?;
+                sink.begin_file(&path)?;
             }
-            Part::Data(data) if in_file => sink.data(&data)?,
+            Part::Data(data) if in_file => sink.write_file_data(&data)?,
             Part::End(mut total) => {
                 total.defects = attachments.defects();
                 total.objects = attachments.objects;
-                reader.end()?;
+                reader.expect_end()?;
                 return Ok((sink, head, total));
             }
-            _ => return Err(wrong(at, "unexpected part").into()),
+            _ => return Err(malformed(offset, "unexpected part").into()),
         }
     }
 }
 
-struct Nowhere;
+struct DiscardSink;
 
-impl Sink for Nowhere {
+impl Sink for DiscardSink {
     type Error = BackupError;
 
-    fn log(&mut self, _: &Log) -> Result<(), BackupError> {
+    fn begin_log(&mut self, _: &Log) -> Result<(), BackupError> {
         Ok(())
     }
-    fn state(&mut self, _: &[u8]) -> Result<(), BackupError> {
+    fn write_state(&mut self, _: &[u8]) -> Result<(), BackupError> {
         Ok(())
     }
-    fn entries(&mut self, _: Vec<Entry>) -> Result<(), BackupError> {
+    fn write_entries(&mut self, _: Vec<Entry>) -> Result<(), BackupError> {
         Ok(())
     }
-    fn ended(&mut self, _: Vec<diwan_archive::Record>) -> Result<(), BackupError> {
+    fn write_records(&mut self, _: Vec<diwan_archive::Record>) -> Result<(), BackupError> {
         Ok(())
     }
-    fn file(&mut self, _: &str) -> Result<(), BackupError> {
+    fn begin_file(&mut self, _: &str) -> Result<(), BackupError> {
         Ok(())
     }
-    fn data(&mut self, _: &[u8]) -> Result<(), BackupError> {
+    fn write_file_data(&mut self, _: &[u8]) -> Result<(), BackupError> {
         Ok(())
     }
 }
@@ -118,8 +118,11 @@ impl Sink for Nowhere {
 /// # Errors
 ///
 /// Fails if the input is not a backup or is corrupt. The error gives the offset.
-pub fn verify(input: impl Read, machines: MachineFactory) -> Result<(Head, Total), BackupError> {
-    let (_, head, total) = read(input, machines, |_| Ok(Nowhere))?;
+pub fn verify_backup(
+    input: impl Read,
+    machines: MachineFactory,
+) -> Result<(Head, Total), BackupError> {
+    let (_, head, total) = read_backup(input, machines, |_| Ok(DiscardSink))?;
     if !total.defects.is_empty() {
         return Err(BackupError::Incomplete(total.defects));
     }

@@ -16,10 +16,10 @@ use diwan_runtime::{NewSnapshot, StartError, Stopped, is_half_copied};
 use crate::attachments::MachineFactory;
 use crate::format::{BackupError, Entry, Head, Log, Total};
 use crate::objects::{ObjectCheck, check_objects};
-use crate::read::{Sink, read};
+use crate::read::{Sink, read_backup};
 
 /// Maximum number of records queued in an archive between two syncs.
-const ENDED_MAX: usize = 4_096;
+const RECORDS_PER_SYNC_MAX: usize = 4_096;
 
 /// Error from a restore. A node does not start from a partially restored directory, and a new
 /// attempt starts from scratch.
@@ -87,13 +87,13 @@ pub struct Restored {
 ///
 /// Fails if the backup is corrupt, its objects are missing or cannot be checked, the directory is not
 /// empty or a write fails.
-pub fn restore(
+pub fn restore_backup(
     input: impl Read,
     path: &Path,
     options: RestoreOptions<'_>,
 ) -> Result<Restored, RestoreError> {
-    let began = |head: &Head| Restoring::begin(path, head, options);
-    let (mut restoring, head, mut total) = read(input, options.machines, began)?;
+    let create_sink = |head: &Head| RestoreSink::begin(path, head, options);
+    let (mut restoring, head, mut total) = read_backup(input, options.machines, create_sink)?;
 
     let objects = match check_objects(&head, &total, options.object_store) {
         Ok(check) => Some(check),
@@ -111,7 +111,7 @@ pub fn restore(
         return Err(BackupError::Incomplete(total.defects).into());
     }
 
-    crate::settings::store(path, &head.settings).map_err(restoring.io())?;
+    crate::settings::store_settings(path, &head.settings).map_err(restoring.io_error_mapper())?;
     restoring.end_log()?;
     restoring.end_file()?;
     restoring.stopped.finish()?;
@@ -126,7 +126,7 @@ pub fn restore(
 type LastCommand = fn(&str) -> Option<Bytes>;
 type FileCommand = fn(&str) -> Option<Bytes>;
 
-struct Restoring {
+struct RestoreSink {
     last_command: LastCommand,
     /// It is set only for a self-contained backup.
     file_command: Option<FileCommand>,
@@ -139,7 +139,7 @@ struct Restoring {
     file: Option<File>,
 }
 
-impl Restoring {
+impl RestoreSink {
     fn begin(path: &Path, head: &Head, options: RestoreOptions<'_>) -> Result<Self, RestoreError> {
         let node = match options.node {
             Some(node) => node.clone(),
@@ -148,27 +148,27 @@ impl Restoring {
                 named.map_err(|_| RestoreError::Node(head.node.clone()))?
             }
         };
-        let at = |error| RestoreError::Io {
+        let io_error = |error| RestoreError::Io {
             path: path.to_owned(),
             error,
         };
         match fs::read_dir(path) {
-            Ok(mut inside) => {
-                let is_used = inside.any(|one| {
-                    !one.is_ok_and(|one| one.file_name() == diwan_runtime::OF_FILE_SYSTEM)
+            Ok(mut directory_entries) => {
+                let is_used = directory_entries.any(|entry| {
+                    !entry.is_ok_and(|entry| entry.file_name() == diwan_runtime::OF_FILE_SYSTEM)
                 });
                 if is_used && !is_half_copied(path) {
                     return Err(RestoreError::NotEmpty(path.to_owned()));
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(at(error)),
+            Err(error) => return Err(io_error(error)),
         }
         let mut stopped = Stopped::begin(path, &node)?;
         stopped.begin_cluster()?;
-        for half in ["archive", "observe"].map(|name| path.join(name)) {
-            if half.exists() {
-                fs::remove_dir_all(&half).map_err(at)?;
+        for leftover in ["archive", "observe"].map(|name| path.join(name)) {
+            if leftover.exists() {
+                fs::remove_dir_all(&leftover).map_err(io_error)?;
             }
         }
         Ok(Self {
@@ -184,7 +184,7 @@ impl Restoring {
         })
     }
 
-    fn io(&self) -> impl Fn(io::Error) -> RestoreError + use<> {
+    fn io_error_mapper(&self) -> impl Fn(io::Error) -> RestoreError + use<> {
         let path = self.path.clone();
         move |error| RestoreError::Io {
             path: path.clone(),
@@ -203,7 +203,7 @@ impl Restoring {
         if let Some(archive) = self.archive.take() {
             archive.settle();
             if archive.status().lost > 0 {
-                return Err(self.io()(io::Error::other(
+                return Err(self.io_error_mapper()(io::Error::other(
                     "cannot write the archive records",
                 )));
             }
@@ -233,19 +233,19 @@ impl Restoring {
 
     fn end_state(&mut self) -> Result<(), RestoreError> {
         let finished = self.state.take().map_or(Ok(()), NewSnapshot::finish);
-        finished.map_err(self.io())
+        finished.map_err(self.io_error_mapper())
     }
 
     fn end_file(&mut self) -> Result<(), RestoreError> {
         let synced = self.file.take().map_or(Ok(()), |file| file.sync_all());
-        synced.map_err(self.io())
+        synced.map_err(self.io_error_mapper())
     }
 }
 
-impl Sink for Restoring {
+impl Sink for RestoreSink {
     type Error = RestoreError;
 
-    fn log(&mut self, log: &Log) -> Result<(), RestoreError> {
+    fn begin_log(&mut self, log: &Log) -> Result<(), RestoreError> {
         self.end_log()?;
         if log.keeps_entries {
             self.stopped.keep_entries(&log.name)?;
@@ -260,30 +260,30 @@ impl Sink for Restoring {
                 configuration: self.members(),
             };
             let state = self.stopped.snapshot(&log.name, meta);
-            self.state = Some(state.map_err(self.io())?);
+            self.state = Some(state.map_err(self.io_error_mapper())?);
         }
         self.stopped.begin_log(&log.name, log.term, after)?;
         if log.has_archive {
             let path = self.path.join("archive").join(format!("{}.redb", log.name));
-            let all = Retention {
+            let unlimited = Retention {
                 keep_ms: u64::MAX,
                 entries_max: u64::MAX,
             };
-            self.archive = Some(Archive::new(path, all).map_err(self.io())?);
+            self.archive = Some(Archive::new(path, unlimited).map_err(self.io_error_mapper())?);
         }
         self.log = Some(log.clone());
         Ok(())
     }
 
-    fn state(&mut self, data: &[u8]) -> Result<(), RestoreError> {
+    fn write_state(&mut self, data: &[u8]) -> Result<(), RestoreError> {
         let written = self
             .state
             .as_mut()
             .map_or(Ok(()), |state| state.write_all(data));
-        written.map_err(self.io())
+        written.map_err(self.io_error_mapper())
     }
 
-    fn entries(&mut self, entries: Vec<Entry>) -> Result<(), RestoreError> {
+    fn write_entries(&mut self, entries: Vec<Entry>) -> Result<(), RestoreError> {
         self.end_state()?;
         let Some(log) = &self.log else { return Ok(()) };
         let entries = entries.into_iter().map(|entry| RaftEntry {
@@ -293,7 +293,7 @@ impl Sink for Restoring {
         Ok(self.stopped.append(&log.name, entries.collect())?)
     }
 
-    fn ended(&mut self, records: Vec<Record>) -> Result<(), RestoreError> {
+    fn write_records(&mut self, records: Vec<Record>) -> Result<(), RestoreError> {
         let Some(archive) = &self.archive else {
             return Ok(());
         };
@@ -305,7 +305,7 @@ impl Sink for Restoring {
                 value: Box::new(move || record.value),
             });
             // Wait regularly, because the archive drops records when its queue is full.
-            if number % ENDED_MAX == ENDED_MAX - 1 {
+            if number % RECORDS_PER_SYNC_MAX == RECORDS_PER_SYNC_MAX - 1 {
                 archive.settle();
             }
         }
@@ -313,27 +313,30 @@ impl Sink for Restoring {
         Ok(())
     }
 
-    fn file(&mut self, path: &str) -> Result<(), RestoreError> {
+    fn begin_file(&mut self, path: &str) -> Result<(), RestoreError> {
         self.end_log()?;
         self.end_file()?;
         let path = self.path.join(path);
-        let folder = path.parent().unwrap_or(&self.path);
-        let file = fs::create_dir_all(folder).and_then(|()| File::create_new(&path));
-        self.file = Some(file.map_err(self.io())?);
+        let parent = path.parent().unwrap_or(&self.path);
+        let file = fs::create_dir_all(parent).and_then(|()| File::create_new(&path));
+        self.file = Some(file.map_err(self.io_error_mapper())?);
         // The file's name must also survive a power failure.
-        for directory in folder.ancestors().take_while(|it| *it != self.path) {
+        for directory in parent
+            .ancestors()
+            .take_while(|ancestor| *ancestor != self.path)
+        {
             File::open(directory)
-                .and_then(|it| it.sync_all())
-                .map_err(self.io())?;
+                .and_then(|ancestor| ancestor.sync_all())
+                .map_err(self.io_error_mapper())?;
         }
         Ok(())
     }
 
-    fn data(&mut self, data: &[u8]) -> Result<(), RestoreError> {
+    fn write_file_data(&mut self, data: &[u8]) -> Result<(), RestoreError> {
         let written = self
             .file
             .as_mut()
             .map_or(Ok(()), |file| file.write_all(data));
-        written.map_err(self.io())
+        written.map_err(self.io_error_mapper())
     }
 }

@@ -10,7 +10,7 @@ pub const SETTINGS_FILE: &str = "restored-settings";
 /// An empty file that reveals the loss of [`SETTINGS_FILE`], which could shorten a retention.
 const MARKER_FILE: &str = "restored-settings.created";
 
-pub(crate) fn store(data: &Path, settings: &BTreeMap<String, String>) -> io::Result<()> {
+pub(crate) fn store_settings(data: &Path, settings: &BTreeMap<String, String>) -> io::Result<()> {
     File::create(data.join(MARKER_FILE))?;
     diwan_state_file::write(&data.join(SETTINGS_FILE), settings)
 }

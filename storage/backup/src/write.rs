@@ -12,7 +12,7 @@ use diwan_objects::{Bucket, Location};
 use diwan_raft::Payload;
 use diwan_runtime::{AttachmentChecksum, CopyError, LogCopy, NodeHandle, attachment_directory};
 
-use crate::format::{Entry, Head, Log, PART_BYTES, Part, Total, Writer};
+use crate::format::{Entry, Head, Log, PART_BYTES, Part, PartWriter, Total};
 use crate::objects::{ListedObject, ObjectStoreError};
 
 /// Maximum time to wait for a group to elect a leader.
@@ -65,13 +65,13 @@ pub(crate) enum WriteError {
 /// Fails if a log has no leader, a damaged file cannot be repaired, or the disk or `out` fails. The
 /// output then lacks its last part and is rejected as a backup.
 pub fn write(source: &Source, out: impl Write) -> io::Result<Total> {
-    write_all(source, out).map_err(|error| match error {
+    write_backup(source, out).map_err(|error| match error {
         WriteError::Io(error) => error,
         other => io::Error::other(other),
     })
 }
 
-fn write_all(source: &Source, out: impl Write) -> Result<Total, WriteError> {
+fn write_backup(source: &Source, out: impl Write) -> Result<Total, WriteError> {
     for log in &source.logs {
         source.node.prepare_copy(log, REPAIR_TIMEOUT)?;
     }
@@ -85,16 +85,16 @@ fn write_all(source: &Source, out: impl Write) -> Result<Total, WriteError> {
     for log in &source.logs {
         logs.extend(source.node.copy_log(log, LEADER_TIMEOUT)?);
     }
-    let mut writer = Writer::begin(out)?;
-    writer.part(&Part::Head(source.head.clone()))?;
-    let written = write_content(&mut writer, source, logs);
+    let mut writer = PartWriter::begin(out)?;
+    writer.write_part(&Part::Head(source.head.clone()))?;
+    let content_result = write_content(&mut writer, source, logs);
 
-    let last_part = match &written {
+    let last_part = match &content_result {
         Ok(total) => Part::End(total.clone()),
         Err(error) => Part::Aborted(error.to_string()),
     };
-    let finished = writer.part(&last_part).and_then(|()| writer.finish());
-    let total = written?;
+    let finished = writer.write_part(&last_part).and_then(|()| writer.finish());
+    let total = content_result?;
     finished?;
     Ok(total)
 }
@@ -113,35 +113,37 @@ fn wait_for_intact_archive(archive: &Archive) -> Result<(), WriteError> {
 }
 
 fn write_content(
-    writer: &mut Writer<impl Write>,
+    writer: &mut PartWriter<impl Write>,
     source: &Source,
     logs: Vec<LogCopy>,
 ) -> Result<Total, WriteError> {
     let mut total = Total::default();
     // A log with attachments stays captured until they are written, which keeps them from being
     // deleted.
-    let mut attached = Vec::new();
+    let mut logs_with_attachments = Vec::new();
     for mut log in logs {
         let archive = source.archives.iter().find(|(name, _)| *name == log.group);
         write_log(writer, &mut log, archive.is_some(), &mut total)?;
         if let Some((_, archive)) = archive {
-            write_ended(writer, &log, archive, &mut total)?;
+            write_archive_records(writer, &log, archive, &mut total)?;
         }
-        attached.extend(log.keeps_entries.then_some(log));
+        logs_with_attachments.extend(log.keeps_entries.then_some(log));
     }
-    for log in attached {
+    for log in logs_with_attachments {
         let directory = attachment_directory(&log.group);
-        let mut written = BTreeSet::new();
+        let mut written_attachments = BTreeSet::new();
         for name in log.attachment_names()? {
             if let Some(file) = log.open_attachment(&source.node, &name)? {
                 total.bytes += write_file(writer, format!("{directory}/{name}"), file)?;
-                written.insert(name);
+                written_attachments.insert(name);
             }
         }
 
         if source.head.is_self_contained {
             let objects = log.required_objects.iter();
-            let objects: Vec<_> = objects.filter(|it| !written.contains(&it.file)).collect();
+            let objects: Vec<_> = objects
+                .filter(|object| !written_attachments.contains(&object.file))
+                .collect();
             total.bytes += write_objects(writer, &source.head, &log.group, &objects)?;
         }
     }
@@ -159,7 +161,7 @@ fn write_content(
 
 /// Downloads objects and writes them as the attachments that they replace. Returns their size.
 fn write_objects(
-    writer: &mut Writer<impl Write>,
+    writer: &mut PartWriter<impl Write>,
     head: &Head,
     log: &str,
     objects: &[&RequiredObject],
@@ -182,14 +184,14 @@ fn write_objects(
             .map_err(ObjectStoreError::Io)?;
         let mut checksum = AttachmentChecksum::default();
 
-        writer.part(&Part::File(format!(
+        writer.write_part(&Part::File(format!(
             "{}/{}",
             attachment_directory(log),
             object.file
         )))?;
-        bytes += pieces(&mut download, |data| {
+        bytes += for_each_chunk(&mut download, |data| {
             checksum.update(&data);
-            writer.part(&Part::Data(data.into()))
+            writer.write_part(&Part::Data(data.into()))
         })?;
 
         if !checksum.is_intact() {
@@ -202,35 +204,41 @@ fn write_objects(
 }
 
 /// Writes a file, and returns its size.
-fn write_file(writer: &mut Writer<impl Write>, name: String, mut file: File) -> io::Result<u64> {
-    writer.part(&Part::File(name))?;
-    pieces(&mut file, |data| writer.part(&Part::Data(data.into())))
+fn write_file(
+    writer: &mut PartWriter<impl Write>,
+    name: String,
+    mut file: File,
+) -> io::Result<u64> {
+    writer.write_part(&Part::File(name))?;
+    for_each_chunk(&mut file, |data| {
+        writer.write_part(&Part::Data(data.into()))
+    })
 }
 
-/// Reads `input` to the end and passes it to `each` in chunks. Returns the total number of bytes.
-fn pieces(
+/// Reads `input` to the end and passes it to `on_chunk` in chunks. Returns the total number of bytes.
+fn for_each_chunk(
     input: &mut dyn Read,
-    mut each: impl FnMut(Vec<u8>) -> io::Result<()>,
+    mut on_chunk: impl FnMut(Vec<u8>) -> io::Result<()>,
 ) -> io::Result<u64> {
     let mut bytes = 0;
     loop {
-        let mut piece = Vec::with_capacity(PART_BYTES);
-        input.take(PART_BYTES as u64).read_to_end(&mut piece)?;
-        if piece.is_empty() {
+        let mut chunk = Vec::with_capacity(PART_BYTES);
+        input.take(PART_BYTES as u64).read_to_end(&mut chunk)?;
+        if chunk.is_empty() {
             return Ok(bytes);
         }
-        bytes += piece.len() as u64;
-        each(piece)?;
+        bytes += chunk.len() as u64;
+        on_chunk(chunk)?;
     }
 }
 
 fn write_log(
-    writer: &mut Writer<impl Write>,
+    writer: &mut PartWriter<impl Write>,
     log: &mut LogCopy,
     has_archive: bool,
     total: &mut Total,
 ) -> Result<(), WriteError> {
-    writer.part(&Part::Log(Log {
+    writer.write_part(&Part::Log(Log {
         name: log.group.clone(),
         keeps_entries: log.keeps_entries,
         term: log.term,
@@ -247,11 +255,13 @@ fn write_log(
         ),
     }))?;
     if let Some(mut state) = log.state.take() {
-        total.bytes += pieces(&mut *state, |data| writer.part(&Part::State(data.into())))?;
+        total.bytes += for_each_chunk(&mut *state, |data| {
+            writer.write_part(&Part::State(data.into()))
+        })?;
     }
-    let mut from = log.after.index + 1;
-    while from <= log.last.index {
-        let entries = log.entries(from, PART_BYTES as u64)?;
+    let mut next_index = log.after.index + 1;
+    while next_index <= log.last.index {
+        let entries = log.entries(next_index, PART_BYTES as u64)?;
         let entries = entries.into_iter().map(|entry| Entry {
             id: entry.id,
             command: match entry.payload {
@@ -261,18 +271,18 @@ fn write_log(
             },
         });
         let entries: Vec<Entry> = entries.collect();
-        from += entries.len() as u64;
+        next_index += entries.len() as u64;
         total.entries += entries.len() as u64;
         let commands = entries.iter().filter_map(|entry| entry.command.as_ref());
         total.bytes += commands.map(|command| command.len() as u64).sum::<u64>();
-        writer.part(&Part::Entries(entries))?;
+        writer.write_part(&Part::Entries(entries))?;
     }
     total.logs.push((log.group.clone(), log.last.index));
     Ok(())
 }
 
-fn write_ended(
-    writer: &mut Writer<impl Write>,
+fn write_archive_records(
+    writer: &mut PartWriter<impl Write>,
     log: &LogCopy,
     archive: &Archive,
     total: &mut Total,
@@ -282,7 +292,7 @@ fn write_ended(
         if batch.is_empty() {
             Ok(())
         } else {
-            writer.part(&Part::Ended(std::mem::take(batch)))
+            writer.write_part(&Part::Ended(std::mem::take(batch)))
         }
     };
     archive.read_through(log.last.index, |record| {

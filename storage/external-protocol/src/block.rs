@@ -6,13 +6,13 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 const MAGIC: &[u8; 4] = b"DwBk";
 const VERSION: u8 = 1;
 /// Size of the block header: magic, version, number, term, nonce, first index, chain and count.
-const HEAD_BYTES: usize = 4 + 1 + 4 * 8 + 2 * 4;
+const HEADER_BYTES: usize = 4 + 1 + 4 * 8 + 2 * 4;
 const CHECKSUM_BYTES: usize = 4;
 
 /// Size of a block without commands.
-pub const BLOCK_BYTES: usize = HEAD_BYTES + CHECKSUM_BYTES;
+pub const EMPTY_BLOCK_BYTES: usize = HEADER_BYTES + CHECKSUM_BYTES;
 /// Size of the length prefix of each command.
-pub const COMMAND_BYTES: usize = 4;
+pub const COMMAND_PREFIX_BYTES: usize = 4;
 
 /// Commands that were appended together.
 ///
@@ -64,21 +64,21 @@ impl Block {
     /// Encodes the block. Returns the bytes and the checksum, which becomes the next block's
     /// `chain`.
     pub fn write(&self) -> (Bytes, u32) {
-        let commands: usize = self
+        let commands_bytes: usize = self
             .commands
             .iter()
-            .map(|it| COMMAND_BYTES + it.len())
+            .map(|command| COMMAND_PREFIX_BYTES + command.len())
             .sum();
-        let mut out = BytesMut::with_capacity(BLOCK_BYTES + commands);
+        let mut out = BytesMut::with_capacity(EMPTY_BLOCK_BYTES + commands_bytes);
         out.put_slice(MAGIC);
         out.put_u8(VERSION);
         for number in [self.number, self.term, self.nonce, self.first] {
             out.put_u64(number);
         }
         out.put_u32(self.chain);
-        out.put_u32(count(self.commands.len()));
+        out.put_u32(length_as_u32(self.commands.len()));
         for command in &self.commands {
-            out.put_u32(count(command.len()));
+            out.put_u32(length_as_u32(command.len()));
             out.put_slice(command);
         }
         let checksum = crc32c::crc32c(&out);
@@ -92,25 +92,28 @@ impl Block {
     ///
     /// Fails if the bytes are not a block or are corrupt.
     pub fn read(bytes: &Bytes) -> Result<(Self, u32), BlockError> {
-        let length = || BlockError::Length(bytes.len());
+        let length_error = || BlockError::Length(bytes.len());
         if !bytes.starts_with(MAGIC) {
             return Err(BlockError::Magic);
         }
         match bytes.get(MAGIC.len()) {
             Some(&VERSION) => {}
             Some(&other) => return Err(BlockError::Version(other)),
-            None => return Err(length()),
+            None => return Err(length_error()),
         }
-        let (covered, found) = bytes
+        let (covered, stored_checksum) = bytes
             .split_last_chunk::<CHECKSUM_BYTES>()
-            .ok_or_else(length)?;
-        let found = u32::from_be_bytes(*found);
+            .ok_or_else(length_error)?;
+        let stored_checksum = u32::from_be_bytes(*stored_checksum);
         let computed = crc32c::crc32c(covered);
-        if covered.len() < HEAD_BYTES {
-            return Err(length());
+        if covered.len() < HEADER_BYTES {
+            return Err(length_error());
         }
-        if found != computed {
-            return Err(BlockError::Checksum { found, computed });
+        if stored_checksum != computed {
+            return Err(BlockError::Checksum {
+                found: stored_checksum,
+                computed,
+            });
         }
         let mut rest = bytes.slice(MAGIC.len() + 1..covered.len());
         let mut block = Self {
@@ -122,16 +125,16 @@ impl Block {
             commands: Vec::new(),
         };
         for _ in 0..rest.get_u32() {
-            let bytes = rest.try_get_u32().map_err(|_| length())? as usize;
+            let bytes = rest.try_get_u32().map_err(|_| length_error())? as usize;
             if bytes > rest.len() {
-                return Err(length());
+                return Err(length_error());
             }
             block.commands.push(rest.split_to(bytes));
         }
         if rest.is_empty() && !block.commands.is_empty() {
-            Ok((block, found))
+            Ok((block, stored_checksum))
         } else {
-            Err(length())
+            Err(length_error())
         }
     }
 
@@ -142,8 +145,8 @@ impl Block {
 }
 
 /// Converts a length to `u32`. Blocks are always smaller than 4 GiB.
-fn count(number: usize) -> u32 {
-    u32::try_from(number).unwrap_or(u32::MAX)
+fn length_as_u32(length: usize) -> u32 {
+    u32::try_from(length).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]
@@ -152,7 +155,7 @@ mod tests {
 
     use super::*;
 
-    fn blocks() -> impl Strategy<Value = Block> {
+    fn any_block() -> impl Strategy<Value = Block> {
         let command = proptest::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from);
         let numbers = any::<(u64, u64, u64, u32, u32)>();
         (numbers, proptest::collection::vec(command, 1..8)).prop_map(|(numbers, commands)| Block {
@@ -167,15 +170,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read(block in blocks()) {
+        fn block_round_trips(block in any_block()) {
             let (bytes, checksum) = block.write();
-            let commands: usize = block.commands.iter().map(|it| it.len() + COMMAND_BYTES).sum();
-            prop_assert_eq!(bytes.len(), BLOCK_BYTES + commands);
+            let commands: usize = block.commands.iter().map(|it| it.len() + COMMAND_PREFIX_BYTES).sum();
+            prop_assert_eq!(bytes.len(), EMPTY_BLOCK_BYTES + commands);
             prop_assert_eq!(Block::read(&bytes), Ok((block, checksum)));
         }
 
         #[test]
-        fn what_was_changed_is_refused(block in blocks(), place: prop::sample::Index, change in 1..=255_u8) {
+        fn block_with_a_changed_byte_is_rejected(block in any_block(), place: prop::sample::Index, change in 1..=255_u8) {
             let mut bytes = block.write().0.to_vec();
             let place = place.index(bytes.len());
             bytes[place] ^= change;
@@ -183,14 +186,14 @@ mod tests {
         }
 
         #[test]
-        fn what_was_cut_is_refused(block in blocks(), end: prop::sample::Index) {
+        fn truncated_block_is_rejected(block in any_block(), end: prop::sample::Index) {
             let bytes = block.write().0;
             prop_assert!(Block::read(&bytes.slice(..end.index(bytes.len()))).is_err());
         }
 
         /// Arbitrary content with a valid checksum must be decoded correctly or rejected.
         #[test]
-        fn any_bytes_are_read_or_refused(rest: Vec<u8>) {
+        fn arbitrary_bytes_round_trip_or_are_rejected(rest: Vec<u8>) {
             let mut bytes = [&MAGIC[..], &[VERSION], &rest].concat();
             bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_be_bytes());
             let bytes = Bytes::from(bytes);

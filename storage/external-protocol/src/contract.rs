@@ -1,6 +1,6 @@
 //! Conformance test for external log stores and their models.
 //!
-//! [`check`] tests every guarantee of the request types and panics with a description of the first
+//! [`check_conformance`] tests every guarantee of the request types and panics with a description of the first
 //! one that is violated.
 
 use std::cell::RefCell;
@@ -13,68 +13,68 @@ use bytes::Bytes;
 
 use crate::{Failure, Head, Reply, Request, Seen, VALUE_BYTES_MAX};
 
-/// Runs the conformance test against the store that `ask` sends requests to.
+/// Runs the conformance test against the store that `send` sends requests to.
 ///
 /// Each guarantee is tested on a separate log whose name starts with `prefix`. These logs must not
-/// have been used before, and `ask` must open them.
+/// have been used before, and `send` must open them.
 ///
 /// # Panics
 ///
 /// Panics if the store violates a guarantee or is unreachable.
-pub async fn check<A, R>(prefix: &str, ask: A)
+pub async fn check_conformance<A, R>(prefix: &str, send: A)
 where
     A: Fn(String, Request) -> R,
     R: Future<Output = Result<Reply, Failure>>,
 {
-    let log = |name: &str| Log {
+    let log = |name: &str| TestLog {
         name: format!("{prefix}-{name}"),
-        ask: &ask,
+        send: &send,
     };
-    new_log(&log("new")).await;
-    appends(&log("append"), &log("other")).await;
-    takes(&log("take")).await;
-    takes_that_meet(&log("meet")).await;
-    beats(&log("beat")).await;
-    resigns(&log("resign")).await;
-    stale_owner(&log("stale")).await;
-    reads(&log("read")).await;
-    largest_values(&log("large")).await;
-    pieces(&log("pieces"), &log("others-pieces")).await;
-    seals(&log("seal")).await;
-    cleans(&log("clean")).await;
-    extremes(&log("extremes")).await;
+    check_new_log(&log("new")).await;
+    check_append(&log("append"), &log("other")).await;
+    check_take(&log("take")).await;
+    check_concurrent_takes(&log("meet")).await;
+    check_beat(&log("beat")).await;
+    check_resign(&log("resign")).await;
+    check_stale_owner_is_fenced(&log("stale")).await;
+    check_read(&log("read")).await;
+    check_largest_values(&log("large")).await;
+    check_snapshot_chunks(&log("pieces"), &log("others-pieces")).await;
+    check_seal(&log("seal")).await;
+    check_clean(&log("clean")).await;
+    check_extreme_numbers(&log("extremes")).await;
 }
 
 /// One log in the store under test.
-struct Log<'a, A> {
+struct TestLog<'a, A> {
     name: String,
-    ask: &'a A,
+    send: &'a A,
 }
 
-impl<A, R> Log<'_, A>
+impl<A, R> TestLog<'_, A>
 where
     A: Fn(String, Request) -> R,
     R: Future<Output = Result<Reply, Failure>>,
 {
-    async fn ask(&self, request: Request) -> Reply {
-        let shown = format!("{request:?}");
-        let shown: String = shown.chars().take(200).collect();
-        match (self.ask)(self.name.clone(), request).await {
+    async fn request(&self, request: Request) -> Reply {
+        let request_text = format!("{request:?}");
+        let request_text: String = request_text.chars().take(200).collect();
+        match (self.send)(self.name.clone(), request).await {
             Ok(reply) => reply,
-            Err(failure) => panic!("{}: {shown}: {failure}", self.name),
+            Err(failure) => panic!("{}: {request_text}: {failure}", self.name),
         }
     }
 
-    async fn look(&self) -> Head {
-        match self.ask(Request::Look).await {
+    async fn read_head(&self) -> Head {
+        match self.request(Request::Look).await {
             Reply::Head(head) => head,
             other => panic!("unexpected response to Look: {other:?}"),
         }
     }
 
-    async fn take(&self, seen: Seen, owner: &str) -> Option<u64> {
+    async fn try_take(&self, seen: Seen, owner: &str) -> Option<u64> {
         let owner = owner.to_owned();
-        match self.ask(Request::Take { seen, owner }).await {
+        match self.request(Request::Take { seen, owner }).await {
             Reply::Taken { term } => Some(term),
             Reply::Refused => None,
             other => panic!("unexpected response to Take: {other:?}"),
@@ -82,15 +82,15 @@ where
     }
 
     /// Takes ownership of the log in its current state. Returns the new term.
-    async fn owned(&self, owner: &str) -> u64 {
-        let seen = self.look().await.seen;
-        let term = self.take(seen, owner).await;
+    async fn take_ownership(&self, owner: &str) -> u64 {
+        let seen = self.read_head().await.seen;
+        let term = self.try_take(seen, owner).await;
         term.unwrap_or_else(|| panic!("{}: an uncontended Take must succeed", self.name))
     }
 
     /// Sends a request and returns whether the store executed it.
-    async fn done(&self, request: Request) -> bool {
-        match self.ask(request).await {
+    async fn is_executed(&self, request: Request) -> bool {
+        match self.request(request).await {
             Reply::Done => true,
             Reply::Refused => false,
             other => panic!("expected Done or Refused, got {other:?}"),
@@ -98,18 +98,18 @@ where
     }
 
     async fn append(&self, term: u64, number: u64, block: &[u8]) -> bool {
-        self.done(append(term, number, block)).await
+        self.is_executed(append_request(term, number, block)).await
     }
 
     async fn read(&self, from: u64, bytes_max: usize) -> Vec<Bytes> {
-        match self.ask(Request::Read { from, bytes_max }).await {
+        match self.request(Request::Read { from, bytes_max }).await {
             Reply::Blocks(blocks) => blocks,
             other => panic!("unexpected response to Read: {other:?}"),
         }
     }
 
-    async fn piece(&self, snapshot: u64, piece: u32) -> Option<Bytes> {
-        match self.ask(Request::GetPiece { snapshot, piece }).await {
+    async fn get_chunk(&self, snapshot: u64, piece: u32) -> Option<Bytes> {
+        match self.request(Request::GetPiece { snapshot, piece }).await {
             Reply::Piece(piece) => piece,
             other => panic!("unexpected response to GetPiece: {other:?}"),
         }
@@ -117,9 +117,9 @@ where
 
     /// Repeats `Clean` until nothing is left. Returns the number of requests, or `None` if one is
     /// rejected.
-    async fn clean(&self, term: u64, keep: u64, below: u64) -> Option<usize> {
+    async fn clean_completely(&self, term: u64, keep: u64, below: u64) -> Option<usize> {
         for requests in 1..1000 {
-            match self.ask(Request::Clean { term, keep, below }).await {
+            match self.request(Request::Clean { term, keep, below }).await {
                 Reply::Cleaned { more: false } => return Some(requests),
                 Reply::Cleaned { more: true } => {}
                 Reply::Refused => return None,
@@ -130,7 +130,7 @@ where
     }
 }
 
-fn append(term: u64, number: u64, block: &[u8]) -> Request {
+fn append_request(term: u64, number: u64, block: &[u8]) -> Request {
     let block = Bytes::copy_from_slice(block);
     Request::Append {
         term,
@@ -139,7 +139,7 @@ fn append(term: u64, number: u64, block: &[u8]) -> Request {
     }
 }
 
-fn put(term: u64, snapshot: u64, piece: u32, data: &[u8]) -> Request {
+fn put_chunk_request(term: u64, snapshot: u64, piece: u32, data: &[u8]) -> Request {
     let data = Bytes::copy_from_slice(data);
     Request::PutPiece {
         term,
@@ -149,7 +149,7 @@ fn put(term: u64, snapshot: u64, piece: u32, data: &[u8]) -> Request {
     }
 }
 
-fn seal(term: u64, over: Option<&str>, snapshot: &str) -> Request {
+fn seal_request(term: u64, over: Option<&str>, snapshot: &str) -> Request {
     let (over, snapshot) = (over.map(str::to_owned), snapshot.to_owned());
     Request::Seal {
         term,
@@ -159,24 +159,27 @@ fn seal(term: u64, over: Option<&str>, snapshot: &str) -> Request {
 }
 
 /// Runs two futures concurrently and returns both outputs.
-async fn together<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> (T, T) {
-    let (mut one, mut other) = (pin!(one), pin!(other));
+async fn run_concurrently<T>(
+    left: impl Future<Output = T>,
+    right: impl Future<Output = T>,
+) -> (T, T) {
+    let (mut left, mut right) = (pin!(left), pin!(right));
     let (mut first, mut second) = (None, None);
     poll_fn(|context| {
         if first.is_none()
-            && let Poll::Ready(value) = one.as_mut().poll(context)
+            && let Poll::Ready(value) = left.as_mut().poll(context)
         {
             first = Some(value);
         }
         if second.is_none()
-            && let Poll::Ready(value) = other.as_mut().poll(context)
+            && let Poll::Ready(value) = right.as_mut().poll(context)
         {
             second = Some(value);
         }
         match (first.take(), second.take()) {
-            (Some(one), Some(other)) => Poll::Ready((one, other)),
-            (one, other) => {
-                (first, second) = (one, other);
+            (Some(left), Some(right)) => Poll::Ready((left, right)),
+            (left, right) => {
+                (first, second) = (left, right);
                 Poll::Pending
             }
         }
@@ -184,24 +187,24 @@ async fn together<T>(one: impl Future<Output = T>, other: impl Future<Output = T
     .await
 }
 
-type Attempt<R> = Result<R, Failure>;
+type StoreResult<R> = Result<R, Failure>;
 
-async fn new_log<A, R>(log: &Log<'_, A>)
+async fn check_new_log<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
-    R: Future<Output = Attempt<Reply>>,
+    R: Future<Output = StoreResult<Reply>>,
 {
-    let head = log.look().await;
+    let head = log.read_head().await;
     assert_eq!(head.owner, None, "a new log has no owner");
     assert_eq!(head.snapshot, None, "a new log has no snapshot");
     assert_eq!(head.seen.next, 0, "a new log's first block is 0");
-    assert_eq!(head, log.look().await, "Look must not change the log");
+    assert_eq!(head, log.read_head().await, "Look must not change the log");
     assert!(
         log.read(0, 1 << 20).await.is_empty(),
         "a new log has no blocks"
     );
     assert_eq!(
-        log.piece(0, 0).await,
+        log.get_chunk(0, 0).await,
         None,
         "a new log has no snapshot chunks"
     );
@@ -211,18 +214,18 @@ where
     );
     assert_eq!(
         head,
-        log.look().await,
+        log.read_head().await,
         "a rejected request must not change the log"
     );
 }
 
-async fn appends<A, R>(log: &Log<'_, A>, other: &Log<'_, A>)
+async fn check_append<A, R>(log: &TestLog<'_, A>, other_log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
-    R: Future<Output = Attempt<Reply>>,
+    R: Future<Output = StoreResult<Reply>>,
 {
-    let term = log.owned("a").await;
-    let before = log.look().await;
+    let term = log.take_ownership("a").await;
+    let head_before = log.read_head().await;
     assert!(
         !log.append(term, 1, b"one").await,
         "Append must reject a block number other than the next"
@@ -236,12 +239,12 @@ where
         "Append must reject a past term"
     );
     assert_eq!(
-        before,
-        log.look().await,
+        head_before,
+        log.read_head().await,
         "a rejected request must not change the log"
     );
     assert!(log.append(term, 0, b"zero").await);
-    assert_eq!(log.look().await.seen.next, 1);
+    assert_eq!(log.read_head().await.seen.next, 1);
     assert!(
         !log.append(term, 0, b"zero").await,
         "Append must reject a duplicate block"
@@ -263,11 +266,11 @@ where
         log.read(0, 1 << 20).await,
         [&b"zero"[..], b"", &[0, 255, b'\'', b'\\']]
     );
-    let head = log.look().await;
+    let head = log.read_head().await;
     assert_eq!((head.seen.next, head.owner.as_deref()), (3, Some("a")));
     assert_eq!(head.seen.term, term, "Look must return the owner's term");
 
-    let (first, second) = together(
+    let (first, second) = run_concurrently(
         log.append(term, 3, b"first"),
         log.append(term, 3, b"second"),
     )
@@ -280,170 +283,180 @@ where
     assert_eq!(log.read(3, 1 << 20).await, [block]);
 
     assert_eq!(
-        other.look().await.seen.next,
+        other_log.read_head().await.seen.next,
         0,
         "Append must not affect another log"
     );
     assert!(
-        !other.append(term, 0, b"zero").await,
+        !other_log.append(term, 0, b"zero").await,
         "a term is valid only for its own log"
     );
-    assert!(other.read(0, 1 << 20).await.is_empty());
+    assert!(other_log.read(0, 1 << 20).await.is_empty());
 }
 
-async fn takes<A, R>(log: &Log<'_, A>)
+async fn check_take<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
-    R: Future<Output = Attempt<Reply>>,
+    R: Future<Output = StoreResult<Reply>>,
 {
-    let new = log.look().await.seen;
-    for wrong in [
+    let initial = log.read_head().await.seen;
+    for mismatching in [
         Seen {
-            term: new.term + 1,
-            ..new
+            term: initial.term + 1,
+            ..initial
         },
         Seen {
-            beat: new.beat + 1,
-            ..new
+            beat: initial.beat + 1,
+            ..initial
         },
         Seen {
-            next: new.next + 1,
-            ..new
+            next: initial.next + 1,
+            ..initial
         },
         Seen {
             term: u64::MAX,
-            ..new
+            ..initial
         },
         Seen {
             beat: u64::MAX,
-            ..new
+            ..initial
         },
         Seen {
             next: u64::MAX,
-            ..new
+            ..initial
         },
     ] {
         assert_eq!(
-            log.take(wrong, "x").await,
+            log.try_take(mismatching, "x").await,
             None,
-            "Take must reject the mismatching state {wrong:?}"
+            "Take must reject the mismatching state {mismatching:?}"
         );
     }
-    assert_eq!(log.look().await.owner, None);
+    assert_eq!(log.read_head().await.owner, None);
 
-    let first = log
-        .take(new, "a")
+    let first_term = log
+        .try_take(initial, "a")
         .await
         .expect("Take must succeed if the log is unchanged");
-    let head = log.look().await;
-    assert_eq!((head.seen.term, head.owner.as_deref()), (first, Some("a")));
-    assert_ne!(head.seen.beat, new.beat, "Take must change the beat");
+    let head = log.read_head().await;
     assert_eq!(
-        log.take(new, "b").await,
+        (head.seen.term, head.owner.as_deref()),
+        (first_term, Some("a"))
+    );
+    assert_ne!(head.seen.beat, initial.beat, "Take must change the beat");
+    assert_eq!(
+        log.try_take(initial, "b").await,
         None,
         "Take must fail after another Take"
     );
     assert_eq!(
-        log.take(new, "a").await,
+        log.try_take(initial, "a").await,
         None,
         "a stale Take must fail even for the same owner"
     );
 
-    assert!(log.append(first, 0, b"zero").await);
+    assert!(log.append(first_term, 0, b"zero").await);
     assert_eq!(
-        log.take(head.seen, "b").await,
+        log.try_take(head.seen, "b").await,
         None,
         "Take must fail after an Append"
     );
-    let seen = log.look().await.seen;
-    let second = log
-        .take(seen, "b")
+    let seen = log.read_head().await.seen;
+    let second_term = log
+        .try_take(seen, "b")
         .await
         .expect("Take must replace an inactive owner");
-    assert!(second > first, "terms must increase");
+    assert!(second_term > first_term, "terms must increase");
     assert!(
-        !log.append(first, 1, b"one").await,
+        !log.append(first_term, 1, b"one").await,
         "a former owner must not append"
     );
-    assert!(log.append(second, 1, b"one").await);
-    let seen = log.look().await.seen;
-    let third = log
-        .take(seen, "b")
+    assert!(log.append(second_term, 1, b"one").await);
+    let seen = log.read_head().await.seen;
+    let third_term = log
+        .try_take(seen, "b")
         .await
         .expect("the owner may take the log again");
-    assert!(third > second, "a repeated Take must start a new term");
-    assert!(!log.append(second, 2, b"two").await);
-    assert_eq!(log.look().await.seen.next, 2, "Take must keep the blocks");
+    assert!(
+        third_term > second_term,
+        "a repeated Take must start a new term"
+    );
+    assert!(!log.append(second_term, 2, b"two").await);
+    assert_eq!(
+        log.read_head().await.seen.next,
+        2,
+        "Take must keep the blocks"
+    );
 }
 
-async fn takes_that_meet<A, R>(log: &Log<'_, A>)
+async fn check_concurrent_takes<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
-    R: Future<Output = Attempt<Reply>>,
+    R: Future<Output = StoreResult<Reply>>,
 {
     for _ in 0..10 {
-        let seen = log.look().await.seen;
-        let terms = together(log.take(seen, "a"), log.take(seen, "b")).await;
+        let seen = log.read_head().await.seen;
+        let terms = run_concurrently(log.try_take(seen, "a"), log.try_take(seen, "b")).await;
         let (term, owner) = match terms {
             (Some(term), None) => (term, "a"),
             (None, Some(term)) => (term, "b"),
             other => panic!("exactly one of two concurrent takes must succeed: {other:?}"),
         };
-        let head = log.look().await;
+        let head = log.read_head().await;
         assert_eq!((head.seen.term, head.owner.as_deref()), (term, Some(owner)));
     }
     // Race an append against a take. In either order, no block is lost and the old owner cannot
     // append after the take.
     for _ in 0..10 {
-        let head = log.look().await;
+        let head = log.read_head().await;
         let (term, next) = (head.seen.term, head.seen.next);
-        let taken = RefCell::new(None);
+        let new_term = RefCell::new(None);
         let take = async {
-            *taken.borrow_mut() = log.take(head.seen, "c").await;
+            *new_term.borrow_mut() = log.try_take(head.seen, "c").await;
             true
         };
-        let (appended, _) = together(log.append(term, next, b"x"), take).await;
-        let now = log.look().await;
-        assert_eq!(now.seen.next, next + u64::from(appended));
+        let (appended, _) = run_concurrently(log.append(term, next, b"x"), take).await;
+        let head_after = log.read_head().await;
+        assert_eq!(head_after.seen.next, next + u64::from(appended));
         assert_eq!(
             appended,
-            taken.borrow().is_none(),
+            new_term.borrow().is_none(),
             "exactly one of a concurrent Append and Take must succeed"
         );
     }
 }
 
-async fn beats<A, R>(log: &Log<'_, A>)
+async fn check_beat<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
-    R: Future<Output = Attempt<Reply>>,
+    R: Future<Output = StoreResult<Reply>>,
 {
-    let seen = log.look().await.seen;
+    let seen = log.read_head().await.seen;
     assert!(
-        !log.done(Request::Beat { term: seen.term }).await,
+        !log.is_executed(Request::Beat { term: seen.term }).await,
         "Beat must fail without an owner"
     );
-    let term = log.owned("a").await;
+    let term = log.take_ownership("a").await;
     let mut beats = BTreeSet::new();
-    let seen = log.look().await.seen;
+    let seen = log.read_head().await.seen;
     beats.insert(seen.beat);
     for _ in 0..3 {
-        assert!(log.done(Request::Beat { term }).await);
-        let now = log.look().await.seen;
+        assert!(log.is_executed(Request::Beat { term }).await);
+        let current = log.read_head().await.seen;
         assert!(
-            beats.insert(now.beat),
+            beats.insert(current.beat),
             "each Beat must produce a new beat value"
         );
         assert_eq!(
-            (now.term, now.next),
+            (current.term, current.next),
             (seen.term, seen.next),
             "Beat must not change the term or the next block number"
         );
     }
-    assert!(!log.done(Request::Beat { term: term + 1 }).await);
-    assert!(beats.contains(&log.look().await.seen.beat));
+    assert!(!log.is_executed(Request::Beat { term: term + 1 }).await);
+    assert!(beats.contains(&log.read_head().await.seen.beat));
     assert_eq!(
-        log.take(seen, "b").await,
+        log.try_take(seen, "b").await,
         None,
         "Take must fail after a Beat"
     );
@@ -453,30 +466,35 @@ where
     );
 }
 
-async fn resigns<A, R>(log: &Log<'_, A>)
+async fn check_resign<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
-    R: Future<Output = Attempt<Reply>>,
+    R: Future<Output = StoreResult<Reply>>,
 {
-    let first = log.owned("a").await;
-    assert!(log.append(first, 0, b"zero").await);
-    let owned = log.look().await.seen;
-    assert!(!log.done(Request::Resign { term: first + 1 }).await);
-    assert_eq!(log.look().await.owner.as_deref(), Some("a"));
-    assert!(log.done(Request::Resign { term: first }).await);
-    let head = log.look().await;
+    let first_term = log.take_ownership("a").await;
+    assert!(log.append(first_term, 0, b"zero").await);
+    let seen_while_owned = log.read_head().await.seen;
+    assert!(
+        !log.is_executed(Request::Resign {
+            term: first_term + 1
+        })
+        .await
+    );
+    assert_eq!(log.read_head().await.owner.as_deref(), Some("a"));
+    assert!(log.is_executed(Request::Resign { term: first_term }).await);
+    let head = log.read_head().await;
     assert_eq!(
         (head.owner, head.seen.next),
         (None, 1),
         "Resign must clear the owner and keep the blocks"
     );
-    for term in [first, head.seen.term] {
+    for term in [first_term, head.seen.term] {
         assert!(
-            !log.done(Request::Resign { term }).await,
+            !log.is_executed(Request::Resign { term }).await,
             "Resign must fail without an owner"
         );
         assert!(
-            !log.done(Request::Beat { term }).await,
+            !log.is_executed(Request::Beat { term }).await,
             "Beat must fail without an owner"
         );
         assert!(
@@ -484,72 +502,84 @@ where
             "Append must fail without an owner"
         );
         assert!(
-            !log.done(put(term, 1, 0, b"x")).await,
+            !log.is_executed(put_chunk_request(term, 1, 0, b"x")).await,
             "PutPiece must fail without an owner"
         );
         assert!(
-            !log.done(seal(term, None, "1")).await,
+            !log.is_executed(seal_request(term, None, "1")).await,
             "Seal must fail without an owner"
         );
         assert_eq!(
-            log.clean(term, 1, 1).await,
+            log.clean_completely(term, 1, 1).await,
             None,
             "Clean must fail without an owner"
         );
     }
     assert_eq!(
-        log.take(owned, "b").await,
+        log.try_take(seen_while_owned, "b").await,
         None,
         "Take must fail after a Resign"
     );
-    let second = log
-        .take(head.seen, "b")
+    let second_term = log
+        .try_take(head.seen, "b")
         .await
         .expect("Take must succeed if the log is unchanged");
     assert!(
-        second > first && second > head.seen.term,
+        second_term > first_term && second_term > head.seen.term,
         "terms must increase across a resignation"
     );
-    assert!(!log.append(first, 1, b"one").await);
-    assert!(log.append(second, 1, b"one").await);
+    assert!(!log.append(first_term, 1, b"one").await);
+    assert!(log.append(second_term, 1, b"one").await);
     assert_eq!(log.read(0, 1 << 20).await, [&b"zero"[..], b"one"]);
 }
 
-async fn stale_owner<A, R>(log: &Log<'_, A>)
+async fn check_stale_owner_is_fenced<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
-    R: Future<Output = Attempt<Reply>>,
+    R: Future<Output = StoreResult<Reply>>,
 {
-    let stale = log.owned("a").await;
-    assert!(log.append(stale, 0, b"zero").await);
-    assert!(log.done(put(stale, 1, 0, b"piece")).await);
-    assert!(log.done(seal(stale, None, "one")).await);
-    let term = log.owned("b").await;
-    let head = log.look().await;
-    assert!(!log.append(stale, 1, b"one").await);
-    assert!(!log.done(Request::Beat { term: stale }).await);
-    assert!(!log.done(Request::Resign { term: stale }).await);
-    assert!(!log.done(put(stale, 1, 0, b"other")).await);
-    assert!(!log.done(put(stale, 1, 1, b"other")).await);
-    assert!(!log.done(seal(stale, Some("one"), "two")).await);
-    assert_eq!(log.clean(stale, 2, 1).await, None);
+    let stale_term = log.take_ownership("a").await;
+    assert!(log.append(stale_term, 0, b"zero").await);
+    assert!(
+        log.is_executed(put_chunk_request(stale_term, 1, 0, b"piece"))
+            .await
+    );
+    assert!(log.is_executed(seal_request(stale_term, None, "one")).await);
+    let term = log.take_ownership("b").await;
+    let head = log.read_head().await;
+    assert!(!log.append(stale_term, 1, b"one").await);
+    assert!(!log.is_executed(Request::Beat { term: stale_term }).await);
+    assert!(!log.is_executed(Request::Resign { term: stale_term }).await);
+    assert!(
+        !log.is_executed(put_chunk_request(stale_term, 1, 0, b"other"))
+            .await
+    );
+    assert!(
+        !log.is_executed(put_chunk_request(stale_term, 1, 1, b"other"))
+            .await
+    );
+    assert!(
+        !log.is_executed(seal_request(stale_term, Some("one"), "two"))
+            .await
+    );
+    assert_eq!(log.clean_completely(stale_term, 2, 1).await, None);
     assert_eq!(
         head,
-        log.look().await,
+        log.read_head().await,
         "a rejected request must not change the log"
     );
     assert_eq!(log.read(0, 1 << 20).await, [&b"zero"[..]]);
-    assert_eq!(log.piece(1, 0).await.as_deref(), Some(&b"piece"[..]));
-    assert_eq!(log.piece(1, 1).await, None);
+    assert_eq!(log.get_chunk(1, 0).await.as_deref(), Some(&b"piece"[..]));
+    assert_eq!(log.get_chunk(1, 1).await, None);
     assert!(log.append(term, 1, b"one").await);
 }
 
-async fn reads<A, R>(log: &Log<'_, A>)
+async fn check_read<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
-    R: Future<Output = Attempt<Reply>>,
+    R: Future<Output = StoreResult<Reply>>,
 {
-    let term = log.owned("a").await;
+    let term = log.take_ownership("a").await;
     let block = |number: u64| vec![number as u8; 100 + number as usize];
     for number in 0..40 {
         assert!(log.append(term, number, &block(number)).await);
@@ -588,17 +618,17 @@ where
     assert!(log.read(1000, 1 << 20).await.is_empty());
 }
 
-async fn largest_values<A, R>(log: &Log<'_, A>)
+async fn check_largest_values<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
-    R: Future<Output = Attempt<Reply>>,
+    R: Future<Output = StoreResult<Reply>>,
 {
-    let term = log.owned("a").await;
-    let large: Vec<u8> = (0..VALUE_BYTES_MAX)
-        .map(|at| ((at * at) >> 7) as u8)
+    let term = log.take_ownership("a").await;
+    let large_value: Vec<u8> = (0..VALUE_BYTES_MAX)
+        .map(|offset| ((offset * offset) >> 7) as u8)
         .collect();
     for number in 0..5 {
-        assert!(log.append(term, number, &large).await);
+        assert!(log.append(term, number, &large_value).await);
     }
     let blocks = log.read(0, 2 * VALUE_BYTES_MAX).await;
     assert!(
@@ -606,22 +636,25 @@ where
         "Read returned {} blocks, expected 2 or 3",
         blocks.len()
     );
-    assert!(blocks.iter().all(|block| block[..] == large[..]));
+    assert!(blocks.iter().all(|block| block[..] == large_value[..]));
     assert_eq!(
         log.read(0, 1).await.len(),
         1,
         "Read must return one block even if it exceeds the limit"
     );
-    assert!(log.done(put(term, 1, 0, &large)).await);
-    assert_eq!(log.piece(1, 0).await.as_deref(), Some(&large[..]));
+    assert!(
+        log.is_executed(put_chunk_request(term, 1, 0, &large_value))
+            .await
+    );
+    assert_eq!(log.get_chunk(1, 0).await.as_deref(), Some(&large_value[..]));
 }
 
-async fn pieces<A, R>(log: &Log<'_, A>, other: &Log<'_, A>)
+async fn check_snapshot_chunks<A, R>(log: &TestLog<'_, A>, other_log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
-    R: Future<Output = Attempt<Reply>>,
+    R: Future<Output = StoreResult<Reply>>,
 {
-    let term = log.owned("a").await;
+    let term = log.take_ownership("a").await;
     for (snapshot, piece, data) in [
         (1, 0, "a"),
         (1, 1, "b"),
@@ -629,10 +662,13 @@ where
         (12, 0, "d"),
         (1, 10, ""),
     ] {
-        assert!(log.done(put(term, snapshot, piece, data.as_bytes())).await);
+        assert!(
+            log.is_executed(put_chunk_request(term, snapshot, piece, data.as_bytes()))
+                .await
+        );
     }
     assert!(
-        log.done(put(term, 1, 1, b"e")).await,
+        log.is_executed(put_chunk_request(term, 1, 1, b"e")).await,
         "PutPiece must overwrite a chunk with the same number"
     );
     for (snapshot, piece, data) in [
@@ -642,84 +678,102 @@ where
         (12, 0, "d"),
         (1, 10, ""),
     ] {
-        let read = log.piece(snapshot, piece).await;
+        let read = log.get_chunk(snapshot, piece).await;
         assert_eq!(read.as_deref(), Some(data.as_bytes()), "{snapshot} {piece}");
     }
     for (snapshot, piece) in [(1, 2), (3, 0), (2, 1), (10, 0)] {
-        assert_eq!(log.piece(snapshot, piece).await, None, "{snapshot} {piece}");
+        assert_eq!(
+            log.get_chunk(snapshot, piece).await,
+            None,
+            "{snapshot} {piece}"
+        );
     }
-    assert!(!log.done(put(term + 1, 1, 0, b"x")).await);
-    assert_eq!(log.piece(1, 0).await.as_deref(), Some(&b"a"[..]));
+    assert!(
+        !log.is_executed(put_chunk_request(term + 1, 1, 0, b"x"))
+            .await
+    );
+    assert_eq!(log.get_chunk(1, 0).await.as_deref(), Some(&b"a"[..]));
     assert_eq!(
-        log.look().await.snapshot,
+        log.read_head().await.snapshot,
         None,
         "chunks must not form a snapshot before Seal"
     );
     assert_eq!(
-        other.piece(1, 0).await,
+        other_log.get_chunk(1, 0).await,
         None,
         "PutPiece must not affect another log"
     );
 }
 
-async fn seals<A, R>(log: &Log<'_, A>)
+async fn check_seal<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
-    R: Future<Output = Attempt<Reply>>,
+    R: Future<Output = StoreResult<Reply>>,
 {
-    let term = log.owned("a").await;
+    let term = log.take_ownership("a").await;
     assert!(
-        !log.done(seal(term, Some("zero"), "one")).await,
+        !log.is_executed(seal_request(term, Some("zero"), "one"))
+            .await,
         "Seal must fail if the expected snapshot does not exist"
     );
-    assert!(!log.done(seal(term + 1, None, "one")).await);
-    assert_eq!(log.look().await.snapshot, None);
-    assert!(log.done(seal(term, None, "one")).await);
-    assert_eq!(log.look().await.snapshot.as_deref(), Some("one"));
+    assert!(!log.is_executed(seal_request(term + 1, None, "one")).await);
+    assert_eq!(log.read_head().await.snapshot, None);
+    assert!(log.is_executed(seal_request(term, None, "one")).await);
+    assert_eq!(log.read_head().await.snapshot.as_deref(), Some("one"));
     assert!(
-        !log.done(seal(term, None, "zero")).await,
+        !log.is_executed(seal_request(term, None, "zero")).await,
         "a delayed Seal must fail"
     );
     assert!(
-        !log.done(seal(term, Some("zero"), "two")).await,
+        !log.is_executed(seal_request(term, Some("zero"), "two"))
+            .await,
         "Seal must fail if another snapshot is current"
     );
-    assert_eq!(log.look().await.snapshot.as_deref(), Some("one"));
-    assert!(log.done(seal(term, Some("one"), "two")).await);
-    let head = log.look().await;
+    assert_eq!(log.read_head().await.snapshot.as_deref(), Some("one"));
+    assert!(
+        log.is_executed(seal_request(term, Some("one"), "two"))
+            .await
+    );
+    let head = log.read_head().await;
     assert_eq!(head.snapshot.as_deref(), Some("two"));
     assert_eq!(
         (head.seen.term, head.owner.as_deref()),
         (term, Some("a")),
         "Seal must not change the term or the owner"
     );
-    log.owned("b").await;
+    log.take_ownership("b").await;
     assert_eq!(
-        log.look().await.snapshot.as_deref(),
+        log.read_head().await.snapshot.as_deref(),
         Some("two"),
         "Take must keep the snapshot"
     );
 }
 
-async fn cleans<A, R>(log: &Log<'_, A>)
+async fn check_clean<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
-    R: Future<Output = Attempt<Reply>>,
+    R: Future<Output = StoreResult<Reply>>,
 {
-    let term = log.owned("a").await;
+    let term = log.take_ownership("a").await;
     for number in 0..30 {
         assert!(log.append(term, number, &[number as u8]).await);
     }
     for piece in 0..150 {
-        assert!(log.done(put(term, 1, piece, b"old")).await);
+        assert!(
+            log.is_executed(put_chunk_request(term, 1, piece, b"old"))
+                .await
+        );
     }
     for (snapshot, piece) in [(2, 0), (2, 1), (3, 0)] {
-        assert!(log.done(put(term, snapshot, piece, b"new")).await);
+        assert!(
+            log.is_executed(put_chunk_request(term, snapshot, piece, b"new"))
+                .await
+        );
     }
-    assert!(log.done(seal(term, None, "two")).await);
+    assert!(log.is_executed(seal_request(term, None, "two")).await);
 
     assert_eq!(
-        log.clean(term + 1, 2, 20).await,
+        log.clean_completely(term + 1, 2, 20).await,
         None,
         "Clean must reject a wrong term"
     );
@@ -728,9 +782,9 @@ where
         30,
         "a rejected Clean must not delete anything"
     );
-    assert!(log.piece(1, 149).await.is_some());
+    assert!(log.get_chunk(1, 149).await.is_some());
 
-    let requests = log.clean(term, 2, 20).await;
+    let requests = log.clean_completely(term, 2, 20).await;
     assert!(
         requests > Some(1),
         "each Clean must delete a bounded number of items"
@@ -740,44 +794,44 @@ where
         "Read from a deleted block must return nothing"
     );
     assert!(log.read(19, 1 << 20).await.is_empty());
-    let left: Vec<u8> = log
+    let remaining: Vec<u8> = log
         .read(20, 1 << 20)
         .await
         .iter()
         .map(|block| block[0])
         .collect();
     assert_eq!(
-        left,
+        remaining,
         (20..30).collect::<Vec<u8>>(),
         "Clean must keep the blocks from `below` on"
     );
     for piece in [0, 1, 63, 64, 149] {
-        assert_eq!(log.piece(1, piece).await, None);
+        assert_eq!(log.get_chunk(1, piece).await, None);
     }
     for (snapshot, piece) in [(2, 0), (2, 1)] {
         assert!(
-            log.piece(snapshot, piece).await.is_some(),
+            log.get_chunk(snapshot, piece).await.is_some(),
             "Clean must keep the current snapshot"
         );
     }
     assert!(
-        log.piece(3, 0).await.is_some(),
+        log.get_chunk(3, 0).await.is_some(),
         "Clean must keep a later snapshot that is being written"
     );
-    assert_eq!(log.look().await.seen.next, 30);
+    assert_eq!(log.read_head().await.seen.next, 30);
     assert!(
         !log.append(term, 0, b"x").await,
         "Append must reject the number of a deleted block"
     );
     assert!(log.append(term, 30, b"x").await);
     assert_eq!(
-        log.clean(term, 2, 20).await,
+        log.clean_completely(term, 2, 20).await,
         Some(1),
         "a repeated Clean must finish in one request"
     );
-    assert!(log.clean(term, 2, u64::MAX).await.is_some());
+    assert!(log.clean_completely(term, 2, u64::MAX).await.is_some());
     assert_eq!(
-        log.look().await.seen.next,
+        log.read_head().await.seen.next,
         31,
         "the next block number must survive the deletion of all blocks"
     );
@@ -785,24 +839,27 @@ where
     assert_eq!(log.read(31, 1 << 20).await, [&b"y"[..]]);
 }
 
-async fn extremes<A, R>(log: &Log<'_, A>)
+async fn check_extreme_numbers<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
-    R: Future<Output = Attempt<Reply>>,
+    R: Future<Output = StoreResult<Reply>>,
 {
-    let term = log.owned("a").await;
+    let term = log.take_ownership("a").await;
     for number in [1 << 63, u64::MAX] {
         assert!(!log.append(term, number, b"x").await);
         assert!(!log.append(number, 0, b"x").await);
-        assert!(!log.done(Request::Beat { term: number }).await);
-        assert!(!log.done(Request::Resign { term: number }).await);
+        assert!(!log.is_executed(Request::Beat { term: number }).await);
+        assert!(!log.is_executed(Request::Resign { term: number }).await);
         assert!(log.read(number, usize::MAX).await.is_empty());
-        assert_eq!(log.piece(number, u32::MAX).await, None);
+        assert_eq!(log.get_chunk(number, u32::MAX).await, None);
     }
     let largest = (i64::MAX as u64, u32::MAX);
-    assert!(log.done(put(term, largest.0, largest.1, b"last")).await);
+    assert!(
+        log.is_executed(put_chunk_request(term, largest.0, largest.1, b"last"))
+            .await
+    );
     assert_eq!(
-        log.piece(largest.0, largest.1).await.as_deref(),
+        log.get_chunk(largest.0, largest.1).await.as_deref(),
         Some(&b"last"[..])
     );
 }

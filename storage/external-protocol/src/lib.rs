@@ -26,7 +26,7 @@ mod log;
 mod record;
 mod request;
 
-pub use block::{BLOCK_BYTES, Block, BlockError, COMMAND_BYTES};
+pub use block::{Block, BlockError, COMMAND_PREFIX_BYTES, EMPTY_BLOCK_BYTES};
 pub use log::{Config, Leadership, Log, LogError, Outcome, Rejection, Status, Step};
 pub use record::{ChainError, Owner, Position, RecordError, Snapshot};
 pub use request::{Failure, Head, Reply, Request, Seen, VALUE_BYTES_MAX};

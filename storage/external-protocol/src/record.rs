@@ -21,7 +21,7 @@ pub struct Owner {
 impl Owner {
     /// Nonce used while a log is being copied into the store. The log is incomplete until that
     /// owner resigns, and no node takes it over.
-    pub const COPYING: u64 = 0;
+    pub const COPYING_NONCE: u64 = 0;
 }
 
 /// Snapshot record of a log, stored as `v1 ID next=N index=N epoch=N chain=HEX pieces=N bytes=N
@@ -129,7 +129,7 @@ impl FromStr for Owner {
     type Err = RecordError;
 
     fn from_str(text: &str) -> Result<Self, RecordError> {
-        let read = || {
+        let parse = || {
             let mut parts = text.strip_prefix("v1 ")?.splitn(3, ' ');
             Some(Self {
                 nonce: u64::from_str_radix(parts.next()?, 16).ok()?,
@@ -137,7 +137,7 @@ impl FromStr for Owner {
                 name: parts.next()?.to_owned(),
             })
         };
-        read().ok_or_else(|| RecordError(text.to_owned(), "an owner record"))
+        parse().ok_or_else(|| RecordError(text.to_owned(), "an owner record"))
     }
 }
 
@@ -161,7 +161,7 @@ impl FromStr for Snapshot {
     type Err = RecordError;
 
     fn from_str(text: &str) -> Result<Self, RecordError> {
-        let read = || {
+        let parse = || {
             let mut parts = text.strip_prefix("v1 ")?.split(' ');
             let id = u64::from_str_radix(parts.next()?, 16).ok()?;
             let mut value = |name: &str| parts.next()?.strip_prefix(name)?.strip_prefix('=');
@@ -179,7 +179,7 @@ impl FromStr for Snapshot {
             };
             parts.next().is_none().then_some(snapshot)
         };
-        read().ok_or_else(|| RecordError(text.to_owned(), "a snapshot record"))
+        parse().ok_or_else(|| RecordError(text.to_owned(), "a snapshot record"))
     }
 }
 
@@ -191,7 +191,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read(nonce: u64, ms: u32, name in "[a-z0-9:. -]*", of: (u64, u64, u64, u32), rest: (u32, u64, u32)) {
+        fn owner_and_snapshot_records_round_trip(nonce: u64, ms: u32, name in "[a-z0-9:. -]*", of: (u64, u64, u64, u32), rest: (u32, u64, u32)) {
             let lease = Duration::from_millis(ms.into());
             let owner = Owner { nonce, lease, name };
             prop_assert_eq!(owner.to_string().parse(), Ok(owner));
@@ -201,7 +201,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_read_or_refused(text in "(v1 )?[0-9a-f =nextidpchrs]*") {
+        fn arbitrary_text_round_trips_or_is_rejected(text in "(v1 )?[0-9a-f =nextidpchrs]*") {
             if let Ok(snapshot) = text.parse::<Snapshot>() {
                 prop_assert_eq!(snapshot.to_string().parse(), Ok(snapshot));
             }

@@ -11,7 +11,7 @@ use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 /// Default etcd client port.
 const ETCD_PORT: u16 = 2379;
 /// Default etcd key prefix and default PostgreSQL schema.
-const PLACE: &str = "diwan";
+const DEFAULT_NAMESPACE: &str = "diwan";
 /// Maximum length of a schema name. The notification channel is named after the schema, and
 /// PostgreSQL limits names to 63 bytes.
 const SCHEMA_BYTES_MAX: usize = 48;
@@ -169,28 +169,33 @@ impl fmt::Display for Address {
 
 impl EtcdAddress {
     fn parse(rest: &str, tls: bool) -> Result<Self, AddressError> {
-        const KNOWN: &str = "ca, cert and key";
-        let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (hosts, prefix) = place.split_once('/').unwrap_or((place, ""));
+        const SUPPORTED_PARAMETERS: &str = "ca, cert and key";
+        let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (hosts, prefix) = location.split_once('/').unwrap_or((location, ""));
         let (user, hosts) = match hosts.rsplit_once('@') {
             None => (None, hosts),
-            Some((user, hosts)) => (Some(self::user(user)?), hosts),
+            Some((user, hosts)) => (Some(self::parse_user(user)?), hosts),
         };
         let (mut ca, mut cert, mut key) = (None, None, None);
-        for (name, value) in parameters(query) {
+        for (name, value) in query_parameters(query) {
             let file = match name {
                 "ca" => &mut ca,
                 "cert" => &mut cert,
                 "key" => &mut key,
-                _ => return Err(AddressError::Parameter(name.to_owned(), KNOWN)),
+                _ => {
+                    return Err(AddressError::Parameter(
+                        name.to_owned(),
+                        SUPPORTED_PARAMETERS,
+                    ));
+                }
             };
-            *file = Some(path(value)?);
+            *file = Some(parse_file_path(value)?);
         }
         let tls = if tls {
             if ca.is_none() {
                 return Err(AddressError::NoAuthority("etcds://", "ca"));
             }
-            let identity = pair(cert, key, "cert", "key")?;
+            let identity = require_both_or_neither(cert, key, "cert", "key")?;
             Some(TlsFiles { ca, identity })
         } else if ca.is_some() || cert.is_some() || key.is_some() {
             return Err(AddressError::NoTls("ca, cert, key", "use etcds://"));
@@ -198,8 +203,11 @@ impl EtcdAddress {
             None
         };
         Ok(Self {
-            endpoints: hosts.split(',').map(endpoint).collect::<Result<_, _>>()?,
-            prefix: self::prefix(prefix)?,
+            endpoints: hosts
+                .split(',')
+                .map(parse_endpoint)
+                .collect::<Result<_, _>>()?,
+            prefix: self::parse_prefix(prefix)?,
             user,
             tls,
         })
@@ -230,47 +238,47 @@ impl fmt::Display for EtcdAddress {
 
 impl PostgresAddress {
     fn parse(rest: &str) -> Result<Self, AddressError> {
-        let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (mut schema, mut sslmode) = (None, None);
         let (mut ca, mut cert, mut key) = (None, None, None);
-        let mut others = String::new();
-        for (name, value) in parameters(query) {
+        let mut driver_query = String::new();
+        for (name, value) in query_parameters(query) {
             match name {
-                "schema" => schema = Some(decoded(value, "schema")?),
-                "sslmode" => sslmode = Some(decoded(value, "sslmode")?),
-                "sslrootcert" => ca = Some(path(value)?),
-                "sslcert" => cert = Some(path(value)?),
-                "sslkey" => key = Some(path(value)?),
+                "schema" => schema = Some(percent_decode(value, "schema")?),
+                "sslmode" => sslmode = Some(percent_decode(value, "sslmode")?),
+                "sslrootcert" => ca = Some(parse_file_path(value)?),
+                "sslcert" => cert = Some(parse_file_path(value)?),
+                "sslkey" => key = Some(parse_file_path(value)?),
                 _ => {
-                    others.push(if others.is_empty() { '?' } else { '&' });
-                    others.extend([name, "=", value]);
+                    driver_query.push(if driver_query.is_empty() { '?' } else { '&' });
+                    driver_query.extend([name, "=", value]);
                 }
             }
         }
-        let mut config: tokio_postgres::Config = format!("postgres://{place}{others}")
+        let mut config: tokio_postgres::Config = format!("postgres://{location}{driver_query}")
             .parse()
-            .map_err(|error| AddressError::Postgres(causes(&error)))?;
+            .map_err(|error| AddressError::Postgres(format_error_chain(&error)))?;
         if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
             return Err(AddressError::NoHost);
         }
         // With several hosts, connect to the one that accepts writes.
-        let several = config.get_hosts().len().max(config.get_hostaddrs().len()) > 1;
-        if several && config.get_target_session_attrs() == TargetSessionAttrs::Any {
+        let has_several_hosts = config.get_hosts().len().max(config.get_hostaddrs().len()) > 1;
+        if has_several_hosts && config.get_target_session_attrs() == TargetSessionAttrs::Any {
             config.target_session_attrs(TargetSessionAttrs::ReadWrite);
         }
         if config.get_application_name().is_none() {
             config.application_name("diwan");
         }
 
-        let with_ca = match ca {
+        let default_check = match ca {
             Some(_) => SslCheck::Authority,
             None => SslCheck::Nothing,
         };
         let mode = sslmode.as_deref().unwrap_or("prefer");
         let (ssl_mode, check) = match mode {
             "disable" => (SslMode::Disable, SslCheck::Nothing),
-            "prefer" => (SslMode::Prefer, with_ca),
-            "require" => (SslMode::Require, with_ca),
+            "prefer" => (SslMode::Prefer, default_check),
+            "require" => (SslMode::Require, default_check),
             "verify-ca" => (SslMode::Require, SslCheck::Authority),
             "verify-full" => (SslMode::Require, SslCheck::Host),
             other => {
@@ -284,7 +292,7 @@ impl PostgresAddress {
                 "sslrootcert",
             ));
         }
-        let identity = pair(cert, key, "sslcert", "sslkey")?;
+        let identity = require_both_or_neither(cert, key, "sslcert", "sslkey")?;
         if ssl_mode == SslMode::Disable && (ca.is_some() || identity.is_some()) {
             return Err(AddressError::NoTls(
                 "sslrootcert, sslcert, sslkey",
@@ -294,14 +302,14 @@ impl PostgresAddress {
         config.ssl_mode(ssl_mode);
         Ok(Self {
             config,
-            schema: self::schema(schema)?,
+            schema: self::validate_schema(schema)?,
             check,
             tls: TlsFiles { ca, identity },
         })
     }
 
     /// Returns the equivalent libpq `sslmode`.
-    fn mode(&self) -> &'static str {
+    fn sslmode_name(&self) -> &'static str {
         match (self.config.get_ssl_mode(), self.check) {
             (SslMode::Disable, _) => "disable",
             (SslMode::Prefer, _) => "prefer",
@@ -332,39 +340,44 @@ impl fmt::Display for PostgresAddress {
             )?;
         }
         let name = self.config.get_dbname().unwrap_or_default();
-        write!(f, "/{name}?schema={}&sslmode={}", self.schema, self.mode())
+        write!(
+            f,
+            "/{name}?schema={}&sslmode={}",
+            self.schema,
+            self.sslmode_name()
+        )
     }
 }
 
-fn user(text: &str) -> Result<User, AddressError> {
+fn parse_user(text: &str) -> Result<User, AddressError> {
     let (name, password) = text.split_once(':').ok_or(AddressError::User)?;
     if name.is_empty() {
         return Err(AddressError::User);
     }
     Ok(User {
-        name: decoded(name, "the user")?,
-        password: decoded(password, "the password")?,
+        name: percent_decode(name, "the user")?,
+        password: percent_decode(password, "the password")?,
     })
 }
 
 /// Parses `host`, `host:port`, `[v6]` or `[v6]:port`.
-fn endpoint(text: &str) -> Result<(String, u16), AddressError> {
+fn parse_endpoint(text: &str) -> Result<(String, u16), AddressError> {
     if text.is_empty() {
         return Err(AddressError::NoHost);
     }
-    let wrong = || AddressError::Endpoint(text.to_owned());
+    let invalid = || AddressError::Endpoint(text.to_owned());
     let (host, port) = match text.strip_prefix('[') {
         Some(v6) => {
-            let (host, port) = v6.split_once(']').ok_or_else(wrong)?;
-            host.parse::<std::net::Ipv6Addr>().map_err(|_| wrong())?;
+            let (host, port) = v6.split_once(']').ok_or_else(invalid)?;
+            host.parse::<std::net::Ipv6Addr>().map_err(|_| invalid())?;
             (host, port)
         }
         None => {
             let end = text.find(':').unwrap_or(text.len());
             let (host, port) = text.split_at(end);
-            let known = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-            if host.is_empty() || !host.chars().all(known) {
-                return Err(wrong());
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+            if host.is_empty() || !host.chars().all(is_allowed) {
+                return Err(invalid());
             }
             (host, port)
         }
@@ -373,84 +386,86 @@ fn endpoint(text: &str) -> Result<(String, u16), AddressError> {
         None if port.is_empty() => ETCD_PORT,
         // Accept only digits, because `parse` would also accept "+80".
         Some(digits) if digits.bytes().all(|byte| byte.is_ascii_digit()) => {
-            digits.parse().map_err(|_| wrong())?
+            digits.parse().map_err(|_| invalid())?
         }
-        _ => return Err(wrong()),
+        _ => return Err(invalid()),
     };
     Ok((host.to_owned(), port))
 }
 
-fn prefix(text: &str) -> Result<String, AddressError> {
+fn parse_prefix(text: &str) -> Result<String, AddressError> {
     let text = text.trim_matches('/');
     if text.is_empty() {
-        return Ok(PLACE.to_owned());
+        return Ok(DEFAULT_NAMESPACE.to_owned());
     }
-    let known = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    let part = |part: &str| !part.is_empty() && part.chars().all(known);
-    if text.split('/').all(part) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let segment = |segment: &str| !segment.is_empty() && segment.chars().all(is_allowed);
+    if text.split('/').all(segment) {
         Ok(text.to_owned())
     } else {
         Err(AddressError::Prefix(text.to_owned()))
     }
 }
 
-fn schema(given: Option<String>) -> Result<String, AddressError> {
+fn validate_schema(schema: Option<String>) -> Result<String, AddressError> {
     const RULE: &str =
         "at most 48 lower-case letters, digits and _, not starting with a digit or pg_";
-    let name = given.unwrap_or_else(|| PLACE.to_owned());
-    let begins = |c: char| c.is_ascii_lowercase() || c == '_';
-    let known = name.starts_with(begins)
-        && name.chars().all(|c| begins(c) || c.is_ascii_digit())
+    let name = schema.unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned());
+    let is_valid_start = |c: char| c.is_ascii_lowercase() || c == '_';
+    let is_valid = name.starts_with(is_valid_start)
+        && name
+            .chars()
+            .all(|c| is_valid_start(c) || c.is_ascii_digit())
         && name.len() <= SCHEMA_BYTES_MAX
         && !name.starts_with("pg_");
-    if known {
+    if is_valid {
         Ok(name)
     } else {
         Err(AddressError::Value("schema", name, RULE))
     }
 }
 
-fn parameters(query: &str) -> impl Iterator<Item = (&str, &str)> {
+fn query_parameters(query: &str) -> impl Iterator<Item = (&str, &str)> {
     let parts = query.split('&').filter(|part| !part.is_empty());
     parts.map(|part| part.split_once('=').unwrap_or((part, "")))
 }
 
-fn decoded(text: &str, what: &'static str) -> Result<String, AddressError> {
+fn percent_decode(text: &str, description: &'static str) -> Result<String, AddressError> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded
         .map(Into::into)
-        .map_err(|_| AddressError::Encoding(what))
+        .map_err(|_| AddressError::Encoding(description))
 }
 
-fn path(text: &str) -> Result<PathBuf, AddressError> {
-    decoded(text, "the file name").map(PathBuf::from)
+fn parse_file_path(text: &str) -> Result<PathBuf, AddressError> {
+    percent_decode(text, "the file name").map(PathBuf::from)
 }
 
-fn pair(
-    one: Option<PathBuf>,
-    other: Option<PathBuf>,
+fn require_both_or_neither(
+    first: Option<PathBuf>,
+    second: Option<PathBuf>,
     name: &'static str,
-    other_name: &'static str,
+    second_name: &'static str,
 ) -> Result<Option<(PathBuf, PathBuf)>, AddressError> {
-    match (one, other) {
-        (Some(one), Some(other)) => Ok(Some((one, other))),
+    match (first, second) {
+        (Some(first), Some(second)) => Ok(Some((first, second))),
         (None, None) => Ok(None),
-        _ => Err(AddressError::Pair(name, other_name)),
+        _ => Err(AddressError::Pair(name, second_name)),
     }
 }
 
 /// Formats an error and its causes on one line.
-pub(crate) fn causes(error: &dyn std::error::Error) -> String {
+pub(crate) fn format_error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
+    let mut source = error.source();
+    while let Some(cause) = source {
         let cause_text = cause.to_string();
         // Some errors already include their cause in their message.
         if !text.contains(&cause_text) {
             text.push_str(": ");
             text.push_str(&cause_text);
         }
-        next = cause.source();
+        source = cause.source();
     }
     text
 }

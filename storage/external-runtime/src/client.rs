@@ -12,17 +12,17 @@ use crate::postgres::Postgres;
 /// Client that executes requests on an external log store. Cloning is cheap. Requires a Tokio
 /// runtime.
 #[derive(Clone)]
-pub struct Client(Engine);
+pub struct Client(Backend);
 
 #[derive(Clone)]
-enum Engine {
+enum Backend {
     Etcd(Etcd),
     Postgres(Postgres),
 }
 
 /// Starting point of a log that is copied from elsewhere.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Origin {
+pub(crate) struct LogOrigin {
     /// All terms of the new log are higher than this.
     pub(crate) term: u64,
     /// Number of the first block.
@@ -40,18 +40,18 @@ impl Client {
     /// Fails if the store is unreachable or its configuration is unsuitable for logs.
     pub async fn connect(address: &Address, timeout: Duration) -> Result<Self, Failure> {
         Ok(Self(match address {
-            Address::Etcd(address) => Engine::Etcd(Etcd::connect(address, timeout).await?),
+            Address::Etcd(address) => Backend::Etcd(Etcd::connect(address, timeout).await?),
             Address::Postgres(address) => {
-                Engine::Postgres(Postgres::connect(address, timeout).await?)
+                Backend::Postgres(Postgres::connect(address, timeout).await?)
             }
         }))
     }
 
     /// Returns a client for one log, whose writes do not wait for those of other logs.
-    pub(crate) fn of_log(&self) -> Self {
+    pub(crate) fn for_single_log(&self) -> Self {
         Self(match &self.0 {
-            Engine::Etcd(etcd) => Engine::Etcd(etcd.clone()),
-            Engine::Postgres(postgres) => Engine::Postgres(postgres.of_log()),
+            Backend::Etcd(etcd) => Backend::Etcd(etcd.clone()),
+            Backend::Postgres(postgres) => Backend::Postgres(postgres.with_own_write_session()),
         })
     }
 
@@ -62,15 +62,15 @@ impl Client {
     ///
     /// Fails if the log cannot be created or has an unsupported format.
     pub async fn open(&self, log: &str) -> Result<(), Failure> {
-        self.open_at(log, Origin::default()).await.map(drop)
+        self.open_at(log, LogOrigin::default()).await.map(drop)
     }
 
     /// Opens a log like `open`, but starts a new log at `origin`. Returns whether the log was
     /// created.
-    pub(crate) async fn open_at(&self, log: &str, origin: Origin) -> Result<bool, Failure> {
+    pub(crate) async fn open_at(&self, log: &str, origin: LogOrigin) -> Result<bool, Failure> {
         match &self.0 {
-            Engine::Etcd(etcd) => etcd.open(log, origin).await,
-            Engine::Postgres(postgres) => postgres.open(log, origin).await,
+            Backend::Etcd(etcd) => etcd.open(log, origin).await,
+            Backend::Postgres(postgres) => postgres.open(log, origin).await,
         }
     }
 
@@ -81,8 +81,8 @@ impl Client {
     /// Fails if the request to the store fails.
     pub async fn has(&self, log: &str) -> Result<bool, Failure> {
         match &self.0 {
-            Engine::Etcd(etcd) => etcd.has(log).await,
-            Engine::Postgres(postgres) => postgres.has(log).await,
+            Backend::Etcd(etcd) => etcd.has_log(log).await,
+            Backend::Postgres(postgres) => postgres.has_log(log).await,
         }
     }
 
@@ -93,8 +93,8 @@ impl Client {
     /// See [`Failure`].
     pub async fn call(&self, log: &str, request: Request) -> Result<Reply, Failure> {
         match &self.0 {
-            Engine::Etcd(etcd) => etcd.call(log, request).await,
-            Engine::Postgres(postgres) => postgres.call(log, request).await,
+            Backend::Etcd(etcd) => etcd.call(log, request).await,
+            Backend::Postgres(postgres) => postgres.call(log, request).await,
         }
     }
 
@@ -102,8 +102,8 @@ impl Client {
     /// none arrive while the store is unreachable.
     pub fn changes(&self, log: &str) -> watch::Receiver<()> {
         match &self.0 {
-            Engine::Etcd(etcd) => etcd.changes(log),
-            Engine::Postgres(postgres) => postgres.changes(log),
+            Backend::Etcd(etcd) => etcd.watch_changes(log),
+            Backend::Postgres(postgres) => postgres.watch_changes(log),
         }
     }
 }

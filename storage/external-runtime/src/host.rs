@@ -99,22 +99,22 @@ pub struct Counts {
 
 /// All logs of one node in one external log store.
 pub struct Host {
-    logs: Vec<Rc<Hosted>>,
+    logs: Vec<Rc<HostedLog>>,
 }
 
 /// One log with its state machine and client.
-struct Hosted {
+struct HostedLog {
     name: String,
     client: Client,
     members: Vec<String>,
     snapshot_bytes_max: u64,
-    inner: RefCell<Inner>,
+    inner: RefCell<HostedState>,
     wake: Notify,
     stopped: Cell<bool>,
-    failed: Box<dyn Fn(String)>,
+    on_failure: Box<dyn Fn(String)>,
 }
 
-struct Inner {
+struct HostedState {
     log: Log,
     /// Steps still to be performed, in order.
     steps: VecDeque<Step>,
@@ -122,7 +122,7 @@ struct Inner {
     /// Whether another thread is loading a snapshot into the state machine. No steps run until it
     /// finishes.
     loading: bool,
-    scribe: EnvelopeWriter,
+    envelope_writer: EnvelopeWriter,
     clock: NodeClock,
     next_ticket: u64,
     /// Deadline and callback of each pending proposal, by ticket.
@@ -132,7 +132,7 @@ struct Inner {
 }
 
 impl Host {
-    /// Opens the logs and starts running them on the current `LocalSet`. `failed` is called with
+    /// Opens the logs and starts running them on the current `LocalSet`. `on_failure` is called with
     /// the reason if the node must stop.
     ///
     /// # Errors
@@ -142,30 +142,30 @@ impl Host {
         client: Client,
         options: Options,
         logs: Vec<LogOptions>,
-        failed: impl Fn(String) + Clone + 'static,
+        on_failure: impl Fn(String) + Clone + 'static,
     ) -> Result<Self, Failure> {
-        let mut hosted = Vec::new();
-        for (nth, log) in (0_u64..).zip(logs) {
+        let mut hosted_logs = Vec::new();
+        for (log_number, log) in (0_u64..).zip(logs) {
             client.open(&log.name).await?;
-            let mut config = Config::new(&log.name, &options.node, options.seed ^ nth << 48);
+            let mut config = Config::new(&log.name, &options.node, options.seed ^ log_number << 48);
             config.lease = options.lease;
             config.poll = options.lease / 12;
-            let rank = before(&log.name, &options.node, &options.members).count();
+            let rank = preceding_nodes(&log.name, &options.node, &options.members).count();
             config.wait_max = TAKEOVER_DELAY_PER_RANK * u32::try_from(rank).unwrap_or(0);
             config.lease_reads = options.lease_reads;
             config.snapshot_log_bytes = options.snapshot_log_bytes;
             config.snapshot_bytes_max = options.snapshot_bytes_max;
-            let replica = Rc::new(Hosted {
+            let replica = Rc::new(HostedLog {
                 name: log.name,
-                client: client.of_log(),
+                client: client.for_single_log(),
                 members: options.members.clone(),
                 snapshot_bytes_max: options.snapshot_bytes_max,
-                inner: RefCell::new(Inner {
-                    log: Log::new(config, now()),
+                inner: RefCell::new(HostedState {
+                    log: Log::new(config, monotonic_now()),
                     steps: VecDeque::new(),
                     loading: false,
                     machine: Applier::new((log.machine)(), log.plain),
-                    scribe: EnvelopeWriter::new(log.plain),
+                    envelope_writer: EnvelopeWriter::new(log.plain),
                     next_ticket: 0,
                     clock: NodeClock::default(),
                     proposals: BTreeMap::new(),
@@ -174,13 +174,13 @@ impl Host {
                 }),
                 wake: Notify::new(),
                 stopped: Cell::new(false),
-                failed: Box::new(failed.clone()),
+                on_failure: Box::new(on_failure.clone()),
             });
             tokio::task::spawn_local(replica.clone().run());
-            tokio::task::spawn_local(replica.clone().watch());
-            hosted.push(replica);
+            tokio::task::spawn_local(replica.clone().watch_store_changes());
+            hosted_logs.push(replica);
         }
-        Ok(Self { logs: hosted })
+        Ok(Self { logs: hosted_logs })
     }
 
     /// Sets the wall clock for the entries of all logs.
@@ -206,34 +206,41 @@ impl Host {
     /// Requests a snapshot of a log, which is taken only if this node owns it. Returns false if the
     /// log does not exist.
     pub fn snapshot(&self, name: &str) -> bool {
-        let found = self.logs.iter().find(|log| log.name == name);
-        if let Some(log) = found {
+        let hosted_log = self.logs.iter().find(|log| log.name == name);
+        if let Some(log) = hosted_log {
             log.inner.borrow_mut().log.take_snapshot();
             log.wake.notify_one();
         }
-        found.is_some()
+        hosted_log.is_some()
     }
 
     /// Gives up a log if this node owns it, and does not take it again for `pause`.
     pub fn rest(&self, name: &str, pause: Duration) {
         if let Some(log) = self.logs.iter().find(|log| log.name == name) {
-            log.inner.borrow_mut().log.rest(pause, now());
+            log.inner
+                .borrow_mut()
+                .log
+                .resign_for(pause, monotonic_now());
             log.wake.notify_one();
         }
     }
 
-    /// Gives up all logs permanently. Waits at most `within` for the resignations to complete.
-    pub async fn stop(&self, within: Duration) {
+    /// Gives up all logs permanently. Waits at most `timeout` for the resignations to complete.
+    pub async fn stop(&self, timeout: Duration) {
         for log in &self.logs {
-            log.inner.borrow_mut().log.retire(now());
+            log.inner.borrow_mut().log.retire(monotonic_now());
             log.wake.notify_one();
         }
-        let gone = async {
-            while !self.logs.iter().all(|log| log.inner.borrow().log.is_free()) {
+        let all_resigned = async {
+            while !self
+                .logs
+                .iter()
+                .all(|log| log.inner.borrow().log.has_no_ownership())
+            {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let _ = tokio::time::timeout(within, gone).await;
+        let _ = tokio::time::timeout(timeout, all_resigned).await;
         for log in &self.logs {
             log.stopped.set(true);
             log.wake.notify_one();
@@ -241,16 +248,16 @@ impl Host {
     }
 }
 
-impl ExternalLog for Hosted {
+impl ExternalLog for HostedLog {
     fn propose(&self, kind: Kind, data: Bytes, done: Proposed) {
         let mut inner = self.inner.borrow_mut();
-        inner.log.advance(now());
-        let proposed = inner.propose(&self.name, kind, data);
-        match proposed {
+        inner.log.advance(monotonic_now());
+        let result = inner.propose(&self.name, kind, data);
+        match result {
             Ok(ticket) => {
                 inner
                     .proposals
-                    .insert(ticket, (now() + PROPOSAL_TIMEOUT, done));
+                    .insert(ticket, (monotonic_now() + PROPOSAL_TIMEOUT, done));
                 self.wake.notify_one();
             }
             Err(error) => {
@@ -266,10 +273,10 @@ impl ExternalLog for Hosted {
             return done(Err(ReadError::NoLeader));
         }
         let mut inner = self.inner.borrow_mut();
-        let ticket = inner.ticket();
+        let ticket = inner.allocate_ticket();
         inner.reads.insert(ticket, done);
-        inner.log.advance(now());
-        inner.log.read(ticket);
+        inner.log.advance(monotonic_now());
+        inner.log.start_read(ticket);
         self.wake.notify_one();
     }
 
@@ -278,7 +285,7 @@ impl ExternalLog for Hosted {
     }
 
     fn leads(&self) -> bool {
-        self.inner.borrow().scribe.epoch().is_some()
+        self.inner.borrow().envelope_writer.epoch().is_some()
     }
 
     fn versions(&self) -> Versions {
@@ -294,25 +301,28 @@ impl ExternalLog for Hosted {
     }
 
     fn hand_over(&self) {
-        self.inner.borrow_mut().log.rest(HAND_OVER_PAUSE, now());
+        self.inner
+            .borrow_mut()
+            .log
+            .resign_for(HAND_OVER_PAUSE, monotonic_now());
         self.wake.notify_one();
     }
 }
 
-impl Inner {
-    fn ticket(&mut self) -> u64 {
+impl HostedState {
+    fn allocate_ticket(&mut self) -> u64 {
         self.next_ticket += 1;
         self.next_ticket
     }
 
     fn propose(&mut self, name: &str, kind: Kind, data: Bytes) -> Result<u64, ProposalError> {
-        let ticket = self.ticket();
+        let ticket = self.allocate_ticket();
         let clocks = self
             .clock
-            .for_entry(&self.machine, self.scribe.epoch().is_some())?;
+            .for_entry(&self.machine, self.envelope_writer.epoch().is_some())?;
         let leader = || self.log.status().owner;
         let (entry, ahead) = self
-            .scribe
+            .envelope_writer
             .write(kind, data, clocks, self.machine.is_dated())
             .map_err(|error| match error {
                 ProposalError::NotLeader { .. } => ProposalError::NotLeader { leader: leader() },
@@ -326,55 +336,59 @@ impl Inner {
                 "this node's wall clock differs from the log time"
             );
         }
-        let proposed = self.log.propose(ticket, entry);
-        proposed.map(|()| ticket).map_err(|refusal| match refusal {
-            Rejection::NotLeader { leader } => ProposalError::NotLeader { leader },
-            Rejection::Busy => ProposalError::Busy,
-            Rejection::NoSpace => ProposalError::DiskFull,
-            Rejection::TooLarge { bytes, limit } => ProposalError::TooLarge { bytes, limit },
-        })
+        let result = self.log.propose(ticket, entry);
+        result
+            .map(|()| ticket)
+            .map_err(|rejection| match rejection {
+                Rejection::NotLeader { leader } => ProposalError::NotLeader { leader },
+                Rejection::Busy => ProposalError::Busy,
+                Rejection::NoSpace => ProposalError::DiskFull,
+                Rejection::TooLarge { bytes, limit } => ProposalError::TooLarge { bytes, limit },
+            })
     }
 }
 
-impl Hosted {
+impl HostedLog {
     fn status(&self) -> LogStatus {
         let inner = self.inner.borrow();
         LogStatus {
             name: self.name.clone(),
             status: inner.log.status(),
-            leading: inner.scribe.epoch().is_some(),
+            leading: inner.envelope_writer.epoch().is_some(),
             time: inner.machine.time(),
             versions: inner.machine.versions(),
             counts: inner.counts,
         }
     }
 
-    async fn watch(self: Rc<Self>) {
+    async fn watch_store_changes(self: Rc<Self>) {
         let mut changes = self.client.changes(&self.name);
         while changes.changed().await.is_ok() && !self.stopped.get() {
-            self.inner.borrow_mut().log.hint(now());
+            self.inner.borrow_mut().log.on_change_hint(monotonic_now());
             self.wake.notify_one();
         }
     }
 
     async fn run(self: Rc<Self>) {
         while !self.stopped.get() {
-            self.inner.borrow_mut().log.advance(now());
-            self.turn();
+            self.inner.borrow_mut().log.advance(monotonic_now());
+            self.process_pending_work();
             let deadline = match &*self.inner.borrow() {
-                Inner { loading: true, .. } => Duration::MAX,
+                HostedState { loading: true, .. } => Duration::MAX,
                 inner => inner.log.next_deadline(),
             };
-            let deadline = deadline.min(self.expire_proposals(now()));
-            let wait = deadline.saturating_sub(now()).min(Duration::from_secs(60));
+            let deadline = deadline.min(self.expire_proposals(monotonic_now()));
+            let delay = deadline
+                .saturating_sub(monotonic_now())
+                .min(Duration::from_secs(60));
             tokio::select! {
                 () = self.wake.notified() => {}
-                () = tokio::time::sleep(wait) => {}
+                () = tokio::time::sleep(delay) => {}
             }
         }
         // The log has stopped, so fail all pending reads and proposals.
         let mut inner = self.inner.borrow_mut();
-        let reads: Vec<Read> = inner.reads.drain().map(|it| it.1).collect();
+        let reads: Vec<Read> = inner.reads.drain().map(|entry| entry.1).collect();
         drop(inner);
         self.expire_proposals(Duration::MAX);
         reads
@@ -399,53 +413,53 @@ impl Hosted {
     }
 
     /// Processes the log's requests and steps until none are left.
-    fn turn(self: &Rc<Self>) {
+    fn process_pending_work(self: &Rc<Self>) {
         loop {
-            let mut done: Vec<Box<dyn FnOnce()>> = Vec::new();
+            let mut callbacks: Vec<Box<dyn FnOnce()>> = Vec::new();
             let mut inner = self.inner.borrow_mut();
             if inner.loading {
                 return;
             }
-            let (requests, steps) = (inner.log.requests(), inner.log.steps());
+            let (requests, steps) = (inner.log.take_requests(), inner.log.take_steps());
             inner.steps.extend(steps);
             if requests.is_empty() && inner.steps.is_empty() {
                 return;
             }
             for (id, request) in requests {
                 inner.counts.requests.0 += 1;
-                tokio::task::spawn_local(self.clone().ask(id, request));
+                tokio::task::spawn_local(self.clone().send_request(id, request));
             }
             while !inner.loading
                 && let Some(step) = inner.steps.pop_front()
             {
-                if let Err(why) = self.step(&mut inner, step, &mut done) {
-                    self.fail(&mut inner, why);
+                if let Err(reason) = self.perform_step(&mut inner, step, &mut callbacks) {
+                    self.fail(&mut inner, reason);
                     break;
                 }
             }
             drop(inner);
             // Run the callbacks after releasing the borrow, because they may submit new requests.
-            done.into_iter().for_each(|done| done());
+            callbacks.into_iter().for_each(|callbacks| callbacks());
             if self.stopped.get() {
                 return;
             }
         }
     }
 
-    fn fail(&self, inner: &mut Inner, why: String) {
+    fn fail(&self, inner: &mut HostedState, reason: String) {
         tracing::error!(
             log = self.name,
-            why,
+            reason,
             "external log stopped after an unrecoverable error"
         );
         self.stopped.set(true);
-        (self.failed)(format!("log {}: {why}", self.name));
-        inner.machine.event(&Event::Failed { why });
+        (self.on_failure)(format!("log {}: {reason}", self.name));
+        inner.machine.event(&Event::Failed { why: reason });
         self.wake.notify_one();
     }
 
-    async fn ask(self: Rc<Self>, id: u64, request: Request) {
-        let appends = matches!(request, Request::Append { .. });
+    async fn send_request(self: Rc<Self>, id: u64, request: Request) {
+        let is_append = matches!(request, Request::Append { .. });
         let reply = self.client.call(&self.name, request).await;
         {
             let mut inner = self.inner.borrow_mut();
@@ -454,20 +468,20 @@ impl Hosted {
                     inner.counts.requests.1 += 1;
                     tracing::debug!(log = self.name, %failure, "request to the external log store failed");
                 }
-                Ok(Reply::Done) if appends => inner.counts.appended += 1,
+                Ok(Reply::Done) if is_append => inner.counts.appended += 1,
                 Ok(_) => {}
             }
-            inner.log.reply(id, reply, now());
+            inner.log.reply(id, reply, monotonic_now());
         }
-        self.turn();
+        self.process_pending_work();
         self.wake.notify_one();
     }
 
-    fn step(
+    fn perform_step(
         self: &Rc<Self>,
-        inner: &mut Inner,
+        inner: &mut HostedState,
         step: Step,
-        done: &mut Vec<Box<dyn FnOnce()>>,
+        callbacks: &mut Vec<Box<dyn FnOnce()>>,
     ) -> Result<(), String> {
         match step {
             Step::Apply { block, tickets } => {
@@ -485,22 +499,27 @@ impl Hosted {
                 applied.1 += entries.len() as u64;
                 applied.2 += bytes as u64;
                 inner.counts.largest = inner.counts.largest.max(bytes as u64);
-                let ended = inner.machine.apply(&entries);
-                let ended = ended.map_err(|error| error.to_string())?;
-                for ((ticket, index), ended) in tickets.into_iter().zip(block.first..).zip(ended) {
-                    if let Some((_, proposed)) = inner.proposals.remove(&ticket) {
-                        let result = ended.map(|answer| Committed { index, answer });
-                        done.push(Box::new(move || proposed(result)));
+                let outcomes = inner.machine.apply(&entries);
+                let outcomes = outcomes.map_err(|error| error.to_string())?;
+                for ((ticket, index), outcomes) in
+                    tickets.into_iter().zip(block.first..).zip(outcomes)
+                {
+                    if let Some((_, callback)) = inner.proposals.remove(&ticket) {
+                        let result = outcomes.map(|response| Committed {
+                            index,
+                            answer: response,
+                        });
+                        callbacks.push(Box::new(move || callback(result)));
                     }
                 }
             }
             Step::Restore { snapshot, pieces } => {
                 inner.loading = true;
                 let machine = inner.machine.lend();
-                tokio::task::spawn_local(self.clone().load(machine, snapshot, pieces));
+                tokio::task::spawn_local(self.clone().load_snapshot(machine, snapshot, pieces));
             }
             Step::Ended { ticket, outcome } => {
-                if let Some((_, proposed)) = inner.proposals.remove(&ticket) {
+                if let Some((_, callback)) = inner.proposals.remove(&ticket) {
                     let error = match outcome {
                         Outcome::NotCarriedOut => ProposalError::NotLeader {
                             leader: inner.log.status().owner,
@@ -508,7 +527,7 @@ impl Hosted {
                         Outcome::NoSpace => ProposalError::DiskFull,
                         Outcome::Unknown => ProposalError::Unknown,
                     };
-                    done.push(Box::new(move || proposed(Err(error))));
+                    callbacks.push(Box::new(move || callback(Err(error))));
                 }
             }
             Step::Read { ticket, confirmed } => {
@@ -520,20 +539,25 @@ impl Hosted {
                     };
                     // The callback runs at the end of this round of steps, before any other task
                     // can change the state.
-                    done.push(Box::new(move || read(result)));
+                    callbacks.push(Box::new(move || read(result)));
                 }
             }
-            Step::Leadership(leadership) => self.leadership(inner, leadership),
-            Step::Snapshot(position) => self.freeze(inner, position),
+            Step::Leadership(leadership) => self.handle_leadership_change(inner, leadership),
+            Step::Snapshot(position) => self.start_snapshot(inner, position),
             Step::Failed(error) => return Err(error.to_string()),
         }
         Ok(())
     }
 
     /// Loads a snapshot on a blocking thread, so that this thread stays responsive.
-    async fn load(self: Rc<Self>, mut machine: Lent, snapshot: Snapshot, pieces: Vec<Bytes>) {
+    async fn load_snapshot(
+        self: Rc<Self>,
+        mut machine: Lent,
+        snapshot: Snapshot,
+        pieces: Vec<Bytes>,
+    ) {
         let load = move || {
-            let loaded = machine.restore(&mut Pieces(pieces.into()));
+            let loaded = machine.restore(&mut ChunkReader(pieces.into()));
             (machine, loaded)
         };
         let loaded = tokio::task::spawn_blocking(load).await;
@@ -545,8 +569,8 @@ impl Hosted {
                 loaded
             });
         if let Err(error) = loaded {
-            let why = format!("cannot load snapshot {:016x}: {error}", snapshot.id);
-            return self.fail(&mut inner, why);
+            let reason = format!("cannot load snapshot {:016x}: {error}", snapshot.id);
+            return self.fail(&mut inner, reason);
         }
         let index = snapshot.position.index;
         inner.loading = false;
@@ -556,17 +580,17 @@ impl Hosted {
         self.wake.notify_one();
     }
 
-    fn leadership(&self, inner: &mut Inner, leadership: Leadership) {
+    fn handle_leadership_change(&self, inner: &mut HostedState, leadership: Leadership) {
         tracing::info!(log = self.name, ?leadership, "leadership changed");
         let event = match leadership {
             Leadership::Start { epoch } => {
                 let time = inner.machine.time();
-                inner.scribe.begin(epoch, time, clock::now().0);
+                inner.envelope_writer.begin(epoch, time, clock::now().0);
                 inner.counts.leaderships += 1;
                 Event::StartLeading { epoch }
             }
             Leadership::Stop { epoch } => {
-                inner.scribe.end();
+                inner.envelope_writer.end();
                 Event::StopLeading { epoch }
             }
             Leadership::Following { leader, epoch } => Event::Following { leader, epoch },
@@ -575,13 +599,13 @@ impl Hosted {
         inner.machine.event(&event);
     }
 
-    fn freeze(self: &Rc<Self>, inner: &mut Inner, position: Position) {
+    fn start_snapshot(self: &Rc<Self>, inner: &mut HostedState, position: Position) {
         inner.counts.snapshots.0 += 1;
         let writer = inner.machine.snapshot();
-        let mut pieces = PieceWriter {
-            pieces: Vec::new(),
-            last: BytesMut::new(),
-            left: self.snapshot_bytes_max,
+        let mut pieces = ChunkWriter {
+            chunks: Vec::new(),
+            current_chunk: BytesMut::new(),
+            bytes_left: self.snapshot_bytes_max,
         };
         let written = tokio::task::spawn_blocking(move || {
             let written = writer(&mut pieces);
@@ -593,8 +617,8 @@ impl Hosted {
                 Ok(written) => written.map_err(|error| error.to_string()),
                 Err(error) => Err(error.to_string()),
             };
-            if let Err(why) = &pieces {
-                tracing::error!(log = hosted.name, why, "failed to write a snapshot");
+            if let Err(reason) = &pieces {
+                tracing::error!(log = hosted.name, reason, "failed to write a snapshot");
             }
             hosted
                 .inner
@@ -608,7 +632,7 @@ impl Hosted {
 
 /// Returns the nodes that precede `node` in a log's takeover order. Rendezvous hashing spreads the
 /// logs across nodes.
-pub(crate) fn before<'a>(
+pub(crate) fn preceding_nodes<'a>(
     log: &str,
     node: &str,
     members: &'a [String],
@@ -622,39 +646,45 @@ pub(crate) fn before<'a>(
         });
         (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
     };
-    let own = weight(node);
-    members.iter().filter(move |member| weight(member) > own)
+    let own_weight = weight(node);
+    members
+        .iter()
+        .filter(move |member| weight(member) > own_weight)
 }
 
 /// Writer that splits a snapshot into chunks.
-struct PieceWriter {
-    pieces: Vec<Bytes>,
-    last: BytesMut,
-    left: u64,
+struct ChunkWriter {
+    chunks: Vec<Bytes>,
+    current_chunk: BytesMut,
+    bytes_left: u64,
 }
 
-impl PieceWriter {
+impl ChunkWriter {
     fn finish(mut self) -> Vec<Bytes> {
-        if !self.last.is_empty() {
-            self.pieces.push(self.last.freeze());
+        if !self.current_chunk.is_empty() {
+            self.chunks.push(self.current_chunk.freeze());
         }
-        self.pieces
+        self.chunks
     }
 }
 
-impl Write for PieceWriter {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let room = VALUE_BYTES_MAX - self.last.len();
-        let taken = &bytes[..bytes.len().min(room)];
-        self.left = self.left.checked_sub(taken.len() as u64).ok_or_else(|| {
-            let what = "the state exceeds the maximum snapshot size (engine.snapshot_bytes_max)";
-            io::Error::new(io::ErrorKind::FileTooLarge, what)
-        })?;
-        self.last.extend_from_slice(taken);
-        if self.last.len() == VALUE_BYTES_MAX {
-            self.pieces.push(self.last.split().freeze());
+        let free_bytes = VALUE_BYTES_MAX - self.current_chunk.len();
+        let accepted = &bytes[..bytes.len().min(free_bytes)];
+        self.bytes_left = self
+            .bytes_left
+            .checked_sub(accepted.len() as u64)
+            .ok_or_else(|| {
+                let message =
+                    "the state exceeds the maximum snapshot size (engine.snapshot_bytes_max)";
+                io::Error::new(io::ErrorKind::FileTooLarge, message)
+            })?;
+        self.current_chunk.extend_from_slice(accepted);
+        if self.current_chunk.len() == VALUE_BYTES_MAX {
+            self.chunks.push(self.current_chunk.split().freeze());
         }
-        Ok(taken.len())
+        Ok(accepted.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -663,16 +693,16 @@ impl Write for PieceWriter {
 }
 
 /// Reader over a sequence of snapshot chunks.
-struct Pieces(VecDeque<Bytes>);
+struct ChunkReader(VecDeque<Bytes>);
 
-impl io::Read for Pieces {
+impl io::Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while let Some(piece) = self.0.front_mut() {
-            if !piece.has_remaining() {
+        while let Some(chunk) = self.0.front_mut() {
+            if !chunk.has_remaining() {
                 self.0.pop_front();
                 continue;
             }
-            return piece.reader().read(buffer);
+            return chunk.reader().read(buffer);
         }
         Ok(0)
     }
@@ -680,6 +710,6 @@ impl io::Read for Pieces {
 
 /// Returns the time of `CLOCK_BOOTTIME`, which includes suspension, so that leases expire while the
 /// host is suspended.
-fn now() -> Duration {
+fn monotonic_now() -> Duration {
     Duration::from_micros(clock::now().0)
 }

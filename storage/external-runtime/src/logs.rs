@@ -11,14 +11,14 @@ use crate::address::Address;
 use crate::client::Client;
 use crate::host::{Host, LogOptions, LogStatus, Options};
 
-type Task = Box<dyn FnOnce(&Rc<Host>) + Send>;
+type HostTask = Box<dyn FnOnce(&Rc<Host>) + Send>;
 
 /// Thread-safe handle to a node's external logs.
 #[derive(Clone)]
 pub struct Logs {
     /// Address of the store, without passwords.
     pub engine: String,
-    tasks: mpsc::UnboundedSender<Task>,
+    tasks: mpsc::UnboundedSender<HostTask>,
 }
 
 impl Logs {
@@ -39,11 +39,11 @@ impl Logs {
     ) -> Result<Self, Failure> {
         let engine = address.to_string();
         tracing::info!(engine, "using an external log store");
-        let (tasks, mut todo) = mpsc::unbounded_channel::<Task>();
-        let (tell, told) = oneshot::channel();
+        let (tasks, mut task_receiver) = mpsc::unbounded_channel::<HostTask>();
+        let (sender, receiver) = oneshot::channel();
         node.run(move |node| {
             // Use weak references so that this task does not keep the node alive.
-            let (node, failing) = (Rc::downgrade(node), Rc::downgrade(node));
+            let (node, node_to_fail) = (Rc::downgrade(node), Rc::downgrade(node));
             tokio::task::spawn_local(async move {
                 let logs = groups.into_iter().map(|group| LogOptions {
                     name: group.name,
@@ -52,9 +52,9 @@ impl Logs {
                 });
                 let started = async {
                     let client = Client::connect(&address, timeout).await?;
-                    let failed = move |why| {
-                        if let Some(node) = failing.upgrade() {
-                            node.fail(why);
+                    let failed = move |reason| {
+                        if let Some(node) = node_to_fail.upgrade() {
+                            node.fail(reason);
                         }
                     };
                     Host::start(client, options, logs.collect(), failed).await
@@ -62,7 +62,7 @@ impl Logs {
                 let host = match started.await {
                     Ok(host) => Rc::new(host),
                     Err(failure) => {
-                        let _ = tell.send(Err(failure));
+                        let _ = sender.send(Err(failure));
                         return;
                     }
                 };
@@ -70,74 +70,74 @@ impl Logs {
                     host.set_clock(node.clock());
                     host.logs().for_each(|(name, log)| node.host(name, log));
                 }
-                let _ = tell.send(Ok(()));
-                while let Some(task) = todo.recv().await {
+                let _ = sender.send(Ok(()));
+                while let Some(task) = task_receiver.recv().await {
                     task(&host);
                 }
             });
         });
-        let started = told.await;
+        let started = receiver.await;
         started.unwrap_or_else(|_| Err(Failure::Unknown("the node has stopped".into())))?;
         Ok(Self { engine, tasks })
     }
 
     /// Returns the status of each log, or `None` if the node has stopped.
     pub async fn status(&self) -> Option<Vec<LogStatus>> {
-        let (tell, told) = oneshot::channel();
-        self.run(move |host| drop(tell.send(host.status())));
-        told.await.ok()
+        let (sender, receiver) = oneshot::channel();
+        self.run_on_host(move |host| drop(sender.send(host.status())));
+        receiver.await.ok()
     }
 
     /// Waits until this node has caught up with all logs, so that no client is served from an empty
     /// state.
     pub async fn until_read(&self) {
-        while !self.read().await {
+        while !self.is_caught_up().await {
             tracing::info!("waiting to catch up with the external logs");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 
-    async fn read(&self) -> bool {
-        let (tell, mut told) = mpsc::unbounded_channel();
-        self.run(move |host| {
+    async fn is_caught_up(&self) -> bool {
+        let (sender, mut receiver) = mpsc::unbounded_channel();
+        self.run_on_host(move |host| {
             for (_, log) in host.logs() {
-                let tell = tell.clone();
+                let sender = sender.clone();
                 log.read(Box::new(move |result| {
-                    let _ = tell.send(result.is_ok());
+                    let _ = sender.send(result.is_ok());
                 }));
             }
         });
-        let mut all = true;
-        while let Some(one) = told.recv().await {
-            all &= one;
+        let mut all_confirmed = true;
+        while let Some(is_confirmed) = receiver.recv().await {
+            all_confirmed &= is_confirmed;
         }
-        all
+        all_confirmed
     }
 
     /// Requests a snapshot of a log, which is taken only if this node owns it. Returns whether the
     /// log exists.
     pub async fn snapshot(&self, name: String) -> bool {
-        let (tell, told) = oneshot::channel();
-        self.run(move |host| {
-            let _ = tell.send(host.snapshot(&name));
+        let (sender, receiver) = oneshot::channel();
+        self.run_on_host(move |host| {
+            let _ = sender.send(host.snapshot(&name));
         });
-        told.await.unwrap_or(false)
+        receiver.await.unwrap_or(false)
     }
 
-    /// Gives up all logs so that other nodes can take over. Waits at most `within`.
-    pub async fn stop(&self, within: Duration) {
-        let (tell, told) = oneshot::channel();
-        self.run(move |host| {
+    /// Gives up all logs so that other nodes can take over. Waits at most `timeout`.
+    pub async fn stop(&self, timeout: Duration) {
+        let (sender, receiver) = oneshot::channel();
+        self.run_on_host(move |host| {
             let host = host.clone();
             tokio::task::spawn_local(async move {
-                host.stop(within).await;
-                let _ = tell.send(());
+                host.stop(timeout).await;
+                let _ = sender.send(());
             });
         });
-        let _ = told.await;
+        let _ = receiver.await;
     }
 
-    pub(crate) fn run(&self, task: impl FnOnce(&Rc<Host>) + Send + 'static) {
+    pub(crate) fn run_on_host(&self, task: impl FnOnce(&Rc<Host>) + Send + 'static) {
         // The node's thread exits only when the process shuts down.
         let _ = self.tasks.send(Box::new(task));
     }

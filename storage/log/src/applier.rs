@@ -14,11 +14,11 @@ use crate::wall::{WallClock, WallTime, WallTimeline};
 use crate::{Command, Event, ProposalError, SnapshotWriter, StateMachine};
 
 /// Magic number of a snapshot of a log with envelopes.
-const SNAPSHOT: u64 = u64::from_be_bytes(*b"DiwanLg2");
+const MAGIC_VERSIONED: u64 = u64::from_be_bytes(*b"DiwanLg2");
 /// Magic number of a snapshot of a log whose entries carry a wall time.
-const DATED: u64 = u64::from_be_bytes(*b"DiwanLg3");
+const MAGIC_DATED: u64 = u64::from_be_bytes(*b"DiwanLg3");
 /// Magic number of a snapshot written before logs had command versions.
-const UNVERSIONED: u64 = u64::from_be_bytes(*b"DiwanLg1");
+const MAGIC_UNVERSIONED: u64 = u64::from_be_bytes(*b"DiwanLg1");
 
 /// A committed entry that contains a command.
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +74,7 @@ pub type Ended = Result<Bytes, ProposalError>;
 pub struct Applier {
     machine: Box<dyn StateMachine>,
     /// State derived from envelopes. `None` for a plain log.
-    stamped: Option<Stamped>,
+    envelope_state: Option<EnvelopeState>,
 }
 
 /// A state machine that is temporarily detached from its log, with the events that it has missed.
@@ -93,7 +93,7 @@ pub struct Versions {
 }
 
 #[derive(Clone)]
-struct Stamped {
+struct EnvelopeState {
     version: u32,
     time: LogTime,
     /// `None` until the first entry with a wall time.
@@ -103,12 +103,12 @@ struct Stamped {
 
 /// Commands that are passed to the state machine in one batch.
 #[derive(Default)]
-struct Run {
+struct CommandBatch {
     /// Index, epoch, log time and data of each command.
     commands: Vec<(u64, u64, LogTime, Bytes)>,
     wall_times: Vec<Option<WallTime>>,
     /// Position in the input batch and session of each command.
-    places: Vec<(usize, Option<Once>)>,
+    positions: Vec<(usize, Option<Once>)>,
 }
 
 impl Applier {
@@ -116,7 +116,7 @@ impl Applier {
     pub fn new(machine: Box<dyn StateMachine>, plain: bool) -> Self {
         Self {
             machine,
-            stamped: (!plain).then(|| Stamped {
+            envelope_state: (!plain).then(|| EnvelopeState {
                 version: 1,
                 time: LogTime(0),
                 timeline: None,
@@ -127,30 +127,36 @@ impl Applier {
 
     /// Returns the command versions. A plain log always has version 1.
     pub fn versions(&self) -> Versions {
-        let (log, program) = match &self.stamped {
-            Some(stamped) => (stamped.version, self.machine.version()),
+        let (log, supported_version) = match &self.envelope_state {
+            Some(envelope_state) => (envelope_state.version, self.machine.version()),
             None => (1, 1),
         };
-        Versions { log, program }
+        Versions {
+            log,
+            program: supported_version,
+        }
     }
 
     /// Raises the command version to `log`. A lower value has no effect.
-    fn raise(&mut self, log: u32) -> Result<(), ApplyError> {
-        let program = self.machine.version();
-        if log > program {
-            return Err(ApplyError::Version { log, program });
+    fn raise_version(&mut self, log: u32) -> Result<(), ApplyError> {
+        let supported_version = self.machine.version();
+        if log > supported_version {
+            return Err(ApplyError::Version {
+                log,
+                program: supported_version,
+            });
         }
-        if let Some(stamped) = &mut self.stamped {
-            stamped.version = stamped.version.max(log);
+        if let Some(envelope_state) = &mut self.envelope_state {
+            envelope_state.version = envelope_state.version.max(log);
         }
         Ok(())
     }
 
     /// Returns the log time of the last applied entry.
     pub fn time(&self) -> LogTime {
-        self.stamped
+        self.envelope_state
             .as_ref()
-            .map_or(LogTime(0), |stamped| stamped.time)
+            .map_or(LogTime(0), |envelope_state| envelope_state.time)
     }
 
     /// Returns whether the state machine needs wall times, now or from a later log version on.
@@ -160,15 +166,19 @@ impl Applier {
 
     /// Returns whether new entries must carry a wall time.
     pub fn is_dated(&self) -> bool {
-        let since = self.machine.wall_time_version();
-        since.is_some_and(|since| self.versions().log >= since)
+        let first_dated_version = self.machine.wall_time_version();
+        first_dated_version
+            .is_some_and(|first_dated_version| self.versions().log >= first_dated_version)
     }
 
     /// See [`WallTimeline::future_ms`].
     pub fn future_ms(&self, wall_ms: u64) -> Option<u64> {
-        let stamped = self.stamped.as_ref().filter(|_| self.uses_wall_time())?;
-        let timeline = stamped.timeline.unwrap_or_default();
-        timeline.future_ms(stamped.time, wall_ms)
+        let envelope_state = self
+            .envelope_state
+            .as_ref()
+            .filter(|_| self.uses_wall_time())?;
+        let timeline = envelope_state.timeline.unwrap_or_default();
+        timeline.future_ms(envelope_state.time, wall_ms)
     }
 
     /// See [`StateMachine::set_wall_clock`].
@@ -178,9 +188,9 @@ impl Applier {
 
     /// Returns the number of open sessions.
     pub fn sessions(&self) -> usize {
-        self.stamped
+        self.envelope_state
             .as_ref()
-            .map_or(0, |stamped| stamped.sessions.len())
+            .map_or(0, |envelope_state| envelope_state.sessions.len())
     }
 
     /// Applies a batch of committed entries and returns one result per entry, in order.
@@ -189,14 +199,19 @@ impl Applier {
     ///
     /// After any error, the replica must stop.
     pub fn apply(&mut self, entries: &[Entry<'_>]) -> Result<Vec<Ended>, ApplyError> {
-        let mut ended = Vec::new();
+        let mut results = Vec::new();
         // Reserve one result per entry. They are filled in out of order.
-        ended.resize(entries.len(), Ok(Bytes::new()));
-        let mut run = Run::default();
-        for (place, entry) in entries.iter().enumerate() {
+        results.resize(entries.len(), Ok(Bytes::new()));
+        let mut batch = CommandBatch::default();
+        for (position, entry) in entries.iter().enumerate() {
             let Entry { index, epoch, data } = *entry;
-            let Some(stamped) = &mut self.stamped else {
-                run.push(place, None, None, (index, epoch, LogTime(0), data.clone()));
+            let Some(envelope_state) = &mut self.envelope_state else {
+                batch.push(
+                    position,
+                    None,
+                    None,
+                    (index, epoch, LogTime(0), data.clone()),
+                );
                 continue;
             };
             if data.is_empty() {
@@ -206,54 +221,65 @@ impl Applier {
             }
             let envelope =
                 Envelope::read(data).map_err(|error| ApplyError::Envelope { index, error })?;
-            stamped.time = stamped.time.max(envelope.time);
-            let command = (index, epoch, stamped.time, envelope.data);
+            envelope_state.time = envelope_state.time.max(envelope.time);
+            let command = (index, epoch, envelope_state.time, envelope.data);
             let wall = envelope.wall_ms.map(|leader_ms| {
-                let timeline = stamped.timeline.get_or_insert_default();
-                timeline.advance(stamped.time, leader_ms, envelope.kind == Kind::RepairClock)
+                let timeline = envelope_state.timeline.get_or_insert_default();
+                timeline.advance(
+                    envelope_state.time,
+                    leader_ms,
+                    envelope.kind == Kind::RepairClock,
+                )
             });
             match envelope.kind {
-                Kind::Command | Kind::RepairClock => run.push(place, None, wall, command),
-                Kind::Open => stamped.sessions.open(index),
-                Kind::Close(session) => stamped.sessions.close(session),
+                Kind::Command | Kind::RepairClock => batch.push(position, None, wall, command),
+                Kind::Open => envelope_state.sessions.open(index),
+                Kind::Close(session) => envelope_state.sessions.close(session),
                 Kind::Version(version) => {
                     // Earlier commands must be applied with the previous version.
-                    self.carry_out(&mut run, &mut ended)?;
-                    self.raise(version)?;
+                    self.apply_command_batch(&mut batch, &mut results)?;
+                    self.raise_version(version)?;
                 }
-                Kind::Once(once) => match stamped.sessions.begin(&once, index) {
-                    Ok(CommandStatus::Fresh) => run.push(place, Some(once), wall, command),
-                    Ok(CommandStatus::Answered(answer)) => ended[place] = Ok(answer),
+                Kind::Once(once) => match envelope_state.sessions.begin_command(&once, index) {
+                    Ok(CommandStatus::Fresh) => batch.push(position, Some(once), wall, command),
+                    Ok(CommandStatus::Answered(response)) => results[position] = Ok(response),
                     Ok(CommandStatus::Pending) => {
-                        self.carry_out(&mut run, &mut ended)?;
-                        ended[place] = self.answered(&once, index);
+                        self.apply_command_batch(&mut batch, &mut results)?;
+                        results[position] = self.stored_response(&once, index);
                     }
-                    Err(error) => ended[place] = Err(error),
+                    Err(error) => results[position] = Err(error),
                 },
             }
         }
-        self.carry_out(&mut run, &mut ended)?;
-        Ok(ended)
+        self.apply_command_batch(&mut batch, &mut results)?;
+        Ok(results)
     }
 
     /// Returns the stored response of a duplicate command whose first attempt was in the same
     /// batch.
-    fn answered(&mut self, once: &Once, index: u64) -> Ended {
-        let sessions = self.stamped.as_mut().map(|stamped| &mut stamped.sessions);
-        match sessions.map(|sessions| sessions.begin(once, index)) {
-            Some(Ok(CommandStatus::Answered(answer))) => Ok(answer),
+    fn stored_response(&mut self, once: &Once, index: u64) -> Ended {
+        let sessions = self
+            .envelope_state
+            .as_mut()
+            .map(|envelope_state| &mut envelope_state.sessions);
+        match sessions.map(|sessions| sessions.begin_command(once, index)) {
+            Some(Ok(CommandStatus::Answered(response))) => Ok(response),
             Some(Err(error)) => Err(error),
             // A command in between caused the session to be evicted.
             _ => Err(ProposalError::NoSession(once.session)),
         }
     }
 
-    fn carry_out(&mut self, run: &mut Run, ended: &mut [Ended]) -> Result<(), ApplyError> {
-        let Run {
+    fn apply_command_batch(
+        &mut self,
+        batch: &mut CommandBatch,
+        results: &mut [Ended],
+    ) -> Result<(), ApplyError> {
+        let CommandBatch {
             commands,
             wall_times,
-            places,
-        } = std::mem::take(run);
+            positions,
+        } = std::mem::take(batch);
         let Some(index) = commands.last().map(|command| command.0) else {
             return Ok(());
         };
@@ -268,41 +294,43 @@ impl Applier {
                 data,
             })
             .collect();
-        let mut answers = Vec::with_capacity(commands.len());
+        let mut responses = Vec::with_capacity(commands.len());
         self.machine
-            .apply_dated(&commands, &wall_times, &mut answers);
-        if answers.len() != commands.len() {
+            .apply_dated(&commands, &wall_times, &mut responses);
+        if responses.len() != commands.len() {
             return Err(ApplyError::Answers {
                 index,
                 commands: commands.len(),
-                answers: answers.len(),
+                answers: responses.len(),
             });
         }
-        for ((place, once), answer) in places.into_iter().zip(answers) {
-            if let (Some(once), Some(stamped)) = (once, &mut self.stamped) {
-                stamped.sessions.end(&once, &answer);
+        for ((position, once), response) in positions.into_iter().zip(responses) {
+            if let (Some(once), Some(envelope_state)) = (once, &mut self.envelope_state) {
+                envelope_state.sessions.record_response(&once, &response);
             }
-            ended[place] = Ok(answer);
+            results[position] = Ok(response);
         }
         Ok(())
     }
 
     /// Captures the current state and returns a function that serializes it.
     pub fn snapshot(&mut self) -> SnapshotWriter {
-        let stamped = self.stamped.clone();
-        let machine = self.machine.snapshot();
+        let envelope_state = self.envelope_state.clone();
+        let write_machine = self.machine.snapshot();
         Box::new(move |out: &mut dyn Write| {
-            if let Some(stamped) = stamped {
-                let format = stamped.timeline.map_or(SNAPSHOT, |_| DATED);
+            if let Some(envelope_state) = envelope_state {
+                let format = envelope_state
+                    .timeline
+                    .map_or(MAGIC_VERSIONED, |_| MAGIC_DATED);
                 out.write_all(&format.to_be_bytes())?;
-                out.write_all(&stamped.version.to_be_bytes())?;
-                out.write_all(&stamped.time.0.to_be_bytes())?;
-                if let Some(timeline) = stamped.timeline {
+                out.write_all(&envelope_state.version.to_be_bytes())?;
+                out.write_all(&envelope_state.time.0.to_be_bytes())?;
+                if let Some(timeline) = envelope_state.timeline {
                     timeline.write(out)?;
                 }
-                stamped.sessions.write(out)?;
+                envelope_state.sessions.write(out)?;
             }
-            machine(out)
+            write_machine(out)
         })
     }
 
@@ -335,23 +363,23 @@ impl Applier {
     /// [`io::ErrorKind::Unsupported`] if its command version is too new. After an error, the state
     /// may be partially replaced.
     pub fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
-        if let Some(stamped) = &mut self.stamped {
+        if let Some(envelope_state) = &mut self.envelope_state {
             let format = read_u64(snapshot)?;
             let version = match format {
-                SNAPSHOT | DATED => read_u32(snapshot)?,
-                UNVERSIONED => 1,
+                MAGIC_VERSIONED | MAGIC_DATED => read_u32(snapshot)?,
+                MAGIC_UNVERSIONED => 1,
                 _ => {
-                    let what = "the snapshot has no log time or sessions; it appears to belong to a plain log";
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+                    let message = "the snapshot has no log time or sessions; it appears to belong to a plain log";
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, message));
                 }
             };
-            stamped.time = LogTime(read_u64(snapshot)?);
-            stamped.timeline = (format == DATED)
+            envelope_state.time = LogTime(read_u64(snapshot)?);
+            envelope_state.timeline = (format == MAGIC_DATED)
                 .then(|| WallTimeline::read(snapshot))
                 .transpose()?;
-            stamped.sessions = Sessions::read(snapshot)?;
+            envelope_state.sessions = Sessions::read(snapshot)?;
             let too_new = |error| io::Error::new(io::ErrorKind::Unsupported, error);
-            self.raise(version).map_err(too_new)?;
+            self.raise_version(version).map_err(too_new)?;
         }
         self.machine.restore(snapshot)
     }
@@ -359,16 +387,16 @@ impl Applier {
     /// Detaches the state machine so that another thread can restore a snapshot. The caller must
     /// not apply entries or take a snapshot until it is returned.
     pub fn lend(&mut self) -> Lent {
-        let (tell, missed) = mpsc::channel();
-        let stand_in = Placeholder {
+        let (missed_sender, missed) = mpsc::channel();
+        let placeholder = Placeholder {
             version: self.machine.version(),
-            missed: tell,
+            missed_events: missed_sender,
         };
-        let stand_in = Self {
-            machine: Box::new(stand_in),
-            stamped: self.stamped.clone(),
+        let placeholder = Self {
+            machine: Box::new(placeholder),
+            envelope_state: self.envelope_state.clone(),
         };
-        let applier = std::mem::replace(self, stand_in);
+        let applier = std::mem::replace(self, placeholder);
         Lent { applier, missed }
     }
 
@@ -395,15 +423,15 @@ impl Lent {
     }
 }
 
-impl Run {
+impl CommandBatch {
     fn push(
         &mut self,
-        place: usize,
+        position: usize,
         once: Option<Once>,
         wall: Option<WallTime>,
         command: (u64, u64, LogTime, Bytes),
     ) {
-        self.places.push((place, once));
+        self.positions.push((position, once));
         self.wall_times.push(wall);
         self.commands.push(command);
     }

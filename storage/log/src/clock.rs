@@ -18,7 +18,7 @@ pub struct LeaderClock {
     /// Last timestamp and the monotonic time at which it was assigned.
     last: Option<(LogTime, u64)>,
     /// Unused correction budget, in hundredths of a microsecond.
-    carry: u64,
+    correction_budget: u64,
 }
 
 /// A timestamp and its difference from the wall clock.
@@ -36,7 +36,7 @@ impl LeaderClock {
     pub fn begin(applied: LogTime, monotonic: u64) -> Self {
         Self {
             last: (applied.0 != 0).then_some((applied, monotonic)),
-            carry: 0,
+            correction_budget: 0,
         }
     }
 
@@ -45,13 +45,13 @@ impl LeaderClock {
     pub fn stamp(&mut self, monotonic: u64, wall: u64) -> Stamp {
         let time = match self.last {
             None => wall.max(1),
-            Some((LogTime(last), at)) => {
-                let elapsed = monotonic.saturating_sub(at);
-                self.carry += elapsed;
-                let most = self.carry / 100;
+            Some((LogTime(last), stamped_at)) => {
+                let elapsed = monotonic.saturating_sub(stamped_at);
+                self.correction_budget += elapsed;
+                let correction_max = self.correction_budget / 100;
                 let expected = last.saturating_add(elapsed);
-                let correction = wall.abs_diff(expected).min(most);
-                self.carry %= 100;
+                let correction = wall.abs_diff(expected).min(correction_max);
+                self.correction_budget %= 100;
                 if wall > expected {
                     expected.saturating_add(correction)
                 } else {
@@ -77,7 +77,7 @@ mod tests {
     const NOON: u64 = 1_700_000_000_000_000;
 
     #[test]
-    fn the_first_stamp_of_a_log_is_the_wall_clocks_and_later_ones_follow_it() {
+    fn log_time_starts_at_the_wall_clock_and_follows_it() {
         let mut clock = LeaderClock::begin(LogTime(0), 5);
         assert_eq!(clock.stamp(10, NOON).time, LogTime(NOON));
         let stamp = clock.stamp(1_010, NOON + 1_000);
@@ -85,19 +85,19 @@ mod tests {
     }
 
     #[test]
-    fn a_wall_clock_that_jumps_is_followed_by_one_percent_and_reported() {
-        for (jump, says) in [(HOUR as i64, 101), (-(HOUR as i64), 99)] {
+    fn wall_clock_jump_is_corrected_by_one_percent_and_reported() {
+        for (jump, advance_us) in [(HOUR as i64, 101), (-(HOUR as i64), 99)] {
             let mut clock = LeaderClock::begin(LogTime(0), 0);
             clock.stamp(0, NOON);
             let wall = (NOON as i64 + 100 + jump) as u64;
             let stamp = clock.stamp(100, wall);
-            assert_eq!(stamp.time, LogTime(NOON + says));
-            assert_eq!(stamp.ahead, jump + 100 - says as i64);
+            assert_eq!(stamp.time, LogTime(NOON + advance_us));
+            assert_eq!(stamp.ahead, jump + 100 - advance_us as i64);
         }
     }
 
     #[test]
-    fn many_small_steps_are_corrected_like_a_large_one() {
+    fn correction_accumulates_over_many_small_steps() {
         let mut clock = LeaderClock::begin(LogTime(0), 0);
         clock.stamp(0, NOON);
         let mut last = LogTime(NOON);
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn time_without_a_leader_does_not_count() {
+    fn log_time_does_not_advance_without_a_leader() {
         let mut clock = LeaderClock::begin(LogTime(NOON), 77);
         let stamp = clock.stamp(78, NOON + 24 * HOUR);
         assert_eq!(stamp.time, LogTime(NOON + 1));

@@ -6,14 +6,14 @@ use crate::clock::LogTime;
 use crate::session::{Once, SessionId};
 
 /// The first byte of an envelope without a wall time.
-const UNDATED: u8 = 1;
+const VERSION_UNDATED: u8 = 1;
 /// The first byte of an envelope with a wall time.
 const VERSION: u8 = 2;
 const COMMAND: u8 = 0;
 const ONCE: u8 = 1;
 const OPEN: u8 = 2;
 const CLOSE: u8 = 3;
-const RAISE: u8 = 4;
+const RAISE_VERSION: u8 = 4;
 const REPAIR_CLOCK: u8 = 5;
 
 /// A command in the log, with its timestamp and kind.
@@ -74,13 +74,13 @@ impl Envelope {
     /// Encodes an entry that may have a wall time. Earlier releases cannot read one that does.
     pub fn write_dated(time: LogTime, wall_ms: Option<u64>, kind: Kind, data: &[u8]) -> Bytes {
         let mut out = BytesMut::with_capacity(42 + data.len());
-        out.put_u8(wall_ms.map_or(UNDATED, |_| VERSION));
+        out.put_u8(wall_ms.map_or(VERSION_UNDATED, |_| VERSION));
         out.put_u8(match kind {
             Kind::Command => COMMAND,
             Kind::Once(_) => ONCE,
             Kind::Open => OPEN,
             Kind::Close(_) => CLOSE,
-            Kind::Version(_) => RAISE,
+            Kind::Version(_) => RAISE_VERSION,
             Kind::RepairClock => REPAIR_CLOCK,
         });
         out.put_u64(time.0);
@@ -107,26 +107,26 @@ impl Envelope {
     ///
     /// Fails if the entry is truncated or has an unknown version or kind.
     pub fn read(entry: &Bytes) -> Result<Self, EnvelopeError> {
-        let short = || EnvelopeError::Short(entry.len());
+        let truncated = || EnvelopeError::Short(entry.len());
         let mut rest = entry.clone();
-        let version = rest.try_get_u8().map_err(|_| short())?;
-        if !matches!(version, UNDATED | VERSION) {
+        let version = rest.try_get_u8().map_err(|_| truncated())?;
+        if !matches!(version, VERSION_UNDATED | VERSION) {
             return Err(EnvelopeError::Version(version));
         }
-        let kind = rest.try_get_u8().map_err(|_| short())?;
-        let mut number = || rest.try_get_u64().map_err(|_| short());
-        let time = LogTime(number()?);
-        let wall_ms = (version == VERSION).then(&mut number).transpose()?;
+        let kind = rest.try_get_u8().map_err(|_| truncated())?;
+        let mut read_u64 = || rest.try_get_u64().map_err(|_| truncated());
+        let time = LogTime(read_u64()?);
+        let wall_ms = (version == VERSION).then(&mut read_u64).transpose()?;
         let kind = match kind {
             COMMAND => Kind::Command,
             ONCE => Kind::Once(Once {
-                session: SessionId(number()?),
-                sequence: number()?,
-                settled: number()?,
+                session: SessionId(read_u64()?),
+                sequence: read_u64()?,
+                settled: read_u64()?,
             }),
             OPEN => Kind::Open,
-            CLOSE => Kind::Close(SessionId(number()?)),
-            RAISE => Kind::Version(rest.try_get_u32().map_err(|_| short())?),
+            CLOSE => Kind::Close(SessionId(read_u64()?)),
+            RAISE_VERSION => Kind::Version(rest.try_get_u32().map_err(|_| truncated())?),
             REPAIR_CLOCK => Kind::RepairClock,
             other => return Err(EnvelopeError::Kind(other)),
         };
@@ -145,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    fn kinds() -> impl Strategy<Value = Kind> {
+    fn any_kind() -> impl Strategy<Value = Kind> {
         prop_oneof![
             Just(Kind::Command),
             Just(Kind::Open),
@@ -162,7 +162,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read(time: u64, wall_ms: Option<u64>, kind in kinds(), data: Vec<u8>) {
+        fn envelope_round_trips(time: u64, wall_ms: Option<u64>, kind in any_kind(), data: Vec<u8>) {
             let entry = Envelope::write_dated(LogTime(time), wall_ms, kind, &data);
             let envelope = Envelope { time: LogTime(time), wall_ms, kind, data: data.into() };
             prop_assert_eq!(Envelope::read(&entry), Ok(envelope));
@@ -170,7 +170,7 @@ mod tests {
 
         /// Any entry that decodes is encoded back to the same bytes.
         #[test]
-        fn any_bytes_are_read_or_refused(head in 0..4u8, kind in 0..8u8, rest: Vec<u8>) {
+        fn arbitrary_bytes_round_trip_or_are_rejected(head in 0..4u8, kind in 0..8u8, rest: Vec<u8>) {
             let entry: Bytes = [&[head, kind][..], &rest].concat().into();
             match Envelope::read(&entry) {
                 Ok(read) => prop_assert_eq!(Envelope::write_dated(read.time, read.wall_ms, read.kind, &read.data), entry),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_is_refused() {
+    fn truncated_envelope_is_rejected() {
         let once = Once {
             session: SessionId(1),
             sequence: 2,

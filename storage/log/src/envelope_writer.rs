@@ -7,7 +7,7 @@ use crate::clock::{LeaderClock, LogTime};
 use crate::envelope::{Envelope, Kind};
 
 /// Difference between wall clock and log time, in microseconds, above which a warning is logged.
-const AHEAD_REPORTED: u64 = 1_000_000;
+const SKEW_WARNING_US: u64 = 1_000_000;
 
 /// Wraps commands in envelopes while this replica is the leader.
 #[derive(Debug)]
@@ -100,12 +100,12 @@ impl EnvelopeWriter {
         // Log time stops while there is no leader, so it is expected to lag at the start of an
         // epoch. Report only a wall clock that is behind, or one that jumps during the epoch.
         let is_first = std::mem::take(&mut self.is_first);
-        let news = if is_first {
-            stamp.ahead < -(AHEAD_REPORTED as i64)
+        let should_report = if is_first {
+            stamp.ahead < -(SKEW_WARNING_US as i64)
         } else {
-            stamp.ahead.abs_diff(self.ahead) > AHEAD_REPORTED
+            stamp.ahead.abs_diff(self.ahead) > SKEW_WARNING_US
         };
-        if is_first || news {
+        if is_first || should_report {
             self.ahead = stamp.ahead;
         }
         let entry = Envelope::write_dated(
@@ -114,7 +114,7 @@ impl EnvelopeWriter {
             kind,
             &data,
         );
-        Ok((entry, news.then_some(stamp.ahead)))
+        Ok((entry, should_report.then_some(stamp.ahead)))
     }
 }
 
@@ -126,28 +126,28 @@ mod tests {
 
     /// Returns the reports for a series of wall clock readings, in seconds, while the log time is
     /// 1,000 s.
-    fn reported(wall: &[u64]) -> Vec<Option<i64>> {
-        let mut scribe = EnvelopeWriter::new(false);
-        scribe.begin(1, LogTime(1_000 * SECOND), 0);
+    fn reported_skews(wall: &[u64]) -> Vec<Option<i64>> {
+        let mut writer = EnvelopeWriter::new(false);
+        writer.begin(1, LogTime(1_000 * SECOND), 0);
         let write = |wall: &u64| {
             let now = Clocks {
                 monotonic: 0,
                 wall: wall * SECOND,
             };
-            let written = scribe.write(Kind::Command, Bytes::new(), now, false);
+            let written = writer.write(Kind::Command, Bytes::new(), now, false);
             written.unwrap().1.map(|ahead| ahead / SECOND as i64)
         };
         wall.iter().map(write).collect()
     }
 
     #[test]
-    fn a_clock_that_jumps_is_reported_and_a_night_without_a_leader_is_not() {
-        assert_eq!(reported(&[1_000, 1_000]), [None, None]);
-        assert_eq!(reported(&[30_000, 30_000]), [None, None]);
+    fn clock_jump_is_reported_but_time_without_a_leader_is_not() {
+        assert_eq!(reported_skews(&[1_000, 1_000]), [None, None]);
+        assert_eq!(reported_skews(&[30_000, 30_000]), [None, None]);
         assert_eq!(
-            reported(&[30_000, 40_000, 40_000]),
+            reported_skews(&[30_000, 40_000, 40_000]),
             [None, Some(39_000), None]
         );
-        assert_eq!(reported(&[900, 900]), [Some(-100), None]);
+        assert_eq!(reported_skews(&[900, 900]), [Some(-100), None]);
     }
 }

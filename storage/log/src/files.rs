@@ -26,10 +26,10 @@ pub fn write_file(
 
 /// Encodes the header that precedes a file in the stream.
 pub fn file_head(name: &str, bytes: u64) -> Vec<u8> {
-    let mut head = (name.len() as u32).to_be_bytes().to_vec();
-    head.extend(name.bytes());
-    head.extend(bytes.to_be_bytes());
-    head
+    let mut header = (name.len() as u32).to_be_bytes().to_vec();
+    header.extend(name.bytes());
+    header.extend(bytes.to_be_bytes());
+    header
 }
 
 /// Reads the name and length of the next file, or returns `None` at the end of the snapshot. The
@@ -45,20 +45,20 @@ pub fn next_file(snapshot: &mut dyn Read) -> io::Result<Option<(String, u64)>> {
     }
     snapshot.read_exact(&mut length[1..])?;
     let length = u32::from_be_bytes(length);
-    let wrong = || {
+    let invalid_name = || {
         io::Error::new(
             io::ErrorKind::InvalidData,
             "invalid file name in the snapshot",
         )
     };
     if length > NAME_BYTES_MAX {
-        return Err(wrong());
+        return Err(invalid_name());
     }
     let mut name = vec![0; length as usize];
     snapshot.read_exact(&mut name)?;
     let mut bytes = [0; 8];
     snapshot.read_exact(&mut bytes)?;
-    let name = String::from_utf8(name).map_err(|_| wrong())?;
+    let name = String::from_utf8(name).map_err(|_| invalid_name())?;
     Ok(Some((name, u64::from_be_bytes(bytes))))
 }
 
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_come_back_and_what_is_none_is_an_error() {
+    fn files_round_trip_and_invalid_streams_are_rejected() {
         let mut stream = Vec::new();
         write_file(&mut stream, "a", 2, &mut &b"xyz"[..]).unwrap();
         write_file(&mut stream, "b/c", 0, &mut io::empty()).unwrap();

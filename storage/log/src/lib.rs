@@ -100,8 +100,8 @@ pub trait StateMachine: Send {
 
     /// Applies commands that were committed together and pushes one response for each. Override
     /// this to share a cost such as a lock, a transaction or a notification across the batch.
-    fn apply_batch(&mut self, commands: &[Command<'_>], answers: &mut Vec<Bytes>) {
-        answers.extend(commands.iter().map(|command| self.apply(*command)));
+    fn apply_batch(&mut self, commands: &[Command<'_>], responses: &mut Vec<Bytes>) {
+        responses.extend(commands.iter().map(|command| self.apply(*command)));
     }
 
     /// The first log version whose entries carry a wall time, or `None` if the state machine needs
@@ -115,10 +115,10 @@ pub trait StateMachine: Send {
         &mut self,
         commands: &[Command<'_>],
         wall_times: &[Option<WallTime>],
-        answers: &mut Vec<Bytes>,
+        responses: &mut Vec<Bytes>,
     ) {
         let _ = wall_times;
-        self.apply_batch(commands, answers);
+        self.apply_batch(commands, responses);
     }
 
     /// Provides the node's trusted wall clock for work outside the log. Commands must not read it.

@@ -11,7 +11,7 @@ use crate::{Command, Event, SnapshotWriter, StateMachine};
 pub(crate) struct Placeholder {
     /// Command version of the detached state machine.
     pub(crate) version: u32,
-    pub(crate) missed: Sender<Event>,
+    pub(crate) missed_events: Sender<Event>,
 }
 
 impl StateMachine for Placeholder {
@@ -27,19 +27,19 @@ impl StateMachine for Placeholder {
     fn apply_batch(&mut self, _: &[Command<'_>], _: &mut Vec<Bytes>) {}
 
     fn snapshot(&mut self) -> SnapshotWriter {
-        Box::new(|_| Err(away()))
+        Box::new(|_| Err(restoring_error()))
     }
 
     fn restore(&mut self, _: &mut dyn Read) -> io::Result<()> {
-        Err(away())
+        Err(restoring_error())
     }
 
     fn event(&mut self, event: &Event) {
         // The receiver is gone if the state machine is never reattached.
-        let _ = self.missed.send(event.clone());
+        let _ = self.missed_events.send(event.clone());
     }
 }
 
-fn away() -> io::Error {
+fn restoring_error() -> io::Error {
     io::Error::other("the state machine is busy restoring a snapshot")
 }

@@ -15,12 +15,12 @@ use crate::table::Table;
 pub const SESSIONS_MAX: usize = 65_536;
 /// Maximum number of stored responses per session. The client reports which responses it no longer
 /// needs.
-pub const ANSWERS_MAX: usize = 1_024;
+pub const RESPONSES_MAX: usize = 1_024;
 /// Maximum total size of the stored responses of one session.
-pub const ANSWER_BYTES_MAX: usize = 1 << 20;
+pub const SESSION_RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Maximum total size of the stored responses of all sessions. Beyond it, the least recently used
 /// sessions are evicted.
-pub const ALL_ANSWER_BYTES_MAX: usize = 256 << 20;
+pub const TOTAL_RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// ID of a session: the index of the entry that opened it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -49,7 +49,7 @@ pub struct Once {
 pub struct Sequences {
     session: SessionId,
     next: u64,
-    open: BTreeSet<u64>,
+    unsettled: BTreeSet<u64>,
 }
 
 impl Sequences {
@@ -58,7 +58,7 @@ impl Sequences {
         Self {
             session,
             next: 0,
-            open: BTreeSet::new(),
+            unsettled: BTreeSet::new(),
         }
     }
 
@@ -67,7 +67,7 @@ impl Sequences {
     pub fn begin(&mut self) -> Once {
         let sequence = self.next;
         self.next += 1;
-        self.open.insert(sequence);
+        self.unsettled.insert(sequence);
         self.again(sequence)
     }
 
@@ -76,23 +76,23 @@ impl Sequences {
         Once {
             session: self.session,
             sequence,
-            settled: self.open.first().copied().unwrap_or(self.next),
+            settled: self.unsettled.first().copied().unwrap_or(self.next),
         }
     }
 
     /// Marks a command as settled: it has a response, or it was rejected and will not be retried.
     pub fn settle(&mut self, sequence: u64) {
-        self.open.remove(&sequence);
+        self.unsettled.remove(&sequence);
     }
 }
 
 /// State of one session. A response is `None` while its command is being applied.
 #[derive(Clone, Debug, Default)]
-struct Session {
-    used: u64,
+struct SessionState {
+    last_used_index: u64,
     settled: u64,
     bytes: usize,
-    answers: BTreeMap<u64, Option<Bytes>>,
+    responses: BTreeMap<u64, Option<Bytes>>,
 }
 
 /// Deduplication status of an incoming command.
@@ -109,9 +109,9 @@ pub(crate) enum CommandStatus {
 /// All sessions of a log. They are part of the replicated state.
 #[derive(Clone, Debug)]
 pub(crate) struct Sessions {
-    all: Table<u64, Arc<Session>>,
+    by_id: Table<u64, Arc<SessionState>>,
     /// Session IDs by the log index of their last use.
-    order: BTreeMap<u64, u64>,
+    by_last_use: BTreeMap<u64, u64>,
     bytes: usize,
 }
 
@@ -120,8 +120,8 @@ impl Default for Sessions {
         // A fixed hash seed is safe, because session IDs are log indexes that clients cannot
         // choose.
         Self {
-            all: Table::new(0),
-            order: BTreeMap::new(),
+            by_id: Table::new(0),
+            by_last_use: BTreeMap::new(),
             bytes: 0,
         }
     }
@@ -129,28 +129,28 @@ impl Default for Sessions {
 
 impl Sessions {
     pub(crate) fn len(&self) -> usize {
-        self.all.len()
+        self.by_id.len()
     }
 
     pub(crate) fn open(&mut self, index: u64) {
-        let session = Session {
-            used: index,
-            ..Session::default()
+        let session = SessionState {
+            last_used_index: index,
+            ..SessionState::default()
         };
-        self.all.insert(index, Arc::new(session));
-        self.order.insert(index, index);
-        self.make_room();
+        self.by_id.insert(index, Arc::new(session));
+        self.by_last_use.insert(index, index);
+        self.evict_over_limit();
     }
 
     pub(crate) fn close(&mut self, id: SessionId) {
-        if let Some(session) = self.all.remove(&id.0) {
-            self.order.remove(&session.used);
+        if let Some(session) = self.by_id.remove(&id.0) {
+            self.by_last_use.remove(&session.last_used_index);
             self.bytes -= session.bytes;
         }
     }
 
     /// Registers a session command at log index `index` and returns whether it is a duplicate.
-    pub(crate) fn begin(
+    pub(crate) fn begin_command(
         &mut self,
         once: &Once,
         index: u64,
@@ -160,50 +160,52 @@ impl Sessions {
             sequence,
             settled,
         } = *once;
-        let known = self.all.get_mut(&id.0);
-        let its = Arc::make_mut(known.ok_or(ProposalError::NoSession(id))?);
-        self.order.remove(&its.used);
-        self.order.insert(index, id.0);
-        its.used = index;
-        its.settled = its.settled.max(settled);
-        let kept = its.answers.split_off(&its.settled);
-        let gone = std::mem::replace(&mut its.answers, kept);
-        let gone: usize = gone.values().flatten().map(Bytes::len).sum();
-        its.bytes -= gone;
-        self.bytes -= gone;
-        match its.answers.get(&sequence) {
-            _ if sequence < its.settled => Err(ProposalError::Settled { sequence }),
-            Some(Some(answer)) => Ok(CommandStatus::Answered(answer.clone())),
+        let entry = self.by_id.get_mut(&id.0);
+        let state = Arc::make_mut(entry.ok_or(ProposalError::NoSession(id))?);
+        self.by_last_use.remove(&state.last_used_index);
+        self.by_last_use.insert(index, id.0);
+        state.last_used_index = index;
+        state.settled = state.settled.max(settled);
+        let unsettled_responses = state.responses.split_off(&state.settled);
+        let discarded = std::mem::replace(&mut state.responses, unsettled_responses);
+        let discarded: usize = discarded.values().flatten().map(Bytes::len).sum();
+        state.bytes -= discarded;
+        self.bytes -= discarded;
+        match state.responses.get(&sequence) {
+            _ if sequence < state.settled => Err(ProposalError::Settled { sequence }),
+            Some(Some(response)) => Ok(CommandStatus::Answered(response.clone())),
             Some(None) => Ok(CommandStatus::Pending),
-            None if its.answers.len() >= ANSWERS_MAX || its.bytes >= ANSWER_BYTES_MAX => {
+            None if state.responses.len() >= RESPONSES_MAX
+                || state.bytes >= SESSION_RESPONSE_BYTES_MAX =>
+            {
                 Err(ProposalError::Unsettled)
             }
             None => {
-                its.answers.insert(sequence, None);
+                state.responses.insert(sequence, None);
                 Ok(CommandStatus::Fresh)
             }
         }
     }
 
     /// Records the response to a session command.
-    pub(crate) fn end(&mut self, once: &Once, answer: &Bytes) {
-        let Some(session) = self.all.get_mut(&once.session.0) else {
+    pub(crate) fn record_response(&mut self, once: &Once, response: &Bytes) {
+        let Some(session) = self.by_id.get_mut(&once.session.0) else {
             // The session was evicted in the meantime.
             return;
         };
-        let its = Arc::make_mut(session);
-        if let Some(place) = its.answers.get_mut(&once.sequence) {
+        let state = Arc::make_mut(session);
+        if let Some(slot) = state.responses.get_mut(&once.sequence) {
             // Copy the response so that a small slice does not keep a large buffer alive.
-            *place = Some(Bytes::copy_from_slice(answer));
-            its.bytes += answer.len();
-            self.bytes += answer.len();
+            *slot = Some(Bytes::copy_from_slice(response));
+            state.bytes += response.len();
+            self.bytes += response.len();
         }
-        self.make_room();
+        self.evict_over_limit();
     }
 
-    fn make_room(&mut self) {
-        while self.all.len() > SESSIONS_MAX || self.bytes > ALL_ANSWER_BYTES_MAX {
-            let Some((_, &id)) = self.order.first_key_value() else {
+    fn evict_over_limit(&mut self) {
+        while self.by_id.len() > SESSIONS_MAX || self.bytes > TOTAL_RESPONSE_BYTES_MAX {
+            let Some((_, &id)) = self.by_last_use.first_key_value() else {
                 return;
             };
             self.close(SessionId(id));
@@ -214,64 +216,67 @@ impl Sessions {
     /// `u64 id, u64 used, u64 settled, u32 answers`, then per response
     /// `u64 sequence, u32 length, bytes`.
     pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut all: Vec<_> = self.all.iter().collect();
-        all.sort_unstable_by_key(|(id, _)| **id);
-        out.write_all(&length(all.len()).to_be_bytes())?;
-        for (id, session) in all {
-            for number in [*id, session.used, session.settled] {
+        let mut sorted: Vec<_> = self.by_id.iter().collect();
+        sorted.sort_unstable_by_key(|(id, _)| **id);
+        out.write_all(&length_as_u32(sorted.len()).to_be_bytes())?;
+        for (id, session) in sorted {
+            for number in [*id, session.last_used_index, session.settled] {
                 out.write_all(&number.to_be_bytes())?;
             }
-            out.write_all(&length(session.answers.len()).to_be_bytes())?;
-            for (sequence, answer) in &session.answers {
-                let answer = answer.as_deref().unwrap_or_default();
+            out.write_all(&length_as_u32(session.responses.len()).to_be_bytes())?;
+            for (sequence, response) in &session.responses {
+                let response = response.as_deref().unwrap_or_default();
                 out.write_all(&sequence.to_be_bytes())?;
-                out.write_all(&length(answer.len()).to_be_bytes())?;
-                out.write_all(answer)?;
+                out.write_all(&length_as_u32(response.len()).to_be_bytes())?;
+                out.write_all(response)?;
             }
         }
         Ok(())
     }
 
     pub(crate) fn read(input: &mut dyn Read) -> io::Result<Self> {
-        let wrong = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
+        let invalid =
+            |message: &str| io::Error::new(io::ErrorKind::InvalidData, message.to_owned());
         let mut sessions = Self::default();
         for _ in 0..read_u32(input)? {
             let id = read_u64(input)?;
-            let mut session = Session {
-                used: read_u64(input)?,
+            let mut session = SessionState {
+                last_used_index: read_u64(input)?,
                 settled: read_u64(input)?,
-                ..Session::default()
+                ..SessionState::default()
             };
             for _ in 0..read_u32(input)? {
                 let sequence = read_u64(input)?;
                 let length = read_u32(input)? as usize;
-                let mut answer = Vec::new();
-                input.take(length as u64).read_to_end(&mut answer)?;
-                if answer.len() != length {
+                let mut response = Vec::new();
+                input.take(length as u64).read_to_end(&mut response)?;
+                if response.len() != length {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
                 session.bytes += length;
-                session.answers.insert(sequence, Some(answer.into()));
-                if session.answers.len() > ANSWERS_MAX {
-                    return Err(wrong("invalid snapshot: a session has too many responses"));
+                session.responses.insert(sequence, Some(response.into()));
+                if session.responses.len() > RESPONSES_MAX {
+                    return Err(invalid(
+                        "invalid snapshot: a session has too many responses",
+                    ));
                 }
             }
             sessions.bytes += session.bytes;
-            let used = session.used;
-            if sessions.order.insert(used, id).is_some()
-                || sessions.all.insert(id, Arc::new(session)).is_some()
+            let last_used_index = session.last_used_index;
+            if sessions.by_last_use.insert(last_used_index, id).is_some()
+                || sessions.by_id.insert(id, Arc::new(session)).is_some()
             {
-                return Err(wrong("invalid snapshot: duplicate session"));
+                return Err(invalid("invalid snapshot: duplicate session"));
             }
-            if sessions.all.len() > SESSIONS_MAX || sessions.bytes > ALL_ANSWER_BYTES_MAX {
-                return Err(wrong("invalid snapshot: too many sessions"));
+            if sessions.by_id.len() > SESSIONS_MAX || sessions.bytes > TOTAL_RESPONSE_BYTES_MAX {
+                return Err(invalid("invalid snapshot: too many sessions"));
             }
         }
         Ok(sessions)
     }
 }
 
-fn length(length: usize) -> u32 {
+fn length_as_u32(length: usize) -> u32 {
     // The session limits keep all lengths far below `u32::MAX`.
     u32::try_from(length).unwrap_or(u32::MAX)
 }

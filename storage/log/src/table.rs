@@ -21,7 +21,7 @@ type Bucket<K, V> = HashTable<(K, V)>;
 pub struct Table<K, V> {
     buckets: Vec<Arc<Bucket<K, V>>>,
     entries: usize,
-    hash: FixedState,
+    hasher: FixedState,
 }
 
 impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
@@ -33,7 +33,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         Self {
             buckets: vec![Arc::default()],
             entries: 0,
-            hash: FixedState::with_seed(seed),
+            hasher: FixedState::with_seed(seed),
         }
     }
 
@@ -52,9 +52,9 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (hash, place) = self.place(key);
-        let bucket = &self.buckets[place];
-        let found = bucket.find(hash, |(its_key, _)| its_key.borrow() == key);
+        let (hash, index) = self.locate_key(key);
+        let bucket = &self.buckets[index];
+        let found = bucket.find(hash, |(stored_key, _)| stored_key.borrow() == key);
         found.map(|(_, value)| value)
     }
 
@@ -63,30 +63,33 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (hash, place) = self.place(key);
-        let bucket = &mut self.buckets[place];
+        let (hash, index) = self.locate_key(key);
+        let bucket = &mut self.buckets[index];
         // Look the key up first, to avoid copying a shared bucket if it is missing.
-        bucket.find(hash, |(its_key, _)| its_key.borrow() == key)?;
-        let found = Arc::make_mut(bucket).find_mut(hash, |(its_key, _)| its_key.borrow() == key);
+        bucket.find(hash, |(stored_key, _)| stored_key.borrow() == key)?;
+        let found =
+            Arc::make_mut(bucket).find_mut(hash, |(stored_key, _)| stored_key.borrow() == key);
         found.map(|(_, value)| value)
     }
 
     /// Sets the value of `key` and returns the previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let (hash, place) = self.place(&key);
-        let bucket = Arc::make_mut(&mut self.buckets[place]);
-        let state = &self.hash;
+        let (hash, index) = self.locate_key(&key);
+        let bucket = Arc::make_mut(&mut self.buckets[index]);
+        let state = &self.hasher;
         match bucket.entry(
             hash,
-            |(its_key, _)| *its_key == key,
+            |(stored_key, _)| *stored_key == key,
             |(key, _)| state.hash_one(key),
         ) {
-            Entry::Occupied(mut known) => Some(std::mem::replace(&mut known.get_mut().1, value)),
+            Entry::Occupied(mut occupied) => {
+                Some(std::mem::replace(&mut occupied.get_mut().1, value))
+            }
             Entry::Vacant(vacant) => {
                 vacant.insert((key, value));
                 self.entries += 1;
                 if self.entries > self.buckets.len() * BUCKET_ENTRIES {
-                    self.split();
+                    self.split_bucket();
                 }
                 None
             }
@@ -98,10 +101,11 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (hash, place) = self.place(key);
-        let bucket = &mut self.buckets[place];
-        bucket.find(hash, |(its_key, _)| its_key.borrow() == key)?;
-        let found = Arc::make_mut(bucket).find_entry(hash, |(its_key, _)| its_key.borrow() == key);
+        let (hash, index) = self.locate_key(key);
+        let bucket = &mut self.buckets[index];
+        bucket.find(hash, |(stored_key, _)| stored_key.borrow() == key)?;
+        let found =
+            Arc::make_mut(bucket).find_entry(hash, |(stored_key, _)| stored_key.borrow() == key);
         let ((_, value), _) = found.ok()?.remove();
         self.entries -= 1;
         Some(value)
@@ -114,43 +118,43 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
     }
 
     /// Returns the hash of a key and the index of its bucket.
-    fn place<Q: Hash + ?Sized>(&self, key: &Q) -> (u64, usize) {
-        let hash = self.hash.hash_one(key);
-        (hash, place(hash, self.buckets.len()))
+    fn locate_key<Q: Hash + ?Sized>(&self, key: &Q) -> (u64, usize) {
+        let hash = self.hasher.hash_one(key);
+        (hash, bucket_index(hash, self.buckets.len()))
     }
 
     /// Adds a bucket by splitting an existing one.
-    fn split(&mut self) {
+    fn split_bucket(&mut self) {
         let count = self.buckets.len() + 1;
         // The bucket to split has the new bucket's index without its highest bit.
-        let from = (count - 1) ^ (1 << (count - 1).ilog2());
-        let old = std::mem::take(&mut self.buckets[from]);
-        let (mut stay, mut go) = (Bucket::new(), Bucket::new());
-        let entries = Arc::unwrap_or_clone(old);
+        let split_index = (count - 1) ^ (1 << (count - 1).ilog2());
+        let old_bucket = std::mem::take(&mut self.buckets[split_index]);
+        let (mut kept, mut moved) = (Bucket::new(), Bucket::new());
+        let entries = Arc::unwrap_or_clone(old_bucket);
         for (key, value) in entries {
-            let hash = self.hash.hash_one(&key);
-            let bucket = if place(hash, count) == from {
-                &mut stay
+            let hash = self.hasher.hash_one(&key);
+            let bucket = if bucket_index(hash, count) == split_index {
+                &mut kept
             } else {
-                &mut go
+                &mut moved
             };
-            bucket.insert_unique(hash, (key, value), |(key, _)| self.hash.hash_one(key));
+            bucket.insert_unique(hash, (key, value), |(key, _)| self.hasher.hash_one(key));
         }
-        self.buckets[from] = Arc::new(stay);
-        self.buckets.push(Arc::new(go));
+        self.buckets[split_index] = Arc::new(kept);
+        self.buckets.push(Arc::new(moved));
     }
 }
 
 /// Returns the bucket index of a hash. Uses the middle bits, because each bucket's own table uses
 /// the low bits and the top seven.
-fn place(hash: u64, buckets: usize) -> usize {
+fn bucket_index(hash: u64, buckets: usize) -> usize {
     let hash = (hash >> 24) as usize;
-    let above = buckets.next_power_of_two();
-    let place = hash & (above - 1);
-    if place < buckets {
-        place
+    let rounded_count = buckets.next_power_of_two();
+    let index = hash & (rounded_count - 1);
+    if index < buckets {
+        index
     } else {
-        place & (above / 2 - 1)
+        index & (rounded_count / 2 - 1)
     }
 }
 
@@ -162,7 +166,7 @@ mod tests {
 
     use super::*;
 
-    fn sorted(table: &Table<u16, u32>) -> Vec<(u16, u32)> {
+    fn sorted_entries(table: &Table<u16, u32>) -> Vec<(u16, u32)> {
         let mut entries: Vec<_> = table.iter().map(|(key, value)| (*key, *value)).collect();
         entries.sort_unstable();
         entries
@@ -171,7 +175,7 @@ mod tests {
     proptest! {
         /// The table behaves like a map, and clones are unaffected by later writes.
         #[test]
-        fn it_is_a_map_and_a_frozen_one_stays(
+        fn table_behaves_like_a_map_and_clones_are_isolated(
             steps in prop::collection::vec((0..2_000u16, any::<u32>(), 0..8u8), 0..3_000),
             seed: u64,
         ) {
@@ -188,7 +192,7 @@ mod tests {
             frozen.push((table, model));
             for (table, model) in frozen {
                 prop_assert_eq!(table.len(), model.len());
-                prop_assert_eq!(sorted(&table), model.into_iter().collect::<Vec<_>>());
+                prop_assert_eq!(sorted_entries(&table), model.into_iter().collect::<Vec<_>>());
             }
         }
     }

@@ -36,7 +36,7 @@ pub struct WallTimeline {
     repaired_offset_ms: i64,
 }
 
-fn offset_ms(time: LogTime, wall_ms: u64) -> i64 {
+fn wall_offset_ms(time: LogTime, wall_ms: u64) -> i64 {
     let log_ms = (time.0 / 1_000).cast_signed();
     wall_ms.cast_signed().saturating_sub(log_ms)
 }
@@ -45,10 +45,10 @@ impl WallTimeline {
     /// Returns the wall time of the next entry, whose leader's clock showed `leader_ms`.
     pub fn advance(&mut self, time: LogTime, leader_ms: u64, is_repair: bool) -> WallTime {
         if is_repair {
-            self.repaired_offset_ms = offset_ms(time, leader_ms).min(0);
+            self.repaired_offset_ms = wall_offset_ms(time, leader_ms).min(0);
         }
         if self.future_ms(time, leader_ms).is_none() {
-            self.offset_ms = offset_ms(time, leader_ms);
+            self.offset_ms = wall_offset_ms(time, leader_ms);
         }
         WallTime {
             ms: (time.0 / 1_000).saturating_add_signed(self.offset_ms),
@@ -59,7 +59,7 @@ impl WallTimeline {
 
     /// Returns how far the log is ahead of a clock that shows `wall_ms`, if it ignores that clock.
     pub fn future_ms(&self, time: LogTime, wall_ms: u64) -> Option<u64> {
-        let offset_ms = offset_ms(time, wall_ms);
+        let offset_ms = wall_offset_ms(time, wall_ms);
         let is_ignored = offset_ms < self.repaired_offset_ms.saturating_sub(BEHIND_MS_MAX);
         is_ignored.then(|| self.offset_ms.abs_diff(offset_ms))
     }
@@ -84,7 +84,7 @@ mod tests {
     const NOON_MS: u64 = 1_800_000_000_000;
     const YEAR_MS: u64 = 366 * 86_400_000;
 
-    fn at(ms: u64) -> LogTime {
+    fn log_time_at(ms: u64) -> LogTime {
         LogTime(ms * 1_000)
     }
 
@@ -92,7 +92,10 @@ mod tests {
     fn entries_follow_a_clock_that_jumps_forward_and_returns() {
         let mut timeline = WallTimeline::default();
         for wall_ms in [NOON_MS, NOON_MS + YEAR_MS, NOON_MS, NOON_MS - 3_600_000] {
-            assert_eq!(timeline.advance(at(NOON_MS), wall_ms, false).ms, wall_ms);
+            assert_eq!(
+                timeline.advance(log_time_at(NOON_MS), wall_ms, false).ms,
+                wall_ms
+            );
         }
     }
 
@@ -100,15 +103,21 @@ mod tests {
     fn a_clock_far_behind_the_log_is_ignored_until_the_log_is_repaired() {
         let mut timeline = WallTimeline::default();
         let (log_ms, wall_ms) = (NOON_MS + YEAR_MS, NOON_MS);
-        timeline.advance(at(log_ms), log_ms + 500, false);
+        timeline.advance(log_time_at(log_ms), log_ms + 500, false);
         assert_eq!(
-            timeline.advance(at(log_ms), wall_ms, false).ms,
+            timeline.advance(log_time_at(log_ms), wall_ms, false).ms,
             log_ms + 500
         );
-        assert_eq!(timeline.future_ms(at(log_ms), wall_ms), Some(YEAR_MS + 500));
-        assert_eq!(timeline.advance(at(log_ms), wall_ms, true).ms, wall_ms);
-        let later = timeline.advance(at(log_ms + 9), wall_ms + 9, false);
+        assert_eq!(
+            timeline.future_ms(log_time_at(log_ms), wall_ms),
+            Some(YEAR_MS + 500)
+        );
+        assert_eq!(
+            timeline.advance(log_time_at(log_ms), wall_ms, true).ms,
+            wall_ms
+        );
+        let later = timeline.advance(log_time_at(log_ms + 9), wall_ms + 9, false);
         assert_eq!(later.ms, wall_ms + 9);
-        assert_eq!(timeline.future_ms(at(log_ms), wall_ms), None);
+        assert_eq!(timeline.future_ms(log_time_at(log_ms), wall_ms), None);
     }
 }

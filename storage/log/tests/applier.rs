@@ -15,25 +15,25 @@ use proptest::prelude::*;
 /// State machine that records every command with its time and responds with the number of commands
 /// so far.
 #[derive(Clone, Default)]
-struct Diary(Arc<Mutex<Vec<(u64, Bytes)>>>);
+struct RecordingMachine(Arc<Mutex<Vec<(u64, Bytes)>>>);
 
-impl Diary {
-    fn pages(&self) -> Vec<(u64, Bytes)> {
+impl RecordingMachine {
+    fn commands(&self) -> Vec<(u64, Bytes)> {
         self.0.lock().unwrap().clone()
     }
 }
 
-impl StateMachine for Diary {
+impl StateMachine for RecordingMachine {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
-        let mut pages = self.0.lock().unwrap();
-        pages.push((command.time.0, command.data.clone()));
-        pages.len().to_string().into()
+        let mut commands = self.0.lock().unwrap();
+        commands.push((command.time.0, command.data.clone()));
+        commands.len().to_string().into()
     }
 
     fn snapshot(&mut self) -> SnapshotWriter {
-        let pages = self.pages();
+        let commands = self.commands();
         Box::new(move |out: &mut dyn Write| {
-            pages.iter().try_for_each(|(time, data)| {
+            commands.iter().try_for_each(|(time, data)| {
                 out.write_all(&time.to_be_bytes())?;
                 out.write_all(&[data.len() as u8])?;
                 out.write_all(data)
@@ -44,37 +44,37 @@ impl StateMachine for Diary {
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
         let mut bytes = Vec::new();
         snapshot.read_to_end(&mut bytes)?;
-        let mut pages = Vec::new();
+        let mut commands = Vec::new();
         let mut rest = bytes.as_slice();
         while let Some((head, after)) = rest.split_first_chunk::<9>() {
             let (data, after) = after.split_at(head[8].into());
             let time = u64::from_be_bytes(head[..8].try_into().unwrap());
-            pages.push((time, Bytes::copy_from_slice(data)));
+            commands.push((time, Bytes::copy_from_slice(data)));
             rest = after;
         }
-        *self.0.lock().unwrap() = pages;
+        *self.0.lock().unwrap() = commands;
         Ok(())
     }
 }
 
 struct Replica {
-    diary: Diary,
+    recorder: RecordingMachine,
     applier: Applier,
 }
 
 impl Replica {
     fn new() -> Self {
-        let diary = Diary::default();
-        let applier = Applier::new(Box::new(diary.clone()), false);
-        Self { diary, applier }
+        let recorder = RecordingMachine::default();
+        let applier = Applier::new(Box::new(recorder.clone()), false);
+        Self { recorder, applier }
     }
 
     fn apply(
         &mut self,
         log: &[Bytes],
-        from: usize,
+        first_offset: usize,
     ) -> Result<Vec<Result<Bytes, ProposalError>>, ApplyError> {
-        let entries = log.iter().zip(from as u64 + 1..);
+        let entries = log.iter().zip(first_offset as u64 + 1..);
         let entries: Vec<_> = entries
             .map(|(data, index)| Entry {
                 index,
@@ -91,69 +91,69 @@ impl Replica {
         bytes
     }
 
-    fn restored(snapshot: &[u8]) -> Self {
-        let mut other = Self::new();
-        other.applier.restore(&mut &snapshot[..]).unwrap();
-        other
+    fn from_snapshot(snapshot: &[u8]) -> Self {
+        let mut replica = Self::new();
+        replica.applier.restore(&mut &snapshot[..]).unwrap();
+        replica
     }
 }
 
 /// Generates logs with several sessions whose clients retry repeatedly, and with leaders whose
 /// clocks disagree.
-fn logs() -> impl Strategy<Value = Vec<Bytes>> {
+fn any_log() -> impl Strategy<Value = Vec<Bytes>> {
     let step = (0..10u8, 0..4usize, 0..5_000u64, -1_000_000i64..1_000_000);
     prop::collection::vec(step, 1..200).prop_map(|steps| {
         let mut log = Vec::new();
         let mut sessions: Vec<(Sequences, Vec<u64>)> = Vec::new();
         let (mut clock, mut monotonic, mut offset) = (LeaderClock::begin(LogTime(0), 0), 0, 0);
-        for (what, who, wait, skew) in steps {
+        for (action, client, wait, skew) in steps {
             monotonic += wait;
             let time = |clock: &mut LeaderClock, offset: i64| {
                 clock
                     .stamp(monotonic, (2_000_000 + monotonic as i64 + offset) as u64)
                     .time
             };
-            let mut put =
+            let mut append =
                 |time, kind, data: &str| log.push(Envelope::write(time, kind, data.as_bytes()));
-            let opened = sessions.len();
-            match (what, sessions.get_mut(who)) {
+            let session_count = sessions.len();
+            match (action, sessions.get_mut(client)) {
                 (0, _) => {
                     // A new leader takes over, possibly with a stale log time.
                     clock =
                         LeaderClock::begin(LogTime(1_000_000 + skew as u64 % 1_000_000), monotonic);
                     offset = skew;
                 }
-                (1, Some((numbers, _))) if skew > 900_000 => {
-                    let session = numbers.again(0).session;
-                    put(time(&mut clock, offset), Kind::Close(session), "");
+                (1, Some((sequences, _))) if skew > 900_000 => {
+                    let session = sequences.again(0).session;
+                    append(time(&mut clock, offset), Kind::Close(session), "");
                 }
-                (1..=3, Some((numbers, open))) => {
-                    let once = numbers.begin();
+                (1..=3, Some((sequences, open))) => {
+                    let once = sequences.begin();
                     open.push(once.sequence);
-                    put(
+                    append(
                         time(&mut clock, offset),
                         Kind::Once(once),
-                        &format!("{who}/{}", once.sequence),
+                        &format!("{client}/{}", once.sequence),
                     );
                 }
-                (4..=6, Some((numbers, open))) if !open.is_empty() => {
+                (4..=6, Some((sequences, open))) if !open.is_empty() => {
                     let sequence = open[wait as usize % open.len()];
-                    let once = numbers.again(sequence);
-                    put(
+                    let once = sequences.again(sequence);
+                    append(
                         time(&mut clock, offset),
                         Kind::Once(once),
-                        &format!("{who}/{sequence}"),
+                        &format!("{client}/{sequence}"),
                     );
                 }
-                (7, Some((numbers, open))) if !open.is_empty() => {
-                    numbers.settle(open.remove(0));
+                (7, Some((sequences, open))) if !open.is_empty() => {
+                    sequences.settle(open.remove(0));
                 }
-                (8, _) if opened < 4 => {
-                    put(time(&mut clock, offset), Kind::Open, "");
+                (8, _) if session_count < 4 => {
+                    append(time(&mut clock, offset), Kind::Open, "");
                     let session = SessionId(log.len() as u64);
                     sessions.push((Sequences::new(session), Vec::new()));
                 }
-                _ => put(time(&mut clock, offset), Kind::Command, "plain"),
+                _ => append(time(&mut clock, offset), Kind::Command, "plain"),
             }
         }
         log
@@ -162,8 +162,8 @@ fn logs() -> impl Strategy<Value = Vec<Bytes>> {
 
 proptest! {
     #[test]
-    fn batches_and_snapshots_make_no_difference(
-        log in logs(), cuts in prop::collection::vec((1..20usize, any::<bool>()), 1..60)
+    fn state_is_independent_of_batching_and_snapshot_restores(
+        log in any_log(), cuts in prop::collection::vec((1..20usize, any::<bool>()), 1..60)
     ) {
         let mut one = Replica::new();
         let mut answers = Vec::new();
@@ -177,17 +177,17 @@ proptest! {
             prop_assert_eq!(&other.apply(&log[at..end], at).unwrap()[..], &answers[at..end]);
             at = end;
             if restart {
-                other = Replica::restored(&other.snapshot());
+                other = Replica::from_snapshot(&other.snapshot());
             }
             if at == log.len() {
                 break;
             }
         }
         prop_assert_eq!(one.snapshot(), other.snapshot());
-        prop_assert_eq!(one.diary.pages(), other.diary.pages());
+        prop_assert_eq!(one.recorder.commands(), other.recorder.commands());
 
         // Each command was applied once, and all of its attempts got the same response or an error.
-        let pages = one.diary.pages();
+        let pages = one.recorder.commands();
         let mut named: Vec<_> = pages.iter().filter(|page| page.1 != "plain").collect();
         let all = named.len();
         named.sort_unstable_by_key(|page| page.1.clone());
@@ -204,7 +204,7 @@ proptest! {
     }
 }
 
-fn once(session: u64, sequence: u64, settled: u64) -> Kind {
+fn once_kind(session: u64, sequence: u64, settled: u64) -> Kind {
     Kind::Once(Once {
         session: SessionId(session),
         sequence,
@@ -212,80 +212,80 @@ fn once(session: u64, sequence: u64, settled: u64) -> Kind {
     })
 }
 
-fn entry(kind: Kind) -> Bytes {
+fn envelope_of(kind: Kind) -> Bytes {
     Envelope::write(LogTime(7), kind, b"x")
 }
 
 #[test]
-fn what_a_session_may_not_do_is_refused_and_not_carried_out() {
+fn settled_or_sessionless_commands_are_rejected_and_not_applied() {
     let mut replica = Replica::new();
     let log = [
-        entry(Kind::Open),
-        entry(once(1, 0, 0)),
-        entry(once(1, 1, 1)),
-        entry(once(1, 0, 0)),
-        entry(once(9, 0, 0)),
-        entry(Kind::Close(SessionId(1))),
-        entry(once(1, 2, 1)),
+        envelope_of(Kind::Open),
+        envelope_of(once_kind(1, 0, 0)),
+        envelope_of(once_kind(1, 1, 1)),
+        envelope_of(once_kind(1, 0, 0)),
+        envelope_of(once_kind(9, 0, 0)),
+        envelope_of(Kind::Close(SessionId(1))),
+        envelope_of(once_kind(1, 2, 1)),
     ];
-    let ended = replica.apply(&log, 0).unwrap();
-    assert_eq!(ended[1], Ok("1".into()));
-    assert_eq!(ended[2], Ok("2".into()));
-    assert_eq!(ended[3], Err(ProposalError::Settled { sequence: 0 }));
-    assert_eq!(ended[4], Err(ProposalError::NoSession(SessionId(9))));
-    assert_eq!(ended[6], Err(ProposalError::NoSession(SessionId(1))));
-    assert_eq!(replica.diary.pages().len(), 2);
+    let results = replica.apply(&log, 0).unwrap();
+    assert_eq!(results[1], Ok("1".into()));
+    assert_eq!(results[2], Ok("2".into()));
+    assert_eq!(results[3], Err(ProposalError::Settled { sequence: 0 }));
+    assert_eq!(results[4], Err(ProposalError::NoSession(SessionId(9))));
+    assert_eq!(results[6], Err(ProposalError::NoSession(SessionId(1))));
+    assert_eq!(replica.recorder.commands().len(), 2);
     assert_eq!(replica.applier.sessions(), 0);
 }
 
 #[test]
-fn a_client_that_settles_nothing_is_stopped_and_goes_on_once_it_does() {
+fn session_with_too_many_unsettled_responses_waits_for_settlement() {
     let mut replica = Replica::new();
-    let mut log = vec![entry(Kind::Open)];
-    log.extend((0..=1024).map(|sequence| entry(once(1, sequence, 0))));
-    log.push(entry(once(1, 1024, 1)));
-    let ended = replica.apply(&log, 0).unwrap();
-    assert_eq!(ended[1024], Ok("1024".into()));
-    assert_eq!(ended[1025], Err(ProposalError::Unsettled));
-    assert_eq!(ended[1026], Ok("1025".into()));
+    let mut log = vec![envelope_of(Kind::Open)];
+    log.extend((0..=1024).map(|sequence| envelope_of(once_kind(1, sequence, 0))));
+    log.push(envelope_of(once_kind(1, 1024, 1)));
+    let results = replica.apply(&log, 0).unwrap();
+    assert_eq!(results[1024], Ok("1024".into()));
+    assert_eq!(results[1025], Err(ProposalError::Unsettled));
+    assert_eq!(results[1026], Ok("1025".into()));
 }
 
 #[test]
-fn the_session_that_was_not_used_for_longest_is_given_up() {
+fn least_recently_used_session_is_evicted() {
     let mut replica = Replica::new();
-    let mut log: Vec<_> = (0..65_536).map(|_| entry(Kind::Open)).collect();
+    let mut log: Vec<_> = (0..65_536).map(|_| envelope_of(Kind::Open)).collect();
     log.extend([
-        entry(once(1, 0, 0)),
-        entry(Kind::Open),
-        entry(once(2, 0, 0)),
-        entry(once(1, 1, 0)),
+        envelope_of(once_kind(1, 0, 0)),
+        envelope_of(Kind::Open),
+        envelope_of(once_kind(2, 0, 0)),
+        envelope_of(once_kind(1, 1, 0)),
     ]);
-    let ended = replica.apply(&log, 0).unwrap();
+    let results = replica.apply(&log, 0).unwrap();
     assert_eq!(replica.applier.sessions(), 65_536);
-    assert_eq!(ended[65_538], Err(ProposalError::NoSession(SessionId(2))));
-    assert_eq!(ended[65_539], Ok("2".into()));
-    let restored = Replica::restored(&replica.snapshot());
+    assert_eq!(results[65_538], Err(ProposalError::NoSession(SessionId(2))));
+    assert_eq!(results[65_539], Ok("2".into()));
+    let restored = Replica::from_snapshot(&replica.snapshot());
     assert_eq!(restored.applier.sessions(), 65_536);
 }
 
 #[test]
-fn an_entry_of_another_version_stops_the_replica() {
+fn unsupported_envelope_version_stops_the_replica() {
     let mut replica = Replica::new();
     let error = replica
         .apply(&[Bytes::from_static(b"\x03\0")], 4)
         .unwrap_err();
-    let wanted = ApplyError::Envelope {
+    let expected = ApplyError::Envelope {
         index: 5,
         error: EnvelopeError::Version(3),
     };
-    assert_eq!(error, wanted);
+    assert_eq!(error, expected);
 }
 
 /// State machine that supports commands up to a given version and responds with each command's
 /// version.
-struct Program(u32);
+struct VersionedMachine(u32);
 
-impl StateMachine for Program {
+impl StateMachine for VersionedMachine {
     fn version(&self) -> u32 {
         self.0
     }
@@ -304,17 +304,17 @@ impl StateMachine for Program {
 }
 
 #[test]
-fn a_log_comes_to_a_version_for_good_and_an_older_program_stops_there() {
-    let program = |version| Applier::new(Box::new(Program(version)), false);
+fn log_version_only_rises_and_stops_an_older_binary() {
+    let applier_for = |version| Applier::new(Box::new(VersionedMachine(version)), false);
     let apply = |applier: &mut Applier, kinds: &[Kind]| -> Result<Vec<Bytes>, ApplyError> {
-        let log: Vec<Bytes> = kinds.iter().copied().map(entry).collect();
+        let log: Vec<Bytes> = kinds.iter().copied().map(envelope_of).collect();
         let entries = (1..).zip(&log).map(|(index, data)| Entry {
             index,
             epoch: 1,
             data,
         });
-        let ended = applier.apply(&entries.collect::<Vec<_>>())?;
-        Ok(ended.into_iter().map(Result::unwrap).collect())
+        let results = applier.apply(&entries.collect::<Vec<_>>())?;
+        Ok(results.into_iter().map(Result::unwrap).collect())
     };
     let raised = [
         Kind::Command,
@@ -323,41 +323,44 @@ fn a_log_comes_to_a_version_for_good_and_an_older_program_stops_there() {
         Kind::Version(2),
         Kind::Command,
     ];
-    let mut newest = program(4);
-    let answers = apply(&mut newest, &raised).unwrap();
-    assert_eq!(answers, ["1", "", "3", "", "3"]);
+    let mut newest = applier_for(4);
+    let responses = apply(&mut newest, &raised).unwrap();
+    assert_eq!(responses, ["1", "", "3", "", "3"]);
 
     let mut snapshot = Vec::new();
     newest.snapshot()(&mut snapshot).unwrap();
-    let mut other = program(3);
+    let mut other = applier_for(3);
     other.restore(&mut &snapshot[..]).unwrap();
     assert_eq!(apply(&mut other, &[Kind::Command]).unwrap(), ["3"]);
 
-    let mut old = program(2);
+    let mut old = applier_for(2);
     let too_new = ApplyError::Version { log: 3, program: 2 };
     assert_eq!(apply(&mut old, &raised).unwrap_err(), too_new);
-    let error = program(2).restore(&mut &snapshot[..]).unwrap_err();
+    let error = applier_for(2).restore(&mut &snapshot[..]).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::Unsupported);
     assert_eq!(error.to_string(), too_new.to_string());
 
     let unversioned = [b"DiwanLg1", &snapshot[12..]].concat();
-    other = program(3);
+    other = applier_for(3);
     other.restore(&mut &unversioned[..]).unwrap();
     assert_eq!(apply(&mut other, &[Kind::Command]).unwrap(), ["1"]);
 }
 
 #[test]
-fn snapshots_that_are_none_are_refused() {
+fn truncated_or_foreign_snapshots_are_rejected() {
     let mut replica = Replica::new();
     replica
-        .apply(&[entry(Kind::Open), entry(once(1, 0, 0))], 0)
+        .apply(
+            &[envelope_of(Kind::Open), envelope_of(once_kind(1, 0, 0))],
+            0,
+        )
         .unwrap();
     let snapshot = replica.snapshot();
     for length in 0..snapshot.len() - 10 {
         let mut other = Replica::new();
         assert!(other.applier.restore(&mut &snapshot[..length]).is_err());
     }
-    let mut plain = Applier::new(Box::new(Diary::default()), true);
+    let mut plain = Applier::new(Box::new(RecordingMachine::default()), true);
     let mut bytes = Vec::new();
     plain.snapshot()(&mut bytes).unwrap();
     let error = replica.applier.restore(&mut &[1u8; 40][..]).unwrap_err();
@@ -365,9 +368,9 @@ fn snapshots_that_are_none_are_refused() {
 }
 
 #[test]
-fn a_plain_log_carries_commands_as_they_are() {
-    let diary = Diary::default();
-    let mut applier = Applier::new(Box::new(diary.clone()), true);
+fn plain_log_passes_commands_through_unchanged() {
+    let recorder = RecordingMachine::default();
+    let mut applier = Applier::new(Box::new(recorder.clone()), true);
     let data = Bytes::from_static(b"\x09raw");
     let entry = Entry {
         index: 1,
@@ -375,5 +378,5 @@ fn a_plain_log_carries_commands_as_they_are() {
         data: &data,
     };
     assert_eq!(applier.apply(&[entry]).unwrap(), [Ok("1".into())]);
-    assert_eq!(diary.pages(), [(0, data)]);
+    assert_eq!(recorder.commands(), [(0, data)]);
 }

@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::location::Location;
 use crate::stream::{Download, Upload};
-use crate::transport::Transport;
+use crate::transport::HttpTransport;
 
 /// Maximum number of concurrent operations. Further ones fail immediately, so that a store that
 /// does not respond cannot block all threads of the caller.
@@ -26,10 +26,10 @@ const IN_FLIGHT_MAX: usize = 128;
 /// Names are relative to the location, and the empty name is the location itself. An error has the
 /// kind [`io::ErrorKind::NotFound`] if the object does not exist.
 #[derive(Clone, Debug)]
-pub struct Bucket(Arc<Shared>);
+pub struct Bucket(Arc<BucketState>);
 
 #[derive(Debug)]
-struct Shared {
+struct BucketState {
     location: Location,
     store: AmazonS3,
     runtime: Handle,
@@ -48,7 +48,7 @@ impl Bucket {
     pub fn open(location: Location) -> io::Result<Self> {
         let mut builder = AmazonS3Builder::from_env()
             .with_bucket_name(&location.bucket)
-            .with_http_connector(Transport::default())
+            .with_http_connector(HttpTransport::default())
             .with_allow_http(true)
             // Some compatible stores, such as Google's, have no bulk deletion.
             .with_disable_bulk_delete(true)
@@ -68,18 +68,18 @@ impl Bucket {
             builder = builder.with_virtual_hosted_style_request(is_virtual_hosted);
         }
         let store = builder.build().map_err(io::Error::other)?;
-        let (stop, stopped) = oneshot::channel();
+        let (stop_sender, stop_receiver) = oneshot::channel();
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         // This thread drives the sockets and timers. Each caller polls its own request.
         let thread = std::thread::Builder::new().name("diwan-objects".to_owned());
-        thread.spawn(move || runtime.block_on(stopped))?;
-        Ok(Self(Arc::new(Shared {
+        thread.spawn(move || runtime.block_on(stop_receiver))?;
+        Ok(Self(Arc::new(BucketState {
             location,
             store,
             runtime: handle,
             in_flight: Semaphore::new(IN_FLIGHT_MAX),
-            _stop: stop,
+            _stop: stop_sender,
         })))
     }
 
@@ -92,32 +92,32 @@ impl Bucket {
         &self.0.store
     }
 
-    pub(crate) fn path(&self, name: &str) -> io::Result<Path> {
+    pub(crate) fn object_path(&self, name: &str) -> io::Result<Path> {
         Path::parse(self.0.location.join(name).path).map_err(io::Error::other)
     }
 
     /// Runs an operation on the object `name`, and names the object in its error.
-    pub(crate) fn run<T>(
+    pub(crate) fn run_blocking<T>(
         &self,
         name: &str,
         operation: impl Future<Output = object_store::Result<T>>,
     ) -> io::Result<T> {
-        let named = |kind, why: &dyn std::fmt::Display| {
-            io::Error::new(kind, format!("{}: {why}", self.0.location.join(name)))
+        let named_error = |kind, reason: &dyn std::fmt::Display| {
+            io::Error::new(kind, format!("{}: {reason}", self.0.location.join(name)))
         };
         let Ok(_permit) = self.0.in_flight.try_acquire() else {
-            let why = "too many requests are waiting for the store";
-            return Err(named(io::ErrorKind::ResourceBusy, &why));
+            let reason = "too many requests are waiting for the store";
+            return Err(named_error(io::ErrorKind::ResourceBusy, &reason));
         };
         self.0
             .runtime
             .block_on(operation)
             .map_err(|error| match error {
-                object_store::Error::NotFound { .. } => named(
+                object_store::Error::NotFound { .. } => named_error(
                     io::ErrorKind::NotFound,
                     &"the object or its bucket does not exist",
                 ),
-                error => named(io::ErrorKind::Other, &error),
+                error => named_error(io::ErrorKind::Other, &error),
             })
     }
 
@@ -127,7 +127,9 @@ impl Bucket {
     ///
     /// The object does not exist, or the store is unavailable.
     pub fn size(&self, name: &str) -> io::Result<u64> {
-        Ok(self.run(name, self.store().head(&self.path(name)?))?.size)
+        Ok(self
+            .run_blocking(name, self.store().head(&self.object_path(name)?))?
+            .size)
     }
 
     /// Reads a part of an object. The result is shorter than `range` if the object ends within it.
@@ -136,7 +138,10 @@ impl Bucket {
     ///
     /// The object does not exist or ends before the range, or the store is unavailable.
     pub fn read(&self, name: &str, range: Range<u64>) -> io::Result<Bytes> {
-        self.run(name, self.store().get_range(&self.path(name)?, range))
+        self.run_blocking(
+            name,
+            self.store().get_range(&self.object_path(name)?, range),
+        )
     }
 
     /// Like [`Bucket::read`], with a limit on the time of all attempts.
@@ -150,13 +155,13 @@ impl Bucket {
         range: Range<u64>,
         timeout: Duration,
     ) -> io::Result<Bytes> {
-        let path = self.path(name)?;
+        let path = self.object_path(name)?;
         let read = async {
             let outcome = tokio::time::timeout(timeout, self.store().get_range(&path, range)).await;
             outcome.ok().transpose()
         };
 
-        self.run(name, read)?.ok_or_else(|| {
+        self.run_blocking(name, read)?.ok_or_else(|| {
             let object = self.0.location.join(name);
             let message = format!("{object}: no response within {} s", timeout.as_secs());
             io::Error::new(io::ErrorKind::TimedOut, message)
@@ -183,9 +188,9 @@ impl Bucket {
     ///
     /// The store is unavailable.
     pub fn delete(&self, name: &str) -> io::Result<()> {
-        match self.run(name, self.store().delete(&self.path(name)?)) {
+        match self.run_blocking(name, self.store().delete(&self.object_path(name)?)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            deleted => deleted,
+            result => result,
         }
     }
 
@@ -201,9 +206,9 @@ impl Bucket {
         let mut next_object = move || -> io::Result<Option<ListedObject>> {
             let pages = match &mut pages {
                 Some(pages) => pages,
-                none => none.insert(bucket.store().list(Some(&bucket.path(&directory)?))),
+                none => none.insert(bucket.store().list(Some(&bucket.object_path(&directory)?))),
             };
-            let object = bucket.run(&directory, pages.try_next())?;
+            let object = bucket.run_blocking(&directory, pages.try_next())?;
 
             Ok(object.map(|object| {
                 let key: &str = object.location.as_ref();

@@ -42,7 +42,7 @@ impl Location {
     /// Returns whether `text` is meant as a location, even if it is not a valid one.
     pub fn is_url(text: &str) -> bool {
         text.get(..5)
-            .is_some_and(|it| it.eq_ignore_ascii_case("s3://"))
+            .is_some_and(|scheme| scheme.eq_ignore_ascii_case("s3://"))
     }
 
     /// Returns whether the URL names only a bucket.
@@ -114,7 +114,10 @@ mod tests {
 
     #[test]
     fn urls_are_parsed_or_rejected_with_the_cause() {
-        let parse = |text: &str| text.parse::<Location>().map(|it| it.join("x").to_string());
+        let parse = |text: &str| {
+            text.parse::<Location>()
+                .map(|location| location.join("x").to_string())
+        };
         for (text, expected) in [
             ("s3://b", Ok("s3://b/x")),
             (" S3://b/p/q/ ", Ok("s3://b/p/q/x")),

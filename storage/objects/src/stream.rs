@@ -21,7 +21,7 @@ pub struct Download {
     name: String,
     size: u64,
     /// Offset of the first byte after `buffer`.
-    next: u64,
+    next_offset: u64,
     buffer: Bytes,
 }
 
@@ -31,7 +31,7 @@ impl Download {
             bucket,
             name: name.to_owned(),
             size,
-            next: 0,
+            next_offset: 0,
             buffer: Bytes::new(),
         }
     }
@@ -44,10 +44,10 @@ impl Download {
 
 impl Read for Download {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.buffer.is_empty() && self.next < self.size {
-            let end = self.size.min(self.next + PART_BYTES as u64);
-            self.buffer = self.bucket.read(&self.name, self.next..end)?;
-            self.next += self.buffer.len() as u64;
+        if self.buffer.is_empty() && self.next_offset < self.size {
+            let end = self.size.min(self.next_offset + PART_BYTES as u64);
+            self.buffer = self.bucket.read(&self.name, self.next_offset..end)?;
+            self.next_offset += self.buffer.len() as u64;
         }
         let count = out.len().min(self.buffer.len());
         self.buffer.copy_to_slice(&mut out[..count]);
@@ -61,7 +61,7 @@ pub struct Upload {
     bucket: Bucket,
     name: String,
     buffer: Vec<u8>,
-    parts: usize,
+    parts_sent: usize,
     /// The multipart upload, which starts when the first part is full.
     multipart: Option<Box<dyn MultipartUpload>>,
 }
@@ -72,13 +72,13 @@ impl Upload {
             bucket,
             name: name.to_owned(),
             buffer: Vec::new(),
-            parts: 0,
+            parts_sent: 0,
             multipart: None,
         }
     }
 
     fn part_bytes(&self) -> usize {
-        PART_BYTES << (self.parts / PARTS_PER_SIZE).min(DOUBLINGS_MAX)
+        PART_BYTES << (self.parts_sent / PARTS_PER_SIZE).min(DOUBLINGS_MAX)
     }
 
     fn send_part(&mut self) -> io::Result<()> {
@@ -86,13 +86,13 @@ impl Upload {
         let multipart = match &mut self.multipart {
             Some(multipart) => multipart,
             none => {
-                let path = bucket.path(name)?;
-                none.insert(bucket.run(name, bucket.store().put_multipart(&path))?)
+                let path = bucket.object_path(name)?;
+                none.insert(bucket.run_blocking(name, bucket.store().put_multipart(&path))?)
             }
         };
-        self.parts += 1;
+        self.parts_sent += 1;
         let part = std::mem::take(&mut self.buffer);
-        bucket.run(name, multipart.put_part(part.into()))
+        bucket.run_blocking(name, multipart.put_part(part.into()))
     }
 
     /// Completes the object.
@@ -106,11 +106,16 @@ impl Upload {
         }
         let (bucket, name) = (&self.bucket, &self.name);
         if let Some(multipart) = &mut self.multipart {
-            bucket.run(name, multipart.complete())?;
+            bucket.run_blocking(name, multipart.complete())?;
             self.multipart = None;
         } else {
-            let whole = std::mem::take(&mut self.buffer);
-            bucket.run(name, bucket.store().put(&bucket.path(name)?, whole.into()))?;
+            let content = std::mem::take(&mut self.buffer);
+            bucket.run_blocking(
+                name,
+                bucket
+                    .store()
+                    .put(&bucket.object_path(name)?, content.into()),
+            )?;
         }
         Ok(())
     }
@@ -136,7 +141,7 @@ impl Drop for Upload {
     fn drop(&mut self) {
         if let Some(multipart) = &mut self.multipart {
             // The store keeps the parts if this fails, until a lifecycle rule removes them.
-            let _ = self.bucket.run(&self.name, multipart.abort());
+            let _ = self.bucket.run_blocking(&self.name, multipart.abort());
         }
     }
 }

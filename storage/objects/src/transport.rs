@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_http::client::{Client, Limits, Origin, Reuse};
+use diwan_http::client::{Client, Limits, Origin, ReusePolicy};
 use http_body_util::BodyExt as _;
 use object_store::ClientOptions;
 use object_store::client::{
@@ -14,11 +14,11 @@ const LIMITS: Limits =
     Limits::new(Duration::from_secs(30), 64 << 20).with_connect_timeout(Duration::from_secs(3));
 
 #[derive(Clone, Debug)]
-pub(crate) struct Transport(Client);
+pub(crate) struct HttpTransport(Client);
 
-impl Default for Transport {
+impl Default for HttpTransport {
     fn default() -> Self {
-        Self(Client::default().with_reuse(Reuse {
+        Self(Client::default().with_reuse(ReusePolicy {
             // Amazon S3 closes a connection after 20 s without a request.
             idle_timeout: Duration::from_secs(10),
             needs_keep_alive_header: false,
@@ -26,18 +26,19 @@ impl Default for Transport {
     }
 }
 
-impl HttpConnector for Transport {
+impl HttpConnector for HttpTransport {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
     }
 }
 
 #[async_trait::async_trait]
-impl HttpService for Transport {
+impl HttpService for HttpTransport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
         let url = Origin::parse(&head.uri.to_string());
-        let (origin, path) = url.map_err(|it| HttpError::new(HttpErrorKind::InvalidRequest, it))?;
+        let (origin, path) =
+            url.map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
         let mut request = http::Request::builder().method(head.method).uri(path);
         if let Some(headers) = request.headers_mut() {
             *headers = head.headers;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::bug;
 use crate::configuration::Configuration;
 use crate::entry::Payload;
-use crate::follower::GUARDS;
+use crate::follower::CONFLICT_CHECKS_ENABLED;
 use crate::message::Token;
 use crate::peer::PeerId;
 use crate::raft::Raft;
@@ -16,25 +16,25 @@ use crate::ready::{ChangeError, Event};
 use crate::time::Time;
 
 /// A membership change in progress on the leader.
-pub(crate) struct Change {
-    stage: Stage,
+pub(crate) struct MembershipChange {
+    stage: ChangeStage,
     /// The request that started the change. `None` if a previous leader started it.
-    asked: Option<PendingChange>,
+    request: Option<ChangeRequest>,
     /// Peers that receive the log during the change, including those that are not members yet or no
     /// longer are.
-    guests: Vec<PeerId>,
+    recipients: Vec<PeerId>,
 }
 
-struct PendingChange {
+struct ChangeRequest {
     target: Configuration,
-    joining: Vec<PeerId>,
+    new_voters: Vec<PeerId>,
     /// Learners that are being added.
-    learning: Vec<PeerId>,
-    since: Time,
+    new_learners: Vec<PeerId>,
+    started_at: Time,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum ChangeStage {
     CatchingUp,
     /// Waiting for the joint configuration at this index to commit.
     Joint(u64),
@@ -42,23 +42,23 @@ enum Stage {
     Stable(u64),
 }
 
-impl Change {
+impl MembershipChange {
     /// Creates the change with which a new leader completes a joint consensus that it inherited.
     pub(crate) fn inherited(index: u64, joint: &Configuration) -> Self {
         Self {
-            stage: Stage::Joint(index),
-            asked: None,
-            guests: joint.members(),
+            stage: ChangeStage::Joint(index),
+            request: None,
+            recipients: joint.members(),
         }
     }
 
-    pub(crate) fn was_asked_for(&self) -> bool {
-        self.asked.is_some()
+    pub(crate) fn was_requested(&self) -> bool {
+        self.request.is_some()
     }
 
     /// Returns the peers that receive the log regardless of the current configuration.
-    pub(crate) fn guests(&self) -> &[PeerId] {
-        &self.guests
+    pub(crate) fn recipients(&self) -> &[PeerId] {
+        &self.recipients
     }
 }
 
@@ -72,7 +72,7 @@ impl Raft {
     /// progress or `target` is invalid.
     pub fn change_members(&mut self, target: Configuration) -> Result<(), ChangeError> {
         self.wake();
-        let known = self.knows_commit();
+        let knows_commit = self.has_committed_own_term();
         let current = self.configuration().clone();
         let now = self.now;
         let Some(leader) = &mut self.leader else {
@@ -80,19 +80,19 @@ impl Raft {
         };
         // Allow one change at a time, and only after this leader has committed an entry. An
         // uncommitted configuration from an earlier term could otherwise form a separate quorum.
-        if leader.change.is_some() || current.is_joint() || !known {
+        if leader.change.is_some() || current.is_joint() || !knows_commit {
             return Err(ChangeError::Busy);
         }
         if target.is_empty() {
             return Err(ChangeError::Invalid("the configuration has no voter"));
         }
-        let doubled = |peers: &[PeerId]| {
+        let has_duplicate = |peers: &[PeerId]| {
             peers
                 .iter()
                 .enumerate()
-                .any(|(place, peer)| peers[..place].contains(peer))
+                .any(|(index, peer)| peers[..index].contains(peer))
         };
-        if doubled(&target.peers) || doubled(&target.learners) {
+        if has_duplicate(&target.peers) || has_duplicate(&target.learners) {
             return Err(ChangeError::Invalid(
                 "the configuration lists a member twice",
             ));
@@ -112,27 +112,27 @@ impl Raft {
             return Ok(());
         }
         self.counters.changes += 1;
-        let joining = target
+        let new_voters = target
             .peers
             .iter()
             .filter(|peer| !current.votes(peer))
             .cloned()
             .collect();
-        let learning = target.learners.iter();
-        let learning = learning
+        let new_learners = target.learners.iter();
+        let new_learners = new_learners
             .filter(|peer| !current.contains(peer))
             .cloned()
             .collect();
-        let guests = target.joint_with(&current).members();
-        leader.change = Some(Change {
-            stage: Stage::CatchingUp,
-            asked: Some(PendingChange {
+        let recipients = target.joint_with(&current).members();
+        leader.change = Some(MembershipChange {
+            stage: ChangeStage::CatchingUp,
+            request: Some(ChangeRequest {
                 target,
-                joining,
-                learning,
-                since: now,
+                new_voters,
+                new_learners,
+                started_at: now,
             }),
-            guests,
+            recipients,
         });
         self.sync_progress();
         self.advance_change();
@@ -148,64 +148,64 @@ impl Raft {
             self.config.election_timeout * 2,
         );
         let Some(leader) = &self.leader else { return };
-        let Some(Change {
-            stage: Stage::CatchingUp,
-            asked: Some(asked),
+        let Some(MembershipChange {
+            stage: ChangeStage::CatchingUp,
+            request: Some(request),
             ..
         }) = &leader.change
         else {
             return;
         };
-        let mut behind = asked
-            .joining
-            .iter()
-            .filter(|peer| leader.matched(peer) + margin < last || leader.matched(peer) == 0);
+        let mut lagging = request.new_voters.iter().filter(|peer| {
+            leader.match_index(peer) + margin < last || leader.match_index(peer) == 0
+        });
         // New learners need not catch up. Wait only for their first response, which shows whether
         // they have a log from another group.
-        let greeted = asked
-            .learning
-            .iter()
-            .all(|peer| leader.acked_token(peer) != Token(0) || now.since(asked.since) >= timeout);
-        if (greeted || !GUARDS) && behind.clone().next().is_none() {
-            let target = asked.target.clone();
+        let learners_responded = request.new_learners.iter().all(|peer| {
+            leader.acked_token(peer) != Token(0) || now.since(request.started_at) >= timeout
+        });
+        if (learners_responded || !CONFLICT_CHECKS_ENABLED) && lagging.clone().next().is_none() {
+            let target = request.target.clone();
             let joint = if bug!(self, SkipJoint) {
                 target
             } else {
                 target.joint_with(self.configuration())
             };
             let index = self.append(Payload::Configuration(Arc::new(joint))).index;
-            self.enter_stage(Stage::Joint(index));
+            self.enter_stage(ChangeStage::Joint(index));
             return;
         }
         // A joining member may take arbitrarily long as long as it responds. Abort only if it is
         // unresponsive.
-        let silent = |peer: &PeerId| {
-            let heard = leader
+        let is_unresponsive = |peer: &PeerId| {
+            let last_response_at = leader
                 .peers
                 .iter()
                 .find(|progress| progress.peer == *peer)
-                .map_or(Time(0), |progress| progress.heard);
-            now.since(heard.max(asked.since)) >= timeout
+                .map_or(Time(0), |progress| progress.last_response_at);
+            now.since(last_response_at.max(request.started_at)) >= timeout
         };
-        if let Some(lost) = behind.find(|peer| silent(peer)).cloned() {
-            self.end_change(Err(ChangeError::CatchUp(lost)));
+        if let Some(unresponsive) = lagging.find(|peer| is_unresponsive(peer)).cloned() {
+            self.end_change(Err(ChangeError::CatchUp(unresponsive)));
         }
     }
 
     /// Aborts the change if `peer` is joining and has reported a log from another group.
-    pub(crate) fn refused_to_join(&mut self, peer: &PeerId) {
-        let change = self.leader.as_ref().and_then(|it| it.change.as_ref());
-        let joins = change.is_some_and(|change| {
-            let asked = change.asked.as_ref();
-            change.stage == Stage::CatchingUp
-                && asked.is_some_and(|it| it.joining.contains(peer) || it.learning.contains(peer))
+    pub(crate) fn handle_join_rejection(&mut self, peer: &PeerId) {
+        let change = self.leader.as_ref().and_then(|item| item.change.as_ref());
+        let is_joining = change.is_some_and(|change| {
+            let request = change.request.as_ref();
+            change.stage == ChangeStage::CatchingUp
+                && request.is_some_and(|item| {
+                    item.new_voters.contains(peer) || item.new_learners.contains(peer)
+                })
         });
-        if joins {
+        if is_joining {
             self.end_change(Err(ChangeError::OwnLog(peer.clone())));
         }
     }
 
-    fn enter_stage(&mut self, stage: Stage) {
+    fn enter_stage(&mut self, stage: ChangeStage) {
         if let Some(change) = self
             .leader
             .as_mut()
@@ -220,7 +220,7 @@ impl Raft {
             .leader
             .as_mut()
             .and_then(|leader| leader.change.take())
-            .is_some_and(|change| change.was_asked_for())
+            .is_some_and(|change| change.was_requested())
         {
             self.out.events.push(Event::ChangeEnded(result));
         }
@@ -228,7 +228,7 @@ impl Raft {
     }
 
     /// Advances the membership change after the commit index has moved.
-    pub(crate) fn change_committed(&mut self) {
+    pub(crate) fn advance_change_after_commit(&mut self) {
         let commit = self.commit;
         let stage = self
             .leader
@@ -236,27 +236,29 @@ impl Raft {
             .and_then(|leader| leader.change.as_ref())
             .map(|change| change.stage);
         match stage {
-            Some(Stage::Joint(index)) if commit >= index => {
+            Some(ChangeStage::Joint(index)) if commit >= index => {
                 // The joint configuration is committed, so the old voters alone can no longer elect
                 // a leader or commit. It is now safe to drop them.
                 let stable = self.configuration().stable();
                 let index = self.append(Payload::Configuration(Arc::new(stable))).index;
-                self.enter_stage(Stage::Stable(index));
+                self.enter_stage(ChangeStage::Stable(index));
                 // In a single-member group, no response will arrive to trigger the commit.
                 self.advance_commit();
             }
-            Some(Stage::Stable(index)) if commit >= index => {
+            Some(ChangeStage::Stable(index)) if commit >= index => {
                 // Send the commit index now, so that removed members learn of their removal before
                 // replication to them stops.
-                self.fan_out_at_once();
+                self.replicate_immediately();
                 self.end_change(Ok(()));
                 if !self.configuration().votes(&self.config.id) {
                     self.hand_over();
                 }
             }
-            None if self.knows_commit() && !self.configuration().votes(&self.config.id) => {
+            None if self.has_committed_own_term()
+                && !self.configuration().votes(&self.config.id) =>
+            {
                 // This member was elected only to commit its own removal.
-                self.fan_out_at_once();
+                self.replicate_immediately();
                 self.hand_over();
             }
             _ => {}

@@ -131,7 +131,7 @@ impl Config {
 
     /// Returns the lease duration. If a majority acknowledged a request, no other leader can be
     /// elected within this time after it was sent.
-    pub(crate) fn lease(&self) -> Duration {
+    pub(crate) fn lease_duration(&self) -> Duration {
         let permille = 1000_u32
             .saturating_sub(2 * self.clock_drift_permille)
             .min(900);

@@ -66,27 +66,28 @@ impl Configuration {
         members
     }
 
-    /// Returns whether the voters for which `has` is true form a majority. In joint consensus, they
+    /// Returns whether the voters for which `is_included` is true form a majority. In joint consensus, they
     /// must do so in both configurations.
-    pub fn is_majority(&self, mut has: impl FnMut(&PeerId) -> bool) -> bool {
-        let mut majority =
-            |peers: &[PeerId]| peers.iter().filter(|peer| has(peer)).count() > peers.len() / 2;
+    pub fn is_majority(&self, mut is_included: impl FnMut(&PeerId) -> bool) -> bool {
+        let mut is_majority_of = |peers: &[PeerId]| {
+            peers.iter().filter(|peer| is_included(peer)).count() > peers.len() / 2
+        };
         !self.peers.is_empty()
-            && majority(&self.peers)
-            && (self.old_peers.is_empty() || majority(&self.old_peers))
+            && is_majority_of(&self.peers)
+            && (self.old_peers.is_empty() || is_majority_of(&self.old_peers))
     }
 
     /// Returns the highest value that a majority of voters has reached, given each voter's value.
     pub fn majority_value<T: Ord + Copy>(&self, mut value: impl FnMut(&PeerId) -> T) -> Option<T> {
-        let mut reached = |peers: &[PeerId]| {
+        let mut majority_value_of = |peers: &[PeerId]| {
             let mut values: Vec<T> = peers.iter().map(&mut value).collect();
             // In ascending order, the lower median is the highest value that a majority has
             // reached.
             values.sort_unstable();
             values.get((values.len().max(1) - 1) / 2).copied()
         };
-        let new = reached(&self.peers)?;
-        Some(reached(&self.old_peers).map_or(new, |old| new.min(old)))
+        let new = majority_value_of(&self.peers)?;
+        Some(majority_value_of(&self.old_peers).map_or(new, |old| new.min(old)))
     }
 
     /// Returns the new configuration alone, without the old voters and learners.
@@ -112,7 +113,7 @@ impl Configuration {
         [&self.peers, &self.old_peers, &self.learners]
             .into_iter()
             .flatten()
-            .find(|named| *named == peer)
+            .find(|member| *member == peer)
     }
 
     /// Returns the highest election priority among the voters, or 0 if none has one.
@@ -132,7 +133,7 @@ impl Configuration {
 /// old voters follow after `|`.
 impl fmt::Display for Configuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut half = |peers: &[PeerId], learners: &[PeerId]| {
+        let mut write_members = |peers: &[PeerId], learners: &[PeerId]| {
             let mut separator = "";
             for peer in peers {
                 write!(f, "{separator}{peer}")?;
@@ -144,7 +145,7 @@ impl fmt::Display for Configuration {
             }
             Ok(())
         };
-        half(&self.peers, &self.learners)?;
+        write_members(&self.peers, &self.learners)?;
         if self.is_joint() {
             write!(f, "|")?;
             let mut separator = "";
@@ -161,15 +162,15 @@ impl fmt::Display for Configuration {
 mod tests {
     use super::*;
 
-    fn peers(ports: &[u16]) -> Vec<PeerId> {
+    fn peers_with_ports(ports: &[u16]) -> Vec<PeerId> {
         ports.iter().map(|port| PeerId::new("h", *port)).collect()
     }
 
     #[test]
-    fn a_majority_is_more_than_half_of_each_half() {
+    fn joint_consensus_needs_a_majority_of_both_configurations() {
         let joint = Configuration {
-            old_peers: peers(&[1, 2, 3]),
-            ..Configuration::of(peers(&[3, 4, 5, 6]))
+            old_peers: peers_with_ports(&[1, 2, 3]),
+            ..Configuration::of(peers_with_ports(&[3, 4, 5, 6]))
         };
         let majority = |ports: &[u16]| joint.is_majority(|peer| ports.contains(&peer.port()));
         assert!(majority(&[1, 3, 4, 5]));
@@ -179,16 +180,17 @@ mod tests {
     }
 
     #[test]
-    fn the_value_of_a_majority_is_what_a_majority_reached() {
-        let of = |ports: &[u16]| Configuration::of(peers(ports)).majority_value(PeerId::port);
-        assert_eq!(of(&[]), None);
-        assert_eq!(of(&[7]), Some(7));
-        assert_eq!(of(&[1, 9]), Some(1));
-        assert_eq!(of(&[1, 5, 9]), Some(5));
-        assert_eq!(of(&[1, 5, 8, 9]), Some(5));
+    fn majority_value_is_the_highest_value_reached_by_a_majority() {
+        let majority_port =
+            |ports: &[u16]| Configuration::of(peers_with_ports(ports)).majority_value(PeerId::port);
+        assert_eq!(majority_port(&[]), None);
+        assert_eq!(majority_port(&[7]), Some(7));
+        assert_eq!(majority_port(&[1, 9]), Some(1));
+        assert_eq!(majority_port(&[1, 5, 9]), Some(5));
+        assert_eq!(majority_port(&[1, 5, 8, 9]), Some(5));
         let joint = Configuration {
-            old_peers: peers(&[1, 2, 3]),
-            ..Configuration::of(peers(&[7, 8, 9]))
+            old_peers: peers_with_ports(&[1, 2, 3]),
+            ..Configuration::of(peers_with_ports(&[7, 8, 9]))
         };
         assert_eq!(joint.majority_value(PeerId::port), Some(2));
     }

@@ -10,11 +10,11 @@ use crate::raft::Raft;
 use crate::ready::Write;
 use crate::{bug, invariant};
 
-pub(crate) const FULL: &str = "the disk is full";
+pub(crate) const DISK_FULL_MESSAGE: &str = "the disk is full";
 
 /// State of the writes requested from the disk.
 #[derive(Default)]
-pub(crate) struct Disk {
+pub(crate) struct DiskState {
     pub(crate) stable: u64,
     pub(crate) next_sequence: u64,
     pub(crate) hard_state_dirty: bool,
@@ -31,13 +31,13 @@ pub(crate) struct Disk {
     pub(crate) full: bool,
     /// Writes in progress: the sequence and the last log index that each makes durable.
     pub(crate) writes: VecDeque<(u64, u64)>,
-    pub(crate) unwritten: u64,
+    pub(crate) first_unwritten: u64,
     pub(crate) reset: Option<LogId>,
     pub(crate) compact: Option<LogId>,
     /// Messages waiting for the term and vote of a write to become durable.
-    pub(crate) withheld: VecDeque<(u64, Outgoing)>,
+    pub(crate) awaiting_hard_state: VecDeque<(u64, Outgoing)>,
     /// Responses waiting for an entire write to become durable.
-    pub(crate) awaiting: VecDeque<(u64, Outgoing)>,
+    pub(crate) awaiting_write: VecDeque<(u64, Outgoing)>,
     /// Append responses waiting for the log to become durable up to an index.
     pub(crate) acknowledgements: VecDeque<(u64, Outgoing)>,
     /// Responses waiting for the write in the next `Ready`.
@@ -52,9 +52,9 @@ impl Raft {
     pub(crate) fn take_write(&mut self) -> Option<Write> {
         let disk = &mut self.disk;
         let last = self.log.last_index();
-        let append = if disk.unwritten <= last {
+        let append = if disk.first_unwritten <= last {
             self.log
-                .cached(disk.unwritten, last, usize::MAX, usize::MAX)
+                .cached_entries(disk.first_unwritten, last, usize::MAX, usize::MAX)
         } else {
             None
         };
@@ -72,7 +72,7 @@ impl Raft {
             disk.has_background_change = false;
             disk.hard_state_sequence = sequence;
         }
-        disk.unwritten = last + 1;
+        disk.first_unwritten = last + 1;
         disk.writes.push_back((sequence, last));
         Some(Write {
             sequence,
@@ -92,14 +92,14 @@ impl Raft {
         while let Some((_, last)) = self
             .disk
             .writes
-            .pop_front_if(|(written, _)| *written <= sequence)
+            .pop_front_if(|(write_sequence, _)| *write_sequence <= sequence)
         {
             self.disk.stable = self.disk.stable.max(last);
         }
         while let Some((_, message)) = self
             .disk
-            .awaiting
-            .pop_front_if(|(needs, _)| *needs <= sequence)
+            .awaiting_write
+            .pop_front_if(|(required, _)| *required <= sequence)
         {
             self.out.messages.push(message);
         }
@@ -107,7 +107,7 @@ impl Raft {
         self.release_acknowledgements();
         match self.leader {
             Some(_) => self.advance_commit(),
-            None => self.commit_as_allowed(),
+            None => self.advance_follower_commit(),
         }
     }
 
@@ -121,7 +121,10 @@ impl Raft {
         );
         let disk = &mut self.disk;
         disk.hard_state_durable = disk.hard_state_durable.max(sequence);
-        while let Some((_, message)) = disk.withheld.pop_front_if(|(needs, _)| *needs <= sequence) {
+        while let Some((_, message)) = disk
+            .awaiting_hard_state
+            .pop_front_if(|(required, _)| *required <= sequence)
+        {
             self.out.messages.push(message);
         }
         if self.disk.hard_state_durable >= self.disk.hard_state_sequence
@@ -139,8 +142,12 @@ impl Raft {
         self.disk.full = full;
         if full {
             for (_, message) in std::mem::take(&mut self.disk.acknowledgements) {
-                self.out
-                    .refuse(&message.to, message.token, ErrorCode::Busy, FULL);
+                self.out.respond_with_error(
+                    &message.to,
+                    message.token,
+                    ErrorCode::Busy,
+                    DISK_FULL_MESSAGE,
+                );
             }
         }
     }
@@ -154,13 +161,13 @@ impl Raft {
         self.log.truncate_after(last);
         let disk = &mut self.disk;
         disk.stable = disk.stable.min(last);
-        disk.unwritten = disk.unwritten.min(last + 1);
+        disk.first_unwritten = disk.first_unwritten.min(last + 1);
         // Writes in progress still contain the truncated entries. Their completion must not mark
         // the replacements at the same indexes as durable.
-        for (_, written) in &mut disk.writes {
-            *written = (*written).min(last);
+        for (_, last_written) in &mut disk.writes {
+            *last_written = (*last_written).min(last);
         }
-        self.configuration_changed();
+        self.on_configuration_change();
     }
 
     /// Discards the log and restarts it after a snapshot that is durable and loaded.
@@ -174,11 +181,13 @@ impl Raft {
         let disk = &mut self.disk;
         disk.reset = Some(last);
         disk.compact = None;
-        disk.unwritten = last.index + 1;
+        disk.first_unwritten = last.index + 1;
         disk.stable = last.index;
         // Earlier writes belong to the discarded log and must not advance the durable index.
-        disk.writes.iter_mut().for_each(|(_, written)| *written = 0);
-        self.configuration_changed();
+        disk.writes
+            .iter_mut()
+            .for_each(|(_, last_written)| *last_written = 0);
+        self.on_configuration_change();
     }
 
     pub(crate) fn compact_log(&mut self, index: u64) {
@@ -187,7 +196,7 @@ impl Raft {
         }
     }
 
-    pub(crate) fn answer_after_write(&mut self, to: &PeerId, token: Token, body: Body) {
+    pub(crate) fn respond_after_write(&mut self, to: &PeerId, token: Token, body: Body) {
         self.disk.after_write.push(Outgoing {
             to: to.clone(),
             token,
@@ -205,9 +214,10 @@ impl Raft {
         // Respond immediately if nothing needs syncing, so that a slow disk does not delay
         // heartbeat responses.
         if index <= self.disk.stable || bug!(self, AcknowledgeUnsynced) {
-            self.out.answer(to, token, body);
+            self.out.respond(to, token, body);
         } else if self.disk.full {
-            self.out.refuse(to, token, ErrorCode::Busy, FULL);
+            self.out
+                .respond_with_error(to, token, ErrorCode::Busy, DISK_FULL_MESSAGE);
         } else {
             self.disk.acknowledgements.push_back((
                 index,
@@ -229,7 +239,7 @@ impl Raft {
         while let Some((_, message)) = self
             .disk
             .acknowledgements
-            .pop_front_if(|(needs, _)| *needs <= stable)
+            .pop_front_if(|(required, _)| *required <= stable)
         {
             self.out.messages.push(message);
         }
@@ -237,7 +247,7 @@ impl Raft {
 
     /// Rejects the pending appends after a term change. They did not become durable in their term,
     /// so the old leader must not count them.
-    pub(crate) fn refuse_acknowledgements(&mut self) {
+    pub(crate) fn reject_pending_acknowledgements(&mut self) {
         let term = self.hard_state.term;
         for (_, message) in self.disk.acknowledgements.drain(..) {
             let body = Body::AppendResponse(crate::AppendResponse {

@@ -9,14 +9,19 @@ use crate::{bug, invariant};
 
 impl Raft {
     /// Handles an election timeout: no leader was in contact, or an election had no winner.
-    pub(crate) fn election_timer_ended(&mut self) {
-        self.reset_deadline();
+    pub(crate) fn on_election_timeout(&mut self) {
+        self.reset_election_deadline();
         if self.leader_id.take().is_some() {
-            self.tell_role();
+            self.emit_role_change();
         }
         // A member that may lack committed entries must not become the leader.
-        let is_sound = self.contradicted_at.is_none() && !self.lacks_commits(self.last_id());
-        if !is_sound || !self.may_stand() || self.fetch.is_some() || !self.priority_allows() {
+        let has_all_commits =
+            self.contradicted_at.is_none() && !self.lacks_acknowledged_entries(self.last_id());
+        if !has_all_commits
+            || !self.can_campaign()
+            || self.fetch.is_some()
+            || !self.priority_allows_campaign()
+        {
             if self.role != Role::Follower {
                 self.become_follower(self.hard_state.term, None);
             }
@@ -43,7 +48,7 @@ impl Raft {
     ///
     /// A member that is being removed must be able to campaign until its removal is committed. It
     /// may be the only member with that entry, while the others still need its vote.
-    fn may_stand(&self) -> bool {
+    fn can_campaign(&self) -> bool {
         if !self.is_electable {
             return false;
         }
@@ -57,26 +62,26 @@ impl Raft {
 
     /// Applies JRaft's election priorities. A member below the target priority skips one election
     /// timeout and then lowers the target.
-    fn priority_allows(&mut self) -> bool {
-        let own = match self.config.id.priority() {
+    fn priority_allows_campaign(&mut self) -> bool {
+        let own_priority = match self.config.id.priority() {
             Priority::Never => return false,
             Priority::Off => return true,
             Priority::Level(level) => level,
         };
-        if own >= self.priority_wanted {
+        if own_priority >= self.target_priority {
             return true;
         }
         self.priority_rounds += 1;
         if self.priority_rounds > 1 {
-            let gap = self
+            let decay = self
                 .config
                 .priority_decay
                 .max(10)
-                .max(self.priority_wanted / 5);
-            self.priority_wanted = self.priority_wanted.saturating_sub(gap).max(1);
+                .max(self.target_priority / 5);
+            self.target_priority = self.target_priority.saturating_sub(decay).max(1);
             self.priority_rounds = 0;
         }
-        self.priority_rounds == 0 && own >= self.priority_wanted
+        self.priority_rounds == 0 && own_priority >= self.target_priority
     }
 
     fn start_pre_vote(&mut self) {
@@ -84,7 +89,7 @@ impl Raft {
         // disrupt the leader when it returns.
         self.counters.pre_votes += 1;
         self.become_candidate(Role::PreCandidate);
-        self.ask_for_votes(VoteRequest {
+        self.send_vote_requests(VoteRequest {
             term: self.hard_state.term + 1,
             last: self.last_id(),
             pre_vote: true,
@@ -102,8 +107,8 @@ impl Raft {
         if role == Role::PreCandidate {
             self.votes.push(self.config.id.clone());
         }
-        self.reset_deadline();
-        self.tell_role();
+        self.reset_election_deadline();
+        self.emit_role_change();
     }
 
     fn campaign(&mut self, transfer: bool) {
@@ -114,7 +119,7 @@ impl Raft {
         if bug!(self, VoteRequestBeforePersist) {
             self.count_own_vote();
         }
-        self.ask_for_votes(VoteRequest {
+        self.send_vote_requests(VoteRequest {
             term,
             last: self.last_id(),
             pre_vote: false,
@@ -123,12 +128,17 @@ impl Raft {
         // This member's own vote counts only once it is durable. See `count_own_vote`.
     }
 
-    fn ask_for_votes(&mut self, request: VoteRequest) {
+    fn send_vote_requests(&mut self, request: VoteRequest) {
         let configuration = self.log.configuration().clone();
         for peer in configuration.peers.iter().chain(&configuration.old_peers) {
-            let asked = self.vote_tokens.iter().any(|(_, asked)| asked == peer);
-            if *peer != self.config.id && !asked {
-                let token = self.out.request(peer, Body::VoteRequest(request.clone()));
+            let requested = self
+                .vote_tokens
+                .iter()
+                .any(|(_, requested)| requested == peer);
+            if *peer != self.config.id && !requested {
+                let token = self
+                    .out
+                    .send_request(peer, Body::VoteRequest(request.clone()));
                 self.vote_tokens.push((token, peer.clone()));
             }
         }
@@ -164,7 +174,7 @@ impl Raft {
 
     /// Returns whether this member is the leader or has heard from the leader within the election
     /// timeout. If so, it does not help to replace the leader.
-    fn follows_living_leader(&self) -> bool {
+    fn has_live_leader(&self) -> bool {
         self.role == Role::Leader
             || (self.leader_id.is_some()
                 && self
@@ -178,74 +188,75 @@ impl Raft {
         token: Token,
         request: &VoteRequest,
     ) -> Result<(), StepError> {
-        let answer = |raft: &mut Self, granted| {
+        let respond = |raft: &mut Self, granted| {
             let body = Body::VoteResponse {
                 term: raft.hard_state.term,
                 granted,
             };
-            raft.out.answer(from, token, body);
+            raft.out.respond(from, token, body);
             Ok(())
         };
         if self.is_blank() && request.last.index > 0 {
-            let _ = answer(self, false);
+            let _ = respond(self, false);
             return Err(StepError::Blank(from.clone()));
         }
         let (term, last) = (self.hard_state.term, self.last_id());
         // Election restriction: every committed entry is on a majority, so a candidate whose log is
         // at least as up to date as a majority's has all of them.
-        let has_enough = request.last >= last && !self.lacks_commits(request.last);
+        let is_log_up_to_date =
+            request.last >= last && !self.lacks_acknowledged_entries(request.last);
         if request.pre_vote {
             // An unknown candidate with a newer log may be a member according to entries that this
             // member lacks. JRaft rejects such a pre-vote. A group whose members each lack the
             // other's latest configuration then never elects a leader (found by simulation seed
             // 1075).
-            let knows_more = request.last > last && !bug!(self, StrangersGetNoPreVote);
+            let has_newer_log = request.last > last && !bug!(self, StrangersGetNoPreVote);
             // An empty member without a configuration grants pre-votes so that the group can
             // bootstrap.
-            let waits =
+            let is_bootstrapping =
                 self.config.blank_abstains && last.index == 0 && self.configuration().is_empty();
-            if !self.configuration().contains(from) && !knows_more && !waits {
-                let _ = answer(self, false);
+            if !self.configuration().contains(from) && !has_newer_log && !is_bootstrapping {
+                let _ = respond(self, false);
                 return Err(StepError::NotMember(from.clone()));
             }
-            let granted = !self.follows_living_leader()
+            let granted = !self.has_live_leader()
                 && self.now >= self.abstain_until
                 && request.term >= term
-                && has_enough;
-            return answer(self, granted);
+                && is_log_up_to_date;
+            return respond(self, granted);
         }
         if request.term < term {
             self.counters.stale_terms += 1;
-            return answer(self, false);
+            return respond(self, false);
         }
         // A lease is valid only while no majority can vote. Only the leader may end it early,
         // through a transfer.
-        let leased = self.config.lease_reads
+        let is_lease_active = self.config.lease_reads
             && !request.transfer
             && (self.now < self.abstain_until
-                || (self.follows_living_leader() && self.leader_id.as_ref() != Some(from)));
-        if leased {
-            return answer(self, false);
+                || (self.has_live_leader() && self.leader_id.as_ref() != Some(from)));
+        if is_lease_active {
+            return respond(self, false);
         }
         self.observe_term(request.term);
         // One vote per term. Repeating it for the same candidate is safe and covers a lost
         // response.
-        let free = self
+        let is_vote_available = self
             .hard_state
             .vote
             .as_ref()
             .is_none_or(|vote| vote == from);
-        let granted = free && self.role != Role::Leader && has_enough;
+        let granted = is_vote_available && self.role != Role::Leader && is_log_up_to_date;
         if granted {
             if self.role == Role::PreCandidate {
                 self.become_follower(request.term, None);
             }
-            self.reset_deadline();
+            self.reset_election_deadline();
             if self.hard_state.vote.is_none() {
                 self.set_hard_state(request.term, Some(from.clone()));
             }
         }
-        answer(self, granted)
+        respond(self, granted)
     }
 
     pub(crate) fn on_vote_response(
@@ -255,14 +266,14 @@ impl Raft {
         term: u64,
         granted: bool,
     ) -> Result<(), StepError> {
-        let Some(place) = self
+        let Some(position) = self
             .vote_tokens
             .iter()
-            .position(|(open, to)| *open == token && to == from)
+            .position(|(pending, to)| *pending == token && to == from)
         else {
             return Err(StepError::NoRequest(from.clone()));
         };
-        self.vote_tokens.swap_remove(place);
+        self.vote_tokens.swap_remove(position);
         if term > self.hard_state.term {
             // A voter with a higher term has rejected the request. A blank member does not adopt
             // that term, because it would stop being blank without having received a log.
@@ -292,30 +303,30 @@ impl Raft {
         if !self.is_blank() {
             self.observe_term(term);
         }
-        let stands = term == self.hard_state.term
-            && !self.lacks_commits(self.last_id())
+        let will_campaign = term == self.hard_state.term
+            && !self.lacks_acknowledged_entries(self.last_id())
             && self.role == Role::Follower
-            && self.may_stand()
+            && self.can_campaign()
             && self.fetch.is_none();
-        let term = self.hard_state.term + u64::from(stands);
-        self.out.answer(
+        let term = self.hard_state.term + u64::from(will_campaign);
+        self.out.respond(
             from,
             token,
             Body::TimeoutNowResponse {
                 term,
-                success: stands,
+                success: will_campaign,
             },
         );
-        if stands {
+        if will_campaign {
             self.campaign(true);
         }
         Ok(())
     }
 
     /// Steps down if no majority has responded within the election timeout (check quorum).
-    pub(crate) fn step_down_without_majority(&mut self, heard: Time) {
+    pub(crate) fn step_down_without_majority(&mut self, majority_heard_at: Time) {
         let timeout = self.config.election_timeout + self.election_backoff();
-        if self.now.since(heard) >= timeout && !bug!(self, NoStepDown) {
+        if self.now.since(majority_heard_at) >= timeout && !bug!(self, NoStepDown) {
             self.counters.step_downs_without_majority += 1;
             self.become_follower(self.hard_state.term, None);
         }

@@ -17,9 +17,9 @@ const BACKOFF_TIMEOUTS: [u32; 5] = [0, 0, 2, 4, 8];
 pub const VOTE_TIMEOUTS_MAX: u32 = 2 + BACKOFF_TIMEOUTS[BACKOFF_TIMEOUTS.len() - 1];
 
 impl Raft {
-    pub(crate) fn reset_deadline(&mut self) {
-        let timeout = self.random.spread(self.config.election_timeout);
-        self.deadline = self.now + timeout + self.election_backoff();
+    pub(crate) fn reset_election_deadline(&mut self) {
+        let timeout = self.random.jittered(self.config.election_timeout);
+        self.election_deadline = self.now + timeout + self.election_backoff();
     }
 
     /// Returns the time that is added to the election timeout until the current term has a commit.

@@ -48,12 +48,12 @@ impl Entry {
 impl Payload {
     /// Returns the size counted against byte limits: the data plus a fixed overhead.
     pub(crate) fn weight(&self) -> usize {
-        const FIXED: usize = 48;
-        let own = match self {
+        const OVERHEAD_BYTES: usize = 48;
+        let content_bytes = match self {
             Self::NoOp | Self::ClusterId(_) => 0,
             Self::Data(data) => data.len(),
             Self::Configuration(configuration) => configuration.members().len() * 32,
         };
-        FIXED + own
+        OVERHEAD_BYTES + content_bytes
     }
 }

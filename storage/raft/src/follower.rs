@@ -1,7 +1,7 @@
 //! Follower logic: handling of append and snapshot requests from the leader.
 
 use crate::LogId;
-use crate::durable::FULL;
+use crate::durable::DISK_FULL_MESSAGE;
 use crate::identity::Identity;
 use crate::message::{AppendRequest, AppendResponse, Body, ErrorCode, InstallRequest, Token};
 use crate::peer::PeerId;
@@ -10,7 +10,7 @@ use crate::ready::{Fetch, StepError};
 
 /// Whether a member rejects messages that contradict its own log. Disabled with `seeded-bugs`, so
 /// that the external checks must detect the bugs.
-pub(crate) const GUARDS: bool = !cfg!(feature = "seeded-bugs");
+pub(crate) const CONFLICT_CHECKS_ENABLED: bool = !cfg!(feature = "seeded-bugs");
 
 /// Error code for a member that has its own group's log and is asked to join another group. This is
 /// JRaft's code for a failed catch-up
@@ -29,23 +29,34 @@ impl Raft {
     /// leader that has just handed the group to this member is accepted, because it is the known
     /// leader or has this member's vote. Delayed requests from earlier leaders are rejected, which
     /// is harmless.
-    fn refuse_other_group(&mut self, from: &PeerId, token: Token) -> Result<(), StepError> {
+    fn reject_other_group(&mut self, from: &PeerId, token: Token) -> Result<(), StepError> {
         let configuration = self.log.configuration();
         let is_alone = matches!(&configuration.peers[..], [only] if *only == self.config.id)
             && !configuration.is_joint();
-        let known = [&self.leader_id, &self.hard_state.vote];
-        if !GUARDS || !is_alone || known.iter().any(|known| known.as_ref() == Some(from)) {
+        let accepted_leaders = [&self.leader_id, &self.hard_state.vote];
+        if !CONFLICT_CHECKS_ENABLED
+            || !is_alone
+            || accepted_leaders
+                .iter()
+                .any(|accepted_leaders| accepted_leaders.as_ref() == Some(from))
+        {
             return Ok(());
         }
         let error = StepError::OwnLog { from: from.clone() };
-        self.out.refuse(from, token, OWN_LOG, error.to_string());
+        self.out
+            .respond_with_error(from, token, OWN_LOG, error.to_string());
         Err(error)
     }
 
     /// Handles a leader that contradicts an entry committed on this member. Safety is already
     /// violated, so the member stops participating.
-    fn contradicted(&mut self, from: &PeerId, token: Token, index: u64) -> Result<(), StepError> {
-        if GUARDS {
+    fn handle_committed_conflict(
+        &mut self,
+        from: &PeerId,
+        token: Token,
+        index: u64,
+    ) -> Result<(), StepError> {
+        if CONFLICT_CHECKS_ENABLED {
             self.contradicted_at.get_or_insert(index);
             self.fail_reads();
         }
@@ -54,7 +65,7 @@ impl Raft {
             index,
         };
         self.out
-            .refuse(from, token, ErrorCode::Internal, conflict.to_string());
+            .respond_with_error(from, token, ErrorCode::Internal, conflict.to_string());
         Err(conflict)
     }
 
@@ -84,7 +95,8 @@ impl Raft {
                 leader: leader.clone(),
             };
             let code = ErrorCode::Other(10012);
-            self.out.refuse(from, token, code, two_leaders.to_string());
+            self.out
+                .respond_with_error(from, token, code, two_leaders.to_string());
             return Err(two_leaders);
         }
         if term > self.hard_state.term || self.role != Role::Follower || self.leader_id.is_none() {
@@ -93,7 +105,7 @@ impl Raft {
         self.set_identity(sender);
         self.reset_marker = None;
         self.leader_contact = Some(self.now);
-        self.reset_deadline();
+        self.reset_election_deadline();
         Ok(true)
     }
 
@@ -104,21 +116,22 @@ impl Raft {
         token: Token,
         request: AppendRequest,
     ) -> Result<(), StepError> {
-        if let Err(what) = check(&request, self.config.entry_bytes_max) {
-            self.out.refuse(from, token, ErrorCode::Invalid, what);
+        if let Err(reason) = validate_append_request(&request, self.config.entry_bytes_max) {
+            self.out
+                .respond_with_error(from, token, ErrorCode::Invalid, reason);
             return Err(StepError::Malformed {
                 from: from.clone(),
-                what,
+                what: reason,
             });
         }
-        self.refuse_other_group(from, token)?;
+        self.reject_other_group(from, token)?;
         if !self.accept_leader(from, sender, token, request.term)? {
-            self.answer_append(from, token, false, None);
+            self.send_append_response(from, token, false, None);
             return Ok(());
         }
-        self.hear_of_commit(request.prev, request.committed);
+        self.record_leader_commit(request.prev, request.committed);
         if self.fetch.is_some() && !request.entries.is_empty() {
-            self.out.refuse(
+            self.out.respond_with_error(
                 from,
                 token,
                 ErrorCode::Busy,
@@ -129,39 +142,40 @@ impl Raft {
         let matched = request.prev.index + request.entries.len() as u64;
         let compacted = self.log.compacted().index;
         // Entries before the start of this log are committed, so they match the leader's.
-        if request.prev.index >= compacted && !self.log.holds(request.prev) {
-            if GUARDS && request.prev.index <= self.commit {
-                return self.contradicted(from, token, request.prev.index);
+        if request.prev.index >= compacted && !self.log.contains_id(request.prev) {
+            if CONFLICT_CHECKS_ENABLED && request.prev.index <= self.commit {
+                return self.handle_committed_conflict(from, token, request.prev.index);
             }
-            let hint = self.log.may_agree_at(request.prev);
+            let hint = self.log.last_possible_match(request.prev);
             // Committed entries always match, so the leader never has to probe below them.
             let hint = if hint < self.commit {
                 self.commit.min(self.log.last_index())
             } else {
                 hint
             };
-            self.answer_append(from, token, false, Some(hint));
+            self.send_append_response(from, token, false, Some(hint));
             return Ok(());
         }
         if self.disk.full && !request.entries.is_empty() && matched > self.stable() {
-            self.out.refuse(from, token, ErrorCode::Busy, FULL);
+            self.out
+                .respond_with_error(from, token, ErrorCode::Busy, DISK_FULL_MESSAGE);
             return Ok(());
         }
-        if let Err(index) = self.take_entries(&request) {
-            return self.contradicted(from, token, index);
+        if let Err(index) = self.append_missing_entries(&request) {
+            return self.handle_committed_conflict(from, token, index);
         }
         self.check_caught_up(&request);
         // The leader's commit index applies only to the prefix known to match. Later entries in
         // this log may be stale ones from an earlier term.
-        let allowed = if crate::bug!(self, CommitBeyondMatch) {
+        let commit_limit = if crate::bug!(self, CommitBeyondMatch) {
             request.committed
         } else {
             request.committed.min(matched)
         };
-        self.commit_allowed = self.commit_allowed.max(allowed);
-        self.commit_as_allowed();
+        self.commit_allowed = self.commit_allowed.max(commit_limit);
+        self.advance_follower_commit();
         let last_index = request.entries.is_empty().then(|| self.log.last_index());
-        let quiesced = self.quiesce(&request);
+        let quiesced = self.quiesce_if_requested(&request);
         let response = AppendResponse {
             term: self.hard_state.term,
             success: true,
@@ -174,43 +188,49 @@ impl Raft {
         Ok(())
     }
 
-    fn answer_append(&mut self, to: &PeerId, token: Token, success: bool, last_index: Option<u64>) {
+    fn send_append_response(
+        &mut self,
+        to: &PeerId,
+        token: Token,
+        success: bool,
+        last_index: Option<u64>,
+    ) {
         let response = AppendResponse {
             term: self.hard_state.term,
             success,
             last_index,
             quiesced: false,
         };
-        self.out.answer(to, token, Body::AppendResponse(response));
+        self.out.respond(to, token, Body::AppendResponse(response));
     }
 
     /// Appends the missing entries and truncates conflicting ones. Returns the index as an error if
     /// a committed entry conflicts.
-    fn take_entries(&mut self, request: &AppendRequest) -> Result<(), u64> {
+    fn append_missing_entries(&mut self, request: &AppendRequest) -> Result<(), u64> {
         let compacted = self.log.compacted().index;
         // Skip entries that are already present. A delayed or duplicated request must not truncate
         // later entries that this member has acknowledged.
-        let missing = request
+        let first_missing = request
             .entries
             .iter()
-            .position(|entry| entry.id.index > compacted && !self.log.holds(entry.id));
-        let Some(missing) = missing else {
+            .position(|entry| entry.id.index > compacted && !self.log.contains_id(entry.id));
+        let Some(first_missing) = first_missing else {
             return Ok(());
         };
-        let index = request.entries[missing].id.index;
+        let index = request.entries[first_missing].id.index;
         if index <= self.commit {
             return Err(index);
         }
         if index <= self.log.last_index() {
             self.truncate_after(index - 1);
         }
-        let mut changes = false;
-        for entry in &request.entries[missing..] {
-            changes |= matches!(entry.payload, crate::Payload::Configuration(_));
+        let mut changes_configuration = false;
+        for entry in &request.entries[first_missing..] {
+            changes_configuration |= matches!(entry.payload, crate::Payload::Configuration(_));
             self.log.append(entry.clone());
         }
-        if changes {
-            self.configuration_changed();
+        if changes_configuration {
+            self.on_configuration_change();
         }
         Ok(())
     }
@@ -223,31 +243,35 @@ impl Raft {
         request: InstallRequest,
     ) -> Result<(), StepError> {
         let meta = &request.meta;
-        let absurd = meta.last.index > INDEX_MAX
+        let is_invalid = meta.last.index > INDEX_MAX
             || meta.last.term > request.term
             || meta.configuration.is_empty();
-        if absurd {
-            self.out
-                .refuse(from, token, ErrorCode::Invalid, "invalid snapshot metadata");
+        if is_invalid {
+            self.out.respond_with_error(
+                from,
+                token,
+                ErrorCode::Invalid,
+                "invalid snapshot metadata",
+            );
             return Err(StepError::Malformed {
                 from: from.clone(),
                 what: "invalid snapshot metadata",
             });
         }
-        self.refuse_other_group(from, token)?;
+        self.reject_other_group(from, token)?;
         let accepted = self.accept_leader(from, sender, token, request.term)?;
         if accepted {
-            self.hear_of_commit(meta.last, meta.last.index);
+            self.record_leader_commit(meta.last, meta.last.index);
         }
         // The snapshot is not needed if this member has already committed all of its entries.
         if !accepted || meta.last.index <= self.commit {
             let (term, success) = (self.hard_state.term, accepted);
             self.out
-                .answer(from, token, Body::InstallResponse { term, success });
+                .respond(from, token, Body::InstallResponse { term, success });
             return Ok(());
         }
         if self.fetch.is_some() {
-            self.out.refuse(
+            self.out.respond_with_error(
                 from,
                 token,
                 ErrorCode::Busy,
@@ -269,7 +293,7 @@ impl Raft {
     pub fn fetching(&self, token: Token) -> Option<LogId> {
         self.fetch
             .as_ref()
-            .filter(|(open, ..)| *open == token)
+            .filter(|(pending, ..)| *pending == token)
             .map(|(_, _, last)| *last)
     }
 
@@ -283,12 +307,16 @@ impl Raft {
             return false;
         };
         let (from, last) = (from.clone(), *last);
-        if self.fetch.as_ref().is_none_or(|(open, ..)| *open != token) {
+        if self
+            .fetch
+            .as_ref()
+            .is_none_or(|(pending, ..)| *pending != token)
+        {
             return false;
         }
-        if self.handed_out() >= last.index {
+        if self.delivered_index() >= last.index {
             self.fetch = None;
-            self.out.answer(
+            self.out.respond(
                 &from,
                 token,
                 Body::InstallResponse {
@@ -304,7 +332,7 @@ impl Raft {
 
     /// Reports that a fetched snapshot is durable and has been loaded into the state machine.
     pub fn snapshot_installed(&mut self, token: Token, meta: crate::SnapshotMeta) {
-        let Some((_, from, last)) = self.fetch.take_if(|(open, ..)| *open == token) else {
+        let Some((_, from, last)) = self.fetch.take_if(|(pending, ..)| *pending == token) else {
             return;
         };
         crate::invariant!(
@@ -318,50 +346,54 @@ impl Raft {
         self.counters.snapshots_installed += 1;
         // If the log contains the snapshot's last entry, the entries after it are still valid.
         // Otherwise the log is behind or conflicts, and it is discarded.
-        if self.log.holds(last) {
+        if self.log.contains_id(last) {
             self.compact_log(last.index.min(self.stable()))
         } else {
             self.reset_log(last, meta.configuration)
         }
-        self.jump_to(last.index);
-        self.reset_deadline();
+        self.advance_to_snapshot(last.index);
+        self.reset_election_deadline();
         let body = Body::InstallResponse {
             term: self.hard_state.term,
             success: true,
         };
-        self.answer_after_write(&from, token, body);
+        self.respond_after_write(&from, token, body);
     }
 
     /// Reports that fetching or loading a snapshot failed.
-    pub fn snapshot_failed(&mut self, token: Token, why: &str) {
-        if let Some((_, from, _)) = self.fetch.take_if(|(open, ..)| *open == token) {
+    pub fn snapshot_failed(&mut self, token: Token, reason: &str) {
+        if let Some((_, from, _)) = self.fetch.take_if(|(pending, ..)| *pending == token) {
             self.pause_apply(false);
-            self.reset_deadline();
-            self.out.refuse(&from, token, ErrorCode::Internal, why);
+            self.reset_election_deadline();
+            self.out
+                .respond_with_error(&from, token, ErrorCode::Internal, reason);
         }
     }
 }
 
 /// Validates an append request. A correct leader never fails these checks.
-fn check(request: &AppendRequest, entry_bytes_max: usize) -> Result<(), &'static str> {
+fn validate_append_request(
+    request: &AppendRequest,
+    entry_bytes_max: usize,
+) -> Result<(), &'static str> {
     if request.prev.index > INDEX_MAX || request.committed > INDEX_MAX || request.term > INDEX_MAX {
         return Err("index or term out of range");
     }
     if request.prev.term > request.term || (request.prev.index == 0) != (request.prev.term == 0) {
         return Err("invalid previous log ID");
     }
-    let mut before = request.prev;
+    let mut previous = request.prev;
     for entry in &request.entries {
-        if entry.id.index != before.index + 1 {
+        if entry.id.index != previous.index + 1 {
             return Err("entry indexes are not consecutive");
         }
-        if entry.id.term < before.term || entry.id.term > request.term {
+        if entry.id.term < previous.term || entry.id.term > request.term {
             return Err("entry terms decrease or exceed the request's term");
         }
         if entry.weight() > entry_bytes_max.saturating_add(64 << 10) {
             return Err("an entry exceeds the size limit");
         }
-        before = entry.id;
+        previous = entry.id;
     }
     Ok(())
 }

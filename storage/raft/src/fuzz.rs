@@ -20,17 +20,17 @@ const STEPS_MAX: usize = 300;
 
 /// Checks that no message makes a member panic or undo a commit.
 pub fn fuzz_member(data: &[u8]) {
-    let mut world = World::new();
-    let mut input = Input(data);
+    let mut member = SimulatedMember::new();
+    let mut input = FuzzInput(data);
     for _ in 0..STEPS_MAX {
         if input.0.is_empty() {
             return;
         }
-        let committed = world.raft.committed();
-        world.step(&mut input);
-        world.turn();
+        let committed = member.raft.committed();
+        member.run_step(&mut input);
+        member.process_ready();
         assert!(
-            world.raft.committed() >= committed,
+            member.raft.committed() >= committed,
             "the commit index decreased"
         );
     }
@@ -43,14 +43,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let elected = b"\x00\x3c\x06\x00\x01\x00\x00\x02\x06\x00\x01\x00\x00\x02\x06\x00\x01\x00\x00\x02\x08\x05\x06\x00\x01\x00\x00\x02\x09\x07\x06\x00\x01\x00\x00\x02\x0a\x01";
     // Member 2 is the leader and sends entries, a snapshot, further entries and a heartbeat. Member
     // 3 then requests a vote.
-    let led = b"\x02\xa0\x00\x02\x01\x00\x10\x01\x00\x11\x02\x01\x00\x04\xe0\x01\x09\x07\x00\x00\x01\x01\x0d\x01\x02\x00\x00\x01\x01\x00\x05\x0a\x01\x00\x02\x00\x00\x00\x0a\x01\x01\x01\x01\xa0\x00\x00\x01\x02\x00";
-    vec![elected.to_vec(), led.to_vec()]
+    let following = b"\x02\xa0\x00\x02\x01\x00\x10\x01\x00\x11\x02\x01\x00\x04\xe0\x01\x09\x07\x00\x00\x01\x01\x0d\x01\x02\x00\x00\x01\x01\x00\x05\x0a\x01\x00\x02\x00\x00\x00\x0a\x01\x01\x01\x01\xa0\x00\x00\x01\x02\x00";
+    vec![elected.to_vec(), following.to_vec()]
 }
 
-struct Input<'a>(&'a [u8]);
+struct FuzzInput<'a>(&'a [u8]);
 
-impl Input<'_> {
-    fn byte(&mut self) -> u8 {
+impl FuzzInput<'_> {
+    fn next_byte(&mut self) -> u8 {
         let Some((byte, rest)) = self.0.split_first() else {
             return 0;
         };
@@ -59,8 +59,8 @@ impl Input<'_> {
     }
 
     /// Returns a number that is usually small and sometimes at the limit of a message field.
-    fn number(&mut self) -> u64 {
-        match self.byte() {
+    fn next_number(&mut self) -> u64 {
+        match self.next_byte() {
             0xff => i64::MAX as u64,
             0xfe => i64::MAX as u64 / 2,
             0xfd => u64::from(u32::MAX),
@@ -68,47 +68,47 @@ impl Input<'_> {
         }
     }
 
-    fn flag(&mut self) -> bool {
-        self.byte() & 1 == 1
+    fn next_flag(&mut self) -> bool {
+        self.next_byte() & 1 == 1
     }
 
     /// Returns a term, usually the member's own or an adjacent one.
-    fn term(&mut self, raft: &Raft) -> u64 {
-        match self.byte() {
+    fn next_term(&mut self, raft: &Raft) -> u64 {
+        match self.next_byte() {
             0..0xa0 => raft.term(),
             0xa0..0xd0 => raft.term() + 1,
             0xd0..0xe0 => raft.term().saturating_sub(1),
-            _ => self.number(),
+            _ => self.next_number(),
         }
     }
 
     /// Returns a log ID, usually one near the end of the member's own log.
-    fn at(&mut self, raft: &Raft) -> LogId {
-        let back = match self.byte() {
+    fn next_log_id(&mut self, raft: &Raft) -> LogId {
+        let distance = match self.next_byte() {
             0..0x80 => 0,
             byte @ 0x80..0xe0 => u64::from(byte) % 8,
             _ => {
-                let (term, index) = (self.number(), self.number());
+                let (term, index) = (self.next_number(), self.next_number());
                 return LogId { term, index };
             }
         };
-        let index = raft.last_id().index.saturating_sub(back);
+        let index = raft.last_id().index.saturating_sub(distance);
         LogId {
             term: raft.term_at(index).unwrap_or(0),
             index,
         }
     }
 
-    fn peer(&mut self) -> PeerId {
-        peer(u16::from(self.byte() % 5) + 1)
+    fn next_peer(&mut self) -> PeerId {
+        peer_id(u16::from(self.next_byte() % 5) + 1)
     }
 
-    fn configuration(&mut self) -> Configuration {
-        let mask = self.byte();
-        let old = self.byte();
+    fn next_configuration(&mut self) -> Configuration {
+        let mask = self.next_byte();
+        let old = self.next_byte();
         let chosen = |mask: u8| (0..4).filter(move |bit| mask >> bit & 1 == 1);
-        let peers = |mask: u8| chosen(mask).map(|bit| peer(bit + 1)).collect();
-        let learners = Vec::from_iter((mask & 0xf0 == 0x30).then(|| peer(5)));
+        let peers = |mask: u8| chosen(mask).map(|bit| peer_id(bit + 1)).collect();
+        let learners = Vec::from_iter((mask & 0xf0 == 0x30).then(|| peer_id(5)));
         Configuration {
             learners,
             old_peers: peers(if old & 0x10 == 0 { 0 } else { old }),
@@ -116,36 +116,36 @@ impl Input<'_> {
         }
     }
 
-    fn payload(&mut self) -> Payload {
-        match self.byte() {
+    fn next_payload(&mut self) -> Payload {
+        match self.next_byte() {
             kind @ 0..0xc0 => Payload::Data(Bytes::from(vec![kind; usize::from(kind)])),
             0xc0..0xd0 => Payload::NoOp,
-            _ => Payload::Configuration(Arc::new(self.configuration())),
+            _ => Payload::Configuration(Arc::new(self.next_configuration())),
         }
     }
 }
 
-fn peer(number: u16) -> PeerId {
+fn peer_id(number: u16) -> PeerId {
     PeerId::new("m", number)
 }
 
 /// One member with its simulated disk, clock and state machine.
-struct World {
+struct SimulatedMember {
     raft: Raft,
     now: Time,
     /// Messages that the member has sent, oldest first.
     sent: VecDeque<Outgoing>,
     entries: BTreeMap<u64, Entry>,
-    held: Vec<Write>,
-    holds: bool,
+    delayed_writes: Vec<Write>,
+    is_disk_stalled: bool,
     fetch: Option<Fetch>,
     committed: Vec<Entry>,
 }
 
-impl World {
+impl SimulatedMember {
     fn new() -> Self {
-        let members = Configuration::of(vec![peer(1), peer(2), peer(3)]);
-        let mut config = Config::new(peer(1), members);
+        let members = Configuration::of(vec![peer_id(1), peer_id(2), peer_id(3)]);
+        let mut config = Config::new(peer_id(1), members);
         config.cache_bytes_max = 200;
         config.message_entries_max = 3;
         config.inflight_messages_max = 2;
@@ -157,113 +157,113 @@ impl World {
             now: Time(0),
             sent: VecDeque::new(),
             entries: BTreeMap::new(),
-            held: Vec::new(),
-            holds: false,
+            delayed_writes: Vec::new(),
+            is_disk_stalled: false,
             fetch: None,
             committed: Vec::new(),
         }
     }
 
-    fn step(&mut self, input: &mut Input<'_>) {
-        match input.byte() % 16 {
+    fn run_step(&mut self, input: &mut FuzzInput<'_>) {
+        match input.next_byte() % 16 {
             0 => {
-                self.now = self.now + Duration::from_millis(input.number().min(3000) * 50);
+                self.now = self.now + Duration::from_millis(input.next_number().min(3000) * 50);
                 self.raft.advance(self.now);
             }
             1 => {
                 let request = VoteRequest {
-                    term: input.term(&self.raft),
-                    last: input.at(&self.raft),
-                    pre_vote: input.flag(),
-                    transfer: input.flag(),
+                    term: input.next_term(&self.raft),
+                    last: input.next_log_id(&self.raft),
+                    pre_vote: input.next_flag(),
+                    transfer: input.next_flag(),
                 };
-                self.tell(input, Body::VoteRequest(request));
+                self.deliver_request(input, Body::VoteRequest(request));
             }
-            2 | 3 => self.append(input),
+            2 | 3 => self.deliver_append_request(input),
             4 => {
                 let meta = SnapshotMeta {
-                    last: input.at(&self.raft),
-                    configuration: input.configuration(),
+                    last: input.next_log_id(&self.raft),
+                    configuration: input.next_configuration(),
                 };
-                let (term, uri) = (input.term(&self.raft), "remote://m:2/1".to_owned());
-                self.tell(
+                let (term, uri) = (input.next_term(&self.raft), "remote://m:2/1".to_owned());
+                self.deliver_request(
                     input,
                     Body::InstallRequest(InstallRequest { term, meta, uri }),
                 );
             }
             5 => {
-                let body = if input.flag() {
+                let body = if input.next_flag() {
                     Body::TimeoutNowRequest {
-                        term: input.term(&self.raft),
+                        term: input.next_term(&self.raft),
                     }
                 } else {
                     Body::ReadIndexRequest {
-                        contexts: vec![Bytes::new(); usize::from(input.byte())],
+                        contexts: vec![Bytes::new(); usize::from(input.next_byte())],
                     }
                 };
-                self.tell(input, body);
+                self.deliver_request(input, body);
             }
-            6 | 7 => self.answer(input),
+            6 | 7 => self.deliver_response(input),
             8 => {
                 let _ = self
                     .raft
-                    .propose(vec![0; usize::from(input.byte()) * 4].into());
+                    .propose(vec![0; usize::from(input.next_byte()) * 4].into());
             }
-            9 => self.raft.read_index(input.number()),
+            9 => self.raft.read_index(input.next_number()),
             10 => {
-                let _ = self.raft.transfer_leader(&input.peer());
+                let _ = self.raft.transfer_leader(&input.next_peer());
             }
             11 => {
-                let _ = self.raft.change_members(input.configuration());
+                let _ = self.raft.change_members(input.next_configuration());
             }
             12 => {
-                let (index, keep) = (self.raft.applied_index(), input.number());
+                let (index, keep) = (self.raft.applied_index(), input.next_number());
                 self.raft.compact(index, keep);
             }
-            13 => self.fetched(input.byte() & 3 != 0),
-            14 => match input.byte() {
+            13 => self.finish_fetch(input.next_byte() & 3 != 0),
+            14 => match input.next_byte() {
                 0 => self.raft.hand_over(),
                 1..0x20 => self.raft.nodes_answer(true),
                 0x20..0x30 => self.raft.nodes_answer(false),
                 0x30..0x40 => self.raft.disk_full(true),
                 0x40..0x50 => self.raft.disk_full(false),
-                _ => self.holds = true,
+                _ => self.is_disk_stalled = true,
             },
             _ => {
-                self.holds = false;
-                for write in std::mem::take(&mut self.held) {
+                self.is_disk_stalled = false;
+                for write in std::mem::take(&mut self.delayed_writes) {
                     self.persist(write);
                 }
             }
         }
     }
 
-    fn tell(&mut self, input: &mut Input<'_>, body: Body) {
-        let from = input.peer();
-        if from == peer(1) {
+    fn deliver_request(&mut self, input: &mut FuzzInput<'_>, body: Body) {
+        let from = input.next_peer();
+        if from == peer_id(1) {
             return;
         }
-        let token = crate::Token(input.number());
+        let token = crate::Token(input.next_number());
         let _ = self.raft.step(&from, token, body);
     }
 
-    fn append(&mut self, input: &mut Input<'_>) {
-        let (term, prev) = (input.term(&self.raft), input.at(&self.raft));
-        let count = input.byte() % 8;
+    fn deliver_append_request(&mut self, input: &mut FuzzInput<'_>) {
+        let (term, prev) = (input.next_term(&self.raft), input.next_log_id(&self.raft));
+        let count = input.next_byte() % 8;
         let mut index = prev.index;
         let mut entries = Vec::new();
         for _ in 0..count {
             // Occasionally leave a gap in the indexes.
-            index = index.saturating_add(1 + u64::from(input.byte() == 0xff));
+            index = index.saturating_add(1 + u64::from(input.next_byte() == 0xff));
             let id = LogId {
-                term: match input.byte() {
+                term: match input.next_byte() {
                     0..0xc0 => term,
                     0xc0..0xf0 => prev.term,
-                    _ => input.number(),
+                    _ => input.next_number(),
                 },
                 index,
             };
-            let payload = input.payload();
+            let payload = input.next_payload();
             // The wire decoder rejects configurations without voters, so the core never sees them.
             if !matches!(&payload, Payload::Configuration(members) if members.is_empty()) {
                 entries.push(Entry { id, payload });
@@ -272,24 +272,24 @@ impl World {
         let request = AppendRequest {
             term,
             prev,
-            committed: input.number(),
-            heartbeat: entries.is_empty() && input.flag(),
-            quiesce: entries.is_empty() && input.flag(),
+            committed: input.next_number(),
+            heartbeat: entries.is_empty() && input.next_flag(),
+            quiesce: entries.is_empty() && input.next_flag(),
             entries,
         };
-        self.tell(input, Body::AppendRequest(request));
+        self.deliver_request(input, Body::AppendRequest(request));
     }
 
     /// Delivers a response, usually to a request that the member has sent.
-    fn answer(&mut self, input: &mut Input<'_>) {
-        let back = usize::from(input.byte() % 8);
-        let Some(place) = self.sent.len().checked_sub(1 + back) else {
+    fn deliver_response(&mut self, input: &mut FuzzInput<'_>) {
+        let distance = usize::from(input.next_byte() % 8);
+        let Some(position) = self.sent.len().checked_sub(1 + distance) else {
             return;
         };
-        let sent = self.sent[place].clone();
-        let flag = input.byte() & 7 != 0;
-        let (term, index) = (input.term(&self.raft), input.number());
-        let body = match input.byte() % 16 {
+        let sent = self.sent[position].clone();
+        let flag = input.next_byte() & 7 != 0;
+        let (term, index) = (input.next_term(&self.raft), input.next_number());
+        let body = match input.next_byte() % 16 {
             0 => Body::Error {
                 code: ErrorCode::Busy,
                 message: String::new(),
@@ -323,11 +323,11 @@ impl World {
         let _ = self.raft.step(&sent.to, sent.token, body);
     }
 
-    fn fetched(&mut self, well: bool) {
+    fn finish_fetch(&mut self, is_success: bool) {
         let Some(fetch) = self.fetch.take() else {
             return;
         };
-        if !well {
+        if !is_success {
             return self
                 .raft
                 .snapshot_failed(fetch.token, "simulated fetch failure");
@@ -339,7 +339,7 @@ impl World {
         }
     }
 
-    fn turn(&mut self) {
+    fn process_ready(&mut self) {
         // Each round must reduce the pending work. The bound detects a member that never becomes
         // idle.
         for _ in 0..1000 {
@@ -369,8 +369,8 @@ impl World {
                 );
             }
             if let Some(write) = ready.write {
-                if self.holds {
-                    self.held.push(write)
+                if self.is_disk_stalled {
+                    self.delayed_writes.push(write)
                 } else {
                     self.persist(write)
                 }
@@ -415,7 +415,7 @@ mod tests {
     use crate::time::Random;
 
     #[test]
-    fn any_input_is_borne() {
+    fn random_input_never_panics_a_member() {
         for seed in seeds() {
             fuzz_member(&seed);
         }
@@ -430,8 +430,8 @@ mod tests {
                     other => (other >> 8) as u8 & mask,
                 })
                 .collect();
-            let borne = std::panic::catch_unwind(|| fuzz_member(&data));
-            assert!(borne.is_ok(), "input {seed}: {data:02x?}");
+            let result = std::panic::catch_unwind(|| fuzz_member(&data));
+            assert!(result.is_ok(), "input {seed}: {data:02x?}");
         }
     }
 }

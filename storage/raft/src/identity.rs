@@ -101,11 +101,12 @@ impl Raft {
     ) -> Result<(), StepError> {
         let sender = sender.filter(|_| self.identity().is_some());
         self.observe_identity(from, sender);
-        if self.is_foreign(sender.unwrap_or_default(), &body) {
+        if self.is_from_other_cluster(sender.unwrap_or_default(), &body) {
             self.counters.other_groups += 1;
             let error = StepError::OwnLog { from: from.clone() };
             if body.is_request() {
-                self.out.refuse(from, token, OWN_LOG, error.to_string());
+                self.out
+                    .respond_with_error(from, token, OWN_LOG, error.to_string());
             } else {
                 // The request may have timed out already.
                 let _ = self.on_error(from, token, OWN_LOG);
@@ -114,13 +115,14 @@ impl Raft {
         }
         if self.hard_state.displaced_by.is_some() && body.is_request() {
             let message = "this member has stopped because of a conflict with an older cluster";
-            self.out.refuse(from, token, ErrorCode::Busy, message);
+            self.out
+                .respond_with_error(from, token, ErrorCode::Busy, message);
             return Ok(());
         }
         if let (Body::AppendResponse(response), Some(leader)) = (&body, &mut self.leader)
             && response.success
             && response.term == self.hard_state.term
-            && let Some(progress) = leader.progress(from)
+            && let Some(progress) = leader.progress_mut(from)
         {
             progress.identity = sender;
         }
@@ -130,29 +132,37 @@ impl Raft {
     /// Records whether `from` belongs to another cluster. If that cluster is older and `from` is in
     /// this member's configuration, this member stops until [`Raft::reset_peers`] is called.
     pub fn observe_identity(&mut self, from: &PeerId, sender: Option<Identity>) {
-        let Some(own) = self.hard_state.identity.final_id() else {
+        let Some(own_id) = self.hard_state.identity.final_id() else {
             return;
         };
-        let other = sender.and_then(Identity::final_id).filter(|id| *id != own);
-        let Some(other) = other.filter(|_| self.configuration().contains(from)) else {
+        let other_id = sender
+            .and_then(Identity::final_id)
+            .filter(|id| *id != own_id);
+        let Some(other_id) = other_id.filter(|_| self.configuration().contains(from)) else {
             self.foreign_members.remove(from);
             return;
         };
-        self.foreign_members.insert(from.clone(), other);
-        if other < own && self.hard_state.displaced_by.is_none() {
-            self.hard_state.displaced_by = Some(other);
+        self.foreign_members.insert(from.clone(), other_id);
+        if other_id < own_id && self.hard_state.displaced_by.is_none() {
+            self.hard_state.displaced_by = Some(other_id);
             self.disk.hard_state_dirty = true;
             self.become_follower(self.hard_state.term, None);
         }
     }
 
-    fn is_foreign(&self, sender: Identity, body: &Body) -> bool {
-        let own = self.hard_state.identity;
-        if own.id().zip(sender.id()).is_none_or(|(a, b)| a == b) {
+    fn is_from_other_cluster(&self, sender: Identity, body: &Body) -> bool {
+        let own_identity = self.hard_state.identity;
+        if own_identity
+            .id()
+            .zip(sender.id())
+            .is_none_or(|(a, b)| a == b)
+        {
             return false;
         }
-        let (own_is_final, sender_is_final) =
-            (own.final_id().is_some(), sender.final_id().is_some());
+        let (own_is_final, sender_is_final) = (
+            own_identity.final_id().is_some(),
+            sender.final_id().is_some(),
+        );
         match body {
             Body::VoteRequest(_) => own_is_final || sender_is_final,
             _ if body.is_request() => own_is_final,
@@ -162,23 +172,23 @@ impl Raft {
     }
 
     pub(crate) fn set_identity(&mut self, identity: Identity) {
-        let own = &mut self.hard_state.identity;
-        if own.final_id().is_some() || *own == identity {
+        let own_identity = &mut self.hard_state.identity;
+        if own_identity.final_id().is_some() || *own_identity == identity {
             return;
         }
 
         // If a crash makes the same ID provisional again, this member is in the state of one that
         // has not heard of the first commit yet.
-        if own.id() == identity.id() {
+        if own_identity.id() == identity.id() {
             self.disk.has_background_change = true;
         } else {
             self.disk.hard_state_dirty = true;
         }
-        *own = identity;
+        *own_identity = identity;
     }
 
     /// Called when this member is elected, before it appends its first entry.
-    pub(crate) fn found_cluster(&mut self) {
+    pub(crate) fn create_provisional_identity(&mut self) {
         if let Some(id) = self.config.new_cluster_id
             && self.log.last_index() == 0
         {
@@ -199,18 +209,21 @@ impl Raft {
         if self.identity() != Some(Identity::Unassigned) || self.disk.full {
             return;
         }
-        let handed_out = self.handed_out();
+        let handed_out = self.delivered_index();
         let (Some(leader), Some(new_id)) = (&mut self.leader, self.config.new_cluster_id) else {
             return;
         };
         // An earlier leader's ID entry takes effect when it is applied.
-        if leader.has_proposed_id || handed_out < leader.first || !leader.has_no_plans() {
+        if leader.has_proposed_id
+            || handed_out < leader.first_index
+            || !leader.has_no_change_or_transfer()
+        {
             return;
         }
-        let reported = || leader.peers.iter().map(|progress| progress.identity);
-        if let Some(id) = reported().flatten().find_map(Identity::final_id) {
+        let reported_identities = || leader.peers.iter().map(|progress| progress.identity);
+        if let Some(id) = reported_identities().flatten().find_map(Identity::final_id) {
             self.set_identity(Identity::Final(id));
-        } else if reported().all(|identity| identity.is_some()) {
+        } else if reported_identities().all(|identity| identity.is_some()) {
             leader.has_proposed_id = true;
             self.append(Payload::ClusterId(new_id));
         }

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-use crate::change::Change;
+use crate::change::MembershipChange;
 use crate::config::Config;
 use crate::entry::{Entry, LogId, Payload};
 use crate::message::{AppendResponse, Body, InstallRequest, SnapshotMeta, Token};
 use crate::peer::{PeerId, Priority};
-use crate::progress::{Progress, State, View};
+use crate::progress::{Progress, ReplicationState, View};
 use crate::raft::{Raft, Role};
 use crate::ready::{ChangeError, Event, ProposeError, StepError};
 use crate::status::PeerStatus;
@@ -15,17 +15,17 @@ use crate::time::Time;
 use crate::{bug, invariant};
 
 /// State that exists only while this member is the leader.
-pub(crate) struct Leader {
+pub(crate) struct LeaderState {
     /// Replication progress of all other voters, learners and joining members.
     pub(crate) peers: Vec<Progress>,
     /// Index of the first entry of this leader's term.
-    pub(crate) first: u64,
-    pub(crate) change: Option<Change>,
-    transfer: Option<Transfer>,
+    pub(crate) first_index: u64,
+    pub(crate) change: Option<MembershipChange>,
+    transfer: Option<LeadershipTransfer>,
     /// Whether `TimeoutNow` was sent in this term. It may arrive at any later time, so the lease is
     /// void for the rest of the term.
     timeout_now_sent: bool,
-    told: bool,
+    has_reported_leading: bool,
     /// Whether this leader has appended a [`Payload::ClusterId`] entry.
     pub(crate) has_proposed_id: bool,
     uncommitted_bytes: usize,
@@ -33,10 +33,10 @@ pub(crate) struct Leader {
     uncommitted: std::collections::VecDeque<(u64, usize)>,
 }
 
-struct Transfer {
-    to: PeerId,
-    until: Time,
-    sent: bool,
+struct LeadershipTransfer {
+    target: PeerId,
+    deadline: Time,
+    is_timeout_now_sent: bool,
 }
 
 /// Builds the `View` needed for sending. It borrows everything except the leader state, which stays
@@ -55,14 +55,14 @@ macro_rules! view {
     };
 }
 
-impl Leader {
-    pub(crate) fn progress(&mut self, peer: &PeerId) -> Option<&mut Progress> {
+impl LeaderState {
+    pub(crate) fn progress_mut(&mut self, peer: &PeerId) -> Option<&mut Progress> {
         self.peers
             .iter_mut()
             .find(|progress| progress.peer == *peer)
     }
 
-    fn peer(&self, peer: &PeerId) -> Option<&Progress> {
+    fn progress_of(&self, peer: &PeerId) -> Option<&Progress> {
         self.peers.iter().find(|progress| progress.peer == *peer)
     }
 
@@ -71,53 +71,63 @@ impl Leader {
     }
 
     /// Returns whether neither a membership change nor a leadership transfer is in progress.
-    pub(crate) fn has_no_plans(&self) -> bool {
+    pub(crate) fn has_no_change_or_transfer(&self) -> bool {
         self.change.is_none() && self.transfer.is_none()
     }
 
-    pub(crate) fn matched(&self, peer: &PeerId) -> u64 {
-        self.peer(peer).map_or(0, |progress| progress.matched)
+    pub(crate) fn match_index(&self, peer: &PeerId) -> u64 {
+        self.progress_of(peer)
+            .map_or(0, |progress| progress.matched)
     }
 
     pub(crate) fn acked_token(&self, peer: &PeerId) -> Token {
-        self.peer(peer)
+        self.progress_of(peer)
             .map_or(Token(0), |progress| progress.acked_token)
     }
 
     /// Handles a failed request. Returns whether `token` was a pending request to `from`.
-    pub(crate) fn failed(&mut self, from: &PeerId, token: Token, retry_at: Time) -> bool {
-        self.progress(from)
-            .is_some_and(|progress| progress.failed(token, retry_at))
+    pub(crate) fn handle_request_failure(
+        &mut self,
+        from: &PeerId,
+        token: Token,
+        retry_at: Time,
+    ) -> bool {
+        self.progress_mut(from)
+            .is_some_and(|progress| progress.handle_request_failure(token, retry_at))
     }
 
     pub(crate) fn next_deadline(&self, now: Time, commit: u64, config: &Config) -> Time {
         let peers = self.peers.iter().map(|peer| {
             peer.heartbeat_due
-                .min(peer.notice_due(commit))
+                .min(peer.commit_notice_due(commit))
                 .min(peer.times_out_at(config))
                 .min(peer.retries_at())
         });
         let transfer = self
             .transfer
             .as_ref()
-            .map_or(Time::NEVER, |transfer| transfer.until);
+            .map_or(Time::NEVER, |transfer| transfer.deadline);
         peers
             .min()
             .unwrap_or(now + config.election_timeout)
             .min(transfer)
     }
 
-    pub(crate) fn status(&self, now: Time, is_quiesced: bool) -> Vec<PeerStatus> {
+    pub(crate) fn peer_statuses(&self, now: Time, is_quiesced: bool) -> Vec<PeerStatus> {
         let status = |progress: &Progress| PeerStatus {
             peer: progress.peer.clone(),
             matched: progress.matched,
             state: match progress.state {
-                State::Probe => "probe",
-                State::Replicate => "replicate",
-                State::Snapshot => "snapshot",
+                ReplicationState::Probe => "probe",
+                ReplicationState::Replicate => "replicate",
+                ReplicationState::Snapshot => "snapshot",
             },
             inflight: progress.inflight.len(),
-            silent: now.since(if is_quiesced { now } else { progress.heard }),
+            silent: now.since(if is_quiesced {
+                now
+            } else {
+                progress.last_response_at
+            }),
         };
         self.peers.iter().map(status).collect()
     }
@@ -128,25 +138,25 @@ impl Raft {
         let term = self.hard_state.term;
         self.role = Role::Leader;
         self.end_recovery();
-        self.found_cluster();
+        self.create_provisional_identity();
         if let Some(marker) = self.reset_marker.take() {
             self.append(Payload::Data(marker));
         }
         self.leader_id = Some(self.config.id.clone());
         self.votes.clear();
         self.vote_tokens.clear();
-        self.leader = Some(Box::new(Leader {
+        self.leader = Some(Box::new(LeaderState {
             peers: Vec::new(),
-            first: self.log.last_index() + 1,
+            first_index: self.log.last_index() + 1,
             change: None,
             transfer: None,
             timeout_now_sent: false,
-            told: false,
+            has_reported_leading: false,
             has_proposed_id: false,
             uncommitted_bytes: 0,
             uncommitted: std::collections::VecDeque::new(),
         }));
-        self.tell_role();
+        self.emit_role_change();
         // As in JRaft, the first entry of a term is the current configuration. Committing it also
         // commits the entries of earlier terms, and it persists a configuration that manual
         // recovery set in memory.
@@ -158,7 +168,7 @@ impl Raft {
             "a leader's first entry must have its own term"
         );
         if let Some(leader) = &mut self.leader {
-            leader.change = joint.map(|joint| Change::inherited(id.index, &joint));
+            leader.change = joint.map(|joint| MembershipChange::inherited(id.index, &joint));
         }
     }
 
@@ -167,7 +177,7 @@ impl Raft {
         let Some(leader) = self.leader.take() else {
             return;
         };
-        if leader.change.is_some_and(|change| change.was_asked_for()) {
+        if leader.change.is_some_and(|change| change.was_requested()) {
             self.out
                 .events
                 .push(Event::ChangeEnded(Err(ChangeError::SteppedDown)));
@@ -216,31 +226,34 @@ impl Raft {
 
     /// Sends pending entries and the commit index immediately, because this member may step down
     /// before the commit delay expires.
-    pub(crate) fn fan_out_at_once(&mut self) {
+    pub(crate) fn replicate_immediately(&mut self) {
         if let Some(leader) = &mut self.leader {
-            leader.peers.iter_mut().for_each(Progress::tell_at_once);
+            leader
+                .peers
+                .iter_mut()
+                .for_each(Progress::skip_commit_delay);
         }
-        self.fan_out();
+        self.replicate_to_followers();
     }
 
     /// Sends pending entries to all followers. Called once per `Ready`.
-    pub(crate) fn fan_out(&mut self) {
+    pub(crate) fn replicate_to_followers(&mut self) {
         self.start_reads();
-        let read_from = self.reads.round_from();
+        let read_from = self.reads.round_first_token();
         let view = view!(self);
         let Some(leader) = &mut self.leader else {
             return;
         };
         for progress in &mut leader.peers {
             let sent = progress.replicate(&view, &mut self.out);
-            if sent || progress.heartbeat_under_way(&view) {
+            if sent || progress.has_heartbeat_in_flight(&view) {
                 continue;
             }
             // Send an extra heartbeat so that neither a commit notification nor a read confirmation
             // waits for the regular one.
-            let tells_commit = progress.is_to_be_told(&view);
-            if tells_commit || progress.last_sent() < read_from {
-                self.counters.commit_messages += u64::from(tells_commit);
+            let notifies_commit = progress.is_commit_notice_due(&view);
+            if notifies_commit || progress.last_sent() < read_from {
+                self.counters.commit_messages += u64::from(notifies_commit);
                 progress.send_heartbeat(&view, &mut self.out);
             }
         }
@@ -248,7 +261,7 @@ impl Raft {
 
     pub(crate) fn advance_leader(&mut self) {
         let (now, configuration) = (self.now, self.log.configuration().clone());
-        let own = self.config.id.clone();
+        let own_id = self.config.id.clone();
         self.assign_identity();
         self.advance_quiescence();
         let view = view!(self);
@@ -257,27 +270,29 @@ impl Raft {
         };
         for progress in &mut leader.peers {
             if now >= progress.times_out_at(&self.config) {
-                progress.probe(now + self.config.heartbeat_interval, false);
+                progress.enter_probe_state(now + self.config.heartbeat_interval, false);
             }
             if now >= progress.heartbeat_due {
                 progress.send_heartbeat(&view, &mut self.out);
             }
         }
-        if let Some(transfer) = leader.transfer.take_if(|transfer| now >= transfer.until) {
-            self.out.events.push(Event::TransferFailed(transfer.to));
+        if let Some(transfer) = leader.transfer.take_if(|transfer| now >= transfer.deadline) {
+            self.out.events.push(Event::TransferFailed(transfer.target));
         }
         // A leader that cannot hear a majority steps down. Otherwise its heartbeats could keep the
         // followers from electing a working leader.
-        let heard = configuration.majority_value(|peer| {
-            if *peer == own {
+        let majority_heard_at = configuration.majority_value(|peer| {
+            if *peer == own_id {
                 now
             } else {
-                leader.peer(peer).map_or(Time(0), |progress| progress.heard)
+                leader
+                    .progress_of(peer)
+                    .map_or(Time(0), |progress| progress.last_response_at)
             }
         });
         self.advance_change();
-        self.leave_full_disk();
-        self.step_down_without_majority(heard.unwrap_or(now));
+        self.transfer_if_disk_full();
+        self.step_down_without_majority(majority_heard_at.unwrap_or(now));
     }
 
     pub(crate) fn on_append_response(
@@ -292,48 +307,48 @@ impl Raft {
             self.observe_term(response.term);
             return Ok(());
         }
-        let missing = || StepError::NoRequest(from.clone());
+        let no_request = || StepError::NoRequest(from.clone());
         let progress = self
             .leader
             .as_mut()
-            .and_then(|leader| leader.progress(from))
-            .ok_or_else(missing)?;
+            .and_then(|leader| leader.progress_mut(from))
+            .ok_or_else(no_request)?;
         let heartbeat = progress.take_heartbeat(token);
         let is_heartbeat = heartbeat.is_some();
         let inflight = heartbeat
             .or_else(|| progress.take_inflight(token))
-            .ok_or_else(missing)?;
+            .ok_or_else(no_request)?;
         if response.term < term {
             // A correct member adopts the request's term before responding, so ignore this
             // response.
             self.counters.stale_terms += 1;
             return Ok(());
         }
-        progress.answered(inflight, self.now);
+        progress.record_response(inflight, self.now);
         match (response.success, response.last_index) {
             (true, last_index) if is_heartbeat => {
-                progress.quiesced = response.quiesced.then_some(inflight.sent);
+                progress.quiesced = response.quiesced.then_some(inflight.sent_at);
                 let interval = self.config.heartbeat_interval;
-                progress.suspect_loss(inflight, last_index, self.now, interval);
+                progress.detect_lost_append(inflight, last_index, self.now, interval);
             }
-            (true, _) => progress.succeeded(inflight),
+            (true, _) => progress.handle_append_success(inflight),
             // The follower has compacted past the heartbeat's entry and cannot compare it. The logs
             // do not conflict.
             (false, Some(hint)) if is_heartbeat && hint >= inflight.prev => {}
             (false, hint) => {
                 self.counters.rejected_appends += 1;
-                if progress.refused(inflight, hint.unwrap_or(0)) {
+                if progress.handle_append_rejection(inflight, hint.unwrap_or(0)) {
                     self.counters.followers_lost_log += 1;
                 }
             }
         }
-        self.after_answer(from);
+        self.advance_after_response(from);
         Ok(())
     }
 
     /// Advances commits, reads, the membership change and the leadership transfer after a response
     /// from `from`.
-    fn after_answer(&mut self, from: &PeerId) {
+    fn advance_after_response(&mut self, from: &PeerId) {
         self.advance_commit();
         self.confirm_reads();
         self.advance_change();
@@ -345,67 +360,69 @@ impl Raft {
         let Some(leader) = &self.leader else { return };
         // The leader writes to its disk in parallel with replication, so it counts only its own
         // durable entries.
-        let own = if bug!(self, CountOwnUnsynced) {
+        let own_index = if bug!(self, CountOwnUnsynced) {
             self.log.last_index()
         } else {
             self.stable()
         };
-        let reached = self.log.configuration().majority_value(|peer| {
+        let majority_index = self.log.configuration().majority_value(|peer| {
             if *peer == self.config.id {
-                own
+                own_index
             } else {
-                leader.matched(peer)
+                leader.match_index(peer)
             }
         });
-        let Some(mut reached) = reached else { return };
+        let Some(mut majority_index) = majority_index else {
+            return;
+        };
         if bug!(self, CommitWithoutQuorum) {
             let peers = &self.log.configuration().peers;
             let peer = &peers[(peers.len() - 1) / 2];
             let unsorted = if *peer == self.config.id {
                 self.stable()
             } else {
-                leader.matched(peer)
+                leader.match_index(peer)
             };
-            reached = reached.max(unsorted);
+            majority_index = majority_index.max(unsorted);
         }
         // Figure 8 of the Raft paper: an entry of an earlier term can be overwritten even after
         // reaching a majority. It commits only indirectly, through an entry of the current term.
-        let own_term =
-            self.log.term_at(reached) == Some(self.hard_state.term) || bug!(self, CommitOlderTerm);
-        if reached <= self.commit || !own_term {
+        let is_own_term = self.log.term_at(majority_index) == Some(self.hard_state.term)
+            || bug!(self, CommitOlderTerm);
+        if majority_index <= self.commit || !is_own_term {
             return;
         }
         invariant!(
-            reached <= self.log.last_index(),
+            majority_index <= self.log.last_index(),
             "the commit index is beyond the end of the log"
         );
-        self.commit = reached;
+        self.commit = majority_index;
         let Some(leader) = &mut self.leader else {
             return;
         };
         while let Some((_, weight)) = leader
             .uncommitted
-            .pop_front_if(|(index, _)| *index <= reached)
+            .pop_front_if(|(index, _)| *index <= majority_index)
         {
             leader.uncommitted_bytes -= weight;
         }
-        if !leader.told && reached >= leader.first {
-            leader.told = true;
+        if !leader.has_reported_leading && majority_index >= leader.first_index {
+            leader.has_reported_leading = true;
             self.out.events.push(Event::Leading {
                 term: self.hard_state.term,
-                index: leader.first,
+                index: leader.first_index,
             });
             self.finalize_identity();
         }
-        self.change_committed();
+        self.advance_change_after_commit();
     }
 
     /// Returns whether this leader has committed an entry of its own term. Until then, its commit
     /// index may be stale.
-    pub(crate) fn knows_commit(&self) -> bool {
+    pub(crate) fn has_committed_own_term(&self) -> bool {
         self.leader
             .as_ref()
-            .is_some_and(|leader| self.commit >= leader.first)
+            .is_some_and(|leader| self.commit >= leader.first_index)
             || bug!(self, ReadBeforeTermCommit)
     }
 
@@ -420,22 +437,24 @@ impl Raft {
         };
         // Measure the lease from the send time. A follower restarts its election timer only when
         // the request arrives, which is later.
-        let sent = self.log.configuration().majority_value(|peer| {
+        let majority_sent_at = self.log.configuration().majority_value(|peer| {
             if *peer == self.config.id {
                 self.now
             } else {
                 leader
-                    .peer(peer)
+                    .progress_of(peer)
                     .map_or(Time(0), |progress| progress.acked_sent)
             }
         });
-        sent.map_or(Time(0), |sent| sent + self.config.lease())
+        majority_sent_at.map_or(Time(0), |majority_sent_at| {
+            majority_sent_at + self.config.lease_duration()
+        })
     }
 
     /// Adds and removes progress trackers to match the current and joining members.
     pub(crate) fn sync_progress(&mut self) {
         let configuration = self.log.configuration().clone();
-        let (own, now, next) = (
+        let (own_id, now, next) = (
             self.config.id.clone(),
             self.now,
             self.log.last_index().max(1),
@@ -443,11 +462,11 @@ impl Raft {
         let Some(leader) = &mut self.leader else {
             return;
         };
-        let mut wanted = configuration.members();
+        let mut recipients = configuration.members();
         if let Some(change) = &leader.change {
-            wanted.extend(
+            recipients.extend(
                 change
-                    .guests()
+                    .recipients()
                     .iter()
                     .filter(|peer| !configuration.contains(peer))
                     .cloned(),
@@ -455,9 +474,9 @@ impl Raft {
         }
         leader
             .peers
-            .retain(|progress| wanted.contains(&progress.peer));
-        for peer in wanted {
-            if peer != own && leader.peer(&peer).is_none() {
+            .retain(|progress| recipients.contains(&progress.peer));
+        for peer in recipients {
+            if peer != own_id && leader.progress_of(&peer).is_none() {
                 leader.peers.push(Progress::new(peer, next, now));
             }
         }
@@ -468,7 +487,7 @@ impl Raft {
         if let Some(progress) = self
             .leader
             .as_mut()
-            .and_then(|leader| leader.progress(peer))
+            .and_then(|leader| leader.progress_mut(peer))
         {
             progress.send_read_back(&view, &mut self.out, entries);
         }
@@ -480,14 +499,14 @@ impl Raft {
         let Some(progress) = self
             .leader
             .as_mut()
-            .and_then(|leader| leader.progress(peer))
+            .and_then(|leader| leader.progress_mut(peer))
         else {
             return;
         };
-        if progress.state == State::Snapshot && progress.install.is_none() {
+        if progress.state == ReplicationState::Snapshot && progress.install.is_none() {
             self.counters.snapshots_offered += 1;
             let last = meta.last;
-            let token = self.out.request(
+            let token = self.out.send_request(
                 peer,
                 Body::InstallRequest(InstallRequest { term, meta, uri }),
             );
@@ -502,9 +521,9 @@ impl Raft {
         if let Some(progress) = self
             .leader
             .as_mut()
-            .and_then(|leader| leader.progress(peer))
+            .and_then(|leader| leader.progress_mut(peer))
         {
-            progress.offer_refused(retry_at);
+            progress.handle_snapshot_unavailable(retry_at);
         }
     }
 
@@ -520,23 +539,23 @@ impl Raft {
             return Ok(());
         }
         let retry_at = self.now + self.config.heartbeat_interval;
-        let missing = || StepError::NoRequest(from.clone());
+        let no_request = || StepError::NoRequest(from.clone());
         let progress = self
             .leader
             .as_mut()
-            .and_then(|leader| leader.progress(from))
-            .ok_or_else(missing)?;
+            .and_then(|leader| leader.progress_mut(from))
+            .ok_or_else(no_request)?;
         let (_, _, last) = progress
             .install
-            .take_if(|(open, ..)| *open == token)
-            .ok_or_else(missing)?;
-        progress.heard = self.now;
+            .take_if(|(pending, ..)| *pending == token)
+            .ok_or_else(no_request)?;
+        progress.last_response_at = self.now;
         if success && term == self.hard_state.term {
-            progress.installed(last.index)
+            progress.handle_snapshot_installed(last.index)
         } else {
-            progress.probe(retry_at, false)
+            progress.enter_probe_state(retry_at, false)
         }
-        self.after_answer(from);
+        self.advance_after_response(from);
         Ok(())
     }
 
@@ -549,24 +568,24 @@ impl Raft {
     /// change is in progress.
     pub fn transfer_leader(&mut self, peer: &PeerId) -> Result<(), ChangeError> {
         self.wake();
-        let votes = self.configuration().peers.contains(peer);
-        let until = self.now + self.config.election_timeout;
-        let own = *peer == self.config.id;
+        let is_voter = self.configuration().peers.contains(peer);
+        let deadline = self.now + self.config.election_timeout;
+        let is_self = *peer == self.config.id;
         let Some(leader) = &mut self.leader else {
             return Err(ChangeError::NotLeader);
         };
-        if !votes {
+        if !is_voter {
             return Err(ChangeError::Invalid("only a voter can become the leader"));
         }
         if leader.transfer.is_some() || leader.change.is_some() {
             return Err(ChangeError::Busy);
         }
-        if !own {
+        if !is_self {
             self.counters.transfers += 1;
-            leader.transfer = Some(Transfer {
-                to: peer.clone(),
-                until,
-                sent: false,
+            leader.transfer = Some(LeadershipTransfer {
+                target: peer.clone(),
+                deadline,
+                is_timeout_now_sent: false,
             });
             self.advance_transfer(peer);
         }
@@ -576,16 +595,16 @@ impl Raft {
     /// Transfers leadership away from a full disk once the other members have committed the whole
     /// log without it, which shows that they have space. Otherwise this member remains the leader,
     /// because reads still need one.
-    fn leave_full_disk(&mut self) {
+    fn transfer_if_disk_full(&mut self) {
         let last = self.log.last_index();
         if !self.disk.full || self.commit < last || self.stable() >= last {
             return;
         }
-        if let Some((heir, matched)) = self.heir()
+        if let Some((successor, matched)) = self.best_successor()
             && matched == last
         {
             // This fails while another transfer is in progress. The next tick retries.
-            let _ = self.transfer_leader(&heir);
+            let _ = self.transfer_leader(&successor);
         }
     }
 
@@ -594,17 +613,18 @@ impl Raft {
     /// Voters are ranked by match index, then by whether they responded recently, then by priority.
     /// As in JRaft, a voter with priority 0 is never chosen. JRaft does not consider
     /// responsiveness.
-    fn heir(&self) -> Option<(PeerId, u64)> {
+    fn best_successor(&self) -> Option<(PeerId, u64)> {
         let leader = self.leader.as_ref()?;
         let voters = &self.log.configuration().peers;
-        let heirs = leader.peers.iter().filter_map(|progress| {
+        let candidates = leader.peers.iter().filter_map(|progress| {
             let voter = voters.iter().find(|voter| **voter == progress.peer)?;
             let priority = voter.priority();
-            let answers = self.now.since(progress.heard) < self.config.election_timeout;
-            let rank = (progress.matched, answers, priority);
+            let is_responsive =
+                self.now.since(progress.last_response_at) < self.config.election_timeout;
+            let rank = (progress.matched, is_responsive, priority);
             (priority != Priority::Never).then_some((rank, voter))
         });
-        let ((matched, ..), voter) = heirs.max_by_key(|(rank, _)| *rank)?;
+        let ((matched, ..), voter) = candidates.max_by_key(|(rank, _)| *rank)?;
         Some((voter.clone(), matched))
     }
 
@@ -616,14 +636,14 @@ impl Raft {
         let Some(transfer) = &mut leader.transfer else {
             return;
         };
-        let ready = leader
+        let is_caught_up = leader
             .peers
             .iter()
             .any(|progress| progress.peer == *from && progress.matched == last);
-        if transfer.to == *from && ready && !transfer.sent {
-            transfer.sent = true;
+        if transfer.target == *from && is_caught_up && !transfer.is_timeout_now_sent {
+            transfer.is_timeout_now_sent = true;
             leader.timeout_now_sent = true;
-            self.out.request(
+            self.out.send_request(
                 from,
                 Body::TimeoutNowRequest {
                     term: self.hard_state.term,
@@ -636,13 +656,14 @@ impl Raft {
     /// shuts down or has been removed.
     pub fn hand_over(&mut self) {
         self.wake();
-        let (term, heir) = (self.hard_state.term, self.heir());
+        let (term, successor) = (self.hard_state.term, self.best_successor());
         let Some(leader) = &mut self.leader else {
             return;
         };
-        if let Some((heir, _)) = heir {
+        if let Some((successor, _)) = successor {
             leader.timeout_now_sent = true;
-            self.out.request(&heir, Body::TimeoutNowRequest { term });
+            self.out
+                .send_request(&successor, Body::TimeoutNowRequest { term });
         }
         self.become_follower(term, None);
     }

@@ -22,7 +22,7 @@ pub struct LogState {
 }
 
 #[derive(Debug)]
-pub(crate) struct Log {
+pub(crate) struct RaftLog {
     compacted: LogId,
     last: u64,
     terms: VecDeque<(u64, u64)>,
@@ -34,12 +34,12 @@ pub(crate) struct Log {
     configurations: VecDeque<(u64, Arc<Configuration>)>,
 }
 
-impl Log {
+impl RaftLog {
     pub(crate) fn new(state: LogState, initial: Configuration) -> Self {
         let mut configurations: VecDeque<_> = state
             .configurations
             .into_iter()
-            .map(|(index, it)| (index, Arc::new(it)))
+            .map(|(index, configuration)| (index, Arc::new(configuration)))
             .collect();
         if configurations
             .front()
@@ -85,7 +85,7 @@ impl Log {
         self.cache_bytes + self.cache.capacity() * size_of::<Entry>()
     }
 
-    fn cache_first(&self) -> u64 {
+    fn first_cached_index(&self) -> u64 {
         self.last + 1 - self.cache.len() as u64
     }
 
@@ -104,13 +104,13 @@ impl Log {
         Some(self.terms[run].1)
     }
 
-    pub(crate) fn holds(&self, id: LogId) -> bool {
+    pub(crate) fn contains_id(&self, id: LogId) -> bool {
         self.term_at(id.index) == Some(id.term)
     }
 
     /// Returns the highest index up to `id.index` whose term is at most `id.term`. A leader that
     /// has entry `id` cannot match this log at any later index up to `id.index`.
-    pub(crate) fn may_agree_at(&self, id: LogId) -> u64 {
+    pub(crate) fn last_possible_match(&self, id: LogId) -> u64 {
         let index = id.index.min(self.last);
         let mut end = index;
         for (first, term) in self.terms.iter().rev() {
@@ -134,15 +134,19 @@ impl Log {
     }
 
     pub(crate) fn configuration_at(&self, index: u64) -> &Arc<Configuration> {
-        let after = self.configurations.partition_point(|(at, _)| *at <= index);
-        &self.configurations[after.max(1) - 1].1
+        let position = self
+            .configurations
+            .partition_point(|(start_index, _)| *start_index <= index);
+        &self.configurations[position.max(1) - 1].1
     }
 
     /// Returns the configuration in effect at `index` and all later ones.
     pub(crate) fn configurations_since(&self, index: u64) -> impl Iterator<Item = &Configuration> {
-        let after = self.configurations.partition_point(|(at, _)| *at <= index);
+        let position = self
+            .configurations
+            .partition_point(|(start_index, _)| *start_index <= index);
         self.configurations
-            .range(after.max(1) - 1..)
+            .range(position.max(1) - 1..)
             .map(|(_, configuration)| &**configuration)
     }
 
@@ -186,7 +190,7 @@ impl Log {
             }
             self.last -= 1;
         }
-        self.give_back();
+        self.shrink_cache();
         while self.terms.back().is_some_and(|(first, _)| *first > last) {
             self.terms.pop_back();
         }
@@ -216,7 +220,7 @@ impl Log {
         while self
             .configurations
             .get(1)
-            .is_some_and(|(at, _)| *at <= index)
+            .is_some_and(|(start_index, _)| *start_index <= index)
         {
             self.configurations.pop_front();
         }
@@ -228,7 +232,7 @@ impl Log {
         {
             self.evict_front();
         }
-        self.give_back();
+        self.shrink_cache();
         Some(self.compacted)
     }
 
@@ -255,12 +259,12 @@ impl Log {
         {
             self.evict_front();
         }
-        self.give_back();
+        self.shrink_cache();
     }
 
     /// Evicts the oldest cached entries, up to index `through`, until the cache uses at most
     /// `memory_max` bytes of memory.
-    pub(crate) fn trim(&mut self, through: u64, memory_max: usize) {
+    pub(crate) fn trim_cache(&mut self, through: u64, memory_max: usize) {
         // Allow for twice the capacity, so that the next appends do not reallocate.
         let memory = |log: &Self| log.cache_bytes + 2 * log.cache.len() * size_of::<Entry>();
         while memory(self) > memory_max
@@ -275,7 +279,7 @@ impl Log {
     }
 
     /// Releases cache capacity that is mostly unused.
-    fn give_back(&mut self) {
+    fn shrink_cache(&mut self) {
         if self.cache.capacity() > 64.max(4 * self.cache.len()) {
             self.cache.shrink_to(2 * self.cache.len());
         }
@@ -289,24 +293,24 @@ impl Log {
 
     /// Returns the cached entries `low..=high`, limited by `count_max` and `bytes_max` but at least
     /// one. Returns `None` if `low` has been evicted.
-    pub(crate) fn cached(
+    pub(crate) fn cached_entries(
         &self,
         low: u64,
         high: u64,
         count_max: usize,
         bytes_max: usize,
     ) -> Option<Vec<Entry>> {
-        let first = self.cache_first();
+        let first = self.first_cached_index();
         if low < first || low > self.last {
             return (low > self.last).then(Vec::new);
         }
         let mut bytes = 0;
         let skip = usize::try_from(low - first).unwrap_or(usize::MAX);
-        let wanted = usize::try_from(high + 1 - low)
+        let count = usize::try_from(high + 1 - low)
             .unwrap_or(usize::MAX)
             .min(count_max);
-        let mut entries = Vec::with_capacity(wanted.min(self.cache.len() - skip));
-        for entry in self.cache.range(skip..).take(wanted) {
+        let mut entries = Vec::with_capacity(count.min(self.cache.len() - skip));
+        for entry in self.cache.range(skip..).take(count) {
             bytes += entry.weight();
             if bytes > bytes_max && !entries.is_empty() {
                 break;
@@ -321,7 +325,7 @@ impl Log {
 mod tests {
     use super::*;
 
-    fn log(compacted: (u64, u64), terms: &[u64]) -> Log {
+    fn log_with_terms(compacted: (u64, u64), terms: &[u64]) -> RaftLog {
         let compacted = LogId {
             term: compacted.0,
             index: compacted.1,
@@ -331,13 +335,10 @@ mod tests {
             last: compacted.index,
             ..LogState::default()
         };
-        let mut log = Log::new(state, Configuration::default());
-        for (place, term) in (compacted.index + 1..).zip(terms) {
+        let mut log = RaftLog::new(state, Configuration::default());
+        for (index, term) in (compacted.index + 1..).zip(terms) {
             log.append(Entry {
-                id: LogId {
-                    term: *term,
-                    index: place,
-                },
+                id: LogId { term: *term, index },
                 payload: Payload::NoOp,
             });
         }
@@ -346,12 +347,16 @@ mod tests {
 
     #[test]
     fn terms_survive_eviction_truncation_and_compaction() {
-        let mut log = log((0, 0), &[1, 1, 2, 2, 5]);
+        let mut log = log_with_terms((0, 0), &[1, 1, 2, 2, 5]);
         log.evict(4, 0);
-        assert_eq!(log.cached(4, 5, 9, 999), None);
-        assert_eq!(log.cached(5, 5, 9, 999).map(|it| it.len()), Some(1));
+        assert_eq!(log.cached_entries(4, 5, 9, 999), None);
         assert_eq!(
-            (0..=6).map(|at| log.term_at(at)).collect::<Vec<_>>(),
+            log.cached_entries(5, 5, 9, 999)
+                .map(|entries| entries.len()),
+            Some(1)
+        );
+        assert_eq!(
+            (0..=6).map(|index| log.term_at(index)).collect::<Vec<_>>(),
             [Some(0), Some(1), Some(1), Some(2), Some(2), Some(5), None]
         );
         log.truncate_after(3);
@@ -369,19 +374,20 @@ mod tests {
     }
 
     #[test]
-    fn a_cache_that_is_trimmed_gives_its_memory_back() {
-        let mut log = log((0, 0), &[1; 10_000]);
-        let before = log.cache_memory();
-        log.trim(9_000, 200 << 10);
-        assert!(log.cache_memory() <= 200 << 10 && before > 1 << 20);
+    fn trimming_the_cache_releases_memory() {
+        let mut log = log_with_terms((0, 0), &[1; 10_000]);
+        let memory_before = log.cache_memory();
+        log.trim_cache(9_000, 200 << 10);
+        assert!(log.cache_memory() <= 200 << 10 && memory_before > 1 << 20);
         let kept = log.cache.len() as u64;
         assert_eq!(
-            log.cached(10_001 - kept, 10_000, 1, 999).map(|it| it.len()),
+            log.cached_entries(10_001 - kept, 10_000, 1, 999)
+                .map(|entries| entries.len()),
             Some(1)
         );
-        assert_eq!(log.cached(10_000 - kept, 10_000, 1, 999), None);
+        assert_eq!(log.cached_entries(10_000 - kept, 10_000, 1, 999), None);
         // Entries after the given index are kept regardless of the memory limit.
-        log.trim(9_990, 0);
+        log.trim_cache(9_990, 0);
         assert_eq!(log.cache.len(), 10);
         log.truncate_after(9_990);
         log.compact(9_990);
@@ -389,9 +395,9 @@ mod tests {
     }
 
     #[test]
-    fn a_hint_skips_terms_that_the_leader_cannot_have() {
-        let log = log((0, 0), &[1, 1, 2, 2, 5, 5]);
-        let hint = |term, index| log.may_agree_at(LogId { term, index });
+    fn rejection_hint_skips_terms_above_the_leaders_entry() {
+        let log = log_with_terms((0, 0), &[1, 1, 2, 2, 5, 5]);
+        let hint = |term, index| log.last_possible_match(LogId { term, index });
         assert_eq!(
             (hint(3, 9), hint(3, 5), hint(1, 4), hint(5, 9), hint(0, 9)),
             (4, 4, 2, 6, 0)

@@ -118,7 +118,7 @@ impl ErrorCode {
 
     /// Converts a numeric JRaft error code.
     pub fn of(number: i32) -> Self {
-        let known = [
+        let named_codes = [
             Self::Again,
             Self::Internal,
             Self::NotPermitted,
@@ -126,7 +126,7 @@ impl ErrorCode {
             Self::TimedOut,
             Self::Invalid,
         ];
-        known
+        named_codes
             .into_iter()
             .find(|code| code.number() == number)
             .unwrap_or(Self::Other(number))

@@ -10,9 +10,9 @@ use std::sync::Arc;
 /// ID of a group member. Two IDs are equal if their address and index match, regardless of
 /// priority.
 #[derive(Clone)]
-pub struct PeerId(Arc<Inner>);
+pub struct PeerId(Arc<PeerIdParts>);
 
-struct Inner {
+struct PeerIdParts {
     host: Box<str>,
     port: u16,
     index: u32,
@@ -49,7 +49,7 @@ impl PeerId {
 
     /// Creates an ID from all of its parts.
     pub fn with(host: &str, port: u16, index: u32, priority: Priority) -> Self {
-        Self(Arc::new(Inner {
+        Self(Arc::new(PeerIdParts {
             host: host.into(),
             port,
             index,
@@ -83,13 +83,13 @@ impl FromStr for PeerId {
     type Err = PeerParseError;
 
     fn from_str(text: &str) -> Result<Self, PeerParseError> {
-        parse(text).ok_or_else(|| PeerParseError {
+        parse_peer_id(text).ok_or_else(|| PeerParseError {
             text: text.chars().take(80).collect(),
         })
     }
 }
 
-fn parse(text: &str) -> Option<PeerId> {
+fn parse_peer_id(text: &str) -> Option<PeerId> {
     if text.len() > NAME_BYTES_MAX || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
         return None;
     }
@@ -115,8 +115,8 @@ fn parse(text: &str) -> Option<PeerId> {
             level => Priority::Level(level.unsigned_abs()),
         },
     };
-    let known = !host.is_empty() && parts.next().is_none();
-    known.then(|| PeerId::with(host, port, index, priority))
+    let is_valid = !host.is_empty() && parts.next().is_none();
+    is_valid.then(|| PeerId::with(host, port, index, priority))
 }
 
 impl fmt::Display for PeerId {
@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_and_written_as_jraft_does() {
+    fn peer_ids_are_parsed_and_formatted_like_jraft() {
         for text in [
             "127.0.0.1:8701",
             "127.0.0.1:8701:2",
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_priority_does_not_make_another_member() {
+    fn peer_id_equality_ignores_priority() {
         let plain: PeerId = "h:1".parse().unwrap();
         assert_eq!(plain, "h:1::7".parse().unwrap());
         assert_ne!(plain, "h:1:1".parse().unwrap());

@@ -6,16 +6,16 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::entry::{Entry, LogId};
 use crate::identity::Identity;
-use crate::log::Log;
+use crate::log::RaftLog;
 use crate::message::{AppendRequest, Body, Token};
 use crate::peer::PeerId;
-use crate::raft::Out;
+use crate::raft::Outbox;
 use crate::ready::{Purpose, ReadBack};
 use crate::time::Time;
 
 /// Replication state of a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum ReplicationState {
     /// The follower's log may differ. One request is sent at a time until one succeeds.
     Probe,
     /// Requests are pipelined without waiting for responses.
@@ -27,7 +27,7 @@ pub(crate) enum State {
 #[derive(Debug)]
 pub(crate) struct Progress {
     pub(crate) peer: PeerId,
-    pub(crate) state: State,
+    pub(crate) state: ReplicationState,
     /// Highest index up to which the follower durably holds the leader's log.
     pub(crate) matched: u64,
     /// Index of the next entry to send.
@@ -37,20 +37,20 @@ pub(crate) struct Progress {
     /// Highest commit index that the follower can derive from the requests sent so far.
     commit_sent: u64,
     /// Deadline for sending a new commit index without entries. `Time::NEVER` if none is pending.
-    notice_due: Time,
+    commit_notice_due: Time,
     heartbeat: Option<Inflight>,
     pub(crate) heartbeat_due: Time,
     retry_at: Time,
     /// Number of entries to go back after the next rejection without a useful hint.
-    back: u64,
+    backtrack_step: u64,
     probe_carries_entries: bool,
-    reading: bool,
+    is_reading_back: bool,
     pub(crate) install: Option<(Token, Time, LogId)>,
     /// Send time of the newest request that the follower has responded to.
     pub(crate) acked_sent: Time,
     pub(crate) acked_token: Token,
     last_sent: Token,
-    pub(crate) heard: Time,
+    pub(crate) last_response_at: Time,
     /// Send time of the newest heartbeat to which the follower responded by quiescing.
     pub(crate) quiesced: Option<Time>,
     /// The identity in the follower's last successful response, if it sent one.
@@ -63,12 +63,12 @@ pub(crate) struct Inflight {
     pub(crate) prev: u64,
     pub(crate) count: u64,
     bytes: usize,
-    pub(crate) sent: Time,
+    pub(crate) sent_at: Time,
 }
 
 /// Read-only leader state needed to send requests.
 pub(crate) struct View<'a> {
-    pub(crate) log: &'a Log,
+    pub(crate) log: &'a RaftLog,
     pub(crate) config: &'a Config,
     pub(crate) term: u64,
     pub(crate) commit: u64,
@@ -82,63 +82,63 @@ impl Progress {
     pub(crate) fn new(peer: PeerId, next: u64, now: Time) -> Self {
         Self {
             peer,
-            state: State::Probe,
+            state: ReplicationState::Probe,
             matched: 0,
             next,
             inflight: VecDeque::new(),
             inflight_bytes: 0,
             commit_sent: 0,
-            notice_due: Time::NEVER,
+            commit_notice_due: Time::NEVER,
             heartbeat: None,
             heartbeat_due: now,
             retry_at: Time(0),
-            back: 1,
+            backtrack_step: 1,
             probe_carries_entries: true,
-            reading: false,
+            is_reading_back: false,
             install: None,
             acked_sent: Time(0),
             last_sent: Token(0),
             acked_token: Token(0),
-            heard: now,
+            last_response_at: now,
             quiesced: None,
             identity: None,
         }
     }
 
     /// Sends as many entries as flow control allows. Returns whether any append request was sent.
-    pub(crate) fn replicate(&mut self, view: &View<'_>, out: &mut Out) -> bool {
+    pub(crate) fn replicate(&mut self, view: &View<'_>, out: &mut Outbox) -> bool {
         let mut sent = false;
         loop {
-            let more = match self.state {
-                State::Snapshot => false,
-                State::Probe => {
-                    self.inflight.is_empty() && !self.reading && view.now >= self.retry_at
+            let can_send = match self.state {
+                ReplicationState::Snapshot => false,
+                ReplicationState::Probe => {
+                    self.inflight.is_empty() && !self.is_reading_back && view.now >= self.retry_at
                 }
-                State::Replicate => {
+                ReplicationState::Replicate => {
                     self.next <= view.log.last_index()
                         && self.inflight.len() < view.config.inflight_messages_max
                         && self.inflight_bytes < view.config.inflight_bytes_max
-                        && !self.reading
+                        && !self.is_reading_back
                 }
             };
-            if !more || !self.send_next(view, out) {
+            if !can_send || !self.send_next(view, out) {
                 return sent;
             }
             sent = true;
         }
     }
 
-    fn send_next(&mut self, view: &View<'_>, out: &mut Out) -> bool {
+    fn send_next(&mut self, view: &View<'_>, out: &mut Outbox) -> bool {
         let Some(prev_term) = view.log.term_at(self.next - 1) else {
-            self.state = State::Snapshot;
+            self.state = ReplicationState::Snapshot;
             self.forget_inflight();
             out.offers.push(self.peer.clone());
             return false;
         };
-        let entries = if self.state == State::Replicate || self.probe_carries_entries {
+        let entries = if self.state == ReplicationState::Replicate || self.probe_carries_entries {
             let config = view.config;
             let last = view.log.last_index();
-            let cached = view.log.cached(
+            let cached = view.log.cached_entries(
                 self.next,
                 last,
                 config.message_entries_max,
@@ -148,7 +148,7 @@ impl Progress {
                 let high = view
                     .stable
                     .min(self.next + config.message_entries_max as u64 - 1);
-                self.reading = true;
+                self.is_reading_back = true;
                 let purpose = Purpose::Send(self.peer.clone());
                 out.read_back.push(ReadBack {
                     purpose,
@@ -162,11 +162,17 @@ impl Progress {
         } else {
             Vec::new()
         };
-        self.send(view, out, prev_term, entries);
+        self.send_append_request(view, out, prev_term, entries);
         true
     }
 
-    fn send(&mut self, view: &View<'_>, out: &mut Out, prev_term: u64, entries: Vec<Entry>) {
+    fn send_append_request(
+        &mut self,
+        view: &View<'_>,
+        out: &mut Outbox,
+        prev_term: u64,
+        entries: Vec<Entry>,
+    ) {
         let prev = LogId {
             term: prev_term,
             index: self.next - 1,
@@ -181,19 +187,19 @@ impl Progress {
             heartbeat: false,
             quiesce: false,
         };
-        let token = out.request(&self.peer, Body::AppendRequest(request));
+        let token = out.send_request(&self.peer, Body::AppendRequest(request));
         self.last_sent = token;
         self.inflight.push_back(Inflight {
             token,
             prev: prev.index,
             count,
             bytes,
-            sent: view.now,
+            sent_at: view.now,
         });
         self.inflight_bytes += bytes;
         self.commit_sent = self.commit_sent.max(view.commit.min(prev.index + count));
-        self.notice_due = Time::NEVER;
-        if self.state == State::Replicate {
+        self.commit_notice_due = Time::NEVER;
+        if self.state == ReplicationState::Replicate {
             self.next += count;
         }
     }
@@ -203,31 +209,31 @@ impl Progress {
     pub(crate) fn send_read_back(
         &mut self,
         view: &View<'_>,
-        out: &mut Out,
+        out: &mut Outbox,
         mut entries: Vec<Entry>,
     ) {
-        self.reading = false;
+        self.is_reading_back = false;
         entries.truncate(view.config.message_entries_max);
-        let next = entries
+        let starts_at_next = entries
             .first()
             .is_some_and(|entry| entry.id.index == self.next);
-        let current = entries.iter().all(|entry| view.log.holds(entry.id));
-        let wanted = match self.state {
-            State::Replicate => true,
-            State::Probe => self.inflight.is_empty() && self.probe_carries_entries,
-            State::Snapshot => false,
+        let is_still_in_log = entries.iter().all(|entry| view.log.contains_id(entry.id));
+        let is_needed = match self.state {
+            ReplicationState::Replicate => true,
+            ReplicationState::Probe => self.inflight.is_empty() && self.probe_carries_entries,
+            ReplicationState::Snapshot => false,
         };
         if let Some(prev_term) = view.log.term_at(self.next - 1)
-            && next
-            && current
-            && wanted
+            && starts_at_next
+            && is_still_in_log
+            && is_needed
         {
-            self.send(view, out, prev_term, entries);
+            self.send_append_request(view, out, prev_term, entries);
         }
     }
 
     /// Sends a heartbeat with the commit index. Only the newest heartbeat is tracked.
-    pub(crate) fn send_heartbeat(&mut self, view: &View<'_>, out: &mut Out) {
+    pub(crate) fn send_heartbeat(&mut self, view: &View<'_>, out: &mut Outbox) {
         // The term of a compacted entry is unknown, so use index 0, which always matches.
         let prev = match view.log.term_at(self.matched) {
             Some(term) => LogId {
@@ -244,52 +250,55 @@ impl Progress {
             heartbeat: true,
             quiesce: view.quiesce,
         };
-        let token = out.request(&self.peer, Body::AppendRequest(request));
+        let token = out.send_request(&self.peer, Body::AppendRequest(request));
         self.last_sent = token;
         self.heartbeat = Some(Inflight {
             token,
             prev: prev.index,
             count: 0,
             bytes: 0,
-            sent: view.now,
+            sent_at: view.now,
         });
         self.heartbeat_due = view.now + view.config.heartbeat_interval;
         self.commit_sent = self.commit_sent.max(view.commit.min(prev.index));
-        self.notice_due = Time::NEVER;
+        self.commit_notice_due = Time::NEVER;
     }
 
-    pub(crate) fn heartbeat_under_way(&self, view: &View<'_>) -> bool {
-        self.heartbeat
-            .is_some_and(|sent| view.now.since(sent.sent) < view.config.heartbeat_interval)
+    pub(crate) fn has_heartbeat_in_flight(&self, view: &View<'_>) -> bool {
+        self.heartbeat.is_some_and(|heartbeat| {
+            view.now.since(heartbeat.sent_at) < view.config.heartbeat_interval
+        })
     }
 
     /// Returns whether the follower holds committed entries but has not been sent their commit
     /// index.
-    pub(crate) fn wants_commit(&self, commit: u64) -> bool {
-        self.state == State::Replicate && commit.min(self.matched) > self.commit_sent
+    pub(crate) fn needs_commit_index(&self, commit: u64) -> bool {
+        self.state == ReplicationState::Replicate && commit.min(self.matched) > self.commit_sent
     }
 
     /// Returns whether the commit index must be sent now. The first call after a commit starts the
     /// commit delay.
-    pub(crate) fn is_to_be_told(&mut self, view: &View<'_>) -> bool {
-        if !self.wants_commit(view.commit) {
+    pub(crate) fn is_commit_notice_due(&mut self, view: &View<'_>) -> bool {
+        if !self.needs_commit_index(view.commit) {
             return false;
         }
-        self.notice_due = self.notice_due.min(view.now + view.config.commit_delay);
-        view.now >= self.notice_due
+        self.commit_notice_due = self
+            .commit_notice_due
+            .min(view.now + view.config.commit_delay);
+        view.now >= self.commit_notice_due
     }
 
     /// Cancels the commit delay for this follower.
-    pub(crate) fn tell_at_once(&mut self) {
-        self.notice_due = Time(0);
+    pub(crate) fn skip_commit_delay(&mut self) {
+        self.commit_notice_due = Time(0);
     }
 
     /// Returns the deadline for sending the commit index to this follower.
-    pub(crate) fn notice_due(&self, commit: u64) -> Time {
+    pub(crate) fn commit_notice_due(&self, commit: u64) -> Time {
         // While a heartbeat is in flight, its response or the next heartbeat triggers the
         // notification.
-        if self.heartbeat.is_none() && self.wants_commit(commit) {
-            self.notice_due
+        if self.heartbeat.is_none() && self.needs_commit_index(commit) {
+            self.commit_notice_due
         } else {
             Time::NEVER
         }
@@ -303,16 +312,16 @@ impl Progress {
     /// Removes the request with `token` and all earlier ones from the in-flight queue. Responses
     /// may be reordered, and a later success also acknowledges the earlier requests.
     pub(crate) fn take_inflight(&mut self, token: Token) -> Option<Inflight> {
-        let place = self
+        let position = self
             .inflight
             .iter()
             .position(|inflight| inflight.token == token)?;
-        let mut taken = None;
-        for inflight in self.inflight.drain(..=place) {
+        let mut removed = None;
+        for inflight in self.inflight.drain(..=position) {
             self.inflight_bytes -= inflight.bytes;
-            taken = Some(inflight);
+            removed = Some(inflight);
         }
-        taken
+        removed
     }
 
     pub(crate) fn take_heartbeat(&mut self, token: Token) -> Option<Inflight> {
@@ -320,54 +329,54 @@ impl Progress {
     }
 
     /// Records a response to a request of the current term.
-    pub(crate) fn answered(&mut self, inflight: Inflight, now: Time) {
-        self.heard = now;
-        self.acked_sent = self.acked_sent.max(inflight.sent);
+    pub(crate) fn record_response(&mut self, inflight: Inflight, now: Time) {
+        self.last_response_at = now;
+        self.acked_sent = self.acked_sent.max(inflight.sent_at);
         self.acked_token = self.acked_token.max(inflight.token);
     }
 
-    pub(crate) fn succeeded(&mut self, inflight: Inflight) {
+    pub(crate) fn handle_append_success(&mut self, inflight: Inflight) {
         self.matched = self.matched.max(inflight.prev + inflight.count);
         self.next = self.next.max(self.matched + 1);
-        self.back = 1;
-        if self.state == State::Probe {
-            self.state = State::Replicate;
+        self.backtrack_step = 1;
+        if self.state == ReplicationState::Probe {
+            self.state = ReplicationState::Replicate;
         }
     }
 
     /// Handles a rejection: the follower's log does not contain `inflight.prev`. `hint` is its last
     /// index or the last one that may match. Returns whether the follower has lost entries that it
     /// had acknowledged.
-    pub(crate) fn refused(&mut self, inflight: Inflight, hint: u64) -> bool {
+    pub(crate) fn handle_append_rejection(&mut self, inflight: Inflight, hint: u64) -> bool {
         // A follower that has lost its disk no longer holds what it acknowledged, so stop counting
         // those entries.
-        let lost = hint < self.matched;
-        if lost {
+        let has_lost_entries = hint < self.matched;
+        if has_lost_entries {
             self.matched = 0;
             self.commit_sent = 0;
         }
         // JRaft followers report the end of their log even if the conflict is much earlier. Go back
         // exponentially rather than one entry at a time.
-        let behind_hint = (hint + 1).min(inflight.prev);
+        let after_hint = (hint + 1).min(inflight.prev);
         let next = if hint >= inflight.prev {
-            inflight.prev.saturating_sub(self.back - 1)
+            inflight.prev.saturating_sub(self.backtrack_step - 1)
         } else {
-            behind_hint
+            after_hint
         };
-        self.back = if hint >= inflight.prev {
-            self.back.saturating_mul(2)
+        self.backtrack_step = if hint >= inflight.prev {
+            self.backtrack_step.saturating_mul(2)
         } else {
             1
         };
         // Send probes without entries until one succeeds.
-        self.state = State::Probe;
+        self.state = ReplicationState::Probe;
         self.next = next.max(self.matched + 1);
-        self.probe(Time(0), false);
-        lost
+        self.enter_probe_state(Time(0), false);
+        has_lost_entries
     }
 
-    pub(crate) fn probe(&mut self, retry_at: Time, carries_entries: bool) {
-        if self.state == State::Replicate {
+    pub(crate) fn enter_probe_state(&mut self, retry_at: Time, carries_entries: bool) {
+        if self.state == ReplicationState::Replicate {
             self.next = self
                 .next
                 .min(
@@ -377,7 +386,7 @@ impl Progress {
                 )
                 .max(self.matched + 1);
         }
-        self.state = State::Probe;
+        self.state = ReplicationState::Probe;
         self.retry_at = retry_at;
         self.probe_carries_entries = carries_entries;
         self.install = None;
@@ -392,7 +401,7 @@ impl Progress {
     /// Detects a lost append request from a heartbeat response, without waiting for the timeout. A
     /// request is considered lost if it was sent well before the heartbeat and the follower's log
     /// does not include it.
-    pub(crate) fn suspect_loss(
+    pub(crate) fn detect_lost_append(
         &mut self,
         heartbeat: Inflight,
         last_index: Option<u64>,
@@ -402,38 +411,38 @@ impl Progress {
         let Some(oldest) = self.inflight.front() else {
             return;
         };
-        let overdue = oldest.token < heartbeat.token && now.since(oldest.sent) > interval * 2;
-        let missing = last_index.is_some_and(|last| last < oldest.prev + oldest.count);
-        if overdue && (missing || self.state == State::Probe) {
-            self.probe(Time(0), false);
+        let is_overdue = oldest.token < heartbeat.token && now.since(oldest.sent_at) > interval * 2;
+        let is_missing = last_index.is_some_and(|last| last < oldest.prev + oldest.count);
+        if is_overdue && (is_missing || self.state == ReplicationState::Probe) {
+            self.enter_probe_state(Time(0), false);
         }
     }
 
     /// Handles a request that failed because of a broken connection, a timeout or a busy follower.
     /// Returns whether `token` was a pending request.
-    pub(crate) fn failed(&mut self, token: Token, retry_at: Time) -> bool {
+    pub(crate) fn handle_request_failure(&mut self, token: Token, retry_at: Time) -> bool {
         if self.take_heartbeat(token).is_some() {
             return true;
         }
-        if self.install.is_some_and(|(open, ..)| open == token)
-            || self.inflight.iter().any(|it| it.token == token)
+        if self.install.is_some_and(|(pending, ..)| pending == token)
+            || self.inflight.iter().any(|inflight| inflight.token == token)
         {
-            self.probe(retry_at, false);
+            self.enter_probe_state(retry_at, false);
             return true;
         }
         false
     }
 
-    pub(crate) fn installed(&mut self, last: u64) {
+    pub(crate) fn handle_snapshot_installed(&mut self, last: u64) {
         self.matched = self.matched.max(last);
         self.next = self.matched + 1;
         self.install = None;
-        self.state = State::Replicate;
+        self.state = ReplicationState::Replicate;
     }
 
-    pub(crate) fn offer_refused(&mut self, retry_at: Time) {
-        if self.state == State::Snapshot {
-            self.probe(retry_at, false);
+    pub(crate) fn handle_snapshot_unavailable(&mut self, retry_at: Time) {
+        if self.state == ReplicationState::Snapshot {
+            self.enter_probe_state(retry_at, false);
         }
     }
 
@@ -442,7 +451,7 @@ impl Progress {
         let append = self
             .inflight
             .front()
-            .map_or(Time::NEVER, |first| first.sent + config.append_timeout);
+            .map_or(Time::NEVER, |first| first.sent_at + config.append_timeout);
         let install = self
             .install
             .map_or(Time::NEVER, |(_, sent, _)| sent + config.install_timeout);
@@ -451,7 +460,7 @@ impl Progress {
 
     /// Returns the time at which a paused probe is retried.
     pub(crate) fn retries_at(&self) -> Time {
-        if self.state == State::Probe && self.inflight.is_empty() {
+        if self.state == ReplicationState::Probe && self.inflight.is_empty() {
             self.retry_at
         } else {
             Time::NEVER

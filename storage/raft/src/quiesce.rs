@@ -5,7 +5,7 @@
 //! nodes do not support this, so a group with a JRaft member never quiesces.
 
 use crate::message::AppendRequest;
-use crate::progress::State;
+use crate::progress::ReplicationState;
 use crate::raft::{Raft, Role};
 use crate::time::Time;
 
@@ -13,7 +13,7 @@ use crate::time::Time;
 #[derive(Default)]
 pub(crate) struct Quiescence {
     /// Whether the nodes of all members respond to the runtime's pings.
-    nodes_answer: bool,
+    all_nodes_respond: bool,
     /// Whether all timers are stopped.
     quiesced: bool,
     /// On a leader, the time at which the group became idle.
@@ -31,9 +31,9 @@ impl Quiescence {
 impl Raft {
     /// Reports whether the nodes of all members respond to pings. The caller must report an
     /// unresponsive or restarted node immediately, which wakes the group.
-    pub fn nodes_answer(&mut self, all: bool) {
-        self.quiescence.nodes_answer = all;
-        if !all {
+    pub fn nodes_answer(&mut self, all_respond: bool) {
+        self.quiescence.all_nodes_respond = all_respond;
+        if !all_respond {
             self.wake();
         }
     }
@@ -54,14 +54,14 @@ impl Raft {
         match &mut self.leader {
             Some(leader) => {
                 for progress in &mut leader.peers {
-                    progress.heard = now;
+                    progress.last_response_at = now;
                     progress.heartbeat_due = now;
                 }
             }
             None => {
                 // The pings have shown that the leader's node was alive until now.
                 self.leader_contact = self.leader_id.as_ref().map(|_| now);
-                self.reset_deadline();
+                self.reset_election_deadline();
             }
         }
     }
@@ -79,11 +79,15 @@ impl Raft {
             return;
         }
         let asking_since = *self.quiescence.asking_since.get_or_insert(now);
-        let all = self.leader.as_ref().is_some_and(|leader| {
+        let all_quiesced = self.leader.as_ref().is_some_and(|leader| {
             let mut peers = leader.peers.iter();
-            peers.all(|progress| progress.quiesced.is_some_and(|asked| asked >= asking_since))
+            peers.all(|progress| {
+                progress
+                    .quiesced
+                    .is_some_and(|requested_at| requested_at >= asking_since)
+            })
         });
-        self.quiescence.quiesced = all;
+        self.quiescence.quiesced = all_quiesced;
     }
 
     /// Returns whether the whole log is replicated, committed and known to be committed on all
@@ -93,17 +97,17 @@ impl Raft {
         let Some(leader) = &self.leader else {
             return false;
         };
-        self.quiescence.nodes_answer
+        self.quiescence.all_nodes_respond
             && !self.disk.full
-            && self.knows_commit()
+            && self.has_committed_own_term()
             && self.is_settled(last)
             && self.reads.len() == 0
-            && leader.has_no_plans()
+            && leader.has_no_change_or_transfer()
             && leader.peers.iter().all(|progress| {
-                progress.state == State::Replicate
+                progress.state == ReplicationState::Replicate
                     && progress.matched == last
                     && progress.inflight.is_empty()
-                    && !progress.wants_commit(self.commit)
+                    && !progress.needs_commit_index(self.commit)
             })
     }
 
@@ -117,10 +121,10 @@ impl Raft {
 
     /// Quiesces this follower if the leader requested it and the follower is fully caught up.
     /// Returns whether it quiesced.
-    pub(crate) fn quiesce(&mut self, request: &AppendRequest) -> bool {
+    pub(crate) fn quiesce_if_requested(&mut self, request: &AppendRequest) -> bool {
         let last = self.log.last_index();
         self.quiescence.quiesced = request.quiesce
-            && self.quiescence.nodes_answer
+            && self.quiescence.all_nodes_respond
             && self.role == Role::Follower
             && self.fetch.is_none()
             && request.prev == self.log.last_id()

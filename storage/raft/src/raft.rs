@@ -6,16 +6,16 @@ use bytes::Bytes;
 
 use crate::config::Config;
 use crate::configuration::Configuration;
-use crate::durable::Disk;
+use crate::durable::DiskState;
 use crate::entry::{Entry, LogId, Payload};
 use crate::follower::OWN_LOG;
 use crate::identity::{ClusterId, Identity};
-use crate::leader::Leader;
-use crate::log::{Log, LogState};
+use crate::leader::LeaderState;
+use crate::log::{LogState, RaftLog};
 use crate::message::{Body, ErrorCode, Outgoing, SnapshotMeta, Token};
 use crate::peer::PeerId;
 use crate::quiesce::Quiescence;
-use crate::read::Reads;
+use crate::read::PendingReads;
 use crate::ready::{Event, Fetch, HardState, Purpose, ReadBack, ReadReady, Ready, StepError};
 use crate::status::Counters;
 use crate::time::{Random, Time};
@@ -63,10 +63,10 @@ pub struct Raft {
     pub(crate) now: Time,
     pub(crate) random: Random,
     pub(crate) hard_state: HardState,
-    pub(crate) log: Log,
+    pub(crate) log: RaftLog,
     pub(crate) role: Role,
     pub(crate) leader_id: Option<PeerId>,
-    pub(crate) leader: Option<Box<Leader>>,
+    pub(crate) leader: Option<Box<LeaderState>>,
     /// Members that granted their vote or pre-vote in the current election.
     pub(crate) votes: Vec<PeerId>,
     /// Pending vote requests of the current election.
@@ -75,12 +75,12 @@ pub struct Raft {
     /// Time until which this member grants no votes, because a lease from before its restart may
     /// still be valid.
     pub(crate) abstain_until: Time,
-    pub(crate) deadline: Time,
+    pub(crate) election_deadline: Time,
     /// Number of consecutive terms before the current one in which this member saw no commit.
     pub(crate) failed_terms: usize,
-    pub(crate) priority_wanted: u32,
+    pub(crate) target_priority: u32,
     pub(crate) priority_rounds: u32,
-    pub(crate) reads: Reads,
+    pub(crate) reads: PendingReads,
     pub(crate) commit: u64,
     /// Highest index that the current leader has committed and that is known to match this log.
     pub(crate) commit_allowed: u64,
@@ -99,17 +99,17 @@ pub struct Raft {
     /// See [`Raft::set_electable`].
     pub(crate) is_electable: bool,
     pub(crate) counters: Counters,
-    pub(crate) out: Out,
-    pub(crate) disk: Disk,
+    pub(crate) out: Outbox,
+    pub(crate) disk: DiskState,
     pub(crate) quiescence: Quiescence,
-    apply: Apply,
+    apply: ApplyState,
 }
 
 #[derive(Default)]
-struct Apply {
+struct ApplyState {
     applied: u64,
-    handed: u64,
-    reading: bool,
+    delivered: u64,
+    is_reading_back: bool,
     /// Whether delivery of committed entries is paused while a snapshot is loaded.
     paused: bool,
     entries: Vec<Entry>,
@@ -117,7 +117,7 @@ struct Apply {
 
 /// Output accumulated for the next `Ready`.
 #[derive(Default)]
-pub(crate) struct Out {
+pub(crate) struct Outbox {
     next_token: u64,
     pub(crate) messages: Vec<Outgoing>,
     pub(crate) reads: Vec<ReadReady>,
@@ -127,13 +127,13 @@ pub(crate) struct Out {
     pub(crate) events: Vec<Event>,
 }
 
-impl Out {
+impl Outbox {
     /// Returns the token that the next request will have.
     pub(crate) fn next_token(&self) -> Token {
         Token(self.next_token)
     }
 
-    pub(crate) fn request(&mut self, to: &PeerId, body: Body) -> Token {
+    pub(crate) fn send_request(&mut self, to: &PeerId, body: Body) -> Token {
         let token = Token(self.next_token);
         self.next_token += 1;
         self.messages.push(Outgoing {
@@ -144,7 +144,7 @@ impl Out {
         token
     }
 
-    pub(crate) fn answer(&mut self, to: &PeerId, token: Token, body: Body) {
+    pub(crate) fn respond(&mut self, to: &PeerId, token: Token, body: Body) {
         self.messages.push(Outgoing {
             to: to.clone(),
             token,
@@ -152,14 +152,14 @@ impl Out {
         });
     }
 
-    pub(crate) fn refuse(
+    pub(crate) fn respond_with_error(
         &mut self,
         to: &PeerId,
         token: Token,
         code: ErrorCode,
         message: impl Into<String>,
     ) {
-        self.answer(
+        self.respond(
             to,
             token,
             Body::Error {
@@ -177,7 +177,7 @@ impl Raft {
         // Start tokens at a random value, so that a response to a request from before a restart
         // matches nothing. The shift prevents overflow.
         let next_token = random.next() >> 2;
-        let log = Log::new(start.log, config.initial.clone());
+        let log = RaftLog::new(start.log, config.initial.clone());
         // Before the restart, this member may have extended a leader's lease. It has forgotten
         // when, so it waits a full election timeout before voting.
         let abstain_until = if config.lease_reads && !log.configuration().is_empty() {
@@ -190,16 +190,16 @@ impl Raft {
         // The commit index is not stored. Compacted entries are known to be committed, and the
         // leader reports the rest.
         let commit = compacted;
-        let disk = Disk {
+        let disk = DiskState {
             stable: last,
             next_sequence: 1,
-            unwritten: last + 1,
-            ..Disk::default()
+            first_unwritten: last + 1,
+            ..DiskState::default()
         };
-        let apply = Apply {
+        let apply = ApplyState {
             applied: commit,
-            handed: commit,
-            ..Apply::default()
+            delivered: commit,
+            ..ApplyState::default()
         };
         let catching_up = config.blank_abstains.then(LogId::default);
         let mut raft = Self {
@@ -214,11 +214,11 @@ impl Raft {
             vote_tokens: Vec::new(),
             leader_contact: None,
             abstain_until,
-            deadline: now,
+            election_deadline: now,
             failed_terms: 0,
-            priority_wanted: 0,
+            target_priority: 0,
             priority_rounds: 0,
-            reads: Reads::default(),
+            reads: PendingReads::default(),
             commit,
             commit_allowed: 0,
             fetch: None,
@@ -228,9 +228,9 @@ impl Raft {
             reset_marker: None,
             is_electable: true,
             counters: Counters::default(),
-            out: Out {
+            out: Outbox {
                 next_token,
-                ..Out::default()
+                ..Outbox::default()
             },
             disk,
             quiescence: Quiescence::default(),
@@ -238,18 +238,18 @@ impl Raft {
             config,
         };
         if let Some(snapshot) = start.snapshot {
-            raft.start_from(snapshot);
+            raft.start_from_snapshot(snapshot);
         }
-        raft.priority_wanted = raft.log.configuration().priority_max();
+        raft.target_priority = raft.log.configuration().priority_max();
         // The only voter of a group can campaign immediately. Other members send their first
         // pre-vote early. If a leader exists, its followers reject it, so nothing is disrupted.
         if raft.log.configuration().peers != [raft.config.id.clone()] {
-            raft.deadline = now + raft.random.spread(raft.config.start_timeout);
+            raft.election_deadline = now + raft.random.jittered(raft.config.start_timeout);
         }
         raft
     }
 
-    fn start_from(&mut self, snapshot: SnapshotMeta) {
+    fn start_from_snapshot(&mut self, snapshot: SnapshotMeta) {
         let SnapshotMeta {
             last,
             configuration,
@@ -259,10 +259,10 @@ impl Raft {
             "the log is compacted beyond the snapshot"
         );
         // The member crashed after storing a fetched snapshot but before resetting its log.
-        if !self.log.holds(last) {
+        if !self.log.contains_id(last) {
             self.reset_log(last, configuration);
         }
-        self.jump_to(last.index);
+        self.advance_to_snapshot(last.index);
     }
 
     /// Advances the clock to `now` and handles expired timers.
@@ -273,8 +273,8 @@ impl Raft {
         }
         if self.leader.is_some() {
             self.advance_leader();
-        } else if self.now >= self.deadline {
-            self.election_timer_ended();
+        } else if self.now >= self.election_deadline {
+            self.on_election_timeout();
         }
         self.advance_reads();
     }
@@ -284,11 +284,11 @@ impl Raft {
         if self.is_quiesced() {
             return Time::NEVER;
         }
-        let own = match &self.leader {
+        let role_deadline = match &self.leader {
             Some(leader) => leader.next_deadline(self.now, self.commit, &self.config),
-            None => self.deadline,
+            None => self.election_deadline,
         };
-        own.min(self.reads.next_deadline(&self.config))
+        role_deadline.min(self.reads.next_deadline(&self.config))
     }
 
     /// Processes a message from `from`, at the time of the last `advance`.
@@ -309,12 +309,12 @@ impl Raft {
         body: Body,
     ) -> Result<(), StepError> {
         // Do not wake up for a request to quiesce, or for a late heartbeat response.
-        let silent = match &body {
+        let keeps_quiescence = match &body {
             Body::AppendRequest(request) => request.quiesce,
             Body::AppendResponse(_) => true,
             _ => false,
         };
-        if !silent {
+        if !keeps_quiescence {
             self.wake();
         }
         let result = match body {
@@ -366,19 +366,19 @@ impl Raft {
         code: ErrorCode,
     ) -> Result<(), StepError> {
         if code == OWN_LOG {
-            self.refused_to_join(from);
+            self.handle_join_rejection(from);
         }
         if let Some(leader) = &mut self.leader
-            && leader.failed(from, token, self.now + self.config.heartbeat_interval)
+            && leader.handle_request_failure(from, token, self.now + self.config.heartbeat_interval)
         {
             return Ok(());
         }
-        if let Some(place) = self
+        if let Some(position) = self
             .vote_tokens
             .iter()
-            .position(|(open, to)| *open == token && to == from)
+            .position(|(pending, to)| *pending == token && to == from)
         {
-            self.vote_tokens.swap_remove(place);
+            self.vote_tokens.swap_remove(position);
             return Ok(());
         }
         self.on_read_index_response(from, token, None)
@@ -387,7 +387,7 @@ impl Raft {
     /// Reports that the state machine has applied all entries up to `index`.
     pub fn applied(&mut self, index: u64) {
         invariant!(
-            index <= self.apply.handed,
+            index <= self.apply.delivered,
             "entry {index} was reported as applied before it was delivered"
         );
         self.apply.applied = self.apply.applied.max(index);
@@ -398,15 +398,15 @@ impl Raft {
         match purpose {
             Purpose::Send(peer) => self.send_read_back(peer, entries),
             Purpose::Apply => {
-                self.apply.reading = false;
-                let wanted = entries
+                self.apply.is_reading_back = false;
+                let starts_at_next = entries
                     .first()
-                    .is_some_and(|entry| entry.id.index == self.apply.handed + 1);
+                    .is_some_and(|entry| entry.id.index == self.apply.delivered + 1);
                 // The log may have changed while the entries were being read.
-                let agrees = entries
+                let matches_log = entries
                     .iter()
-                    .all(|entry| self.log.holds(entry.id) && entry.id.index <= self.commit);
-                if wanted && agrees {
+                    .all(|entry| self.log.contains_id(entry.id) && entry.id.index <= self.commit);
+                if starts_at_next && matches_log {
                     self.apply.entries = entries;
                 }
             }
@@ -436,7 +436,7 @@ impl Raft {
     /// Takes the pending writes, messages, committed entries and events. Calling this is the only
     /// way to find out whether there are any.
     pub fn ready(&mut self) -> Ready {
-        self.fan_out();
+        self.replicate_to_followers();
         let write = self.take_write();
         let mut messages = std::mem::take(&mut self.out.messages);
         // Hold back messages until the term and vote are durable. Otherwise a restart could make
@@ -445,25 +445,27 @@ impl Raft {
         if self.disk.promise_sequence > self.disk.hard_state_durable
             && !bug!(self, AcknowledgeUnsynced)
         {
-            let needs = self.disk.promise_sequence;
-            let early = |body: &Body| match body {
+            let required_sequence = self.disk.promise_sequence;
+            let may_send_early = |body: &Body| match body {
                 Body::VoteRequest(request) => {
                     request.pre_vote || bug!(self, VoteRequestBeforePersist)
                 }
                 Body::VoteResponse { .. } => bug!(self, VoteAnswerBeforePersist),
                 _ => false,
             };
-            let (now, later): (Vec<_>, Vec<_>) = messages
+            let (immediate, withheld): (Vec<_>, Vec<_>) = messages
                 .into_iter()
-                .partition(|message| early(&message.body));
-            messages = now;
-            self.disk
-                .withheld
-                .extend(later.into_iter().map(|message| (needs, message)));
+                .partition(|message| may_send_early(&message.body));
+            messages = immediate;
+            self.disk.awaiting_hard_state.extend(
+                withheld
+                    .into_iter()
+                    .map(|message| (required_sequence, message)),
+            );
         }
         let after_write = std::mem::take(&mut self.disk.after_write);
         match &write {
-            Some(write) => self.disk.awaiting.extend(
+            Some(write) => self.disk.awaiting_write.extend(
                 after_write
                     .into_iter()
                     .map(|message| (write.sequence, message)),
@@ -473,7 +475,7 @@ impl Raft {
         // A snapshot must not reach the disk before the identity and the recovery mark do.
         let is_durable = self.disk.hard_state_durable >= self.disk.hard_state_sequence;
         let fetch = self.out.fetch.take_if(|_| is_durable);
-        let apply = self.take_apply();
+        let apply = self.take_committed_entries();
         self.log.evict(
             self.disk.stable.min(self.apply.applied),
             self.config.cache_bytes_max,
@@ -490,27 +492,27 @@ impl Raft {
         }
     }
 
-    fn take_apply(&mut self) -> Vec<Entry> {
+    fn take_committed_entries(&mut self) -> Vec<Entry> {
         if self.apply.paused {
             return Vec::new();
         }
         let (low, high) = (
-            self.apply.handed + 1,
+            self.apply.delivered + 1,
             self.commit.min(self.log.last_index()),
         );
         let mut entries = std::mem::take(&mut self.apply.entries);
         if entries.is_empty()
             && low <= high
-            && self.apply.applied == self.apply.handed
-            && !self.apply.reading
+            && self.apply.applied == self.apply.delivered
+            && !self.apply.is_reading_back
         {
             match self
                 .log
-                .cached(low, high, usize::MAX, self.config.apply_bytes_max)
+                .cached_entries(low, high, usize::MAX, self.config.apply_bytes_max)
             {
                 Some(cached) => entries = cached,
                 None => {
-                    self.apply.reading = true;
+                    self.apply.is_reading_back = true;
                     let bytes_max = self.config.apply_bytes_max;
                     let high = high.min(self.disk.stable);
                     self.out.read_back.push(ReadBack {
@@ -524,10 +526,10 @@ impl Raft {
         }
         for entry in &entries {
             invariant!(
-                entry.id.index == self.apply.handed + 1,
+                entry.id.index == self.apply.delivered + 1,
                 "entries must be applied in order"
             );
-            self.apply.handed = entry.id.index;
+            self.apply.delivered = entry.id.index;
             match &entry.payload {
                 Payload::Configuration(configuration) => {
                     self.out.events.push(Event::Configuration {
@@ -555,14 +557,16 @@ impl Raft {
 
     /// Returns the total size of this leader's uncommitted proposals.
     pub fn uncommitted_bytes(&self) -> usize {
-        self.leader.as_ref().map_or(0, |it| it.uncommitted_bytes())
+        self.leader
+            .as_ref()
+            .map_or(0, |leader| leader.uncommitted_bytes())
     }
 
     /// Evicts durable, applied entries until the cache uses at most `bytes_max` bytes. They are
     /// read from disk if needed again.
     pub fn trim_cache(&mut self, bytes_max: usize) {
         let through = self.disk.stable.min(self.apply.applied);
-        self.log.trim(through, bytes_max);
+        self.log.trim_cache(through, bytes_max);
     }
 
     /// Returns this member's ID.
@@ -627,12 +631,12 @@ impl Raft {
         self.set_hard_state(term, vote);
         // The matching prefix must be established again with the new leader.
         self.commit_allowed = 0;
-        self.refuse_acknowledgements();
+        self.reject_pending_acknowledgements();
     }
 
     /// Becomes a follower in `term`, with `leader` as the known leader.
     pub(crate) fn become_follower(&mut self, term: u64, leader: Option<PeerId>) {
-        let changed =
+        let has_changed =
             self.role != Role::Follower || self.hard_state.term != term || self.leader_id != leader;
         if term > self.hard_state.term {
             self.enter_term(term, None);
@@ -643,13 +647,13 @@ impl Raft {
         self.vote_tokens.clear();
         self.role = Role::Follower;
         self.leader_id = leader;
-        self.reset_deadline();
-        if changed {
-            self.tell_role();
+        self.reset_election_deadline();
+        if has_changed {
+            self.emit_role_change();
         }
     }
 
-    pub(crate) fn tell_role(&mut self) {
+    pub(crate) fn emit_role_change(&mut self) {
         let (role, term, leader) = (self.role, self.hard_state.term, self.leader_id.clone());
         self.out.events.push(Event::Role { role, term, leader });
     }
@@ -666,26 +670,26 @@ impl Raft {
             term: self.hard_state.term,
             index: self.log.last_index() + 1,
         };
-        let changes = matches!(payload, Payload::Configuration(_));
+        let changes_configuration = matches!(payload, Payload::Configuration(_));
         self.log.append(Entry { id, payload });
-        if changes {
-            self.configuration_changed();
+        if changes_configuration {
+            self.on_configuration_change();
         }
         id
     }
 
     /// Moves the commit and applied indexes to a loaded snapshot.
-    pub(crate) fn jump_to(&mut self, index: u64) {
+    pub(crate) fn advance_to_snapshot(&mut self, index: u64) {
         self.commit = self.commit.max(index);
-        self.apply = Apply {
+        self.apply = ApplyState {
             applied: index,
-            handed: index,
-            ..Apply::default()
+            delivered: index,
+            ..ApplyState::default()
         };
     }
 
-    pub(crate) fn handed_out(&self) -> u64 {
-        self.apply.handed
+    pub(crate) fn delivered_index(&self) -> u64 {
+        self.apply.delivered
     }
 
     pub(crate) fn pause_apply(&mut self, paused: bool) {
@@ -693,7 +697,7 @@ impl Raft {
     }
 
     /// Advances a follower's commit index to the leader's, limited to the locally durable entries.
-    pub(crate) fn commit_as_allowed(&mut self) {
+    pub(crate) fn advance_follower_commit(&mut self) {
         let commit = if bug!(self, CommitBeyondMatch) {
             self.commit_allowed.min(self.log.last_index())
         } else {
@@ -702,8 +706,8 @@ impl Raft {
         self.commit = self.commit.max(commit);
     }
 
-    pub(crate) fn configuration_changed(&mut self) {
-        self.priority_wanted = self.log.configuration().priority_max();
+    pub(crate) fn on_configuration_change(&mut self) {
+        self.target_priority = self.log.configuration().priority_max();
         self.priority_rounds = 0;
         self.sync_progress();
     }

@@ -12,64 +12,70 @@ use crate::time::Time;
 
 /// Reads that are waiting for their read index.
 #[derive(Default)]
-pub(crate) struct Reads {
+pub(crate) struct PendingReads {
     /// Reads that are not yet in a confirmation round or sent to the leader.
-    waiting: Vec<Read>,
+    waiting: Vec<PendingRead>,
     /// On a leader, reads waiting for a majority to acknowledge a request sent after they arrived.
-    round: Option<Round>,
+    round: Option<ConfirmationRound>,
     /// On a follower, reads whose read index has been requested from the leader.
-    asked: Option<PendingRound>,
+    forwarded: Option<ForwardedReads>,
 }
 
-struct Read {
-    origin: Origin,
-    since: Time,
+struct PendingRead {
+    origin: ReadOrigin,
+    started_at: Time,
 }
 
-enum Origin {
+enum ReadOrigin {
     Local(u64),
     Remote(PeerId, Token),
 }
 
-struct Round {
+struct ConfirmationRound {
     /// Token of the first request sent after the reads arrived.
-    from: Token,
+    first_token: Token,
     index: u64,
-    reads: Vec<Read>,
+    reads: Vec<PendingRead>,
 }
 
-struct PendingRound {
+struct ForwardedReads {
     token: Token,
-    sent: Time,
-    reads: Vec<Read>,
+    sent_at: Time,
+    reads: Vec<PendingRead>,
 }
 
-impl Reads {
+impl PendingReads {
     pub(crate) fn len(&self) -> usize {
         let round = self.round.as_ref().map_or(0, |round| round.reads.len());
-        self.waiting.len() + round + self.asked.as_ref().map_or(0, |asked| asked.reads.len())
+        self.waiting.len()
+            + round
+            + self
+                .forwarded
+                .as_ref()
+                .map_or(0, |forwarded| forwarded.reads.len())
     }
 
     /// Returns the lowest token whose acknowledgement counts towards the current round.
-    pub(crate) fn round_from(&self) -> Token {
-        self.round.as_ref().map_or(Token(0), |round| round.from)
+    pub(crate) fn round_first_token(&self) -> Token {
+        self.round
+            .as_ref()
+            .map_or(Token(0), |round| round.first_token)
     }
 
     pub(crate) fn next_deadline(&self, config: &Config) -> Time {
         let waiting = self
             .waiting
             .first()
-            .map_or(Time::NEVER, |read| read.since + timeout(config));
-        let asked = self
-            .asked
-            .as_ref()
-            .map_or(Time::NEVER, |asked| asked.sent + timeout(config));
-        waiting.min(asked)
+            .map_or(Time::NEVER, |read| read.started_at + read_timeout(config));
+        let forwarded = self.forwarded.as_ref().map_or(Time::NEVER, |forwarded| {
+            forwarded.sent_at + read_timeout(config)
+        });
+        waiting.min(forwarded)
     }
 }
 
 /// Returns how long a read waits for a leader or for the leader's response.
-fn timeout(config: &Config) -> Duration {
+fn read_timeout(config: &Config) -> Duration {
     config.election_timeout
 }
 
@@ -77,19 +83,19 @@ impl Raft {
     /// Requests the index that must be applied before a linearizable read. The result appears in
     /// [`crate::Ready::reads`] with the same `context`.
     pub fn read_index(&mut self, context: u64) {
-        self.add_read(Origin::Local(context));
+        self.add_read(ReadOrigin::Local(context));
     }
 
-    fn add_read(&mut self, origin: Origin) {
+    fn add_read(&mut self, origin: ReadOrigin) {
         self.wake();
-        let read = Read {
+        let read = PendingRead {
             origin,
-            since: self.now,
+            started_at: self.now,
         };
         if self.contradicted_at.is_some() {
-            self.end_read(read, Err(ReadError::NotConfirmed));
+            self.complete_read(read, Err(ReadError::NotConfirmed));
         } else if self.reads.len() >= self.config.reads_max {
-            self.end_read(read, Err(ReadError::Busy));
+            self.complete_read(read, Err(ReadError::Busy));
         } else {
             self.reads.waiting.push(read);
         }
@@ -103,21 +109,25 @@ impl Raft {
     ) -> Result<(), StepError> {
         if !self.configuration().contains(from) {
             self.out
-                .refuse(from, token, ErrorCode::NotPermitted, "not a member");
+                .respond_with_error(from, token, ErrorCode::NotPermitted, "not a member");
             return Err(StepError::NotMember(from.clone()));
         }
         if self.leader.is_none() {
             self.out
-                .refuse(from, token, ErrorCode::NotPermitted, "not the leader");
+                .respond_with_error(from, token, ErrorCode::NotPermitted, "not the leader");
         } else if reads > self.config.reads_max {
             self.out
-                .refuse(from, token, ErrorCode::Busy, "too many reads");
+                .respond_with_error(from, token, ErrorCode::Busy, "too many reads");
         } else {
-            self.add_read(Origin::Remote(from.clone(), token));
+            self.add_read(ReadOrigin::Remote(from.clone(), token));
             // The follower must apply up to the commit index before it serves the read, so skip the
             // commit delay.
-            if let Some(progress) = self.leader.as_mut().and_then(|it| it.progress(from)) {
-                progress.tell_at_once();
+            if let Some(progress) = self
+                .leader
+                .as_mut()
+                .and_then(|leader| leader.progress_mut(from))
+            {
+                progress.skip_commit_delay();
             }
         }
         Ok(())
@@ -129,11 +139,15 @@ impl Raft {
         token: Token,
         index: Option<u64>,
     ) -> Result<(), StepError> {
-        let Some(asked) = self.reads.asked.take_if(|asked| asked.token == token) else {
+        let Some(forwarded) = self
+            .reads
+            .forwarded
+            .take_if(|forwarded| forwarded.token == token)
+        else {
             return Err(StepError::NoRequest(from.clone()));
         };
-        for read in asked.reads {
-            self.end_read(read, index.ok_or(ReadError::NotConfirmed));
+        for read in forwarded.reads {
+            self.complete_read(read, index.ok_or(ReadError::NotConfirmed));
         }
         Ok(())
     }
@@ -147,28 +161,28 @@ impl Raft {
         // A follower asks the leader for the index. A new leader first commits an entry of its own
         // term, because its commit index may be stale until then.
         if self.leader.is_none() {
-            self.ask_leader();
-        } else if self.knows_commit() && self.reads.round.is_none() {
+            self.forward_reads_to_leader();
+        } else if self.has_committed_own_term() && self.reads.round.is_none() {
             let reads = std::mem::take(&mut self.reads.waiting);
-            self.reads.round = Some(Round {
-                from: self.out.next_token(),
+            self.reads.round = Some(ConfirmationRound {
+                first_token: self.out.next_token(),
                 index: self.commit,
                 reads,
             });
-            let leased = self.config.lease_reads && self.now < self.lease_until();
-            if leased || bug!(self, ReadWithoutQuorum) {
-                self.end_round();
+            let holds_lease = self.config.lease_reads && self.now < self.lease_until();
+            if holds_lease || bug!(self, ReadWithoutQuorum) {
+                self.complete_round();
             } else {
                 self.confirm_reads();
             }
         }
     }
 
-    fn ask_leader(&mut self) {
+    fn forward_reads_to_leader(&mut self) {
         let Some(leader) = self
             .leader_id
             .clone()
-            .filter(|_| self.reads.asked.is_none())
+            .filter(|_| self.reads.forwarded.is_none())
         else {
             return;
         };
@@ -176,23 +190,23 @@ impl Raft {
             .reads
             .waiting
             .drain(..)
-            .partition(|read| matches!(read.origin, Origin::Local(_)));
+            .partition(|read| matches!(read.origin, ReadOrigin::Local(_)));
         for read in remote {
-            self.end_read(read, Err(ReadError::NoLeader));
+            self.complete_read(read, Err(ReadError::NoLeader));
         }
         if local.is_empty() {
             return;
         }
         // A JRaft leader requires at least one context but ignores its content.
-        let token = self.out.request(
+        let token = self.out.send_request(
             &leader,
             Body::ReadIndexRequest {
                 contexts: vec![bytes::Bytes::from_static(b"r")],
             },
         );
-        self.reads.asked = Some(PendingRound {
+        self.reads.forwarded = Some(ForwardedReads {
             token,
-            sent: self.now,
+            sent_at: self.now,
             reads: local,
         });
     }
@@ -203,35 +217,37 @@ impl Raft {
         let (Some(round), Some(leader)) = (&self.reads.round, &self.leader) else {
             return;
         };
-        let (own, from) = (&self.config.id, round.from);
+        let (own_id, first_token) = (&self.config.id, round.first_token);
         if self
             .log
             .configuration()
-            .is_majority(|peer| peer == own || leader.acked_token(peer) >= from)
+            .is_majority(|peer| peer == own_id || leader.acked_token(peer) >= first_token)
         {
-            self.end_round();
+            self.complete_round();
             // Reads that arrived in the meantime start the next round in `start_reads`.
         }
     }
 
-    fn end_round(&mut self) {
+    fn complete_round(&mut self) {
         if let Some(round) = self.reads.round.take() {
             for read in round.reads {
-                self.end_read(read, Ok(round.index));
+                self.complete_read(read, Ok(round.index));
             }
         }
     }
 
-    fn end_read(&mut self, read: Read, index: Result<u64, ReadError>) {
+    fn complete_read(&mut self, read: PendingRead, index: Result<u64, ReadError>) {
         // The read may have started before the conflict was detected.
         let index = match self.contradicted_at {
             Some(_) => Err(ReadError::NotConfirmed),
             None => index,
         };
         match (read.origin, index) {
-            (Origin::Local(context), index) => self.out.reads.push(ReadReady { context, index }),
-            (Origin::Remote(peer, token), Ok(index)) => {
-                self.out.answer(
+            (ReadOrigin::Local(context), index) => {
+                self.out.reads.push(ReadReady { context, index })
+            }
+            (ReadOrigin::Remote(peer, token), Ok(index)) => {
+                self.out.respond(
                     &peer,
                     token,
                     Body::ReadIndexResponse {
@@ -240,9 +256,9 @@ impl Raft {
                     },
                 );
             }
-            (Origin::Remote(peer, token), Err(error)) => {
+            (ReadOrigin::Remote(peer, token), Err(error)) => {
                 self.out
-                    .refuse(&peer, token, ErrorCode::Again, error.to_string());
+                    .respond_with_error(&peer, token, ErrorCode::Again, error.to_string());
             }
         }
     }
@@ -256,28 +272,28 @@ impl Raft {
             .map(|round| round.reads)
             .unwrap_or_default();
         for read in round {
-            self.end_read(read, Err(ReadError::NotConfirmed));
+            self.complete_read(read, Err(ReadError::NotConfirmed));
         }
     }
 
     pub(crate) fn advance_reads(&mut self) {
-        let (now, timeout) = (self.now, timeout(&self.config));
-        let late = |read: &mut Read| now.since(read.since) >= timeout;
-        let mut ended: Vec<Read> = self.reads.waiting.extract_if(.., late).collect();
-        if let Some(asked) = self
+        let (now, timeout) = (self.now, read_timeout(&self.config));
+        let is_expired = |read: &mut PendingRead| now.since(read.started_at) >= timeout;
+        let mut expired: Vec<PendingRead> = self.reads.waiting.extract_if(.., is_expired).collect();
+        if let Some(forwarded) = self
             .reads
-            .asked
-            .take_if(|asked| now.since(asked.sent) >= timeout)
+            .forwarded
+            .take_if(|forwarded| now.since(forwarded.sent_at) >= timeout)
         {
-            ended.extend(asked.reads);
+            expired.extend(forwarded.reads);
         }
-        for read in ended {
+        for read in expired {
             let error = if self.leader_id.is_none() {
                 ReadError::NoLeader
             } else {
                 ReadError::NotConfirmed
             };
-            self.end_read(read, Err(error));
+            self.complete_read(read, Err(error));
         }
     }
 }

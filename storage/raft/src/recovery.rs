@@ -18,28 +18,28 @@ impl Raft {
 
     /// Returns whether a log that ends at `last` lacks entries that this member may have
     /// acknowledged before it lost its disk.
-    pub(crate) fn lacks_commits(&self, last: LogId) -> bool {
+    pub(crate) fn lacks_acknowledged_entries(&self, last: LogId) -> bool {
         [self.catching_up, self.hard_state.recovering_to]
             .into_iter()
             .flatten()
-            .any(|known| last.term < known.term || last.index < known.index)
+            .any(|target| last.term < target.term || last.index < target.index)
     }
 
-    /// Records that the leader has the entry `held` and has committed up to `committed`.
-    pub(crate) fn hear_of_commit(&mut self, held: LogId, committed: u64) {
-        let Some(known) = &mut self.catching_up else {
+    /// Records that the leader has the entry `leader_entry` and has committed up to `committed`.
+    pub(crate) fn record_leader_commit(&mut self, leader_entry: LogId, committed: u64) {
+        let Some(known_commit) = &mut self.catching_up else {
             return;
         };
-        known.index = known.index.max(committed);
-        if held.index <= committed {
-            known.term = known.term.max(held.term);
+        known_commit.index = known_commit.index.max(committed);
+        if leader_entry.index <= committed {
+            known_commit.term = known_commit.term.max(leader_entry.term);
         }
         // A new leader may not know the commit index yet, but any entry of its term comes after all
         // committed entries. Within its term, its first request to an empty member starts after
         // everything that the member has acknowledged.
         let target = LogId {
             term: self.hard_state.term,
-            index: held.index.max(committed),
+            index: leader_entry.index.max(committed),
         };
         let is_bootstrap = target.index == 0 && self.hard_state.identity.final_id().is_none();
         if self.log.last_index() == 0
@@ -104,7 +104,7 @@ impl Raft {
         self.is_electable = true;
         self.foreign_members.clear();
         self.become_follower(self.hard_state.term + 1, None);
-        self.configuration_changed();
+        self.on_configuration_change();
         Ok(())
     }
 }

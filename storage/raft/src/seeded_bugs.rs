@@ -78,12 +78,12 @@ pub struct Bugs(u32);
 impl Bugs {
     /// Returns a set with `bug` and any other bug that is needed to expose it.
     pub fn of(bug: Bug) -> Self {
-        let with = if bug == Bug::ReadWithoutQuorum {
+        let required_bug = if bug == Bug::ReadWithoutQuorum {
             Bug::NoStepDown
         } else {
             bug
         };
-        Self(1 << bug as u8 | 1 << with as u8)
+        Self(1 << bug as u8 | 1 << required_bug as u8)
     }
 
     /// Returns whether `bug` is enabled.

@@ -113,7 +113,7 @@ impl Raft {
             peers: self
                 .leader
                 .as_ref()
-                .map(|leader| leader.status(self.now, self.is_quiesced()))
+                .map(|leader| leader.peer_statuses(self.now, self.is_quiesced()))
                 .unwrap_or_default(),
             quiesced: self.is_quiesced(),
             cache_bytes: self.log.cache_bytes(),

@@ -43,9 +43,11 @@ impl Random {
         self.0.next_u64()
     }
 
-    /// Returns a random duration between `low` and twice `low`.
-    pub(crate) fn spread(&mut self, low: Duration) -> Duration {
-        let micros = u64::try_from(low.as_micros()).unwrap_or(u64::MAX).max(1);
-        low + Duration::from_micros(self.next() % micros)
+    /// Returns a random duration between `minimum` and twice `minimum`.
+    pub(crate) fn jittered(&mut self, minimum: Duration) -> Duration {
+        let micros = u64::try_from(minimum.as_micros())
+            .unwrap_or(u64::MAX)
+            .max(1);
+        minimum + Duration::from_micros(self.next() % micros)
     }
 }

@@ -10,37 +10,41 @@ mod world;
 
 use std::fmt::Write as _;
 
-use world::World;
+use world::TestCluster;
 
 #[test]
-fn scenarios() {
+fn scenario_files_produce_their_expected_output() {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scenarios");
-    let mut names: Vec<_> = std::fs::read_dir(directory)
+    let mut paths: Vec<_> = std::fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .collect();
-    names.sort();
-    assert!(names.len() >= 10, "the scenarios are not there");
-    let mut wrong = Vec::new();
-    for path in names {
+    paths.sort();
+    assert!(paths.len() >= 10, "the scenarios are not there");
+    let mut mismatches = Vec::new();
+    for path in paths {
         let text = std::fs::read_to_string(&path).unwrap();
-        let mut world = World::default();
-        let mut result = String::new();
+        let mut world = TestCluster::default();
+        let mut output = String::new();
         for line in text
             .lines()
             .filter(|line| line.starts_with(['#', '>']) || line.is_empty())
         {
-            writeln!(result, "{line}").unwrap();
+            writeln!(output, "{line}").unwrap();
             if let Some(command) = line.strip_prefix("> ") {
-                result.push_str(&world.run(command));
+                output.push_str(&world.run_command(command));
             }
         }
-        assert_eq!(world.wrong, None, "{}", path.display());
+        assert_eq!(world.violation, None, "{}", path.display());
         if std::env::var_os("UPDATE").is_some() {
-            std::fs::write(&path, &result).unwrap();
-        } else if result != text {
-            wrong.push(format!("{}:\n{result}", path.display()));
+            std::fs::write(&path, &output).unwrap();
+        } else if output != text {
+            mismatches.push(format!("{}:\n{output}", path.display()));
         }
     }
-    assert!(wrong.is_empty(), "not as written:\n{}", wrong.join("\n"));
+    assert!(
+        mismatches.is_empty(),
+        "not as written:\n{}",
+        mismatches.join("\n")
+    );
 }

@@ -7,29 +7,33 @@
 mod world;
 
 use diwan_raft::seeded_bugs::{Bug, Bugs};
-use world::World;
+use world::TestCluster;
 
 /// Runs a scenario and returns the first invariant violation, if any.
-fn wrong(scenario: &str, bugs: Bugs) -> Option<String> {
-    let mut world = World::default();
+fn first_violation(scenario: &str, bugs: Bugs) -> Option<String> {
+    let mut world = TestCluster::default();
     world.bugs = bugs;
     for command in scenario.lines().filter_map(|line| line.strip_prefix("> ")) {
-        println!("> {command}\n{}", world.run(command));
+        println!("> {command}\n{}", world.run_command(command));
     }
-    world.wrong
+    world.violation
 }
 
-fn is_caught(bug: Bug, scenario: &str, part: &str) {
-    assert_eq!(wrong(scenario, Bugs::default()), None, "without {bug:?}");
-    let found = wrong(scenario, Bugs::of(bug));
-    let found = found.unwrap_or_else(|| panic!("{bug:?} is not noticed"));
-    assert!(found.contains(part), "{bug:?}: {found}");
+fn assert_bug_is_detected(bug: Bug, scenario: &str, expected_message: &str) {
+    assert_eq!(
+        first_violation(scenario, Bugs::default()),
+        None,
+        "without {bug:?}"
+    );
+    let violation = first_violation(scenario, Bugs::of(bug));
+    let violation = violation.unwrap_or_else(|| panic!("{bug:?} is not noticed"));
+    assert!(violation.contains(expected_message), "{bug:?}: {violation}");
 }
 
 #[test]
-fn an_entry_of_an_older_term_is_committed_by_counting() {
+fn committing_an_older_term_by_counting_replicas_is_detected() {
     let scenario = include_str!("seeded_bugs/figure_8.txt");
-    is_caught(
+    assert_bug_is_detected(
         Bug::CommitOlderTerm,
         scenario,
         "5 applies 2.2 where 2 applied 1.2",
@@ -37,15 +41,15 @@ fn an_entry_of_an_older_term_is_committed_by_counting() {
 }
 
 #[test]
-fn a_leader_counts_what_its_disk_does_not_have() {
+fn leader_counting_its_unsynced_entries_is_detected() {
     let scenario = include_str!("seeded_bugs/unsynced_leader.txt");
-    is_caught(Bug::CountOwnUnsynced, scenario, "applied 1.2");
+    assert_bug_is_detected(Bug::CountOwnUnsynced, scenario, "applied 1.2");
 }
 
 #[test]
-fn strangers_get_no_pre_vote() {
+fn denying_pre_votes_to_unknown_candidates_is_detected() {
     let scenario = include_str!("seeded_bugs/strangers.txt");
-    is_caught(
+    assert_bug_is_detected(
         Bug::StrangersGetNoPreVote,
         scenario,
         "no leader was elected",
@@ -53,7 +57,7 @@ fn strangers_get_no_pre_vote() {
 }
 
 #[test]
-fn a_leaver_may_not_stand() {
+fn barring_a_departing_member_from_campaigning_is_detected() {
     let scenario = include_str!("seeded_bugs/leaver.txt");
-    is_caught(Bug::LeaverMayNotStand, scenario, "no leader was elected");
+    assert_bug_is_detected(Bug::LeaverMayNotStand, scenario, "no leader was elected");
 }

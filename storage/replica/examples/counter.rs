@@ -67,39 +67,39 @@ const GROUP: &str = "counter";
 
 /// Proposes an addition. It is either applied, rejected or has an unknown outcome. With a session
 /// and sequence number, it can be retried safely until the outcome is known.
-async fn add(node: NodeHandle, once: Option<Once>, delta: i64) -> (StatusCode, String) {
-    let (tell, told) = oneshot::channel();
+async fn handle_add(node: NodeHandle, once: Option<Once>, delta: i64) -> (StatusCode, String) {
+    let (sender, receiver) = oneshot::channel();
     node.run(move |node| {
         let command = Bytes::copy_from_slice(&delta.to_be_bytes());
         let done = move |result| {
-            let _ = tell.send(result);
+            let _ = sender.send(result);
         };
         match once {
             Some(once) => node.propose_once(GROUP, once, command, done),
             None => node.propose(GROUP, command, done),
         }
     });
-    said(told.await, |committed| {
+    to_http_response(receiver.await, |committed| {
         String::from_utf8_lossy(&committed.answer).into_owned()
     })
 }
 
-async fn open(node: NodeHandle) -> (StatusCode, String) {
-    let (tell, told) = oneshot::channel();
+async fn handle_open_session(node: NodeHandle) -> (StatusCode, String) {
+    let (sender, receiver) = oneshot::channel();
     node.run(move |node| {
         node.open_session(GROUP, move |result| {
-            let _ = tell.send(result);
+            let _ = sender.send(result);
         });
     });
-    said(told.await, |session| session.to_string())
+    to_http_response(receiver.await, |session| session.to_string())
 }
 
-fn said<T, E: std::error::Error>(
-    told: Result<Result<T, E>, oneshot::error::RecvError>,
-    text: impl FnOnce(T) -> String,
+fn to_http_response<T, E: std::error::Error>(
+    outcome: Result<Result<T, E>, oneshot::error::RecvError>,
+    format_value: impl FnOnce(T) -> String,
 ) -> (StatusCode, String) {
-    match told {
-        Ok(Ok(value)) => (StatusCode::OK, text(value)),
+    match outcome {
+        Ok(Ok(value)) => (StatusCode::OK, format_value(value)),
         Ok(Err(error)) => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
         Err(_) => (
             StatusCode::SERVICE_UNAVAILABLE,
@@ -110,14 +110,14 @@ fn said<T, E: std::error::Error>(
 
 /// Reads the value after a read barrier, which guarantees that this replica has applied all
 /// previously acknowledged additions.
-async fn read(node: NodeHandle, counter: Counter) -> (StatusCode, String) {
-    let (tell, told) = oneshot::channel();
+async fn handle_read(node: NodeHandle, counter: Counter) -> (StatusCode, String) {
+    let (sender, receiver) = oneshot::channel();
     node.run(move |node| {
         node.read(GROUP, move |result| {
-            let _ = tell.send(result.map(|()| counter.0.load(Relaxed)));
+            let _ = sender.send(result.map(|()| counter.0.load(Relaxed)));
         });
     });
-    said(told.await, |value| value.to_string())
+    to_http_response(receiver.await, |value| value.to_string())
 }
 
 /// A member of a replicated counter.
@@ -141,9 +141,9 @@ struct Arguments {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments = Arguments::parse();
     let counter = Counter::default();
-    let own = counter.clone();
+    let machine = counter.clone();
     let group = GroupOptions::new(GROUP, Configuration::of(arguments.peers), move || {
-        Box::new(own)
+        Box::new(machine)
     });
     let node = diwan_runtime::start(NodeOptions::new(arguments.id, arguments.data), vec![group])?;
 
@@ -152,9 +152,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let router = Router::new()
         .route(
             "/add/{delta}",
-            post(move |Path(delta): Path<i64>| add(adding, None, delta)),
+            post(move |Path(delta): Path<i64>| handle_add(adding, None, delta)),
         )
-        .route("/sessions", post(move || open(opening)))
+        .route("/sessions", post(move || handle_open_session(opening)))
         .route(
             "/sessions/{session}/{sequence}/add/{delta}",
             post(
@@ -166,11 +166,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                         sequence,
                         settled,
                     };
-                    add(once, Some(numbered), delta)
+                    handle_add(once, Some(numbered), delta)
                 },
             ),
         )
-        .route("/", get(move || read(reading, counter)));
+        .route("/", get(move || handle_read(reading, counter)));
     tokio::select! {
         served = async { axum::serve(listener, router).await } => served?,
         stopped = tokio::signal::ctrl_c() => stopped?,

@@ -15,7 +15,7 @@ use diwan_wal::GroupId;
 /// The class of a frame that holds a batch.
 pub const CLASS: &str = "diwan.raft.Batch";
 
-const HEAD_BYTES: usize = 1 + 8 + 8 + 4;
+const HEADER_BYTES: usize = 1 + 8 + 8 + 4;
 
 /// JRaft message classes, indexed by the class number of an item. Requests come first.
 const CLASSES: [&str; 10] = [
@@ -30,11 +30,11 @@ const CLASSES: [&str; 10] = [
     "com.alipay.sofa.jraft.rpc.RpcRequests$TimeoutNowResponse",
     "com.alipay.sofa.jraft.rpc.RpcRequests$ReadIndexResponse",
 ];
-const REQUESTS: usize = 5;
+const REQUEST_CLASS_COUNT: usize = 5;
 
 /// One message of a batch.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Item {
+pub struct BatchItem {
     /// Whether the message is a request.
     pub is_request: bool,
     /// Token of the request. A response repeats its request's token.
@@ -74,22 +74,22 @@ pub enum BatchError {
 
 /// Appends an item to a batch. Returns false and appends nothing if `message` is not a Raft
 /// protocol message or is too long.
-pub fn push(batch: &mut Vec<u8>, token: Token, group: GroupId, message: &Message) -> bool {
+pub fn append_item(batch: &mut Vec<u8>, token: Token, group: GroupId, message: &Message) -> bool {
     let class = message.class();
-    let Some(number) = CLASSES.iter().position(|known| *known == class) else {
+    let Some(class_number) = CLASSES.iter().position(|name| *name == class) else {
         return false;
     };
-    let begin = batch.len();
-    batch.push(number as u8);
+    let start = batch.len();
+    batch.push(class_number as u8);
     batch.extend_from_slice(&token.0.to_le_bytes());
     batch.extend_from_slice(&group.0.to_le_bytes());
     batch.extend_from_slice(&[0; 4]);
     message.encode(batch);
-    let Ok(bytes) = u32::try_from(batch.len() - begin - HEAD_BYTES) else {
-        batch.truncate(begin);
+    let Ok(bytes) = u32::try_from(batch.len() - start - HEADER_BYTES) else {
+        batch.truncate(start);
         return false;
     };
-    batch[begin + HEAD_BYTES - 4..begin + HEAD_BYTES].copy_from_slice(&bytes.to_le_bytes());
+    batch[start + HEADER_BYTES - 4..start + HEADER_BYTES].copy_from_slice(&bytes.to_le_bytes());
     true
 }
 
@@ -97,13 +97,13 @@ pub fn push(batch: &mut Vec<u8>, token: Token, group: GroupId, message: &Message
 ///
 /// Each item is copied into its own buffer, so that one group's cached entries do not keep the
 /// whole batch in memory.
-pub fn read(batch: &[u8]) -> impl Iterator<Item = Result<Item, BatchError>> {
+pub fn read_items(batch: &[u8]) -> impl Iterator<Item = Result<BatchItem, BatchError>> {
     let mut offset = 0;
     std::iter::from_fn(move || {
         if offset >= batch.len() {
             return None;
         }
-        let item = item_at(batch, &mut offset);
+        let item = decode_item(batch, &mut offset);
         if item.is_err() {
             offset = batch.len();
         }
@@ -111,40 +111,40 @@ pub fn read(batch: &[u8]) -> impl Iterator<Item = Result<Item, BatchError>> {
     })
 }
 
-fn item_at(batch: &[u8], offset: &mut usize) -> Result<Item, BatchError> {
-    let begin = *offset;
-    let truncated = BatchError::Truncated { offset: begin };
-    let Some((head, rest)) = batch[begin..].split_first_chunk::<HEAD_BYTES>() else {
+fn decode_item(batch: &[u8], offset: &mut usize) -> Result<BatchItem, BatchError> {
+    let start = *offset;
+    let truncated = BatchError::Truncated { offset: start };
+    let Some((head, rest)) = batch[start..].split_first_chunk::<HEADER_BYTES>() else {
         return Err(truncated);
     };
-    let number = |at: usize| {
+    let read_u64_at = |position: usize| {
         let mut bytes = [0; 8];
-        bytes.copy_from_slice(&head[at..at + 8]);
+        bytes.copy_from_slice(&head[position..position + 8]);
         u64::from_le_bytes(bytes)
     };
     // The length is in the last four bytes of the header.
-    let bytes = (number(HEAD_BYTES - 8) >> 32) as usize;
+    let bytes = (read_u64_at(HEADER_BYTES - 8) >> 32) as usize;
     if rest.len() < bytes {
         return Err(truncated);
     }
-    let nth = usize::from(head[0]);
-    let Some(class) = CLASSES.get(nth) else {
+    let class_number = usize::from(head[0]);
+    let Some(class) = CLASSES.get(class_number) else {
         return Err(BatchError::Class {
-            offset: begin,
+            offset: start,
             class: head[0],
         });
     };
     let content = Bytes::copy_from_slice(&rest[..bytes]);
     let message =
         Message::decode(class.as_bytes(), content).map_err(|error| BatchError::Message {
-            offset: begin,
+            offset: start,
             error,
         })?;
-    *offset = begin + HEAD_BYTES + bytes;
-    Ok(Item {
-        is_request: nth < REQUESTS,
-        token: Token(number(1)),
-        group: GroupId(number(9)),
+    *offset = start + HEADER_BYTES + bytes;
+    Ok(BatchItem {
+        is_request: class_number < REQUEST_CLASS_COUNT,
+        token: Token(read_u64_at(1)),
+        group: GroupId(read_u64_at(9)),
         message,
     })
 }
@@ -156,7 +156,7 @@ mod tests {
 
     use super::*;
 
-    fn items() -> Vec<(Token, GroupId, Message)> {
+    fn sample_items() -> Vec<(Token, GroupId, Message)> {
         let read = ReadIndexRequest {
             group_id: "g".into(),
             server_id: "a:1".into(),
@@ -165,7 +165,7 @@ mod tests {
             read_only_options: None,
             cluster: None,
         };
-        let answer = TimeoutNowResponse {
+        let response = TimeoutNowResponse {
             term: 7,
             success: true,
             error_response: None,
@@ -176,25 +176,25 @@ mod tests {
             (
                 Token(u64::MAX),
                 GroupId(2),
-                Message::TimeoutNowResponse(answer),
+                Message::TimeoutNowResponse(response),
             ),
         ]
     }
 
-    fn batch() -> Vec<u8> {
+    fn sample_batch() -> Vec<u8> {
         let mut batch = Vec::new();
-        for (token, group, message) in items() {
-            assert!(push(&mut batch, token, group, &message));
+        for (token, group, message) in sample_items() {
+            assert!(append_item(&mut batch, token, group, &message));
         }
         batch
     }
 
     #[test]
-    fn a_batch_is_read_as_written() {
-        let read: Result<Vec<Item>, _> = read(&batch()).collect();
+    fn batch_round_trips() {
+        let read: Result<Vec<BatchItem>, _> = read_items(&sample_batch()).collect();
         let read = read.unwrap();
         assert_eq!(read.len(), 2);
-        for (item, (token, group, message)) in read.iter().zip(items()) {
+        for (item, (token, group, message)) in read.iter().zip(sample_items()) {
             assert_eq!((item.token, item.group), (token, group));
             assert_eq!(item.message, message);
         }
@@ -202,12 +202,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_between_members_is_not_taken() {
+    fn non_raft_messages_and_garbage_are_rejected() {
         let mut batch = Vec::new();
         let ping = Message::PingRequest(diwan_jraft::PingRequest { send_timestamp: 1 });
-        assert!(!push(&mut batch, Token(1), GroupId(1), &ping));
+        assert!(!append_item(&mut batch, Token(1), GroupId(1), &ping));
         assert!(batch.is_empty());
-        let error = read(&[99; 40]).last();
+        let error = read_items(&[99; 40]).last();
         assert!(matches!(
             error,
             Some(Err(BatchError::Truncated { offset: 0 }))
@@ -216,15 +216,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn damaged_batches_end_with_an_error_or_say_the_same(cut in 0usize..200, at in 0usize..200, bits: u8) {
-            let mut bytes = batch();
+        fn corrupt_batch_fails_or_round_trips(cut in 0usize..200, at in 0usize..200, bits: u8) {
+            let mut bytes = sample_batch();
             bytes.truncate(cut.max(1));
             let at = at % bytes.len();
             bytes[at] ^= bits;
-            for item in read(&bytes).flatten() {
+            for item in read_items(&bytes).flatten() {
                 let mut again = Vec::new();
-                prop_assert!(push(&mut again, item.token, item.group, &item.message));
-                let back = read(&again).next();
+                prop_assert!(append_item(&mut again, item.token, item.group, &item.message));
+                let back = read_items(&again).next();
                 prop_assert_eq!(back, Some(Ok(item)));
             }
         }

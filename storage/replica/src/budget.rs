@@ -46,7 +46,7 @@ pub struct Budget {
     groups: Vec<Held>,
     total: Held,
     /// Total number of log entries above which the next snapshot is triggered.
-    log_check: usize,
+    snapshot_threshold: usize,
 }
 
 impl Budget {
@@ -56,21 +56,21 @@ impl Budget {
             limits,
             groups: vec![Held::default(); groups],
             total: Held::default(),
-            log_check: limits.log_entries_max,
+            snapshot_threshold: limits.log_entries_max,
         }
     }
 
-    /// Updates the usage of the group at index `place`.
-    pub fn set(&mut self, place: usize, held: Held) {
-        let before = std::mem::replace(&mut self.groups[place], held);
+    /// Updates the usage of the group at index `index`.
+    pub fn set_usage(&mut self, index: usize, usage: Held) {
+        let previous = std::mem::replace(&mut self.groups[index], usage);
         let total = &mut self.total;
-        total.cache_bytes = total.cache_bytes - before.cache_bytes + held.cache_bytes;
+        total.cache_bytes = total.cache_bytes - previous.cache_bytes + usage.cache_bytes;
         total.uncommitted_bytes =
-            total.uncommitted_bytes - before.uncommitted_bytes + held.uncommitted_bytes;
-        total.proposals = total.proposals - before.proposals + held.proposals;
-        total.log_entries = total.log_entries - before.log_entries + held.log_entries;
+            total.uncommitted_bytes - previous.uncommitted_bytes + usage.uncommitted_bytes;
+        total.proposals = total.proposals - previous.proposals + usage.proposals;
+        total.log_entries = total.log_entries - previous.log_entries + usage.log_entries;
         if total.log_entries <= self.limits.log_entries_max {
-            self.log_check = self.limits.log_entries_max;
+            self.snapshot_threshold = self.limits.log_entries_max;
         }
     }
 
@@ -80,7 +80,7 @@ impl Budget {
     }
 
     /// Returns whether another command of `bytes` bytes may be proposed.
-    pub fn has_room(&self, bytes: usize) -> bool {
+    pub fn has_capacity(&self, bytes: usize) -> bool {
         let uncommitted = self.total.uncommitted_bytes;
         self.total.proposals < self.limits.proposals_max
             && (uncommitted == 0 || uncommitted + bytes <= self.limits.uncommitted_bytes_max)
@@ -91,43 +91,43 @@ impl Budget {
     /// Returns a group again only after the total has grown by another sixteenth of the limit,
     /// because a snapshot takes time and may fail.
     pub fn longest_log(&mut self) -> Option<usize> {
-        if self.total.log_entries <= self.log_check {
+        if self.total.log_entries <= self.snapshot_threshold {
             return None;
         }
-        self.log_check = self.total.log_entries + self.limits.log_entries_max / 16;
+        self.snapshot_threshold = self.total.log_entries + self.limits.log_entries_max / 16;
         let groups = self.groups.iter().enumerate();
         groups
-            .max_by_key(|(_, held)| held.log_entries)
-            .map(|(place, _)| place)
+            .max_by_key(|(_, usage)| usage.log_entries)
+            .map(|(index, _)| index)
     }
 
     /// If the caches exceed the limit, returns the allowed size per group and the groups above it.
     /// The target is an eighth below the limit, so that trimming is rare.
-    pub fn too_large(&self) -> Option<(usize, Vec<usize>)> {
+    pub fn oversized_caches(&self) -> Option<(usize, Vec<usize>)> {
         let limit = self.limits.cache_bytes_max;
         if self.total.cache_bytes <= limit {
             return None;
         }
         // Small caches are left alone, and the remaining space is divided equally among the larger
         // ones.
-        let (mut left, mut sharing) = (limit - limit / 8, self.groups.len());
+        let (mut bytes_left, mut groups_left) = (limit - limit / 8, self.groups.len());
         let mut share = 0;
         loop {
-            let (before, level) = (share, left / sharing.max(1));
-            let smaller = self.groups.iter().map(|held| held.cache_bytes);
-            let smaller = smaller.filter(|bytes| (before..level).contains(bytes));
+            let (previous_share, level) = (share, bytes_left / groups_left.max(1));
+            let smaller = self.groups.iter().map(|usage| usage.cache_bytes);
+            let smaller = smaller.filter(|bytes| (previous_share..level).contains(bytes));
             let (count, bytes) =
                 smaller.fold((0, 0), |(count, sum), bytes| (count + 1, sum + bytes));
             share = level;
             if count == 0 {
                 break;
             }
-            left -= bytes;
-            sharing -= count;
+            bytes_left -= bytes;
+            groups_left -= count;
         }
-        let places = self.groups.iter().enumerate();
-        let places = places.filter(|(_, held)| held.cache_bytes > share);
-        Some((share, places.map(|(place, _)| place).collect()))
+        let oversized = self.groups.iter().enumerate();
+        let oversized = oversized.filter(|(_, usage)| usage.cache_bytes > share);
+        Some((share, oversized.map(|(index, _)| index).collect()))
     }
 }
 
@@ -137,46 +137,49 @@ mod tests {
 
     use super::*;
 
-    fn budget(cache_bytes_max: usize, caches: &[usize]) -> Budget {
+    fn budget_with_caches(cache_bytes_max: usize, caches: &[usize]) -> Budget {
         let limits = Limits {
             cache_bytes_max,
             ..Limits::default()
         };
         let mut budget = Budget::new(limits, caches.len());
-        for (place, cache_bytes) in caches.iter().enumerate() {
-            let held = Held {
+        for (index, cache_bytes) in caches.iter().enumerate() {
+            let usage = Held {
                 cache_bytes: *cache_bytes,
                 ..Held::default()
             };
-            budget.set(place, held);
+            budget.set_usage(index, usage);
         }
         budget
     }
 
     #[test]
-    fn the_largest_give_first() {
-        assert_eq!(budget(100, &[50, 50]).too_large(), None);
+    fn largest_caches_are_trimmed_first() {
+        assert_eq!(budget_with_caches(100, &[50, 50]).oversized_caches(), None);
         // The target is 88. The caches of 10 and 20 are kept, and the other two share 58.
         assert_eq!(
-            budget(100, &[10, 60, 20, 30]).too_large(),
+            budget_with_caches(100, &[10, 60, 20, 30]).oversized_caches(),
             Some((29, vec![1, 3]))
         );
-        assert_eq!(budget(100, &[0, 0, 200]).too_large(), Some((88, vec![2])));
+        assert_eq!(
+            budget_with_caches(100, &[0, 0, 200]).oversized_caches(),
+            Some((88, vec![2]))
+        );
     }
 
     #[test]
-    fn the_longest_log_is_due_for_a_snapshot_now_and_then() {
+    fn longest_log_is_chosen_for_a_snapshot_at_intervals() {
         let limits = Limits {
             log_entries_max: 160,
             ..Limits::default()
         };
         let mut budget = Budget::new(limits, 2);
-        let set = |budget: &mut Budget, place, log_entries| {
-            let held = Held {
+        let set = |budget: &mut Budget, index, log_entries| {
+            let usage = Held {
                 log_entries,
                 ..Held::default()
             };
-            budget.set(place, held);
+            budget.set_usage(index, usage);
             budget.longest_log()
         };
         assert_eq!(set(&mut budget, 0, 60), None);
@@ -189,36 +192,39 @@ mod tests {
     }
 
     #[test]
-    fn proposals_of_all_groups_count() {
+    fn proposal_limits_apply_across_all_groups() {
         let limits = Limits {
             uncommitted_bytes_max: 100,
             proposals_max: 3,
             ..Limits::default()
         };
         let mut budget = Budget::new(limits, 2);
-        let held = |uncommitted_bytes, proposals| Held {
+        let usage = |uncommitted_bytes, proposals| Held {
             uncommitted_bytes,
             proposals,
             ..Held::default()
         };
-        assert!(budget.has_room(1000), "a single command is always accepted");
-        budget.set(0, held(40, 1));
-        budget.set(1, held(50, 1));
-        assert_eq!(budget.total(), held(90, 2));
-        assert!(budget.has_room(10) && !budget.has_room(11));
-        budget.set(1, held(0, 2));
-        assert!(!budget.has_room(10));
-        budget.set(0, held(0, 0));
-        assert!(budget.has_room(10));
+        assert!(
+            budget.has_capacity(1000),
+            "a single command is always accepted"
+        );
+        budget.set_usage(0, usage(40, 1));
+        budget.set_usage(1, usage(50, 1));
+        assert_eq!(budget.total(), usage(90, 2));
+        assert!(budget.has_capacity(10) && !budget.has_capacity(11));
+        budget.set_usage(1, usage(0, 2));
+        assert!(!budget.has_capacity(10));
+        budget.set_usage(0, usage(0, 0));
+        assert!(budget.has_capacity(10));
     }
 
     proptest! {
         #[test]
-        fn who_gives_what_it_may_is_within_the_budget(
+        fn trimming_to_the_share_meets_the_budget(
             limit in 100_usize..10_000, mut caches in prop::collection::vec(0_usize..2_000, 1..40),
         ) {
-            let before = budget(limit, &caches);
-            let Some((share, places)) = before.too_large() else {
+            let before = budget_with_caches(limit, &caches);
+            let Some((share, places)) = before.oversized_caches() else {
                 prop_assert!(caches.iter().sum::<usize>() <= limit);
                 return Ok(());
             };

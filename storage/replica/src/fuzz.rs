@@ -8,7 +8,8 @@ use diwan_wal::GroupId;
 use crate::batch;
 use crate::hello;
 use crate::wire::{
-    RequestKind, answer, entry_from_disk, entry_to_disk, read_answer, read_request, request,
+    RequestKind, decode_request, decode_response, encode_request, encode_response, entry_from_disk,
+    entry_to_disk,
 };
 
 /// Checks that any decodable message survives a round trip as a JRaft message, as a core message
@@ -18,30 +19,33 @@ pub fn fuzz_messages(data: &[u8]) {
     let end = data.iter().position(|byte| *byte == 0);
     let (class, content) = data.split_at(end.unwrap_or(data.len()));
     let content = Bytes::copy_from_slice(content.get(1..).unwrap_or(&[]));
-    disk(content.clone());
+    check_wal_entry_round_trip(content.clone());
     let Ok(message) = Message::decode(class, content) else {
         return;
     };
-    let asked = match &message {
+    let kind = match &message {
         Message::RequestVoteResponse(_) => RequestKind::Vote,
         Message::InstallSnapshotResponse(_) => RequestKind::Install,
         Message::TimeoutNowResponse(_) => RequestKind::TimeoutNow,
         Message::ReadIndexResponse(_) => RequestKind::ReadIndex,
         _ => RequestKind::Append,
     };
-    if let Ok(body) = read_answer(message.clone()) {
-        assert_eq!(read_answer(answer(body.clone(), asked)), Ok(body));
+    if let Ok(body) = decode_response(message.clone()) {
+        assert_eq!(
+            decode_response(encode_response(body.clone(), kind)),
+            Ok(body)
+        );
     }
-    if let Ok(read) = read_request(message) {
+    if let Ok(read) = decode_request(message) {
         if let Body::AppendRequest(append) = &read.body {
             for entry in &append.entries {
                 let (kind, data) = entry_to_disk(entry);
                 assert_eq!(entry_from_disk(entry.id, kind, data).as_ref(), Ok(entry));
             }
         }
-        let written = request(&read.group, &read.from, &read.to, read.body.clone());
-        let written = written.expect("a decoded request must be encodable");
-        assert_eq!(read_request(written), Ok(read));
+        let encoded = encode_request(&read.group, &read.from, &read.to, read.body.clone());
+        let encoded = encoded.expect("a decoded request must be encodable");
+        assert_eq!(decode_request(encoded), Ok(read));
     }
 }
 
@@ -50,15 +54,15 @@ pub fn fuzz_messages(data: &[u8]) {
 pub fn fuzz_hello(data: &[u8]) {
     let token = hello::ClusterToken::new(&[7; hello::TOKEN_BYTES_MIN]).ok();
     let mut listener = hello::Listener::default();
-    listener.asked(token.as_ref(), "a:1", [1; 32], data);
-    assert!(!listener.is_proved());
+    listener.handle_request(token.as_ref(), "a:1", [1; 32], data);
+    assert!(!listener.is_authenticated());
     let Ok(message) = hello::Message::decode(data) else {
         return;
     };
     assert_eq!(message.encode(), data);
     if let Some(token) = token {
         let mut dialer = hello::Dialer::new(token, "a:1", [1; 32]);
-        assert!(!matches!(dialer.answered(&message), Ok(None)));
+        assert!(!matches!(dialer.handle_response(&message), Ok(None)));
     }
 }
 
@@ -70,7 +74,7 @@ pub fn hello_seeds() -> Vec<Vec<u8>> {
         hello::Message::Challenge { nonce },
         hello::Message::Proof(nonce),
         hello::Message::Accepted(nonce),
-        hello::Message::Refused(hello::Reason::OtherToken),
+        hello::Message::Refused(hello::RejectionReason::OtherToken),
     ]
     .iter()
     .map(hello::Message::encode)
@@ -80,13 +84,14 @@ pub fn hello_seeds() -> Vec<Vec<u8>> {
 /// Checks that each decodable item of a message batch survives a round trip.
 pub fn fuzz_batch(data: &[u8]) {
     let mut items = 0;
-    for item in batch::read(data) {
+    for item in batch::read_items(data) {
         items += 1;
-        let Ok(known) = &item else { continue };
-        let mut again = Vec::new();
-        let taken = batch::push(&mut again, known.token, known.group, &known.message);
-        assert!(taken, "a decoded item must be encodable");
-        assert_eq!(batch::read(&again).collect::<Vec<_>>(), [item]);
+        let Ok(decoded) = &item else { continue };
+        let mut encoded = Vec::new();
+        let is_encoded =
+            batch::append_item(&mut encoded, decoded.token, decoded.group, &decoded.message);
+        assert!(is_encoded, "a decoded item must be encodable");
+        assert_eq!(batch::read_items(&encoded).collect::<Vec<_>>(), [item]);
     }
     assert!(items <= data.len(), "every item must consume input");
 }
@@ -94,9 +99,9 @@ pub fn fuzz_batch(data: &[u8]) {
 /// Builds fuzz seeds from messages encoded as class name, zero byte and content: one batch per
 /// message, and one with all of them.
 pub fn batch_seeds(messages: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    let mut all = Vec::new();
+    let mut combined = Vec::new();
     let mut seeds = Vec::new();
-    for (nth, message) in (0_u64..).zip(messages) {
+    for (number, message) in (0_u64..).zip(messages) {
         let Some(end) = message.iter().position(|byte| *byte == 0) else {
             continue;
         };
@@ -104,18 +109,18 @@ pub fn batch_seeds(messages: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let Ok(message) = Message::decode(&message[..end], content) else {
             continue;
         };
-        let mut alone = Vec::new();
-        if batch::push(&mut alone, Token(nth), GroupId(!nth), &message) {
-            all.extend_from_slice(&alone);
-            seeds.push(alone);
+        let mut single = Vec::new();
+        if batch::append_item(&mut single, Token(number), GroupId(!number), &message) {
+            combined.extend_from_slice(&single);
+            seeds.push(single);
         }
     }
-    seeds.push(all);
+    seeds.push(combined);
     seeds
 }
 
 /// Decodes the content as a WAL entry whose first byte is the kind, and checks the round trip.
-fn disk(mut content: Bytes) {
+fn check_wal_entry_round_trip(mut content: Bytes) {
     if content.is_empty() {
         return;
     }
@@ -137,20 +142,21 @@ mod tests {
     use super::*;
     use crate::wire::{Request, WireError, add_checksums};
 
-    fn peers() -> impl Strategy<Value = Vec<PeerId>> {
+    fn any_peers() -> impl Strategy<Value = Vec<PeerId>> {
         let peer = "[a-z0-9.]{1,20}:[1-9][0-9]{0,3}(:[0-9]{1,2}(:-?[0-9]{1,3})?)?";
         prop::collection::vec(peer.prop_map(|name| name.parse().unwrap()), 1..5)
     }
 
-    fn payload() -> impl Strategy<Value = Payload> {
-        let members = (peers(), peers(), peers()).prop_map(|(peers, learners, old_peers)| {
-            Payload::Configuration(Arc::new(Configuration {
-                peers,
-                learners,
-                old_peers,
-                ..Configuration::default()
-            }))
-        });
+    fn any_payload() -> impl Strategy<Value = Payload> {
+        let members =
+            (any_peers(), any_peers(), any_peers()).prop_map(|(peers, learners, old_peers)| {
+                Payload::Configuration(Arc::new(Configuration {
+                    peers,
+                    learners,
+                    old_peers,
+                    ..Configuration::default()
+                }))
+            });
         let data = prop::collection::vec(any::<u8>(), 0..50);
         prop_oneof![
             Just(Payload::NoOp),
@@ -163,8 +169,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entries_are_the_same_on_the_other_side(
-            payloads in prop::collection::vec(payload(), 0..6),
+        fn append_request_round_trips(
+            payloads in prop::collection::vec(any_payload(), 0..6),
             heartbeat: bool,
             (term, index, committed) in (1..1_u64 << 40, 0..1_u64 << 40, 0..1_u64 << 40),
         ) {
@@ -179,16 +185,16 @@ mod tests {
             };
             let (from, to) = (PeerId::new("a", 1), PeerId::new("b", 2));
             let said = Request { group: "g".into(), from, sender: None, to, body: Body::AppendRequest(append) };
-            let mut message = request(&said.group, &said.from, &said.to, said.body.clone()).unwrap();
-            prop_assert_eq!(read_request(message.clone()), Ok(said.clone()));
+            let mut message = encode_request(&said.group, &said.from, &said.to, said.body.clone()).unwrap();
+            prop_assert_eq!(decode_request(message.clone()), Ok(said.clone()));
             add_checksums(&mut message);
-            prop_assert_eq!(read_request(message), Ok(said));
+            prop_assert_eq!(decode_request(message), Ok(said));
         }
 
         /// A flipped bit is detected in any entry and any payload type.
         #[test]
-        fn a_damaged_entry_is_refused(
-            payloads in prop::collection::vec(payload(), 1..6),
+        fn corrupt_entry_fails_its_checksum(
+            payloads in prop::collection::vec(any_payload(), 1..6),
             index in 0..1_u64 << 40,
             at: prop::sample::Index,
             bit in 0_u8..40,
@@ -204,7 +210,7 @@ mod tests {
                 entries: ids.zip(payloads).map(|(id, payload)| Entry { id, payload }).collect(),
             };
             let (from, to) = (PeerId::new("a", 1), PeerId::new("b", 2));
-            let mut message = request("g", &from, &to, Body::AppendRequest(append)).unwrap();
+            let mut message = encode_request("g", &from, &to, Body::AppendRequest(append)).unwrap();
             add_checksums(&mut message);
             let Message::AppendEntriesRequest(append) = &mut message else { unreachable!() };
             let place = at.index(append.entries.len());
@@ -217,7 +223,7 @@ mod tests {
                 }
                 None => append.entries[place].term ^= 1 << bit,
             }
-            let damaged = matches!(read_request(message), Err(WireError::Checksum { .. }));
+            let damaged = matches!(decode_request(message), Err(WireError::Checksum { .. }));
             prop_assert!(damaged);
         }
     }

@@ -15,18 +15,18 @@ pub const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 const FULL_DISK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A proposal that is in the log and has no outcome yet.
-struct Proposal {
+struct PendingProposal {
     term: u64,
     ticket: u64,
     /// [`Time::NEVER`] until the next call to [`Group::advance`], which follows in the same turn.
-    since: Time,
+    proposed_at: Time,
 }
 
 /// A Raft member together with its pending proposals and reads.
 pub struct Group {
     raft: Raft,
     /// Proposals without an outcome, by index.
-    proposals: BTreeMap<u64, Proposal>,
+    proposals: BTreeMap<u64, PendingProposal>,
     /// Time at which proposals left over from a lost leadership are reported as unknown.
     unknown_at: Time,
     /// Contexts of the reads that wait for an index to be applied, by that index.
@@ -37,7 +37,7 @@ pub struct Group {
 
 /// A committed entry to be applied.
 #[derive(Clone, Debug)]
-pub struct Apply {
+pub struct CommittedEntry {
     /// The committed entry.
     pub entry: Entry,
     /// Ticket of the proposal if it was made on this member. Its outcome is [`Outcome::Committed`].
@@ -53,7 +53,7 @@ pub struct GroupReady {
     /// Messages to send.
     pub messages: Vec<Outgoing>,
     /// Committed entries to apply in order. Call `applied` afterwards.
-    pub apply: Vec<Apply>,
+    pub apply: Vec<CommittedEntry>,
     /// Ticket and outcome of each proposal that finished without being applied here.
     pub outcomes: Vec<(u64, Outcome)>,
     /// Context and outcome of each finished read. A successful read may be served from the current
@@ -103,7 +103,7 @@ impl Group {
     }
 
     /// Returns the Raft member for delivering messages, completed writes and operator requests. Use
-    /// [`Group::advance`] for time and [`Group::applied`] for applied entries instead.
+    /// [`Group::advance`] for time and [`Group::report_applied`] for applied entries instead.
     pub fn raft_mut(&mut self) -> &mut Raft {
         &mut self.raft
     }
@@ -111,8 +111,8 @@ impl Group {
     /// Advances the clock to `now` and handles expired timers and proposals.
     pub fn advance(&mut self, now: Time) {
         let newest_first = self.proposals.values_mut().rev();
-        for proposal in newest_first.take_while(|proposal| proposal.since == Time::NEVER) {
-            proposal.since = now;
+        for proposal in newest_first.take_while(|proposal| proposal.proposed_at == Time::NEVER) {
+            proposal.proposed_at = now;
         }
         self.raft.advance(now);
         while now >= self.proposal_deadline()
@@ -123,7 +123,7 @@ impl Group {
         if now >= self.unknown_at {
             self.unknown_at = Time::NEVER;
             if self.raft.role() != Role::Leader {
-                self.give_up_proposals(u64::MAX);
+                self.report_proposals_as_unknown(u64::MAX);
             }
         }
     }
@@ -142,7 +142,7 @@ impl Group {
             PROPOSAL_TIMEOUT
         };
         let oldest = self.proposals.first_key_value();
-        oldest.map_or(Time::NEVER, |(_, proposal)| proposal.since + timeout)
+        oldest.map_or(Time::NEVER, |(_, proposal)| proposal.proposed_at + timeout)
     }
 
     /// Proposes `data`. The outcome is later reported with `ticket`.
@@ -152,20 +152,20 @@ impl Group {
     /// After an error, the command is not in the log and never will be.
     pub fn propose(&mut self, data: Bytes, ticket: u64) -> Result<LogId, ProposeError> {
         let id = self.raft.propose(data)?;
-        let proposal = Proposal {
+        let proposal = PendingProposal {
             term: id.term,
             ticket,
-            since: Time::NEVER,
+            proposed_at: Time::NEVER,
         };
-        if let Some(lost) = self.proposals.insert(id.index, proposal) {
+        if let Some(replaced) = self.proposals.insert(id.index, proposal) {
             // A proposal from an earlier term had this index, and its entry was truncated.
-            self.outcomes.push((lost.ticket, Outcome::NotCommitted));
+            self.outcomes.push((replaced.ticket, Outcome::NotCommitted));
         }
         Ok(id)
     }
 
     /// Returns the group's resource usage.
-    pub fn held(&self) -> Held {
+    pub fn resource_usage(&self) -> Held {
         Held {
             cache_bytes: self.raft.cache_memory(),
             uncommitted_bytes: self.raft.uncommitted_bytes(),
@@ -175,22 +175,22 @@ impl Group {
     }
 
     /// Returns the number of pending proposals.
-    pub fn proposals_open(&self) -> usize {
+    pub fn pending_proposal_count(&self) -> usize {
         self.proposals.len()
     }
 
     /// Starts a linearizable read. The state machine may be read once `context` is reported without
     /// an error.
-    pub fn read(&mut self, context: u64) {
+    pub fn start_read(&mut self, context: u64) {
         self.raft.read_index(context);
     }
 
     /// Reports that the state machine has applied all entries up to `index`.
-    pub fn applied(&mut self, index: u64) {
+    pub fn report_applied(&mut self, index: u64) {
         self.raft.applied(index);
         let applied = self.raft.applied_index();
-        let later = self.reads.split_off(&(applied + 1));
-        for context in std::mem::replace(&mut self.reads, later)
+        let remaining = self.reads.split_off(&(applied + 1));
+        for context in std::mem::replace(&mut self.reads, remaining)
             .into_values()
             .flatten()
         {
@@ -204,24 +204,26 @@ impl Group {
         self.raft.snapshot_installed(token, meta);
         // The snapshot does not show whether it includes these proposals, so their outcome is
         // unknown.
-        self.give_up_proposals(index);
-        self.applied(index);
+        self.report_proposals_as_unknown(index);
+        self.report_applied(index);
     }
 
-    fn give_up_proposals(&mut self, through: u64) {
-        let later = if through == u64::MAX {
+    fn report_proposals_as_unknown(&mut self, through: u64) {
+        let remaining = if through == u64::MAX {
             BTreeMap::new()
         } else {
             self.proposals.split_off(&(through + 1))
         };
-        for Proposal { ticket, .. } in std::mem::replace(&mut self.proposals, later).into_values() {
+        for PendingProposal { ticket, .. } in
+            std::mem::replace(&mut self.proposals, remaining).into_values()
+        {
             self.outcomes.push((ticket, Outcome::Unknown));
         }
     }
 
     /// Takes the group's pending work. Proposals left over from a lost leadership are reported as
     /// unknown after `unknown_after`.
-    pub fn ready(&mut self, unknown_after: Duration, now: Time) -> GroupReady {
+    pub fn take_ready(&mut self, unknown_after: Duration, now: Time) -> GroupReady {
         let ready = self.raft.ready();
         for event in &ready.events {
             if let Event::Role { role, .. } = event
@@ -259,15 +261,15 @@ impl Group {
         }
     }
 
-    fn match_proposal(&mut self, entry: Entry) -> Apply {
+    fn match_proposal(&mut self, entry: Entry) -> CommittedEntry {
         let ticket = match self.proposals.remove(&entry.id.index) {
-            Some(Proposal { term, ticket, .. }) if term == entry.id.term => Some(ticket),
-            Some(Proposal { ticket, .. }) => {
+            Some(PendingProposal { term, ticket, .. }) if term == entry.id.term => Some(ticket),
+            Some(PendingProposal { ticket, .. }) => {
                 self.outcomes.push((ticket, Outcome::NotCommitted));
                 None
             }
             None => None,
         };
-        Apply { entry, ticket }
+        CommittedEntry { entry, ticket }
     }
 }

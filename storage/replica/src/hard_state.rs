@@ -19,13 +19,13 @@ const DISPLACED_BY: u8 = 3;
 const RECOVERING_TO: u8 = 4;
 
 /// Returns the ID under which the second record of `group` is stored.
-pub fn companion(group: GroupId) -> GroupId {
+pub fn companion_group_id(group: GroupId) -> GroupId {
     GroupId(!group.0)
 }
 
-pub(crate) fn write(batch: &mut Batch, group: GroupId, state: &HardState) {
+pub(crate) fn write_hard_state(batch: &mut Batch, group: GroupId, state: &HardState) {
     let vote = state.vote.as_ref().map(PeerId::to_string);
-    batch.hard_state(group, state.term, vote.unwrap_or_default().as_bytes());
+    batch.set_hard_state(group, state.term, vote.unwrap_or_default().as_bytes());
     let identity = match state.identity {
         Identity::Unassigned => None,
         Identity::Provisional(id) => Some((PROVISIONAL_ID, id.to_bytes())),
@@ -41,27 +41,27 @@ pub(crate) fn write(batch: &mut Batch, group: GroupId, state: &HardState) {
         fields.push(*tag);
         fields.extend_from_slice(data);
     }
-    batch.hard_state(companion(group), state.term, &fields);
+    batch.set_hard_state(companion_group_id(group), state.term, &fields);
 }
 
-pub(crate) fn read(
+pub(crate) fn read_hard_state(
     groups: &BTreeMap<GroupId, RecoveredGroup>,
     group: GroupId,
 ) -> Result<HardState, StoreError> {
     let record = |group| groups.get(&group)?.hard_state.as_ref();
     let mut state = HardState::default();
-    if let Some(first) = record(group) {
-        state.term = first.term;
-        state.vote = vote(&first.vote)?;
+    if let Some(main_record) = record(group) {
+        state.term = main_record.term;
+        state.vote = parse_vote(&main_record.vote)?;
     }
-    let Some(second) = record(companion(group)) else {
+    let Some(companion_record) = record(companion_group_id(group)) else {
         return Ok(state);
     };
-    for [tag, data @ ..] in second.vote.as_chunks::<17>().0 {
+    for [tag, data @ ..] in companion_record.vote.as_chunks::<17>().0 {
         let (id, number) = (ClusterId::from_bytes(*data), u128::from_be_bytes(*data));
         match *tag {
             // If an earlier release advanced the term, it may have followed another first leader.
-            PROVISIONAL_ID if second.term == state.term => {
+            PROVISIONAL_ID if companion_record.term == state.term => {
                 state.identity = Identity::Provisional(id);
             }
             FINAL_ID => state.identity = Identity::Final(id),
@@ -78,7 +78,7 @@ pub(crate) fn read(
     Ok(state)
 }
 
-fn vote(vote: &[u8]) -> Result<Option<PeerId>, StoreError> {
+fn parse_vote(vote: &[u8]) -> Result<Option<PeerId>, StoreError> {
     if vote.is_empty() {
         return Ok(None);
     }

@@ -29,8 +29,8 @@ pub type Nonce = [u8; 32];
 
 const VERSION: u8 = 1;
 const HASH_BYTES: usize = 32;
-const DIALER: &[u8] = b"diwan.Hello.1.dialer";
-const LISTENER: &[u8] = b"diwan.Hello.1.listener";
+const DIALER_LABEL: &[u8] = b"diwan.Hello.1.dialer";
+const LISTENER_LABEL: &[u8] = b"diwan.Hello.1.listener";
 
 /// Secret shared by all nodes of a cluster.
 #[derive(Clone)]
@@ -90,25 +90,25 @@ struct Transcript {
 }
 
 impl Transcript {
-    fn bytes(&self, label: &[u8]) -> Vec<u8> {
+    fn signed_bytes(&self, label: &[u8]) -> Vec<u8> {
         [label, &self.dialer, &self.listener, self.to.as_bytes()].concat()
     }
 
-    fn proof(&self, token: &ClusterToken, label: &[u8]) -> [u8; HASH_BYTES] {
+    fn sign(&self, token: &ClusterToken, label: &[u8]) -> [u8; HASH_BYTES] {
         let mut proof = [0; HASH_BYTES];
-        proof.copy_from_slice(hmac::sign(&token.key, &self.bytes(label)).as_ref());
+        proof.copy_from_slice(hmac::sign(&token.key, &self.signed_bytes(label)).as_ref());
         proof
     }
 
     /// Verifies a proof in constant time.
-    fn is_proved(&self, token: &ClusterToken, label: &[u8], proof: &[u8]) -> bool {
-        hmac::verify(&token.key, &self.bytes(label), proof).is_ok()
+    fn verify_proof(&self, token: &ClusterToken, label: &[u8], proof: &[u8]) -> bool {
+        hmac::verify(&token.key, &self.signed_bytes(label), proof).is_ok()
     }
 }
 
 /// Reason why a listener rejects a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Reason {
+pub enum RejectionReason {
     /// The listener has no token.
     #[error("the remote node has no cluster token")]
     NoToken,
@@ -123,7 +123,7 @@ pub enum Reason {
     NotUnderstood,
 }
 
-impl Reason {
+impl RejectionReason {
     const ALL: [Self; 4] = [
         Self::NoToken,
         Self::OtherToken,
@@ -152,7 +152,7 @@ pub enum Message {
     /// The listener accepts the dialer and sends its own proof.
     Accepted([u8; HASH_BYTES]),
     /// The listener rejects the handshake.
-    Refused(Reason),
+    Refused(RejectionReason),
 }
 
 /// Error from decoding a handshake message.
@@ -209,8 +209,10 @@ impl Message {
                 out.extend_from_slice(proof);
             }
             Self::Refused(reason) => {
-                let place = Reason::ALL.iter().position(|known| known == reason);
-                out.extend([5, place.unwrap_or_default() as u8]);
+                let index = RejectionReason::ALL
+                    .iter()
+                    .position(|candidate| candidate == reason);
+                out.extend([5, index.unwrap_or_default() as u8]);
             }
         }
         out
@@ -240,26 +242,26 @@ impl Message {
                     offset: 35 + error.valid_up_to(),
                 })?;
                 Self::Hello {
-                    nonce: exactly(&body[..32])?,
+                    nonce: to_exact_array(&body[..32])?,
                     to: name.to_owned(),
                 }
             }
             Some(2) => Self::Challenge {
-                nonce: exactly(body)?,
+                nonce: to_exact_array(body)?,
             },
-            Some(3) => Self::Proof(exactly(body)?),
-            Some(4) => Self::Accepted(exactly(body)?),
+            Some(3) => Self::Proof(to_exact_array(body)?),
+            Some(4) => Self::Accepted(to_exact_array(body)?),
             Some(5) => {
-                let [reason] = exactly(body)?;
-                let known = Reason::ALL.get(usize::from(reason));
-                Self::Refused(*known.ok_or(HelloError::Reason(reason))?)
+                let [reason] = to_exact_array(body)?;
+                let decoded_reason = RejectionReason::ALL.get(usize::from(reason));
+                Self::Refused(*decoded_reason.ok_or(HelloError::Reason(reason))?)
             }
             other => return Err(HelloError::Kind(other)),
         })
     }
 }
 
-fn exactly<const N: usize>(body: &[u8]) -> Result<[u8; N], HelloError> {
+fn to_exact_array<const N: usize>(body: &[u8]) -> Result<[u8; N], HelloError> {
     body.try_into().map_err(|_| HelloError::Length {
         bytes: body.len(),
         wanted: N,
@@ -271,7 +273,7 @@ fn exactly<const N: usize>(body: &[u8]) -> Result<[u8; N], HelloError> {
 pub enum HelloFailure {
     /// The listener rejected the handshake.
     #[error("{0}")]
-    Refused(Reason),
+    Refused(RejectionReason),
     /// The listener accepted the dialer, but its own proof is invalid.
     #[error("the remote node failed to prove that it has the cluster token")]
     Unproved,
@@ -289,7 +291,7 @@ pub struct Dialer {
     token: ClusterToken,
     nonce: Nonce,
     to: String,
-    challenged: Option<Transcript>,
+    transcript_to_verify: Option<Transcript>,
 }
 
 impl Dialer {
@@ -300,7 +302,7 @@ impl Dialer {
             token,
             nonce,
             to: to.to_owned(),
-            challenged: None,
+            transcript_to_verify: None,
         }
     }
 
@@ -318,20 +320,20 @@ impl Dialer {
     /// # Errors
     ///
     /// Fails if the listener rejects the handshake or its response is invalid.
-    pub fn answered(&mut self, answer: &Message) -> Result<Option<Message>, HelloFailure> {
-        match (answer, &self.challenged) {
+    pub fn handle_response(&mut self, response: &Message) -> Result<Option<Message>, HelloFailure> {
+        match (response, &self.transcript_to_verify) {
             (Message::Challenge { nonce }, None) => {
                 let transcript = Transcript {
                     dialer: self.nonce,
                     listener: *nonce,
                     to: self.to.clone(),
                 };
-                let proof = transcript.proof(&self.token, DIALER);
-                self.challenged = Some(transcript);
+                let proof = transcript.sign(&self.token, DIALER_LABEL);
+                self.transcript_to_verify = Some(transcript);
                 Ok(Some(Message::Proof(proof)))
             }
-            (Message::Accepted(proof), Some(said)) => {
-                if said.is_proved(&self.token, LISTENER, proof) {
+            (Message::Accepted(proof), Some(signed)) => {
+                if signed.verify_proof(&self.token, LISTENER_LABEL, proof) {
                     Ok(None)
                 } else {
                     Err(HelloFailure::Unproved)
@@ -350,7 +352,7 @@ pub enum Listener {
     #[default]
     Silent,
     /// The challenge was sent, and the dialer's proof is expected.
-    Challenged(Challenged),
+    Challenged(ChallengeTranscript),
     /// The dialer has proved that it has the token.
     Proved,
     /// The handshake failed.
@@ -359,25 +361,25 @@ pub enum Listener {
 
 /// The handshake transcript against which the dialer's proof is verified.
 #[derive(Debug)]
-pub struct Challenged(Transcript);
+pub struct ChallengeTranscript(Transcript);
 
 impl Listener {
     /// Returns whether the dialer has proved that it has the token.
-    pub fn is_proved(&self) -> bool {
+    pub fn is_authenticated(&self) -> bool {
         matches!(self, Self::Proved)
     }
 
     /// Processes a handshake frame on the node `name` and returns the response. `nonce` must never
     /// have been used before. After a rejection, all further messages are rejected.
-    pub fn asked(
+    pub fn handle_request(
         &mut self,
         token: Option<&ClusterToken>,
         name: &str,
         nonce: Nonce,
         content: &[u8],
     ) -> Message {
-        match self.step(token, name, nonce, content) {
-            Ok(answer) => answer,
+        match self.handle_message(token, name, nonce, content) {
+            Ok(response) => response,
             Err(reason) => {
                 *self = Self::Refused;
                 Message::Refused(reason)
@@ -385,37 +387,37 @@ impl Listener {
         }
     }
 
-    fn step(
+    fn handle_message(
         &mut self,
         token: Option<&ClusterToken>,
         name: &str,
         nonce: Nonce,
         content: &[u8],
-    ) -> Result<Message, Reason> {
-        let token = token.ok_or(Reason::NoToken)?;
-        let message = Message::decode(content).map_err(|_| Reason::NotUnderstood)?;
+    ) -> Result<Message, RejectionReason> {
+        let token = token.ok_or(RejectionReason::NoToken)?;
+        let message = Message::decode(content).map_err(|_| RejectionReason::NotUnderstood)?;
         match (message, &*self) {
             (Message::Hello { to, .. }, Self::Silent) if !to.is_empty() && to != name => {
-                Err(Reason::OtherNode)
+                Err(RejectionReason::OtherNode)
             }
             (Message::Hello { nonce: dialer, to }, Self::Silent) => {
-                *self = Self::Challenged(Challenged(Transcript {
+                *self = Self::Challenged(ChallengeTranscript(Transcript {
                     dialer,
                     listener: nonce,
                     to,
                 }));
                 Ok(Message::Challenge { nonce })
             }
-            (Message::Proof(proof), Self::Challenged(Challenged(said))) => {
+            (Message::Proof(proof), Self::Challenged(ChallengeTranscript(transcript))) => {
                 let token = std::iter::once(token)
                     .chain(token.alternative.as_deref())
-                    .find(|token| said.is_proved(token, DIALER, &proof))
-                    .ok_or(Reason::OtherToken)?;
-                let answer = Message::Accepted(said.proof(token, LISTENER));
+                    .find(|token| transcript.verify_proof(token, DIALER_LABEL, &proof))
+                    .ok_or(RejectionReason::OtherToken)?;
+                let response = Message::Accepted(transcript.sign(token, LISTENER_LABEL));
                 *self = Self::Proved;
-                Ok(answer)
+                Ok(response)
             }
-            _ => Err(Reason::NotUnderstood),
+            _ => Err(RejectionReason::NotUnderstood),
         }
     }
 }
@@ -426,7 +428,7 @@ mod tests {
 
     use super::*;
 
-    fn token(secret: &[u8]) -> ClusterToken {
+    fn cluster_token(secret: &[u8]) -> ClusterToken {
         ClusterToken::new(secret).unwrap()
     }
 
@@ -435,140 +437,157 @@ mod tests {
 
     /// Runs a whole handshake. Returns the dialer's result and whether the listener trusts the
     /// dialer.
-    fn meet(
+    fn run_handshake(
         mut dialer: Dialer,
         listener_token: Option<&ClusterToken>,
     ) -> (Result<(), HelloFailure>, bool) {
         let mut listener = Listener::default();
-        let mut said = dialer.hello();
+        let mut request = dialer.hello();
         loop {
-            let answer = listener.asked(listener_token, NAME, [2; 32], &said.encode());
-            match dialer.answered(&Message::decode(&answer.encode()).unwrap()) {
-                Ok(Some(next)) => said = next,
-                Ok(None) => return (Ok(()), listener.is_proved()),
-                Err(failure) => return (Err(failure), listener.is_proved()),
+            let response =
+                listener.handle_request(listener_token, NAME, [2; 32], &request.encode());
+            match dialer.handle_response(&Message::decode(&response.encode()).unwrap()) {
+                Ok(Some(next)) => request = next,
+                Ok(None) => return (Ok(()), listener.is_authenticated()),
+                Err(failure) => return (Err(failure), listener.is_authenticated()),
             }
         }
     }
 
     #[test]
-    fn who_knows_the_token_is_trusted_and_nobody_else() {
-        let ours = token(SECRET);
-        let other = token(b"0123456789abcdeg");
+    fn handshake_succeeds_only_with_the_same_token_and_node() {
+        let own_token = cluster_token(SECRET);
+        let other_token = cluster_token(b"0123456789abcdeg");
         let dial = |token: &ClusterToken, to| Dialer::new(token.clone(), to, [1; 32]);
-        let refused = |reason| (Err(HelloFailure::Refused(reason)), false);
-        for (dialer, listener, met) in [
-            (dial(&ours, NAME), Some(&ours), (Ok(()), true)),
-            (dial(&ours, ""), Some(&ours), (Ok(()), true)),
-            (dial(&ours, NAME), Some(&other), refused(Reason::OtherToken)),
-            (dial(&ours, NAME), None, refused(Reason::NoToken)),
+        let rejected = |reason| (Err(HelloFailure::Refused(reason)), false);
+        for (dialer, listener, expected) in [
+            (dial(&own_token, NAME), Some(&own_token), (Ok(()), true)),
+            (dial(&own_token, ""), Some(&own_token), (Ok(()), true)),
             (
-                dial(&ours, "10.0.0.2:8701"),
-                Some(&ours),
-                refused(Reason::OtherNode),
+                dial(&own_token, NAME),
+                Some(&other_token),
+                rejected(RejectionReason::OtherToken),
+            ),
+            (
+                dial(&own_token, NAME),
+                None,
+                rejected(RejectionReason::NoToken),
+            ),
+            (
+                dial(&own_token, "10.0.0.2:8701"),
+                Some(&own_token),
+                rejected(RejectionReason::OtherNode),
             ),
         ] {
-            assert_eq!(meet(dialer, listener), met);
+            assert_eq!(run_handshake(dialer, listener), expected);
         }
     }
 
     #[test]
     fn a_listener_accepts_both_tokens_of_a_rotation() {
-        let new = token(b"the new cluster token");
-        let listener = token(SECRET).also_accepting(new.clone());
+        let new_token = cluster_token(b"the new cluster token");
+        let listener = cluster_token(SECRET).also_accepting(new_token.clone());
 
         for (dialer, is_accepted) in [
-            (token(SECRET), true),
-            (new, true),
-            (token(b"a third cluster token"), false),
+            (cluster_token(SECRET), true),
+            (new_token, true),
+            (cluster_token(b"a third cluster token"), false),
         ] {
-            let (result, is_proved) = meet(Dialer::new(dialer, NAME, [1; 32]), Some(&listener));
+            let (result, is_proved) =
+                run_handshake(Dialer::new(dialer, NAME, [1; 32]), Some(&listener));
             assert_eq!((result.is_ok(), is_proved), (is_accepted, is_accepted));
         }
     }
 
     #[test]
-    fn what_was_recorded_does_not_serve_again() {
-        let ours = token(SECRET);
-        let mut dialer = Dialer::new(ours.clone(), NAME, [1; 32]);
+    fn recorded_handshake_cannot_be_replayed() {
+        let own_token = cluster_token(SECRET);
+        let mut dialer = Dialer::new(own_token.clone(), NAME, [1; 32]);
         let hello = dialer.hello().encode();
         let mut first = Listener::default();
-        let challenge = first.asked(Some(&ours), NAME, [2; 32], &hello);
-        let proof = dialer.answered(&challenge).unwrap().unwrap().encode();
-        let accepted = first.asked(Some(&ours), NAME, [9; 32], &proof);
-        assert!(first.is_proved());
+        let challenge = first.handle_request(Some(&own_token), NAME, [2; 32], &hello);
+        let proof = dialer
+            .handle_response(&challenge)
+            .unwrap()
+            .unwrap()
+            .encode();
+        let accepted = first.handle_request(Some(&own_token), NAME, [9; 32], &proof);
+        assert!(first.is_authenticated());
 
         // Replay the same frames on another connection.
         let mut second = Listener::default();
-        second.asked(Some(&ours), NAME, [3; 32], &hello);
+        second.handle_request(Some(&own_token), NAME, [3; 32], &hello);
         assert_eq!(
-            second.asked(Some(&ours), NAME, [9; 32], &proof),
-            Message::Refused(Reason::OtherToken)
+            second.handle_request(Some(&own_token), NAME, [9; 32], &proof),
+            Message::Refused(RejectionReason::OtherToken)
         );
         // A second attempt on that connection is also rejected.
         assert_eq!(
-            second.asked(Some(&ours), NAME, [2; 32], &hello),
-            Message::Refused(Reason::NotUnderstood)
+            second.handle_request(Some(&own_token), NAME, [2; 32], &hello),
+            Message::Refused(RejectionReason::NotUnderstood)
         );
         // The listener's responses cannot be replayed to another dialer.
-        let mut another = Dialer::new(ours, NAME, [4; 32]);
-        another.answered(&challenge).unwrap();
-        assert_eq!(another.answered(&accepted), Err(HelloFailure::Unproved));
-    }
-
-    #[test]
-    fn what_a_dialer_says_is_no_answer_to_it() {
-        let ours = token(SECRET);
-        let mut dialer = Dialer::new(ours, NAME, [1; 32]);
+        let mut other_dialer = Dialer::new(own_token, NAME, [4; 32]);
+        other_dialer.handle_response(&challenge).unwrap();
         assert_eq!(
-            dialer.answered(&dialer.hello()),
-            Err(HelloFailure::Unexpected)
-        );
-        // A listener without the token reflects the nonce and the proof.
-        let proof = dialer.answered(&Message::Challenge { nonce: [1; 32] });
-        let Ok(Some(Message::Proof(proof))) = proof else {
-            panic!("{proof:?}");
-        };
-        assert_eq!(
-            dialer.answered(&Message::Accepted(proof)),
+            other_dialer.handle_response(&accepted),
             Err(HelloFailure::Unproved)
         );
     }
 
     #[test]
-    fn nothing_before_a_hello_proves_anything() {
-        let ours = token(SECRET);
-        let mut listener = Listener::default();
-        let proof = Message::Proof([0; 32]).encode();
-        let answer = listener.asked(Some(&ours), NAME, [2; 32], &proof);
-        assert_eq!(answer, Message::Refused(Reason::NotUnderstood));
-        assert!(!listener.is_proved());
+    fn dialer_rejects_its_own_messages_reflected_back() {
+        let own_token = cluster_token(SECRET);
+        let mut dialer = Dialer::new(own_token, NAME, [1; 32]);
+        assert_eq!(
+            dialer.handle_response(&dialer.hello()),
+            Err(HelloFailure::Unexpected)
+        );
+        // A listener without the token reflects the nonce and the proof.
+        let proof = dialer.handle_response(&Message::Challenge { nonce: [1; 32] });
+        let Ok(Some(Message::Proof(proof))) = proof else {
+            panic!("{proof:?}");
+        };
+        assert_eq!(
+            dialer.handle_response(&Message::Accepted(proof)),
+            Err(HelloFailure::Unproved)
+        );
     }
 
     #[test]
-    fn a_token_is_long_enough_and_never_shown() {
+    fn proof_before_hello_is_rejected() {
+        let own_token = cluster_token(SECRET);
+        let mut listener = Listener::default();
+        let proof = Message::Proof([0; 32]).encode();
+        let response = listener.handle_request(Some(&own_token), NAME, [2; 32], &proof);
+        assert_eq!(response, Message::Refused(RejectionReason::NotUnderstood));
+        assert!(!listener.is_authenticated());
+    }
+
+    #[test]
+    fn short_token_is_rejected_and_debug_output_hides_the_token() {
         assert_eq!(
             ClusterToken::new(b"short").unwrap_err(),
             TokenError { bytes: 5 }
         );
-        let shown = format!("{:?}", Dialer::new(token(SECRET), NAME, [0; 32]));
-        assert!(shown.contains("ClusterToken(..)"), "{shown}");
-        assert!(!shown.contains("0123"), "{shown}");
+        let debug_output = format!("{:?}", Dialer::new(cluster_token(SECRET), NAME, [0; 32]));
+        assert!(debug_output.contains("ClusterToken(..)"), "{debug_output}");
+        assert!(!debug_output.contains("0123"), "{debug_output}");
     }
 
-    fn message() -> impl Strategy<Value = Message> {
+    fn any_message() -> impl Strategy<Value = Message> {
         prop_oneof![
             (any::<Nonce>(), ".{0,60}").prop_map(|(nonce, to)| Message::Hello { nonce, to }),
             any::<Nonce>().prop_map(|nonce| Message::Challenge { nonce }),
             any::<[u8; 32]>().prop_map(Message::Proof),
             any::<[u8; 32]>().prop_map(Message::Accepted),
-            prop::sample::select(&Reason::ALL[..]).prop_map(Message::Refused),
+            prop::sample::select(&RejectionReason::ALL[..]).prop_map(Message::Refused),
         ]
     }
 
     proptest! {
         #[test]
-        fn a_message_is_read_as_written_and_neither_shorter_nor_longer(said in message(), cut in any::<prop::sample::Index>(), more in 1usize..1000) {
+        fn message_round_trips_and_wrong_lengths_are_rejected(said in any_message(), cut in any::<prop::sample::Index>(), more in 1usize..1000) {
             let bytes = said.encode();
             prop_assert_eq!(Message::decode(&bytes), Ok(said));
             prop_assert!(Message::decode(&bytes[..cut.index(bytes.len())]).is_err());
@@ -577,26 +596,26 @@ mod tests {
         }
 
         #[test]
-        fn garbage_is_refused_or_a_message(bytes in prop::collection::vec(any::<u8>(), 0..80), kind in 0u8..8) {
+        fn arbitrary_bytes_round_trip_or_are_rejected(bytes in prop::collection::vec(any::<u8>(), 0..80), kind in 0u8..8) {
             crate::fuzz::fuzz_hello(&bytes);
             crate::fuzz::fuzz_hello(&[&[VERSION, kind], &bytes[..]].concat());
         }
 
         #[test]
-        fn a_proof_of_anything_else_proves_nothing(
+        fn proof_is_valid_only_for_its_transcript_and_label(
             (one, other) in (any::<Nonce>(), any::<Nonce>()),
             (to, secret) in (".{0,20}", prop::collection::vec(any::<u8>(), TOKEN_BYTES_MIN..99)),
             bit in 0usize..256,
         ) {
-            let token = token(&secret);
+            let token = cluster_token(&secret);
             let said = Transcript { dialer: one, listener: other, to };
-            let mut proof = said.proof(&token, DIALER);
-            prop_assert!(said.is_proved(&token, DIALER, &proof));
-            prop_assert!(!said.is_proved(&token, LISTENER, &proof));
+            let mut proof = said.sign(&token, DIALER_LABEL);
+            prop_assert!(said.verify_proof(&token, DIALER_LABEL, &proof));
+            prop_assert!(!said.verify_proof(&token, LISTENER_LABEL, &proof));
             let swapped = Transcript { dialer: other, listener: one, ..said.clone() };
-            prop_assert_eq!(swapped.is_proved(&token, DIALER, &proof), one == other);
+            prop_assert_eq!(swapped.verify_proof(&token, DIALER_LABEL, &proof), one == other);
             proof[bit / 8] ^= 1 << (bit % 8);
-            prop_assert!(!said.is_proved(&token, DIALER, &proof));
+            prop_assert!(!said.verify_proof(&token, DIALER_LABEL, &proof));
         }
     }
 }

@@ -40,9 +40,9 @@ mod throttle;
 pub mod wire;
 
 pub use budget::{Budget, Held, Limits};
-pub use group::{Apply, Group, GroupReady, PROPOSAL_TIMEOUT};
-pub use hard_state::companion;
+pub use group::{CommittedEntry, Group, GroupReady, PROPOSAL_TIMEOUT};
+pub use hard_state::companion_group_id;
 pub use liveness::Liveness;
 pub use outcome::{Outcome, ReadOutcome};
-pub use queue::{Flushed, WriteQueue};
+pub use queue::{FlushOutcome, WriteQueue};
 pub use throttle::Throttle;

@@ -16,13 +16,13 @@ use crate::store;
 pub struct WriteQueue {
     pending: VecDeque<(GroupId, Write)>,
     batch: Batch,
-    piece_bytes: u64,
+    part_bytes: u64,
     full: bool,
 }
 
 /// Result of one [`WriteQueue::flush`]. The data is durable after the next sync of the log.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Flushed {
+pub struct FlushOutcome {
     /// Last completely written sequence of each group. Pass it to [`diwan_raft::Raft::persisted`].
     pub groups: BTreeMap<GroupId, u64>,
     /// Last sequence whose term and vote were written, for each group whose entries still wait.
@@ -33,13 +33,13 @@ pub struct Flushed {
 }
 
 impl WriteQueue {
-    /// Creates an empty queue. A batch is written once it reaches `piece_bytes`. That size plus the
+    /// Creates an empty queue. A batch is written once it reaches `part_bytes`. That size plus the
     /// largest entry must fit in a segment.
-    pub fn new(piece_bytes: u64) -> Self {
+    pub fn new(part_bytes: u64) -> Self {
         Self {
             pending: VecDeque::new(),
             batch: Batch::new(),
-            piece_bytes,
+            part_bytes,
             full: false,
         }
     }
@@ -47,18 +47,18 @@ impl WriteQueue {
     /// Queues a write of a group.
     pub fn push(&mut self, group: GroupId, write: Write) {
         let weight: usize = write.append.iter().map(Entry::weight).sum();
-        if weight as u64 <= self.piece_bytes {
+        if weight as u64 <= self.part_bytes {
             self.pending.push_back((group, write));
         } else {
-            let pieces = pieces(write, self.piece_bytes);
+            let parts = split_write(write, self.part_bytes);
             self.pending
-                .extend(pieces.into_iter().map(|piece| (group, piece)));
+                .extend(parts.into_iter().map(|part| (group, part)));
         }
     }
 
     /// Returns whether the last flush found the disk full. Flush again after [`Wal::maintain`],
     /// because maintenance may free space.
-    pub fn is_full(&self) -> bool {
+    pub fn is_disk_full(&self) -> bool {
         self.full
     }
 
@@ -67,8 +67,8 @@ impl WriteQueue {
     /// # Errors
     ///
     /// Fails if the log fails, after which the node must stop. A full disk is not an error.
-    pub fn flush<D: Directory>(&mut self, wal: &mut Wal<D>) -> Result<Flushed, Error> {
-        let mut flushed = Flushed::default();
+    pub fn flush<D: Directory>(&mut self, wal: &mut Wal<D>) -> Result<FlushOutcome, Error> {
+        let mut flushed = FlushOutcome::default();
         // Stay in the full state until the reserve is restored, even if the queue is empty.
         // Rejecting a command is better than keeping it waiting.
         self.full &= !wal.has_reserve();
@@ -76,7 +76,7 @@ impl WriteQueue {
             self.batch.clear();
             let mut count = 0;
             for (group, write) in &self.pending {
-                if self.batch.bytes() > self.piece_bytes {
+                if self.batch.bytes() > self.part_bytes {
                     break;
                 }
                 store::add_to_batch(&mut self.batch, *group, write);
@@ -87,7 +87,7 @@ impl WriteQueue {
                 Ok(_) => {}
                 Err(Error::Full) => {
                     self.full = true;
-                    self.write_ahead(wal, &mut flushed)?;
+                    self.write_small_changes(wal, &mut flushed)?;
                     break;
                 }
                 Err(error) => return Err(error),
@@ -107,7 +107,7 @@ impl WriteQueue {
     }
 
     /// Drops queued entries that a later reset of the same group's log would discard.
-    fn drop_what_a_reset_replaces(&mut self) {
+    fn drop_entries_superseded_by_reset(&mut self) {
         let mut resets = BTreeSet::new();
         for (group, write) in self.pending.iter_mut().rev() {
             if resets.contains(group) {
@@ -120,36 +120,36 @@ impl WriteQueue {
     }
 
     /// Writes the small changes, such as votes and compactions, using the log's reserve.
-    fn write_ahead<D: Directory>(
+    fn write_small_changes<D: Directory>(
         &mut self,
         wal: &mut Wal<D>,
-        flushed: &mut Flushed,
+        flushed: &mut FlushOutcome,
     ) -> Result<(), Error> {
-        self.drop_what_a_reset_replaces();
-        let mut waiting = BTreeMap::<GroupId, Waiting>::new();
-        let mut whole = Vec::new();
+        self.drop_entries_superseded_by_reset();
+        let mut waiting = BTreeMap::<GroupId, WaitingWrites>::new();
+        let mut written_whole = Vec::new();
         self.batch.clear();
         self.batch.allow_reserve();
         for (group, write) in &self.pending {
-            let is_whole = needs_little(&write.append) && !waiting.contains_key(group);
-            whole.push(is_whole);
+            let is_whole = fits_in_reserve(&write.append) && !waiting.contains_key(group);
+            written_whole.push(is_whole);
             if is_whole {
                 store::add_to_batch(&mut self.batch, *group, write);
                 continue;
             }
             let waiting = waiting.entry(*group).or_default();
-            waiting.newest = write.sequence;
-            waiting.resets |= write.reset.is_some();
-            let ahead = Write {
+            waiting.newest_sequence = write.sequence;
+            waiting.has_reset |= write.reset.is_some();
+            let small_write = Write {
                 sequence: write.sequence,
                 hard_state: write.hard_state.clone(),
                 reset: None,
                 append: Vec::new(),
                 // Compacted entries were durable before they were applied, so no waiting entry
                 // precedes them.
-                compact: write.compact.filter(|_| !waiting.resets),
+                compact: write.compact.filter(|_| !waiting.has_reset),
             };
-            store::add_to_batch(&mut self.batch, *group, &ahead);
+            store::add_to_batch(&mut self.batch, *group, &small_write);
         }
         if self.batch.is_empty() {
             return Ok(());
@@ -162,22 +162,27 @@ impl WriteQueue {
             Err(error) => return Err(error),
         }
         flushed.bytes += bytes;
-        for ((group, mut write), whole) in std::mem::take(&mut self.pending).into_iter().zip(whole)
+        for ((group, mut write), written_whole) in std::mem::take(&mut self.pending)
+            .into_iter()
+            .zip(written_whole)
         {
-            if whole {
+            if written_whole {
                 flushed.groups.insert(group, write.sequence);
                 continue;
             }
             // Do not write this vote again later, because it would override a newer one.
             write.hard_state = None;
-            if waiting.get(&group).is_some_and(|waiting| !waiting.resets) {
+            if waiting
+                .get(&group)
+                .is_some_and(|waiting| !waiting.has_reset)
+            {
                 write.compact = None;
             }
             self.pending.push_back((group, write));
         }
         let newest = waiting
             .into_iter()
-            .map(|(group, waiting)| (group, waiting.newest));
+            .map(|(group, waiting)| (group, waiting.newest_sequence));
         flushed.hard_states = newest.collect();
         Ok(())
     }
@@ -185,7 +190,7 @@ impl WriteQueue {
 
 /// Returns whether a write has no entries or a single non-command entry. The latter lets a new
 /// leader commit its first entry, which it needs to serve reads.
-fn needs_little(entries: &[Entry]) -> bool {
+fn fits_in_reserve(entries: &[Entry]) -> bool {
     match entries {
         [] => true,
         [entry] => !matches!(entry.payload, Payload::Data(_)),
@@ -196,18 +201,18 @@ fn needs_little(entries: &[Entry]) -> bool {
 /// Summary of a group's waiting writes: the newest sequence, and whether any of them resets the
 /// log.
 #[derive(Default)]
-struct Waiting {
-    newest: u64,
-    resets: bool,
+struct WaitingWrites {
+    newest_sequence: u64,
+    has_reset: bool,
 }
 
 /// Splits a write with many entries into parts of about `bytes_max`. If only the first parts
 /// survive a crash, the log just ends earlier. Nothing is acknowledged before all parts are synced.
-fn pieces(mut write: Write, bytes_max: u64) -> Vec<Write> {
+fn split_write(mut write: Write, bytes_max: u64) -> Vec<Write> {
     let entries = std::mem::take(&mut write.append);
     let compact = write.compact.take();
     let sequence = write.sequence;
-    let mut done = Vec::new();
+    let mut parts = Vec::new();
     let mut bytes = 0;
     for entry in entries {
         if bytes > bytes_max {
@@ -219,14 +224,14 @@ fn pieces(mut write: Write, bytes_max: u64) -> Vec<Write> {
                 append: Vec::new(),
                 compact: None,
             };
-            done.push(std::mem::replace(&mut write, next));
+            parts.push(std::mem::replace(&mut write, next));
         }
         bytes += entry.weight() as u64;
         write.append.push(entry);
     }
     write.compact = compact;
-    done.push(write);
-    done
+    parts.push(write);
+    parts
 }
 
 #[cfg(test)]
@@ -236,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_is_cut_between_entries_and_keeps_its_order() {
+    fn large_write_is_split_between_entries_in_order() {
         let entry = |index| Entry {
             id: LogId { term: 1, index },
             payload: Payload::Data(vec![0; 1000].into()),
@@ -252,22 +257,19 @@ mod tests {
             append: (1..=10).map(entry).collect(),
             compact: Some(LogId { term: 1, index: 3 }),
         };
-        let pieces = pieces(write.clone(), 2500);
-        let entries: Vec<Entry> = pieces
-            .iter()
-            .flat_map(|piece| piece.append.clone())
-            .collect();
+        let parts = split_write(write.clone(), 2500);
+        let entries: Vec<Entry> = parts.iter().flat_map(|part| part.append.clone()).collect();
         assert_eq!(entries, write.append);
         assert_eq!(
-            pieces
+            parts
                 .iter()
-                .map(|piece| piece.append.len())
+                .map(|part| part.append.len())
                 .collect::<Vec<_>>(),
             [3, 3, 3, 1]
         );
-        assert_eq!(pieces[0].hard_state, Some(hard_state));
-        assert!(pieces[1..].iter().all(|piece| piece.hard_state.is_none()));
-        assert!(pieces[..3].iter().all(|piece| piece.compact.is_none()));
-        assert_eq!(pieces[3].compact, write.compact);
+        assert_eq!(parts[0].hard_state, Some(hard_state));
+        assert!(parts[1..].iter().all(|part| part.hard_state.is_none()));
+        assert!(parts[..3].iter().all(|part| part.compact.is_none()));
+        assert_eq!(parts[3].compact, write.compact);
     }
 }

@@ -39,13 +39,13 @@ pub enum StoreError {
 /// Adds `write` to a batch.
 pub fn add_to_batch(batch: &mut Batch, group: GroupId, write: &Write) {
     if let Some(state) = &write.hard_state {
-        hard_state::write(batch, group, state);
+        hard_state::write_hard_state(batch, group, state);
     }
     if let Some(reset) = write.reset {
         batch.reset(group, reset.index, reset.term);
     }
     if let Some(first) = write.append.first() {
-        let entries: Vec<diwan_wal::Entry> = write.append.iter().map(to_disk).collect();
+        let entries: Vec<diwan_wal::Entry> = write.append.iter().map(to_wal_entry).collect();
         batch.append(group, first.id.index, &entries);
     }
     if let Some(compact) = write.compact {
@@ -53,7 +53,7 @@ pub fn add_to_batch(batch: &mut Batch, group: GroupId, write: &Write) {
     }
 }
 
-fn to_disk(entry: &Entry) -> diwan_wal::Entry {
+fn to_wal_entry(entry: &Entry) -> diwan_wal::Entry {
     let (kind, data) = wire::entry_to_disk(entry);
     diwan_wal::Entry {
         index: entry.id.index,
@@ -63,7 +63,7 @@ fn to_disk(entry: &Entry) -> diwan_wal::Entry {
     }
 }
 
-fn from_disk(entry: diwan_wal::Entry) -> Result<Entry, WireError> {
+fn from_wal_entry(entry: diwan_wal::Entry) -> Result<Entry, WireError> {
     wire::entry_from_disk(
         LogId {
             term: entry.term,
@@ -90,7 +90,7 @@ pub fn read_back<F: File>(
     match reader.read(group, low..high + 1, bytes_max) {
         Ok(entries) => entries
             .into_iter()
-            .map(|entry| Ok(from_disk(entry)?))
+            .map(|entry| Ok(from_wal_entry(entry)?))
             .collect(),
         // The log has changed since the request. The core will request what it still needs.
         Err(diwan_wal::Error::Compacted { .. } | diwan_wal::Error::Gap { .. }) => Ok(Vec::new()),
@@ -104,7 +104,7 @@ pub fn read_back<F: File>(
 /// # Errors
 ///
 /// Fails if the log is corrupt or has a gap after the snapshot.
-pub fn start<F: File>(
+pub fn build_start_state<F: File>(
     reader: &Reader<F>,
     group: GroupId,
     groups: &BTreeMap<GroupId, RecoveredGroup>,
@@ -120,23 +120,23 @@ pub fn start<F: File>(
         term: recovered.compacted.term,
         index: recovered.compacted.index,
     };
-    let held = snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
-    if compacted.index > held {
+    let snapshot_index = snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
+    if compacted.index > snapshot_index {
         return Err(StoreError::SnapshotMissing {
             compacted: compacted.index,
-            snapshot: held,
+            snapshot: snapshot_index,
         });
     }
-    let hard_state = hard_state::read(groups, group)?;
+    let hard_state = hard_state::read_hard_state(groups, group)?;
     let last = recovered.last.index;
     let mut configurations: Vec<(u64, Configuration)> = snapshot
         .iter()
         .map(|snapshot| (snapshot.last.index, snapshot.configuration.clone()))
         .collect();
     // Skip entries that the snapshot covers, because it has its own configuration.
-    let mut next = compacted.index.max(held) + 1;
-    while next <= last {
-        let entries = reader.read(group, next..last + 1, SCAN_BYTES)?;
+    let mut next_index = compacted.index.max(snapshot_index) + 1;
+    while next_index <= last {
+        let entries = reader.read(group, next_index..last + 1, SCAN_BYTES)?;
         let Some(end) = entries.last().map(|entry| entry.index) else {
             break;
         };
@@ -147,12 +147,12 @@ pub fn start<F: File>(
             if let Entry {
                 id,
                 payload: diwan_raft::Payload::Configuration(configuration),
-            } = from_disk(entry)?
+            } = from_wal_entry(entry)?
             {
                 configurations.push((id.index, Configuration::clone(&configuration)));
             }
         }
-        next = end + 1;
+        next_index = end + 1;
     }
     configurations.sort_by_key(|(index, _)| *index);
     let log = LogState {

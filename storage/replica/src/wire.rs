@@ -46,7 +46,7 @@ pub enum RequestKind {
 
 impl RequestKind {
     /// Returns the kind of `body`, or `None` if it is not a request.
-    pub fn of(body: &Body) -> Option<Self> {
+    pub fn from_body(body: &Body) -> Option<Self> {
         match body {
             Body::VoteRequest(_) => Some(Self::Vote),
             Body::AppendRequest(_) => Some(Self::Append),
@@ -58,7 +58,7 @@ impl RequestKind {
     }
 
     /// Returns the kind of `message`, or `None` if it is not a Raft request.
-    pub fn of_message(message: &Message) -> Option<Self> {
+    pub fn from_message(message: &Message) -> Option<Self> {
         match message {
             Message::RequestVoteRequest(_) => Some(Self::Vote),
             Message::AppendEntriesRequest(_) => Some(Self::Append),
@@ -114,21 +114,21 @@ pub enum WireError {
     Unexpected(&'static str),
 }
 
-fn number(what: &'static str, value: i64) -> Result<u64, WireError> {
-    u64::try_from(value).map_err(|_| WireError::Negative { what, value })
+fn non_negative(field: &'static str, value: i64) -> Result<u64, WireError> {
+    u64::try_from(value).map_err(|_| WireError::Negative { what: field, value })
 }
 
-/// Converts to JRaft's signed integers. The core's values always fit, because `number` validates
+/// Converts to JRaft's signed integers. The core's values always fit, because `non_negative` validates
 /// all input.
-fn signed(value: u64) -> i64 {
+fn to_signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-fn names(peers: &[PeerId]) -> Vec<String> {
+fn format_peers(peers: &[PeerId]) -> Vec<String> {
     peers.iter().map(PeerId::to_string).collect()
 }
 
-fn peers(names: &[String]) -> Result<Vec<PeerId>, WireError> {
+fn parse_peers(names: &[String]) -> Result<Vec<PeerId>, WireError> {
     if names.len() > MEMBERS_MAX {
         return Err(WireError::Members(names.len()));
     }
@@ -136,34 +136,34 @@ fn peers(names: &[String]) -> Result<Vec<PeerId>, WireError> {
 }
 
 /// Encodes an outgoing request. Returns `None` if `body` is a response.
-pub fn request(group: &str, from: &PeerId, to: &PeerId, body: Body) -> Option<Message> {
+pub fn encode_request(group: &str, from: &PeerId, to: &PeerId, body: Body) -> Option<Message> {
     let (group_id, server_id, peer_id) = (group.to_owned(), from.to_string(), to.to_string());
     Some(match body {
         Body::VoteRequest(vote) => Message::RequestVoteRequest(jraft::RequestVoteRequest {
             group_id,
             server_id,
             peer_id,
-            term: signed(vote.term),
-            last_log_term: signed(vote.last.term),
-            last_log_index: signed(vote.last.index),
+            term: to_signed(vote.term),
+            last_log_term: to_signed(vote.last.term),
+            last_log_index: to_signed(vote.last.index),
             pre_vote: vote.pre_vote,
             transfer: vote.transfer.then_some(true),
             cluster: None,
         }),
         Body::AppendRequest(append) => {
-            let (entries, data) = entries_out(&append.entries);
+            let (entries, data) = encode_entries(&append.entries);
             // JRaft distinguishes a probe from a heartbeat by the presence of an empty data field.
-            let probes = append.entries.is_empty() && !append.heartbeat;
+            let is_probe = append.entries.is_empty() && !append.heartbeat;
             Message::AppendEntriesRequest(jraft::AppendEntriesRequest {
                 group_id,
                 server_id,
                 peer_id,
-                term: signed(append.term),
-                prev_log_term: signed(append.prev.term),
-                prev_log_index: signed(append.prev.index),
+                term: to_signed(append.term),
+                prev_log_term: to_signed(append.prev.term),
+                prev_log_index: to_signed(append.prev.index),
                 entries,
-                committed_index: signed(append.committed),
-                data: (probes || !data.is_empty()).then_some(data),
+                committed_index: to_signed(append.committed),
+                data: (is_probe || !data.is_empty()).then_some(data),
                 quiesce: append.quiesce.then_some(true),
                 cluster: None,
             })
@@ -173,8 +173,8 @@ pub fn request(group: &str, from: &PeerId, to: &PeerId, body: Body) -> Option<Me
                 group_id,
                 server_id,
                 peer_id,
-                term: signed(install.term),
-                meta: Some(snapshot_meta_out(&install.meta)),
+                term: to_signed(install.term),
+                meta: Some(snapshot_meta_to_jraft(&install.meta)),
                 uri: install.uri,
                 cluster: None,
             })
@@ -183,7 +183,7 @@ pub fn request(group: &str, from: &PeerId, to: &PeerId, body: Body) -> Option<Me
             group_id,
             server_id,
             peer_id,
-            term: signed(term),
+            term: to_signed(term),
             cluster: None,
         }),
         Body::ReadIndexRequest { contexts } => Message::ReadIndexRequest(jraft::ReadIndexRequest {
@@ -206,8 +206,8 @@ pub fn add_checksums(message: &mut Message) {
     let mut data = append.data.clone().unwrap_or_default();
     for (index, meta) in (append.prev_log_index + 1..).zip(&mut append.entries) {
         let length = usize::try_from(meta.data_len.unwrap_or(0)).unwrap_or(0);
-        let own = data.split_to(length.min(data.len()));
-        meta.checksum = Some(jraft::entry_checksum(index, meta, &own));
+        let entry_bytes = data.split_to(length.min(data.len()));
+        meta.checksum = Some(jraft::entry_checksum(index, meta, &entry_bytes));
     }
 }
 
@@ -216,17 +216,17 @@ pub fn add_checksums(message: &mut Message) {
 /// # Errors
 ///
 /// Fails if the message is malformed or is not a Raft request.
-pub fn read_request(mut message: Message) -> Result<Request, WireError> {
+pub fn decode_request(mut message: Message) -> Result<Request, WireError> {
     let sender = crate::identity::take(&mut message);
     let (group, from, to, body) = match message {
         Message::RequestVoteRequest(vote) => {
             let last = LogId {
-                term: number("last_log_term", vote.last_log_term)?,
-                index: number("last_log_index", vote.last_log_index)?,
+                term: non_negative("last_log_term", vote.last_log_term)?,
+                index: non_negative("last_log_index", vote.last_log_index)?,
             };
             let transfer = vote.transfer.unwrap_or(false);
             let body = VoteRequest {
-                term: number("term", vote.term)?,
+                term: non_negative("term", vote.term)?,
                 last,
                 pre_vote: vote.pre_vote,
                 transfer,
@@ -240,15 +240,19 @@ pub fn read_request(mut message: Message) -> Result<Request, WireError> {
         }
         Message::AppendEntriesRequest(append) => {
             let prev = LogId {
-                term: number("prev_log_term", append.prev_log_term)?,
-                index: number("prev_log_index", append.prev_log_index)?,
+                term: non_negative("prev_log_term", append.prev_log_term)?,
+                index: non_negative("prev_log_index", append.prev_log_index)?,
             };
             let heartbeat = append.entries.is_empty() && append.data.is_none();
             let body = AppendRequest {
-                term: number("term", append.term)?,
+                term: non_negative("term", append.term)?,
                 prev,
-                committed: number("committed_index", append.committed_index)?,
-                entries: entries_in(prev.index, append.entries, append.data.unwrap_or_default())?,
+                committed: non_negative("committed_index", append.committed_index)?,
+                entries: decode_entries(
+                    prev.index,
+                    append.entries,
+                    append.data.unwrap_or_default(),
+                )?,
                 heartbeat,
                 quiesce: heartbeat && append.quiesce.unwrap_or_default(),
             };
@@ -260,9 +264,9 @@ pub fn read_request(mut message: Message) -> Result<Request, WireError> {
             )
         }
         Message::InstallSnapshotRequest(install) => {
-            let meta = snapshot_meta_in(&install.meta.unwrap_or_default())?;
+            let meta = snapshot_meta_from_jraft(&install.meta.unwrap_or_default())?;
             let body = InstallRequest {
-                term: number("term", install.term)?,
+                term: non_negative("term", install.term)?,
                 meta,
                 uri: install.uri,
             };
@@ -273,11 +277,16 @@ pub fn read_request(mut message: Message) -> Result<Request, WireError> {
                 Body::InstallRequest(body),
             )
         }
-        Message::TimeoutNowRequest(now) => {
+        Message::TimeoutNowRequest(timeout_now) => {
             let body = Body::TimeoutNowRequest {
-                term: number("term", now.term)?,
+                term: non_negative("term", timeout_now.term)?,
             };
-            (now.group_id, now.server_id, now.peer_id, body)
+            (
+                timeout_now.group_id,
+                timeout_now.server_id,
+                timeout_now.peer_id,
+                body,
+            )
         }
         Message::ReadIndexRequest(read) => {
             let to = read.peer_id.unwrap_or_else(|| read.server_id.clone());
@@ -301,12 +310,12 @@ pub fn read_request(mut message: Message) -> Result<Request, WireError> {
     })
 }
 
-/// Encodes an outgoing response to a request of kind `asked`.
-pub fn answer(body: Body, asked: RequestKind) -> Message {
+/// Encodes an outgoing response to a request of kind `kind`.
+pub fn encode_response(body: Body, kind: RequestKind) -> Message {
     match body {
         Body::VoteResponse { term, granted } => {
             Message::RequestVoteResponse(jraft::RequestVoteResponse {
-                term: signed(term),
+                term: to_signed(term),
                 granted,
                 error_response: None,
                 cluster: None,
@@ -314,9 +323,9 @@ pub fn answer(body: Body, asked: RequestKind) -> Message {
         }
         Body::AppendResponse(response) => {
             Message::AppendEntriesResponse(jraft::AppendEntriesResponse {
-                term: signed(response.term),
+                term: to_signed(response.term),
                 success: response.success,
-                last_log_index: response.last_index.map(signed),
+                last_log_index: response.last_index.map(to_signed),
                 quiesced: response.quiesced.then_some(true),
                 error_response: None,
                 cluster: None,
@@ -324,7 +333,7 @@ pub fn answer(body: Body, asked: RequestKind) -> Message {
         }
         Body::InstallResponse { term, success } => {
             Message::InstallSnapshotResponse(jraft::InstallSnapshotResponse {
-                term: signed(term),
+                term: to_signed(term),
                 success,
                 error_response: None,
                 cluster: None,
@@ -332,7 +341,7 @@ pub fn answer(body: Body, asked: RequestKind) -> Message {
         }
         Body::TimeoutNowResponse { term, success } => {
             Message::TimeoutNowResponse(jraft::TimeoutNowResponse {
-                term: signed(term),
+                term: to_signed(term),
                 success,
                 error_response: None,
                 cluster: None,
@@ -340,32 +349,32 @@ pub fn answer(body: Body, asked: RequestKind) -> Message {
         }
         Body::ReadIndexResponse { index, success } => {
             Message::ReadIndexResponse(jraft::ReadIndexResponse {
-                index: signed(index),
+                index: to_signed(index),
                 success,
                 error_response: None,
                 cluster: None,
             })
         }
-        Body::Error { code, message } => refusal(code, message, asked),
-        request => refusal(
+        Body::Error { code, message } => encode_error_response(code, message, kind),
+        request => encode_error_response(
             ErrorCode::Internal,
             format!("not a response: {request:?}")
                 .chars()
                 .take(200)
                 .collect(),
-            asked,
+            kind,
         ),
     }
 }
 
 /// Encodes an error response. JRaft expects the error inside the response type that matches the
 /// request.
-pub fn refusal(code: ErrorCode, message: String, asked: RequestKind) -> Message {
+pub fn encode_error_response(code: ErrorCode, message: String, kind: RequestKind) -> Message {
     let error_response = Some(ErrorResponse {
         error_code: code.number(),
         error_message: Some(message),
     });
-    match asked {
+    match kind {
         RequestKind::Vote => Message::RequestVoteResponse(jraft::RequestVoteResponse {
             error_response,
             ..Default::default()
@@ -394,22 +403,22 @@ pub fn refusal(code: ErrorCode, message: String, asked: RequestKind) -> Message 
 /// # Errors
 ///
 /// Fails if the message is malformed or is not a Raft response.
-pub fn read_answer(message: Message) -> Result<Body, WireError> {
+pub fn decode_response(message: Message) -> Result<Body, WireError> {
     let (error, body) = match message {
         Message::RequestVoteResponse(vote) => (
             vote.error_response,
             Body::VoteResponse {
-                term: number("term", vote.term)?,
+                term: non_negative("term", vote.term)?,
                 granted: vote.granted,
             },
         ),
         Message::AppendEntriesResponse(append) => {
             let last_index = append
                 .last_log_index
-                .map(|index| number("last_log_index", index))
+                .map(|index| non_negative("last_log_index", index))
                 .transpose()?;
             let body = AppendResponse {
-                term: number("term", append.term)?,
+                term: non_negative("term", append.term)?,
                 success: append.success,
                 last_index,
                 quiesced: append.quiesced.unwrap_or_default(),
@@ -418,21 +427,21 @@ pub fn read_answer(message: Message) -> Result<Body, WireError> {
         }
         Message::InstallSnapshotResponse(install) => {
             let body = Body::InstallResponse {
-                term: number("term", install.term)?,
+                term: non_negative("term", install.term)?,
                 success: install.success,
             };
             (install.error_response, body)
         }
-        Message::TimeoutNowResponse(now) => {
+        Message::TimeoutNowResponse(timeout_now) => {
             let body = Body::TimeoutNowResponse {
-                term: number("term", now.term)?,
-                success: now.success,
+                term: non_negative("term", timeout_now.term)?,
+                success: timeout_now.success,
             };
-            (now.error_response, body)
+            (timeout_now.error_response, body)
         }
         Message::ReadIndexResponse(read) => {
             let body = Body::ReadIndexResponse {
-                index: number("index", read.index)?,
+                index: non_negative("index", read.index)?,
                 success: read.success,
             };
             (read.error_response, body)
@@ -464,7 +473,7 @@ fn entry_data(entry: &Entry) -> Bytes {
     }
 }
 
-fn entries_out(entries: &[Entry]) -> (Vec<EntryMeta>, Bytes) {
+fn encode_entries(entries: &[Entry]) -> (Vec<EntryMeta>, Bytes) {
     let metas: Vec<EntryMeta> = entries.iter().map(entry_meta).collect();
     if let [entry] = entries {
         return (metas, entry_data(entry));
@@ -483,7 +492,7 @@ fn entries_out(entries: &[Entry]) -> (Vec<EntryMeta>, Bytes) {
 /// Returns the JRaft metadata of an entry.
 pub fn entry_meta(entry: &Entry) -> EntryMeta {
     let meta = EntryMeta {
-        term: signed(entry.id.term),
+        term: to_signed(entry.id.term),
         data_len: Some(0),
         ..EntryMeta::default()
     };
@@ -495,40 +504,50 @@ pub fn entry_meta(entry: &Entry) -> EntryMeta {
         // Earlier releases read this as an ordinary no-op.
         Payload::ClusterId(id) => EntryMeta {
             kind: EntryType::NoOp.into(),
-            data_len: Some(signed(id.to_bytes().len() as u64)),
+            data_len: Some(to_signed(id.to_bytes().len() as u64)),
             ..meta
         },
         Payload::Data(data) => EntryMeta {
             kind: EntryType::Data.into(),
-            data_len: Some(signed(data.len() as u64)),
+            data_len: Some(to_signed(data.len() as u64)),
             ..meta
         },
         Payload::Configuration(configuration) => EntryMeta {
             kind: EntryType::Configuration.into(),
             data_len: None,
-            peers: names(&configuration.peers),
-            old_peers: names(&configuration.old_peers),
-            learners: names(&configuration.learners),
-            old_learners: names(&configuration.old_learners),
+            peers: format_peers(&configuration.peers),
+            old_peers: format_peers(&configuration.old_peers),
+            learners: format_peers(&configuration.learners),
+            old_learners: format_peers(&configuration.old_learners),
             ..meta
         },
     }
 }
 
-fn entries_in(prev: u64, metas: Vec<EntryMeta>, mut data: Bytes) -> Result<Vec<Entry>, WireError> {
+fn decode_entries(
+    prev: u64,
+    metas: Vec<EntryMeta>,
+    mut data: Bytes,
+) -> Result<Vec<Entry>, WireError> {
     let mut entries = Vec::with_capacity(metas.len());
     for (index, meta) in (prev.saturating_add(1)..).zip(metas) {
-        let wrong = |what| WireError::Entry { index, what };
+        let invalid_entry = |reason| WireError::Entry {
+            index,
+            what: reason,
+        };
         let length = usize::try_from(meta.data_len.unwrap_or(0))
-            .map_err(|_| wrong("negative data length"))?;
+            .map_err(|_| invalid_entry("negative data length"))?;
         if length > data.len() {
-            return Err(wrong("the data length exceeds the request's data"));
+            return Err(invalid_entry("the data length exceeds the request's data"));
         }
-        let own = data.split_to(length);
+        let entry_bytes = data.split_to(length);
         // Always verify a checksum that is present. JRaft does so only if configured:
         // sofa-jraft:jraft-core/.../core/NodeImpl.java, handleAppendEntriesRequest.
         if let Some(wanted) = meta.checksum {
-            let (term, found) = (meta.term, jraft::entry_checksum(signed(index), &meta, &own));
+            let (term, found) = (
+                meta.term,
+                jraft::entry_checksum(to_signed(index), &meta, &entry_bytes),
+            );
             if wanted != found {
                 return Err(WireError::Checksum {
                     index,
@@ -538,13 +557,13 @@ fn entries_in(prev: u64, metas: Vec<EntryMeta>, mut data: Bytes) -> Result<Vec<E
                 });
             }
         }
-        let payload = payload(&meta, own).map_err(|error| match error {
+        let payload = decode_payload(&meta, entry_bytes).map_err(|error| match error {
             PayloadError::Wire(error) => error,
-            PayloadError::What(what) => wrong(what),
+            PayloadError::What(reason) => invalid_entry(reason),
         })?;
         entries.push(Entry {
             id: LogId {
-                term: number("the term of an entry", meta.term)?,
+                term: non_negative("the term of an entry", meta.term)?,
                 index,
             },
             payload,
@@ -565,10 +584,10 @@ enum PayloadError {
     What(&'static str),
 }
 
-fn payload(meta: &EntryMeta, data: Bytes) -> Result<Payload, PayloadError> {
+fn decode_payload(meta: &EntryMeta, data: Bytes) -> Result<Payload, PayloadError> {
     match EntryType::try_from(meta.kind) {
         Ok(EntryType::Configuration) => {
-            let configuration = configuration_in(
+            let configuration = decode_configuration(
                 &meta.peers,
                 &meta.learners,
                 &meta.old_peers,
@@ -592,29 +611,29 @@ fn payload(meta: &EntryMeta, data: Bytes) -> Result<Payload, PayloadError> {
     }
 }
 
-fn configuration_in(
+fn decode_configuration(
     voters: &[String],
     learners: &[String],
     old_voters: &[String],
     old_learners: &[String],
 ) -> Result<Configuration, WireError> {
     Ok(Configuration {
-        peers: peers(voters)?,
-        learners: peers(learners)?,
-        old_peers: peers(old_voters)?,
-        old_learners: peers(old_learners)?,
+        peers: parse_peers(voters)?,
+        learners: parse_peers(learners)?,
+        old_peers: parse_peers(old_voters)?,
+        old_learners: parse_peers(old_learners)?,
     })
 }
 
 /// Converts snapshot metadata to JRaft's format.
-pub fn snapshot_meta_out(meta: &SnapshotMeta) -> jraft::SnapshotMeta {
+pub fn snapshot_meta_to_jraft(meta: &SnapshotMeta) -> jraft::SnapshotMeta {
     jraft::SnapshotMeta {
-        last_included_index: signed(meta.last.index),
-        last_included_term: signed(meta.last.term),
-        peers: names(&meta.configuration.peers),
-        old_peers: names(&meta.configuration.old_peers),
-        learners: names(&meta.configuration.learners),
-        old_learners: names(&meta.configuration.old_learners),
+        last_included_index: to_signed(meta.last.index),
+        last_included_term: to_signed(meta.last.term),
+        peers: format_peers(&meta.configuration.peers),
+        old_peers: format_peers(&meta.configuration.old_peers),
+        learners: format_peers(&meta.configuration.learners),
+        old_learners: format_peers(&meta.configuration.old_learners),
     }
 }
 
@@ -623,10 +642,10 @@ pub fn snapshot_meta_out(meta: &SnapshotMeta) -> jraft::SnapshotMeta {
 /// # Errors
 ///
 /// Fails if a peer ID is invalid or a number is negative.
-pub fn snapshot_meta_in(meta: &jraft::SnapshotMeta) -> Result<SnapshotMeta, WireError> {
-    let index = number("last_included_index", meta.last_included_index)?;
-    let term = number("last_included_term", meta.last_included_term)?;
-    let configuration = configuration_in(
+pub fn snapshot_meta_from_jraft(meta: &jraft::SnapshotMeta) -> Result<SnapshotMeta, WireError> {
+    let index = non_negative("last_included_index", meta.last_included_index)?;
+    let term = non_negative("last_included_term", meta.last_included_term)?;
+    let configuration = decode_configuration(
         &meta.peers,
         &meta.learners,
         &meta.old_peers,
@@ -658,21 +677,21 @@ pub fn entry_to_disk(entry: &Entry) -> (u8, Bytes) {
 /// Fails if the kind is unknown or the data is invalid.
 pub fn entry_from_disk(id: LogId, kind: u8, data: Bytes) -> Result<Entry, WireError> {
     use prost::Message as _;
-    let wrong = |what| WireError::Entry {
+    let invalid_entry = |reason| WireError::Entry {
         index: id.index,
-        what,
+        what: reason,
     };
     let meta = if kind == EntryType::Configuration as u8 {
-        EntryMeta::decode(data.clone()).map_err(|_| wrong("corrupt configuration"))?
+        EntryMeta::decode(data.clone()).map_err(|_| invalid_entry("corrupt configuration"))?
     } else {
         EntryMeta {
             kind: kind.into(),
             ..EntryMeta::default()
         }
     };
-    let payload = payload(&meta, data).map_err(|error| match error {
+    let payload = decode_payload(&meta, data).map_err(|error| match error {
         PayloadError::Wire(error) => error,
-        PayloadError::What(what) => wrong(what),
+        PayloadError::What(reason) => invalid_entry(reason),
     })?;
     Ok(Entry { id, payload })
 }

@@ -15,7 +15,7 @@ const OPTIONS: Options = Options {
 
 /// Writes that a group has submitted, and which of them were reported as durable.
 #[derive(Clone, Default)]
-struct Expected {
+struct GroupModel {
     sequence: u64,
     term: u64,
     last: u64,
@@ -23,15 +23,15 @@ struct Expected {
     /// Term and last index of each write, by sequence.
     writes: BTreeMap<u64, (u64, u64)>,
     durable: u64,
-    hard_state: u64,
+    durable_hard_state: u64,
 }
 
-impl Expected {
-    fn stable(&self) -> u64 {
+impl GroupModel {
+    fn durable_last_index(&self) -> u64 {
         self.writes.get(&self.durable).map_or(0, |(_, last)| *last)
     }
 
-    fn write(&mut self, random: &mut Random) -> Write {
+    fn next_write(&mut self, random: &mut Random) -> Write {
         self.sequence += 1;
         let hard_state = random.chance(1, 3).then(|| {
             self.term += 1;
@@ -41,20 +41,21 @@ impl Expected {
             }
         });
         let first = self.last + 1;
-        let many = if random.chance(1, 20) { 60 } else { 4 };
-        self.last += random.below(many);
+        let entries_max = if random.chance(1, 20) { 60 } else { 4 };
+        self.last += random.below(entries_max);
         let append = (first..=self.last).map(|index| Entry {
             id: LogId { term: 1, index },
             payload: Payload::Data(vec![index as u8; random.below(6000) as usize].into()),
         });
         let append = append.collect();
-        let compact = (random.chance(1, 40) && self.stable() > self.compacted).then(|| {
-            self.compacted = self.stable();
-            LogId {
-                term: 1,
-                index: self.compacted,
-            }
-        });
+        let compact =
+            (random.chance(1, 40) && self.durable_last_index() > self.compacted).then(|| {
+                self.compacted = self.durable_last_index();
+                LogId {
+                    term: 1,
+                    index: self.compacted,
+                }
+            });
         self.writes.insert(self.sequence, (self.term, self.last));
         Write {
             sequence: self.sequence,
@@ -68,62 +69,67 @@ impl Expected {
 
 /// Checks that writes reported as durable survive a crash, that no term is lost, and that all
 /// writes complete once there is space.
-fn run(seed: u64) -> (u64, u64) {
+fn run_simulation(seed: u64) -> (u64, u64) {
     let mut random = Random::new(seed);
     let mut disk = SimDisk::new(seed);
     let (mut wal, _) = Wal::open(disk.clone(), OPTIONS).unwrap();
     let mut queue = WriteQueue::new(16 << 10);
-    let mut groups = vec![Expected::default(); 3];
-    let (mut full, mut ahead) = (0, 0);
+    let mut groups = vec![GroupModel::default(); 3];
+    let (mut full_steps, mut early_hard_states) = (0, 0);
     for step in 0..600 {
         match random.below(60) {
             0 => disk.set_capacity(Some(disk.used_bytes() + random.below(300_000))),
             1 => disk.set_capacity(None),
             _ => {
-                let nth = random.below(3) as usize;
-                queue.push(GroupId(nth as u64), groups[nth].write(&mut random));
+                let index = random.below(3) as usize;
+                queue.push(GroupId(index as u64), groups[index].next_write(&mut random));
             }
         }
         let flushed = queue.flush(&mut wal).unwrap();
         // Crash before the sync, so only part of the flushed data may survive.
         if random.chance(1, 60) {
             disk = disk.crash();
-            let (opened, recovery) = Wal::open(disk.clone(), OPTIONS).unwrap();
-            for (nth, group) in groups.iter_mut().enumerate() {
-                let found = recovery.groups.get(&GroupId(nth as u64));
-                let term = found
-                    .and_then(|it| it.hard_state.as_ref())
-                    .map_or(0, |it| it.term);
-                let last = found.map_or(0, |it| it.last.index);
-                let known = group.writes.get(&group.hard_state.max(group.durable));
-                let (promised, _) = known.copied().unwrap_or_default();
+            let (reopened, recovery) = Wal::open(disk.clone(), OPTIONS).unwrap();
+            for (index, group) in groups.iter_mut().enumerate() {
+                let recovered = recovery.groups.get(&GroupId(index as u64));
+                let term = recovered
+                    .and_then(|state| state.hard_state.as_ref())
+                    .map_or(0, |state| state.term);
+                let last = recovered.map_or(0, |state| state.last.index);
+                let last_durable = group
+                    .writes
+                    .get(&group.durable_hard_state.max(group.durable));
+                let (durable_term, _) = last_durable.copied().unwrap_or_default();
                 assert!(
-                    term >= promised,
-                    "seed {seed}, step {step}: term {term} < {promised}"
+                    term >= durable_term,
+                    "seed {seed}, step {step}: term {term} < {durable_term}"
                 );
-                assert!(last >= group.stable(), "seed {seed}, step {step}: {last}");
+                assert!(
+                    last >= group.durable_last_index(),
+                    "seed {seed}, step {step}: {last}"
+                );
                 // The restarted group continues from the recovered state.
-                *group = Expected {
+                *group = GroupModel {
                     term,
                     last,
-                    compacted: found.map_or(0, |it| it.compacted.index),
+                    compacted: recovered.map_or(0, |state| state.compacted.index),
                     writes: [(0, (term, last))].into(),
-                    ..Expected::default()
+                    ..GroupModel::default()
                 };
             }
-            wal = opened;
+            wal = reopened;
             queue = WriteQueue::new(16 << 10);
             continue;
         }
         wal.sync().unwrap();
         wal.maintain(128 << 10).unwrap();
-        full += u64::from(queue.is_full());
+        full_steps += u64::from(queue.is_disk_full());
         for (id, sequence) in flushed.groups {
             groups[id.0 as usize].durable = sequence;
         }
         for (id, sequence) in flushed.hard_states {
-            groups[id.0 as usize].hard_state = sequence;
-            ahead += 1;
+            groups[id.0 as usize].durable_hard_state = sequence;
+            early_hard_states += 1;
         }
     }
     disk.set_capacity(None);
@@ -139,19 +145,20 @@ fn run(seed: u64) -> (u64, u64) {
         groups.iter().all(|group| group.durable == group.sequence),
         "seed {seed}"
     );
-    (full, ahead)
+    (full_steps, early_hard_states)
 }
 
 #[test]
-fn nothing_promised_is_lost_on_full_disks() {
-    let (mut full, mut ahead) = (0, 0);
+fn durable_writes_survive_full_disks_and_crashes() {
+    let (mut full_steps, mut early_hard_states) = (0, 0);
     for seed in 0..diwan_sim::sample_size(60) {
-        let seen = run(seed);
-        full += seen.0;
-        ahead += seen.1;
+        let counts = run_simulation(seed);
+        full_steps += counts.0;
+        early_hard_states += counts.1;
     }
     assert!(
-        full > diwan_sim::sample_size(1000) && ahead > diwan_sim::sample_size(1000),
-        "{full} {ahead}"
+        full_steps > diwan_sim::sample_size(1000)
+            && early_hard_states > diwan_sim::sample_size(1000),
+        "{full_steps} {early_hard_states}"
     );
 }

@@ -17,7 +17,7 @@ use crate::node::Node;
 use crate::peers::{self, node_of};
 
 /// Message class that requests the names of the members that a node knows, one per line.
-pub(crate) const MEMBERS: &str = "diwan.Members";
+pub(crate) const MEMBERS_CLASS: &str = "diwan.Members";
 /// Message class that requests a node's name. Any host may send it.
 pub const NAME_CLASS: &str = "diwan.Name";
 
@@ -74,7 +74,7 @@ impl Node {
     /// Returns the nodes that are members of this thread's groups, or are being added to one.
     pub(crate) fn group_members(&self) -> BTreeSet<PeerId> {
         let mut nodes = BTreeSet::new();
-        self.each_group(|hosted| {
+        self.for_each_group(|hosted| {
             let status = hosted.group.raft().status();
             nodes.extend(status.configuration.members().iter().map(node_of));
             nodes.extend(status.peers.iter().map(|follower| node_of(&follower.peer)));
@@ -86,13 +86,13 @@ impl Node {
     pub(crate) fn member_nodes(&self) -> BTreeSet<PeerId> {
         let mut nodes = self.group_members();
         nodes.extend(self.shared.companion_members().iter().cloned());
-        let guests = self.guests.borrow();
-        let names = guests.values().flat_map(|guest| guest.members());
+        let external_logs = self.external_logs.borrow();
+        let names = external_logs.values().flat_map(|log| log.members());
         nodes.extend(names.filter_map(|name| Some(node_of(&name.parse().ok()?))));
         nodes
     }
 
-    pub(crate) fn trust(&self, ip: IpAddr) -> Trust {
+    pub(crate) fn trust_of_address(&self, ip: IpAddr) -> Trust {
         let Some(filter) = &self.admission.filter else {
             return Trust::Operator;
         };
@@ -105,13 +105,15 @@ impl Node {
         }
         let members = self.member_nodes();
         let (resolved, reported) = (filter.resolved.borrow(), filter.reported.borrow());
-        let is_at = |node: &PeerId| match peers::literal(node) {
+        let has_address = |node: &PeerId| match peers::literal_address(node) {
             Some(address) => address.ip().to_canonical() == ip,
-            None => resolved.get(node).is_some_and(|all| all.contains(&ip)),
+            None => resolved
+                .get(node)
+                .is_some_and(|addresses| addresses.contains(&ip)),
         };
         let is_joining =
             || filter.first_leader.get() == Some(ip) && !members.contains(&node_of(&self.id));
-        if members.iter().chain(reported.keys()).any(is_at) {
+        if members.iter().chain(reported.keys()).any(has_address) {
             filter.allowed.borrow_mut().insert(ip);
             Trust::Member
         } else if members.is_empty() || is_joining() {
@@ -123,35 +125,35 @@ impl Node {
 }
 
 /// Keeps the filter's addresses current until the node stops.
-pub(crate) async fn run(weak: Weak<Node>, filter: Rc<AddressFilter>) {
-    let mut refreshed: Option<Instant> = None;
-    while let Some(node) = weak.upgrade() {
+pub(crate) async fn refresh_address_filter(weak_node: Weak<Node>, filter: Rc<AddressFilter>) {
+    let mut refreshed_at: Option<Instant> = None;
+    while let Some(node) = weak_node.upgrade() {
         let has_rejected = filter.has_rejected.take();
         let mut tasks = JoinSet::new();
-        if has_rejected || refreshed.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
-            refreshed = Some(Instant::now());
+        if has_rejected || refreshed_at.is_none_or(|time| time.elapsed() >= REFRESH_INTERVAL) {
+            refreshed_at = Some(Instant::now());
             let mut nodes = node.member_nodes();
             if nodes.contains(&node_of(&node.id)) {
                 filter.first_leader.take();
             }
             let mut reported = filter.reported.borrow_mut();
-            reported.retain(|_, at| at.elapsed() < REPORT_LIFETIME);
+            reported.retain(|_, time| time.elapsed() < REPORT_LIFETIME);
             nodes.extend(reported.keys().cloned());
             let mut resolved = filter.resolved.borrow_mut();
             resolved.retain(|name, _| nodes.contains(name));
             filter.allowed.borrow_mut().clear();
             for member in nodes {
                 if has_rejected && member != node_of(&node.id) {
-                    let response = node.call(&member, MEMBERS, &[], REQUEST_TIMEOUT);
+                    let response = node.call(&member, MEMBERS_CLASS, &[], REQUEST_TIMEOUT);
                     let filter = filter.clone();
                     tasks.spawn_local(async move {
                         if let Ok(names) = response.await {
-                            add_reported(&filter, &String::from_utf8_lossy(&names));
+                            add_reported_members(&filter, &String::from_utf8_lossy(&names));
                         }
                     });
                 }
-                if peers::literal(&member).is_none() {
-                    tasks.spawn_local(resolve(filter.clone(), member));
+                if peers::literal_address(&member).is_none() {
+                    tasks.spawn_local(resolve_member_addresses(filter.clone(), member));
                 }
             }
         }
@@ -161,15 +163,15 @@ pub(crate) async fn run(weak: Weak<Node>, filter: Rc<AddressFilter>) {
     }
 }
 
-fn add_reported(filter: &AddressFilter, names: &str) {
+fn add_reported_members(filter: &AddressFilter, names: &str) {
     let members = names.lines().filter_map(|name| name.parse().ok());
     let mut reported = filter.reported.borrow_mut();
     reported.extend(members.map(|member| (member, Instant::now())));
 }
 
 /// Resolves a member's host name. If that fails, the member keeps its previous addresses.
-async fn resolve(filter: Rc<AddressFilter>, member: PeerId) {
-    if let Ok(addresses) = peers::look_up(&member).await {
+async fn resolve_member_addresses(filter: Rc<AddressFilter>, member: PeerId) {
+    if let Ok(addresses) = peers::resolve_in_background(&member).await {
         let ips = addresses.iter().map(|address| address.ip().to_canonical());
         filter.resolved.borrow_mut().insert(member, ips.collect());
     }

@@ -15,10 +15,10 @@ use diwan_raft::ErrorCode;
 use diwan_replica::hello::ClusterToken;
 
 use crate::address_filter::AddressFilter;
-use crate::node::{Node, count};
+use crate::node::{Node, increment};
 
 /// JRaft's `EACCES`, returned on connections that have not proved the token.
-pub(crate) const UNPROVED: ErrorCode = ErrorCode::Other(1016);
+pub(crate) const UNAUTHENTICATED_CODE: ErrorCode = ErrorCode::Other(1016);
 pub(crate) const UNPROVED_TEXT: &str =
     "this connection has not authenticated with the cluster token";
 
@@ -83,12 +83,12 @@ pub(crate) struct Admission {
     /// Allowed JRaft addresses of each group by group index, followed by those of the companion.
     jraft: Vec<Vec<JraftAddress>>,
     /// Number of requests rejected on unauthenticated connections.
-    pub(crate) untokened: Cell<u64>,
+    pub(crate) unauthenticated_rejected: Cell<u64>,
     /// Number of inbound handshakes that this node rejected.
-    pub(crate) hellos_refused: Cell<u64>,
+    pub(crate) handshakes_rejected: Cell<u64>,
     /// Number of outbound handshakes that failed.
-    pub(crate) hellos_failed: Cell<u64>,
-    log: LogLimit,
+    pub(crate) handshakes_failed: Cell<u64>,
+    log_limit: LogRateLimiter,
 }
 
 impl Admission {
@@ -98,10 +98,10 @@ impl Admission {
             filter: None,
             address_rejected: Cell::default(),
             jraft,
-            untokened: Cell::default(),
-            hellos_refused: Cell::default(),
-            hellos_failed: Cell::default(),
-            log: LogLimit::default(),
+            unauthenticated_rejected: Cell::default(),
+            handshakes_rejected: Cell::default(),
+            handshakes_failed: Cell::default(),
+            log_limit: LogRateLimiter::default(),
         }
     }
 
@@ -113,48 +113,53 @@ impl Admission {
 
     /// Records a request that the filter rejected. Only the first of a connection is logged.
     pub(crate) fn reject_address(&self, from: SocketAddr, reason: &str, is_first: bool) {
-        count(&self.address_rejected);
+        increment(&self.address_rejected);
         if let Some(filter) = &self.filter {
             filter.record_rejection();
         }
-        if is_first && let Some(unlogged) = self.log.line() {
+        if is_first && let Some(unlogged) = self.log_limit.allow_line() {
             tracing::warn!(%from, unlogged, "rejected a request on the node port: {reason}");
         }
     }
 
-    /// Returns whether `caller` may send requests for the group at index `place`, or for any group
-    /// if `place` is `None`.
-    pub(crate) fn admits(&self, caller: Caller, place: Option<usize>) -> bool {
+    /// Returns whether `caller` may send requests for the group at index `group_index`, or for any group
+    /// if `group_index` is `None`.
+    pub(crate) fn admits(&self, caller: Caller, group_index: Option<usize>) -> bool {
         let Caller::Untokened(ip) = caller else {
             return true;
         };
-        let listed = |list: &Vec<JraftAddress>| list.iter().any(|known| known.may_connect(ip));
-        match place {
-            Some(place) => self.jraft.get(place).is_some_and(listed),
-            None => self.jraft.iter().any(listed),
+        let is_listed =
+            |list: &Vec<JraftAddress>| list.iter().any(|address| address.may_connect(ip));
+        match group_index {
+            Some(group_index) => self.jraft.get(group_index).is_some_and(is_listed),
+            None => self.jraft.iter().any(is_listed),
         }
     }
 
-    /// Records a request rejected for lack of a token. Only the `first` one of a connection is
+    /// Records a request rejected for lack of a token. Only the `is_first` one of a connection is
     /// logged.
-    pub(crate) fn untokened(&self, from: SocketAddr, first: bool) {
-        count(&self.untokened);
-        if first && let Some(unlogged) = self.log.line() {
+    pub(crate) fn record_unauthenticated_request(&self, from: SocketAddr, is_first: bool) {
+        increment(&self.unauthenticated_rejected);
+        if is_first && let Some(unlogged) = self.log_limit.allow_line() {
             tracing::warn!(%from, unlogged, "rejected a request on the node port: {UNPROVED_TEXT}");
         }
     }
 
     /// Records a rejected inbound handshake.
-    pub(crate) fn hello_refused(&self, from: SocketAddr, why: &dyn std::fmt::Display) {
-        count(&self.hellos_refused);
-        if let Some(unlogged) = self.log.line() {
-            tracing::warn!(%from, unlogged, "rejected the handshake of another node: {why}");
+    pub(crate) fn record_rejected_handshake(
+        &self,
+        from: SocketAddr,
+        reason: &dyn std::fmt::Display,
+    ) {
+        increment(&self.handshakes_rejected);
+        if let Some(unlogged) = self.log_limit.allow_line() {
+            tracing::warn!(%from, unlogged, "rejected the handshake of another node: {reason}");
         }
     }
 }
 
 /// Returns the name of the group in a Raft or CLI request.
-pub(crate) fn group_of(message: &Message) -> Option<&str> {
+pub(crate) fn request_group_name(message: &Message) -> Option<&str> {
     Some(match message {
         Message::RequestVoteRequest(request) => &request.group_id,
         Message::AppendEntriesRequest(request) => &request.group_id,
@@ -177,34 +182,37 @@ pub(crate) fn group_of(message: &Message) -> Option<&str> {
 }
 
 /// Returns the index of the group that a request refers to, if this thread hosts it.
-pub(crate) fn place_of(node: &Node, message: &Message) -> Option<usize> {
+pub(crate) fn request_group_index(node: &Node, message: &Message) -> Option<usize> {
     if let Message::GetFileRequest(request) = message {
-        let readers = node.readers.borrow();
-        return readers.get(&request.reader_id).map(|pulled| pulled.group);
+        let readers = node.snapshot_readers.borrow();
+        return readers.get(&request.reader_id).map(|reader| reader.group);
     }
-    let group = group_of(message)?;
+    let group = request_group_name(message)?;
     // Operators use the group name without the cluster suffix.
-    node.place_for_members(group)
-        .or_else(|| node.place_of(group))
+    node.group_index_of_wire_name(group)
+        .or_else(|| node.group_index_of(group))
 }
 
 /// Rate limiter that keeps unauthenticated peers from flooding the log.
 #[derive(Default)]
-struct LogLimit {
-    last: Cell<Option<Instant>>,
+struct LogRateLimiter {
+    last_logged_at: Cell<Option<Instant>>,
     unlogged: Cell<u64>,
 }
 
-impl LogLimit {
+impl LogRateLimiter {
     /// Returns the number of suppressed lines if a line may be logged now, otherwise `None`.
-    fn line(&self) -> Option<u64> {
+    fn allow_line(&self) -> Option<u64> {
         let now = Instant::now();
-        let since = self.last.get().map(|last| now.duration_since(last));
-        if since.is_some_and(|since| since < Duration::from_secs(1)) {
-            count(&self.unlogged);
+        let elapsed = self
+            .last_logged_at
+            .get()
+            .map(|last| now.duration_since(last));
+        if elapsed.is_some_and(|elapsed| elapsed < Duration::from_secs(1)) {
+            increment(&self.unlogged);
             return None;
         }
-        self.last.set(Some(now));
+        self.last_logged_at.set(Some(now));
         Some(self.unlogged.take())
     }
 }
@@ -215,50 +223,50 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_compared_by_what_can_be_known() {
+    fn inbound_matches_by_ip_and_outbound_by_ip_and_port() {
         let address = |text: &str| text.parse::<JraftAddress>().unwrap();
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
-        let at = |text: &str| text.parse::<SocketAddr>().unwrap();
+        let socket = |text: &str| text.parse::<SocketAddr>().unwrap();
         assert!(address("10.0.0.5").may_connect(ip("::ffff:10.0.0.5")));
         assert!(address("10.0.0.5:8081").may_connect(ip("10.0.0.5")));
         assert!(!address("10.0.0.5").may_connect(ip("10.0.0.6")));
-        assert!(address("10.0.0.5").listens_at(at("10.0.0.5:1")));
-        assert!(address("[::1]:8081").listens_at(at("[::1]:8081")));
-        assert!(!address("10.0.0.5:8081").listens_at(at("10.0.0.5:8082")));
-        for wrong in ["", "host", "host:1", "10.0.0.5:", "10.0.0.0/8"] {
-            assert!(wrong.parse::<JraftAddress>().is_err(), "{wrong}");
+        assert!(address("10.0.0.5").listens_at(socket("10.0.0.5:1")));
+        assert!(address("[::1]:8081").listens_at(socket("[::1]:8081")));
+        assert!(!address("10.0.0.5:8081").listens_at(socket("10.0.0.5:8082")));
+        for invalid in ["", "host", "host:1", "10.0.0.5:", "10.0.0.0/8"] {
+            assert!(invalid.parse::<JraftAddress>().is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn a_list_counts_for_its_own_group() {
+    fn jraft_address_list_applies_only_to_its_own_group() {
         let admission = Admission::new(None, vec![vec![], vec!["10.0.0.5".parse().unwrap()]]);
         let listed = Caller::Untokened("10.0.0.5".parse().unwrap());
-        let other = Caller::Untokened("10.0.0.6".parse().unwrap());
-        for (caller, place, admitted) in [
+        let unlisted = Caller::Untokened("10.0.0.6".parse().unwrap());
+        for (caller, group_index, admitted) in [
             (listed, Some(0), false),
             (listed, Some(1), true),
             (listed, None, true),
-            (other, Some(1), false),
-            (other, None, false),
+            (unlisted, Some(1), false),
+            (unlisted, None, false),
             (Caller::Member, Some(0), true),
         ] {
             assert_eq!(
-                admission.admits(caller, place),
+                admission.admits(caller, group_index),
                 admitted,
-                "{caller:?} {place:?}"
+                "{caller:?} {group_index:?}"
             );
         }
     }
 
     #[test]
-    fn one_line_a_second() {
-        let limit = LogLimit::default();
-        assert_eq!(limit.line(), Some(0));
-        assert_eq!((limit.line(), limit.line()), (None, None));
+    fn log_limiter_allows_one_line_per_second() {
+        let limit = LogRateLimiter::default();
+        assert_eq!(limit.allow_line(), Some(0));
+        assert_eq!((limit.allow_line(), limit.allow_line()), (None, None));
         limit
-            .last
+            .last_logged_at
             .set(Instant::now().checked_sub(Duration::from_secs(2)));
-        assert_eq!(limit.line(), Some(2));
+        assert_eq!(limit.allow_line(), Some(2));
     }
 }

@@ -26,40 +26,40 @@ use diwan_directories::create_durably;
 use diwan_raft::PeerId;
 
 use crate::error::FetchError;
-use crate::integrity::Download;
+use crate::integrity::DownloadOutcome;
 use crate::node::Node;
 use crate::snapshot::{self, DataFile};
 
 /// Name of the directory of attachments in a group's directory.
 pub(crate) const DIRECTORY: &str = "attached";
 /// Prefix of the file name that requests a list. The last name of the previous page follows it.
-pub(crate) const LIST: &str = "diwan.attachments/";
+pub(crate) const LIST_PREFIX: &str = "diwan.attachments/";
 /// Prefix of the file name that requests an attachment. Its size, a slash and its name follow it.
-pub(crate) const FILE: &str = "diwan.attachment/";
+pub(crate) const FILE_PREFIX: &str = "diwan.attachment/";
 /// Maximum number of attachments in one page of the list.
 const PAGE_MAX: usize = 10_000;
 /// The error code with which releases without attachments reject a request for the list.
 const NO_SUCH_FILE: i32 = 1014;
 
 /// The size of each attachment, by name.
-type Sizes = BTreeMap<String, u64>;
+type AttachmentSizes = BTreeMap<String, u64>;
 
 /// Returns the path of an attachment in a group's directory.
-pub(crate) fn path_of(group: &Path, name: &str) -> PathBuf {
-    group.join(DIRECTORY).join(name)
+pub(crate) fn attachment_path(group_directory: &Path, name: &str) -> PathBuf {
+    group_directory.join(DIRECTORY).join(name)
 }
 
-pub(crate) fn is_valid(name: &str) -> bool {
+pub(crate) fn is_valid_name(name: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     !name.is_empty() && !name.starts_with('.') && name.bytes().all(is_plain)
 }
 
 /// Lists the attachments in a group's directory.
-pub(crate) fn list(group: &Path) -> io::Result<Sizes> {
-    let mut sizes = Sizes::new();
+pub(crate) fn list_sizes(group_directory: &Path) -> io::Result<AttachmentSizes> {
+    let mut sizes = AttachmentSizes::new();
     // One pass can miss a file that is replaced while the directory is read.
     for _ in 0..2 {
-        let entries = match fs::read_dir(group.join(DIRECTORY)) {
+        let entries = match fs::read_dir(group_directory.join(DIRECTORY)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => break,
             entries => entries?,
         };
@@ -67,7 +67,7 @@ pub(crate) fn list(group: &Path) -> io::Result<Sizes> {
             let entry = entry?;
             let name = entry.file_name().into_string().unwrap_or_default();
             match entry.metadata() {
-                Ok(metadata) if is_valid(&name) => drop(sizes.insert(name, metadata.len())),
+                Ok(metadata) if is_valid_name(&name) => drop(sizes.insert(name, metadata.len())),
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
@@ -77,8 +77,8 @@ pub(crate) fn list(group: &Path) -> io::Result<Sizes> {
 }
 
 /// Lists the local copies of tiered data in a group's directory.
-pub(crate) fn tiered_copies(group: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(group.join(DIRECTORY))
+pub(crate) fn tiered_copies(group_directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(group_directory.join(DIRECTORY))
         .into_iter()
         .flatten()
         .flatten();
@@ -90,8 +90,12 @@ pub(crate) fn tiered_copies(group: &Path) -> Vec<PathBuf> {
 
 /// Encodes the page of the list that follows the name `after`. Each line is `SIZE/NAME`.
 /// A `required` file that this node lacks has the size 0, so that the receiver looks elsewhere.
-pub(crate) fn page(group: &Path, after: &str, required: Vec<String>) -> io::Result<Bytes> {
-    let mut sizes = list(group)?;
+pub(crate) fn encode_list_page(
+    group_directory: &Path,
+    after: &str,
+    required: Vec<String>,
+) -> io::Result<Bytes> {
+    let mut sizes = list_sizes(group_directory)?;
     for name in required {
         sizes.entry(name).or_insert(0);
     }
@@ -101,16 +105,19 @@ pub(crate) fn page(group: &Path, after: &str, required: Vec<String>) -> io::Resu
     Ok(lines.take(PAGE_MAX).collect::<String>().into())
 }
 
-fn parse(line: &str) -> io::Result<(&str, u64)> {
-    let parts = line.split_once('/').filter(|(_, name)| is_valid(name));
+fn parse_size_and_name(line: &str) -> io::Result<(&str, u64)> {
+    let parts = line.split_once('/').filter(|(_, name)| is_valid_name(name));
     let parsed = parts.and_then(|(size, name)| Some((name, size.parse().ok()?)));
     parsed.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid attachment name"))
 }
 
 /// Opens the attachment `SIZE/NAME`. The size tells a file from its replacement.
-pub(crate) fn open(group: &Path, wanted: &str) -> io::Result<File> {
-    let (name, size) = parse(wanted)?;
-    let file = File::open(group.join(DIRECTORY).join(name))?;
+pub(crate) fn open_by_size_and_name(
+    group_directory: &Path,
+    size_and_name: &str,
+) -> io::Result<File> {
+    let (name, size) = parse_size_and_name(size_and_name)?;
+    let file = File::open(group_directory.join(DIRECTORY).join(name))?;
     if file.metadata()?.len() == size {
         Ok(file)
     } else {
@@ -119,12 +126,12 @@ pub(crate) fn open(group: &Path, wanted: &str) -> io::Result<File> {
 }
 
 /// A transfer of attachments from the member that offers a snapshot.
-pub(crate) struct Transfer<'a> {
-    pub(crate) place: usize,
+pub(crate) struct AttachmentTransfer<'a> {
+    pub(crate) group_index: usize,
     pub(crate) from: &'a PeerId,
     pub(crate) reader: i64,
     /// The directory of the group on this node.
-    pub(crate) group: PathBuf,
+    pub(crate) directory: PathBuf,
     /// The directory of the unfinished snapshot, which is deleted after a failure.
     pub(crate) temporary: PathBuf,
 }
@@ -132,44 +139,47 @@ pub(crate) struct Transfer<'a> {
 impl Node {
     /// Downloads the attachments that this node lacks, and adds their size to `bytes`. Complete
     /// files are kept after a failure, so the next attempt resumes.
-    pub(crate) async fn pull_attachments(
+    pub(crate) async fn download_missing_attachments(
         self: &Rc<Self>,
-        transfer: Transfer<'_>,
+        transfer: AttachmentTransfer<'_>,
         bytes: &mut u64,
     ) -> Result<(), FetchError> {
-        let group = transfer.group.clone();
-        let mut own = self.files(move || list(&group)).await??;
-        own.retain(|name, _| {
+        let directory = transfer.directory.clone();
+        let mut local = self.run_file_io(move || list_sizes(&directory)).await??;
+        local.retain(|name, _| {
             self.shared
                 .damage
-                .get(&path_of(&transfer.group, name))
+                .get(&attachment_path(&transfer.directory, name))
                 .is_none()
         });
-        let mut offered = self.pull_list(&transfer).await?;
-        let mut wanted: Vec<String> = offered.keys().cloned().collect();
-        wanted.retain(|name| !own.contains_key(name));
-        while let Some(name) = wanted.pop() {
+        let mut offered = self.download_attachment_list(&transfer).await?;
+        let mut missing: Vec<String> = offered.keys().cloned().collect();
+        missing.retain(|name| !local.contains_key(name));
+        while let Some(name) = missing.pop() {
             let Some(&size) = offered.get(&name) else {
                 continue;
             };
-            match self.pull_attachment(&transfer, &name, size, *bytes).await {
+            match self
+                .download_attachment_file(&transfer, &name, size, *bytes)
+                .await
+            {
                 Ok(()) => *bytes += size,
                 // The sender may have deleted or replaced the file since it was listed.
                 Err(error @ (FetchError::Refused { .. } | FetchError::Checksum { .. })) => {
-                    offered = self.pull_list(&transfer).await?;
+                    offered = self.download_attachment_list(&transfer).await?;
                     if offered.get(&name) != Some(&size) {
-                        wanted.push(name);
+                        missing.push(name);
                         continue;
                     }
 
-                    match self.download_elsewhere(&transfer, &name).await? {
-                        Download::Complete => *bytes += size,
+                    match self.download_from_other_members(&transfer, &name).await? {
+                        DownloadOutcome::Complete => *bytes += size,
                         // Waiting would not bring the file back, and would leave all other data
                         // with fewer copies. This node reports the file once it has caught up.
-                        Download::NoCopy => {
+                        DownloadOutcome::NoCopy => {
                             tracing::error!(name, "no member has a good copy of this file")
                         }
-                        Download::Failed => return Err(error),
+                        DownloadOutcome::Failed => return Err(error),
                     }
                 }
                 Err(error) => return Err(error),
@@ -178,60 +188,71 @@ impl Node {
         Ok(())
     }
 
-    async fn pull_list(self: &Rc<Self>, transfer: &Transfer<'_>) -> Result<Sizes, FetchError> {
-        let mut sizes = Sizes::new();
+    async fn download_attachment_list(
+        self: &Rc<Self>,
+        transfer: &AttachmentTransfer<'_>,
+    ) -> Result<AttachmentSizes, FetchError> {
+        let mut sizes = AttachmentSizes::new();
         loop {
-            let known = sizes.len();
-            let request = format!("{LIST}{}", sizes.keys().next_back().map_or("", |it| it));
-            let page = self.piece(transfer.from, transfer.reader, &request, 0, 1);
+            let count_before = sizes.len();
+            let request = format!(
+                "{LIST_PREFIX}{}",
+                sizes.keys().next_back().map_or("", |name| name)
+            );
+            let page = self.request_chunk(transfer.from, transfer.reader, &request, 0, 1);
             let page = match page.await {
                 Err(FetchError::Refused { code, .. }) if code == NO_SUCH_FILE => Bytes::new(),
                 page => page?.0,
             };
             for line in String::from_utf8_lossy(&page).lines() {
-                let (name, size) = parse(line)?;
+                let (name, size) = parse_size_and_name(line)?;
                 sizes.insert(name.to_owned(), size);
             }
-            if sizes.len() - known < PAGE_MAX {
+            if sizes.len() - count_before < PAGE_MAX {
                 return Ok(sizes);
             }
         }
     }
 
-    pub(crate) async fn pull_attachment(
+    pub(crate) async fn download_attachment_file(
         self: &Rc<Self>,
-        transfer: &Transfer<'_>,
+        transfer: &AttachmentTransfer<'_>,
         name: &str,
         size: u64,
-        before: u64,
+        bytes_before: u64,
     ) -> Result<(), FetchError> {
-        let part = transfer.temporary.join("attachment");
-        let path = part.clone();
-        let file = self.files(move || DataFile::at(&path)).await??;
-        let (request, from) = (format!("{FILE}{size}/{name}"), transfer.from);
-        let pulled = self.pull_data(
-            transfer.place,
+        let partial_path = transfer.temporary.join("attachment");
+        let path = partial_path.clone();
+        let file = self
+            .run_file_io(move || DataFile::create_at(&path))
+            .await??;
+        let (request, from) = (format!("{FILE_PREFIX}{size}/{name}"), transfer.from);
+        let download = self.download_file(
+            transfer.group_index,
             from,
             transfer.reader,
             &request,
             file,
-            before,
+            bytes_before,
         );
-        let (sum, _) = pulled.await?;
+        let (checksum, _) = download.await?;
         // Any bytes that are followed by their own checksum have this checksum.
         let intact = crc32c::crc32c(&0u32.to_le_bytes());
-        if sum != intact {
+        if checksum != intact {
             tracing::error!(%from, name, "the member's copy of this file is corrupt");
-            let (wanted, found) = (snapshot::text_of(intact), snapshot::text_of(sum));
+            let (wanted, found) = (
+                snapshot::format_checksum(intact),
+                snapshot::format_checksum(checksum),
+            );
             return Err(FetchError::Checksum { wanted, found });
         }
-        let (directory, name) = (transfer.group.join(DIRECTORY), name.to_owned());
-        let keep = move || {
+        let (directory, name) = (transfer.directory.join(DIRECTORY), name.to_owned());
+        let move_into_place = move || {
             create_durably(&directory)?;
-            fs::rename(part, directory.join(name))?;
+            fs::rename(partial_path, directory.join(name))?;
             File::open(directory)?.sync_all()
         };
-        Ok(self.files(keep).await??)
+        Ok(self.run_file_io(move_into_place).await??)
     }
 }
 
@@ -241,9 +262,12 @@ mod tests {
 
     #[test]
     fn a_request_cannot_name_a_file_outside_the_directory() {
-        assert_eq!(parse("7/00-a.seg").ok(), Some(("00-a.seg", 7)));
+        assert_eq!(
+            parse_size_and_name("7/00-a.seg").ok(),
+            Some(("00-a.seg", 7))
+        );
         for line in ["", "7", "7/", "x/a", "7/..", "7/../a", "7/a/b", "7/.part"] {
-            assert!(parse(line).is_err(), "{line}");
+            assert!(parse_size_and_name(line).is_err(), "{line}");
         }
     }
 }

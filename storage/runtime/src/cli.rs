@@ -11,42 +11,62 @@ use diwan_log::provider::{Envelope, Kind};
 use diwan_raft::{ChangeError, Configuration, ErrorCode, PeerId, PeerParseError, Role};
 
 use crate::handle::NodeHandle;
-use crate::members::{names, parse, with_learners, with_peers};
+use crate::members::{parse_peer_ids, peer_names, with_learners, with_peers};
 use crate::node::Node;
 
 /// Audit callback that receives the caller's address, the requested change and whether it
 /// succeeded. It must not block.
-pub(crate) type Witness = Box<dyn Fn(SocketAddr, &str, bool) + Send>;
+pub(crate) type AuditCallback = Box<dyn Fn(SocketAddr, &str, bool) + Send>;
 
 impl NodeHandle {
     /// Registers an audit callback for group changes requested on the node port. It runs on the
     /// node's thread and receives the caller's address, the change and whether it succeeded.
-    pub fn on_change(&self, witness: impl Fn(SocketAddr, &str, bool) + Send + 'static) {
-        self.run(move |node| drop(node.witness.replace(Some(Box::new(witness)))));
+    pub fn on_change(&self, callback: impl Fn(SocketAddr, &str, bool) + Send + 'static) {
+        self.run(move |node| drop(node.audit_callback.replace(Some(Box::new(callback)))));
     }
 }
 
 /// Describes the change that a request makes as `diwan raft` arguments. Returns `None` for a
 /// read-only request.
-pub(crate) fn change_of(message: &Message) -> Option<String> {
+pub(crate) fn describe_change(message: &Message) -> Option<String> {
     let (name, group, peers) = match message {
-        Message::AddPeerRequest(it) => ("add-peer", &it.group_id, it.peer_id.clone()),
-        Message::RemovePeerRequest(it) => ("remove-peer", &it.group_id, it.peer_id.clone()),
-        Message::ChangePeersRequest(it) => ("change-peers", &it.group_id, it.new_peers.join(",")),
-        Message::ResetPeerRequest(it) => ("reset-peers", &it.group_id, it.new_peers.join(",")),
-        Message::AddLearnersRequest(it) => ("learners add", &it.group_id, it.learners.join(",")),
-        Message::RemoveLearnersRequest(it) => {
-            ("learners remove", &it.group_id, it.learners.join(","))
+        Message::AddPeerRequest(request) => {
+            ("add-peer", &request.group_id, request.peer_id.clone())
         }
-        Message::ResetLearnersRequest(it) => {
-            ("learners reset", &it.group_id, it.learners.join(","))
+        Message::RemovePeerRequest(request) => {
+            ("remove-peer", &request.group_id, request.peer_id.clone())
         }
-        Message::TransferLeaderRequest(it) => (
-            "transfer-leader",
-            &it.group_id,
-            it.peer_id.clone().unwrap_or_default(),
+        Message::ChangePeersRequest(request) => (
+            "change-peers",
+            &request.group_id,
+            request.new_peers.join(","),
         ),
-        Message::SnapshotRequest(it) => ("snapshot", &it.group_id, String::new()),
+        Message::ResetPeerRequest(request) => (
+            "reset-peers",
+            &request.group_id,
+            request.new_peers.join(","),
+        ),
+        Message::AddLearnersRequest(request) => (
+            "learners add",
+            &request.group_id,
+            request.learners.join(","),
+        ),
+        Message::RemoveLearnersRequest(request) => (
+            "learners remove",
+            &request.group_id,
+            request.learners.join(","),
+        ),
+        Message::ResetLearnersRequest(request) => (
+            "learners reset",
+            &request.group_id,
+            request.learners.join(","),
+        ),
+        Message::TransferLeaderRequest(request) => (
+            "transfer-leader",
+            &request.group_id,
+            request.peer_id.clone().unwrap_or_default(),
+        ),
+        Message::SnapshotRequest(request) => ("snapshot", &request.group_id, String::new()),
         _ => return None,
     };
     Some(
@@ -78,7 +98,7 @@ impl From<ChangeError> for Rejection {
 }
 
 /// Action to take for a CLI request.
-enum Outcome {
+enum CliAction {
     Answer(Message),
     /// Change the membership, then respond with the old and new members.
     Change(usize, Configuration, MakeResponse),
@@ -94,53 +114,55 @@ impl Node {
     pub fn operate(self: &Rc<Self>, message: Message, done: impl FnOnce(Message) + 'static) {
         let finish = |result: Result<Message, Rejection>| match result {
             Ok(message) => done(message),
-            Err(Rejection(code, why)) => done(Message::ErrorResponse(ErrorResponse {
+            Err(Rejection(code, reason)) => done(Message::ErrorResponse(ErrorResponse {
                 error_code: code.number(),
-                error_message: Some(why),
+                error_message: Some(reason),
             })),
         };
-        match decide(self, message) {
-            Ok(Outcome::Answer(message)) => finish(Ok(message)),
-            Ok(Outcome::Change(place, target, answer)) => {
-                let before = configuration(self, place);
-                let after = target.clone();
-                self.change(
-                    place,
+        match plan_cli_request(self, message) {
+            Ok(CliAction::Answer(message)) => finish(Ok(message)),
+            Ok(CliAction::Change(group_index, target, make_response)) => {
+                let old = group_configuration(self, group_index);
+                let new = target.clone();
+                self.start_membership_change(
+                    group_index,
                     target,
                     Box::new(move |result| {
                         finish(
                             result
                                 .map_err(Rejection::from)
-                                .map(|()| answer(&before, &after)),
+                                .map(|()| make_response(&old, &new)),
                         );
                     }),
                 );
             }
-            Ok(Outcome::Snapshot(place)) => self.with_group(place, |hosted| {
-                hosted.snapshots.waiting.push(Box::new(move |result| {
-                    let failed = |why| Rejection(ErrorCode::Other(1014), why);
-                    finish(result.map_err(failed).map(|()| success()));
+            Ok(CliAction::Snapshot(group_index)) => self.with_group(group_index, |hosted| {
+                hosted.snapshots.callbacks.push(Box::new(move |result| {
+                    let to_rejection = |reason| Rejection(ErrorCode::Other(1014), reason);
+                    finish(result.map_err(to_rejection).map(|()| success_response()));
                 }));
-                self.take_snapshot(place, hosted);
+                self.take_snapshot(group_index, hosted);
             }),
-            Err(refusal) => finish(Err(refusal)),
+            Err(rejection) => finish(Err(rejection)),
         }
     }
 }
 
-fn success() -> Message {
+fn success_response() -> Message {
     Message::ErrorResponse(ErrorResponse {
         error_code: 0,
         error_message: Some("OK".into()),
     })
 }
 
-fn configuration(node: &Node, place: usize) -> Configuration {
-    node.with_group(place, |hosted| hosted.group.raft().configuration().clone())
+fn group_configuration(node: &Node, group_index: usize) -> Configuration {
+    node.with_group(group_index, |hosted| {
+        hosted.group.raft().configuration().clone()
+    })
 }
 
-fn place(node: &Node, group: &str) -> Result<usize, Rejection> {
-    node.place_of(group).ok_or_else(|| {
+fn require_group_index(node: &Node, group: &str) -> Result<usize, Rejection> {
+    node.group_index_of(group).ok_or_else(|| {
         Rejection(
             ErrorCode::Other(1012),
             format!("group {group} does not exist on this node"),
@@ -149,9 +171,9 @@ fn place(node: &Node, group: &str) -> Result<usize, Rejection> {
 }
 
 /// Returns the index and membership of a group, or an error if this node is not its leader.
-fn led(node: &Node, group: &str) -> Result<(usize, Configuration), Rejection> {
-    let place = place(node, group)?;
-    let (role, leader) = node.with_group(place, |hosted| {
+fn require_leadership(node: &Node, group: &str) -> Result<(usize, Configuration), Rejection> {
+    let group_index = require_group_index(node, group)?;
+    let (role, leader) = node.with_group(group_index, |hosted| {
         (
             hosted.group.raft().role(),
             hosted.group.raft().leader().cloned(),
@@ -164,88 +186,92 @@ fn led(node: &Node, group: &str) -> Result<(usize, Configuration), Rejection> {
             format!("this node is not the leader of {group} (leader: {leader})"),
         ));
     }
-    Ok((place, configuration(node, place)))
+    Ok((group_index, group_configuration(node, group_index)))
 }
 
-fn peers_answer(before: &Configuration, after: &Configuration) -> jraft::PeersResponse {
+fn peers_response(old: &Configuration, new: &Configuration) -> jraft::PeersResponse {
     jraft::PeersResponse {
-        old_peers: names(&before.peers),
-        new_peers: names(&after.peers),
+        old_peers: peer_names(&old.peers),
+        new_peers: peer_names(&new.peers),
         error_response: None,
     }
 }
 
-fn learners_answer(before: &Configuration, after: &Configuration) -> Message {
+fn learners_response(old: &Configuration, new: &Configuration) -> Message {
     Message::LearnersOpResponse(jraft::LearnersResponse {
-        old_learners: names(&before.learners),
-        new_learners: names(&after.learners),
+        old_learners: peer_names(&old.learners),
+        new_learners: peer_names(&new.learners),
         error_response: None,
     })
 }
 
-fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Rejection> {
+fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Rejection> {
     Ok(match message {
         Message::AddPeerRequest(request) => {
-            let (place, current) = led(node, &request.group_id)?;
+            let (group_index, current) = require_leadership(node, &request.group_id)?;
             let mut peers = current.peers.clone();
             let peer: PeerId = request.peer_id.parse()?;
             if !peers.contains(&peer) {
                 peers.push(peer);
             }
-            let answer: MakeResponse =
-                |before, after| Message::AddPeerResponse(peers_answer(before, after));
-            Outcome::Change(place, with_peers(&current, peers), answer)
+            let make_response: MakeResponse =
+                |old, new| Message::AddPeerResponse(peers_response(old, new));
+            CliAction::Change(group_index, with_peers(&current, peers), make_response)
         }
         Message::RemovePeerRequest(request) => {
-            let (place, current) = led(node, &request.group_id)?;
+            let (group_index, current) = require_leadership(node, &request.group_id)?;
             let peer: PeerId = request.peer_id.parse()?;
             let peers = current
                 .peers
                 .iter()
-                .filter(|known| **known != peer)
+                .filter(|member| **member != peer)
                 .cloned()
                 .collect();
-            let answer: MakeResponse =
-                |before, after| Message::RemovePeerResponse(peers_answer(before, after));
-            Outcome::Change(place, with_peers(&current, peers), answer)
+            let make_response: MakeResponse =
+                |old, new| Message::RemovePeerResponse(peers_response(old, new));
+            CliAction::Change(group_index, with_peers(&current, peers), make_response)
         }
         Message::ChangePeersRequest(request) => {
-            let (place, current) = led(node, &request.group_id)?;
-            let peers = parse(&request.new_peers)?;
-            let answer: MakeResponse =
-                |before, after| Message::ChangePeersResponse(peers_answer(before, after));
-            Outcome::Change(place, with_peers(&current, peers), answer)
+            let (group_index, current) = require_leadership(node, &request.group_id)?;
+            let peers = parse_peer_ids(&request.new_peers)?;
+            let make_response: MakeResponse =
+                |old, new| Message::ChangePeersResponse(peers_response(old, new));
+            CliAction::Change(group_index, with_peers(&current, peers), make_response)
         }
         Message::AddLearnersRequest(request) => {
-            let (place, current) = led(node, &request.group_id)?;
-            Outcome::Change(
-                place,
-                with_learners(&current, &parse(&request.learners)?, &[]),
-                learners_answer,
+            let (group_index, current) = require_leadership(node, &request.group_id)?;
+            CliAction::Change(
+                group_index,
+                with_learners(&current, &parse_peer_ids(&request.learners)?, &[]),
+                learners_response,
             )
         }
         Message::RemoveLearnersRequest(request) => {
-            let (place, current) = led(node, &request.group_id)?;
-            Outcome::Change(
-                place,
-                with_learners(&current, &[], &parse(&request.learners)?),
-                learners_answer,
+            let (group_index, current) = require_leadership(node, &request.group_id)?;
+            CliAction::Change(
+                group_index,
+                with_learners(&current, &[], &parse_peer_ids(&request.learners)?),
+                learners_response,
             )
         }
         Message::ResetLearnersRequest(request) => {
-            let (place, current) = led(node, &request.group_id)?;
-            let target = with_learners(&current, &parse(&request.learners)?, &current.learners);
-            Outcome::Change(place, target, learners_answer)
+            let (group_index, current) = require_leadership(node, &request.group_id)?;
+            let target = with_learners(
+                &current,
+                &parse_peer_ids(&request.learners)?,
+                &current.learners,
+            );
+            CliAction::Change(group_index, target, learners_response)
         }
         Message::ResetPeerRequest(request) => {
-            let place = place(node, &request.group_id)?;
-            let peers = parse(&request.new_peers)?;
+            let group_index = require_group_index(node, &request.group_id)?;
+            let peers = parse_peer_ids(&request.new_peers)?;
             tracing::warn!(
                 group = request.group_id,
                 ?peers,
                 "membership was reset manually"
             );
-            node.with_group(place, |hosted| {
+            node.with_group(group_index, |hosted| {
                 let marker = (hosted.after_reset)(&hosted.name).map(|command| {
                     // Without a time, the entry leaves the log's time unchanged.
                     Envelope::write(LogTime(0), Kind::Command, &command)
@@ -253,14 +279,14 @@ fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Rejection> {
                 let raft = hosted.group.raft_mut();
                 raft.reset_peers_with_marker(Configuration::of(peers), marker)
             })?;
-            Outcome::Answer(success())
+            CliAction::Answer(success_response())
         }
         Message::TransferLeaderRequest(request) => {
-            let (place, current) = led(node, &request.group_id)?;
-            let to = match request.peer_id.as_deref().filter(|peer| !peer.is_empty()) {
+            let (group_index, current) = require_leadership(node, &request.group_id)?;
+            let target = match request.peer_id.as_deref().filter(|peer| !peer.is_empty()) {
                 Some(peer) => peer.parse()?,
                 // No target was given, so choose the most up-to-date voter.
-                None => most_complete(node, place)
+                None => most_up_to_date_voter(node, group_index)
                     .or_else(|| current.peers.first().cloned())
                     .ok_or_else(|| {
                         Rejection(
@@ -269,42 +295,47 @@ fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Rejection> {
                         )
                     })?,
             };
-            node.with_group(place, |hosted| hosted.group.raft_mut().transfer_leader(&to))?;
-            Outcome::Answer(success())
+            node.with_group(group_index, |hosted| {
+                hosted.group.raft_mut().transfer_leader(&target)
+            })?;
+            CliAction::Answer(success_response())
         }
-        Message::SnapshotRequest(request) => Outcome::Snapshot(place(node, &request.group_id)?),
+        Message::SnapshotRequest(request) => {
+            CliAction::Snapshot(require_group_index(node, &request.group_id)?)
+        }
         Message::GetLeaderRequest(request) => {
-            let place = place(node, &request.group_id)?;
-            let leader = node.with_group(place, |hosted| hosted.group.raft().leader().cloned());
+            let group_index = require_group_index(node, &request.group_id)?;
+            let leader =
+                node.with_group(group_index, |hosted| hosted.group.raft().leader().cloned());
             let leader = leader.ok_or_else(|| {
                 Rejection(
                     ErrorCode::Again,
                     format!("{} has no leader now", request.group_id),
                 )
             })?;
-            Outcome::Answer(Message::GetLeaderResponse(jraft::GetLeaderResponse {
+            CliAction::Answer(Message::GetLeaderResponse(jraft::GetLeaderResponse {
                 leader_id: leader.to_string(),
                 error_response: None,
             }))
         }
         Message::GetPeersRequest(request) => {
-            let (place, current) = led(node, &request.group_id)?;
-            let living = |peers: &[PeerId]| {
+            let (group_index, current) = require_leadership(node, &request.group_id)?;
+            let listed_names = |peers: &[PeerId]| {
                 if request.only_alive.unwrap_or(false) {
-                    names(
+                    peer_names(
                         &peers
                             .iter()
-                            .filter(|peer| is_alive(node, place, peer))
+                            .filter(|peer| is_alive(node, group_index, peer))
                             .cloned()
                             .collect::<Vec<_>>(),
                     )
                 } else {
-                    names(peers)
+                    peer_names(peers)
                 }
             };
-            Outcome::Answer(Message::GetPeersResponse(jraft::GetPeersResponse {
-                peers: living(&current.peers),
-                learners: living(&current.learners),
+            CliAction::Answer(Message::GetPeersResponse(jraft::GetPeersResponse {
+                peers: listed_names(&current.peers),
+                learners: listed_names(&current.learners),
                 error_response: None,
             }))
         }
@@ -317,8 +348,8 @@ fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Rejection> {
     })
 }
 
-fn most_complete(node: &Node, place: usize) -> Option<PeerId> {
-    let status = node.with_group(place, |hosted| hosted.group.raft().status());
+fn most_up_to_date_voter(node: &Node, group_index: usize) -> Option<PeerId> {
+    let status = node.with_group(group_index, |hosted| hosted.group.raft().status());
     let voters = status
         .peers
         .into_iter()
@@ -327,13 +358,13 @@ fn most_complete(node: &Node, place: usize) -> Option<PeerId> {
 }
 
 /// Returns whether a member has responded within the election timeout.
-fn is_alive(node: &Node, place: usize, peer: &PeerId) -> bool {
-    node.with_group(place, |hosted| {
+fn is_alive(node: &Node, group_index: usize, peer: &PeerId) -> bool {
+    node.with_group(group_index, |hosted| {
         let status = hosted.group.raft().status();
         *peer == node.id
             || status
                 .peers
                 .iter()
-                .any(|known| known.peer == *peer && known.silent < hosted.election_timeout)
+                .any(|member| member.peer == *peer && member.silent < hosted.election_timeout)
     })
 }

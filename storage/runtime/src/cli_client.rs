@@ -12,14 +12,14 @@ use diwan_raft::{ErrorCode, PeerId};
 use diwan_replica::hello::ClusterToken;
 use tokio::sync::mpsc;
 
-use crate::admission::UNPROVED;
-use crate::dial::{Dialing, NodeTls};
-use crate::peers::{self, Peers};
+use crate::admission::UNAUTHENTICATED_CODE;
+use crate::dial::{DialOptions, NodeTls};
+use crate::peers::{self, PeerConnections};
 use crate::service::ServiceError;
 
 /// Client that sends operator requests to group members.
 pub struct CliClient {
-    peers: Peers,
+    peers: PeerConnections,
     timeout: Duration,
 }
 
@@ -73,15 +73,15 @@ impl CliClient {
         token: Option<ClusterToken>,
         tls: Option<&NodeTls>,
     ) -> io::Result<Self> {
-        let dialing = Dialing {
+        let dialing = DialOptions {
             token,
             tls: tls.and_then(NodeTls::for_dialing),
-            ..Dialing::default()
+            ..DialOptions::default()
         };
         // A client never receives batches, so the receiver is not needed.
         let tasks = mpsc::unbounded_channel().0;
         Ok(Self {
-            peers: Peers::new(Workers::shared()?.clone(), tasks, dialing),
+            peers: PeerConnections::new(Workers::shared()?.clone(), tasks, dialing),
             timeout,
         })
     }
@@ -92,22 +92,22 @@ impl CliClient {
     ///
     /// Fails if the member rejects the request or does not respond.
     pub async fn ask(&mut self, peer: &PeerId, message: &Message) -> Result<Message, CliError> {
-        let found = self.peers.look_up(peer).await;
-        let answer = match found.and_then(|()| self.peers.call(peer, message, self.timeout)) {
-            Ok(call) => peers::answer(call).await,
+        let lookup = self.peers.resolve_and_connect(peer).await;
+        let response = match lookup.and_then(|()| self.peers.call(peer, message, self.timeout)) {
+            Ok(call) => peers::await_response(call).await,
             Err(error) => Err(error),
         };
-        let answer = answer.map_err(|error| CliError::NoAnswer {
+        let response = response.map_err(|error| CliError::NoAnswer {
             peer: peer.clone(),
             what: error.to_string(),
         })?;
-        match refusal(&answer) {
+        match error_in_response(&response) {
             Some(error) => Err(CliError::Refused {
                 peer: peer.clone(),
                 code: ErrorCode::of(error.error_code),
                 what: error.error_message.clone().unwrap_or_default(),
             }),
-            None => Ok(answer),
+            None => Ok(response),
         }
     }
 
@@ -124,11 +124,13 @@ impl CliClient {
         content: &[u8],
     ) -> Result<impl Future<Output = Result<Bytes, ServiceError>> + Send + use<>, ServiceError>
     {
-        self.peers.look_up(node).await?;
-        let call = self.peers.ask(node, class, content, self.timeout)?;
+        self.peers.resolve_and_connect(node).await?;
+        let call = self
+            .peers
+            .call_service(node, class, content, self.timeout)?;
         Ok(async {
-            let answer = peers::answered(call).await?;
-            Ok(Bytes::copy_from_slice(answer.frame().content))
+            let response = peers::await_response_frame(call).await?;
+            Ok(Bytes::copy_from_slice(response.frame().content))
         })
     }
 
@@ -138,8 +140,8 @@ impl CliClient {
     ///
     /// Fails if no member reports a leader.
     pub async fn leader(&mut self, group: &str, members: &[PeerId]) -> Result<PeerId, CliError> {
-        let mut answers = Vec::new();
-        let mut may_pass = false;
+        let mut responses = Vec::new();
+        let mut is_transient = false;
         for member in members {
             let request = Message::GetLeaderRequest(GetLeaderRequest {
                 group_id: group.to_owned(),
@@ -149,38 +151,38 @@ impl CliClient {
                 Ok(Message::GetLeaderResponse(response)) => match response.leader_id.parse() {
                     Ok(leader) => return Ok(leader),
                     Err(_) => {
-                        may_pass = true;
-                        answers.push(format!("{member} reported no leader"));
+                        is_transient = true;
+                        responses.push(format!("{member} reported no leader"));
                     }
                 },
-                Ok(other) => answers.push(format!(
+                Ok(other) => responses.push(format!(
                     "{member} sent the unexpected response {}",
                     other.class()
                 )),
                 Err(error) => {
-                    may_pass |= !matches!(
+                    is_transient |= !matches!(
                         error,
                         CliError::Refused {
-                            code: NO_GROUP | UNPROVED,
+                            code: NO_GROUP | UNAUTHENTICATED_CODE,
                             ..
                         }
                     );
-                    answers.push(error.to_string());
+                    responses.push(error.to_string());
                 }
             }
         }
         Err(CliError::NoLeader {
             group: group.to_owned(),
-            answers: answers.join("; "),
-            may_pass,
+            answers: responses.join("; "),
+            may_pass: is_transient,
         })
     }
 }
 
 /// Returns the error in a response, which is either an `ErrorResponse` or a field of the expected
 /// response.
-pub(crate) fn refusal(answer: &Message) -> Option<&ErrorResponse> {
-    let error = match answer {
+pub(crate) fn error_in_response(response: &Message) -> Option<&ErrorResponse> {
+    let error = match response {
         Message::ErrorResponse(error) => Some(error),
         Message::AddPeerResponse(response)
         | Message::RemovePeerResponse(response)

@@ -21,7 +21,7 @@ pub fn wall() -> u64 {
 }
 
 /// Returns the current monotonic time and wall time.
-pub(crate) fn both() -> Clocks {
+pub(crate) fn system_clocks() -> Clocks {
     Clocks {
         monotonic: now().0,
         wall: wall(),
@@ -40,17 +40,17 @@ impl NodeClock {
         Self(Some(Arc::new(Mutex::new(ClockGuard::new(limits)))))
     }
 
-    /// Calls `act` with the guard and the current time. Returns `None` if there is no guard.
+    /// Calls `action` with the guard and the current time. Returns `None` if there is no guard.
     pub(crate) fn with_guard<T>(
         &self,
-        act: impl FnOnce(&mut ClockGuard, Clocks) -> T,
+        action: impl FnOnce(&mut ClockGuard, Clocks) -> T,
     ) -> Option<T> {
         let mut guard = self
             .0
             .as_ref()?
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        Some(act(&mut guard, both()))
+        Some(action(&mut guard, system_clocks()))
     }
 
     /// Returns the trusted time and its source.
@@ -69,12 +69,12 @@ impl NodeClock {
     }
 
     /// Returns the monotonic time and the trusted wall time.
-    pub(crate) fn both(&self) -> Clocks {
+    pub(crate) fn trusted_clocks(&self) -> Clocks {
         let checked = self.with_guard(|guard, now| Clocks {
             wall: guard.read(now).wall_us,
             ..now
         });
-        checked.unwrap_or_else(both)
+        checked.unwrap_or_else(system_clocks)
     }
 
     /// Accepts a jump that is held back. Returns whether there was one.
@@ -97,14 +97,15 @@ impl NodeClock {
     /// Returns the times for a new entry in the log of `machine`.
     /// # Errors
     /// [`ProposalError::Busy`] if this node leads and has not compared its clock with the others yet.
-    pub fn for_entry(&self, machine: &Applier, leads: bool) -> Result<Clocks, ProposalError> {
-        if !leads || !machine.uses_wall_time() {
-            return Ok(self.both());
+    pub fn for_entry(&self, machine: &Applier, is_leader: bool) -> Result<Clocks, ProposalError> {
+        if !is_leader || !machine.uses_wall_time() {
+            return Ok(self.trusted_clocks());
         }
         let stamp = |guard: &mut ClockGuard, now| {
             let wall = guard.stamp(now).ok_or(ProposalError::Busy)?;
             Ok(Clocks { wall, ..now })
         };
-        self.with_guard(stamp).unwrap_or_else(|| Ok(both()))
+        self.with_guard(stamp)
+            .unwrap_or_else(|| Ok(system_clocks()))
     }
 }

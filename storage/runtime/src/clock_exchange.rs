@@ -19,13 +19,13 @@ use crate::node::Node;
 use crate::peers::{PeerError, node_of};
 
 /// The class of a request for a node's own wall clock. The response is a u64 of microseconds.
-pub(crate) const CLOCK: &str = "diwan.Clock";
-const INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const CLOCK_CLASS: &str = "diwan.Clock";
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval before the first check, during which a leader accepts no commands.
-const FIRST_INTERVAL: Duration = Duration::from_millis(50);
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout of a clock request. A slower response would not show precisely enough when the clock was
 /// read.
-const TIMEOUT: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// Number of rounds for which a node must be outvoted before it hands over leadership. When all
 /// clocks are set simultaneously, each node is outvoted until it has polled the others again.
 const ROUNDS_BEFORE_HAND_OVER: u32 = 2;
@@ -63,20 +63,20 @@ fn store_hold(path: &Path, reading: ClockReading) -> io::Result<()> {
     }
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
+        result => result,
     }
 }
 
 /// Polls the other voters and acts on the result, until the node stops.
-pub(crate) async fn run(weak: Weak<Node>) {
+pub(crate) async fn run_clock_exchange(weak_node: Weak<Node>) {
     let (mut last_state, mut outvoted_rounds) = (ClockState::Unchecked, 0);
-    while let Some(node) = weak.upgrade() {
+    while let Some(node) = weak_node.upgrade() {
         for peer in node.update_clock_peers() {
             tokio::task::spawn_local(node.poll_clock(peer));
         }
         let reading = node.clock.read();
         if std::mem::discriminant(&reading.state) != std::mem::discriminant(&last_state) {
-            node.report_clock(reading, last_state);
+            node.report_clock_state(reading, last_state);
         }
         last_state = reading.state;
         outvoted_rounds += 1;
@@ -87,12 +87,17 @@ pub(crate) async fn run(weak: Weak<Node>) {
         }
         drop(node);
         let is_checked = reading.state != ClockState::Unchecked;
-        tokio::time::sleep(if is_checked { INTERVAL } else { FIRST_INTERVAL }).await;
+        tokio::time::sleep(if is_checked {
+            POLL_INTERVAL
+        } else {
+            FIRST_POLL_INTERVAL
+        })
+        .await;
     }
 }
 
 /// Responds to another node's request for this node's clock.
-pub(crate) fn respond(mut responder: Responder) {
+pub(crate) fn respond_with_clock(mut responder: Responder) {
     // Eight bytes always fit into a frame.
     let _ = responder.send(Status::Success, &[], |writer| {
         let wall_us = clock::wall().to_be_bytes();
@@ -110,16 +115,16 @@ impl Node {
     pub fn log_clocks(&self) -> Vec<LogClock> {
         let now_ms = self.clock.now_ms();
         let mut logs = Vec::new();
-        self.each_group(|hosted| {
+        self.for_each_group(|hosted| {
             logs.extend(hosted.machine.is_dated().then(|| LogClock {
                 log: hosted.name.clone(),
                 future_ms: hosted.machine.future_ms(now_ms),
             }));
         });
-        for (log, guest) in self.guests.borrow().iter() {
-            logs.extend(guest.is_dated().then(|| LogClock {
+        for (log, external_log) in self.external_logs.borrow().iter() {
+            logs.extend(external_log.is_dated().then(|| LogClock {
                 log: log.clone(),
-                future_ms: guest.future_ms(now_ms),
+                future_ms: external_log.future_ms(now_ms),
             }));
         }
         logs.sort_by(|a, b| a.log.cmp(&b.log));
@@ -134,7 +139,7 @@ impl Node {
     ) {
         // A member that runs an earlier release would stop at this entry.
         if self.log_clocks().iter().any(|dated| dated.log == log) {
-            self.propose_as(log, Kind::RepairClock, Bytes::new(), Box::new(done));
+            self.propose_entry(log, Kind::RepairClock, Bytes::new(), Box::new(done));
         } else {
             done(Err(ProposalError::Plain));
         }
@@ -143,7 +148,7 @@ impl Node {
     /// Passes the nodes of all other voters to the guard, and returns them.
     pub(crate) fn update_clock_peers(&self) -> BTreeSet<PeerId> {
         let mut peers = BTreeSet::new();
-        self.each_group(|hosted| {
+        self.for_each_group(|hosted| {
             peers.extend(
                 hosted
                     .group
@@ -154,12 +159,14 @@ impl Node {
                     .map(node_of),
             );
         });
-        let guests = self.guests.borrow();
-        let members = guests.values().flat_map(|guest| guest.members());
+        let external_logs = self.external_logs.borrow();
+        let members = external_logs
+            .values()
+            .flat_map(|external_log| external_log.members());
         peers.extend(members.filter_map(|name| Some(node_of(&name.parse().ok()?))));
         peers.remove(&node_of(&self.id));
         // A node with external logs learns its peers only after it has connected to the log store.
-        if self.group_count() + guests.len() > 0 {
+        if self.group_count() + external_logs.len() > 0 {
             let names = peers.iter().map(PeerId::to_string);
             self.clock.with_guard(|guard, _| guard.set_peers(names));
         }
@@ -167,8 +174,8 @@ impl Node {
     }
 
     fn poll_clock(&self, peer: PeerId) -> impl Future<Output = ()> + use<> {
-        let (node_clock, sent) = (self.clock.clone(), clock::now());
-        let response = self.call(&peer, CLOCK, &[], TIMEOUT);
+        let (node_clock, sent_at) = (self.clock.clone(), clock::now());
+        let response = self.call(&peer, CLOCK_CLASS, &[], REQUEST_TIMEOUT);
         async move {
             let wall_us = match response.await {
                 Ok(bytes) => bytes.as_ref().try_into().ok().map(u64::from_be_bytes),
@@ -176,12 +183,16 @@ impl Node {
                 Err(_) => return,
             };
             node_clock.with_guard(|guard, now| {
-                guard.record(&peer.to_string(), wall_us, sent.0.midpoint(now.monotonic));
+                guard.record(
+                    &peer.to_string(),
+                    wall_us,
+                    sent_at.0.midpoint(now.monotonic),
+                );
             });
         }
     }
 
-    fn report_clock(self: &Rc<Self>, reading: ClockReading, before: ClockState) {
+    fn report_clock_state(self: &Rc<Self>, reading: ClockReading, previous_state: ClockState) {
         let ahead_s = reading.error_us / 1_000_000;
         match reading.state {
             ClockState::Outvoted => tracing::error!(
@@ -193,14 +204,14 @@ impl Node {
                 remaining_s = remaining.as_secs(),
                 "this node's clock has jumped: the node ignores the jump for now. Correct the clock, or run `diwan clock confirm` if the new time is right"
             ),
-            ClockState::Trusted if before != ClockState::Unchecked => {
+            ClockState::Trusted if previous_state != ClockState::Unchecked => {
                 tracing::info!("this node uses its own clock again");
             }
             ClockState::Trusted | ClockState::Unchecked => {}
         }
         let path = self.shared.directory().path().join(HOLD_FILE);
         let store = move || store_hold(&path, reading);
-        self.on(&self.files, store, |_, stored| {
+        self.run_on_worker(&self.file_worker, store, |_, stored| {
             if let Err(error) = stored {
                 tracing::warn!(%error, file = HOLD_FILE, "cannot update the file: a restart may change the trusted time");
             }
@@ -214,8 +225,8 @@ impl Node {
             let node = node_of(peer).to_string();
             errors.iter().find(|(name, _)| *name == node)?.1
         };
-        for place in 0..self.group_count() {
-            self.with_group(place, |hosted| {
+        for group_index in 0..self.group_count() {
+            self.with_group(group_index, |hosted| {
                 let status = hosted.group.raft().status();
                 let successors = status.peers.iter().filter(|follower| {
                     follower.silent < hosted.election_timeout
@@ -230,8 +241,8 @@ impl Node {
                 }
             });
         }
-        for guest in self.guests.borrow().values() {
-            guest.hand_over();
+        for external_log in self.external_logs.borrow().values() {
+            external_log.hand_over();
         }
         if let Some(companion) = &self.companion {
             companion.run(|node| node.hand_over_to_correct_clock());

@@ -16,18 +16,18 @@ use diwan_raft::PeerId;
 use diwan_wal::GroupId;
 use tokio::sync::mpsc;
 
-use crate::dial::Dialing;
+use crate::dial::DialOptions;
 use crate::directory::{DataDirectory, DirectoryError};
 use crate::error::StartError;
 use crate::integrity::DamageList;
-use crate::node::{Node, Task, without_cluster};
-use crate::start::{Seed, group_id};
+use crate::node::{Node, Task, strip_cluster_suffix};
+use crate::start::{NodeResources, group_id};
 
 /// Interval at which the companion publishes the members of its groups.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// State that both threads of a node use.
-pub(crate) struct Shared {
+pub(crate) struct SharedState {
     /// Lock on the data directory. It is released after the logs are closed.
     directory: Mutex<DataDirectory>,
     /// A copy of the directory's suffix. Every Raft message needs it, and must not wait for a sync
@@ -39,11 +39,11 @@ pub(crate) struct Shared {
     pub(crate) damage: DamageList,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Shared {
+impl SharedState {
     pub(crate) fn new(directory: DataDirectory, damage: DamageList) -> Arc<Self> {
         Arc::new(Self {
             cluster_suffix: Mutex::new(directory.cluster().map(Arc::from)),
@@ -55,23 +55,23 @@ impl Shared {
     }
 
     pub(crate) fn directory(&self) -> MutexGuard<'_, DataDirectory> {
-        lock(&self.directory)
+        lock_ignoring_poison(&self.directory)
     }
 
     pub(crate) fn cluster_suffix(&self) -> Option<Arc<str>> {
-        lock(&self.cluster_suffix).clone()
+        lock_ignoring_poison(&self.cluster_suffix).clone()
     }
 
     pub(crate) fn set_cluster_suffix(&self, suffix: &str) -> Result<(), DirectoryError> {
         let mut directory = self.directory();
         directory.set_cluster(suffix)?;
-        *lock(&self.cluster_suffix) = Some(suffix.into());
+        *lock_ignoring_poison(&self.cluster_suffix) = Some(suffix.into());
         Ok(())
     }
 
     /// Returns the nodes that are members of the companion's groups.
     pub(crate) fn companion_members(&self) -> MutexGuard<'_, BTreeSet<PeerId>> {
-        lock(&self.companion_members)
+        lock_ignoring_poison(&self.companion_members)
     }
 }
 
@@ -83,7 +83,7 @@ pub(crate) struct Companion {
 }
 
 impl Companion {
-    pub(crate) fn new(seed: &Seed) -> Self {
+    pub(crate) fn new(seed: &NodeResources) -> Self {
         let groups = seed.groups.iter().map(|(group, ..)| group_id(&group.name));
         Self {
             tasks: seed.tasks.clone(),
@@ -96,8 +96,8 @@ impl Companion {
     }
 
     /// Returns whether the companion hosts a group. The name may have a cluster suffix.
-    pub(crate) fn hosts(&self, group: &str) -> bool {
-        self.hosts_id(group_id(group)) || self.hosts_id(group_id(without_cluster(group)))
+    pub(crate) fn hosts_group(&self, group: &str) -> bool {
+        self.hosts_id(group_id(group)) || self.hosts_id(group_id(strip_cluster_suffix(group)))
     }
 
     pub(crate) fn run(&self, task: impl FnOnce(&Rc<Node>) + Send + 'static) {
@@ -106,17 +106,17 @@ impl Companion {
     }
 }
 
-/// A companion that is loading its snapshots. Its groups start when `begin` is called.
-pub(crate) struct Starting {
+/// A companion that is loading its snapshots. Its groups start when `start_groups` is called.
+pub(crate) struct StartingCompanion {
     workers: Workers,
     companion: Option<Companion>,
     loaded: std_mpsc::Receiver<Result<(), StartError>>,
 }
 
-impl Starting {
+impl StartingCompanion {
     pub(crate) fn spawn(
-        seed: Seed,
-        todo: mpsc::UnboundedReceiver<Task>,
+        seed: NodeResources,
+        tasks: mpsc::UnboundedReceiver<Task>,
     ) -> Result<Self, StartError> {
         let workers = Workers::start("diwan-entries", Some(1)).map_err(|error| StartError::Io {
             what: "cannot start the thread for retained entries".to_owned(),
@@ -127,7 +127,7 @@ impl Starting {
         workers.spawn(0, async move || match Node::new(seed) {
             Ok(node) => {
                 let _ = sender.send(Ok(()));
-                node.run(todo).await;
+                node.run(tasks).await;
             }
             Err(error) => drop(sender.send(Err(error))),
         });
@@ -139,20 +139,20 @@ impl Starting {
     }
 
     /// Waits until the snapshots are loaded, and starts the groups.
-    pub(crate) fn begin(mut self, dialing: Dialing) -> Result<(), StartError> {
+    pub(crate) fn start_groups(mut self, dialing: DialOptions) -> Result<(), StartError> {
         self.loaded.recv().map_err(|_| StartError::Io {
             what: "the thread for retained entries".to_owned(),
             error: std::io::Error::other("exited unexpectedly"),
         })??;
         let workers = self.workers.clone();
         if let Some(companion) = self.companion.take() {
-            companion.run(move |node| node.begin(workers, dialing));
+            companion.run(move |node| node.start_groups(workers, dialing));
         }
         Ok(())
     }
 }
 
-impl Drop for Starting {
+impl Drop for StartingCompanion {
     fn drop(&mut self) {
         if let Some(companion) = &self.companion {
             companion.run(|node| node.stop());
@@ -163,7 +163,9 @@ impl Drop for Starting {
 impl Node {
     /// Returns the companion if it hosts `group`.
     pub(crate) fn companion_of(&self, group: &str) -> Option<&Companion> {
-        self.companion.as_ref().filter(|it| it.hosts(group))
+        self.companion
+            .as_ref()
+            .filter(|companion| companion.hosts_group(group))
     }
 
     /// Runs `task` on the thread that hosts `group`.
@@ -187,8 +189,8 @@ impl Node {
 }
 
 /// Publishes the members periodically, until the companion stops.
-pub(crate) async fn keep_publishing(node: Weak<Node>) {
-    while node.upgrade().map(|it| it.publish_members()).is_some() {
+pub(crate) async fn publish_members_periodically(node: Weak<Node>) {
+    while node.upgrade().map(|node| node.publish_members()).is_some() {
         tokio::time::sleep(PUBLISH_INTERVAL).await;
     }
 }

@@ -15,11 +15,11 @@ use diwan_wal::{GroupId, OsFile, Reader};
 use crate::handle::NodeHandle;
 use crate::integrity::{Damage, verify_attachment};
 use crate::node::{Node, Task};
-use crate::start::file_name;
+use crate::start::group_directory_name;
 use crate::{attachments, snapshot};
 
 /// Delay between retries while waiting for a leader, a snapshot or an entry.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Maximum time to wait for an applied entry to become readable from disk.
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -50,7 +50,11 @@ pub enum CopyError {
 
 /// Returns the directory of a group's attachments, relative to the data directory.
 pub fn attachment_directory(group: &str) -> String {
-    format!("groups/{}/{}", file_name(group), attachments::DIRECTORY)
+    format!(
+        "groups/{}/{}",
+        group_directory_name(group),
+        attachments::DIRECTORY
+    )
 }
 
 /// A view of a group's log that includes every write acknowledged before it was requested. It
@@ -87,11 +91,13 @@ impl LogCopy {
     ///
     /// The files cannot be listed.
     pub fn attachments(&self) -> io::Result<Vec<(String, PathBuf)>> {
-        let paths = attachments::list(&self.directory)?.into_keys().map(|name| {
-            let inner = format!("{}/{name}", attachments::DIRECTORY);
-            let relative = format!("groups/{}/{inner}", file_name(&self.group));
-            (relative, self.directory.join(inner))
-        });
+        let paths = attachments::list_sizes(&self.directory)?
+            .into_keys()
+            .map(|name| {
+                let inner = format!("{}/{name}", attachments::DIRECTORY);
+                let relative = format!("groups/{}/{inner}", group_directory_name(&self.group));
+                (relative, self.directory.join(inner))
+            });
         Ok(paths.collect())
     }
 
@@ -101,7 +107,7 @@ impl LogCopy {
     ///
     /// The files cannot be listed.
     pub fn attachment_names(&self) -> io::Result<BTreeSet<String>> {
-        let stored = attachments::list(&self.directory)?.into_keys();
+        let stored = attachments::list_sizes(&self.directory)?.into_keys();
         Ok(stored.chain(self.required_files.iter().cloned()).collect())
     }
 
@@ -116,7 +122,7 @@ impl LogCopy {
         node: &NodeHandle,
         name: &str,
     ) -> Result<Option<File>, CopyError> {
-        let path = attachments::path_of(&self.directory, name);
+        let path = attachments::attachment_path(&self.directory, name);
         let open = || verify_attachment(&path, drop).and_then(|_| File::open(&path));
         let file = open().ok();
         if file.is_some() || !self.required_files.contains(name) {
@@ -144,21 +150,21 @@ impl LogCopy {
         if from > self.last.index {
             return Ok(Vec::new());
         }
-        let failed = |error| CopyError::Io(self.group.clone(), error);
-        let began = Instant::now();
+        let io_error = |error| CopyError::Io(self.group.clone(), error);
+        let started = Instant::now();
         loop {
             let read = store::read_back(&self.reader, self.id, from, self.last.index, bytes_max);
-            let entries = read.map_err(|error| failed(io::Error::other(error)))?;
+            let entries = read.map_err(|error| io_error(io::Error::other(error)))?;
             if entries.first().is_some_and(|first| first.id.index == from) {
                 return Ok(entries);
             }
-            if began.elapsed() > DISK_TIMEOUT {
-                let why = format!(
+            if started.elapsed() > DISK_TIMEOUT {
+                let message = format!(
                     "entry {from} is no longer available because a snapshot replaced the log; try again"
                 );
-                return Err(failed(io::Error::other(why)));
+                return Err(io_error(io::Error::other(message)));
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(RETRY_DELAY);
         }
     }
 }
@@ -167,8 +173,8 @@ impl Drop for LogCopy {
     fn drop(&mut self) {
         let group = std::mem::take(&mut self.group);
         let _ = self.tasks.send(Box::new(move |node| {
-            if let Some(place) = node.place_of(&group) {
-                node.with_group(place, |hosted| hosted.snapshots.copies -= 1);
+            if let Some(group_index) = node.group_index_of(&group) {
+                node.with_group(group_index, |hosted| hosted.snapshots.open_copies -= 1);
             }
         }));
     }
@@ -183,37 +189,37 @@ impl NodeHandle {
     /// Fails if this node is not a member, no leader is known within `timeout`, or the snapshot
     /// cannot be opened.
     pub fn copy_log(&self, group: &str, timeout: Duration) -> Result<Option<LogCopy>, CopyError> {
-        let (host, began) = (self.of(group), Instant::now());
+        let (host, started) = (self.of(group), Instant::now());
         loop {
-            let (tell, told) = mpsc::channel();
+            let (sender, receiver) = mpsc::channel();
             let name = group.to_owned();
             host.run(move |node| match node.status(&name) {
-                None => drop(tell.send(Ok(()))),
+                None => drop(sender.send(Ok(()))),
                 Some(status) if !status.configuration.contains(&node.id) => {
-                    drop(tell.send(Err(CopyError::NoMember(name))));
+                    drop(sender.send(Err(CopyError::NoMember(name))));
                 }
                 Some(_) => node.read(&name.clone(), move |result| {
-                    let _ = tell.send(result.map(drop).map_err(|_| CopyError::NoLeader(name)));
+                    let _ = sender.send(result.map(drop).map_err(|_| CopyError::NoLeader(name)));
                 }),
             });
-            match told.recv().map_err(|_| CopyError::Stopped)? {
-                Err(CopyError::NoLeader(_)) if began.elapsed() < timeout => {
-                    std::thread::sleep(PAUSE);
+            match receiver.recv().map_err(|_| CopyError::Stopped)? {
+                Err(CopyError::NoLeader(_)) if started.elapsed() < timeout => {
+                    std::thread::sleep(RETRY_DELAY);
                     continue;
                 }
-                current => current?,
+                result => result?,
             }
-            let (tell, told) = mpsc::channel();
+            let (sender, receiver) = mpsc::channel();
             let name = group.to_owned();
-            host.run(move |node| drop(tell.send(node.begin_copy(&name))));
-            match told.recv().map_err(|_| CopyError::Stopped)? {
+            host.run(move |node| drop(sender.send(node.begin_copy(&name))));
+            match receiver.recv().map_err(|_| CopyError::Stopped)? {
                 // A newer snapshot is replacing the current one.
                 Err(error)
-                    if error.kind() == io::ErrorKind::NotFound && began.elapsed() < timeout =>
+                    if error.kind() == io::ErrorKind::NotFound && started.elapsed() < timeout =>
                 {
-                    std::thread::sleep(PAUSE);
+                    std::thread::sleep(RETRY_DELAY);
                 }
-                copied => return copied.map_err(|error| CopyError::Io(group.to_owned(), error)),
+                result => return result.map_err(|error| CopyError::Io(group.to_owned(), error)),
             }
         }
     }
@@ -222,28 +228,29 @@ impl NodeHandle {
 impl Node {
     /// Captures the part of a group's log that this node has applied so far.
     fn begin_copy(&self, group: &str) -> io::Result<Option<LogCopy>> {
-        let Some(place) = self.place_of(group) else {
+        let Some(group_index) = self.group_index_of(group) else {
             return Ok(None);
         };
-        let (reader, tasks) = (self.reader_of(place), self.tasks());
-        self.with_group(place, |hosted| {
+        let (reader, tasks) = (self.wal_reader_of(group_index), self.task_sender());
+        self.with_group(group_index, |hosted| {
             let raft = hosted.group.raft();
             let applied = raft.snapshot_meta(raft.applied_index());
-            let Some(applied) = applied.filter(|_| !hosted.snapshots.loading) else {
+            let Some(applied) = applied.filter(|_| !hosted.snapshots.is_loading) else {
                 return Err(io::ErrorKind::NotFound.into());
             };
-            let begin = raft.status().compacted.index;
+            let compacted_index = raft.status().compacted.index;
             let required_files = hosted.required_files().into_iter().collect();
             let required_objects = hosted.machine.required_objects();
             let snapshots = &mut hosted.snapshots;
             let offered = snapshots.offered().map(|meta| meta.last);
             // If the state refers to log entries, use the snapshot only if the log starts after it.
             // Otherwise the copy would lack those entries.
-            let offered = offered.filter(|last| !snapshots.keeps_entries || last.index <= begin);
+            let offered =
+                offered.filter(|last| !snapshots.keeps_entries || last.index <= compacted_index);
             let state =
-                offered.map(|last| snapshot::open_checked(&snapshots.directory, last.index));
+                offered.map(|last| snapshot::open_verified_state(&snapshots.directory, last.index));
             let state = state.transpose()?;
-            snapshots.copies += 1;
+            snapshots.open_copies += 1;
             Ok(Some(LogCopy {
                 group: hosted.name.clone(),
                 keeps_entries: snapshots.keeps_entries,

@@ -11,7 +11,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::sync::mpsc;
 
 use crate::admission::JraftAddress;
-use crate::node::{Task, count};
+use crate::node::{Task, increment};
 use crate::peers::{CODEC, PeerError};
 
 /// TLS settings of a node. It uses the same certificate for inbound and outbound connections.
@@ -76,7 +76,7 @@ impl NodeTls {
 
 /// TLS and handshake settings for outbound connections.
 #[derive(Clone, Default)]
-pub(crate) struct Dialing {
+pub(crate) struct DialOptions {
     pub(crate) token: Option<ClusterToken>,
     pub(crate) tls: Option<ClientTls>,
     /// JRaft nodes, with which no handshake is performed.
@@ -86,29 +86,30 @@ pub(crate) struct Dialing {
     pub(crate) names_node: bool,
 }
 
-impl Dialing {
+impl DialOptions {
     /// Returns the TLS settings for a connection to `host`.
-    pub(crate) fn tls(&self, host: &str) -> Result<Option<ClientTls>, TlsError> {
-        let to = |tls: &ClientTls| tls.to_server(host.trim_matches(['[', ']']));
-        self.tls.as_ref().map(to).transpose()
+    pub(crate) fn tls_for_host(&self, host: &str) -> Result<Option<ClientTls>, TlsError> {
+        let for_host = |tls: &ClientTls| tls.to_server(host.trim_matches(['[', ']']));
+        self.tls.as_ref().map(for_host).transpose()
     }
 
     /// Returns the handshake for connections to `node` at `addr`, or `None` if none is needed.
-    pub(crate) fn opening(
+    pub(crate) fn handshake_for(
         &self,
         node: &str,
         addr: SocketAddr,
         tasks: &mpsc::UnboundedSender<Task>,
     ) -> Option<OpeningFactory> {
         let token = self.token.clone()?;
-        if self.jraft.iter().any(|known| known.listens_at(addr)) {
+        if self.jraft.iter().any(|address| address.listens_at(addr)) {
             return None;
         }
-        let to = if self.names_node { node } else { "" }.to_owned();
+        let target_name = if self.names_node { node } else { "" }.to_owned();
         let tasks = tasks.clone();
         Some(std::sync::Arc::new(move || {
-            Box::new(Greeting {
-                dialer: nonce().map(|nonce| Dialer::new(token.clone(), &to, nonce)),
+            Box::new(TokenHandshake {
+                dialer: generate_nonce()
+                    .map(|nonce| Dialer::new(token.clone(), &target_name, nonce)),
                 tasks: tasks.clone(),
             })
         }))
@@ -116,52 +117,56 @@ impl Dialing {
 }
 
 /// Generates a nonce. Returns `None` if the system's random number generator fails.
-pub(crate) fn nonce() -> Option<Nonce> {
+pub(crate) fn generate_nonce() -> Option<Nonce> {
     let mut nonce = Nonce::default();
     SystemRandom::new().fill(&mut nonce).ok()?;
     Some(nonce)
 }
 
 /// The dialer's side of the token handshake on one connection.
-struct Greeting {
+struct TokenHandshake {
     dialer: Option<Dialer>,
     tasks: mpsc::UnboundedSender<Task>,
 }
 
-impl Opening for Greeting {
-    fn next(&mut self, id: u32, answer: Option<&Frame<'_>>) -> Result<Option<Vec<u8>>, String> {
-        let next = self.step(id, answer);
-        if next.is_err() {
-            let _ = self
-                .tasks
-                .send(Box::new(|node| count(&node.admission.hellos_failed)));
+impl Opening for TokenHandshake {
+    fn next(&mut self, id: u32, response: Option<&Frame<'_>>) -> Result<Option<Vec<u8>>, String> {
+        let frame = self.next_frame(id, response);
+        if frame.is_err() {
+            let _ = self.tasks.send(Box::new(|node| {
+                increment(&node.admission.handshakes_failed)
+            }));
         }
-        next.map_err(|error| error.to_string())
+        frame.map_err(|error| error.to_string())
     }
 }
 
-impl Greeting {
-    fn step(&mut self, id: u32, answer: Option<&Frame<'_>>) -> Result<Option<Vec<u8>>, PeerError> {
-        let failed = |error: &dyn std::fmt::Display| PeerError::Answer(error.to_string());
+impl TokenHandshake {
+    fn next_frame(
+        &mut self,
+        id: u32,
+        response: Option<&Frame<'_>>,
+    ) -> Result<Option<Vec<u8>>, PeerError> {
+        let handshake_error = |error: &dyn std::fmt::Display| PeerError::Answer(error.to_string());
         let dialer = self.dialer.as_mut();
-        let dialer =
-            dialer.ok_or_else(|| failed(&"the system's random number generator failed"))?;
-        let next = match answer {
+        let dialer = dialer
+            .ok_or_else(|| handshake_error(&"the system's random number generator failed"))?;
+        let next_message = match response {
             None => Some(dialer.hello()),
-            Some(answer) => match answer.head.kind {
+            Some(response) => match response.head.kind {
                 Kind::Response { status } if status != Status::Success.code() => {
-                    return Err(failed(&format!(
+                    return Err(handshake_error(&format!(
                         "the token handshake failed with status {status}; if the peer is a \
                          JRaft node, list it in `jraft`"
                     )));
                 }
-                _ => Message::decode(answer.content)
+                _ => Message::decode(response.content)
                     .map_err(hello::HelloFailure::from)
-                    .and_then(|answer| dialer.answered(&answer))
-                    .map_err(|error| failed(&error))?,
+                    .and_then(|response| dialer.handle_response(&response))
+                    .map_err(|error| handshake_error(&error))?,
             },
         };
-        let Some(message) = next else {
+        let Some(message) = next_message else {
             return Ok(None);
         };
         let mut frame = Vec::new();
@@ -171,7 +176,7 @@ impl Greeting {
             hello::CLASS.as_bytes(),
         );
         writer.content().extend_from_slice(&message.encode());
-        writer.finish().map_err(|error| failed(&error))?;
+        writer.finish().map_err(|error| handshake_error(&error))?;
         Ok(Some(frame))
     }
 }

@@ -10,20 +10,20 @@ use diwan_directories::create_durably;
 use rustix::fs::FlockOperation;
 
 /// Version of the directory layout.
-const VERSION: &str = "1";
+const LAYOUT_VERSION: &str = "1";
 /// Line in the `node` file that marks the write-ahead log as created.
-const BEGUN: &str = "log begun";
-/// Line that replaces `BEGUN` while logs are being copied into the directory.
-const COPYING: &str = "logs being copied";
+const LOG_CREATED_LINE: &str = "log begun";
+/// Line that replaces `LOG_CREATED_LINE` while logs are being copied into the directory.
+const COPYING_LINE: &str = "logs being copied";
 /// Line that marks the second write-ahead log as created. That log is for groups that retain their
 /// entries.
-const ENTRIES_BEGUN: &str = "entries begun";
+const ENTRIES_CREATED_LINE: &str = "entries begun";
 /// Prefix of the line that names a cluster restored from a backup.
-const CLUSTER: &str = "cluster ";
+const CLUSTER_PREFIX: &str = "cluster ";
 /// Prefix of the last line, which has the CRC-32C of the others. Earlier releases ignore it.
-const CHECKSUM: &str = "checksum ";
+const CHECKSUM_PREFIX: &str = "checksum ";
 /// Subdirectory of the write-ahead log for groups that retain their entries.
-const ENTRIES: &str = "entries";
+const ENTRIES_DIRECTORY: &str = "entries";
 
 /// Reason why a data directory cannot be used. Its data was left unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +41,7 @@ pub enum DirectoryError {
     Locked(PathBuf),
     /// The directory has an unsupported layout version.
     #[error(
-        "{path} has layout {found}, but this release uses layout {VERSION}; run the release that wrote it"
+        "{path} has layout {found}, but this release uses layout {LAYOUT_VERSION}; run the release that wrote it"
     )]
     Version {
         /// Path of the data directory.
@@ -114,7 +114,7 @@ pub enum DirectoryError {
 
 /// Initialization state of the write-ahead log in a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum LogStage {
     /// The log may not have been created yet.
     New,
     /// The log's files have been created.
@@ -134,7 +134,7 @@ pub fn node_of(path: &Path) -> Option<String> {
 /// Returns whether the directory at `path` contains an unfinished copy of logs.
 pub fn is_half_copied(path: &Path) -> bool {
     let text = fs::read_to_string(path.join("node")).unwrap_or_default();
-    text.lines().nth(2) == Some(COPYING)
+    text.lines().nth(2) == Some(COPYING_LINE)
 }
 
 /// A data directory locked by this process.
@@ -142,7 +142,7 @@ pub fn is_half_copied(path: &Path) -> bool {
 pub(crate) struct DataDirectory {
     path: PathBuf,
     node: String,
-    stage: Stage,
+    stage: LogStage,
     has_entries: bool,
     /// Name of a cluster restored from a backup. It distinguishes the members from those of the old
     /// cluster.
@@ -162,40 +162,44 @@ impl DataDirectory {
     }
 
     /// Locks the directory at `path` for `node`, creating it if necessary.
-    pub(crate) fn take(path: &Path, node: &str) -> Result<Self, DirectoryError> {
-        let directory = Self::take_half_copied(path, node)?;
+    pub(crate) fn lock(path: &Path, node: &str) -> Result<Self, DirectoryError> {
+        let directory = Self::lock_allowing_incomplete_copy(path, node)?;
         match directory.stage {
-            Stage::Copying => Err(DirectoryError::HalfCopied(path.to_owned())),
-            Stage::New | Stage::Begun => Ok(directory),
+            LogStage::Copying => Err(DirectoryError::HalfCopied(path.to_owned())),
+            LogStage::New | LogStage::Begun => Ok(directory),
         }
     }
 
-    /// Locks the directory like `take`, but also accepts an unfinished copy.
-    pub(crate) fn take_half_copied(path: &Path, node: &str) -> Result<Self, DirectoryError> {
-        let at = |path: &Path| {
+    /// Locks the directory like `lock`, but also accepts an unfinished copy.
+    pub(crate) fn lock_allowing_incomplete_copy(
+        path: &Path,
+        node: &str,
+    ) -> Result<Self, DirectoryError> {
+        let io_error_at = |path: &Path| {
             let path = path.to_owned();
             move |error| DirectoryError::Io { path, error }
         };
         if !path.is_dir() {
-            create_durably(path).map_err(at(path))?;
+            create_durably(path).map_err(io_error_at(path))?;
             // Restrict access, because logs contain secrets.
-            fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(at(path))?;
+            fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(io_error_at(path))?;
         }
         let lock_path = path.join("lock");
         let identity_path = path.join("node");
         let log_path = path.join("wal");
-        let known = identity_path.exists();
-        let empty = fs::read_dir(path)
-            .map_err(at(path))?
+        let has_identity = identity_path.exists();
+        let is_unused = fs::read_dir(path)
+            .map_err(io_error_at(path))?
             .flatten()
             .all(|entry| {
                 // Ignore the files that an interrupted first start leaves behind.
                 let name = entry.file_name();
-                let is_own =
-                    name == "lock" || name == "node.tmp" || (name == "wal" && is_empty(&log_path));
-                is_own || name == OF_FILE_SYSTEM
+                let is_leftover = name == "lock"
+                    || name == "node.tmp"
+                    || (name == "wal" && is_empty_directory(&log_path));
+                is_leftover || name == OF_FILE_SYSTEM
             });
-        if !known && !empty {
+        if !has_identity && !is_unused {
             return Err(DirectoryError::Foreign(path.to_owned()));
         }
         let lock = File::options()
@@ -203,7 +207,7 @@ impl DataDirectory {
             .truncate(false)
             .write(true)
             .open(&lock_path)
-            .map_err(at(&lock_path))?;
+            .map_err(io_error_at(&lock_path))?;
         rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|error| {
             match error {
                 rustix::io::Errno::WOULDBLOCK => DirectoryError::Locked(path.to_owned()),
@@ -213,14 +217,14 @@ impl DataDirectory {
                 },
             }
         })?;
-        if known {
+        if has_identity {
             let text = read_identity(&identity_path)?;
             let mut lines = text.lines();
             let (version, found) = (
                 lines.next().unwrap_or_default(),
                 lines.next().unwrap_or_default(),
             );
-            if version != format!("diwan {VERSION}") {
+            if version != format!("diwan {LAYOUT_VERSION}") {
                 return Err(DirectoryError::Version {
                     path: path.to_owned(),
                     found: version.to_owned(),
@@ -235,15 +239,18 @@ impl DataDirectory {
                 });
             }
             let stage = match lines.next() {
-                Some(BEGUN) => Stage::Begun,
-                Some(COPYING) => Stage::Copying,
-                _ => Stage::New,
+                Some(LOG_CREATED_LINE) => LogStage::Begun,
+                Some(COPYING_LINE) => LogStage::Copying,
+                _ => LogStage::New,
             };
             let rest: Vec<&str> = lines.collect();
-            let has_entries = rest.contains(&ENTRIES_BEGUN);
-            let cluster = rest.iter().find_map(|line| line.strip_prefix(CLUSTER));
-            let gone = !log_path.exists() || stage == Stage::Begun && is_empty(&log_path);
-            if gone && stage != Stage::Copying {
+            let has_entries = rest.contains(&ENTRIES_CREATED_LINE);
+            let cluster = rest
+                .iter()
+                .find_map(|line| line.strip_prefix(CLUSTER_PREFIX));
+            let is_log_missing =
+                !log_path.exists() || stage == LogStage::Begun && is_empty_directory(&log_path);
+            if is_log_missing && stage != LogStage::Copying {
                 return Err(DirectoryError::LogGone(path.to_owned()));
             }
             Ok(Self {
@@ -255,11 +262,11 @@ impl DataDirectory {
                 _lock: lock,
             })
         } else {
-            create_durably(&log_path).map_err(at(&log_path))?;
+            create_durably(&log_path).map_err(io_error_at(&log_path))?;
             let directory = Self {
                 path: path.to_owned(),
                 node: node.to_owned(),
-                stage: Stage::New,
+                stage: LogStage::New,
                 has_entries: false,
                 cluster: None,
                 _lock: lock,
@@ -270,19 +277,19 @@ impl DataDirectory {
     }
 
     /// Records that the log's files exist. From now on, their absence is treated as data loss.
-    pub(crate) fn log_begun(&mut self) -> Result<(), DirectoryError> {
-        self.go_to(Stage::Begun)
+    pub(crate) fn mark_log_created(&mut self) -> Result<(), DirectoryError> {
+        self.set_stage(LogStage::Begun)
     }
 
     /// Returns the directory of the log for groups that retain their entries, creating it if
     /// necessary.
-    pub(crate) fn entries(&self) -> Result<PathBuf, DirectoryError> {
-        let path = self.path.join(ENTRIES);
-        if self.has_entries && (!path.exists() || is_empty(&path)) {
+    pub(crate) fn entries_directory(&self) -> Result<PathBuf, DirectoryError> {
+        let path = self.path.join(ENTRIES_DIRECTORY);
+        if self.has_entries && (!path.exists() || is_empty_directory(&path)) {
             return Err(DirectoryError::LogGone(self.path.clone()));
         }
-        let made = create_durably(&path);
-        made.map_err(|error| DirectoryError::Io {
+        let created = create_durably(&path);
+        created.map_err(|error| DirectoryError::Io {
             path: path.clone(),
             error,
         })?;
@@ -290,16 +297,16 @@ impl DataDirectory {
     }
 
     /// Records that the log for retained entries has been created.
-    pub(crate) fn entries_begun(&mut self) -> Result<(), DirectoryError> {
+    pub(crate) fn mark_entries_created(&mut self) -> Result<(), DirectoryError> {
         if !std::mem::replace(&mut self.has_entries, true) {
             self.write_identity()?;
         }
         Ok(())
     }
 
-    /// Records that the log for retained entries was copied. [`DataDirectory::log_begun`] persists
+    /// Records that the log for retained entries was copied. [`DataDirectory::mark_log_created`] persists
     /// this.
-    pub(crate) fn entries_copied(&mut self) {
+    pub(crate) fn mark_entries_copied(&mut self) {
         self.has_entries = true;
     }
 
@@ -323,16 +330,16 @@ impl DataDirectory {
         self.write_identity()
     }
 
-    /// Marks the directory as an unfinished copy until `log_begun` is called.
-    pub(crate) fn copy_begun(&mut self) -> Result<(), DirectoryError> {
-        self.go_to(Stage::Copying)
+    /// Marks the directory as an unfinished copy until `mark_log_created` is called.
+    pub(crate) fn mark_copy_started(&mut self) -> Result<(), DirectoryError> {
+        self.set_stage(LogStage::Copying)
     }
 
     pub(crate) fn is_half_copied(&self) -> bool {
-        self.stage == Stage::Copying
+        self.stage == LogStage::Copying
     }
 
-    fn go_to(&mut self, stage: Stage) -> Result<(), DirectoryError> {
+    fn set_stage(&mut self, stage: LogStage) -> Result<(), DirectoryError> {
         if self.stage != stage {
             self.stage = stage;
             self.write_identity()?;
@@ -341,18 +348,18 @@ impl DataDirectory {
     }
 
     /// Returns the content of the `node` file.
-    pub(crate) fn identity(&self) -> String {
-        let mut lines = vec![format!("diwan {VERSION}"), self.node.clone()];
+    pub(crate) fn identity_text(&self) -> String {
+        let mut lines = vec![format!("diwan {LAYOUT_VERSION}"), self.node.clone()];
         match self.stage {
-            Stage::New => {}
-            Stage::Begun => lines.push(BEGUN.to_owned()),
-            Stage::Copying => lines.push(COPYING.to_owned()),
+            LogStage::New => {}
+            LogStage::Begun => lines.push(LOG_CREATED_LINE.to_owned()),
+            LogStage::Copying => lines.push(COPYING_LINE.to_owned()),
         }
         if self.has_entries {
-            lines.push(ENTRIES_BEGUN.to_owned());
+            lines.push(ENTRIES_CREATED_LINE.to_owned());
         }
         if let Some(cluster) = &self.cluster {
-            lines.push(format!("{CLUSTER}{cluster}"));
+            lines.push(format!("{CLUSTER_PREFIX}{cluster}"));
         }
 
         with_checksum(&(lines.join("\n") + "\n"))
@@ -360,7 +367,7 @@ impl DataDirectory {
 
     /// Returns the directories of the main write-ahead log and of the one for retained entries.
     pub(crate) fn wal_directories(&self) -> [PathBuf; 2] {
-        ["wal", ENTRIES].map(|name| self.path.join(name))
+        ["wal", ENTRIES_DIRECTORY].map(|name| self.path.join(name))
     }
 
     pub(crate) fn write_identity(&self) -> Result<(), DirectoryError> {
@@ -368,7 +375,7 @@ impl DataDirectory {
         let temporary = self.path.join("node.tmp");
         let write = || {
             let mut file = File::create(&temporary)?;
-            file.write_all(self.identity().as_bytes())?;
+            file.write_all(self.identity_text().as_bytes())?;
             file.sync_all()?;
             fs::rename(&temporary, &path)?;
             File::open(&self.path)?.sync_all()
@@ -390,7 +397,7 @@ impl DataDirectory {
 
 fn with_checksum(lines: &str) -> String {
     format!(
-        "{lines}{CHECKSUM}{:08x}\n",
+        "{lines}{CHECKSUM_PREFIX}{:08x}\n",
         crc32c::crc32c(lines.as_bytes())
     )
 }
@@ -402,7 +409,7 @@ fn read_identity(path: &Path) -> Result<String, DirectoryError> {
         error,
     })?;
 
-    let is_intact = |text: &String| match text.rsplit_once(CHECKSUM) {
+    let is_intact = |text: &String| match text.rsplit_once(CHECKSUM_PREFIX) {
         Some((lines, _)) => with_checksum(lines) == *text,
         None => !text.is_empty(),
     };
@@ -410,7 +417,7 @@ fn read_identity(path: &Path) -> Result<String, DirectoryError> {
     text.ok_or_else(|| DirectoryError::CorruptIdentity(path.to_owned()))
 }
 
-fn is_empty(directory: &Path) -> bool {
+fn is_empty_directory(directory: &Path) -> bool {
     fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none())
 }
 
@@ -419,52 +426,52 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_without_its_log_is_refused_once_there_was_one() {
+    fn directory_that_lost_its_log_is_rejected() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("data");
-        drop(DataDirectory::take(&path, "a:1").unwrap());
+        drop(DataDirectory::lock(&path, "a:1").unwrap());
         // The first start was interrupted before the log had any files.
-        let mut directory = DataDirectory::take(&path, "a:1").unwrap();
+        let mut directory = DataDirectory::lock(&path, "a:1").unwrap();
         fs::write(path.join("wal/1"), "").unwrap();
-        directory.log_begun().unwrap();
+        directory.mark_log_created().unwrap();
         drop(directory);
-        drop(DataDirectory::take(&path, "a:1").unwrap());
+        drop(DataDirectory::lock(&path, "a:1").unwrap());
         for damage in [
             |file: &Path| fs::remove_file(file),
             |file: &Path| fs::remove_dir(file.parent().unwrap()),
         ] {
             let _ = damage(&path.join("wal/1"));
             assert!(matches!(
-                DataDirectory::take(&path, "a:1"),
+                DataDirectory::lock(&path, "a:1"),
                 Err(DirectoryError::LogGone(_))
             ));
         }
     }
 
     #[test]
-    fn a_directory_belongs_to_one_process_one_node_and_one_version() {
+    fn directory_rejects_another_process_node_or_layout_version() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("data");
-        let held = DataDirectory::take(&path, "a:1").unwrap();
+        let locked = DataDirectory::lock(&path, "a:1").unwrap();
         assert!(matches!(
-            DataDirectory::take(&path, "a:1"),
+            DataDirectory::lock(&path, "a:1"),
             Err(DirectoryError::Locked(_))
         ));
-        drop(held);
+        drop(locked);
         assert!(matches!(
-            DataDirectory::take(&path, "a:2"),
+            DataDirectory::lock(&path, "a:2"),
             Err(DirectoryError::OtherNode { .. })
         ));
-        drop(DataDirectory::take(&path, "a:1").unwrap());
+        drop(DataDirectory::lock(&path, "a:1").unwrap());
         fs::write(path.join("node"), "diwan 9\na:1\n").unwrap();
         assert!(matches!(
-            DataDirectory::take(&path, "a:1"),
+            DataDirectory::lock(&path, "a:1"),
             Err(DirectoryError::Version { .. })
         ));
         fs::remove_file(path.join("node")).unwrap();
         fs::write(path.join("precious"), "").unwrap();
         assert!(matches!(
-            DataDirectory::take(&path, "a:1"),
+            DataDirectory::lock(&path, "a:1"),
             Err(DirectoryError::Foreign(_))
         ));
     }

@@ -10,21 +10,21 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use diwan_raft::Write;
-use diwan_replica::{Flushed, WriteQueue};
+use diwan_replica::{FlushOutcome, WriteQueue};
 use diwan_wal::{GroupId, OsDirectory, Wal};
 
 use crate::integrity::TailMarker;
 
 /// Writes from one round of the node, each with its group.
-pub(crate) type Job = Vec<(GroupId, Write)>;
+pub(crate) type WriteJob = Vec<(GroupId, Write)>;
 
 /// Notification from the disk thread.
 pub(crate) enum DiskEvent {
     /// The flushed writes are durable.
     Durable {
-        flushed: Flushed,
+        flushed: FlushOutcome,
         /// Statistics of the sync. `None` if nothing was written.
-        synced: Option<Synced>,
+        synced: Option<SyncStats>,
         /// WAL statistics. Sent only periodically, because computing them visits every segment.
         wal: Option<diwan_wal::Stats>,
     },
@@ -35,20 +35,20 @@ pub(crate) enum DiskEvent {
 }
 
 /// Statistics of one sync, for metrics.
-pub(crate) struct Synced {
+pub(crate) struct SyncStats {
     pub(crate) sync_micros: u64,
     pub(crate) writes: u64,
     pub(crate) bytes: u64,
 }
 
 /// Handle for submitting writes to the disk thread.
-pub(crate) struct Disk {
+pub(crate) struct DiskThread {
     /// Channel to the thread. `None` only while dropping.
-    jobs: Option<mpsc::Sender<Job>>,
+    jobs: Option<mpsc::Sender<WriteJob>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Drop for Disk {
+impl Drop for DiskThread {
     /// Waits until all submitted writes are done and the log is closed.
     fn drop(&mut self) {
         self.jobs = None;
@@ -61,42 +61,44 @@ impl Drop for Disk {
 
 /// Size at which a batch is written to the file, capped at a quarter of a segment. This size plus
 /// the largest entry must fit in a segment.
-const PIECE_BYTES: u64 = 4 << 20;
+const BATCH_BYTES: u64 = 4 << 20;
 /// Minimum number of bytes of WAL maintenance between two batches. Twice the batch size applies if
 /// that is more. The next batch waits for this work: with 1 MiB, each new segment delayed writes
 /// for 40 ms.
 const MAINTENANCE_BYTES: u64 = 128 << 10;
 /// Number of jobs in one batch that indicates that more writes are about to arrive.
-const CROWD: usize = 4;
+const BUSY_JOBS_MIN: usize = 4;
 /// Minimum interval between batch starts under such load, as a multiple of the average batch
 /// duration.
-const PACE: u32 = 3;
+const PAUSE_FACTOR: u32 = 3;
 /// Cap on a batch's duration when computing the average.
-const USUAL_MAX: Duration = Duration::from_millis(1);
+const BATCH_DURATION_MAX: Duration = Duration::from_millis(1);
 /// Interval between checks for free space while the disk is full.
-const FULL_RETRY: Duration = Duration::from_millis(100);
+const FULL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Idle time after which the log records its last sync.
 const RECORD_SYNC_AFTER: Duration = Duration::from_secs(1);
 /// Interval between reports of WAL statistics.
 const STATS_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Disk {
-    /// Starts the disk thread. `tell` is called on that thread.
+impl DiskThread {
+    /// Starts the disk thread. `notify` is called on that thread.
     pub(crate) fn start(
         wal: Wal<OsDirectory>,
         mut marker: TailMarker,
         segment_bytes: u32,
-        tell: impl Fn(DiskEvent) + Send + 'static,
+        notify: impl Fn(DiskEvent) + Send + 'static,
     ) -> io::Result<Self> {
-        marker.advance(wal.durable().segment);
-        let (jobs, todo) = mpsc::channel();
-        let piece_bytes = PIECE_BYTES.min(u64::from(segment_bytes) / 4);
+        marker.advance(wal.durable_position().segment);
+        let (jobs, job_receiver) = mpsc::channel();
+        let batch_bytes = BATCH_BYTES.min(u64::from(segment_bytes) / 4);
         let thread = thread::Builder::new()
             .name("diwan-disk".into())
             .spawn(move || {
-                if let Err(error) = run(wal, marker, piece_bytes, &todo, &tell) {
+                if let Err(error) =
+                    run_disk_thread(wal, marker, batch_bytes, &job_receiver, &notify)
+                {
                     tracing::error!(%error, "write-ahead log failed; stopping this node");
-                    tell(DiskEvent::Failed(error));
+                    notify(DiskEvent::Failed(error));
                 }
             })?;
         Ok(Self {
@@ -105,7 +107,7 @@ impl Disk {
         })
     }
 
-    pub(crate) fn write(&self, job: Job) {
+    pub(crate) fn submit(&self, job: WriteJob) {
         // The thread exits early only after a failure, which it reports.
         let _ = self.jobs.as_ref().map(|jobs| jobs.send(job));
     }
@@ -114,8 +116,8 @@ impl Disk {
 /// Returns the next job, or `None` if the node is stopping.
 fn wait_for_job(
     wal: &mut Wal<OsDirectory>,
-    jobs: &mpsc::Receiver<Job>,
-) -> Result<Option<Job>, diwan_wal::Error> {
+    jobs: &mpsc::Receiver<WriteJob>,
+) -> Result<Option<WriteJob>, diwan_wal::Error> {
     if let Ok(job) = jobs.recv_timeout(RECORD_SYNC_AFTER) {
         return Ok(Some(job));
     }
@@ -125,31 +127,31 @@ fn wait_for_job(
     Ok(jobs.recv().ok())
 }
 
-fn run(
+fn run_disk_thread(
     mut wal: Wal<OsDirectory>,
     mut marker: TailMarker,
-    piece_bytes: u64,
-    todo: &mpsc::Receiver<Job>,
-    tell: &impl Fn(DiskEvent),
+    batch_bytes: u64,
+    job_receiver: &mpsc::Receiver<WriteJob>,
+    notify: &impl Fn(DiskEvent),
 ) -> Result<(), diwan_wal::Error> {
-    let mut queue = WriteQueue::new(piece_bytes);
-    let mut stats_at = Instant::now();
-    let mut next = Instant::now();
-    let mut usual = Duration::ZERO;
+    let mut queue = WriteQueue::new(batch_bytes);
+    let mut next_stats_at = Instant::now();
+    let mut next_batch_at = Instant::now();
+    let mut average_duration = Duration::ZERO;
     loop {
-        let full = queue.is_full();
-        let first = if full {
-            todo.recv_timeout(FULL_RETRY)
+        let was_full = queue.is_disk_full();
+        let first_job = if was_full {
+            job_receiver.recv_timeout(FULL_RETRY_INTERVAL)
         } else {
-            wait_for_job(&mut wal, todo)?.ok_or(RecvTimeoutError::Disconnected)
+            wait_for_job(&mut wal, job_receiver)?.ok_or(RecvTimeoutError::Disconnected)
         };
-        if first == Err(RecvTimeoutError::Disconnected) {
+        if first_job == Err(RecvTimeoutError::Disconnected) {
             return Ok(());
         }
-        thread::sleep(next.saturating_duration_since(Instant::now()));
-        let began = Instant::now();
+        thread::sleep(next_batch_at.saturating_duration_since(Instant::now()));
+        let batch_started = Instant::now();
         let (mut jobs, mut writes) = (0, 0);
-        for job in first.into_iter().chain(todo.try_iter()) {
+        for job in first_job.into_iter().chain(job_receiver.try_iter()) {
             jobs += 1;
             for (group, write) in job {
                 writes += 1;
@@ -157,32 +159,33 @@ fn run(
             }
         }
         let flushed = queue.flush(&mut wal)?;
-        let syncing = Instant::now();
+        let sync_started = Instant::now();
         marker.advance(wal.sync()?.segment);
         let now = Instant::now();
-        usual = (7 * usual + (now - began).min(USUAL_MAX)) / 8;
-        next = if jobs >= CROWD {
-            began + PACE * usual
+        average_duration =
+            (7 * average_duration + (now - batch_started).min(BATCH_DURATION_MAX)) / 8;
+        next_batch_at = if jobs >= BUSY_JOBS_MIN {
+            batch_started + PAUSE_FACTOR * average_duration
         } else {
             now
         };
         let written = flushed.bytes;
-        let report = now >= stats_at;
-        if report {
-            stats_at = now + STATS_INTERVAL;
+        let is_stats_due = now >= next_stats_at;
+        if is_stats_due {
+            next_stats_at = now + STATS_INTERVAL;
         }
-        let synced = (written > 0).then(|| Synced {
-            sync_micros: u64::try_from((now - syncing).as_micros()).unwrap_or(u64::MAX),
+        let synced = (written > 0).then(|| SyncStats {
+            sync_micros: u64::try_from((now - sync_started).as_micros()).unwrap_or(u64::MAX),
             writes,
             bytes: written,
         });
-        tell(DiskEvent::Durable {
+        notify(DiskEvent::Durable {
             flushed,
             synced,
-            wal: report.then(|| wal.stats()),
+            wal: is_stats_due.then(|| wal.stats()),
         });
-        if queue.is_full() != full {
-            tell(DiskEvent::Full(!full));
+        if queue.is_disk_full() != was_full {
+            notify(DiskEvent::Full(!was_full));
         }
         wal.maintain(MAINTENANCE_BYTES.max(2 * written))?;
     }

@@ -11,7 +11,7 @@ use diwan_raft::Payload;
 use diwan_replica::store;
 use diwan_wal::{GroupId, OsFile, Reader};
 
-use crate::companion::Shared;
+use crate::companion::SharedState;
 use crate::integrity::{DamageList, wal_damage};
 use crate::node::Node;
 
@@ -30,7 +30,7 @@ impl EntryReader {
         reader: Reader<OsFile>,
         group: GroupId,
         directory: &Path,
-        shared: &Shared,
+        shared: &SharedState,
     ) -> Self {
         let [_, wal_directory] = shared.directory().wal_directories();
         let attachments = directory.join(crate::attachments::DIRECTORY);
@@ -81,18 +81,20 @@ impl Node {
     /// Returns whether a backup is reading a group. No attachment may be deleted or replaced
     /// meanwhile, unless it was obsolete before this returned false.
     pub fn is_being_copied(&self, group: &str) -> bool {
-        let place = self.place_of(group);
-        place.is_some_and(|place| self.with_group(place, |hosted| hosted.snapshots.copies > 0))
+        let group_index = self.group_index_of(group);
+        group_index.is_some_and(|group_index| {
+            self.with_group(group_index, |hosted| hosted.snapshots.open_copies > 0)
+        })
     }
 
     /// Returns the indexes after which the log of a group that keeps its entries can start: the
     /// last deleted entry, followed by the index of each later snapshot. The list is empty if this
     /// node does not have the group.
     pub fn truncation_points(&self, group: &str) -> Vec<u64> {
-        let Some(place) = self.place_of(group) else {
+        let Some(group_index) = self.group_index_of(group) else {
             return Vec::new();
         };
-        self.with_group(place, |hosted| {
+        self.with_group(group_index, |hosted| {
             let start = hosted.group.raft().status().compacted.index;
             let snapshots = hosted
                 .snapshots

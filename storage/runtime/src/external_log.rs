@@ -8,21 +8,23 @@ use diwan_log::provider::ExternalLog;
 use crate::node::Node;
 
 impl Node {
-    /// Routes all proposals and reads for `group` to the external log `guest`.
-    pub fn host(&self, group: &str, guest: Rc<dyn ExternalLog>) {
-        self.guests.borrow_mut().insert(group.to_owned(), guest);
+    /// Routes all proposals and reads for `group` to the external log `log`.
+    pub fn host(&self, group: &str, log: Rc<dyn ExternalLog>) {
+        self.external_logs
+            .borrow_mut()
+            .insert(group.to_owned(), log);
         self.update_clock_peers();
     }
 
-    pub(crate) fn guest(&self, group: &str) -> Option<Rc<dyn ExternalLog>> {
-        self.guests.borrow().get(group).cloned()
+    pub(crate) fn external_log(&self, group: &str) -> Option<Rc<dyn ExternalLog>> {
+        self.external_logs.borrow().get(group).cloned()
     }
 
     /// Returns the names of a group's members, including those being removed. The list is empty if
     /// this node has not joined the group.
     pub fn members(&self, group: &str) -> Vec<String> {
-        if let Some(guest) = self.guest(group) {
-            return guest.members();
+        if let Some(log) = self.external_log(group) {
+            return log.members();
         }
         let configuration = self.status(group).map(|status| status.configuration);
         let members = configuration.unwrap_or_default().members();

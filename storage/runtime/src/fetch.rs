@@ -12,18 +12,18 @@ use diwan_raft::{ErrorCode, Fetch, PeerId, SnapshotMeta};
 use diwan_replica::wire;
 use tokio::sync::oneshot;
 
-use crate::attachments::Transfer;
+use crate::attachments::AttachmentTransfer;
 use crate::clock;
 use crate::error::FetchError;
-use crate::group::Hosted;
-use crate::node::{Node, Pulled, Worker, count};
-use crate::snapshot::{self, DATA_FILE, DataFile, Source};
+use crate::group::HostedGroup;
+use crate::node::{Node, SnapshotReader, Worker, increment};
+use crate::snapshot::{self, DATA_FILE, DataFile, SnapshotSource};
 
 /// Chunk size, equal to JRaft's `maxByteCountPerRpc`.
-const PIECE_BYTES: u64 = 128 << 10;
-const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRIES: u32 = 3;
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+const CHUNK_BYTES: u64 = 128 << 10;
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRIES_MAX: u32 = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum time for which the sender may throttle one chunk before the fetch fails.
 const THROTTLED_MAX: Duration = Duration::from_secs(60);
 /// Maximum size of a snapshot's file list.
@@ -31,46 +31,57 @@ const LIST_BYTES_MAX: usize = 32 << 20;
 
 impl Node {
     /// Offers a snapshot to a follower that needs one. If none exists, starts taking one.
-    pub(crate) fn offer(self: &Rc<Self>, place: usize, hosted: &mut Hosted, peer: &PeerId) {
+    pub(crate) fn offer_snapshot_to(
+        self: &Rc<Self>,
+        group_index: usize,
+        hosted: &mut HostedGroup,
+        peer: &PeerId,
+    ) {
         if hosted.snapshots.is_offered_damaged() {
             return hosted.group.raft_mut().snapshot_refused(peer);
         }
         let Some(meta) = hosted.snapshots.offered().cloned() else {
             hosted.group.raft_mut().snapshot_refused(peer);
-            return self.take_snapshot(place, hosted);
+            return self.take_snapshot(group_index, hosted);
         };
         let reader = self.next_reader.get();
         self.next_reader.set(reader + 1);
-        let path = snapshot::path_of(&hosted.snapshots.directory, meta.last.index);
-        let pulled = Pulled {
-            group: place,
+        let path = snapshot::snapshot_path(&hosted.snapshots.directory, meta.last.index);
+        let snapshot_reader = SnapshotReader {
+            group: group_index,
             path,
             index: meta.last.index,
-            used: Instant::now(),
+            last_used_at: Instant::now(),
         };
-        self.readers.borrow_mut().insert(reader, pulled);
+        self.snapshot_readers
+            .borrow_mut()
+            .insert(reader, snapshot_reader);
         tracing::info!(group = hosted.name, %peer, index = meta.last.index, "snapshot offered");
         let uri = format!("remote://{}:{}/{reader}", self.id.host(), self.id.port());
         hosted.group.raft_mut().offer_snapshot(peer, meta, uri);
     }
 
     /// Fetches an offered snapshot and loads it.
-    pub(crate) async fn fetch(self: Rc<Self>, place: usize, fetch: Fetch) {
+    pub(crate) async fn fetch_and_install_snapshot(
+        self: Rc<Self>,
+        group_index: usize,
+        fetch: Fetch,
+    ) {
         let token = fetch.token;
-        let began = Instant::now();
-        let pulled = self.pull(place, &fetch).await;
-        self.with_group(place, |hosted| hosted.snapshots.fetched_bytes = 0);
-        match pulled {
+        let started = Instant::now();
+        let downloaded = self.download_snapshot(group_index, &fetch).await;
+        self.with_group(group_index, |hosted| hosted.snapshots.fetched_bytes = 0);
+        match downloaded {
             Ok((meta, bytes)) => {
-                if let Err(error) = self.install(place, &fetch, &meta).await {
+                if let Err(error) = self.install_snapshot(group_index, &fetch, &meta).await {
                     // The node must stop, because its state may be partially replaced.
                     return self.fail(format!("cannot load the fetched snapshot: {error}"));
                 }
-                tracing::info!(index = meta.last.index, bytes, took = ?began.elapsed(), "snapshot installed");
+                tracing::info!(index = meta.last.index, bytes, took = ?started.elapsed(), "snapshot installed");
             }
             Err(error) => {
                 tracing::warn!(from = %fetch.from, %error, "failed to fetch a snapshot");
-                self.with_group(place, |hosted| {
+                self.with_group(group_index, |hosted| {
                     hosted
                         .group
                         .raft_mut()
@@ -82,41 +93,45 @@ impl Node {
 
     /// Downloads a snapshot's files and moves them into place. An incomplete download is deleted,
     /// because it could fill the disk.
-    async fn pull(
+    async fn download_snapshot(
         self: &Rc<Self>,
-        place: usize,
+        group_index: usize,
         fetch: &Fetch,
     ) -> Result<(SnapshotMeta, u64), FetchError> {
-        let pulled = self.pull_files(place, fetch).await;
-        if let Err(error) = &pulled {
+        let downloaded = self.download_snapshot_files(group_index, fetch).await;
+        if let Err(error) = &downloaded {
             if let FetchError::Checksum { .. } = error {
-                count(&self.counts.snapshots_damaged);
+                increment(&self.counts.snapshots_damaged);
             }
-            let directory = self.with_group(place, |hosted| hosted.snapshots.directory.clone());
-            let temporary =
-                snapshot::temporary(&directory, fetch.request.meta.last.index, Source::Fetched);
+            let directory =
+                self.with_group(group_index, |hosted| hosted.snapshots.directory.clone());
+            let temporary = snapshot::temporary_path(
+                &directory,
+                fetch.request.meta.last.index,
+                SnapshotSource::Fetched,
+            );
             // Wait for the removal before another fetch can start. The directory may not exist.
             let _ = self
-                .files(move || std::fs::remove_dir_all(temporary))
+                .run_file_io(move || std::fs::remove_dir_all(temporary))
                 .await?;
         }
-        pulled
+        downloaded
     }
 
-    async fn pull_files(
+    async fn download_snapshot_files(
         self: &Rc<Self>,
-        place: usize,
+        group_index: usize,
         fetch: &Fetch,
     ) -> Result<(SnapshotMeta, u64), FetchError> {
-        let (from, reader) = parse_uri(&fetch.request.uri)?;
+        let (from, reader) = parse_snapshot_uri(&fetch.request.uri)?;
         let mut list = Vec::new();
         loop {
             let offset = list.len() as i64;
             let count = i64::from(i32::MAX);
-            let (piece, eof) = self
-                .piece(&from, reader, SNAPSHOT_META_FILE, offset, count)
+            let (chunk, eof) = self
+                .request_chunk(&from, reader, SNAPSHOT_META_FILE, offset, count)
                 .await?;
-            list.extend_from_slice(&piece);
+            list.extend_from_slice(&chunk);
             if list.len() > LIST_BYTES_MAX {
                 return Err(FetchError::ListTooLong(LIST_BYTES_MAX));
             }
@@ -125,11 +140,11 @@ impl Node {
             }
         }
         let files = SnapshotFiles::read(list.into())?;
-        let meta = wire::snapshot_meta_in(&files.meta.unwrap_or_default())?;
+        let meta = wire::snapshot_meta_from_jraft(&files.meta.unwrap_or_default())?;
         if meta.last != fetch.request.meta.last {
             return Err(FetchError::OtherSnapshot);
         }
-        let (directory, has_files, keeps_entries) = self.with_group(place, |hosted| {
+        let (directory, has_files, keeps_entries) = self.with_group(group_index, |hosted| {
             let snapshots = &hosted.snapshots;
             (
                 snapshots.directory.clone(),
@@ -137,102 +152,116 @@ impl Node {
                 snapshots.keeps_entries,
             )
         });
-        let is_usual = matches!(&files.files[..], [one] if one.name == DATA_FILE);
-        if !has_files && !is_usual {
+        let is_single_data_file = matches!(&files.files[..], [file] if file.name == DATA_FILE);
+        if !has_files && !is_single_data_file {
             let names = files.files.into_iter().map(|file| file.name);
             return Err(FetchError::OtherFiles(names.collect()));
         }
         let index = meta.last.index;
-        let beside = directory.clone();
+        let parent = directory.clone();
         let temporary = self
-            .files(move || {
-                let temporary = snapshot::begin(&beside, index, Source::Fetched)?;
+            .run_file_io(move || {
+                let temporary =
+                    snapshot::create_temporary_directory(&parent, index, SnapshotSource::Fetched)?;
                 if has_files {
-                    snapshot::begin_files(&temporary)?;
+                    snapshot::create_files_directory(&temporary)?;
                 }
                 Ok::<_, io::Error>(temporary)
             })
             .await??;
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for file in files.files {
-            let (folder, name) = (temporary.clone(), file.name.clone());
-            let data = self.files(move || {
+            let (target_directory, name) = (temporary.clone(), file.name.clone());
+            let data = self.run_file_io(move || {
                 if has_files {
-                    DataFile::named(&folder, &name)
+                    DataFile::create_named(&target_directory, &name)
                 } else {
-                    DataFile::create(&folder)
+                    DataFile::create(&target_directory)
                 }
             });
             let data = data.await??;
-            let pulled = self.pull_data(place, &from, reader, &file.name, data, bytes);
-            let (sum, pulled) = pulled.await?;
-            bytes += pulled;
-            let found = snapshot::text_of(sum);
-            if let Some(wanted) = snapshot::checksum_of(&file).filter(|wanted| *wanted != found) {
+            let downloaded =
+                self.download_file(group_index, &from, reader, &file.name, data, bytes);
+            let (checksum, downloaded) = downloaded.await?;
+            bytes += downloaded;
+            let found = snapshot::format_checksum(checksum);
+            if let Some(wanted) = snapshot::listed_checksum(&file).filter(|wanted| *wanted != found)
+            {
                 return Err(FetchError::Checksum { wanted, found });
             }
             // Keep the application's own file metadata, because other members may need it.
-            let says =
-                |file: &FileEntry| file.meta.as_ref().is_some_and(|it| it.checksum.is_some());
-            entries.push(if has_files && says(&file) {
+            let has_checksum = |file: &FileEntry| {
+                file.meta
+                    .as_ref()
+                    .is_some_and(|meta| meta.checksum.is_some())
+            };
+            entries.push(if has_files && has_checksum(&file) {
                 file
             } else {
-                snapshot::entry(&file.name, sum)
+                snapshot::list_entry(&file.name, checksum)
             });
         }
         if keeps_entries {
-            let transfer = Transfer {
-                place,
+            let transfer = AttachmentTransfer {
+                group_index,
                 from: &from,
                 reader,
-                group: directory.clone(),
+                directory: directory.clone(),
                 temporary,
             };
-            self.pull_attachments(transfer, &mut bytes).await?;
+            self.download_missing_attachments(transfer, &mut bytes)
+                .await?;
         }
-        let finished = meta.clone();
-        self.files(move || snapshot::finish(&directory, &finished, entries, Source::Fetched))
-            .await??;
+        let final_meta = meta.clone();
+        self.run_file_io(move || {
+            snapshot::commit_snapshot(&directory, &final_meta, entries, SnapshotSource::Fetched)
+        })
+        .await??;
         Ok((meta, bytes))
     }
 
-    /// Downloads one file of a snapshot and returns its checksum and size. `before` is the size of
+    /// Downloads one file of a snapshot and returns its checksum and size. `bytes_before` is the size of
     /// the files already downloaded.
-    pub(crate) async fn pull_data(
+    pub(crate) async fn download_file(
         self: &Rc<Self>,
-        place: usize,
+        group_index: usize,
         from: &PeerId,
         reader: i64,
         name: &str,
         mut data: DataFile,
-        before: u64,
+        bytes_before: u64,
     ) -> Result<(u32, u64), FetchError> {
         let mut offset = 0;
         loop {
-            let granted = self.pulled.borrow_mut().take(PIECE_BYTES, clock::now());
+            let granted = self
+                .fetch_throttle
+                .borrow_mut()
+                .try_acquire(CHUNK_BYTES, clock::now());
             let count = match granted {
                 Ok(count) => i64::try_from(count).unwrap_or(i64::MAX),
-                Err(wait) => {
-                    tokio::time::sleep(wait).await;
+                Err(delay) => {
+                    tokio::time::sleep(delay).await;
                     continue;
                 }
             };
-            let (piece, eof) = self.piece(from, reader, name, offset, count).await?;
-            offset += piece.len() as i64;
-            self.with_group(place, |hosted| {
-                hosted.snapshots.fetched_bytes = before + offset.unsigned_abs();
+            let (chunk, eof) = self
+                .request_chunk(from, reader, name, offset, count)
+                .await?;
+            offset += chunk.len() as i64;
+            self.with_group(group_index, |hosted| {
+                hosted.snapshots.fetched_bytes = bytes_before + offset.unsigned_abs();
             });
             data = self
-                .files(move || data.write_all(&piece).map(|()| data))
+                .run_file_io(move || data.write_all(&chunk).map(|()| data))
                 .await??;
             if eof {
-                let sum = self.files(move || data.sync()).await??;
-                return Ok((sum, offset.unsigned_abs()));
+                let checksum = self.run_file_io(move || data.sync()).await??;
+                return Ok((checksum, offset.unsigned_abs()));
             }
         }
     }
 
-    pub(crate) async fn piece(
+    pub(crate) async fn request_chunk(
         self: &Rc<Self>,
         from: &PeerId,
         reader: i64,
@@ -250,13 +279,13 @@ impl Node {
         let mut attempt = 0;
         let mut waited = Duration::ZERO;
         loop {
-            let error = match self.ask_member(from, &request, PIECE_TIMEOUT).await {
+            let error = match self.call_member(from, &request, CHUNK_TIMEOUT).await {
                 Ok(Message::GetFileResponse(response)) => match response.error_response {
                     None if response.data.is_empty() && !response.eof => FetchError::EmptyPiece,
                     None => return Ok((response.data, response.eof)),
                     // The sender is throttling, which does not count as a failed attempt.
                     Some(error) if error.error_code == ErrorCode::Again.number() => {
-                        waited += RETRY_AFTER;
+                        waited += RETRY_DELAY;
                         if waited > THROTTLED_MAX {
                             return Err(FetchError::Throttled(waited));
                         }
@@ -271,25 +300,25 @@ impl Node {
                 Err(error) => FetchError::Peer(error),
             };
             attempt += u32::from(!matches!(error, FetchError::Throttled(_)));
-            if attempt > RETRIES {
+            if attempt > RETRIES_MAX {
                 return Err(error);
             }
-            tokio::time::sleep(RETRY_AFTER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
     /// Loads a downloaded snapshot on another thread. The node keeps running while the state
     /// machine is detached.
-    async fn install(
+    async fn install_snapshot(
         self: &Rc<Self>,
-        place: usize,
+        group_index: usize,
         fetch: &Fetch,
         meta: &SnapshotMeta,
     ) -> io::Result<()> {
-        let lent = self.with_group(place, |hosted| {
-            let begun = hosted.group.raft_mut().begin_install(fetch.token);
-            begun.then(|| {
-                hosted.snapshots.loading = true;
+        let lent = self.with_group(group_index, |hosted| {
+            let is_needed = hosted.group.raft_mut().begin_install(fetch.token);
+            is_needed.then(|| {
+                hosted.snapshots.is_loading = true;
                 (hosted.machine.lend(), hosted.snapshots.directory.clone())
             })
         });
@@ -298,15 +327,17 @@ impl Node {
         };
         let index = meta.last.index;
         let load = move || {
-            let data = snapshot::open_any(&directory, index);
+            let data = snapshot::open_state(&directory, index);
             let loaded = data.and_then(|mut data| machine.restore(&mut data));
-            (machine, loaded, snapshot::bytes_of(&directory, index))
+            (machine, loaded, snapshot::size_on_disk(&directory, index))
         };
-        let (machine, loaded, bytes) = self.wait_on(&self.snapshots, load).await?;
-        self.with_group(place, |hosted| {
+        let (machine, loaded, bytes) = self
+            .run_on_worker_and_wait(&self.snapshot_worker, load)
+            .await?;
+        self.with_group(group_index, |hosted| {
             hosted.machine.give_back(machine);
             loaded?;
-            hosted.snapshots.loading = false;
+            hosted.snapshots.is_loading = false;
             hosted.snapshots.newest = Some(meta.clone());
             hosted.snapshots.older.clear();
             hosted.snapshots.newest_bytes = bytes;
@@ -314,35 +345,36 @@ impl Node {
             hosted.group.snapshot_installed(fetch.token, meta.clone());
             hosted.machine.event(&LogEvent::Restored { index });
             // The installed snapshot also satisfies snapshot requests made in the meantime.
-            self.take_snapshot(place, hosted);
+            self.take_snapshot(group_index, hosted);
             Ok(())
         })
     }
 
     /// Runs `work` on the file I/O thread and waits for the result.
-    pub(crate) async fn files<T: Send + 'static>(
+    pub(crate) async fn run_file_io<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        self.wait_on(&self.files, work).await
+        self.run_on_worker_and_wait(&self.file_worker, work).await
     }
 
-    pub(crate) async fn wait_on<T: Send + 'static>(
+    pub(crate) async fn run_on_worker_and_wait<T: Send + 'static>(
         &self,
         worker: &Worker,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let work = move || {
-            let _ = tell.send(work());
+            let _ = sender.send(work());
         };
-        self.on(worker, work, |_, ()| {});
-        told.await
+        self.run_on_worker(worker, work, |_, ()| {});
+        receiver
+            .await
             .map_err(|_| io::Error::other("the worker thread has exited"))
     }
 }
 
-fn parse_uri(uri: &str) -> Result<(PeerId, i64), FetchError> {
+fn parse_snapshot_uri(uri: &str) -> Result<(PeerId, i64), FetchError> {
     let parse = || {
         let (addr, reader) = uri.strip_prefix("remote://")?.split_once('/')?;
         Some((addr.parse().ok()?, reader.parse().ok()?))

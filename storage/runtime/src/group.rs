@@ -12,7 +12,7 @@ use diwan_wal::GroupId;
 
 use crate::admission::JraftAddress;
 use crate::metrics::GroupMetrics;
-use crate::retention::Snapshots;
+use crate::retention::SnapshotState;
 
 /// Settings of a group that a node belongs to or will join.
 pub struct GroupOptions {
@@ -93,20 +93,20 @@ impl GroupOptions {
 }
 
 /// Callback for the result of a membership change.
-pub(crate) type Changed = Box<dyn FnOnce(Result<(), ChangeError>)>;
+pub(crate) type ChangeCallback = Box<dyn FnOnce(Result<(), ChangeError>)>;
 
-pub(crate) struct Hosted {
+pub(crate) struct HostedGroup {
     pub(crate) name: String,
     pub(crate) wal_id: GroupId,
     /// Index of the write-ahead log that stores this group.
-    pub(crate) lane: usize,
+    pub(crate) wal_index: usize,
     pub(crate) group: Group,
     pub(crate) machine: Applier,
-    pub(crate) scribe: EnvelopeWriter,
+    pub(crate) envelope_writer: EnvelopeWriter,
     pub(crate) election_timeout: Duration,
     pub(crate) entry_checksums: bool,
     pub(crate) after_reset: fn(&str) -> Option<Bytes>,
-    pub(crate) dirty: bool,
+    pub(crate) is_dirty: bool,
     /// Time at which the group's next timer expires.
     pub(crate) deadline: Time,
     /// Expiry time of the group's entry in the node's timer heap.
@@ -114,50 +114,50 @@ pub(crate) struct Hosted {
     pub(crate) next_ticket: u64,
     pub(crate) proposals: HashMap<u64, Proposed>,
     /// Number of rejected proposals: because this node is not the leader, and for other reasons.
-    pub(crate) refused: (u64, u64),
+    pub(crate) rejected_proposals: (u64, u64),
     pub(crate) reads: HashMap<u64, Read>,
-    pub(crate) changes: Vec<Changed>,
+    pub(crate) change_callbacks: Vec<ChangeCallback>,
     /// Epoch and first index of a new leadership, which starts once that index is applied.
     pub(crate) leading_at: Option<(u64, u64)>,
-    pub(crate) snapshots: Snapshots,
+    pub(crate) snapshots: SnapshotState,
 }
 
-impl Hosted {
+impl HostedGroup {
     pub(crate) fn metrics(&self, now: Clocks) -> GroupMetrics {
         let snapshots = &self.snapshots;
         GroupMetrics {
             name: self.name.clone(),
             status: self.group.raft().status(),
-            leading: self.scribe.epoch().is_some(),
+            leading: self.envelope_writer.epoch().is_some(),
             time: self.machine.time(),
             versions: self.machine.versions(),
-            clock_ahead_us: self.scribe.ahead_at(now),
+            clock_ahead_us: self.envelope_writer.ahead_at(now),
             sessions: self.machine.sessions() as u64,
-            proposals_open: self.group.proposals_open() as u64,
-            proposals_refused: self.refused,
-            snapshot_index: snapshots.index(),
-            snapshot_busy: snapshots.busy,
-            snapshot_loading: snapshots.loading,
-            snapshots_taken: snapshots.taken,
+            proposals_open: self.group.pending_proposal_count() as u64,
+            proposals_refused: self.rejected_proposals,
+            snapshot_index: snapshots.newest_index(),
+            snapshot_busy: snapshots.is_writing,
+            snapshot_loading: snapshots.is_loading,
+            snapshots_taken: snapshots.taken_count,
             snapshot_fetched_bytes: snapshots.fetched_bytes,
         }
     }
 
     /// Returns the resource usage that counts against the node's budget. Retained entries are
     /// excluded, because a snapshot would not remove them.
-    pub(crate) fn held(&self) -> Held {
-        let held = self.group.held();
+    pub(crate) fn resource_usage(&self) -> Held {
+        let usage = self.group.resource_usage();
         if self.snapshots.keeps_entries {
             Held {
                 log_entries: 0,
-                ..held
+                ..usage
             }
         } else {
-            held
+            usage
         }
     }
 
-    pub(crate) fn ticket(&mut self) -> u64 {
+    pub(crate) fn allocate_ticket(&mut self) -> u64 {
         self.next_ticket += 1;
         self.next_ticket
     }

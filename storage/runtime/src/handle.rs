@@ -27,7 +27,7 @@ pub struct NodeHandle {
     pub(crate) companion: Option<Companion>,
     pub(crate) server: Arc<Mutex<Option<Server>>>,
     pub(crate) failed: watch::Receiver<Option<String>>,
-    pub(crate) stored: Arc<[GroupId]>,
+    pub(crate) stored_groups: Arc<[GroupId]>,
     pub(crate) damage: DamageList,
     /// The directories of the main write-ahead log and of the one for retained entries.
     pub(crate) wal_directories: Arc<[PathBuf; 2]>,
@@ -38,10 +38,14 @@ impl NodeHandle {
     /// thread that hosts `group`. See [`NodeOptions::entries_thread`](crate::NodeOptions::entries_thread).
     #[must_use]
     pub fn of(&self, group: &str) -> Self {
-        self.on(self.companion.as_ref().filter(|it| it.hosts(group)))
+        self.for_companion(
+            self.companion
+                .as_ref()
+                .filter(|companion| companion.hosts_group(group)),
+        )
     }
 
-    fn on(&self, companion: Option<&Companion>) -> Self {
+    fn for_companion(&self, companion: Option<&Companion>) -> Self {
         let mut handle = self.clone();
         if let Some(companion) = companion {
             (handle.tasks, handle.companion) = (companion.tasks.clone(), None);
@@ -50,15 +54,18 @@ impl NodeHandle {
     }
 
     /// Returns a handle for each thread, starting with the main one.
-    pub(crate) fn threads(&self) -> Vec<Self> {
-        let companion = self.companion.iter().map(|it| self.on(Some(it)));
+    pub(crate) fn thread_handles(&self) -> Vec<Self> {
+        let companion = self
+            .companion
+            .iter()
+            .map(|companion| self.for_companion(Some(companion)));
         std::iter::once(self.clone()).chain(companion).collect()
     }
 
     /// Runs `task` on each of the node's threads. Returns `None` if the node has stopped.
     pub async fn ask_each<T: Send + 'static>(&self, task: fn(&Rc<Node>) -> T) -> Option<Vec<T>> {
         let mut results = Vec::new();
-        for thread in self.threads() {
+        for thread in self.thread_handles() {
             results.push(thread.ask(task).await?);
         }
         Some(results)
@@ -80,7 +87,7 @@ impl NodeHandle {
     /// Returns whether the data directory contained data for `group` at startup, even if the group
     /// is no longer hosted.
     pub fn has_stored(&self, group: &str) -> bool {
-        self.stored.contains(&group_id(group))
+        self.stored_groups.contains(&group_id(group))
     }
 
     /// Queues `task` to run on the node's thread.
@@ -94,11 +101,11 @@ impl NodeHandle {
         &self,
         task: impl FnOnce(&Rc<Node>) -> T + Send + 'static,
     ) -> Option<T> {
-        let (tell, told) = tokio::sync::oneshot::channel();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         self.run(move |node| {
-            let _ = tell.send(task(node));
+            let _ = sender.send(task(node));
         });
-        told.await.ok()
+        receiver.await.ok()
     }
 
     /// See [`Node::entries`].
@@ -123,7 +130,7 @@ impl NodeHandle {
     /// Waits until the node fails and returns the reason.
     pub async fn failed(&self) -> String {
         match self.failed.clone().wait_for(Option::is_some).await {
-            Ok(why) => why.clone().unwrap_or_default(),
+            Ok(reason) => reason.clone().unwrap_or_default(),
             Err(_) => "the node's thread has exited".to_owned(),
         }
     }
@@ -131,13 +138,17 @@ impl NodeHandle {
     /// Hands over leadership, closes all connections and stops the node. The data directory is then
     /// unlocked.
     pub async fn stop(&self) {
-        let began = Instant::now();
+        let started = Instant::now();
         let handed_over = self.ask_each(|node| node.hand_over_all()).await;
         // Keep running for a limited time, because the other members may need this node's vote.
-        for (thread, mut groups) in self.threads().iter().zip(handed_over.unwrap_or_default()) {
-            while !groups.is_empty() && began.elapsed() < HAND_OVER_TIMEOUT {
+        for (thread, mut groups) in self
+            .thread_handles()
+            .iter()
+            .zip(handed_over.unwrap_or_default())
+        {
+            while !groups.is_empty() && started.elapsed() < HAND_OVER_TIMEOUT {
                 tokio::time::sleep(Duration::from_millis(5)).await;
-                let leaderless = thread.ask(move |node| node.leaderless(groups));
+                let leaderless = thread.ask(move |node| node.leaderless_groups(groups));
                 groups = leaderless.await.unwrap_or_default();
             }
         }
@@ -152,7 +163,7 @@ impl NodeHandle {
         self.ask_each(|node| node.stop()).await;
         // The channel closes when the node is dropped. A file read in progress may delay that.
         let mut failed = self.failed.clone();
-        let gone = async { while failed.changed().await.is_ok() {} };
-        let _ = tokio::time::timeout(Duration::from_secs(2), gone).await;
+        let node_dropped = async { while failed.changed().await.is_ok() {} };
+        let _ = tokio::time::timeout(Duration::from_secs(2), node_dropped).await;
     }
 }

@@ -3,14 +3,14 @@
 use diwan_raft::{Configuration, PeerId, PeerParseError};
 
 /// Parses a list of peer IDs, ignoring JRaft's `/learner` suffix.
-pub(crate) fn parse(names: &[String]) -> Result<Vec<PeerId>, PeerParseError> {
+pub(crate) fn parse_peer_ids(names: &[String]) -> Result<Vec<PeerId>, PeerParseError> {
     names
         .iter()
         .map(|name| name.trim_end_matches("/learner").parse())
         .collect()
 }
 
-pub(crate) fn names(peers: &[PeerId]) -> Vec<String> {
+pub(crate) fn peer_names(peers: &[PeerId]) -> Vec<String> {
     peers.iter().map(PeerId::to_string).collect()
 }
 

@@ -11,7 +11,7 @@ use diwan_metrics::{Histogram, HistogramState};
 use diwan_raft::{PeerId, Status};
 use diwan_replica::Held;
 
-use crate::disk::Synced;
+use crate::disk::SyncStats;
 
 /// Current state of a node and its counters since startup.
 #[derive(Clone, Debug)]
@@ -58,25 +58,25 @@ pub struct NodeMetrics {
 
 impl NodeMetrics {
     /// Adds the groups, the log and the counters of the node's second thread.
-    pub(crate) fn with_companion(mut self, other: Self) -> Self {
-        self.groups.extend(other.groups);
+    pub(crate) fn with_companion(mut self, companion: Self) -> Self {
+        self.groups.extend(companion.groups);
         self.groups.sort_by(|a, b| a.name.cmp(&b.name));
-        self.entries_disk = Some(other.disk);
-        self.batches_sent.0 += other.batches_sent.0;
-        self.batches_sent.1 += other.batches_sent.1;
-        self.malformed += other.malformed;
-        self.damaged_entries += other.damaged_entries;
-        self.unknown_groups += other.unknown_groups;
-        self.refused_steps += other.refused_steps;
-        self.untokened += other.untokened;
-        self.hellos_failed += other.hellos_failed;
-        self.held.cache_bytes += other.held.cache_bytes;
-        self.held.uncommitted_bytes += other.held.uncommitted_bytes;
-        self.held.proposals += other.held.proposals;
-        self.held.log_entries += other.held.log_entries;
-        self.cache_trims += other.cache_trims;
-        self.snapshots_damaged += other.snapshots_damaged;
-        self.pieces_delayed += other.pieces_delayed;
+        self.entries_disk = Some(companion.disk);
+        self.batches_sent.0 += companion.batches_sent.0;
+        self.batches_sent.1 += companion.batches_sent.1;
+        self.malformed += companion.malformed;
+        self.damaged_entries += companion.damaged_entries;
+        self.unknown_groups += companion.unknown_groups;
+        self.refused_steps += companion.refused_steps;
+        self.untokened += companion.untokened;
+        self.hellos_failed += companion.hellos_failed;
+        self.held.cache_bytes += companion.held.cache_bytes;
+        self.held.uncommitted_bytes += companion.held.uncommitted_bytes;
+        self.held.proposals += companion.held.proposals;
+        self.held.log_entries += companion.held.log_entries;
+        self.cache_trims += companion.cache_trims;
+        self.snapshots_damaged += companion.snapshots_damaged;
+        self.pieces_delayed += companion.pieces_delayed;
         self
     }
 }
@@ -129,12 +129,12 @@ pub struct DiskMetrics {
     pub wal: diwan_wal::Stats,
 }
 
-const SYNC_MICROS: &[u64] = &[
+const SYNC_MICROS_BUCKETS: &[u64] = &[
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
     1_000_000, 2_500_000,
 ];
-const WRITES: &[u64] = &[1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024];
-const BYTES: &[u64] = &[
+const WRITES_BUCKETS: &[u64] = &[1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024];
+const BYTES_BUCKETS: &[u64] = &[
     4 << 10,
     16 << 10,
     64 << 10,
@@ -146,24 +146,24 @@ const BYTES: &[u64] = &[
 
 /// Statistics accumulated from the disk thread's reports.
 #[derive(Debug)]
-pub(crate) struct DiskCounts {
+pub(crate) struct DiskHistograms {
     sync: Histogram,
     writes: Histogram,
     bytes: Histogram,
     wal: Cell<diwan_wal::Stats>,
 }
 
-impl DiskCounts {
+impl DiskHistograms {
     pub(crate) fn new(wal: diwan_wal::Stats) -> Self {
         Self {
-            sync: Histogram::unregistered(SYNC_MICROS),
-            writes: Histogram::unregistered(WRITES),
-            bytes: Histogram::unregistered(BYTES),
+            sync: Histogram::unregistered(SYNC_MICROS_BUCKETS),
+            writes: Histogram::unregistered(WRITES_BUCKETS),
+            bytes: Histogram::unregistered(BYTES_BUCKETS),
             wal: Cell::new(wal),
         }
     }
 
-    pub(crate) fn add(&self, synced: Option<&Synced>, wal: Option<diwan_wal::Stats>) {
+    pub(crate) fn record(&self, synced: Option<&SyncStats>, wal: Option<diwan_wal::Stats>) {
         if let Some(synced) = synced {
             self.sync.observe(synced.sync_micros);
             self.writes.observe(synced.writes);
@@ -174,7 +174,7 @@ impl DiskCounts {
         }
     }
 
-    pub(crate) fn state(&self) -> DiskMetrics {
+    pub(crate) fn to_metrics(&self) -> DiskMetrics {
         DiskMetrics {
             sync_seconds: self.sync.state(1e6),
             batch_writes: self.writes.state(1.0),

@@ -27,31 +27,31 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use crate::address_filter;
 use crate::admission::Admission;
-use crate::cli::Witness;
+use crate::cli::AuditCallback;
 use crate::clock::{self, NodeClock};
 use crate::clock_exchange;
-use crate::companion::{self, Companion, Shared};
-use crate::dial::Dialing;
-use crate::disk::{Disk, DiskEvent, Job};
+use crate::companion::{self, Companion, SharedState};
+use crate::dial::DialOptions;
+use crate::disk::{DiskEvent, DiskThread, WriteJob};
 use crate::entries::EntryReader;
 use crate::error::StartError;
-use crate::group::{Changed, Hosted};
+use crate::group::{ChangeCallback, HostedGroup};
 use crate::integrity::{FailedRepairs, TailMarker};
-use crate::metrics::{DiskCounts, GroupMetrics, NodeMetrics};
-use crate::peers::Peers;
-use crate::retention::Snapshots;
+use crate::metrics::{DiskHistograms, GroupMetrics, NodeMetrics};
+use crate::peers::PeerConnections;
+use crate::retention::SnapshotState;
 use crate::service::Services;
 use crate::snapshot;
-use crate::start::{Seed, group_id, random};
+use crate::start::{NodeResources, group_id, random};
 use crate::traffic::{OpenRequests, Outboxes};
 use crate::version;
-use crate::watch::Watch;
-pub(crate) use cluster::without_cluster;
-pub(crate) use first_leader::CONFIRM_LEADER;
-pub(crate) use messages::{Reply, Respond, respond};
+use crate::watch::NodeMonitor;
+pub(crate) use cluster::strip_cluster_suffix;
+pub(crate) use first_leader::CONFIRM_LEADER_CLASS;
+pub(crate) use messages::{ReplyTarget, ResponseCallback, send_response};
 
 /// Time per hosted group that a starting node waits for a leader before it sends pre-votes.
-const START_TIMEOUT: Duration = Duration::from_micros(400);
+const START_TIMEOUT_PER_GROUP: Duration = Duration::from_micros(400);
 /// Maximum delay before a commit index is sent without entries. In a busy group, nearly all commits
 /// are piggybacked on entries within this time. Without the delay, each commit costs a round trip
 /// to each follower, which is a tenth of a command's CPU time.
@@ -67,72 +67,72 @@ pub(crate) type Task = Box<dyn FnOnce(&Rc<Node>) + Send>;
 pub struct Node {
     pub(crate) id: PeerId,
     pub(crate) clock: NodeClock,
-    hosted: RefCell<Vec<Hosted>>,
-    names: HashMap<String, usize>,
+    hosted: RefCell<Vec<HostedGroup>>,
+    group_indexes: HashMap<String, usize>,
     wal_ids: HashMap<GroupId, usize>,
     /// Indexes of the groups with pending work.
-    dirty: RefCell<Vec<usize>>,
+    dirty_groups: RefCell<Vec<usize>>,
     /// Timer heap of the groups. Each group has at most one valid entry, which may expire early.
     timers: RefCell<BinaryHeap<Reverse<(Time, usize)>>>,
-    pub(crate) watch: RefCell<Watch>,
+    pub(crate) watch: RefCell<NodeMonitor>,
     budget: RefCell<Budget>,
     /// Write-ahead logs. The second one, if present, is for groups that retain their entries.
-    lanes: Vec<Lane>,
+    wal_writers: Vec<WalWriter>,
     /// Thread for short blocking work, such as reading snapshot chunks and log entries.
-    pub(crate) files: Worker,
+    pub(crate) file_worker: Worker,
     /// Thread for writing and loading whole snapshots.
-    pub(crate) snapshots: Worker,
-    peers: OnceCell<RefCell<Peers>>,
-    responders: RefCell<HashMap<Token, Reply>>,
+    pub(crate) snapshot_worker: Worker,
+    peers: OnceCell<RefCell<PeerConnections>>,
+    responders: RefCell<HashMap<Token, ReplyTarget>>,
     outboxes: RefCell<Outboxes>,
-    open: RefCell<OpenRequests>,
-    parked: RefCell<HashMap<u64, Responder>>,
+    open_requests: RefCell<OpenRequests>,
+    parked_responders: RefCell<HashMap<u64, Responder>>,
     pub(crate) services: RefCell<Services>,
     /// Audit callback for changes that operators request on the node port.
-    pub(crate) witness: RefCell<Option<Witness>>,
-    pub(crate) guests: RefCell<HashMap<String, Rc<dyn ExternalLog>>>,
+    pub(crate) audit_callback: RefCell<Option<AuditCallback>>,
+    pub(crate) external_logs: RefCell<HashMap<String, Rc<dyn ExternalLog>>>,
     next_token: Cell<u64>,
     wake: Notify,
     tasks: mpsc::UnboundedSender<Task>,
     /// Snapshots offered to other members, by reader ID.
-    pub(crate) readers: RefCell<HashMap<i64, Pulled>>,
+    pub(crate) snapshot_readers: RefCell<HashMap<i64, SnapshotReader>>,
     pub(crate) next_reader: Cell<i64>,
-    /// Rate limiter for snapshots served to other members. `pulled` limits this node's own fetches.
-    pub(crate) served: RefCell<Throttle>,
-    pub(crate) pulled: RefCell<Throttle>,
+    /// Rate limiter for snapshots served to other members. `fetch_throttle` limits this node's own fetches.
+    pub(crate) serve_throttle: RefCell<Throttle>,
+    pub(crate) fetch_throttle: RefCell<Throttle>,
     pub(crate) failed_repairs: FailedRepairs,
     /// Whether a snapshot is verified, and replaced if necessary, when a member downloads it.
     pub(crate) repairs_snapshots: bool,
     pub(crate) companion: Option<Companion>,
     /// The main node, if this is a companion.
     pub(crate) main: Option<mpsc::UnboundedSender<Task>>,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedState>,
     /// Reason for a fatal failure. Dropped last, which signals that the node has shut down.
     failed: watch::Sender<Option<String>>,
     /// Whether the event loop has been asked to stop.
     stopped: Cell<bool>,
-    pub(crate) counts: Counts,
+    pub(crate) counts: NodeCounters,
     pub(crate) admission: Admission,
 }
 
 /// A write-ahead log with its disk thread.
-struct Lane {
-    disk: Disk,
+struct WalWriter {
+    disk: DiskThread,
     reader: Reader<OsFile>,
-    counts: DiskCounts,
+    counts: DiskHistograms,
 }
 
 /// A snapshot that another member is fetching.
-pub(crate) struct Pulled {
+pub(crate) struct SnapshotReader {
     pub(crate) group: usize,
     pub(crate) path: PathBuf,
     pub(crate) index: u64,
-    pub(crate) used: Instant,
+    pub(crate) last_used_at: Instant,
 }
 
 /// Counters of a node.
 #[derive(Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct NodeCounters {
     pub(crate) malformed: Cell<u64>,
     pub(crate) damaged_entries: Cell<u64>,
     pub(crate) unknown_groups: Cell<u64>,
@@ -143,13 +143,13 @@ pub(crate) struct Counts {
 }
 
 /// Increments a counter.
-pub(crate) fn count(counter: &Cell<u64>) {
+pub(crate) fn increment(counter: &Cell<u64>) {
     counter.set(counter.get() + 1);
 }
 
 impl Node {
-    pub(crate) fn new(seed: Seed) -> Result<Rc<Self>, StartError> {
-        let Seed {
+    pub(crate) fn new(seed: NodeResources) -> Result<Rc<Self>, StartError> {
+        let NodeResources {
             options,
             shared,
             wals,
@@ -161,7 +161,8 @@ impl Node {
             main,
         } = seed;
         let now = clock::now();
-        let start_timeout = START_TIMEOUT * u32::try_from(groups.len()).unwrap_or(u32::MAX);
+        let start_timeout =
+            START_TIMEOUT_PER_GROUP * u32::try_from(groups.len()).unwrap_or(u32::MAX);
         let timeouts = groups.iter().map(|(group, ..)| group.election_timeout);
         let timeout = timeouts.min().unwrap_or(Duration::from_secs(1));
         let jraft = groups
@@ -189,88 +190,90 @@ impl Node {
             machine.set_wall_clock(options.clock.shared());
             let newest = start.snapshot.clone();
             if let Some(meta) = &newest {
-                let refused = |error: std::io::Error| match error.kind() {
+                let restore_error = |error: std::io::Error| match error.kind() {
                     std::io::ErrorKind::Unsupported => StartError::Version {
                         group: group.name.clone(),
                         why: error.to_string(),
                     },
                     _ => StartError::Snapshot {
-                        path: snapshot::path_of(&path, meta.last.index),
+                        path: snapshot::snapshot_path(&path, meta.last.index),
                         what: error.to_string(),
                     },
                 };
-                snapshot::restore(&path, meta.last.index, &mut machine).map_err(refused)?;
+                snapshot::restore_into(&path, meta.last.index, &mut machine)
+                    .map_err(restore_error)?;
                 machine.event(&LogEvent::Restored {
                     index: meta.last.index,
                 });
             }
             names.insert(group.name.clone(), hosted.len());
             wal_ids.insert(group_id(&group.name), hosted.len());
-            hosted.push(Hosted {
+            hosted.push(HostedGroup {
                 wal_id: group_id(&group.name),
-                lane: usize::from(group.keeps_entries && main.is_none()),
+                wal_index: usize::from(group.keeps_entries && main.is_none()),
                 group: Group::new(Raft::new(config, start, now)),
-                scribe: EnvelopeWriter::new(group.plain),
+                envelope_writer: EnvelopeWriter::new(group.plain),
                 machine,
                 election_timeout: group.election_timeout,
                 entry_checksums: group.entry_checksums,
                 after_reset: group.after_reset,
-                dirty: true,
+                is_dirty: true,
                 deadline: Time::NEVER,
                 timer: Time::NEVER,
                 next_ticket: 0,
                 proposals: HashMap::new(),
-                refused: (0, 0),
+                rejected_proposals: (0, 0),
                 reads: HashMap::new(),
-                changes: Vec::new(),
+                change_callbacks: Vec::new(),
                 leading_at: None,
-                snapshots: Snapshots {
+                snapshots: SnapshotState {
                     newest_bytes: newest
                         .as_ref()
-                        .map_or(0, |meta| snapshot::bytes_of(&path, meta.last.index)),
+                        .map_or(0, |meta| snapshot::size_on_disk(&path, meta.last.index)),
                     directory: path,
                     newest,
                     older,
                     keeps_entries: group.keeps_entries,
-                    busy: false,
-                    loading: false,
-                    taken: 0,
+                    is_writing: false,
+                    is_loading: false,
+                    taken_count: 0,
                     fetched_bytes: 0,
                     log_bytes: 0,
                     log_bytes_max: group.snapshot_log_bytes,
                     keep_entries: group.snapshot_keep_entries,
                     has_files: group.snapshot_files,
-                    waiting: Vec::new(),
-                    copies: 0,
+                    callbacks: Vec::new(),
+                    open_copies: 0,
                     damaged: BTreeSet::new(),
                     truncation_requested: 0,
                 },
                 name: group.name,
             });
         }
-        let thread = |what: &str| {
+        let thread_error = |what: &str| {
             let what = what.to_owned();
             move |error| StartError::Io { what, error }
         };
-        let mut lanes = Vec::new();
-        for (lane, wal) in wals.into_iter().enumerate() {
-            let (reader, counts) = (wal.reader(), DiskCounts::new(wal.stats()));
-            let tell = tasks.clone();
+        let mut wal_writers = Vec::new();
+        for (wal_index, wal) in wals.into_iter().enumerate() {
+            let (reader, counts) = (wal.reader(), DiskHistograms::new(wal.stats()));
+            let event_tasks = tasks.clone();
             let directories = shared.directory().wal_directories();
-            let marker = TailMarker::read(&directories[lane + usize::from(main.is_some())]);
-            let disk = Disk::start(wal, marker, options.wal.segment_bytes, move |event| {
-                let event = move |node: &Rc<Self>| node.disk_event(lane, event);
-                let _ = tell.send(Box::new(event));
+            let marker = TailMarker::read(&directories[wal_index + usize::from(main.is_some())]);
+            let disk = DiskThread::start(wal, marker, options.wal.segment_bytes, move |event| {
+                let event = move |node: &Rc<Self>| node.handle_disk_event(wal_index, event);
+                let _ = event_tasks.send(Box::new(event));
             });
-            lanes.push(Lane {
-                disk: disk.map_err(thread("cannot start the disk thread"))?,
+            wal_writers.push(WalWriter {
+                disk: disk.map_err(thread_error("cannot start the disk thread"))?,
                 reader,
                 counts,
             });
         }
-        let files = worker("diwan-files").map_err(thread("cannot start the file I/O thread"))?;
-        let snapshots =
-            worker("diwan-snapshots").map_err(thread("cannot start the snapshot thread"))?;
+        let files = spawn_worker("diwan-files")
+            .map_err(thread_error("cannot start the file I/O thread"))?;
+        let snapshots = spawn_worker("diwan-snapshots")
+            .map_err(thread_error("cannot start the snapshot thread"))?;
         let first_reader = i64::try_from(options.seed >> 2).unwrap_or(1);
         let node = Rc::new(Self {
             id: options.id,
@@ -279,53 +282,56 @@ impl Node {
             companion,
             main,
             hosted: RefCell::new(hosted),
-            dirty: RefCell::new((0..names.len()).collect()),
+            dirty_groups: RefCell::new((0..names.len()).collect()),
             timers: RefCell::default(),
-            watch: RefCell::new(Watch::new(timeout, options.seed)),
+            watch: RefCell::new(NodeMonitor::new(timeout, options.seed)),
             budget: RefCell::new(Budget::new(options.limits, names.len())),
-            names,
+            group_indexes: names,
             wal_ids,
-            lanes,
-            files,
-            snapshots,
+            wal_writers,
+            file_worker: files,
+            snapshot_worker: snapshots,
             peers: OnceCell::new(),
             responders: RefCell::new(HashMap::new()),
             outboxes: RefCell::default(),
-            open: RefCell::default(),
-            parked: RefCell::new(HashMap::new()),
+            open_requests: RefCell::default(),
+            parked_responders: RefCell::new(HashMap::new()),
             services: RefCell::default(),
-            witness: RefCell::default(),
-            guests: RefCell::default(),
+            audit_callback: RefCell::default(),
+            external_logs: RefCell::default(),
             next_token: Cell::new(options.seed >> 1),
             wake: Notify::new(),
             tasks,
-            readers: RefCell::new(HashMap::new()),
+            snapshot_readers: RefCell::new(HashMap::new()),
             next_reader: Cell::new(first_reader),
             failed_repairs: FailedRepairs::default(),
             repairs_snapshots: options.snapshot_repair_timeout.is_some(),
-            served: RefCell::new(Throttle::new(options.snapshot_bytes_per_second, now)),
-            pulled: RefCell::new(Throttle::new(options.snapshot_bytes_per_second, now)),
+            serve_throttle: RefCell::new(Throttle::new(options.snapshot_bytes_per_second, now)),
+            fetch_throttle: RefCell::new(Throttle::new(options.snapshot_bytes_per_second, now)),
             failed,
             stopped: Cell::new(false),
-            counts: Counts::default(),
+            counts: NodeCounters::default(),
             admission: Admission::new(options.token, jraft).with_filter(options.members_only),
         });
-        node.note_log();
+        node.record_if_log_started();
         Ok(node)
     }
 
-    pub(crate) fn begin(self: &Rc<Self>, workers: Workers, dialing: Dialing) {
-        let peers = Peers::new(workers, self.tasks.clone(), dialing);
+    pub(crate) fn start_groups(self: &Rc<Self>, workers: Workers, dialing: DialOptions) {
+        let peers = PeerConnections::new(workers, self.tasks.clone(), dialing);
         let _ = self.peers.set(RefCell::new(peers));
-        tokio::task::spawn_local(version::raise_all(Rc::downgrade(self)));
+        tokio::task::spawn_local(version::upgrade_log_versions(Rc::downgrade(self)));
         if let Some(filter) = self.admission.filter.clone() {
-            tokio::task::spawn_local(address_filter::run(Rc::downgrade(self), filter));
+            tokio::task::spawn_local(address_filter::refresh_address_filter(
+                Rc::downgrade(self),
+                filter,
+            ));
         }
         if self.main.is_some() {
-            tokio::task::spawn_local(companion::keep_publishing(Rc::downgrade(self)));
+            tokio::task::spawn_local(companion::publish_members_periodically(Rc::downgrade(self)));
         } else if self.clock.with_guard(|_, _| ()).is_some() {
             self.update_clock_peers();
-            tokio::task::spawn_local(clock_exchange::run(Rc::downgrade(self)));
+            tokio::task::spawn_local(clock_exchange::run_clock_exchange(Rc::downgrade(self)));
         }
         self.wake.notify_one();
     }
@@ -337,161 +343,164 @@ impl Node {
         self.wake.notify_one();
     }
 
-    pub(crate) async fn run(self: Rc<Self>, mut todo: mpsc::UnboundedReceiver<Task>) {
+    pub(crate) async fn run(self: Rc<Self>, mut tasks: mpsc::UnboundedReceiver<Task>) {
         while !self.stopped.get() {
             let deadline = if self.peers.get().is_some() {
-                self.turn()
+                self.process_groups()
             } else {
                 Time::NEVER
             };
-            let wait = deadline.since(clock::now()).min(Duration::from_secs(3600));
+            let delay = deadline.since(clock::now()).min(Duration::from_secs(3600));
             tokio::select! {
                 biased;
-                task = todo.recv() => {
+                task = tasks.recv() => {
                     let Some(task) = task else { return };
                     task(&self);
-                    while let Ok(task) = todo.try_recv() {
+                    while let Ok(task) = tasks.try_recv() {
                         task(&self);
                     }
                 }
                 () = self.wake.notified() => {}
-                () = tokio::time::sleep(wait) => {}
+                () = tokio::time::sleep(delay) => {}
             }
         }
     }
 
     /// Processes the groups' pending work until none is left. Returns the next timer deadline.
-    fn turn(self: &Rc<Self>) -> Time {
+    fn process_groups(self: &Rc<Self>) -> Time {
         loop {
             let now = clock::now();
-            let mut done: Vec<Box<dyn FnOnce()>> = Vec::new();
-            let mut jobs: Vec<Job> = self.lanes.iter().map(|_| Vec::new()).collect();
-            self.timers_ended(now);
-            let expired = self.open.borrow_mut().expire(now);
-            self.unanswered(expired);
-            let next = self.watch_nodes(now);
-            let mut all = self.hosted.borrow_mut();
-            for place in self.dirty.take() {
-                let hosted = &mut all[place];
-                hosted.dirty = false;
+            let mut callbacks: Vec<Box<dyn FnOnce()>> = Vec::new();
+            let mut jobs: Vec<WriteJob> = self.wal_writers.iter().map(|_| Vec::new()).collect();
+            self.mark_expired_timers(now);
+            let expired = self.open_requests.borrow_mut().expire(now);
+            self.fail_unanswered_requests(expired);
+            let next_ping_at = self.send_due_pings(now);
+            let mut groups = self.hosted.borrow_mut();
+            for group_index in self.dirty_groups.take() {
+                let hosted = &mut groups[group_index];
+                hosted.is_dirty = false;
                 hosted.group.advance(now);
                 loop {
-                    let ready = hosted.group.ready(hosted.election_timeout * 2, now);
+                    let ready = hosted.group.take_ready(hosted.election_timeout * 2, now);
                     if ready.is_empty() {
                         break;
                     }
-                    let job = &mut jobs[hosted.lane];
-                    self.perform(place, hosted, ready, job, &mut done);
+                    let job = &mut jobs[hosted.wal_index];
+                    self.perform_ready(group_index, hosted, ready, job, &mut callbacks);
                 }
-                self.budget.borrow_mut().set(place, hosted.held());
+                self.budget
+                    .borrow_mut()
+                    .set_usage(group_index, hosted.resource_usage());
                 hosted.deadline = hosted.group.next_deadline();
                 if hosted.deadline < hosted.timer {
                     hosted.timer = hosted.deadline;
                     self.timers
                         .borrow_mut()
-                        .push(Reverse((hosted.timer, place)));
+                        .push(Reverse((hosted.timer, group_index)));
                 }
             }
-            self.trim_caches(&mut all);
+            self.trim_caches(&mut groups);
             let longest = self.budget.borrow_mut().longest_log();
-            if let Some(place) = longest {
-                self.shorten_log(place, &mut all[place]);
+            if let Some(group_index) = longest {
+                self.shorten_log(group_index, &mut groups[group_index]);
             }
-            drop(all);
+            drop(groups);
             self.outboxes.borrow_mut().flush();
-            for (lane, job) in self.lanes.iter().zip(jobs) {
+            for (wal_index, job) in self.wal_writers.iter().zip(jobs) {
                 if !job.is_empty() {
-                    self.note_log();
-                    lane.disk.write(job);
+                    self.record_if_log_started();
+                    wal_index.disk.submit(job);
                 }
             }
             // Run the callbacks now that no group is borrowed, because they may submit new
             // requests.
-            if done.is_empty() {
+            if callbacks.is_empty() {
                 let timers = self.timers.borrow();
                 let timer = timers
                     .peek()
                     .map_or(Time::NEVER, |Reverse((timer, _))| *timer);
-                return next.min(timer).min(self.open.borrow().next_deadline());
+                return next_ping_at
+                    .min(timer)
+                    .min(self.open_requests.borrow().next_deadline());
             }
-            done.into_iter().for_each(|done| done());
+            callbacks.into_iter().for_each(|callbacks| callbacks());
         }
     }
 
     /// Trims the largest entry caches if the total exceeds the node's limit.
-    fn trim_caches(&self, all: &mut [Hosted]) {
+    fn trim_caches(&self, groups: &mut [HostedGroup]) {
         let mut budget = self.budget.borrow_mut();
-        let Some((bytes_max, places)) = budget.too_large() else {
+        let Some((bytes_max, group_indexes)) = budget.oversized_caches() else {
             return;
         };
-        count(&self.counts.cache_trims);
-        for place in places {
-            all[place].group.raft_mut().trim_cache(bytes_max);
-            budget.set(place, all[place].held());
+        increment(&self.counts.cache_trims);
+        for group_index in group_indexes {
+            groups[group_index].group.raft_mut().trim_cache(bytes_max);
+            budget.set_usage(group_index, groups[group_index].resource_usage());
         }
     }
 
     /// Marks the groups whose timers have expired as having pending work.
-    fn timers_ended(&self, now: Time) {
-        let (mut timers, mut all) = (self.timers.borrow_mut(), self.hosted.borrow_mut());
-        while let Some(&Reverse((timer, place))) = timers.peek().filter(|timer| timer.0.0 <= now) {
+    fn mark_expired_timers(&self, now: Time) {
+        let (mut timers, mut groups) = (self.timers.borrow_mut(), self.hosted.borrow_mut());
+        while let Some(&Reverse((timer, group_index))) =
+            timers.peek().filter(|timer| timer.0.0 <= now)
+        {
             timers.pop();
-            let hosted = &mut all[place];
+            let hosted = &mut groups[group_index];
             if timer != hosted.timer {
                 // This entry was superseded by an earlier deadline.
                 continue;
             }
             hosted.timer = Time::NEVER;
             if now >= hosted.deadline {
-                self.mark(place, hosted);
+                self.mark_dirty(group_index, hosted);
             } else if hosted.deadline < Time::NEVER {
                 hosted.timer = hosted.deadline;
-                timers.push(Reverse((hosted.timer, place)));
+                timers.push(Reverse((hosted.timer, group_index)));
             }
         }
     }
 
-    fn mark(&self, place: usize, hosted: &mut Hosted) {
-        if !std::mem::replace(&mut hosted.dirty, true) {
-            self.dirty.borrow_mut().push(place);
+    fn mark_dirty(&self, group_index: usize, hosted: &mut HostedGroup) {
+        if !std::mem::replace(&mut hosted.is_dirty, true) {
+            self.dirty_groups.borrow_mut().push(group_index);
         }
     }
 
-    fn perform(
+    fn perform_ready(
         self: &Rc<Self>,
-        place: usize,
-        hosted: &mut Hosted,
+        group_index: usize,
+        hosted: &mut HostedGroup,
         ready: GroupReady,
-        job: &mut Job,
-        done: &mut Vec<Box<dyn FnOnce()>>,
+        job: &mut WriteJob,
+        callbacks: &mut Vec<Box<dyn FnOnce()>>,
     ) {
         if let Some(write) = ready.write {
             job.push((hosted.wal_id, write));
         }
         for message in ready.messages {
-            self.send(place, hosted, message);
+            self.send_raft_message(group_index, hosted, message);
         }
         for event in ready.events {
-            self.event(hosted, event, done);
+            self.handle_raft_event(hosted, event, callbacks);
         }
-        self.apply(place, hosted, ready.apply, done);
-        self.ended(hosted, ready.outcomes, ready.reads, done);
-        for wanted in ready.read_back {
-            let (reader, wal_id) = (self.lanes[hosted.lane].reader.clone(), hosted.wal_id);
-            self.on(
-                &self.files,
+        self.apply_committed(group_index, hosted, ready.apply, callbacks);
+        self.complete_proposals_and_reads(hosted, ready.outcomes, ready.reads, callbacks);
+        for read in ready.read_back {
+            let (reader, wal_id) = (
+                self.wal_writers[hosted.wal_index].reader.clone(),
+                hosted.wal_id,
+            );
+            self.run_on_worker(
+                &self.file_worker,
                 move || {
-                    store::read_back(
-                        &reader,
-                        wal_id,
-                        wanted.low,
-                        wanted.high,
-                        wanted.bytes_max as u64,
-                    )
-                    .map(|entries| (wanted.purpose, entries))
+                    store::read_back(&reader, wal_id, read.low, read.high, read.bytes_max as u64)
+                        .map(|entries| (read.purpose, entries))
                 },
                 move |node, result| match result {
-                    Ok((purpose, entries)) => node.with_group(place, |hosted| {
+                    Ok((purpose, entries)) => node.with_group(group_index, |hosted| {
                         hosted.group.raft_mut().entries_read(&purpose, entries)
                     }),
                     Err(error) => node.fail(format!(
@@ -501,14 +510,19 @@ impl Node {
             );
         }
         for peer in ready.offers {
-            self.offer(place, hosted, &peer);
+            self.offer_snapshot_to(group_index, hosted, &peer);
         }
         if let Some(fetch) = ready.fetch {
-            tokio::task::spawn_local(self.clone().fetch(place, fetch));
+            tokio::task::spawn_local(self.clone().fetch_and_install_snapshot(group_index, fetch));
         }
     }
 
-    fn event(&self, hosted: &mut Hosted, event: Event, done: &mut Vec<Box<dyn FnOnce()>>) {
+    fn handle_raft_event(
+        &self,
+        hosted: &mut HostedGroup,
+        event: Event,
+        callbacks: &mut Vec<Box<dyn FnOnce()>>,
+    ) {
         match event {
             Event::Role { role, term, leader } => {
                 let name = leader.as_ref().map(PeerId::to_string);
@@ -520,7 +534,7 @@ impl Node {
                 }
                 if role != Role::Leader {
                     hosted.leading_at = None;
-                    if let Some(epoch) = hosted.scribe.end() {
+                    if let Some(epoch) = hosted.envelope_writer.end() {
                         hosted.machine.event(&LogEvent::StopLeading { epoch });
                     }
                     hosted.machine.event(&match name {
@@ -538,7 +552,7 @@ impl Node {
                 index,
             } => {
                 tracing::info!(group = hosted.name, node = %self.id, index, %configuration, "configuration committed");
-                self.watch.borrow_mut().members_changed();
+                self.watch.borrow_mut().schedule_refresh();
                 if !configuration.is_joint() {
                     let names = |peers: &[PeerId]| peers.iter().map(PeerId::to_string).collect();
                     let (voters, learners) =
@@ -550,9 +564,9 @@ impl Node {
             }
             Event::ChangeEnded(result) => {
                 tracing::info!(group = hosted.name, node = %self.id, ?result, "membership change finished");
-                for changed in hosted.changes.drain(..) {
+                for callback in hosted.change_callbacks.drain(..) {
                     let result = result.clone();
-                    done.push(Box::new(move || changed(result)));
+                    callbacks.push(Box::new(move || callback(result)));
                 }
             }
             Event::TransferFailed(to) => {
@@ -561,57 +575,63 @@ impl Node {
         }
     }
 
-    pub(crate) fn with_group<T>(&self, place: usize, act: impl FnOnce(&mut Hosted) -> T) -> T {
-        let hosted = &mut self.hosted.borrow_mut()[place];
-        self.mark(place, hosted);
+    pub(crate) fn with_group<T>(
+        &self,
+        group_index: usize,
+        action: impl FnOnce(&mut HostedGroup) -> T,
+    ) -> T {
+        let hosted = &mut self.hosted.borrow_mut()[group_index];
+        self.mark_dirty(group_index, hosted);
         self.wake.notify_one();
         if hosted.group.raft().is_quiesced() {
             // A quiescent group has no timers, so its clock is stale.
             hosted.group.advance(clock::now());
         }
-        act(hosted)
+        action(hosted)
     }
 
     pub(crate) fn group_count(&self) -> usize {
-        self.names.len()
+        self.group_indexes.len()
     }
 
-    pub(crate) fn each_group(&self, look: impl FnMut(&Hosted)) {
-        self.hosted.borrow().iter().for_each(look);
+    pub(crate) fn for_each_group(&self, visit: impl FnMut(&HostedGroup)) {
+        self.hosted.borrow().iter().for_each(visit);
     }
 
     /// Returns the index of a group on this node.
-    pub(crate) fn place_of(&self, group: &str) -> Option<usize> {
-        self.names.get(group).copied()
+    pub(crate) fn group_index_of(&self, group: &str) -> Option<usize> {
+        self.group_indexes.get(group).copied()
     }
 
-    /// Runs `work` on a blocking thread, then passes its result to `then` on the node's thread.
-    pub(crate) fn on<T: Send + 'static>(
+    /// Runs `work` on a blocking thread, then passes its result to `on_done` on the node's thread.
+    pub(crate) fn run_on_worker<T: Send + 'static>(
         &self,
         worker: &Worker,
         work: impl FnOnce() -> T + Send + 'static,
-        then: impl FnOnce(&Rc<Self>, T) + Send + 'static,
+        on_done: impl FnOnce(&Rc<Self>, T) + Send + 'static,
     ) {
         let tasks = self.tasks.clone();
         let _ = worker.send(Box::new(move || {
             let result = work();
-            let _ = tasks.send(Box::new(move |node: &Rc<Self>| then(node, result)));
+            let _ = tasks.send(Box::new(move |node: &Rc<Self>| on_done(node, result)));
         }));
     }
 
-    fn disk_event(&self, lane: usize, event: DiskEvent) {
+    fn handle_disk_event(&self, wal_index: usize, event: DiskEvent) {
         match event {
             DiskEvent::Durable {
                 flushed,
                 synced,
                 wal,
             } => {
-                self.lanes[lane].counts.add(synced.as_ref(), wal);
+                self.wal_writers[wal_index]
+                    .counts
+                    .record(synced.as_ref(), wal);
                 for (wal_id, sequence) in flushed.hard_states {
-                    self.with_wal_id(wal_id, |raft| raft.hard_state_persisted(sequence));
+                    self.with_raft_by_wal_id(wal_id, |raft| raft.hard_state_persisted(sequence));
                 }
                 for (wal_id, sequence) in flushed.groups {
-                    self.with_wal_id(wal_id, |raft| raft.persisted(sequence));
+                    self.with_raft_by_wal_id(wal_id, |raft| raft.persisted(sequence));
                 }
             }
             DiskEvent::Full(full) => {
@@ -620,9 +640,9 @@ impl Node {
                 } else {
                     tracing::info!(node = %self.id, "the disk has free space again")
                 }
-                for place in 0..self.names.len() {
-                    self.with_group(place, |hosted| {
-                        if hosted.lane == lane {
+                for group_index in 0..self.group_indexes.len() {
+                    self.with_group(group_index, |hosted| {
+                        if hosted.wal_index == wal_index {
                             hosted.group.raft_mut().disk_full(full);
                         }
                     });
@@ -632,32 +652,34 @@ impl Node {
         }
     }
 
-    fn with_wal_id(&self, wal_id: GroupId, act: impl FnOnce(&mut Raft)) {
-        if let Some(&place) = self.wal_ids.get(&wal_id) {
-            self.with_group(place, |hosted| act(hosted.group.raft_mut()));
+    fn with_raft_by_wal_id(&self, wal_id: GroupId, action: impl FnOnce(&mut Raft)) {
+        if let Some(&group_index) = self.wal_ids.get(&wal_id) {
+            self.with_group(group_index, |hosted| action(hosted.group.raft_mut()));
         }
     }
 
     /// Marks the node as failed after an unrecoverable error and drops all pending responses. The
     /// reason is reported through [`crate::NodeHandle::failed`], and the caller of that method must
     /// stop the node.
-    pub fn fail(&self, why: String) {
-        tracing::error!(node = %self.id, why, "this node has failed");
+    pub fn fail(&self, reason: String) {
+        tracing::error!(node = %self.id, reason, "this node has failed");
         self.responders.borrow_mut().clear();
-        let first = self.failed.send_if_modified(|failed| {
-            let first = failed.is_none();
-            failed.get_or_insert(why.clone());
-            first
+        let is_first_failure = self.failed.send_if_modified(|failed| {
+            let is_first_failure = failed.is_none();
+            failed.get_or_insert(reason.clone());
+            is_first_failure
         });
-        if first {
+        if is_first_failure {
             // Notify the state machines later, because the caller may have borrowed a group.
-            let companion = self.companion.as_ref().map(|it| &it.tasks);
+            let companion = self.companion.as_ref().map(|companion| &companion.tasks);
             for thread in [&self.tasks].into_iter().chain(companion).chain(&self.main) {
-                let why = why.clone();
+                let reason = reason.clone();
                 let _ = thread.send(Box::new(move |node: &Rc<Self>| {
                     node.responders.borrow_mut().clear();
                     for hosted in node.hosted.borrow_mut().iter_mut() {
-                        hosted.machine.event(&LogEvent::Failed { why: why.clone() });
+                        hosted.machine.event(&LogEvent::Failed {
+                            why: reason.clone(),
+                        });
                     }
                 }));
             }
@@ -668,12 +690,16 @@ impl Node {
     /// leader.
     pub(crate) fn hand_over_all(&self) -> Vec<usize> {
         let mut handed_over = Vec::new();
-        for place in 0..self.names.len() {
-            self.with_group(place, |hosted| {
+        for group_index in 0..self.group_indexes.len() {
+            self.with_group(group_index, |hosted| {
                 let raft = hosted.group.raft_mut();
-                let others = raft.configuration().peers.iter().any(|it| *it != self.id);
-                if raft.role() == Role::Leader && others {
-                    handed_over.push(place);
+                let has_other_voters = raft
+                    .configuration()
+                    .peers
+                    .iter()
+                    .any(|peer| *peer != self.id);
+                if raft.role() == Role::Leader && has_other_voters {
+                    handed_over.push(group_index);
                 }
                 raft.hand_over();
             });
@@ -682,39 +708,49 @@ impl Node {
     }
 
     /// Returns the subset of `groups` that has no known leader.
-    pub(crate) fn leaderless(&self, mut groups: Vec<usize>) -> Vec<usize> {
+    pub(crate) fn leaderless_groups(&self, mut groups: Vec<usize>) -> Vec<usize> {
         let all = self.hosted.borrow();
-        groups.retain(|&place| all[place].group.raft().leader().is_none());
+        groups.retain(|&group_index| all[group_index].group.raft().leader().is_none());
         groups
     }
 
     /// Starts a membership change in a group of which this node is the leader.
-    pub(crate) fn change(&self, place: usize, target: Configuration, done: Changed) {
-        let refused = self.with_group(place, |hosted| {
+    pub(crate) fn start_membership_change(
+        &self,
+        group_index: usize,
+        target: Configuration,
+        done: ChangeCallback,
+    ) {
+        let rejected = self.with_group(group_index, |hosted| {
             match hosted.group.raft_mut().change_members(target) {
                 Ok(()) => {
-                    hosted.changes.push(done);
+                    hosted.change_callbacks.push(done);
                     None
                 }
                 Err(error) => Some((done, error)),
             }
         });
         self.publish_members();
-        if let Some((done, error)) = refused {
+        if let Some((done, error)) = rejected {
             done(Err(error));
         }
     }
 
     /// Returns the Raft status of a group, or `None` if this node does not host it.
     pub fn status(&self, group: &str) -> Option<Status> {
-        let place = self.place_of(group)?;
-        Some(self.hosted.borrow()[place].group.raft().status())
+        let group_index = self.group_index_of(group)?;
+        Some(self.hosted.borrow()[group_index].group.raft().status())
     }
 
     /// Returns whether the disk that holds a group's log is full.
     pub(crate) fn is_disk_full(&self, group: &str) -> bool {
-        let place = self.place_of(group);
-        place.is_some_and(|place| self.hosted.borrow()[place].group.raft().is_disk_full())
+        let group_index = self.group_index_of(group);
+        group_index.is_some_and(|group_index| {
+            self.hosted.borrow()[group_index]
+                .group
+                .raft()
+                .is_disk_full()
+        })
     }
 
     /// Returns this node's ID.
@@ -724,23 +760,26 @@ impl Node {
 
     /// Returns the metrics of the node and its groups.
     pub fn metrics(&self) -> NodeMetrics {
-        let (hosted, now) = (self.hosted.borrow(), self.clock.both());
-        let mut groups: Vec<GroupMetrics> = hosted.iter().map(|it| it.metrics(now)).collect();
-        groups.sort_by(|one, other| one.name.cmp(&other.name));
+        let (hosted, now) = (self.hosted.borrow(), self.clock.trusted_clocks());
+        let mut groups: Vec<GroupMetrics> = hosted.iter().map(|group| group.metrics(now)).collect();
+        groups.sort_by(|left, right| left.name.cmp(&right.name));
         NodeMetrics {
             id: self.id.clone(),
             groups,
-            disk: self.lanes[0].counts.state(),
-            entries_disk: self.lanes.get(1).map(|lane| lane.counts.state()),
+            disk: self.wal_writers[0].counts.to_metrics(),
+            entries_disk: self
+                .wal_writers
+                .get(1)
+                .map(|wal_index| wal_index.counts.to_metrics()),
             batches_sent: self.outboxes.borrow().sent,
             malformed: self.counts.malformed.get(),
             damaged_entries: self.counts.damaged_entries.get(),
             unknown_groups: self.counts.unknown_groups.get(),
             refused_steps: self.counts.refused_steps.get(),
             address_rejected: self.admission.address_rejected.get(),
-            untokened: self.admission.untokened.get(),
-            hellos_refused: self.admission.hellos_refused.get(),
-            hellos_failed: self.admission.hellos_failed.get(),
+            untokened: self.admission.unauthenticated_rejected.get(),
+            hellos_refused: self.admission.handshakes_rejected.get(),
+            hellos_failed: self.admission.handshakes_failed.get(),
             held: self.budget.borrow().total(),
             cache_trims: self.counts.cache_trims.get(),
             snapshots_damaged: self.counts.snapshots_damaged.get(),
@@ -752,10 +791,10 @@ impl Node {
     /// Returns a thread-safe reader for a group that retains its entries, or `None` if this node
     /// has no such group.
     pub fn entries(&self, group: &str) -> Option<EntryReader> {
-        let hosted = &self.hosted.borrow()[self.place_of(group)?];
-        let keeps = hosted.snapshots.keeps_entries;
-        let reader = self.lanes[hosted.lane].reader.clone();
-        keeps.then(|| {
+        let hosted = &self.hosted.borrow()[self.group_index_of(group)?];
+        let keeps_entries = hosted.snapshots.keeps_entries;
+        let reader = self.wal_writers[hosted.wal_index].reader.clone();
+        keeps_entries.then(|| {
             EntryReader::new(
                 reader,
                 hosted.wal_id,
@@ -766,19 +805,22 @@ impl Node {
     }
 
     /// Returns a reader for the write-ahead log that stores a group's entries.
-    pub(crate) fn reader_of(&self, place: usize) -> Reader<OsFile> {
-        let lane = self.hosted.borrow()[place].lane;
-        self.lanes[lane].reader.clone()
+    pub(crate) fn wal_reader_of(&self, group_index: usize) -> Reader<OsFile> {
+        let wal_index = self.hosted.borrow()[group_index].wal_index;
+        self.wal_writers[wal_index].reader.clone()
     }
 
     /// Returns a reader for each write-ahead log of this thread.
     pub(crate) fn wal_readers(&self) -> Vec<Reader<OsFile>> {
-        self.lanes.iter().map(|lane| lane.reader.clone()).collect()
+        self.wal_writers
+            .iter()
+            .map(|wal_index| wal_index.reader.clone())
+            .collect()
     }
 
     /// Returns the sorted names of the groups on this node.
     pub fn groups(&self) -> Vec<String> {
-        let mut names: Vec<String> = self.names.keys().cloned().collect();
+        let mut names: Vec<String> = self.group_indexes.keys().cloned().collect();
         names.sort();
         names
     }
@@ -789,17 +831,19 @@ impl Node {
     ///
     /// Fails if this node is not the leader, `to` is not a voter, or another change is in progress.
     pub fn transfer(&self, group: &str, to: &PeerId) -> Result<(), ChangeError> {
-        let place = self.place_of(group).ok_or(ChangeError::NotLeader)?;
-        self.with_group(place, |hosted| hosted.group.raft_mut().transfer_leader(to))
+        let group_index = self.group_index_of(group).ok_or(ChangeError::NotLeader)?;
+        self.with_group(group_index, |hosted| {
+            hosted.group.raft_mut().transfer_leader(to)
+        })
     }
 }
 
 /// Spawns a thread for blocking work. It exits when the returned sender is dropped.
-fn worker(name: &str) -> std::io::Result<Worker> {
-    let (worker, todo) = std_mpsc::channel::<Box<dyn FnOnce() + Send>>();
+fn spawn_worker(name: &str) -> std::io::Result<Worker> {
+    let (worker, jobs) = std_mpsc::channel::<Box<dyn FnOnce() + Send>>();
     std::thread::Builder::new()
         .name(name.to_owned())
-        .spawn(move || todo.into_iter().for_each(|task| task()))?;
+        .spawn(move || jobs.into_iter().for_each(|task| task()))?;
     Ok(worker)
 }
 

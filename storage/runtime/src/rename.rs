@@ -45,14 +45,14 @@ pub fn rename<'a>(
                 others: others.join(", "),
             }));
         }
-        let names_members = Entry {
+        let configuration_entry = Entry {
             id: LogId {
                 term: log.term(),
                 index: log.last().index + 1,
             },
             payload: Payload::Configuration(Arc::new(Configuration::of(vec![to.clone()]))),
         };
-        changes.push((name, names_members));
+        changes.push((name, configuration_entry));
     }
     for (name, entry) in changes {
         stopped.append(name, vec![entry])?;

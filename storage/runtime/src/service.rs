@@ -14,13 +14,13 @@ use diwan_net::bolt::{CallError, Responder};
 use diwan_raft::PeerId;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::address_filter::MEMBERS;
+use crate::address_filter::MEMBERS_CLASS;
 use crate::clock_exchange;
 use crate::handle::NodeHandle;
-use crate::integrity::OPEN_COPY;
-use crate::node::{CONFIRM_LEADER, Node, Task};
+use crate::integrity::OPEN_COPY_CLASS;
+use crate::node::{CONFIRM_LEADER_CLASS, Node, Task};
 use crate::peers::{self, PeerError};
-use crate::version::VERSION;
+use crate::version::VERSION_CLASS;
 
 /// Handler for a service request from another node. It runs on the node's thread and must not
 /// block. The response may be sent later from any thread.
@@ -46,7 +46,7 @@ impl ServiceReply {
         let Some(slot) = self.slot.take() else { return };
         // The node's thread exits only when the process shuts down.
         let _ = self.tasks.send(Box::new(move |node| {
-            let Some(mut responder) = node.unpark(slot) else {
+            let Some(mut responder) = node.unpark_responder(slot) else {
                 return;
             };
             let Some(content) = content else {
@@ -84,12 +84,14 @@ pub enum ServiceError {
 
 impl From<PeerError> for ServiceError {
     fn from(error: PeerError) -> Self {
-        let why = error.to_string();
+        let reason = error.to_string();
         match error {
-            PeerError::Call(CallError::Unsendable(_)) => Self::Unsendable(why),
-            PeerError::Call(error) if error.was_not_sent() => Self::NotSent(why),
-            PeerError::Address(..) | PeerError::LookedUp(_) => Self::NotSent(why),
-            PeerError::Call(_) | PeerError::Status(_) | PeerError::Answer(_) => Self::NoAnswer(why),
+            PeerError::Call(CallError::Unsendable(_)) => Self::Unsendable(reason),
+            PeerError::Call(error) if error.was_not_sent() => Self::NotSent(reason),
+            PeerError::Address(..) | PeerError::LookedUp(_) => Self::NotSent(reason),
+            PeerError::Call(_) | PeerError::Status(_) | PeerError::Answer(_) => {
+                Self::NoAnswer(reason)
+            }
         }
     }
 }
@@ -105,35 +107,35 @@ pub(crate) fn respond_text(mut responder: Responder, text: &str) {
 
 impl Node {
     /// Dispatches a service request from another node.
-    pub(crate) fn serve_service(
+    pub(crate) fn dispatch_service_request(
         self: &Rc<Self>,
         class: &[u8],
         content: &[u8],
         mut responder: Responder,
     ) {
-        if class == PROPOSE.as_bytes() {
-            return self.proposed_elsewhere(content, responder);
+        if class == PROPOSE_CLASS.as_bytes() {
+            return self.handle_forwarded_proposal(content, responder);
         }
-        if class == VERSION.as_bytes() {
+        if class == VERSION_CLASS.as_bytes() {
             let log = String::from_utf8_lossy(content);
-            let (name, reply) = (log.to_string(), self.reply_later(responder));
-            return self.on_thread_of(&log, move |node| node.tell_version(&name, reply));
+            let (name, reply) = (log.to_string(), self.deferred_reply(responder));
+            return self.on_thread_of(&log, move |node| node.respond_with_version(&name, reply));
         }
-        if class == OPEN_COPY.as_bytes() {
-            return self.serve_copy(content, self.reply_later(responder));
+        if class == OPEN_COPY_CLASS.as_bytes() {
+            return self.serve_copy(content, self.deferred_reply(responder));
         }
-        if class == CONFIRM_LEADER.as_bytes() {
+        if class == CONFIRM_LEADER_CLASS.as_bytes() {
             let group = String::from_utf8_lossy(content);
             let name = group.to_string();
-            let reply = self.reply_later(responder);
+            let reply = self.deferred_reply(responder);
             return self.on_thread_of(&group, move |node| node.confirm_leadership(name, reply));
         }
-        if class == MEMBERS.as_bytes() {
+        if class == MEMBERS_CLASS.as_bytes() {
             let names: Vec<String> = self.member_nodes().iter().map(PeerId::to_string).collect();
             return respond_text(responder, &names.join("\n"));
         }
-        if class == clock_exchange::CLOCK.as_bytes() {
-            return clock_exchange::respond(responder);
+        if class == clock_exchange::CLOCK_CLASS.as_bytes() {
+            return clock_exchange::respond_with_clock(responder);
         }
         let handler = std::str::from_utf8(class).ok();
         let handler = handler.and_then(|class| self.services.borrow().get(class).cloned());
@@ -142,13 +144,16 @@ impl Node {
             return responder.send_status(Status::NoProcessor);
         };
         responder.connection().set_may_end_any_time();
-        handler(Bytes::copy_from_slice(content), self.reply_later(responder));
+        handler(
+            Bytes::copy_from_slice(content),
+            self.deferred_reply(responder),
+        );
     }
 
-    fn reply_later(&self, responder: Responder) -> ServiceReply {
+    fn deferred_reply(&self, responder: Responder) -> ServiceReply {
         ServiceReply {
-            tasks: self.tasks(),
-            slot: Some(self.park(responder)),
+            tasks: self.task_sender(),
+            slot: Some(self.park_responder(responder)),
         }
     }
 
@@ -161,38 +166,38 @@ impl Node {
         content: &[u8],
         timeout: Duration,
     ) -> impl Future<Output = Result<Bytes, PeerError>> + use<> {
-        let call = self.with_peers(|peers| peers.ask(to, class, content, timeout));
+        let call = self.with_peers(|peers| peers.call_service(to, class, content, timeout));
         async {
-            let answer = peers::answered(call?).await?;
-            Ok(Bytes::copy_from_slice(answer.frame().content))
+            let response = peers::await_response_frame(call?).await?;
+            Ok(Bytes::copy_from_slice(response.frame().content))
         }
     }
 
     /// Handles a proposal that another node forwarded to this node as the leader.
-    fn proposed_elsewhere(self: &Rc<Self>, content: &[u8], mut responder: Responder) {
-        let Some((group, command)) = read_proposal(content) else {
-            self.malformed("invalid forwarded proposal");
+    fn handle_forwarded_proposal(self: &Rc<Self>, content: &[u8], mut responder: Responder) {
+        let Some((group, command)) = decode_proposal(content) else {
+            self.count_malformed_message("invalid forwarded proposal");
             return responder.send_status(Status::ServerDeserialException);
         };
-        let (name, reply) = (group.to_owned(), self.reply_later(responder));
+        let (name, reply) = (group.to_owned(), self.deferred_reply(responder));
         self.on_thread_of(group, move |node| {
-            node.propose(&name, command, |result| reply.send(write_outcome(result)));
+            node.propose(&name, command, |result| reply.send(encode_outcome(result)));
         });
     }
 }
 
 /// Class of a forwarded proposal. The content is the `u16` length of the group name, the name and
 /// the command.
-const PROPOSE: &str = "diwan.Propose";
+const PROPOSE_CLASS: &str = "diwan.Propose";
 /// Maximum number of attempts for a proposal while no leader accepts it.
-const PROPOSE_TRIES: u32 = 20;
+const PROPOSE_ATTEMPTS_MAX: u32 = 20;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-const PROPOSE_PAUSE: Duration = Duration::from_millis(100);
+const PROPOSE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-const NO_OUTCOME: &str = "the leader changed or the request timed out";
-const DISK_FULL: &str = "the disk is full and the entry is waiting for free space";
+const NO_OUTCOME_MESSAGE: &str = "the leader changed or the request timed out";
+const DISK_FULL_MESSAGE: &str = "the disk is full and the entry is waiting for free space";
 
-fn write_proposal(group: &str, command: &[u8]) -> Bytes {
+fn encode_proposal(group: &str, command: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(2 + group.len() + command.len());
     out.put_u16(u16::try_from(group.len()).unwrap_or(u16::MAX));
     out.put_slice(group.as_bytes());
@@ -200,54 +205,56 @@ fn write_proposal(group: &str, command: &[u8]) -> Bytes {
     out.freeze()
 }
 
-fn read_proposal(content: &[u8]) -> Option<(&str, Bytes)> {
+fn decode_proposal(content: &[u8]) -> Option<(&str, Bytes)> {
     let (length, rest) = content.split_first_chunk::<2>()?;
     let (group, command) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
     let group = std::str::from_utf8(group).ok()?;
     Some((group, Bytes::copy_from_slice(command)))
 }
 
-const COMMITTED: u8 = 0;
-const NOT_CARRIED_OUT: u8 = 1;
-const UNKNOWN: u8 = 2;
-const FINAL: u8 = 3;
+const OUTCOME_COMMITTED: u8 = 0;
+const OUTCOME_NOT_APPLIED: u8 = 1;
+const OUTCOME_UNKNOWN: u8 = 2;
+const OUTCOME_REJECTED: u8 = 3;
 
 /// Encodes the response to a forwarded proposal: a `u8` outcome, followed for a committed one by
 /// the `u64` index and the state machine's response.
-fn write_outcome(result: Result<Committed, ProposalError>) -> Bytes {
+fn encode_outcome(result: Result<Committed, ProposalError>) -> Bytes {
     let mut out = BytesMut::new();
     match result {
         Ok(committed) => {
-            out.put_u8(COMMITTED);
+            out.put_u8(OUTCOME_COMMITTED);
             out.put_u64(committed.index);
             out.put_slice(&committed.answer);
         }
-        Err(ProposalError::Unknown) => out.put_u8(UNKNOWN),
-        Err(ProposalError::NotLeader { .. } | ProposalError::Busy) => out.put_u8(NOT_CARRIED_OUT),
+        Err(ProposalError::Unknown) => out.put_u8(OUTCOME_UNKNOWN),
+        Err(ProposalError::NotLeader { .. } | ProposalError::Busy) => {
+            out.put_u8(OUTCOME_NOT_APPLIED)
+        }
         Err(error) => {
-            out.put_u8(FINAL);
+            out.put_u8(OUTCOME_REJECTED);
             out.put_slice(error.to_string().as_bytes());
         }
     }
     out.freeze()
 }
 
-fn read_outcome(mut content: Bytes) -> Result<Committed, ProposeError> {
-    let damaged = ProposeError::Unknown("the leader sent a malformed response".into());
+fn decode_outcome(mut content: Bytes) -> Result<Committed, ProposeError> {
+    let malformed = ProposeError::Unknown("the leader sent a malformed response".into());
     match content.try_get_u8() {
-        Ok(COMMITTED) => {
-            let index = content.try_get_u64().map_err(|_| damaged)?;
+        Ok(OUTCOME_COMMITTED) => {
+            let index = content.try_get_u64().map_err(|_| malformed)?;
             Ok(Committed {
                 index,
                 answer: content,
             })
         }
-        Ok(NOT_CARRIED_OUT) => Err(ProposeError::NoLeader),
-        Ok(UNKNOWN) => Err(ProposeError::Unknown(NO_OUTCOME.into())),
-        Ok(FINAL) => Err(ProposeError::Refused(
+        Ok(OUTCOME_NOT_APPLIED) => Err(ProposeError::NoLeader),
+        Ok(OUTCOME_UNKNOWN) => Err(ProposeError::Unknown(NO_OUTCOME_MESSAGE.into())),
+        Ok(OUTCOME_REJECTED) => Err(ProposeError::Refused(
             String::from_utf8_lossy(&content).into_owned(),
         )),
-        _ => Err(damaged),
+        _ => Err(malformed),
     }
 }
 
@@ -299,12 +306,12 @@ impl NodeHandle {
         mut taken: Option<Box<dyn FnOnce() + Send>>,
     ) -> Result<Committed, ProposeError> {
         let mut result = Err(ProposeError::NoLeader);
-        for _ in 0..PROPOSE_TRIES {
+        for _ in 0..PROPOSE_ATTEMPTS_MAX {
             result = self.try_propose(group, command.clone(), taken.take()).await;
             if result != Err(ProposeError::NoLeader) {
                 break;
             }
-            tokio::time::sleep(PROPOSE_PAUSE).await;
+            tokio::time::sleep(PROPOSE_RETRY_DELAY).await;
         }
         result
     }
@@ -319,41 +326,44 @@ impl NodeHandle {
         command: Bytes,
         taken: Option<Box<dyn FnOnce() + Send>>,
     ) -> Result<Committed, ProposeError> {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let (host, proposed) = (self.of(group), command.clone());
         host.run(move |node| {
-            let done = Box::new(move |result| drop(tell.send(result)));
-            let is_taken = node.propose_as(group, Kind::Command, proposed, done);
-            if let Some(taken) = taken.filter(|_| is_taken) {
+            let done = Box::new(move |result| drop(sender.send(result)));
+            let is_appended = node.propose_entry(group, Kind::Command, proposed, done);
+            if let Some(taken) = taken.filter(|_| is_appended) {
                 taken();
             }
         });
-        let result = told.await.unwrap_or(Err(ProposalError::Unknown));
+        let result = receiver.await.unwrap_or(Err(ProposalError::Unknown));
         let leader = match result {
             Ok(committed) => return Ok(committed),
             Err(ProposalError::NotLeader { leader }) => leader,
             Err(ProposalError::Busy) => None,
             Err(error) if error.is_unknown() => {
                 let is_full = host.ask(move |node| node.is_disk_full(group)).await;
-                let why = if is_full == Some(true) {
-                    DISK_FULL
+                let reason = if is_full == Some(true) {
+                    DISK_FULL_MESSAGE
                 } else {
-                    NO_OUTCOME
+                    NO_OUTCOME_MESSAGE
                 };
-                return Err(ProposeError::Unknown(why.into()));
+                return Err(ProposeError::Unknown(reason.into()));
             }
             Err(error) => return Err(ProposeError::Refused(error.to_string())),
         };
         let leader: PeerId = leader
             .and_then(|leader| leader.parse().ok())
             .ok_or(ProposeError::NoLeader)?;
-        let content = write_proposal(group, &command);
-        match host.call(leader, PROPOSE, content, PROPOSE_TIMEOUT).await {
-            Ok(answer) => read_outcome(answer),
+        let content = encode_proposal(group, &command);
+        match host
+            .call(leader, PROPOSE_CLASS, content, PROPOSE_TIMEOUT)
+            .await
+        {
+            Ok(response) => decode_outcome(response),
             // An unreachable leader will soon be replaced, so treat this as having no leader.
             Err(ServiceError::NotSent(_)) => Err(ProposeError::NoLeader),
-            Err(ServiceError::Unsendable(why)) => Err(ProposeError::Refused(why)),
-            Err(ServiceError::NoAnswer(why)) => Err(ProposeError::Unknown(why)),
+            Err(ServiceError::Unsendable(reason)) => Err(ProposeError::Refused(reason)),
+            Err(ServiceError::NoAnswer(reason)) => Err(ProposeError::Unknown(reason)),
         }
     }
 
@@ -369,13 +379,13 @@ impl NodeHandle {
         content: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, ServiceError> {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.run(move |node| {
-            let answer = node.call(&to, class, &content, timeout);
-            tokio::task::spawn_local(async { drop(tell.send(answer.await)) });
+            let response = node.call(&to, class, &content, timeout);
+            tokio::task::spawn_local(async { drop(sender.send(response.await)) });
         });
         let stopped = || ServiceError::NoAnswer("the node has stopped".into());
-        let answer = told.await.map_err(|_| stopped())?;
-        answer.map_err(ServiceError::from)
+        let response = receiver.await.map_err(|_| stopped())?;
+        response.map_err(ServiceError::from)
     }
 }

@@ -18,8 +18,8 @@ use tokio::sync::{mpsc, watch};
 
 use crate::admission::JraftAddress;
 use crate::clock::NodeClock;
-use crate::companion::{Companion, Shared, Starting};
-use crate::dial::{Dialing, NodeTls};
+use crate::companion::{Companion, SharedState, StartingCompanion};
+use crate::dial::{DialOptions, NodeTls};
 use crate::directory::DataDirectory;
 use crate::error::StartError;
 use crate::group::GroupOptions;
@@ -31,7 +31,7 @@ use crate::{clock_exchange, peers, snapshot};
 
 /// Maximum time to wait for the node's own host name to resolve. DNS records may appear only after
 /// a host has started.
-const NAMED_WITHIN: Duration = Duration::from_secs(30);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Settings of a node.
 #[derive(Clone)]
@@ -110,9 +110,9 @@ pub fn random() -> u64 {
 }
 
 /// Resources from which a node is constructed on its own thread.
-pub(crate) struct Seed {
+pub(crate) struct NodeResources {
     pub(crate) options: NodeOptions,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedState>,
     /// The main write-ahead log, and the one for groups that retain their entries, if any.
     pub(crate) wals: Vec<Wal<OsDirectory>>,
     /// Options, recovered state, snapshot directory and earlier snapshots of each group.
@@ -126,19 +126,19 @@ pub(crate) struct Seed {
     pub(crate) main: Option<mpsc::UnboundedSender<Task>>,
 }
 
-impl Seed {
+impl NodeResources {
     /// Moves the groups that keep their entries to a companion and starts it, if the options ask for
     /// that and other groups remain.
-    fn split_off_companion(&mut self) -> Result<Option<Starting>, StartError> {
-        let has_others = self.groups.iter().any(|(group, ..)| !group.keeps_entries);
-        if !self.options.entries_thread || !has_others || self.wals.len() < 2 {
+    fn split_off_companion(&mut self) -> Result<Option<StartingCompanion>, StartError> {
+        let has_other_groups = self.groups.iter().any(|(group, ..)| !group.keeps_entries);
+        if !self.options.entries_thread || !has_other_groups || self.wals.len() < 2 {
             return Ok(None);
         }
         let groups = self
             .groups
             .extract_if(.., |(group, ..)| group.keeps_entries);
-        let (tasks, todo) = mpsc::unbounded_channel();
-        let seed = Self {
+        let (tasks, task_receiver) = mpsc::unbounded_channel();
+        let resources = Self {
             options: NodeOptions {
                 // The IDs of snapshot readers start at the seed, and must differ between the threads.
                 seed: self.options.seed ^ (1 << 48),
@@ -154,10 +154,10 @@ impl Seed {
             companion_jraft: Vec::new(),
             main: Some(self.tasks.clone()),
         };
-        let jraft = seed.groups.iter().flat_map(|(group, ..)| &group.jraft);
+        let jraft = resources.groups.iter().flat_map(|(group, ..)| &group.jraft);
         self.companion_jraft.extend(jraft);
-        self.companion = Some(Companion::new(&seed));
-        Starting::spawn(seed, todo).map(Some)
+        self.companion = Some(Companion::new(&resources));
+        StartingCompanion::spawn(resources, task_receiver).map(Some)
     }
 }
 
@@ -168,31 +168,34 @@ impl Seed {
 /// Fails if the data cannot be opened, the address cannot be bound or a thread cannot be started.
 /// Nothing keeps running after an error.
 pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHandle, StartError> {
-    tell_apart(groups.iter().map(|group| group.name.as_str()), group_id)?;
-    let mut directory = DataDirectory::take(&options.data, &options.id.to_string())?;
-    let io = |what: &str| {
+    check_distinct_ids(groups.iter().map(|group| group.name.as_str()), group_id)?;
+    let mut directory = DataDirectory::lock(&options.data, &options.id.to_string())?;
+    let io_error = |what: &str| {
         let what = what.to_owned();
         move |error| StartError::Io { what, error }
     };
     let (path, wal) = (directory.path().join("wal"), options.wal);
     let keeps_entries = groups.iter().any(|group| group.keeps_entries);
-    let entries = keeps_entries.then(|| directory.entries()).transpose()?;
+    let entries = keeps_entries
+        .then(|| directory.entries_directory())
+        .transpose()?;
     // Recovery reads whole files, so open both logs concurrently.
     let logs = std::thread::scope(|scope| {
-        let entries = entries.map(|path| scope.spawn(move || open_log(path, wal)));
-        let mut logs = vec![open_log(path, wal)?];
+        let entries = entries.map(|path| scope.spawn(move || open_wal(path, wal)));
+        let mut logs = vec![open_wal(path, wal)?];
         if let Some(entries) = entries {
-            let ended =
-                |_| io("the log recovery thread")(std::io::Error::other("exited unexpectedly"));
-            let (mut wal, recovery) = entries.join().map_err(ended)??;
+            let thread_exited = |_| {
+                io_error("the log recovery thread")(std::io::Error::other("exited unexpectedly"))
+            };
+            let (mut wal, recovery) = entries.join().map_err(thread_exited)??;
             wal.delete_free_segments();
             logs.push((wal, recovery));
         }
         Ok::<_, StartError>(logs)
     })?;
-    directory.log_begun()?;
+    directory.mark_log_created()?;
     if keeps_entries {
-        directory.entries_begun()?;
+        directory.mark_entries_created()?;
     }
     let damage = DamageList::default();
     let stored_groups = Vec::from_iter(groups.iter().map(|group| {
@@ -200,33 +203,37 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
         StoredGroup {
             options: group,
             cluster_suffix: directory.cluster().unwrap_or_default(),
-            directory: directory.path().join("groups").join(file_name(&group.name)),
+            directory: directory
+                .path()
+                .join("groups")
+                .join(group_directory_name(&group.name)),
             reader: wal.reader(),
             recovery,
         }
     }));
     integrity::repair_snapshots(&options, &stored_groups, &damage)?;
-    let mut ready: Vec<(GroupOptions, Start, _, _)> = Vec::new();
+    let mut recovered_groups: Vec<(GroupOptions, Start, _, _)> = Vec::new();
     for mut group in groups {
-        let elder = ready
+        let predecessor = recovered_groups
             .iter()
-            .find(|(elder, ..)| Some(&elder.name) == group.begins_as.as_ref());
-        let members = elder.and_then(|(_, start, ..)| start.members());
+            .find(|(predecessor, ..)| Some(&predecessor.name) == group.begins_as.as_ref());
+        let members = predecessor.and_then(|(_, start, ..)| start.members());
         if let Some(members) = members.filter(|_| !group.initial.is_empty()) {
             group.initial = Configuration::of(members.peers.clone());
             group.begins_with_all = true;
         }
-        let path = directory.path().join("groups").join(file_name(&group.name));
-        let mut older = snapshot::find_all(&path, group.keeps_entries)?;
+        let path = directory
+            .path()
+            .join("groups")
+            .join(group_directory_name(&group.name));
+        let mut older = snapshot::recover_snapshots(&path, group.keeps_entries)?;
         let newest = older.pop();
         let wal_id = group_id(&group.name);
         let (wal, recovery) = &logs[usize::from(group.keeps_entries)];
-        let start =
-            store::start(&wal.reader(), wal_id, &recovery.groups, newest).map_err(|error| {
-                StartError::Store {
-                    group: group.name.clone(),
-                    error,
-                }
+        let start = store::build_start_state(&wal.reader(), wal_id, &recovery.groups, newest)
+            .map_err(|error| StartError::Store {
+                group: group.name.clone(),
+                error,
             })?;
         // Ignore snapshots from before the start of the log, because a member could not catch up
         // from them. The next snapshot deletes their files.
@@ -238,12 +245,12 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
         } else if group.keeps_entries {
             snapshot::check_complete(&path, start.log.compacted.index)?;
         }
-        ready.push((group, start, path, older));
+        recovered_groups.push((group, start, path, older));
     }
     let bootstraps_with_majority = |(group, start, ..): &(GroupOptions, Start, _, _)| {
         start.members().is_none() && group.initial.peers.len() > 2 && !group.begins_with_all
     };
-    if ready.iter().any(bootstraps_with_majority) {
+    if recovered_groups.iter().any(bootstraps_with_majority) {
         tracing::warn!(
             "this node has no data and will bootstrap a new cluster with any majority of empty peers, even if another peer has data. Set raft.begin_with_all, or add nodes with --join"
         );
@@ -251,7 +258,8 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     clock_exchange::resume_hold(&options.clock, directory.path());
     let addr = match options.listen {
         Some(addr) => addr,
-        None => own_address(&options.id).map_err(io("cannot resolve this node's own address"))?,
+        None => resolve_own_address(&options.id)
+            .map_err(io_error("cannot resolve this node's own address"))?,
     };
     let mut server_options = options.server.clone();
     server_options.workers = Some(1);
@@ -261,10 +269,10 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
             server_options.without_tls = diwan_net::WithoutTls::Serve;
         }
     }
-    let dialing = Dialing {
+    let dialing = DialOptions {
         token: options.token.clone(),
         tls: options.tls.as_ref().and_then(NodeTls::for_dialing),
-        jraft: ready
+        jraft: recovered_groups
             .iter()
             .flat_map(|(group, ..)| group.jraft.clone())
             .collect(),
@@ -272,85 +280,91 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     };
     let stored = logs
         .iter()
-        .flat_map(|(_, found)| found.groups.keys().copied());
+        .flat_map(|(_, recovery)| recovery.groups.keys().copied());
     let stored = stored.collect();
-    let (tasks, todo) = mpsc::unbounded_channel();
+    let (tasks, task_receiver) = mpsc::unbounded_channel();
     let (failed, failure) = watch::channel(None);
     let wal_directories = Arc::new(directory.wal_directories());
-    let mut seed = Seed {
+    let mut resources = NodeResources {
         options,
-        shared: Shared::new(directory, damage.clone()),
+        shared: SharedState::new(directory, damage.clone()),
         wals: logs.into_iter().map(|(wal, _)| wal).collect(),
-        groups: ready,
+        groups: recovered_groups,
         tasks: tasks.clone(),
         failed,
         companion: None,
         companion_jraft: Vec::new(),
         main: None,
     };
-    let starting = seed.split_off_companion()?;
-    let companion = seed.companion.clone();
-    let (tell, told) = std_mpsc::channel();
-    let once = Mutex::new(Some((seed, todo, tell)));
+    let starting = resources.split_off_companion()?;
+    let companion = resources.companion.clone();
+    let (started_sender, started_receiver) = std_mpsc::channel();
+    let startup = Mutex::new(Some((resources, task_receiver, started_sender)));
     let factory: HandlerFactory = Arc::new(move || {
-        let Some((seed, todo, tell)) = once.lock().unwrap_or_else(PoisonError::into_inner).take()
+        let Some((resources, task_receiver, started_sender)) = startup
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
         else {
             // The factory is called only once, because there is one worker.
-            return Rc::new(NodeHandler::none());
+            return Rc::new(NodeHandler::ignoring_requests());
         };
-        let app = seed.options.app.clone();
-        match Node::new(seed) {
+        let app = resources.options.app.clone();
+        match Node::new(resources) {
             Ok(node) => {
-                tokio::task::spawn_local(node.clone().run(todo));
-                let _ = tell.send(Ok(()));
+                tokio::task::spawn_local(node.clone().run(task_receiver));
+                let _ = started_sender.send(Ok(()));
                 Rc::new(NodeHandler::new(node, app)) as Rc<dyn Handler>
             }
             Err(error) => {
-                let _ = tell.send(Err(error));
-                Rc::new(NodeHandler::none())
+                let _ = started_sender.send(Err(error));
+                Rc::new(NodeHandler::ignoring_requests())
             }
         }
     });
     let session = SessionOptions::default();
     let server = Server::start(addr, vec![Bolt::new(factory, session)], server_options)
-        .map_err(io(&addr.to_string()))?;
-    told.recv()
-        .map_err(|_| io("the node's thread")(std::io::Error::other("exited unexpectedly")))??;
+        .map_err(io_error(&addr.to_string()))?;
+    started_receiver.recv().map_err(|_| {
+        io_error("the node's thread")(std::io::Error::other("exited unexpectedly"))
+    })??;
     let workers = server.workers().clone();
     let handle = NodeHandle {
         tasks,
         companion,
         server: Arc::new(Mutex::new(Some(server))),
         failed: failure,
-        stored,
+        stored_groups: stored,
         damage,
         wal_directories,
     };
-    if let Some(Err(error)) = starting.map(|it| it.begin(dialing.clone())) {
+    if let Some(Err(error)) =
+        starting.map(|companion_start| companion_start.start_groups(dialing.clone()))
+    {
         handle.run(|node| node.stop());
         return Err(error);
     }
-    handle.run(move |node| node.begin(workers, dialing));
+    handle.run(move |node| node.start_groups(workers, dialing));
     Ok(handle)
 }
 
 /// Resolves this node's own name, retrying for a limited time.
-fn own_address(node: &PeerId) -> io::Result<SocketAddr> {
-    let began = Instant::now();
-    let mut first = true;
+fn resolve_own_address(node: &PeerId) -> io::Result<SocketAddr> {
+    let started = Instant::now();
+    let mut is_first_failure = true;
     loop {
-        let error = match peers::resolve(node) {
-            Err(error) if began.elapsed() < NAMED_WITHIN => error,
+        let error = match peers::resolve_blocking(node) {
+            Err(error) if started.elapsed() < RESOLVE_TIMEOUT => error,
             resolved => return resolved.map(|addrs| addrs[0]),
         };
-        if std::mem::take(&mut first) {
-            tracing::warn!(%node, %error, within = ?NAMED_WITHIN, "this node's host name does not resolve yet; retrying");
+        if std::mem::take(&mut is_first_failure) {
+            tracing::warn!(%node, %error, within = ?RESOLVE_TIMEOUT, "this node's host name does not resolve yet; retrying");
         }
         std::thread::sleep(Duration::from_millis(200));
     }
 }
 
-fn open_log(
+fn open_wal(
     path: PathBuf,
     options: diwan_wal::Options,
 ) -> Result<(Wal<OsDirectory>, Recovery), StartError> {
@@ -387,14 +401,14 @@ pub(crate) fn group_id(name: &str) -> GroupId {
 }
 
 /// Checks that all group names map to distinct IDs.
-fn tell_apart<'a>(
+fn check_distinct_ids<'a>(
     names: impl Iterator<Item = &'a str>,
     id_of: impl Fn(&str) -> GroupId,
 ) -> Result<(), StartError> {
-    let mut known = HashMap::new();
+    let mut names_by_id = HashMap::new();
     for name in names {
         let id = id_of(name);
-        if let Some(first) = known.insert(id, name) {
+        if let Some(first) = names_by_id.insert(id, name) {
             return Err(StartError::GroupIds {
                 first: first.to_owned(),
                 second: name.to_owned(),
@@ -406,12 +420,12 @@ fn tell_apart<'a>(
 }
 
 /// Percent-encodes a group name for use as a directory name.
-pub(crate) fn file_name(group: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+pub(crate) fn group_directory_name(group: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     group
         .bytes()
         .map(|byte| {
-            if plain(byte) {
+            if is_plain(byte) {
                 char::from(byte).to_string()
             } else {
                 format!("%{byte:02x}")
@@ -425,24 +439,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_of_one_number_are_refused_by_name() {
+    fn groups_with_the_same_id_are_rejected_and_named() {
         let names = ["orders", "stock", "users"];
-        tell_apart(names.into_iter(), group_id).unwrap();
+        check_distinct_ids(names.into_iter(), group_id).unwrap();
         let by_length = |name: &str| GroupId(name.len() as u64);
-        let error = tell_apart(names.into_iter(), by_length).unwrap_err();
+        let error = check_distinct_ids(names.into_iter(), by_length).unwrap_err();
         assert_eq!(
             error.to_string(),
             "groups `stock` and `users` have the same ID 0000000000000005 in the write-ahead log; rename one of them"
         );
         assert!(matches!(
-            tell_apart(["a", "b", "a"].into_iter(), group_id),
+            check_distinct_ids(["a", "b", "a"].into_iter(), group_id),
             Err(StartError::GroupIds { first, second, .. }) if (first.as_str(), second.as_str()) == ("a", "a")
         ));
     }
 
     /// Group IDs are 64-bit FNV-1a hashes. They are stored on disk and must never change.
     #[test]
-    fn a_groups_number() {
+    fn group_id_is_a_stable_fnv1a_hash() {
         assert_eq!(group_id("").0, 0xcbf2_9ce4_8422_2325);
         assert_eq!(group_id("foobar").0, 0x8594_4171_f739_67e8);
     }

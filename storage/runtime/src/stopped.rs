@@ -6,30 +6,30 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use diwan_raft::{Configuration, Entry, HardState, LogId, PeerId, SnapshotMeta, Start, Write};
-use diwan_replica::companion;
+use diwan_replica::companion_group_id;
 use diwan_replica::store::{self, StoreError};
 use diwan_wal::{Batch, GroupId, OsDirectory, Reader, RecoveredGroup, Wal};
 
 use crate::directory::{DataDirectory, DirectoryError};
 use crate::error::StartError;
-use crate::snapshot::{self, DATA_FILE, Source};
-use crate::start::{file_name, group_id, random};
+use crate::snapshot::{self, DATA_FILE, SnapshotSource};
+use crate::start::{group_directory_name, group_id, random};
 
 /// The locked data directory of a stopped node. No node can start from it while this value exists.
 pub struct Stopped {
     directory: DataDirectory,
-    logs: Logs,
+    logs: RecoveredWal,
     /// Write-ahead log of the groups that retain their entries, if any.
-    entries: Option<Logs>,
+    entries: Option<RecoveredWal>,
 }
 
 /// A write-ahead log and the group states recovered from it.
-struct Logs {
+struct RecoveredWal {
     wal: Wal<OsDirectory>,
     groups: BTreeMap<GroupId, RecoveredGroup>,
 }
 
-impl Logs {
+impl RecoveredWal {
     fn open(path: PathBuf) -> Result<Self, StartError> {
         let files = OsDirectory::open(path);
         let files = files.map_err(|error| StartError::Io {
@@ -73,7 +73,7 @@ impl Stopped {
     /// Fails if `path` is not a data directory, is in use or is corrupt.
     pub fn open(path: &Path) -> Result<Self, StartError> {
         let node = DataDirectory::node_of(path)?;
-        Self::of(DataDirectory::take(path, &node)?)
+        Self::from_directory(DataDirectory::lock(path, &node)?)
     }
 
     /// Opens or creates a directory that will receive logs for `node`, deleting the remains of an
@@ -85,23 +85,23 @@ impl Stopped {
     pub fn begin(path: &Path, node: &PeerId) -> Result<Self, StartError> {
         let owner = crate::node_of(path);
         let is_new = owner.is_none();
-        let tried = owner.filter(|_| crate::is_half_copied(path));
-        let name = tried.unwrap_or_else(|| node.to_string());
-        let mut directory = DataDirectory::take_half_copied(path, &name)?;
+        let previous_owner = owner.filter(|_| crate::is_half_copied(path));
+        let name = previous_owner.unwrap_or_else(|| node.to_string());
+        let mut directory = DataDirectory::lock_allowing_incomplete_copy(path, &name)?;
         if is_new {
             // Mark the copy first, because creating the log's files may fail on a full disk.
-            directory.copy_begun()?;
+            directory.mark_copy_started()?;
         }
         let (wal, groups) = (path.join("wal"), path.join("groups"));
         if directory.is_half_copied() {
             directory.rename(&node.to_string())?;
             let clear = || {
                 let entries = path.join("entries");
-                for half in [&wal, &groups, &entries]
+                for leftover in [&wal, &groups, &entries]
                     .into_iter()
-                    .filter(|half| half.exists())
+                    .filter(|leftover| leftover.exists())
                 {
-                    fs::remove_dir_all(half)?;
+                    fs::remove_dir_all(leftover)?;
                 }
                 fs::create_dir(&wal)
             };
@@ -110,12 +110,12 @@ impl Stopped {
                 error,
             })?;
         }
-        let mut taken = Self::of(directory)?;
-        if !taken.logs.groups.is_empty() || groups.exists() {
+        let mut stopped = Self::from_directory(directory)?;
+        if !stopped.logs.groups.is_empty() || groups.exists() {
             return Err(DirectoryError::HasLogs(path.to_owned()).into());
         }
-        taken.directory.copy_begun()?;
-        Ok(taken)
+        stopped.directory.mark_copy_started()?;
+        Ok(stopped)
     }
 
     /// Opens a directory that contains an unfinished copy.
@@ -124,17 +124,20 @@ impl Stopped {
     ///
     /// Fails in the same cases as [`Stopped::open`].
     pub fn half_copied(path: &Path, node: &PeerId) -> Result<Self, StartError> {
-        Self::of(DataDirectory::take_half_copied(path, &node.to_string())?)
+        Self::from_directory(DataDirectory::lock_allowing_incomplete_copy(
+            path,
+            &node.to_string(),
+        )?)
     }
 
-    fn of(directory: DataDirectory) -> Result<Self, StartError> {
+    fn from_directory(directory: DataDirectory) -> Result<Self, StartError> {
         let entries = if directory.has_entries() {
-            Some(Logs::open(directory.entries()?)?)
+            Some(RecoveredWal::open(directory.entries_directory()?)?)
         } else {
             None
         };
         Ok(Self {
-            logs: Logs::open(directory.path().join("wal"))?,
+            logs: RecoveredWal::open(directory.path().join("wal"))?,
             entries,
             directory,
         })
@@ -148,14 +151,14 @@ impl Stopped {
     pub fn keep_entries(&mut self, group: &str) -> Result<(), StartError> {
         let entries = match &mut self.entries {
             Some(entries) => entries,
-            none => none.insert(Logs::open(self.directory.entries()?)?),
+            none => none.insert(RecoveredWal::open(self.directory.entries_directory()?)?),
         };
         entries.groups.entry(group_id(group)).or_default();
         Ok(())
     }
 
     /// Returns the write-ahead log that stores a group.
-    fn lane(&self, id: GroupId) -> &Logs {
+    fn wal_of(&self, id: GroupId) -> &RecoveredWal {
         let entries = self.entries.as_ref();
         let entries = entries.filter(|entries| entries.groups.contains_key(&id));
         entries.unwrap_or(&self.logs)
@@ -168,9 +171,10 @@ impl Stopped {
 
     /// Returns whether the directory has logs of any group outside `groups`.
     pub fn has_others(&self, groups: &[String]) -> bool {
-        let known: Vec<GroupId> = groups.iter().map(|group| group_id(group)).collect();
-        let is_known = |id: &GroupId| known.contains(id) || known.contains(&companion(*id));
-        !self.logs.groups.keys().all(is_known)
+        let listed: Vec<GroupId> = groups.iter().map(|group| group_id(group)).collect();
+        let is_listed =
+            |id: &GroupId| listed.contains(id) || listed.contains(&companion_group_id(*id));
+        !self.logs.groups.keys().all(is_listed)
     }
 
     /// Returns a group's log as it was when the directory was opened.
@@ -182,15 +186,15 @@ impl Stopped {
         let directory = self.group_directory(group);
         let id = group_id(group);
         let entries = self.entries.as_ref();
-        let keeps = entries.is_some_and(|entries| entries.groups.contains_key(&id));
-        let newest = snapshot::find_all(&directory, keeps)?.pop();
-        let logs = self.lane(id);
+        let keeps_entries = entries.is_some_and(|entries| entries.groups.contains_key(&id));
+        let newest = snapshot::recover_snapshots(&directory, keeps_entries)?.pop();
+        let logs = self.wal_of(id);
         let reader = logs.wal.reader();
-        let start = store::start(&reader, id, &logs.groups, newest);
+        let start = store::build_start_state(&reader, id, &logs.groups, newest);
         Ok(StoppedLog {
             name: group.to_owned(),
             id,
-            start: start.map_err(|error| in_group(group, error))?,
+            start: start.map_err(|error| group_error(group, error))?,
             reader,
             directory,
         })
@@ -203,7 +207,11 @@ impl Stopped {
     /// Fails if the snapshot file cannot be created.
     pub fn snapshot(&self, group: &str, meta: SnapshotMeta) -> io::Result<NewSnapshot> {
         let directory = self.group_directory(group);
-        let temporary = snapshot::begin(&directory, meta.last.index, Source::Taken)?;
+        let temporary = snapshot::create_temporary_directory(
+            &directory,
+            meta.last.index,
+            SnapshotSource::Taken,
+        )?;
         Ok(NewSnapshot {
             file: snapshot::DataFile::create(&temporary)?,
             meta,
@@ -218,7 +226,7 @@ impl Stopped {
     ///
     /// Fails if the write-ahead log cannot be written.
     pub fn begin_log(&mut self, group: &str, term: u64, after: LogId) -> Result<(), StartError> {
-        self.write(
+        self.write_to_wal(
             group,
             &Write {
                 hard_state: Some(HardState {
@@ -237,7 +245,7 @@ impl Stopped {
     ///
     /// Fails if the entries would leave a gap or cannot be written.
     pub fn append(&mut self, group: &str, entries: Vec<Entry>) -> Result<(), StartError> {
-        self.write(
+        self.write_to_wal(
             group,
             &Write {
                 append: entries,
@@ -246,7 +254,7 @@ impl Stopped {
         )
     }
 
-    fn write(&mut self, group: &str, write: &Write) -> Result<(), StartError> {
+    fn write_to_wal(&mut self, group: &str, write: &Write) -> Result<(), StartError> {
         let mut batch = Batch::new();
         let id = group_id(group);
         store::add_to_batch(&mut batch, id, write);
@@ -286,9 +294,9 @@ impl Stopped {
     pub fn finish(mut self) -> Result<(), StartError> {
         self.synced()?;
         if self.entries.is_some() {
-            self.directory.entries_copied();
+            self.directory.mark_entries_copied();
         }
-        Ok(self.directory.log_begun()?)
+        Ok(self.directory.mark_log_created()?)
     }
 
     /// Syncs all writes and changes the node name stored in the directory.
@@ -306,7 +314,10 @@ impl Stopped {
     }
 
     fn group_directory(&self, group: &str) -> PathBuf {
-        self.directory.path().join("groups").join(file_name(group))
+        self.directory
+            .path()
+            .join("groups")
+            .join(group_directory_name(group))
     }
 }
 
@@ -350,12 +361,12 @@ impl StoppedLog {
             return Ok(None);
         };
         let index = meta.last.index;
-        let opened = snapshot::check(&self.directory, index)
-            .and_then(|()| snapshot::open(&self.directory, index));
+        let opened = snapshot::verify_checksum(&self.directory, index)
+            .and_then(|()| snapshot::open_data_file(&self.directory, index));
         match opened {
             Ok(state) => Ok(Some((meta, state))),
             Err(error) => Err(StartError::Snapshot {
-                path: snapshot::path_of(&self.directory, index).join(DATA_FILE),
+                path: snapshot::snapshot_path(&self.directory, index).join(DATA_FILE),
                 what: error.to_string(),
             }),
         }
@@ -372,11 +383,11 @@ impl StoppedLog {
             return Ok(Vec::new());
         }
         store::read_back(&self.reader, self.id, from, self.start.log.last, bytes_max)
-            .map_err(|error| in_group(&self.name, error))
+            .map_err(|error| group_error(&self.name, error))
     }
 }
 
-fn in_group(group: &str, error: StoreError) -> StartError {
+fn group_error(group: &str, error: StoreError) -> StartError {
     StartError::Store {
         group: group.to_owned(),
         error,
@@ -400,8 +411,8 @@ impl NewSnapshot {
     ///
     /// Fails if a write or sync fails.
     pub fn finish(self) -> io::Result<()> {
-        let sum = self.file.sync()?;
-        snapshot::finish_data(&self.directory, &self.meta, sum, Source::Taken)
+        let checksum = self.file.sync()?;
+        snapshot::commit_single_file(&self.directory, &self.meta, checksum, SnapshotSource::Taken)
     }
 }
 
@@ -415,7 +426,7 @@ mod tests {
 
     const GROUP: &str = "orders";
 
-    fn entry(index: u64) -> Entry {
+    fn data_entry(index: u64) -> Entry {
         Entry {
             id: LogId { term: 3, index },
             payload: Payload::Data(index.to_be_bytes().to_vec().into()),
@@ -423,37 +434,41 @@ mod tests {
     }
 
     #[test]
-    fn what_was_begun_is_no_nodes_before_it_is_finished() {
+    fn copied_directory_is_usable_only_after_finish() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("data");
         let node: PeerId = "127.0.0.1:1".parse().unwrap();
         let half_copied = |error| {
-            let is = |error: &DirectoryError| matches!(error, DirectoryError::HalfCopied(_));
-            matches!(error, StartError::Directory(error) if is(&error))
+            let is_half_copied =
+                |error: &DirectoryError| matches!(error, DirectoryError::HalfCopied(_));
+            matches!(error, StartError::Directory(error) if is_half_copied(&error))
         };
         assert!(matches!(
             Stopped::open(&path),
             Err(StartError::Directory(DirectoryError::NoNode(_)))
         ));
-        let mut broken_off = Stopped::begin(&path, &node).unwrap();
-        let first = LogId { term: 2, index: 6 };
-        broken_off.begin_log(GROUP, 4, LogId::default()).unwrap();
-        broken_off.append(GROUP, vec![entry(1), entry(2)]).unwrap();
-        broken_off.synced().unwrap();
-        drop(broken_off);
+        let mut interrupted = Stopped::begin(&path, &node).unwrap();
+        let snapshot_end = LogId { term: 2, index: 6 };
+        interrupted.begin_log(GROUP, 4, LogId::default()).unwrap();
+        interrupted
+            .append(GROUP, vec![data_entry(1), data_entry(2)])
+            .unwrap();
+        interrupted.synced().unwrap();
+        drop(interrupted);
         assert!(Stopped::open(&path).is_err_and(half_copied));
 
         let mut copy = Stopped::begin(&path, &node).unwrap();
         let members = Configuration::of(vec![node.clone()]);
         let meta = SnapshotMeta {
-            last: first,
+            last: snapshot_end,
             configuration: members.clone(),
         };
         let mut state = copy.snapshot(GROUP, meta.clone()).unwrap();
         state.write_all(b"state").unwrap();
         state.finish().unwrap();
-        copy.begin_log(GROUP, 4, first).unwrap();
-        copy.append(GROUP, vec![entry(7), entry(8)]).unwrap();
+        copy.begin_log(GROUP, 4, snapshot_end).unwrap();
+        copy.append(GROUP, vec![data_entry(7), data_entry(8)])
+            .unwrap();
         copy.finish().unwrap();
 
         let copied = Stopped::open(&path).unwrap();
@@ -461,12 +476,15 @@ mod tests {
         let log = copied.log(GROUP).unwrap();
         assert_eq!((log.term(), log.last()), (4, LogId { term: 3, index: 8 }));
         assert_eq!((log.after(), log.members()), (6, Some(&members)));
-        assert_eq!(log.entries(7, 1000).unwrap(), [entry(7), entry(8)]);
+        assert_eq!(
+            log.entries(7, 1000).unwrap(),
+            [data_entry(7), data_entry(8)]
+        );
         assert_eq!(log.entries(9, 1000).unwrap(), []);
-        let (found, mut state) = log.snapshot().unwrap().unwrap();
+        let (stored_meta, mut state) = log.snapshot().unwrap().unwrap();
         let mut text = String::new();
         io::Read::read_to_string(&mut state, &mut text).unwrap();
-        assert_eq!((found, &*text), (&meta, "state"));
+        assert_eq!((stored_meta, &*text), (&meta, "state"));
         assert!(copied.log("stock").unwrap().members().is_none());
         drop(copied);
         assert!(matches!(

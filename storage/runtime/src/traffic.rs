@@ -20,7 +20,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Batches being accumulated in this round, by destination.
 #[derive(Default)]
 pub(crate) struct Outboxes {
-    open: HashMap<SocketAddr, (Peer, Vec<u8>)>,
+    batches: HashMap<SocketAddr, (Peer, Vec<u8>)>,
     /// Number of batches sent, and number of messages in them.
     pub(crate) sent: (u64, u64),
 }
@@ -29,30 +29,30 @@ impl Outboxes {
     pub(crate) fn push(&mut self, peer: &Peer, token: Token, group: GroupId, message: &Message) {
         let addr = peer.addr();
         let (_, content) = self
-            .open
+            .batches
             .entry(addr)
             .or_insert_with(|| (peer.clone(), Vec::new()));
         // This cannot fail, because every Raft message has a class number.
-        batch::push(content, token, group, message);
+        batch::append_item(content, token, group, message);
         self.sent.1 += 1;
         if content.len() >= BATCH_BYTES
-            && let Some((peer, content)) = self.open.remove(&addr)
+            && let Some((peer, content)) = self.batches.remove(&addr)
         {
             self.sent.0 += 1;
-            send(&peer, &content);
+            send_batch(&peer, &content);
         }
     }
 
     pub(crate) fn flush(&mut self) {
-        for (_, (peer, content)) in self.open.drain() {
+        for (_, (peer, content)) in self.batches.drain() {
             self.sent.0 += 1;
-            send(&peer, &content);
+            send_batch(&peer, &content);
         }
     }
 }
 
 /// Sends a batch. If that fails, the batch is dropped and its requests time out.
-fn send(peer: &Peer, content: &[u8]) {
+fn send_batch(peer: &Peer, content: &[u8]) {
     let sent = peer.oneway(|frame, id| {
         let mut writer =
             FrameWriter::begin(frame, Head::oneway(id, CODEC), batch::CLASS.as_bytes());
@@ -68,8 +68,8 @@ fn send(peer: &Peer, content: &[u8]) {
 
 /// A batched request that has no response yet.
 #[derive(Clone, Debug)]
-pub(crate) struct Open {
-    pub(crate) place: usize,
+pub(crate) struct OpenRequest {
+    pub(crate) group_index: usize,
     pub(crate) token: Token,
     pub(crate) to: PeerId,
 }
@@ -77,37 +77,45 @@ pub(crate) struct Open {
 /// Batched requests that are waiting for responses.
 #[derive(Default)]
 pub(crate) struct OpenRequests {
-    open: HashMap<(usize, Token), PeerId>,
+    recipients: HashMap<(usize, Token), PeerId>,
     /// Deadline queues by timeout duration, each in send order.
     queues: BTreeMap<Duration, VecDeque<(Time, usize, Token)>>,
 }
 
 impl OpenRequests {
-    pub(crate) fn add(&mut self, request: Open, timeout: Duration, now: Time) {
-        let Open { place, token, to } = request;
-        self.open.insert((place, token), to);
+    pub(crate) fn add(&mut self, request: OpenRequest, timeout: Duration, now: Time) {
+        let OpenRequest {
+            group_index,
+            token,
+            to,
+        } = request;
+        self.recipients.insert((group_index, token), to);
         let queue = self.queues.entry(timeout).or_default();
-        queue.push_back((now + timeout, place, token));
+        queue.push_back((now + timeout, group_index, token));
     }
 
     /// Removes a pending request when its response arrives. Returns the recipient if the request
     /// was pending.
-    pub(crate) fn take(&mut self, place: usize, token: Token) -> Option<PeerId> {
-        self.open.remove(&(place, token))
+    pub(crate) fn take(&mut self, group_index: usize, token: Token) -> Option<PeerId> {
+        self.recipients.remove(&(group_index, token))
     }
 
     /// Removes and returns the requests that have timed out.
-    pub(crate) fn expire(&mut self, now: Time) -> Vec<Open> {
+    pub(crate) fn expire(&mut self, now: Time) -> Vec<OpenRequest> {
         let mut expired = Vec::new();
         for queue in self.queues.values_mut() {
-            while let Some(&(deadline, place, token)) = queue.front() {
-                let is_open = self.open.contains_key(&(place, token));
+            while let Some(&(deadline, group_index, token)) = queue.front() {
+                let is_open = self.recipients.contains_key(&(group_index, token));
                 if is_open && deadline > now {
                     break;
                 }
                 queue.pop_front();
-                let to = self.open.remove(&(place, token));
-                expired.extend(to.map(|to| Open { place, token, to }));
+                let to = self.recipients.remove(&(group_index, token));
+                expired.extend(to.map(|to| OpenRequest {
+                    group_index,
+                    token,
+                    to,
+                }));
             }
         }
         expired
@@ -123,16 +131,22 @@ impl OpenRequests {
     }
 
     /// Removes and returns the requests to a node whose connection broke.
-    pub(crate) fn lost(&mut self, node: &PeerId) -> Vec<Open> {
-        let lost = self.open.extract_if(|_, to| node_of(to) == *node);
-        lost.map(|((place, token), to)| Open { place, token, to })
-            .collect()
+    pub(crate) fn take_requests_to(&mut self, node: &PeerId) -> Vec<OpenRequest> {
+        let lost = self.recipients.extract_if(|_, to| node_of(to) == *node);
+        lost.map(|((group_index, token), to)| OpenRequest {
+            group_index,
+            token,
+            to,
+        })
+        .collect()
     }
 }
 
 /// Iterates over the items of a batch, stopping after the first corrupt one.
-pub(crate) fn read(content: &[u8]) -> impl Iterator<Item = Result<batch::Item, batch::BatchError>> {
-    batch::read(content)
+pub(crate) fn decode_batch(
+    content: &[u8],
+) -> impl Iterator<Item = Result<batch::BatchItem, batch::BatchError>> {
+    batch::read_items(content)
 }
 
 #[cfg(test)]
@@ -140,11 +154,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_end_by_answer_time_or_loss() {
+    fn request_ends_on_response_timeout_or_connection_loss() {
         let mut open = OpenRequests::default();
         let (a, b) = (PeerId::new("a", 1), PeerId::new("b", 1));
-        let request = |token, to: &PeerId| Open {
-            place: 3,
+        let request = |token, to: &PeerId| OpenRequest {
+            group_index: 3,
             token: Token(token),
             to: to.clone(),
         };
@@ -158,7 +172,7 @@ mod tests {
         assert!(open.expire(Time(1_000_000)).is_empty());
         let expired = open.expire(Time(1_000_010));
         assert_eq!((expired.len(), &expired[0].to), (1, &b));
-        assert_eq!(open.lost(&a).len(), 1);
+        assert_eq!(open.take_requests_to(&a).len(), 1);
         open.expire(Time(2_000_000));
         assert_eq!(open.next_deadline(), Time::NEVER);
     }

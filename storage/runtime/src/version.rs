@@ -17,91 +17,114 @@ use crate::service::ServiceReply;
 
 /// Class of the version query. The request is a log name, and the response is the highest supported
 /// command version as a `u32`.
-pub(crate) const VERSION: &str = "diwan.Version";
+pub(crate) const VERSION_CLASS: &str = "diwan.Version";
 /// Interval between version queries while a log is below this binary's version. The interval starts
 /// shorter, so that a new log is upgraded before it is used much.
-const PAUSE: Duration = Duration::from_secs(1);
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const QUERY_INTERVAL: Duration = Duration::from_secs(1);
+const FIRST_QUERY_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout of a version query.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Upgrades the command version of the logs that this node leads, until the node stops.
-pub(crate) async fn raise_all(node: Weak<Node>) {
+pub(crate) async fn upgrade_log_versions(node: Weak<Node>) {
     // The member that blocks each log's upgrade, so that the warning is logged only once.
-    let mut held_back = HashMap::new();
-    let mut pause = FIRST_PAUSE;
+    let mut blockers = HashMap::new();
+    let mut pause = FIRST_QUERY_INTERVAL;
     loop {
         tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE);
-        let Some(behind) = node.upgrade().map(|node| node.behind()) else {
+        pause = (pause * 2).min(QUERY_INTERVAL);
+        let Some(upgradable) = node.upgrade().map(|node| node.upgradable_logs()) else {
             return;
         };
-        let mut asked = JoinSet::new();
-        for (log, versions) in behind {
-            asked.spawn_local(raise(node.clone(), log, versions));
+        let mut queries = JoinSet::new();
+        for (log, versions) in upgradable {
+            queries.spawn_local(upgrade_log_version(node.clone(), log, versions));
         }
-        let mut still = HashMap::new();
-        while let Some(raised) = asked.join_next().await {
-            let Ok(Some((log, member))) = raised else {
+        let mut current_blockers = HashMap::new();
+        while let Some(outcome) = queries.join_next().await {
+            let Ok(Some((log, member))) = outcome else {
                 continue;
             };
-            if held_back.get(&log) != Some(&member) {
+            if blockers.get(&log) != Some(&member) {
                 tracing::warn!(log, %member, "this member blocks the upgrade of the log's command version; upgrade, start or remove it");
             }
-            still.insert(log, member);
+            current_blockers.insert(log, member);
         }
-        held_back = still;
+        blockers = current_blockers;
     }
 }
 
 /// Raises a log's version to the highest that all members support. Returns the log and a member if
 /// that member is too old or does not respond.
-async fn raise(node: Weak<Node>, log: String, versions: Versions) -> Option<(String, PeerId)> {
-    let mut newest = versions.program;
+async fn upgrade_log_version(
+    node: Weak<Node>,
+    log: String,
+    versions: Versions,
+) -> Option<(String, PeerId)> {
+    let mut common_version = versions.program;
     for member in node.upgrade()?.members(&log) {
         let member: PeerId = member.parse().ok()?;
         let node = node.upgrade()?;
         if member == node.id {
             continue;
         }
-        let answer = node.call(&member, VERSION, log.as_bytes(), PEER_TIMEOUT);
+        let response = node.call(&member, VERSION_CLASS, log.as_bytes(), PEER_TIMEOUT);
         drop(node);
-        let known = answer.await.ok().and_then(|it| it.as_ref().try_into().ok());
-        newest = newest.min(known.map_or(0, u32::from_be_bytes));
-        if newest <= versions.log {
+        let supported = response
+            .await
+            .ok()
+            .and_then(|bytes| bytes.as_ref().try_into().ok());
+        common_version = common_version.min(supported.map_or(0, u32::from_be_bytes));
+        if common_version <= versions.log {
             return Some((log, member));
         }
     }
     // Ignore the outcome, because the next round checks again.
-    node.upgrade()?
-        .propose_as(&log, Kind::Version(newest), Bytes::new(), Box::new(drop));
+    node.upgrade()?.propose_entry(
+        &log,
+        Kind::Version(common_version),
+        Bytes::new(),
+        Box::new(drop),
+    );
     None
 }
 
 impl Node {
     /// Returns the logs that this node leads and whose version is below the one this binary
     /// supports.
-    fn behind(&self) -> Vec<(String, Versions)> {
-        let mut behind = Vec::new();
-        let mut look = |log: &String, leads: bool, versions: Versions| {
-            if leads && versions.log < versions.program {
-                behind.push((log.clone(), versions));
+    fn upgradable_logs(&self) -> Vec<(String, Versions)> {
+        let mut upgradable = Vec::new();
+        let mut add_if_behind = |log: &String, is_leader: bool, versions: Versions| {
+            if is_leader && versions.log < versions.program {
+                upgradable.push((log.clone(), versions));
             }
         };
-        self.each_group(|it| look(&it.name, it.scribe.epoch().is_some(), it.machine.versions()));
-        for (log, guest) in self.guests.borrow().iter() {
-            look(log, guest.leads(), guest.versions());
+        self.for_each_group(|hosted| {
+            add_if_behind(
+                &hosted.name,
+                hosted.envelope_writer.epoch().is_some(),
+                hosted.machine.versions(),
+            )
+        });
+        for (log, external_log) in self.external_logs.borrow().iter() {
+            add_if_behind(log, external_log.leads(), external_log.versions());
         }
-        behind
+        upgradable
     }
 
     /// Responds to a version query. The version is 0 if this node does not have the log.
-    pub(crate) fn tell_version(&self, log: &str, reply: ServiceReply) {
-        let versions = match self.place_of(log) {
-            Some(place) => Some(self.with_group(place, |hosted| hosted.machine.versions())),
-            None => self.guest(log).map(|guest| guest.versions()),
+    pub(crate) fn respond_with_version(&self, log: &str, reply: ServiceReply) {
+        let versions = match self.group_index_of(log) {
+            Some(group_index) => {
+                Some(self.with_group(group_index, |hosted| hosted.machine.versions()))
+            }
+            None => self
+                .external_log(log)
+                .map(|external_log| external_log.versions()),
         };
-        let known = versions.map_or(0, |it| it.program).to_be_bytes();
-        reply.send(Bytes::copy_from_slice(&known));
+        let supported = versions
+            .map_or(0, |log_versions| log_versions.program)
+            .to_be_bytes();
+        reply.send(Bytes::copy_from_slice(&supported));
     }
 }

@@ -12,16 +12,16 @@ use diwan_raft::PeerId;
 use diwan_runtime::{EntryReader, GroupMetrics, GroupOptions, NodeHandle, NodeOptions};
 use diwan_testkit::{eventually_async, eventually_value_async, wait_timeout};
 
-use crate::support::{group, names};
+use crate::support::{counter_group, free_peer_ids};
 
 const GROUP: &str = "kept";
 
 /// State machine that refers to the newest N entries, with N taken from the last command, and
 /// responds with their indexes.
 #[derive(Default)]
-struct Window(VecDeque<u64>);
+struct WindowMachine(VecDeque<u64>);
 
-impl StateMachine for Window {
+impl StateMachine for WindowMachine {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
         let keep = usize::from(command.data[0]);
         self.0.push_back(command.index);
@@ -35,18 +35,18 @@ impl StateMachine for Window {
     }
 
     fn snapshot(&mut self) -> SnapshotWriter {
-        let all: Vec<u8> = self
+        let bytes: Vec<u8> = self
             .0
             .iter()
             .flat_map(|index| index.to_be_bytes())
             .collect();
-        Box::new(move |out: &mut dyn io::Write| out.write_all(&all))
+        Box::new(move |out: &mut dyn io::Write| out.write_all(&bytes))
     }
 
     fn restore(&mut self, snapshot: &mut dyn io::Read) -> io::Result<()> {
-        let mut all = Vec::new();
-        snapshot.read_to_end(&mut all)?;
-        self.0 = indexes(&all).into();
+        let mut bytes = Vec::new();
+        snapshot.read_to_end(&mut bytes)?;
+        self.0 = decode_indexes(&bytes).into();
         Ok(())
     }
 
@@ -55,38 +55,43 @@ impl StateMachine for Window {
     }
 }
 
-fn indexes(answer: &[u8]) -> Vec<u64> {
-    let numbers = answer.chunks_exact(8);
+fn decode_indexes(response: &[u8]) -> Vec<u64> {
+    let numbers = response.chunks_exact(8);
     numbers
         .map(|number| u64::from_be_bytes(number.try_into().unwrap()))
         .collect()
 }
 
 /// Starts a member. The second one has a single thread, like a node of an earlier release.
-fn start(root: &Path, id: &PeerId, ids: &[PeerId]) -> NodeHandle {
-    start_with(root, id, ids, Some(id) != ids.get(1))
+fn start_member(root: &Path, id: &PeerId, ids: &[PeerId]) -> NodeHandle {
+    start_member_with_threads(root, id, ids, Some(id) != ids.get(1))
 }
 
-fn start_with(root: &Path, id: &PeerId, ids: &[PeerId], entries_thread: bool) -> NodeHandle {
+fn start_member_with_threads(
+    root: &Path,
+    id: &PeerId,
+    ids: &[PeerId],
+    entries_thread: bool,
+) -> NodeHandle {
     let kept = GroupOptions {
-        machine: Box::new(|| Box::new(Window::default())),
+        machine: Box::new(|| Box::new(WindowMachine::default())),
         keeps_entries: true,
-        ..group(GROUP, ids)
+        ..counter_group(GROUP, ids)
     };
     let data = root.join(id.port().to_string());
     let mut options = NodeOptions::new(id.clone(), data);
     options.entries_thread = entries_thread;
-    diwan_runtime::start(options, vec![kept, group("other", ids)]).unwrap()
+    diwan_runtime::start(options, vec![kept, counter_group("other", ids)]).unwrap()
 }
 
 /// Commits an entry that sets the window to `keep` entries. Returns their indexes.
-async fn commit(nodes: &[NodeHandle], keep: u8, text: &str) -> Vec<u64> {
+async fn commit_window(nodes: &[NodeHandle], keep: u8, text: &str) -> Vec<u64> {
     let data = Bytes::from([&[keep], text.as_bytes()].concat());
     eventually_async("a node to commit the command", async || {
         let mut errors = Vec::new();
         for node in nodes {
             match node.propose(GROUP, data.clone()).await {
-                Ok(committed) => return Ok(indexes(&committed.answer)),
+                Ok(committed) => return Ok(decode_indexes(&committed.answer)),
                 Err(error) => errors.push(error),
             }
         }
@@ -95,7 +100,7 @@ async fn commit(nodes: &[NodeHandle], keep: u8, text: &str) -> Vec<u64> {
     .await
 }
 
-async fn snapshot(node: &NodeHandle) -> u64 {
+async fn snapshot_and_count_entries(node: &NodeHandle) -> u64 {
     let request_snapshot = async || {
         node.of(GROUP).run(|node| node.snapshot(GROUP));
         node.metrics().await.unwrap().groups.remove(0)
@@ -108,56 +113,56 @@ async fn snapshot(node: &NodeHandle) -> u64 {
     group.status.last.index - group.status.compacted.index
 }
 
-async fn read(log: &EntryReader, index: u64) -> String {
+async fn read_entry_text(log: &EntryReader, index: u64) -> String {
     let (_, data) =
         eventually_async(&format!("entry {index}"), async || log.read(index).unwrap()).await;
     String::from_utf8(data[1..].to_vec()).unwrap()
 }
 
 #[tokio::test]
-async fn what_the_state_refers_to_outlives_snapshots_restarts_and_members() {
+async fn referenced_entries_survive_snapshots_restarts_and_joins() {
     let root = tempfile::tempdir().unwrap();
-    let ids = names("127.0.0.1", 3);
+    let ids = free_peer_ids("127.0.0.1", 3);
     let mut nodes: Vec<NodeHandle> = ids[..2]
         .iter()
-        .map(|id| start(root.path(), id, &ids))
+        .map(|id| start_member(root.path(), id, &ids))
         .collect();
     let mut kept = Vec::new();
     for number in 0..200 {
-        kept = commit(&nodes, 50, &number.to_string()).await;
+        kept = commit_window(&nodes, 50, &number.to_string()).await;
         if number % 20 == 10 {
             for node in &nodes {
-                snapshot(node).await;
+                snapshot_and_count_entries(node).await;
             }
         }
     }
     assert_eq!(kept.len(), 50);
     for node in &nodes {
         // The log is compacted but still has all needed entries.
-        let entries = snapshot(node).await;
+        let entries = snapshot_and_count_entries(node).await;
         assert!((50..200).contains(&entries), "{entries}");
     }
 
     // Start the empty third member and restart one of the others.
-    nodes.push(start(root.path(), &ids[2], &ids));
+    nodes.push(start_member(root.path(), &ids[2], &ids));
     nodes[0].stop().await;
-    nodes[0] = start(root.path(), &ids[0], &ids);
-    let newest = commit(&nodes, 50, "200").await;
+    nodes[0] = start_member(root.path(), &ids[0], &ids);
+    let newest = commit_window(&nodes, 50, "200").await;
     assert_eq!(newest[..49], kept[1..]);
     for node in &nodes {
         let log = node.entries(GROUP).await.unwrap();
         for (number, index) in (151..).zip(&newest) {
-            assert_eq!(read(&log, *index).await, number.to_string());
+            assert_eq!(read_entry_text(&log, *index).await, number.to_string());
         }
         assert!(log.read(1 << 40).unwrap().is_none());
         assert!(node.entries("other").await.is_none());
     }
 
     // Entries that are no longer needed are deleted.
-    commit(&nodes, 0, "").await;
+    commit_window(&nodes, 0, "").await;
     for node in &nodes {
-        while snapshot(node).await > 1 {
-            commit(&nodes, 0, "").await;
+        while snapshot_and_count_entries(node).await > 1 {
+            commit_window(&nodes, 0, "").await;
         }
         // The status reports a truncation before the disk thread has written it.
         let log = node.entries(GROUP).await.unwrap();
@@ -173,30 +178,28 @@ async fn what_the_state_refers_to_outlives_snapshots_restarts_and_members() {
     let options = NodeOptions::new(ids[0].clone(), root.path().join(ids[0].port().to_string()));
     let kept = GroupOptions {
         keeps_entries: true,
-        ..group(GROUP, &ids)
+        ..counter_group(GROUP, &ids)
     };
-    let refused = diwan_runtime::start(options, vec![kept])
+    let error = diwan_runtime::start(options, vec![kept])
         .map(drop)
         .unwrap_err();
     assert!(
-        refused
-            .to_string()
-            .contains("its write-ahead log is missing"),
-        "{refused}"
+        error.to_string().contains("its write-ahead log is missing"),
+        "{error}"
     );
 }
 
 #[tokio::test]
-async fn a_new_member_catches_up_with_members_that_began_again() {
+async fn new_member_catches_up_from_restarted_members() {
     let root = tempfile::tempdir().unwrap();
-    let ids = names("127.0.0.1", 3);
-    let start = |id: &PeerId| start(root.path(), id, &ids);
+    let ids = free_peer_ids("127.0.0.1", 3);
+    let start = |id: &PeerId| start_member(root.path(), id, &ids);
     let mut nodes: Vec<NodeHandle> = ids[..2].iter().map(start).collect();
     for number in 0..60 {
-        commit(&nodes, 5, &number.to_string()).await;
+        commit_window(&nodes, 5, &number.to_string()).await;
         if number % 10 == 9 {
             for node in &nodes {
-                snapshot(node).await;
+                snapshot_and_count_entries(node).await;
             }
         }
     }
@@ -204,26 +207,26 @@ async fn a_new_member_catches_up_with_members_that_began_again() {
         node.stop().await;
     }
     nodes = ids.iter().map(start).collect();
-    let newest = commit(&nodes, 5, "60").await;
+    let newest = commit_window(&nodes, 5, "60").await;
     let log = nodes[2].entries(GROUP).await.unwrap();
     for (number, index) in (56..).zip(&newest) {
-        assert_eq!(read(&log, *index).await, number.to_string());
+        assert_eq!(read_entry_text(&log, *index).await, number.to_string());
     }
 }
 
 #[tokio::test]
 async fn a_partly_deleted_snapshot_prevents_a_start_only_if_the_log_begins_with_it() {
     let root = tempfile::tempdir().unwrap();
-    let ids = names("127.0.0.1", 1);
-    let nodes = [start(root.path(), &ids[0], &ids)];
+    let ids = free_peer_ids("127.0.0.1", 1);
+    let nodes = [start_member(root.path(), &ids[0], &ids)];
     for number in 0..60 {
-        commit(&nodes, 35, &number.to_string()).await;
+        commit_window(&nodes, 35, &number.to_string()).await;
         if number % 10 == 9 {
-            snapshot(&nodes[0]).await;
+            snapshot_and_count_entries(&nodes[0]).await;
         }
     }
     // This entry makes the last truncation durable.
-    commit(&nodes, 35, "60").await;
+    commit_window(&nodes, 35, "60").await;
     let metrics = nodes[0].metrics().await.unwrap();
     let base = format!("{:020}", metrics.groups[0].status.compacted.index);
     nodes[0].stop().await;
@@ -240,17 +243,17 @@ async fn a_partly_deleted_snapshot_prevents_a_start_only_if_the_log_begins_with_
     std::fs::remove_file(third.join("data")).unwrap();
     std::fs::create_dir(first.with_file_name("snapshot-00000000000000000001")).unwrap();
 
-    let nodes = [start(root.path(), &ids[0], &ids)];
-    let newest = commit(&nodes, 35, "61").await;
+    let nodes = [start_member(root.path(), &ids[0], &ids)];
+    let newest = commit_window(&nodes, 35, "61").await;
     let log = nodes[0].entries(GROUP).await.unwrap();
-    assert_eq!(read(&log, newest[0]).await, "27");
+    assert_eq!(read_entry_text(&log, newest[0]).await, "27");
     drop(log);
     nodes[0].stop().await;
 
     std::fs::remove_file(first.join("data")).unwrap();
     let kept = GroupOptions {
         keeps_entries: true,
-        ..group(GROUP, &ids)
+        ..counter_group(GROUP, &ids)
     };
     let started = diwan_runtime::start(NodeOptions::new(ids[0].clone(), data), vec![kept]);
     let error = started.map(drop).unwrap_err().to_string();
@@ -258,33 +261,33 @@ async fn a_partly_deleted_snapshot_prevents_a_start_only_if_the_log_begins_with_
 }
 
 #[tokio::test]
-async fn a_log_that_is_copied_loses_nothing() {
+async fn log_is_not_compacted_while_it_is_being_copied() {
     let root = tempfile::tempdir().unwrap();
-    let ids = names("127.0.0.1", 1);
-    let node = start(root.path(), &ids[0], &ids);
+    let ids = free_peer_ids("127.0.0.1", 1);
+    let node = start_member(root.path(), &ids[0], &ids);
     let nodes = [node.clone()];
     let mut kept = Vec::new();
     for number in 0..20 {
-        kept = commit(&nodes, 20, &number.to_string()).await;
+        kept = commit_window(&nodes, 20, &number.to_string()).await;
     }
     let copying = node.clone();
     let copy = tokio::task::spawn_blocking(move || copying.copy_log(GROUP, wait_timeout()));
     let copy = copy.await.unwrap().unwrap().unwrap();
     for number in 20..23 {
-        snapshot(&node).await;
-        kept = commit(&nodes, 23, &number.to_string()).await;
+        snapshot_and_count_entries(&node).await;
+        kept = commit_window(&nodes, 23, &number.to_string()).await;
     }
     let log = node.entries(GROUP).await.unwrap();
     for (number, index) in kept.iter().enumerate() {
-        assert_eq!(read(&log, *index).await, number.to_string());
+        assert_eq!(read_entry_text(&log, *index).await, number.to_string());
     }
     let from = copy.after.index + 1;
     let copied = copy.entries(from, u64::MAX).unwrap();
     assert_eq!(copied.len() as u64, copy.last.index + 1 - from);
     // After the copy is dropped, the log is compacted again.
     drop(copy);
-    while snapshot(&node).await > 1 {
-        commit(&nodes, 0, "").await;
+    while snapshot_and_count_entries(&node).await > 1 {
+        commit_window(&nodes, 0, "").await;
     }
     node.stop().await;
 }
@@ -292,17 +295,22 @@ async fn a_log_that_is_copied_loses_nothing() {
 #[tokio::test]
 async fn a_blocked_entries_thread_stops_no_other_group_and_loses_its_leadership() {
     let root = tempfile::tempdir().unwrap();
-    let ids = names("127.0.0.1", 3);
-    let mut nodes = Vec::from_iter(ids.iter().map(|id| start_with(root.path(), id, &ids, true)));
+    let ids = free_peer_ids("127.0.0.1", 3);
+    let mut nodes = Vec::from_iter(
+        ids.iter()
+            .map(|id| start_member_with_threads(root.path(), id, &ids, true)),
+    );
     // A member that started empty cannot vote until it has caught up.
     let leader = eventually_async("a leader and three voters", async || {
         let mut kept = Vec::new();
         for node in &nodes {
             kept.push(node.metrics().await.unwrap().groups.remove(0));
         }
-        let votes = |it: &GroupMetrics| it.status.applied > 0 && it.status.catching_up_to.is_none();
-        match kept.iter().position(|it| it.leading) {
-            Some(leader) if kept.iter().all(votes) => Ok(leader),
+        let can_vote = |metrics: &GroupMetrics| {
+            metrics.status.applied > 0 && metrics.status.catching_up_to.is_none()
+        };
+        match kept.iter().position(|metrics| metrics.leading) {
+            Some(leader) if kept.iter().all(can_vote) => Ok(leader),
             _ => Err(kept),
         }
     })
@@ -311,12 +319,12 @@ async fn a_blocked_entries_thread_stops_no_other_group_and_loses_its_leadership(
     let (release, released) = std::sync::mpsc::channel::<()>();
     nodes[0].of(GROUP).run(move |_| released.recv().unwrap());
 
-    let leads = async |node: &NodeHandle| node.metrics().await.unwrap().groups[0].leading;
+    let is_leader = async |node: &NodeHandle| node.metrics().await.unwrap().groups[0].leading;
     eventually_async("another leader", async || {
-        leads(&nodes[1]).await || leads(&nodes[2]).await
+        is_leader(&nodes[1]).await || is_leader(&nodes[2]).await
     })
     .await;
-    let kept = commit(&nodes[1..], 1, "while blocked").await;
+    let kept = commit_window(&nodes[1..], 1, "while blocked").await;
     eventually_async("a commit in the other group", async || {
         nodes[0].propose("other", "x".into()).await
     })
@@ -324,7 +332,7 @@ async fn a_blocked_entries_thread_stops_no_other_group_and_loses_its_leadership(
 
     release.send(()).unwrap();
     let log = nodes[0].entries(GROUP).await.unwrap();
-    assert_eq!(read(&log, kept[0]).await, "while blocked");
+    assert_eq!(read_entry_text(&log, kept[0]).await, "while blocked");
     for node in &nodes {
         node.stop().await;
     }

@@ -9,59 +9,63 @@ use diwan_testkit::eventually_async;
 use crate::support::*;
 
 #[tokio::test]
-async fn a_node_goes_on_while_a_state_machine_loads() {
-    let ids = names("127.0.0.1", 3);
+async fn node_serves_other_groups_while_a_snapshot_loads() {
+    let ids = free_peer_ids("127.0.0.1", 3);
     let groups = || {
-        let mut slow = group("slow", &ids);
+        let mut slow = counter_group("slow", &ids);
         slow.snapshot_keep_entries = 0;
-        vec![slow, group("other", &ids)]
+        vec![slow, counter_group("other", &ids)]
     };
-    let mut nodes: Vec<Node> = ids[..2]
+    let mut nodes: Vec<TestNode> = ids[..2]
         .iter()
-        .map(|id| Node::start(id, groups(), |_| {}))
+        .map(|id| TestNode::start(id, groups(), |_| {}))
         .collect();
     for _ in 0..10 {
-        commit(&nodes, "slow").await;
+        commit_on_any(&nodes, "slow").await;
     }
     for node in &nodes {
-        node.wait_for_metrics("all commands", |it| it.groups[1].status.applied > 10)
-            .await;
+        node.wait_for_metrics("all commands", |metrics| {
+            metrics.groups[1].status.applied > 10
+        })
+        .await;
         node.handle.run(|node| node.snapshot("slow"));
-        node.wait_for_metrics("a snapshot", |it| it.groups[1].snapshot_index > 10)
-            .await;
+        node.wait_for_metrics("a snapshot", |metrics| {
+            metrics.groups[1].snapshot_index > 10
+        })
+        .await;
     }
 
-    let (slow, told, load) = diwan_testkit::SlowMachine::new();
+    let (slow, event_receiver, finish_load) = diwan_testkit::SlowMachine::new();
     let mut with_slow = groups();
     with_slow[0].machine = Box::new(|| Box::new(slow));
-    nodes.push(Node::start(&ids[2], with_slow, |_| {}));
+    nodes.push(TestNode::start(&ids[2], with_slow, |_| {}));
     let late = &nodes[2];
-    late.wait_for_metrics("loading", |it| it.groups[1].snapshot_loading)
+    late.wait_for_metrics("loading", |metrics| metrics.groups[1].snapshot_loading)
         .await;
 
     // Meanwhile the node applies another group's commands, and the loading group gets a new leader.
-    let count = commit(&nodes, "other").await;
-    late.wait_for_metrics("the other group's commands", |it| {
-        it.groups[0].status.applied > count
+    let count = commit_on_any(&nodes, "other").await;
+    late.wait_for_metrics("the other group's commands", |metrics| {
+        metrics.groups[0].status.applied > count
     })
     .await;
     let leader = |metrics: &diwan_runtime::NodeMetrics| metrics.groups[1].status.leader.clone();
-    let before = leader(&late.metrics().await);
-    let next: PeerId = ids[..2]
+    let old_leader = leader(&late.metrics().await);
+    let new_leader: PeerId = ids[..2]
         .iter()
-        .find(|id| Some(*id) != before.as_ref())
+        .find(|id| Some(*id) != old_leader.as_ref())
         .unwrap()
         .clone();
     eventually_async("the leadership transfer", async || {
         let current = leader(&late.metrics().await);
-        if current.as_ref() == Some(&next) {
+        if current.as_ref() == Some(&new_leader) {
             return Ok(());
         }
 
         for node in &nodes[..2] {
-            let next = next.clone();
+            let new_leader = new_leader.clone();
             node.handle
-                .run(move |node| drop(node.transfer("slow", &next)));
+                .run(move |node| drop(node.transfer("slow", &new_leader)));
         }
         Err(current)
     })
@@ -69,14 +73,16 @@ async fn a_node_goes_on_while_a_state_machine_loads() {
     late.handle.run(|node| node.snapshot("slow"));
     assert_eq!(late.metrics().await.groups[1].status.applied, 0);
 
-    load.send(()).unwrap();
-    late.wait_for_metrics("its own state", |it| it.groups[1].status.applied > 10)
-        .await;
-    let count = commit(&nodes, "slow").await;
+    finish_load.send(()).unwrap();
+    late.wait_for_metrics("its own state", |metrics| {
+        metrics.groups[1].status.applied > 10
+    })
+    .await;
+    let count = commit_on_any(&nodes, "slow").await;
     assert_eq!(count, 11);
-    let events: Vec<Event> = told.try_iter().collect();
+    let events: Vec<Event> = event_receiver.try_iter().collect();
     let follows = events.iter().rposition(
-        |event| matches!(event, Event::Following { leader, .. } if *leader == next.to_string()),
+        |event| matches!(event, Event::Following { leader, .. } if *leader == new_leader.to_string()),
     );
     let restored = events
         .iter()

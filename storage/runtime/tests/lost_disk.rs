@@ -5,17 +5,17 @@ use std::time::Duration;
 use crate::support::*;
 
 #[tokio::test]
-async fn an_empty_member_does_not_keep_a_leader_alive_that_may_be_deposed() {
-    let ids = names("127.0.0.1", 3);
+async fn empty_member_does_not_follow_an_unconfirmed_leader() {
+    let ids = free_peer_ids("127.0.0.1", 3);
     let start = |id| {
-        let mut options = group("g", &ids);
+        let mut options = counter_group("g", &ids);
         // The leader must still be in office when the empty member starts.
         options.election_timeout = Duration::from_secs(5);
-        Node::start(id, vec![options], |_| {})
+        TestNode::start(id, vec![options], |_| {})
     };
-    let nodes: Vec<Node> = ids.iter().map(start).collect();
-    commit(&nodes, "g").await;
-    all_vote(&nodes).await;
+    let nodes: Vec<TestNode> = ids.iter().map(start).collect();
+    commit_on_any(&nodes, "g").await;
+    wait_until_all_can_vote(&nodes).await;
     let leader_id = nodes[0].metrics().await.groups[0].status.leader.clone();
     let (leader, followers): (Vec<_>, Vec<_>) = nodes
         .iter()

@@ -16,17 +16,18 @@ const CLASS: &str = "diwan.test.Echo";
 const SECRET: &str = "the secret of these nodes";
 
 #[tokio::test]
-async fn a_service_answers_other_nodes_at_once_or_later_and_strangers_not_at_all() {
-    let ids = names("127.0.0.1", 2);
+async fn service_responds_to_members_and_rejects_unauthenticated_callers() {
+    let ids = free_peer_ids("127.0.0.1", 2);
     let start = |id| {
-        Node::start(id, vec![group("g", &ids)], |options| {
-            options.token = token(SECRET);
+        TestNode::start(id, vec![counter_group("g", &ids)], |options| {
+            options.token = cluster_token(SECRET);
         })
     };
-    let (one, other) = (start(&ids[0]), start(&ids[1]));
+    let (caller, server) = (start(&ids[0]), start(&ids[1]));
     let call = |content: &'static str| {
         let content = Bytes::from_static(content.as_bytes());
-        one.handle
+        caller
+            .handle
             .call(ids[1].clone(), CLASS, content, wait_timeout())
     };
     // Wait until the other node is reachable and reports that it has no such service.
@@ -44,34 +45,40 @@ async fn a_service_answers_other_nodes_at_once_or_later_and_strangers_not_at_all
             reply.send(content);
         });
     };
-    other.handle.serve(CLASS, Arc::new(handler));
-    other.handle.ask(|_| ()).await.unwrap();
+    server.handle.serve(CLASS, Arc::new(handler));
+    server.handle.ask(|_| ()).await.unwrap();
     assert_eq!(call("hello").await.unwrap(), "hello");
     let error = call("fail").await.unwrap_err().to_string();
     assert!(error.starts_with("status"), "{error}");
-    let stranger = raw(other.addr(), ClientOptions::default());
-    let answer = support::call(&stranger, CLASS, b"hello").await.unwrap();
-    assert_ne!(answer.frame().content, b"hello");
-    other
-        .wait_for_metrics("the stranger counts", |it| it.untokened == 1)
+    let unauthenticated = connect_without_handshake(server.addr(), ClientOptions::default());
+    let response = support::call_class(&unauthenticated, CLASS, b"hello")
+        .await
+        .unwrap();
+    assert_ne!(response.frame().content, b"hello");
+    server
+        .wait_for_metrics("the stranger counts", |metrics| metrics.untokened == 1)
         .await;
-    let nobody = names("127.0.0.1", 1).remove(0);
+    let unreachable_node = free_peer_ids("127.0.0.1", 1).remove(0);
     let content = Bytes::new();
-    let called = one.handle.call(nobody, CLASS, content, wait_timeout());
-    let error = called.await.unwrap_err();
+    let pending = caller
+        .handle
+        .call(unreachable_node, CLASS, content, wait_timeout());
+    let error = pending.await.unwrap_err();
     assert!(matches!(error, ServiceError::NotSent(_)), "{error:?}");
 }
 
 #[tokio::test]
-async fn a_proposal_finds_its_leader_from_any_node() {
-    let ids = names("127.0.0.1", 3);
-    let nodes: Vec<Node> = ids
+async fn proposal_is_forwarded_to_the_leader_from_any_node() {
+    let ids = free_peer_ids("127.0.0.1", 3);
+    let nodes: Vec<TestNode> = ids
         .iter()
-        .map(|id| Node::start(id, vec![group("g", &ids)], |_| {}))
+        .map(|id| TestNode::start(id, vec![counter_group("g", &ids)], |_| {}))
         .collect();
     for node in &nodes {
-        node.wait_for_metrics("a leader", |it| it.groups[0].status.leader.is_some())
-            .await;
+        node.wait_for_metrics("a leader", |metrics| {
+            metrics.groups[0].status.leader.is_some()
+        })
+        .await;
     }
     for (number, node) in nodes.iter().enumerate() {
         let committed = node.handle.propose("g", Bytes::from_static(b"x")).await;
@@ -80,9 +87,9 @@ async fn a_proposal_finds_its_leader_from_any_node() {
     let unknown = nodes[0].handle.propose("nobody's", Bytes::new()).await;
     assert_eq!(unknown, Err(ProposeError::NoLeader));
     let large = vec![0; 64 << 20];
-    let refused = nodes[0].handle.propose("g", large.clone().into()).await;
-    let other = nodes[1].handle.propose("g", large.into()).await;
-    for result in [refused, other] {
+    let first_result = nodes[0].handle.propose("g", large.clone().into()).await;
+    let second_result = nodes[1].handle.propose("g", large.into()).await;
+    for result in [first_result, second_result] {
         assert!(
             matches!(
                 result,

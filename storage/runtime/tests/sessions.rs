@@ -21,9 +21,9 @@ const GROUP: &str = "sum";
 
 /// The sum of all commands, and the time of the last one.
 #[derive(Clone, Default)]
-struct Sum(Arc<Mutex<(u64, u64)>>);
+struct SumMachine(Arc<Mutex<(u64, u64)>>);
 
-impl StateMachine for Sum {
+impl StateMachine for SumMachine {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
         let mut state = self.0.lock().unwrap();
         assert!(command.time.0 >= state.1, "time went back");
@@ -51,91 +51,91 @@ impl StateMachine for Sum {
     }
 }
 
-fn start(id: &PeerId, members: &[PeerId], data: &Path) -> (NodeHandle, Sum) {
-    let sum = Sum::default();
-    let own = sum.clone();
+fn start_member(id: &PeerId, members: &[PeerId], data: &Path) -> (NodeHandle, SumMachine) {
+    let sum = SumMachine::default();
+    let machine = sum.clone();
     let mut group = GroupOptions::new(GROUP, Configuration::of(members.to_vec()), move || {
-        Box::new(own)
+        Box::new(machine)
     });
     group.election_timeout = Duration::from_millis(200);
     let options = NodeOptions::new(id.clone(), data.join(id.port().to_string()));
     (diwan_runtime::start(options, vec![group]).unwrap(), sum)
 }
 
-async fn add(node: &NodeHandle, once: Once, number: u8) -> Result<Committed, ProposalError> {
-    let (tell, told) = oneshot::channel();
+async fn add_once(node: &NodeHandle, once: Once, number: u8) -> Result<Committed, ProposalError> {
+    let (sender, receiver) = oneshot::channel();
     node.run(move |node| {
         node.propose_once(GROUP, once, Bytes::copy_from_slice(&[number]), |result| {
-            let _ = tell.send(result);
+            let _ = sender.send(result);
         });
     });
     // A stopping node may never respond.
-    match tokio::time::timeout(Duration::from_secs(2), told).await {
+    match tokio::time::timeout(Duration::from_secs(2), receiver).await {
         Ok(Ok(result)) => result,
         _ => Err(ProposalError::Unknown),
     }
 }
 
-async fn open(nodes: &[(NodeHandle, Sum)]) -> SessionId {
+async fn open_client_session(nodes: &[(NodeHandle, SumMachine)]) -> SessionId {
     let mut candidates = nodes.iter().cycle();
     eventually_async("a session", async || {
         let (node, _) = candidates.next().unwrap();
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         node.run(move |node| {
             node.open_session(GROUP, |result| {
-                let _ = tell.send(result);
+                let _ = sender.send(result);
             });
         });
-        told.await.unwrap_or(Err(ProposalError::Unknown))
+        receiver.await.unwrap_or(Err(ProposalError::Unknown))
     })
     .await
 }
 
-async fn leader(nodes: &[(NodeHandle, Sum)]) -> Option<usize> {
-    for (at, (node, _)) in nodes.iter().enumerate() {
+async fn leader_index(nodes: &[(NodeHandle, SumMachine)]) -> Option<usize> {
+    for (index, (node, _)) in nodes.iter().enumerate() {
         if node.ask(|node| node.metrics().groups[0].leading).await? {
-            return Some(at);
+            return Some(index);
         }
     }
     None
 }
 
 #[tokio::test]
-async fn each_command_is_carried_out_once() {
+async fn retried_commands_are_applied_once_across_leader_restarts() {
     let data = tempfile::tempdir().unwrap();
-    let members = crate::support::names("127.0.0.1", 3);
+    let members = crate::support::free_peer_ids("127.0.0.1", 3);
     let mut nodes: Vec<_> = members
         .iter()
-        .map(|id| start(id, &members, data.path()))
+        .map(|id| start_member(id, &members, data.path()))
         .collect();
-    let mut numbers = Sequences::new(open(&nodes).await);
-    let (mut sum, mut tries) = (0, 0);
+    let mut sequences = Sequences::new(open_client_session(&nodes).await);
+    let (mut sum, mut attempts) = (0, 0);
     for round in 0..120u64 {
         let number = (round % 7) as u8;
         sum += u64::from(number);
-        let sequence = numbers.begin().sequence;
-        let mut answer = None;
+        let sequence = sequences.begin().sequence;
+        let mut first_commit = None;
         if round % 40 == 20
-            && let Some(at) = leader(&nodes).await
+            && let Some(index) = leader_index(&nodes).await
         {
             // Stop the leader while the command is in flight, then restart it.
-            let node = nodes[at].0.clone();
+            let node = nodes[index].0.clone();
             let (_, result) = tokio::join!(
                 node.stop(),
-                add(&nodes[at].0, numbers.again(sequence), number)
+                add_once(&nodes[index].0, sequences.again(sequence), number)
             );
-            answer = result.ok();
-            nodes[at] = start(&members[at], &members, data.path());
+            first_commit = result.ok();
+            nodes[index] = start_member(&members[index], &members, data.path());
         }
         // Retry once more even after receiving the response.
-        let mut again = true;
+        let mut retry_once_more = true;
         for (node, _) in nodes.clone().iter().cycle() {
-            tries += 1;
-            match add(node, numbers.again(sequence), number).await {
+            attempts += 1;
+            match add_once(node, sequences.again(sequence), number).await {
                 Ok(committed) => {
-                    let first = answer.get_or_insert_with(|| committed.clone());
+                    let first = first_commit.get_or_insert_with(|| committed.clone());
                     assert_eq!(committed.answer, first.answer);
-                    if !std::mem::take(&mut again) {
+                    if !std::mem::take(&mut retry_once_more) {
                         break;
                     }
                 }
@@ -145,22 +145,26 @@ async fn each_command_is_carried_out_once() {
                 Err(error) => panic!("{error}"),
             }
         }
-        numbers.settle(sequence);
-        assert_eq!(answer.unwrap().answer, sum.to_string());
+        sequences.settle(sequence);
+        assert_eq!(first_commit.unwrap().answer, sum.to_string());
     }
-    assert!(tries >= 240, "{tries} tries");
+    assert!(attempts >= 240, "{attempts} tries");
 
-    let leading = leader(&nodes).await.unwrap();
-    let metrics = nodes[leading].0.ask(|node| node.metrics()).await.unwrap();
+    let leader_position = leader_index(&nodes).await.unwrap();
+    let metrics = nodes[leader_position]
+        .0
+        .ask(|node| node.metrics())
+        .await
+        .unwrap();
     assert_eq!(metrics.groups[0].sessions, 1);
     assert_ne!(metrics.groups[0].time, LogTime(0));
     // The response to a settled command is discarded, but its retry gets a distinct error.
-    let old = Once {
+    let settled_command = Once {
         sequence: 3,
-        ..numbers.again(0)
+        ..sequences.again(0)
     };
     assert_eq!(
-        add(&nodes[leading].0, old, 1).await,
+        add_once(&nodes[leader_position].0, settled_command, 1).await,
         Err(ProposalError::Settled { sequence: 3 })
     );
     for (node, _) in &nodes {

@@ -14,13 +14,13 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use crate::support::*;
 
 /// Writes a CA and a certificate for `name` signed by it to files.
-fn make(folder: &Path, name: &str) -> (PathBuf, PathBuf, PathBuf) {
-    std::fs::create_dir_all(folder).unwrap();
+fn write_certificates(directory: &Path, name: &str) -> (PathBuf, PathBuf, PathBuf) {
+    std::fs::create_dir_all(directory).unwrap();
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let write = |name: &str, pem: String| {
-        let path = folder.join(name);
+        let path = directory.join(name);
         std::fs::write(&path, pem).unwrap();
         path
     };
@@ -36,77 +36,79 @@ fn make(folder: &Path, name: &str) -> (PathBuf, PathBuf, PathBuf) {
 }
 
 #[tokio::test]
-async fn nodes_with_certificates_of_one_authority_commit_and_others_stay_outside() {
-    let folder = tempfile::tempdir().unwrap();
-    let (chain, key, ca) = make(&folder.path().join("ours"), "127.0.0.1");
+async fn mutual_tls_admits_only_certificates_of_the_cluster_ca() {
+    let directory = tempfile::tempdir().unwrap();
+    let (chain, key, ca) = write_certificates(&directory.path().join("ours"), "127.0.0.1");
     let tls = NodeTls::from_files(&chain, &key, &ca, true).unwrap();
-    let ids = names("127.0.0.1", 3);
-    let nodes: Vec<Node> = ids
+    let ids = free_peer_ids("127.0.0.1", 3);
+    let nodes: Vec<TestNode> = ids
         .iter()
         .map(|id| {
-            Node::start(id, vec![group("g", &ids)], |options| {
+            TestNode::start(id, vec![counter_group("g", &ids)], |options| {
                 options.tls = Some(tls.clone());
-                options.token = token("the secret of these nodes");
+                options.token = cluster_token("the secret of these nodes");
             })
         })
         .collect();
-    assert_eq!(commit(&nodes, "g").await, 1);
+    assert_eq!(commit_on_any(&nodes, "g").await, 1);
     for node in &nodes {
-        node.wait_for_metrics("every member has it", |it| it.groups[0].status.applied >= 2)
-            .await;
+        node.wait_for_metrics("every member has it", |metrics| {
+            metrics.groups[0].status.applied >= 2
+        })
+        .await;
     }
     let mut operator = CliClient::new(
         wait_timeout(),
-        token("the secret of these nodes"),
+        cluster_token("the secret of these nodes"),
         Some(&tls),
     )
     .unwrap();
     operator.leader("g", &ids).await.unwrap();
 
     let (stats, _) = nodes[0].handle.connections().unwrap();
-    let refused = |stats: &diwan_net::Stats| stats.tls_failed.load(Relaxed);
-    let begun = refused(&stats);
-    let (_, _, other_ca) = make(&folder.path().join("theirs"), "127.0.0.1");
+    let tls_failures = |stats: &diwan_net::Stats| stats.tls_failed.load(Relaxed);
+    let failures_at_start = tls_failures(&stats);
+    let (_, _, other_ca) = write_certificates(&directory.path().join("theirs"), "127.0.0.1");
     let without_certificate = ClientTls::from_files(&ca, "127.0.0.1", None).unwrap();
-    let of_another = ClientTls::from_files(&other_ca, "127.0.0.1", None).unwrap();
-    for tls in [None, Some(without_certificate), Some(of_another)] {
-        let before = refused(&stats);
+    let from_other_ca = ClientTls::from_files(&other_ca, "127.0.0.1", None).unwrap();
+    for tls in [None, Some(without_certificate), Some(from_other_ca)] {
+        let failures_before = tls_failures(&stats);
         let options = ClientOptions {
             tls,
             ..ClientOptions::default()
         };
-        let client = raw(nodes[0].addr(), options);
+        let client = connect_without_handshake(nodes[0].addr(), options);
         let message = Message::GetLeaderRequest(GetLeaderRequest {
             group_id: "g".into(),
             peer_id: None,
         });
-        let answer = call(&client, message.class(), b"").await;
-        assert!(answer.is_err(), "{answer:?}");
+        let response = call_class(&client, message.class(), b"").await;
+        assert!(response.is_err(), "{response:?}");
         eventually_async("the rejection to be counted", async || {
-            refused(&stats) != before
+            tls_failures(&stats) != failures_before
         })
         .await;
     }
-    assert!(refused(&stats) >= begun + 3);
-    assert_eq!(commit(&nodes, "g").await, 2);
+    assert!(tls_failures(&stats) >= failures_at_start + 3);
+    assert_eq!(commit_on_any(&nodes, "g").await, 2);
 }
 
 #[tokio::test]
 async fn nodes_at_neighbouring_steps_of_a_tls_rollout_commit() {
-    let folder = tempfile::tempdir().unwrap();
-    let (chain, key, ca) = make(folder.path(), "127.0.0.1");
+    let directory = tempfile::tempdir().unwrap();
+    let (chain, key, ca) = write_certificates(directory.path(), "127.0.0.1");
     let required = NodeTls::from_files(&chain, &key, &ca, true).unwrap();
     let preferred = required.clone().accepting_plaintext();
     let offered = preferred.clone().dialing_plaintext();
 
     for pair in [None, Some(offered), Some(preferred), Some(required)].windows(2) {
-        let ids = names("127.0.0.1", 2);
+        let ids = free_peer_ids("127.0.0.1", 2);
         let nodes = [0, 1].map(|index| {
-            Node::start(&ids[index], vec![group("g", &ids)], |options| {
+            TestNode::start(&ids[index], vec![counter_group("g", &ids)], |options| {
                 options.tls.clone_from(&pair[index]);
             })
         });
-        assert!(commit(&nodes, "g").await >= 1);
+        assert!(commit_on_any(&nodes, "g").await >= 1);
 
         for (node, other) in nodes.iter().zip(ids.iter().rev()) {
             let ping = async || node.handle.ping(other.clone(), wait_timeout()).await;

@@ -19,24 +19,24 @@ use crate::support::*;
 const GROUP: &str = "sum";
 
 /// State machine that adds 1 per command in version 1, and 1000 from version 2 on.
-struct Sum {
-    program: u32,
+struct VersionedSum {
+    supported_version: u32,
     sum: Arc<AtomicU64>,
 }
 
-impl StateMachine for Sum {
+impl StateMachine for VersionedSum {
     fn version(&self) -> u32 {
-        self.program
+        self.supported_version
     }
 
     fn apply(&mut self, command: Command<'_>) -> Bytes {
-        let adds = match (self.program, command.version) {
+        let increment = match (self.supported_version, command.version) {
             // A version 1 binary always uses the old behavior.
             (1, _) | (_, 1) => 1,
             _ => 1000,
         };
-        self.sum.fetch_add(adds, Relaxed);
-        adds.to_string().into()
+        self.sum.fetch_add(increment, Relaxed);
+        increment.to_string().into()
     }
 
     fn snapshot(&mut self) -> SnapshotWriter {
@@ -53,9 +53,9 @@ impl StateMachine for Sum {
 }
 
 /// An external log that never reaches version 2 and reports each upgrade attempt.
-struct Waiting(mpsc::UnboundedSender<Kind>);
+struct NeverUpgradedLog(mpsc::UnboundedSender<Kind>);
 
-impl ExternalLog for Waiting {
+impl ExternalLog for NeverUpgradedLog {
     fn propose(&self, kind: Kind, _: Bytes, _: Proposed) {
         let _ = self.0.send(kind);
     }
@@ -76,23 +76,23 @@ impl ExternalLog for Waiting {
 }
 
 /// Waits until a node has queried the members' versions for all logs that it leads.
-async fn has_asked(node: &Node) {
-    let (tell, mut told) = mpsc::unbounded_channel();
+async fn wait_for_version_round(node: &TestNode) {
+    let (sender, mut receiver) = mpsc::unbounded_channel();
     node.handle
-        .run(|node| node.host("waiting", std::rc::Rc::new(Waiting(tell))));
+        .run(|node| node.host("waiting", std::rc::Rc::new(NeverUpgradedLog(sender))));
     // All logs are queried in each round, so a second attempt here shows that a full round has
     // finished.
     for _ in 0..2 {
-        assert_eq!(told.recv().await, Some(Kind::Version(2)));
+        assert_eq!(receiver.recv().await, Some(Kind::Version(2)));
     }
 }
 
 /// Transfers leadership until `id` is the leader.
-async fn lead(nodes: &[Node], id: &PeerId) {
-    let leads = |it: &NodeMetrics| it.id == *id && it.groups[0].leading;
+async fn transfer_leadership_to(nodes: &[TestNode], id: &PeerId) {
+    let is_leader = |observed: &NodeMetrics| observed.id == *id && observed.groups[0].leading;
     eventually_async("the leadership transfer", async || {
         let metrics = nodes[2].metrics().await;
-        if leads(&metrics) {
+        if is_leader(&metrics) {
             return Ok(());
         }
 
@@ -106,48 +106,55 @@ async fn lead(nodes: &[Node], id: &PeerId) {
 }
 
 #[tokio::test]
-async fn what_a_program_changes_counts_once_the_last_node_has_it() {
+async fn new_version_takes_effect_after_the_last_node_is_upgraded() {
     let data = tempfile::tempdir().unwrap();
-    let ids = names("127.0.0.1", 3);
+    let ids = free_peer_ids("127.0.0.1", 3);
     let path = |id: &PeerId| data.path().join(id.port().to_string());
     let sums: Vec<Arc<AtomicU64>> = ids.iter().map(|_| Arc::default()).collect();
-    let machine = |at: usize, program| -> GroupOptions {
-        let sum = sums[at].clone();
+    let machine = |index: usize, supported_version| -> GroupOptions {
+        let sum = sums[index].clone();
         sum.store(0, Relaxed);
-        let mut group = group(GROUP, &ids);
-        group.machine = Box::new(move || Box::new(Sum { program, sum }));
+        let mut group = counter_group(GROUP, &ids);
+        group.machine = Box::new(move || {
+            Box::new(VersionedSum {
+                supported_version,
+                sum,
+            })
+        });
         group
     };
-    let start = |at: usize, program| {
-        Node::start(&ids[at], vec![machine(at, program)], |options| {
-            options.data = path(&ids[at])
-        })
+    let start = |index: usize, supported_version| {
+        TestNode::start(
+            &ids[index],
+            vec![machine(index, supported_version)],
+            |options| options.data = path(&ids[index]),
+        )
     };
-    let add_ones = async |nodes: &[Node]| {
+    let add_ones = async |nodes: &[TestNode]| {
         for _ in 0..20 {
-            assert_eq!(commit(nodes, GROUP).await, 1);
+            assert_eq!(commit_on_any(nodes, GROUP).await, 1);
         }
     };
-    let mut nodes: Vec<Node> = (0..3).map(|at| start(at, 1)).collect();
-    all_vote(&nodes).await;
-    for (at, id) in ids.iter().enumerate() {
+    let mut nodes: Vec<TestNode> = (0..3).map(|index| start(index, 1)).collect();
+    wait_until_all_can_vote(&nodes).await;
+    for (index, id) in ids.iter().enumerate() {
         let old = nodes.remove(0);
         tokio::join!(add_ones(&nodes), old.handle.stop());
-        nodes.push(start(at, 2));
-        if at < 2 {
-            lead(&nodes, id).await;
-            has_asked(&nodes[2]).await;
+        nodes.push(start(index, 2));
+        if index < 2 {
+            transfer_leadership_to(&nodes, id).await;
+            wait_for_version_round(&nodes[2]).await;
             add_ones(&nodes).await;
         }
     }
-    while commit(&nodes, GROUP).await == 1 {}
-    assert_eq!(commit(&nodes, GROUP).await, 1000);
-    let mut last = 0;
+    while commit_on_any(&nodes, GROUP).await == 1 {}
+    assert_eq!(commit_on_any(&nodes, GROUP).await, 1000);
+    let mut last_index = 0;
     for node in &nodes {
-        last = last.max(node.metrics().await.groups[0].status.last.index);
+        last_index = last_index.max(node.metrics().await.groups[0].status.last.index);
     }
     for node in &nodes {
-        let applied = |it: &NodeMetrics| it.groups[0].status.applied >= last;
+        let applied = |observed: &NodeMetrics| observed.groups[0].status.applied >= last_index;
         node.wait_for_metrics("all is applied", applied).await;
     }
     let sums: Vec<u64> = sums.iter().map(|sum| sum.load(Relaxed)).collect();
@@ -161,10 +168,10 @@ async fn what_a_program_changes_counts_once_the_last_node_has_it() {
         "{failed}"
     );
     nodes[1].handle.run(|node| node.snapshot(GROUP));
-    let taken = |it: &NodeMetrics| it.groups[0].snapshots_taken == 1;
-    nodes[1].wait_for_metrics("a snapshot", taken).await;
+    let has_snapshot = |observed: &NodeMetrics| observed.groups[0].snapshots_taken == 1;
+    nodes[1].wait_for_metrics("a snapshot", has_snapshot).await;
     nodes[1].handle.stop().await;
     let options = NodeOptions::new(ids[1].clone(), path(&ids[1]));
-    let refused = diwan_runtime::start(options, vec![machine(1, 1)]);
-    assert!(matches!(refused, Err(StartError::Version { .. })));
+    let restart = diwan_runtime::start(options, vec![machine(1, 1)]);
+    assert!(matches!(restart, Err(StartError::Version { .. })));
 }

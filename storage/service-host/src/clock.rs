@@ -8,13 +8,13 @@ use tokio::time::Instant;
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     /// Log time of the last entry, and the instant at which this node saw it.
-    last: (LogTime, Instant),
+    last_entry: (LogTime, Instant),
 }
 
 impl Default for Clock {
     fn default() -> Self {
         Self {
-            last: (LogTime(0), Instant::now()),
+            last_entry: (LogTime(0), Instant::now()),
         }
     }
 }
@@ -22,22 +22,22 @@ impl Default for Clock {
 impl Clock {
     /// Records the log time of the last entry.
     pub fn update(&mut self, last: LogTime) {
-        if last != self.last.0 {
-            self.last = (last, Instant::now());
+        if last != self.last_entry.0 {
+            self.last_entry = (last, Instant::now());
         }
     }
 
     /// Returns the estimated current log time.
     pub fn now(&self) -> LogTime {
-        let (last, at) = self.last;
-        let passed_us = u64::try_from(at.elapsed().as_micros()).unwrap_or(u64::MAX);
-        LogTime(last.0.saturating_add(passed_us))
+        let (last, seen_at) = self.last_entry;
+        let elapsed_us = u64::try_from(seen_at.elapsed().as_micros()).unwrap_or(u64::MAX);
+        LogTime(last.0.saturating_add(elapsed_us))
     }
 
     /// Returns whether `due` has been reached. Also returns true if the log time is unknown because
     /// only a snapshot was loaded; the next entry provides it.
     pub fn is_due(&self, due: LogTime) -> bool {
-        self.last.0.0 == 0 || self.now() >= due
+        self.last_entry.0.0 == 0 || self.now() >= due
     }
 }
 
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn time_goes_on_between_entries() {
+    async fn estimated_log_time_advances_between_entries() {
         let mut clock = Clock::default();
         assert!(
             clock.is_due(LogTime(9_000_000)),

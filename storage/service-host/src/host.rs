@@ -10,13 +10,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::log::{Barrier, Proposer, read};
+use crate::log::{Barrier, Proposer, wait_for_barriers};
 use crate::replica::{Signal, State};
 use crate::service::Service;
-use crate::submit::{LEADER_TIMEOUT, Retry, SubmitError, Submitter, unknown_command};
+use crate::submit::{LEADER_TIMEOUT, RetryPolicy, SubmitError, Submitter, unknown_command_error};
 
 /// The interval at which [`State::clock`] learns of new entries.
-const TICK: Duration = Duration::from_millis(50);
+const CLOCK_UPDATE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Audits a client's change. The arguments are the client's address, its user, a description of
 /// the change, and whether the change was applied.
@@ -35,7 +35,7 @@ pub struct Options<S: Service, G = Signal<S>> {
 }
 
 /// The result of [`Host::submit_early`].
-pub enum Early<R> {
+pub enum EarlyResult<R> {
     /// This node is the leader and has appended the commands, which are not durable yet. The future
     /// yields the final outcome. It also performs any retries, so it should be polled to its end.
     Accepted(Pin<Box<dyn Future<Output = Result<Vec<R>, SubmitError>> + Send>>),
@@ -78,13 +78,19 @@ pub fn start<S: Service, G: Into<Signal<S>> + Send + 'static>(
         submitter: Submitter::start(options.propose),
         barrier: options.barrier,
     };
-    tokio::spawn(host.clone().run(options.signals, effects, events));
+    tokio::spawn(
+        host.clone()
+            .handle_signals(options.signals, effects, events),
+    );
     host
 }
 
 /// Returns the response to a single command.
-fn only<R>(responses: Vec<R>) -> Result<R, SubmitError> {
-    Ok(responses.into_iter().next().ok_or_else(unknown_command)?)
+fn single_response<R>(responses: Vec<R>) -> Result<R, SubmitError> {
+    Ok(responses
+        .into_iter()
+        .next()
+        .ok_or_else(unknown_command_error)?)
 }
 
 impl<S: Service> Host<S> {
@@ -97,7 +103,7 @@ impl<S: Service> Host<S> {
     /// # Errors
     /// The command was not applied, or its outcome is unknown.
     pub async fn submit(&self, command: S::Command) -> Result<S::Response, SubmitError> {
-        only(self.submit_all(vec![command]).await?)
+        single_response(self.submit_all(vec![command]).await?)
     }
 
     /// Like [`submit`](Self::submit), for commands that are applied consecutively in one entry.
@@ -109,7 +115,7 @@ impl<S: Service> Host<S> {
         commands: Vec<S::Command>,
     ) -> Result<Vec<S::Response>, SubmitError> {
         self.submitter
-            .submit(commands, Retry::Unavailable, LEADER_TIMEOUT, None)
+            .submit(commands, RetryPolicy::Unavailable, LEADER_TIMEOUT, None)
             .await
     }
 
@@ -121,7 +127,7 @@ impl<S: Service> Host<S> {
         command: S::Command,
         timeout: Duration,
     ) -> Result<S::Response, SubmitError> {
-        only(self.submit_all_once(vec![command], timeout).await?)
+        single_response(self.submit_all_once(vec![command], timeout).await?)
     }
 
     /// Like [`submit_once`](Self::submit_once), for commands that are applied consecutively in one
@@ -134,7 +140,7 @@ impl<S: Service> Host<S> {
         timeout: Duration,
     ) -> Result<Vec<S::Response>, SubmitError> {
         self.submitter
-            .submit(commands, Retry::NotApplied, timeout, None)
+            .submit(commands, RetryPolicy::NotApplied, timeout, None)
             .await
     }
 
@@ -146,18 +152,18 @@ impl<S: Service> Host<S> {
         &self,
         commands: Vec<S::Command>,
         timeout: Duration,
-    ) -> Result<Early<S::Response>, SubmitError> {
+    ) -> Result<EarlyResult<S::Response>, SubmitError> {
         let (sender, accepted) = oneshot::channel();
         let submitter = self.submitter.clone();
         let mut outcome = Box::pin(async move {
             submitter
-                .submit(commands, Retry::NotApplied, timeout, Some(sender))
+                .submit(commands, RetryPolicy::NotApplied, timeout, Some(sender))
                 .await
         });
         tokio::select! {
             biased;
-            responses = &mut outcome => responses.map(Early::Done),
-            Ok(()) = accepted => Ok(Early::Accepted(outcome)),
+            responses = &mut outcome => responses.map(EarlyResult::Done),
+            Ok(()) = accepted => Ok(EarlyResult::Accepted(outcome)),
         }
     }
 
@@ -170,7 +176,7 @@ impl<S: Service> Host<S> {
         command: S::Command,
         timeout: Duration,
     ) -> Result<S::Response, SubmitError> {
-        only(self.submit_all_repeatedly(vec![command], timeout).await?)
+        single_response(self.submit_all_repeatedly(vec![command], timeout).await?)
     }
 
     /// Like [`submit_repeatedly`](Self::submit_repeatedly), for commands that are applied
@@ -183,23 +189,23 @@ impl<S: Service> Host<S> {
         timeout: Duration,
     ) -> Result<Vec<S::Response>, SubmitError> {
         self.submitter
-            .submit(commands, Retry::Always, timeout, None)
+            .submit(commands, RetryPolicy::Always, timeout, None)
             .await
     }
 
     /// Waits until this node has applied everything that is committed now. Returns false if that
     /// takes longer than `timeout`.
-    pub async fn read(&self, timeout: Duration) -> bool {
-        read(std::slice::from_ref(&self.barrier), timeout).await
+    pub async fn read_barrier(&self, timeout: Duration) -> bool {
+        wait_for_barriers(std::slice::from_ref(&self.barrier), timeout).await
     }
 
-    async fn run<G: Into<Signal<S>>>(
+    async fn handle_signals<G: Into<Signal<S>>>(
         self,
         mut signals: mpsc::UnboundedReceiver<G>,
         effects: impl Fn(&Self, S::Effect) + Send + Sync,
         events: impl Fn(S::Event) + Send,
     ) {
-        let mut timer = interval(TICK);
+        let mut timer = interval(CLOCK_UPDATE_INTERVAL);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // Replacing the set aborts the timer of the previous leadership.
         let mut leader_timer = JoinSet::new();
@@ -208,13 +214,13 @@ impl<S: Service> Host<S> {
                 signal = signals.recv() => match signal.map(Into::into) {
                     None => return,
                     Some(Signal::Leads { epoch }) => {
-                        self.take_over(epoch, &effects).await;
+                        self.resume_outstanding_effects(epoch, &effects).await;
                         leader_timer = JoinSet::new();
-                        leader_timer.spawn(crate::timer::run(self.clone(), epoch));
+                        leader_timer.spawn(crate::timer::run_leader_timer(self.clone(), epoch));
                     }
                     Some(Signal::Follows(_)) => leader_timer.abort_all(),
-                    Some(Signal::Effects(all)) => all.into_iter().for_each(|one| effects(&self, one)),
-                    Some(Signal::Events(all)) => all.into_iter().for_each(&events),
+                    Some(Signal::Effects(items)) => items.into_iter().for_each(|effect| effects(&self, effect)),
+                    Some(Signal::Events(items)) => items.into_iter().for_each(&events),
                 },
                 _ = timer.tick() => {
                     self.state.clock();
@@ -224,15 +230,17 @@ impl<S: Service> Host<S> {
     }
 
     /// Repeats the effects of earlier leaders that have no outcome.
-    async fn take_over(&self, epoch: u64, effects: &impl Fn(&Self, S::Effect)) {
+    async fn resume_outstanding_effects(&self, epoch: u64, effects: &impl Fn(&Self, S::Effect)) {
         let mut count = 0;
-        for piece in 0.. {
-            let outstanding = self.state.lock().outstanding(epoch, piece);
+        for page in 0.. {
+            let outstanding = self.state.lock().outstanding(epoch, page);
             let Some(outstanding) = outstanding else {
                 break;
             };
             count += outstanding.len();
-            outstanding.into_iter().for_each(|one| effects(self, one));
+            outstanding
+                .into_iter()
+                .for_each(|effect| effects(self, effect));
             tokio::task::yield_now().await;
         }
         let service = std::any::type_name::<S>();

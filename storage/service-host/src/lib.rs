@@ -24,9 +24,10 @@ mod wall;
 pub use batch::{Batch, Batcher};
 pub use caller::{CallError, Caller, PendingCall, caller_fn};
 pub use clock::Clock;
-pub use host::{Early, Host, OnChange, Options, start};
+pub use host::{EarlyResult, Host, OnChange, Options, start};
 pub use log::{
-    AttemptError, Barrier, OnAccepted, OnOutcome, Proposal, Proposer, barrier_fn, proposer_fn, read,
+    AttemptError, Barrier, OnAccepted, OnOutcome, Proposal, Proposer, barrier_fn, proposer_fn,
+    wait_for_barriers,
 };
 pub use replica::{Leader, Signal, Signals, State};
 pub use service::{Context, Ended, Output, Service};

@@ -32,11 +32,11 @@ pub enum AttemptError {
     Unknown(String),
 }
 
-/// Formats the message for an unknown outcome. `why` may be the log's own message, which already
+/// Formats the message for an unknown outcome. `reason` may be the log's own message, which already
 /// has the suffix.
-pub(crate) fn unknown_outcome(why: &str) -> String {
+pub(crate) fn unknown_outcome(reason: &str) -> String {
     const SUFFIX: &str = "; the write may or may not have been applied";
-    format!("{}{SUFFIX}", why.trim_end_matches(SUFFIX))
+    format!("{}{SUFFIX}", reason.trim_end_matches(SUFFIX))
 }
 
 /// Appends entries to one replicated log.
@@ -77,15 +77,15 @@ impl dyn Barrier {
 
 /// Waits until this node has applied everything that is committed now in each of several logs.
 /// Returns false if that takes longer than `limit`.
-pub async fn read(barriers: &[Arc<dyn Barrier>], limit: Duration) -> bool {
-    let all = async {
+pub async fn wait_for_barriers(barriers: &[Arc<dyn Barrier>], limit: Duration) -> bool {
+    let all_confirmed = async {
         for barrier in barriers {
             while !barrier.confirmed().await {
                 sleep(READ_RETRY_INTERVAL).await;
             }
         }
     };
-    timeout(limit, all).await.is_ok()
+    timeout(limit, all_confirmed).await.is_ok()
 }
 
 /// Returns a [`Proposer`] that calls `propose`.

@@ -40,7 +40,7 @@ pub struct Leader {
 /// Receiver of a replica's signals.
 pub type Signals<S> = mpsc::UnboundedReceiver<Signal<S>>;
 
-struct Shared<S: Service> {
+struct ReplicaState<S: Service> {
     state: Mutex<S>,
     now_us: AtomicU64,
     clock: Mutex<Clock>,
@@ -55,7 +55,7 @@ struct Shared<S: Service> {
 }
 
 /// Handle to a service's state on this node. Cloning is cheap.
-pub struct State<S: Service>(Arc<Shared<S>>);
+pub struct State<S: Service>(Arc<ReplicaState<S>>);
 
 impl<S: Service> Clone for State<S> {
     fn clone(&self) -> Self {
@@ -80,7 +80,7 @@ impl<S: Service> State<S> {
         archive: Option<Archive>,
         signal: impl Fn(Signal<S>) + Send + Sync + 'static,
     ) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(ReplicaState {
             state: Mutex::new(state),
             now_us: AtomicU64::new(0),
             clock: Mutex::default(),
@@ -140,23 +140,23 @@ impl<S: Service> State<S> {
 
     /// Returns the state machine to which the log applies entries.
     pub fn machine(&self) -> Box<dyn StateMachine> {
-        Box::new(Replica {
+        Box::new(ServiceMachine {
             state: self.clone(),
-            leads: false,
+            is_leader: false,
         })
     }
 
-    fn signal(&self, signal: Signal<S>) {
+    fn send_signal(&self, signal: Signal<S>) {
         (self.0.signal)(signal);
     }
 }
 
-struct Replica<S: Service> {
+struct ServiceMachine<S: Service> {
     state: State<S>,
-    leads: bool,
+    is_leader: bool,
 }
 
-impl<S: Service> Replica<S> {
+impl<S: Service> ServiceMachine<S> {
     fn apply_entry(&mut self, entry: Command<'_>, wall: Option<WallTime>) -> Bytes {
         let commands = if wall.is_some_and(|wall| wall.is_repair) {
             vec![S::tick()]
@@ -173,19 +173,19 @@ impl<S: Service> Replica<S> {
         let mut output = Output::default();
         let mut state = self.state.lock();
         let apply = |command| state.apply(context, command, &mut output);
-        let answers: Vec<S::Response> = commands.into_iter().map(apply).collect();
+        let responses: Vec<S::Response> = commands.into_iter().map(apply).collect();
         // Archive while holding the lock, so that a reader finds each item either in the state or
         // in the archive.
         if let Some(archive) = self.state.archive() {
-            for (number, ended) in (0..).zip(output.ended) {
+            for (number, finished) in (0..).zip(output.ended) {
                 archive.add(Entry {
                     place: Position {
                         index: entry.index,
                         number,
                     },
-                    id: ended.id,
+                    id: finished.id,
                     ended_ms: entry.time.0 / 1_000,
-                    value: ended.value,
+                    value: finished.value,
                 });
             }
         }
@@ -197,17 +197,17 @@ impl<S: Service> Replica<S> {
             self.state.0.future_ms.store(future_ms, Relaxed);
         }
         self.state.0.changed.notify_waiters();
-        if self.leads && !output.effects.is_empty() {
-            self.state.signal(Signal::Effects(output.effects));
+        if self.is_leader && !output.effects.is_empty() {
+            self.state.send_signal(Signal::Effects(output.effects));
         }
         if !output.events.is_empty() {
-            self.state.signal(Signal::Events(output.events));
+            self.state.send_signal(Signal::Events(output.events));
         }
-        S::encode_answers(&answers)
+        S::encode_answers(&responses)
     }
 }
 
-impl<S: Service> StateMachine for Replica<S> {
+impl<S: Service> StateMachine for ServiceMachine<S> {
     fn version(&self) -> u32 {
         S::version()
     }
@@ -229,10 +229,10 @@ impl<S: Service> StateMachine for Replica<S> {
         &mut self,
         entries: &[Command<'_>],
         wall_times: &[Option<WallTime>],
-        answers: &mut Vec<Bytes>,
+        responses: &mut Vec<Bytes>,
     ) {
         let dated = entries.iter().zip(wall_times);
-        answers.extend(dated.map(|(entry, wall)| self.apply_entry(*entry, *wall)));
+        responses.extend(dated.map(|(entry, wall)| self.apply_entry(*entry, *wall)));
     }
 
     fn snapshot(&mut self) -> SnapshotWriter {
@@ -262,7 +262,7 @@ impl<S: Service> StateMachine for Replica<S> {
 
     fn first_command(&self, epoch: u64, version: u32, wall_us: u64) -> Option<Bytes> {
         // In an older log, commands that waited for a leader would be dated before the wait.
-        if S::WALL_TIME_VERSION.is_some_and(|since| version >= since) {
+        if S::WALL_TIME_VERSION.is_some_and(|first_dated_version| version >= first_dated_version) {
             return None;
         }
         let command = S::clock_command(epoch, wall_us / 1_000)?;
@@ -277,7 +277,7 @@ impl<S: Service> StateMachine for Replica<S> {
         self.state.0.now_us.store(0, Relaxed);
         self.state.0.changed.notify_waiters();
         if !events.is_empty() {
-            self.state.signal(Signal::Events(events));
+            self.state.send_signal(Signal::Events(events));
         }
         Ok(())
     }
@@ -294,7 +294,7 @@ impl<S: Service> StateMachine for Replica<S> {
             }
             Event::Members { .. } | Event::Restored { .. } => return,
         };
-        self.leads = matches!(signal, Signal::Leads { .. });
-        self.state.signal(signal);
+        self.is_leader = matches!(signal, Signal::Leads { .. });
+        self.state.send_signal(signal);
     }
 }

@@ -46,7 +46,7 @@ pub trait Service: Sized + Send + 'static {
     /// Decodes the commands of a log entry.
     fn decode(entry: &[u8]) -> Vec<Self::Command>;
     /// Encodes the responses to the commands of an entry.
-    fn encode_answers(answers: &[Self::Response]) -> Bytes;
+    fn encode_answers(responses: &[Self::Response]) -> Bytes;
     /// Decodes the output of [`Service::encode_answers`].
     fn decode_answers(content: &[u8]) -> Vec<Self::Response>;
 
@@ -180,8 +180,8 @@ impl<S: Service> Output<S> {
     }
 
     /// Adds a finished item for the archive.
-    pub fn ended(&mut self, ended: Ended) {
-        self.ended.push(ended);
+    pub fn ended(&mut self, item: Ended) {
+        self.ended.push(item);
     }
 }
 

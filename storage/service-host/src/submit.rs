@@ -39,15 +39,17 @@ pub enum SubmitError {
 impl From<AttemptError> for SubmitError {
     fn from(error: AttemptError) -> Self {
         match error {
-            AttemptError::Unavailable(why) | AttemptError::Rejected(why) => Self::NotDone(why),
-            AttemptError::Unknown(why) => Self::Unknown(why),
+            AttemptError::Unavailable(reason) | AttemptError::Rejected(reason) => {
+                Self::NotDone(reason)
+            }
+            AttemptError::Unknown(reason) => Self::Unknown(reason),
         }
     }
 }
 
 /// The failures after which a submission is tried again.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Retry {
+pub(crate) enum RetryPolicy {
     /// Only [`AttemptError::Unavailable`].
     Unavailable,
     /// Every failure that certainly applied nothing.
@@ -57,11 +59,11 @@ pub(crate) enum Retry {
 }
 
 /// A failed attempt returns its commands, so that a retry does not need a copy of them.
-type Outcome<S> =
+type AttemptOutcome<S> =
     Result<Vec<<S as Service>::Response>, (AttemptError, Vec<<S as Service>::Command>)>;
 
 struct Waiter<S: Service> {
-    outcome: oneshot::Sender<Outcome<S>>,
+    outcome: oneshot::Sender<AttemptOutcome<S>>,
     accepted: Option<oneshot::Sender<()>>,
 }
 
@@ -86,9 +88,9 @@ impl<S: Service> Submitter<S> {
                 }
                 // Entries are pipelined: none waits for the outcome of the previous one.
                 while let Some(mut batch) = batcher.pop() {
-                    let on_accepted = on_accepted(&mut batch);
+                    let on_accepted = take_accept_callback(&mut batch);
                     let proposal = proposer.propose(S::encode(&batch.commands), on_accepted);
-                    tokio::spawn(respond(batch, proposal));
+                    tokio::spawn(distribute_outcome(batch, proposal));
                 }
             }
         });
@@ -100,7 +102,7 @@ impl<S: Service> Submitter<S> {
     pub(crate) async fn submit(
         &self,
         mut commands: Vec<S::Command>,
-        retry: Retry,
+        retry: RetryPolicy,
         timeout: Duration,
         mut accepted: Option<oneshot::Sender<()>>,
     ) -> Result<Vec<S::Response>, SubmitError> {
@@ -120,7 +122,7 @@ impl<S: Service> Submitter<S> {
                 Err(failure) => failure,
             };
             let has_expired = Instant::now() >= deadline;
-            if retry == Retry::Always
+            if retry == RetryPolicy::Always
                 && (has_expired || !matches!(error, AttemptError::Unavailable(_)))
             {
                 tracing::warn!(why = %error, has_expired, "failed to commit a command");
@@ -128,8 +130,8 @@ impl<S: Service> Submitter<S> {
             let pause = match (&error, retry) {
                 _ if has_expired => return Err(error.into()),
                 (AttemptError::Unavailable(_), _) => UNAVAILABLE_PAUSE,
-                (AttemptError::Rejected(_), Retry::NotApplied) => REJECTED_PAUSE,
-                (_, Retry::Always) => {
+                (AttemptError::Rejected(_), RetryPolicy::NotApplied) => REJECTED_PAUSE,
+                (_, RetryPolicy::Always) => {
                     let next = BACKOFF_MAX.min(backoff * 2);
                     std::mem::replace(&mut backoff, next)
                 }
@@ -156,9 +158,11 @@ pub async fn submit_entry(proposer: &dyn Proposer, entry: Bytes) -> Result<Bytes
     }
 }
 
-fn on_accepted<S: Service>(batch: &mut Batch<S, Waiter<S>>) -> Option<OnAccepted> {
+fn take_accept_callback<S: Service>(batch: &mut Batch<S, Waiter<S>>) -> Option<OnAccepted> {
     let waiters = batch.waiters.iter_mut();
-    let senders: Vec<_> = waiters.filter_map(|(it, _)| it.accepted.take()).collect();
+    let senders: Vec<_> = waiters
+        .filter_map(|(waiter, _)| waiter.accepted.take())
+        .collect();
     if senders.is_empty() {
         return None;
     }
@@ -170,7 +174,7 @@ fn on_accepted<S: Service>(batch: &mut Batch<S, Waiter<S>>) -> Option<OnAccepted
 }
 
 /// Passes each request its part of the entry's outcome.
-async fn respond<S: Service>(batch: Batch<S, Waiter<S>>, proposal: Proposal) {
+async fn distribute_outcome<S: Service>(batch: Batch<S, Waiter<S>>, proposal: Proposal) {
     let responses = proposal.await.map(|content| S::decode_answers(&content));
     let mut responses = responses.map(Vec::into_iter);
     let mut commands = batch.commands.into_iter();
@@ -183,7 +187,7 @@ async fn respond<S: Service>(batch: Batch<S, Waiter<S>>, proposal: Proposal) {
             }
             Ok(responses) => {
                 responses.for_each(drop);
-                Err((unknown_command(), own_commands.collect()))
+                Err((unknown_command_error(), own_commands.collect()))
             }
             Err(error) => Err((error.clone(), own_commands.collect())),
         };
@@ -193,6 +197,6 @@ async fn respond<S: Service>(batch: Batch<S, Waiter<S>>, proposal: Proposal) {
 }
 
 /// A state machine returns no response for a command that it cannot decode.
-pub(crate) fn unknown_command() -> AttemptError {
+pub(crate) fn unknown_command_error() -> AttemptError {
     AttemptError::Rejected("the state machine does not support this command".into())
 }

@@ -8,12 +8,12 @@ use crate::host::Host;
 use crate::service::Service;
 
 /// A larger step of the wall clock is written to the log, because it moves all due times.
-const STEP_MS_MAX: u64 = 50;
+const CLOCK_STEP_MS_MAX: u64 = 50;
 /// Without a wall time in each entry, the offset drifts by up to 1 % and is refreshed this often.
 const UNDATED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs until it is aborted at the end of the leadership `epoch`.
-pub(crate) async fn run<S: Service>(host: Host<S>, epoch: u64) {
+pub(crate) async fn run_leader_timer<S: Service>(host: Host<S>, epoch: u64) {
     let state = host.state();
     let mut timer = interval(S::TIMER_INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -21,10 +21,10 @@ pub(crate) async fn run<S: Service>(host: Host<S>, epoch: u64) {
     loop {
         timer.tick().await;
         let (now, wall_ms) = (Instant::now(), state.wall_ms());
-        let is_current = last_written.is_some_and(|(at, written_ms)| {
-            let expected_ms = written_ms + (now - at).as_millis() as u64;
-            wall_ms.abs_diff(expected_ms) <= STEP_MS_MAX
-                && (state.is_dated() || now - at < UNDATED_INTERVAL)
+        let is_current = last_written.is_some_and(|(written_at, written_ms)| {
+            let expected_ms = written_ms + (now - written_at).as_millis() as u64;
+            wall_ms.abs_diff(expected_ms) <= CLOCK_STEP_MS_MAX
+                && (state.is_dated() || now - written_at < UNDATED_INTERVAL)
         });
         // A failed submission is repeated at the next tick, because its cause is still there.
         if !is_current && let Some(command) = S::clock_command(epoch, wall_ms) {

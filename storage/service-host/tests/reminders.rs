@@ -16,7 +16,7 @@ use diwan_service_host::{
     AttemptError, Context, Host, Output, Service, State, SubmitError, barrier_fn, json, proposer_fn,
 };
 use diwan_sim::Random;
-use diwan_sim::service::{Script, live};
+use diwan_sim::service::{Script, run_simulation};
 use diwan_testkit::{eventually_async, free_port, wait_timeout};
 use serde::{Deserialize, Serialize};
 
@@ -45,18 +45,18 @@ impl Service for Reminders {
         json::decode(entry)
     }
 
-    fn encode_answers(answers: &[bool]) -> Bytes {
-        json::encode(answers)
+    fn encode_answers(responses: &[bool]) -> Bytes {
+        json::encode(responses)
     }
 
     fn decode_answers(content: &[u8]) -> Vec<bool> {
         json::decode(content)
     }
 
-    fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> bool {
-        let done = match command {
+    fn apply(&mut self, context: Context, command: Command, output: &mut Output<Self>) -> bool {
+        let is_applied = match command {
             Command::Remind { name, after_ms } => {
-                let due_us = at.now.0 + after_ms * 1_000;
+                let due_us = context.now.0 + after_ms * 1_000;
                 self.0.entry(name).or_insert((due_us, None));
                 true
             }
@@ -64,12 +64,12 @@ impl Service for Reminders {
             Command::Tick => true,
         };
         for (name, (due_us, rang)) in &mut self.0 {
-            if *due_us <= at.now.0 && rang.is_none() {
-                *rang = Some(at.epoch);
+            if *due_us <= context.now.0 && rang.is_none() {
+                *rang = Some(context.epoch);
                 output.effect(name.clone());
             }
         }
-        done
+        is_applied
     }
 
     fn due(&self) -> Option<LogTime> {
@@ -81,10 +81,10 @@ impl Service for Reminders {
         Command::Tick
     }
 
-    fn outstanding(&self, epoch: u64, piece: usize) -> Option<Vec<String>> {
+    fn outstanding(&self, epoch: u64, page: usize) -> Option<Vec<String>> {
         let rang_before = |rang: &Option<u64>| rang.is_some_and(|rang| rang < epoch);
         let names = self.0.iter().filter(|(_, (_, rang))| rang_before(rang));
-        (piece == 0).then(|| names.map(|(name, _)| name.clone()).collect())
+        (page == 0).then(|| names.map(|(name, _)| name.clone()).collect())
     }
 
     fn snapshot(state: &State<Self>) -> SnapshotWriter {
@@ -99,41 +99,41 @@ impl Service for Reminders {
 
 /// Workload that creates reminders and records which ones rang.
 #[derive(Clone, Default)]
-struct Clients {
-    promised: BTreeSet<String>,
-    heard: BTreeSet<String>,
+struct ReminderWorkload {
+    acknowledged: BTreeSet<String>,
+    rung: BTreeSet<String>,
     /// Seeded bug: effects are reported as done without being executed.
-    is_deaf: bool,
+    skips_effects: bool,
 }
 
-impl Script for Clients {
+impl Script for ReminderWorkload {
     type Service = Reminders;
 
-    fn service(&self) -> Reminders {
+    fn initial_service(&self) -> Reminders {
         Reminders::default()
     }
 
-    fn command(&mut self, random: &mut Random) -> Command {
+    fn next_command(&mut self, random: &mut Random) -> Command {
         let name = format!("{:x}", random.bits());
         let after_ms = random.below(20_000);
         Command::Remind { name, after_ms }
     }
 
-    fn answered(&mut self, command: &Command, _: bool) {
+    fn on_response(&mut self, command: &Command, _: bool) {
         if let Command::Remind { name, .. } = command {
-            self.promised.insert(name.clone());
+            self.acknowledged.insert(name.clone());
         }
     }
 
-    fn perform(&mut self, name: String) -> Command {
-        if !self.is_deaf {
-            self.heard.insert(name.clone());
+    fn perform_effect(&mut self, name: String) -> Command {
+        if !self.skips_effects {
+            self.rung.insert(name.clone());
         }
         Command::Heard(name)
     }
 
     fn check(&self, state: &Reminders) -> Result<(), String> {
-        match self.promised.difference(&self.heard).next() {
+        match self.acknowledged.difference(&self.rung).next() {
             Some(name) => Err(format!("reminder {name} never rang")),
             None if !state.0.is_empty() => Err("reminders are left".into()),
             None => Ok(()),
@@ -142,22 +142,22 @@ impl Script for Clients {
 }
 
 #[test]
-fn every_reminder_is_heard_whatever_happens() {
+fn every_reminder_rings_under_simulated_faults() {
     for seed in 0..diwan_sim::sample_size(200) {
-        let report = live(seed, Clients::default());
+        let report = run_simulation(seed, ReminderWorkload::default());
         assert!(report.violation.is_none(), "{report}");
         assert!(report.counts.get("leaders crashed") > 0);
     }
-    let is_deaf = true;
-    let deaf = Clients {
-        is_deaf,
-        ..Clients::default()
+    let skips_effects = true;
+    let broken_workload = ReminderWorkload {
+        skips_effects,
+        ..ReminderWorkload::default()
     };
-    assert!(live(1, deaf).violation.is_some());
+    assert!(run_simulation(1, broken_workload).violation.is_some());
 }
 
 /// Returns host options whose read barrier always succeeds immediately.
-fn options(
+fn host_options(
     state: State<Reminders>,
     signals: diwan_service_host::Signals<Reminders>,
     propose: Arc<dyn diwan_service_host::Proposer>,
@@ -170,7 +170,7 @@ fn options(
     }
 }
 
-fn host(
+fn start_host(
     node: &NodeHandle,
     state: State<Reminders>,
     signals: diwan_service_host::Signals<Reminders>,
@@ -185,23 +185,24 @@ fn host(
             Ok(committed?.answer)
         })
     });
-    let options = options(state, signals, propose);
+    let options = host_options(state, signals, propose);
     let ring = move |host: &Host<Reminders>, name: String| {
         rings.send(name.clone()).unwrap();
         let host = host.clone();
         tokio::spawn(async move {
-            let heard = Command::Heard(name);
-            host.submit_repeatedly(heard, Duration::from_secs(10)).await
+            let acknowledgement = Command::Heard(name);
+            host.submit_repeatedly(acknowledgement, Duration::from_secs(10))
+                .await
         });
     };
     diwan_service_host::start(options, ring, |()| {})
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reminders_survive_the_node_that_leads() {
+async fn reminders_ring_after_the_leader_stops() {
     let root = tempfile::tempdir().unwrap();
     let ids = Vec::from_iter((0..3).map(|_| PeerId::new("127.0.0.1", free_port())));
-    let (rings, heard) = mpsc::channel();
+    let (rings, rung) = mpsc::channel();
     let mut nodes = Vec::new();
     for id in &ids {
         let (state, signals) = State::new(Reminders::default(), None);
@@ -214,7 +215,10 @@ async fn reminders_survive_the_node_that_leads() {
             vec![group],
         )
         .unwrap();
-        nodes.push((node.clone(), host(&node, state, signals, rings.clone())));
+        nodes.push((
+            node.clone(),
+            start_host(&node, state, signals, rings.clone()),
+        ));
     }
     let remind = |name: &str, after_ms| Command::Remind {
         name: name.into(),
@@ -226,7 +230,7 @@ async fn reminders_survive_the_node_that_leads() {
         .submit_repeatedly(remind("now", 0), timeout)
         .await
         .unwrap();
-    assert_eq!(heard.recv_timeout(timeout).unwrap(), "now");
+    assert_eq!(rung.recv_timeout(timeout).unwrap(), "now");
     // A member that started empty votes only once it has caught up.
     for (node, _) in &nodes {
         eventually_async("the member to catch up", async || {
@@ -242,14 +246,14 @@ async fn reminders_survive_the_node_that_leads() {
         .unwrap();
     let status = nodes[0].0.ask(|node| node.status("reminders")).await;
     let leader = status.flatten().unwrap().leader.unwrap();
-    let place = ids.iter().position(|id| *id == leader).unwrap();
-    nodes.remove(place).0.stop().await;
-    while heard.recv_timeout(timeout).unwrap() != "later" {}
+    let leader_index = ids.iter().position(|id| *id == leader).unwrap();
+    nodes.remove(leader_index).0.stop().await;
+    while rung.recv_timeout(timeout).unwrap() != "later" {}
 }
 
 /// A reminder must ring even if the node has only a snapshot, which does not contain the log time.
 #[tokio::test]
-async fn what_a_snapshot_holds_rings_though_nobody_asks() {
+async fn reminder_restored_from_a_snapshot_rings_without_new_commands() {
     let (state, signals) = State::new(Reminders::default(), None);
     let mut machine = state.machine();
     machine
@@ -258,73 +262,78 @@ async fn what_a_snapshot_holds_rings_though_nobody_asks() {
     machine.event(&diwan_log::Event::StartLeading { epoch: 2 });
     let machine = Arc::new(std::sync::Mutex::new(machine));
     let propose = proposer_fn(move |entry: Bytes, _| {
-        let answer = machine.lock().unwrap().apply(diwan_log::Command {
+        let response = machine.lock().unwrap().apply(diwan_log::Command {
             index: 9,
             epoch: 2,
             time: LogTime(1_800_000_000_000_001),
             version: 1,
             data: &entry,
         });
-        Box::pin(async move { Ok(answer) })
+        Box::pin(async move { Ok(response) })
     });
-    let options = options(state, signals, propose);
+    let options = host_options(state, signals, propose);
     let (ring, mut rings) = tokio::sync::mpsc::unbounded_channel();
     diwan_service_host::start(options, move |_, name| ring.send(name).unwrap(), |()| {});
-    let heard = tokio::time::timeout(wait_timeout(), rings.recv()).await;
-    assert_eq!(heard.unwrap().unwrap(), "tea");
+    let rung = tokio::time::timeout(wait_timeout(), rings.recv()).await;
+    assert_eq!(rung.unwrap().unwrap(), "tea");
 }
 
 #[tokio::test]
-async fn what_comes_together_makes_no_entry_too_large_for_others() {
+async fn merged_batches_respect_the_size_limit() {
     let (state, signals) = State::new(Reminders::default(), None);
-    let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
+    let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
     let propose = proposer_fn(move |entry: Bytes, _| {
         let count = Reminders::decode(&entry).len();
-        tell.send(count).unwrap();
-        let answers = Reminders::encode_answers(&vec![true; count]);
-        Box::pin(async { Ok(answers) })
+        sender.send(count).unwrap();
+        let responses = Reminders::encode_answers(&vec![true; count]);
+        Box::pin(async { Ok(responses) })
     });
-    let options = options(state, signals, propose);
+    let options = host_options(state, signals, propose);
     let host = diwan_service_host::start(options, |_, _| {}, |()| {});
-    let heard = |count| host.submit_all(vec![Command::Heard("tea".to_owned()); count]);
-    let answers = tokio::join!(heard(600), heard(400), heard(1_001), heard(1));
-    let answers = [answers.0, answers.1, answers.2, answers.3];
-    let counts = answers.map(|answers| answers.unwrap().len());
+    let submit_commands = |count| host.submit_all(vec![Command::Heard("tea".to_owned()); count]);
+    let responses = tokio::join!(
+        submit_commands(600),
+        submit_commands(400),
+        submit_commands(1_001),
+        submit_commands(1)
+    );
+    let responses = [responses.0, responses.1, responses.2, responses.3];
+    let counts = responses.map(|responses| responses.unwrap().len());
     assert_eq!(counts, [600, 400, 1_001, 1]);
     for entry in [1_000, 1_001, 1] {
-        assert_eq!(told.recv().await, Some(entry));
+        assert_eq!(receiver.recv().await, Some(entry));
     }
 }
 
 #[tokio::test]
-async fn a_command_that_may_be_lost_waits_for_no_disk() {
+async fn early_submission_returns_before_the_entry_is_durable() {
     let (state, signals) = State::new(Reminders::default(), None);
-    let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
+    let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
     // Simulate a leader with a slow disk: the test decides when each entry completes.
-    let propose = proposer_fn(move |_: Bytes, taken| {
-        let (durable, answer) = tokio::sync::oneshot::channel::<Bytes>();
-        tell.send(durable).unwrap();
-        taken.unwrap()();
+    let propose = proposer_fn(move |_: Bytes, on_accepted| {
+        let (durable, response) = tokio::sync::oneshot::channel::<Bytes>();
+        sender.send(durable).unwrap();
+        on_accepted.unwrap()();
         Box::pin(async {
-            answer
+            response
                 .await
                 .map_err(|_| AttemptError::Unknown("died".into()))
         })
     });
-    let options = options(state, signals, propose);
+    let options = host_options(state, signals, propose);
     let host = diwan_service_host::start(options, |_, _| {}, |()| {});
-    let heard = || Command::Heard("tea".to_owned());
-    let Ok(diwan_service_host::Early::Accepted(rest)) =
-        host.submit_early(vec![heard()], Duration::ZERO).await
+    let command = || Command::Heard("tea".to_owned());
+    let Ok(diwan_service_host::EarlyResult::Accepted(outcome)) =
+        host.submit_early(vec![command()], Duration::ZERO).await
     else {
         panic!("it waited");
     };
-    drop(told.recv().await);
-    assert!(matches!(rest.await, Err(SubmitError::Unknown(_))));
+    drop(receiver.recv().await);
+    assert!(matches!(outcome.await, Err(SubmitError::Unknown(_))));
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_kind_of_submission_retries_only_what_is_safe_and_keeps_its_deadline() {
+async fn submissions_retry_only_safe_failures_until_their_deadline() {
     use AttemptError::{Rejected, Unavailable, Unknown};
     let timeout = Duration::from_secs(3);
     // The milliseconds until `submit`, `submit_once` and `submit_repeatedly` fail.
@@ -339,7 +348,8 @@ async fn each_kind_of_submission_retries_only_what_is_safe_and_keeps_its_deadlin
             assert_eq!(Reminders::decode(&entry).len(), 1);
             std::future::ready(Err(failure.clone()))
         });
-        let host = diwan_service_host::start(options(state, signals, propose), |_, _| {}, |()| {});
+        let host =
+            diwan_service_host::start(host_options(state, signals, propose), |_, _| {}, |()| {});
         for (kind, expected_ms) in expected_ms.into_iter().enumerate() {
             let (started, command) = (tokio::time::Instant::now(), Command::Heard("tea".into()));
             let result = match kind {
@@ -368,9 +378,9 @@ async fn an_accepted_command_is_retried_if_it_was_not_applied() {
         tokio::time::sleep(Duration::from_millis(1)).await;
         Err(AttemptError::Unavailable("no leader".into()))
     });
-    let host = diwan_service_host::start(options(state, signals, propose), |_, _| {}, |()| {});
+    let host = diwan_service_host::start(host_options(state, signals, propose), |_, _| {}, |()| {});
     let early = host.submit_early(vec![Command::Heard("tea".into())], Duration::from_secs(1));
-    let Ok(diwan_service_host::Early::Accepted(outcome)) = early.await else {
+    let Ok(diwan_service_host::EarlyResult::Accepted(outcome)) = early.await else {
         panic!("it was not accepted");
     };
     assert_eq!(outcome.await, Ok(vec![true]));

@@ -49,11 +49,13 @@ impl Endpoint {
     /// # Errors
     ///
     /// The endpoint is `own`.
-    pub fn other_than(self, own: SocketAddr) -> Result<Self, String> {
+    pub fn reject_own_port(self, own: SocketAddr) -> Result<Self, String> {
         let address = self.origin.address().replace("localhost:", "127.0.0.1:");
-        let is_own = |it: SocketAddr| {
-            it == own
-                || it.port() == own.port() && it.ip().is_loopback() && own.ip().is_unspecified()
+        let is_own = |socket: SocketAddr| {
+            socket == own
+                || socket.port() == own.port()
+                    && socket.ip().is_loopback()
+                    && own.ip().is_unspecified()
         };
         if address.parse().is_ok_and(is_own) {
             return Err(format!("{address} is this node's own port"));
@@ -63,7 +65,7 @@ impl Endpoint {
 
     /// Returns the endpoint of a route below this endpoint's path.
     #[must_use]
-    pub fn below(&self, route: &str) -> Self {
+    pub fn with_route(&self, route: &str) -> Self {
         let (path, query) = self
             .path
             .split_at(self.path.find('?').unwrap_or(self.path.len()));

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_http::client::{Client, Limits, Reuse};
+use diwan_http::client::{Client, Limits, ReusePolicy};
 use diwan_metrics::Readings;
 use http::{HeaderMap, Method, StatusCode, header};
 use tokio::sync::Notify;
@@ -50,7 +50,7 @@ pub struct Status {
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ForwarderState {
     protocol: &'static Protocol,
     queue: Mutex<Queue>,
     status: Mutex<Status>,
@@ -59,16 +59,16 @@ struct Shared {
 
 /// The handle of a queue and of the task that delivers it. It is cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Forwarder(Arc<Shared>);
+pub struct Forwarder(Arc<ForwarderState>);
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Reads a `Retry-After` header, which holds seconds or a date.
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+fn parse_retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(header::RETRY_AFTER)?.to_str().ok()?.trim();
-    let wait = match text.parse() {
+    let delay = match text.parse() {
         Ok(seconds) => Duration::from_secs(seconds),
         Err(_) => {
             let date = jiff::fmt::rfc2822::parse(text).ok()?.timestamp();
@@ -77,7 +77,7 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
                 .ok()?
         }
     };
-    Some(wait.min(RETRY_AFTER_MAX))
+    Some(delay.min(RETRY_AFTER_MAX))
 }
 
 impl Forwarder {
@@ -94,24 +94,24 @@ impl Forwarder {
     ) -> io::Result<Self> {
         let queue = Queue::open(directory, bytes_max)?;
         let status = Status {
-            queued_bytes: queue.bytes(),
+            queued_bytes: queue.undelivered_bytes(),
             ..Status::default()
         };
-        let forwarder = Self(Arc::new(Shared {
+        let forwarder = Self(Arc::new(ForwarderState {
             protocol,
             queue: Mutex::new(queue),
             status: Mutex::new(status),
             pushed: Notify::new(),
         }));
-        tokio::spawn(forwarder.clone().deliver(endpoint));
+        tokio::spawn(forwarder.clone().deliver_queue(endpoint));
         Ok(forwarder)
     }
 
     /// Queues a record. This writes to a file, so it blocks.
     pub fn push(&self, record: &[u8]) {
-        let mut queue = lock(&self.0.queue);
+        let mut queue = lock_ignoring_poison(&self.0.queue);
         let dropped = queue.push(record).unwrap_or(record.len() as u64);
-        let mut status = lock(&self.0.status);
+        let mut status = lock_ignoring_poison(&self.0.status);
         if dropped > 0 && status.dropped_bytes == 0 {
             tracing::warn!(
                 "the buffer for forwarded {} is full or cannot be written; some are not forwarded",
@@ -119,12 +119,12 @@ impl Forwarder {
             );
         }
         status.dropped_bytes += dropped;
-        status.queued_bytes = queue.bytes();
+        status.queued_bytes = queue.undelivered_bytes();
         self.0.pushed.notify_one();
     }
 
     pub fn status(&self) -> Status {
-        lock(&self.0.status).clone()
+        lock_ignoring_poison(&self.0.status).clone()
     }
 
     /// Adds the forwarder's metrics to `readings`.
@@ -160,8 +160,8 @@ impl Forwarder {
     }
 
     /// Records the result of a request, and logs when forwarding starts or stops failing.
-    fn report(&self, error: Option<String>, counter: fn(&mut Status) -> &mut u64) {
-        let (mut status, signal) = (lock(&self.0.status), self.0.protocol.signal);
+    fn record_result(&self, error: Option<String>, counter: fn(&mut Status) -> &mut u64) {
+        let (mut status, signal) = (lock_ignoring_poison(&self.0.status), self.0.protocol.signal);
         match (&status.error, &error) {
             (None, Some(error)) => tracing::warn!(%error, "cannot forward {signal}"),
             (Some(_), None) => tracing::info!("forwarding {signal} again"),
@@ -172,23 +172,23 @@ impl Forwarder {
     }
 
     /// Sends one request. If it must be repeated, the error is the minimum wait.
-    async fn send(
+    async fn send_request(
         &self,
         client: &Client,
         endpoint: &Endpoint,
         body: Bytes,
     ) -> Result<(), Duration> {
         let headers = self.0.protocol.headers.iter();
-        let request = headers.fold(endpoint.request(Method::POST), |it, (name, value)| {
-            it.header(*name, *value)
+        let request = headers.fold(endpoint.request(Method::POST), |target, (name, value)| {
+            target.header(*name, *value)
         });
         let address = endpoint.origin.address();
         let response = client
             .send(&endpoint.origin, request, body, LIMITS)
             .await
             .map_err(|error| {
-                self.report(Some(format!("{address}: {error}")), |it| {
-                    &mut it.retried_requests
+                self.record_result(Some(format!("{address}: {error}")), |target| {
+                    &mut target.retried_requests
                 });
                 Duration::ZERO
             })?;
@@ -198,48 +198,50 @@ impl Forwarder {
             format!("{:.200}", text.trim())
         ));
         if status.is_success() {
-            self.report(None, |it| &mut it.delivered_requests);
+            self.record_result(None, |target| &mut target.delivered_requests);
         } else if (self.0.protocol.is_retried)(status) {
-            self.report(error, |it| &mut it.retried_requests);
-            return Err(retry_after(response.headers()).unwrap_or_default());
+            self.record_result(error, |target| &mut target.retried_requests);
+            return Err(parse_retry_after(response.headers()).unwrap_or_default());
         } else {
-            self.report(error, |it| &mut it.rejected_requests);
+            self.record_result(error, |target| &mut target.rejected_requests);
         }
         Ok(())
     }
 
-    async fn deliver(self, endpoint: Endpoint) {
-        let client = Client::default().with_reuse(Reuse {
+    async fn deliver_queue(self, endpoint: Endpoint) {
+        let client = Client::default().with_reuse(ReusePolicy {
             idle_timeout: Duration::from_secs(30),
             needs_keep_alive_header: false,
         });
         let (mut backoff, mut delivered) = (BACKOFF_MIN, None);
         loop {
             let (shared, end) = (self.0.clone(), delivered.take());
-            let next = spawn_blocking(move || {
-                let mut queue = lock(&shared.queue);
-                end.into_iter().for_each(|end| queue.remove(end));
+            let next_request = spawn_blocking(move || {
+                let mut queue = lock_ignoring_poison(&shared.queue);
+                end.into_iter().for_each(|end| queue.mark_delivered(end));
                 let (records, end) = queue.peek(shared.protocol.request_bytes)?;
-                lock(&shared.status).queued_bytes = queue.bytes();
+                lock_ignoring_poison(&shared.status).queued_bytes = queue.undelivered_bytes();
                 drop(queue);
                 io::Result::Ok(
                     (!records.is_empty()).then(|| ((shared.protocol.body)(&records), end)),
                 )
             });
-            let wait = match next.await.map_err(io::Error::other).flatten() {
+            let delay = match next_request.await.map_err(io::Error::other).flatten() {
                 Ok(None) => {
                     self.0.pushed.notified().await;
                     continue;
                 }
-                Ok(Some((body, end))) => match self.send(&client, &endpoint, body.into()).await {
-                    Ok(()) => {
-                        (backoff, delivered) = (BACKOFF_MIN, Some(end));
-                        continue;
+                Ok(Some((body, end))) => {
+                    match self.send_request(&client, &endpoint, body.into()).await {
+                        Ok(()) => {
+                            (backoff, delivered) = (BACKOFF_MIN, Some(end));
+                            continue;
+                        }
+                        Err(delay) => delay,
                     }
-                    Err(wait) => wait,
-                },
+                }
                 Err(error) => {
-                    self.report(Some(format!("cannot read the buffer: {error}")), |it| {
+                    self.record_result(Some(format!("cannot read the buffer: {error}")), |it| {
                         &mut it.retried_requests
                     });
                     BACKOFF_MAX
@@ -247,7 +249,7 @@ impl Forwarder {
             };
             // The jitter keeps the nodes of a cluster from retrying at the same moment.
             tokio::time::sleep(
-                wait.max(backoff.mul_f64(0.5 + (diwan_random::random() % 500) as f64 / 1e3)),
+                delay.max(backoff.mul_f64(0.5 + (diwan_random::random() % 500) as f64 / 1e3)),
             )
             .await;
             backoff = BACKOFF_MAX.min(backoff * 2);

@@ -11,5 +11,5 @@ mod tracking;
 
 pub use endpoint::Endpoint;
 pub use forwarder::{Forwarder, Protocol, Status};
-pub use record::{RecordReader, RecordWriter, is_damage};
-pub use tracking::{record_losses, remove_tracked, set_aside, track_files};
+pub use record::{RecordReader, RecordWriter, is_corruption};
+pub use tracking::{quarantine_file, record_losses, remove_tracked, track_files};

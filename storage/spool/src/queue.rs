@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::{fs, io};
 
 use crate::tracking::remove_if_present;
-use crate::{RecordReader, RecordWriter, is_damage};
+use crate::{RecordReader, RecordWriter, is_corruption};
 
 /// Maximum size at which a new file is started.
 const FILE_BYTES: u64 = 8 << 20;
@@ -27,7 +27,7 @@ pub(crate) struct Queue {
     /// The last file, if this process has created it.
     writer: Option<RecordWriter>,
     /// The position of the first undelivered record.
-    first: Position,
+    first_undelivered: Position,
 }
 
 impl Queue {
@@ -50,27 +50,27 @@ impl Queue {
             bytes_max,
             files: files.into(),
             writer: None,
-            first: saved.unwrap_or_default(),
+            first_undelivered: saved.unwrap_or_default(),
         })
     }
 
-    fn path(&self, number: u64) -> PathBuf {
+    fn file_path(&self, number: u64) -> PathBuf {
         self.directory.join(format!("{number:08}"))
     }
 
     /// Returns the offset of the first undelivered record of a file.
-    fn start_of(&self, number: u64) -> u64 {
-        if number == self.first.0 {
-            self.first.1
+    fn undelivered_offset(&self, number: u64) -> u64 {
+        if number == self.first_undelivered.0 {
+            self.first_undelivered.1
         } else {
             0
         }
     }
 
     /// Returns the size of the undelivered records.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(crate) fn undelivered_bytes(&self) -> u64 {
         let undelivered =
-            |(number, bytes): &(u64, u64)| bytes.saturating_sub(self.start_of(*number));
+            |(number, bytes): &(u64, u64)| bytes.saturating_sub(self.undelivered_offset(*number));
         self.files.iter().map(undelivered).sum()
     }
 
@@ -84,9 +84,9 @@ impl Queue {
                     .files
                     .back()
                     .map_or(0, |(number, _)| *number)
-                    .max(self.first.0)
+                    .max(self.first_undelivered.0)
                     + 1;
-                let writer = RecordWriter::open(&self.path(number), 0)?;
+                let writer = RecordWriter::open(&self.file_path(number), 0)?;
                 self.files.push_back((number, 0));
                 self.writer.insert(writer)
             }
@@ -95,26 +95,26 @@ impl Queue {
         if let Some((_, bytes)) = self.files.back_mut() {
             *bytes = writer.bytes();
         }
-        let before = self.bytes();
+        let bytes_before = self.undelivered_bytes();
         while self.files.len() > 1
             && self.files.iter().map(|(_, bytes)| bytes).sum::<u64>() > self.bytes_max
         {
             self.delete_oldest()?;
         }
-        Ok(before - self.bytes())
+        Ok(bytes_before - self.undelivered_bytes())
     }
 
     fn delete_oldest(&mut self) -> io::Result<()> {
         let Some((number, _)) = self.files.pop_front() else {
             return Ok(());
         };
-        remove_if_present(&self.path(number))
+        remove_if_present(&self.file_path(number))
     }
 
     /// Returns the first undelivered records of a file, and the offset after them.
     fn read_records(&self, number: u64, bytes_max: usize) -> io::Result<(Vec<Vec<u8>>, u64)> {
-        let path = self.path(number);
-        let mut reader = RecordReader::open(&path, self.start_of(number))?;
+        let path = self.file_path(number);
+        let mut reader = RecordReader::open(&path, self.undelivered_offset(number))?;
 
         let mut records = Vec::new();
         let mut bytes = 0;
@@ -128,7 +128,7 @@ impl Queue {
             end = reader.position();
         }
 
-        if reader.corrupt() > 0 {
+        if reader.corrupt_count() > 0 {
             tracing::error!(path = %path.display(), "skipped corrupt records in a buffer file");
         }
         Ok((records, end))
@@ -139,8 +139,8 @@ impl Queue {
     pub(crate) fn peek(&mut self, bytes_max: usize) -> io::Result<(Vec<Vec<u8>>, Position)> {
         while let Some(&(number, _)) = self.files.front() {
             let (records, end) = match self.read_records(number, bytes_max) {
-                Err(error) if is_damage(&error) => {
-                    tracing::error!(path = %self.path(number).display(), %error, "the records of a buffer file are lost");
+                Err(error) if is_corruption(&error) => {
+                    tracing::error!(path = %self.file_path(number).display(), %error, "the records of a buffer file are lost");
                     if self.files.len() == 1 {
                         self.writer = None;
                     }
@@ -155,12 +155,12 @@ impl Queue {
             }
             self.delete_oldest()?;
         }
-        Ok((Vec::new(), self.first))
+        Ok((Vec::new(), self.first_undelivered))
     }
 
     /// Marks the records before `end` as delivered.
-    pub(crate) fn remove(&mut self, end: Position) {
-        self.first = end;
+    pub(crate) fn mark_delivered(&mut self, end: Position) {
+        self.first_undelivered = end;
         // If this fails, some records are delivered again after a restart.
         let _ = fs::write(
             self.directory.join(POSITION_FILE),
@@ -178,7 +178,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut queue = Queue::open(directory.path().to_owned(), 1 << 20).unwrap();
         queue.push(b"lost").unwrap();
-        fs::remove_file(queue.path(1)).unwrap();
+        fs::remove_file(queue.file_path(1)).unwrap();
         assert!(queue.peek(100).unwrap().0.is_empty());
 
         queue.push(b"later").unwrap();

@@ -11,7 +11,7 @@ const HEADER_BYTES: usize = 12;
 const EIO: i32 = 5;
 
 /// Returns whether a read has failed because the file is missing, corrupt or on a bad sector.
-pub fn is_damage(error: &io::Error) -> bool {
+pub fn is_corruption(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
 
     matches!(error.kind(), InvalidData | NotFound | UnexpectedEof)
@@ -78,7 +78,7 @@ pub struct RecordReader {
     file: BufReader<File>,
     bytes: u64,
     position: u64,
-    corrupt: u64,
+    corrupt_count: u64,
 }
 
 impl RecordReader {
@@ -95,7 +95,7 @@ impl RecordReader {
             file: BufReader::new(file),
             bytes,
             position,
-            corrupt: 0,
+            corrupt_count: 0,
         })
     }
 
@@ -106,8 +106,8 @@ impl RecordReader {
 
     /// Returns the number of corrupt stretches that were skipped. An incomplete record at the end
     /// of the file does not count, because every crash can leave one.
-    pub fn corrupt(&self) -> u64 {
-        self.corrupt
+    pub fn corrupt_count(&self) -> u64 {
+        self.corrupt_count
     }
 
     /// Returns the next valid record, or `None` at the end.
@@ -133,7 +133,7 @@ impl RecordReader {
             let mut content = vec![0; length as usize];
             self.file.read_exact(&mut content)?;
             if crc32c::crc32c(&content) == checksum {
-                self.corrupt += u64::from(start > self.position);
+                self.corrupt_count += u64::from(start > self.position);
                 self.position = end;
                 return Ok(Some(content));
             }

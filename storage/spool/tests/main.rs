@@ -19,9 +19,9 @@ static LINES: Protocol = Protocol {
 
 /// A server that responds with the queued statuses and then with 200, and keeps what it accepts.
 #[derive(Clone, Default)]
-struct Target(Arc<Mutex<(Vec<StatusCode>, String)>>);
+struct MockTarget(Arc<Mutex<(Vec<StatusCode>, String)>>);
 
-impl Target {
+impl MockTarget {
     async fn start(&self) -> Endpoint {
         let target = self.clone();
         let receive = async move |headers: HeaderMap, body: String| {
@@ -39,7 +39,7 @@ impl Target {
         tokio::spawn(async { axum::serve(listener, router).await });
         Endpoint::parse(&url, "\u{feff}Authorization: Bearer secret\r\n")
             .unwrap()
-            .below("/write")
+            .with_route("/write")
     }
 
     fn received(&self) -> String {
@@ -47,7 +47,7 @@ impl Target {
     }
 }
 
-async fn drained(forwarder: &Forwarder) {
+async fn wait_until_drained(forwarder: &Forwarder) {
     eventually_value_async(
         async || forwarder.status().queued_bytes,
         |bytes| *bytes == 0,
@@ -55,7 +55,7 @@ async fn drained(forwarder: &Forwarder) {
     .await;
 }
 
-fn runtime() -> tokio::runtime::Runtime {
+fn new_runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -77,7 +77,7 @@ fn a_corrupt_byte_loses_only_its_record() {
         let records = std::iter::from_fn(|| reader.next_record().unwrap());
         (
             String::from_utf8(records.flatten().collect()).unwrap(),
-            reader.corrupt(),
+            reader.corrupt_count(),
         )
     };
     for position in 15..30 {
@@ -94,7 +94,7 @@ fn a_corrupt_byte_loses_only_its_record() {
 
 #[tokio::test]
 async fn temporary_errors_are_retried_and_others_are_not() {
-    let (directory, target) = (tempfile::tempdir().unwrap(), Target::default());
+    let (directory, target) = (tempfile::tempdir().unwrap(), MockTarget::default());
     target.0.lock().unwrap().0 = vec![StatusCode::SERVICE_UNAVAILABLE, StatusCode::BAD_REQUEST];
     let forwarder = Forwarder::start(
         directory.path().into(),
@@ -104,11 +104,11 @@ async fn temporary_errors_are_retried_and_others_are_not() {
     )
     .unwrap();
     forwarder.push(b"a");
-    drained(&forwarder).await;
+    wait_until_drained(&forwarder).await;
     assert!(forwarder.status().error.unwrap().contains("400"));
     let start = Instant::now();
     forwarder.push(b"b");
-    drained(&forwarder).await;
+    wait_until_drained(&forwarder).await;
     assert!(
         start.elapsed() >= Duration::from_secs(1),
         "Retry-After was ignored"
@@ -127,12 +127,12 @@ async fn temporary_errors_are_retried_and_others_are_not() {
 
 #[test]
 fn the_buffer_is_bounded_and_survives_a_restart() {
-    let (directory, target) = (tempfile::tempdir().unwrap(), Target::default());
+    let (directory, target) = (tempfile::tempdir().unwrap(), MockTarget::default());
     let start = async || {
         Forwarder::start(directory.path().into(), 8_000, target.start().await, &LINES).unwrap()
     };
     let lines = Vec::from_iter((0..1_000).map(|number| format!("{number:07}\n")));
-    runtime().block_on(async {
+    new_runtime().block_on(async {
         // The forwarder's task never runs, because this one does not yield.
         let forwarder = start().await;
         lines
@@ -142,11 +142,11 @@ fn the_buffer_is_bounded_and_survives_a_restart() {
         assert!((7_000..=8_000).contains(&status.queued_bytes));
         assert_eq!(status.queued_bytes + status.dropped_bytes, 20_000);
     });
-    for more in ["more\n", "last\n"] {
-        runtime().block_on(async {
+    for line in ["more\n", "last\n"] {
+        new_runtime().block_on(async {
             let forwarder = start().await;
-            forwarder.push(more.as_bytes());
-            drained(&forwarder).await;
+            forwarder.push(line.as_bytes());
+            wait_until_drained(&forwarder).await;
         });
     }
     let received = target.received();

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 ///
 /// The file is missing, unreadable or corrupt.
 pub fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
-    decode(&fs::read(path)?)
+    decode_checked_json(&fs::read(path)?)
         .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the file is corrupt"))
 }
 
@@ -31,7 +31,7 @@ pub fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
     content.ok()
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+fn decode_checked_json<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (checksum, json) = std::str::from_utf8(bytes).ok()?.split_once('\n')?;
     if checksum.parse() != Ok(crc32c::crc32c(json.as_bytes())) {
         return None;
@@ -45,7 +45,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 ///
 /// The file cannot be written.
 pub fn write(path: &Path, content: &impl Serialize) -> io::Result<()> {
-    replace(path, &serde_json::to_string(content)?)
+    replace_atomically(path, &serde_json::to_string(content)?)
 }
 
 /// Does the same as [`write()`], on a thread for blocking work.
@@ -56,10 +56,10 @@ pub fn write(path: &Path, content: &impl Serialize) -> io::Result<()> {
 pub async fn save(path: &Path, content: &impl Serialize) -> io::Result<()> {
     let json = serde_json::to_string(content)?;
     let path = path.to_owned();
-    tokio::task::spawn_blocking(move || replace(&path, &json)).await?
+    tokio::task::spawn_blocking(move || replace_atomically(&path, &json)).await?
 }
 
-fn replace(path: &Path, json: &str) -> io::Result<()> {
+fn replace_atomically(path: &Path, json: &str) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     let mut file = File::options()
         .write(true)
@@ -82,12 +82,12 @@ mod tests {
     #[test]
     fn every_flipped_bit_is_detected() {
         let file = format!("{}\n[1,2]", crc32c::crc32c(b"[1,2]")).into_bytes();
-        assert_eq!(decode(&file), Some([1, 2]));
+        assert_eq!(decode_checked_json(&file), Some([1, 2]));
 
         for bit in 0..file.len() * 8 {
             let mut corrupt = file.clone();
             corrupt[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode::<[u8; 2]>(&corrupt), None, "bit {bit}");
+            assert_eq!(decode_checked_json::<[u8; 2]>(&corrupt), None, "bit {bit}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Streams of bits, least significant bit first.
 
 /// Returns the number of significant bits.
-pub(crate) fn length(value: u64) -> u32 {
+pub(crate) fn bit_length(value: u64) -> u32 {
     u64::BITS - value.leading_zeros()
 }
 
@@ -9,41 +9,41 @@ pub(crate) fn length(value: u64) -> u32 {
 pub(crate) struct BitWriter {
     pub(crate) bytes: Vec<u8>,
     /// Number of used bits in the last byte, or zero if it is full.
-    used: u8,
+    used_bits: u8,
 }
 
 impl BitWriter {
     /// Appends the lowest `count` bits of `value`.
-    pub(crate) fn put(&mut self, value: u64, count: u32) {
+    pub(crate) fn put_bits(&mut self, value: u64, count: u32) {
         if self.bytes.capacity() - self.bytes.len() < 16 {
             // Doubling would leave a third of the head's memory unused.
             self.bytes.reserve_exact(32 + self.bytes.len() / 4);
         }
-        let mut bits = (u128::from(value) & ((1 << count) - 1)) << self.used;
-        if self.used > 0 {
+        let mut bits = (u128::from(value) & ((1 << count) - 1)) << self.used_bits;
+        if self.used_bits > 0 {
             bits |= u128::from(self.bytes.pop().unwrap_or(0));
         }
-        let count = count as usize + usize::from(self.used);
+        let count = count as usize + usize::from(self.used_bits);
         let end = self.bytes.len() + count.div_ceil(8);
         self.bytes.extend_from_slice(&bits.to_le_bytes());
         self.bytes.truncate(end);
-        self.used = (count % 8) as u8;
+        self.used_bits = (count % 8) as u8;
     }
 
     /// Appends a value that is expected to have about `order` bits. The code starts with
-    /// [`excess`] zeros and a one.
+    /// [`excess_bits`] zeros and a one.
     pub(crate) fn put_code(&mut self, value: u64, order: u32) {
-        let zeros = excess(value, order);
-        self.put(0, zeros);
-        self.put(1, 1);
+        let zeros = excess_bits(value, order);
+        self.put_bits(0, zeros);
+        self.put_bits(1, 1);
         // The highest bit of a longer value is implied.
-        self.put(value, order + zeros.saturating_sub(1));
+        self.put_bits(value, order + zeros.saturating_sub(1));
     }
 }
 
 /// Returns the number of bits that `value` has beyond `order`.
-pub(crate) fn excess(value: u64, order: u32) -> u32 {
-    length(value).saturating_sub(order)
+pub(crate) fn excess_bits(value: u64, order: u32) -> u32 {
+    bit_length(value).saturating_sub(order)
 }
 
 /// Reads bits. Beyond the end of its input it returns zeros.
@@ -74,7 +74,7 @@ impl BitReader<'_> {
 
     /// Reads up to 64 bits.
     #[inline]
-    pub(crate) fn take(&mut self, count: u32) -> u64 {
+    pub(crate) fn take_bits(&mut self, count: u32) -> u64 {
         if count <= 56 {
             return self.take_short(count);
         }
@@ -91,6 +91,6 @@ impl BitReader<'_> {
         }
         self.position += zeros as usize + 1;
         let count = order + zeros.saturating_sub(1);
-        Some(self.take(count) | u64::from(zeros > 0).wrapping_shl(count))
+        Some(self.take_bits(count) | u64::from(zeros > 0).wrapping_shl(count))
     }
 }

@@ -21,7 +21,7 @@ use diwan_promql::Matcher;
 use diwan_samples::{Exemplar, Sample};
 
 use crate::chunk::Chunk;
-use crate::coding::Reader;
+use crate::coding::Decoder;
 use crate::{Cursor, Selection, index};
 
 /// The first number of a footer: `DIWANTS` and the format version.
@@ -31,23 +31,23 @@ const FOOTER_BYTES: u64 = 6 * 8 + 4;
 
 type Section = Range<u64>;
 
-fn corrupt() -> io::Error {
+fn corrupt_section_error() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "a section is corrupt")
 }
 
 fn read_section(file: &File, section: &Section) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; section.end.saturating_sub(section.start) as usize];
     file.read_exact_at(&mut bytes, section.start)?;
-    let (content, checksum) = bytes.split_last_chunk().ok_or_else(corrupt)?;
+    let (content, checksum) = bytes.split_last_chunk().ok_or_else(corrupt_section_error)?;
     if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) {
-        return Err(corrupt());
+        return Err(corrupt_section_error());
     }
     bytes.truncate(bytes.len() - 4);
     Ok(bytes)
 }
 
-fn decompress(bytes: &[u8]) -> io::Result<Vec<u8>> {
-    lz4_flex::decompress_size_prepended(bytes).map_err(|_| corrupt())
+fn decompress_section(bytes: &[u8]) -> io::Result<Vec<u8>> {
+    lz4_flex::decompress_size_prepended(bytes).map_err(|_| corrupt_section_error())
 }
 
 /// The part of a block that stays in memory.
@@ -71,14 +71,16 @@ impl Block {
     pub(crate) fn open(path: &Path, heads: RangeInclusive<u64>) -> io::Result<Self> {
         let file = File::open(path)?;
         let bytes = file.metadata()?.len();
-        let footer_start = bytes.checked_sub(FOOTER_BYTES).ok_or_else(corrupt)?;
+        let footer_start = bytes
+            .checked_sub(FOOTER_BYTES)
+            .ok_or_else(corrupt_section_error)?;
         let footer = read_section(&file, &(footer_start..bytes))?;
         let numbers = Vec::from_iter(
             footer
                 .as_chunks()
                 .0
                 .iter()
-                .map(|it| u64::from_le_bytes(*it)),
+                .map(|word| u64::from_le_bytes(*word)),
         );
         let [
             MAGIC,
@@ -89,7 +91,7 @@ impl Block {
             sample_count,
         ] = numbers[..]
         else {
-            return Err(crate::directory::newer_format(path));
+            return Err(crate::directory::newer_format_error(path));
         };
         Ok(Self {
             path: path.to_owned(),
@@ -105,7 +107,7 @@ impl Block {
     }
 
     /// Records a failed read, and returns the warning for the query.
-    pub(crate) fn report(&self, error: &io::Error) -> String {
+    pub(crate) fn report_read_error(&self, error: &io::Error) -> String {
         let name = self.path.file_name().unwrap_or_default().display();
         let warning = format!("samples are missing, because block {name} cannot be read: {error}");
         if error.kind() == io::ErrorKind::InvalidData && !self.is_corrupt.swap(true, Relaxed) {
@@ -123,28 +125,30 @@ pub(crate) struct OpenBlock {
 
 /// The positions of a block's sections.
 #[derive(Default)]
-pub(crate) struct Contents {
+pub(crate) struct TableOfContents {
     /// The pages, each with the ID of its first series.
     pages: Vec<(u32, Section)>,
     pub(crate) labels: BTreeMap<String, Section>,
     exemplars: Section,
 }
 
-impl Contents {
-    fn parse(mut input: Reader<'_>) -> Option<Self> {
+impl TableOfContents {
+    fn parse(mut input: Decoder<'_>) -> Option<Self> {
         let (mut contents, mut end, mut id) = (Self::default(), 0, 0_u32);
-        let mut section = |input: &mut Reader<'_>| {
+        let mut section = |input: &mut Decoder<'_>| {
             let start = end;
-            end = input.number()?.checked_add(start)?;
+            end = input.read_varint()?.checked_add(start)?;
             Some(start..end)
         };
-        for _ in 0..input.number()? {
+        for _ in 0..input.read_varint()? {
             contents.pages.push((id, section(&mut input)?));
-            id = id.checked_add(input.number()? as u32)?;
+            id = id.checked_add(input.read_varint()? as u32)?;
         }
-        for _ in 0..input.number()? {
+        for _ in 0..input.read_varint()? {
             let section = section(&mut input)?;
-            contents.labels.insert(input.text()?.to_owned(), section);
+            contents
+                .labels
+                .insert(input.read_text()?.to_owned(), section);
         }
         contents.exemplars = section(&mut input)?;
         Some(contents)
@@ -152,7 +156,7 @@ impl Contents {
 }
 
 impl OpenBlock {
-    fn section(&self, section: &Section) -> io::Result<Vec<u8>> {
+    fn read_checked_section(&self, section: &Section) -> io::Result<Vec<u8>> {
         let file = self
             .file
             .as_ref()
@@ -160,57 +164,70 @@ impl OpenBlock {
         read_section(file, section)
     }
 
-    pub(crate) fn contents(&self) -> io::Result<Contents> {
-        Contents::parse(Reader(&self.section(&self.block.contents)?)).ok_or_else(corrupt)
+    pub(crate) fn read_contents(&self) -> io::Result<TableOfContents> {
+        TableOfContents::parse(Decoder(&self.read_checked_section(&self.block.contents)?))
+            .ok_or_else(corrupt_section_error)
     }
 
     /// Calls `visit` with each value of a label and with the encoded IDs of its series.
-    pub(crate) fn values(
+    pub(crate) fn for_each_label_value(
         &self,
-        contents: &Contents,
+        contents: &TableOfContents,
         name: &str,
-        mut visit: impl FnMut(&str, Reader<'_>),
+        mut visit: impl FnMut(&str, Decoder<'_>),
     ) -> io::Result<()> {
         let Some(section) = contents.labels.get(name) else {
             return Ok(());
         };
-        let bytes = decompress(&self.section(section)?)?;
-        let mut input = Reader(&bytes);
+        let bytes = decompress_section(&self.read_checked_section(section)?)?;
+        let mut input = Decoder(&bytes);
         while !input.is_empty() {
-            let (value, ids) = input.text().zip(input.bytes()).ok_or_else(corrupt)?;
-            visit(value, Reader(ids));
+            let (value, ids) = input
+                .read_text()
+                .zip(input.read_bytes())
+                .ok_or_else(corrupt_section_error)?;
+            visit(value, Decoder(ids));
         }
         Ok(())
     }
 
-    fn find(&self, contents: &Contents, matcher: &Matcher, wanted: bool) -> io::Result<Vec<u32>> {
-        let mut found = Vec::new();
-        self.values(contents, matcher.name(), |value, mut gaps| {
-            if matcher.matches(value) == wanted {
+    fn find_series(
+        &self,
+        contents: &TableOfContents,
+        matcher: &Matcher,
+        should_match: bool,
+    ) -> io::Result<Vec<u32>> {
+        let mut ids = Vec::new();
+        self.for_each_label_value(contents, matcher.name(), |value, mut gaps| {
+            if matcher.matches(value) == should_match {
                 let mut id = 0_u32;
-                while let Some(gap) = gaps.number() {
+                while let Some(gap) = gaps.read_varint() {
                     id = id.wrapping_add(gap as u32);
-                    found.push(id);
+                    ids.push(id);
                 }
             }
         })?;
-        Ok(found)
+        Ok(ids)
     }
 
     /// Calls `visit` with each exemplar and the key of its series.
-    pub(crate) fn exemplars(&self, visit: &mut dyn FnMut(&str, &Exemplar)) -> io::Result<()> {
-        let bytes = decompress(&self.section(&self.contents()?.exemplars)?)?;
-        let mut input = Reader(&bytes);
+    pub(crate) fn for_each_exemplar(
+        &self,
+        visit: &mut dyn FnMut(&str, &Exemplar),
+    ) -> io::Result<()> {
+        let bytes =
+            decompress_section(&self.read_checked_section(&self.read_contents()?.exemplars)?)?;
+        let mut input = Decoder(&bytes);
         while !input.is_empty() {
             let mut next = || {
-                let (key, labels) = (input.text()?, input.text()?.to_owned());
+                let (key, labels) = (input.read_text()?, input.read_text()?.to_owned());
                 let sample = Sample {
-                    time_ms: input.signed()?,
-                    value: input.float()?,
+                    time_ms: input.read_signed()?,
+                    value: input.read_float()?,
                 };
                 Some((key, Exemplar { labels, sample }))
             };
-            let (key, exemplar) = next().ok_or_else(corrupt)?;
+            let (key, exemplar) = next().ok_or_else(corrupt_section_error)?;
             visit(key, &exemplar);
         }
         Ok(())
@@ -219,14 +236,14 @@ impl OpenBlock {
     pub(crate) fn select(self, selection: &Selection) -> BlockCursor {
         let mut cursor = BlockCursor {
             block: self,
-            contents: Contents::default(),
+            contents: TableOfContents::default(),
             ids: Vec::new(),
             page: Page::default(),
             range_ms: selection.range_ms.clone(),
             warning: None,
         };
-        if let Err(error) = cursor.start(selection) {
-            cursor.warning = Some(cursor.block.block.report(&error));
+        if let Err(error) = cursor.seek_to_selection(selection) {
+            cursor.warning = Some(cursor.block.block.report_read_error(&error));
         }
         cursor
     }
@@ -243,12 +260,12 @@ struct Page {
 }
 
 impl Page {
-    fn fill(&mut self, bytes: Vec<u8>) -> Option<()> {
-        let mut input = Reader(&bytes);
-        self.keys = String::from_utf8(decompress(input.bytes()?).ok()?).ok()?;
+    fn parse_from(&mut self, bytes: Vec<u8>) -> Option<()> {
+        let mut input = Decoder(&bytes);
+        self.keys = String::from_utf8(decompress_section(input.read_bytes()?).ok()?).ok()?;
         let (mut series, mut key_start) = (Vec::new(), 0_usize);
         for _ in self.ids.clone() {
-            let key = key_start..key_start.checked_add(input.number()? as usize)?;
+            let key = key_start..key_start.checked_add(input.read_varint()? as usize)?;
             key_start = self.keys.get(key.clone()).map(|_| key.end)?;
             series.push((key, bytes.len() - input.0.len()));
             Chunk::read(&mut input)?;
@@ -265,7 +282,7 @@ impl Page {
 
 pub(crate) struct BlockCursor {
     block: OpenBlock,
-    contents: Contents,
+    contents: TableOfContents,
     /// The remaining series, in descending order.
     ids: Vec<u32>,
     page: Page,
@@ -274,19 +291,25 @@ pub(crate) struct BlockCursor {
 }
 
 impl BlockCursor {
-    fn start(&mut self, selection: &Selection) -> io::Result<()> {
-        self.contents = self.block.contents()?;
-        let find = |matcher: &_, wanted| self.block.find(&self.contents, matcher, wanted);
-        let mut ids = index::select(&selection.matchers, self.block.block.series_count, find)?;
+    fn seek_to_selection(&mut self, selection: &Selection) -> io::Result<()> {
+        self.contents = self.block.read_contents()?;
+        let find = |matcher: &_, should_match| {
+            self.block
+                .find_series(&self.contents, matcher, should_match)
+        };
+        let mut ids =
+            index::select_series(&selection.matchers, self.block.block.series_count, find)?;
         if !selection.after.is_empty() {
             // A corrupt page makes the search stop early. The loop below skips what remains.
-            let passed = ids
-                .partition_point(|id| self.load(*id).is_some_and(|key| *key <= *selection.after));
-            ids.drain(..passed);
+            let skipped = ids.partition_point(|id| {
+                self.load_page(*id)
+                    .is_some_and(|key| *key <= *selection.after)
+            });
+            ids.drain(..skipped);
         }
         ids.reverse();
         self.ids = ids;
-        self.settle();
+        self.skip_corrupt_series();
         while self.key().is_some_and(|key| *key <= *selection.after) {
             self.advance();
         }
@@ -294,7 +317,7 @@ impl BlockCursor {
     }
 
     /// Loads the page of a series, and returns the key unless the page is corrupt.
-    fn load(&mut self, id: u32) -> Option<&str> {
+    fn load_page(&mut self, id: u32) -> Option<&str> {
         if !self.page.ids.contains(&id) {
             let pages = &self.contents.pages;
             let next = pages.partition_point(|(first, _)| *first <= id);
@@ -306,21 +329,22 @@ impl BlockCursor {
                 ids: *first..end,
                 ..Page::default()
             };
-            let filled = self
-                .block
-                .section(section)
-                .and_then(|bytes| self.page.fill(bytes).ok_or_else(corrupt));
+            let filled = self.block.read_checked_section(section).and_then(|bytes| {
+                self.page
+                    .parse_from(bytes)
+                    .ok_or_else(corrupt_section_error)
+            });
             if let Err(error) = filled {
-                self.warning = Some(self.block.block.report(&error));
+                self.warning = Some(self.block.block.report_read_error(&error));
             }
         }
         self.page.get(id).map(|(key, _)| key)
     }
 
     /// Skips the series of corrupt pages.
-    fn settle(&mut self) {
+    fn skip_corrupt_series(&mut self) {
         while let Some(id) = self.ids.last().copied()
-            && self.load(id).is_none()
+            && self.load_page(id).is_none()
         {
             self.ids.pop();
         }
@@ -334,14 +358,14 @@ impl Cursor for BlockCursor {
 
     fn read(&mut self, samples: &mut Vec<Sample>) {
         let series = self.ids.last().and_then(|id| self.page.get(*id));
-        if let Some(chunk) = series.and_then(|(_, chunk)| Chunk::read(&mut Reader(chunk))) {
+        if let Some(chunk) = series.and_then(|(_, chunk)| Chunk::read(&mut Decoder(chunk))) {
             chunk.decode(&self.range_ms, samples);
         }
     }
 
     fn advance(&mut self) {
         self.ids.pop();
-        self.settle();
+        self.skip_corrupt_series();
     }
 
     fn warnings(&self) -> Vec<String> {

@@ -8,7 +8,7 @@ use diwan_samples::Exemplar;
 
 use crate::block::MAGIC;
 use crate::chunk::Chunk;
-use crate::coding::Put as _;
+use crate::coding::PutEncoded as _;
 use crate::index::Postings;
 
 const PAGE_SERIES_MAX: u64 = 64;
@@ -19,7 +19,7 @@ const EXEMPLAR_BYTES_MAX: usize = 16 << 20;
 
 /// The series of the page that is being built.
 #[derive(Default)]
-struct Page {
+struct PendingPage {
     count: u64,
     keys: String,
     chunks: Vec<u8>,
@@ -30,7 +30,7 @@ pub(crate) struct BlockWriter {
     temporary: PathBuf,
     file: BufWriter<File>,
     position: u64,
-    page: Page,
+    page: PendingPage,
     page_count: u64,
     /// The entries of the finished pages in the contents.
     page_list: Vec<u8>,
@@ -47,7 +47,7 @@ impl BlockWriter {
             file: BufWriter::new(File::create(&temporary)?),
             temporary,
             position: 0,
-            page: Page::default(),
+            page: PendingPage::default(),
             page_count: 0,
             page_list: Vec::new(),
             postings: Postings::default(),
@@ -58,7 +58,7 @@ impl BlockWriter {
     }
 
     /// Writes a section and returns its size.
-    fn section(&mut self, content: &[u8]) -> io::Result<u64> {
+    fn write_section(&mut self, content: &[u8]) -> io::Result<u64> {
         self.file.write_all(content)?;
         self.file
             .write_all(&crc32c::crc32c(content).to_le_bytes())?;
@@ -68,32 +68,32 @@ impl BlockWriter {
     }
 
     fn finish_page(&mut self) -> io::Result<()> {
-        let Page {
+        let PendingPage {
             count,
             keys,
             chunks,
         } = std::mem::take(&mut self.page);
         if count > 0 {
             let mut content = Vec::new();
-            content.bytes(&lz4_flex::compress_prepend_size(keys.as_bytes()));
+            content.put_with_length(&lz4_flex::compress_prepend_size(keys.as_bytes()));
             content.extend(chunks);
-            let size = self.section(&content)?;
-            self.page_list.number(size);
-            self.page_list.number(count);
+            let size = self.write_section(&content)?;
+            self.page_list.put_varint(size);
+            self.page_list.put_varint(count);
             self.page_count += 1;
         }
         Ok(())
     }
 
     /// Adds a series. Keys must ascend.
-    pub(crate) fn series(&mut self, key: &str, chunk: Chunk<'_>) -> io::Result<()> {
+    pub(crate) fn add_series(&mut self, key: &str, chunk: Chunk<'_>) -> io::Result<()> {
         self.postings.add(key, self.series_count);
         self.series_count += 1;
         self.sample_count += u64::from(chunk.count);
         let page = &mut self.page;
         page.count += 1;
         page.keys.push_str(key);
-        page.chunks.number(key.len() as u64);
+        page.chunks.put_varint(key.len() as u64);
         chunk.write(&mut page.chunks);
         if page.count == PAGE_SERIES_MAX || page.chunks.len() >= PAGE_BYTES {
             self.finish_page()?;
@@ -101,12 +101,12 @@ impl BlockWriter {
         Ok(())
     }
 
-    pub(crate) fn exemplar(&mut self, key: &str, exemplar: &Exemplar) {
+    pub(crate) fn add_exemplar(&mut self, key: &str, exemplar: &Exemplar) {
         if self.exemplars.len() < EXEMPLAR_BYTES_MAX {
-            self.exemplars.text(key);
-            self.exemplars.text(&exemplar.labels);
-            self.exemplars.signed(exemplar.sample.time_ms);
-            self.exemplars.float(exemplar.sample.value);
+            self.exemplars.put_text(key);
+            self.exemplars.put_text(&exemplar.labels);
+            self.exemplars.put_signed(exemplar.sample.time_ms);
+            self.exemplars.put_float(exemplar.sample.value);
         }
     }
 
@@ -114,23 +114,23 @@ impl BlockWriter {
     pub(crate) fn finish(mut self, path: &Path, (first_ms, last_ms): (i64, i64)) -> io::Result<()> {
         self.finish_page()?;
         let mut contents = Vec::new();
-        contents.number(self.page_count);
+        contents.put_varint(self.page_count);
         contents.append(&mut self.page_list);
-        contents.number(self.postings.0.len() as u64);
+        contents.put_varint(self.postings.0.len() as u64);
         for (name, values) in std::mem::take(&mut self.postings).0 {
             let (mut section, mut gaps) = (Vec::new(), Vec::new());
             for (value, ids) in values {
                 gaps.clear();
                 for (previous, id) in [&0].into_iter().chain(&ids).zip(&ids) {
-                    gaps.number((id - previous).into());
+                    gaps.put_varint((id - previous).into());
                 }
-                section.text(&value);
-                section.bytes(&gaps);
+                section.put_text(&value);
+                section.put_with_length(&gaps);
             }
-            contents.number(self.section(&lz4_flex::compress_prepend_size(&section))?);
-            contents.text(&name);
+            contents.put_varint(self.write_section(&lz4_flex::compress_prepend_size(&section))?);
+            contents.put_text(&name);
         }
-        contents.number(self.section(&lz4_flex::compress_prepend_size(&self.exemplars))?);
+        contents.put_varint(self.write_section(&lz4_flex::compress_prepend_size(&self.exemplars))?);
         let footer = [
             MAGIC,
             self.position,
@@ -139,8 +139,8 @@ impl BlockWriter {
             self.series_count.into(),
             self.sample_count,
         ];
-        self.section(&contents)?;
-        self.section(footer.map(u64::to_le_bytes).as_flattened())?;
+        self.write_section(&contents)?;
+        self.write_section(footer.map(u64::to_le_bytes).as_flattened())?;
         self.file.flush()?;
         self.file.get_ref().sync_all()?;
         fs::rename(&self.temporary, path)?;

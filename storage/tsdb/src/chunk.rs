@@ -10,21 +10,21 @@ use std::ops::RangeInclusive;
 
 use diwan_samples::Sample;
 
-use crate::bits::{BitReader, BitWriter, excess, length};
-use crate::coding::{Put as _, Reader, unzigzag, zigzag};
+use crate::bits::{BitReader, BitWriter, bit_length, excess_bits};
+use crate::coding::{Decoder, PutEncoded as _, zigzag_decode, zigzag_encode};
 
 /// The scale at which the integer is the bit pattern of the float.
-const RAW: u8 = 15;
-const POWERS: [f64; RAW as usize] = [
+const RAW_SCALE: u8 = 15;
+const POWERS_OF_TEN: [f64; RAW_SCALE as usize] = [
     1.0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14,
 ];
 /// A code that starts with this many zeros is followed by a complete number instead of an error.
-const ESCAPE: u32 = 16;
+const ESCAPE_ZEROS: u32 = 16;
 /// Number of consecutive values that must fit a smaller scale before the encoder changes to it.
 const SHORTER_STREAK: u8 = 4;
 
 fn to_value(integer: i64, scale: u8) -> f64 {
-    match POWERS.get(usize::from(scale)) {
+    match POWERS_OF_TEN.get(usize::from(scale)) {
         Some(_) if scale == 0 => integer as f64,
         Some(power) => integer as f64 / power,
         None => f64::from_bits(integer as u64),
@@ -32,7 +32,7 @@ fn to_value(integer: i64, scale: u8) -> f64 {
 }
 
 fn to_integer(value: f64, scale: u8) -> Option<i64> {
-    let Some(power) = POWERS.get(usize::from(scale)) else {
+    let Some(power) = POWERS_OF_TEN.get(usize::from(scale)) else {
         return Some(value.to_bits() as i64);
     };
     let integer = (value * power + 0.5_f64.copysign(value)) as i64;
@@ -42,29 +42,29 @@ fn to_integer(value: f64, scale: u8) -> Option<i64> {
 }
 
 fn smallest_scale(value: f64) -> (u8, i64) {
-    let found = (0..RAW).find_map(|scale| Some((scale, to_integer(value, scale)?)));
-    found.unwrap_or((RAW, value.to_bits() as i64))
+    let decimal = (0..RAW_SCALE).find_map(|scale| Some((scale, to_integer(value, scale)?)));
+    decimal.unwrap_or((RAW_SCALE, value.to_bits() as i64))
 }
 
 /// A moving average of the lengths of errors, in sixteenths of a bit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd)]
-struct Cost(u16);
+struct ErrorCost(u16);
 
-impl Cost {
+impl ErrorCost {
     #[inline]
-    fn add(&mut self, error: i64) {
-        self.0 = (self.0 * 3 + length(zigzag(error)) as u16 * 16) / 4;
+    fn record_error(&mut self, error: i64) {
+        self.0 = (self.0 * 3 + bit_length(zigzag_encode(error)) as u16 * 16) / 4;
     }
 
     #[inline]
-    fn order(self) -> u32 {
+    fn code_order(self) -> u32 {
         u32::from(self.0 + 4) / 16
     }
 }
 
 /// The predictions, which the encoder and the decoder update in the same way.
 #[derive(Clone, Debug, Default)]
-struct Model {
+struct Predictor {
     time_ms: i64,
     interval_ms: i64,
     integer: i64,
@@ -72,12 +72,12 @@ struct Model {
     scale: u8,
     /// Whether both predictions were exact for the last sample.
     is_steady: bool,
-    time_cost: Cost,
-    same_value_cost: Cost,
-    same_increment_cost: Cost,
+    time_cost: ErrorCost,
+    same_value_cost: ErrorCost,
+    same_increment_cost: ErrorCost,
 }
 
-impl Model {
+impl Predictor {
     #[inline]
     fn next_time_ms(&self) -> i64 {
         self.time_ms.wrapping_add(self.interval_ms)
@@ -89,10 +89,10 @@ impl Model {
         if self.same_increment_cost < self.same_value_cost {
             (
                 self.integer.wrapping_add(self.increment),
-                self.same_increment_cost.order(),
+                self.same_increment_cost.code_order(),
             )
         } else {
-            (self.integer, self.same_value_cost.order())
+            (self.integer, self.same_value_cost.code_order())
         }
     }
 
@@ -102,7 +102,7 @@ impl Model {
         let time_error = time_ms.wrapping_sub(self.next_time_ms());
         self.is_steady = time_error == 0 && integer == self.next_integer().0;
         if index > 1 {
-            self.time_cost.add(time_error);
+            self.time_cost.record_error(time_error);
         }
         if index > 0 {
             self.interval_ms = time_ms.wrapping_sub(self.time_ms);
@@ -114,12 +114,12 @@ impl Model {
             0
         };
         if was_escaped {
-            let cost = Cost(length(zigzag(increment)) as u16 * 16);
+            let cost = ErrorCost(bit_length(zigzag_encode(increment)) as u16 * 16);
             (self.same_value_cost, self.same_increment_cost) = (cost, cost);
         } else {
-            self.same_value_cost.add(increment);
+            self.same_value_cost.record_error(increment);
             self.same_increment_cost
-                .add(increment.wrapping_sub(self.increment));
+                .record_error(increment.wrapping_sub(self.increment));
         }
         (self.time_ms, self.integer, self.increment, self.scale) =
             (time_ms, integer, increment, scale);
@@ -128,21 +128,21 @@ impl Model {
 
 /// A chunk to which samples can be appended.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Encoder {
+pub(crate) struct ChunkEncoder {
     bits: BitWriter,
-    model: Model,
+    model: Predictor,
     count: u32,
     shorter_streak: u8,
 }
 
-impl Encoder {
-    pub(crate) fn of(samples: &[Sample]) -> Self {
+impl ChunkEncoder {
+    pub(crate) fn from_samples(samples: &[Sample]) -> Self {
         let mut encoder = Self::default();
         samples.iter().for_each(|sample| encoder.push(*sample));
         encoder
     }
 
-    pub(crate) fn last(&self) -> Sample {
+    pub(crate) fn last_sample(&self) -> Sample {
         let value = to_value(self.model.integer, self.model.scale);
         Sample {
             time_ms: self.model.time_ms,
@@ -164,7 +164,7 @@ impl Encoder {
         };
         let fits_smaller = match scale {
             0 => false,
-            RAW => smallest_scale(value).0 < RAW,
+            RAW_SCALE => smallest_scale(value).0 < RAW_SCALE,
             _ => integer % 10 == 0,
         };
         self.shorter_streak = if fits_smaller {
@@ -180,32 +180,32 @@ impl Encoder {
     }
 
     fn put_escaped(&mut self, value: i64) {
-        let value = zigzag(value);
-        self.bits.put(0, ESCAPE);
-        self.bits.put(length(value).into(), 7);
-        self.bits.put(value, length(value));
+        let value = zigzag_encode(value);
+        self.bits.put_bits(0, ESCAPE_ZEROS);
+        self.bits.put_bits(bit_length(value).into(), 7);
+        self.bits.put_bits(value, bit_length(value));
     }
 
     pub(crate) fn push(&mut self, Sample { time_ms, value }: Sample) {
         let (scale, integer) = self.choose_scale(value);
         let time_error = time_ms.wrapping_sub(self.model.next_time_ms());
         let (expected, order) = self.model.next_integer();
-        let error = zigzag(integer.wrapping_sub(expected));
-        let is_escaped = scale != self.model.scale || excess(error, order) >= ESCAPE;
+        let error = zigzag_encode(integer.wrapping_sub(expected));
+        let is_escaped = scale != self.model.scale || excess_bits(error, order) >= ESCAPE_ZEROS;
         let is_predicted = time_error == 0 && error == 0 && !is_escaped;
         if self.model.is_steady {
-            self.bits.put(is_predicted.into(), 1);
+            self.bits.put_bits(is_predicted.into(), 1);
         }
         if !(self.model.is_steady && is_predicted) {
-            let time_order = self.model.time_cost.order();
-            if excess(zigzag(time_error), time_order) < ESCAPE {
-                self.bits.put_code(zigzag(time_error), time_order);
+            let time_order = self.model.time_cost.code_order();
+            if excess_bits(zigzag_encode(time_error), time_order) < ESCAPE_ZEROS {
+                self.bits.put_code(zigzag_encode(time_error), time_order);
             } else {
                 self.put_escaped(time_error);
             }
             if is_escaped {
                 self.put_escaped(integer);
-                self.bits.put(scale.into(), 4);
+                self.bits.put_bits(scale.into(), 4);
             } else {
                 self.bits.put_code(error, order);
             }
@@ -225,23 +225,26 @@ pub(crate) struct Chunk<'a> {
 
 impl<'a> Chunk<'a> {
     pub(crate) fn write(self, out: &mut Vec<u8>) {
-        out.number(self.count.into());
-        out.bytes(self.bytes);
+        out.put_varint(self.count.into());
+        out.put_with_length(self.bytes);
     }
 
-    pub(crate) fn read(input: &mut Reader<'a>) -> Option<Self> {
-        let (count, bytes) = (u32::try_from(input.number()?).ok()?, input.bytes()?);
+    pub(crate) fn read(input: &mut Decoder<'a>) -> Option<Self> {
+        let (count, bytes) = (
+            u32::try_from(input.read_varint()?).ok()?,
+            input.read_bytes()?,
+        );
         (count as usize <= bytes.len() * 8).then_some(Self { count, bytes })
     }
 
     /// Appends the samples within `range_ms` to `out`.
     pub(crate) fn decode(self, range_ms: &RangeInclusive<i64>, out: &mut Vec<Sample>) {
         let take_escaped = |bits: &mut BitReader<'_>| {
-            let length = bits.take(7) as u32;
-            unzigzag(bits.take(length))
+            let length = bits.take_bits(7) as u32;
+            zigzag_decode(bits.take_bits(length))
         };
         let (mut model, mut bits) = (
-            Model::default(),
+            Predictor::default(),
             BitReader {
                 bytes: self.bytes,
                 position: 0,
@@ -251,17 +254,18 @@ impl<'a> Chunk<'a> {
             let (mut time_ms, mut scale, mut is_escaped) =
                 (model.next_time_ms(), model.scale, false);
             let (mut integer, order) = model.next_integer();
-            if !(model.is_steady && bits.take(1) == 1) {
-                time_ms =
-                    time_ms.wrapping_add(match bits.take_code(model.time_cost.order(), ESCAPE) {
-                        Some(error) => unzigzag(error),
+            if !(model.is_steady && bits.take_bits(1) == 1) {
+                time_ms = time_ms.wrapping_add(
+                    match bits.take_code(model.time_cost.code_order(), ESCAPE_ZEROS) {
+                        Some(error) => zigzag_decode(error),
                         None => take_escaped(&mut bits),
-                    });
-                match bits.take_code(order, ESCAPE) {
-                    Some(error) => integer = integer.wrapping_add(unzigzag(error)),
+                    },
+                );
+                match bits.take_code(order, ESCAPE_ZEROS) {
+                    Some(error) => integer = integer.wrapping_add(zigzag_decode(error)),
                     None => {
                         (integer, scale, is_escaped) =
-                            (take_escaped(&mut bits), bits.take(4) as u8, true)
+                            (take_escaped(&mut bits), bits.take_bits(4) as u8, true)
                     }
                 }
             }
@@ -280,15 +284,15 @@ impl<'a> Chunk<'a> {
 
 /// Appends a compressed series to a message for another node.
 pub fn write_series(key: &str, samples: &[Sample], out: &mut Vec<u8>) {
-    out.text(key);
-    Encoder::of(samples).chunk().write(out);
+    out.put_text(key);
+    ChunkEncoder::from_samples(samples).chunk().write(out);
 }
 
 /// Removes a series from the start of `input`, appends its samples, and returns its key. Returns
 /// `None` if the input is empty or malformed.
 pub fn read_series<'a>(input: &mut &'a [u8], samples: &mut Vec<Sample>) -> Option<&'a str> {
-    let mut reader = Reader(input);
-    let key = reader.text()?;
+    let mut reader = Decoder(input);
+    let key = reader.read_text()?;
     Chunk::read(&mut reader)?.decode(&(i64::MIN..=i64::MAX), samples);
     *input = reader.0;
     Some(key)

@@ -46,24 +46,24 @@ pub trait Cursor {
 }
 
 /// The union of several cursors.
-pub struct Merged {
+pub struct MergedCursor {
     sources: Vec<Box<dyn Cursor>>,
     /// The indexes of the sources that are at the current series.
     current: Vec<usize>,
 }
 
-impl Merged {
+impl MergedCursor {
     /// Merges `sources`. If several have a sample at the same time, the first source wins.
     pub fn new(sources: Vec<Box<dyn Cursor>>) -> Self {
         let mut merged = Self {
             sources,
             current: Vec::new(),
         };
-        merged.find_smallest();
+        merged.find_smallest_key();
         merged
     }
 
-    fn find_smallest(&mut self) {
+    fn find_smallest_key(&mut self) {
         self.current.clear();
         let mut smallest = None;
         for (index, source) in self.sources.iter().enumerate() {
@@ -81,7 +81,7 @@ impl Merged {
     }
 }
 
-impl Cursor for Merged {
+impl Cursor for MergedCursor {
     fn key(&self) -> Option<&str> {
         self.sources[*self.current.first()?].key()
     }
@@ -108,7 +108,7 @@ impl Cursor for Merged {
         for index in &self.current {
             self.sources[*index].advance();
         }
-        self.find_smallest();
+        self.find_smallest_key();
     }
 
     fn warnings(&self) -> Vec<String> {

@@ -16,7 +16,7 @@ pub(crate) fn block_path(directory: &Path, heads: &RangeInclusive<u64>) -> PathB
     directory.join(format!("{:08}-{:08}.block", heads.start(), heads.end()))
 }
 
-pub(crate) fn newer_format(path: &Path) -> io::Error {
+pub(crate) fn newer_format_error(path: &Path) -> io::Error {
     io::Error::other(format!(
         "{} has the format of a newer release",
         path.display()
@@ -25,7 +25,7 @@ pub(crate) fn newer_format(path: &Path) -> io::Error {
 
 /// The files that remain after the leftovers of a crash have been deleted.
 #[derive(Default)]
-pub(crate) struct Listing {
+pub(crate) struct StoreFiles {
     /// The blocks, oldest first.
     pub(crate) blocks: Vec<Arc<Block>>,
     /// The numbers of the heads that have a log, in ascending order.
@@ -36,10 +36,10 @@ pub(crate) struct Listing {
     pub(crate) corrupt: u64,
 }
 
-pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
+pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
     diwan_directories::create_durably(directory)?;
     diwan_spool::record_losses(directory);
-    let (mut listing, mut blocks) = (Listing::default(), Vec::new());
+    let (mut listing, mut blocks) = (StoreFiles::default(), Vec::new());
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -53,8 +53,8 @@ pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
             "tmp" => fs::remove_file(&path)?,
             "wal" => listing.logs.push(last),
             "block" => match Block::open(&path, first..=last) {
-                Err(error) if diwan_spool::is_damage(&error) => {
-                    diwan_spool::set_aside(&path)?;
+                Err(error) if diwan_spool::is_corruption(&error) => {
+                    diwan_spool::quarantine_file(&path)?;
                     listing.corrupt += 1;
                 }
                 block => blocks.push(block?),
@@ -72,7 +72,12 @@ pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
             _ => listing.blocks.push(Arc::new(block)),
         }
     }
-    let is_in_block = |head: &mut u64| listing.blocks.iter().any(|it| it.heads.contains(head));
+    let is_in_block = |head: &mut u64| {
+        listing
+            .blocks
+            .iter()
+            .any(|block| block.heads.contains(head))
+    };
     for head in listing.logs.extract_if(.., is_in_block) {
         diwan_spool::remove_tracked(&wal_path(directory, head))?;
     }

@@ -9,7 +9,7 @@ use diwan_samples::{Exemplar, Sample};
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 
-use crate::chunk::Encoder;
+use crate::chunk::ChunkEncoder;
 use crate::index::{self, Postings};
 use crate::{Cursor, Selection};
 
@@ -17,11 +17,11 @@ use crate::{Cursor, Selection};
 const EXEMPLARS_MAX: usize = 20_000;
 
 #[derive(Debug, Default)]
-pub(crate) struct Series {
+pub(crate) struct HeadSeries {
     /// The key is empty if the definition of the series was lost from the log.
     pub(crate) key: Arc<str>,
     pub(crate) first_ms: i64,
-    pub(crate) samples: Encoder,
+    pub(crate) samples: ChunkEncoder,
 }
 
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub(crate) struct Head {
     /// The time of the first append.
     pub(crate) started_ms: Option<i64>,
     /// The series, by ID. Each has at least one sample.
-    pub(crate) series: Vec<Series>,
+    pub(crate) series: Vec<HeadSeries>,
     ids: HashTable<u32>,
     hasher: RandomState,
     pub(crate) postings: Postings,
@@ -43,26 +43,26 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// Returns the ID of a series. Senders keep their order, so `likely` is tried first.
-    pub(crate) fn find(&self, key: &str, likely: u32) -> Option<u32> {
+    /// Returns the ID of a series. Senders keep their order, so `likely_id` is tried first.
+    pub(crate) fn find_series(&self, key: &str, likely_id: u32) -> Option<u32> {
         let has_key = |id: &u32| {
             self.series
                 .get(*id as usize)
-                .is_some_and(|it| *it.key == *key)
+                .is_some_and(|series| *series.key == *key)
         };
-        Some(likely)
+        Some(likely_id)
             .filter(has_key)
             .or_else(|| self.ids.find(self.hasher.hash_one(key), has_key).copied())
     }
 
     /// Creates the series with the next ID. The caller must add a sample to it.
-    pub(crate) fn create(&mut self, key: Arc<str>) -> u32 {
+    pub(crate) fn create_series(&mut self, key: Arc<str>) -> u32 {
         let id = self.series.len() as u32;
         self.postings.add(&key, id);
         self.key_bytes += key.len();
-        self.series.push(Series {
+        self.series.push(HeadSeries {
             key,
-            ..Series::default()
+            ..HeadSeries::default()
         });
         let hash = |id: &u32| self.hasher.hash_one(&*self.series[*id as usize].key);
         self.ids.insert_unique(hash(&id), id, hash);
@@ -115,19 +115,19 @@ impl SharedHead {
 
     pub(crate) fn select(&self, selection: &Selection) -> HeadCursor {
         let head = self.read();
-        let find = |matcher: &_, wanted| Ok(head.postings.find(matcher, wanted));
-        let ids = index::select(&selection.matchers, head.series.len() as u32, find);
-        let wanted = |id: u32| {
-            let Series {
+        let find = |matcher: &_, is_match| Ok(head.postings.find_series(matcher, is_match));
+        let ids = index::select_series(&selection.matchers, head.series.len() as u32, find);
+        let is_match = |id: u32| {
+            let HeadSeries {
                 key,
                 first_ms,
                 samples,
             } = &head.series[id as usize];
-            let is_wanted =
-                selection.overlaps(*first_ms, samples.last().time_ms) && **key > *selection.after;
+            let is_wanted = selection.overlaps(*first_ms, samples.last_sample().time_ms)
+                && **key > *selection.after;
             is_wanted.then(|| (key.clone(), id))
         };
-        let mut series = Vec::from_iter(ids.into_iter().flatten().filter_map(wanted));
+        let mut series = Vec::from_iter(ids.into_iter().flatten().filter_map(is_match));
         drop(head);
         series.sort_unstable_by(|left, right| right.0.cmp(&left.0));
         HeadCursor {

@@ -33,13 +33,13 @@ impl Postings {
         ids.map_or(&[], |ids| ids)
     }
 
-    /// Returns the series that have the label of `matcher` with a value that is `wanted`.
-    pub(crate) fn find(&self, matcher: &Matcher, wanted: bool) -> Vec<u32> {
-        if (matcher.operator() == Operator::Equal) == wanted && is_exact(matcher) {
+    /// Returns the series that have the label of `matcher` with a value that is `should_match`.
+    pub(crate) fn find_series(&self, matcher: &Matcher, should_match: bool) -> Vec<u32> {
+        if (matcher.operator() == Operator::Equal) == should_match && is_exact(matcher) {
             return self.get(matcher.name(), matcher.value()).to_vec();
         }
         let values = self.0.get(matcher.name()).into_iter().flatten();
-        let matching = values.filter(|(value, _)| matcher.matches(value) == wanted);
+        let matching = values.filter(|(value, _)| matcher.matches(value) == should_match);
         matching.flat_map(|(_, ids)| ids).copied().collect()
     }
 }
@@ -49,15 +49,19 @@ fn is_exact(matcher: &Matcher) -> bool {
 }
 
 /// Returns the ascending IDs of the series that satisfy all matchers, among `count` series. `find`
-/// behaves like [`Postings::find`].
-pub(crate) fn select(
+/// behaves like [`Postings::find_series`].
+pub(crate) fn select_series(
     matchers: &[Matcher],
     count: u32,
     find: impl Fn(&Matcher, bool) -> io::Result<Vec<u32>>,
 ) -> io::Result<Vec<u32>> {
     // A matcher that accepts the empty value also accepts the series without its label. The index
     // can only tell which series such a matcher excludes.
-    let mut ordered = Vec::from_iter(matchers.iter().map(|it| (!it.matches(""), it)));
+    let mut ordered = Vec::from_iter(
+        matchers
+            .iter()
+            .map(|matcher| (!matcher.matches(""), matcher)),
+    );
     ordered.sort_by_key(|(is_required, matcher)| (!is_required, !is_exact(matcher)));
     let mut selected: Option<Vec<u32>> = None;
     for (is_required, matcher) in ordered {

@@ -29,6 +29,6 @@ mod wal;
 mod writer;
 
 pub use chunk::{read_series, write_series};
-pub use cursor::{Cursor, Merged, Selection};
-pub use store::{Counters, Options, Size, Store, StoreError, Tap};
+pub use cursor::{Cursor, MergedCursor, Selection};
+pub use store::{Counters, Options, SampleTap, Store, StoreError, StoreSize};
 pub use writer::FUTURE_MS_MAX;

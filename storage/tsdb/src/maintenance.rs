@@ -8,38 +8,39 @@ use std::sync::mpsc::Receiver;
 
 use crate::block::Block;
 use crate::block_writer::BlockWriter;
-use crate::chunk::Encoder;
+use crate::chunk::ChunkEncoder;
 use crate::directory::{block_path, wal_path};
 use crate::head::SharedHead;
-use crate::store::Shared;
-use crate::{Cursor, Merged, Selection};
+use crate::store::StoreState;
+use crate::{Cursor, MergedCursor, Selection};
 
 /// Number of consecutive blocks that are merged into one.
-const MERGED_BLOCKS: usize = 12;
+const BLOCKS_PER_MERGE: usize = 12;
 /// A merged block covers at most this fraction of the retention time and size, because retention
 /// deletes whole blocks.
 const RETENTION_PARTS: u64 = 10;
 
-fn everything() -> Selection {
+fn select_everything() -> Selection {
     Selection::new(&[], i64::MIN..=i64::MAX)
 }
 
 fn time_range(blocks: &[Arc<Block>]) -> (i64, i64) {
-    let widen =
-        |(first, last): (i64, i64), it: &Arc<Block>| (first.min(it.first_ms), last.max(it.last_ms));
+    let widen = |(first, last): (i64, i64), stored: &Arc<Block>| {
+        (first.min(stored.first_ms), last.max(stored.last_ms))
+    };
     blocks.iter().fold((i64::MAX, i64::MIN), widen)
 }
 
-impl Shared {
+impl StoreState {
     /// Works each time the writer sends the current time.
-    pub(crate) fn maintain(&self, times: &Receiver<i64>) {
+    pub(crate) fn run_maintenance(&self, times: &Receiver<i64>) {
         let mut was_failing = false;
         for now_ms in times {
             // Deletion comes first, because it can free the space that a new block needs.
             let result = self
-                .expire(now_ms)
+                .delete_expired_blocks(now_ms)
                 .and_then(|()| self.write_full_heads())
-                .and_then(|()| self.merge());
+                .and_then(|()| self.merge_small_blocks());
             if let (Err(error), false) = (&result, was_failing) {
                 tracing::error!(%error, "cannot write or delete a block of metrics; retrying");
             }
@@ -47,7 +48,7 @@ impl Shared {
         }
     }
 
-    fn finish(
+    fn finish_block(
         &self,
         writer: BlockWriter,
         heads: RangeInclusive<u64>,
@@ -60,7 +61,7 @@ impl Shared {
     }
 
     fn write_head(&self, number: u64, shared: &SharedHead) -> io::Result<Option<Arc<Block>>> {
-        let order = shared.select(&everything()).series;
+        let order = shared.select(&select_everything()).series;
         let head = shared.read();
         let Some(range_ms) = head.range_ms else {
             return Ok(None);
@@ -68,20 +69,21 @@ impl Shared {
         let mut writer =
             BlockWriter::create(&block_path(&self.options.directory, &(number..=number)))?;
         for (key, id) in order.iter().rev() {
-            writer.series(key, head.series[*id as usize].samples.chunk())?;
+            writer.add_series(key, head.series[*id as usize].samples.chunk())?;
         }
         head.keyed_exemplars()
-            .for_each(|(key, exemplar)| writer.exemplar(key, exemplar));
-        self.finish(writer, number..=number, range_ms).map(Some)
+            .for_each(|(key, exemplar)| writer.add_exemplar(key, exemplar));
+        self.finish_block(writer, number..=number, range_ms)
+            .map(Some)
     }
 
     pub(crate) fn write_full_heads(&self) -> io::Result<()> {
         loop {
-            let Some((number, head)) = self.parts().full_heads.first().cloned() else {
+            let Some((number, head)) = self.lock_storage().full_heads.first().cloned() else {
                 return Ok(());
             };
             let block = self.write_head(number, &head)?;
-            let mut parts = self.parts();
+            let mut parts = self.lock_storage();
             parts.full_heads.remove(0);
             parts.blocks.extend(block);
             drop(parts);
@@ -89,10 +91,10 @@ impl Shared {
         }
     }
 
-    fn expire(&self, now_ms: i64) -> io::Result<()> {
-        let mut parts = self.parts();
-        let mut bytes =
-            self.wal_bytes.load(Relaxed) + parts.blocks.iter().map(|it| it.bytes).sum::<u64>();
+    fn delete_expired_blocks(&self, now_ms: i64) -> io::Result<()> {
+        let mut parts = self.lock_storage();
+        let mut bytes = self.wal_bytes.load(Relaxed)
+            + parts.blocks.iter().map(|stored| stored.bytes).sum::<u64>();
         let is_expired = |block: &mut Arc<Block>| {
             let is_expired =
                 bytes > self.options.bytes_max || block.last_ms < now_ms - self.options.keep_ms;
@@ -109,44 +111,45 @@ impl Shared {
             .try_for_each(|block| diwan_spool::remove_tracked(&block.path))
     }
 
-    fn merge(&self) -> io::Result<()> {
+    fn merge_small_blocks(&self) -> io::Result<()> {
         let is_small = |blocks: &&[Arc<Block>]| {
             let (first_ms, last_ms) = time_range(blocks);
             last_ms.abs_diff(first_ms) <= self.options.keep_ms as u64 / RETENTION_PARTS
-                && blocks.iter().map(|it| it.bytes).sum::<u64>() <= self.options.bytes_max / RETENTION_PARTS
+                && blocks.iter().map(|stored| stored.bytes).sum::<u64>() <= self.options.bytes_max / RETENTION_PARTS
                 // A corrupt block stays, so that queries keep reporting it.
-                && blocks.iter().all(|it| !it.is_corrupt.load(Relaxed))
+                && blocks.iter().all(|stored| !stored.is_corrupt.load(Relaxed))
         };
-        let all = self.parts().blocks.clone();
-        let Some(blocks) = all.windows(MERGED_BLOCKS).find(is_small) else {
+        let all_blocks = self.lock_storage().blocks.clone();
+        let Some(blocks) = all_blocks.windows(BLOCKS_PER_MERGE).find(is_small) else {
             return Ok(());
         };
-        let heads = *blocks[0].heads.start()..=*blocks[MERGED_BLOCKS - 1].heads.end();
+        let heads = *blocks[0].heads.start()..=*blocks[BLOCKS_PER_MERGE - 1].heads.end();
         let mut writer = BlockWriter::create(&block_path(&self.options.directory, &heads))?;
         let mut sources = Vec::<Box<dyn Cursor>>::new();
-        for block in blocks.iter().map(Shared::open_block) {
-            let copied = block.exemplars(&mut |key, exemplar| writer.exemplar(key, exemplar));
-            copied.map_err(|error| io::Error::other(block.block.report(&error)))?;
-            sources.push(Box::new(block.select(&everything())));
+        for block in blocks.iter().map(StoreState::open_block) {
+            let copied =
+                block.for_each_exemplar(&mut |key, exemplar| writer.add_exemplar(key, exemplar));
+            copied.map_err(|error| io::Error::other(block.block.report_read_error(&error)))?;
+            sources.push(Box::new(block.select(&select_everything())));
         }
-        let (mut series, mut samples) = (Merged::new(sources), Vec::new());
+        let (mut series, mut samples) = (MergedCursor::new(sources), Vec::new());
         while series.key().is_some() {
             if self.is_stopping.load(Relaxed) {
                 return Ok(());
             }
             samples.clear();
             series.read(&mut samples);
-            writer.series(
+            writer.add_series(
                 series.key().unwrap_or_default(),
-                Encoder::of(&samples).chunk(),
+                ChunkEncoder::from_samples(&samples).chunk(),
             )?;
             series.advance();
         }
         if let Some(warning) = series.warnings().pop() {
             return Err(io::Error::other(warning));
         }
-        let merged = self.finish(writer, heads, time_range(blocks))?;
-        let mut parts = self.parts();
+        let merged = self.finish_block(writer, heads, time_range(blocks))?;
+        let mut parts = self.lock_storage();
         parts
             .blocks
             .retain(|block| !merged.heads.contains(block.heads.start()));

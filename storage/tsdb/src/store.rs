@@ -15,14 +15,14 @@ use tokio::sync::oneshot;
 use crate::block::{Block, OpenBlock};
 use crate::directory::{self, wal_path};
 use crate::head::SharedHead;
-use crate::writer::{Append, Writer};
-use crate::{Cursor, Merged, Selection, wal};
+use crate::writer::{AppendRequest, SampleWriter};
+use crate::{Cursor, MergedCursor, Selection, wal};
 
 /// Maximum memory of the batches that wait for the writer.
 const QUEUED_BYTES_MAX: usize = 128 << 20;
 
 /// Receives every stored sample on the writer's thread, in the order of storage.
-pub type Tap = Box<dyn FnMut(&Batch) + Send>;
+pub type SampleTap = Box<dyn FnMut(&Batch) + Send>;
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -58,7 +58,7 @@ pub struct Counters {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Size {
+pub struct StoreSize {
     /// Number of series in the head.
     pub series: u64,
     pub samples: u64,
@@ -71,7 +71,7 @@ pub struct Size {
 
 /// The places that hold samples.
 #[derive(Default)]
-pub(crate) struct Parts {
+pub(crate) struct SampleStorage {
     /// The blocks, oldest first.
     pub(crate) blocks: Vec<Arc<Block>>,
     /// The heads that wait to become blocks, with their numbers.
@@ -79,16 +79,16 @@ pub(crate) struct Parts {
     pub(crate) head: SharedHead,
 }
 
-impl Parts {
+impl SampleStorage {
     fn heads(&self) -> Vec<SharedHead> {
         let full = self.full_heads.iter().map(|(_, head)| head);
         full.chain([&self.head]).cloned().collect()
     }
 }
 
-pub(crate) struct Shared {
+pub(crate) struct StoreState {
     pub(crate) options: Options,
-    parts: Mutex<Parts>,
+    parts: Mutex<SampleStorage>,
     pub(crate) counters: Counters,
     corrupt_at_open: u64,
     pub(crate) wal_bytes: AtomicU64,
@@ -96,8 +96,8 @@ pub(crate) struct Shared {
     pub(crate) is_stopping: AtomicBool,
 }
 
-impl Shared {
-    pub(crate) fn parts(&self) -> MutexGuard<'_, Parts> {
+impl StoreState {
+    pub(crate) fn lock_storage(&self) -> MutexGuard<'_, SampleStorage> {
         self.parts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -109,13 +109,13 @@ impl Shared {
     }
 
     /// Returns the parts that overlap a selection, oldest first.
-    fn open(&self, selection: &Selection) -> (Vec<OpenBlock>, Vec<SharedHead>) {
+    fn open_overlapping(&self, selection: &Selection) -> (Vec<OpenBlock>, Vec<SharedHead>) {
         // The files are opened under the lock, so that a merge cannot delete them first.
-        let parts = self.parts();
+        let parts = self.lock_storage();
         let blocks = parts
             .blocks
             .iter()
-            .filter(|it| selection.overlaps(it.first_ms, it.last_ms));
+            .filter(|block| selection.overlaps(block.first_ms, block.last_ms));
         let (blocks, mut heads) = (blocks.map(Self::open_block).collect(), parts.heads());
         drop(parts);
         heads.retain(|head| {
@@ -130,8 +130,8 @@ impl Shared {
 /// A store. Its methods other than [`append`](Self::append) block. It is cheap to clone.
 #[derive(Clone)]
 pub struct Store {
-    shared: Arc<Shared>,
-    queue: mpsc::Sender<Option<Append>>,
+    shared: Arc<StoreState>,
+    queue: mpsc::Sender<Option<AppendRequest>>,
     threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
 }
 
@@ -141,30 +141,30 @@ impl Store {
     /// # Errors
     ///
     /// A file cannot be read or written, or has a newer format. Corruption is not an error.
-    pub fn open(options: Options, tap: Option<Tap>) -> io::Result<Self> {
-        let listing = directory::list(&options.directory)?;
+    pub fn open(options: Options, tap: Option<SampleTap>) -> io::Result<Self> {
+        let listing = directory::recover_files(&options.directory)?;
         let (mut parts, mut corrupt) = (
-            Parts {
+            SampleStorage {
                 blocks: listing.blocks,
-                ..Parts::default()
+                ..SampleStorage::default()
             },
             listing.corrupt,
         );
         let mut last_log = None;
         for number in listing.logs {
             let (head, path) = (SharedHead::default(), wal_path(&options.directory, number));
-            let (log, lost) = match wal::replay(&path, &mut head.write()) {
-                Err(error) if diwan_spool::is_damage(&error) => {
-                    diwan_spool::set_aside(&path)?;
+            let (log, lost_records) = match wal::replay_log(&path, &mut head.write()) {
+                Err(error) if diwan_spool::is_corruption(&error) => {
+                    diwan_spool::quarantine_file(&path)?;
                     corrupt += 1;
                     continue;
                 }
                 replayed => replayed?,
             };
-            if lost > 0 {
-                tracing::error!(path = %path.display(), lost, "the samples of corrupt log records are lost");
+            if lost_records > 0 {
+                tracing::error!(path = %path.display(), lost_records, "the samples of corrupt log records are lost");
             }
-            corrupt += lost;
+            corrupt += lost_records;
             if number == listing.last_head {
                 (parts.head, last_log) = (head, Some((number, log)));
             } else {
@@ -179,7 +179,7 @@ impl Store {
             ),
         };
         let head = parts.head.clone();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(StoreState {
             options,
             parts: Mutex::new(parts),
             counters: Counters::default(),
@@ -189,23 +189,24 @@ impl Store {
             is_stopping: AtomicBool::new(false),
         });
         let ((queue, appends), (maintenance, times)) = (mpsc::channel(), mpsc::sync_channel(1));
-        let writer = Writer {
+        let writer = SampleWriter {
             shared: shared.clone(),
             head,
-            number,
+            head_number: number,
             wal,
             tap,
             maintenance,
             maintained_ms: 0,
-            carried: Default::default(),
+            carried_samples: Default::default(),
             failure: None,
         };
-        let (maintained, named) = (shared.clone(), |name: &str| {
+        let (maintenance_state, named_thread) = (shared.clone(), |name: &str| {
             thread::Builder::new().name(name.to_owned())
         });
         let threads = vec![
-            named("metrics-log").spawn(move || writer.run(&appends))?,
-            named("metrics-blocks").spawn(move || maintained.maintain(&times))?,
+            named_thread("metrics-log").spawn(move || writer.run(&appends))?,
+            named_thread("metrics-blocks")
+                .spawn(move || maintenance_state.run_maintenance(&times))?,
         ];
         Ok(Self {
             shared,
@@ -222,14 +223,14 @@ impl Store {
     /// The batch was not stored durably.
     pub async fn append(&self, batch: Batch, now_ms: i64) -> Result<Drops, StoreError> {
         let reserve =
-            |queued: usize| Some(queued + batch.bytes()).filter(|sum| *sum <= QUEUED_BYTES_MAX);
+            |queued: usize| Some(queued + batch.bytes()).filter(|total| *total <= QUEUED_BYTES_MAX);
         let reserved = self
             .shared
             .queued_bytes
             .fetch_update(Relaxed, Relaxed, reserve);
         reserved.map_err(|_| StoreError::Busy)?;
         let (reply, result) = oneshot::channel();
-        let _ = self.queue.send(Some(Append {
+        let _ = self.queue.send(Some(AppendRequest {
             batch,
             now_ms,
             reply,
@@ -238,16 +239,20 @@ impl Store {
     }
 
     /// Returns the selected series. A series of a block can have no samples in the selected range.
-    pub fn select(&self, selection: &Selection) -> Merged {
-        let (blocks, heads) = self.shared.open(selection);
+    pub fn select(&self, selection: &Selection) -> MergedCursor {
+        let (blocks, heads) = self.shared.open_overlapping(selection);
         let mut sources = Vec::<Box<dyn Cursor>>::new();
         sources.extend(
             blocks
                 .into_iter()
-                .map(|it| Box::new(it.select(selection)) as _),
+                .map(|source| Box::new(source.select(selection)) as _),
         );
-        sources.extend(heads.iter().map(|it| Box::new(it.select(selection)) as _));
-        Merged::new(sources)
+        sources.extend(
+            heads
+                .iter()
+                .map(|source| Box::new(source.select(selection)) as _),
+        );
+        MergedCursor::new(sources)
     }
 
     /// Returns the values of the label `name` among the selected series, or without a `name`, the
@@ -258,10 +263,10 @@ impl Store {
         name: Option<&str>,
         limit: usize,
     ) -> (BTreeSet<String>, Vec<String>) {
-        let (mut found, mut warnings) = (BTreeSet::<String>::new(), Vec::new());
+        let (mut labels, mut warnings) = (BTreeSet::<String>::new(), Vec::new());
         let mut add = |text: &str| {
-            if found.len() < limit && !text.is_empty() && !found.contains(text) {
-                found.insert(text.to_owned());
+            if labels.len() < limit && !text.is_empty() && !labels.contains(text) {
+                labels.insert(text.to_owned());
             }
         };
         if !selection.matchers.is_empty() {
@@ -273,18 +278,21 @@ impl Store {
                 }
                 series.advance();
             }
-            return (found, series.warnings());
+            return (labels, series.warnings());
         }
-        let (blocks, heads) = self.shared.open(selection);
+        let (blocks, heads) = self.shared.open_overlapping(selection);
         for block in blocks {
-            let read = block.contents().and_then(|contents| match name {
-                Some(name) => block.values(&contents, name, |value, _| add(value)),
+            let read = block.read_contents().and_then(|contents| match name {
+                Some(name) => block.for_each_label_value(&contents, name, |value, _| add(value)),
                 None => {
                     contents.labels.keys().for_each(|name| add(name));
                     Ok(())
                 }
             });
-            warnings.extend(read.err().map(|error| block.block.report(&error)));
+            warnings.extend(
+                read.err()
+                    .map(|error| block.block.report_read_error(&error)),
+            );
         }
         for head in heads {
             let postings = &head.read().postings.0;
@@ -297,7 +305,7 @@ impl Store {
                 None => postings.keys().for_each(|name| add(name)),
             }
         }
-        (found, warnings)
+        (labels, warnings)
     }
 
     /// Returns up to `limit` selected exemplars with the keys of their series, and warnings.
@@ -306,20 +314,20 @@ impl Store {
         selection: &Selection,
         limit: usize,
     ) -> (Vec<(String, Exemplar)>, Vec<String>) {
-        let (mut found, mut warnings) = (Vec::new(), Vec::new());
+        let (mut exemplars, mut warnings) = (Vec::new(), Vec::new());
         let mut add = |key: &str, exemplar: &Exemplar| {
-            if found.len() < limit
+            if exemplars.len() < limit
                 && selection.range_ms.contains(&exemplar.sample.time_ms)
                 && selection
                     .matchers
                     .iter()
-                    .all(|it| it.matches(key::label(key, it.name())))
+                    .all(|matcher| matcher.matches(key::label(key, matcher.name())))
             {
-                found.push((key.to_owned(), exemplar.clone()));
+                exemplars.push((key.to_owned(), exemplar.clone()));
             }
         };
         // An exemplar is older than the sample that brought it, and can precede the whole block.
-        let (blocks, heads) = self.shared.open(&Selection::new(
+        let (blocks, heads) = self.shared.open_overlapping(&Selection::new(
             &[],
             *selection.range_ms.start()
                 ..=selection
@@ -335,38 +343,41 @@ impl Store {
         for block in blocks.iter().rev() {
             warnings.extend(
                 block
-                    .exemplars(&mut add)
+                    .for_each_exemplar(&mut add)
                     .err()
-                    .map(|error| block.block.report(&error)),
+                    .map(|error| block.block.report_read_error(&error)),
             );
         }
-        (found, warnings)
+        (exemplars, warnings)
     }
 
     pub fn counters(&self) -> &Counters {
         &self.shared.counters
     }
 
-    pub fn size(&self) -> Size {
-        let parts = self.shared.parts();
+    pub fn size(&self) -> StoreSize {
+        let parts = self.shared.lock_storage();
         let (blocks, heads) = (parts.blocks.clone(), parts.heads());
         drop(parts);
         let sum = |part: fn(&Block) -> u64| blocks.iter().map(|block| part(block)).sum::<u64>();
-        Size {
+        StoreSize {
             series: heads
                 .last()
                 .map_or(0, |head| head.read().series.len() as u64),
-            samples: sum(|it| it.sample_count)
-                + heads.iter().map(|it| it.read().sample_count).sum::<u64>(),
+            samples: sum(|item| item.sample_count)
+                + heads
+                    .iter()
+                    .map(|item| item.read().sample_count)
+                    .sum::<u64>(),
             blocks: blocks.len() as u64,
-            bytes: sum(|it| it.bytes) + self.shared.wal_bytes.load(Relaxed),
-            corrupt: sum(|it| it.is_corrupt.load(Relaxed).into()) + self.shared.corrupt_at_open,
+            bytes: sum(|item| item.bytes) + self.shared.wal_bytes.load(Relaxed),
+            corrupt: sum(|item| item.is_corrupt.load(Relaxed).into()) + self.shared.corrupt_at_open,
         }
     }
 
     /// Returns the `count` metrics with the most series in the head, and their numbers of series.
     pub fn largest_metrics(&self, count: usize) -> Vec<(String, u64)> {
-        let head = self.shared.parts().head.clone();
+        let head = self.shared.lock_storage().head.clone();
         let head = head.read();
         let mut metrics = Vec::from_iter(head.postings.0.get(METRIC_NAME).into_iter().flatten());
         metrics.sort_by_key(|(_, ids)| std::cmp::Reverse(ids.len()));

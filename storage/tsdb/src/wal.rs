@@ -9,29 +9,29 @@ use std::path::Path;
 use diwan_samples::{Exemplar, Sample};
 use diwan_spool::{RecordReader, RecordWriter};
 
-use crate::coding::{Put as _, Reader};
-use crate::head::{Head, Series};
+use crate::coding::{Decoder, PutEncoded as _};
+use crate::head::{Head, HeadSeries};
 
 const VERSION: u64 = 1;
-const SAMPLE: i64 = 0;
-const SERIES: i64 = 1;
-const EXEMPLAR: i64 = 2;
+const KIND_SAMPLE: i64 = 0;
+const KIND_SERIES: i64 = 1;
+const KIND_EXEMPLAR: i64 = 2;
 /// Maximum number of series definitions that one corrupt part of a log can have contained.
 const LOST_SERIES_MAX: usize = 1 << 24;
 
 /// A record that is being built. IDs and times are stored as differences from the previous entry.
 #[derive(Default)]
-pub(crate) struct Record {
+pub(crate) struct RecordBuilder {
     pub(crate) bytes: Vec<u8>,
     id: i64,
     time_ms: i64,
 }
 
-impl Record {
+impl RecordBuilder {
     pub(crate) fn new(now_ms: i64) -> Self {
         let mut bytes = Vec::new();
-        bytes.number(VERSION);
-        bytes.signed(now_ms);
+        bytes.put_varint(VERSION);
+        bytes.put_signed(now_ms);
         Self {
             bytes,
             id: 0,
@@ -39,61 +39,62 @@ impl Record {
         }
     }
 
-    fn start(&mut self, kind: i64, id: u32) {
-        self.bytes.signed((i64::from(id) - self.id) << 2 | kind);
+    fn start_entry(&mut self, kind: i64, id: u32) {
+        self.bytes.put_signed((i64::from(id) - self.id) << 2 | kind);
         self.id = id.into();
     }
 
-    fn put(&mut self, sample: Sample) {
-        self.bytes.signed(sample.time_ms.wrapping_sub(self.time_ms));
-        self.bytes.float(sample.value);
+    fn put_sample(&mut self, sample: Sample) {
+        self.bytes
+            .put_signed(sample.time_ms.wrapping_sub(self.time_ms));
+        self.bytes.put_float(sample.value);
         self.time_ms = sample.time_ms;
     }
 
-    pub(crate) fn series(&mut self, id: u32, key: &str) {
-        self.start(SERIES, id);
-        self.bytes.text(key);
+    pub(crate) fn add_series(&mut self, id: u32, key: &str) {
+        self.start_entry(KIND_SERIES, id);
+        self.bytes.put_text(key);
     }
 
-    pub(crate) fn sample(&mut self, id: u32, sample: Sample) {
-        self.start(SAMPLE, id);
-        self.put(sample);
+    pub(crate) fn add_sample(&mut self, id: u32, sample: Sample) {
+        self.start_entry(KIND_SAMPLE, id);
+        self.put_sample(sample);
     }
 
-    pub(crate) fn exemplar(&mut self, id: u32, exemplar: &Exemplar) {
-        self.start(EXEMPLAR, id);
-        self.put(exemplar.sample);
-        self.bytes.text(&exemplar.labels);
+    pub(crate) fn add_exemplar(&mut self, id: u32, exemplar: &Exemplar) {
+        self.start_entry(KIND_EXEMPLAR, id);
+        self.put_sample(exemplar.sample);
+        self.bytes.put_text(&exemplar.labels);
     }
 }
 
-fn apply(mut record: Reader<'_>, head: &mut Head) -> Option<()> {
-    let (mut id, mut time_ms) = (0_i64, record.signed()?);
+fn apply_record(mut record: Decoder<'_>, head: &mut Head) -> Option<()> {
+    let (mut id, mut time_ms) = (0_i64, record.read_signed()?);
     head.started_ms.get_or_insert(time_ms);
     while !record.is_empty() {
-        let start = record.signed()?;
-        id = id.checked_add(start >> 2)?;
+        let tag = record.read_signed()?;
+        id = id.checked_add(tag >> 2)?;
         let index = usize::try_from(id).ok()?;
-        if start & 3 == SERIES {
+        if tag & 3 == KIND_SERIES {
             // The series between the last one and this one were defined in a corrupt record.
             index
                 .checked_sub(head.series.len())
                 .filter(|lost| *lost < LOST_SERIES_MAX)?;
-            head.series.resize_with(index, Series::default);
-            head.create(record.text()?.into());
+            head.series.resize_with(index, HeadSeries::default);
+            head.create_series(record.read_text()?.into());
             continue;
         }
-        time_ms = time_ms.wrapping_add(record.signed()?);
+        time_ms = time_ms.wrapping_add(record.read_signed()?);
         let sample = Sample {
             time_ms,
-            value: record.float()?,
+            value: record.read_float()?,
         };
         let is_known = head
             .series
             .get(index)
             .is_some_and(|series| !series.key.is_empty());
-        if start & 3 == EXEMPLAR {
-            let labels = record.text()?.to_owned();
+        if tag & 3 == KIND_EXEMPLAR {
+            let labels = record.read_text()?.to_owned();
             is_known.then(|| head.push_exemplar(index as u32, &Exemplar { labels, sample }));
         } else if is_known {
             head.push(index as u32, sample);
@@ -103,17 +104,17 @@ fn apply(mut record: Reader<'_>, head: &mut Head) -> Option<()> {
 }
 
 /// Reads a log into `head`. Returns the log for appending, and the number of corrupt records.
-pub(crate) fn replay(path: &Path, head: &mut Head) -> io::Result<(RecordWriter, u64)> {
+pub(crate) fn replay_log(path: &Path, head: &mut Head) -> io::Result<(RecordWriter, u64)> {
     let (mut records, mut malformed) = (RecordReader::open(path, 0)?, 0);
     while let Some(record) = records.next_record()? {
-        let mut record = Reader(&record);
-        if record.number() != Some(VERSION) {
-            return Err(crate::directory::newer_format(path));
+        let mut record = Decoder(&record);
+        if record.read_varint() != Some(VERSION) {
+            return Err(crate::directory::newer_format_error(path));
         }
-        malformed += u64::from(apply(record, head).is_none());
+        malformed += u64::from(apply_record(record, head).is_none());
     }
     Ok((
         RecordWriter::open(path, records.position())?,
-        records.corrupt() + malformed,
+        records.corrupt_count() + malformed,
     ))
 }

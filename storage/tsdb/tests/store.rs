@@ -12,7 +12,7 @@ use diwan_tsdb::{Cursor as _, Options, Selection, Store, StoreError};
 const HOUR: i64 = 3_600_000;
 const START: i64 = 1_800_000_000_000;
 
-fn options(directory: &Path) -> Options {
+fn test_options(directory: &Path) -> Options {
     Options {
         directory: directory.into(),
         keep_ms: 360 * HOUR,
@@ -22,11 +22,11 @@ fn options(directory: &Path) -> Options {
     }
 }
 
-fn open(directory: &Path) -> Store {
-    Store::open(options(directory), None).unwrap()
+fn open_store(directory: &Path) -> Store {
+    Store::open(test_options(directory), None).unwrap()
 }
 
-fn batch(text: &str, time_ms: i64) -> Batch {
+fn parse_batch(text: &str, time_ms: i64) -> Batch {
     exposition::decode(
         text.as_bytes(),
         Scrape {
@@ -38,8 +38,11 @@ fn batch(text: &str, time_ms: i64) -> Batch {
     .unwrap()
 }
 
-async fn append(store: &Store, text: &str, now_ms: i64) -> Drops {
-    store.append(batch(text, now_ms), now_ms).await.unwrap()
+async fn append_text(store: &Store, text: &str, now_ms: i64) -> Drops {
+    store
+        .append(parse_batch(text, now_ms), now_ms)
+        .await
+        .unwrap()
 }
 
 /// Appends until the background work that the time `now_ms` calls for is done.
@@ -60,39 +63,42 @@ fn wait_for_maintenance(
     })
 }
 
-fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
+fn files_with_extension(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let paths = fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path());
-    let mut paths = Vec::from_iter(paths.filter(|it| it.extension().unwrap() == extension));
+    let mut paths = Vec::from_iter(paths.filter(|path| path.extension().unwrap() == extension));
     paths.sort();
     paths
 }
 
-fn all() -> Selection {
+fn select_all() -> Selection {
     Selection::new(&[], i64::MIN..=i64::MAX)
 }
 
 /// Returns the values of each selected series, and the warnings.
-fn read(store: &Store, selection: &Selection) -> (BTreeMap<String, Vec<f64>>, Vec<String>) {
-    let (mut cursor, mut found, mut previous) =
+fn read_series_values(
+    store: &Store,
+    selection: &Selection,
+) -> (BTreeMap<String, Vec<f64>>, Vec<String>) {
+    let (mut cursor, mut series, mut previous) =
         (store.select(selection), BTreeMap::new(), String::new());
     while let Some(key) = cursor.key().map(str::to_owned) {
         let mut samples = Vec::new();
         cursor.read(&mut samples);
         assert!(key > previous && samples.is_sorted_by(|left, right| left.time_ms < right.time_ms));
-        found.insert(
+        series.insert(
             key::describe(&key),
-            samples.iter().map(|it| it.value).collect(),
+            samples.iter().map(|sample| sample.value).collect(),
         );
         previous = key;
         cursor.advance();
     }
-    (found, cursor.warnings())
+    (series, cursor.warnings())
 }
 
 /// Writes 300 series once per head, so that the store has `count` heads in all.
-async fn fill(store: &Store, directory: &Path, count: i64) {
+async fn fill_heads(store: &Store, directory: &Path, count: i64) {
     for round in 0..count {
         let line = |id: usize| {
             format!(
@@ -102,23 +108,26 @@ async fn fill(store: &Store, directory: &Path, count: i64) {
             )
         };
         let now_ms = START + round * 3 * HOUR;
-        append(store, &String::from_iter((0..300).map(line)), now_ms).await;
-        wait_for_maintenance(store, now_ms, || files(directory, "wal").len() == 1).await;
+        append_text(store, &String::from_iter((0..300).map(line)), now_ms).await;
+        wait_for_maintenance(store, now_ms, || {
+            files_with_extension(directory, "wal").len() == 1
+        })
+        .await;
     }
 }
 
 #[tokio::test]
 async fn selections_agree_with_a_scan_in_heads_blocks_and_merged_blocks() {
     let directory = tempfile::tempdir().unwrap();
-    let store = open(directory.path());
-    fill(&store, directory.path(), 15).await;
+    let store = open_store(directory.path());
+    fill_heads(&store, directory.path(), 15).await;
     wait_for_maintenance(&store, START + 42 * HOUR, || {
-        files(directory.path(), "block").len() == 3
+        files_with_extension(directory.path(), "block").len() == 3
     })
     .await;
     store.close();
-    let store = open(directory.path());
-    let (everything, warnings) = read(&store, &all());
+    let store = open_store(directory.path());
+    let (everything, warnings) = read_series_values(&store, &select_all());
     assert_eq!(
         (everything.len(), warnings.len(), store.size().samples),
         (300, 0, 4_500)
@@ -138,60 +147,60 @@ async fn selections_agree_with_a_scan_in_heads_blocks_and_merged_blocks() {
         ("{__name__=~'m[01]',absent=~'.*'}", 200),
     ] {
         let matchers = Query::parse(query).unwrap().selectors().unwrap().remove(0);
-        let (found, _) = read(
+        let (series, _) = read_series_values(
             &store,
             &Selection::new(&matchers, START + 33 * HOUR..=START + 42 * HOUR),
         );
-        assert_eq!(found.len(), count, "{query}");
+        assert_eq!(series.len(), count, "{query}");
         assert!(
-            found
+            series
                 .values()
                 .all(|values| *values == [11.0, 12.0, 13.0, 14.0]),
             "{query}"
         );
     }
-    let rest = Selection {
+    let after_m1 = Selection {
         after: "__name__\0m1\0id\0zzz".to_owned(),
-        ..all()
+        ..select_all()
     };
-    assert_eq!(read(&store, &rest).0.len(), 100);
+    assert_eq!(read_series_values(&store, &after_m1).0.len(), 100);
     assert_eq!(
-        Vec::from_iter(store.labels(&all(), None, 9).0),
+        Vec::from_iter(store.labels(&select_all(), None, 9).0),
         ["__name__", "id", "odd"]
     );
-    assert_eq!(store.labels(&all(), Some("id"), 299).0.len(), 299);
-    let one = Selection::new(
+    assert_eq!(store.labels(&select_all(), Some("id"), 299).0.len(), 299);
+    let single_series = Selection::new(
         &[Matcher::new("id", Operator::Equal, "7").unwrap()],
         0..=i64::MAX,
     );
     assert_eq!(
-        Vec::from_iter(store.labels(&one, Some("__name__"), 9).0),
+        Vec::from_iter(store.labels(&single_series, Some("__name__"), 9).0),
         ["m1"]
     );
-    assert_eq!(store.exemplars(&one, 99).0.len(), 15);
+    assert_eq!(store.exemplars(&single_series, 99).0.len(), 15);
 }
 
 #[tokio::test]
-async fn a_corrupt_block_loses_only_itself() {
+async fn corrupt_block_loses_only_its_own_samples() {
     let directory = tempfile::tempdir().unwrap();
-    let store = open(directory.path());
-    fill(&store, directory.path(), 4).await;
+    let store = open_store(directory.path());
+    fill_heads(&store, directory.path(), 4).await;
     store.close();
-    let path = &files(directory.path(), "block")[1];
+    let path = &files_with_extension(directory.path(), "block")[1];
     let intact = fs::read(path).unwrap();
     let in_footer = intact.len() - 5;
     for position in (0..intact.len()).step_by(211).chain([in_footer]) {
         let mut bytes = intact.clone();
         bytes[position] ^= 0x10;
         fs::write(path, bytes).unwrap();
-        let store = open(directory.path());
+        let store = open_store(directory.path());
         let any_id = [Matcher::new("id", Operator::Matches, ".+").unwrap()];
-        let (found, warnings) = read(&store, &Selection::new(&any_id, 0..=i64::MAX));
-        let incomplete = found
+        let (series, warnings) = read_series_values(&store, &Selection::new(&any_id, 0..=i64::MAX));
+        let incomplete = series
             .values()
             .filter(|values| **values == [0.0, 2.0, 3.0])
             .count();
-        let complete = found
+        let complete = series
             .values()
             .filter(|values| **values == [0.0, 1.0, 2.0, 3.0])
             .count();
@@ -207,38 +216,41 @@ async fn a_corrupt_block_loses_only_itself() {
         );
         store.close();
     }
-    assert_eq!(files(directory.path(), "corrupt").len(), 1);
+    assert_eq!(files_with_extension(directory.path(), "corrupt").len(), 1);
 }
 
 #[tokio::test]
-async fn the_log_survives_a_torn_end_and_a_corrupt_record() {
+async fn wal_survives_a_torn_end_and_a_corrupt_record() {
     let directory = tempfile::tempdir().unwrap();
-    let store = open(directory.path());
+    let store = open_store(directory.path());
     for (round, text) in (0..).zip([
         "a 1",
         "lost_in_corruption 1\na 2",
         "c 1\na 3\nlost_in_corruption 2",
         "a 4",
     ]) {
-        append(&store, text, START + round).await;
+        append_text(&store, text, START + round).await;
     }
     store.close();
-    let path = &files(directory.path(), "wal")[0];
+    let path = &files_with_extension(directory.path(), "wal")[0];
     let mut bytes = fs::read(path).unwrap();
-    let position = bytes.windows(4).position(|it| it == b"lost").unwrap();
+    let position = bytes
+        .windows(4)
+        .position(|window| window == b"lost")
+        .unwrap();
     bytes[position] ^= 1;
     fs::write(path, &bytes[..bytes.len() - 2]).unwrap();
-    let store = open(directory.path());
-    append(&store, "a 5\nd 1", START + 9).await;
+    let store = open_store(directory.path());
+    append_text(&store, "a 5\nd 1", START + 9).await;
     store.close();
-    let store = open(directory.path());
+    let store = open_store(directory.path());
     let expected = [
         ("a{}", vec![1.0, 3.0, 5.0]),
         ("c{}", vec![1.0]),
         ("d{}", vec![1.0]),
     ];
     assert_eq!(
-        read(&store, &all()).0,
+        read_series_values(&store, &select_all()).0,
         expected
             .map(|(key, values)| (key.to_owned(), values))
             .into()
@@ -250,21 +262,26 @@ async fn the_log_survives_a_torn_end_and_a_corrupt_record() {
 async fn a_crash_before_old_files_are_deleted_duplicates_nothing() {
     let (directory, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let copy_all = |from: &Path, to: &Path| {
-        for path in [files(from, "wal"), files(from, "block")].concat() {
+        for path in [
+            files_with_extension(from, "wal"),
+            files_with_extension(from, "block"),
+        ]
+        .concat()
+        {
             fs::copy(&path, to.join(path.file_name().unwrap())).unwrap();
         }
     };
-    let store = open(directory.path());
-    fill(&store, directory.path(), 12).await;
+    let store = open_store(directory.path());
+    fill_heads(&store, directory.path(), 12).await;
     copy_all(directory.path(), copy.path());
     wait_for_maintenance(&store, START + 36 * HOUR, || {
-        files(directory.path(), "block").len() == 1
+        files_with_extension(directory.path(), "block").len() == 1
     })
     .await;
     store.close();
     copy_all(copy.path(), directory.path());
     fs::write(directory.path().join("00000013-00000013.tmp"), "half").unwrap();
-    let size = open(directory.path()).size();
+    let size = open_store(directory.path()).size();
     assert_eq!((size.blocks, size.samples), (1, 3_600));
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2);
 }
@@ -278,7 +295,7 @@ async fn bad_samples_are_dropped_by_reason_and_the_rest_is_stored() {
         Options {
             series_max: 4,
             series_per_metric_max: 2,
-            ..options(directory.path())
+            ..test_options(directory.path())
         },
         Some(tap),
     )
@@ -311,22 +328,22 @@ async fn bad_samples_are_dropped_by_reason_and_the_rest_is_stored() {
             "metrics.series_max",
         ),
     ] {
-        let drops = append(&store, &text, START).await;
+        let drops = append_text(&store, &text, START).await;
         assert_eq!((drops.count(reason), drops.total()), (1, 1), "{text}");
         assert!(drops.message().unwrap().contains(message), "{drops:?}");
     }
     assert_eq!(Vec::from_iter(tapped.try_iter()), [1, 0, 0, 0, 3, 0]);
     assert_eq!(store.largest_metrics(1), [("x".to_owned(), 2)]);
     // A new head accepts new series again, and still rejects what precedes the last sample of the old one.
-    let drops = append(&store, &format!("c 1\na 1 {}", START - 1), START + 2 * HOUR).await;
+    let drops = append_text(&store, &format!("c 1\na 1 {}", START - 1), START + 2 * HOUR).await;
     assert_eq!((drops.count(DropReason::OutOfOrder), drops.total()), (1, 1));
 }
 
 #[tokio::test]
 async fn old_blocks_are_deleted_by_age_and_by_size() {
     let directory = tempfile::tempdir().unwrap();
-    let store = open(directory.path());
-    fill(&store, directory.path(), 5).await;
+    let store = open_store(directory.path());
+    fill_heads(&store, directory.path(), 5).await;
     wait_for_maintenance(&store, START + 364 * HOUR, || store.size().samples == 900).await;
     wait_for_maintenance(&store, START + 364 * HOUR, || store.size().blocks == 3).await;
     store.close();
@@ -334,14 +351,14 @@ async fn old_blocks_are_deleted_by_age_and_by_size() {
     let store = Store::open(
         Options {
             bytes_max,
-            ..options(directory.path())
+            ..test_options(directory.path())
         },
         None,
     )
     .unwrap();
     wait_for_maintenance(&store, START + 364 * HOUR, || store.size().blocks == 2).await;
     assert!(
-        read(&store, &all())
+        read_series_values(&store, &select_all())
             .0
             .values()
             .all(|values| *values == [3.0, 4.0])
@@ -354,7 +371,7 @@ async fn nothing_is_acknowledged_while_the_log_cannot_be_written() {
     let store = Store::open(
         Options {
             bytes_max: 8_000,
-            ..options(directory.path())
+            ..test_options(directory.path())
         },
         None,
     )
@@ -364,23 +381,23 @@ async fn nothing_is_acknowledged_while_the_log_cannot_be_written() {
     fs::create_dir(&obstacle).unwrap();
     let mut acknowledged = 0;
     let error = loop {
-        let mut one = batch("", 0);
-        one.start(&mut [("__name__", "a")]);
-        one.push(Sample {
+        let mut single_sample = parse_batch("", 0);
+        single_sample.start(&mut [("__name__", "a")]);
+        single_sample.push(Sample {
             time_ms: START + acknowledged,
             value: 1.0,
         });
-        match store.append(one, START).await {
+        match store.append(single_sample, START).await {
             Ok(_) => acknowledged += 1,
             Err(error) => break error,
         }
     };
     assert!(matches!(error, StoreError::Disk(_)));
     fs::remove_dir(obstacle).unwrap();
-    append(&store, "a 1", START + 9_999).await;
+    append_text(&store, "a 1", START + 9_999).await;
     store.close();
     assert_eq!(
-        open(directory.path()).size().samples,
+        open_store(directory.path()).size().samples,
         acknowledged as u64 + 1
     );
 }

@@ -1,7 +1,7 @@
 //! A batch of changes that is written and recovered atomically.
 
 use crate::entry::{Entry, GroupId};
-use crate::format::{BATCH_HEADER_BYTES, Record, Tag, padded};
+use crate::format::{BATCH_HEADER_BYTES, Record, RecordTag, round_up_to_block};
 
 const VOTE_BYTES_MAX: usize = 255;
 
@@ -42,7 +42,7 @@ impl Batch {
 
     /// Returns the size of the batch on disk, including padding.
     pub fn bytes(&self) -> u64 {
-        padded(self.bytes.len() as u64)
+        round_up_to_block(self.bytes.len() as u64)
     }
 
     /// Empties the batch and keeps its buffer.
@@ -62,22 +62,22 @@ impl Batch {
     }
 
     /// Sets the group's term and vote. The vote is at most 255 bytes.
-    pub fn hard_state(&mut self, group: GroupId, term: u64, vote: &[u8]) {
+    pub fn set_hard_state(&mut self, group: GroupId, term: u64, vote: &[u8]) {
         if vote.len() > VOTE_BYTES_MAX {
             self.misuse = Some((group, "a vote is longer than 255 bytes"));
             return;
         }
-        self.change(Tag::HardState, group, 0, term, vote);
+        self.push_change(RecordTag::HardState, group, 0, term, vote);
     }
 
     /// Replaces all of the group's entries from `first_index` on. With no entries, this only
     /// truncates the log.
     pub fn append(&mut self, group: GroupId, first_index: u64, entries: &[Entry]) {
         if entries.is_empty() {
-            self.change(Tag::Truncate, group, first_index, 0, &[]);
+            self.push_change(RecordTag::Truncate, group, first_index, 0, &[]);
         }
-        for (entry, nth) in entries.iter().zip(0..) {
-            if first_index.checked_add(nth) != Some(entry.index) {
+        for (entry, position) in entries.iter().zip(0..) {
+            if first_index.checked_add(position) != Some(entry.index) {
                 self.misuse = Some((
                     group,
                     "the entry indexes are not consecutive from the first index",
@@ -89,7 +89,7 @@ impl Batch {
                 return;
             }
             self.push(&Record {
-                tag: Tag::Entry,
+                tag: RecordTag::Entry,
                 kind: entry.kind,
                 group,
                 index: entry.index,
@@ -103,21 +103,21 @@ impl Batch {
     /// Deletes the entries up to `index`, whose entry must have `term`. Has no effect if they are
     /// already deleted.
     pub fn compact(&mut self, group: GroupId, index: u64, term: u64) {
-        self.change(Tag::Compact, group, index, term, &[]);
+        self.push_change(RecordTag::Compact, group, index, term, &[]);
     }
 
     /// Deletes all of the group's entries and restarts its log at `index + 1`, as after installing
     /// a snapshot.
     pub fn reset(&mut self, group: GroupId, index: u64, term: u64) {
-        self.change(Tag::Reset, group, index, term, &[]);
+        self.push_change(RecordTag::Reset, group, index, term, &[]);
     }
 
     /// Deletes the group, including its hard state.
     pub fn remove(&mut self, group: GroupId) {
-        self.change(Tag::Remove, group, 0, 0, &[]);
+        self.push_change(RecordTag::Remove, group, 0, 0, &[]);
     }
 
-    fn change(&mut self, tag: Tag, group: GroupId, index: u64, term: u64, data: &[u8]) {
+    fn push_change(&mut self, tag: RecordTag, group: GroupId, index: u64, term: u64, data: &[u8]) {
         self.push(&Record {
             tag,
             kind: 0,
@@ -135,11 +135,11 @@ impl Batch {
 
     /// Iterates over the records, each with its offset and length in `bytes`.
     pub(crate) fn records(&self) -> impl Iterator<Item = (Record<'_>, usize, usize)> {
-        let mut at = BATCH_HEADER_BYTES;
+        let mut offset = BATCH_HEADER_BYTES;
         std::iter::from_fn(move || {
-            let (record, bytes) = Record::decode(&self.bytes[at..])?;
-            at += bytes;
-            Some((record, at - bytes, bytes))
+            let (record, bytes) = Record::decode(&self.bytes[offset..])?;
+            offset += bytes;
+            Some((record, offset - bytes, bytes))
         })
     }
 }

@@ -42,5 +42,5 @@ pub trait File: Send + Sync + 'static {
     /// Syncs what earlier processes wrote and ensures that later reads return only durable data.
     /// After a failed sync, the page cache may otherwise keep showing data that will never reach
     /// the disk.
-    fn settle(&self) -> io::Result<()>;
+    fn sync_earlier_writes(&self) -> io::Result<()>;
 }

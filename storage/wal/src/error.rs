@@ -118,7 +118,7 @@ pub enum Error {
 }
 
 /// Returns whether an error indicates a full disk or an exceeded quota.
-pub(crate) fn is_full(error: &io::Error) -> bool {
+pub(crate) fn is_disk_full_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded

@@ -84,12 +84,12 @@ use crate::entry::{GroupId, LogPoint, Position};
 
 pub(crate) const VERSION: u32 = 1;
 /// Alignment of batches, in bytes.
-pub(crate) const BLOCK: u32 = 4096;
-pub(crate) const HEADER_COPIES: [u32; 2] = [0, BLOCK];
+pub(crate) const BLOCK_BYTES: u32 = 4096;
+pub(crate) const HEADER_COPIES: [u32; 2] = [0, BLOCK_BYTES];
 pub(crate) const HEADER_BYTES: usize = 40;
 /// Offset of the first batch in a segment.
-pub(crate) const BATCHES_BEGIN: u32 = 2 * BLOCK;
-pub(crate) const SEGMENT_BYTES_MIN: u32 = 4 * BLOCK;
+pub(crate) const BATCHES_BEGIN: u32 = 2 * BLOCK_BYTES;
+pub(crate) const SEGMENT_BYTES_MIN: u32 = 4 * BLOCK_BYTES;
 /// Maximum segment size. It keeps every offset well within 32 bits.
 pub(crate) const SEGMENT_BYTES_MAX: u32 = 1 << 30;
 /// Highest plausible sequence number. A header with a higher one is treated as corrupt.
@@ -102,38 +102,38 @@ pub const RECORD_HEADER_BYTES: usize = 36;
 const SEGMENT_MAGIC: &[u8; 8] = b"DIWANWAL";
 const BATCH_MAGIC: &[u8; 4] = b"BATC";
 
-/// Rounds up to a multiple of [`BLOCK`].
-pub(crate) fn padded(bytes: u64) -> u64 {
-    bytes.next_multiple_of(u64::from(BLOCK))
+/// Rounds up to a multiple of [`BLOCK_BYTES`].
+pub(crate) fn round_up_to_block(bytes: u64) -> u64 {
+    bytes.next_multiple_of(u64::from(BLOCK_BYTES))
 }
 
-pub(crate) fn u16_at(bytes: &[u8], at: usize) -> u16 {
-    u16::from_le_bytes(array(bytes, at))
+pub(crate) fn u16_at(bytes: &[u8], offset: usize) -> u16 {
+    u16::from_le_bytes(array_at(bytes, offset))
 }
 
-pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(array(bytes, at))
+pub(crate) fn u32_at(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes(array_at(bytes, offset))
 }
 
-pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(array(bytes, at))
+pub(crate) fn u64_at(bytes: &[u8], offset: usize) -> u64 {
+    u64::from_le_bytes(array_at(bytes, offset))
 }
 
-/// Copies `N` bytes at offset `at`. The caller must have checked the length.
-fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
+/// Copies `N` bytes at offset `offset`. The caller must have checked the length.
+fn array_at<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
     let mut array = [0; N];
-    array.copy_from_slice(&bytes[at..at + N]);
+    array.copy_from_slice(&bytes[offset..offset + N]);
     array
 }
 
 /// Initial value for the checksums of one segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Seed(u32);
+pub(crate) struct ChecksumSeed(u32);
 
-impl Seed {
-    pub(crate) fn of_segment(salt: u64, sequence: u64) -> Seed {
+impl ChecksumSeed {
+    pub(crate) fn for_segment(salt: u64, sequence: u64) -> ChecksumSeed {
         let salt = crc32c::crc32c(&salt.to_le_bytes());
-        Seed(crc32c::crc32c_append(salt, &sequence.to_le_bytes()))
+        ChecksumSeed(crc32c::crc32c_append(salt, &sequence.to_le_bytes()))
     }
 
     /// Returns the checksum of `bytes` stored at `offset`.
@@ -184,7 +184,7 @@ impl SegmentHeader {
         }
         let segment_bytes = u32_at(bytes, 16);
         let sequence = u64_at(bytes, 24);
-        if !segment_bytes_valid(segment_bytes) || sequence > SEQUENCE_MAX {
+        if !is_valid_segment_size(segment_bytes) || sequence > SEQUENCE_MAX {
             return Err(SegmentHeaderError::Damaged);
         }
         Ok(SegmentHeader {
@@ -195,8 +195,8 @@ impl SegmentHeader {
     }
 }
 
-pub(crate) fn segment_bytes_valid(bytes: u32) -> bool {
-    bytes.is_multiple_of(BLOCK) && (SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX).contains(&bytes)
+pub(crate) fn is_valid_segment_size(bytes: u32) -> bool {
+    bytes.is_multiple_of(BLOCK_BYTES) && (SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX).contains(&bytes)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -214,7 +214,7 @@ pub(crate) struct BatchHeader {
 
 impl BatchHeader {
     /// Encodes the header and sets its checksum.
-    pub(crate) fn seal(&mut self, seed: Seed, offset: u32) -> [u8; BATCH_HEADER_BYTES] {
+    pub(crate) fn seal(&mut self, seed: ChecksumSeed, offset: u32) -> [u8; BATCH_HEADER_BYTES] {
         let mut bytes = [0; BATCH_HEADER_BYTES];
         bytes[..4].copy_from_slice(BATCH_MAGIC);
         bytes[8..12].copy_from_slice(&self.previous.to_le_bytes());
@@ -233,7 +233,7 @@ impl BatchHeader {
 
     /// Decodes a batch header, or returns `None` if no batch of this segment starts at `offset`.
     /// `bytes` must have at least [`BATCH_HEADER_BYTES`].
-    pub(crate) fn decode(bytes: &[u8], seed: Seed, offset: u32) -> Option<BatchHeader> {
+    pub(crate) fn decode(bytes: &[u8], seed: ChecksumSeed, offset: u32) -> Option<BatchHeader> {
         if &bytes[..4] != BATCH_MAGIC {
             return None;
         }
@@ -259,12 +259,12 @@ impl BatchHeader {
 
     /// Returns the size of the batch in its segment, including padding.
     pub(crate) fn extent_bytes(&self) -> u64 {
-        padded(BATCH_HEADER_BYTES as u64 + u64::from(self.body_bytes))
+        round_up_to_block(BATCH_HEADER_BYTES as u64 + u64::from(self.body_bytes))
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Tag {
+pub(crate) enum RecordTag {
     Entry = 1,
     Moved = 2,
     HardState = 3,
@@ -274,16 +274,16 @@ pub(crate) enum Tag {
     Remove = 7,
 }
 
-impl Tag {
-    fn decode(byte: u8) -> Option<Tag> {
+impl RecordTag {
+    fn decode(byte: u8) -> Option<RecordTag> {
         Some(match byte {
-            1 => Tag::Entry,
-            2 => Tag::Moved,
-            3 => Tag::HardState,
-            4 => Tag::Truncate,
-            5 => Tag::Compact,
-            6 => Tag::Reset,
-            7 => Tag::Remove,
+            1 => RecordTag::Entry,
+            2 => RecordTag::Moved,
+            3 => RecordTag::HardState,
+            4 => RecordTag::Truncate,
+            5 => RecordTag::Compact,
+            6 => RecordTag::Reset,
+            7 => RecordTag::Remove,
             _ => return None,
         })
     }
@@ -292,7 +292,7 @@ impl Tag {
 /// A record without its checksum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Record<'a> {
-    pub tag: Tag,
+    pub tag: RecordTag,
     pub kind: u8,
     pub group: GroupId,
     pub index: u64,
@@ -323,19 +323,19 @@ impl<'a> Record<'a> {
     /// Decodes the record at the start of `bytes` and returns it with its length, without verifying
     /// the checksum. Returns `None` if the record is truncated or invalid.
     pub(crate) fn decode(bytes: &'a [u8]) -> Option<(Record<'a>, usize)> {
-        let head = bytes.get(..RECORD_HEADER_BYTES)?;
-        let data_bytes = usize::try_from(u32_at(head, 8)).ok()?;
+        let header = bytes.get(..RECORD_HEADER_BYTES)?;
+        let data_bytes = usize::try_from(u32_at(header, 8)).ok()?;
         let end = RECORD_HEADER_BYTES.checked_add(data_bytes)?;
         let data = bytes.get(RECORD_HEADER_BYTES..end)?;
-        if u16_at(head, 6) != 0 {
+        if u16_at(header, 6) != 0 {
             return None;
         }
         let record = Record {
-            tag: Tag::decode(head[4])?,
-            kind: head[5],
-            group: GroupId(u64_at(head, 12)),
-            index: u64_at(head, 20),
-            term: u64_at(head, 28),
+            tag: RecordTag::decode(header[4])?,
+            kind: header[5],
+            group: GroupId(u64_at(header, 12)),
+            index: u64_at(header, 20),
+            term: u64_at(header, 28),
             data,
         };
         Some((record, end))
@@ -343,20 +343,24 @@ impl<'a> Record<'a> {
 }
 
 /// Sets and returns the checksum of an encoded record stored at `offset`.
-pub(crate) fn seal_record(bytes: &mut [u8], seed: Seed, offset: u32) -> u32 {
+pub(crate) fn seal_record(bytes: &mut [u8], seed: ChecksumSeed, offset: u32) -> u32 {
     let checksum = seed.checksum(offset, &bytes[4..]);
     bytes[..4].copy_from_slice(&checksum.to_le_bytes());
     checksum
 }
 
 /// Returns the checksum of an encoded record if it is correct.
-pub(crate) fn record_checksum(bytes: &[u8], seed: Seed, offset: u32) -> Option<u32> {
+pub(crate) fn verified_record_checksum(
+    bytes: &[u8],
+    seed: ChecksumSeed,
+    offset: u32,
+) -> Option<u32> {
     let checksum = u32_at(bytes, 0);
     (checksum == seed.checksum(offset, &bytes[4..])).then_some(checksum)
 }
 
 /// Adds a record's checksum to a batch digest.
-pub(crate) fn digest(digest: u32, checksum: u32) -> u32 {
+pub(crate) fn extend_digest(digest: u32, checksum: u32) -> u32 {
     crc32c::crc32c_append(digest, &checksum.to_le_bytes())
 }
 
@@ -372,7 +376,7 @@ mod tests {
             sequence in 0..SEQUENCE_MAX, salt: u64, number: u64, epoch: u64, head: u64, segment: u64, offset: u32,
             previous: u32, digest: u32, blocks in 4u32..1000,
         ) {
-            let header = SegmentHeader { segment_bytes: blocks * BLOCK, sequence, salt };
+            let header = SegmentHeader { segment_bytes: blocks * BLOCK_BYTES, sequence, salt };
             let [first, second] = HEADER_COPIES;
             let bytes = header.encode(first);
             prop_assert_eq!(SegmentHeader::decode(&bytes, first), Ok(header));
@@ -382,12 +386,12 @@ mod tests {
             let mut header = BatchHeader {
                 checksum: 0, previous, digest, body_bytes: blocks, records: 3, number, epoch, head, mark,
             };
-            let seed = Seed::of_segment(salt, sequence);
+            let seed = ChecksumSeed::for_segment(salt, sequence);
             let bytes = header.seal(seed, BATCHES_BEGIN);
             prop_assert_eq!(BatchHeader::decode(&bytes, seed, BATCHES_BEGIN), Some(header));
             // The header must be invalid at another offset and after the file is recycled.
-            prop_assert_eq!(BatchHeader::decode(&bytes, seed, BATCHES_BEGIN + BLOCK), None);
-            let next = Seed::of_segment(salt, sequence + 1);
+            prop_assert_eq!(BatchHeader::decode(&bytes, seed, BATCHES_BEGIN + BLOCK_BYTES), None);
+            let next = ChecksumSeed::for_segment(salt, sequence + 1);
             prop_assert_eq!(BatchHeader::decode(&bytes, next, BATCHES_BEGIN), None);
         }
 
@@ -395,18 +399,18 @@ mod tests {
         fn records_are_read_as_written(
             tag in 1u8..8, kind: u8, group: u64, index: u64, term: u64, data: Vec<u8>, bit: prop::sample::Index,
         ) {
-            let tag = Tag::decode(tag).unwrap();
+            let tag = RecordTag::decode(tag).unwrap();
             let record = Record { tag, kind, group: GroupId(group), index, term, data: &data };
             let mut bytes = Vec::new();
             record.encode(&mut bytes);
             prop_assert_eq!(Record::decode(&bytes), Some((record, bytes.len())));
             prop_assert_eq!(Record::decode(&bytes[..bytes.len() - 1]), None);
-            let seed = Seed::of_segment(1, 1);
+            let seed = ChecksumSeed::for_segment(1, 1);
             let checksum = seal_record(&mut bytes, seed, 9000);
-            prop_assert_eq!(record_checksum(&bytes, seed, 9000), Some(checksum));
+            prop_assert_eq!(verified_record_checksum(&bytes, seed, 9000), Some(checksum));
             let bit = bit.index(bytes.len() * 8);
             bytes[bit / 8] ^= 1 << (bit % 8);
-            prop_assert_eq!(record_checksum(&bytes, seed, 9000), None);
+            prop_assert_eq!(verified_record_checksum(&bytes, seed, 9000), None);
         }
     }
 }

@@ -11,13 +11,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use crate::format::{
-    BATCH_HEADER_BYTES, BATCHES_BEGIN, BLOCK, BatchHeader, HEADER_COPIES, Record, Seed,
-    SegmentHeader, Tag, digest, padded, seal_record,
+    BATCH_HEADER_BYTES, BATCHES_BEGIN, BLOCK_BYTES, BatchHeader, ChecksumSeed, HEADER_COPIES,
+    Record, RecordTag, SegmentHeader, extend_digest, round_up_to_block, seal_record,
 };
 use crate::{Batch, Directory, Entry, Error, File, GroupId, Options, Position, Wal};
 
 const OPTIONS: Options = Options {
-    segment_bytes: 4 * BLOCK,
+    segment_bytes: 4 * BLOCK_BYTES,
     salt: 0,
 };
 const SEGMENTS_MAX: usize = 4;
@@ -27,21 +27,21 @@ pub fn fuzz_segments(data: &[u8]) {
     let (Some(&kind), data) = (data.first(), data.get(1..).unwrap_or_default()) else {
         return;
     };
-    let memory = Memory::default();
+    let memory = MemoryDirectory::default();
     let files = match kind % 2 {
-        0 => raw(data),
-        _ => described(data),
+        0 => raw_segments(data),
+        _ => build_described_segments(data),
     };
-    for (nth, file) in files.into_iter().enumerate() {
+    for (number, file) in files.into_iter().enumerate() {
         let file = MemoryFile(Arc::new(Mutex::new(file)));
-        memory.files().insert(format!("{nth}.segment"), file);
+        memory.files().insert(format!("{number}.segment"), file);
     }
     let (mut wal, recovery) = match Wal::open(memory.clone(), OPTIONS) {
         Ok(opened) => opened,
         Err(Error::Corrupt { .. } | Error::Version { .. }) => return,
         Err(error) => panic!("{error}"),
     };
-    let read_all = |wal: &Wal<Memory>| {
+    let read_all = |wal: &Wal<MemoryDirectory>| {
         let reader = wal.reader();
         for (&id, group) in &recovery.groups {
             let range = group.compacted.index + 1..group.last.index + 1;
@@ -52,32 +52,33 @@ pub fn fuzz_segments(data: &[u8]) {
     };
     read_all(&wal);
     for _ in 0..100 {
-        let done = wal
+        let maintenance = wal
             .maintain(1 << 16)
             .expect("maintenance of an in-memory log cannot fail");
-        if done.awaits_sync {
+        if maintenance.awaits_sync {
             wal.sync().expect("syncing an in-memory log cannot fail");
-        } else if !done.more {
+        } else if !maintenance.has_more_work {
             break;
         }
     }
     read_all(&wal);
     wal.sync().expect("syncing an in-memory log cannot fail");
-    let (_, again) = Wal::open(memory, OPTIONS).expect("a log that opened once must open again");
-    assert_eq!(again.groups, recovery.groups);
-    assert_eq!(again.torn, None);
+    let (_, second_recovery) =
+        Wal::open(memory, OPTIONS).expect("a log that opened once must open again");
+    assert_eq!(second_recovery.groups, recovery.groups);
+    assert_eq!(second_recovery.torn, None);
 }
 
 /// Returns the initial fuzz corpus.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let memory = Memory::default();
+    let memory = MemoryDirectory::default();
     let (mut wal, _) =
         Wal::open(memory.clone(), OPTIONS).expect("opening an in-memory log cannot fail");
     let mut batch = Batch::new();
     for index in 1..6 {
         let data = Bytes::from_static(b"some data");
         let (term, kind) = (1, 0);
-        batch.hard_state(GroupId(2), index, b"me");
+        batch.set_hard_state(GroupId(2), index, b"me");
         batch.append(
             GroupId(1),
             index,
@@ -108,13 +109,13 @@ pub fn seeds() -> Vec<Vec<u8>> {
     vec![raw, described, moved]
 }
 
-fn raw(data: &[u8]) -> Vec<Vec<u8>> {
+fn raw_segments(data: &[u8]) -> Vec<Vec<u8>> {
     let files = data.chunks(OPTIONS.segment_bytes as usize);
     files.take(SEGMENTS_MAX).map(<[u8]>::to_vec).collect()
 }
 
 /// Builder of segment files with valid checksums from a fuzz description.
-struct Description {
+struct SegmentBuilder {
     files: Vec<Vec<u8>>,
     offset: u32,
     body: Vec<u8>,
@@ -122,12 +123,12 @@ struct Description {
     header: BatchHeader,
 }
 
-impl Description {
-    fn seed(&self) -> Seed {
-        Seed::of_segment(0, self.files.len() as u64)
+impl SegmentBuilder {
+    fn seed(&self) -> ChecksumSeed {
+        ChecksumSeed::for_segment(0, self.files.len() as u64)
     }
 
-    fn segment(&mut self) {
+    fn start_segment(&mut self) {
         let mut file = vec![0; OPTIONS.segment_bytes as usize];
         let header = SegmentHeader {
             segment_bytes: OPTIONS.segment_bytes,
@@ -142,28 +143,28 @@ impl Description {
         self.offset = BATCHES_BEGIN;
     }
 
-    fn batch(&mut self) {
+    fn finish_batch(&mut self) {
         let mut bytes = vec![0; BATCH_HEADER_BYTES];
         bytes.append(&mut self.body);
-        let extent = padded(bytes.len() as u64) as u32;
+        let extent = round_up_to_block(bytes.len() as u64) as u32;
         if self.offset + extent > OPTIONS.segment_bytes {
             self.records = 0;
             return;
         }
         let seed = self.seed();
-        let mut at = BATCH_HEADER_BYTES;
-        let mut sum = 0;
-        while let Some((_, length)) = Record::decode(&bytes[at..]) {
-            let stands_at = self.offset + at as u32;
-            sum = digest(
-                sum,
-                seal_record(&mut bytes[at..at + length], seed, stands_at),
+        let mut position = BATCH_HEADER_BYTES;
+        let mut batch_digest = 0;
+        while let Some((_, length)) = Record::decode(&bytes[position..]) {
+            let record_offset = self.offset + position as u32;
+            batch_digest = extend_digest(
+                batch_digest,
+                seal_record(&mut bytes[position..position + length], seed, record_offset),
             );
-            at += length;
+            position += length;
         }
         self.header.previous = self.header.checksum;
         self.header.number = self.header.number.wrapping_add(1);
-        self.header.digest = sum;
+        self.header.digest = batch_digest;
         self.header.body_bytes = (bytes.len() - BATCH_HEADER_BYTES) as u32;
         self.header.records = std::mem::take(&mut self.records);
         let head = self.header.seal(seed, self.offset);
@@ -175,8 +176,8 @@ impl Description {
     }
 }
 
-fn described(mut data: &[u8]) -> Vec<Vec<u8>> {
-    let mut description = Description {
+fn build_described_segments(mut data: &[u8]) -> Vec<Vec<u8>> {
+    let mut builder = SegmentBuilder {
         files: Vec::new(),
         offset: 0,
         body: Vec::new(),
@@ -193,15 +194,15 @@ fn described(mut data: &[u8]) -> Vec<Vec<u8>> {
             mark: Position::default(),
         },
     };
-    description.segment();
+    builder.start_segment();
     let tags = [
-        Tag::Entry,
-        Tag::Moved,
-        Tag::HardState,
-        Tag::Truncate,
-        Tag::Compact,
-        Tag::Reset,
-        Tag::Remove,
+        RecordTag::Entry,
+        RecordTag::Moved,
+        RecordTag::HardState,
+        RecordTag::Truncate,
+        RecordTag::Compact,
+        RecordTag::Reset,
+        RecordTag::Remove,
     ];
     while let Some((&step, rest)) = data.split_first() {
         data = rest;
@@ -220,15 +221,15 @@ fn described(mut data: &[u8]) -> Vec<Vec<u8>> {
             }
         };
         match step {
-            0xf0 => description.batch(),
-            0xf1 if description.files.len() < SEGMENTS_MAX => description.segment(),
-            0xf2 => description.header.head = number(),
-            0xf3 => description.header.epoch = number(),
-            0xf4 => description.header.number = number(),
+            0xf0 => builder.finish_batch(),
+            0xf1 if builder.files.len() < SEGMENTS_MAX => builder.start_segment(),
+            0xf2 => builder.header.head = number(),
+            0xf3 => builder.header.epoch = number(),
+            0xf4 => builder.header.number = number(),
             0xf5 => {
-                description.header.mark = Position {
+                builder.header.mark = Position {
                     segment: number(),
-                    offset: (number() as u32).wrapping_mul(BLOCK),
+                    offset: (number() as u32).wrapping_mul(BLOCK_BYTES),
                 };
             }
             _ => {
@@ -244,23 +245,23 @@ fn described(mut data: &[u8]) -> Vec<Vec<u8>> {
                     term,
                     data: content,
                 };
-                record.encode(&mut description.body);
-                description.records += 1;
+                record.encode(&mut builder.body);
+                builder.records += 1;
             }
         }
     }
-    description.batch();
-    description.files
+    builder.finish_batch();
+    builder.files
 }
 
 /// A directory in memory.
 #[derive(Clone, Default)]
-struct Memory(Arc<Mutex<BTreeMap<String, MemoryFile>>>);
+struct MemoryDirectory(Arc<Mutex<BTreeMap<String, MemoryFile>>>);
 
 #[derive(Clone)]
 struct MemoryFile(Arc<Mutex<Vec<u8>>>);
 
-impl Memory {
+impl MemoryDirectory {
     fn files(&self) -> MutexGuard<'_, BTreeMap<String, MemoryFile>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -272,7 +273,7 @@ impl MemoryFile {
     }
 }
 
-impl Directory for Memory {
+impl Directory for MemoryDirectory {
     type File = MemoryFile;
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -334,7 +335,7 @@ impl File for MemoryFile {
         Ok(())
     }
 
-    fn settle(&self) -> io::Result<()> {
+    fn sync_earlier_writes(&self) -> io::Result<()> {
         Ok(())
     }
 }
@@ -345,12 +346,12 @@ mod tests {
 
     /// A described log must open, which shows that the fuzz target gets past the checksums.
     #[test]
-    fn seeds_open() {
+    fn fuzz_seeds_open_as_valid_logs() {
         for seed in seeds() {
             fuzz_segments(&seed);
         }
-        let memory = Memory::default();
-        let files = described(&seeds()[1][1..]);
+        let memory = MemoryDirectory::default();
+        let files = build_described_segments(&seeds()[1][1..]);
         let file = MemoryFile(Arc::new(Mutex::new(files[0].clone())));
         memory.files().insert("1.segment".into(), file);
         let (_, recovery) = Wal::open(memory, OPTIONS).unwrap();

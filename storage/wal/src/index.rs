@@ -1,8 +1,8 @@
 //! In-memory index of the live records and their locations, without the entries' data.
 //!
-//! [`Index::apply`] is used for both writing and recovery. Recovery may start in the middle of a
+//! [`LogIndex::apply`] is used for both writing and recovery. Recovery may start in the middle of a
 //! group's history, where rewritten entries appear after their successors. Those wait in `moved`
-//! until [`Index::finish`].
+//! until [`LogIndex::finish_recovery`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::entry::{GroupId, HardState, LogPoint};
-use crate::format::{Record, Seed, Tag};
+use crate::format::{ChecksumSeed, Record, RecordTag};
 
 /// Location of a record. It takes 12 bytes of memory per live entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,7 +29,7 @@ pub(crate) struct Segment<F> {
     pub sequence: u64,
     pub name: String,
     pub file: Arc<F>,
-    pub seed: Seed,
+    pub seed: ChecksumSeed,
     pub bytes: u32,
     /// Total size of the live records in this segment.
     pub live_bytes: u64,
@@ -40,31 +40,31 @@ pub(crate) struct Segment<F> {
 pub(crate) struct Segments<F>(pub VecDeque<Segment<F>>);
 
 impl<F> Segments<F> {
-    pub(crate) fn of(&self, location: Location) -> Option<&Segment<F>> {
+    pub(crate) fn segment_at(&self, location: Location) -> Option<&Segment<F>> {
         let head = self.0.front()?.sequence as u32;
         self.0.get(location.segment.wrapping_sub(head) as usize)
     }
 
-    fn of_mut(&mut self, location: Location) -> Option<&mut Segment<F>> {
+    fn segment_at_mut(&mut self, location: Location) -> Option<&mut Segment<F>> {
         let head = self.0.front()?.sequence as u32;
         self.0.get_mut(location.segment.wrapping_sub(head) as usize)
     }
 
-    fn charge(&mut self, location: Location) {
-        if let Some(segment) = self.of_mut(location) {
+    fn add_live_record(&mut self, location: Location) {
+        if let Some(segment) = self.segment_at_mut(location) {
             segment.live_bytes += u64::from(location.bytes);
         }
     }
 
-    fn release(&mut self, location: Location) {
-        if let Some(segment) = self.of_mut(location) {
+    fn release_record(&mut self, location: Location) {
+        if let Some(segment) = self.segment_at_mut(location) {
             segment.live_bytes -= u64::from(location.bytes);
         }
     }
 
-    fn release_some(&mut self, location: Option<Location>) {
+    fn release_if_present(&mut self, location: Option<Location>) {
         if let Some(location) = location {
-            self.release(location);
+            self.release_record(location);
         }
     }
 
@@ -75,13 +75,13 @@ impl<F> Segments<F> {
 
 /// One group's part of the log.
 #[derive(Debug, Default)]
-pub(crate) struct Group {
+pub(crate) struct GroupIndex {
     pub hard_state: Option<(HardState, Location)>,
     /// Last compacted entry. Its record is live unless the index is 0.
     pub base: LogPoint,
-    pub base_at: Option<Location>,
+    pub base_location: Option<Location>,
     /// The index of the first of `entries`; `base.index + 1` outside of recovery.
-    first: u64,
+    first_index: u64,
     entries: VecDeque<Location>,
     /// Runs of equal terms in `entries`, as (first index, term).
     terms: VecDeque<(u64, u64)>,
@@ -89,18 +89,18 @@ pub(crate) struct Group {
     moved: BTreeMap<u64, (Location, u64)>,
 }
 
-impl Group {
-    pub(crate) fn last(&self) -> u64 {
+impl GroupIndex {
+    pub(crate) fn last_index(&self) -> u64 {
         match self.entries.len() {
             0 => self.base.index,
-            count => self.first + count as u64 - 1,
+            count => self.first_index + count as u64 - 1,
         }
     }
 
     pub(crate) fn last_point(&self) -> LogPoint {
         match self.terms.back() {
             Some(&(_, term)) => LogPoint {
-                index: self.last(),
+                index: self.last_index(),
                 term,
             },
             None => self.base,
@@ -108,8 +108,8 @@ impl Group {
     }
 
     pub(crate) fn location(&self, index: u64) -> Option<Location> {
-        let nth = index.checked_sub(self.first)?;
-        self.entries.get(usize::try_from(nth).ok()?).copied()
+        let position = index.checked_sub(self.first_index)?;
+        self.entries.get(usize::try_from(position).ok()?).copied()
     }
 
     /// Returns the term of an entry or of the compaction point.
@@ -128,88 +128,88 @@ impl Group {
 
     /// Iterates over the indexes and locations of the entries from `index` on.
     pub(crate) fn locations(&self, index: u64) -> impl Iterator<Item = (u64, Location)> {
-        let skip = usize::try_from(index.saturating_sub(self.first)).unwrap_or(usize::MAX);
+        let skip = usize::try_from(index.saturating_sub(self.first_index)).unwrap_or(usize::MAX);
         let skip = skip.min(self.entries.len());
         // Zip the entries first, because the index after the last one could overflow.
         let rest = self.entries.range(skip..).copied();
-        rest.zip(self.first + skip as u64..)
+        rest.zip(self.first_index + skip as u64..)
             .map(|(location, index)| (index, location))
     }
 
-    fn push<F>(&mut self, index: u64, term: u64, at: Location, segments: &mut Segments<F>) {
+    fn push<F>(&mut self, index: u64, term: u64, location: Location, segments: &mut Segments<F>) {
         if self.entries.is_empty() {
-            self.first = index;
+            self.first_index = index;
         }
-        self.entries.push_back(at);
+        self.entries.push_back(location);
         if self.terms.back().is_none_or(|&(_, last)| last != term) {
             self.terms.push_back((index, term));
         }
-        segments.charge(at);
+        segments.add_live_record(location);
     }
 
     fn truncate<F>(&mut self, index: u64, segments: &mut Segments<F>) {
-        while !self.entries.is_empty() && self.last() >= index {
-            if let Some(at) = self.entries.pop_back() {
-                segments.release(at);
+        while !self.entries.is_empty() && self.last_index() >= index {
+            if let Some(location) = self.entries.pop_back() {
+                segments.release_record(location);
             }
         }
         while self.terms.back().is_some_and(|&(first, _)| first >= index) {
             self.terms.pop_back();
         }
         if !self.moved.is_empty() {
-            for (at, _) in self.moved.split_off(&index).into_values() {
-                segments.release(at);
+            for (location, _) in self.moved.split_off(&index).into_values() {
+                segments.release_record(location);
             }
         }
     }
 
     fn compact<F>(&mut self, point: LogPoint, segments: &mut Segments<F>) {
-        while self.first <= point.index
-            && let Some(at) = self.entries.pop_front()
+        while self.first_index <= point.index
+            && let Some(location) = self.entries.pop_front()
         {
-            segments.release(at);
-            self.first += 1;
+            segments.release_record(location);
+            self.first_index += 1;
         }
         while self
             .terms
             .get(1)
-            .is_some_and(|&(first, _)| first <= self.first)
+            .is_some_and(|&(first, _)| first <= self.first_index)
         {
             self.terms.pop_front();
         }
         if self.entries.is_empty() {
             self.terms.clear();
         } else if let Some(front) = self.terms.front_mut() {
-            front.0 = self.first;
+            front.0 = self.first_index;
         }
         while let Some(entry) = self.moved.first_entry()
             && *entry.key() <= point.index
         {
-            segments.release(entry.remove().0);
+            segments.release_record(entry.remove().0);
         }
         self.base = point;
     }
 
     fn drop_entries<F>(&mut self, segments: &mut Segments<F>) {
-        for at in self.entries.drain(..) {
-            segments.release(at);
+        for location in self.entries.drain(..) {
+            segments.release_record(location);
         }
         self.terms.clear();
-        for (at, _) in std::mem::take(&mut self.moved).into_values() {
-            segments.release(at);
+        for (location, _) in std::mem::take(&mut self.moved).into_values() {
+            segments.release_record(location);
         }
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Index<F> {
-    pub groups: BTreeMap<GroupId, Group>,
+pub(crate) struct LogIndex<F> {
+    pub groups: BTreeMap<GroupId, GroupIndex>,
     pub segments: Segments<F>,
 }
 
-impl<F> Index<F> {
-    pub(crate) fn new() -> Index<F> {
-        Index {
+impl<F> LogIndex<F> {
+    pub(crate) fn new() -> LogIndex<F> {
+        LogIndex {
             groups: BTreeMap::new(),
             segments: Segments(VecDeque::new()),
         }
@@ -217,65 +217,72 @@ impl<F> Index<F> {
 
     /// Applies a record to the index. An error means that the log is inconsistent, which can happen
     /// only during recovery.
-    pub(crate) fn apply(&mut self, record: &Record, at: Location) -> Result<(), &'static str> {
-        let Index { groups, segments } = self;
-        if record.tag == Tag::Remove {
+    pub(crate) fn apply(
+        &mut self,
+        record: &Record,
+        location: Location,
+    ) -> Result<(), &'static str> {
+        let LogIndex { groups, segments } = self;
+        if record.tag == RecordTag::Remove {
             if let Some(mut group) = groups.remove(&record.group) {
                 group.drop_entries(segments);
-                segments.release_some(group.hard_state.map(|(_, at)| at));
-                segments.release_some(group.base_at);
+                segments.release_if_present(group.hard_state.map(|(_, location)| location));
+                segments.release_if_present(group.base_location);
             }
             return Ok(());
         }
         let group = groups.entry(record.group).or_default();
         let (index, term) = (record.index, record.term);
         match record.tag {
-            Tag::Entry => {
+            RecordTag::Entry => {
                 if index <= group.base.index || index == u64::MAX {
                     return Err("an entry at or below the compacted index");
                 }
                 group.truncate(index, segments);
-                if !group.entries.is_empty() && index != group.last() + 1 {
+                if !group.entries.is_empty() && index != group.last_index() + 1 {
                     return Err("an entry that leaves a gap");
                 }
-                group.push(index, term, at, segments);
+                group.push(index, term, location, segments);
             }
-            Tag::Moved => {
+            RecordTag::Moved => {
                 if index <= group.base.index || index == u64::MAX {
                     return Err("a rewritten entry at or below the compacted index");
                 }
-                if index >= group.first && !group.entries.is_empty() {
-                    if group.term(index).is_some_and(|known| known != term) {
+                if index >= group.first_index && !group.entries.is_empty() {
+                    if group
+                        .term(index)
+                        .is_some_and(|stored_term| stored_term != term)
+                    {
                         return Err("a rewritten entry with a different term");
                     }
-                    let nth = usize::try_from(index - group.first).unwrap_or(usize::MAX);
-                    let Some(place) = group.entries.get_mut(nth) else {
+                    let position = usize::try_from(index - group.first_index).unwrap_or(usize::MAX);
+                    let Some(slot) = group.entries.get_mut(position) else {
                         return Err("a rewritten entry beyond the end of the log");
                     };
-                    segments.release(std::mem::replace(place, at));
-                } else if let Some((old, _)) = group.moved.insert(index, (at, term)) {
-                    segments.release(old);
+                    segments.release_record(std::mem::replace(slot, location));
+                } else if let Some((old, _)) = group.moved.insert(index, (location, term)) {
+                    segments.release_record(old);
                 }
-                segments.charge(at);
+                segments.add_live_record(location);
             }
-            Tag::HardState => {
+            RecordTag::HardState => {
                 let state = HardState {
                     term,
                     vote: Bytes::copy_from_slice(record.data),
                 };
-                segments.charge(at);
-                let old = group.hard_state.replace((state, at));
-                segments.release_some(old.map(|(_, at)| at));
+                segments.add_live_record(location);
+                let old = group.hard_state.replace((state, location));
+                segments.release_if_present(old.map(|(_, location)| location));
             }
-            Tag::Truncate => group.truncate(index, segments),
-            Tag::Compact | Tag::Reset => {
+            RecordTag::Truncate => group.truncate(index, segments),
+            RecordTag::Compact | RecordTag::Reset => {
                 if index == u64::MAX {
                     return Err("a compacted index of u64::MAX");
                 }
                 if index == 0 && term != 0 {
                     return Err("a nonzero term for index 0");
                 }
-                if record.tag == Tag::Reset {
+                if record.tag == RecordTag::Reset {
                     group.drop_entries(segments);
                     group.base = record.point();
                 } else if index < group.base.index {
@@ -283,39 +290,39 @@ impl<F> Index<F> {
                 } else {
                     group.compact(record.point(), segments);
                 }
-                segments.release_some(group.base_at.take());
+                segments.release_if_present(group.base_location.take());
                 if group.base.index > 0 {
-                    segments.charge(at);
-                    group.base_at = Some(at);
+                    segments.add_live_record(location);
+                    group.base_location = Some(location);
                 }
             }
-            Tag::Remove => {}
+            RecordTag::Remove => {}
         }
         Ok(())
     }
 
     /// Completes recovery by merging the rewritten entries. Fails with the ID of the first group
     /// that has a gap in its log.
-    pub(crate) fn finish(&mut self) -> Result<(), (GroupId, &'static str)> {
+    pub(crate) fn finish_recovery(&mut self) -> Result<(), (GroupId, &'static str)> {
         for (&id, group) in &mut self.groups {
             if !group.moved.is_empty() {
                 let moved = std::mem::take(&mut group.moved);
                 let entries = std::mem::take(&mut group.entries);
                 let terms = std::mem::take(&mut group.terms);
-                let rest = group.first;
-                for (index, (at, term)) in moved {
-                    if !group.entries.is_empty() && index != group.last() + 1 {
+                let first_unmoved = group.first_index;
+                for (index, (location, term)) in moved {
+                    if !group.entries.is_empty() && index != group.last_index() + 1 {
                         return Err((id, "rewritten entries that leave a gap"));
                     }
                     if group.entries.is_empty() {
-                        group.first = index;
+                        group.first_index = index;
                     }
-                    group.entries.push_back(at);
+                    group.entries.push_back(location);
                     if group.terms.back().is_none_or(|&(_, last)| last != term) {
                         group.terms.push_back((index, term));
                     }
                 }
-                if !entries.is_empty() && group.last() + 1 != rest {
+                if !entries.is_empty() && group.last_index() + 1 != first_unmoved {
                     return Err((id, "a gap after its rewritten entries"));
                 }
                 group.entries.extend(entries);
@@ -326,14 +333,14 @@ impl<F> Index<F> {
                 }
             }
             if group.entries.is_empty() {
-                group.first = group.base.index + 1;
+                group.first_index = group.base.index + 1;
             }
-            if group.first != group.base.index + 1 {
+            if group.first_index != group.base.index + 1 {
                 return Err((id, "a gap after the compacted index"));
             }
         }
         self.groups.retain(|_, group| {
-            group.hard_state.is_some() || group.base_at.is_some() || !group.entries.is_empty()
+            group.hard_state.is_some() || group.base_location.is_some() || !group.entries.is_empty()
         });
         Ok(())
     }

@@ -32,7 +32,7 @@ pub use directory::{Directory, File};
 pub use entry::{Entry, GroupId, HardState, LogPoint, Position};
 pub use error::Error;
 pub use format::RECORD_HEADER_BYTES;
-pub use maintain::Maintenance;
+pub use maintain::MaintenanceOutcome;
 pub use os::{OsDirectory, OsFile};
 pub use reader::Reader;
 pub use recovery::{RecoveredGroup, Recovery, TornTail};

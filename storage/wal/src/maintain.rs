@@ -16,13 +16,13 @@ use crate::batch::Batch;
 use crate::directory::{Directory, File};
 use crate::entry::GroupId;
 use crate::error::Error;
-use crate::format::{BATCHES_BEGIN, Record, Seed, Tag};
+use crate::format::{BATCHES_BEGIN, ChecksumSeed, Record, RecordTag};
 use crate::index::Location;
-use crate::reader::checked;
-use crate::wal::{Allowance, Wal};
+use crate::reader::decode_verified_record;
+use crate::wal::{SpaceAllowance, Wal};
 
 /// Number of files kept ready: the next segment and the reserve.
-const READY: usize = 2;
+const READY_FILES: usize = 2;
 /// Maximum number of bytes rewritten in one batch.
 const REWRITE_BYTES: u64 = 1 << 20;
 /// Minimum number of bytes worth rewriting in one batch. It is lower for small segments.
@@ -32,27 +32,27 @@ const VISITS_MAX: u64 = 1 << 16;
 
 /// Result of one call to [`Wal::maintain`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Maintenance {
+pub struct MaintenanceOutcome {
     /// Bytes written for rewritten records and preallocation.
     pub written_bytes: u64,
     /// Whether another call has work to do now.
-    pub more: bool,
+    pub has_more_work: bool,
     /// Whether another call will have work to do after a [`Wal::sync`].
     pub awaits_sync: bool,
 }
 
 /// Progress of rewriting the oldest segment.
 #[derive(Default)]
-pub(crate) struct Cursor {
+pub(crate) struct RewriteCursor {
     segment: u64,
     group: u64,
     index: u64,
 }
 
 /// A live record in the oldest segment that must be rewritten.
-struct Find {
+struct LiveRecord {
     group: GroupId,
-    tag: Tag,
+    tag: RecordTag,
     index: u64,
     location: Location,
 }
@@ -64,31 +64,31 @@ impl<D: Directory> Wal<D> {
     /// Call this between batches with at least twice the size of the last batch, and when idle for
     /// as long as it reports more work. It never syncs batches, so freed space becomes usable after
     /// the next [`Wal::sync`].
-    pub fn maintain(&mut self, budget_bytes: u64) -> Result<Maintenance, Error> {
-        self.check()?;
+    pub fn maintain(&mut self, budget_bytes: u64) -> Result<MaintenanceOutcome, Error> {
+        self.check_not_failed()?;
         let mut spent = 0;
         self.credit_bytes = self.credit_bytes.min(2 * self.used_bytes());
         loop {
-            while self.free_head() {}
+            while self.free_oldest_segment() {}
             let excess = self.excess_bytes();
             if excess == 0 || spent >= budget_bytes {
                 break;
             }
-            let least = self.rewrite_bytes_min();
-            let bytes = excess.min(budget_bytes - spent).max(least);
-            match self.rewrite(bytes) {
+            let bytes_min = self.rewrite_bytes_min();
+            let bytes = excess.min(budget_bytes - spent).max(bytes_min);
+            match self.rewrite_oldest_records(bytes) {
                 Ok(bytes) => spent += bytes,
                 Err(Error::Full) => break,
                 Err(error) => return Err(error),
             }
         }
-        self.files.settle(self.durable_head);
-        self.announce()?;
-        self.trim()?;
-        spent += self.get_ready(budget_bytes.saturating_sub(spent))?;
-        Ok(Maintenance {
+        self.files.release_durable_leavers(self.durable_head);
+        self.record_new_head()?;
+        self.delete_surplus_spares()?;
+        spent += self.prepare_spare_files(budget_bytes.saturating_sub(spent))?;
+        Ok(MaintenanceOutcome {
             written_bytes: spent,
-            more: self.has_work(),
+            has_more_work: self.has_work(),
             awaits_sync: self.awaits_sync(),
         })
     }
@@ -114,7 +114,7 @@ impl<D: Directory> Wal<D> {
     }
 
     /// Returns by how many bytes the used segments exceed twice the live bytes.
-    fn used_beyond_live(&self) -> u64 {
+    fn bytes_over_twice_live(&self) -> u64 {
         let live = self.shared.read().segments.live_bytes();
         self.used_bytes().saturating_sub(2 * live)
     }
@@ -127,7 +127,7 @@ impl<D: Directory> Wal<D> {
         let Some(tail) = segments.back().filter(|_| segments.len() > 1) else {
             return 0;
         };
-        let unused = u64::from(tail.bytes - self.end().offset);
+        let unused = u64::from(tail.bytes - self.end_position().offset);
         let used: u64 = segments
             .iter()
             .map(|segment| u64::from(segment.bytes))
@@ -155,130 +155,143 @@ impl<D: Directory> Wal<D> {
     }
 
     /// Returns whether one more file would keep the log within its bound.
-    fn may_grow(&self) -> bool {
-        let bound = (2 + READY as u64) * self.segment_bytes();
-        self.used_beyond_live() + self.files.bytes() + self.segment_bytes() <= bound
+    fn can_add_file(&self) -> bool {
+        let bound = (2 + READY_FILES as u64) * self.segment_bytes();
+        self.bytes_over_twice_live() + self.files.unused_bytes() + self.segment_bytes() <= bound
     }
 
     fn is_over_bound(&self) -> bool {
-        let bound = (2 + READY as u64) * self.segment_bytes();
-        self.used_beyond_live() + self.files.bytes() > bound || self.has_surplus()
+        let bound = (2 + READY_FILES as u64) * self.segment_bytes();
+        self.bytes_over_twice_live() + self.files.unused_bytes() > bound || self.has_surplus()
     }
 
     fn has_surplus(&self) -> bool {
-        self.deletes_free_segments && self.files.ready() + self.files.leaving.len() > READY
+        self.deletes_free_segments
+            && self.files.ready_count() + self.files.retired.len() > READY_FILES
     }
 
     fn has_work(&self) -> bool {
-        let short = self.files.ready() < READY;
-        let grows = self.files.leaving.is_empty() && self.may_grow() && !self.files.full;
+        let needs_files = self.files.ready_count() < READY_FILES;
+        let can_grow =
+            self.files.retired.is_empty() && self.can_add_file() && !self.files.is_disk_full;
         self.excess_bytes() > 0
-            || (short && grows)
+            || (needs_files && can_grow)
             || (self.files.next.is_empty() && !self.files.spares.is_empty())
     }
 
     fn awaits_sync(&self) -> bool {
-        let wanted = self.files.ready() < READY || self.is_over_bound();
-        wanted && !self.files.leaving.is_empty() && self.is_unsynced()
+        let needs_space = self.files.ready_count() < READY_FILES || self.is_over_bound();
+        needs_space && !self.files.retired.is_empty() && self.has_unsynced_writes()
     }
 
     /// Writes an empty batch with the new head if the freed files are needed and no batch has
     /// recorded that head yet.
-    fn announce(&mut self) -> Result<(), Error> {
-        let newest = self.files.leaving.back().map(|(head, _)| *head);
-        let unsaid = newest.is_some_and(|head| head > self.chain.head);
-        if !unsaid || (self.files.ready() >= READY && self.may_grow() && !self.has_surplus()) {
+    fn record_new_head(&mut self) -> Result<(), Error> {
+        let newest = self.files.retired.back().map(|(head, _)| *head);
+        let is_unrecorded = newest.is_some_and(|head| head > self.chain.head);
+        if !is_unrecorded
+            || (self.files.ready_count() >= READY_FILES
+                && self.can_add_file()
+                && !self.has_surplus())
+        {
             return Ok(());
         }
         let mut batch = Batch::new();
         // Using a block reserved for opening is worthwhile, because it frees a whole segment.
-        match self.make_room(batch.bytes(), Allowance::Opening) {
-            Ok(()) => self.put(&mut batch),
+        match self.ensure_space(batch.bytes(), SpaceAllowance::Opening) {
+            Ok(()) => self.write_to_tail(&mut batch),
             Err(Error::Full) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
     /// Deletes surplus spares, and spares whose size differs from the configured segment size.
-    fn trim(&mut self) -> Result<(), Error> {
+    fn delete_surplus_spares(&mut self) -> Result<(), Error> {
         loop {
-            let odd = |bytes: u32| u64::from(bytes) != self.segment_bytes();
-            let odd = self.files.spares.iter().position(|spare| odd(spare.bytes));
-            let too_many =
-                self.files.ready() > READY && self.is_over_bound() && !self.files.spares.is_empty();
-            let Some(nth) = odd.or(too_many.then_some(0)) else {
+            let wrong_size = |bytes: u32| u64::from(bytes) != self.segment_bytes();
+            let wrong_size = self
+                .files
+                .spares
+                .iter()
+                .position(|spare| wrong_size(spare.bytes));
+            let too_many = self.files.ready_count() > READY_FILES
+                && self.is_over_bound()
+                && !self.files.spares.is_empty();
+            let Some(position) = wrong_size.or(too_many.then_some(0)) else {
                 return Ok(());
             };
-            let spare = self.files.spares.swap_remove(nth);
-            let removed = self.files.remove(spare);
+            let spare = self.files.spares.swap_remove(position);
+            let removed = self.files.delete_spare(spare);
             removed.map_err(|error| self.fail(format!("cannot remove a segment: {error}")))?;
             self.counts.files_removed += 1;
         }
     }
 
-    fn get_ready(&mut self, budget_bytes: u64) -> Result<u64, Error> {
+    fn prepare_spare_files(&mut self, budget_bytes: u64) -> Result<u64, Error> {
         let mut spent = 0;
         // Recycling a file is cheaper than creating one. On a full disk, however, there may be no
         // space for the batch that frees it. In that case use any available space, even beyond the
         // bound.
-        let stuck = self.files.full && (self.files.ready() == 0 || self.files.leaving.is_empty());
-        let grows = self.files.leaving.is_empty() && (self.files.is_filling() || self.may_grow());
-        if self.files.ready() < READY && (stuck || grows) {
-            spent = self.fill(budget_bytes.max(1))?;
-        } else if self.files.full && self.files.ready() >= READY {
-            self.files.full = false;
+        let is_stuck = self.files.is_disk_full
+            && (self.files.ready_count() == 0 || self.files.retired.is_empty());
+        let can_grow =
+            self.files.retired.is_empty() && (self.files.is_filling() || self.can_add_file());
+        if self.files.ready_count() < READY_FILES && (is_stuck || can_grow) {
+            spent = self.preallocate_spare(budget_bytes.max(1))?;
+        } else if self.files.is_disk_full && self.files.ready_count() >= READY_FILES {
+            self.files.is_disk_full = false;
         }
         if self.files.next.is_empty() {
-            let sequence = self.end().segment + 1;
-            self.prepare(sequence)?;
+            let sequence = self.end_position().segment + 1;
+            self.prepare_segment(sequence)?;
         }
         Ok(spent)
     }
 
     /// Rewrites one batch of live records from the oldest segment. Returns the batch size, or a
     /// nominal cost if the search found nothing.
-    fn rewrite(&mut self, budget_bytes: u64) -> Result<u64, Error> {
+    fn rewrite_oldest_records(&mut self, budget_bytes: u64) -> Result<u64, Error> {
         let segment_max = self.segment_bytes() - u64::from(BATCHES_BEGIN);
         let limit = budget_bytes.min(REWRITE_BYTES).min(segment_max);
-        let (finds, file, name, seed) = self.find(limit);
+        let (live_records, file, name, seed) = self.collect_live_records(limit);
         let mut batch = Batch::new();
-        let mut stretch = Stretch::default();
-        for (nth, find) in finds.iter().enumerate() {
-            match find.tag {
-                Tag::Moved => {
-                    let frame = stretch.get(&*file, &finds[nth..]);
+        let mut buffer = ReadBuffer::default();
+        for (position, live) in live_records.iter().enumerate() {
+            match live.tag {
+                RecordTag::Moved => {
+                    let frame = buffer.record_bytes(&*file, &live_records[position..]);
                     let frame = frame.map_err(|source| Error::Io {
                         operation: "read",
                         file: name.clone(),
                         source,
                     })?;
-                    let record = checked(frame, seed, find.location.offset);
+                    let record = decode_verified_record(frame, seed, live.location.offset);
                     let Some(record) = record
-                        .filter(|record| (record.group, record.index) == (find.group, find.index))
+                        .filter(|record| (record.group, record.index) == (live.group, live.index))
                     else {
                         return Err(Error::Corrupt {
                             file: name,
                             segment: self.cursor.segment,
-                            offset: find.location.offset.into(),
+                            offset: live.location.offset.into(),
                             what: format!(
                                 "entry {} of group {} is corrupt",
-                                find.index, find.group
+                                live.index, live.group
                             ),
                         });
                     };
                     batch.push(&Record {
-                        tag: Tag::Moved,
+                        tag: RecordTag::Moved,
                         ..record
                     });
                 }
-                Tag::Compact => {
-                    let base = self.shared.read().groups[&find.group].base;
-                    batch.compact(find.group, base.index, base.term);
+                RecordTag::Compact => {
+                    let base = self.shared.read().groups[&live.group].base;
+                    batch.compact(live.group, base.index, base.term);
                 }
                 _ => {
                     let index = self.shared.read();
-                    if let Some((state, _)) = &index.groups[&find.group].hard_state {
-                        batch.hard_state(find.group, state.term, &state.vote);
+                    if let Some((state, _)) = &index.groups[&live.group].hard_state {
+                        batch.set_hard_state(live.group, state.term, &state.vote);
                     }
                 }
             }
@@ -286,17 +299,19 @@ impl<D: Directory> Wal<D> {
         if batch.is_empty() {
             return Ok(VISITS_MAX / 16);
         }
-        self.make_room(batch.bytes(), self.room_for_rewriting())?;
+        self.ensure_space(batch.bytes(), self.rewrite_allowance())?;
         let (records, bytes) = (batch.records, batch.bytes());
-        self.put(&mut batch)?;
+        self.write_to_tail(&mut batch)?;
         self.counts.rewrites += u64::from(records);
         self.counts.rewritten_bytes += bytes;
-        let moved = finds.iter().map(|find| u64::from(find.location.bytes));
+        let moved = live_records
+            .iter()
+            .map(|live| u64::from(live.location.bytes));
         self.credit_bytes = self.credit_bytes.saturating_sub(moved.sum());
-        if let Some(last) = finds.last() {
+        if let Some(last) = live_records.last() {
             self.cursor.group = last.group.0;
             self.cursor.index = match last.tag {
-                Tag::Moved => last.index + 1,
+                RecordTag::Moved => last.index + 1,
                 _ => 0,
             };
         }
@@ -306,30 +321,35 @@ impl<D: Directory> Wal<D> {
     /// Returns which space rewriting may use. On a full disk, a mostly obsolete segment may be
     /// rewritten into the reserve and then becomes the new reserve. The rest of the old reserve
     /// serves batches without entries in the meantime.
-    fn room_for_rewriting(&self) -> Allowance {
+    fn rewrite_allowance(&self) -> SpaceAllowance {
         let index = self.shared.read();
         let oldest = index.segments.0.front();
-        let holds = (self.segment_bytes() - u64::from(BATCHES_BEGIN)) / 2;
-        if self.files.full && oldest.is_some_and(|oldest| oldest.live_bytes <= holds) {
-            Allowance::Reserve
+        let live_bytes_max = (self.segment_bytes() - u64::from(BATCHES_BEGIN)) / 2;
+        if self.files.is_disk_full
+            && oldest.is_some_and(|oldest| oldest.live_bytes <= live_bytes_max)
+        {
+            SpaceAllowance::Reserve
         } else {
-            Allowance::Entries
+            SpaceAllowance::Entries
         }
     }
 
     /// Collects live records of the oldest segment from the cursor on, up to a batch of `limit`
     /// bytes. The first record is included even if it is larger.
-    fn find(&mut self, limit: u64) -> (Vec<Find>, Arc<D::File>, String, Seed) {
+    fn collect_live_records(
+        &mut self,
+        limit: u64,
+    ) -> (Vec<LiveRecord>, Arc<D::File>, String, ChecksumSeed) {
         let index = self.shared.read();
         let oldest = &index.segments.0[0];
         if self.cursor.segment != oldest.sequence {
-            self.cursor = Cursor {
+            self.cursor = RewriteCursor {
                 segment: oldest.sequence,
-                ..Cursor::default()
+                ..RewriteCursor::default()
             };
         }
         let sequence = oldest.sequence as u32;
-        let mut finds = Vec::new();
+        let mut live_records = Vec::new();
         let mut bytes = crate::format::BATCH_HEADER_BYTES as u64;
         let mut visits = 0;
         // Restart from the beginning if nothing more is found.
@@ -340,22 +360,25 @@ impl<D: Directory> Wal<D> {
             } else {
                 0
             };
-            let state = group.hard_state.as_ref().map(|(_, at)| *at);
-            let states = [(Tag::HardState, state), (Tag::Compact, group.base_at)];
+            let state = group.hard_state.as_ref().map(|(_, stored_at)| *stored_at);
+            let states = [
+                (RecordTag::HardState, state),
+                (RecordTag::Compact, group.base_location),
+            ];
             let states = states
                 .into_iter()
-                .filter_map(|(tag, at)| Some((tag, 0, at?)));
+                .filter_map(|(tag, stored_at)| Some((tag, 0, stored_at?)));
             let entries = group.locations(from);
-            let entries = entries.map(|(index, at)| (Tag::Moved, index, at));
+            let entries = entries.map(|(index, stored_at)| (RecordTag::Moved, index, stored_at));
             for (tag, index, location) in states.chain(entries) {
                 visits += 1;
                 if location.segment == sequence {
-                    let more = u64::from(location.bytes);
-                    if !finds.is_empty() && bytes + more > limit {
+                    let record_bytes = u64::from(location.bytes);
+                    if !live_records.is_empty() && bytes + record_bytes > limit {
                         break 'groups;
                     }
-                    bytes += more;
-                    finds.push(Find {
+                    bytes += record_bytes;
+                    live_records.push(LiveRecord {
                         group: id,
                         tag,
                         index,
@@ -363,43 +386,54 @@ impl<D: Directory> Wal<D> {
                     });
                 }
                 if visits >= VISITS_MAX {
-                    cursor = (id.0, if tag == Tag::Moved { index + 1 } else { 0 });
+                    cursor = (
+                        id.0,
+                        if tag == RecordTag::Moved {
+                            index + 1
+                        } else {
+                            0
+                        },
+                    );
                     break 'groups;
                 }
             }
         }
         let (file, name, seed) = (oldest.file.clone(), oldest.name.clone(), oldest.seed);
         drop(index);
-        if finds.is_empty() {
+        if live_records.is_empty() {
             // The search hit its visit limit or the end. Save where to continue.
             (self.cursor.group, self.cursor.index) = cursor;
         }
-        (finds, file, name, seed)
+        (live_records, file, name, seed)
     }
 }
 
 /// Buffer of adjacent records that were read in one call.
 #[derive(Default)]
-struct Stretch {
+struct ReadBuffer {
     offset: u32,
     bytes: Vec<u8>,
 }
 
-impl Stretch {
-    /// Returns the bytes of the first record in `finds`, reading the directly following ones in the
+impl ReadBuffer {
+    /// Returns the bytes of the first record in `live_records`, reading the directly following ones in the
     /// same call.
-    fn get<F: File>(&mut self, file: &F, finds: &[Find]) -> std::io::Result<&[u8]> {
-        let first = finds[0].location;
+    fn record_bytes<F: File>(
+        &mut self,
+        file: &F,
+        live_records: &[LiveRecord],
+    ) -> std::io::Result<&[u8]> {
+        let first = live_records[0].location;
         let end = u64::from(self.offset) + self.bytes.len() as u64;
-        let known =
+        let is_buffered =
             self.offset <= first.offset && u64::from(first.offset) + u64::from(first.bytes) <= end;
-        if !known {
+        if !is_buffered {
             let mut bytes = 0;
-            for find in finds {
-                if find.tag != Tag::Moved || find.location.offset != first.offset + bytes {
+            for live in live_records {
+                if live.tag != RecordTag::Moved || live.location.offset != first.offset + bytes {
                     break;
                 }
-                bytes += find.location.bytes;
+                bytes += live.location.bytes;
             }
             self.bytes.resize(bytes as usize, 0);
             self.offset = first.offset;

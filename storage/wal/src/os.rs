@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Advice, OFlags, fadvise, fcntl_getfl, fcntl_setfl};
 
 use crate::directory::{Directory, File};
-use crate::format::BLOCK;
+use crate::format::BLOCK_BYTES;
 
-const LOCK: &str = "lock";
+const LOCK_FILE: &str = "lock";
 
 /// A file system directory, locked against use by a second process.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl OsDirectory {
             .create(true)
             .truncate(false)
             .write(true)
-            .open(path.join(LOCK))?;
+            .open(path.join(LOCK_FILE))?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(fs::TryLockError::Error(error)) => return Err(error),
@@ -112,9 +112,9 @@ impl File for OsFile {
     /// Writes zeros with direct I/O if the file system allows it. Allocating page cache for them
     /// takes several times as long as the disk write.
     fn write_zeros_at(&self, bytes: u32, offset: u64) -> io::Result<()> {
-        let room = vec![0; (bytes + BLOCK) as usize];
-        let aligned = room.as_ptr().align_offset(BLOCK as usize);
-        let zeros = &room[aligned..][..bytes as usize];
+        let buffer = vec![0; (bytes + BLOCK_BYTES) as usize];
+        let aligned = buffer.as_ptr().align_offset(BLOCK_BYTES as usize);
+        let zeros = &buffer[aligned..][..bytes as usize];
         let flags = fcntl_getfl(&self.0)?;
         if fcntl_setfl(&self.0, flags | OFlags::DIRECT).is_ok() {
             let written = self.write_at(zeros, offset);
@@ -133,7 +133,7 @@ impl File for OsFile {
         self.0.sync_data()
     }
 
-    fn settle(&self) -> io::Result<()> {
+    fn sync_earlier_writes(&self) -> io::Result<()> {
         self.0.sync_data()?;
         // Linux marks pages as clean even after a failed sync. Evict them so that later reads come
         // from the disk.

@@ -8,13 +8,15 @@ use bytes::Bytes;
 use crate::directory::File;
 use crate::entry::{Entry, GroupId, LogPoint};
 use crate::error::Error;
-use crate::format::{BLOCK, RECORD_HEADER_BYTES, Record, Seed, Tag, record_checksum};
+use crate::format::{
+    BLOCK_BYTES, ChecksumSeed, RECORD_HEADER_BYTES, Record, RecordTag, verified_record_checksum,
+};
 use crate::index::Location;
-use crate::wal::Shared;
+use crate::wal::SharedLog;
 
 /// Handle for reading entries. Clones are cheap and may be used from any thread.
 pub struct Reader<F> {
-    pub(crate) shared: Arc<Shared<F>>,
+    pub(crate) shared: Arc<SharedLog<F>>,
 }
 
 impl<F> Clone for Reader<F> {
@@ -26,18 +28,18 @@ impl<F> Clone for Reader<F> {
 }
 
 /// A run of adjacent entries in one file.
-struct Stretch<F> {
+struct EntryRun<F> {
     file: Arc<F>,
     name: String,
     sequence: u64,
-    seed: Seed,
+    seed: ChecksumSeed,
     offset: u32,
     bytes: u32,
     records: Vec<(u64, Location)>,
 }
 
 impl<F: File> Reader<F> {
-    pub(crate) fn new(shared: Arc<Shared<F>>) -> Reader<F> {
+    pub(crate) fn new(shared: Arc<SharedLog<F>>) -> Reader<F> {
         Reader { shared }
     }
 
@@ -65,17 +67,21 @@ impl<F: File> Reader<F> {
             let (start, end) = (range.start, range.end);
             let entries = shared.groups.get(&group).into_iter();
             let entries = entries.flat_map(|group| group.locations(start));
-            for (index, at) in entries
+            for (index, location) in entries
                 .take_while(|(index, _)| *index < end)
                 .take(ENTRIES_PER_LOCK)
             {
-                let (first, last) = (at.offset / BLOCK, (at.offset + at.bytes - 1) / BLOCK);
-                let is_shared = previous.replace((at.segment, last)) == Some((at.segment, first));
+                let (first, last) = (
+                    location.offset / BLOCK_BYTES,
+                    (location.offset + location.bytes - 1) / BLOCK_BYTES,
+                );
+                let is_shared =
+                    previous.replace((location.segment, last)) == Some((location.segment, first));
                 blocks += u64::from(last - first) + u64::from(!is_shared);
                 range.start = index + 1;
             }
             if range.start == start {
-                return blocks * u64::from(BLOCK);
+                return blocks * u64::from(BLOCK_BYTES);
             }
         }
     }
@@ -92,11 +98,11 @@ impl<F: File> Reader<F> {
                 let failure = "an earlier write or sync failed; see its error";
                 return Err(Error::Failed(failure.into()));
             }
-            let stretches = self.locate(group, range.clone(), bytes_max)?;
+            let runs = self.locate_entries(group, range.clone(), bytes_max)?;
             let mut entries = Vec::new();
             let mut damage = None;
-            for stretch in &stretches {
-                if let Err(error) = stretch.read(group, &mut entries) {
+            for run in &runs {
+                if let Err(error) = run.read(group, &mut entries) {
                     damage = Some(error);
                     break;
                 }
@@ -105,34 +111,35 @@ impl<F: File> Reader<F> {
                 None => return Ok(entries),
                 // Report the error only if the entries have not moved. Otherwise the segment was
                 // recycled after the lookup, so retry.
-                Some(error) if self.stands(group, &stretches) => return Err(error),
+                Some(error) if self.are_locations_current(group, &runs) => return Err(error),
                 Some(_) => {}
             }
         }
     }
 
-    fn stands(&self, group: GroupId, stretches: &[Stretch<F>]) -> bool {
+    fn are_locations_current(&self, group: GroupId, runs: &[EntryRun<F>]) -> bool {
         let index = self.shared.read();
         let Some(group) = index.groups.get(&group) else {
             return false;
         };
-        let mut records = stretches.iter().flat_map(|stretch| &stretch.records);
+        let mut records = runs.iter().flat_map(|run| &run.records);
         records.all(|&(index, location)| group.location(index) == Some(location))
     }
 
-    fn locate(
+    fn locate_entries(
         &self,
         id: GroupId,
         range: std::ops::Range<u64>,
         bytes_max: u64,
-    ) -> Result<Vec<Stretch<F>>, Error> {
+    ) -> Result<Vec<EntryRun<F>>, Error> {
         let index = self.shared.read();
-        let mut stretches = Vec::<Stretch<F>>::new();
+        let mut runs = Vec::<EntryRun<F>>::new();
         if range.is_empty() {
-            return Ok(stretches);
+            return Ok(runs);
         }
         let group = index.groups.get(&id);
-        let (compacted, last) = group.map_or((0, 0), |group| (group.base.index, group.last()));
+        let (compacted, last) =
+            group.map_or((0, 0), |group| (group.base.index, group.last_index()));
         if range.start <= compacted {
             return Err(Error::Compacted {
                 group: id,
@@ -141,44 +148,44 @@ impl<F: File> Reader<F> {
             });
         }
         let mut bytes = 0;
-        for at in range.clone() {
-            let location = group.and_then(|group| group.location(at));
-            let segment = location.and_then(|location| index.segments.of(location));
+        for entry_index in range.clone() {
+            let location = group.and_then(|group| group.location(entry_index));
+            let segment = location.and_then(|location| index.segments.segment_at(location));
             let (Some(location), Some(segment)) = (location, segment) else {
                 return Err(Error::Gap {
                     group: id,
-                    index: at,
+                    index: entry_index,
                     last,
                 });
             };
             bytes += u64::from(location.bytes) - RECORD_HEADER_BYTES as u64;
-            if bytes > bytes_max && at > range.start {
+            if bytes > bytes_max && entry_index > range.start {
                 break;
             }
-            match stretches.last_mut() {
-                Some(stretch)
-                    if stretch.sequence == segment.sequence
-                        && stretch.offset + stretch.bytes == location.offset =>
+            match runs.last_mut() {
+                Some(run)
+                    if run.sequence == segment.sequence
+                        && run.offset + run.bytes == location.offset =>
                 {
-                    stretch.bytes += location.bytes;
-                    stretch.records.push((at, location));
+                    run.bytes += location.bytes;
+                    run.records.push((entry_index, location));
                 }
-                _ => stretches.push(Stretch {
+                _ => runs.push(EntryRun {
                     file: segment.file.clone(),
                     name: segment.name.clone(),
                     sequence: segment.sequence,
                     seed: segment.seed,
                     offset: location.offset,
                     bytes: location.bytes,
-                    records: vec![(at, location)],
+                    records: vec![(entry_index, location)],
                 }),
             }
         }
-        Ok(stretches)
+        Ok(runs)
     }
 }
 
-impl<F: File> Stretch<F> {
+impl<F: File> EntryRun<F> {
     fn read(&self, group: GroupId, entries: &mut Vec<Entry>) -> Result<(), Error> {
         let mut bytes = vec![0; self.bytes as usize];
         let read = self.file.read_at(&mut bytes, self.offset.into());
@@ -191,12 +198,12 @@ impl<F: File> Stretch<F> {
         for &(index, location) in &self.records {
             let from = (location.offset - self.offset) as usize;
             let frame = bytes.slice(from..from + location.bytes as usize);
-            let record = checked(&frame, self.seed, location.offset);
-            let wanted = |record: &Record| {
-                matches!(record.tag, Tag::Entry | Tag::Moved)
+            let record = decode_verified_record(&frame, self.seed, location.offset);
+            let is_expected = |record: &Record| {
+                matches!(record.tag, RecordTag::Entry | RecordTag::Moved)
                     && (record.group, record.index) == (group, index)
             };
-            let Some(record) = record.filter(wanted) else {
+            let Some(record) = record.filter(is_expected) else {
                 return Err(Error::Corrupt {
                     file: self.name.clone(),
                     segment: self.sequence,
@@ -216,9 +223,13 @@ impl<F: File> Stretch<F> {
 }
 
 /// Decodes a record that exactly fills `frame` and has a correct checksum.
-pub(crate) fn checked(frame: &[u8], seed: Seed, offset: u32) -> Option<Record<'_>> {
+pub(crate) fn decode_verified_record(
+    frame: &[u8],
+    seed: ChecksumSeed,
+    offset: u32,
+) -> Option<Record<'_>> {
     let (record, bytes) = Record::decode(frame)?;
     (bytes == frame.len()).then_some(())?;
-    record_checksum(frame, seed, offset)?;
+    verified_record_checksum(frame, seed, offset)?;
     Some(record)
 }

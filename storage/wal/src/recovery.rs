@@ -7,13 +7,13 @@ use std::sync::Arc;
 use crate::directory::{Directory, File};
 use crate::entry::{GroupId, HardState, LogPoint, Position};
 use crate::error::Error;
-use crate::files::{Files, Spare, UNFINISHED, number_of};
+use crate::files::{SegmentFiles, SpareFile, UNFINISHED_FILE, parse_file_number};
 use crate::format::{
-    BATCH_HEADER_BYTES, BATCHES_BEGIN, BLOCK, BatchHeader, HEADER_BYTES, HEADER_COPIES, Record,
-    Seed, SegmentHeader, SegmentHeaderError, VERSION,
+    BATCH_HEADER_BYTES, BATCHES_BEGIN, BLOCK_BYTES, BatchHeader, ChecksumSeed, HEADER_BYTES,
+    HEADER_COPIES, Record, SegmentHeader, SegmentHeaderError, VERSION,
 };
-use crate::index::{Group, Index, Location, Segment};
-use crate::scan::Scan;
+use crate::index::{GroupIndex, Location, LogIndex, Segment};
+use crate::scan::SegmentScanner;
 
 /// State and statistics recovered when the log was opened.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -52,7 +52,7 @@ pub struct RecoveredGroup {
 }
 
 impl RecoveredGroup {
-    fn of(group: &Group) -> RecoveredGroup {
+    fn from_group(group: &GroupIndex) -> RecoveredGroup {
         RecoveredGroup {
             hard_state: group.hard_state.as_ref().map(|(state, _)| state.clone()),
             compacted: group.base,
@@ -77,7 +77,7 @@ pub struct TornTail {
 
 /// The last batch of a log, to which the next one is chained.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Chain {
+pub(crate) struct ChainTip {
     pub number: u64,
     pub checksum: u32,
     pub epoch: u64,
@@ -85,9 +85,9 @@ pub(crate) struct Chain {
     pub mark: Position,
 }
 
-impl Chain {
-    pub(crate) fn of(header: &BatchHeader) -> Chain {
-        Chain {
+impl ChainTip {
+    pub(crate) fn from_header(header: &BatchHeader) -> ChainTip {
+        ChainTip {
             number: header.number,
             checksum: header.checksum,
             epoch: header.epoch,
@@ -104,16 +104,16 @@ impl Chain {
 }
 
 /// Result of replaying the log.
-pub(crate) struct Found<F> {
+pub(crate) struct ReplayedLog<F> {
     /// Recovered index. It has all consecutive segments, including those after the end of the log.
-    pub index: Index<F>,
-    pub chain: Option<Chain>,
+    pub index: LogIndex<F>,
+    pub chain: Option<ChainTip>,
     pub end: Position,
     pub epoch_max: u64,
     pub recovery: Recovery,
 }
 
-fn corrupt(file: &str, segment: u64, offset: u64, what: impl Into<String>) -> Error {
+fn corruption_error(file: &str, segment: u64, offset: u64, what: impl Into<String>) -> Error {
     Error::Corrupt {
         file: file.to_owned(),
         segment,
@@ -122,7 +122,7 @@ fn corrupt(file: &str, segment: u64, offset: u64, what: impl Into<String>) -> Er
     }
 }
 
-fn reading(file: &str) -> impl Fn(std::io::Error) -> Error {
+fn read_error(file: &str) -> impl Fn(std::io::Error) -> Error {
     let file = file.to_owned();
     move |source| Error::Io {
         operation: "read",
@@ -132,17 +132,20 @@ fn reading(file: &str) -> impl Fn(std::io::Error) -> Error {
 }
 
 /// Opens all segment files and returns them by sequence number. Spares are added to `files`.
-pub(crate) fn load<D: Directory>(
-    files: &mut Files<D>,
+pub(crate) fn load_segments<D: Directory>(
+    files: &mut SegmentFiles<D>,
     recovery: &mut Recovery,
 ) -> Result<BTreeMap<u64, Segment<D::File>>, Error> {
-    let mut names = files.directory.list().map_err(reading("the directory"))?;
+    let mut names = files
+        .directory
+        .list()
+        .map_err(read_error("the directory"))?;
     names.sort();
     let mut segments = BTreeMap::<u64, Segment<D::File>>::new();
     for name in names {
         // A file that was still being preallocated never held any records.
-        if name == UNFINISHED {
-            let removed = files.directory.remove(UNFINISHED);
+        if name == UNFINISHED_FILE {
+            let removed = files.directory.remove(UNFINISHED_FILE);
             removed.map_err(|source| Error::Io {
                 operation: "remove",
                 file: name,
@@ -150,10 +153,10 @@ pub(crate) fn load<D: Directory>(
             })?;
             continue;
         }
-        let Some(number) = number_of(&name) else {
+        let Some(number) = parse_file_number(&name) else {
             continue;
         };
-        files.number_next = files.number_next.max(number.saturating_add(1));
+        files.next_file_number = files.next_file_number.max(number.saturating_add(1));
         let opened = files.directory.open(&name);
         let file = opened.map_err(|source| Error::Io {
             operation: "open",
@@ -161,22 +164,22 @@ pub(crate) fn load<D: Directory>(
             source,
         })?;
         // Sync what a killed process left in the page cache before relying on it.
-        let settled = file.settle();
+        let settled = file.sync_earlier_writes();
         settled.map_err(|error| {
             Error::Failed(format!("cannot sync {name} while opening the log: {error}"))
         })?;
-        let header = header(&file, &name, recovery)?;
+        let header = read_segment_header(&file, &name, recovery)?;
         let (sequence, bytes) = (header.sequence, header.segment_bytes);
         let file = Arc::new(file);
         if sequence == 0 {
-            files.spares.push(Spare { name, file, bytes });
+            files.spares.push(SpareFile { name, file, bytes });
             continue;
         }
         let segment = Segment {
             sequence,
             name,
             file,
-            seed: Seed::of_segment(header.salt, sequence),
+            seed: ChecksumSeed::for_segment(header.salt, sequence),
             bytes,
             live_bytes: 0,
         };
@@ -184,7 +187,7 @@ pub(crate) fn load<D: Directory>(
         // choose between them.
         if let Some(other) = segments.get(&sequence) {
             let what = format!("{} is the same segment of the log", other.name);
-            return Err(corrupt(&segment.name, sequence, 0, what));
+            return Err(corruption_error(&segment.name, sequence, 0, what));
         }
         segments.insert(sequence, segment);
     }
@@ -193,36 +196,40 @@ pub(crate) fn load<D: Directory>(
 
 /// Reads a segment's header and repairs a bad copy. The copies are updated one at a time, so the
 /// one with the higher sequence number wins.
-fn header<F: File>(file: &F, name: &str, recovery: &mut Recovery) -> Result<SegmentHeader, Error> {
-    let size = file.size_bytes().map_err(reading(name))?;
-    let mut found: Option<SegmentHeader> = None;
-    let mut copies = 0;
+fn read_segment_header<F: File>(
+    file: &F,
+    name: &str,
+    recovery: &mut Recovery,
+) -> Result<SegmentHeader, Error> {
+    let size = file.size_bytes().map_err(read_error(name))?;
+    let mut newest: Option<SegmentHeader> = None;
+    let mut matching_copies = 0;
     for offset in HEADER_COPIES {
         if size < u64::from(offset) + HEADER_BYTES as u64 {
             continue;
         }
         let mut bytes = [0; HEADER_BYTES];
         let read = file.read_at(&mut bytes, offset.into());
-        read.map_err(reading(name))?;
+        read.map_err(read_error(name))?;
         match SegmentHeader::decode(&bytes, offset) {
             Ok(header) => {
-                copies += u32::from(found.is_none_or(|other| other == header));
-                if found.is_none_or(|other| other.sequence < header.sequence) {
-                    found = Some(header);
+                matching_copies += u32::from(newest.is_none_or(|other| other == header));
+                if newest.is_none_or(|other| other.sequence < header.sequence) {
+                    newest = Some(header);
                 }
             }
             Err(SegmentHeaderError::Damaged) => {}
-            Err(SegmentHeaderError::Version(found)) => {
+            Err(SegmentHeaderError::Version(newest)) => {
                 return Err(Error::Version {
                     file: name.to_owned(),
-                    found,
+                    found: newest,
                     expected: VERSION,
                 });
             }
         }
     }
-    let Some(header) = found else {
-        return Err(corrupt(
+    let Some(header) = newest else {
+        return Err(corruption_error(
             name,
             0,
             0,
@@ -234,12 +241,12 @@ fn header<F: File>(file: &F, name: &str, recovery: &mut Recovery) -> Result<Segm
             "the file has {size} bytes, but its header specifies {}",
             header.segment_bytes
         );
-        return Err(corrupt(name, header.sequence, size, what));
+        return Err(corruption_error(name, header.sequence, size, what));
     }
-    if copies != 2 {
+    if matching_copies != 2 {
         // Repair the copy now, because the next update may tear the only intact one.
         recovery.headers_damaged += 1;
-        mend(file, &header).map_err(|error| {
+        repair_header_copies(file, &header).map_err(|error| {
             Error::Failed(format!("cannot repair the header of {name}: {error}"))
         })?;
     }
@@ -247,13 +254,13 @@ fn header<F: File>(file: &F, name: &str, recovery: &mut Recovery) -> Result<Segm
 }
 
 /// Rewrites the header copies that differ from `header`. At least one copy is already correct.
-fn mend<F: File>(file: &F, header: &SegmentHeader) -> std::io::Result<()> {
+fn repair_header_copies<F: File>(file: &F, header: &SegmentHeader) -> std::io::Result<()> {
     for offset in HEADER_COPIES {
-        let mut found = [0; HEADER_BYTES];
-        file.read_at(&mut found, offset.into())?;
-        let whole = header.encode(offset);
-        if found != whole {
-            file.write_at(&whole, offset.into())?;
+        let mut stored = [0; HEADER_BYTES];
+        file.read_at(&mut stored, offset.into())?;
+        let expected = header.encode(offset);
+        if stored != expected {
+            file.write_at(&expected, offset.into())?;
             file.sync()?;
         }
     }
@@ -262,7 +269,7 @@ fn mend<F: File>(file: &F, header: &SegmentHeader) -> std::io::Result<()> {
 
 /// Summary of the batch headers found after the end of the log.
 #[derive(Default)]
-struct Beyond {
+struct BatchesAfterEnd {
     batches: u64,
     bytes: u64,
     mark: Position,
@@ -273,39 +280,44 @@ struct Beyond {
 }
 
 /// Replays the log in `segments`. Segments before its head are added to `files` as spares.
-pub(crate) fn replay<D: Directory>(
-    files: &mut Files<D>,
+pub(crate) fn replay_segments<D: Directory>(
+    files: &mut SegmentFiles<D>,
     mut segments: BTreeMap<u64, Segment<D::File>>,
     mut recovery: Recovery,
-) -> Result<Found<D::File>, Error> {
+) -> Result<ReplayedLog<D::File>, Error> {
     // The log is in the consecutive run that ends with the highest sequence number. Segments below
     // a gap have already left the log.
-    let Some(&top) = segments.keys().next_back() else {
-        return Ok(Found {
-            index: Index::new(),
+    let Some(&highest_sequence) = segments.keys().next_back() else {
+        return Ok(ReplayedLog {
+            index: LogIndex::new(),
             chain: None,
             end: Position::default(),
             epoch_max: 0,
             recovery,
         });
     };
-    let mut first = top;
+    let mut first = highest_sequence;
     while first > 1 && segments.contains_key(&(first - 1)) {
         first -= 1;
     }
     let mut run = segments.split_off(&first);
     let mut spares = Vec::from_iter(segments.into_values());
     loop {
-        let mut index = Index::new();
+        let mut index = LogIndex::new();
         index.segments.0 = std::mem::take(&mut run).into_values().collect();
-        let (chain, end) = read_log(&mut index, &mut recovery)?;
-        let expected = chain.map_or(1, |chain| chain.number.saturating_add(1));
-        let beyond = look_beyond(&index, end, chain.map_or(0, |chain| chain.epoch), expected)?;
-        let at = end_segment(&index, end);
+        let (chain, end) = apply_batch_chain(&mut index, &mut recovery)?;
+        let next_number = chain.map_or(1, |chain| chain.number.saturating_add(1));
+        let after_end = scan_after_end(
+            &index,
+            end,
+            chain.map_or(0, |chain| chain.epoch),
+            next_number,
+        )?;
+        let end_file = segment_name_at(&index, end);
         // A later batch records a sync beyond the end, so the chain broke in durable data. That
         // cannot be a torn tail, which affects only unsynced writes.
-        if beyond.mark > end {
-            if let Some(head) = beyond.head {
+        if after_end.mark > end {
+            if let Some(head) = after_end.head {
                 // The corruption is in a segment that had already left the log. Replay again from
                 // the newer head.
                 while let Some(mut segment) = index.segments.0.pop_front() {
@@ -318,64 +330,86 @@ pub(crate) fn replay<D: Directory>(
                 }
                 if run.first_key_value().map(|(&first, _)| first) != Some(head) {
                     let what = format!("the log's first segment, {head}, is missing");
-                    return Err(corrupt("the directory", head, 0, what));
+                    return Err(corruption_error("the directory", head, 0, what));
                 }
                 first = head;
                 continue;
             }
             let what = format!(
                 "no valid batch, although the log was synced up to {}",
-                beyond.mark
+                after_end.mark
             );
-            let place = damaged_at(&index, chain, end)?;
-            let (file, _) = end_segment(&index, place);
-            return Err(corrupt(&file, place.segment, place.offset.into(), what));
+            let position = likely_corruption_position(&index, chain, end)?;
+            let (file, _) = segment_name_at(&index, position);
+            return Err(corruption_error(
+                &file,
+                position.segment,
+                position.offset.into(),
+                what,
+            ));
         }
-        let Some(known) = chain else {
+        let Some(last_batch) = chain else {
             // Only a new log, which starts at segment 1, can be empty. Any other log starts with a
             // batch.
             if first > 1 {
                 let what =
                     "the segment has no valid first batch, and the previous segment is missing";
-                return Err(corrupt(&at.0, end.segment, end.offset.into(), what));
+                return Err(corruption_error(
+                    &end_file.0,
+                    end.segment,
+                    end.offset.into(),
+                    what,
+                ));
             }
-            return Ok(found(index, chain, end, beyond, recovery));
+            return Ok(finish_replay(index, chain, end, after_end, recovery));
         };
         // The last valid batch names the first segment that recovery needs. Without that segment,
         // live records would be lost silently.
-        if known.head < first || known.head > end.segment {
+        if last_batch.head < first || last_batch.head > end.segment {
             let what = format!(
                 "either the log's first segment, {}, is missing, or the last batch is corrupt at this offset",
-                known.head
+                last_batch.head
             );
-            return Err(corrupt(&at.0, end.segment, end.offset.into(), what));
+            return Err(corruption_error(
+                &end_file.0,
+                end.segment,
+                end.offset.into(),
+                what,
+            ));
         }
         // Gaps can be judged only now, because rewritten entries appear after their successors.
-        if let Err((group, what)) = index.finish() {
+        if let Err((group, what)) = index.finish_recovery() {
             let what = format!("group {group} has {what}");
-            return Err(corrupt(&at.0, end.segment, end.offset.into(), what));
+            return Err(corruption_error(
+                &end_file.0,
+                end.segment,
+                end.offset.into(),
+                what,
+            ));
         }
         // Segments before the head were replayed only because their files had not been recycled
         // yet. Later records must have superseded all of their content.
         while let Some(segment) = index.segments.0.front()
-            && segment.sequence < known.head
+            && segment.sequence < last_batch.head
         {
             if segment.live_bytes > 0 {
                 let what = "a segment before the log's head still has live records";
-                return Err(corrupt(&segment.name, segment.sequence, 0, what));
+                return Err(corruption_error(&segment.name, segment.sequence, 0, what));
             }
             spares.extend(index.segments.0.pop_front());
         }
-        files.spares.extend(spares.into_iter().map(|segment| Spare {
-            name: segment.name,
-            file: segment.file,
-            bytes: segment.bytes,
-        }));
-        return Ok(found(index, chain, end, beyond, recovery));
+        files
+            .spares
+            .extend(spares.into_iter().map(|segment| SpareFile {
+                name: segment.name,
+                file: segment.file,
+                bytes: segment.bytes,
+            }));
+        return Ok(finish_replay(index, chain, end, after_end, recovery));
     }
 }
 
-fn end_segment<F>(index: &Index<F>, end: Position) -> (String, u64) {
+fn segment_name_at<F>(index: &LogIndex<F>, end: Position) -> (String, u64) {
     let mut segments = index.segments.0.iter();
     let segment = segments.find(|segment| segment.sequence == end.segment);
     segment.map_or((String::new(), 0), |segment| {
@@ -383,29 +417,29 @@ fn end_segment<F>(index: &Index<F>, end: Position) -> (String, u64) {
     })
 }
 
-fn found<F>(
-    index: Index<F>,
-    chain: Option<Chain>,
+fn finish_replay<F>(
+    index: LogIndex<F>,
+    chain: Option<ChainTip>,
     end: Position,
-    beyond: Beyond,
+    after_end: BatchesAfterEnd,
     mut recovery: Recovery,
-) -> Found<F> {
-    if beyond.batches > 0 {
+) -> ReplayedLog<F> {
+    if after_end.batches > 0 {
         recovery.torn = Some(TornTail {
-            file: end_segment(&index, end).0,
+            file: segment_name_at(&index, end).0,
             position: end,
-            batches: beyond.batches,
-            bytes: beyond.bytes,
+            batches: after_end.batches,
+            bytes: after_end.bytes,
         });
     }
     recovery.end = end;
     recovery.mark = chain.map_or(Position::default(), |chain| chain.mark);
     let groups = index.groups.iter();
     recovery.groups = groups
-        .map(|(&id, group)| (id, RecoveredGroup::of(group)))
+        .map(|(&id, group)| (id, RecoveredGroup::from_group(group)))
         .collect();
-    Found {
-        epoch_max: beyond.epoch.max(chain.map_or(0, |chain| chain.epoch)),
+    ReplayedLog {
+        epoch_max: after_end.epoch.max(chain.map_or(0, |chain| chain.epoch)),
         index,
         chain,
         end,
@@ -416,22 +450,25 @@ fn found<F>(
 /// Returns the likely position of the corrupt batch that should continue the log. It is the start
 /// of the next segment, unless the end's segment has further batches or the next one starts with an
 /// unrelated batch.
-fn damaged_at<F: File>(
-    index: &Index<F>,
-    chain: Option<Chain>,
+fn likely_corruption_position<F: File>(
+    index: &LogIndex<F>,
+    chain: Option<ChainTip>,
     end: Position,
 ) -> Result<Position, Error> {
     let mut later = index.segments.0.iter();
-    let at_end = later.find(|segment| segment.sequence == end.segment);
-    let (Some(at_end), Some(next)) = (at_end, later.next()) else {
+    let last_segment = later.find(|segment| segment.sequence == end.segment);
+    let (Some(last_segment), Some(next)) = (last_segment, later.next()) else {
         return Ok(end);
     };
-    let behind = Scan::new(at_end).next_header(end.offset.into());
-    if behind.map_err(reading(&at_end.name))?.is_some() {
+    let later_header = SegmentScanner::new(last_segment).next_header(end.offset.into());
+    if later_header
+        .map_err(read_error(&last_segment.name))?
+        .is_some()
+    {
         return Ok(end);
     }
-    let first = Scan::new(next).header(BATCHES_BEGIN.into());
-    match first.map_err(reading(&next.name))? {
+    let first = SegmentScanner::new(next).header_at(BATCHES_BEGIN.into());
+    match first.map_err(read_error(&next.name))? {
         Some(first) if !chain.is_some_and(|chain| chain.is_followed_by(&first)) => Ok(end),
         _ => Ok(Position {
             segment: next.sequence,
@@ -442,49 +479,56 @@ fn damaged_at<F: File>(
 
 /// Applies batches for as long as they form a valid chain. Returns the last one and its end
 /// position.
-fn read_log<F: File>(
-    index: &mut Index<F>,
+fn apply_batch_chain<F: File>(
+    index: &mut LogIndex<F>,
     recovery: &mut Recovery,
-) -> Result<(Option<Chain>, Position), Error> {
-    let mut chain: Option<Chain> = None;
+) -> Result<(Option<ChainTip>, Position), Error> {
+    let mut chain: Option<ChainTip> = None;
     let mut end = Position::default();
     (recovery.batches, recovery.records, recovery.segments) = (0, 0, 0);
-    for nth in 0..index.segments.0.len() {
-        let segment = &index.segments.0[nth];
+    for segment_position in 0..index.segments.0.len() {
+        let segment = &index.segments.0[segment_position];
         let (sequence, name) = (segment.sequence, segment.name.clone());
-        let mut scan = Scan::new(segment);
+        let mut scan = SegmentScanner::new(segment);
         let mut offset = u64::from(BATCHES_BEGIN);
         let mut batches = 0;
-        while let Some(header) = scan.header(offset).map_err(reading(&name))? {
+        while let Some(header) = scan.header_at(offset).map_err(read_error(&name))? {
             // A valid header is not enough: it may be left over from a tail that an earlier
             // recovery discarded.
             if chain.is_some_and(|chain| !chain.is_followed_by(&header)) {
                 break;
             }
             // Verify the whole batch before applying any record, so that batches are atomic.
-            let body = scan.body(offset, &header).map_err(reading(&name))?;
+            let body = scan
+                .verified_body(offset, &header)
+                .map_err(read_error(&name))?;
             let Some(body) = body else {
                 break;
             };
-            let mut at = 0;
-            while let Some((record, bytes)) = Record::decode(&body[at..]) {
+            let mut body_offset = 0;
+            while let Some((record, bytes)) = Record::decode(&body[body_offset..]) {
                 let location = Location {
                     segment: sequence as u32,
-                    offset: offset as u32 + (BATCH_HEADER_BYTES + at) as u32,
+                    offset: offset as u32 + (BATCH_HEADER_BYTES + body_offset) as u32,
                     bytes: bytes as u32,
                 };
                 if let Err(what) = index.apply(&record, location) {
                     let what = format!("group {} has {what}", record.group);
-                    return Err(corrupt(&name, sequence, location.offset.into(), what));
+                    return Err(corruption_error(
+                        &name,
+                        sequence,
+                        location.offset.into(),
+                        what,
+                    ));
                 }
-                at += bytes;
+                body_offset += bytes;
                 recovery.records += 1;
             }
             offset += header.extent_bytes();
-            chain = Some(Chain::of(&header));
+            chain = Some(ChainTip::from_header(&header));
             batches += 1;
         }
-        if batches > 0 || nth == 0 {
+        if batches > 0 || segment_position == 0 {
             end = Position {
                 segment: sequence,
                 offset: offset as u32,
@@ -503,38 +547,41 @@ fn read_log<F: File>(
 
 /// Scans for batch headers after the end of the log. Their marks show whether the log had been
 /// synced further.
-fn look_beyond<F: File>(
-    index: &Index<F>,
+fn scan_after_end<F: File>(
+    index: &LogIndex<F>,
     end: Position,
     epoch: u64,
-    expected: u64,
-) -> Result<Beyond, Error> {
-    let mut beyond = Beyond::default();
+    next_number: u64,
+) -> Result<BatchesAfterEnd, Error> {
+    let mut after_end = BatchesAfterEnd::default();
     for segment in &index.segments.0 {
         let mut offset = match segment.sequence.cmp(&end.segment) {
             std::cmp::Ordering::Less => continue,
             std::cmp::Ordering::Equal => u64::from(end.offset),
             std::cmp::Ordering::Greater => u64::from(BATCHES_BEGIN),
         };
-        let mut scan = Scan::new(segment);
-        while let Some((at, header)) = scan.next_header(offset).map_err(reading(&segment.name))? {
-            beyond.mark = beyond.mark.max(header.mark);
+        let mut scan = SegmentScanner::new(segment);
+        while let Some((header_offset, header)) = scan
+            .next_header(offset)
+            .map_err(read_error(&segment.name))?
+        {
+            after_end.mark = after_end.mark.max(header.mark);
             if header.head > end.segment {
-                let head = beyond.head.unwrap_or(header.head).min(header.head);
-                beyond.head = Some(head);
+                let head = after_end.head.unwrap_or(header.head).min(header.head);
+                after_end.head = Some(head);
             }
-            beyond.epoch = beyond.epoch.max(header.epoch);
+            after_end.epoch = after_end.epoch.max(header.epoch);
             // Do not count batches that an earlier recovery has already discarded.
-            if header.epoch >= epoch && header.number >= expected {
-                beyond.batches += 1;
-                beyond.bytes += header.extent_bytes();
+            if header.epoch >= epoch && header.number >= next_number {
+                after_end.batches += 1;
+                after_end.bytes += header.extent_bytes();
             }
             // Advance by one block rather than by the batch size, because a torn batch may overlap
             // the headers of other batches.
-            offset = at + u64::from(BLOCK);
+            offset = header_offset + u64::from(BLOCK_BYTES);
         }
     }
-    Ok(beyond)
+    Ok(after_end)
 }
 
 #[cfg(test)]
@@ -543,7 +590,7 @@ mod tests {
 
     /// A stale batch may match the chain by chance or repetition, but its lower epoch excludes it.
     #[test]
-    fn a_batch_of_an_earlier_opening_continues_nothing() {
+    fn batch_from_an_earlier_epoch_does_not_continue_the_chain() {
         let header = BatchHeader {
             checksum: 0,
             previous: 5,
@@ -555,11 +602,11 @@ mod tests {
             head: 1,
             mark: Position::default(),
         };
-        let chain = |number, checksum, epoch| Chain {
+        let chain = |number, checksum, epoch| ChainTip {
             number,
             checksum,
             epoch,
-            ..Chain::default()
+            ..ChainTip::default()
         };
         assert!(chain(7, 5, 3).is_followed_by(&header));
         assert!(chain(7, 5, 2).is_followed_by(&header));

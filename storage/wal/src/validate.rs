@@ -6,67 +6,67 @@ use std::collections::BTreeMap;
 use crate::batch::Batch;
 use crate::entry::{GroupId, LogPoint};
 use crate::error::Error;
-use crate::format::Tag;
-use crate::index::Index;
+use crate::format::RecordTag;
+use crate::index::LogIndex;
 
 /// Bounds of a group's log after the earlier records of the batch.
 #[derive(Clone, Copy)]
-struct Shape {
+struct GroupBounds {
     base: LogPoint,
     last: u64,
     /// Lowest index that the batch has changed. Entries below it still match the index.
     changed_from: u64,
 }
 
-pub(crate) fn validate<F>(index: &Index<F>, batch: &Batch) -> Result<(), Error> {
-    let mut shapes = BTreeMap::<GroupId, Shape>::new();
+pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<(), Error> {
+    let mut bounds_by_group = BTreeMap::<GroupId, GroupBounds>::new();
     for (record, _, _) in batch.records() {
         let group = record.group;
-        if record.tag == Tag::HardState {
+        if record.tag == RecordTag::HardState {
             continue;
         }
-        let shape = shapes.entry(group).or_insert_with(|| {
-            let known = index.groups.get(&group);
-            Shape {
-                base: known.map_or(LogPoint::default(), |known| known.base),
-                last: known.map_or(0, |known| known.last()),
+        let bounds = bounds_by_group.entry(group).or_insert_with(|| {
+            let stored = index.groups.get(&group);
+            GroupBounds {
+                base: stored.map_or(LogPoint::default(), |stored| stored.base),
+                last: stored.map_or(0, |stored| stored.last_index()),
                 changed_from: u64::MAX,
             }
         });
         let compacted = Error::Compacted {
             group,
             index: record.index,
-            compacted: shape.base.index,
+            compacted: bounds.base.index,
         };
         let gap = Error::Gap {
             group,
             index: record.index,
-            last: shape.last,
+            last: bounds.last,
         };
         match record.tag {
-            Tag::Entry | Tag::Truncate => {
-                if record.index <= shape.base.index {
+            RecordTag::Entry | RecordTag::Truncate => {
+                if record.index <= bounds.base.index {
                     return Err(compacted);
                 }
-                if record.index - 1 > shape.last || record.index == u64::MAX {
+                if record.index - 1 > bounds.last || record.index == u64::MAX {
                     return Err(gap);
                 }
-                shape.changed_from = shape.changed_from.min(record.index);
-                shape.last = record.index - u64::from(record.tag == Tag::Truncate);
+                bounds.changed_from = bounds.changed_from.min(record.index);
+                bounds.last = record.index - u64::from(record.tag == RecordTag::Truncate);
             }
-            Tag::Compact => {
-                if record.index > shape.last {
+            RecordTag::Compact => {
+                if record.index > bounds.last {
                     return Err(gap);
                 }
-                let known = if record.index == shape.base.index {
-                    Some(shape.base.term)
-                } else if record.index > shape.base.index && record.index < shape.changed_from {
-                    let known = index.groups.get(&group);
-                    known.and_then(|known| known.term(record.index))
+                let stored = if record.index == bounds.base.index {
+                    Some(bounds.base.term)
+                } else if record.index > bounds.base.index && record.index < bounds.changed_from {
+                    let stored = index.groups.get(&group);
+                    stored.and_then(|stored| stored.term(record.index))
                 } else {
                     None
                 };
-                if let Some(expected) = known
+                if let Some(expected) = stored
                     && expected != record.term
                 {
                     return Err(Error::Term {
@@ -76,11 +76,11 @@ pub(crate) fn validate<F>(index: &Index<F>, batch: &Batch) -> Result<(), Error> 
                         found: record.term,
                     });
                 }
-                if record.index > shape.base.index {
-                    shape.base = record.point();
+                if record.index > bounds.base.index {
+                    bounds.base = record.point();
                 }
             }
-            Tag::Reset | Tag::Remove => {
+            RecordTag::Reset | RecordTag::Remove => {
                 if record.index == u64::MAX {
                     return Err(gap);
                 }
@@ -92,11 +92,11 @@ pub(crate) fn validate<F>(index: &Index<F>, batch: &Batch) -> Result<(), Error> 
                         found: record.term,
                     });
                 }
-                shape.base = record.point();
-                shape.last = record.index;
-                shape.changed_from = 0;
+                bounds.base = record.point();
+                bounds.last = record.index;
+                bounds.changed_from = 0;
             }
-            Tag::HardState | Tag::Moved => {}
+            RecordTag::HardState | RecordTag::Moved => {}
         }
     }
     Ok(())

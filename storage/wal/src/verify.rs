@@ -5,18 +5,18 @@ use std::sync::PoisonError;
 
 use crate::directory::{Directory, File};
 use crate::error::Error;
-use crate::files::number_of;
+use crate::files::parse_file_number;
 use crate::format::{BATCHES_BEGIN, HEADER_BYTES, HEADER_COPIES, SegmentHeader};
 use crate::reader::Reader;
-use crate::recovery::Chain;
-use crate::scan::Scan;
+use crate::recovery::ChainTip;
+use crate::scan::SegmentScanner;
 
 /// Returns the highest sequence number of the files in a directory, without changing them. Returns
 /// `None` if a header is unreadable, which [`Wal::open`](crate::Wal::open) reports.
 pub fn newest_segment(directory: &impl Directory) -> Option<u64> {
     let mut newest = 0;
     for name in directory.list().ok()? {
-        if number_of(&name).is_some() {
+        if parse_file_number(&name).is_some() {
             newest = newest.max(stored_sequence(&directory.open(&name).ok()?)?);
         }
     }
@@ -46,7 +46,7 @@ impl<F: File> Reader<F> {
     /// not notice their deletion itself.
     pub fn verify_presence(&self, exists: impl Fn(&str) -> bool) -> Result<(), Error> {
         for (segment, file) in self.segment_files() {
-            if !exists(&file) && self.scan_of(segment).is_some() {
+            if !exists(&file) && self.scanner_for(segment).is_some() {
                 return Err(Error::Corrupt {
                     file,
                     segment,
@@ -63,7 +63,7 @@ impl<F: File> Reader<F> {
         let corrupt_offset = self.find_corruption(sequence, on_read);
 
         // A segment that has left the log may have been overwritten while it was read.
-        let Some((file, _)) = self.scan_of(sequence) else {
+        let Some((file, _)) = self.scanner_for(sequence) else {
             return Ok(());
         };
         match corrupt_offset {
@@ -82,14 +82,14 @@ impl<F: File> Reader<F> {
         }
     }
 
-    fn scan_of(&self, sequence: u64) -> Option<(String, Scan<F>)> {
+    fn scanner_for(&self, sequence: u64) -> Option<(String, SegmentScanner<F>)> {
         let index = self.shared.read();
         let segment = index
             .segments
             .0
             .iter()
             .find(|segment| segment.sequence == sequence)?;
-        Some((segment.name.clone(), Scan::new(segment)))
+        Some((segment.name.clone(), SegmentScanner::new(segment)))
     }
 
     fn find_corruption(
@@ -103,21 +103,21 @@ impl<F: File> Reader<F> {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let Some((_, mut scan)) = self
-            .scan_of(sequence)
+            .scanner_for(sequence)
             .filter(|_| sequence <= durable.segment)
         else {
             return Ok(None);
         };
 
-        let mut chain: Option<Chain> = None;
+        let mut chain: Option<ChainTip> = None;
         let mut offset = u64::from(BATCHES_BEGIN);
-        while let Some(header) = scan.header(offset)? {
+        while let Some(header) = scan.header_at(offset)? {
             let is_next = chain.is_none_or(|chain| chain.is_followed_by(&header));
-            if !is_next || scan.body(offset, &header)?.is_none() {
+            if !is_next || scan.verified_body(offset, &header)?.is_none() {
                 break;
             }
 
-            chain = Some(Chain::of(&header));
+            chain = Some(ChainTip::from_header(&header));
             offset += header.extent_bytes();
             on_read(header.extent_bytes());
             if sequence == durable.segment && offset >= u64::from(durable.offset) {
@@ -128,12 +128,12 @@ impl<F: File> Reader<F> {
         // A closed segment is complete if the next one continues its chain. An invalid first
         // header of the next segment is reported for that segment.
         let next = self
-            .scan_of(sequence + 1)
+            .scanner_for(sequence + 1)
             .filter(|_| sequence < durable.segment);
         let (Some(chain), Some((_, mut next))) = (chain, next) else {
             return Ok(Some(offset));
         };
-        let successor = next.header(BATCHES_BEGIN.into())?;
+        let successor = next.header_at(BATCHES_BEGIN.into())?;
         Ok(successor
             .filter(|header| !chain.is_followed_by(header))
             .map(|_| offset))

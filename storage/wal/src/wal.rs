@@ -6,18 +6,18 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGua
 use crate::batch::Batch;
 use crate::directory::{Directory, File};
 use crate::entry::Position;
-use crate::error::{Error, is_full};
-use crate::files::{Files, Spare};
+use crate::error::{Error, is_disk_full_error};
+use crate::files::{SegmentFiles, SpareFile};
 use crate::format::{
-    BATCH_HEADER_BYTES, BATCHES_BEGIN, BLOCK, BatchHeader, COUNT_MAX, Seed, digest, seal_record,
-    segment_bytes_valid,
+    BATCH_HEADER_BYTES, BATCHES_BEGIN, BLOCK_BYTES, BatchHeader, COUNT_MAX, ChecksumSeed,
+    extend_digest, is_valid_segment_size, seal_record,
 };
-use crate::index::{Index, Location, Segment};
-use crate::maintain::Cursor;
+use crate::index::{Location, LogIndex, Segment};
+use crate::maintain::RewriteCursor;
 use crate::reader::Reader;
-use crate::recovery::{Chain, Recovery, load, replay};
+use crate::recovery::{ChainTip, Recovery, load_segments, replay_segments};
 use crate::stats::Stats;
-use crate::validate::validate;
+use crate::validate::validate_batch;
 
 /// Settings of a write-ahead log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,19 +40,19 @@ impl Default for Options {
 }
 
 /// State shared by the writer and the readers.
-pub(crate) struct Shared<F> {
-    index: RwLock<Index<F>>,
+pub(crate) struct SharedLog<F> {
+    index: RwLock<LogIndex<F>>,
     pub failed: AtomicBool,
     /// Position up to which the log is durable.
     pub durable: Mutex<Position>,
 }
 
-impl<F> Shared<F> {
-    pub(crate) fn read(&self) -> RwLockReadGuard<'_, Index<F>> {
+impl<F> SharedLog<F> {
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, LogIndex<F>> {
         self.index.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn write(&self) -> RwLockWriteGuard<'_, Index<F>> {
+    pub(crate) fn write(&self) -> RwLockWriteGuard<'_, LogIndex<F>> {
         self.index.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -61,13 +61,13 @@ impl<F> Shared<F> {
 struct Tail<F> {
     sequence: u64,
     file: Arc<F>,
-    seed: Seed,
+    seed: ChecksumSeed,
     bytes: u32,
     offset: u32,
 }
 
 impl<F> Tail<F> {
-    fn at(segment: &Segment<F>, offset: u32) -> Tail<F> {
+    fn for_segment(segment: &Segment<F>, offset: u32) -> Tail<F> {
         Tail {
             sequence: segment.sequence,
             file: segment.file.clone(),
@@ -80,7 +80,7 @@ impl<F> Tail<F> {
 
 /// How much of the reserved space a batch may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Allowance {
+pub(crate) enum SpaceAllowance {
     /// The batch must not use the reserve.
     Entries,
     /// The batch may use the reserve, except for the space kept for opening the log.
@@ -91,23 +91,23 @@ pub(crate) enum Allowance {
 }
 
 /// Number of times that a log can still be opened after its reserve is exhausted.
-const OPENINGS: u32 = 16;
+const RESERVED_OPENINGS: u32 = 16;
 
 /// The write-ahead log shared by all groups of a node. One thread writes to it, and [`Reader`]s
 /// read from other threads.
 pub struct Wal<D: Directory> {
-    pub(crate) files: Files<D>,
-    pub(crate) shared: Arc<Shared<D::File>>,
+    pub(crate) files: SegmentFiles<D>,
+    pub(crate) shared: Arc<SharedLog<D::File>>,
     tail: Tail<D::File>,
     /// The last batch written.
-    pub(crate) chain: Chain,
+    pub(crate) chain: ChainTip,
     /// Position up to which the log is durable. `durable_head` is the head recorded by the last
     /// durable batch.
-    mark: Position,
+    durable_end: Position,
     pub(crate) durable_head: u64,
     unsynced: Vec<Arc<D::File>>,
     failure: Option<String>,
-    pub(crate) cursor: Cursor,
+    pub(crate) cursor: RewriteCursor,
     /// Budget for rewriting: twice the bytes written, minus the bytes already rewritten.
     pub(crate) credit_bytes: u64,
     /// See [`Wal::delete_free_segments`].
@@ -119,95 +119,97 @@ impl<D: Directory> Wal<D> {
     /// Opens the log in a directory, or creates one if the directory is empty. All recovered state
     /// is durable when this returns.
     pub fn open(directory: D, options: Options) -> Result<(Wal<D>, Recovery), Error> {
-        if !segment_bytes_valid(options.segment_bytes) {
+        if !is_valid_segment_size(options.segment_bytes) {
             return Err(Error::SegmentBytes(options.segment_bytes));
         }
-        let mut files = Files::new(directory, options);
+        let mut files = SegmentFiles::new(directory, options);
         let mut recovery = Recovery::default();
-        let segments = load(&mut files, &mut recovery)?;
-        let mut found = replay(&mut files, segments, recovery)?;
-        let failed = |what: &'static str| {
+        let segments = load_segments(&mut files, &mut recovery)?;
+        let mut replayed = replay_segments(&mut files, segments, recovery)?;
+        let failure_with = |what: &'static str| {
             move |error: std::io::Error| Error::Failed(format!("{what}: {error}"))
         };
-        let chain = found.chain.unwrap_or(Chain {
+        let chain = replayed.chain.unwrap_or(ChainTip {
             head: 1,
-            ..Chain::default()
+            ..ChainTip::default()
         });
-        if chain.number >= COUNT_MAX || found.epoch_max >= COUNT_MAX {
+        if chain.number >= COUNT_MAX || replayed.epoch_max >= COUNT_MAX {
             return Err(Error::Corrupt {
                 file: "the directory".into(),
-                segment: found.end.segment,
-                offset: found.end.offset.into(),
+                segment: replayed.end.segment,
+                offset: replayed.end.offset.into(),
                 what: "the batch number or epoch is out of range".into(),
             });
         }
         let synced = files.directory.sync();
-        synced.map_err(failed("cannot sync the directory while opening the log"))?;
+        synced.map_err(failure_with(
+            "cannot sync the directory while opening the log",
+        ))?;
         // Segments after the end already have their headers, so reuse them as the next segments.
-        while let Some(segment) = found.index.segments.0.back()
-            && segment.sequence > found.end.segment
+        while let Some(segment) = replayed.index.segments.0.back()
+            && segment.sequence > replayed.end.segment
         {
-            files.next.extend(found.index.segments.0.pop_back());
+            files.next.extend(replayed.index.segments.0.pop_back());
         }
         files.next.make_contiguous().reverse();
-        let tail = match found.index.segments.0.back() {
-            Some(segment) => Tail::at(segment, found.end.offset),
+        let tail = match replayed.index.segments.0.back() {
+            Some(segment) => Tail::for_segment(segment, replayed.end.offset),
             None => {
                 files
-                    .fill(u64::MAX)
-                    .map_err(failed("cannot create the first segment"))?;
+                    .preallocate(u64::MAX)
+                    .map_err(failure_with("cannot create the first segment"))?;
                 files
-                    .prepare(1)
-                    .map_err(failed("cannot prepare the first segment"))?;
+                    .prepare_segment(1)
+                    .map_err(failure_with("cannot prepare the first segment"))?;
                 let Some(segment) = files.next.pop_front() else {
                     return Err(Error::Full);
                 };
-                let tail = Tail::at(&segment, BATCHES_BEGIN);
-                found.index.segments.0.push_back(segment);
+                let tail = Tail::for_segment(&segment, BATCHES_BEGIN);
+                replayed.index.segments.0.push_back(segment);
                 tail
             }
         };
         let mut wal = Wal {
             files,
-            mark: Position {
+            durable_end: Position {
                 segment: tail.sequence,
                 offset: tail.offset,
             },
             tail,
             durable_head: chain.head,
-            chain: Chain {
-                epoch: found.epoch_max + 1,
+            chain: ChainTip {
+                epoch: replayed.epoch_max + 1,
                 ..chain
             },
-            shared: Arc::new(Shared {
-                index: RwLock::new(found.index),
+            shared: Arc::new(SharedLog {
+                index: RwLock::new(replayed.index),
                 failed: AtomicBool::new(false),
                 durable: Mutex::default(),
             }),
             unsynced: Vec::new(),
             failure: None,
-            cursor: Cursor::default(),
+            cursor: RewriteCursor::default(),
             // `maintain` caps this at two passes over the log.
             credit_bytes: u64::MAX / 2,
             deletes_free_segments: false,
             counts: Stats::default(),
         };
-        if let Some(torn) = &found.recovery.torn {
+        if let Some(torn) = &replayed.recovery.torn {
             wal.counts.torn_batches = torn.batches;
             wal.counts.torn_bytes = torn.bytes;
         }
-        found.recovery.epoch = wal.chain.epoch;
+        replayed.recovery.epoch = wal.chain.epoch;
         // Make the new epoch durable before any other write, so that stale batches after a
         // truncated tail can never rejoin the chain.
         let mut opening = Batch::new();
-        wal.make_room(opening.bytes(), Allowance::Opening)?;
-        wal.put(&mut opening)?;
+        wal.ensure_space(opening.bytes(), SpaceAllowance::Opening)?;
+        wal.write_to_tail(&mut opening)?;
         wal.sync()?;
         // Create the reserve now, or find out that the disk is full.
-        if wal.files.ready() == 0 {
-            wal.fill(u64::MAX)?;
+        if wal.files.ready_count() == 0 {
+            wal.preallocate_spare(u64::MAX)?;
         }
-        Ok((wal, found.recovery))
+        Ok((wal, replayed.recovery))
     }
 
     /// Writes and empties a batch, and returns its end position. The batch is durable after the
@@ -216,56 +218,56 @@ impl<D: Directory> Wal<D> {
     /// A rejected batch is neither written nor modified. Batches without entries can use the
     /// reserve on a full disk.
     pub fn write(&mut self, batch: &mut Batch) -> Result<Position, Error> {
-        self.check()?;
+        self.check_not_failed()?;
         if let Some((group, what)) = batch.misuse {
             return Err(Error::Misuse { group, what });
         }
         if batch.is_empty() {
-            return Ok(self.end());
+            return Ok(self.end_position());
         }
-        validate(&self.shared.read(), batch)?;
-        let room = if batch.entries > 0 && !batch.may_use_reserve {
-            Allowance::Entries
+        validate_batch(&self.shared.read(), batch)?;
+        let allowance = if batch.entries > 0 && !batch.may_use_reserve {
+            SpaceAllowance::Entries
         } else {
-            Allowance::Reserve
+            SpaceAllowance::Reserve
         };
         let bytes = batch.bytes();
-        self.make_room(bytes, room)?;
-        self.put(batch)?;
+        self.ensure_space(bytes, allowance)?;
+        self.write_to_tail(batch)?;
         self.credit_bytes += 2 * bytes;
-        Ok(self.end())
+        Ok(self.end_position())
     }
 
     /// Makes all written batches durable and returns the durable position.
     pub fn sync(&mut self) -> Result<Position, Error> {
-        self.check()?;
+        self.check_not_failed()?;
         if self.unsynced.is_empty() {
-            return Ok(self.mark);
+            return Ok(self.durable_end);
         }
         for file in std::mem::take(&mut self.unsynced) {
             if let Err(error) = file.sync() {
                 return Err(self.fail(format!("fdatasync: {error}")));
             }
         }
-        self.mark = self.end();
+        self.durable_end = self.end_position();
         *self
             .shared
             .durable
             .lock()
-            .unwrap_or_else(PoisonError::into_inner) = self.mark;
+            .unwrap_or_else(PoisonError::into_inner) = self.durable_end;
         self.durable_head = self.chain.head;
         self.counts.syncs += 1;
-        Ok(self.mark)
+        Ok(self.durable_end)
     }
 
     /// Writes an empty batch whose mark proves the last sync. Recovery then reports corruption of
     /// the last synced batch, which otherwise looks like a torn write. Does nothing on a full disk.
     pub fn record_sync(&mut self) -> Result<(), Error> {
-        self.check()?;
+        self.check_not_failed()?;
 
         let mut empty = Batch::new();
-        match self.make_room(empty.bytes(), Allowance::Entries) {
-            Ok(()) => self.put(&mut empty),
+        match self.ensure_space(empty.bytes(), SpaceAllowance::Entries) {
+            Ok(()) => self.write_to_tail(&mut empty),
             Err(Error::Full) => Ok(()),
             Err(error) => Err(error),
         }
@@ -273,11 +275,11 @@ impl<D: Directory> Wal<D> {
 
     /// Returns whether the reserve is available. Without it, entries are rejected.
     pub fn has_reserve(&self) -> bool {
-        self.files.ready() > 0
+        self.files.ready_count() > 0
     }
 
     /// Returns the end position of the last written batch.
-    pub fn end(&self) -> Position {
+    pub fn end_position(&self) -> Position {
         Position {
             segment: self.tail.sequence,
             offset: self.tail.offset,
@@ -285,8 +287,8 @@ impl<D: Directory> Wal<D> {
     }
 
     /// Returns the position up to which the log is durable.
-    pub fn durable(&self) -> Position {
-        self.mark
+    pub fn durable_position(&self) -> Position {
+        self.durable_end
     }
 
     /// Returns a handle for reading entries from any thread.
@@ -304,19 +306,19 @@ impl<D: Directory> Wal<D> {
             .map(|segment| u64::from(segment.bytes));
         Stats {
             live_bytes: index.segments.live_bytes(),
-            disk_bytes: used.sum::<u64>() + self.files.bytes(),
+            disk_bytes: used.sum::<u64>() + self.files.unused_bytes(),
             segments: index.segments.0.len() as u64,
-            spares: self.files.ready() as u64,
-            full: self.files.full,
+            spares: self.files.ready_count() as u64,
+            full: self.files.is_disk_full,
             ..self.counts
         }
     }
 
-    pub(crate) fn is_unsynced(&self) -> bool {
+    pub(crate) fn has_unsynced_writes(&self) -> bool {
         !self.unsynced.is_empty()
     }
 
-    pub(crate) fn check(&self) -> Result<(), Error> {
+    pub(crate) fn check_not_failed(&self) -> Result<(), Error> {
         match &self.failure {
             Some(failure) => Err(Error::Failed(failure.clone())),
             None => Ok(()),
@@ -332,51 +334,64 @@ impl<D: Directory> Wal<D> {
     }
 
     /// Continues preallocating a spare file within the budget.
-    pub(crate) fn fill(&mut self, budget_bytes: u64) -> Result<u64, Error> {
+    pub(crate) fn preallocate_spare(&mut self, budget_bytes: u64) -> Result<u64, Error> {
         let spares = self.files.spares.len();
-        let spent = self.files.fill(budget_bytes);
+        let spent = self.files.preallocate(budget_bytes);
         self.counts.files_made += (self.files.spares.len() - spares) as u64;
         spent.map_err(|error| self.fail(format!("cannot create a segment: {error}")))
     }
 
     /// Ensures that the tail has space for `bytes`, switching to the next segment if necessary.
-    pub(crate) fn make_room(&mut self, bytes: u64, room: Allowance) -> Result<(), Error> {
+    pub(crate) fn ensure_space(
+        &mut self,
+        bytes: u64,
+        allowance: SpaceAllowance,
+    ) -> Result<(), Error> {
         let max = u64::from(self.files.options.segment_bytes - BATCHES_BEGIN);
         if bytes > max {
             return Err(Error::TooLarge { bytes, max });
         }
         let fits = u64::from(self.tail.offset) + bytes <= u64::from(self.tail.bytes);
-        let wanted = match room {
-            Allowance::Entries => 1,
-            Allowance::Reserve if self.files.ready() == 0 && !self.leaves_openings(bytes) => 1,
-            Allowance::Reserve | Allowance::Opening => 0,
+        let files_needed = match allowance {
+            SpaceAllowance::Entries => 1,
+            SpaceAllowance::Reserve
+                if self.files.ready_count() == 0 && !self.leaves_space_for_openings(bytes) =>
+            {
+                1
+            }
+            SpaceAllowance::Reserve | SpaceAllowance::Opening => 0,
         } + usize::from(!fits);
-        if self.files.ready() < wanted && !self.files.full {
+        if self.files.ready_count() < files_needed && !self.files.is_disk_full {
             self.counts.stalls += 1;
-            while self.files.ready() < wanted && !self.files.full {
-                self.fill(u64::MAX)?;
+            while self.files.ready_count() < files_needed && !self.files.is_disk_full {
+                self.preallocate_spare(u64::MAX)?;
             }
         }
-        if self.files.ready() < wanted {
+        if self.files.ready_count() < files_needed {
             self.counts.refused_full += 1;
             return Err(Error::Full);
         }
-        if fits { Ok(()) } else { self.go_on(bytes) }
+        if fits {
+            Ok(())
+        } else {
+            self.advance_to_next_segment(bytes)
+        }
     }
 
-    fn leaves_openings(&self, bytes: u64) -> bool {
-        let kept = (OPENINGS * BLOCK).min(self.tail.bytes / 8);
-        u64::from(self.tail.offset) + bytes + u64::from(kept) <= u64::from(self.tail.bytes)
+    fn leaves_space_for_openings(&self, bytes: u64) -> bool {
+        let reserved_bytes = (RESERVED_OPENINGS * BLOCK_BYTES).min(self.tail.bytes / 8);
+        u64::from(self.tail.offset) + bytes + u64::from(reserved_bytes)
+            <= u64::from(self.tail.bytes)
     }
 
     /// Switches to the next segment with enough space. A smaller segment from earlier settings gets
     /// an empty batch, so that the chain passes through it.
-    fn go_on(&mut self, bytes: u64) -> Result<(), Error> {
+    fn advance_to_next_segment(&mut self, bytes: u64) -> Result<(), Error> {
         loop {
             let sequence = self.tail.sequence + 1;
             if self.files.next.is_empty() {
                 self.counts.stalls += 1;
-                self.prepare(sequence)?;
+                self.prepare_segment(sequence)?;
             }
             let Some(segment) = self.files.next.pop_front() else {
                 return Err(Error::Full);
@@ -385,30 +400,35 @@ impl<D: Directory> Wal<D> {
                 segment.sequence, sequence,
                 "segment sequence numbers must be consecutive"
             );
-            self.tail = Tail::at(&segment, BATCHES_BEGIN);
+            self.tail = Tail::for_segment(&segment, BATCHES_BEGIN);
             self.shared.write().segments.0.push_back(segment);
             if u64::from(self.tail.offset) + bytes <= u64::from(self.tail.bytes) {
                 return Ok(());
             }
-            self.put(&mut Batch::new())?;
+            self.write_to_tail(&mut Batch::new())?;
         }
     }
 
-    pub(crate) fn prepare(&mut self, sequence: u64) -> Result<bool, Error> {
-        let prepared = self.files.prepare(sequence);
+    pub(crate) fn prepare_segment(&mut self, sequence: u64) -> Result<bool, Error> {
+        let prepared = self.files.prepare_segment(sequence);
         prepared.map_err(|error| self.fail(format!("cannot prepare a segment: {error}")))
     }
 
     /// Writes a batch to the tail, which must have enough space.
-    pub(crate) fn put(&mut self, batch: &mut Batch) -> Result<(), Error> {
+    pub(crate) fn write_to_tail(&mut self, batch: &mut Batch) -> Result<(), Error> {
         let offset = self.tail.offset;
         let seed = self.tail.seed;
-        let places: Vec<(usize, usize)> =
-            batch.records().map(|(_, at, bytes)| (at, bytes)).collect();
-        let mut sum = 0;
-        for &(at, bytes) in &places {
-            let record = &mut batch.bytes[at..at + bytes];
-            sum = digest(sum, seal_record(record, seed, offset + at as u32));
+        let record_spans: Vec<(usize, usize)> = batch
+            .records()
+            .map(|(_, position, bytes)| (position, bytes))
+            .collect();
+        let mut batch_digest = 0;
+        for &(position, bytes) in &record_spans {
+            let record = &mut batch.bytes[position..position + bytes];
+            batch_digest = extend_digest(
+                batch_digest,
+                seal_record(record, seed, offset + position as u32),
+            );
         }
         let head = self
             .shared
@@ -420,13 +440,13 @@ impl<D: Directory> Wal<D> {
         let mut header = BatchHeader {
             checksum: 0,
             previous: self.chain.checksum,
-            digest: sum,
+            digest: batch_digest,
             body_bytes: (batch.bytes.len() - BATCH_HEADER_BYTES) as u32,
             records: batch.records,
             number: self.chain.number + 1,
             epoch: self.chain.epoch,
             head: head.unwrap_or(self.chain.head),
-            mark: self.mark,
+            mark: self.durable_end,
         };
         let sealed = header.seal(seed, offset);
         batch.bytes[..BATCH_HEADER_BYTES].copy_from_slice(&sealed);
@@ -437,19 +457,19 @@ impl<D: Directory> Wal<D> {
         batch.bytes.truncate(used);
         if let Err(error) = written {
             // The space was preallocated, so a full disk is a fatal error here.
-            let full = if is_full(&error) {
+            let context = if is_disk_full_error(&error) {
                 " to preallocated space"
             } else {
                 ""
             };
-            return Err(self.fail(format!("cannot write a batch{full}: {error}")));
+            return Err(self.fail(format!("cannot write a batch{context}: {error}")));
         }
         {
             let mut index = self.shared.write();
-            for ((record, _, _), &(at, bytes)) in batch.records().zip(&places) {
+            for ((record, _, _), &(position, bytes)) in batch.records().zip(&record_spans) {
                 let location = Location {
                     segment: self.tail.sequence as u32,
-                    offset: offset + at as u32,
+                    offset: offset + position as u32,
                     bytes: bytes as u32,
                 };
                 let applied = index.apply(&record, location);
@@ -464,7 +484,7 @@ impl<D: Directory> Wal<D> {
         if !self.unsynced.iter().any(|other| Arc::ptr_eq(other, file)) {
             self.unsynced.push(file.clone());
         }
-        self.chain = Chain::of(&header);
+        self.chain = ChainTip::from_header(&header);
         self.counts.batches += 1;
         self.counts.written_bytes += bytes;
         batch.clear();
@@ -472,7 +492,7 @@ impl<D: Directory> Wal<D> {
     }
 
     /// Removes the oldest segment from the log if it has no live records. Returns whether it did.
-    pub(crate) fn free_head(&mut self) -> bool {
+    pub(crate) fn free_oldest_segment(&mut self) -> bool {
         let mut index = self.shared.write();
         let segments = &mut index.segments.0;
         if segments.len() < 2 || segments[0].live_bytes > 0 {
@@ -481,12 +501,12 @@ impl<D: Directory> Wal<D> {
         let Some(segment) = segments.pop_front() else {
             return false;
         };
-        let spare = Spare {
+        let spare = SpareFile {
             name: segment.name,
             file: segment.file,
             bytes: segment.bytes,
         };
-        self.files.leaving.push_back((segment.sequence + 1, spare));
+        self.files.retired.push_back((segment.sequence + 1, spare));
         self.counts.segments_freed += 1;
         true
     }

@@ -10,9 +10,9 @@ const OPTIONS: Options = Options {
     segment_bytes: 64 << 10,
     salt: 7,
 };
-const G: GroupId = GroupId(5);
+const GROUP: GroupId = GroupId(5);
 
-fn entry(index: u64, term: u64, data: &str) -> Entry {
+fn test_entry(index: u64, term: u64, data: &str) -> Entry {
     Entry {
         index,
         term,
@@ -22,106 +22,120 @@ fn entry(index: u64, term: u64, data: &str) -> Entry {
 }
 
 /// Written entries are readable and survive reopening.
-fn writes_and_recovers<D: Directory>(open: impl Fn() -> D) {
-    let entries = [entry(1, 1, "a"), entry(2, 1, "b"), entry(3, 2, "")];
+fn check_write_and_recover<D: Directory>(open: impl Fn() -> D) {
+    let entries = [
+        test_entry(1, 1, "a"),
+        test_entry(2, 1, "b"),
+        test_entry(3, 2, ""),
+    ];
     let (mut wal, recovery) = Wal::open(open(), OPTIONS).unwrap();
     assert!(recovery.groups.is_empty());
     let mut batch = Batch::new();
-    batch.hard_state(G, 2, b"node");
-    batch.append(G, 1, &entries);
+    batch.set_hard_state(GROUP, 2, b"node");
+    batch.append(GROUP, 1, &entries);
     wal.write(&mut batch).unwrap();
-    assert!(wal.durable() < wal.end());
-    assert_eq!(wal.sync().unwrap(), wal.end());
+    assert!(wal.durable_position() < wal.end_position());
+    assert_eq!(wal.sync().unwrap(), wal.end_position());
     let reader = wal.reader();
-    assert_eq!(reader.read(G, 1..4, 1 << 20).unwrap(), entries);
+    assert_eq!(reader.read(GROUP, 1..4, 1 << 20).unwrap(), entries);
     // The three entries share one block.
-    let sizes = [1..4, 2..3, 4..9].map(|range| reader.disk_bytes(G, range));
+    let sizes = [1..4, 2..3, 4..9].map(|range| reader.disk_bytes(GROUP, range));
     assert_eq!(sizes, [4096, 4096, 0]);
     drop(wal);
 
     let (mut wal, recovery) = Wal::open(open(), OPTIONS).unwrap();
-    let group = &recovery.groups[&G];
+    let group = &recovery.groups[&GROUP];
     let state = group.hard_state.clone().unwrap();
     assert_eq!((state.term, &state.vote[..]), (2, &b"node"[..]));
     assert_eq!(group.last, LogPoint { index: 3, term: 2 });
     assert_eq!(group.terms, [(1, 1), (3, 2)]);
     assert_eq!(recovery.torn, None);
-    assert_eq!(wal.reader().read(G, 1..4, 1 << 20).unwrap(), entries);
+    assert_eq!(wal.reader().read(GROUP, 1..4, 1 << 20).unwrap(), entries);
 
     // Appending at an existing index truncates the log, and compaction keeps later entries.
     let mut batch = Batch::new();
-    batch.append(G, 2, &[entry(2, 3, "new")]);
-    batch.compact(G, 1, 1);
+    batch.append(GROUP, 2, &[test_entry(2, 3, "new")]);
+    batch.compact(GROUP, 1, 1);
     wal.write(&mut batch).unwrap();
     wal.sync().unwrap();
     drop(wal);
     let (wal, recovery) = Wal::open(open(), OPTIONS).unwrap();
-    let group = &recovery.groups[&G];
+    let group = &recovery.groups[&GROUP];
     assert_eq!(group.compacted, LogPoint { index: 1, term: 1 });
     assert_eq!(group.terms, [(2, 3)]);
     assert_eq!(recovery.epoch, 3);
-    let read = wal.reader().read(G, 2..3, 0).unwrap();
-    assert_eq!(read, [entry(2, 3, "new")]);
+    let read = wal.reader().read(GROUP, 2..3, 0).unwrap();
+    assert_eq!(read, [test_entry(2, 3, "new")]);
 }
 
 #[test]
 fn writes_and_recovers_on_the_simulated_disk() {
     let disk = SimDisk::new(1);
-    writes_and_recovers(|| disk.kill());
-    writes_and_recovers_after_power_loss();
+    check_write_and_recover(|| disk.kill());
+    check_recovery_after_power_loss();
 }
 
-fn writes_and_recovers_after_power_loss() {
+fn check_recovery_after_power_loss() {
     let disk = SimDisk::new(1);
-    writes_and_recovers(|| disk.crash());
+    check_write_and_recover(|| disk.crash());
 }
 
 #[test]
 fn writes_and_recovers_on_the_real_disk() {
-    let folder = tempfile::tempdir().unwrap();
-    writes_and_recovers(|| OsDirectory::open(folder.path().join("wal")).unwrap());
+    let root = tempfile::tempdir().unwrap();
+    check_write_and_recover(|| OsDirectory::open(root.path().join("wal")).unwrap());
 }
 
 #[test]
-fn a_directory_has_one_user() {
-    let folder = tempfile::tempdir().unwrap();
-    let first = OsDirectory::open(folder.path()).unwrap();
-    let second = OsDirectory::open(folder.path()).unwrap_err();
+fn directory_cannot_be_opened_twice() {
+    let root = tempfile::tempdir().unwrap();
+    let first = OsDirectory::open(root.path()).unwrap();
+    let second = OsDirectory::open(root.path()).unwrap_err();
     assert_eq!(second.kind(), std::io::ErrorKind::WouldBlock);
     drop(first);
-    OsDirectory::open(folder.path()).unwrap();
+    OsDirectory::open(root.path()).unwrap();
 }
 
 #[test]
-fn mistakes_of_the_caller_are_refused_before_anything_is_written() {
+fn invalid_batches_are_rejected_before_anything_is_written() {
     let (mut wal, _) = Wal::open(SimDisk::new(1), OPTIONS).unwrap();
     let mut batch = Batch::new();
     batch.append(
-        G,
+        GROUP,
         1,
-        &[entry(1, 1, "a"), entry(2, 1, "b"), entry(3, 1, "c")],
+        &[
+            test_entry(1, 1, "a"),
+            test_entry(2, 1, "b"),
+            test_entry(3, 1, "c"),
+        ],
     );
-    batch.compact(G, 1, 1);
+    batch.compact(GROUP, 1, 1);
     wal.write(&mut batch).unwrap();
     type Fill = fn(&mut Batch);
     let cases: [(&str, Fill); 10] = [
-        ("Gap", |batch| batch.append(G, 5, &[entry(5, 1, "")])),
-        ("Gap", |batch| batch.append(G, 5, &[])),
-        ("Gap", |batch| batch.compact(G, 4, 1)),
         ("Gap", |batch| {
-            batch.append(GroupId(9), 2, &[entry(2, 1, "")])
+            batch.append(GROUP, 5, &[test_entry(5, 1, "")])
         }),
-        ("Compacted", |batch| batch.append(G, 1, &[entry(1, 1, "")])),
+        ("Gap", |batch| batch.append(GROUP, 5, &[])),
+        ("Gap", |batch| batch.compact(GROUP, 4, 1)),
+        ("Gap", |batch| {
+            batch.append(GroupId(9), 2, &[test_entry(2, 1, "")])
+        }),
+        ("Compacted", |batch| {
+            batch.append(GROUP, 1, &[test_entry(1, 1, "")])
+        }),
         ("Compacted", |batch| batch.append(GroupId(9), 0, &[])),
-        ("Term", |batch| batch.compact(G, 2, 2)),
-        ("Term", |batch| batch.reset(G, 0, 1)),
-        ("Misuse", |batch| batch.append(G, 4, &[entry(5, 1, "")])),
-        ("Misuse", |batch| batch.hard_state(G, 1, &[0; 256])),
+        ("Term", |batch| batch.compact(GROUP, 2, 2)),
+        ("Term", |batch| batch.reset(GROUP, 0, 1)),
+        ("Misuse", |batch| {
+            batch.append(GROUP, 4, &[test_entry(5, 1, "")])
+        }),
+        ("Misuse", |batch| batch.set_hard_state(GROUP, 1, &[0; 256])),
     ];
-    let end = wal.end();
+    let end = wal.end_position();
     for (expected, fill) in cases {
         let mut batch = Batch::new();
-        batch.hard_state(G, 9, b"");
+        batch.set_hard_state(GROUP, 9, b"");
         fill(&mut batch);
         let error = wal.write(&mut batch).unwrap_err();
         assert!(format!("{error:?}").starts_with(expected), "{error:?}");
@@ -129,11 +143,11 @@ fn mistakes_of_the_caller_are_refused_before_anything_is_written() {
     let mut batch = Batch::new();
     let large = Bytes::from(vec![0; 60 << 10]);
     batch.append(
-        G,
+        GROUP,
         4,
         &[Entry {
             data: large,
-            ..entry(4, 1, "")
+            ..test_entry(4, 1, "")
         }],
     );
     let error = wal.write(&mut batch).unwrap_err();
@@ -147,12 +161,12 @@ fn mistakes_of_the_caller_are_refused_before_anything_is_written() {
         ),
         "{error}"
     );
-    assert_eq!(wal.end(), end);
+    assert_eq!(wal.end_position(), end);
 
     let reader = wal.reader();
-    let error = reader.read(G, 1..2, 1).unwrap_err();
+    let error = reader.read(GROUP, 1..2, 1).unwrap_err();
     assert!(matches!(error, Error::Compacted { compacted: 1, .. }));
-    let error = reader.read(G, 3..5, 1 << 20).unwrap_err();
+    let error = reader.read(GROUP, 3..5, 1 << 20).unwrap_err();
     assert!(matches!(
         error,
         Error::Gap {
@@ -161,8 +175,8 @@ fn mistakes_of_the_caller_are_refused_before_anything_is_written() {
             ..
         }
     ));
-    assert_eq!(reader.read(G, 2..2, 1).unwrap(), []);
-    assert_eq!(reader.read(G, 2..4, 0).unwrap().len(), 1);
+    assert_eq!(reader.read(GROUP, 2..2, 1).unwrap(), []);
+    assert_eq!(reader.read(GROUP, 2..4, 0).unwrap().len(), 1);
 }
 
 /// Each batch costs exactly one write and one fdatasync.
@@ -173,7 +187,7 @@ fn a_batch_costs_one_write_and_one_sync() {
     let before = disk.counts();
     let mut batch = Batch::new();
     for index in 1..=8 {
-        batch.append(G, index, &[entry(index, 1, "x")]);
+        batch.append(GROUP, index, &[test_entry(index, 1, "x")]);
         wal.write(&mut batch).unwrap();
         wal.sync().unwrap();
     }
@@ -186,27 +200,31 @@ fn a_batch_costs_one_write_and_one_sync() {
 /// Readers on other threads get intact entries while segments are written, compacted, rewritten and
 /// recycled.
 #[test]
-fn readers_see_entries_whole_or_compacted() {
-    const SILENT: GroupId = GroupId(6);
-    let folder = tempfile::tempdir().unwrap();
-    let directory = OsDirectory::open(folder.path()).unwrap();
+fn concurrent_readers_get_intact_entries_or_a_compacted_error() {
+    const IDLE_GROUP: GroupId = GroupId(6);
+    let root = tempfile::tempdir().unwrap();
+    let directory = OsDirectory::open(root.path()).unwrap();
     let (mut wal, _) = Wal::open(directory, OPTIONS).unwrap();
     let text = |index: u64| format!("{index}-").repeat(100);
     let mut batch = Batch::new();
-    batch.append(SILENT, 1, &[entry(1, 1, &text(1))]);
-    batch.append(G, 1, &[entry(1, 1, &text(1))]);
+    batch.append(IDLE_GROUP, 1, &[test_entry(1, 1, &text(1))]);
+    batch.append(GROUP, 1, &[test_entry(1, 1, &text(1))]);
     wal.write(&mut batch).unwrap();
     let (reader, done) = (wal.reader(), std::sync::atomic::AtomicBool::new(false));
     std::thread::scope(|scope| {
         let reading = || {
             let mut read = 0;
             while !done.load(std::sync::atomic::Ordering::Acquire) {
-                let silent = reader.read(SILENT, 1..2, 1).unwrap();
-                assert_eq!(silent, [entry(1, 1, &text(1))]);
-                let (compacted, last) = reader.bounds(G);
-                match reader.read(G, compacted.index + 1..last.index + 1, 1 << 20) {
+                let idle_entries = reader.read(IDLE_GROUP, 1..2, 1).unwrap();
+                assert_eq!(idle_entries, [test_entry(1, 1, &text(1))]);
+                let (compacted, last) = reader.bounds(GROUP);
+                match reader.read(GROUP, compacted.index + 1..last.index + 1, 1 << 20) {
                     Ok(entries) => {
-                        assert!(entries.iter().all(|e| e.data == text(e.index).as_bytes()));
+                        assert!(
+                            entries
+                                .iter()
+                                .all(|stored| stored.data == text(stored.index).as_bytes())
+                        );
                         read += entries.len();
                     }
                     Err(Error::Compacted { .. }) => {}
@@ -217,9 +235,9 @@ fn readers_see_entries_whole_or_compacted() {
         };
         let threads = [scope.spawn(reading), scope.spawn(reading)];
         for index in 2..3000 {
-            batch.append(G, index, &[entry(index, 1, &text(index))]);
+            batch.append(GROUP, index, &[test_entry(index, 1, &text(index))]);
             if index % 20 == 0 {
-                batch.compact(G, index - 10, 1);
+                batch.compact(GROUP, index - 10, 1);
             }
             wal.write(&mut batch).unwrap();
             if index % 20 == 0 {

@@ -6,11 +6,11 @@ use diwan_sim::{Random, SimDisk};
 use diwan_wal::{Batch, Error, Wal};
 use proptest::prelude::*;
 
-use crate::support::{Model, OPTIONS, Step, assert_reads, observed, random_script};
+use crate::support::{Model, OPTIONS, ScriptStep, assert_reads, random_script, recovered_model};
 
 /// The way in which a run of the log is interrupted.
 #[derive(Clone, Copy, PartialEq, Debug)]
-enum End {
+enum Interruption {
     PowerLoss,
     Garbling,
     Kill,
@@ -27,23 +27,27 @@ struct History {
 }
 
 /// Runs the script until it ends or the power fails.
-fn live(wal: &mut Wal<SimDisk>, script: &[Step], history: &mut History) -> Result<(), Error> {
+fn run_script(
+    wal: &mut Wal<SimDisk>,
+    script: &[ScriptStep],
+    history: &mut History,
+) -> Result<(), Error> {
     let (mut model, from) = history.states.last().unwrap().clone();
     let mut batch = Batch::new();
-    for (nth, step) in script.iter().enumerate().skip(from) {
+    for (position, step) in script.iter().enumerate().skip(from) {
         match step {
-            Step::Write(ops) => {
+            ScriptStep::Write(ops) => {
                 batch.clear();
                 ops.iter().for_each(|op| op.apply(&mut model, &mut batch));
                 // Even a write that fails may have reached the disk.
-                history.states.push((model.clone(), nth + 1));
+                history.states.push((model.clone(), position + 1));
                 wal.write(&mut batch)?;
             }
-            Step::Sync => {
+            ScriptStep::Sync => {
                 wal.sync()?;
                 history.synced = history.states.len() - 1;
             }
-            Step::Maintain(budget) => drop(wal.maintain(*budget)?),
+            ScriptStep::Maintain(budget) => drop(wal.maintain(*budget)?),
         }
     }
     assert_reads(wal, &model);
@@ -53,8 +57,8 @@ fn live(wal: &mut Wal<SimDisk>, script: &[Step], history: &mut History) -> Resul
 /// Counters of events across all restarts. A test proves nothing about an event that never
 /// occurred.
 #[derive(Clone, Copy, Debug, Default)]
-struct Seen {
-    lives: u64,
+struct EventCounts {
+    runs: u64,
     torn: u64,
     lost_batches: u64,
     kept_unsynced: u64,
@@ -63,9 +67,9 @@ struct Seen {
     garbled: u64,
 }
 
-impl Seen {
-    fn add(&mut self, other: Seen) {
-        self.lives += other.lives;
+impl EventCounts {
+    fn add(&mut self, other: EventCounts) {
+        self.runs += other.runs;
         self.torn += other.torn;
         self.lost_batches += other.lost_batches;
         self.kept_unsynced += other.kept_unsynced;
@@ -77,84 +81,95 @@ impl Seen {
 
 /// Runs the script to the end with repeated power failures. The first occurs after `operations`
 /// disk operations.
-fn run(script: &[Step], seed: u64, operations: u64, end: End) -> Seen {
-    let mut seen = Seen::default();
+fn run_with_crashes(
+    script: &[ScriptStep],
+    seed: u64,
+    operations: u64,
+    interruption: Interruption,
+) -> EventCounts {
+    let mut counts = EventCounts::default();
     let mut disk = SimDisk::new(seed);
     let mut history = History {
         states: vec![(Model::new(), 0)],
         synced: 0,
     };
     let mut random = Random::new(seed);
-    for lives in 1.. {
+    for runs in 1.. {
         // Mix long runs, which let the script finish, with short ones, which leave stale batches
         // from the previous run after the tail.
-        let power = match lives {
+        let operations_until_failure = match runs {
             1 => operations,
-            _ => random.below(operations + 10 * lives),
+            _ => random.below(operations + 10 * runs),
         };
-        disk.fail_power_after(power);
+        disk.fail_power_after(operations_until_failure);
         match Wal::open(disk.clone(), OPTIONS) {
             Ok((mut wal, recovery)) => {
-                let state = observed(&wal, &recovery);
+                let state = recovered_model(&wal, &recovery);
                 let states = &history.states[history.synced..];
-                let Some(nth) = states.iter().rposition(|(known, _)| *known == state) else {
+                let Some(position) = states.iter().rposition(|(model, _)| *model == state) else {
                     let synced = &states[0].0;
                     panic!("seed {seed}, {operations} operations: {state:?}, synced: {synced:?}");
                 };
                 // The recovered state is durable, so it is the new baseline.
-                seen.torn += u64::from(recovery.torn.is_some());
-                seen.lost_batches += (states.len() - 1 - nth) as u64;
-                seen.kept_unsynced += nth as u64;
-                history.states = vec![states[nth].clone()];
+                counts.torn += u64::from(recovery.torn.is_some());
+                counts.lost_batches += (states.len() - 1 - position) as u64;
+                counts.kept_unsynced += position as u64;
+                history.states = vec![states[position].clone()];
                 history.synced = 0;
-                let lived = live(&mut wal, script, &mut history);
-                seen.lives += 1;
-                seen.rewrites += wal.stats().rewrites;
-                seen.freed += wal.stats().segments_freed;
-                match lived {
+                let result = run_script(&mut wal, script, &mut history);
+                counts.runs += 1;
+                counts.rewrites += wal.stats().rewrites;
+                counts.freed += wal.stats().segments_freed;
+                match result {
                     Ok(()) => {
-                        seen.garbled = disk.counts().blocks_garbled;
-                        return seen;
+                        counts.garbled = disk.counts().blocks_garbled;
+                        return counts;
                     }
-                    Err(error) => assert!(disk.has_failed(), "seed {seed}, {operations}: {error}"),
+                    Err(error) => assert!(
+                        disk.has_power_failed(),
+                        "seed {seed}, {operations}: {error}"
+                    ),
                 }
             }
-            Err(error) => assert!(disk.has_failed(), "seed {seed}, {operations}: {error}"),
+            Err(error) => assert!(
+                disk.has_power_failed(),
+                "seed {seed}, {operations}: {error}"
+            ),
         }
-        disk = match end {
-            End::PowerLoss => disk.crash(),
-            End::Garbling => disk.crash_garbling(),
-            End::KillOrPowerLoss if random.chance(1, 2) => disk.crash(),
-            End::Kill | End::KillOrPowerLoss => disk.kill(),
+        disk = match interruption {
+            Interruption::PowerLoss => disk.crash(),
+            Interruption::Garbling => disk.crash_garbling(),
+            Interruption::KillOrPowerLoss if random.chance(1, 2) => disk.crash(),
+            Interruption::Kill | Interruption::KillOrPowerLoss => disk.kill(),
         };
     }
     unreachable!()
 }
 
 #[test]
-fn power_fails_at_every_point() {
+fn synced_batches_survive_a_power_failure_at_every_point() {
     let mut random = Random::new(11);
-    for end in [
-        End::PowerLoss,
-        End::Garbling,
-        End::Kill,
-        End::KillOrPowerLoss,
+    for interruption in [
+        Interruption::PowerLoss,
+        Interruption::Garbling,
+        Interruption::Kill,
+        Interruption::KillOrPowerLoss,
     ] {
         let script = random_script(&mut random, 200, 3);
-        let mut all = Seen::default();
+        let mut totals = EventCounts::default();
         for operations in 0.. {
-            let seen = run(&script, operations, operations, end);
-            all.add(seen);
-            if seen.lives == 1 && operations > 40 {
+            let counts = run_with_crashes(&script, operations, operations, interruption);
+            totals.add(counts);
+            if counts.runs == 1 && operations > 40 {
                 break;
             }
         }
-        println!("{end:?}: {all:?}");
-        assert!(all.rewrites > 100 && all.freed > 100 && all.kept_unsynced > 10);
-        if end != End::Kill {
-            assert!(all.torn > 10 && all.lost_batches > 10);
+        println!("{interruption:?}: {totals:?}");
+        assert!(totals.rewrites > 100 && totals.freed > 100 && totals.kept_unsynced > 10);
+        if interruption != Interruption::Kill {
+            assert!(totals.torn > 10 && totals.lost_batches > 10);
         }
-        assert_eq!(all.garbled > 0, end == End::Garbling);
+        assert_eq!(totals.garbled > 0, interruption == Interruption::Garbling);
     }
 }
 
@@ -164,19 +179,19 @@ proptest! {
     #[test]
     fn any_script_survives_any_crashes(seed: u64, operations in 0u64..60, steps in 1u64..300, garbling: bool) {
         let script = random_script(&mut Random::new(seed), steps, 4);
-        let end = if garbling { End::Garbling } else { End::PowerLoss };
-        run(&script, seed, operations, end);
+        let end = if garbling { Interruption::Garbling } else { Interruption::PowerLoss };
+        run_with_crashes(&script, seed, operations, end);
     }
 }
 
 /// Regression test: one header copy was corrupt, and the next update tore the other.
 #[test]
-fn a_damaged_header_is_mended_before_the_other_copy_is_renewed() {
+fn corrupt_header_copy_is_repaired_before_the_other_is_updated() {
     let seed = 10_576_076_428_808_394_789;
-    run(
+    run_with_crashes(
         &random_script(&mut Random::new(seed), 255, 4),
         seed,
         26,
-        End::Garbling,
+        Interruption::Garbling,
     );
 }

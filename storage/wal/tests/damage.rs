@@ -5,34 +5,34 @@
 use diwan_sim::{Random, SimDisk};
 use diwan_wal::{Batch, Entry, Error, GroupId, Options, Position, Recovery, Wal};
 
-use crate::support::{self, Model, OPTIONS, Step, copy, observed, random_script};
+use crate::support::{self, Model, OPTIONS, ScriptStep, copy_disk, random_script, recovered_model};
 
-fn open(disk: &SimDisk) -> Result<(Wal<SimDisk>, Recovery), Error> {
-    Wal::open(disk.current(), OPTIONS)
+fn open_wal(disk: &SimDisk) -> Result<(Wal<SimDisk>, Recovery), Error> {
+    Wal::open(disk.current_handle(), OPTIONS)
 }
 
 /// Runs a script with a sync after each write. Returns the state and the start and end of the last
 /// batch.
-fn fill(disk: &SimDisk, script: &[Step]) -> (Model, Position, Position) {
-    let (mut wal, _) = open(disk).unwrap();
+fn run_script_with_syncs(disk: &SimDisk, script: &[ScriptStep]) -> (Model, Position, Position) {
+    let (mut wal, _) = open_wal(disk).unwrap();
     let mut model = Model::new();
     let mut batch = Batch::new();
     for step in script {
         match step {
-            Step::Write(ops) => {
+            ScriptStep::Write(ops) => {
                 ops.iter().for_each(|op| op.apply(&mut model, &mut batch));
                 wal.write(&mut batch).unwrap();
             }
-            Step::Sync => {}
-            Step::Maintain(budget) => drop(wal.maintain(*budget).unwrap()),
+            ScriptStep::Sync => {}
+            ScriptStep::Maintain(budget) => drop(wal.maintain(*budget).unwrap()),
         }
         wal.sync().unwrap();
     }
     // Prepare the next segment, so that a missing current segment is detectable.
-    support::settle(&mut wal);
+    support::finish_maintenance(&mut wal);
     wal.sync().unwrap();
-    let last = wal.end();
-    batch.hard_state(GroupId(99), 1, b"the last batch");
+    let last = wal.end_position();
+    batch.set_hard_state(GroupId(99), 1, b"the last batch");
     wal.write(&mut batch).unwrap();
     let end = wal.sync().unwrap();
     if last.segment != end.segment {
@@ -45,7 +45,7 @@ fn fill(disk: &SimDisk, script: &[Step]) -> (Model, Position, Position) {
     (model, last, end)
 }
 
-fn append(index: u64, bytes: usize) -> Batch {
+fn entry_batch(index: u64, bytes: usize) -> Batch {
     let mut batch = Batch::new();
     let data = vec![index as u8; bytes].into();
     batch.append(
@@ -64,56 +64,59 @@ fn append(index: u64, bytes: usize) -> Batch {
 /// After any single byte is corrupted, opening either fails or recovers all durable data. Only
 /// corruption of the last batch looks like a torn tail.
 #[test]
-fn damage_anywhere_is_found() {
+fn corruption_of_any_byte_is_detected_or_harmless() {
     for seed in 0..diwan_sim::sample_size(8) {
-        damage_is_found(seed);
+        check_random_corruption(seed);
     }
 }
 
-fn damage_is_found(seed: u64) {
+fn check_random_corruption(seed: u64) {
     let mut random = Random::new(seed);
     let disk = SimDisk::new(seed);
-    let (mut model, last, end) = fill(&disk, &random_script(&mut random, 120, 4));
+    let (mut model, last, end) = run_script_with_syncs(&disk, &random_script(&mut random, 120, 4));
     let without_last = model.clone();
     let batch = &mut Batch::new();
-    support::Op::HardState {
+    support::Operation::HardState {
         group: 99,
         term: 1,
         vote: 0,
     }
     .apply(&mut model, batch);
     model.get_mut(&99).unwrap().hard_state = Some((1, b"the last batch".to_vec()));
-    let (mut refused, mut unharmed, mut headers, mut cut) = (0, 0, 0, 0);
+    let (mut rejected, mut unharmed, mut repaired_headers, mut last_batch_lost) = (0, 0, 0, 0);
     let names = disk.names();
-    for nth in 0..2000 {
-        let disk = copy(&disk);
+    for attempt in 0..2000 {
+        let disk = copy_disk(&disk);
         let name = &names[random.below(names.len() as u64) as usize];
         // Aim half of the corruptions at headers.
         let mut offset = random.below(OPTIONS.segment_bytes.into());
-        if nth % 2 == 0 {
+        if attempt % 2 == 0 {
             offset = offset / 4096 * 4096 + random.below(120);
         }
         disk.corrupt(name, offset, 1 << random.below(8));
-        match open(&disk) {
+        match open_wal(&disk) {
             Ok((wal, recovery)) => {
-                let state = observed(&wal, &recovery);
+                let state = recovered_model(&wal, &recovery);
                 if state == model {
                     unharmed += 1;
-                    headers += recovery.headers_damaged;
+                    repaired_headers += recovery.headers_damaged;
                 } else {
                     assert_eq!(state, without_last, "seed {seed} {name} {offset}");
-                    let place = Position {
+                    let position = Position {
                         segment: last.segment,
                         offset: offset as u32,
                     };
-                    assert!((last..end).contains(&place), "seed {seed} {name} {offset}");
-                    cut += 1;
+                    assert!(
+                        (last..end).contains(&position),
+                        "seed {seed} {name} {offset}"
+                    );
+                    last_batch_lost += 1;
                 }
             }
             Err(Error::Corrupt {
                 file,
                 segment,
-                offset: at,
+                offset: reported_offset,
                 what,
             }) => {
                 assert!(
@@ -121,52 +124,56 @@ fn damage_is_found(seed: u64) {
                     "seed {seed} {name} {offset}: {file} {what}"
                 );
                 assert!(
-                    at <= offset && offset < at + u64::from(OPTIONS.segment_bytes),
-                    "seed {seed} {name} {offset}: {at}"
+                    reported_offset <= offset
+                        && offset < reported_offset + u64::from(OPTIONS.segment_bytes),
+                    "seed {seed} {name} {offset}: {reported_offset}"
                 );
-                refused += 1;
+                rejected += 1;
             }
             Err(error) => panic!("seed {seed} {name} {offset}: {error}"),
         }
     }
     println!(
-        "seed {seed}: refused {refused}, unharmed {unharmed}, headers {headers}, last batch cut {cut}"
+        "seed {seed}: refused {rejected}, unharmed {unharmed}, headers {repaired_headers}, last batch cut {last_batch_lost}"
     );
-    assert!(refused > 100 && unharmed > 100 && headers > 10 && cut > 5);
+    assert!(rejected > 100 && unharmed > 100 && repaired_headers > 10 && last_batch_lost > 5);
 }
 
 /// Intact batches after a truncated tail must not reappear, although their chain matches once the
 /// lost batch is rewritten.
 #[test]
-fn what_lies_behind_a_cut_tail_never_comes_back() {
-    for again in [0, 1, 2] {
+fn batches_after_a_truncated_tail_never_reappear() {
+    for rewritten_batches in [0, 1, 2] {
         let disk = SimDisk::new(1);
-        let (mut wal, _) = open(&disk).unwrap();
-        wal.write(&mut append(1, 10)).unwrap();
+        let (mut wal, _) = open_wal(&disk).unwrap();
+        wal.write(&mut entry_batch(1, 10)).unwrap();
         let lost = wal.sync().unwrap();
         for index in 2..6 {
-            wal.write(&mut append(index, 10)).unwrap();
+            wal.write(&mut entry_batch(index, 10)).unwrap();
         }
         // Simulate a disk that lost the first of the four batches and kept the others.
-        let disk = copy(&disk);
+        let disk = copy_disk(&disk);
         let name = disk.names().into_iter().next().unwrap();
         let mut content = disk.content(&name).unwrap();
         let lost = lost.offset as usize;
         content[lost..lost + 4096].fill(0);
-        disk.put(&name, &content);
+        disk.put_file(&name, &content);
 
-        let (mut wal, recovery) = open(&disk).unwrap();
+        let (mut wal, recovery) = open_wal(&disk).unwrap();
         let torn = recovery.torn.unwrap();
         assert_eq!((torn.batches, torn.bytes), (3, 3 * 4096));
         assert_eq!((torn.file, torn.position.offset as usize), (name, lost));
         assert_eq!(wal.stats().torn_batches, 3);
-        for index in 2..2 + again {
-            wal.write(&mut append(index, 10)).unwrap();
+        for index in 2..2 + rewritten_batches {
+            wal.write(&mut entry_batch(index, 10)).unwrap();
             wal.sync().unwrap();
         }
         drop(wal);
-        let (_, recovery) = open(&disk).unwrap();
-        assert_eq!(recovery.groups[&GroupId(1)].last.index, 1 + again);
+        let (_, recovery) = open_wal(&disk).unwrap();
+        assert_eq!(
+            recovery.groups[&GroupId(1)].last.index,
+            1 + rewritten_batches
+        );
         // The torn tail is not reported a second time.
         assert_eq!(recovery.torn, None);
     }
@@ -175,20 +182,20 @@ fn what_lies_behind_a_cut_tail_never_comes_back() {
 /// Corruption in a segment that has left the log is harmless, even if a batch that was not durable
 /// records a still later head.
 #[test]
-fn damage_before_the_head_is_not_the_logs() {
+fn corruption_in_a_segment_before_the_head_is_ignored() {
     let disk = SimDisk::new(1);
     let options = Options {
         segment_bytes: 64 << 10,
         ..OPTIONS
     };
-    let (mut wal, _) = Wal::open(disk.current(), options).unwrap();
+    let (mut wal, _) = Wal::open(disk.current_handle(), options).unwrap();
     // Track the last entry of each segment.
-    let (mut index, mut lasts) = (0, [0; 4]);
-    while lasts[3] == 0 {
+    let (mut index, mut last_indexes) = (0, [0; 4]);
+    while last_indexes[3] == 0 {
         index += 1;
-        wal.write(&mut append(index, 2_000)).unwrap();
+        wal.write(&mut entry_batch(index, 2_000)).unwrap();
         let segment = wal.sync().unwrap().segment;
-        lasts[segment as usize] = index;
+        last_indexes[segment as usize] = index;
         // Prepares the next segment and rewrites nothing.
         wal.maintain(0).unwrap();
     }
@@ -198,29 +205,30 @@ fn damage_before_the_head_is_not_the_logs() {
         wal.write(&mut batch).unwrap();
         wal.maintain(0).unwrap();
     };
-    compact(&mut wal, lasts[1]);
-    wal.write(&mut append(index + 1, 2_000)).unwrap();
+    compact(&mut wal, last_indexes[1]);
+    wal.write(&mut entry_batch(index + 1, 2_000)).unwrap();
     let durable = wal.sync().unwrap();
-    compact(&mut wal, lasts[2]);
-    wal.write(&mut append(index + 2, 2_000)).unwrap();
-    assert_eq!((wal.stats().segments, wal.end().segment), (1, 3));
+    compact(&mut wal, last_indexes[2]);
+    wal.write(&mut entry_batch(index + 2, 2_000)).unwrap();
+    assert_eq!((wal.stats().segments, wal.end_position().segment), (1, 3));
     drop(wal);
 
-    let disk = copy(&disk);
+    let disk = copy_disk(&disk);
     let name_of = |sequence: u64| {
-        let is_it = |name: &String| disk.content(name).unwrap()[24..32] == sequence.to_le_bytes();
-        disk.names().into_iter().find(is_it).unwrap()
+        let has_sequence =
+            |name: &String| disk.content(name).unwrap()[24..32] == sequence.to_le_bytes();
+        disk.names().into_iter().find(has_sequence).unwrap()
     };
     disk.corrupt(&name_of(1), 3 * 4096 + 200, 1);
     let name = name_of(durable.segment);
     let mut content = disk.content(&name).unwrap();
     content[durable.offset as usize..][..4096].fill(0);
-    disk.put(&name, &content);
+    disk.put_file(&name, &content);
     let (_, recovery) = Wal::open(disk, options).unwrap();
     let group = &recovery.groups[&GroupId(1)];
     assert_eq!(
         (group.compacted.index, group.last.index),
-        (lasts[1], index + 1)
+        (last_indexes[1], index + 1)
     );
     assert_eq!(recovery.torn.unwrap().position, durable);
 }
@@ -228,24 +236,24 @@ fn damage_before_the_head_is_not_the_logs() {
 /// Corruption of a synced batch in the middle of the log is reported with its location and a
 /// remedy.
 #[test]
-fn corruption_names_the_place_and_says_what_to_do() {
+fn corruption_error_gives_the_location_and_a_remedy() {
     let disk = SimDisk::new(1);
-    let (mut wal, _) = open(&disk).unwrap();
-    wal.write(&mut append(1, 10)).unwrap();
-    let place = wal.sync().unwrap();
+    let (mut wal, _) = open_wal(&disk).unwrap();
+    wal.write(&mut entry_batch(1, 10)).unwrap();
+    let position = wal.sync().unwrap();
     for index in 2..4 {
-        wal.write(&mut append(index, 10)).unwrap();
+        wal.write(&mut entry_batch(index, 10)).unwrap();
         wal.sync().unwrap();
     }
     let name = disk.names().into_iter().next().unwrap();
-    disk.corrupt(&name, u64::from(place.offset) + 105, 1);
+    disk.corrupt(&name, u64::from(position.offset) + 105, 1);
     // The reader also detects the corruption.
     let error = wal.reader().read(GroupId(1), 1..4, 1000).unwrap_err();
     assert!(
         matches!(error, Error::Corrupt { segment: 1, .. }),
         "{error}"
     );
-    let error = open(&disk).err().unwrap();
+    let error = open_wal(&disk).err().unwrap();
     assert_eq!(
         error.to_string(),
         format!(
@@ -254,70 +262,73 @@ fn corruption_names_the_place_and_says_what_to_do() {
              with it. Remove the node with `diwan cluster remove`, move its data directory away, \
              start it with --join, and add it with `diwan cluster add`. It can keep its name. If \
              it is the only member, restore a backup",
-            place.offset,
-            place.offset + 4096
+            position.offset,
+            position.offset + 4096
         )
     );
 }
 
 #[test]
-fn a_directory_with_missing_cut_or_doubled_files_is_refused() {
+fn missing_truncated_or_duplicate_segment_files_are_rejected() {
     for seed in 0..8 {
-        missing_cut_or_doubled_files(seed);
+        check_missing_truncated_and_duplicate_files(seed);
     }
 }
 
-fn missing_cut_or_doubled_files(seed: u64) {
+fn check_missing_truncated_and_duplicate_files(seed: u64) {
     let disk = SimDisk::new(seed);
     let script = random_script(&mut Random::new(seed), 150, 40);
-    let (_, last, end) = fill(&disk, &script);
+    let (_, last, end) = run_script_with_syncs(&disk, &script);
     assert!(end.segment > 6);
-    let (wal, recovery) = open(&copy(&disk)).unwrap();
-    let state = observed(&wal, &recovery);
+    let (wal, recovery) = open_wal(&copy_disk(&disk)).unwrap();
+    let state = recovered_model(&wal, &recovery);
     // The batch written by opening may have started another segment.
-    let used = wal.stats().segments - (wal.durable().segment - end.segment);
+    let used = wal.stats().segments - (wal.durable_position().segment - end.segment);
     assert!(used >= 2);
-    let (mut refused, mut unharmed) = (0, 0);
+    let (mut rejected, mut unharmed) = (0, 0);
     for name in disk.names() {
-        let damaged = copy(&disk);
+        let damaged = copy_disk(&disk);
         damaged.delete(&name);
-        match open(&damaged) {
+        match open_wal(&damaged) {
             Ok((wal, recovery)) => {
-                let same = observed(&wal, &recovery) == state;
-                assert!(same || last.offset == 8192, "seed {seed} without {name}");
-                unharmed += u64::from(same);
+                let is_unchanged = recovered_model(&wal, &recovery) == state;
+                assert!(
+                    is_unchanged || last.offset == 8192,
+                    "seed {seed} without {name}"
+                );
+                unharmed += u64::from(is_unchanged);
             }
-            Err(Error::Corrupt { .. }) => refused += 1,
+            Err(Error::Corrupt { .. }) => rejected += 1,
             Err(error) => panic!("{error}"),
         }
-        let damaged = copy(&disk);
+        let damaged = copy_disk(&disk);
         let content = disk.content(&name).unwrap();
-        damaged.put(&name, &content[..content.len() - 512]);
-        assert!(matches!(open(&damaged), Err(Error::Corrupt { .. })));
+        damaged.put_file(&name, &content[..content.len() - 512]);
+        assert!(matches!(open_wal(&damaged), Err(Error::Corrupt { .. })));
     }
     // Only deleted spares go unnoticed. A missing tail segment is detected only if the next one was
     // prepared.
-    let noticed = used - u64::from(last.offset == 8192);
-    assert_eq!(refused, noticed);
+    let expected_rejections = used - u64::from(last.offset == 8192);
+    assert_eq!(rejected, expected_rejections);
     assert_eq!(unharmed, disk.names().len() as u64 - used);
 
-    let doubled = copy(&disk);
+    let duplicated = copy_disk(&disk);
     let names = disk.names();
     let used = names.iter().find(|name| {
         let content = disk.content(name).unwrap();
         content[24..32] == end.segment.to_le_bytes()
     });
-    doubled.put("99999999.segment", &disk.content(used.unwrap()).unwrap());
-    let error = open(&doubled).err().unwrap();
+    duplicated.put_file("99999999.segment", &disk.content(used.unwrap()).unwrap());
+    let error = open_wal(&duplicated).err().unwrap();
     assert!(error.to_string().contains("is the same segment"), "{error}");
 }
 
 #[test]
-fn another_version_and_a_read_only_disk_are_refused() {
+fn read_only_disk_and_unsupported_version_are_rejected() {
     let disk = SimDisk::new(1);
-    drop(open(&disk).unwrap());
+    drop(open_wal(&disk).unwrap());
     disk.set_read_only(true);
-    let error = open(&disk).err().unwrap();
+    let error = open_wal(&disk).err().unwrap();
     assert!(
         matches!(
             error,
@@ -329,7 +340,7 @@ fn another_version_and_a_read_only_disk_are_refused() {
         "{error}"
     );
     disk.set_read_only(false);
-    drop(open(&disk).unwrap());
+    drop(open_wal(&disk).unwrap());
     // Change the version in both header copies and fix their checksums, as a later release would
     // write them.
     let name = disk.names().into_iter().next().unwrap();
@@ -339,8 +350,8 @@ fn another_version_and_a_read_only_disk_are_refused() {
         let checksum = crc32c::crc32c_append(copy as u32, &content[copy + 12..copy + 40]);
         content[copy + 8..copy + 12].copy_from_slice(&checksum.to_le_bytes());
     }
-    disk.put(&name, &content);
-    let error = open(&disk).err().unwrap();
+    disk.put_file(&name, &content);
+    let error = open_wal(&disk).err().unwrap();
     assert!(
         matches!(
             error,
@@ -358,27 +369,27 @@ fn another_version_and_a_read_only_disk_are_refused() {
 /// succeed.
 #[test]
 fn a_failed_sync_or_write_stops_the_log() {
-    for (seed, sync) in (0..40).flat_map(|seed| [(seed, true), (seed, false)]) {
+    for (seed, fails_sync) in (0..40).flat_map(|seed| [(seed, true), (seed, false)]) {
         let disk = SimDisk::new(seed);
-        let (mut wal, _) = open(&disk).unwrap();
-        wal.write(&mut append(1, 10_000)).unwrap();
+        let (mut wal, _) = open_wal(&disk).unwrap();
+        wal.write(&mut entry_batch(1, 10_000)).unwrap();
         wal.sync().unwrap();
         let reader = wal.reader();
-        if sync {
-            wal.write(&mut append(2, 10_000)).unwrap();
+        if fails_sync {
+            wal.write(&mut entry_batch(2, 10_000)).unwrap();
             disk.fail_syncs(1);
             assert!(matches!(wal.sync(), Err(Error::Failed(_))));
         } else {
             disk.fail_writes(1);
             assert!(matches!(
-                wal.write(&mut append(2, 10_000)),
+                wal.write(&mut entry_batch(2, 10_000)),
                 Err(Error::Failed(_))
             ));
         }
-        let before = disk.counts();
+        let counts_before = disk.counts();
         assert!(matches!(wal.sync(), Err(Error::Failed(_))));
         assert!(matches!(
-            wal.write(&mut append(2, 10)),
+            wal.write(&mut entry_batch(2, 10)),
             Err(Error::Failed(_))
         ));
         assert!(matches!(wal.maintain(1 << 20), Err(Error::Failed(_))));
@@ -386,7 +397,7 @@ fn a_failed_sync_or_write_stops_the_log() {
             reader.read(GroupId(1), 1..2, 1),
             Err(Error::Failed(_))
         ));
-        assert_eq!(disk.counts(), before, "nothing is tried again");
+        assert_eq!(disk.counts(), counts_before, "nothing is tried again");
         let (_, recovery) = Wal::open(disk.crash(), OPTIONS).unwrap();
         assert!(recovery.groups[&GroupId(1)].last.index >= 1);
     }
@@ -394,42 +405,42 @@ fn a_failed_sync_or_write_stops_the_log() {
 
 /// A misdirected batch is missing at its own offset and invalid at any other.
 #[test]
-fn a_misdirected_write_is_found() {
-    let (mut refused, mut reads_refused) = (0, 0);
+fn misdirected_write_is_detected() {
+    let (mut rejected, mut failed_reads) = (0, 0);
     for seed in 0..60 {
         let disk = SimDisk::new(seed);
-        let (mut wal, _) = open(&disk).unwrap();
+        let (mut wal, _) = open_wal(&disk).unwrap();
         for index in 1..5 {
             if index == 3 {
                 disk.misdirect_writes(1);
             }
-            wal.write(&mut append(index, 100)).unwrap();
+            wal.write(&mut entry_batch(index, 100)).unwrap();
             wal.sync().unwrap();
         }
         let read = wal.reader().read(GroupId(1), 1..5, 1000);
-        reads_refused += u64::from(read.is_err());
-        match open(&disk) {
+        failed_reads += u64::from(read.is_err());
+        match open_wal(&disk) {
             Ok((_, recovery)) => assert_eq!(recovery.groups[&GroupId(1)].last.index, 4),
-            Err(Error::Corrupt { .. }) => refused += 1,
+            Err(Error::Corrupt { .. }) => rejected += 1,
             Err(error) => panic!("{error}"),
         }
         assert_eq!(disk.counts().writes_misdirected, 1);
     }
     assert!(
-        refused >= 45 && reads_refused >= 45,
-        "{refused} {reads_refused}"
+        rejected >= 45 && failed_reads >= 45,
+        "{rejected} {failed_reads}"
     );
 }
 
 #[test]
 fn an_open_log_finds_corruption_in_each_of_its_files() {
     let disk = SimDisk::new(1);
-    let (mut wal, _) = open(&disk).unwrap();
+    let (mut wal, _) = open_wal(&disk).unwrap();
     let mut batch_ends = Vec::new();
     for index in 1.. {
-        wal.write(&mut append(index, 10)).unwrap();
+        wal.write(&mut entry_batch(index, 10)).unwrap();
         batch_ends.push(wal.sync().unwrap());
-        if wal.end().segment == 3 {
+        if wal.end_position().segment == 3 {
             break;
         }
     }

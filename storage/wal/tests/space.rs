@@ -5,10 +5,12 @@ use bytes::Bytes;
 use diwan_sim::{Random, SimDisk};
 use diwan_wal::{Batch, Entry, Error, GroupId, Options, Wal};
 
-use crate::support::{self, Model, Op, assert_reads, copy, observed, settle};
+use crate::support::{
+    self, Model, Operation, assert_reads, copy_disk, finish_maintenance, recovered_model,
+};
 
 /// Options with segments large enough that their headers are negligible.
-const LARGER: Options = Options {
+const LARGE_SEGMENTS: Options = Options {
     segment_bytes: 256 << 10,
     salt: 1,
 };
@@ -16,7 +18,7 @@ const LARGER: Options = Options {
 /// Data size of an entry that exactly fills a block together with the headers.
 const DENSE_BYTES: usize = 4096 - 64 - 36;
 
-fn entry(index: u64, bytes: usize) -> Entry {
+fn entry_of_size(index: u64, bytes: usize) -> Entry {
     Entry {
         index,
         term: 1,
@@ -29,20 +31,20 @@ fn entry(index: u64, bytes: usize) -> Entry {
 /// Disk usage stays within twice the live bytes plus four segments, and the idle groups lose
 /// nothing across restarts and power loss.
 #[test]
-fn ten_thousand_groups_of_which_one_writes() {
-    let options = LARGER;
+fn disk_usage_stays_bounded_with_many_idle_groups() {
+    let options = LARGE_SEGMENTS;
     let disk = SimDisk::new(1);
     let (mut wal, _) = Wal::open(disk.clone(), options).unwrap();
     let mut model = Model::new();
     let mut batch = Batch::new();
     for group in 1..=10_000 {
-        Op::HardState {
+        Operation::HardState {
             group,
             term: 2,
             vote: 5,
         }
         .apply(&mut model, &mut batch);
-        Op::Append {
+        Operation::Append {
             group,
             back: 0,
             count: group % 4,
@@ -57,28 +59,28 @@ fn ten_thousand_groups_of_which_one_writes() {
         }
     }
     wal.write(&mut batch).unwrap();
-    settle(&mut wal);
-    let cold = wal.stats();
-    assert!(cold.live_bytes > 1_500_000, "{cold:?}");
+    finish_maintenance(&mut wal);
+    let idle_stats = wal.stats();
+    assert!(idle_stats.live_bytes > 1_500_000, "{idle_stats:?}");
 
-    let mut hot = 0;
+    let mut busy_last_index = 0;
     let (mut rewritten, mut freed) = (0, 0);
     for round in 0..3 {
         for _ in 0..600 {
-            let entries: Vec<Entry> = (hot + 1..=hot + 20)
-                .map(|index| entry(index, 700))
+            let entries: Vec<Entry> = (busy_last_index + 1..=busy_last_index + 20)
+                .map(|index| entry_of_size(index, 700))
                 .collect();
-            batch.append(GroupId(0), hot + 1, &entries);
-            hot += 20;
-            if hot > 40 {
-                batch.compact(GroupId(0), hot - 40, 1);
+            batch.append(GroupId(0), busy_last_index + 1, &entries);
+            busy_last_index += 20;
+            if busy_last_index > 40 {
+                batch.compact(GroupId(0), busy_last_index - 40, 1);
             }
             let bytes = batch.bytes();
             wal.write(&mut batch).unwrap();
             wal.sync().unwrap();
             // Use the same budget as the disk thread: twice the size of the batch.
-            let done = wal.maintain(2 * bytes).unwrap();
-            if done.awaits_sync {
+            let maintenance = wal.maintain(2 * bytes).unwrap();
+            if maintenance.awaits_sync {
                 wal.sync().unwrap();
                 wal.maintain(0).unwrap();
             }
@@ -98,20 +100,20 @@ fn ten_thousand_groups_of_which_one_writes() {
         );
         assert_eq!(stats.stalls, 0, "the next segment was always there");
         // Everything was synced, so nothing may be lost.
-        let next = if round == 1 {
+        let restarted_disk = if round == 1 {
             disk.crash()
         } else {
             disk.kill()
         };
-        let (reopened, recovery) = Wal::open(next, options).unwrap();
+        let (reopened, recovery) = Wal::open(restarted_disk, options).unwrap();
         wal = reopened;
-        let mut state = observed(&wal, &recovery);
-        assert_eq!(state.remove(&0).unwrap().last(), hot);
+        let mut state = recovered_model(&wal, &recovery);
+        assert_eq!(state.remove(&0).unwrap().last(), busy_last_index);
         assert!(state == model, "cold groups are as they were");
     }
     println!("{:?}", wal.stats());
     assert!(
-        freed > 60 && rewritten > 2 * cold.live_bytes,
+        freed > 60 && rewritten > 2 * idle_stats.live_bytes,
         "{freed} {rewritten}"
     );
 }
@@ -120,51 +122,51 @@ fn ten_thousand_groups_of_which_one_writes() {
 fn a_log_that_deletes_free_segments_keeps_only_two_of_them() {
     const ENTRIES: u64 = 1_000;
     let disk = SimDisk::new(1);
-    let (mut wal, _) = Wal::open(disk.clone(), LARGER).unwrap();
+    let (mut wal, _) = Wal::open(disk.clone(), LARGE_SEGMENTS).unwrap();
     wal.delete_free_segments();
     let mut batch = Batch::new();
     for index in 1..=ENTRIES {
-        batch.append(GroupId(0), index, &[entry(index, DENSE_BYTES)]);
+        batch.append(GroupId(0), index, &[entry_of_size(index, DENSE_BYTES)]);
         wal.write(&mut batch).unwrap();
-        settle(&mut wal);
+        finish_maintenance(&mut wal);
     }
     for compacted in [ENTRIES / 2, ENTRIES - 1] {
         batch.compact(GroupId(0), compacted, 1);
         wal.write(&mut batch).unwrap();
-        settle(&mut wal);
+        finish_maintenance(&mut wal);
         let used = wal.stats().segments;
-        let expected = (used + 2) * u64::from(LARGER.segment_bytes);
+        let expected = (used + 2) * u64::from(LARGE_SEGMENTS.segment_bytes);
         assert_eq!(disk.used_bytes(), expected, "{:?}", wal.stats());
     }
-    let (wal, recovery) = Wal::open(disk.crash(), LARGER).unwrap();
-    assert_eq!(observed(&wal, &recovery)[&0].last(), ENTRIES);
+    let (wal, recovery) = Wal::open(disk.crash(), LARGE_SEGMENTS).unwrap();
+    assert_eq!(recovered_model(&wal, &recovery)[&0].last(), ENTRIES);
 }
 
 #[test]
-fn a_full_disk_refuses_entries_and_nothing_else() {
-    let options = LARGER;
+fn full_disk_rejects_entries_but_accepts_other_writes() {
+    let options = LARGE_SEGMENTS;
     let disk = SimDisk::new(1);
     let (mut wal, _) = Wal::open(disk.clone(), options).unwrap();
     let segment = u64::from(options.segment_bytes);
     disk.set_capacity(Some(6 * segment));
     let mut model = Model::new();
     let mut batch = Batch::new();
-    let mut refused_at = None;
-    for nth in 0..400 {
-        let mut wanted = model.clone();
-        Op::Append {
+    let mut rejected_at = None;
+    for attempt in 0..400 {
+        let mut expected_model = model.clone();
+        Operation::Append {
             group: 1,
             back: 0,
             count: 1,
             bytes: DENSE_BYTES,
             term: 1,
         }
-        .apply(&mut wanted, &mut batch);
+        .apply(&mut expected_model, &mut batch);
         match wal.write(&mut batch) {
-            Ok(_) => model = wanted,
+            Ok(_) => model = expected_model,
             Err(Error::Full) => {
                 batch.clear();
-                refused_at = Some(nth);
+                rejected_at = Some(attempt);
                 break;
             }
             Err(error) => panic!("{error}"),
@@ -172,13 +174,13 @@ fn a_full_disk_refuses_entries_and_nothing_else() {
         wal.sync().unwrap();
         wal.maintain(1 << 20).unwrap();
     }
-    let count = refused_at.unwrap();
+    let count = rejected_at.unwrap();
     assert!(count > 250, "{count}");
     assert!(wal.stats().full && disk.counts().writes_refused_full > 0);
     // Hard state writes keep succeeding through the reserve. Entries are rejected, and reads still
     // work.
     for term in 1..=4 {
-        Op::HardState {
+        Operation::HardState {
             group: 1,
             term,
             vote: 3,
@@ -187,23 +189,27 @@ fn a_full_disk_refuses_entries_and_nothing_else() {
         wal.write(&mut batch).unwrap();
         wal.sync().unwrap();
         wal.maintain(1 << 20).unwrap();
-        batch.append(GroupId(1), count + 1, &[entry(count + 1, DENSE_BYTES)]);
+        batch.append(
+            GroupId(1),
+            count + 1,
+            &[entry_of_size(count + 1, DENSE_BYTES)],
+        );
         assert!(matches!(wal.write(&mut batch), Err(Error::Full)));
         assert!(!batch.is_empty(), "a refused batch stays as it is");
         batch.clear();
         assert_reads(&wal, &model);
     }
     // Exhaust the reserve. The log must still open.
-    let spare = disk.crash();
-    let (mut last, _) = Wal::open(copy(&spare), options).unwrap();
-    let full = copy(&spare);
-    full.set_capacity(Some(full.used_bytes()));
-    drop(last);
-    (last, _) = Wal::open(full.clone(), options).unwrap();
+    let crashed_disk = disk.crash();
+    let (mut full_wal, _) = Wal::open(copy_disk(&crashed_disk), options).unwrap();
+    let full_disk = copy_disk(&crashed_disk);
+    full_disk.set_capacity(Some(full_disk.used_bytes()));
+    drop(full_wal);
+    (full_wal, _) = Wal::open(full_disk.clone(), options).unwrap();
     let mut written = 0;
     loop {
-        batch.hard_state(GroupId(1), 9, b"");
-        match last.write(&mut batch) {
+        batch.set_hard_state(GroupId(1), 9, b"");
+        match full_wal.write(&mut batch) {
             Ok(_) => written += 1,
             Err(Error::Full) => break,
             Err(error) => panic!("{error}"),
@@ -212,32 +218,36 @@ fn a_full_disk_refuses_entries_and_nothing_else() {
     batch.clear();
     assert!(written > 40, "{written}");
     for _ in 0..8 {
-        let (wal, recovery) = Wal::open(full.kill(), options).unwrap();
+        let (wal, recovery) = Wal::open(full_disk.kill(), options).unwrap();
         let state = recovery.groups[&GroupId(1)].hard_state.clone().unwrap();
         assert_eq!(state.term, 9);
         assert_eq!(wal.stats().spares, 0);
     }
     // Opening also succeeds on the full disk.
-    let (reopened, recovery) = Wal::open(spare, options).unwrap();
+    let (reopened, recovery) = Wal::open(crashed_disk, options).unwrap();
     wal = reopened;
-    assert_eq!(observed(&wal, &recovery), model);
-    batch.append(GroupId(1), count + 1, &[entry(count + 1, DENSE_BYTES)]);
+    assert_eq!(recovered_model(&wal, &recovery), model);
+    batch.append(
+        GroupId(1),
+        count + 1,
+        &[entry_of_size(count + 1, DENSE_BYTES)],
+    );
     assert!(matches!(wal.write(&mut batch), Err(Error::Full)));
     batch.clear();
     // Truncation and compaction also succeed, and they free space without a larger disk.
     batch.append(GroupId(1), count, &[]);
     model.get_mut(&1).unwrap().entries.remove(&count);
     wal.write(&mut batch).unwrap();
-    Op::Compact {
+    Operation::Compact {
         group: 1,
         ahead: count - 2,
     }
     .apply(&mut model, &mut batch);
     wal.write(&mut batch).unwrap();
-    settle(&mut wal);
+    finish_maintenance(&mut wal);
     wal.sync().unwrap();
     for _ in 0..100 {
-        Op::Append {
+        Operation::Append {
             group: 1,
             back: 0,
             count: 3,
@@ -245,10 +255,10 @@ fn a_full_disk_refuses_entries_and_nothing_else() {
             term: 1,
         }
         .apply(&mut model, &mut batch);
-        Op::Compact { group: 1, ahead: 3 }.apply(&mut model, &mut batch);
+        Operation::Compact { group: 1, ahead: 3 }.apply(&mut model, &mut batch);
         wal.write(&mut batch).unwrap();
         wal.sync().unwrap();
-        settle(&mut wal);
+        finish_maintenance(&mut wal);
     }
     assert!(!wal.stats().full);
     assert_reads(&wal, &model);
@@ -256,19 +266,23 @@ fn a_full_disk_refuses_entries_and_nothing_else() {
 
 #[test]
 fn a_full_disk_recovers_when_space_returns() {
-    let options = LARGER;
+    let options = LARGE_SEGMENTS;
     let disk = SimDisk::new(1);
     disk.set_capacity(Some(5 * u64::from(options.segment_bytes)));
     let (mut wal, _) = Wal::open(disk.clone(), options).unwrap();
-    let mut next = 1;
+    let mut next_index = 1;
     let mut batch = Batch::new();
     for capacity in [5, 8, 12] {
         disk.set_capacity(Some(capacity * u64::from(options.segment_bytes)));
-        settle(&mut wal);
+        finish_maintenance(&mut wal);
         loop {
-            batch.append(GroupId(1), next, &[entry(next, DENSE_BYTES)]);
+            batch.append(
+                GroupId(1),
+                next_index,
+                &[entry_of_size(next_index, DENSE_BYTES)],
+            );
             match wal.write(&mut batch) {
-                Ok(_) => next += 1,
+                Ok(_) => next_index += 1,
                 Err(Error::Full) => break,
                 Err(error) => panic!("{error}"),
             }
@@ -277,14 +291,14 @@ fn a_full_disk_recovers_when_space_returns() {
         }
         batch.clear();
         // All segments except the reserve are full.
-        let full = capacity - 1;
-        assert!(next >= full * 58, "{capacity}: {next}");
+        let full_segments = capacity - 1;
+        assert!(next_index >= full_segments * 58, "{capacity}: {next_index}");
     }
 }
 
 /// A log that has exhausted its space in any way accepts entries again once space is freed.
 #[test]
-fn a_log_at_its_last_block_recovers_when_space_returns() {
+fn log_with_exhausted_reserve_recovers_when_space_returns() {
     let options = Options {
         segment_bytes: 64 << 10,
         salt: 1,
@@ -299,37 +313,37 @@ fn a_log_at_its_last_block_recovers_when_space_returns() {
         let capacity = random.between(6, 20) * u64::from(options.segment_bytes);
         disk.set_capacity(Some(capacity));
         // Approximate number of live bytes per block.
-        let dense = random.between(100, 3_400) as usize;
-        let mut refused = 0;
+        let live_bytes_per_block = random.between(100, 3_400) as usize;
+        let mut rejected = 0;
         for _ in 0..1_000 {
-            let mut wanted = model.clone();
-            let op = match random.below(if refused < 30 { 50 } else { 2_000 }) {
+            let mut expected_model = model.clone();
+            let op = match random.below(if rejected < 30 { 50 } else { 2_000 }) {
                 // Keep writing votes after entries are rejected, until votes are also rejected.
-                50.. => Op::HardState {
+                50.. => Operation::HardState {
                     group: 1 + random.below(6),
                     term: 3,
                     vote: random.below(9) as usize,
                 },
-                0..2 => Op::Compact {
+                0..2 => Operation::Compact {
                     group: 1 + random.below(6),
                     ahead: random.below(4),
                 },
-                _ => Op::Append {
+                _ => Operation::Append {
                     group: 1 + random.below(6),
                     back: 0,
                     count: 1,
-                    bytes: dense + random.below(500) as usize,
+                    bytes: live_bytes_per_block + random.below(500) as usize,
                     term: 1,
                 },
             };
-            let votes = matches!(op, Op::HardState { .. });
-            op.apply(&mut wanted, &mut batch);
+            let is_vote = matches!(op, Operation::HardState { .. });
+            op.apply(&mut expected_model, &mut batch);
             match wal.write(&mut batch) {
-                Ok(_) => model = wanted,
+                Ok(_) => model = expected_model,
                 Err(Error::Full) => {
                     batch.clear();
-                    refused += 1;
-                    exhausted += u64::from(votes);
+                    rejected += 1;
+                    exhausted += u64::from(is_vote);
                 }
                 Err(error) => panic!("seed {seed}: {error}"),
             }
@@ -354,7 +368,7 @@ fn a_log_at_its_last_block_recovers_when_space_returns() {
             wal.maintain(1 << 20).unwrap();
             wal.sync().unwrap();
         }
-        Op::Append {
+        Operation::Append {
             group: 9,
             back: 0,
             count: 1,
@@ -375,7 +389,7 @@ fn a_log_at_its_last_block_recovers_when_space_returns() {
 
 /// A log can be reopened with a different segment size.
 #[test]
-fn segments_of_several_sizes() {
+fn log_can_be_reopened_with_a_different_segment_size() {
     let disk = SimDisk::new(1);
     let mut model = Model::new();
     let mut random = Random::new(9);
@@ -385,7 +399,7 @@ fn segments_of_several_sizes() {
             salt: segment_bytes.into(),
         };
         let (mut wal, recovery) = Wal::open(disk.kill(), options).unwrap();
-        assert_eq!(observed(&wal, &recovery), model);
+        assert_eq!(recovered_model(&wal, &recovery), model);
         let mut batch = Batch::new();
         for _ in 0..100 {
             support::random_op(&mut random, 5).apply(&mut model, &mut batch);
@@ -401,7 +415,7 @@ fn segments_of_several_sizes() {
         wal.write(&mut batch).unwrap();
         // Write the largest batch that the options allow.
         let max = segment_bytes as usize - 8192 - 64 - 36;
-        let last = model.get(&3).map_or(0, support::Group::last);
+        let last = model.get(&3).map_or(0, support::GroupModel::last);
         let large = Entry {
             index: last + 1,
             term: 7,
@@ -411,7 +425,7 @@ fn segments_of_several_sizes() {
         batch.append(GroupId(3), last + 1, std::slice::from_ref(&large));
         wal.write(&mut batch).unwrap();
         model.entry(3).or_default().entries.insert(last + 1, large);
-        settle(&mut wal);
+        finish_maintenance(&mut wal);
         assert_reads(&wal, &model);
     }
 }

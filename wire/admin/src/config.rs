@@ -82,8 +82,8 @@ impl ConfigItem {
     /// Returns the previous, live and gray releases by number.
     pub fn releases(&self) -> BTreeMap<u64, &Release> {
         let grays = self.grays.values().map(|gray| &gray.release);
-        let all = self.earlier.iter().flatten().chain(&self.live).chain(grays);
-        all.map(|release| (release.number, release)).collect()
+        let releases = self.earlier.iter().flatten().chain(&self.live).chain(grays);
+        releases.map(|release| (release.number, release)).collect()
     }
 
     /// Returns the content of the live release.

@@ -59,7 +59,7 @@ impl ErrorCode {
     }
 
     /// Returns the general code of an HTTP error status.
-    pub fn of_status(status: u16) -> Self {
+    pub fn from_status(status: u16) -> Self {
         match status {
             401 => Self::Unauthenticated,
             403 => Self::Forbidden,
@@ -167,13 +167,13 @@ impl ApiError {
         let status = status.into();
         Self {
             status,
-            ..Self::new(ErrorCode::of_status(status), message)
+            ..Self::new(ErrorCode::from_status(status), message)
         }
     }
 
     /// Adds the specific cause of the error.
     #[must_use]
-    pub fn because(mut self, reason: Reason, args: &[(&str, &dyn Display)]) -> Self {
+    pub fn with_reason(mut self, reason: Reason, args: &[(&str, &dyn Display)]) -> Self {
         self.reason = Some(reason);
         let args = args
             .iter()
@@ -184,24 +184,24 @@ impl ApiError {
 
     /// Marks the error as one about an object that does not exist. `kind` is a word such as `job`.
     #[must_use]
-    pub fn about_missing(self, kind: &str, name: impl Display) -> Self {
-        self.because(Reason::ObjectNotFound, &[("kind", &kind), ("name", &name)])
+    pub fn with_missing_object(self, kind: &str, name: impl Display) -> Self {
+        self.with_reason(Reason::ObjectNotFound, &[("kind", &kind), ("name", &name)])
     }
 
     /// Creates the error for an object that does not exist.
     pub fn missing(kind: &str, name: impl Display) -> Self {
-        Self::not_found(format!("{kind} {name} does not exist")).about_missing(kind, name)
+        Self::not_found(format!("{kind} {name} does not exist")).with_missing_object(kind, name)
     }
 
     /// Creates the error for an object that cannot be created because it exists.
-    pub fn exists(kind: &str, name: impl Display) -> Self {
+    pub fn already_exists(kind: &str, name: impl Display) -> Self {
         Self::new(ErrorCode::Conflict, format!("{kind} {name} already exists"))
-            .because(Reason::AlreadyExists, &[("kind", &kind), ("name", &name)])
+            .with_reason(Reason::AlreadyExists, &[("kind", &kind), ("name", &name)])
     }
 
     /// Creates the error for an invalid name in the field `field`.
     pub fn invalid_name(field: &str, detail: impl Display) -> Self {
-        Self::invalid(&detail).because(
+        Self::invalid(&detail).with_reason(
             Reason::InvalidName,
             &[("field", &field), ("detail", &detail)],
         )
@@ -209,7 +209,7 @@ impl ApiError {
 
     /// Creates the error for an invalid value in the field `field`.
     pub fn invalid_field(field: &str, detail: impl Display) -> Self {
-        Self::invalid(format!("{field}: {detail}")).because(
+        Self::invalid(format!("{field}: {detail}")).with_reason(
             Reason::InvalidField,
             &[("field", &field), ("detail", &detail)],
         )
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_other_releases_are_readable() {
+    fn missing_or_newer_codes_deserialize_as_unknown() {
         for body in [r#"{"error":"x"}"#, r#"{"error":"x","code":"newer"}"#] {
             let error: ApiError = serde_json::from_str(body).unwrap();
             assert_eq!((&*error.message, error.code), ("x", ErrorCode::Unknown));

@@ -39,7 +39,7 @@ use serde::{Deserialize, Serialize};
 
 pub use error::{ApiError, ErrorCode, Reason};
 pub use paging::{ListQuery, Page, Period, Rows, TOTAL_HEADER};
-pub use sorting::{Order, SortField, SortKey, SortQuery};
+pub use sorting::{SortField, SortKey, SortOrder, SortQuery};
 
 /// The response header that explains why the data may be out of date or incomplete.
 pub const STALE_HEADER: &str = "diwan-stale";

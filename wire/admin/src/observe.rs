@@ -68,40 +68,40 @@ pub struct SpanCounts {
 impl ObserveStatus {
     /// Adds the status of one more node.
     pub fn add_node(&mut self, other: Self) {
-        fn add(sum: &mut u64, more: u64) {
-            *sum = sum.saturating_add(more);
+        fn add_count(sum: &mut u64, addend: u64) {
+            *sum = sum.saturating_add(addend);
         }
-        fn add_all(sums: &mut BTreeMap<String, u64>, more: BTreeMap<String, u64>) {
-            for (key, count) in more {
-                add(sums.entry(key).or_default(), count);
+        fn add_counts(sums: &mut BTreeMap<String, u64>, addend: BTreeMap<String, u64>) {
+            for (key, count) in addend {
+                add_count(sums.entry(key).or_default(), count);
             }
         }
-        add(&mut self.kept.spans, other.kept.spans);
-        add(&mut self.kept.bytes, other.kept.bytes);
-        add(&mut self.kept.segments, other.kept.segments);
-        add(&mut self.stored, other.stored);
-        add_all(&mut self.dropped, other.dropped);
-        add(&mut self.shortened, other.shortened);
-        add(&mut self.expired_segments, other.expired_segments);
-        add(&mut self.damaged, other.damaged);
-        add(
+        add_count(&mut self.kept.spans, other.kept.spans);
+        add_count(&mut self.kept.bytes, other.kept.bytes);
+        add_count(&mut self.kept.segments, other.kept.segments);
+        add_count(&mut self.stored, other.stored);
+        add_counts(&mut self.dropped, other.dropped);
+        add_count(&mut self.shortened, other.shortened);
+        add_count(&mut self.expired_segments, other.expired_segments);
+        add_count(&mut self.damaged, other.damaged);
+        add_count(
             &mut self.nodes_whose_programs_hold,
             other.nodes_whose_programs_hold,
         );
-        for (protocol, more) in other.received {
+        for (protocol, addend) in other.received {
             let sum = self.received.entry(protocol).or_default();
-            add(&mut sum.requests, more.requests);
-            add(&mut sum.malformed, more.malformed);
+            add_count(&mut sum.requests, addend.requests);
+            add_count(&mut sum.malformed, addend.malformed);
         }
-        for (service, more) in other.services {
+        for (service, addend) in other.services {
             let sum = self.services.entry(service).or_default();
-            add(&mut sum.spans, more.spans);
-            add(&mut sum.bytes, more.bytes);
+            add_count(&mut sum.spans, addend.spans);
+            add_count(&mut sum.bytes, addend.bytes);
         }
-        for (application, more) in other.programs {
+        for (application, addend) in other.programs {
             let sum = self.programs.entry(application).or_default();
-            add(&mut sum.sent, more.sent);
-            add_all(&mut sum.dropped, more.dropped);
+            add_count(&mut sum.sent, addend.sent);
+            add_counts(&mut sum.dropped, addend.dropped);
         }
         self.nodes += 1;
     }
@@ -313,7 +313,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_statuses_of_nodes_add_up() {
+    fn node_statuses_are_summed() {
         let status = |text| serde_json::from_str::<ObserveStatus>(text).unwrap();
         let mut sum = status(r#"{"nodes": 1, "stored": 1, "services": {"a": {"spans": 2}}}"#);
         sum.add_node(status(

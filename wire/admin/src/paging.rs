@@ -61,7 +61,7 @@ impl ListQuery {
 
     /// Applies a route's default and maximum to the limit.
     #[must_use]
-    pub fn limited(mut self, default: usize, max: usize) -> Self {
+    pub fn with_limit_bounds(mut self, default: usize, max: usize) -> Self {
         self.limit = Some(self.limit.unwrap_or(default).min(max));
         self
     }
@@ -81,7 +81,7 @@ impl ListQuery {
             || text
                 .as_bytes()
                 .windows(part.len())
-                .any(|it| it.eq_ignore_ascii_case(part))
+                .any(|window| window.eq_ignore_ascii_case(part))
     }
 
     /// Returns the position after the page's last entry.
@@ -110,29 +110,29 @@ impl ListQuery {
 
     /// Selects the page from the first matches. `is_truncated` means that others may follow.
     pub fn page_of_prefix<T>(&self, mut items: Vec<T>, is_truncated: bool) -> Page<T> {
-        let found = items.len();
+        let match_count = items.len();
         items.truncate(self.end());
         items.drain(..self.offset.min(items.len()));
         Page {
             items,
-            more: is_truncated || found > self.end(),
-            total: (!is_truncated).then_some(found),
+            more: is_truncated || match_count > self.end(),
+            total: (!is_truncated).then_some(match_count),
         }
     }
 
     /// Selects the page from a long sequence. It stops after the page unless `count` is set.
     pub fn scan<T>(&self, matches: &mut dyn Iterator<Item = T>) -> Page<T> {
-        let (mut items, mut found) = (Vec::new(), 0);
+        let (mut items, mut match_count) = (Vec::new(), 0);
         for item in matches.take(self.scan_limit()) {
-            if self.includes(found) {
+            if self.includes(match_count) {
                 items.push(item);
             }
-            found += 1;
+            match_count += 1;
         }
         Page {
             items,
-            more: found > self.end(),
-            total: (found < self.scan_limit()).then_some(found),
+            more: match_count > self.end(),
+            total: (match_count < self.scan_limit()).then_some(match_count),
         }
     }
 }
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_a_window_of_the_matches() {
+    fn offset_and_limit_select_a_window_of_the_matches() {
         // Offset, limit, items, more.
         let cases: [(usize, Option<usize>, &[u8], bool); 7] = [
             (0, None, &[0, 1, 2, 3, 4], false),

@@ -48,7 +48,11 @@ impl QuotaStatus {
                 text += &format!("{node} has {tokens} leased tokens left for flow ID {flow_id}\n");
             }
         }
-        text.extend(self.problems.iter().map(|it| format!("warning: {it}\n")));
+        text.extend(
+            self.problems
+                .iter()
+                .map(|problem| format!("warning: {problem}\n")),
+        );
         text
     }
 }

@@ -40,14 +40,14 @@ pub fn with_total(body: impl Serialize, total: Option<usize>) -> Response {
 }
 
 /// A request whose body has been read.
-pub struct Call {
+pub struct ApiRequest {
     head: Parts,
     path: RawPathParams,
     pub body: Bytes,
 }
 
-impl Call {
-    async fn read(request: Request) -> Result<Self, ApiError> {
+impl ApiRequest {
+    async fn from_request(request: Request) -> Result<Self, ApiError> {
         let (mut head, body) = request.into_parts();
         let path = RawPathParams::from_request_parts(&mut head, &()).await;
         let path = path.map_err(|error| ApiError::with_status(error.status(), error))?;
@@ -60,9 +60,9 @@ impl Call {
     }
 
     /// Returns a decoded path parameter. It is empty if the route has none of that name.
-    pub fn path(&self, name: &str) -> &str {
-        let found = self.path.iter().find(|(key, _)| *key == name);
-        found.map_or("", |(_, value)| value)
+    pub fn path_parameter(&self, name: &str) -> &str {
+        let parameter = self.path.iter().find(|(key, _)| *key == name);
+        parameter.map_or("", |(_, value)| value)
     }
 
     pub fn headers(&self) -> &HeaderMap {
@@ -71,8 +71,8 @@ impl Call {
 
     /// Returns a value that a middleware has attached, such as the authenticated caller.
     pub fn extension<T: Send + Sync + 'static>(&self) -> Result<&T, ApiError> {
-        let missing = || ApiError::internal("the request lacks a required extension");
-        self.head.extensions.get().ok_or_else(missing)
+        let missing_error = || ApiError::internal("the request lacks a required extension");
+        self.head.extensions.get().ok_or_else(missing_error)
     }
 
     pub fn query<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
@@ -81,7 +81,7 @@ impl Call {
     }
 
     /// Returns the parameters that filter and page a list.
-    pub fn list(&self) -> Result<ListQuery, ApiError> {
+    pub fn list_query(&self) -> Result<ListQuery, ApiError> {
         self.query()
     }
 
@@ -92,7 +92,7 @@ impl Call {
         fields: &[SortField<T>],
     ) -> Result<Page<T>, ApiError> {
         self.query::<SortQuery>()?.apply(&mut matches, fields)?;
-        Ok(self.list()?.page(matches))
+        Ok(self.list_query()?.page(matches))
     }
 
     /// Parses the body as JSON, whatever its content type.
@@ -118,7 +118,7 @@ pub struct Handlers<S>(pub S);
 macro_rules! methods {
     ($($name:ident $method:ident),*) => {$(
         #[doc = concat!("Routes `", stringify!($method), "` requests to `handler`.")]
-        pub fn $name<F, R>(&self, handler: fn(S, Call) -> F) -> MethodRouter
+        pub fn $name<F, R>(&self, handler: fn(S, ApiRequest) -> F) -> MethodRouter
         where
             F: Future<Output = Result<R, ApiError>> + Send + 'static,
             R: IntoResponse,
@@ -128,7 +128,7 @@ macro_rules! methods {
                 let state = state.clone();
                 Box::pin(async move { Ok(handler(state, call).await?.into_response()) })
             };
-            route(MethodFilter::$method, Arc::new(boxed))
+            route_to_handler(MethodFilter::$method, Arc::new(boxed))
         }
     )*};
 }
@@ -137,11 +137,11 @@ impl<S: Clone + Send + Sync + 'static> Handlers<S> {
     methods!(get GET, put PUT, post POST, delete DELETE);
 }
 
-fn route(
+fn route_to_handler(
     method: MethodFilter,
-    handler: Arc<dyn Fn(Call) -> BoxFuture + Send + Sync>,
+    handler: Arc<dyn Fn(ApiRequest) -> BoxFuture + Send + Sync>,
 ) -> MethodRouter {
     on(method, move |request: Request| async move {
-        handler(Call::read(request).await?).await
+        handler(ApiRequest::from_request(request).await?).await
     })
 }

@@ -8,24 +8,25 @@ use crate::{ApiError, ListQuery, Page};
 
 /// The parsed `sort` parameter: a field's name, with the prefix `-` for descending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Order {
+pub struct SortOrder {
     pub field: &'static str,
     pub is_descending: bool,
 }
 
-impl Order {
+impl SortOrder {
     /// Parses `sort`. An empty string selects the first of `fields`.
     pub fn parse(sort: &str, fields: &[&'static str]) -> Result<Self, ApiError> {
-        let name = sort.strip_prefix('-');
-        let mut known = fields.iter();
-        let field = known.find(|field| sort.is_empty() || **field == name.unwrap_or(sort));
-        let unknown = || {
+        let descending_field = sort.strip_prefix('-');
+        let mut candidates = fields.iter();
+        let field =
+            candidates.find(|field| sort.is_empty() || **field == descending_field.unwrap_or(sort));
+        let unknown_field_error = || {
             let detail = format!("unknown field {sort:.64}: use {}", fields.join(", "));
             ApiError::invalid_field("sort", detail)
         };
         Ok(Self {
-            field: field.ok_or_else(unknown)?,
-            is_descending: name.is_some(),
+            field: field.ok_or_else(unknown_field_error)?,
+            is_descending: descending_field.is_some(),
         })
     }
 
@@ -37,11 +38,11 @@ impl Order {
         mut matches: Vec<T>,
         compare: impl Fn(&T, &T) -> Ordering,
     ) -> Page<T> {
-        let compare = |one: &T, other: &T| {
+        let compare = |left: &T, right: &T| {
             if self.is_descending {
-                compare(other, one)
+                compare(right, left)
             } else {
-                compare(one, other)
+                compare(left, right)
             }
         };
         let end = query.end().min(matches.len());
@@ -91,8 +92,11 @@ impl SortQuery {
         if self.sort.is_empty() {
             return Ok(());
         }
-        let order = Order::parse(&self.sort, &Vec::from_iter(fields.iter().map(|it| it.0)))?;
-        if let Some((_, key)) = fields.iter().find(|it| it.0 == order.field) {
+        let order = SortOrder::parse(
+            &self.sort,
+            &Vec::from_iter(fields.iter().map(|sort_field| sort_field.0)),
+        )?;
+        if let Some((_, key)) = fields.iter().find(|sort_field| sort_field.0 == order.field) {
             entries.sort_by_cached_key(key);
         }
         if order.is_descending {
@@ -107,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_follow_the_order() {
+    fn pages_are_selected_in_the_requested_sort_order() {
         for (sort, offset, limit, expected) in [
             ("", 0, 2, vec![1, 2]),
             ("size", 2, 2, vec![3, 4]),
@@ -120,7 +124,7 @@ mod tests {
                 offset,
                 ..ListQuery::new("", Some(limit))
             };
-            let order = Order::parse(sort, &["size"]).unwrap();
+            let order = SortOrder::parse(sort, &["size"]).unwrap();
             let page = order.page(&query, vec![3, 5, 1, 4, 2], i32::cmp);
             assert_eq!(
                 (page.items, page.total),
@@ -133,7 +137,7 @@ mod tests {
     #[test]
     fn an_unknown_field_is_rejected() {
         for sort in ["-", "colour", "--size"] {
-            assert_eq!(Order::parse(sort, &["size"]).unwrap_err().status, 400);
+            assert_eq!(SortOrder::parse(sort, &["size"]).unwrap_err().status, 400);
         }
     }
 }

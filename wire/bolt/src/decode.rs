@@ -87,95 +87,103 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
         return Ok(Decoded::Incomplete { bytes: 20 });
     };
     // Offsets of the type byte and of what follows the codec byte depend on the version.
-    let (v2, type_at) = match protocol {
+    let (is_v2, type_offset) = match protocol {
         1 => (false, 1),
         2 => (true, 2),
         other => return Err(DecodeError::Protocol(other)),
     };
-    if v2
+    if is_v2
         && let Some(&version) = input.get(1)
         && !(1..=2).contains(&version)
     {
         return Err(DecodeError::Version(version));
     }
-    let Some(&type_byte) = input.get(type_at) else {
+    let Some(&type_byte) = input.get(type_offset) else {
         return Ok(Decoded::Incomplete { bytes: 20 });
     };
-    let field_at = type_at + 9 + usize::from(v2);
+    let field_offset = type_offset + 9 + usize::from(is_v2);
     let (field_bytes, head_bytes) = match type_byte {
-        0 => (2, field_at + 2 + 8),
-        1 | 2 => (4, field_at + 4 + 8),
+        0 => (2, field_offset + 2 + 8),
+        1 | 2 => (4, field_offset + 4 + 8),
         value => {
             return Err(DecodeError::Type {
-                offset: type_at,
+                offset: type_offset,
                 value,
             });
         }
     };
-    let Some(fixed) = input.get(..head_bytes) else {
+    let Some(fixed_header) = input.get(..head_bytes) else {
         return Ok(Decoded::Incomplete { bytes: head_bytes });
     };
 
     let kind = match type_byte {
         0 => Kind::Response {
-            status: u16_at(fixed, field_at),
+            status: read_u16_at(fixed_header, field_offset),
         },
         1 => Kind::Request {
-            timeout_ms: i32_at(fixed, field_at),
+            timeout_ms: read_i32_at(fixed_header, field_offset),
         },
         _ => Kind::Oneway {
-            timeout_ms: i32_at(fixed, field_at),
+            timeout_ms: read_i32_at(fixed_header, field_offset),
         },
     };
     let head = Head {
-        version: match (v2, fixed[1]) {
+        version: match (is_v2, fixed_header[1]) {
             (false, _) => Version::V1,
             (true, 1) => Version::V2,
             (true, _) => Version::V2Crc,
         },
         kind,
-        command: Command::from_code(u16_at(fixed, type_at + 1)),
-        id: i32_at(fixed, type_at + 4) as u32,
-        codec: fixed[type_at + 8],
-        switch: if v2 { fixed[type_at + 9] } else { 0 },
+        command: Command::from_code(read_u16_at(fixed_header, type_offset + 1)),
+        id: read_i32_at(fixed_header, type_offset + 4) as u32,
+        codec: fixed_header[type_offset + 8],
+        switch: if is_v2 {
+            fixed_header[type_offset + 9]
+        } else {
+            0
+        },
     };
 
-    let lengths_at = field_at + field_bytes;
-    let class_bytes = length(
-        u16_at(fixed, lengths_at) as i16 as i32,
-        lengths_at,
+    let lengths_offset = field_offset + field_bytes;
+    let class_bytes = non_negative_length(
+        read_u16_at(fixed_header, lengths_offset) as i16 as i32,
+        lengths_offset,
         "class name",
     )?;
-    let header_bytes = length(
-        u16_at(fixed, lengths_at + 2) as i16 as i32,
-        lengths_at + 2,
+    let header_bytes = non_negative_length(
+        read_u16_at(fixed_header, lengths_offset + 2) as i16 as i32,
+        lengths_offset + 2,
         "header",
     )?;
-    let content_bytes = length(i32_at(fixed, lengths_at + 4), lengths_at + 4, "content")?;
+    let content_bytes = non_negative_length(
+        read_i32_at(fixed_header, lengths_offset + 4),
+        lengths_offset + 4,
+        "content",
+    )?;
     let crc_bytes = if head.has_crc() { 4 } else { 0 };
-    let crc_at = head_bytes as u64 + class_bytes + header_bytes + content_bytes;
-    let bytes = crc_at + crc_bytes;
+    let crc_offset = head_bytes as u64 + class_bytes + header_bytes + content_bytes;
+    let bytes = crc_offset + crc_bytes;
     if bytes > frame_bytes_max as u64 {
         return Ok(Decoded::TooLarge(RefusedFrame { head, bytes }));
     }
     // Bounded by `frame_bytes_max`, a usize.
-    let (bytes, crc_at) = (bytes as usize, crc_at as usize);
-    let Some(whole) = input.get(..bytes) else {
+    let (bytes, crc_offset) = (bytes as usize, crc_offset as usize);
+    let Some(frame_bytes) = input.get(..bytes) else {
         return Ok(Decoded::Incomplete { bytes });
     };
 
     if head.has_crc() {
-        let expected = i32_at(whole, crc_at) as u32;
-        let actual = crc32fast::hash(&whole[..crc_at]);
+        let expected = read_i32_at(frame_bytes, crc_offset) as u32;
+        let actual = crc32fast::hash(&frame_bytes[..crc_offset]);
         if expected != actual {
             return Err(DecodeError::Crc {
-                offset: crc_at,
+                offset: crc_offset,
                 expected,
                 actual,
             });
         }
     }
-    let (class, rest) = whole[head_bytes..crc_at].split_at(class_bytes as usize);
+    let (class, rest) = frame_bytes[head_bytes..crc_offset].split_at(class_bytes as usize);
     let (header, content) = rest.split_at(header_bytes as usize);
     Ok(Decoded::Frame {
         frame: Frame {
@@ -188,7 +196,7 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
     })
 }
 
-fn length(value: i32, offset: usize, field: &'static str) -> Result<u64, DecodeError> {
+fn non_negative_length(value: i32, offset: usize, field: &'static str) -> Result<u64, DecodeError> {
     u64::try_from(value).map_err(|_| DecodeError::NegativeLength {
         offset,
         field,
@@ -196,10 +204,15 @@ fn length(value: i32, offset: usize, field: &'static str) -> Result<u64, DecodeE
     })
 }
 
-fn u16_at(bytes: &[u8], at: usize) -> u16 {
-    u16::from_be_bytes([bytes[at], bytes[at + 1]])
+fn read_u16_at(bytes: &[u8], offset: usize) -> u16 {
+    u16::from_be_bytes([bytes[offset], bytes[offset + 1]])
 }
 
-fn i32_at(bytes: &[u8], at: usize) -> i32 {
-    i32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+fn read_i32_at(bytes: &[u8], offset: usize) -> i32 {
+    i32::from_be_bytes([
+        bytes[offset],
+        bytes[offset + 1],
+        bytes[offset + 2],
+        bytes[offset + 3],
+    ])
 }

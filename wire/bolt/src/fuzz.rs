@@ -14,10 +14,13 @@ pub fn fuzz_frames(data: &[u8]) {
         writer
             .finish()
             .expect("a decoded frame fits its length fields");
-        let Ok(Decoded::Frame { frame: again, .. }) = decode(&out, 1 << 20) else {
+        let Ok(Decoded::Frame {
+            frame: redecoded, ..
+        }) = decode(&out, 1 << 20)
+        else {
             panic!("a re-encoded frame failed to decode");
         };
-        assert_eq!(again, frame);
+        assert_eq!(redecoded, frame);
         let _ = HeaderMap::new(frame.header).iter().count();
         input = &input[bytes..];
     }

@@ -41,16 +41,16 @@ impl<'a> HeaderMap<'a> {
     /// Returns the pairs as bytes, in wire order. Iteration stops after the first error.
     pub fn raw(&self) -> impl Iterator<Item = Result<(&'a [u8], &'a [u8]), HeaderError>> + use<'a> {
         let block = self.block;
-        let mut at = 0;
+        let mut position = 0;
         std::iter::from_fn(move || {
-            while at < block.len() {
-                let pair =
-                    string(block, &mut at).and_then(|key| Ok((key, string(block, &mut at)?)));
+            while position < block.len() {
+                let pair = read_nullable_string(block, &mut position)
+                    .and_then(|key| Ok((key, read_nullable_string(block, &mut position)?)));
                 match pair {
                     Ok((Some(key), Some(value))) => return Some(Ok((key, value))),
                     Ok(_) => {}
                     Err(error) => {
-                        at = block.len();
+                        position = block.len();
                         return Some(Err(error));
                     }
                 }
@@ -63,13 +63,13 @@ impl<'a> HeaderMap<'a> {
     pub fn iter(&self) -> impl Iterator<Item = Result<(&'a str, &'a str), HeaderError>> + use<'a> {
         let block = self.block;
         // Keys and values are slices of the block, so pointer subtraction gives their offsets.
-        let text = move |bytes: &'a [u8]| {
+        let to_str = move |bytes: &'a [u8]| {
             let offset = bytes.as_ptr().addr() - block.as_ptr().addr();
             str::from_utf8(bytes).map_err(|_| HeaderError::Utf8 { offset })
         };
         self.raw().map(move |pair| {
             let (key, value) = pair?;
-            Ok((text(key)?, text(value)?))
+            Ok((to_str(key)?, to_str(value)?))
         })
     }
 
@@ -85,28 +85,31 @@ impl<'a> HeaderMap<'a> {
 }
 
 #[inline]
-fn string<'a>(block: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8]>, HeaderError> {
-    let left = block.len() - *at;
-    let Some(prefix) = block[*at..].first_chunk::<4>() else {
+fn read_nullable_string<'a>(
+    block: &'a [u8],
+    position: &mut usize,
+) -> Result<Option<&'a [u8]>, HeaderError> {
+    let remaining = block.len() - *position;
+    let Some(prefix) = block[*position..].first_chunk::<4>() else {
         return Err(HeaderError::Truncated {
-            offset: *at,
+            offset: *position,
             wanted: 4,
-            left,
+            left: remaining,
         });
     };
-    *at += 4;
+    *position += 4;
     // SOFARPC treats every negative length as null.
-    let Ok(bytes) = usize::try_from(i32::from_be_bytes(*prefix)) else {
+    let Ok(length) = usize::try_from(i32::from_be_bytes(*prefix)) else {
         return Ok(None);
     };
-    let Some(text) = block[*at..].get(..bytes) else {
+    let Some(text) = block[*position..].get(..length) else {
         return Err(HeaderError::Truncated {
-            offset: *at,
-            wanted: bytes,
-            left: block.len() - *at,
+            offset: *position,
+            wanted: length,
+            left: block.len() - *position,
         });
     };
-    *at += bytes;
+    *position += length;
     Ok(Some(text))
 }
 
@@ -123,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_it_writes() {
+    fn written_entries_are_read_in_order_and_the_last_value_wins() {
         let mut block = Vec::new();
         write_entry(&mut block, "service", "com.x.Hello:1.0");
         write_entry(&mut block, "", "");
@@ -148,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_null_value_hides_its_pair() {
+    fn a_pair_with_a_null_value_is_skipped() {
         let mut block = b"\0\0\0\x01k\xff\xff\xff\xff".to_vec();
         write_entry(&mut block, "a", "b");
         let pairs: Vec<_> = HeaderMap::new(&block).iter().collect();
@@ -156,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_with_no_end_is_an_error_that_names_the_place() {
+    fn a_malformed_block_reports_the_error_offset() {
         let cases: [(&[u8], HeaderError); 4] = [
             (
                 b"\0\0",

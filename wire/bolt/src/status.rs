@@ -62,10 +62,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_maps_back_to_itself() {
-        let known: Vec<u16> = (0..=u16::MAX)
+    fn every_defined_status_code_round_trips() {
+        let defined_codes: Vec<u16> = (0..=u16::MAX)
             .filter(|&code| Status::from_code(code).is_some_and(|status| status.code() == code))
             .collect();
-        assert_eq!(known, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 0x10, 0x11, 0x12]);
+        assert_eq!(
+            defined_codes,
+            [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 0x10, 0x11, 0x12]
+        );
     }
 }

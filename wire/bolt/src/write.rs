@@ -24,56 +24,56 @@ pub struct FrameWriter<'a> {
     out: &'a mut Vec<u8>,
     head: Head,
     start: usize,
-    class_at: usize,
-    header_at: usize,
-    content_at: usize,
+    class_offset: usize,
+    header_offset: usize,
+    content_offset: usize,
 }
 
 impl<'a> FrameWriter<'a> {
     /// Starts a frame at the end of `out` with its fixed header and the class name of its content.
     pub fn begin(out: &'a mut Vec<u8>, head: Head, class: &[u8]) -> Self {
         let start = out.len();
-        let mut fixed = [0u8; 24];
-        let mut at = 0;
-        let mut put = |bytes: &[u8]| {
-            fixed[at..at + bytes.len()].copy_from_slice(bytes);
-            at += bytes.len();
+        let mut fixed_header = [0u8; 24];
+        let mut fixed_len = 0;
+        let mut append = |bytes: &[u8]| {
+            fixed_header[fixed_len..fixed_len + bytes.len()].copy_from_slice(bytes);
+            fixed_len += bytes.len();
         };
         match head.version {
-            Version::V1 => put(&[1]),
-            Version::V2 => put(&[2, 1]),
-            Version::V2Crc => put(&[2, 2]),
+            Version::V1 => append(&[1]),
+            Version::V2 => append(&[2, 1]),
+            Version::V2Crc => append(&[2, 2]),
         }
-        put(&[match head.kind {
+        append(&[match head.kind {
             Kind::Response { .. } => 0,
             Kind::Request { .. } => 1,
             Kind::Oneway { .. } => 2,
         }]);
-        put(&head.command.code().to_be_bytes());
-        put(&[1]);
-        put(&head.id.to_be_bytes());
-        put(&[head.codec]);
+        append(&head.command.code().to_be_bytes());
+        append(&[1]);
+        append(&head.id.to_be_bytes());
+        append(&[head.codec]);
         if head.version != Version::V1 {
-            put(&[head.switch]);
+            append(&[head.switch]);
         }
         match head.kind {
-            Kind::Response { status } => put(&status.to_be_bytes()),
+            Kind::Response { status } => append(&status.to_be_bytes()),
             Kind::Request { timeout_ms } | Kind::Oneway { timeout_ms } => {
-                put(&timeout_ms.to_be_bytes());
+                append(&timeout_ms.to_be_bytes());
             }
         }
-        put(&[0; 8]);
-        out.extend_from_slice(&fixed[..at]);
-        let class_at = out.len();
+        append(&[0; 8]);
+        out.extend_from_slice(&fixed_header[..fixed_len]);
+        let class_offset = out.len();
         out.extend_from_slice(class);
-        let header_at = out.len();
+        let header_offset = out.len();
         Self {
             out,
             head,
             start,
-            class_at,
-            header_at,
-            content_at: header_at,
+            class_offset,
+            header_offset,
+            content_offset: header_offset,
         }
     }
 
@@ -81,7 +81,7 @@ impl<'a> FrameWriter<'a> {
     /// entries.
     pub fn header(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         write(self.out);
-        self.content_at = self.out.len();
+        self.content_offset = self.out.len();
     }
 
     /// Returns the buffer for writing the content. The caller must only append to it.
@@ -102,23 +102,23 @@ impl<'a> FrameWriter<'a> {
     /// its state before [`begin`](Self::begin).
     pub fn finish(self) -> Result<(), FrameTooLarge> {
         let end = self.out.len();
-        let class = self.header_at - self.class_at;
-        let header = self.content_at - self.header_at;
-        let content = end - self.content_at;
+        let class_len = self.header_offset - self.class_offset;
+        let header_len = self.content_offset - self.header_offset;
+        let content_len = end - self.content_offset;
         for (part, bytes, max) in [
-            ("class name", class, i16::MAX as usize),
-            ("header", header, i16::MAX as usize),
-            ("content", content, i32::MAX as usize),
+            ("class name", class_len, i16::MAX as usize),
+            ("header", header_len, i16::MAX as usize),
+            ("content", content_len, i32::MAX as usize),
         ] {
             if bytes > max {
                 self.out.truncate(self.start);
                 return Err(FrameTooLarge { part, bytes, max });
             }
         }
-        let lengths = &mut self.out[self.class_at - 8..self.class_at];
-        lengths[..2].copy_from_slice(&(class as u16).to_be_bytes());
-        lengths[2..4].copy_from_slice(&(header as u16).to_be_bytes());
-        lengths[4..].copy_from_slice(&(content as u32).to_be_bytes());
+        let lengths = &mut self.out[self.class_offset - 8..self.class_offset];
+        lengths[..2].copy_from_slice(&(class_len as u16).to_be_bytes());
+        lengths[2..4].copy_from_slice(&(header_len as u16).to_be_bytes());
+        lengths[4..].copy_from_slice(&(content_len as u32).to_be_bytes());
         if self.head.has_crc() {
             let crc = crc32fast::hash(&self.out[self.start..]);
             self.out.extend_from_slice(&crc.to_be_bytes());

@@ -11,14 +11,14 @@ const NODE_RESPONSE: &str = "010000020100000001010000002e000000000062636f6d2e616
 /// Heartbeat of sofa-bolt, Bolt v1.
 const HEARTBEAT: &str = "01010000010000002a010000000000000000000000000000";
 
-fn bytes(hex: &str) -> Vec<u8> {
+fn decode_hex(hex: &str) -> Vec<u8> {
     hex.as_bytes()
         .chunks(2)
         .map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap())
         .collect()
 }
 
-fn frame(input: &[u8]) -> Frame<'_> {
+fn decode_whole_frame(input: &[u8]) -> Frame<'_> {
     match decode(input, FRAME_BYTES_MAX_DEFAULT) {
         Ok(Decoded::Frame { frame, bytes }) => {
             assert_eq!(bytes, input.len());
@@ -28,7 +28,7 @@ fn frame(input: &[u8]) -> Frame<'_> {
     }
 }
 
-fn write(head: Head, class: &[u8], header: &[u8], content: &[u8]) -> Vec<u8> {
+fn encode_frame(head: Head, class: &[u8], header: &[u8], content: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     let mut writer = FrameWriter::begin(&mut out, head, class);
     writer.header(|out| out.extend_from_slice(header));
@@ -38,9 +38,9 @@ fn write(head: Head, class: &[u8], header: &[u8], content: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_node_request_reads_and_writes_back() {
-    let input = bytes(NODE_REQUEST);
-    let request = frame(&input);
+fn a_captured_nodejs_request_round_trips() {
+    let input = decode_hex(NODE_REQUEST);
+    let request = decode_whole_frame(&input);
     assert_eq!(request.head, Head::request(1, 1, 3000));
     assert_eq!(
         request.class,
@@ -52,41 +52,44 @@ fn a_node_request_reads_and_writes_back() {
     );
     assert_eq!(request.content.len(), 0xef);
     assert_eq!(
-        write(request.head, request.class, request.header, request.content),
+        encode_frame(request.head, request.class, request.header, request.content),
         input
     );
 }
 
 #[test]
-fn a_node_response_reads_and_writes_back() {
-    let input = bytes(NODE_RESPONSE);
-    let response = frame(&input);
+fn a_captured_nodejs_response_round_trips() {
+    let input = decode_hex(NODE_RESPONSE);
+    let response = decode_whole_frame(&input);
     assert_eq!(
         response.head,
         Head::request(1, 1, 3000).response(Status::Success)
     );
     assert!(!response.head.wants_response());
     assert_eq!(
-        write(response.head, response.class, b"", response.content),
+        encode_frame(response.head, response.class, b"", response.content),
         input
     );
 }
 
 #[test]
-fn a_heartbeat_is_answered_with_a_heartbeat() {
-    let input = bytes(HEARTBEAT);
+fn a_heartbeat_response_uses_the_heartbeat_command() {
+    let input = decode_hex(HEARTBEAT);
     let input = &input[..22];
-    let heartbeat = frame(input);
+    let heartbeat = decode_whole_frame(input);
     assert_eq!(heartbeat.head, Head::heartbeat(42, 1));
-    assert_eq!(write(heartbeat.head, b"", b"", b""), input);
-    let answer = write(heartbeat.head.response(Status::Success), b"", b"", b"");
-    assert_eq!(answer, bytes("01000000010000002a0100000000000000000000"));
+    assert_eq!(encode_frame(heartbeat.head, b"", b"", b""), input);
+    let response = encode_frame(heartbeat.head.response(Status::Success), b"", b"", b"");
+    assert_eq!(
+        response,
+        decode_hex("01000000010000002a0100000000000000000000")
+    );
 }
 
 #[test]
-fn every_truncation_of_a_frame_asks_for_more() {
+fn every_truncated_frame_is_reported_as_incomplete() {
     for golden in [NODE_REQUEST, NODE_RESPONSE] {
-        let input = bytes(golden);
+        let input = decode_hex(golden);
         for end in 0..input.len() {
             match decode(&input[..end], FRAME_BYTES_MAX_DEFAULT) {
                 Ok(Decoded::Incomplete { bytes }) => {
@@ -105,17 +108,17 @@ fn a_wrong_crc_is_an_error() {
         switch: 1,
         ..Head::request(7, 1, 100)
     };
-    let good = write(head, b"C", b"", b"content");
-    assert_eq!(frame(&good).content, b"content");
-    for at in 24..good.len() {
-        let mut bad = good.clone();
-        bad[at] ^= 0x40;
+    let valid = encode_frame(head, b"C", b"", b"content");
+    assert_eq!(decode_whole_frame(&valid).content, b"content");
+    for offset in 24..valid.len() {
+        let mut corrupted = valid.clone();
+        corrupted[offset] ^= 0x40;
         assert!(
             matches!(
-                decode(&bad, FRAME_BYTES_MAX_DEFAULT),
+                decode(&corrupted, FRAME_BYTES_MAX_DEFAULT),
                 Err(DecodeError::Crc { offset: 32, .. })
             ),
-            "byte {at}"
+            "byte {offset}"
         );
     }
 }
@@ -132,23 +135,23 @@ fn version_2_without_the_switch_has_no_crc() {
             switch,
             ..Head::request(7, 1, 100)
         };
-        assert_eq!(write(head, b"", b"", b"x").len(), 24 + 1 + trailer);
+        assert_eq!(encode_frame(head, b"", b"", b"x").len(), 24 + 1 + trailer);
     }
 }
 
 #[test]
-fn lengths_that_lie_are_typed_errors_or_refusals() {
-    let good = bytes(NODE_REQUEST);
-    let with = |at: usize, value: &[u8]| {
-        let mut bad = good.clone();
-        bad[at..at + value.len()].copy_from_slice(value);
-        bad
+fn invalid_header_fields_return_specific_errors() {
+    let valid = decode_hex(NODE_REQUEST);
+    let patched = |offset: usize, value: &[u8]| {
+        let mut corrupted = valid.clone();
+        corrupted[offset..offset + value.len()].copy_from_slice(value);
+        corrupted
     };
     let cases: [(&str, Vec<u8>, DecodeError); 6] = [
-        ("protocol", with(0, &[13]), DecodeError::Protocol(13)),
+        ("protocol", patched(0, &[13]), DecodeError::Protocol(13)),
         (
             "type",
-            with(1, &[9]),
+            patched(1, &[9]),
             DecodeError::Type {
                 offset: 1,
                 value: 9,
@@ -157,7 +160,7 @@ fn lengths_that_lie_are_typed_errors_or_refusals() {
         ("version", vec![2, 3], DecodeError::Version(3)),
         (
             "class",
-            with(14, &[0xff, 0xff]),
+            patched(14, &[0xff, 0xff]),
             DecodeError::NegativeLength {
                 offset: 14,
                 field: "class name",
@@ -166,7 +169,7 @@ fn lengths_that_lie_are_typed_errors_or_refusals() {
         ),
         (
             "header",
-            with(16, &[0x80, 0]),
+            patched(16, &[0x80, 0]),
             DecodeError::NegativeLength {
                 offset: 16,
                 field: "header",
@@ -175,7 +178,7 @@ fn lengths_that_lie_are_typed_errors_or_refusals() {
         ),
         (
             "content",
-            with(18, &[0x80, 0, 0, 0]),
+            patched(18, &[0x80, 0, 0, 0]),
             DecodeError::NegativeLength {
                 offset: 18,
                 field: "content",
@@ -193,18 +196,18 @@ fn lengths_that_lie_are_typed_errors_or_refusals() {
 }
 
 #[test]
-fn a_declared_content_of_2_gb_is_refused_by_its_head_alone() {
-    let mut input = bytes(NODE_REQUEST)[..22].to_vec();
+fn a_2_gb_frame_is_rejected_from_its_header_alone() {
+    let mut input = decode_hex(NODE_REQUEST)[..22].to_vec();
     input[18..22].copy_from_slice(&i32::MAX.to_be_bytes());
-    let Ok(Decoded::TooLarge(refused)) = decode(&input, FRAME_BYTES_MAX_DEFAULT) else {
+    let Ok(Decoded::TooLarge(oversized)) = decode(&input, FRAME_BYTES_MAX_DEFAULT) else {
         panic!("not refused");
     };
-    assert_eq!(refused.head, Head::request(1, 1, 3000));
-    assert_eq!(refused.bytes, 22 + 0x2c + 0x2e + i32::MAX as u64);
+    assert_eq!(oversized.head, Head::request(1, 1, 3000));
+    assert_eq!(oversized.bytes, 22 + 0x2c + 0x2e + i32::MAX as u64);
 }
 
 #[test]
-fn a_part_too_long_for_its_field_leaves_the_buffer_as_it_was() {
+fn an_oversized_header_fails_and_restores_the_buffer() {
     let mut out = b"before".to_vec();
     let mut writer = FrameWriter::begin(&mut out, Head::request(1, 1, 0), b"C");
     writer.header(|out| out.resize(out.len() + 32768, 0));
@@ -219,7 +222,7 @@ fn a_part_too_long_for_its_field_leaves_the_buffer_as_it_was() {
     assert_eq!(out, b"before");
 }
 
-fn head() -> impl Strategy<Value = Head> {
+fn arbitrary_head() -> impl Strategy<Value = Head> {
     (
         prop_oneof![Just(Version::V1), Just(Version::V2), Just(Version::V2Crc)],
         prop_oneof![
@@ -249,10 +252,10 @@ fn head() -> impl Strategy<Value = Head> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read(head in head(), class: Vec<u8>, header: Vec<u8>, content: Vec<u8>) {
-        let out = write(head, &class, &header, &content);
+    fn what_is_written_is_read(head in arbitrary_head(), class: Vec<u8>, header: Vec<u8>, content: Vec<u8>) {
+        let out = encode_frame(head, &class, &header, &content);
         let expected = Frame { head, class: &class, header: &header, content: &content };
-        prop_assert_eq!(frame(&out), expected);
+        prop_assert_eq!(decode_whole_frame(&out), expected);
     }
 
     #[test]
@@ -262,7 +265,7 @@ proptest! {
 
     #[test]
     fn a_mutated_frame_never_panics(at in 0usize..400, value: u8) {
-        let mut data = bytes(NODE_REQUEST);
+        let mut data = decode_hex(NODE_REQUEST);
         let at = at % data.len();
         data[at] = value;
         fuzz::fuzz_frames(&data);

@@ -108,14 +108,14 @@ mod tests {
     }
 
     #[test]
-    fn every_millisecond_has_a_date() {
+    fn negative_and_extreme_timestamps_convert_to_dates() {
         for (ms, text) in [
             (-1, "1969-12-31 23:59:59.999"),
             (i64::MAX, "292278994-08-17 07:12:55.807"),
             (i64::MIN, "-292275055-05-16 16:47:04.192"),
         ] {
-            let at = DateTime::from_unix_ms(ms);
-            assert_eq!(format!("{} {}", at.date, at.time()), text);
+            let date_time = DateTime::from_unix_ms(ms);
+            assert_eq!(format!("{} {}", date_time.date, date_time.time()), text);
         }
     }
 }

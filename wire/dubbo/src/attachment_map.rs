@@ -3,7 +3,7 @@ use std::ops::Range;
 
 use diwan_hessian::{Decoder, Dialect, Encoder, Limits};
 
-use crate::request::arguments;
+use crate::request::count_parameters;
 use crate::{Frame, HEAD_BYTES, HESSIAN2, Kind, Status};
 
 /// A response with attachments starts with one of the flags 3 to 5, and one without them with the
@@ -24,17 +24,17 @@ pub struct AttachmentMap<'a> {
 
 impl<'a> AttachmentMap<'a> {
     /// Locates the attachments. Returns `None` if the frame has none or cannot be decoded.
-    pub fn of(frame: Frame<'a>) -> Option<Self> {
+    pub fn from_frame(frame: Frame<'a>) -> Option<Self> {
         if frame.head.serialization != HESSIAN2 {
             return None;
         }
         let mut decoder = Decoder::with(frame.body, Some(Dialect::Final), Limits::default());
-        let values = match frame.head.kind {
+        let values_to_skip = match frame.head.kind {
             Kind::Request { .. } => {
                 for _ in 0..4 {
                     decoder.str().ok()?;
                 }
-                arguments(&decoder.str().ok()?.unwrap_or_default()).ok()?
+                count_parameters(&decoder.str().ok()?.unwrap_or_default()).ok()?
             }
             Kind::Response { status } if status == Status::Ok as u8 => {
                 let flag = decoder
@@ -45,7 +45,7 @@ impl<'a> AttachmentMap<'a> {
             }
             _ => return None,
         };
-        for _ in 0..values {
+        for _ in 0..values_to_skip {
             decoder.skip().ok()?;
         }
         let mut map = decoder.map_begin().ok()??;
@@ -79,20 +79,23 @@ impl<'a> AttachmentMap<'a> {
             .map(|(key, value, _)| (&**key, &**value))
     }
 
-    /// Returns a copy of the frame in which `new` replaces the string attachments. Attachments of other
+    /// Returns a copy of the frame in which `attachments` replaces the string attachments. Attachments of other
     /// types stay, and their references remain valid because Hessian does not number strings.
-    pub fn replaced<'n>(&self, new: impl IntoIterator<Item = (&'n str, &'n str)>) -> Vec<u8> {
+    pub fn frame_with_attachments<'n>(
+        &self,
+        attachments: impl IntoIterator<Item = (&'n str, &'n str)>,
+    ) -> Vec<u8> {
         let body = self.frame.body;
         let mut out = Vec::with_capacity(HEAD_BYTES + body.len());
         self.frame.head.write(&mut out);
-        let mut copied = 0;
+        let mut copied_until = 0;
         for (_, _, range) in &self.entries {
-            out.extend_from_slice(&body[copied..range.start]);
-            copied = range.end;
+            out.extend_from_slice(&body[copied_until..range.start]);
+            copied_until = range.end;
         }
-        out.extend_from_slice(&body[copied..self.end]);
+        out.extend_from_slice(&body[copied_until..self.end]);
         let mut encoder = Encoder::new(Dialect::Final, &mut out);
-        for (key, value) in new {
+        for (key, value) in attachments {
             encoder.str(key);
             encoder.str(value);
         }

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 
 use diwan_hessian::{Decoder, Dialect, Encoder, Error, Limits, array_of};
 
-use crate::request::{arguments, hessian_words};
-use crate::write::write;
+use crate::request::{count_parameters, read_hessian_head_fields};
+use crate::write::write_frame;
 use crate::{BodyError, HESSIAN2, Head, Kind, RequestHead, Status};
 
 /// The version that a request names if the service has none.
@@ -27,7 +27,7 @@ pub struct Invocation<'a> {
 
 impl<'a> Invocation<'a> {
     /// Decodes a request body, and passes each attachment that is a string or a number to
-    /// `attachment`.
+    /// `on_attachment`.
     ///
     /// # Errors
     ///
@@ -35,18 +35,18 @@ impl<'a> Invocation<'a> {
     pub fn read(
         body: &'a [u8],
         limits: Limits,
-        attachment: impl FnMut(Cow<'a, str>, Cow<'a, str>),
+        on_attachment: impl FnMut(Cow<'a, str>, Cow<'a, str>),
     ) -> Result<Self, BodyError> {
         let mut decoder = Decoder::with(body, Some(Dialect::Final), limits);
-        let [protocol, path, version, method] = hessian_words(&mut decoder)?;
+        let [protocol, path, version, method] = read_hessian_head_fields(&mut decoder)?;
         let descriptor = decoder.str()?.unwrap_or_default();
-        let count = arguments(&descriptor)?;
+        let count = count_parameters(&descriptor)?;
         let start = decoder.position();
         for _ in 0..count {
             decoder.skip()?;
         }
         let arguments = &body[start..decoder.position()];
-        read_attachments(body, &mut decoder, attachment)?;
+        read_attachments(body, &mut decoder, on_attachment)?;
         let version = if version.is_empty() {
             NO_VERSION.into()
         } else {
@@ -77,7 +77,7 @@ impl<'a> Invocation<'a> {
 fn read_attachments<'a>(
     body: &[u8],
     decoder: &mut Decoder<'a>,
-    mut attachment: impl FnMut(Cow<'a, str>, Cow<'a, str>),
+    mut on_attachment: impl FnMut(Cow<'a, str>, Cow<'a, str>),
 ) -> Result<(), Error> {
     let Some(mut map) = decoder.map_begin()? else {
         return Ok(());
@@ -86,10 +86,10 @@ fn read_attachments<'a>(
         let key = decoder.str()?.unwrap_or_default();
         match body.get(decoder.position()) {
             Some(0x00..=0x1f | 0x30..=0x33 | b'R' | b'S') => {
-                attachment(key, decoder.str()?.unwrap_or_default());
+                on_attachment(key, decoder.str()?.unwrap_or_default());
             }
             Some(0x38..=0x3f | 0x80..=0xff | b'I' | b'L' | b'Y') => {
-                attachment(key, decoder.long()?.to_string().into());
+                on_attachment(key, decoder.long()?.to_string().into());
             }
             _ => decoder.skip()?,
         }
@@ -110,10 +110,10 @@ fn write_attachments<'t>(
 }
 
 /// Returns the JVM descriptor of parameter types that are named as by Java's `Class.getName`.
-pub fn descriptor<'t>(types: impl IntoIterator<Item = &'t str>) -> String {
+pub fn jvm_descriptor<'t>(types: impl IntoIterator<Item = &'t str>) -> String {
     // The name of an array class is `[` followed by the descriptor of its element, with dots.
-    let one = |name| array_of(name)[1..].replace('.', "/");
-    types.into_iter().map(one).collect()
+    let type_descriptor = |name| array_of(name)[1..].replace('.', "/");
+    types.into_iter().map(type_descriptor).collect()
 }
 
 /// Appends a request frame. `arguments` must write as many values as `descriptor` has types.
@@ -125,15 +125,15 @@ pub fn write_invocation<'t>(
     arguments: impl FnOnce(&mut Encoder<'_>),
     attachments: impl IntoIterator<Item = (&'t str, &'t str)>,
 ) {
-    let frame = Head {
+    let frame_head = Head {
         kind: Kind::Request { two_way },
         serialization: HESSIAN2,
         id,
     };
-    write(out, frame, |out| {
+    write_frame(out, frame_head, |out| {
         let mut encoder = Encoder::new(Dialect::Final, out);
-        for word in [&head.protocol, &head.path, &head.version, &head.method] {
-            encoder.str(word);
+        for field in [&head.protocol, &head.path, &head.version, &head.method] {
+            encoder.str(field);
         }
         encoder.str(descriptor);
         arguments(&mut encoder);
@@ -151,11 +151,11 @@ pub enum ResultKind {
 }
 
 /// The result type of a null value, which no value follows.
-const NULL: u8 = 2;
+const NULL_RESULT: u8 = 2;
 /// The amount that is added to the result type if attachments follow.
 const WITH_ATTACHMENTS: u8 = 3;
 /// The Hessian encoding of the integer 0. Small integers are offsets from it.
-const ZERO: u8 = 0x90;
+const HESSIAN_INT_ZERO: u8 = 0x90;
 
 /// Appends the response to request `id`. `result` must write one value.
 pub fn write_result(
@@ -165,23 +165,23 @@ pub fn write_result(
     result: impl FnOnce(&mut Encoder<'_>),
     attachments: &[(&str, &str)],
 ) {
-    let frame = Head {
+    let frame_head = Head {
         kind: Kind::Response {
             status: Status::Ok as u8,
         },
         serialization: HESSIAN2,
         id,
     };
-    write(out, frame, |out| {
-        let type_at = out.len();
-        out.push(ZERO + kind as u8);
+    write_frame(out, frame_head, |out| {
+        let type_offset = out.len();
+        out.push(HESSIAN_INT_ZERO + kind as u8);
         result(&mut Encoder::new(Dialect::Final, out));
-        if kind == ResultKind::Value && out[type_at + 1..] == *b"N" {
+        if kind == ResultKind::Value && out[type_offset + 1..] == *b"N" {
             out.pop();
-            out[type_at] = ZERO + NULL;
+            out[type_offset] = HESSIAN_INT_ZERO + NULL_RESULT;
         }
         if !attachments.is_empty() {
-            out[type_at] += WITH_ATTACHMENTS;
+            out[type_offset] += WITH_ATTACHMENTS;
             // A map of strings refers to nothing, so it does not need the result's encoder.
             let attachments = attachments.iter().copied();
             write_attachments(&mut Encoder::new(Dialect::Final, out), attachments);
@@ -199,7 +199,7 @@ pub struct CallResult<'a> {
 }
 
 /// Decodes the body of a response, and passes each attachment that is a string or a number to
-/// `attachment`.
+/// `on_attachment`.
 ///
 /// # Errors
 ///
@@ -207,24 +207,24 @@ pub struct CallResult<'a> {
 pub fn read_result<'a>(
     body: &'a [u8],
     limits: Limits,
-    attachment: impl FnMut(Cow<'a, str>, Cow<'a, str>),
+    on_attachment: impl FnMut(Cow<'a, str>, Cow<'a, str>),
 ) -> Result<CallResult<'a>, Error> {
     let mut decoder = Decoder::with(body, Some(Dialect::Final), limits);
     let code = u8::try_from(decoder.int()?).ok();
-    let code = code.filter(|code| *code <= NULL + WITH_ATTACHMENTS);
+    let code = code.filter(|code| *code <= NULL_RESULT + WITH_ATTACHMENTS);
     let code = code.ok_or(Error::Range {
         offset: 0,
         wanted: "result type",
     })?;
     let start = decoder.position();
-    let value = if code % WITH_ATTACHMENTS == NULL {
+    let value = if code % WITH_ATTACHMENTS == NULL_RESULT {
         b"N"
     } else {
         decoder.skip()?;
         &body[start..decoder.position()]
     };
     if code >= WITH_ATTACHMENTS {
-        read_attachments(body, &mut decoder, attachment)?;
+        read_attachments(body, &mut decoder, on_attachment)?;
     }
     let kind = if code % WITH_ATTACHMENTS == ResultKind::Exception as u8 {
         ResultKind::Exception

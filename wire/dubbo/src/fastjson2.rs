@@ -20,7 +20,7 @@ const NULL: u8 = 0xaf;
 
 /// Error from decoding a fastjson2 value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum Malformed {
+pub enum Fastjson2Error {
     /// The input ends inside a value.
     #[error("value truncated at byte {0}")]
     Truncated(usize),
@@ -37,52 +37,55 @@ pub enum Malformed {
 }
 
 /// Cursor over the length-prefixed values of a request.
-pub(crate) struct Values<'a> {
+pub(crate) struct ValueCursor<'a> {
     body: &'a [u8],
-    at: usize,
+    position: usize,
 }
 
-impl<'a> Values<'a> {
+impl<'a> ValueCursor<'a> {
     pub(crate) fn new(body: &'a [u8]) -> Self {
-        Self { body, at: 0 }
+        Self { body, position: 0 }
     }
 
     /// Returns a reader for the next value, of any type.
-    pub(crate) fn next_value(&mut self) -> Result<Reader<'a>, Malformed> {
-        let truncated = Malformed::Truncated(self.at);
-        let rest = &self.body[self.at..];
+    pub(crate) fn next_value(&mut self) -> Result<ValueReader<'a>, Fastjson2Error> {
+        let truncated = Fastjson2Error::Truncated(self.position);
+        let rest = &self.body[self.position..];
         let (length, rest) = rest.split_first_chunk::<4>().ok_or(truncated)?;
         let length = u32::from_be_bytes(*length) as usize;
         let value = rest.get(..length).ok_or(truncated)?;
-        let offset = self.at + 4;
-        self.at = offset + length;
-        Ok(Reader {
+        let offset = self.position + 4;
+        self.position = offset + length;
+        Ok(ValueReader {
             value,
             offset,
-            at: 0,
+            position: 0,
         })
     }
 
-    pub(crate) fn next_text(&mut self) -> Result<Option<Cow<'a, str>>, Malformed> {
-        self.next_value()?.text()
+    pub(crate) fn next_string(&mut self) -> Result<Option<Cow<'a, str>>, Fastjson2Error> {
+        self.next_value()?.read_string()
     }
 
     /// Reads the next value as a map and returns the string stored under `key`. A non-string map
     /// value ends the search with an error.
-    pub(crate) fn next_entry(&mut self, key: &str) -> Result<Option<Cow<'a, str>>, Malformed> {
+    pub(crate) fn find_in_next_map(
+        &mut self,
+        key: &str,
+    ) -> Result<Option<Cow<'a, str>>, Fastjson2Error> {
         let mut map = self.next_value()?;
         if map.peek()? == TYPED {
-            map.at += 1;
-            map.name()?;
+            map.position += 1;
+            map.read_key()?;
         }
-        match map.byte()? {
+        match map.read_byte()? {
             NULL => return Ok(None),
             OBJECT => {}
-            tag => return Err(map.unexpected(tag, "a map")),
+            tag => return Err(map.unexpected_tag(tag, "a map")),
         }
         while map.peek()? != OBJECT_END {
-            let name = map.name()?;
-            let value = map.text()?;
+            let name = map.read_key()?;
+            let value = map.read_string()?;
             if name == Some(Cow::Borrowed(key)) {
                 return Ok(value);
             }
@@ -92,71 +95,71 @@ impl<'a> Values<'a> {
 }
 
 /// Reader for a single value.
-pub(crate) struct Reader<'a> {
+pub(crate) struct ValueReader<'a> {
     value: &'a [u8],
     /// Byte offset of the value in the body.
     offset: usize,
-    at: usize,
+    position: usize,
 }
 
-impl<'a> Reader<'a> {
-    fn peek(&self) -> Result<u8, Malformed> {
-        let truncated = Malformed::Truncated(self.offset + self.at);
-        self.value.get(self.at).copied().ok_or(truncated)
+impl<'a> ValueReader<'a> {
+    fn peek(&self) -> Result<u8, Fastjson2Error> {
+        let truncated = Fastjson2Error::Truncated(self.offset + self.position);
+        self.value.get(self.position).copied().ok_or(truncated)
     }
 
-    fn byte(&mut self) -> Result<u8, Malformed> {
+    fn read_byte(&mut self) -> Result<u8, Fastjson2Error> {
         let byte = self.peek()?;
-        self.at += 1;
+        self.position += 1;
         Ok(byte)
     }
 
-    fn take(&mut self, length: usize) -> Result<&'a [u8], Malformed> {
-        let truncated = Malformed::Truncated(self.offset + self.at);
-        let taken = self.value[self.at..].get(..length).ok_or(truncated)?;
-        self.at += length;
-        Ok(taken)
+    fn read_bytes(&mut self, length: usize) -> Result<&'a [u8], Fastjson2Error> {
+        let truncated = Fastjson2Error::Truncated(self.offset + self.position);
+        let bytes = self.value[self.position..].get(..length).ok_or(truncated)?;
+        self.position += length;
+        Ok(bytes)
     }
 
-    fn unexpected(&self, tag: u8, expected: &'static str) -> Malformed {
-        Malformed::Tag {
-            offset: self.offset + self.at - 1,
+    fn unexpected_tag(&self, tag: u8, expected: &'static str) -> Fastjson2Error {
+        Fastjson2Error::Tag {
+            offset: self.offset + self.position - 1,
             tag,
             expected,
         }
     }
 
-    fn int(&mut self) -> Result<i32, Malformed> {
-        Ok(match self.byte()? {
+    fn read_int(&mut self) -> Result<i32, Fastjson2Error> {
+        Ok(match self.read_byte()? {
             tag @ (0..=47 | 0xf0..=0xff) => i32::from(tag as i8),
-            tag @ 48..=63 => (i32::from(tag) - 56) * 256 + i32::from(self.byte()?),
+            tag @ 48..=63 => (i32::from(tag) - 56) * 256 + i32::from(self.read_byte()?),
             tag @ 64..=71 => {
-                let low = self.take(2)?;
+                let low = self.read_bytes(2)?;
                 (i32::from(tag) - 68) * 65536 + i32::from(u16::from_be_bytes([low[0], low[1]]))
             }
             72 => {
-                let bytes = self.take(4)?;
+                let bytes = self.read_bytes(4)?;
                 i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
             }
-            tag => return Err(self.unexpected(tag, "an int")),
+            tag => return Err(self.unexpected_tag(tag, "an int")),
         })
     }
 
-    fn length(&mut self) -> Result<usize, Malformed> {
-        let truncated = Malformed::Truncated(self.offset + self.at);
-        usize::try_from(self.int()?).map_err(|_| truncated)
+    fn read_length(&mut self) -> Result<usize, Fastjson2Error> {
+        let truncated = Fastjson2Error::Truncated(self.offset + self.position);
+        usize::try_from(self.read_int()?).map_err(|_| truncated)
     }
 
     /// Reads a string or null.
-    pub(crate) fn text(&mut self) -> Result<Option<Cow<'a, str>>, Malformed> {
-        let tag = self.byte()?;
+    pub(crate) fn read_string(&mut self) -> Result<Option<Cow<'a, str>>, Fastjson2Error> {
+        let tag = self.read_byte()?;
         let length = match tag {
             NULL => return Ok(None),
             ASCII_SHORT_MIN..=ASCII_SHORT_MAX => usize::from(tag - ASCII_SHORT_MIN),
-            ASCII | UTF8 | UTF16_LE => self.length()?,
-            _ => return Err(self.unexpected(tag, "a string")),
+            ASCII | UTF8 | UTF16_LE => self.read_length()?,
+            _ => return Err(self.unexpected_tag(tag, "a string")),
         };
-        let bytes = self.take(length)?;
+        let bytes = self.read_bytes(length)?;
         Ok(Some(match tag {
             UTF8 => String::from_utf8_lossy(bytes),
             UTF16_LE => {
@@ -177,16 +180,16 @@ impl<'a> Reader<'a> {
     ///
     /// A symbol is a string with a number on first use, and only the number afterwards. The keys of
     /// a map are distinct, so a bare number is never the wanted key.
-    fn name(&mut self) -> Result<Option<Cow<'a, str>>, Malformed> {
+    fn read_key(&mut self) -> Result<Option<Cow<'a, str>>, Fastjson2Error> {
         if self.peek()? != SYMBOL {
-            return self.text();
+            return self.read_string();
         }
-        self.at += 1;
+        self.position += 1;
         let mut text = None;
         if matches!(self.peek()?, ASCII_SHORT_MIN..SYMBOL) {
-            text = self.text()?;
+            text = self.read_string()?;
         }
-        self.int()?;
+        self.read_int()?;
         Ok(text)
     }
 }

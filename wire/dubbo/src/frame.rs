@@ -62,19 +62,19 @@ impl Frame<'_> {
     /// new requests on the connection
     /// (`apache/dubbo:dubbo-remoting/dubbo-remoting-api/src/main/java/org/apache/dubbo/remoting/exchange/Request.java`).
     pub fn is_readonly_event(&self) -> bool {
-        self.is_event_of(b'R')
+        self.is_event_with_letter(b'R')
     }
 
     /// Returns whether this is a writable event, which signals that the provider accepts new
     /// requests again.
     pub fn is_writable_event(&self) -> bool {
-        self.is_event_of(b'W')
+        self.is_event_with_letter(b'W')
     }
 
     /// Returns whether this is an event whose body is the string `letter`.
     ///
     /// Every serialization encodes a one-letter string as that letter plus a few bytes of framing.
-    fn is_event_of(&self, letter: u8) -> bool {
+    fn is_event_with_letter(&self, letter: u8) -> bool {
         matches!(self.head.kind, Kind::Event { .. })
             && self.body.len() <= 8
             && self.body.contains(&letter)
@@ -98,12 +98,12 @@ pub enum Decoded<'a> {
     },
     /// The next frame exceeds the size limit. Its length is known, so the caller can skip it and
     /// continue.
-    TooLarge(RefusedFrame),
+    TooLarge(OversizedFrame),
 }
 
 /// A frame that was not decoded because it exceeds the size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RefusedFrame {
+pub struct OversizedFrame {
     /// The frame's fixed header, from which an error response can be built.
     pub head: Head,
     /// Length of the whole frame.
@@ -134,15 +134,15 @@ pub enum DecodeError {
 /// Returns an error if the bytes are not a valid Dubbo frame. The caller must then close the
 /// connection.
 pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, DecodeError> {
-    for (offset, (&value, wanted)) in input.iter().zip(MAGIC).enumerate() {
-        if value != wanted {
+    for (offset, (&value, expected)) in input.iter().zip(MAGIC).enumerate() {
+        if value != expected {
             return Err(DecodeError::Magic { offset, value });
         }
     }
-    let Some(fixed) = input.first_chunk::<HEAD_BYTES>() else {
+    let Some(fixed_header) = input.first_chunk::<HEAD_BYTES>() else {
         return Ok(Decoded::Incomplete { bytes: HEAD_BYTES });
     };
-    let [_, _, flag, status, id @ .., l0, l1, l2, l3] = *fixed;
+    let [_, _, flag, status, id @ .., l0, l1, l2, l3] = *fixed_header;
     let kind = match (flag & REQUEST != 0, flag & EVENT != 0) {
         (true, false) => Kind::Request {
             two_way: flag & TWO_WAY != 0,
@@ -164,7 +164,7 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
     };
     let bytes = HEAD_BYTES as u64 + length;
     if bytes > frame_bytes_max as u64 {
-        return Ok(Decoded::TooLarge(RefusedFrame { head, bytes }));
+        return Ok(Decoded::TooLarge(OversizedFrame { head, bytes }));
     }
     // Bounded by `frame_bytes_max`, a usize.
     let bytes = bytes as usize;

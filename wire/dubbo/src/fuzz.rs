@@ -14,35 +14,35 @@ pub fn fuzz_frames(data: &[u8]) {
     let mut input = data;
     while let Ok(Decoded::Frame { frame, bytes }) = decode(input, 1 << 20) {
         let head = frame.head;
-        let mut written = Vec::new();
+        let mut encoded = Vec::new();
         write_event(
-            &mut written,
+            &mut encoded,
             head.kind,
             head.serialization,
             head.id,
             frame.body,
         );
         assert_eq!(
-            decode(&written, 1 << 20),
+            decode(&encoded, 1 << 20),
             Ok(Decoded::Frame {
                 frame,
-                bytes: written.len()
+                bytes: encoded.len()
             })
         );
         if matches!(head.kind, Kind::Request { .. }) {
             let body = RequestBody::new(head.serialization, frame.body);
-            if let Ok(read) = body.head() {
-                written.clear();
-                let text = &read.path;
+            if let Ok(request_head) = body.head() {
+                encoded.clear();
+                let text = &request_head.path;
                 write_error(
-                    &mut written,
+                    &mut encoded,
                     head.serialization,
                     head.id,
                     Status::BadRequest,
                     text,
                 );
                 assert!(matches!(
-                    decode(&written, usize::MAX),
+                    decode(&encoded, usize::MAX),
                     Ok(Decoded::Frame { .. })
                 ));
             }
@@ -60,7 +60,7 @@ pub fn fuzz_frames(data: &[u8]) {
 /// Returns the seed corpus: a request in each serialization, a heartbeat, a read-only event and an
 /// error.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let request = |serialization, body: &[u8]| {
+    let request_frame = |serialization, body: &[u8]| {
         let mut out = Vec::new();
         write_event(
             &mut out,
@@ -72,7 +72,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         out
     };
     let mut hessian = Vec::new();
-    for word in [
+    for field in [
         "2.0.2",
         "com.x.Echo",
         "1.0.0",
@@ -80,12 +80,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "Ljava/lang/String;I",
         "hi",
     ] {
-        hessian.push(word.len() as u8);
-        hessian.extend_from_slice(word.as_bytes());
+        hessian.push(field.len() as u8);
+        hessian.extend_from_slice(field.as_bytes());
     }
     hessian.extend_from_slice(b"\x91H\x05group\x01g\x07timeout\xd4\x00\x00Z");
     let mut fastjson2 = Vec::new();
-    for word in [
+    for field in [
         "2.0.2",
         "com.x.Echo",
         "1.0.0",
@@ -93,24 +93,34 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "Ljava/lang/String;",
         "hi",
     ] {
-        fastjson2.extend_from_slice(&(word.len() as u32 + 1).to_be_bytes());
-        fastjson2.push(73 + word.len() as u8);
-        fastjson2.extend_from_slice(word.as_bytes());
+        fastjson2.extend_from_slice(&(field.len() as u32 + 1).to_be_bytes());
+        fastjson2.push(73 + field.len() as u8);
+        fastjson2.extend_from_slice(field.as_bytes());
     }
     let map = b"\xa6\x7f\x4egroup\x00\x4ag\xa5";
     fastjson2.extend_from_slice(&(map.len() as u32).to_be_bytes());
     fastjson2.extend_from_slice(map);
-    let mut others = Vec::new();
-    crate::write_heartbeat(&mut others, 1);
-    crate::write_readonly(&mut others, 2);
-    write_error(&mut others, 2, 3, Status::ServiceNotFound, "404|no route");
+    let mut other_frames = Vec::new();
+    crate::write_heartbeat(&mut other_frames, 1);
+    crate::write_readonly(&mut other_frames, 2);
+    write_error(
+        &mut other_frames,
+        2,
+        3,
+        Status::ServiceNotFound,
+        "404|no route",
+    );
     let attachments = [("served", "yes")];
     write_result(
-        &mut others,
+        &mut other_frames,
         4,
         ResultKind::Value,
         |encoder| encoder.str("hi"),
         &attachments,
     );
-    vec![request(2, &hessian), request(23, &fastjson2), others]
+    vec![
+        request_frame(2, &hessian),
+        request_frame(23, &fastjson2),
+        other_frames,
+    ]
 }

@@ -19,12 +19,12 @@ mod write;
 
 pub use attachment_map::AttachmentMap;
 pub use call::{
-    CallResult, Invocation, NO_VERSION, ResultKind, descriptor, read_result, write_invocation,
+    CallResult, Invocation, NO_VERSION, ResultKind, jvm_descriptor, read_result, write_invocation,
     write_result,
 };
 pub use frame::{
     DecodeError, Decoded, FRAME_BYTES_MAX_DEFAULT, Frame, HEAD_BYTES, Head, Kind, MAGIC,
-    RefusedFrame, Status, decode, set_id, set_serialization,
+    OversizedFrame, Status, decode, set_id, set_serialization,
 };
 pub use request::{BodyError, RequestBody, RequestHead};
 pub use write::{write_error, write_event, write_heartbeat, write_readonly};

@@ -3,7 +3,7 @@ use std::borrow::Cow;
 use diwan_hessian::{Decoder, Dialect, Limits};
 use thiserror::Error;
 
-use crate::fastjson2::{self, Malformed};
+use crate::fastjson2::{self, Fastjson2Error};
 use crate::{FASTJSON2, HESSIAN2};
 
 /// The leading fields of a request body, which identify the called method.
@@ -30,7 +30,7 @@ pub enum BodyError {
     Hessian(#[from] diwan_hessian::Error),
     /// The body is not valid fastjson2.
     #[error("request body: {0}")]
-    Fastjson2(#[from] Malformed),
+    Fastjson2(#[from] Fastjson2Error),
     /// The parameter types are not a valid JVM descriptor, so the number of arguments is unknown.
     #[error("invalid parameter type descriptor {0:?}")]
     Types(String),
@@ -58,29 +58,29 @@ impl<'a> RequestBody<'a> {
     ///
     /// Returns an error if the body cannot be decoded.
     pub fn head(&self) -> Result<RequestHead<'a>, BodyError> {
-        let mut words = [const { Cow::Borrowed("") }; 4];
+        let mut fields = [const { Cow::Borrowed("") }; 4];
         match self.serialization {
             HESSIAN2 => {
-                let mut at = 0;
-                for word in &mut words {
-                    match short_text(self.body, &mut at) {
-                        Some(text) => *word = Cow::Borrowed(text),
+                let mut position = 0;
+                for field in &mut fields {
+                    match read_short_ascii(self.body, &mut position) {
+                        Some(text) => *field = Cow::Borrowed(text),
                         None => {
-                            words = hessian_words(&mut self.decoder())?;
+                            fields = read_hessian_head_fields(&mut self.hessian_decoder())?;
                             break;
                         }
                     }
                 }
             }
             FASTJSON2 => {
-                let mut values = fastjson2::Values::new(self.body);
-                for word in &mut words {
-                    *word = values.next_text()?.unwrap_or_default();
+                let mut values = fastjson2::ValueCursor::new(self.body);
+                for field in &mut fields {
+                    *field = values.next_string()?.unwrap_or_default();
                 }
             }
             other => return Err(BodyError::Serialization(other)),
         }
-        let [protocol, path, mut version, method] = words;
+        let [protocol, path, mut version, method] = fields;
         if version.is_empty() {
             version = Cow::Borrowed("0.0.0");
         }
@@ -100,81 +100,86 @@ impl<'a> RequestBody<'a> {
     /// Returns an error if the body cannot be decoded.
     pub fn attachment(&self, key: &str) -> Result<Option<Cow<'a, str>>, BodyError> {
         match self.serialization {
-            HESSIAN2 => self.hessian_attachment(key),
+            HESSIAN2 => self.find_hessian_attachment(key),
             FASTJSON2 => {
-                let mut values = fastjson2::Values::new(self.body);
+                let mut values = fastjson2::ValueCursor::new(self.body);
                 for _ in 0..4 {
-                    values.next_text()?;
+                    values.next_string()?;
                 }
-                let types = values.next_text()?.unwrap_or_default();
-                for _ in 0..arguments(&types)? {
+                let types = values.next_string()?.unwrap_or_default();
+                for _ in 0..count_parameters(&types)? {
                     values.next_value()?;
                 }
-                Ok(values.next_entry(key)?)
+                Ok(values.find_in_next_map(key)?)
             }
             other => Err(BodyError::Serialization(other)),
         }
     }
 
-    fn decoder(&self) -> Decoder<'a> {
+    fn hessian_decoder(&self) -> Decoder<'a> {
         Decoder::with(self.body, Some(Dialect::Final), Limits::default())
     }
 
-    fn hessian_attachment(&self, key: &str) -> Result<Option<Cow<'a, str>>, BodyError> {
-        let mut decoder = self.decoder();
-        hessian_words(&mut decoder)?;
+    fn find_hessian_attachment(&self, key: &str) -> Result<Option<Cow<'a, str>>, BodyError> {
+        let mut decoder = self.hessian_decoder();
+        read_hessian_head_fields(&mut decoder)?;
         let types = decoder.str()?.unwrap_or_default();
-        for _ in 0..arguments(&types)? {
+        for _ in 0..count_parameters(&types)? {
             decoder.skip()?;
         }
         let Some(mut map) = decoder.map_begin()? else {
             return Ok(None);
         };
-        let mut found = None;
+        let mut attachment = None;
         while decoder.map_more(&mut map)? {
-            let wanted = decoder.str()?.as_deref() == Some(key);
+            let is_requested_key = decoder.str()?.as_deref() == Some(key);
             let tag = self.body.get(decoder.position());
             // Only string values are returned.
-            if wanted && matches!(tag, Some(0x00..=0x1f | 0x30..=0x33 | b'R' | b'S')) {
-                found = decoder.str()?;
+            if is_requested_key && matches!(tag, Some(0x00..=0x1f | 0x30..=0x33 | b'R' | b'S')) {
+                attachment = decoder.str()?;
             } else {
                 decoder.skip()?;
             }
         }
-        Ok(found)
+        Ok(attachment)
     }
 }
 
-pub(crate) fn hessian_words<'a>(decoder: &mut Decoder<'a>) -> Result<[Cow<'a, str>; 4], BodyError> {
-    let mut words = [const { Cow::Borrowed("") }; 4];
-    for word in &mut words {
-        *word = decoder.str()?.unwrap_or_default();
+pub(crate) fn read_hessian_head_fields<'a>(
+    decoder: &mut Decoder<'a>,
+) -> Result<[Cow<'a, str>; 4], BodyError> {
+    let mut fields = [const { Cow::Borrowed("") }; 4];
+    for field in &mut fields {
+        *field = decoder.str()?.unwrap_or_default();
     }
-    Ok(words)
+    Ok(fields)
 }
 
 /// Fast path for an ASCII string of up to 1,023 characters, with which nearly every request starts.
 /// Returns `None` for any other value.
-fn short_text<'a>(body: &'a [u8], at: &mut usize) -> Option<&'a str> {
-    let (start, len) = match *body.get(*at..)? {
-        [len @ 0..=0x1f, ..] => (*at + 1, usize::from(len)),
-        [tag @ 0x30..=0x33, low, ..] => (*at + 2, usize::from(tag - 0x30) << 8 | usize::from(low)),
+fn read_short_ascii<'a>(body: &'a [u8], position: &mut usize) -> Option<&'a str> {
+    let (start, len) = match *body.get(*position..)? {
+        [len @ 0..=0x1f, ..] => (*position + 1, usize::from(len)),
+        [tag @ 0x30..=0x33, low, ..] => (
+            *position + 2,
+            usize::from(tag - 0x30) << 8 | usize::from(low),
+        ),
         _ => return None,
     };
     let text = body.get(start..start + len)?;
     if !text.is_ascii() {
         return None;
     }
-    *at = start + len;
+    *position = start + len;
     std::str::from_utf8(text).ok()
 }
 
 /// Returns the number of parameters in a JVM descriptor such as `Ljava/lang/String;I[J`.
-pub(crate) fn arguments(types: &str) -> Result<usize, BodyError> {
+pub(crate) fn count_parameters(types: &str) -> Result<usize, BodyError> {
     let mut rest = types.as_bytes();
     let mut count = 0;
-    while let Some((&first, behind)) = rest.split_first() {
-        rest = behind;
+    while let Some((&first, tail)) = rest.split_first() {
+        rest = tail;
         match first {
             b'[' => continue,
             b'L' => {

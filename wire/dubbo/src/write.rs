@@ -18,7 +18,7 @@ pub fn write_error(out: &mut Vec<u8>, serialization: u8, id: u64, status: Status
         serialization,
         id,
     };
-    write(out, head, |out| {
+    write_frame(out, head, |out| {
         if serialization == HESSIAN2 {
             return Encoder::new(Dialect::Final, out).str(text);
         }
@@ -52,13 +52,13 @@ pub fn write_event(out: &mut Vec<u8>, kind: Kind, serialization: u8, id: u64, bo
         serialization,
         id,
     };
-    write(out, head, |out| out.extend_from_slice(body));
+    write_frame(out, head, |out| out.extend_from_slice(body));
 }
 
-pub(crate) fn write(out: &mut Vec<u8>, head: Head, body: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn write_frame(out: &mut Vec<u8>, head: Head, write_body: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     head.write(out);
-    body(out);
+    write_body(out);
     let length = (out.len() - start - HEAD_BYTES) as u32;
     out[start + 12..start + HEAD_BYTES].copy_from_slice(&length.to_be_bytes());
 }

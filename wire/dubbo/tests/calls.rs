@@ -1,7 +1,7 @@
 //! Whole request and response bodies.
 
 use diwan_dubbo::{
-    HEAD_BYTES, Invocation, RequestHead, ResultKind, descriptor, read_result, write_invocation,
+    HEAD_BYTES, Invocation, RequestHead, ResultKind, jvm_descriptor, read_result, write_invocation,
     write_result,
 };
 use diwan_hessian::{Decoder, Limits};
@@ -9,24 +9,24 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 #[test]
-fn a_request_of_the_java_client_is_read() {
+fn a_captured_java_request_is_decoded() {
     let frame = include_bytes!("../../hessian/tests/golden/dubbo-order.bin");
     let mut keys = Vec::new();
-    let read = Invocation::read(&frame[HEAD_BYTES..], Limits::default(), |key, _| {
+    let invocation = Invocation::read(&frame[HEAD_BYTES..], Limits::default(), |key, _| {
         keys.push(key)
     });
-    let read = read.unwrap();
-    assert_eq!((&*read.head.method, read.count), ("order", 1));
-    assert_eq!(read.descriptor, "Lcom/diwan/bench/Order;");
-    assert!(read.accepts_attachments() && keys.contains(&"interface".into()));
-    let order = Decoder::new(read.arguments).value().unwrap();
+    let invocation = invocation.unwrap();
+    assert_eq!((&*invocation.head.method, invocation.count), ("order", 1));
+    assert_eq!(invocation.descriptor, "Lcom/diwan/bench/Order;");
+    assert!(invocation.accepts_attachments() && keys.contains(&"interface".into()));
+    let order = Decoder::new(invocation.arguments).value().unwrap();
     assert_eq!(order.class_name(), Some("com.diwan.bench.Order"));
 }
 
 #[test]
-fn class_names_become_descriptors() {
+fn class_names_convert_to_jvm_descriptors() {
     let types = ["int", "java.lang.String", "[J", "[[Lcom.x.A$B;"];
-    assert_eq!(descriptor(types), "ILjava/lang/String;[J[[Lcom/x/A$B;");
+    assert_eq!(jvm_descriptor(types), "ILjava/lang/String;[J[[Lcom/x/A$B;");
 }
 
 #[test]

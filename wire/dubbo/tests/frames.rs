@@ -4,30 +4,30 @@ use diwan_dubbo::{
 };
 use proptest::prelude::*;
 
-const MAX: usize = 1 << 20;
+const FRAME_BYTES_MAX: usize = 1 << 20;
 
-fn hex(text: &str) -> Vec<u8> {
+fn decode_hex(text: &str) -> Vec<u8> {
     let text: String = text.split_whitespace().collect();
-    let byte = |at| u8::from_str_radix(&text[at..at + 2], 16).unwrap();
-    (0..text.len()).step_by(2).map(byte).collect()
+    let parse_byte = |offset| u8::from_str_radix(&text[offset..offset + 2], 16).unwrap();
+    (0..text.len()).step_by(2).map(parse_byte).collect()
 }
 
 #[test]
-fn heartbeats_and_events_are_written_as_java_does() {
+fn heartbeats_and_events_match_the_java_encoding() {
     let mut out = Vec::new();
     write_heartbeat(&mut out, 5);
-    assert_eq!(out, hex("dabbe200 0000000000000005 00000001 4e"));
+    assert_eq!(out, decode_hex("dabbe200 0000000000000005 00000001 4e"));
     out.clear();
     write_readonly(&mut out, 6);
-    assert_eq!(out, hex("dabba200 0000000000000006 00000002 0152"));
-    let Ok(Decoded::Frame { frame, bytes: 18 }) = decode(&out, MAX) else {
+    assert_eq!(out, decode_hex("dabba200 0000000000000006 00000002 0152"));
+    let Ok(Decoded::Frame { frame, bytes: 18 }) = decode(&out, FRAME_BYTES_MAX) else {
         panic!("not read");
     };
     assert!(frame.is_readonly_event() && !frame.is_writable_event());
 }
 
 #[test]
-fn an_error_has_the_callers_id_and_serialization() {
+fn an_error_response_uses_the_request_id_and_serialization() {
     for serialization in [2, 23] {
         let mut out = Vec::new();
         write_error(
@@ -37,7 +37,7 @@ fn an_error_has_the_callers_id_and_serialization() {
             Status::ServiceNotFound,
             "404|né",
         );
-        let Ok(Decoded::Frame { frame, .. }) = decode(&out, MAX) else {
+        let Ok(Decoded::Frame { frame, .. }) = decode(&out, FRAME_BYTES_MAX) else {
             panic!("not read");
         };
         assert_eq!(
@@ -51,59 +51,60 @@ fn an_error_has_the_callers_id_and_serialization() {
         };
         assert_eq!(frame.body, text);
     }
-    let mut unknown = Vec::new();
-    write_error(&mut unknown, 27, 1, Status::ServiceNotFound, "x");
+    let mut fallback = Vec::new();
+    write_error(&mut fallback, 27, 1, Status::ServiceNotFound, "x");
     assert_eq!(
-        unknown[2], 2,
+        fallback[2], 2,
         "an unsupported serialization must fall back to Hessian"
     );
 }
 
 #[test]
-fn a_frame_that_lies_is_refused_where_it_does() {
+fn truncated_and_invalid_frames_are_detected() {
     let request = &fuzz::seeds()[0];
-    for cut in 0..request.len() {
-        let Ok(Decoded::Incomplete { bytes }) = decode(&request[..cut], MAX) else {
-            panic!("{cut} bytes are no frame");
+    for prefix_len in 0..request.len() {
+        let Ok(Decoded::Incomplete { bytes }) = decode(&request[..prefix_len], FRAME_BYTES_MAX)
+        else {
+            panic!("{prefix_len} bytes are no frame");
         };
-        assert!(bytes > cut && bytes <= request.len());
+        assert!(bytes > prefix_len && bytes <= request.len());
     }
     assert_eq!(
-        decode(b"GET /", MAX),
+        decode(b"GET /", FRAME_BYTES_MAX),
         Err(DecodeError::Magic {
             offset: 0,
             value: b'G'
         })
     );
     assert_eq!(
-        decode(b"\xda\xbc", MAX),
+        decode(b"\xda\xbc", FRAME_BYTES_MAX),
         Err(DecodeError::Magic {
             offset: 1,
             value: 0xbc
         })
     );
-    let mut long = request.clone();
-    long[12] = 0x70;
-    let Ok(Decoded::TooLarge(refused)) = decode(&long, MAX) else {
+    let mut oversized = request.clone();
+    oversized[12] = 0x70;
+    let Ok(Decoded::TooLarge(rejected)) = decode(&oversized, FRAME_BYTES_MAX) else {
         panic!("taken");
     };
-    assert_eq!((refused.head.id, refused.bytes >> 24), (7, 0x70));
-    long[12] = 0xff;
+    assert_eq!((rejected.head.id, rejected.bytes >> 24), (7, 0x70));
+    oversized[12] = 0xff;
     assert!(matches!(
-        decode(&long, MAX),
+        decode(&oversized, FRAME_BYTES_MAX),
         Err(DecodeError::NegativeLength(_))
     ));
 }
 
 #[test]
-fn another_id_changes_nothing_else() {
+fn set_id_changes_only_the_request_id() {
     let mut request = fuzz::seeds()[0].clone();
-    let Ok(Decoded::Frame { frame, .. }) = decode(&request, MAX) else {
+    let Ok(Decoded::Frame { frame, .. }) = decode(&request, FRAME_BYTES_MAX) else {
         panic!("not read");
     };
     let (kind, body) = (frame.head.kind, frame.body.to_vec());
     set_id(&mut request, u64::MAX - 1);
-    let Ok(Decoded::Frame { frame, .. }) = decode(&request, MAX) else {
+    let Ok(Decoded::Frame { frame, .. }) = decode(&request, FRAME_BYTES_MAX) else {
         panic!("not read");
     };
     assert_eq!(

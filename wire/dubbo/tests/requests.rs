@@ -1,6 +1,6 @@
 use diwan_dubbo::{BodyError, Decoded, FASTJSON2, HESSIAN2, RequestBody, decode, fuzz};
 
-fn body_of(frame: &[u8]) -> RequestBody<'_> {
+fn decode_request_body(frame: &[u8]) -> RequestBody<'_> {
     match decode(frame, 1 << 20) {
         Ok(Decoded::Frame { frame, .. }) => RequestBody::new(frame.head.serialization, frame.body),
         other => panic!("{other:?}"),
@@ -8,9 +8,9 @@ fn body_of(frame: &[u8]) -> RequestBody<'_> {
 }
 
 #[test]
-fn the_service_is_read_at_the_front_and_the_group_behind_the_arguments() {
+fn head_and_attachments_are_read_in_both_serializations() {
     for (frame, serialization) in fuzz::seeds().iter().zip([HESSIAN2, FASTJSON2]) {
-        let body = body_of(frame);
+        let body = decode_request_body(frame);
         let head = body.head().unwrap();
         assert_eq!(
             [&head.protocol, &head.path, &head.version, &head.method],
@@ -26,13 +26,15 @@ fn the_service_is_read_at_the_front_and_the_group_behind_the_arguments() {
     }
     // A numeric attachment is not returned as a string.
     assert_eq!(
-        body_of(&fuzz::seeds()[0]).attachment("timeout").unwrap(),
+        decode_request_body(&fuzz::seeds()[0])
+            .attachment("timeout")
+            .unwrap(),
         None
     );
 }
 
 #[test]
-fn arguments_of_any_type_are_stepped_over() {
+fn arguments_of_any_type_are_skipped() {
     let mut body = b"\x062.7.23\x07com.t.S\x051.0.0\x04echo".to_vec();
     let types = "Lcom/t/P;[J[[Ljava/lang/String;Z";
     body.extend_from_slice(&[0x30, types.len() as u8]);
@@ -48,21 +50,25 @@ fn arguments_of_any_type_are_stepped_over() {
 }
 
 #[test]
-fn a_version_that_is_null_is_zero() {
+fn a_null_version_defaults_to_0_0_0() {
     let body = RequestBody::new(HESSIAN2, b"\x052.0.2\x07com.t.SN\x04echo");
     assert_eq!(body.head().unwrap().version, "0.0.0");
 }
 
 #[test]
-fn what_cannot_be_read_says_so() {
-    let head = |serialization, body: &'static [u8]| RequestBody::new(serialization, body).head();
-    assert_eq!(head(27, b"\x052.0.2"), Err(BodyError::Serialization(27)));
+fn malformed_bodies_return_specific_errors() {
+    let read_head =
+        |serialization, body: &'static [u8]| RequestBody::new(serialization, body).head();
+    assert_eq!(
+        read_head(27, b"\x052.0.2"),
+        Err(BodyError::Serialization(27))
+    );
     assert!(matches!(
-        head(HESSIAN2, b"\x052.0"),
+        read_head(HESSIAN2, b"\x052.0"),
         Err(BodyError::Hessian(_))
     ));
     assert!(matches!(
-        head(FASTJSON2, b"\0\0\0\x09I"),
+        read_head(FASTJSON2, b"\0\0\0\x09I"),
         Err(BodyError::Fastjson2(_))
     ));
     let body = RequestBody::new(HESSIAN2, b"\x052.0.2\x01s\x011\x01m\x03Q;;HZ");

@@ -18,14 +18,18 @@ fn main() -> io::Result<()> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let mut out = BufWriter::new(io::stdout().lock());
     match arguments[..] {
-        ["reencode", dialect] => each_frame(|body| reencode(parse(dialect), body, &mut out))?,
-        ["describe", dialect] => each_frame(|body| match read(parse(dialect), body) {
-            Ok(values) => writeln!(out, "{}", describe(&values)),
-            Err(error) => writeln!(out, "error: {error}"),
-        })?,
+        ["reencode", dialect] => {
+            for_each_input_frame(|body| reencode_body(parse_dialect(dialect), body, &mut out))?
+        }
+        ["describe", dialect] => {
+            for_each_input_frame(|body| match decode_values(parse_dialect(dialect), body) {
+                Ok(values) => writeln!(out, "{}", describe_values(&values)),
+                Err(error) => writeln!(out, "error: {error}"),
+            })?
+        }
         ["generate", dialect, seed, count, ref rest @ ..] => {
-            let number = |text: &str| text.parse::<u64>().map_err(io::Error::other);
-            let (seed, count) = (number(seed)?, number(count)?);
+            let parse_number = |text: &str| text.parse::<u64>().map_err(io::Error::other);
+            let (seed, count) = (parse_number(seed)?, parse_number(count)?);
             for index in 0..count {
                 let seed = seed.wrapping_add(index);
                 let readable = rest.contains(&"--readable");
@@ -37,7 +41,7 @@ fn main() -> io::Result<()> {
                 if rest.contains(&"--describe") {
                     writeln!(out, "{}", value.describe())?
                 } else {
-                    frame(&mut out, &write(parse(dialect), &[value]))?
+                    write_frame(&mut out, &encode_values(parse_dialect(dialect), &[value]))?
                 }
             }
         }
@@ -52,7 +56,7 @@ fn main() -> io::Result<()> {
     out.flush()
 }
 
-fn parse(dialect: &str) -> Dialect {
+fn parse_dialect(dialect: &str) -> Dialect {
     match dialect {
         "draft" => Dialect::Draft,
         "final" => Dialect::Final,
@@ -64,7 +68,7 @@ fn parse(dialect: &str) -> Dialect {
 }
 
 /// Decodes all values of a body.
-fn read(dialect: Dialect, body: &[u8]) -> Result<Vec<Value<'static>>, Error> {
+fn decode_values(dialect: Dialect, body: &[u8]) -> Result<Vec<Value<'static>>, Error> {
     let mut d = Decoder::with(body, Some(dialect), Limits::default());
     let mut count = 0;
     while !d.is_empty() {
@@ -78,14 +82,14 @@ fn read(dialect: Dialect, body: &[u8]) -> Result<Vec<Value<'static>>, Error> {
         .collect())
 }
 
-fn write(dialect: Dialect, values: &[Value<'_>]) -> Vec<u8> {
+fn encode_values(dialect: Dialect, values: &[Value<'_>]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut e = Encoder::new(dialect, &mut bytes);
     values.iter().for_each(|value| value.encode(&mut e));
     bytes
 }
 
-fn describe(values: &[Value<'_>]) -> String {
+fn describe_values(values: &[Value<'_>]) -> String {
     values
         .iter()
         .map(Value::describe)
@@ -93,9 +97,9 @@ fn describe(values: &[Value<'_>]) -> String {
         .join(" ")
 }
 
-fn reencode(dialect: Dialect, body: &[u8], out: &mut impl Write) -> io::Result<()> {
-    match read(dialect, body) {
-        Ok(values) => frame(out, &write(dialect, &values)),
+fn reencode_body(dialect: Dialect, body: &[u8], out: &mut impl Write) -> io::Result<()> {
+    match decode_values(dialect, body) {
+        Ok(values) => write_frame(out, &encode_values(dialect, &values)),
         Err(error) => {
             eprintln!("{error}");
             out.write_all(&u32::MAX.to_be_bytes())
@@ -103,14 +107,14 @@ fn reencode(dialect: Dialect, body: &[u8], out: &mut impl Write) -> io::Result<(
     }
 }
 
-fn frame(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+fn write_frame(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
     let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
     out.write_all(&length.to_be_bytes())?;
     out.write_all(bytes)
 }
 
-/// Calls `take` with every frame of stdin.
-fn each_frame(mut take: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+/// Calls `on_frame` with every frame of stdin.
+fn for_each_input_frame(mut on_frame: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
     let mut input = BufReader::new(io::stdin().lock());
     while !input.fill_buf()?.is_empty() {
         let mut length = [0; 4];
@@ -121,7 +125,7 @@ fn each_frame(mut take: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         if (body.len() as u64) < length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        take(&body)?;
+        on_frame(&body)?;
     }
     Ok(())
 }

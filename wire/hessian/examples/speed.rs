@@ -60,17 +60,20 @@ struct LentAddress<'a> {
 fn main() {
     // Optional arguments: a suffix of the benchmark name and an iteration count, such as
     // `speed "Draft decode typed" 100` under callgrind.
-    let only = std::env::args().nth(1);
-    let times = std::env::args()
+    let name_filter = std::env::args().nth(1);
+    let iterations = std::env::args()
         .nth(2)
-        .and_then(|times| times.parse().ok())
+        .and_then(|iterations| iterations.parse().ok())
         .unwrap_or(50_000);
     let measure = |name: &str, body: &mut dyn FnMut()| {
-        if only
+        if name_filter
             .as_ref()
-            .is_none_or(|only| name.ends_with(only.as_str()))
+            .is_none_or(|name_filter| name.ends_with(name_filter.as_str()))
         {
-            println!("{name:<32} {:>8.1} ns", best_ns(times, body));
+            println!(
+                "{name:<32} {:>8.1} ns",
+                measure_best_round_ns(iterations, body)
+            );
         }
     };
     let order = Order::sample();
@@ -141,13 +144,13 @@ fn main() {
     }
 }
 
-fn best_ns(times: usize, body: &mut dyn FnMut()) -> f64 {
+fn measure_best_round_ns(iterations: usize, body: &mut dyn FnMut()) -> f64 {
     let round = |body: &mut dyn FnMut()| {
         let start = Instant::now();
-        for _ in 0..times {
+        for _ in 0..iterations {
             body();
         }
-        start.elapsed().as_nanos() as f64 / times as f64
+        start.elapsed().as_nanos() as f64 / iterations as f64
     };
     (0..ROUNDS)
         .map(|_| round(body))

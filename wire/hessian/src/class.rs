@@ -34,7 +34,7 @@ pub const fn definition_len(draft: bool, name: &str, fields: &[&str]) -> usize {
     len += name.len() + int_len(fields.len());
     let mut i = 0;
     while i < fields.len() {
-        len += string_field_head_len(draft, fields[i].len()) + fields[i].len();
+        len += field_name_head_len(draft, fields[i].len()) + fields[i].len();
         i += 1;
     }
     len
@@ -44,23 +44,23 @@ pub const fn definition_len(draft: bool, name: &str, fields: &[&str]) -> usize {
 #[doc(hidden)]
 pub const fn definition<const N: usize>(draft: bool, name: &str, fields: &[&str]) -> [u8; N] {
     let mut out = [0; N];
-    let mut at = 1;
+    let mut position = 1;
     if draft {
         out[0] = b'O';
-        at = put_int(&mut out, at, name.len());
+        position = put_int(&mut out, position, name.len());
     } else {
         out[0] = b'C';
-        at = put_string_head(&mut out, at, false, name.len());
+        position = put_string_head(&mut out, position, false, name.len());
     }
-    at = put_str(&mut out, at, name);
-    at = put_int(&mut out, at, fields.len());
+    position = put_str(&mut out, position, name);
+    position = put_int(&mut out, position, fields.len());
     let mut i = 0;
     while i < fields.len() {
-        at = put_string_head(&mut out, at, draft, fields[i].len());
-        at = put_str(&mut out, at, fields[i]);
+        position = put_string_head(&mut out, position, draft, fields[i].len());
+        position = put_str(&mut out, position, fields[i]);
         i += 1;
     }
-    assert!(at == N);
+    assert!(position == N);
     out
 }
 
@@ -69,17 +69,17 @@ pub const fn definition<const N: usize>(draft: bool, name: &str, fields: &[&str]
 #[doc(hidden)]
 pub const fn concat_names<const N: usize>(parts: &[&[&'static str]]) -> [&'static str; N] {
     let mut out = [""; N];
-    let (mut at, mut p) = (0, 0);
-    while p < parts.len() {
+    let (mut position, mut part_index) = (0, 0);
+    while part_index < parts.len() {
         let mut i = 0;
-        while i < parts[p].len() {
-            out[at] = parts[p][i];
-            at += 1;
+        while i < parts[part_index].len() {
+            out[position] = parts[part_index][i];
+            position += 1;
             i += 1;
         }
-        p += 1;
+        part_index += 1;
     }
-    assert!(at == N);
+    assert!(position == N);
     out
 }
 
@@ -100,7 +100,7 @@ const fn string_head_len(units: usize) -> usize {
     }
 }
 
-const fn string_field_head_len(draft: bool, units: usize) -> usize {
+const fn field_name_head_len(draft: bool, units: usize) -> usize {
     match units {
         0..=0x1f => 1,
         0x20..=0x3ff if !draft => 2,
@@ -108,63 +108,63 @@ const fn string_field_head_len(draft: bool, units: usize) -> usize {
     }
 }
 
-const fn put_int<const N: usize>(out: &mut [u8; N], at: usize, value: usize) -> usize {
+const fn put_int<const N: usize>(out: &mut [u8; N], position: usize, value: usize) -> usize {
     match value {
         0..=0x2f => {
-            out[at] = 0x90 + value as u8;
-            at + 1
+            out[position] = 0x90 + value as u8;
+            position + 1
         }
         0x30..=0x7ff => {
-            out[at] = 0xc8 + (value >> 8) as u8;
-            out[at + 1] = value as u8;
-            at + 2
+            out[position] = 0xc8 + (value >> 8) as u8;
+            out[position + 1] = value as u8;
+            position + 2
         }
         _ => {
             assert!(value <= 0x3ffff);
-            out[at] = 0xd4 + (value >> 16) as u8;
-            out[at + 1] = (value >> 8) as u8;
-            out[at + 2] = value as u8;
-            at + 3
+            out[position] = 0xd4 + (value >> 16) as u8;
+            out[position + 1] = (value >> 8) as u8;
+            out[position + 2] = value as u8;
+            position + 3
         }
     }
 }
 
 const fn put_string_head<const N: usize>(
     out: &mut [u8; N],
-    at: usize,
+    position: usize,
     draft: bool,
     units: usize,
 ) -> usize {
     match units {
         0..=0x1f => {
-            out[at] = units as u8;
-            at + 1
+            out[position] = units as u8;
+            position + 1
         }
         0x20..=0x3ff if !draft => {
-            out[at] = 0x30 + (units >> 8) as u8;
-            out[at + 1] = units as u8;
-            at + 2
+            out[position] = 0x30 + (units >> 8) as u8;
+            out[position + 1] = units as u8;
+            position + 2
         }
         _ => {
             assert!(units <= 0x8000);
-            out[at] = b'S';
-            out[at + 1] = (units >> 8) as u8;
-            out[at + 2] = units as u8;
-            at + 3
+            out[position] = b'S';
+            out[position + 1] = (units >> 8) as u8;
+            out[position + 2] = units as u8;
+            position + 3
         }
     }
 }
 
-const fn put_str<const N: usize>(out: &mut [u8; N], mut at: usize, text: &str) -> usize {
+const fn put_str<const N: usize>(out: &mut [u8; N], mut position: usize, text: &str) -> usize {
     let bytes = text.as_bytes();
     let mut i = 0;
     while i < bytes.len() {
         assert!(bytes[i] < 0x80, "class and field names must be ASCII");
-        out[at] = bytes[i];
-        at += 1;
+        out[position] = bytes[i];
+        position += 1;
         i += 1;
     }
-    at
+    position
 }
 
 /// Builds a `&'static` [`Typed`] from a class name and its field names in wire order.

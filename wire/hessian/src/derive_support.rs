@@ -66,8 +66,8 @@ pub fn read_fields<'de, T: ReadFields<'de>>(d: &mut Decoder<'de>, head: ObjectHe
     let mut guess = 0;
     for index in 0..d.field_count(head) {
         let name = d.field_bytes(head, index);
-        let is_read = T::read_field(&mut slots, name, &mut guess, d, head.number());
-        if !is_read.map_err(|error| d.in_field(name, error))? {
+        let is_read = T::read_field(&mut slots, name, &mut guess, d, head.reference_number());
+        if !is_read.map_err(|error| d.add_field_context(name, error))? {
             d.skip()?;
         }
     }
@@ -85,10 +85,16 @@ pub fn read_entries<'de, T: ReadFields<'de>>(
     let mut slots = T::Slots::default();
     let mut guess = 0;
     while d.map_more(&mut head)? {
-        let name = d.text_or_skip()?;
+        let name = d.read_string_or_skip()?;
         let is_read = match &name {
-            Some(name) => T::read_field(&mut slots, name.as_bytes(), &mut guess, d, head.number())
-                .map_err(|error| d.in_field(name.as_bytes(), error))?,
+            Some(name) => T::read_field(
+                &mut slots,
+                name.as_bytes(),
+                &mut guess,
+                d,
+                head.reference_number(),
+            )
+            .map_err(|error| d.add_field_context(name.as_bytes(), error))?,
             None => false,
         };
         if !is_read {
@@ -101,12 +107,12 @@ pub fn read_entries<'de, T: ReadFields<'de>>(
 /// Returns the index of `field` in `names`. Tries the index after the previous match first.
 #[inline]
 pub fn find(names: &[&str], field: &[u8], guess: &mut usize) -> Option<usize> {
-    let found = match names.get(*guess) {
+    let index = match names.get(*guess) {
         Some(name) if name.as_bytes() == field => *guess,
         _ => names.iter().position(|name| name.as_bytes() == field)?,
     };
-    *guess = found + 1;
-    Some(found)
+    *guess = index + 1;
+    Some(index)
 }
 
 /// Selects `Default` for a missing field if its type implements it.
@@ -227,7 +233,7 @@ where
 {
     let offset = d.position();
     let class = typed.class.name;
-    let find = |name: &str| {
+    let find_constant = |name: &str| {
         let constant = constants.iter().find(|(constant, _)| *constant == name);
         constant
             .map(|(_, value)| *value)
@@ -237,11 +243,11 @@ where
                 text: name.into(),
             })
     };
-    if let Some(name) = d.classless_text()? {
+    if let Some(name) = d.read_plain_text()? {
         // A Java name cannot start with a digit, so a number is an ordinal.
         let ordinal = name.parse::<usize>().ok().filter(|_| d.is_schemaless());
         let constant = ordinal.and_then(|ordinal| constants.get(ordinal));
-        return constant.map_or_else(|| find(&name), |(_, value)| Ok(*value));
+        return constant.map_or_else(|| find_constant(&name), |(_, value)| Ok(*value));
     }
     let Some(head) = d.object_begin()? else {
         return Err(null(offset, class));
@@ -249,16 +255,16 @@ where
     if !accepts_constant(&d.class_name(head), class) {
         return Err(d.other_class(head, class));
     }
-    let mut found = None;
+    let mut decoded = None;
     for index in 0..d.field_count(head) {
         if d.field_bytes(head, index) != b"name" {
             d.skip()?;
             continue;
         }
-        found = Some(find(&d.str()?.unwrap_or_default())?);
+        decoded = Some(find_constant(&d.str()?.unwrap_or_default())?);
     }
     d.object_end(head)?;
-    found.ok_or(Error::Missing {
+    decoded.ok_or(Error::Missing {
         offset,
         class,
         field: "name",

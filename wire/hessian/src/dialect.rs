@@ -83,7 +83,7 @@ impl Dialect {
     /// back reference, a type reference or an object. `J`, `K` and `R` must therefore be the final
     /// dialect's dates and string chunk, and `p`-`v` its short typed lists. Tags that remain
     /// ambiguous (`b`, `d`, `g`-`k`, `o`, `s`, `w`) default to the draft.
-    pub(crate) fn of_first_tag(tag: u8, following: Option<u8>) -> Option<Dialect> {
+    pub(crate) fn from_first_tag(tag: u8, next_byte: Option<u8>) -> Option<Dialect> {
         match tag {
             0x00..=0x2f | 0x38..=0x3f | 0x80..=0xff => None,
             tag::NULL
@@ -96,7 +96,7 @@ impl Dialect {
             | tag::BYTES => None,
             // The draft marks a list's type with `t` and its length with `n` or `l`. In the final
             // dialect, the type follows as a plain string.
-            tag::LIST => match following {
+            tag::LIST => match next_byte {
                 Some(0x00..=0x1f | 0x30..=0x33 | tag::STRING | last::STRING_CHUNK) => {
                     Some(Dialect::Final)
                 }

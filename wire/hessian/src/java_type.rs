@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arrays_by_type_and_by_class() {
+    fn array_type_and_class_names_match_java() {
         for (element, array, class) in [
             ("boolean", "[Z", "[boolean"),
             ("short", "[S", "[short"),

@@ -41,22 +41,24 @@ const PACKAGE: &str = "com.caucho.hessian.io.java8.";
 
 /// Returns the Java class of a marker key such as `$localDate`.
 pub fn class_of(key: &str) -> Option<&'static str> {
-    let found = CLASSES.iter().find(|(known, ..)| *known == key);
-    found.map(|(_, class, _)| *class)
+    let entry = CLASSES.iter().find(|(marker_key, ..)| *marker_key == key);
+    entry.map(|(_, class, _)| *class)
 }
 
 /// Converts a handle to its marker key and ISO 8601 string.
-pub fn from_handle(class: &str, of: ValueRef<'_>) -> Option<(&'static str, String)> {
+pub fn from_handle(class: &str, value: ValueRef<'_>) -> Option<(&'static str, String)> {
     // Dubbo has the same classes in its own package.
     let class = class.strip_prefix("com.alibaba.").unwrap_or(class);
     let handle = class.strip_prefix(PACKAGE)?;
-    let (key, ..) = CLASSES.iter().find(|(_, _, known)| *known == handle)?;
-    Some((key, format_handle(handle, of)?))
+    let (key, ..) = CLASSES
+        .iter()
+        .find(|(_, _, handle_class)| *handle_class == handle)?;
+    Some((key, format_handle(handle, value)?))
 }
 
-fn format_handle(handle: &str, of: ValueRef<'_>) -> Option<String> {
-    let number = |name: &str| of.get(name)?.as_i64();
-    let inner = |name: &str, handle: &str| format_handle(handle, of.get(name)?);
+fn format_handle(handle: &str, value: ValueRef<'_>) -> Option<String> {
+    let number = |name: &str| value.get(name)?.as_i64();
+    let format_field = |name: &str, handle: &str| format_handle(handle, value.get(name)?);
 
     Some(match handle {
         "LocalDateHandle" => {
@@ -74,24 +76,24 @@ fn format_handle(handle: &str, of: ValueRef<'_>) -> Option<String> {
             text
         }
         "LocalDateTimeHandle" => {
-            let time = inner("time", "LocalTimeHandle")?;
-            inner("date", "LocalDateHandle")? + "T" + &time
+            let time = format_field("time", "LocalTimeHandle")?;
+            format_field("date", "LocalDateHandle")? + "T" + &time
         }
         "InstantHandle" => {
             let seconds = number("seconds")?;
             let date = Date::from_unix_days(seconds.div_euclid(86_400));
-            let of_day = seconds.rem_euclid(86_400);
+            let second_of_day = seconds.rem_euclid(86_400);
 
-            let hour = of_day / 3_600;
-            let minute = of_day / 60 % 60;
-            let second = of_day % 60;
+            let hour = second_of_day / 3_600;
+            let minute = second_of_day / 60 % 60;
+            let second = second_of_day % 60;
             let fraction = format_fraction(number("nanos")?);
             format!("{date}T{hour:02}:{minute:02}:{second:02}{fraction}Z")
         }
         "OffsetDateTimeHandle" | "ZonedDateTimeHandle" => {
-            let mut text = inner("dateTime", "LocalDateTimeHandle")?;
-            text += &inner("offset", "ZoneOffsetHandle")?;
-            if let Some(zone) = of.get("zoneId").and_then(ValueRef::as_str)
+            let mut text = format_field("dateTime", "LocalDateTimeHandle")?;
+            text += &format_field("offset", "ZoneOffsetHandle")?;
+            if let Some(zone) = value.get("zoneId").and_then(ValueRef::as_str)
                 && !text.ends_with(zone)
             {
                 let _ = write!(text, "[{zone}]");
@@ -99,9 +101,10 @@ fn format_handle(handle: &str, of: ValueRef<'_>) -> Option<String> {
             text
         }
         "OffsetTimeHandle" => {
-            let offset = inner("zoneOffset", "ZoneOffsetHandle");
-            let offset = offset.or_else(|| inner("offset", "ZoneOffsetHandle"))?;
-            inner("localTime", "LocalTimeHandle").or_else(|| inner("time", "LocalTimeHandle"))?
+            let offset = format_field("zoneOffset", "ZoneOffsetHandle");
+            let offset = offset.or_else(|| format_field("offset", "ZoneOffsetHandle"))?;
+            format_field("localTime", "LocalTimeHandle")
+                .or_else(|| format_field("time", "LocalTimeHandle"))?
                 + &offset
         }
         "DurationHandle" => {
@@ -120,7 +123,7 @@ fn format_handle(handle: &str, of: ValueRef<'_>) -> Option<String> {
         "YearHandle" => format!("{:04}", number("year")?),
         "YearMonthHandle" => format!("{:04}-{:02}", number("year")?, number("month")?),
         "MonthDayHandle" => format!("--{:02}-{:02}", number("month")?, number("day")?),
-        "ZoneIdHandle" => of.get("zoneId")?.as_str()?.to_owned(),
+        "ZoneIdHandle" => value.get("zoneId")?.as_str()?.to_owned(),
         "ZoneOffsetHandle" => match number("seconds")? {
             0 => "Z".to_owned(),
             seconds => {
@@ -150,16 +153,20 @@ fn format_fraction(nano: i64) -> String {
 /// Parses `text` into the handle for `class`. Returns `None` if the text is invalid or the class is
 /// not a `java.time` type.
 pub fn to_handle(class: &str, text: &str) -> Option<Value<'static>> {
-    let (_, _, handle) = CLASSES.iter().find(|(_, known, _)| *known == class)?;
-    handle_of(handle, text)
+    let (_, _, handle) = CLASSES
+        .iter()
+        .find(|(_, java_class, _)| *java_class == class)?;
+    parse_handle(handle, text)
 }
 
 /// Returns whether `class` is a supported `java.time` type.
 pub fn is_known(class: &str) -> bool {
-    CLASSES.iter().any(|(_, known, _)| *known == class)
+    CLASSES
+        .iter()
+        .any(|(_, java_class, _)| *java_class == class)
 }
 
-fn handle_of(handle: &str, text: &str) -> Option<Value<'static>> {
+fn parse_handle(handle: &str, text: &str) -> Option<Value<'static>> {
     let object = |fields: Vec<(&'static str, Value<'static>)>| {
         Some(Value::object(&format!("{PACKAGE}{handle}"), fields))
     };
@@ -186,8 +193,8 @@ fn handle_of(handle: &str, text: &str) -> Option<Value<'static>> {
         "LocalDateTimeHandle" => {
             let (date, time) = text.split_once(['T', ' '])?;
             object(vec![
-                ("date", handle_of("LocalDateHandle", date)?),
-                ("time", handle_of("LocalTimeHandle", time)?),
+                ("date", parse_handle("LocalDateHandle", date)?),
+                ("time", parse_handle("LocalTimeHandle", time)?),
             ])
         }
         "InstantHandle" => {
@@ -198,28 +205,31 @@ fn handle_of(handle: &str, text: &str) -> Option<Value<'static>> {
             ])
         }
         "OffsetDateTimeHandle" => {
-            let (of, offset) = text.split_at(offset_at(text)?);
+            let (date_time, offset) = text.split_at(find_utc_offset(text)?);
             object(vec![
-                ("dateTime", handle_of("LocalDateTimeHandle", of)?),
-                ("offset", handle_of("ZoneOffsetHandle", offset)?),
+                ("dateTime", parse_handle("LocalDateTimeHandle", date_time)?),
+                ("offset", parse_handle("ZoneOffsetHandle", offset)?),
             ])
         }
         "OffsetTimeHandle" => {
             let (time, offset) = text.split_at(text.find(['Z', '+', '-'])?);
             object(vec![
-                ("localTime", handle_of("LocalTimeHandle", time)?),
-                ("zoneOffset", handle_of("ZoneOffsetHandle", offset)?),
+                ("localTime", parse_handle("LocalTimeHandle", time)?),
+                ("zoneOffset", parse_handle("ZoneOffsetHandle", offset)?),
             ])
         }
         "ZonedDateTimeHandle" => {
-            let (text, zone) = match text.strip_suffix(']').and_then(|it| it.split_once('[')) {
+            let (text, zone) = match text
+                .strip_suffix(']')
+                .and_then(|without_bracket| without_bracket.split_once('['))
+            {
                 Some((text, zone)) => (text, zone),
-                None => (text, &text[offset_at(text)?..]),
+                None => (text, &text[find_utc_offset(text)?..]),
             };
-            let (of, offset) = text.split_at(offset_at(text)?);
+            let (date_time, offset) = text.split_at(find_utc_offset(text)?);
             object(vec![
-                ("dateTime", handle_of("LocalDateTimeHandle", of)?),
-                ("offset", handle_of("ZoneOffsetHandle", offset)?),
+                ("dateTime", parse_handle("LocalDateTimeHandle", date_time)?),
+                ("offset", parse_handle("ZoneOffsetHandle", offset)?),
                 ("zoneId", Value::str(zone.to_owned())),
             ])
         }
@@ -301,9 +311,9 @@ fn parse_fraction(fraction: &str) -> Option<i64> {
 }
 
 /// Returns the position of the UTC offset, which follows the time.
-fn offset_at(text: &str) -> Option<usize> {
-    let time = text.find(['T', ' '])?;
-    Some(time + text[time..].find(['Z', '+', '-'])?)
+fn find_utc_offset(text: &str) -> Option<usize> {
+    let time_start = text.find(['T', ' '])?;
+    Some(time_start + text[time_start..].find(['Z', '+', '-'])?)
 }
 
 fn parse_offset(text: &str) -> Option<i64> {
@@ -321,16 +331,16 @@ fn parse_offset(text: &str) -> Option<i64> {
 
 /// Parses a date and time with an offset into seconds since the Unix epoch and nanoseconds.
 fn parse_instant(text: &str) -> Option<(i64, i64)> {
-    let (of, zone) = text.split_at(offset_at(text)?);
-    let (of_date, of_time) = of.split_once(['T', ' '])?;
-    let days = parse_date(of_date)?.unix_days()?;
-    let (seconds, nano) = parse_time(of_time)?;
+    let (date_time, zone) = text.split_at(find_utc_offset(text)?);
+    let (date_text, time_text) = date_time.split_once(['T', ' '])?;
+    let days = parse_date(date_text)?.unix_days()?;
+    let (seconds, nano) = parse_time(time_text)?;
     Some((days * 86_400 + seconds - parse_offset(zone)?, nano))
 }
 
 /// Returns whether a date and time has an offset from UTC.
 pub fn has_offset(text: &str) -> bool {
-    offset_at(text).is_some()
+    find_utc_offset(text).is_some()
 }
 
 /// Parses a date and time with an offset into milliseconds since the Unix epoch.
@@ -342,9 +352,10 @@ pub fn instant_ms(text: &str) -> Option<i64> {
 fn parse_duration(text: &str) -> Option<(i64, i64)> {
     let mut rest = text.strip_prefix("PT")?;
     let mut seconds = 0_i64;
-    for (unit, each) in [('H', 3_600), ('M', 60)] {
+    for (unit, unit_seconds) in [('H', 3_600), ('M', 60)] {
         if let Some((number, after)) = rest.split_once(unit) {
-            seconds = seconds.checked_add(number.parse::<i64>().ok()?.checked_mul(each)?)?;
+            seconds =
+                seconds.checked_add(number.parse::<i64>().ok()?.checked_mul(unit_seconds)?)?;
             rest = after;
         }
     }
@@ -369,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_come_back_as_they_were() {
+    fn iso_8601_strings_round_trip_through_handles() {
         for (class, texts) in [
             ("LocalDate", &["2024-02-29", "0001-01-01"][..]),
             (
@@ -400,8 +411,8 @@ mod tests {
         ] {
             for text in texts {
                 let handle = to_handle(&format!("java.time.{class}"), text).unwrap();
-                let found = from_handle(handle.class_name().unwrap(), handle.root());
-                assert_eq!(found.unwrap().1, *text);
+                let formatted = from_handle(handle.class_name().unwrap(), handle.root());
+                assert_eq!(formatted.unwrap().1, *text);
             }
         }
         assert_eq!(
@@ -412,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_calendar_has_not_is_refused() {
+    fn invalid_dates_and_times_are_rejected() {
         for (class, text) in [
             ("LocalDate", "2023-02-29"),
             ("LocalDate", "2023-13-01"),

@@ -11,23 +11,23 @@ use crate::bolt::bolt_content;
 const DRAFT: Option<Dialect> = Some(Dialect::Draft);
 const FINAL: Option<Dialect> = Some(Dialect::Final);
 
-fn decoder(dialect: Option<Dialect>, bytes: &[u8]) -> Decoder<'_> {
+fn new_decoder(dialect: Option<Dialect>, bytes: &[u8]) -> Decoder<'_> {
     Decoder::with(bytes, dialect, Limits::default())
 }
 
 fn value_error(dialect: Option<Dialect>, bytes: &[u8]) -> Error {
-    decoder(dialect, bytes).value().expect_err("bad input")
+    new_decoder(dialect, bytes).value().expect_err("bad input")
 }
 
 fn skip_error(dialect: Option<Dialect>, bytes: &[u8]) -> Error {
-    decoder(dialect, bytes).skip().expect_err("bad input")
+    new_decoder(dialect, bytes).skip().expect_err("bad input")
 }
 
 fn typed_error<T: for<'de> Decode<'de> + std::fmt::Debug>(
     dialect: Option<Dialect>,
     bytes: &[u8],
 ) -> Error {
-    T::decode(&mut decoder(dialect, bytes)).expect_err("bad input")
+    T::decode(&mut new_decoder(dialect, bytes)).expect_err("bad input")
 }
 
 /// `com.x.Node { next, value }`.
@@ -60,15 +60,15 @@ impl<'de> Decode<'de> for Nested {
 const NODE_DRAFT: &[u8] = b"O\x9acom.x.Node\x92\x04next\x05value";
 const NODE_FINAL: &[u8] = b"C\x0acom.x.Node\x92\x04next\x05value";
 
-fn bytes(parts: &[&[u8]]) -> Vec<u8> {
+fn concat_bytes(parts: &[&[u8]]) -> Vec<u8> {
     parts.concat()
 }
 
 #[test]
-fn nesting_100_000_deep() {
+fn deep_nesting_fails_with_a_depth_error() {
     // Lists of one list (draft with and without length, final), maps, objects.
-    let object_draft = bytes(&[NODE_DRAFT, &b"o\x90".repeat(100_000)]);
-    let object_final = bytes(&[NODE_FINAL, &b"\x60".repeat(100_000)]);
+    let object_draft = concat_bytes(&[NODE_DRAFT, &b"o\x90".repeat(100_000)]);
+    let object_final = concat_bytes(&[NODE_FINAL, &b"\x60".repeat(100_000)]);
     let cases: &[(Option<Dialect>, Vec<u8>)] = &[
         (DRAFT, b"V".repeat(100_000)),
         (DRAFT, b"V\x6e\x01".repeat(100_000)),
@@ -100,7 +100,7 @@ fn nesting_100_000_deep() {
 /// A value built in memory may exceed the decoder's depth limit. Encoding, comparing, printing and
 /// dropping it must not overflow the stack.
 #[test]
-fn deep_values_cost_no_stack() {
+fn deep_values_do_not_overflow_the_stack() {
     let mut b = diwan_hessian::Builder::new();
     let mut node = b.null();
     for _ in 0..100_000 {
@@ -117,21 +117,21 @@ fn deep_values_cost_no_stack() {
 }
 
 #[test]
-fn cycles() {
+fn cycles_decode_only_as_dynamic_or_shared_values() {
     // A node whose `next` field refers to the node itself.
-    let draft = bytes(&[NODE_DRAFT, b"o\x90\x4a\x00\x91"]);
-    let last = bytes(&[NODE_FINAL, b"\x60Q\x90\x91"]);
-    for (dialect, input) in [(DRAFT, draft), (FINAL, last)] {
-        let value = decoder(dialect, &input)
+    let draft = concat_bytes(&[NODE_DRAFT, b"o\x90\x4a\x00\x91"]);
+    let final_input = concat_bytes(&[NODE_FINAL, b"\x60Q\x90\x91"]);
+    for (dialect, input) in [(DRAFT, draft), (FINAL, final_input)] {
+        let value = new_decoder(dialect, &input)
             .value()
             .expect("a cycle is a value");
         assert_eq!(value.describe(), r#"O"com.x.Node"{"next"=@0,"value"=i1}"#);
         assert_eq!(format!("{value:?}"), value.describe());
         assert_eq!(value, value.clone().into_owned());
         assert!(value.get("next").expect("a field").ptr_eq(value.root()));
-        let mut again = Vec::new();
-        value.encode(&mut Encoder::new(dialect.expect("given"), &mut again));
-        assert_eq!(again, input);
+        let mut reencoded = Vec::new();
+        value.encode(&mut Encoder::new(dialect.expect("given"), &mut reencoded));
+        assert_eq!(reencoded, input);
 
         let error = typed_error::<Node>(dialect, &input);
         let target = NODE_DRAFT.len();
@@ -140,8 +140,8 @@ fn cycles() {
             "{error}"
         );
 
-        let node =
-            Shared::<SharedNode>::decode(&mut decoder(dialect, &input)).expect("identity is kept");
+        let node = Shared::<SharedNode>::decode(&mut new_decoder(dialect, &input))
+            .expect("identity is kept");
         let next = node.get().expect("finished").next.clone().expect("a next");
         assert!(next.ptr_eq(&node) && next.is_weak());
         // Dropping the only strong reference frees the cycle.
@@ -156,13 +156,13 @@ fn cycles() {
         (FINAL, b"H\x01kQ\x90Z"),
     ] {
         assert!(
-            decoder(dialect, input)
+            new_decoder(dialect, input)
                 .value()
                 .expect("a cycle is a value")
                 .describe()
                 .contains("@0")
         );
-        decoder(dialect, input)
+        new_decoder(dialect, input)
             .skip()
             .expect("references are not followed");
     }
@@ -175,7 +175,7 @@ fn cycles() {
 /// Each list refers to the previous one twice, so 3n bytes expand to 2^n elements when references
 /// are followed.
 #[test]
-fn reference_bomb() {
+fn exponential_references_exhaust_the_element_budget() {
     let mut input = vec![0x58, 0xc8, 100]; // untyped list of 100
     input.extend(b"\x7a\x91\x92"); // container 1: [1, 2]
     for number in 1..100 {
@@ -198,7 +198,7 @@ fn reference_bomb() {
         }
     }
     /// Decodes nested lists with numbers at the deepest level.
-    fn read(d: &mut Decoder<'_>, level: u32) -> diwan_hessian::Result<Bomb> {
+    fn read_nested_lists(d: &mut Decoder<'_>, level: u32) -> diwan_hessian::Result<Bomb> {
         let Some(mut head) = d.list_begin()? else {
             return Ok(Bomb::Leaf);
         };
@@ -207,7 +207,7 @@ fn reference_bomb() {
             items.push(if level == 1 {
                 Bomb::decode(d)?
             } else {
-                read(d, level - 1)?
+                read_nested_lists(d, level - 1)?
             });
         }
         Ok(Bomb::List(items))
@@ -224,8 +224,8 @@ fn reference_bomb() {
     let mut error = None;
     for level in 1..=100 {
         assert_eq!(d.list_more(&mut head), Ok(true));
-        if let Err(found) = read(&mut d, level) {
-            error = Some(found);
+        if let Err(read_error) = read_nested_lists(&mut d, level) {
+            error = Some(read_error);
             break;
         }
     }
@@ -241,18 +241,18 @@ fn reference_bomb() {
     );
 
     // A `Value` shares the references, so it contains only 101 lists.
-    let value = decoder(FINAL, &input)
+    let value = new_decoder(FINAL, &input)
         .value()
         .expect("references are shared, not copied");
     assert_eq!(value.items().len(), 100);
-    decoder(FINAL, &input)
+    new_decoder(FINAL, &input)
         .skip()
         .expect("references are not followed");
 }
 
 /// Repeated references to a large string must count its bytes against the element budget.
 #[test]
-fn repeated_string_bomb() {
+fn repeated_string_references_exhaust_the_element_budget() {
     #[derive(Debug, Hessian)]
     #[hessian(class = "com.x.S")]
     struct Holder {
@@ -278,7 +278,7 @@ fn repeated_string_bomb() {
 }
 
 #[test]
-fn lying_lengths() {
+fn lengths_that_do_not_match_the_input_are_rejected() {
     let cases: &[(Option<Dialect>, &[u8])] = &[
         (DRAFT, b"S\xff\xffabc"),                                // string of 65,535
         (DRAFT, b"s\x80\x00abc"),                                // chunk of a string
@@ -316,7 +316,7 @@ fn lying_lengths() {
 }
 
 #[test]
-fn negative_lengths() {
+fn negative_lengths_are_rejected() {
     let cases: &[(Option<Dialect>, &[u8])] = &[
         (DRAFT, b"Vl\xff\xff\xff\xff\x90z"),
         (DRAFT, b"Vt\x00\x04[int\x6e\x00zv\x90\x8f"), // second value: known type, length -1
@@ -327,13 +327,13 @@ fn negative_lengths() {
         (FINAL, b"C\x01x\x8f\x60"),
     ];
     for (dialect, input) in cases {
-        let mut d = decoder(*dialect, input);
+        let mut d = new_decoder(*dialect, input);
         let error = d.value().and_then(|_| d.value()).expect_err("bad input");
         assert!(
             matches!(error, Error::Length { length: -1, .. }),
             "{input:x?}: {error}"
         );
-        let mut d = decoder(*dialect, input);
+        let mut d = new_decoder(*dialect, input);
         let error = d.skip().and_then(|()| d.skip()).expect_err("bad input");
         assert!(
             matches!(error, Error::Length { length: -1, .. }),
@@ -343,7 +343,7 @@ fn negative_lengths() {
 }
 
 #[test]
-fn numbers_of_what_was_never_read() {
+fn undefined_class_type_and_reference_indexes_are_rejected() {
     assert!(matches!(
         value_error(DRAFT, b"o\x90"),
         Error::ClassIndex {
@@ -409,14 +409,14 @@ fn numbers_of_what_was_never_read() {
 /// Java deserialization gadgets are plain data in a `Value`, an error for typed decoding, and
 /// rejected by a deny list.
 #[test]
-fn gadget_class_names() {
+fn gadget_classes_are_plain_data_and_can_be_denied() {
     let gadgets = [
         "com.sun.org.apache.xalan.internal.xsltc.trax.TemplatesImpl",
         "org.apache.commons.collections.functors.InvokerTransformer",
         "java.lang.ProcessBuilder",
         "javax.naming.ldap.Rdn$RdnEntry",
     ];
-    let list = DenyList::new([
+    let deny_list = DenyList::new([
         "com.sun.org.apache.xalan.",
         "org.apache.commons.collections.functors.",
         "java.lang.ProcessBuilder",
@@ -438,15 +438,15 @@ fn gadget_class_names() {
                 let mut input = Vec::new();
                 carrier.encode(&mut Encoder::new(dialect, &mut input));
                 assert_eq!(
-                    decoder(Some(dialect), &input).value().as_ref(),
+                    new_decoder(Some(dialect), &input).value().as_ref(),
                     Ok(&carrier)
                 );
                 for read in [
                     |d: &mut Decoder<'_>| d.skip(),
                     |d: &mut Decoder<'_>| d.value().map(drop),
                 ] {
-                    let mut d = decoder(Some(dialect), &input);
-                    d.deny(&list);
+                    let mut d = new_decoder(Some(dialect), &input);
+                    d.deny(&deny_list);
                     let error = read(&mut d).expect_err("denied");
                     assert!(
                         matches!(&error, Error::Denied { class, .. } if class.contains(gadget)),
@@ -464,25 +464,25 @@ fn gadget_class_names() {
         }
     }
     assert!(
-        !list.denies("java.lang.ProcessBuilderFactory"),
+        !deny_list.denies("java.lang.ProcessBuilderFactory"),
         "a name is no prefix"
     );
 }
 
 #[test]
-fn truncation_anywhere() {
+fn truncation_at_any_offset_is_an_error() {
     let content = bolt_content(include_bytes!("golden/bolt-order.bin"));
     for end in 0..content.len() {
-        let cut = &content[..end];
-        let mut d = decoder(DRAFT, cut);
+        let truncated = &content[..end];
+        let mut d = new_decoder(DRAFT, truncated);
         let error = d.value().and_then(|_| d.value()).expect_err("cut off");
         assert!(error.offset() <= end, "cut at {end}: {error}");
     }
 }
 
 #[test]
-fn bad_text() {
-    for (input, at) in [
+fn invalid_utf8_and_lone_surrogates_are_rejected() {
+    for (input, error_offset_min) in [
         (&b"\x01\x80"[..], 1),                // continuation first
         (b"\x01\xc0\x80", 1),                 // overlong NUL
         (b"\x01\xff", 1),                     // invalid lead byte
@@ -501,13 +501,13 @@ fn bad_text() {
             "{input:x?}: {error}"
         );
         assert!(
-            error.offset() >= at && error.offset() <= input.len(),
+            error.offset() >= error_offset_min && error.offset() <= input.len(),
             "{input:x?}: {error}"
         );
     }
     // A lone surrogate is valid in a `Value`, but not in a Rust string.
     let lone = b"\x03a\xed\xa0\xbdb";
-    let value = decoder(DRAFT, lone).value().expect("kept");
+    let value = new_decoder(DRAFT, lone).value().expect("kept");
     assert_eq!(value.describe(), r#""a\ud83db""#);
     assert_eq!(
         typed_error::<String>(DRAFT, lone),
@@ -525,40 +525,41 @@ fn bad_text() {
     ));
     // A surrogate pair is valid in both strings and names.
     assert_eq!(
-        decoder(DRAFT, b"\x02\xed\xa0\xbd\xed\xb8\x80")
+        new_decoder(DRAFT, b"\x02\xed\xa0\xbd\xed\xb8\x80")
             .str()
             .expect("a pair")
             .as_deref(),
         Some("😀")
     );
-    let named = decoder(FINAL, b"C\x02\xed\xa0\xbd\xed\xb8\x80\x91\x01a\x60\x91")
+    let object = new_decoder(FINAL, b"C\x02\xed\xa0\xbd\xed\xb8\x80\x91\x01a\x60\x91")
         .value()
         .expect("a pair");
-    assert_eq!(named.class_name(), Some("😀"));
+    assert_eq!(object.class_name(), Some("😀"));
 }
 
 #[test]
-fn numbers_out_of_range() {
-    let range = |error: Error| assert!(matches!(error, Error::Range { .. }), "{error}");
-    range(typed_error::<i8>(DRAFT, b"\xc8\x80"));
-    range(typed_error::<i16>(DRAFT, b"I\x00\x01\x00\x00"));
-    range(typed_error::<i32>(
+fn numbers_out_of_range_are_rejected() {
+    let assert_range_error =
+        |error: Error| assert!(matches!(error, Error::Range { .. }), "{error}");
+    assert_range_error(typed_error::<i8>(DRAFT, b"\xc8\x80"));
+    assert_range_error(typed_error::<i16>(DRAFT, b"I\x00\x01\x00\x00"));
+    assert_range_error(typed_error::<i32>(
         DRAFT,
         b"L\x00\x00\x00\x01\x00\x00\x00\x00",
     ));
-    range(typed_error::<i32>(
+    assert_range_error(typed_error::<i32>(
         DRAFT,
         b"D\x3f\xe0\x00\x00\x00\x00\x00\x00",
     ));
-    range(typed_error::<i64>(
+    assert_range_error(typed_error::<i64>(
         DRAFT,
         b"D\x43\xe0\x00\x00\x00\x00\x00\x00",
     ));
-    range(typed_error::<i64>(
+    assert_range_error(typed_error::<i64>(
         DRAFT,
         b"D\x7f\xf8\x00\x00\x00\x00\x00\x00",
     ));
-    range(typed_error::<f64>(
+    assert_range_error(typed_error::<f64>(
         DRAFT,
         b"L\x00\x20\x00\x00\x00\x00\x00\x01",
     ));
@@ -566,7 +567,7 @@ fn numbers_out_of_range() {
 
 /// 200,000 class definitions without an object fail with an ordinary end-of-input error.
 #[test]
-fn definitions_without_end() {
+fn class_definitions_without_an_object_fail_with_eof() {
     let input = b"C\x01x\x90".repeat(200_000);
     assert!(matches!(value_error(FINAL, &input), Error::Eof { .. }));
     assert!(matches!(skip_error(FINAL, &input), Error::Eof { .. }));
@@ -578,7 +579,7 @@ fn definitions_without_end() {
 
 /// Tests a map that is its own key, and a throwable whose causes form a cycle.
 #[test]
-fn odd_graphs() {
+fn cyclic_map_keys_and_throwable_causes_are_detected() {
     assert!(matches!(
         typed_error::<JavaMap<Nested, i32>>(FINAL, b"HQ\x90\x91Z"),
         Error::Cycle { .. } | Error::Tag { .. }
@@ -591,22 +592,22 @@ fn odd_graphs() {
     // A throwable that is its own cause has no cause.
     input.truncate(input.len() - 3);
     input.extend(b"Q\x90");
-    let throwable = Throwable::decode(&mut decoder(FINAL, &input)).expect("a throwable");
+    let throwable = Throwable::decode(&mut new_decoder(FINAL, &input)).expect("a throwable");
     assert_eq!((throwable.class.as_str(), throwable.cause), ("E", None));
 }
 
 /// Large flat inputs must take linear time.
 #[test]
-fn large_and_flat_is_linear() {
+fn large_flat_input_is_decoded_in_linear_time() {
     // One megabyte that holds a million empty lists, each a separate container.
     let mut input = b"X\xd4".to_vec();
     input.splice(1.., [b'I', 0x00, 0x0f, 0x42, 0x40]);
     input.extend(b"\x78".repeat(1_000_000));
-    let value = decoder(FINAL, &input).value().expect("a list");
+    let value = new_decoder(FINAL, &input).value().expect("a list");
     assert_eq!(value.items().len(), 1_000_000);
-    let mut again = Vec::new();
-    value.encode(&mut Encoder::new(Dialect::Final, &mut again));
-    assert_eq!(again, input);
+    let mut reencoded = Vec::new();
+    value.encode(&mut Encoder::new(Dialect::Final, &mut reencoded));
+    assert_eq!(reencoded, input);
     // Ten million elements exceed the default limit.
     let mut input = vec![b'X', b'I', 0x00, 0x98, 0x96, 0x80];
     input.extend(b"\x90".repeat(10_000_000));

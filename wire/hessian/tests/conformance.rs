@@ -10,22 +10,25 @@ use std::{env, fs};
 use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Limits};
 
 /// Files that a current encoder of the final dialect would write differently, each with the reason.
-const EXCEPTIONS: &[(&str, Written)] = &[
+const EXCEPTIONS: &[(&str, ExpectedEncoding)] = &[
     // Class definition `O`, object `o`, reference `J`: the draft.
-    ("map/car2.bin", Written::InDraft),
+    ("map/car2.bin", ExpectedEncoding::InDraft),
     // Non-final chunk `s` (0x73): the draft.
-    ("string/large_string_chars.bin", Written::InDraft),
-    ("string/large_string_chars_65536.bin", Written::InDraft),
+    ("string/large_string_chars.bin", ExpectedEncoding::InDraft),
+    (
+        "string/large_string_chars_65536.bin",
+        ExpectedEncoding::InDraft,
+    ),
     // 32 characters encoded as `S 0020`, which predates the tags 0x30..0x33. Re-encoding is
     // shorter.
     (
         "string/01234567890123456789012345678901.bin",
-        Written::Shorter,
+        ExpectedEncoding::Shorter,
     ),
 ];
 
 #[derive(Clone, Copy, PartialEq)]
-enum Written {
+enum ExpectedEncoding {
     Exactly,
     InDraft,
     Shorter,
@@ -34,15 +37,15 @@ enum Written {
 #[test]
 #[ignore = "needs HESSIAN_CONFORMANCE"]
 fn every_file_decodes_and_encodes_to_the_same_bytes() {
-    let files = files();
+    let files = read_conformance_files();
     assert!(files.len() > 100, "only {} files", files.len());
     let mut failures = Vec::new();
     for (name, bytes) in &files {
         let expected = EXCEPTIONS
             .iter()
             .find(|(file, _)| file == name)
-            .map_or(Written::Exactly, |(_, how)| *how);
-        let dialect = if expected == Written::InDraft {
+            .map_or(ExpectedEncoding::Exactly, |(_, encoding)| *encoding);
+        let dialect = if expected == ExpectedEncoding::InDraft {
             Dialect::Draft
         } else {
             Dialect::Final
@@ -55,17 +58,17 @@ fn every_file_decodes_and_encodes_to_the_same_bytes() {
                 continue;
             }
         };
-        let mut again = Vec::new();
-        value.encode(&mut Encoder::new(dialect, &mut again));
-        let holds = match expected {
-            Written::Exactly | Written::InDraft => again == *bytes,
-            Written::Shorter => again.len() < bytes.len(),
+        let mut reencoded = Vec::new();
+        value.encode(&mut Encoder::new(dialect, &mut reencoded));
+        let is_as_expected = match expected {
+            ExpectedEncoding::Exactly | ExpectedEncoding::InDraft => reencoded == *bytes,
+            ExpectedEncoding::Shorter => reencoded.len() < bytes.len(),
         };
-        if !holds || !d.is_empty() {
+        if !is_as_expected || !d.is_empty() {
             failures.push(format!(
                 "{name}: {} bytes became {}",
                 bytes.len(),
-                again.len()
+                reencoded.len()
             ));
         }
     }
@@ -83,11 +86,11 @@ fn every_file_decodes_and_encodes_to_the_same_bytes() {
 #[test]
 #[ignore = "needs HESSIAN_CONFORMANCE"]
 fn every_file_can_be_skipped() {
-    for (name, bytes) in files() {
-        let draft = EXCEPTIONS
+    for (name, bytes) in read_conformance_files() {
+        let is_draft = EXCEPTIONS
             .iter()
-            .any(|(file, how)| *file == name && *how == Written::InDraft);
-        let dialect = if draft {
+            .any(|(file, encoding)| *file == name && *encoding == ExpectedEncoding::InDraft);
+        let dialect = if is_draft {
             Dialect::Draft
         } else {
             Dialect::Final
@@ -99,12 +102,12 @@ fn every_file_can_be_skipped() {
 }
 
 /// Returns the relative name and the content of every file in the collection.
-fn files() -> Vec<(String, Vec<u8>)> {
+fn read_conformance_files() -> Vec<(String, Vec<u8>)> {
     let root = env::var_os("HESSIAN_CONFORMANCE").expect("HESSIAN_CONFORMANCE is set");
-    let folders = fs::read_dir(&root).expect("a readable directory");
+    let directories = fs::read_dir(&root).expect("a readable directory");
     let mut files = Vec::new();
-    for folder in folders.map(|entry| entry.expect("a readable folder").path()) {
-        for file in fs::read_dir(&folder)
+    for directory in directories.map(|entry| entry.expect("a readable folder").path()) {
+        for file in fs::read_dir(&directory)
             .into_iter()
             .flatten()
             .map(|entry| entry.expect("a readable file").path())

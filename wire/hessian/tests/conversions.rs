@@ -51,7 +51,7 @@ fn decimals_are_formatted_as_in_java() {
 }
 
 #[test]
-fn a_map_keeps_its_order_and_its_nulls() {
+fn ordered_map_keeps_its_order_and_null_values() {
     let entries = [
         (Value::str("b"), Value::null()),
         (Value::str("a"), Value::int(1)),
@@ -91,8 +91,8 @@ proptest! {
 fn decimals_of_other_crates_are_never_rounded() {
     let decimal = |text: &str| text.parse::<BigDecimal>().unwrap();
     for text in ["19.90", "-0.005", "1234567890.12345678"] {
-        let small = rust_decimal::Decimal::try_from(&decimal(text)).unwrap();
-        assert_eq!(BigDecimal::from(small), decimal(text));
+        let fixed_decimal = rust_decimal::Decimal::try_from(&decimal(text)).unwrap();
+        assert_eq!(BigDecimal::from(fixed_decimal), decimal(text));
     }
 
     for text in ["1E+40", "0.12345678901234567890123456789012", "0E-40"] {
@@ -108,7 +108,7 @@ fn decimals_of_other_crates_are_never_rounded() {
 
 #[cfg(feature = "chrono")]
 #[test]
-fn times_survive_a_conversion_to_chrono() {
+fn times_round_trip_through_chrono() {
     use diwan_hessian::{Duration, LocalDate, OffsetDateTime};
 
     let time: OffsetDateTime = "2024-02-29T13:05:06.007+08:00".parse().unwrap();
@@ -130,7 +130,7 @@ struct Shadow {
 }
 
 #[test]
-fn dubbo_sends_a_hidden_field_first() {
+fn subclass_field_wins_over_the_hidden_field_that_dubbo_sends_first() {
     use diwan_hessian::{Decoder, Dialect, Limits};
 
     let sent = b"C\x08T$Shadow\x92\x02id\x02id`N\xe5";

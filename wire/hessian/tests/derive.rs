@@ -10,23 +10,23 @@ use diwan_hessian::{
     JavaMap, JavaType, Limits, Shared, StackFrame, Throwable, Value, ZoneId, ZoneOffset,
 };
 
-const BOTH: [Dialect; 2] = [Dialect::Draft, Dialect::Final];
+const BOTH_DIALECTS: [Dialect; 2] = [Dialect::Draft, Dialect::Final];
 
-fn write(dialect: Dialect, value: &impl Encode) -> Vec<u8> {
+fn encode_to_bytes(dialect: Dialect, value: &impl Encode) -> Vec<u8> {
     let mut bytes = Vec::new();
     value.encode(&mut Encoder::new(dialect, &mut bytes));
     bytes
 }
 
-fn read<'de, T: Decode<'de>>(dialect: Dialect, bytes: &'de [u8]) -> Result<T, Error> {
+fn decode_exact<'de, T: Decode<'de>>(dialect: Dialect, bytes: &'de [u8]) -> Result<T, Error> {
     let mut d = Decoder::with(bytes, Some(dialect), Limits::default());
     let value = T::decode(&mut d)?;
     assert!(d.is_empty(), "bytes left");
     Ok(value)
 }
 
-fn describe(bytes: &[u8], dialect: Dialect) -> String {
-    read::<Value<'_>>(dialect, bytes)
+fn describe_bytes(bytes: &[u8], dialect: Dialect) -> String {
+    decode_exact::<Value<'_>>(dialect, bytes)
         .expect("a value")
         .describe()
 }
@@ -44,7 +44,7 @@ struct Item {
     r#type: char,
 }
 
-fn item() -> Item {
+fn sample_item() -> Item {
     Item {
         tags: vec!["a".into()],
         item_id: 7,
@@ -57,19 +57,19 @@ fn item() -> Item {
 
 /// Names are camel case unless renamed. Primitive and `java.lang` fields come first, as in Java.
 #[test]
-fn fields_by_name_in_the_order_of_java() {
-    for dialect in BOTH {
-        let bytes = write(dialect, &item());
+fn fields_are_encoded_by_name_in_java_order() {
+    for dialect in BOTH_DIALECTS {
+        let bytes = encode_to_bytes(dialect, &sample_item());
         let text = r#"O"com.x.Item"{"itemId"=l7,"URL"=N,"weight"=d3fe0000000000000,"type"="x","tags"=L["a"]}"#;
-        assert_eq!(describe(&bytes, dialect), text);
-        assert_eq!(read::<Item>(dialect, &bytes), Ok(item()));
+        assert_eq!(describe_bytes(&bytes, dialect), text);
+        assert_eq!(decode_exact::<Item>(dialect, &bytes), Ok(sample_item()));
     }
 }
 
 /// Fields may arrive in any order. Unknown fields are skipped, missing ones get defaults, and null
 /// is zero.
 #[test]
-fn senders_with_other_fields() {
+fn unknown_fields_are_skipped_and_missing_fields_get_defaults() {
     let sent = Value::object(
         "com.x.Item",
         [
@@ -91,17 +91,23 @@ fn senders_with_other_fields() {
             ("itemId", Value::int(7)),
         ],
     );
-    for dialect in BOTH {
+    for dialect in BOTH_DIALECTS {
         let expected = Item {
             tags: vec!["a".into(), String::new()],
             weight: 0.0,
             r#type: '\0',
-            ..item()
+            ..sample_item()
         };
-        assert_eq!(read::<Item>(dialect, &write(dialect, &sent)), Ok(expected));
+        assert_eq!(
+            decode_exact::<Item>(dialect, &encode_to_bytes(dialect, &sent)),
+            Ok(expected)
+        );
     }
-    let other = Value::object("com.x.Other", []);
-    let error = read::<Item>(Dialect::Draft, &write(Dialect::Draft, &other));
+    let other_object = Value::object("com.x.Other", []);
+    let error = decode_exact::<Item>(
+        Dialect::Draft,
+        &encode_to_bytes(Dialect::Draft, &other_object),
+    );
     assert!(
         matches!(
             error,
@@ -113,13 +119,13 @@ fn senders_with_other_fields() {
         "{error:?}"
     );
     assert!(matches!(
-        read::<Item>(Dialect::Draft, b"N"),
+        decode_exact::<Item>(Dialect::Draft, b"N"),
         Err(Error::Null {
             expected: "com.x.Item",
             offset: 0
         })
     ));
-    assert_eq!(read::<Option<Item>>(Dialect::Draft, b"N"), Ok(None));
+    assert_eq!(decode_exact::<Option<Item>>(Dialect::Draft, b"N"), Ok(None));
 }
 
 #[derive(Clone, Debug, PartialEq, Hessian)]
@@ -161,9 +167,9 @@ impl<'de> Decode<'de> for Count {
 /// A missing field uses `Default` if its type has one, and is otherwise an error that names the
 /// field.
 #[test]
-fn missing_fields() {
+fn missing_field_without_a_default_is_an_error() {
     let part = Value::object("com.x.Part", [("id", Value::int(1))]);
-    let bytes = write(
+    let bytes = encode_to_bytes(
         Dialect::Final,
         &Value::object("com.x.Strict", [("part", part)]),
     );
@@ -172,9 +178,9 @@ fn missing_fields() {
         part: Part { id: 1 },
         count: Count(42),
     };
-    assert_eq!(read::<Strict>(Dialect::Final, &bytes), Ok(expected));
-    let bytes = write(Dialect::Final, &Value::object("com.x.Strict", []));
-    let error = read::<Strict>(Dialect::Final, &bytes);
+    assert_eq!(decode_exact::<Strict>(Dialect::Final, &bytes), Ok(expected));
+    let bytes = encode_to_bytes(Dialect::Final, &Value::object("com.x.Strict", []));
+    let error = decode_exact::<Strict>(Dialect::Final, &bytes);
     assert!(
         matches!(
             error,
@@ -200,13 +206,13 @@ enum Color {
 }
 
 #[test]
-fn java_enums() {
+fn unit_enums_round_trip_as_java_enum_constants() {
     // `enum/blue.bin` of the conformance collection.
     let blue = b"C\x12hessian.Main$Color\x91\x04name\x60\x04BLUE";
-    assert_eq!(read::<Color>(Dialect::Final, blue), Ok(Color::Blue));
-    assert_eq!(write(Dialect::Final, &Color::Blue), blue);
-    for dialect in BOTH {
-        let all = vec![
+    assert_eq!(decode_exact::<Color>(Dialect::Final, blue), Ok(Color::Blue));
+    assert_eq!(encode_to_bytes(Dialect::Final, &Color::Blue), blue);
+    for dialect in BOTH_DIALECTS {
+        let colors = vec![
             Color::Red,
             Color::Green,
             Color::Blue,
@@ -214,20 +220,20 @@ fn java_enums() {
             Color::OffWhite,
             Color::Red,
         ];
-        let bytes = write(dialect, &all);
+        let bytes = encode_to_bytes(dialect, &colors);
         assert!(
-            describe(&bytes, dialect)
+            describe_bytes(&bytes, dialect)
                 .contains(r#"{"name"="DARK_RED"},O"hessian.Main$Color"{"name"="off_white"}"#)
         );
-        assert_eq!(read::<Vec<Color>>(dialect, &bytes), Ok(all));
+        assert_eq!(decode_exact::<Vec<Color>>(dialect, &bytes), Ok(colors));
         // An enum constant with a body has its own Java class.
         let body = Value::object("hessian.Main$Color$1", [("name", Value::str("RED"))]);
         assert_eq!(
-            read::<Color>(dialect, &write(dialect, &body)),
+            decode_exact::<Color>(dialect, &encode_to_bytes(dialect, &body)),
             Ok(Color::Red)
         );
         let unknown = Value::object("hessian.Main$Color", [("name", Value::str("PINK"))]);
-        let error = read::<Color>(dialect, &write(dialect, &unknown));
+        let error = decode_exact::<Color>(dialect, &encode_to_bytes(dialect, &unknown));
         assert!(
             matches!(&error, Err(Error::Invalid { text, .. }) if **text == *"PINK"),
             "{error:?}"
@@ -237,9 +243,9 @@ fn java_enums() {
         let name = b.str("RED");
         let red = b.object("hessian.Main$Color", &[("name", name)]);
         let list = b.list(None, &[red, red]);
-        let bytes = write(dialect, &b.finish(list));
+        let bytes = encode_to_bytes(dialect, &b.finish(list));
         assert_eq!(
-            read::<Vec<Color>>(dialect, &bytes),
+            decode_exact::<Vec<Color>>(dialect, &bytes),
             Ok(vec![Color::Red, Color::Red])
         );
     }
@@ -275,43 +281,46 @@ enum Anything {
 /// The class name selects the variant, including after a class definition or through a back
 /// reference.
 #[test]
-fn enums_of_classes() {
+fn class_name_selects_the_enum_variant() {
     let circle = Shape::Circle(Circle { radius: 1.5 });
     let square = Shape::Square(Box::new(Square { side: 2 }));
-    for dialect in BOTH {
-        let all = vec![
+    for dialect in BOTH_DIALECTS {
+        let shapes = vec![
             circle.clone(),
             square.clone(),
             circle.clone(),
             Shape::Color(Color::Red),
         ];
-        assert_eq!(read::<Vec<Shape>>(dialect, &write(dialect, &all)), Ok(all));
+        assert_eq!(
+            decode_exact::<Vec<Shape>>(dialect, &encode_to_bytes(dialect, &shapes)),
+            Ok(shapes)
+        );
 
         let mut b = diwan_hessian::Builder::new();
         let side = b.int(2);
         let object = b.object("com.x.Square", &[("side", side)]);
         let list = b.list(None, &[object, object]);
-        let bytes = write(dialect, &b.finish(list));
+        let bytes = encode_to_bytes(dialect, &b.finish(list));
         assert_eq!(
-            read::<Vec<Shape>>(dialect, &bytes),
+            decode_exact::<Vec<Shape>>(dialect, &bytes),
             Ok(vec![square.clone(), square.clone()])
         );
 
-        let unknown = write(dialect, &Value::object("com.x.Hexagon", []));
-        let error = read::<Shape>(dialect, &unknown);
+        let unknown = encode_to_bytes(dialect, &Value::object("com.x.Hexagon", []));
+        let error = decode_exact::<Shape>(dialect, &unknown);
         assert!(
             matches!(&error, Err(Error::Class { expected: "com.x.Shape", found, .. }) if **found == *"com.x.Hexagon")
         );
         assert!(matches!(
-            read::<Anything>(dialect, &unknown),
+            decode_exact::<Anything>(dialect, &unknown),
             Ok(Anything::Other(_))
         ));
         assert_eq!(
-            read::<Anything>(dialect, b"\x91"),
+            decode_exact::<Anything>(dialect, b"\x91"),
             Ok(Anything::Other(Value::int(1)))
         );
         assert_eq!(
-            read::<Anything>(dialect, &write(dialect, &circle)),
+            decode_exact::<Anything>(dialect, &encode_to_bytes(dialect, &circle)),
             Ok(Anything::Shape(circle.clone()))
         );
     }
@@ -360,14 +369,14 @@ fn superclasses_are_flattened() {
             },
         },
     };
-    for dialect in BOTH {
-        let bytes = write(dialect, &admin);
+    for dialect in BOTH_DIALECTS {
+        let bytes = encode_to_bytes(dialect, &admin);
         let text = concat!(
             r#"O"com.x.Admin"{"level"=i3,"note"="own","name"="n","id"=l9,"note"="inherited","#,
             r#""roles"=L["r"],"created"=t5}"#
         );
-        assert_eq!(describe(&bytes, dialect), text);
-        assert_eq!(read::<Admin>(dialect, &bytes), Ok(admin.clone()));
+        assert_eq!(describe_bytes(&bytes, dialect), text);
+        assert_eq!(decode_exact::<Admin>(dialect, &bytes), Ok(admin.clone()));
     }
 }
 
@@ -386,26 +395,26 @@ struct Borrowed<'a> {
 }
 
 #[test]
-fn generic_and_borrowing_structs() {
-    for dialect in BOTH {
+fn generic_and_borrowing_structs_round_trip() {
+    for dialect in BOTH_DIALECTS {
         let page = Page {
             total: 1,
-            items: vec![item()],
+            items: vec![sample_item()],
         };
         assert_eq!(
-            read::<Page<Item>>(dialect, &write(dialect, &page)),
+            decode_exact::<Page<Item>>(dialect, &encode_to_bytes(dialect, &page)),
             Ok(page)
         );
-        let bytes = write(
+        let bytes = encode_to_bytes(
             dialect,
             &Borrowed {
                 name: "name".into(),
                 body: vec![1, 2].into(),
             },
         );
-        let back: Borrowed<'_> = read(dialect, &bytes).expect("the same");
+        let decoded: Borrowed<'_> = decode_exact(dialect, &bytes).expect("the same");
         assert!(matches!(
-            back,
+            decoded,
             Borrowed {
                 name: Cow::Borrowed("name"),
                 body: Cow::Borrowed([1, 2])
@@ -427,7 +436,7 @@ struct Tree {
 /// weak.
 #[test]
 fn shared_objects_keep_their_identity() {
-    for dialect in BOTH {
+    for dialect in BOTH_DIALECTS {
         let leaf = Shared::new(Tree {
             name: "leaf".into(),
             ..Tree::default()
@@ -443,16 +452,16 @@ fn shared_objects_keep_their_identity() {
             })),
             right: Some(leaf),
         });
-        let bytes = write(dialect, &root);
+        let bytes = encode_to_bytes(dialect, &root);
         let text = concat!(
             r#"O"com.x.Tree"{"name"="root","parent"=N,"left"=O"com.x.Tree"{"name"="left","parent"=@0,"#,
             r#""left"=O"com.x.Tree"{"name"="leaf","parent"=N,"left"=N,"right"=N},"right"=N},"right"=@2}"#
         );
-        assert_eq!(describe(&bytes, dialect), text);
+        assert_eq!(describe_bytes(&bytes, dialect), text);
 
-        let back: Shared<Tree> = read(dialect, &bytes).expect("a tree");
-        assert_eq!(write(dialect, &back), bytes);
-        let tree = back.get().expect("finished");
+        let decoded: Shared<Tree> = decode_exact(dialect, &bytes).expect("a tree");
+        assert_eq!(encode_to_bytes(dialect, &decoded), bytes);
+        let tree = decoded.get().expect("finished");
         let left = tree.left.as_ref().expect("a left").get().expect("finished");
         assert!(
             left.left
@@ -461,15 +470,15 @@ fn shared_objects_keep_their_identity() {
                 .ptr_eq(tree.right.as_ref().expect("a right"))
         );
         let parent = left.parent.as_ref().expect("a parent");
-        assert!(parent.ptr_eq(&back) && parent.is_weak());
-        drop((back, tree));
+        assert!(parent.ptr_eq(&decoded) && parent.is_weak());
+        drop((decoded, tree));
         assert!(parent.get().is_none(), "nothing keeps the cycle alive");
     }
 }
 
 /// A new value that reuses the address of a dropped one must not be encoded as a back reference.
 #[test]
-fn writers_keep_shared_objects_alive() {
+fn reused_address_is_not_encoded_as_a_back_reference() {
     let mut bytes = Vec::new();
     let mut e = Encoder::new(Dialect::Final, &mut bytes);
     e.list_begin(None, 50);
@@ -477,12 +486,15 @@ fn writers_keep_shared_objects_alive() {
         Shared::new(vec![index]).encode(&mut e);
     }
     e.list_end();
-    let back: Vec<Vec<i32>> = read(Dialect::Final, &bytes).expect("lists");
-    assert_eq!(back, (0..50).map(|index| vec![index]).collect::<Vec<_>>());
+    let decoded: Vec<Vec<i32>> = decode_exact(Dialect::Final, &bytes).expect("lists");
+    assert_eq!(
+        decoded,
+        (0..50).map(|index| vec![index]).collect::<Vec<_>>()
+    );
     // Strings have no reference number, so the second occurrence is written in full.
     let text = Shared::new("text".to_string());
     assert_eq!(
-        write(Dialect::Final, &vec![text.clone(), text]),
+        encode_to_bytes(Dialect::Final, &vec![text.clone(), text]),
         b"\x7a\x04text\x04text"
     );
 }
@@ -511,7 +523,7 @@ impl fmt::Display for Plain {
 }
 
 #[test]
-fn business_exceptions() {
+fn derived_exceptions_round_trip_as_java_throwables() {
     let frame = StackFrame {
         declaring_class: "com.x.Main".into(),
         method_name: "run".into(),
@@ -525,8 +537,8 @@ fn business_exceptions() {
         cause: Some(Box::new(Throwable::new("java.io.IOException", "disk"))),
         stack: vec![frame.clone()],
     };
-    for dialect in BOTH {
-        let bytes = write(dialect, &exception);
+    for dialect in BOTH_DIALECTS {
+        let bytes = encode_to_bytes(dialect, &exception);
         let text = concat!(
             r#"O"com.x.OrderException"{"code"=i4,"detailMessage"="no stock","#,
             r#""cause"=O"java.io.IOException"{"detailMessage"="disk","cause"=@1,"#,
@@ -535,32 +547,32 @@ fn business_exceptions() {
             r#"{"declaringClass"="com.x.Main","methodName"="run","fileName"="Main.java","lineNumber"=i12}],"#,
             r#""suppressedExceptions"=L[]}"#
         );
-        assert_eq!(describe(&bytes, dialect), text);
+        assert_eq!(describe_bytes(&bytes, dialect), text);
         assert_eq!(
-            read::<OrderException>(dialect, &bytes),
+            decode_exact::<OrderException>(dialect, &bytes),
             Ok(exception.clone())
         );
 
         // The same bytes also decode as a generic `Throwable`.
-        let any: Throwable = read(dialect, &bytes).expect("a throwable");
-        assert_eq!(any.to_string(), "com.x.OrderException: no stock");
-        assert_eq!(any.stack, std::slice::from_ref(&frame));
-        assert_eq!(any.cause.as_deref(), exception.cause.as_deref());
-        assert_eq!(any.fields[0], ("code".to_string(), Value::int(4)));
-        assert_eq!(write(dialect, &any), bytes);
+        let throwable: Throwable = decode_exact(dialect, &bytes).expect("a throwable");
+        assert_eq!(throwable.to_string(), "com.x.OrderException: no stock");
+        assert_eq!(throwable.stack, std::slice::from_ref(&frame));
+        assert_eq!(throwable.cause.as_deref(), exception.cause.as_deref());
+        assert_eq!(throwable.fields[0], ("code".to_string(), Value::int(4)));
+        assert_eq!(encode_to_bytes(dialect, &throwable), bytes);
 
         // Without a cause the field points to the exception itself.
-        let bytes = write(dialect, &Plain {});
+        let bytes = encode_to_bytes(dialect, &Plain {});
         assert!(
-            describe(&bytes, dialect)
+            describe_bytes(&bytes, dialect)
                 .starts_with(r#"O"com.x.Plain"{"detailMessage"="plain text","cause"=@0,"#)
         );
-        assert_eq!(read::<Plain>(dialect, &bytes), Ok(Plain {}));
+        assert_eq!(decode_exact::<Plain>(dialect, &bytes), Ok(Plain {}));
     }
 }
 
 #[test]
-fn signatures() {
+fn rust_types_report_their_java_type_names() {
     let cases: &[(Cow<'static, str>, &str)] = &[
         (i32::java_type(), "int"),
         (<Option<i32>>::java_type(), "java.lang.Integer"),
@@ -592,27 +604,27 @@ fn signatures() {
 
 /// Typed decoding follows a back reference and decodes its target again.
 #[test]
-fn references_into_what_was_read_or_skipped() {
+fn back_references_into_skipped_fields_are_resolved() {
     #[derive(Debug, PartialEq, Hessian)]
     #[hessian(class = "com.x.Pair")]
     struct Pair {
         second: Vec<JavaMap<String, i32>>,
         third: JavaMap<String, i32>,
     }
-    for dialect in BOTH {
+    for dialect in BOTH_DIALECTS {
         let mut b = diwan_hessian::Builder::new();
-        let (key, one) = (b.str("k"), b.int(1));
-        let map = b.map(Some("java.util.TreeMap"), &[(key, one)]);
+        let (key, value) = (b.str("k"), b.int(1));
+        let map = b.map(Some("java.util.TreeMap"), &[(key, value)]);
         let list = b.list(Some("java.util.LinkedList"), &[map, map]);
         // `Pair` has no field `first`, so it is skipped, but `second` and `third` refer into it.
         let pair = b.object(
             "com.x.Pair",
             &[("first", list), ("second", list), ("third", map)],
         );
-        let bytes = write(dialect, &b.finish(pair));
+        let bytes = encode_to_bytes(dialect, &b.finish(pair));
         let map = JavaMap(vec![("k".to_string(), 1)]);
         assert_eq!(
-            read::<Pair>(dialect, &bytes),
+            decode_exact::<Pair>(dialect, &bytes),
             Ok(Pair {
                 second: vec![map.clone(), map.clone()],
                 third: map
@@ -625,7 +637,7 @@ fn references_into_what_was_read_or_skipped() {
 /// are decoded separately.
 #[test]
 fn values_read_one_by_one_keep_their_identity() {
-    for dialect in BOTH {
+    for dialect in BOTH_DIALECTS {
         let mut b = diwan_hessian::Builder::new();
         let tag = b.object("com.x.Tag", &[]);
         let list = b.list(None, &[tag]);
@@ -640,25 +652,25 @@ fn values_read_one_by_one_keep_their_identity() {
         let (first, second): (Value<'_>, Value<'_>) =
             (d.get().expect("a tag"), d.get().expect("a list"));
         assert!(second.items().next().expect("an item").ptr_eq(first.root()));
-        let mut again = Vec::new();
-        let mut e = Encoder::new(dialect, &mut again);
+        let mut reencoded = Vec::new();
+        let mut e = Encoder::new(dialect, &mut reencoded);
         first.encode(&mut e);
         second.encode(&mut e);
-        assert_eq!(again, bytes);
+        assert_eq!(reencoded, bytes);
     }
 }
 
 #[test]
-fn values_travel_between_threads() {
-    fn travels<T: Send + Sync + Clone>() {}
-    travels::<Value<'static>>();
-    travels::<Shared<Tree>>();
-    travels::<Throwable>();
-    fn sends<T: Send>() {}
-    sends::<Encoder<'_>>();
-    sends::<Decoder<'_>>();
+fn values_are_send_and_encode_is_object_safe() {
+    fn assert_send_sync_clone<T: Send + Sync + Clone>() {}
+    assert_send_sync_clone::<Value<'static>>();
+    assert_send_sync_clone::<Shared<Tree>>();
+    assert_send_sync_clone::<Throwable>();
+    fn assert_send<T: Send>() {}
+    assert_send::<Encoder<'_>>();
+    assert_send::<Decoder<'_>>();
     // `Encode` is object safe, so call arguments can be a list of trait objects.
-    let arguments: Vec<Box<dyn Encode>> = vec![Box::new(1), Box::new("a"), Box::new(item())];
+    let arguments: Vec<Box<dyn Encode>> = vec![Box::new(1), Box::new("a"), Box::new(sample_item())];
     let mut bytes = Vec::new();
     let mut e = Encoder::new(Dialect::Final, &mut bytes);
     arguments
@@ -670,55 +682,61 @@ fn values_travel_between_threads() {
 /// As in Java, a map that is untyped or has the right class decodes as an object, with its keys as
 /// field names.
 #[test]
-fn a_map_stands_for_an_object() {
-    for dialect in BOTH {
+fn map_decodes_as_an_object_with_keys_as_field_names() {
+    for dialect in BOTH_DIALECTS {
         let mut b = diwan_hessian::Builder::new();
         let radius = (b.str("radius"), b.double(1.5));
         let unknown = (b.int(7), b.str("no field"));
         let circle = b.map(Some("com.x.Circle"), &[unknown, radius]);
         let untyped = b.map(None, &[radius]);
-        let other = b.map(Some("com.x.Pan"), &[radius]);
+        let other_class_map = b.map(Some("com.x.Pan"), &[radius]);
         let list = b.list(None, &[circle, circle, circle]);
-        let other_list = b.list(None, &[other]);
-        let all = b.list(None, &[list, untyped, other_list]);
-        let all = b.finish(all);
+        let other_list = b.list(None, &[other_class_map]);
+        let root = b.list(None, &[list, untyped, other_list]);
+        let root = b.finish(root);
         let bytes = |path: &[usize]| {
-            let node = path.iter().fold(all.root(), |node, &index| {
+            let node = path.iter().fold(root.root(), |node, &index| {
                 node.items().nth(index).expect("an item")
             });
-            write(dialect, &all.at(node).expect("a node"))
+            encode_to_bytes(dialect, &root.at(node).expect("a node"))
         };
         let circle = Circle { radius: 1.5 };
-        assert_eq!(read::<Circle>(dialect, &bytes(&[0, 0])), Ok(circle.clone()));
-        assert_eq!(read::<Circle>(dialect, &bytes(&[1])), Ok(circle.clone()));
+        assert_eq!(
+            decode_exact::<Circle>(dialect, &bytes(&[0, 0])),
+            Ok(circle.clone())
+        );
+        assert_eq!(
+            decode_exact::<Circle>(dialect, &bytes(&[1])),
+            Ok(circle.clone())
+        );
         // The second and third items are back references, so the type name is not repeated.
         assert_eq!(
-            read::<Vec<Circle>>(dialect, &bytes(&[0])),
+            decode_exact::<Vec<Circle>>(dialect, &bytes(&[0])),
             Ok(vec![circle.clone(); 3])
         );
         assert_eq!(
-            read::<Vec<Shape>>(dialect, &bytes(&[0])),
+            decode_exact::<Vec<Shape>>(dialect, &bytes(&[0])),
             Ok(vec![Shape::Circle(circle.clone()); 3])
         );
-        let shared = read::<Vec<Shared<Circle>>>(dialect, &bytes(&[0])).expect("circles");
+        let shared = decode_exact::<Vec<Shared<Circle>>>(dialect, &bytes(&[0])).expect("circles");
         assert!(Shared::ptr_eq(&shared[0], &shared[2]));
-        let wrong = read::<Vec<Circle>>(dialect, &bytes(&[2]));
+        let result = decode_exact::<Vec<Circle>>(dialect, &bytes(&[2]));
         assert!(
-            matches!(&wrong, Err(Error::Class { found, .. }) if &**found == "com.x.Pan"),
-            "{wrong:?}"
+            matches!(&result, Err(Error::Class { found, .. }) if &**found == "com.x.Pan"),
+            "{result:?}"
         );
-        let wrong = read::<Vec<Shape>>(dialect, &bytes(&[2]));
+        let result = decode_exact::<Vec<Shape>>(dialect, &bytes(&[2]));
         assert!(
-            matches!(&wrong, Err(Error::Class { found, .. }) if &**found == "com.x.Pan"),
-            "{wrong:?}"
+            matches!(&result, Err(Error::Class { found, .. }) if &**found == "com.x.Pan"),
+            "{result:?}"
         );
     }
 }
 
 /// Java serializes a value by its runtime class, which may be a subclass of the declared type.
 #[test]
-fn subclasses_come_as_what_was_declared() {
-    fn object(class: &str, fields: &[(&str, &[u8])]) -> Vec<u8> {
+fn subclasses_decode_as_the_declared_type() {
+    fn encode_draft_object(class: &str, fields: &[(&str, &[u8])]) -> Vec<u8> {
         let mut bytes = vec![b'O', 0x90 + class.len() as u8];
         bytes.extend(class.bytes());
         bytes.push(0x90 + fields.len() as u8);
@@ -730,12 +748,15 @@ fn subclasses_come_as_what_was_declared() {
         fields.iter().for_each(|(_, value)| bytes.extend(*value));
         bytes
     }
-    let date = write(Dialect::Draft, &Date(1_600_000_000_123));
+    let date = encode_to_bytes(Dialect::Draft, &Date(1_600_000_000_123));
     for class in ["java.sql.Timestamp", "java.sql.Date", "java.sql.Time"] {
-        let bytes = object(class, &[("value", &date)]);
-        assert_eq!(read(Dialect::Draft, &bytes), Ok(Date(1_600_000_000_123)));
+        let bytes = encode_draft_object(class, &[("value", &date)]);
         assert_eq!(
-            read(Dialect::Draft, &bytes),
+            decode_exact(Dialect::Draft, &bytes),
+            Ok(Date(1_600_000_000_123))
+        );
+        assert_eq!(
+            decode_exact(Dialect::Draft, &bytes),
             Ok(Some(Date(1_600_000_000_123)))
         );
         // A list with the date, a back reference to it, and another object of the already defined
@@ -746,43 +767,52 @@ fn subclasses_come_as_what_was_declared() {
         list.extend(&date);
         list.push(b'z');
         assert_eq!(
-            read(Dialect::Draft, &list),
+            decode_exact(Dialect::Draft, &list),
             Ok(vec![Date(1_600_000_000_123); 3])
         );
     }
     // Bytes recorded from SOFARPC's client.
     let recorded = b"O\xa2java.sql.Timestamp\x91\x05valueo\x90d\x00\x00\x01\x74\x87\x6e\x80\x7b";
-    assert_eq!(read(Dialect::Draft, recorded), Ok(Date(1_600_000_000_123)));
-    let other = object("com.x.Item", &[("url", b"N")]);
-    let error = read::<Date>(Dialect::Draft, &other)
+    assert_eq!(
+        decode_exact(Dialect::Draft, recorded),
+        Ok(Date(1_600_000_000_123))
+    );
+    let other_object = encode_draft_object("com.x.Item", &[("url", b"N")]);
+    let error = decode_exact::<Date>(Dialect::Draft, &other_object)
         .unwrap_err()
         .to_string();
     assert!(
         error.contains("expected java.util.Date, found class com.x.Item"),
         "{error}"
     );
-    let error = read::<Date>(Dialect::Draft, b"\x01a").unwrap_err();
+    let error = decode_exact::<Date>(Dialect::Draft, b"\x01a").unwrap_err();
     assert!(error.to_string().contains("a date"), "{error}");
 
-    let elements = write(Dialect::Draft, &vec!["a".to_owned(), "b".to_owned()]);
-    let set = object(
+    let elements = encode_to_bytes(Dialect::Draft, &vec!["a".to_owned(), "b".to_owned()]);
+    let set = encode_draft_object(
         "java.util.EnumSet$SerializationProxy",
         &[("elementType", b"N"), ("elements", &elements)],
     );
     let expected = ["a".to_owned(), "b".to_owned()];
-    assert_eq!(read(Dialect::Draft, &set), Ok(expected.to_vec()));
+    assert_eq!(decode_exact(Dialect::Draft, &set), Ok(expected.to_vec()));
     let expected: std::collections::BTreeSet<String> = expected.into();
-    assert_eq!(read(Dialect::Draft, &set), Ok(expected));
+    assert_eq!(decode_exact(Dialect::Draft, &set), Ok(expected));
     // Java serializes `List.of("a")` without its elements.
-    let lost = object("java.util.CollSer", &[("tag", b"\x91")]);
-    let error = read::<Vec<String>>(Dialect::Draft, &lost).unwrap_err();
+    let without_elements = encode_draft_object("java.util.CollSer", &[("tag", b"\x91")]);
+    let error = decode_exact::<Vec<String>>(Dialect::Draft, &without_elements).unwrap_err();
     assert!(error.to_string().contains("java.util.CollSer"), "{error}");
 
     for (seconds, id) in [(0, "Z"), (28_800, "+08:00"), (-12_615, "-03:30:15")] {
-        for dialect in BOTH {
+        for dialect in BOTH_DIALECTS {
             let (offset, zone) = (ZoneOffset { seconds }, ZoneId { id: id.into() });
-            assert_eq!(read(dialect, &write(dialect, &offset)), Ok(zone.clone()));
-            assert_eq!(read(dialect, &write(dialect, &zone)), Ok(offset));
+            assert_eq!(
+                decode_exact(dialect, &encode_to_bytes(dialect, &offset)),
+                Ok(zone.clone())
+            );
+            assert_eq!(
+                decode_exact(dialect, &encode_to_bytes(dialect, &zone)),
+                Ok(offset)
+            );
         }
     }
 }
@@ -790,7 +820,7 @@ fn subclasses_come_as_what_was_declared() {
 /// JavaScript's library counts a four-byte UTF-8 sequence as two length units, and Go's and
 /// Python's count it as one.
 #[test]
-fn text_beyond_the_basic_plane_is_read_however_it_is_counted() {
+fn four_byte_characters_may_count_as_one_or_two_length_units() {
     let texts = ["😀", "😀a", "a😀b😀😀", "数😀据"];
     for text in texts {
         for units in [text.encode_utf16().count(), text.chars().count()] {
@@ -804,8 +834,11 @@ fn text_beyond_the_basic_plane_is_read_however_it_is_counted() {
             assert!(d.is_empty());
             // The same string inside a list, followed by the list's end tag.
             let list = [vec![b'V', 0x6e, 2], string.clone(), string, vec![b'z']].concat();
-            assert_eq!(read(Dialect::Draft, &list), Ok(vec![text.to_owned(); 2]));
-            assert!(read::<Value<'_>>(Dialect::Draft, &list).is_ok());
+            assert_eq!(
+                decode_exact(Dialect::Draft, &list),
+                Ok(vec![text.to_owned(); 2])
+            );
+            assert!(decode_exact::<Value<'_>>(Dialect::Draft, &list).is_ok());
         }
     }
 }

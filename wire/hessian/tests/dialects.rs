@@ -7,7 +7,7 @@ const DRAFT: Option<Dialect> = Some(Dialect::Draft);
 const FINAL: Option<Dialect> = Some(Dialect::Final);
 
 #[test]
-fn the_first_distinguishing_tag_decides() {
+fn first_distinguishing_tag_selects_the_dialect() {
     let cases: &[(&[u8], Option<Dialect>, &str)] = &[
         // Tags that are identical in both dialects.
         (b"N", None, "N"),
@@ -89,7 +89,7 @@ fn the_first_distinguishing_tag_decides() {
 /// The detected dialect applies to all later values. `J` is a date in the final dialect and a
 /// reference in the draft.
 #[test]
-fn the_decision_is_kept() {
+fn detected_dialect_applies_to_later_values() {
     let draft = b"\x91V\x6e\x00zJ\x00";
     let mut d = Decoder::new(draft);
     assert_eq!(i32::decode(&mut d), Ok(1));
@@ -99,12 +99,16 @@ fn the_decision_is_kept() {
     assert_eq!(d.dialect(), DRAFT);
 
     // The next body on the connection uses the dialect detected in the previous one.
-    let next = b"\x6b\x3f\x00\x00\x00";
+    let next_body = b"\x6b\x3f\x00\x00\x00";
     assert_eq!(
-        f64::decode(&mut Decoder::with(next, d.dialect(), Limits::default())),
+        f64::decode(&mut Decoder::with(
+            next_body,
+            d.dialect(),
+            Limits::default()
+        )),
         Ok(0.5)
     );
-    assert!(f64::decode(&mut Decoder::with(next, FINAL, Limits::default())).is_err());
+    assert!(f64::decode(&mut Decoder::with(next_body, FINAL, Limits::default())).is_err());
     assert!(
         Value::decode(&mut Decoder::with(
             b"C\x01A\x90\x60",
@@ -118,7 +122,7 @@ fn the_decision_is_kept() {
 /// With more classes and types than the linear search covers, each is still defined once and
 /// numbered as in Java.
 #[test]
-fn many_classes_and_types() {
+fn many_classes_and_types_are_each_defined_once() {
     for dialect in [Dialect::Draft, Dialect::Final] {
         let object = |index: i32| {
             Value::object(
@@ -133,18 +137,18 @@ fn many_classes_and_types() {
         for index in 0..120 {
             list(index).encode(&mut e);
         }
-        let count = |needle: &[u8]| {
+        let count_occurrences = |needle: &[u8]| {
             bytes
                 .windows(needle.len())
                 .filter(|window| *window == needle)
                 .count()
         };
         assert_eq!(
-            count(b"com.x.C7"),
+            count_occurrences(b"com.x.C7"),
             2,
             "{dialect:?}: one definition and one type name"
         );
-        assert_eq!(count(b"com.x.C39"), 2, "{dialect:?}");
+        assert_eq!(count_occurrences(b"com.x.C39"), 2, "{dialect:?}");
         let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
         for index in 0..120 {
             assert_eq!(d.value().as_ref(), Ok(&list(index)), "{dialect:?} {index}");

@@ -5,15 +5,15 @@ use diwan_hessian::testing::{Random, fuzz_draft, fuzz_final, generate, mutate};
 use diwan_hessian::{Dialect, Encode, Encoder, Value};
 
 use crate::bolt::bolt_content;
-use crate::corpus::{FILES, cases};
+use crate::corpus::{FILES, parse_cases};
 
 /// A fuzz target.
-type Target = fn(&[u8]);
+type FuzzTarget = fn(&[u8]);
 
-const DIALECTS: [(Dialect, Target); 2] =
+const DIALECTS: [(Dialect, FuzzTarget); 2] =
     [(Dialect::Draft, fuzz_draft), (Dialect::Final, fuzz_final)];
 
-fn seeds(count: u64) -> std::ops::Range<u64> {
+fn seed_range(count: u64) -> std::ops::Range<u64> {
     0..if std::env::var_os("HESSIAN_LONG").is_some() {
         count * 10
     } else {
@@ -22,9 +22,9 @@ fn seeds(count: u64) -> std::ops::Range<u64> {
 }
 
 /// Guard that prints the seed if a target panics.
-struct Seed<'s>(&'s str, u64);
+struct SeedReporter<'s>(&'s str, u64);
 
-impl Drop for Seed<'_> {
+impl Drop for SeedReporter<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("{} seed {}", self.0, self.1);
@@ -32,7 +32,7 @@ impl Drop for Seed<'_> {
     }
 }
 
-fn write(dialect: Dialect, value: &Value<'_>) -> Vec<u8> {
+fn encode_to_bytes(dialect: Dialect, value: &Value<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
     value.encode(&mut Encoder::new(dialect, &mut bytes));
     bytes
@@ -40,10 +40,10 @@ fn write(dialect: Dialect, value: &Value<'_>) -> Vec<u8> {
 
 /// Runs both dialects on Java's output and on whole request frames, both intact and corrupted.
 #[test]
-fn corpus_and_its_damage() {
+fn corpus_and_its_mutations_pass_the_fuzz_targets() {
     let mut corpus: Vec<(String, Vec<u8>)> = Vec::new();
     for (_, file) in FILES {
-        corpus.extend(cases(file).map(|(name, bytes)| (name.to_string(), bytes)));
+        corpus.extend(parse_cases(file).map(|(name, bytes)| (name.to_string(), bytes)));
     }
     for frame in [
         &include_bytes!("golden/bolt-order.bin")[..],
@@ -57,27 +57,27 @@ fn corpus_and_its_damage() {
     ));
     for (name, bytes) in &corpus {
         // Long strings and byte arrays gain little from many mutations.
-        let times = if bytes.len() > 4096 { 4 } else { 60 };
-        for seed in seeds(times) {
-            let _seed = Seed(name, seed);
-            let mut damaged = bytes.clone();
+        let seed_count = if bytes.len() > 4096 { 4 } else { 60 };
+        for seed in seed_range(seed_count) {
+            let _seed = SeedReporter(name, seed);
+            let mut corrupted = bytes.clone();
             if seed > 0 {
-                mutate(&mut damaged, &mut Random::new(seed));
+                mutate(&mut corrupted, &mut Random::new(seed));
             }
-            fuzz_draft(&damaged);
-            fuzz_final(&damaged);
+            fuzz_draft(&corrupted);
+            fuzz_final(&corrupted);
         }
     }
 }
 
 #[test]
-fn damaged_random_bodies() {
-    for seed in seeds(20_000) {
-        let _seed = Seed("random body", seed);
+fn mutated_random_bodies_pass_the_fuzz_targets() {
+    for seed in seed_range(20_000) {
+        let _seed = SeedReporter("random body", seed);
         let mut random = Random::new(seed);
         let value = generate(random.number());
         for (dialect, fuzz) in DIALECTS {
-            let mut bytes = write(dialect, &value);
+            let mut bytes = encode_to_bytes(dialect, &value);
             mutate(&mut bytes, &mut random);
             fuzz(&bytes);
         }
@@ -85,9 +85,9 @@ fn damaged_random_bodies() {
 }
 
 #[test]
-fn noise() {
-    for seed in seeds(20_000) {
-        let _seed = Seed("noise", seed);
+fn random_bytes_pass_the_fuzz_targets() {
+    for seed in seed_range(20_000) {
+        let _seed = SeedReporter("noise", seed);
         let mut random = Random::new(seed);
         let length = random.below(200);
         let bytes: Vec<u8> = (0..length).map(|_| random.number() as u8).collect();

@@ -10,16 +10,16 @@ use diwan_hessian::{
     ZoneId, ZoneOffset, ZonedDateTime,
 };
 
-use crate::corpus::{FILES, cases};
+use crate::corpus::{FILES, parse_cases};
 use crate::order::Order;
 
-fn case(dialect: Dialect, name: &str) -> Vec<u8> {
+fn golden_bytes(dialect: Dialect, name: &str) -> Vec<u8> {
     let file = if dialect == Dialect::Draft {
         FILES[0].1
     } else {
         FILES[1].1
     };
-    cases(file)
+    parse_cases(file)
         .find(|(case, _)| *case == name)
         .unwrap_or_else(|| panic!("no case {name}"))
         .1
@@ -29,15 +29,15 @@ fn case(dialect: Dialect, name: &str) -> Vec<u8> {
 ///
 /// In the final dialect, a long `byte[]` is chunked by the space left in the buffer. That buffer
 /// had 4,096 bytes in the conformance collection and has 8,192 in hessian-lite 4.
-fn by_buffer(dialect: Dialect, name: &str) -> bool {
+fn chunking_depends_on_buffer_size(dialect: Dialect, name: &str) -> bool {
     dialect == Dialect::Final && ["bytes:4094", "bytes:32768", "bytes:32769"].contains(&name)
 }
 
 #[test]
-fn values_are_written_as_java_writes_them() {
+fn dynamic_values_reencode_to_the_java_bytes() {
     for (dialect, file) in FILES {
         let mut count = 0;
-        for (name, bytes) in cases(file) {
+        for (name, bytes) in parse_cases(file) {
             let mut skipper = Decoder::with(&bytes, Some(dialect), Limits::default());
             let mut values = 0;
             while !skipper.is_empty() {
@@ -51,11 +51,11 @@ fn values_are_written_as_java_writes_them() {
                 .values(values)
                 .unwrap_or_else(|error| panic!("{dialect:?} {name}: {error}"));
             assert!(d.is_empty(), "{dialect:?} {name}");
-            let mut again = Vec::new();
-            let mut e = Encoder::new(dialect, &mut again);
+            let mut encoded = Vec::new();
+            let mut e = Encoder::new(dialect, &mut encoded);
             values.iter().for_each(|value| value.encode(&mut e));
             assert!(
-                again == bytes || by_buffer(dialect, name),
+                encoded == bytes || chunking_depends_on_buffer_size(dialect, name),
                 "{dialect:?} {name}"
             );
             count += 1;
@@ -66,17 +66,20 @@ fn values_are_written_as_java_writes_them() {
 
 /// Rust types encode to exactly Java's bytes, and decode from them.
 #[test]
-fn typed_values_are_the_bytes_of_java() {
-    fn check<T: Encode + for<'de> Decode<'de> + PartialEq + Debug>(name: &str, value: T) {
+fn typed_values_encode_to_the_java_bytes() {
+    fn assert_matches_golden<T: Encode + for<'de> Decode<'de> + PartialEq + Debug>(
+        name: &str,
+        value: T,
+    ) {
         for dialect in [Dialect::Draft, Dialect::Final] {
-            let bytes = case(dialect, name);
-            let mut again = Vec::new();
-            value.encode(&mut Encoder::new(dialect, &mut again));
+            let bytes = golden_bytes(dialect, name);
+            let mut encoded = Vec::new();
+            value.encode(&mut Encoder::new(dialect, &mut encoded));
             assert!(
-                again == bytes || by_buffer(dialect, name),
+                encoded == bytes || chunking_depends_on_buffer_size(dialect, name),
                 "{dialect:?} {name}"
             );
-            reads(dialect, name, &value);
+            assert_decodes_to(dialect, name, &value);
         }
     }
     for i in [
@@ -96,7 +99,7 @@ fn typed_values_are_the_bytes_of_java() {
         i32::MIN,
         i32::MAX,
     ] {
-        check(&format!("int:{i}"), i);
+        assert_matches_golden(&format!("int:{i}"), i);
     }
     for l in [
         -8,
@@ -109,7 +112,7 @@ fn typed_values_are_the_bytes_of_java() {
         2_147_483_648,
         i64::MIN,
     ] {
-        check(&format!("long:{l}"), l);
+        assert_matches_golden(&format!("long:{l}"), l);
     }
     for (name, d) in [
         ("0.5", 0.5),
@@ -118,28 +121,28 @@ fn typed_values_are_the_bytes_of_java() {
         ("1.0E300", 1e300),
         ("-32769.0", -32769.0),
     ] {
-        check(&format!("double:{name}"), d);
+        assert_matches_golden(&format!("double:{name}"), d);
     }
     for t in [0, 60_000, 894_621_091_000, -1, 128_849_018_880_000] {
-        check(&format!("date:{t}"), Date(t));
+        assert_matches_golden(&format!("date:{t}"), Date(t));
     }
     for n in [0, 31, 32, 1024, 32_769, 65_537] {
-        check(&format!("string:{n}"), "a".repeat(n));
+        assert_matches_golden(&format!("string:{n}"), "a".repeat(n));
     }
-    check("string:pairs", "😀".repeat(20_000));
-    check("string:odd-pairs", format!("a{}", "😀".repeat(20_000)));
+    assert_matches_golden("string:pairs", "😀".repeat(20_000));
+    assert_matches_golden("string:odd-pairs", format!("a{}", "😀".repeat(20_000)));
     for n in [0, 15, 16, 1024, 4094, 32_769] {
-        check(&format!("bytes:{n}"), Bytes(vec![1; n]));
+        assert_matches_golden(&format!("bytes:{n}"), Bytes(vec![1; n]));
     }
-    check("list:ints", vec![1, 2, 3]);
-    check("list:256", vec![1; 256]);
-    check("array:date", JavaArray(vec![Date(0)]));
+    assert_matches_golden("list:ints", vec![1, 2, 3]);
+    assert_matches_golden("list:256", vec![1; 256]);
+    assert_matches_golden("array:date", JavaArray(vec![Date(0)]));
     for dialect in [Dialect::Draft, Dialect::Final] {
         let mut bytes = Vec::new();
         let mut e = Encoder::new(dialect, &mut bytes);
         e.value(&JavaArray(vec![JavaArray(vec![1]), JavaArray(vec![2])]));
         e.value(&JavaArray(vec![JavaArray(vec!["a"])]));
-        assert_eq!(bytes, case(dialect, "array:nested"), "{dialect:?}");
+        assert_eq!(bytes, golden_bytes(dialect, "array:nested"), "{dialect:?}");
         bytes.clear();
         let mut e = Encoder::new(dialect, &mut bytes);
         e.value(&JavaArray(vec![1i64]));
@@ -147,13 +150,13 @@ fn typed_values_are_the_bytes_of_java() {
         e.value(&JavaArray(vec![1i16]));
         e.value(&JavaArray(vec![true]));
         e.value(&JavaArray(vec![1f32]));
-        assert_eq!(bytes, case(dialect, "array:long"), "{dialect:?}");
+        assert_eq!(bytes, golden_bytes(dialect, "array:long"), "{dialect:?}");
     }
 }
 
 /// Only decoding is checked for types whose field order or fields vary between Java versions.
 #[test]
-fn typed_values_read_what_java_writes() {
+fn typed_values_decode_from_the_java_bytes() {
     let date = LocalDate {
         year: 2020,
         month: 3,
@@ -171,10 +174,10 @@ fn typed_values_read_what_java_writes() {
     };
     let offset = ZoneOffset { seconds: 28_800 };
     for dialect in [Dialect::Draft, Dialect::Final] {
-        reads(dialect, "local-date", &date);
-        reads(dialect, "local-time", &time);
-        reads(dialect, "local-date-time", &date_time);
-        reads(
+        assert_decodes_to(dialect, "local-date", &date);
+        assert_decodes_to(dialect, "local-time", &time);
+        assert_decodes_to(dialect, "local-date-time", &date_time);
+        assert_decodes_to(
             dialect,
             "instant",
             &Instant {
@@ -182,7 +185,7 @@ fn typed_values_read_what_java_writes() {
                 nanos: 6,
             },
         );
-        reads(
+        assert_decodes_to(
             dialect,
             "duration",
             &Duration {
@@ -190,7 +193,7 @@ fn typed_values_read_what_java_writes() {
                 nanos: 6,
             },
         );
-        reads(
+        assert_decodes_to(
             dialect,
             "period",
             &Period {
@@ -199,8 +202,8 @@ fn typed_values_read_what_java_writes() {
                 days: 3,
             },
         );
-        reads(dialect, "year", &Year { year: 2020 });
-        reads(
+        assert_decodes_to(dialect, "year", &Year { year: 2020 });
+        assert_decodes_to(
             dialect,
             "year-month",
             &YearMonth {
@@ -208,16 +211,16 @@ fn typed_values_read_what_java_writes() {
                 month: 3,
             },
         );
-        reads(dialect, "month-day", &MonthDay { month: 3, day: 27 });
-        reads(dialect, "zone-offset", &offset);
-        reads(
+        assert_decodes_to(dialect, "month-day", &MonthDay { month: 3, day: 27 });
+        assert_decodes_to(dialect, "zone-offset", &offset);
+        assert_decodes_to(
             dialect,
             "zone-id",
             &ZoneId {
                 id: "Asia/Shanghai".into(),
             },
         );
-        reads(
+        assert_decodes_to(
             dialect,
             "offset-time",
             &OffsetTime {
@@ -225,7 +228,7 @@ fn typed_values_read_what_java_writes() {
                 offset: offset.clone(),
             },
         );
-        reads(
+        assert_decodes_to(
             dialect,
             "offset-date-time",
             &OffsetDateTime {
@@ -238,8 +241,8 @@ fn typed_values_read_what_java_writes() {
             date_time: date_time.clone(),
             offset: offset.clone(),
         };
-        reads(dialect, "zoned-date-time", &zoned);
-        reads(
+        assert_decodes_to(dialect, "zoned-date-time", &zoned);
+        assert_decodes_to(
             dialect,
             "decimal",
             &BigDecimal::new("12345678.90").expect("a decimal"),
@@ -247,36 +250,36 @@ fn typed_values_read_what_java_writes() {
         let big: BigInteger = "-123456789012345678901234567890"
             .parse()
             .expect("an integer");
-        reads(dialect, "integer:big", &big);
+        assert_decodes_to(dialect, "integer:big", &big);
         assert_eq!(big.to_string(), "-123456789012345678901234567890");
-        reads(dialect, "locale", &Locale::new("zh_CN").expect("a locale"));
-        reads(
+        assert_decodes_to(dialect, "locale", &Locale::new("zh_CN").expect("a locale"));
+        assert_decodes_to(
             dialect,
             "class",
             &JavaClass::new("java.lang.String").expect("a class"),
         );
-        reads(dialect, "array:int", &JavaArray(vec![1, 2]));
-        reads(
+        assert_decodes_to(dialect, "array:int", &JavaArray(vec![1, 2]));
+        assert_decodes_to(
             dialect,
             "array:string",
             &JavaArray(vec![Some("a".to_string()), None]),
         );
-        reads(
+        assert_decodes_to(
             dialect,
             "array:nested",
             &JavaArray(vec![JavaArray(vec![1]), JavaArray(vec![2])]),
         );
-        reads(dialect, "list:linked", &vec!["a".to_string()]);
-        reads(dialect, "map", &JavaMap(vec![("k".to_string(), 1)]));
-        reads(dialect, "chars", &'x');
+        assert_decodes_to(dialect, "list:linked", &vec!["a".to_string()]);
+        assert_decodes_to(dialect, "map", &JavaMap(vec![("k".to_string(), 1)]));
+        assert_decodes_to(dialect, "chars", &'x');
 
-        let throwable: Throwable = read(dialect, "exception");
+        let throwable: Throwable = decode_case(dialect, "exception");
         assert_eq!(throwable.to_string(), "java.io.IOException: disk");
         assert_eq!(
             (throwable.cause, throwable.stack[0].line_number),
             (None, 12)
         );
-        let throwable: Throwable = read(dialect, "exception:cause");
+        let throwable: Throwable = decode_case(dialect, "exception:cause");
         assert_eq!(throwable.to_string(), "Golden$OrderException: no stock");
         assert_eq!(
             throwable.cause.expect("a cause").to_string(),
@@ -322,7 +325,7 @@ struct Numbers {
 /// Structs declared like the Java classes encode to Java's bytes in the draft. Dubbo orders fields
 /// differently, which does not affect decoding by name.
 #[test]
-fn derived_structs() {
+fn derived_structs_match_the_java_bytes() {
     let user = User {
         entity: Entity {
             created: Date(5),
@@ -346,28 +349,28 @@ fn derived_structs() {
         c: 'x',
     };
     for dialect in [Dialect::Draft, Dialect::Final] {
-        reads(dialect, "user", &user);
-        reads(dialect, "numbers", &numbers);
+        assert_decodes_to(dialect, "user", &user);
+        assert_decodes_to(dialect, "numbers", &numbers);
     }
     let mut bytes = Vec::new();
     user.encode(&mut Encoder::new(Dialect::Draft, &mut bytes));
-    assert_eq!(bytes, case(Dialect::Draft, "user"));
+    assert_eq!(bytes, golden_bytes(Dialect::Draft, "user"));
     bytes.clear();
     numbers.encode(&mut Encoder::new(Dialect::Draft, &mut bytes));
-    assert_eq!(bytes, case(Dialect::Draft, "numbers"));
+    assert_eq!(bytes, golden_bytes(Dialect::Draft, "numbers"));
 }
 
 /// A request of Dubbo 3's Java client: 16 bytes of header, then final Hessian values.
 #[test]
-fn dubbo_request() {
+fn recorded_dubbo_request_is_decoded() {
     let frame = include_bytes!("golden/dubbo-order.bin");
     let mut d = Decoder::new(&frame[16..]);
-    let mut texts = Vec::new();
+    let mut strings = Vec::new();
     for _ in 0..5 {
-        texts.push(d.str().expect("a string").expect("not null").into_owned());
+        strings.push(d.str().expect("a string").expect("not null").into_owned());
     }
     assert_eq!(
-        texts,
+        strings,
         [
             "2.0.2",
             "com.diwan.bench.Echo",
@@ -384,12 +387,20 @@ fn dubbo_request() {
     assert!(d.is_empty());
 }
 
-fn read<T: for<'de> Decode<'de>>(dialect: Dialect, name: &str) -> T {
-    let bytes = case(dialect, name);
+fn decode_case<T: for<'de> Decode<'de>>(dialect: Dialect, name: &str) -> T {
+    let bytes = golden_bytes(dialect, name);
     let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
     T::decode(&mut d).unwrap_or_else(|error| panic!("{dialect:?} {name}: {error}"))
 }
 
-fn reads<T: for<'de> Decode<'de> + PartialEq + Debug>(dialect: Dialect, name: &str, expected: &T) {
-    assert_eq!(read::<T>(dialect, name), *expected, "{dialect:?} {name}");
+fn assert_decodes_to<T: for<'de> Decode<'de> + PartialEq + Debug>(
+    dialect: Dialect,
+    name: &str,
+    expected: &T,
+) {
+    assert_eq!(
+        decode_case::<T>(dialect, name),
+        *expected,
+        "{dialect:?} {name}"
+    );
 }

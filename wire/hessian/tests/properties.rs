@@ -71,7 +71,7 @@ struct Dot {}
 
 /// Generates any double except NaN, which is not equal to itself, and -0.0, which Java writes as
 /// 0.0.
-fn double() -> impl Strategy<Value = f64> {
+fn any_double() -> impl Strategy<Value = f64> {
     prop_oneof![
         any::<f64>(),
         any::<i32>().prop_map(f64::from),
@@ -80,7 +80,7 @@ fn double() -> impl Strategy<Value = f64> {
     .prop_filter_map("NaN", |d| (!d.is_nan()).then_some(d + 0.0))
 }
 
-fn text() -> impl Strategy<Value = String> {
+fn any_string() -> impl Strategy<Value = String> {
     prop_oneof![
         "[ -~]{0,40}",
         any::<String>(),
@@ -88,8 +88,8 @@ fn text() -> impl Strategy<Value = String> {
     ]
 }
 
-fn throwable() -> impl Strategy<Value = Throwable> {
-    let frame = (text(), text(), of(text()), any::<i32>()).prop_map(
+fn any_throwable() -> impl Strategy<Value = Throwable> {
+    let frame = (any_string(), any_string(), of(any_string()), any::<i32>()).prop_map(
         |(declaring_class, method_name, file_name, line_number)| StackFrame {
             declaring_class,
             method_name,
@@ -97,9 +97,9 @@ fn throwable() -> impl Strategy<Value = Throwable> {
             line_number,
         },
     );
-    let one = (
+    let single_throwable = (
         "[a-zA-Z.]{1,40}",
-        of(text()),
+        of(any_string()),
         vec(frame, 0..4),
         vec(any::<i32>(), 0..3),
     )
@@ -114,15 +114,18 @@ fn throwable() -> impl Strategy<Value = Throwable> {
                 .collect(),
             ..Throwable::default()
         });
-    vec(one, 1..4).prop_map(|chain| {
-        let outer = |cause: Option<Box<Throwable>>, throwable| {
+    vec(single_throwable, 1..4).prop_map(|chain| {
+        let wrap_cause = |cause: Option<Box<Throwable>>, throwable| {
             Some(Box::new(Throwable { cause, ..throwable }))
         };
-        *chain.into_iter().fold(None, outer).expect("one at least")
+        *chain
+            .into_iter()
+            .fold(None, wrap_cause)
+            .expect("one at least")
     })
 }
 
-fn everything() -> impl Strategy<Value = Everything> {
+fn any_all_types() -> impl Strategy<Value = Everything> {
     let scalars = (
         any::<bool>(),
         any::<i8>(),
@@ -130,12 +133,12 @@ fn everything() -> impl Strategy<Value = Everything> {
         any::<i32>(),
         any::<i64>(),
         any::<i32>(),
-        double(),
+        any_double(),
         any::<char>(),
     );
-    let texts = (
-        text(),
-        of(text()),
+    let strings_and_bytes = (
+        any_string(),
+        of(any_string()),
         any::<i64>(),
         vec(any::<u8>(), 0..5000),
         "-?[0-9]{1,30}(\\.[0-9]{1,10})?",
@@ -144,85 +147,87 @@ fn everything() -> impl Strategy<Value = Everything> {
     let lists = (
         vec(of(any::<i64>()), 0..20),
         vec(any::<i32>(), 0..300),
-        vec(vec(text(), 0..3), 0..10),
+        vec(vec(any_string(), 0..3), 0..10),
         btree_set(any::<i32>(), 0..10),
-        btree_map(text(), double(), 0..10),
+        btree_map(any_string(), any_double(), 0..10),
         vec((any::<i32>(), vec(any::<bool>(), 0..4)), 0..5),
     );
-    let others = (
+    let objects = (
         any::<[i32; 3]>(),
         any::<[i32; 4]>(),
         any::<i64>(),
         any::<bool>(),
-        of(of(double())),
-        of(throwable()),
+        of(of(any_double())),
+        of(any_throwable()),
         any::<u64>(),
     );
-    (scalars, texts, lists, others).prop_map(|(scalars, texts, lists, others)| {
-        let (flag, byte, short, int, long, float, double, letter) = scalars;
-        let (text, maybe, date, raw, decimal, integer) = texts;
-        let (list, array, nested, set, map, pairs) = lists;
-        let (day, time, seconds, green, shape, error, seed) = others;
-        let date_of = LocalDate {
-            year: day[0],
-            month: day[1],
-            day: day[2],
-        };
-        let time_of = LocalTime {
-            hour: time[0],
-            minute: time[1],
-            second: time[2],
-            nano: time[3],
-        };
-        Everything {
-            flag,
-            byte,
-            short,
-            int,
-            long,
-            float: float as f32 / 8.0,
-            double,
-            letter,
-            text,
-            maybe,
-            boxed: None,
-            date: Date(date),
-            raw: Bytes(raw),
-            decimal: BigDecimal::new(decimal).expect("a decimal"),
-            integer: integer.into(),
-            list,
-            array: JavaArray(array),
-            nested,
-            set,
-            map,
-            pairs: JavaMap(pairs),
-            when: LocalDateTime {
-                date: date_of,
-                time: time_of,
-            },
-            instant: Instant {
-                seconds,
-                nanos: day[0],
-            },
-            color: if green { Color::Green } else { Color::Red },
-            shape: shape.map(|radius| {
-                radius.map_or(Shape::Dot(Dot {}), |radius| {
-                    Shape::Circle(Circle { radius })
-                })
-            }),
-            error,
-            any: generate(seed),
-        }
-    })
+    (scalars, strings_and_bytes, lists, objects).prop_map(
+        |(scalars, strings_and_bytes, lists, objects)| {
+            let (flag, byte, short, int, long, float, double, letter) = scalars;
+            let (text, maybe, date, raw, decimal, integer) = strings_and_bytes;
+            let (list, array, nested, set, map, pairs) = lists;
+            let (day, time, seconds, green, shape, error, seed) = objects;
+            let local_date = LocalDate {
+                year: day[0],
+                month: day[1],
+                day: day[2],
+            };
+            let local_time = LocalTime {
+                hour: time[0],
+                minute: time[1],
+                second: time[2],
+                nano: time[3],
+            };
+            Everything {
+                flag,
+                byte,
+                short,
+                int,
+                long,
+                float: float as f32 / 8.0,
+                double,
+                letter,
+                text,
+                maybe,
+                boxed: None,
+                date: Date(date),
+                raw: Bytes(raw),
+                decimal: BigDecimal::new(decimal).expect("a decimal"),
+                integer: integer.into(),
+                list,
+                array: JavaArray(array),
+                nested,
+                set,
+                map,
+                pairs: JavaMap(pairs),
+                when: LocalDateTime {
+                    date: local_date,
+                    time: local_time,
+                },
+                instant: Instant {
+                    seconds,
+                    nanos: day[0],
+                },
+                color: if green { Color::Green } else { Color::Red },
+                shape: shape.map(|radius| {
+                    radius.map_or(Shape::Dot(Dot {}), |radius| {
+                        Shape::Circle(Circle { radius })
+                    })
+                }),
+                error,
+                any: generate(seed),
+            }
+        },
+    )
 }
 
-fn write(dialect: Dialect, value: &impl Encode) -> Vec<u8> {
+fn encode_to_bytes(dialect: Dialect, value: &impl Encode) -> Vec<u8> {
     let mut bytes = Vec::new();
     value.encode(&mut Encoder::new(dialect, &mut bytes));
     bytes
 }
 
-fn read<T: for<'de> Decode<'de>>(dialect: Dialect, bytes: &[u8]) -> T {
+fn decode_exact<T: for<'de> Decode<'de>>(dialect: Dialect, bytes: &[u8]) -> T {
     let mut d = Decoder::with(bytes, Some(dialect), Limits::default());
     let value = T::decode(&mut d).expect("what was written");
     assert!(d.is_empty(), "bytes left");
@@ -233,16 +238,16 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn typed_values_survive(inner in everything(), outer in everything()) {
+    fn typed_values_survive(inner in any_all_types(), outer in any_all_types()) {
         let value = Everything { boxed: Some(Box::new(inner)), ..outer };
         for dialect in [Dialect::Draft, Dialect::Final] {
-            let bytes = write(dialect, &value);
-            prop_assert_eq!(&read::<Everything>(dialect, &bytes), &value);
+            let bytes = encode_to_bytes(dialect, &value);
+            prop_assert_eq!(&decode_exact::<Everything>(dialect, &bytes), &value);
             // A round trip through `Value` gives the same bytes, and decoding as `Shared` gives the
             // same value.
-            let any: Value<'static> = read(dialect, &bytes);
-            prop_assert_eq!(&write(dialect, &any), &bytes);
-            let shared: Shared<Everything> = read(dialect, &bytes);
+            let any: Value<'static> = decode_exact(dialect, &bytes);
+            prop_assert_eq!(&encode_to_bytes(dialect, &any), &bytes);
+            let shared: Shared<Everything> = decode_exact(dialect, &bytes);
             prop_assert_eq!(&*shared.get().expect("finished"), &value);
             let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
             prop_assert_eq!(d.skip(), Ok(()));
@@ -253,30 +258,30 @@ proptest! {
     #[test]
     fn one_dialect_becomes_the_other(seed in any::<u64>()) {
         let value = generate(seed);
-        let draft: Value<'static> = read(Dialect::Draft, &write(Dialect::Draft, &value));
-        let last: Value<'static> = read(Dialect::Final, &write(Dialect::Final, &draft));
+        let draft: Value<'static> = decode_exact(Dialect::Draft, &encode_to_bytes(Dialect::Draft, &value));
+        let last: Value<'static> = decode_exact(Dialect::Final, &encode_to_bytes(Dialect::Final, &draft));
         prop_assert_eq!(last.describe(), value.describe());
     }
 
     #[test]
-    fn strings_survive(text in prop_oneof![text(), (any::<char>(), 32_760usize..32_780).prop_map(|(c, n)| c.to_string().repeat(n))]) {
+    fn strings_survive(text in prop_oneof![any_string(), (any::<char>(), 32_760usize..32_780).prop_map(|(c, n)| c.to_string().repeat(n))]) {
         for dialect in [Dialect::Draft, Dialect::Final] {
-            let bytes = write(dialect, &text);
-            prop_assert_eq!(&read::<String>(dialect, &bytes), &text);
+            let bytes = encode_to_bytes(dialect, &text);
+            prop_assert_eq!(&decode_exact::<String>(dialect, &bytes), &text);
         }
     }
 
     #[test]
-    fn numbers_survive(int in any::<i32>(), long in any::<i64>(), shift in 0u32..64, double in double(), ms in any::<i64>()) {
+    fn numbers_survive(int in any::<i32>(), long in any::<i64>(), shift in 0u32..64, double in any_double(), ms in any::<i64>()) {
         for dialect in [Dialect::Draft, Dialect::Final] {
-            prop_assert_eq!(read::<i32>(dialect, &write(dialect, &(int >> (shift % 32)))), int >> (shift % 32));
-            prop_assert_eq!(read::<i64>(dialect, &write(dialect, &(long >> shift))), long >> shift);
-            prop_assert_eq!(read::<f64>(dialect, &write(dialect, &double)).to_bits(), double.to_bits());
-            prop_assert_eq!(read::<Date>(dialect, &write(dialect, &Date(ms >> shift))), Date(ms >> shift));
+            prop_assert_eq!(decode_exact::<i32>(dialect, &encode_to_bytes(dialect, &(int >> (shift % 32)))), int >> (shift % 32));
+            prop_assert_eq!(decode_exact::<i64>(dialect, &encode_to_bytes(dialect, &(long >> shift))), long >> shift);
+            prop_assert_eq!(decode_exact::<f64>(dialect, &encode_to_bytes(dialect, &double)).to_bits(), double.to_bits());
+            prop_assert_eq!(decode_exact::<Date>(dialect, &encode_to_bytes(dialect, &Date(ms >> shift))), Date(ms >> shift));
             // An int also decodes as a long or a double, and a whole double decodes as an int.
-            prop_assert_eq!(read::<i64>(dialect, &write(dialect, &int)), i64::from(int));
-            prop_assert_eq!(read::<f64>(dialect, &write(dialect, &int)), f64::from(int));
-            prop_assert_eq!(read::<i32>(dialect, &write(dialect, &f64::from(int))), int);
+            prop_assert_eq!(decode_exact::<i64>(dialect, &encode_to_bytes(dialect, &int)), i64::from(int));
+            prop_assert_eq!(decode_exact::<f64>(dialect, &encode_to_bytes(dialect, &int)), f64::from(int));
+            prop_assert_eq!(decode_exact::<i32>(dialect, &encode_to_bytes(dialect, &f64::from(int))), int);
         }
     }
 

@@ -4,7 +4,7 @@ use diwan_hessian::testing::generate;
 use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Limits, Value};
 
 /// Returns the seeds to run: `count`, or ten times that if `HESSIAN_LONG` is set.
-fn seeds(count: u64) -> std::ops::Range<u64> {
+fn seed_range(count: u64) -> std::ops::Range<u64> {
     0..if std::env::var_os("HESSIAN_LONG").is_some() {
         count * 10
     } else {
@@ -12,36 +12,36 @@ fn seeds(count: u64) -> std::ops::Range<u64> {
     }
 }
 
-fn write(dialect: Dialect, value: &Value<'_>) -> Vec<u8> {
+fn encode_to_bytes(dialect: Dialect, value: &Value<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
     value.encode(&mut Encoder::new(dialect, &mut bytes));
     bytes
 }
 
 #[test]
-fn values_survive_both_dialects() {
-    for seed in seeds(5_000) {
+fn random_values_round_trip_in_both_dialects() {
+    for seed in seed_range(5_000) {
         let value = generate(seed);
         for dialect in [Dialect::Draft, Dialect::Final] {
-            let bytes = write(dialect, &value);
+            let bytes = encode_to_bytes(dialect, &value);
             let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
-            let back = d
+            let decoded = d
                 .value()
                 .unwrap_or_else(|error| panic!("seed {seed} {dialect:?}: {error}"));
             assert!(d.is_empty(), "seed {seed} {dialect:?}");
-            assert_eq!(back, value, "seed {seed} {dialect:?}");
+            assert_eq!(decoded, value, "seed {seed} {dialect:?}");
             assert_eq!(
-                back.describe(),
+                decoded.describe(),
                 value.describe(),
                 "seed {seed} {dialect:?}: identity"
             );
             assert_eq!(
-                write(dialect, &back),
+                encode_to_bytes(dialect, &decoded),
                 bytes,
                 "seed {seed} {dialect:?}: bytes"
             );
             assert_eq!(
-                back.clone().into_owned(),
+                decoded.clone().into_owned(),
                 value,
                 "seed {seed} {dialect:?}: owned"
             );
@@ -55,8 +55,8 @@ fn values_survive_both_dialects() {
 /// Values of one body share classes, types and references, whether they are decoded together or
 /// separately.
 #[test]
-fn bodies_of_several_values_survive() {
-    for seed in seeds(500) {
+fn bodies_with_several_values_round_trip() {
+    for seed in seed_range(500) {
         let values = [
             generate(seed),
             generate(seed + 1),
@@ -73,33 +73,33 @@ fn bodies_of_several_values_survive() {
                 .chain([&values[0]])
                 .for_each(|value| value.encode(&mut e));
             let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
-            let back = d
+            let decoded = d
                 .values(5)
                 .unwrap_or_else(|error| panic!("seed {seed} {dialect:?}: {error}"));
             assert!(d.is_empty());
-            assert_eq!(back[..4], values, "seed {seed} {dialect:?}");
-            assert_eq!(back[4], values[0], "seed {seed} {dialect:?}");
-            let mut again = Vec::new();
-            let mut e = Encoder::new(dialect, &mut again);
-            back.iter().for_each(|value| value.encode(&mut e));
-            assert_eq!(again, bytes, "seed {seed} {dialect:?}");
+            assert_eq!(decoded[..4], values, "seed {seed} {dialect:?}");
+            assert_eq!(decoded[4], values[0], "seed {seed} {dialect:?}");
+            let mut reencoded = Vec::new();
+            let mut e = Encoder::new(dialect, &mut reencoded);
+            decoded.iter().for_each(|value| value.encode(&mut e));
+            assert_eq!(reencoded, bytes, "seed {seed} {dialect:?}");
 
             // Decoding the values separately gives equal values, which re-encode to the original
             // body.
             let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
-            let mut again = Vec::new();
-            let mut e = Encoder::new(dialect, &mut again);
-            for (index, value) in back.iter().enumerate() {
-                let alone = d.value().unwrap_or_else(|error| {
+            let mut reencoded = Vec::new();
+            let mut e = Encoder::new(dialect, &mut reencoded);
+            for (index, value) in decoded.iter().enumerate() {
+                let separate_value = d.value().unwrap_or_else(|error| {
                     panic!("seed {seed} {dialect:?} value {index}: {error}")
                 });
                 assert_eq!(
-                    alone, *value,
+                    separate_value, *value,
                     "seed {seed} {dialect:?}: value {index} alone"
                 );
-                alone.into_owned().encode(&mut e);
+                separate_value.into_owned().encode(&mut e);
             }
-            assert_eq!(again, bytes, "seed {seed} {dialect:?}: one by one");
+            assert_eq!(reencoded, bytes, "seed {seed} {dialect:?}: one by one");
         }
     }
 }

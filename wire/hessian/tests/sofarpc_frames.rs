@@ -11,7 +11,7 @@ const ECHO_1K: &[u8] = include_bytes!("golden/bolt-echo1k.bin");
 
 /// Request and argument share class definitions, type names and reference numbers.
 #[test]
-fn typed_order_reads_and_writes_the_bytes_of_java() {
+fn typed_order_round_trips_the_java_bytes() {
     let content = bolt_content(ORDER);
     let mut d = Decoder::new(content);
     let request = SofaRequest::decode(&mut d).unwrap();
@@ -30,7 +30,7 @@ fn typed_order_reads_and_writes_the_bytes_of_java() {
 }
 
 #[test]
-fn values_read_and_write_the_bytes_of_java() {
+fn dynamic_values_round_trip_the_java_bytes() {
     for frame in [ORDER, ECHO_100, ECHO_1K] {
         let content = bolt_content(frame);
         let mut d = Decoder::new(content);
@@ -53,7 +53,7 @@ fn values_read_and_write_the_bytes_of_java() {
 }
 
 #[test]
-fn skipping_ends_where_reading_does() {
+fn skipping_consumes_the_same_bytes_as_decoding() {
     for frame in [ORDER, ECHO_100, ECHO_1K] {
         let mut d = Decoder::new(bolt_content(frame));
         d.skip().unwrap();
@@ -64,7 +64,7 @@ fn skipping_ends_where_reading_does() {
 
 /// A skipped value still defines classes and types for later values.
 #[test]
-fn argument_reads_typed_after_a_skipped_request() {
+fn typed_argument_decodes_after_a_skipped_request() {
     let mut d = Decoder::new(bolt_content(ORDER));
     d.skip().unwrap();
     assert_eq!(Order::decode(&mut d).unwrap(), Order::sample());

@@ -21,24 +21,24 @@ pub struct TooComplex;
 /// Writes `value` with each object of an application's class replaced by a map, and each local date
 /// and time by a string.
 pub fn generalize(value: ValueRef<'_>, encoder: &mut Encoder<'_>) -> Result<(), TooComplex> {
-    Converter::new(false).write(value, encoder, 0)
+    GenericConverter::new(false).write_value(value, encoder, 0)
 }
 
 /// Writes `value` with each map that names its class replaced by an object.
 pub fn realize(value: ValueRef<'_>, encoder: &mut Encoder<'_>) -> Result<(), TooComplex> {
-    Converter::new(true).write(value, encoder, 0)
+    GenericConverter::new(true).write_value(value, encoder, 0)
 }
 
-struct Converter {
+struct GenericConverter {
     to_objects: bool,
     bytes_left: usize,
 }
 
-fn is_of_jdk(class: &str) -> bool {
+fn is_jdk_class(class: &str) -> bool {
     class.starts_with("java.") || class.contains("com.caucho.hessian.")
 }
 
-impl Converter {
+impl GenericConverter {
     fn new(to_objects: bool) -> Self {
         Self {
             to_objects,
@@ -46,13 +46,13 @@ impl Converter {
         }
     }
 
-    fn charge(&mut self, bytes: usize) -> Result<(), TooComplex> {
-        let left = self.bytes_left.checked_sub(VALUE_BYTES + bytes);
-        self.bytes_left = left.ok_or(TooComplex)?;
+    fn charge_bytes(&mut self, bytes: usize) -> Result<(), TooComplex> {
+        let remaining = self.bytes_left.checked_sub(VALUE_BYTES + bytes);
+        self.bytes_left = remaining.ok_or(TooComplex)?;
         Ok(())
     }
 
-    fn write(
+    fn write_value(
         &mut self,
         value: ValueRef<'_>,
         encoder: &mut Encoder<'_>,
@@ -64,7 +64,7 @@ impl Converter {
 
         let value = value.unboxed();
         let class = value.class_name();
-        self.charge(value.as_str().or(class).map_or(0, str::len))?;
+        self.charge_bytes(value.as_str().or(class).map_or(0, str::len))?;
         match value.kind() {
             Kind::Null => encoder.null(),
             Kind::Bool(flag) => encoder.bool(flag),
@@ -74,18 +74,19 @@ impl Converter {
             Kind::Date(ms) => encoder.date_ms(ms),
             Kind::Str(text) => encoder.str(text),
             Kind::Utf16(units) => {
-                self.charge(3 * units.len())?;
+                self.charge_bytes(3 * units.len())?;
                 encoder.str_utf16(units);
             }
             Kind::Bytes(bytes) => {
-                self.charge(bytes.len())?;
+                self.charge_bytes(bytes.len())?;
                 encoder.bytes(bytes);
             }
             Kind::List => {
                 // The receiver of a generic result does not have the class of the elements.
-                let is_own_array = |class: &str| class.starts_with('[') && class.contains('.');
+                let is_application_array =
+                    |class: &str| class.starts_with('[') && class.contains('.');
                 let class = class.map(|class| {
-                    if is_own_array(class) {
+                    if is_application_array(class) {
                         "[object"
                     } else {
                         class
@@ -93,7 +94,7 @@ impl Converter {
                 });
                 encoder.list_begin(class, value.len());
                 for item in value.items() {
-                    self.write(item, encoder, depth + 1)?;
+                    self.write_value(item, encoder, depth + 1)?;
                 }
                 encoder.list_end();
             }
@@ -107,7 +108,7 @@ impl Converter {
                     return Ok(());
                 }
 
-                let as_object = self.to_objects || is_of_jdk(class);
+                let as_object = self.to_objects || is_jdk_class(class);
                 self.write_fields(
                     class,
                     value.fields().collect(),
@@ -131,13 +132,13 @@ impl Converter {
             let fields = map.entries().filter_map(|(key, value)| {
                 Some((key.as_str().filter(|key| *key != CLASS_KEY)?, value))
             });
-            self.charge(class.len() + map.len())?;
+            self.charge_bytes(class.len() + map.len())?;
             return self.write_fields(class, fields.collect(), true, encoder, depth);
         }
         encoder.map_begin(map.class_name());
         for (key, value) in map.entries() {
-            self.write(key, encoder, depth)?;
-            self.write(value, encoder, depth)?;
+            self.write_value(key, encoder, depth)?;
+            self.write_value(value, encoder, depth)?;
         }
         encoder.map_end();
         Ok(())
@@ -152,7 +153,7 @@ impl Converter {
         depth: usize,
     ) -> Result<(), TooComplex> {
         let names: Vec<&str> = fields.iter().map(|(name, _)| *name).collect();
-        self.charge(names.iter().map(|name| name.len()).sum())?;
+        self.charge_bytes(names.iter().map(|name| name.len()).sum())?;
         if as_object {
             encoder.object_dyn(class, &names);
         } else {
@@ -164,7 +165,7 @@ impl Converter {
             if !as_object {
                 encoder.str(name);
             }
-            self.write(value, encoder, depth)?;
+            self.write_value(value, encoder, depth)?;
         }
         if !as_object {
             encoder.map_end();
@@ -183,7 +184,10 @@ mod tests {
 
     type Convert = fn(ValueRef<'_>, &mut Encoder<'_>) -> Result<(), TooComplex>;
 
-    fn converted(value: &Value<'_>, convert: Convert) -> Result<Value<'static>, TooComplex> {
+    fn convert_and_decode(
+        value: &Value<'_>,
+        convert: Convert,
+    ) -> Result<Value<'static>, TooComplex> {
         let mut bytes = Vec::new();
         convert(value.root(), &mut Encoder::new(Dialect::Final, &mut bytes))?;
         let mut decoder = Decoder::with(&bytes, Some(Dialect::Final), Default::default());
@@ -191,16 +195,16 @@ mod tests {
     }
 
     #[test]
-    fn an_object_becomes_a_map_and_back() {
+    fn object_round_trips_through_its_generic_map() {
         let price = Value::object("java.math.BigDecimal", [("value", Value::str("1.50"))]);
         let order = Value::object("com.x.Order", [("price", price.clone())]);
-        let map = converted(&order, generalize).unwrap();
+        let map = convert_and_decode(&order, generalize).unwrap();
         let entries = [
             (Value::str("class"), Value::str("com.x.Order")),
             (Value::str("price"), price),
         ];
         assert_eq!(map, Value::map(None, entries));
-        assert_eq!(converted(&map, realize).unwrap(), order);
+        assert_eq!(convert_and_decode(&map, realize).unwrap(), order);
     }
 
     #[test]
@@ -209,13 +213,19 @@ mod tests {
         let cycle = builder.reserve();
         let list = builder.list(None, &[cycle]);
         builder.put(cycle, list);
-        assert_eq!(converted(&builder.finish(cycle), realize), Err(TooComplex));
+        assert_eq!(
+            convert_and_decode(&builder.finish(cycle), realize),
+            Err(TooComplex)
+        );
 
         let mut builder = Builder::new();
         let mut node = builder.bytes(vec![0; 1 << 16]);
         for _ in 0..60 {
             node = builder.list(None, &[node, node]);
         }
-        assert_eq!(converted(&builder.finish(node), realize), Err(TooComplex));
+        assert_eq!(
+            convert_and_decode(&builder.finish(node), realize),
+            Err(TooComplex)
+        );
     }
 }

@@ -11,7 +11,7 @@
 mod checksum;
 mod cli;
 mod entry;
-mod fields;
+mod field_limit;
 #[doc(hidden)]
 pub mod fuzz;
 mod message;

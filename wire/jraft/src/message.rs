@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes};
 use prost::Message as _;
 
-use crate::fields::{self, FIELDS_MAX};
+use crate::field_limit::{self, FIELDS_MAX};
 use crate::{cli, rpc};
 
 /// Field numbers of nested messages: snapshot metadata, entry metadata and errors.
@@ -49,7 +49,7 @@ macro_rules! messages {
             /// Returns an error if the class is unknown, or if the content is malformed or has too
             /// many fields.
             pub fn decode(class: &[u8], content: Bytes) -> Result<Self, DecodeError> {
-                let few = fields::are_few(&content, &NESTED);
+                let few = field_limit::is_within_field_limit(&content, &NESTED);
                 match class {
                     $(class if class == $class.as_bytes() && !few => Err(DecodeError::Damaged {
                         class: $class,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use crate::entry::SnapshotMeta;
-use crate::fields::{self, FIELDS_MAX};
+use crate::field_limit::{self, FIELDS_MAX};
 
 /// File name under which the list is requested. In JRaft's snapshot directory, this file has an
 /// additional header.
@@ -15,7 +15,7 @@ pub const SNAPSHOT_META_FILE: &str = "__raft_snapshot_meta";
 const FILES_MAX: usize = 100_000;
 
 /// Field numbers of nested messages.
-const NESTED: [u32; 2] = [1, 2];
+const NESTED_MESSAGE_FIELDS: [u32; 2] = [1, 2];
 
 /// Metadata of one snapshot file.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -72,7 +72,7 @@ impl SnapshotFiles {
     ///
     /// Returns an error if the list is malformed or contains an unsafe file name.
     pub fn read(content: Bytes) -> Result<Self, MetaError> {
-        if !fields::are_few(&content, &NESTED) {
+        if !field_limit::is_within_field_limit(&content, &NESTED_MESSAGE_FIELDS) {
             return Err(MetaError::Damaged(format!("more than {FIELDS_MAX} fields")));
         }
         let files = Self::decode(content).map_err(|error| MetaError::Damaged(error.to_string()))?;
@@ -85,11 +85,11 @@ impl SnapshotFiles {
         let mut names = std::collections::BTreeSet::new();
         for file in &files.files {
             let name = &file.name;
-            let inside = !name.is_empty()
+            let is_safe_path = !name.is_empty()
                 && name.len() <= 4096
                 && !name.contains(['\0', '\\'])
                 && name.split('/').all(|part| !matches!(part, "" | "." | ".."));
-            if !inside || name == SNAPSHOT_META_FILE || !names.insert(name) {
+            if !is_safe_path || name == SNAPSHOT_META_FILE || !names.insert(name) {
                 return Err(MetaError::Name(name.chars().take(120).collect()));
             }
         }
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_never_lead_out_of_the_snapshot() {
+    fn file_names_cannot_escape_the_snapshot_directory() {
         let list = |names: &[&str]| SnapshotFiles {
             meta: Some(SnapshotMeta::default()),
             files: names
@@ -119,7 +119,7 @@ mod tests {
                 .collect(),
         };
         assert!(SnapshotFiles::read(list(&["data", "rocks/000001.sst"]).write()).is_ok());
-        for bad in [
+        for invalid_name in [
             "",
             "/etc/passwd",
             "../x",
@@ -130,9 +130,9 @@ mod tests {
             SNAPSHOT_META_FILE,
         ] {
             assert_eq!(
-                SnapshotFiles::read(list(&[bad]).write()),
-                Err(MetaError::Name(bad.into())),
-                "{bad}"
+                SnapshotFiles::read(list(&[invalid_name]).write()),
+                Err(MetaError::Name(invalid_name.into())),
+                "{invalid_name}"
             );
         }
         assert!(SnapshotFiles::read(list(&["data", "data"]).write()).is_err());

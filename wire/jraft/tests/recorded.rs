@@ -9,25 +9,25 @@ use diwan_jraft::{AppendEntriesRequestHeader, Message, fuzz};
 use proptest::prelude::*;
 use prost::Message as _;
 
-fn recorded() -> Vec<Vec<u8>> {
+fn recorded_frames() -> Vec<Vec<u8>> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/frames.txt");
     let text = std::fs::read_to_string(path).unwrap();
-    let hex = |line: &str| {
+    let decode_hex = |line: &str| {
         (0..line.len())
             .step_by(2)
-            .map(|at| u8::from_str_radix(&line[at..at + 2], 16).unwrap())
+            .map(|offset| u8::from_str_radix(&line[offset..offset + 2], 16).unwrap())
             .collect()
     };
     text.lines()
         .filter(|line| !line.starts_with('#') && !line.is_empty())
-        .map(hex)
+        .map(decode_hex)
         .collect()
 }
 
 #[test]
-fn every_recorded_frame_is_read_and_written_alike() {
+fn every_recorded_frame_round_trips_to_the_same_bytes() {
     let mut classes = BTreeSet::new();
-    for bytes in recorded() {
+    for bytes in recorded_frames() {
         let Decoded::Frame { frame, .. } = decode(&bytes, 1 << 20).unwrap() else {
             panic!("a whole frame")
         };
@@ -37,9 +37,9 @@ fn every_recorded_frame_is_read_and_written_alike() {
         let content = Bytes::copy_from_slice(frame.content);
         let message = Message::decode(frame.class, content.clone()).unwrap();
         assert_eq!(message.class().as_bytes(), frame.class);
-        let mut written = BytesMut::new();
-        message.encode(&mut written);
-        assert_eq!(written.freeze(), content, "{message:?}");
+        let mut encoded = BytesMut::new();
+        message.encode(&mut encoded);
+        assert_eq!(encoded.freeze(), content, "{message:?}");
         if let Message::AppendEntriesRequest(request) = &message {
             let header = AppendEntriesRequestHeader {
                 group_id: request.group_id.clone(),
@@ -56,7 +56,7 @@ fn every_recorded_frame_is_read_and_written_alike() {
 proptest! {
     #[test]
     fn damaged_messages_are_errors_or_other_messages(place in any::<prop::sample::Index>(), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
-        let frames = recorded();
+        let frames = recorded_frames();
         let bytes = &frames[place.index(frames.len())];
         let Ok(Decoded::Frame { frame, .. }) = decode(bytes, 1 << 20) else { panic!("a whole frame") };
         let mut data = frame.class.to_vec();

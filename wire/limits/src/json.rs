@@ -1,9 +1,9 @@
 //! Memory estimates for JSON.
 
-use crate::{TooManyElements, check};
+use crate::{TooManyElements, check_with_lazy_estimate};
 
 /// Estimated bytes of memory for each structural character.
-struct Costs {
+struct MemoryCosts {
     object: usize,
     array: usize,
     comma: usize,
@@ -12,7 +12,7 @@ struct Costs {
 
 /// Costs of a `serde_json::Value`, which takes 72 bytes. Containers start with a capacity of four
 /// and then double.
-const TREE: Costs = Costs {
+const TREE_COSTS: MemoryCosts = MemoryCosts {
     object: 400,
     array: 288,
     comma: 144,
@@ -21,14 +21,14 @@ const TREE: Costs = Costs {
 
 /// Costs of decoding into structs. Serde also reads a struct from an array, so both kinds of
 /// container cost the same.
-const TYPED: Costs = Costs {
+const TYPED_COSTS: MemoryCosts = MemoryCosts {
     object: 256,
     array: 256,
     comma: 8,
     colon: 32,
 };
 
-fn estimate(text: &[u8], costs: &Costs) -> usize {
+fn estimate_json_bytes(text: &[u8], costs: &MemoryCosts) -> usize {
     let (mut total, mut in_string, mut is_escaped) = (0_usize, false, false);
     for &byte in text {
         if in_string {
@@ -50,7 +50,7 @@ fn estimate(text: &[u8], costs: &Costs) -> usize {
 
 /// Estimates the memory of `text` as a `serde_json::Value`, without the contents of its strings.
 pub fn json_tree_bytes(text: &[u8]) -> usize {
-    estimate(text, &TREE)
+    estimate_json_bytes(text, &TREE_COSTS)
 }
 
 /// Checks JSON that will be decoded into a `serde_json::Value`.
@@ -59,7 +59,7 @@ pub fn json_tree_bytes(text: &[u8]) -> usize {
 ///
 /// Returns an error if the input has too many elements for its size.
 pub fn check_json(text: &[u8]) -> Result<(), TooManyElements> {
-    check(text, TREE.object, || json_tree_bytes(text))
+    check_with_lazy_estimate(text, TREE_COSTS.object, || json_tree_bytes(text))
 }
 
 /// Checks JSON that will be decoded into structs that contain no `serde_json::Value`.
@@ -68,7 +68,9 @@ pub fn check_json(text: &[u8]) -> Result<(), TooManyElements> {
 ///
 /// Returns an error if the input has too many elements for its size.
 pub fn check_typed_json(text: &[u8]) -> Result<(), TooManyElements> {
-    check(text, TYPED.object, || estimate(text, &TYPED))
+    check_with_lazy_estimate(text, TYPED_COSTS.object, || {
+        estimate_json_bytes(text, &TYPED_COSTS)
+    })
 }
 
 #[cfg(test)]
@@ -86,8 +88,8 @@ mod tests {
     }
 
     #[test]
-    fn the_contents_of_strings_are_free() {
+    fn string_contents_do_not_count_towards_the_estimate() {
         let text = format!(r#"["\\\"{}"]"#, "{,".repeat(500_000));
-        assert_eq!(json_tree_bytes(text.as_bytes()), TREE.array);
+        assert_eq!(json_tree_bytes(text.as_bytes()), TREE_COSTS.array);
     }
 }

@@ -37,7 +37,7 @@ pub fn check_estimate(input: &[u8], estimated_bytes: usize) -> Result<(), TooMan
 }
 
 /// Runs `estimate` unless `input` is too short to reach the limit at `byte_cost_max` per byte.
-fn check(
+fn check_with_lazy_estimate(
     input: &[u8],
     byte_cost_max: usize,
     estimate: impl FnOnce() -> usize,

@@ -3,7 +3,7 @@
 //! Every length-delimited field is treated as a message as far as it can be read as one. This
 //! overestimates strings slightly and never misses an element that a decoder would allocate.
 
-use crate::{TooManyElements, check};
+use crate::{TooManyElements, check_with_lazy_estimate};
 
 /// Estimated bytes of memory for a top-level field. The largest repeated structs are at that level.
 const TOP_LEVEL_COST: usize = 512;
@@ -17,15 +17,17 @@ const DEPTH_MAX: usize = 8;
 /// # Errors
 /// The message has too many elements for its size.
 pub fn check_protobuf(message: &[u8], opaque: &[u64]) -> Result<(), TooManyElements> {
-    check(message, TOP_LEVEL_COST / 2, || estimate(message, opaque, 0))
+    check_with_lazy_estimate(message, TOP_LEVEL_COST / 2, || {
+        estimate_message_bytes(message, opaque, 0)
+    })
 }
 
 /// Returns the number and the content of each length-delimited field at the top level of `message`.
 pub fn protobuf_fields(mut message: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
-    std::iter::from_fn(move || next_delimited(&mut message))
+    std::iter::from_fn(move || next_delimited_field(&mut message))
 }
 
-fn estimate(message: &[u8], opaque: &[u64], depth: usize) -> usize {
+fn estimate_message_bytes(message: &[u8], opaque: &[u64], depth: usize) -> usize {
     let cost = if depth == 0 {
         TOP_LEVEL_COST
     } else {
@@ -33,25 +35,27 @@ fn estimate(message: &[u8], opaque: &[u64], depth: usize) -> usize {
     };
     let mut total = 0_usize;
     for (number, content) in protobuf_fields(message) {
-        let inner = match opaque {
+        let nested_bytes = match opaque {
             _ if depth == DEPTH_MAX => 0,
             [last] if *last == number => 0,
-            [first, path @ ..] if *first == number => estimate(content, path, depth + 1),
-            _ => estimate(content, &[], depth + 1),
+            [first, path @ ..] if *first == number => {
+                estimate_message_bytes(content, path, depth + 1)
+            }
+            _ => estimate_message_bytes(content, &[], depth + 1),
         };
-        total = total.saturating_add(cost).saturating_add(inner);
+        total = total.saturating_add(cost).saturating_add(nested_bytes);
     }
     total
 }
 
 /// Returns the next length-delimited field, or `None` at the end or where a decoder would fail.
-fn next_delimited<'a>(rest: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
+fn next_delimited_field<'a>(rest: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
     loop {
-        let key = varint(rest).filter(|key| key >> 3 > 0)?;
+        let key = read_varint(rest).filter(|key| key >> 3 > 0)?;
         let length = match key & 7 {
-            0 => varint(rest).map(|_| 0)?,
+            0 => read_varint(rest).map(|_| 0)?,
             1 => 8,
-            2 => usize::try_from(varint(rest)?).ok()?,
+            2 => usize::try_from(read_varint(rest)?).ok()?,
             // Decoders skip groups and continue after them.
             3 | 4 => 0,
             5 => 4,
@@ -64,7 +68,7 @@ fn next_delimited<'a>(rest: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
     }
 }
 
-fn varint(rest: &mut &[u8]) -> Option<u64> {
+fn read_varint(rest: &mut &[u8]) -> Option<u64> {
     // This happens at the end of every message, so avoid the error that prost would allocate.
     if rest.is_empty() {
         return None;
@@ -76,7 +80,7 @@ fn varint(rest: &mut &[u8]) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn field(number: u8, content: &[u8]) -> Vec<u8> {
+    fn encode_field(number: u8, content: &[u8]) -> Vec<u8> {
         let length = (0..4).map(|group| (content.len() >> (7 * group)) as u8 | 0x80);
         let head = [number << 3 | 2].into_iter().chain(length).chain([0]);
         head.chain(content.iter().copied()).collect()
@@ -84,12 +88,12 @@ mod tests {
 
     #[test]
     fn empty_messages_are_counted_at_every_level() {
-        let many = [0x0a, 0].repeat(500_000);
-        assert_eq!(check_protobuf(&many[..100_000], &[]), Ok(()));
-        assert!(check_protobuf(&many, &[]).is_err());
-        let after_group = [&[0x13, 0x14], &many[..]].concat();
+        let empty_messages = [0x0a, 0].repeat(500_000);
+        assert_eq!(check_protobuf(&empty_messages[..100_000], &[]), Ok(()));
+        assert!(check_protobuf(&empty_messages, &[]).is_err());
+        let after_group = [&[0x13, 0x14], &empty_messages[..]].concat();
         assert!(check_protobuf(&after_group, &[]).is_err());
-        let nested = field(1, &field(4, &many));
+        let nested = encode_field(1, &encode_field(4, &empty_messages));
         assert!(check_protobuf(&nested, &[]).is_err());
         assert!(check_protobuf(&nested, &[1, 3]).is_err());
         assert_eq!(check_protobuf(&nested, &[1, 4]), Ok(()));

@@ -4,47 +4,51 @@
 //! Source:
 //! mariadb-corporation/mariadb-connector-j:src/main/java/org/mariadb/jdbc/message/client/BulkExecutePacket.java
 
-use crate::reader::{Malformed, Reader};
-use crate::{Kind, Parameter};
+use crate::reader::{MalformedPacket, PayloadReader};
+use crate::{ColumnType, Parameter};
 
 /// Flag indicating that parameter types precede the rows. It is the only flag that needs no
 /// additional capability.
 const WITH_TYPES: u64 = 128;
 /// Indicator byte that precedes a parameter with a value.
-const VALUE: u8 = 0;
-const NULL: u8 = 1;
+const VALUE_INDICATOR: u8 = 0;
+const NULL_INDICATOR: u8 = 1;
 
 /// Reader for the rows of a bulk execute packet.
 ///
 /// Rows are decoded one at a time, because a NULL takes one byte on the wire but much more in
 /// memory.
 #[derive(Clone)]
-pub struct Bulk<'a> {
+pub struct BulkExecute<'a> {
     /// Type and unsigned flag of each parameter, shared by all rows.
     pub types: Vec<(u8, bool)>,
-    reader: Reader<'a>,
+    reader: PayloadReader<'a>,
 }
 
-impl<'a> Bulk<'a> {
-    /// Parses the header of a payload for a statement with `count` parameters. `before` holds the
+impl<'a> BulkExecute<'a> {
+    /// Parses the header of a payload for a statement with `count` parameters. `previous_types` holds the
     /// types from the previous execution.
     ///
     /// # Errors
     ///
     /// Returns an error if the payload is malformed, the statement has no parameters, or no types
     /// are available.
-    pub fn read(payload: &'a [u8], count: usize, before: &[(u8, bool)]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new("bulk execute", payload);
+    pub fn read(
+        payload: &'a [u8],
+        count: usize,
+        previous_types: &[(u8, bool)],
+    ) -> Result<Self, MalformedPacket> {
+        let mut reader = PayloadReader::new("bulk execute", payload);
         reader.take(5)?;
-        let types = match reader.number(2)? {
-            0 => before.to_vec(),
-            WITH_TYPES => reader.types(count)?,
-            _ => return reader.fail(),
+        let types = match reader.read_uint(2)? {
+            0 => previous_types.to_vec(),
+            WITH_TYPES => reader.read_parameter_types(count)?,
+            _ => return reader.malformed_error(),
         };
         if count > 0 && types.len() == count {
             Ok(Self { types, reader })
         } else {
-            reader.fail()
+            reader.malformed_error()
         }
     }
 
@@ -54,15 +58,17 @@ impl<'a> Bulk<'a> {
     ///
     /// Returns an error if the row is malformed, or uses the DEFAULT or IGNORE indicator, which a
     /// parameter cannot represent.
-    pub fn row(&mut self) -> Result<Option<Vec<Parameter>>, Malformed> {
+    pub fn next_row(&mut self) -> Result<Option<Vec<Parameter>>, MalformedPacket> {
         if self.reader.is_empty() {
             return Ok(None);
         }
         let parameters = self.types.iter().map(|&(kind, is_unsigned)| {
-            let value = match self.reader.number(1)? as u8 {
-                VALUE if kind != Kind::NULL => Some(self.reader.value(kind)?.to_vec()),
-                VALUE | NULL => None,
-                _ => return self.reader.fail(),
+            let value = match self.reader.read_uint(1)? as u8 {
+                VALUE_INDICATOR if kind != ColumnType::NULL => {
+                    Some(self.reader.read_value(kind)?.to_vec())
+                }
+                VALUE_INDICATOR | NULL_INDICATOR => None,
+                _ => return self.reader.malformed_error(),
             };
             Ok(Parameter {
                 kind,

@@ -1,7 +1,7 @@
 //! Parameters of prepared statements.
 
 use crate::Command;
-use crate::reader::{Malformed, Reader, write_counted};
+use crate::reader::{MalformedPacket, PayloadReader, write_length_encoded_bytes};
 
 /// A parameter of a prepared statement, as sent by the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,9 +15,9 @@ pub struct Parameter {
 }
 
 /// Column type codes. Source: MariaDB/server:include/mysql.h.pp, enum_field_types
-pub struct Kind;
+pub struct ColumnType;
 
-impl Kind {
+impl ColumnType {
     /// One-byte integer.
     pub const TINY: u8 = 1;
     /// Two-byte integer.
@@ -55,7 +55,7 @@ impl Kind {
 
 /// A COM_STMT_EXECUTE request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Execute {
+pub struct ExecuteRequest {
     /// ID of the prepared statement.
     pub statement: u32,
     /// Cursor type flags.
@@ -71,10 +71,10 @@ pub struct Execute {
 /// # Errors
 ///
 /// Returns an error if the packet is too short.
-pub fn read_statement(payload: &[u8]) -> Result<u32, Malformed> {
-    let mut reader = Reader::new("prepared statement", payload);
+pub fn read_statement_id(payload: &[u8]) -> Result<u32, MalformedPacket> {
+    let mut reader = PayloadReader::new("prepared statement", payload);
     reader.take(1)?;
-    Ok(reader.number(4)? as u32)
+    Ok(reader.read_uint(4)? as u32)
 }
 
 /// Parses a row of the binary protocol, whose values have the same encoding as parameters. `types`
@@ -83,17 +83,20 @@ pub fn read_statement(payload: &[u8]) -> Result<u32, Malformed> {
 /// # Errors
 ///
 /// Returns an error if the payload does not match the types.
-pub fn read_binary_row(payload: &[u8], types: &[(u8, bool)]) -> Result<Vec<Parameter>, Malformed> {
-    let mut reader = Reader::new("row", payload);
+pub fn read_binary_row(
+    payload: &[u8],
+    types: &[(u8, bool)],
+) -> Result<Vec<Parameter>, MalformedPacket> {
+    let mut reader = PayloadReader::new("row", payload);
     reader.take(1)?;
     // The first two bits of the NULL bitmap are reserved.
-    let nulls = reader.take((types.len() + 2).div_ceil(8))?;
-    let value = |(at, &(kind, is_unsigned)): (usize, &(u8, bool))| {
-        let is_null = nulls[(at + 2) / 8] >> ((at + 2) % 8) & 1 != 0;
+    let null_bitmap = reader.take((types.len() + 2).div_ceil(8))?;
+    let value = |(index, &(kind, is_unsigned)): (usize, &(u8, bool))| {
+        let is_null = null_bitmap[(index + 2) / 8] >> ((index + 2) % 8) & 1 != 0;
         let value = if is_null {
             None
         } else {
-            Some(reader.value(kind)?.to_vec())
+            Some(reader.read_value(kind)?.to_vec())
         };
         Ok(Parameter {
             kind,
@@ -106,25 +109,25 @@ pub fn read_binary_row(payload: &[u8], types: &[(u8, bool)]) -> Result<Vec<Param
 
 /// A COM_STMT_FETCH request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fetch {
+pub struct FetchRequest {
     /// ID of the statement whose cursor is read.
     pub statement: u32,
     /// Maximum number of rows to return.
     pub rows: u32,
 }
 
-impl Fetch {
+impl FetchRequest {
     /// Parses a payload.
     ///
     /// # Errors
     ///
     /// Returns an error if the payload is too short.
-    pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new("fetch", payload);
+    pub fn read(payload: &[u8]) -> Result<Self, MalformedPacket> {
+        let mut reader = PayloadReader::new("fetch", payload);
         reader.take(1)?;
         Ok(Self {
-            statement: reader.number(4)? as u32,
-            rows: reader.number(4)? as u32,
+            statement: reader.read_uint(4)? as u32,
+            rows: reader.read_uint(4)? as u32,
         })
     }
 
@@ -135,14 +138,14 @@ impl Fetch {
     }
 }
 
-impl Execute {
-    /// Flag that opens a cursor, whose rows are then read with [`Fetch`]. Source:
+impl ExecuteRequest {
+    /// Flag that opens a cursor, whose rows are then read with [`FetchRequest`]. Source:
     /// MariaDB/server:include/mysql_com.h, CURSOR_TYPE_READ_ONLY
     pub const CURSOR: u8 = 1;
 
     /// Parses a payload.
     ///
-    /// `long` holds each parameter's data from COM_STMT_SEND_LONG_DATA, and `before` the types from
+    /// `long_data` holds each parameter's data from COM_STMT_SEND_LONG_DATA, and `previous_types` the types from
     /// the previous execution.
     ///
     /// # Errors
@@ -150,14 +153,14 @@ impl Execute {
     /// Returns an error if the payload is malformed or no types are available.
     pub fn read(
         payload: &[u8],
-        long: &[Option<Vec<u8>>],
-        before: &[(u8, bool)],
-    ) -> Result<Self, Malformed> {
-        let count = long.len();
-        let mut reader = Reader::new("statement execution", payload);
+        long_data: &[Option<Vec<u8>>],
+        previous_types: &[(u8, bool)],
+    ) -> Result<Self, MalformedPacket> {
+        let count = long_data.len();
+        let mut reader = PayloadReader::new("statement execution", payload);
         reader.take(1)?;
-        let statement = reader.number(4)? as u32;
-        let flags = reader.number(1)? as u8;
+        let statement = reader.read_uint(4)? as u32;
+        let flags = reader.read_uint(1)? as u8;
         reader.take(4)?;
         if count == 0 {
             return Ok(Self {
@@ -167,31 +170,33 @@ impl Execute {
                 parameters: Vec::new(),
             });
         }
-        let nulls = reader.take(count.div_ceil(8))?;
-        let types = match reader.number(1)? {
+        let null_bitmap = reader.take(count.div_ceil(8))?;
+        let types = match reader.read_uint(1)? {
             0 => None,
-            _ => Some(reader.types(count)?),
+            _ => Some(reader.read_parameter_types(count)?),
         };
-        let current = types.as_deref().unwrap_or(before);
-        if current.len() != count {
-            return reader.fail();
+        let effective_types = types.as_deref().unwrap_or(previous_types);
+        if effective_types.len() != count {
+            return reader.malformed_error();
         }
         let mut parameters = Vec::with_capacity(count);
-        for (at, (&(kind, is_unsigned), long)) in current.iter().zip(long).enumerate() {
-            let is_null = nulls[at / 8] >> (at % 8) & 1 != 0;
-            let kind = match long {
+        for (index, (&(kind, is_unsigned), long_data)) in
+            effective_types.iter().zip(long_data).enumerate()
+        {
+            let is_null = null_bitmap[index / 8] >> (index % 8) & 1 != 0;
+            let kind = match long_data {
                 // Long data is forwarded as a string, regardless of the declared type.
-                Some(_) if !Kind::is_text(kind) => Kind::VAR_STRING,
+                Some(_) if !ColumnType::is_text(kind) => ColumnType::VAR_STRING,
                 _ => kind,
             };
-            let value = match long {
-                Some(long) => {
-                    let mut value = Vec::with_capacity(long.len() + 9);
-                    write_counted(&mut value, long);
+            let value = match long_data {
+                Some(long_data) => {
+                    let mut value = Vec::with_capacity(long_data.len() + 9);
+                    write_length_encoded_bytes(&mut value, long_data);
                     Some(value)
                 }
-                None if is_null || kind == Kind::NULL => None,
-                None => Some(reader.value(kind)?.to_vec()),
+                None if is_null || kind == ColumnType::NULL => None,
+                None => Some(reader.read_value(kind)?.to_vec()),
             };
             parameters.push(Parameter {
                 kind,
@@ -220,12 +225,12 @@ impl Execute {
         if parameters.is_empty() {
             return out;
         }
-        let nulls = out.len();
-        out.resize(nulls + parameters.len().div_ceil(8), 0);
+        let bitmap_offset = out.len();
+        out.resize(bitmap_offset + parameters.len().div_ceil(8), 0);
         out.push(1);
-        for (at, parameter) in parameters.iter().enumerate() {
+        for (index, parameter) in parameters.iter().enumerate() {
             if parameter.value.is_none() {
-                out[nulls + at / 8] |= 1 << (at % 8);
+                out[bitmap_offset + index / 8] |= 1 << (index % 8);
             }
             let sign = if parameter.is_unsigned { 0x80 } else { 0 };
             out.extend_from_slice(&[parameter.kind, sign]);
@@ -239,7 +244,7 @@ impl Execute {
 
 /// The server's response to COM_STMT_PREPARE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Prepared {
+pub struct PrepareResponse {
     /// Statement ID, valid on this connection.
     pub statement: u32,
     /// Number of result columns.
@@ -250,25 +255,25 @@ pub struct Prepared {
     pub warnings: u16,
 }
 
-impl Prepared {
+impl PrepareResponse {
     /// Parses a payload.
     ///
     /// # Errors
     ///
     /// Returns an error if the payload is not a successful prepare response.
-    pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new("prepared statement", payload);
-        if reader.number(1)? != 0 {
-            return reader.fail();
+    pub fn read(payload: &[u8]) -> Result<Self, MalformedPacket> {
+        let mut reader = PayloadReader::new("prepared statement", payload);
+        if reader.read_uint(1)? != 0 {
+            return reader.malformed_error();
         }
-        let statement = reader.number(4)? as u32;
-        let columns = reader.number(2)? as u16;
-        let parameters = reader.number(2)? as u16;
+        let statement = reader.read_uint(4)? as u32;
+        let columns = reader.read_uint(2)? as u16;
+        let parameters = reader.read_uint(2)? as u16;
         reader.take(1)?;
         let warnings = if reader.is_empty() {
             0
         } else {
-            reader.number(2)? as u16
+            reader.read_uint(2)? as u16
         };
         Ok(Self {
             statement,
@@ -295,44 +300,49 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parameters_are_read_and_written() {
+    fn execute_parameters_round_trip() {
         let number = Parameter {
-            kind: Kind::LONGLONG,
+            kind: ColumnType::LONGLONG,
             is_unsigned: true,
             value: Some(vec![7, 0, 0, 0, 0, 0, 0, 0]),
         };
         let null = Parameter {
-            kind: Kind::NULL,
+            kind: ColumnType::NULL,
             is_unsigned: false,
             value: None,
         };
         let text = Parameter {
-            kind: Kind::VAR_STRING,
+            kind: ColumnType::VAR_STRING,
             is_unsigned: false,
             value: Some(b"\x03abc".to_vec()),
         };
-        let moment = Parameter {
-            kind: Kind::DATETIME,
+        let date_time = Parameter {
+            kind: ColumnType::DATETIME,
             is_unsigned: false,
             value: Some(vec![4, 0xea, 7, 12, 21]),
         };
-        let all = [number, null, text, moment];
-        let written = Execute::write(9, &all.iter().collect::<Vec<_>>());
-        let read = Execute::read(&written, &[None, None, None, None], &[]).unwrap();
-        assert_eq!((read.statement, &read.parameters[..]), (9, &all[..]));
+        let parameters = [number, null, text, date_time];
+        let payload = ExecuteRequest::write(9, &parameters.iter().collect::<Vec<_>>());
+        let request = ExecuteRequest::read(&payload, &[None, None, None, None], &[]).unwrap();
+        assert_eq!(
+            (request.statement, &request.parameters[..]),
+            (9, &parameters[..])
+        );
 
         // Later executions may omit the types, and a string may have been sent as long data.
-        let types = read.types.unwrap();
-        let mut later = written[..11].to_vec();
-        later.push(0);
-        later.extend_from_slice(&[7, 0, 0, 0, 0, 0, 0, 0]);
-        later.extend_from_slice(&[4, 0xea, 7, 12, 21]);
-        let long = [None, None, Some(b"abc".to_vec()), None];
+        let types = request.types.unwrap();
+        let mut later_payload = payload[..11].to_vec();
+        later_payload.push(0);
+        later_payload.extend_from_slice(&[7, 0, 0, 0, 0, 0, 0, 0]);
+        later_payload.extend_from_slice(&[4, 0xea, 7, 12, 21]);
+        let long_data = [None, None, Some(b"abc".to_vec()), None];
         assert_eq!(
-            Execute::read(&later, &long, &types).unwrap().parameters,
-            all
+            ExecuteRequest::read(&later_payload, &long_data, &types)
+                .unwrap()
+                .parameters,
+            parameters
         );
-        assert!(Execute::read(&later, &long, &[]).is_err());
-        assert!(Execute::read(&written[..20], &[None, None, None, None], &[]).is_err());
+        assert!(ExecuteRequest::read(&later_payload, &long_data, &[]).is_err());
+        assert!(ExecuteRequest::read(&payload[..20], &[None, None, None, None], &[]).is_err());
     }
 }

@@ -2,8 +2,9 @@
 
 use crate::rsa::PublicKey;
 use crate::{
-    Bulk, ChangeUser, Commands, Done, Execute, Fetch, Greeting, Login, Prepared, Reply,
-    ServerError, read_column_count, read_text_row, write_text_row,
+    AuthReply, BulkExecute, ChangeUser, CommandScanner, ExecuteRequest, FetchRequest, Login,
+    OkPacket, PrepareResponse, ServerError, ServerHandshake, read_column_count, read_text_row,
+    write_text_row,
 };
 
 /// Checks that every packet that parses also survives a round trip.
@@ -12,57 +13,64 @@ use crate::{
 ///
 /// Panics if a round trip changes a packet.
 pub fn fuzz_all(data: &[u8]) {
-    if let Ok(greeting) = Greeting::read(data) {
-        assert_eq!(Greeting::read(&greeting.write()), Ok(greeting));
+    if let Ok(handshake) = ServerHandshake::read(data) {
+        assert_eq!(ServerHandshake::read(&handshake.write()), Ok(handshake));
     }
     if let Ok(login) = Login::read(data) {
-        let written = Login::read(&login.write());
-        assert!(written.is_ok_and(|again| again.user == login.user && again.proof == login.proof));
+        let encoded = Login::read(&login.write());
+        assert!(
+            encoded.is_ok_and(|reparsed| reparsed.user == login.user
+                && reparsed.auth_response == login.auth_response)
+        );
     }
-    let _ = Reply::read(data);
-    if let Ok(done) = Done::read(data) {
-        let again = Done::read(&done.write(false, true));
-        assert!(again.is_ok_and(|again| again.changes == done.changes && again.info == done.info));
+    let _ = AuthReply::read(data);
+    if let Ok(ok_packet) = OkPacket::read(data) {
+        let reparsed = OkPacket::read(&ok_packet.write(false, true));
+        assert!(reparsed.is_ok_and(
+            |reparsed| reparsed.changes == ok_packet.changes && reparsed.info == ok_packet.info
+        ));
     }
     if let Ok(error) = ServerError::read(data) {
         assert_eq!(ServerError::read(&error.write()), Ok(error));
     }
-    if let Ok(prepared) = Prepared::read(data) {
-        assert_eq!(Prepared::read(&prepared.write()), Ok(prepared));
+    if let Ok(prepared) = PrepareResponse::read(data) {
+        assert_eq!(PrepareResponse::read(&prepared.write()), Ok(prepared));
     }
     if let Ok(row) = read_text_row(data) {
         assert_eq!(read_text_row(&write_text_row(&row)), Ok(row));
     }
     let _ = (read_column_count(data), ChangeUser::read(data));
-    if let Ok(fetch) = Fetch::read(data) {
-        assert_eq!(Fetch::read(&fetch.write()), Ok(fetch));
+    if let Ok(fetch) = FetchRequest::read(data) {
+        assert_eq!(FetchRequest::read(&fetch.write()), Ok(fetch));
     }
-    let long = [None, Some(b"long".to_vec()), None];
-    for count in 0..=long.len() {
-        if let Ok(mut bulk) = Bulk::read(data, count, &[]) {
-            while let Ok(Some(row)) = bulk.row() {
+    let long_data = [None, Some(b"long".to_vec()), None];
+    for count in 0..=long_data.len() {
+        if let Ok(mut bulk) = BulkExecute::read(data, count, &[]) {
+            while let Ok(Some(row)) = bulk.next_row() {
                 assert_eq!(row.len(), count);
             }
         }
-        if let Ok(execute) = Execute::read(data, &long[..count], &[(8, false); 3][..count]) {
+        if let Ok(execute) =
+            ExecuteRequest::read(data, &long_data[..count], &[(8, false); 3][..count])
+        {
             let parameters: Vec<_> = execute.parameters.iter().collect();
-            let written = Execute::write(execute.statement, &parameters);
-            let again = Execute::read(&written, &vec![None; count], &[]);
-            assert!(again.is_ok_and(|again| again.parameters == execute.parameters));
+            let encoded = ExecuteRequest::write(execute.statement, &parameters);
+            let reparsed = ExecuteRequest::read(&encoded, &vec![None; count], &[]);
+            assert!(reparsed.is_ok_and(|reparsed| reparsed.parameters == execute.parameters));
         }
     }
-    let _ = (Commands::default().look(data), PublicKey::read(data));
+    let _ = (CommandScanner::default().scan(data), PublicKey::read(data));
 }
 
 /// Returns seed packets modelled on real clients and servers.
-pub fn seeds() -> Vec<Vec<u8>> {
-    let greeting = Greeting {
+pub fn seed_packets() -> Vec<Vec<u8>> {
+    let handshake = ServerHandshake {
         version: b"5.5.5-10.11.19-MariaDB".to_vec(),
         connection: 7,
         capabilities: 0x81ff_f7fe,
         charset: 45,
         status: 2,
-        extended: 0x1d,
+        extended_capabilities: 0x1d,
         salt: *b"abcdefghijklmnopqrst",
         plugin: b"mysql_native_password".to_vec(),
     };
@@ -71,14 +79,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
         packet_bytes_max: 1 << 24,
         charset: 224,
         user: b"root".to_vec(),
-        proof: vec![1; 20],
+        auth_response: vec![1; 20],
         database: b"bank".to_vec(),
         plugin: b"mysql_native_password".to_vec(),
         attributes: b"\x0c_client_name\x05mysql".to_vec(),
         ..Login::default()
     };
     vec![
-        greeting.write(),
+        handshake.write(),
         login.write(),
         b"\xff\x15\x04#28000Access denied".to_vec(),
         b"\x00\x00\x00\x02@\x00\x00\x00\x1e\x00\x1c\x0ctx_isolation\x0eREAD-COMMITTED".to_vec(),
@@ -97,7 +105,7 @@ mod tests {
         #[test]
         fn any_bytes_are_read(data: Vec<u8>, seed in 0..6_usize, at: prop::sample::Index, byte: u8) {
             fuzz_all(&data);
-            let mut seed = seeds().swap_remove(seed);
+            let mut seed = seed_packets().swap_remove(seed);
             let at = at.index(seed.len());
             seed[at] = byte;
             fuzz_all(&seed);

@@ -1,33 +1,36 @@
 //! The parts of the MySQL protocol that a proxy needs: packets, the handshake, authentication,
 //! commands and responses.
 //!
-//! Start at `Greeting` and `Login`. Source of the formats:
+//! Start at `ServerHandshake` and `Login`. Source of the formats:
 //! <https://mariadb.com/kb/en/clientserver-protocol/>
 
 pub mod auth;
+mod auth_reply;
 mod bulk;
 mod command;
-mod commands;
+mod command_scanner;
 mod execute;
 pub mod fuzz;
-mod greeting;
+mod handshake;
 mod login;
 mod packet;
 mod reader;
-mod reply;
 mod response;
 pub mod rsa;
 
-pub use bulk::Bulk;
+pub use auth_reply::{AuthReply, write_error};
+pub use bulk::BulkExecute;
 pub use command::Command;
-pub use commands::{Commands, Passage};
-pub use execute::{Execute, Fetch, Kind, Parameter, Prepared, read_binary_row, read_statement};
-pub use greeting::{Capabilities, Greeting};
+pub use command_scanner::{CommandScanner, ScanResult};
+pub use execute::{
+    ColumnType, ExecuteRequest, FetchRequest, Parameter, PrepareResponse, read_binary_row,
+    read_statement_id,
+};
+pub use handshake::{Capabilities, ServerHandshake};
 pub use login::{ChangeUser, Login};
 pub use packet::{PAYLOAD_BYTES_MAX, write_packet};
-pub use reader::{Malformed, write_counted};
-pub use reply::{Reply, write_error};
+pub use reader::{MalformedPacket, write_length_encoded_bytes};
 pub use response::{
-    Change, Done, ServerError, Status, read_column_count, read_text_row, write_column_count,
-    write_text_row,
+    OkPacket, ServerError, ServerStatus, SessionChange, read_column_count, read_text_row,
+    write_column_count, write_text_row,
 };

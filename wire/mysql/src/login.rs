@@ -1,7 +1,7 @@
-use crate::greeting::Capabilities;
-use crate::reader::{Malformed, Reader, write_counted};
+use crate::handshake::Capabilities;
+use crate::reader::{MalformedPacket, PayloadReader, write_length_encoded_bytes};
 
-const TLS_WISH_BYTES: usize = 32;
+const TLS_REQUEST_BYTES: usize = 32;
 const COM_CHANGE_USER: u8 = 17;
 const UTF8MB4: u16 = 45;
 
@@ -15,11 +15,11 @@ pub struct Login {
     /// The client's character set.
     pub charset: u8,
     /// MariaDB extended capability flags that the client requests.
-    pub extended: u32,
+    pub extended_capabilities: u32,
     /// User name.
     pub user: Vec<u8>,
     /// Authentication response, derived from the password and the salt.
-    pub proof: Vec<u8>,
+    pub auth_response: Vec<u8>,
     /// Initial database, or empty for none.
     pub database: Vec<u8>,
     /// Name of the authentication plugin, or empty if unspecified.
@@ -35,37 +35,37 @@ impl Login {
     ///
     /// Returns an error if the payload is not a handshake response. That includes an SSL request,
     /// which has only the leading fields.
-    pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new("login", payload);
-        let capabilities = reader.number(4)? as u32;
-        let has = |capability: u32| capabilities & capability != 0;
-        if !has(Capabilities::PROTOCOL_41) {
-            return reader.fail();
+    pub fn read(payload: &[u8]) -> Result<Self, MalformedPacket> {
+        let mut reader = PayloadReader::new("login", payload);
+        let capabilities = reader.read_uint(4)? as u32;
+        let has_capability = |capability: u32| capabilities & capability != 0;
+        if !has_capability(Capabilities::PROTOCOL_41) {
+            return reader.malformed_error();
         }
-        let packet_bytes_max = reader.number(4)? as u32;
-        let charset = reader.number(1)? as u8;
+        let packet_bytes_max = reader.read_uint(4)? as u32;
+        let charset = reader.read_uint(1)? as u8;
         reader.take(19)?;
-        let extended = reader.number(4)? as u32;
-        let user = reader.until_zero()?.to_vec();
-        let proof = if has(Capabilities::PLUGIN_AUTH_COUNTED) {
-            reader.counted()?
-        } else if has(Capabilities::SECURE_CONNECTION) {
-            let length = reader.number(1)?;
+        let extended_capabilities = reader.read_uint(4)? as u32;
+        let user = reader.read_zero_terminated()?.to_vec();
+        let auth_response = if has_capability(Capabilities::PLUGIN_AUTH_LENGTH_ENCODED) {
+            reader.read_length_encoded_bytes()?
+        } else if has_capability(Capabilities::SECURE_CONNECTION) {
+            let length = reader.read_uint(1)?;
             reader.take(usize::try_from(length).unwrap_or(usize::MAX))?
         } else {
-            reader.until_zero()?
+            reader.read_zero_terminated()?
         };
-        let mut name = |there_is: bool| {
-            if there_is && !reader.is_empty() {
-                reader.until_zero()
+        let mut read_optional_name = |is_present: bool| {
+            if is_present && !reader.is_empty() {
+                reader.read_zero_terminated()
             } else {
                 Ok(&[][..])
             }
         };
-        let database = name(has(Capabilities::DATABASE))?.to_vec();
-        let plugin = name(has(Capabilities::PLUGIN_AUTH))?.to_vec();
-        let attributes = if has(Capabilities::ATTRIBUTES) && !reader.is_empty() {
-            reader.counted()?
+        let database = read_optional_name(has_capability(Capabilities::DATABASE))?.to_vec();
+        let plugin = read_optional_name(has_capability(Capabilities::PLUGIN_AUTH))?.to_vec();
+        let attributes = if has_capability(Capabilities::ATTRIBUTES) && !reader.is_empty() {
+            reader.read_length_encoded_bytes()?
         } else {
             &[]
         };
@@ -73,9 +73,9 @@ impl Login {
             capabilities,
             packet_bytes_max,
             charset,
-            extended,
+            extended_capabilities,
             user,
-            proof: proof.to_vec(),
+            auth_response: auth_response.to_vec(),
             database,
             plugin,
             attributes: attributes.to_vec(),
@@ -84,17 +84,18 @@ impl Login {
 
     /// Returns whether a payload is an SSL request, which contains only the fields before the user
     /// name.
-    pub fn is_tls_wish(payload: &[u8]) -> bool {
-        let low = [payload.first(), payload.get(1)].map(|byte| byte.copied().unwrap_or(0));
-        payload.len() == TLS_WISH_BYTES
-            && u32::from(u16::from_le_bytes(low)) & Capabilities::TLS != 0
+    pub fn is_tls_request(payload: &[u8]) -> bool {
+        let low_capabilities =
+            [payload.first(), payload.get(1)].map(|byte| byte.copied().unwrap_or(0));
+        payload.len() == TLS_REQUEST_BYTES
+            && u32::from(u16::from_le_bytes(low_capabilities)) & Capabilities::TLS != 0
     }
 
     /// Encodes the SSL request that precedes this handshake response.
-    pub fn write_tls_wish(&self) -> Vec<u8> {
-        let mut wish = self.write();
-        wish.truncate(TLS_WISH_BYTES);
-        wish
+    pub fn write_tls_request(&self) -> Vec<u8> {
+        let mut request = self.write();
+        request.truncate(TLS_REQUEST_BYTES);
+        request
     }
 
     /// Encodes the payload, setting the capability flags to match the fields that are present.
@@ -103,24 +104,24 @@ impl Login {
             | Capabilities::PROTOCOL_41
             | Capabilities::SECURE_CONNECTION
             | Capabilities::PLUGIN_AUTH;
-        let mut set = |capability: u32, is_set: bool| {
+        let mut set_capability = |capability: u32, is_set: bool| {
             if is_set {
                 capabilities |= capability
             } else {
                 capabilities &= !capability
             }
         };
-        set(Capabilities::DATABASE, !self.database.is_empty());
-        set(Capabilities::ATTRIBUTES, !self.attributes.is_empty());
-        set(Capabilities::PLUGIN_AUTH_COUNTED, true);
+        set_capability(Capabilities::DATABASE, !self.database.is_empty());
+        set_capability(Capabilities::ATTRIBUTES, !self.attributes.is_empty());
+        set_capability(Capabilities::PLUGIN_AUTH_LENGTH_ENCODED, true);
         let mut out = capabilities.to_le_bytes().to_vec();
         out.extend_from_slice(&self.packet_bytes_max.to_le_bytes());
         out.push(self.charset);
         out.extend_from_slice(&[0; 19]);
-        out.extend_from_slice(&self.extended.to_le_bytes());
+        out.extend_from_slice(&self.extended_capabilities.to_le_bytes());
         out.extend_from_slice(&self.user);
         out.push(0);
-        write_counted(&mut out, &self.proof);
+        write_length_encoded_bytes(&mut out, &self.auth_response);
         if !self.database.is_empty() {
             out.extend_from_slice(&self.database);
             out.push(0);
@@ -128,7 +129,7 @@ impl Login {
         out.extend_from_slice(&self.plugin);
         out.push(0);
         if !self.attributes.is_empty() {
-            write_counted(&mut out, &self.attributes);
+            write_length_encoded_bytes(&mut out, &self.attributes);
         }
         out
     }
@@ -156,41 +157,41 @@ impl ChangeUser {
     /// # Errors
     ///
     /// Returns an error if the payload is malformed.
-    pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new("change user", payload);
+    pub fn read(payload: &[u8]) -> Result<Self, MalformedPacket> {
+        let mut reader = PayloadReader::new("change user", payload);
         reader.take(1)?;
-        let user = reader.until_zero()?.to_vec();
-        let length = reader.number(1)?;
+        let user = reader.read_zero_terminated()?.to_vec();
+        let length = reader.read_uint(1)?;
         reader.take(usize::try_from(length).unwrap_or(usize::MAX))?;
-        let database = reader.until_zero()?.to_vec();
+        let database = reader.read_zero_terminated()?.to_vec();
         let charset = if reader.is_empty() {
             None
         } else {
-            Some(reader.number(2)? as u16)
+            Some(reader.read_uint(2)? as u16)
         };
         let plugin = if reader.is_empty() {
             &[]
         } else {
-            reader.until_zero()?
+            reader.read_zero_terminated()?
         };
         Ok(Self {
             user,
             database,
             charset,
             plugin: plugin.to_vec(),
-            attributes: reader.rest().to_vec(),
+            attributes: reader.take_rest().to_vec(),
         })
     }
 
-    /// Encodes the payload. `proof` must have been computed with `plugin` and the salt of the
+    /// Encodes the payload. `auth_response` must have been computed with `plugin` and the salt of the
     /// server's handshake.
-    pub fn write(&self, proof: &[u8], plugin: &[u8]) -> Vec<u8> {
+    pub fn write(&self, auth_response: &[u8], plugin: &[u8]) -> Vec<u8> {
         let mut out = vec![COM_CHANGE_USER];
         out.extend_from_slice(&self.user);
         out.push(0);
         // An authentication response has at most 32 bytes.
-        out.push(proof.len() as u8);
-        out.extend_from_slice(proof);
+        out.push(auth_response.len() as u8);
+        out.extend_from_slice(auth_response);
         out.extend_from_slice(&self.database);
         out.push(0);
         let charset = self.charset.unwrap_or(UTF8MB4);
@@ -207,26 +208,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_wish_for_tls_is_the_beginning_of_a_login() {
+    fn tls_request_is_a_prefix_of_the_handshake_response() {
         let login = Login {
             capabilities: Capabilities::TLS,
             user: b"ann".to_vec(),
             ..Login::default()
         };
-        assert!(Login::is_tls_wish(&login.write_tls_wish()));
-        assert!(!Login::is_tls_wish(&login.write()) && !Login::is_tls_wish(b""));
-        assert!(!Login::is_tls_wish(&Login::default().write_tls_wish()));
+        assert!(Login::is_tls_request(&login.write_tls_request()));
+        assert!(!Login::is_tls_request(&login.write()) && !Login::is_tls_request(b""));
+        assert!(!Login::is_tls_request(
+            &Login::default().write_tls_request()
+        ));
     }
 
     #[test]
-    fn a_change_of_the_user_is_read() {
-        let read = ChangeUser::read(b"\x11ann\0\x02xybank\0\x2d\0native\0\x04\x01a\x01b").unwrap();
+    fn change_user_request_round_trips() {
+        let request =
+            ChangeUser::read(b"\x11ann\0\x02xybank\0\x2d\0native\0\x04\x01a\x01b").unwrap();
         assert_eq!(
-            (&read.user[..], &read.database[..]),
+            (&request.user[..], &request.database[..]),
             (&b"ann"[..], &b"bank"[..])
         );
-        assert_eq!((read.charset, &read.plugin[..]), (Some(45), &b"native"[..]));
-        assert_eq!(ChangeUser::read(&read.write(b"xyz", b"native")), Ok(read));
+        assert_eq!(
+            (request.charset, &request.plugin[..]),
+            (Some(45), &b"native"[..])
+        );
+        assert_eq!(
+            ChangeUser::read(&request.write(b"xyz", b"native")),
+            Ok(request)
+        );
         assert!(ChangeUser::read(b"\x11ann").is_err());
     }
 }

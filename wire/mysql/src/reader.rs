@@ -1,9 +1,9 @@
-use crate::execute::Kind;
+use crate::execute::ColumnType;
 
 /// Error for a malformed packet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: malformed at byte {offset}")]
-pub struct Malformed {
+pub struct MalformedPacket {
     /// Name of the expected packet type.
     pub what: &'static str,
     /// Byte offset at which parsing failed.
@@ -12,116 +12,123 @@ pub struct Malformed {
 
 /// Sequential reader of a payload.
 #[derive(Clone)]
-pub(crate) struct Reader<'a> {
-    what: &'static str,
+pub(crate) struct PayloadReader<'a> {
+    packet_type: &'static str,
     bytes: &'a [u8],
-    at: usize,
+    position: usize,
 }
 
-impl<'a> Reader<'a> {
-    pub(crate) fn new(what: &'static str, bytes: &'a [u8]) -> Self {
-        Self { what, bytes, at: 0 }
+impl<'a> PayloadReader<'a> {
+    pub(crate) fn new(packet_type: &'static str, bytes: &'a [u8]) -> Self {
+        Self {
+            packet_type,
+            bytes,
+            position: 0,
+        }
     }
 
-    pub(crate) fn fail<T>(&self) -> Result<T, Malformed> {
-        Err(Malformed {
-            what: self.what,
-            offset: self.at,
+    pub(crate) fn malformed_error<T>(&self) -> Result<T, MalformedPacket> {
+        Err(MalformedPacket {
+            what: self.packet_type,
+            offset: self.position,
         })
     }
 
-    pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
-        let end = self.at.checked_add(count);
-        match end.and_then(|end| self.bytes.get(self.at..end)) {
-            Some(taken) => {
-                self.at += count;
-                Ok(taken)
+    pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], MalformedPacket> {
+        let end = self.position.checked_add(count);
+        match end.and_then(|end| self.bytes.get(self.position..end)) {
+            Some(slice) => {
+                self.position += count;
+                Ok(slice)
             }
-            None => self.fail(),
+            None => self.malformed_error(),
         }
     }
 
     /// Reads a little-endian integer of up to eight bytes.
-    pub(crate) fn number(&mut self, bytes: usize) -> Result<u64, Malformed> {
-        let taken = self.take(bytes)?.iter().rev();
-        Ok(taken.fold(0, |number, byte| number << 8 | u64::from(*byte)))
+    pub(crate) fn read_uint(&mut self, bytes: usize) -> Result<u64, MalformedPacket> {
+        let slice = self.take(bytes)?.iter().rev();
+        Ok(slice.fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
-    pub(crate) fn until_zero(&mut self) -> Result<&'a [u8], Malformed> {
-        let rest = &self.bytes[self.at..];
+    pub(crate) fn read_zero_terminated(&mut self) -> Result<&'a [u8], MalformedPacket> {
+        let rest = &self.bytes[self.position..];
         let Some(length) = rest.iter().position(|byte| *byte == 0) else {
-            return self.fail();
+            return self.malformed_error();
         };
-        self.at += length + 1;
+        self.position += length + 1;
         Ok(&rest[..length])
     }
 
     /// Reads a length-encoded integer.
-    pub(crate) fn counted_number(&mut self) -> Result<u64, Malformed> {
-        match self.number(1)? {
+    pub(crate) fn read_length_encoded_int(&mut self) -> Result<u64, MalformedPacket> {
+        match self.read_uint(1)? {
             number @ 0..=250 => Ok(number),
-            0xfc => self.number(2),
-            0xfd => self.number(3),
-            0xfe => self.number(8),
-            _ => self.fail(),
+            0xfc => self.read_uint(2),
+            0xfd => self.read_uint(3),
+            0xfe => self.read_uint(8),
+            _ => self.malformed_error(),
         }
     }
 
     /// Reads a length-encoded byte string.
-    pub(crate) fn counted(&mut self) -> Result<&'a [u8], Malformed> {
-        match usize::try_from(self.counted_number()?) {
+    pub(crate) fn read_length_encoded_bytes(&mut self) -> Result<&'a [u8], MalformedPacket> {
+        match usize::try_from(self.read_length_encoded_int()?) {
             Ok(length) => self.take(length),
-            Err(_) => self.fail(),
+            Err(_) => self.malformed_error(),
         }
     }
 
     /// Reads the type and the unsigned flag of `count` parameters.
-    pub(crate) fn types(&mut self, count: usize) -> Result<Vec<(u8, bool)>, Malformed> {
+    pub(crate) fn read_parameter_types(
+        &mut self,
+        count: usize,
+    ) -> Result<Vec<(u8, bool)>, MalformedPacket> {
         let pairs = self.take(count * 2)?.chunks_exact(2);
         Ok(pairs.map(|pair| (pair[0], pair[1] & 0x80 != 0)).collect())
     }
 
     /// Reads a parameter's value, including its length prefix if it has one.
-    pub(crate) fn value(&mut self, kind: u8) -> Result<&'a [u8], Malformed> {
-        let begin = self.at;
+    pub(crate) fn read_value(&mut self, kind: u8) -> Result<&'a [u8], MalformedPacket> {
+        let start = self.position;
         match kind {
-            Kind::TINY => self.take(1)?,
-            Kind::SHORT | Kind::YEAR => self.take(2)?,
-            Kind::LONG | Kind::INT24 | Kind::FLOAT => self.take(4)?,
-            Kind::LONGLONG | Kind::DOUBLE => self.take(8)?,
-            Kind::DATE | Kind::DATETIME | Kind::TIMESTAMP | Kind::TIME => {
-                let length = self.number(1)?;
-                let is_known = match kind {
-                    Kind::TIME => matches!(length, 0 | 8 | 12),
+            ColumnType::TINY => self.take(1)?,
+            ColumnType::SHORT | ColumnType::YEAR => self.take(2)?,
+            ColumnType::LONG | ColumnType::INT24 | ColumnType::FLOAT => self.take(4)?,
+            ColumnType::LONGLONG | ColumnType::DOUBLE => self.take(8)?,
+            ColumnType::DATE | ColumnType::DATETIME | ColumnType::TIMESTAMP | ColumnType::TIME => {
+                let length = self.read_uint(1)?;
+                let is_valid_length = match kind {
+                    ColumnType::TIME => matches!(length, 0 | 8 | 12),
                     _ => matches!(length, 0 | 4 | 7 | 11),
                 };
-                if !is_known {
-                    return self.fail();
+                if !is_valid_length {
+                    return self.malformed_error();
                 }
                 self.take(length as usize)?
             }
-            _ => self.counted()?,
+            _ => self.read_length_encoded_bytes()?,
         };
-        Ok(&self.bytes[begin..self.at])
+        Ok(&self.bytes[start..self.position])
     }
 
     pub(crate) fn peek(&self) -> Option<u8> {
-        self.bytes.get(self.at).copied()
+        self.bytes.get(self.position).copied()
     }
 
-    pub(crate) fn rest(&mut self) -> &'a [u8] {
-        let rest = &self.bytes[self.at..];
-        self.at = self.bytes.len();
+    pub(crate) fn take_rest(&mut self) -> &'a [u8] {
+        let rest = &self.bytes[self.position..];
+        self.position = self.bytes.len();
         rest
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.at == self.bytes.len()
+        self.position == self.bytes.len()
     }
 }
 
 /// Writes a length-encoded integer.
-pub(crate) fn write_number(out: &mut Vec<u8>, number: u64) {
+pub(crate) fn write_length_encoded_int(out: &mut Vec<u8>, number: u64) {
     let bytes = number.to_le_bytes();
     match number {
         0..=250 => out.push(bytes[0]),
@@ -141,7 +148,7 @@ pub(crate) fn write_number(out: &mut Vec<u8>, number: u64) {
 }
 
 /// Writes a length-encoded byte string.
-pub fn write_counted(out: &mut Vec<u8>, bytes: &[u8]) {
-    write_number(out, bytes.len() as u64);
+pub fn write_length_encoded_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    write_length_encoded_int(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }

@@ -1,12 +1,14 @@
 //! The server's responses to commands.
 
-use crate::reader::{Malformed, Reader, write_counted, write_number};
+use crate::reader::{
+    MalformedPacket, PayloadReader, write_length_encoded_bytes, write_length_encoded_int,
+};
 
 /// Server status flags, sent at the end of each response. Source:
 /// MariaDB/server:include/mysql_com.h, SERVER_STATUS_*
-pub struct Status;
+pub struct ServerStatus;
 
-impl Status {
+impl ServerStatus {
     /// A transaction is open.
     pub const IN_TRANSACTION: u16 = 1;
     /// Autocommit is enabled.
@@ -29,7 +31,7 @@ impl Status {
 
 /// A change of session state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum SessionChange {
     /// A system variable has a new value.
     Variable(Vec<u8>, Vec<u8>),
     /// The default database has changed.
@@ -40,7 +42,7 @@ pub enum Change {
     Other(u8, Vec<u8>),
 }
 
-impl Change {
+impl SessionChange {
     /// Returns whether the open transaction may have changed or locked rows. `w` marks a write to a
     /// non-transactional table, and `W` to a transactional one.
     ///
@@ -52,26 +54,26 @@ impl Change {
 
 /// An OK packet, which completes a command or terminates a result set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Done {
+pub struct OkPacket {
     /// Number of affected rows.
     pub affected_rows: u64,
     /// The first generated key.
     pub insert_id: u64,
-    /// Server status flags; see [`Status`].
+    /// Server status flags; see [`ServerStatus`].
     pub status: u16,
     /// Number of warnings.
     pub warnings: u16,
     /// Human-readable status message.
     pub info: Vec<u8>,
     /// Changes of session state.
-    pub changes: Vec<Change>,
+    pub changes: Vec<SessionChange>,
 }
 
 const VARIABLE: u8 = 0;
 const SCHEMA: u8 = 1;
 const TRANSACTION: u8 = 5;
 
-impl Done {
+impl OkPacket {
     /// Returns whether a packet terminates a result set rather than being a row. Valid only if
     /// DEPRECATE_EOF was negotiated.
     pub fn ends_rows(payload: &[u8]) -> bool {
@@ -83,96 +85,99 @@ impl Done {
     /// # Errors
     ///
     /// Returns an error if the payload is not an OK packet.
-    pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new("OK packet", payload);
-        if !matches!(reader.number(1)?, 0x00 | 0xfe) {
-            return reader.fail();
+    pub fn read(payload: &[u8]) -> Result<Self, MalformedPacket> {
+        let mut reader = PayloadReader::new("OK packet", payload);
+        if !matches!(reader.read_uint(1)?, 0x00 | 0xfe) {
+            return reader.malformed_error();
         }
-        let mut done = Self {
-            affected_rows: reader.counted_number()?,
-            insert_id: reader.counted_number()?,
-            status: reader.number(2)? as u16,
-            warnings: reader.number(2)? as u16,
+        let mut packet = Self {
+            affected_rows: reader.read_length_encoded_int()?,
+            insert_id: reader.read_length_encoded_int()?,
+            status: reader.read_uint(2)? as u16,
+            warnings: reader.read_uint(2)? as u16,
             ..Self::default()
         };
         if !reader.is_empty() {
-            done.info = reader.counted()?.to_vec();
+            packet.info = reader.read_length_encoded_bytes()?.to_vec();
         }
-        if done.status & Status::STATE_CHANGED != 0 && !reader.is_empty() {
-            let mut changes = Reader::new("session state", reader.counted()?);
+        if packet.status & ServerStatus::STATE_CHANGED != 0 && !reader.is_empty() {
+            let mut changes =
+                PayloadReader::new("session state", reader.read_length_encoded_bytes()?);
             while !changes.is_empty() {
-                let kind = changes.number(1)? as u8;
-                let data = changes.counted()?;
-                let mut data_reader = Reader::new("session state", data);
+                let kind = changes.read_uint(1)? as u8;
+                let data = changes.read_length_encoded_bytes()?;
+                let mut data_reader = PayloadReader::new("session state", data);
                 match kind {
                     VARIABLE => {
                         while !data_reader.is_empty() {
-                            let name = data_reader.counted()?.to_vec();
-                            let value = data_reader.counted()?.to_vec();
-                            done.changes.push(Change::Variable(name, value));
+                            let name = data_reader.read_length_encoded_bytes()?.to_vec();
+                            let value = data_reader.read_length_encoded_bytes()?.to_vec();
+                            packet.changes.push(SessionChange::Variable(name, value));
                         }
                     }
                     SCHEMA => {
-                        let name = data_reader.counted()?.to_vec();
-                        done.changes.push(Change::Schema(name));
+                        let name = data_reader.read_length_encoded_bytes()?.to_vec();
+                        packet.changes.push(SessionChange::Schema(name));
                     }
                     TRANSACTION => {
-                        let state = data_reader.counted()?.to_vec();
-                        done.changes.push(Change::Transaction(state));
+                        let state = data_reader.read_length_encoded_bytes()?.to_vec();
+                        packet.changes.push(SessionChange::Transaction(state));
                     }
-                    kind => done.changes.push(Change::Other(kind, data.to_vec())),
+                    kind => packet
+                        .changes
+                        .push(SessionChange::Other(kind, data.to_vec())),
                 }
             }
         }
-        Ok(done)
+        Ok(packet)
     }
 
     /// Encodes an OK packet.
     ///
     /// With `ends_rows`, it terminates a result set for a client that negotiated DEPRECATE_EOF.
-    /// `tracks` specifies whether the client negotiated SESSION_TRACK.
-    pub fn write(&self, ends_rows: bool, tracks: bool) -> Vec<u8> {
+    /// `tracks_session` specifies whether the client negotiated SESSION_TRACK.
+    pub fn write(&self, ends_rows: bool, tracks_session: bool) -> Vec<u8> {
         let mut out = vec![if ends_rows { 0xfe } else { 0x00 }];
-        write_number(&mut out, self.affected_rows);
-        write_number(&mut out, self.insert_id);
-        let has_changes = tracks && !self.changes.is_empty();
+        write_length_encoded_int(&mut out, self.affected_rows);
+        write_length_encoded_int(&mut out, self.insert_id);
+        let has_changes = tracks_session && !self.changes.is_empty();
         let status = if has_changes {
-            self.status | Status::STATE_CHANGED
+            self.status | ServerStatus::STATE_CHANGED
         } else {
-            self.status & !Status::STATE_CHANGED
+            self.status & !ServerStatus::STATE_CHANGED
         };
         out.extend_from_slice(&status.to_le_bytes());
         out.extend_from_slice(&self.warnings.to_le_bytes());
         if has_changes || !self.info.is_empty() {
-            write_counted(&mut out, &self.info);
+            write_length_encoded_bytes(&mut out, &self.info);
         }
         if has_changes {
-            let mut all = Vec::new();
+            let mut encoded_changes = Vec::new();
             for change in &self.changes {
                 let mut data = Vec::new();
                 let kind = match change {
-                    Change::Variable(name, value) => {
-                        write_counted(&mut data, name);
-                        write_counted(&mut data, value);
+                    SessionChange::Variable(name, value) => {
+                        write_length_encoded_bytes(&mut data, name);
+                        write_length_encoded_bytes(&mut data, value);
                         VARIABLE
                     }
-                    Change::Schema(name) => {
-                        write_counted(&mut data, name);
+                    SessionChange::Schema(name) => {
+                        write_length_encoded_bytes(&mut data, name);
                         SCHEMA
                     }
-                    Change::Transaction(state) => {
-                        write_counted(&mut data, state);
+                    SessionChange::Transaction(state) => {
+                        write_length_encoded_bytes(&mut data, state);
                         TRANSACTION
                     }
-                    Change::Other(kind, other) => {
-                        data.clone_from(other);
+                    SessionChange::Other(kind, other_data) => {
+                        data.clone_from(other_data);
                         *kind
                     }
                 };
-                all.push(kind);
-                write_counted(&mut all, &data);
+                encoded_changes.push(kind);
+                write_length_encoded_bytes(&mut encoded_changes, &data);
             }
-            write_counted(&mut out, &all);
+            write_length_encoded_bytes(&mut out, &encoded_changes);
         }
         out
     }
@@ -181,7 +186,7 @@ impl Done {
     /// DEPRECATE_EOF.
     pub fn write_eof(&self) -> Vec<u8> {
         let [low, high] = self.warnings.to_le_bytes();
-        let status = (self.status & !Status::STATE_CHANGED).to_le_bytes();
+        let status = (self.status & !ServerStatus::STATE_CHANGED).to_le_bytes();
         vec![0xfe, low, high, status[0], status[1]]
     }
 }
@@ -213,22 +218,22 @@ impl ServerError {
     /// # Errors
     ///
     /// Returns an error if the payload is not an error packet.
-    pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new("error packet", payload);
-        if reader.number(1)? != 0xff {
-            return reader.fail();
+    pub fn read(payload: &[u8]) -> Result<Self, MalformedPacket> {
+        let mut reader = PayloadReader::new("error packet", payload);
+        if reader.read_uint(1)? != 0xff {
+            return reader.malformed_error();
         }
-        let number = reader.number(2)? as u16;
-        let rest = reader.rest();
+        let number = reader.read_uint(2)? as u16;
+        let rest = reader.take_rest();
         let (state, text) = match rest.split_first() {
             Some((b'#', rest)) if rest.len() >= 5 => rest.split_at(5),
             _ => (&b"HY000"[..], rest),
         };
-        let mut own = [0; 5];
-        own.copy_from_slice(state);
+        let mut sql_state = [0; 5];
+        sql_state.copy_from_slice(state);
         Ok(Self {
             number,
-            state: own,
+            state: sql_state,
             text: text.to_vec(),
         })
     }
@@ -249,15 +254,15 @@ impl ServerError {
 /// # Errors
 ///
 /// Returns an error if the payload is not a valid row.
-pub fn read_text_row(payload: &[u8]) -> Result<Vec<Option<&[u8]>>, Malformed> {
-    let mut reader = Reader::new("row", payload);
+pub fn read_text_row(payload: &[u8]) -> Result<Vec<Option<&[u8]>>, MalformedPacket> {
+    let mut reader = PayloadReader::new("row", payload);
     let mut values = Vec::new();
     while !reader.is_empty() {
         if reader.peek() == Some(0xfb) {
             reader.take(1)?;
             values.push(None);
         } else {
-            values.push(Some(reader.counted()?));
+            values.push(Some(reader.read_length_encoded_bytes()?));
         }
     }
     Ok(values)
@@ -268,7 +273,7 @@ pub fn write_text_row(values: &[Option<&[u8]>]) -> Vec<u8> {
     let mut out = Vec::new();
     for value in values {
         match value {
-            Some(value) => write_counted(&mut out, value),
+            Some(value) => write_length_encoded_bytes(&mut out, value),
             None => out.push(0xfb),
         }
     }
@@ -280,19 +285,19 @@ pub fn write_text_row(values: &[Option<&[u8]>]) -> Vec<u8> {
 /// # Errors
 ///
 /// Returns an error if the payload is not a valid column count.
-pub fn read_column_count(payload: &[u8]) -> Result<usize, Malformed> {
-    let mut reader = Reader::new("number of columns", payload);
-    let count = reader.counted_number()?;
+pub fn read_column_count(payload: &[u8]) -> Result<usize, MalformedPacket> {
+    let mut reader = PayloadReader::new("number of columns", payload);
+    let count = reader.read_length_encoded_int()?;
     match usize::try_from(count) {
         Ok(count) if count <= usize::from(u16::MAX) && reader.is_empty() => Ok(count),
-        _ => reader.fail(),
+        _ => reader.malformed_error(),
     }
 }
 
 /// Encodes the column count that starts a result set.
 pub fn write_column_count(count: usize) -> Vec<u8> {
     let mut out = Vec::new();
-    write_number(&mut out, count as u64);
+    write_length_encoded_int(&mut out, count as u64);
     out
 }
 
@@ -302,28 +307,38 @@ mod tests {
 
     /// Tests with packets that MariaDB 10.11.19 sends to a client with SESSION_TRACK.
     #[test]
-    fn answers_of_mariadb_are_read_and_written() {
-        let set = b"\x00\x00\x00\x02@\x00\x00\x00\x1e\x00\x1c\x0ctx_isolation\x0eREAD-COMMITTED";
-        let done = Done::read(set).unwrap();
-        let change = Change::Variable(b"tx_isolation".to_vec(), b"READ-COMMITTED".to_vec());
-        assert_eq!(done.changes, [change]);
-        assert_eq!(done.write(false, true), set);
-        let update = b"\x00\x01\x00\x03@\x00\x00(Rows matched: 1  Changed: 1  Warnings: 0\x0b\x05\t\x08T___W___";
-        let done = Done::read(update).unwrap();
-        assert_eq!((done.affected_rows, done.status), (1, 0x4003));
-        assert_eq!(done.changes, [Change::Transaction(b"T___W___".to_vec())]);
-        assert!(Change::has_written(b"T___W___") && !Change::has_written(b"T_R___S_"));
-        assert_eq!(done.write(false, true), update);
-        let plain = b"\x00\x01\x00\x03\x00\x00\x00(Rows matched: 1  Changed: 1  Warnings: 0";
-        assert_eq!(done.write(false, false), plain);
-        let rows = b"\xfe\x00\x00\x03@\x00\x00\x00\x0b\x05\t\x08T_R___S_";
-        assert!(Done::ends_rows(rows));
-        assert_eq!(Done::read(rows).unwrap().write(true, true), rows);
-        assert_eq!(done.write_eof(), [0xfe, 0, 0, 3, 0]);
+    fn ok_packets_from_mariadb_round_trip() {
+        let set_response =
+            b"\x00\x00\x00\x02@\x00\x00\x00\x1e\x00\x1c\x0ctx_isolation\x0eREAD-COMMITTED";
+        let packet = OkPacket::read(set_response).unwrap();
+        let change = SessionChange::Variable(b"tx_isolation".to_vec(), b"READ-COMMITTED".to_vec());
+        assert_eq!(packet.changes, [change]);
+        assert_eq!(packet.write(false, true), set_response);
+        let update_response = b"\x00\x01\x00\x03@\x00\x00(Rows matched: 1  Changed: 1  Warnings: 0\x0b\x05\t\x08T___W___";
+        let packet = OkPacket::read(update_response).unwrap();
+        assert_eq!((packet.affected_rows, packet.status), (1, 0x4003));
+        assert_eq!(
+            packet.changes,
+            [SessionChange::Transaction(b"T___W___".to_vec())]
+        );
+        assert!(
+            SessionChange::has_written(b"T___W___") && !SessionChange::has_written(b"T_R___S_")
+        );
+        assert_eq!(packet.write(false, true), update_response);
+        let untracked_response =
+            b"\x00\x01\x00\x03\x00\x00\x00(Rows matched: 1  Changed: 1  Warnings: 0";
+        assert_eq!(packet.write(false, false), untracked_response);
+        let end_of_rows = b"\xfe\x00\x00\x03@\x00\x00\x00\x0b\x05\t\x08T_R___S_";
+        assert!(OkPacket::ends_rows(end_of_rows));
+        assert_eq!(
+            OkPacket::read(end_of_rows).unwrap().write(true, true),
+            end_of_rows
+        );
+        assert_eq!(packet.write_eof(), [0xfe, 0, 0, 3, 0]);
     }
 
     #[test]
-    fn an_error_keeps_its_state() {
+    fn error_packet_round_trips_with_its_sql_state() {
         let packet = b"\xff&\x04#23000Duplicate entry '1' for key 'PRIMARY'";
         let error = ServerError::read(packet).unwrap();
         assert_eq!((error.number, &error.state), (1062, b"23000"));
@@ -335,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_has_values_and_nulls() {
+    fn text_row_round_trips_with_values_and_nulls() {
         let row = [Some(&b"7"[..]), None, Some(b"")];
         assert_eq!(read_text_row(&write_text_row(&row)).unwrap(), row);
         assert!(read_text_row(b"\x05abc").is_err());

@@ -38,7 +38,7 @@ pub enum KeyError {
 }
 
 /// Returns the modulus and the exponent in a `SubjectPublicKeyInfo` (RFC 5280, 4.1).
-fn decode(der: &[u8]) -> ASN1Result<Option<(Vec<u8>, u32)>> {
+fn decode_public_key_info(der: &[u8]) -> ASN1Result<Option<(Vec<u8>, u32)>> {
     let (algorithm, (key, _)) = yasna::parse_der(der, |reader| {
         reader.read_sequence(|info| {
             let algorithm = info.next().read_sequence(|algorithm| {
@@ -61,11 +61,11 @@ impl PublicKey {
     /// The key is malformed or too weak.
     pub fn read(pem: &[u8]) -> Result<Self, KeyError> {
         let pem = pem::parse(pem).ok().filter(|pem| pem.tag() == "PUBLIC KEY");
-        let numbers = pem.and_then(|pem| decode(pem.contents()).ok()?);
+        let numbers = pem.and_then(|pem| decode_public_key_info(pem.contents()).ok()?);
         let (modulus, exponent) = numbers.ok_or(KeyError::Malformed)?;
         let modulus = modulus.strip_prefix(&[0]).unwrap_or(&modulus);
-        let unused = modulus.first().map_or(0, |byte| byte.leading_zeros());
-        let bits = modulus.len() * 8 - unused as usize;
+        let leading_zero_bits = modulus.first().map_or(0, |byte| byte.leading_zeros());
+        let bits = modulus.len() * 8 - leading_zero_bits as usize;
         if !(KEY_BITS_MIN as usize..=KEY_BITS_MAX as usize).contains(&bits) {
             return Err(KeyError::Size(bits));
         }
@@ -86,40 +86,40 @@ impl PublicKey {
         seed: &[u8; SEED_BYTES],
     ) -> Option<Vec<u8>> {
         let salt = if salt.is_empty() { &[0] } else { salt };
-        let with_end = password.iter().chain(&[0]);
-        let message: Vec<u8> = with_end
+        let terminated_password = password.iter().chain(&[0]);
+        let message: Vec<u8> = terminated_password
             .zip(salt.iter().cycle())
-            .map(|(one, other)| one ^ other)
+            .map(|(byte, salt_byte)| byte ^ salt_byte)
             .collect();
-        let bytes = self.modulus.bit_width().div_ceil(8) as usize;
-        let padding = bytes.checked_sub(message.len() + 2 * SEED_BYTES + 2)?;
-        let mut block = hash(&[]);
+        let modulus_bytes = self.modulus.bit_width().div_ceil(8) as usize;
+        let padding = modulus_bytes.checked_sub(message.len() + 2 * SEED_BYTES + 2)?;
+        let mut block = sha1_digest(&[]);
         block.resize(SEED_BYTES + padding, 0);
         block.push(1);
         block.extend_from_slice(&message);
-        mask(&mut block, seed);
+        apply_mgf1_mask(&mut block, seed);
         let mut masked_seed = seed.to_vec();
-        mask(&mut masked_seed, &block);
+        apply_mgf1_mask(&mut masked_seed, &block);
         // The leading zero byte keeps the number smaller than the modulus.
         let padded = [vec![0], masked_seed, block].concat();
         let padded = BoxedUint::from_be_slice(&padded, self.modulus.bits_precision()).ok()?;
         let parameters = BoxedMontyParams::new_vartime(self.modulus.clone());
         let power = BoxedMontyForm::new(padded, &parameters).pow(&self.exponent.into());
         let encrypted = power.retrieve().to_be_bytes();
-        Some(encrypted[encrypted.len() - bytes..].to_vec())
+        Some(encrypted[encrypted.len() - modulus_bytes..].to_vec())
     }
 }
 
-fn hash(parts: &[&[u8]]) -> Vec<u8> {
+fn sha1_digest(parts: &[&[u8]]) -> Vec<u8> {
     let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
     parts.iter().for_each(|part| context.update(part));
     context.finish().as_ref().to_vec()
 }
 
 /// MGF1 of RFC 8017, B.2.1.
-fn mask(bytes: &mut [u8], seed: &[u8]) {
+fn apply_mgf1_mask(bytes: &mut [u8], seed: &[u8]) {
     for (counter, chunk) in (0_u32..).zip(bytes.chunks_mut(SEED_BYTES)) {
-        let mask = hash(&[seed, &counter.to_be_bytes()]);
+        let mask = sha1_digest(&[seed, &counter.to_be_bytes()]);
         chunk
             .iter_mut()
             .zip(mask)
@@ -150,7 +150,7 @@ OQIDAQAB
         67f392f4248b02a1941139c3dbf3110a222551bf603b0a05ef6b0a99483efe995f972d12d8af0669e377ae54b38768f221c18427e283f005e0100127bae29947";
 
     #[test]
-    fn the_key_s_owner_reads_the_password() {
+    fn encrypted_password_matches_the_openssl_verified_ciphertext() {
         let key = PublicKey::read(PEM.as_bytes()).unwrap();
         let salt = b"01234567890123456789";
         let encrypted = key.encrypt("geheim-zoë".as_bytes(), salt, &[7; SEED_BYTES]);
@@ -171,7 +171,7 @@ OQIDAQAB
         }
     }
 
-    fn read(modulus: &[u8], exponent: u32) -> Result<PublicKey, KeyError> {
+    fn read_key_from_parts(modulus: &[u8], exponent: u32) -> Result<PublicKey, KeyError> {
         let key = yasna::construct_der(|writer| {
             writer.write_sequence(|key| {
                 key.next().write_bigint_bytes(modulus, true);
@@ -181,7 +181,8 @@ OQIDAQAB
         let info = yasna::construct_der(|writer| {
             writer.write_sequence(|info| {
                 let oid = RSA_OID.to_vec().into();
-                info.next().write_sequence(|it| it.next().write_oid(&oid));
+                info.next()
+                    .write_sequence(|algorithm| algorithm.next().write_oid(&oid));
                 info.next().write_bitvec_bytes(&key, key.len() * 8);
             });
         });
@@ -199,13 +200,13 @@ OQIDAQAB
             (&[0xff; 256], 65_536, KeyError::Exponent(65_536)),
             (&[0xfe; 256], 3, KeyError::Malformed),
         ] {
-            assert_eq!(read(modulus, exponent), Err(error));
+            assert_eq!(read_key_from_parts(modulus, exponent), Err(error));
         }
     }
 
     #[test]
     fn the_ciphertext_is_as_long_as_the_modulus() {
-        let key = read(&[0x0f; 257], 3).unwrap();
+        let key = read_key_from_parts(&[0x0f; 257], 3).unwrap();
         let encrypted = key.encrypt(b"secret", b"salt", &[7; SEED_BYTES]);
         assert_eq!(encrypted.unwrap().len(), 257);
     }

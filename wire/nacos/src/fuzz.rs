@@ -21,14 +21,14 @@ pub fn fuzz_messages(data: &[u8]) {
         .get("Listening-Configs")
         .to_owned();
     if let Ok(keys) = read_listening(&text) {
-        let again = write_changed(&keys);
-        assert!(again.len() <= text.len() + 1);
+        let changed_keys = write_changed(&keys);
+        assert!(changed_keys.len() <= text.len() + 1);
     }
 }
 
 /// Returns typical client requests as the seed corpus.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let said = [
+    let requests = [
         (
             "ConfigQueryRequest",
             r#"{"dataId":"d","group":"g","tenant":""}"#,
@@ -46,7 +46,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             r#"{"type":"registerInstance","serviceName":"s","instance":{"ip":"10.0.0.1","port":80,"weight":1.5,"metadata":{"a":"b"}}}"#,
         ),
     ];
-    let messages = said.map(|(class, json)| Payload::new(class, json.into()).encode_to_vec());
+    let messages = requests.map(|(class, json)| Payload::new(class, json.into()).encode_to_vec());
     let poll = b"Listening-Configs=d%02g%02m%01e%02g%02%02t%01".to_vec();
     let beat = br#"{"ip":"127.0.0.1","port":"80","cluster":"a","metadata":{"a":1}}"#.to_vec();
     messages.into_iter().chain([poll, beat]).collect()

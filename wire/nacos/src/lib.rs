@@ -26,4 +26,4 @@ pub use request::{
     BatchInstance, ClientSetup, ConfigKey, ConfigListen, ConfigPublish, ConfigQuery, ConfigRemove,
     InstanceRequest, ListenContext, Request, RequestError, ServiceList, ServiceQuery, Subscribe,
 };
-pub use response::{Code, Failure, push, response};
+pub use response::{Code, Failure, push_payload, response_payload};

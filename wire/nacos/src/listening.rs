@@ -3,8 +3,8 @@
 //!
 //! Source: alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/utils/MD5Util.java
 
-const LINE: char = '\u{1}';
-const WORD: char = '\u{2}';
+const KEY_SEPARATOR: char = '\u{1}';
+const PART_SEPARATOR: char = '\u{2}';
 /// Maximum number of keys in a list, the same as in Nacos.
 const KEYS_MAX: usize = 10_000;
 
@@ -44,14 +44,14 @@ pub enum ListeningError {
 /// Returns an error if a key is malformed or there are too many keys.
 pub fn read_listening(text: &str) -> Result<Vec<ListenedKey>, ListeningError> {
     let mut keys = Vec::new();
-    for (number, line) in text.split(LINE).enumerate() {
+    for (number, line) in text.split(KEY_SEPARATOR).enumerate() {
         if line.is_empty() {
             continue;
         }
         if keys.len() == KEYS_MAX {
             return Err(ListeningError::TooMany);
         }
-        let mut parts = line.split(WORD).map(str::to_owned);
+        let mut parts = line.split(PART_SEPARATOR).map(str::to_owned);
         let (Some(data_id), Some(group), Some(md5), tenant, None) = (
             parts.next(),
             parts.next(),
@@ -61,7 +61,7 @@ pub fn read_listening(text: &str) -> Result<Vec<ListenedKey>, ListeningError> {
         ) else {
             return Err(ListeningError::Parts {
                 number: number + 1,
-                parts: line.split(WORD).count(),
+                parts: line.split(PART_SEPARATOR).count(),
             });
         };
         keys.push(ListenedKey {
@@ -79,13 +79,13 @@ pub fn write_changed<'a>(changed: impl IntoIterator<Item = &'a ListenedKey>) -> 
     let mut text = String::new();
     for key in changed {
         text += &key.data_id;
-        text.push(WORD);
+        text.push(PART_SEPARATOR);
         text += &key.group;
         if let Some(tenant) = &key.tenant {
-            text.push(WORD);
+            text.push(PART_SEPARATOR);
             text += tenant;
         }
-        text.push(LINE);
+        text.push(KEY_SEPARATOR);
     }
     text
 }

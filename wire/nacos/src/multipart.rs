@@ -10,7 +10,7 @@ use multer::Multipart;
 const BOUNDARY_BYTES_MAX: usize = 70;
 
 /// One field or file of a multipart form.
-pub(crate) struct Part {
+pub(crate) struct FormPart {
     pub(crate) name: String,
     pub(crate) is_file: bool,
     pub(crate) content: Bytes,
@@ -21,18 +21,18 @@ pub(crate) struct Part {
 ///
 /// The boundary is taken from the first line, so that every reader of a request sees the same
 /// fields without its headers.
-pub(crate) fn parts(body: &[u8], count_max: usize) -> Option<Vec<Part>> {
+pub(crate) fn parse_parts(body: &[u8], count_max: usize) -> Option<Vec<FormPart>> {
     let body = body.trim_ascii_start();
     let line = body.strip_prefix(b"--")?;
     let line = line.get(..BOUNDARY_BYTES_MAX + 2).unwrap_or(line);
     let boundary = str::from_utf8(&line[..memchr::memmem::find(line, b"\r\n")?]).ok()?;
     let chunks = stream::iter([Ok::<_, Infallible>(Bytes::copy_from_slice(body))]);
     // The whole body is available, so the parser never waits.
-    let parts = read(Multipart::new(chunks, boundary), count_max).now_or_never();
+    let parts = collect_parts(Multipart::new(chunks, boundary), count_max).now_or_never();
     Some(parts.and_then(Result::ok).unwrap_or_default())
 }
 
-async fn read(mut form: Multipart<'_>, count_max: usize) -> multer::Result<Vec<Part>> {
+async fn collect_parts(mut form: Multipart<'_>, count_max: usize) -> multer::Result<Vec<FormPart>> {
     let mut parts = Vec::new();
     while parts.len() < count_max
         && let Some(mut field) = form.next_field().await?
@@ -44,7 +44,7 @@ async fn read(mut form: Multipart<'_>, count_max: usize) -> multer::Result<Vec<P
         while let Some(chunk) = field.chunk().await? {
             content = [content, chunk].concat().into();
         }
-        parts.push(Part {
+        parts.push(FormPart {
             name,
             is_file,
             content,
@@ -62,7 +62,7 @@ mod tests {
         PK\r\n&tenant=x&\0\r\n--x-y--\r\n";
 
     #[test]
-    fn fields_are_parameters_and_a_file_is_not() {
+    fn form_fields_become_parameters_but_files_do_not() {
         let parameters = Parameters::new(Some("import=true"), FORM);
         let values = ["import", "policy", "tenant", "file"].map(|name| parameters.get(name));
         assert_eq!(values, ["true", "SKIP", "", ""]);

@@ -8,13 +8,13 @@ use serde_json::{Map, Value};
 
 use crate::Instance;
 
-fn json(text: &str) -> Option<Value> {
+fn parse_bounded_json(text: &str) -> Option<Value> {
     diwan_limits::check_json(text.as_bytes()).ok()?;
     serde_json::from_str(text).ok()
 }
 
 /// Returns a scalar as text. The inner `None` is null, and the outer means that it is no scalar.
-fn scalar(value: &Value) -> Option<Option<String>> {
+fn scalar_to_string(value: &Value) -> Option<Option<String>> {
     match value {
         Value::Null => Some(None),
         Value::String(text) => Some(Some(text.clone())),
@@ -23,10 +23,10 @@ fn scalar(value: &Value) -> Option<Option<String>> {
     }
 }
 
-fn scalars(object: &Map<String, Value>) -> Option<BTreeMap<String, Option<String>>> {
+fn scalars_to_strings(object: &Map<String, Value>) -> Option<BTreeMap<String, Option<String>>> {
     let pairs = object.iter();
     pairs
-        .map(|(name, value)| Some((name.clone(), scalar(value)?)))
+        .map(|(name, value)| Some((name.clone(), scalar_to_string(value)?)))
         .collect()
 }
 
@@ -34,8 +34,8 @@ fn scalars(object: &Map<String, Value>) -> Option<BTreeMap<String, Option<String
 ///
 /// Source: alibaba/nacos:naming/src/main/java/com/alibaba/nacos/naming/misc/UtilsAndCommons.java
 pub fn read_metadata(text: &str) -> Option<BTreeMap<String, Option<String>>> {
-    match json(text) {
-        Some(Value::Object(object)) => return scalars(&object),
+    match parse_bounded_json(text) {
+        Some(Value::Object(object)) => return scalars_to_strings(&object),
         // The Java client sends this for an instance without metadata.
         Some(Value::Null) => return Some(BTreeMap::new()),
         _ => {}
@@ -48,9 +48,9 @@ pub fn read_metadata(text: &str) -> Option<BTreeMap<String, Option<String>>> {
     pairs.collect()
 }
 
-fn instance(value: &Value) -> Option<Instance> {
+fn parse_instance(value: &Value) -> Option<Instance> {
     let object = value.as_object()?;
-    let text = |name: &str| scalar(object.get(name)?)?;
+    let text = |name: &str| scalar_to_string(object.get(name)?)?;
     let cluster = text("cluster").filter(|cluster| !cluster.is_empty());
     Some(Instance {
         ip: text("ip")?,
@@ -59,7 +59,7 @@ fn instance(value: &Value) -> Option<Instance> {
         cluster_name: cluster.or_else(|| text("clusterName")).unwrap_or_default(),
         metadata: match object.get("metadata") {
             None | Some(Value::Null) => BTreeMap::new(),
-            Some(metadata) => scalars(metadata.as_object()?)?,
+            Some(metadata) => scalars_to_strings(metadata.as_object()?)?,
         },
         ..Instance::default()
     })
@@ -69,12 +69,16 @@ fn instance(value: &Value) -> Option<Instance> {
 ///
 /// Source: alibaba/nacos:naming/src/main/java/com/alibaba/nacos/naming/healthcheck/RsInfo.java
 pub fn read_beat(text: &str) -> Option<Instance> {
-    instance(&json(text)?)
+    parse_instance(&parse_bounded_json(text)?)
 }
 
 /// Parses the parameter `instances`, which selects the instances of a batch operation.
 pub fn read_instances(text: &str) -> Option<Vec<Instance>> {
-    json(text)?.as_array()?.iter().map(instance).collect()
+    parse_bounded_json(text)?
+        .as_array()?
+        .iter()
+        .map(parse_instance)
+        .collect()
 }
 
 #[cfg(test)]
@@ -84,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_converted_as_jackson_converts_them() {
+    fn scalars_are_coerced_like_in_jackson() {
         let expected = BTreeMap::from([
             ("a".to_owned(), Some("1".to_owned())),
             ("b".to_owned(), Some("true".to_owned())),

@@ -212,31 +212,34 @@ impl Request {
     ///
     /// Returns an error if the class is missing or unsupported, or the body is malformed.
     pub fn read(payload: &Payload) -> Result<Self, RequestError> {
-        let class = payload.metadata.as_ref().map(|it| it.r#type.as_str());
+        let class = payload
+            .metadata
+            .as_ref()
+            .map(|metadata| metadata.r#type.as_str());
         let Some(class) = class.filter(|class| !class.is_empty()) else {
             return Err(RequestError::NoClass);
         };
         Ok(match class {
             "ServerCheckRequest" => Self::ServerCheck,
             "HealthCheckRequest" => Self::HealthCheck,
-            "ConnectionSetupRequest" => Self::Setup(body(class, payload)?),
-            "ConfigQueryRequest" => Self::ConfigQuery(body(class, payload)?),
-            "ConfigPublishRequest" => Self::ConfigPublish(body(class, payload)?),
-            "ConfigRemoveRequest" => Self::ConfigRemove(body(class, payload)?),
-            "ConfigBatchListenRequest" => Self::ConfigListen(body(class, payload)?),
-            "InstanceRequest" => Self::Instance(body(class, payload)?),
-            "PersistentInstanceRequest" => Self::PersistentInstance(body(class, payload)?),
-            "BatchInstanceRequest" => Self::BatchInstance(body(class, payload)?),
-            "SubscribeServiceRequest" => Self::Subscribe(body(class, payload)?),
-            "ServiceQueryRequest" => Self::ServiceQuery(body(class, payload)?),
-            "ServiceListRequest" => Self::ServiceList(body(class, payload)?),
+            "ConnectionSetupRequest" => Self::Setup(parse_body(class, payload)?),
+            "ConfigQueryRequest" => Self::ConfigQuery(parse_body(class, payload)?),
+            "ConfigPublishRequest" => Self::ConfigPublish(parse_body(class, payload)?),
+            "ConfigRemoveRequest" => Self::ConfigRemove(parse_body(class, payload)?),
+            "ConfigBatchListenRequest" => Self::ConfigListen(parse_body(class, payload)?),
+            "InstanceRequest" => Self::Instance(parse_body(class, payload)?),
+            "PersistentInstanceRequest" => Self::PersistentInstance(parse_body(class, payload)?),
+            "BatchInstanceRequest" => Self::BatchInstance(parse_body(class, payload)?),
+            "SubscribeServiceRequest" => Self::Subscribe(parse_body(class, payload)?),
+            "ServiceQueryRequest" => Self::ServiceQuery(parse_body(class, payload)?),
+            "ServiceListRequest" => Self::ServiceList(parse_body(class, payload)?),
             _ if class.ends_with("Response") => Self::Response(class.to_owned()),
             _ => return Err(RequestError::Unknown(class.chars().take(100).collect())),
         })
     }
 }
 
-fn body<T: DeserializeOwned>(class: &str, payload: &Payload) -> Result<T, RequestError> {
+fn parse_body<T: DeserializeOwned>(class: &str, payload: &Payload) -> Result<T, RequestError> {
     serde_json::from_slice(payload.json()).map_err(|error| RequestError::Malformed {
         class: class.to_owned(),
         error,

@@ -31,7 +31,7 @@ pub enum Code {
 }
 
 impl Code {
-    fn number(self) -> i32 {
+    fn nacos_code(self) -> i32 {
         match self {
             Self::NotFound => 300,
             Self::Unregistered => 301,
@@ -67,7 +67,7 @@ impl Failure {
 /// (nacos-group/nacos-sdk-go:common/remote/rpc/rpc_response/rpc_response.go).
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Response<'a, T> {
+struct ResponseEnvelope<'a, T> {
     result_code: i32,
     error_code: i32,
     /// Omitted if absent, because the Python client rejects null.
@@ -79,23 +79,25 @@ struct Response<'a, T> {
 }
 
 /// Builds a response with the class name that the client expects.
-pub fn response<T: Serialize>(class: &str, answer: Result<T, Failure>) -> Payload {
-    let (content, failure) = match answer {
+pub fn response_payload<T: Serialize>(class: &str, result: Result<T, Failure>) -> Payload {
+    let (content, failure) = match result {
         Ok(content) => (Some(content), None),
         Err(failure) => (None, Some(failure)),
     };
-    let response = Response {
+    let response = ResponseEnvelope {
         result_code: if failure.is_some() { 500 } else { 200 },
-        error_code: failure.as_ref().map_or(0, |failure| failure.code.number()),
+        error_code: failure
+            .as_ref()
+            .map_or(0, |failure| failure.code.nacos_code()),
         message: failure.as_ref().map(|failure| failure.message.as_str()),
         success: failure.is_none(),
         content,
     };
-    Payload::new(class, json(&response))
+    Payload::new(class, to_json_bytes(&response))
 }
 
 /// Builds a server push for a client's stream. The client's response echoes `request_id`.
-pub fn push<T: Serialize>(class: &str, request_id: u64, content: T) -> Payload {
+pub fn push_payload<T: Serialize>(class: &str, request_id: u64, content: T) -> Payload {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Push<T> {
@@ -108,10 +110,10 @@ pub fn push<T: Serialize>(class: &str, request_id: u64, content: T) -> Payload {
         request_id,
         content,
     };
-    Payload::new(class, json(&push))
+    Payload::new(class, to_json_bytes(&push))
 }
 
 /// Serializes a message. This cannot fail for plain data types.
-fn json(message: &impl Serialize) -> Vec<u8> {
+fn to_json_bytes(message: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(message).unwrap_or_default()
 }

@@ -3,18 +3,19 @@
 
 use diwan_nacos::{
     Code, Failure, Instance, ListeningError, Metadata, Payload, Request, RequestError,
-    read_listening, response, write_changed,
+    read_listening, response_payload, write_changed,
 };
 use proptest::prelude::*;
 
-fn request(class: &str, json: &str) -> Result<Request, RequestError> {
+fn parse_request(class: &str, json: &str) -> Result<Request, RequestError> {
     Request::read(&Payload::new(class, json.into()))
 }
 
 #[test]
-fn what_is_missing_or_null_is_empty() {
+fn missing_and_null_fields_get_defaults() {
     let json = r#"{"requestId":"1","listen":true,"configListenContexts":[{"group":"g","md5":null,"dataId":"d"}]}"#;
-    let Request::ConfigListen(listen) = request("ConfigBatchListenRequest", json).unwrap() else {
+    let Request::ConfigListen(listen) = parse_request("ConfigBatchListenRequest", json).unwrap()
+    else {
         panic!();
     };
     let context = &listen.config_listen_contexts[0];
@@ -23,54 +24,54 @@ fn what_is_missing_or_null_is_empty() {
         ("d", "", "")
     );
     let json = r#"{"type":"registerInstance","instance":{"ip":"10.0.0.1","port":80,"metadata":{"a":null}}}"#;
-    let Request::Instance(one) = request("InstanceRequest", json).unwrap() else {
+    let Request::Instance(registration) = parse_request("InstanceRequest", json).unwrap() else {
         panic!();
     };
-    assert!(one.instance.healthy && one.instance.ephemeral);
-    assert_eq!(one.instance.metadata["a"], None);
+    assert!(registration.instance.healthy && registration.instance.ephemeral);
+    assert_eq!(registration.instance.metadata["a"], None);
 }
 
 #[test]
-fn what_is_no_request_is_named() {
-    let malformed = request("ConfigQueryRequest", r#"{"dataId":7}"#).unwrap_err();
+fn errors_name_the_invalid_request_class() {
+    let malformed = parse_request("ConfigQueryRequest", r#"{"dataId":7}"#).unwrap_err();
     assert!(
         malformed
             .to_string()
             .starts_with("ConfigQueryRequest: invalid type")
     );
-    let unknown = request("McpRequest", "{}").unwrap_err();
+    let unknown = parse_request("McpRequest", "{}").unwrap_err();
     assert!(unknown.to_string().contains("McpRequest"));
     assert!(matches!(
         Request::read(&Payload::default()),
         Err(RequestError::NoClass)
     ));
     let deep = "[".repeat(100_000);
-    assert!(request("ConfigQueryRequest", &deep).is_err());
+    assert!(parse_request("ConfigQueryRequest", &deep).is_err());
 }
 
 #[test]
-fn answers_say_whether_they_are_good_for_every_client() {
-    let good = response("HealthCheckResponse", Ok(()));
+fn responses_have_both_a_result_code_and_a_success_flag() {
+    let success = response_payload("HealthCheckResponse", Ok(()));
     assert_eq!(
-        std::str::from_utf8(good.json()).unwrap(),
+        std::str::from_utf8(success.json()).unwrap(),
         r#"{"resultCode":200,"errorCode":0,"success":true}"#
     );
     let failure = Failure::new(Code::NotFound, "config data not exist");
-    let bad = response::<()>("ConfigQueryResponse", Err(failure));
+    let error_response = response_payload::<()>("ConfigQueryResponse", Err(failure));
     assert_eq!(
-        std::str::from_utf8(bad.json()).unwrap(),
+        std::str::from_utf8(error_response.json()).unwrap(),
         r#"{"resultCode":500,"errorCode":300,"message":"config data not exist","success":false}"#
     );
 }
 
 #[test]
-fn a_list_of_keys_is_read_whole_or_refused() {
+fn key_list_is_parsed_completely_or_rejected() {
     let keys = read_listening("a\u{2}g\u{2}m\u{1}b\u{2}g\u{2}\u{2}t\u{1}").unwrap();
     assert_eq!((keys.len(), keys[1].tenant.as_deref()), (2, Some("t")));
     assert_eq!(write_changed(&keys), "a\u{2}g\u{1}b\u{2}g\u{2}t\u{1}");
-    let broken = read_listening("a\u{2}g\u{2}m\u{1}b\u{2}g\u{1}");
+    let result = read_listening("a\u{2}g\u{2}m\u{1}b\u{2}g\u{1}");
     assert_eq!(
-        broken,
+        result,
         Err(ListeningError::Parts {
             number: 2,
             parts: 2

@@ -7,15 +7,15 @@ use crate::Error;
 use crate::fields::{Field, Fields};
 
 /// Maximum number of attributes, list values, events and links in one request.
-const PARTS_MAX: usize = 1_500_000;
+const ELEMENTS_MAX: usize = 1_500_000;
 /// Number of elements that a span or a container of spans counts as.
-const SPAN_PARTS: usize = 10;
+const ELEMENTS_PER_SPAN: usize = 10;
 /// Maximum nesting depth to scan. Decoders reject anything deeper.
 const DEPTH_MAX: usize = 100;
 
 /// Protobuf message types. The field numbers match `message.rs`, `metrics.rs` and `zipkin.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shape {
+pub enum MessageType {
     Request,
     ResourceSpans,
     Resource,
@@ -48,16 +48,16 @@ pub enum Shape {
     Plain,
 }
 
-impl Shape {
+impl MessageType {
     /// Returns the message type of a field, and the number of elements that it counts as.
-    pub(crate) fn inside(self, field: u64) -> Option<(Self, usize)> {
+    pub(crate) fn nested_message(self, field: u64) -> Option<(Self, usize)> {
         Some(match (self, field) {
-            (Self::Request, 1) => (Self::ResourceSpans, SPAN_PARTS),
+            (Self::Request, 1) => (Self::ResourceSpans, ELEMENTS_PER_SPAN),
             (Self::ResourceSpans, 1) => (Self::Resource, 0),
-            (Self::ResourceSpans, 2) => (Self::ScopeSpans, SPAN_PARTS),
+            (Self::ResourceSpans, 2) => (Self::ScopeSpans, ELEMENTS_PER_SPAN),
             (Self::ScopeSpans, 1) => (Self::Scope, 0),
-            (Self::ScopeSpans, 2) => (Self::Span, SPAN_PARTS),
-            (Self::Resource, 3) => (Self::EntityRef, SPAN_PARTS),
+            (Self::ScopeSpans, 2) => (Self::Span, ELEMENTS_PER_SPAN),
+            (Self::Resource, 3) => (Self::EntityRef, ELEMENTS_PER_SPAN),
             (Self::Span, 15) => (Self::Status, 0),
             (Self::Span, 11) => (Self::Event, 1),
             (Self::Span, 13) => (Self::Link, 1),
@@ -69,17 +69,17 @@ impl Shape {
             (Self::AnyValue, 5) => (Self::ArrayValue, 0),
             (Self::AnyValue, 6) => (Self::KeyValueList, 0),
             (Self::ArrayValue, 1) => (Self::AnyValue, 1),
-            (Self::MetricsRequest, 1) => (Self::ResourceMetrics, SPAN_PARTS),
+            (Self::MetricsRequest, 1) => (Self::ResourceMetrics, ELEMENTS_PER_SPAN),
             (Self::ResourceMetrics, 1) => (Self::Resource, 0),
             (Self::ResourceMetrics, 2) => (Self::ScopeMetrics, 1),
-            (Self::ScopeMetrics, 2) => (Self::Metric, SPAN_PARTS),
+            (Self::ScopeMetrics, 2) => (Self::Metric, ELEMENTS_PER_SPAN),
             (Self::Metric, 5 | 7 | 11) => (Self::Numbers, 0),
             (Self::Metric, 9) => (Self::Histogram, 0),
             (Self::Numbers, 1) => (Self::NumberPoint, 2),
             (Self::Histogram, 1) => (Self::HistogramPoint, 3),
             (Self::NumberPoint, 7) | (Self::HistogramPoint, 9) => (Self::KeyValue, 1),
             (Self::NumberPoint, 5 | 6) | (Self::HistogramPoint, 8) => (Self::Plain, 2),
-            (Self::ZipkinSpans, 1) => (Self::ZipkinSpan, SPAN_PARTS),
+            (Self::ZipkinSpans, 1) => (Self::ZipkinSpan, ELEMENTS_PER_SPAN),
             (Self::ZipkinSpan, 8 | 9) => (Self::ZipkinEndpoint, 0),
             (Self::ZipkinSpan, 10) => (Self::ZipkinAnnotation, 1),
             (Self::ZipkinSpan, 11) => (Self::ZipkinTag, 1),
@@ -87,7 +87,7 @@ impl Shape {
         })
     }
 
-    pub(crate) fn is_string(self, field: u64) -> bool {
+    pub(crate) fn is_string_field(self, field: u64) -> bool {
         matches!(
             (self, field),
             (Self::ResourceSpans | Self::ScopeSpans | Self::Link, 3)
@@ -104,21 +104,21 @@ impl Shape {
 
 /// The number of elements that a request may still contain.
 #[derive(Debug)]
-pub struct Budget(usize);
+pub struct ElementBudget(usize);
 
-impl Default for Budget {
+impl Default for ElementBudget {
     fn default() -> Self {
-        Self(PARTS_MAX)
+        Self(ELEMENTS_MAX)
     }
 }
 
-impl Budget {
+impl ElementBudget {
     /// A budget for data that has already been counted.
     pub const UNLIMITED: Self = Self(usize::MAX);
 
     #[inline]
-    fn spend(&mut self, parts: usize) -> Result<(), Error> {
-        self.0 = self.0.checked_sub(parts).ok_or(Error::TooMany)?;
+    fn spend(&mut self, elements: usize) -> Result<(), Error> {
+        self.0 = self.0.checked_sub(elements).ok_or(Error::TooMany)?;
         Ok(())
     }
 
@@ -128,8 +128,8 @@ impl Budget {
     ///
     /// Returns an error if the budget is exhausted.
     #[inline]
-    pub fn span(&mut self) -> Result<(), Error> {
-        self.spend(SPAN_PARTS)
+    pub fn count_span(&mut self) -> Result<(), Error> {
+        self.spend(ELEMENTS_PER_SPAN)
     }
 
     /// Counts a message and all its content. Malformed data is left for the decoder to report.
@@ -137,28 +137,33 @@ impl Budget {
     /// # Errors
     ///
     /// Returns an error if the budget is exhausted.
-    pub fn message(&mut self, shape: Shape, message: &[u8]) -> Result<(), Error> {
+    pub fn count_message(&mut self, shape: MessageType, message: &[u8]) -> Result<(), Error> {
         self.spend(1)?;
-        self.content(shape, message, 0)
+        self.count_content(shape, message, 0)
     }
 
-    fn content(&mut self, shape: Shape, message: &[u8], depth: usize) -> Result<(), Error> {
-        const BEGIN_OF_GROUP: u8 = 3;
+    fn count_content(
+        &mut self,
+        shape: MessageType,
+        message: &[u8],
+        depth: usize,
+    ) -> Result<(), Error> {
+        const START_GROUP: u8 = 3;
         let mut fields = Fields(message);
         while let (rest @ [key, ..], Some(field)) = (fields.0, fields.next()) {
             match field {
                 Some((number, Field::Bytes(bytes))) if depth < DEPTH_MAX => {
-                    if let Some((inside, parts)) = shape.inside(number) {
-                        self.spend(parts)?;
-                        self.content(inside, bytes, depth + 1)?;
-                    } else if shape == Shape::EntityRef {
+                    if let Some((nested_shape, elements)) = shape.nested_message(number) {
+                        self.spend(elements)?;
+                        self.count_content(nested_shape, bytes, depth + 1)?;
+                    } else if shape == MessageType::EntityRef {
                         // Its lists of keys are the only repeated strings.
                         self.spend(1)?;
                     }
                 }
                 // The decoder skips a group and continues, so assume the worst case: the rest is
                 // all empty spans.
-                None if key & 7 == BEGIN_OF_GROUP => self.spend(rest.len() / 2 * SPAN_PARTS)?,
+                None if key & 7 == START_GROUP => self.spend(rest.len() / 2 * ELEMENTS_PER_SPAN)?,
                 _ => {}
             }
         }
@@ -167,17 +172,17 @@ impl Budget {
 
     /// Counts the elements of JSON in which spans are at nesting depth `span_depth`. Set
     /// `keys_count` if attributes are the keys of an object.
-    pub(crate) fn json(
+    pub(crate) fn count_json(
         &mut self,
         text: &[u8],
         span_depth: usize,
         keys_count: bool,
     ) -> Result<(), Error> {
-        let (mut depth, mut is_text, mut is_escaped) = (0_usize, false, false);
-        let mut lists = 0_u128;
+        let (mut depth, mut in_string, mut is_escaped) = (0_usize, false, false);
+        let mut list_levels = 0_u128;
         for &byte in text {
-            if is_text {
-                is_text = is_escaped || byte != b'"';
+            if in_string {
+                in_string = is_escaped || byte != b'"';
                 is_escaped = !is_escaped && byte == b'\\';
                 continue;
             }
@@ -186,16 +191,20 @@ impl Budget {
             match byte {
                 // A string in a list takes memory too.
                 b'"' => {
-                    is_text = true;
-                    self.spend(usize::from(lists & 1 == 1))?;
+                    in_string = true;
+                    self.spend(usize::from(list_levels & 1 == 1))?;
                 }
                 b'{' | b'[' => {
                     depth += 1;
                     // One bit per level. The decoder rejects more than 128 levels.
-                    lists = lists << 1 | u128::from(byte == b'[');
-                    self.spend(if depth <= span_depth { SPAN_PARTS } else { 1 })?;
+                    list_levels = list_levels << 1 | u128::from(byte == b'[');
+                    self.spend(if depth <= span_depth {
+                        ELEMENTS_PER_SPAN
+                    } else {
+                        1
+                    })?;
                 }
-                b'}' | b']' => (depth, lists) = (depth.saturating_sub(1), lists >> 1),
+                b'}' | b']' => (depth, list_levels) = (depth.saturating_sub(1), list_levels >> 1),
                 b':' if keys_count => self.spend(1)?,
                 _ => {}
             }
@@ -214,8 +223,8 @@ mod tests {
     };
 
     #[test]
-    fn what_is_small_on_the_wire_and_huge_in_memory_is_not_read() {
-        let list = |one: &str, count: usize| vec![one; count].join(",");
+    fn requests_with_too_many_elements_are_rejected() {
+        let list = |element: &str, count: usize| vec![element; count].join(",");
         let otlp = |spans: &str| {
             format!(r#"{{"resourceSpans":[{{"scopeSpans":[{{"spans":[{spans}]}}]}}]}}"#)
         };
@@ -223,23 +232,20 @@ mod tests {
             let resource_spans = vec![ResourceSpans::new(Default::default(), spans)];
             ExportTraceServiceRequest { resource_spans }.encode_to_vec()
         };
-        let eventful = Span {
+        let span_with_events = Span {
             events: vec![Event::default(); 1_000],
             ..Span::default()
         };
         let zipkin = [0x0a, 0].repeat(200_000);
-        let refusals = [
+        let errors = [
             read_json(otlp(&list("{}", 200_000)).as_bytes()).err(),
             read_zipkin_json(format!("[{}]", list("[]", 200_000)).as_bytes()).err(),
-            read_protobuf(request(vec![eventful; 1_500]).into()).err(),
+            read_protobuf(request(vec![span_with_events; 1_500]).into()).err(),
             read_zipkin_protobuf([&[0x13, 0x14], &*zipkin].concat().into()).err(),
             read_zipkin_protobuf(zipkin.into()).err(),
         ];
-        for (place, refusal) in refusals.iter().enumerate() {
-            assert!(
-                matches!(refusal, Some(Error::TooMany)),
-                "{place}: {refusal:?}"
-            );
+        for (index, error) in errors.iter().enumerate() {
+            assert!(matches!(error, Some(Error::TooMany)), "{index}: {error:?}");
         }
         let braces = format!(r#"{{"name":"\\\"{}"}}"#, "{".repeat(1_600_000));
         assert!(read_json(otlp(&braces).as_bytes()).is_ok());

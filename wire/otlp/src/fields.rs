@@ -17,7 +17,7 @@ pub struct Fields<'b>(pub &'b [u8]);
 
 impl<'b> Fields<'b> {
     #[inline]
-    fn varint(&mut self) -> Option<u64> {
+    fn read_varint(&mut self) -> Option<u64> {
         let (mut value, mut shift) = (0, 0);
         loop {
             let (byte, rest) = self.0.split_first()?;
@@ -33,25 +33,25 @@ impl<'b> Fields<'b> {
     }
 
     #[inline]
-    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (taken, rest) = self.0.split_first_chunk()?;
+    fn read_array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let (bytes, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
-        Some(*taken)
+        Some(*bytes)
     }
 
     #[inline]
-    fn field(&mut self) -> Option<(u64, Field<'b>)> {
-        let key = self.varint()?;
+    fn read_field(&mut self) -> Option<(u64, Field<'b>)> {
+        let key = self.read_varint()?;
         let field = match key & 7 {
-            0 => Field::Varint(self.varint()?),
-            1 => Field::Fixed64(u64::from_le_bytes(self.take()?)),
+            0 => Field::Varint(self.read_varint()?),
+            1 => Field::Fixed64(u64::from_le_bytes(self.read_array()?)),
             2 => {
-                let length = usize::try_from(self.varint()?).ok()?;
+                let length = usize::try_from(self.read_varint()?).ok()?;
                 let (bytes, rest) = self.0.split_at_checked(length)?;
                 self.0 = rest;
                 Field::Bytes(bytes)
             }
-            5 => Field::Fixed32(u32::from_le_bytes(self.take()?)),
+            5 => Field::Fixed32(u32::from_le_bytes(self.read_array()?)),
             _ => return None,
         };
         (key >> 3 > 0).then_some((key >> 3, field))
@@ -67,7 +67,7 @@ impl<'b> Iterator for Fields<'b> {
         if self.0.is_empty() {
             return None;
         }
-        let field = self.field();
+        let field = self.read_field();
         if field.is_none() {
             self.0 = &[];
         }

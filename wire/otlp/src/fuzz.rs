@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::{Encoding, Shape, repair_protobuf};
+use crate::{Encoding, MessageType, repair_protobuf};
 
 /// Parses the input in all four span formats, and checks that OTLP protobuf survives a round trip.
 pub fn fuzz_spans(data: &[u8]) {
@@ -15,20 +15,20 @@ pub fn fuzz_spans(data: &[u8]) {
         let _ = crate::count_log_records(data, encoding);
     }
     // A repair is complete, so a second one changes nothing.
-    for shape in [Shape::Request, Shape::ZipkinSpans] {
+    for shape in [MessageType::Request, MessageType::ZipkinSpans] {
         let repaired = repair_protobuf(shape, data);
         assert_eq!(
-            repaired.and_then(|it| repair_protobuf(shape, &it.bytes)),
+            repaired.and_then(|repair| repair_protobuf(shape, &repair.bytes)),
             None
         );
     }
     let repaired = crate::repair_json(data);
-    assert!(repaired.is_none_or(|it| str::from_utf8(&it.bytes).is_ok()));
+    assert!(repaired.is_none_or(|repair| str::from_utf8(&repair.bytes).is_ok()));
     if let Ok(request) = crate::read_protobuf(bytes) {
-        let written = request.encode_to_vec();
-        let again = crate::read_protobuf(written.clone().into());
+        let encoded = request.encode_to_vec();
+        let decoded = crate::read_protobuf(encoded.clone().into());
         // Compare the encoded bytes, because NaN is not equal to itself.
-        assert!(again.is_ok_and(|again| again.encode_to_vec() == written));
+        assert!(decoded.is_ok_and(|decoded| decoded.encode_to_vec() == encoded));
     }
 }
 

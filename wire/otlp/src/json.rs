@@ -9,7 +9,7 @@ use crate::message::{AnyValue, ArrayValue, KeyValueList, Value, kind, status};
 /// Any JSON scalar as a string, or `None` for null.
 #[derive(Deserialize)]
 #[serde(from = "Scalar")]
-pub(crate) struct Text(pub(crate) Option<String>);
+pub(crate) struct ScalarText(pub(crate) Option<String>);
 
 #[derive(Deserialize)]
 #[serde(untagged)]
@@ -22,7 +22,7 @@ enum Scalar {
     Null(()),
 }
 
-impl From<Scalar> for Text {
+impl From<Scalar> for ScalarText {
     fn from(scalar: Scalar) -> Self {
         Self(match scalar {
             Scalar::Text(text) => Some(text),
@@ -36,12 +36,12 @@ impl From<Scalar> for Text {
 }
 
 /// Deserializes null as the default value.
-pub(crate) fn or_default<'de, T, D>(from: D) -> Result<T, D::Error>
+pub(crate) fn or_default<'de, T, D>(deserializer: D) -> Result<T, D::Error>
 where
     T: Deserialize<'de> + Default,
     D: Deserializer<'de>,
 {
-    Ok(Option::deserialize(from)?.unwrap_or_default())
+    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 /// Returns whether a value is the default, which protobuf's JSON mapping omits.
@@ -50,8 +50,8 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// Deserializes a span kind, a status code or a temporality from its number or its name.
-pub(crate) fn enumerated<'de, D: Deserializer<'de>>(from: D) -> Result<i32, D::Error> {
-    let text = Text::deserialize(from)?.0.unwrap_or_default();
+pub(crate) fn enumerated<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i32, D::Error> {
+    let text = ScalarText::deserialize(deserializer)?.0.unwrap_or_default();
     Ok(match text.as_str() {
         "SPAN_KIND_INTERNAL" => kind::INTERNAL,
         "SPAN_KIND_SERVER" => kind::SERVER,
@@ -69,12 +69,14 @@ pub(crate) mod id {
     use bytes::Bytes;
     use serde::{Deserialize as _, Deserializer, Serializer};
 
-    pub(crate) fn serialize<S: Serializer>(id: &Bytes, out: S) -> Result<S::Ok, S::Error> {
-        out.serialize_str(&crate::to_hex(id))
+    pub(crate) fn serialize<S: Serializer>(id: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&crate::to_hex(id))
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
-        let text = Option::<String>::deserialize(from)?.unwrap_or_default();
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Bytes, D::Error> {
+        let text = Option::<String>::deserialize(deserializer)?.unwrap_or_default();
         if text.is_empty() {
             return Ok(Bytes::new());
         }
@@ -96,21 +98,24 @@ pub(crate) mod number {
     use serde::de::Error as _;
     use serde::{Deserialize as _, Deserializer, Serializer};
 
-    use super::Text;
+    use super::ScalarText;
 
-    pub(crate) fn serialize<T: Display, S: Serializer>(it: &T, out: S) -> Result<S::Ok, S::Error> {
-        out.collect_str(it)
+    pub(crate) fn serialize<T: Display, S: Serializer>(
+        value: &T,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(value)
     }
 
-    pub(crate) fn deserialize<'de, T, D: Deserializer<'de>>(from: D) -> Result<T, D::Error>
+    pub(crate) fn deserialize<'de, T, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error>
     where
         T: FromStr<Err: Display> + Default,
     {
-        let Text(Some(text)) = Text::deserialize(from)? else {
+        let ScalarText(Some(text)) = ScalarText::deserialize(deserializer)? else {
             return Ok(T::default());
         };
         text.parse()
-            .map_err(|why| D::Error::custom(format_args!("{text:?}: {why}")))
+            .map_err(|error| D::Error::custom(format_args!("{text:?}: {error}")))
     }
 
     /// A number that JSON has as a number or as a string.
@@ -118,15 +123,17 @@ pub(crate) mod number {
     #[serde(bound = "T: FromStr<Err: Display> + Default")]
     struct Number<T>(#[serde(deserialize_with = "deserialize")] T);
 
-    pub(crate) fn optional<'de, D: Deserializer<'de>>(from: D) -> Result<Option<f64>, D::Error> {
-        Ok(Option::deserialize(from)?.map(|Number(number)| number))
+    pub(crate) fn optional<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<f64>, D::Error> {
+        Ok(Option::deserialize(deserializer)?.map(|Number(number)| number))
     }
 
-    pub(crate) fn list<'de, T, D: Deserializer<'de>>(from: D) -> Result<Vec<T>, D::Error>
+    pub(crate) fn list<'de, T, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<T>, D::Error>
     where
         T: FromStr<Err: Display> + Default,
     {
-        let numbers: Vec<Number<T>> = super::or_default(from)?;
+        let numbers: Vec<Number<T>> = super::or_default(deserializer)?;
         Ok(numbers.into_iter().map(|Number(number)| number).collect())
     }
 }
@@ -134,15 +141,15 @@ pub(crate) mod number {
 /// JSON form of `AnyValue`, in which the key names the value's type.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct AnyJson {
+pub(crate) struct AnyValueJson {
     #[serde(skip_serializing_if = "Option::is_none")]
     string_value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     bool_value: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    int_value: Option<Int>,
+    int_value: Option<JsonInt>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    double_value: Option<Double>,
+    double_value: Option<JsonDouble>,
     #[serde(skip_serializing_if = "Option::is_none")]
     array_value: Option<ArrayValue>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -152,26 +159,26 @@ pub(crate) struct AnyJson {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Int(#[serde(with = "number")] i64);
+struct JsonInt(#[serde(with = "number")] i64);
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
-enum Double {
+enum JsonDouble {
     Number(f64),
     /// `NaN` or `Infinity`, which JSON numbers cannot represent.
     Text(String),
 }
 
-impl From<AnyJson> for AnyValue {
-    fn from(json: AnyJson) -> Self {
+impl From<AnyValueJson> for AnyValue {
+    fn from(json: AnyValueJson) -> Self {
         let double = json.double_value.map(|double| match double {
-            Double::Number(number) => number,
-            Double::Text(text) => text.parse().unwrap_or(f64::NAN),
+            JsonDouble::Number(number) => number,
+            JsonDouble::Text(text) => text.parse().unwrap_or(f64::NAN),
         });
         let bytes = json.bytes_value;
         let value = (json.string_value.map(Value::String))
             .or(json.bool_value.map(Value::Bool))
-            .or(json.int_value.map(|Int(int)| Value::Int(int)))
+            .or(json.int_value.map(|JsonInt(int)| Value::Int(int)))
             .or(double.map(Value::Double))
             .or(json.array_value.map(Value::Array))
             .or(json.kvlist_value.map(Value::List))
@@ -183,16 +190,16 @@ impl From<AnyJson> for AnyValue {
     }
 }
 
-impl From<AnyValue> for AnyJson {
+impl From<AnyValue> for AnyValueJson {
     fn from(any: AnyValue) -> Self {
         let mut json = Self::default();
         match any.value {
             None => {}
             Some(Value::String(text)) => json.string_value = Some(text),
             Some(Value::Bool(flag)) => json.bool_value = Some(flag),
-            Some(Value::Int(int)) => json.int_value = Some(Int(int)),
+            Some(Value::Int(int)) => json.int_value = Some(JsonInt(int)),
             Some(Value::Double(double)) if double.is_finite() => {
-                json.double_value = Some(Double::Number(double));
+                json.double_value = Some(JsonDouble::Number(double));
             }
             Some(Value::Double(double)) => {
                 let text = match double {
@@ -200,7 +207,7 @@ impl From<AnyValue> for AnyJson {
                     _ if double > 0.0 => "Infinity",
                     _ => "-Infinity",
                 };
-                json.double_value = Some(Double::Text(text.to_owned()));
+                json.double_value = Some(JsonDouble::Text(text.to_owned()));
             }
             Some(Value::Array(array)) => json.array_value = Some(array),
             Some(Value::List(list)) => json.kvlist_value = Some(list),

@@ -15,7 +15,7 @@ mod zipkin;
 use bytes::Bytes;
 use prost::Message as _;
 
-pub use budget::{Budget, Shape};
+pub use budget::{ElementBudget, MessageType};
 pub use fields::{Field, Fields};
 pub use logs::{ExportLogsPartialSuccess, ExportLogsServiceResponse, count_log_records};
 pub use message::{
@@ -23,7 +23,7 @@ pub use message::{
     ExportTraceServiceResponse, InstrumentationScope, KeyValue, KeyValueList, Link, Resource,
     ResourceSpans, ScopeSpans, Span, Status, Value, kind, status,
 };
-pub use repair::{Repaired, read_repaired, repair_json, repair_protobuf};
+pub use repair::{RepairedRequest, read_repaired, repair_json, repair_protobuf};
 pub use response::{Encoding, RpcStatus};
 pub use zipkin::{INFERRED_START, is_success, read_zipkin_json, read_zipkin_protobuf};
 
@@ -39,7 +39,7 @@ pub enum Error {
     /// The JSON is malformed. The error includes the line and column.
     #[error("malformed JSON: {0}")]
     Json(#[from] serde_json::Error),
-    /// The request exceeds its [`Budget`].
+    /// The request exceeds its [`ElementBudget`].
     #[error(
         "too many spans, data points, attributes or events for one request: send smaller batches"
     )]
@@ -52,7 +52,7 @@ pub enum Error {
 ///
 /// Returns an error if the request is malformed or has too many elements.
 pub fn read_protobuf(bytes: Bytes) -> Result<ExportTraceServiceRequest, Error> {
-    Budget::default().message(Shape::Request, &bytes)?;
+    ElementBudget::default().count_message(MessageType::Request, &bytes)?;
     Ok(ExportTraceServiceRequest::decode(bytes)?)
 }
 
@@ -62,7 +62,7 @@ pub fn read_protobuf(bytes: Bytes) -> Result<ExportTraceServiceRequest, Error> {
 ///
 /// Returns an error if the request is malformed or has too many elements.
 pub fn read_json(bytes: &[u8]) -> Result<ExportTraceServiceRequest, Error> {
-    Budget::default().json(bytes, 7, false)?;
+    ElementBudget::default().count_json(bytes, 7, false)?;
     Ok(serde_json::from_slice(bytes)?)
 }
 
@@ -77,9 +77,9 @@ pub fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
         return None;
     }
     let mut id = [0; N];
-    for (place, digit) in text.bytes().rev().enumerate() {
+    for (index, digit) in text.bytes().rev().enumerate() {
         let digit = char::from(digit).to_digit(16)? as u8;
-        id[N - 1 - place / 2] |= digit << (place % 2 * 4);
+        id[N - 1 - index / 2] |= digit << (index % 2 * 4);
     }
     Some(id)
 }
@@ -95,7 +95,7 @@ mod tests {
         {"key":"l","value":{"arrayValue":{"values":[{"bytesValue":"AQI="},{}]}}}],"status":{"code":2},"new":null}]}]}]}"#;
 
     #[test]
-    fn json_and_protocol_buffers_say_the_same() {
+    fn json_and_protobuf_decode_to_the_same_request() {
         let request = read_json(EXAMPLE.as_bytes()).unwrap();
         let span = &request.resource_spans[0].scope_spans[0].spans[0];
         assert_eq!(to_hex(&span.trace_id), "5b8efff798038103d269b633813fc60c");
@@ -105,8 +105,8 @@ mod tests {
         );
         assert_eq!(span.attributes[0].value(), Some(&Value::Int(-7)));
         assert!(span.is_error() && span.parent_span_id.is_empty());
-        let again = read_protobuf(request.encode_to_vec().into()).unwrap();
-        assert_eq!(again, request);
+        let decoded = read_protobuf(request.encode_to_vec().into()).unwrap();
+        assert_eq!(decoded, request);
         let json = serde_json::to_vec(&request).unwrap();
         assert_eq!(read_json(&json).unwrap(), request);
     }
@@ -119,8 +119,8 @@ mod tests {
         let deep = format!(
             r#"{{"resourceSpans":[{{"resource":{{"attributes":[{{"key":"a","value":{values}"#
         );
-        let why = read_json(deep.as_bytes()).unwrap_err().to_string();
-        assert!(why.contains("recursion limit"), "{why}");
+        let message = read_json(deep.as_bytes()).unwrap_err().to_string();
+        assert!(message.contains("recursion limit"), "{message}");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::json::{number, or_default};
-use crate::{Budget, Encoding, Error, Field, Fields};
+use crate::{ElementBudget, Encoding, Error, Field, Fields};
 
 #[derive(Clone, PartialEq, prost::Message, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -29,7 +29,7 @@ pub struct ExportLogsPartialSuccess {
 /// A JSON object with a list at one of the three levels of a log request.
 #[derive(Deserialize)]
 #[serde(bound = "T: Deserialize<'de>")]
-struct Level<T> {
+struct LogRequestLevel<T> {
     #[serde(rename = "resourceLogs", alias = "scopeLogs", alias = "logRecords")]
     #[serde(default = "Vec::new", deserialize_with = "or_default")]
     items: Vec<T>,
@@ -37,11 +37,11 @@ struct Level<T> {
 
 /// Counts the messages at the end of a path of field numbers.
 fn count_fields(message: &[u8], path: &[u64]) -> Option<u64> {
-    let Some((wanted, rest)) = path.split_first() else {
+    let Some((target_field, rest)) = path.split_first() else {
         return Some(1);
     };
     let count = |field| match field? {
-        (number, Field::Bytes(inside)) if number == *wanted => count_fields(inside, rest),
+        (number, Field::Bytes(content)) if number == *target_field => count_fields(content, rest),
         _ => Some(0),
     };
     Fields(message).map(count).sum()
@@ -56,8 +56,9 @@ pub fn count_log_records(request: &[u8], encoding: Encoding) -> Result<u64, Erro
     if encoding == Encoding::Protobuf {
         return count_fields(request, &[1, 2, 2]).ok_or(Error::Framing);
     }
-    Budget::default().json(request, 5, false)?;
-    let request: Level<Level<Level<IgnoredAny>>> = serde_json::from_slice(request)?;
+    ElementBudget::default().count_json(request, 5, false)?;
+    let request: LogRequestLevel<LogRequestLevel<LogRequestLevel<IgnoredAny>>> =
+        serde_json::from_slice(request)?;
     let scopes = request.items.iter().flat_map(|resource| &resource.items);
     Ok(scopes.map(|scope| scope.items.len() as u64).sum())
 }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::json::{AnyJson, enumerated, id, is_default, number, or_default};
+use crate::json::{AnyValueJson, enumerated, id, is_default, number, or_default};
 
 /// Span kinds.
 pub mod kind {
@@ -232,7 +232,7 @@ messages! {
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
-#[serde(from = "AnyJson", into = "AnyJson")]
+#[serde(from = "AnyValueJson", into = "AnyValueJson")]
 pub struct AnyValue {
     #[prost(oneof = "Value", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub value: Option<Value>,
@@ -275,7 +275,7 @@ impl KeyValue {
 
     /// Returns the value as a string. A list or a map is written as JSON.
     pub fn value_text(&self) -> String {
-        match plain_json(self.value()) {
+        match to_plain_json(self.value()) {
             serde_json::Value::String(text) => text,
             serde_json::Value::Null => String::new(),
             other => other.to_string(),
@@ -283,7 +283,7 @@ impl KeyValue {
     }
 }
 
-fn plain_json(value: Option<&Value>) -> serde_json::Value {
+fn to_plain_json(value: Option<&Value>) -> serde_json::Value {
     use base64::Engine as _;
 
     match value {
@@ -299,12 +299,12 @@ fn plain_json(value: Option<&Value>) -> serde_json::Value {
         Some(Value::Array(array)) => array
             .values
             .iter()
-            .map(|it| plain_json(it.value.as_ref()))
+            .map(|item| to_plain_json(item.value.as_ref()))
             .collect(),
         Some(Value::List(list)) => list
             .values
             .iter()
-            .map(|it| (&*it.key, plain_json(it.value())))
+            .map(|item| (&*item.key, to_plain_json(item.value())))
             .collect(),
     }
 }
@@ -335,7 +335,7 @@ impl Resource {
     pub fn service(&self) -> &str {
         let mut names = self.attributes.iter();
         match names
-            .find(|one| one.key == "service.name")
+            .find(|attribute| attribute.key == "service.name")
             .map(KeyValue::value)
         {
             Some(Some(Value::String(name))) if !name.is_empty() => name,

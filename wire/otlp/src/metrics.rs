@@ -7,7 +7,7 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use crate::json::{enumerated, id, number, or_default};
-use crate::{Budget, Encoding, Error, KeyValue, Resource, Shape};
+use crate::{ElementBudget, Encoding, Error, KeyValue, MessageType, Resource};
 
 /// The temporality of values that cover only the time since the previous report.
 pub const DELTA: i32 = 1;
@@ -136,11 +136,14 @@ pub struct ExportMetricsPartialSuccess {
 /// # Errors
 ///
 /// Returns an error if the request is malformed or has too many elements.
-pub fn read(request: Bytes, encoding: Encoding) -> Result<ExportMetricsServiceRequest, Error> {
+pub fn decode_request(
+    request: Bytes,
+    encoding: Encoding,
+) -> Result<ExportMetricsServiceRequest, Error> {
     if encoding == Encoding::Json {
-        Budget::default().json(&request, 7, false)?;
+        ElementBudget::default().count_json(&request, 7, false)?;
         return Ok(serde_json::from_slice(&request)?);
     }
-    Budget::default().message(Shape::MetricsRequest, &request)?;
+    ElementBudget::default().count_message(MessageType::MetricsRequest, &request)?;
     Ok(ExportMetricsServiceRequest::decode(request)?)
 }

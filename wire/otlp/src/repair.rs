@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use prost::encoding::encode_varint;
 
-use crate::{Encoding, Error, Field, Fields, Shape};
+use crate::{Encoding, Error, Field, Fields, MessageType};
 
 /// Maximum nesting depth at which strings are repaired. Each level copies its content once.
 const DEPTH_MAX: usize = 40;
@@ -15,7 +15,7 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// A request whose invalid characters were replaced by U+FFFD.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Repaired {
+pub struct RepairedRequest {
     /// The repaired request. It is at most about twice as long as the original.
     pub bytes: Vec<u8>,
     /// Number of strings that were changed.
@@ -30,7 +30,7 @@ pub struct Repaired {
 /// Returns the error of `read`.
 pub fn read_repaired<T>(
     request: Bytes,
-    (encoding, shape): (Encoding, Shape),
+    (encoding, shape): (Encoding, MessageType),
     read: impl Fn(Bytes) -> Result<T, Error>,
 ) -> Result<(T, u64), Error> {
     let error = match read(request.clone()) {
@@ -42,7 +42,7 @@ pub fn read_repaired<T>(
         Encoding::Protobuf => repair_protobuf(shape, &request),
         Encoding::Json => repair_json(&request),
     };
-    let Repaired { bytes, strings } = repaired.ok_or(error)?;
+    let RepairedRequest { bytes, strings } = repaired.ok_or(error)?;
     Ok((read(bytes.into())?, strings))
 }
 
@@ -61,69 +61,77 @@ fn append_lossy(text: &[u8], out: &mut Vec<u8>) -> bool {
 }
 
 /// Repairs a protobuf message. Returns `None` if it has no invalid string.
-pub fn repair_protobuf(shape: Shape, message: &[u8]) -> Option<Repaired> {
+pub fn repair_protobuf(shape: MessageType, message: &[u8]) -> Option<RepairedRequest> {
     let mut strings = 0;
     let bytes = repair_message(shape, message, 0, &mut strings)?;
-    Some(Repaired { bytes, strings })
+    Some(RepairedRequest { bytes, strings })
 }
 
-fn repair_message(shape: Shape, message: &[u8], depth: usize, count: &mut u64) -> Option<Vec<u8>> {
-    let (mut out, mut copied) = (Vec::new(), 0);
+fn repair_message(
+    shape: MessageType,
+    message: &[u8],
+    depth: usize,
+    repaired_count: &mut u64,
+) -> Option<Vec<u8>> {
+    let (mut out, mut copied_end) = (Vec::new(), 0);
     let mut fields = Fields(message);
     while let (rest, Some(Some((number, field)))) = (fields.0, fields.next()) {
         let Field::Bytes(content) = field else {
             continue;
         };
-        let repaired = match shape.inside(number) {
-            Some((inside, _)) if depth < DEPTH_MAX => {
-                repair_message(inside, content, depth + 1, count)
+        let repaired = match shape.nested_message(number) {
+            Some((nested_shape, _)) if depth < DEPTH_MAX => {
+                repair_message(nested_shape, content, depth + 1, repaired_count)
             }
-            None if shape.is_string(number) && str::from_utf8(content).is_err() => {
+            None if shape.is_string_field(number) && str::from_utf8(content).is_err() => {
                 let mut text = Vec::new();
-                *count += u64::from(append_lossy(content, &mut text));
+                *repaired_count += u64::from(append_lossy(content, &mut text));
                 Some(text)
             }
             _ => None,
         };
         if let Some(repaired) = repaired {
-            out.extend_from_slice(&message[copied..message.len() - rest.len()]);
+            out.extend_from_slice(&message[copied_end..message.len() - rest.len()]);
             encode_varint(number << 3 | 2, &mut out);
             encode_varint(repaired.len() as u64, &mut out);
             out.extend(repaired);
-            copied = message.len() - fields.0.len();
+            copied_end = message.len() - fields.0.len();
         }
     }
-    (copied > 0).then(|| {
-        out.extend_from_slice(&message[copied..]);
+    (copied_end > 0).then(|| {
+        out.extend_from_slice(&message[copied_end..]);
         out
     })
 }
 
 /// Returns the code unit of the `\uXXXX` escape at the start of `text`.
-fn code_unit(text: &[u8]) -> Option<u16> {
+fn parse_unicode_escape(text: &[u8]) -> Option<u16> {
     let digits = text.strip_prefix(b"\\u")?.get(..4)?;
     u16::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
 }
 
 /// Repairs JSON, and removes a byte order mark. Returns `None` if neither is necessary.
-pub fn repair_json(json: &[u8]) -> Option<Repaired> {
-    const ESCAPE: usize = 6;
+pub fn repair_json(json: &[u8]) -> Option<RepairedRequest> {
+    const ESCAPE_BYTES: usize = 6;
     let mut rest = json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json);
-    let has_mark = rest.len() < json.len();
-    let (mut repaired, mut is_changed) = (Repaired::default(), false);
+    let has_byte_order_mark = rest.len() < json.len();
+    let (mut repaired, mut is_changed) = (RepairedRequest::default(), false);
     while let Some(&first) = rest.first() {
         let out = &mut repaired.bytes;
-        let length = match (first, code_unit(rest)) {
+        let length = match (first, parse_unicode_escape(rest)) {
             (_, Some(0xd800..0xdc00))
-                if matches!(code_unit(&rest[ESCAPE..]), Some(0xdc00..0xe000)) =>
+                if matches!(
+                    parse_unicode_escape(&rest[ESCAPE_BYTES..]),
+                    Some(0xdc00..0xe000)
+                ) =>
             {
-                out.extend_from_slice(&rest[..2 * ESCAPE]);
-                2 * ESCAPE
+                out.extend_from_slice(&rest[..2 * ESCAPE_BYTES]);
+                2 * ESCAPE_BYTES
             }
             (_, Some(0xd800..0xe000)) => {
                 out.extend_from_slice(br"\ufffd");
                 is_changed = true;
-                ESCAPE
+                ESCAPE_BYTES
             }
             (b'\\', _) => {
                 // The second byte of a GBK character can be that of a backslash or follow one.
@@ -149,7 +157,7 @@ pub fn repair_json(json: &[u8]) -> Option<Repaired> {
         };
         rest = &rest[length..];
     }
-    (has_mark || repaired.strings > 0).then_some(repaired)
+    (has_byte_order_mark || repaired.strings > 0).then_some(repaired)
 }
 
 #[cfg(test)]
@@ -194,7 +202,7 @@ mod tests {
                     message[at..at + MARK.len()].copy_from_slice(&bytes);
                 }
             }
-            let repaired = repair_protobuf(Shape::Span, &message);
+            let repaired = repair_protobuf(MessageType::Span, &message);
             let invalid = if str::from_utf8(&bytes).is_ok() { 0 } else { 3 };
             prop_assert_eq!(repaired.as_ref().map_or(0, |it| it.strings), invalid);
             let read = Span::decode(&*repaired.map_or(message, |it| it.bytes)).unwrap();

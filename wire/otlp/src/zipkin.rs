@@ -8,17 +8,17 @@ use bytes::Bytes;
 use prost::Message;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::json::{Text, id, number, or_default};
+use crate::json::{ScalarText, id, number, or_default};
 use crate::message::{Event, KeyValue, Resource, ResourceSpans, Span, Status, Value};
 use crate::message::{kind, status};
-use crate::{Budget, Error, Shape, from_hex};
+use crate::{ElementBudget, Error, MessageType, from_hex};
 
 /// A bit of a span's flags that OTLP does not use. It marks a Zipkin span without a timestamp, whose
 /// start is that of its first annotation. Such a span is usually a late part of another one.
 pub const INFERRED_START: u32 = 1 << 31;
 
 #[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
-struct Spans {
+struct ZipkinSpanList {
     #[prost(message, repeated, tag = "1")]
     spans: Vec<ZipkinSpan>,
 }
@@ -55,7 +55,7 @@ struct ZipkinSpan {
     #[serde(deserialize_with = "or_default")]
     annotations: Vec<Annotation>,
     #[prost(btree_map = "string, string", tag = "11")]
-    #[serde(deserialize_with = "tags")]
+    #[serde(deserialize_with = "deserialize_tags")]
     tags: BTreeMap<String, String>,
     #[prost(bool, optional, tag = "12")]
     debug: Option<bool>,
@@ -65,10 +65,12 @@ struct ZipkinSpan {
 }
 
 /// Deserializes tags. Numbers are accepted as strings, as in Zipkin's own decoder.
-fn tags<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, D::Error> {
-    let tags: BTreeMap<String, Text> = or_default(from)?;
-    let told = |(key, Text(value))| Some((key, value?));
-    Ok(tags.into_iter().filter_map(told).collect())
+fn deserialize_tags<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, String>, D::Error> {
+    let tags: BTreeMap<String, ScalarText> = or_default(deserializer)?;
+    let non_null_tag = |(key, ScalarText(value))| Some((key, value?));
+    Ok(tags.into_iter().filter_map(non_null_tag).collect())
 }
 
 #[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
@@ -107,15 +109,15 @@ mod kinds {
 
     const NAMES: [&str; 5] = ["", "CLIENT", "SERVER", "PRODUCER", "CONSUMER"];
 
-    pub(super) fn serialize<S: Serializer>(kind: &i32, out: S) -> Result<S::Ok, S::Error> {
+    pub(super) fn serialize<S: Serializer>(kind: &i32, serializer: S) -> Result<S::Ok, S::Error> {
         let name = usize::try_from(*kind).ok().and_then(|kind| NAMES.get(kind));
-        out.serialize_str(name.unwrap_or(&""))
+        serializer.serialize_str(name.unwrap_or(&""))
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<i32, D::Error> {
-        let name = Option::<String>::deserialize(from)?.unwrap_or_default();
-        let place = NAMES.iter().position(|known| *known == name);
-        Ok(place.unwrap_or(0) as i32)
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i32, D::Error> {
+        let name = Option::<String>::deserialize(deserializer)?.unwrap_or_default();
+        let index = NAMES.iter().position(|candidate| *candidate == name);
+        Ok(index.unwrap_or(0) as i32)
     }
 }
 
@@ -125,8 +127,8 @@ mod kinds {
 ///
 /// Returns an error if the list is malformed or has too many elements.
 pub fn read_zipkin_json(bytes: &[u8]) -> Result<Vec<ResourceSpans>, Error> {
-    Budget::default().json(bytes, 2, true)?;
-    Ok(convert(serde_json::from_slice(bytes)?))
+    ElementBudget::default().count_json(bytes, 2, true)?;
+    Ok(group_by_service(serde_json::from_slice(bytes)?))
 }
 
 /// Decodes a protobuf `ListOfSpans`.
@@ -135,25 +137,25 @@ pub fn read_zipkin_json(bytes: &[u8]) -> Result<Vec<ResourceSpans>, Error> {
 ///
 /// Returns an error if the list is malformed or has too many elements.
 pub fn read_zipkin_protobuf(bytes: Bytes) -> Result<Vec<ResourceSpans>, Error> {
-    Budget::default().message(Shape::ZipkinSpans, &bytes)?;
-    Ok(convert(Spans::decode(bytes)?.spans))
+    ElementBudget::default().count_message(MessageType::ZipkinSpans, &bytes)?;
+    Ok(group_by_service(ZipkinSpanList::decode(bytes)?.spans))
 }
 
 /// Converts spans to OTLP, grouped by their local service.
-fn convert(spans: Vec<ZipkinSpan>) -> Vec<ResourceSpans> {
-    let mut places = HashMap::new();
+fn group_by_service(spans: Vec<ZipkinSpan>) -> Vec<ResourceSpans> {
+    let mut index_by_service = HashMap::new();
     let mut resources = Vec::new();
     for mut span in spans {
         let local = span.local_endpoint.as_mut();
         let service = local
-            .and_then(|it| it.service_name.take())
+            .and_then(|endpoint| endpoint.service_name.take())
             .unwrap_or_default();
-        let place = *places.entry(service.clone()).or_insert_with(|| {
+        let index = *index_by_service.entry(service.clone()).or_insert_with(|| {
             let resource = Resource::new(vec![KeyValue::text("service.name", service)]);
             resources.push(ResourceSpans::new(resource, Vec::new()));
             resources.len() - 1
         });
-        resources[place].scope_spans[0].spans.push(span.into());
+        resources[index].scope_spans[0].spans.push(span.into());
     }
     resources
 }
@@ -166,15 +168,21 @@ pub fn is_success(result: &str) -> bool {
 
 impl From<ZipkinSpan> for Span {
     fn from(span: ZipkinSpan) -> Self {
-        let times = span.annotations.iter().map(|it| it.timestamp);
-        let inferred = times.filter(|time| span.timestamp == 0 && *time > 0).min();
-        let start = inferred.unwrap_or(span.timestamp).saturating_mul(1_000);
+        let times = span.annotations.iter().map(|item| item.timestamp);
+        let inferred_start = times.filter(|time| span.timestamp == 0 && *time > 0).min();
+        let start = inferred_start
+            .unwrap_or(span.timestamp)
+            .saturating_mul(1_000);
         let mut attributes: Vec<KeyValue> = Vec::new();
         for (side, endpoint) in [
             ("peer", span.remote_endpoint),
             ("local", span.local_endpoint),
         ] {
-            attributes.extend(endpoint.into_iter().flat_map(|it| it.attributes(side)));
+            attributes.extend(
+                endpoint
+                    .into_iter()
+                    .flat_map(|item| item.into_attributes(side)),
+            );
         }
         for (key, flag) in [("zipkin.debug", span.debug), ("zipkin.shared", span.shared)] {
             if flag == Some(true) {
@@ -183,19 +191,19 @@ impl From<ZipkinSpan> for Span {
         }
         // A tag replaces the attribute that was derived under its name.
         attributes.retain(|derived| !span.tags.contains_key(&derived.key));
-        let why = match span.tags.get("error").map(String::as_str) {
+        let error_message = match span.tags.get("error").map(String::as_str) {
             Some("true") => Some(String::new()),
-            Some(why) if why != "false" => Some(why.to_owned()),
+            Some(error_message) if error_message != "false" => Some(error_message.to_owned()),
             // SOFARPC clients report an exception only through `result.code`.
             _ => {
-                let failed = span
+                let failure_code = span
                     .tags
                     .get("result.code")
                     .filter(|code| !is_success(code));
-                failed.map(|code| format!("result code {code}"))
+                failure_code.map(|code| format!("result code {code}"))
             }
         };
-        let error = why.map(|message| Status {
+        let error = error_message.map(|message| Status {
             message,
             code: status::ERROR,
         });
@@ -207,8 +215,8 @@ impl From<ZipkinSpan> for Span {
             ..Event::default()
         };
         Self {
-            trace_id: padded::<16>(span.trace_id),
-            span_id: padded::<8>(span.id),
+            trace_id: pad_id::<16>(span.trace_id),
+            span_id: pad_id::<8>(span.id),
             parent_span_id: span.parent_id,
             name: span.name.unwrap_or_default(),
             kind: match span.kind {
@@ -223,14 +231,14 @@ impl From<ZipkinSpan> for Span {
             attributes,
             events: span.annotations.into_iter().map(event).collect(),
             status: error,
-            flags: inferred.map_or(0, |_| INFERRED_START),
+            flags: inferred_start.map_or(0, |_| INFERRED_START),
             ..Self::default()
         }
     }
 }
 
 /// Pads an ID with leading zeros, because older Zipkin trace IDs have only 64 bits.
-fn padded<const N: usize>(id: Bytes) -> Bytes {
+fn pad_id<const N: usize>(id: Bytes) -> Bytes {
     match id.len() {
         0 => id,
         length if length < N => {
@@ -242,7 +250,7 @@ fn padded<const N: usize>(id: Bytes) -> Bytes {
 
 impl Endpoint {
     /// Converts the endpoint to OpenTelemetry attributes. `side` is `local` or `peer`.
-    fn attributes(self, side: &str) -> impl Iterator<Item = KeyValue> + use<> {
+    fn into_attributes(self, side: &str) -> impl Iterator<Item = KeyValue> + use<> {
         let v4 = <[u8; 4]>::try_from(&self.ipv4_bytes[..]).ok();
         let v6 = <[u8; 16]>::try_from(&self.ipv6_bytes[..]).ok();
         let v4 = self.ipv4.or(v4.map(|ip| Ipv4Addr::from(ip).to_string()));
@@ -267,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_of_two_services_is_read() {
+    fn client_and_server_spans_are_grouped_by_service() {
         let json = br#"[{"traceId":"5af7183fb1d4cf5f","id":"352bff9a74ca9ad2","parentId":"6b221d5bc9e6496c","kind":"CLIENT",
             "name":"get","timestamp":1556604172355737,"duration":1431,"localEndpoint":{"serviceName":"frontend","ipv4":"192.168.99.1"},
             "remoteEndpoint":{"serviceName":"backend","ipv4":"172.19.0.2","port":58648},"tags":{"http.method":"GET","error":"refused"},
@@ -289,15 +297,15 @@ mod tests {
         );
         assert_eq!(spans[1].resource.as_ref().unwrap().service(), "backend");
 
-        let list = Spans {
+        let list = ZipkinSpanList {
             spans: serde_json::from_slice(json).unwrap(),
         };
-        let again = read_zipkin_protobuf(list.encode_to_vec().into()).unwrap();
-        assert_eq!(again, spans);
+        let decoded = read_zipkin_protobuf(list.encode_to_vec().into()).unwrap();
+        assert_eq!(decoded, spans);
     }
 
     #[test]
-    fn a_result_code_of_sofatracer_tells_of_a_failure() {
+    fn sofatracer_result_code_determines_the_error_status() {
         for (tags, is_error) in [
             (r#""result.code":"01""#, true),
             (r#""result.code":"503""#, true),
@@ -305,9 +313,10 @@ mod tests {
             (r#""result.code":"00","error":"false""#, false),
             (r#""error":"""#, true),
         ] {
-            let read = read_zipkin_json(format!("[{{\"tags\":{{{tags}}}}}]").as_bytes()).unwrap();
+            let resources =
+                read_zipkin_json(format!("[{{\"tags\":{{{tags}}}}}]").as_bytes()).unwrap();
             assert_eq!(
-                read[0].scope_spans[0].spans[0].is_error(),
+                resources[0].scope_spans[0].spans[0].is_error(),
                 is_error,
                 "{tags}"
             );

@@ -11,7 +11,7 @@ use indexmap::IndexMap;
 pub type Pairs = IndexMap<String, String>;
 
 /// Parses a properties file. Every input is valid, so parsing cannot fail.
-pub fn read(text: &str) -> Pairs {
+pub fn parse(text: &str) -> Pairs {
     let mut pairs = Pairs::new();
     let mut chars = text.trim_start_matches('\u{feff}').chars().peekable();
     while chars.peek().is_some() {
@@ -20,13 +20,13 @@ pub fn read(text: &str) -> Pairs {
             Some('\n' | '\r') => drop(chars.next()),
             Some('#' | '!') => while !matches!(chars.next(), None | Some('\n' | '\r')) {},
             Some(_) => {
-                let key = part(&mut chars, true);
+                let key = read_key_or_value(&mut chars, true);
                 skip_blanks(&mut chars);
                 if matches!(chars.peek(), Some('=' | ':')) {
                     chars.next();
                     skip_blanks(&mut chars);
                 }
-                pairs.insert(key, part(&mut chars, false));
+                pairs.insert(key, read_key_or_value(&mut chars, false));
             }
             None => {}
         }
@@ -34,19 +34,19 @@ pub fn read(text: &str) -> Pairs {
     pairs
 }
 
-/// Formats `pairs` as a properties file that [`read`] can parse.
+/// Formats `pairs` as a properties file that [`parse`] can parse.
 pub fn write(pairs: &Pairs) -> String {
     let mut text = String::new();
     for (key, value) in pairs {
         for (part, is_key) in [(key, true), (value, false)] {
-            for (place, character) in part.chars().enumerate() {
+            for (index, character) in part.chars().enumerate() {
                 match character {
                     '\n' => text += "\\n",
                     '\r' => text += "\\r",
                     '\t' => text += "\\t",
                     '\u{c}' => text += "\\f",
                     '\\' | '#' | '!' | '=' | ':' => text.extend(['\\', character]),
-                    ' ' if is_key || place == 0 => text += "\\ ",
+                    ' ' if is_key || index == 0 => text += "\\ ",
                     _ => text.push(character),
                 }
             }
@@ -58,23 +58,23 @@ pub fn write(pairs: &Pairs) -> String {
 
 fn skip_blanks(chars: &mut Peekable<Chars<'_>>) {
     while chars
-        .next_if(|it| matches!(it, ' ' | '\t' | '\u{c}'))
+        .next_if(|candidate| matches!(candidate, ' ' | '\t' | '\u{c}'))
         .is_some()
     {}
 }
 
 /// Reads and unescapes a key, or a value up to the end of its line.
-fn part(chars: &mut Peekable<Chars<'_>>, is_key: bool) -> String {
+fn read_key_or_value(chars: &mut Peekable<Chars<'_>>, is_key: bool) -> String {
     let mut text = String::new();
     // Collect `\u` escapes as UTF-16 units, because a character outside the Basic Multilingual
     // Plane is written as a surrogate pair.
     let mut units: Vec<u16> = Vec::new();
-    let ends = |it: &char| match it {
+    let is_terminator = |candidate: &char| match candidate {
         '\n' | '\r' => true,
         ' ' | '\t' | '\u{c}' | '=' | ':' => is_key,
         _ => false,
     };
-    while let Some(character) = chars.next_if(|it| !ends(it)) {
+    while let Some(character) = chars.next_if(|candidate| !is_terminator(candidate)) {
         let escaped = match character {
             '\\' => chars.next(),
             _ => None,
@@ -112,14 +112,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_read_as_java_reads_them() {
+    fn parsing_matches_java_properties() {
         let text = "\u{feff}# one\n! two\r\na=1\n b : 2 3 \nc\nd\\ e=\\u5976\\uD83E\\uDDC0\\n\nf=x\\\n   y\\\r\n z\r\n=empty key\ng==\\q";
-        let pairs = read(text);
+        let pairs = parse(text);
         let pairs: Vec<(&str, &str)> = pairs
             .iter()
             .map(|(key, value)| (&**key, &**value))
             .collect();
-        let should = [
+        let expected = [
             ("a", "1"),
             ("b", "2 3 "),
             ("c", ""),
@@ -128,9 +128,9 @@ mod tests {
             ("", "empty key"),
             ("g", "=q"),
         ];
-        assert_eq!(pairs, should);
-        assert_eq!(read("a\\").len(), 1);
-        let all = read(text);
-        assert_eq!(read(&write(&all)), all);
+        assert_eq!(pairs, expected);
+        assert_eq!(parse("a\\").len(), 1);
+        let original = parse(text);
+        assert_eq!(parse(&write(&original)), original);
     }
 }

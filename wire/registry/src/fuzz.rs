@@ -8,11 +8,11 @@ use crate::{Answer, Codec, Push, Request};
 /// Checks that every decodable message survives a round trip. The input is a class name, a zero
 /// byte, a serializer byte and the content.
 pub fn fuzz_messages(data: &[u8]) {
-    let end = data
+    let class_end = data
         .iter()
         .position(|byte| *byte == 0)
         .unwrap_or(data.len());
-    let (class, rest) = data.split_at(end);
+    let (class, rest) = data.split_at(class_end);
     let (serializer, content) = match rest {
         [_, serializer, content @ ..] => (*serializer, content),
         _ => return,

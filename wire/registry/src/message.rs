@@ -12,7 +12,7 @@ use crate::register::{
 
 /// Decoding limits. No valid message is nested deeper, and a push of 100,000 instances has about
 /// 300,000 elements.
-const LIMITS: Limits = Limits {
+const DECODE_LIMITS: Limits = Limits {
     depth_max: 16,
     elements_max: 2_000_000,
 };
@@ -45,13 +45,13 @@ macro_rules! messages {
                     HESSIAN => {
                         $(let name = concat!("com.alipay.sofa.registry.core.model.", $class);
                         if class == name.as_bytes() {
-                            let (message, dialect) = hessian(name, content)?;
+                            let (message, dialect) = decode_hessian(name, content)?;
                             return Ok((Self::$name(message), Codec::Hessian(dialect)));
                         })*
                     }
                     PROTOBUF => {
                         $($(if class == messages!(@pb $pb $class).as_bytes() {
-                            let message = protobuf::<pb::$pb>(messages!(@pb $pb $class), content)?;
+                            let message = decode_protobuf::<pb::$pb>(messages!(@pb $pb $class), content)?;
                             return Ok((Self::$name(message.into()), Codec::Protobuf));
                         })?)*
                     }
@@ -66,7 +66,7 @@ macro_rules! messages {
             pub fn encode(&self, codec: Codec, out: &mut Vec<u8>) {
                 match (self, codec) {
                     $((Self::$name(message), Codec::Hessian(dialect)) => message.encode(&mut Encoder::new(dialect, out)),
-                    $((Self::$name(message), Codec::Protobuf) => write(&pb::$pb::from(message), out),)?)*
+                    $((Self::$name(message), Codec::Protobuf) => encode_protobuf(&pb::$pb::from(message), out),)?)*
                     #[allow(unreachable_patterns, reason = "most messages have both forms")]
                     _ => {}
                 }
@@ -106,22 +106,22 @@ messages! {
     }
 }
 
-fn hessian<'a, T: Decode<'a>>(
+fn decode_hessian<'a, T: Decode<'a>>(
     class: &'static str,
     content: &'a [u8],
 ) -> Result<(T, Dialect), DecodeError> {
-    let mut decoder = Decoder::with(content, None, LIMITS);
-    let damaged = |what: String| DecodeError::Damaged { class, what };
-    let message = T::decode(&mut decoder).map_err(|error| damaged(error.to_string()))?;
+    let mut decoder = Decoder::with(content, None, DECODE_LIMITS);
+    let malformed = |what: String| DecodeError::Damaged { class, what };
+    let message = T::decode(&mut decoder).map_err(|error| malformed(error.to_string()))?;
     if !decoder.is_empty() {
-        return Err(damaged("trailing bytes after the message".into()));
+        return Err(malformed("trailing bytes after the message".into()));
     }
     // The dialects encode objects differently, so decoding a message detects the dialect.
     let dialect = decoder.dialect().unwrap_or(Dialect::Draft);
     Ok((message, dialect))
 }
 
-fn protobuf<T: prost::Message + Default>(
+fn decode_protobuf<T: prost::Message + Default>(
     class: &'static str,
     content: &[u8],
 ) -> Result<T, DecodeError> {
@@ -131,7 +131,7 @@ fn protobuf<T: prost::Message + Default>(
     })
 }
 
-fn write(message: &impl prost::Message, out: &mut Vec<u8>) {
-    let written = message.encode(out);
-    debug_assert!(written.is_ok(), "the output buffer must be growable");
+fn encode_protobuf(message: &impl prost::Message, out: &mut Vec<u8>) {
+    let result = message.encode(out);
+    debug_assert!(result.is_ok(), "the output buffer must be growable");
 }

@@ -4,9 +4,9 @@
 //! during a rolling upgrade.
 //!
 //! Each node streams the registrations of its own clients to every other node, in sequence order
-//! and one message at a time. The [`NodesAnswer`] acknowledges the highest sequence number
+//! and one message at a time. The [`NodesResponse`] acknowledges the highest sequence number
 //! received. Periodically, a node adds [`Digest`]s of all its data. The receiver requests the slots
-//! that differ, and they are sent as [`Slot`]s.
+//! that differ, and they are sent as [`SlotCopy`]s.
 
 use prost::Message;
 
@@ -15,7 +15,7 @@ pub const NODES_CLASS: &str = "diwan.registry.Nodes";
 
 /// An incarnation of a node: the period between two restarts.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
-pub struct Life {
+pub struct Incarnation {
     /// Name of the node.
     #[prost(string, tag = "1")]
     pub node: String,
@@ -40,7 +40,7 @@ pub struct Name {
 
 /// One data item that an instance publishes.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
-pub struct Item {
+pub struct DataItem {
     /// The published data. Clients may publish null.
     #[prost(string, optional, tag = "1")]
     pub data: Option<String>,
@@ -51,7 +51,7 @@ pub struct Item {
 pub struct Instance {
     /// The published data items.
     #[prost(message, repeated, tag = "1")]
-    pub items: Vec<Item>,
+    pub items: Vec<DataItem>,
     /// Cell (zone) in which the instance runs.
     #[prost(string, tag = "2")]
     pub cell: String,
@@ -69,7 +69,7 @@ pub struct Instance {
 
 /// A tombstone, which records that the client deregistered everything up to this version and time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Message)]
-pub struct Withdrawn {
+pub struct Tombstone {
     /// Version of the deregistration, comparable to that of an [`Instance`].
     #[prost(int64, tag = "1")]
     pub version: i64,
@@ -80,7 +80,7 @@ pub struct Withdrawn {
 
 /// An update or removal of an instance.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
-pub struct Change {
+pub struct InstanceChange {
     /// Sequence number among the changes of the origin node.
     #[prost(uint64, tag = "1")]
     pub number: u64,
@@ -95,15 +95,15 @@ pub struct Change {
     pub instance: Option<Instance>,
     /// Present if the client deregistered the instance explicitly.
     #[prost(message, optional, tag = "5")]
-    pub withdrawn: Option<Withdrawn>,
+    pub withdrawn: Option<Tombstone>,
 }
 
 /// A full copy of the instances that one origin node has in one slot.
 #[derive(Clone, PartialEq, Message)]
-pub struct Slot {
+pub struct SlotCopy {
     /// The node at which the instances were registered.
     #[prost(message, optional, tag = "1")]
-    pub origin: Option<Life>,
+    pub origin: Option<Incarnation>,
     /// Slot number.
     #[prost(uint32, tag = "2")]
     pub slot: u32,
@@ -112,7 +112,7 @@ pub struct Slot {
     pub number: u64,
     /// The instances in the slot.
     #[prost(message, repeated, tag = "4")]
-    pub instances: Vec<Change>,
+    pub instances: Vec<InstanceChange>,
 }
 
 /// A summary of a node's copy of one origin's data.
@@ -120,7 +120,7 @@ pub struct Slot {
 pub struct Digest {
     /// The node at which the instances were registered.
     #[prost(message, optional, tag = "1")]
-    pub origin: Option<Life>,
+    pub origin: Option<Incarnation>,
     /// Time since the origin was last known to be alive, in milliseconds.
     #[prost(uint64, tag = "2")]
     pub age_ms: u64,
@@ -134,10 +134,10 @@ pub struct Digest {
 
 /// A node's report of its own status.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
-pub struct Standing {
+pub struct NodeStatus {
     /// The sender's incarnation.
     #[prost(message, optional, tag = "1")]
-    pub life: Option<Life>,
+    pub life: Option<Incarnation>,
     /// Time since the node started to push lists to clients, in milliseconds. `None` if it has not
     /// started.
     #[prost(uint64, optional, tag = "2")]
@@ -169,7 +169,7 @@ pub struct Standing {
 pub struct NodesMessage {
     /// The sender's status.
     #[prost(message, optional, tag = "1")]
-    pub standing: Option<Standing>,
+    pub standing: Option<NodeStatus>,
     /// Sequence number that precedes the changes in this message.
     #[prost(uint64, tag = "2")]
     pub after: u64,
@@ -184,10 +184,10 @@ pub struct NodesMessage {
     pub names: Vec<Name>,
     /// Changes of the sender's own instances.
     #[prost(message, repeated, tag = "6")]
-    pub changes: Vec<Change>,
+    pub changes: Vec<InstanceChange>,
     /// Slots that the receiver requested.
     #[prost(message, repeated, tag = "7")]
-    pub slots: Vec<Slot>,
+    pub slots: Vec<SlotCopy>,
     /// Digests of all origins, as of after the changes.
     #[prost(message, repeated, tag = "8")]
     pub digests: Vec<Digest>,
@@ -195,10 +195,10 @@ pub struct NodesMessage {
 
 /// A request for the slots whose digests differ.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
-pub struct Wanted {
+pub struct SlotRequest {
     /// The origin whose slots are requested.
     #[prost(message, optional, tag = "1")]
-    pub origin: Option<Life>,
+    pub origin: Option<Incarnation>,
     /// Slot numbers.
     #[prost(uint32, repeated, tag = "2")]
     pub slots: Vec<u32>,
@@ -206,14 +206,14 @@ pub struct Wanted {
 
 /// The response to a [`NodesMessage`].
 #[derive(Clone, PartialEq, Message)]
-pub struct NodesAnswer {
+pub struct NodesResponse {
     /// The responder's status.
     #[prost(message, optional, tag = "1")]
-    pub standing: Option<Standing>,
+    pub standing: Option<NodeStatus>,
     /// Sequence number up to which the responder has all of the sender's changes.
     #[prost(uint64, tag = "2")]
     pub known: u64,
     /// Slots that the responder lacks or that differ.
     #[prost(message, repeated, tag = "3")]
-    pub wanted: Vec<Wanted>,
+    pub wanted: Vec<SlotRequest>,
 }

@@ -206,9 +206,9 @@ pub(crate) struct ReceivedConfigDataPb {
 }
 
 /// Conversion of a field between its Hessian and protobuf types.
-trait Form<Pb> {
+trait ProtobufField<Pb> {
     fn to_pb(&self) -> Pb;
-    fn of_pb(pb: Pb) -> Self;
+    fn from_pb(pb: Pb) -> Self;
 }
 
 /// Implements the conversions between a message's two forms, whose fields have the same names.
@@ -222,7 +222,7 @@ macro_rules! messages {
 
         impl From<$pb> for $rust {
             fn from(pb: $pb) -> Self {
-                Self { $($field: Form::of_pb(pb.$field),)* }
+                Self { $($field: ProtobufField::from_pb(pb.$field),)* }
             }
         }
     )*};
@@ -252,12 +252,12 @@ messages! {
 
 macro_rules! same {
     ($($type:ty)*) => {$(
-        impl Form<$type> for $type {
+        impl ProtobufField<$type> for $type {
             fn to_pb(&self) -> $type {
                 *self
             }
 
-            fn of_pb(pb: $type) -> Self {
+            fn from_pb(pb: $type) -> Self {
                 pb
             }
         }
@@ -269,12 +269,12 @@ same! { bool i32 i64 }
 /// Maps an empty or zero protobuf value to `None`.
 macro_rules! absent_if_default {
     ($($type:ty)*) => {$(
-        impl Form<$type> for Option<$type> {
+        impl ProtobufField<$type> for Option<$type> {
             fn to_pb(&self) -> $type {
                 self.clone().unwrap_or_default()
             }
 
-            fn of_pb(pb: $type) -> Self {
+            fn from_pb(pb: $type) -> Self {
                 (pb != <$type>::default()).then_some(pb)
             }
         }
@@ -283,12 +283,12 @@ macro_rules! absent_if_default {
 
 absent_if_default! { String i32 i64 Vec<String> BTreeMap<String, String> BTreeMap<String, i32> }
 
-impl Form<Vec<u8>> for Option<diwan_hessian::Bytes> {
+impl ProtobufField<Vec<u8>> for Option<diwan_hessian::Bytes> {
     fn to_pb(&self) -> Vec<u8> {
         self.as_ref().map_or_else(Vec::new, |bytes| bytes.0.clone())
     }
 
-    fn of_pb(pb: Vec<u8>) -> Self {
+    fn from_pb(pb: Vec<u8>) -> Self {
         (!pb.is_empty()).then_some(diwan_hessian::Bytes(pb))
     }
 }
@@ -296,12 +296,12 @@ impl Form<Vec<u8>> for Option<diwan_hessian::Bytes> {
 /// Implements the conversion of a nested message.
 macro_rules! inner {
     ($($rust:ty = $pb:ty;)*) => {$(
-        impl Form<Option<$pb>> for $rust {
+        impl ProtobufField<Option<$pb>> for $rust {
             fn to_pb(&self) -> Option<$pb> {
                 Some(self.into())
             }
 
-            fn of_pb(pb: Option<$pb>) -> Self {
+            fn from_pb(pb: Option<$pb>) -> Self {
                 pb.unwrap_or_default().into()
             }
         }
@@ -313,29 +313,29 @@ inner! {
     SyncResult = ResultPb;
 }
 
-impl Form<Option<DataBoxPb>> for Option<DataBox> {
+impl ProtobufField<Option<DataBoxPb>> for Option<DataBox> {
     fn to_pb(&self) -> Option<DataBoxPb> {
         self.as_ref().map(Into::into)
     }
 
-    fn of_pb(pb: Option<DataBoxPb>) -> Self {
+    fn from_pb(pb: Option<DataBoxPb>) -> Self {
         pb.map(Into::into)
     }
 }
 
-impl Form<Vec<DataBoxPb>> for Option<Vec<DataBox>> {
+impl ProtobufField<Vec<DataBoxPb>> for Option<Vec<DataBox>> {
     fn to_pb(&self) -> Vec<DataBoxPb> {
         self.iter().flatten().map(Into::into).collect()
     }
 
-    fn of_pb(pb: Vec<DataBoxPb>) -> Self {
+    fn from_pb(pb: Vec<DataBoxPb>) -> Self {
         Some(pb.into_iter().map(Into::into).collect())
     }
 }
 
 /// Always decodes to `Some`, because an empty instance list means something different from an
 /// absent one.
-impl Form<BTreeMap<String, DataBoxesPb>> for Option<BTreeMap<String, Vec<DataBox>>> {
+impl ProtobufField<BTreeMap<String, DataBoxesPb>> for Option<BTreeMap<String, Vec<DataBox>>> {
     fn to_pb(&self) -> BTreeMap<String, DataBoxesPb> {
         let zones = self.iter().flatten();
         let boxes = |list: &[DataBox]| DataBoxesPb {
@@ -346,7 +346,7 @@ impl Form<BTreeMap<String, DataBoxesPb>> for Option<BTreeMap<String, Vec<DataBox
             .collect()
     }
 
-    fn of_pb(pb: BTreeMap<String, DataBoxesPb>) -> Self {
+    fn from_pb(pb: BTreeMap<String, DataBoxesPb>) -> Self {
         let list = |boxes: DataBoxesPb| boxes.data.into_iter().map(Into::into).collect();
         Some(
             pb.into_iter()
@@ -356,7 +356,9 @@ impl Form<BTreeMap<String, DataBoxesPb>> for Option<BTreeMap<String, Vec<DataBox
     }
 }
 
-impl Form<BTreeMap<String, MultiSegmentDataPb>> for Option<BTreeMap<String, MultiSegmentData>> {
+impl ProtobufField<BTreeMap<String, MultiSegmentDataPb>>
+    for Option<BTreeMap<String, MultiSegmentData>>
+{
     fn to_pb(&self) -> BTreeMap<String, MultiSegmentDataPb> {
         let segments = self.iter().flatten();
         segments
@@ -364,7 +366,7 @@ impl Form<BTreeMap<String, MultiSegmentDataPb>> for Option<BTreeMap<String, Mult
             .collect()
     }
 
-    fn of_pb(pb: BTreeMap<String, MultiSegmentDataPb>) -> Self {
+    fn from_pb(pb: BTreeMap<String, MultiSegmentDataPb>) -> Self {
         Some(
             pb.into_iter()
                 .map(|(name, data)| (name, data.into()))

@@ -53,16 +53,16 @@ impl ReceivedData {
     /// [`ReceivedData::encode_with`].
     pub fn encode_instances(zones: Zones, codec: Codec) -> Vec<u8> {
         let mut out = Vec::new();
-        let nothing = Self::default();
-        nothing.clone().begin(codec, &mut out);
-        let before = out.len();
+        let empty_push = Self::default();
+        empty_push.clone().encode_without_instances(codec, &mut out);
+        let prefix_length = out.len();
         out.clear();
-        let all = Self {
+        let full_push = Self {
             data: Some(zones),
-            ..nothing
+            ..empty_push
         };
-        Push::ReceivedData(all).encode(codec, &mut out);
-        out.split_off(before)
+        Push::ReceivedData(full_push).encode(codec, &mut out);
+        out.split_off(prefix_length)
     }
 
     /// Encodes compressed instances for a protobuf push; see [`ReceivedData::encode_with`].
@@ -79,7 +79,7 @@ impl ReceivedData {
 
     /// Appends this push with instances that are already encoded. `self.data` is ignored.
     pub fn encode_with(self, instances: &[u8], codec: Codec, out: &mut Vec<u8>) {
-        self.begin(codec, out);
+        self.encode_without_instances(codec, out);
         out.extend_from_slice(instances);
     }
 
@@ -87,9 +87,9 @@ impl ReceivedData {
     ///
     /// In Hessian they are the last field, so its one-byte null is removed. In protobuf they are a
     /// separate field that can be appended.
-    fn begin(self, codec: Codec, out: &mut Vec<u8>) {
-        let without = Self { data: None, ..self };
-        Push::ReceivedData(without).encode(codec, out);
+    fn encode_without_instances(self, codec: Codec, out: &mut Vec<u8>) {
+        let header = Self { data: None, ..self };
+        Push::ReceivedData(header).encode(codec, out);
         if matches!(codec, Codec::Hessian(_)) {
             out.pop();
         }
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_compressed_list_stands_in_fields_of_its_own() {
+    fn compressed_instances_use_separate_protobuf_fields() {
         let head = ReceivedData {
             data_id: Some("s".into()),
             ..ReceivedData::default()
@@ -168,19 +168,19 @@ mod tests {
         let mut out = Vec::new();
         let compressed = ReceivedData::encode_compressed("zstd", b"body", 9);
         head.encode_with(&compressed, Codec::Protobuf, &mut out);
-        let read = CompressedPb::decode(out.as_slice()).unwrap();
+        let decoded = CompressedPb::decode(out.as_slice()).unwrap();
         assert_eq!(
-            (read.encoding.as_str(), read.body.as_slice()),
+            (decoded.encoding.as_str(), decoded.body.as_slice()),
             ("zstd", &b"body"[..])
         );
-        assert_eq!(read.origin_body_size, 9);
+        assert_eq!(decoded.origin_body_size, 9);
         let class = "com.alipay.sofa.registry.common.model.client.pb.ReceivedDataPb";
-        let (read, _) = Push::decode(class.as_bytes(), 11, &out).unwrap();
-        let Push::ReceivedData(read) = read else {
-            panic!("{read:?}");
+        let (decoded, _) = Push::decode(class.as_bytes(), 11, &out).unwrap();
+        let Push::ReceivedData(decoded) = decoded else {
+            panic!("{decoded:?}");
         };
         assert_eq!(
-            (read.data_id.as_deref(), read.data),
+            (decoded.data_id.as_deref(), decoded.data),
             (Some("s"), Some(Zones::new()))
         );
     }

@@ -87,7 +87,7 @@ impl Scope {
     }
 
     /// Parses a scope from its name on the wire.
-    pub fn of(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         [Self::Zone, Self::DataCenter, Self::Global]
             .into_iter()
             .find(|scope| scope.name() == name)

@@ -20,11 +20,11 @@ impl Version {
     pub const NO_DATUM: Self = Self(1);
 
     /// Returns the first version of the given Unix millisecond, or 0 for a time before 2019.
-    pub fn at(unix_ms: u64) -> Self {
-        let since = i64::try_from(unix_ms)
+    pub fn from_unix_ms(unix_ms: u64) -> Self {
+        let elapsed_ms = i64::try_from(unix_ms)
             .unwrap_or(i64::MAX)
             .saturating_sub(EPOCH_MS);
-        Self(since.clamp(0, i64::MAX >> SEQUENCE_BITS) << SEQUENCE_BITS)
+        Self(elapsed_ms.clamp(0, i64::MAX >> SEQUENCE_BITS) << SEQUENCE_BITS)
     }
 
     /// Returns the version's time in milliseconds since the Unix epoch.
@@ -50,12 +50,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_have_the_originals_form() {
-        let version = Version::at(1_609_459_200_000);
+    fn versions_match_the_sofaregistry_format() {
+        let version = Version::from_unix_ms(1_609_459_200_000);
         assert_eq!(version.0, 63_187_200_000 << 15);
         assert_eq!(version.unix_ms(), 1_609_459_200_000);
-        assert!(version.next() > version && Version::at(1_609_459_200_001) > version.next());
-        assert_eq!(Version::at(0), Version(0));
-        assert!(Version::at(u64::MAX).0 > 0);
+        assert!(
+            version.next() > version && Version::from_unix_ms(1_609_459_200_001) > version.next()
+        );
+        assert_eq!(Version::from_unix_ms(0), Version(0));
+        assert!(Version::from_unix_ms(u64::MAX).0 > 0);
     }
 }

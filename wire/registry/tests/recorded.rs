@@ -15,25 +15,25 @@ const FILES: [&str; 3] = [
     include_str!("frames/npm-sofa-registry-node-0.0.1_full-pubsub-push.txt"),
 ];
 
-struct Recorded {
+struct RecordedFrame {
     class: Vec<u8>,
     content: Vec<u8>,
 }
 
 /// Parses lines such as `C>S 449 hex`, each with a direction, a length and a Bolt frame.
-fn recorded(text: &str) -> Vec<Recorded> {
+fn parse_recorded_frames(text: &str) -> Vec<RecordedFrame> {
     text.lines()
         .map(|line| {
             let hex = line.split(' ').nth(2).unwrap();
             let bytes: Vec<u8> = (0..hex.len())
                 .step_by(2)
-                .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
+                .map(|offset| u8::from_str_radix(&hex[offset..offset + 2], 16).unwrap())
                 .collect();
             let Decoded::Frame { frame, .. } = decode(&bytes, 1 << 20).unwrap() else {
                 panic!("a whole frame")
             };
             assert_eq!(frame.head.codec, 1);
-            Recorded {
+            RecordedFrame {
                 class: frame.class.to_vec(),
                 content: frame.content.to_vec(),
             }
@@ -41,19 +41,19 @@ fn recorded(text: &str) -> Vec<Recorded> {
         .collect()
 }
 
-fn short(class: &[u8]) -> &str {
+fn simple_class_name(class: &[u8]) -> &str {
     let name = std::str::from_utf8(class).unwrap();
     name.rsplit('.').next().unwrap()
 }
 
 #[test]
-fn every_recorded_frame_is_read_and_written_alike() {
-    let mut alike = 0;
+fn every_recorded_frame_round_trips() {
+    let mut identical_count = 0;
     for (file, dialect) in FILES
         .iter()
         .zip([Dialect::Draft, Dialect::Final, Dialect::Draft])
     {
-        for Recorded { class, content } in recorded(file) {
+        for RecordedFrame { class, content } in parse_recorded_frames(file) {
             let mut written = Vec::new();
             macro_rules! check {
                 ($kind:ident) => {{
@@ -64,21 +64,21 @@ fn every_recorded_frame_is_read_and_written_alike() {
                     assert_eq!($kind::decode(&class, 1, &written).unwrap().0, message);
                 }};
             }
-            match short(&class) {
+            match simple_class_name(&class) {
                 "RegisterResponse" | "Result" => check!(Answer),
                 "ReceivedData" => check!(Push),
                 _ => check!(Request),
             }
-            alike += usize::from(written == content);
+            identical_count += usize::from(written == content);
         }
     }
     // The npm client and Diwan's push each use a different field order.
-    assert_eq!(alike, 13, "of 16");
+    assert_eq!(identical_count, 13, "of 16");
 }
 
 #[test]
-fn registrations_say_what_they_said() {
-    let frames = recorded(FILES[0]);
+fn recorded_registrations_decode_to_the_expected_fields() {
+    let frames = parse_recorded_frames(FILES[0]);
     let (request, _) = Request::decode(&frames[0].class, 1, &frames[0].content).unwrap();
     let Request::PublisherRegister(publisher) = request else {
         panic!("{request:?}")
@@ -97,26 +97,27 @@ fn registrations_say_what_they_said() {
     let Request::SubscriberRegister(subscriber) = request else {
         panic!("{request:?}")
     };
-    let scope = Scope::of(subscriber.scope.as_deref().unwrap());
+    let scope = Scope::from_name(subscriber.scope.as_deref().unwrap());
     assert_eq!((scope, subscriber.accept_multi), (Some(Scope::Zone), false));
 }
 
 #[test]
-fn other_classes_and_serializers_are_refused() {
-    let refused = |class: &str, serializer| {
+fn unknown_classes_and_serializers_are_rejected() {
+    let decode_error = |class: &str, serializer| {
         let error = Request::decode(class.as_bytes(), serializer, b"").unwrap_err();
         error.to_string()
     };
-    assert!(refused("java.lang.String", 1).contains("java.lang.String"));
+    assert!(decode_error("java.lang.String", 1).contains("java.lang.String"));
     assert!(
-        refused("com.alipay.sofa.registry.core.model.PublisherRegister", 2)
+        decode_error("com.alipay.sofa.registry.core.model.PublisherRegister", 2)
             .contains("serializer 2")
     );
     assert!(
-        refused("com.alipay.sofa.registry.core.model.PublisherRegister", 1).contains("malformed")
+        decode_error("com.alipay.sofa.registry.core.model.PublisherRegister", 1)
+            .contains("malformed")
     );
     assert!(
-        refused("com.alipay.sofa.registry.core.model.PublisherRegister", 11)
+        decode_error("com.alipay.sofa.registry.core.model.PublisherRegister", 11)
             .contains("unknown registry message class")
     );
     // Empty content is a valid message in protobuf, but not in Hessian.
@@ -124,7 +125,7 @@ fn other_classes_and_serializers_are_refused() {
     assert!(Request::decode(class.as_bytes(), 11, b"").is_ok());
 }
 
-fn whole_zones(push: &Push) -> Vec<String> {
+fn zone_names(push: &Push) -> Vec<String> {
     let Push::ReceivedData(data) = push else {
         panic!("{push:?}")
     };
@@ -176,7 +177,7 @@ proptest! {
             if codec == Codec::Protobuf {
                 let Ok((Push::ReceivedData(read), _)) = read else { panic!("{read:?}") };
                 let zones: Vec<_> = read.data.unwrap_or_default().into_keys().collect();
-                prop_assert_eq!(zones, whole_zones(&whole));
+                prop_assert_eq!(zones, zone_names(&whole));
             } else {
                 prop_assert_eq!(read, Ok((whole, codec)));
             }
@@ -187,7 +188,7 @@ proptest! {
     fn damaged_messages_are_errors_or_other_messages(
         file in 0..3usize, place in any::<prop::sample::Index>(), at in any::<prop::sample::Index>(), byte: u8, protobuf: bool,
     ) {
-        let frames = recorded(FILES[file]);
+        let frames = parse_recorded_frames(FILES[file]);
         let frame = &frames[place.index(frames.len())];
         let mut content = frame.content.clone();
         let at = at.index(content.len());

@@ -50,14 +50,14 @@ pub struct Ack {
 }
 
 #[derive(Deserialize)]
-struct Body {
+struct BatchAckBody {
     #[serde(default)]
-    acks: Vec<Entry>,
+    acks: Vec<AckEntry>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Entry {
+struct AckEntry {
     #[serde(alias = "c")]
     consumer_group: String,
     #[serde(alias = "t")]
@@ -76,10 +76,10 @@ struct Entry {
     bit_set: String,
 }
 
-impl Entry {
+impl AckEntry {
     /// Decodes the bit set. Bit `n`, counted from the lowest bit of the first byte, selects the
     /// offset `start_offset + n`.
-    fn offsets(&self, count_max: usize) -> Result<Vec<u64>, BatchAckError> {
+    fn decode_offsets(&self, count_max: usize) -> Result<Vec<u64>, BatchAckError> {
         let bytes = STANDARD.decode(&self.bit_set);
         let bytes = bytes.map_err(|_| BatchAckError::BitSet)?;
 
@@ -101,8 +101,8 @@ impl Entry {
 ///
 /// # Errors
 /// The body is malformed, or acknowledges too many messages.
-pub fn read(body: &[u8]) -> Result<Vec<Ack>, BatchAckError> {
-    let body: Body = serde_json::from_value(json::read(body)?)
+pub fn parse_acks(body: &[u8]) -> Result<Vec<Ack>, BatchAckError> {
+    let body: BatchAckBody = serde_json::from_value(json::parse(body)?)
         .map_err(|error| BatchAckError::Content(error.to_string().chars().take(200).collect()))?;
 
     let mut acks = Vec::new();
@@ -110,7 +110,7 @@ pub fn read(body: &[u8]) -> Result<Vec<Ack>, BatchAckError> {
     for entry in body.acks {
         check_group(&entry.consumer_group)?;
         check_topic(&entry.topic)?;
-        let offsets = entry.offsets(remaining)?;
+        let offsets = entry.decode_offsets(remaining)?;
         remaining -= offsets.len();
 
         acks.push(Ack {
@@ -134,7 +134,7 @@ mod tests {
 
     use super::*;
 
-    fn body(start_offset: u64, bit_sets: &[&[u8]]) -> Vec<u8> {
+    fn encode_body(start_offset: u64, bit_sets: &[&[u8]]) -> Vec<u8> {
         let entries = bit_sets.iter().map(|bits| {
             json!({
                 "c": "billing", "t": "orders", "r": "0", "q": 3, "rq": 0,
@@ -161,13 +161,13 @@ mod tests {
                 invisible_until_ms: 1_500,
                 offsets: bits.iter().map(|bit| u64::from(start) + u64::from(*bit)).collect(),
             };
-            prop_assert_eq!(read(&body(start.into(), &[&bytes]))?, [expected]);
+            prop_assert_eq!(parse_acks(&encode_body(start.into(), &[&bytes]))?, [expected]);
         }
 
         #[test]
         fn a_truncated_body_is_rejected(cut: prop::sample::Index) {
-            let body = body(7, &[&[5]]);
-            prop_assert!(read(&body[..cut.index(body.len()).max(1)]).is_err());
+            let body = encode_body(7, &[&[5]]);
+            prop_assert!(parse_acks(&body[..cut.index(body.len()).max(1)]).is_err());
         }
     }
 
@@ -176,17 +176,22 @@ mod tests {
         let full = [0xFF; OFFSETS_MAX / 8];
 
         assert_eq!(
-            read(&body(0, &[&full])).unwrap()[0].offsets.len(),
+            parse_acks(&encode_body(0, &[&full])).unwrap()[0]
+                .offsets
+                .len(),
             OFFSETS_MAX
         );
         assert_eq!(
-            read(&body(0, &[&full, &[1]])),
+            parse_acks(&encode_body(0, &[&full, &[1]])),
             Err(BatchAckError::TooManyOffsets)
         );
     }
 
     #[test]
     fn an_offset_beyond_64_bits_is_rejected() {
-        assert_eq!(read(&body(u64::MAX, &[&[2]])), Err(BatchAckError::BitSet));
+        assert_eq!(
+            parse_acks(&encode_body(u64::MAX, &[&[2]])),
+            Err(BatchAckError::BitSet)
+        );
     }
 }

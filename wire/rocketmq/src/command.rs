@@ -52,9 +52,9 @@ impl Language {
             .unwrap_or("OTHER")
     }
 
-    fn of(name: &str) -> Self {
-        let place = LANGUAGES.iter().position(|known| *known == name);
-        Self(place.map_or(7, |place| place as u8))
+    fn from_name(name: &str) -> Self {
+        let index = LANGUAGES.iter().position(|candidate| *candidate == name);
+        Self(index.map_or(7, |index| index as u8))
     }
 }
 
@@ -72,9 +72,9 @@ impl Fields {
     pub fn get(&self, name: &str) -> Option<&str> {
         let (text, name, mut start) = (self.text.as_bytes(), name.as_bytes(), 0);
         let (name_end, end) = self.ends.iter().find(|(name_end, end)| {
-            let own = &text[std::mem::replace(&mut start, *end)..*name_end];
+            let field_name = &text[std::mem::replace(&mut start, *end)..*name_end];
             // The names in a send request are single letters, so the first byte usually decides.
-            own.first() == name.first() && own == name
+            field_name.first() == name.first() && field_name == name
         })?;
         Some(&self.text[*name_end..*end])
     }
@@ -86,20 +86,20 @@ impl Fields {
 
     /// Returns all fields in wire order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        let mut begin = 0;
+        let mut start = 0;
         self.ends.iter().map(move |(name, value)| {
-            let field = (&self.text[begin..*name], &self.text[*name..*value]);
-            begin = *value;
+            let field = (&self.text[start..*name], &self.text[*name..*value]);
+            start = *value;
             field
         })
     }
 
     pub(crate) fn without_empty(&self) -> Self {
-        let mut kept = Self::default();
+        let mut non_empty = Self::default();
         for (name, value) in self.iter().filter(|(_, value)| !value.is_empty()) {
-            kept.push(name, value);
+            non_empty.push(name, value);
         }
-        kept
+        non_empty
     }
 
     fn push(&mut self, name: &str, value: &str) {
@@ -188,18 +188,18 @@ pub enum FrameError {
 ///
 /// Returns an error if the bytes are not a valid command.
 pub fn decode(input: &[u8]) -> Result<Decoded<'_>, FrameError> {
-    let Some(length) = int(input, 0) else {
+    let Some(length) = read_i32_at(input, 0) else {
         return Ok(Decoded::Incomplete { bytes: 8 });
     };
     let command_bytes = usize::try_from(length).ok();
     let command_bytes = command_bytes.filter(|bytes| (4..=COMMAND_BYTES_MAX).contains(bytes));
     let command_bytes = command_bytes.ok_or(FrameError::Length(length.into()))?;
-    let Some(mark) = int(input, 4) else {
+    let Some(header_field) = read_i32_at(input, 4) else {
         return Ok(Decoded::Incomplete {
             bytes: 4 + command_bytes,
         });
     };
-    let header_bytes = (mark & 0x00ff_ffff) as usize;
+    let header_bytes = (header_field & 0x00ff_ffff) as usize;
     if header_bytes > command_bytes - 4 {
         return Err(FrameError::HeaderLength {
             header: header_bytes,
@@ -212,9 +212,9 @@ pub fn decode(input: &[u8]) -> Result<Decoded<'_>, FrameError> {
         });
     };
     let (header, body) = rest.split_at(header_bytes);
-    let command = match (mark as u32 >> 24) as u8 {
-        0 => read_json(header)?,
-        1 => read_binary(header)?,
+    let command = match (header_field as u32 >> 24) as u8 {
+        0 => read_json_header(header)?,
+        1 => read_binary_header(header)?,
         other => return Err(FrameError::Form(other)),
     };
     Ok(Decoded::Whole {
@@ -224,17 +224,17 @@ pub fn decode(input: &[u8]) -> Result<Decoded<'_>, FrameError> {
     })
 }
 
-fn int(bytes: &[u8], at: usize) -> Option<i32> {
-    let four = bytes.get(at..at + 4)?;
-    Some(i32::from_be_bytes(four.try_into().ok()?))
+fn read_i32_at(bytes: &[u8], offset: usize) -> Option<i32> {
+    let field = bytes.get(offset..offset + 4)?;
+    Some(i32::from_be_bytes(field.try_into().ok()?))
 }
 
 /// The protocol specifies string values. Numbers and booleans are also accepted, and converted to
 /// strings.
 impl<'de> Deserialize<'de> for Fields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Reader;
-        impl<'de> Visitor<'de> for Reader {
+        struct FieldsVisitor;
+        impl<'de> Visitor<'de> for FieldsVisitor {
             type Value = Fields;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -248,37 +248,37 @@ impl<'de> Deserialize<'de> for Fields {
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields, A::Error> {
                 let mut fields = Fields::default();
                 let text = &mut fields.text;
-                let mut begin = 0;
-                while map.next_key_seed(Append(text))?.is_some() {
+                let mut start = 0;
+                while map.next_key_seed(AppendToString(text))?.is_some() {
                     let name = text.len();
-                    if !map.next_value_seed(Append(text))? {
-                        text.truncate(begin)
+                    if !map.next_value_seed(AppendToString(text))? {
+                        text.truncate(start)
                     } else if fields.ends.len() == FIELDS_MAX {
                         return Err(serde::de::Error::custom("too many fields"));
                     } else {
                         fields.ends.push((name, text.len()))
                     }
-                    begin = text.len();
+                    start = text.len();
                 }
                 Ok(fields)
             }
         }
-        deserializer.deserialize_any(Reader)
+        deserializer.deserialize_any(FieldsVisitor)
     }
 }
 
 /// Deserializer that appends a value to a string, using the JSON text for non-strings. It returns
 /// false for null.
-struct Append<'a>(&'a mut String);
+struct AppendToString<'a>(&'a mut String);
 
-impl Append<'_> {
-    fn value<E>(self, value: impl Into<serde_json::Value>) -> Result<bool, E> {
-        self.0.push_str(&value.into().to_string());
+impl AppendToString<'_> {
+    fn append_json<E>(self, append_json: impl Into<serde_json::Value>) -> Result<bool, E> {
+        self.0.push_str(&append_json.into().to_string());
         Ok(true)
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Append<'_> {
+impl<'de> DeserializeSeed<'de> for AppendToString<'_> {
     type Value = bool;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<bool, D::Error> {
@@ -286,7 +286,7 @@ impl<'de> DeserializeSeed<'de> for Append<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Append<'_> {
+impl<'de> Visitor<'de> for AppendToString<'_> {
     type Value = bool;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -303,29 +303,29 @@ impl<'de> Visitor<'de> for Append<'_> {
     }
 
     fn visit_bool<E>(self, value: bool) -> Result<bool, E> {
-        self.value(value)
+        self.append_json(value)
     }
 
     fn visit_i64<E>(self, value: i64) -> Result<bool, E> {
-        self.value(value)
+        self.append_json(value)
     }
 
     fn visit_u64<E>(self, value: u64) -> Result<bool, E> {
-        self.value(value)
+        self.append_json(value)
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<bool, E> {
-        self.value(value)
+        self.append_json(value)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<bool, A::Error> {
         let value = serde_json::Value::deserialize(SeqAccessDeserializer::new(list))?;
-        self.value(value)
+        self.append_json(value)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<bool, A::Error> {
         let value = serde_json::Value::deserialize(MapAccessDeserializer::new(map))?;
-        self.value(value)
+        self.append_json(value)
     }
 }
 
@@ -349,100 +349,104 @@ struct JsonHeader<'a> {
     _form: IgnoredAny,
 }
 
-fn read_json(header: &[u8]) -> Result<Command, FrameError> {
+fn read_json_header(header: &[u8]) -> Result<Command, FrameError> {
     diwan_limits::check_json(header).map_err(|error| FrameError::Header {
         at: 8,
         what: error.to_string(),
     })?;
-    let read: JsonHeader<'_> =
+    let parsed: JsonHeader<'_> =
         serde_json::from_slice(header).map_err(|error| FrameError::Header {
             at: 8 + error.column().saturating_sub(1),
             what: error.to_string(),
         })?;
     Ok(Command {
-        code: read.code,
-        language: read
+        code: parsed.code,
+        language: parsed
             .language
-            .map_or(Language(7), |name| Language::of(&name)),
-        version: read.version,
-        opaque: read.opaque,
-        flag: read.flag,
-        remark: read.remark,
-        fields: read.ext_fields,
+            .map_or(Language(7), |name| Language::from_name(&name)),
+        version: parsed.version,
+        opaque: parsed.opaque,
+        flag: parsed.flag,
+        remark: parsed.remark,
+        fields: parsed.ext_fields,
         form: Form::Json,
     })
 }
 
 /// Sequential reader of a binary header.
-struct Cursor<'a> {
+struct HeaderCursor<'a> {
     header: &'a [u8],
-    at: usize,
+    position: usize,
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> HeaderCursor<'a> {
     fn take(&mut self, bytes: usize) -> Result<&'a [u8], FrameError> {
-        let end = self.at.checked_add(bytes);
-        let taken = end.and_then(|end| self.header.get(self.at..end));
-        let taken = taken
-            .ok_or_else(|| self.wrong(format!("header truncated: {bytes} more bytes expected")))?;
-        self.at += bytes;
-        Ok(taken)
+        let end = self.position.checked_add(bytes);
+        let slice = end.and_then(|end| self.header.get(self.position..end));
+        let slice = slice.ok_or_else(|| {
+            self.header_error(format!("header truncated: {bytes} more bytes expected"))
+        })?;
+        self.position += bytes;
+        Ok(slice)
     }
 
-    fn wrong(&self, what: String) -> FrameError {
+    fn header_error(&self, what: String) -> FrameError {
         FrameError::Header {
-            at: 8 + self.at,
+            at: 8 + self.position,
             what,
         }
     }
 
-    fn short(&mut self) -> Result<u16, FrameError> {
+    fn read_u16(&mut self) -> Result<u16, FrameError> {
         let bytes = self.take(2)?;
         Ok(u16::from_be_bytes([bytes[0], bytes[1]]))
     }
 
-    fn int(&mut self) -> Result<i32, FrameError> {
+    fn read_i32(&mut self) -> Result<i32, FrameError> {
         let bytes = self.take(4)?;
         Ok(i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
     }
 
-    fn length(&mut self) -> Result<usize, FrameError> {
-        let length = self.int()?;
-        usize::try_from(length).map_err(|_| self.wrong(format!("invalid length {length}")))
+    fn read_length(&mut self) -> Result<usize, FrameError> {
+        let length = self.read_i32()?;
+        usize::try_from(length).map_err(|_| self.header_error(format!("invalid length {length}")))
     }
 
-    fn text(&mut self, bytes: usize) -> Result<&'a str, FrameError> {
+    fn read_str(&mut self, bytes: usize) -> Result<&'a str, FrameError> {
         let text = std::str::from_utf8(self.take(bytes)?);
-        text.map_err(|error| self.wrong(error.to_string()))
+        text.map_err(|error| self.header_error(error.to_string()))
     }
 }
 
-fn read_binary(header: &[u8]) -> Result<Command, FrameError> {
-    let mut cursor = Cursor { header, at: 0 };
+fn read_binary_header(header: &[u8]) -> Result<Command, FrameError> {
+    let mut cursor = HeaderCursor {
+        header,
+        position: 0,
+    };
     let mut command = Command {
-        code: i32::from(cursor.short()? as i16),
+        code: i32::from(cursor.read_u16()? as i16),
         language: Language(cursor.take(1)?[0]),
-        version: i32::from(cursor.short()? as i16),
-        opaque: cursor.int()?,
-        flag: cursor.int()?,
+        version: i32::from(cursor.read_u16()? as i16),
+        opaque: cursor.read_i32()?,
+        flag: cursor.read_i32()?,
         form: Form::Binary,
         ..Command::default()
     };
-    let remark = cursor.length()?;
+    let remark = cursor.read_length()?;
     command.remark = match remark {
         0 => None,
-        bytes => Some(cursor.text(bytes)?.to_owned()),
+        bytes => Some(cursor.read_str(bytes)?.to_owned()),
     };
-    let end = cursor.length()?;
-    let end = cursor.at.saturating_add(end).min(header.len());
-    while cursor.at < end {
+    let end = cursor.read_length()?;
+    let end = cursor.position.saturating_add(end).min(header.len());
+    while cursor.position < end {
         if command.fields.ends.len() == FIELDS_MAX {
-            return Err(cursor.wrong("too many fields".to_owned()));
+            return Err(cursor.header_error("too many fields".to_owned()));
         }
-        let name = cursor.short()?;
-        let name = cursor.text(name.into())?;
-        let value = cursor.length()?;
-        let value = cursor.text(value)?;
+        let name = cursor.read_u16()?;
+        let name = cursor.read_str(name.into())?;
+        let value = cursor.read_length()?;
+        let value = cursor.read_str(value)?;
         command.fields.push(name, value);
     }
     Ok(command)
@@ -491,14 +495,14 @@ impl Command {
     pub fn write(&self, body: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
         out.extend([0; 8]);
-        let fits = i16::try_from(self.code).is_ok() && i16::try_from(self.version).is_ok();
+        let fits_binary = i16::try_from(self.code).is_ok() && i16::try_from(self.version).is_ok();
         let form = match self.form {
-            Form::Binary if fits => {
-                self.write_binary(out);
+            Form::Binary if fits_binary => {
+                self.write_binary_header(out);
                 1
             }
             _ => {
-                self.write_json(out);
+                self.write_json_header(out);
                 0
             }
         };
@@ -509,7 +513,7 @@ impl Command {
         out[start + 4..start + 8].copy_from_slice(&(form << 24 | header).to_be_bytes());
     }
 
-    fn write_binary(&self, out: &mut Vec<u8>) {
+    fn write_binary_header(&self, out: &mut Vec<u8>) {
         out.extend((self.code as i16).to_be_bytes());
         out.push(self.language.0);
         out.extend((self.version as i16).to_be_bytes());
@@ -518,7 +522,7 @@ impl Command {
         let remark = self.remark.as_deref().unwrap_or_default();
         out.extend((remark.len() as u32).to_be_bytes());
         out.extend(remark.as_bytes());
-        let at = out.len();
+        let length_offset = out.len();
         out.extend([0; 4]);
         for (name, value) in self.fields.iter() {
             out.extend((name.len() as u16).to_be_bytes());
@@ -526,26 +530,26 @@ impl Command {
             out.extend((value.len() as u32).to_be_bytes());
             out.extend(value.as_bytes());
         }
-        let bytes = (out.len() - at - 4) as u32;
-        out[at..at + 4].copy_from_slice(&bytes.to_be_bytes());
+        let bytes = (out.len() - length_offset - 4) as u32;
+        out[length_offset..length_offset + 4].copy_from_slice(&bytes.to_be_bytes());
     }
 
-    fn write_json(&self, out: &mut Vec<u8>) {
+    fn write_json_header(&self, out: &mut Vec<u8>) {
         // Writing to a `Vec` cannot fail.
         let _ = write!(out, "{{\"code\":{}", self.code);
-        let mut comma = false;
+        let mut has_fields = false;
         for (name, value) in self.fields.iter() {
-            out.extend(if comma {
+            out.extend(if has_fields {
                 &b","[..]
             } else {
                 b",\"extFields\":{"
             });
-            comma = true;
-            string(name, out);
+            has_fields = true;
+            write_json_string(name, out);
             out.push(b':');
-            string(value, out);
+            write_json_string(value, out);
         }
-        if comma {
+        if has_fields {
             out.push(b'}');
         }
         let _ = write!(
@@ -557,7 +561,7 @@ impl Command {
         );
         if let Some(remark) = &self.remark {
             out.extend(b",\"remark\":");
-            string(remark, out);
+            write_json_string(remark, out);
         }
         let _ = write!(
             out,
@@ -567,7 +571,7 @@ impl Command {
     }
 }
 
-fn string(text: &str, out: &mut Vec<u8>) {
+fn write_json_string(text: &str, out: &mut Vec<u8>) {
     // Writing to a `Vec` cannot fail.
     let _ = serde_json::to_writer(out, text);
 }

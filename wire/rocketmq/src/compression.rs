@@ -18,7 +18,7 @@ pub enum Compression {
 
 /// Error from decompressing a body.
 #[derive(Debug, thiserror::Error)]
-pub enum UnpackError {
+pub enum DecompressError {
     /// The body is not valid for its declared algorithm.
     #[error("failed to decompress the message body: {0}")]
     Damaged(#[from] io::Error),
@@ -30,7 +30,7 @@ pub enum UnpackError {
 impl Compression {
     /// Returns the algorithm given by a message's system flags, or `None` if the body is
     /// uncompressed.
-    pub fn of(flags: i32) -> Option<Self> {
+    pub fn from_flags(flags: i32) -> Option<Self> {
         if flags & sys_flag::COMPRESSED == 0 {
             return None;
         }
@@ -45,8 +45,8 @@ impl Compression {
     ///
     /// # Errors
     ///
-    /// See [`UnpackError`].
-    pub fn unpack(self, body: &[u8], bytes_max: usize) -> Result<Vec<u8>, UnpackError> {
+    /// See [`DecompressError`].
+    pub fn decompress(self, body: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressError> {
         let window = bytes_max as u64;
         let reader: Box<dyn Read + '_> = match self {
             Self::Zlib => Box::new(flate2::read::ZlibDecoder::new(body)),
@@ -56,12 +56,12 @@ impl Compression {
                     .map_err(|error| io::Error::other(error.to_string()))?,
             ),
         };
-        let mut unpacked = Vec::new();
-        reader.take(window + 1).read_to_end(&mut unpacked)?;
-        if unpacked.len() > bytes_max {
-            Err(UnpackError::Large(bytes_max))
+        let mut decompressed = Vec::new();
+        reader.take(window + 1).read_to_end(&mut decompressed)?;
+        if decompressed.len() > bytes_max {
+            Err(DecompressError::Large(bytes_max))
         } else {
-            Ok(unpacked)
+            Ok(decompressed)
         }
     }
 }
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bodies_are_unpacked_up_to_a_limit() {
+    fn bodies_are_decompressed_up_to_the_size_limit() {
         let plain = b"a line that compresses well; ".repeat(1_000);
         let zlib = {
             let mut encoder = flate2::write::ZlibEncoder::new(Vec::new(), Default::default());
@@ -90,13 +90,17 @@ mod tests {
             ruzstd::encoding::CompressionLevel::Fastest,
         );
         for (flags, body) in [(1, &zlib), (0x301, &zlib), (0x101, &lz4), (0x201, &zstd)] {
-            let compression = Compression::of(flags).unwrap();
+            let compression = Compression::from_flags(flags).unwrap();
             let limit = 1 << 20;
-            assert_eq!(compression.unpack(body, limit).unwrap(), plain, "{flags:x}");
-            let short = compression.unpack(body, plain.len() - 1).unwrap_err();
-            assert!(!short.to_string().is_empty());
-            compression.unpack(b"garbage", limit).unwrap_err();
+            assert_eq!(
+                compression.decompress(body, limit).unwrap(),
+                plain,
+                "{flags:x}"
+            );
+            let error = compression.decompress(body, plain.len() - 1).unwrap_err();
+            assert!(!error.to_string().is_empty());
+            compression.decompress(b"garbage", limit).unwrap_err();
         }
-        assert_eq!(Compression::of(0x100), None);
+        assert_eq!(Compression::from_flags(0x100), None);
     }
 }

@@ -4,8 +4,8 @@
 use prost::Message as _;
 
 use crate::{
-    Command, Compression, Decoded, Form, Message, Properties, Route, batch, batch_ack, decode,
-    json, proto,
+    Command, Compression, Decoded, Form, Message, Properties, Route, batch_ack, decode, json,
+    proto, split_batch,
 };
 
 const UNPACKED_BYTES_MAX: usize = 1 << 16;
@@ -26,25 +26,28 @@ pub fn fuzz_commands(data: &[u8]) {
     {
         assert!(bytes <= data.len());
         for form in [Form::Json, command.form] {
-            let mut again = Vec::new();
+            let mut encoded = Vec::new();
             let command = Command {
                 form,
                 ..command.clone()
             };
-            command.write(body, &mut again);
+            command.write(body, &mut encoded);
             let Ok(Decoded::Whole {
-                command: read,
-                body: same,
+                command: decoded,
+                body: decoded_body,
                 bytes,
-            }) = decode(&again)
+            }) = decode(&encoded)
             else {
                 panic!("a re-encoded command failed to decode");
             };
-            assert_eq!((bytes, same), (again.len(), body));
-            assert_eq!((read.code, read.opaque), (command.code, command.opaque));
-            assert_eq!(read.fields, command.fields);
+            assert_eq!((bytes, decoded_body), (encoded.len(), body));
+            assert_eq!(
+                (decoded.code, decoded.opaque),
+                (command.code, command.opaque)
+            );
+            assert_eq!(decoded.fields, command.fields);
         }
-        let _ = json::read(body);
+        let _ = json::parse(body);
     }
 }
 
@@ -52,11 +55,11 @@ pub fn fuzz_commands(data: &[u8]) {
 pub fn fuzz_messages(data: &[u8]) {
     if let Ok((message, bytes)) = Message::read(data) {
         assert!(bytes <= data.len());
-        let mut again = Vec::new();
-        message.write(&mut again);
-        assert_eq!(Message::read(&again), Ok((message, again.len())));
+        let mut encoded = Vec::new();
+        message.write(&mut encoded);
+        assert_eq!(Message::read(&encoded), Ok((message, encoded.len())));
     }
-    if let Ok(messages) = batch(data) {
+    if let Ok(messages) = split_batch(data) {
         assert!(messages.len() <= data.len() / 22);
     }
     if let Ok(text) = std::str::from_utf8(data) {
@@ -65,16 +68,16 @@ pub fn fuzz_messages(data: &[u8]) {
         let _ = text.parse::<crate::OffsetId>();
     }
     for kind in [Compression::Zlib, Compression::Lz4, Compression::Zstd] {
-        if let Ok(unpacked) = kind.unpack(data, UNPACKED_BYTES_MAX) {
+        if let Ok(unpacked) = kind.decompress(data, UNPACKED_BYTES_MAX) {
             assert!(unpacked.len() <= UNPACKED_BYTES_MAX);
         }
     }
-    if let Ok(acks) = batch_ack::read(data) {
+    if let Ok(acks) = batch_ack::parse_acks(data) {
         let count: usize = acks.iter().map(|ack| ack.offsets.len()).sum();
         assert!(count <= batch_ack::OFFSETS_MAX);
     }
     let _ = Route::read(data);
-    let _ = json::read(data);
+    let _ = json::parse(data);
     let _ = proto::SendMessageRequest::decode(data);
     let _ = proto::TelemetryCommand::decode(data);
 }
@@ -114,9 +117,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
     }
     .write(&mut out);
     seeds.push(out);
-    let mut one = vec![0; 16];
-    one.extend([0, 0, 0, 1, b'x', 0, 0]);
-    seeds.push(one.repeat(2));
+    let mut batch_entry = vec![0; 16];
+    batch_entry.extend([0, 0, 0, 1, b'x', 0, 0]);
+    seeds.push(batch_entry.repeat(2));
     let acks = br#"{"acks":[{"c":"g","t":"t","r":"0","q":0,"so":1,"pt":2,"it":3,"b":"BQ=="}]}"#;
     seeds.push(acks.to_vec());
     seeds

@@ -21,7 +21,7 @@ pub struct JsonError {
 /// # Errors
 ///
 /// Returns an error if the input is malformed or has too many elements.
-pub fn read(text: &[u8]) -> Result<Value, JsonError> {
+pub fn parse(text: &[u8]) -> Result<Value, JsonError> {
     diwan_limits::check_json(text).map_err(|_| JsonError {
         at: 0,
         what: "too many elements: decoding them would exceed the limit of 48 MiB of memory",
@@ -30,70 +30,73 @@ pub fn read(text: &[u8]) -> Result<Value, JsonError> {
     if let Ok(value) = serde_json::from_slice(text) {
         return Ok(value);
     }
-    let mut reader = Reader {
+    let mut reader = LenientParser {
         text,
-        at: 0,
+        position: 0,
         in_key: false,
     };
-    let value = reader.value(0)?;
-    reader.space();
-    if reader.at == text.len() {
+    let value = reader.read_value(0)?;
+    reader.skip_whitespace();
+    if reader.position == text.len() {
         Ok(value)
     } else {
-        Err(reader.wrong("trailing characters after the value"))
+        Err(reader.syntax_error("trailing characters after the value"))
     }
 }
 
-struct Reader<'a> {
+struct LenientParser<'a> {
     text: &'a [u8],
-    at: usize,
+    position: usize,
     /// Whether an object that is used as a key is being read.
     in_key: bool,
 }
 
-impl<'a> Reader<'a> {
-    fn wrong(&self, what: &'static str) -> JsonError {
-        JsonError { at: self.at, what }
+impl<'a> LenientParser<'a> {
+    fn syntax_error(&self, what: &'static str) -> JsonError {
+        JsonError {
+            at: self.position,
+            what,
+        }
     }
 
-    fn space(&mut self) {
+    fn skip_whitespace(&mut self) {
         while self.peek().is_some_and(|byte| byte.is_ascii_whitespace()) {
-            self.at += 1;
+            self.position += 1;
         }
     }
 
     fn peek(&self) -> Option<u8> {
-        self.text.get(self.at).copied()
+        self.text.get(self.position).copied()
     }
 
-    /// Consumes the next non-whitespace character if it is `sign`, and returns whether it was.
-    fn skip(&mut self, sign: u8) -> bool {
-        self.space();
-        let is = self.peek() == Some(sign);
-        self.at += usize::from(is);
-        is
+    /// Consumes the next non-whitespace character if it is `expected_byte`, and returns whether it was.
+    fn consume_byte(&mut self, expected_byte: u8) -> bool {
+        self.skip_whitespace();
+        let is_match = self.peek() == Some(expected_byte);
+        self.position += usize::from(is_match);
+        is_match
     }
 
-    fn value(&mut self, depth: usize) -> Result<Value, JsonError> {
+    fn read_value(&mut self, depth: usize) -> Result<Value, JsonError> {
         if depth == DEPTH_MAX {
-            return Err(self.wrong("nested too deeply"));
+            return Err(self.syntax_error("nested too deeply"));
         }
-        if self.skip(b'{') {
-            return self.object(depth);
+        if self.consume_byte(b'{') {
+            return self.read_object(depth);
         }
-        if self.skip(b'[') {
+        if self.consume_byte(b'[') {
             let mut list = Vec::new();
-            while !self.skip(b']') {
-                if !list.is_empty() && !self.skip(b',') {
-                    return Err(self.wrong("neither , nor ]"));
+            while !self.consume_byte(b']') {
+                if !list.is_empty() && !self.consume_byte(b',') {
+                    return Err(self.syntax_error("neither , nor ]"));
                 }
-                list.push(self.value(depth + 1)?);
+                list.push(self.read_value(depth + 1)?);
             }
             return Ok(Value::Array(list));
         }
         match self.peek() {
-            Some(b'"') => Ok(Value::String(self.string()?)),
-            _ => self.word().map(|word| match word {
+            Some(b'"') => Ok(Value::String(self.read_string()?)),
+            _ => self.read_word().map(|word| match word {
                 "null" => Value::Null,
                 "true" => Value::Bool(true),
                 "false" => Value::Bool(false),
@@ -107,61 +110,61 @@ impl<'a> Reader<'a> {
 
     /// Reads an object that is used as a key. Such keys must not nest: every level would escape
     /// the quotes of the previous one and double its length.
-    fn object_key(&mut self, depth: usize) -> Result<String, JsonError> {
+    fn read_object_key(&mut self, depth: usize) -> Result<String, JsonError> {
         if std::mem::replace(&mut self.in_key, true) {
-            return Err(self.wrong("an object key inside an object key"));
+            return Err(self.syntax_error("an object key inside an object key"));
         }
-        let key = self.value(depth + 1)?.to_string();
+        let key = self.read_value(depth + 1)?.to_string();
         self.in_key = false;
         Ok(key)
     }
 
-    fn object(&mut self, depth: usize) -> Result<Value, JsonError> {
+    fn read_object(&mut self, depth: usize) -> Result<Value, JsonError> {
         let mut object = Map::new();
-        while !self.skip(b'}') {
-            if !object.is_empty() && !self.skip(b',') {
-                return Err(self.wrong("neither , nor }"));
+        while !self.consume_byte(b'}') {
+            if !object.is_empty() && !self.consume_byte(b',') {
+                return Err(self.syntax_error("neither , nor }"));
             }
-            self.space();
+            self.skip_whitespace();
             let key = match self.peek() {
-                Some(b'"') => self.string()?,
-                Some(b'{') => self.object_key(depth)?,
-                _ => self.word()?.to_owned(),
+                Some(b'"') => self.read_string()?,
+                Some(b'{') => self.read_object_key(depth)?,
+                _ => self.read_word()?.to_owned(),
             };
-            if !self.skip(b':') {
-                return Err(self.wrong("expected `:` after a key"));
+            if !self.consume_byte(b':') {
+                return Err(self.syntax_error("expected `:` after a key"));
             }
-            object.insert(key, self.value(depth + 1)?);
+            object.insert(key, self.read_value(depth + 1)?);
         }
         Ok(Value::Object(object))
     }
 
-    fn word(&mut self) -> Result<&'a str, JsonError> {
-        let rest = &self.text[self.at..];
-        let ends = |byte: &u8| b",:{}[]\"".contains(byte) || byte.is_ascii_whitespace();
-        let bytes = rest.iter().position(ends).unwrap_or(rest.len());
+    fn read_word(&mut self) -> Result<&'a str, JsonError> {
+        let rest = &self.text[self.position..];
+        let is_delimiter = |byte: &u8| b",:{}[]\"".contains(byte) || byte.is_ascii_whitespace();
+        let bytes = rest.iter().position(is_delimiter).unwrap_or(rest.len());
         let word = std::str::from_utf8(&rest[..bytes]);
-        let word = word.map_err(|_| self.wrong("invalid UTF-8"))?;
+        let word = word.map_err(|_| self.syntax_error("invalid UTF-8"))?;
         if word.is_empty() {
-            return Err(self.wrong("expected a value"));
+            return Err(self.syntax_error("expected a value"));
         }
-        self.at += bytes;
+        self.position += bytes;
         Ok(word)
     }
 
-    fn string(&mut self) -> Result<String, JsonError> {
-        let mut end = self.at + 1;
+    fn read_string(&mut self) -> Result<String, JsonError> {
+        let mut end = self.position + 1;
         loop {
             match self.text.get(end) {
                 Some(b'\\') => end += 2,
                 Some(b'"') => break,
                 Some(_) => end += 1,
-                None => return Err(self.wrong("unterminated string")),
+                None => return Err(self.syntax_error("unterminated string")),
             }
         }
-        let string = serde_json::from_slice(&self.text[self.at..=end]);
-        let string = string.map_err(|_| self.wrong("invalid string"))?;
-        self.at = end + 1;
+        let string = serde_json::from_slice(&self.text[self.position..=end]);
+        let string = string.map_err(|_| self.syntax_error("invalid string"))?;
+        self.position = end + 1;
         Ok(string)
     }
 }
@@ -173,35 +176,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_whatever_clients_write() {
+    fn bare_numeric_and_object_keys_become_strings() {
         let text = br#"{"t":{{"brokerName":"b","queueId":0}:17, 0:"a:1"},word:[1.5,null,true, x]}"#;
-        let value = read(text).unwrap();
+        let value = parse(text).unwrap();
         let expected = json!({"t": {"{\"brokerName\":\"b\",\"queueId\":0}": 17, "0": "a:1"}, "word": [1.5, null, true, "x"]});
         assert_eq!(value, expected);
     }
 
     #[test]
-    fn what_is_none_is_refused_with_its_place() {
-        for (text, at) in [
+    fn invalid_json_is_rejected_with_its_offset() {
+        for (text, offset) in [
             ("{a}", 2),
             ("[1 2]", 3),
             ("{\"a\":\"b", 5),
             ("", 0),
             ("1 1", 2),
         ] {
-            assert_eq!(read(text.as_bytes()).unwrap_err().at, at, "{text}");
+            assert_eq!(parse(text.as_bytes()).unwrap_err().at, offset, "{text}");
         }
         let deep = "{a:".repeat(100_000);
-        assert_eq!(read(deep.as_bytes()).unwrap_err().what, "nested too deeply");
+        assert_eq!(
+            parse(deep.as_bytes()).unwrap_err().what,
+            "nested too deeply"
+        );
     }
 
     #[test]
     fn input_that_grows_when_it_is_decoded_is_rejected() {
         let keys = format!(r#"{}{{"a":1}}{}"#, "{".repeat(40), ":1}".repeat(40));
-        assert!(read(keys.as_bytes()).unwrap_err().what.contains("key"));
+        assert!(parse(keys.as_bytes()).unwrap_err().what.contains("key"));
         let dense = format!("[{}]", vec!["{a:1}"; 200_000].join(","));
         assert!(
-            read(dense.as_bytes())
+            parse(dense.as_bytes())
                 .unwrap_err()
                 .what
                 .contains("too many")

@@ -21,9 +21,9 @@ mod signature;
 pub use command::{
     COMMAND_BYTES_MAX, Command, Decoded, Fields, Form, FrameError, Language, decode,
 };
-pub use compression::{Compression, UnpackError};
-pub use message::{BatchError, Message, MessageError, OffsetId, batch, body_crc, sys_flag};
+pub use compression::{Compression, DecompressError};
+pub use message::{BatchError, Message, MessageError, OffsetId, body_crc, split_batch, sys_flag};
 pub use names::{GROUP_BYTES_MAX, NameError, TOPIC_BYTES_MAX, check_group, check_topic};
 pub use properties::{Properties, key};
 pub use route::{Broker, Route, queue_key};
-pub use share::share;
+pub use share::assigned_queues;

@@ -78,9 +78,9 @@ impl<'a> Message<'a> {
     /// Appends the message in the format that clients pull.
     pub fn write(&self, out: &mut Vec<u8>) {
         let start = out.len();
-        let is_long = self.topic.len() > TOPIC_BYTES_MAX;
+        let has_long_topic = self.topic.len() > TOPIC_BYTES_MAX;
         out.extend([0; 4]);
-        out.extend(MAGIC[usize::from(is_long)].to_be_bytes());
+        out.extend(MAGIC[usize::from(has_long_topic)].to_be_bytes());
         out.extend(body_crc(self.body).to_be_bytes());
         out.extend(self.queue_id.to_be_bytes());
         out.extend(self.flag.to_be_bytes());
@@ -102,7 +102,7 @@ impl<'a> Message<'a> {
         out.extend(self.prepared_offset.to_be_bytes());
         out.extend((self.body.len() as u32).to_be_bytes());
         out.extend_from_slice(self.body);
-        if is_long {
+        if has_long_topic {
             out.extend((self.topic.len() as u16).to_be_bytes())
         } else {
             out.push(self.topic.len() as u8)
@@ -120,36 +120,36 @@ impl<'a> Message<'a> {
     ///
     /// Returns an error if the message is truncated or malformed.
     pub fn read(bytes: &'a [u8]) -> Result<(Self, usize), MessageError> {
-        let mut cursor = Cursor { bytes, at: 0 };
-        let length = cursor.int()? as u32 as usize;
+        let mut cursor = MessageCursor { bytes, position: 0 };
+        let length = cursor.read_i32()? as u32 as usize;
         cursor.bytes = bytes.get(..length).ok_or(MessageError::Short {
             at: 0,
             bytes: length,
         })?;
-        let magic = cursor.int()? as u32;
-        let is_long = match MAGIC.iter().position(|known| *known == magic) {
-            Some(place) => place == 1,
+        let magic = cursor.read_i32()? as u32;
+        let has_long_topic = match MAGIC.iter().position(|candidate| *candidate == magic) {
+            Some(index) => index == 1,
             None => return Err(MessageError::Magic(magic)),
         };
-        cursor.int()?;
-        let (queue_id, flag) = (cursor.int()?, cursor.int()?);
-        let (queue_offset, physical_offset) = (cursor.long()?, cursor.long()?);
-        let flags = cursor.int()?;
-        let born_ms = cursor.long()?;
-        let born_host = cursor.host(flags & sys_flag::BORN_HOST_V6 != 0)?;
-        let stored_ms = cursor.long()?;
-        let store_host = cursor.host(flags & sys_flag::STORE_HOST_V6 != 0)?;
-        let (reconsume_times, prepared_offset) = (cursor.int()?, cursor.long()?);
-        let body = cursor.int()? as u32 as usize;
+        cursor.read_i32()?;
+        let (queue_id, flag) = (cursor.read_i32()?, cursor.read_i32()?);
+        let (queue_offset, physical_offset) = (cursor.read_i64()?, cursor.read_i64()?);
+        let flags = cursor.read_i32()?;
+        let born_ms = cursor.read_i64()?;
+        let born_host = cursor.read_host(flags & sys_flag::BORN_HOST_V6 != 0)?;
+        let stored_ms = cursor.read_i64()?;
+        let store_host = cursor.read_host(flags & sys_flag::STORE_HOST_V6 != 0)?;
+        let (reconsume_times, prepared_offset) = (cursor.read_i32()?, cursor.read_i64()?);
+        let body = cursor.read_i32()? as u32 as usize;
         let body = cursor.take(body)?;
-        let topic = if is_long {
-            cursor.short()?
+        let topic = if has_long_topic {
+            cursor.read_u16()?
         } else {
             usize::from(cursor.take(1)?[0])
         };
-        let topic = cursor.text(topic)?;
-        let properties = cursor.short()?;
-        let properties = cursor.text(properties)?;
+        let topic = cursor.read_str(topic)?;
+        let properties = cursor.read_u16()?;
+        let properties = cursor.read_str(properties)?;
         let message = Self {
             topic,
             queue_id,
@@ -178,51 +178,51 @@ fn write_host(host: SocketAddr, out: &mut Vec<u8>) {
     out.extend(u32::from(host.port()).to_be_bytes());
 }
 
-struct Cursor<'a> {
+struct MessageCursor<'a> {
     bytes: &'a [u8],
-    at: usize,
+    position: usize,
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> MessageCursor<'a> {
     fn take(&mut self, bytes: usize) -> Result<&'a [u8], MessageError> {
-        let at = self.at;
-        let end = at.checked_add(bytes);
-        let taken = end.and_then(|end| self.bytes.get(at..end));
-        let taken = taken.ok_or(MessageError::Short { at, bytes })?;
-        self.at += bytes;
-        Ok(taken)
+        let offset = self.position;
+        let end = offset.checked_add(bytes);
+        let slice = end.and_then(|end| self.bytes.get(offset..end));
+        let slice = slice.ok_or(MessageError::Short { at: offset, bytes })?;
+        self.position += bytes;
+        Ok(slice)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], MessageError> {
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], MessageError> {
         let mut array = [0; N];
         array.copy_from_slice(self.take(N)?);
         Ok(array)
     }
 
-    fn short(&mut self) -> Result<usize, MessageError> {
-        Ok(u16::from_be_bytes(self.array()?).into())
+    fn read_u16(&mut self) -> Result<usize, MessageError> {
+        Ok(u16::from_be_bytes(self.read_array()?).into())
     }
 
-    fn int(&mut self) -> Result<i32, MessageError> {
-        Ok(i32::from_be_bytes(self.array()?))
+    fn read_i32(&mut self) -> Result<i32, MessageError> {
+        Ok(i32::from_be_bytes(self.read_array()?))
     }
 
-    fn long(&mut self) -> Result<i64, MessageError> {
-        Ok(i64::from_be_bytes(self.array()?))
+    fn read_i64(&mut self) -> Result<i64, MessageError> {
+        Ok(i64::from_be_bytes(self.read_array()?))
     }
 
-    fn host(&mut self, is_v6: bool) -> Result<SocketAddr, MessageError> {
+    fn read_host(&mut self, is_v6: bool) -> Result<SocketAddr, MessageError> {
         let ip = if is_v6 {
-            IpAddr::from(self.array::<16>()?)
+            IpAddr::from(self.read_array::<16>()?)
         } else {
-            IpAddr::from(self.array::<4>()?)
+            IpAddr::from(self.read_array::<4>()?)
         };
-        Ok(SocketAddr::new(ip, self.int()? as u16))
+        Ok(SocketAddr::new(ip, self.read_i32()? as u16))
     }
 
-    fn text(&mut self, bytes: usize) -> Result<&'a str, MessageError> {
-        let at = self.at;
-        std::str::from_utf8(self.take(bytes)?).map_err(|_| MessageError::Text(at))
+    fn read_str(&mut self, bytes: usize) -> Result<&'a str, MessageError> {
+        let offset = self.position;
+        std::str::from_utf8(self.take(bytes)?).map_err(|_| MessageError::Text(offset))
     }
 }
 
@@ -230,27 +230,27 @@ impl<'a> Cursor<'a> {
 pub type BatchError = MessageError;
 
 /// One message of a batch: its application-defined flag, body and properties.
-pub type Batched<'a> = (i32, &'a [u8], &'a str);
+pub type BatchedMessage<'a> = (i32, &'a [u8], &'a str);
 
 /// Splits the body of a batch into its messages.
 ///
 /// # Errors
 ///
 /// Returns an error if the batch is malformed or has too many elements.
-pub fn batch(bytes: &[u8]) -> Result<Vec<Batched<'_>>, BatchError> {
+pub fn split_batch(bytes: &[u8]) -> Result<Vec<BatchedMessage<'_>>, BatchError> {
     // Estimated memory of a message and of a property while a broker handles the batch.
     const MESSAGE_COST: usize = 512;
     const PROPERTY_COST: usize = 128;
-    let mut cursor = Cursor { bytes, at: 0 };
+    let mut cursor = MessageCursor { bytes, position: 0 };
     let (mut messages, mut cost) = (Vec::new(), 0);
-    while cursor.at < bytes.len() {
+    while cursor.position < bytes.len() {
         // Skip the length, magic number and checksum. Clients set only the length.
         cursor.take(12)?;
-        let flag = cursor.int()?;
-        let body = cursor.int()? as u32 as usize;
+        let flag = cursor.read_i32()?;
+        let body = cursor.read_i32()? as u32 as usize;
         let body = cursor.take(body)?;
-        let properties = cursor.short()?;
-        let properties = cursor.text(properties)?;
+        let properties = cursor.read_u16()?;
+        let properties = cursor.read_str(properties)?;
         cost += MESSAGE_COST + PROPERTY_COST * properties.matches('\u{1}').count();
         diwan_limits::check_estimate(bytes, cost)?;
         messages.push((flag, body, properties));
@@ -289,13 +289,13 @@ impl FromStr for OffsetId {
             hex::FromHexError::InvalidHexCharacter { index, .. } => MessageError::Text(index & !1),
             _ => MessageError::Text(text.len() & !1),
         })?;
-        let mut cursor = Cursor {
+        let mut cursor = MessageCursor {
             bytes: &bytes,
-            at: 0,
+            position: 0,
         };
         Ok(Self {
-            host: cursor.host(bytes.len() == 28)?,
-            offset: cursor.long()?,
+            host: cursor.read_host(bytes.len() == 28)?,
+            offset: cursor.read_i64()?,
         })
     }
 }

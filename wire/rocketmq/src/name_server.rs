@@ -31,7 +31,7 @@ pub mod code {
     pub const ADD_WRITE_PERM_OF_BROKER: i32 = 327;
     pub const GET_BROKER_MEMBER_GROUP: i32 = 901;
     pub const BROKER_HEARTBEAT: i32 = 904;
-    /// Diwan's own request, which returns a [`Summary`](super::Summary). RocketMQ rejects it.
+    /// Diwan's own request, which returns a [`NodeSummary`](super::Summary). RocketMQ rejects it.
     pub const GET_DIWAN_SUMMARY: i32 = 30_100;
 }
 
@@ -65,7 +65,7 @@ pub enum BodyError {
 pub fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
     // The direct path needs no intermediate tree, so it also reads the tables of large brokers.
     serde_json::from_slice(body).or_else(|_| {
-        serde_json::from_value(json::read(body)?)
+        serde_json::from_value(json::parse(body)?)
             .map_err(|error| BodyError::Content(error.to_string().chars().take(200).collect()))
     })
 }
@@ -132,23 +132,26 @@ impl TopicTable {
             return Ok(Self {
                 grpc_address: body
                     .filter_server_list
-                    .and_then(|it| read_grpc_address(&it.0?)),
+                    .and_then(|first| read_grpc_address(&first.0?)),
                 ..body.topic_config_serialize_wrapper
             });
         }
-        let records = Compression::Zlib.unpack(body, COMMAND_BYTES_MAX);
+        let records = Compression::Zlib.decompress(body, COMMAND_BYTES_MAX);
         Self::read_records(&records.map_err(|error| BodyError::Compression(error.to_string()))?)
     }
 
     /// Parses a decompressed body: the version, the number of topics, and a record `NAME READ WRITE
     /// PERM ...` for each. Filter servers and static topics follow, and are not read.
     fn read_records(bytes: &[u8]) -> Result<Self, BodyError> {
-        let mut records = Records { bytes, at: 0 };
-        let version = read_body(records.record().ok_or(BodyError::Record(0))?)?;
+        let mut records = RecordReader { bytes, position: 0 };
+        let version = read_body(records.read_record().ok_or(BodyError::Record(0))?)?;
         let mut topics = BTreeMap::new();
-        for _ in 0..records.number().ok_or(BodyError::Record(records.at))? {
-            let at = records.at;
-            let (name, queues) = records.topic().ok_or(BodyError::Record(at))?;
+        for _ in 0..records
+            .read_u32()
+            .ok_or(BodyError::Record(records.position))?
+        {
+            let offset = records.position;
+            let (name, queues) = records.read_topic().ok_or(BodyError::Record(offset))?;
             topics.insert(name.to_owned(), queues);
         }
         Ok(Self {
@@ -216,29 +219,31 @@ impl<'de> Visitor<'de> for FirstString {
     }
 }
 
-struct Records<'a> {
+struct RecordReader<'a> {
     bytes: &'a [u8],
-    at: usize,
+    position: usize,
 }
 
-impl<'a> Records<'a> {
+impl<'a> RecordReader<'a> {
     fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let taken = self.bytes.get(self.at..self.at.checked_add(count)?)?;
-        self.at += count;
-        Some(taken)
+        let slice = self
+            .bytes
+            .get(self.position..self.position.checked_add(count)?)?;
+        self.position += count;
+        Some(slice)
     }
 
-    fn number(&mut self) -> Option<usize> {
+    fn read_u32(&mut self) -> Option<usize> {
         Some(u32::from_be_bytes(self.take(4)?.try_into().ok()?) as usize)
     }
 
-    fn record(&mut self) -> Option<&'a [u8]> {
-        let length = self.number()?;
+    fn read_record(&mut self) -> Option<&'a [u8]> {
+        let length = self.read_u32()?;
         self.take(length)
     }
 
-    fn topic(&mut self) -> Option<(&'a str, Queues)> {
-        let mut words = std::str::from_utf8(self.record()?).ok()?.split(' ');
+    fn read_topic(&mut self) -> Option<(&'a str, Queues)> {
+        let mut words = std::str::from_utf8(self.read_record()?).ok()?.split(' ');
         let name = words.next()?;
         let mut number = || words.next()?.parse().ok();
         let (read, write, perm) = (number()?, number()?, number()?);
@@ -251,7 +256,7 @@ impl<'a> Records<'a> {
 /// # Errors
 /// The body is malformed.
 pub fn read_brokers(body: &[u8]) -> Result<Vec<Broker>, BodyError> {
-    let body = json::read(body)?;
+    let body = json::parse(body)?;
     let table = body["brokerAddrTable"].as_object();
     let brokers = table.and_then(|table| table.values().map(Broker::read).collect());
     brokers.ok_or_else(|| BodyError::Content("no valid brokerAddrTable".to_owned()))
@@ -274,7 +279,7 @@ pub fn write_brokers(brokers: &[Broker]) -> String {
 
 /// A Diwan node's description of itself, which `diwan migrate rocketmq` requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Summary {
+pub struct NodeSummary {
     /// Broker names of the cluster's logs.
     pub brokers: Vec<String>,
     /// Number of messages that the addressed log has stored.
@@ -304,7 +309,7 @@ pub fn is_system_topic(name: &str) -> bool {
 }
 
 /// Fuzzes the parsers of this module, and checks that a registration survives a round trip.
-pub fn fuzz(data: &[u8]) {
+pub fn fuzz_parsers(data: &[u8]) {
     let _ = read_brokers(data);
     let _ = TopicTable::read(data, true);
     let tables = [
@@ -342,7 +347,7 @@ mod tests {
 
     use super::*;
 
-    fn records(table: &TopicTable) -> Vec<u8> {
+    fn encode_records(table: &TopicTable) -> Vec<u8> {
         let record = |text: String| [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat();
         let mut bytes = record(serde_json::to_string(&table.version).unwrap());
         bytes.extend((table.topics.len() as u32).to_be_bytes());
@@ -353,13 +358,13 @@ mod tests {
         bytes
     }
 
-    fn compress(bytes: &[u8]) -> Vec<u8> {
+    fn zlib_compress(bytes: &[u8]) -> Vec<u8> {
         let mut encoder = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());
         encoder.write_all(bytes).unwrap();
         encoder.finish().unwrap()
     }
 
-    fn tables() -> impl Strategy<Value = TopicTable> {
+    fn any_topic_table() -> impl Strategy<Value = TopicTable> {
         let queues = any::<[u32; 3]>().prop_map(|[read, write, perm]| Queues { read, write, perm });
         let topics = prop::collection::btree_map("[a-z%\"é]{1,9}", queues, 0..5);
         (any::<[i64; 3]>(), topics).prop_map(|([counter, state_version, timestamp], topics)| {
@@ -378,35 +383,35 @@ mod tests {
 
     proptest! {
         #[test]
-        fn both_encodings_of_a_registration_are_read(table in tables()) {
+        fn both_encodings_of_a_registration_are_read(table in any_topic_table()) {
             prop_assert_eq!(&TopicTable::read(&table.write(), false)?, &table);
-            prop_assert_eq!(&TopicTable::read(&compress(&records(&table)), true)?, &table);
+            prop_assert_eq!(&TopicTable::read(&zlib_compress(&encode_records(&table)), true)?, &table);
         }
 
         #[test]
-        fn a_registration_keeps_its_grpc_address(table in tables(), grpc_address: Option<String>) {
+        fn a_registration_keeps_its_grpc_address(table in any_topic_table(), grpc_address: Option<String>) {
             let table = TopicTable { grpc_address, ..table };
             prop_assert_eq!(TopicTable::read(&table.write(), false)?, table);
         }
 
         #[test]
-        fn a_truncated_registration_is_rejected(table in tables(), cut: prop::sample::Index) {
-            let (json, records) = (table.write(), records(&table));
+        fn a_truncated_registration_is_rejected(table in any_topic_table(), cut: prop::sample::Index) {
+            let (json, records) = (table.write(), encode_records(&table));
             prop_assert!(TopicTable::read(&json[..cut.index(json.len()).max(1)], false).is_err());
             prop_assert!(TopicTable::read_records(&records[..cut.index(records.len())]).is_err());
         }
     }
 
     #[test]
-    fn a_registration_with_a_static_topic_has_bare_keys() {
+    fn registration_with_unquoted_keys_is_parsed() {
         let body = br#"{"topicConfigSerializeWrapper":{"topicConfigTable":{"t":{"perm":6,
             "readQueueNums":1,"writeQueueNums":2}},"topicQueueMappingInfoMap":{"t":{"currIdMap":{0:0}}}}}"#;
         assert_eq!(TopicTable::read(body, false).unwrap().topics["t"].write, 2);
     }
 
     #[test]
-    fn a_declared_number_of_topics_allocates_nothing() {
-        let body = compress(b"\0\0\0\x02{}\xff\xff\xff\xff");
+    fn huge_declared_topic_count_fails_without_allocating() {
+        let body = zlib_compress(b"\0\0\0\x02{}\xff\xff\xff\xff");
         assert_eq!(TopicTable::read(&body, true), Err(BodyError::Record(10)));
     }
 

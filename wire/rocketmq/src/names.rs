@@ -39,9 +39,14 @@ pub enum NameError {
 /// Returns an error if the name is empty, exceeds the limit or has invalid characters.
 pub fn check_topic(name: &str) -> Result<(), NameError> {
     // Retry and dead-letter topics contain a group name after their prefix, so they may be longer.
-    let is_groups = name.starts_with("%RETRY%") || name.starts_with("%DLQ%");
-    let limit = TOPIC_BYTES_MAX + if is_groups { 7 + GROUP_BYTES_MAX } else { 0 };
-    check("topic", name, limit)
+    let is_group_topic = name.starts_with("%RETRY%") || name.starts_with("%DLQ%");
+    let limit = TOPIC_BYTES_MAX
+        + if is_group_topic {
+            7 + GROUP_BYTES_MAX
+        } else {
+            0
+        };
+    check_name("topic", name, limit)
 }
 
 /// Validates a group name.
@@ -50,23 +55,27 @@ pub fn check_topic(name: &str) -> Result<(), NameError> {
 ///
 /// Returns an error if the name is empty, exceeds the limit or has invalid characters.
 pub fn check_group(name: &str) -> Result<(), NameError> {
-    check("group", name, GROUP_BYTES_MAX)
+    check_name("group", name, GROUP_BYTES_MAX)
 }
 
-fn check(what: &'static str, name: &str, limit: usize) -> Result<(), NameError> {
-    let known = |byte: u8| byte.is_ascii_alphanumeric() || b"%|_-".contains(&byte);
+fn check_name(kind: &'static str, name: &str, limit: usize) -> Result<(), NameError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"%|_-".contains(&byte);
     if name.is_empty() {
-        return Err(NameError::Empty(what));
+        return Err(NameError::Empty(kind));
     }
     if name.len() > limit {
         let bytes = name.len();
-        return Err(NameError::TooLong { what, bytes, limit });
+        return Err(NameError::TooLong {
+            what: kind,
+            bytes,
+            limit,
+        });
     }
-    if name.bytes().all(known) {
+    if name.bytes().all(is_allowed) {
         Ok(())
     } else {
         Err(NameError::Characters {
-            what,
+            what: kind,
             name: name.to_owned(),
         })
     }

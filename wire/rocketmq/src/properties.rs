@@ -3,8 +3,8 @@
 //! Source:
 //! apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/MessageDecoder.java
 
-const AFTER_NAME: char = '\u{1}';
-const AFTER_VALUE: char = '\u{2}';
+const NAME_SEPARATOR: char = '\u{1}';
+const VALUE_SEPARATOR: char = '\u{2}';
 
 /// Property names that RocketMQ reserves. Source:
 /// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/MessageConst.java
@@ -52,10 +52,10 @@ pub struct Properties {
 impl Properties {
     /// Parses encoded properties, skipping entries that have no name or no separator.
     pub fn read(text: &str) -> Self {
-        Self::of(pairs(text), text.len() + 1)
+        Self::from_pairs(split_pairs(text), text.len() + 1)
     }
 
-    fn of<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>, bytes: usize) -> Self {
+    fn from_pairs<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>, bytes: usize) -> Self {
         let mut properties = Self {
             text: String::with_capacity(bytes),
             ends: Vec::new(),
@@ -67,16 +67,16 @@ impl Properties {
     fn push(&mut self, name: &str, value: &str) {
         self.text.push_str(name);
         let name_end = self.text.len();
-        self.text.push(AFTER_NAME);
+        self.text.push(NAME_SEPARATOR);
         self.text.push_str(value);
         self.ends.push((name_end, self.text.len()));
-        self.text.push(AFTER_VALUE);
+        self.text.push(VALUE_SEPARATOR);
     }
 
     /// Returns the value of one property from an encoded string, without allocating.
     pub fn find<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-        let mut pairs = pairs(text);
-        pairs.find(|(its, _)| *its == name).map(|(_, value)| value)
+        let mut pairs = split_pairs(text);
+        pairs.find(|(key, _)| *key == name).map(|(_, value)| value)
     }
 
     /// Returns the value of a property.
@@ -97,22 +97,31 @@ impl Properties {
     /// the encoding.
     pub fn set(&mut self, name: &str, value: impl Into<String>) {
         let mut value = value.into();
-        if value.contains([AFTER_NAME, AFTER_VALUE]) {
-            value.retain(|one| one != AFTER_NAME && one != AFTER_VALUE);
+        if value.contains([NAME_SEPARATOR, VALUE_SEPARATOR]) {
+            value.retain(|character| character != NAME_SEPARATOR && character != VALUE_SEPARATOR);
         }
-        let Some(at) = self.position(name) else {
+        let Some(target_index) = self.position(name) else {
             return self.push(name, &value);
         };
         let pairs = self.iter().enumerate();
-        let pairs = pairs.map(|(nth, pair)| if nth == at { (name, &*value) } else { pair });
-        *self = Self::of(pairs, self.text.len() + value.len());
+        let pairs = pairs.map(|(index, pair)| {
+            if index == target_index {
+                (name, &*value)
+            } else {
+                pair
+            }
+        });
+        *self = Self::from_pairs(pairs, self.text.len() + value.len());
     }
 
     /// Removes a property and returns its value.
     pub fn remove(&mut self, name: &str) -> Option<String> {
-        let (at, value) = (self.position(name)?, self.get(name)?.to_owned());
-        let others = self.iter().take(at).chain(self.iter().skip(at + 1));
-        *self = Self::of(others, self.text.len());
+        let (target_index, value) = (self.position(name)?, self.get(name)?.to_owned());
+        let remaining = self
+            .iter()
+            .take(target_index)
+            .chain(self.iter().skip(target_index + 1));
+        *self = Self::from_pairs(remaining, self.text.len());
         Some(value)
     }
 
@@ -131,10 +140,10 @@ impl Properties {
     }
 }
 
-fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    let pairs = text.split(AFTER_VALUE);
+fn split_pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    let pairs = text.split(VALUE_SEPARATOR);
     pairs.filter_map(|pair| {
-        pair.split_once(AFTER_NAME)
+        pair.split_once(NAME_SEPARATOR)
             .filter(|(name, _)| !name.is_empty())
     })
 }

@@ -52,13 +52,13 @@ impl Broker {
 
     /// Appends the broker as JSON.
     ///
-    /// Unless `standard` is set, the keys of the addresses are unquoted numbers, which is the only
+    /// Unless `is_standard_json` is set, the keys of the addresses are unquoted numbers, which is the only
     /// form that old Java clients accept.
-    pub fn write(&self, standard: bool, out: &mut String) {
+    pub fn write(&self, is_standard_json: bool, out: &mut String) {
         out.push_str("{\"brokerAddrs\":{");
-        for (place, (number, address)) in self.addresses.iter().enumerate() {
-            let comma = if place > 0 { "," } else { "" };
-            let quote = if standard { "\"" } else { "" };
+        for (index, (number, address)) in self.addresses.iter().enumerate() {
+            let comma = if index > 0 { "," } else { "" };
+            let quote = if is_standard_json { "\"" } else { "" };
             let address = Value::from(&**address);
             // Writing to a `String` cannot fail.
             let _ = write!(out, "{comma}{quote}{number}{quote}:{address}");
@@ -121,7 +121,7 @@ impl Route {
 
     /// Parses a route from a response body, or returns `None` if it is malformed.
     pub fn read(body: &[u8]) -> Option<Self> {
-        let body = crate::json::read(body).ok()?;
+        let body = crate::json::parse(body).ok()?;
         let text = |value: &Value| value.as_str().map(str::to_owned);
         let number = |value: &Value| u32::try_from(value.as_u64()?).ok();
         let brokers = body["brokerDatas"].as_array()?.iter().map(Broker::read);
@@ -145,11 +145,11 @@ impl Route {
     }
 
     /// Encodes the route as a response body.
-    pub fn write(&self, standard: bool) -> String {
+    pub fn write(&self, is_standard_json: bool) -> String {
         let mut out = String::from("{\"brokerDatas\":[");
-        for (place, broker) in self.brokers.iter().enumerate() {
-            out.push_str(if place > 0 { "," } else { "" });
-            broker.write(standard, &mut out);
+        for (index, broker) in self.brokers.iter().enumerate() {
+            out.push_str(if index > 0 { "," } else { "" });
+            broker.write(is_standard_json, &mut out);
         }
         let queues = self.queues.iter().map(|(name, read, write, perm)| {
             json!({"brokerName": name, "perm": perm, "readQueueNums": read, "topicSysFlag": 0, "writeQueueNums": write})
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_route_is_read_from_either_kind_of_json() {
+    fn route_round_trips_in_standard_and_legacy_json() {
         let broker = Broker {
             name: "b".into(),
             cluster: "c".into(),
@@ -189,12 +189,12 @@ mod tests {
             grpc_addresses: [("[::1]:1".into(), "[::1]:2".into())].into(),
         };
         assert_eq!(route.grpc_address("b"), Some("[::1]:2"));
-        for standard in [true, false] {
-            let body = route.write(standard);
+        for is_standard_json in [true, false] {
+            let body = route.write(is_standard_json);
             assert_eq!(Route::read(body.as_bytes()), Some(route.clone()));
         }
-        for none in ["", "{}", "{\"brokerDatas\":[1],\"queueDatas\":[]}"] {
-            assert_eq!(Route::read(none.as_bytes()), None, "{none}");
+        for invalid_body in ["", "{}", "{\"brokerDatas\":[1],\"queueDatas\":[]}"] {
+            assert_eq!(Route::read(invalid_body.as_bytes()), None, "{invalid_body}");
         }
     }
 }

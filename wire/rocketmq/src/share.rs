@@ -8,14 +8,14 @@ use std::ops::Range;
 ///
 /// Queues are divided evenly, and the first members get one extra each. `members` must be sorted by
 /// name, and all members must order the queues identically.
-pub fn share<S: AsRef<str>>(members: &[S], member: &str, count: usize) -> Range<usize> {
-    let place = members.iter().position(|one| one.as_ref() == member);
-    let Some(place) = place else {
+pub fn assigned_queues<S: AsRef<str>>(members: &[S], member: &str, count: usize) -> Range<usize> {
+    let index = members.iter().position(|name| name.as_ref() == member);
+    let Some(index) = index else {
         return 0..0;
     };
-    let (each, more) = (count / members.len(), count % members.len());
-    let first = place * each + place.min(more);
-    first..first + each + usize::from(place < more)
+    let (per_member, remainder) = (count / members.len(), count % members.len());
+    let first = index * per_member + index.min(remainder);
+    first..first + per_member + usize::from(index < remainder)
 }
 
 #[cfg(test)]
@@ -23,13 +23,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_queue_is_one_members() {
+    fn each_queue_is_assigned_to_exactly_one_member() {
         let members = ["a", "b", "c"];
         for count in 0..12 {
-            let shares = members.iter().flat_map(|one| share(&members, one, count));
+            let shares = members
+                .iter()
+                .flat_map(|name| assigned_queues(&members, name, count));
             assert_eq!(shares.collect::<Vec<_>>(), (0..count).collect::<Vec<_>>());
         }
-        assert_eq!(share(&members, "b", 4), 2..3);
-        assert_eq!(share(&members, "d", 4), 0..0);
+        assert_eq!(assigned_queues(&members, "b", 4), 2..3);
+        assert_eq!(assigned_queues(&members, "d", 4), 0..0);
     }
 }

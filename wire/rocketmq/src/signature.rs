@@ -39,7 +39,7 @@ mod tests {
             command.form = Form::Binary;
             command.fields.add("topic", "orders");
             tags.into_iter()
-                .for_each(|it| command.fields.add("tags", it));
+                .for_each(|value| command.fields.add("tags", value));
             command.sign("key", "secret", b"body");
             command
         };

@@ -4,41 +4,41 @@
 use std::net::SocketAddr;
 
 use diwan_rocketmq::{
-    Broker, Command, Decoded, Form, FrameError, Message, OffsetId, Properties, Route, batch,
-    check_group, check_topic, decode, key,
+    Broker, Command, Decoded, Form, FrameError, Message, OffsetId, Properties, Route, check_group,
+    check_topic, decode, key, split_batch,
 };
 use proptest::prelude::*;
 
-fn whole(bytes: &[u8]) -> (Command, Vec<u8>) {
+fn decode_complete(bytes: &[u8]) -> (Command, Vec<u8>) {
     match decode(bytes).unwrap() {
         Decoded::Whole {
             command,
             body,
-            bytes: all,
+            bytes: total_bytes,
         } => {
-            assert_eq!(all, bytes.len());
+            assert_eq!(total_bytes, bytes.len());
             (command, body.to_vec())
         }
         Decoded::Incomplete { bytes } => panic!("{bytes} bytes are wanted"),
     }
 }
 
-fn frame(mark: u32, header: &[u8], body: &[u8]) -> Vec<u8> {
+fn build_frame(header_format: u32, header: &[u8], body: &[u8]) -> Vec<u8> {
     let mut out = ((4 + header.len() + body.len()) as u32)
         .to_be_bytes()
         .to_vec();
-    out.extend((mark << 24 | header.len() as u32).to_be_bytes());
+    out.extend((header_format << 24 | header.len() as u32).to_be_bytes());
     out.extend(header);
     out.extend(body);
     out
 }
 
 /// The response of broker 5.5.0 to a send request.
-const SENT: &str = r#"{"code":0,"extFields":{"queueId":"0","transactionId":"ABC","msgId":"7F00000100002A9F0000000000000403","TRACE_ON":"true","MSG_REGION":"DefaultRegion","queueOffset":"0"},"flag":1,"language":"JAVA","opaque":7,"serializeTypeCurrentRPC":"JSON","version":513}"#;
+const SEND_RESPONSE_HEADER: &str = r#"{"code":0,"extFields":{"queueId":"0","transactionId":"ABC","msgId":"7F00000100002A9F0000000000000403","TRACE_ON":"true","MSG_REGION":"DefaultRegion","queueOffset":"0"},"flag":1,"language":"JAVA","opaque":7,"serializeTypeCurrentRPC":"JSON","version":513}"#;
 
 #[test]
-fn an_answer_of_the_original() {
-    let (command, body) = whole(&frame(0, SENT.as_bytes(), b""));
+fn rocketmq_send_response_round_trips() {
+    let (command, body) = decode_complete(&build_frame(0, SEND_RESPONSE_HEADER.as_bytes(), b""));
     assert!(command.is_response() && !command.is_oneway() && body.is_empty());
     assert_eq!((command.code, command.opaque, command.version), (0, 7, 513));
     assert_eq!(command.fields.get("transactionId"), Some("ABC"));
@@ -52,30 +52,33 @@ fn an_answer_of_the_original() {
         }
     );
     assert_eq!(id.to_string(), "7F00000100002A9F0000000000000403");
-    let mut again = Vec::new();
-    command.write(&body, &mut again);
-    assert_eq!(std::str::from_utf8(&again[8..]).unwrap(), SENT);
+    let mut encoded = Vec::new();
+    command.write(&body, &mut encoded);
+    assert_eq!(
+        std::str::from_utf8(&encoded[8..]).unwrap(),
+        SEND_RESPONSE_HEADER
+    );
 }
 
 /// Decodes a message from a pull response of broker 5.5.0, with its timestamps set to 1.
 #[test]
-fn a_message_as_the_original_gives_it() {
+fn rocketmq_pulled_message_round_trips() {
     let bytes = b"\x00\x00\x00\xb7\xda\xa3 \xa76\x10\xa6\x86\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x04\x03\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01\x7f\x00\x00\x01\x00\x00\xb3\xaa\x00\x00\x00\x00\x00\x00\x00\x01\x7f\x00\x00\x01\x00\x00*\x9f\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x05hello\x05Probe\x00RMSG_REGION\x01DefaultRegion\x02UNIQ_KEY\x01ABC\x02CLUSTER\x01DefaultCluster\x02TAGS\x01a\x02TRACE_ON\x01true\x02";
     let (message, length) = Message::read(bytes).unwrap();
     assert_eq!(length, bytes.len());
     assert_eq!((message.topic, message.body), ("Probe", &b"hello"[..]));
     assert_eq!(message.physical_offset, 0x403);
     assert_eq!(Properties::find(message.properties, key::TAGS), Some("a"));
-    let mut again = Vec::new();
-    message.write(&mut again);
-    assert_eq!(again, bytes);
+    let mut encoded = Vec::new();
+    message.write(&mut encoded);
+    assert_eq!(encoded, bytes);
     for cut in 0..bytes.len() {
         Message::read(&bytes[..cut]).unwrap_err();
     }
 }
 
 #[test]
-fn routes_for_old_and_new_clients() {
+fn route_keys_are_quoted_only_for_new_clients() {
     let broker = Broker {
         name: "broker-a".into(),
         cluster: "DefaultCluster".into(),
@@ -86,25 +89,28 @@ fn routes_for_old_and_new_clients() {
         queues: vec![("broker-a".into(), 1, 1, 6)],
         ..Route::default()
     };
-    let old = r#"{"brokerDatas":[{"brokerAddrs":{0:"127.0.0.1:10911"},"brokerName":"broker-a","cluster":"DefaultCluster","enableActingMaster":false}],"filterServerTable":{},"queueDatas":[{"brokerName":"broker-a","perm":6,"readQueueNums":1,"topicSysFlag":0,"writeQueueNums":1}]}"#;
-    assert_eq!(route.write(false), old);
-    assert_eq!(route.write(true), old.replace("{0:", "{\"0\":"));
+    let legacy_json = r#"{"brokerDatas":[{"brokerAddrs":{0:"127.0.0.1:10911"},"brokerName":"broker-a","cluster":"DefaultCluster","enableActingMaster":false}],"filterServerTable":{},"queueDatas":[{"brokerName":"broker-a","perm":6,"readQueueNums":1,"topicSysFlag":0,"writeQueueNums":1}]}"#;
+    assert_eq!(route.write(false), legacy_json);
+    assert_eq!(route.write(true), legacy_json.replace("{0:", "{\"0\":"));
 }
 
 #[test]
-fn lengths_that_lie() {
-    let refused = |bytes: &[u8]| decode(bytes).unwrap_err();
-    assert_eq!(refused(&[0, 0, 0, 3]), FrameError::Length(3));
-    assert_eq!(refused(&[0xff; 4]), FrameError::Length(-1));
-    let long = [1, 0, 0, 1, 0, 0, 0, 0];
-    assert_eq!(refused(&long), FrameError::Length((16 << 20) + 1));
-    let header = refused(&[0, 0, 0, 8, 0, 0, 0, 5, 0, 0, 0, 0]);
+fn invalid_lengths_and_headers_are_rejected() {
+    let decode_error = |bytes: &[u8]| decode(bytes).unwrap_err();
+    assert_eq!(decode_error(&[0, 0, 0, 3]), FrameError::Length(3));
+    assert_eq!(decode_error(&[0xff; 4]), FrameError::Length(-1));
+    let too_long = [1, 0, 0, 1, 0, 0, 0, 0];
+    assert_eq!(decode_error(&too_long), FrameError::Length((16 << 20) + 1));
+    let header = decode_error(&[0, 0, 0, 8, 0, 0, 0, 5, 0, 0, 0, 0]);
     let expected = FrameError::HeaderLength {
         header: 5,
         command: 8,
     };
     assert_eq!(header, expected);
-    assert_eq!(refused(&frame(2, b"{}", b"")), FrameError::Form(2));
+    assert_eq!(
+        decode_error(&build_frame(2, b"{}", b"")),
+        FrameError::Form(2)
+    );
     for header in [
         &b"[]"[..],
         b"{",
@@ -112,26 +118,26 @@ fn lengths_that_lie() {
         b"{\"code\":1,\"extFields\":7}",
     ] {
         assert!(matches!(
-            refused(&frame(0, header, b"")),
+            decode_error(&build_frame(0, header, b"")),
             FrameError::Header { .. }
         ));
     }
     assert!(matches!(
-        refused(&frame(1, &[0; 12], b"")),
+        decode_error(&build_frame(1, &[0; 12], b"")),
         FrameError::Header { at: 17, .. }
     ));
     // The length of the remark exceeds the header.
     let mut binary = vec![0; 21];
     binary[13] = 0x7f;
     assert!(matches!(
-        refused(&frame(1, &binary, b"")),
+        decode_error(&build_frame(1, &binary, b"")),
         FrameError::Header { .. }
     ));
 }
 
 #[test]
-fn a_batch_of_the_original() {
-    let one = |flag: u8, body: &[u8], properties: &[u8]| {
+fn rocketmq_batch_is_split_into_messages() {
+    let encode_message = |flag: u8, body: &[u8], properties: &[u8]| {
         let mut out = vec![0; 15];
         out.push(flag);
         out.extend((body.len() as u32).to_be_bytes());
@@ -140,14 +146,18 @@ fn a_batch_of_the_original() {
         out.extend(properties);
         out
     };
-    let two = [one(1, b"a", b"x\x01y\x02"), one(2, b"", b"")].concat();
+    let body_of_two = [
+        encode_message(1, b"a", b"x\x01y\x02"),
+        encode_message(2, b"", b""),
+    ]
+    .concat();
     let expected = vec![(1, &b"a"[..], "x\u{1}y\u{2}"), (2, &b""[..], "")];
-    assert_eq!(batch(&two).unwrap(), expected);
-    batch(&two[..two.len() - 1]).unwrap_err();
+    assert_eq!(split_batch(&body_of_two).unwrap(), expected);
+    split_batch(&body_of_two[..body_of_two.len() - 1]).unwrap_err();
 }
 
 #[test]
-fn names() {
+fn topic_and_group_names_are_validated() {
     check_topic("a-Z_0|%").unwrap();
     check_topic(&format!("%RETRY%{}", "g".repeat(120))).unwrap();
     for name in ["", "a b", "ä", &"t".repeat(128)] {
@@ -157,7 +167,7 @@ fn names() {
 }
 
 #[test]
-fn fuzz_targets_take_their_seeds() {
+fn fuzz_targets_accept_their_seeds() {
     for seed in diwan_rocketmq::fuzz::seeds() {
         diwan_rocketmq::fuzz::fuzz_commands(&seed);
         diwan_rocketmq::fuzz::fuzz_messages(&seed);
@@ -176,7 +186,7 @@ proptest! {
         }
         let mut out = Vec::new();
         command.write(&body, &mut out);
-        let (read, same) = whole(&out);
+        let (read, same) = decode_complete(&out);
         if i16::try_from(code).is_err() {
             command.form = Form::Json;
         }

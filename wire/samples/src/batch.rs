@@ -10,7 +10,7 @@ const TEXT_BYTES_MAX: usize = 512;
 
 /// The value with which Prometheus marks the end of a series. It is a NaN that no computation
 /// produces.
-pub const STALE: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
+pub const STALE_MARKER: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 
 /// The reason why a whole request cannot be decoded.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,9 +32,9 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Returns whether the value is [`STALE`].
+    /// Returns whether the value is [`STALE_MARKER`].
     pub fn is_stale(&self) -> bool {
-        self.value.to_bits() == STALE.to_bits()
+        self.value.to_bits() == STALE_MARKER.to_bits()
     }
 }
 
@@ -68,7 +68,7 @@ pub struct Series<'a> {
 
 /// The positions at which a series starts in the lists of its batch.
 #[derive(Clone, Copy, Debug)]
-struct Start {
+struct SeriesStart {
     key: u32,
     samples: u32,
     exemplars: u32,
@@ -78,7 +78,7 @@ struct Start {
 /// Series with their samples. A series can occur more than once.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
-    starts: Vec<Start>,
+    starts: Vec<SeriesStart>,
     keys: String,
     samples: Vec<Sample>,
     exemplars: Vec<Exemplar>,
@@ -86,28 +86,28 @@ pub struct Batch {
     /// The memory of the exemplars and the metadata.
     other_bytes: usize,
     /// The reason why the labels of the current series are invalid.
-    invalid: Option<String>,
+    invalid_reason: Option<String>,
     pub drops: Drops,
 }
 
 impl Batch {
     /// Starts a series. If its labels are invalid, its samples are counted as dropped.
     pub fn start<T: AsRef<[u8]>>(&mut self, labels: &mut [(T, T)]) {
-        let start = self.end();
+        let start = self.current_end();
         let encoded = key::encode(labels, &mut self.keys);
         let mut pairs = labels
             .iter()
             .map(|(name, value)| (name.as_ref(), value.as_ref()));
         let name = pairs.find(|(name, value)| *name == METRIC_NAME.as_bytes() && !value.is_empty());
-        self.invalid = match (name, encoded) {
+        self.invalid_reason = match (name, encoded) {
             (Some(_), Ok(())) => None,
-            (Some((_, name)), Err(why)) => {
+            (Some((_, name)), Err(reason)) => {
                 let name = String::from_utf8_lossy(&name[..name.len().min(100)]);
-                Some(format!("a series of {name} is invalid: {why}"))
+                Some(format!("a series of {name} is invalid: {reason}"))
             }
             (None, _) => Some("a series has no metric name".to_owned()),
         };
-        match self.invalid {
+        match self.invalid_reason {
             Some(_) => self.keys.truncate(start.key as usize),
             None => self.starts.push(start),
         }
@@ -115,22 +115,22 @@ impl Batch {
 
     /// Starts a series with a key that another batch or the store has returned.
     pub fn start_key(&mut self, key: &str) {
-        self.starts.push(self.end());
+        self.starts.push(self.current_end());
         self.keys.push_str(key);
-        self.invalid = None;
+        self.invalid_reason = None;
     }
 
     /// Marks the values of the current series as differences.
     pub fn set_delta(&mut self, is_delta: bool) {
-        if let (Some(start), None) = (self.starts.last_mut(), &self.invalid) {
+        if let (Some(start), None) = (self.starts.last_mut(), &self.invalid_reason) {
             start.is_delta = is_delta;
         }
     }
 
     /// Adds a sample to the current series.
     pub fn push(&mut self, sample: Sample) {
-        match &self.invalid {
-            Some(why) => self.drops.add(DropReason::Invalid, 1, || why.clone()),
+        match &self.invalid_reason {
+            Some(reason) => self.drops.add(DropReason::Invalid, 1, || reason.clone()),
             None => self.samples.push(sample),
         }
     }
@@ -138,7 +138,7 @@ impl Batch {
     /// Adds an exemplar to the current series, unless its labels are invalid or too long.
     pub fn push_exemplar<T: AsRef<[u8]>>(&mut self, labels: &mut [(T, T)], sample: Sample) {
         let mut encoded = String::new();
-        if self.invalid.is_none()
+        if self.invalid_reason.is_none()
             && key::encode(labels, &mut encoded).is_ok()
             && encoded.len() <= TEXT_BYTES_MAX
         {
@@ -152,8 +152,8 @@ impl Batch {
 
     /// Adds the description of a metric. Long strings are truncated.
     pub fn describe(&mut self, name: &str, kind: &'static str, help: &str, unit: &str) {
-        let short = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
-        let (name, help, unit) = (short(name), short(help), short(unit));
+        let truncate = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
+        let (name, help, unit) = (truncate(name), truncate(help), truncate(unit));
         self.other_bytes += size_of::<Metadata>() + name.len() + help.len() + unit.len();
         self.metadata.push(Metadata {
             name,
@@ -169,7 +169,12 @@ impl Batch {
     }
 
     pub fn series(&self) -> impl Iterator<Item = Series<'_>> {
-        let ends = self.starts.iter().skip(1).copied().chain([self.end()]);
+        let ends = self
+            .starts
+            .iter()
+            .skip(1)
+            .copied()
+            .chain([self.current_end()]);
         self.starts.iter().zip(ends).map(|(start, end)| Series {
             key: &self.keys[start.key as usize..end.key as usize],
             samples: &self.samples[start.samples as usize..end.samples as usize],
@@ -206,8 +211,8 @@ impl Batch {
         Ok(())
     }
 
-    fn end(&self) -> Start {
-        Start {
+    fn current_end(&self) -> SeriesStart {
+        SeriesStart {
             key: self.keys.len() as u32,
             samples: self.samples.len() as u32,
             exemplars: self.exemplars.len() as u32,

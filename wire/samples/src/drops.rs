@@ -27,14 +27,14 @@ impl DropReason {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Drops {
     counts: [u64; DropReason::ALL.len()],
-    first: String,
+    first_reason: String,
 }
 
 impl Drops {
     /// Counts samples. `explain` is called only for the first drop.
     pub fn add(&mut self, reason: DropReason, count: usize, explain: impl FnOnce() -> String) {
-        if self.first.is_empty() && count > 0 {
-            self.first = explain();
+        if self.first_reason.is_empty() && count > 0 {
+            self.first_reason = explain();
         }
         self.counts[reason as usize] += count as u64;
     }
@@ -49,11 +49,13 @@ impl Drops {
 
     /// Returns a message for the sender, or `None` if nothing was dropped.
     pub fn message(&self) -> Option<String> {
-        let (total, first) = (self.total(), &self.first);
+        let (total, first_reason) = (self.total(), &self.first_reason);
         match total {
             0 => None,
-            1 => Some(format!("1 sample was dropped: {first}")),
-            _ => Some(format!("{total} samples were dropped; the first: {first}")),
+            1 => Some(format!("1 sample was dropped: {first_reason}")),
+            _ => Some(format!(
+                "{total} samples were dropped; the first: {first_reason}"
+            )),
         }
     }
 }

@@ -5,13 +5,13 @@ use diwan_otlp::{Encoding, metrics};
 use crate::exposition::{self, Scrape};
 use crate::{Batch, Sample, from_otlp, key, remote_write};
 
-fn contents(batch: &Batch) -> Vec<(&str, Vec<(i64, u64)>)> {
+fn comparable_contents(batch: &Batch) -> Vec<(&str, Vec<(i64, u64)>)> {
     let bits = |sample: &Sample| (sample.time_ms, sample.value.to_bits());
     let series = batch.series().filter(|series| !series.samples.is_empty());
     // Repaired values can grow beyond the limit that a second decoding applies.
     let series = series.filter(|series| series.key.len() <= key::BYTES_MAX);
     series
-        .map(|it| (it.key, it.samples.iter().map(bits).collect()))
+        .map(|entry| (entry.key, entry.samples.iter().map(bits).collect()))
         .collect()
 }
 
@@ -20,7 +20,7 @@ fn contents(batch: &Batch) -> Vec<(&str, Vec<(i64, u64)>)> {
 /// # Panics
 ///
 /// A decoded batch has an invalid key, or changes when it is sent by remote write.
-pub fn run(input: &[u8]) {
+pub fn fuzz_decoders(input: &[u8]) {
     let labels = [("job".to_owned(), "fuzz".to_owned())];
     let text = |is_open_metrics| {
         exposition::decode(
@@ -33,7 +33,8 @@ pub fn run(input: &[u8]) {
         )
         .ok()
     };
-    let otlp = |encoding| from_otlp(&metrics::read(input.to_vec().into(), encoding).ok()?).ok();
+    let otlp =
+        |encoding| from_otlp(&metrics::decode_request(input.to_vec().into(), encoding).ok()?).ok();
     let batches = [
         text(false),
         text(true),
@@ -49,8 +50,8 @@ pub fn run(input: &[u8]) {
         }
         let mut request = Vec::new();
         remote_write::encode_v1(batch, |part| request.extend_from_slice(part));
-        let again = remote_write::decode_v1(&request).unwrap_or_default();
-        assert_eq!(contents(&again), contents(batch));
+        let decoded = remote_write::decode_v1(&request).unwrap_or_default();
+        assert_eq!(comparable_contents(&decoded), comparable_contents(batch));
     }
 }
 
@@ -65,7 +66,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         {"name":"h","histogram":{"dataPoints":[{"count":"2","sum":1,"bucketCounts":["1","1"],"explicitBounds":[0.5],
         "exemplars":[{"asDouble":0.1,"traceId":"0123456789abcdef0123456789abcdef"}]}]}},
         {"name":"s","summary":{"dataPoints":[{"quantileValues":[{"quantile":0.5,"value":1}]}]}}]}]}]}"#;
-    let protobuf = metrics::read(json.into(), Encoding::Json)
+    let protobuf = metrics::decode_request(json.into(), Encoding::Json)
         .unwrap_or_default()
         .encode_to_vec();
     let scrape = Scrape {

@@ -26,7 +26,7 @@ pub fn encode<T: AsRef<[u8]>>(labels: &mut [(T, T)], out: &mut String) -> Result
             .iter()
             .map(|(name, value)| [name.as_ref(), value.as_ref()])
     };
-    if pairs().flatten().map(|it| it.len() + 1).sum::<usize>() > BYTES_MAX {
+    if pairs().flatten().map(|part| part.len() + 1).sum::<usize>() > BYTES_MAX {
         return Err("its labels exceed 16 KiB");
     }
     let (start, mut previous) = (out.len(), &b""[..]);
@@ -65,15 +65,15 @@ pub fn labels(mut key: &str) -> impl Iterator<Item = (&str, &str)> {
 
 /// Returns the value of a label, which is empty if the label is absent.
 pub fn label<'a>(key: &'a str, name: &str) -> &'a str {
-    let found = labels(key).find(|(known, _)| *known == name);
-    found.map_or("", |(_, value)| value)
+    let entry = labels(key).find(|(label_name, _)| *label_name == name);
+    entry.map_or("", |(_, value)| value)
 }
 
 /// Formats a key as a selector, shortened for use in a message.
 pub fn describe(key: &str) -> String {
     let mut text = format!("{:.100}{{", label(key, METRIC_NAME));
-    let others = labels(key).filter(|(name, _)| *name != METRIC_NAME);
-    for (index, (name, value)) in others.take(8).enumerate() {
+    let other_labels = labels(key).filter(|(name, _)| *name != METRIC_NAME);
+    for (index, (name, value)) in other_labels.take(8).enumerate() {
         let separator = if index == 0 { "" } else { ", " };
         let _ = write!(text, "{separator}{name:.40}={:?}", format!("{value:.60}"));
     }

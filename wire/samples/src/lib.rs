@@ -11,7 +11,7 @@ mod otlp;
 mod otlp_names;
 pub mod remote_write;
 
-pub use batch::{Batch, Error, Exemplar, Metadata, STALE, Sample, Series};
+pub use batch::{Batch, Error, Exemplar, Metadata, STALE_MARKER, Sample, Series};
 pub use drops::{DropReason, Drops};
 pub use otlp::from_otlp;
 

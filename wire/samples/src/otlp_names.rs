@@ -48,8 +48,9 @@ fn divisor_name(unit: &str) -> &str {
     }
 }
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    let parts = text.split(|it: char| !it.is_ascii_alphanumeric() && it != ':');
+fn split_words(text: &str) -> impl Iterator<Item = &str> {
+    let parts =
+        text.split(|character: char| !character.is_ascii_alphanumeric() && character != ':');
     parts.filter(|word| !word.is_empty())
 }
 
@@ -57,7 +58,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 pub(crate) fn unit_suffixes(unit: &str) -> Vec<String> {
     let (main, divisor) = unit.split_once('/').unwrap_or((unit, ""));
     let suffix = |part: &str, name: fn(&str) -> &str, prefix: &str| {
-        let name = Vec::from_iter(words(name(part.trim()))).join("_");
+        let name = Vec::from_iter(split_words(name(part.trim()))).join("_");
         (!name.is_empty() && !part.contains(['{', '}'])).then(|| format!("{prefix}{name}"))
     };
     let suffixes = [
@@ -67,9 +68,9 @@ pub(crate) fn unit_suffixes(unit: &str) -> Vec<String> {
     suffixes.into_iter().flatten().collect()
 }
 
-/// Returns the name of a metric. `last` is a word that must end the name.
-pub(crate) fn metric_name(name: &str, units: &[String], last: Option<&str>) -> String {
-    let mut parts = Vec::from_iter(words(name));
+/// Returns the name of a metric. `last_word` is a word that must end the name.
+pub(crate) fn metric_name(name: &str, units: &[String], last_word: Option<&str>) -> String {
+    let mut parts = Vec::from_iter(split_words(name));
     if parts.is_empty() {
         return String::new();
     }
@@ -78,8 +79,8 @@ pub(crate) fn metric_name(name: &str, units: &[String], last: Option<&str>) -> S
             parts.push(unit);
         }
     }
-    parts.retain(|part| Some(*part) != last);
-    parts.extend(last);
+    parts.retain(|part| Some(*part) != last_word);
+    parts.extend(last_word);
     let name = parts.join("_");
     if name.starts_with(|first: char| first.is_ascii_digit()) {
         return format!("_{name}");
@@ -89,7 +90,7 @@ pub(crate) fn metric_name(name: &str, units: &[String], last: Option<&str>) -> S
 
 /// Returns the label name of an attribute.
 pub(crate) fn label_name(attribute: &str) -> String {
-    let name = attribute.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
+    let name = attribute.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
     match name.as_bytes() {
         [b'0'..=b'9', ..] => format!("key_{name}"),
         [b'_', second, ..] if *second != b'_' => format!("key{name}"),

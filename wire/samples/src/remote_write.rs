@@ -8,7 +8,7 @@ use prost::encoding::{WireType, decode_varint, encode_key, encode_varint, encode
 use crate::{Batch, DropReason, Error, Sample, key};
 
 /// The metric types, by their numbers.
-const KINDS: [&str; 8] = [
+const METRIC_TYPES: [&str; 8] = [
     "unknown",
     "counter",
     "gauge",
@@ -25,7 +25,7 @@ const REQUEST_BYTES: usize = 1 << 20;
 
 type Labels<'a> = Vec<(&'a [u8], &'a [u8])>;
 
-fn fields(message: &[u8]) -> impl Iterator<Item = Result<(u64, Field<'_>), Error>> {
+fn checked_fields(message: &[u8]) -> impl Iterator<Item = Result<(u64, Field<'_>), Error>> {
     Fields(message).map(|field| field.ok_or(Error::Protobuf))
 }
 
@@ -36,9 +36,9 @@ fn push_label<'a>(labels: &mut Labels<'a>, label: (&'a [u8], &'a [u8])) {
     }
 }
 
-fn label(message: &[u8]) -> Result<(&[u8], &[u8]), Error> {
+fn read_label(message: &[u8]) -> Result<(&[u8], &[u8]), Error> {
     let mut label = (&b""[..], &b""[..]);
-    for field in fields(message) {
+    for field in checked_fields(message) {
         match field? {
             (1, Field::Bytes(name)) => label.0 = name,
             (2, Field::Bytes(value)) => label.1 = value,
@@ -48,13 +48,13 @@ fn label(message: &[u8]) -> Result<(&[u8], &[u8]), Error> {
     Ok(label)
 }
 
-/// Reads the value from the field `first`, and the time from the next field.
-fn sample(message: &[u8], first: u64) -> Result<Sample, Error> {
+/// Reads the value from the field `value_field`, and the time from the next field.
+fn read_sample(message: &[u8], value_field: u64) -> Result<Sample, Error> {
     let (mut time_ms, mut value) = (0, 0.0);
-    for field in fields(message) {
+    for field in checked_fields(message) {
         match field? {
-            (number, Field::Fixed64(bits)) if number == first => value = f64::from_bits(bits),
-            (number, Field::Varint(time)) if number == first + 1 => time_ms = time as i64,
+            (number, Field::Fixed64(bits)) if number == value_field => value = f64::from_bits(bits),
+            (number, Field::Varint(time)) if number == value_field + 1 => time_ms = time as i64,
             _ => {}
         }
     }
@@ -62,13 +62,13 @@ fn sample(message: &[u8], first: u64) -> Result<Sample, Error> {
 }
 
 /// The way in which a version of the protocol represents strings.
-enum Strings<'a> {
+enum StringEncoding<'a> {
     Inline,
     Symbols(Vec<&'a [u8]>),
 }
 
-impl<'a> Strings<'a> {
-    fn symbol(&self, index: u64) -> Result<&'a [u8], Error> {
+impl<'a> StringEncoding<'a> {
+    fn symbol_at(&self, index: u64) -> Result<&'a [u8], Error> {
         match self {
             Self::Symbols(symbols) => symbols.get(index as usize).copied().ok_or(Error::Protobuf),
             Self::Inline => Err(Error::Protobuf),
@@ -76,17 +76,17 @@ impl<'a> Strings<'a> {
     }
 
     /// Reads the labels in field 1 of a series or an exemplar.
-    fn labels(&self, message: &'a [u8], labels: &mut Labels<'a>) -> Result<(), Error> {
+    fn read_labels(&self, message: &'a [u8], labels: &mut Labels<'a>) -> Result<(), Error> {
         labels.clear();
-        for field in fields(message) {
+        for field in checked_fields(message) {
             match (field?, self) {
-                ((1, Field::Bytes(bytes)), Self::Inline) => push_label(labels, label(bytes)?),
+                ((1, Field::Bytes(bytes)), Self::Inline) => push_label(labels, read_label(bytes)?),
                 ((1, Field::Bytes(mut packed)), Self::Symbols(_)) => {
                     while !packed.is_empty() {
-                        let mut next = || {
-                            self.symbol(decode_varint(&mut packed).map_err(|_| Error::Protobuf)?)
+                        let mut next_symbol = || {
+                            self.symbol_at(decode_varint(&mut packed).map_err(|_| Error::Protobuf)?)
                         };
-                        push_label(labels, (next()?, next()?));
+                        push_label(labels, (next_symbol()?, next_symbol()?));
                     }
                 }
                 _ => {}
@@ -95,43 +95,48 @@ impl<'a> Strings<'a> {
         Ok(())
     }
 
-    fn series(
+    fn read_series(
         &self,
         message: &'a [u8],
         labels: &mut Labels<'a>,
         batch: &mut Batch,
     ) -> Result<(), Error> {
-        self.labels(message, labels)?;
+        self.read_labels(message, labels)?;
         batch.start(labels);
         let is_first_version = matches!(self, Self::Inline);
-        let (exemplars, histograms) = if is_first_version { (3, 4) } else { (4, 3) };
-        for field in fields(message) {
+        let (exemplars_field, histograms_field) = if is_first_version { (3, 4) } else { (4, 3) };
+        for field in checked_fields(message) {
             let (number @ 2.., Field::Bytes(bytes)) = field? else {
                 continue;
             };
             if number == 2 {
-                batch.push(sample(bytes, 1)?);
-            } else if number == exemplars {
+                batch.push(read_sample(bytes, 1)?);
+            } else if number == exemplars_field {
                 let mut labels = Vec::new();
-                self.labels(bytes, &mut labels)?;
-                batch.push_exemplar(&mut labels, sample(bytes, 2)?);
-            } else if number == histograms {
-                let why = || "native histograms are not supported".to_owned();
-                batch.drops.add(DropReason::NativeHistogram, 1, why);
+                self.read_labels(bytes, &mut labels)?;
+                batch.push_exemplar(&mut labels, read_sample(bytes, 2)?);
+            } else if number == histograms_field {
+                let explain = || "native histograms are not supported".to_owned();
+                batch.drops.add(DropReason::NativeHistogram, 1, explain);
             } else if number == 5 && !is_first_version {
                 let name = labels
                     .iter()
                     .find(|(name, _)| *name == crate::METRIC_NAME.as_bytes());
-                self.metadata(bytes, name.map_or(&[], |(_, name)| name), batch)?;
+                self.read_metadata(bytes, name.map_or(&[], |(_, name)| name), batch)?;
             }
             batch.check_size()?;
         }
         batch.check_size()
     }
 
-    fn metadata(&self, message: &'a [u8], name: &'a [u8], batch: &mut Batch) -> Result<(), Error> {
+    fn read_metadata(
+        &self,
+        message: &'a [u8],
+        name: &'a [u8],
+        batch: &mut Batch,
+    ) -> Result<(), Error> {
         let (mut kind, mut texts) = (0, [name, &[], &[]]);
-        for field in fields(message) {
+        for field in checked_fields(message) {
             match (field?, self) {
                 ((1, Field::Varint(number)), _) => kind = number as usize,
                 ((2, Field::Bytes(name)), Self::Inline) => texts[0] = name,
@@ -139,7 +144,7 @@ impl<'a> Strings<'a> {
                     texts[number as usize - 3] = text
                 }
                 ((number @ (3 | 4), Field::Varint(index)), Self::Symbols(_)) => {
-                    texts[number as usize - 2] = self.symbol(index)?;
+                    texts[number as usize - 2] = self.symbol_at(index)?;
                 }
                 _ => {}
             }
@@ -147,7 +152,12 @@ impl<'a> Strings<'a> {
         let [name, help, unit] =
             texts.map(|text| String::from_utf8_lossy(&text[..text.len().min(1 << 10)]));
         if kind > 0 || !help.is_empty() {
-            batch.describe(&name, KINDS.get(kind).unwrap_or(&KINDS[0]), &help, &unit);
+            batch.describe(
+                &name,
+                METRIC_TYPES.get(kind).unwrap_or(&METRIC_TYPES[0]),
+                &help,
+                &unit,
+            );
         }
         batch.check_size()
     }
@@ -160,10 +170,14 @@ impl<'a> Strings<'a> {
 /// The request is malformed or too large.
 pub fn decode_v1(request: &[u8]) -> Result<Batch, Error> {
     let (mut batch, mut labels) = (Batch::default(), Vec::new());
-    for field in fields(request) {
+    for field in checked_fields(request) {
         match field? {
-            (1, Field::Bytes(series)) => Strings::Inline.series(series, &mut labels, &mut batch)?,
-            (3, Field::Bytes(metadata)) => Strings::Inline.metadata(metadata, &[], &mut batch)?,
+            (1, Field::Bytes(series)) => {
+                StringEncoding::Inline.read_series(series, &mut labels, &mut batch)?
+            }
+            (3, Field::Bytes(metadata)) => {
+                StringEncoding::Inline.read_metadata(metadata, &[], &mut batch)?
+            }
             _ => {}
         }
     }
@@ -177,17 +191,17 @@ pub fn decode_v1(request: &[u8]) -> Result<Batch, Error> {
 /// The request is malformed or too large.
 pub fn decode_v2(request: &[u8]) -> Result<Batch, Error> {
     let (mut batch, mut labels, mut symbols) = (Batch::default(), Vec::new(), Vec::new());
-    for field in fields(request) {
+    for field in checked_fields(request) {
         match field? {
             (4, Field::Bytes(_)) if symbols.len() == SYMBOLS_MAX => return Err(Error::TooLarge),
             (4, Field::Bytes(symbol)) => symbols.push(symbol),
             _ => {}
         }
     }
-    let strings = Strings::Symbols(symbols);
-    for field in fields(request) {
+    let strings = StringEncoding::Symbols(symbols);
+    for field in checked_fields(request) {
         if let (5, Field::Bytes(series)) = field? {
-            strings.series(series, &mut labels, &mut batch)?;
+            strings.read_series(series, &mut labels, &mut batch)?;
         }
     }
     Ok(batch)
@@ -212,10 +226,10 @@ fn put_labels(key: &str, out: &mut Vec<u8>) {
     }
 }
 
-fn put_sample(sample: Sample, first: u32, out: &mut Vec<u8>) {
-    encode_key(first, WireType::SixtyFourBit, out);
+fn put_sample(sample: Sample, value_field: u32, out: &mut Vec<u8>) {
+    encode_key(value_field, WireType::SixtyFourBit, out);
     out.extend(sample.value.to_le_bytes());
-    encode_key(first + 1, WireType::Varint, out);
+    encode_key(value_field + 1, WireType::Varint, out);
     encode_varint(sample.time_ms as u64, out);
 }
 

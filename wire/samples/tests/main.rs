@@ -7,31 +7,31 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 /// Formats each sample as `series value@time`, with `+` for a delta and `#` for an exemplar.
-fn lines(batch: &Batch) -> Vec<String> {
+fn format_samples(batch: &Batch) -> Vec<String> {
     let mut lines = Vec::new();
     for series in batch.series() {
         let delta = if series.is_delta { "+" } else { "" };
-        for it in series.samples {
+        for item in series.samples {
             lines.push(format!(
                 "{} {delta}{}@{}",
                 key::describe(series.key),
-                it.value,
-                it.time_ms
+                item.value,
+                item.time_ms
             ));
         }
-        for it in series.exemplars {
+        for item in series.exemplars {
             lines.push(format!(
                 "# {} {}@{}",
-                key::describe(&it.labels),
-                it.sample.value,
-                it.sample.time_ms
+                key::describe(&item.labels),
+                item.sample.value,
+                item.sample.time_ms
             ));
         }
     }
     lines
 }
 
-fn scrape(text: &str, is_open_metrics: bool) -> Result<Batch, Error> {
+fn decode_scrape(text: &str, is_open_metrics: bool) -> Result<Batch, Error> {
     let labels = &[("job".to_owned(), "shop".to_owned())];
     exposition::decode(
         text.as_bytes(),
@@ -43,28 +43,28 @@ fn scrape(text: &str, is_open_metrics: bool) -> Result<Batch, Error> {
     )
 }
 
-fn otlp(metrics: &str) -> Result<Batch, Error> {
+fn decode_otlp(metrics: &str) -> Result<Batch, Error> {
     let resource = r#"{"attributes":[{"key":"service.name","value":{"stringValue":"shop"}}]}"#;
     let json = format!(
         r#"{{"resourceMetrics":[{{"resource":{resource},"scopeMetrics":[{{"metrics":[{metrics}]}}]}}]}}"#
     );
-    from_otlp(&metrics::read(json.into(), Encoding::Json).unwrap())
+    from_otlp(&metrics::decode_request(json.into(), Encoding::Json).unwrap())
 }
 
 #[test]
-fn the_text_format_is_read_however_it_was_saved() {
+fn text_format_is_read_with_a_bom_and_any_line_ending() {
     let text = "# HELP a Line\\none\n# TYPE a counter\n\na{b=\"\\\"\\\\\\n\",job=\"own\",} 1e3 5\n  c_d:e +Inf\n{\"f.g\", h = \"\"} -1\n";
     for text in [
         text.to_owned(),
         format!("\u{feff}{}", text.replace('\n', "\r\n")),
     ] {
-        let mut batch = scrape(&text, false).unwrap();
+        let mut batch = decode_scrape(&text, false).unwrap();
         let expected = [
             r#"a{b="\"\\\n", exported_job="own", job="shop"} 1000@5"#,
             r#"c_d:e{job="shop"} inf@7"#,
             r#"f.g{job="shop"} -1@7"#,
         ];
-        assert_eq!(lines(&batch), expected);
+        assert_eq!(format_samples(&batch), expected);
         let [metadata] = &batch.take_metadata()[..] else {
             panic!()
         };
@@ -76,18 +76,18 @@ fn the_text_format_is_read_however_it_was_saved() {
 }
 
 #[test]
-fn open_metrics_has_seconds_exemplars_and_an_end() {
+fn open_metrics_uses_seconds_and_exemplars_and_requires_eof() {
     let text = "a_bucket{le=\"1\"} 2 1.5 # {trace_id=\"ab\"} 0.25 1.25\n";
-    let batch = scrape(&format!("{text}# EOF\n"), true).unwrap();
+    let batch = decode_scrape(&format!("{text}# EOF\n"), true).unwrap();
     assert_eq!(
-        lines(&batch),
+        format_samples(&batch),
         [
             r#"a_bucket{job="shop", le="1"} 2@1500"#,
             r#"# {trace_id="ab"} 0.25@1250"#
         ]
     );
     assert!(
-        scrape(text, true)
+        decode_scrape(text, true)
             .unwrap_err()
             .to_string()
             .contains("# EOF")
@@ -95,28 +95,31 @@ fn open_metrics_has_seconds_exemplars_and_an_end() {
 }
 
 #[test]
-fn an_invalid_line_is_named() {
-    for (text, why) in [
+fn error_names_the_invalid_line() {
+    for (text, expected_message) in [
         ("a 1\n<html>", "line 2: expected a metric name"),
         ("a{b=1} 1", "line 1: expected a label value"),
         ("a{b=\"1\" 1", "line 1: expected a comma"),
         ("a one", "line 1: expected a number"),
         ("a 1 2 3", "line 1: unexpected text"),
     ] {
-        let error = scrape(text, false).unwrap_err().to_string();
-        assert!(error.starts_with(why), "{error}");
+        let error = decode_scrape(text, false).unwrap_err().to_string();
+        assert!(error.starts_with(expected_message), "{error}");
     }
 }
 
 #[test]
 fn an_invalid_series_loses_only_its_own_samples() {
-    let many = String::from_iter((0..200).map(|index| format!("l{index}=\"1\",")));
+    let many_labels = String::from_iter((0..200).map(|index| format!("l{index}=\"1\",")));
     let text = format!(
-        "a{{b=\"1\",b=\"2\"}} 1\n{{b=\"1\"}} 1\na{{{many}}} 1\na{{b=\"{}\"}} 1\nok{{b=\"\0\"}} 1",
+        "a{{b=\"1\",b=\"2\"}} 1\n{{b=\"1\"}} 1\na{{{many_labels}}} 1\na{{b=\"{}\"}} 1\nok{{b=\"\0\"}} 1",
         "x".repeat(20_000)
     );
-    let batch = scrape(&text, false).unwrap();
-    assert_eq!(lines(&batch), ["ok{b=\"\u{fffd}\", job=\"shop\"} 1@7"]);
+    let batch = decode_scrape(&text, false).unwrap();
+    assert_eq!(
+        format_samples(&batch),
+        ["ok{b=\"\u{fffd}\", job=\"shop\"} 1@7"]
+    );
     assert_eq!(batch.drops.count(DropReason::Invalid), 4);
     assert!(batch.drops.message().unwrap().contains("repeated"));
 }
@@ -152,14 +155,17 @@ fn otlp_names_follow_prometheus() {
         ("sent.bytes", "By", &gauge, "sent_bytes"),
         ("2xx--rate", "1/min", &gauge, "_2xx_rate_per_min"),
     ] {
-        let batch = otlp(&format!(r#"{{"name":"{name}","unit":"{unit}",{data}}}"#)).unwrap();
-        assert_eq!(lines(&batch), [format!("{expected}{{job=\"shop\"}} 1@0")]);
+        let batch = decode_otlp(&format!(r#"{{"name":"{name}","unit":"{unit}",{data}}}"#)).unwrap();
+        assert_eq!(
+            format_samples(&batch),
+            [format!("{expected}{{job=\"shop\"}} 1@0")]
+        );
     }
 }
 
 #[test]
 fn otlp_points_become_classic_series() {
-    let request = metrics::read(fuzz::seeds()[1].clone().into(), Encoding::Json).unwrap();
+    let request = metrics::decode_request(fuzz::seeds()[1].clone().into(), Encoding::Json).unwrap();
     let expected = [
         r#"a_b_bytes_per_second_total{job="s"} +1@0"#,
         r#"h_sum{job="s"} 1@0"#,
@@ -172,17 +178,19 @@ fn otlp_points_become_classic_series() {
         r#"s{job="s", quantile="0.5"} 1@0"#,
         r#"target_info{a="[1]", job="s"} 1@0"#,
     ];
-    assert_eq!(lines(&from_otlp(&request).unwrap()), expected);
-    let request = metrics::read(fuzz::seeds()[2].clone().into(), Encoding::Protobuf).unwrap();
-    assert_eq!(lines(&from_otlp(&request).unwrap()), expected);
+    assert_eq!(format_samples(&from_otlp(&request).unwrap()), expected);
+    let request =
+        metrics::decode_request(fuzz::seeds()[2].clone().into(), Encoding::Protobuf).unwrap();
+    assert_eq!(format_samples(&from_otlp(&request).unwrap()), expected);
     let batch =
-        otlp(r#"{"name":"e","exponentialHistogram":{"dataPoints":[{"scale":1},{}]}}"#).unwrap();
+        decode_otlp(r#"{"name":"e","exponentialHistogram":{"dataPoints":[{"scale":1},{}]}}"#)
+            .unwrap();
     assert_eq!(batch.drops.count(DropReason::NativeHistogram), 2);
 }
 
 #[test]
 fn a_small_request_cannot_expand_without_bound() {
-    let numbers = Vec::from_iter((0..10_000).map(|it| it.to_string())).join(",");
+    let numbers = Vec::from_iter((0..10_000).map(|number| number.to_string())).join(",");
     let attribute = format!(
         r#"{{"key":"k","value":{{"stringValue":"{}"}}}}"#,
         "v".repeat(10_000)
@@ -190,7 +198,7 @@ fn a_small_request_cannot_expand_without_bound() {
     let point = format!(
         r#"{{"attributes":[{attribute}],"bucketCounts":[{numbers}],"explicitBounds":[{numbers}]}}"#
     );
-    let result = otlp(&format!(
+    let result = decode_otlp(&format!(
         r#"{{"name":"h","histogram":{{"dataPoints":[{point}]}}}}"#
     ));
     assert_eq!(result.err(), Some(Error::TooLarge));
@@ -198,18 +206,18 @@ fn a_small_request_cannot_expand_without_bound() {
 
 #[test]
 fn both_versions_of_remote_write_are_read() {
-    let first = remote_write::decode_v1(&fuzz::seeds()[3]).unwrap();
+    let v1_batch = remote_write::decode_v1(&fuzz::seeds()[3]).unwrap();
     assert_eq!(
-        lines(&first),
+        format_samples(&v1_batch),
         [
             r#"a_total{job="x\n"} 1@2000"#,
             r#"# {trace_id="1"} 3@4000"#,
             "b.c{} NaN@1"
         ]
     );
-    let mut second = remote_write::decode_v2(&fuzz::seeds()[4]).unwrap();
-    assert_eq!(lines(&second), ["a{} 0@5"]);
-    assert_eq!(second.take_metadata()[0].kind, "counter");
+    let mut v2_batch = remote_write::decode_v2(&fuzz::seeds()[4]).unwrap();
+    assert_eq!(format_samples(&v2_batch), ["a{} 0@5"]);
+    assert_eq!(v2_batch.take_metadata()[0].kind, "counter");
     let unknown_symbol = b"\x2a\x04\x0a\x02\x01\x02";
     assert_eq!(
         remote_write::decode_v2(unknown_symbol).err(),
@@ -227,6 +235,6 @@ proptest! {
             let position = position % input.len();
             input[position] = byte;
         }
-        fuzz::run(&input);
+        fuzz::fuzz_decoders(&input);
     }
 }

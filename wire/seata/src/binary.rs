@@ -7,8 +7,8 @@
 use thiserror::Error;
 
 use crate::{
-    BranchEnd, BranchEnded, BranchRegister, BranchReport, BranchStatus, BranchType, ExceptionCode,
-    GlobalStatus, Identified, Identify, Message, Outcome, Xid,
+    BranchEndRequest, BranchEndResponse, BranchRegister, BranchReport, BranchStatus, BranchType,
+    ExceptionCode, GlobalStatus, IdentifyRequest, IdentifyResponse, Message, Outcome, Xid,
 };
 
 /// Maximum number of messages in a merged message.
@@ -57,66 +57,66 @@ pub enum BodyError {
     TooMany(usize),
 }
 
-struct Reader<'a> {
+struct BodyReader<'a> {
     input: &'a [u8],
-    at: usize,
+    position: usize,
 }
 
-type Read<T> = Result<T, MessageError>;
+type ReadResult<T> = Result<T, MessageError>;
 
-impl<'a> Reader<'a> {
-    fn error<T>(&self, problem: BodyError) -> Read<T> {
+impl<'a> BodyReader<'a> {
+    fn error<T>(&self, problem: BodyError) -> ReadResult<T> {
         Err(MessageError {
-            offset: self.at,
+            offset: self.position,
             problem,
         })
     }
 
-    fn left(&self) -> usize {
-        self.input.len() - self.at
+    fn bytes_left(&self) -> usize {
+        self.input.len() - self.position
     }
 
-    fn take(&mut self, bytes: usize) -> Read<&'a [u8]> {
-        match self.input[self.at..].get(..bytes) {
-            Some(taken) => {
-                self.at += bytes;
-                Ok(taken)
+    fn take(&mut self, bytes: usize) -> ReadResult<&'a [u8]> {
+        match self.input[self.position..].get(..bytes) {
+            Some(slice) => {
+                self.position += bytes;
+                Ok(slice)
             }
             None => self.error(BodyError::Short {
                 needed: bytes,
-                left: self.left(),
+                left: self.bytes_left(),
             }),
         }
     }
 
-    fn array<const N: usize>(&mut self) -> Read<[u8; N]> {
-        let taken = self.take(N)?;
+    fn read_array<const N: usize>(&mut self) -> ReadResult<[u8; N]> {
+        let slice = self.take(N)?;
         // `take` returned exactly `N` bytes.
-        Ok(std::array::from_fn(|at| taken[at]))
+        Ok(std::array::from_fn(|index| slice[index]))
     }
 
-    fn u8(&mut self) -> Read<u8> {
-        Ok(self.array::<1>()?[0])
+    fn read_u8(&mut self) -> ReadResult<u8> {
+        Ok(self.read_array::<1>()?[0])
     }
 
-    fn u16(&mut self) -> Read<u16> {
-        Ok(u16::from_be_bytes(self.array()?))
+    fn read_u16(&mut self) -> ReadResult<u16> {
+        Ok(u16::from_be_bytes(self.read_array()?))
     }
 
-    fn i32(&mut self) -> Read<i32> {
-        Ok(i32::from_be_bytes(self.array()?))
+    fn read_i32(&mut self) -> ReadResult<i32> {
+        Ok(i32::from_be_bytes(self.read_array()?))
     }
 
-    fn i64(&mut self) -> Read<i64> {
-        Ok(i64::from_be_bytes(self.array()?))
+    fn read_i64(&mut self) -> ReadResult<i64> {
+        Ok(i64::from_be_bytes(self.read_array()?))
     }
 
     /// Reads a string of `length` bytes.
-    fn text(&mut self, length: i64) -> Read<String> {
+    fn read_text(&mut self, length: i64) -> ReadResult<String> {
         let Ok(bytes) = usize::try_from(length) else {
             return self.error(BodyError::Negative(length));
         };
-        let offset = self.at;
+        let offset = self.position;
         match std::str::from_utf8(self.take(bytes)?) {
             Ok(text) => Ok(text.to_owned()),
             Err(error) => Err(MessageError {
@@ -128,178 +128,185 @@ impl<'a> Reader<'a> {
 
     /// Reads a string with an i16 length. Java truncates the length of a longer string, which the
     /// decoder cannot repair.
-    fn short_text(&mut self) -> Read<String> {
-        let length = self.u16()?;
-        self.text(i64::from(length.cast_signed()))
+    fn read_short_text(&mut self) -> ReadResult<String> {
+        let length = self.read_u16()?;
+        self.read_text(i64::from(length.cast_signed()))
     }
 
-    fn long_text(&mut self) -> Read<String> {
-        let length = self.i32()?;
-        self.text(i64::from(length))
+    fn read_long_text(&mut self) -> ReadResult<String> {
+        let length = self.read_i32()?;
+        self.read_text(i64::from(length))
     }
 
-    fn value<T>(&mut self, what: &'static str, of: impl FnOnce(u8) -> Option<T>) -> Read<T> {
-        let offset = self.at;
-        let byte = self.u8()?;
-        of(byte).ok_or(MessageError {
+    fn read_enum<T>(
+        &mut self,
+        enum_name: &'static str,
+        from_byte: impl FnOnce(u8) -> Option<T>,
+    ) -> ReadResult<T> {
+        let offset = self.position;
+        let byte = self.read_u8()?;
+        from_byte(byte).ok_or(MessageError {
             offset,
-            problem: BodyError::Value { what, byte },
+            problem: BodyError::Value {
+                what: enum_name,
+                byte,
+            },
         })
     }
 
-    fn branch_type(&mut self) -> Read<BranchType> {
-        self.value("branch type", BranchType::from_byte)
+    fn read_branch_type(&mut self) -> ReadResult<BranchType> {
+        self.read_enum("branch type", BranchType::from_byte)
     }
 
-    fn branch_status(&mut self) -> Read<BranchStatus> {
-        self.value("branch status", BranchStatus::from_byte)
+    fn read_branch_status(&mut self) -> ReadResult<BranchStatus> {
+        self.read_enum("branch status", BranchStatus::from_byte)
     }
 
-    fn global_status(&mut self) -> Read<GlobalStatus> {
-        self.value("global transaction status", GlobalStatus::from_byte)
+    fn read_global_status(&mut self) -> ReadResult<GlobalStatus> {
+        self.read_enum("global transaction status", GlobalStatus::from_byte)
     }
 
     /// Reads the result code, and returns the error message if it is a failure.
-    fn failure(&mut self) -> Read<Option<String>> {
-        let success = self.value("result code", |byte| (byte < 2).then_some(byte == 1))?;
+    fn read_failure(&mut self) -> ReadResult<Option<String>> {
+        let success = self.read_enum("result code", |byte| (byte < 2).then_some(byte == 1))?;
         if success {
             Ok(None)
         } else {
-            self.short_text().map(Some)
+            self.read_short_text().map(Some)
         }
     }
 
-    fn outcome(&mut self) -> Read<Outcome> {
+    fn read_outcome(&mut self) -> ReadResult<Outcome> {
         Ok(Outcome {
-            failure: self.failure()?,
-            code: self.value("transaction exception code", ExceptionCode::from_byte)?,
+            failure: self.read_failure()?,
+            code: self.read_enum("transaction exception code", ExceptionCode::from_byte)?,
         })
     }
 
-    fn identify(&mut self) -> Read<Identify> {
-        Ok(Identify {
-            version: self.short_text()?,
-            application_id: self.short_text()?,
-            transaction_group: self.short_text()?,
+    fn read_identify(&mut self) -> ReadResult<IdentifyRequest> {
+        Ok(IdentifyRequest {
+            version: self.read_short_text()?,
+            application_id: self.read_short_text()?,
+            transaction_group: self.read_short_text()?,
             // Old clients omit this field.
-            extra_data: self.optional_text()?,
+            extra_data: self.read_optional_text()?,
         })
     }
 
-    fn optional_text(&mut self) -> Read<String> {
-        match self.left() {
+    fn read_optional_text(&mut self) -> ReadResult<String> {
+        match self.bytes_left() {
             0 => Ok(String::new()),
-            _ => self.short_text(),
+            _ => self.read_short_text(),
         }
     }
 
-    fn identified(&mut self) -> Read<Identified> {
-        Ok(Identified {
-            accepted: self.u8()? == 1,
-            version: self.optional_text()?,
+    fn read_identified(&mut self) -> ReadResult<IdentifyResponse> {
+        Ok(IdentifyResponse {
+            accepted: self.read_u8()? == 1,
+            version: self.read_optional_text()?,
         })
     }
 
-    fn xid(&mut self) -> Read<Xid> {
+    fn read_xid(&mut self) -> ReadResult<Xid> {
         Ok(Xid {
-            xid: self.short_text()?,
-            extra_data: self.short_text()?,
+            xid: self.read_short_text()?,
+            extra_data: self.read_short_text()?,
         })
     }
 
-    fn branch_register(&mut self) -> Read<BranchRegister> {
+    fn read_branch_register(&mut self) -> ReadResult<BranchRegister> {
         Ok(BranchRegister {
-            xid: self.short_text()?,
-            branch_type: self.branch_type()?,
-            resource_id: self.short_text()?,
-            lock_key: self.long_text()?,
-            application_data: self.long_text()?,
+            xid: self.read_short_text()?,
+            branch_type: self.read_branch_type()?,
+            resource_id: self.read_short_text()?,
+            lock_key: self.read_long_text()?,
+            application_data: self.read_long_text()?,
         })
     }
 
-    fn branch_end(&mut self) -> Read<BranchEnd> {
-        Ok(BranchEnd {
-            xid: self.short_text()?,
-            branch_id: self.i64()?,
-            branch_type: self.branch_type()?,
-            resource_id: self.short_text()?,
-            application_data: self.long_text()?,
+    fn read_branch_end(&mut self) -> ReadResult<BranchEndRequest> {
+        Ok(BranchEndRequest {
+            xid: self.read_short_text()?,
+            branch_id: self.read_i64()?,
+            branch_type: self.read_branch_type()?,
+            resource_id: self.read_short_text()?,
+            application_data: self.read_long_text()?,
         })
     }
 
-    fn branch_ended(&mut self) -> Read<BranchEnded> {
-        Ok(BranchEnded {
-            outcome: self.outcome()?,
-            xid: self.short_text()?,
-            branch_id: self.i64()?,
-            status: self.branch_status()?,
+    fn read_branch_ended(&mut self) -> ReadResult<BranchEndResponse> {
+        Ok(BranchEndResponse {
+            outcome: self.read_outcome()?,
+            xid: self.read_short_text()?,
+            branch_id: self.read_i64()?,
+            status: self.read_branch_status()?,
         })
     }
 
     /// Reads the messages of a merged message. Merged messages cannot be nested.
-    fn messages(&mut self) -> Read<Vec<Message>> {
+    fn read_messages(&mut self) -> ReadResult<Vec<Message>> {
         // Skip the total length.
-        self.i32()?;
-        let count = usize::from(self.u16()?);
+        self.read_i32()?;
+        let count = usize::from(self.read_u16()?);
         if count > MERGED_MAX {
             return self.error(BodyError::TooMany(count));
         }
         // Each message takes at least two bytes.
-        let mut messages = Vec::with_capacity(count.min(self.left() / 2));
+        let mut messages = Vec::with_capacity(count.min(self.bytes_left() / 2));
         for _ in 0..count {
-            messages.push(self.message(false)?);
+            messages.push(self.read_message(false)?);
         }
         Ok(messages)
     }
 
-    fn ids(&mut self, count: usize) -> Read<Vec<i32>> {
-        (0..count).map(|_| self.i32()).collect()
+    fn read_ids(&mut self, count: usize) -> ReadResult<Vec<i32>> {
+        (0..count).map(|_| self.read_i32()).collect()
     }
 
-    fn message(&mut self, may_be_merged: bool) -> Read<Message> {
-        let offset = self.at;
-        let kind = self.u16()?;
+    fn read_message(&mut self, may_be_merged: bool) -> ReadResult<Message> {
+        let offset = self.position;
+        let kind = self.read_u16()?;
         Ok(match kind {
             1 => Message::GlobalBegin {
-                timeout_ms: self.i32()?,
-                name: self.short_text()?,
+                timeout_ms: self.read_i32()?,
+                name: self.read_short_text()?,
             },
             2 => Message::GlobalBeginResult {
-                outcome: self.outcome()?,
-                xid: self.short_text()?,
-                extra_data: self.short_text()?,
+                outcome: self.read_outcome()?,
+                xid: self.read_short_text()?,
+                extra_data: self.read_short_text()?,
             },
-            3 => Message::BranchCommit(self.branch_end()?),
-            4 => Message::BranchCommitResult(self.branch_ended()?),
-            5 => Message::BranchRollback(self.branch_end()?),
-            6 => Message::BranchRollbackResult(self.branch_ended()?),
-            7 => Message::GlobalCommit(self.xid()?),
-            8 => Message::GlobalCommitResult(self.outcome()?, self.global_status()?),
-            9 => Message::GlobalRollback(self.xid()?),
-            10 => Message::GlobalRollbackResult(self.outcome()?, self.global_status()?),
-            11 => Message::BranchRegister(self.branch_register()?),
+            3 => Message::BranchCommit(self.read_branch_end()?),
+            4 => Message::BranchCommitResult(self.read_branch_ended()?),
+            5 => Message::BranchRollback(self.read_branch_end()?),
+            6 => Message::BranchRollbackResult(self.read_branch_ended()?),
+            7 => Message::GlobalCommit(self.read_xid()?),
+            8 => Message::GlobalCommitResult(self.read_outcome()?, self.read_global_status()?),
+            9 => Message::GlobalRollback(self.read_xid()?),
+            10 => Message::GlobalRollbackResult(self.read_outcome()?, self.read_global_status()?),
+            11 => Message::BranchRegister(self.read_branch_register()?),
             12 => Message::BranchRegisterResult {
-                outcome: self.outcome()?,
-                branch_id: self.i64()?,
+                outcome: self.read_outcome()?,
+                branch_id: self.read_i64()?,
             },
             13 => Message::BranchReport(BranchReport {
-                xid: self.short_text()?,
-                branch_id: self.i64()?,
-                status: self.branch_status()?,
-                resource_id: self.short_text()?,
-                application_data: self.long_text()?,
-                branch_type: self.branch_type()?,
+                xid: self.read_short_text()?,
+                branch_id: self.read_i64()?,
+                status: self.read_branch_status()?,
+                resource_id: self.read_short_text()?,
+                application_data: self.read_long_text()?,
+                branch_type: self.read_branch_type()?,
             }),
-            14 => Message::BranchReportResult(self.outcome()?),
-            15 => Message::GlobalStatus(self.xid()?),
-            16 => Message::GlobalStatusResult(self.outcome()?, self.global_status()?),
+            14 => Message::BranchReportResult(self.read_outcome()?),
+            15 => Message::GlobalStatus(self.read_xid()?),
+            16 => Message::GlobalStatusResult(self.read_outcome()?, self.read_global_status()?),
             17 => Message::GlobalReport {
-                xid: self.xid()?,
-                status: match self.u8()? {
+                xid: self.read_xid()?,
+                status: match self.read_u8()? {
                     // Java writes -1 for an absent status.
                     128.. => None,
                     byte => Some(GlobalStatus::from_byte(byte).ok_or(MessageError {
-                        offset: self.at - 1,
+                        offset: self.position - 1,
                         problem: BodyError::Value {
                             what: "global transaction status",
                             byte,
@@ -307,40 +314,40 @@ impl<'a> Reader<'a> {
                     })?),
                 },
             },
-            18 => Message::GlobalReportResult(self.outcome()?, self.global_status()?),
-            21 => Message::GlobalLockQuery(self.branch_register()?),
+            18 => Message::GlobalReportResult(self.read_outcome()?, self.read_global_status()?),
+            21 => Message::GlobalLockQuery(self.read_branch_register()?),
             22 => Message::GlobalLockQueryResult {
-                outcome: self.outcome()?,
-                lockable: self.u16()? == 1,
+                outcome: self.read_outcome()?,
+                lockable: self.read_u16()? == 1,
             },
             59 if may_be_merged => {
-                let messages = self.messages()?;
-                let ids = match self.left() {
+                let messages = self.read_messages()?;
+                let ids = match self.bytes_left() {
                     0 => Vec::new(),
-                    _ => self.ids(messages.len())?,
+                    _ => self.read_ids(messages.len())?,
                 };
                 Message::Merge { messages, ids }
             }
-            60 if may_be_merged => Message::MergeResult(self.messages()?),
+            60 if may_be_merged => Message::MergeResult(self.read_messages()?),
             121 if may_be_merged => {
-                let messages = self.messages()?;
-                let ids = self.ids(messages.len())?;
+                let messages = self.read_messages()?;
+                let ids = self.read_ids(messages.len())?;
                 Message::BatchResult { messages, ids }
             }
-            101 => Message::RegisterTm(self.identify()?),
-            102 => Message::RegisterTmResult(self.identified()?),
+            101 => Message::RegisterTm(self.read_identify()?),
+            102 => Message::RegisterTmResult(self.read_identified()?),
             103 => Message::RegisterRm {
-                identify: self.identify()?,
-                resource_ids: match self.left() {
+                identify: self.read_identify()?,
+                resource_ids: match self.bytes_left() {
                     0 => String::new(),
-                    _ => self.long_text()?,
+                    _ => self.read_long_text()?,
                 },
             },
-            104 => Message::RegisterRmResult(self.identified()?),
+            104 => Message::RegisterRmResult(self.read_identified()?),
             111 => Message::UndoLogDelete {
-                branch_type: self.branch_type()?,
-                resource_id: self.short_text()?,
-                save_days: self.u16()?.cast_signed(),
+                branch_type: self.read_branch_type()?,
+                resource_id: self.read_short_text()?,
+                save_days: self.read_u16()?.cast_signed(),
             },
             _ => {
                 return Err(MessageError {
@@ -358,161 +365,180 @@ impl<'a> Reader<'a> {
 ///
 /// Returns an error if the body is not a valid message.
 pub fn decode(body: &[u8]) -> Result<Message, MessageError> {
-    Reader { input: body, at: 0 }.message(true)
+    BodyReader {
+        input: body,
+        position: 0,
+    }
+    .read_message(true)
 }
 
 /// Maximum length of a string with an i16 length. Longer strings are truncated at a character
 /// boundary.
 const SHORT_TEXT_MAX: usize = i16::MAX as usize;
 
-fn short_text(out: &mut Vec<u8>, text: &str) {
+fn write_short_text(out: &mut Vec<u8>, text: &str) {
     let text = &text[..text.floor_char_boundary(SHORT_TEXT_MAX)];
     out.extend((text.len() as u16).to_be_bytes());
     out.extend(text.as_bytes());
 }
 
-fn long_text(out: &mut Vec<u8>, text: &str) {
+fn write_long_text(out: &mut Vec<u8>, text: &str) {
     let length = u32::try_from(text.len()).unwrap_or(u32::MAX);
     out.extend(length.to_be_bytes());
     out.extend(text.as_bytes());
 }
 
-fn outcome(out: &mut Vec<u8>, Outcome { failure, code }: &Outcome) {
+fn write_outcome(out: &mut Vec<u8>, Outcome { failure, code }: &Outcome) {
     out.push(u8::from(failure.is_none()));
-    if let Some(why) = failure {
-        short_text(out, why);
+    if let Some(reason) = failure {
+        write_short_text(out, reason);
     }
     out.push(code.byte());
 }
 
-fn with_status(out: &mut Vec<u8>, how: &Outcome, status: GlobalStatus) {
-    outcome(out, how);
+fn write_outcome_and_status(out: &mut Vec<u8>, result: &Outcome, status: GlobalStatus) {
+    write_outcome(out, result);
     out.push(status.byte());
 }
 
-fn identify(out: &mut Vec<u8>, one: &Identify) {
-    short_text(out, &one.version);
-    short_text(out, &one.application_id);
-    short_text(out, &one.transaction_group);
-    short_text(out, &one.extra_data);
+fn write_identify(out: &mut Vec<u8>, body: &IdentifyRequest) {
+    write_short_text(out, &body.version);
+    write_short_text(out, &body.application_id);
+    write_short_text(out, &body.transaction_group);
+    write_short_text(out, &body.extra_data);
 }
 
-fn identified(out: &mut Vec<u8>, one: &Identified) {
-    out.push(u8::from(one.accepted));
-    short_text(out, &one.version);
+fn write_identified(out: &mut Vec<u8>, body: &IdentifyResponse) {
+    out.push(u8::from(body.accepted));
+    write_short_text(out, &body.version);
 }
 
-fn xid(out: &mut Vec<u8>, one: &Xid) {
-    short_text(out, &one.xid);
-    short_text(out, &one.extra_data);
+fn write_xid(out: &mut Vec<u8>, body: &Xid) {
+    write_short_text(out, &body.xid);
+    write_short_text(out, &body.extra_data);
 }
 
-fn branch_register(out: &mut Vec<u8>, one: &BranchRegister) {
-    short_text(out, &one.xid);
-    out.push(one.branch_type.byte());
-    short_text(out, &one.resource_id);
-    long_text(out, &one.lock_key);
-    long_text(out, &one.application_data);
+fn write_branch_register(out: &mut Vec<u8>, body: &BranchRegister) {
+    write_short_text(out, &body.xid);
+    out.push(body.branch_type.byte());
+    write_short_text(out, &body.resource_id);
+    write_long_text(out, &body.lock_key);
+    write_long_text(out, &body.application_data);
 }
 
-fn branch_end(out: &mut Vec<u8>, one: &BranchEnd) {
-    short_text(out, &one.xid);
-    out.extend(one.branch_id.to_be_bytes());
-    out.push(one.branch_type.byte());
-    short_text(out, &one.resource_id);
-    long_text(out, &one.application_data);
+fn write_branch_end(out: &mut Vec<u8>, body: &BranchEndRequest) {
+    write_short_text(out, &body.xid);
+    out.extend(body.branch_id.to_be_bytes());
+    out.push(body.branch_type.byte());
+    write_short_text(out, &body.resource_id);
+    write_long_text(out, &body.application_data);
 }
 
-fn branch_ended(out: &mut Vec<u8>, one: &BranchEnded) {
-    outcome(out, &one.outcome);
-    short_text(out, &one.xid);
-    out.extend(one.branch_id.to_be_bytes());
-    out.push(one.status.byte());
+fn write_branch_ended(out: &mut Vec<u8>, body: &BranchEndResponse) {
+    write_outcome(out, &body.outcome);
+    write_short_text(out, &body.xid);
+    out.extend(body.branch_id.to_be_bytes());
+    out.push(body.status.byte());
 }
 
 /// Writes the total length, the message count, the messages and their IDs.
-fn messages(out: &mut Vec<u8>, all: &[Message], ids: &[i32]) {
-    let begin = out.len();
+fn write_merged_messages(out: &mut Vec<u8>, nested: &[Message], ids: &[i32]) {
+    let start = out.len();
     out.extend([0; 4]);
-    out.extend((all.len() as u16).to_be_bytes());
-    for message in all {
+    out.extend((nested.len() as u16).to_be_bytes());
+    for message in nested {
         encode(message, out);
     }
     for id in ids {
         out.extend(id.to_be_bytes());
     }
-    let length = u32::try_from(out.len() - begin - 4).unwrap_or(u32::MAX);
-    out[begin..begin + 4].copy_from_slice(&length.to_be_bytes());
+    let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
+    out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 
 /// Appends a message.
 pub fn encode(message: &Message, out: &mut Vec<u8>) {
-    out.extend(kind(message).to_be_bytes());
+    out.extend(type_code(message).to_be_bytes());
     match message {
         Message::GlobalBegin { timeout_ms, name } => {
             out.extend(timeout_ms.to_be_bytes());
-            short_text(out, name);
+            write_short_text(out, name);
         }
         Message::GlobalBeginResult {
-            outcome: how,
+            outcome: result,
             xid,
             extra_data,
         } => {
-            outcome(out, how);
-            short_text(out, xid);
-            short_text(out, extra_data);
+            write_outcome(out, result);
+            write_short_text(out, xid);
+            write_short_text(out, extra_data);
         }
-        Message::BranchCommit(end) | Message::BranchRollback(end) => branch_end(out, end),
+        Message::BranchCommit(end) | Message::BranchRollback(end) => write_branch_end(out, end),
         Message::BranchCommitResult(ended) | Message::BranchRollbackResult(ended) => {
-            branch_ended(out, ended);
+            write_branch_ended(out, ended);
         }
-        Message::GlobalCommit(one) | Message::GlobalRollback(one) | Message::GlobalStatus(one) => {
-            xid(out, one);
+        Message::GlobalCommit(body)
+        | Message::GlobalRollback(body)
+        | Message::GlobalStatus(body) => {
+            write_xid(out, body);
         }
-        Message::GlobalCommitResult(how, status)
-        | Message::GlobalRollbackResult(how, status)
-        | Message::GlobalStatusResult(how, status)
-        | Message::GlobalReportResult(how, status) => with_status(out, how, *status),
-        Message::BranchRegister(one) | Message::GlobalLockQuery(one) => branch_register(out, one),
+        Message::GlobalCommitResult(result, status)
+        | Message::GlobalRollbackResult(result, status)
+        | Message::GlobalStatusResult(result, status)
+        | Message::GlobalReportResult(result, status) => {
+            write_outcome_and_status(out, result, *status)
+        }
+        Message::BranchRegister(body) | Message::GlobalLockQuery(body) => {
+            write_branch_register(out, body)
+        }
         Message::BranchRegisterResult {
-            outcome: how,
+            outcome: result,
             branch_id,
         } => {
-            outcome(out, how);
+            write_outcome(out, result);
             out.extend(branch_id.to_be_bytes());
         }
-        Message::BranchReport(one) => {
-            short_text(out, &one.xid);
-            out.extend(one.branch_id.to_be_bytes());
-            out.push(one.status.byte());
-            short_text(out, &one.resource_id);
-            long_text(out, &one.application_data);
-            out.push(one.branch_type.byte());
+        Message::BranchReport(body) => {
+            write_short_text(out, &body.xid);
+            out.extend(body.branch_id.to_be_bytes());
+            out.push(body.status.byte());
+            write_short_text(out, &body.resource_id);
+            write_long_text(out, &body.application_data);
+            out.push(body.branch_type.byte());
         }
-        Message::BranchReportResult(how) => outcome(out, how),
-        Message::GlobalReport { xid: one, status } => {
-            xid(out, one);
+        Message::BranchReportResult(result) => write_outcome(out, result),
+        Message::GlobalReport { xid: body, status } => {
+            write_xid(out, body);
             out.push(status.map_or(u8::MAX, GlobalStatus::byte));
         }
         Message::GlobalLockQueryResult {
-            outcome: how,
+            outcome: result,
             lockable,
         } => {
-            outcome(out, how);
+            write_outcome(out, result);
             out.extend(u16::from(*lockable).to_be_bytes());
         }
-        Message::Merge { messages: all, ids } | Message::BatchResult { messages: all, ids } => {
-            messages(out, all, ids);
+        Message::Merge {
+            messages: nested,
+            ids,
         }
-        Message::MergeResult(all) => messages(out, all, &[]),
-        Message::RegisterTm(one) => identify(out, one),
-        Message::RegisterTmResult(one) | Message::RegisterRmResult(one) => identified(out, one),
+        | Message::BatchResult {
+            messages: nested,
+            ids,
+        } => {
+            write_merged_messages(out, nested, ids);
+        }
+        Message::MergeResult(nested) => write_merged_messages(out, nested, &[]),
+        Message::RegisterTm(body) => write_identify(out, body),
+        Message::RegisterTmResult(body) | Message::RegisterRmResult(body) => {
+            write_identified(out, body)
+        }
         Message::RegisterRm {
-            identify: one,
+            identify: body,
             resource_ids,
         } => {
-            identify(out, one);
-            long_text(out, resource_ids);
+            write_identify(out, body);
+            write_long_text(out, resource_ids);
         }
         Message::UndoLogDelete {
             branch_type,
@@ -520,7 +546,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
             save_days,
         } => {
             out.push(branch_type.byte());
-            short_text(out, resource_id);
+            write_short_text(out, resource_id);
             out.extend(save_days.to_be_bytes());
         }
     }
@@ -528,7 +554,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
 
 /// Returns the type code of a message. Source:
 /// apache/incubator-seata:core/src/main/java/org/apache/seata/core/protocol/MessageType.java.
-pub(crate) fn kind(message: &Message) -> u16 {
+pub(crate) fn type_code(message: &Message) -> u16 {
     match message {
         Message::GlobalBegin { .. } => 1,
         Message::GlobalBeginResult { .. } => 2,

@@ -43,7 +43,7 @@ impl Kind {
         self as u8
     }
 
-    fn of(byte: u8) -> Option<Self> {
+    fn from_byte(byte: u8) -> Option<Self> {
         [
             Self::Request,
             Self::Response,
@@ -58,16 +58,16 @@ impl Kind {
 
 /// The serializer and compressor codes of a frame's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Form {
+pub struct EncodingCodes {
     /// Serializer code. 1 is Seata's default codec.
     pub codec: u8,
     /// Compressor code. 0 is no compression.
     pub compressor: u8,
 }
 
-impl Form {
+impl EncodingCodes {
     /// The default of Seata clients: Seata's codec without compression.
-    pub const USUAL: Self = Self {
+    pub const DEFAULT: Self = Self {
         codec: 1,
         compressor: 0,
     };
@@ -79,7 +79,7 @@ pub struct Frame<'a> {
     /// Type of the frame.
     pub kind: Kind,
     /// Encoding of the body.
-    pub form: Form,
+    pub encoding: EncodingCodes,
     /// Request ID. Each side numbers its own requests independently.
     pub id: i32,
     /// Key-value pairs of strings, each with an i16 length prefix. No known client sends any.
@@ -195,20 +195,20 @@ pub fn decode(input: &[u8], limit: usize) -> Result<Decoded<'_>, FrameError> {
             bytes: length,
         });
     }
-    let kind = Kind::of(head[9]).ok_or(FrameError::Kind(head[9]))?;
-    let Some(whole) = input.get(..bytes) else {
+    let kind = Kind::from_byte(head[9]).ok_or(FrameError::Kind(head[9]))?;
+    let Some(frame_bytes) = input.get(..bytes) else {
         return Ok(Decoded::Incomplete { bytes });
     };
     Ok(Decoded::Frame {
         frame: Frame {
             kind,
-            form: Form {
+            encoding: EncodingCodes {
                 codec: head[10],
                 compressor: head[11],
             },
             id: i32::from_be_bytes([head[12], head[13], head[14], head[15]]),
-            head_map: &whole[HEAD_BYTES..head_bytes],
-            body: &whole[head_bytes..],
+            head_map: &frame_bytes[HEAD_BYTES..head_bytes],
+            body: &frame_bytes[head_bytes..],
         },
         bytes,
     })
@@ -218,11 +218,11 @@ pub fn decode(input: &[u8], limit: usize) -> Result<Decoded<'_>, FrameError> {
 pub fn write(
     out: &mut Vec<u8>,
     kind: Kind,
-    form: Form,
+    form: EncodingCodes,
     id: i32,
     write_body: impl FnOnce(&mut Vec<u8>),
 ) {
-    let begin = out.len();
+    let start = out.len();
     out.extend(MAGIC);
     out.push(VERSION);
     out.extend([0; 4]);
@@ -231,6 +231,6 @@ pub fn write(
     out.extend(id.to_be_bytes());
     write_body(out);
     // Input limits keep bodies far below `u32::MAX`.
-    let length = u32::try_from(out.len() - begin).unwrap_or(u32::MAX);
-    out[begin + 3..begin + 7].copy_from_slice(&length.to_be_bytes());
+    let length = u32::try_from(out.len() - start).unwrap_or(u32::MAX);
+    out[start + 3..start + 7].copy_from_slice(&length.to_be_bytes());
 }

@@ -15,8 +15,8 @@ use thiserror::Error;
 
 use crate::binary::MERGED_MAX;
 
-pub(crate) use read::decode;
-pub(crate) use write::encode;
+pub(crate) use read::decode_body;
+pub(crate) use write::encode_body;
 
 /// Error from decoding a Hessian body.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -67,5 +67,5 @@ pub enum HessianError {
 }
 
 /// Java package of the protocol classes, relative to Seata's root package.
-const PROTOCOL: &str = "core.protocol.";
-const TRANSACTION: &str = "core.protocol.transaction.";
+const PROTOCOL_PACKAGE: &str = "core.protocol.";
+const TRANSACTION_PACKAGE: &str = "core.protocol.transaction.";

@@ -14,7 +14,7 @@ mod message;
 mod protobuf;
 mod status;
 
-pub use compress::{BODY_BYTES_MAX, CompressionError, Compressor, Lz4Error, Lz4Problem};
+pub use compress::{BODY_BYTES_MAX, CompressionError, Compressor, Lz4Error, Lz4ErrorKind};
 pub use hessian::HessianError;
 pub use message::*;
 pub use protobuf::ProtobufError;

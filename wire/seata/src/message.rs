@@ -22,9 +22,9 @@ impl Outcome {
     };
 
     /// Creates the outcome of a failed request.
-    pub fn failure(code: ExceptionCode, why: impl Into<String>) -> Self {
+    pub fn failure(code: ExceptionCode, message: impl Into<String>) -> Self {
         Self {
-            failure: Some(why.into()),
+            failure: Some(message.into()),
             code,
         }
     }
@@ -42,7 +42,7 @@ impl Default for ExceptionCode {
 
 /// The identity that a client sends when it registers a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Identify {
+pub struct IdentifyRequest {
     /// Version of the client.
     pub version: String,
     /// ID of the client's application.
@@ -53,9 +53,9 @@ pub struct Identify {
     pub extra_data: String,
 }
 
-/// The coordinator's response to [`Identify`].
+/// The coordinator's response to [`IdentifyRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Identified {
+pub struct IdentifyResponse {
     /// Whether the registration was accepted.
     pub accepted: bool,
     /// Version of the coordinator.
@@ -105,7 +105,7 @@ pub struct BranchReport {
 
 /// The coordinator's request to commit or roll back a branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BranchEnd {
+pub struct BranchEndRequest {
     /// ID of the global transaction.
     pub xid: String,
     /// ID of the branch.
@@ -118,9 +118,9 @@ pub struct BranchEnd {
     pub application_data: String,
 }
 
-/// The resource manager's response to [`BranchEnd`].
+/// The resource manager's response to [`BranchEndRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BranchEnded {
+pub struct BranchEndResponse {
     /// Result of the request.
     pub outcome: Outcome,
     /// ID of the global transaction.
@@ -151,13 +151,13 @@ pub enum Message {
         extra_data: String,
     },
     /// TC to RM: commits a branch.
-    BranchCommit(BranchEnd),
+    BranchCommit(BranchEndRequest),
     /// Response to `BranchCommit`.
-    BranchCommitResult(BranchEnded),
+    BranchCommitResult(BranchEndResponse),
     /// TC to RM: rolls back a branch.
-    BranchRollback(BranchEnd),
+    BranchRollback(BranchEndRequest),
     /// Response to `BranchRollback`.
-    BranchRollbackResult(BranchEnded),
+    BranchRollbackResult(BranchEndResponse),
     /// TM to TC: commits a global transaction.
     GlobalCommit(Xid),
     /// Response to `GlobalCommit`.
@@ -211,18 +211,18 @@ pub enum Message {
     /// The responses to a merged request, in request order.
     MergeResult(Vec<Message>),
     /// TM to TC: registers a transaction manager.
-    RegisterTm(Identify),
+    RegisterTm(IdentifyRequest),
     /// Response to `RegisterTm`.
-    RegisterTmResult(Identified),
+    RegisterTmResult(IdentifyResponse),
     /// RM to TC: registers a resource manager and its resources.
     RegisterRm {
         /// Identity of the client.
-        identify: Identify,
+        identify: IdentifyRequest,
         /// Comma-separated resource IDs.
         resource_ids: String,
     },
     /// Response to `RegisterRm`.
-    RegisterRmResult(Identified),
+    RegisterRmResult(IdentifyResponse),
     /// TC to RM: deletes old undo logs.
     UndoLogDelete {
         /// Type of the branches whose logs are deleted.

@@ -3,44 +3,44 @@
 
 use std::path::Path;
 
-use diwan_seata::body::{self, Codec, Names, Speech};
+use diwan_seata::body::{self, BodyEncoding, Codec, JavaPackage};
 use diwan_seata::frame::{Decoded, FRAME_BYTES_MAX, Frame, decode};
 use diwan_seata::{BranchRegister, BranchStatus, BranchType, Compressor, Message, Outcome};
 
-fn bytes(hex: &str) -> Vec<u8> {
-    let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+fn decode_hex(hex: &str) -> Vec<u8> {
+    let byte = |offset| u8::from_str_radix(&hex[offset..offset + 2], 16).unwrap();
     (0..hex.len()).step_by(2).map(byte).collect()
 }
 
 /// Returns the messages of a file, and checks that each survives a round trip.
-fn messages(file: &str, speech: Speech) -> Vec<Message> {
+fn read_recorded_messages(file: &str, encoding: BodyEncoding) -> Vec<Message> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/frames");
     let text = std::fs::read_to_string(root.join(file)).unwrap();
     let lines = text.lines().filter(|line| !line.starts_with('#'));
-    let read = |line: &str| {
-        let frame = bytes(line.split(' ').nth(3).unwrap());
+    let decode_line = |line: &str| {
+        let frame = decode_hex(line.split(' ').nth(3).unwrap());
         let Ok(Decoded::Frame { frame, .. }) = decode(&frame, FRAME_BYTES_MAX) else {
             panic!("{line}");
         };
-        read(&frame, speech)
+        decode_and_round_trip(&frame, encoding)
     };
-    lines.map(read).collect()
+    lines.map(decode_line).collect()
 }
 
-fn read(frame: &Frame<'_>, speech: Speech) -> Message {
-    let (message, spoken) = body::decode(frame.form, frame.body).unwrap();
-    assert_eq!(spoken, speech);
-    let mut again = Vec::new();
-    body::encode(speech, &message, &mut again);
+fn decode_and_round_trip(frame: &Frame<'_>, encoding: BodyEncoding) -> Message {
+    let (message, detected) = body::decode(frame.encoding, frame.body).unwrap();
+    assert_eq!(detected, encoding);
+    let mut encoded = Vec::new();
+    body::encode(encoding, &message, &mut encoded);
     assert_eq!(
-        body::decode(frame.form, &again),
-        Ok((message.clone(), speech))
+        body::decode(frame.encoding, &encoded),
+        Ok((message.clone(), encoding))
     );
     message
 }
 
 /// Returns a message's variant name, including that of the first message in a merged one.
-fn kind(message: &Message) -> String {
+fn variant_name(message: &Message) -> String {
     let name = |message: &Message| {
         let text = format!("{message:?}");
         text.split([' ', '(']).next().unwrap_or_default().to_owned()
@@ -54,16 +54,16 @@ fn kind(message: &Message) -> String {
     }
 }
 
-fn kinds(messages: &[Message]) -> Vec<String> {
-    messages.iter().map(kind).collect()
+fn variant_names(messages: &[Message]) -> Vec<String> {
+    messages.iter().map(variant_name).collect()
 }
 
-fn plain(codec: Codec) -> Speech {
+fn uncompressed_encoding(codec: Codec) -> BodyEncoding {
     let compressor = Compressor::None;
-    Speech { codec, compressor }
+    BodyEncoding { codec, compressor }
 }
 
-const ALL: [&str; 12] = [
+const SCENARIO_MESSAGES: [&str; 12] = [
     "RegisterTm",
     "RegisterRm",
     "GlobalBegin",
@@ -80,7 +80,7 @@ const ALL: [&str; 12] = [
 
 /// Checks the content of some messages. Both files record the same scenario: an attempted TCC
 /// branch and its outcome.
-fn assert_some_are_what_they_look_like(messages: &[Message]) {
+fn assert_scenario_content(messages: &[Message]) {
     let [identify, resources, begin, ..] = messages else {
         panic!("{messages:?}");
     };
@@ -126,32 +126,36 @@ fn assert_some_are_what_they_look_like(messages: &[Message]) {
 }
 
 #[test]
-fn java_objects_of_old_and_new_clients() {
+fn hessian_frames_of_old_and_new_clients_are_decoded() {
     for (file, names) in [
-        ("hessian/seata-2.6.0.hex", Names::Apache),
-        ("hessian/seata-2.0.0.hex", Names::Io),
+        ("hessian/seata-2.6.0.hex", JavaPackage::Apache),
+        ("hessian/seata-2.0.0.hex", JavaPackage::Io),
     ] {
-        let messages = messages(file, plain(Codec::Hessian(names)));
-        let mut kinds = kinds(&messages);
+        let messages = read_recorded_messages(file, uncompressed_encoding(Codec::Hessian(names)));
+        let mut kinds = variant_names(&messages);
         // These messages belong to the failed attempt.
-        assert_eq!(kinds.drain(9..11).collect::<Vec<_>>(), ALL[7..9], "{file}");
-        assert_eq!(kinds, ALL, "{file}");
-        assert_some_are_what_they_look_like(&messages);
+        assert_eq!(
+            kinds.drain(9..11).collect::<Vec<_>>(),
+            SCENARIO_MESSAGES[7..9],
+            "{file}"
+        );
+        assert_eq!(kinds, SCENARIO_MESSAGES, "{file}");
+        assert_scenario_content(&messages);
     }
 }
 
 #[test]
-fn protocol_buffers() {
-    let messages = messages(
+fn protobuf_frames_are_decoded() {
+    let messages = read_recorded_messages(
         "protobuf/seata-2.0.0.hex",
-        plain(Codec::Protobuf(Names::Io)),
+        uncompressed_encoding(Codec::Protobuf(JavaPackage::Io)),
     );
-    assert_eq!(kinds(&messages), ALL);
-    assert_some_are_what_they_look_like(&messages);
+    assert_eq!(variant_names(&messages), SCENARIO_MESSAGES);
+    assert_scenario_content(&messages);
 }
 
 #[test]
-fn compressed_ones() {
+fn compressed_frames_are_decoded() {
     for (file, compressor) in [
         ("gzip/seata-2.6.0.hex", Compressor::Gzip),
         ("deflater/seata-2.6.0.hex", Compressor::Deflater),
@@ -160,17 +164,17 @@ fn compressed_ones() {
         ("lz4/seata-2.0.0.hex", Compressor::Lz4Blocks),
     ] {
         let codec = Codec::Seata;
-        let messages = messages(file, Speech { codec, compressor });
+        let messages = read_recorded_messages(file, BodyEncoding { codec, compressor });
         assert_eq!(messages.len(), 6, "{file}");
-        let mut kinds = kinds(&messages);
+        let mut kinds = variant_names(&messages);
         kinds.dedup();
-        assert_eq!(kinds[..3], ALL[..3], "{file}");
+        assert_eq!(kinds[..3], SCENARIO_MESSAGES[..3], "{file}");
     }
 }
 
 /// Java writes an enum constant once, and a back reference for later uses.
 #[test]
-fn constants_may_be_references() {
+fn enum_constants_may_be_back_references() {
     let branch = || {
         Message::BranchRegister(BranchRegister {
             xid: "x".into(),
@@ -184,17 +188,20 @@ fn constants_may_be_references() {
         messages: vec![branch(), branch()],
         ids: vec![1, 2],
     };
-    let speech = plain(Codec::Hessian(Names::Apache));
+    let encoding = uncompressed_encoding(Codec::Hessian(JavaPackage::Apache));
     let mut bytes = Vec::new();
-    body::encode(speech, &merged, &mut bytes);
+    body::encode(encoding, &merged, &mut bytes);
     // An object of the third class, whose name is AT.
     let constant = b"\x62\x02AT";
-    let at = bytes
+    let offset = bytes
         .windows(constant.len())
         .rposition(|bytes| bytes == constant);
-    let at = at.unwrap();
+    let offset = offset.unwrap();
     // Replace it with a reference to container 3, which follows the merged message, its list and
     // the first branch.
-    bytes.splice(at..at + constant.len(), *b"Q\x93");
-    assert_eq!(body::decode(speech.form(), &bytes), Ok((merged, speech)));
+    bytes.splice(offset..offset + constant.len(), *b"Q\x93");
+    assert_eq!(
+        body::decode(encoding.codes(), &bytes),
+        Ok((merged, encoding))
+    );
 }

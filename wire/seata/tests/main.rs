@@ -2,5 +2,5 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod clients;
-mod forms;
+mod encodings;
 mod recorded;

@@ -4,68 +4,78 @@
 use std::path::Path;
 
 use diwan_seata::binary::{self, BodyError};
-use diwan_seata::frame::{Decoded, FRAME_BYTES_MAX, Form, FrameError, Kind, decode, write};
+use diwan_seata::frame::{
+    Decoded, EncodingCodes, FRAME_BYTES_MAX, FrameError, Kind, decode, write,
+};
 use diwan_seata::fuzz::fuzz_frames;
 use diwan_seata::{BranchStatus, GlobalStatus, Message};
 use proptest::prelude::*;
 
 /// Returns all frames of all recordings.
-fn frames() -> Vec<Vec<u8>> {
+fn recorded_frames() -> Vec<Vec<u8>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/frames");
     let mut frames = Vec::new();
-    for folder in [root.clone(), root.join("unmerged")] {
-        for entry in std::fs::read_dir(folder).unwrap() {
+    for directory in [root.clone(), root.join("unmerged")] {
+        for entry in std::fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();
             if path.extension().is_none_or(|extension| extension != "hex") {
                 continue;
             }
             let text = std::fs::read_to_string(path).unwrap();
             let lines = text.lines().filter(|line| !line.starts_with('#'));
-            frames.extend(lines.filter_map(|line| bytes(line.split(' ').nth(3)?)));
+            frames.extend(lines.filter_map(|line| decode_hex(line.split(' ').nth(3)?)));
         }
     }
     frames
 }
 
-fn bytes(hex: &str) -> Option<Vec<u8>> {
-    let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+fn decode_hex(hex: &str) -> Option<Vec<u8>> {
+    let byte = |offset| u8::from_str_radix(hex.get(offset..offset + 2)?, 16).ok();
     (0..hex.len()).step_by(2).map(byte).collect()
 }
 
-fn read(frame: &[u8]) -> (Kind, i32, Form, Option<Message>) {
-    let Ok(Decoded::Frame { frame: read, bytes }) = decode(frame, FRAME_BYTES_MAX) else {
+fn decode_frame(frame: &[u8]) -> (Kind, i32, EncodingCodes, Option<Message>) {
+    let Ok(Decoded::Frame {
+        frame: decoded,
+        bytes,
+    }) = decode(frame, FRAME_BYTES_MAX)
+    else {
         panic!("{frame:02x?}");
     };
     assert_eq!(bytes, frame.len());
-    assert_eq!((read.form, read.head_map.len()), (Form::USUAL, 0));
-    let message = match read.kind {
+    assert_eq!(
+        (decoded.encoding, decoded.head_map.len()),
+        (EncodingCodes::DEFAULT, 0)
+    );
+    let message = match decoded.kind {
         Kind::Ping | Kind::Pong => None,
-        _ => Some(binary::decode(read.body).unwrap()),
+        _ => Some(binary::decode(decoded.body).unwrap()),
     };
-    (read.kind, read.id, read.form, message)
+    (decoded.kind, decoded.id, decoded.encoding, message)
 }
 
 #[test]
-fn what_was_recorded_is_read_and_written_again_byte_for_byte() {
-    let frames = frames();
+fn recorded_frames_round_trip_byte_for_byte() {
+    let frames = recorded_frames();
     assert!(frames.len() > 900, "{}", frames.len());
     for frame in frames {
-        let (kind, id, form, message) = read(&frame);
-        let mut again = Vec::new();
-        write(&mut again, kind, form, id, |out| {
+        let (kind, id, form, message) = decode_frame(&frame);
+        let mut encoded = Vec::new();
+        write(&mut encoded, kind, form, id, |out| {
             message
                 .iter()
                 .for_each(|message| binary::encode(message, out));
         });
-        assert_eq!(again, frame, "{message:?}");
+        assert_eq!(encoded, frame, "{message:?}");
     }
 }
 
 #[test]
-fn some_are_what_they_look_like() {
+fn recorded_frames_decode_to_the_expected_messages() {
     let begin =
-        bytes("dada010000002400100001000000000200010000ea60000c656d7074792d636f6d6d6974").unwrap();
-    let (kind, id, _, message) = read(&begin);
+        decode_hex("dada010000002400100001000000000200010000ea60000c656d7074792d636f6d6d6974")
+            .unwrap();
+    let (kind, id, _, message) = decode_frame(&begin);
     assert_eq!((kind, id), (Kind::Request, 2));
     let name = "empty-commit".to_owned();
     assert_eq!(
@@ -75,26 +85,30 @@ fn some_are_what_they_look_like() {
             name
         })
     );
-    let frames = frames();
-    let messages: Vec<Message> = frames.iter().filter_map(|frame| read(frame).3).collect();
-    let has = |wanted: &dyn Fn(&Message) -> bool| assert!(messages.iter().any(wanted));
-    has(&|message| {
+    let frames = recorded_frames();
+    let messages: Vec<Message> = frames
+        .iter()
+        .filter_map(|frame| decode_frame(frame).3)
+        .collect();
+    let assert_contains =
+        |predicate: &dyn Fn(&Message) -> bool| assert!(messages.iter().any(predicate));
+    assert_contains(&|message| {
         matches!(
             message,
             Message::GlobalCommitResult(_, GlobalStatus::Committed)
         )
     });
-    has(
+    assert_contains(
         &|message| matches!(message, Message::Merge { messages, ids } if !messages.is_empty() && ids.len() == messages.len()),
     );
-    has(
+    assert_contains(
         &|message| matches!(message, Message::BranchRollbackResult(ended) if ended.status == BranchStatus::PhaseTwoRollbacked),
     );
 }
 
 #[test]
-fn every_cut_frame_is_incomplete_and_every_cut_body_is_refused_or_read() {
-    for frame in frames().iter().take(400) {
+fn truncated_frames_are_incomplete_and_truncated_bodies_fail_cleanly() {
+    for frame in recorded_frames().iter().take(400) {
         for length in 0..frame.len() {
             let Ok(Decoded::Incomplete { bytes }) = decode(&frame[..length], FRAME_BYTES_MAX)
             else {
@@ -114,11 +128,11 @@ fn every_cut_frame_is_incomplete_and_every_cut_body_is_refused_or_read() {
 }
 
 #[test]
-fn what_is_no_frame_says_where() {
-    let frame = |change: &dyn Fn(&mut Vec<u8>)| {
+fn invalid_frame_headers_produce_specific_errors() {
+    let frame = |corrupt: &dyn Fn(&mut Vec<u8>)| {
         let mut bytes = Vec::new();
-        write(&mut bytes, Kind::Ping, Form::USUAL, 7, |_| {});
-        change(&mut bytes);
+        write(&mut bytes, Kind::Ping, EncodingCodes::DEFAULT, 7, |_| {});
+        corrupt(&mut bytes);
         decode(&bytes, 100).map(drop)
     };
     let magic = FrameError::Magic {
@@ -148,31 +162,31 @@ fn what_is_no_frame_says_where() {
 }
 
 #[test]
-fn what_is_no_message_says_where() {
-    let problem = |hex: &str| {
-        binary::decode(&bytes(hex).unwrap())
+fn invalid_bodies_are_rejected_with_their_offset() {
+    let decode_error = |hex: &str| {
+        binary::decode(&decode_hex(hex).unwrap())
             .unwrap_err()
             .to_string()
     };
     assert_eq!(
-        problem("0000"),
+        decode_error("0000"),
         "byte 0: unknown or misplaced message type 0"
     );
-    assert_eq!(problem("0007ffff"), "byte 4: negative length -1");
+    assert_eq!(decode_error("0007ffff"), "byte 4: negative length -1");
     assert_eq!(
-        problem("00070001ff0000"),
+        decode_error("00070001ff0000"),
         "byte 4: a string is not valid UTF-8"
     );
     assert_eq!(
-        problem("000801001f"),
+        decode_error("000801001f"),
         "byte 4: 31 is not a valid global transaction status"
     );
     // A nested merged message, and one whose count exceeds its content.
     assert_eq!(
-        problem("003b000000000001003b"),
+        decode_error("003b000000000001003b"),
         "byte 8: unknown or misplaced message type 59"
     );
-    assert!(problem("003b00000000ffff").contains("more bytes"));
+    assert!(decode_error("003b00000000ffff").contains("more bytes"));
 }
 
 proptest! {
@@ -180,7 +194,7 @@ proptest! {
     fn any_bytes_are_borne(data in prop::collection::vec(any::<u8>(), 0..400), number in any::<prop::sample::Index>(), at in any::<prop::sample::Index>()) {
         fuzz_frames(&data);
         let _ = binary::decode(&data);
-        let frames = frames();
+        let frames = recorded_frames();
         let mut frame = frames[number.index(frames.len())].clone();
         let at = at.index(frame.len());
         frame.splice(at..at + 1, data.iter().copied().take(3));

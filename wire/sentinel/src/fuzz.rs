@@ -1,13 +1,13 @@
 //! Fuzz targets of this crate.
 
 use crate::rules::{self, RuleLists};
-use crate::{Body, argument_text, read, read_reply};
+use crate::{Body, argument_text, read_reply, read_request};
 
 /// Decodes the input as a response and as a sequence of requests.
 pub fn fuzz_tokens(mut data: &[u8]) {
     let _ = read_reply(data);
     let _ = data.get(2..).and_then(read_reply);
-    while let Ok(Some((request, length))) = read(data) {
+    while let Ok(Some((request, length))) = read_request(data) {
         if let Body::Param { values, .. } = &request.body {
             for value in values {
                 let _ = argument_text(value);
@@ -22,12 +22,12 @@ pub fn fuzz_rule_files(data: &[u8]) {
     let Ok(json) = rules::parse_json(&String::from_utf8_lossy(data)) else {
         return;
     };
-    let file = RuleLists::read(&json, None).unwrap_or_else(|_| RuleLists::stored(&json));
+    let file = RuleLists::read(&json, None).unwrap_or_else(|_| RuleLists::from_stored(&json));
     for (&kind, list) in &file.lists {
-        let _ = rules::mistakes(kind, list);
+        let _ = rules::find_rule_errors(kind, list);
         let _ = rules::unknown_fields(kind, list);
         let _ = rules::duplicate_flow_ids(kind, list);
-        let _ = rules::are_same(list, list);
+        let _ = rules::are_same_rules(list, list);
     }
 }
 
@@ -49,10 +49,10 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let flow = b"\0\x12\0\0\0\x01\x01\0\0\0\0\0\0\x23\x29\0\0\0\x01\x01".to_vec();
     let mut param = b"\0\x20\0\0\0\x01\x02\0\0\0\0\0\0\x23\x8d\0\0\0\x01\0\0\0\x02".to_vec();
     for (text, class) in [("a", "java.lang.String"), ("7", "int")] {
-        param.extend(crate::argument(text, class).unwrap_or_default());
+        param.extend(crate::encode_argument(text, class).unwrap_or_default());
     }
-    let mut answer = Vec::new();
-    crate::write_answer(&mut answer, (7, 1), crate::Status::Ok, 3, 0);
-    let all = [&ping[..], &flow, &param].concat();
-    vec![ping, flow, param, answer, all]
+    let mut response = Vec::new();
+    crate::write_token_response(&mut response, (7, 1), crate::Status::Ok, 3, 0);
+    let all_requests = [&ping[..], &flow, &param].concat();
+    vec![ping, flow, param, response, all_requests]
 }

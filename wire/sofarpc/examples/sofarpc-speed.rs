@@ -17,22 +17,22 @@ const ECHO_FRAME: &[u8] = include_bytes!("../../../bench/frames/bolt-echo100.bin
 
 fn main() {
     // Iterations per round. Pass a small number under callgrind.
-    let times: usize = std::env::args()
+    let iterations: usize = std::env::args()
         .nth(1)
-        .and_then(|times| times.parse().ok())
+        .and_then(|iterations| iterations.parse().ok())
         .unwrap_or(50_000);
     let Ok(Decoded::Frame { frame, .. }) = decode(ECHO_FRAME, 1 << 20) else {
         panic!("the recording is not a complete frame");
     };
     let round = || {
         let start = Instant::now();
-        for _ in 0..times {
+        for _ in 0..iterations {
             let mut decoder = Decoder::with(black_box(frame.content), None, Limits::default());
             black_box(Request::read(&frame, &mut decoder).is_ok());
             black_box(decoder.str().is_ok());
         }
-        start.elapsed().as_nanos() as f64 / times as f64
+        start.elapsed().as_nanos() as f64 / iterations as f64
     };
-    let best = (0..ROUNDS).map(|_| round()).fold(f64::INFINITY, f64::min);
-    println!("request head and one string: {best:.1} ns");
+    let best_ns = (0..ROUNDS).map(|_| round()).fold(f64::INFINITY, f64::min);
+    println!("request head and one string: {best_ns:.1} ns");
 }

@@ -45,7 +45,7 @@ impl<'a> Request<'a> {
                 expected: names::REQUEST_CLASS,
             });
         }
-        let head = Head::read(frame.header)?;
+        let head = DispatchHeaders::read(frame.header)?;
         if frame.head.codec == codec::HESSIAN2 {
             return Self::read_hessian(frame, head, decoder);
         }
@@ -61,15 +61,19 @@ impl<'a> Request<'a> {
         })
     }
 
-    fn read_hessian(frame: &Frame<'a>, head: Head<'a>, decoder: &mut Decoder<'a>) -> Result<Self> {
-        let (object, is_usual) = decoder
+    fn read_hessian(
+        frame: &Frame<'a>,
+        head: DispatchHeaders<'a>,
+        decoder: &mut Decoder<'a>,
+    ) -> Result<Self> {
+        let (object, has_java_field_order) = decoder
             .object_of(request_class())?
             .ok_or(Error::Missing("SofaRequest"))?;
-        let mut body = Body {
+        let mut body = RequestFields {
             has_trace: head.has_trace,
-            ..Body::default()
+            ..RequestFields::default()
         };
-        if is_usual {
+        if has_java_field_order {
             decoder.skip()?;
             body.method = decoder.str()?;
             body.service = decoder.str()?;
@@ -112,7 +116,7 @@ type Signatures<'a> = SmallVec<[Cow<'a, str>; 6]>;
 
 /// Fields decoded from the request object.
 #[derive(Default)]
-struct Body<'a> {
+struct RequestFields<'a> {
     service: Option<Cow<'a, str>>,
     method: Option<Cow<'a, str>>,
     deadline_remain_ms: Option<i64>,
@@ -122,7 +126,7 @@ struct Body<'a> {
     trace: Vec<(String, String)>,
 }
 
-impl<'a> Body<'a> {
+impl<'a> RequestFields<'a> {
     fn read_properties(&mut self, decoder: &mut Decoder<'a>) -> Result<()> {
         let Some(mut map) = decoder.map_begin()? else {
             return Ok(());
@@ -135,10 +139,10 @@ impl<'a> Body<'a> {
                 Some(names::TRACE_CONTEXT) if !self.has_trace => {
                     // Ignore entries that are not strings, rather than rejecting the call.
                     let trace: Value<'_> = decoder.get()?;
-                    let texts = trace
+                    let string_entries = trace
                         .entries()
                         .filter_map(|(key, value)| Some((key.as_str()?, value.as_str()?)));
-                    self.trace = texts
+                    self.trace = string_entries
                         .map(|(key, value)| {
                             (format!("{}.{key}", names::TRACE_CONTEXT), value.to_owned())
                         })
@@ -152,14 +156,14 @@ impl<'a> Body<'a> {
 }
 
 /// The header entries that a server needs for dispatching.
-struct Head<'a> {
+struct DispatchHeaders<'a> {
     service: Option<&'a str>,
     method: Option<&'a str>,
     deadline_remain_ms: Option<i64>,
     has_trace: bool,
 }
 
-impl<'a> Head<'a> {
+impl<'a> DispatchHeaders<'a> {
     fn read(block: &'a [u8]) -> Result<Self> {
         let (mut service, mut target_service, mut method, mut deadline_remain_ms) =
             (None, None, None, None);
@@ -173,9 +177,12 @@ impl<'a> Head<'a> {
             } else if key == names::TARGET_SERVICE.as_bytes() {
                 target_service = Some(value);
             } else if key == names::METHOD_NAME.as_bytes() {
-                method = Some(text(value, names::METHOD_NAME)?);
+                method = Some(header_value_str(value, names::METHOD_NAME)?);
             } else if key == names::DEADLINE_REMAIN_MS.as_bytes() {
-                deadline_remain_ms = text(value, names::DEADLINE_REMAIN_MS)?.trim().parse().ok();
+                deadline_remain_ms = header_value_str(value, names::DEADLINE_REMAIN_MS)?
+                    .trim()
+                    .parse()
+                    .ok();
             } else {
                 has_trace |= key.starts_with(names::TRACE_CONTEXT.as_bytes());
             }
@@ -183,7 +190,7 @@ impl<'a> Head<'a> {
         // `service` takes precedence, because a mesh may rewrite it. A blank name is ignored.
         let service = service
             .or(target_service)
-            .map(|name| text(name, names::SERVICE))
+            .map(|name| header_value_str(name, names::SERVICE))
             .transpose()?
             .filter(|name| !name.trim().is_empty());
         Ok(Self {
@@ -195,7 +202,7 @@ impl<'a> Head<'a> {
     }
 }
 
-fn text<'a>(value: &'a [u8], key: &'static str) -> Result<&'a str> {
+fn header_value_str<'a>(value: &'a [u8], key: &'static str) -> Result<&'a str> {
     str::from_utf8(value).map_err(|_| Error::HeaderValue(key))
 }
 

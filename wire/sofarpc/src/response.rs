@@ -27,7 +27,7 @@ pub enum CallResult<T, X> {
 /// Decodes a response.
 ///
 /// With Hessian, `value` decodes the return value and `exception` a thrown exception. With other
-/// codecs, `other` receives the frame's content.
+/// codecs, `decode_content` receives the frame's content.
 ///
 /// # Errors
 ///
@@ -37,7 +37,7 @@ pub fn read_response<'a, T, X>(
     limits: Limits,
     value: impl FnOnce(&mut Decoder<'a>) -> diwan_hessian::Result<T>,
     exception: impl FnOnce(&mut Decoder<'a>) -> diwan_hessian::Result<X>,
-    other: impl FnOnce(&'a [u8]) -> Result<T>,
+    decode_content: impl FnOnce(&'a [u8]) -> Result<T>,
 ) -> Result<CallResult<T, X>> {
     let status = match frame.head.kind {
         Kind::Response { status } => status,
@@ -60,7 +60,7 @@ pub fn read_response<'a, T, X>(
                 String::from_utf8_lossy(frame.content).into_owned(),
             ))
         } else {
-            other(frame.content).map(CallResult::Value)
+            decode_content(frame.content).map(CallResult::Value)
         };
     }
 
@@ -70,7 +70,7 @@ pub fn read_response<'a, T, X>(
         .ok_or(Error::Missing("SofaResponse"))?;
     let mut is_error = false;
     let mut error_message = None;
-    let mut answer = None;
+    let mut result = None;
     let (mut value, mut exception) = (Some(value), Some(exception));
     for index in 0..decoder.field_count(object) {
         match decoder.field_bytes(object, index) {
@@ -79,12 +79,12 @@ pub fn read_response<'a, T, X>(
             b"appResponse" if decoder.take_null()? => {}
             b"appResponse" if is_exception => {
                 if let Some(exception) = exception.take() {
-                    answer = Some(CallResult::Exception(exception(&mut decoder)?));
+                    result = Some(CallResult::Exception(exception(&mut decoder)?));
                 }
             }
             b"appResponse" => {
                 if let Some(value) = value.take() {
-                    answer = Some(CallResult::Value(value(&mut decoder)?));
+                    result = Some(CallResult::Value(value(&mut decoder)?));
                 }
             }
             _ => decoder.skip()?,
@@ -95,8 +95,8 @@ pub fn read_response<'a, T, X>(
             error_message.unwrap_or_default().into_owned(),
         ));
     }
-    match (answer, value) {
-        (Some(answer), _) => Ok(answer),
+    match (result, value) {
+        (Some(result), _) => Ok(result),
         (None, Some(value)) => Ok(CallResult::Value(value(&mut Decoder::new(b"N"))?)),
         (None, None) => Err(Error::Missing("appResponse")),
     }
@@ -111,5 +111,5 @@ fn failure_message(frame: &Frame<'_>, limits: Limits) -> Option<String> {
     let mut decoder = Decoder::with(frame.content, None, limits);
     Throwable::decode(&mut decoder)
         .ok()
-        .and_then(|thrown| thrown.message)
+        .and_then(|throwable| throwable.message)
 }

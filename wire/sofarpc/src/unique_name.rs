@@ -15,7 +15,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_the_original() {
+    fn unique_names_match_sofarpc() {
         assert_eq!(unique_name("com.x.Hello", "", ""), "com.x.Hello:1.0");
         assert_eq!(
             unique_name("com.x.Hello", "2.0", "blue"),

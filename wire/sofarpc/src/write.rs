@@ -48,9 +48,9 @@ pub fn write_request<'s>(
         }
         write_entry(out, "protocol", "bolt");
         write_entry(out, "type", head.invoke_type);
-        if let (Some(_), Some(remain)) = (content, head.deadline_remain_ms) {
+        if let (Some(_), Some(remaining_ms)) = (content, head.deadline_remain_ms) {
             // Without a Hessian request object, the deadline can only go in the header.
-            write_entry(out, names::DEADLINE_REMAIN_MS, &remain.to_string());
+            write_entry(out, names::DEADLINE_REMAIN_MS, &remaining_ms.to_string());
         }
         for (key, value) in head.entries {
             write_entry(out, key, value);
@@ -77,13 +77,13 @@ pub fn write_request<'s>(
     encoder.str("bolt");
     encoder.str("type");
     encoder.str(head.invoke_type);
-    if let Some(remain) = head.deadline_remain_ms {
+    if let Some(remaining_ms) = head.deadline_remain_ms {
         // The Java server reads the deadline only from the properties, as an `Integer`.
         encoder.str(names::DEADLINE_REMAIN_MS);
-        encoder.int(remain);
+        encoder.int(remaining_ms);
     }
     for prefix in [names::TRACE_CONTEXT, names::REQUEST_BAGGAGE] {
-        write_nested(&mut encoder, prefix, head.entries);
+        write_nested_properties(&mut encoder, prefix, head.entries);
     }
     encoder.map_end();
     encoder.list_begin(Some("[string"), signatures.len());
@@ -96,7 +96,7 @@ pub fn write_request<'s>(
 }
 
 /// Writes the header entries named `PREFIX.KEY` as a nested map `PREFIX` in the request properties.
-fn write_nested(encoder: &mut Encoder<'_>, prefix: &str, entries: &[(String, String)]) {
+fn write_nested_properties(encoder: &mut Encoder<'_>, prefix: &str, entries: &[(String, String)]) {
     let nested = || {
         entries
             .iter()

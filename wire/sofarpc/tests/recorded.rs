@@ -13,27 +13,31 @@ use proptest::prelude::*;
 
 /// Returns every frame in a directory with the name of its file. In the files, `>` marks a request
 /// and `<` a response.
-fn recorded(folder: &str) -> Vec<(String, Vec<u8>)> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR"))
+fn recorded_frames(directory: &str) -> Vec<(String, Vec<u8>)> {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../interop/frames")
-        .join(folder);
+        .join(directory);
     let mut frames = Vec::new();
-    for entry in std::fs::read_dir(&folder).unwrap() {
+    for entry in std::fs::read_dir(&directory).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_string_lossy().into_owned();
         for line in std::fs::read_to_string(&path).unwrap().lines() {
             if let Some(hex) = line.strip_prefix("> ").or(line.strip_prefix("< ")) {
-                let pair = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-                frames.push((name.clone(), (0..hex.len()).step_by(2).map(pair).collect()));
+                let byte_at =
+                    |offset: usize| u8::from_str_radix(&hex[offset..offset + 2], 16).unwrap();
+                frames.push((
+                    name.clone(),
+                    (0..hex.len()).step_by(2).map(byte_at).collect(),
+                ));
             }
         }
     }
     frames.sort();
-    assert!(frames.len() > 20, "{}", folder.display());
+    assert!(frames.len() > 20, "{}", directory.display());
     frames
 }
 
-fn whole(name: &str, bytes: &[u8]) -> Frame<'static> {
+fn decode_complete_frame(name: &str, bytes: &[u8]) -> Frame<'static> {
     let leaked: &'static [u8] = Box::leak(bytes.to_vec().into_boxed_slice());
     match decode(leaked, 64 << 20) {
         Ok(Decoded::Frame { frame, bytes }) if bytes == leaked.len() => frame,
@@ -42,90 +46,93 @@ fn whole(name: &str, bytes: &[u8]) -> Frame<'static> {
 }
 
 #[test]
-fn every_recorded_frame_is_understood() {
-    let mut kinds = [0; 5];
-    for folder in ["java-java", "java-node", "node-java", "node-node"] {
-        for (name, bytes) in recorded(folder) {
-            let frame = whole(&name, &bytes);
+fn every_recorded_frame_decodes() {
+    let mut counts_by_kind = [0; 5];
+    for directory in ["java-java", "java-node", "node-java", "node-node"] {
+        for (name, bytes) in recorded_frames(directory) {
+            let frame = decode_complete_frame(&name, &bytes);
             if frame.head.command == Command::Heartbeat {
                 continue;
             }
             if let Kind::Response { .. } = frame.head.kind {
-                let answer = read_response(
+                let response = read_response(
                     &frame,
                     Limits::default(),
                     |decoder| decoder.value().map(drop),
                     |decoder| Throwable::decode(decoder).map(drop),
                     |_| Ok(()),
                 );
-                match answer.unwrap_or_else(|error| panic!("{folder}/{name}: {error}")) {
-                    CallResult::Value(()) => kinds[0] += 1,
-                    CallResult::Exception(()) => kinds[1] += 1,
+                match response.unwrap_or_else(|error| panic!("{directory}/{name}: {error}")) {
+                    CallResult::Value(()) => counts_by_kind[0] += 1,
+                    CallResult::Exception(()) => counts_by_kind[1] += 1,
                     CallResult::Error(message) => {
-                        assert!(!message.is_empty(), "{folder}/{name}");
-                        kinds[2] += 1;
+                        assert!(!message.is_empty(), "{directory}/{name}");
+                        counts_by_kind[2] += 1;
                     }
-                    CallResult::Failure { .. } => kinds[3] += 1,
+                    CallResult::Failure { .. } => counts_by_kind[3] += 1,
                 }
                 continue;
             }
             let mut decoder = Decoder::new(frame.content);
             let request = Request::read(&frame, &mut decoder)
-                .unwrap_or_else(|error| panic!("{folder}/{name}: {error}"));
+                .unwrap_or_else(|error| panic!("{directory}/{name}: {error}"));
             assert!(
                 request.service.starts_with("com.diwan."),
-                "{folder}/{name}: {}",
+                "{directory}/{name}: {}",
                 request.service
             );
             if let Some(signatures) = request.signatures {
                 let arguments = decoder.values(signatures.len());
-                assert!(arguments.is_ok(), "{folder}/{name}: {arguments:?}");
+                assert!(arguments.is_ok(), "{directory}/{name}: {arguments:?}");
                 assert!(
                     decoder.is_empty(),
-                    "{folder}/{name}: {} bytes left",
+                    "{directory}/{name}: {} bytes left",
                     frame.content.len() - decoder.position()
                 );
             }
-            kinds[4] += 1;
+            counts_by_kind[4] += 1;
         }
     }
-    assert!(kinds.iter().all(|count| *count > 2), "{kinds:?}");
+    assert!(
+        counts_by_kind.iter().all(|count| *count > 2),
+        "{counts_by_kind:?}"
+    );
 }
 
 #[test]
-fn every_truncation_of_a_content_is_a_typed_error() {
-    for (name, bytes) in recorded("java-java")
+fn truncated_content_is_always_an_error() {
+    for (name, bytes) in recorded_frames("java-java")
         .into_iter()
         .filter(|(_, bytes)| bytes.len() < 2000)
     {
-        let frame = whole(&name, &bytes);
+        let frame = decode_complete_frame(&name, &bytes);
         if frame.head.codec != 1 || frame.head.command == Command::Heartbeat {
             continue;
         }
         for end in 0..frame.content.len() {
-            let cut = Frame {
+            let truncated = Frame {
                 content: &frame.content[..end],
                 ..frame
             };
-            let failed = match cut.head.kind {
+            let was_accepted = match truncated.head.kind {
                 Kind::Response { .. } => read_response(
-                    &cut,
+                    &truncated,
                     Limits::default(),
                     Decoder::skip,
                     Decoder::skip,
                     |_| Ok(()),
                 )
-                .is_ok_and(|answer| !matches!(answer, CallResult::Failure { .. })),
+                .is_ok_and(|response| !matches!(response, CallResult::Failure { .. })),
                 _ => {
-                    let mut decoder = Decoder::new(cut.content);
-                    let read = Request::read(&cut, &mut decoder);
-                    read.is_ok_and(|request| {
+                    let mut decoder = Decoder::new(truncated.content);
+                    let result = Request::read(&truncated, &mut decoder);
+                    result.is_ok_and(|request| {
                         decoder.values(request.signatures.unwrap().len()).is_ok()
                     })
                 }
             };
             assert!(
-                !failed,
+                !was_accepted,
                 "{name}: cut at {end} of {} and still read",
                 frame.content.len()
             );
@@ -134,7 +141,7 @@ fn every_truncation_of_a_content_is_a_typed_error() {
 }
 
 #[test]
-fn a_request_is_read_as_it_was_written() {
+fn request_round_trips_in_hessian_and_protobuf() {
     let entries = [("rpc_req_baggage.user", "ann"), ("app", "till")];
     let entries = entries.map(|(key, value)| (key.to_owned(), value.to_owned()));
     let head = RequestHead {
@@ -158,7 +165,7 @@ fn a_request_is_read_as_it_was_written() {
             content,
         )
         .unwrap();
-        let frame = whole("own", &out);
+        let frame = decode_complete_frame("own", &out);
         let mut decoder = Decoder::new(frame.content);
         let request = Request::read(&frame, &mut decoder).unwrap();
         assert_eq!(
@@ -186,7 +193,7 @@ fn a_request_is_read_as_it_was_written() {
 
 /// npm's sofa-rpc-node sends the trace context in the body.
 #[test]
-fn the_trace_of_a_body_counts_if_the_header_has_none() {
+fn trace_context_in_the_body_is_used_if_the_header_has_none() {
     let trace = Value::map(
         None,
         [
@@ -212,7 +219,7 @@ fn the_trace_of_a_body_counts_if_the_header_has_none() {
     let mut header = Vec::new();
     diwan_bolt::write_entry(&mut header, "rpc_trace_context.sofaTraceId", "c1");
     let body = [("rpc_trace_context.sofaTraceId".to_owned(), "c0".to_owned())];
-    for (header, wanted) in [(&[][..], &body[..]), (&header, &[])] {
+    for (header, expected) in [(&[][..], &body[..]), (&header, &[])] {
         let frame = Frame {
             head: diwan_bolt::Head::request(9, 1, 3000),
             class: class.as_bytes(),
@@ -220,7 +227,7 @@ fn the_trace_of_a_body_counts_if_the_header_has_none() {
             content: &content,
         };
         let request = Request::read(&frame, &mut Decoder::new(&content)).unwrap();
-        assert_eq!(request.trace, wanted);
+        assert_eq!(request.trace, expected);
         assert_eq!(request.deadline_remain_ms, Some(250));
     }
 }
@@ -228,7 +235,7 @@ fn the_trace_of_a_body_counts_if_the_header_has_none() {
 proptest! {
     #[test]
     fn mutated_frames_never_panic(which: prop::sample::Index, at: prop::sample::Index, value: u8, cut: prop::sample::Index) {
-        let frames = recorded("java-java");
+        let frames = recorded_frames("java-java");
         let small: Vec<_> = frames.into_iter().filter(|(_, bytes)| bytes.len() < 5000).collect();
         let mut bytes = which.get(&small).1.clone();
         let at = at.index(bytes.len());

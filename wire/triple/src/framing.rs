@@ -34,7 +34,7 @@ pub enum FramingError {
 }
 
 /// Returns one uncompressed message, whose content `write` appends.
-pub fn frame(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+pub fn frame_message(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     let mut out = vec![0; PREFIX_BYTES];
     write(&mut out);
     let length = u32::try_from(out.len() - PREFIX_BYTES).unwrap_or(u32::MAX);
@@ -42,9 +42,9 @@ pub fn frame(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     out.into()
 }
 
-/// Compresses a message that [`frame`] has returned.
-pub fn compress(message: &[u8]) -> Bytes {
-    let mut compressed = BytesMut::from(frame(|out| {
+/// Compresses a message that [`frame_message`] has returned.
+pub fn compress_message(message: &[u8]) -> Bytes {
+    let mut compressed = BytesMut::from(frame_message(|out| {
         let mut encoder = GzEncoder::new(out, Compression::fast());
         // Writing into a vector cannot fail.
         let _ = encoder.write_all(&message[PREFIX_BYTES..]);
@@ -54,7 +54,7 @@ pub fn compress(message: &[u8]) -> Bytes {
     compressed.freeze()
 }
 
-fn decompress(compressed: &[u8], limit: usize) -> Result<Bytes, FramingError> {
+fn decompress_gzip(compressed: &[u8], limit: usize) -> Result<Bytes, FramingError> {
     let mut message = Vec::new();
     let mut decoder = MultiGzDecoder::new(compressed).take((limit as u64).saturating_add(1));
     let bytes = decoder
@@ -96,7 +96,7 @@ impl Deframer {
 
     /// Adds the next chunk of the stream.
     pub fn push(&mut self, chunk: Bytes) {
-        if self.buffered() == 0 {
+        if self.buffered_bytes() == 0 {
             self.chunk = chunk;
         } else {
             self.partial
@@ -106,7 +106,7 @@ impl Deframer {
     }
 
     /// Returns the number of bytes that have been added but not returned.
-    pub fn buffered(&self) -> usize {
+    pub fn buffered_bytes(&self) -> usize {
         self.partial.len() + self.chunk.len()
     }
 
@@ -115,7 +115,7 @@ impl Deframer {
     /// # Errors
     ///
     /// Returns an error if the message is too large or cannot be decompressed.
-    pub fn message(&mut self) -> Result<Option<Bytes>, FramingError> {
+    pub fn next_message(&mut self) -> Result<Option<Bytes>, FramingError> {
         let input: &[u8] = if self.partial.is_empty() {
             &self.chunk
         } else {
@@ -143,7 +143,7 @@ impl Deframer {
         if flag == 0 {
             return Ok(Some(message));
         }
-        decompress(&message, limit).map(Some)
+        decompress_gzip(&message, limit).map(Some)
     }
 
     /// Checks that the stream ended between two messages.
@@ -152,7 +152,7 @@ impl Deframer {
     ///
     /// Returns an error if part of a message is left.
     pub fn finish(&self) -> Result<(), FramingError> {
-        match self.buffered() {
+        match self.buffered_bytes() {
             0 => Ok(()),
             bytes => Err(FramingError::Truncated(bytes)),
         }

@@ -3,36 +3,36 @@
 
 use bytes::Bytes;
 
-use crate::{Deframer, RequestWrapper, ResponseWrapper, Status, frame, parse_timeout};
+use crate::{Deframer, RequestWrapper, ResponseWrapper, Status, frame_message, parse_timeout};
 
 /// Returns the messages of a stream that arrives in chunks of `size` bytes.
-fn messages(stream: &[u8], size: usize) -> Vec<Bytes> {
-    let (mut deframer, mut found) = (Deframer::new(1 << 20), Vec::new());
+fn split_messages(stream: &[u8], size: usize) -> Vec<Bytes> {
+    let (mut deframer, mut messages) = (Deframer::new(1 << 20), Vec::new());
     deframer.accept_gzip();
     for chunk in stream.chunks(size) {
         deframer.push(Bytes::copy_from_slice(chunk));
-        while let Ok(Some(message)) = deframer.message() {
-            found.push(message);
+        while let Ok(Some(message)) = deframer.next_message() {
+            messages.push(message);
         }
     }
-    found
+    messages
 }
 
 /// Checks that nothing panics, that the messages do not depend on the chunks, and that wrappers
 /// survive a round trip.
 pub fn fuzz_stream(data: &[u8]) {
-    let found = messages(data, usize::MAX);
-    assert_eq!(found, messages(data, 1 + data.len() % 7));
+    let found = split_messages(data, usize::MAX);
+    assert_eq!(found, split_messages(data, 1 + data.len() % 7));
     for message in &found {
-        let mut written = Vec::new();
+        let mut encoded = Vec::new();
         if let Ok(request) = RequestWrapper::read(message) {
-            request.write(&mut written);
-            assert_eq!(RequestWrapper::read(&written), Ok(request));
+            request.write(&mut encoded);
+            assert_eq!(RequestWrapper::read(&encoded), Ok(request));
         }
-        written.clear();
+        encoded.clear();
         if let Ok(response) = ResponseWrapper::read(message) {
-            response.write(&mut written);
-            assert_eq!(ResponseWrapper::read(&written), Ok(response));
+            response.write(&mut encoded);
+            assert_eq!(ResponseWrapper::read(&encoded), Ok(response));
         }
     }
     let _ = parse_timeout(data);
@@ -46,7 +46,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         arguments: vec![b"\x02hi", b"\x91"],
         types: vec!["java.lang.String", "int"],
     };
-    let message = frame(|out| request.write(out));
+    let message = frame_message(|out| request.write(out));
     vec![message.repeat(2), b"3000m".to_vec()]
 }
 
@@ -74,7 +74,7 @@ mod tests {
             let mut deframer = Deframer::new(limit);
             deframer.push(Bytes::from_static(stream));
             assert_eq!(
-                deframer.message().and_then(|_| deframer.finish()),
+                deframer.next_message().and_then(|_| deframer.finish()),
                 Err(error)
             );
         }
@@ -82,21 +82,22 @@ mod tests {
 
     #[test]
     fn a_compressed_message_is_bounded_and_verified() {
-        let read = |stream: Bytes| {
+        let read_message = |stream: Bytes| {
             let mut deframer = Deframer::new(1_000);
             deframer.accept_gzip();
             deframer.push(stream);
-            deframer.message()
+            deframer.next_message()
         };
-        let zeros = |count| crate::compress(&frame(|out| out.extend(vec![0; count])));
+        let zeros =
+            |count| crate::compress_message(&frame_message(|out| out.extend(vec![0; count])));
 
-        assert_eq!(read(zeros(1_000)), Ok(Some(vec![0; 1_000].into())));
+        assert_eq!(read_message(zeros(1_000)), Ok(Some(vec![0; 1_000].into())));
         assert!(matches!(
-            read(zeros(50_000)),
+            read_message(zeros(50_000)),
             Err(FramingError::TooLarge { .. })
         ));
         assert_eq!(
-            read(Bytes::from_static(&[1, 0, 0, 0, 1, 7])),
+            read_message(Bytes::from_static(&[1, 0, 0, 0, 1, 7])),
             Err(FramingError::Gzip)
         );
     }
@@ -106,8 +107,8 @@ mod tests {
 
         #[test]
         fn messages_survive_any_chunking(sent: Vec<Vec<u8>>, size in 1..40_usize) {
-            let stream: Vec<u8> = sent.iter().flat_map(|one| frame(|out| out.extend(one))).collect();
-            prop_assert_eq!(messages(&stream, size), sent);
+            let stream: Vec<u8> = sent.iter().flat_map(|one| frame_message(|out| out.extend(one))).collect();
+            prop_assert_eq!(split_messages(&stream, size), sent);
         }
 
         #[test]

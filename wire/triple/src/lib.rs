@@ -17,6 +17,6 @@ pub mod names;
 mod status;
 mod wrapper;
 
-pub use framing::{Deframer, FramingError, compress, frame};
+pub use framing::{Deframer, FramingError, compress_message, frame_message};
 pub use status::{Code, Status, format_timeout, parse_timeout};
 pub use wrapper::{RequestWrapper, ResponseWrapper, WrapperError};

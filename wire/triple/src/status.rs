@@ -7,7 +7,7 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
 /// Maximum length of an error message before it is encoded, as in Dubbo.
 const MESSAGE_BYTES_MAX: usize = 1024;
 /// Dubbo decodes `+` as a space, so it is escaped although gRPC does not require it.
-const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'+').add(b' ');
+const ESCAPED_BYTES: &AsciiSet = &CONTROLS.add(b'%').add(b'+').add(b' ');
 
 /// A gRPC status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl Status {
     /// Returns the value of `grpc-message`. A long message is cut off.
     pub fn encoded_message(&self) -> String {
         let end = self.message.floor_char_boundary(MESSAGE_BYTES_MAX);
-        utf8_percent_encode(&self.message[..end], ESCAPED).to_string()
+        utf8_percent_encode(&self.message[..end], ESCAPED_BYTES).to_string()
     }
 }
 

@@ -49,9 +49,9 @@ impl<'a> RequestWrapper<'a> {
         let mut wrapper = Self::default();
         read_fields(message, |number, content| {
             match number {
-                1 => wrapper.serialization = text(content)?,
+                1 => wrapper.serialization = parse_utf8(content)?,
                 2 => wrapper.arguments.push(content),
-                3 => wrapper.types.push(text(content)?),
+                3 => wrapper.types.push(parse_utf8(content)?),
                 _ => {}
             }
             if wrapper.arguments.len().max(wrapper.types.len()) > ARGUMENTS_MAX {
@@ -84,9 +84,9 @@ impl<'a> ResponseWrapper<'a> {
         let mut wrapper = Self::default();
         read_fields(message, |number, content| {
             match number {
-                1 => wrapper.serialization = text(content)?,
+                1 => wrapper.serialization = parse_utf8(content)?,
                 2 => wrapper.data = content,
-                3 => wrapper.java_type = text(content)?,
+                3 => wrapper.java_type = parse_utf8(content)?,
                 _ => {}
             }
             Ok(())
@@ -105,7 +105,7 @@ impl<'a> ResponseWrapper<'a> {
     }
 }
 
-fn text(content: &[u8]) -> Result<&str, &'static str> {
+fn parse_utf8(content: &[u8]) -> Result<&str, &'static str> {
     str::from_utf8(content).map_err(|_| "a string is not UTF-8")
 }
 
@@ -115,10 +115,10 @@ fn write_field(number: u32, content: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(content);
 }
 
-/// Passes the number and content of each field to `field`. All fields must be length-delimited.
+/// Passes the number and content of each field to `visit_field`. All fields must be length-delimited.
 fn read_fields<'a>(
     message: &'a [u8],
-    mut field: impl FnMut(u64, &'a [u8]) -> Result<(), &'static str>,
+    mut visit_field: impl FnMut(u64, &'a [u8]) -> Result<(), &'static str>,
 ) -> Result<(), WrapperError> {
     let mut rest = message;
     while !rest.is_empty() {
@@ -132,7 +132,7 @@ fn read_fields<'a>(
         let parts = length.and_then(|length| rest.split_at_checked(length.try_into().ok()?));
         let content;
         (content, rest) = parts.ok_or(invalid("truncated field"))?;
-        field(key >> 3, content).map_err(invalid)?;
+        visit_field(key >> 3, content).map_err(invalid)?;
     }
     Ok(())
 }

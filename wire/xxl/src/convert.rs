@@ -43,21 +43,21 @@ pub fn cron_fields(expression: &str) -> String {
 
 /// A row with the name of its table, for error messages.
 #[derive(Clone, Copy)]
-struct Columns<'a>(Table, &'a Row);
+struct TableRow<'a>(Table, &'a Row);
 
-impl<'a> Columns<'a> {
+impl<'a> TableRow<'a> {
     fn text(self, column: &str) -> &'a str {
         self.1.get(column).map_or("", String::as_str)
     }
 
     /// Returns a column that a later release has renamed.
-    fn either(self, old: &str, new: &str) -> &'a str {
+    fn renamed_column(self, old: &str, new: &str) -> &'a str {
         self.1.get(old).map_or(self.text(new), String::as_str)
     }
 
-    fn error(self, why: impl ToString) -> ImportError {
+    fn error(self, reason: impl ToString) -> ImportError {
         let row = format!("{}, id {:.20}", self.0.name(), self.text("id"));
-        ImportError::Row(row, why.to_string())
+        ImportError::Row(row, reason.to_string())
     }
 
     /// Returns a number. XXL-JOB treats a negative timeout or retry count like zero.
@@ -86,9 +86,9 @@ impl<'a> Columns<'a> {
         }
     }
 
-    fn time(self, column: &str, zone: &TimeZone) -> Option<u64> {
-        let time = zone.to_timestamp(self.text(column).parse::<DateTime>().ok()?);
-        u64::try_from(time.ok()?.as_millisecond()).ok()
+    fn timestamp_ms(self, column: &str, zone: &TimeZone) -> Option<u64> {
+        let timestamp_ms = zone.to_timestamp(self.text(column).parse::<DateTime>().ok()?);
+        u64::try_from(timestamp_ms.ok()?.as_millisecond()).ok()
     }
 }
 
@@ -112,44 +112,47 @@ impl Database {
             apps: BTreeMap::new(),
             import: JobImport::default(),
         };
-        let (groups, jobs) = (self.by_id(Table::Groups)?, self.by_id(Table::Jobs)?);
+        let (groups, jobs) = (
+            self.rows_by_id(Table::Groups)?,
+            self.rows_by_id(Table::Jobs)?,
+        );
         if jobs.is_empty() {
             return Err(ImportError::NoJobs);
         }
         if groups.is_empty() {
             return Err(ImportError::NoGroups);
         }
-        conversion.groups(&groups)?;
+        conversion.convert_groups(&groups)?;
         let mut names = BTreeSet::new();
         for (id, row) in &jobs {
-            conversion.job(*id, *row, &mut names)?;
+            conversion.convert_job(*id, *row, &mut names)?;
         }
-        conversion.children(&jobs);
+        conversion.link_child_jobs(&jobs);
         for row in self.rows.get(&Table::Users).into_iter().flatten() {
-            conversion.user(Columns(Table::Users, row));
+            conversion.report_user(TableRow(Table::Users, row));
         }
-        for table in &self.unread {
-            let what = match table {
+        for table in &self.skipped_tables {
+            let subject = match table {
                 Table::Runs => "The history of runs",
                 _ => "The history of scripts, with its remarks,",
             };
-            conversion.note(format!("{what} is left out ({}).", table.name()));
+            conversion.add_note(format!("{subject} is left out ({}).", table.name()));
         }
         Ok(conversion.import)
     }
 
-    fn by_id(&self, table: Table) -> Result<BTreeMap<i32, Columns<'_>>, ImportError> {
+    fn rows_by_id(&self, table: Table) -> Result<BTreeMap<i32, TableRow<'_>>, ImportError> {
         let mut rows = BTreeMap::new();
         for row in self.rows.get(&table).into_iter().flatten() {
-            let row = Columns(table, row);
+            let row = TableRow(table, row);
             // A script may leave the ID to `AUTO_INCREMENT`.
-            let next = rows
+            let next_id = rows
                 .last_key_value()
                 .map_or(1, |(last, _)| i32::saturating_add(*last, 1));
             let id = if row.1.contains_key("id") {
                 row.id("id")?
             } else {
-                next
+                next_id
             };
             if rows.insert(id, row).is_some() {
                 return Err(row.error("the ID appears twice; dump only one database"));
@@ -160,19 +163,19 @@ impl Database {
 }
 
 impl Conversion<'_> {
-    fn note(&mut self, note: String) {
+    fn add_note(&mut self, note: String) {
         self.import.notes.push(note);
     }
 
     /// Converts the groups. Diwan has one for each application, and XXL-JOB can have several.
-    fn groups(&mut self, rows: &BTreeMap<i32, Columns<'_>>) -> Result<(), ImportError> {
+    fn convert_groups(&mut self, rows: &BTreeMap<i32, TableRow<'_>>) -> Result<(), ImportError> {
         let mut groups = Vec::new();
         for (id, row) in rows {
             let is_static = row.number("address_type")? != 0;
             groups.push(ExecutorGroup {
                 id: *id,
                 app: row.text("app_name").trim().to_owned(),
-                title: row.either("title", "name").to_owned(),
+                title: row.renamed_column("title", "name").to_owned(),
                 // For other groups, the column only caches the registrations.
                 addresses: split_list(if is_static {
                     row.text("address_list")
@@ -181,7 +184,7 @@ impl Conversion<'_> {
                 }),
             });
             if !row.text("access_token").is_empty() {
-                self.note(format!(
+                self.add_note(format!(
                     "Group {id}: its access token is left out. All executors use job.access_token."
                 ));
             }
@@ -195,13 +198,13 @@ impl Conversion<'_> {
                 *owners.entry(group.app.clone()).or_insert(group.id),
             );
             if owner != id && group.addresses.is_empty() {
-                self.note(format!("Group {id} is left out. Its jobs join group {owner}, which has the same executors."));
+                self.add_note(format!("Group {id} is left out. Its jobs join group {owner}, which has the same executors."));
                 self.apps.insert(id, group.app);
                 continue;
             }
             if owner != id {
                 group.app = format!("{}-{id}", group.app);
-                self.note(format!(
+                self.add_note(format!(
                     "Group {id} is renamed to {}, because group {owner} has the same appname.",
                     group.app
                 ));
@@ -212,14 +215,14 @@ impl Conversion<'_> {
         Ok(())
     }
 
-    fn schedule(
+    fn convert_schedule(
         &mut self,
         id: i32,
-        row: Columns<'_>,
+        row: TableRow<'_>,
         is_stopped: bool,
     ) -> Result<JobSchedule, ImportError> {
         // Up to 2.2, every job has a cron expression.
-        let value = row.either("job_cron", "schedule_conf").trim();
+        let value = row.renamed_column("job_cron", "schedule_conf").trim();
         let period_ms = value
             .parse::<u32>()
             .ok()
@@ -231,7 +234,7 @@ impl Conversion<'_> {
             ("" | "CRON", _) => {
                 let day = value.split_ascii_whitespace().nth(3).unwrap_or_default();
                 if day.contains(['W', 'w']) {
-                    self.note(format!(
+                    self.add_note(format!(
                         "Job {id}: the day {day} of its cron expression can have other due times \
                          than in XXL-JOB. Check them with `diwan job next`."
                     ));
@@ -241,7 +244,7 @@ impl Conversion<'_> {
             }
             ("FIX_RATE", Some(_)) => schedule.every_ms = period_ms,
             ("FIX_DELAY", Some(_)) => schedule.delay_ms = period_ms,
-            (kind, _) if is_stopped => self.note(format!(
+            (kind, _) if is_stopped => self.add_note(format!(
                 "Job {id}: its invalid schedule {kind} {value:?} is left out."
             )),
             (kind, _) => return Err(row.error(format!("invalid schedule {kind} {value:?}"))),
@@ -249,16 +252,16 @@ impl Conversion<'_> {
         Ok(schedule)
     }
 
-    fn job(
+    fn convert_job(
         &mut self,
         id: i32,
-        row: Columns<'_>,
+        row: TableRow<'_>,
         names: &mut BTreeSet<String>,
     ) -> Result<(), ImportError> {
-        let description = row.either("job_desc", "name");
+        let description = row.renamed_column("job_desc", "name");
         let group = row.id("job_group").unwrap_or_default();
         let Some(app) = self.apps.get(&group).cloned() else {
-            self.note(format!(
+            self.add_note(format!(
                 "Job {id} ({description}) is left out, because its group {group} does not exist."
             ));
             return Ok(());
@@ -279,7 +282,7 @@ impl Conversion<'_> {
             app,
             handler: row.text("executor_handler").to_owned(),
             params: row.text("executor_param").to_owned(),
-            schedule: self.schedule(id, row, paused)?,
+            schedule: self.convert_schedule(id, row, paused)?,
             misfire: row.keyword("misfire_strategy")?,
             route: row.keyword("executor_route_strategy")?,
             block: row.keyword("executor_block_strategy")?,
@@ -297,11 +300,11 @@ impl Conversion<'_> {
             name,
             id,
             paused,
-            created: row.time("add_time", &self.zone),
+            created: row.timestamp_ms("add_time", &self.zone),
             script_changed: spec
                 .script
                 .as_ref()
-                .and(row.time("glue_updatetime", &self.zone)),
+                .and(row.timestamp_ms("glue_updatetime", &self.zone)),
             phase: spec.schedule.every_ms.map(|_| next_ms).filter(|ms| *ms > 0),
             spec,
         });
@@ -309,15 +312,15 @@ impl Conversion<'_> {
     }
 
     /// Adds the child jobs, except for those that do not exist or would form a cycle.
-    fn children(&mut self, rows: &BTreeMap<i32, Columns<'_>>) {
+    fn link_child_jobs(&mut self, rows: &BTreeMap<i32, TableRow<'_>>) {
         let jobs = self.import.jobs.iter();
         let names: BTreeMap<i32, String> = jobs.map(|job| (job.id, job.name.clone())).collect();
         let mut edges = BTreeMap::<i32, Vec<i32>>::new();
         for job in &mut self.import.jobs {
             for child in split_list(rows[&job.id].text("child_jobid")) {
-                let why = match child.parse().ok().and_then(|id| names.get_key_value(&id)) {
+                let reason = match child.parse().ok().and_then(|id| names.get_key_value(&id)) {
                     None => "it does not exist",
-                    Some((id, _)) if reaches(&edges, *id, job.id) => "it would form a cycle",
+                    Some((id, _)) if is_reachable(&edges, *id, job.id) => "it would form a cycle",
                     Some((id, name)) => {
                         edges.entry(job.id).or_default().push(*id);
                         job.spec.children.push(name.clone());
@@ -325,7 +328,7 @@ impl Conversion<'_> {
                     }
                 };
                 let note = format!(
-                    "Job {}: its child {child} is left out, because {why}.",
+                    "Job {}: its child {child} is left out, because {reason}.",
                     job.id
                 );
                 self.import.notes.push(note);
@@ -334,31 +337,31 @@ impl Conversion<'_> {
     }
 
     /// Reports a user. The passwords are unsalted hashes, which Diwan does not accept.
-    fn user(&mut self, row: Columns<'_>) {
+    fn report_user(&mut self, row: TableRow<'_>) {
         let groups = split_list(row.text("permission"));
         let apps = groups
             .iter()
             .filter_map(|id| self.apps.get(&id.parse().ok()?));
         let grants = Vec::from_iter(apps.map(|app| format!("@jobs/{app}")));
-        let rights = match row.text("role") {
+        let permissions = match row.text("role") {
             "1" => "the role operator".to_owned(),
             _ if grants.is_empty() => "no permissions".to_owned(),
             _ => format!("write access to {}", grants.join(", ")),
         };
         let name = row.text("username");
-        self.note(format!(
-            "User {name} is left out. The equivalent user has {rights}."
+        self.add_note(format!(
+            "User {name} is left out. The equivalent user has {permissions}."
         ));
     }
 }
 
-fn reaches(edges: &BTreeMap<i32, Vec<i32>>, from: i32, to: i32) -> bool {
-    let (mut open, mut seen) = (vec![from], BTreeSet::new());
-    while let Some(id) = open.pop() {
+fn is_reachable(edges: &BTreeMap<i32, Vec<i32>>, from: i32, to: i32) -> bool {
+    let (mut pending, mut seen) = (vec![from], BTreeSet::new());
+    while let Some(id) = pending.pop() {
         if id == to {
             return true;
         }
-        open.extend(
+        pending.extend(
             edges
                 .get(&id)
                 .filter(|_| seen.insert(id))
@@ -376,13 +379,13 @@ mod tests {
     use super::*;
     use crate::fuzz::DUMP;
 
-    fn import(dump: &str) -> Result<JobImport, ImportError> {
+    fn import_dump(dump: &str) -> Result<JobImport, ImportError> {
         Database::from_dump(dump.as_bytes())?.import("Asia/Shanghai")
     }
 
     #[test]
-    fn jobs_keep_their_ids_and_omissions_are_named() {
-        let import = import(DUMP).unwrap();
+    fn jobs_keep_their_ids_and_omissions_are_reported() {
+        let import = import_dump(DUMP).unwrap();
         assert_eq!(
             json!(import.groups),
             json!([
@@ -432,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_runs_on_the_nearest_weekday_is_named() {
+    fn nearest_weekday_schedule_produces_a_note() {
         for (days, is_named) in [
             ("1W,15W * ?", true),
             ("31w * ?", true),
@@ -443,7 +446,7 @@ mod tests {
                 "INSERT INTO xxl_job_group (id, app_name) VALUES (1, 'a');
                  INSERT INTO xxl_job_info (job_group, job_cron) VALUES (1, '0 0 2 {days}');"
             );
-            let notes = import(&dump).unwrap().notes.concat();
+            let notes = import_dump(&dump).unwrap().notes.concat();
             assert_eq!(notes.starts_with("Job 1: the day"), is_named, "{days}");
         }
     }
@@ -455,14 +458,14 @@ mod tests {
             "(job_group, job_desc, job_cron) VALUES (1, 'x', '0 0 2 * * ?')",
             "(job_group, name, schedule_type, schedule_conf) VALUES (1, 'x', 'CRON', '0 0 2 * * ?')",
         ] {
-            let import = import(&format!("{group} INSERT INTO xxl_job_info {job};")).unwrap();
+            let import = import_dump(&format!("{group} INSERT INTO xxl_job_info {job};")).unwrap();
             let job = &import.jobs[0];
             assert_eq!(
                 (job.id, &*job.name, job.spec.schedule.cron.as_deref()),
                 (1, "x", Some("0 0 2 * * ?"))
             );
         }
-        let error = import(&DUMP.replace("'ROUND'", "'BEST'"))
+        let error = import_dump(&DUMP.replace("'ROUND'", "'BEST'"))
             .unwrap_err()
             .to_string();
         assert!(

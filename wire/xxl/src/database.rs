@@ -58,7 +58,7 @@ impl Table {
 
     /// Returns whether an import needs the rows. Of the other tables it reports only that they have
     /// rows, because they can be very large.
-    pub fn is_read(self) -> bool {
+    pub fn is_imported(self) -> bool {
         matches!(self, Self::Groups | Self::Jobs | Self::Users)
     }
 }
@@ -69,8 +69,8 @@ pub type Row = BTreeMap<String, String>;
 /// The contents of an XXL-JOB database.
 #[derive(Debug, Default)]
 pub struct Database {
-    /// The rows of the tables for which [`Table::is_read`] is true.
+    /// The rows of the tables for which [`Table::is_imported`] is true.
     pub rows: BTreeMap<Table, Vec<Row>>,
     /// The other tables that have rows.
-    pub unread: BTreeSet<Table>,
+    pub skipped_tables: BTreeSet<Table>,
 }

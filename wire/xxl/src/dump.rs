@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::BufRead;
 
-use crate::statements::{Piece, Pieces};
+use crate::statements::{Chunk, ChunkReader};
 use crate::syntax::{StatementError, parse_insert_columns, parse_row, parse_table_columns};
 use crate::tokens::Tokens;
 use crate::{Database, ImportError, Table};
@@ -30,7 +30,7 @@ enum Verb {
 }
 
 /// Returns the verb and the table of a statement that concerns one of XXL-JOB's tables.
-fn classify(statement: &[u8]) -> Option<(Verb, Table)> {
+fn classify_statement(statement: &[u8]) -> Option<(Verb, Table)> {
     let head = String::from_utf8_lossy(&statement[..statement.len().min(256)]).to_lowercase();
     let head = head
         .split('(')
@@ -56,10 +56,10 @@ fn classify(statement: &[u8]) -> Option<(Verb, Table)> {
 }
 
 #[derive(Default)]
-struct Reader {
+struct DumpReader {
     database: Database,
     /// The columns of each table, from its `CREATE TABLE`.
-    defined: BTreeMap<Table, Vec<String>>,
+    defined_columns: BTreeMap<Table, Vec<String>>,
     /// The columns of the current `INSERT`.
     columns: Vec<String>,
 }
@@ -70,15 +70,19 @@ impl Database {
     /// # Errors
     /// The file is truncated, is not UTF-8, or has an invalid statement for one of those tables.
     pub fn from_dump(input: impl BufRead) -> Result<Self, ImportError> {
-        let (mut pieces, mut reader, mut current) = (Pieces::new(input)?, Reader::default(), None);
-        let is_wanted = |start: &[u8]| classify(start).is_some_and(|(_, table)| table.is_read());
-        while let Some(piece) = pieces.next(is_wanted)? {
-            if !piece.is_row {
-                current = classify(&piece.bytes);
+        let (mut chunks, mut reader, mut current) =
+            (ChunkReader::new(input)?, DumpReader::default(), None);
+        let is_wanted =
+            |start: &[u8]| classify_statement(start).is_some_and(|(_, table)| table.is_imported());
+        while let Some(chunk) = chunks.next_chunk(is_wanted)? {
+            if !chunk.is_row {
+                current = classify_statement(&chunk.bytes);
             }
             match current {
-                Some((verb, table)) if table.is_read() => reader.read(verb, table, &piece)?,
-                Some((Verb::Insert, table)) => _ = reader.database.unread.insert(table),
+                Some((verb, table)) if table.is_imported() => {
+                    reader.read_chunk(verb, table, &chunk)?
+                }
+                Some((Verb::Insert, table)) => _ = reader.database.skipped_tables.insert(table),
                 _ => {}
             }
         }
@@ -86,35 +90,40 @@ impl Database {
     }
 }
 
-impl Reader {
-    fn read(&mut self, verb: Verb, table: Table, piece: &Piece) -> Result<(), ImportError> {
-        let text = str::from_utf8(&piece.bytes).map_err(|error| {
-            let before = &piece.bytes[..error.valid_up_to()];
-            let line = piece.line + before.split(|byte| *byte == b'\n').count() - 1;
-            let why = "the file is not UTF-8; convert it, or dump the database again with \
+impl DumpReader {
+    fn read_chunk(&mut self, verb: Verb, table: Table, chunk: &Chunk) -> Result<(), ImportError> {
+        let text = str::from_utf8(&chunk.bytes).map_err(|error| {
+            let valid_prefix = &chunk.bytes[..error.valid_up_to()];
+            let line = chunk.line + valid_prefix.split(|byte| *byte == b'\n').count() - 1;
+            let reason = "the file is not UTF-8; convert it, or dump the database again with \
                        --default-character-set=utf8mb4";
-            ImportError::Dump(line, why.to_owned())
+            ImportError::Dump(line, reason.to_owned())
         })?;
 
         let mut tokens = Tokens::new(text);
         let result = match verb {
-            Verb::Create => self.create(table, &mut tokens),
-            Verb::Insert => self.insert(table, &mut tokens, piece.is_row),
+            Verb::Create => self.read_create_table(table, &mut tokens),
+            Verb::Insert => self.read_insert(table, &mut tokens, chunk.is_row),
             Verb::Change => Err(StatementError::Change),
         };
 
         result.map_err(|error| {
-            let line = piece.line + tokens.lines_read();
+            let line = chunk.line + tokens.lines_read();
             ImportError::Dump(line, format!("{}: {error}", table.name()))
         })
     }
 
-    fn create(&mut self, table: Table, tokens: &mut Tokens) -> Result<(), StatementError> {
-        self.defined.insert(table, parse_table_columns(tokens)?);
+    fn read_create_table(
+        &mut self,
+        table: Table,
+        tokens: &mut Tokens,
+    ) -> Result<(), StatementError> {
+        self.defined_columns
+            .insert(table, parse_table_columns(tokens)?);
         Ok(())
     }
 
-    fn insert(
+    fn read_insert(
         &mut self,
         table: Table,
         tokens: &mut Tokens,
@@ -124,8 +133,8 @@ impl Reader {
             self.columns = parse_insert_columns(tokens)?;
         }
         if self.columns.is_empty() {
-            let defined = self.defined.get(&table).cloned();
-            self.columns = defined.ok_or(StatementError::UnknownColumns)?;
+            let defined_columns = self.defined_columns.get(&table).cloned();
+            self.columns = defined_columns.ok_or(StatementError::UnknownColumns)?;
         }
 
         let row = parse_row(tokens, &self.columns)?;
@@ -139,13 +148,13 @@ mod tests {
     use super::*;
     use crate::Row;
 
-    fn jobs(dump: &str) -> Vec<Row> {
+    fn parse_job_rows(dump: &str) -> Vec<Row> {
         let mut database = Database::from_dump(dump.as_bytes()).unwrap();
         database.rows.remove(&Table::Jobs).unwrap_or_default()
     }
 
     #[test]
-    fn the_forms_of_all_dump_tools_give_the_same_rows() {
+    fn all_dump_tool_formats_produce_the_same_rows() {
         let create = "CREATE TABLE IF NOT EXISTS `xxl_job_info` (\n`id` int(11) NOT NULL AUTO_INCREMENT, \
             `job_desc` varchar(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci NULL COMMENT 'a, b;', \
             add_time datetime(0), PRIMARY KEY (`id`) USING BTREE) ENGINE = InnoDB ROW_FORMAT = Dynamic;\n";
@@ -162,7 +171,7 @@ mod tests {
         ] {
             let expected = [row("1", "it's; -- a\nb"), row("-2", "对账")];
             assert_eq!(
-                jobs(&format!("\u{feff}{create}{insert}")),
+                parse_job_rows(&format!("\u{feff}{create}{insert}")),
                 expected,
                 "{insert}"
             );
@@ -170,10 +179,13 @@ mod tests {
     }
 
     #[test]
-    fn a_dump_in_ansi_mode_has_double_quotes() {
+    fn ansi_mode_dump_with_double_quoted_names_is_read() {
         let dump = r#"CREATE TABLE "xxl_job_info" ("id" int, PRIMARY KEY ("id"));
             INSERT INTO "xxl_job_info" VALUES (1);"#;
-        assert_eq!(jobs(dump), [Row::from([("id".into(), "1".into())])]);
+        assert_eq!(
+            parse_job_rows(dump),
+            [Row::from([("id".into(), "1".into())])]
+        );
     }
 
     #[test]
@@ -188,7 +200,7 @@ mod tests {
         );
         let database = Database::from_dump(&dump[..]).unwrap();
         assert!(database.rows.is_empty());
-        assert_eq!(Vec::from_iter(database.unread), [Table::Runs]);
+        assert_eq!(Vec::from_iter(database.skipped_tables), [Table::Runs]);
     }
 
     #[test]

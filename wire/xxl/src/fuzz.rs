@@ -28,7 +28,7 @@ pub fn fuzz_xxl(data: &[u8]) {
 }
 
 /// Returns typical inputs of [`fuzz_xxl`].
-pub fn seeds() -> Vec<Vec<u8>> {
+pub fn seed_inputs() -> Vec<Vec<u8>> {
     let run = json!({ "jobId": 1, "logId": 2, "executorHandler": "pay" });
     vec![
         DUMP.into(),
@@ -49,7 +49,7 @@ mod tests {
             changes in prop::collection::vec((any::<Index>(), any::<u8>()), 0..6),
             end: Index,
         ) {
-            let mut data = super::seeds().swap_remove(seed);
+            let mut data = super::seed_inputs().swap_remove(seed);
             for (position, byte) in changes {
                 *position.get_mut(&mut data) = byte;
             }

@@ -8,12 +8,12 @@
 use diwan_hessian::{Decoder, Dialect, Encoder, Limits, Value, ValueRef};
 use serde_json::{Map, Value as Json, json};
 
-const REQUEST: &str = "com.xxl.rpc.remoting.net.params.XxlRpcRequest";
-const RESPONSE: &str = "com.xxl.rpc.remoting.net.params.XxlRpcResponse";
-const TRIGGER: &str = "com.xxl.job.core.biz.model.TriggerParam";
+const REQUEST_CLASS: &str = "com.xxl.rpc.remoting.net.params.XxlRpcRequest";
+const RESPONSE_CLASS: &str = "com.xxl.rpc.remoting.net.params.XxlRpcResponse";
+const TRIGGER_CLASS: &str = "com.xxl.job.core.biz.model.TriggerParam";
 /// The fields of a trigger that are a `long`. Its other numbers are an `int`.
 const LONG_FIELDS: [&str; 3] = ["logId", "logDateTime", "glueUpdatetime"];
-const LIMITS: Limits = Limits {
+const DECODE_LIMITS: Limits = Limits {
     depth_max: 8,
     elements_max: 1_000_000,
 };
@@ -28,14 +28,14 @@ pub struct Request {
     pub argument: Json,
 }
 
-fn decode<'a>(bytes: &'a [u8], class: &str) -> Option<Value<'a>> {
-    let value = Decoder::with(bytes, Some(Dialect::Final), LIMITS)
+fn decode_object<'a>(bytes: &'a [u8], class: &str) -> Option<Value<'a>> {
+    let value = Decoder::with(bytes, Some(Dialect::Final), DECODE_LIMITS)
         .value()
         .ok()?;
     (value.class_name() == Some(class)).then_some(value)
 }
 
-fn encode(value: &Value<'_>) -> Vec<u8> {
+fn encode_value(value: &Value<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
     Encoder::new(Dialect::Final, &mut bytes).value(value);
     bytes
@@ -43,7 +43,11 @@ fn encode(value: &Value<'_>) -> Vec<u8> {
 
 /// Converts the named fields of an object that are strings, numbers or booleans. A string is cut
 /// to `chars_max`, because references can repeat it many times.
-fn scalars(object: Option<ValueRef<'_>>, names: &[&str], chars_max: usize) -> Map<String, Json> {
+fn scalar_fields_to_json(
+    object: Option<ValueRef<'_>>,
+    names: &[&str],
+    chars_max: usize,
+) -> Map<String, Json> {
     let field = |name: &&str| {
         let value = object?.get(name)?;
         let text = value
@@ -82,7 +86,7 @@ pub fn write_request(method: &str, body: &Json, token: &str, now_ms: u64) -> Vec
             });
             // This is the spelling of 2.1.0. Hessian ignores a field that the class does not have.
             let fields = fields.chain([("logDateTim", long("logDateTime"))]);
-            vec![(TRIGGER, Value::object(TRIGGER, fields))]
+            vec![(TRIGGER_CLASS, Value::object(TRIGGER_CLASS, fields))]
         }
         _ => Vec::new(),
     };
@@ -101,13 +105,13 @@ pub fn write_request(method: &str, body: &Json, token: &str, now_ms: u64) -> Vec
         ),
         ("parameters", Value::list(Some("[object"), values)),
     ];
-    encode(&Value::object(REQUEST, fields))
+    encode_value(&Value::object(REQUEST_CLASS, fields))
 }
 
 /// Decodes an executor's response to the JSON of later releases. Returns `None` if it is not a
 /// response of xxl-rpc.
 pub fn read_response(bytes: &[u8]) -> Option<Json> {
-    let response = decode(bytes, RESPONSE)?;
+    let response = decode_object(bytes, RESPONSE_CLASS)?;
     if let Some(error) = response.get("errorMsg").and_then(ValueRef::as_str) {
         // The message about a wrong token quotes that token, and users can read a run's message.
         let error = if error.starts_with("The access token") {
@@ -118,9 +122,9 @@ pub fn read_response(bytes: &[u8]) -> Option<Json> {
         return Some(json!({ "code": 500, "msg": error }));
     }
     let result = response.get("result");
-    let mut json = scalars(result, &["code", "msg"], usize::MAX);
+    let mut json = scalar_fields_to_json(result, &["code", "msg"], usize::MAX);
     let log = result.and_then(|result| result.get("content"));
-    let log = scalars(
+    let log = scalar_fields_to_json(
         log,
         &["fromLineNum", "toLineNum", "logContent", "isEnd"],
         usize::MAX,
@@ -133,7 +137,7 @@ pub fn read_response(bytes: &[u8]) -> Option<Json> {
 pub fn read_request(bytes: &[u8]) -> Option<Request> {
     const CHARS_MAX: usize = 2_000;
     const RESULTS_MAX: usize = 10_000;
-    let request = decode(bytes, REQUEST)?;
+    let request = decode_object(bytes, REQUEST_CLASS)?;
     let text = |name| {
         request
             .get(name)
@@ -146,15 +150,16 @@ pub fn read_request(bytes: &[u8]) -> Option<Request> {
         request.get("parameters")?.items().next()?,
     );
     let argument = if method == "callback" {
-        let results = argument.items().map(|one| {
-            let mut json = scalars(Some(one), &["logId"], 0);
-            let result = scalars(one.get("executeResult"), &["code", "msg"], CHARS_MAX);
+        let results = argument.items().map(|callback| {
+            let mut json = scalar_fields_to_json(Some(callback), &["logId"], 0);
+            let result =
+                scalar_fields_to_json(callback.get("executeResult"), &["code", "msg"], CHARS_MAX);
             json.insert("executeResult".to_owned(), result.into());
             Json::from(json)
         });
         (results.len() <= RESULTS_MAX).then(|| results.collect())?
     } else {
-        scalars(
+        scalar_fields_to_json(
             Some(argument),
             &["registGroup", "registryKey", "registryValue"],
             CHARS_MAX,
@@ -176,8 +181,8 @@ pub fn write_response(id: &str, code: i32, message: Option<&str>) -> Vec<u8> {
         ("msg", message.map_or_else(Value::null, Value::str)),
     ];
     let result = Value::object("com.xxl.job.core.biz.model.ReturnT", result);
-    encode(&Value::object(
-        RESPONSE,
+    encode_value(&Value::object(
+        RESPONSE_CLASS,
         [("requestId", Value::str(id)), ("result", result)],
     ))
 }
@@ -195,7 +200,7 @@ mod tests {
         );
         assert_eq!(read_response(br#"{"code":200}"#), None);
         let error = [("errorMsg", Value::str("The access token[secret] is wrong."))];
-        let response = read_response(&encode(&Value::object(RESPONSE, error)));
+        let response = read_response(&encode_value(&Value::object(RESPONSE_CLASS, error)));
         assert_eq!(
             response,
             Some(json!({ "code": 500, "msg": "The access token is wrong." }))

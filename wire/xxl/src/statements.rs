@@ -10,20 +10,20 @@ use crate::ImportError;
 /// The start of a statement, which contains the name of its table.
 const HEAD_BYTES: usize = 256;
 /// A script is a `MEDIUMTEXT` of up to 16 MiB, and escapes can double it.
-const PIECE_BYTES_MAX: usize = 33 << 20;
+const CHUNK_BYTES_MAX: usize = 33 << 20;
 /// Maximum size of a piece without its strings and indentation.
 const SYNTAX_BYTES_MAX: usize = 4_000;
 
 /// A statement, or a row of an `INSERT` with several rows. Comments are removed.
 #[derive(Debug, Default)]
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     pub(crate) line: usize,
     pub(crate) bytes: Vec<u8>,
     /// Whether the piece is a further row of the previous statement.
     pub(crate) is_row: bool,
 }
 
-pub(crate) struct Pieces<R> {
+pub(crate) struct ChunkReader<R> {
     input: R,
     line: usize,
     /// The caller's decision about the current statement, once it is made.
@@ -33,7 +33,7 @@ pub(crate) struct Pieces<R> {
     awaits_footer: bool,
 }
 
-impl<R: BufRead> Pieces<R> {
+impl<R: BufRead> ChunkReader<R> {
     pub(crate) fn new(mut input: R) -> Result<Self, ImportError> {
         match input.fill_buf()? {
             [0xef, 0xbb, 0xbf, ..] => input.consume(3),
@@ -56,7 +56,7 @@ impl<R: BufRead> Pieces<R> {
         Ok(self.input.fill_buf()?.first().copied())
     }
 
-    fn byte(&mut self) -> Result<Option<u8>, ImportError> {
+    fn read_byte(&mut self) -> Result<Option<u8>, ImportError> {
         let byte = self.peek()?;
         self.input.consume(usize::from(byte.is_some()));
         self.line += usize::from(byte == Some(b'\n'));
@@ -65,7 +65,7 @@ impl<R: BufRead> Pieces<R> {
 
     fn skip_line_comment(&mut self) -> Result<(), ImportError> {
         let mut start = Vec::new();
-        while let Some(byte) = self.byte()?.filter(|byte| *byte != b'\n') {
+        while let Some(byte) = self.read_byte()?.filter(|byte| *byte != b'\n') {
             start.extend((start.len() < HEAD_BYTES).then_some(byte));
         }
         let start = String::from_utf8_lossy(&start);
@@ -79,99 +79,100 @@ impl<R: BufRead> Pieces<R> {
 
     fn skip_block_comment(&mut self) -> Result<(), ImportError> {
         let line = self.line;
-        self.byte()?;
-        while let Some(byte) = self.byte()? {
+        self.read_byte()?;
+        while let Some(byte) = self.read_byte()? {
             if byte == b'*' && self.peek()? == Some(b'/') {
-                return self.byte().map(drop);
+                return self.read_byte().map(drop);
             }
         }
-        Err(truncated(line, "this comment"))
+        Err(truncated_error(line, "this comment"))
     }
 
     /// Appends the rest of a quoted string or name, up to a total of `bytes_max`.
-    fn quoted(
+    fn read_quoted(
         &mut self,
         quote: u8,
         out: &mut Vec<u8>,
         bytes_max: usize,
     ) -> Result<(), ImportError> {
         let (line, mut is_escaped) = (self.line, false);
-        while let Some(byte) = self.byte()? {
+        while let Some(byte) = self.read_byte()? {
             out.extend((out.len() <= bytes_max).then_some(byte));
             if byte == quote && !is_escaped {
                 return Ok(());
             }
             is_escaped = byte == b'\\' && quote != b'`' && !is_escaped;
         }
-        Err(truncated(line, "this quoted string"))
+        Err(truncated_error(line, "this quoted string"))
     }
 
     /// Returns the next piece. `is_wanted` receives the start of each statement, and the piece is
     /// complete only if it returns true.
-    pub(crate) fn next(
+    pub(crate) fn next_chunk(
         &mut self,
         is_wanted: impl Fn(&[u8]) -> bool,
-    ) -> Result<Option<Piece>, ImportError> {
-        let mut piece = Piece {
+    ) -> Result<Option<Chunk>, ImportError> {
+        let mut chunk = Chunk {
             is_row: std::mem::take(&mut self.is_in_rows),
-            ..Piece::default()
+            ..Chunk::default()
         };
-        if !piece.is_row {
+        if !chunk.is_row {
             self.is_wanted = None;
         }
         let (mut depth, mut syntax_bytes) = (0_usize, 0);
-        while let Some(byte) = self.byte()? {
+        while let Some(byte) = self.read_byte()? {
             let line = self.line;
             let byte = match (byte, self.peek()?) {
                 (b'#', _) | (b'-', Some(b'-')) => self.skip_line_comment().map(|()| b'\n')?,
                 (b'/', Some(b'*')) => self.skip_block_comment().map(|()| b' ')?,
-                (b';', _) if piece.bytes.is_empty() && !piece.is_row => continue,
-                (b';', _) => return Ok(Some(piece)),
-                (b',', _) if depth == 0 && (piece.is_row || is_insert(&piece.bytes)) => {
+                (b';', _) if chunk.bytes.is_empty() && !chunk.is_row => continue,
+                (b';', _) => return Ok(Some(chunk)),
+                (b',', _) if depth == 0 && (chunk.is_row || is_insert(&chunk.bytes)) => {
                     self.is_wanted
-                        .get_or_insert_with(|| is_wanted(&piece.bytes));
+                        .get_or_insert_with(|| is_wanted(&chunk.bytes));
                     self.is_in_rows = true;
-                    return Ok(Some(piece));
+                    return Ok(Some(chunk));
                 }
                 _ => byte,
             };
-            if piece.bytes.is_empty() {
-                piece.line = line;
+            if chunk.bytes.is_empty() {
+                chunk.line = line;
                 if byte.is_ascii_whitespace() {
                     continue;
                 }
             }
-            let is_repeated_blank = matches!(byte, b' ' | b'\t') && piece.bytes.ends_with(&[byte]);
+            let is_repeated_blank = matches!(byte, b' ' | b'\t') && chunk.bytes.ends_with(&[byte]);
             let bytes_max = match self.is_wanted {
                 Some(false) => HEAD_BYTES,
-                _ => PIECE_BYTES_MAX,
+                _ => CHUNK_BYTES_MAX,
             };
-            if piece.bytes.len() <= bytes_max && !is_repeated_blank {
-                piece.bytes.push(byte);
+            if chunk.bytes.len() <= bytes_max && !is_repeated_blank {
+                chunk.bytes.push(byte);
                 syntax_bytes += 1;
             }
             match byte {
-                b'\'' | b'"' | b'`' => self.quoted(byte, &mut piece.bytes, bytes_max)?,
+                b'\'' | b'"' | b'`' => self.read_quoted(byte, &mut chunk.bytes, bytes_max)?,
                 b'(' => depth += 1,
                 b')' => depth = depth.saturating_sub(1),
                 _ => {}
             }
-            if piece.bytes.len() >= HEAD_BYTES
+            if chunk.bytes.len() >= HEAD_BYTES
                 && *self
                     .is_wanted
-                    .get_or_insert_with(|| is_wanted(&piece.bytes))
-                && (syntax_bytes > SYNTAX_BYTES_MAX || piece.bytes.len() > PIECE_BYTES_MAX)
+                    .get_or_insert_with(|| is_wanted(&chunk.bytes))
+                && (syntax_bytes > SYNTAX_BYTES_MAX || chunk.bytes.len() > CHUNK_BYTES_MAX)
             {
-                let why = "this statement or row is too long for a table of XXL-JOB";
-                return Err(ImportError::Dump(piece.line, why.to_owned()));
+                let reason = "this statement or row is too long for a table of XXL-JOB";
+                return Err(ImportError::Dump(chunk.line, reason.to_owned()));
             }
         }
-        if piece.is_row || !piece.bytes.is_empty() && is_wanted(&piece.bytes) {
-            return Err(truncated(self.line, "a statement"));
+        if chunk.is_row || !chunk.bytes.is_empty() && is_wanted(&chunk.bytes) {
+            return Err(truncated_error(self.line, "a statement"));
         }
         if self.awaits_footer {
-            let why = "the file is truncated: mysqldump's last line \"Dump completed\" is missing";
-            return Err(ImportError::Dump(self.line, why.to_owned()));
+            let reason =
+                "the file is truncated: mysqldump's last line \"Dump completed\" is missing";
+            return Err(ImportError::Dump(self.line, reason.to_owned()));
         }
         Ok(None)
     }
@@ -182,9 +183,9 @@ fn is_insert(statement: &[u8]) -> bool {
     start.eq_ignore_ascii_case(b"insert") || start.eq_ignore_ascii_case(b"replac")
 }
 
-fn truncated(line: usize, what: &str) -> ImportError {
+fn truncated_error(line: usize, location: &str) -> ImportError {
     ImportError::Dump(
         line,
-        format!("the file ends inside {what}; it may be truncated"),
+        format!("the file ends inside {location}; it may be truncated"),
     )
 }

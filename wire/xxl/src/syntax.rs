@@ -5,10 +5,10 @@
 use crate::Row;
 use crate::tokens::{Token, Tokens};
 
-const CURRENT_TIME: [&str; 4] = ["now", "current_timestamp", "sysdate", "localtimestamp"];
-const VALUES: [&str; 2] = ["values", "value"];
+const CURRENT_TIME_FUNCTIONS: [&str; 4] = ["now", "current_timestamp", "sysdate", "localtimestamp"];
+const VALUES_KEYWORDS: [&str; 2] = ["values", "value"];
 /// The words that start an item of `CREATE TABLE` that is not a column.
-const CONSTRAINTS: [&str; 9] = [
+const CONSTRAINT_KEYWORDS: [&str; 9] = [
     "check",
     "constraint",
     "foreign",
@@ -45,7 +45,7 @@ pub(crate) fn parse_table_columns(tokens: &mut Tokens) -> Result<Vec<String>, St
     }
 
     loop {
-        if !tokens.accept_word(&CONSTRAINTS) {
+        if !tokens.accept_word(&CONSTRAINT_KEYWORDS) {
             columns.push(parse_column_name(tokens)?);
         }
         if skip_list_item(tokens)? == ')' {
@@ -58,7 +58,7 @@ pub(crate) fn parse_table_columns(tokens: &mut Tokens) -> Result<Vec<String>, St
 pub(crate) fn parse_insert_columns(tokens: &mut Tokens) -> Result<Vec<String>, StatementError> {
     let mut columns = Vec::new();
     while !tokens.accept_symbol('(') {
-        if tokens.accept_word(&VALUES) {
+        if tokens.accept_word(&VALUES_KEYWORDS) {
             return Ok(columns);
         }
         if tokens.accept_word(&["partition"]) {
@@ -75,7 +75,7 @@ pub(crate) fn parse_insert_columns(tokens: &mut Tokens) -> Result<Vec<String>, S
         columns.push(parse_column_name(tokens)?);
     }
 
-    if !tokens.accept_word(&VALUES) {
+    if !tokens.accept_word(&VALUES_KEYWORDS) {
         return Err(StatementError::NoValues);
     }
     Ok(columns)
@@ -130,7 +130,7 @@ fn skip_final_clause(tokens: &mut Tokens) -> Result<(), StatementError> {
 fn parse_field(tokens: &mut Tokens, column: &str, row: &mut Row) -> Result<char, StatementError> {
     let not_literal = || StatementError::NotLiteral(column.to_owned());
 
-    if tokens.accept_word(&CURRENT_TIME) {
+    if tokens.accept_word(&CURRENT_TIME_FUNCTIONS) {
         if tokens.accept_symbol('(') && skip_list_item(tokens)? != ')' {
             return Err(not_literal());
         }

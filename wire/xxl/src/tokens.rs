@@ -41,10 +41,11 @@ impl<'a> Tokens<'a> {
 
     /// Consumes the next token if it is one of `words`.
     pub(crate) fn accept_word(&mut self, words: &[&str]) -> bool {
-        let mut ahead = self.clone();
-        let is_match = matches!(ahead.next(), Some(Token::Word(word)) if words.contains(&&*word));
+        let mut lookahead = self.clone();
+        let is_match =
+            matches!(lookahead.next(), Some(Token::Word(word)) if words.contains(&&*word));
         if is_match {
-            *self = ahead;
+            *self = lookahead;
         }
         is_match
     }

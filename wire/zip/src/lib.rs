@@ -41,7 +41,7 @@ pub struct Entry<'a> {
 }
 
 /// Lists the entries of a zip file. Data may precede the file, such as an executable jar's script.
-pub fn entries(file: &[u8]) -> Result<Vec<Entry<'_>>, ZipError> {
+pub fn list_entries(file: &[u8]) -> Result<Vec<Entry<'_>>, ZipError> {
     let archive = ZipArchive::from_slice(file)?;
     let (mut records, mut entries) = (archive.entries(), Vec::new());
     while let Some(record) = records.next_entry()? {
@@ -91,7 +91,7 @@ impl Entry<'_> {
 }
 
 /// Keeps a name as it is. Only a name that needs no normalisation can be marked as UTF-8.
-fn path(name: &str) -> EntryPath<'_> {
+fn entry_path(name: &str) -> EntryPath<'_> {
     if ZipFilePath::from_str(name).as_str() == name {
         EntryPath::conformant(name)
     } else {
@@ -108,7 +108,7 @@ pub fn write(files: &[(String, Vec<u8>)]) -> Result<Vec<u8>, ZipError> {
 fn write_archive(files: &[(String, Vec<u8>)]) -> Result<Vec<u8>, rawzip::Error> {
     let mut archive = ZipArchiveWriter::new(Vec::new());
     for (name, content) in files {
-        let file = archive.new_file(path(name));
+        let file = archive.new_file(entry_path(name));
         let (mut entry, config) = file
             .compression_method(CompressionMethod::DEFLATE)
             .start()?;
@@ -125,27 +125,30 @@ fn write_archive(files: &[(String, Vec<u8>)]) -> Result<Vec<u8>, rawzip::Error> 
 mod tests {
     use super::*;
 
-    fn read(file: &[u8]) -> Result<Vec<u8>, ZipError> {
+    fn read_all_contents(file: &[u8]) -> Result<Vec<u8>, ZipError> {
         let mut content = Vec::new();
-        for entry in entries(file)? {
+        for entry in list_entries(file)? {
             content.extend(entry.content(1 << 20)?);
         }
         Ok(content)
     }
 
     #[test]
-    fn names_and_contents_survive_with_a_prefix() {
+    fn archive_with_a_script_prefix_round_trips() {
         let name = "a:b/配置.txt";
         let file = write(&[(name.to_owned(), b"content".to_vec())]).unwrap();
         let file = [b"#!/bin/sh\n", &file[..]].concat();
-        assert_eq!(entries(&file).unwrap()[0].name, name);
-        assert_eq!(read(&file).unwrap(), b"content");
+        assert_eq!(list_entries(&file).unwrap()[0].name, name);
+        assert_eq!(read_all_contents(&file).unwrap(), b"content");
     }
 
     #[test]
-    fn a_false_size_or_checksum_is_rejected() {
+    fn incorrect_size_or_checksum_is_rejected() {
         let file = write(&[("a".to_owned(), vec![0; 100_000])]).unwrap();
-        let record = file.windows(4).position(|it| it == b"PK\x01\x02").unwrap();
+        let record = file
+            .windows(4)
+            .position(|window| window == b"PK\x01\x02")
+            .unwrap();
         // The checksum is at offset 16 of the directory record, and the size at 24.
         for (offset, value) in [
             (16, 7),
@@ -156,10 +159,10 @@ mod tests {
         ] {
             let mut file = file.clone();
             file[record + offset..][..4].copy_from_slice(&value.to_le_bytes());
-            assert!(read(&file).is_err(), "{offset}: {value}");
+            assert!(read_all_contents(&file).is_err(), "{offset}: {value}");
         }
         for length in 0..file.len() {
-            assert!(read(&file[..length]).is_err(), "{length}");
+            assert!(read_all_contents(&file[..length]).is_err(), "{length}");
         }
     }
 }

@@ -4,8 +4,8 @@
 use std::fmt::Debug;
 
 use crate::{
-    Acl, Buffer, ConnectRequest, ConnectResponse, CreateRequest, DeleteRequest, Incoming, Op,
-    PathRequest, Record, ReplyHeader, Request, Response, Stat, WatcherEvent, next_packet,
+    Acl, Buffer, ConnectRequest, ConnectResponse, CreateRequest, DeleteRequest, Op, PathRequest,
+    Record, ReplyHeader, Request, Response, ServerPacket, Stat, WatcherEvent, next_packet,
 };
 
 const PACKET_BYTES_MAX: usize = 1 << 20;
@@ -14,20 +14,23 @@ const PACKET_BYTES_MAX: usize = 1 << 20;
 /// trip.
 pub fn fuzz_packets(data: &[u8]) {
     let _ = next_packet(data, PACKET_BYTES_MAX);
-    again::<ConnectRequest>(data);
-    again::<ConnectResponse>(data);
+    check_round_trip::<ConnectRequest>(data);
+    check_round_trip::<ConnectResponse>(data);
     if let Ok((xid, request)) = Request::decode(data) {
-        let mut written = Vec::new();
-        request.write(xid, &mut written);
-        assert_eq!(Request::decode(&written), Ok((xid, request)));
+        let mut encoded = Vec::new();
+        request.write(xid, &mut encoded);
+        assert_eq!(Request::decode(&encoded), Ok((xid, request)));
     }
-    match Incoming::decode(data) {
-        Ok(Incoming::Event(event)) => {
-            let mut written = Vec::new();
-            Incoming::write_event(&event, &mut written);
-            assert_eq!(Incoming::decode(&written), Ok(Incoming::Event(event)));
+    match ServerPacket::decode(data) {
+        Ok(ServerPacket::Event(event)) => {
+            let mut encoded = Vec::new();
+            ServerPacket::write_event(&event, &mut encoded);
+            assert_eq!(
+                ServerPacket::decode(&encoded),
+                Ok(ServerPacket::Event(event))
+            );
         }
-        Ok(Incoming::Reply(header)) => {
+        Ok(ServerPacket::Reply(header)) => {
             for op in [
                 Op::Create,
                 Op::Delete,
@@ -36,9 +39,9 @@ pub fn fuzz_packets(data: &[u8]) {
                 Op::Children,
             ] {
                 if let Ok(response) = Response::decode(op, data) {
-                    let mut written = Vec::new();
-                    response.write(&header, &mut written);
-                    assert_eq!(Response::decode(op, &written), Ok(response));
+                    let mut encoded = Vec::new();
+                    response.write(&header, &mut encoded);
+                    assert_eq!(Response::decode(op, &encoded), Ok(response));
                 }
             }
         }
@@ -46,18 +49,18 @@ pub fn fuzz_packets(data: &[u8]) {
     }
 }
 
-fn again<T: Record + PartialEq + Debug>(data: &[u8]) {
+fn check_round_trip<T: Record + PartialEq + Debug>(data: &[u8]) {
     if let Ok(record) = T::decode(data) {
-        let mut written = Vec::new();
-        record.write(&mut written);
-        assert_eq!(T::decode(&written), Ok(record));
+        let mut encoded = Vec::new();
+        record.write(&mut encoded);
+        assert_eq!(T::decode(&encoded), Ok(record));
     }
 }
 
 /// Returns the seed corpus: one packet of each kind.
 pub fn seeds() -> Vec<Vec<u8>> {
     let path = "/sofa-rpc/com.x.Hello/providers".to_owned();
-    let about = PathRequest {
+    let path_request = PathRequest {
         path: path.clone(),
         watch: true,
     };
@@ -65,15 +68,15 @@ pub fn seeds() -> Vec<Vec<u8>> {
         Request::Create(CreateRequest {
             path: path.clone(),
             data: Buffer(vec![1]),
-            acl: vec![Acl::open()],
+            acl: vec![Acl::open_to_anyone()],
             flags: CreateRequest::EPHEMERAL,
         }),
         Request::Delete(DeleteRequest {
             path: path.clone(),
             version: -1,
         }),
-        Request::Exists(about.clone()),
-        Request::Children(about),
+        Request::Exists(path_request.clone()),
+        Request::Children(path_request),
         Request::Ping,
         Request::Close,
     ];
@@ -96,7 +99,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = vec![
         seed(&|out| ConnectRequest::default().write(out)),
         seed(&|out| ConnectResponse::default().write(out)),
-        seed(&|out| Incoming::write_event(&event, out)),
+        seed(&|out| ServerPacket::write_event(&event, out)),
     ];
     let requests = requests.iter();
     seeds.extend(requests.map(|request| seed(&|out| request.write(7, out))));

@@ -20,7 +20,7 @@ pub trait Record: Sized {
     ///
     /// Returns an error if the bytes are malformed.
     #[doc(hidden)]
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError>;
+    fn read(reader: &mut PacketReader<'_>) -> Result<Self, DecodeError>;
 
     /// Decodes a value that fills `bytes`.
     ///
@@ -28,46 +28,46 @@ pub trait Record: Sized {
     ///
     /// Returns an error if the bytes are malformed or continue after the value.
     fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(bytes);
+        let mut reader = PacketReader::new(bytes);
         let record = Self::read(&mut reader)?;
-        reader.end()?;
+        reader.expect_end()?;
         Ok(record)
     }
 }
 
 /// Sequential reader of a packet.
 #[doc(hidden)]
-pub struct Reader<'a> {
+pub struct PacketReader<'a> {
     bytes: &'a [u8],
-    at: usize,
+    position: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> PacketReader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, at: 0 }
+        Self { bytes, position: 0 }
     }
 
     fn take(&mut self, needed: usize) -> Result<&'a [u8], DecodeError> {
-        let rest = self.bytes.get(self.at..).unwrap_or_default();
-        let Some(taken) = rest.get(..needed) else {
+        let rest = self.bytes.get(self.position..).unwrap_or_default();
+        let Some(slice) = rest.get(..needed) else {
             return Err(DecodeError::Truncated {
-                offset: self.at,
+                offset: self.position,
                 needed,
                 left: rest.len(),
             });
         };
-        self.at += needed;
-        Ok(taken)
+        self.position += needed;
+        Ok(slice)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let mut array = [0; N];
         array.copy_from_slice(self.take(N)?);
         Ok(array)
     }
 
-    fn length(&mut self, limit: usize) -> Result<usize, DecodeError> {
-        let offset = self.at;
+    fn read_length(&mut self, limit: usize) -> Result<usize, DecodeError> {
+        let offset = self.position;
         let length = i32::read(self)?;
         match usize::try_from(length) {
             Ok(length) if length <= limit => Ok(length),
@@ -81,14 +81,14 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn is_at_end(&self) -> bool {
-        self.at == self.bytes.len()
+        self.position == self.bytes.len()
     }
 
-    pub(crate) fn end(&self) -> Result<(), DecodeError> {
-        match self.bytes.len().saturating_sub(self.at) {
+    pub(crate) fn expect_end(&self) -> Result<(), DecodeError> {
+        match self.bytes.len().saturating_sub(self.position) {
             0 => Ok(()),
             left => Err(DecodeError::Trailing {
-                offset: self.at,
+                offset: self.position,
                 left,
             }),
         }
@@ -102,8 +102,8 @@ macro_rules! numbers {
                 out.extend(self.to_be_bytes());
             }
 
-            fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-                Ok(Self::from_be_bytes(reader.array()?))
+            fn read(reader: &mut PacketReader<'_>) -> Result<Self, DecodeError> {
+                Ok(Self::from_be_bytes(reader.read_array()?))
             }
         }
     )*};
@@ -116,9 +116,9 @@ impl Record for bool {
         out.push(u8::from(*self));
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let offset = reader.at;
-        match reader.array()? {
+    fn read(reader: &mut PacketReader<'_>) -> Result<Self, DecodeError> {
+        let offset = reader.position;
+        match reader.read_array()? {
             [0] => Ok(false),
             [1] => Ok(true),
             [value] => Err(DecodeError::Bool { offset, value }),
@@ -135,8 +135,8 @@ impl Record for Buffer {
         write_bytes(&self.0, out);
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let length = reader.length(i32::MAX as usize)?;
+    fn read(reader: &mut PacketReader<'_>) -> Result<Self, DecodeError> {
+        let length = reader.read_length(i32::MAX as usize)?;
         Ok(Self(reader.take(length)?.to_vec()))
     }
 }
@@ -146,9 +146,9 @@ impl Record for String {
         write_bytes(self.as_bytes(), out);
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let length = reader.length(i32::MAX as usize)?;
-        let offset = reader.at;
+    fn read(reader: &mut PacketReader<'_>) -> Result<Self, DecodeError> {
+        let length = reader.read_length(i32::MAX as usize)?;
+        let offset = reader.position;
         let text = std::str::from_utf8(reader.take(length)?);
         Ok(text.map_err(|_| DecodeError::Text { offset })?.to_owned())
     }
@@ -162,9 +162,9 @@ impl<T: Record> Record for Vec<T> {
         }
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn read(reader: &mut PacketReader<'_>) -> Result<Self, DecodeError> {
         // Do not preallocate, because the count is untrusted. Each element consumes input.
-        let count = reader.length(ELEMENTS_MAX)?;
+        let count = reader.read_length(ELEMENTS_MAX)?;
         (0..count).map(|_| T::read(reader)).collect()
     }
 }

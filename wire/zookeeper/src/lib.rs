@@ -2,7 +2,7 @@
 //! nodes, their data, and watches.
 //!
 //! A packet is a length followed by a Jute record. The first packets are a [`ConnectRequest`] and a
-//! [`ConnectResponse`]. After that, the client sends [`Request`]s and receives [`Incoming`]
+//! [`ConnectResponse`]. After that, the client sends [`Request`]s and receives [`ServerPacket`]
 //! packets, whose bodies are [`Response`]s. The client logic is in `diwan-rpc`.
 //!
 //! Operations on ACLs, transactions, SASL and `setWatches` are not supported. A client
@@ -21,7 +21,7 @@ mod packet;
 pub use error::{DecodeError, ErrorCode};
 pub use jute::{Buffer, ELEMENTS_MAX, Record};
 pub use message::{
-    Acl, ConnectRequest, ConnectResponse, CreateRequest, DeleteRequest, Incoming, Op, PathRequest,
-    ReplyHeader, Request, Response, SetDataRequest, Stat, WatcherEvent,
+    Acl, ConnectRequest, ConnectResponse, CreateRequest, DeleteRequest, Op, PathRequest,
+    ReplyHeader, Request, Response, ServerPacket, SetDataRequest, Stat, WatcherEvent,
 };
 pub use packet::{next_packet, write_packet};

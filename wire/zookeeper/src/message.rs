@@ -1,4 +1,4 @@
-use crate::jute::{Buffer, Reader, Record};
+use crate::jute::{Buffer, PacketReader, Record};
 use crate::{DecodeError, ErrorCode};
 
 macro_rules! records {
@@ -14,7 +14,7 @@ macro_rules! records {
                 $(self.$field.write(out);)*
             }
 
-            fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+            fn read(reader: &mut PacketReader<'_>) -> Result<Self, DecodeError> {
                 Ok(Self { $($field: Record::read(reader)?,)* })
             }
         }
@@ -143,7 +143,7 @@ impl CreateRequest {
 impl Acl {
     /// Returns the entry that grants all permissions to anyone (`ZooDefs.Ids.OPEN_ACL_UNSAFE`).
     /// SOFARPC uses it when it has no credentials.
-    pub fn open() -> Self {
+    pub fn open_to_anyone() -> Self {
         Self {
             permissions: 31,
             scheme: "world".to_owned(),
@@ -176,7 +176,7 @@ impl Record for ConnectResponse {
         self.read_only.write(out);
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn read(reader: &mut PacketReader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             protocol_version: Record::read(reader)?,
             timeout_ms: Record::read(reader)?,
@@ -265,7 +265,7 @@ impl Request {
     pub fn write(&self, xid: i32, out: &mut Vec<u8>) {
         xid.write(out);
         let op = self.op();
-        let code = Op::ALL.iter().find(|(one, _)| *one == op);
+        let code = Op::ALL.iter().find(|(candidate, _)| *candidate == op);
         code.map_or(0, |(_, code)| *code).write(out);
         match self {
             Self::Create(request) => request.write(out),
@@ -284,9 +284,9 @@ impl Request {
     ///
     /// Returns an error if the packet is malformed or its operation is not supported.
     pub fn decode(packet: &[u8]) -> Result<(i32, Self), DecodeError> {
-        let mut reader = Reader::new(packet);
+        let mut reader = PacketReader::new(packet);
         let (xid, code) = (i32::read(&mut reader)?, i32::read(&mut reader)?);
-        let Some((op, _)) = Op::ALL.iter().find(|(_, one)| *one == code) else {
+        let Some((op, _)) = Op::ALL.iter().find(|(_, candidate)| *candidate == code) else {
             return Err(DecodeError::Operation { code });
         };
         let request = match op {
@@ -299,21 +299,21 @@ impl Request {
             Op::Ping => Self::Ping,
             Op::Close => Self::Close,
         };
-        reader.end()?;
+        reader.expect_end()?;
         Ok((xid, request))
     }
 }
 
 /// A packet that a server sends on an established session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Incoming {
+pub enum ServerPacket {
     /// A watched node has changed.
     Event(WatcherEvent),
     /// The header of a response. On success, [`Response::decode`] decodes its body.
     Reply(ReplyHeader),
 }
 
-impl Incoming {
+impl ServerPacket {
     const EVENT_XID: i32 = -1;
 
     /// Decodes an event, or only the header of a response.
@@ -322,13 +322,13 @@ impl Incoming {
     ///
     /// Returns an error if the packet is malformed.
     pub fn decode(packet: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(packet);
+        let mut reader = PacketReader::new(packet);
         let header = ReplyHeader::read(&mut reader)?;
         if header.xid != Self::EVENT_XID {
             return Ok(Self::Reply(header));
         }
         let event = WatcherEvent::read(&mut reader)?;
-        reader.end()?;
+        reader.expect_end()?;
         Ok(Self::Event(event))
     }
 
@@ -373,7 +373,7 @@ impl Response {
     ///
     /// Returns an error if the packet is malformed.
     pub fn decode(op: Op, packet: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(packet);
+        let mut reader = PacketReader::new(packet);
         ReplyHeader::read(&mut reader)?;
         let response = match op {
             Op::Create => Self::Created(Record::read(&mut reader)?),
@@ -382,7 +382,7 @@ impl Response {
             Op::Children => Self::Children(Record::read(&mut reader)?, Record::read(&mut reader)?),
             Op::Delete | Op::Ping | Op::Close => Self::Done,
         };
-        reader.end()?;
+        reader.expect_end()?;
         Ok(response)
     }
 

@@ -2,11 +2,11 @@ use crate::{DecodeError, Record};
 
 /// Appends a length-prefixed packet, calling `write` to append its content.
 pub fn write_packet(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    let begin = out.len();
+    let start = out.len();
     out.extend([0; 4]);
     write(out);
-    let length = i32::try_from(out.len() - begin - 4).unwrap_or(i32::MAX);
-    out[begin..begin + 4].copy_from_slice(&length.to_be_bytes());
+    let length = i32::try_from(out.len() - start - 4).unwrap_or(i32::MAX);
+    out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 
 /// Returns the first packet in `received`, and its size including the length field. Returns `None`

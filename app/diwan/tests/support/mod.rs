@@ -70,9 +70,9 @@ impl Hello for HelloService {
     }
     async fn greet(&self, person: Person, times: i32) -> Vec<Person> {
         (0..times)
-            .map(|older| Person {
+            .map(|added_years| Person {
                 name: person.name.clone(),
-                age: person.age + older,
+                age: person.age + added_years,
             })
             .collect()
     }
@@ -102,7 +102,7 @@ impl Hello for HelloService {
     }
     async fn context(&self, baggage: String) -> Vec<String> {
         let context = Context::current().unwrap();
-        let left = context
+        let remaining = context
             .deadline()
             .map(|deadline| deadline - tokio::time::Instant::now());
         vec![
@@ -111,7 +111,9 @@ impl Hello for HelloService {
                 .entry("rpc_trace_context.sofaTraceId")
                 .unwrap_or("none")
                 .to_owned(),
-            left.map_or("none".into(), |left| format!("{}", left.as_millis())),
+            remaining.map_or("none".into(), |remaining| {
+                format!("{}", remaining.as_millis())
+            }),
         ]
     }
     async fn overloaded_one(&self, text: String) -> String {
@@ -122,33 +124,33 @@ impl Hello for HelloService {
     }
 }
 
-pub fn service(name: &str) -> HelloServer<HelloService> {
+pub fn hello_service(name: &str) -> HelloServer<HelloService> {
     HelloServer::new(HelloService {
         name: name.into(),
         ..HelloService::default()
     })
 }
 
-pub fn builder() -> ServerBuilder {
+pub fn server_builder() -> ServerBuilder {
     Server::builder("127.0.0.1:0").workers(2)
 }
 
-pub fn start() -> Server {
-    builder().publish(service("")).start().unwrap()
+pub fn start_hello_server() -> Server {
+    server_builder().publish(hello_service("")).start().unwrap()
 }
 
-pub fn url(server: &Server) -> String {
+pub fn bolt_url(server: &Server) -> String {
     format!("bolt://{}", server.local_addr())
 }
 
-pub fn client(server: &Server) -> HelloClient {
-    HelloClient::direct(&url(server), ConsumerOptions::default()).unwrap()
+pub fn hello_client(server: &Server) -> HelloClient {
+    HelloClient::direct(&bolt_url(server), ConsumerOptions::default()).unwrap()
 }
 
 /// A connection that sends raw frames and returns the responses.
-pub struct Raw(Arc<Client>);
+pub struct RawConnection(Arc<Client>);
 
-impl Raw {
+impl RawConnection {
     pub fn connect(addr: SocketAddr) -> Self {
         // Open a dedicated connection instead of one that consumers share.
         Self(Arc::new(

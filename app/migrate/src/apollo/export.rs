@@ -90,7 +90,7 @@ impl<'a> NamespaceFile<'a> {
     }
 }
 
-fn json<T: DeserializeOwned + Default>(entry: &Entry<'_>) -> Result<T, String> {
+fn parse_json_entry<T: DeserializeOwned + Default>(entry: &Entry<'_>) -> Result<T, String> {
     let describe = |error: &dyn std::fmt::Display| format!("{}: {error}", entry.name);
     let content = entry
         .content(ENTRY_BYTES_MAX)
@@ -102,11 +102,11 @@ fn json<T: DeserializeOwned + Default>(entry: &Entry<'_>) -> Result<T, String> {
 }
 
 /// Returns the text of a namespace, or `None` if it has no value.
-fn content(format: &str, mut items: Vec<Item>) -> Option<String> {
+fn namespace_text(format: &str, mut items: Vec<Item>) -> Option<String> {
     if format != "properties" {
         let item = items
             .into_iter()
-            .find(|it| it.key.as_deref() == Some("content"));
+            .find(|entry| entry.key.as_deref() == Some("content"));
         return item?.value.filter(|value| !value.trim().is_empty());
     }
     items.sort_by_key(|item| item.line_num);
@@ -134,22 +134,25 @@ fn content(format: &str, mut items: Vec<Item>) -> Option<String> {
     has_value.then_some(text)
 }
 
-fn select<'a>(all: &BTreeSet<&'a str>, wanted: Option<&str>) -> Result<&'a str, ExportError> {
-    let mut matching = all
+fn select_environment<'a>(
+    environments: &BTreeSet<&'a str>,
+    wanted: Option<&str>,
+) -> Result<&'a str, ExportError> {
+    let mut matching = environments
         .iter()
-        .filter(|it| wanted.is_none_or(|name| it.eq_ignore_ascii_case(name)));
+        .filter(|environment| wanted.is_none_or(|name| environment.eq_ignore_ascii_case(name)));
     match (matching.next(), matching.next()) {
         (Some(only), None) => Ok(only),
-        _ if all.is_empty() => Err(ExportError::Empty),
+        _ if environments.is_empty() => Err(ExportError::Empty),
         _ => Err(ExportError::Environment(
-            all.iter().map(ToString::to_string).collect(),
+            environments.iter().map(ToString::to_string).collect(),
         )),
     }
 }
 
 /// Reads the namespaces of one environment.
 pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Export, ExportError> {
-    let entries = diwan_zip::entries(file)?;
+    let entries = diwan_zip::list_entries(file)?;
     if entries.iter().map(|entry| entry.size).sum::<usize>() > BYTES_MAX {
         return Err(ExportError::TooLarge);
     }
@@ -159,10 +162,12 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
         if let Some(file) = NamespaceFile::parse(&entry.name) {
             files.push((file, entry));
         } else if entry.name.ends_with(".appnamespace.metadata") && !entry.name.contains("._") {
-            match json::<Option<AppNamespace>>(entry) {
-                Ok(Some(it)) if it.is_public => _ = public.insert((it.app_id, it.name)),
+            match parse_json_entry::<Option<AppNamespace>>(entry) {
+                Ok(Some(parsed)) if parsed.is_public => {
+                    _ = public.insert((parsed.app_id, parsed.name))
+                }
                 Ok(_) => {}
-                Err(why) => invalid.push(why),
+                Err(reason) => invalid.push(reason),
             }
         } else if !entry.name.ends_with(".metadata") && !entry.name.ends_with('/') {
             export
@@ -170,14 +175,20 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
                 .push(format!("{}: not a namespace", entry.name));
         }
     }
-    let environment = select(
-        &files.iter().map(|(it, _)| it.environment).collect(),
+    let environment = select_environment(
+        &files.iter().map(|(parsed, _)| parsed.environment).collect(),
         environment,
     )?;
-    for (file, entry) in files.iter().filter(|(it, _)| it.environment == environment) {
-        let items = json(entry).map_err(|why| invalid.push(why));
+    for (file, entry) in files
+        .iter()
+        .filter(|(parsed, _)| parsed.environment == environment)
+    {
+        let items = parse_json_entry(entry).map_err(|reason| invalid.push(reason));
         // Apollo falls back to the default cluster if a cluster's namespace was never released.
-        let Some(content) = items.ok().and_then(|items| content(file.format, items)) else {
+        let Some(content) = items
+            .ok()
+            .and_then(|items| namespace_text(file.format, items))
+        else {
             export.skipped.push(format!("{}: empty", entry.name));
             continue;
         };
@@ -218,10 +229,10 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
 pub(crate) fn read_access_keys(text: &str) -> Result<BTreeMap<String, String>, ExportError> {
     let (mut keys, mut invalid) = (BTreeMap::new(), Vec::new());
     for (number, line) in (1..).zip(text.lines()) {
-        let fields = line.split(|it: char| it == ',' || it.is_whitespace());
+        let fields = line.split(|part: char| part == ',' || part.is_whitespace());
         let fields = fields
-            .map(|it| it.trim_matches('"'))
-            .filter(|it| !it.is_empty());
+            .map(|part| part.trim_matches('"'))
+            .filter(|part| !part.is_empty());
         match fields.collect::<Vec<_>>()[..] {
             // The `mysql` client prints the names of the columns.
             [] | ["AppId", "Secret"] => {}
@@ -254,10 +265,10 @@ mod tests {
 
     use super::*;
 
-    fn zip(files: &[(&str, &str)]) -> Vec<u8> {
+    fn zip_of(files: &[(&str, &str)]) -> Vec<u8> {
         let files = files
             .iter()
-            .map(|(name, it)| (name.to_string(), it.as_bytes().to_vec()));
+            .map(|(name, text)| (name.to_string(), text.as_bytes().to_vec()));
         diwan_zip::write(&Vec::from_iter(files)).unwrap()
     }
 
@@ -265,7 +276,7 @@ mod tests {
 
     #[test]
     fn a_public_namespace_is_shared_and_an_override_stays_with_its_application() {
-        let file = zip(&[
+        let file = zip_of(&[
             ("ann/base/app.metadata", "{}"),
             (
                 "base+FX.db.appnamespace.metadata",
@@ -285,7 +296,7 @@ mod tests {
         let configs = export
             .configs
             .iter()
-            .map(|(name, it)| format!("{name} {}", it.content));
+            .map(|(name, config)| format!("{name} {}", config.content));
         let expected = [
             "public/default/FX.db # why\na=1\n",
             "shop/default/app.yml a: 1",
@@ -301,14 +312,14 @@ mod tests {
 
     #[test]
     fn each_invalid_entry_is_named() {
-        let file = zip(&[
+        let file = zip_of(&[
             ("shop/PRO/shop+default+a.properties", "a=1"),
             ("shop/PRO/shop+default+b.properties", PAIR),
             ("public/PRO/public+default+c.properties", PAIR),
         ]);
         let error = read_export(&file, None).unwrap_err().to_string();
         assert_eq!(
-            ["+a.", "+b.", "+c."].map(|it| error.contains(it)),
+            ["+a.", "+b.", "+c."].map(|name| error.contains(name)),
             [true, false, true]
         );
         let keys = read_access_keys("AppId\tSecret\nshop\tone\n\n\"bank\",\"two\"\r\n").unwrap();
@@ -333,10 +344,10 @@ mod tests {
                 json!({ "key": key, "value": value, "comment": comment, "lineNum": number })
             });
             let items = serde_json::Value::from_iter(items).to_string();
-            let file = zip(&[("shop/PRO/shop+default+application.properties", &items)]);
+            let file = zip_of(&[("shop/PRO/shop+default+application.properties", &items)]);
             let (_, config) = read_export(&file, None).unwrap().configs.pop_first().unwrap();
             let expected = Pairs::from_iter(lines.into_iter().map(|(key, value, _)| (key, value)));
-            prop_assert!(diwan_properties::read(&config.content).iter().eq(&expected));
+            prop_assert!(diwan_properties::parse(&config.content).iter().eq(&expected));
         }
     }
 }

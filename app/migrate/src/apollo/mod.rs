@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 use crate::Error;
 use crate::command::ApolloArguments;
-use crate::compare::Agreed;
+use crate::compare::AgreedDigests;
 use crate::configs::{ConfigCopier, ReleaseName};
 use crate::report::{Finding, Report, State};
 
@@ -21,7 +21,7 @@ pub(crate) use export::{ExportError, read_access_keys, read_export};
 
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) async fn run(arguments: &ApolloArguments) -> Result<bool, Error> {
+pub(crate) async fn migrate_apollo(arguments: &ApolloArguments) -> Result<bool, Error> {
     let (path, options) = (&arguments.file, &arguments.target);
     let file = std::fs::read(path).map_err(|error| Error::File(path.clone(), error))?;
     let export = read_export(&file, arguments.env.as_deref());
@@ -41,7 +41,7 @@ pub(crate) async fn run(arguments: &ApolloArguments) -> Result<bool, Error> {
     let mut copier = ConfigCopier {
         target: &options.server()?,
         overwrite: options.overwrite,
-        agreed: Agreed::default(),
+        agreed: AgreedDigests::default(),
     };
     let releases = export.configs.into_iter().map(|(config, release)| {
         let is_beta = false;
@@ -50,10 +50,11 @@ pub(crate) async fn run(arguments: &ApolloArguments) -> Result<bool, Error> {
     let releases = Vec::from_iter(releases);
     let steps = copier.plan(releases.clone()).await?;
     if options.dry_run {
-        let writes = keys.len() + steps.iter().filter(|it| it.write.is_some()).count();
+        let writes = keys.len() + steps.iter().filter(|step| step.write.is_some()).count();
         let keys = keys.into_iter().map(|(finding, _)| finding);
         report.preview(
-            keys.chain(steps.into_iter().map(|it| it.finding)).collect(),
+            keys.chain(steps.into_iter().map(|step| step.finding))
+                .collect(),
             writes,
         );
         return Ok(true);
@@ -61,14 +62,17 @@ pub(crate) async fn run(arguments: &ApolloArguments) -> Result<bool, Error> {
     // The keys are stored first, so that no protected value is ever readable without a signature.
     for (finding, secret) in keys {
         put_key(&arguments.admin, &finding.name, secret).await?;
-        report.print(finding.after(Ok(()))?);
+        report.print(finding.with_write_result(Ok(()))?);
     }
     copier.apply(steps, &mut report).await?;
     let differences = copier.plan(releases).await?.into_iter();
-    Ok(report.conclude(differences.map(|it| it.finding).collect()))
+    Ok(report.conclude(differences.map(|step| step.finding).collect()))
 }
 
-async fn fetch<T: DeserializeOwned>(admin: &Address, request: Request) -> Result<T, Error> {
+async fn fetch_admin_json<T: DeserializeOwned>(
+    admin: &Address,
+    request: Request,
+) -> Result<T, Error> {
     let reply = request.fetch(admin, ADMIN_TIMEOUT).await?;
     let invalid = |error: serde_json::Error| Error::InvalidResponse {
         url: admin.to_string(),
@@ -84,7 +88,9 @@ async fn plan_keys(
     report: &Report,
 ) -> Result<Vec<(Finding, String)>, Error> {
     let list = Request::new(Method::GET, "/config/v1", &["users"]);
-    let stored = fetch::<UserList>(&arguments.admin, list).await?.access_keys;
+    let stored = fetch_admin_json::<UserList>(&arguments.admin, list)
+        .await?
+        .access_keys;
     let mut steps = Vec::new();
     for (application, secret) in keys {
         let state = if !stored.contains(&application) {
@@ -106,7 +112,7 @@ async fn put_key(admin: &Address, application: &str, secret: String) -> Result<(
     };
     let request = Request::new(Method::PUT, "/config/v1", &["access-keys", application]);
     let request = request.body(serde_json::to_string(&key).unwrap_or_default());
-    if Some(fetch::<NewSecret>(admin, request).await?.secret) == key.secret {
+    if Some(fetch_admin_json::<NewSecret>(admin, request).await?.secret) == key.secret {
         return Ok(());
     }
     Err(Error::InvalidResponse {

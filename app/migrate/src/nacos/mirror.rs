@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::persistent::COPIED;
+use super::persistent::COPIED_KEY;
 use crate::Error;
-use crate::open_api::{Instance, InstanceName, Registry, Server, ServiceName, for_each};
+use crate::open_api::{Instance, InstanceName, Registry, Server, ServiceName, map_concurrently};
 use crate::report::{Finding, Report, State};
 
 /// Metadata key that marks a mirrored instance.
-const MIRRORED: &str = "diwan.mirrored";
+const MIRRORED_KEY: &str = "diwan.mirrored";
 /// The timeouts of the original do not fit the heartbeats of its mirror.
 const TIMEOUT_KEYS: [&str; 3] = [
     "preserved.heart.beat.interval",
@@ -24,22 +24,25 @@ const TIMEOUT_KEYS: [&str; 3] = [
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(4);
 
 fn is_mirror(instance: &Instance) -> bool {
-    instance.metadata.contains_key(MIRRORED)
+    instance.metadata.contains_key(MIRRORED_KEY)
 }
 
 /// Returns the mirrors that a server needs, given the other server's instances and its own.
-fn wanted<'a>(
-    others: impl Iterator<Item = &'a (InstanceName, Instance)>,
-    own: &Registry,
+fn wanted_mirrors<'a>(
+    remote_instances: impl Iterator<Item = &'a (InstanceName, Instance)>,
+    local_registry: &Registry,
 ) -> BTreeMap<InstanceName, Instance> {
     fn address(name: &InstanceName) -> (&ServiceName, &str, u16) {
         (&name.service, &name.ip, name.port)
     }
-    let registered = own.instances.iter().filter(|(_, it)| !is_mirror(it));
+    let registered = local_registry
+        .instances
+        .iter()
+        .filter(|(_, entry)| !is_mirror(entry));
     let registered = BTreeSet::from_iter(registered.map(|(name, _)| address(name)));
-    let originals = others.filter(|(name, it)| {
-        let is_original = !is_mirror(it) && !it.metadata.contains_key(COPIED);
-        is_original && it.healthy && it.enabled && !registered.contains(&address(name))
+    let originals = remote_instances.filter(|(name, entry)| {
+        let is_original = !is_mirror(entry) && !entry.metadata.contains_key(COPIED_KEY);
+        is_original && entry.healthy && entry.enabled && !registered.contains(&address(name))
     });
     let mirrors = originals.cloned().map(|(name, mut instance)| {
         instance.ephemeral = true;
@@ -48,7 +51,7 @@ fn wanted<'a>(
             .retain(|key, _| !TIMEOUT_KEYS.contains(&&**key));
         instance
             .metadata
-            .insert(MIRRORED.to_owned(), "true".to_owned());
+            .insert(MIRRORED_KEY.to_owned(), "true".to_owned());
         (name, instance)
     });
     mirrors.collect()
@@ -74,20 +77,26 @@ impl<'a> Mirror<'a> {
 
     pub(super) fn services(&self) -> BTreeSet<ServiceName> {
         let registered = self.registered.borrow();
-        registered.keys().map(|it| it.service.clone()).collect()
+        registered
+            .keys()
+            .map(|entry| entry.service.clone())
+            .collect()
     }
 
-    /// Registers and deregisters mirrors so that they match `others`. `own` is this server's list.
+    /// Registers and deregisters mirrors so that they match `remote_instances`. `local_registry` is this server's list.
     pub(super) async fn update(
         &self,
-        others: impl Iterator<Item = &(InstanceName, Instance)>,
-        own: &Registry,
+        remote_instances: impl Iterator<Item = &(InstanceName, Instance)>,
+        local_registry: &Registry,
         may_remove: bool,
         report: &mut Report,
     ) -> Result<(), Error> {
-        let (wanted, before) = (wanted(others, own), self.registered.borrow().clone());
+        let (wanted, previous) = (
+            wanted_mirrors(remote_instances, local_registry),
+            self.registered.borrow().clone(),
+        );
         for (name, instance) in &wanted {
-            let state = match before.get(name) {
+            let state = match previous.get(name) {
                 None => State::Missing,
                 Some(registered) if registered != instance => State::Outdated,
                 Some(_) => continue,
@@ -98,19 +107,27 @@ impl<'a> Mirror<'a> {
                     .borrow_mut()
                     .insert(name.clone(), instance.clone());
             }
-            report.print(Finding::new(self.kind, name, state).after(result)?);
+            report.print(Finding::new(self.kind, name, state).with_write_result(result)?);
         }
-        for name in before
+        for name in previous
             .keys()
-            .filter(|it| may_remove && !wanted.contains_key(it))
+            .filter(|entry| may_remove && !wanted.contains_key(entry))
         {
             self.registered.borrow_mut().remove(name);
             // An application that has moved here over HTTP has replaced the mirror at its address.
-            let listed = || own.instances.iter().filter(|(listed, _)| listed == name);
-            let is_replaced = listed().next().is_some() && !listed().any(|(_, it)| is_mirror(it));
+            let listed = || {
+                local_registry
+                    .instances
+                    .iter()
+                    .filter(|(listed, _)| listed == name)
+            };
+            let is_replaced =
+                listed().next().is_some() && !listed().any(|(_, entry)| is_mirror(entry));
             if !is_replaced {
                 let result = self.server.deregister(name, true).await;
-                report.print(Finding::new(self.kind, name, State::Removed).after(result)?);
+                report.print(
+                    Finding::new(self.kind, name, State::Removed).with_write_result(result)?,
+                );
             }
         }
         Ok(())
@@ -125,17 +142,19 @@ impl<'a> Mirror<'a> {
             ticks.tick().await;
             let names = Vec::from_iter(self.registered.borrow().keys().cloned());
             // The rejection of one heartbeat must not keep the others from being sent.
-            let results = for_each(names, async |name| match self.renew(&name).await {
+            let results = map_concurrently(names, async |name| match self.renew(&name).await {
                 Err(error) if !error.concerns_one_object() => Err(error),
                 result => Ok(result),
             });
-            let result = results.await.and_then(|all| all.into_iter().collect());
-            report.attempt(&format!("renew a {}", self.kind), result);
+            let result = results
+                .await
+                .and_then(|outcomes| outcomes.into_iter().collect());
+            report.record_attempt(&format!("renew a {}", self.kind), result);
         }
     }
 
     async fn renew(&self, name: &InstanceName) -> Result<(), Error> {
-        if self.server.beat(name).await? {
+        if self.server.send_heartbeat(name).await? {
             return Ok(());
         }
         let instance = self.registered.borrow().get(name).cloned();
@@ -150,7 +169,7 @@ impl<'a> Mirror<'a> {
 mod tests {
     use super::*;
 
-    fn instance(port: u16, key: &str) -> (InstanceName, Instance) {
+    fn test_instance(port: u16, key: &str) -> (InstanceName, Instance) {
         let [namespace, group, name, ip, cluster] =
             ["public", "g", "orders", "127.0.0.1", "DEFAULT"].map(str::to_owned);
         let service = ServiceName {
@@ -181,26 +200,27 @@ mod tests {
         let keys = [
             TIMEOUT_KEYS[1],
             "zone",
-            MIRRORED,
-            COPIED,
+            MIRRORED_KEY,
+            COPIED_KEY,
             "disabled",
             "unhealthy",
             "moved",
         ];
-        let mut others = Vec::from_iter((0..).zip(keys).map(|(port, key)| instance(port, key)));
-        others[4].1.enabled = false;
-        others[5].1.healthy = false;
-        let own = Registry {
-            instances: vec![instance(1, MIRRORED), instance(6, "moved")],
+        let mut remote_instances =
+            Vec::from_iter((0..).zip(keys).map(|(port, key)| test_instance(port, key)));
+        remote_instances[4].1.enabled = false;
+        remote_instances[5].1.healthy = false;
+        let local_registry = Registry {
+            instances: vec![test_instance(1, MIRRORED_KEY), test_instance(6, "moved")],
             ..Registry::default()
         };
-        let mirrors = wanted(others.iter(), &own);
+        let mirrors = wanted_mirrors(remote_instances.iter(), &local_registry);
         let keys = mirrors
             .values()
-            .map(|it| Vec::from_iter(it.metadata.keys()));
+            .map(|entry| Vec::from_iter(entry.metadata.keys()));
         assert_eq!(
             Vec::from_iter(keys),
-            [vec![MIRRORED], vec![MIRRORED, "zone"]]
+            [vec![MIRRORED_KEY], vec![MIRRORED_KEY, "zone"]]
         );
     }
 }

@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::Error;
 use crate::command::NacosArguments;
-use crate::compare::Agreed;
+use crate::compare::AgreedDigests;
 use crate::configs::{self, ConfigCopier, ReleaseName};
-use crate::open_api::{Namespace, Registry, Server, ServiceName, for_each};
+use crate::open_api::{Namespace, Registry, Server, ServiceName, map_concurrently};
 use crate::report::{Finding, Report, State, Step};
 use mirror::Mirror;
 use persistent::InstanceCopier;
@@ -29,7 +29,7 @@ const FULL_COMPARISON_INTERVAL: Duration = Duration::from_secs(30);
 const RECOVERY_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Depth {
+enum ComparisonDepth {
     /// Reads only the configurations whose content differs between the two lists.
     Content,
     Full,
@@ -46,28 +46,37 @@ struct Migration<'a> {
 /// The differences in namespaces and configurations.
 struct ConfigPlan {
     namespaces: Vec<Namespace>,
-    configs: Vec<Step<configs::Write>>,
+    configs: Vec<Step<configs::ReleaseWrite>>,
 }
 
-fn missing(namespace: &Namespace) -> Finding {
+fn missing_namespace_finding(namespace: &Namespace) -> Finding {
     Finding::new("namespace", &namespace.id, State::Missing)
 }
 
 /// Returns all findings of a plan, and the number of its writes.
-fn findings(plan: ConfigPlan, instances: Vec<Step<persistent::Write>>) -> (Vec<Finding>, usize) {
-    let namespaces = plan.namespaces.iter().map(|it| (missing(it), true));
+fn findings_and_write_count(
+    plan: ConfigPlan,
+    instances: Vec<Step<persistent::InstanceWrite>>,
+) -> (Vec<Finding>, usize) {
+    let namespaces = plan
+        .namespaces
+        .iter()
+        .map(|step| (missing_namespace_finding(step), true));
     let configs = plan
         .configs
         .into_iter()
-        .map(|it| (it.finding, it.write.is_some()));
+        .map(|step| (step.finding, step.write.is_some()));
     let instances = instances
         .into_iter()
-        .map(|it| (it.finding, it.write.is_some()));
-    let (all, writes): (_, Vec<bool>) = namespaces.chain(configs).chain(instances).unzip();
-    (all, writes.into_iter().filter(|it| *it).count())
+        .map(|step| (step.finding, step.write.is_some()));
+    let (all_findings, writes): (_, Vec<bool>) = namespaces.chain(configs).chain(instances).unzip();
+    (
+        all_findings,
+        writes.into_iter().filter(|step| *step).count(),
+    )
 }
 
-pub(crate) async fn run(arguments: &NacosArguments) -> Result<bool, Error> {
+pub(crate) async fn migrate_nacos(arguments: &NacosArguments) -> Result<bool, Error> {
     let (source, target) = (&arguments.source()?, &arguments.target.server()?);
     if source.url("") == target.url("") {
         return Err(Error::SameServer);
@@ -82,25 +91,25 @@ pub(crate) async fn run(arguments: &NacosArguments) -> Result<bool, Error> {
     let mut configs = ConfigCopier {
         target,
         overwrite,
-        agreed: Agreed::default(),
+        agreed: AgreedDigests::default(),
     };
     let mut instances = InstanceCopier {
         target,
         overwrite,
-        agreed: Agreed::default(),
+        agreed: AgreedDigests::default(),
     };
     let mut report = Report::new(arguments.target.json);
 
     let (plan, instance_plan) = migration.plan(&mut configs, &mut instances).await?;
     if arguments.target.dry_run {
-        let (findings, writes) = findings(plan, instance_plan);
-        report.preview(findings, writes);
+        let (planned, writes) = findings_and_write_count(plan, instance_plan);
+        report.preview(planned, writes);
         return Ok(true);
     }
     migration.apply(plan, &mut configs, &mut report).await?;
     instances.apply(instance_plan, &mut report).await?;
     let (plan, instance_plan) = migration.plan(&mut configs, &mut instances).await?;
-    let is_complete = report.conclude(findings(plan, instance_plan).0);
+    let is_complete = report.conclude(findings_and_write_count(plan, instance_plan).0);
     if !arguments.follow {
         return Ok(is_complete);
     }
@@ -124,9 +133,9 @@ impl Migration<'_> {
         &self,
         configs: &mut ConfigCopier<'_>,
         instances: &mut InstanceCopier<'_>,
-    ) -> Result<(ConfigPlan, Vec<Step<persistent::Write>>), Error> {
-        let plan = self.plan_configs(configs, Depth::Full).await?;
-        let (source, target) = self.registries(instances.services()).await?;
+    ) -> Result<(ConfigPlan, Vec<Step<persistent::InstanceWrite>>), Error> {
+        let plan = self.plan_configs(configs, ComparisonDepth::Full).await?;
+        let (source, target) = self.read_registries(instances.services()).await?;
         Ok((plan, instances.plan(&source, &target)))
     }
 
@@ -138,15 +147,23 @@ impl Migration<'_> {
             listed => listed.unwrap_or_default(),
         };
         let ids = if selected.is_empty() {
-            listed.iter().map(|it| it.id.clone()).collect()
+            listed
+                .iter()
+                .map(|namespace| namespace.id.clone())
+                .collect()
         } else {
             selected.clone()
         };
         // A target without a list of namespaces cannot create one either.
         let existing = self.target.namespaces().await?;
-        let lacks = |all: &Vec<Namespace>, id: &str| all.iter().all(|it| it.id != id);
-        listed.retain(|it| {
-            ids.contains(&it.id) && existing.as_ref().is_some_and(|all| lacks(all, &it.id))
+        let lacks = |listed_namespaces: &Vec<Namespace>, id: &str| {
+            listed_namespaces.iter().all(|namespace| namespace.id != id)
+        };
+        listed.retain(|namespace| {
+            ids.contains(&namespace.id)
+                && existing
+                    .as_ref()
+                    .is_some_and(|listed_namespaces| lacks(listed_namespaces, &namespace.id))
         });
         self.namespaces.replace(ids);
         Ok(listed)
@@ -155,14 +172,14 @@ impl Migration<'_> {
     async fn plan_configs(
         &self,
         copier: &mut ConfigCopier<'_>,
-        depth: Depth,
+        depth: ComparisonDepth,
     ) -> Result<ConfigPlan, Error> {
         let namespaces = self.plan_namespaces().await?;
         let ids = self.namespaces.borrow().clone();
         let (mut names, mut configs) = (Vec::new(), Vec::new());
         for id in ids {
-            let source = self.source.configs(&id).await?;
-            let target = self.target.configs(&id).await?.md5s;
+            let source = self.source.list_configs(&id).await?;
+            let target = self.target.list_configs(&id).await?.md5s;
             for config in BTreeSet::from_iter(source.md5s.keys().chain(target.keys())) {
                 if source.ambiguous.contains(config) {
                     let finding =
@@ -171,7 +188,9 @@ impl Migration<'_> {
                         finding,
                         write: None,
                     });
-                } else if depth == Depth::Full || source.md5s.get(config) != target.get(config) {
+                } else if depth == ComparisonDepth::Full
+                    || source.md5s.get(config) != target.get(config)
+                {
                     names.extend([false, true].map(|is_beta| ReleaseName {
                         config: config.clone(),
                         is_beta,
@@ -180,7 +199,7 @@ impl Migration<'_> {
             }
         }
         // A list can skip an entry, so only this direct read shows that the source lacks one.
-        let releases = for_each(names, async |name: ReleaseName| {
+        let releases = map_concurrently(names, async |name: ReleaseName| {
             let release = name.read(self.source).await?;
             Ok((name, release))
         });
@@ -199,25 +218,29 @@ impl Migration<'_> {
     ) -> Result<(), Error> {
         for namespace in &plan.namespaces {
             let result = self.target.create_namespace(namespace).await;
-            report.print(missing(namespace).after(result)?);
+            report.print(missing_namespace_finding(namespace).with_write_result(result)?);
         }
         copier.apply(plan.configs, report).await
     }
 
-    /// Reads the instances of the source and the target. It reads `known` services even if neither
+    /// Reads the instances of the source and the target. It reads `services` services even if neither
     /// side lists them, because a list that changes while it is read can skip an entry.
-    async fn registries(
+    async fn read_registries(
         &self,
-        mut known: BTreeSet<ServiceName>,
+        mut services: BTreeSet<ServiceName>,
     ) -> Result<(Registry, Registry), Error> {
         let ids = self.namespaces.borrow().clone();
         for id in ids {
-            known.extend(self.source.services(&id).await?);
-            known.extend(self.target.services(&id).await?);
+            services.extend(self.source.list_services(&id).await?);
+            services.extend(self.target.list_services(&id).await?);
         }
         let excluded = &self.arguments.excluded_services;
-        known.retain(|it| it.name != SEATA_SERVER && !excluded.contains(&it.name));
-        tokio::try_join!(self.source.registry(&known), self.target.registry(&known))
+        services
+            .retain(|service| service.name != SEATA_SERVER && !excluded.contains(&service.name));
+        tokio::try_join!(
+            self.source.read_registry(&services),
+            self.target.read_registry(&services)
+        )
     }
 
     async fn follow_configs(&self, mut copier: ConfigCopier<'_>, mut report: Report) -> Infallible {
@@ -225,7 +248,11 @@ impl Migration<'_> {
         loop {
             sleep(self.arguments.interval()).await;
             let is_due = last_full.elapsed() >= FULL_COMPARISON_INTERVAL;
-            let depth = if is_due { Depth::Full } else { Depth::Content };
+            let depth = if is_due {
+                ComparisonDepth::Full
+            } else {
+                ComparisonDepth::Content
+            };
             let result = match self.plan_configs(&mut copier, depth).await {
                 Ok(plan) => self.apply(plan, &mut copier, &mut report).await,
                 Err(error) => Err(error),
@@ -233,7 +260,7 @@ impl Migration<'_> {
             if is_due {
                 last_full = Instant::now();
             }
-            report.attempt("copy configurations", result);
+            report.record_attempt("copy configurations", result);
         }
     }
 
@@ -245,21 +272,25 @@ impl Migration<'_> {
     ) -> Infallible {
         let mut last_failure: Option<Instant> = None;
         loop {
-            let may_remove = last_failure.is_none_or(|at| at.elapsed() >= RECOVERY_TIME);
+            let may_remove =
+                last_failure.is_none_or(|failed_at| failed_at.elapsed() >= RECOVERY_TIME);
             let round = async {
-                let known = [
+                let services = [
                     copier.services(),
                     on_target.services(),
                     on_source.services(),
                 ];
                 let (source, target) = self
-                    .registries(known.into_iter().flatten().collect())
+                    .read_registries(services.into_iter().flatten().collect())
                     .await?;
                 let mut steps = copier.plan(&source, &target);
                 steps.retain(|step| may_remove || step.finding.state != State::Removed);
                 copier.apply(steps, &mut report).await?;
                 // The source's persistent instances are copied instead of mirrored.
-                let ephemeral = source.instances.iter().filter(|(_, it)| it.ephemeral);
+                let ephemeral = source
+                    .instances
+                    .iter()
+                    .filter(|(_, instance)| instance.ephemeral);
                 on_target
                     .update(ephemeral, &target, may_remove, &mut report)
                     .await?;
@@ -271,7 +302,7 @@ impl Migration<'_> {
             if result.is_err() {
                 last_failure = Some(Instant::now());
             }
-            report.attempt("mirror instances", result);
+            report.record_attempt("mirror instances", result);
             sleep(self.arguments.interval()).await;
         }
     }

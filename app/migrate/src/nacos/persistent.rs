@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Error;
-use crate::compare::{Agreed, OnTarget};
+use crate::compare::{AgreedDigests, TargetObject};
 use crate::open_api::{Cluster, Instance, InstanceName, Registry, Server, ServiceName};
 use crate::report::{Finding, Report, State, Step};
 
 /// Metadata key that marks a copied instance. Its value is the digest of what was copied, so a later
 /// change on the target is detectable.
-pub(super) const COPIED: &str = "diwan.copied";
+pub(super) const COPIED_KEY: &str = "diwan.copied";
 
-pub(super) struct Write {
+pub(super) struct InstanceWrite {
     name: InstanceName,
     /// The instance to register, or `None` to deregister.
     instance: Option<Instance>,
@@ -21,48 +21,64 @@ pub(super) struct Write {
 }
 
 /// Hashes everything except the health, which each server determines itself.
-fn digest(instance: &Instance) -> String {
-    let metadata = Vec::from_iter(instance.metadata.iter().filter(|(key, _)| *key != COPIED));
+fn instance_digest(instance: &Instance) -> String {
+    let metadata = Vec::from_iter(
+        instance
+            .metadata
+            .iter()
+            .filter(|(key, _)| *key != COPIED_KEY),
+    );
     let fields = serde_json::to_vec(&(instance.weight, instance.enabled, metadata));
     format!("{:x}", md5::compute(fields.unwrap_or_default()))
 }
 
-fn persistent(registry: &Registry) -> BTreeMap<&InstanceName, &Instance> {
-    let all = registry.instances.iter().filter(|(_, it)| !it.ephemeral);
-    all.map(|(name, instance)| (name, instance)).collect()
+fn persistent_instances(registry: &Registry) -> BTreeMap<&InstanceName, &Instance> {
+    let instances = registry
+        .instances
+        .iter()
+        .filter(|(_, instance)| !instance.ephemeral);
+    instances.map(|(name, instance)| (name, instance)).collect()
 }
 
 /// Copies persistent instances to a target.
 pub(super) struct InstanceCopier<'a> {
     pub(super) target: &'a Server,
     pub(super) overwrite: bool,
-    pub(super) agreed: Agreed<InstanceName>,
+    pub(super) agreed: AgreedDigests<InstanceName>,
 }
 
 impl InstanceCopier<'_> {
     /// Returns the services of the instances that both sides had.
     pub(super) fn services(&self) -> BTreeSet<ServiceName> {
-        self.agreed.present().map(|it| it.service.clone()).collect()
+        self.agreed
+            .keys_on_both_sides()
+            .map(|name| name.service.clone())
+            .collect()
     }
 
-    pub(super) fn plan(&mut self, source: &Registry, target: &Registry) -> Vec<Step<Write>> {
-        let (originals, copies) = (persistent(source), persistent(target));
-        let mut names = BTreeSet::from_iter(self.agreed.present().cloned());
+    pub(super) fn plan(
+        &mut self,
+        source: &Registry,
+        target: &Registry,
+    ) -> Vec<Step<InstanceWrite>> {
+        let (originals, copies) = (persistent_instances(source), persistent_instances(target));
+        let mut names = BTreeSet::from_iter(self.agreed.keys_on_both_sides().cloned());
         names.extend(
             originals
                 .keys()
                 .chain(copies.keys())
-                .map(|it| (*it).clone()),
+                .map(|entry| (*entry).clone()),
         );
         let mut steps = Vec::new();
         for name in names {
             let (original, copy) = (originals.get(&name).copied(), copies.get(&name).copied());
-            let (source_digest, target_digest) = (original.map(digest), copy.map(digest));
-            let mark = copy.and_then(|it| it.metadata.get(COPIED));
+            let (source_digest, target_digest) =
+                (original.map(instance_digest), copy.map(instance_digest));
+            let mark = copy.and_then(|entry| entry.metadata.get(COPIED_KEY));
             let is_copy = mark == target_digest.as_ref();
             let on_target = target_digest
                 .as_deref()
-                .map(|digest| OnTarget { digest, is_copy });
+                .map(|digest| TargetObject { digest, is_copy });
             let state = match self
                 .agreed
                 .compare(&name, source_digest.as_deref(), on_target)
@@ -77,7 +93,7 @@ impl InstanceCopier<'_> {
             let cluster = source.clusters.get(&key);
             steps.push(Step {
                 finding: Finding::new("instance", &name, state),
-                write: is_permitted.then(|| Write {
+                write: is_permitted.then(|| InstanceWrite {
                     name,
                     instance: original.cloned(),
                     is_update: copy.is_some(),
@@ -92,12 +108,12 @@ impl InstanceCopier<'_> {
 
     pub(super) async fn apply(
         &mut self,
-        steps: Vec<Step<Write>>,
+        steps: Vec<Step<InstanceWrite>>,
         report: &mut Report,
     ) -> Result<(), Error> {
         for step in steps {
             let result = match step.write {
-                Some(write) => step.finding.after(self.write(write).await),
+                Some(write) => step.finding.with_write_result(self.write(write).await),
                 None => Ok(step.finding),
             };
             report.print(result?);
@@ -105,18 +121,20 @@ impl InstanceCopier<'_> {
         Ok(())
     }
 
-    async fn write(&mut self, write: Write) -> Result<(), Error> {
+    async fn write(&mut self, write: InstanceWrite) -> Result<(), Error> {
         let Some(mut instance) = write.instance else {
             self.target.deregister(&write.name, false).await?;
             self.agreed.record(&write.name, None);
             return Ok(());
         };
-        let digest = digest(&instance);
-        instance.metadata.insert(COPIED.to_owned(), digest.clone());
+        let digest = instance_digest(&instance);
+        instance
+            .metadata
+            .insert(COPIED_KEY.to_owned(), digest.clone());
         self.target.register(&write.name, &instance).await?;
         if write.is_update {
             // The mark stays out of the edit, so that an application's own registration removes it.
-            instance.metadata.remove(COPIED);
+            instance.metadata.remove(COPIED_KEY);
             self.target.edit(&write.name, &instance).await?;
         }
         self.agreed.record(&write.name, Some(&digest));

@@ -44,7 +44,7 @@ impl fmt::Display for ConfigName {
 
 /// The configurations of a namespace.
 #[derive(Default)]
-pub(crate) struct Listing {
+pub(crate) struct ConfigListing {
     pub(crate) md5s: BTreeMap<ConfigName, String>,
     /// Names that have different content under the two tenants of `public`.
     pub(crate) ambiguous: BTreeSet<ConfigName>,
@@ -95,12 +95,12 @@ struct Envelope<T> {
 }
 
 impl Server {
-    fn open<T>(&self, route: &str, envelope: Envelope<T>) -> Result<Option<T>, Error> {
+    fn unwrap_envelope<T>(&self, route: &str, envelope: Envelope<T>) -> Result<Option<T>, Error> {
         match envelope.code {
             0 | 200 => Ok(envelope.data),
             code => {
                 let message = envelope.message.unwrap_or_default();
-                Err(self.invalid(route, &format!("code {code}: {message:.300}")))
+                Err(self.invalid_response_error(route, &format!("code {code}: {message:.300}")))
             }
         }
     }
@@ -115,12 +115,13 @@ impl Server {
                 }) => continue,
                 other => other?,
             };
-            let all: Option<Vec<Namespace>> = self.open(route, envelope)?;
-            let mut all = all.ok_or_else(|| self.invalid(route, &"the list is missing"))?;
-            for namespace in all.iter_mut().filter(|it| it.id.is_empty()) {
+            let namespaces: Option<Vec<Namespace>> = self.unwrap_envelope(route, envelope)?;
+            let mut namespaces = namespaces
+                .ok_or_else(|| self.invalid_response_error(route, &"the list is missing"))?;
+            for namespace in namespaces.iter_mut().filter(|entry| entry.id.is_empty()) {
                 PUBLIC.clone_into(&mut namespace.id);
             }
-            return Ok(Some(all));
+            return Ok(Some(namespaces));
         }
         Ok(None)
     }
@@ -144,14 +145,14 @@ impl Server {
 
     /// Returns the MD5 of each configuration that is stored under exactly this tenant. A
     /// configuration may be skipped if another one is deleted between two pages.
-    async fn md5s(
+    async fn list_md5s(
         &self,
         namespace: &str,
         tenant: &str,
     ) -> Result<BTreeMap<ConfigName, String>, Error> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
-        struct Listed {
+        struct ListedConfig {
             #[serde(default, deserialize_with = "or_default")]
             tenant: String,
             group: String,
@@ -159,7 +160,7 @@ impl Server {
             // Nacos does not list the MD5.
             content: String,
         }
-        let mut all = BTreeMap::new();
+        let mut digests = BTreeMap::new();
         for number in 1_usize.. {
             let query = [
                 ("search", "accurate"),
@@ -169,38 +170,38 @@ impl Server {
                 ("pageNo", &number.to_string()),
                 ("pageSize", "100"),
             ];
-            let mut page: Page<Listed> = self.get(CONFIGS, &query).await?;
+            let mut page: Page<ListedConfig> = self.get(CONFIGS, &query).await?;
             // Nacos 3 and Diwan respond with the same list for both tenants of `public`.
             page.page_items
-                .retain(|it| it.tenant == tenant || namespace != PUBLIC);
+                .retain(|item| item.tenant == tenant || namespace != PUBLIC);
             let is_last = number >= page.pages_available || page.page_items.is_empty();
-            all.extend(page.page_items.into_iter().map(|it| {
+            digests.extend(page.page_items.into_iter().map(|item| {
                 let name = ConfigName {
                     namespace: namespace.to_owned(),
-                    group: it.group,
-                    data_id: it.data_id,
+                    group: item.group,
+                    data_id: item.data_id,
                 };
-                (name, format!("{:x}", md5::compute(it.content)))
+                (name, format!("{:x}", md5::compute(item.content)))
             }));
             if is_last {
                 break;
             }
         }
-        Ok(all)
+        Ok(digests)
     }
 
     /// Lists the configurations of a namespace.
     ///
     /// Nacos 2 stores `public` under the empty tenant, but under the tenant `public` for a client
     /// that names it, as every 3.x client does. Both belong to the namespace.
-    pub(crate) async fn configs(&self, namespace: &str) -> Result<Listing, Error> {
-        let md5s = self.md5s(namespace, namespace).await?;
-        let mut listing = Listing {
+    pub(crate) async fn list_configs(&self, namespace: &str) -> Result<ConfigListing, Error> {
+        let md5s = self.list_md5s(namespace, namespace).await?;
+        let mut listing = ConfigListing {
             md5s,
-            ..Listing::default()
+            ..ConfigListing::default()
         };
         if namespace == PUBLIC {
-            let unnamed = self.md5s(namespace, "").await?;
+            let unnamed = self.list_md5s(namespace, "").await?;
             let mut named = self.in_named_public.borrow_mut();
             named.extend(listing.md5s.keys().cloned());
             for (name, md5) in unnamed {
@@ -208,7 +209,7 @@ impl Server {
                 if listing
                     .md5s
                     .insert(name.clone(), md5.clone())
-                    .is_some_and(|other| other != md5)
+                    .is_some_and(|existing| existing != md5)
                 {
                     listing.ambiguous.insert(name);
                 }
@@ -217,11 +218,11 @@ impl Server {
         Ok(listing)
     }
 
-    /// Returns the parameters that name a configuration, followed by `more`.
-    fn naming<'a>(
+    /// Returns the parameters that name a configuration, followed by `extra`.
+    fn name_parameters<'a>(
         &self,
         name: &'a ConfigName,
-        more: &[(&'a str, &'a str)],
+        extra: &[(&'a str, &'a str)],
     ) -> Vec<(&'a str, &'a str)> {
         let is_unnamed = name.namespace == PUBLIC && !self.in_named_public.borrow().contains(name);
         let name = [
@@ -229,12 +230,12 @@ impl Server {
             ("group", &name.group),
             ("dataId", &name.data_id),
         ];
-        [&name, more].concat()
+        [&name, extra].concat()
     }
 
     /// Returns the live release. Nacos reads it from its database, not from a node's cache.
-    pub(crate) async fn config(&self, name: &ConfigName) -> Result<Option<Config>, Error> {
-        let query = self.naming(name, &[("show", "all")]);
+    pub(crate) async fn live_release(&self, name: &ConfigName) -> Result<Option<Config>, Error> {
+        let query = self.name_parameters(name, &[("show", "all")]);
         let body = self.send(Method::GET, CONFIGS, &query, &[]).await?;
         if body.is_empty() {
             return Ok(None);
@@ -242,17 +243,17 @@ impl Server {
         self.decode(CONFIGS, &body)
     }
 
-    pub(crate) async fn beta(&self, name: &ConfigName) -> Result<Option<Config>, Error> {
-        self.open(
+    pub(crate) async fn beta_release(&self, name: &ConfigName) -> Result<Option<Config>, Error> {
+        self.unwrap_envelope(
             CONFIGS,
-            self.get(CONFIGS, &self.naming(name, &[("beta", "true")]))
+            self.get(CONFIGS, &self.name_parameters(name, &[("beta", "true")]))
                 .await?,
         )
     }
 
     /// Returns whether the configuration has ever had a value.
     pub(crate) async fn has_history(&self, name: &ConfigName) -> Result<bool, Error> {
-        let query = self.naming(
+        let query = self.name_parameters(
             name,
             &[("search", "accurate"), ("pageNo", "1"), ("pageSize", "1")],
         );
@@ -267,7 +268,7 @@ impl Server {
         config: &Config,
         expected_md5: &str,
     ) -> Result<(), Error> {
-        let form = self.naming(
+        let form = self.name_parameters(
             name,
             &[
                 ("content", &config.content),
@@ -285,7 +286,7 @@ impl Server {
     }
 
     pub(crate) async fn delete(&self, name: &ConfigName, is_beta: bool) -> Result<(), Error> {
-        let query = self.naming(name, if is_beta { &[("beta", "true")] } else { &[] });
+        let query = self.name_parameters(name, if is_beta { &[("beta", "true")] } else { &[] });
         self.send(Method::DELETE, CONFIGS, &query, &[])
             .await
             .map(drop)

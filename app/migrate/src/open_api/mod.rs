@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_http::client::{Client, Limits, Origin, Reuse};
+use diwan_http::client::{Client, Limits, Origin, ReusePolicy};
 use diwan_http::{Method, Request, Response, StatusCode, header};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -46,7 +46,7 @@ pub(crate) struct Server {
 }
 
 /// Runs `task` for each item, a few at a time, and returns the results in order.
-pub(crate) async fn for_each<T, U>(
+pub(crate) async fn map_concurrently<T, U>(
     items: impl IntoIterator<Item = T>,
     task: impl AsyncFn(T) -> Result<U, Error>,
 ) -> Result<Vec<U>, Error> {
@@ -63,7 +63,7 @@ where
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
-fn encode(pairs: Pairs<'_>) -> String {
+fn encode_form(pairs: Pairs<'_>) -> String {
     let pair = |(name, value): &(&str, &str)| {
         format!("{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))
     };
@@ -73,12 +73,13 @@ fn encode(pairs: Pairs<'_>) -> String {
 impl Server {
     /// Creates a client for `url`. A URL without a path has the context path `/nacos`.
     pub(crate) fn new(url: &str, credentials: Option<Credentials>) -> Result<Self, Error> {
-        let (origin, path) = Origin::parse(url).map_err(|why| Error::Url(url.to_owned(), why))?;
+        let (origin, path) =
+            Origin::parse(url).map_err(|reason| Error::Url(url.to_owned(), reason))?;
         let context = match &*path {
             "" | "/" if !url.ends_with('/') => "/nacos",
             path => path.trim_end_matches('/'),
         };
-        let reuse = Reuse {
+        let reuse = ReusePolicy {
             idle_timeout: Duration::from_secs(5),
             needs_keep_alive_header: false,
         };
@@ -97,7 +98,7 @@ impl Server {
         format!("{}{}{route}", self.origin.address(), self.context)
     }
 
-    async fn exchange(
+    async fn send_once(
         &self,
         method: &Method,
         route: &str,
@@ -106,8 +107,8 @@ impl Server {
     ) -> Result<Response<Bytes>, Error> {
         // Tomcat reads a form only from the body of a POST request.
         let (query, body) = match *method {
-            Method::POST => (String::new(), encode(parameters)),
-            _ => (format!("?{}", encode(parameters)), String::new()),
+            Method::POST => (String::new(), encode_form(parameters)),
+            _ => (format!("?{}", encode_form(parameters)), String::new()),
         };
         let token = self.token.borrow().clone();
         let mut request = Request::builder()
@@ -141,8 +142,8 @@ impl Server {
             ("password", &*credentials.password),
         ];
         self.token.take();
-        let response = self.exchange(&Method::POST, ROUTE, &form, &[]).await?;
-        let login: Login = self.decode(ROUTE, &self.successful(ROUTE, response)?)?;
+        let response = self.send_once(&Method::POST, ROUTE, &form, &[]).await?;
+        let login: Login = self.decode(ROUTE, &self.body_if_successful(ROUTE, response)?)?;
         self.token.replace(login.access_token);
         Ok(())
     }
@@ -156,15 +157,15 @@ impl Server {
         parameters: Pairs<'_>,
         headers: Pairs<'_>,
     ) -> Result<Bytes, Error> {
-        let mut response = self.exchange(&method, route, parameters, headers).await?;
+        let mut response = self.send_once(&method, route, parameters, headers).await?;
         if let (StatusCode::FORBIDDEN, Some(credentials)) = (response.status(), &self.credentials) {
             self.log_in(credentials).await?;
-            response = self.exchange(&method, route, parameters, headers).await?;
+            response = self.send_once(&method, route, parameters, headers).await?;
         }
-        self.successful(route, response)
+        self.body_if_successful(route, response)
     }
 
-    fn successful(&self, route: &str, response: Response<Bytes>) -> Result<Bytes, Error> {
+    fn body_if_successful(&self, route: &str, response: Response<Bytes>) -> Result<Bytes, Error> {
         if response.status().is_success() {
             return Ok(response.into_body());
         }
@@ -176,13 +177,13 @@ impl Server {
     }
 
     fn decode<T: DeserializeOwned>(&self, route: &str, body: &[u8]) -> Result<T, Error> {
-        serde_json::from_slice(body).map_err(|error| self.invalid(route, &error))
+        serde_json::from_slice(body).map_err(|error| self.invalid_response_error(route, &error))
     }
 
-    fn invalid(&self, route: &str, why: &impl ToString) -> Error {
+    fn invalid_response_error(&self, route: &str, reason: &impl ToString) -> Error {
         Error::InvalidResponse {
             url: self.url(route),
-            why: why.to_string(),
+            why: reason.to_string(),
         }
     }
 

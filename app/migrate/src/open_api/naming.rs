@@ -13,7 +13,7 @@ use diwan_http::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::{Pairs, Server, for_each, or_default};
+use super::{Pairs, Server, map_concurrently, or_default};
 use crate::Error;
 
 const INSTANCE: &str = "/v1/ns/instance";
@@ -91,7 +91,7 @@ struct Page<T> {
 
 /// Replaces the error for a service or cluster that does not exist. Its status depends on the
 /// version of Nacos.
-fn unless_absent<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
+fn default_if_absent<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
     match result {
         Err(Error::Rejected { message, .. }) if message.contains("is not found") => {
             Ok(T::default())
@@ -100,36 +100,36 @@ fn unless_absent<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
     }
 }
 
-fn json(metadata: &BTreeMap<String, String>) -> String {
+fn metadata_json(metadata: &BTreeMap<String, String>) -> String {
     serde_json::to_string(metadata).unwrap_or_default()
 }
 
 impl ServiceName {
-    fn grouped(&self) -> String {
+    fn grouped_name(&self) -> String {
         format!("{}@@{}", self.group, self.name)
     }
 }
 
 impl Server {
-    async fn pages<T: DeserializeOwned>(
+    async fn fetch_all_pages<T: DeserializeOwned>(
         &self,
         route: &str,
         query: Pairs<'_>,
     ) -> Result<Vec<T>, Error> {
-        let mut all = Vec::new();
+        let mut items = Vec::new();
         for number in 1_usize.. {
             let page = [("pageNo", &*number.to_string()), ("pageSize", PAGE_SIZE)];
             let page: Page<T> = self.get(route, &[query, &page].concat()).await?;
             let is_empty = page.list.is_empty();
-            all.extend(page.list);
-            if is_empty || all.len() >= page.count {
+            items.extend(page.list);
+            if is_empty || items.len() >= page.count {
                 break;
             }
         }
-        Ok(all)
+        Ok(items)
     }
 
-    pub(crate) async fn services(&self, namespace: &str) -> Result<Vec<ServiceName>, Error> {
+    pub(crate) async fn list_services(&self, namespace: &str) -> Result<Vec<ServiceName>, Error> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Listed {
@@ -137,29 +137,33 @@ impl Server {
             group_name: String,
         }
         let query = [("namespaceId", namespace), ("hasIpCount", "true")];
-        let all: Vec<Listed> = self.pages("/v1/ns/catalog/services", &query).await?;
-        let all = all.into_iter().map(|it| ServiceName {
+        let services: Vec<Listed> = self
+            .fetch_all_pages("/v1/ns/catalog/services", &query)
+            .await?;
+        let services = services.into_iter().map(|listed| ServiceName {
             namespace: namespace.to_owned(),
-            group: it.group_name,
-            name: it.name,
+            group: listed.group_name,
+            name: listed.name,
         });
-        Ok(all.collect())
+        Ok(services.collect())
     }
 
     /// Returns the instances of `services`. A service that does not exist has none.
-    pub(crate) async fn registry(
+    pub(crate) async fn read_registry(
         &self,
         services: &BTreeSet<ServiceName>,
     ) -> Result<Registry, Error> {
-        let mut all = Registry::default();
-        for one in for_each(services, async |service| self.service(service).await).await? {
-            all.instances.extend(one.instances);
-            all.clusters.extend(one.clusters);
+        let mut merged = Registry::default();
+        for service_registry in
+            map_concurrently(services, async |service| self.read_service(service).await).await?
+        {
+            merged.instances.extend(service_registry.instances);
+            merged.clusters.extend(service_registry.clusters);
         }
-        Ok(all)
+        Ok(merged)
     }
 
-    async fn service(&self, service: &ServiceName) -> Result<Registry, Error> {
+    async fn read_service(&self, service: &ServiceName) -> Result<Registry, Error> {
         #[derive(Default, Deserialize)]
         struct Details {
             clusters: Vec<Cluster>,
@@ -171,48 +175,52 @@ impl Server {
             #[serde(flatten)]
             instance: Instance,
         }
-        let grouped = service.grouped();
+        let grouped = service.grouped_name();
         let query = [
             ("namespaceId", &*service.namespace),
             ("serviceName", &grouped),
         ];
-        let details: Details = unless_absent(self.get("/v1/ns/catalog/service", &query).await)?;
+        let details: Details = default_if_absent(self.get("/v1/ns/catalog/service", &query).await)?;
         let mut registry = Registry::default();
         for cluster in details.clusters {
             let query = [&query[..], &[("clusterName", &cluster.name)]].concat();
-            let all: Vec<Listed> =
-                unless_absent(self.pages("/v1/ns/catalog/instances", &query).await)?;
-            registry.instances.extend(all.into_iter().map(|it| {
-                let name = InstanceName {
-                    service: service.clone(),
-                    ip: it.ip,
-                    port: it.port,
-                    cluster: cluster.name.clone(),
-                };
-                (name, it.instance)
-            }));
+            let instances: Vec<Listed> = default_if_absent(
+                self.fetch_all_pages("/v1/ns/catalog/instances", &query)
+                    .await,
+            )?;
+            registry
+                .instances
+                .extend(instances.into_iter().map(|listed| {
+                    let name = InstanceName {
+                        service: service.clone(),
+                        ip: listed.ip,
+                        port: listed.port,
+                        cluster: cluster.name.clone(),
+                    };
+                    (name, listed.instance)
+                }));
             let key = (service.clone(), cluster.name.clone());
             registry.clusters.insert(key, cluster);
         }
         Ok(registry)
     }
 
-    async fn send_for(
+    async fn send_instance_request(
         &self,
         method: Method,
         route: &str,
         name: &InstanceName,
-        more: Pairs<'_>,
+        extra: Pairs<'_>,
     ) -> Result<bytes::Bytes, Error> {
         let identity = [
             ("namespaceId", &*name.service.namespace),
             ("groupName", &name.service.group),
-            ("serviceName", &name.service.grouped()),
+            ("serviceName", &name.service.grouped_name()),
             ("clusterName", &name.cluster),
             ("ip", &name.ip),
             ("port", &name.port.to_string()),
         ];
-        self.send(method, route, &[&identity, more].concat(), &[])
+        self.send(method, route, &[&identity, extra].concat(), &[])
             .await
     }
 
@@ -240,9 +248,11 @@ impl Server {
             ("healthy", &instance.healthy.to_string()),
             ("enabled", &instance.enabled.to_string()),
             ("ephemeral", &instance.ephemeral.to_string()),
-            ("metadata", &json(&instance.metadata)),
+            ("metadata", &metadata_json(&instance.metadata)),
         ];
-        self.send_for(method, INSTANCE, name, &form).await.map(drop)
+        self.send_instance_request(method, INSTANCE, name, &form)
+            .await
+            .map(drop)
     }
 
     pub(crate) async fn deregister(
@@ -251,19 +261,21 @@ impl Server {
         is_ephemeral: bool,
     ) -> Result<(), Error> {
         let query = [("ephemeral", &*is_ephemeral.to_string())];
-        self.send_for(Method::DELETE, INSTANCE, name, &query)
+        self.send_instance_request(Method::DELETE, INSTANCE, name, &query)
             .await
             .map(drop)
     }
 
     /// Renews an ephemeral instance. Returns false if it is not registered.
-    pub(crate) async fn beat(&self, name: &InstanceName) -> Result<bool, Error> {
+    pub(crate) async fn send_heartbeat(&self, name: &InstanceName) -> Result<bool, Error> {
         #[derive(Deserialize)]
         struct Beat {
             code: i32,
         }
         const ROUTE: &str = "/v1/ns/instance/beat";
-        let body = self.send_for(Method::PUT, ROUTE, name, &[]).await?;
+        let body = self
+            .send_instance_request(Method::PUT, ROUTE, name, &[])
+            .await?;
         Ok(self.decode::<Beat>(ROUTE, &body)?.code != NOT_REGISTERED)
     }
 
@@ -280,9 +292,9 @@ impl Server {
                 "useInstancePort4Check",
                 &cluster.uses_instance_port.to_string(),
             ),
-            ("metadata", &json(&cluster.metadata)),
+            ("metadata", &metadata_json(&cluster.metadata)),
         ];
-        self.send_for(Method::PUT, "/v1/ns/cluster", name, &query)
+        self.send_instance_request(Method::PUT, "/v1/ns/cluster", name, &query)
             .await
             .map(drop)
     }

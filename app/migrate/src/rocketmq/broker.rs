@@ -10,7 +10,7 @@ use bytes::Bytes;
 use diwan_mq_client::{Access, AdminConnection, MqError};
 use diwan_rocketmq::Command;
 use diwan_rocketmq::codes::{request, response};
-use diwan_rocketmq::name_server::{self, Summary, read_body, read_brokers};
+use diwan_rocketmq::name_server::{self, NodeSummary, read_body, read_brokers};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -117,7 +117,7 @@ pub(super) struct Broker {
 ///
 /// A name server may list the brokers of both sides. Without `selected` names, a Diwan name server
 /// therefore stands for its own cluster, and a RocketMQ name server for its RocketMQ brokers.
-pub(super) async fn discover(
+pub(super) async fn discover_brokers(
     name_servers: &str,
     access: Option<Access>,
     selected: &[String],
@@ -130,16 +130,16 @@ pub(super) async fn discover(
     let name_server = name_server?;
     let order_layouts = name_server.order_layouts().await?;
     let body = name_server
-        .body(request::GET_BROKER_CLUSTER_INFO, &[])
+        .request_body(request::GET_BROKER_CLUSTER_INFO, &[])
         .await?;
-    let listed = read_brokers(&body).map_err(|error| name_server.invalid(error))?;
+    let listed = read_brokers(&body).map_err(|error| name_server.invalid_response_error(error))?;
     let wanted = if selected.is_empty() {
         name_server.own_brokers().await?
     } else {
         Some(selected.to_vec())
     };
     let mut names = wanted.iter().flatten();
-    if let Some(name) = names.find(|name| listed.iter().all(|it| it.name != **name)) {
+    if let Some(name) = names.find(|name| listed.iter().all(|listing| listing.name != **name)) {
         return Err(Error::NoMaster(name.clone(), name_server.address));
     }
     let mut brokers = Vec::new();
@@ -155,7 +155,7 @@ pub(super) async fn discover(
         };
         let mut broker = Broker::connect(&address, access.clone()).await?;
         (broker.name, broker.cluster) = (entry.name, entry.cluster);
-        broker.product = broker.identify().await?;
+        broker.product = broker.identify_product().await?;
         if wanted.is_some() || !broker.is_diwan() {
             broker.order_layouts.clone_from(&order_layouts);
             brokers.push(broker);
@@ -168,7 +168,10 @@ pub(super) async fn discover(
 }
 
 /// Returns `None` if the server has rejected a request with one of these codes.
-pub(super) fn unless<T>(codes: &[i32], result: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(super) fn none_if_rejected_with<T>(
+    codes: &[i32],
+    result: Result<T, Error>,
+) -> Result<Option<T>, Error> {
     match result {
         Err(Error::Broker {
             error: MqError::Refused { code, .. },
@@ -191,10 +194,10 @@ impl Broker {
         })
     }
 
-    pub(super) fn invalid(&self, why: impl ToString) -> Error {
+    pub(super) fn invalid_response_error(&self, reason: impl ToString) -> Error {
         Error::InvalidResponse {
             url: self.address.clone(),
-            why: why.to_string(),
+            why: reason.to_string(),
         }
     }
 
@@ -216,7 +219,7 @@ impl Broker {
         })
     }
 
-    pub(super) async fn body(
+    pub(super) async fn request_body(
         &self,
         code: i32,
         fields: &[(&'static str, &(dyn ToString + Sync))],
@@ -230,22 +233,22 @@ impl Broker {
         code: i32,
         fields: &[(&'static str, &(dyn ToString + Sync))],
     ) -> Result<T, Error> {
-        let body = self.body(code, fields).await?;
+        let body = self.request_body(code, fields).await?;
         if body.is_empty() {
             return Ok(T::default());
         }
-        read_body(&body).map_err(|error| self.invalid(error))
+        read_body(&body).map_err(|error| self.invalid_response_error(error))
     }
 
     /// Returns `None` if the server is RocketMQ 5. RocketMQ 4 would not respond.
-    pub(super) async fn summary(&self) -> Result<Option<Summary>, Error> {
+    pub(super) async fn summary(&self) -> Result<Option<NodeSummary>, Error> {
         let summary = self.get(name_server::code::GET_DIWAN_SUMMARY, &[]).await;
-        unless(&[response::REQUEST_CODE_NOT_SUPPORTED], summary)
+        none_if_rejected_with(&[response::REQUEST_CODE_NOT_SUPPORTED], summary)
     }
 
     /// Returns the brokers of a Diwan name server's own cluster, or `None` for RocketMQ.
     async fn own_brokers(&self) -> Result<Option<Vec<String>>, Error> {
-        let settings = self.properties(request::GET_NAMESRV_CONFIG).await?;
+        let settings = self.request_properties(request::GET_NAMESRV_CONFIG).await?;
         // Every release of RocketMQ's name server has this setting.
         if settings.contains_key("kvConfigPath") {
             return Ok(None);
@@ -254,7 +257,7 @@ impl Broker {
     }
 
     /// Determines the product without sending RocketMQ 4 a request that it does not know.
-    async fn identify(&self) -> Result<Product, Error> {
+    async fn identify_product(&self) -> Result<Product, Error> {
         match self.statistics().await {
             Ok(statistics) => Ok(match statistics.get("brokerVersionDesc") {
                 Some(version) if version == "diwan" => Product::Diwan,
@@ -274,7 +277,9 @@ impl Broker {
                     ..
                 },
             ) => {
-                let brokers = self.body(request::GET_BROKER_CLUSTER_INFO, &[]).await;
+                let brokers = self
+                    .request_body(request::GET_BROKER_CLUSTER_INFO, &[])
+                    .await;
                 brokers.map(|_| Product::Diwan).map_err(|_| denial)
             }
             Err(error) => Err(error),
@@ -287,12 +292,12 @@ impl Broker {
 
     async fn order_layouts(&self) -> Result<Vec<String>, Error> {
         let fields = [("namespace", &name_server::ORDER_NAMESPACE as _)];
-        let table = self.table(name_server::code::GET_KVLIST_BY_NAMESPACE, &fields);
-        let table = unless(&[response::QUERY_NOT_FOUND], table.await)?;
+        let table = self.request_table(name_server::code::GET_KVLIST_BY_NAMESPACE, &fields);
+        let table = none_if_rejected_with(&[response::QUERY_NOT_FOUND], table.await)?;
         Ok(table.into_iter().flat_map(BTreeMap::into_keys).collect())
     }
 
-    async fn table(
+    async fn request_table(
         &self,
         code: i32,
         fields: &[(&'static str, &(dyn ToString + Sync))],
@@ -309,15 +314,16 @@ impl Broker {
     }
 
     pub(super) async fn statistics(&self) -> Result<BTreeMap<String, String>, Error> {
-        self.table(request::GET_BROKER_RUNTIME_INFO, &[]).await
+        self.request_table(request::GET_BROKER_RUNTIME_INFO, &[])
+            .await
     }
 
     pub(super) async fn settings(&self) -> Result<Settings, Error> {
-        self.properties(request::GET_BROKER_CONFIG).await
+        self.request_properties(request::GET_BROKER_CONFIG).await
     }
 
-    async fn properties(&self, code: i32) -> Result<Settings, Error> {
-        let body = self.body(code, &[]).await?;
+    async fn request_properties(&self, code: i32) -> Result<Settings, Error> {
+        let body = self.request_body(code, &[]).await?;
         let text = String::from_utf8_lossy(&body);
         let pairs = text.lines().filter_map(|line| line.split_once('='));
         let pairs = pairs.map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()));
@@ -343,19 +349,24 @@ impl Broker {
 
         let fields = [("consumerGroup", &group as _)];
         let body = self.get::<Body>(request::GET_CONSUMER_CONNECTION_LIST, &fields);
-        let body = unless(&[response::CONSUMER_NOT_ONLINE], body.await)?.unwrap_or_default();
+        let body = none_if_rejected_with(&[response::CONSUMER_NOT_ONLINE], body.await)?
+            .unwrap_or_default();
         Ok(body.subscription_table.into_keys().collect())
     }
 
     /// Returns the first and the next offset of a queue.
-    pub(super) async fn bounds(&self, topic: &str, queue: u32) -> Result<(u64, u64), Error> {
+    pub(super) async fn queue_bounds(&self, topic: &str, queue: u32) -> Result<(u64, u64), Error> {
         let mut bounds = [0; 2];
         let codes = [request::GET_MIN_OFFSET, request::GET_MAX_OFFSET];
         for (bound, code) in bounds.iter_mut().zip(codes) {
             let fields = [("topic", &topic as _), ("queueId", &queue as _)];
             let (header, _) = self.request(code, &fields, b"").await?;
-            let offset = header.fields.get("offset").and_then(|it| it.parse().ok());
-            let offset: i64 = offset.ok_or_else(|| self.invalid("the offset is missing"))?;
+            let offset = header
+                .fields
+                .get("offset")
+                .and_then(|text| text.parse().ok());
+            let offset: i64 =
+                offset.ok_or_else(|| self.invalid_response_error("the offset is missing"))?;
             // RocketMQ reports -1 for a queue that has never had a message.
             *bound = u64::try_from(offset).unwrap_or(0);
         }
@@ -377,7 +388,8 @@ impl Broker {
             .offset_table
         {
             let names = key.split_once('@');
-            let (topic, group) = names.ok_or_else(|| self.invalid("invalid offset key"))?;
+            let (topic, group) =
+                names.ok_or_else(|| self.invalid_response_error("invalid offset key"))?;
             let queues = queues.into_iter();
             let queues =
                 queues.filter_map(|(queue, offset)| Some((queue, offset.try_into().ok()?)));

@@ -7,7 +7,7 @@ use diwan_rocketmq::codes::response;
 use diwan_rocketmq::name_server::is_system_topic;
 use serde::Deserialize;
 
-use super::broker::{Broker, Group, Product, Topic, unless};
+use super::broker::{Broker, Group, Product, Topic, none_if_rejected_with};
 use super::settings::{Settings, retention_hours};
 use crate::Error;
 use crate::report::{Finding, State};
@@ -48,9 +48,9 @@ pub(super) fn is_user_group(name: &str) -> bool {
 
 /// The values of `--abandoned`, each of which is `GROUP` or `GROUP/TOPIC`.
 #[derive(Clone, Copy)]
-pub(super) struct Abandoned<'a>(pub(super) &'a [String]);
+pub(super) struct AbandonedSubscriptions<'a>(pub(super) &'a [String]);
 
-impl Abandoned<'_> {
+impl AbandonedSubscriptions<'_> {
     pub(super) fn contains(self, group: &str, topic: &str) -> bool {
         let mut entries = self.0.iter();
         entries.any(|entry| entry == group || entry.split_once('/') == Some((group, topic)))
@@ -73,7 +73,10 @@ pub(super) struct Metadata {
 }
 
 impl Metadata {
-    pub(super) async fn read(brokers: &[Broker], abandoned: Abandoned<'_>) -> Result<Self, Error> {
+    pub(super) async fn read(
+        brokers: &[Broker],
+        abandoned: AbandonedSubscriptions<'_>,
+    ) -> Result<Self, Error> {
         let mut metadata = Self::default();
         for broker in brokers {
             let settings = broker.settings().await?;
@@ -85,10 +88,10 @@ impl Metadata {
                 }
             }
             for name in topics.static_topics.keys() {
-                metadata.omit("topic", name, "the queue mapping of a static topic");
+                metadata.add_omission("topic", name, "the queue mapping of a static topic");
             }
             for name in &broker.order_layouts {
-                metadata.omit("topic", name, "the name server's ORDER_TOPIC_CONFIG entry");
+                metadata.add_omission("topic", name, "the name server's ORDER_TOPIC_CONFIG entry");
             }
             let groups = broker.groups().await?;
             for (name, group) in groups.configs {
@@ -98,7 +101,7 @@ impl Metadata {
             }
             for (name, topics) in groups.forbidden {
                 for (topic, _) in topics.iter().filter(|(_, bits)| **bits != 0) {
-                    metadata.omit("group", &name, &format!("the ban on reading {topic}"));
+                    metadata.add_omission("group", &name, &format!("the ban on reading {topic}"));
                 }
             }
             metadata
@@ -115,13 +118,13 @@ impl Metadata {
                 && metadata.topics.contains_key(topic)
                 && !abandoned.contains(group, topic)
         });
-        metadata.warn_of_idle_subscriptions(brokers).await?;
+        metadata.warn_about_idle_subscriptions(brokers).await?;
         Ok(metadata)
     }
 
     /// Reports the subscriptions without a connected consumer. They are still copied, because a
     /// group that runs once a night looks the same as an abandoned one.
-    async fn warn_of_idle_subscriptions(&mut self, brokers: &[Broker]) -> Result<(), Error> {
+    async fn warn_about_idle_subscriptions(&mut self, brokers: &[Broker]) -> Result<(), Error> {
         let mut idle = self.subscriptions.clone();
         for broker in brokers {
             let groups: BTreeSet<String> = idle.iter().map(|(group, _)| group.clone()).collect();
@@ -150,15 +153,15 @@ impl Metadata {
         let topic_hours = reserve_hours(topic).unwrap_or(broker_hours);
         if topic_hours < broker_hours {
             let attribute = format!("the attribute {RESERVE_TIME}={topic_hours}");
-            self.omit("topic", name, &attribute);
+            self.add_omission("topic", name, &attribute);
         }
 
         let longest = self.retention_hours.entry(name.to_owned()).or_default();
         *longest = topic_hours.max(broker_hours).max(*longest);
     }
 
-    fn omit(&mut self, kind: &'static str, name: &str, what: &str) {
-        let state = State::Omitted(what.to_owned());
+    fn add_omission(&mut self, kind: &'static str, name: &str, description: &str) {
+        let state = State::Omitted(description.to_owned());
         self.omissions.insert(Finding::new(kind, &name, state));
     }
 
@@ -176,18 +179,18 @@ impl Metadata {
                 | ("cleanup.policy", "DELETE")
                 | ("queue.type", "SimpleCQ")
                 | ("order.brokers" | RESERVE_TIME, _) => {}
-                _ => self.omit("topic", &name, &format!("the attribute {key}={value}")),
+                _ => self.add_omission("topic", &name, &format!("the attribute {key}={value}")),
             }
         }
-        let known = self.topics.entry(name.clone());
-        let known = known.or_insert_with(|| topic.clone());
-        known.read_queue_nums = known.read_queue_nums.max(topic.read_queue_nums);
-        known.write_queue_nums = known.write_queue_nums.max(topic.write_queue_nums);
-        known.perm |= topic.perm;
-        known.order |= topic.order;
-        if known.attributes != topic.attributes {
-            known.attributes.clear();
-            self.omit(
+        let merged = self.topics.entry(name.clone());
+        let merged = merged.or_insert_with(|| topic.clone());
+        merged.read_queue_nums = merged.read_queue_nums.max(topic.read_queue_nums);
+        merged.write_queue_nums = merged.write_queue_nums.max(topic.write_queue_nums);
+        merged.perm |= topic.perm;
+        merged.order |= topic.order;
+        if merged.attributes != topic.attributes {
+            merged.attributes.clear();
+            self.add_omission(
                 "topic",
                 &name,
                 "the message type, which differs between brokers",
@@ -198,20 +201,20 @@ impl Metadata {
     fn add_group(&mut self, name: String, mut group: Group) {
         group.group_name.clone_from(&name);
         for (key, value) in &group.attributes {
-            self.omit("group", &name, &format!("the attribute {key}={value}"));
+            self.add_omission("group", &name, &format!("the attribute {key}={value}"));
         }
         if !group.consume_broadcast_enable {
-            self.omit("group", &name, "consumeBroadcastEnable=false");
+            self.add_omission("group", &name, "consumeBroadcastEnable=false");
         }
         if group.retry_queue_nums != 1 {
             let setting = format!("retryQueueNums={}", group.retry_queue_nums);
-            self.omit("group", &name, &setting);
+            self.add_omission("group", &name, &setting);
         }
         match self.groups.entry(name.clone()) {
             Entry::Vacant(entry) => drop(entry.insert(group)),
             Entry::Occupied(entry) if is_same_group(entry.get(), &group) => {}
             Entry::Occupied(_) => {
-                self.omit(
+                self.add_omission(
                     "group",
                     &name,
                     "settings that differ from the first broker's",
@@ -232,10 +235,10 @@ impl Metadata {
         }
 
         let body = broker.get::<Body>(GET_ALL_MESSAGE_REQUEST_MODE, &[]).await;
-        let body = unless(&[response::REQUEST_CODE_NOT_SUPPORTED], body)?;
+        let body = none_if_rejected_with(&[response::REQUEST_CODE_NOT_SUPPORTED], body)?;
         for (topic, groups) in body.unwrap_or_default().message_request_mode_map {
-            for (group, _) in groups.iter().filter(|(_, it)| it.mode == "POP") {
-                self.omit("group", group, &format!("the POP mode for {topic}"));
+            for (group, _) in groups.iter().filter(|(_, entry)| entry.mode == "POP") {
+                self.add_omission("group", group, &format!("the POP mode for {topic}"));
             }
         }
         Ok(())
@@ -246,7 +249,7 @@ impl Metadata {
         let value = self
             .settings
             .get(&broker.name)
-            .and_then(|it| it.get(setting));
+            .and_then(|settings| settings.get(setting));
         value.is_some_and(|value| value == "true")
     }
 }
@@ -257,13 +260,13 @@ pub(super) fn reserve_hours(topic: &Topic) -> Option<u64> {
 }
 
 /// Compares the settings that both RocketMQ and Diwan report.
-pub(super) fn is_same_group(one: &Group, other: &Group) -> bool {
-    let settings = |it: &Group| {
+pub(super) fn is_same_group(first: &Group, second: &Group) -> bool {
+    let settings = |group: &Group| {
         (
-            it.consume_enable,
-            it.consume_message_orderly,
-            it.retry_max_times,
+            group.consume_enable,
+            group.consume_message_orderly,
+            group.retry_max_times,
         )
     };
-    settings(one) == settings(other)
+    settings(first) == settings(second)
 }

@@ -20,9 +20,9 @@ use diwan_terminal::read_text;
 
 use crate::Error;
 use crate::report::Report;
-use metadata::{Abandoned, Metadata};
+use metadata::{AbandonedSubscriptions, Metadata};
 
-pub(crate) use acl::{AclFileError, fuzz as fuzz_acl};
+pub(crate) use acl::{AclFileError, fuzz_acl_conversion as fuzz_acl};
 
 #[derive(Args)]
 pub(crate) struct RocketMqArguments {
@@ -71,7 +71,10 @@ pub(crate) struct RocketMqArguments {
     json: bool,
 }
 
-fn access(key: Option<&str>, secret_file: Option<&Path>) -> Result<Option<Access>, Error> {
+fn read_credentials(
+    key: Option<&str>,
+    secret_file: Option<&Path>,
+) -> Result<Option<Access>, Error> {
     let Some((key, file)) = key.zip(secret_file) else {
         return Ok(None);
     };
@@ -81,31 +84,33 @@ fn access(key: Option<&str>, secret_file: Option<&Path>) -> Result<Option<Access
     }))
 }
 
-pub(crate) async fn run(arguments: &RocketMqArguments) -> Result<bool, Error> {
+pub(crate) async fn migrate_rocketmq(arguments: &RocketMqArguments) -> Result<bool, Error> {
     let (key, file) = (&arguments.from_key, &arguments.from_secret_file);
-    let from_access = access(key.as_deref(), file.as_deref())?;
-    let sources = broker::discover(&arguments.from, from_access, &arguments.brokers).await?;
-    let abandoned = Abandoned(&arguments.abandoned);
+    let from_access = read_credentials(key.as_deref(), file.as_deref())?;
+    let sources =
+        broker::discover_brokers(&arguments.from, from_access, &arguments.brokers).await?;
+    let abandoned = AbandonedSubscriptions(&arguments.abandoned);
     if arguments.status {
-        return status::run(&sources, abandoned, arguments.json).await;
+        return status::print_drain_status(&sources, abandoned, arguments.json).await;
     }
     let (key, file) = (&arguments.to_key, &arguments.to_secret_file);
-    let to_access = access(key.as_deref(), file.as_deref())?;
-    let targets = broker::discover(&arguments.to, to_access, &[]).await?;
+    let to_access = read_credentials(key.as_deref(), file.as_deref())?;
+    let targets = broker::discover_brokers(&arguments.to, to_access, &[]).await?;
     for target in &targets {
-        if sources.iter().any(|it| it.address == target.address) {
+        if sources.iter().any(|item| item.address == target.address) {
             return Err(Error::SameServer);
         }
-        if sources.iter().any(|it| it.name == target.name) {
+        if sources.iter().any(|item| item.name == target.name) {
             return Err(Error::SameBrokerName(target.name.clone()));
         }
     }
     let source = Metadata::read(&sources, abandoned).await?;
-    let keys = acl::plan(arguments, &sources, &source).await?;
-    let steps = plan::compare(&source, &targets, abandoned, arguments.overwrite).await?;
+    let keys = acl::plan_access_keys(arguments, &sources, &source).await?;
+    let steps =
+        plan::compare_with_targets(&source, &targets, abandoned, arguments.overwrite).await?;
     let mut report = Report::new(arguments.json);
     if arguments.dry_run {
-        let writes = keys.writes() + steps.iter().filter(|it| it.write.is_some()).count();
+        let writes = keys.write_count() + steps.iter().filter(|item| item.write.is_some()).count();
         let findings = steps.into_iter().map(|step| step.finding);
         let findings = findings.chain(keys.findings());
         let findings = findings.chain(source.omissions.iter().cloned());
@@ -114,8 +119,8 @@ pub(crate) async fn run(arguments: &RocketMqArguments) -> Result<bool, Error> {
         return Ok(true);
     }
     let mut differences = keys.apply(&mut report)?;
-    plan::apply(steps, &mut report).await?;
-    let remaining = plan::compare(&source, &targets, abandoned, false).await?;
+    plan::apply_steps(steps, &mut report).await?;
+    let remaining = plan::compare_with_targets(&source, &targets, abandoned, false).await?;
     differences.extend(remaining.into_iter().map(|step| step.finding));
     for finding in source.omissions.iter().chain(&source.warnings) {
         report.print(finding.clone());

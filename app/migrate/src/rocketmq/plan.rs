@@ -6,13 +6,14 @@ use diwan_rocketmq::codes::request;
 
 use super::broker::{Broker, Group, Product, Topic};
 use super::metadata::{
-    Abandoned, MESSAGE_TYPE, Metadata, READ_WRITE, RESERVE_TIME, is_same_group, reserve_hours,
+    AbandonedSubscriptions, MESSAGE_TYPE, Metadata, READ_WRITE, RESERVE_TIME, is_same_group,
+    reserve_hours,
 };
 use super::settings::{self, retention_hours};
 use crate::Error;
 use crate::report::{Finding, Report, State, Step};
 
-pub(super) struct Write<'a> {
+pub(super) struct BrokerWrite<'a> {
     target: &'a Broker,
     change: Change<'a>,
 }
@@ -32,17 +33,17 @@ enum Change<'a> {
 }
 
 /// Returns the differences between the source and the targets, in the order of their writes.
-pub(super) async fn compare<'a>(
+pub(super) async fn compare_with_targets<'a>(
     source: &'a Metadata,
     targets: &'a [Broker],
-    abandoned: Abandoned<'_>,
+    abandoned: AbandonedSubscriptions<'_>,
     overwrite: bool,
-) -> Result<Vec<Step<Write<'a>>>, Error> {
+) -> Result<Vec<Step<BrokerWrite<'a>>>, Error> {
     let mut steps = Vec::new();
     for target in targets {
         let mut add = |kind, name: &str, state: State, change: Option<Change<'a>>| {
             let change = change.filter(|_| state.needs_copy(overwrite));
-            let write = change.map(|change| Write { target, change });
+            let write = change.map(|change| BrokerWrite { target, change });
             let name = match targets.len() {
                 1 => name.to_owned(),
                 _ => format!("{name} on {}", target.name),
@@ -55,11 +56,11 @@ pub(super) async fn compare<'a>(
         let default_hours = retention_hours(&target_settings);
         let topics = target.topics().await?.configs;
         for (name, wanted) in &source.topics {
-            let known = topics.get(name);
+            let existing = topics.get(name);
             let mut wanted = wanted.clone();
 
             let hours = source.retention_hours.get(name).copied().unwrap_or(0);
-            if hours > known.and_then(reserve_hours).unwrap_or(default_hours) {
+            if hours > existing.and_then(reserve_hours).unwrap_or(default_hours) {
                 wanted
                     .attributes
                     .insert(RESERVE_TIME.to_owned(), hours.to_string());
@@ -74,9 +75,9 @@ pub(super) async fn compare<'a>(
                 .attributes
                 .retain(|key, _| supports_attribute(target, key));
 
-            if let Some(state) = compare_topic(known, &wanted) {
+            if let Some(state) = compare_topic(existing, &wanted) {
                 // Fewer read queues would hide the messages of the others.
-                let read_queues = known.map_or(0, |known| known.read_queue_nums);
+                let read_queues = existing.map_or(0, |existing| existing.read_queue_nums);
                 wanted.read_queue_nums = wanted.read_queue_nums.max(read_queues);
                 add("topic", name, state, Some(Change::Topic(name, wanted)));
             }
@@ -86,7 +87,7 @@ pub(super) async fn compare<'a>(
         for (name, wanted) in &source.groups {
             let state = match groups.get(name) {
                 None => State::Missing,
-                Some(known) if is_same_group(known, wanted) => continue,
+                Some(existing) if is_same_group(existing, wanted) => continue,
                 Some(_) => State::ChangedOnTarget,
             };
             add("group", name, state, Some(Change::Group(wanted)));
@@ -97,7 +98,9 @@ pub(super) async fn compare<'a>(
             let config = topics.get(topic).or(source.topics.get(topic));
             let committed = offsets.get(subscription);
             let queues = 0..config.map_or(0, |config| config.read_queue_nums);
-            let queues = queues.filter(|queue| committed.is_none_or(|it| !it.contains_key(queue)));
+            let queues = queues.filter(|queue| {
+                committed.is_none_or(|committed_queues| !committed_queues.contains_key(queue))
+            });
             let queues: Vec<u32> = queues.collect();
             if !queues.is_empty() {
                 let change = Change::Subscribe {
@@ -119,7 +122,7 @@ pub(super) async fn compare<'a>(
             }
         }
 
-        let comparison = settings::Target {
+        let comparison = settings::TargetSettings {
             settings: &target_settings,
             is_diwan: target.is_diwan(),
         };
@@ -145,33 +148,36 @@ fn supports_attribute(target: &Broker, key: &str) -> bool {
 
 /// Returns `None` if the target's topic needs no change. `wanted` has a retention time only if the
 /// target's is too short.
-fn compare_topic(known: Option<&Topic>, wanted: &Topic) -> Option<State> {
-    let Some(known) = known else {
+fn compare_topic(existing: Option<&Topic>, wanted: &Topic) -> Option<State> {
+    let Some(existing) = existing else {
         return Some(State::Missing);
     };
-    if !covers(known, wanted) {
+    if !topic_satisfies(existing, wanted) {
         return Some(State::ChangedOnTarget);
     }
 
-    match (reserve_hours(wanted), reserve_hours(known)) {
+    match (reserve_hours(wanted), reserve_hours(existing)) {
         (None, _) => None,
         (Some(_), None) => Some(State::Outdated),
         (Some(_), Some(_)) => Some(State::ChangedOnTarget),
     }
 }
 
-fn covers(known: &Topic, wanted: &Topic) -> bool {
+fn topic_satisfies(existing: &Topic, wanted: &Topic) -> bool {
     let kind = wanted.attributes.get(MESSAGE_TYPE);
-    known.read_queue_nums >= wanted.read_queue_nums
-        && known.write_queue_nums == wanted.write_queue_nums
-        && (known.perm & READ_WRITE, known.order) == (wanted.perm, wanted.order)
-        && (kind.is_none() || kind == known.attributes.get(MESSAGE_TYPE))
+    existing.read_queue_nums >= wanted.read_queue_nums
+        && existing.write_queue_nums == wanted.write_queue_nums
+        && (existing.perm & READ_WRITE, existing.order) == (wanted.perm, wanted.order)
+        && (kind.is_none() || kind == existing.attributes.get(MESSAGE_TYPE))
 }
 
-pub(super) async fn apply(steps: Vec<Step<Write<'_>>>, report: &mut Report) -> Result<(), Error> {
+pub(super) async fn apply_steps(
+    steps: Vec<Step<BrokerWrite<'_>>>,
+    report: &mut Report,
+) -> Result<(), Error> {
     for Step { finding, write } in steps {
-        if let Some(Write { target, change }) = write {
-            report.print(finding.after(change.apply(target).await)?);
+        if let Some(BrokerWrite { target, change }) = write {
+            report.print(finding.with_write_result(change.apply(target).await)?);
         }
     }
     Ok(())
@@ -196,7 +202,7 @@ impl Change<'_> {
                     ("attributes", &attributes as _),
                 ];
                 target
-                    .body(request::UPDATE_AND_CREATE_TOPIC, &fields)
+                    .request_body(request::UPDATE_AND_CREATE_TOPIC, &fields)
                     .await?;
             }
             Self::Group(group) => {
@@ -210,7 +216,7 @@ impl Change<'_> {
                 queues,
             } => {
                 for queue in queues {
-                    let (first, _) = target.bounds(topic, queue).await?;
+                    let (first, _) = target.queue_bounds(topic, queue).await?;
                     let fields = [
                         ("consumerGroup", &group as _),
                         ("topic", &topic as _),
@@ -218,7 +224,7 @@ impl Change<'_> {
                         ("commitOffset", &first as _),
                     ];
                     target
-                        .body(request::UPDATE_CONSUMER_OFFSET, &fields)
+                        .request_body(request::UPDATE_CONSUMER_OFFSET, &fields)
                         .await?;
                 }
             }

@@ -16,7 +16,7 @@ const KIND: &str = "setting";
 pub(super) type Settings = BTreeMap<String, String>;
 
 /// Settings with the key of their equivalent in Diwan's configuration.
-const CONFIGURABLE: [(&str, &str); 5] = [
+const CONFIGURABLE_SETTINGS: [(&str, &str); 5] = [
     (RETENTION_HOURS, "mq.keep_hours"),
     ("diskMaxUsedSpaceRatio", "mq.disk_percent"),
     ("autoCreateTopicEnable", "mq.create_topics"),
@@ -26,7 +26,7 @@ const CONFIGURABLE: [(&str, &str); 5] = [
 
 /// Settings without an equivalent, with the value that describes a broker that does not report
 /// them.
-const FIXED: [(&str, &str); 18] = [
+const FIXED_SETTINGS: [(&str, &str); 18] = [
     ("transactionCheckMax", "15"),
     ("rejectTransactionMessage", "false"),
     ("autoCreateSubscriptionGroup", "true"),
@@ -61,12 +61,12 @@ pub(super) fn retention_hours(settings: &Settings) -> u64 {
 }
 
 /// The settings of a target broker.
-pub(super) struct Target<'a> {
+pub(super) struct TargetSettings<'a> {
     pub(super) settings: &'a Settings,
     pub(super) is_diwan: bool,
 }
 
-impl Target<'_> {
+impl TargetSettings<'_> {
     /// Returns a finding for each setting of `source` with which the target behaves differently.
     pub(super) fn compare(&self, source: &Settings) -> BTreeSet<Finding> {
         let findings = source.iter().filter_map(|(name, wanted)| {
@@ -91,18 +91,19 @@ impl Target<'_> {
             return differs.then(|| State::Failed(format!("set {key} = {wanted:?} on the target")));
         }
 
-        let description = if let Some(diwan_key) = find_in(&CONFIGURABLE) {
+        let description = if let Some(diwan_key) = find_in(&CONFIGURABLE_SETTINGS) {
             let actual = reported.filter(|actual| *actual != wanted)?;
             let key = key_on_target(diwan_key);
-            let is_set_on_topics =
-                self.is_diwan && name == RETENTION_HOURS && capacity(wanted) > capacity(actual);
+            let is_set_on_topics = self.is_diwan
+                && name == RETENTION_HOURS
+                && permissiveness(wanted) > permissiveness(actual);
             let scope = if is_set_on_topics {
                 " for dead letters and new topics"
             } else {
                 ""
             };
             format!("{wanted}{scope}; the target has {actual}; set {key} = {wanted}")
-        } else if let Some(default) = find_in(&FIXED) {
+        } else if let Some(default) = find_in(&FIXED_SETTINGS) {
             match reported.unwrap_or(default) {
                 actual if actual == wanted => return None,
                 "" => wanted.to_owned(),
@@ -110,7 +111,7 @@ impl Target<'_> {
             }
         } else {
             let actual = reported.unwrap_or("false");
-            if !CAPABILITIES.contains(&name) || capacity(wanted) <= capacity(actual) {
+            if !CAPABILITIES.contains(&name) || permissiveness(wanted) <= permissiveness(actual) {
                 return None;
             }
             format!("{wanted}; the target has {actual}")
@@ -120,7 +121,7 @@ impl Target<'_> {
 }
 
 /// Converts a limit or a boolean to a number that is larger if the value allows more.
-fn capacity(value: &str) -> u64 {
+fn permissiveness(value: &str) -> u64 {
     value.parse().unwrap_or(u64::from(value == "true"))
 }
 
@@ -165,7 +166,7 @@ mod tests {
             ("listenPort", "10912", Some("10911"), false),
         ] {
             let settings = Settings::from_iter(actual.map(|value| (name.into(), value.into())));
-            let target = Target {
+            let target = TargetSettings {
                 settings: &settings,
                 is_diwan: true,
             };

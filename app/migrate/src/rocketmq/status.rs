@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use diwan_rocketmq::Route;
 use diwan_rocketmq::codes::request;
-use diwan_terminal::{print_text, printable, table};
+use diwan_terminal::{format_table, print_text, replace_control_chars};
 use futures_util::future::try_join_all;
 use serde::Serialize;
 
 use super::broker::{Broker, Offsets, Topics};
-use super::metadata::{Abandoned, is_user_group, is_user_topic};
+use super::metadata::{AbandonedSubscriptions, is_user_group, is_user_topic};
 use super::settings::DELAY_LEVELS;
 use crate::Error;
 
@@ -31,7 +31,7 @@ const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
 const BROADCAST_SUFFIX: &str = "@broadcast";
 /// Time for which a broker must store nothing to count as idle. A message that moves from a timer
 /// or a transaction into a queue is in none of the figures for a moment.
-const QUIET: Duration = Duration::from_secs(1);
+const IDLE_CHECK_DURATION: Duration = Duration::from_secs(1);
 /// Settings with which RocketMQ keeps pending messages where no admin request counts them.
 const UNCOUNTED: [&str; 3] = [
     "timerRocksDBEnable",
@@ -40,7 +40,7 @@ const UNCOUNTED: [&str; 3] = [
 ];
 
 #[derive(Default, Serialize)]
-struct Status {
+struct DrainStatus {
     broker: String,
     /// Messages that a group has not consumed, summed over the groups.
     backlog: u64,
@@ -70,33 +70,38 @@ struct Unconsumed {
 }
 
 /// Prints the status of each broker. Returns whether all of them can be stopped.
-pub(super) async fn run(
+pub(super) async fn print_drain_status(
     brokers: &[Broker],
-    abandoned: Abandoned<'_>,
+    abandoned: AbandonedSubscriptions<'_>,
     json: bool,
 ) -> Result<bool, Error> {
-    let all = try_join_all(brokers.iter().map(|broker| read(broker, abandoned))).await?;
-    let is_drained = all.iter().all(|status| status.drained);
+    let statuses = try_join_all(
+        brokers
+            .iter()
+            .map(|broker| read_broker_status(broker, abandoned)),
+    )
+    .await?;
+    let is_drained = statuses.iter().all(|status| status.drained);
     if json {
-        for status in &all {
+        for status in &statuses {
             print_text(&format!("{}\n", serde_json::json!(status)));
         }
         return Ok(is_drained);
     }
     let heading = ["BROKER", "BACKLOG", "TIMERS", "RETRIES", "HALF", "STATE"];
-    print_text(&table(
+    print_text(&format_table(
         &heading,
-        &Vec::from_iter(all.iter().map(Status::row)),
+        &Vec::from_iter(statuses.iter().map(DrainStatus::row)),
     ));
-    for status in &all {
+    for status in &statuses {
         for line in status.details() {
-            print_text(&(printable(&format!("{}: {line}", status.broker)) + "\n"));
+            print_text(&(replace_control_chars(&format!("{}: {line}", status.broker)) + "\n"));
         }
     }
     Ok(is_drained)
 }
 
-impl Status {
+impl DrainStatus {
     fn figures(&self) -> [u64; 4] {
         [self.backlog, self.timers, self.retries, self.half_messages]
     }
@@ -107,26 +112,27 @@ impl Status {
             Self { writable: true, .. } => "writable",
             _ => "draining",
         };
-        let mut row = vec![printable(&self.broker)];
+        let mut row = vec![replace_control_chars(&self.broker)];
         row.extend(self.figures().map(|figure| figure.to_string()));
         row.push(state.to_owned());
         row
     }
 
     fn details(&self) -> Vec<String> {
-        let unconsumed = self.unconsumed.iter().map(|it| {
-            let messages = diwan_terminal::plural(it.messages, "message");
-            match &it.group {
-                Some(group) if it.ignored => format!(
+        let unconsumed = self.unconsumed.iter().map(|entry| {
+            let messages = diwan_terminal::format_count(entry.messages, "message");
+            match &entry.group {
+                Some(group) if entry.ignored => format!(
                     "ignored {messages} in {} of the abandoned or deleted group {group}",
-                    it.topic
+                    entry.topic
                 ),
-                Some(group) => format!("group {group} has {messages} left in {}", it.topic),
-                None => format!("{} has {messages} and no group with an offset", it.topic),
+                Some(group) => format!("group {group} has {messages} left in {}", entry.topic),
+                None => format!("{} has {messages} and no group with an offset", entry.topic),
             }
         });
         let uncounted = self.uncounted.iter();
-        let uncounted = uncounted.map(|it| format!("the figures are incomplete with {it}=true"));
+        let uncounted =
+            uncounted.map(|entry| format!("the figures are incomplete with {entry}=true"));
         let active = self
             .active
             .then(|| "stored messages during the check".to_owned());
@@ -134,40 +140,48 @@ impl Status {
     }
 }
 
-async fn read(broker: &Broker, abandoned: Abandoned<'_>) -> Result<Status, Error> {
-    let mut status = Status {
+async fn read_broker_status(
+    broker: &Broker,
+    abandoned: AbandonedSubscriptions<'_>,
+) -> Result<DrainStatus, Error> {
+    let mut status = DrainStatus {
         broker: broker.name.clone(),
-        ..Status::default()
+        ..DrainStatus::default()
     };
     // The figures come from many requests. They are consistent if nothing is stored meanwhile.
-    let before = position(broker).await?;
+    let before = write_position(broker).await?;
     let (topics, offsets) = (broker.topics().await?, broker.offsets().await?);
-    if let Some(summary) = summary(broker).await? {
+    if let Some(summary) = diwan_summary(broker).await? {
         (status.timers, status.half_messages) = (summary.timers, summary.half_messages);
         status.writable = has_writable_route(broker, &topics).await?;
     } else {
         let settings = broker.settings().await?;
-        status.timers = timers(broker, &settings).await?;
+        status.timers = count_timers(broker, &settings).await?;
         let checked = offsets.get(&(HALF_GROUP.to_owned(), HALF_TOPIC.to_owned()));
-        status.half_messages = remaining(broker.bounds(HALF_TOPIC, 0).await?, checked, 0);
+        status.half_messages =
+            messages_remaining(broker.queue_bounds(HALF_TOPIC, 0).await?, checked, 0);
         let permission = settings
             .get("brokerPermission")
-            .and_then(|it| it.parse().ok());
+            .and_then(|candidate| candidate.parse().ok());
         let mut topics = topics.configs.iter();
         status.writable = permission.is_none_or(|permission: u32| permission & WRITABLE != 0)
-            && topics.any(|(name, it)| is_user_topic(name, broker) && it.perm & WRITABLE != 0);
+            && topics.any(|(name, candidate)| {
+                is_user_topic(name, broker) && candidate.perm & WRITABLE != 0
+            });
         let is_on = |key: &&str| settings.get(*key).is_some_and(|value| value == "true");
         status.uncounted = UNCOUNTED.into_iter().filter(is_on).collect();
     }
     count_unconsumed(broker, &topics, &offsets, abandoned, &mut status).await?;
-    tokio::time::sleep(QUIET).await;
-    status.active = position(broker).await? != before;
+    tokio::time::sleep(IDLE_CHECK_DURATION).await;
+    status.active = write_position(broker).await? != before;
     let is_empty = status.figures() == [0; 4] && status.uncounted.is_empty();
     status.drained = is_empty && !status.writable && !status.active;
     Ok(status)
 }
 
-async fn summary(broker: &Broker) -> Result<Option<diwan_rocketmq::name_server::Summary>, Error> {
+async fn diwan_summary(
+    broker: &Broker,
+) -> Result<Option<diwan_rocketmq::name_server::NodeSummary>, Error> {
     if broker.is_diwan() {
         broker.summary().await
     } else {
@@ -176,12 +190,12 @@ async fn summary(broker: &Broker) -> Result<Option<diwan_rocketmq::name_server::
 }
 
 /// Returns a figure that changes whenever the broker stores a message, or moves one.
-async fn position(broker: &Broker) -> Result<String, Error> {
-    if let Some(summary) = summary(broker).await? {
+async fn write_position(broker: &Broker) -> Result<String, Error> {
+    if let Some(summary) = diwan_summary(broker).await? {
         return Ok(format!("{summary:?}"));
     }
     let offset = broker.statistics().await?.remove("commitLogMaxOffset");
-    offset.ok_or_else(|| broker.invalid("the statistics have no commitLogMaxOffset"))
+    offset.ok_or_else(|| broker.invalid_response_error("the statistics have no commitLogMaxOffset"))
 }
 
 /// Returns whether a Diwan broker offers its queues to producers, which `mq.drain` stops.
@@ -193,9 +207,10 @@ async fn has_writable_route(broker: &Broker, topics: &Topics) -> Result<bool, Er
     {
         let fields = [("topic", name as _)];
         let body = broker
-            .body(request::GET_ROUTEINFO_BY_TOPIC, &fields)
+            .request_body(request::GET_ROUTEINFO_BY_TOPIC, &fields)
             .await?;
-        let route = Route::read(&body).ok_or_else(|| broker.invalid("malformed route"))?;
+        let route =
+            Route::read(&body).ok_or_else(|| broker.invalid_response_error("malformed route"))?;
         let mut queues = route.queues.iter();
         if queues.any(|(name, _, _, perm)| *name == broker.name && perm & WRITABLE != 0) {
             return Ok(true);
@@ -205,28 +220,36 @@ async fn has_writable_route(broker: &Broker, topics: &Topics) -> Result<bool, Er
 }
 
 /// Counts the messages of the timer wheel and of the delay levels.
-async fn timers(broker: &Broker, settings: &BTreeMap<String, String>) -> Result<u64, Error> {
+async fn count_timers(broker: &Broker, settings: &BTreeMap<String, String>) -> Result<u64, Error> {
     let statistics = broker.statistics().await?;
     let number = |key: &str| {
         // RocketMQ 4 has no timer wheel, and a level has no entry before its first delivery.
-        let text = statistics.get(key).and_then(|it| it.split(',').next());
+        let text = statistics
+            .get(key)
+            .and_then(|value| value.split(',').next());
         let number = text.unwrap_or("0").parse::<i64>();
-        let number = number.map_err(|_| broker.invalid(format!("{key} is not a number")))?;
+        let number =
+            number.map_err(|_| broker.invalid_response_error(format!("{key} is not a number")))?;
         Ok::<_, Error>(u64::try_from(number).unwrap_or(0))
     };
     let mut count = number("timerCongestNum")?.saturating_add(number("timerOffsetBehind")?);
     let levels = settings.get(DELAY_LEVELS);
-    let levels = levels.ok_or_else(|| broker.invalid("the settings have no delay levels"))?;
+    let levels =
+        levels.ok_or_else(|| broker.invalid_response_error("the settings have no delay levels"))?;
     for (queue, _) in (0..).zip(levels.split_whitespace()) {
         let delivered = number(&format!("scheduleMessageOffset_{}", queue + 1))?;
-        let (first, next) = broker.bounds(SCHEDULE_TOPIC, queue).await?;
+        let (first, next) = broker.queue_bounds(SCHEDULE_TOPIC, queue).await?;
         count = count.saturating_add(next.saturating_sub(first.max(delivered)));
     }
     Ok(count)
 }
 
 /// Returns the number of messages after a group's offset. Without one, all messages remain.
-fn remaining((first, next): (u64, u64), offsets: Option<&BTreeMap<u32, u64>>, queue: u32) -> u64 {
+fn messages_remaining(
+    (first, next): (u64, u64),
+    offsets: Option<&BTreeMap<u32, u64>>,
+    queue: u32,
+) -> u64 {
     let offset = offsets.and_then(|offsets| offsets.get(&queue));
     next.saturating_sub(first.max(offset.copied().unwrap_or(0)))
 }
@@ -235,8 +258,8 @@ async fn count_unconsumed(
     broker: &Broker,
     topics: &Topics,
     offsets: &Offsets,
-    abandoned: Abandoned<'_>,
-    status: &mut Status,
+    abandoned: AbandonedSubscriptions<'_>,
+    status: &mut DrainStatus,
 ) -> Result<(), Error> {
     // RocketMQ keeps the offsets of a deleted group by default, and release 4.4 always does.
     let groups = broker.groups().await?.configs;
@@ -268,11 +291,11 @@ async fn count_unconsumed(
         });
         let mut bounds = Vec::new();
         for queue in 0..count {
-            bounds.push(broker.bounds(topic, queue).await?);
+            bounds.push(broker.queue_bounds(topic, queue).await?);
         }
         for (group, offsets) in readers {
             let queues = (0..).zip(&bounds);
-            let queues = queues.map(|(queue, bounds)| remaining(*bounds, offsets, queue));
+            let queues = queues.map(|(queue, bounds)| messages_remaining(*bounds, offsets, queue));
             let messages = queues.fold(0, u64::saturating_add);
             let ignored = match (group, topic.strip_prefix("%RETRY%")) {
                 (Some(group), _) => is_ignored(group, topic),

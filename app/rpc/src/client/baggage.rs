@@ -23,7 +23,7 @@ impl ResponseBaggage {
     }
 
     /// Replaces the stored items with the baggage in a response header.
-    pub(super) fn fill(&self, header: &[u8]) {
+    pub(super) fn fill_from_bolt_header(&self, header: &[u8]) {
         let item = |(key, value): (&str, &str)| {
             let key = key.strip_prefix(RESPONSE_BAGGAGE)?.strip_prefix('.')?;
             Some((key.to_owned(), value.to_owned()))
@@ -33,7 +33,7 @@ impl ResponseBaggage {
     }
 
     /// Replaces the stored items with the attachments or HTTP headers of a response.
-    pub(super) fn fill_from(&self, entries: &[(String, String)]) {
+    pub(super) fn fill_from_attachments(&self, entries: &[(String, String)]) {
         let item =
             |(key, value): &(String, String)| (plain_response_key(key).to_owned(), value.clone());
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = entries.iter().map(item).collect();

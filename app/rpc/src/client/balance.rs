@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use diwan_random::random;
 
 use super::endpoint::Endpoint;
-use super::ring::{POINTS, Ring};
+use super::ring::{HashRing, POINTS_PER_PROVIDER};
 
 /// Load balancing strategy. The names follow SOFARPC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,15 +39,15 @@ impl Balancer {
 
 /// Load balancer state of one consumer.
 #[derive(Default)]
-pub(super) struct Balance {
+pub(super) struct BalancerState {
     turns: Mutex<HashMap<String, AtomicUsize>>,
-    ring: Mutex<Option<(Vec<Member>, Arc<Ring>)>>,
+    ring: Mutex<Option<(Vec<RingMember>, Arc<HashRing>)>>,
 }
 
 /// A provider on the hash ring: its name and its number of points.
-type Member = (String, u32);
+type RingMember = (String, u32);
 
-impl Balance {
+impl BalancerState {
     /// Selects the provider for a call of `method`. `candidates` must not be empty.
     pub(super) fn select<'e>(
         &self,
@@ -61,19 +61,26 @@ impl Balance {
             return only;
         }
         let index = match balancer {
-            Balancer::Random | Balancer::Auto => weighted(&weights(candidates, now), random()),
-            Balancer::LocalPref => local(candidates, now),
-            Balancer::RoundRobin => self.turn(method) % candidates.len(),
-            Balancer::WeightRoundRobin => in_turn(&weights(candidates, now), self.turn(method)),
-            Balancer::ConsistentHash => self.owner(candidates, key, |_| POINTS),
-            Balancer::WeightConsistentHash => self.owner(candidates, key, |endpoint| {
+            Balancer::Random | Balancer::Auto => {
+                select_weighted(&effective_weights(candidates, now), random())
+            }
+            Balancer::LocalPref => select_local_first(candidates, now),
+            Balancer::RoundRobin => self.next_turn(method) % candidates.len(),
+            Balancer::WeightRoundRobin => select_weighted_round_robin(
+                &effective_weights(candidates, now),
+                self.next_turn(method),
+            ),
+            Balancer::ConsistentHash => {
+                self.select_by_hash(candidates, key, |_| POINTS_PER_PROVIDER)
+            }
+            Balancer::WeightConsistentHash => self.select_by_hash(candidates, key, |endpoint| {
                 32 * endpoint.weight(now).min(10_000)
             }),
         };
         &candidates[index]
     }
 
-    fn turn(&self, method: &str) -> usize {
+    fn next_turn(&self, method: &str) -> usize {
         let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(turn) = turns.get(method) {
             return turn.fetch_add(1, Relaxed);
@@ -82,13 +89,13 @@ impl Balance {
         0
     }
 
-    fn owner(
+    fn select_by_hash(
         &self,
         candidates: &[Arc<Endpoint>],
         key: &str,
         points: impl Fn(&Endpoint) -> u32,
     ) -> usize {
-        let members: Vec<Member> = candidates
+        let members: Vec<RingMember> = candidates
             .iter()
             .map(|endpoint| {
                 let provider = &endpoint.provider;
@@ -98,16 +105,16 @@ impl Balance {
                 )
             })
             .collect();
-        let mut kept = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
-        let ring = match &*kept {
-            Some((known, ring)) if *known == members => ring.clone(),
+        let mut cached = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let ring = match &*cached {
+            Some((cached_members, ring)) if *cached_members == members => ring.clone(),
             _ => {
-                let ring = Arc::new(Ring::new(
+                let ring = Arc::new(HashRing::new(
                     members
                         .iter()
                         .map(|(name, points)| (name.as_str(), *points)),
                 ));
-                *kept = Some((members, ring.clone()));
+                *cached = Some((members, ring.clone()));
                 ring
             }
         };
@@ -115,7 +122,7 @@ impl Balance {
     }
 }
 
-fn weights(candidates: &[Arc<Endpoint>], now: SystemTime) -> Vec<u32> {
+fn effective_weights(candidates: &[Arc<Endpoint>], now: SystemTime) -> Vec<u32> {
     candidates
         .iter()
         .map(|endpoint| endpoint.weight(now))
@@ -124,7 +131,7 @@ fn weights(candidates: &[Arc<Endpoint>], now: SystemTime) -> Vec<u32> {
 
 /// Maps a random number to an index in proportion to `weights`. If all weights are zero, the choice
 /// is uniform.
-fn weighted(weights: &[u32], random: u64) -> usize {
+fn select_weighted(weights: &[u32], random: u64) -> usize {
     let total: u64 = weights.iter().map(|weight| u64::from(*weight)).sum();
     if total == 0 {
         return (random % weights.len() as u64) as usize;
@@ -144,12 +151,12 @@ fn weighted(weights: &[u32], random: u64) -> usize {
 /// A cycle consists of passes over the providers, and each provider takes part in as many passes as
 /// its weight. The first pass includes all providers and the last only the heaviest
 /// (`sofastack/sofa-rpc:core-impl/client/.../WeightRoundRobinLoadBalancer.java`).
-fn in_turn(weights: &[u32], turn: usize) -> usize {
+fn select_weighted_round_robin(weights: &[u32], turn: usize) -> usize {
     let total: u64 = weights.iter().map(|weight| u64::from(*weight)).sum();
     if total == 0 || weights.windows(2).all(|pair| pair[0] == pair[1]) {
         return turn % weights.len();
     }
-    let mut place = turn as u64 % total;
+    let mut position = turn as u64 % total;
     let mut sorted = weights.to_vec();
     sorted.sort_unstable();
     let mut level = 0;
@@ -157,43 +164,46 @@ fn in_turn(weights: &[u32], turn: usize) -> usize {
     for (lighter, &weight) in sorted.iter().enumerate() {
         let width = (sorted.len() - lighter) as u64;
         let block = width * u64::from(weight - level);
-        if place < block {
-            let column = (place % width) as usize;
+        if position < block {
+            let column = (position % width) as usize;
             let present = weights
                 .iter()
                 .enumerate()
-                .filter(|(_, own)| **own >= weight);
+                .filter(|(_, candidate)| **candidate >= weight);
             return present.map(|(index, _)| index).nth(column).unwrap_or(0);
         }
-        place -= block;
+        position -= block;
         level = weight;
     }
     0
 }
 
-fn local(candidates: &[Arc<Endpoint>], now: SystemTime) -> usize {
-    let here: Vec<usize> = (0..candidates.len())
+fn select_local_first(candidates: &[Arc<Endpoint>], now: SystemTime) -> usize {
+    let local_indexes: Vec<usize> = (0..candidates.len())
         .filter(|&index| is_local(candidates[index].provider.addr.ip()))
         .collect();
-    let all = weights(candidates, now);
-    if here.is_empty() {
-        return weighted(&all, random());
+    let all_weights = effective_weights(candidates, now);
+    if local_indexes.is_empty() {
+        return select_weighted(&all_weights, random());
     }
-    let those: Vec<u32> = here.iter().map(|&index| all[index]).collect();
-    here[weighted(&those, random())]
+    let local_weights: Vec<u32> = local_indexes
+        .iter()
+        .map(|&index| all_weights[index])
+        .collect();
+    local_indexes[select_weighted(&local_weights, random())]
 }
 
 fn is_local(ip: IpAddr) -> bool {
-    static OWN: OnceLock<Mutex<HashMap<IpAddr, bool>>> = OnceLock::new();
+    static LOCAL_ADDRESSES: OnceLock<Mutex<HashMap<IpAddr, bool>>> = OnceLock::new();
     if ip.is_loopback() {
         return true;
     }
-    let mut known = OWN
+    let mut cache = LOCAL_ADDRESSES
         .get_or_init(Mutex::default)
         .lock()
         .unwrap_or_else(PoisonError::into_inner);
     // Binding succeeds only for an address of this host.
-    *known
+    *cache
         .entry(ip)
         .or_insert_with(|| std::net::UdpSocket::bind((ip, 0)).is_ok())
 }
@@ -203,23 +213,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chance_follows_the_weights() {
+    fn random_choice_is_proportional_to_the_weights() {
         let weights = [100, 0, 300];
         let mut counts = [0; 3];
         for number in 0..400 {
-            counts[weighted(&weights, number)] += 1;
+            counts[select_weighted(&weights, number)] += 1;
         }
         assert_eq!(counts, [100, 0, 300]);
-        assert_eq!(weighted(&[0, 0], 3), 1);
+        assert_eq!(select_weighted(&[0, 0], 3), 1);
     }
 
     /// Checks SOFARPC's order for weights 1, 3, 2: first all providers, then those with weight
     /// remaining.
     #[test]
-    fn weighted_turns_go_in_the_order_of_the_original() {
-        let order: Vec<usize> = (0..12).map(|turn| in_turn(&[1, 3, 2], turn)).collect();
+    fn weighted_round_robin_matches_sofarpc_order() {
+        let order: Vec<usize> = (0..12)
+            .map(|turn| select_weighted_round_robin(&[1, 3, 2], turn))
+            .collect();
         assert_eq!(order, [0, 1, 2, 1, 2, 1, 0, 1, 2, 1, 2, 1]);
-        let alike: Vec<usize> = (0..4).map(|turn| in_turn(&[5, 5], turn)).collect();
-        assert_eq!(alike, [0, 1, 0, 1]);
+        let equal_weights: Vec<usize> = (0..4)
+            .map(|turn| select_weighted_round_robin(&[5, 5], turn))
+            .collect();
+        assert_eq!(equal_weights, [0, 1, 0, 1]);
     }
 }

@@ -8,9 +8,9 @@ use std::thread::{self, Thread};
 use diwan_net::Workers;
 use tokio::sync::oneshot;
 
-struct Unpark(Thread);
+struct UnparkWaker(Thread);
 
-impl Wake for Unpark {
+impl Wake for UnparkWaker {
     fn wake(self: Arc<Self>) {
         self.0.unpark();
     }
@@ -34,15 +34,17 @@ where
 
 /// Runs a future that needs timers or sockets on a shared worker, because the caller may have no
 /// runtime. Returns `None` if no worker is available.
-pub(crate) async fn on_worker<T, F>(make: impl FnOnce() -> F + Send + 'static) -> Option<T>
+pub(crate) async fn run_on_worker<T, F>(
+    make_future: impl FnOnce() -> F + Send + 'static,
+) -> Option<T>
 where
     T: Send + 'static,
     F: Future<Output = T> + 'static,
 {
-    let (tell, told) = oneshot::channel();
-    let work = move || async move { drop(tell.send(make().await)) };
+    let (sender, receiver) = oneshot::channel();
+    let work = move || async move { drop(sender.send(make_future().await)) };
     Workers::shared().ok()?.spawn(0, work);
-    told.await.ok()
+    receiver.await.ok()
 }
 
 /// Blocks the current thread until a call completes. Works with any client method and needs no
@@ -50,7 +52,7 @@ where
 ///
 /// Do not use it in async code, where it would block the executor's thread.
 pub fn block_on<F: Future>(future: F) -> F::Output {
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    let waker = Waker::from(Arc::new(UnparkWaker(thread::current())));
     let mut cx = Context::from_waker(&waker);
     let mut future = pin!(future);
     loop {

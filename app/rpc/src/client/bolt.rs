@@ -7,21 +7,21 @@ use diwan_hessian::Encoder;
 use diwan_net::bolt::{CallError, Peer, PeerState};
 use diwan_sofarpc::{RequestHead, write_request};
 
-use super::cluster::{Inner, Outgoing};
+use super::cluster::{ConsumerState, OutgoingCall};
 use crate::phase_timings::PhaseTimings;
 
 /// One attempt of a call over Bolt.
 pub(super) struct BoltAttempt<'a> {
-    consumer: &'a Inner,
-    outgoing: &'a Outgoing<'a>,
+    consumer: &'a ConsumerState,
+    outgoing: &'a OutgoingCall<'a>,
     entries: &'a [(String, String)],
     timeout: Duration,
 }
 
 impl<'a> BoltAttempt<'a> {
     pub(super) fn new(
-        consumer: &'a Inner,
-        outgoing: &'a Outgoing<'a>,
+        consumer: &'a ConsumerState,
+        outgoing: &'a OutgoingCall<'a>,
         entries: &'a [(String, String)],
         timeout: Duration,
     ) -> Self {
@@ -64,14 +64,14 @@ impl<'a> BoltAttempt<'a> {
         let signatures = call.signatures.iter().map(|signature| &**signature);
         write_request(out, frame, &head, signatures, encode, content.as_deref())
             .map_err(|error| CallError::Unsendable(error.to_string()))?;
-        self.outgoing.encoded(out.len(), timings);
+        self.outgoing.record_request_size(out.len(), timings);
         Ok(())
     }
 }
 
 /// Records the connection details for the digest log.
 pub(super) fn record_connection(peer: &Peer, timings: &mut PhaseTimings) {
-    timings.tell(|details| {
+    timings.update_details(|details| {
         // The connection time is unknown if the call still has to wait for the connection.
         let is_connected = peer.state() == PeerState::Connected;
         details.connection = is_connected.then_some(Duration::ZERO);

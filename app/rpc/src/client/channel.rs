@@ -16,7 +16,7 @@ use crate::ErrorKind;
 use crate::attachments::Entries;
 use crate::binding::ServiceKey;
 use crate::codec::Shape;
-use crate::form::Form;
+use crate::value_encoding::ValueEncoding;
 
 /// Encodes the arguments of a call in Hessian.
 pub(crate) type EncodeHessian<'a> = dyn Fn(&mut Encoder<'_>) + Sync + 'a;
@@ -43,9 +43,9 @@ pub(crate) struct Call<'a> {
 impl Call<'_> {
     /// Returns the Hessian encoder, or an error if the service lacks that codec.
     pub(crate) fn required_hessian(&self) -> Result<&EncodeHessian<'_>, Failure> {
-        let problem = "this service has no codec that the provider's binding supports";
+        let message = "this service has no codec that the provider's binding supports";
         self.hessian
-            .ok_or_else(|| Failure::new(ErrorKind::Codec, problem))
+            .ok_or_else(|| Failure::new(ErrorKind::Codec, message))
     }
 }
 
@@ -66,11 +66,11 @@ impl Request<'_> {
 }
 
 /// The result of a method, not yet decoded.
-pub(crate) enum Body {
+pub(crate) enum ResponseBody {
     /// A return value in Hessian.
-    Value(Form, Vec<u8>),
+    Value(ValueEncoding, Vec<u8>),
     /// An exception in Hessian.
-    Exception(Form, Vec<u8>),
+    Exception(ValueEncoding, Vec<u8>),
     /// A return value in another codec.
     Content(u8, Vec<u8>),
     /// An exception of which only a status and a message were transmitted.
@@ -78,7 +78,7 @@ pub(crate) enum Body {
 }
 
 pub(crate) struct Response {
-    pub(crate) body: Body,
+    pub(crate) body: ResponseBody,
     /// Attachments or HTTP headers.
     pub(crate) entries: Vec<(String, String)>,
 }
@@ -101,7 +101,7 @@ pub(crate) trait Channel: Send + Sync {
 }
 
 /// The worker's side of a call that has no response yet.
-pub(crate) struct Pending {
+pub(crate) struct PendingCall {
     reply: oneshot::Sender<Result<Response, Failure>>,
     pub(crate) addr: SocketAddr,
     pub(crate) deadline: Instant,
@@ -110,9 +110,9 @@ pub(crate) struct Pending {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Pending {
+impl PendingCall {
     /// Reserves a place among the pending calls of a channel.
-    pub(crate) fn permit(
+    pub(crate) fn acquire_permit(
         addr: SocketAddr,
         permits: &Arc<Semaphore>,
     ) -> Result<OwnedSemaphorePermit, Failure> {
@@ -140,9 +140,9 @@ impl Pending {
             deadline: Instant::now() + request.timeout.min(TIMEOUT_MAX),
             timeout: request.timeout,
             oneway: request.call.oneway,
-            _permit: Self::permit(addr, permits)?,
+            _permit: Self::acquire_permit(addr, permits)?,
         };
-        let closed = move |_| Err(Failure::closed(addr, &"the client has stopped"));
+        let closed = move |_| Err(Failure::connection_closed(addr, &"the client has stopped"));
         Ok((
             pending,
             Box::pin(async move { response.await.unwrap_or_else(closed) }),
@@ -154,7 +154,7 @@ impl Pending {
         let _ = self.reply.send(outcome);
     }
 
-    pub(crate) fn timed_out(&self) -> Failure {
+    pub(crate) fn timeout_failure(&self) -> Failure {
         let (addr, timeout) = (self.addr, self.timeout);
         CallError::Timeout { addr, timeout }.into()
     }
@@ -176,7 +176,7 @@ impl Pending {
             outcome = tokio::time::timeout_at(self.deadline, exchange) => outcome,
         };
         let has_timed_out = outcome.is_err();
-        let outcome = outcome.unwrap_or_else(|_| Err(self.timed_out()));
+        let outcome = outcome.unwrap_or_else(|_| Err(self.timeout_failure()));
         self.complete(outcome);
         has_timed_out
     }

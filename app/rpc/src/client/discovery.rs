@@ -42,12 +42,16 @@ impl StaticDiscovery {
 
     /// Sets or replaces the providers of a service.
     pub fn set(&self, service: &str, providers: impl Into<Arc<[Provider]>>) {
-        self.with(service, |list| drop(list.send_replace(providers.into())));
+        self.with_list(service, |list| drop(list.send_replace(providers.into())));
     }
 
-    fn with<R>(&self, service: &str, then: impl FnOnce(&watch::Sender<Arc<[Provider]>>) -> R) -> R {
+    fn with_list<R>(
+        &self,
+        service: &str,
+        action: impl FnOnce(&watch::Sender<Arc<[Provider]>>) -> R,
+    ) -> R {
         let mut services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
-        then(
+        action(
             services
                 .entry(service.to_owned())
                 .or_insert_with(|| watch::Sender::new(Arc::default())),
@@ -57,12 +61,12 @@ impl StaticDiscovery {
 
 impl Discovery for StaticDiscovery {
     fn subscribe(&self, service: &str) -> watch::Receiver<Arc<[Provider]>> {
-        self.with(service, watch::Sender::subscribe)
+        self.with_list(service, watch::Sender::subscribe)
     }
 }
 
 /// Parses a list of direct URLs, separated by commas or semicolons.
-pub(super) fn direct(urls: &str) -> Result<Arc<[Provider]>, SetupError> {
+pub(super) fn parse_direct_urls(urls: &str) -> Result<Arc<[Provider]>, SetupError> {
     let providers: Arc<[Provider]> = urls
         .split([',', ';'])
         .map(str::trim)

@@ -31,15 +31,15 @@ pub(super) struct Health {
     pub(super) errors: AtomicU32,
     /// Remaining weight, in thousandths of the provider's full weight.
     pub(super) permille: AtomicU32,
-    /// Time of the last busy response, in milliseconds since [`epoch`], or 0 if there was none.
+    /// Time of the last busy response, in milliseconds since [`process_epoch`], or 0 if there was none.
     busy_at_ms: AtomicU64,
 }
 
 /// Time for which a busy server is avoided if others are available. The server may be stopping, and
 /// it closes its connections once they are idle.
-const REST_MS: u64 = 1000;
+const BUSY_AVOIDANCE_MS: u64 = 1000;
 
-fn epoch() -> Instant {
+fn process_epoch() -> Instant {
     static EPOCH: OnceLock<Instant> = OnceLock::new();
     *EPOCH.get_or_init(Instant::now)
 }
@@ -80,21 +80,22 @@ impl Endpoint {
     pub(super) fn weight(&self, now: SystemTime) -> u32 {
         let full = self.provider.weight_at(now);
         let permille = self.health.permille.load(Relaxed);
-        let left = u64::from(full) * u64::from(permille) / u64::from(PERMILLE_FULL);
-        (left as u32).max(full.min(1))
+        let scaled = u64::from(full) * u64::from(permille) / u64::from(PERMILLE_FULL);
+        (scaled as u32).max(full.min(1))
     }
 
     /// Records a busy response.
     pub(super) fn on_busy(&self) {
         self.health
             .busy_at_ms
-            .store(epoch().elapsed().as_millis() as u64 + 1, Relaxed);
+            .store(process_epoch().elapsed().as_millis() as u64 + 1, Relaxed);
     }
 
     /// Returns true if the server was recently busy and should be avoided.
-    pub(super) fn is_resting(&self) -> bool {
+    pub(super) fn was_recently_busy(&self) -> bool {
         let busy_at_ms = self.health.busy_at_ms.load(Relaxed);
-        busy_at_ms > 0 && (epoch().elapsed().as_millis() as u64) < busy_at_ms + REST_MS
+        busy_at_ms > 0
+            && (process_epoch().elapsed().as_millis() as u64) < busy_at_ms + BUSY_AVOIDANCE_MS
     }
 
     /// Returns true if the endpoint is connected or is still connecting.
@@ -112,7 +113,7 @@ type Pool<C> = Mutex<BTreeMap<(SocketAddr, String), Weak<C>>>;
 
 /// Returns the connections to a provider. Consumers with equal connection options share them. A
 /// consumer with its own handler, TLS or event callback gets dedicated connections.
-pub(super) fn connect(
+pub(super) fn connect_to_provider(
     provider: &Provider,
     options: &ClientOptions,
 ) -> Result<Transport, SetupError> {
@@ -121,7 +122,7 @@ pub(super) fn connect(
     static CHANNELS: Pool<dyn Channel> = Mutex::new(BTreeMap::new());
     let (addr, binding) = (provider.addr, provider.binding());
     match binding {
-        Binding::Bolt => shared(&CLIENTS, provider, options, || {
+        Binding::Bolt => pooled_connection(&CLIENTS, provider, options, || {
             let client = Client::connect(addr, options.clone());
             client.map(Arc::new).map_err(|error| SetupError::Io {
                 addr: addr.to_string(),
@@ -130,24 +131,24 @@ pub(super) fn connect(
         })
         .map(Transport::Bolt),
         #[cfg(feature = "dubbo")]
-        Binding::Dubbo => shared(&CHANNELS, provider, options, || {
-            crate::dubbo::connect(addr, options)
+        Binding::Dubbo => pooled_connection(&CHANNELS, provider, options, || {
+            crate::dubbo::connect_dubbo(addr, options)
         })
         .map(Transport::Other),
         #[cfg(feature = "triple")]
-        Binding::Triple => shared(&CHANNELS, provider, options, || {
-            crate::triple::connect(provider, options)
+        Binding::Triple => pooled_connection(&CHANNELS, provider, options, || {
+            crate::triple::connect_triple(provider, options)
         })
         .map(Transport::Other),
         #[cfg(feature = "rest")]
-        Binding::Rest => shared(&CHANNELS, provider, options, || {
-            crate::rest::connect(provider, options)
+        Binding::Rest => pooled_connection(&CHANNELS, provider, options, || {
+            crate::rest::connect_rest(provider, options)
         })
         .map(Transport::Other),
     }
 }
 
-fn shared<C: ?Sized>(
+fn pooled_connection<C: ?Sized>(
     pool: &Pool<C>,
     provider: &Provider,
     options: &ClientOptions,

@@ -36,7 +36,7 @@ pub trait ClientFilter: Send + Sync + 'static {
         _call: &CallInfo<'_>,
         _addr: Option<SocketAddr>,
         _failure: Option<ErrorKind>,
-        _took: Duration,
+        _elapsed: Duration,
     ) {
     }
 }

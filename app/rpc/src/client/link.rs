@@ -23,12 +23,12 @@ pub(crate) trait Job: Send + 'static {
 }
 
 /// The queue of one connection, across reconnects.
-pub(crate) struct Jobs<J> {
+pub(crate) struct JobQueue<J> {
     queue: RefCell<mpsc::UnboundedReceiver<J>>,
     returned: Cell<Option<J>>,
 }
 
-impl<J> Jobs<J> {
+impl<J> JobQueue<J> {
     /// Returns the next job, or `None` once the link has been dropped.
     pub(crate) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Option<J>> {
         match self.returned.take() {
@@ -49,17 +49,17 @@ impl<J> Jobs<J> {
 
 /// A future that sends jobs on one connection. It returns the reason when the connection accepts no
 /// more jobs, or `None` if the link was dropped. Calls in flight must continue in other tasks.
-pub(crate) type Serving = Pin<Box<dyn Future<Output = Option<String>>>>;
+pub(crate) type ServeFuture = Pin<Box<dyn Future<Output = Option<String>>>>;
 
-type Serve<J> = fn(Socket, Rc<Jobs<J>>, &ClientOptions) -> Serving;
-type State = Arc<Mutex<PeerState>>;
+type ServeFn<J> = fn(Socket, Rc<JobQueue<J>>, &ClientOptions) -> ServeFuture;
+type SharedPeerState = Arc<Mutex<PeerState>>;
 
 /// The handle of the connections. Dropping it closes them once their calls have finished.
 pub(crate) struct Link<J> {
     pub(crate) addr: SocketAddr,
     /// Limits the number of pending calls.
     pub(crate) permits: Arc<Semaphore>,
-    connections: Vec<(mpsc::UnboundedSender<J>, State)>,
+    connections: Vec<(mpsc::UnboundedSender<J>, SharedPeerState)>,
     next: AtomicUsize,
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn shared_workers(addr: SocketAddr) -> Result<&'static Workers, Setup
     })
 }
 
-fn get(state: &State) -> PeerState {
+fn read_state(state: &SharedPeerState) -> PeerState {
     *state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -78,7 +78,7 @@ impl<J: Job> Link<J> {
     pub(crate) fn start(
         addr: SocketAddr,
         options: &ClientOptions,
-        serve: Serve<J>,
+        serve: ServeFn<J>,
     ) -> Result<Self, SetupError> {
         let workers = shared_workers(addr)?;
         let connections = (0..options.connections.max(1)).map(|_| {
@@ -87,10 +87,10 @@ impl<J: Job> Link<J> {
             let (options, shared) = (options.clone(), state.clone());
             workers.spawn_connection(move |_| async move {
                 let (queue, returned) = (RefCell::new(queue), Cell::new(None));
-                reconnect(
+                maintain_connection(
                     addr,
                     &options,
-                    Rc::new(Jobs { queue, returned }),
+                    Rc::new(JobQueue { queue, returned }),
                     &shared,
                     serve,
                 )
@@ -110,7 +110,7 @@ impl<J: Job> Link<J> {
 
     /// Returns the best state among the connections.
     pub(crate) fn state(&self) -> PeerState {
-        let states = self.connections.iter().map(|(_, state)| get(state));
+        let states = self.connections.iter().map(|(_, state)| read_state(state));
         let rank = |state: &PeerState| (*state != PeerState::Connected, *state as u8);
         states.min_by_key(rank).unwrap_or(PeerState::Closed)
     }
@@ -121,7 +121,7 @@ impl<J: Job> Link<J> {
         let mut round = self.connections[first..]
             .iter()
             .chain(&self.connections[..first]);
-        let connected = round.find(|(_, state)| get(state) == PeerState::Connected);
+        let connected = round.find(|(_, state)| read_state(state) == PeerState::Connected);
         if let Err(unsent) = connected.unwrap_or(&self.connections[first]).0.send(job) {
             unsent
                 .0
@@ -136,31 +136,31 @@ fn not_connected(addr: SocketAddr, reason: &str) -> Failure {
 }
 
 /// Keeps one connection open until the link is dropped.
-async fn reconnect<J: Job>(
+async fn maintain_connection<J: Job>(
     addr: SocketAddr,
     options: &ClientOptions,
-    jobs: Rc<Jobs<J>>,
-    state: &State,
-    serve: Serve<J>,
+    jobs: Rc<JobQueue<J>>,
+    state: &SharedPeerState,
+    serve: ServeFn<J>,
 ) -> Option<()> {
-    let set = |new| *state.lock().unwrap_or_else(PoisonError::into_inner) = new;
+    let set_state = |new| *state.lock().unwrap_or_else(PoisonError::into_inner) = new;
     if options.lazy {
         jobs.put_back(jobs.next().await?);
     }
     let dialer = Dialer::new(options.limits);
     let mut backoff = options.reconnect.0;
     loop {
-        set(PeerState::Connecting);
+        set_state(PeerState::Connecting);
         let reason = match dialer
             .connect(addr, options.tls.as_ref(), options.connect_timeout)
             .await
         {
             Ok(socket) => {
-                set(PeerState::Connected);
-                let began = Instant::now();
+                set_state(PeerState::Connected);
+                let connected_at = Instant::now();
                 let reason = serve(socket, jobs.clone(), options).await?;
                 // A server that accepts a connection and closes it immediately counts as down.
-                if began.elapsed() > options.connect_timeout {
+                if connected_at.elapsed() > options.connect_timeout {
                     backoff = options.reconnect.0;
                     continue;
                 }
@@ -169,15 +169,15 @@ async fn reconnect<J: Job>(
             Err(reason) => reason.to_string(),
         };
         tracing::debug!(%addr, reason, "no connection to a provider");
-        set(PeerState::Down);
+        set_state(PeerState::Down);
         let fail_jobs = async {
             while let Some(job) = jobs.next().await {
                 job.fail(not_connected(addr, &reason));
             }
         };
         // The jitter keeps the consumers of a failed provider from reconnecting in step.
-        let share = 0.5 + (diwan_random::random() % 500) as f64 / 1000.0;
-        timeout(backoff.mul_f64(share), fail_jobs).await.err()?;
+        let jitter = 0.5 + (diwan_random::random() % 500) as f64 / 1000.0;
+        timeout(backoff.mul_f64(jitter), fail_jobs).await.err()?;
         backoff = (backoff * 2).min(options.reconnect.1);
     }
 }

@@ -2,7 +2,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use crate::codec::Codecs;
-use crate::guard::Resources;
+use crate::guard::MethodResources;
 
 /// Client-side description of a method with arguments `A` (a tuple), return value `T` and declared
 /// exception `E`.
@@ -11,7 +11,7 @@ pub struct ClientMethod<A, T, E> {
     pub(crate) name: &'static str,
     pub(crate) signatures: Vec<Cow<'static, str>>,
     pub(crate) codecs: Codecs<A, T, E>,
-    pub(crate) resources: OnceLock<Arc<Resources>>,
+    pub(crate) resources: OnceLock<Arc<MethodResources>>,
 }
 
 impl<A, T, E> ClientMethod<A, T, E> {

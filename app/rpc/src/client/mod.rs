@@ -23,13 +23,13 @@ mod tolerance;
 
 pub use baggage::ResponseBaggage;
 pub use balance::Balancer;
-pub(crate) use block_on::on_worker;
+pub(crate) use block_on::run_on_worker;
 pub use block_on::{block_on, callback};
-pub(crate) use channel::{Body, Call, CallFuture, Channel, Pending, Request, Response};
+pub(crate) use channel::{Call, CallFuture, Channel, PendingCall, Request, Response, ResponseBody};
 pub use consumer::{CallOptions, Cluster, Consumer, ConsumerOptions, ServiceClient};
 pub use discovery::{Discovery, StaticDiscovery};
 pub use filter::{CallInfo, ClientFilter};
-pub(crate) use link::{Job, Jobs, Link, Serving, shared_workers};
+pub(crate) use link::{Job, JobQueue, Link, ServeFuture, shared_workers};
 pub use method::ClientMethod;
 pub use provider::Provider;
 pub(crate) use provider::{OVERRIDE_PREFIX, TOKEN};

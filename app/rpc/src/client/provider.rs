@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-use crate::server::resolve;
+use crate::server::resolve_address;
 use crate::{Binding, SetupError};
 
 /// A server that offers a service, as described by a registry entry or a direct URL
@@ -59,18 +59,18 @@ impl Provider {
         };
         let (scheme, rest) = url.split_once("://").unwrap_or(("bolt", url));
         let binding = Binding::from_scheme(scheme).ok_or_else(|| {
-            let known: Vec<&str> = Binding::ALL
+            let schemes: Vec<&str> = Binding::ALL
                 .iter()
                 .map(|binding| binding.scheme())
                 .collect();
             problem(format!(
                 "unsupported protocol {scheme}: this program supports {}",
-                known.join(", ")
+                schemes.join(", ")
             ))
         })?;
         let (authority, query) = rest.split_once('?').unwrap_or((rest, ""));
         let authority = authority.trim_end_matches('/');
-        let mut provider = Self::new(resolve(authority)?);
+        let mut provider = Self::new(resolve_address(authority)?);
         if let Some((host, _)) = authority.rsplit_once(':') {
             provider.host = host.to_owned();
         }
@@ -135,16 +135,16 @@ impl Provider {
     /// Returns the call timeout that the provider published, if any. Java providers publish 0 if
     /// none is configured.
     pub fn timeout(&self) -> Option<Duration> {
-        self.duration("timeout")
+        self.duration_attribute("timeout")
     }
 
     /// Returns the timeout for a method, among the attributes whose names start with `prefix`.
     pub(crate) fn method_timeout(&self, prefix: &str, method: &str) -> Option<Duration> {
-        let of_method = self.duration(&format!("{prefix}{method}.timeout"));
-        of_method.or_else(|| self.duration(&format!("{prefix}timeout")))
+        let method_specific = self.duration_attribute(&format!("{prefix}{method}.timeout"));
+        method_specific.or_else(|| self.duration_attribute(&format!("{prefix}timeout")))
     }
 
-    fn duration(&self, key: &str) -> Option<Duration> {
+    fn duration_attribute(&self, key: &str) -> Option<Duration> {
         let milliseconds = self.attributes.get(key)?.parse().ok()?;
         (milliseconds > 0).then(|| Duration::from_millis(milliseconds))
     }
@@ -167,10 +167,10 @@ impl Provider {
         const WARMUP_DEFAULT: Duration = Duration::from_secs(600);
 
         let start = self
-            .duration("timestamp")
+            .duration_attribute("timestamp")
             .filter(|_| self.binding() != Binding::Bolt)?;
         let length = if self.attributes.contains_key("warmup") {
-            self.duration("warmup")?
+            self.duration_attribute("warmup")?
         } else {
             WARMUP_DEFAULT
         };
@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_of_the_original_are_read() {
+    fn sofarpc_provider_urls_are_parsed() {
         let url = "bolt://127.0.0.1:12200?version=1.0&weight=200&startTime=1000&warmupTime=500&warmupWeight=10";
         let provider = Provider::parse(url).unwrap();
         assert_eq!(provider.addr, "127.0.0.1:12200".parse().unwrap());
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_urls_say_what_is_wrong() {
+    fn malformed_urls_get_specific_errors() {
         for (url, problem) in [
             (
                 "rmi://127.0.0.1:1",

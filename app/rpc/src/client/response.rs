@@ -9,7 +9,7 @@ use diwan_net::bolt::{CallError, OwnedFrame};
 use diwan_sofarpc::names::codec as code;
 use diwan_sofarpc::{CallResult, read_response};
 
-use super::Body;
+use super::ResponseBody;
 use crate::codec::Codecs;
 use crate::guard::retry_after;
 use crate::{ErrorKind, NoException, RpcError};
@@ -30,7 +30,7 @@ impl Failure {
         }
     }
 
-    pub(super) fn at(mut self, addr: SocketAddr) -> Self {
+    pub(super) fn with_addr(mut self, addr: SocketAddr) -> Self {
         self.addr = Some(addr);
         self
     }
@@ -45,7 +45,7 @@ impl Failure {
         }
     }
 
-    pub(crate) fn closed(addr: SocketAddr, reason: &dyn Display) -> Self {
+    pub(crate) fn connection_closed(addr: SocketAddr, reason: &dyn Display) -> Self {
         let reason = reason.to_string();
         CallError::ConnectionClosed { addr, reason }.into()
     }
@@ -55,7 +55,7 @@ impl Failure {
     }
 
     /// Classifies the error message of a server's framework.
-    pub(crate) fn of_message(message: String) -> Self {
+    pub(crate) fn from_server_message(message: String) -> Self {
         // SOFARPC's error codes for an unknown service and an unknown method.
         let is_missing = ["RPC-020100010", "RPC-020100011"]
             .iter()
@@ -141,7 +141,9 @@ impl Decoders<serde_json::Value, NoException> {
         Self {
             value: no_hessian,
             exception: no_hessian,
-            json: Some(|body| diwan_java::parse_plain_json(body).map_err(|it| it.to_string())),
+            json: Some(|body| {
+                diwan_java::parse_plain_json(body).map_err(|error| error.to_string())
+            }),
             protobuf: None,
             limits: Limits::default(),
         }
@@ -163,7 +165,7 @@ impl<T, E> Decoders<T, E> {
         }
     }
 
-    fn content(&self, codec: u8, content: &[u8]) -> Result<T, String> {
+    fn decode_content(&self, codec: u8, content: &[u8]) -> Result<T, String> {
         match (codec, self.json, self.protobuf) {
             (code::JSON, Some(decode), _) | (code::PROTOBUF, _, Some(decode)) => decode(content),
             _ => Err(format!("unsupported response codec {codec}")),
@@ -171,43 +173,45 @@ impl<T, E> Decoders<T, E> {
     }
 
     /// Decodes the response of a binding other than Bolt.
-    pub(super) fn body(&self, body: Body) -> Result<MethodReply<T, E>, Failure> {
+    pub(super) fn decode_body(&self, body: ResponseBody) -> Result<MethodReply<T, E>, Failure> {
         let unreadable = |error: diwan_hessian::Error| Failure::unreadable(&error);
         match body {
-            Body::Value(form, bytes) => {
+            ResponseBody::Value(form, bytes) => {
                 let value = (self.value)(&mut form.decoder(&bytes, self.limits));
                 value.map(MethodReply::Value).map_err(unreadable)
             }
-            Body::Exception(form, bytes) => {
+            ResponseBody::Exception(form, bytes) => {
                 let open = || form.decoder(&bytes, self.limits);
                 let declared = (self.exception)(&mut open()).map(MethodReply::Exception);
                 declared
-                    .or_else(|_| undeclared(&mut open()))
+                    .or_else(|_| decode_undeclared_exception(&mut open()))
                     .map_err(unreadable)
             }
-            Body::Content(codec, bytes) => {
+            ResponseBody::Content(codec, bytes) => {
                 let value = match codec {
                     #[cfg(feature = "rest")]
                     code::JSON if self.json.is_none() => {
                         crate::rest::decode_plain(&bytes, self.limits, self.value)
                     }
-                    _ => self.content(codec, &bytes),
+                    _ => self.decode_content(codec, &bytes),
                 };
                 value
                     .map(MethodReply::Value)
                     .map_err(|problem| Failure::unreadable(&problem))
             }
-            Body::Thrown(thrown) => Ok(MethodReply::Thrown(thrown)),
+            ResponseBody::Thrown(thrown) => Ok(MethodReply::Thrown(thrown)),
         }
     }
 }
 
-fn undeclared<T, E>(decoder: &mut Decoder<'_>) -> diwan_hessian::Result<MethodReply<T, E>> {
-    Throwable::decode(decoder).map(|any| MethodReply::Thrown(Box::new(any)))
+fn decode_undeclared_exception<T, E>(
+    decoder: &mut Decoder<'_>,
+) -> diwan_hessian::Result<MethodReply<T, E>> {
+    Throwable::decode(decoder).map(|throwable| MethodReply::Thrown(Box::new(throwable)))
 }
 
 /// Decodes a Bolt response.
-pub(super) fn read<T, E>(
+pub(super) fn decode_bolt_response<T, E>(
     frame: &OwnedFrame,
     decoders: &Decoders<T, E>,
 ) -> Result<MethodReply<T, E>, Failure> {
@@ -225,28 +229,34 @@ pub(super) fn read<T, E>(
         },
         |content| {
             decoders
-                .content(frame.head.codec, content)
+                .decode_content(frame.head.codec, content)
                 .map_err(diwan_sofarpc::Error::Content)
         },
     );
-    let answer = match declared {
+    let call_result = match declared {
         // If the exception is not of the declared type, decode it again as a generic `Throwable`.
         Err(_) if is_exception => {
             let no_content = |_: &[u8]| Err(diwan_sofarpc::Error::Missing("exception"));
-            read_response(&frame, limits, no_hessian, undeclared, no_content)
+            read_response(
+                &frame,
+                limits,
+                no_hessian,
+                decode_undeclared_exception,
+                no_content,
+            )
         }
         outcome => outcome,
     };
-    match answer.map_err(|error| Failure::unreadable(&error))? {
+    match call_result.map_err(|error| Failure::unreadable(&error))? {
         CallResult::Value(value) => Ok(MethodReply::Value(value)),
-        CallResult::Exception(answered) => Ok(answered),
+        CallResult::Exception(reply) => Ok(reply),
         CallResult::Error(message) => {
             let message = if is_json {
                 serde_json::from_str(&message).unwrap_or(message)
             } else {
                 message
             };
-            Err(Failure::of_message(message))
+            Err(Failure::from_server_message(message))
         }
         CallResult::Failure { status, message } => Err(status_failure(status, message)),
     }

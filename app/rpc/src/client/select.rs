@@ -7,39 +7,39 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::balance::Balance;
-use super::block_on::on_worker;
+use super::balance::BalancerState;
+use super::block_on::run_on_worker;
 use super::consumer::ConsumerOptions;
-use super::endpoint::{Endpoint, connect};
+use super::endpoint::{Endpoint, connect_to_provider};
 use super::response::Failure;
 use super::{CallInfo, Discovery, Provider, RoutedCall, Routing};
 use crate::{ErrorKind, SetupError};
 
 /// A consumer's providers, with their connection and load balancing state.
-pub(super) struct Selection {
+pub(super) struct ProviderSelector {
     providers: watch::Receiver<Arc<[Provider]>>,
     /// If set, the provider list is unknown until its first change, and calls wait up to this long
     /// for it.
     first_list_timeout: Option<Duration>,
     routing: Option<Routing>,
-    known: RwLock<KnownEndpoints>,
-    balance: Balance,
+    cached: RwLock<CachedEndpoints>,
+    balance: BalancerState,
     sticky: Mutex<Weak<Endpoint>>,
-    /// End of the fault tolerance window, in milliseconds since `began`.
+    /// End of the fault tolerance window, in milliseconds since `created_at`.
     window_ends_ms: AtomicU64,
-    began: Instant,
+    created_at: Instant,
 }
 
 /// Cached endpoints, with the provider list that they were built from.
 #[derive(Default)]
-struct KnownEndpoints {
+struct CachedEndpoints {
     providers: Arc<[Provider]>,
     endpoints: Endpoints,
 }
 
 type Endpoints = Arc<[Arc<Endpoint>]>;
 
-impl Selection {
+impl ProviderSelector {
     pub(super) fn new(
         service: &str,
         discovery: &dyn Discovery,
@@ -52,11 +52,11 @@ impl Selection {
             providers: discovery.subscribe(service),
             first_list_timeout: discovery.first_list_timeout(),
             routing: discovery.routing(service),
-            known: RwLock::default(),
-            balance: Balance::default(),
+            cached: RwLock::default(),
+            balance: BalancerState::default(),
             sticky: Mutex::default(),
             window_ends_ms: AtomicU64::new(window_ms),
-            began: Instant::now(),
+            created_at: Instant::now(),
         };
         // Connect eagerly instead of on the first call.
         selection.endpoints(options)?;
@@ -73,7 +73,7 @@ impl Selection {
     }
 
     /// Returns the timeout for the first provider list, or `None` if the list has arrived.
-    pub(super) fn awaits_first_list(&self) -> Option<Duration> {
+    pub(super) fn pending_first_list_timeout(&self) -> Option<Duration> {
         // This receiver never marks a change as seen, so "unchanged" means that no list has
         // arrived. An error means that the sender is gone.
         self.first_list_timeout
@@ -81,14 +81,14 @@ impl Selection {
     }
 
     /// Waits for the first provider list. Needs no runtime.
-    pub(super) async fn first_list(&self, limit: Duration) -> Result<(), Failure> {
+    pub(super) async fn wait_for_first_list(&self, limit: Duration) -> Result<(), Failure> {
         let mut providers = self.providers.clone();
         let wait = move || async move { timeout(limit, providers.changed()).await.is_ok() };
-        match on_worker(wait).await {
+        match run_on_worker(wait).await {
             Some(true) => Ok(()),
             _ => {
-                let why = format!("no provider list arrived within {limit:?}");
-                Err(Failure::new(ErrorKind::NoList, why))
+                let reason = format!("no provider list arrived within {limit:?}");
+                Err(Failure::new(ErrorKind::NoList, reason))
             }
         }
     }
@@ -103,12 +103,12 @@ impl Selection {
         key: &str,
         tried: &[Arc<Endpoint>],
     ) -> Result<Arc<Endpoint>, Failure> {
-        let none = |why: &str| Failure::new(ErrorKind::NoProvider, why);
+        let no_provider = |reason: &str| Failure::new(ErrorKind::NoProvider, reason);
         let endpoints = self
             .endpoints(options)
-            .map_err(|error| none(&error.to_string()))?;
+            .map_err(|error| no_provider(&error.to_string()))?;
         if endpoints.is_empty() {
-            return Err(none("no server offers the service"));
+            return Err(no_provider("no server offers the service"));
         }
         let allowed = |endpoint: &&Arc<Endpoint>| {
             is_wanted(endpoint)
@@ -129,7 +129,7 @@ impl Selection {
             }
         };
         if routed.is_empty() {
-            return Err(none("the routing rules exclude every provider"));
+            return Err(no_provider("the routing rules exclude every provider"));
         }
         // Order of preference: (0) available and not recently busy; (1) available; (2) believed to
         // be down, where an attempt yields a precise error; (3) already tried, which allows retries
@@ -137,7 +137,7 @@ impl Selection {
         let untried =
             |endpoint: &Endpoint| !tried.iter().any(|other| std::ptr::eq(&**other, endpoint));
         let rank = |endpoint: &Endpoint| match (untried(endpoint), endpoint.is_available()) {
-            (true, true) if !endpoint.is_resting() => 0,
+            (true, true) if !endpoint.was_recently_busy() => 0,
             (true, true) => 1,
             (true, false) => 2,
             (false, true) => 3,
@@ -150,7 +150,7 @@ impl Selection {
             .collect();
         let best = ranked.iter().map(|(rank, _)| *rank).min().unwrap_or(4);
         if best == 4 {
-            return Err(none("no provider is left to try"));
+            return Err(no_provider("no provider is left to try"));
         }
         let candidates = ranked.into_iter().filter(|(rank, _)| *rank == best);
         let candidates: Vec<_> = candidates.map(|(_, endpoint)| endpoint).collect();
@@ -158,12 +158,12 @@ impl Selection {
             return Ok(self.choose(options, info, key, &candidates));
         }
         let mut sticky = self.sticky.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(kept) = sticky.upgrade()
+        if let Some(existing) = sticky.upgrade()
             && candidates
                 .iter()
-                .any(|candidate| Arc::ptr_eq(candidate, &kept))
+                .any(|candidate| Arc::ptr_eq(candidate, &existing))
         {
-            return Ok(kept);
+            return Ok(existing);
         }
         let chosen = self.choose(options, info, key, &candidates);
         *sticky = Arc::downgrade(&chosen);
@@ -189,14 +189,18 @@ impl Selection {
     }
 
     /// Returns true if there is a provider other than `endpoint`.
-    pub(super) fn has_other(&self, options: &ConsumerOptions, endpoint: &Arc<Endpoint>) -> bool {
+    pub(super) fn has_other_provider(
+        &self,
+        options: &ConsumerOptions,
+        endpoint: &Arc<Endpoint>,
+    ) -> bool {
         let is_other = |other: &Arc<Endpoint>| !Arc::ptr_eq(other, endpoint);
         self.endpoints(options)
             .is_ok_and(|endpoints| endpoints.iter().any(is_other))
     }
 
     /// Records the outcome of an attempt for fault tolerance.
-    pub(super) fn judge(
+    pub(super) fn record_outcome(
         &self,
         options: &ConsumerOptions,
         endpoint: &Endpoint,
@@ -215,7 +219,7 @@ impl Selection {
             )
         );
         endpoint.health.record(failed);
-        let now_ms = self.began.elapsed().as_millis() as u64;
+        let now_ms = self.created_at.elapsed().as_millis() as u64;
         let ends_ms = self.window_ends_ms.load(Relaxed);
         let next_ms = now_ms + rule.window.as_millis() as u64;
         if now_ms >= ends_ms
@@ -225,7 +229,7 @@ impl Selection {
                 .is_ok()
             && let Ok(endpoints) = self.endpoints(options)
         {
-            rule.judge(&endpoints);
+            rule.close_window(&endpoints);
         }
     }
 
@@ -234,27 +238,27 @@ impl Selection {
     fn endpoints(&self, options: &ConsumerOptions) -> Result<Endpoints, SetupError> {
         let current = self.providers.borrow().clone();
         {
-            let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-            if Arc::ptr_eq(&known.providers, &current) {
-                return Ok(known.endpoints.clone());
+            let cached = self.cached.read().unwrap_or_else(PoisonError::into_inner);
+            if Arc::ptr_eq(&cached.providers, &current) {
+                return Ok(cached.endpoints.clone());
             }
         }
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cached.write().unwrap_or_else(PoisonError::into_inner);
         let endpoints = current
             .iter()
             .map(|provider| {
-                if let Some(kept) = known
+                if let Some(existing) = cached
                     .endpoints
                     .iter()
                     .find(|endpoint| endpoint.provider == *provider)
                 {
-                    return Ok(kept.clone());
+                    return Ok(existing.clone());
                 }
-                let client = connect(provider, &options.connection)?;
+                let client = connect_to_provider(provider, &options.connection)?;
                 Ok(Arc::new(Endpoint::new(provider.clone(), client)))
             })
             .collect::<Result<Endpoints, SetupError>>()?;
-        *known = KnownEndpoints {
+        *cached = CachedEndpoints {
             providers: current,
             endpoints: endpoints.clone(),
         };

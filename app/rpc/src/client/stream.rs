@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use futures_util::stream::unfold;
 
-use super::cluster::{Admitted, Inner, caller_waits};
+use super::cluster::{AdmittedCall, ConsumerState, time_until_caller_deadline};
 use super::endpoint::{Endpoint, Transport};
 use super::{CallInfo, CallOptions, ClientMethod, Consumer, Decoders, Failure};
 use crate::triple::{Responses, TripleChannel};
 use crate::{ErrorKind, NoException, RpcError, Streaming};
 
-fn triple(endpoint: &Endpoint) -> Option<&TripleChannel> {
+fn triple_channel(endpoint: &Endpoint) -> Option<&TripleChannel> {
     match &endpoint.client {
         Transport::Other(channel) => channel.as_triple(),
         Transport::Bolt(_) => None,
@@ -21,9 +21,9 @@ fn triple(endpoint: &Endpoint) -> Option<&TripleChannel> {
 
 /// An open call. Dropping it cancels the call and reports its end.
 struct OpenCall<T> {
-    consumer: Arc<Inner>,
+    consumer: Arc<ConsumerState>,
     method: &'static str,
-    admitted: Option<Admitted>,
+    admitted: Option<AdmittedCall>,
     addr: SocketAddr,
     responses: Responses,
     decoders: Decoders<T, NoException>,
@@ -37,10 +37,10 @@ impl<T> OpenCall<T> {
             .responses
             .recv()
             .await?
-            .and_then(|body| self.decoders.body(body));
+            .and_then(|body| self.decoders.decode_body(body));
         let failed = |failure: Failure| {
             failure
-                .at(self.addr)
+                .with_addr(self.addr)
                 .into_error(&self.consumer.service, self.method)
         };
         let item = reply.map_err(failed).and_then(|reply| reply.into_result());
@@ -59,7 +59,7 @@ impl<T> Drop for OpenCall<T> {
         };
         if let Some(admitted) = self.admitted.take() {
             let has_thrown = self.error == Some(None);
-            self.consumer.report(
+            self.consumer.report_completion(
                 &info,
                 admitted,
                 Some(self.addr),
@@ -88,25 +88,29 @@ impl Consumer {
         let inner = &self.inner;
         let failed = |failure: Failure| failure.into_error(&inner.service, method.name);
         let mut call = inner
-            .outgoing(method, None, &|_| None, options, false)
+            .prepare_typed_call(method, None, &|_| None, options, false)
             .map_err(failed)?;
-        call.can_handle = |endpoint| triple(endpoint).is_some();
+        call.can_handle = |endpoint| triple_channel(endpoint).is_some();
         let mut admitted = inner.admit(&call).await.map_err(failed)?;
-        let timeout = options.timeout.into_iter().chain(caller_waits()).min();
-        let Admitted {
+        let timeout = options
+            .timeout
+            .into_iter()
+            .chain(time_until_caller_deadline())
+            .min();
+        let AdmittedCall {
             entries, timings, ..
         } = &mut admitted;
         let opened = async {
-            let mut attempts = inner.attempts().await?;
+            let mut attempts = inner.start_attempts().await?;
             loop {
                 let endpoint = inner.next_provider(&call, entries, &mut attempts, timings)?;
-                let request = inner.request(
+                let request = inner.build_request(
                     &call,
                     entries,
                     &endpoint.provider,
                     timeout.unwrap_or_default(),
                 );
-                let outcome = match triple(&endpoint) {
+                let outcome = match triple_channel(&endpoint) {
                     Some(channel) => {
                         channel
                             .open(&request, timeout, method.codecs.protobuf.is_some())
@@ -114,8 +118,9 @@ impl Consumer {
                     }
                     None => Err(Failure::new(ErrorKind::NoProvider, "streams need Triple")),
                 };
-                if let Some(done) = inner.settle(&call, &mut attempts, endpoint, outcome) {
-                    return done;
+                if let Some(result) = inner.settle_attempt(&call, &mut attempts, endpoint, outcome)
+                {
+                    return result;
                 }
             }
         };
@@ -125,7 +130,7 @@ impl Consumer {
                 if failure.kind == ErrorKind::NoProvider && failure.addr.is_none() {
                     failure.message += " (a stream needs a Triple provider)";
                 }
-                inner.report(
+                inner.report_completion(
                     &call.info,
                     admitted,
                     failure.addr,

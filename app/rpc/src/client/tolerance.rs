@@ -39,7 +39,7 @@ impl Default for ToleranceRule {
 
 impl ToleranceRule {
     /// Closes the current window: adjusts each endpoint's weight and resets its counters.
-    pub(super) fn judge(&self, endpoints: &[Arc<Endpoint>]) {
+    pub(super) fn close_window(&self, endpoints: &[Arc<Endpoint>]) {
         let counts: Vec<(u32, u32)> = endpoints
             .iter()
             .map(|endpoint| {
@@ -49,11 +49,14 @@ impl ToleranceRule {
                 )
             })
             .collect();
-        let before: Vec<u32> = endpoints
+        let previous: Vec<u32> = endpoints
             .iter()
             .map(|endpoint| endpoint.health.permille.load(Relaxed))
             .collect();
-        for (endpoint, permille) in endpoints.iter().zip(self.judged(&counts, &before)) {
+        for (endpoint, permille) in endpoints
+            .iter()
+            .zip(self.next_weight_shares(&counts, &previous))
+        {
             if endpoint.health.permille.swap(permille, Relaxed) != permille {
                 tracing::warn!(addr = %endpoint.provider.addr, permille, "fault tolerance changed a provider's weight");
             }
@@ -62,29 +65,29 @@ impl ToleranceRule {
 
     /// Computes each endpoint's new weight share from its (calls, errors) counts and its previous
     /// share.
-    fn judged(&self, counts: &[(u32, u32)], before: &[u32]) -> Vec<u32> {
-        let enough = |calls: u32, permille: u32| {
+    fn next_weight_shares(&self, counts: &[(u32, u32)], previous: &[u32]) -> Vec<u32> {
+        let has_enough_calls = |calls: u32, permille: u32| {
             let wanted = f64::from(self.calls_min) * f64::from(permille) / f64::from(PERMILLE_FULL);
             calls > 0 && f64::from(calls) >= wanted
         };
         let measured = || {
             counts
                 .iter()
-                .zip(before)
-                .filter(|((calls, _), permille)| enough(*calls, **permille))
+                .zip(previous)
+                .filter(|((calls, _), permille)| has_enough_calls(*calls, **permille))
         };
         let calls: u64 = measured().map(|((calls, _), _)| u64::from(*calls)).sum();
         let errors: u64 = measured().map(|((_, errors), _)| u64::from(*errors)).sum();
         if calls == 0 {
-            return before.to_vec();
+            return previous.to_vec();
         }
         let average = errors as f64 / calls as f64;
-        let mut degraded = before
+        let mut degraded = previous
             .iter()
             .filter(|permille| **permille < PERMILLE_FULL)
             .count();
-        let judge_one = |(&(calls, errors), &permille): (&(u32, u32), &u32)| {
-            if !enough(calls, permille) {
+        let next_share = |(&(calls, errors), &permille): (&(u32, u32), &u32)| {
+            if !has_enough_calls(calls, permille) {
                 return permille;
             }
             let rate = f64::from(errors) / f64::from(calls);
@@ -100,7 +103,7 @@ impl ToleranceRule {
             }
             permille
         };
-        counts.iter().zip(before).map(judge_one).collect()
+        counts.iter().zip(previous).map(next_share).collect()
     }
 }
 
@@ -115,37 +118,40 @@ mod tests {
         let good = (100, 0);
         let counts = [(100, 90), good, good, good, good, good, good, good];
         let mut share = vec![1000; 8];
-        share = RULE().judged(&counts, &share);
+        share = RULE().next_weight_shares(&counts, &share);
         assert_eq!(share, [50, 1000, 1000, 1000, 1000, 1000, 1000, 1000]);
-        share = RULE().judged(&counts, &share);
+        share = RULE().next_weight_shares(&counts, &share);
         assert_eq!(share[0], 2);
         // The provider is healthy again, and gets only a few calls because of its low weight.
-        let well = [(1, 0), good, good, good, good, good, good, good];
+        let healthy_counts = [(1, 0), good, good, good, good, good, good, good];
         for expected in [4, 8, 16, 32, 64, 128, 256, 512, 1000, 1000] {
-            let mut counts = well;
+            let mut counts = healthy_counts;
             counts[0].0 = 10;
-            share = RULE().judged(&counts, &share);
+            share = RULE().next_weight_shares(&counts, &share);
             assert_eq!(share[0], expected);
         }
     }
 
     #[test]
-    fn not_more_than_two_servers_are_degraded_and_few_calls_prove_nothing() {
+    fn degradation_is_capped_at_two_servers_and_needs_enough_calls() {
         let mut counts = vec![(100, 0); 40];
         counts[3] = (100, 100);
         counts[5] = (100, 100);
         counts[7] = (100, 100);
-        let share = RULE().judged(&counts, &[1000; 40]);
+        let share = RULE().next_weight_shares(&counts, &[1000; 40]);
         assert_eq!(share.iter().filter(|share| **share < 1000).count(), 2);
 
         let mut counts = vec![(100, 0); 40];
         counts[0] = (9, 9);
-        assert_eq!(RULE().judged(&counts, &[1000; 40]), [1000; 40]);
-        assert_eq!(RULE().judged(&[], &[]), [0; 0]);
+        assert_eq!(RULE().next_weight_shares(&counts, &[1000; 40]), [1000; 40]);
+        assert_eq!(RULE().next_weight_shares(&[], &[]), [0; 0]);
     }
 
     #[test]
-    fn when_all_fail_alike_nobody_is_degraded() {
-        assert_eq!(RULE().judged(&[(100, 50); 3], &[1000; 3]), [1000; 3]);
+    fn equal_error_rates_degrade_no_server() {
+        assert_eq!(
+            RULE().next_weight_shares(&[(100, 50); 3], &[1000; 3]),
+            [1000; 3]
+        );
     }
 }

@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use diwan_dubbo::{
-    Frame, Kind, RequestHead, ResultKind, Status, descriptor, read_result, set_id, write_heartbeat,
-    write_invocation,
+    Frame, Kind, RequestHead, ResultKind, Status, jvm_descriptor, read_result, set_id,
+    write_heartbeat, write_invocation,
 };
 use diwan_hessian::{Encoder, Limits};
 use diwan_net::bolt::{CallError, ClientOptions, PeerState};
@@ -20,26 +20,31 @@ use tokio::time::Instant;
 use super::fastjson2::{convert_frame, hessian_body};
 use super::{APPLICATION, receive_frames};
 use crate::client::{
-    Body, CallFuture, Channel, Failure, Job, Jobs, Link, Pending, Request, Response, Serving, TOKEN,
+    CallFuture, Channel, Failure, Job, JobQueue, Link, PendingCall, Request, Response,
+    ResponseBody, ServeFuture, TOKEN,
 };
 use crate::{ErrorKind, NO_VERSION, SetupError};
 
 /// The protocol version with which a provider sends the attachments of a response.
 const PROTOCOL_VERSION: &str = "2.0.2";
 
-pub(crate) fn connect(
+pub(crate) fn connect_dubbo(
     addr: SocketAddr,
     options: &ClientOptions,
 ) -> Result<Arc<dyn Channel>, SetupError> {
-    Ok(Arc::new(DubboChannel(Link::start(addr, options, serve)?)))
+    Ok(Arc::new(DubboChannel(Link::start(
+        addr,
+        options,
+        serve_connection,
+    )?)))
 }
 
-struct DubboChannel(Link<Queued>);
+struct DubboChannel(Link<QueuedRequest>);
 
 /// A request frame without its ID.
-struct Queued(Vec<u8>, Pending);
+struct QueuedRequest(Vec<u8>, PendingCall);
 
-impl Job for Queued {
+impl Job for QueuedRequest {
     fn fail(self, failure: Failure) {
         self.1.complete(Err(failure));
     }
@@ -53,7 +58,7 @@ impl Channel for DubboChannel {
     fn call(&self, request: &Request<'_>) -> Result<(usize, CallFuture), Failure> {
         let (service, call) = (request.service, request.call);
         let encode = call.required_hessian()?;
-        let (pending, response) = Pending::new(self.0.addr, &self.0.permits, request)?;
+        let (pending, response) = PendingCall::new(self.0.addr, &self.0.permits, request)?;
         let version = service.version.unwrap_or(NO_VERSION);
         let head = RequestHead {
             protocol: PROTOCOL_VERSION.into(),
@@ -71,7 +76,7 @@ impl Channel for DubboChannel {
             .trace()
             .map(|trace| (trace.to_dubbo(), trace.to_http()));
         let trace = trace.iter().flat_map(|(sofa, [_, _, w3c, _])| [sofa, w3c]);
-        let own = [
+        let binding_attachments = [
             ("path", Some(service.interface)),
             ("interface", Some(service.interface)),
             ("version", Some(version)),
@@ -81,15 +86,19 @@ impl Channel for DubboChannel {
         ];
         let token = request.provider.token().map(|token| (TOKEN, token));
         // Baggage must not be able to redirect the call.
-        let attachments = (request.entries.attachments())
-            .filter(|(key, _)| own.iter().all(|(own, _)| own != key))
-            .chain(
-                own.iter()
-                    .filter_map(|(key, value)| Some((*key, value.filter(|it| !it.is_empty())?))),
-            )
-            .chain(token)
-            .chain(trace.map(|(key, value)| (*key, value.as_str())));
-        let types = descriptor(call.signatures.iter().map(|signature| &**signature));
+        let attachments =
+            (request.entries.attachments())
+                .filter(|(key, _)| {
+                    binding_attachments
+                        .iter()
+                        .all(|(binding_attachments, _)| binding_attachments != key)
+                })
+                .chain(binding_attachments.iter().filter_map(|(key, value)| {
+                    Some((*key, value.filter(|text| !text.is_empty())?))
+                }))
+                .chain(token)
+                .chain(trace.map(|(key, value)| (*key, value.as_str())));
+        let types = jvm_descriptor(call.signatures.iter().map(|signature| &**signature));
         let uses_fastjson2 = request.uses_fastjson2();
         let encode = |encoder: &mut Encoder<'_>| {
             if uses_fastjson2 {
@@ -112,12 +121,16 @@ impl Channel for DubboChannel {
         }
 
         let bytes = frame.len();
-        self.0.send(Queued(frame, pending));
+        self.0.send(QueuedRequest(frame, pending));
         Ok((bytes, response))
     }
 }
 
-fn serve(socket: Socket, jobs: Rc<Jobs<Queued>>, options: &ClientOptions) -> Serving {
+fn serve_connection(
+    socket: Socket,
+    jobs: Rc<JobQueue<QueuedRequest>>,
+    options: &ClientOptions,
+) -> ServeFuture {
     let (retire, retired) = oneshot::channel();
     let session = ClientSession {
         connection: socket.connection().clone(),
@@ -138,8 +151,8 @@ fn serve(socket: Socket, jobs: Rc<Jobs<Queued>>, options: &ClientOptions) -> Ser
 struct ClientSession {
     connection: Rc<Connection>,
     /// The source of new requests, and the signal that this connection accepts no more of them.
-    intake: Option<(Rc<Jobs<Queued>>, oneshot::Sender<String>)>,
-    pending: HashMap<u64, Pending>,
+    intake: Option<(Rc<JobQueue<QueuedRequest>>, oneshot::Sender<String>)>,
+    pending: HashMap<u64, PendingCall>,
     deadlines: BTreeSet<(Instant, u64)>,
     last_id: u64,
     frame_bytes_max: usize,
@@ -157,7 +170,11 @@ impl ClientSession {
         }
     }
 
-    fn complete(&mut self, id: u64, outcome: impl FnOnce(&Pending) -> Result<Response, Failure>) {
+    fn complete(
+        &mut self,
+        id: u64,
+        outcome: impl FnOnce(&PendingCall) -> Result<Response, Failure>,
+    ) {
         if let Some(call) = self.pending.remove(&id) {
             self.deadlines.remove(&(call.deadline, id));
             let outcome = outcome(&call);
@@ -165,13 +182,13 @@ impl ClientSession {
         }
     }
 
-    fn send(&mut self, Queued(mut frame, call): Queued, now: Instant) {
+    fn send(&mut self, QueuedRequest(mut frame, call): QueuedRequest, now: Instant) {
         let (addr, bytes) = (call.addr, self.connection.outbox_bytes());
         if bytes > self.connection.limits().outbox_bytes_max {
             return call.complete(Err(CallError::SendBufferFull { addr, bytes }.into()));
         }
         if !call.oneway && call.deadline <= now || call.is_abandoned() {
-            let failure = call.timed_out();
+            let failure = call.timeout_failure();
             return call.complete(Err(failure));
         }
         self.last_id += 1;
@@ -184,7 +201,7 @@ impl ClientSession {
     }
 
     /// Sends a heartbeat if one is due, and returns the time of the next check.
-    fn heartbeat(&mut self, now: Instant) -> Result<Instant, CloseReason> {
+    fn send_heartbeat_if_due(&mut self, now: Instant) -> Result<Instant, CloseReason> {
         let due = |session: &Self| match session.heartbeats {
             (_, 0) => session.connection.last_read() + session.heartbeat_interval,
             (sent, _) => sent + session.heartbeat_interval.max(session.heartbeat_timeout),
@@ -212,11 +229,11 @@ impl Session for ClientSession {
             }
             Ok(frame) => {
                 if let Kind::Response { status } = frame.head.kind {
-                    self.complete(frame.head.id, |_| response(&frame, status));
+                    self.complete(frame.head.id, |_| decode_response(&frame, status));
                 }
             }
-            Err(refused) => self.complete(refused.head.id, |call| {
-                let (addr, bytes) = (call.addr, refused.bytes);
+            Err(oversized) => self.complete(oversized.head.id, |call| {
+                let (addr, bytes) = (call.addr, oversized.bytes);
                 Err(CallError::ResponseTooLarge { addr, bytes, limit }.into())
             }),
         })
@@ -235,13 +252,13 @@ impl Session for ClientSession {
             .first()
             .filter(|(deadline, _)| *deadline <= now)
         {
-            self.complete(id, |call| Err(call.timed_out()));
+            self.complete(id, |call| Err(call.timeout_failure()));
         }
         if self.intake.is_none() && self.pending.is_empty() {
             // A stopping Java provider waits until its consumers have disconnected.
             self.connection.close(CloseReason::Requested);
         }
-        let heartbeat = self.heartbeat(now)?;
+        let heartbeat = self.send_heartbeat_if_due(now)?;
         Ok(Some(
             self.deadlines
                 .first()
@@ -252,22 +269,25 @@ impl Session for ClientSession {
     fn closed(&mut self, reason: &CloseReason) {
         self.retire(reason.to_string());
         for (_, call) in self.pending.drain() {
-            let failure = Failure::closed(call.addr, reason);
+            let failure = Failure::connection_closed(call.addr, reason);
             call.complete(Err(failure));
         }
     }
 }
 
-fn response(frame: &Frame<'_>, status: u8) -> Result<Response, Failure> {
+fn decode_response(frame: &Frame<'_>, status: u8) -> Result<Response, Failure> {
     let converted = hessian_body(frame, Limits::default());
     if status != Status::Ok as u8 {
         let message: Option<String> = converted
             .ok()
             .and_then(|(form, body)| form.decoder(&body, Limits::default()).get().ok());
-        return Err(failure(status, &message.unwrap_or_default()));
+        return Err(classify_error_response(
+            status,
+            &message.unwrap_or_default(),
+        ));
     }
 
-    let (form, body) = converted.map_err(|problem| Failure::unreadable(&problem))?;
+    let (form, body) = converted.map_err(|reason| Failure::unreadable(&reason))?;
     // The consumer's own limits apply when the value is decoded. Skipping it does not recurse.
     let limits = Limits {
         depth_max: 1 << 16,
@@ -279,27 +299,27 @@ fn response(frame: &Frame<'_>, status: u8) -> Result<Response, Failure> {
     });
     let result = result.map_err(|error| Failure::unreadable(&error))?;
     let body = match result.kind {
-        ResultKind::Value => Body::Value(form, result.value.to_vec()),
-        ResultKind::Exception => Body::Exception(form, result.value.to_vec()),
+        ResultKind::Value => ResponseBody::Value(form, result.value.to_vec()),
+        ResultKind::Exception => ResponseBody::Exception(form, result.value.to_vec()),
     };
     Ok(Response { body, entries })
 }
 
 /// Classifies an error response. A Java provider appends a stack trace to its message.
-fn failure(status: u8, message: &str) -> Failure {
-    let of_diwan = Failure::of_message(message.to_owned());
-    if of_diwan.kind != ErrorKind::Server {
-        return of_diwan;
+fn classify_error_response(status: u8, message: &str) -> Failure {
+    let diwan_failure = Failure::from_server_message(message.to_owned());
+    if diwan_failure.kind != ErrorKind::Server {
+        return diwan_failure;
     }
     let lines = message
         .lines()
         .map(str::trim)
         .filter(|line| !line.starts_with("at "));
     let summary = lines.take(4).collect::<Vec<_>>().join(" ");
-    let is = |expected: Status| status == expected as u8;
+    let has_status = |expected: Status| status == expected as u8;
     // Java reports an unknown service, version or method like arguments that it cannot decode
     // (`apache/dubbo:dubbo-rpc/dubbo-rpc-dubbo/.../{DecodeableRpcInvocation,DubboProtocol}.java`).
-    if is(Status::BadRequest)
+    if has_status(Status::BadRequest)
         && ["Service not found", "RpcInvocation [methodName="]
             .iter()
             .any(|text| message.contains(text))
@@ -308,15 +328,15 @@ fn failure(status: u8, message: &str) -> Failure {
             format!("Cannot find invoke method for these arguments, or its service: {summary}");
         return Failure::new(ErrorKind::NotFound, message);
     }
-    let kind = if is(Status::ServiceNotFound)
-        || is(Status::ServiceError) && message.contains("Not found exported service")
+    let kind = if has_status(Status::ServiceNotFound)
+        || has_status(Status::ServiceError) && message.contains("Not found exported service")
     {
         ErrorKind::NotFound
-    } else if is(Status::BadRequest) {
+    } else if has_status(Status::BadRequest) {
         ErrorKind::BadRequest
-    } else if is(Status::ThreadPoolExhausted) {
+    } else if has_status(Status::ThreadPoolExhausted) {
         ErrorKind::Busy
-    } else if is(Status::ClientTimeout) || is(Status::ServerTimeout) {
+    } else if has_status(Status::ClientTimeout) || has_status(Status::ServerTimeout) {
         ErrorKind::Timeout
     } else {
         ErrorKind::Server

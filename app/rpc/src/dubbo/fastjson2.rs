@@ -6,17 +6,17 @@ use diwan_dubbo::{FASTJSON2, Frame, HEAD_BYTES, HESSIAN2, set_serialization};
 use diwan_hessian::{Dialect, Limits};
 use diwan_java::fastjson2::{Error, from_hessian, to_hessian};
 
-use crate::form::Form;
+use crate::value_encoding::ValueEncoding;
 
 /// Returns the body of a frame in Hessian.
 pub(super) fn hessian_body<'f>(
     frame: &Frame<'f>,
     limits: Limits,
-) -> Result<(Form, Cow<'f, [u8]>), String> {
+) -> Result<(ValueEncoding, Cow<'f, [u8]>), String> {
     match frame.head.serialization {
-        HESSIAN2 => Ok((Form::Hessian(Dialect::Final), frame.body.into())),
+        HESSIAN2 => Ok((ValueEncoding::Hessian(Dialect::Final), frame.body.into())),
         FASTJSON2 => match to_hessian(&with_plain_result_type(frame.body), limits) {
-            Ok(body) => Ok((Form::Fastjson2, body.into())),
+            Ok(body) => Ok((ValueEncoding::Fastjson2, body.into())),
             Err(error) => Err(error.to_string()),
         },
         other => Err(format!(
@@ -63,7 +63,7 @@ mod tests {
         let hessian = to_hessian(&with_plain_result_type(&body), Limits::default()).unwrap();
         let result = read_result(&hessian, Limits::default(), |_, _| ()).unwrap();
 
-        let mut decoder = Form::Fastjson2.decoder(result.value, Limits::default());
+        let mut decoder = ValueEncoding::Fastjson2.decoder(result.value, Limits::default());
         assert_eq!(decoder.get::<i8>().unwrap(), 7);
     }
 }

@@ -4,10 +4,10 @@ mod client;
 mod fastjson2;
 mod server;
 
-use diwan_dubbo::{Decoded, Frame, Kind, RefusedFrame, Status, decode, write_event};
+use diwan_dubbo::{Decoded, Frame, Kind, OversizedFrame, Status, decode, write_event};
 use diwan_net::{CloseReason, Connection, Received, Stats};
 
-pub(crate) use client::connect;
+pub(crate) use client::connect_dubbo;
 pub(crate) use server::Dubbo;
 
 /// Attachment with the name of the calling application.
@@ -19,7 +19,7 @@ fn receive_frames(
     connection: &Connection,
     input: &[u8],
     frame_bytes_max: usize,
-    mut handle: impl FnMut(Result<Frame<'_>, RefusedFrame>),
+    mut handle: impl FnMut(Result<Frame<'_>, OversizedFrame>),
 ) -> Result<Received, CloseReason> {
     let (mut received, mut frames) = (Received::default(), 0);
     while received.wanted == 0 && received.skip == 0 {
@@ -48,12 +48,12 @@ fn receive_frames(
                 frames += 1;
             }
             Decoded::Incomplete { bytes } => received.wanted = bytes,
-            Decoded::TooLarge(refused) => {
+            Decoded::TooLarge(oversized) => {
                 Stats::add(&connection.stats().frames_too_large, 1);
-                let here = refused.bytes.min(rest.len() as u64);
-                received.consumed += here as usize;
-                received.skip = refused.bytes - here;
-                handle(Err(refused));
+                let buffered = oversized.bytes.min(rest.len() as u64);
+                received.consumed += buffered as usize;
+                received.skip = oversized.bytes - buffered;
+                handle(Err(oversized));
             }
         }
     }

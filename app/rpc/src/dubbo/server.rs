@@ -24,7 +24,8 @@ use crate::Context;
 use crate::attachments::plain_response_key;
 use crate::binding::ServiceKey;
 use crate::server::{
-    Dispatcher, Dispatchers, InFlight, Invocation, MethodEntry, Payload, Rejection, Respond, Sent,
+    Dispatcher, Dispatchers, InFlight, Invocation, MethodEntry, Payload, Rejection, Respond,
+    SendResult,
 };
 
 /// Time for which a stopping server accepts the requests that were sent before its read-only event
@@ -46,13 +47,13 @@ impl Protocol for Dubbo {
     }
 
     fn worker(&self) -> Box<dyn ProtocolWorker> {
-        Box::new(Worker((self.0)()))
+        Box::new(DubboWorker((self.0)()))
     }
 }
 
-struct Worker(Rc<Dispatcher>);
+struct DubboWorker(Rc<Dispatcher>);
 
-impl ProtocolWorker for Worker {
+impl ProtocolWorker for DubboWorker {
     fn open(&self, connection: Rc<Connection>) -> Box<dyn Session> {
         Box::new(ServerSession {
             connection,
@@ -73,11 +74,11 @@ struct ServerSession {
 }
 
 impl ServerSession {
-    fn request(&mut self, frame: Frame<'_>, mut reply: Reply) {
+    fn handle_request(&mut self, frame: Frame<'_>, mut reply: DubboReply) {
         let now = self.connection.now();
         if self.accepts_until.is_some_and(|until| now >= until) {
             Stats::add(&self.connection.stats().requests_draining, 1);
-            return reply.error(Status::ThreadPoolExhausted, "the server is stopping");
+            return reply.send_error(Status::ThreadPoolExhausted, "the server is stopping");
         }
         if !self.connection.has_room() {
             reply.reject(Rejection::Busy, "too many requests are in flight");
@@ -85,8 +86,8 @@ impl ServerSession {
         }
         let (form, body) = match hessian_body(&frame, self.dispatcher.limits) {
             Ok(converted) => converted,
-            Err(problem) => {
-                reply.reject(Rejection::BadRequest, &problem);
+            Err(reason) => {
+                reply.reject(Rejection::BadRequest, &reason);
                 return;
             }
         };
@@ -100,8 +101,8 @@ impl ServerSession {
                 APPLICATION => write_entry(header, APP, &value),
                 // `_TO` is the remaining time if the caller propagates its deadline.
                 "timeout" | "_TO" => {
-                    let this = value.parse().ok().filter(|ms| *ms > 0);
-                    timeout_ms = timeout_ms.into_iter().chain(this).min();
+                    let parsed_ms = value.parse().ok().filter(|ms| *ms > 0);
+                    timeout_ms = timeout_ms.into_iter().chain(parsed_ms).min();
                 }
                 _ => {}
             }
@@ -118,7 +119,7 @@ impl ServerSession {
         let timeout = timeout_ms
             .filter(|_| reply.is_open)
             .map(Duration::from_millis);
-        let context = Context::of_attachments(header, now, timeout);
+        let context = Context::from_attachments(header, now, timeout);
         header.shrink_to(4096);
         let call = Invocation {
             service: ServiceKey::new(&request.head.path, &request.head.version, &group),
@@ -137,16 +138,16 @@ impl Session for ServerSession {
         let (connection, limit) = (self.connection.clone(), self.dispatcher.request_bytes_max);
         receive_frames(&connection, input, limit, |frame| match frame {
             Ok(frame) => {
-                if let Some(reply) = Reply::to(frame.head, &connection) {
-                    self.request(frame, reply);
+                if let Some(reply) = DubboReply::for_request(frame.head, &connection) {
+                    self.handle_request(frame, reply);
                 }
             }
-            Err(refused) => {
-                if let Some(mut reply) = Reply::to(refused.head, &connection) {
-                    let bytes = refused.bytes;
+            Err(oversized) => {
+                if let Some(mut reply) = DubboReply::for_request(oversized.head, &connection) {
+                    let bytes = oversized.bytes;
                     let message =
                         format!("the request of {bytes} bytes exceeds the limit of {limit}");
-                    reply.error(Status::BadRequest, &message);
+                    reply.send_error(Status::BadRequest, &message);
                 }
             }
         })
@@ -173,7 +174,7 @@ impl Session for ServerSession {
 }
 
 /// Sends the response to one request.
-struct Reply {
+struct DubboReply {
     connection: Rc<Connection>,
     head: Head,
     /// Whether the caller still waits for a response.
@@ -182,9 +183,9 @@ struct Reply {
     in_flight: Option<InFlight>,
 }
 
-impl Reply {
+impl DubboReply {
     /// Returns `None` if the frame is not a request.
-    fn to(head: Head, connection: &Rc<Connection>) -> Option<Self> {
+    fn for_request(head: Head, connection: &Rc<Connection>) -> Option<Self> {
         let Kind::Request { two_way } = head.kind else {
             return None;
         };
@@ -203,25 +204,25 @@ impl Reply {
         }
         self.connection.write(|outbox| {
             let out = outbox.buffer();
-            let before = out.len();
+            let start_len = out.len();
             write(out);
-            out.len() - before
+            out.len() - start_len
         })
     }
 
-    fn error(&mut self, status: Status, message: &str) {
+    fn send_error(&mut self, status: Status, message: &str) {
         let Head {
             serialization, id, ..
         } = self.head;
         self.send(|out| write_error(out, serialization, id, status, message));
     }
 
-    fn result(
+    fn send_result(
         &mut self,
         kind: ResultKind,
         value: Option<&dyn Encode>,
         entries: &[(String, String)],
-    ) -> Sent {
+    ) -> SendResult {
         let value = value.ok_or("Dubbo2 needs the codec `hessian`")?;
         let entries = if self.accepts_attachments {
             entries
@@ -248,7 +249,7 @@ impl Reply {
     }
 }
 
-impl Respond for Reply {
+impl Respond for DubboReply {
     fn connection(&self) -> &Rc<Connection> {
         &self.connection
     }
@@ -261,25 +262,25 @@ impl Respond for Reply {
         codec::HESSIAN2
     }
 
-    fn value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> Sent {
+    fn send_value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> SendResult {
         let hessian = match value {
             Payload::Hessian(value) => Some(value),
             Payload::Content(_) => None,
         };
-        self.result(ResultKind::Value, hessian, entries)
+        self.send_result(ResultKind::Value, hessian, entries)
     }
 
-    fn exception(
+    fn send_exception(
         &mut self,
         hessian: Option<&dyn Encode>,
         _: &dyn Display,
         entries: &[(String, String)],
-    ) -> Sent {
-        self.result(ResultKind::Exception, hessian, entries)
+    ) -> SendResult {
+        self.send_result(ResultKind::Exception, hessian, entries)
     }
 
     fn reject(&mut self, rejection: Rejection, message: &str) -> Option<usize> {
-        rejection.count(&self.connection, message);
+        rejection.record_in_stats(&self.connection, message);
         // These are the statuses of a Java provider, which never sends `SERVICE_NOT_FOUND`.
         let status = match rejection {
             Rejection::NotFound | Rejection::BadRequest => Status::BadRequest,
@@ -288,13 +289,13 @@ impl Respond for Reply {
             Rejection::Unencodable => Status::BadResponse,
             Rejection::Panic => Status::ServerError,
         };
-        self.error(status, message);
+        self.send_error(status, message);
         None
     }
 }
 
-impl Drop for Reply {
+impl Drop for DubboReply {
     fn drop(&mut self) {
-        self.error(Status::ServerError, "the server dropped the request");
+        self.send_error(Status::ServerError, "the server dropped the request");
     }
 }

@@ -72,7 +72,7 @@ impl Default for Announcement {
 impl Announcement {
     /// Returns the host and port to publish for a server on `addr`. `registry` is the address of the
     /// registry.
-    pub(super) fn place(
+    pub(super) fn advertised_address(
         &self,
         addr: SocketAddr,
         registry: &str,
@@ -93,7 +93,13 @@ impl Announcement {
 
     /// Formats the registry entry. As in SOFARPC, several parameters are repeated under the names
     /// that its predecessor used.
-    pub(crate) fn data(&self, host: &str, port: u16, app: Option<&str>, start_ms: u64) -> String {
+    pub(crate) fn format_entry(
+        &self,
+        host: &str,
+        port: u16,
+        app: Option<&str>,
+        start_ms: u64,
+    ) -> String {
         let mut text = format!("{host}:{port}?rpcVer={RPC_VERSION}");
         let mut put = |key: &str, value: &dyn std::fmt::Display| {
             // Writing into a string cannot fail.
@@ -146,9 +152,9 @@ const OLD_KEYS: [(&str, &str); 6] = [
 /// # Errors
 ///
 /// Fails if the entry is malformed or its protocol is not Bolt.
-pub(super) fn provider(data: &str) -> Result<Provider, SetupError> {
+pub(super) fn parse_provider_entry(data: &str) -> Result<Provider, SetupError> {
     let (body, query) = data.split_once('?').unwrap_or((data, ""));
-    let (scheme, _) = parts(body);
+    let (scheme, _) = split_scheme(body);
     let mut pairs: BTreeMap<&str, &str> = query
         .split('&')
         .filter_map(|pair| pair.trim().split_once('='))
@@ -177,22 +183,22 @@ pub(super) fn provider(data: &str) -> Result<Provider, SetupError> {
         .iter()
         .map(|(key, value)| format!("{key}={value}"))
         .collect();
-    let (authority, query) = (authority(data), pairs.join("&"));
+    let (authority, query) = (entry_authority(data), pairs.join("&"));
     Provider::parse(&format!("{scheme}://{authority}?{query}"))
 }
 
 /// Returns true if the entry contains a host name instead of an IP address.
 pub(super) fn needs_lookup(data: &str) -> bool {
-    authority(data).parse::<SocketAddr>().is_err()
+    entry_authority(data).parse::<SocketAddr>().is_err()
 }
 
 /// Returns the `host:port` part of a registry entry.
-pub(super) fn authority(data: &str) -> &str {
-    let (_, rest) = parts(data.split('?').next().unwrap_or_default());
+pub(super) fn entry_authority(data: &str) -> &str {
+    let (_, rest) = split_scheme(data.split('?').next().unwrap_or_default());
     rest.split('/').next().unwrap_or_default()
 }
 
-fn parts(body: &str) -> (Option<&str>, &str) {
+fn split_scheme(body: &str) -> (Option<&str>, &str) {
     match body.split_once("://") {
         Some((scheme, rest)) => (Some(scheme), rest),
         None => (None, body),
@@ -215,8 +221,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_what_the_original_writes() {
-        let plain = Announcement::default().data("10.0.0.1", 12200, Some("shop"), 7);
+    fn entry_format_matches_sofarpc() {
+        let plain = Announcement::default().format_entry("10.0.0.1", 12200, Some("shop"), 7);
         assert_eq!(
             plain,
             "10.0.0.1:12200?rpcVer=51302&serialization=hessian2&weight=100&appName=shop&p=1&v=4.0\
@@ -225,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn entry_round_trips() {
         let announcement = Announcement {
             weight: 30,
             warmup: Some(Warmup {
@@ -236,7 +242,8 @@ mod tests {
             attributes: [("zone".to_owned(), "east".to_owned())].into(),
             ..Announcement::default()
         };
-        let provider = provider(&announcement.data("127.0.0.1", 1, None, 1000)).unwrap();
+        let provider =
+            parse_provider_entry(&announcement.format_entry("127.0.0.1", 1, None, 1000)).unwrap();
         assert_eq!(provider.addr, "127.0.0.1:1".parse().unwrap());
         let at = |ms| SystemTime::UNIX_EPOCH + Duration::from_millis(ms);
         assert_eq!(
@@ -248,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn providers_of_the_original_and_its_predecessor_are_read() {
+    fn current_and_legacy_sofarpc_entries_are_parsed() {
         // Entries written by sofa-rpc-all 5.13.2, and older formats from
         // SofaRegistryHelperTest.java.
         for (data, weight) in [
@@ -265,41 +272,41 @@ mod tests {
             ("127.0.0.1:12250", 100),
         ] {
             assert!(!needs_lookup(data));
-            let provider = provider(data).unwrap();
+            let provider = parse_provider_entry(data).unwrap();
             assert_eq!((provider.addr.port(), provider.weight), (12250, weight));
         }
         assert!(needs_lookup("host:1?p=1"));
     }
 
     #[test]
-    fn other_protocols_and_nonsense_are_errors() {
-        for (data, problem) in [
+    fn other_protocols_and_malformed_entries_are_rejected() {
+        for (data, expected_error) in [
             ("127.0.0.1:1?p=13", "unsupported protocol tr"),
             ("rest://127.0.0.1:1", "unsupported protocol rest"),
             ("127.0.0.1:1?weight=much", "weight is not a number"),
             ("", "invalid socket address"),
             ("127.0.0.1", "invalid socket address"),
         ] {
-            let error = provider(data).unwrap_err().to_string();
-            assert!(error.contains(problem), "{error}");
+            let error = parse_provider_entry(data).unwrap_err().to_string();
+            assert!(error.contains(expected_error), "{error}");
         }
     }
 
     proptest! {
         /// No registry entry can make a consumer panic.
         #[test]
-        fn anything_is_read_or_refused(text in ".{0,40}", query in "[a-z=&?%_0-9]{0,60}") {
-            let _ = provider(&format!("127.0.0.1:1?{query}"));
+        fn arbitrary_entries_cause_no_panic(text in ".{0,40}", query in "[a-z=&?%_0-9]{0,60}") {
+            let _ = parse_provider_entry(&format!("127.0.0.1:1?{query}"));
             for data in [text.clone(), format!("127.0.0.1:1{text}")] {
                 // Avoid DNS lookups in tests.
                 if !needs_lookup(&data) {
-                    let _ = provider(&data);
+                    let _ = parse_provider_entry(&data);
                 }
             }
         }
 
         #[test]
-        fn what_is_announced_is_read(
+        fn any_announcement_round_trips(
             weight: u32,
             warmup: Option<(u32, u32)>,
             attributes in proptest::collection::btree_map("[a-z]{9,12}", "[^&\\s]{0,9}", 0..4),
@@ -309,7 +316,7 @@ mod tests {
                 weight,
             });
             let announcement = Announcement { weight, warmup, attributes, ..Announcement::default() };
-            let read = provider(&announcement.data("10.0.0.1", 9, Some("shop"), 1)).unwrap();
+            let read = parse_provider_entry(&announcement.format_entry("10.0.0.1", 9, Some("shop"), 1)).unwrap();
             prop_assert_eq!(read.weight, weight);
             prop_assert_eq!(read.warmup_until.is_some(), warmup.is_some());
             for (key, value) in &announcement.attributes {

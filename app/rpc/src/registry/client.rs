@@ -100,18 +100,18 @@ impl fmt::Debug for RegistryOptions {
 }
 
 /// The provider list of one service, as published to consumers.
-pub(super) struct Listed {
+pub(super) struct PublishedList {
     pub(super) sender: watch::Sender<Arc<[Provider]>>,
     /// Whether a list has been published at least once.
-    pub(super) known: bool,
+    pub(super) has_list: bool,
 }
 
 /// The provider lists of all subscribed services.
 #[derive(Clone, Default)]
-pub(super) struct Lists(Arc<Mutex<HashMap<String, Listed>>>);
+pub(super) struct ProviderLists(Arc<Mutex<HashMap<String, PublishedList>>>);
 
-impl Lists {
-    pub(super) fn lock(&self) -> MutexGuard<'_, HashMap<String, Listed>> {
+impl ProviderLists {
+    pub(super) fn lock(&self) -> MutexGuard<'_, HashMap<String, PublishedList>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -123,12 +123,12 @@ impl Lists {
 /// service needs it.
 #[derive(Clone)]
 pub struct RegistryClient {
-    shared: Arc<Shared>,
+    shared: Arc<ClientState>,
 }
 
-struct Shared {
+struct ClientState {
     inputs: mpsc::UnboundedSender<Input>,
-    lists: Lists,
+    lists: ProviderLists,
     stats: Arc<RegistryStats>,
     first_list_timeout: Duration,
     app: Option<String>,
@@ -137,7 +137,7 @@ struct Shared {
     is_zookeeper: bool,
 }
 
-impl Drop for Shared {
+impl Drop for ClientState {
     fn drop(&mut self) {
         let _ = self.inputs.send(Input::Abandoned);
     }
@@ -161,10 +161,10 @@ impl RegistryClient {
                 problem: "a registry needs at least one address".to_owned(),
             });
         };
-        let (inputs, todo) = mpsc::unbounded_channel();
-        let lists = Lists::default();
+        let (inputs, input_receiver) = mpsc::unbounded_channel();
+        let lists = ProviderLists::default();
         let stats = Arc::new(RegistryStats::default());
-        let shared = Shared {
+        let shared = ClientState {
             inputs: inputs.clone(),
             lists: lists.clone(),
             stats: stats.clone(),
@@ -177,12 +177,12 @@ impl RegistryClient {
             addr: shared.registry.clone(),
             error,
         })?;
-        if let Servers::ZooKeeper(place) = options.servers.clone() {
-            let driver = zookeeper::Driver::new(place, &options, inputs, lists, stats);
-            workers.spawn(0, move || driver.run(todo));
+        if let Servers::ZooKeeper(ensemble) = options.servers.clone() {
+            let driver = zookeeper::Driver::new(ensemble, &options, inputs, lists, stats);
+            workers.spawn(0, move || driver.run(input_receiver));
         } else {
             let driver = Driver::new(options, inputs, lists, stats);
-            workers.spawn(0, move || driver.run(todo));
+            workers.spawn(0, move || driver.run(input_receiver));
         }
         Ok(Self {
             shared: Arc::new(shared),
@@ -208,15 +208,15 @@ impl RegistryClient {
         announcement: &Announcement,
         addr: SocketAddr,
     ) -> Result<Publication, SetupError> {
-        let (host, port) = announcement.place(addr, &self.shared.registry)?;
+        let (host, port) = announcement.advertised_address(addr, &self.shared.registry)?;
         let app = self.shared.app.as_deref();
         let data = if self.shared.is_zookeeper {
-            let place = (host.as_str(), port);
-            zookeeper::instance(announcement, service, place, app, unix_ms())
+            let address = (host.as_str(), port);
+            zookeeper::provider_url(announcement, service, address, app, unix_ms())
         } else {
-            announcement.data(&host, port, app, unix_ms())
+            announcement.format_entry(&host, port, app, unix_ms())
         };
-        let id = new_id();
+        let id = new_registration_id();
         let _ = self.shared.inputs.send(Input::Register {
             id: id.clone(),
             service: service.to_owned(),
@@ -225,7 +225,7 @@ impl RegistryClient {
         Ok(Publication {
             id,
             service: service.to_owned(),
-            place: (host, port),
+            address: (host, port),
             registry: self.clone(),
         })
     }
@@ -236,17 +236,17 @@ impl Discovery for RegistryClient {
         let mut lists = self.shared.lists.lock();
         let listed = lists.entry(service.to_owned()).or_insert_with(|| {
             let _ = self.shared.inputs.send(Input::Register {
-                id: new_id(),
+                id: new_registration_id(),
                 service: service.to_owned(),
                 wanted: Purpose::Subscribe,
             });
-            Listed {
+            PublishedList {
                 sender: watch::Sender::new(Arc::default()),
-                known: false,
+                has_list: false,
             }
         });
         let mut receiver = listed.sender.subscribe();
-        if listed.known {
+        if listed.has_list {
             receiver.mark_changed();
         }
         receiver
@@ -262,7 +262,7 @@ pub struct Publication {
     id: RegistId,
     service: String,
     /// Host and port, as published.
-    place: (String, u16),
+    address: (String, u16),
     registry: RegistryClient,
 }
 
@@ -273,18 +273,18 @@ impl Publication {
     /// Returns false immediately if the registry is not connected.
     pub fn end(self) -> impl Future<Output = bool> + Send + use<> {
         let mut list = self.registry.subscribe(&self.service);
-        let (tell, told) = oneshot::channel();
-        self.unregister(Some(tell));
-        let place = self.place.clone();
+        let (done_sender, done_receiver) = oneshot::channel();
+        self.unregister(Some(done_sender));
+        let address = self.address.clone();
         async move {
-            if !told.await.unwrap_or(false) {
+            if !done_receiver.await.unwrap_or(false) {
                 return false;
             }
             let is_gone = |providers: &Arc<[Provider]>| {
-                let mut places = providers
+                let mut addresses = providers
                     .iter()
-                    .map(|one| (one.host.as_str(), one.addr.port()));
-                !places.any(|(host, port)| (host, port) == (place.0.as_str(), place.1))
+                    .map(|provider| (provider.host.as_str(), provider.addr.port()));
+                !addresses.any(|(host, port)| (host, port) == (address.0.as_str(), address.1))
             };
             // An error means that the registry client has stopped.
             if list.changed().await.is_ok() {
@@ -295,13 +295,16 @@ impl Publication {
     }
 
     /// Returns the published host and port.
-    pub(crate) fn place(&self) -> (String, u16) {
-        self.place.clone()
+    pub(crate) fn published_address(&self) -> (String, u16) {
+        self.address.clone()
     }
 
-    fn unregister(&self, tell: Option<oneshot::Sender<bool>>) {
+    fn unregister(&self, done_sender: Option<oneshot::Sender<bool>>) {
         let id = self.id.clone();
-        let input = Input::Unregister { id, tell };
+        let input = Input::Unregister {
+            id,
+            tell: done_sender,
+        };
         let _ = self.registry.shared.inputs.send(input);
     }
 }
@@ -314,7 +317,7 @@ impl Drop for Publication {
 }
 
 /// Generates a registration ID, which is a version 4 UUID.
-fn new_id() -> RegistId {
+fn new_registration_id() -> RegistId {
     let bits = (u128::from(random()) << 64) | u128::from(random());
     let bits = (bits & !(0xf << 76) & !(0x3 << 62)) | (0x4 << 76) | (0x2 << 62);
     let hex = format!("{bits:032x}");
@@ -334,11 +337,11 @@ mod tests {
 
     #[test]
     fn ids_are_uuids_and_differ() {
-        let (one, other) = (new_id().0, new_id().0);
-        assert_ne!(one, other);
-        assert_eq!(one.len(), 36);
-        assert_eq!(&one[14..15], "4");
-        assert!("89ab".contains(&one[19..20]), "{one}");
+        let (first, second) = (new_registration_id().0, new_registration_id().0);
+        assert_ne!(first, second);
+        assert_eq!(first.len(), 36);
+        assert_eq!(&first[14..15], "4");
+        assert!("89ab".contains(&first[19..20]), "{first}");
     }
 
     #[test]

@@ -7,13 +7,13 @@ use std::time::Duration;
 /// Maximum random delay before reconnecting, so that the clients of a failed server do not all
 /// reconnect at once. It is short because the registry keeps a disconnected client's registrations
 /// only briefly (1.5 s in Diwan).
-const AFTER_LOSS_MAX: Duration = Duration::from_millis(100);
+const RECONNECT_JITTER_MAX: Duration = Duration::from_millis(100);
 /// Initial and maximum backoff after all servers have failed.
-const AFTER_ROUND: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
+const ROUND_BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
 
 /// The next step in establishing a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum ConnectStep {
     /// Fetch the list of servers.
     Ask,
     /// Connect to this server.
@@ -22,57 +22,59 @@ pub(super) enum Step {
 
 /// Servers in the order in which they are tried.
 #[derive(Debug, Default)]
-pub(super) struct Dial {
-    known: Vec<SocketAddr>,
+pub(super) struct ServerRotation {
+    servers: Vec<SocketAddr>,
     untried: VecDeque<SocketAddr>,
     /// Number of failed rounds since the last successful connection.
     rounds: u32,
 }
 
-impl Dial {
-    pub(super) fn step(&mut self) -> Step {
-        self.untried.pop_front().map_or(Step::Ask, Step::Connect)
+impl ServerRotation {
+    pub(super) fn next_step(&mut self) -> ConnectStep {
+        self.untried
+            .pop_front()
+            .map_or(ConnectStep::Ask, ConnectStep::Connect)
     }
 
     /// Starts a new round with `servers`, or with the previous servers if the list is empty.
     /// `random` picks the first server, which spreads the clients.
     pub(super) fn set_servers(&mut self, servers: Vec<SocketAddr>, random: u64) {
         if !servers.is_empty() {
-            self.known = servers;
+            self.servers = servers;
         }
-        self.untried = self.known.iter().copied().collect();
+        self.untried = self.servers.iter().copied().collect();
         let count = self.untried.len().max(1) as u64;
         self.untried.rotate_left((random % count) as usize);
     }
 
-    pub(super) fn connected(&mut self) {
+    pub(super) fn on_connected(&mut self) {
         self.rounds = 0;
     }
 
     /// Handles a lost connection by moving `addr` to the end of the round. Returns the delay before
     /// reconnecting.
-    pub(super) fn lost(&mut self, addr: SocketAddr, random: u64) -> Duration {
+    pub(super) fn on_connection_lost(&mut self, addr: SocketAddr, random: u64) -> Duration {
         self.set_servers(Vec::new(), random);
         self.untried.retain(|other| *other != addr);
         self.untried.push_back(addr);
-        part(AFTER_LOSS_MAX, random)
+        random_fraction(RECONNECT_JITTER_MAX, random)
     }
 
     /// Handles a failed connection attempt or server lookup. Returns the delay before the next
     /// attempt.
-    pub(super) fn failed(&mut self, random: u64) -> Duration {
+    pub(super) fn on_attempt_failed(&mut self, random: u64) -> Duration {
         if !self.untried.is_empty() {
             return Duration::ZERO;
         }
-        let (first, largest) = AFTER_ROUND;
+        let (first, largest) = ROUND_BACKOFF;
         let wait = (first * 2_u32.saturating_pow(self.rounds.min(16))).min(largest);
         self.rounds += 1;
-        wait / 2 + part(wait / 2, random)
+        wait / 2 + random_fraction(wait / 2, random)
     }
 }
 
-fn part(of: Duration, random: u64) -> Duration {
-    of.mul_f64((random >> 11) as f64 / (u64::MAX >> 11) as f64)
+fn random_fraction(duration: Duration, random: u64) -> Duration {
+    duration.mul_f64((random >> 11) as f64 / (u64::MAX >> 11) as f64)
 }
 
 #[cfg(test)]
@@ -84,15 +86,15 @@ mod tests {
     }
 
     #[test]
-    fn after_a_loss_the_others_come_first_and_then_everybody_is_asked() {
-        let mut dial = Dial::default();
-        assert_eq!(dial.step(), Step::Ask);
+    fn lost_server_is_tried_last_in_the_next_round() {
+        let mut dial = ServerRotation::default();
+        assert_eq!(dial.next_step(), ConnectStep::Ask);
         dial.set_servers(vec![addr(1), addr(2), addr(3)], 1);
-        assert_eq!(dial.step(), Step::Connect(addr(2)));
-        dial.connected();
-        assert!(dial.lost(addr(2), u64::MAX) <= AFTER_LOSS_MAX);
+        assert_eq!(dial.next_step(), ConnectStep::Connect(addr(2)));
+        dial.on_connected();
+        assert!(dial.on_connection_lost(addr(2), u64::MAX) <= RECONNECT_JITTER_MAX);
         let mut tried = vec![];
-        while let Step::Connect(addr) = dial.step() {
+        while let ConnectStep::Connect(addr) = dial.next_step() {
             tried.push(addr);
         }
         assert_eq!(tried.len(), 3);
@@ -100,16 +102,18 @@ mod tests {
     }
 
     #[test]
-    fn waits_grow_to_five_seconds_and_a_known_server_is_tried_though_nobody_answers() {
-        let mut dial = Dial::default();
-        let waits: Vec<u128> = (0..7).map(|_| dial.failed(0).as_millis()).collect();
+    fn backoff_grows_to_five_seconds_and_failed_lookup_keeps_old_servers() {
+        let mut dial = ServerRotation::default();
+        let waits: Vec<u128> = (0..7)
+            .map(|_| dial.on_attempt_failed(0).as_millis())
+            .collect();
         assert_eq!(waits, [100, 200, 400, 800, 1600, 2500, 2500]);
-        assert_eq!(dial.failed(u64::MAX), Duration::from_secs(5));
+        assert_eq!(dial.on_attempt_failed(u64::MAX), Duration::from_secs(5));
         dial.set_servers(vec![addr(1)], 7);
-        assert_eq!(dial.step(), Step::Connect(addr(1)));
-        dial.connected();
-        assert_eq!(dial.failed(0).as_millis(), 100);
+        assert_eq!(dial.next_step(), ConnectStep::Connect(addr(1)));
+        dial.on_connected();
+        assert_eq!(dial.on_attempt_failed(0).as_millis(), 100);
         dial.set_servers(Vec::new(), 7);
-        assert_eq!(dial.step(), Step::Connect(addr(1)));
+        assert_eq!(dial.next_step(), ConnectStep::Connect(addr(1)));
     }
 }

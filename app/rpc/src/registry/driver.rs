@@ -17,18 +17,18 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::client::{Lists, RegistryOptions, Servers};
-use super::dial::{Dial, Step};
+use super::client::{ProviderLists, RegistryOptions, Servers};
+use super::dial::{ConnectStep, ServerRotation};
 use super::event::{RegistryEvent, RegistryStats};
-use super::exchange::{Pushes, register};
-use super::provider_lists::Display;
-use super::servers::{ask, resolve};
-use super::state::{Config, Now, Purpose, RegistId, State, Ticket};
+use super::exchange::{PushHandler, send_registration};
+use super::provider_lists::ListPublisher;
+use super::servers::{fetch_server_list, resolve_servers};
+use super::state::{Config, Now, Purpose, RegistId, RegistryStateMachine, Ticket};
 use super::zookeeper::ZooKeeper;
 use crate::client::Provider;
 
 /// Interval at which a client with no remaining handles checks whether it is still needed.
-pub(super) const ABANDONED_CHECK: Duration = Duration::from_secs(1);
+pub(super) const ABANDONED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A message to the driver task.
 pub(super) enum Input {
@@ -57,7 +57,7 @@ pub(super) enum Input {
     Abandoned,
 }
 
-enum Link {
+enum LinkState {
     /// Waiting until this time before the next attempt.
     Waiting(Duration),
     Asking,
@@ -68,15 +68,15 @@ enum Link {
 pub(super) struct Driver {
     options: RegistryOptions,
     inputs: mpsc::UnboundedSender<Input>,
-    display: Display,
-    state: State,
-    began: Instant,
-    dial: Dial,
-    link: Link,
+    display: ListPublisher,
+    state: RegistryStateMachine,
+    started_at: Instant,
+    dial: ServerRotation,
+    link: LinkState,
     /// Number of the newest connection.
     connection: u64,
     /// Callers that are waiting for a deregistration to complete.
-    ends: BTreeMap<RegistId, oneshot::Sender<bool>>,
+    deregistration_waiters: BTreeMap<RegistId, oneshot::Sender<bool>>,
     abandoned: bool,
 }
 
@@ -84,7 +84,7 @@ impl Driver {
     pub(super) fn new(
         options: RegistryOptions,
         inputs: mpsc::UnboundedSender<Input>,
-        lists: Lists,
+        lists: ProviderLists,
         stats: Arc<RegistryStats>,
     ) -> Self {
         let config = Config {
@@ -93,32 +93,32 @@ impl Driver {
             snapshot_after: options.snapshot_after,
             ..Config::default()
         };
-        let (display, saved) = Display::new(&options, inputs.clone(), lists, stats);
+        let (display, saved) = ListPublisher::new(&options, inputs.clone(), lists, stats);
         Self {
-            state: State::new(config, saved),
+            state: RegistryStateMachine::new(config, saved),
             options,
             inputs,
             display,
-            began: Instant::now(),
-            dial: Dial::default(),
-            link: Link::Waiting(Duration::ZERO),
+            started_at: Instant::now(),
+            dial: ServerRotation::default(),
+            link: LinkState::Waiting(Duration::ZERO),
             connection: 0,
-            ends: BTreeMap::new(),
+            deregistration_waiters: BTreeMap::new(),
             abandoned: false,
         }
     }
 
     pub(super) async fn run(mut self, mut inputs: mpsc::UnboundedReceiver<Input>) {
         loop {
-            self.turn();
+            self.advance();
             if self.abandoned && self.is_unused() {
                 return;
             }
-            let wait = self.wait();
+            let wait = self.time_until_next_deadline();
             if let Ok(Some(input)) = timeout(wait, inputs.recv()).await {
-                self.take(input);
+                self.handle_input(input);
                 while let Ok(input) = inputs.try_recv() {
-                    self.take(input);
+                    self.handle_input(input);
                 }
             }
         }
@@ -126,23 +126,23 @@ impl Driver {
 
     fn now(&self) -> Now {
         Now {
-            monotonic: self.began.elapsed(),
+            monotonic: self.started_at.elapsed(),
             unix_ms: i64::try_from(unix_ms()).unwrap_or(i64::MAX),
         }
     }
 
     /// Returns true if there are no subscribers and no publications.
     fn is_unused(&self) -> bool {
-        !self.display.is_followed() && self.state.publishers() == 0
+        !self.display.has_subscribers() && self.state.publisher_count() == 0
     }
 
-    fn wait(&self) -> Duration {
+    fn time_until_next_deadline(&self) -> Duration {
         let link = match self.link {
-            Link::Waiting(until) => Some(until),
+            LinkState::Waiting(until) => Some(until),
             _ => None,
         };
-        let now = self.began.elapsed();
-        let check = self.abandoned.then_some(now + ABANDONED_CHECK);
+        let now = self.started_at.elapsed();
+        let check = self.abandoned.then_some(now + ABANDONED_CHECK_INTERVAL);
         let deadlines = [
             link,
             self.display.deadline(),
@@ -150,10 +150,12 @@ impl Driver {
             self.state.next_deadline(),
         ];
         let next = deadlines.into_iter().flatten().min();
-        next.map_or(Duration::from_secs(3600), |at| at.saturating_sub(now))
+        next.map_or(Duration::from_secs(3600), |deadline| {
+            deadline.saturating_sub(now)
+        })
     }
 
-    fn take(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         let now = self.now();
         match input {
             Input::Register {
@@ -161,19 +163,22 @@ impl Driver {
                 service,
                 wanted,
             } => self.state.register(id, &service, wanted, now),
-            Input::Unregister { id, tell } => {
-                if let Some(tell) = tell {
-                    self.ends.insert(id.clone(), tell);
+            Input::Unregister {
+                id,
+                tell: done_sender,
+            } => {
+                if let Some(done_sender) = done_sender {
+                    self.deregistration_waiters.insert(id.clone(), done_sender);
                 }
                 self.state.unregister(&id, now);
             }
             Input::Servers(servers) => self.on_servers(servers, now),
             Input::Connection(number, event) if number == self.connection => {
-                self.connection_event(event, now);
+                self.on_connection_event(event, now);
             }
             Input::Pushed(number, push) if number == self.connection => {
-                if let Err(error) = self.state.pushed(push, now) {
-                    self.display.happened(&RegistryEvent::PushRefused {
+                if let Err(error) = self.state.on_push(push, now) {
+                    self.display.emit_event(&RegistryEvent::PushRefused {
                         reason: error.to_string(),
                     });
                 }
@@ -184,68 +189,70 @@ impl Driver {
             Input::Dialed(..) => {}
             Input::PushRefused(reason) => self
                 .display
-                .happened(&RegistryEvent::PushRefused { reason }),
-            Input::Answered(ticket, answer) => self.state.answered(&ticket, answer, now),
+                .emit_event(&RegistryEvent::PushRefused { reason }),
+            Input::Answered(ticket, response) => self.state.on_response(&ticket, response, now),
             Input::Read(service, number, providers, unreadable) => {
-                self.display.read(&service, number, providers, unreadable);
+                self.display
+                    .on_list_resolved(&service, number, providers, unreadable);
             }
-            Input::SnapshotWritten(result) => self.display.saved(result),
+            Input::SnapshotWritten(result) => self.display.on_snapshot_written(result),
             Input::Abandoned => self.abandoned = true,
         }
     }
 
     /// Advances the state machine and performs its pending actions.
-    fn turn(&mut self) {
+    fn advance(&mut self) {
         let now = self.now();
         self.state.advance(now);
-        if let Link::Waiting(until) = self.link
+        if let LinkState::Waiting(until) = self.link
             && until <= now.monotonic
         {
-            self.step();
+            self.take_connect_step();
         }
-        if let Link::Connected(client) = &self.link {
-            for (ticket, request) in self.state.requests(now) {
-                register(client, ticket, request, self.inputs.clone());
+        if let LinkState::Connected(client) = &self.link {
+            for (ticket, request) in self.state.take_due_requests(now) {
+                send_registration(client, ticket, request, self.inputs.clone());
             }
         }
-        for shown in self.state.shown() {
-            self.display.show(shown);
+        for shown in self.state.take_changed_lists() {
+            self.display.deliver_list(shown);
         }
-        for event in self.state.events() {
-            self.display.happened(&event);
+        for event in self.state.take_events() {
+            self.display.emit_event(&event);
         }
-        for (id, told) in self.state.ended() {
-            if let Some(tell) = self.ends.remove(&id) {
-                let _ = tell.send(told);
+        for (id, is_confirmed) in self.state.take_ended() {
+            if let Some(done_sender) = self.deregistration_waiters.remove(&id) {
+                let _ = done_sender.send(is_confirmed);
             }
         }
-        self.display.save(self.state.lists(), now.monotonic);
+        self.display
+            .write_snapshot_if_due(self.state.lists(), now.monotonic);
     }
 
-    fn step(&mut self) {
-        match self.dial.step() {
-            Step::Ask => {
+    fn take_connect_step(&mut self) {
+        match self.dial.next_step() {
+            ConnectStep::Ask => {
                 let (servers, inputs) = (self.options.servers.clone(), self.inputs.clone());
-                let query = self.query();
+                let query = self.identity_query();
                 tokio::task::spawn_local(async move {
-                    let told = match &servers {
-                        Servers::Ask(endpoints) => ask(endpoints, &query).await,
+                    let result = match &servers {
+                        Servers::Ask(endpoints) => fetch_server_list(endpoints, &query).await,
                         Servers::Fixed(names)
                         | Servers::ZooKeeper(ZooKeeper { servers: names, .. }) => {
-                            resolve(names.iter().map(String::as_str).collect()).await
+                            resolve_servers(names.iter().map(String::as_str).collect()).await
                         }
                     };
-                    let _ = inputs.send(Input::Servers(told));
+                    let _ = inputs.send(Input::Servers(result));
                 });
-                self.link = Link::Asking;
+                self.link = LinkState::Asking;
             }
-            Step::Connect(addr) => self.connect(addr),
+            ConnectStep::Connect(addr) => self.connect(addr),
         }
     }
 
     /// Returns the query string that identifies this client to an HTTP endpoint, as SOFARegistry's
     /// client sends it.
-    fn query(&self) -> String {
+    fn identity_query(&self) -> String {
         let pairs = [
             ("zone", Some(self.options.zone.as_str())),
             ("appName", self.options.app.as_deref()),
@@ -253,48 +260,49 @@ impl Driver {
         ];
         let text: Vec<String> = pairs
             .into_iter()
-            .filter_map(|(key, value)| Some(format!("{key}={}", in_query(value?))))
+            .filter_map(|(key, value)| Some(format!("{key}={}", encode_query_value(value?))))
             .collect();
         text.join("&")
     }
 
     fn on_servers(&mut self, servers: Result<Vec<SocketAddr>, String>, now: Now) {
         let servers = servers.unwrap_or_else(|reason| {
-            self.display.happened(&RegistryEvent::NoServers { reason });
+            self.display
+                .emit_event(&RegistryEvent::NoServers { reason });
             Vec::new()
         });
         let wait = if servers.is_empty() {
             // Retry the previously known servers after a backoff.
-            self.dial.failed(random())
+            self.dial.on_attempt_failed(random())
         } else {
             Duration::ZERO
         };
         self.dial.set_servers(servers, random());
-        self.link = Link::Waiting(now.monotonic + wait);
+        self.link = LinkState::Waiting(now.monotonic + wait);
     }
 
     fn connect(&mut self, addr: SocketAddr) {
         self.connection += 1;
         let number = self.connection;
         let inputs = self.inputs.clone();
-        let tell = self.inputs.clone();
+        let event_sender = self.inputs.clone();
         let handler: HandlerFactory = Arc::new(move || {
             let inputs = inputs.clone();
-            Rc::new(Pushes { number, inputs }) as Rc<dyn Handler>
+            Rc::new(PushHandler { number, inputs }) as Rc<dyn Handler>
         });
         let options = ClientOptions {
             connections: 1,
             lazy: false,
             handler: Some(handler),
             events: Some(Arc::new(move |event| {
-                let _ = tell.send(Input::Connection(number, event.clone()));
+                let _ = event_sender.send(Input::Connection(number, event.clone()));
             })),
             ..self.options.connection.clone()
         };
         // This task runs on the first shared worker, so put its connection on the same one.
         match Workers::shared() {
             Ok(workers) => {
-                self.link = Link::Connecting(Client::connect_on(workers, 0, addr, options));
+                self.link = LinkState::Connecting(Client::connect_on(workers, 0, addr, options));
             }
             Err(error) => {
                 let event = ClientEvent::ConnectFailed(addr, error.to_string());
@@ -303,47 +311,48 @@ impl Driver {
         }
     }
 
-    fn connection_event(&mut self, event: ClientEvent, now: Now) {
+    fn on_connection_event(&mut self, event: ClientEvent, now: Now) {
         match event {
             ClientEvent::Connected(addr) => {
-                let waiting = Link::Waiting(Duration::MAX);
+                let waiting = LinkState::Waiting(Duration::MAX);
                 match std::mem::replace(&mut self.link, waiting) {
-                    Link::Connecting(client) => self.link = Link::Connected(client),
+                    LinkState::Connecting(client) => self.link = LinkState::Connected(client),
                     other => {
                         self.link = other;
                         return;
                     }
                 }
-                self.dial.connected();
-                self.display.happened(&RegistryEvent::Connected { addr });
-                self.state.connected(now);
+                self.dial.on_connected();
+                self.display.emit_event(&RegistryEvent::Connected { addr });
+                self.state.on_connected(now);
             }
             ClientEvent::ConnectFailed(addr, reason) => {
                 self.display
-                    .happened(&RegistryEvent::ConnectFailed { addr, reason });
-                let wait = self.dial.failed(random());
-                self.link = Link::Waiting(now.monotonic + wait);
+                    .emit_event(&RegistryEvent::ConnectFailed { addr, reason });
+                let wait = self.dial.on_attempt_failed(random());
+                self.link = LinkState::Waiting(now.monotonic + wait);
             }
             ClientEvent::Closed(addr, reason) => {
-                self.display.happened(&RegistryEvent::Lost { addr, reason });
-                self.state.disconnected();
-                let wait = self.dial.lost(addr, random());
+                self.display
+                    .emit_event(&RegistryEvent::Lost { addr, reason });
+                self.state.on_disconnected();
+                let wait = self.dial.on_connection_lost(addr, random());
                 // Drop the client, which would otherwise reconnect to the same server.
-                self.link = Link::Waiting(now.monotonic + wait);
+                self.link = LinkState::Waiting(now.monotonic + wait);
             }
         }
     }
 }
 
 /// Characters to percent-encode in a query value: all except the unreserved ones.
-const MEANING: AsciiSet = NON_ALPHANUMERIC
+const QUERY_ENCODE_SET: AsciiSet = NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
     .remove(b'~');
 
-fn in_query(value: &str) -> PercentEncode<'_> {
-    utf8_percent_encode(value, &MEANING)
+fn encode_query_value(value: &str) -> PercentEncode<'_> {
+    utf8_percent_encode(value, &QUERY_ENCODE_SET)
 }
 
 #[cfg(test)]
@@ -351,8 +360,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_query_cannot_be_broken_out_of() {
-        let query = in_query("shop-1 \r\n&x=ä").to_string();
+    fn query_values_are_percent_encoded() {
+        let query = encode_query_value("shop-1 \r\n&x=ä").to_string();
         assert_eq!(query, "shop-1%20%0D%0A%26x%3D%C3%A4");
     }
 }

@@ -19,7 +19,7 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 const CODEC: Codec = Codec::Hessian(Dialect::Draft);
 
 /// Sends one registration. The response is delivered through `inputs`.
-pub(super) fn register(
+pub(super) fn send_registration(
     client: &Client,
     ticket: Ticket,
     request: Request,
@@ -35,13 +35,16 @@ pub(super) fn register(
         written.map_err(|error| CallError::Unsendable(error.to_string()))
     });
     tokio::task::spawn_local(async move {
-        let answer = call.await.map_err(|error| error.to_string());
-        let _ = inputs.send(Input::Answered(ticket, answer.and_then(response)));
+        let result = call.await.map_err(|error| error.to_string());
+        let _ = inputs.send(Input::Answered(
+            ticket,
+            result.and_then(decode_register_response),
+        ));
     });
 }
 
-fn response(answer: OwnedFrame) -> Result<RegisterResponse, String> {
-    let frame = answer.frame();
+fn decode_register_response(owned_frame: OwnedFrame) -> Result<RegisterResponse, String> {
+    let frame = owned_frame.frame();
     match Answer::decode(frame.class, frame.head.codec, frame.content) {
         Ok((Answer::RegisterResponse(response), _)) => Ok(response),
         Ok((other, codec)) => Err(format!("unexpected response type {}", other.class(codec))),
@@ -50,13 +53,13 @@ fn response(answer: OwnedFrame) -> Result<RegisterResponse, String> {
 }
 
 /// Handler for the registry's pushes.
-pub(super) struct Pushes {
+pub(super) struct PushHandler {
     /// Number of the connection.
     pub(super) number: u64,
     pub(super) inputs: mpsc::UnboundedSender<Input>,
 }
 
-impl Handler for Pushes {
+impl Handler for PushHandler {
     fn request(&self, incoming: Incoming<'_>) {
         let Incoming {
             frame,
@@ -67,14 +70,14 @@ impl Handler for Pushes {
             Ok((push, codec)) => {
                 // Acknowledge regardless of the content, because resending the same push would not
                 // help.
-                let answer = Answer::Result(SyncResult {
+                let acknowledgement = Answer::Result(SyncResult {
                     success: true,
                     message: None,
                 });
-                let class = answer.class(codec).as_bytes();
+                let class = acknowledgement.class(codec).as_bytes();
                 // A frame this small cannot exceed the size limit.
                 let _ = responder.send(Status::Success, class, |writer| {
-                    answer.encode(codec, writer.content());
+                    acknowledgement.encode(codec, writer.content());
                 });
                 match push {
                     Push::ReceivedData(push) => Input::Pushed(self.number, push),

@@ -8,58 +8,58 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use super::announcement::{needs_lookup, provider};
-use super::client::{Lists, RegistryOptions};
+use super::announcement::{needs_lookup, parse_provider_entry};
+use super::client::{ProviderLists, RegistryOptions};
 use super::driver::Input;
 use super::event::{RegistryEvent, RegistryEvents, RegistryStats};
 use super::snapshot;
-use super::state::{Instances, ServiceLists, Shown};
+use super::state::{DeliverableList, Instances, ServiceLists};
 use crate::client::Provider;
 
 /// Delay before writing the snapshot, so that changes in quick succession cause only one write.
 const SNAPSHOT_DELAY: Duration = Duration::from_millis(200);
 
-pub(super) struct Display {
+pub(super) struct ListPublisher {
     inputs: mpsc::UnboundedSender<Input>,
-    lists: Lists,
+    lists: ProviderLists,
     stats: Arc<RegistryStats>,
     events: Option<RegistryEvents>,
     snapshot: Option<PathBuf>,
     /// Sequence number of each service's latest list, used to discard outdated DNS results.
-    reading: HashMap<String, u64>,
+    list_numbers: HashMap<String, u64>,
     /// Time at which the next snapshot write is due.
     snapshot_at: Option<Duration>,
-    writing: bool,
+    is_writing: bool,
 }
 
-impl Display {
+impl ListPublisher {
     /// Creates the output side and returns it with the lists from the snapshot file.
     pub(super) fn new(
         options: &RegistryOptions,
         inputs: mpsc::UnboundedSender<Input>,
-        lists: Lists,
+        lists: ProviderLists,
         stats: Arc<RegistryStats>,
     ) -> (Self, BTreeMap<String, Instances>) {
-        let display = Self {
+        let publisher = Self {
             inputs,
             lists,
             stats,
             events: options.events.clone(),
             snapshot: options.snapshot.clone(),
-            reading: HashMap::new(),
+            list_numbers: HashMap::new(),
             snapshot_at: None,
-            writing: false,
+            is_writing: false,
         };
         let saved = options.snapshot.as_ref().map(|path| {
-            snapshot::read(path).unwrap_or_else(|error| {
-                display.happened(&snapshot_failed(path, error.to_string()));
+            snapshot::read_snapshot(path).unwrap_or_else(|error| {
+                publisher.emit_event(&snapshot_failed(path, error.to_string()));
                 BTreeMap::new()
             })
         });
-        (display, saved.unwrap_or_default())
+        (publisher, saved.unwrap_or_default())
     }
 
-    pub(super) fn happened(&self, event: &RegistryEvent) {
+    pub(super) fn emit_event(&self, event: &RegistryEvent) {
         event.log();
         self.stats.count(event);
         if let Some(events) = &self.events {
@@ -68,43 +68,43 @@ impl Display {
     }
 
     /// Returns true if any provider list has a subscriber.
-    pub(super) fn is_followed(&self) -> bool {
+    pub(super) fn has_subscribers(&self) -> bool {
         let lists = self.lists.lock();
         lists.values().any(|list| list.sender.receiver_count() > 0)
     }
 
     /// Returns the time of the next snapshot write, if one is pending.
     pub(super) fn deadline(&self) -> Option<Duration> {
-        self.snapshot_at.filter(|_| !self.writing)
+        self.snapshot_at.filter(|_| !self.is_writing)
     }
 
     /// Parses a list's entries and publishes the providers. Host names are resolved on a blocking
     /// thread.
-    pub(super) fn show(&mut self, shown: Shown) {
-        let Shown { service, instances } = shown;
-        let number = self.reading.entry(service.clone()).or_default();
+    pub(super) fn deliver_list(&mut self, shown: DeliverableList) {
+        let DeliverableList { service, instances } = shown;
+        let number = self.list_numbers.entry(service.clone()).or_default();
         *number += 1;
         let number = *number;
         if !instances.iter().any(|data| needs_lookup(data)) {
-            let (providers, unreadable) = read_all(&instances);
+            let (providers, unreadable) = parse_providers(&instances);
             return self.publish(&service, providers, unreadable);
         }
         let inputs = self.inputs.clone();
         tokio::task::spawn_blocking(move || {
-            let (providers, unreadable) = read_all(&instances);
+            let (providers, unreadable) = parse_providers(&instances);
             let _ = inputs.send(Input::Read(service, number, providers, unreadable));
         });
     }
 
     /// Publishes a resolved list, unless a newer list has arrived in the meantime.
-    pub(super) fn read(
+    pub(super) fn on_list_resolved(
         &self,
         service: &str,
         number: u64,
         providers: Vec<Provider>,
         unreadable: Vec<String>,
     ) {
-        if self.reading.get(service) == Some(&number) {
+        if self.list_numbers.get(service) == Some(&number) {
             self.publish(service, providers, unreadable);
         }
     }
@@ -112,39 +112,40 @@ impl Display {
     fn publish(&self, service: &str, providers: Vec<Provider>, unreadable: Vec<String>) {
         for reason in unreadable {
             let service = service.to_owned();
-            self.happened(&RegistryEvent::InstanceUnreadable { service, reason });
+            self.emit_event(&RegistryEvent::InstanceUnreadable { service, reason });
         }
         if let Some(listed) = self.lists.lock().get_mut(service) {
-            listed.known = true;
+            listed.has_list = true;
             listed.sender.send_replace(providers.into());
         }
     }
 
     /// Writes the snapshot if a write is due.
-    pub(super) fn save(&mut self, lists: &mut ServiceLists, now: Duration) {
+    pub(super) fn write_snapshot_if_due(&mut self, lists: &mut ServiceLists, now: Duration) {
         let Some(path) = self.snapshot.clone() else {
             return;
         };
         if lists.has_changed_snapshot() {
             self.snapshot_at.get_or_insert(now + SNAPSHOT_DELAY);
         }
-        if self.writing || self.snapshot_at.take_if(|at| *at <= now).is_none() {
+        if self.is_writing || self.snapshot_at.take_if(|due| *due <= now).is_none() {
             return;
         }
         if let Some(lists) = lists.changed_snapshot().cloned() {
-            self.writing = true;
+            self.is_writing = true;
             let inputs = self.inputs.clone();
             tokio::task::spawn_blocking(move || {
-                let written = snapshot::write(&path, lists).map_err(|error| error.to_string());
+                let written =
+                    snapshot::write_snapshot(&path, lists).map_err(|error| error.to_string());
                 let _ = inputs.send(Input::SnapshotWritten(written));
             });
         }
     }
 
-    pub(super) fn saved(&mut self, result: Result<(), String>) {
-        self.writing = false;
+    pub(super) fn on_snapshot_written(&mut self, result: Result<(), String>) {
+        self.is_writing = false;
         if let (Err(reason), Some(path)) = (result, &self.snapshot) {
-            self.happened(&snapshot_failed(path, reason));
+            self.emit_event(&snapshot_failed(path, reason));
         }
     }
 }
@@ -154,12 +155,12 @@ fn snapshot_failed(path: &Path, reason: String) -> RegistryEvent {
     RegistryEvent::SnapshotFailed { path, reason }
 }
 
-fn read_all(instances: &[String]) -> (Vec<Provider>, Vec<String>) {
+fn parse_providers(instances: &[String]) -> (Vec<Provider>, Vec<String>) {
     let mut unreadable = Vec::new();
     let providers = instances
         .iter()
         .filter_map(|data| {
-            provider(data)
+            parse_provider_entry(data)
                 .map_err(|error| unreadable.push(error.to_string()))
                 .ok()
         })

@@ -10,30 +10,33 @@ use tokio::time::timeout;
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Timeout for querying one endpoint.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The current and the legacy query path. Only SOFARegistry 6.5 and later supports the first.
 /// sofastack/sofa-registry:client/impl/.../provider/DefaultServerManager.java
 const PATHS: [&str; 2] = ["/api/servers/queryWithWeight", "/api/servers/query"];
 
 /// Queries the endpoints in order and returns the first non-empty server list.
-pub(super) async fn ask(endpoints: &[String], query: &str) -> Result<Vec<SocketAddr>, String> {
-    let mut problems = Vec::new();
+pub(super) async fn fetch_server_list(
+    endpoints: &[String],
+    query: &str,
+) -> Result<Vec<SocketAddr>, String> {
+    let mut failures = Vec::new();
     for endpoint in endpoints {
-        let asked = timeout(ASK_TIMEOUT, ask_one(endpoint, query)).await;
-        match asked.unwrap_or_else(|_| Err(format!("no response within {ASK_TIMEOUT:?}"))) {
+        let result = timeout(QUERY_TIMEOUT, query_endpoint(endpoint, query)).await;
+        match result.unwrap_or_else(|_| Err(format!("no response within {QUERY_TIMEOUT:?}"))) {
             Ok(servers) => return Ok(servers),
-            Err(problem) => problems.push(format!("{endpoint}: {problem}")),
+            Err(error_text) => failures.push(format!("{endpoint}: {error_text}")),
         }
     }
-    Err(problems.join("; "))
+    Err(failures.join("; "))
 }
 
-async fn ask_one(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, String> {
+async fn query_endpoint(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, String> {
     let (client, origin) = (
         Client::default().with_title_case_headers(),
         Origin::plain(endpoint),
     );
-    let limits = Limits::new(ASK_TIMEOUT, RESPONSE_BYTES_MAX);
+    let limits = Limits::new(QUERY_TIMEOUT, RESPONSE_BYTES_MAX);
     for path in PATHS {
         let request = Request::get(format!("{path}?{query}")).header("Accept", "*/*");
         let response = client.send(&origin, request, Default::default(), limits);
@@ -41,7 +44,10 @@ async fn ask_one(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, String>
         match response.status() {
             StatusCode::OK => {
                 let body = std::str::from_utf8(response.body());
-                return resolve(names(body.map_err(|_| "the response is not UTF-8")?)).await;
+                return resolve_servers(parse_server_names(
+                    body.map_err(|_| "the response is not UTF-8")?,
+                ))
+                .await;
             }
             StatusCode::NOT_FOUND => {}
             status => return Err(format!("status {}", status.as_u16())),
@@ -51,26 +57,26 @@ async fn ask_one(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, String>
 }
 
 /// Resolves `host:port` names and skips those that fail. Returns an error if none resolves.
-pub(super) async fn resolve(names: Vec<&str>) -> Result<Vec<SocketAddr>, String> {
+pub(super) async fn resolve_servers(names: Vec<&str>) -> Result<Vec<SocketAddr>, String> {
     let mut servers = Vec::new();
-    let mut problem = "the server list is empty".to_owned();
+    let mut error_text = "the server list is empty".to_owned();
     for name in names {
         match lookup_host(name).await {
             Ok(addrs) => servers.extend(addrs.take(1)),
-            Err(error) => problem = format!("{name}: {error}"),
+            Err(error) => error_text = format!("{name}: {error}"),
         }
     }
     if servers.is_empty() {
-        Err(problem)
+        Err(error_text)
     } else {
         Ok(servers)
     }
 }
 
 /// Extracts the addresses from a body such as `ip:port?weight=100;ip:port`.
-fn names(body: &str) -> Vec<&str> {
+fn parse_server_names(body: &str) -> Vec<&str> {
     body.split(';')
-        .filter_map(|one| one.trim().split('?').next())
+        .filter_map(|entry| entry.trim().split('?').next())
         .filter(|name| !name.is_empty())
         .collect()
 }
@@ -83,43 +89,45 @@ mod tests {
 
     use super::*;
 
-    /// Starts a mock endpoint that sends one of `answers` per connection and returns the requests
+    /// Starts a mock endpoint that sends one of `responses` per connection and returns the requests
     /// that it received.
-    async fn endpoint(
-        answers: &'static [&'static str],
+    async fn start_mock_endpoint(
+        responses: &'static [&'static str],
     ) -> (String, tokio::task::JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
-        let asked = tokio::spawn(async move {
-            let mut asked = Vec::new();
-            for answer in answers {
+        let requests = tokio::spawn(async move {
+            let mut requests = Vec::new();
+            for response in responses {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let mut request = vec![0; 4096];
                 let length = stream.read(&mut request).await.unwrap();
                 let request = String::from_utf8_lossy(&request[..length]).into_owned();
-                asked.push(request.lines().next().unwrap().to_owned());
-                stream.write_all(answer.as_bytes()).await.unwrap();
+                requests.push(request.lines().next().unwrap().to_owned());
+                stream.write_all(response.as_bytes()).await.unwrap();
             }
-            asked
+            requests
         });
-        (addr, asked)
+        (addr, requests)
     }
 
     #[tokio::test]
-    async fn an_old_endpoint_is_asked_in_its_way() {
-        let (addr, asked) = endpoint(&[
+    async fn legacy_path_is_tried_after_not_found() {
+        let (addr, requests) = start_mock_endpoint(&[
             "HTTP/1.1 404 Not Found\r\n\r\n",
             "HTTP/1.1 200 OK\r\nX: y\r\n\r\n127.0.0.1:9600;127.0.0.2:9600",
         ])
         .await;
-        let nobody = "127.0.0.1:1".to_owned();
-        let servers = ask(&[nobody, addr], "zone=Z").await.unwrap();
+        let unreachable = "127.0.0.1:1".to_owned();
+        let servers = fetch_server_list(&[unreachable, addr], "zone=Z")
+            .await
+            .unwrap();
         assert_eq!(
             servers,
             ["127.0.0.1:9600", "127.0.0.2:9600"].map(|addr| addr.parse().unwrap())
         );
         assert_eq!(
-            asked.await.unwrap(),
+            requests.await.unwrap(),
             [
                 "GET /api/servers/queryWithWeight?zone=Z HTTP/1.1",
                 "GET /api/servers/query?zone=Z HTTP/1.1"
@@ -128,8 +136,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn odd_answers_say_what_is_wrong() {
-        for (answer, problem) in [
+    async fn invalid_responses_get_specific_errors() {
+        for (response, error_text) in [
             ("HTTP/1.1 200 OK\r\n\r\n", "the server list is empty"),
             (
                 "HTTP/1.1 200 OK\r\n\r\n;;?weight=1",
@@ -139,23 +147,29 @@ mod tests {
             ("SSH-2.0-x\r\n\r\n", "invalid HTTP"),
             ("", "connection closed"),
         ] {
-            let (addr, _) = endpoint(Vec::leak(vec![answer])).await;
-            let error = ask(&[addr], "").await.unwrap_err();
-            assert!(error.contains(problem), "{error}");
+            let (addr, _) = start_mock_endpoint(Vec::leak(vec![response])).await;
+            let error = fetch_server_list(&[addr], "").await.unwrap_err();
+            assert!(error.contains(error_text), "{error}");
         }
-        let (addr, _) = endpoint(&["HTTP/1.1 404 N\r\n\r\n", "HTTP/1.1 404 N\r\n\r\n"]).await;
-        assert!(ask(&[addr], "").await.unwrap_err().contains("not found"));
+        let (addr, _) =
+            start_mock_endpoint(&["HTTP/1.1 404 N\r\n\r\n", "HTTP/1.1 404 N\r\n\r\n"]).await;
+        assert!(
+            fetch_server_list(&[addr], "")
+                .await
+                .unwrap_err()
+                .contains("not found")
+        );
     }
 
     #[test]
-    fn weights_are_cut_off() {
-        assert_eq!(names("a:1?weight=100; b:2 ;"), ["a:1", "b:2"]);
+    fn weights_are_stripped_from_server_names() {
+        assert_eq!(parse_server_names("a:1?weight=100; b:2 ;"), ["a:1", "b:2"]);
     }
 
     proptest! {
         #[test]
         fn no_list_causes_a_panic(body in ".{0,20}") {
-            names(&body);
+            parse_server_names(&body);
         }
     }
 }

@@ -20,14 +20,14 @@ struct Snapshot {
 }
 
 /// Reads the provider lists. Returns an empty map if the file does not exist.
-pub(super) fn read(path: &Path) -> io::Result<BTreeMap<String, Vec<String>>> {
+pub(super) fn read_snapshot(path: &Path) -> io::Result<BTreeMap<String, Vec<String>>> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         file => file?,
     };
     let mut text = Vec::new();
     file.take(BYTES_MAX + 1).read_to_end(&mut text)?;
-    let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
+    let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
     if text.len() as u64 > BYTES_MAX {
         return Err(invalid(format!(
             "the snapshot is larger than {BYTES_MAX} bytes"
@@ -45,22 +45,25 @@ pub(super) fn read(path: &Path) -> io::Result<BTreeMap<String, Vec<String>>> {
 }
 
 /// Atomically replaces the snapshot file with the given lists.
-pub(super) fn write(path: &Path, services: BTreeMap<String, Vec<String>>) -> io::Result<()> {
+pub(super) fn write_snapshot(
+    path: &Path,
+    services: BTreeMap<String, Vec<String>>,
+) -> io::Result<()> {
     let snapshot = Snapshot {
         format: FORMAT,
         services,
     };
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder)?;
+    if let Some(directory) = path.parent() {
+        fs::create_dir_all(directory)?;
     }
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}", std::process::id()));
-    let new = path.with_file_name(name);
-    let mut file = File::create(&new)?;
+    let temporary = path.with_file_name(name);
+    let mut file = File::create(&temporary)?;
     serde_json::to_writer_pretty(&mut file, &snapshot)?;
     file.flush()?;
     file.sync_all()?;
-    fs::rename(&new, path)
+    fs::rename(&temporary, path)
 }
 
 #[cfg(test)]
@@ -68,24 +71,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_come_back_and_what_is_damaged_is_an_error() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("below/snapshot.json");
-        assert_eq!(read(&path).unwrap(), BTreeMap::new());
+    fn snapshot_round_trips_and_corrupt_files_are_rejected() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("below/snapshot.json");
+        assert_eq!(read_snapshot(&path).unwrap(), BTreeMap::new());
         let lists: BTreeMap<_, _> =
             [("s:1.0".to_owned(), vec!["127.0.0.1:1?p=1".to_owned()])].into();
         for _ in 0..2 {
-            write(&path, lists.clone()).unwrap();
-            assert_eq!(read(&path).unwrap(), lists);
+            write_snapshot(&path, lists.clone()).unwrap();
+            assert_eq!(read_snapshot(&path).unwrap(), lists);
         }
         let files = fs::read_dir(path.parent().unwrap()).unwrap().count();
         assert_eq!(files, 1, "nothing else is left");
-        for damaged in ["", "{\"format\":1", "{\"format\":2,\"services\":{}}", "\0"] {
-            fs::write(&path, damaged).unwrap();
+        for corrupt in ["", "{\"format\":1", "{\"format\":2,\"services\":{}}", "\0"] {
+            fs::write(&path, corrupt).unwrap();
             assert_eq!(
-                read(&path).unwrap_err().kind(),
+                read_snapshot(&path).unwrap_err().kind(),
                 io::ErrorKind::InvalidData,
-                "{damaged:?}"
+                "{corrupt:?}"
             );
         }
     }

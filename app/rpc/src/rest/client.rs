@@ -23,7 +23,8 @@ use super::plain::to_json;
 use super::route::{ListStyle, Route};
 use super::{GROUP, JSON, TIMEOUT, VERSION};
 use crate::client::{
-    Body, Call, CallFuture, Channel, Failure, Pending, Provider, Request, Response, shared_workers,
+    Call, CallFuture, Channel, Failure, PendingCall, Provider, Request, Response, ResponseBody,
+    shared_workers,
 };
 use crate::{ErrorKind, SetupError, headers};
 
@@ -40,7 +41,7 @@ const STATUS_EXCEPTION: &str = "org.springframework.web.client.RestClientRespons
 
 type Sender = SendRequest<Full<Bytes>>;
 
-pub(crate) fn connect(
+pub(crate) fn connect_rest(
     provider: &Provider,
     options: &ClientOptions,
 ) -> Result<Arc<dyn Channel>, SetupError> {
@@ -66,7 +67,7 @@ struct RestChannel {
 }
 
 /// Returns the arguments of a call as JSON.
-fn arguments(call: &Call<'_>) -> Result<Vec<Json>, String> {
+fn json_arguments(call: &Call<'_>) -> Result<Vec<Json>, String> {
     if let Some(http) = call.http {
         return Ok(http.arguments.to_vec());
     }
@@ -85,7 +86,7 @@ fn arguments(call: &Call<'_>) -> Result<Vec<Json>, String> {
 
 /// The way in which a response is interpreted.
 #[derive(Clone, Copy)]
-struct Style {
+struct ResponseStyle {
     has_route: bool,
     returns_text: bool,
     /// Whether the caller interprets every error status itself.
@@ -93,12 +94,12 @@ struct Style {
 }
 
 impl RestChannel {
-    fn request(
+    fn build_request(
         &self,
         request: &Request<'_>,
-    ) -> Result<(http::Request<Full<Bytes>>, Style), String> {
+    ) -> Result<(http::Request<Full<Bytes>>, ResponseStyle), String> {
         let (call, service, shape) = (request.call, request.service, request.call.shape);
-        let arguments = arguments(call)?;
+        let arguments = json_arguments(call)?;
         // A generic call can name a route in place of a method.
         let route = shape
             .route
@@ -151,15 +152,15 @@ impl RestChannel {
             .map_err(|error| error.to_string())?;
         let fields = built.headers_mut();
         // Baggage must not be able to redirect the call.
-        let is_free = |key: &str| !key.to_ascii_lowercase().contains("-service-");
-        headers::extend(
+        let is_unreserved = |key: &str| !key.to_ascii_lowercase().contains("-service-");
+        headers::insert_headers(
             fields,
             request
                 .entries
                 .attachments()
-                .filter(|(key, _)| is_free(key)),
+                .filter(|(key, _)| is_unreserved(key)),
         );
-        headers::extend(
+        headers::insert_headers(
             fields,
             request
                 .entries
@@ -168,7 +169,7 @@ impl RestChannel {
                 .unwrap_or_default(),
         );
         let timeout_ms = request.timeout.as_millis().max(1).to_string();
-        let own = [
+        let service_headers = [
             (VERSION, service.version.unwrap_or_default()),
             (GROUP, service.group),
             (TIMEOUT, &timeout_ms),
@@ -177,14 +178,19 @@ impl RestChannel {
                 request.entries.application().unwrap_or_default(),
             ),
         ];
-        headers::extend(
+        headers::insert_headers(
             fields,
-            own.into_iter().filter(|(_, value)| !value.is_empty()),
+            service_headers
+                .into_iter()
+                .filter(|(_, value)| !value.is_empty()),
         );
-        let chosen = call.http.iter().flat_map(|http| http.headers);
-        headers::extend(fields, chosen.map(|(name, value)| (name.as_str(), value)));
+        let caller_headers = call.http.iter().flat_map(|http| http.headers);
+        headers::insert_headers(
+            fields,
+            caller_headers.map(|(name, value)| (name.as_str(), value)),
+        );
 
-        let style = Style {
+        let style = ResponseStyle {
             returns_status: call.http.is_some(),
             has_route: route.is_some(),
             returns_text: route.is_some() && shape.returns_text,
@@ -196,24 +202,24 @@ impl RestChannel {
 impl Channel for RestChannel {
     fn state(&self) -> PeerState {
         match self.pool.lock().failed_at {
-            Some(at) if at.elapsed() < DOWN_TIME => PeerState::Down,
+            Some(failed_at) if failed_at.elapsed() < DOWN_TIME => PeerState::Down,
             _ => PeerState::Connected,
         }
     }
 
     fn call(&self, request: &Request<'_>) -> Result<(usize, CallFuture), Failure> {
         let (built, style) = self
-            .request(request)
-            .map_err(|problem| Failure::unsendable(&problem))?;
+            .build_request(request)
+            .map_err(|reason| Failure::unsendable(&reason))?;
         let bytes = hyper::body::Body::size_hint(built.body()).lower() as usize;
-        let (pending, response) = Pending::new(self.pool.addr, &self.permits, request)?;
+        let (pending, response) = PendingCall::new(self.pool.addr, &self.permits, request)?;
         let pool = self.pool.clone();
         self.workers.spawn_connection(move |_| async move {
             let exchange = async {
-                let (head, body) = pool.exchange(built).await?;
-                let entries = headers::entries(&head.headers).collect();
+                let (head, body) = pool.send_request(built).await?;
+                let entries = headers::header_entries(&head.headers).collect();
                 Ok(Response {
-                    body: style.body(&head, &body)?,
+                    body: style.interpret_response(&head, &body)?,
                     entries,
                 })
             };
@@ -223,9 +229,9 @@ impl Channel for RestChannel {
     }
 }
 
-impl Style {
+impl ResponseStyle {
     /// Returns the JSON of a successful response, which the caller then decodes or rejects.
-    fn result(self, head: &response::Parts, body: &[u8]) -> Vec<u8> {
+    fn success_json(self, head: &response::Parts, body: &[u8]) -> Vec<u8> {
         let as_string = || {
             Json::from(String::from_utf8_lossy(body))
                 .to_string()
@@ -240,27 +246,34 @@ impl Style {
 
         let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         let is_json = || serde_json::from_slice::<serde::de::IgnoredAny>(json).is_ok();
-        let content_type = headers::text(&head.headers, "content-type").unwrap_or_default();
+        let content_type = headers::header_text(&head.headers, "content-type").unwrap_or_default();
         // Frameworks label a string such as `ok` as JSON or HTML. Truncated JSON and a gateway's page
         // are not such results.
-        let is_damaged = matches!(
+        let is_malformed = matches!(
             json.trim_ascii_start().first(),
             Some(b'{' | b'[' | b'"' | b'<')
         ) && !content_type.starts_with("text/plain")
             && !content_type.contains("/xml");
         let may_be_text = self.has_route || content_type.starts_with("text/");
 
-        if may_be_text && !is_damaged && !is_json() {
+        if may_be_text && !is_malformed && !is_json() {
             as_string()
         } else {
             json.to_vec()
         }
     }
 
-    fn body(self, head: &response::Parts, body: &[u8]) -> Result<Body, Failure> {
+    fn interpret_response(
+        self,
+        head: &response::Parts,
+        body: &[u8],
+    ) -> Result<ResponseBody, Failure> {
         let text = || String::from_utf8_lossy(body);
         if head.status.is_success() {
-            return Ok(Body::Content(codec::JSON, self.result(head, body)));
+            return Ok(ResponseBody::Content(
+                codec::JSON,
+                self.success_json(head, body),
+            ));
         }
 
         let json = serde_json::from_slice::<Json>(body).unwrap_or_default();
@@ -285,7 +298,7 @@ impl Style {
 
         let mut exception = Throwable::new(STATUS_EXCEPTION, message);
         add_status(&mut exception, head.status);
-        Ok(Body::Thrown(Box::new(exception)))
+        Ok(ResponseBody::Thrown(Box::new(exception)))
     }
 }
 
@@ -313,7 +326,7 @@ impl Pool {
         CallError::NotConnected { addr, reason }.into()
     }
 
-    async fn sender(&self) -> Result<Sender, Failure> {
+    async fn acquire_sender(&self) -> Result<Sender, Failure> {
         loop {
             let mut idle = {
                 let mut state = self.lock();
@@ -340,17 +353,17 @@ impl Pool {
         Ok(sender)
     }
 
-    async fn exchange(
+    async fn send_request(
         &self,
         request: http::Request<Full<Bytes>>,
     ) -> Result<(response::Parts, Bytes), Failure> {
-        let mut sender = self.sender().await?;
+        let mut sender = self.acquire_sender().await?;
         let (head, body) = match sender.try_send_request(request).await {
             Ok(response) => response.into_parts(),
             Err(error) if error.message().is_some() => {
                 return Err(self.not_connected(&error.into_error()));
             }
-            Err(error) => return Err(Failure::closed(self.addr, &error.into_error())),
+            Err(error) => return Err(Failure::connection_closed(self.addr, &error.into_error())),
         };
         let body = match Limited::new(body, self.options.session.frame_bytes_max)
             .collect()
@@ -360,7 +373,7 @@ impl Pool {
             Err(error) if error.is::<LengthLimitError>() => {
                 return Err(Failure::unreadable(&error));
             }
-            Err(error) => return Err(Failure::closed(self.addr, &error)),
+            Err(error) => return Err(Failure::connection_closed(self.addr, &error)),
         };
         let mut state = self.lock();
         if state.idle.len() < IDLE_CONNECTIONS_MAX {

@@ -9,7 +9,7 @@ mod plain;
 mod route;
 mod server;
 
-pub(crate) use client::connect;
+pub(crate) use client::connect_rest;
 pub use json_call::{HttpCall, HttpResponse};
 pub(crate) use plain::decode_plain;
 pub(crate) use server::Rest;

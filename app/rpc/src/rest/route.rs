@@ -12,7 +12,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~');
 
 #[derive(Debug, PartialEq, Eq)]
-enum Part<'a> {
+enum TemplatePart<'a> {
     Literal(&'a str),
     /// The index of a parameter.
     Parameter(usize),
@@ -20,7 +20,7 @@ enum Part<'a> {
 
 /// A path segment or the value of a query parameter, such as `acct-{0}`.
 #[derive(Debug)]
-struct Template<'a>(Vec<Part<'a>>);
+struct Template<'a>(Vec<TemplatePart<'a>>);
 
 /// The form of a list in a query.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,54 +48,57 @@ impl<'a> Template<'a> {
         while let Some((literal, after)) = rest.split_once('{') {
             let (name, after) = after.split_once('}').ok_or("a `{` without a `}`")?;
             let index = index_of(name).ok_or_else(|| format!("no argument for {{{name}}}"))?;
-            parts.extend([Part::Literal(literal), Part::Parameter(index)]);
+            parts.extend([
+                TemplatePart::Literal(literal),
+                TemplatePart::Parameter(index),
+            ]);
             rest = after;
         }
-        parts.push(Part::Literal(rest));
+        parts.push(TemplatePart::Literal(rest));
 
-        parts.retain(|part| *part != Part::Literal(""));
+        parts.retain(|part| *part != TemplatePart::Literal(""));
         Ok(Self(parts))
     }
 
     fn parameters(&self) -> impl Iterator<Item = usize> {
         self.0.iter().filter_map(|part| match part {
-            Part::Parameter(index) => Some(*index),
-            Part::Literal(_) => None,
+            TemplatePart::Parameter(index) => Some(*index),
+            TemplatePart::Literal(_) => None,
         })
     }
 
     /// Returns the parameters in `text` by their index, if it matches.
-    fn extract(&self, mut text: &str) -> Option<Vec<(usize, String)>> {
-        let mut found = Vec::new();
+    fn extract_parameters(&self, mut text: &str) -> Option<Vec<(usize, String)>> {
+        let mut parameters = Vec::new();
         for (number, part) in self.0.iter().enumerate() {
             match part {
-                Part::Literal(literal) => text = text.strip_prefix(literal)?,
-                Part::Parameter(index) => {
+                TemplatePart::Literal(literal) => text = text.strip_prefix(literal)?,
+                TemplatePart::Parameter(index) => {
                     let end = match &self.0[number + 1..] {
-                        [Part::Literal(last)] => text.strip_suffix(last)?.len(),
-                        [Part::Literal(next), ..] => text.find(next)?,
+                        [TemplatePart::Literal(last)] => text.strip_suffix(last)?.len(),
+                        [TemplatePart::Literal(next), ..] => text.find(next)?,
                         _ => text.len(),
                     };
-                    found.push((*index, text[..end].to_owned()));
+                    parameters.push((*index, text[..end].to_owned()));
                     text = &text[end..];
                 }
             }
         }
-        text.is_empty().then_some(found)
+        text.is_empty().then_some(parameters)
     }
 
     /// Fills in the parameters. Returns `None` if one of them is null.
     fn expand(&self, arguments: &[Json]) -> Option<String> {
         let parts = self.0.iter().map(|part| match part {
-            Part::Literal(literal) => Some((*literal).to_owned()),
-            Part::Parameter(index) => escape_argument(arguments.get(*index)?),
+            TemplatePart::Literal(literal) => Some((*literal).to_owned()),
+            TemplatePart::Parameter(index) => escape_argument(arguments.get(*index)?),
         });
         parts.collect()
     }
 
     /// Returns the values of a query parameter.
     fn query_values(&self, arguments: &[Json], lists: ListStyle) -> Vec<String> {
-        if let ([Part::Parameter(index)], ListStyle::Repeated) = (&self.0[..], lists)
+        if let ([TemplatePart::Parameter(index)], ListStyle::Repeated) = (&self.0[..], lists)
             && let Some(Json::Array(items)) = arguments.get(*index)
         {
             return items.iter().filter_map(escape_argument).collect();
@@ -124,13 +127,13 @@ impl<'a> Route<'a> {
         let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
 
         let index_of = |name: &str| {
-            let named = names.iter().position(|(known, _)| *known == name);
+            let named = names.iter().position(|(declared, _)| *declared == name);
             let index = named.or_else(|| name.parse().ok());
             index.filter(|index| *index < count)
         };
         let template = |part| {
             Template::parse(part, &index_of)
-                .map_err(|problem| format!("the route {text:?} has {problem}"))
+                .map_err(|reason| format!("the route {text:?} has {reason}"))
         };
         let segments: Vec<_> = path.split('/').map(template).collect::<Result<_, _>>()?;
         let query: Vec<_> = query
@@ -145,7 +148,7 @@ impl<'a> Route<'a> {
 
         let templates = segments.iter().chain(query.iter().map(|(_, value)| value));
         let used: Vec<usize> = templates.flat_map(Template::parameters).collect();
-        let mut unused: Vec<usize> = (0..count).filter(|it| !used.contains(it)).collect();
+        let mut unused: Vec<usize> = (0..count).filter(|index| !used.contains(index)).collect();
         if unused.len() > 1 {
             return Err(format!(
                 "the route {text:?} leaves {} arguments for the body",
@@ -164,24 +167,31 @@ impl<'a> Route<'a> {
     pub(super) fn precedence(&self) -> Vec<(bool, bool)> {
         let rank = |segment: &Template<'_>| {
             let has_parameter = segment.parameters().next().is_some();
-            (has_parameter, matches!(segment.0[..], [Part::Parameter(_)]))
+            (
+                has_parameter,
+                matches!(segment.0[..], [TemplatePart::Parameter(_)]),
+            )
         };
         self.segments.iter().map(rank).collect()
     }
 
     /// Returns the parameters in a path and query by their index, if the path matches. A query
     /// parameter can occur several times.
-    pub(super) fn extract(&self, path: &str, query: &str) -> Option<Vec<(usize, String)>> {
+    pub(super) fn extract_parameters(
+        &self,
+        path: &str,
+        query: &str,
+    ) -> Option<Vec<(usize, String)>> {
         let mut segments = path.strip_prefix('/')?.split('/');
-        let mut found = Vec::new();
+        let mut parameters = Vec::new();
         for template in &self.segments {
             let segment = percent_decode_str(segments.next()?).decode_utf8_lossy();
-            found.extend(template.extract(&segment)?);
+            parameters.extend(template.extract_parameters(&segment)?);
         }
 
         // JAX-RS ignores a trailing slash.
         let is_complete = matches!((segments.next(), segments.next()), (None | Some(""), None));
-        if !is_complete || found.iter().any(|(_, text)| text.is_empty()) {
+        if !is_complete || parameters.iter().any(|(_, text)| text.is_empty()) {
             return None;
         }
 
@@ -189,9 +199,13 @@ impl<'a> Route<'a> {
             let spaced = value.replace('+', " ");
             let value = percent_decode_str(&spaced).decode_utf8_lossy();
             let templates = self.query.iter().filter(|(key, _)| *key == name);
-            found.extend(templates.filter_map(|(_, it)| it.extract(&value)).flatten());
+            parameters.extend(
+                templates
+                    .filter_map(|(_, query_template)| query_template.extract_parameters(&value))
+                    .flatten(),
+            );
         }
-        Some(found)
+        Some(parameters)
     }
 
     /// Returns the path and query for `arguments`. A null query parameter is left out.
@@ -230,7 +244,7 @@ mod tests {
 
     #[test]
     fn invalid_routes_and_arguments_are_reported() {
-        for (route, count, problem) in [
+        for (route, count, reason) in [
             ("/a", 0, "is not a route"),
             ("GET /a/{1}", 1, "has no argument for {1}"),
             ("POST /a", 2, "leaves 2 arguments"),
@@ -239,7 +253,7 @@ mod tests {
             assert!(
                 Route::parse(route, &[], count)
                     .unwrap_err()
-                    .contains(problem),
+                    .contains(reason),
                 "{route}"
             );
         }
@@ -256,7 +270,7 @@ mod tests {
                 .expand(&[json!(".."), json!(1)], ListStyle::Json)
                 .is_err()
         );
-        assert_eq!(route.extract("/a/1/2", ""), None);
+        assert_eq!(route.extract_parameters("/a/1/2", ""), None);
     }
 
     #[test]
@@ -277,8 +291,8 @@ mod tests {
             let route = Route::parse("GET /a/n-{0}.json?name={1}", &[], 2).unwrap();
             let uri = route.expand(&[json!(id), json!(name)], ListStyle::Json).unwrap();
             let (path, query) = uri.split_once('?').unwrap();
-            prop_assert_eq!(route.extract(path, query), Some(vec![(0, id), (1, name)]));
-            let _ = (route.extract(&other, &other), Route::parse(&other, &[], 1));
+            prop_assert_eq!(route.extract_parameters(path, query), Some(vec![(0, id), (1, name)]));
+            let _ = (route.extract_parameters(&other, &other), Route::parse(&other, &[], 1));
         }
     }
 }

@@ -30,12 +30,12 @@ use super::plain::{to_hessian, to_json};
 use super::route::Route;
 use super::{GROUP, JSON, TIMEOUT, VERSION};
 use crate::binding::ServiceKey;
-use crate::form::Form;
-use crate::headers::{self, text};
+use crate::headers::{self, header_text};
 use crate::server::{
-    Dispatcher, Dispatchers, Entry, Finish, InFlight, MethodEntry, Payload, Rejection, Respond,
-    Sent, Target,
+    Dispatcher, Dispatchers, Finish, InFlight, MethodEntry, Payload, Rejection, RequestTarget,
+    Respond, SendResult, ServiceEntry,
 };
+use crate::value_encoding::ValueEncoding;
 
 const VERBS: [&[u8]; 7] = [
     b"GET ",
@@ -81,22 +81,22 @@ impl Protocol for Rest {
             }
         }
         routes.sort_by_cached_key(|(route, ..)| route.precedence());
-        Box::new(Worker(Rc::new(Router { dispatcher, routes })))
+        Box::new(RestWorker(Rc::new(Router { dispatcher, routes })))
     }
 }
 
-struct Worker(Rc<Router>);
+struct RestWorker(Rc<Router>);
 
-impl ProtocolWorker for Worker {
+impl ProtocolWorker for RestWorker {
     fn open(&self, _: Rc<Connection>) -> Box<dyn Session> {
         let router = self.0.clone();
         Box::new(HandOver::new(|socket| {
-            Box::pin(serve(socket, router)) as Serving
+            Box::pin(serve_connection(socket, router)) as Serving
         }))
     }
 }
 
-async fn serve(socket: Socket, router: Rc<Router>) -> CloseReason {
+async fn serve_connection(socket: Socket, router: Rc<Router>) -> CloseReason {
     let connection = socket.connection().clone();
     connection.set_not_releasable();
     let service = hyper::service::service_fn(|request| {
@@ -147,19 +147,19 @@ struct Router {
 }
 
 /// A request that has been matched against the services.
-struct Matched<'a> {
-    target: Target<'a>,
+struct MatchedRequest<'a> {
+    target: RequestTarget<'a>,
     arguments: Vec<Json>,
     has_route: bool,
 }
 
-type Rejected = (Rejection, StatusCode, String);
+type RequestRejection = (Rejection, StatusCode, String);
 
-fn invalid(problem: impl Display) -> Rejected {
+fn bad_request(reason: impl Display) -> RequestRejection {
     (
         Rejection::BadRequest,
         StatusCode::BAD_REQUEST,
-        problem.to_string(),
+        reason.to_string(),
     )
 }
 
@@ -172,7 +172,7 @@ impl Router {
         Stats::add(&connection.stats().frames_in, 1);
         let has_room = connection.has_room();
         let (sender, response) = oneshot::channel();
-        let mut reply = Reply {
+        let mut reply = RestReply {
             sender: Some(sender),
             in_flight: InFlight::begin(connection),
             codec: codec::JSON,
@@ -181,7 +181,7 @@ impl Router {
         };
         let (head, body) = request.into_parts();
         let body = if has_room {
-            self.read(body, connection).await
+            self.read_body(body, connection).await
         } else {
             Err((
                 Rejection::Busy,
@@ -189,19 +189,23 @@ impl Router {
                 "too many requests are in flight".to_owned(),
             ))
         };
-        match body.and_then(|body| self.find(&head, &body)) {
+        match body.and_then(|body| self.match_request(&head, &body)) {
             Ok(matched) => self.dispatch(&head, matched, reply),
             Err((rejection, status, message)) => reply.fail(rejection, status, &message),
         }
         response.await.unwrap_or_else(|_| {
-            error(
+            error_response(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "the server dropped the request",
             )
         })
     }
 
-    async fn read(&self, body: Incoming, connection: &Connection) -> Result<Bytes, Rejected> {
+    async fn read_body(
+        &self,
+        body: Incoming,
+        connection: &Connection,
+    ) -> Result<Bytes, RequestRejection> {
         let limit = self.dispatcher.request_bytes_max;
         let too_large = || {
             Stats::add(&connection.stats().frames_too_large, 1);
@@ -222,7 +226,7 @@ impl Router {
         {
             Ok(Ok(body)) => Ok(body.to_bytes()),
             Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
-            Ok(Err(error)) => Err(invalid(error)),
+            Ok(Err(error)) => Err(bad_request(error)),
             Err(_) => {
                 Stats::add(&connection.stats().frame_slow, 1);
                 Err((
@@ -234,10 +238,14 @@ impl Router {
         }
     }
 
-    fn find<'a>(&'a self, head: &'a Parts, body: &[u8]) -> Result<Matched<'a>, Rejected> {
+    fn match_request<'a>(
+        &'a self,
+        head: &'a Parts,
+        body: &[u8],
+    ) -> Result<MatchedRequest<'a>, RequestRejection> {
         let header = |triple, rest| {
-            text(&head.headers, triple)
-                .or_else(|| text(&head.headers, rest))
+            header_text(&head.headers, triple)
+                .or_else(|| header_text(&head.headers, rest))
                 .unwrap_or_default()
         };
         let key_of = |interface| {
@@ -252,7 +260,9 @@ impl Router {
         for (route, service, method) in &self.routes {
             let entry = &self.dispatcher.services[*service];
             let key = key_of(ServiceKey::parse(&entry.name).interface);
-            let Some(parameters) = route.extract(path, head.uri.query().unwrap_or_default()) else {
+            let Some(parameters) =
+                route.extract_parameters(path, head.uri.query().unwrap_or_default())
+            else {
                 continue;
             };
             if route.verb != head.method.as_str() {
@@ -263,9 +273,9 @@ impl Router {
                 .is_some_and(|found| std::ptr::eq(found, entry))
             {
                 let method = &entry.methods[*method];
-                return Ok(Matched {
+                return Ok(MatchedRequest {
                     arguments: routed_arguments(method, route, parameters, body)?,
-                    target: Target::new(key, Some(entry), "", Some((method, true))),
+                    target: RequestTarget::new(key, Some(entry), "", Some((method, true))),
                     has_route: true,
                 });
             }
@@ -288,19 +298,20 @@ impl Router {
                 .map(|(method, arguments)| (Some((method, true)), arguments))?,
             None => (None, Vec::new()),
         };
-        Ok(Matched {
-            target: Target::new(key, entry, name, found),
+        Ok(MatchedRequest {
+            target: RequestTarget::new(key, entry, name, found),
             arguments,
             has_route: false,
         })
     }
 
-    fn dispatch(&self, head: &Parts, matched: Matched<'_>, mut reply: Reply) {
-        let timeout = text(&head.headers, TIMEOUT)
+    fn dispatch(&self, head: &Parts, matched: MatchedRequest<'_>, mut reply: RestReply) {
+        let timeout = header_text(&head.headers, TIMEOUT)
             .and_then(|ms| ms.parse().ok())
             .map(Duration::from_millis);
-        let context = headers::context(&head.headers, reply.connection().now(), timeout);
-        let Matched {
+        let context =
+            headers::context_from_headers(&head.headers, reply.connection().now(), timeout);
+        let MatchedRequest {
             target,
             mut arguments,
             has_route,
@@ -334,20 +345,20 @@ impl Router {
             Ok(bytes) => self.dispatcher.dispatch_hessian(
                 &target,
                 &bytes,
-                Form::Plain,
+                ValueEncoding::Plain,
                 Finish::new(reply, context),
             ),
-            Err(problem) => reply.fail(Rejection::BadRequest, StatusCode::BAD_REQUEST, &problem),
+            Err(reason) => reply.fail(Rejection::BadRequest, StatusCode::BAD_REQUEST, &reason),
         }
     }
 }
 
-fn parse(body: &[u8]) -> Result<Json, Rejected> {
+fn parse_json_body(body: &[u8]) -> Result<Json, RequestRejection> {
     if body.is_empty() {
         return Ok(Json::Null);
     }
-    diwan_limits::check_json(body).map_err(invalid)?;
-    parse_exact_json(body).map_err(|error| invalid(format!("invalid JSON: {error}")))
+    diwan_limits::check_json(body).map_err(bad_request)?;
+    parse_exact_json(body).map_err(|error| bad_request(format!("invalid JSON: {error}")))
 }
 
 /// Returns the arguments of a request that matched a route. A missing argument is null.
@@ -356,14 +367,14 @@ fn routed_arguments(
     route: &Route<'_>,
     parameters: Vec<(usize, String)>,
     body: &[u8],
-) -> Result<Vec<Json>, Rejected> {
+) -> Result<Vec<Json>, RequestRejection> {
     let declared = method.info.shape.parameters;
     let mut arguments = vec![Json::Null; declared.len()];
     for (index, text) in parameters {
         let parsed = parse_plain_json(text.as_bytes()).ok();
         let parsed = parsed.filter(|_| !declared[index].1);
         let signature = method.descriptor.signatures.get(index);
-        let is_element = signature.is_some_and(|it| is_list(it)) && !text.starts_with('[');
+        let is_element = signature.is_some_and(|name| is_list(name)) && !text.starts_with('[');
 
         if is_element {
             // A Hessian decoder converts a string to the element's type, and serde does not.
@@ -381,9 +392,9 @@ fn routed_arguments(
     if let Some(index) = route.body {
         // JAX-RS passes the body to a string parameter as it is.
         arguments[index] = if declared[index].1 {
-            str::from_utf8(body).map_err(invalid)?.into()
+            str::from_utf8(body).map_err(bad_request)?.into()
         } else {
-            parse(body)?
+            parse_json_body(body)?
         };
     }
     Ok(arguments)
@@ -397,17 +408,17 @@ fn is_list(signature: &str) -> bool {
 /// Selects the overload of a method that fits a JSON array of arguments. The array may be omitted
 /// around a single argument.
 fn listed_arguments<'e>(
-    entry: &'e Entry,
+    entry: &'e ServiceEntry,
     name: &str,
     body: &[u8],
-) -> Result<(&'e MethodEntry, Vec<Json>), Rejected> {
+) -> Result<(&'e MethodEntry, Vec<Json>), RequestRejection> {
     let overload = |count| {
         let mut methods = entry.methods.iter();
         methods.find(|method| {
             method.descriptor.name == name && method.info.shape.parameters.len() == count
         })
     };
-    let arguments = match parse(body)? {
+    let arguments = match parse_json_body(body)? {
         Json::Null if body.is_empty() => Vec::new(),
         Json::Array(items) if overload(items.len()).is_some() || overload(1).is_none() => items,
         Json::Object(fields) if fields.is_empty() && overload(0).is_some() => Vec::new(),
@@ -416,12 +427,16 @@ fn listed_arguments<'e>(
     let count = arguments.len();
     Ok((
         overload(count)
-            .ok_or_else(|| invalid(format!("{name} does not take {count} arguments")))?,
+            .ok_or_else(|| bad_request(format!("{name} does not take {count} arguments")))?,
         arguments,
     ))
 }
 
-fn respond(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response {
+fn build_response(
+    status: StatusCode,
+    content_type: &'static str,
+    body: impl Into<Bytes>,
+) -> Response {
     let mut response = Response::new(Full::new(body.into()));
     *response.status_mut() = status;
     response
@@ -432,15 +447,15 @@ fn respond(status: StatusCode, content_type: &'static str, body: impl Into<Bytes
 
 /// Returns an error in Dubbo's format
 /// (`apache/dubbo:dubbo-remoting/dubbo-remoting-http12/.../ErrorResponse.java`).
-fn error(status: StatusCode, message: &str) -> Response {
-    respond(
+fn error_response(status: StatusCode, message: &str) -> Response {
+    build_response(
         status,
         JSON,
         json!({"message": message, "status": status.as_str()}).to_string(),
     )
 }
 
-struct Reply {
+struct RestReply {
     sender: Option<oneshot::Sender<Response>>,
     in_flight: InFlight,
     codec: u8,
@@ -449,8 +464,8 @@ struct Reply {
     returns_text: bool,
 }
 
-impl Reply {
-    fn send(&mut self, mut response: Response, entries: &[(String, String)]) -> Sent {
+impl RestReply {
+    fn send(&mut self, mut response: Response, entries: &[(String, String)]) -> SendResult {
         let bytes = response.body().size_hint().lower() as usize;
         headers::extend_with_baggage(response.headers_mut(), entries);
         if let Some(sender) = self.sender.take() {
@@ -461,14 +476,14 @@ impl Reply {
     }
 
     fn fail(&mut self, rejection: Rejection, status: StatusCode, message: &str) {
-        rejection.count(self.connection(), message);
-        let mut response = error(status, message);
+        rejection.record_in_stats(self.connection(), message);
+        let mut response = error_response(status, message);
         headers::mark_rejection(response.headers_mut(), rejection);
         let _ = self.send(response, &[]);
     }
 }
 
-impl Respond for Reply {
+impl Respond for RestReply {
     fn connection(&self) -> &Rc<Connection> {
         self.in_flight.connection()
     }
@@ -477,7 +492,7 @@ impl Respond for Reply {
         self.codec
     }
 
-    fn value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> Sent {
+    fn send_value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> SendResult {
         let json = match value {
             Payload::Content(json) => json.to_vec(),
             Payload::Hessian(value) => {
@@ -486,25 +501,25 @@ impl Respond for Reply {
         };
         // A route responds as JAX-RS does: with no content for null, and with a string as it is.
         let response = if self.has_route && json == b"null" {
-            respond(StatusCode::NO_CONTENT, JSON, "")
+            build_response(StatusCode::NO_CONTENT, JSON, "")
         } else if self.returns_text
             && let Ok(text) = serde_json::from_slice::<String>(&json)
         {
-            respond(StatusCode::OK, "text/plain; charset=utf-8", text)
+            build_response(StatusCode::OK, "text/plain; charset=utf-8", text)
         } else {
-            respond(StatusCode::OK, JSON, json)
+            build_response(StatusCode::OK, JSON, json)
         };
         self.send(response, entries)
     }
 
-    fn exception(
+    fn send_exception(
         &mut self,
         _: Option<&dyn Encode>,
         message: &dyn Display,
         entries: &[(String, String)],
-    ) -> Sent {
+    ) -> SendResult {
         self.send(
-            error(StatusCode::INTERNAL_SERVER_ERROR, &message.to_string()),
+            error_response(StatusCode::INTERNAL_SERVER_ERROR, &message.to_string()),
             entries,
         )
     }

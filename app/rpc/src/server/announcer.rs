@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::SetupError;
-use crate::client::{Discovery, Provider, on_worker};
+use crate::client::{Discovery, Provider, run_on_worker};
 use crate::registry::{Announcement, Publication, RegistryClient};
 
 /// Timeout for deregistration, after which the server stops anyway. SOFARegistry takes about 2.5 s.
@@ -24,39 +24,39 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// A registry in which a server can publish its services.
 pub(crate) trait Registrar: Discovery {
     /// Publishes a service until the returned value is dropped.
-    fn list(
+    fn publish_listing(
         &self,
         service: &str,
         has_fastjson2: bool,
         announcement: &Announcement,
         addr: SocketAddr,
-    ) -> Result<Box<dyn Listed>, SetupError>;
+    ) -> Result<Box<dyn ListedPublication>, SetupError>;
 }
 
 /// A published service.
-pub(crate) trait Listed: Send {
+pub(crate) trait ListedPublication: Send {
     /// Returns the published host and port.
-    fn place(&self) -> (String, u16);
+    fn published_address(&self) -> (String, u16);
 
     /// Deregisters the service. The future returns whether the registry has confirmed that.
     fn end(self: Box<Self>) -> Pin<Box<dyn Future<Output = bool> + Send>>;
 }
 
 impl Registrar for RegistryClient {
-    fn list(
+    fn publish_listing(
         &self,
         service: &str,
         _: bool,
         announcement: &Announcement,
         addr: SocketAddr,
-    ) -> Result<Box<dyn Listed>, SetupError> {
+    ) -> Result<Box<dyn ListedPublication>, SetupError> {
         Ok(Box::new(self.publish(service, announcement, addr)?))
     }
 }
 
-impl Listed for Publication {
-    fn place(&self) -> (String, u16) {
-        self.place()
+impl ListedPublication for Publication {
+    fn published_address(&self) -> (String, u16) {
+        self.published_address()
     }
 
     fn end(self: Box<Self>) -> Pin<Box<dyn Future<Output = bool> + Send>> {
@@ -71,7 +71,7 @@ pub(super) struct Announcer {
     addr: SocketAddr,
     /// `None` once the server is stopping, so that services which become ready later are not
     /// published.
-    published: Mutex<Option<Published>>,
+    published: Mutex<Option<PublicationState>>,
 }
 
 /// A service name and the index of a registry.
@@ -79,9 +79,9 @@ type Listing = (String, usize);
 
 /// The desired and the actual publications.
 #[derive(Default)]
-struct Published {
+struct PublicationState {
     listings: Vec<Listing>,
-    publications: BTreeMap<Listing, Box<dyn Listed>>,
+    publications: BTreeMap<Listing, Box<dyn ListedPublication>>,
     /// Whether the server has temporarily deregistered its services.
     is_away: bool,
 }
@@ -96,7 +96,7 @@ impl Announcer {
             registries,
             with_fastjson2,
             addr,
-            published: Mutex::new(Some(Published::default())),
+            published: Mutex::new(Some(PublicationState::default())),
         }
     }
 
@@ -123,31 +123,40 @@ impl Announcer {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Published>> {
+    fn lock(&self) -> MutexGuard<'_, Option<PublicationState>> {
         self.published
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Publishes a listing unless it is already published.
-    fn publish(&self, listing: &Listing, published: &mut Published) -> Result<(), SetupError> {
+    fn publish(
+        &self,
+        listing: &Listing,
+        published: &mut PublicationState,
+    ) -> Result<(), SetupError> {
         if let Entry::Vacant(entry) = published.publications.entry(listing.clone()) {
             let (registry, announcement) = &self.registries[listing.1];
             let has_fastjson2 = self.with_fastjson2.contains(&listing.0);
-            entry.insert(registry.list(&listing.0, has_fastjson2, announcement, self.addr)?);
+            entry.insert(registry.publish_listing(
+                &listing.0,
+                has_fastjson2,
+                announcement,
+                self.addr,
+            )?);
         }
         Ok(())
     }
 
-    /// Enters the away state. Until [`Announcer::come_back`], [`Announcer::leave`] keeps only the
+    /// Enters the away state. Until [`Announcer::register_again`], [`Announcer::deregister_redundant`] keeps only the
     /// services that have no other provider.
-    pub(super) fn go_away(&self) {
+    pub(super) fn enter_away_state(&self) {
         if let Some(published) = &mut *self.lock() {
             published.is_away = true;
         }
     }
 
-    fn while_away<T>(&self, work: impl FnOnce(&mut Published) -> Option<T>) -> Option<T> {
+    fn while_away<T>(&self, work: impl FnOnce(&mut PublicationState) -> Option<T>) -> Option<T> {
         self.lock()
             .as_mut()
             .filter(|published| published.is_away)
@@ -156,24 +165,27 @@ impl Announcer {
 
     /// Deregisters the services that have other providers and registers those that have none.
     /// Returns the names of the latter.
-    pub(super) async fn leave(self: Arc<Self>) -> Vec<String> {
+    pub(super) async fn deregister_redundant(self: Arc<Self>) -> Vec<String> {
         let listings = self.while_away(|published| Some(published.listings.clone()));
         let settled = listings
             .into_iter()
             .flatten()
-            .map(|listing| self.clone().settle(listing));
-        let stay = settled.collect::<JoinSet<_>>().join_all().await;
-        let names: BTreeSet<String> = stay.into_iter().flatten().collect();
+            .map(|listing| self.clone().update_listing(listing));
+        let still_registered = settled.collect::<JoinSet<_>>().join_all().await;
+        let names: BTreeSet<String> = still_registered.into_iter().flatten().collect();
         names.into_iter().collect()
     }
 
-    /// Applies `leave` to one listing. Returns the service name if it stays registered.
-    async fn settle(self: Arc<Self>, listing: Listing) -> Option<String> {
-        let own = self.while_away(|published| Some(published.publications.get(&listing)?.place()));
+    /// Applies `deregister_redundant` to one listing. Returns the service name if it stays registered.
+    async fn update_listing(self: Arc<Self>, listing: Listing) -> Option<String> {
+        let own_address = self.while_away(|published| {
+            Some(published.publications.get(&listing)?.published_address())
+        });
         let list = self.registries[listing.1].0.subscribe(&listing.0);
-        if has_others(list, own).await {
-            let left = self.while_away(|published| published.publications.remove(&listing))?;
-            let _ = timeout(WITHDRAW_TIMEOUT, left.end()).await;
+        if has_other_providers(list, own_address).await {
+            let publication =
+                self.while_away(|published| published.publications.remove(&listing))?;
+            let _ = timeout(WITHDRAW_TIMEOUT, publication.end()).await;
             return None;
         }
         self.while_away(|published| self.publish(&listing, published).ok())?;
@@ -185,7 +197,7 @@ impl Announcer {
     /// # Errors
     ///
     /// Fails if the address to advertise cannot be determined.
-    pub(super) fn come_back(&self) -> Result<(), SetupError> {
+    pub(super) fn register_again(&self) -> Result<(), SetupError> {
         let mut published = self.lock();
         let Some(published) = published.as_mut().filter(|published| published.is_away) else {
             return Ok(());
@@ -200,50 +212,55 @@ impl Announcer {
     /// Deregisters all services and waits until consumers have had time to notice.
     pub(super) async fn withdraw(&self) {
         let published = self.lock().take();
-        let ends: Vec<_> = published
+        let deregistrations: Vec<_> = published
             .into_iter()
             .flat_map(|published| published.publications.into_values())
-            .map(Listed::end)
+            .map(ListedPublication::end)
             .collect();
-        if ends.is_empty() {
+        if deregistrations.is_empty() {
             return;
         }
-        let notices = self.registries.iter().map(|(_, how)| how.notice);
+        let notices = self
+            .registries
+            .iter()
+            .map(|(_, announcement)| announcement.notice);
         let notice = notices.max().unwrap_or_default();
         let withdraw = move || async move {
-            let told = timeout(WITHDRAW_TIMEOUT, async {
-                let mut any = false;
-                for end in ends {
-                    any |= end.await;
+            let confirmation = timeout(WITHDRAW_TIMEOUT, async {
+                let mut is_confirmed = false;
+                for end in deregistrations {
+                    is_confirmed |= end.await;
                 }
-                any
+                is_confirmed
             });
             // If no registry was connected, no consumer was notified, so there is no reason to
             // wait.
-            if told.await.unwrap_or(true) {
+            if confirmation.await.unwrap_or(true) {
                 sleep(notice).await;
             }
         };
-        on_worker(withdraw).await;
+        run_on_worker(withdraw).await;
     }
 }
 
-/// Returns true if the list contains a provider at an address other than `own`.
-async fn has_others(
+/// Returns true if the list contains a provider at an address other than `own_address`.
+async fn has_other_providers(
     mut list: watch::Receiver<Arc<[Provider]>>,
-    own: Option<(String, u16)>,
+    own_address: Option<(String, u16)>,
 ) -> bool {
     let first_other = |providers: &Arc<[Provider]>| {
-        let places = providers
+        let addresses = providers
             .iter()
-            .map(|one| (one.host.clone(), one.addr.port()));
-        places.filter(|place| Some(place) != own.as_ref()).min()
+            .map(|provider| (provider.host.clone(), provider.addr.port()));
+        addresses
+            .filter(|address| Some(address) != own_address.as_ref())
+            .min()
     };
     // Returns immediately if a list has already arrived.
     let _ = timeout(LIST_TIMEOUT, list.changed()).await;
     // Servers that share a failed database leave simultaneously, and each still sees the others.
     // The one with the lowest address waits for their removal, so that it stays registered.
-    if own.is_some() && own < first_other(&list.borrow()) {
+    if own_address.is_some() && own_address < first_other(&list.borrow()) {
         sleep(LIST_TIMEOUT).await;
     }
     first_other(&list.borrow()).is_some()

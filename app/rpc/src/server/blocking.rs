@@ -20,14 +20,14 @@ static IDLE: Named<Gauge> = Named::new(
 #[derive(Clone, Debug)]
 pub(crate) struct BlockingPool {
     free: Arc<Semaphore>,
-    _size: Arc<Size>,
+    _size: Arc<IdleGaugeGuard>,
 }
 
 /// Counts the pool's threads in the idle gauge until the pool is dropped.
 #[derive(Debug)]
-struct Size(f64);
+struct IdleGaugeGuard(f64);
 
-impl Drop for Size {
+impl Drop for IdleGaugeGuard {
     fn drop(&mut self) {
         IDLE.add(-self.0);
     }
@@ -53,7 +53,7 @@ impl Drop for Busy {
 
 impl BlockingPool {
     pub(crate) fn new(threads_max: usize) -> Self {
-        let size = Size(threads_max as f64);
+        let size = IdleGaugeGuard(threads_max as f64);
         IDLE.add(size.0);
         Self {
             free: Arc::new(Semaphore::new(threads_max)),
@@ -65,9 +65,9 @@ impl BlockingPool {
     pub(crate) async fn run<R: Send + 'static>(
         &self,
         work: impl FnOnce() -> R + Send + 'static,
-    ) -> Ran<R> {
+    ) -> BlockingOutcome<R> {
         let Ok(permit) = self.free.clone().try_acquire_owned() else {
-            return Ran::Busy;
+            return BlockingOutcome::Busy;
         };
         let busy = Busy::begin();
         let run = tokio::task::spawn_blocking(move || {
@@ -75,13 +75,13 @@ impl BlockingPool {
             work()
         });
         match run.await {
-            Ok(result) => Ran::Done(result),
-            Err(_) => Ran::Panicked,
+            Ok(result) => BlockingOutcome::Done(result),
+            Err(_) => BlockingOutcome::Panicked,
         }
     }
 }
 
-pub(crate) enum Ran<R> {
+pub(crate) enum BlockingOutcome<R> {
     Done(R),
     Busy,
     Panicked,

@@ -15,7 +15,9 @@ use diwan_sofarpc::{
     write_value,
 };
 
-use super::{Arguments, Dispatcher, Finish, Payload, Rejection, Respond, Sent, Target};
+use super::{
+    Arguments, Dispatcher, Finish, Payload, Rejection, RequestTarget, Respond, SendResult,
+};
 use crate::Context;
 use crate::guard::read_arguments;
 use crate::phase_timings::PhaseTimings;
@@ -65,8 +67,8 @@ impl Handler for Dispatcher {
             write_entry(header.to_mut(), key, value);
         }
         let context = Context::new(&header, now, deadline);
-        timings.end(|details| &mut details.deserialization);
-        timings.tell(|details| {
+        timings.end_phase(|details| &mut details.deserialization);
+        timings.update_details(|details| {
             details.queue = Some(now.elapsed());
             details.invoke_type = context.entry("type").unwrap_or("sync").to_owned().into();
             let parts = [frame.class, frame.header, frame.content].map(<[u8]>::len);
@@ -81,7 +83,7 @@ impl Handler for Dispatcher {
             // Other codecs carry no signatures, so method names must be unique.
             None => Some((entry.find_by_name(&request.method)?, true)),
         });
-        let target = Target {
+        let target = RequestTarget {
             service: Cow::Borrowed(&request.service),
             method: &request.method,
             has_service: entry.is_some(),
@@ -105,7 +107,7 @@ impl Handler for Dispatcher {
             &target,
             arguments,
             for_rules,
-            Finish::of_bolt(responder, context, timings),
+            Finish::for_bolt(responder, context, timings),
         );
     }
 }
@@ -124,8 +126,8 @@ impl Respond for Responder {
     }
 
     #[inline]
-    fn value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> Sent {
-        send(self, |writer| match value {
+    fn send_value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> SendResult {
+        send_success_frame(self, |writer| match value {
             Payload::Hessian(value) => write_value(writer, value, entries),
             Payload::Content(bytes) => {
                 write_entries(writer, entries);
@@ -134,14 +136,16 @@ impl Respond for Responder {
         })
     }
 
-    fn exception(
+    fn send_exception(
         &mut self,
         hessian: Option<&dyn Encode>,
         message: &dyn Display,
         entries: &[(String, String)],
-    ) -> Sent {
+    ) -> SendResult {
         match hessian {
-            Some(exception) => send(self, |writer| write_exception(writer, exception, entries)),
+            Some(exception) => {
+                send_success_frame(self, |writer| write_exception(writer, exception, entries))
+            }
             None => send_error(self, &message.to_string()),
         }
     }
@@ -161,7 +165,7 @@ impl Respond for Responder {
             Rejection::Unencodable => send_failure(self, Status::ServerSerialException, message),
             _ => match send_error(self, message) {
                 Ok(bytes) => return Some(bytes),
-                Err(problem) => send_failure(self, Status::ServerSerialException, &problem),
+                Err(reason) => send_failure(self, Status::ServerSerialException, &reason),
             },
         }
         None
@@ -169,12 +173,15 @@ impl Respond for Responder {
 }
 
 #[inline]
-fn send(responder: &mut Responder, write: impl FnOnce(&mut FrameWriter<'_>)) -> Sent {
+fn send_success_frame(
+    responder: &mut Responder,
+    write: impl FnOnce(&mut FrameWriter<'_>),
+) -> SendResult {
     let (class, mut bytes) = (RESPONSE_CLASS.as_bytes(), 0);
     let sent = responder.send(Status::Success, class, |writer| {
-        let before = writer.content().len();
+        let start_len = writer.content().len();
         write(writer);
-        bytes = writer.content().len() - before + class.len() + RESPONSE_HEAD_BYTES;
+        bytes = writer.content().len() - start_len + class.len() + RESPONSE_HEAD_BYTES;
     });
     match sent {
         Ok(()) => Ok(bytes),
@@ -185,10 +192,10 @@ fn send(responder: &mut Responder, write: impl FnOnce(&mut FrameWriter<'_>)) -> 
 }
 
 /// Responds with a framework error, which sets `isError` instead of carrying an exception.
-fn send_error(responder: &mut Responder, message: &str) -> Sent {
+fn send_error(responder: &mut Responder, message: &str) -> SendResult {
     log_rejection(responder, message);
     let codec = responder.head().codec;
-    send(responder, |writer| match codec {
+    send_success_frame(responder, |writer| match codec {
         code::HESSIAN2 => write_error(writer, message),
         code::JSON => write_message(writer, &serde_json::Value::from(message).to_string()),
         _ => write_message(writer, message),

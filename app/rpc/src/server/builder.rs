@@ -17,10 +17,11 @@ use super::announcer::Announcer;
 use super::blocking::BlockingPool;
 use super::callers::Callers;
 use super::{
-    Dispatcher, Dispatchers, Entry, HealthCheck, MethodEntry, Published, Registrar, ServerFilter,
+    Dispatcher, Dispatchers, HealthCheck, MethodEntry, Published, Registrar, ServerFilter,
+    ServiceEntry,
 };
-use crate::client::on_worker;
-use crate::guard::Resources;
+use crate::client::run_on_worker;
+use crate::guard::MethodResources;
 use crate::registry::{Announcement, RegistryClient};
 use crate::{Binding, SetupError};
 
@@ -144,8 +145,8 @@ impl ServerBuilder {
     ///
     /// Fails if the address is malformed or in use, or if two services have the same unique name.
     pub fn start(self) -> Result<Server, SetupError> {
-        let addr = resolve(&self.addr)?;
-        diwan_trace::requests_are_found_by(crate::trace::of_request);
+        let addr = resolve_address(&self.addr)?;
+        diwan_trace::requests_are_found_by(crate::trace::current_request_span);
         let mut published = Vec::new();
         for service in self.services {
             let descriptor = service.service.descriptor();
@@ -158,10 +159,10 @@ impl ServerBuilder {
         if let Some(pair) = published.windows(2).find(|pair| pair[0].0 == pair[1].0) {
             return Err(SetupError::Duplicate(pair[0].0.clone()));
         }
-        let gates: Vec<Gate> = published
+        let gates: Vec<ReadinessGate> = published
             .iter()
             .filter(|(.., service)| !service.is_internal)
-            .map(|(name, ready, service)| Gate {
+            .map(|(name, ready, service)| ReadinessGate {
                 name: name.clone(),
                 ready: ready.clone(),
                 checks: service.health.clone(),
@@ -170,19 +171,21 @@ impl ServerBuilder {
 
         let with_fastjson2 = published
             .iter()
-            .filter(|(.., it)| it.service.has_fastjson2());
+            .filter(|(.., service)| service.service.has_fastjson2());
         let with_fastjson2 = with_fastjson2.map(|(name, ..)| name.clone()).collect();
 
         let filters: Arc<[Arc<dyn ServerFilter>]> = self.filters.into();
         let blocking = BlockingPool::new(self.blocking_threads_max);
         let (limits, session) = (self.hessian, self.session);
         let dispatchers: Dispatchers = Arc::new(move || {
-            let services = published.iter().map(|(name, ready, published)| Entry {
-                name: name.clone(),
-                ready: ready.clone(),
-                has_fastjson2: published.service.has_fastjson2(),
-                methods: methods(name, published),
-            });
+            let services = published
+                .iter()
+                .map(|(name, ready, published)| ServiceEntry {
+                    name: name.clone(),
+                    ready: ready.clone(),
+                    has_fastjson2: published.service.has_fastjson2(),
+                    methods: method_entries(name, published),
+                });
             Rc::new(Dispatcher {
                 services: services.collect(),
                 last: Cell::new(0),
@@ -226,7 +229,7 @@ impl ServerBuilder {
         for gate in gates.iter().filter(|gate| gate.checks.is_empty()) {
             announcer.announce(&gate.name)?;
         }
-        let ready = open_gates(&net, gates, announcer.clone());
+        let ready = spawn_health_checks(&net, gates, announcer.clone());
         Ok(Server {
             net,
             services,
@@ -238,13 +241,13 @@ impl ServerBuilder {
 }
 
 /// Creates the methods of the service `name` for the current worker.
-fn methods(name: &str, published: &Published) -> Vec<MethodEntry> {
+fn method_entries(name: &str, published: &Published) -> Vec<MethodEntry> {
     let descriptors = published.service.descriptor().methods;
     let methods = descriptors.into_iter().zip(published.service.worker());
     let entries = methods.map(|(descriptor, worker)| {
         let signatures = || descriptor.signatures.iter().map(|signature| &**signature);
         let anonymous = "";
-        let resources = Resources::new(
+        let resources = MethodResources::new(
             Side::Provider,
             name,
             descriptor.name,
@@ -253,7 +256,7 @@ fn methods(name: &str, published: &Published) -> Vec<MethodEntry> {
         );
         MethodEntry {
             #[cfg(feature = "dubbo")]
-            jvm_descriptor: diwan_dubbo::descriptor(signatures()),
+            jvm_descriptor: diwan_dubbo::jvm_descriptor(signatures()),
             callers: Callers::new(descriptor.name, resources),
             info: worker.info(),
             descriptor,
@@ -339,8 +342,9 @@ impl Server {
     /// other providers have since left.
     pub async fn leave_registries(&self) -> Vec<String> {
         let announcer = self.announcer.clone();
-        announcer.go_away();
-        let left = on_worker(move || async move { announcer.leave().await }).await;
+        announcer.enter_away_state();
+        let left =
+            run_on_worker(move || async move { announcer.deregister_redundant().await }).await;
         left.unwrap_or_default()
     }
 
@@ -350,7 +354,7 @@ impl Server {
     ///
     /// Fails if the address to advertise cannot be determined.
     pub fn return_to_registries(&self) -> Result<(), SetupError> {
-        self.announcer.come_back()
+        self.announcer.register_again()
     }
 
     /// Shuts the server down gracefully.
@@ -365,30 +369,31 @@ impl Server {
     }
 }
 
-struct Gate {
+struct ReadinessGate {
     name: String,
     ready: Arc<AtomicBool>,
     checks: Vec<Arc<dyn HealthCheck>>,
 }
 
-fn open_gates(
+fn spawn_health_checks(
     net: &NetServer,
-    gates: Vec<Gate>,
+    gates: Vec<ReadinessGate>,
     announcer: Arc<Announcer>,
 ) -> watch::Receiver<bool> {
-    let (all, seen) = watch::channel(gates.iter().all(|gate| gate.checks.is_empty()));
-    if *seen.borrow() {
-        return seen;
+    let (ready_sender, ready_receiver) =
+        watch::channel(gates.iter().all(|gate| gate.checks.is_empty()));
+    if *ready_receiver.borrow() {
+        return ready_receiver;
     }
     net.workers().spawn(0, move || async move {
-        let mut closed: Vec<Gate> = gates
+        let mut closed: Vec<ReadinessGate> = gates
             .into_iter()
             .filter(|gate| !gate.checks.is_empty())
             .collect();
-        while !closed.is_empty() && !all.is_closed() {
+        while !closed.is_empty() && !ready_sender.is_closed() {
             let mut still_closed = Vec::new();
             for gate in closed {
-                match first_problem(&gate.checks).await {
+                match first_failed_check(&gate.checks).await {
                     None => {
                         gate.ready.store(true, Relaxed);
                         tracing::info!(service = gate.name, "health checks passed; publishing the service");
@@ -407,12 +412,12 @@ fn open_gates(
                 tokio::time::sleep(HEALTH_RETRY).await;
             }
         }
-        let _ = all.send(true);
+        let _ = ready_sender.send(true);
     });
-    seen
+    ready_receiver
 }
 
-async fn first_problem(checks: &[Arc<dyn HealthCheck>]) -> Option<String> {
+async fn first_failed_check(checks: &[Arc<dyn HealthCheck>]) -> Option<String> {
     for check in checks {
         if let Err(problem) = check.check().await {
             return Some(format!("{}: {problem}", check.name()));
@@ -422,7 +427,7 @@ async fn first_problem(checks: &[Arc<dyn HealthCheck>]) -> Option<String> {
 }
 
 /// Resolves `HOST:PORT` to a socket address.
-pub(crate) fn resolve(text: &str) -> Result<SocketAddr, SetupError> {
+pub(crate) fn resolve_address(text: &str) -> Result<SocketAddr, SetupError> {
     let problem = |problem: String| SetupError::Address {
         url: text.to_owned(),
         problem,

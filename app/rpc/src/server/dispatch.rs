@@ -11,18 +11,18 @@ use diwan_hessian::Limits;
 
 use super::blocking::BlockingPool;
 use super::callers::Callers;
-use super::finish::Watched;
+use super::finish::FilteredRequest;
 use super::{
     Arguments, Finish, Incoming, MethodDescriptor, MethodWorker, Rejection, RequestInfo,
     ServerFilter,
 };
 use crate::binding::ServiceKey;
 use crate::codec::MethodInfo;
-use crate::form::Form;
-use crate::guard::{self, message, read_arguments};
+use crate::guard::{self, blocked_message, read_arguments};
+use crate::value_encoding::ValueEncoding;
 
 /// A published service on one worker.
-pub(crate) struct Entry {
+pub(crate) struct ServiceEntry {
     pub(crate) name: String,
     pub(crate) ready: Arc<AtomicBool>,
     pub(crate) has_fastjson2: bool,
@@ -44,7 +44,7 @@ pub(crate) struct MethodEntry {
 /// Routes each request to its method. Each worker has its own dispatcher.
 pub(crate) struct Dispatcher {
     /// Sorted by name.
-    pub(crate) services: Vec<Entry>,
+    pub(crate) services: Vec<ServiceEntry>,
     /// Index of the most recently requested service, which is usually also the next one.
     pub(super) last: Cell<usize>,
     pub(super) filters: Arc<[Arc<dyn ServerFilter>]>,
@@ -58,7 +58,7 @@ pub(crate) struct Dispatcher {
 pub(crate) type Dispatchers = Arc<dyn Fn() -> Rc<Dispatcher> + Send + Sync>;
 
 /// The names that a request contains, and the result of looking them up.
-pub(crate) struct Target<'a> {
+pub(crate) struct RequestTarget<'a> {
     /// Unique name of the service.
     pub(crate) service: Cow<'a, str>,
     pub(crate) method: &'a str,
@@ -67,11 +67,11 @@ pub(crate) struct Target<'a> {
     pub(crate) found: Option<(&'a MethodEntry, bool)>,
 }
 
-impl<'a> Target<'a> {
+impl<'a> RequestTarget<'a> {
     /// Describes a request for the service `key`, which resolved to `entry`.
     pub(crate) fn new(
         key: ServiceKey<'_>,
-        entry: Option<&'a Entry>,
+        entry: Option<&'a ServiceEntry>,
         method: &'a str,
         found: Option<(&'a MethodEntry, bool)>,
     ) -> Self {
@@ -86,7 +86,7 @@ impl<'a> Target<'a> {
 
     /// Returns the error message, with SOFARPC's codes and wording
     /// (`sofastack/sofa-rpc:.../log-codes.properties`).
-    pub(crate) fn not_found(&self) -> String {
+    pub(crate) fn not_found_message(&self) -> String {
         let (service, method) = (&self.service, self.method);
         if self.has_service {
             format!("RPC-020100011: Cannot find invoke method: [{method}], service: [{service}] ")
@@ -96,7 +96,7 @@ impl<'a> Target<'a> {
     }
 }
 
-impl Entry {
+impl ServiceEntry {
     pub(crate) fn is_ready(&self) -> bool {
         self.ready.load(Relaxed)
     }
@@ -117,16 +117,16 @@ impl Entry {
         count: usize,
         is_exact: impl Fn(&MethodEntry) -> bool,
     ) -> Option<(&MethodEntry, bool)> {
-        let mut guess = None;
+        let mut fallback = None;
         for method in &self.methods {
             if method.descriptor.name == name && method.descriptor.signatures.len() == count {
                 if is_exact(method) {
                     return Some((method, true));
                 }
-                guess.get_or_insert((method, false));
+                fallback.get_or_insert((method, false));
             }
         }
-        guess
+        fallback
     }
 }
 
@@ -135,41 +135,43 @@ impl Dispatcher {
     #[inline(always)]
     pub(crate) fn dispatch(
         &self,
-        target: &Target<'_>,
+        target: &RequestTarget<'_>,
         arguments: Arguments<'_, '_>,
         for_rules: impl FnOnce() -> guard::Arguments,
         mut finish: Finish,
     ) {
         if !self.filters.is_empty()
-            && let Err(message) = self.before(target, &mut finish)
+            && let Err(message) = self.run_filters(target, &mut finish)
         {
             return finish.reject(Rejection::Filter, &message);
         }
-        finish.timings.end(|details| &mut details.filters);
+        finish.timings.end_phase(|details| &mut details.filters);
         let Some((method, is_exact)) = target.found else {
-            return finish.reject(Rejection::NotFound, &target.not_found());
+            return finish.reject(Rejection::NotFound, &target.not_found_message());
         };
         let caller = finish.context.as_ref().and_then(|context| context.caller());
-        let resources = method.callers.of(caller.unwrap_or_default());
-        let looked_at = resources.look_at_arguments().then(for_rules);
+        let resources = method.callers.resources_for(caller.unwrap_or_default());
+        let rule_arguments = resources.need_arguments().then(for_rules);
         let now = finish.connection().now();
-        if let Err(refused) = finish.enter(resources, looked_at.unwrap_or_default(), now) {
-            return finish.reject(Rejection::Limit, &message(&refused));
+        if let Err(refused) =
+            finish.check_guard_rules(resources, rule_arguments.unwrap_or_default(), now)
+        {
+            return finish.reject(Rejection::Limit, &blocked_message(&refused));
         }
         method.worker.clone().call(Incoming {
             arguments,
             finish,
             blocking: &self.blocking,
-            unmatched: (!is_exact).then(|| target.not_found()),
+            unmatched: (!is_exact).then(|| target.not_found_message()),
         });
     }
 
     /// Runs a request whose arguments are consecutive Hessian values.
     pub(crate) fn dispatch_hessian(
         &self,
-        target: &Target<'_>,
+        target: &RequestTarget<'_>,
         arguments: &[u8],
-        form: Form,
+        form: ValueEncoding,
         finish: Finish,
     ) {
         let open = || form.decoder(arguments, self.limits);
@@ -184,7 +186,7 @@ impl Dispatcher {
     /// Runs a request whose arguments are in a codec other than Hessian.
     pub(crate) fn dispatch_content(
         &self,
-        target: &Target<'_>,
+        target: &RequestTarget<'_>,
         codec: u8,
         content: &[u8],
         finish: Finish,
@@ -197,7 +199,7 @@ impl Dispatcher {
         );
     }
 
-    fn before(&self, target: &Target<'_>, finish: &mut Finish) -> Result<(), String> {
+    fn run_filters(&self, target: &RequestTarget<'_>, finish: &mut Finish) -> Result<(), String> {
         let remote = finish.remote();
         let Some(context) = &finish.context else {
             return Ok(());
@@ -211,18 +213,18 @@ impl Dispatcher {
         for filter in self.filters.iter() {
             filter.before(&info)?;
         }
-        finish.watched = Some(Box::new(Watched {
+        finish.filtered = Some(Box::new(FilteredRequest {
             filters: self.filters.clone(),
             service: target.service.to_string(),
             method: target.method.to_owned(),
             remote,
-            began: finish.connection().now(),
+            started_at: finish.connection().now(),
         }));
         Ok(())
     }
 
     /// Finds a ready service by its unique name.
-    pub(super) fn find_service(&self, name: &str) -> Option<&Entry> {
+    pub(super) fn find_service(&self, name: &str) -> Option<&ServiceEntry> {
         let last = self.services.get(self.last.get())?;
         let entry = if last.name == name {
             last
@@ -241,7 +243,7 @@ impl Dispatcher {
     pub(crate) fn services_of<'s>(
         &'s self,
         interface: &str,
-    ) -> impl Iterator<Item = (ServiceKey<'s>, &'s Entry)> {
+    ) -> impl Iterator<Item = (ServiceKey<'s>, &'s ServiceEntry)> {
         let first = self
             .services
             .partition_point(|entry| entry.name.as_str() < interface);
@@ -254,16 +256,16 @@ impl Dispatcher {
 
     /// Finds a ready service. A request without a version also matches the only version of its
     /// interface and group, because plain gRPC and HTTP clients send none.
-    pub(crate) fn find_by_key(&self, wanted: ServiceKey<'_>) -> Option<&Entry> {
-        let (mut other, mut others) = (None, 0);
+    pub(crate) fn find_by_key(&self, wanted: ServiceKey<'_>) -> Option<&ServiceEntry> {
+        let (mut candidate, mut candidates) = (None, 0);
         for (key, entry) in self.services_of(wanted.interface) {
             if key == wanted {
                 return entry.is_ready().then_some(entry);
             }
             if key.group == wanted.group {
-                (other, others) = (Some(entry), others + 1);
+                (candidate, candidates) = (Some(entry), candidates + 1);
             }
         }
-        other.filter(|entry| wanted.version.is_none() && others == 1 && entry.is_ready())
+        candidate.filter(|entry| wanted.version.is_none() && candidates == 1 && entry.is_ready())
     }
 }

@@ -39,5 +39,5 @@ pub trait ServerFilter: Send + Sync + 'static {
     }
 
     /// Runs after the request, with its outcome and duration.
-    fn after(&self, _request: &RequestInfo<'_>, _outcome: Outcome, _took: Duration) {}
+    fn after(&self, _request: &RequestInfo<'_>, _outcome: Outcome, _elapsed: Duration) {}
 }

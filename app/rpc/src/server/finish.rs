@@ -12,8 +12,8 @@ use diwan_net::Connection;
 use diwan_net::bolt::Responder;
 use tokio::time::Instant;
 
-use super::{Outcome, Payload, Rejection, RequestInfo, Respond, Sent, ServerFilter};
-use crate::guard::{self, Guarded, Resources, Shared};
+use super::{Outcome, Payload, Rejection, RequestInfo, Respond, SendResult, ServerFilter};
+use crate::guard::{self, GuardedCall, MethodResources, SharedResources};
 use crate::phase_timings::PhaseTimings;
 use crate::{Context, trace};
 
@@ -22,9 +22,9 @@ pub struct Finish {
     reply: Reply,
     pub(crate) context: Option<Arc<Context>>,
     pub(super) timings: PhaseTimings,
-    pub(super) watched: Option<Box<Watched>>,
+    pub(super) filtered: Option<Box<FilteredRequest>>,
     /// The call's state in the rate limits and circuit breakers.
-    guarded: Option<Guarded<Shared<Rc<Resources>>>>,
+    guarded: Option<GuardedCall<SharedResources<Rc<MethodResources>>>>,
     /// Queueing delay before the method may start.
     pub(super) wait: Option<Duration>,
 }
@@ -36,17 +36,17 @@ enum Reply {
 }
 
 /// Request details for the filters' `after` hooks. Allocated only if there are filters.
-pub(super) struct Watched {
+pub(super) struct FilteredRequest {
     pub(super) filters: Arc<[Arc<dyn ServerFilter>]>,
     pub(super) service: String,
     pub(super) method: String,
     pub(super) remote: SocketAddr,
-    pub(super) began: Instant,
+    pub(super) started_at: Instant,
 }
 
 impl Finish {
     #[inline]
-    pub(super) fn of_bolt(
+    pub(super) fn for_bolt(
         responder: Responder,
         context: Arc<Context>,
         timings: PhaseTimings,
@@ -65,7 +65,7 @@ impl Finish {
             reply,
             context: Some(context),
             timings,
-            watched: None,
+            filtered: None,
             guarded: None,
             wait: None,
         }
@@ -94,23 +94,23 @@ impl Finish {
 
     /// Checks the request against the rate limits and circuit breakers.
     #[inline]
-    pub(super) fn enter(
+    pub(super) fn check_guard_rules(
         &mut self,
-        resources: Rc<Resources>,
+        resources: Rc<MethodResources>,
         arguments: guard::Arguments,
         now: Instant,
     ) -> Result<(), Refused> {
         // Most resources have no rules.
         let context = self.context.as_ref().filter(|_| resources.have_rules());
         let caller = context.and_then(|context| context.caller());
-        let began_ns = diwan_call::at_ns(now.into_std());
-        let guarded = Guarded::new(Shared(resources), true, caller, began_ns);
+        let began_ns = diwan_call::instant_to_ns(now.into_std());
+        let guarded = GuardedCall::new(SharedResources(resources), true, caller, began_ns);
         let mut guarded = guarded.with_arguments(arguments);
-        match guarded.ask(began_ns) {
+        match guarded.check_rules(began_ns) {
             Ok(wait) => self.wait = wait,
             Err(refused) => {
                 let remote = self.remote();
-                trace::refused_by_server(self.context.as_deref(), &guarded, remote);
+                trace::report_blocked_request(self.context.as_deref(), &guarded, remote);
                 return Err(refused);
             }
         }
@@ -119,19 +119,19 @@ impl Finish {
     }
 
     /// Waits while a guard rule queues the call. Returns false if the call was rejected instead.
-    pub(crate) async fn until_it_may_begin(&mut self) -> bool {
+    pub(crate) async fn wait_while_queued(&mut self) -> bool {
         while let Some(wait) = self.wait.take() {
             tokio::time::sleep(wait).await;
             match self
                 .guarded
                 .as_mut()
-                .map(|guarded| guarded.ask(diwan_call::now_ns()))
+                .map(|guarded| guarded.check_rules(diwan_call::now_ns()))
             {
                 Some(Err(refused)) => {
-                    self.reject(Rejection::Limit, &guard::message(&refused));
+                    self.reject(Rejection::Limit, &guard::blocked_message(&refused));
                     return false;
                 }
-                asked => self.wait = asked.and_then(Result::ok).flatten(),
+                checked => self.wait = checked.and_then(Result::ok).flatten(),
             }
         }
         true
@@ -142,30 +142,30 @@ impl Finish {
     pub(crate) fn take_baggage(&self) -> Vec<(String, String)> {
         self.context
             .as_ref()
-            .map(|context| context.take_answered())
+            .map(|context| context.take_response_entries())
             .unwrap_or_default()
     }
 
     #[inline]
-    pub(super) fn value(&mut self, value: Payload<'_>) {
+    pub(super) fn send_value(&mut self, value: Payload<'_>) {
         let entries = self.take_baggage();
-        self.timings.end(|details| &mut details.method);
+        self.timings.end_phase(|details| &mut details.method);
         // A static call lets the compiler inline Bolt's encoder.
         let sent = match &mut self.reply {
-            Reply::Bolt(responder) => responder.value(value, &entries),
-            Reply::Other(reply) => reply.value(value, &entries),
+            Reply::Bolt(responder) => responder.send_value(value, &entries),
+            Reply::Other(reply) => reply.send_value(value, &entries),
         };
-        self.sent(sent, Outcome::Value);
+        self.on_response_sent(sent, Outcome::Value);
     }
 
-    pub(super) fn exception(&mut self, hessian: Option<&dyn Encode>, exception: &dyn Display) {
-        trace::has_thrown(self.context.as_deref(), exception);
+    pub(super) fn send_exception(&mut self, hessian: Option<&dyn Encode>, exception: &dyn Display) {
+        trace::record_exception(self.context.as_deref(), exception);
         // Bolt's other codecs can only report an exception as a failure of the framework.
         let is_failure = hessian.is_none() && matches!(self.reply, Reply::Bolt(_));
         let entries = self.take_baggage();
-        self.timings.end(|details| &mut details.method);
-        let sent = self.reply().exception(hessian, exception, &entries);
-        self.sent(
+        self.timings.end_phase(|details| &mut details.method);
+        let sent = self.reply().send_exception(hessian, exception, &entries);
+        self.on_response_sent(
             sent,
             if is_failure {
                 Outcome::Failed
@@ -177,45 +177,45 @@ impl Finish {
 
     /// Responds with an error of the framework, as opposed to an exception of the method.
     pub(crate) fn reject(&mut self, rejection: Rejection, message: &str) {
-        self.timings.end(|details| &mut details.method);
+        self.timings.end_phase(|details| &mut details.method);
         match self.reply().reject(rejection, message) {
-            Some(bytes) => self.sent(Ok(bytes), Outcome::Failed),
-            None => self.report(Outcome::Failed),
+            Some(bytes) => self.on_response_sent(Ok(bytes), Outcome::Failed),
+            None => self.report_outcome(Outcome::Failed),
         }
     }
 
     #[inline]
-    fn sent(&mut self, sent: Sent, outcome: Outcome) {
+    fn on_response_sent(&mut self, sent: SendResult, outcome: Outcome) {
         match sent {
             Ok(bytes) => {
-                self.timings.end(|details| &mut details.serialization);
+                self.timings.end_phase(|details| &mut details.serialization);
                 self.timings
-                    .tell(|details| details.response_bytes = Some(bytes));
-                self.report(outcome);
+                    .update_details(|details| details.response_bytes = Some(bytes));
+                self.report_outcome(outcome);
             }
-            Err(problem) => self.reject(Rejection::Unencodable, &problem),
+            Err(reason) => self.reject(Rejection::Unencodable, &reason),
         }
     }
 
     /// Reports the outcome of a request whose response has been sent.
-    pub(crate) fn report(&mut self, outcome: Outcome) {
+    pub(crate) fn report_outcome(&mut self, outcome: Outcome) {
         if let Some(mut guarded) = self.guarded.take() {
             guarded.has_failed = outcome != Outcome::Value;
             let remote = self.remote();
             let timings = std::mem::take(&mut self.timings);
-            trace::ended_at_server(self.context.as_deref(), guarded, outcome, remote, timings);
+            trace::end_server_span(self.context.as_deref(), guarded, outcome, remote, timings);
         }
-        let (Some(watched), Some(context)) = (self.watched.take(), &self.context) else {
+        let (Some(filtered), Some(context)) = (self.filtered.take(), &self.context) else {
             return;
         };
         let request = RequestInfo {
-            service: &watched.service,
-            method: &watched.method,
-            remote: watched.remote,
+            service: &filtered.service,
+            method: &filtered.method,
+            remote: filtered.remote,
             context,
         };
-        for filter in watched.filters.iter() {
-            filter.after(&request, outcome, watched.began.elapsed());
+        for filter in filtered.filters.iter() {
+            filter.after(&request, outcome, filtered.started_at.elapsed());
         }
     }
 }

@@ -11,10 +11,13 @@ use diwan_hessian::{
 use diwan_java::{from_plain_json, generalize, realize};
 use diwan_net::Connection;
 
-use super::{Dispatcher, Entry, Finish, MethodEntry, Payload, Rejection, Respond, Sent, Target};
+use super::{
+    Dispatcher, Finish, MethodEntry, Payload, Rejection, RequestTarget, Respond, SendResult,
+    ServiceEntry,
+};
 use crate::Context;
 use crate::binding::ServiceKey;
-use crate::form::Form;
+use crate::value_encoding::ValueEncoding;
 
 /// A request whose arguments are consecutive Hessian values.
 pub(crate) struct Invocation<'a> {
@@ -22,7 +25,7 @@ pub(crate) struct Invocation<'a> {
     pub(crate) method: &'a str,
     pub(crate) count: usize,
     pub(crate) arguments: &'a [u8],
-    pub(crate) form: Form,
+    pub(crate) form: ValueEncoding,
 }
 
 impl Dispatcher {
@@ -36,45 +39,51 @@ impl Dispatcher {
     ) {
         let entry = self.find_by_key(call.service);
         let open = || call.form.decoder(call.arguments, self.limits);
-        let problem = match (entry, call.method, call.count) {
-            (Some(entry), ..) if call.form == Form::Fastjson2 && !entry.has_fastjson2 => Some(
-                "this service lacks the codec fastjson2: set prefer-serialization to hessian2"
-                    .into(),
-            ),
+        let error_text = match (entry, call.method, call.count) {
+            (Some(entry), ..) if call.form == ValueEncoding::Fastjson2 && !entry.has_fastjson2 => {
+                Some(
+                    "this service lacks the codec fastjson2: set prefer-serialization to hessian2"
+                        .into(),
+                )
+            }
             (Some(_), "$echo", 1) => match open().value() {
-                Ok(value) => reply.value(Payload::Hessian(&value), &[]).err(),
+                Ok(value) => reply.send_value(Payload::Hessian(&value), &[]).err(),
                 Err(error) => Some(error.to_string()),
             },
             (Some(entry), "$invoke" | "$invokeAsync", 3) => {
                 match GenericCall::read(&mut open(), entry, &context) {
                     Ok(generic) => {
-                        let target =
-                            Target::new(call.service, Some(entry), &generic.method, generic.found);
+                        let target = RequestTarget::new(
+                            call.service,
+                            Some(entry),
+                            &generic.method,
+                            generic.found,
+                        );
                         let finish = if context.entry("generic") == Some(RAW_RETURN) {
                             Finish::new(reply, context)
                         } else {
-                            Finish::new(Generalizing(reply), context)
+                            Finish::new(GenericReply(reply), context)
                         };
                         return self.dispatch_hessian(
                             &target,
                             &generic.arguments,
-                            Form::Plain,
+                            ValueEncoding::Plain,
                             finish,
                         );
                     }
-                    Err(problem) => Some(format!("invalid generic call: {problem}")),
+                    Err(error_text) => Some(format!("invalid generic call: {error_text}")),
                 }
             }
             _ => {
                 let found =
                     entry.and_then(|entry| entry.find_method(call.method, call.count, is_exact));
-                let target = Target::new(call.service, entry, call.method, found);
+                let target = RequestTarget::new(call.service, entry, call.method, found);
                 let finish = Finish::new(reply, context);
                 return self.dispatch_hessian(&target, call.arguments, call.form, finish);
             }
         };
-        if let Some(problem) = problem {
-            reply.reject(Rejection::BadRequest, &problem);
+        if let Some(error_text) = error_text {
+            reply.reject(Rejection::BadRequest, &error_text);
         }
     }
 }
@@ -92,7 +101,7 @@ struct GenericCall<'e> {
 impl<'e> GenericCall<'e> {
     fn read(
         decoder: &mut Decoder<'_>,
-        entry: &'e Entry,
+        entry: &'e ServiceEntry,
         context: &Context,
     ) -> Result<Self, String> {
         let mode = context.entry("generic").unwrap_or("true");
@@ -102,16 +111,16 @@ impl<'e> GenericCall<'e> {
             ));
         }
         let values = decoder.values(3).map_err(|error| error.to_string())?;
-        let (types, given) = (&values[1], &values[2]);
+        let (types, argument_values) = (&values[1], &values[2]);
         let method = values[0]
             .as_str()
             .ok_or("the method name is not a string")?;
         let types = types
             .items()
             .map(|name| class_name(name.as_str().unwrap_or_default()));
-        let types: Vec<String> = types.take(given.items().len()).collect();
+        let types: Vec<String> = types.take(argument_values.items().len()).collect();
         // A caller may leave out the types of a method that is not overloaded.
-        let found = entry.find_method(method, given.items().len(), |method| {
+        let found = entry.find_method(method, argument_values.items().len(), |method| {
             types.is_empty() || method.descriptor.signatures == types
         });
         let mut arguments = Vec::new();
@@ -119,7 +128,7 @@ impl<'e> GenericCall<'e> {
         let declared = found
             .iter()
             .flat_map(|(method, _)| &method.descriptor.signatures);
-        for (value, declared) in given.items().zip(declared) {
+        for (value, declared) in argument_values.items().zip(declared) {
             write_argument(value, declared, &mut encoder)?;
         }
         drop(encoder);
@@ -155,9 +164,9 @@ fn write_argument(
 }
 
 /// Sends the result of a generic call, in which the application's objects are maps.
-struct Generalizing<R>(R);
+struct GenericReply<R>(R);
 
-impl<R: Respond> Respond for Generalizing<R> {
+impl<R: Respond> Respond for GenericReply<R> {
     fn connection(&self) -> &Rc<Connection> {
         self.0.connection()
     }
@@ -170,9 +179,9 @@ impl<R: Respond> Respond for Generalizing<R> {
         self.0.codec()
     }
 
-    fn value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> Sent {
+    fn send_value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> SendResult {
         let Payload::Hessian(value) = value else {
-            return self.0.value(value, entries);
+            return self.0.send_value(value, entries);
         };
         let (mut typed, mut general) = (Vec::new(), Vec::new());
         let mut encoder = Encoder::new(Dialect::Final, &mut typed);
@@ -180,23 +189,24 @@ impl<R: Respond> Respond for Generalizing<R> {
         value.encode(&mut encoder);
         drop(encoder);
         generalize(
-            decode(&typed)?.root(),
+            decode_value(&typed)?.root(),
             &mut Encoder::new(Dialect::Final, &mut general),
         )
         .map_err(|error| error.to_string())?;
-        self.0.value(Payload::Hessian(&decode(&general)?), entries)
+        self.0
+            .send_value(Payload::Hessian(&decode_value(&general)?), entries)
     }
 
-    fn exception(
+    fn send_exception(
         &mut self,
         hessian: Option<&dyn Encode>,
         message: &dyn Display,
         entries: &[(String, String)],
-    ) -> Sent {
+    ) -> SendResult {
         let Some(generic) = hessian.and_then(generic_exception) else {
-            return self.0.exception(hessian, message, entries);
+            return self.0.send_exception(hessian, message, entries);
         };
-        self.0.exception(Some(&generic), message, entries)
+        self.0.send_exception(Some(&generic), message, entries)
     }
 
     fn reject(&mut self, rejection: Rejection, message: &str) -> Option<usize> {
@@ -214,7 +224,7 @@ fn generic_exception(exception: &dyn Encode) -> Option<Throwable> {
     let thrown = decoder
         .get::<Throwable>()
         .ok()
-        .filter(|it| it.class != CLASS)?;
+        .filter(|thrown| thrown.class != CLASS)?;
 
     let mut generic = Throwable::new(CLASS, thrown.to_string());
     let message = thrown.message.map_or_else(Value::null, Value::str);
@@ -225,7 +235,7 @@ fn generic_exception(exception: &dyn Encode) -> Option<Throwable> {
     Some(generic)
 }
 
-fn decode(bytes: &[u8]) -> Result<Value<'_>, String> {
+fn decode_value(bytes: &[u8]) -> Result<Value<'_>, String> {
     let mut decoder = Decoder::with(bytes, Some(Dialect::Final), Limits::default());
     decoder.value().map_err(|error| error.to_string())
 }

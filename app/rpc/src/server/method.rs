@@ -10,7 +10,7 @@ use std::task::{Context as TaskContext, Poll, Waker};
 use diwan_hessian::Decoder;
 use diwan_sofarpc::names::codec as code;
 
-use super::blocking::{BlockingPool, Ran};
+use super::blocking::{BlockingOutcome, BlockingPool};
 use super::{Finish, Payload, Rejection};
 use crate::Context;
 use crate::codec::{Codecs, MethodInfo};
@@ -56,7 +56,7 @@ pub trait MethodWorker {
 
 /// Output of a method's future. Using a trait avoids wrapping async methods in another future,
 /// which would add a move of the arguments and the result.
-trait Ended<T, E> {
+trait MethodOutput<T, E> {
     /// Returns the method's result, or the reason why there is none.
     fn result(&self) -> Result<&Result<T, E>, NoResult>;
 }
@@ -67,18 +67,18 @@ enum NoResult {
     Panicked,
 }
 
-impl<T, E> Ended<T, E> for Result<T, E> {
+impl<T, E> MethodOutput<T, E> for Result<T, E> {
     fn result(&self) -> Result<&Result<T, E>, NoResult> {
         Ok(self)
     }
 }
 
-impl<T, E> Ended<T, E> for Ran<Result<T, E>> {
+impl<T, E> MethodOutput<T, E> for BlockingOutcome<Result<T, E>> {
     fn result(&self) -> Result<&Result<T, E>, NoResult> {
         match self {
-            Ran::Done(result) => Ok(result),
-            Ran::Busy => Err(NoResult::Busy),
-            Ran::Panicked => Err(NoResult::Panicked),
+            BlockingOutcome::Done(result) => Ok(result),
+            BlockingOutcome::Busy => Err(NoResult::Busy),
+            BlockingOutcome::Panicked => Err(NoResult::Panicked),
         }
     }
 }
@@ -86,7 +86,7 @@ impl<T, E> Ended<T, E> for Ran<Result<T, E>> {
 /// Storage for one call's future, which later calls reuse without reallocating.
 type Slot<Fut> = Pin<Box<Option<Fut>>>;
 
-struct Method<A, T, E, F, Fut> {
+struct TypedMethod<A, T, E, F, Fut> {
     codecs: Codecs<A, T, E>,
     run: F,
     spare: RefCell<Vec<Slot<Fut>>>,
@@ -102,7 +102,7 @@ where
     F: Fn(A) -> Fut + 'static,
     Fut: Future<Output = Result<T, E>> + Send + 'static,
 {
-    Rc::new(Method {
+    Rc::new(TypedMethod {
         codecs,
         run: move |arguments, _: &BlockingPool| run(arguments),
         spare: RefCell::default(),
@@ -126,7 +126,7 @@ where
             pool.run(work).await
         }
     };
-    Rc::new(Method {
+    Rc::new(TypedMethod {
         codecs,
         run,
         spare: RefCell::default(),
@@ -134,13 +134,13 @@ where
     })
 }
 
-impl<A, T, E, F, Fut> MethodWorker for Method<A, T, E, F, Fut>
+impl<A, T, E, F, Fut> MethodWorker for TypedMethod<A, T, E, F, Fut>
 where
     A: 'static,
     T: 'static,
     E: Display + 'static,
     F: Fn(A, &BlockingPool) -> Fut + 'static,
-    Fut: Future<Output: Ended<T, E>> + 'static,
+    Fut: Future<Output: MethodOutput<T, E>> + 'static,
 {
     fn info(&self) -> MethodInfo {
         self.codecs.info()
@@ -163,17 +163,19 @@ where
         let mut cx = TaskContext::from_waker(Waker::noop());
         // Decode and start in one place, because every closure that the arguments pass through
         // moves them, and they may be large.
-        let mut read = Ok(());
+        let mut decoded = Ok(());
         let may_begin = finish.wait.is_none();
         let mut first = if may_begin {
             Poll::Ready(None)
         } else {
             Poll::Pending
         };
-        let _ = Context::lend(&mut finish.context, || {
+        let _ = Context::scope_by_move(&mut finish.context, || {
             catch_unwind(AssertUnwindSafe(|| {
-                read = self.read(arguments, |arguments| {
-                    finish.timings.end(|details| &mut details.deserialization);
+                decoded = self.decode_arguments_then(arguments, |arguments| {
+                    finish
+                        .timings
+                        .end_phase(|details| &mut details.deserialization);
                     slot.set(Some((self.run)(arguments, blocking)));
                     if may_begin && let Some(future) = slot.as_mut().as_pin_mut() {
                         first = future.poll(&mut cx).map(Some);
@@ -181,32 +183,37 @@ where
                 });
             }))
         });
-        if let Err(problem) = read {
-            self.keep(slot);
+        if let Err(reason) = decoded {
+            self.recycle_slot(slot);
             return match unmatched {
                 Some(message) => finish.reject(Rejection::NotFound, &message),
-                None => finish.reject(Rejection::BadRequest, &problem),
+                None => finish.reject(Rejection::BadRequest, &reason),
             };
         }
         if let Poll::Ready(output) = &first {
-            self.keep(slot);
-            return self.finish(output.as_ref(), finish);
+            self.recycle_slot(slot);
+            return self.send_result(output.as_ref(), finish);
         }
         finish.reply().defer();
         tokio::task::spawn_local(async move {
-            if !finish.until_it_may_begin().await {
-                return self.keep(slot);
+            if !finish.wait_while_queued().await {
+                return self.recycle_slot(slot);
             }
-            let output =
-                poll_fn(|cx| Context::lend(&mut finish.context, || poll(&mut slot, cx))).await;
-            self.keep(slot);
-            self.finish(output.as_ref(), finish);
+            let output = poll_fn(|cx| {
+                Context::scope_by_move(&mut finish.context, || poll_slot(&mut slot, cx))
+            })
+            .await;
+            self.recycle_slot(slot);
+            self.send_result(output.as_ref(), finish);
         });
     }
 }
 
 /// Polls the future in a slot. A panic yields `Ready(None)`.
-fn poll<Fut: Future>(slot: &mut Slot<Fut>, cx: &mut TaskContext<'_>) -> Poll<Option<Fut::Output>> {
+fn poll_slot<Fut: Future>(
+    slot: &mut Slot<Fut>,
+    cx: &mut TaskContext<'_>,
+) -> Poll<Option<Fut::Output>> {
     let Some(future) = slot.as_mut().as_pin_mut() else {
         return Poll::Ready(None);
     };
@@ -214,26 +221,30 @@ fn poll<Fut: Future>(slot: &mut Slot<Fut>, cx: &mut TaskContext<'_>) -> Poll<Opt
     outcome.unwrap_or(Poll::Ready(None))
 }
 
-impl<A, T, E: Display + 'static, F, Fut> Method<A, T, E, F, Fut> {
+impl<A, T, E: Display + 'static, F, Fut> TypedMethod<A, T, E, F, Fut> {
     /// Decodes the arguments and passes them to `run`.
-    fn read(&self, arguments: Arguments<'_, '_>, run: impl FnOnce(A)) -> Result<(), String> {
+    fn decode_arguments_then(
+        &self,
+        arguments: Arguments<'_, '_>,
+        run: impl FnOnce(A),
+    ) -> Result<(), String> {
         match arguments {
             Arguments::Hessian(decoder) => match &self.codecs.hessian {
                 Some(hessian) => match (hessian.decode_arguments)(decoder) {
                     Ok(arguments) => run(arguments),
                     Err(error) => return Err(error.to_string()),
                 },
-                None => return Err(unsupported(code::HESSIAN2)),
+                None => return Err(unsupported_codec_message(code::HESSIAN2)),
             },
-            Arguments::Other { codec, content } => match self.codecs.content(codec) {
+            Arguments::Other { codec, content } => match self.codecs.content_codec(codec) {
                 Some(content_codec) => run((content_codec.decode_arguments)(content)?),
-                None => return Err(unsupported(codec)),
+                None => return Err(unsupported_codec_message(codec)),
             },
         }
         Ok(())
     }
 
-    fn keep(&self, mut slot: Slot<Fut>) {
+    fn recycle_slot(&self, mut slot: Slot<Fut>) {
         // A future that panics when dropped must not crash the worker.
         let emptied = catch_unwind(AssertUnwindSafe(|| slot.set(None)));
         let mut spare = self.spare.borrow_mut();
@@ -243,14 +254,14 @@ impl<A, T, E: Display + 'static, F, Fut> Method<A, T, E, F, Fut> {
     }
 
     /// Sends the method's result as the response. `output` is `None` if the method panicked.
-    fn finish<O: Ended<T, E>>(&self, output: Option<&O>, mut finish: Finish) {
+    fn send_result<O: MethodOutput<T, E>>(&self, output: Option<&O>, mut finish: Finish) {
         let codec = finish.reply().codec();
         let hessian = self
             .codecs
             .hessian
             .as_ref()
             .filter(|_| codec == code::HESSIAN2);
-        match output.map_or(Err(NoResult::Panicked), Ended::result) {
+        match output.map_or(Err(NoResult::Panicked), MethodOutput::result) {
             Err(NoResult::Busy) => {
                 finish.reject(
                     Rejection::Busy,
@@ -261,13 +272,15 @@ impl<A, T, E: Display + 'static, F, Fut> Method<A, T, E, F, Fut> {
                 tracing::error!(remote = %finish.remote(), "a method panicked");
                 finish.reject(Rejection::Panic, "the method panicked");
             }
-            Ok(Ok(value)) => match (hessian, self.codecs.content(codec)) {
-                (Some(hessian), _) => finish.value(Payload::Hessian((hessian.encode_value)(value))),
+            Ok(Ok(value)) => match (hessian, self.codecs.content_codec(codec)) {
+                (Some(hessian), _) => {
+                    finish.send_value(Payload::Hessian((hessian.encode_value)(value)))
+                }
                 (_, Some(content)) => match (content.encode_value)(value) {
-                    Ok(bytes) => finish.value(Payload::Content(&bytes)),
-                    Err(problem) => finish.reject(Rejection::Unencodable, &problem),
+                    Ok(bytes) => finish.send_value(Payload::Content(&bytes)),
+                    Err(reason) => finish.reject(Rejection::Unencodable, &reason),
                 },
-                _ => finish.reject(Rejection::Unencodable, &unsupported(codec)),
+                _ => finish.reject(Rejection::Unencodable, &unsupported_codec_message(codec)),
             },
             Ok(Err(exception)) => {
                 #[cfg(feature = "triple")]
@@ -276,12 +289,12 @@ impl<A, T, E: Display + 'static, F, Fut> Method<A, T, E, F, Fut> {
                 }
 
                 let encoded = hessian.map(|hessian| (hessian.encode_exception)(exception));
-                finish.exception(encoded, exception);
+                finish.send_exception(encoded, exception);
             }
         }
     }
 }
 
-fn unsupported(codec: u8) -> String {
+fn unsupported_codec_message(codec: u8) -> String {
     format!("codec {codec} is not supported by this method")
 }

@@ -48,7 +48,7 @@ impl Rejection {
     }
 
     /// Updates the server's counters.
-    pub(crate) fn count(self, connection: &Connection, message: &str) {
+    pub(crate) fn record_in_stats(self, connection: &Connection, message: &str) {
         let stats = connection.stats();
         match self {
             Self::NotFound | Self::BadRequest => Stats::add(&stats.requests_unserved, 1),
@@ -60,7 +60,7 @@ impl Rejection {
 }
 
 /// The size of a response in bytes, or the reason why it was not sent.
-pub(crate) type Sent = Result<usize, String>;
+pub(crate) type SendResult = Result<usize, String>;
 
 /// Sends the response to one request. An implementation sends an error if it is dropped without a
 /// response.
@@ -74,15 +74,15 @@ pub(crate) trait Respond {
     fn codec(&self) -> u8;
 
     /// Sends a return value. `entries` is the response's baggage.
-    fn value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> Sent;
+    fn send_value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> SendResult;
 
     /// Sends an exception. It has a Hessian form if [`codec`](Self::codec) is Hessian.
-    fn exception(
+    fn send_exception(
         &mut self,
         hessian: Option<&dyn Encode>,
         message: &dyn Display,
         entries: &[(String, String)],
-    ) -> Sent;
+    ) -> SendResult;
 
     /// Sends an error, and returns its size in bytes if that is known.
     fn reject(&mut self, rejection: Rejection, message: &str) -> Option<usize>;

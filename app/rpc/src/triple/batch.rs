@@ -10,20 +10,20 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The size at which a batch is sent without waiting for [`Batched::poll_send`].
+/// The size at which a batch is sent without waiting for [`BatchedSocket::poll_send`].
 const BATCH_BYTES_MAX: usize = 64 << 10;
 
 /// A socket that ignores flushes. Its owner keeps a clone, and calls [`Self::poll_send`] after each
 /// poll of the connection.
-pub(super) struct Batched<S>(Rc<RefCell<(S, BytesMut)>>);
+pub(super) struct BatchedSocket<S>(Rc<RefCell<(S, BytesMut)>>);
 
-impl<S> Clone for Batched<S> {
+impl<S> Clone for BatchedSocket<S> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<S: AsyncWrite + Unpin> Batched<S> {
+impl<S: AsyncWrite + Unpin> BatchedSocket<S> {
     pub(super) fn new(socket: S) -> Self {
         Self(Rc::new(RefCell::new((socket, BytesMut::new()))))
     }
@@ -43,7 +43,7 @@ impl<S: AsyncWrite + Unpin> Batched<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Batched<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for BatchedSocket<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -53,7 +53,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Batched<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Batched<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for BatchedSocket<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -12,25 +12,26 @@ use diwan_hessian::Throwable;
 use diwan_net::bolt::{CallError, ClientOptions, PeerState};
 use diwan_net::{Socket, Workers};
 use diwan_sofarpc::names::{METHOD_NAME, TARGET_SERVICE, codec};
-use diwan_triple::{Code, Status, compress, format_timeout, names};
+use diwan_triple::{Code, Status, compress_message, format_timeout, names};
 use h2::client::ResponseFuture;
 use h2::{Reason, SendStream};
 use http::{HeaderMap, StatusCode};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 
-use super::encoding::{Variant, framed};
+use super::encoding::{TripleVariant, frame_protobuf};
 use super::key_case;
 use super::status::exception_of;
 use super::transport::{
-    Budget, CONNECTION_WINDOW_BYTES, Messages, ReadError, STREAM_WINDOW_BYTES, status_in, write,
+    CONNECTION_WINDOW_BYTES, IncomingMessages, MemoryBudget, ReadError, STREAM_WINDOW_BYTES,
+    read_status, write_with_flow_control,
 };
 use crate::client::{
-    Body, CallFuture, Channel, ClientMethod, Failure, Job, Jobs, Link, Pending, Provider, Request,
-    Response, Serving, TOKEN, shared_workers,
+    CallFuture, Channel, ClientMethod, Failure, Job, JobQueue, Link, PendingCall, Provider,
+    Request, Response, ResponseBody, ServeFuture, TOKEN, shared_workers,
 };
 use crate::{ErrorKind, NoException, SetupError, Streaming, headers};
 
-pub(crate) fn connect(
+pub(crate) fn connect_triple(
     provider: &Provider,
     options: &ClientOptions,
 ) -> Result<Arc<dyn Channel>, SetupError> {
@@ -43,48 +44,48 @@ pub(crate) fn connect(
                 tls,
                 ..options.clone()
             },
-            serve,
+            serve_connection,
         )?,
         workers: shared_workers(provider.addr)?,
         origin: format!("{scheme}://{}", provider.authority()),
         variant: if provider.is_sofa() {
-            Variant::Sofa
+            TripleVariant::Sofa
         } else {
-            Variant::Dubbo
+            TripleVariant::Dubbo
         },
         message_bytes_max: options.session.frame_bytes_max,
     }))
 }
 
 pub(crate) struct TripleChannel {
-    link: Link<Queued>,
+    link: Link<QueuedCall>,
     workers: &'static Workers,
     origin: String,
-    variant: Variant,
+    variant: TripleVariant,
     message_bytes_max: usize,
 }
 
 /// A call that has not been started.
-struct Queued(http::Request<()>, Purpose);
+struct QueuedCall(http::Request<()>, CallKind);
 
-enum Purpose {
-    Unary(Bytes, Reader, Pending),
+enum CallKind {
+    Unary(Bytes, ResponseReader, PendingCall),
     Stream(oneshot::Sender<Result<Streams, Failure>>),
 }
 
 type Streams = (ResponseFuture, SendStream<Bytes>);
 
-impl Job for Queued {
+impl Job for QueuedCall {
     fn fail(self, failure: Failure) {
         match self.1 {
-            Purpose::Unary(.., pending) => pending.complete(Err(failure)),
-            Purpose::Stream(opened) => drop(opened.send(Err(failure))),
+            CallKind::Unary(.., pending) => pending.complete(Err(failure)),
+            CallKind::Stream(opened) => drop(opened.send(Err(failure))),
         }
     }
 }
 
 impl TripleChannel {
-    fn head(
+    fn request_head(
         &self,
         request: &Request<'_>,
         timeout: Option<Duration>,
@@ -103,13 +104,13 @@ impl TripleChannel {
                 .any(|start| key.to_ascii_lowercase().starts_with(start))
         };
         let attachments = || entries.attachments().filter(|(key, _)| !is_reserved(key));
-        headers::extend(fields, attachments());
-        if self.variant == Variant::Dubbo {
-            key_case::record(fields, attachments().map(|(key, _)| key));
+        headers::insert_headers(fields, attachments());
+        if self.variant == TripleVariant::Dubbo {
+            key_case::record_key_case(fields, attachments().map(|(key, _)| key));
         }
 
         let application = entries.application().unwrap_or_default();
-        headers::extend(
+        headers::insert_headers(
             fields,
             entries
                 .trace()
@@ -120,7 +121,7 @@ impl TripleChannel {
             service.unique_name(),
             timeout.map(format_timeout).unwrap_or_default(),
         );
-        let mut own = vec![
+        let mut binding_headers = vec![
             (names::TIMEOUT, &*timeout),
             (names::APPLICATION, application),
             (
@@ -130,30 +131,37 @@ impl TripleChannel {
             (TOKEN, request.provider.token().unwrap_or_default()),
         ];
         match self.variant {
-            Variant::Dubbo | Variant::Fastjson2 => own.extend([
+            TripleVariant::Dubbo | TripleVariant::Fastjson2 => binding_headers.extend([
                 (names::VERSION, service.version.unwrap_or_default()),
                 (names::GROUP, service.group),
             ]),
-            Variant::Sofa => own.extend([
+            TripleVariant::Sofa => binding_headers.extend([
                 (names::VERSION, service.group),
                 (TARGET_SERVICE, &unique_name),
                 (METHOD_NAME, method),
             ]),
         }
-        headers::extend(
+        headers::insert_headers(
             fields,
-            own.into_iter().filter(|(_, value)| !value.is_empty()),
+            binding_headers
+                .into_iter()
+                .filter(|(_, value)| !value.is_empty()),
         );
         Ok(head)
     }
 
-    fn reader(&self, request: &Request<'_>, is_protobuf: bool, is_stream: bool) -> Reader {
+    fn response_reader(
+        &self,
+        request: &Request<'_>,
+        is_protobuf: bool,
+        is_stream: bool,
+    ) -> ResponseReader {
         let variant = if request.uses_fastjson2() {
-            Variant::Fastjson2
+            TripleVariant::Fastjson2
         } else {
             self.variant
         };
-        Reader {
+        ResponseReader {
             addr: self.link.addr,
             wrapper: (!is_protobuf).then_some(variant),
             is_stream,
@@ -167,19 +175,19 @@ impl TripleChannel {
         request: &Request<'_>,
         timeout: Option<Duration>,
         is_protobuf: bool,
-    ) -> Result<Opened, Failure> {
+    ) -> Result<OpenedStream, Failure> {
         let addr = self.link.addr;
-        let permit = Pending::permit(addr, &self.link.permits)?;
+        let permit = PendingCall::acquire_permit(addr, &self.link.permits)?;
         let (opened, streams) = oneshot::channel();
-        self.link.send(Queued(
-            self.head(request, timeout)?,
-            Purpose::Stream(opened),
+        self.link.send(QueuedCall(
+            self.request_head(request, timeout)?,
+            CallKind::Stream(opened),
         ));
-        Ok(Opened {
+        Ok(OpenedStream {
             streams: streams
                 .await
-                .map_err(|_| Failure::closed(addr, &"the client has stopped"))??,
-            reader: self.reader(request, is_protobuf, true),
+                .map_err(|_| Failure::connection_closed(addr, &"the client has stopped"))??,
+            reader: self.response_reader(request, is_protobuf, true),
             is_gzip: uses_gzip(request),
             timeout,
             workers: self.workers,
@@ -196,23 +204,26 @@ impl Channel for TripleChannel {
     fn call(&self, request: &Request<'_>) -> Result<(usize, CallFuture), Failure> {
         let call = request.call;
         let protobuf = (call.content)(codec::PROTOBUF);
-        let reader = self.reader(request, protobuf.is_some(), false);
+        let reader = self.response_reader(request, protobuf.is_some(), false);
         let message = match protobuf {
-            Some(message) => message.map(|message| framed(&message)),
+            Some(message) => message.map(|message| frame_protobuf(&message)),
             None => {
                 let variant = reader.wrapper.unwrap_or(self.variant);
                 variant.wrap_arguments(call.signatures, call.required_hessian()?)
             }
         };
-        let mut message = message.map_err(|problem| Failure::unsendable(&problem))?;
+        let mut message = message.map_err(|reason| Failure::unsendable(&reason))?;
         if uses_gzip(request) {
-            message = compress(&message);
+            message = compress_message(&message);
         }
 
-        let (head, bytes) = (self.head(request, Some(request.timeout))?, message.len());
-        let (pending, response) = Pending::new(self.link.addr, &self.link.permits, request)?;
+        let (head, bytes) = (
+            self.request_head(request, Some(request.timeout))?,
+            message.len(),
+        );
+        let (pending, response) = PendingCall::new(self.link.addr, &self.link.permits, request)?;
         self.link
-            .send(Queued(head, Purpose::Unary(message, reader, pending)));
+            .send(QueuedCall(head, CallKind::Unary(message, reader, pending)));
         Ok((bytes, response))
     }
 
@@ -227,7 +238,11 @@ fn uses_gzip(request: &Request<'_>) -> bool {
     compressor.is_some_and(|compressor| compressor == names::GZIP)
 }
 
-fn serve(socket: Socket, jobs: Rc<Jobs<Queued>>, options: &ClientOptions) -> Serving {
+fn serve_connection(
+    socket: Socket,
+    jobs: Rc<JobQueue<QueuedCall>>,
+    options: &ClientOptions,
+) -> ServeFuture {
     // gRPC servers close a connection that sends frequent pings. A connection counts as dead
     // instead if a call times out and nothing has arrived for this long.
     let silence_max = options
@@ -241,7 +256,7 @@ fn serve(socket: Socket, jobs: Rc<Jobs<Queued>>, options: &ClientOptions) -> Ser
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .handshake::<_, Bytes>(socket);
         let (sender, http2) = match handshake.await {
-            Ok(both) => both,
+            Ok(parts) => parts,
             Err(error) => return Some(error.to_string()),
         };
         // The task ends when the connection has no sender and no stream left.
@@ -270,15 +285,15 @@ fn serve(socket: Socket, jobs: Rc<Jobs<Queued>>, options: &ClientOptions) -> Ser
                     .send_request(head, false)
                     .map_err(|error| Failure::unsendable(&error))
             };
-            let Queued(head, purpose) = job;
+            let QueuedCall(head, purpose) = job;
             match purpose {
-                Purpose::Stream(opened) => drop(opened.send(start(head))),
-                Purpose::Unary(.., pending) if pending.is_abandoned() => {}
-                Purpose::Unary(message, reader, pending) => {
+                CallKind::Stream(opened) => drop(opened.send(start(head))),
+                CallKind::Unary(.., pending) if pending.is_abandoned() => {}
+                CallKind::Unary(message, reader, pending) => {
                     let (streams, timed_out) = (start(head), timed_out.clone());
                     tokio::task::spawn_local(async move {
                         if pending
-                            .run(async { reader.unary(streams?, message).await })
+                            .run(async { reader.run_unary(streams?, message).await })
                             .await
                         {
                             timed_out.notify_one();
@@ -292,44 +307,45 @@ fn serve(socket: Socket, jobs: Rc<Jobs<Queued>>, options: &ClientOptions) -> Ser
 
 /// Decodes the response of one call.
 #[derive(Clone, Copy)]
-struct Reader {
+struct ResponseReader {
     addr: SocketAddr,
     /// `None` for protobuf messages.
-    wrapper: Option<Variant>,
+    wrapper: Option<TripleVariant>,
     is_stream: bool,
     message_bytes_max: usize,
 }
 
-impl Reader {
-    async fn unary(
+impl ResponseReader {
+    async fn run_unary(
         self,
         (response, mut stream): Streams,
         message: Bytes,
     ) -> Result<Response, Failure> {
         // If this fails, the response has the reason.
         let _ = stream.send_data(message, true);
-        let mut only = None;
-        let keep = async |body| match only.replace(body) {
+        let mut response_body = None;
+        let keep = async |body| match response_body.replace(body) {
             None => Ok(()),
             Some(_) => Err(Failure::unreadable(
                 &"a unary call has several response messages",
             )),
         };
-        let entries = self.read(response, keep).await?;
-        let body = only.ok_or_else(|| Failure::unreadable(&"the response has no message"))?;
+        let entries = self.read_messages(response, keep).await?;
+        let body =
+            response_body.ok_or_else(|| Failure::unreadable(&"the response has no message"))?;
         Ok(Response { body, entries })
     }
 
     /// Passes each message to `deliver`, followed by the exception if the status is one. Returns
     /// the headers and trailers.
-    async fn read(
+    async fn read_messages(
         self,
         response: ResponseFuture,
-        mut deliver: impl AsyncFnMut(Body) -> Result<(), Failure>,
+        mut deliver: impl AsyncFnMut(ResponseBody) -> Result<(), Failure>,
     ) -> Result<Vec<(String, String)>, Failure> {
         let (head, body) = response
             .await
-            .map_err(|error| self.failure(&error))?
+            .map_err(|error| self.classify_h2_error(&error))?
             .into_parts();
         let mut fields = head.headers;
         if head.status != StatusCode::OK && !fields.contains_key(names::STATUS) {
@@ -341,8 +357,9 @@ impl Reader {
             return Err(Failure::new(kind, format!("HTTP status {}", head.status)));
         }
         let is_exception =
-            headers::text(&fields, names::EXCEPTION_CODE).is_some_and(|code| code != "0");
-        let mut messages = Messages::new(&fields, body, Budget::new(self.message_bytes_max));
+            headers::header_text(&fields, names::EXCEPTION_CODE).is_some_and(|code| code != "0");
+        let mut messages =
+            IncomingMessages::new(&fields, body, MemoryBudget::new(self.message_bytes_max));
         if self.is_stream {
             messages.body.read_ahead();
         }
@@ -350,10 +367,10 @@ impl Reader {
         let mut truncated = None;
         loop {
             match messages.next().await {
-                Ok(Some(message)) => deliver(self.body(&message, is_exception)?).await?,
+                Ok(Some(message)) => deliver(self.decode_body(&message, is_exception)?).await?,
                 Ok(None) => break,
                 Err(ReadError::Stream(_)) if fields.contains_key(names::STATUS) => break,
-                Err(ReadError::Stream(error)) => return Err(self.failure(&error)),
+                Err(ReadError::Stream(error)) => return Err(self.classify_h2_error(&error)),
                 Err(error @ ReadError::Framing(diwan_triple::FramingError::Truncated(_))) => {
                     truncated = Some(Failure::unreadable(&error));
                     break;
@@ -365,35 +382,40 @@ impl Reader {
             let trailers = poll_fn(|cx| messages.body.poll_trailers(cx)).await;
             fields.extend(
                 trailers
-                    .map_err(|error| self.failure(&error))?
+                    .map_err(|error| self.classify_h2_error(&error))?
                     .unwrap_or_default(),
             );
         }
-        match status_in(&fields)
+        match read_status(&fields)
             .ok_or_else(|| Failure::unreadable(&"the response has no grpc-status"))?
         {
             Status { code: Code::OK, .. } => truncated.map_or(Ok(()), Err)?,
-            status => deliver(Body::Thrown(Box::new(exception(status, &fields)?))).await?,
+            status => {
+                deliver(ResponseBody::Thrown(Box::new(status_to_exception(
+                    status, &fields,
+                )?)))
+                .await?
+            }
         }
-        Ok(key_case::restore(&fields).collect())
+        Ok(key_case::restore_key_case(&fields).collect())
     }
 
-    fn body(self, message: &[u8], is_exception: bool) -> Result<Body, Failure> {
+    fn decode_body(self, message: &[u8], is_exception: bool) -> Result<ResponseBody, Failure> {
         let Some(variant) = self.wrapper else {
-            return Ok(Body::Content(codec::PROTOBUF, message.to_vec()));
+            return Ok(ResponseBody::Content(codec::PROTOBUF, message.to_vec()));
         };
         let (form, value) = variant
             .unwrap_result(message)
-            .map_err(|problem| Failure::unreadable(&problem))?;
+            .map_err(|reason| Failure::unreadable(&reason))?;
         let body = if is_exception {
-            Body::Exception
+            ResponseBody::Exception
         } else {
-            Body::Value
+            ResponseBody::Value
         };
         Ok(body(form, value))
     }
 
-    fn failure(self, error: &h2::Error) -> Failure {
+    fn classify_h2_error(self, error: &h2::Error) -> Failure {
         // In both cases HTTP/2 guarantees that the server has not processed the request.
         if error.is_remote()
             && (error.is_go_away() || error.reason() == Some(Reason::REFUSED_STREAM))
@@ -401,12 +423,12 @@ impl Reader {
             let (addr, reason) = (self.addr, error.to_string());
             return CallError::NotConnected { addr, reason }.into();
         }
-        Failure::closed(self.addr, error)
+        Failure::connection_closed(self.addr, error)
     }
 }
 
 /// Converts an error status to the method's exception, or to a failure of the call.
-fn exception(status: Status, fields: &HeaderMap) -> Result<Throwable, Failure> {
+fn status_to_exception(status: Status, fields: &HeaderMap) -> Result<Throwable, Failure> {
     if let Some(kind) = headers::marked_kind(fields) {
         return Err(Failure::new(kind, status.message));
     }
@@ -424,19 +446,19 @@ fn exception(status: Status, fields: &HeaderMap) -> Result<Throwable, Failure> {
 }
 
 /// The response messages of a streaming call. Dropping the receiver cancels the call.
-pub(crate) type Responses = mpsc::Receiver<Result<Body, Failure>>;
+pub(crate) type Responses = mpsc::Receiver<Result<ResponseBody, Failure>>;
 
 /// A streaming call whose headers have been sent.
-pub(crate) struct Opened {
+pub(crate) struct OpenedStream {
     streams: Streams,
-    reader: Reader,
+    reader: ResponseReader,
     is_gzip: bool,
     timeout: Option<Duration>,
     workers: &'static Workers,
     permit: OwnedSemaphorePermit,
 }
 
-impl Opened {
+impl OpenedStream {
     /// Starts sending `requests` and receiving the responses.
     pub(crate) fn start<A: Send + 'static, T>(
         self,
@@ -456,14 +478,14 @@ impl Opened {
         let (wrapper, types): (_, Vec<Cow<'static, str>>) =
             (self.reader.wrapper, method.signatures.clone());
         let messages = requests.map(move |request| match (protobuf, wrapper.zip(hessian)) {
-            (Some(encode), _) => encode(&request).map(|message| framed(&message)),
+            (Some(encode), _) => encode(&request).map(|message| frame_protobuf(&message)),
             (_, Some((variant, encode))) => {
                 variant.wrap_arguments(&types, &|encoder| encode(&request, encoder))
             }
             _ => Err("Triple needs the codec `hessian` or `protobuf`".to_owned()),
         });
         let messages = if self.is_gzip {
-            messages.map(|message| message.map(|message| compress(&message)))
+            messages.map(|message| message.map(|message| compress_message(&message)))
         } else {
             messages
         };
@@ -486,7 +508,7 @@ impl Opened {
     async fn exchange(
         self,
         mut messages: Streaming<Result<Bytes, String>>,
-        deliver: &mpsc::Sender<Result<Body, Failure>>,
+        deliver: &mpsc::Sender<Result<ResponseBody, Failure>>,
     ) -> Result<(), Failure> {
         let Self {
             streams: (response, mut stream),
@@ -498,10 +520,10 @@ impl Opened {
         let send = async {
             // An error of the request stream cancels the call, so that the server does not mistake
             // a part of the requests for all of them.
-            let cancelled = |problem: String| {
+            let cancelled = |reason: String| {
                 Failure::new(
                     ErrorKind::Codec,
-                    format!("the request stream failed: {problem}"),
+                    format!("the request stream failed: {reason}"),
                 )
             };
             while let Some(message) = messages
@@ -509,7 +531,7 @@ impl Opened {
                 .await
                 .map_err(|error| cancelled(error.to_string()))?
             {
-                if write(&mut stream, message.map_err(cancelled)?, Duration::MAX)
+                if write_with_flow_control(&mut stream, message.map_err(cancelled)?, Duration::MAX)
                     .await
                     .is_err()
                 {
@@ -520,7 +542,7 @@ impl Opened {
             drop(messages);
             std::future::pending().await
         };
-        let receive = reader.read(response, async |body| {
+        let receive = reader.read_messages(response, async |body| {
             // If the receiver is gone, the caller of this method notices it.
             let _ = deliver.send(Ok(body)).await;
             Ok(())

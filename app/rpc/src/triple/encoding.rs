@@ -5,13 +5,13 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Limits};
 use diwan_java::fastjson2;
-use diwan_triple::{RequestWrapper, ResponseWrapper, frame, names};
+use diwan_triple::{RequestWrapper, ResponseWrapper, frame_message, names};
 
-use crate::form::Form;
+use crate::value_encoding::ValueEncoding;
 
 /// The dialect of Triple that a peer uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Variant {
+pub(super) enum TripleVariant {
     /// Dubbo and plain gRPC.
     Dubbo,
     /// Dubbo with fastjson2 in its wrappers.
@@ -19,7 +19,7 @@ pub(super) enum Variant {
     Sofa,
 }
 
-impl Variant {
+impl TripleVariant {
     fn dialect(self) -> Dialect {
         match self {
             Self::Dubbo | Self::Fastjson2 => Dialect::Final,
@@ -27,10 +27,10 @@ impl Variant {
         }
     }
 
-    pub(super) fn form(self) -> Form {
+    pub(super) fn form(self) -> ValueEncoding {
         match self {
-            Self::Fastjson2 => Form::Fastjson2,
-            _ => Form::Hessian(self.dialect()),
+            Self::Fastjson2 => ValueEncoding::Fastjson2,
+            _ => ValueEncoding::Hessian(self.dialect()),
         }
     }
 
@@ -96,10 +96,10 @@ impl Variant {
             let joined = self.to_hessian(encode);
             let values = Decoder::with(&joined, Some(self.dialect()), limits).values(types.len());
             let values = values.map_err(|error| error.to_string())?;
-            let each = values
+            let serialized = values
                 .iter()
                 .map(|value| self.serialize(&|encoder| value.encode(encoder)));
-            each.collect::<Result<_, _>>()?
+            serialized.collect::<Result<_, _>>()?
         };
 
         let wrapper = RequestWrapper {
@@ -107,7 +107,7 @@ impl Variant {
             arguments: arguments.iter().map(Vec::as_slice).collect(),
             types: types.iter().map(|name| &**name).collect(),
         };
-        Ok(frame(|out| wrapper.write(out)))
+        Ok(frame_message(|out| wrapper.write(out)))
     }
 
     /// Decodes a request, and changes this variant to the request's. Returns the wrapper and its
@@ -150,11 +150,11 @@ impl Variant {
             data: &self.serialize(&|encoder| value.encode(encoder))?,
             java_type,
         };
-        Ok(frame(|out| wrapper.write(out)))
+        Ok(frame_message(|out| wrapper.write(out)))
     }
 
     /// Returns the value of a response in Hessian.
-    pub(super) fn unwrap_result(self, message: &[u8]) -> Result<(Form, Vec<u8>), String> {
+    pub(super) fn unwrap_result(self, message: &[u8]) -> Result<(ValueEncoding, Vec<u8>), String> {
         let wrapper = ResponseWrapper::read(message).map_err(|error| error.to_string())?;
         if wrapper.data.is_empty() {
             return Ok((self.form(), b"N".to_vec()));
@@ -170,6 +170,6 @@ impl Variant {
 }
 
 /// Frames a protobuf message.
-pub(super) fn framed(message: &[u8]) -> Bytes {
-    frame(|out| out.extend_from_slice(message))
+pub(super) fn frame_protobuf(message: &[u8]) -> Bytes {
+    frame_message(|out| out.extend_from_slice(message))
 }

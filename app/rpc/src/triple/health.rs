@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use diwan_triple::{Code, Status, frame};
+use diwan_triple::{Code, Status, frame_message};
 use http::HeaderMap;
 use prost::Message;
 
-use super::reply::Writer;
-use super::server::only_message;
-use super::transport::Messages;
+use super::reply::ResponseWriter;
+use super::server::read_unary_message;
+use super::transport::IncomingMessages;
 use crate::server::{Dispatcher, Rejection};
 
 pub(super) const SERVICE: &str = "grpc.health.v1.Health";
@@ -19,10 +19,10 @@ const SERVING: i32 = 1;
 const NOT_SERVING: i32 = 2;
 const SERVICE_UNKNOWN: i32 = 3;
 
-pub(super) async fn serve(
+pub(super) async fn serve_health_check(
     method: &str,
-    mut messages: Messages,
-    writer: Writer,
+    mut messages: IncomingMessages,
+    writer: ResponseWriter,
     dispatcher: &Dispatcher,
 ) {
     if !["Check", "Watch"].contains(&method) {
@@ -32,7 +32,7 @@ pub(super) async fn serve(
             "unknown method of the health service",
         );
     }
-    let Some((request, mut writer)) = only_message(&mut messages, writer).await else {
+    let Some((request, mut writer)) = read_unary_message(&mut messages, writer).await else {
         return;
     };
     // The request has the layout of `StringValue`, and the response that of `Int32Value`.
@@ -56,7 +56,7 @@ pub(super) async fn serve(
         }
         if sent.replace(health) != Some(health)
             && let Err(status) = writer
-                .write(frame(|out| out.extend(health.encode_to_vec())))
+                .write(frame_message(|out| out.extend(health.encode_to_vec())))
                 .await
         {
             break status;
@@ -65,7 +65,9 @@ pub(super) async fn serve(
         if method == "Check" || is_stopping {
             break Status::new(Code::OK, "");
         }
-        if let Ok(status) = tokio::time::timeout(WATCH_INTERVAL, writer.cancelled()).await {
+        if let Ok(status) =
+            tokio::time::timeout(WATCH_INTERVAL, writer.wait_for_cancellation()).await
+        {
             break status;
         }
     };

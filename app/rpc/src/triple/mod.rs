@@ -15,7 +15,7 @@ mod status;
 mod streaming;
 mod transport;
 
-pub(crate) use client::{Responses, TripleChannel, connect};
+pub(crate) use client::{Responses, TripleChannel, connect_triple};
 pub(crate) use server::Triple;
 pub(crate) use server_stream::ServerStreams;
 pub use server_stream::stream_method;

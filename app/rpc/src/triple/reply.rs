@@ -7,18 +7,18 @@ use bytes::Bytes;
 use diwan_hessian::Encode;
 use diwan_net::{Connection, Stats};
 use diwan_sofarpc::names::codec;
-use diwan_triple::{Code, Status, compress, names};
+use diwan_triple::{Code, Status, compress_message, names};
 use h2::SendStream;
 use h2::server::SendResponse;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response};
 
-use super::encoding::{Variant, framed};
-use super::transport::{Messages, WriteError, insert_status, write};
+use super::encoding::{TripleVariant, frame_protobuf};
+use super::transport::{IncomingMessages, WriteError, insert_status, write_with_flow_control};
 use super::{ServerStreams, key_case};
 use crate::attachments::plain_response_key;
 use crate::headers;
-use crate::server::{InFlight, Payload, Rejection, Respond, Sent};
+use crate::server::{InFlight, Payload, Rejection, Respond, SendResult};
 
 /// A message up to this size is handed to the connection without waiting for flow control.
 const UNCONTROLLED_BYTES_MAX: usize = 16 << 10;
@@ -26,7 +26,7 @@ const UNCONTROLLED_BYTES_MAX: usize = 16 << 10;
 const ANY_TYPE: &str = "java.lang.Object";
 
 /// The sending half of a call. Dropping it before the status has been sent resets the stream.
-pub(super) struct Writer {
+pub(super) struct ResponseWriter {
     respond: SendResponse<Bytes>,
     /// Set once the response headers have been sent.
     stream: Option<SendStream<Bytes>>,
@@ -42,7 +42,7 @@ fn response_head() -> Response<()> {
     head
 }
 
-impl Writer {
+impl ResponseWriter {
     pub(super) fn new(
         respond: SendResponse<Bytes>,
         connection: &Rc<Connection>,
@@ -61,7 +61,7 @@ impl Writer {
     }
 
     /// Sends the response headers unless they have been sent.
-    pub(super) fn begin(
+    pub(super) fn send_head_once(
         &mut self,
         head: impl FnOnce() -> Response<()>,
     ) -> Option<&mut SendStream<Bytes>> {
@@ -79,17 +79,17 @@ impl Writer {
     /// Sends a framed message. The error is the status with which the call must end.
     pub(super) async fn write(&mut self, message: Bytes) -> Result<(), Status> {
         let message = if self.is_gzip {
-            compress(&message)
+            compress_message(&message)
         } else {
             message
         };
         let timeout = self.connection().limits().write_timeout;
-        let written = match self.begin(response_head) {
-            Some(stream) => write(stream, message, timeout).await,
+        let written = match self.send_head_once(response_head) {
+            Some(stream) => write_with_flow_control(stream, message, timeout).await,
             None => Err(WriteError::Closed),
         };
         written.map_err(|error| match error {
-            WriteError::Closed => cancelled(),
+            WriteError::Closed => cancelled_status(),
             WriteError::Stalled => {
                 Stats::add(&self.connection().stats().reader_slow, 1);
                 Status::new(
@@ -101,13 +101,13 @@ impl Writer {
     }
 
     /// Waits until the client has cancelled the call or the connection has closed.
-    pub(super) async fn cancelled(&mut self) -> Status {
+    pub(super) async fn wait_for_cancellation(&mut self) -> Status {
         let reset = std::future::poll_fn(|cx| match &mut self.stream {
             Some(stream) => stream.poll_reset(cx),
             None => self.respond.poll_reset(cx),
         });
         let _ = reset.await;
-        cancelled()
+        cancelled_status()
     }
 
     /// Ends the call. Errors are ignored, because they mean that the client is gone.
@@ -125,14 +125,14 @@ impl Writer {
 
     /// Sends the headers that precede the messages of a successful call.
     pub(super) fn begin_stream(&mut self) {
-        self.begin(response_head);
+        self.send_head_once(response_head);
     }
 
     /// Sends the only message of a call, and ends it.
-    fn finish_with(mut self, head: Response<()>, message: Bytes, trailers: HeaderMap) {
+    fn finish_with_message(mut self, head: Response<()>, message: Bytes, trailers: HeaderMap) {
         let ok = Status::new(Code::OK, "");
         let is_gzip = self.is_gzip;
-        let Some(stream) = self.begin(|| head) else {
+        let Some(stream) = self.send_head_once(|| head) else {
             return;
         };
         if message.len() <= UNCONTROLLED_BYTES_MAX && !is_gzip {
@@ -147,7 +147,7 @@ impl Writer {
 
     /// Ends a call that has no result.
     pub(super) fn reject(self, rejection: Rejection, code: Code, message: &str) {
-        rejection.count(self.connection(), message);
+        rejection.record_in_stats(self.connection(), message);
         let mut trailers = HeaderMap::new();
         headers::mark_rejection(&mut trailers, rejection);
         trailers.insert(
@@ -158,22 +158,22 @@ impl Writer {
     }
 }
 
-pub(super) fn cancelled() -> Status {
+pub(super) fn cancelled_status() -> Status {
     Status::new(Code::CANCELLED, "the client has cancelled the call")
 }
 
 /// Returns the trailers that carry a response's baggage.
-pub(super) fn baggage(variant: Variant, entries: &[(String, String)]) -> HeaderMap {
+pub(super) fn baggage_trailers(variant: TripleVariant, entries: &[(String, String)]) -> HeaderMap {
     let mut trailers = HeaderMap::new();
     match variant {
-        Variant::Dubbo | Variant::Fastjson2 => {
+        TripleVariant::Dubbo | TripleVariant::Fastjson2 => {
             headers::extend_with_baggage(&mut trailers, entries);
-            key_case::record(
+            key_case::record_key_case(
                 &mut trailers,
                 entries.iter().map(|(key, _)| plain_response_key(key)),
             );
         }
-        Variant::Sofa => headers::extend(
+        TripleVariant::Sofa => headers::insert_headers(
             &mut trailers,
             entries.iter().map(|(key, value)| (key.as_str(), value)),
         ),
@@ -182,12 +182,12 @@ pub(super) fn baggage(variant: Variant, entries: &[(String, String)]) -> HeaderM
 }
 
 /// The response to a request that has been passed to the dispatcher.
-pub(super) struct Reply {
+pub(super) struct TripleReply {
     pub(super) connection: Rc<Connection>,
-    pub(super) writer: Option<Writer>,
+    pub(super) writer: Option<ResponseWriter>,
     /// The request messages of a streaming call.
-    pub(super) messages: Option<(Messages, diwan_hessian::Limits)>,
-    pub(super) variant: Variant,
+    pub(super) messages: Option<(IncomingMessages, diwan_hessian::Limits)>,
+    pub(super) variant: TripleVariant,
     /// The status that the method has returned as its error.
     pub(super) status: Option<Status>,
     /// Whether the service accepts fastjson2.
@@ -197,17 +197,22 @@ pub(super) struct Reply {
     pub(super) reads_exceptions: bool,
 }
 
-impl Reply {
-    fn send(&mut self, head: Response<()>, message: Bytes, entries: &[(String, String)]) -> Sent {
+impl TripleReply {
+    fn send(
+        &mut self,
+        head: Response<()>,
+        message: Bytes,
+        entries: &[(String, String)],
+    ) -> SendResult {
         let bytes = message.len();
         if let Some(writer) = self.writer.take() {
-            writer.finish_with(head, message, baggage(self.variant, entries));
+            writer.finish_with_message(head, message, baggage_trailers(self.variant, entries));
         }
         Ok(bytes)
     }
 }
 
-impl Respond for Reply {
+impl Respond for TripleReply {
     fn connection(&self) -> &Rc<Connection> {
         &self.connection
     }
@@ -220,20 +225,20 @@ impl Respond for Reply {
         }
     }
 
-    fn value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> Sent {
+    fn send_value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> SendResult {
         let message = match value {
             Payload::Hessian(value) => self.variant.wrap_result(value, ANY_TYPE)?,
-            Payload::Content(message) => framed(message),
+            Payload::Content(message) => frame_protobuf(message),
         };
         self.send(response_head(), message, entries)
     }
 
-    fn exception(
+    fn send_exception(
         &mut self,
         hessian: Option<&dyn Encode>,
         message: &dyn Display,
         entries: &[(String, String)],
-    ) -> Sent {
+    ) -> SendResult {
         if let Some(exception) = hessian.filter(|_| self.reads_exceptions) {
             let (mut head, code) = (
                 response_head(),
@@ -248,7 +253,7 @@ impl Respond for Reply {
         }
         if let Some(writer) = self.writer.take() {
             let unknown = || Status::new(Code::UNKNOWN, message.to_string());
-            let mut trailers = baggage(self.variant, entries);
+            let mut trailers = baggage_trailers(self.variant, entries);
             headers::mark_exception(&mut trailers);
             writer.finish(&self.status.take().unwrap_or_else(unknown), trailers);
         }

@@ -19,18 +19,19 @@ use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::batch::Batched;
-use super::encoding::Variant;
-use super::reply::{Reply, Writer};
+use super::batch::BatchedSocket;
+use super::encoding::TripleVariant;
+use super::reply::{ResponseWriter, TripleReply};
 use super::transport::{
-    Budget, CONNECTION_WINDOW_BYTES, Messages, ReadError, STREAM_WINDOW_BYTES, is_gzip,
+    CONNECTION_WINDOW_BYTES, IncomingMessages, MemoryBudget, ReadError, STREAM_WINDOW_BYTES,
+    is_gzip,
 };
 use super::{health, key_case};
 use crate::binding::ServiceKey;
-use crate::headers::{self, text};
+use crate::headers::{self, header_text};
 use crate::server::{
-    Dispatcher, Dispatchers, Entry, Finish, Invocation, MethodEntry, Rejection, Respond as _,
-    Target,
+    Dispatcher, Dispatchers, Finish, Invocation, MethodEntry, Rejection, RequestTarget,
+    Respond as _, ServiceEntry,
 };
 
 /// The first bytes of every HTTP/2 connection.
@@ -52,17 +53,17 @@ impl Protocol for Triple {
     }
 
     fn worker(&self) -> Box<dyn ProtocolWorker> {
-        Box::new(Worker((self.0)()))
+        Box::new(TripleWorker((self.0)()))
     }
 }
 
-struct Worker(Rc<Dispatcher>);
+struct TripleWorker(Rc<Dispatcher>);
 
-impl ProtocolWorker for Worker {
+impl ProtocolWorker for TripleWorker {
     fn open(&self, _: Rc<Connection>) -> Box<dyn Session> {
         let dispatcher = self.0.clone();
         Box::new(HandOver::new(|socket| {
-            Box::pin(serve(socket, dispatcher)) as Serving
+            Box::pin(serve_connection(socket, dispatcher)) as Serving
         }))
     }
 }
@@ -78,11 +79,11 @@ fn close_reason(error: h2::Error, connection: &Connection) -> CloseReason {
     })
 }
 
-async fn serve(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseReason {
+async fn serve_connection(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseReason {
     let connection = socket.connection().clone();
     connection.set_not_releasable();
     let limits = connection.limits();
-    let socket = Batched::new(socket);
+    let socket = BatchedSocket::new(socket);
     let handshake = h2::server::Builder::new()
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEADER_BYTES_MAX)
@@ -94,7 +95,7 @@ async fn serve(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseReason {
         Ok(Err(error)) => return close_reason(error, &connection),
         Err(_) => return CloseReason::SlowFrame(limits.frame_timeout),
     };
-    let budget = Budget::new(dispatcher.request_bytes_max);
+    let budget = MemoryBudget::new(dispatcher.request_bytes_max);
     let mut idle = pin!(sleep(limits.idle_timeout));
     let mut is_closing = false;
     poll_fn(|cx| {
@@ -123,7 +124,7 @@ async fn serve(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseReason {
             match http2.poll_accept(cx) {
                 Poll::Ready(Some(Ok((request, respond)))) => {
                     Stats::add(&connection.stats().frames_in, 1);
-                    accept(request, respond, &dispatcher, &connection, &budget);
+                    accept_request(request, respond, &dispatcher, &connection, &budget);
                 }
                 Poll::Ready(Some(Err(error))) => {
                     return Poll::Ready(close_reason(error, &connection));
@@ -141,25 +142,25 @@ async fn serve(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseReason {
     .await
 }
 
-fn accept(
+fn accept_request(
     request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
     dispatcher: &Rc<Dispatcher>,
     connection: &Rc<Connection>,
-    budget: &Budget,
+    budget: &MemoryBudget,
 ) {
     let (head, body) = request.into_parts();
     let content_type = head.headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
     let subtype = content_type.and_then(|value| value.strip_prefix(names::GRPC.as_bytes()));
     if head.method != Method::POST || !matches!(subtype, Some(b"" | b"+proto" | b"+hessian2")) {
-        Rejection::BadRequest.count(connection, "not a gRPC request");
+        Rejection::BadRequest.record_in_stats(connection, "not a gRPC request");
         let mut response = Response::new(());
         *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
         let _ = respond.send_response(response, true);
         return;
     }
     let has_room = connection.has_room();
-    let writer = Writer::new(respond, connection, is_gzip(&head.headers));
+    let writer = ResponseWriter::new(respond, connection, is_gzip(&head.headers));
     if !has_room {
         return writer.reject(
             Rejection::Busy,
@@ -167,9 +168,9 @@ fn accept(
             "too many requests are in flight",
         );
     }
-    let messages = Messages::new(&head.headers, body, budget.clone());
+    let messages = IncomingMessages::new(&head.headers, body, budget.clone());
     let mut handling: Pin<Box<dyn Future<Output = ()>>> =
-        Box::pin(handle(head, messages, writer, dispatcher.clone()));
+        Box::pin(handle_request(head, messages, writer, dispatcher.clone()));
     // A request usually arrives with its message, and then needs no task.
     if handling
         .as_mut()
@@ -181,16 +182,16 @@ fn accept(
 }
 
 /// Returns the variant of a request and the service that it calls.
-fn service_of<'h>(head: &'h Parts, interface: &'h str) -> (Variant, ServiceKey<'h>) {
-    let header = |name| text(&head.headers, name).unwrap_or_default();
-    match text(&head.headers, TARGET_SERVICE) {
+fn requested_service<'h>(head: &'h Parts, interface: &'h str) -> (TripleVariant, ServiceKey<'h>) {
+    let header = |name| header_text(&head.headers, name).unwrap_or_default();
+    match header_text(&head.headers, TARGET_SERVICE) {
         // SOFARPC's Triple has no versions, and sends the unique ID in their place.
         Some(_) => (
-            Variant::Sofa,
+            TripleVariant::Sofa,
             ServiceKey::new(interface, "", header(names::VERSION)),
         ),
         None => (
-            Variant::Dubbo,
+            TripleVariant::Dubbo,
             ServiceKey::new(interface, header(names::VERSION), header(names::GROUP)),
         ),
     }
@@ -200,22 +201,27 @@ fn service_of<'h>(head: &'h Parts, interface: &'h str) -> (Variant, ServiceKey<'
 /// exception header, and would decode an exception object as the result
 /// (`apache/dubbo-go:protocol/triple/triple_protocol/codec.go`).
 fn is_grpc_library(head: &Parts) -> bool {
-    text(&head.headers, USER_AGENT.as_str()).is_some_and(|agent| agent.starts_with("grpc-"))
+    header_text(&head.headers, USER_AGENT.as_str()).is_some_and(|agent| agent.starts_with("grpc-"))
 }
 
 /// Finds a method. The name of a gRPC method usually starts with a capital, and a Java name does not.
-fn method_of<'e>(entry: &'e Entry, name: &str) -> Option<&'e MethodEntry> {
+fn find_grpc_method<'e>(entry: &'e ServiceEntry, name: &str) -> Option<&'e MethodEntry> {
     entry.find_by_name(name).or_else(|| {
         let (first, rest) = name.split_at_checked(1)?;
         entry.find_by_name(&(first.to_ascii_lowercase() + rest))
     })
 }
 
-async fn handle(head: Parts, mut messages: Messages, writer: Writer, dispatcher: Rc<Dispatcher>) {
+async fn handle_request(
+    head: Parts,
+    mut messages: IncomingMessages,
+    writer: ResponseWriter,
+    dispatcher: Rc<Dispatcher>,
+) {
     let connection = writer.connection().clone();
     let path = head.uri.path().trim_start_matches('/');
     let (interface, name) = path.split_once('/').unwrap_or((path, ""));
-    let (variant, key) = service_of(&head, interface);
+    let (variant, key) = requested_service(&head, interface);
     let entry = dispatcher.find_by_key(key).or_else(|| {
         // Dubbo's default version stands for no version.
         let unversioned = ServiceKey {
@@ -227,25 +233,25 @@ async fn handle(head: Parts, mut messages: Messages, writer: Writer, dispatcher:
         })
     });
     if entry.is_none() && interface == health::SERVICE {
-        return health::serve(name, messages, writer, &dispatcher).await;
+        return health::serve_health_check(name, messages, writer, &dispatcher).await;
     }
-    let method = entry.and_then(|entry| method_of(entry, name));
+    let method = entry.and_then(|entry| find_grpc_method(entry, name));
     let call_timeout = head
         .headers
         .get(names::TIMEOUT)
         .and_then(|value| parse_timeout(value.as_bytes()));
     let context = if head.headers.contains_key(names::HEADER_CONVERT) {
-        headers::context_of(
-            key_case::restore(&head.headers),
+        headers::context_from_entries(
+            key_case::restore_key_case(&head.headers),
             connection.now(),
             call_timeout,
         )
     } else {
-        headers::context(&head.headers, connection.now(), call_timeout)
+        headers::context_from_headers(&head.headers, connection.now(), call_timeout)
     };
-    let target = || Target::new(key, entry, name, method.map(|method| (method, true)));
+    let target = || RequestTarget::new(key, entry, name, method.map(|method| (method, true)));
     let info = method.map(|method| method.info).unwrap_or_default();
-    let mut reply = Reply {
+    let mut reply = TripleReply {
         connection,
         writer: None,
         messages: None,
@@ -253,7 +259,7 @@ async fn handle(head: Parts, mut messages: Messages, writer: Writer, dispatcher:
         status: None,
         has_fastjson2: entry.is_some_and(|entry| entry.has_fastjson2),
         is_protobuf: info.has_protobuf,
-        reads_exceptions: variant == Variant::Dubbo && !is_grpc_library(&head),
+        reads_exceptions: variant == TripleVariant::Dubbo && !is_grpc_library(&head),
     };
     let is_built_in = entry.is_some() && name.starts_with('$');
     if info.is_stream {
@@ -268,7 +274,7 @@ async fn handle(head: Parts, mut messages: Messages, writer: Writer, dispatcher:
             Finish::new(reply, context),
         );
     }
-    let Some((message, writer)) = only_message(&mut messages, writer).await else {
+    let Some((message, writer)) = read_unary_message(&mut messages, writer).await else {
         return;
     };
     reply.writer = Some(writer);
@@ -282,8 +288,8 @@ async fn handle(head: Parts, mut messages: Messages, writer: Writer, dispatcher:
     }
     let (wrapper, arguments) = match reply.variant.unwrap_arguments(&message, dispatcher.limits) {
         Ok(unwrapped) => unwrapped,
-        Err(problem) => {
-            reply.reject(Rejection::BadRequest, &problem);
+        Err(reason) => {
+            reply.reject(Rejection::BadRequest, &reason);
             return;
         }
     };
@@ -301,24 +307,25 @@ async fn handle(head: Parts, mut messages: Messages, writer: Writer, dispatcher:
 }
 
 /// Reads the request of a unary call. Ends the call if it does not have exactly one message.
-pub(super) async fn only_message(
-    messages: &mut Messages,
-    writer: Writer,
-) -> Option<(Bytes, Writer)> {
+pub(super) async fn read_unary_message(
+    messages: &mut IncomingMessages,
+    writer: ResponseWriter,
+) -> Option<(Bytes, ResponseWriter)> {
     let connection = writer.connection();
-    let both = async {
+    let first_two_messages = async {
         let first = messages.next().await?;
         messages.keep_charged(first.as_ref().map_or(0, Bytes::len));
         Ok::<_, ReadError>((first, messages.next().await?))
     };
-    let (code, message) = match timeout(connection.limits().frame_timeout, both).await {
+    let (code, message) = match timeout(connection.limits().frame_timeout, first_two_messages).await
+    {
         Ok(Ok((Some(message), None))) => return Some((message, writer)),
         Ok(Ok(_)) => (
             Code::INVALID_ARGUMENT,
             "a unary call needs exactly one message".to_owned(),
         ),
         Ok(Err(ReadError::Stream(_))) => return None,
-        Ok(Err(error)) => (code_of(&error, connection), error.to_string()),
+        Ok(Err(error)) => (status_code_for(&error, connection), error.to_string()),
         Err(_) => {
             Stats::add(&connection.stats().frame_slow, 1);
             (
@@ -332,7 +339,7 @@ pub(super) async fn only_message(
 }
 
 /// Returns the status code that gRPC specifies for an unreadable message.
-fn code_of(error: &ReadError, connection: &Connection) -> Code {
+fn status_code_for(error: &ReadError, connection: &Connection) -> Code {
     match error {
         ReadError::Framing(FramingError::TooLarge { .. }) | ReadError::Memory => {
             Stats::add(&connection.stats().frames_too_large, 1);

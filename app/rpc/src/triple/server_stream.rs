@@ -15,20 +15,20 @@ use diwan_hessian::Limits;
 use diwan_triple::{Code, Status};
 use futures_util::stream::unfold;
 
-use super::encoding::{Variant, framed};
-use super::reply::{Writer, baggage};
+use super::encoding::{TripleVariant, frame_protobuf};
+use super::reply::{ResponseWriter, baggage_trailers};
 use super::status::status_of;
-use super::streaming::failure;
-use super::transport::{Messages, ReadError};
+use super::streaming::stream_failure;
+use super::transport::{IncomingMessages, ReadError};
 use crate::codec::{Codecs, MethodInfo};
 use crate::server::{Finish, Incoming, MethodWorker, Outcome, Rejection};
 use crate::{Context, ErrorKind, NoException, RpcError, Streaming, headers};
 
 /// Both directions of a streaming call.
 pub(crate) struct ServerStreams {
-    pub(super) messages: Messages,
-    pub(super) writer: Writer,
-    pub(super) variant: Variant,
+    pub(super) messages: IncomingMessages,
+    pub(super) writer: ResponseWriter,
+    pub(super) variant: TripleVariant,
     pub(super) has_fastjson2: bool,
     pub(super) is_protobuf: bool,
     pub(super) limits: Limits,
@@ -80,7 +80,7 @@ where
         let mut finish = incoming.finish;
         finish.reply().defer();
         tokio::task::spawn_local(async move {
-            if !finish.until_it_may_begin().await {
+            if !finish.wait_while_queued().await {
                 return;
             }
             match finish.reply().take_streams() {
@@ -114,13 +114,13 @@ where
         // The responses have the serialization of the first request.
         let first_variant = Arc::new(OnceLock::new());
         let request_variant = first_variant.clone();
-        let requests = requests(messages, move |message| {
+        let requests = request_stream(messages, move |message| {
             match (&codecs.protobuf, &codecs.hessian) {
                 (Some(protobuf), _) => (protobuf.decode_arguments)(message),
                 (_, Some(hessian)) => {
                     let mut variant = variant;
                     let (_, arguments) = variant.unwrap_arguments(message, limits)?;
-                    if variant == Variant::Fastjson2 && !has_fastjson2 {
+                    if variant == TripleVariant::Fastjson2 && !has_fastjson2 {
                         return Err("this service lacks the codec fastjson2".to_owned());
                     }
 
@@ -131,40 +131,42 @@ where
                 _ => Err("Triple needs the codec `hessian` or `protobuf`".to_owned()),
             }
         });
-        let is_own_status = Cell::new(false);
+        let is_method_status = Cell::new(false);
         let respond = async {
             let mut responses =
-                until_cancelled((self.run)(requests), &mut writer, &is_own_status).await?;
+                until_cancelled((self.run)(requests), &mut writer, &is_method_status).await?;
             writer.begin_stream();
             while let Some(item) =
-                until_cancelled(responses.message(), &mut writer, &is_own_status).await?
+                until_cancelled(responses.message(), &mut writer, &is_method_status).await?
             {
                 let message =
                     self.encode(&item, *first_variant.get().unwrap_or(&variant), is_protobuf);
                 writer
-                    .write(message.map_err(|problem| Status::new(Code::INTERNAL, problem))?)
+                    .write(message.map_err(|reason| Status::new(Code::INTERNAL, reason))?)
                     .await?;
             }
             Ok(())
         };
-        let status = supervised(respond, finish.context.as_ref()).await;
+        let status = run_supervised(respond, finish.context.as_ref()).await;
         let outcome = match status.code {
             Code::OK => Outcome::Value,
-            code if code == Code::UNKNOWN || is_own_status.get() => Outcome::Exception,
+            code if code == Code::UNKNOWN || is_method_status.get() => Outcome::Exception,
             _ => Outcome::Failed,
         };
 
-        let mut trailers = baggage(variant, &finish.take_baggage());
-        if is_own_status.get() {
+        let mut trailers = baggage_trailers(variant, &finish.take_baggage());
+        if is_method_status.get() {
             headers::mark_exception(&mut trailers);
         }
         writer.finish(&status, trailers);
-        finish.report(outcome);
+        finish.report_outcome(outcome);
     }
 
-    fn encode(&self, item: &T, variant: Variant, is_protobuf: bool) -> Result<Bytes, String> {
+    fn encode(&self, item: &T, variant: TripleVariant, is_protobuf: bool) -> Result<Bytes, String> {
         match (&self.codecs.protobuf, &self.codecs.hessian) {
-            (Some(protobuf), _) if is_protobuf => Ok(framed(&(protobuf.encode_value)(item)?)),
+            (Some(protobuf), _) if is_protobuf => {
+                Ok(frame_protobuf(&(protobuf.encode_value)(item)?))
+            }
             (_, Some(hessian)) => {
                 variant.wrap_result((hessian.encode_value)(item), &self.java_type)
             }
@@ -174,38 +176,41 @@ where
 }
 
 /// Returns the request stream. The client can send more only as it is polled.
-fn requests<A: Send + 'static>(
-    messages: Messages,
+fn request_stream<A: Send + 'static>(
+    messages: IncomingMessages,
     decode: impl Fn(&[u8]) -> Result<A, String> + Send + 'static,
 ) -> Streaming<A> {
     Streaming::new(unfold(Some((messages, decode)), |state| async move {
         let (mut messages, decode) = state?;
         let item = match messages.next().await.transpose()? {
-            Ok(message) => decode(&message).map_err(|problem| failure(ErrorKind::Codec, problem)),
-            Err(ReadError::Stream(error)) => {
-                Err(failure(ErrorKind::ConnectionClosed, error.to_string()))
+            Ok(message) => {
+                decode(&message).map_err(|reason| stream_failure(ErrorKind::Codec, reason))
             }
-            Err(error) => Err(failure(ErrorKind::Codec, error.to_string())),
+            Err(ReadError::Stream(error)) => Err(stream_failure(
+                ErrorKind::ConnectionClosed,
+                error.to_string(),
+            )),
+            Err(error) => Err(stream_failure(ErrorKind::Codec, error.to_string())),
         };
         let rest = item.is_ok().then_some((messages, decode));
         Some((item, rest))
     }))
 }
 
-/// Runs a step of the method, and drops it if the client cancels the call. Sets `is_own_status` if
+/// Runs a step of the method, and drops it if the client cancels the call. Sets `is_method_status` if
 /// the step fails with a status.
 async fn until_cancelled<R>(
     step: impl Future<Output = Result<R, RpcError>>,
-    writer: &mut Writer,
-    is_own_status: &Cell<bool>,
+    writer: &mut ResponseWriter,
+    is_method_status: &Cell<bool>,
 ) -> Result<R, Status> {
     let outcome = tokio::select! {
         biased;
-        status = writer.cancelled() => return Err(status),
+        status = writer.wait_for_cancellation() => return Err(status),
         outcome = step => outcome,
     };
     if let Some(status) = outcome.as_ref().err().and_then(|error| status_of(error)) {
-        is_own_status.set(true);
+        is_method_status.set(true);
         return Err(status);
     }
 
@@ -221,7 +226,7 @@ async fn until_cancelled<R>(
 }
 
 /// Runs a call in its context until it finishes, panics or reaches its deadline.
-async fn supervised(
+async fn run_supervised(
     call: impl Future<Output = Result<(), Status>>,
     context: Option<&Arc<Context>>,
 ) -> Status {
@@ -232,7 +237,7 @@ async fn supervised(
             Poll::Ready(Err(Status::new(Code::INTERNAL, "the method panicked")))
         })
     });
-    let late = |_| {
+    let deadline_exceeded = |_| {
         Err(Status::new(
             Code::DEADLINE_EXCEEDED,
             "the deadline has expired",
@@ -241,7 +246,7 @@ async fn supervised(
     let outcome = match context.and_then(|context| context.deadline()) {
         Some(deadline) => tokio::time::timeout_at(deadline, guarded)
             .await
-            .unwrap_or_else(late),
+            .unwrap_or_else(deadline_exceeded),
         None => guarded.await,
     };
     outcome.err().unwrap_or(Status::new(Code::OK, ""))

@@ -62,7 +62,7 @@ impl<T: Send + 'static> Streaming<T> {
     pub async fn single(mut self) -> Result<T, RpcError> {
         match (self.message().await?, self.message().await?) {
             (Some(item), None) => Ok(item),
-            _ => Err(failure(
+            _ => Err(stream_failure(
                 ErrorKind::Codec,
                 "expected exactly one message".into(),
             )),
@@ -71,7 +71,7 @@ impl<T: Send + 'static> Streaming<T> {
 }
 
 /// Creates the error of a stream that does not know its method.
-pub(super) fn failure(kind: ErrorKind, message: String) -> RpcError {
+pub(super) fn stream_failure(kind: ErrorKind, message: String) -> RpcError {
     RpcError::Failed {
         kind,
         service: "triple".to_owned(),

@@ -29,12 +29,12 @@ pub(super) enum ReadError {
 
 /// The memory that the incomplete messages of one connection use.
 #[derive(Clone)]
-pub(super) struct Budget {
+pub(super) struct MemoryBudget {
     used: Arc<AtomicUsize>,
     message_bytes_max: usize,
 }
 
-impl Budget {
+impl MemoryBudget {
     /// Allows a connection to buffer this many messages of the maximum size.
     const MESSAGES: usize = 4;
 
@@ -54,18 +54,18 @@ pub(super) fn is_gzip(headers: &HeaderMap) -> bool {
 }
 
 /// The incoming messages of a stream.
-pub(super) struct Messages {
+pub(super) struct IncomingMessages {
     pub(super) body: Receiver,
     deframer: Deframer,
-    budget: Budget,
+    budget: MemoryBudget,
     /// The share of the budget that this stream uses.
     charged: usize,
     /// Size of a returned message that still counts as incomplete.
     held: usize,
 }
 
-impl Messages {
-    pub(super) fn new(headers: &HeaderMap, body: RecvStream, budget: Budget) -> Self {
+impl IncomingMessages {
+    pub(super) fn new(headers: &HeaderMap, body: RecvStream, budget: MemoryBudget) -> Self {
         let mut deframer = Deframer::new(budget.message_bytes_max);
         if is_gzip(headers) {
             deframer.accept_gzip();
@@ -88,8 +88,8 @@ impl Messages {
     /// Returns the next message. The peer may send more data only as this method is called.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
         loop {
-            let message = self.deframer.message()?;
-            let buffered = self.held + self.deframer.buffered();
+            let message = self.deframer.next_message()?;
+            let buffered = self.held + self.deframer.buffered_bytes();
             let has_grown = buffered > self.charged;
             self.charge(buffered);
             if message.is_some() {
@@ -98,7 +98,7 @@ impl Messages {
             let limit = self
                 .budget
                 .message_bytes_max
-                .saturating_mul(Budget::MESSAGES);
+                .saturating_mul(MemoryBudget::MESSAGES);
             if has_grown && self.budget.used.load(Relaxed) > limit {
                 return Err(ReadError::Memory);
             }
@@ -121,7 +121,7 @@ impl Messages {
     }
 }
 
-impl Drop for Messages {
+impl Drop for IncomingMessages {
     fn drop(&mut self) {
         self.charge(0);
     }
@@ -135,7 +135,7 @@ pub(super) enum WriteError {
 }
 
 /// Sends a framed message as the peer reads, so that the connection does not buffer it.
-pub(super) async fn write(
+pub(super) async fn write_with_flow_control(
     stream: &mut SendStream<Bytes>,
     mut message: Bytes,
     timeout: Duration,
@@ -171,7 +171,7 @@ pub(super) fn insert_status(headers: &mut HeaderMap, status: &Status) {
     }
 }
 
-pub(super) fn status_in(headers: &HeaderMap) -> Option<Status> {
+pub(super) fn read_status(headers: &HeaderMap) -> Option<Status> {
     let message = headers.get(names::MESSAGE).map(HeaderValue::as_bytes);
     Some(Status::read(
         headers.get(names::STATUS)?.as_bytes(),

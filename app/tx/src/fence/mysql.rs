@@ -121,7 +121,7 @@ pub async fn clean_up<'e>(
     age: Duration,
 ) -> Result<u64, sqlx::Error> {
     /// Batch size, as in Seata. Small batches avoid blocking other transactions.
-    const PORTION: u64 = 1000;
+    const BATCH_ROWS: u64 = 1000;
     let mut total = 0;
     loop {
         // Saga steps have branch ID 0 and never reach a final status.
@@ -130,12 +130,12 @@ pub async fn clean_up<'e>(
              AND (status IN (2, 3, 4) OR branch_id = 0) LIMIT ?",
         )
         .bind(age.as_secs())
-        .bind(PORTION)
+        .bind(BATCH_ROWS)
         .execute(database)
         .await?
         .rows_affected();
         total += deleted;
-        if deleted < PORTION {
+        if deleted < BATCH_ROWS {
             return Ok(total);
         }
     }

@@ -35,7 +35,9 @@ impl FenceStatus {
 
     /// Converts a value of the `status` column. Returns `None` if it is invalid.
     pub fn from_number(number: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|one| one.number() == number)
+        Self::ALL
+            .into_iter()
+            .find(|status| status.number() == number)
     }
 }
 
@@ -124,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_combination() {
+    fn decision_table_covers_every_operation_and_status() {
         use Decision::{Do, Done, Only, Refuse};
         use FenceStatus::{Committed, RolledBack, Suspended, Tried};
         use Rejection::{CommittedBefore, NotTried, RolledBackBefore, TriedBefore};
@@ -152,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_the_originals() {
+    fn status_numbers_match_seata() {
         let numbers = FenceStatus::ALL.map(FenceStatus::number);
         assert_eq!(numbers, [1, 2, 3, 4]);
         for number in 0..=u8::MAX {
@@ -169,7 +171,7 @@ mod tests {
         /// completed try is undone, nothing runs after a rollback, and commit and rollback exclude
         /// each other.
         #[test]
-        fn any_order_is_harmless(steps in prop::collection::vec(prop::sample::select(&[Operation::Try, Operation::Commit, Operation::Rollback][..]), 0..12)) {
+        fn any_order_applies_each_operation_at_most_once(steps in prop::collection::vec(prop::sample::select(&[Operation::Try, Operation::Commit, Operation::Rollback][..]), 0..12)) {
             let mut row = None;
             let mut done = Vec::new();
             for step in steps {

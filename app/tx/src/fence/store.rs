@@ -149,18 +149,18 @@ pub async fn enter<S: FenceStore>(
     // An insert can conflict with a concurrently created row. That row then stays, so one more
     // round suffices.
     for _ in 0..2 {
-        let (status, left) = match decide(row, operation) {
+        let (status, entered) = match decide(row, operation) {
             Decision::Do(status) => (status, Entered::Do),
             Decision::Only(status) => (status, Entered::Nothing),
             Decision::Done => return Ok(Entered::Nothing),
-            Decision::Refuse(refusal) => return Err(FenceError::Refused(refusal)),
+            Decision::Refuse(rejection) => return Err(FenceError::Refused(rejection)),
         };
         let written = match row {
             None => store.insert(key, status).await,
             Some(from) => store.update(key, from, status).await,
         };
         if written.map_err(FenceError::Store)? {
-            return Ok(left);
+            return Ok(entered);
         }
         row = store.row(key).await.map_err(FenceError::Store)?;
     }
@@ -173,16 +173,16 @@ mod tests {
 
     use super::*;
 
-    /// An in-memory store. `others` simulates concurrent changes just before each write.
+    /// An in-memory store. `concurrent_writes` simulates concurrent changes just before each write.
     #[derive(Default)]
-    struct Memory {
+    struct MemoryStore {
         rows: BTreeMap<FenceKey, FenceStatus>,
-        others: Vec<Option<FenceStatus>>,
+        concurrent_writes: Vec<Option<FenceStatus>>,
     }
 
-    impl Memory {
-        fn others_write(&mut self, key: &FenceKey) {
-            match self.others.pop() {
+    impl MemoryStore {
+        fn apply_concurrent_write(&mut self, key: &FenceKey) {
+            match self.concurrent_writes.pop() {
                 Some(Some(status)) => drop(self.rows.insert(key.clone(), status)),
                 Some(None) => drop(self.rows.remove(key)),
                 None => {}
@@ -190,7 +190,7 @@ mod tests {
         }
     }
 
-    impl FenceStore for Memory {
+    impl FenceStore for MemoryStore {
         type Error = ();
 
         async fn row(&mut self, key: &FenceKey) -> Result<Option<FenceStatus>, ()> {
@@ -198,7 +198,7 @@ mod tests {
         }
 
         async fn insert(&mut self, key: &FenceKey, status: FenceStatus) -> Result<bool, ()> {
-            self.others_write(key);
+            self.apply_concurrent_write(key);
             let is_new = !self.rows.contains_key(key);
             if is_new {
                 self.rows.insert(key.clone(), status);
@@ -212,16 +212,16 @@ mod tests {
             from: FenceStatus,
             to: FenceStatus,
         ) -> Result<bool, ()> {
-            self.others_write(key);
-            let is_there = self.rows.get(key) == Some(&from);
-            if is_there {
+            self.apply_concurrent_write(key);
+            let is_present = self.rows.get(key) == Some(&from);
+            if is_present {
                 self.rows.insert(key.clone(), to);
             }
-            Ok(is_there)
+            Ok(is_present)
         }
     }
 
-    fn key() -> FenceKey {
+    fn test_key() -> FenceKey {
         let branch = Branch {
             xid: "x".into(),
             id: 7,
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_store_says_what_the_rule_says() {
+    async fn enter_follows_the_decision_table() {
         let rows = [
             None,
             Some(FenceStatus::Tried),
@@ -243,18 +243,18 @@ mod tests {
             .into_iter()
             .flat_map(|row| Operation::ALL.map(|operation| (row, operation)))
         {
-            let mut memory = Memory::default();
-            memory.rows.extend(row.map(|status| (key(), status)));
-            let entered = enter(&mut memory, &key(), operation).await;
+            let mut memory = MemoryStore::default();
+            memory.rows.extend(row.map(|status| (test_key(), status)));
+            let entered = enter(&mut memory, &test_key(), operation).await;
             let (expected, after) = match decide(row, operation) {
                 Decision::Do(status) => (Ok(Entered::Do), Some(status)),
                 Decision::Only(status) => (Ok(Entered::Nothing), Some(status)),
                 Decision::Done => (Ok(Entered::Nothing), row),
-                Decision::Refuse(refusal) => (Err(FenceError::Refused(refusal)), row),
+                Decision::Refuse(rejection) => (Err(FenceError::Refused(rejection)), row),
             };
             assert_eq!(entered, expected, "{operation:?} of {row:?}");
             assert_eq!(
-                memory.rows.get(&key()).copied(),
+                memory.rows.get(&test_key()).copied(),
                 after,
                 "{operation:?} of {row:?}"
             );
@@ -262,31 +262,31 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_overtaken_decides_again() {
-        let overtaken = |by| Memory {
-            others: vec![Some(by)],
-            ..Memory::default()
+    async fn enter_decides_again_after_a_concurrent_write() {
+        let overtaken = |by| MemoryStore {
+            concurrent_writes: vec![Some(by)],
+            ..MemoryStore::default()
         };
         // The rollback arrived just before the try's insert.
         let mut memory = overtaken(FenceStatus::Suspended);
-        let tried = enter(&mut memory, &key(), Operation::Try).await;
+        let tried = enter(&mut memory, &test_key(), Operation::Try).await;
         assert_eq!(tried, Err(FenceError::Refused(Rejection::RolledBackBefore)));
         // The try arrived between the rollback's read and its insert.
         let mut memory = overtaken(FenceStatus::Tried);
-        let undone = enter(&mut memory, &key(), Operation::Rollback).await;
+        let undone = enter(&mut memory, &test_key(), Operation::Rollback).await;
         assert_eq!(undone, Ok(Entered::Do));
-        assert_eq!(memory.rows[&key()], FenceStatus::RolledBack);
+        assert_eq!(memory.rows[&test_key()], FenceStatus::RolledBack);
         // Another transaction keeps deleting and inserting the row.
-        let mut memory = Memory {
-            others: vec![None, Some(FenceStatus::Tried)],
-            ..Memory::default()
+        let mut memory = MemoryStore {
+            concurrent_writes: vec![None, Some(FenceStatus::Tried)],
+            ..MemoryStore::default()
         };
-        let undone = enter(&mut memory, &key(), Operation::Rollback).await;
+        let undone = enter(&mut memory, &test_key(), Operation::Rollback).await;
         assert_eq!(undone, Err(FenceError::Contended));
     }
 
     #[test]
-    fn keys_have_room_in_the_originals_table() {
+    fn keys_must_fit_the_columns_of_seata() {
         assert!(FenceKey::step(&"s".repeat(122), "Debit").is_ok());
         assert_eq!(FenceKey::step(&"s".repeat(123), "Debit"), Err(KeyTooLong));
         assert_eq!(FenceKey::step("s", &"d".repeat(65)), Err(KeyTooLong));

@@ -5,21 +5,22 @@ use std::time::Duration;
 use diwan_random::SplitMix64;
 use diwan_seata::frame::Kind;
 use diwan_seata::{
-    BranchEnd, BranchEnded, BranchStatus, ExceptionCode, Identify, Message, Outcome,
+    BranchEndRequest, BranchEndResponse, BranchStatus, ExceptionCode, IdentifyRequest, Message,
+    Outcome,
 };
 
-use super::orders::{Admission, Key, OrderId, Orders};
+use super::orders::{Admission, OrderId, OrderKey, Orders};
 use super::requests::{Failure, Requests, Stage, Ticket};
-use super::server::{Connection, Link, Pending, Server};
+use super::server::{Connection, Coordinator, LinkState, Pending};
 
 /// Maximum random delay before reconnecting, so that the clients of a failed coordinator do not all
 /// reconnect at once.
-const AFTER_LOSS_MAX: Duration = Duration::from_millis(100);
+const RECONNECT_JITTER_MAX: Duration = Duration::from_millis(100);
 /// Initial and maximum backoff after failed connection attempts.
-const AFTER_FAILURE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+const CONNECT_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 /// Time for which a coordinator is skipped after it reports that it is not the Raft leader.
-const FOLLOWS: Duration = Duration::from_secs(1);
+const FOLLOWER_SKIP_DURATION: Duration = Duration::from_secs(1);
 
 /// The client's role. As in Seata, each role has its own connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +45,7 @@ impl Role {
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     pub(crate) role: Role,
-    pub(crate) identify: Identify,
+    pub(crate) identify: IdentifyRequest,
     /// Coordinator addresses, as `host:port`.
     pub(crate) servers: Vec<String>,
     pub(crate) request_timeout: Duration,
@@ -76,11 +77,11 @@ pub(crate) enum Output {
     Close(Connection),
     /// Deliver the result of a request.
     Answer(Ticket, Result<Message, Failure>),
-    /// Commit or roll back a branch, then call [`State::carried_out`].
+    /// Commit or roll back a branch, then call [`ClientStateMachine::on_order_finished`].
     Order {
         order: OrderId,
         commit: bool,
-        end: BranchEnd,
+        end: BranchEndRequest,
     },
     /// Log and count an event.
     Happened(Event),
@@ -92,19 +93,22 @@ pub(crate) enum Event {
     /// A coordinator has accepted a connection.
     Registered { server: String, version: String },
     /// A connection was lost or could not be established.
-    NotConnected { server: String, why: String },
+    NotConnected { server: String, reason: String },
     /// A response arrived that matches no pending request.
     Late { server: String, id: i32 },
     /// A branch commit or rollback was not started, because it is a duplicate or the limit is
     /// reached.
-    Held { server: String, end: BranchEnd },
+    Held {
+        server: String,
+        end: BranchEndRequest,
+    },
     /// The coordinator sent a message of an unexpected type.
     Unexpected { server: String, message: Message },
 }
 
-pub(crate) struct State {
+pub(crate) struct ClientStateMachine {
     config: Config,
-    servers: Vec<Server>,
+    servers: Vec<Coordinator>,
     resources: Vec<String>,
     requests: Requests,
     orders: Orders,
@@ -115,11 +119,16 @@ pub(crate) struct State {
     outputs: Vec<Output>,
 }
 
-impl State {
+impl ClientStateMachine {
     /// Creates the state. `seed` randomizes the backoff and the first coordinator, which spreads
     /// the load of many clients.
     pub(crate) fn new(config: Config, seed: u64) -> Self {
-        let servers: Vec<Server> = config.servers.iter().cloned().map(Server::new).collect();
+        let servers: Vec<Coordinator> = config
+            .servers
+            .iter()
+            .cloned()
+            .map(Coordinator::new)
+            .collect();
         let count = servers.len().max(1) as u64;
         Self {
             config,
@@ -135,7 +144,7 @@ impl State {
     }
 
     /// Drains the pending actions, in order.
-    pub(crate) fn outputs(&mut self) -> Vec<Output> {
+    pub(crate) fn take_outputs(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.outputs)
     }
 
@@ -145,7 +154,7 @@ impl State {
         let ticket = self.next_ticket;
         let limit = self.config.requests_max;
         if self.requests.len() >= limit {
-            self.answer(ticket, Err(Failure::TooMany(limit)));
+            self.complete_request(ticket, Err(Failure::TooMany(limit)));
             return ticket;
         }
         let deadline = now + self.config.request_timeout;
@@ -159,33 +168,38 @@ impl State {
         self.resources.push(resource);
         for server in 0..self.servers.len() {
             if self.servers[server].is_ready() {
-                self.register(server, now);
+                self.send_registration(server, now);
             }
         }
         self.advance(now);
     }
 
     /// Handles an established connection by sending the registration.
-    pub(crate) fn connected(&mut self, connection: Connection, now: Duration) {
+    pub(crate) fn on_connected(&mut self, connection: Connection, now: Duration) {
         let until = now + self.config.connect_timeout;
         let server = &mut self.servers[connection.server];
-        if server.number != connection.number || !matches!(server.link, Link::Dialing { .. }) {
+        if server.number != connection.number || !matches!(server.link, LinkState::Dialing { .. }) {
             return;
         }
-        server.link = Link::Registering { until };
-        server.heard_at = now;
-        self.register(connection.server, now);
+        server.link = LinkState::Registering { until };
+        server.received_at = now;
+        self.send_registration(connection.server, now);
     }
 
     /// Handles a failed or closed connection.
-    pub(crate) fn ended(&mut self, connection: Connection, why: &str, now: Duration) {
+    pub(crate) fn on_connection_ended(
+        &mut self,
+        connection: Connection,
+        reason: &str,
+        now: Duration,
+    ) {
         if self.servers[connection.server].is_current(connection) {
-            self.lose(connection.server, why, now);
+            self.handle_connection_loss(connection.server, reason, now);
         }
     }
 
     /// Handles a received frame. Pings and pongs have no message.
-    pub(crate) fn received(
+    pub(crate) fn on_frame(
         &mut self,
         connection: Connection,
         kind: Kind,
@@ -197,44 +211,51 @@ impl State {
         if !server.is_current(connection) {
             return;
         }
-        server.heard_at = now;
+        server.received_at = now;
         match (kind, message) {
             (Kind::Ping, _) => self.send(connection.server, Kind::Pong, id, None, now),
             (Kind::Pong, _) | (_, None) => {}
-            (_, Some(Message::BranchCommit(end))) => self.ordered(connection, id, true, end, now),
+            (_, Some(Message::BranchCommit(end))) => {
+                self.on_branch_order(connection, id, true, end, now)
+            }
             (_, Some(Message::BranchRollback(end))) => {
-                self.ordered(connection, id, false, end, now);
+                self.on_branch_order(connection, id, false, end, now);
             }
             // Only AT-mode resource managers have undo logs.
             (_, Some(Message::UndoLogDelete { .. })) => {}
             (_, Some(Message::BatchResult { messages, ids })) => {
                 for (message, id) in messages.into_iter().zip(ids) {
-                    self.answered(connection, id, message, now);
+                    self.on_response(connection, id, message, now);
                 }
             }
-            (Kind::Response, Some(message)) => self.answered(connection, id, message, now),
+            (Kind::Response, Some(message)) => self.on_response(connection, id, message, now),
             (Kind::Request | Kind::Oneway, Some(message)) => {
                 let server = self.servers[connection.server].name.clone();
-                self.happened(Event::Unexpected { server, message });
+                self.emit_event(Event::Unexpected { server, message });
             }
         }
     }
 
     /// Sends the result of a branch commit or rollback to each requester. If a requester's
     /// connection has closed, its coordinator will retry.
-    pub(crate) fn carried_out(&mut self, order: OrderId, ended: &BranchEnded, now: Duration) {
-        let Some((key, asked)) = self.orders.ended(order) else {
+    pub(crate) fn on_order_finished(
+        &mut self,
+        order: OrderId,
+        ended: &BranchEndResponse,
+        now: Duration,
+    ) {
+        let Some((key, requesters)) = self.orders.finish(order) else {
             return;
         };
-        for (connection, id) in asked {
+        for (connection, id) in requesters {
             self.reply(connection, id, key.commit, ended.clone(), now);
         }
     }
 
     /// Processes expired deadlines.
     pub(crate) fn advance(&mut self, now: Duration) {
-        while let Some((ticket, request)) = self.requests.expired(now) {
-            if let Stage::Sent { server, id } = request.place {
+        while let Some((ticket, request)) = self.requests.pop_expired(now) {
+            if let Stage::Sent { server, id } = request.stage {
                 self.servers[server].pending.remove(&id);
             }
             let timeout = self.config.request_timeout;
@@ -243,32 +264,32 @@ impl State {
             } else {
                 Failure::NotConnected(timeout)
             };
-            self.answer(ticket, Err(failure));
+            self.complete_request(ticket, Err(failure));
         }
         let is_wanted = self.config.role == Role::Tm || !self.resources.is_empty();
         for index in 0..self.servers.len() {
             let server = &mut self.servers[index];
-            server.follows_until.take_if(|until| *until <= now);
+            server.skipped_until.take_if(|until| *until <= now);
             let connect_timeout = self.config.connect_timeout;
             match server.link {
-                Link::Idle { until } if until <= now && is_wanted => self.dial(index, now),
-                Link::Dialing { until } if until <= now => {
-                    self.give_up(
+                LinkState::Idle { until } if until <= now && is_wanted => self.dial(index, now),
+                LinkState::Dialing { until } if until <= now => {
+                    self.close_connection(
                         index,
                         &format!("connecting timed out after {connect_timeout:?}"),
                         now,
                     );
                 }
-                Link::Registering { until } if until <= now => {
-                    let why = format!("registration timed out after {connect_timeout:?}");
-                    self.give_up(index, &why, now);
+                LinkState::Registering { until } if until <= now => {
+                    let reason = format!("registration timed out after {connect_timeout:?}");
+                    self.close_connection(index, &reason, now);
                 }
-                Link::Ready if server.heard_at + self.config.silent_max <= now => {
-                    let why = format!("no data received for {:?}", self.config.silent_max);
-                    self.give_up(index, &why, now);
+                LinkState::Ready if server.received_at + self.config.silent_max <= now => {
+                    let reason = format!("no data received for {:?}", self.config.silent_max);
+                    self.close_connection(index, &reason, now);
                 }
-                Link::Ready if server.sent_at + self.config.ping_after <= now => {
-                    let id = self.servers[index].id();
+                LinkState::Ready if server.sent_at + self.config.ping_after <= now => {
+                    let id = self.servers[index].next_frame_id();
                     self.send(index, Kind::Ping, id, None, now);
                 }
                 _ => {}
@@ -281,15 +302,15 @@ impl State {
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
         let is_wanted = self.config.role == Role::Tm || !self.resources.is_empty();
         let links = self.servers.iter().filter_map(|server| match server.link {
-            Link::Idle { until } => is_wanted.then_some(until),
-            Link::Dialing { until } | Link::Registering { until } => Some(until),
-            Link::Ready => {
-                let silent = server.heard_at + self.config.silent_max;
-                let asked_again = server.follows_until.unwrap_or(silent);
+            LinkState::Idle { until } => is_wanted.then_some(until),
+            LinkState::Dialing { until } | LinkState::Registering { until } => Some(until),
+            LinkState::Ready => {
+                let silent = server.received_at + self.config.silent_max;
+                let retry_at = server.skipped_until.unwrap_or(silent);
                 Some(
                     silent
                         .min(server.sent_at + self.config.ping_after)
-                        .min(asked_again),
+                        .min(retry_at),
                 )
             }
         });
@@ -300,7 +321,7 @@ impl State {
         let until = now + self.config.connect_timeout;
         let server = &mut self.servers[index];
         server.number += 1;
-        server.link = Link::Dialing { until };
+        server.link = LinkState::Dialing { until };
         let number = server.number;
         self.outputs.push(Output::Dial(Connection {
             server: index,
@@ -309,7 +330,7 @@ impl State {
     }
 
     /// Sends the client's identity and all its resources to a coordinator.
-    fn register(&mut self, index: usize, now: Duration) {
+    fn send_registration(&mut self, index: usize, now: Duration) {
         let identify = self.config.identify.clone();
         let message = match self.config.role {
             Role::Tm => Message::RegisterTm(identify),
@@ -320,40 +341,45 @@ impl State {
         };
         let server = &mut self.servers[index];
         server.resources = self.resources.len();
-        let id = server.id();
+        let id = server.next_frame_id();
         server.pending.insert(id, Pending::Registration);
         self.send(index, Kind::Request, id, Some(message), now);
     }
 
-    fn answered(&mut self, connection: Connection, id: i32, message: Message, now: Duration) {
+    fn on_response(&mut self, connection: Connection, id: i32, message: Message, now: Duration) {
         let server = &mut self.servers[connection.server];
         match server.pending.remove(&id) {
             None => {
                 let server = server.name.clone();
-                self.happened(Event::Late { server, id });
+                self.emit_event(Event::Late { server, id });
             }
             Some(Pending::Request(ticket))
-                if let Some(is_certain) = refused_by_follower(&message)
-                    && self.requests.refused(ticket, is_certain) =>
+                if let Some(is_certain) = rejection_by_follower(&message)
+                    && self.requests.requeue_after_rejection(ticket, is_certain) =>
             {
-                self.servers[connection.server].follows_until = Some(now + FOLLOWS);
+                self.servers[connection.server].skipped_until = Some(now + FOLLOWER_SKIP_DURATION);
                 self.send_waiting(now);
             }
             Some(Pending::Request(ticket)) => {
                 self.requests.remove(ticket);
-                self.answer(ticket, Ok(message));
+                self.complete_request(ticket, Ok(message));
             }
-            Some(Pending::Registration) => self.registered(connection, message, now),
+            Some(Pending::Registration) => self.on_registration_response(connection, message, now),
         }
     }
 
-    fn registered(&mut self, connection: Connection, message: Message, now: Duration) {
+    fn on_registration_response(
+        &mut self,
+        connection: Connection,
+        message: Message,
+        now: Duration,
+    ) {
         let identified = match message {
             Message::RegisterTmResult(identified) | Message::RegisterRmResult(identified) => {
                 identified
             }
             _ => {
-                return self.give_up(
+                return self.close_connection(
                     connection.server,
                     "unexpected response to the registration",
                     now,
@@ -361,53 +387,53 @@ impl State {
             }
         };
         if !identified.accepted {
-            return self.give_up(
+            return self.close_connection(
                 connection.server,
                 "the coordinator rejected the registration",
                 now,
             );
         }
         let server = &mut self.servers[connection.server];
-        if !matches!(server.link, Link::Registering { .. }) {
+        if !matches!(server.link, LinkState::Registering { .. }) {
             return;
         }
-        server.link = Link::Ready;
+        server.link = LinkState::Ready;
         server.failures = 0;
         let is_complete = server.resources == self.resources.len();
         let event = Event::Registered {
             server: server.name.clone(),
             version: identified.version,
         };
-        self.happened(event);
+        self.emit_event(event);
         if !is_complete {
             // A resource was added while the registration was in flight.
-            self.register(connection.server, now);
+            self.send_registration(connection.server, now);
         }
         self.send_waiting(now);
     }
 
-    fn ordered(
+    fn on_branch_order(
         &mut self,
         connection: Connection,
         id: i32,
         commit: bool,
-        end: BranchEnd,
+        end: BranchEndRequest,
         now: Duration,
     ) {
-        let key = Key::new(&end, commit);
+        let key = OrderKey::new(&end, commit);
         let limit = self.config.orders_max;
         let server = || self.servers[connection.server].name.clone();
         match self.orders.admit(key, connection, id, limit) {
             Admission::New(order) => self.outputs.push(Output::Order { order, commit, end }),
             Admission::Again => {
                 let server = server();
-                self.happened(Event::Held { server, end });
+                self.emit_event(Event::Held { server, end });
             }
             Admission::TooMany => {
                 let server = server();
-                let why = format!("{limit} branches are being committed or rolled back");
-                let ended = failed(&end, commit, why);
-                self.happened(Event::Held { server, end });
+                let reason = format!("{limit} branches are being committed or rolled back");
+                let ended = retryable_failure(&end, commit, reason);
+                self.emit_event(Event::Held { server, end });
                 self.reply(connection, id, commit, ended, now);
             }
         }
@@ -418,7 +444,7 @@ impl State {
         connection: Connection,
         id: i32,
         commit: bool,
-        ended: BranchEnded,
+        ended: BranchEndResponse,
         now: Duration,
     ) {
         if !self.servers[connection.server].is_current(connection) {
@@ -435,14 +461,14 @@ impl State {
     fn send_waiting(&mut self, now: Duration) {
         while let Some((ticket, request)) = self.requests.next_waiting() {
             let message = request.message.clone();
-            let Some(index) = self.choose(&message) else {
+            let Some(index) = self.choose_coordinator(&message) else {
                 return;
             };
-            let id = self.servers[index].id();
+            let id = self.servers[index].next_frame_id();
             self.servers[index]
                 .pending
                 .insert(id, Pending::Request(ticket));
-            self.requests.sent(index, id);
+            self.requests.mark_sent(index, id);
             self.send(index, Kind::Request, id, Some(message), now);
         }
     }
@@ -451,18 +477,18 @@ impl State {
     /// next available one. Source:
     /// apache/incubator-seata:discovery/seata-discovery-core/src/main/java/org/apache/seata/discovery/loadbalance/
     /// XIDLoadBalance.java.
-    fn choose(&mut self, message: &Message) -> Option<usize> {
-        let home = xid_of(message).and_then(|xid| xid.rsplit_once(':'));
+    fn choose_coordinator(&mut self, message: &Message) -> Option<usize> {
+        let preferred = xid_of(message).and_then(|xid| xid.rsplit_once(':'));
         let mut servers = self.servers.iter();
-        if let Some((home, _)) = home
+        if let Some((preferred, _)) = preferred
             && let Some(index) =
-                servers.position(|server| server.name == home && server.takes_requests())
+                servers.position(|server| server.name == preferred && server.accepts_requests())
         {
             return Some(index);
         }
         let count = self.servers.len();
         let mut round = (0..count).map(|step| (self.next_server + step) % count);
-        let index = round.find(|index| self.servers[*index].takes_requests())?;
+        let index = round.find(|index| self.servers[*index].accepts_requests())?;
         self.next_server = (index + 1) % count;
         Some(index)
     }
@@ -483,64 +509,68 @@ impl State {
     }
 
     /// Closes a connection from the client side.
-    fn give_up(&mut self, index: usize, why: &str, now: Duration) {
+    fn close_connection(&mut self, index: usize, reason: &str, now: Duration) {
         let number = self.servers[index].number;
         self.outputs.push(Output::Close(Connection {
             server: index,
             number,
         }));
-        self.lose(index, why, now);
+        self.handle_connection_loss(index, reason, now);
     }
 
-    fn lose(&mut self, index: usize, why: &str, now: Duration) {
+    fn handle_connection_loss(&mut self, index: usize, reason: &str, now: Duration) {
         let (random, server) = (self.random.next_u64(), &mut self.servers[index]);
         let wait = if server.is_ready() {
-            part(AFTER_LOSS_MAX, random)
+            random_fraction(RECONNECT_JITTER_MAX, random)
         } else {
-            let (first, longest) = AFTER_FAILURE;
+            let (first, longest) = CONNECT_BACKOFF;
             let wait = (first * 2_u32.saturating_pow(server.failures.min(16))).min(longest);
             server.failures += 1;
-            wait / 2 + part(wait / 2, random)
+            wait / 2 + random_fraction(wait / 2, random)
         };
-        server.link = Link::Idle { until: now + wait };
+        server.link = LinkState::Idle { until: now + wait };
         let name = server.name.clone();
         let pending = std::mem::take(&mut server.pending);
         for pending in pending.into_values() {
             if let Pending::Request(ticket) = pending
-                && !self.requests.lost(ticket)
+                && !self.requests.requeue_after_loss(ticket)
             {
                 self.requests.remove(ticket);
-                self.answer(ticket, Err(Failure::Lost(format!("{name}: {why}"))));
+                self.complete_request(ticket, Err(Failure::Lost(format!("{name}: {reason}"))));
             }
         }
-        self.happened(Event::NotConnected {
+        self.emit_event(Event::NotConnected {
             server: name,
-            why: why.to_owned(),
+            reason: reason.to_owned(),
         });
         self.send_waiting(now);
     }
 
-    fn answer(&mut self, ticket: Ticket, result: Result<Message, Failure>) {
+    fn complete_request(&mut self, ticket: Ticket, result: Result<Message, Failure>) {
         self.outputs.push(Output::Answer(ticket, result));
     }
 
-    fn happened(&mut self, event: Event) {
+    fn emit_event(&mut self, event: Event) {
         self.outputs.push(Output::Happened(event));
     }
 }
 
 /// Builds a retryable failure response to a branch commit or rollback.
-pub(crate) fn failed(end: &BranchEnd, commit: bool, why: String) -> BranchEnded {
-    BranchEnded {
-        outcome: Outcome::failure(ExceptionCode::Unknown, why),
+pub(crate) fn retryable_failure(
+    end: &BranchEndRequest,
+    commit: bool,
+    reason: String,
+) -> BranchEndResponse {
+    BranchEndResponse {
+        outcome: Outcome::failure(ExceptionCode::Unknown, reason),
         xid: end.xid.clone(),
         branch_id: end.branch_id,
-        status: retryable(commit),
+        status: retryable_status(commit),
     }
 }
 
 /// Returns the branch status that makes the coordinator retry a commit or rollback.
-pub(crate) fn retryable(commit: bool) -> BranchStatus {
+pub(crate) fn retryable_status(commit: bool) -> BranchStatus {
     if commit {
         BranchStatus::PhaseTwoCommitFailedRetryable
     } else {
@@ -550,12 +580,12 @@ pub(crate) fn retryable(commit: bool) -> BranchStatus {
 
 fn xid_of(message: &Message) -> Option<&str> {
     match message {
-        Message::GlobalCommit(one) | Message::GlobalRollback(one) | Message::GlobalStatus(one) => {
-            Some(&one.xid)
-        }
+        Message::GlobalCommit(request)
+        | Message::GlobalRollback(request)
+        | Message::GlobalStatus(request) => Some(&request.xid),
         Message::GlobalReport { xid, .. } => Some(&xid.xid),
-        Message::BranchRegister(one) => Some(&one.xid),
-        Message::BranchReport(one) => Some(&one.xid),
+        Message::BranchRegister(request) => Some(&request.xid),
+        Message::BranchReport(request) => Some(&request.xid),
         _ => None,
     }
 }
@@ -564,7 +594,7 @@ fn xid_of(message: &Message) -> Option<&str> {
 /// if the request was certainly not executed, and `Some(false)` if that is unknown. Sources:
 /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/coordinator/RaftCoordinator.java,
 /// server/.../storage/raft/session/RaftSessionManager.java.
-fn refused_by_follower(message: &Message) -> Option<bool> {
+fn rejection_by_follower(message: &Message) -> Option<bool> {
     let (Message::GlobalBeginResult { outcome, .. }
     | Message::GlobalCommitResult(outcome, _)
     | Message::GlobalRollbackResult(outcome, _)
@@ -576,10 +606,10 @@ fn refused_by_follower(message: &Message) -> Option<bool> {
     else {
         return None;
     };
-    let why = outcome.failure.as_deref()?;
-    (outcome.code == ExceptionCode::NotRaftLeader).then(|| why.contains("interrupt processing"))
+    let reason = outcome.failure.as_deref()?;
+    (outcome.code == ExceptionCode::NotRaftLeader).then(|| reason.contains("interrupt processing"))
 }
 
-fn part(of: Duration, random: u64) -> Duration {
-    of.mul_f64((random >> 11) as f64 / (u64::MAX >> 11) as f64)
+fn random_fraction(duration: Duration, random: u64) -> Duration {
+    duration.mul_f64((random >> 11) as f64 / (u64::MAX >> 11) as f64)
 }

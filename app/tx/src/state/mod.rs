@@ -8,7 +8,9 @@ mod server;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use links::{Config, Event, Output, Role, State, failed, retryable};
+pub(crate) use links::{
+    ClientStateMachine, Config, Event, Output, Role, retryable_failure, retryable_status,
+};
 pub(crate) use orders::OrderId;
 pub(crate) use requests::{Failure, Ticket};
 pub(crate) use server::Connection;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_seata::BranchEnd;
+use diwan_seata::BranchEndRequest;
 
 use super::Connection;
 
@@ -11,14 +11,14 @@ pub(crate) type OrderId = u64;
 
 /// Identifies a branch and whether it is being committed or rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Key {
+pub(super) struct OrderKey {
     xid: String,
     branch_id: i64,
     pub(super) commit: bool,
 }
 
-impl Key {
-    pub(super) fn new(end: &BranchEnd, commit: bool) -> Self {
+impl OrderKey {
+    pub(super) fn new(end: &BranchEndRequest, commit: bool) -> Self {
         Self {
             xid: end.xid.clone(),
             branch_id: end.branch_id,
@@ -34,8 +34,8 @@ pub(super) type Requesters = Vec<(Connection, i32)>;
 /// of the first.
 #[derive(Default)]
 pub(super) struct Orders {
-    all: BTreeMap<OrderId, (Key, Requesters)>,
-    by_key: BTreeMap<Key, OrderId>,
+    by_id: BTreeMap<OrderId, (OrderKey, Requesters)>,
+    by_key: BTreeMap<OrderKey, OrderId>,
     next: OrderId,
 }
 
@@ -53,33 +53,33 @@ pub(super) enum Admission {
 impl Orders {
     pub(super) fn admit(
         &mut self,
-        key: Key,
+        key: OrderKey,
         connection: Connection,
         id: i32,
         orders_max: usize,
     ) -> Admission {
         if let Some(order) = self.by_key.get(&key)
-            && let Some((_, asked)) = self.all.get_mut(order)
+            && let Some((_, requesters)) = self.by_id.get_mut(order)
         {
             // Keep only the newest request ID per connection, because the coordinator has abandoned
             // the older one.
-            asked.retain(|(other, _)| *other != connection);
-            asked.push((connection, id));
+            requesters.retain(|(requester, _)| *requester != connection);
+            requesters.push((connection, id));
             return Admission::Again;
         }
-        if self.all.len() >= orders_max {
+        if self.by_id.len() >= orders_max {
             return Admission::TooMany;
         }
         self.next += 1;
-        self.all
+        self.by_id
             .insert(self.next, (key.clone(), vec![(connection, id)]));
         self.by_key.insert(key, self.next);
         Admission::New(self.next)
     }
 
-    pub(super) fn ended(&mut self, order: OrderId) -> Option<(Key, Requesters)> {
-        let (key, asked) = self.all.remove(&order)?;
+    pub(super) fn finish(&mut self, order: OrderId) -> Option<(OrderKey, Requesters)> {
+        let (key, requesters) = self.by_id.remove(&order)?;
         self.by_key.remove(&key);
-        Some((key, asked))
+        Some((key, requesters))
     }
 }

@@ -34,7 +34,7 @@ pub(super) struct Request {
     pub(super) message: Message,
     /// Whether the request is idempotent, so that it can be resent if its connection closes.
     pub(super) repeatable: bool,
-    pub(super) place: Stage,
+    pub(super) stage: Stage,
     pub(super) was_sent: bool,
     deadline: Duration,
 }
@@ -42,14 +42,14 @@ pub(super) struct Request {
 /// All pending requests.
 #[derive(Default)]
 pub(super) struct Requests {
-    all: BTreeMap<Ticket, Request>,
+    by_ticket: BTreeMap<Ticket, Request>,
     waiting: VecDeque<Ticket>,
     deadlines: BTreeSet<(Duration, Ticket)>,
 }
 
 impl Requests {
     pub(super) fn len(&self) -> usize {
-        self.all.len()
+        self.by_ticket.len()
     }
 
     pub(super) fn add(
@@ -62,20 +62,21 @@ impl Requests {
         let request = Request {
             message,
             repeatable,
-            place: Stage::Waiting,
+            stage: Stage::Waiting,
             was_sent: false,
             deadline,
         };
-        self.all.insert(ticket, request);
+        self.by_ticket.insert(ticket, request);
         self.waiting.push_back(ticket);
         self.deadlines.insert((deadline, ticket));
     }
 
     pub(super) fn remove(&mut self, ticket: Ticket) -> Option<Request> {
-        let request = self.all.remove(&ticket)?;
+        let request = self.by_ticket.remove(&ticket)?;
         self.deadlines.remove(&(request.deadline, ticket));
-        if request.place == Stage::Waiting {
-            self.waiting.retain(|one| *one != ticket);
+        if request.stage == Stage::Waiting {
+            self.waiting
+                .retain(|waiting_ticket| *waiting_ticket != ticket);
         }
         Some(request)
     }
@@ -83,24 +84,24 @@ impl Requests {
     /// Returns the oldest request that is waiting for a connection.
     pub(super) fn next_waiting(&mut self) -> Option<(Ticket, &mut Request)> {
         let ticket = *self.waiting.front()?;
-        Some((ticket, self.all.get_mut(&ticket)?))
+        Some((ticket, self.by_ticket.get_mut(&ticket)?))
     }
 
     /// Marks the oldest waiting request as sent.
-    pub(super) fn sent(&mut self, server: usize, id: i32) {
+    pub(super) fn mark_sent(&mut self, server: usize, id: i32) {
         if let Some(ticket) = self.waiting.pop_front()
-            && let Some(request) = self.all.get_mut(&ticket)
+            && let Some(request) = self.by_ticket.get_mut(&ticket)
         {
-            request.place = Stage::Sent { server, id };
+            request.stage = Stage::Sent { server, id };
             request.was_sent = true;
         }
     }
 
     /// Requeues a request whose connection closed. Returns false if the request is not repeatable.
-    pub(super) fn lost(&mut self, ticket: Ticket) -> bool {
-        match self.all.get_mut(&ticket) {
+    pub(super) fn requeue_after_loss(&mut self, ticket: Ticket) -> bool {
+        match self.by_ticket.get_mut(&ticket) {
             Some(request) if request.repeatable => {
-                request.place = Stage::Waiting;
+                request.stage = Stage::Waiting;
                 self.waiting.push_back(ticket);
                 true
             }
@@ -110,10 +111,10 @@ impl Requests {
 
     /// Requeues a request that a non-leader rejected. Returns false if it may have been executed
     /// and is not repeatable.
-    pub(super) fn refused(&mut self, ticket: Ticket, is_certain: bool) -> bool {
-        match self.all.get_mut(&ticket) {
+    pub(super) fn requeue_after_rejection(&mut self, ticket: Ticket, is_certain: bool) -> bool {
+        match self.by_ticket.get_mut(&ticket) {
             Some(request) if is_certain || request.repeatable => {
-                request.place = Stage::Waiting;
+                request.stage = Stage::Waiting;
                 request.was_sent &= !is_certain;
                 self.waiting.push_back(ticket);
                 true
@@ -123,7 +124,7 @@ impl Requests {
     }
 
     /// Removes and returns a request whose deadline has passed.
-    pub(super) fn expired(&mut self, now: Duration) -> Option<(Ticket, Request)> {
+    pub(super) fn pop_expired(&mut self, now: Duration) -> Option<(Ticket, Request)> {
         let (deadline, ticket) = *self.deadlines.first()?;
         if deadline > now {
             return None;

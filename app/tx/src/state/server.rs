@@ -14,7 +14,7 @@ pub(crate) struct Connection {
 
 /// State of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Link {
+pub(super) enum LinkState {
     /// Disconnected. The next attempt starts at `until`.
     Idle { until: Duration },
     /// Connecting. The attempt times out at `until`.
@@ -34,10 +34,10 @@ pub(super) enum Pending {
     Request(Ticket),
 }
 
-pub(super) struct Server {
+pub(super) struct Coordinator {
     /// The coordinator's `host:port`.
     pub(super) name: String,
-    pub(super) link: Link,
+    pub(super) link: LinkState,
     /// Number of the newest connection.
     pub(super) number: u64,
     /// Number of failed attempts since the last working connection.
@@ -45,18 +45,18 @@ pub(super) struct Server {
     pub(super) pending: BTreeMap<i32, Pending>,
     next_id: i32,
     pub(super) sent_at: Duration,
-    pub(super) heard_at: Duration,
+    pub(super) received_at: Duration,
     /// Time until which this server is skipped, because it reported that it is not the Raft leader.
-    pub(super) follows_until: Option<Duration>,
+    pub(super) skipped_until: Option<Duration>,
     /// Number of resources registered on this connection.
     pub(super) resources: usize,
 }
 
-impl Server {
+impl Coordinator {
     pub(super) fn new(name: String) -> Self {
         Self {
             name,
-            link: Link::Idle {
+            link: LinkState::Idle {
                 until: Duration::ZERO,
             },
             number: 0,
@@ -64,14 +64,14 @@ impl Server {
             pending: BTreeMap::new(),
             next_id: 1,
             sent_at: Duration::ZERO,
-            heard_at: Duration::ZERO,
-            follows_until: None,
+            received_at: Duration::ZERO,
+            skipped_until: None,
             resources: 0,
         }
     }
 
     /// Returns a frame ID that no in-flight request uses.
-    pub(super) fn id(&mut self) -> i32 {
+    pub(super) fn next_frame_id(&mut self) -> i32 {
         loop {
             let id = self.next_id;
             self.next_id = id.checked_add(1).unwrap_or(1);
@@ -82,16 +82,16 @@ impl Server {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        self.link == Link::Ready
+        self.link == LinkState::Ready
     }
 
     /// Returns true if requests may be sent to this server.
-    pub(super) fn takes_requests(&self) -> bool {
-        self.is_ready() && self.follows_until.is_none()
+    pub(super) fn accepts_requests(&self) -> bool {
+        self.is_ready() && self.skipped_until.is_none()
     }
 
     /// Returns true if `connection` is this server's current connection.
     pub(super) fn is_current(&self, connection: Connection) -> bool {
-        self.number == connection.number && !matches!(self.link, Link::Idle { .. })
+        self.number == connection.number && !matches!(self.link, LinkState::Idle { .. })
     }
 }

@@ -15,23 +15,23 @@ const BUFFER_BYTES: usize = 128 << 10;
 struct Connection {
     stream: TcpStream,
     received: Vec<u8>,
-    answers: Vec<u8>,
+    responses: Vec<u8>,
 }
 
 fn main() -> io::Result<()> {
     let mut arguments = std::env::args().skip(1);
-    let (Some(addr), Some(answer_file)) = (arguments.next(), arguments.next()) else {
+    let (Some(addr), Some(response_file)) = (arguments.next(), arguments.next()) else {
         eprintln!("usage: bare HOST:PORT RESPONSE_FILE");
         std::process::exit(2);
     };
-    let answer = std::fs::read(answer_file)?;
+    let response = std::fs::read(response_file)?;
     let listener = TcpListener::bind(&addr)?;
     listener.set_nonblocking(true)?;
     println!("listening on {addr}");
 
     // SAFETY: `epoll_create1` has no preconditions.
     let epoll = unsafe { libc::epoll_create1(0) };
-    watch(epoll, listener.as_raw_fd());
+    add_to_epoll(epoll, listener.as_raw_fd());
     let mut connections: HashMap<i32, Connection> = HashMap::new();
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut events = [libc::epoll_event { events: 0, u64: 0 }; 256];
@@ -45,16 +45,16 @@ fn main() -> io::Result<()> {
                 while let Ok((stream, _)) = listener.accept() {
                     stream.set_nonblocking(true)?;
                     stream.set_nodelay(true)?;
-                    watch(epoll, stream.as_raw_fd());
+                    add_to_epoll(epoll, stream.as_raw_fd());
                     let connection = Connection {
                         stream,
                         received: Vec::new(),
-                        answers: Vec::new(),
+                        responses: Vec::new(),
                     };
                     connections.insert(connection.stream.as_raw_fd(), connection);
                 }
             } else if let Some(connection) = connections.get_mut(&descriptor)
-                && !connection.turn(&mut buffer, &answer)
+                && !connection.serve_requests(&mut buffer, &response)
             {
                 connections.remove(&descriptor);
             }
@@ -62,7 +62,7 @@ fn main() -> io::Result<()> {
     }
 }
 
-fn watch(epoll: i32, descriptor: i32) {
+fn add_to_epoll(epoll: i32, descriptor: i32) {
     let mut event = libc::epoll_event {
         events: libc::EPOLLIN as u32,
         u64: descriptor as u64,
@@ -73,48 +73,49 @@ fn watch(epoll: i32, descriptor: i32) {
 
 impl Connection {
     /// Reads once and writes the responses. Returns false if the connection is closed.
-    fn turn(&mut self, buffer: &mut [u8], answer: &[u8]) -> bool {
+    fn serve_requests(&mut self, buffer: &mut [u8], response: &[u8]) -> bool {
         match self.stream.read(buffer) {
             Ok(0) => return false,
             Ok(count) if self.received.is_empty() => {
-                let used = answer_all(&buffer[..count], answer, &mut self.answers);
+                let used = respond_to_frames(&buffer[..count], response, &mut self.responses);
                 self.received.extend_from_slice(&buffer[used..count]);
             }
             Ok(count) => {
                 self.received.extend_from_slice(&buffer[..count]);
-                let used = answer_all(&self.received, answer, &mut self.answers);
+                let used = respond_to_frames(&self.received, response, &mut self.responses);
                 self.received.drain(..used);
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => return true,
             Err(_) => return false,
         }
         let mut written = 0;
-        while written < self.answers.len() {
-            match self.stream.write(&self.answers[written..]) {
+        while written < self.responses.len() {
+            match self.stream.write(&self.responses[written..]) {
                 Ok(count) => written += count,
                 // The load generator reads continuously, so the socket will be writable again soon.
                 Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::yield_now(),
                 Err(_) => return false,
             }
         }
-        self.answers.clear();
+        self.responses.clear();
         true
     }
 }
 
-fn answer_all(input: &[u8], answer: &[u8], answers: &mut Vec<u8>) -> usize {
-    let u16_at = |at: usize| usize::from(u16::from_be_bytes([input[at], input[at + 1]]));
-    let mut at = 0;
-    while input.len() - at >= REQUEST_HEADER {
-        let content = u16_at(at + 18) << 16 | u16_at(at + 20);
-        let bytes = REQUEST_HEADER + u16_at(at + 14) + u16_at(at + 16) + content;
-        if input.len() - at < bytes {
+fn respond_to_frames(input: &[u8], response: &[u8], responses: &mut Vec<u8>) -> usize {
+    let u16_at =
+        |offset: usize| usize::from(u16::from_be_bytes([input[offset], input[offset + 1]]));
+    let mut offset = 0;
+    while input.len() - offset >= REQUEST_HEADER {
+        let content = u16_at(offset + 18) << 16 | u16_at(offset + 20);
+        let bytes = REQUEST_HEADER + u16_at(offset + 14) + u16_at(offset + 16) + content;
+        if input.len() - offset < bytes {
             break;
         }
-        let start = answers.len();
-        answers.extend_from_slice(answer);
-        answers[start + 5..start + 9].copy_from_slice(&input[at + 5..at + 9]);
-        at += bytes;
+        let start = responses.len();
+        responses.extend_from_slice(response);
+        responses[start + 5..start + 9].copy_from_slice(&input[offset + 5..offset + 9]);
+        offset += bytes;
     }
-    at
+    offset
 }

@@ -15,7 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use diwan_load::executor::{Admins, Executor};
+use diwan_load::executor::{Executor, SchedulerNodes};
 use diwan_load::histogram::Histogram;
 use diwan_load::http::Connection;
 use diwan_load::process;
@@ -55,65 +55,65 @@ const CREATORS: u32 = 256;
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    match run(&arguments) {
+    match run_benchmark(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("{why}");
+        Err(error) => {
+            eprintln!("{error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn run(arguments: &Arguments) -> Result<(), String> {
+fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
     if let Some(count) = arguments.armed {
-        let (before, began) = (process::rss_mb(arguments.pid)?, Instant::now());
-        create(arguments, count, "{\"at\":\"2099-01-01T00:00:00Z\"}")?;
+        let (rss_before, started) = (process::rss_mb(arguments.pid)?, Instant::now());
+        create_jobs(arguments, count, "{\"at\":\"2099-01-01T00:00:00Z\"}")?;
         println!(
-            "{count} timers scheduled in {:.1} s: {:.0} MiB, {before:.0} MiB before",
-            began.elapsed().as_secs_f64(),
+            "{count} timers scheduled in {:.1} s: {:.0} MiB, {rss_before:.0} MiB before",
+            started.elapsed().as_secs_f64(),
             process::rss_mb(arguments.pid)?
         );
         return Ok(());
     }
-    let admins = Admins {
+    let admins = SchedulerNodes {
         addresses: vec![arguments.listen.clone()],
         token: arguments.token.clone(),
     };
     let executor = Executor::start("load", Arc::new(admins)).map_err(|error| error.to_string())?;
     if !arguments.created {
         let schedule = format!("{{\"every_ms\":{}}}", arguments.every_ms);
-        create(arguments, arguments.jobs, &schedule)?;
+        create_jobs(arguments, arguments.jobs, &schedule)?;
     }
     // Skip the initial burst of runs.
     thread::sleep(Duration::from_secs(3));
-    drop(executor.take());
-    let (cpu, began) = (process::cpu_us(arguments.pid)?, Instant::now());
+    drop(executor.take_runs());
+    let (cpu, started) = (process::cpu_us(arguments.pid)?, Instant::now());
     thread::sleep(Duration::from_secs(arguments.seconds));
-    let (runs, passed) = (executor.take(), began.elapsed().as_secs_f64());
+    let (runs, elapsed_s) = (executor.take_runs(), started.elapsed().as_secs_f64());
     let cpu = process::cpu_us(arguments.pid)? - cpu;
-    let mut late = Histogram::new();
+    let mut delays = Histogram::new();
     for run in &runs {
         let late_us = match arguments.grid_ms {
             Some(grid_ms) => (run.due_ms * 1_000 + run.late_us) % (grid_ms * 1_000),
             None => run.late_us,
         };
-        late.record(late_us * 1_000);
+        delays.record(late_us * 1_000);
     }
     println!(
         "{:.0} runs/s, delay p50 {:.1} ms, p99 {:.1} ms, max {:.1} ms; {:.1} us of node CPU \
          per run, {:.2} cores, {:.0} MiB",
-        runs.len() as f64 / passed,
-        late.quantile_us(0.5) / 1e3,
-        late.quantile_us(0.99) / 1e3,
-        late.max_us() / 1e3,
+        runs.len() as f64 / elapsed_s,
+        delays.quantile_us(0.5) / 1e3,
+        delays.quantile_us(0.99) / 1e3,
+        delays.max_us() / 1e3,
         cpu as f64 / runs.len().max(1) as f64,
-        cpu as f64 / 1e6 / passed,
+        cpu as f64 / 1e6 / elapsed_s,
         process::rss_mb(arguments.pid)?
     );
     Ok(())
 }
 
-fn create(arguments: &Arguments, count: u32, schedule: &str) -> Result<(), String> {
+fn create_jobs(arguments: &Arguments, count: u32, schedule: &str) -> Result<(), String> {
     let creators: Vec<_> = (0..CREATORS)
         .map(|creator| {
             let (admin, schedule) = (arguments.admin.clone(), schedule.to_owned());
@@ -123,15 +123,15 @@ fn create(arguments: &Arguments, count: u32, schedule: &str) -> Result<(), Strin
                 );
                 let mut connection = Connection::open(&admin)?;
                 for job in (creator..count).step_by(CREATORS as usize) {
-                    connection.ask(&format!("PUT /job/v1/jobs/load-{job}"), "", &body)?;
+                    connection.send_json(&format!("PUT /job/v1/jobs/load-{job}"), "", &body)?;
                 }
                 Ok::<(), std::io::Error>(())
             })
         })
         .collect();
     for creator in creators {
-        let ended = creator.join().map_err(|_| "a thread panicked".to_owned())?;
-        ended.map_err(|error| format!("{}: {error}", arguments.admin))?;
+        let result = creator.join().map_err(|_| "a thread panicked".to_owned())?;
+        result.map_err(|error| format!("{}: {error}", arguments.admin))?;
     }
     Ok(())
 }

@@ -77,7 +77,7 @@ const READ_BYTES: usize = 64 << 10;
 
 struct Connection {
     stream: TcpStream,
-    read: Vec<u8>,
+    input: Vec<u8>,
     key: Option<Hmac<Sha1>>,
 }
 
@@ -92,7 +92,7 @@ impl Connection {
         stream.set_read_timeout(Some(Duration::from_secs(60)))?;
         Ok(Self {
             stream,
-            read: Vec::new(),
+            input: Vec::new(),
             key: key.transpose().map_err(io::Error::other)?,
         })
     }
@@ -125,64 +125,64 @@ impl Connection {
         self.stream.write_all(&frame)
     }
 
-    fn answer(&mut self) -> io::Result<(Command, Vec<u8>)> {
-        let mut piece = vec![0; READ_BYTES];
+    fn frame(&mut self) -> io::Result<(Command, Vec<u8>)> {
+        let mut buffer = vec![0; READ_BYTES];
         loop {
-            let decoded = decode(&self.read).map_err(io::Error::other)?;
+            let decoded = decode(&self.input).map_err(io::Error::other)?;
             if let Decoded::Whole {
                 command,
                 body,
                 bytes,
             } = decoded
             {
-                let answer = (command, body.to_vec());
-                self.read.drain(..bytes);
-                return Ok(answer);
+                let frame = (command, body.to_vec());
+                self.input.drain(..bytes);
+                return Ok(frame);
             }
-            match self.stream.read(&mut piece)? {
+            match self.stream.read(&mut buffer)? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                bytes => self.read.extend(&piece[..bytes]),
+                bytes => self.input.extend(&buffer[..bytes]),
             }
         }
     }
 
-    fn ask(
+    fn request(
         &mut self,
         code: i32,
         fields: &[(&'static str, String)],
     ) -> io::Result<(Command, Vec<u8>)> {
         self.send(code, fields, b"")?;
-        self.answer()
+        self.frame()
     }
 }
 
 fn now_ns() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| since.as_nanos() as u64)
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH);
+    elapsed.map_or(0, |elapsed| elapsed.as_nanos() as u64)
 }
 
 /// State shared by the producer and consumer threads.
-struct Shared {
+struct LoadState {
     arguments: Arguments,
     topic: String,
-    stops: AtomicBool,
+    should_stop: AtomicBool,
     sent: AtomicU64,
     received: AtomicU64,
-    answers: Mutex<Histogram>,
-    arrivals: Mutex<Histogram>,
+    response_times: Mutex<Histogram>,
+    delivery_times: Mutex<Histogram>,
 }
 
-impl Shared {
+impl LoadState {
     fn is_over(&self) -> bool {
         let sent = self.sent.load(Relaxed);
-        self.stops.load(Relaxed) || self.arguments.fill.is_some_and(|fill| sent >= fill)
+        self.should_stop.load(Relaxed) || self.arguments.fill.is_some_and(|fill| sent >= fill)
     }
 }
 
 /// Encodes a batch of messages. Each message body starts with the send time.
-fn batch(arguments: &Arguments, first: u128) -> Vec<u8> {
+fn encode_batch(arguments: &Arguments, first_id: u128) -> Vec<u8> {
     let mut out = Vec::with_capacity(arguments.batch * (arguments.bytes + 80));
-    for number in (first..).take(arguments.batch) {
+    for number in (first_id..).take(arguments.batch) {
         let properties = format!("UNIQ_KEY\u{1}{number:032X}\u{2}");
         let mut body = now_ns().to_be_bytes().to_vec();
         body.resize(arguments.bytes.max(8), b'x');
@@ -197,22 +197,23 @@ fn batch(arguments: &Arguments, first: u128) -> Vec<u8> {
     out
 }
 
-fn produce(shared: &Shared, number: u32) -> io::Result<()> {
+fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
     let arguments = &shared.arguments;
     let mut connection = Connection::open(arguments)?;
-    let mut began = std::collections::VecDeque::new();
-    let mut answers = Histogram::new();
+    let mut send_times = std::collections::VecDeque::new();
+    let mut response_times = Histogram::new();
     // Message IDs are unique across runs and connections.
-    let mut next = u128::from(now_ns()) << 48 | u128::from(number) << 40;
+    let mut next_id = u128::from(now_ns()) << 48 | u128::from(number) << 40;
     let (start, mut requests) = (Instant::now(), 0_u64);
     let connections = u64::from(arguments.connections);
-    while !shared.is_over() || !began.is_empty() {
-        while !shared.is_over() && began.len() < arguments.in_flight {
+    while !shared.is_over() || !send_times.is_empty() {
+        while !shared.is_over() && send_times.len() < arguments.in_flight {
             if let Some(rate) = arguments.rate {
-                let each = arguments.batch as u64 * connections * 1_000_000_000 / rate.max(1);
-                let due = Duration::from_nanos(requests * each);
+                let interval_ns =
+                    arguments.batch as u64 * connections * 1_000_000_000 / rate.max(1);
+                let due = Duration::from_nanos(requests * interval_ns);
                 if due > start.elapsed() {
-                    if began.is_empty() {
+                    if send_times.is_empty() {
                         thread::sleep(due.saturating_sub(start.elapsed()));
                     } else {
                         break;
@@ -232,35 +233,35 @@ fn produce(shared: &Shared, number: u32) -> io::Result<()> {
                 ("i", String::new()),
                 ("m", "true".to_owned()),
             ];
-            let body = batch(arguments, next);
+            let body = encode_batch(arguments, next_id);
             connection.send(code::SEND_BATCH_MESSAGE, &fields, &body)?;
-            began.push_back(Instant::now());
-            next += arguments.batch as u128;
+            send_times.push_back(Instant::now());
+            next_id += arguments.batch as u128;
             requests += 1;
         }
-        let Some(sent) = began.pop_front() else {
+        let Some(sent_at) = send_times.pop_front() else {
             continue;
         };
-        let (answer, _) = connection.answer()?;
-        if answer.code != response::SUCCESS {
-            let why = answer.remark.unwrap_or_default();
-            return Err(io::Error::other(format!("code {}: {why}", answer.code)));
+        let (reply, _) = connection.frame()?;
+        if reply.code != response::SUCCESS {
+            let reason = reply.remark.unwrap_or_default();
+            return Err(io::Error::other(format!("code {}: {reason}", reply.code)));
         }
-        answers.record(sent.elapsed().as_nanos() as u64);
+        response_times.record(sent_at.elapsed().as_nanos() as u64);
         shared.sent.fetch_add(arguments.batch as u64, Relaxed);
     }
     shared
-        .answers
+        .response_times
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
-        .add(&answers);
+        .merge(&response_times);
     Ok(())
 }
 
-fn consume(shared: &Shared, queue: u32) -> io::Result<()> {
+fn run_consumer(shared: &LoadState, queue: u32) -> io::Result<()> {
     let mut connection = Connection::open(&shared.arguments)?;
-    let (mut offset, mut arrivals) = ("0".to_owned(), Histogram::new());
-    while !shared.stops.load(Relaxed) {
+    let (mut offset, mut delivery_times) = ("0".to_owned(), Histogram::new());
+    while !shared.should_stop.load(Relaxed) {
         let fields = [
             ("consumerGroup", "load".to_owned()),
             ("topic", shared.topic.clone()),
@@ -273,41 +274,41 @@ fn consume(shared: &Shared, queue: u32) -> io::Result<()> {
             ),
             ("suspendTimeoutMillis", "1000".to_owned()),
         ];
-        let (answer, body) = connection.ask(code::PULL_MESSAGE, &fields)?;
-        let (now, mut at) = (now_ns(), 0);
-        while at < body.len() {
-            let (message, bytes) = Message::read(&body[at..]).map_err(io::Error::other)?;
+        let (reply, body) = connection.request(code::PULL_MESSAGE, &fields)?;
+        let (now, mut position) = (now_ns(), 0);
+        while position < body.len() {
+            let (message, bytes) = Message::read(&body[position..]).map_err(io::Error::other)?;
             if let Some(sent) = message.body.first_chunk::<8>() {
-                arrivals.record(now.saturating_sub(u64::from_be_bytes(*sent)));
+                delivery_times.record(now.saturating_sub(u64::from_be_bytes(*sent)));
             }
             shared.received.fetch_add(1, Relaxed);
-            at += bytes;
+            position += bytes;
         }
-        if shared.arguments.replay && answer.code == response::PULL_NOT_FOUND {
+        if shared.arguments.replay && reply.code == response::PULL_NOT_FOUND {
             "0".clone_into(&mut offset);
-        } else if let Some(next) = answer.fields.get("nextBeginOffset") {
+        } else if let Some(next) = reply.fields.get("nextBeginOffset") {
             next.clone_into(&mut offset);
         }
     }
     shared
-        .arrivals
+        .delivery_times
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
-        .add(&arrivals);
+        .merge(&delivery_times);
     Ok(())
 }
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let done = if arguments.until_served {
-        until_served(&arguments)
+    let result = if arguments.until_served {
+        measure_time_to_first_write(&arguments)
     } else {
-        run(arguments)
+        run_benchmark(arguments)
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("{why}");
+        Err(reason) => {
+            eprintln!("{reason}");
             ExitCode::FAILURE
         }
     }
@@ -320,20 +321,21 @@ fn create_topic(arguments: &Arguments, topic: &str) -> io::Result<()> {
         ("writeQueueNums", arguments.queues.to_string()),
         ("perm", "6".to_owned()),
     ];
-    let (created, _) = Connection::open(arguments)?.ask(code::UPDATE_AND_CREATE_TOPIC, &fields)?;
+    let (created, _) =
+        Connection::open(arguments)?.request(code::UPDATE_AND_CREATE_TOPIC, &fields)?;
     match created.code {
         response::SUCCESS => Ok(()),
         _ => Err(io::Error::other(created.remark.unwrap_or_default())),
     }
 }
 
-fn until_served(arguments: &Arguments) -> Result<(), String> {
-    let began = Instant::now();
-    while began.elapsed() < Duration::from_secs(600) {
+fn measure_time_to_first_write(arguments: &Arguments) -> Result<(), String> {
+    let started = Instant::now();
+    while started.elapsed() < Duration::from_secs(600) {
         if create_topic(arguments, "restarted").is_ok() {
             println!(
                 "first write after {:.0} ms",
-                began.elapsed().as_secs_f64() * 1e3
+                started.elapsed().as_secs_f64() * 1e3
             );
             return Ok(());
         }
@@ -345,75 +347,75 @@ fn until_served(arguments: &Arguments) -> Result<(), String> {
     ))
 }
 
-fn run(arguments: Arguments) -> Result<(), String> {
-    let failed = |error: io::Error| format!("{}: {error}", arguments.broker);
+fn run_benchmark(arguments: Arguments) -> Result<(), String> {
+    let describe_error = |error: io::Error| format!("{}: {error}", arguments.broker);
     let new_topic = || format!("load-{}", std::process::id());
     let topic = arguments.topic.clone().unwrap_or_else(new_topic);
-    create_topic(&arguments, &topic).map_err(failed)?;
-    let shared = Arc::new(Shared {
+    create_topic(&arguments, &topic).map_err(describe_error)?;
+    let shared = Arc::new(LoadState {
         arguments: arguments.clone(),
         topic,
-        stops: AtomicBool::new(false),
+        should_stop: AtomicBool::new(false),
         sent: AtomicU64::new(0),
         received: AtomicU64::new(0),
-        answers: Mutex::new(Histogram::new()),
-        arrivals: Mutex::new(Histogram::new()),
+        response_times: Mutex::new(Histogram::new()),
+        delivery_times: Mutex::new(Histogram::new()),
     });
     let mut consumers = Vec::new();
     if arguments.consume || arguments.replay {
         for queue in 0..arguments.queues {
             let shared = shared.clone();
-            consumers.push(thread::spawn(move || consume(&shared, queue)));
+            consumers.push(thread::spawn(move || run_consumer(&shared, queue)));
         }
     }
     let cpu = process::cpu_us(arguments.pid)?;
-    let began = Instant::now();
+    let started = Instant::now();
     let producers: Vec<_> = (0..arguments.connections)
         .filter(|_| !arguments.replay)
         .map(|number| {
             let shared = shared.clone();
-            thread::spawn(move || produce(&shared, number))
+            thread::spawn(move || run_producer(&shared, number))
         })
         .collect();
     if arguments.fill.is_none() {
         thread::sleep(Duration::from_secs(arguments.seconds));
-        shared.stops.store(true, Relaxed);
+        shared.should_stop.store(true, Relaxed);
     }
     let join = |thread: thread::JoinHandle<io::Result<()>>| {
-        let ended = thread.join().map_err(|_| "a thread panicked".to_owned())?;
-        ended.map_err(failed)
+        let result = thread.join().map_err(|_| "a thread panicked".to_owned())?;
+        result.map_err(describe_error)
     };
     producers.into_iter().try_for_each(join)?;
-    shared.stops.store(true, Relaxed);
-    let passed = began.elapsed().as_secs_f64();
+    shared.should_stop.store(true, Relaxed);
+    let elapsed_s = started.elapsed().as_secs_f64();
     consumers.into_iter().try_for_each(join)?;
     let cpu = process::cpu_us(arguments.pid)? - cpu;
     if arguments.replay {
         println!(
             "{:.0} messages/s read",
-            shared.received.load(Relaxed) as f64 / passed
+            shared.received.load(Relaxed) as f64 / elapsed_s
         );
         return Ok(());
     }
     let sent = shared.sent.load(Relaxed);
-    let quantiles = |all: &Mutex<Histogram>| {
-        let all = all.lock().unwrap_or_else(PoisonError::into_inner);
-        [0.5, 0.99].map(|share| all.quantile_us(share) / 1e3)
+    let quantiles = |histogram: &Mutex<Histogram>| {
+        let histogram = histogram.lock().unwrap_or_else(PoisonError::into_inner);
+        [0.5, 0.99].map(|quantile| histogram.quantile_us(quantile) / 1e3)
     };
-    let [middle, late] = quantiles(&shared.answers);
+    let [p50, p99] = quantiles(&shared.response_times);
     println!(
-        "{:.0} messages/s of {} B in batches of {}, response time p50 {middle:.2} ms, p99 \
-         {late:.2} ms; {:.2} us of node CPU per message, {:.0} MiB",
-        sent as f64 / passed,
+        "{:.0} messages/s of {} B in batches of {}, response time p50 {p50:.2} ms, p99 \
+         {p99:.2} ms; {:.2} us of node CPU per message, {:.0} MiB",
+        sent as f64 / elapsed_s,
         arguments.bytes,
         arguments.batch,
         cpu as f64 / sent.max(1) as f64,
         process::rss_mb(arguments.pid)?
     );
     if arguments.consume {
-        let [middle, late] = quantiles(&shared.arrivals);
+        let [p50, p99] = quantiles(&shared.delivery_times);
         let received = shared.received.load(Relaxed);
-        println!("{received} received, end-to-end latency p50 {middle:.2} ms, p99 {late:.2} ms");
+        println!("{received} received, end-to-end latency p50 {p50:.2} ms, p99 {p99:.2} ms");
     }
     Ok(())
 }

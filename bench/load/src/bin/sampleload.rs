@@ -39,7 +39,7 @@ struct Arguments {
 
 /// The way in which a value changes between two scrapes.
 #[derive(Clone, Copy)]
-enum Kind {
+enum ValueModel {
     /// An integer counter, with its average increase.
     Count(f64),
     /// A counter of seconds with the resolution of nanoseconds, with its average number of events.
@@ -55,21 +55,21 @@ struct Series {
     /// The encoded `labels` fields of a `TimeSeries`.
     labels: Vec<u8>,
     instance: u64,
-    kind: Kind,
-    /// The value. For `Kind::Seconds`, its unit is the nanosecond.
+    kind: ValueModel,
+    /// The value. For `ValueModel::Seconds`, its unit is the nanosecond.
     value: f64,
     seed: u64,
 }
 
 /// SplitMix64's output function.
-fn mix(number: u64) -> u64 {
+fn split_mix64(number: u64) -> u64 {
     let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     number ^ (number >> 31)
 }
 
-fn varint(out: &mut Vec<u8>, mut number: u64) {
+fn write_varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;
@@ -78,18 +78,18 @@ fn varint(out: &mut Vec<u8>, mut number: u64) {
 }
 
 /// Appends a length-delimited protobuf field whose content consists of `parts`.
-fn field(out: &mut Vec<u8>, number: u8, parts: &[&[u8]]) {
+fn write_bytes_field(out: &mut Vec<u8>, number: u8, parts: &[&[u8]]) {
     out.push(number << 3 | 2);
-    varint(out, parts.iter().map(|part| part.len() as u64).sum());
+    write_varint(out, parts.iter().map(|part| part.len() as u64).sum());
     parts.iter().for_each(|part| out.extend_from_slice(part));
 }
 
 /// Returns the name, the labels and the kind of one of the 500 series of an instance.
-fn metric(index: usize) -> (String, Vec<(&'static str, String)>, Kind) {
+fn describe_metric(index: usize) -> (String, Vec<(&'static str, String)>, ValueModel) {
     let uri = |number: usize| {
         let resource = ["orders", "customers", "payments", "products", "carts"][number % 5];
-        let rest = ["", "/{id}", "/{id}/items", "/search", "/{id}/history"][number / 5];
-        format!("/api/v1/{resource}{rest}")
+        let suffix = ["", "/{id}", "/{id}/items", "/search", "/{id}/history"][number / 5];
+        format!("/api/v1/{resource}{suffix}")
     };
     // A few routes have most of the traffic, and errors are rare.
     let traffic = |route: usize| 600.0 / (route + 1).pow(2) as f64;
@@ -113,12 +113,12 @@ fn metric(index: usize) -> (String, Vec<(&'static str, String)>, Kind) {
                 0..100 => (
                     "http_server_requests_seconds_count",
                     labels,
-                    Kind::Count(events),
+                    ValueModel::Count(events),
                 ),
                 _ => (
                     "http_server_requests_seconds_sum",
                     labels,
-                    Kind::Seconds(events),
+                    ValueModel::Seconds(events),
                 ),
             }
         }
@@ -133,14 +133,14 @@ fn metric(index: usize) -> (String, Vec<(&'static str, String)>, Kind) {
             (
                 "http_client_requests_seconds_bucket",
                 labels,
-                Kind::Count(events),
+                ValueModel::Count(events),
             )
         }
         _ => {
             let (name, kind) = match index {
-                350..400 => ("used_bytes", Kind::Bytes),
-                400..425 => ("usage_ratio", Kind::Ratio),
-                _ => ("limit", Kind::Constant),
+                350..400 => ("used_bytes", ValueModel::Bytes),
+                400..425 => ("usage_ratio", ValueModel::Ratio),
+                _ => ("limit", ValueModel::Constant),
             };
             let part = ["jvm_memory", "jvm_buffer", "executor", "cache", "hikaricp"][index % 5];
             let labels = vec![("pool", format!("pool-{}", index / 5 % 15))];
@@ -152,10 +152,10 @@ fn metric(index: usize) -> (String, Vec<(&'static str, String)>, Kind) {
 
 impl Series {
     fn new(number: usize) -> Self {
-        let (instance, seed) = (number / 500, mix(number as u64));
-        let (name, mut pairs, kind) = metric(number % 500);
+        let (instance, seed) = (number / 500, split_mix64(number as u64));
+        let (name, mut pairs, kind) = describe_metric(number % 500);
         let job = format!("shop-service-{:02}", instance % JOBS);
-        let pod = mix(instance as u64);
+        let pod = split_mix64(instance as u64);
         pairs.extend([
             ("__name__", name),
             ("cluster", "prod-east-1".to_owned()),
@@ -171,15 +171,17 @@ impl Series {
         let mut labels = Vec::new();
         for (name, value) in pairs {
             let mut label = Vec::new();
-            field(&mut label, 1, &[name.as_bytes()]);
-            field(&mut label, 2, &[value.as_bytes()]);
-            field(&mut labels, 1, &[&label]);
+            write_bytes_field(&mut label, 1, &[name.as_bytes()]);
+            write_bytes_field(&mut label, 2, &[value.as_bytes()]);
+            write_bytes_field(&mut labels, 1, &[&label]);
         }
         let age = (1_000 + pod % 20_000) as f64;
         let value = match kind {
-            Kind::Count(events) => (events * age).floor(),
-            Kind::Seconds(events) => (events * age * 2e7).floor(),
-            Kind::Bytes | Kind::Ratio | Kind::Constant => (1_u64 << (seed % 30)) as f64,
+            ValueModel::Count(events) => (events * age).floor(),
+            ValueModel::Seconds(events) => (events * age * 2e7).floor(),
+            ValueModel::Bytes | ValueModel::Ratio | ValueModel::Constant => {
+                (1_u64 << (seed % 30)) as f64
+            }
         };
         let instance = instance as u64;
         Self {
@@ -192,39 +194,40 @@ impl Series {
     }
 
     /// Returns a number between 0 and 1.
-    fn random(&mut self) -> f64 {
-        self.seed = mix(self.seed);
+    fn next_fraction(&mut self) -> f64 {
+        self.seed = split_mix64(self.seed);
         (self.seed >> 11) as f64 / (1_u64 << 53) as f64
     }
 
     /// Returns a number of events that is roughly Poisson-distributed.
-    fn events(&mut self, average: f64) -> f64 {
+    fn random_event_count(&mut self, average: f64) -> f64 {
         let spread = (3.0 * average).sqrt().min(average);
-        (average + spread * (2.0 * self.random() - 1.0) + self.random()).floor()
+        (average + spread * (2.0 * self.next_fraction() - 1.0) + self.next_fraction()).floor()
     }
 
     fn next_value(&mut self) -> f64 {
         match self.kind {
-            Kind::Count(average) => self.value += self.events(average),
-            Kind::Seconds(average) => {
-                self.value += (self.events(average) * (0.5 + self.random()) * 2e7).floor();
+            ValueModel::Count(average) => self.value += self.random_event_count(average),
+            ValueModel::Seconds(average) => {
+                self.value +=
+                    (self.random_event_count(average) * (0.5 + self.next_fraction()) * 2e7).floor();
                 return self.value / 1e9;
             }
-            Kind::Bytes => match self.random() {
+            ValueModel::Bytes => match self.next_fraction() {
                 ..0.05 => self.value = (self.value / 32.0).floor() * 8.0,
                 growth => self.value += (growth * 100_000.0).floor() * 8.0,
             },
-            Kind::Ratio => self.value = 0.2 + self.random() / 10.0,
-            Kind::Constant => {}
+            ValueModel::Ratio => self.value = 0.2 + self.next_fraction() / 10.0,
+            ValueModel::Constant => {}
         }
         self.value
     }
 
     /// Each instance is scraped at its own offset, and one scrape in ten is up to 20 ms late.
     fn time_ms(&self, interval_start_ms: u64, scrape: u64) -> u64 {
-        let chance = mix(self.instance << 32 | scrape) % 200;
+        let chance = split_mix64(self.instance << 32 | scrape) % 200;
         let delay_ms = if chance < 20 { chance + 1 } else { 0 };
-        interval_start_ms + mix(self.instance) % (INTERVAL_MS - 20) + delay_ms
+        interval_start_ms + split_mix64(self.instance) % (INTERVAL_MS - 20) + delay_ms
     }
 }
 
@@ -236,7 +239,7 @@ struct Shard {
 }
 
 impl Shard {
-    fn send(&mut self, arguments: &Arguments, scrape: u64) -> io::Result<()> {
+    fn send_scrape(&mut self, arguments: &Arguments, scrape: u64) -> io::Result<()> {
         let start_ms = arguments.end_ms - (arguments.scrapes - scrape) * INTERVAL_MS;
         let (mut sample, mut snappy) = (Vec::new(), snap::raw::Encoder::new());
         for batch in self.series.chunks_mut(arguments.batch) {
@@ -246,9 +249,9 @@ impl Shard {
                 sample.push(1 << 3 | 1);
                 sample.extend(series.next_value().to_le_bytes());
                 sample.push(2 << 3);
-                varint(&mut sample, series.time_ms(start_ms, scrape));
+                write_varint(&mut sample, series.time_ms(start_ms, scrape));
                 let header = [2 << 3 | 2, sample.len() as u8];
-                field(&mut self.request, 1, &[&series.labels, &header, &sample]);
+                write_bytes_field(&mut self.request, 1, &[&series.labels, &header, &sample]);
             }
             let body = snappy.compress_vec(&self.request)?;
             self.connection.send("POST /api/v1/write", HEADERS, &body)?;
@@ -257,8 +260,8 @@ impl Shard {
     }
 }
 
-fn run(arguments: &Arguments) -> io::Result<()> {
-    let shard = |first: usize| {
+fn send_all_scrapes(arguments: &Arguments) -> io::Result<()> {
+    let open_shard = |first: usize| {
         let numbers = (first..arguments.series).step_by(arguments.connections);
         Ok(Shard {
             connection: Connection::open(&arguments.address)?,
@@ -267,14 +270,14 @@ fn run(arguments: &Arguments) -> io::Result<()> {
         })
     };
     let mut shards = (0..arguments.connections)
-        .map(shard)
+        .map(open_shard)
         .collect::<io::Result<Vec<_>>>()?;
     // The shards stay within one interval of each other, as they do in real time.
     (0..arguments.scrapes).try_for_each(|scrape| {
         thread::scope(|scope| {
             let senders = shards
                 .iter_mut()
-                .map(|shard| scope.spawn(move || shard.send(arguments, scrape)));
+                .map(|open_shard| scope.spawn(move || open_shard.send_scrape(arguments, scrape)));
             Vec::from_iter(senders).into_iter().try_for_each(|sender| {
                 sender
                     .join()
@@ -286,7 +289,7 @@ fn run(arguments: &Arguments) -> io::Result<()> {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    match run(&arguments) {
+    match send_all_scrapes(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{}: {error}", arguments.address);

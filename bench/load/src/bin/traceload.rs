@@ -15,7 +15,7 @@ use clap::Parser;
 use diwan_load::histogram::Histogram;
 use diwan_load::http::Connection;
 use diwan_load::process;
-use diwan_load::spans::{SERVICES, request, trace_id};
+use diwan_load::spans::{SERVICES, export_request, trace_id};
 use diwan_otlp::to_hex;
 use prost::Message as _;
 
@@ -46,100 +46,101 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    match run(&Arguments::parse()) {
+    match run_benchmark(&Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("{why}");
+        Err(error) => {
+            eprintln!("{error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn run(arguments: &Arguments) -> Result<(), String> {
-    let (cpu, began) = (process::cpu_us(arguments.pid)?, Instant::now());
-    let bytes = arguments.data.as_deref().map_or(0, bytes_in);
+fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
+    let (cpu, started) = (process::cpu_us(arguments.pid)?, Instant::now());
+    let bytes = arguments.data.as_deref().map_or(0, directory_size);
     let senders: Vec<_> = (0..arguments.connections)
         .map(|sender| {
             let arguments = arguments.clone();
-            thread::spawn(move || send(&arguments, sender))
+            thread::spawn(move || send_traces(&arguments, sender))
         })
         .collect();
     for sender in senders {
-        let ended = sender.join().map_err(|_| "a thread panicked".to_owned())?;
-        ended.map_err(|error| format!("{}: {error}", arguments.otlp))?;
+        let result = sender.join().map_err(|_| "a thread panicked".to_owned())?;
+        result.map_err(|error| format!("{}: {error}", arguments.otlp))?;
     }
-    let (passed, cpu) = (
-        began.elapsed().as_secs_f64(),
+    let (elapsed_s, cpu) = (
+        started.elapsed().as_secs_f64(),
         process::cpu_us(arguments.pid)? - cpu,
     );
     let spans = arguments.spans as f64;
     println!(
         "{:.0} spans/s stored and synced, {:.2} us of node CPU each: {:.0} spans/s per core; {:.0} MiB",
-        spans / passed,
+        spans / elapsed_s,
         cpu as f64 / spans,
         spans / (cpu as f64 / 1e6),
         process::rss_mb(arguments.pid)?
     );
     if let Some(data) = &arguments.data {
-        let bytes = bytes_in(data).saturating_sub(bytes);
+        let bytes = directory_size(data).saturating_sub(bytes);
         println!("{:.1} bytes per span", bytes as f64 / spans);
     }
-    ask(arguments)
+    measure_queries(arguments)
 }
 
 /// Sends this connection's share of the traces.
-fn send(arguments: &Arguments, sender: u64) -> std::io::Result<()> {
+fn send_traces(arguments: &Arguments, sender: u64) -> std::io::Result<()> {
     let mut connection = Connection::open(&arguments.otlp)?;
     let headers = "Content-Type: application/x-protobuf\r\n";
     let traces = arguments.spans / SERVICES.len() as u64;
-    let in_batch = (arguments.batch / SERVICES.len() as u64).max(1);
-    let mut trace = sender * in_batch;
+    let traces_per_batch = (arguments.batch / SERVICES.len() as u64).max(1);
+    let mut trace = sender * traces_per_batch;
     while trace < traces {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_nanos() as u64;
-        let body = request(trace..(trace + in_batch).min(traces), now).encode_to_vec();
+        let body =
+            export_request(trace..(trace + traces_per_batch).min(traces), now).encode_to_vec();
         connection.send("POST /v1/traces", headers, &body)?;
-        trace += in_batch * arguments.connections;
+        trace += traces_per_batch * arguments.connections;
     }
     Ok(())
 }
 
-fn bytes_in(directory: &Path) -> u64 {
+fn directory_size(directory: &Path) -> u64 {
     let files = std::fs::read_dir(directory).into_iter().flatten();
     files
         .filter_map(|file| Some(file.ok()?.metadata().ok()?.len()))
         .sum()
 }
 
-fn ask(arguments: &Arguments) -> Result<(), String> {
+fn measure_queries(arguments: &Arguments) -> Result<(), String> {
     if arguments.questions == 0 {
         return Ok(());
     }
-    let failed = |error: std::io::Error| format!("{}: {error}", arguments.jaeger);
-    let mut connection = Connection::open(&arguments.jaeger).map_err(failed)?;
+    let describe_error = |error: std::io::Error| format!("{}: {error}", arguments.jaeger);
+    let mut connection = Connection::open(&arguments.jaeger).map_err(describe_error)?;
     let traces = (arguments.spans / SERVICES.len() as u64).max(1);
-    let mut time = |what: &str, path: &dyn Fn(u64) -> String| {
-        let mut took = Histogram::new();
-        for question in 0..arguments.questions {
-            let began = Instant::now();
+    let mut measure = |label: &str, path: &dyn Fn(u64) -> String| {
+        let mut latencies = Histogram::new();
+        for query_number in 0..arguments.questions {
+            let started = Instant::now();
             connection
-                .send(&format!("GET {}", path(question)), "", b"")
-                .map_err(failed)?;
-            took.record(began.elapsed().as_nanos() as u64);
+                .send(&format!("GET {}", path(query_number)), "", b"")
+                .map_err(describe_error)?;
+            latencies.record(started.elapsed().as_nanos() as u64);
         }
         println!(
-            "{what}: p50 {:.2} ms, p99 {:.2} ms",
-            took.quantile_us(0.5) / 1e3,
-            took.quantile_us(0.99) / 1e3
+            "{label}: p50 {:.2} ms, p99 {:.2} ms",
+            latencies.quantile_us(0.5) / 1e3,
+            latencies.quantile_us(0.99) / 1e3
         );
         Ok::<(), String>(())
     };
-    time("trace by ID", &|question| {
-        let trace = question.wrapping_mul(7_919) % traces;
+    measure("trace by ID", &|query_number| {
+        let trace = query_number.wrapping_mul(7_919) % traces;
         format!("/api/traces/{}", to_hex(&trace_id(trace)))
     })?;
-    time("search by service and attribute", &|question| {
-        let customer = question.wrapping_mul(7_919) % 10_000;
+    measure("search by service and attribute", &|query_number| {
+        let customer = query_number.wrapping_mul(7_919) % 10_000;
         format!("/api/traces?service=bank&tag=customer:C{customer}&limit=20")
     })
 }

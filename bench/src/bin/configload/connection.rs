@@ -13,7 +13,7 @@ use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::{Failure, TOKEN};
+use crate::{BoxError, TOKEN};
 
 // Frame types and flags of RFC 9113.
 const DATA: u8 = 0;
@@ -30,7 +30,7 @@ const FRAME_HEADER_BYTES: usize = 9;
 
 const WINDOW_BYTES: u32 = 1 << 30;
 /// The stream that carries the session and its pushes.
-const SESSION: u32 = 1;
+const SESSION_STREAM: u32 = 1;
 
 // Header blocks of RFC 7541. The first two add their literals to the dynamic table.
 const SESSION_HEADERS: &[u8] = b"\x83\x86\x44\x20/BiRequestStream/requestBiStream\x41\x05nacos\
@@ -54,14 +54,14 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Connects to the gRPC port that belongs to the HTTP port `server`, and opens a session.
-    pub(crate) async fn open(server: SocketAddr) -> Result<Self, Failure> {
+    pub(crate) async fn open(server: SocketAddr) -> Result<Self, BoxError> {
         let socket = TcpStream::connect((server.ip(), server.port() + 1000)).await?;
         socket.set_nodelay(true)?;
         let mut connection = Self {
             socket,
             received: BytesMut::new(),
             unsent: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
-            stream: SESSION,
+            stream: SESSION_STREAM,
             window_used: 0,
             partial: Default::default(),
             pushes: VecDeque::new(),
@@ -69,22 +69,24 @@ impl Connection {
         };
         let window = WINDOW_BYTES.to_be_bytes();
         // Setting 4 is the initial window of a stream.
-        connection.frame(SETTINGS, 0, 0, &[&[0, 4], &window[..]].concat());
-        connection.frame(WINDOW_UPDATE, 0, 0, &window);
-        connection.frame(HEADERS, END_HEADERS, SESSION, SESSION_HEADERS);
+        connection.queue_frame(SETTINGS, 0, 0, &[&[0, 4], &window[..]].concat());
+        connection.queue_frame(WINDOW_UPDATE, 0, 0, &window);
+        connection.queue_frame(HEADERS, END_HEADERS, SESSION_STREAM, SESSION_HEADERS);
         let setup = r#"{"clientVersion":"configload","tenant":"","labels":{"module":"config"}}"#;
-        connection.send("ConnectionSetupRequest", setup).await?;
+        connection
+            .send_on_session("ConnectionSetupRequest", setup)
+            .await?;
         Ok(connection)
     }
 
-    fn frame(&mut self, kind: u8, flags: u8, stream: u32, content: &[u8]) {
+    fn queue_frame(&mut self, kind: u8, flags: u8, stream: u32, content: &[u8]) {
         self.unsent.put_uint(content.len() as u64, 3);
         self.unsent.extend([kind, flags]);
         self.unsent.put_u32(stream);
         self.unsent.extend_from_slice(content);
     }
 
-    fn message(&mut self, flags: u8, stream: u32, class: &str, json: &str) {
+    fn queue_message(&mut self, flags: u8, stream: u32, class: &str, json: &str) {
         let mut payload = Payload::new(class, json.into());
         if let (Some(metadata), Some(token)) = (&mut payload.metadata, TOKEN.get()) {
             let headers = &mut metadata.headers;
@@ -92,32 +94,36 @@ impl Connection {
         }
         let length = (payload.encoded_len() as u32).to_be_bytes();
         let message = [&[0][..], &length, &payload.encode_to_vec()].concat();
-        self.frame(DATA, flags, stream, &message);
+        self.queue_frame(DATA, flags, stream, &message);
     }
 
-    async fn flush(&mut self) -> Result<(), Failure> {
+    async fn flush(&mut self) -> Result<(), BoxError> {
         self.socket.write_all(&self.unsent).await?;
         self.unsent.clear();
         Ok(())
     }
 
     /// Sends a message on the session's stream, in a write of its own.
-    pub(crate) async fn send(&mut self, class: &str, json: &str) -> Result<(), Failure> {
-        self.message(0, SESSION, class, json);
+    pub(crate) async fn send_on_session(
+        &mut self,
+        class: &str,
+        json: &str,
+    ) -> Result<(), BoxError> {
+        self.queue_message(0, SESSION_STREAM, class, json);
         self.flush().await
     }
 
     /// Makes a unary call and returns its response.
-    pub(crate) async fn call(&mut self, class: &str, json: &str) -> Result<Payload, Failure> {
-        let is_first = self.stream == SESSION;
+    pub(crate) async fn call(&mut self, class: &str, json: &str) -> Result<Payload, BoxError> {
+        let is_first = self.stream == SESSION_STREAM;
         let headers = if is_first {
             FIRST_CALL_HEADERS
         } else {
             CALL_HEADERS
         };
         self.stream += 2;
-        self.frame(HEADERS, END_HEADERS, self.stream, headers);
-        self.message(END_STREAM, self.stream, class, json);
+        self.queue_frame(HEADERS, END_HEADERS, self.stream, headers);
+        self.queue_message(END_STREAM, self.stream, class, json);
         loop {
             if let Some(response) = self.response.take() {
                 return Ok(response);
@@ -127,7 +133,7 @@ impl Connection {
     }
 
     /// Returns the server's next push.
-    pub(crate) async fn push(&mut self) -> Result<Payload, Failure> {
+    pub(crate) async fn next_push(&mut self) -> Result<Payload, BoxError> {
         loop {
             if let Some(push) = self.pushes.pop_front() {
                 return Ok(push);
@@ -137,7 +143,7 @@ impl Connection {
     }
 
     /// Sends the pending frames, reads once, and handles the complete frames.
-    async fn receive(&mut self) -> Result<(), Failure> {
+    async fn receive(&mut self) -> Result<(), BoxError> {
         self.flush().await?;
         self.received.reserve(2_048);
         if self.socket.read_buf(&mut self.received).await? == 0 {
@@ -156,17 +162,24 @@ impl Connection {
             }
             self.received.advance(FRAME_HEADER_BYTES);
             let content = self.received.split_to(length);
-            self.handle(kind, flags, stream, &content)?;
+            self.handle_frame(kind, flags, stream, &content)?;
         }
         Ok(())
     }
 
-    fn handle(&mut self, kind: u8, flags: u8, stream: u32, content: &[u8]) -> Result<(), Failure> {
-        let is_awaited = stream == SESSION || stream == self.stream && self.response.is_none();
+    fn handle_frame(
+        &mut self,
+        kind: u8,
+        flags: u8,
+        stream: u32,
+        content: &[u8],
+    ) -> Result<(), BoxError> {
+        let is_awaited =
+            stream == SESSION_STREAM || stream == self.stream && self.response.is_none();
         match kind {
-            DATA => self.data(stream, content)?,
-            SETTINGS if flags & ACK == 0 => self.frame(SETTINGS, ACK, 0, &[]),
-            PING if flags & ACK == 0 => self.frame(PING, ACK, 0, content),
+            DATA => self.handle_data(stream, content)?,
+            SETTINGS if flags & ACK == 0 => self.queue_frame(SETTINGS, ACK, 0, &[]),
+            PING if flags & ACK == 0 => self.queue_frame(PING, ACK, 0, content),
             GOAWAY => return Err("the server is closing the connection".into()),
             HEADERS | RST_STREAM
                 if is_awaited && (kind == RST_STREAM || flags & END_STREAM != 0) =>
@@ -178,13 +191,13 @@ impl Connection {
         Ok(())
     }
 
-    fn data(&mut self, stream: u32, content: &[u8]) -> Result<(), Failure> {
+    fn handle_data(&mut self, stream: u32, content: &[u8]) -> Result<(), BoxError> {
         self.window_used += content.len() as u32;
         if self.window_used > WINDOW_BYTES / 2 {
             let increment = std::mem::take(&mut self.window_used).to_be_bytes();
-            self.frame(WINDOW_UPDATE, 0, 0, &increment);
+            self.queue_frame(WINDOW_UPDATE, 0, 0, &increment);
         }
-        let partial = &mut self.partial[usize::from(stream != SESSION)];
+        let partial = &mut self.partial[usize::from(stream != SESSION_STREAM)];
         partial.extend_from_slice(content);
         while let Some(&[_, a, b, c, d]) = partial.first_chunk()
             && let end = 5 + u32::from_be_bytes([a, b, c, d]) as usize
@@ -192,7 +205,7 @@ impl Connection {
         {
             let payload = Payload::decode(&partial[5..end])?;
             partial.advance(end);
-            if stream == SESSION {
+            if stream == SESSION_STREAM {
                 self.pushes.push_back(payload);
             } else {
                 self.response = Some(payload);

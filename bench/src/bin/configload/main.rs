@@ -48,14 +48,14 @@ struct Arguments {
 
 static TOKEN: OnceLock<String> = OnceLock::new();
 
-type Failure = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
 const GROUP: &str = "DEFAULT_GROUP";
 
 /// The fields that a listener reads from responses and pushes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Message {
+struct NacosMessage {
     result_code: u32,
     error_code: u32,
     request_id: String,
@@ -63,7 +63,11 @@ struct Message {
     content: String,
 }
 
-async fn call(connection: &mut Connection, class: &str, json: &str) -> Result<Message, Failure> {
+async fn call_and_parse(
+    connection: &mut Connection,
+    class: &str,
+    json: &str,
+) -> Result<NacosMessage, BoxError> {
     let response = connection.call(class, json).await?;
     Ok(serde_json::from_slice(response.json())?)
 }
@@ -74,11 +78,15 @@ fn key_fields(data_id: &str) -> String {
 }
 
 /// Queries a value until `deadline`, and returns the number of successful queries.
-async fn query(server: SocketAddr, data_id: String, deadline: Instant) -> Result<u64, Failure> {
+async fn query_until(
+    server: SocketAddr,
+    data_id: String,
+    deadline: Instant,
+) -> Result<u64, BoxError> {
     let mut connection = Connection::open(server).await?;
     let (query, mut count) = (format!("{{{}}}", key_fields(&data_id)), 0);
     while Instant::now() < deadline {
-        let response = call(&mut connection, "ConfigQueryRequest", &query).await?;
+        let response = call_and_parse(&mut connection, "ConfigQueryRequest", &query).await?;
         // Requests fail until the server has processed the connection's setup.
         if response.result_code == 200 {
             count += 1;
@@ -89,13 +97,13 @@ async fn query(server: SocketAddr, data_id: String, deadline: Instant) -> Result
     Ok(count)
 }
 
-/// Runs one client. It sends an empty string to `holds` once it is listening, and then each value
+/// Runs one client. It sends an empty string to `value_sender` once it is listening, and then each value
 /// that it receives.
-async fn client(
+async fn run_listener(
     server: SocketAddr,
     data_id: String,
-    holds: mpsc::UnboundedSender<String>,
-) -> Result<(), Failure> {
+    value_sender: mpsc::UnboundedSender<String>,
+) -> Result<(), BoxError> {
     const LISTEN: &str = "ConfigBatchListenRequest";
     let connection = &mut Connection::open(server).await?;
     let key = key_fields(&data_id);
@@ -105,26 +113,30 @@ async fn client(
     };
     let mut listen = with_md5("");
     // Listen requests fail until the server has registered the client's stream.
-    while call(connection, LISTEN, &listen).await?.result_code != 200 {
+    while call_and_parse(connection, LISTEN, &listen)
+        .await?
+        .result_code
+        != 200
+    {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    holds.send(String::new())?;
+    value_sender.send(String::new())?;
     loop {
-        let push: Message = serde_json::from_slice(connection.push().await?.json())?;
+        let push: NacosMessage = serde_json::from_slice(connection.next_push().await?.json())?;
         let response = format!(r#"{{"requestId":"{}","resultCode":200}}"#, push.request_id);
         connection
-            .send("ConfigChangeNotifyResponse", &response)
+            .send_on_session("ConfigChangeNotifyResponse", &response)
             .await?;
         // Like the Java client, find out what changed, query the new value, and listen again.
-        call(connection, LISTEN, &listen).await?;
-        let value = call(connection, "ConfigQueryRequest", &query).await?;
+        call_and_parse(connection, LISTEN, &listen).await?;
+        let value = call_and_parse(connection, "ConfigQueryRequest", &query).await?;
         listen = with_md5(&value.md5);
-        holds.send(value.content)?;
-        call(connection, LISTEN, &listen).await?;
+        value_sender.send(value.content)?;
+        call_and_parse(connection, LISTEN, &listen).await?;
     }
 }
 
-async fn publish(server: SocketAddr, data_id: &str, value: &str) -> Result<(), Failure> {
+async fn publish_value(server: SocketAddr, data_id: &str, value: &str) -> Result<(), BoxError> {
     let stream = TokioIo::new(TcpStream::connect(server).await?);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
     tokio::spawn(connection);
@@ -133,16 +145,16 @@ async fn publish(server: SocketAddr, data_id: &str, value: &str) -> Result<(), F
         .header("host", server.to_string())
         .header("content-type", "application/x-www-form-urlencoded")
         .body(format!("dataId={data_id}&group={GROUP}&content={value}"))?;
-    let answer = sender.send_request(request).await?;
-    if answer.status().is_success() {
+    let response = sender.send_request(request).await?;
+    if response.status().is_success() {
         Ok(())
     } else {
-        Err(format!("publishing failed with status {}", answer.status()).into())
+        Err(format!("publishing failed with status {}", response.status()).into())
     }
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Failure> {
+async fn main() -> Result<(), BoxError> {
     let Arguments {
         server,
         clients,
@@ -156,24 +168,32 @@ async fn main() -> Result<(), Failure> {
         TOKEN.set(token)?;
     }
     if let Some(seconds) = query_seconds {
-        publish(server, &data_id, &"x".repeat(bytes)).await?;
+        publish_value(server, &data_id, &"x".repeat(bytes)).await?;
         let deadline = Instant::now() + Duration::from_secs(seconds);
-        let loops: JoinSet<_> = (0..clients)
-            .map(|_| query(server, data_id.clone(), deadline))
+        let query_tasks: JoinSet<_> = (0..clients)
+            .map(|_| query_until(server, data_id.clone(), deadline))
             .collect();
-        let queries = loops.join_all().await.into_iter().sum::<Result<u64, _>>()?;
+        let queries = query_tasks
+            .join_all()
+            .await
+            .into_iter()
+            .sum::<Result<u64, _>>()?;
         println!("{} queries/s", queries / seconds);
         return Ok(());
     }
-    let (holds, mut held) = mpsc::unbounded_channel();
-    let (failed, mut failure) = watch::channel(None);
+    let (value_sender, mut received) = mpsc::unbounded_channel();
+    let (failure_sender, mut failure) = watch::channel(None);
     for started in 0..clients {
-        let (data_id, holds, failed) = (data_id.clone(), holds.clone(), failed.clone());
+        let (data_id, value_sender, failure_sender) = (
+            data_id.clone(),
+            value_sender.clone(),
+            failure_sender.clone(),
+        );
         tokio::spawn(async move {
-            let why = client(server, data_id, holds).await;
-            failed.send_replace(why.err().map(|why| match why.source() {
-                Some(cause) => format!("{why}: {cause}"),
-                None => why.to_string(),
+            let error = run_listener(server, data_id, value_sender).await;
+            failure_sender.send_replace(error.err().map(|error| match error.source() {
+                Some(cause) => format!("{error}: {cause}"),
+                None => error.to_string(),
             }));
         });
         if started % 200 == 199 {
@@ -183,29 +203,29 @@ async fn main() -> Result<(), Failure> {
     let mut listening = 0;
     for change in 0..=changes {
         let value = format!("{change}-{}", "x".repeat(bytes));
-        let began = Instant::now();
+        let started_at = Instant::now();
         if change > 0 {
-            publish(server, &data_id, &value).await?;
+            publish_value(server, &data_id, &value).await?;
         }
-        let acknowledged = began.elapsed();
-        let mut took = Vec::with_capacity(clients);
-        while took.len() < clients {
+        let acknowledged = started_at.elapsed();
+        let mut latencies = Vec::with_capacity(clients);
+        while latencies.len() < clients {
             tokio::select! {
-                Some(held) = held.recv() => match change {
+                Some(received) = received.recv() => match change {
                     0 => {
                         listening += 1;
-                        took.push(began.elapsed());
+                        latencies.push(started_at.elapsed());
                     }
-                    _ if held == value => took.push(began.elapsed()),
+                    _ if received == value => latencies.push(started_at.elapsed()),
                     _ => {}
                 },
                 _ = failure.changed() => {
-                    let why = failure.borrow().clone().unwrap_or_default();
-                    return Err(format!("a client failed: {why}; {listening} clients were listening").into());
+                    let error = failure.borrow().clone().unwrap_or_default();
+                    return Err(format!("a client failed: {error}; {listening} clients were listening").into());
                 }
             }
         }
-        let ms = |at: usize| took[at].as_secs_f64() * 1e3;
+        let ms = |index: usize| latencies[index].as_secs_f64() * 1e3;
         let line = json!({
             "clients": clients,
             "change": change,

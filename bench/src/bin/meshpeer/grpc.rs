@@ -12,13 +12,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Instant, sleep};
 
-use crate::tally::Tally;
+use crate::statistics::LoadStatistics;
 
-type Outcome = Result<(), Box<dyn Error>>;
+type BenchResult = Result<(), Box<dyn Error>>;
 
-const WINDOW: u32 = 16 << 20;
+const WINDOW_BYTES: u32 = 16 << 20;
 
-fn message() -> Bytes {
+fn encoded_message() -> Bytes {
     static MESSAGE: [u8; 1029] = {
         let mut message = [b'x'; 1029];
         (message[0], message[1], message[2], message[3], message[4]) = (0, 0, 0, 4, 0);
@@ -27,7 +27,7 @@ fn message() -> Bytes {
     Bytes::from_static(&MESSAGE)
 }
 
-fn run(work: impl Future<Output = Outcome>) -> Result<(), String> {
+fn block_on_local(work: impl Future<Output = BenchResult>) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -37,60 +37,60 @@ fn run(work: impl Future<Output = Outcome>) -> Result<(), String> {
         .map_err(|error| error.to_string())
 }
 
-async fn discard(body: &mut h2::RecvStream) -> Outcome {
+async fn discard_body(body: &mut h2::RecvStream) -> BenchResult {
     while let Some(data) = body.data().await {
         body.flow_control().release_capacity(data?.len())?;
     }
     Ok(())
 }
 
-pub(crate) fn serve(addr: &str) -> Result<(), String> {
-    run(async {
+pub(crate) fn run_upstream(addr: &str) -> Result<(), String> {
+    block_on_local(async {
         let listener = TcpListener::bind(addr).await?;
         loop {
-            spawn_local(respond(listener.accept().await?.0));
+            spawn_local(serve_connection(listener.accept().await?.0));
         }
     })
 }
 
-async fn respond(stream: TcpStream) -> Outcome {
+async fn serve_connection(stream: TcpStream) -> BenchResult {
     stream.set_nodelay(true)?;
     let mut connection = h2::server::Builder::new()
-        .initial_connection_window_size(WINDOW)
+        .initial_connection_window_size(WINDOW_BYTES)
         .handshake(stream)
         .await?;
     while let Some(accepted) = connection.accept().await {
         let (mut request, mut respond) = accepted?;
         spawn_local(async move {
-            discard(request.body_mut()).await?;
+            discard_body(request.body_mut()).await?;
             let mut body = respond.send_response(
                 Response::builder()
                     .header("content-type", "application/grpc")
                     .body(())?,
                 false,
             )?;
-            body.send_data(message(), false)?;
+            body.send_data(encoded_message(), false)?;
             body.send_trailers(HeaderMap::from_iter([("grpc-status".parse()?, 0.into())]))?;
-            Outcome::Ok(())
+            BenchResult::Ok(())
         });
     }
     Ok(())
 }
 
-pub(crate) fn load(
+pub(crate) fn generate_load(
     addr: &str,
     connections: usize,
     in_flight: usize,
     seconds: u64,
     pid: u32,
 ) -> Result<(), String> {
-    run(async {
-        let tally = Rc::new(RefCell::new(Tally::start(pid)?));
+    block_on_local(async {
+        let tally = Rc::new(RefCell::new(LoadStatistics::start(pid)?));
         for _ in 0..connections {
             let stream = TcpStream::connect(addr).await?;
             stream.set_nodelay(true)?;
             let (sender, connection) = h2::client::Builder::new()
-                .initial_connection_window_size(WINDOW)
+                .initial_connection_window_size(WINDOW_BYTES)
                 .handshake(stream)
                 .await?;
             spawn_local(connection);
@@ -98,9 +98,9 @@ pub(crate) fn load(
                 let (sender, tally) = (sender.clone(), tally.clone());
                 spawn_local(async move {
                     loop {
-                        let began = Instant::now();
-                        if call(sender.clone()).await.is_ok() {
-                            tally.borrow_mut().success(began.elapsed());
+                        let started = Instant::now();
+                        if make_unary_call(sender.clone()).await.is_ok() {
+                            tally.borrow_mut().record_success(started.elapsed());
                         } else {
                             tally.borrow_mut().errors += 1;
                             sleep(Duration::from_millis(10)).await;
@@ -110,13 +110,13 @@ pub(crate) fn load(
             }
         }
         sleep(Duration::from_secs(1)).await;
-        tally.replace(Tally::start(pid)?);
+        tally.replace(LoadStatistics::start(pid)?);
         sleep(Duration::from_secs(seconds)).await;
-        Ok(tally.borrow().print(message().len())?)
+        Ok(tally.borrow().print_json(encoded_message().len())?)
     })
 }
 
-async fn call(sender: SendRequest<Bytes>) -> Outcome {
+async fn make_unary_call(sender: SendRequest<Bytes>) -> BenchResult {
     let request = Request::post("http://bench/x.Echo/one")
         .header("content-type", "application/grpc")
         .header("te", "trailers");
@@ -124,9 +124,9 @@ async fn call(sender: SendRequest<Bytes>) -> Outcome {
         .ready()
         .await?
         .send_request(request.header("user-agent", "meshpeer").body(())?, false)?;
-    body.send_data(message(), true)?;
+    body.send_data(encoded_message(), true)?;
     let mut body = response.await?.into_body();
-    discard(&mut body).await?;
+    discard_body(&mut body).await?;
     let is_ok = body.trailers().await?.is_some_and(|trailers| {
         trailers
             .get("grpc-status")

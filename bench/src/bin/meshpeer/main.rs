@@ -4,7 +4,7 @@
 mod grpc;
 mod http;
 mod poll;
-mod tally;
+mod statistics;
 mod upstream;
 
 use clap::Parser;
@@ -41,20 +41,20 @@ enum Arguments {
 
 fn main() -> Result<(), String> {
     match Arguments::parse() {
-        Arguments::Upstream { addr, bytes } => upstream::serve(&addr, bytes),
+        Arguments::Upstream { addr, bytes } => upstream::run_upstream(&addr, bytes),
         Arguments::Http {
             addr,
             connections,
             seconds,
             pid,
-        } => http::load(&addr, connections, seconds, pid),
-        Arguments::GrpcUpstream { addr } => grpc::serve(&addr),
+        } => http::generate_load(&addr, connections, seconds, pid),
+        Arguments::GrpcUpstream { addr } => grpc::run_upstream(&addr),
         Arguments::Grpc {
             addr,
             connections,
             in_flight,
             seconds,
             pid,
-        } => grpc::load(&addr, connections, in_flight, seconds, pid),
+        } => grpc::generate_load(&addr, connections, in_flight, seconds, pid),
     }
 }

@@ -23,8 +23,13 @@ impl Poll {
     }
 
     /// Sets whether the socket is also reported when it is writable.
-    pub(crate) fn writes(&self, socket: &impl AsFd, token: u64, wanted: bool) -> io::Result<()> {
-        let events = if wanted {
+    pub(crate) fn set_write_interest(
+        &self,
+        socket: &impl AsFd,
+        token: u64,
+        is_enabled: bool,
+    ) -> io::Result<()> {
+        let events = if is_enabled {
             EventFlags::IN | EventFlags::OUT
         } else {
             EventFlags::IN
@@ -44,11 +49,11 @@ impl Poll {
             tv_sec: ms / 1000,
             tv_nsec: ms % 1000 * 1_000_000,
         });
-        let none = Event {
+        let empty_event = Event {
             flags: EventFlags::empty(),
             data: EventData::new_u64(0),
         };
-        let mut events = [none; 256];
+        let mut events = [empty_event; 256];
         ready.clear();
         match epoll::wait(&self.0, &mut events[..], timeout.as_ref()) {
             Ok(count) => ready.extend(events[..count].iter().map(|event| event.data.u64())),

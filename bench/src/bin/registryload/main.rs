@@ -1,11 +1,11 @@
 //! Simulates thousands of registry clients on one thread. It measures the server's CPU time per
 //! change, the time until all subscribers have a change, and memory usage.
 //!
-//! The `raw` subcommand is the baseline server: an epoll loop that only writes an equally long
+//! The `baseline` subcommand is the baseline server: an epoll loop that only writes an equally long
 //! frame to every subscriber and reads the acknowledgements.
 
-mod links;
-mod raw;
+mod baseline;
+mod connections;
 mod requests;
 
 use std::net::SocketAddr;
@@ -16,10 +16,10 @@ use diwan_bolt::Frame;
 use diwan_load::process;
 use diwan_registry_wire::Request;
 
-use links::{Came, Links, acknowledge};
-use requests::{count, publisher, stamp_of, stamped, subscriber};
+use connections::{ConnectionSet, ReceivedFrame, acknowledge_push};
+use requests::{count_instances, find_stamp, publisher_request, stamped_data, subscriber_request};
 
-type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
+type BenchResult<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 /// Generates load for a registry.
 #[derive(Parser)]
@@ -31,11 +31,11 @@ struct Arguments {
     #[arg(long)]
     pid: Option<u32>,
     #[command(subcommand)]
-    what: What,
+    what: Scenario,
 }
 
 #[derive(Subcommand)]
-enum What {
+enum Scenario {
     /// Publish changes one at a time, and wait until all subscribers have acknowledged each
     Change {
         /// Number of subscribers, each with its own connection
@@ -113,31 +113,31 @@ enum What {
     Raw,
 }
 
-fn main() -> Outcome {
+fn main() -> BenchResult {
     let arguments = Arguments::parse();
     match arguments.what {
-        What::Change {
+        Scenario::Change {
             subscribers,
             changes,
             pause_ms,
             bytes,
-        } => change(&arguments, subscribers, changes, pause_ms, bytes),
-        What::Rate {
+        } => measure_change_propagation(&arguments, subscribers, changes, pause_ms, bytes),
+        Scenario::Rate {
             connections,
             registrations,
             bytes,
-        } => rate(&arguments, connections, registrations, bytes),
-        What::Serial {
+        } => measure_registration_rate(&arguments, connections, registrations, bytes),
+        Scenario::Serial {
             registrations,
             bytes,
-        } => serial(&arguments, registrations, bytes),
-        What::Hold {
+        } => measure_sequential_registrations(&arguments, registrations, bytes),
+        Scenario::Hold {
             connections,
             publishers,
             subscribers,
             services,
             bytes,
-        } => hold(
+        } => measure_memory_usage(
             &arguments,
             connections,
             publishers,
@@ -145,18 +145,18 @@ fn main() -> Outcome {
             services,
             bytes,
         ),
-        What::Restart {
+        Scenario::Restart {
             services,
             instances,
             subscribers,
             seconds,
             bytes,
-        } => restart(&arguments, services, instances, subscribers, seconds, bytes),
-        What::Raw => raw::raw(arguments.connect),
+        } => measure_rolling_restart(&arguments, services, instances, subscribers, seconds, bytes),
+        Scenario::Raw => baseline::run_baseline_server(arguments.connect),
     }
 }
 
-fn own_cpu_us() -> u64 {
+fn process_cpu_us() -> u64 {
     process::cpu_us(std::process::id()).unwrap_or(0)
 }
 
@@ -174,69 +174,83 @@ fn server_rss_mb(arguments: &Arguments) -> f64 {
         .unwrap_or(0.0)
 }
 
-fn percentile(sorted: &[f64], part: f64) -> f64 {
-    let place = (sorted.len() as f64 * part).ceil() as usize;
-    sorted[place.clamp(1, sorted.len()) - 1]
+fn percentile(sorted: &[f64], fraction: f64) -> f64 {
+    let rank = (sorted.len() as f64 * fraction).ceil() as usize;
+    sorted[rank.clamp(1, sorted.len()) - 1]
 }
 
-fn change(
+fn measure_change_propagation(
     arguments: &Arguments,
     subscribers: usize,
     changes: usize,
     pause_ms: u64,
     bytes: usize,
-) -> Outcome {
-    let mut links = Links::new()?;
+) -> BenchResult {
+    let mut links = ConnectionSet::new()?;
     links.connect(arguments.connect, subscribers + 1)?;
     let service = format!("load.change.{}", std::process::id());
-    let publishing = subscribers;
-    links.request(publishing, &publisher(&service, 0, 1, stamped(0, bytes)))?;
-    links.flush(publishing)?;
-    let told = std::cell::Cell::new(0);
-    let newest = std::cell::RefCell::new(vec![usize::MAX; subscribers]);
-    let seen = |stamp: usize| {
-        let told = &told;
-        let newest = &newest;
+    let publisher_link = subscribers;
+    links.queue_request(
+        publisher_link,
+        &publisher_request(&service, 0, 1, stamped_data(0, bytes)),
+    )?;
+    links.flush(publisher_link)?;
+    let notified = std::cell::Cell::new(0);
+    let latest_stamps = std::cell::RefCell::new(vec![usize::MAX; subscribers]);
+    let count_pushes_with = |stamp: usize| {
+        let notified = &notified;
+        let latest_stamps = &latest_stamps;
         move |link: usize, frame: &Frame<'_>| {
-            if stamp_of(frame.content).is_some_and(|(came, _)| came == stamp)
-                && newest.borrow()[link] != stamp
+            if find_stamp(frame.content).is_some_and(|(pushed_stamp, _)| pushed_stamp == stamp)
+                && latest_stamps.borrow()[link] != stamp
             {
-                newest.borrow_mut()[link] = stamp;
-                told.set(told.get() + 1);
+                latest_stamps.borrow_mut()[link] = stamp;
+                notified.set(notified.get() + 1);
             }
         }
     };
     for number in 0..subscribers {
-        links.request(number, &subscriber(&service, number))?;
+        links.queue_request(number, &subscriber_request(&service, number))?;
         links.flush(number)?;
     }
-    links.until(|_| {}, seen(0), || told.get() == subscribers)?;
-    let (mut millis, mut cpu, mut own_cpu) = (Vec::new(), 0, 0);
+    links.run_until(
+        |_| {},
+        count_pushes_with(0),
+        || notified.get() == subscribers,
+    )?;
+    let (mut millis, mut cpu, mut load_cpu) = (Vec::new(), 0, 0);
     for change in 1..=changes {
         let end = Instant::now() + Duration::from_millis(pause_ms);
         while Instant::now() < end {
-            let rest = end.saturating_duration_since(Instant::now());
-            links.turn(rest.min(Duration::from_millis(100)), |_, what, out| {
-                if let Came::Request(frame) = what {
-                    acknowledge(frame, out);
-                }
-            })?;
+            let remaining = end.saturating_duration_since(Instant::now());
+            links.poll_once(
+                remaining.min(Duration::from_millis(100)),
+                |_, received, out| {
+                    if let ReceivedFrame::Request(frame) = received {
+                        acknowledge_push(frame, out);
+                    }
+                },
+            )?;
         }
-        told.set(0);
-        let (cpu_before, own_before) = (server_cpu_us(arguments), own_cpu_us());
-        let began = Instant::now();
+        notified.set(0);
+        let (cpu_before, load_cpu_before) = (server_cpu_us(arguments), process_cpu_us());
+        let started = Instant::now();
         let version = i64::try_from(change + 1)?;
-        links.request(
-            publishing,
-            &publisher(&service, 0, version, stamped(change, bytes)),
+        links.queue_request(
+            publisher_link,
+            &publisher_request(&service, 0, version, stamped_data(change, bytes)),
         )?;
-        links.flush(publishing)?;
-        links.until(|_| {}, seen(change), || told.get() == subscribers)?;
-        millis.push(began.elapsed().as_secs_f64() * 1e3);
+        links.flush(publisher_link)?;
+        links.run_until(
+            |_| {},
+            count_pushes_with(change),
+            || notified.get() == subscribers,
+        )?;
+        millis.push(started.elapsed().as_secs_f64() * 1e3);
         // Include the CPU time that the server spends on the last acknowledgements.
         std::thread::sleep(Duration::from_millis(20));
         cpu += server_cpu_us(arguments) - cpu_before;
-        own_cpu += own_cpu_us() - own_before;
+        load_cpu += process_cpu_us() - load_cpu_before;
     }
     millis.sort_by(f64::total_cmp);
     let pushes = (changes * subscribers) as f64;
@@ -248,64 +262,72 @@ fn change(
         percentile(&millis, 0.99),
         percentile(&millis, 1.0),
         cpu as f64 / pushes,
-        own_cpu as f64 / pushes,
+        load_cpu as f64 / pushes,
         server_rss_mb(arguments)
     );
     Ok(())
 }
 
 /// Maximum number of registrations in flight across all connections.
-const WINDOW: usize = 20_000;
+const IN_FLIGHT_MAX: usize = 20_000;
 
-/// Sends `total` requests from `next` over the connections, and waits for all responses.
-fn load(
-    links: &mut Links,
+/// Sends `total` requests from `next_request` over the connections, and waits for all responses.
+fn send_pipelined(
+    links: &mut ConnectionSet,
     connections: usize,
     total: usize,
-    mut next: impl FnMut(usize) -> Request,
-) -> Outcome {
-    let window = (WINDOW / connections).clamp(1, 200);
-    let mut todo: Vec<usize> = vec![total / connections; connections];
-    for todo in todo.iter_mut().take(total % connections) {
-        *todo += 1;
+    mut next_request: impl FnMut(usize) -> Request,
+) -> BenchResult {
+    let window = (IN_FLIGHT_MAX / connections).clamp(1, 200);
+    let mut unsent: Vec<usize> = vec![total / connections; connections];
+    for unsent in unsent.iter_mut().take(total % connections) {
+        *unsent += 1;
     }
-    let mut given = 0;
-    let mut waiting = vec![0_usize; connections];
-    let answered = std::cell::Cell::new(0);
+    let mut sent_count = 0;
+    let mut in_flight = vec![0_usize; connections];
+    let responses = std::cell::Cell::new(0);
     let mut ready: Vec<usize> = (0..connections).collect();
-    while answered.get() < total {
+    while responses.get() < total {
         for link in std::mem::take(&mut ready) {
-            while todo[link] > 0 && waiting[link] < window {
-                links.request(link, &next(given))?;
-                given += 1;
-                todo[link] -= 1;
-                waiting[link] += 1;
+            while unsent[link] > 0 && in_flight[link] < window {
+                links.queue_request(link, &next_request(sent_count))?;
+                sent_count += 1;
+                unsent[link] -= 1;
+                in_flight[link] += 1;
             }
             links.flush(link)?;
         }
-        links.turn(Duration::from_millis(100), |link, what, out| match what {
-            Came::Answer => {
-                answered.set(answered.get() + 1);
-                waiting[link] -= 1;
-                if waiting[link] == window / 2 || waiting[link] == 0 {
-                    ready.push(link);
+        links.poll_once(
+            Duration::from_millis(100),
+            |link, received, out| match received {
+                ReceivedFrame::Answer => {
+                    responses.set(responses.get() + 1);
+                    in_flight[link] -= 1;
+                    if in_flight[link] == window / 2 || in_flight[link] == 0 {
+                        ready.push(link);
+                    }
                 }
-            }
-            Came::Request(frame) => acknowledge(frame, out),
-        })?;
+                ReceivedFrame::Request(frame) => acknowledge_push(frame, out),
+            },
+        )?;
     }
     Ok(())
 }
 
-fn rate(arguments: &Arguments, connections: usize, registrations: usize, bytes: usize) -> Outcome {
-    let mut links = Links::new()?;
+fn measure_registration_rate(
+    arguments: &Arguments,
+    connections: usize,
+    registrations: usize,
+    bytes: usize,
+) -> BenchResult {
+    let mut links = ConnectionSet::new()?;
     links.connect(arguments.connect, connections)?;
-    let (cpu, began) = (server_cpu_us(arguments), Instant::now());
-    load(&mut links, connections, registrations, |number| {
+    let (cpu, started) = (server_cpu_us(arguments), Instant::now());
+    send_pipelined(&mut links, connections, registrations, |number| {
         let service = format!("load.rate.{}", number % 1000);
-        publisher(&service, number, 1, stamped(number, bytes))
+        publisher_request(&service, number, 1, stamped_data(number, bytes))
     })?;
-    let seconds = began.elapsed().as_secs_f64();
+    let seconds = started.elapsed().as_secs_f64();
     let cpu = server_cpu_us(arguments) - cpu;
     println!(
         "{{\"case\":\"rate\",\"connections\":{connections},\"registrations\":{registrations},\"per_second\":{:.0},\
@@ -317,201 +339,216 @@ fn rate(arguments: &Arguments, connections: usize, registrations: usize, bytes: 
     Ok(())
 }
 
-fn serial(arguments: &Arguments, registrations: usize, bytes: usize) -> Outcome {
-    let mut links = Links::new()?;
+fn measure_sequential_registrations(
+    arguments: &Arguments,
+    registrations: usize,
+    bytes: usize,
+) -> BenchResult {
+    let mut links = ConnectionSet::new()?;
     links.connect(arguments.connect, 1)?;
-    let (cpu, own_cpu, began) = (server_cpu_us(arguments), own_cpu_us(), Instant::now());
+    let (cpu, load_cpu, started) = (server_cpu_us(arguments), process_cpu_us(), Instant::now());
     let mut waited = Duration::ZERO;
     let mut pushes = 0;
     for number in 0..registrations {
         let service = format!("load.serial.{}.{}", std::process::id(), number / 2);
         let request = match number % 2 {
-            0 => publisher(&service, number, 1, stamped(number, bytes)),
-            _ => subscriber(&service, number),
+            0 => publisher_request(&service, number, 1, stamped_data(number, bytes)),
+            _ => subscriber_request(&service, number),
         };
-        links.request(0, &request)?;
+        links.queue_request(0, &request)?;
         let sent = Instant::now();
         links.flush(0)?;
-        let mut answered = false;
-        while !answered {
-            links.turn(Duration::from_millis(100), |_, what, out| match what {
-                Came::Answer => answered = true,
-                Came::Request(frame) => {
-                    pushes += 1;
-                    acknowledge(frame, out);
-                }
-            })?;
+        let mut has_response = false;
+        while !has_response {
+            links.poll_once(
+                Duration::from_millis(100),
+                |_, received, out| match received {
+                    ReceivedFrame::Answer => has_response = true,
+                    ReceivedFrame::Request(frame) => {
+                        pushes += 1;
+                        acknowledge_push(frame, out);
+                    }
+                },
+            )?;
         }
         waited += sent.elapsed();
     }
     // Wait for the last push and for the server to process its acknowledgement.
     let end = Instant::now() + Duration::from_millis(50);
     while Instant::now() < end {
-        links.turn(Duration::from_millis(10), |_, what, out| {
-            if let Came::Request(frame) = what {
+        links.poll_once(Duration::from_millis(10), |_, received, out| {
+            if let ReceivedFrame::Request(frame) = received {
                 pushes += 1;
-                acknowledge(frame, out);
+                acknowledge_push(frame, out);
             }
         })?;
     }
     println!(
         "{{\"case\":\"serial\",\"registrations\":{registrations},\"pushes\":{pushes},\"ms\":{:.1},\"waited_ms\":{:.1},\
          \"server_cpu_ms\":{:.1},\"load_cpu_ms\":{:.1}}}",
-        (began.elapsed().as_secs_f64() - 0.05) * 1e3,
+        (started.elapsed().as_secs_f64() - 0.05) * 1e3,
         waited.as_secs_f64() * 1e3,
         (server_cpu_us(arguments) - cpu) as f64 / 1e3,
-        (own_cpu_us() - own_cpu) as f64 / 1e3
+        (process_cpu_us() - load_cpu) as f64 / 1e3
     );
     Ok(())
 }
 
-fn hold(
+fn measure_memory_usage(
     arguments: &Arguments,
     connections: usize,
     publishers: usize,
     subscribers: usize,
     services: usize,
     bytes: usize,
-) -> Outcome {
-    let mut links = Links::new()?;
+) -> BenchResult {
+    let mut links = ConnectionSet::new()?;
     links.connect(arguments.connect, connections)?;
-    let say = |what: &str, began: Instant| {
+    let print_phase = |phase: &str, started: Instant| {
         println!(
-            "{{\"case\":\"hold\",\"what\":\"{what}\",\"seconds\":{:.1},\"rss_mb\":{:.1},\"cpu_s\":{:.1}}}",
-            began.elapsed().as_secs_f64(),
+            "{{\"case\":\"hold\",\"what\":\"{phase}\",\"seconds\":{:.1},\"rss_mb\":{:.1},\"cpu_s\":{:.1}}}",
+            started.elapsed().as_secs_f64(),
             server_rss_mb(arguments),
             server_cpu_us(arguments) as f64 / 1e6
         );
     };
-    let began = Instant::now();
-    say("connected", began);
-    load(&mut links, connections, publishers, |number| {
+    let started = Instant::now();
+    print_phase("connected", started);
+    send_pipelined(&mut links, connections, publishers, |number| {
         let service = format!("com.example.load.Service{}", number % services);
-        publisher(&service, number, 1, stamped(number, bytes))
+        publisher_request(&service, number, 1, stamped_data(number, bytes))
     })?;
-    say("published", began);
-    load(&mut links, connections, subscribers, |number| {
+    print_phase("published", started);
+    send_pipelined(&mut links, connections, subscribers, |number| {
         let service = format!("com.example.load.Service{}", number % services);
-        subscriber(&service, number)
+        subscriber_request(&service, number)
     })?;
-    say("subscribed", began);
+    print_phase("subscribed", started);
     // Wait until there has been no push for three seconds.
     let mut pushes = 0;
     loop {
-        let before = pushes;
+        let pushes_before = pushes;
         let end = Instant::now() + Duration::from_secs(3);
         while Instant::now() < end {
-            links.turn(Duration::from_millis(100), |_, what, out| {
-                if let Came::Request(frame) = what {
+            links.poll_once(Duration::from_millis(100), |_, phase, out| {
+                if let ReceivedFrame::Request(frame) = phase {
                     pushes += 1;
-                    acknowledge(frame, out);
+                    acknowledge_push(frame, out);
                 }
             })?;
         }
-        if pushes == before {
+        if pushes == pushes_before {
             break;
         }
     }
-    say("quiet", began);
+    print_phase("quiet", started);
     Ok(())
 }
 
-fn restart(
+fn measure_rolling_restart(
     arguments: &Arguments,
     services: usize,
     instances: usize,
     subscribers: usize,
     seconds: u64,
     bytes: usize,
-) -> Outcome {
-    let mut links = Links::new()?;
+) -> BenchResult {
+    let mut links = ConnectionSet::new()?;
     links.connect(arguments.connect, instances + subscribers)?;
     let service = |number: usize| format!("load.restart.{}", number % services);
     let total = instances * services;
-    let answered = std::cell::Cell::new(0);
-    let whole = std::cell::Cell::new(0);
+    let responses = std::cell::Cell::new(0);
+    let converged = std::cell::Cell::new(0);
     let pushes = std::cell::Cell::new((0_usize, 0_usize));
-    let is_whole = std::cell::RefCell::new(vec![false; instances + subscribers]);
-    let took = |from: usize| {
-        let (whole, is_whole, pushes) = (&whole, &is_whole, &pushes);
+    let is_converged = std::cell::RefCell::new(vec![false; instances + subscribers]);
+    let track_pushes = |first_new_stamp: usize| {
+        let (converged, is_converged, pushes) = (&converged, &is_converged, &pushes);
         move |link: usize, frame: &Frame<'_>| {
             pushes.set((pushes.get().0 + 1, pushes.get().1 + frame.content.len()));
-            let now = count(frame.content, from) == (instances, instances);
-            let before = std::mem::replace(&mut is_whole.borrow_mut()[link], now);
-            whole.set(whole.get() + usize::from(now) - usize::from(before));
+            let has_all_instances =
+                count_instances(frame.content, first_new_stamp) == (instances, instances);
+            let had_all_instances =
+                std::mem::replace(&mut is_converged.borrow_mut()[link], has_all_instances);
+            converged.set(
+                converged.get() + usize::from(has_all_instances) - usize::from(had_all_instances),
+            );
         }
     };
     for link in 0..instances {
         for number in 0..services {
             let id = link * services + number;
-            links.request(
+            links.queue_request(
                 link,
-                &publisher(&service(number), id, 1, stamped(id, bytes)),
+                &publisher_request(&service(number), id, 1, stamped_data(id, bytes)),
             )?;
         }
         links.flush(link)?;
     }
-    links.until(
-        |_| answered.set(answered.get() + 1),
+    links.run_until(
+        |_| responses.set(responses.get() + 1),
         |_, _| {},
-        || answered.get() == total,
+        || responses.get() == total,
     )?;
     for number in 0..subscribers {
         let link = instances + number;
-        links.request(link, &subscriber(&service(number), number))?;
+        links.queue_request(link, &subscriber_request(&service(number), number))?;
         links.flush(link)?;
     }
-    links.until(|_| {}, took(0), || whole.get() == subscribers)?;
-    whole.set(0);
-    is_whole.borrow_mut().fill(false);
+    links.run_until(|_| {}, track_pushes(0), || converged.get() == subscribers)?;
+    converged.set(0);
+    is_converged.borrow_mut().fill(false);
     pushes.set((0, 0));
-    answered.set(0);
-    let (began, cpu) = (Instant::now(), server_cpu_us(arguments));
+    responses.set(0);
+    let (started, cpu) = (Instant::now(), server_cpu_us(arguments));
     let mut rss: f64 = 0.0;
     for link in 0..instances {
-        let due =
-            began + Duration::from_secs(seconds) * u32::try_from(link)? / u32::try_from(instances)?;
+        let due = started
+            + Duration::from_secs(seconds) * u32::try_from(link)? / u32::try_from(instances)?;
         while Instant::now() < due {
-            let rest = due.saturating_duration_since(Instant::now());
-            let pushed = took(total);
-            links.turn(rest, |link, what, out| match what {
-                Came::Answer => answered.set(answered.get() + 1),
-                Came::Request(frame) => {
-                    pushed(link, frame);
-                    acknowledge(frame, out);
+            let remaining = due.saturating_duration_since(Instant::now());
+            let on_push = track_pushes(total);
+            links.poll_once(remaining, |link, received, out| match received {
+                ReceivedFrame::Answer => responses.set(responses.get() + 1),
+                ReceivedFrame::Request(frame) => {
+                    on_push(link, frame);
+                    acknowledge_push(frame, out);
                 }
             })?;
         }
         for number in 0..services {
             let id = link * services + number;
-            let mut gone = publisher(&service(number), id, 2, String::new());
-            if let Request::PublisherRegister(gone) = &mut gone {
-                gone.base.event_type = Some("UNREGISTER".into());
+            let mut unregister = publisher_request(&service(number), id, 2, String::new());
+            if let Request::PublisherRegister(unregister) = &mut unregister {
+                unregister.base.event_type = Some("UNREGISTER".into());
             }
-            links.request(link, &gone)?;
-            let new = total + id;
-            links.request(
+            links.queue_request(link, &unregister)?;
+            let new_id = total + id;
+            links.queue_request(
                 link,
-                &publisher(&service(number), new, 1, stamped(new, bytes)),
+                &publisher_request(&service(number), new_id, 1, stamped_data(new_id, bytes)),
             )?;
         }
         links.flush(link)?;
         rss = rss.max(server_rss_mb(arguments));
     }
-    links.until(
-        |_| answered.set(answered.get() + 1),
-        took(total),
-        || answered.get() == 2 * total,
+    links.run_until(
+        |_| responses.set(responses.get() + 1),
+        track_pushes(total),
+        || responses.get() == 2 * total,
     )?;
-    let last = Instant::now();
-    links.until(|_| {}, took(total), || whole.get() == subscribers)?;
-    let (count, sum) = pushes.get();
+    let restart_ended = Instant::now();
+    links.run_until(
+        |_| {},
+        track_pushes(total),
+        || converged.get() == subscribers,
+    )?;
+    let (count, pushed_bytes) = pushes.get();
     println!(
         "{{\"case\":\"restart\",\"services\":{services},\"instances\":{instances},\"subscribers\":{subscribers},\"took_s\":{:.1},\
          \"converged_s\":{:.2},\"pushes\":{count},\"pushed_mb\":{},\"cpu_s\":{:.1},\"rss_mb\":{:.0}}}",
-        last.duration_since(began).as_secs_f64(),
-        last.elapsed().as_secs_f64(),
-        sum >> 20,
+        restart_ended.duration_since(started).as_secs_f64(),
+        restart_ended.elapsed().as_secs_f64(),
+        pushed_bytes >> 20,
         (server_cpu_us(arguments) - cpu) as f64 / 1e6,
         rss.max(server_rss_mb(arguments)),
     );

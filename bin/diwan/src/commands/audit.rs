@@ -6,12 +6,15 @@ use clap::Args;
 use diwan_admin::node::{AuditLog, AuditQuery};
 use diwan_terminal::columns;
 
-use super::{Result, Run};
-use crate::options::{Filter, Node, help};
+use super::{Result, RunCommand};
+use crate::options::{Filter, Node, with_help};
 
 #[derive(Args)]
 #[command(mut_arg("limit", |limit| limit.short('n').default_value("50")))]
-#[command(mut_arg("filter", help("List only changes whose record contains this string")))]
+#[command(mut_arg(
+    "filter",
+    with_help("List only changes whose record contains this string")
+))]
 pub(super) struct Audit {
     /// Released spelling of --filter
     #[arg(hide = true, conflicts_with = "filter")]
@@ -28,7 +31,7 @@ pub(super) struct Audit {
     node: Node,
 }
 
-impl Run for Audit {
+impl RunCommand for Audit {
     const ABOUT: &'static str = "List the most recent changes in a node's audit log";
 
     fn run(mut self) -> Result<ExitCode> {

@@ -18,8 +18,8 @@ use diwan_terminal::time::format_time;
 use diwan_terminal::{columns, progress};
 use serde_json::json;
 
-use super::{Result, Run};
-use crate::options::admin_address;
+use super::{Result, RunCommand};
+use crate::options::parse_admin_address;
 
 #[derive(Args)]
 pub(super) struct Backup {
@@ -39,7 +39,7 @@ pub(super) struct Backup {
     tier: Option<Location>,
     /// Admin API of the node: HOST, HOST:PORT or a URL
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8790")]
-    #[arg(value_parser = admin_address)]
+    #[arg(value_parser = parse_admin_address)]
     admin: Address,
     /// Print the summary as JSON
     #[arg(long)]
@@ -68,13 +68,16 @@ pub(super) struct Restore {
     json: bool,
 }
 
-impl Run for Backup {
+impl RunCommand for Backup {
     const ABOUT: &'static str = "Back up a running node, or verify a backup";
 
     fn run(self) -> Result<ExitCode> {
         let file = self.file.display();
         if self.verify {
-            let summary = diwan_backup::verify(open("Verifying", &self.file)?, machine_with_files)?;
+            let summary = diwan_backup::verify_backup(
+                open_backup("Verifying", &self.file)?,
+                machine_with_files,
+            )?;
             let (head, total) = &summary;
             let objects = describe_objects(object_count(total));
             let line = match diwan_backup::check_objects(head, total, self.tier.as_ref())? {
@@ -87,18 +90,18 @@ impl Run for Backup {
                     format!("All checksums of {file} match, but its objects were not checked.")
                 }
             };
-            println!("{}", describe(&line, summary, self.json));
+            println!("{}", format_summary(&line, summary, self.json));
         } else if self.file == Path::new("-") {
             let summary = self.download(io::stdout())?;
             let line = describe_written("the backup", &summary.1);
-            eprintln!("{}", describe(&line, summary, self.json));
+            eprintln!("{}", format_summary(&line, summary, self.json));
         } else {
-            let summary = match object(&self.file)? {
+            let summary = match object_client(&self.file)? {
                 Some(object) => self.upload(&object)?,
                 None => self.save()?,
             };
             let line = describe_written(&file.to_string(), &summary.1);
-            println!("{}", describe(&line, summary, self.json));
+            println!("{}", format_summary(&line, summary, self.json));
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -107,22 +110,22 @@ impl Run for Backup {
 impl Backup {
     /// Writes `FILE.part`, and renames it once it is verified and on disk.
     fn save(&self) -> Result<(Head, Total)> {
-        let mut part = self.file.clone().into_os_string();
-        part.push(".part");
-        let part = PathBuf::from(part);
-        let named = |error: io::Error| format!("{}: {error}", part.display());
+        let mut temporary_path = self.file.clone().into_os_string();
+        temporary_path.push(".part");
+        let temporary_path = PathBuf::from(temporary_path);
+        let with_path = |error: io::Error| format!("{}: {error}", temporary_path.display());
         // A backup contains secrets and messages, so only its owner may read it.
         let mut options = OpenOptions::new();
         let file = options.write(true).create(true).truncate(true).mode(0o600);
-        let file = file.open(&part).map_err(named)?;
+        let file = file.open(&temporary_path).map_err(with_path)?;
         let summary = self
             .download(&file)
-            .inspect_err(|_| drop(fs::remove_file(&part)))?;
+            .inspect_err(|_| drop(fs::remove_file(&temporary_path)))?;
         let directory = self.file.parent().filter(|parent| *parent != Path::new(""));
         file.sync_all()
-            .and_then(|()| fs::rename(&part, &self.file))
+            .and_then(|()| fs::rename(&temporary_path, &self.file))
             .and_then(|()| File::open(directory.unwrap_or(Path::new(".")))?.sync_all())
-            .map_err(named)?;
+            .map_err(with_path)?;
         Ok(summary)
     }
 
@@ -138,8 +141,8 @@ impl Backup {
             .or(Err("the upload of the backup crashed"))??;
         downloaded?;
         upload.finish()?;
-        Ok(diwan_backup::verify(
-            open("Verifying", &self.file)?,
+        Ok(diwan_backup::verify_backup(
+            open_backup("Verifying", &self.file)?,
             machine_with_files,
         )?)
     }
@@ -148,14 +151,14 @@ impl Backup {
     fn download(&self, mut out: impl Write) -> Result<(Head, Total)> {
         let (reader, mut copy) = io::pipe()?;
         let verifier = std::thread::spawn(move || {
-            diwan_backup::verify(io::BufReader::new(reader), machine_with_files)
+            diwan_backup::verify_backup(io::BufReader::new(reader), machine_with_files)
         });
         let query = BackupQuery {
             traces: self.traces.to_string(),
             self_contained: self.self_contained.to_string(),
         };
         let request = Request::new(diwan_http::Method::GET, "/backup", &[]).query(&query);
-        let bar = progress::bytes("Backing up", None);
+        let bar = progress::start_byte_bar("Backing up", None);
         let received = crate::block_on(request.stream(&self.admin, move |chunk| {
             bar.inc(chunk.len() as u64);
             // The pipe closes early only if the verifier has found an error, which is reported below.
@@ -183,7 +186,7 @@ impl Backup {
     }
 }
 
-impl Run for Restore {
+impl RunCommand for Restore {
     const ABOUT: &'static str = "Create a data directory from a backup, for a new cluster";
 
     fn run(self) -> Result<ExitCode> {
@@ -200,7 +203,11 @@ impl Run for Restore {
             head,
             total,
             objects,
-        } = diwan_backup::restore(open("Restoring", &self.file)?, &self.data, options)?;
+        } = diwan_backup::restore_backup(
+            open_backup("Restoring", &self.file)?,
+            &self.data,
+            options,
+        )?;
 
         for defect in &total.defects {
             eprintln!("warning: {defect}");
@@ -222,7 +229,7 @@ impl Run for Restore {
              original cluster is still running, add --no-job --no-saga --no-tx, or both will run the \
              same jobs and transactions."
         );
-        println!("{}", describe(&line, (head, total), self.json));
+        println!("{}", format_summary(&line, (head, total), self.json));
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -276,8 +283,8 @@ fn describe_ownership(head: &Head, total: &Total) -> String {
 }
 
 /// Returns a client for the object that `path` names, or `None` if it names a file.
-fn object(path: &Path) -> Result<Option<Bucket>> {
-    let Some(url) = path.to_str().filter(|it| Location::is_url(it)) else {
+fn object_client(path: &Path) -> Result<Option<Bucket>> {
+    let Some(url) = path.to_str().filter(|text| Location::is_url(text)) else {
         return Ok(None);
     };
     let location: Location = url.parse()?;
@@ -288,25 +295,25 @@ fn object(path: &Path) -> Result<Option<Bucket>> {
 }
 
 /// Opens a backup. Reading it advances a progress bar.
-fn open(label: &str, path: &Path) -> Result<Box<dyn Read>> {
+fn open_backup(label: &str, path: &Path) -> Result<Box<dyn Read>> {
     if path == Path::new("-") {
         return Ok(Box::new(
-            progress::bytes(label, None).wrap_read(io::stdin()),
+            progress::start_byte_bar(label, None).wrap_read(io::stdin()),
         ));
     }
-    if let Some(object) = object(path)? {
+    if let Some(object) = object_client(path)? {
         let download = object.download("")?;
         return Ok(Box::new(
-            progress::bytes(label, Some(download.size())).wrap_read(download),
+            progress::start_byte_bar(label, Some(download.size())).wrap_read(download),
         ));
     }
     let file = File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let bytes = Some(file.metadata()?.len()).filter(|bytes| *bytes > 0);
-    let file = progress::bytes(label, bytes).wrap_read(file);
+    let file = progress::start_byte_bar(label, bytes).wrap_read(file);
     Ok(Box::new(io::BufReader::with_capacity(1 << 20, file)))
 }
 
-fn describe(result: &str, (head, total): (Head, Total), is_json: bool) -> String {
+fn format_summary(result: &str, (head, total): (Head, Total), is_json: bool) -> String {
     let logs = Vec::from_iter(total.logs.iter().map(|(log, _)| log.as_str()));
     let missing = diwan_node::roles_without(&logs);
     let settings: BTreeMap<&str, &str> = head

@@ -11,7 +11,7 @@ use diwan::rpc::client::{CallOptions, block_on};
 use diwan::rpc::{Binding, Consumer, ConsumerOptions, RpcError};
 
 use diwan_generic::{CallError, MethodCall, SignatureCache, parse_method, parse_service};
-use diwan_java::{from_value, guess, parse_exact_json, to_value};
+use diwan_java::{from_value, infer_type, parse_exact_json, to_value};
 
 #[derive(Args)]
 pub(super) struct Call {
@@ -52,11 +52,11 @@ enum CommandError {
     Call(Box<RpcError<Throwable>>),
 }
 
-impl super::Run for Call {
+impl super::RunCommand for Call {
     const ABOUT: &'static str = "Call a method of a SOFARPC or Dubbo service, with JSON arguments";
 
     fn run(self) -> crate::Result<ExitCode> {
-        match call(&self) {
+        match call_method(&self) {
             Ok(response) => {
                 println!("{}", serde_json::to_string_pretty(&from_value(&response))?);
                 Ok(ExitCode::SUCCESS)
@@ -92,7 +92,7 @@ fn print_exception(thrown: &Throwable) {
     }
 }
 
-fn call(arguments: &Call) -> Result<Value<'static>, CommandError> {
+fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
     let usage = |problem: String| CommandError::Usage(problem);
     let binding = arguments
         .url
@@ -136,7 +136,7 @@ fn call(arguments: &Call) -> Result<Value<'static>, CommandError> {
             .map(|(index, json)| {
                 let checked = to_value(json, None, &types);
                 checked.map_err(|problem| format!("argument {}: {problem}", index + 1))?;
-                Ok(guess(json).signature().to_owned())
+                Ok(infer_type(json).signature().to_owned())
             })
             .collect();
         eprintln!("calling {method}({})", guessed.map_err(usage)?.join(","));
@@ -158,12 +158,12 @@ fn call(arguments: &Call) -> Result<Value<'static>, CommandError> {
         interface,
         method,
         arguments: &json,
-        declared: declared.as_deref(),
+        declared_types: declared.as_deref(),
         types: &types,
-        fills: false,
+        allows_arity_mismatch: false,
     };
-    let found = SignatureCache::default();
-    let mut times = Vec::new();
+    let signatures = SignatureCache::default();
+    let mut latencies = Vec::new();
     let mut response = Value::null();
     for _ in 0..arguments.repeat.max(1) {
         let started = Instant::now();
@@ -172,8 +172,8 @@ fn call(arguments: &Call) -> Result<Value<'static>, CommandError> {
             let signature: Vec<&str> = signature.iter().map(String::as_str).collect();
             consumer.generic(method, &signature, &values, options).await
         };
-        response = block_on(method_call.call(&found, attempt)).map_err(|failure| match failure {
-            CallError::Argument(why) => usage(why),
+        response = block_on(method_call.call(&signatures, attempt)).map_err(|failure| match failure {
+            CallError::Argument(reason) => usage(reason),
             CallError::Call(error) => CommandError::Call(error),
             CallError::NoMethod(error, ..) if json.is_empty() => CommandError::Call(error),
             CallError::NoMethod(error, first, others) => usage(format!(
@@ -184,27 +184,27 @@ fn call(arguments: &Call) -> Result<Value<'static>, CommandError> {
                 }
             )),
         })?;
-        times.push(started.elapsed());
+        latencies.push(started.elapsed());
     }
     if arguments.repeat > 1 {
-        print_times(times);
+        print_latencies(latencies);
     }
     Ok(response)
 }
 
-fn print_times(mut times: Vec<Duration>) {
-    times.sort_unstable();
-    let total: Duration = times.iter().sum();
-    let at = |percent: usize| {
-        times[(times.len() * percent / 100).min(times.len() - 1)].as_secs_f64() * 1e6
+fn print_latencies(mut latencies: Vec<Duration>) {
+    latencies.sort_unstable();
+    let total: Duration = latencies.iter().sum();
+    let percentile = |percent: usize| {
+        latencies[(latencies.len() * percent / 100).min(latencies.len() - 1)].as_secs_f64() * 1e6
     };
     eprintln!(
         "{} sequential calls, {:.0}/s; p50 {:.0} us, p99 {:.0} us, maximum {:.0} us",
-        times.len(),
-        times.len() as f64 / total.as_secs_f64(),
-        at(50),
-        at(99),
-        at(100)
+        latencies.len(),
+        latencies.len() as f64 / total.as_secs_f64(),
+        percentile(50),
+        percentile(99),
+        percentile(100)
     );
 }
 
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn methods_are_read_with_and_without_signature() {
+    fn methods_are_parsed_with_and_without_a_signature() {
         assert_eq!(parse_method("say"), Ok(("say", None)));
         let types = |text| parse_method(text).map(|(_, types)| types.unwrap_or_default().join(" "));
         assert_eq!(types("f()"), Ok(String::new()));

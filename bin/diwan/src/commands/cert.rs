@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use diwan_node::dev_certificates::Authority;
 use diwan_terminal::time::parse_duration;
 
-use super::{Result, Run};
+use super::{Result, RunCommand};
 
 #[derive(Args)]
 pub(super) struct Cert {
@@ -36,12 +36,12 @@ enum Command {
 fn parse_days(text: &str) -> std::result::Result<u16, &'static str> {
     const DAY_S: u64 = 86_400;
     let days = parse_duration(text, Duration::from_secs(DAY_S)).ok();
-    let days = days.and_then(|it| u16::try_from(it.as_secs().div_ceil(DAY_S)).ok());
+    let days = days.and_then(|duration| u16::try_from(duration.as_secs().div_ceil(DAY_S)).ok());
     days.filter(|days| (1..=3650).contains(days))
         .ok_or("expected a duration from 1d to 3650d")
 }
 
-impl Run for Cert {
+impl RunCommand for Cert {
     const ABOUT: &'static str = "Create TLS certificates for development and closed networks";
 
     fn run(self) -> Result<ExitCode> {

@@ -4,11 +4,11 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use diwan_admin::cluster::{ClockConfirmation, ClockRepair, ClockStatus};
-use diwan_terminal::table;
+use diwan_terminal::format_table;
 use jiff::Timestamp;
 
-use super::{Result, Run};
-use crate::options::{Node, default};
+use super::{Result, RunCommand};
+use crate::options::{Node, with_default};
 
 #[derive(Args)]
 #[command(mut_arg("request_timeout", default("2m")))]
@@ -29,17 +29,19 @@ enum Command {
     Repair,
 }
 
-impl Run for Clock {
+impl RunCommand for Clock {
     const ABOUT: &'static str = "Show the nodes' clocks, confirm a jump, or repair a future time";
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/clock");
         match self.command {
-            Command::Status => api.get(&[]).print(|it| status(&it))?,
-            Command::Confirm => api.post(&["confirm"]).print(|it| confirmed(&it))?,
+            Command::Status => api.get(&[]).print(|response| format_status(&response))?,
+            Command::Confirm => api
+                .post(&["confirm"])
+                .print(|response| format_confirmation(&response))?,
             Command::Repair => {
                 return Ok(crate::exit_code(
-                    api.post(&["repair"]).print_and_return(repaired)?.done,
+                    api.post(&["repair"]).print_and_return(format_repair)?.done,
                 ));
             }
         }
@@ -47,7 +49,7 @@ impl Run for Clock {
     }
 }
 
-fn status(status: &ClockStatus) -> String {
+fn format_status(status: &ClockStatus) -> String {
     let now = Timestamp::from_millisecond(status.now_ms.cast_signed()).unwrap_or_default();
     let mut text = format!("{now:.0}, clock {}\n", status.state);
     for problem in &status.problems {
@@ -58,25 +60,30 @@ fn status(status: &ClockStatus) -> String {
         vec![node.to_owned(), ahead.unwrap_or_else(|| "unknown".into())]
     };
     let mut rows = vec![row("this node", Some(status.ahead_ms))];
-    rows.extend(status.peers.iter().map(|it| row(&it.node, it.ahead_ms)));
-    text + "\n" + &table(&["NODE", "CLOCK AHEAD"], &rows)
+    rows.extend(
+        status
+            .peers
+            .iter()
+            .map(|peer| row(&peer.node, peer.ahead_ms)),
+    );
+    text + "\n" + &format_table(&["NODE", "CLOCK AHEAD"], &rows)
 }
 
-fn confirmed(confirmed: &ClockConfirmation) -> String {
-    if confirmed.was_held {
+fn format_confirmation(confirmation: &ClockConfirmation) -> String {
+    if confirmation.was_held {
         "The node now uses the new time.\n".to_owned()
     } else {
         "This node is not holding back a jump, so nothing was changed.\n".to_owned()
     }
 }
 
-fn repaired(repaired: &ClockRepair) -> String {
-    if repaired.logs.is_empty() {
+fn format_repair(repair: &ClockRepair) -> String {
+    if repair.logs.is_empty() {
         return "No log can be repaired yet. Upgrade and start all nodes first.\n".to_owned();
     }
-    let rows = repaired.logs.iter().map(|log| {
+    let rows = repair.logs.iter().map(|log| {
         let result = log.error.as_ref().map(|error| format!("failed: {error}"));
         vec![log.log.clone(), result.unwrap_or_else(|| "repaired".into())]
     });
-    table(&["LOG", "RESULT"], &rows.collect::<Vec<_>>())
+    format_table(&["LOG", "RESULT"], &rows.collect::<Vec<_>>())
 }

@@ -8,8 +8,8 @@ use diwan_raft::PeerId;
 use diwan_terminal::time::parse_millis;
 use diwan_terminal::{columns, progress};
 
-use super::{Result, Run};
-use crate::options::{Node, default};
+use super::{Result, RunCommand};
+use crate::options::{Node, with_default};
 
 /// A new member must catch up with every group within this time.
 const CHANGE_TIMEOUT_MS: u64 = 3_600_000;
@@ -55,7 +55,7 @@ enum Command {
 #[derive(Args)]
 struct OldNode {
     /// Member to remove: IP, or IP:PORT if its port is not 8701
-    #[arg(value_parser = node_name)]
+    #[arg(value_parser = parse_node_name)]
     old: PeerId,
     /// Remove the member even if it may have the only good copy of a damaged file
     #[arg(long)]
@@ -65,14 +65,14 @@ struct OldNode {
 #[derive(Args)]
 struct NewNode {
     /// Node to add, which was started with --join: IP, or IP:PORT if its port is not 8701
-    #[arg(value_parser = node_name)]
+    #[arg(value_parser = parse_node_name)]
     new: PeerId,
     /// Maximum time to wait for the new node to start and respond
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_millis)]
     wait: u64,
 }
 
-fn node_name(text: &str) -> std::result::Result<PeerId, <PeerId as std::str::FromStr>::Err> {
+fn parse_node_name(text: &str) -> std::result::Result<PeerId, <PeerId as std::str::FromStr>::Err> {
     if text.contains(':') && !text.ends_with(']') {
         text.parse()
     } else {
@@ -80,14 +80,17 @@ fn node_name(text: &str) -> std::result::Result<PeerId, <PeerId as std::str::Fro
     }
 }
 
-impl Run for Cluster {
+impl RunCommand for Cluster {
     const ABOUT: &'static str = "Show the health of the cluster, and add or remove nodes";
 
     fn run(mut self) -> Result<ExitCode> {
         let (change, old, new) = match self.command {
             Command::Status { check } => {
                 let request = self.node.api("/cluster").get(&[]);
-                let is_healthy = request.print_and_return(status)?.problems().is_empty();
+                let is_healthy = request
+                    .print_and_return(format_status)?
+                    .problems()
+                    .is_empty();
                 return Ok(crate::exit_code(is_healthy || !check));
             }
             Command::Recover { .. } => ("recover", None, None),
@@ -111,21 +114,21 @@ impl Run for Cluster {
         };
 
         self.node.request_timeout = self.node.request_timeout.max(CHANGE_TIMEOUT_MS);
-        let waiting = progress::waiting("Changing the members:");
+        let spinner = progress::start_elapsed_timer("Changing the members:");
         let request = self.node.api("/cluster").post(&[change]);
         let response: serde_json::Value = request.query(&query).fetch()?;
-        drop(waiting);
-        let result: MembershipResult = crate::api::decode(response.clone())?;
-        self.node.print(&response, || changed(&result));
+        drop(spinner);
+        let result: MembershipResult = crate::api::decode_response(response.clone())?;
+        self.node.print(&response, || format_change(&result));
         Ok(crate::exit_code(result.done))
     }
 }
 
-fn names(names: &[String]) -> Option<String> {
+fn join_names(names: &[String]) -> Option<String> {
     (!names.is_empty()).then(|| names.join(" "))
 }
 
-fn status(status: &ClusterStatus) -> String {
+fn format_status(status: &ClusterStatus) -> String {
     let mut text = format!("{}\n", status.verdict);
     text.extend(
         status
@@ -142,14 +145,14 @@ fn status(status: &ClusterStatus) -> String {
     text + "\n"
         + &columns!(for node in &status.nodes;
         "NODE" => node.node, "ALIVE" => node.alive, "LAG" => node.behind,
-        "LEADER OF" => names(&node.leads))
+        "LEADER OF" => join_names(&node.leads))
 }
 
-fn changed(result: &MembershipResult) -> String {
+fn format_change(result: &MembershipResult) -> String {
     let mut text = columns!(for group in &result.groups;
-    "GROUP" => group.group, "VOTERS" => names(&group.voters),
+    "GROUP" => group.group, "VOTERS" => join_names(&group.voters),
     "RESULT" => match &group.error {
-        Some(why) => format!("failed: {why}"),
+        Some(reason) => format!("failed: {reason}"),
         None if group.changed => "changed".to_owned(),
         None => "unchanged".to_owned(),
     });

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use diwan_bank::demo::{self, DemoOptions, Programs, Verdict};
 use diwan_bank::{account, gateway};
 
-use super::{Result, Run};
+use super::{Result, RunCommand};
 
 #[derive(Args)]
 pub(super) struct Demo {
@@ -14,7 +14,7 @@ pub(super) struct Demo {
     options: DemoOptions,
 }
 
-impl Run for Demo {
+impl RunCommand for Demo {
     const ABOUT: &'static str =
         "Run bank transfers, kill processes, and verify that no money is lost";
 
@@ -57,7 +57,7 @@ enum Service {
     Gateway(gateway::GatewayOptions),
 }
 
-impl Run for Bank {
+impl RunCommand for Bank {
     const ABOUT: &'static str = "Run one service of the demo";
 
     fn run(self) -> Result<ExitCode> {

@@ -7,11 +7,13 @@ use clap::error::ErrorKind;
 
 use super::command_line;
 
-fn visit(command: &Command, path: &str, check: &mut impl FnMut(&Command, &str)) {
+fn visit_commands(command: &Command, path: &str, check: &mut impl FnMut(&Command, &str)) {
     check(command, path);
-    let visible = command.get_subcommands().filter(|it| !it.is_hide_set());
-    for child in visible.filter(|it| it.get_name() != "help") {
-        visit(child, &format!("{path} {}", child.get_name()), check);
+    let visible = command
+        .get_subcommands()
+        .filter(|subcommand| !subcommand.is_hide_set());
+    for child in visible.filter(|subcommand| subcommand.get_name() != "help") {
+        visit_commands(child, &format!("{path} {}", child.get_name()), check);
     }
 }
 
@@ -38,16 +40,24 @@ fn parse_examples(text: &str, source: &str) -> usize {
 fn every_command_and_argument_is_described_and_the_examples_parse() {
     let mut root = command_line();
     root.build();
-    visit(&root, "diwan", &mut |command, path| {
+    visit_commands(&root, "diwan", &mut |command, path| {
         assert!(command.get_about().is_some(), "{path}");
-        for argument in command.get_arguments().filter(|it| !it.is_hide_set()) {
+        for argument in command
+            .get_arguments()
+            .filter(|candidate| !candidate.is_hide_set())
+        {
             assert!(argument.get_help().is_some(), "{path} {argument}");
         }
         // clap copies the value of a global option to a parent's option with the same ID.
-        for own in command.get_arguments().filter(|it| !it.is_global_set()) {
-            let mut below = command.get_subcommands().flat_map(Command::get_arguments);
-            let is_clash = below.any(|it| it.is_global_set() && it.get_id() == own.get_id());
-            assert!(!is_clash, "{path} {own}");
+        for local_argument in command
+            .get_arguments()
+            .filter(|candidate| !candidate.is_global_set())
+        {
+            let mut child_arguments = command.get_subcommands().flat_map(Command::get_arguments);
+            let is_clash = child_arguments.any(|candidate| {
+                candidate.is_global_set() && candidate.get_id() == local_argument.get_id()
+            });
+            assert!(!is_clash, "{path} {local_argument}");
         }
         let help = command.get_after_help().map(ToString::to_string);
         let examples = parse_examples(&help.unwrap_or_default(), path);

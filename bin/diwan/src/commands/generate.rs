@@ -19,7 +19,7 @@ pub(super) struct Generate {
     service_version: String,
 }
 
-impl super::Run for Generate {
+impl super::RunCommand for Generate {
     const ABOUT: &'static str = "Write the Rust trait and types for a Java interface";
 
     fn run(self) -> crate::Result<ExitCode> {

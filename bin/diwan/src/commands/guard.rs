@@ -13,13 +13,13 @@ use diwan_admin::quota::{
     StartRecording, local_rules,
 };
 use diwan_guard::{Recording, RuleError, RuleFile, RuleKind, Timeline};
-use diwan_quota::import::Import;
+use diwan_quota::import::RuleImport;
 use diwan_terminal::time::{format_millis, parse_duration};
-use diwan_terminal::{CLEAR_SCREEN, Cell, columns, plural, progress, read_text};
+use diwan_terminal::{CLEAR_SCREEN, TableCell, columns, format_count, progress, read_text};
 use serde_json::{Value, json};
 
 use super::quota::{self, Namespace};
-use super::{Result, Run};
+use super::{Result, RunCommand};
 use crate::api::Api;
 use crate::options::{Filter, Node};
 
@@ -41,15 +41,15 @@ enum Command {
     },
     /// Show which rule is blocking the calls of a resource
     Explain {
-        /// Resource name, as `top` lists it
+        /// Resource name, as `format_top` lists it
         resource: String,
     },
     /// Manage the rules that the node pushes to applications
     #[command(subcommand, alias = "rule")]
     Rules(RulesCommand),
-    /// Record the calls of a resource, and print one timeline per process for `replay`
+    /// Record the calls of a resource, and print one timeline per process for `replay_timelines`
     Record {
-        /// Resource name, as `top` lists it
+        /// Resource name, as `format_top` lists it
         resource: String,
         /// Length of the recording
         #[arg(long, alias = "seconds", default_value = "10s")]
@@ -122,93 +122,94 @@ struct FileOptions {
 
 impl FileOptions {
     /// Reads a rule file, and prints its warnings and the errors that do not fail the command.
-    fn read(&self, path: &Path) -> Result<RuleFile> {
+    fn read_rule_file(&self, path: &Path) -> Result<RuleFile> {
         let locate = |error: &RuleError| format!("{}: {error}", path.display());
-        let file = RuleFile::parse(&read_text(path)?, self.kind).map_err(|it| locate(&it))?;
+        let file =
+            RuleFile::parse(&read_text(path)?, self.kind).map_err(|problem| locate(&problem))?;
         let mut errors = file.errors.iter();
         let fatal = if self.lenient { None } else { errors.next() };
         let others = file.warnings.iter().chain(errors);
-        others.for_each(|it| eprintln!("{}", locate(it)));
+        others.for_each(|problem| eprintln!("{}", locate(problem)));
         fatal.map_or(Ok(()), |error| Err(locate(error)))?;
         Ok(file)
     }
 }
 
-impl Run for Guard {
+impl RunCommand for Guard {
     const ABOUT: &'static str =
         "Manage and watch the flow rules and circuit breakers of each process";
 
     fn run(self) -> Result<ExitCode> {
-        let api = quota::api(&self.node);
+        let api = quota::quota_api(&self.node);
         match self.command {
-            Command::Replay { files, rules } => replay(&files, rules.as_deref())?,
-            Command::Rules(command) => return rules(api, command),
-            Command::Top { once: true } => api.get(&["guarded"]).print(top)?,
+            Command::Replay { files, rules } => replay_timelines(&files, rules.as_deref())?,
+            Command::Rules(command) => return run_rules_command(api, command),
+            Command::Top { once: true } => api.get(&["guarded"]).print(format_top)?,
             Command::Top { once: false } => loop {
                 let request = api.get(&["guarded"]);
-                request.print(|all| {
+                request.print(|reports| {
                     print!("{CLEAR_SCREEN}");
-                    top(all)
+                    format_top(reports)
                 })?;
                 std::thread::sleep(Duration::from_secs(1));
             },
             Command::Record { resource, duration } => {
-                record(api, resource, duration.as_secs_f64().ceil() as u64)?;
+                record_calls(api, resource, duration.as_secs_f64().ceil() as u64)?;
             }
-            Command::Explain { resource } => {
-                api.get(&["guarded"]).print(|all| explain(all, &resource))?
-            }
+            Command::Explain { resource } => api
+                .get(&["guarded"])
+                .print(|reports| explain_resource(reports, &resource))?,
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
 /// Decodes the reports of processes. One invalid report must not hide the others.
-fn resources(reports: Vec<Value>) -> impl Iterator<Item = GuardedResource> {
+fn decode_resources(reports: Vec<Value>) -> impl Iterator<Item = GuardedResource> {
     reports.into_iter().flat_map(serde_json::from_value)
 }
 
-fn top(reports: Vec<Value>) -> String {
-    let mut all: Vec<_> = resources(reports).collect();
-    all.sort_by_key(|one| std::cmp::Reverse((one.refused, one.pass)));
-    columns!(for one in all;
-        "APPLICATION" => one.app, "PROCESS" => one.program, "RESOURCE" => one.resource,
-        "PASSED" => one.pass, "BLOCKED" => one.refused, "WAITING" => one.waiting,
-        "ERRORS" => one.errors, "RUNNING" => one.threads, "SHADOW" => one.shadowed,
-        "P99 MS" => format_millis(one.p99_us),
-        "BREAKERS" => one.breakers.iter().map(Cell::cell).collect::<Vec<_>>().join(" "))
+fn format_top(reports: Vec<Value>) -> String {
+    let mut guarded: Vec<_> = decode_resources(reports).collect();
+    guarded.sort_by_key(|entry| std::cmp::Reverse((entry.refused, entry.pass)));
+    columns!(for entry in guarded;
+        "APPLICATION" => entry.app, "PROCESS" => entry.program, "RESOURCE" => entry.resource,
+        "PASSED" => entry.pass, "BLOCKED" => entry.refused, "WAITING" => entry.waiting,
+        "ERRORS" => entry.errors, "RUNNING" => entry.threads, "SHADOW" => entry.shadowed,
+        "P99 MS" => format_millis(entry.p99_us),
+        "BREAKERS" => entry.breakers.iter().map(TableCell::cell).collect::<Vec<_>>().join(" "))
 }
 
-fn explain(reports: Vec<Value>, resource: &str) -> String {
-    let own = resources(reports).filter(|one| one.resource == resource);
-    let text: String = own.map(|one| one.explanation() + "\n").collect();
+fn explain_resource(reports: Vec<Value>, resource: &str) -> String {
+    let matching = decode_resources(reports).filter(|entry| entry.resource == resource);
+    let text: String = matching.map(|entry| entry.explanation() + "\n").collect();
     if text.is_empty() {
         return format!("no process has reported calls of {resource} in the last second\n");
     }
     text
 }
 
-fn rules(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
+fn run_rules_command(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
     match command {
-        RulesCommand::List(filter) => quota::list(api, &filter, |kind| kind == "local"),
+        RulesCommand::List(filter) => quota::list_namespaces(api, &filter, |kind| kind == "local"),
         RulesCommand::Get(app) => {
             let request = api.get(&["rules", &app.name()]);
-            request.print(|one: NamespaceRules| format!("{:#}\n", local_rules(&one.rules)))
+            request.print(|entry: NamespaceRules| format!("{:#}\n", local_rules(&entry.rules)))
         }
         RulesCommand::History(app) => {
             api.get(&["rules", &app.name()])
-                .print(|one: NamespaceRules| {
+                .print(|entry: NamespaceRules| {
                     let line =
                         |(number, rules)| format!("revision {number}: {}\n", local_rules(&rules));
-                    one.earlier.into_iter().map(line).collect()
+                    entry.earlier.into_iter().map(line).collect()
                 })
         }
         RulesCommand::Put { app, file, options } => {
             let rules = options
-                .read(&file)?
-                .apply_to(local_rules(&stored(api, &app)?));
+                .read_rule_file(&file)?
+                .apply_to(local_rules(&fetch_stored_rules(api, &app)?));
             let request = api.put(&["rules", &app]).json(&json!({ "local": rules }));
-            request.print(quota::written("Replaced the rules", &app))
+            request.print(quota::format_written_rules("Replaced the rules", &app))
         }
         RulesCommand::Import {
             app,
@@ -217,74 +218,80 @@ fn rules(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
             overwrite,
         } => {
             if from.is_empty() {
-                let all: Vec<SentinelApplication> = api.get(&["applications"]).fetch()?;
-                let own = all.into_iter().filter(|one| one.app == app);
-                from.extend(own.map(|one| SocketAddr::new(one.ip, one.port).to_string()));
+                let applications: Vec<SentinelApplication> = api.get(&["applications"]).fetch()?;
+                let matching = applications.into_iter().filter(|entry| entry.app == app);
+                from.extend(
+                    matching.map(|entry| SocketAddr::new(entry.ip, entry.port).to_string()),
+                );
             }
-            let import = crate::block_on(Import::read(&from, &stored(api, &app)?))??;
+            let import =
+                crate::block_on(RuleImport::read(&from, &fetch_stored_rules(api, &app)?))??;
             let request = if dry_run {
                 None
             } else {
-                import.request(overwrite)?
+                import.write_request(overwrite)?
             };
             let written = request.map(|rules| api.put(&["rules", &app]).json(rules).fetch());
             let written = written
                 .transpose()?
-                .map(quota::written("Imported the rules", &app));
+                .map(quota::format_written_rules("Imported the rules", &app));
             let text = || format!("{import}{}", written.unwrap_or_default());
             api.node.print(&json!(import), text);
             Ok(())
         }
         RulesCommand::Rollback(rollback) => rollback.run(api),
-        RulesCommand::Check { files, options } => return check(&files, &options, api.node.json),
+        RulesCommand::Check { files, options } => {
+            return check_rule_files(&files, &options, api.node.json);
+        }
     }?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn stored(api: Api<'_>, app: &str) -> Result<RuleSet> {
+fn fetch_stored_rules(api: Api<'_>, app: &str) -> Result<RuleSet> {
     let stored: Option<NamespaceRules> = api.get(&["rules", app]).fetch_if_exists()?;
-    Ok(stored.map(|it| it.rules).unwrap_or_default())
+    Ok(stored.map(|namespace| namespace.rules).unwrap_or_default())
 }
 
 /// Prints a timeline for each process.
-fn record(api: Api<'_>, resource: String, seconds: u64) -> Result {
+fn record_calls(api: Api<'_>, resource: String, seconds: u64) -> Result {
     let start = StartRecording { resource, seconds };
     let recording: RecordedResource = api.post(&["recordings"]).json(&start).fetch()?;
-    let mut all = Recording::default();
+    let mut recorded = Recording::default();
     // Processes report once a second, and learn of the recording from the response.
-    let bar = progress::items("Recording", seconds as usize + 3);
+    let bar = progress::start_item_bar("Recording", seconds as usize + 3);
     for _ in bar.wrap_iter(0..seconds + 3) {
         std::thread::sleep(Duration::from_secs(1));
         let new: Vec<RecordedCalls> = api.get(&["recordings"]).query(&recording).fetch()?;
-        for one in new {
-            all.add(one.app, one.program, one.calls, one.missed)?;
+        for entry in new {
+            recorded.add(entry.app, entry.program, entry.calls, entry.missed)?;
         }
     }
     drop(bar);
-    eprint!("{all}");
+    eprint!("{recorded}");
     // A process may get its rules from another source.
-    let rules = |app: &str| local_rules(&stored(api, app).unwrap_or_default()).clone();
-    for timeline in all.into_timelines(&recording.resource, rules) {
+    let rules = |app: &str| local_rules(&fetch_stored_rules(api, app).unwrap_or_default()).clone();
+    for timeline in recorded.into_timelines(&recording.resource, rules) {
         println!("{}", serde_json::to_string(&timeline)?);
     }
     Ok(())
 }
 
-fn replay(files: &[PathBuf], rule_file: Option<&Path>) -> Result {
-    let rules = rule_file.map(|file| FileOptions::default().read(file));
+fn replay_timelines(files: &[PathBuf], rule_file: Option<&Path>) -> Result {
+    let rules = rule_file.map(|file| FileOptions::default().read_rule_file(file));
     let rules = rules.transpose()?.map(|file| file.apply_to(&Value::Null));
     for file in files {
         let open = File::open(file).map_err(|error| format!("{}: {error}", file.display()))?;
         for played in Timeline::play_lines(BufReader::new(open), rules.as_ref()) {
-            let (name, decided) = played.map_err(|error| format!("{}:{error}", file.display()))?;
-            println!("{name}\t{decided}");
+            let (name, decisions) =
+                played.map_err(|error| format!("{}:{error}", file.display()))?;
+            println!("{name}\t{decisions}");
         }
     }
     Ok(())
 }
 
 /// Prints the number of valid rules in each file, and reports the invalid ones.
-fn check(files: &[PathBuf], options: &FileOptions, is_json: bool) -> Result<ExitCode> {
+fn check_rule_files(files: &[PathBuf], options: &FileOptions, is_json: bool) -> Result<ExitCode> {
     let mut are_all_valid = true;
     for file in files {
         let (count, errors, warnings) = match RuleFile::parse(&read_text(file)?, options.kind) {
@@ -292,17 +299,18 @@ fn check(files: &[PathBuf], options: &FileOptions, is_json: bool) -> Result<Exit
             Err(error) => (None, vec![error], Vec::new()),
         };
         are_all_valid &= errors.is_empty() || options.lenient && count.is_some();
-        let [errors, warnings] = [errors, warnings].map(|all| {
-            all.iter()
-                .for_each(|it| eprintln!("{}: {it}", file.display()));
-            Vec::from_iter(all.iter().map(RuleError::to_string))
+        let [errors, warnings] = [errors, warnings].map(|problems| {
+            problems
+                .iter()
+                .for_each(|problem| eprintln!("{}: {problem}", file.display()));
+            Vec::from_iter(problems.iter().map(RuleError::to_string))
         });
         let report =
             json!({ "file": file, "rules": count, "skipped": errors, "warnings": warnings });
         if is_json {
             println!("{report}");
         } else if let Some(count) = count {
-            println!("{}: {}", file.display(), plural(count, "rule"));
+            println!("{}: {}", file.display(), format_count(count, "rule"));
         }
     }
     Ok(crate::exit_code(are_all_valid))

@@ -10,7 +10,7 @@ use diwan_node::log_copy::copy;
 use diwan_raft::PeerId;
 use diwan_terminal::{columns, progress};
 
-use super::{Result, Run};
+use super::{Result, RunCommand};
 use crate::options::Node;
 
 #[derive(Args)]
@@ -40,21 +40,21 @@ enum Command {
     },
     /// Request a snapshot of a log from its owner
     Snapshot {
-        /// Name of the log, as `status` lists it
+        /// Name of the log, as `format_status` lists it
         log: String,
     },
 }
 
-impl Run for Log {
+impl RunCommand for Log {
     const ABOUT: &'static str = "Inspect and migrate logs that are stored in etcd or PostgreSQL";
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/log");
         match self.command {
-            Command::Status => api.get(&[]).print(status)?,
+            Command::Status => api.get(&[]).print(format_status)?,
             Command::Snapshot { log } => {
                 let line = format!("Requested a snapshot of log {log}.");
-                api.post(&[&log, "snapshot"]).confirm(line)?;
+                api.post(&[&log, "snapshot"]).print_confirmation(line)?;
             }
             Command::Copy {
                 from,
@@ -63,9 +63,10 @@ impl Run for Log {
                 logs,
             } => {
                 let timeout = Duration::from_millis(self.node.request_timeout);
-                let bar = progress::waiting("Copying the logs:");
-                let report =
-                    |log: &str, copied: Option<&Copied>| bar.suspend(|| report(log, copied));
+                let bar = progress::start_elapsed_timer("Copying the logs:");
+                let report = |log: &str, copied: Option<&Copied>| {
+                    bar.suspend(|| print_copy_result(log, copied))
+                };
                 crate::block_on(copy(&from, &to, node.as_ref(), &logs, timeout, report))??;
             }
         }
@@ -73,7 +74,7 @@ impl Run for Log {
     }
 }
 
-fn report(log: &str, copied: Option<&Copied>) {
+fn print_copy_result(log: &str, copied: Option<&Copied>) {
     let Some(copied) = copied else {
         return println!("{log}: the source has no such log");
     };
@@ -83,12 +84,12 @@ fn report(log: &str, copied: Option<&Copied>) {
     );
 }
 
-fn status(list: ExternalLogList) -> String {
+fn format_status(list: ExternalLogList) -> String {
     let mut text = list.engine + "\n";
     text += &columns!(for log in &list.logs;
         "LOG" => log.log, "OWNER" => log.owner, "TERM" => log.term, "NEXT" => log.next,
         "LAG" => log.lag, "INDEX" => log.index, "CMD/BLOCK" => log.commands_per_block,
-        "B/BLOCK" => log.bytes_per_block, "SNAPSHOT" => log.snapshot.as_ref().map(|it| it.bytes),
+        "B/BLOCK" => log.bytes_per_block, "SNAPSHOT" => log.snapshot.as_ref().map(|snapshot| snapshot.bytes),
         "SINCE" => log.since_snapshot_bytes, "WAITING" => log.waiting);
     for log in &list.logs {
         let (name, version, program) = (&log.log, log.version, log.program_version);

@@ -7,9 +7,9 @@ use diwan_migrate::DatabaseLogin;
 pub(super) use diwan_migrate::Migrate;
 use diwan_xxl::{Database, Row, Table};
 
-use super::{Result, Run};
+use super::{Result, RunCommand};
 
-impl Run for Migrate {
+impl RunCommand for Migrate {
     const ABOUT: &'static str =
         "Move the data of Nacos, Apollo, RocketMQ or XXL-JOB to Diwan, without downtime";
 
@@ -27,9 +27,9 @@ async fn read_xxl_database(login: &DatabaseLogin) -> std::result::Result<Databas
     let mut reader = TableReader::connect(&login.url, &login.user, &login.password).await?;
     let mut database = Database::default();
     for table in Table::ALL {
-        let limit = if table.is_read() { "" } else { " LIMIT 1" };
+        let limit = if table.is_imported() { "" } else { " LIMIT 1" };
         let rows = reader
-            .rows(&format!("SELECT * FROM {}{limit}", table.name()))
+            .query_rows(&format!("SELECT * FROM {}{limit}", table.name()))
             .await?;
         let rows = rows.unwrap_or_default().into_iter().map(|row| {
             let text = |(name, value): (String, Option<Vec<u8>>)| {
@@ -40,10 +40,10 @@ async fn read_xxl_database(login: &DatabaseLogin) -> std::result::Result<Databas
             };
             row.into_iter().filter_map(text).collect::<Row>()
         });
-        if table.is_read() {
+        if table.is_imported() {
             database.rows.insert(table, rows.collect());
         } else if rows.len() > 0 {
-            database.unread.insert(table);
+            database.skipped_tables.insert(table);
         }
     }
     Ok(database)

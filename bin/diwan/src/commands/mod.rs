@@ -48,7 +48,7 @@ use diwan_node::logging;
 use crate::Result;
 
 /// The arguments of a top-level command.
-trait Run: Args {
+trait RunCommand: Args {
     /// One line that describes the command in `diwan --help`.
     const ABOUT: &'static str;
 
@@ -56,7 +56,7 @@ trait Run: Args {
 }
 
 /// A top-level command.
-struct Entry {
+struct CommandEntry {
     name: &'static str,
     about: &'static str,
     /// Adds the arguments. It is called only for the command in use, which saves memory in a node.
@@ -65,7 +65,7 @@ struct Entry {
 }
 
 #[cfg(not(all(feature = "db", feature = "migrate", feature = "sim")))]
-impl Entry {
+impl CommandEntry {
     /// Returns the entry of a command whose Cargo feature is disabled.
     const fn omitted(name: &'static str) -> Self {
         Self {
@@ -88,14 +88,14 @@ impl Entry {
 /// Lists commands by name and argument type, with the Cargo feature that each needs in brackets.
 macro_rules! entries {
     ($($name:literal $arguments:ty $([$feature:literal])?),* $(,)?) => {&[$(
-        $(#[cfg(not(feature = $feature))] Entry::omitted($name), #[cfg(feature = $feature)])?
+        $(#[cfg(not(feature = $feature))] CommandEntry::omitted($name), #[cfg(feature = $feature)])?
         entry!($name, $arguments)
     ),*]};
 }
 
 macro_rules! entry {
     ($name:literal, $arguments:ty) => {
-        Entry {
+        CommandEntry {
             name: $name,
             about: <$arguments>::ABOUT,
             // The description is set last, because flattened structs overwrite it with their own.
@@ -111,7 +111,7 @@ macro_rules! entry {
 
 /// The commands under their headings in `diwan --help`. Those without a heading are hidden.
 #[rustfmt::skip]
-static GROUPS: [(&str, &[Entry]); 12] = [
+static COMMAND_GROUPS: [(&str, &[CommandEntry]); 12] = [
     ("Getting started", entries!["demo" demo::Demo, "server" server::Server, "status" status::Status, "search" search::Search, "migrate" migrate::Migrate ["migrate"]]),
     ("Configuration and service discovery (Nacos, Apollo, SOFARegistry)", entries!["config" config::Config, "registry" registry::Registry]),
     ("Messages and jobs (RocketMQ, XXL-JOB)", entries!["mq" mq::Mq, "job" job::Job]),
@@ -136,14 +136,14 @@ pub(crate) fn command_line() -> clap::Command {
         .after_help(include_str!("../../help/diwan.txt").trim_end());
     // clap cannot group subcommands, so the template lists them.
     let mut list = String::new();
-    for (heading, entries) in &GROUPS {
+    for (heading, entries) in &COMMAND_GROUPS {
         let is_hidden = heading.is_empty();
         if !is_hidden {
             list += &format!("\n{heading}:\n");
             list.extend(
                 entries
                     .iter()
-                    .map(|it| format!("  {:<13}{}\n", it.name, it.about)),
+                    .map(|entry| format!("  {:<13}{}\n", entry.name, entry.about)),
             );
         }
         command = command.subcommands(entries.iter().map(|entry| {
@@ -156,13 +156,13 @@ pub(crate) fn command_line() -> clap::Command {
     ))
 }
 
-pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode> {
+pub(crate) fn dispatch_command(matches: &ArgMatches) -> Result<ExitCode> {
     let (name, arguments) = matches.subcommand().ok_or("a command is required")?;
     // A node takes the format and level of its log from its settings.
     if name != "server" {
         logging::init("warn", logging::Format::Text)?;
     }
-    let mut entries = GROUPS.iter().flat_map(|(_, entries)| *entries);
+    let mut entries = COMMAND_GROUPS.iter().flat_map(|(_, entries)| *entries);
     let entry = entries.find(|entry| entry.name == name);
     (entry.ok_or("unknown command")?.run)(arguments)
 }

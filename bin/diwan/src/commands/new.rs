@@ -107,15 +107,15 @@ fn parse_name(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-impl super::Run for New {
+impl super::RunCommand for New {
     const ABOUT: &'static str = "Create a Rust project for a SOFARPC or Dubbo service";
 
     fn run(self) -> crate::Result<ExitCode> {
-        create(&self)
+        create_project(&self)
     }
 }
 
-fn create(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
+fn create_project(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
     let sources = find_sdk(diwan.as_deref())?;
     let directory = Path::new(name);
     if let Err(error) = fs::create_dir(directory) {
@@ -145,11 +145,11 @@ fn create(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
             .replace("my-service", name)
             .replace("my_service", &name.replace('-', "_"))
             .replace("MY_SERVICE", &name.replace('-', "_").to_uppercase());
-        write(&directory.join(path), &text)?;
+        write_file(&directory.join(path), &text)?;
     }
     // The lock file pins the tested versions. Cargo removes the entries that are not needed.
     if let Ok(versions) = fs::read_to_string(sources.join("Cargo.lock")) {
-        write(&directory.join("Cargo.lock"), &versions)?;
+        write_file(&directory.join("Cargo.lock"), &versions)?;
     }
 
     let call = adapt("diwan call bolt://127.0.0.1:12200 com.example.Hello:1.0 say '[\"Ann\"]'");
@@ -161,9 +161,9 @@ fn create(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
 
 /// Returns the absolute path of the SDK: the directory that the user named, the copy that is
 /// installed with this binary, or the checkout that the binary was built from.
-fn find_sdk(named: Option<&Path>) -> Result<PathBuf, String> {
-    let candidates: Vec<PathBuf> = if let Some(named) = named {
-        vec![named.to_owned()]
+fn find_sdk(explicit: Option<&Path>) -> Result<PathBuf, String> {
+    let candidates: Vec<PathBuf> = if let Some(explicit) = explicit {
+        vec![explicit.to_owned()]
     } else {
         // The link is resolved first, so that a symbolic link on PATH leads to the unpacked tarball.
         let binary = std::env::current_exe().and_then(fs::canonicalize).ok();
@@ -188,12 +188,12 @@ fn find_sdk(named: Option<&Path>) -> Result<PathBuf, String> {
     })
 }
 
-fn write(path: &Path, text: &str) -> Result<(), String> {
-    let at = |error| format!("{}: {error}", path.display());
+fn write_file(path: &Path, text: &str) -> Result<(), String> {
+    let with_path = |error| format!("{}: {error}", path.display());
     if let Some(directory) = path.parent() {
-        fs::create_dir_all(directory).map_err(at)?;
+        fs::create_dir_all(directory).map_err(with_path)?;
     }
-    fs::write(path, text).map_err(at)
+    fs::write(path, text).map_err(with_path)
 }
 
 #[cfg(test)]
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_no_crate_can_have_are_refused() {
+    fn invalid_crate_names_are_rejected() {
         for name in ["shop", "my-shop2"] {
             assert_eq!(parse_name(name).as_deref(), Ok(name));
         }

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use diwan_admin::observe::ObserveStatus;
-use diwan_terminal::{columns, plural};
+use diwan_terminal::{columns, format_count};
 
-use super::{Result, Run};
+use super::{Result, RunCommand};
 use crate::options::Node;
 
 #[derive(Args)]
@@ -24,29 +24,36 @@ enum Command {
     Status,
 }
 
-impl Run for Observe {
+impl RunCommand for Observe {
     const ABOUT: &'static str = "Show the ingestion and disk usage of the trace store";
 
     fn run(self) -> Result<ExitCode> {
         let Command::Status = self.command;
         let api = self.node.api("/observe/v1");
-        api.get(&["status"]).print(status)?;
+        api.get(&["status"]).print(format_status)?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
 /// Formats counts as `busy 3, disk 0`.
-fn reasons(dropped: &BTreeMap<String, u64>) -> String {
+fn format_drop_reasons(dropped: &BTreeMap<String, u64>) -> String {
     let reasons = dropped
         .iter()
         .map(|(name, spans)| format!("{name} {spans}"));
     reasons.collect::<Vec<_>>().join(", ")
 }
 
-fn status(status: ObserveStatus) -> String {
-    let (nodes, kept, stored) = (plural(status.nodes, "node"), status.kept, status.stored);
-    let (dropped, truncated, corrupt) =
-        (reasons(&status.dropped), status.shortened, status.damaged);
+fn format_status(status: ObserveStatus) -> String {
+    let (nodes, kept, stored) = (
+        format_count(status.nodes, "node"),
+        status.kept,
+        status.stored,
+    );
+    let (dropped, truncated, corrupt) = (
+        format_drop_reasons(&status.dropped),
+        status.shortened,
+        status.damaged,
+    );
     let mut text = format!(
         "Stored on {nodes}: {} spans, {} bytes, {} files\nSince the start: {stored} spans stored, \
          {truncated} strings truncated, {corrupt} corrupt blocks\nDropped spans: {dropped}\n\n",
@@ -62,7 +69,7 @@ fn status(status: ObserveStatus) -> String {
     if !status.programs.is_empty() {
         text.push('\n');
         text += &columns!(for (name, spans) in status.programs;
-            "APPLICATION" => name, "SPANS SENT" => spans.sent, "DROPPED" => reasons(&spans.dropped));
+            "APPLICATION" => name, "SPANS SENT" => spans.sent, "DROPPED" => format_drop_reasons(&spans.dropped));
     }
     text
 }

@@ -8,10 +8,10 @@ use diwan_admin::quota::{
     NamespaceRules, QuotaStatus, RollbackRules, SentinelApplication, WrittenRules,
 };
 use diwan_sentinel::rules::cluster_request;
-use diwan_terminal::{Cell as _, columns, read_text};
+use diwan_terminal::{TableCell as _, columns, read_text};
 use serde_json::Value;
 
-use super::{Result, Run};
+use super::{Result, RunCommand};
 use crate::api::Api;
 use crate::options::{Filter, List, Node};
 
@@ -79,18 +79,18 @@ impl Rollback {
     pub(super) fn run(self, api: Api<'_>) -> Result {
         let (name, body) = (self.namespace.name(), RollbackRules { revision: self.to });
         let request = api.post(&["rules", &name, "rollback"]).json(&body);
-        request.print(written("Rolled back the rules", &name))
+        request.print(format_written_rules("Rolled back the rules", &name))
     }
 }
 
-impl Run for Quota {
+impl RunCommand for Quota {
     const ABOUT: &'static str =
         "Manage cluster flow rules, which all instances of an application share";
 
     fn run(self) -> Result<ExitCode> {
-        let api = api(&self.node);
+        let api = quota_api(&self.node);
         match self.command {
-            Command::List(filter) => list(api, &filter, |kind| kind != "local"),
+            Command::List(filter) => list_namespaces(api, &filter, |kind| kind != "local"),
             Command::Get(namespace) => api
                 .get(&["rules", &namespace.name()])
                 .print(|rules: Value| format!("{rules:#}\n")),
@@ -98,48 +98,57 @@ impl Run for Quota {
                 let rules = cluster_request(&read_text(&file)?);
                 let rules = rules.map_err(|error| format!("{}: {error}", file.display()))?;
                 let request = api.put(&["rules", &namespace]).json(&rules);
-                request.print(written("Replaced the cluster rules", &namespace))
+                request.print(format_written_rules(
+                    "Replaced the cluster rules",
+                    &namespace,
+                ))
             }
             Command::Rollback(rollback) => rollback.run(api),
-            Command::Status => api.get(&["status"]).print(status),
+            Command::Status => api.get(&["status"]).print(format_status),
             Command::Application(List::List(filter)) | Command::Applications(filter) => api
                 .get(&["applications"])
                 .query(&filter.query())
-                .print(applications),
+                .print(format_applications),
         }?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
-pub(super) fn api(node: &Node) -> Api<'_> {
+pub(super) fn quota_api(node: &Node) -> Api<'_> {
     node.api("/quota/v1")
 }
 
-pub(super) fn written(done: &str, name: &str) -> impl FnOnce(WrittenRules) -> String {
+pub(super) fn format_written_rules(verb: &str, name: &str) -> impl FnOnce(WrittenRules) -> String {
     move |WrittenRules { revision, warnings }| {
-        warnings.iter().for_each(|it| eprintln!("warning: {it}"));
-        format!("{done} of {name}: revision {revision}\n")
+        warnings
+            .iter()
+            .for_each(|warning| eprintln!("warning: {warning}"));
+        format!("{verb} of {name}: revision {revision}\n")
     }
 }
 
 /// Lists the applications that have a kind of rule for which `is_wanted` returns true.
-pub(super) fn list(api: Api<'_>, filter: &Filter, is_wanted: fn(&String) -> bool) -> Result {
+pub(super) fn list_namespaces(
+    api: Api<'_>,
+    filter: &Filter,
+    is_wanted: fn(&String) -> bool,
+) -> Result {
     let request = api.get(&["rules"]).query(&filter.query());
     request.print(
-        |mut all: std::collections::BTreeMap<String, NamespaceRules>| {
-            all.retain(|_, one| one.rules.keys().any(is_wanted));
-            columns!(for (app, one) in all; "APPLICATION" => app, "REVISION" => one.revision)
+        |mut namespaces: std::collections::BTreeMap<String, NamespaceRules>| {
+            namespaces.retain(|_, entry| entry.rules.keys().any(is_wanted));
+            columns!(for (app, entry) in namespaces; "APPLICATION" => app, "REVISION" => entry.revision)
         },
     )
 }
 
-fn applications(all: Vec<SentinelApplication>) -> String {
-    columns!(for one in all;
-        "APPLICATION" => one.app, "ADDRESS" => one.ip, "PORT" => one.port,
-        "SENTINEL" => one.version, "REVISION" => one.rules_revision, "ERROR" => one.rules_error)
+fn format_applications(applications: Vec<SentinelApplication>) -> String {
+    columns!(for entry in applications;
+        "APPLICATION" => entry.app, "ADDRESS" => entry.ip, "PORT" => entry.port,
+        "SENTINEL" => entry.version, "REVISION" => entry.rules_revision, "ERROR" => entry.rules_error)
 }
 
-fn status(status: QuotaStatus) -> String {
+fn format_status(status: QuotaStatus) -> String {
     let rows = status.limits.iter().flat_map(|(namespace, limits)| {
         let rules = limits.resources.values().flatten();
         rules.map(move |rule| (namespace, limits.clients, rule))

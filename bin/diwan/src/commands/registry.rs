@@ -12,11 +12,11 @@ use diwan_admin::registry::{
     ServiceList, ServiceQuery, ServiceView, SubscriberView, SwitchPosition, SwitchQuery,
 };
 use diwan_terminal::time::format_time;
-use diwan_terminal::{Cell, columns, password};
+use diwan_terminal::{TableCell, columns, read_password};
 
-use super::{Result, Run};
+use super::{Result, RunCommand};
 use crate::api::{Api, Request};
-use crate::options::{Filter, Node, default, help};
+use crate::options::{Filter, Node, with_default, with_help};
 
 #[derive(Args)]
 pub(super) struct Registry {
@@ -41,7 +41,7 @@ enum Command {
     #[command(alias = "instances")]
     #[command(mut_arg(
         "filter",
-        help("List only instances whose data or ID contains this string")
+        with_help("List only instances whose data or ID contains this string")
     ))]
     Get {
         #[command(flatten)]
@@ -160,7 +160,7 @@ impl Edit {
                 metadata,
                 reset,
             })
-            .confirm(format!("Updated instance {address}."))
+            .print_confirmation(format!("Updated instance {address}."))
     }
 }
 
@@ -201,18 +201,23 @@ enum Protection {
 }
 
 /// Requests the services whose name contains `filter`, optionally only those of one namespace.
-fn list<'a>(api: Api<'a>, namespace: Option<String>, filter: ListQuery) -> Request<'a> {
+fn list_services_request<'a>(
+    api: Api<'a>,
+    namespace: Option<String>,
+    filter: ListQuery,
+) -> Request<'a> {
     let request = api.get(&["services"]);
     let Some(namespace) = namespace else {
         return request.query(&filter);
     };
     let request = request.query(&ListQuery::new(&filter.contains, Some(usize::MAX)));
     request.select("services", filter.limit, move |service| {
-        let own = service["service"]
+        let service_namespace = service["service"]
             .as_str()
             .and_then(|name| name.split("#@#").nth(1));
         // SOFARegistry has its own name for the namespace that Nacos calls `public`.
-        own == Some(&namespace) || namespace == "public" && own == Some("DEFAULT_INSTANCE_ID")
+        service_namespace == Some(&namespace)
+            || namespace == "public" && service_namespace == Some("DEFAULT_INSTANCE_ID")
     })
 }
 
@@ -223,8 +228,9 @@ impl Service {
             return Ok(ServiceQuery { service });
         };
         let found: ServiceList =
-            list(api, Some(namespace.clone()), ListQuery::new(&service, None)).fetch()?;
-        let mut names = Vec::from_iter(found.services.into_iter().map(|one| one.service));
+            list_services_request(api, Some(namespace.clone()), ListQuery::new(&service, None))
+                .fetch()?;
+        let mut names = Vec::from_iter(found.services.into_iter().map(|entry| entry.service));
         // The rest of the name is the namespace and group, or SOFARPC's `@DEFAULT`.
         let is_rest = |rest: &str| rest.is_empty() || rest.starts_with(['#', '@']);
         names.retain(|name| name.strip_prefix(&service).is_some_and(is_rest));
@@ -238,69 +244,82 @@ impl Service {
     }
 }
 
-impl Run for Registry {
+impl RunCommand for Registry {
     const ABOUT: &'static str =
         "Inspect services, instances and subscribers; take instances offline";
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/registry/v1");
-        let get =
-            |route, service: Service| service.query(api).map(|it| api.get(&[route]).query(&it));
+        let get = |route, service: Service| {
+            service
+                .query(api)
+                .map(|query| api.get(&[route]).query(&query))
+        };
         let set = |push| api.post(&["switch"]).query(&SwitchQuery { push });
         let client = |route, ip| api.post(&[route]).query(&ClientQuery { ip });
         match self.command {
             Command::List { namespace, filter } => {
-                list(api, namespace, filter.query()).print(services)
+                list_services_request(api, namespace, filter.query()).print(format_services)
             }
             Command::Get { service, filter } => get("instances", service)?
                 .query(&filter.query())
-                .print(instances),
+                .print(format_instances),
             Command::Edit(edit) => edit.run(api),
-            Command::Subscribers(service) => get("subscribers", service)?.print(subscribers),
-            Command::PushHistory(service) => get("push-history", service)?.print(push_history),
-            Command::Nodes => api.get(&["nodes"]).print(nodes),
+            Command::Subscribers(service) => get("subscribers", service)?.print(format_subscribers),
+            Command::PushHistory(service) => {
+                get("push-history", service)?.print(format_push_history)
+            }
+            Command::Nodes => api.get(&["nodes"]).print(format_nodes),
             Command::Diff { one, other } => {
                 let request = api.get(&["diff"]).query(&DiffQuery { one, other });
                 return Ok(crate::exit_code(
-                    request.print_and_return(diff)?.slots.is_empty(),
+                    request
+                        .print_and_return(format_differences)?
+                        .slots
+                        .is_empty(),
                 ));
             }
             Command::Switch { position } => match position {
-                Position::Open => set(SwitchPosition::Open).print(switch),
-                Position::Close => set(SwitchPosition::Close).print(switch),
-                Position::Status => api.get(&["switch"]).print(switch),
+                Position::Open => set(SwitchPosition::Open).print(format_push_switch),
+                Position::Close => set(SwitchPosition::Close).print(format_push_switch),
+                Position::Status => api.get(&["switch"]).print(format_push_switch),
             },
-            Command::Offline { ip: None } => api.get(&["offline"]).print(offline),
-            Command::Offline { ip: Some(ip) } => client("offline", ip).print(offline),
-            Command::Online { ip } => {
-                client("online", ip).print(|list| format!("{ip} is online.\n{}", offline(list)))
+            Command::Offline { ip: None } => api.get(&["offline"]).print(format_offline_clients),
+            Command::Offline { ip: Some(ip) } => {
+                client("offline", ip).print(format_offline_clients)
             }
-            Command::Key(Key::List) => api.get(&["keys"]).print(keys),
+            Command::Online { ip } => client("online", ip)
+                .print(|list| format!("{ip} is online.\n{}", format_offline_clients(list))),
+            Command::Key(Key::List) => api.get(&["keys"]).print(format_keys),
             Command::Key(Key::Put { key }) => {
-                let (line, secret) = (format!("Saved access key {key}."), password("secret")?);
+                let (line, secret) = (format!("Saved access key {key}."), read_password("secret")?);
                 api.post(&["keys"])
                     .json(&AddKey {
                         key,
                         secret: secret.trim().to_owned(),
                     })
-                    .confirm(line)
+                    .print_confirmation(line)
             }
             Command::Key(Key::Delete { key }) => {
                 let line = format!("Deleted access key {key}.");
-                api.delete(&["keys"]).query(&KeyQuery { key }).confirm(line)
+                api.delete(&["keys"])
+                    .query(&KeyQuery { key })
+                    .print_confirmation(line)
             }
-            Command::Protection(Protection::List) => api.get(&["guard"]).print(protected),
+            Command::Protection(Protection::List) => {
+                api.get(&["guard"]).print(format_protected_services)
+            }
             Command::Protection(Protection::Release(service)) => api
                 .post(&["guard", "release"])
                 .query(&service.query(api)?)
-                .print(released),
+                .print(format_release),
         }?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
 /// Leaves out the default tenant, which nearly every service has.
-fn short(name: &str) -> String {
+fn short_service_name(name: &str) -> String {
     let mut parts = name.splitn(3, "#@#");
     match (parts.next(), parts.next(), parts.next()) {
         (Some(data_id), Some("DEFAULT_INSTANCE_ID"), Some(group)) => format!("{data_id} {group}"),
@@ -308,28 +327,28 @@ fn short(name: &str) -> String {
     }
 }
 
-fn services(list: ServiceList) -> String {
+fn format_services(list: ServiceList) -> String {
     if list.services.is_empty() {
         return "no services\n".into();
     }
-    columns!(for one in list.services;
-        "SERVICE" => short(&one.service), "INSTANCES" => one.instances,
-        "SUBSCRIBERS HERE" => one.subscribers, "WATCHERS HERE" => one.watchers,
-        "PROTECTED" => one.held, "SLOT" => one.slot, "VERSION" => one.version)
+    columns!(for entry in list.services;
+        "SERVICE" => short_service_name(&entry.service), "INSTANCES" => entry.instances,
+        "SUBSCRIBERS HERE" => entry.subscribers, "WATCHERS HERE" => entry.watchers,
+        "PROTECTED" => entry.held, "SLOT" => entry.slot, "VERSION" => entry.version)
 }
 
-fn instances(list: InstanceList) -> String {
+fn format_instances(list: InstanceList) -> String {
     if list.instances.is_empty() {
-        return format!("{} has no instances\n", short(&list.service));
+        return format!("{} has no instances\n", short_service_name(&list.service));
     }
-    columns!(for one in list.instances;
-        "DATA" => one.data.iter().map(Cell::cell).collect::<Vec<_>>().join(" "),
-        "NODE" => one.node, "CLIENT" => one.address, "CELL" => one.cell, "STATE" => one.state,
-        "VERSION" => one.version, "REGISTRATION" => one.regist_id)
+    columns!(for instance in list.instances;
+        "DATA" => instance.data.iter().map(TableCell::cell).collect::<Vec<_>>().join(" "),
+        "NODE" => instance.node, "CLIENT" => instance.address, "CELL" => instance.cell, "STATE" => instance.state,
+        "VERSION" => instance.version, "REGISTRATION" => instance.regist_id)
 }
 
 /// Returns the results of the nodes that responded, and a line for each of the others.
-fn split<T>(nodes: &ByNode<T>) -> (Vec<(&str, &T)>, String) {
+fn split_node_results<T>(nodes: &ByNode<T>) -> (Vec<(&str, &T)>, String) {
     let (mut results, mut failures) = (Vec::new(), String::new());
     for (node, result) in nodes {
         match result {
@@ -342,43 +361,43 @@ fn split<T>(nodes: &ByNode<T>) -> (Vec<(&str, &T)>, String) {
     (results, failures)
 }
 
-/// Like [`split`], with one row for each entry of a node's list.
-fn flatten<T>(nodes: &ByNode<Vec<T>>) -> (Vec<(&str, &T)>, String) {
-    let (lists, failures) = split(nodes);
+/// Like [`split_node_results`], with one row for each entry of a node's list.
+fn flatten_node_results<T>(nodes: &ByNode<Vec<T>>) -> (Vec<(&str, &T)>, String) {
+    let (lists, failures) = split_node_results(nodes);
     let rows = lists
         .into_iter()
-        .flat_map(|(node, list)| list.iter().map(move |one| (node, one)));
+        .flat_map(|(node, list)| list.iter().map(move |entry| (node, entry)));
     (rows.collect(), failures)
 }
 
-fn subscribers(list: NodeLists<SubscriberView>) -> String {
-    let (rows, failures) = flatten(&list.nodes);
+fn format_subscribers(list: NodeLists<SubscriberView>) -> String {
+    let (rows, failures) = flatten_node_results(&list.nodes);
     if rows.is_empty() {
-        let service = short(&list.service.cell());
+        let service = short_service_name(&list.service.cell());
         return format!("{service} has no subscribers\n{failures}");
     }
-    let table = columns!(for (node, one) in rows;
-        "NODE" => node, "CLIENT" => one.address, "CELL" => one.cell, "SCOPE" => one.scope,
-        "LAST PUSH" => one.state, "REGISTRATION" => one.regist_id);
+    let table = columns!(for (node, subscriber) in rows;
+        "NODE" => node, "CLIENT" => subscriber.address, "CELL" => subscriber.cell, "SCOPE" => subscriber.scope,
+        "LAST PUSH" => subscriber.state, "REGISTRATION" => subscriber.regist_id);
     table + &failures
 }
 
-fn push_history(list: NodeLists<PushView>) -> String {
-    let (rows, failures) = flatten(&list.nodes);
+fn format_push_history(list: NodeLists<PushView>) -> String {
+    let (rows, failures) = flatten_node_results(&list.nodes);
     if rows.is_empty() {
-        let service = short(&list.service.cell());
+        let service = short_service_name(&list.service.cell());
         return format!("{service} has no recent pushes\n{failures}");
     }
-    let table = columns!(for (node, one) in rows;
-        "NODE" => node, "VERSION" => one.version, "TIME" => format_time(one.unix_ms),
-        "RECEIVERS" => one.receivers, "ACKNOWLEDGED" => one.acknowledged,
-        "DURATION MS" => one.acknowledged_ms);
+    let table = columns!(for (node, push) in rows;
+        "NODE" => node, "VERSION" => push.version, "TIME" => format_time(push.unix_ms),
+        "RECEIVERS" => push.receivers, "ACKNOWLEDGED" => push.acknowledged,
+        "DURATION MS" => push.acknowledged_ms);
     table + &failures
 }
 
-fn nodes(list: RegistryNodes) -> String {
-    let (nodes, failures) = split(&list.nodes);
-    let mut text = columns!(for (name, counts) in nodes.iter().map(|(name, it)| (name, it.counts));
+fn format_nodes(list: RegistryNodes) -> String {
+    let (nodes, failures) = split_node_results(&list.nodes);
+    let mut text = columns!(for (name, counts) in nodes.iter().map(|(name, node)| (name, node.counts));
         "NODE" => name, "SERVING" => counts.serving, "CLIENTS" => counts.connections,
         "PUBLISHERS" => counts.publishers, "SUBSCRIBERS" => counts.subscribers,
         "SERVICES" => counts.services, "INSTANCES" => counts.instances, "PROTECTED" => counts.held,
@@ -395,7 +414,7 @@ fn nodes(list: RegistryNodes) -> String {
     text + &failures
 }
 
-fn diff(list: &DifferenceList) -> String {
+fn format_differences(list: &DifferenceList) -> String {
     let slots = list.slots.len();
     if slots == 0 {
         return "no difference\n".into();
@@ -406,14 +425,19 @@ fn diff(list: &DifferenceList) -> String {
             "{summary} only in data that clients do not see, or the difference has just disappeared\n"
         );
     }
-    let table = columns!(for one in &list.differences;
-        "SERVICE" => short(&one.service), "REGISTRATION" => one.regist_id,
-        "DIFFERENCE" => one.difference);
+    let table = columns!(for entry in &list.differences;
+        "SERVICE" => short_service_name(&entry.service), "REGISTRATION" => entry.regist_id,
+        "DIFFERENCE" => entry.difference);
     format!("{table}\n{summary}; changes in progress can cause a brief difference\n")
 }
 
-fn switch(switch: PushSwitch) -> String {
-    let open_to: Vec<String> = switch.open_to.iter().flatten().map(Cell::cell).collect();
+fn format_push_switch(switch: PushSwitch) -> String {
+    let open_to: Vec<String> = switch
+        .open_to
+        .iter()
+        .flatten()
+        .map(TableCell::cell)
+        .collect();
     if switch.push == "open" {
         "open: pushes are enabled\n".into()
     } else if open_to.is_empty() {
@@ -423,32 +447,32 @@ fn switch(switch: PushSwitch) -> String {
     }
 }
 
-fn offline(list: OfflineList) -> String {
+fn format_offline_clients(list: OfflineList) -> String {
     if list.offline.is_empty() {
         return "no clients are offline\n".into();
     }
     format!("offline: {}\n", list.offline.join(", "))
 }
 
-fn keys(list: RegistryKeyList) -> String {
+fn format_keys(list: RegistryKeyList) -> String {
     if list.keys.is_empty() {
         return "no access keys are stored\n".into();
     }
     list.keys.join("\n") + "\n"
 }
 
-fn protected(list: NodeLists<ServiceView>) -> String {
-    let (rows, failures) = flatten(&list.nodes);
+fn format_protected_services(list: NodeLists<ServiceView>) -> String {
+    let (rows, failures) = flatten_node_results(&list.nodes);
     if rows.is_empty() {
         return format!("no service is under shrink protection\n{failures}");
     }
-    let table = columns!(for (node, one) in rows;
-        "NODE" => node, "SERVICE" => short(&one.service), "PROTECTED" => one.held,
-        "INSTANCES" => one.instances, "EXPIRES IN MS" => one.guard_ms);
+    let table = columns!(for (node, entry) in rows;
+        "NODE" => node, "SERVICE" => short_service_name(&entry.service), "PROTECTED" => entry.held,
+        "INSTANCES" => entry.instances, "EXPIRES IN MS" => entry.guard_ms);
     table + &failures
 }
 
-fn released(release: GuardRelease) -> String {
+fn format_release(release: GuardRelease) -> String {
     let lines = release.released.iter().map(|(node, result)| match result {
         NodeResult::Ok(true) => format!("{node}: released\n"),
         NodeResult::Ok(false) => format!("{node}: the service was not protected\n"),
@@ -466,7 +490,7 @@ mod tests {
         let response = r#"{"service": "s", "nodes": {"n2": {"error": "timeout"},
             "n1": [{"version": 7, "unix_ms": 86399123, "receivers": 3, "acknowledged": 3}]}}"#;
         assert_eq!(
-            push_history(serde_json::from_str(response).unwrap()),
+            format_push_history(serde_json::from_str(response).unwrap()),
             "NODE  VERSION  TIME                      RECEIVERS  ACKNOWLEDGED  DURATION MS\n\
              n1          7  1970-01-01T23:59:59.123Z          3             3            -\n\
              n2 did not respond: timeout\n"

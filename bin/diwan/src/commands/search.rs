@@ -6,7 +6,7 @@ use clap::Args;
 use diwan_admin::overview::{SearchQuery, SearchResults};
 use diwan_terminal::columns;
 
-use super::{Result, Run};
+use super::{Result, RunCommand};
 use crate::options::Node;
 
 #[derive(Args)]
@@ -20,7 +20,7 @@ pub(super) struct Search {
     node: Node,
 }
 
-impl Run for Search {
+impl RunCommand for Search {
     const ABOUT: &'static str =
         "Find a configuration, service, job, message or trace by name or ID";
 

@@ -4,9 +4,9 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use diwan_admin::security::{PortReport, SecurityReport, Tls};
-use diwan_terminal::table;
+use diwan_terminal::format_table;
 
-use super::{Result, Run};
+use super::{Result, RunCommand};
 use crate::options::Node;
 
 #[derive(Args)]
@@ -23,21 +23,21 @@ enum Command {
     Check,
 }
 
-impl Run for Security {
+impl RunCommand for Security {
     const ABOUT: &'static str = "Check the authentication and encryption of a node's ports";
 
     fn run(self) -> Result<ExitCode> {
         let Command::Check = self.command;
         let request = self.node.api("/security/v1").get(&["ports"]);
-        let ports = request.print_and_return(text)?.ports;
+        let ports = request.print_and_return(format_report)?.ports;
         Ok(crate::exit_code(
             !ports.iter().any(|port| port.status.is_exposed()),
         ))
     }
 }
 
-fn text(report: &SecurityReport) -> String {
-    let rows: Vec<_> = report.ports.iter().map(row).collect();
+fn format_report(report: &SecurityReport) -> String {
+    let rows: Vec<_> = report.ports.iter().map(port_row).collect();
     let columns = [
         "PORT",
         "ADDRESS",
@@ -46,7 +46,7 @@ fn text(report: &SecurityReport) -> String {
         "ALLOW",
         "STATUS",
     ];
-    let mut text = table(&columns, &rows);
+    let mut text = format_table(&columns, &rows);
     let mut fixes: Vec<String> = report
         .ports
         .iter()
@@ -66,7 +66,7 @@ fn text(report: &SecurityReport) -> String {
     text
 }
 
-fn row(port: &PortReport) -> Vec<String> {
+fn port_row(port: &PortReport) -> Vec<String> {
     let list = |items: &[String], empty: &str| match items {
         [] => empty.to_owned(),
         items => items.join(","),

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{Arg, ArgAction, ArgMatches, Args};
 use diwan_node::{Overrides, ROLES, ServeError, settings_help};
 use diwan_raft::PeerId;
-use diwan_terminal::table;
+use diwan_terminal::format_table;
 
 #[derive(Args, Debug, Default)]
 pub(super) struct Server {
@@ -33,10 +33,10 @@ pub(super) struct Server {
     join: bool,
     /// Store the replicated logs in etcd://HOST:PORT,HOST:PORT/PREFIX or
     /// postgres://USER@HOST/DATABASE instead of on disk (docs/log.md)
-    #[arg(long, value_name = "URL", conflicts_with = "join", value_parser = log_store)]
+    #[arg(long, value_name = "URL", conflicts_with = "join", value_parser = parse_log_store)]
     log: Option<String>,
     #[command(flatten)]
-    off: TurnedOff,
+    off: DisabledRoles,
     /// Address of the admin API and the console, which must be a loopback address
     #[arg(long, value_name = "IP:PORT")]
     admin: Option<SocketAddr>,
@@ -58,18 +58,18 @@ pub(super) struct Server {
 }
 
 /// Catches `--log debug`. The node checks the URL itself.
-fn log_store(text: &str) -> Result<String, &'static str> {
+fn parse_log_store(text: &str) -> Result<String, &'static str> {
     if text.parse::<tracing::Level>().is_ok() {
         return Err("--log selects a log store; set the log level with DIWAN_LOG or log.level");
     }
     Ok(text.to_owned())
 }
 
-impl super::Run for Server {
+impl super::RunCommand for Server {
     const ABOUT: &'static str = "Run a node";
 
     fn run(self) -> crate::Result<ExitCode> {
-        Ok(start(self).map_or_else(
+        Ok(start_server(self).map_or_else(
             |error| {
                 eprintln!("error: {error}");
                 ExitCode::from(error.exit_code())
@@ -79,7 +79,7 @@ impl super::Run for Server {
     }
 }
 
-fn start(arguments: Server) -> Result<(), ServeError> {
+fn start_server(arguments: Server) -> Result<(), ServeError> {
     let overrides = Overrides {
         data: arguments.data,
         node: arguments.node,
@@ -98,7 +98,10 @@ fn start(arguments: Server) -> Result<(), ServeError> {
         print!("{}", settings_help::print());
     } else if arguments.check_config {
         let effective = settings_help::check(&overrides).map_err(ServeError::Config)?;
-        print!("{}", table(&["KEY", "VALUE", "SOURCE"], &effective.rows));
+        print!(
+            "{}",
+            format_table(&["KEY", "VALUE", "SOURCE"], &effective.rows)
+        );
         for (key, needed) in &effective.kept_local {
             println!("{key} stays on loopback: it needs {needed}");
         }
@@ -110,9 +113,9 @@ fn start(arguments: Server) -> Result<(), ServeError> {
 
 /// The roles that the command line turns off, by name.
 #[derive(Debug, Default)]
-struct TurnedOff(Vec<&'static str>);
+struct DisabledRoles(Vec<&'static str>);
 
-impl clap::FromArgMatches for TurnedOff {
+impl clap::FromArgMatches for DisabledRoles {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let off = ROLES.iter().filter(|role| matches.get_flag(role.off.0));
         Ok(Self(off.map(|role| role.name).collect()))
@@ -124,7 +127,7 @@ impl clap::FromArgMatches for TurnedOff {
     }
 }
 
-impl clap::Args for TurnedOff {
+impl clap::Args for DisabledRoles {
     fn augment_args(command: clap::Command) -> clap::Command {
         command.args(ROLES.iter().map(|role| {
             let (option, help) = role.off;

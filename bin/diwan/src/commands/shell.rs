@@ -6,7 +6,7 @@ use clap::{Arg, ArgAction, Args};
 use clap_complete::Shell;
 use serde_json::{Value, json};
 
-use super::{Result, Run, command_line};
+use super::{Result, RunCommand, command_line};
 
 #[derive(Args)]
 pub(super) struct Completions {
@@ -14,7 +14,7 @@ pub(super) struct Completions {
     shell: Shell,
 }
 
-impl Run for Completions {
+impl RunCommand for Completions {
     const ABOUT: &'static str = "Print a shell completion script";
 
     fn run(self) -> Result<ExitCode> {
@@ -28,7 +28,7 @@ impl Run for Completions {
 #[derive(Args)]
 pub(super) struct Version {}
 
-impl Run for Version {
+impl RunCommand for Version {
     const ABOUT: &'static str = "Print the version of this binary";
 
     fn run(self) -> Result<ExitCode> {
@@ -40,7 +40,7 @@ impl Run for Version {
 #[derive(Args)]
 pub(super) struct CommandTree {}
 
-impl Run for CommandTree {
+impl RunCommand for CommandTree {
     const ABOUT: &'static str = "Print all commands and options as JSON, including hidden ones";
 
     fn run(self) -> Result<ExitCode> {
@@ -54,8 +54,10 @@ impl Run for CommandTree {
 fn describe_command(command: &clap::Command) -> Value {
     let commands = command
         .get_subcommands()
-        .filter(|it| it.get_name() != "help");
-    let arguments = command.get_arguments().filter(|it| it.get_id() != "help");
+        .filter(|item| item.get_name() != "help");
+    let arguments = command
+        .get_arguments()
+        .filter(|item| item.get_id() != "help");
     json!({
         "name": command.get_name(),
         "aliases": Vec::from_iter(command.get_all_aliases()),

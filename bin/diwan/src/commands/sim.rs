@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_sim::{Counts, Options, Report, engine, run};
+use diwan_sim::{Counts, Options, Report, engine, run_simulation};
 use diwan_terminal::time::parse_duration;
 
 #[derive(Args)]
@@ -44,34 +44,40 @@ struct Seeds {
     runs: u64,
 }
 
-impl super::Run for Sim {
+impl super::RunCommand for Sim {
     const ABOUT: &'static str = "Run the production code in a simulator that injects faults";
 
     fn run(self) -> crate::Result<ExitCode> {
         Ok(match self.command {
             Command::Raft { seeds, duration } => {
                 let minutes = duration.as_secs().div_ceil(60);
-                many(&seeds, |seed| {
-                    run(&Options {
+                run_seeds(&seeds, |seed| {
+                    run_simulation(&Options {
                         minutes,
                         ..Options::new(seed)
                     })
                 })
             }
-            Command::Tx(seeds) => many(&seeds, |seed| {
-                diwan_tx_sim::run(&diwan_tx_sim::Options { seed, flaw: None })
+            Command::Tx(seeds) => run_seeds(&seeds, |seed| {
+                diwan_tx_sim::run_simulation(&diwan_tx_sim::Options {
+                    seed,
+                    seeded_bug: None,
+                })
             }),
-            Command::Job(seeds) => many(&seeds, |seed| diwan_job_sim::run(seed, false)),
-            Command::Workflow(seeds) => many(&seeds, diwan_job_sim::run_workflows),
-            Command::Log(seeds) => many(&seeds, |seed| {
-                engine::run(&engine::Options { seed, flaw: None })
+            Command::Job(seeds) => run_seeds(&seeds, |seed| diwan_job_sim::run(seed, false)),
+            Command::Workflow(seeds) => run_seeds(&seeds, diwan_job_sim::run_workflows),
+            Command::Log(seeds) => run_seeds(&seeds, |seed| {
+                engine::run_simulation(&engine::Options {
+                    seed,
+                    seeded_bug: None,
+                })
             }),
         })
     }
 }
 
 /// Runs the seeds on one thread, and stops at the first violated invariant.
-fn many(&Seeds { seed, runs }: &Seeds, run: impl Fn(u64) -> Report) -> ExitCode {
+fn run_seeds(&Seeds { seed, runs }: &Seeds, run: impl Fn(u64) -> Report) -> ExitCode {
     let started = std::time::Instant::now();
     let (mut total, mut digest, mut simulated_us) = (Counts::default(), 0_u64, 0);
     for (number, seed) in (1_u64..).zip(seed..seed.saturating_add(runs)) {
@@ -83,7 +89,7 @@ fn many(&Seeds { seed, runs }: &Seeds, run: impl Fn(u64) -> Report) -> ExitCode 
             return ExitCode::FAILURE;
         }
         digest = digest.rotate_left(1) ^ report.digest;
-        simulated_us += report.lived_micros;
+        simulated_us += report.duration_micros;
         total.merge(&report.counts);
         if number % 10_000 == 0 {
             eprintln!("{number} runs, {:.0?}", started.elapsed());

@@ -6,8 +6,8 @@ use clap::Args;
 use diwan_admin::node::NodeStatus;
 use diwan_terminal::columns;
 
-use super::{Result, Run};
-use crate::options::{Node, default};
+use super::{Result, RunCommand};
+use crate::options::{Node, with_default};
 
 #[derive(Args)]
 #[command(mut_arg("request_timeout", default("1m")))]
@@ -19,17 +19,17 @@ pub(super) struct Status {
     node: Node,
 }
 
-impl Run for Status {
+impl RunCommand for Status {
     const ABOUT: &'static str = "Show the health of a node and its roles";
 
     fn run(self) -> Result<ExitCode> {
         let request = self.node.api("/status").get(&[]);
-        let is_healthy = request.print_and_return(text)?.problems.is_empty();
+        let is_healthy = request.print_and_return(format_status)?.problems.is_empty();
         Ok(crate::exit_code(is_healthy || !self.check))
     }
 }
 
-fn text(status: &NodeStatus) -> String {
+fn format_status(status: &NodeStatus) -> String {
     let state = if status.ready { "ready" } else { "not ready" };
     let (node, version, cluster) = (&status.node, &status.version, &status.cluster);
     let mut text = format!("Node     {node}, {state}\nVersion  {version}\nCluster  {cluster}\n");

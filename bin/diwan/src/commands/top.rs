@@ -8,7 +8,7 @@ use diwan_admin::observe::ServiceCalls;
 use diwan_terminal::time::format_millis;
 use diwan_terminal::{CLEAR_SCREEN, columns};
 
-use super::{Result, Run};
+use super::{Result, RunCommand};
 use crate::options::Node;
 
 #[derive(Args)]
@@ -30,7 +30,7 @@ enum Column {
     P99,
 }
 
-impl Run for Top {
+impl RunCommand for Top {
     const ABOUT: &'static str = "Show the call rate, errors and latency of each service";
 
     fn run(self) -> Result<ExitCode> {
@@ -38,7 +38,7 @@ impl Run for Top {
         loop {
             api.get(&["services"]).print(|services| {
                 print!("{}", if self.once { "" } else { CLEAR_SCREEN });
-                lines(services, self.sort)
+                format_services(services, self.sort)
             })?;
             if self.once {
                 return Ok(ExitCode::SUCCESS);
@@ -48,18 +48,18 @@ impl Run for Top {
     }
 }
 
-fn lines(mut services: Vec<ServiceCalls>, sort: Column) -> String {
-    services.sort_by_key(|one| {
+fn format_services(mut services: Vec<ServiceCalls>, sort: Column) -> String {
+    services.sort_by_key(|entry| {
         std::cmp::Reverse(match sort {
-            Column::Calls => Some(one.calls),
-            Column::Errors => Some(one.errors),
-            Column::P99 => one.p99_us,
+            Column::Calls => Some(entry.calls),
+            Column::Errors => Some(entry.errors),
+            Column::P99 => entry.p99_us,
         })
     });
-    columns!(for one in services;
-        "SERVICE" => one.service, "CALLS/S" => format!("{:.1}", one.per_second),
-        "ERRORS" => one.errors, "ERRORS %" => format!("{:.2}", one.error_share * 100.0),
-        "P50 MS" => format_millis(one.p50_us), "P99 MS" => format_millis(one.p99_us))
+    columns!(for entry in services;
+        "SERVICE" => entry.service, "CALLS/S" => format!("{:.1}", entry.per_second),
+        "ERRORS" => entry.errors, "ERRORS %" => format!("{:.2}", entry.error_share * 100.0),
+        "P50 MS" => format_millis(entry.p50_us), "P99 MS" => format_millis(entry.p99_us))
 }
 
 #[cfg(test)]
@@ -71,7 +71,7 @@ mod tests {
         let services = r#"[{"service": "shop", "calls": 600}, {"service": "ba\u001bnk", "calls": 60,
             "per_second": 1, "errors": 3, "error_share": 0.05, "p50_us": 900, "p99_us": 12345}]"#;
         let first_row = |sort| {
-            let text = lines(serde_json::from_str(services).unwrap(), sort);
+            let text = format_services(serde_json::from_str(services).unwrap(), sort);
             Vec::from_iter(text.lines().nth(1).unwrap().split_whitespace()).join(" ")
         };
         assert_eq!(

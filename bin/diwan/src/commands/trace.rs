@@ -9,18 +9,18 @@ use clap::{Args, Subcommand};
 use diwan::trace::{Followed, Follower};
 use diwan_admin::observe::{self, TraceQuery, TraceSummary};
 use diwan_terminal::time::{parse_millis, parse_time};
-use diwan_terminal::{Cell as _, printable, table};
+use diwan_terminal::{TableCell as _, format_table, replace_control_chars};
 use serde_json::{Value, json};
 
-use super::{Result, Run};
+use super::{Result, RunCommand};
 use crate::api::{Api, Request};
-use crate::options::{Node, default};
+use crate::options::{Node, with_default};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of trace IDs that `tail` remembers, so that it prints each trace once.
+/// Number of trace IDs that `tail_traces` remembers, so that it prints each trace once.
 const SEEN_MAX: usize = 5_000;
 /// Width of the time axis, in characters.
-const COLUMNS: u64 = 32;
+const TIME_AXIS_COLUMNS: u64 = 32;
 
 #[derive(Args)]
 #[command(mut_arg("request_timeout", default("1m")))]
@@ -86,7 +86,7 @@ struct SpanFilter {
 
 impl SpanFilter {
     /// Builds the request for traces that were received within `received`, or at any time.
-    fn request<'a>(&self, api: Api<'a>, received: Option<Duration>) -> Result<Request<'a>> {
+    fn build_request<'a>(&self, api: Api<'a>, received: Option<Duration>) -> Result<Request<'a>> {
         // In `--slow 200ms`, clap parses the duration as a condition.
         let (durations, conditions): (Vec<_>, _) =
             self.conditions.iter().cloned().partition(|word| {
@@ -99,7 +99,8 @@ impl SpanFilter {
             Some(text) if text.parse::<f64>().is_err() => match parse_millis(text) {
                 Ok(ms) => (Some(format!("{ms}ms")), None),
                 Err(_) => {
-                    let ms = parse_time(text).map_err(|why| format!("invalid --since: {why}"))?;
+                    let ms =
+                        parse_time(text).map_err(|error| format!("invalid --since: {error}"))?;
                     (None, Some(ms.saturating_mul(1_000_000)))
                 }
             },
@@ -123,33 +124,33 @@ impl SpanFilter {
     }
 }
 
-impl Run for Trace {
+impl RunCommand for Trace {
     const ABOUT: &'static str = "Search traces and draw them";
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/observe/v1");
         match self.command {
-            Command::List(filter) => filter.request(api, None)?.print(lines),
+            Command::List(filter) => filter.build_request(api, None)?.print(format_traces),
             Command::Get { id, attributes } => api
                 .get(&["traces", &id])
-                .print(|trace| draw(&trace, attributes)),
-            Command::Tail(filter) => tail(api, &filter),
+                .print(|trace| draw_waterfall(&trace, attributes)),
+            Command::Tail(filter) => tail_traces(api, &filter),
             Command::Follow {
                 directory,
                 to,
                 once,
-            } => follow(&directory, &to, once),
+            } => follow_digest_logs(&directory, &to, once),
         }?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
-fn tail(api: Api<'_>, filter: &SpanFilter) -> Result {
-    let mut polled = Instant::now();
-    let mut found: Vec<Value> = filter.request(api, None)?.fetch()?;
+fn tail_traces(api: Api<'_>, filter: &SpanFilter) -> Result {
+    let mut polled_at = Instant::now();
+    let mut traces: Vec<Value> = filter.build_request(api, None)?.fetch()?;
     let mut seen: VecDeque<String> = VecDeque::new();
     loop {
-        for json in found.drain(..).rev() {
+        for json in traces.drain(..).rev() {
             let trace: TraceSummary = serde_json::from_value(json.clone())?;
             if seen.contains(&trace.trace) {
                 continue;
@@ -157,7 +158,7 @@ fn tail(api: Api<'_>, filter: &SpanFilter) -> Result {
             if api.node.json {
                 println!("{json}");
             } else {
-                println!("{}", row(&trace).join("  "));
+                println!("{}", trace_row(&trace).join("  "));
             }
             seen.truncate(SEEN_MAX);
             seen.push_front(trace.trace);
@@ -165,18 +166,18 @@ fn tail(api: Api<'_>, filter: &SpanFilter) -> Result {
         std::thread::sleep(POLL_INTERVAL);
         // Select by arrival, because a slow call starts long before it is reported. The windows
         // overlap, because some spans were still being written during the last poll.
-        let (now, window) = (Instant::now(), polled.elapsed() + POLL_INTERVAL);
-        match filter.request(api, Some(window))?.fetch() {
-            Ok(new) => (found, polled) = (new, now),
+        let (now, window) = (Instant::now(), polled_at.elapsed() + POLL_INTERVAL);
+        match filter.build_request(api, Some(window))?.fetch() {
+            Ok(new) => (traces, polled_at) = (new, now),
             Err(error) => eprintln!("{error}; retrying"),
         }
-        if found.len() >= filter.limit.max(1) as usize {
+        if traces.len() >= filter.limit.max(1) as usize {
             eprintln!("note: some traces may have been skipped; raise --limit");
         }
     }
 }
 
-fn follow(directory: &Path, to: &str, once: bool) -> Result {
+fn follow_digest_logs(directory: &Path, to: &str, once: bool) -> Result {
     let mut follower = Follower::new(directory, to);
     loop {
         match follower.turn() {
@@ -202,25 +203,25 @@ fn follow(directory: &Path, to: &str, once: bool) -> Result {
     }
 }
 
-fn row(trace: &TraceSummary) -> Vec<String> {
+fn trace_row(trace: &TraceSummary) -> Vec<String> {
     let start = jiff::Timestamp::from_nanosecond(trace.start_ns.into()).unwrap_or_default();
     vec![
         trace.trace.clone(),
         format!("{start:.3}"),
-        duration(trace.duration_ns),
+        format_duration(trace.duration_ns),
         trace.spans.cell(),
         trace.errors.cell(),
-        printable(&trace.service),
-        printable(&trace.operation),
+        replace_control_chars(&trace.service),
+        replace_control_chars(&trace.operation),
     ]
 }
 
-fn lines(traces: Vec<TraceSummary>) -> String {
+fn format_traces(traces: Vec<TraceSummary>) -> String {
     let heading = Vec::from_iter("TRACE START DURATION SPANS ERRORS SERVICE OPERATION".split(' '));
-    table(&heading, &traces.iter().map(row).collect::<Vec<_>>())
+    format_table(&heading, &traces.iter().map(trace_row).collect::<Vec<_>>())
 }
 
-fn duration(ns: u64) -> String {
+fn format_duration(ns: u64) -> String {
     match ns {
         ..1_000_000 => format!("{} us", ns / 1_000),
         1_000_000..10_000_000_000 => format!("{:.1} ms", ns as f64 / 1e6),
@@ -229,20 +230,29 @@ fn duration(ns: u64) -> String {
 }
 
 /// Draws a waterfall: one line per span, with a bar on the time axis and indented by depth.
-fn draw(trace: &observe::Trace, with_attributes: bool) -> String {
-    const WIDTH: usize = COLUMNS as usize;
-    let (spans, errors, took) = (trace.spans.len(), trace.errors, duration(trace.duration_ns));
-    let mut text = format!("{}: {spans} spans, {errors} errors, {took}\n", trace.trace);
+fn draw_waterfall(trace: &observe::Trace, with_attributes: bool) -> String {
+    const WIDTH: usize = TIME_AXIS_COLUMNS as usize;
+    let (spans, errors, duration_text) = (
+        trace.spans.len(),
+        trace.errors,
+        format_duration(trace.duration_ns),
+    );
+    let mut text = format!(
+        "{}: {spans} spans, {errors} errors, {duration_text}\n",
+        trace.trace
+    );
     // Rounding down keeps the last span visible.
-    let whole = u128::from(trace.duration_ns.max(1));
-    let column = |ns: u64| (u128::from(ns) * u128::from(COLUMNS) / whole).min(COLUMNS.into());
+    let total_ns = u128::from(trace.duration_ns.max(1));
+    let column = |ns: u64| {
+        (u128::from(ns) * u128::from(TIME_AXIS_COLUMNS) / total_ns).min(TIME_AXIS_COLUMNS.into())
+    };
     for span in &trace.spans {
         let from = span.start_ns.saturating_sub(trace.start_ns);
         let start = (column(from) as usize).min(WIDTH - 1);
         let end = column(from.saturating_add(span.duration_ns)) as usize;
         let bar = " ".repeat(start) + &"█".repeat(end.saturating_sub(start).max(1));
-        let (took, indent) = (
-            duration(span.duration_ns),
+        let (duration_text, indent) = (
+            format_duration(span.duration_ns),
             "  ".repeat(span.depth.min(40) as usize),
         );
         let orphan = if span.orphan { "(parent missing) " } else { "" };
@@ -251,9 +261,12 @@ fn draw(trace: &observe::Trace, with_attributes: bool) -> String {
         if let Some(message) = &span.message {
             label += &format!(": {message}");
         }
-        text += &format!("{bar:<WIDTH$}│{took:>10} {indent}{}\n", printable(&label));
+        text += &format!(
+            "{bar:<WIDTH$}│{duration_text:>10} {indent}{}\n",
+            replace_control_chars(&label)
+        );
         for (key, value) in span.attributes.iter().filter(|_| with_attributes) {
-            let attribute = printable(&format!("{key} = {}", value.cell()));
+            let attribute = replace_control_chars(&format!("{key} = {}", value.cell()));
             text += &format!("{}{indent}{attribute}\n", " ".repeat(WIDTH + 14));
         }
     }
@@ -263,7 +276,7 @@ fn draw(trace: &observe::Trace, with_attributes: bool) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_trace_is_a_waterfall() {
+    fn trace_is_drawn_as_a_waterfall() {
         let trace = r#"{"trace": "ab", "duration_ns": 32000000, "errors": 1, "spans": [
             {"service": "shop", "name": "pay\u001b", "duration_ns": 32000000},
             {"depth": 1, "service": "bank", "name": "debit", "start_ns": 16000000,
@@ -274,7 +287,7 @@ ab: 2 spans, 1 errors, 32.0 ms
                 ████████        │    8.0 ms   ERROR bank debit
 ";
         assert_eq!(
-            super::draw(&serde_json::from_str(trace).unwrap(), false),
+            super::draw_waterfall(&serde_json::from_str(trace).unwrap(), false),
             expected
         );
     }

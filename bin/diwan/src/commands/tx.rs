@@ -8,10 +8,10 @@ use diwan_admin::tx::{
     TransactionQuery,
 };
 use diwan_terminal::time::format_age;
-use diwan_terminal::{Cell as _, columns};
+use diwan_terminal::{TableCell as _, columns};
 
-use super::{Result, Run};
-use crate::options::{Filter, Node, default, help};
+use super::{Result, RunCommand};
+use crate::options::{Filter, Node, with_default, with_help};
 
 #[derive(Args)]
 #[command(mut_arg("request_timeout", default("30s")))]
@@ -28,7 +28,7 @@ enum Command {
     #[command(mut_arg("limit", default("100")))]
     #[command(mut_arg(
         "filter",
-        help("List only transactions whose name or XID contains this")
+        with_help("List only transactions whose name or XID contains this")
     ))]
     List {
         /// List finished transactions from this node's archive instead, the newest first
@@ -85,7 +85,7 @@ enum Lock {
 #[command(mut_arg("limit", default("100")))]
 #[command(mut_arg(
     "filter",
-    help("List only locks whose resource or row contains this string")
+    with_help("List only locks whose resource or row contains this string")
 ))]
 struct Locks {
     #[command(flatten)]
@@ -108,7 +108,7 @@ struct Target {
     branch: Option<i64>,
 }
 
-impl Run for Tx {
+impl RunCommand for Tx {
     const ABOUT: &'static str = "Inspect AT, TCC and XA transactions, and resolve stuck ones";
 
     fn run(self) -> Result<ExitCode> {
@@ -140,14 +140,14 @@ impl Run for Tx {
                 api.get(&["transactions"])
                     .query(&query)
                     .query(&filter.query())
-                    .print(transactions)
+                    .print(format_transactions)
             }
-            Command::Get(Xid { xid }) => api.get(&["transactions", &xid]).print(show),
-            Command::Retry(of) => decide(of.xid, "retry", branch(of.branch)),
+            Command::Get(Xid { xid }) => api.get(&["transactions", &xid]).print(format_transaction),
+            Command::Retry(target) => decide(target.xid, "retry", branch(target.branch)),
             Command::Commit(xid) => decide(xid, "commit", branch(None)),
             Command::Rollback(xid) => decide(xid, "rollback", branch(None)),
-            Command::Stop(of) => decide(of.xid, "stop", branch(of.branch)),
-            Command::Forget(of) => decide(of.xid, "forget", branch(of.branch)),
+            Command::Stop(target) => decide(target.xid, "stop", branch(target.branch)),
+            Command::Forget(target) => decide(target.xid, "forget", branch(target.branch)),
             Command::Unlock { xid, resource, row } => decide(
                 xid,
                 "unlock",
@@ -157,25 +157,26 @@ impl Run for Tx {
                     branch: None,
                 },
             ),
-            Command::Lock(Lock::List(list)) | Command::Locks(list) => {
-                api.get(&["locks"]).query(&list.filter.query()).print(locks)
-            }
+            Command::Lock(Lock::List(list)) | Command::Locks(list) => api
+                .get(&["locks"])
+                .query(&list.filter.query())
+                .print(format_locks),
         }?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
-fn transactions(list: TransactionList) -> String {
+fn format_transactions(list: TransactionList) -> String {
     if list.transactions.is_empty() {
         return "no transactions\n".into();
     }
-    columns!(for one in list.transactions;
-        "XID" => one.xid, "NAME" => one.name, "APPLICATION" => one.application,
-        "STATUS" => one.status, "AGE" => format_age(one.age_ms), "BRANCHES" => one.branches.count(),
-        "ATTEMPTS" => one.tries, "LAST ERROR" => one.trouble)
+    columns!(for entry in list.transactions;
+        "XID" => entry.xid, "NAME" => entry.name, "APPLICATION" => entry.application,
+        "STATUS" => entry.status, "AGE" => format_age(entry.age_ms), "BRANCHES" => entry.branches.count(),
+        "ATTEMPTS" => entry.tries, "LAST ERROR" => entry.trouble)
 }
 
-fn show(transaction: Transaction) -> String {
+fn format_transaction(transaction: Transaction) -> String {
     let has_ended = transaction.ended_ms.is_some();
     let age = if has_ended { "duration" } else { "age" };
     let fields = [
@@ -194,18 +195,18 @@ fn show(transaction: Transaction) -> String {
     if let Branches::List(branches) = transaction.branches
         && !branches.is_empty()
     {
-        text += &columns!(for one in branches;
-            "BRANCH" => one.id, "TYPE" => one.kind, "STATUS" => one.status,
-            "RESOURCE" => one.resource, "CLIENT" => one.client, "ROWS" => one.lock_key,
-            "DATA" => one.data);
+        text += &columns!(for entry in branches;
+            "BRANCH" => entry.id, "TYPE" => entry.kind, "STATUS" => entry.status,
+            "RESOURCE" => entry.resource, "CLIENT" => entry.client, "ROWS" => entry.lock_key,
+            "DATA" => entry.data);
     }
     text
 }
 
-fn locks(list: LockList) -> String {
+fn format_locks(list: LockList) -> String {
     if list.locks.is_empty() {
         return "no locks\n".into();
     }
-    columns!(for one in list.locks;
-        "RESOURCE" => one.resource, "ROW" => one.row, "XID" => one.xid, "BRANCH" => one.branch)
+    columns!(for entry in list.locks;
+        "RESOURCE" => entry.resource, "ROW" => entry.row, "XID" => entry.xid, "BRANCH" => entry.branch)
 }

@@ -4,10 +4,10 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
 use diwan_admin::users::{PutUser, UserList, UserRole};
-use diwan_terminal::{columns, password};
+use diwan_terminal::{columns, read_password};
 
-use super::{Result, Run, mq};
-use crate::options::{Filter, Node, default};
+use super::{Result, RunCommand, mq};
+use crate::options::{Filter, Node, with_default};
 
 #[derive(Args)]
 #[command(mut_arg("request_timeout", default("30s")))]
@@ -55,19 +55,22 @@ enum Role {
     Admin,
 }
 
-impl Run for User {
+impl RunCommand for User {
     const ABOUT: &'static str = "Manage users and their roles";
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/config/v1");
         match self.command {
-            Command::List(filter) => api.get(&["users"]).query(&filter.query()).print(users),
+            Command::List(filter) => api
+                .get(&["users"])
+                .query(&filter.query())
+                .print(format_users),
             Command::Put {
                 name,
                 role,
                 namespaces,
             } => {
-                let password = Some(password("password")?);
+                let password = Some(read_password("password")?);
                 let all = api.get(&["users"]).fetch::<UserList>()?.users;
                 let existing = all.iter().find(|user| user.name == name);
                 let role = match role {
@@ -93,11 +96,13 @@ impl Run for User {
                 };
                 let role = role.map_or("none", UserRole::name);
                 let line = format!("{verb} user {name} with the role {role}.");
-                api.put(&["users", &name]).json(&user).confirm(line)
+                api.put(&["users", &name])
+                    .json(&user)
+                    .print_confirmation(line)
             }
             Command::Delete { name } => api
                 .delete(&["users", &name])
-                .confirm(format!("Deleted user {name}.")),
+                .print_confirmation(format!("Deleted user {name}.")),
             Command::Key { name, may } if may.is_empty() => {
                 mq::Key::Delete { name }.run(&self.node)
             }
@@ -112,12 +117,12 @@ impl Run for User {
     }
 }
 
-fn users(list: UserList) -> String {
+fn format_users(list: UserList) -> String {
     let mut text = columns!(for user in &list.users;
         "USER" => user.name, "ROLE" => user.role.map(UserRole::name),
         "LIMITED TO" => user.namespaces.join(","));
     if !list.message_keys.is_empty() {
-        text = text + "\n" + &mq::keys(list);
+        text = text + "\n" + &mq::format_message_keys(list);
     }
     text
 }

@@ -1,21 +1,21 @@
 //! Checks that a login cannot be bypassed by encoding a request differently or by using another
 //! port.
 
-use diwan_testkit::http;
+use diwan_testkit::raw_http_request;
 use serde_json::json;
 
 use super::client::next_chunk;
-use super::node::{ALL_LOGINS, JOB_TOKEN, LoginNode, apollo_signature, basic, bearer};
+use super::node::{ALL_LOGINS, JOB_TOKEN, LoginNode, apollo_signature, basic_auth, bearer_auth};
 
 #[tokio::test]
-async fn no_spelling_of_a_nacos_request_reaches_another_namespace() {
+async fn no_encoding_of_a_nacos_request_reaches_another_namespace() {
     let root = tempfile::tempdir().unwrap();
     let node = LoginNode::start(root.path(), "config.login = true", &[]);
     node.add_user("dev", json!({}), &["public", "dev"]);
     node.publish("prod/g/d", "the secret");
     let (nacos, dev) = (
         node.connect("config.nacos").await,
-        bearer(&node.log_in("dev").await),
+        bearer_auth(&node.log_in("dev").await),
     );
     let common =
         "group=g&dataId=d&content=changed&serviceName=s&ip=127.0.1.1&port=80&ephemeral=false";
@@ -94,7 +94,7 @@ async fn apollo_checks_the_key_of_the_decoded_application() {
         for namespace in ["shop", "keyless", "public"] {
             node.publish(&format!("{namespace}/default/db.yaml"), namespace);
         }
-        let key = node.admin("PUT /config/v1/access-keys/shop", &json!({}));
+        let key = node.admin_request("PUT /config/v1/access-keys/shop", &json!({}));
         let (apollo, secret) = (
             node.connect("config.apollo").await,
             key["secret"].as_str().unwrap(),
@@ -139,13 +139,13 @@ async fn a_node_without_logins_stays_open_until_the_registry_has_a_key() {
     );
     let jobs = node.connect("job.listen").await;
     assert_eq!(
-        jobs.send("GET /job/v1/jobs", &bearer(JOB_TOKEN), "")
+        jobs.send("GET /job/v1/jobs", &bearer_auth(JOB_TOKEN), "")
             .await
             .status,
         200
     );
     assert_eq!(
-        jobs.send("GET /job/v1/jobs", &bearer("wrong"), "")
+        jobs.send("GET /job/v1/jobs", &bearer_auth("wrong"), "")
             .await
             .status,
         401
@@ -158,14 +158,14 @@ async fn a_node_without_logins_stays_open_until_the_registry_has_a_key() {
         "GET /stopPushDataSwitch/open",
     );
     assert_eq!(meta.send(stop, &vec![], "").await.status, 200);
-    node.admin(
+    node.admin_request(
         "POST /registry/v1/keys",
         &json!({ "key": "shop", "secret": "0123456789abcdef" }),
     );
     node.server.wait_for_text("GET /registry/v1/keys", "shop");
     node.add_user("ann", json!({ "role": "operator" }), &[]);
     assert_eq!(meta.send(stop, &vec![], "").await.status, 401);
-    assert_eq!(meta.send(stop, &basic("ann"), "").await.status, 200);
+    assert_eq!(meta.send(stop, &basic_auth("ann"), "").await.status, 200);
     node.server
         .wait_for_text("GET /audit?contains=stopPush", "\"ann\"");
 }
@@ -183,7 +183,7 @@ fn web_pages_cannot_use_sentinels_commands() {
         ("shop.example:8719", "Accept: */*", 403),
     ] {
         let headers = format!("Host: {host}\r\n{header}\r\n");
-        let response = http(
+        let response = raw_http_request(
             &address,
             "GET /setRules?type=flow&data=%5B%5D",
             &headers,
@@ -193,7 +193,7 @@ fn web_pages_cannot_use_sentinels_commands() {
     }
     let heartbeat = "POST /registry/machine?app=shop&ip=127.0.0.1&port=1";
     for (header, status) in [("Accept: */*", 200), ("Origin: http://laptop", 403)] {
-        let response = http(
+        let response = raw_http_request(
             &address,
             heartbeat,
             &format!("Host: laptop\r\n{header}\r\n"),
@@ -208,13 +208,13 @@ async fn a_limited_viewer_sees_only_its_namespaces_in_lists_and_streams() {
     let root = tempfile::tempdir().unwrap();
     let node = LoginNode::start(root.path(), ALL_LOGINS, &[]);
     let add = ["user", "add", "ann", "--namespace", "dev"];
-    super::command(&node.server.admin, &add, super::node::PASSWORD);
+    super::run_cli(&node.server.admin, &add, super::node::PASSWORD);
     // A new password must not remove the limit.
-    super::command(&node.server.admin, &add[..3], super::node::PASSWORD);
+    super::run_cli(&node.server.admin, &add[..3], super::node::PASSWORD);
     node.add_user("admin", json!({ "role": "admin" }), &[]);
     let (ann, admin) = (
-        bearer(&node.log_in("ann").await),
-        bearer(&node.log_in("admin").await),
+        bearer_auth(&node.log_in("ann").await),
+        bearer_auth(&node.log_in("admin").await),
     );
     let (nacos, console) = (
         node.connect("config.nacos").await,
@@ -278,7 +278,7 @@ async fn only_the_routes_for_prometheus_accept_a_password_on_the_nacos_port() {
             403,
         ),
     ] {
-        let response = nacos.send(request, &basic(user), String::new()).await;
+        let response = nacos.send(request, &basic_auth(user), String::new()).await;
         assert_eq!(response.status, status, "{request} as {user}");
     }
 }

@@ -20,12 +20,12 @@ use tokio::time::timeout;
 pub type Headers = Vec<(&'static str, String)>;
 
 /// A request body of one chunk, which may stay open afterwards.
-struct Chunk {
+struct SingleChunkBody {
     bytes: Option<Bytes>,
     stays_open: bool,
 }
 
-impl Body for Chunk {
+impl Body for SingleChunkBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -61,7 +61,7 @@ impl Response {
     }
 
     /// Decodes the first gRPC message.
-    pub fn message<M: prost::Message + Default>(&self) -> M {
+    pub fn grpc_message<M: prost::Message + Default>(&self) -> M {
         assert!(self.body.len() >= 5, "{self:?}");
         let length = u32::from_be_bytes(self.body[1..5].try_into().unwrap()) as usize;
         M::decode(&self.body[5..5 + length]).unwrap()
@@ -74,7 +74,7 @@ pub fn grpc_frame(message: &[u8]) -> Vec<u8> {
 
 #[derive(Clone)]
 pub struct Client {
-    sender: SendRequest<Chunk>,
+    sender: SendRequest<SingleChunkBody>,
     origin: String,
 }
 
@@ -83,9 +83,9 @@ impl Client {
         let stream = TcpStream::connect(address).await.unwrap();
         stream.set_nodelay(true).unwrap();
         match tls {
-            None => Self::over(stream, format!("http://{address}")).await,
+            None => Self::over_stream(stream, format!("http://{address}")).await,
             Some(tls) => {
-                Self::over(
+                Self::over_stream(
                     tls.connect(stream).await.unwrap(),
                     format!("https://{address}"),
                 )
@@ -94,7 +94,7 @@ impl Client {
         }
     }
 
-    async fn over(
+    async fn over_stream(
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         origin: String,
     ) -> Self {
@@ -104,11 +104,11 @@ impl Client {
         Self { sender, origin }
     }
 
-    async fn start(
+    async fn send_request(
         &self,
         request: &str,
         headers: &Headers,
-        body: Chunk,
+        body: SingleChunkBody,
     ) -> hyper::Response<Incoming> {
         let (method, path) = request.split_once(' ').unwrap();
         let mut builder = Request::builder()
@@ -129,11 +129,11 @@ impl Client {
 
     /// Sends a request such as `GET /livez` and reads the whole response.
     pub async fn send(&self, request: &str, headers: &Headers, body: impl Into<Bytes>) -> Response {
-        let body = Chunk {
+        let body = SingleChunkBody {
             bytes: Some(body.into()),
             stays_open: false,
         };
-        let (head, body) = self.start(request, headers, body).await.into_parts();
+        let (head, body) = self.send_request(request, headers, body).await.into_parts();
         let body = timeout(wait_timeout(), body.collect())
             .await
             .expect(request);
@@ -146,11 +146,11 @@ impl Client {
 
     /// Sends a request whose body stays open, and returns the response's body as a stream.
     pub async fn open(&self, request: &str, headers: &Headers, body: Option<Vec<u8>>) -> Incoming {
-        let body = Chunk {
+        let body = SingleChunkBody {
             stays_open: body.is_some(),
             bytes: body.map(Bytes::from),
         };
-        self.start(request, headers, body).await.into_body()
+        self.send_request(request, headers, body).await.into_body()
     }
 }
 

@@ -110,7 +110,7 @@ impl LoginNode {
     }
 
     /// Sends a request to the admin port, where it must succeed.
-    pub fn admin(&self, request: &str, body: &Value) -> Value {
+    pub fn admin_request(&self, request: &str, body: &Value) -> Value {
         let (status, response) = self.server.try_request(request, &body.to_string()).unwrap();
         assert_eq!(status, 200, "{request}: {response}");
         serde_json::from_str(&response).unwrap()
@@ -119,15 +119,15 @@ impl LoginNode {
     /// Creates a user with write grants on all groups of `namespaces`.
     pub fn add_user(&self, name: &str, mut user: Value, namespaces: &[&str]) {
         user["password"] = PASSWORD.into();
-        self.admin(&format!("PUT /config/v1/users/{name}"), &user);
+        self.admin_request(&format!("PUT /config/v1/users/{name}"), &user);
         for namespace in namespaces {
             let grant = format!("PUT /config/v1/users/{name}/grants/{namespace}/*");
-            self.admin(&grant, &json!({ "write": true }));
+            self.admin_request(&grant, &json!({ "write": true }));
         }
     }
 
     pub fn publish(&self, name: &str, content: &str) {
-        self.admin(
+        self.admin_request(
             &format!("PUT /config/v1/items/{name}"),
             &json!({ "content": content }),
         );
@@ -144,7 +144,7 @@ impl LoginNode {
         response.json()["accessToken"].as_str().unwrap().to_owned()
     }
 
-    pub fn metric(&self, name: &str) -> u64 {
+    pub fn read_metric(&self, name: &str) -> u64 {
         let metrics = self.server.wait_for_ok("GET /metrics", "");
         let value = metrics
             .lines()
@@ -153,11 +153,11 @@ impl LoginNode {
     }
 }
 
-pub fn bearer(token: &str) -> Headers {
+pub fn bearer_auth(token: &str) -> Headers {
     vec![("authorization", format!("Bearer {token}"))]
 }
 
-pub fn basic(name: &str) -> Headers {
+pub fn basic_auth(name: &str) -> Headers {
     let credentials = STANDARD.encode(format!("{name}:{PASSWORD}"));
     vec![("authorization", format!("Basic {credentials}"))]
 }

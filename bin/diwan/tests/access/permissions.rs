@@ -15,12 +15,12 @@ use serde_json::{Value, json};
 
 use super::client::{Client, Headers, Response, grpc_frame, next_chunk};
 use super::node::{ALL_LOGINS, BEARER_TOKEN, JOB_TOKEN, LoginNode, PASSWORD};
-use super::node::{apollo_signature, bearer, hmac_sha1};
-use super::table::{Row, documented_ports, read, rows};
+use super::node::{apollo_signature, bearer_auth, hmac_sha1};
+use super::table::{Row, documented_ports, permission_rows, read_repository_file};
 use crate::support::remoting;
 
 /// The callers that each permission accepts. All others must be rejected.
-fn accepted(permission: &str, callers: &[&'static str]) -> BTreeSet<&'static str> {
+fn accepted_callers(permission: &str, callers: &[&'static str]) -> BTreeSet<&'static str> {
     let names: &[&str] = match permission {
         "none" => callers,
         "login" => &[
@@ -134,7 +134,7 @@ impl Fixture {
             ("root", "message-keys/root", "admin"),
         ] {
             let rights = json!({ "may": rights.split(' ').collect::<Vec<_>>() });
-            let key = node.admin(&format!("PUT /config/v1/{path}"), &rights);
+            let key = node.admin_request(&format!("PUT /config/v1/{path}"), &rights);
             secrets.insert(name, key["secret"].as_str().unwrap().to_owned());
         }
         Self {
@@ -153,29 +153,29 @@ impl Fixture {
             "application" => apollo_signature("prod", &self.secrets[caller], path, 0),
             "other-application" => apollo_signature("other", &self.secrets[caller], path, 0),
             "executor" => vec![("xxl-job-access-token", JOB_TOKEN.to_owned())],
-            "exporter" => bearer(BEARER_TOKEN),
-            user => bearer(&self.secrets[user]),
+            "exporter" => bearer_auth(BEARER_TOKEN),
+            user => bearer_auth(&self.secrets[user]),
         }
     }
 
-    fn compare(
+    fn record_mismatch(
         &mut self,
         row: &Row,
         request: &str,
         callers: &[&'static str],
-        passed: &BTreeSet<&str>,
+        admitted: &BTreeSet<&str>,
     ) {
-        if *passed != accepted(&row.permission, callers) {
+        if *admitted != accepted_callers(&row.permission, callers) {
             let Row {
                 port, permission, ..
             } = row;
             self.mismatches.push(format!(
-                "{port} {request}: needs {permission}, accepts {passed:?}"
+                "{port} {request}: needs {permission}, accepts {admitted:?}"
             ));
         }
     }
 
-    fn finish(self) {
+    fn assert_no_mismatches(self) {
         assert!(self.mismatches.is_empty(), "{}", self.mismatches.join("\n"));
     }
 }
@@ -256,7 +256,7 @@ fn is_rejected(response: &Response) -> bool {
 #[tokio::test]
 async fn http_routes_accept_exactly_the_listed_callers() {
     let mut fixture = Fixture::start().await;
-    let rows = rows();
+    let rows = permission_rows();
     for row in &rows {
         let Some((methods, pattern)) = row.route() else {
             continue;
@@ -269,7 +269,7 @@ async fn http_routes_accept_exactly_the_listed_callers() {
             .iter()
             .map(|method| if *method == "ANY" { "POST" } else { method })
         {
-            let mut passed = BTreeSet::new();
+            let mut admitted = BTreeSet::new();
             for caller in HTTP_CALLERS {
                 let response =
                     send_http(&client, method, &path, fixture.credentials(caller, &path)).await;
@@ -278,9 +278,14 @@ async fn http_routes_accept_exactly_the_listed_callers() {
                     !is_unrouted(&response) || pattern.starts_with("/configfiles/"),
                     "{row:?} is not served"
                 );
-                passed.extend((!is_rejected(&response)).then_some(caller));
+                admitted.extend((!is_rejected(&response)).then_some(caller));
             }
-            fixture.compare(row, &format!("{method} {pattern}"), &HTTP_CALLERS, &passed);
+            fixture.record_mismatch(
+                row,
+                &format!("{method} {pattern}"),
+                &HTTP_CALLERS,
+                &admitted,
+            );
         }
 
         let same_path = rows
@@ -306,7 +311,7 @@ async fn http_routes_accept_exactly_the_listed_callers() {
             }
         }
     }
-    fixture.finish();
+    fixture.assert_no_mismatches();
 }
 
 #[tokio::test]
@@ -361,7 +366,7 @@ async fn another_spelling_or_a_forwarded_address_does_not_replace_a_login() {
 async fn the_routes_of_xxl_job_need_a_login() {
     let fixture = Fixture::start().await;
     let client = fixture.node.connect("job.listen").await;
-    let source = super::table::read("service/scheduler/src/api/xxl_web/mod.rs");
+    let source = super::table::read_repository_file("service/scheduler/src/api/xxl_web/mod.rs");
     let routes = BTreeSet::from_iter(source.split('"').filter(|text| text.starts_with("/job")));
     assert!(routes.len() >= 23, "{routes:?}");
     for route in routes {
@@ -372,10 +377,10 @@ async fn the_routes_of_xxl_job_need_a_login() {
                 let response = client
                     .send(&request, &fixture.credentials(caller, route), "")
                     .await;
-                let is_known = accepted("login", &[]).contains(caller);
+                let is_logged_in = accepted_callers("login", &[]).contains(caller);
                 assert_eq!(
                     response.status,
-                    if is_known { 200 } else { 302 },
+                    if is_logged_in { 200 } else { 302 },
                     "{caller}: {request}"
                 );
             }
@@ -421,7 +426,7 @@ async fn nacos_grpc_requests_accept_exactly_the_listed_callers() {
         .open("POST /BiRequestStream/requestBiStream", &headers, setup)
         .await;
     assert!(String::from_utf8_lossy(&next_chunk(&mut stream).await).contains("SetupAckRequest"));
-    for row in rows()
+    for row in permission_rows()
         .iter()
         .filter(|row| row.port == "config.nacos + 1000")
     {
@@ -429,19 +434,19 @@ async fn nacos_grpc_requests_accept_exactly_the_listed_callers() {
             assert_eq!(row.permission, "none");
             continue;
         }
-        let mut passed = BTreeSet::new();
+        let mut admitted = BTreeSet::new();
         for caller in HTTP_CALLERS {
             let frame = nacos_frame(&row.request, fixture.secrets.get(caller));
             let payload: Payload = client
                 .send("POST /Request/request", &headers, frame)
                 .await
-                .message();
+                .grpc_message();
             let response: Value = serde_json::from_slice(payload.json()).unwrap();
-            passed.extend((response["errorCode"] != 403).then_some(caller));
+            admitted.extend((response["errorCode"] != 403).then_some(caller));
         }
-        fixture.compare(row, &row.request, &HTTP_CALLERS, &passed);
+        fixture.record_mismatch(row, &row.request, &HTTP_CALLERS, &admitted);
     }
-    fixture.finish();
+    fixture.assert_no_mismatches();
 }
 
 /// Returns the secret with which a caller signs requests to the queue.
@@ -481,13 +486,14 @@ fn send_command(fixture: &Fixture, client: &mut remoting::Client, code: i32, cal
             .as_deref()
             .map(|signature| ("Signature", signature)),
     );
-    client.ask(code, &fields, body).0.code
+    client.call(code, &fields, body).0.code
 }
 
 #[tokio::test]
 async fn rocketmq_commands_accept_exactly_the_listed_callers() {
     let mut fixture = Fixture::start().await;
-    let constants = read("wire/rocketmq/src/codes.rs") + &read("wire/rocketmq/src/name_server.rs");
+    let constants = read_repository_file("wire/rocketmq/src/codes.rs")
+        + &read_repository_file("wire/rocketmq/src/name_server.rs");
     let constants = constants
         .lines()
         .filter_map(|line| line.split_once(": i32 = "));
@@ -496,13 +502,13 @@ async fn rocketmq_commands_accept_exactly_the_listed_callers() {
     for port in ["mq.name_server", "mq.broker"] {
         let mut client = remoting::Client(TcpStream::connect(fixture.node.address(port)).unwrap());
         let mut listed = BTreeSet::new();
-        for row in rows().iter().filter(|row| row.port == port) {
+        for row in permission_rows().iter().filter(|row| row.port == port) {
             let code = row.request.split(' ').next().unwrap().parse().unwrap();
             listed.insert(code);
             let passes =
                 |caller: &&str| send_command(&fixture, &mut client, code, caller) != NO_PERMISSION;
-            let passed = QUEUE_CALLERS.into_iter().filter(passes).collect();
-            fixture.compare(row, &row.request, &QUEUE_CALLERS, &passed);
+            let admitted = QUEUE_CALLERS.into_iter().filter(passes).collect();
+            fixture.record_mismatch(row, &row.request, &QUEUE_CALLERS, &admitted);
         }
         let is_served = |code: &i32| {
             send_command(&fixture, &mut client, *code, "root") != REQUEST_CODE_NOT_SUPPORTED
@@ -516,10 +522,10 @@ async fn rocketmq_commands_accept_exactly_the_listed_callers() {
             listed
         );
     }
-    fixture.finish();
+    fixture.assert_no_mismatches();
 }
 
-fn queue_message(method: &str) -> Vec<u8> {
+fn grpc_request_body(method: &str) -> Vec<u8> {
     let resource = |name: &str| {
         Some(proto::Resource {
             resource_namespace: String::new(),
@@ -550,7 +556,7 @@ fn queue_message(method: &str) -> Vec<u8> {
                 topic,
                 ..Default::default()
             }),
-            long_polling_timeout: Some(proto::Duration::of_ms(1)),
+            long_polling_timeout: Some(proto::Duration::from_ms(1)),
             ..Default::default()
         }
         .encode_to_vec(),
@@ -602,8 +608,8 @@ fn queue_message(method: &str) -> Vec<u8> {
 async fn rocketmq_grpc_methods_accept_exactly_the_listed_callers() {
     let mut fixture = Fixture::start().await;
     let client = fixture.node.connect("mq.grpc").await;
-    for row in rows().iter().filter(|row| row.port == "mq.grpc") {
-        let mut passed = BTreeSet::new();
+    for row in permission_rows().iter().filter(|row| row.port == "mq.grpc") {
+        let mut admitted = BTreeSet::new();
         for caller in QUEUE_CALLERS {
             let now = jiff::Timestamp::now()
                 .strftime("%Y%m%dT%H%M%SZ")
@@ -626,13 +632,21 @@ async fn rocketmq_grpc_methods_accept_exactly_the_listed_callers() {
             }
             let request = format!("POST /{}/{}", proto::SERVICE, row.request);
             let response = client
-                .send(&request, &headers, grpc_frame(&queue_message(&row.request)))
+                .send(
+                    &request,
+                    &headers,
+                    grpc_frame(&grpc_request_body(&row.request)),
+                )
                 .await;
-            let code = response.message::<StatusResponse>().status.unwrap().code();
-            passed
+            let code = response
+                .grpc_message::<StatusResponse>()
+                .status
+                .unwrap()
+                .code();
+            admitted
                 .extend((!matches!(code, Code::Unauthorized | Code::Forbidden)).then_some(caller));
         }
-        fixture.compare(row, &row.request, &QUEUE_CALLERS, &passed);
+        fixture.record_mismatch(row, &row.request, &QUEUE_CALLERS, &admitted);
     }
-    fixture.finish();
+    fixture.assert_no_mismatches();
 }

@@ -5,11 +5,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use diwan_testkit::{eventually_value_async, free_host};
 use serde_json::json;
 
-use super::node::{ALL_LOGINS, LoginNode, basic, bearer};
+use super::node::{ALL_LOGINS, LoginNode, basic_auth, bearer_auth};
 use crate::support::stable_leader_settings;
 
 /// A readable route on each port that accepts users, with the protocol's status for a bad token.
-const READS: [(&str, &str, u16); 6] = [
+const READABLE_ROUTES: [(&str, &str, u16); 6] = [
     ("console.listen", "GET /cluster", 401),
     ("config.nacos", "GET /nacos/v1/ns/service/list", 403),
     ("job.listen", "GET /job/v1/jobs", 401),
@@ -19,10 +19,10 @@ const READS: [(&str, &str, u16); 6] = [
 ];
 
 /// Returns the status of a request. It repeats the request while a log has no leader.
-async fn status(node: &LoginNode, port: &str, request: &str, token: &str) -> u16 {
+async fn response_status(node: &LoginNode, port: &str, request: &str, token: &str) -> u16 {
     let send = async || {
         let client = node.connect(port).await;
-        client.send(request, &bearer(token), "").await.status
+        client.send(request, &bearer_auth(token), "").await.status
     };
     eventually_value_async(send, |status| *status != 503).await
 }
@@ -31,7 +31,7 @@ async fn status(node: &LoginNode, port: &str, request: &str, token: &str) -> u16
 #[track_caller]
 fn wait_for_status(node: &LoginNode, token: &str, expected: u16) -> impl Future<Output = u16> {
     eventually_value_async(
-        async move || status(node, "console.listen", "GET /whoami", token).await,
+        async move || response_status(node, "console.listen", "GET /whoami", token).await,
         move |status| *status == expected,
     )
 }
@@ -59,11 +59,11 @@ async fn logout_revokes_one_token_on_all_nodes_and_across_a_restart() {
     }
 
     assert_eq!(
-        status(&nodes[1], "console.listen", "POST /logout", &revoked).await,
+        response_status(&nodes[1], "console.listen", "POST /logout", &revoked).await,
         303
     );
     assert_eq!(
-        status(&nodes[1], "console.listen", "GET /whoami", &revoked).await,
+        response_status(&nodes[1], "console.listen", "GET /whoami", &revoked).await,
         401
     );
     nodes[2]
@@ -75,15 +75,19 @@ async fn logout_revokes_one_token_on_all_nodes_and_across_a_restart() {
     nodes.iter().for_each(LoginNode::wait_for_ready);
     for node in &nodes {
         wait_for_status(node, &revoked, 401).await;
-        for (port, request, rejected) in READS {
+        for (port, request, rejected) in READABLE_ROUTES {
             assert_eq!(
-                status(node, port, request, &revoked).await,
+                response_status(node, port, request, &revoked).await,
                 rejected,
                 "{port}"
             );
-            assert_eq!(status(node, port, request, &kept).await, 200, "{port}");
+            assert_eq!(
+                response_status(node, port, request, &kept).await,
+                200,
+                "{port}"
+            );
         }
-        assert!(node.metric("diwan_tokens_rejected_total{reason=\"revoked\"}") >= 6);
+        assert!(node.read_metric("diwan_tokens_rejected_total{reason=\"revoked\"}") >= 6);
     }
 }
 
@@ -97,18 +101,18 @@ async fn forged_and_oversized_tokens_get_the_protocols_error_and_are_counted() {
     let forged = format!("{claims}.{}", token.split_once('.').unwrap().1);
     for (token, reason) in [(forged, "invalid"), ("x".repeat(8_000), "oversized")] {
         for (port, request, rejected) in
-            READS
+            READABLE_ROUTES
                 .into_iter()
                 .chain([("observe.zipkin", "POST /api/v2/spans", 401)])
         {
             assert_eq!(
-                status(&node, port, request, &token).await,
+                response_status(&node, port, request, &token).await,
                 rejected,
                 "{port} {reason}"
             );
         }
         assert_eq!(
-            node.metric(&format!(
+            node.read_metric(&format!(
                 "diwan_tokens_rejected_total{{reason=\"{reason}\"}}"
             )),
             7
@@ -128,7 +132,7 @@ async fn users_log_in_on_a_node_that_serves_no_configuration() {
     );
     assert_eq!(
         sagas
-            .send("GET /saga/v1/sagas", &basic("ann"), "")
+            .send("GET /saga/v1/sagas", &basic_auth("ann"), "")
             .await
             .status,
         200

@@ -20,16 +20,16 @@ impl Row {
     }
 }
 
-fn repository() -> PathBuf {
+fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-pub fn read(path: &str) -> String {
-    fs::read_to_string(repository().join(path)).unwrap()
+pub fn read_repository_file(path: &str) -> String {
+    fs::read_to_string(repository_root().join(path)).unwrap()
 }
 
 /// Returns the strings between backticks.
-fn quoted(text: &str) -> Vec<String> {
+fn backticked_strings(text: &str) -> Vec<String> {
     text.split('`')
         .skip(1)
         .step_by(2)
@@ -37,14 +37,14 @@ fn quoted(text: &str) -> Vec<String> {
         .collect()
 }
 
-pub fn rows() -> Vec<Row> {
+pub fn permission_rows() -> Vec<Row> {
     let (mut rows, mut ports) = (Vec::new(), Vec::new());
-    for line in read("docs/permissions.md").lines() {
+    for line in read_repository_file("docs/permissions.md").lines() {
         if line.starts_with("## ") {
-            ports = quoted(line);
+            ports = backticked_strings(line);
         } else if line.starts_with("| `") {
             rows.extend(ports.iter().map(|port| {
-                let [request, permission] = quoted(line).try_into().expect(line);
+                let [request, permission] = backticked_strings(line).try_into().expect(line);
                 let port = port.clone();
                 Row {
                     port,
@@ -57,32 +57,37 @@ pub fn rows() -> Vec<Row> {
     rows
 }
 
-fn requests_of(port: &str) -> BTreeSet<String> {
-    let rows = rows().into_iter().filter(|row| row.port == port);
+fn listed_requests(port: &str) -> BTreeSet<String> {
+    let rows = permission_rows().into_iter().filter(|row| row.port == port);
     rows.map(|row| row.request).collect()
 }
 
 /// Returns the Rust files below a directory, without their unit tests.
-fn sources(directory: &Path, all: &mut Vec<(PathBuf, String)>) {
+fn collect_sources(directory: &Path, files: &mut Vec<(PathBuf, String)>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() && !path.ends_with("tests") {
-            sources(&path, all);
-        } else if path.extension().is_some_and(|it| it == "rs") && !path.ends_with("tests.rs") {
+            collect_sources(&path, files);
+        } else if path.extension().is_some_and(|extension| extension == "rs")
+            && !path.ends_with("tests.rs")
+        {
             let text = fs::read_to_string(&path).unwrap();
             let code = text
                 .split("#[cfg(test)]\nmod tests {")
                 .next()
                 .unwrap()
                 .to_owned();
-            all.push((path, code));
+            files.push((path, code));
         }
     }
 }
 
 /// Returns the string literals that start the match arms of a file, at the given indentation.
 fn match_arms(path: &str, indentation: usize) -> BTreeSet<String> {
-    let (text, start) = (read(path), format!("{}\"", " ".repeat(indentation)));
+    let (text, start) = (
+        read_repository_file(path),
+        format!("{}\"", " ".repeat(indentation)),
+    );
     let arms = text.lines().filter(|line| line.starts_with(&start));
     let patterns =
         arms.filter_map(|line| Some(line.split_once(" =>")?.0.split(" if ").next().unwrap()));
@@ -92,11 +97,11 @@ fn match_arms(path: &str, indentation: usize) -> BTreeSet<String> {
 
 #[test]
 fn every_http_route_in_the_source_is_in_the_table() {
-    let rows = rows();
+    let rows = permission_rows();
     let listed: BTreeSet<&str> = rows.iter().filter_map(|row| Some(row.route()?.1)).collect();
     let mut files = Vec::new();
     for directory in ["service", "node/src", "proxy/db/src"] {
-        sources(&repository().join(directory), &mut files);
+        collect_sources(&repository_root().join(directory), &mut files);
     }
     // The admin port of `diwan db` is not a port of a node.
     files.retain(|(file, _)| !file.ends_with("proxy/db/src/admin.rs"));
@@ -123,7 +128,7 @@ fn every_http_route_in_the_source_is_in_the_table() {
             let literal = code.split_once(&constant).map_or(rest, |(_, value)| value);
             let path = literal
                 .strip_prefix('"')
-                .and_then(|it| it.split('"').next());
+                .and_then(|quoted_path| quoted_path.split('"').next());
             let path = path.unwrap_or_else(|| panic!("{file:?}: write out the path of {rest:.60}"));
             assert!(
                 listed.contains(path),
@@ -139,12 +144,12 @@ fn every_http_route_in_the_source_is_in_the_table() {
 fn every_dispatched_request_in_the_source_is_in_the_table() {
     assert_eq!(
         match_arms("wire/nacos/src/request.rs", 12),
-        requests_of("config.nacos + 1000")
+        listed_requests("config.nacos + 1000")
     );
 
     let mut methods = match_arms("service/mq/src/api/grpc/mod.rs", 8);
     methods.insert("Telemetry".to_owned());
-    assert_eq!(methods, requests_of("mq.grpc"));
+    assert_eq!(methods, listed_requests("mq.grpc"));
 
     let mut commands = match_arms("service/quota/src/api/commands.rs", 12);
     commands.extend(match_arms("service/quota/src/api/general.rs", 12));
@@ -152,13 +157,13 @@ fn every_dispatched_request_in_the_source_is_in_the_table() {
     let commands = commands.iter().map(|command| format!("ANY /{command}"));
     assert_eq!(
         commands.collect::<BTreeSet<_>>(),
-        requests_of("quota.commands")
+        listed_requests("quota.commands")
     );
 }
 
 /// Returns the permissions that the port table of docs/security.md lists for each setting.
 pub fn documented_ports() -> BTreeMap<String, BTreeSet<String>> {
-    let text = read("docs/security.md");
+    let text = read_repository_file("docs/security.md");
     let table = text
         .lines()
         .skip_while(|line| !line.starts_with("| port |"))
@@ -166,8 +171,8 @@ pub fn documented_ports() -> BTreeMap<String, BTreeSet<String>> {
     let mut ports = BTreeMap::new();
     for line in table.take_while(|line| line.starts_with('|')) {
         let cells: Vec<&str> = line.split('|').collect();
-        for setting in quoted(cells[2]) {
-            ports.insert(setting, quoted(cells[4]).into_iter().collect());
+        for setting in backticked_strings(cells[2]) {
+            ports.insert(setting, backticked_strings(cells[4]).into_iter().collect());
         }
     }
     ports
@@ -176,7 +181,7 @@ pub fn documented_ports() -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn the_port_table_lists_the_same_permissions() {
     let mut needed: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for row in rows() {
+    for row in permission_rows() {
         needed.entry(row.port).or_default().insert(row.permission);
     }
     let mut documented = documented_ports();

@@ -1,17 +1,17 @@
 //! Namespaces, list filters, syntax checks, history, gray releases and transfers.
 
-use diwan_testkit::http;
+use diwan_testkit::raw_http_request;
 use serde_json::Value::Null;
 use serde_json::{Value, json};
 
-use super::{Fixture, column};
+use super::{Fixture, field_values};
 use crate::access::client::Client;
 
-fn publish(node: &Fixture, name: &str, body: Value) {
-    node.ok(&format!("PUT /config/v1/items/{name}"), body);
+fn publish_config(node: &Fixture, name: &str, body: Value) {
+    node.send_ok(&format!("PUT /config/v1/items/{name}"), body);
 }
 
-fn content(node: &Fixture, name: &str) -> Value {
+fn live_content(node: &Fixture, name: &str) -> Value {
     node.get(&format!("/config/v1/items/{name}"))["live"]["content"].clone()
 }
 
@@ -22,12 +22,12 @@ fn namespaces_are_created_renamed_counted_and_deleted() {
         "PUT /config/v1/namespaces/prod",
         "DELETE /config/v1/namespaces/prod",
     );
-    node.ok(put, json!({ "name": "Production", "create": true }));
-    node.fails(put, json!({ "create": true }), 409, "already_exists");
+    node.send_ok(put, json!({ "name": "Production", "create": true }));
+    node.assert_fails(put, json!({ "create": true }), 409, "already_exists");
     node.cli_ok(&["config", "namespace", "put", "prod", "--name", "生产"]);
-    publish(&node, "prod/g/a", json!({ "content": "1" }));
-    publish(&node, "implicit/g/a", json!({ "content": "1" }));
-    node.fails(
+    publish_config(&node, "prod/g/a", json!({ "content": "1" }));
+    publish_config(&node, "implicit/g/a", json!({ "content": "1" }));
+    node.assert_fails(
         "PUT /config/v1/namespaces/implicit",
         json!({ "create": true }),
         409,
@@ -35,21 +35,24 @@ fn namespaces_are_created_renamed_counted_and_deleted() {
     );
     let list = node.get("/config/v1/namespaces");
     assert_eq!(
-        column(&list["namespaces"], "name"),
+        field_values(&list["namespaces"], "name"),
         json!(["public", "implicit", "生产"])
     );
-    assert_eq!(column(&list["namespaces"], "configs"), json!([0, 1, 1]));
+    assert_eq!(
+        field_values(&list["namespaces"], "configs"),
+        json!([0, 1, 1])
+    );
     assert_eq!(node.get("/config/v1/items?namespace=public")["total"], 0);
 
     assert_eq!(
-        node.fails(delete, Null, 409, "namespace_not_empty")["count"],
+        node.assert_fails(delete, Null, 409, "namespace_not_empty")["count"],
         "1"
     );
-    node.ok("DELETE /config/v1/items/prod/g/a", Null);
+    node.send_ok("DELETE /config/v1/items/prod/g/a", Null);
     node.cli_ok(&["config", "namespace", "delete", "prod"]);
-    node.fails(delete, Null, 404, "object_not_found");
+    node.assert_fails(delete, Null, 404, "object_not_found");
     for id in ["public", "a%20b"] {
-        node.fails(
+        node.assert_fails(
             &format!("PUT /config/v1/namespaces/{id}"),
             Null,
             400,
@@ -61,17 +64,17 @@ fn namespaces_are_created_renamed_counted_and_deleted() {
 #[test]
 fn items_are_filtered_sorted_and_checked() {
     let node = Fixture::start();
-    publish(
+    publish_config(
         &node,
         "prod/g/Db.yaml",
         json!({ "content": "Pool: 1", "type": "yaml", "author": "z" }),
     );
-    publish(
+    publish_config(
         &node,
         "prod/h/app.json",
         json!({ "content": "{}", "type": "json", "application": "shop", "author": "a" }),
     );
-    publish(
+    publish_config(
         &node,
         "test/g/db.yaml",
         json!({ "content": "a: 1", "type": "yaml", "author": "m", "audience": { "percent": 5 } }),
@@ -91,20 +94,20 @@ fn items_are_filtered_sorted_and_checked() {
         ("sort=-name&offset=1&limit=1", json!(["app.json"])),
     ] {
         assert_eq!(
-            node.column(&format!("/config/v1/items?{query}"), "items", "data_id"),
+            node.get_column(&format!("/config/v1/items?{query}"), "items", "data_id"),
             expected,
             "{query}"
         );
     }
-    node.fails("GET /config/v1/items?sort=size", Null, 400, "invalid_field");
+    node.assert_fails("GET /config/v1/items?sort=size", Null, 400, "invalid_field");
 
     let invalid = json!({ "type": "json", "content": "{\n  \"a\": [1,\n}" });
     assert_eq!(
-        node.ok("POST /config/v1/check", invalid.clone())["error"]["line"],
+        node.send_ok("POST /config/v1/check", invalid.clone())["error"]["line"],
         3
     );
     assert_eq!(
-        node.ok(
+        node.send_ok(
             "POST /config/v1/check",
             json!({ "type": "json", "content": "{}" })
         )["error"],
@@ -112,7 +115,7 @@ fn items_are_filtered_sorted_and_checked() {
     );
     assert_eq!(node.send("POST /config/v1/check", &json!({})).0, 400);
     assert_eq!(
-        node.fails(
+        node.assert_fails(
             "PUT /config/v1/items/prod/h/app.json",
             invalid,
             400,
@@ -120,7 +123,7 @@ fn items_are_filtered_sorted_and_checked() {
         )["line"],
         "3"
     );
-    node.fails(
+    node.assert_fails(
         "PUT /config/v1/items/prod/h/app.json",
         json!({ "content": "x", "expected_md5": "" }),
         409,
@@ -139,7 +142,7 @@ fn items_are_filtered_sorted_and_checked() {
 fn any_release_can_be_read_and_restored() {
     let node = Fixture::start();
     for number in 1..=14 {
-        publish(
+        publish_config(
             &node,
             "public/g/a",
             json!({ "content": format!("v{number}"), "author": format!("user{number}") }),
@@ -149,19 +152,19 @@ fn any_release_can_be_read_and_restored() {
     let list = node.wait_for_json(&format!("{item}/releases?offset=12"), |list| {
         list["total"] == 14
     });
-    assert_eq!(column(&list["releases"], "number"), json!([2, 1]));
+    assert_eq!(field_values(&list["releases"], "number"), json!([2, 1]));
     let archived = node.get(&format!("{item}/releases/2"));
     assert_eq!(
         (&archived["content"], &archived["about"]["author"]),
         (&json!("v2"), &json!("user2"))
     );
-    node.fails(
+    node.assert_fails(
         &format!("GET {item}/releases/99"),
         Null,
         404,
         "object_not_found",
     );
-    node.fails(
+    node.assert_fails(
         &format!("GET {item}/releases/last"),
         Null,
         400,
@@ -172,24 +175,24 @@ fn any_release_can_be_read_and_restored() {
         format!("POST {item}/rollback"),
         node.get(item)["live"]["md5"].clone(),
     );
-    node.ok(&rollback, json!({ "number": 13, "expected_md5": md5 }));
-    assert_eq!(content(&node, "public/g/a"), "v13");
+    node.send_ok(&rollback, json!({ "number": 13, "expected_md5": md5 }));
+    assert_eq!(live_content(&node, "public/g/a"), "v13");
     // A second click must not undo the first.
-    node.fails(
+    node.assert_fails(
         &rollback,
         json!({ "expected_md5": md5 }),
         409,
         "edit_conflict",
     );
     node.cli_ok(&["config", "rollback", "g/a", "--to", "1"]);
-    assert_eq!(content(&node, "public/g/a"), "v1");
+    assert_eq!(live_content(&node, "public/g/a"), "v1");
 }
 
 #[test]
 fn a_gray_release_reports_its_clients() {
     let node = Fixture::start();
     let poll = |ip: &str| {
-        http(
+        raw_http_request(
             &format!("{}:8080", node.host),
             &format!("GET /configs/shop/default/app?ip={ip}"),
             "Host: localhost\r\n",
@@ -197,11 +200,11 @@ fn a_gray_release_reports_its_clients() {
         )
         .unwrap()
     };
-    publish(&node, "shop/default/app", json!({ "content": "a=1" }));
+    publish_config(&node, "shop/default/app", json!({ "content": "a=1" }));
     for ip in ["127.0.1.1", "127.0.1.2", "127.0.1.3"] {
         assert_eq!(poll(ip).0, 200);
     }
-    publish(
+    publish_config(
         &node,
         "shop/default/app",
         json!({ "content": "a=2", "audience": { "ips": ["127.0.1.1", "127.0.1.2"] } }),
@@ -218,7 +221,7 @@ fn a_gray_release_reports_its_clients() {
         (&json!(2), &json!(3))
     );
     assert_eq!(
-        node.column(
+        node.get_column(
             "/config/v1/listeners?ip=127.0.1.1&contains=shop/",
             "items",
             "release"
@@ -242,19 +245,19 @@ fn a_clone_follows_its_policy() {
         ("test/g/same", "2"),
         ("test/g/other", "old"),
     ] {
-        publish(&node, name, json!({ "content": text }));
+        publish_config(&node, name, json!({ "content": text }));
     }
     let item = |id: &str| json!({ "namespace": "prod", "group": "g", "data_id": id });
     let request = |query: &str| format!("POST /config/v1/namespaces/test/clone?{query}");
     let clone = |query: &str| {
-        node.ok(
+        node.send_ok(
             &request(query),
             json!({ "items": [item("new"), item("same"), item("other")] }),
         )
     };
     let aborted = clone("policy=abort");
     assert_eq!(
-        column(&aborted["entries"], "status"),
+        field_values(&aborted["entries"], "status"),
         json!(["new", "same", "conflict"])
     );
     assert_eq!(
@@ -263,10 +266,10 @@ fn a_clone_follows_its_policy() {
     );
     assert_eq!(clone("policy=overwrite&dry_run=true")["written"], 0);
     assert_eq!(
-        column(&clone("policy=skip")["entries"], "written"),
+        field_values(&clone("policy=skip")["entries"], "written"),
         json!([true, false, false])
     );
-    assert_eq!(content(&node, "test/g/other"), "old");
+    assert_eq!(live_content(&node, "test/g/other"), "old");
     assert_eq!(
         node.cli(&["config", "clone", "prod/g/other", "--to", "test"])
             .0,
@@ -281,26 +284,26 @@ fn a_clone_follows_its_policy() {
         "--existing",
         "overwrite",
     ]);
-    assert_eq!(content(&node, "test/g/other"), "3");
+    assert_eq!(live_content(&node, "test/g/other"), "3");
 
     let renamed =
         |id: &str| json!({ "namespace": "prod", "group": "g", "data_id": "new", "to_data_id": id });
-    let invalid = node.ok(
+    let invalid = node.send_ok(
         &request(""),
         json!({ "items": [renamed("copy"), renamed("copy"), renamed("a b")] }),
     );
     assert_eq!(
-        column(&invalid["entries"], "status"),
+        field_values(&invalid["entries"], "status"),
         json!(["new", "invalid", "invalid"])
     );
     assert_eq!(invalid["written"], 0);
-    node.fails(
+    node.assert_fails(
         &request(""),
         json!({ "items": [item("none")] }),
         404,
         "object_not_found",
     );
-    node.fails(&request(""), json!({ "items": [] }), 400, "invalid_field");
+    node.assert_fails(&request(""), json!({ "items": [] }), 400, "invalid_field");
 }
 
 #[tokio::test]
@@ -312,7 +315,7 @@ async fn an_export_can_be_imported() {
         ("prod/g/c", "3"),
         ("test/g/b", "old"),
     ] {
-        publish(&node, name, json!({ "content": text }));
+        publish_config(&node, name, json!({ "content": text }));
     }
     let client = Client::connect(&node.admin, None).await;
     let file = client
@@ -329,13 +332,13 @@ async fn an_export_can_be_imported() {
     };
     let preview = import("dry_run=true&policy=overwrite").await;
     assert_eq!(
-        column(&preview["entries"], "status"),
+        field_values(&preview["entries"], "status"),
         json!(["new", "conflict"])
     );
-    assert_eq!(content(&node, "test/g/b"), "old");
+    assert_eq!(live_content(&node, "test/g/b"), "old");
     assert_eq!(import("policy=overwrite").await["written"], 2);
-    assert_eq!(content(&node, "test/g/b"), "2");
-    node.fails(
+    assert_eq!(live_content(&node, "test/g/b"), "2");
+    node.assert_fails(
         "POST /config/v1/namespaces/test/import",
         json!("not a zip file"),
         400,

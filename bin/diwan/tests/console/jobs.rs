@@ -3,13 +3,13 @@
 use serde_json::Value::Null;
 use serde_json::json;
 
-use super::{Fixture, column};
+use super::{Fixture, field_values};
 
 #[test]
 fn an_unsaved_schedule_has_due_times() {
     let node = Fixture::start();
     let next =
-        |query: &str| node.ok(&format!("GET /job/v1/schedule?{query}"), Null)["next"].clone();
+        |query: &str| node.send_ok(&format!("GET /job/v1/schedule?{query}"), Null)["next"].clone();
     let daily = next("cron=0+0+8+*+*+%3F&zone=Asia/Shanghai");
     let daily = Vec::from_iter(
         daily
@@ -32,7 +32,7 @@ fn an_unsaved_schedule_has_due_times() {
         ("at=tomorrow", "invalid_field"),
         ("at=1", "never_due"),
     ] {
-        node.fails(&format!("GET /job/v1/schedule?{query}"), Null, 400, reason);
+        node.assert_fails(&format!("GET /job/v1/schedule?{query}"), Null, 400, reason);
     }
 }
 
@@ -41,16 +41,16 @@ fn a_job_is_stored_only_at_the_expected_version() {
     let node = Fixture::start();
     let put = |version: u32| format!("PUT /job/v1/jobs/daily?expected_version={version}");
     let job = |handler: &str| json!({ "app": "a", "handler": handler });
-    node.fails(&put(1), job("one"), 409, "edit_conflict");
-    node.ok(&put(0), job("one"));
-    node.fails(&put(0), job("two"), 409, "already_exists");
-    assert_eq!(node.ok(&put(1), job("two"))["version"], 2);
-    node.fails(&put(1), job("three"), 409, "edit_conflict");
+    node.assert_fails(&put(1), job("one"), 409, "edit_conflict");
+    node.send_ok(&put(0), job("one"));
+    node.assert_fails(&put(0), job("two"), 409, "already_exists");
+    assert_eq!(node.send_ok(&put(1), job("two"))["version"], 2);
+    node.assert_fails(&put(1), job("three"), 409, "edit_conflict");
     assert_eq!(
-        node.fails(&put(2), job(""), 400, "missing_field")["field"],
+        node.assert_fails(&put(2), job(""), 400, "missing_field")["field"],
         "handler"
     );
-    node.fails(
+    node.assert_fails(
         &put(2),
         json!({ "app": "a", "handler": "h", "children": ["daily"] }),
         409,
@@ -60,10 +60,10 @@ fn a_job_is_stored_only_at_the_expected_version() {
     let dump = "INSERT INTO `xxl_job_group` (`id`, `app_name`) VALUES (1, 'shop');\n\
         INSERT INTO `xxl_job_info` (`id`, `job_group`, `job_desc`, `executor_handler`, `schedule_type`, \
         `glue_type`) VALUES (7, 1, 'daily', 'settle', 'NONE', 'BEAN');";
-    let found = node.ok("POST /job/v1/dump", json!(dump));
-    assert_eq!(column(&found["jobs"], "app"), json!(["shop"]));
+    let imported = node.send_ok("POST /job/v1/dump", json!(dump));
+    assert_eq!(field_values(&imported["jobs"], "app"), json!(["shop"]));
     assert_eq!(node.get("/job/v1/jobs")["total"], 1);
-    node.fails(
+    node.assert_fails(
         "POST /job/v1/dump",
         json!("SELECT 1;"),
         400,
@@ -74,19 +74,19 @@ fn a_job_is_stored_only_at_the_expected_version() {
 #[test]
 fn jobs_are_filtered_by_their_last_result() {
     let node = Fixture::start();
-    node.ok(
+    node.send_ok(
         "PUT /job/v1/jobs/Broken",
         json!({ "app": "z", "handler": "h" }),
     );
-    node.ok(
+    node.send_ok(
         "PUT /job/v1/jobs/hourly",
         json!({ "app": "a", "handler": "h", "schedule": { "every_ms": 3_600_000 } }),
     );
-    node.ok(
+    node.send_ok(
         "PUT /job/v1/jobs/paused",
         json!({ "app": "a", "handler": "h", "paused": true }),
     );
-    let run = node.ok(
+    let run = node.send_ok(
         "POST /job/v1/jobs/Broken/trigger",
         json!({ "params": "x=1", "wait_ms": 30_000 }),
     );
@@ -95,7 +95,7 @@ fn jobs_are_filtered_by_their_last_result() {
         (&json!("FAILED"), &json!("x=1"))
     );
     node.wait_for_json("/job/v1/jobs?unserved=true", |list| {
-        column(&list["jobs"], "name") == json!(["hourly"])
+        field_values(&list["jobs"], "name") == json!(["hourly"])
     });
     for (query, expected) in [
         ("failing=true", json!(["Broken"])),
@@ -105,7 +105,7 @@ fn jobs_are_filtered_by_their_last_result() {
         ("sort=next&limit=1", json!(["hourly"])),
     ] {
         assert_eq!(
-            node.column(&format!("/job/v1/jobs?{query}"), "jobs", "name"),
+            node.get_column(&format!("/job/v1/jobs?{query}"), "jobs", "name"),
             expected,
             "{query}"
         );
@@ -116,7 +116,7 @@ fn jobs_are_filtered_by_their_last_result() {
         (&json!(["FAILED"]), &run["id"])
     );
     // A description can be stored again.
-    node.ok("PUT /job/v1/jobs/Broken", job);
+    node.send_ok("PUT /job/v1/jobs/Broken", job);
     let due = run["due"].as_u64().unwrap();
     assert_eq!(
         node.get(&format!("/job/v1/runs?from_ms={due}&to_ms={due}"))["total"],
@@ -126,13 +126,13 @@ fn jobs_are_filtered_by_their_last_result() {
         node.get(&format!("/job/v1/runs?from_ms={}", due + 1))["total"],
         0
     );
-    node.fails(
+    node.assert_fails(
         &format!("POST /job/v1/runs/{}/kill", run["id"]),
         Null,
         409,
         "run_finished",
     );
-    node.fails("POST /job/v1/runs/999/kill", Null, 404, "object_not_found");
+    node.assert_fails("POST /job/v1/runs/999/kill", Null, 404, "object_not_found");
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn saga_definitions_are_shown_and_checked() {
     let node = Fixture::start();
     let machine = |version: &str| json!({ "Name": "pay", "Version": version, "StartState": "Done", "States": { "Done": { "Type": "Succeed" } } });
     for version in ["1.0", "2.0"] {
-        node.ok("POST /saga/v1/machines", machine(version));
+        node.send_ok("POST /saga/v1/machines", machine(version));
     }
     let newest = node.get("/saga/v1/machines/pay");
     assert_eq!(
@@ -148,7 +148,7 @@ fn saga_definitions_are_shown_and_checked() {
         (&json!(["1.0", "2.0"]), &json!(2))
     );
     assert_eq!(
-        column(&newest["drawing"]["states"], "name"),
+        field_values(&newest["drawing"]["states"], "name"),
         json!(["Done"])
     );
     assert_eq!(
@@ -156,21 +156,21 @@ fn saga_definitions_are_shown_and_checked() {
         machine("1.0").to_string()
     );
     for path in ["pay?number=3", "pay?number=0", "pay?tenant=other", "none"] {
-        node.fails(
+        node.assert_fails(
             &format!("GET /saga/v1/machines/{path}"),
             Null,
             404,
             "object_not_found",
         );
     }
-    assert!(node.ok("POST /saga/v1/check", machine("3.0"))["drawing"].is_object());
-    let broken = node.ok("POST /saga/v1/check", json!("{\n\"Name\": }"));
+    assert!(node.send_ok("POST /saga/v1/check", machine("3.0"))["drawing"].is_object());
+    let broken = node.send_ok("POST /saga/v1/check", json!("{\n\"Name\": }"));
     assert_eq!(
         (&broken["drawing"], &broken["findings"][0]["line"]),
         (&Null, &json!(2))
     );
 
-    node.ok(
+    node.send_ok(
         "POST /saga/v1/sagas",
         json!({ "id": "one", "machine": "pay", "wait_ms": 10_000 }),
     );

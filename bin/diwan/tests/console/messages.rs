@@ -7,22 +7,22 @@ use diwan_rocketmq::codes::request::CONSUMER_SEND_MSG_BACK;
 use serde_json::Value::Null;
 use serde_json::{Value, json};
 
-use super::{Fixture, column};
+use super::{Fixture, field_values};
 use crate::support::remoting::Client;
 use crate::support::start_on_host_at;
 
 /// Sends six messages to two queues of `orders`, and returns their IDs.
-fn fill(node: &Fixture) -> Vec<String> {
-    node.ok("PUT /mq/v1/topics/orders", json!({ "queues": 2 }));
+fn send_sample_orders(node: &Fixture) -> Vec<String> {
+    node.send_ok("PUT /mq/v1/topics/orders", json!({ "queues": 2 }));
     node.cli_ok(&["mq", "group", "put", "billing", "--retries-max", "3"]);
-    node.ok(
+    node.send_ok(
         "POST /mq/v1/groups/billing/reset",
         json!({ "topic": "orders" }),
     );
     let send = |number: u32| {
         let tag = if number < 2 { "new" } else { "paid" };
         let message = json!({ "body": format!("订单{number}"), "tag": tag, "key": format!("k{number}"), "queue": number % 2 });
-        node.ok("POST /mq/v1/topics/orders/messages", message)["id"]
+        node.send_ok("POST /mq/v1/topics/orders/messages", message)["id"]
             .as_str()
             .unwrap()
             .to_owned()
@@ -33,7 +33,7 @@ fn fill(node: &Fixture) -> Vec<String> {
 #[test]
 fn messages_are_found_by_topic_key_tag_and_time() {
     let node = Fixture::start();
-    fill(&node);
+    send_sample_orders(&node);
     for (query, expected) in [
         ("topic=orders&limit=3", json!(["订单5", "订单4", "订单3"])),
         ("topic=orders&tag=new", json!(["订单1", "订单0"])),
@@ -50,7 +50,7 @@ fn messages_are_found_by_topic_key_tag_and_time() {
         ("key=k3&body_bytes_max=4", json!(["订"])),
     ] {
         assert_eq!(
-            node.column(&format!("/mq/v1/messages?{query}"), "messages", "body"),
+            node.get_column(&format!("/mq/v1/messages?{query}"), "messages", "body"),
             expected,
             "{query}"
         );
@@ -63,24 +63,24 @@ fn messages_are_found_by_topic_key_tag_and_time() {
         node.get("/mq/v1/messages?topic=orders&limit=6")["more"],
         false
     );
-    node.fails("GET /mq/v1/messages", Null, 400, "invalid_field");
-    node.fails(
+    node.assert_fails("GET /mq/v1/messages", Null, 400, "invalid_field");
+    node.assert_fails(
         "GET /mq/v1/messages?topic=none",
         Null,
         404,
         "object_not_found",
     );
 
-    node.ok(
+    node.send_ok(
         "POST /mq/v1/topics/later/messages",
         json!({ "body": "x", "delay_ms": 600_000 }),
     );
     assert_eq!(
-        node.column("/mq/v1/delayed", "messages", "topic"),
+        node.get_column("/mq/v1/delayed", "messages", "topic"),
         json!(["later"])
     );
     assert_eq!(
-        node.column(
+        node.get_column(
             "/mq/v1/topics?system=false&sort=-messages&limit=1",
             "topics",
             "name"
@@ -88,7 +88,7 @@ fn messages_are_found_by_topic_key_tag_and_time() {
         json!(["orders"])
     );
     assert_eq!(
-        node.column("/mq/v1/topics?system=true", "topics", "name"),
+        node.get_column("/mq/v1/topics?system=true", "topics", "name"),
         json!(["%RETRY%billing"])
     );
     node.wait_for_text(
@@ -96,7 +96,7 @@ fn messages_are_found_by_topic_key_tag_and_time() {
         "diwan_mq_topic_messages_total{topic=\"orders\"} 6",
     );
 
-    node.ok("PUT /mq/v1/groups/audit", Null);
+    node.send_ok("PUT /mq/v1/groups/audit", Null);
     for (query, expected) in [
         ("sort=-lag", json!(["billing", "audit"])),
         ("behind=true", json!(["billing"])),
@@ -104,7 +104,7 @@ fn messages_are_found_by_topic_key_tag_and_time() {
         ("topic=later", json!([])),
     ] {
         assert_eq!(
-            node.column(&format!("/mq/v1/groups?{query}"), "groups", "name"),
+            node.get_column(&format!("/mq/v1/groups?{query}"), "groups", "name"),
             expected,
             "{query}"
         );
@@ -113,32 +113,32 @@ fn messages_are_found_by_topic_key_tag_and_time() {
         group["lag"] == 6 && group["lag_ms"] != 0 && group["config"]["retries_max"] == 3
     });
     node.cli_ok(&["mq", "group", "delete", "audit"]);
-    node.fails("DELETE /mq/v1/groups/audit", Null, 404, "object_not_found");
-    node.fails("PUT /mq/v1/groups/a%20b", Null, 400, "invalid_name");
+    node.assert_fails("DELETE /mq/v1/groups/audit", Null, 404, "object_not_found");
+    node.assert_fails("PUT /mq/v1/groups/a%20b", Null, 400, "invalid_name");
 }
 
 #[test]
 fn selected_dead_letters_are_resent_or_dropped() {
     let mut node = Fixture::start();
     let mut client = Client(TcpStream::connect(format!("{}:10911", node.host)).unwrap());
-    for id in fill(&node) {
+    for id in send_sample_orders(&node) {
         let offset = id.parse::<OffsetId>().unwrap().offset.to_string();
         let fields = [
             ("group", "billing"),
             ("offset", &offset),
             ("delayLevel", "-1"),
         ];
-        assert_eq!(client.ask(CONSUMER_SEND_MSG_BACK, &fields, b"").0.code, 0);
+        assert_eq!(client.call(CONSUMER_SEND_MSG_BACK, &fields, b"").0.code, 0);
     }
-    node.ok(
+    node.send_ok(
         "POST /mq/v1/groups/billing/reset",
         json!({ "topic": "orders" }),
     );
-    let dead = |node: &Fixture| node.get("/mq/v1/groups/billing/dead")["messages"].clone();
-    assert_eq!(dead(&node)[0]["origin_topic"], "orders");
-    let ids = column(&dead(&node), "id");
+    let dead_letters = |node: &Fixture| node.get("/mq/v1/groups/billing/dead")["messages"].clone();
+    assert_eq!(dead_letters(&node)[0]["origin_topic"], "orders");
+    let ids = field_values(&dead_letters(&node), "id");
     let remove = |action: &str, ids: Value| {
-        node.ok(
+        node.send_ok(
             &format!("POST /mq/v1/groups/billing/dead/{action}"),
             json!({ "ids": ids }),
         )["messages"]
@@ -155,7 +155,7 @@ fn selected_dead_letters_are_resent_or_dropped() {
         "--id",
         ids[3].as_str().unwrap(),
     ]);
-    node.fails(
+    node.assert_fails(
         "POST /mq/v1/groups/billing/dead/drop",
         json!({ "ids": ["x"] }),
         400,
@@ -171,25 +171,28 @@ fn selected_dead_letters_are_resent_or_dropped() {
     );
 
     for _ in ["before a restart", "after it"] {
-        assert_eq!(column(&dead(&node), "id"), json!([ids[0], ids[2], ids[5]]));
         assert_eq!(
-            column(&dead(&node), "body"),
+            field_values(&dead_letters(&node), "id"),
+            json!([ids[0], ids[2], ids[5]])
+        );
+        assert_eq!(
+            field_values(&dead_letters(&node), "body"),
             json!(["订单0", "订单2", "订单5"])
         );
         // The group has no offset in its retry topic yet.
         assert_eq!(
-            node.column("/mq/v1/groups?behind=true", "groups", "lag"),
+            node.get_column("/mq/v1/groups?behind=true", "groups", "lag"),
             json!([2])
         );
         assert_eq!(
-            node.column(
+            node.get_column(
                 "/mq/v1/messages?topic=%25RETRY%25billing",
                 "messages",
                 "body"
             ),
             json!(["订单4", "订单1"])
         );
-        node.ok("POST /raft/mq/snapshot", Null);
+        node.send_ok("POST /raft/mq/snapshot", Null);
         node.node.kill();
         node.node = start_on_host_at(&node.data, &node.host, &[]);
         node.wait_for_roles();

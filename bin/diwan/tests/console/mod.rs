@@ -49,7 +49,7 @@ impl Fixture {
 
     /// Sends a request that must succeed. A string is sent as it is, and null as no body.
     #[track_caller]
-    fn ok(&self, request: &str, body: Value) -> Value {
+    fn send_ok(&self, request: &str, body: Value) -> Value {
         let (status, response) = self.send(request, &body);
         assert_eq!(status, 200, "{request}: {response}");
         response
@@ -57,10 +57,10 @@ impl Fixture {
 
     /// Sends a request that must fail with `status` and `reason`, and returns the arguments.
     #[track_caller]
-    fn fails(&self, request: &str, body: Value, status: u16, reason: &str) -> Value {
-        let (found, response) = self.send(request, &body);
+    fn assert_fails(&self, request: &str, body: Value, status: u16, reason: &str) -> Value {
+        let (actual_status, response) = self.send(request, &body);
         assert_eq!(
-            (found, response["reason"].as_str()),
+            (actual_status, response["reason"].as_str()),
             (status, Some(reason)),
             "{request}: {response}"
         );
@@ -69,13 +69,16 @@ impl Fixture {
 
     /// Returns one field of each entry of a list.
     #[track_caller]
-    fn column(&self, path: &str, list: &str, field: &str) -> Value {
-        column(&self.ok(&format!("GET {path}"), Value::Null)[list], field)
+    fn get_column(&self, path: &str, list: &str, field: &str) -> Value {
+        field_values(
+            &self.send_ok(&format!("GET {path}"), Value::Null)[list],
+            field,
+        )
     }
 }
 
 #[track_caller]
-fn column(list: &Value, field: &str) -> Value {
+fn field_values(list: &Value, field: &str) -> Value {
     list.as_array()
         .unwrap()
         .iter()

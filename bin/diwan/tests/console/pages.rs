@@ -4,12 +4,12 @@ use std::io::Read as _;
 
 use serde_json::{Value, json};
 
-use super::column;
+use super::field_values;
 use crate::access::client::{Client, Headers};
-use crate::access::node::{ALL_LOGINS, JOB_TOKEN, LoginNode, PASSWORD, bearer};
-use crate::access::table::read;
+use crate::access::node::{ALL_LOGINS, JOB_TOKEN, LoginNode, PASSWORD, bearer_auth};
+use crate::access::table::read_repository_file;
 
-fn header(name: &'static str, value: &str) -> Headers {
+fn single_header(name: &'static str, value: &str) -> Headers {
     vec![(name, value.to_owned())]
 }
 
@@ -27,22 +27,28 @@ async fn files_are_compressed_and_revalidated_and_old_pages_redirect() {
         .flatten()
         .map(|file| format!("/assets/{}", file.unwrap().file_name().display()));
     for path in assets.chain(["/console.js", "/console.css"].map(str::to_owned)) {
-        let (request, expected) = (format!("GET {path}"), read(&format!("console/build{path}")));
+        let (request, expected) = (
+            format!("GET {path}"),
+            read_repository_file(&format!("console/build{path}")),
+        );
         let plain = admin
-            .send(&request, &header("accept-encoding", "gzip;q=0"), "")
+            .send(&request, &single_header("accept-encoding", "gzip;q=0"), "")
             .await;
         assert!(plain.text() == expected, "{path}");
-        let packed = admin
-            .send(&request, &header("accept-encoding", "br, gzip"), "")
+        let compressed = admin
+            .send(&request, &single_header("accept-encoding", "br, gzip"), "")
             .await;
-        assert_eq!(packed.headers["content-encoding"], "gzip");
+        assert_eq!(compressed.headers["content-encoding"], "gzip");
         let mut text = String::new();
-        flate2::read::GzDecoder::new(&*packed.body)
+        flate2::read::GzDecoder::new(&*compressed.body)
             .read_to_string(&mut text)
             .unwrap();
         assert!(text == expected, "{path}");
-        let known = header("if-none-match", packed.headers["etag"].to_str().unwrap());
-        assert_eq!(admin.send(&request, &known, "").await.status, 304);
+        let validator = single_header(
+            "if-none-match",
+            compressed.headers["etag"].to_str().unwrap(),
+        );
+        assert_eq!(admin.send(&request, &validator, "").await.status, 304);
     }
     for path in ["/assets/none.js", "/assets/..%2Findex.html"] {
         assert_eq!(
@@ -59,7 +65,11 @@ async fn files_are_compressed_and_revalidated_and_old_pages_redirect() {
     ] {
         assert!(
             console
-                .send("GET /login", &header("accept-language", languages), "")
+                .send(
+                    "GET /login",
+                    &single_header("accept-language", languages),
+                    ""
+                )
                 .await
                 .text()
                 .contains(text),
@@ -86,7 +96,7 @@ async fn files_are_compressed_and_revalidated_and_old_pages_redirect() {
             response
                 .headers
                 .get("location")
-                .map(|it| it.to_str().unwrap()),
+                .map(|location| location.to_str().unwrap()),
             Some(&*expected),
             "{port}{path}: {response:?}"
         );
@@ -99,16 +109,16 @@ async fn the_overview_and_the_search_respect_permissions() {
     let node = LoginNode::start(root.path(), ALL_LOGINS, &[]);
     node.publish("prod/g/Orders.yaml", "a");
     node.publish("secret/g/orders.yaml", "a");
-    node.admin("PUT /config/v1/namespaces/hidden", &json!({}));
-    node.admin(
+    node.admin_request("PUT /config/v1/namespaces/hidden", &json!({}));
+    node.admin_request(
         "PUT /job/v1/jobs/close-orders",
         &json!({ "app": "a", "handler": "h" }),
     );
-    node.admin(
+    node.admin_request(
         "POST /job/v1/jobs/close-orders/trigger",
         &json!({ "wait_ms": 30_000 }),
     );
-    node.admin(
+    node.admin_request(
         "POST /mq/v1/topics/orders/messages",
         &json!({ "body": "x", "key": "orders" }),
     );
@@ -123,7 +133,7 @@ async fn the_overview_and_the_search_respect_permissions() {
         console
             .send(
                 &format!("GET {path}"),
-                &bearer(&node.log_in(user).await),
+                &bearer_auth(&node.log_in(user).await),
                 "",
             )
             .await
@@ -132,7 +142,7 @@ async fn the_overview_and_the_search_respect_permissions() {
 
     let overview = get("viewer", "/overview").await;
     assert_eq!(
-        column(&overview["failing_jobs"]["items"], "name"),
+        field_values(&overview["failing_jobs"]["items"], "name"),
         json!(["close-orders"])
     );
     assert_eq!(
@@ -140,7 +150,7 @@ async fn the_overview_and_the_search_respect_permissions() {
         (&json!(2), &json!([]))
     );
     assert_eq!(
-        column(&overview["nodes"][0]["certificates"], "key"),
+        field_values(&overview["nodes"][0]["certificates"], "key"),
         json!(["console.certificate"])
     );
     let overview = get("limited", "/overview").await;
@@ -156,15 +166,15 @@ async fn the_overview_and_the_search_respect_permissions() {
 
     let hits = get("viewer", "/search?q=orders").await["hits"].clone();
     assert_eq!(
-        column(&hits, "kind"),
+        field_values(&hits, "kind"),
         json!(["message", "config", "config", "job", "topic"])
     );
     assert_eq!(
-        column(&get("limited", "/search?q=orders").await["hits"], "id"),
+        field_values(&get("limited", "/search?q=orders").await["hits"], "id"),
         json!(["prod/g/Orders.yaml"])
     );
     assert_eq!(
-        column(
+        field_values(
             &get("limited", "/config/v1/namespaces").await["namespaces"],
             "id"
         ),
@@ -187,7 +197,7 @@ async fn the_overview_and_the_search_respect_permissions() {
     let settings = node.server.get("/settings");
     assert!(!settings.to_string().contains(JOB_TOKEN));
     assert_eq!(
-        column(
+        field_values(
             &node.server.get("/settings?contains=job.login")["settings"],
             "value"
         ),
@@ -205,7 +215,7 @@ async fn the_overview_and_the_search_respect_permissions() {
 }
 
 #[tokio::test]
-async fn users_change_their_passwords_and_the_last_admin_stays() {
+async fn users_can_change_passwords_and_the_last_admin_is_protected() {
     let root = tempfile::tempdir().unwrap();
     let node = LoginNode::start(root.path(), ALL_LOGINS, &[]);
     node.add_user("ann", json!({ "role": "admin" }), &[]);
@@ -216,8 +226,8 @@ async fn users_change_their_passwords_and_the_last_admin_stays() {
     );
     let console = node.connect("console.listen").await;
     let (ann, li) = (
-        bearer(&node.log_in("ann").await),
-        bearer(&node.log_in("li").await),
+        bearer_auth(&node.log_in("ann").await),
+        bearer_auth(&node.log_in("li").await),
     );
     for request in ["PUT /config/v1/users/ann", "DELETE /config/v1/users/ann"] {
         assert_eq!(
@@ -260,7 +270,7 @@ async fn users_change_their_passwords_and_the_last_admin_stays() {
         .await;
     assert_eq!(login.headers["location"], "/");
     assert_eq!(
-        column(
+        field_values(
             &node.server.get("/audit?who=li&object=/password")["changes"],
             "outcome"
         ),

@@ -1,14 +1,14 @@
 //! The catalog of services, and edits of instances.
 
-use diwan_testkit::http;
+use diwan_testkit::raw_http_request;
 use serde_json::Value::Null;
 use serde_json::json;
 
-use super::{Fixture, column};
+use super::{Fixture, field_values};
 
-fn register(node: &Fixture, parameters: &str) {
+fn register_instance(node: &Fixture, parameters: &str) {
     let request = format!("POST /nacos/v1/ns/instance?port=80&{parameters}");
-    let response = http(
+    let response = raw_http_request(
         &format!("{}:8848", node.host),
         &request,
         "Host: localhost\r\n",
@@ -20,12 +20,12 @@ fn register(node: &Fixture, parameters: &str) {
 #[test]
 fn services_are_listed_and_instances_are_edited() {
     let node = Fixture::start();
-    register(
+    register_instance(
         &node,
         "serviceName=Orders&ip=127.0.1.1&clusterName=east&metadata=zone%3Da",
     );
-    register(&node, "serviceName=Orders&ip=127.0.1.2");
-    register(
+    register_instance(&node, "serviceName=Orders&ip=127.0.1.2");
+    register_instance(
         &node,
         "serviceName=stock&ip=127.0.1.3&namespaceId=prod&groupName=g&enabled=false",
     );
@@ -36,7 +36,7 @@ fn services_are_listed_and_instances_are_edited() {
         ("sort=-instances&limit=1", json!(["Orders"])),
     ] {
         assert_eq!(
-            node.column(&format!("/registry/v1/catalog?{query}"), "services", "name"),
+            node.get_column(&format!("/registry/v1/catalog?{query}"), "services", "name"),
             expected,
             "{query}"
         );
@@ -48,7 +48,7 @@ fn services_are_listed_and_instances_are_edited() {
 
     let edit = "PUT /registry/v1/endpoints?service=Orders&ip=127.0.1.1&port=80";
     let path = "/registry/v1/endpoints?service=Orders&contains=east";
-    node.ok(
+    node.send_ok(
         edit,
         json!({ "enabled": false, "metadata": { "canary": "yes" } }),
     );
@@ -61,20 +61,23 @@ fn services_are_listed_and_instances_are_edited() {
         "0.5",
     ]);
     let edited = node.wait_for_json(path, |list| list["endpoints"][0]["weight"] == 0.5);
-    assert_eq!(column(&edited["endpoints"], "enabled"), json!([false]));
+    assert_eq!(
+        field_values(&edited["endpoints"], "enabled"),
+        json!([false])
+    );
     assert_eq!(
         edited["endpoints"][0]["metadata"],
         json!({ "canary": "yes", "zone": "a" })
     );
     assert_eq!(
-        node.column(
+        node.get_column(
             "/registry/v1/catalog?contains=Orders",
             "services",
             "healthy"
         ),
         json!([1])
     );
-    let listed = http(
+    let listed = raw_http_request(
         &format!("{}:8848", node.host),
         "GET /nacos/v1/ns/instance/list?serviceName=Orders",
         "Host: localhost\r\n",
@@ -86,26 +89,26 @@ fn services_are_listed_and_instances_are_edited() {
         listed.contains("127.0.1.2") && !listed.contains("127.0.1.1"),
         "{listed}"
     );
-    node.ok(edit, json!({ "reset": true }));
+    node.send_ok(edit, json!({ "reset": true }));
     node.wait_for_json(path, |list| {
         list["endpoints"][0]["edited"] == false && list["endpoints"][0]["enabled"] == true
     });
 
-    node.fails(edit, json!({ "weight": -1 }), 400, "invalid_field");
-    node.fails(
+    node.assert_fails(edit, json!({ "weight": -1 }), 400, "invalid_field");
+    node.assert_fails(
         &edit.replace("=80", "=81"),
         json!({}),
         404,
         "object_not_found",
     );
-    node.fails(
+    node.assert_fails(
         "GET /registry/v1/endpoints?service=none",
         Null,
         404,
         "object_not_found",
     );
     assert_eq!(
-        node.fails(
+        node.assert_fails(
             "POST /registry/v1/call?service=Orders&method=m",
             Null,
             400,

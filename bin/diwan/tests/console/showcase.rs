@@ -4,10 +4,10 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
-use diwan_testkit::{KillOnDrop, Signal, eventually_value, http, send_signal};
+use diwan_testkit::{KillOnDrop, Signal, eventually_value, raw_http_request, send_signal};
 use serde_json::{Value, json};
 
-use super::column;
+use super::field_values;
 use crate::support::diwan;
 
 struct Demo {
@@ -18,7 +18,8 @@ struct Demo {
 
 impl Demo {
     fn send(&self, request: &str, body: &str) -> Value {
-        let (_, body) = http(&self.admin, request, "Host: localhost\r\n", body).expect(request);
+        let (_, body) =
+            raw_http_request(&self.admin, request, "Host: localhost\r\n", body).expect(request);
         serde_json::from_str(&body).expect(&body)
     }
 
@@ -85,17 +86,17 @@ fn the_kept_demo_has_data_in_every_system() {
     demo.wait_for_field("/mq/v1/groups/shipping", "/clients/0/subscriptions/orders");
     demo.wait_for_field("/metrics/v1/query?query=sentinel_passed_total", "/series/0");
     demo.wait_for_field("/observe/v1/dependencies", "/dependencies/0");
-    calls_reach_only_registered_instances(&demo);
-    one_run_is_killed(&demo);
-    objects_and_traces_refer_to_each_other(&demo);
+    check_calls_reach_only_registered_instances(&demo);
+    check_a_run_can_be_killed(&demo);
+    check_links_between_objects_and_traces(&demo);
 
     send_signal(demo.process.0.id(), Signal::INT);
     lines.for_each(drop);
     assert!(demo.process.0.wait().unwrap().success());
-    assert!(http(&demo.admin, "GET /livez", "", "").is_none());
+    assert!(raw_http_request(&demo.admin, "GET /livez", "", "").is_none());
 }
 
-fn calls_reach_only_registered_instances(demo: &Demo) {
+fn check_calls_reach_only_registered_instances(demo: &Demo) {
     let services = demo.wait_for_field("/registry/v1/catalog?contains=Accounts", "/services/0");
     let service = services["services"][0]["service"]
         .as_str()
@@ -130,7 +131,7 @@ fn calls_reach_only_registered_instances(demo: &Demo) {
     );
 }
 
-fn one_run_is_killed(demo: &Demo) {
+fn check_a_run_can_be_killed(demo: &Demo) {
     let id = &demo.send("POST /job/v1/jobs/rebuild-search-index/trigger", "")["id"];
     demo.wait_for_field(&format!("/job/v1/runs/{id}"), "/executor");
     assert!(
@@ -147,7 +148,7 @@ fn one_run_is_killed(demo: &Demo) {
     );
 }
 
-fn objects_and_traces_refer_to_each_other(demo: &Demo) {
+fn check_links_between_objects_and_traces(demo: &Demo) {
     let stuck = demo.wait_for_field(
         "/tx/v1/transactions?stuck=true&application=shop",
         "/transactions/0",
@@ -158,7 +159,7 @@ fn objects_and_traces_refer_to_each_other(demo: &Demo) {
         0
     );
     assert_eq!(
-        column(
+        field_values(
             &demo.send(&format!("GET /search?q={xid}"), "")["hits"],
             "kind"
         ),
@@ -170,13 +171,13 @@ fn objects_and_traces_refer_to_each_other(demo: &Demo) {
     );
 
     let saga = demo.wait_for_field("/saga/v1/sagas/refund-5", "/trace");
-    let found = demo.wait_for_field("/observe/v1/traces?where=saga.id%3Drefund-5", "/0");
-    assert_eq!(found[0]["trace"], saga["trace"]);
+    let traces = demo.wait_for_field("/observe/v1/traces?where=saga.id%3Drefund-5", "/0");
+    assert_eq!(traces[0]["trace"], saga["trace"]);
     let run = &demo.wait_for_field("/job/v1/runs?state=FAILED", "/runs/0")["runs"][0];
-    let found = demo.wait_for_field(
+    let traces = demo.wait_for_field(
         &format!("/observe/v1/traces?where=job.run%3D{}", run["id"]),
         "/0",
     );
-    assert_eq!(found[0]["trace"], run["trace"]);
+    assert_eq!(traces[0]["trace"], run["trace"]);
     demo.wait_for_field("/mq/v1/messages?key=order-60", "/messages/0/trace");
 }

@@ -1,10 +1,10 @@
 //! Operations, dependencies, search conditions and details of traces.
 
-use diwan_testkit::http;
+use diwan_testkit::raw_http_request;
 use serde_json::Value::Null;
 use serde_json::json;
 
-use super::{Fixture, column};
+use super::{Fixture, field_values};
 
 #[test]
 fn traces_have_operations_dependencies_and_details() {
@@ -33,7 +33,7 @@ fn traces_have_operations_dependencies_and_details() {
         json!({ "resourceSpans": [spans("shop", 1, ""), spans("bank", 2, "0000000000000001")] });
     let headers = "Host: localhost\r\nContent-Type: application/json\r\n";
     assert_eq!(
-        http(
+        raw_http_request(
             &format!("{}:4318", node.host),
             "POST /v1/traces",
             headers,
@@ -50,7 +50,7 @@ fn traces_have_operations_dependencies_and_details() {
     });
     assert_eq!(node.get("/observe/v1/dependencies?to_ms=1000")["total"], 0);
     assert_eq!(
-        node.column("/observe/v1/operations?service=bank", "operations", "name"),
+        node.get_column("/observe/v1/operations?service=bank", "operations", "name"),
         json!(["bank.call"])
     );
     let bank = &node.get("/observe/v1/statistics?service=bank")["operations"][0];
@@ -69,12 +69,12 @@ fn traces_have_operations_dependencies_and_details() {
     ] {
         let found = node.get(&format!("/observe/v1/traces?service=shop&{query}"));
         assert_eq!(
-            column(&found, "trace"),
+            field_values(&found, "trace"),
             json!([format!("{trace:032x}")]),
             "{query}"
         );
     }
-    node.fails(
+    node.assert_fails(
         "GET /observe/v1/traces?max_duration=long",
         Null,
         400,
@@ -83,12 +83,12 @@ fn traces_have_operations_dependencies_and_details() {
 
     let trace = node.get("/observe/v1/traces/1");
     assert_eq!(
-        column(&trace["resources"], "service.name"),
+        field_values(&trace["resources"], "service.name"),
         json!(["shop", "bank"])
     );
-    assert_eq!(column(&trace["spans"], "resource"), json!([0, 1]));
+    assert_eq!(field_values(&trace["spans"], "resource"), json!([0, 1]));
     assert_eq!(
-        column(&trace["spans"], "parent"),
+        field_values(&trace["spans"], "parent"),
         json!([null, "0000000000000001"])
     );
     assert_eq!(
@@ -97,7 +97,7 @@ fn traces_have_operations_dependencies_and_details() {
     );
     assert_eq!(trace["spans"][1]["links"][0]["span"], "0000000000000008");
     assert_eq!(
-        node.column(&format!("/search?q={:032x}", 2), "hits", "kind"),
+        node.get_column(&format!("/search?q={:032x}", 2), "hits", "kind"),
         json!(["trace"])
     );
 }

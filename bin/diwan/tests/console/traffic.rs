@@ -1,12 +1,12 @@
 //! Compare-and-set, validation and replay of traffic rules, and the statistics of Rust processes.
 
-use diwan_testkit::http;
+use diwan_testkit::raw_http_request;
 use serde_json::Value::Null;
 use serde_json::{Value, json};
 
-use super::{Fixture, column};
+use super::{Fixture, field_values};
 
-fn flow(count: i32) -> Value {
+fn flow_rules(count: i32) -> Value {
     json!({ "flow": [{ "resource": "pay", "count": count }] })
 }
 
@@ -16,16 +16,17 @@ fn rules_are_checked_and_stored_only_at_the_expected_revision() {
     let put = |revision: &Value| {
         format!("PUT /quota/v1/rules/shop?strict=true&expected_revision={revision}")
     };
-    let first = node.ok(&put(&json!(0)), json!({ "local": flow(1) }))["revision"].clone();
-    node.fails(
+    let first =
+        node.send_ok(&put(&json!(0)), json!({ "local": flow_rules(1) }))["revision"].clone();
+    node.assert_fails(
         &put(&json!(0)),
-        json!({ "local": flow(2) }),
+        json!({ "local": flow_rules(2) }),
         409,
         "edit_conflict",
     );
-    let args = node.fails(
+    let args = node.assert_fails(
         &put(&first),
-        json!({ "local": flow(-1) }),
+        json!({ "local": flow_rules(-1) }),
         400,
         "invalid_rule",
     );
@@ -33,39 +34,42 @@ fn rules_are_checked_and_stored_only_at_the_expected_revision() {
         [&args["kind"], &args["index"], &args["field"]],
         ["flow", "0", "count"]
     );
-    node.ok(&put(&first), json!({ "local": flow(2), "flow": [] }));
+    node.send_ok(&put(&first), json!({ "local": flow_rules(2), "flow": [] }));
     let rules = node.get("/quota/v1/rules/shop");
-    assert_eq!(rules["earlier"], json!([[first, { "local": [flow(1)] }]]));
+    assert_eq!(
+        rules["earlier"],
+        json!([[first, { "local": [flow_rules(1)] }]])
+    );
     assert!(rules["earlier_ms"][first.to_string()].is_u64(), "{rules}");
 
-    let check = node.ok(
+    let check = node.send_ok(
         "POST /quota/v1/check",
         json!({ "flow": [{ "resource": "a", "cuont": 1 }, { "count": 1 }] }),
     );
     assert!(
-        column(&check["errors"], "field")
+        field_values(&check["errors"], "field")
             .as_array()
             .unwrap()
             .contains(&json!("resource")),
         "{check}"
     );
-    assert_eq!(column(&check["warnings"], "index"), json!([0]));
+    assert_eq!(field_values(&check["warnings"], "index"), json!([0]));
 
     let replay = |rules: Value, call: Value| json!({ "resource": "pay", "rules": rules, "recordings": [{ "app": "shop", "calls": vec![call; 5] }] });
     let call = json!({ "at": 1_000, "resource": "pay" });
     assert_eq!(
-        node.ok("POST /quota/v1/replay", replay(flow(2), call.clone())),
+        node.send_ok("POST /quota/v1/replay", replay(flow_rules(2), call.clone())),
         json!({ "calls": 5, "blocked": 3 })
     );
-    node.fails(
+    node.assert_fails(
         "POST /quota/v1/replay",
-        replay(flow(-1), call),
+        replay(flow_rules(-1), call),
         400,
         "invalid_rule",
     );
-    node.fails(
+    node.assert_fails(
         "POST /quota/v1/replay",
-        replay(flow(2), json!({ "times": 1_000_000 })),
+        replay(flow_rules(2), json!({ "times": 1_000_000 })),
         400,
         "invalid_field",
     );
@@ -83,7 +87,7 @@ fn reports_of_rust_processes_reach_the_metrics_store() {
         ]);
         let report = json!({ "app": "shop", "process": 1, "resources": resources }).to_string();
         assert_eq!(
-            http(
+            raw_http_request(
                 &format!("{}:8719", node.host),
                 "POST /guard/report",
                 "Host: localhost\r\n",
@@ -111,7 +115,7 @@ fn reports_of_rust_processes_reach_the_metrics_store() {
         ("app=other", json!([])),
     ] {
         assert_eq!(
-            column(&node.get(&format!("/quota/v1/guarded?{query}")), "resource"),
+            field_values(&node.get(&format!("/quota/v1/guarded?{query}")), "resource"),
             expected,
             "{query}"
         );
@@ -124,13 +128,13 @@ fn reports_of_rust_processes_reach_the_metrics_store() {
     ] {
         let path = format!("/quota/v1/resources?{query}");
         assert_eq!(
-            node.column(&path, "resources", "resource"),
+            node.get_column(&path, "resources", "resource"),
             expected,
             "{query}"
         );
     }
-    node.fails("GET /quota/v1/resources?sort=x", Null, 400, "invalid_field");
-    node.fails(
+    node.assert_fails("GET /quota/v1/resources?sort=x", Null, 400, "invalid_field");
+    node.assert_fails(
         &format!("GET {}", query("sum(")),
         Null,
         400,

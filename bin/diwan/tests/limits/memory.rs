@@ -6,14 +6,14 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_seata::frame::{self, Form, Kind};
+use diwan_seata::frame::{self, EncodingCodes, Kind};
 use diwan_testkit::Node;
 use flate2::write::GzEncoder;
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::encoding::encode_varint;
 
-use super::{connect, declare, json_response, start_limited};
+use super::{connect_to_port, read_json_rejection, send_request_head, start_limited};
 
 const MIB: usize = 1 << 20;
 const JSON: &str = "Content-Type: application/json\r\nApp: test\r\n";
@@ -29,23 +29,23 @@ enum Request {
 }
 
 /// Returns `element` repeated between `head` and `tail`, a little shorter than `bytes`.
-fn repeated(head: &str, element: &str, tail: &str, bytes: usize) -> Vec<u8> {
+fn repeat_to_size(head: &str, element: &str, tail: &str, bytes: usize) -> Vec<u8> {
     let elements = element.repeat((bytes - 1_024) / element.len());
     [head, &elements, tail].concat().into()
 }
 
-fn objects(bytes: usize) -> Vec<u8> {
-    repeated("[", r#"{"a":1},"#, "{}]", bytes)
+fn json_objects(bytes: usize) -> Vec<u8> {
+    repeat_to_size("[", r#"{"a":1},"#, "{}]", bytes)
 }
 
-fn field(number: u8, content: &[u8]) -> Vec<u8> {
+fn protobuf_field(number: u8, content: &[u8]) -> Vec<u8> {
     let mut out = vec![number << 3 | 2];
     encode_varint(content.len() as u64, &mut out);
     [&out, content].concat()
 }
 
 fn empty_messages(number: u8, bytes: usize) -> Vec<u8> {
-    field(number, &[]).repeat(bytes / 2 - 1_024)
+    protobuf_field(number, &[]).repeat(bytes / 2 - 1_024)
 }
 
 /// Returns gzip members that expand to 1 GiB.
@@ -55,13 +55,13 @@ fn gzip_bomb() -> Vec<u8> {
     member.finish().unwrap().repeat(1_024)
 }
 
-fn seata(codec: u8, compressor: u8, body: &[u8]) -> Request {
-    let (mut out, form) = (Vec::new(), Form { codec, compressor });
+fn seata_request(codec: u8, compressor: u8, body: &[u8]) -> Request {
+    let (mut out, form) = (Vec::new(), EncodingCodes { codec, compressor });
     frame::write(&mut out, Kind::Request, form, 1, |out| out.extend(body));
     Request::Raw(out)
 }
 
-fn bolt(class: &str, codec: u8, content: &[u8]) -> Request {
+fn bolt_request(class: &str, codec: u8, content: &[u8]) -> Request {
     let head = [1, 1, 0, 1, 1, 0, 0, 0, 1, codec, 0, 0, 0x7f, 0];
     let class_length = (class.len() as u16).to_be_bytes();
     let length = (content.len() as u32).to_be_bytes();
@@ -78,12 +78,12 @@ fn bolt(class: &str, codec: u8, content: &[u8]) -> Request {
     )
 }
 
-fn remoting(header: &[u8], body: &[u8]) -> Request {
+fn remoting_request(header: &[u8], body: &[u8]) -> Request {
     let length = ((4 + header.len() + body.len()) as u32).to_be_bytes();
     Request::Raw([&length, &(header.len() as u32).to_be_bytes(), header, body].concat())
 }
 
-fn requests() -> Vec<(u16, Request)> {
+fn expensive_requests() -> Vec<(u16, Request)> {
     use Request::{Grpc, Http, Raw};
     let bomb = gzip_bomb();
     let names = (0..1_500_000).map(|number| format!("{number}=&"));
@@ -97,14 +97,14 @@ fn requests() -> Vec<(u16, Request)> {
         &empty_messages(2, 8 * MIB),
     ]
     .concat();
-    let listen = repeated(r#"{"configListenContexts":["#, "{},", "{}]}", 10 * MIB);
+    let listen = repeat_to_size(r#"{"configListenContexts":["#, "{},", "{}]}", 10 * MIB);
     let listen = [
-        field(2, &field(3, b"ConfigBatchListenRequest")),
-        field(3, &field(2, &listen)),
+        protobuf_field(2, &protobuf_field(3, b"ConfigBatchListenRequest")),
+        protobuf_field(3, &protobuf_field(2, &listen)),
     ];
-    let nested = |head: &str, bytes| [head.as_bytes(), &objects(bytes), b"}"].concat();
+    let nested = |head: &str, bytes| [head.as_bytes(), &json_objects(bytes), b"}"].concat();
     let publish = |kind: &str, head: &str| {
-        repeated(
+        repeat_to_size(
             &format!("dataId=a&group=g&type={kind}&content={head}"),
             "1,",
             "1]",
@@ -117,7 +117,7 @@ fn requests() -> Vec<(u16, Request)> {
     let export = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
     let callback = "/xxl-job-admin/api/callback";
     vec![
-        (8080, Http(callback, JSON, objects(64 * MIB))),
+        (8080, Http(callback, JSON, json_objects(64 * MIB))),
         (
             8080,
             Http(
@@ -126,7 +126,10 @@ fn requests() -> Vec<(u16, Request)> {
                 [b"[", &*nested(r#"{"handleMsg":"#, 16 * MIB), b"]"].concat(),
             ),
         ),
-        (8080, Http("/job/v1/jobs/a/trigger", JSON, objects(2 * MIB))),
+        (
+            8080,
+            Http("/job/v1/jobs/a/trigger", JSON, json_objects(2 * MIB)),
+        ),
         (
             8790,
             Http(
@@ -139,9 +142,9 @@ fn requests() -> Vec<(u16, Request)> {
             8792,
             Http("/saga/v1/sagas", JSON, nested(r#"{"params":"#, 2 * MIB)),
         ),
-        (8792, Http("/saga/v1/machines", JSON, objects(2 * MIB))),
-        (9603, Http("/api/clients/off", JSON, objects(2 * MIB))),
-        (9615, Http("/blacklist/update", JSON, objects(2 * MIB))),
+        (8792, Http("/saga/v1/machines", JSON, json_objects(2 * MIB))),
+        (9603, Http("/api/clients/off", JSON, json_objects(2 * MIB))),
+        (9615, Http("/blacklist/update", JSON, json_objects(2 * MIB))),
         (
             7091,
             Http("/metadata/v1/watch", FORM, names[..2 * MIB].to_vec()),
@@ -172,7 +175,7 @@ fn requests() -> Vec<(u16, Request)> {
             Http(
                 "/nacos/v1/ns/service?serviceName=a",
                 FORM,
-                [&b"selector="[..], &objects(2 * MIB)].concat(),
+                [&b"selector="[..], &json_objects(2 * MIB)].concat(),
             ),
         ),
         (8719, Http("/setRules", FORM, names)),
@@ -181,7 +184,7 @@ fn requests() -> Vec<(u16, Request)> {
             Http(
                 "/cluster/server/modifyFlowRules?namespace=a",
                 FORM,
-                [&b"data="[..], &objects(16 * MIB)].concat(),
+                [&b"data="[..], &json_objects(16 * MIB)].concat(),
             ),
         ),
         (
@@ -189,10 +192,10 @@ fn requests() -> Vec<(u16, Request)> {
             Http(
                 "/cluster/server/modifyFlowRules?namespace=b",
                 FORM,
-                repeated("data=[", rule, "{}]", 7 * MIB),
+                repeat_to_size("data=[", rule, "{}]", 7 * MIB),
             ),
         ),
-        (8719, Http("/guard/report", JSON, objects(32 * MIB))),
+        (8719, Http("/guard/report", JSON, json_objects(32 * MIB))),
         (
             4318,
             Http("/v1/traces", PROTOBUF, empty_messages(1, 16 * MIB)),
@@ -204,52 +207,58 @@ fn requests() -> Vec<(u16, Request)> {
         ),
         (
             9090,
-            Http("/api/v1/otlp/v1/metrics", JSON, objects(16 * MIB)),
+            Http("/api/v1/otlp/v1/metrics", JSON, json_objects(16 * MIB)),
         ),
         (9090, Http("/api/v1/write", GZIP, bomb.clone())),
-        (4318, Http("/diwan/v1/kept", JSON, objects(16 * MIB))),
-        (9411, Http("/api/v2/spans", JSON, objects(16 * MIB))),
-        (16686, Http("/api/traces", JSON, objects(2 * MIB))),
+        (4318, Http("/diwan/v1/kept", JSON, json_objects(16 * MIB))),
+        (9411, Http("/api/v2/spans", JSON, json_objects(16 * MIB))),
+        (16686, Http("/api/traces", JSON, json_objects(2 * MIB))),
         (7200, Http("/datas", JSON, nested(r#"{"a":"#, 16 * MIB))),
         (
             7200,
             Http(
                 "/datas",
                 JSON,
-                repeated("", "{\"a\":{\"b\":[1]}}\t", "", 8 * MIB),
+                repeat_to_size("", "{\"a\":{\"b\":[1]}}\t", "", 8 * MIB),
             ),
         ),
         (7200, Http("/datas", GZIP, bomb.clone())),
         (9848, Grpc("/Request/request", listen.concat())),
         (4317, Grpc(export, empty_messages(1, 16 * MIB))),
         (8081, Grpc(send, empty_messages(1, 16 * MIB))),
-        (9600, bolt(publisher, 11, &empty_messages(2, 32 * MIB))),
-        (8701, bolt(append, 11, &empty_messages(7, 32 * MIB))),
-        (8091, seata(2, 0, &merged)),
-        (8091, seata(1, 1, &bomb)),
+        (
+            9600,
+            bolt_request(publisher, 11, &empty_messages(2, 32 * MIB)),
+        ),
+        (8701, bolt_request(append, 11, &empty_messages(7, 32 * MIB))),
+        (8091, seata_request(2, 0, &merged)),
+        (8091, seata_request(1, 1, &bomb)),
         (
             9876,
-            remoting(
+            remoting_request(
                 &[&nested(r#"{"extFields":{"a":"#, 15 * MIB), &b"}"[..]].concat(),
                 &[],
             ),
         ),
-        (10911, remoting(br#"{"code":34}"#, &objects(16 * MIB))),
-        (10911, remoting(batch, &[0; 22].repeat(700_000))),
+        (
+            10911,
+            remoting_request(br#"{"code":34}"#, &json_objects(16 * MIB)),
+        ),
+        (10911, remoting_request(batch, &[0; 22].repeat(700_000))),
         (18730, Raw(vec![0xff; 16 * MIB])),
     ]
 }
 
 /// Reads until the connection ends, and returns what has arrived.
-fn response(mut stream: TcpStream) -> String {
+fn read_response(mut stream: TcpStream) -> String {
     let mut bytes = Vec::new();
     let _ = stream.read_to_end(&mut bytes);
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Sends a request and returns a description of the response.
-fn send(server: &Node, port: u16, request: &Request) -> String {
-    let mut stream = connect(server, port);
+fn send_request(server: &Node, port: u16, request: &Request) -> String {
+    let mut stream = connect_to_port(server, port);
     // The node may close the connection before everything is written.
     match request {
         Request::Http(path, headers, body) => {
@@ -263,24 +272,24 @@ fn send(server: &Node, port: u16, request: &Request) -> String {
             let _ = stream
                 .write_all(head.as_bytes())
                 .and_then(|()| stream.write_all(body));
-            response(stream)
+            read_response(stream)
         }
         Request::Raw(bytes) => {
             let _ = stream
                 .write_all(bytes)
                 .and_then(|()| stream.shutdown(Shutdown::Write));
-            response(stream)
+            read_response(stream)
         }
         Request::Grpc(path, message) => {
             let body = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
-            grpc(stream, path, body).unwrap_or_else(|error| error.to_string())
+            send_grpc(stream, path, body).unwrap_or_else(|error| error.to_string())
         }
     }
 }
 
 /// Returns the headers and trailers of a gRPC response.
 #[tokio::main(flavor = "current_thread")]
-async fn grpc(stream: TcpStream, path: &str, body: Vec<u8>) -> hyper::Result<String> {
+async fn send_grpc(stream: TcpStream, path: &str, body: Vec<u8>) -> hyper::Result<String> {
     stream.set_nonblocking(true).unwrap();
     let stream = TokioIo::new(tokio::net::TcpStream::from_std(stream).unwrap());
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
@@ -311,22 +320,22 @@ fn peak_mib(server: &Node) -> usize {
 #[test]
 #[ignore = "loads the node for a long time"]
 fn the_node_survives_expensive_requests_under_a_512_mib_cap() {
-    send_all("ulimit -d $(((512 + 120) * 1024)) && export MIMALLOC_ARENA_RESERVE=0");
+    send_expensive_requests("ulimit -d $(((512 + 120) * 1024)) && export MIMALLOC_ARENA_RESERVE=0");
 }
 
 #[test]
 #[ignore = "loads the node for a long time"]
 fn resident_memory_stays_below_512_mib_with_the_default_allocator_settings() {
-    send_all("ulimit -n 1024");
+    send_expensive_requests("ulimit -n 1024");
 }
 
 /// Sends every request alone, and then all of them concurrently.
-fn send_all(shell_setup: &str) {
+fn send_expensive_requests(shell_setup: &str) {
     let root = tempfile::tempdir().unwrap();
     let server = start_limited(root.path(), shell_setup);
-    let requests = requests();
+    let requests = expensive_requests();
     for (index, (port, request)) in requests.iter().enumerate() {
-        let text = send(&server, *port, request);
+        let text = send_request(&server, *port, request);
         let peak = peak_mib(&server);
         let last_line = text.lines().last().unwrap_or_default();
         println!(
@@ -342,7 +351,7 @@ fn send_all(shell_setup: &str) {
 
     thread::scope(|scope| {
         for (port, request) in requests.iter().chain(&requests) {
-            scope.spawn(|| send(&server, *port, request));
+            scope.spawn(|| send_request(&server, *port, request));
         }
     });
     let peak = peak_mib(&server);
@@ -360,21 +369,21 @@ fn send_all(shell_setup: &str) {
 fn stalled_senders_block_only_large_requests_and_only_for_a_while() {
     let root = tempfile::tempdir().unwrap();
     let server = start_limited(root.path(), "ulimit -n 1024");
-    let mut frame = connect(&server, 10911);
+    let mut frame = connect_to_port(&server, 10911);
     frame.write_all(&(15 * MIB as u32).to_be_bytes()).unwrap();
-    let body = declare(&server, 8080, "/xxl-job-admin/api/callback", 64 * MIB);
+    let body = send_request_head(&server, 8080, "/xxl-job-admin/api/callback", 64 * MIB);
     let reserved = (128 + 60) * MIB + 16;
     server.wait_for_text(
         "GET /metrics",
         &format!("_bytes{{budget=\"client\"}} {reserved}\n"),
     );
     server.wait_for_ok("PUT /config/v1/items/public/g/a", r#"{"content":"x"}"#);
-    let busy = json_response(declare(&server, 4318, "/v1/traces", 8 * MIB));
+    let busy = read_json_rejection(send_request_head(&server, 4318, "/v1/traces", 8 * MIB));
     assert!(
         busy.contains("503") && busy.contains("limits.request_memory_bytes_max"),
         "{busy}"
     );
-    assert!(json_response(body).starts_with("HTTP/1.1 408"));
+    assert!(read_json_rejection(body).starts_with("HTTP/1.1 408"));
     assert_eq!(frame.read(&mut [0]).unwrap(), 0);
     server.wait_for_text("GET /metrics", "reason=\"too_slow\"} 2\n");
 }
@@ -397,7 +406,7 @@ fn an_oversized_grpc_message_is_rejected_from_its_prefix() {
         ),
     ] {
         let prefix = [&[0][..], &(limit as u32 + 1).to_be_bytes()].concat();
-        let text = grpc(connect(&server, port), path, prefix).unwrap();
+        let text = send_grpc(connect_to_port(&server, port), path, prefix).unwrap();
         let is_exhausted = text.contains(r#""grpc-status": "8""#);
         assert!(
             is_exhausted && text.contains(&limit.to_string()),

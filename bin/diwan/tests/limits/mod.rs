@@ -9,7 +9,9 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
-use diwan_testkit::{Node, eventually, free_host, http, wait_for_listener, wait_timeout};
+use diwan_testkit::{
+    Node, eventually, free_host, raw_http_request, wait_for_listener, wait_timeout,
+};
 
 use crate::support::start_on_host_with;
 
@@ -33,15 +35,15 @@ fn start_limited(root: &Path, shell_setup: &str) -> Node {
     server
 }
 
-fn connect(server: &Node, port: u16) -> TcpStream {
+fn connect_to_port(server: &Node, port: u16) -> TcpStream {
     let stream = TcpStream::connect((&*server.host, port)).unwrap();
     stream.set_read_timeout(Some(wait_timeout())).unwrap();
     stream
 }
 
 /// Sends only the head of a POST request.
-fn declare(server: &Node, port: u16, path: &str, length: usize) -> TcpStream {
-    let mut stream = connect(server, port);
+fn send_request_head(server: &Node, port: u16, path: &str, length: usize) -> TcpStream {
+    let mut stream = connect_to_port(server, port);
     let host = &server.host;
     let head = format!(
         "POST {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n"
@@ -52,7 +54,7 @@ fn declare(server: &Node, port: u16, path: &str, length: usize) -> TcpStream {
 
 /// Reads a rejection up to the end of its JSON. The node keeps the connection open for a while,
 /// to discard the body that was declared.
-fn json_response(stream: TcpStream) -> String {
+fn read_json_rejection(stream: TcpStream) -> String {
     let mut bytes = Vec::new();
     BufReader::new(stream).read_until(b'}', &mut bytes).unwrap();
     String::from_utf8(bytes).unwrap()
@@ -63,10 +65,10 @@ fn a_connection_flood_leaves_storage_probes_and_the_admin_api_working() {
     let root = tempfile::tempdir().unwrap();
     let server = start_limited(root.path(), "ulimit -n 256");
     let open = |count: usize| format!("diwan_connections_open{{pool=\"client\"}} {count}\n");
-    let flood: Vec<_> = (0..300).map(|_| connect(&server, 8848)).collect();
+    let flood: Vec<_> = (0..300).map(|_| connect_to_port(&server, 8848)).collect();
     server.wait_for_text("GET /metrics", &open(144));
     for port in CLIENT_PORTS {
-        let closed = connect(&server, port).read(&mut [0]);
+        let closed = connect_to_port(&server, port).read(&mut [0]);
         assert_eq!(closed.unwrap(), 0, "port {port}");
     }
     assert!(server.log().contains("too many open connections"));
@@ -74,7 +76,9 @@ fn a_connection_flood_leaves_storage_probes_and_the_admin_api_working() {
     assert!(!metrics.contains("diwan_connections_rejected_total{pool=\"client\"} 0\n"));
     let probe = format!("{}:8791", server.host);
     assert_eq!(
-        http(&probe, "GET /readyz", "Host: node\r\n", "").unwrap().0,
+        raw_http_request(&probe, "GET /readyz", "Host: node\r\n", "")
+            .unwrap()
+            .0,
         200
     );
     server.wait_for_ok("PUT /config/v1/items/public/g/a", r#"{"content":"x"}"#);
@@ -84,7 +88,7 @@ fn a_connection_flood_leaves_storage_probes_and_the_admin_api_working() {
     let nacos = format!("{}:8848", server.host);
     let read = "GET /nacos/v1/cs/configs?dataId=a&group=g";
     eventually("a response on Nacos' port", || {
-        http(&nacos, read, "Host: node\r\n", "")
+        raw_http_request(&nacos, read, "Host: node\r\n", "")
     });
 }
 
@@ -115,7 +119,7 @@ fn an_oversized_request_is_rejected_from_its_content_length() {
         (9090, "/api/v1/query", 2 * MIB),
     ];
     for (port, path, limit) in routes {
-        let text = json_response(declare(&server, port, path, limit + 1));
+        let text = read_json_rejection(send_request_head(&server, port, path, limit + 1));
         let names_limit = text.contains(&format!("the limit is {limit} bytes"));
         assert!(
             text.starts_with("HTTP/1.1 413") && names_limit,

@@ -10,16 +10,16 @@ pub struct Client(pub TcpStream);
 
 impl Client {
     /// Reads the next command. Returns `None` if the connection was closed.
-    pub fn answer(&mut self) -> Option<(Command, Vec<u8>)> {
-        let mut read = Vec::new();
+    pub fn read_command(&mut self) -> Option<(Command, Vec<u8>)> {
+        let mut buffer = Vec::new();
         loop {
-            match decode(&read).unwrap() {
+            match decode(&buffer).unwrap() {
                 Decoded::Whole { command, body, .. } => return Some((command, body.to_vec())),
                 Decoded::Incomplete { bytes } => {
-                    let mut more = vec![0; bytes - read.len()];
-                    match self.0.read(&mut more) {
+                    let mut chunk = vec![0; bytes - buffer.len()];
+                    match self.0.read(&mut chunk) {
                         Ok(0) | Err(_) => return None,
-                        Ok(count) => read.extend(&more[..count]),
+                        Ok(count) => buffer.extend(&chunk[..count]),
                     }
                 }
             }
@@ -27,7 +27,7 @@ impl Client {
     }
 
     /// Sends a request without waiting for the response.
-    pub fn say(&mut self, code: i32, fields: &[(&'static str, &str)], body: &[u8]) {
+    pub fn send(&mut self, code: i32, fields: &[(&'static str, &str)], body: &[u8]) {
         let mut command = Command::request(code, 7);
         // The binary header has only 16 bits for the code.
         if i16::try_from(code).is_ok() {
@@ -41,17 +41,17 @@ impl Client {
         self.0.write_all(&out).unwrap();
     }
 
-    pub fn ask(
+    pub fn call(
         &mut self,
         code: i32,
         fields: &[(&'static str, &str)],
         body: &[u8],
     ) -> (Command, Vec<u8>) {
-        self.say(code, fields, body);
+        self.send(code, fields, body);
         // The server may send its own requests first, such as a change of a group's members.
-        let mut frames = std::iter::from_fn(|| self.answer());
-        let (answer, body) = frames.find(|(frame, _)| frame.is_response()).unwrap();
-        assert_eq!(answer.opaque, 7);
-        (answer, body)
+        let mut frames = std::iter::from_fn(|| self.read_command());
+        let (response, body) = frames.find(|(frame, _)| frame.is_response()).unwrap();
+        assert_eq!(response.opaque, 7);
+        (response, body)
     }
 }

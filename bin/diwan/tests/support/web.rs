@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 pub type Request = hyper::Request<String>;
 
 /// Starts a server. `respond` returns a status and a body, or `None` to close the connection.
-pub async fn serve<F>(
+pub async fn start_server<F>(
     tls: Option<ServerTls>,
     respond: impl Fn(Request) -> F + Clone + Send + Sync + 'static,
 ) -> SocketAddr

@@ -39,7 +39,7 @@ impl From<RpcError<NoException>> for WorkError {
     }
 }
 
-struct World {
+struct TxCluster {
     node: Node,
     /// Coordinator addresses of `node` and `others`.
     listen: Vec<String>,
@@ -47,11 +47,11 @@ struct World {
     _root: tempfile::TempDir,
 }
 
-fn start() -> World {
-    start_many(1)
+fn start_single_node() -> TxCluster {
+    start_cluster(1)
 }
 
-fn start_many(count: usize) -> World {
+fn start_cluster(count: usize) -> TxCluster {
     let root = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..count).map(|_| free_address()).collect();
     let (peers, mut listens) = (ids.join(","), Vec::new());
@@ -62,7 +62,7 @@ fn start_many(count: usize) -> World {
         fs::write(&config, text).unwrap();
         listens.push(listen);
         let config = config.to_str().unwrap();
-        let more = [
+        let arguments = [
             "--no-registry",
             "--no-saga",
             "--peers",
@@ -70,12 +70,12 @@ fn start_many(count: usize) -> World {
             "--config",
             config,
         ];
-        start_node(root.path(), id, &more)
+        start_node(root.path(), id, &arguments)
     };
     let mut nodes: Vec<Node> = ids.iter().map(node).collect();
     nodes.iter().for_each(Node::wait_for_groups);
 
-    World {
+    TxCluster {
         node: nodes.remove(0),
         listen: listens,
         others: nodes,
@@ -83,7 +83,7 @@ fn start_many(count: usize) -> World {
     }
 }
 
-impl World {
+impl TxCluster {
     fn client(&self, application: &str) -> TxClient {
         TxClient::start(TxOptions::new(application, &self.listen)).unwrap()
     }
@@ -105,8 +105,8 @@ impl World {
     }
 
     /// Returns the output of `diwan tx list`.
-    fn list(&self) -> String {
-        let (code, out, err) = list(&self.node);
+    fn list_transactions(&self) -> String {
+        let (code, out, err) = run_tx_list(&self.node);
         assert_eq!(code, 0, "{err}");
         out
     }
@@ -114,7 +114,7 @@ impl World {
     #[track_caller]
     fn wait_for_no_transactions(&self) -> impl Future<Output = String> {
         eventually_value_async(
-            async move || self.list(),
+            async move || self.list_transactions(),
             |list| list == "no transactions\n",
         )
     }
@@ -122,7 +122,7 @@ impl World {
 
 /// Runs `diwan tx list` against `node` and returns its exit code, standard output and standard
 /// error.
-fn list(node: &Node) -> (i32, String, String) {
+fn run_tx_list(node: &Node) -> (i32, String, String) {
     node.cli(&["tx", "list"])
 }
 
@@ -151,7 +151,7 @@ impl Account {
         }
     }
 
-    fn note(&self, step: &str, amount: &Amount) {
+    fn record_step(&self, step: &str, amount: &Amount) {
         let text = format!("{step} {} {}", amount.account, amount.cents);
         self.steps.lock().unwrap().push(text);
     }
@@ -161,9 +161,9 @@ impl Account {
     }
 }
 
-struct Change(Arc<Account>);
+struct ChangeAction(Arc<Account>);
 
-impl TccAction for Change {
+impl TccAction for ChangeAction {
     type Arguments = Amount;
     type Prepared = ();
     type Error = String;
@@ -177,7 +177,7 @@ impl TccAction for Change {
         if amount.cents < 0 {
             return Err("a negative amount".into());
         }
-        self.0.note("try", amount);
+        self.0.record_step("try", amount);
         Ok(())
     }
 
@@ -189,12 +189,12 @@ impl TccAction for Change {
         if self.0.fails.load(SeqCst) {
             return Err("not now".into());
         }
-        self.0.note("commit", &amount);
+        self.0.record_step("commit", &amount);
         Ok(())
     }
 
     async fn rollback(&self, _: &Branch, amount: Amount) -> Result<(), String> {
-        self.0.note("rollback", &amount);
+        self.0.record_step("rollback", &amount);
         Ok(())
     }
 }
@@ -209,9 +209,9 @@ trait Participant {
     fn blocking_xid(&self) -> String;
 }
 
-struct Participating(Tcc<Change>);
+struct ParticipantService(Tcc<ChangeAction>);
 
-impl Participant for Participating {
+impl Participant for ParticipantService {
     async fn change(&self, account: String, cents: i64) -> String {
         match self.0.prepare(&Amount { account, cents }).await {
             Ok(()) => String::new(),
@@ -229,30 +229,30 @@ impl Participant for Participating {
 }
 
 /// A participant in its own application, and an RPC client for it.
-struct Part {
+struct RunningParticipant {
     account: Arc<Account>,
     tx: TxClient,
     client: ParticipantClient,
     _server: Server,
 }
 
-fn participant(world: &World, name: &str) -> Part {
+fn start_participant(cluster: &TxCluster, name: &str) -> RunningParticipant {
     let account = Arc::new(Account::named(name));
-    let tx = world.client(name);
-    let tcc = tx.tcc(Change(account.clone())).unwrap();
+    let tx = cluster.client(name);
+    let tcc = tx.tcc(ChangeAction(account.clone())).unwrap();
     let server = Server::builder("127.0.0.1:0")
-        .publish(ParticipantServer::new(Participating(tcc)))
+        .publish(ParticipantServer::new(ParticipantService(tcc)))
         .start()
         .unwrap();
-    Part {
+    RunningParticipant {
         account,
         tx,
-        client: calling(&format!("bolt://{}", server.local_addr())),
+        client: participant_client(&format!("bolt://{}", server.local_addr())),
         _server: server,
     }
 }
 
-fn calling(url: &str) -> ParticipantClient {
+fn participant_client(url: &str) -> ParticipantClient {
     let options = ConsumerOptions {
         filters: vec![Arc::new(XidFilter)],
         timeout: wait_timeout(),
@@ -261,7 +261,7 @@ fn calling(url: &str) -> ParticipantClient {
     ParticipantClient::direct(url, options).unwrap()
 }
 
-impl Part {
+impl RunningParticipant {
     async fn change(&self, account: &str, cents: i64) -> Result<(), WorkError> {
         let problem = self.client.change(account.into(), cents).await?;
         if problem.is_empty() {
@@ -275,8 +275,8 @@ impl Part {
 #[diwan::transactional(name = "transfer", timeout_ms = 20_000, client = client)]
 async fn transfer(
     client: &TxClient,
-    from: &Part,
-    to: &Part,
+    from: &RunningParticipant,
+    to: &RunningParticipant,
     cents: [i64; 2],
 ) -> Result<String, WorkError> {
     from.change("a", cents[0]).await?;
@@ -288,25 +288,28 @@ async fn transfer(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_participants_do_all_or_nothing() {
-    let world = start();
-    let client = world.client("shop");
-    let (one, other) = (participant(&world, "one"), participant(&world, "other"));
-    let xid = transfer(&client, &one, &other, [5, 5]).await.unwrap();
-    assert!(xid.starts_with(&world.listen[0]), "{xid}");
-    assert_eq!(one.account.steps(), ["try a 5", "commit a 5"]);
-    assert_eq!(other.account.steps(), ["try b 5", "commit b 5"]);
+async fn two_participants_commit_or_roll_back_together() {
+    let cluster = start_single_node();
+    let client = cluster.client("shop");
+    let (first, second) = (
+        start_participant(&cluster, "one"),
+        start_participant(&cluster, "other"),
+    );
+    let xid = transfer(&client, &first, &second, [5, 5]).await.unwrap();
+    assert!(xid.starts_with(&cluster.listen[0]), "{xid}");
+    assert_eq!(first.account.steps(), ["try a 5", "commit a 5"]);
+    assert_eq!(second.account.steps(), ["try b 5", "commit b 5"]);
     assert_eq!(client.status(&xid).await, Ok(GlobalStatus::Finished));
     // The second participant rejects its try.
-    let refused = transfer(&client, &one, &other, [7, -7]).await;
+    let rejected = transfer(&client, &first, &second, [7, -7]).await;
     assert!(
-        matches!(&refused, Err(WorkError::Other(why)) if why == "a negative amount"),
-        "{refused:?}"
+        matches!(&rejected, Err(WorkError::Other(reason)) if reason == "a negative amount"),
+        "{rejected:?}"
     );
-    assert_eq!(one.account.steps()[2..], ["try a 7", "rollback a 7"]);
+    assert_eq!(first.account.steps()[2..], ["try a 7", "rollback a 7"]);
     // The second branch was registered, so it is rolled back although its try failed.
-    assert_eq!(other.account.steps()[2..], ["rollback b -7"]);
-    world.wait_for_no_transactions().await;
+    assert_eq!(second.account.steps()[2..], ["rollback b -7"]);
+    cluster.wait_for_no_transactions().await;
     // Check the counters. Outside a transaction, no try is made and no XID is sent.
     let counters = client.counters();
     assert_eq!((counters.begun, counters.ended), (2, 2));
@@ -314,7 +317,7 @@ async fn two_participants_do_all_or_nothing() {
         counters.connections >= 1 && counters.end_failed == 0,
         "{counters}"
     );
-    let counters = one.tx.counters();
+    let counters = first.tx.counters();
     let branches = (
         counters.branches_registered,
         counters.branches_committed,
@@ -323,18 +326,18 @@ async fn two_participants_do_all_or_nothing() {
     assert_eq!(branches, (2, 1, 1));
     let line = "\ndiwan_tx_client_branches_committed_total 1\n";
     assert!(counters.to_string().contains(line), "{counters}");
-    let alone = one.change("a", 1).await;
+    let alone = first.change("a", 1).await;
     assert!(
-        matches!(&alone, Err(WorkError::Other(why)) if why == "TCC action one was called outside a transaction")
+        matches!(&alone, Err(WorkError::Other(reason)) if reason == "TCC action one was called outside a transaction")
     );
-    assert_eq!(one.client.xid().await.unwrap(), "");
+    assert_eq!(first.client.xid().await.unwrap(), "");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
-    let world = start();
-    let client = world.client("shop");
-    let one = participant(&world, "one");
+async fn timed_out_panicking_or_dropped_work_is_rolled_back() {
+    let cluster = start_single_node();
+    let client = cluster.client("shop");
+    let first = start_participant(&cluster, "one");
     let short = Transactional {
         timeout: Duration::from_millis(700),
         ..Transactional::new("short")
@@ -342,8 +345,8 @@ async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
     // The coordinator rolls the transaction back, and the caller gets the timeout error when its
     // body finishes.
     let late = short.run(&client, async {
-        one.change("a", 1).await?;
-        eventually_value_async(async || one.account.steps(), |steps| steps.len() == 2).await;
+        first.change("a", 1).await?;
+        eventually_value_async(async || first.account.steps(), |steps| steps.len() == 2).await;
         Ok::<_, WorkError>(())
     });
     let late = late.await;
@@ -354,7 +357,7 @@ async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
         ),
         "{late:?}"
     );
-    assert_eq!(one.account.steps(), ["try a 1", "rollback a 1"]);
+    assert_eq!(first.account.steps(), ["try a 1", "rollback a 1"]);
     // Committing a timed-out or unknown transaction returns the corresponding status.
     let xid = client
         .begin("late", Duration::from_millis(1))
@@ -362,8 +365,8 @@ async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
         .unwrap();
     tokio::time::sleep(Duration::from_millis(5)).await;
     let status = client.commit(&xid).await.unwrap();
-    let told = [GlobalStatus::TimeoutRollbacking, GlobalStatus::Finished];
-    assert!(told.contains(&status), "{status}");
+    let expected_statuses = [GlobalStatus::TimeoutRollbacking, GlobalStatus::Finished];
+    assert!(expected_statuses.contains(&status), "{status}");
     assert_eq!(
         client.commit("1.2.3.4:5:6").await,
         Ok(GlobalStatus::Finished)
@@ -371,7 +374,7 @@ async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
 
     let long = Transactional::new("long");
     let panics = tokio::spawn({
-        let (client, call) = (client.clone(), one.client.clone());
+        let (client, call) = (client.clone(), first.client.clone());
         let long = long.clone();
         async move {
             long.run(&client, async {
@@ -383,11 +386,11 @@ async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
         }
     });
     assert!(panics.await.unwrap_err().is_panic());
-    assert_eq!(one.account.steps()[2..], ["try p 2", "rollback p 2"]);
+    assert_eq!(first.account.steps()[2..], ["try p 2", "rollback p 2"]);
 
     let has_tried = tokio::sync::Notify::new();
     let work = long.run(&client, async {
-        one.change("d", 3).await?;
+        first.change("d", 3).await?;
         has_tried.notify_one();
         std::future::pending::<Result<(), WorkError>>().await
     });
@@ -395,9 +398,9 @@ async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
         result = work => panic!("the work finished before it was dropped: {result:?}"),
         () = has_tried.notified() => {}
     }
-    eventually_value_async(async || one.account.steps(), |steps| steps.len() == 6).await;
-    assert_eq!(one.account.steps()[4..], ["try d 3", "rollback d 3"]);
-    world.wait_for_no_transactions().await;
+    eventually_value_async(async || first.account.steps(), |steps| steps.len() == 6).await;
+    assert_eq!(first.account.steps()[4..], ["try d 3", "rollback d 3"]);
+    cluster.wait_for_no_transactions().await;
 }
 
 #[diwan::transactional(client = client)]
@@ -429,11 +432,11 @@ async fn outer(
 }
 
 #[tokio::test]
-async fn nested_work_takes_part_as_it_says() {
-    let world = start();
-    let client = world.client("shop");
+async fn nested_work_follows_its_propagation_mode() {
+    let cluster = start_single_node();
+    let client = cluster.client("shop");
     for fail in [false, true] {
-        for (propagation, takes_part) in [
+        for (propagation, joins) in [
             (Propagation::Required, true),
             (Propagation::Supports, true),
             (Propagation::Mandatory, true),
@@ -443,11 +446,11 @@ async fn nested_work_takes_part_as_it_says() {
         ] {
             let [before, inside, after] = outer(&client, propagation, fail).await.unwrap();
             assert_eq!(before, after);
-            assert_eq!(inside == before, takes_part, "{propagation:?}: {inside}");
+            assert_eq!(inside == before, joins, "{propagation:?}: {inside}");
             match propagation {
                 Propagation::NotSupported => assert_eq!(inside, ""),
                 Propagation::Never => assert!(inside.contains("must not run in a transaction")),
-                Propagation::RequiresNew => assert!(inside.starts_with(&world.listen[0])),
+                Propagation::RequiresNew => assert!(inside.starts_with(&cluster.listen[0])),
                 _ => {}
             }
         }
@@ -471,7 +474,7 @@ async fn nested_work_takes_part_as_it_says() {
         mandatory,
         Err(WorkError::Transaction(TransactionError::NotInTransaction(name))) if name == "alone"
     ));
-    world.wait_for_no_transactions().await;
+    cluster.wait_for_no_transactions().await;
 }
 
 struct Shop {
@@ -496,12 +499,12 @@ async fn installed(count: usize) -> Result<String, WorkError> {
 }
 
 #[tokio::test]
-async fn methods_are_transactions_and_the_process_has_a_client() {
-    let world = start();
-    let tx = world.client("shop");
-    let nobody = installed(0).await;
+async fn transactional_functions_use_their_own_or_the_installed_client() {
+    let cluster = start_single_node();
+    let tx = cluster.client("shop");
+    let without_client = installed(0).await;
     assert!(matches!(
-        nobody,
+        without_client,
         Err(WorkError::Transaction(TransactionError::NoClient))
     ));
     tx.install().unwrap();
@@ -510,23 +513,30 @@ async fn methods_are_transactions_and_the_process_has_a_client() {
     let (inner, names) = shop.order(Vec::new()).await.unwrap();
     assert_ne!([inner], *names);
     let failed = shop.order(vec!["x".into()]).await;
-    assert!(matches!(failed, Err(WorkError::Other(why)) if why == "deliberate failure"));
-    world.wait_for_no_transactions().await;
+    assert!(matches!(failed, Err(WorkError::Other(reason)) if reason == "deliberate failure"));
+    cluster.wait_for_no_transactions().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_branch_that_cannot_yet_is_told_again() {
-    let world = start();
-    let client = world.client("shop");
-    let (one, other) = (participant(&world, "one"), participant(&world, "other"));
-    one.account.panics.store(true, SeqCst);
-    other.account.fails.store(true, SeqCst);
+async fn failed_branch_commit_is_retried() {
+    let cluster = start_single_node();
+    let client = cluster.client("shop");
+    let (first, second) = (
+        start_participant(&cluster, "one"),
+        start_participant(&cluster, "other"),
+    );
+    first.account.panics.store(true, SeqCst);
+    second.account.fails.store(true, SeqCst);
     // The call succeeds once the commit is decided, although the branches are still being retried.
-    transfer(&client, &one, &other, [1, 2]).await.unwrap();
-    assert!(world.list().contains("CommitRetrying"), "{}", world.list());
-    one.account.panics.store(false, SeqCst);
-    other.account.fails.store(false, SeqCst);
-    world.wait_for_no_transactions().await;
-    assert_eq!(one.account.steps(), ["try a 1", "commit a 1"]);
-    assert_eq!(other.account.steps(), ["try b 2", "commit b 2"]);
+    transfer(&client, &first, &second, [1, 2]).await.unwrap();
+    assert!(
+        cluster.list_transactions().contains("CommitRetrying"),
+        "{}",
+        cluster.list_transactions()
+    );
+    first.account.panics.store(false, SeqCst);
+    second.account.fails.store(false, SeqCst);
+    cluster.wait_for_no_transactions().await;
+    assert_eq!(first.account.steps(), ["try a 1", "commit a 1"]);
+    assert_eq!(second.account.steps(), ["try b 2", "commit b 2"]);
 }

@@ -28,7 +28,7 @@ pub use connection::Body;
 use connection::Connection;
 pub use origin::{Origin, UrlError};
 use pool::Pool;
-pub use pool::Reuse;
+pub use pool::ReusePolicy;
 
 /// The reason why a request has no complete response.
 #[derive(Debug, thiserror::Error)]
@@ -125,7 +125,7 @@ pub struct Client {
 impl Client {
     /// Keeps connections open for further requests.
     #[must_use]
-    pub fn with_reuse(mut self, reuse: Reuse) -> Self {
+    pub fn with_reuse(mut self, reuse: ReusePolicy) -> Self {
         self.pool = Some(Arc::new(Pool::new(reuse)));
         self
     }
@@ -157,7 +157,7 @@ impl Client {
         body: Bytes,
         limits: Limits,
     ) -> Result<Response<Bytes>, Error> {
-        let request = complete(origin, request, body)?;
+        let request = complete_request(origin, request, body)?;
         let mut connection = match &self.pool {
             Some(pool) => pool.take(origin).await,
             None => None,
@@ -192,7 +192,7 @@ impl Client {
         request: Builder,
         body: Bytes,
     ) -> Result<Response<Body>, Error> {
-        let request = complete(origin, request, body)?;
+        let request = complete_request(origin, request, body)?;
         self.connect(origin).await?.send(request).await
     }
 
@@ -202,17 +202,18 @@ impl Client {
         let _ = stream.set_nodelay(true);
         if origin.is_tls() {
             // The state of a handshake is large, and plaintext requests should not carry it.
-            Box::pin(self.encrypt(origin, stream)).await
+            Box::pin(self.start_tls(origin, stream)).await
         } else {
             Connection::new(stream, self.title_case_headers).await
         }
     }
 
     #[cfg(feature = "client-tls")]
-    async fn encrypt(&self, origin: &Origin, stream: TcpStream) -> Result<Connection, Error> {
-        let system = || ClientTls::from_system_roots("localhost").map_err(|why| why.to_string());
-        let trust = self.trust.get_or_init(system).as_ref();
-        let trust = trust.map_err(|why| Error::NoAuthorities(why.clone()))?;
+    async fn start_tls(&self, origin: &Origin, stream: TcpStream) -> Result<Connection, Error> {
+        let load_system_roots =
+            || ClientTls::from_system_roots("localhost").map_err(|reason| reason.to_string());
+        let trust = self.trust.get_or_init(load_system_roots).as_ref();
+        let trust = trust.map_err(|reason| Error::NoAuthorities(reason.clone()))?;
         let tls = trust.to_server(origin.server_name());
         let tls = tls.map_err(|error| Error::Connect(io::Error::other(error)))?;
         let stream = tls.connect(stream).await.map_err(Error::Handshake)?;
@@ -252,10 +253,14 @@ pub fn send_blocking(
     })
 }
 
-fn complete(origin: &Origin, mut request: Builder, body: Bytes) -> Result<Request<Bytes>, Error> {
+fn complete_request(
+    origin: &Origin,
+    mut request: Builder,
+    body: Bytes,
+) -> Result<Request<Bytes>, Error> {
     if request
         .headers_ref()
-        .is_some_and(|all| !all.contains_key(HOST))
+        .is_some_and(|headers| !headers.contains_key(HOST))
     {
         request = request.header(HOST, origin.address());
     }

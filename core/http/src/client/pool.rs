@@ -12,7 +12,7 @@ use super::{Connection, Origin};
 
 /// The conditions under which a connection is used for another request.
 #[derive(Clone, Copy, Debug)]
-pub struct Reuse {
+pub struct ReusePolicy {
     /// A connection that was idle for longer is not used again.
     pub idle_timeout: Duration,
     /// Keeps a connection only if the response contains `Connection: keep-alive`. Other servers
@@ -22,13 +22,13 @@ pub struct Reuse {
 
 #[derive(Debug)]
 pub(super) struct Pool {
-    reuse: Reuse,
+    reuse: ReusePolicy,
     /// The connections of each server, with the most recently used one last.
     idle: Mutex<HashMap<Origin, Vec<(Connection, Instant)>>>,
 }
 
 impl Pool {
-    pub(super) fn new(reuse: Reuse) -> Self {
+    pub(super) fn new(reuse: ReusePolicy) -> Self {
         let idle = Mutex::default();
         Self { reuse, idle }
     }
@@ -36,11 +36,11 @@ impl Pool {
     /// Returns the most recently used connection that is still open.
     pub(super) async fn take(&self, origin: &Origin) -> Option<Connection> {
         loop {
-            let (mut connection, since) = {
+            let (mut connection, idle_since) = {
                 let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
                 idle.get_mut(origin)?.pop()?
             };
-            if self.is_fresh(since) && connection.is_ready().await {
+            if self.is_fresh(idle_since) && connection.is_ready().await {
                 return Some(connection);
             }
         }
@@ -59,11 +59,15 @@ impl Pool {
             return connections.push(entry);
         }
         // Servers that are gone are removed here, so that the map does not grow without bound.
-        idle.retain(|_, all| all.last().is_some_and(|(_, since)| self.is_fresh(*since)));
+        idle.retain(|_, server_connections| {
+            server_connections
+                .last()
+                .is_some_and(|(_, idle_since)| self.is_fresh(*idle_since))
+        });
         idle.insert(origin.clone(), vec![entry]);
     }
 
-    fn is_fresh(&self, since: Instant) -> bool {
-        since.elapsed() < self.reuse.idle_timeout
+    fn is_fresh(&self, idle_since: Instant) -> bool {
+        idle_since.elapsed() < self.reuse.idle_timeout
     }
 }

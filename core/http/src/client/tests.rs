@@ -5,12 +5,13 @@ use std::sync::mpsc::{Receiver, channel};
 use super::*;
 
 const LIMITS: Limits = Limits::new(Duration::from_secs(60), 4);
-const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
-const KEPT: &str = "HTTP/1.1 200 OK\r\nConnection: keep-alive\r\nContent-Length: 2\r\n\r\nok";
+const OK_RESPONSE: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
+const KEEP_ALIVE_RESPONSE: &str =
+    "HTTP/1.1 200 OK\r\nConnection: keep-alive\r\nContent-Length: 2\r\n\r\nok";
 
 /// Starts a server that sends `response` after each request head. It reports each head with the
 /// number of its connection.
-fn server(response: &'static str) -> (Origin, Receiver<(usize, String)>) {
+fn start_server(response: &'static str) -> (Origin, Receiver<(usize, String)>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let origin = Origin::plain(listener.local_addr().unwrap());
     let (sender, heads) = channel();
@@ -31,7 +32,7 @@ fn server(response: &'static str) -> (Origin, Receiver<(usize, String)>) {
     (origin, heads)
 }
 
-async fn get(client: &Client, origin: &Origin, limits: Limits) -> Result<Bytes, Error> {
+async fn get_body(client: &Client, origin: &Origin, limits: Limits) -> Result<Bytes, Error> {
     let response = client.send(origin, Request::get("/"), Bytes::new(), limits);
     Ok(response.await?.into_body())
 }
@@ -39,21 +40,21 @@ async fn get(client: &Client, origin: &Origin, limits: Limits) -> Result<Bytes, 
 #[tokio::test]
 async fn connections_are_reused_as_configured() {
     let reuse = |idle_seconds, needs_keep_alive_header| {
-        Client::default().with_reuse(Reuse {
+        Client::default().with_reuse(ReusePolicy {
             idle_timeout: Duration::from_secs(idle_seconds),
             needs_keep_alive_header,
         })
     };
     for (client, response, second_connection) in [
-        (Client::default(), KEPT, 1),
-        (reuse(60, false), OK, 0),
-        (reuse(60, true), OK, 1),
-        (reuse(60, true), KEPT, 0),
-        (reuse(0, true), KEPT, 1),
+        (Client::default(), KEEP_ALIVE_RESPONSE, 1),
+        (reuse(60, false), OK_RESPONSE, 0),
+        (reuse(60, true), OK_RESPONSE, 1),
+        (reuse(60, true), KEEP_ALIVE_RESPONSE, 0),
+        (reuse(0, true), KEEP_ALIVE_RESPONSE, 1),
     ] {
-        let (origin, heads) = server(response);
+        let (origin, heads) = start_server(response);
         for connection in [0, second_connection] {
-            assert_eq!(get(&client, &origin, LIMITS).await.unwrap(), "ok");
+            assert_eq!(get_body(&client, &origin, LIMITS).await.unwrap(), "ok");
             let (number, head) = heads.recv().unwrap();
             assert_eq!(number, connection, "{client:?} {response}");
             assert!(head.contains("\r\nhost: "), "{head}");
@@ -68,11 +69,17 @@ async fn errors_report_whether_the_request_may_have_arrived() {
     let large = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n";
     for (response, limits, message) in [
         ("", short, "no response within 50ms"),
-        (&OK[..OK.len() - 1], short, "no response within 50ms"),
+        (
+            &OK_RESPONSE[..OK_RESPONSE.len() - 1],
+            short,
+            "no response within 50ms",
+        ),
         (large, LIMITS, "the limit is 4 bytes"),
         ("SSH-2.0-x\r\n\r\n", LIMITS, "invalid HTTP"),
     ] {
-        let error = get(&client, &server(response).0, limits).await.unwrap_err();
+        let error = get_body(&client, &start_server(response).0, limits)
+            .await
+            .unwrap_err();
         assert!(error.to_string().contains(message), "{error}");
         assert!(!error.was_not_sent(), "{error}");
     }
@@ -80,13 +87,13 @@ async fn errors_report_whether_the_request_may_have_arrived() {
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let origin = Origin::plain(closed.local_addr().unwrap());
-    let error = get(&client, &origin, LIMITS).await.unwrap_err();
+    let error = get_body(&client, &origin, LIMITS).await.unwrap_err();
     assert!(error.was_not_sent(), "{error}");
 }
 
 #[test]
 fn the_blocking_call_works_inside_and_outside_of_a_runtime() {
-    let (origin, heads) = server(OK);
+    let (origin, heads) = start_server(OK_RESPONSE);
     let post = || send_blocking(&origin, Request::post("/a?b"), Bytes::new(), LIMITS).unwrap();
     assert_eq!(post().body(), "ok");
     let host = origin.address();

@@ -50,7 +50,7 @@ pub fn default_rules(_: &Parts) -> (usize, Syntax) {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Rejection {
+enum BodyRejection {
     #[error(transparent)]
     Body(#[from] BodyError),
     #[error(transparent)]
@@ -62,31 +62,37 @@ enum Rejection {
 /// Serves a port with the default limits until the process ends.
 pub async fn serve(listener: TcpListener, router: Router) {
     let router = with_body_rules(router, default_rules);
-    super::serve_in(&CLIENT_CONNECTIONS, listener, router).await;
+    super::serve_with_pool(&CLIENT_CONNECTIONS, listener, router).await;
 }
 
 /// Returns a router that reads and checks each body before `router` gets the request.
 pub fn with_body_rules(router: Router, rules: BodyRules) -> Router {
-    router.layer(from_fn_with_state(rules, read))
+    router.layer(from_fn_with_state(rules, read_and_check_body))
 }
 
-async fn read(State(rules): State<BodyRules>, request: Request, next: Next) -> Response {
+async fn read_and_check_body(
+    State(rules): State<BodyRules>,
+    request: Request,
+    next: Next,
+) -> Response {
     let (head, mut body) = request.into_parts();
     let (limit, syntax) = rules(&head);
     let rejection = match read_body(&mut body, limit, &CLIENT_MEMORY).await {
-        Ok((bytes, mut reservation)) => match check(&head, &bytes, syntax, &mut reservation) {
-            Ok(()) => return next.run(Request::from_parts(head, bytes.into())).await,
-            Err(rejection) => rejection,
-        },
+        Ok((bytes, mut reservation)) => {
+            match check_element_limits(&head, &bytes, syntax, &mut reservation) {
+                Ok(()) => return next.run(Request::from_parts(head, bytes.into())).await,
+                Err(rejection) => rejection,
+            }
+        }
         Err(error) => {
             // A client that expects `100 Continue` has not sent its body.
             if !head.headers.contains_key(header::EXPECT) {
-                tokio::spawn(tokio::time::timeout(DISCARD_TIMEOUT, discard(body)));
+                tokio::spawn(tokio::time::timeout(DISCARD_TIMEOUT, discard_body(body)));
             }
             error.into()
         }
     };
-    let status = if let Rejection::Body(error) = &rejection {
+    let status = if let BodyRejection::Body(error) = &rejection {
         StatusCode::from_u16(error.http_status()).unwrap_or(StatusCode::BAD_REQUEST)
     } else {
         CLIENT_MEMORY.count_too_large();
@@ -104,8 +110,8 @@ async fn read(State(rules): State<BodyRules>, request: Request, next: Next) -> R
 
 /// Returns an OTLP error response in the encoding of the request with these headers.
 pub fn otlp_error(request: &HeaderMap, status: StatusCode, message: impl ToString) -> Response {
-    let kind = request.get(header::CONTENT_TYPE);
-    let encoding = Encoding::of(kind.map_or(&[], |kind| kind.as_bytes()));
+    let content_type = request.get(header::CONTENT_TYPE);
+    let encoding = Encoding::of(content_type.map_or(&[], |content_type| content_type.as_bytes()));
     let body = encoding.encode(&RpcStatus::new(status.as_u16(), message));
     (
         status,
@@ -115,22 +121,22 @@ pub fn otlp_error(request: &HeaderMap, status: StatusCode, message: impl ToStrin
         .into_response()
 }
 
-fn check(
+fn check_element_limits(
     head: &Parts,
     body: &[u8],
     syntax: Syntax,
     reservation: &mut Reservation,
-) -> Result<(), Rejection> {
+) -> Result<(), BodyRejection> {
     let (is_json, is_form) = match syntax {
         Syntax::Json => (true, false),
         Syntax::Form => (false, true),
         Syntax::CheckedByRoute | Syntax::Otlp => (false, false),
         Syntax::Detect => {
-            let kind = head.headers.get(header::CONTENT_TYPE);
-            let kind = kind.map_or(&[][..], |kind| kind.as_bytes());
+            let content_type = head.headers.get(header::CONTENT_TYPE);
+            let content_type = content_type.map_or(&[][..], |content_type| content_type.as_bytes());
             (
                 matches!(body.trim_ascii_start().first(), Some(b'{' | b'[')),
-                kind.starts_with(b"application/x-www-form-urlencoded"),
+                content_type.starts_with(b"application/x-www-form-urlencoded"),
             )
         }
     };
@@ -147,6 +153,6 @@ fn check(
     Ok(())
 }
 
-async fn discard(mut body: Body) {
+async fn discard_body(mut body: Body) {
     while let Some(Ok(_)) = body.frame().await {}
 }

@@ -36,7 +36,7 @@ pub fn content_encoding(headers: &HeaderMap) -> &str {
 pub fn decompress(encoding: &str, body: Bytes) -> Result<Bytes, DecompressError> {
     let mut plain = Vec::new();
     let limit = DECOMPRESSED_BYTES_MAX as u64 + 1;
-    let read = match &*encoding.to_ascii_lowercase() {
+    let read_result = match &*encoding.to_ascii_lowercase() {
         "" | "identity" => return Ok(body),
         "gzip" => MultiGzDecoder::new(&*body)
             .take(limit)
@@ -44,13 +44,13 @@ pub fn decompress(encoding: &str, body: Bytes) -> Result<Bytes, DecompressError>
         "deflate" => ZlibDecoder::new(&*body).take(limit).read_to_end(&mut plain),
         "zstd" => read_zstd(&body, limit, &mut plain),
         "snappy" => return read_snappy(&body).map(Bytes::from),
-        other => {
+        unsupported => {
             return Err(DecompressError::Malformed(format!(
-                "unsupported content encoding {other:.100?}: use gzip, deflate, snappy or zstd"
+                "unsupported content encoding {unsupported:.100?}: use gzip, deflate, snappy or zstd"
             )));
         }
     };
-    read.map_err(|error| {
+    read_result.map_err(|error| {
         DecompressError::Malformed(format!("malformed {encoding} body: {error}"))
     })?;
     if plain.len() > DECOMPRESSED_BYTES_MAX {
@@ -67,8 +67,8 @@ fn read_snappy(block: &[u8]) -> Result<Vec<u8>, DecompressError> {
     }
     // The decoder allocates the declared length, so a short block must not declare a large one.
     if length > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {
-        let why = "malformed snappy: the block is too short for its declared length";
-        return Err(DecompressError::Malformed(why.to_owned()));
+        let reason = "malformed snappy: the block is too short for its declared length";
+        return Err(DecompressError::Malformed(reason.to_owned()));
     }
     snap::raw::Decoder::new()
         .decompress_vec(block)
@@ -99,19 +99,22 @@ mod tests {
 
     use super::*;
 
-    fn gzip(bytes: &[u8]) -> Vec<u8> {
+    fn compress_gzip(bytes: &[u8]) -> Vec<u8> {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         encoder.write_all(bytes).unwrap();
         encoder.finish().unwrap()
     }
 
-    fn zstd(bytes: &[u8]) -> Vec<u8> {
+    fn compress_zstd(bytes: &[u8]) -> Vec<u8> {
         compress_to_vec(bytes, CompressionLevel::Fastest)
     }
 
     #[test]
-    fn a_bomb_is_rejected_before_it_fills_memory() {
-        for (name, compress) in [("gzip", gzip as fn(&[u8]) -> Vec<u8>), ("ZSTD", zstd)] {
+    fn decompression_bomb_is_rejected_before_it_fills_memory() {
+        for (name, compress) in [
+            ("gzip", compress_gzip as fn(&[u8]) -> Vec<u8>),
+            ("ZSTD", compress_zstd),
+        ] {
             let parts = [compress(b"sp"), compress(b"ans")].concat();
             assert_eq!(decompress(name, parts.into()).unwrap(), "spans");
             let bomb = compress(&vec![0; DECOMPRESSED_BYTES_MAX / 16]).repeat(17);
@@ -141,7 +144,7 @@ mod tests {
 
     #[test]
     fn malformed_snappy_is_rejected() {
-        for wrong in [
+        for malformed_block in [
             &[][..],
             &[0xff; 5],
             &[3, 2 << 2, b'a'],
@@ -151,7 +154,7 @@ mod tests {
             &[1, 1 << 2, b'a', b'b'],
             &[0xff, 0xff, 0xff, 0x7f, 0, b'a'],
         ] {
-            assert!(read_snappy(wrong).is_err(), "{wrong:?}");
+            assert!(read_snappy(malformed_block).is_err(), "{malformed_block:?}");
         }
     }
 }

@@ -30,13 +30,13 @@ pub use decompress::{DECOMPRESSED_BYTES_MAX, DecompressError, content_encoding, 
 
 /// Timeout for receiving the head of the next request. It exceeds the idle timeout of most clients,
 /// such as Go's 90 s.
-const IDLE_MAX: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum size of a request line with its headers, and of a connection's read buffer.
 const HEAD_BYTES_MAX: usize = 96 << 10;
 
 /// Serves the connections that fit into `pool` until the future is dropped. `router` must limit
 /// request bodies. On a node it must also charge them to the memory budget: see `with_body_rules`.
-pub async fn serve_in(
+pub async fn serve_with_pool(
     pool: &'static ConnectionPool,
     listener: impl Into<Listener>,
     router: Router,
@@ -70,7 +70,7 @@ async fn serve_requests(
 ) {
     // Hyper's header timeout starts only after the first bytes have identified the HTTP version.
     let mut stream = BufReader::with_capacity(64, stream);
-    if tokio::time::timeout(IDLE_MAX, stream.fill_buf())
+    if tokio::time::timeout(IDLE_TIMEOUT, stream.fill_buf())
         .await
         .is_err()
     {
@@ -88,11 +88,11 @@ async fn serve_requests(
     http.http1()
         .timer(TokioTimer::new())
         .max_buf_size(HEAD_BYTES_MAX)
-        .header_read_timeout(IDLE_MAX);
+        .header_read_timeout(IDLE_TIMEOUT);
     #[cfg(feature = "server-http2")]
     http.http2()
         .timer(TokioTimer::new())
-        .keep_alive_interval(IDLE_MAX);
+        .keep_alive_interval(IDLE_TIMEOUT);
     // An application's own routes may use WebSockets.
     let connection = http.serve_connection_with_upgrades(TokioIo::new(stream), service);
     if let Err(error) = connection.await {
@@ -119,21 +119,25 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn who_asks_nothing_is_left_and_who_waits_for_an_answer_is_not() {
-        let slowly = async || {
-            sleep(IDLE_MAX * 2).await;
+    async fn idle_connections_are_closed_but_pending_requests_are_not() {
+        let slow_handler = async || {
+            sleep(IDLE_TIMEOUT * 2).await;
             "late"
         };
-        let whole = "GET / HTTP/1.1\r\n\r\n";
-        for (said, answer, waits) in [("", "", 1), (&whole[..9], "", 1), (whole, "late", 3)] {
+        let complete_request = "GET / HTTP/1.1\r\n\r\n";
+        for (sent, expected_body, idle_periods) in [
+            ("", "", 1),
+            (&complete_request[..9], "", 1),
+            (complete_request, "late", 3),
+        ] {
             let (mut client, server) = tokio::io::duplex(1024);
-            let router = Router::new().fallback(slowly);
+            let router = Router::new().fallback(slow_handler);
             tokio::spawn(serve_connection(server, ([127, 0, 0, 1], 1).into(), router));
-            let (began, mut heard) = (Instant::now(), String::new());
-            client.write_all(said.as_bytes()).await.unwrap();
-            client.read_to_string(&mut heard).await.unwrap();
-            assert!(heard.ends_with(answer), "{said}: {heard}");
-            assert_eq!(began.elapsed(), IDLE_MAX * waits, "{said}");
+            let (started, mut received) = (Instant::now(), String::new());
+            client.write_all(sent.as_bytes()).await.unwrap();
+            client.read_to_string(&mut received).await.unwrap();
+            assert!(received.ends_with(expected_body), "{sent}: {received}");
+            assert_eq!(started.elapsed(), IDLE_TIMEOUT * idle_periods, "{sent}");
         }
     }
 }

@@ -10,17 +10,17 @@ use crate::CloseReason;
 use crate::inbox::{Inbox, SCRATCH_BYTES};
 
 /// A connection may buffer this much for free, so that small messages never touch the budget.
-const FREE_BYTES: usize = 4 << 10;
+const UNCHARGED_BYTES: usize = 4 << 10;
 
 /// The memory reservation of one connection's [`Inbox`].
 #[derive(Debug)]
 pub(crate) struct FrameMemory {
     reservation: Reservation,
-    state: State,
+    state: FrameState,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum State {
+enum FrameState {
     /// No frame that needs a buffer of its own is in progress.
     Idle,
     /// The connection is not read until a large frame fits into the budget.
@@ -32,14 +32,14 @@ enum State {
 impl FrameMemory {
     pub(crate) fn new(budget: &'static MemoryBudget) -> Self {
         Self {
-            reservation: budget.empty(),
-            state: State::Idle,
+            reservation: budget.empty_reservation(),
+            state: FrameState::Idle,
         }
     }
 
     /// Returns true while the connection must not be read.
     pub(crate) fn is_waiting(&self) -> bool {
-        matches!(self.state, State::Waiting { .. })
+        matches!(self.state, FrameState::Waiting { .. })
     }
 
     /// Adjusts the reservation to `inbox`. Returns the time of the next required call, if any.
@@ -50,29 +50,29 @@ impl FrameMemory {
     ) -> Result<Option<Instant>, CloseReason> {
         let (received, wanted) = (inbox.partial_bytes(), inbox.wanted_bytes());
         if wanted <= SCRATCH_BYTES {
-            if received <= FREE_BYTES || !matches!(self.state, State::Idle) {
+            if received <= UNCHARGED_BYTES || !matches!(self.state, FrameState::Idle) {
                 self.reservation.release();
-                self.state = State::Idle;
+                self.state = FrameState::Idle;
             }
             self.cover_buffer(received)?;
             return Ok(None);
         }
         if self.reservation.cover_request(wanted) {
-            if !matches!(self.state, State::Receiving { .. }) {
-                self.state = State::Receiving { since: now };
+            if !matches!(self.state, FrameState::Receiving { .. }) {
+                self.state = FrameState::Receiving { since: now };
                 inbox.allocate_frame();
             }
             return Ok(None);
         }
         self.cover_buffer(received)?;
         let since = match self.state {
-            State::Waiting { since } => since,
-            State::Idle | State::Receiving { .. } => now,
+            FrameState::Waiting { since } => since,
+            FrameState::Idle | FrameState::Receiving { .. } => now,
         };
         if now >= since + WAIT_TIMEOUT {
-            return Err(self.exhausted());
+            return Err(self.memory_exhausted());
         }
-        self.state = State::Waiting { since };
+        self.state = FrameState::Waiting { since };
         Ok(Some(now + RETRY_INTERVAL))
     }
 
@@ -84,7 +84,7 @@ impl FrameMemory {
         last_read: Instant,
         now: Instant,
     ) -> Result<Option<Instant>, CloseReason> {
-        let State::Receiving { since } = self.state else {
+        let FrameState::Receiving { since } = self.state else {
             return Ok(None);
         };
         let deadline = receive_deadline(since, last_read, inbox.partial_bytes());
@@ -96,14 +96,14 @@ impl FrameMemory {
     }
 
     fn cover_buffer(&mut self, bytes: usize) -> Result<(), CloseReason> {
-        if bytes <= FREE_BYTES || self.reservation.cover_buffer(bytes) {
+        if bytes <= UNCHARGED_BYTES || self.reservation.cover_buffer(bytes) {
             Ok(())
         } else {
-            Err(self.exhausted())
+            Err(self.memory_exhausted())
         }
     }
 
-    fn exhausted(&self) -> CloseReason {
+    fn memory_exhausted(&self) -> CloseReason {
         let error = self.reservation.budget().count_exhausted();
         io::Error::new(io::ErrorKind::OutOfMemory, error).into()
     }

@@ -128,7 +128,7 @@ impl MemoryBudget {
         error
     }
 
-    pub(super) fn empty(&'static self) -> Reservation {
+    pub(super) fn empty_reservation(&'static self) -> Reservation {
         Reservation {
             budget: self,
             charge: 0,
@@ -149,7 +149,7 @@ impl MemoryBudget {
         &'static self,
         request_bytes: usize,
     ) -> Result<Reservation, MemoryExhausted> {
-        let mut reservation = self.empty();
+        let mut reservation = self.empty_reservation();
         reservation.try_grow(request_bytes)?;
         Ok(reservation)
     }
@@ -161,7 +161,7 @@ impl MemoryBudget {
         &'static self,
         request_bytes: usize,
     ) -> Result<Reservation, MemoryExhausted> {
-        let mut reservation = self.empty();
+        let mut reservation = self.empty_reservation();
         if reservation.cover_request(request_bytes) {
             return Ok(reservation);
         }
@@ -180,8 +180,8 @@ impl MemoryBudget {
 
     /// Reserves memory regardless of the limit, for a request that was admitted before.
     pub(crate) fn reserve_admitted(&'static self, request_bytes: usize) -> Reservation {
-        let mut reservation = self.empty();
-        reservation.raise(self.charge_for(request_bytes), usize::MAX);
+        let mut reservation = self.empty_reservation();
+        reservation.raise_charge(self.charge_for(request_bytes), usize::MAX);
         reservation
     }
 }
@@ -205,22 +205,22 @@ impl Reservation {
         } else {
             limit - limit / 4
         };
-        self.raise(self.budget.charge_for(request_bytes), ceiling)
+        self.raise_charge(self.budget.charge_for(request_bytes), ceiling)
     }
 
     /// Covers bytes that have been received already and are only being buffered.
     pub(super) fn cover_buffer(&mut self, bytes: usize) -> bool {
-        self.raise(bytes, self.budget.limit())
+        self.raise_charge(bytes, self.budget.limit())
     }
 
-    fn raise(&mut self, charge: usize, ceiling: usize) -> bool {
+    fn raise_charge(&mut self, charge: usize, ceiling: usize) -> bool {
         if charge <= self.charge {
             return true;
         }
-        let more = charge - self.charge;
+        let increase = charge - self.charge;
         let mut used = self.budget.used();
         loop {
-            let Some(total) = used.checked_add(more).filter(|total| *total <= ceiling) else {
+            let Some(total) = used.checked_add(increase).filter(|total| *total <= ceiling) else {
                 return false;
             };
             let counter = &self.budget.used;

@@ -12,9 +12,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::peer::{Command, PeerShared, PeerState};
-use super::session::{BoltSession, Heartbeats, Mailbox};
+use super::session::{BoltSession, HeartbeatSettings, Mailbox};
 use super::{CallError, ClientOptions, Handler, Peer, opening};
-use crate::connection::{Connection, Shared};
+use crate::connection::{Connection, SharedServerState};
 use crate::driver::Driver;
 use crate::stats::Stats;
 use crate::stream::Stream;
@@ -71,9 +71,9 @@ impl Client {
         addr: SocketAddr,
         options: ClientOptions,
     ) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedServerState {
             in_flight_max: options.limits.in_flight_max,
-            ..Shared::default()
+            ..SharedServerState::default()
         });
         let stats = shared.stats.clone();
         let peers = (0..options.connections.max(1))
@@ -87,8 +87,8 @@ impl Client {
                 let slot = (peer.shared.clone(), peer.commands.downgrade());
                 let (options, shared) = (options.clone(), shared.clone());
                 workers.spawn(next_worker(), move || async move {
-                    let handler = options.handler.as_ref().map(|make| make());
-                    let slot = Slot {
+                    let handler = options.handler.as_ref().map(|factory| factory());
+                    let slot = ConnectionTask {
                         peer: slot.0,
                         commands: slot.1,
                         mailbox: Rc::new(RefCell::new(mailbox)),
@@ -112,9 +112,9 @@ impl Client {
     /// connections.
     pub fn peer(&self) -> &Peer {
         let first = self.next.fetch_add(1, Relaxed);
-        let mut round =
+        let mut candidates =
             (0..self.peers.len()).map(|step| &self.peers[(first + step) % self.peers.len()]);
-        round
+        candidates
             .find(|peer| peer.state() == PeerState::Connected)
             .unwrap_or(&self.peers[first % self.peers.len()])
     }
@@ -152,34 +152,34 @@ impl Drop for Client {
 }
 
 /// One of a client's connections, across reconnects.
-struct Slot {
+struct ConnectionTask {
     peer: Arc<PeerShared>,
     commands: mpsc::WeakUnboundedSender<Command>,
     mailbox: Mailbox,
     options: ClientOptions,
-    shared: Arc<Shared>,
+    shared: Arc<SharedServerState>,
     handler: Option<Rc<dyn Handler>>,
 }
 
-impl Slot {
+impl ConnectionTask {
     async fn run(self) {
         if self.options.lazy && !self.wait_for_command().await {
             return self.peer.set_state(PeerState::Closed);
         }
-        let mut wait = self.options.reconnect.0;
+        let mut backoff = self.options.reconnect.0;
         loop {
             self.peer.set_state(PeerState::Connecting);
             let failure = match self.connect().await {
                 Ok(stream) => {
-                    let began = Instant::now();
-                    match self.live(stream).await {
+                    let connected_at = Instant::now();
+                    match self.run_connection(stream).await {
                         None => break,
                         Some(reason) => {
-                            self.report(&ClientEvent::Closed(self.peer.addr, reason.clone()));
+                            self.report_event(&ClientEvent::Closed(self.peer.addr, reason.clone()));
                             // Reset the backoff only if the connection lasted. A server that
                             // accepts and immediately closes counts as a failure.
-                            if began.elapsed() > self.options.connect_timeout {
-                                wait = self.options.reconnect.0;
+                            if connected_at.elapsed() > self.options.connect_timeout {
+                                backoff = self.options.reconnect.0;
                                 continue;
                             }
                             reason
@@ -188,23 +188,23 @@ impl Slot {
                 }
                 Err(reason) => {
                     Stats::add(&self.shared.stats.connect_failed, 1);
-                    self.report(&ClientEvent::ConnectFailed(self.peer.addr, reason.clone()));
+                    self.report_event(&ClientEvent::ConnectFailed(self.peer.addr, reason.clone()));
                     reason
                 }
             };
             self.peer.set_state(PeerState::Down);
             if !self
-                .fail_calls_until(Instant::now() + jittered(wait), &failure)
+                .fail_calls_until(Instant::now() + with_jitter(backoff), &failure)
                 .await
             {
                 break;
             }
-            wait = (wait * 2).min(self.options.reconnect.1);
+            backoff = (backoff * 2).min(self.options.reconnect.1);
         }
         self.peer.set_state(PeerState::Closed);
     }
 
-    fn report(&self, event: &ClientEvent) {
+    fn report_event(&self, event: &ClientEvent) {
         tracing::debug!(?event, "client connection event");
         if let Some(events) = &self.options.events {
             events(event);
@@ -225,7 +225,7 @@ impl Slot {
         let attempt = async {
             let stream = TcpStream::connect(self.peer.addr).await?;
             stream.set_nodelay(true)?;
-            self.peer.set_local(stream.local_addr().ok());
+            self.peer.set_local_addr(stream.local_addr().ok());
             let mut stream = match &self.options.tls {
                 None => Stream::Plain(stream),
                 Some(tls) => {
@@ -236,8 +236,8 @@ impl Slot {
                     Stream::Tls(Box::new(stream.into()))
                 }
             };
-            if let Some(make) = &self.options.opening {
-                opening::run(&mut stream, &mut *make()).await?;
+            if let Some(factory) = &self.options.opening {
+                opening::perform_handshake(&mut stream, &mut *factory()).await?;
             }
             Ok::<_, io::Error>(stream)
         };
@@ -251,10 +251,10 @@ impl Slot {
 
     /// Runs one connection until it closes. Returns the reason, or `None` if this side closed it
     /// permanently.
-    async fn live(&self, stream: Stream) -> Option<String> {
+    async fn run_connection(&self, stream: Stream) -> Option<String> {
         let commands = self.commands.upgrade()?;
         let connection = Connection::new(self.peer.addr, self.options.limits, self.shared.clone());
-        let rule = Heartbeats {
+        let heartbeats = HeartbeatSettings {
             interval: self.options.heartbeat_interval,
             timeout: self.options.heartbeat_timeout,
             failures_max: self.options.heartbeat_failures_max,
@@ -269,20 +269,20 @@ impl Slot {
             self.options.session,
             &peer,
             self.mailbox.clone(),
-            rule,
+            heartbeats,
         );
         drop(peer);
         self.peer.set_state(PeerState::Connected);
         Stats::add(&self.shared.stats.connections_opened, 1);
-        self.report(&ClientEvent::Connected(self.peer.addr));
+        self.report_event(&ClientEvent::Connected(self.peer.addr));
         match Driver::new(stream, connection, Box::new(session)).await {
             CloseReason::Requested => None,
             reason => Some(reason.to_string()),
         }
     }
 
-    /// Fails all calls with `reason` until `end`. Returns false if the client was closed.
-    async fn fail_calls_until(&self, end: Instant, reason: &str) -> bool {
+    /// Fails all calls with `reason` until `deadline`. Returns false if the client was closed.
+    async fn fail_calls_until(&self, deadline: Instant, reason: &str) -> bool {
         let fail = async {
             loop {
                 match poll_fn(|cx| self.mailbox.borrow_mut().poll_recv(cx)).await {
@@ -304,14 +304,14 @@ impl Slot {
         };
         tokio::select! {
             () = fail => false,
-            () = sleep_until(end) => true,
+            () = sleep_until(deadline) => true,
         }
     }
 }
 
-/// Returns a random delay between `wait / 2` and `wait`, so that the clients of a failed server do
+/// Returns a random delay between `wait / 2` and `backoff`, so that the clients of a failed server do
 /// not reconnect in step.
-fn jittered(wait: Duration) -> Duration {
-    let share = (diwan_random::random() >> 48) as u16;
-    wait / 2 + wait.mul_f64(f64::from(share) / f64::from(u16::MAX) / 2.0)
+fn with_jitter(backoff: Duration) -> Duration {
+    let fraction = (diwan_random::random() >> 48) as u16;
+    backoff / 2 + backoff.mul_f64(f64::from(fraction) / f64::from(u16::MAX) / 2.0)
 }

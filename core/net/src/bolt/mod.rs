@@ -57,9 +57,9 @@ impl Bolt {
 }
 
 impl Protocol for Bolt {
-    fn recognize(&self, first: &[u8]) -> Recognition {
+    fn recognize(&self, first_bytes: &[u8]) -> Recognition {
         // The second byte is the frame type in Bolt 1, and the version in Bolt 2.
-        match first {
+        match first_bytes {
             [1] | [2] => Recognition::More,
             [1, 0..=2, ..] | [2, 1..=2, ..] => Recognition::Yes,
             _ => Recognition::No,
@@ -81,10 +81,10 @@ struct BoltWorker {
 
 impl ProtocolWorker for BoltWorker {
     fn open(&self, connection: Rc<Connection>) -> Box<dyn Session> {
-        let own = self.handler.for_connection();
+        let dedicated_handler = self.handler.for_connection();
         Box::new(session::BoltSession::server(
             connection,
-            own.unwrap_or_else(|| self.handler.clone()),
+            dedicated_handler.unwrap_or_else(|| self.handler.clone()),
             self.options,
         ))
     }

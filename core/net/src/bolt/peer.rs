@@ -75,7 +75,7 @@ impl PeerShared {
         self.state.store(state as u8, Relaxed);
     }
 
-    pub(super) fn set_local(&self, addr: Option<SocketAddr>) {
+    pub(super) fn set_local_addr(&self, addr: Option<SocketAddr>) {
         *self.local.write().unwrap_or_else(PoisonError::into_inner) = addr;
     }
 
@@ -125,12 +125,12 @@ impl Peer {
         timeout: Duration,
         write: impl FnOnce(&mut Vec<u8>, u32) -> Result<(), CallError>,
     ) -> Call {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let mut call = Call {
             id: 0,
             peer: self.clone(),
-            answer,
-            counted: true,
+            response,
+            is_in_flight: true,
         };
         if self.shared.calls.fetch_add(1, Relaxed) >= self.shared.calls_max {
             let limit = self.shared.calls_max;
@@ -157,7 +157,7 @@ impl Peer {
         if let Err(mpsc::error::SendError(Command::Call { reply, .. })) =
             self.commands.send(command)
         {
-            let _ = reply.send(Err(self.closed()));
+            let _ = reply.send(Err(self.closed_error()));
         }
         call
     }
@@ -183,7 +183,7 @@ impl Peer {
         self.shared.oneways.fetch_add(1, Relaxed);
         self.commands
             .send(Command::Oneway { frame })
-            .map_err(|_| self.closed())
+            .map_err(|_| self.closed_error())
     }
 
     /// Closes the connection permanently, after writing the requests that are already queued.
@@ -191,7 +191,7 @@ impl Peer {
         let _ = self.commands.send(Command::Close);
     }
 
-    fn closed(&self) -> CallError {
+    fn closed_error(&self) -> CallError {
         CallError::NotConnected {
             addr: self.addr(),
             reason: "the connection is closed".into(),
@@ -204,25 +204,25 @@ impl Peer {
 pub struct Call {
     id: u32,
     peer: Peer,
-    answer: oneshot::Receiver<Result<OwnedFrame, CallError>>,
+    response: oneshot::Receiver<Result<OwnedFrame, CallError>>,
     /// Whether the call still counts as in flight.
-    counted: bool,
+    is_in_flight: bool,
 }
 
 impl Future for Call {
     type Output = Result<OwnedFrame, CallError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let outcome = std::task::ready!(Pin::new(&mut self.answer).poll(cx));
-        self.counted = false;
+        let outcome = std::task::ready!(Pin::new(&mut self.response).poll(cx));
+        self.is_in_flight = false;
         self.peer.shared.calls.fetch_sub(1, Relaxed);
-        Poll::Ready(outcome.unwrap_or_else(|_| Err(self.peer.closed())))
+        Poll::Ready(outcome.unwrap_or_else(|_| Err(self.peer.closed_error())))
     }
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
-        if self.counted {
+        if self.is_in_flight {
             self.peer.shared.calls.fetch_sub(1, Relaxed);
             let _ = self.peer.commands.send(Command::Forget { id: self.id });
         }

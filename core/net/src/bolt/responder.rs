@@ -11,8 +11,8 @@ use crate::stats::Stats;
 pub struct Responder {
     connection: Rc<Connection>,
     head: Head,
-    counted: bool,
-    answered: bool,
+    is_in_flight: bool,
+    has_responded: bool,
 }
 
 impl Responder {
@@ -20,8 +20,8 @@ impl Responder {
         Self {
             connection,
             head,
-            counted: false,
-            answered: !head.wants_response(),
+            is_in_flight: false,
+            has_responded: !head.wants_response(),
         }
     }
 
@@ -42,8 +42,8 @@ impl Responder {
 
     /// Declares that the response will be sent later. The request counts as in flight until then.
     pub fn defer(&mut self) {
-        if !self.counted {
-            self.counted = true;
+        if !self.is_in_flight {
+            self.is_in_flight = true;
             self.connection.request_begins();
         }
     }
@@ -64,7 +64,7 @@ impl Responder {
         class: &[u8],
         write: impl FnOnce(&mut FrameWriter<'_>) -> R,
     ) -> Result<(), FrameTooLarge> {
-        if self.answered {
+        if self.has_responded {
             return Ok(());
         }
         self.connection.write(|outbox| {
@@ -72,7 +72,7 @@ impl Responder {
             write(&mut writer);
             writer.finish()
         })?;
-        self.answered = true;
+        self.has_responded = true;
         Ok(())
     }
 
@@ -92,7 +92,7 @@ impl Responder {
 impl Drop for Responder {
     fn drop(&mut self) {
         self.send_status(Status::Error);
-        if self.counted {
+        if self.is_in_flight {
             self.connection.request_ends();
         }
     }

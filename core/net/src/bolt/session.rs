@@ -24,7 +24,7 @@ pub(super) type Mailbox = Rc<RefCell<mpsc::UnboundedReceiver<Command>>>;
 
 /// Heartbeat settings of a client.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Heartbeats {
+pub(super) struct HeartbeatSettings {
     pub(super) interval: Duration,
     pub(super) timeout: Duration,
     pub(super) failures_max: u32,
@@ -36,7 +36,7 @@ pub(super) struct BoltSession {
     handler: Option<Rc<dyn Handler>>,
     options: SessionOptions,
     /// Outgoing calls. On a server connection, it is `None` until a handler requests its peer.
-    calls: Option<Calls>,
+    calls: Option<OutgoingCalls>,
     heartbeats: Option<HeartbeatState>,
     /// Requests that arrived while the server is stopping. `held_since` is the arrival time of the
     /// first.
@@ -45,9 +45,9 @@ pub(super) struct BoltSession {
 }
 
 /// Maximum time for which a stopping server delays its busy responses.
-const HOLD: Duration = Duration::from_secs(1);
+const BUSY_RESPONSE_DELAY_MAX: Duration = Duration::from_secs(1);
 
-struct Calls {
+struct OutgoingCalls {
     shared: Arc<PeerShared>,
     commands: mpsc::WeakUnboundedSender<Command>,
     mailbox: Mailbox,
@@ -62,11 +62,11 @@ struct PendingCall {
 }
 
 struct HeartbeatState {
-    rule: Heartbeats,
+    settings: HeartbeatSettings,
     /// ID and deadline of the heartbeat in flight.
-    waiting: Option<(u32, Instant)>,
+    in_flight: Option<(u32, Instant)>,
     failures: u32,
-    next: Instant,
+    next_due: Instant,
 }
 
 impl BoltSession {
@@ -92,36 +92,36 @@ impl BoltSession {
         options: SessionOptions,
         peer: &Peer,
         mailbox: Mailbox,
-        rule: Heartbeats,
+        settings: HeartbeatSettings,
     ) -> Self {
-        let next = connection.now() + rule.interval;
+        let next_due = connection.now() + settings.interval;
         Self {
             connection,
             handler,
             options,
-            calls: Some(Calls::new(peer, mailbox)),
+            calls: Some(OutgoingCalls::new(peer, mailbox)),
             heartbeats: Some(HeartbeatState {
-                rule,
-                waiting: None,
+                settings,
+                in_flight: None,
                 failures: 0,
-                next,
+                next_due,
             }),
             held: Vec::new(),
             held_since: None,
         }
     }
 
-    fn frame(&mut self, frame: Frame<'_>) {
+    fn handle_frame(&mut self, frame: Frame<'_>) {
         match (frame.head.kind, frame.head.command) {
-            (Kind::Response { status }, command) => self.response(&frame, status, command),
+            (Kind::Response { status }, command) => self.handle_response(&frame, status, command),
             (_, Code::Heartbeat) => {
                 Responder::new(self.connection.clone(), frame.head).send_status(Status::Success);
             }
-            _ => self.request(frame),
+            _ => self.handle_request(frame),
         }
     }
 
-    fn request(&mut self, frame: Frame<'_>) {
+    fn handle_request(&mut self, frame: Frame<'_>) {
         let stats = self.connection.stats();
         let mut responder = Responder::new(self.connection.clone(), frame.head);
         if self.connection.is_draining() && responder.wants_response() {
@@ -149,14 +149,14 @@ impl BoltSession {
         }
     }
 
-    fn response(&mut self, frame: &Frame<'_>, status: u16, command: Code) {
+    fn handle_response(&mut self, frame: &Frame<'_>, status: u16, command: Code) {
         if command == Code::Heartbeat
             && let Some(heartbeats) = &mut self.heartbeats
             && heartbeats
-                .waiting
+                .in_flight
                 .is_some_and(|(id, _)| id == frame.head.id)
         {
-            heartbeats.waiting = None;
+            heartbeats.in_flight = None;
             if status == Status::Success.code() {
                 heartbeats.failures = 0;
             } else {
@@ -182,20 +182,20 @@ impl BoltSession {
     }
 
     /// Rejects a frame that exceeds the size limit.
-    fn refuse(&mut self, refused: RefusedFrame) {
+    fn reject_oversized_frame(&mut self, oversized: RefusedFrame) {
         Stats::add(&self.connection.stats().frames_too_large, 1);
         let (addr, bytes, limit) = (
             self.connection.remote(),
-            refused.bytes,
+            oversized.bytes,
             self.options.frame_bytes_max,
         );
-        tracing::warn!(remote = %addr, id = refused.head.id, bytes, limit, "rejected a frame that exceeds the size limit");
-        if refused.head.wants_response() {
-            Responder::new(self.connection.clone(), refused.head)
+        tracing::warn!(remote = %addr, id = oversized.head.id, bytes, limit, "rejected a frame that exceeds the size limit");
+        if oversized.head.wants_response() {
+            Responder::new(self.connection.clone(), oversized.head)
                 .send_status(Status::ServerDeserialException);
-        } else if matches!(refused.head.kind, Kind::Response { .. })
+        } else if matches!(oversized.head.kind, Kind::Response { .. })
             && let Some(calls) = &mut self.calls
-            && let Some(call) = calls.pending.remove(&refused.head.id)
+            && let Some(call) = calls.pending.remove(&oversized.head.id)
         {
             let _ = call
                 .reply
@@ -207,23 +207,23 @@ impl BoltSession {
         let Some(state) = &mut self.heartbeats else {
             return Ok(None);
         };
-        if let Some((_, deadline)) = state.waiting {
+        if let Some((_, deadline)) = state.in_flight {
             if now < deadline {
                 return Ok(Some(deadline));
             }
-            state.waiting = None;
+            state.in_flight = None;
             state.failures += 1;
         }
-        if state.failures >= state.rule.failures_max {
+        if state.failures >= state.settings.failures_max {
             return Err(CloseReason::Heartbeat(state.failures));
         }
         // Any received data shows that the peer is alive, so postpone the heartbeat.
-        let quiet_until = self.connection.last_read() + state.rule.interval;
-        if quiet_until > state.next && state.failures == 0 {
-            state.next = quiet_until;
+        let quiet_until = self.connection.last_read() + state.settings.interval;
+        if quiet_until > state.next_due && state.failures == 0 {
+            state.next_due = quiet_until;
         }
-        if now < state.next {
-            return Ok(Some(state.next));
+        if now < state.next_due {
+            return Ok(Some(state.next_due));
         }
         let Some(calls) = &self.calls else {
             return Ok(None);
@@ -233,9 +233,9 @@ impl BoltSession {
             // A heartbeat has no parts that could be too long.
             let _ = FrameWriter::begin(outbox.buffer(), Head::heartbeat(id, 1), b"").finish();
         });
-        state.waiting = Some((id, now + state.rule.timeout));
-        state.next = now + state.rule.interval;
-        Ok(Some(now + state.rule.timeout))
+        state.in_flight = Some((id, now + state.settings.timeout));
+        state.next_due = now + state.settings.interval;
+        Ok(Some(now + state.settings.timeout))
     }
 }
 
@@ -246,7 +246,7 @@ impl Session for BoltSession {
         let outcome = loop {
             match decode(&input[consumed..], self.options.frame_bytes_max) {
                 Ok(Decoded::Frame { frame, bytes }) => {
-                    self.frame(frame);
+                    self.handle_frame(frame);
                     consumed += bytes;
                     frames += 1;
                 }
@@ -257,17 +257,17 @@ impl Session for BoltSession {
                         skip: 0,
                     });
                 }
-                Ok(Decoded::TooLarge(refused)) => {
-                    self.refuse(refused);
-                    let here = (input.len() - consumed) as u64;
-                    if refused.bytes > here {
+                Ok(Decoded::TooLarge(oversized)) => {
+                    self.reject_oversized_frame(oversized);
+                    let available_bytes = (input.len() - consumed) as u64;
+                    if oversized.bytes > available_bytes {
                         break Ok(Received {
                             consumed: input.len(),
                             wanted: 0,
-                            skip: refused.bytes - here,
+                            skip: oversized.bytes - available_bytes,
                         });
                     }
-                    consumed += refused.bytes as usize;
+                    consumed += oversized.bytes as usize;
                 }
                 Err(error) => break Err(CloseReason::Framing(error.to_string())),
             }
@@ -277,7 +277,7 @@ impl Session for BoltSession {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Option<Instant>, CloseReason> {
-        let release_at = self.held_since.map(|since| since + HOLD);
+        let release_at = self.held_since.map(|since| since + BUSY_RESPONSE_DELAY_MAX);
         if release_at.is_some_and(|release_at| now >= release_at) {
             self.finish();
         }
@@ -285,8 +285,8 @@ impl Session for BoltSession {
         let Some(calls) = &mut self.calls else {
             return Ok(release_at);
         };
-        calls.take_commands(cx, &self.connection);
-        let deadline = calls.expire(now, &self.connection);
+        calls.process_commands(cx, &self.connection);
+        let deadline = calls.expire_calls(now, &self.connection);
         let heartbeat = self.poll_heartbeats(now)?;
         Ok([release_at, deadline, heartbeat]
             .into_iter()
@@ -327,7 +327,7 @@ impl PeerSource for BoltSession {
                 PeerState::Connected,
                 self.options.calls_max,
             );
-            Calls::new(&Peer { shared, commands }, Rc::new(RefCell::new(mailbox)))
+            OutgoingCalls::new(&Peer { shared, commands }, Rc::new(RefCell::new(mailbox)))
         });
         let commands = calls.commands.upgrade().unwrap_or_else(|| {
             // Every earlier handle was dropped, and the mailbox with them.
@@ -343,7 +343,7 @@ impl PeerSource for BoltSession {
     }
 }
 
-impl Calls {
+impl OutgoingCalls {
     fn new(peer: &Peer, mailbox: Mailbox) -> Self {
         Self {
             shared: peer.shared.clone(),
@@ -354,11 +354,11 @@ impl Calls {
         }
     }
 
-    fn take_commands(&mut self, cx: &mut Context<'_>, connection: &Connection) {
+    fn process_commands(&mut self, cx: &mut Context<'_>, connection: &Connection) {
         let mut mailbox = self.mailbox.borrow_mut();
         while let Poll::Ready(command) = mailbox.poll_recv(cx) {
-            let waiting = connection.outbox().borrow().bytes();
-            let full = waiting > connection.limits.outbox_bytes_max;
+            let outbox_bytes = connection.outbox().borrow().bytes();
+            let is_full = outbox_bytes > connection.limits.outbox_bytes_max;
             match command {
                 Some(Command::Call {
                     id,
@@ -367,11 +367,11 @@ impl Calls {
                     deadline,
                     reply,
                 }) => {
-                    if full {
+                    if is_full {
                         let addr = self.shared.addr;
                         let _ = reply.send(Err(CallError::SendBufferFull {
                             addr,
-                            bytes: waiting,
+                            bytes: outbox_bytes,
                         }));
                     } else if !reply.is_closed() {
                         // Send only calls whose caller is still waiting.
@@ -382,7 +382,7 @@ impl Calls {
                 }
                 Some(Command::Oneway { frame }) => {
                     self.shared.oneways.fetch_sub(1, Relaxed);
-                    if full {
+                    if is_full {
                         Stats::add(&connection.stats().oneways_dropped, 1);
                     } else {
                         connection.write(|outbox| outbox.push(frame));
@@ -403,7 +403,7 @@ impl Calls {
     }
 
     /// Fails the calls that have timed out, and returns the next deadline.
-    fn expire(&mut self, now: Instant, connection: &Connection) -> Option<Instant> {
+    fn expire_calls(&mut self, now: Instant, connection: &Connection) -> Option<Instant> {
         // Remove the deadlines of completed calls once too many have accumulated.
         if self.deadlines.len() > 1024 + 2 * self.pending.len() {
             self.deadlines

@@ -19,14 +19,14 @@ use tokio::net::TcpStream;
 pub const ANY: &str = "127.0.0.1:0";
 
 /// A handler that performs the action named by the request's class.
-pub struct Actions;
+pub struct ActionHandler;
 
-impl Handler for Actions {
+impl Handler for ActionHandler {
     fn request(&self, mut incoming: Incoming<'_>) {
         let content = incoming.frame.content.to_vec();
         let action = String::from_utf8_lossy(incoming.frame.class).into_owned();
         match action.as_str() {
-            "echo" => answer(&mut incoming, &content),
+            "echo" => respond_with(&mut incoming, &content),
             "later" => {
                 incoming.responder.defer();
                 let mut responder = incoming.responder;
@@ -46,10 +46,10 @@ impl Handler for Actions {
                 let mut responder = incoming.responder;
                 responder.defer();
                 tokio::task::spawn_local(async move {
-                    let back = call(&peer, "echo", b"are you there?").await;
+                    let callback_result = call_action(&peer, "echo", b"are you there?").await;
                     let text = format!(
                         "{:?}",
-                        back.map(|content| String::from_utf8(content).unwrap())
+                        callback_result.map(|content| String::from_utf8(content).unwrap())
                     );
                     responder
                         .send(Status::Success, b"", |frame| {
@@ -63,7 +63,7 @@ impl Handler for Actions {
     }
 }
 
-fn answer(incoming: &mut Incoming<'_>, content: &[u8]) {
+fn respond_with(incoming: &mut Incoming<'_>, content: &[u8]) {
     incoming
         .responder
         .send(Status::Success, b"", |frame| {
@@ -72,14 +72,14 @@ fn answer(incoming: &mut Incoming<'_>, content: &[u8]) {
         .unwrap();
 }
 
-pub fn server(options: ServerOptions, session: SessionOptions) -> Server {
-    server_with(
+pub fn start_bolt_server(options: ServerOptions, session: SessionOptions) -> Server {
+    start_server_with(
         options,
-        vec![Bolt::new(Arc::new(|| Rc::new(Actions)), session)],
+        vec![Bolt::new(Arc::new(|| Rc::new(ActionHandler)), session)],
     )
 }
 
-pub fn server_with(options: ServerOptions, protocols: Vec<Arc<dyn Protocol>>) -> Server {
+pub fn start_server_with(options: ServerOptions, protocols: Vec<Arc<dyn Protocol>>) -> Server {
     let options = ServerOptions {
         workers: Some(2),
         ..options
@@ -93,7 +93,7 @@ pub fn write_request(out: &mut Vec<u8>, id: u32, action: &str, content: &[u8]) {
     writer.finish().unwrap();
 }
 
-pub async fn call(peer: &Peer, action: &str, content: &[u8]) -> Result<Vec<u8>, CallError> {
+pub async fn call_action(peer: &Peer, action: &str, content: &[u8]) -> Result<Vec<u8>, CallError> {
     call_within(peer, action, content, Duration::from_secs(10)).await
 }
 
@@ -103,22 +103,22 @@ pub async fn call_within(
     content: &[u8],
     timeout: Duration,
 ) -> Result<Vec<u8>, CallError> {
-    let answer = peer
+    let response = peer
         .call(timeout, |out, id| {
             write_request(out, id, action, content);
             Ok(())
         })
         .await?;
-    Ok(answer.frame().content.to_vec())
+    Ok(response.frame().content.to_vec())
 }
 
 /// A raw client that sends arbitrary bytes.
-pub struct Raw {
+pub struct RawClient {
     stream: TcpStream,
     received: Vec<u8>,
 }
 
-impl Raw {
+impl RawClient {
     pub async fn connect(addr: SocketAddr) -> Self {
         Self {
             stream: TcpStream::connect(addr).await.unwrap(),
@@ -139,9 +139,9 @@ impl Raw {
                     let diwan_bolt::Kind::Response { status } = frame.head.kind else {
                         panic!("{frame:?}")
                     };
-                    let answer = (frame.head.id, status, frame.content.to_vec());
+                    let response = (frame.head.id, status, frame.content.to_vec());
                     self.received.drain(..bytes);
-                    return Some(answer);
+                    return Some(response);
                 }
                 Decoded::Incomplete { .. } => {
                     match self.stream.read_buf(&mut self.received).await {

@@ -3,6 +3,6 @@
 fn main() -> std::io::Result<()> {
     std::fs::write(
         concat!(env!("CARGO_MANIFEST_DIR"), "/transfers.csv"),
-        diwan_bank::generate(1),
+        diwan_bank::generate_transfers_file(1),
     )
 }

@@ -9,17 +9,17 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::overload::Overload;
-use super::processes::Bank;
+use super::overload::OverloadResult;
+use super::processes::BankProcesses;
 use super::progress::Progress;
 use super::{Mode, WAIT_TIMEOUT, limit};
-use crate::gateway::{TransferAnswer, TransferRequest};
-use crate::http::Http;
+use crate::gateway::{TransferRequest, TransferResponse};
+use crate::http::JsonClient;
 use crate::transfers_file::{Line, Transfer};
 
 /// Maximum time to wait for open transactions. The coordinator retries an unreachable branch within
 /// 30 s.
-const SETTLED: Duration = Duration::from_secs(45);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The outcome of one line of the transfer file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,23 +40,23 @@ pub(super) struct LineOutcome {
     pub(super) number: usize,
     pub(super) transfer: Option<Transfer>,
     pub(super) outcome: Outcome,
-    pub(super) took: Duration,
+    pub(super) duration: Duration,
 }
 
 /// The results of running the transfer file.
-pub(super) struct Driven {
+pub(super) struct RunResults {
     pub(super) mode: Mode,
     /// The number of nodes in the cluster.
     pub(super) nodes: usize,
     /// Outcomes in the order of the file.
     pub(super) outcomes: Vec<LineOutcome>,
-    pub(super) took: Duration,
+    pub(super) duration: Duration,
     /// The outage of the killed account service.
     pub(super) service: Outage,
     /// The outage of the killed node.
     pub(super) node: Outage,
     /// Result of the overload test, or `None` if there were too few transfers to run it.
-    pub(super) overload: Option<Overload>,
+    pub(super) overload: Option<OverloadResult>,
     /// Whether a rollout has lowered the limit for one transfer.
     pub(super) limit_lowered: bool,
 }
@@ -65,15 +65,19 @@ pub(super) struct Driven {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Outage {
     /// Number of transfers in flight when the process was killed.
-    pub(super) under_way: usize,
+    pub(super) in_flight_count: usize,
     /// Duration of the outage.
-    pub(super) away: Duration,
+    pub(super) downtime: Duration,
 }
 
 /// Sends every transfer. After a third of them, it kills and replaces an account service. After two
 /// thirds, it kills and restarts the node.
-pub(super) async fn drive(bank: &mut Bank, lines: &[Line], in_flight: usize) -> io::Result<Driven> {
-    let began = Instant::now();
+pub(super) async fn run_transfers(
+    bank: &mut BankProcesses,
+    lines: &[Line],
+    in_flight: usize,
+) -> io::Result<RunResults> {
+    let started = Instant::now();
     let transfers: Vec<(usize, Transfer)> = lines
         .iter()
         .filter_map(|line| Some((line.number, line.content.as_ref().ok()?.clone())))
@@ -83,34 +87,34 @@ pub(super) async fn drive(bank: &mut Bank, lines: &[Line], in_flight: usize) -> 
     let (report, mut reported) = mpsc::unbounded_channel();
     for _ in 0..in_flight {
         let (queue, report) = (queue.clone(), report.clone());
-        tokio::spawn(work(queue, bank.gateway_addr(), report));
+        tokio::spawn(send_queued_transfers(queue, bank.gateway_addr(), report));
     }
     drop(report);
 
     let progress = Progress::new(queue.1.len());
-    let mut ended = Vec::new();
+    let mut finished = Vec::new();
     let (mut service, mut node) = (Outage::default(), Outage::default());
     let (overload_at, mut overload) = (queue.1.len() / 2, None);
     let (limit_at, mut limit_lowered) = (queue.1.len() * 2 / 5, false);
     while let Some(outcome) = reported.recv().await {
-        ended.push(outcome);
-        progress.advance(ended.len());
-        if ended.len() == kill_service_at {
+        finished.push(outcome);
+        progress.advance(finished.len());
+        if finished.len() == kill_service_at {
             service = replace_service(bank, &progress).await?;
         }
-        if ended.len() == overload_at {
-            overload = Some(Overload::inject(bank)?);
+        if finished.len() == overload_at {
+            overload = Some(OverloadResult::inject(bank)?);
         }
-        if ended.len() == limit_at {
-            limit::roll_out(bank.admin_addr()).await?;
+        if finished.len() == limit_at {
+            limit::roll_out_lowered_limit(bank.admin_addr()).await?;
             limit_lowered = true;
         }
-        if ended.len() == kill_node_at {
+        if finished.len() == kill_node_at {
             node = restart_node(bank, &progress).await?;
         }
     }
     progress.finish();
-    let took = began.elapsed();
+    let duration = started.elapsed();
     let overload = match overload {
         Some(overload) => Some(overload.await.map_err(io::Error::other)??),
         None => None,
@@ -122,16 +126,16 @@ pub(super) async fn drive(bank: &mut Bank, lines: &[Line], in_flight: usize) -> 
             number: line.number,
             transfer: None,
             outcome,
-            took: Duration::ZERO,
+            duration: Duration::ZERO,
         })
     });
-    ended.extend(bad);
-    ended.sort_by_key(|outcome| outcome.number);
-    Ok(Driven {
+    finished.extend(bad);
+    finished.sort_by_key(|outcome| outcome.number);
+    Ok(RunResults {
         mode: bank.mode(),
         nodes: bank.node_count(),
-        outcomes: ended,
-        took,
+        outcomes: finished,
+        duration,
         service,
         node,
         overload,
@@ -140,23 +144,23 @@ pub(super) async fn drive(bank: &mut Bank, lines: &[Line], in_flight: usize) -> 
 }
 
 /// Queries the node for the number of running sagas or open transactions.
-async fn open(node: &mut Http, mode: Mode) -> io::Result<usize> {
+async fn count_open_transactions(node: &mut JsonClient, mode: Mode) -> io::Result<usize> {
     let (path, key) = match mode {
         Mode::Sagas => ("/saga/v1/sagas?running=true&limit=1000", "sagas"),
         Mode::Tcc => ("/tx/v1/transactions?limit=1000", "transactions"),
     };
-    let said: Value = node.get(path).await?;
-    let all = said[key].as_array();
+    let response: Value = node.get(path).await?;
+    let all = response[key].as_array();
     all.map(Vec::len)
-        .ok_or_else(|| io::Error::other(format!("unexpected response from the node: {said}")))
+        .ok_or_else(|| io::Error::other(format!("unexpected response from the node: {response}")))
 }
 
 /// Waits until transfers are in flight and returns their number. A kill at any other time would
 /// prove nothing.
-async fn under_way(bank: &Bank) -> io::Result<usize> {
-    let mut node = Http::new(bank.open_addr());
+async fn wait_for_transfers_in_flight(bank: &BankProcesses) -> io::Result<usize> {
+    let mut node = JsonClient::new(bank.open_transactions_addr());
     for _ in 0..1000 {
-        let count = open(&mut node, bank.mode()).await?;
+        let count = count_open_transactions(&mut node, bank.mode()).await?;
         if count > 0 {
             return Ok(count);
         }
@@ -166,60 +170,66 @@ async fn under_way(bank: &Bank) -> io::Result<usize> {
 
 /// Waits until no transaction is open, and returns the number that are still open at the timeout. A
 /// transfer completes when it is decided, so unreachable branches may finish later.
-pub(super) async fn until_settled(bank: &Bank) -> io::Result<usize> {
-    let mut node = Http::new(bank.open_addr());
-    let began = Instant::now();
+pub(super) async fn wait_until_settled(bank: &BankProcesses) -> io::Result<usize> {
+    let mut node = JsonClient::new(bank.open_transactions_addr());
+    let started = Instant::now();
     loop {
-        let count = open(&mut node, bank.mode()).await?;
-        if count == 0 || began.elapsed() > SETTLED {
+        let count = count_open_transactions(&mut node, bank.mode()).await?;
+        if count == 0 || started.elapsed() > SETTLE_TIMEOUT {
             return Ok(count);
         }
         sleep(Duration::from_millis(50)).await;
     }
 }
 
-async fn replace_service(bank: &mut Bank, progress: &Progress) -> io::Result<Outage> {
-    let under_way = under_way(bank).await?;
+async fn replace_service(bank: &mut BankProcesses, progress: &Progress) -> io::Result<Outage> {
+    let in_flight_count = wait_for_transfers_in_flight(bank).await?;
     let killed = Instant::now();
     bank.kill_account(0).await?;
-    progress.event("Killed an account service with SIGKILL.");
+    progress.print_event("Killed an account service with SIGKILL.");
     // Wait long enough for some calls to fail.
     sleep(Duration::from_millis(300)).await;
     bank.replace_account(0).await?;
-    let away = killed.elapsed();
-    progress.event("Started a replacement on the same data.");
-    Ok(Outage { under_way, away })
+    let downtime = killed.elapsed();
+    progress.print_event("Started a replacement on the same data.");
+    Ok(Outage {
+        in_flight_count,
+        downtime,
+    })
 }
 
-async fn restart_node(bank: &mut Bank, progress: &Progress) -> io::Result<Outage> {
-    let under_way = under_way(bank).await?;
+async fn restart_node(bank: &mut BankProcesses, progress: &Progress) -> io::Result<Outage> {
+    let in_flight_count = wait_for_transfers_in_flight(bank).await?;
     let killed = Instant::now();
     bank.kill_node().await?;
-    progress.event(&format!(
+    progress.print_event(&format!(
         "Killed {} with SIGKILL.",
-        super::killed_node(bank.node_count())
+        super::describe_killed_node(bank.node_count())
     ));
-    bank.start_node_again().await?;
-    let away = killed.elapsed();
-    progress.event("Restarted the node from its disk.");
-    Ok(Outage { under_way, away })
+    bank.restart_killed_node().await?;
+    let downtime = killed.elapsed();
+    progress.print_event("Restarted the node from its disk.");
+    Ok(Outage {
+        in_flight_count,
+        downtime,
+    })
 }
 
-async fn work(
+async fn send_queued_transfers(
     queue: Arc<(AtomicUsize, Vec<(usize, Transfer)>)>,
     gateway: SocketAddr,
     report: mpsc::UnboundedSender<LineOutcome>,
 ) {
-    let mut http = Http::new(gateway);
+    let mut http = JsonClient::new(gateway);
     let (next, transfers) = &*queue;
     while let Some((number, transfer)) = transfers.get(next.fetch_add(1, Relaxed)) {
-        let began = Instant::now();
-        let outcome = send(&mut http, transfer, began).await;
+        let started = Instant::now();
+        let outcome = send_until_final(&mut http, transfer, started).await;
         let done = LineOutcome {
             number: *number,
             transfer: Some(transfer.clone()),
             outcome,
-            took: began.elapsed(),
+            duration: started.elapsed(),
         };
         if report.send(done).is_err() {
             return;
@@ -228,7 +238,7 @@ async fn work(
 }
 
 /// Retries a transfer until its result is final. The transfer ID makes retries idempotent.
-async fn send(http: &mut Http, transfer: &Transfer, began: Instant) -> Outcome {
+async fn send_until_final(http: &mut JsonClient, transfer: &Transfer, started: Instant) -> Outcome {
     let request = TransferRequest {
         id: transfer.id.clone(),
         from: transfer.from.clone(),
@@ -236,15 +246,15 @@ async fn send(http: &mut Http, transfer: &Transfer, began: Instant) -> Outcome {
         amount: transfer.amount.to_string(),
     };
     loop {
-        let problem = match http.post::<TransferAnswer>("/transfers", &request).await {
-            Ok((_, answer)) => match (answer.status.as_str(), answer.reason) {
+        let problem = match http.post::<TransferResponse>("/transfers", &request).await {
+            Ok((_, response)) => match (response.status.as_str(), response.reason) {
                 ("done", _) => return Outcome::Done,
                 ("rejected", reason) => return Outcome::Rejected(reason.unwrap_or_default()),
                 (_, reason) => reason.unwrap_or_default(),
             },
             Err(error) => error.to_string(),
         };
-        if began.elapsed() > WAIT_TIMEOUT {
+        if started.elapsed() > WAIT_TIMEOUT {
             return Outcome::Unknown(problem);
         }
         sleep(Duration::from_millis(50)).await;
@@ -283,7 +293,7 @@ pub(super) fn write_result(path: &Path, outcomes: &[LineOutcome]) -> io::Result<
             from,
             to,
             &cents,
-            outcome.word(),
+            outcome.column_value(),
             reason,
         ])?;
     }

@@ -9,22 +9,22 @@ use diwan_http::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::http::Http;
-use crate::limit::{KEY, PLACE};
+use crate::http::JsonClient;
+use crate::limit::{LIMIT_CONFIG_NAME, LIMIT_KEY};
 
 /// The initial limit. It exceeds every transfer in the built-in file.
-const AT_FIRST: &str = "500.00";
+const INITIAL_LIMIT: &str = "500.00";
 /// The lowered limit. Some transfers in the built-in file exceed it.
-pub(super) const LOWERED: &str = "199.00";
+pub(super) const LOWERED_LIMIT: &str = "199.00";
 /// Maximum time to wait for the node's configuration service to start.
-const START: Duration = Duration::from_secs(15);
+const START_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Publishes the initial limit.
-pub(super) async fn publish(node: SocketAddr) -> io::Result<()> {
-    let began = Instant::now();
+pub(super) async fn publish_initial_limit(node: SocketAddr) -> io::Result<()> {
+    let started = Instant::now();
     loop {
-        match put(node, AT_FIRST, Value::Null).await {
-            Err(error) if began.elapsed() > START => return Err(error),
+        match put_limit(node, INITIAL_LIMIT, Value::Null).await {
+            Err(error) if started.elapsed() > START_TIMEOUT => return Err(error),
             Err(_) => sleep(Duration::from_millis(20)).await,
             Ok(()) => return Ok(()),
         }
@@ -32,23 +32,23 @@ pub(super) async fn publish(node: SocketAddr) -> io::Result<()> {
 }
 
 /// Publishes the lower limit as a gray release for gateways on 127.0.0.1.
-pub(super) async fn roll_out(node: SocketAddr) -> io::Result<()> {
-    put(node, LOWERED, json!({ "ips": ["127.0.0.1"] })).await
+pub(super) async fn roll_out_lowered_limit(node: SocketAddr) -> io::Result<()> {
+    put_limit(node, LOWERED_LIMIT, json!({ "ips": ["127.0.0.1"] })).await
 }
 
-async fn put(node: SocketAddr, limit: &str, audience: Value) -> io::Result<()> {
+async fn put_limit(node: SocketAddr, limit: &str, audience: Value) -> io::Result<()> {
     let value = json!({
-        "content": format!("{KEY}={limit}\n"),
+        "content": format!("{LIMIT_KEY}={limit}\n"),
         "type": "properties",
         "description": "maximum amount of one transfer",
         "audience": audience,
     });
-    let path = format!("/config/v1/items/{PLACE}");
-    let (status, answer) = Http::new(node).put::<Value>(&path, &value).await?;
+    let path = format!("/config/v1/items/{LIMIT_CONFIG_NAME}");
+    let (status, response) = JsonClient::new(node).put::<Value>(&path, &value).await?;
     match status {
         StatusCode::OK => Ok(()),
         _ => Err(io::Error::other(format!(
-            "cannot publish the transfer limit: {answer}"
+            "cannot publish the transfer limit: {response}"
         ))),
     }
 }

@@ -12,10 +12,10 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-const START: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns a MOSN configuration that routes every call to the instances in the registry.
-fn configuration(listen: SocketAddr, registry: SocketAddr) -> serde_json::Value {
+fn proxy_configuration(listen: SocketAddr, registry: SocketAddr) -> serde_json::Value {
     let any = json!({ "headers": [{ "name": "service", "value": ".*" }] });
     let route = json!({ "match": any, "route": { "cluster_name": "services", "timeout": "30s" } });
     let host = json!({ "name": "all", "domains": ["*"], "routers": [route] });
@@ -37,23 +37,23 @@ fn configuration(listen: SocketAddr, registry: SocketAddr) -> serde_json::Value 
 }
 
 /// Starts a proxy and waits until it accepts connections.
-pub(super) async fn start(
+pub(super) async fn start_proxy(
     program: &[String],
     listen: SocketAddr,
     registry: SocketAddr,
-    folder: &Path,
+    directory: &Path,
 ) -> io::Result<Child> {
-    let file = folder.join("mesh.json");
-    std::fs::write(&file, configuration(listen, registry).to_string())?;
+    let file = directory.join("mesh.json");
+    std::fs::write(&file, proxy_configuration(listen, registry).to_string())?;
     let mut child = Command::new(&program[0])
         .args(&program[1..])
         .args(["--lifeline", "--config"])
         .arg(&file)
-        .envs(super::processes::quiet())
+        .envs(super::processes::quiet_log_variable())
         .stdin(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;
-    let serves = async {
+    let listening = async {
         while TcpStream::connect(listen).await.is_err() {
             if let Some(status) = child.try_wait()? {
                 return Err(io::Error::other(format!(
@@ -64,11 +64,13 @@ pub(super) async fn start(
         }
         Ok(())
     };
-    let late = || {
+    let timeout_error = || {
         Err(io::Error::other(
             "timed out waiting for the network proxy to start",
         ))
     };
-    timeout(START, serves).await.unwrap_or_else(|_| late())?;
+    timeout(START_TIMEOUT, listening)
+        .await
+        .unwrap_or_else(|_| timeout_error())?;
     Ok(child)
 }

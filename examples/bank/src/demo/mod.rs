@@ -23,7 +23,7 @@ use crate::generate::TRANSFERS_CSV;
 use crate::transfers_file::read_lines;
 use drive::Outcome;
 pub use processes::Programs;
-use processes::{Bank, Parts};
+use processes::{BankProcesses, OptionalParts};
 use report::Report;
 use summary::Summary;
 
@@ -81,7 +81,7 @@ impl Mode {
 }
 
 /// Names the node that the demo kills in a cluster of `nodes` nodes.
-fn killed_node(nodes: usize) -> String {
+fn describe_killed_node(nodes: usize) -> String {
     match nodes {
         1 => "the Diwan node".to_owned(),
         _ => format!("the leader of the {nodes} Diwan nodes"),
@@ -106,14 +106,14 @@ pub fn run(
     options: &DemoOptions,
     programs: Programs,
 ) -> Result<Verdict, Box<dyn std::error::Error>> {
-    crate::runtime()?.block_on(demonstrate(options, programs))
+    crate::build_runtime()?.block_on(run_demo(options, programs))
 }
 
-async fn demonstrate(
+async fn run_demo(
     options: &DemoOptions,
     programs: Programs,
 ) -> Result<Verdict, Box<dyn std::error::Error>> {
-    let began = Instant::now();
+    let started = Instant::now();
     let file = match &options.file {
         Some(path) => {
             std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?
@@ -132,16 +132,16 @@ async fn demonstrate(
             lines.truncate(UNOPTIMISED_LINES);
         }
     }
-    let folder = match &options.data {
-        Some(folder) => folder.clone(),
+    let directory = match &options.data {
+        Some(directory) => directory.clone(),
         None => std::env::temp_dir().join(format!("diwan-demo-{}", std::process::id())),
     };
-    std::fs::create_dir_all(&folder)?;
+    std::fs::create_dir_all(&directory)?;
 
     let mode = if options.tcc { Mode::Tcc } else { Mode::Sagas };
     // The message queue is not available with an external log store.
     let has_notices = options.log.is_none();
-    let parts = Parts {
+    let parts = OptionalParts {
         mesh: !options.no_mesh,
         notices: has_notices,
         all_roles: options.keep,
@@ -149,29 +149,29 @@ async fn demonstrate(
     let nodes = usize::try_from(options.nodes)?;
     let diwan = programs.invoked_as.clone();
     println!("\n[1/3] Starting Diwan, two account services and a gateway.");
-    let mut bank = Bank::start(programs, mode, parts, (&folder, nodes)).await?;
+    let mut bank = BankProcesses::start(programs, mode, parts, (&directory, nodes)).await?;
     if options.verbose {
         println!("      Started {}.", bank.describe());
-        println!("      The data is in {}.", folder.display());
+        println!("      The data is in {}.", directory.display());
     }
     let reader = if has_notices {
-        Some(notices::Reader::start(bank.names_addr()).await?)
+        Some(notices::NotificationConsumer::start(bank.name_server_addr()).await?)
     } else {
         None
     };
     let before = verify::read_books(&bank).await?;
     println!("[2/3] Running the transfers as {}.", mode.name());
-    let driven = drive::drive(&mut bank, &lines, options.in_flight.max(1)).await?;
-    let result_file = folder.join("result.csv");
-    drive::write_result(&result_file, &driven.outcomes)?;
+    let results = drive::run_transfers(&mut bank, &lines, options.in_flight.max(1)).await?;
+    let result_file = directory.join("result.csv");
+    drive::write_result(&result_file, &results.outcomes)?;
     println!("[3/3] Restarting both account services and checking every balance on disk.");
     let open = match mode {
         Mode::Sagas => None,
-        Mode::Tcc => Some(drive::until_settled(&bank).await?),
+        Mode::Tcc => Some(drive::wait_until_settled(&bank).await?),
     };
 
     let notices = match reader {
-        Some(reader) => Some(reader.count(&driven.outcomes).await),
+        Some(reader) => Some(reader.wait_and_compare(&results.outcomes).await),
         None => None,
     };
 
@@ -180,11 +180,11 @@ async fn demonstrate(
     let after = verify::read_books(&bank).await?;
     let report = Report::new(
         &lines,
-        &driven,
+        &results,
         &before,
         &after,
         (open, notices),
-        began.elapsed(),
+        started.elapsed(),
         options.file.is_some(),
     );
     let passed = report.verdict() == Verdict::Passed;
@@ -202,16 +202,16 @@ async fn demonstrate(
     );
 
     if options.keep {
-        let _traffic = showcase::start(bank.showcase_addresses(has_notices)).await?;
-        print!("{}", bank.how_to_talk_to());
-        crate::stop_signal().await;
+        let _traffic = showcase::start_showcase(bank.showcase_addresses(has_notices)).await?;
+        print!("{}", bank.usage_hints());
+        crate::wait_for_stop_signal().await;
     } else if passed {
         print!("{}", summary::next_steps(&diwan));
     }
     bank.stop().await;
     if options.data.is_none() && passed {
         // Keep the result file for the user to inspect.
-        bank.remove_stores(&folder)?;
+        bank.remove_stores(&directory)?;
     }
     Ok(report.verdict())
 }
@@ -221,7 +221,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Outcome {
     /// Returns the value of the `outcome` column in the result file.
-    fn word(&self) -> &'static str {
+    fn column_value(&self) -> &'static str {
         match self {
             Self::Done => "done",
             Self::Rejected(_) => "rejected",

@@ -16,14 +16,14 @@ use crate::notices::TOPIC;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// A consumer that records the ID of each notified transfer.
-pub(super) struct Reader {
+pub(super) struct NotificationConsumer {
     seen: Arc<Mutex<BTreeSet<String>>>,
     consumer: Consumer,
 }
 
 /// A comparison of the notifications with the completed transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Count {
+pub(super) struct NotificationCounts {
     /// Number of transfers with a notification.
     pub(super) notices: usize,
     /// Number of completed transfers.
@@ -32,11 +32,11 @@ pub(super) struct Count {
     pub(super) differ: bool,
 }
 
-impl Reader {
-    pub(super) async fn start(names: SocketAddr) -> Result<Self, MqError> {
+impl NotificationConsumer {
+    pub(super) async fn start(name_server: SocketAddr) -> Result<Self, MqError> {
         let seen = Arc::new(Mutex::new(BTreeSet::new()));
         let ids = seen.clone();
-        let options = MqOptions::new([names.to_string()]);
+        let options = MqOptions::new([name_server.to_string()]);
         let consumer = Consumer::start("bank-demo", options, [(TOPIC, "*")], move |message| {
             let ids = ids.clone();
             async move {
@@ -53,23 +53,23 @@ impl Reader {
 
     /// Waits until every completed transfer has a notification or the timeout expires, and compares
     /// the two sets.
-    pub(super) async fn count(self, outcomes: &[LineOutcome]) -> Count {
+    pub(super) async fn wait_and_compare(self, outcomes: &[LineOutcome]) -> NotificationCounts {
         let done = outcomes
             .iter()
             .filter(|line| line.outcome == Outcome::Done)
             .filter_map(|line| Some(line.transfer.as_ref()?.id.clone()));
         let done: BTreeSet<String> = done.collect();
         let seen = || self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        let began = Instant::now();
-        while !seen().is_superset(&done) && began.elapsed() < WAIT_TIMEOUT {
+        let started = Instant::now();
+        while !seen().is_superset(&done) && started.elapsed() < WAIT_TIMEOUT {
             sleep(Duration::from_millis(20)).await;
         }
-        let noticed = seen().clone();
+        let notified = seen().clone();
         self.consumer.stop().await;
-        Count {
-            notices: noticed.len(),
+        NotificationCounts {
+            notices: notified.len(),
             transfers: done.len(),
-            differ: noticed != done,
+            differ: notified != done,
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Mode, limit, mesh, showcase};
 use crate::account::AccountsClient;
-use crate::http::Http;
+use crate::http::JsonClient;
 use crate::shard::Shard;
 
 /// Number of accounts. Each of the two account services stores half of them.
@@ -22,7 +22,7 @@ const ACCOUNTS: u32 = 1000;
 pub(super) const OPENING_CENTS: i64 = 10_000_000;
 
 /// Maximum time to wait for a node to accept connections.
-const NODE_START: Duration = Duration::from_secs(30);
+const NODE_START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The commands that start the demo's processes. The demo appends its own arguments.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ pub struct Programs {
 
 /// The optional parts of the demo.
 #[derive(Clone, Copy)]
-pub(super) struct Parts {
+pub(super) struct OptionalParts {
     /// Whether calls go through the network proxy.
     pub(super) mesh: bool,
     /// Whether the gateway sends a message for each transfer.
@@ -49,7 +49,7 @@ pub(super) struct Parts {
 }
 
 /// The demo's child processes: the nodes, the services and the proxy.
-pub(super) struct Bank {
+pub(super) struct BankProcesses {
     programs: Programs,
     mode: Mode,
     /// The nodes of the cluster. The services are configured with the addresses of the first one.
@@ -96,25 +96,26 @@ struct AccountProcess {
     child: Child,
 }
 
-impl Bank {
+impl BankProcesses {
     pub(super) async fn start(
         programs: Programs,
         mode: Mode,
-        parts: Parts,
-        (folder, nodes): (&Path, usize),
+        parts: OptionalParts,
+        (directory, nodes): (&Path, usize),
     ) -> io::Result<Self> {
         let addresses = free_addresses(nodes)?;
-        let mesh = parts.mesh.then_some(addresses[0][MESH]);
-        let nodes = start_nodes(&programs.node, (mode, parts), &addresses, mesh, folder).await?;
+        let mesh = parts.mesh.then_some(addresses[0][MESH_ADDRESS_INDEX]);
+        let nodes = start_nodes(&programs.node, (mode, parts), &addresses, mesh, directory).await?;
         let node = &nodes[0];
         let mesh = match mesh {
             Some(addr) => {
-                let child = mesh::start(&programs.mesh, addr, node.registry, folder).await?;
+                let child =
+                    mesh::start_proxy(&programs.mesh, addr, node.registry, directory).await?;
                 Some((child, addr))
             }
             None => None,
         };
-        limit::publish(node.admin).await?;
+        limit::publish_initial_limit(node.admin).await?;
         let registry = node.registry.to_string();
         let mut accounts = Vec::new();
         let work = node.work.to_string();
@@ -142,7 +143,7 @@ impl Bank {
         }
         for (from, to) in SHARDS {
             let shard = Shard::new(from, to);
-            let store = folder.join(format!("accounts-{from}.redb"));
+            let store = directory.join(format!("accounts-{from}.redb"));
             let (child, addr) = start_account(&programs.bank, mode, shard, &store, node).await?;
             arguments.extend(["--accounts".to_owned(), shard.to_string()]);
             accounts.push(AccountProcess {
@@ -152,7 +153,8 @@ impl Bank {
                 child,
             });
         }
-        let (gateway, gateway_addr) = start(&programs.bank, &arguments, node.traces).await?;
+        let (gateway, gateway_addr) =
+            start_service(&programs.bank, &arguments, node.traces).await?;
         Ok(Self {
             programs,
             mode,
@@ -174,7 +176,7 @@ impl Bank {
     }
 
     /// Returns the address that lists running sagas or open transactions.
-    pub(super) fn open_addr(&self) -> SocketAddr {
+    pub(super) fn open_transactions_addr(&self) -> SocketAddr {
         match self.mode {
             Mode::Sagas => self.nodes[0].work,
             Mode::Tcc => self.nodes[0].admin,
@@ -187,7 +189,7 @@ impl Bank {
     }
 
     /// Returns the address of the message queue's name server.
-    pub(super) fn names_addr(&self) -> SocketAddr {
+    pub(super) fn name_server_addr(&self) -> SocketAddr {
         self.nodes[0].names
     }
 
@@ -211,30 +213,30 @@ impl Bank {
 
     /// Kills the leader with SIGKILL.
     pub(super) async fn kill_node(&mut self) -> io::Result<()> {
-        self.killed = self.leader().await;
+        self.killed = self.leader_index().await;
         self.nodes[self.killed].child.kill().await
     }
 
     /// Returns the index of the leader of the saga or transaction log.
-    async fn leader(&self) -> usize {
+    async fn leader_index(&self) -> usize {
         let path = match self.mode {
             Mode::Sagas => "/raft/saga",
             Mode::Tcc => "/raft/tx",
         };
-        for (place, node) in self.nodes.iter().enumerate() {
-            let state: io::Result<Value> = Http::new(node.admin).get(path).await;
+        for (index, node) in self.nodes.iter().enumerate() {
+            let state: io::Result<Value> = JsonClient::new(node.admin).get(path).await;
             if state.is_ok_and(|state| state["role"] == "leader") {
-                return place;
+                return index;
             }
         }
         0
     }
 
     /// Restarts the killed node with the same data and addresses.
-    pub(super) async fn start_node_again(&mut self) -> io::Result<()> {
+    pub(super) async fn restart_killed_node(&mut self) -> io::Result<()> {
         let node = &mut self.nodes[self.killed];
         node.child = spawn_node(&node.command)?;
-        until_served(&mut node.child, node.work).await
+        wait_until_listening(&mut node.child, node.work).await
     }
 
     pub(super) fn describe(&self) -> String {
@@ -306,7 +308,7 @@ impl Bank {
         self.accounts.iter().map(client).collect()
     }
 
-    pub(super) fn how_to_talk_to(&self) -> String {
+    pub(super) fn usage_hints(&self) -> String {
         let list = match self.mode {
             Mode::Sagas => "saga",
             Mode::Tcc => "tx",
@@ -329,13 +331,13 @@ Press Ctrl-C to stop them.
         )
     }
 
-    pub(super) fn remove_stores(&self, folder: &Path) -> io::Result<()> {
+    pub(super) fn remove_stores(&self, directory: &Path) -> io::Result<()> {
         for node in &self.nodes {
             std::fs::remove_dir_all(&node.data)?;
             std::fs::remove_file(node.data.with_extension("toml"))?;
         }
         if self.mesh.is_some() {
-            std::fs::remove_file(folder.join("mesh.json"))?;
+            std::fs::remove_file(directory.join("mesh.json"))?;
         }
         self.accounts
             .iter()
@@ -361,17 +363,20 @@ Press Ctrl-C to stop them.
 /// Starts the nodes of one cluster and waits until their registries accept connections.
 async fn start_nodes(
     program: &[String],
-    (mode, parts): (Mode, Parts),
-    all: &[[SocketAddr; ADDRESSES]],
+    (mode, parts): (Mode, OptionalParts),
+    cluster_addresses: &[[SocketAddr; ADDRESSES_PER_NODE]],
     mesh: Option<SocketAddr>,
-    folder: &Path,
+    directory: &Path,
 ) -> io::Result<Vec<Node>> {
-    let peers: Vec<String> = all.iter().map(|own| format!("\"{}\"", own[0])).collect();
+    let peers: Vec<String> = cluster_addresses
+        .iter()
+        .map(|node_addresses| format!("\"{}\"", node_addresses[0]))
+        .collect();
     let mut nodes = Vec::new();
-    for (number, addresses) in (1..).zip(all) {
+    for (number, addresses) in (1..).zip(cluster_addresses) {
         let data = match number {
-            1 => folder.join("node"),
-            _ => folder.join(format!("node-{number}")),
+            1 => directory.join("node"),
+            _ => directory.join(format!("node-{number}")),
         };
         nodes.push(start_node(
             program,
@@ -383,15 +388,15 @@ async fn start_nodes(
         )?);
     }
     for node in &mut nodes {
-        until_served(&mut node.child, node.registry).await?;
+        wait_until_listening(&mut node.child, node.registry).await?;
     }
     Ok(nodes)
 }
 
 fn start_node(
     program: &[String],
-    (mode, parts): (Mode, Parts),
-    addresses: &[SocketAddr; ADDRESSES],
+    (mode, parts): (Mode, OptionalParts),
+    addresses: &[SocketAddr; ADDRESSES_PER_NODE],
     peers: &[String],
     mesh: Option<SocketAddr>,
     data: PathBuf,
@@ -487,9 +492,9 @@ fn spawn_node(command: &[String]) -> io::Result<Child> {
         .spawn()
 }
 
-async fn until_served(child: &mut Child, serves: SocketAddr) -> io::Result<()> {
-    let answers = async {
-        while TcpStream::connect(serves).await.is_err() {
+async fn wait_until_listening(child: &mut Child, address: SocketAddr) -> io::Result<()> {
+    let listening = async {
+        while TcpStream::connect(address).await.is_err() {
             if let Some(status) = child.try_wait()? {
                 return Err(io::Error::other(format!("the node exited: {status}")));
             }
@@ -497,36 +502,38 @@ async fn until_served(child: &mut Child, serves: SocketAddr) -> io::Result<()> {
         }
         Ok(())
     };
-    timeout(NODE_START, answers).await.unwrap_or_else(|_| {
-        Err(io::Error::other(format!(
-            "the node did not accept connections within {NODE_START:?}"
-        )))
-    })
+    timeout(NODE_START_TIMEOUT, listening)
+        .await
+        .unwrap_or_else(|_| {
+            Err(io::Error::other(format!(
+                "the node did not accept connections within {NODE_START_TIMEOUT:?}"
+            )))
+        })
 }
 
 /// The shards of the bank's accounts.
 const SHARDS: [(u32, u32); 2] = [(0, ACCOUNTS / 2), (ACCOUNTS / 2, ACCOUNTS)];
 /// Number of ports reserved per node. The last one is for the proxy.
-const ADDRESSES: usize = 17;
-const MESH: usize = ADDRESSES - 1;
+const ADDRESSES_PER_NODE: usize = 17;
+const MESH_ADDRESS_INDEX: usize = ADDRESSES_PER_NODE - 1;
 /// Offset of Nacos' gRPC port from its HTTP port.
-const NACOS_GRPC: u16 = 1000;
+const NACOS_GRPC_PORT_OFFSET: u16 = 1000;
 
 /// Returns free addresses outside the ephemeral port range, so that they are still free when a node
 /// restarts.
-fn free_addresses(nodes: usize) -> io::Result<Vec<[SocketAddr; ADDRESSES]>> {
+fn free_addresses(nodes: usize) -> io::Result<Vec<[SocketAddr; ADDRESSES_PER_NODE]>> {
     // Linux's ephemeral port range starts at 32768.
     let first = 14_000 + (std::process::id() % 1_000) as u16 * 16;
     let free = (first..32_000).filter_map(|port| {
         let addr = SocketAddr::from(([127, 0, 0, 1], port));
-        let grpc = SocketAddr::from(([127, 0, 0, 1], port + NACOS_GRPC));
+        let grpc = SocketAddr::from(([127, 0, 0, 1], port + NACOS_GRPC_PORT_OFFSET));
         let is_free = TcpListener::bind(addr).is_ok() && TcpListener::bind(grpc).is_ok();
         is_free.then_some(addr)
     });
-    let free: Vec<SocketAddr> = free.take(ADDRESSES * nodes).collect();
-    let (all, _) = free.as_chunks();
-    if all.len() == nodes {
-        Ok(all.to_vec())
+    let free: Vec<SocketAddr> = free.take(ADDRESSES_PER_NODE * nodes).collect();
+    let (cluster_addresses, _) = free.as_chunks();
+    if cluster_addresses.len() == nodes {
+        Ok(cluster_addresses.to_vec())
     } else {
         Err(io::Error::other("there are no free ports below 32,000"))
     }
@@ -561,19 +568,19 @@ async fn start_account(
     if mode == Mode::Tcc {
         arguments.extend(["--coordinator".to_owned(), work]);
     }
-    start(program, &arguments, node.traces).await
+    start_service(program, &arguments, node.traces).await
 }
 
 /// Returns the environment variable that limits logging to errors, unless the user has set
 /// `DIWAN_LOG`. The deliberate kills would otherwise cause warnings.
-pub(super) fn quiet() -> Option<(&'static str, &'static str)> {
+pub(super) fn quiet_log_variable() -> Option<(&'static str, &'static str)> {
     std::env::var_os("DIWAN_LOG")
         .is_none()
         .then_some(("DIWAN_LOG", "error"))
 }
 
 /// Starts a service and waits for its `listening on` line.
-async fn start(
+async fn start_service(
     program: &[String],
     arguments: &[String],
     traces: SocketAddr,
@@ -581,7 +588,7 @@ async fn start(
     let mut child = Command::new(&program[0])
         .args(&program[1..])
         .args(arguments)
-        .envs(quiet())
+        .envs(quiet_log_variable())
         .env("OTEL_EXPORTER_OTLP_ENDPOINT", format!("http://{traces}"))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -29,12 +29,12 @@ impl Progress {
         self.bar.inc(1);
         let section = |count: usize| count * LINES / self.total;
         if self.bar.is_hidden() && section(finished) > section(finished - 1) {
-            self.event(&format!("{}% finished.", section(finished) * 100 / LINES));
+            self.print_event(&format!("{}% finished.", section(finished) * 100 / LINES));
         }
     }
 
     /// Prints a line above the bar.
-    pub(super) fn event(&self, text: &str) {
+    pub(super) fn print_event(&self, text: &str) {
         self.bar.suspend(|| println!("      {text}"));
     }
 

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::drive::{Driven, LineOutcome, Outage, Outcome};
-use super::limit::LOWERED;
-use super::notices::Count;
-use super::overload::Overload;
-use super::verify::{Books, differences};
+use super::drive::{LineOutcome, Outage, Outcome, RunResults};
+use super::limit::LOWERED_LIMIT;
+use super::notices::NotificationCounts;
+use super::overload::OverloadResult;
+use super::verify::{Books, find_differences};
 use super::{Mode, Verdict};
 use crate::transfers_file::Line;
 
@@ -16,7 +16,7 @@ use crate::transfers_file::Line;
 const DONE_PERCENT_MIN: usize = 97;
 /// Maximum number of rejected lines to list individually. If there are more, they are counted by
 /// reason.
-const REFUSED_SHOWN: usize = 20;
+const REJECTIONS_SHOWN: usize = 20;
 /// Maximum number of differences to print.
 const DIFFERENCES_SHOWN: usize = 10;
 
@@ -29,59 +29,62 @@ pub(super) struct Report {
     unknown: usize,
     accounted: usize,
     latencies: Vec<Duration>,
-    driving: Duration,
+    transfers_duration: Duration,
     pub(super) service: Outage,
     pub(super) node: Outage,
     pub(super) mode: Mode,
     pub(super) nodes: usize,
-    overload: Option<Overload>,
+    overload: Option<OverloadResult>,
     /// Number of transfers that the lowered limit rejected, if the limit was lowered.
     over_limit: Option<usize>,
     /// Number of transactions that are still open.
     open: Option<usize>,
-    notices: Option<Count>,
+    notices: Option<NotificationCounts>,
     pub(super) before: i64,
     pub(super) after: i64,
     differences: Vec<String>,
-    pub(super) took: Duration,
+    pub(super) duration: Duration,
     /// Line number and reason of each rejected line.
-    refused: Vec<(usize, String)>,
+    rejected_lines: Vec<(usize, String)>,
     /// Whether the user supplied the file. If so, no minimum completion rate applies.
-    pub(super) own_file: bool,
+    pub(super) is_user_file: bool,
 }
 
 impl Report {
     pub(super) fn new(
         lines: &[Line],
-        driven: &Driven,
+        results: &RunResults,
         before: &Books,
         after: &Books,
-        (open, notices): (Option<usize>, Option<Count>),
-        took: Duration,
-        own_file: bool,
+        (open, notices): (Option<usize>, Option<NotificationCounts>),
+        duration: Duration,
+        is_user_file: bool,
     ) -> Self {
-        let outcomes = &driven.outcomes;
+        let outcomes = &results.outcomes;
         let mut rejected: BTreeMap<String, (usize, usize)> = BTreeMap::new();
-        let mut refused = Vec::new();
+        let mut rejected_lines = Vec::new();
         for LineOutcome {
             number, outcome, ..
         } in outcomes
         {
             if let Outcome::Rejected(reason) | Outcome::BadLine(reason) = outcome {
-                rejected.entry(kind(reason)).or_insert((0, *number)).0 += 1;
-                refused.push((*number, reason.clone()));
+                rejected
+                    .entry(generalize_reason(reason))
+                    .or_insert((0, *number))
+                    .0 += 1;
+                rejected_lines.push((*number, reason.clone()));
             }
         }
         let count = |wanted: &str| {
             outcomes
                 .iter()
-                .filter(|line| line.outcome.word() == wanted)
+                .filter(|line| line.outcome.column_value() == wanted)
                 .count()
         };
         let mut latencies: Vec<Duration> = outcomes
             .iter()
             .filter(|line| line.outcome == Outcome::Done)
-            .map(|line| line.took)
+            .map(|line| line.duration)
             .collect();
         latencies.sort_unstable();
         Self {
@@ -92,32 +95,34 @@ impl Report {
             unknown: count("unknown"),
             accounted: outcomes.len(),
             latencies,
-            driving: driven.took,
-            service: driven.service,
-            node: driven.node,
-            mode: driven.mode,
-            nodes: driven.nodes,
-            overload: driven.overload,
-            over_limit: driven.limit_lowered.then(|| {
-                let refused = outcomes.iter().filter(|line| match &line.outcome {
-                    Outcome::Rejected(reason) => reason.contains(&format!("limit of {LOWERED}")),
+            transfers_duration: results.duration,
+            service: results.service,
+            node: results.node,
+            mode: results.mode,
+            nodes: results.nodes,
+            overload: results.overload,
+            over_limit: results.limit_lowered.then(|| {
+                let rejected_lines = outcomes.iter().filter(|line| match &line.outcome {
+                    Outcome::Rejected(reason) => {
+                        reason.contains(&format!("limit of {LOWERED_LIMIT}"))
+                    }
                     _ => false,
                 });
-                refused.count()
+                rejected_lines.count()
             }),
             open,
             notices,
-            before: before.sum(),
-            after: after.sum(),
-            differences: differences(outcomes, before, after),
-            took,
-            refused,
-            own_file,
+            before: before.total_cents(),
+            after: after.total_cents(),
+            differences: find_differences(outcomes, before, after),
+            duration,
+            rejected_lines,
+            is_user_file,
         }
     }
 
     /// Returns the result and the description of each check.
-    fn conditions(&self) -> Vec<(bool, String)> {
+    fn checks(&self) -> Vec<(bool, String)> {
         let mut conditions = vec![
             (
                 self.before == self.after,
@@ -136,7 +141,7 @@ impl Report {
                 ),
             ),
         ];
-        conditions.extend(self.overload.iter().flat_map(Overload::conditions));
+        conditions.extend(self.overload.iter().flat_map(OverloadResult::checks));
         if let Some(open) = self.open {
             conditions.push((
                 open == 0,
@@ -146,7 +151,7 @@ impl Report {
         if let Some(count) = self.notices {
             // A transfer with an unknown outcome may also have a notification.
             let holds = !count.differ || self.unknown > 0 && count.notices >= count.transfers;
-            let Count {
+            let NotificationCounts {
                 notices, transfers, ..
             } = count;
             let text = format!(
@@ -154,31 +159,32 @@ impl Report {
             );
             conditions.push((holds, text));
         }
-        if self.own_file {
+        if self.is_user_file {
             let unknown = format!("{} transfers have an unknown outcome", self.unknown);
             conditions.push((self.unknown == 0, unknown));
             return conditions;
         }
-        if let Some(refused) = self.over_limit {
+        if let Some(rejected_count) = self.over_limit {
             let text = format!(
-                "a rollout lowered the limit for one transfer to {LOWERED} under load: it rejected {refused} transfers"
+                "a rollout lowered the limit for one transfer to {LOWERED_LIMIT} under load: it rejected {rejected_count} transfers"
             );
-            conditions.push((refused > 0, text));
+            conditions.push((rejected_count > 0, text));
         }
         let share = (self.done * 100).checked_div(self.valid).unwrap_or(100);
         let enough =
             format!("{share}% of the valid transfers completed (minimum {DONE_PERCENT_MIN}%)");
         conditions.push((share >= DONE_PERCENT_MIN, enough));
         for (what, outage) in [("service", self.service), ("node", self.node)] {
-            let count = outage.under_way;
-            let under_way = format!("{count} transfers were in flight when the {what} was killed");
-            conditions.push((count > 0, under_way));
+            let count = outage.in_flight_count;
+            let in_flight_text =
+                format!("{count} transfers were in flight when the {what} was killed");
+            conditions.push((count > 0, in_flight_text));
         }
         conditions
     }
 
     pub(super) fn verdict(&self) -> Verdict {
-        let holds = self.conditions().iter().all(|(holds, _)| *holds);
+        let holds = self.checks().iter().all(|(holds, _)| *holds);
         if holds {
             Verdict::Passed
         } else {
@@ -193,8 +199,8 @@ impl Report {
     /// Lists the rejected lines, or counts them by reason if there are many.
     pub(super) fn rejections(&self) -> String {
         let mut text = format!("rejected        {}\n", self.rejected_count());
-        if self.refused.len() <= REFUSED_SHOWN {
-            for (line, reason) in &self.refused {
+        if self.rejected_lines.len() <= REJECTIONS_SHOWN {
+            for (line, reason) in &self.rejected_lines {
                 text += &format!("  line {line}: {reason}\n");
             }
         } else {
@@ -215,8 +221,8 @@ impl Report {
 }
 
 /// Removes the names and numbers from a rejection reason, so that reasons can be grouped.
-fn kind(reason: &str) -> String {
-    let general = |word: &str| {
+fn generalize_reason(reason: &str) -> String {
+    let is_specific = |word: &str| {
         let digits = word.trim_end_matches([',', '.']).trim_start_matches('A');
         !digits.is_empty()
             && digits.len() > 2
@@ -227,14 +233,14 @@ fn kind(reason: &str) -> String {
     let reason = reason.split(", in line").next().unwrap_or_default();
     let words: Vec<&str> = reason
         .split(' ')
-        .map(|word| if general(word) { "\u{2026}" } else { word })
+        .map(|word| if is_specific(word) { "\u{2026}" } else { word })
         .collect();
     words.join(" ")
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let per_second = self.done as f64 / self.driving.as_secs_f64().max(0.001);
+        let per_second = self.done as f64 / self.transfers_duration.as_secs_f64().max(0.001);
         writeln!(f)?;
         writeln!(
             f,
@@ -248,8 +254,8 @@ impl fmt::Display for Report {
         writeln!(
             f,
             "downtime        account service {} ms, node {} ms",
-            self.service.away.as_millis(),
-            self.node.away.as_millis()
+            self.service.downtime.as_millis(),
+            self.node.downtime.as_millis()
         )?;
         writeln!(
             f,
@@ -258,7 +264,7 @@ impl fmt::Display for Report {
             self.percentile(99)
         )?;
         writeln!(f)?;
-        for (holds, condition) in self.conditions() {
+        for (holds, condition) in self.checks() {
             writeln!(
                 f,
                 "{}  {condition}",

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 
 use super::report::Report;
-use super::{Verdict, killed_node};
+use super::{Verdict, describe_killed_node};
 use crate::money::Cents;
 
 /// States what ran, what was killed, and whether money was lost.
@@ -19,7 +19,7 @@ impl fmt::Display for Summary<'_> {
         let (done, mode) = (report.done, report.mode.name());
         writeln!(f, "\nRan      {done} transfers completed as {mode}.")?;
         let rejected = report.rejected_count();
-        if rejected > 0 && report.own_file {
+        if rejected > 0 && report.is_user_file {
             writeln!(f, "         {rejected} were rejected.")?;
         } else if rejected > 0 {
             writeln!(
@@ -29,21 +29,23 @@ impl fmt::Display for Summary<'_> {
         }
 
         // A very short file finishes before the demo reaches the points at which it kills.
-        let node = killed_node(report.nodes);
+        let node = describe_killed_node(report.nodes);
         let killed = [(report.service, "an account service"), (report.node, &node)];
-        let killed = killed.iter().filter(|(outage, _)| !outage.away.is_zero());
+        let killed = killed
+            .iter()
+            .filter(|(outage, _)| !outage.downtime.is_zero());
         for (label, (outage, name)) in ["Killed", ""].iter().zip(killed) {
             writeln!(
                 f,
                 "{label:8} {name}, with {} transfers in flight",
-                outage.under_way
+                outage.in_flight_count
             )?;
         }
 
         let (before, after) = (Cents(report.before), Cents(report.after));
         writeln!(f, "Money    {before} CNY before, {after} CNY after")?;
         writeln!(f, "Results  {}", self.result_file.display())?;
-        let seconds = report.took.as_secs_f64();
+        let seconds = report.duration.as_secs_f64();
         match report.verdict() {
             Verdict::Passed => writeln!(
                 f,

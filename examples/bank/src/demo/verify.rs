@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::drive::{LineOutcome, Outcome};
-use super::processes::Bank;
+use super::processes::BankProcesses;
 use crate::account::{AccountView, EntryView};
 
 /// The balances and ledger entries of all account services, read over RPC.
@@ -11,9 +11,9 @@ pub(super) struct Books {
     pub(super) entries: Vec<EntryView>,
 }
 
-const PAGE: i32 = 5000;
+const PAGE_ENTRIES: i32 = 5000;
 
-pub(super) async fn read_books(bank: &Bank) -> Result<Books, Box<dyn std::error::Error>> {
+pub(super) async fn read_books(bank: &BankProcesses) -> Result<Books, Box<dyn std::error::Error>> {
     let mut books = Books::default();
     for client in bank.account_clients()? {
         let accounts = client.all().await?;
@@ -24,7 +24,7 @@ pub(super) async fn read_books(bank: &Bank) -> Result<Books, Box<dyn std::error:
         );
         let mut after = None;
         loop {
-            let page = client.entries(after.clone(), PAGE).await?;
+            let page = client.entries(after.clone(), PAGE_ENTRIES).await?;
             if page.is_empty() {
                 break;
             }
@@ -36,7 +36,7 @@ pub(super) async fn read_books(bank: &Bank) -> Result<Books, Box<dyn std::error:
 }
 
 impl Books {
-    pub(super) fn sum(&self) -> i64 {
+    pub(super) fn total_cents(&self) -> i64 {
         self.accounts
             .values()
             .map(|account| account.balance_cents)
@@ -45,8 +45,12 @@ impl Books {
 }
 
 /// Compares the books with the transfer outcomes, and returns a description of each difference.
-pub(super) fn differences(outcomes: &[LineOutcome], before: &Books, after: &Books) -> Vec<String> {
-    let mut wrong = Vec::new();
+pub(super) fn find_differences(
+    outcomes: &[LineOutcome],
+    before: &Books,
+    after: &Books,
+) -> Vec<String> {
+    let mut problems = Vec::new();
     let mut expected: BTreeMap<&str, i64> = before
         .accounts
         .iter()
@@ -80,28 +84,28 @@ pub(super) fn differences(outcomes: &[LineOutcome], before: &Books, after: &Book
                 }
             }
             (_, Outcome::Unknown(reason)) => {
-                wrong.push(format!("line {number}: outcome unknown: {reason}"))
+                problems.push(format!("line {number}: outcome unknown: {reason}"))
             }
             _ => {}
         }
     }
     for (name, account) in &after.accounts {
-        let should = expected.get(name.as_str()).copied().unwrap_or_default();
-        if account.balance_cents != should {
-            wrong.push(format!(
-                "account {name} has {} cents, should have {should}",
+        let expected_cents = expected.get(name.as_str()).copied().unwrap_or_default();
+        if account.balance_cents != expected_cents {
+            problems.push(format!(
+                "account {name} has {} cents, should have {expected_cents}",
                 account.balance_cents
             ));
         }
         if account.held_cents != 0 {
-            wrong.push(format!(
+            problems.push(format!(
                 "account {name} still has {} cents held",
                 account.held_cents
             ));
         }
     }
     if after.accounts.len() != expected.len() {
-        wrong.push(format!(
+        problems.push(format!(
             "{} accounts, should be {}",
             after.accounts.len(),
             expected.len()
@@ -110,11 +114,11 @@ pub(super) fn differences(outcomes: &[LineOutcome], before: &Books, after: &Book
     for entry in &after.entries {
         match sides.remove(&(entry.transfer.as_str(), entry.debit)) {
             Some(side) if side == (entry.account.as_str(), entry.cents) => {}
-            Some(_) => wrong.push(format!(
+            Some(_) => problems.push(format!(
                 "transfer {} was booked with a different account or amount",
                 entry.transfer
             )),
-            None => wrong.push(format!(
+            None => problems.push(format!(
                 "transfer {} was booked twice or without being reported as done",
                 entry.transfer
             )),
@@ -122,11 +126,11 @@ pub(super) fn differences(outcomes: &[LineOutcome], before: &Books, after: &Book
     }
     for (transfer, debit) in sides.keys() {
         let side = if *debit { "debit" } else { "credit" };
-        wrong.push(format!(
+        problems.push(format!(
             "transfer {transfer} is done but its {side} is missing"
         ));
     }
-    wrong
+    problems
 }
 
 #[cfg(test)]
@@ -137,7 +141,7 @@ mod tests {
     use crate::money::Cents;
     use crate::transfers_file::Transfer;
 
-    fn books(amounts: [i64; 2], entries: &[(&str, &str, bool, i64)]) -> Books {
+    fn books_with(amounts: [i64; 2], entries: &[(&str, &str, bool, i64)]) -> Books {
         let account = |(index, cents): (usize, &i64)| {
             let account = format!("A000{index}");
             (
@@ -161,7 +165,7 @@ mod tests {
         }
     }
 
-    fn line(outcome: Outcome) -> LineOutcome {
+    fn line_with(outcome: Outcome) -> LineOutcome {
         let transfer = Transfer {
             id: "T1".into(),
             from: "A0000".into(),
@@ -172,7 +176,7 @@ mod tests {
             number: 2,
             transfer: Some(transfer),
             outcome,
-            took: Duration::ZERO,
+            duration: Duration::ZERO,
         }
     }
 
@@ -181,35 +185,43 @@ mod tests {
 
     /// The verdict depends on detecting every way of losing or creating money.
     #[test]
-    fn every_difference_is_found() {
-        let before = books([100, 100], &[]);
-        let done = [line(Outcome::Done)];
-        let rejected = [line(Outcome::Rejected("no".into()))];
+    fn every_way_of_losing_or_creating_money_is_detected() {
+        let before = books_with([100, 100], &[]);
+        let done = [line_with(Outcome::Done)];
+        let rejected = [line_with(Outcome::Rejected("no".into()))];
         assert_eq!(
-            differences(&done, &before, &books([95, 105], &[DEBIT, CREDIT])),
+            find_differences(&done, &before, &books_with([95, 105], &[DEBIT, CREDIT])),
             [""; 0]
         );
-        assert_eq!(differences(&rejected, &before, &before), [""; 0]);
+        assert_eq!(find_differences(&rejected, &before, &before), [""; 0]);
         let cases: [(&[LineOutcome], Books, usize); 6] = [
-            (&done, books([95, 100], &[DEBIT]), 2),
-            (&done, books([100, 100], &[]), 4),
-            (&done, books([90, 110], &[DEBIT, CREDIT, DEBIT, CREDIT]), 4),
-            (&rejected, books([95, 105], &[DEBIT, CREDIT]), 4),
+            (&done, books_with([95, 100], &[DEBIT]), 2),
+            (&done, books_with([100, 100], &[]), 4),
             (
                 &done,
-                books([95, 105], &[DEBIT, ("T1", "A0001", false, 6)]),
+                books_with([90, 110], &[DEBIT, CREDIT, DEBIT, CREDIT]),
+                4,
+            ),
+            (&rejected, books_with([95, 105], &[DEBIT, CREDIT]), 4),
+            (
+                &done,
+                books_with([95, 105], &[DEBIT, ("T1", "A0001", false, 6)]),
                 1,
             ),
-            (&[line(Outcome::Unknown("?".into()))], before.clone(), 1),
+            (
+                &[line_with(Outcome::Unknown("?".into()))],
+                before.clone(),
+                1,
+            ),
         ];
         for (index, (outcomes, after, count)) in cases.iter().enumerate() {
-            let wrong = differences(outcomes, &before, after);
-            assert_eq!(wrong.len(), *count, "case {index}: {wrong:#?}");
+            let problems = find_differences(outcomes, &before, after);
+            assert_eq!(problems.len(), *count, "case {index}: {problems:#?}");
         }
         let mut held = before.clone();
         if let Some(account) = held.accounts.get_mut("A0000") {
             account.held_cents = 1;
         }
-        assert_eq!(differences(&[], &before, &held).len(), 1);
+        assert_eq!(find_differences(&[], &before, &held).len(), 1);
     }
 }

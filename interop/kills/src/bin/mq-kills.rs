@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use diwan_kills::node::{Node, address, cluster};
+use diwan_kills::node::{Node, configure_cluster, loopback_address};
 use diwan_kills::rewind::Losses;
 use diwan_mq_client::{Consumer, Message, MqError, MqOptions, Producer};
 use diwan_sim::Random;
@@ -59,19 +59,19 @@ const LARGE_BYTES: usize = 256 << 10;
 struct MessageRecord {
     acknowledged: Mutex<BTreeSet<u64>>,
     consumed: Mutex<BTreeMap<u64, u32>>,
-    refused: AtomicU64,
-    next: AtomicU64,
-    stops: AtomicBool,
+    failed_sends: AtomicU64,
+    next_number: AtomicU64,
+    should_stop: AtomicBool,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl MessageRecord {
-    fn lost(&self) -> Vec<u64> {
-        let consumed = lock(&self.consumed);
-        let acknowledged = lock(&self.acknowledged);
+    fn lost_messages(&self) -> Vec<u64> {
+        let consumed = lock_ignoring_poison(&self.consumed);
+        let acknowledged = lock_ignoring_poison(&self.acknowledged);
         let lost = acknowledged
             .iter()
             .filter(|number| !consumed.contains_key(number));
@@ -81,13 +81,13 @@ impl MessageRecord {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let seed = diwan_kills::seed(arguments.seed);
-    diwan_kills::report(seed, live(&arguments, seed))
+    let seed = diwan_kills::seed_or_random(arguments.seed);
+    diwan_kills::report_outcome(seed, run_scenario(&arguments, seed))
 }
 
-async fn send(producer: Producer, seen: Arc<MessageRecord>) {
-    while !seen.stops.load(Relaxed) {
-        let number = seen.next.fetch_add(1, Relaxed);
+async fn produce_messages(producer: Producer, record: Arc<MessageRecord>) {
+    while !record.should_stop.load(Relaxed) {
+        let number = record.next_number.fetch_add(1, Relaxed);
         let bytes = if number.is_multiple_of(16) {
             LARGE_BYTES
         } else {
@@ -95,24 +95,26 @@ async fn send(producer: Producer, seen: Arc<MessageRecord>) {
         };
         let body = format!("{number}{}", " ".repeat(bytes));
         match producer.send(Message::new(TOPIC, body)).await {
-            Ok(_) => drop(lock(&seen.acknowledged).insert(number)),
-            Err(_) => drop(seen.refused.fetch_add(1, Relaxed)),
+            Ok(_) => drop(lock_ignoring_poison(&record.acknowledged).insert(number)),
+            Err(_) => drop(record.failed_sends.fetch_add(1, Relaxed)),
         }
     }
 }
 
-/// Starts a consumer of `group` that counts its messages in `seen`.
-async fn consume(
+/// Starts a consumer of `group` that counts its messages in `record`.
+async fn start_consumer(
     group: &str,
     options: MqOptions,
-    seen: Arc<MessageRecord>,
+    record: Arc<MessageRecord>,
 ) -> Result<Consumer, MqError> {
     Consumer::start(group, options, [(TOPIC, "*")], move |message| {
-        let seen = seen.clone();
+        let record = record.clone();
         async move {
             let digits = message.body.split(|byte| *byte == b' ').next();
             let number: u64 = std::str::from_utf8(digits.unwrap_or_default())?.parse()?;
-            *lock(&seen.consumed).entry(number).or_default() += 1;
+            *lock_ignoring_poison(&record.consumed)
+                .entry(number)
+                .or_default() += 1;
             Ok(())
         }
     })
@@ -120,25 +122,32 @@ async fn consume(
 }
 
 /// Waits until every acknowledged message has been consumed.
-fn until_consumed(nodes: &[Node], seen: &MessageRecord, consumer: &str) -> Result<(), String> {
-    let began = Instant::now();
-    while !seen.lost().is_empty() && began.elapsed() < 2 * WAIT_TIMEOUT {
+fn wait_until_consumed(
+    nodes: &[Node],
+    record: &MessageRecord,
+    consumer: &str,
+) -> Result<(), String> {
+    let started = Instant::now();
+    while !record.lost_messages().is_empty() && started.elapsed() < 2 * WAIT_TIMEOUT {
         thread::sleep(Duration::from_millis(50));
     }
-    let (lost, acknowledged) = (seen.lost(), lock(&seen.acknowledged).len());
-    let (count, some) = (lost.len(), &lost[..lost.len().min(10)]);
+    let (lost, acknowledged) = (
+        record.lost_messages(),
+        lock_ignoring_poison(&record.acknowledged).len(),
+    );
+    let (count, examples) = (lost.len(), &lost[..lost.len().min(10)]);
     if lost.is_empty() {
         return Ok(());
     }
     Err(format!(
-        "{count} of {acknowledged} acknowledged messages did not reach {consumer}, such as {some:?}\n{}",
-        last_words(nodes)
+        "{count} of {acknowledged} acknowledged messages did not reach {consumer}, such as {examples:?}\n{}",
+        log_tails(nodes)
     ))
 }
 
-fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
+fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let mut random = Random::new(seed);
-    let place = (&*arguments.place, arguments.port);
+    let location = (&*arguments.place, arguments.port);
     let tier = arguments.tier.as_ref();
     let tier = tier.map_or_else(String::new, |url| {
         format!("tier = {url:?}\ntier_local_mb = 0\n")
@@ -146,49 +155,52 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let config = |port| {
         format!(
             "[mq]\nname_server = \"{}\"\nbroker = \"{}\"\ngrpc = \"{}\"\n{tier}[wal]\nsegment_bytes = {}\n",
-            address(port + 2),
-            address(port + 3),
-            address(port + 4),
+            loopback_address(port + 2),
+            loopback_address(port + 3),
+            loopback_address(port + 4),
             16 << 20,
         )
     };
-    let mut nodes = cluster("mq", place, arguments.disk.as_deref(), config)?;
+    let mut nodes = configure_cluster("mq", location, arguments.disk.as_deref(), config)?;
     let ports = (arguments.port..).step_by(10).take(nodes.len());
-    let names: Vec<String> = ports.map(|port| address(port + 2)).collect();
+    let name_servers: Vec<String> = ports.map(|port| loopback_address(port + 2)).collect();
     for node in &mut nodes {
         node.start(&arguments.diwan)?;
     }
     let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
-    let seen = Arc::new(MessageRecord::default());
+    let record = Arc::new(MessageRecord::default());
     let options = MqOptions {
         request_timeout: Duration::from_secs(1),
         send_timeout: WAIT_TIMEOUT,
-        ..MqOptions::new(names)
+        ..MqOptions::new(name_servers)
     };
     let mut senders = Vec::new();
     let consumer = runtime.block_on(async {
         let producer = Producer::start("kills", options.clone()).await?;
         for _ in 0..arguments.in_flight {
-            senders.push(tokio::spawn(send(producer.clone(), seen.clone())));
+            senders.push(tokio::spawn(produce_messages(
+                producer.clone(),
+                record.clone(),
+            )));
         }
-        consume("kills", options.clone(), seen.clone()).await
+        start_consumer("kills", options.clone(), record.clone()).await
     });
     let consumer = consumer.map_err(|error| error.to_string())?;
-    until_accepted(&nodes, &seen)?;
-    let (mut pauses, mut losses, mut killed) = (Vec::new(), Losses::default(), 0);
+    wait_until_accepted(&nodes, &record)?;
+    let (mut failover_times, mut losses, mut killed) = (Vec::new(), Losses::default(), 0);
     while killed < arguments.kills {
         thread::sleep(Duration::from_millis(random.between(100, 1_500)));
-        let Some(leader) = nodes.iter().position(|node| node.leads("mq")) else {
+        let Some(leader) = nodes.iter().position(|node| node.is_leader_of("mq")) else {
             continue;
         };
         killed += 1;
-        let all = killed % POWER_FAILS_EVERY == 0;
-        let began = Instant::now();
-        for (place, node) in nodes.iter_mut().enumerate() {
-            if all || place == leader {
+        let is_power_failure = killed % POWER_FAILS_EVERY == 0;
+        let started = Instant::now();
+        for (location, node) in nodes.iter_mut().enumerate() {
+            if is_power_failure || location == leader {
                 node.kill();
-                losses.add(node.lose(&mut random)?);
-                if all {
+                losses.add(node.discard_unsynced_writes(&mut random)?);
+                if is_power_failure {
                     node.start(&arguments.diwan)?;
                 }
             }
@@ -196,13 +208,13 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
         // Acknowledgements that were in flight during the kill do not show that a new leader is
         // working.
         thread::sleep(Duration::from_millis(20));
-        until_accepted(&nodes, &seen)?;
-        if !all {
-            pauses.push(began.elapsed());
+        wait_until_accepted(&nodes, &record)?;
+        if !is_power_failure {
+            failover_times.push(started.elapsed());
             nodes[leader].start(&arguments.diwan)?;
         }
     }
-    seen.stops.store(true, Relaxed);
+    record.should_stop.store(true, Relaxed);
     // The set of acknowledged messages must be final before the consumer is compared with it.
     // Otherwise a send that completes after the wait below would be reported as lost.
     for sender in senders {
@@ -210,16 +222,16 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
             .block_on(sender)
             .map_err(|error| error.to_string())?;
     }
-    until_consumed(&nodes, &seen, "the running consumer")?;
+    wait_until_consumed(&nodes, &record, "the running consumer")?;
     runtime.block_on(consumer.stop());
-    let acknowledged = lock(&seen.acknowledged).len();
-    let counts = std::mem::take(&mut *lock(&seen.consumed));
-    let twice: u32 = counts.values().map(|count| count - 1).sum();
-    let replay = runtime.block_on(consume("replay", options, seen.clone()));
+    let acknowledged = lock_ignoring_poison(&record.acknowledged).len();
+    let counts = std::mem::take(&mut *lock_ignoring_poison(&record.consumed));
+    let duplicates: u32 = counts.values().map(|count| count - 1).sum();
+    let replay = runtime.block_on(start_consumer("replay", options, record.clone()));
     let replay = replay.map_err(|error| error.to_string())?;
-    until_consumed(&nodes, &seen, "a consumer that starts at the beginning")?;
+    wait_until_consumed(&nodes, &record, "a consumer that starts at the beginning")?;
     runtime.block_on(replay.stop());
-    check_no_damage(&nodes)?;
+    check_no_file_lost(&nodes)?;
 
     let [local_mb, tiered_mb] = ["diwan_mq_segment_bytes", "diwan_mq_tiered_bytes"].map(|name| {
         nodes
@@ -231,17 +243,20 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
     if arguments.tier.is_some() && tiered_mb == 0 {
         return Err(format!(
             "no segment reached the tier\n{}",
-            last_words(&nodes)
+            log_tails(&nodes)
         ));
     }
-    pauses.sort_unstable();
-    let (middle, longest) = (pauses.get(pauses.len() / 2), pauses.last());
+    failover_times.sort_unstable();
+    let (median, longest) = (
+        failover_times.get(failover_times.len() / 2),
+        failover_times.last(),
+    );
     Ok(format!(
-        "{killed} kills, {acknowledged} acknowledged messages: none lost, {twice} duplicates, \
+        "{killed} kills, {acknowledged} acknowledged messages: none lost, {duplicates} duplicates, \
          {} failed sends; failover median {:.0?}, max {:.2?}; of {} unsynced sectors {} were \
          lost; segments have {local_mb} MiB on disk and {tiered_mb} MiB in the tier",
-        seen.refused.load(Relaxed),
-        middle.copied().unwrap_or_default(),
+        record.failed_sends.load(Relaxed),
+        median.copied().unwrap_or_default(),
         longest.copied().unwrap_or_default(),
         losses.sectors,
         losses.sectors_lost,
@@ -249,13 +264,16 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
 }
 
 /// Waits until one more message is acknowledged.
-fn until_accepted(nodes: &[Node], seen: &MessageRecord) -> Result<(), String> {
-    let (before, began) = (lock(&seen.acknowledged).len(), Instant::now());
-    while lock(&seen.acknowledged).len() == before {
-        if began.elapsed() > WAIT_TIMEOUT {
+fn wait_until_accepted(nodes: &[Node], record: &MessageRecord) -> Result<(), String> {
+    let (count_before, started) = (
+        lock_ignoring_poison(&record.acknowledged).len(),
+        Instant::now(),
+    );
+    while lock_ignoring_poison(&record.acknowledged).len() == count_before {
+        if started.elapsed() > WAIT_TIMEOUT {
             return Err(format!(
                 "no message was accepted within {WAIT_TIMEOUT:?}\n{}",
-                last_words(nodes)
+                log_tails(nodes)
             ));
         }
         thread::sleep(Duration::from_millis(2));
@@ -264,9 +282,9 @@ fn until_accepted(nodes: &[Node], seen: &MessageRecord) -> Result<(), String> {
 }
 
 /// Fails if a power failure has cost a node a file. Repairs from other members would hide that.
-fn check_no_damage(nodes: &[Node]) -> Result<(), String> {
+fn check_no_file_lost(nodes: &[Node]) -> Result<(), String> {
     for node in nodes {
-        let log = fs::read(node.process.log()).map_err(|error| error.to_string())?;
+        let log = fs::read(node.process.log_path()).map_err(|error| error.to_string())?;
         let log = String::from_utf8_lossy(&log);
         if let Some(line) = log.lines().find(|line| line.contains("::integrity::")) {
             return Err(format!("a node has lost a file that it had synced: {line}"));
@@ -275,7 +293,7 @@ fn check_no_damage(nodes: &[Node]) -> Result<(), String> {
     Ok(())
 }
 
-fn last_words(nodes: &[Node]) -> String {
-    let words: Vec<String> = nodes.iter().map(|node| node.process.last_words()).collect();
-    words.join("\n")
+fn log_tails(nodes: &[Node]) -> String {
+    let tails: Vec<String> = nodes.iter().map(|node| node.process.log_tail()).collect();
+    tails.join("\n")
 }

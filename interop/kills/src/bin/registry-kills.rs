@@ -17,7 +17,7 @@ use clap::Parser;
 use diwan_bolt::{Decoded, Frame, FrameWriter, Head, Kind, Status, decode};
 use diwan_hessian::Dialect;
 use diwan_kills::network::Network;
-use diwan_kills::process::{Process, command};
+use diwan_kills::process::{Process, command_in_namespace};
 use diwan_registry_wire::{
     Answer, BaseRegister, Codec, DataBox, PublisherRegister, Push, Request, SubscriberRegister,
     SyncResult,
@@ -58,44 +58,44 @@ const GUARD_MS: u64 = 10_000;
 const CODEC: Codec = Codec::Hessian(Dialect::Draft);
 
 /// A service index and an instance name. The name is also the published data.
-type Key = (usize, String);
+type InstanceKey = (usize, String);
 
 #[derive(Default)]
-struct Truth {
+struct ExpectedState {
     /// The instances that are currently published.
-    living: BTreeSet<Key>,
+    live: BTreeSet<InstanceKey>,
     /// For each instance, the nodes that have included it in a push.
-    shown: BTreeMap<Key, BTreeSet<usize>>,
+    reported_by: BTreeMap<InstanceKey, BTreeSet<usize>>,
     /// The instances that all nodes have pushed. No later list may omit them.
-    established: BTreeSet<Key>,
+    established: BTreeSet<InstanceKey>,
     /// The latest list of each client and service.
     views: BTreeMap<(usize, usize), BTreeSet<String>>,
     /// For each instance, the times and nodes of its registrations. A violation reports them.
-    registrations: BTreeMap<Key, Vec<(Instant, usize)>>,
-    broken: Option<String>,
+    registrations: BTreeMap<InstanceKey, Vec<(Instant, usize)>>,
+    violation: Option<String>,
 }
 
-struct Shared {
-    truth: Mutex<Truth>,
+struct TestState {
+    expected: Mutex<ExpectedState>,
     sessions: Vec<SocketAddr>,
     stop: AtomicBool,
     churn: AtomicBool,
     pushes: AtomicU64,
     reconnections: AtomicU64,
-    next: AtomicU64,
+    next_instance: AtomicU64,
 }
 
-impl Shared {
-    fn truth(&self) -> MutexGuard<'_, Truth> {
-        self.truth.lock().unwrap_or_else(PoisonError::into_inner)
+impl TestState {
+    fn lock_expected(&self) -> MutexGuard<'_, ExpectedState> {
+        self.expected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let seed = diwan_kills::seed(arguments.seed);
+    let seed = diwan_kills::seed_or_random(arguments.seed);
     println!("seed {seed}");
-    diwan_kills::report(seed, live(&arguments, seed))
+    diwan_kills::report_outcome(seed, run_scenario(&arguments, seed))
 }
 
 struct Node {
@@ -108,32 +108,32 @@ struct Node {
 
 impl Node {
     fn start(&mut self, program: &PathBuf) -> Result<(), String> {
-        let text = |error: std::io::Error| format!("{}: {error}", program.display());
-        let mut command = command(self.namespace.as_deref(), program);
+        let describe_error = |error: std::io::Error| format!("{}: {error}", program.display());
+        let mut command = command_in_namespace(self.namespace.as_deref(), program);
         command.args(["server", "--config"]).arg(&self.config);
-        self.process.start(&mut command).map_err(text)
+        self.process.start(&mut command).map_err(describe_error)
     }
 
-    fn end(&mut self, signal: Signal) {
+    fn stop_with(&mut self, signal: Signal) {
         self.process.signal(signal);
         self.process.wait();
     }
 }
 
-fn nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>, String> {
-    let all: Vec<String> = network
+fn configure_nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>, String> {
+    let peers: Vec<String> = network
         .addresses()
         .iter()
         .map(ToString::to_string)
         .collect();
     let mut nodes = Vec::new();
-    for (place, address) in network.addresses().iter().enumerate() {
+    for (index, address) in network.addresses().iter().enumerate() {
         let (ip, port) = (address.ip(), address.port());
-        let directory = arguments.place.join(place.to_string());
+        let directory = arguments.place.join(index.to_string());
         std::fs::create_dir_all(&directory).map_err(|error| error.to_string())?;
         let config = directory.join("config.toml");
         let text = format!(
-            "node = \"{address}\"\nadmin = \"127.0.0.1:{}\"\ndata = {:?}\npeers = {all:?}\n[tx]\nenabled = false\n[saga]\nenabled = false\n[registry]\nenabled = true\n\
+            "node = \"{address}\"\nadmin = \"127.0.0.1:{}\"\ndata = {:?}\npeers = {peers:?}\n[tx]\nenabled = false\n[saga]\nenabled = false\n[registry]\nenabled = true\n\
              listen = \"{ip}:{}\"\nsession_http = \"{ip}:{}\"\nmeta_http = \"{ip}:{}\"\nguard_ms = {GUARD_MS}\n",
             port + 1,
             directory.join("data"),
@@ -144,7 +144,7 @@ fn nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>, String> 
         std::fs::write(&config, text).map_err(|error| error.to_string())?;
         nodes.push(Node {
             address: *address,
-            namespace: network.namespace(place),
+            namespace: network.namespace(index),
             config,
             session: SocketAddr::from((*ip, port + 2)),
             process: Process::new(directory.join("log")),
@@ -153,29 +153,29 @@ fn nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>, String> 
     Ok(nodes)
 }
 
-fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
-    let began = Instant::now();
+fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
+    let started = Instant::now();
     let mut random = Random::new(seed);
     let ports: Vec<u16> = (0..arguments.nodes)
         .map(|node| arguments.port + 10 * node as u16)
         .collect();
     let mut network = if arguments.partitions {
-        Network::of_namespaces(&ports)?
+        Network::with_namespaces(&ports)?
     } else {
         Network::loopback(&ports)
     };
-    let mut nodes = nodes(arguments, &network)?;
+    let mut nodes = configure_nodes(arguments, &network)?;
     for node in &mut nodes {
         node.start(&arguments.diwan)?;
     }
-    let shared = Arc::new(Shared {
-        truth: Mutex::default(),
+    let shared = Arc::new(TestState {
+        expected: Mutex::default(),
         sessions: nodes.iter().map(|node| node.session).collect(),
         stop: AtomicBool::new(false),
         churn: AtomicBool::new(true),
         pushes: AtomicU64::new(0),
         reconnections: AtomicU64::new(0),
-        next: AtomicU64::new(0),
+        next_instance: AtomicU64::new(0),
     });
     let clients: Vec<_> = (0..arguments.clients)
         .map(|number| {
@@ -189,51 +189,53 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let outcome = (|| {
         if network.can_cut() {
             thread::sleep(Duration::from_secs(1));
-            network.prove()?;
+            network.verify_cuts()?;
         }
-        wait(&shared, Duration::from_secs(30), |truth| {
-            truth.living.len() >= arguments.clients
+        wait_until(&shared, Duration::from_secs(30), |expected| {
+            expected.live.len() >= arguments.clients
         })?;
-        let mut said = BTreeMap::<&str, u32>::new();
+        let mut fault_counts = BTreeMap::<&str, u32>::new();
         for number in 0..arguments.faults {
-            establish(&shared)?;
+            mark_established_instances(&shared)?;
             // The first fault is always a kill, so that even a short run has one.
             let kinds = if network.can_cut() { 6 } else { 4 };
             let kind = if number == 0 { 0 } else { random.below(kinds) };
-            let what = fault(
+            let fault_name = inject_fault(
                 kind,
                 &mut nodes,
                 &mut network,
                 &arguments.diwan,
                 &mut random,
             )?;
-            *said.entry(what).or_default() += 1;
-            println!("{:.1} s {what}", began.elapsed().as_secs_f64());
+            *fault_counts.entry(fault_name).or_default() += 1;
+            println!("{:.1} s {fault_name}", started.elapsed().as_secs_f64());
             for node in &mut nodes {
-                let ended = node.process.ended();
-                if let Some(status) = ended {
+                let exit_status = node.process.exit_status();
+                if let Some(status) = exit_status {
                     return Err(format!(
                         "node {} exited ({status}): {}",
                         node.address,
-                        node.process.last_words()
+                        node.process.log_tail()
                     ));
                 }
             }
         }
-        establish(&shared)?;
+        mark_established_instances(&shared)?;
         shared.churn.store(false, Ordering::Relaxed);
         // A lost node's instances are kept for 30 s, and then the shrink guard may hold them.
-        wait(&shared, Duration::from_millis(45_000 + GUARD_MS), |truth| {
-            all_know(truth, arguments.clients)
-        })?;
-        let truth = shared.truth();
-        let (living, established) = (truth.living.len(), truth.established.len());
+        wait_until(
+            &shared,
+            Duration::from_millis(45_000 + GUARD_MS),
+            |expected| all_clients_converged(expected, arguments.clients),
+        )?;
+        let expected = shared.lock_expected();
+        let (live, established) = (expected.live.len(), expected.established.len());
         Ok(format!(
-            "{said:?}: {} pushes, {} connections, {} live instances, {} of them reported by \
+            "{fault_counts:?}: {} pushes, {} connections, {} live instances, {} of them reported by \
              all nodes: none was missing",
             shared.pushes.load(Ordering::Relaxed),
             shared.reconnections.load(Ordering::Relaxed),
-            living,
+            live,
             established
         ))
     })();
@@ -244,47 +246,62 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
     outcome
 }
 
-fn all_know(truth: &Truth, clients: usize) -> bool {
+fn all_clients_converged(expected: &ExpectedState, clients: usize) -> bool {
     let list = |service: usize| -> BTreeSet<String> {
-        let living = truth.living.iter().filter(|(of, _)| *of == service);
-        living.map(|(_, id)| id.clone()).collect()
+        let live = expected
+            .live
+            .iter()
+            .filter(|(instance_service, _)| *instance_service == service);
+        live.map(|(_, id)| id.clone()).collect()
     };
     (0..SERVICES).all(|service| {
         let list = list(service);
-        (0..clients).all(|client| truth.views.get(&(client, service)) == Some(&list))
+        (0..clients).all(|client| expected.views.get(&(client, service)) == Some(&list))
     })
 }
 
 /// Describes how a client's list differs from the live instances, if it does.
-fn wrong(truth: &Truth, (of, view): (&(usize, usize), &BTreeSet<String>)) -> Option<String> {
-    let living = truth.living.iter().filter(|(service, _)| *service == of.1);
-    let living: BTreeSet<String> = living.map(|(_, id)| id.clone()).collect();
-    let (missing, dead) = (living.difference(view), view.difference(&living));
+fn describe_mismatch(
+    expected: &ExpectedState,
+    (view_key, view): (&(usize, usize), &BTreeSet<String>),
+) -> Option<String> {
+    let live = expected
+        .live
+        .iter()
+        .filter(|(service, _)| *service == view_key.1);
+    let live: BTreeSet<String> = live.map(|(_, id)| id.clone()).collect();
+    let (missing, dead) = (live.difference(view), view.difference(&live));
     let (missing, dead): (Vec<_>, Vec<_>) = (missing.collect(), dead.collect());
-    (living != *view).then(|| {
+    (live != *view).then(|| {
         format!(
             "client {} of service {}: missing {missing:?}, dead {dead:?}",
-            of.0, of.1
+            view_key.0, view_key.1
         )
     })
 }
 
-fn wait(shared: &Shared, timeout: Duration, enough: impl Fn(&Truth) -> bool) -> Result<(), String> {
-    let until = Instant::now() + timeout;
+fn wait_until(
+    shared: &TestState,
+    timeout: Duration,
+    is_satisfied: impl Fn(&ExpectedState) -> bool,
+) -> Result<(), String> {
+    let deadline = Instant::now() + timeout;
     loop {
         {
-            let truth = shared.truth();
-            if let Some(broken) = &truth.broken {
-                return Err(broken.clone());
+            let expected = shared.lock_expected();
+            if let Some(violation) = &expected.violation {
+                return Err(violation.clone());
             }
-            if enough(&truth) {
+            if is_satisfied(&expected) {
                 return Ok(());
             }
-            if Instant::now() > until {
-                let views = truth.views.iter();
-                let wrong: Vec<String> = views.filter_map(|view| wrong(&truth, view)).collect();
+            if Instant::now() > deadline {
+                let views = expected.views.iter();
+                let mismatches: Vec<String> = views
+                    .filter_map(|view| describe_mismatch(&expected, view))
+                    .collect();
                 return Err(format!(
-                    "the clients' lists did not converge within {timeout:?}: {wrong:#?}"
+                    "the clients' lists did not converge within {timeout:?}: {mismatches:#?}"
                 ));
             }
         }
@@ -294,36 +311,42 @@ fn wait(shared: &Shared, timeout: Duration, enough: impl Fn(&Truth) -> bool) -> 
 
 /// Waits four seconds without faults, and then marks the instances that all nodes have pushed as
 /// established.
-fn establish(shared: &Shared) -> Result<(), String> {
-    let _ = wait(shared, Duration::from_secs(4), |_| false);
-    let mut truth = shared.truth();
-    if let Some(broken) = &truth.broken {
-        return Err(broken.clone());
+fn mark_established_instances(shared: &TestState) -> Result<(), String> {
+    let _ = wait_until(shared, Duration::from_secs(4), |_| false);
+    let mut expected = shared.lock_expected();
+    if let Some(violation) = &expected.violation {
+        return Err(violation.clone());
     }
     let nodes = shared.sessions.len();
-    let shown = |key: &&Key| truth.shown.get(*key).is_some_and(|by| by.len() == nodes);
-    let known: BTreeSet<Key> = truth.living.iter().filter(shown).cloned().collect();
-    truth.established.extend(known);
+    let reported_by = |key: &&InstanceKey| {
+        expected
+            .reported_by
+            .get(*key)
+            .is_some_and(|reporting_nodes| reporting_nodes.len() == nodes)
+    };
+    let reported_by_all: BTreeSet<InstanceKey> =
+        expected.live.iter().filter(reported_by).cloned().collect();
+    expected.established.extend(reported_by_all);
     Ok(())
 }
 
 /// Injects one fault, repairs it, and returns its name.
-fn fault(
+fn inject_fault(
     kind: u64,
     nodes: &mut [Node],
     network: &mut Network,
     program: &PathBuf,
     random: &mut Random,
 ) -> Result<&'static str, String> {
-    let one = random.below(nodes.len() as u64) as usize;
-    let rest = |random: &mut Random, low, high| {
+    let victim = random.below(nodes.len() as u64) as usize;
+    let sleep_between = |random: &mut Random, low, high| {
         thread::sleep(Duration::from_millis(random.between(low, high)));
     };
     match kind {
         0 => {
-            nodes[one].end(Signal::KILL);
-            rest(random, 0, 4_000);
-            nodes[one].start(program)?;
+            nodes[victim].stop_with(Signal::KILL);
+            sleep_between(random, 0, 4_000);
+            nodes[victim].start(program)?;
             Ok("killed")
         }
         1 => {
@@ -331,34 +354,34 @@ fn fault(
                 node.process.signal(Signal::KILL);
             }
             for node in nodes.iter_mut() {
-                node.end(Signal::KILL);
+                node.stop_with(Signal::KILL);
                 node.start(program)?;
             }
             Ok("all killed")
         }
         2 => {
-            nodes[one].process.signal(Signal::STOP);
-            rest(random, 500, 8_000);
-            nodes[one].process.signal(Signal::CONT);
+            nodes[victim].process.signal(Signal::STOP);
+            sleep_between(random, 500, 8_000);
+            nodes[victim].process.signal(Signal::CONT);
             Ok("frozen")
         }
         3 => {
             for node in nodes.iter_mut() {
-                node.end(Signal::TERM);
+                node.stop_with(Signal::TERM);
                 node.start(program)?;
-                rest(random, 4_000, 5_000);
+                sleep_between(random, 4_000, 5_000);
             }
             Ok("restarted in turn")
         }
         _ => {
-            let two_ways = random.chance(2, 3);
+            let cuts_both_directions = random.chance(2, 3);
             for other in 0..nodes.len() {
-                network.cut(one, other)?;
-                if two_ways {
-                    network.cut(other, one)?;
+                network.cut(victim, other)?;
+                if cuts_both_directions {
+                    network.cut(other, victim)?;
                 }
             }
-            rest(random, 1_000, 12_000);
+            sleep_between(random, 1_000, 12_000);
             network.heal()?;
             Ok("cut off")
         }
@@ -367,64 +390,64 @@ fn fault(
 
 struct Client {
     number: usize,
-    shared: Arc<Shared>,
+    shared: Arc<TestState>,
     random: Random,
-    instances: Vec<Key>,
+    instances: Vec<InstanceKey>,
     versions: BTreeMap<usize, i64>,
     /// Index of the node that the client is connected to.
-    at: usize,
+    node_index: usize,
 }
 
 struct Connection {
     stream: TcpStream,
     input: Vec<u8>,
     next_id: u32,
-    heard: Instant,
+    last_received: Instant,
 }
 
 impl Client {
-    fn new(number: usize, shared: Arc<Shared>, random: Random) -> Self {
+    fn new(number: usize, shared: Arc<TestState>, random: Random) -> Self {
         Self {
             number,
             shared,
             random,
             instances: Vec::new(),
             versions: BTreeMap::new(),
-            at: 0,
+            node_index: 0,
         }
     }
 
     fn run(mut self) {
         for _ in 0..2 {
-            self.begin();
+            self.add_instance();
         }
         while !self.shared.stop.load(Ordering::Relaxed) {
             let node = self.random.below(self.shared.sessions.len() as u64) as usize;
             let session = self.shared.sessions[node];
-            self.at = node;
+            self.node_index = node;
             if let Ok(connection) = Connection::open(session) {
                 self.shared.reconnections.fetch_add(1, Ordering::Relaxed);
                 // This returns when the connection fails.
-                let _ = self.stay(connection);
+                let _ = self.run_session(connection);
             }
             thread::sleep(Duration::from_millis(self.random.below(200)));
         }
     }
 
-    fn begin(&mut self) {
+    fn add_instance(&mut self) {
         let service = self.random.below(SERVICES as u64) as usize;
-        let number = self.shared.next.fetch_add(1, Ordering::Relaxed);
+        let number = self.shared.next_instance.fetch_add(1, Ordering::Relaxed);
         self.instances.push((service, format!("instance-{number}")));
     }
 
-    fn stay(&mut self, mut connection: Connection) -> std::io::Result<()> {
+    fn run_session(&mut self, mut connection: Connection) -> std::io::Result<()> {
         for key in self.instances.clone() {
             self.publish(&mut connection, &key, true)?;
         }
         for service in 0..SERVICES {
             let request = Request::SubscriberRegister(SubscriberRegister {
                 scope: Some("global".into()),
-                base: base(
+                base: base_register(
                     service,
                     format!("subscriber-{}-{service}", self.number),
                     "REGISTER",
@@ -432,16 +455,16 @@ impl Client {
                 ),
                 ..SubscriberRegister::default()
             });
-            self.ask(&mut connection, &request)?;
+            self.call(&mut connection, &request)?;
         }
         let mut next_beat = Instant::now();
         let mut next_change = Instant::now();
         while !self.shared.stop.load(Ordering::Relaxed) {
             if Instant::now() >= next_beat {
                 next_beat = Instant::now() + Duration::from_millis(500);
-                connection.beat()?;
+                connection.send_heartbeat()?;
             }
-            self.read(&mut connection, None)?;
+            self.read_frames(&mut connection, None)?;
             if self.shared.churn.load(Ordering::Relaxed)
                 && self.random.chance(1, 100)
                 && Instant::now() >= next_change
@@ -450,13 +473,13 @@ impl Client {
                 if self.instances.len() > 2 {
                     let key = self.instances.remove(0);
                     {
-                        let mut truth = self.shared.truth();
-                        truth.living.remove(&key);
-                        truth.established.remove(&key);
+                        let mut expected = self.shared.lock_expected();
+                        expected.live.remove(&key);
+                        expected.established.remove(&key);
                     }
                     self.publish(&mut connection, &key, false)?;
                 } else {
-                    self.begin();
+                    self.add_instance();
                     let key = self.instances[self.instances.len() - 1].clone();
                     self.publish(&mut connection, &key, true)?;
                 }
@@ -468,7 +491,7 @@ impl Client {
     fn publish(
         &mut self,
         connection: &mut Connection,
-        key: &Key,
+        key: &InstanceKey,
         register: bool,
     ) -> std::io::Result<()> {
         let event = if register { "REGISTER" } else { "UNREGISTER" };
@@ -476,22 +499,22 @@ impl Client {
             data_list: Some(vec![DataBox {
                 data: Some(key.1.clone()),
             }]),
-            base: base(key.0, key.1.clone(), event, if register { 1 } else { 2 }),
+            base: base_register(key.0, key.1.clone(), event, if register { 1 } else { 2 }),
         });
         if register {
-            let mut truth = self.shared.truth();
-            truth.living.insert(key.clone());
-            let registrations = truth.registrations.entry(key.clone()).or_default();
-            registrations.push((Instant::now(), self.at));
+            let mut expected = self.shared.lock_expected();
+            expected.live.insert(key.clone());
+            let registrations = expected.registrations.entry(key.clone()).or_default();
+            registrations.push((Instant::now(), self.node_index));
         }
-        self.ask(connection, &request)
+        self.call(connection, &request)
     }
 
-    fn ask(&mut self, connection: &mut Connection, request: &Request) -> std::io::Result<()> {
+    fn call(&mut self, connection: &mut Connection, request: &Request) -> std::io::Result<()> {
         let id = connection.send(request)?;
-        let until = Instant::now() + Duration::from_secs(3);
-        while !self.read(connection, Some(id))? {
-            if Instant::now() > until {
+        let deadline = Instant::now() + Duration::from_secs(3);
+        while !self.read_frames(connection, Some(id))? {
+            if Instant::now() > deadline {
                 return Err(ErrorKind::TimedOut.into());
             }
         }
@@ -499,17 +522,21 @@ impl Client {
     }
 
     /// Reads the available frames and acknowledges pushes. Returns true if the response with the ID
-    /// `answer` has arrived.
-    fn read(&mut self, connection: &mut Connection, answer: Option<u32>) -> std::io::Result<bool> {
+    /// `awaited_id` has arrived.
+    fn read_frames(
+        &mut self,
+        connection: &mut Connection,
+        awaited_id: Option<u32>,
+    ) -> std::io::Result<bool> {
         let mut buffer = [0; 64 << 10];
         match connection.stream.read(&mut buffer) {
             Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
             Ok(count) => {
-                connection.heard = Instant::now();
+                connection.last_received = Instant::now();
                 connection.input.extend_from_slice(&buffer[..count]);
             }
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                if connection.heard.elapsed() > Duration::from_secs(3) {
+                if connection.last_received.elapsed() > Duration::from_secs(3) {
                     return Err(error);
                 }
             }
@@ -517,14 +544,14 @@ impl Client {
         }
         let input = std::mem::take(&mut connection.input);
         let mut rest = &input[..];
-        let mut answered = false;
+        let mut has_response = false;
         loop {
             match decode(rest, diwan_bolt::FRAME_BYTES_MAX_DEFAULT) {
                 Ok(Decoded::Frame { frame, bytes }) => {
                     match frame.head.kind {
-                        Kind::Response { .. } => answered |= Some(frame.head.id) == answer,
+                        Kind::Response { .. } => has_response |= Some(frame.head.id) == awaited_id,
                         _ => {
-                            self.pushed(&frame);
+                            self.on_push(&frame);
                             connection.acknowledge(&frame)?;
                         }
                     }
@@ -535,10 +562,10 @@ impl Client {
             }
         }
         connection.input = rest.to_vec();
-        Ok(answered)
+        Ok(has_response)
     }
 
-    fn pushed(&mut self, frame: &Frame<'_>) {
+    fn on_push(&mut self, frame: &Frame<'_>) {
         let Ok((Push::ReceivedData(data), _)) =
             Push::decode(frame.class, frame.head.codec, frame.content)
         else {
@@ -557,36 +584,44 @@ impl Client {
             .filter_map(|item| item.data)
             .collect();
         let version = data.version.unwrap_or_default();
-        let mut truth = self.shared.truth();
+        let mut expected = self.shared.lock_expected();
         for id in &list {
-            let by = truth.shown.entry((service, id.clone())).or_default();
-            by.insert(self.at);
+            let reporting_nodes = expected
+                .reported_by
+                .entry((service, id.clone()))
+                .or_default();
+            reporting_nodes.insert(self.node_index);
         }
-        let established = truth.established.iter().filter(|(of, _)| *of == service);
+        let established = expected
+            .established
+            .iter()
+            .filter(|(instance_service, _)| *instance_service == service);
         let missing = established.map(|(_, id)| id).find(|id| !list.contains(*id));
         if let Some(missing) = missing
-            && truth.broken.is_none()
+            && expected.violation.is_none()
         {
-            let registrations = truth.registrations[&(service, missing.clone())].iter();
+            let registrations = expected.registrations[&(service, missing.clone())].iter();
             let registrations: Vec<String> = registrations
-                .map(|(at, node)| format!("node {node} {:.1?} ago", at.elapsed()))
+                .map(|(registered_at, node)| {
+                    format!("node {node} {:.1?} ago", registered_at.elapsed())
+                })
                 .collect();
-            truth.broken = Some(format!(
+            expected.violation = Some(format!(
                 "client {} on node {} received a list of service {service} without the live \
                  instance {missing}, registered at {registrations:?}: {list:?}, version {version}",
-                self.number, self.at
+                self.number, self.node_index
             ));
         }
         // Like real clients, ignore a push whose version is not newer.
-        let known = self.versions.entry(service).or_default();
-        if version > *known {
-            *known = version;
-            truth.views.insert((self.number, service), list);
+        let latest_version = self.versions.entry(service).or_default();
+        if version > *latest_version {
+            *latest_version = version;
+            expected.views.insert((self.number, service), list);
         }
     }
 }
 
-fn base(service: usize, id: String, event: &str, version: i64) -> BaseRegister {
+fn base_register(service: usize, id: String, event: &str, version: i64) -> BaseRegister {
     BaseRegister {
         data_id: Some(format!("service-{service}")),
         regist_id: Some(id),
@@ -598,8 +633,8 @@ fn base(service: usize, id: String, event: &str, version: i64) -> BaseRegister {
 }
 
 impl Connection {
-    fn open(to: SocketAddr) -> std::io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&to, Duration::from_millis(500))?;
+    fn open(address: SocketAddr) -> std::io::Result<Self> {
+        let stream = TcpStream::connect_timeout(&address, Duration::from_millis(500))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_millis(50)))?;
         stream.set_write_timeout(Some(Duration::from_secs(1)))?;
@@ -607,11 +642,11 @@ impl Connection {
             stream,
             input: Vec::new(),
             next_id: 1,
-            heard: Instant::now(),
+            last_received: Instant::now(),
         })
     }
 
-    fn write(
+    fn write_frame(
         &mut self,
         head: Head,
         class: &str,
@@ -632,21 +667,23 @@ impl Connection {
     fn send(&mut self, request: &Request) -> std::io::Result<u32> {
         let id = self.next_id();
         let head = Head::request(id, CODEC.byte(), 3_000);
-        self.write(head, request.class(CODEC), |out| request.encode(CODEC, out))?;
+        self.write_frame(head, request.class(CODEC), |out| request.encode(CODEC, out))?;
         Ok(id)
     }
 
-    fn beat(&mut self) -> std::io::Result<()> {
+    fn send_heartbeat(&mut self) -> std::io::Result<()> {
         let id = self.next_id();
-        self.write(Head::heartbeat(id, CODEC.byte()), "", |_| {})
+        self.write_frame(Head::heartbeat(id, CODEC.byte()), "", |_| {})
     }
 
     fn acknowledge(&mut self, push: &Frame<'_>) -> std::io::Result<()> {
-        let answer = Answer::Result(SyncResult {
+        let response = Answer::Result(SyncResult {
             success: true,
             message: None,
         });
         let head = push.head.response(Status::Success);
-        self.write(head, answer.class(CODEC), |out| answer.encode(CODEC, out))
+        self.write_frame(head, response.class(CODEC), |out| {
+            response.encode(CODEC, out)
+        })
     }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 
 use clap::Parser;
-use diwan_interop::cases::{Run, greetings};
+use diwan_interop::cases::{CaseRunner, run_greeting_cases};
 
 /// Sends requests in every Bolt version. The exit code is 1 if a response is wrong.
 #[derive(Parser)]
@@ -24,8 +24,8 @@ struct Arguments {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let mut run = Run::new(arguments.only, arguments.skip);
-    greetings(&mut run, SocketAddr::new(arguments.host, arguments.port)).await;
+    let mut run = CaseRunner::new(arguments.only, arguments.skip);
+    run_greeting_cases(&mut run, SocketAddr::new(arguments.host, arguments.port)).await;
     if run.finish() {
         ExitCode::SUCCESS
     } else {

@@ -22,9 +22,9 @@ trait Greeter {
     async fn greet(&self, name: String) -> String;
 }
 
-struct Rusty;
+struct RustGreeter;
 
-impl Greeter for Rusty {
+impl Greeter for RustGreeter {
     async fn greet(&self, name: String) -> String {
         format!("rust {name}")
     }
@@ -52,7 +52,11 @@ enum Command {
     },
 }
 
-fn connect(url: &str, levels: Levels, binding: Binding) -> Result<DubboRegistry, Box<dyn Error>> {
+fn connect_registry(
+    url: &str,
+    levels: Levels,
+    binding: Binding,
+) -> Result<DubboRegistry, Box<dyn Error>> {
     let options = DubboOptions {
         levels,
         binding,
@@ -65,15 +69,15 @@ fn connect(url: &str, levels: Levels, binding: Binding) -> Result<DubboRegistry,
     })
 }
 
-async fn provide(url: &str, scheme: &str) -> Result<(), Box<dyn Error>> {
+async fn run_providers(url: &str, scheme: &str) -> Result<(), Box<dyn Error>> {
     let binding = Binding::from_scheme(scheme).ok_or("unknown scheme")?;
     let mut terminated = signal(SignalKind::terminate())?;
     let mut servers = Vec::new();
     for (group, levels) in LEVELS {
-        let registry = connect(url, levels, binding)?;
+        let registry = connect_registry(url, levels, binding)?;
         let server = Server::builder("127.0.0.1:0")
             .workers(1)
-            .publish(Published::from(GreeterServer::new(Rusty)).unique_id(group));
+            .publish(Published::from(GreeterServer::new(RustGreeter)).unique_id(group));
         let announcement = Announcement {
             notice: Duration::ZERO,
             ..Announcement::default()
@@ -96,9 +100,9 @@ async fn provide(url: &str, scheme: &str) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn call(url: &str, only: Option<&str>) -> Result<(), Box<dyn Error>> {
+async fn call_providers(url: &str, only: Option<&str>) -> Result<(), Box<dyn Error>> {
     for (level, levels) in LEVELS {
-        let registry = connect(url, levels, Binding::Dubbo)?;
+        let registry = connect_registry(url, levels, Binding::Dubbo)?;
         for (language, version, group) in [("java", NO_VERSION, ""), ("rust", "1.0", level)] {
             if only.is_some_and(|only| only != language) {
                 continue;
@@ -124,9 +128,9 @@ async fn call(url: &str, only: Option<&str>) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn gone(url: &str) -> Result<(), Box<dyn Error>> {
+async fn wait_until_providers_are_gone(url: &str) -> Result<(), Box<dyn Error>> {
     for (level, levels) in LEVELS {
-        let mut list = connect(url, levels, Binding::Dubbo)?
+        let mut list = connect_registry(url, levels, Binding::Dubbo)?
             .subscribe(&format!("{}:1.0:{level}", GreeterClient::INTERFACE));
         list.changed().await?;
         list.wait_for(|providers| providers.is_empty()).await?;
@@ -135,7 +139,7 @@ async fn gone(url: &str) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn config(url: &str, silent_conflicts: bool) -> Result<(), Box<dyn Error>> {
+async fn check_config_updates(url: &str, silent_conflicts: bool) -> Result<(), Box<dyn Error>> {
     #[derive(serde::Deserialize)]
     struct Pool {
         size: u32,
@@ -171,12 +175,12 @@ async fn config(url: &str, silent_conflicts: bool) -> Result<(), Box<dyn Error>>
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     match Command::parse() {
-        Command::Provide { registry, scheme } => provide(&registry, &scheme).await,
-        Command::Call { registry, only } => call(&registry, only.as_deref()).await,
-        Command::Gone { registry } => gone(&registry).await,
+        Command::Provide { registry, scheme } => run_providers(&registry, &scheme).await,
+        Command::Call { registry, only } => call_providers(&registry, only.as_deref()).await,
+        Command::Gone { registry } => wait_until_providers_are_gone(&registry).await,
         Command::Config {
             registry,
             silent_conflicts,
-        } => config(&registry, silent_conflicts).await,
+        } => check_config_updates(&registry, silent_conflicts).await,
     }
 }

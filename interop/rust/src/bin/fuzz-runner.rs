@@ -13,14 +13,14 @@ use diwan_bolt::{Decoded, decode};
 use diwan_hessian::testing::{Random, mutate};
 
 /// A fuzz target and the kind of input that it expects.
-struct Target {
+struct FuzzTarget {
     name: &'static str,
     run: fn(&[u8]),
-    feed: Feed,
+    corpus_kind: CorpusKind,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Feed {
+enum CorpusKind {
     Frames,
     Contents,
     /// Write-ahead log segments, and descriptions from which segments are built.
@@ -95,201 +95,201 @@ enum Feed {
     Backups,
 }
 
-const TARGETS: [Target; 39] = [
-    Target {
+const TARGETS: [FuzzTarget; 39] = [
+    FuzzTarget {
         name: "sharding",
         run: diwan_sharding::fuzz::fuzz_all,
-        feed: Feed::Sharding,
+        corpus_kind: CorpusKind::Sharding,
     },
-    Target {
+    FuzzTarget {
         name: "backup",
         run: diwan_backup::fuzz::fuzz_backup,
-        feed: Feed::Backups,
+        corpus_kind: CorpusKind::Backups,
     },
-    Target {
+    FuzzTarget {
         name: "spans",
         run: diwan_otlp::fuzz::fuzz_spans,
-        feed: Feed::Spans,
+        corpus_kind: CorpusKind::Spans,
     },
-    Target {
+    FuzzTarget {
         name: "samples",
-        run: diwan_samples::fuzz::run,
-        feed: Feed::Samples,
+        run: diwan_samples::fuzz::fuzz_decoders,
+        corpus_kind: CorpusKind::Samples,
     },
-    Target {
+    FuzzTarget {
         name: "columns",
         run: diwan_observe::store::fuzz_blocks,
-        feed: Feed::Columns,
+        corpus_kind: CorpusKind::Columns,
     },
-    Target {
+    FuzzTarget {
         name: "traces",
-        run: diwan_observe::api::fuzz_edge,
-        feed: Feed::Traces,
+        run: diwan_observe::api::fuzz_api_parsers,
+        corpus_kind: CorpusKind::Traces,
     },
-    Target {
+    FuzzTarget {
         name: "digests",
         run: diwan::trace::fuzz::fuzz_logs,
-        feed: Feed::Digests,
+        corpus_kind: CorpusKind::Digests,
     },
-    Target {
+    FuzzTarget {
         name: "mysql",
         run: diwan_mysql::fuzz::fuzz_all,
-        feed: Feed::MySql,
+        corpus_kind: CorpusKind::MySql,
     },
-    Target {
+    FuzzTarget {
         name: "rocketmq",
         run: diwan_rocketmq::fuzz::fuzz_all,
-        feed: Feed::RocketMq,
+        corpus_kind: CorpusKind::RocketMq,
     },
-    Target {
+    FuzzTarget {
         name: "mq",
         run: diwan_mq::fuzz::fuzz_log,
-        feed: Feed::Queues,
+        corpus_kind: CorpusKind::Queues,
     },
-    Target {
+    FuzzTarget {
         name: "nacos",
         run: diwan_nacos::fuzz::fuzz_messages,
-        feed: Feed::Nacos,
+        corpus_kind: CorpusKind::Nacos,
     },
-    Target {
+    FuzzTarget {
         name: "apollo",
         run: diwan_migrate::fuzz::fuzz_apollo,
-        feed: Feed::Apollo,
+        corpus_kind: CorpusKind::Apollo,
     },
-    Target {
+    FuzzTarget {
         name: "xxl",
         run: diwan_xxl::fuzz::fuzz_xxl,
-        feed: Feed::Xxl,
+        corpus_kind: CorpusKind::Xxl,
     },
-    Target {
+    FuzzTarget {
         name: "jobs",
         run: diwan_scheduler::fuzz::fuzz_jobs,
-        feed: Feed::Jobs,
+        corpus_kind: CorpusKind::Jobs,
     },
-    Target {
+    FuzzTarget {
         name: "values",
         run: diwan_config::fuzz::fuzz_values,
-        feed: Feed::Values,
+        corpus_kind: CorpusKind::Values,
     },
-    Target {
+    FuzzTarget {
         name: "triple",
         run: diwan_triple::fuzz::fuzz_stream,
-        feed: Feed::Triple,
+        corpus_kind: CorpusKind::Triple,
     },
-    Target {
+    FuzzTarget {
         name: "fastjson2",
         run: diwan_java::fastjson2::fuzz::fuzz_body,
-        feed: Feed::Fastjson2,
+        corpus_kind: CorpusKind::Fastjson2,
     },
-    Target {
+    FuzzTarget {
         name: "dubbo",
         run: diwan_dubbo::fuzz::fuzz_frames,
-        feed: Feed::Dubbo,
+        corpus_kind: CorpusKind::Dubbo,
     },
-    Target {
+    FuzzTarget {
         name: "mesh",
         run: diwan_mesh::fuzz::fuzz_configuration,
-        feed: Feed::Mesh,
+        corpus_kind: CorpusKind::Mesh,
     },
-    Target {
+    FuzzTarget {
         name: "frames",
         run: diwan_bolt::fuzz::fuzz_frames,
-        feed: Feed::Frames,
+        corpus_kind: CorpusKind::Frames,
     },
-    Target {
+    FuzzTarget {
         name: "messages",
         run: diwan_sofarpc::fuzz::fuzz_messages,
-        feed: Feed::Frames,
+        corpus_kind: CorpusKind::Frames,
     },
-    Target {
+    FuzzTarget {
         name: "draft",
         run: diwan_hessian::testing::fuzz_draft,
-        feed: Feed::Contents,
+        corpus_kind: CorpusKind::Contents,
     },
-    Target {
+    FuzzTarget {
         name: "final",
         run: diwan_hessian::testing::fuzz_final,
-        feed: Feed::Contents,
+        corpus_kind: CorpusKind::Contents,
     },
-    Target {
+    FuzzTarget {
         name: "segments",
         run: diwan_wal::fuzz::fuzz_segments,
-        feed: Feed::Segments,
+        corpus_kind: CorpusKind::Segments,
     },
-    Target {
+    FuzzTarget {
         name: "raft",
         run: diwan_replica::fuzz::fuzz_messages,
-        feed: Feed::Raft,
+        corpus_kind: CorpusKind::Raft,
     },
-    Target {
+    FuzzTarget {
         name: "batch",
         run: diwan_replica::fuzz::fuzz_batch,
-        feed: Feed::Batch,
+        corpus_kind: CorpusKind::Batch,
     },
-    Target {
+    FuzzTarget {
         name: "member",
         run: diwan_raft::fuzz::fuzz_member,
-        feed: Feed::Member,
+        corpus_kind: CorpusKind::Member,
     },
-    Target {
+    FuzzTarget {
         name: "hello",
         run: diwan_replica::fuzz::fuzz_hello,
-        feed: Feed::Hello,
+        corpus_kind: CorpusKind::Hello,
     },
-    Target {
+    FuzzTarget {
         name: "registry",
         run: diwan_registry_wire::fuzz::fuzz_messages,
-        feed: Feed::Registry,
+        corpus_kind: CorpusKind::Registry,
     },
-    Target {
+    FuzzTarget {
         name: "nodes",
         run: diwan_registry::fuzz::fuzz_nodes,
-        feed: Feed::Nodes,
+        corpus_kind: CorpusKind::Nodes,
     },
-    Target {
+    FuzzTarget {
         name: "journal",
         run: diwan_registry::fuzz::fuzz_journal,
-        feed: Feed::Journal,
+        corpus_kind: CorpusKind::Journal,
     },
-    Target {
+    FuzzTarget {
         name: "zookeeper",
         run: diwan_zookeeper::fuzz::fuzz_packets,
-        feed: Feed::ZooKeeper,
+        corpus_kind: CorpusKind::ZooKeeper,
     },
-    Target {
+    FuzzTarget {
         name: "seata",
         run: diwan_seata::fuzz::fuzz_frames,
-        feed: Feed::Seata,
+        corpus_kind: CorpusKind::Seata,
     },
-    Target {
+    FuzzTarget {
         name: "machines",
         run: diwan_saga::fuzz::fuzz_machines,
-        feed: Feed::Machines,
+        corpus_kind: CorpusKind::Machines,
     },
-    Target {
+    FuzzTarget {
         name: "blocks",
         run: diwan_external_protocol::fuzz::fuzz_blocks,
-        feed: Feed::Blocks,
+        corpus_kind: CorpusKind::Blocks,
     },
-    Target {
+    FuzzTarget {
         name: "tokens",
         run: diwan_sentinel::fuzz::fuzz_tokens,
-        feed: Feed::Tokens,
+        corpus_kind: CorpusKind::Tokens,
     },
-    Target {
+    FuzzTarget {
         name: "quota",
         run: diwan_quota::fuzz::fuzz_all,
-        feed: Feed::Quota,
+        corpus_kind: CorpusKind::Quota,
     },
-    Target {
+    FuzzTarget {
         name: "rules",
         run: diwan_metrics_service::rules::fuzz::fuzz_rules,
-        feed: Feed::Rules,
+        corpus_kind: CorpusKind::Rules,
     },
-    Target {
+    FuzzTarget {
         name: "guard",
         run: diwan_guard::fuzz::fuzz_rules,
-        feed: Feed::Guard,
+        corpus_kind: CorpusKind::Guard,
     },
 ];
 
@@ -340,28 +340,28 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let frames = match read_frames(&arguments.frames) {
         Ok(frames) if !frames.is_empty() => frames,
-        Ok(_) => return fail(&format!("no frames in {}", arguments.frames.display())),
-        Err(error) => return fail(&format!("{}: {error}", arguments.frames.display())),
+        Ok(_) => return report_failure(&format!("no frames in {}", arguments.frames.display())),
+        Err(error) => return report_failure(&format!("{}: {error}", arguments.frames.display())),
     };
-    if let Some(folder) = &arguments.corpus {
-        return match write_corpus(folder, &frames) {
+    if let Some(directory) = &arguments.corpus {
+        return match write_corpus(directory, &frames) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) => fail(&format!("{}: {error}", folder.display())),
+            Err(error) => report_failure(&format!("{}: {error}", directory.display())),
         };
     }
-    let fresh = SystemTime::now()
+    let fresh_seed = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(1, |since| since.as_nanos() as u64);
     let seeds = match arguments.seed {
         Some(seed) => vec![seed],
-        None => vec![FIXED_SEED, fresh],
+        None => vec![FIXED_SEED, fresh_seed],
     };
-    let wanted = |target: &&Target| {
+    let is_selected = |target: &&FuzzTarget| {
         let only = arguments.target.as_deref();
         only.is_none_or(|name| name == target.name)
     };
     // Targets are CPU-bound, so run one per core.
-    let targets = Mutex::new(TARGETS.iter().filter(wanted));
+    let targets = Mutex::new(TARGETS.iter().filter(is_selected));
     let work = || {
         loop {
             let next = targets
@@ -371,7 +371,12 @@ fn main() -> ExitCode {
             let Some(target) = next else {
                 return Ok(());
             };
-            feed(target, &corpus(target.feed, &frames), &seeds, &arguments)?;
+            fuzz_with_seeds(
+                target,
+                &load_corpus(target.corpus_kind, &frames),
+                &seeds,
+                &arguments,
+            )?;
         }
     };
     let cores = thread::available_parallelism().map_or(1, usize::from);
@@ -391,21 +396,21 @@ fn main() -> ExitCode {
     });
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(problem) => fail(&problem),
+        Err(message) => report_failure(&message),
     }
 }
 
 /// Runs one target, and divides its time evenly among the seeds.
-fn feed(
-    target: &Target,
+fn fuzz_with_seeds(
+    target: &FuzzTarget,
     corpus: &[Vec<u8>],
     seeds: &[u64],
     arguments: &Arguments,
 ) -> Result<(), String> {
     let name = target.name;
     for &seed in seeds {
-        let share = Duration::from_secs(arguments.seconds) / seeds.len() as u32;
-        match run(target, corpus, seed, arguments.input, share) {
+        let time_per_seed = Duration::from_secs(arguments.seconds) / seeds.len() as u32;
+        match fuzz_target(target, corpus, seed, arguments.input, time_per_seed) {
             Ok(count) => println!("{name}: {count} inputs of seed {seed}"),
             Err((number, input)) => {
                 let hex: String = input.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -419,29 +424,29 @@ fn feed(
     Ok(())
 }
 
-fn fail(problem: &str) -> ExitCode {
-    eprintln!("{problem}");
+fn report_failure(message: &str) -> ExitCode {
+    eprintln!("{message}");
     ExitCode::FAILURE
 }
 
 /// Returns the number of inputs that ran, or the number and the bytes of the input that caused a
 /// panic.
-fn run(
-    target: &Target,
+fn fuzz_target(
+    target: &FuzzTarget,
     corpus: &[Vec<u8>],
     seed: u64,
-    only: Option<u64>,
-    time: Duration,
+    only_input: Option<u64>,
+    duration: Duration,
 ) -> Result<u64, (u64, Vec<u8>)> {
-    let began = Instant::now();
-    let mut number = only.unwrap_or_default();
+    let started = Instant::now();
+    let mut number = only_input.unwrap_or_default();
     loop {
-        let input = input(corpus, seed, number);
+        let input = generate_input(corpus, seed, number);
         if catch_unwind(AssertUnwindSafe(|| (target.run)(&input))).is_err() {
             return Err((number, input));
         }
         number += 1;
-        if only.is_some() || began.elapsed() > time {
+        if only_input.is_some() || started.elapsed() > duration {
             return Ok(number);
         }
     }
@@ -449,10 +454,12 @@ fn run(
 
 /// Returns the input with this number. The first inputs are the corpus itself. Each later one is a
 /// mutation that depends only on the seed and the number.
-fn input(corpus: &[Vec<u8>], seed: u64, number: u64) -> Vec<u8> {
-    let whole = usize::try_from(number).ok().and_then(|at| corpus.get(at));
-    if let Some(whole) = whole {
-        return whole.clone();
+fn generate_input(corpus: &[Vec<u8>], seed: u64, number: u64) -> Vec<u8> {
+    let original = usize::try_from(number)
+        .ok()
+        .and_then(|index| corpus.get(index));
+    if let Some(original) = original {
+        return original.clone();
     }
     let mut random = Random::new(seed.wrapping_mul(0x9e37_79b9).wrapping_add(number << 20));
     let mut bytes = corpus[random.below(corpus.len())].clone();
@@ -460,45 +467,45 @@ fn input(corpus: &[Vec<u8>], seed: u64, number: u64) -> Vec<u8> {
     bytes
 }
 
-fn corpus(feed: Feed, frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    match feed {
-        Feed::Frames => return frames.to_vec(),
-        Feed::Segments => return diwan_wal::fuzz::seeds(),
-        Feed::Member => return diwan_raft::fuzz::seeds(),
-        Feed::Hello => return diwan_replica::fuzz::hello_seeds(),
-        Feed::Registry => return diwan_registry_wire::fuzz::seeds(),
-        Feed::Nodes => return diwan_registry::fuzz::nodes_seeds(),
-        Feed::Journal => return diwan_registry::fuzz::journal_seeds(),
-        Feed::ZooKeeper => return diwan_zookeeper::fuzz::seeds(),
-        Feed::Triple => return diwan_triple::fuzz::seeds(),
-        Feed::Fastjson2 => return diwan_java::fastjson2::fuzz::seeds(),
-        Feed::Dubbo => return diwan_dubbo::fuzz::seeds(),
-        Feed::Nacos => return diwan_nacos::fuzz::seeds(),
-        Feed::MySql => return diwan_mysql::fuzz::seeds(),
-        Feed::Sharding => return diwan_sharding::fuzz::seeds(),
-        Feed::RocketMq => return diwan_rocketmq::fuzz::seeds(),
-        Feed::Queues => return diwan_mq::fuzz::seeds(),
-        Feed::Apollo => return diwan_migrate::fuzz::seeds(),
-        Feed::Xxl => return diwan_xxl::fuzz::seeds(),
-        Feed::Jobs => return diwan_scheduler::fuzz::seeds(),
-        Feed::Values => return diwan_config::fuzz::seeds(),
-        Feed::Mesh => return diwan_mesh::fuzz::seeds(),
-        Feed::Seata => return seata_frames(),
-        Feed::Machines => return diwan_saga::fuzz::seeds(),
-        Feed::Blocks => return diwan_external_protocol::fuzz::seeds(),
-        Feed::Tokens => return diwan_sentinel::fuzz::seeds(),
-        Feed::Quota => return diwan_quota::fuzz::seeds(),
-        Feed::Rules => return diwan_metrics_service::rules::fuzz::seeds(),
-        Feed::Guard => return diwan_guard::fuzz::seeds(),
-        Feed::Spans => return diwan_otlp::fuzz::seeds(),
-        Feed::Samples => return diwan_samples::fuzz::seeds(),
-        Feed::Columns => return diwan_observe::store::block_seeds(),
-        Feed::Traces => return diwan_observe::api::edge_seeds(),
-        Feed::Digests => return diwan::trace::fuzz::seeds(),
-        Feed::Backups => return diwan_backup::fuzz::seeds(),
-        Feed::Raft => return raft_messages(),
-        Feed::Batch => return diwan_replica::fuzz::batch_seeds(&raft_messages()),
-        Feed::Contents => {}
+fn load_corpus(kind: CorpusKind, frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    match kind {
+        CorpusKind::Frames => return frames.to_vec(),
+        CorpusKind::Segments => return diwan_wal::fuzz::seeds(),
+        CorpusKind::Member => return diwan_raft::fuzz::seeds(),
+        CorpusKind::Hello => return diwan_replica::fuzz::hello_seeds(),
+        CorpusKind::Registry => return diwan_registry_wire::fuzz::seeds(),
+        CorpusKind::Nodes => return diwan_registry::fuzz::nodes_seeds(),
+        CorpusKind::Journal => return diwan_registry::fuzz::journal_seeds(),
+        CorpusKind::ZooKeeper => return diwan_zookeeper::fuzz::seeds(),
+        CorpusKind::Triple => return diwan_triple::fuzz::seeds(),
+        CorpusKind::Fastjson2 => return diwan_java::fastjson2::fuzz::seeds(),
+        CorpusKind::Dubbo => return diwan_dubbo::fuzz::seeds(),
+        CorpusKind::Nacos => return diwan_nacos::fuzz::seeds(),
+        CorpusKind::MySql => return diwan_mysql::fuzz::seed_packets(),
+        CorpusKind::Sharding => return diwan_sharding::fuzz::seeds(),
+        CorpusKind::RocketMq => return diwan_rocketmq::fuzz::seeds(),
+        CorpusKind::Queues => return diwan_mq::fuzz::seed_inputs(),
+        CorpusKind::Apollo => return diwan_migrate::fuzz::apollo_seeds(),
+        CorpusKind::Xxl => return diwan_xxl::fuzz::seed_inputs(),
+        CorpusKind::Jobs => return diwan_scheduler::fuzz::job_seeds(),
+        CorpusKind::Values => return diwan_config::fuzz::seeds(),
+        CorpusKind::Mesh => return diwan_mesh::fuzz::seed_inputs(),
+        CorpusKind::Seata => return seata_frames(),
+        CorpusKind::Machines => return diwan_saga::fuzz::seeds(),
+        CorpusKind::Blocks => return diwan_external_protocol::fuzz::seeds(),
+        CorpusKind::Tokens => return diwan_sentinel::fuzz::seeds(),
+        CorpusKind::Quota => return diwan_quota::fuzz::seed_inputs(),
+        CorpusKind::Rules => return diwan_metrics_service::rules::fuzz::seed_inputs(),
+        CorpusKind::Guard => return diwan_guard::fuzz::seeds(),
+        CorpusKind::Spans => return diwan_otlp::fuzz::seeds(),
+        CorpusKind::Samples => return diwan_samples::fuzz::seeds(),
+        CorpusKind::Columns => return diwan_observe::store::block_seeds(),
+        CorpusKind::Traces => return diwan_observe::api::api_parser_seeds(),
+        CorpusKind::Digests => return diwan::trace::fuzz::seeds(),
+        CorpusKind::Backups => return diwan_backup::fuzz::backup_seeds(),
+        CorpusKind::Raft => return raft_messages(),
+        CorpusKind::Batch => return diwan_replica::fuzz::batch_seeds(&raft_messages()),
+        CorpusKind::Contents => {}
     }
     let content = |frame: &Vec<u8>| match decode(frame, FRAME_BYTES_MAX) {
         Ok(Decoded::Frame { frame, .. }) => Some(frame.content.to_vec()),
@@ -530,21 +537,21 @@ fn raft_message(line: &str) -> Option<Vec<u8>> {
     }
 }
 
-fn write_corpus(folder: &Path, frames: &[Vec<u8>]) -> io::Result<()> {
+fn write_corpus(directory: &Path, frames: &[Vec<u8>]) -> io::Result<()> {
     for target in &TARGETS {
-        let folder = folder.join(target.name);
-        fs::create_dir_all(&folder)?;
-        for (number, input) in corpus(target.feed, frames).iter().enumerate() {
-            fs::write(folder.join(format!("golden-{number}")), input)?;
+        let directory = directory.join(target.name);
+        fs::create_dir_all(&directory)?;
+        for (number, input) in load_corpus(target.corpus_kind, frames).iter().enumerate() {
+            fs::write(directory.join(format!("golden-{number}")), input)?;
         }
     }
     Ok(())
 }
 
 /// Reads the frames of all files in a deterministic order.
-fn read_frames(folder: &Path) -> io::Result<Vec<Vec<u8>>> {
+fn read_frames(directory: &Path) -> io::Result<Vec<Vec<u8>>> {
     let mut files = Vec::new();
-    for pair in fs::read_dir(folder)? {
+    for pair in fs::read_dir(directory)? {
         for file in fs::read_dir(pair?.path())? {
             files.push(file?.path());
         }
@@ -564,6 +571,6 @@ fn read_frames(folder: &Path) -> io::Result<Vec<Vec<u8>>> {
 fn from_hex(text: &str) -> Option<Vec<u8>> {
     (0..text.len())
         .step_by(2)
-        .map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok())
+        .map(|index| u8::from_str_radix(text.get(index..index + 2)?, 16).ok())
         .collect()
 }

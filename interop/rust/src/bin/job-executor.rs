@@ -87,7 +87,7 @@ async fn main() -> Result {
     ];
     let executor = handlers
         .into_iter()
-        .fold(builder, |builder, one| builder.handler(one));
+        .fold(builder, |builder, handler| builder.handler(handler));
     let executor = executor.start().await?;
     terminated.recv().await;
     executor.stop(Duration::from_secs(3)).await;

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use diwan_interop::cases::{Remote, Run, kitchen};
+use diwan_interop::cases::{CaseRunner, Remote, run_kitchen_cases};
 
 /// Runs every case, and then CALLS calls with random arguments. The exit code is 1 if a case fails.
 #[derive(Parser)]
@@ -43,15 +43,15 @@ async fn main() -> ExitCode {
         "{}://{}:{}{variant}",
         arguments.scheme, arguments.host, arguments.port
     );
-    let remote = match Remote::at(url) {
+    let remote = match Remote::from_url(url) {
         Ok(remote) => remote,
         Err(error) => {
             eprintln!("{error:?}");
             return ExitCode::FAILURE;
         }
     };
-    let mut run = Run::new(arguments.only, arguments.skip);
-    kitchen(&mut run, &remote, arguments.calls, arguments.seed).await;
+    let mut run = CaseRunner::new(arguments.only, arguments.skip);
+    run_kitchen_cases(&mut run, &remote, arguments.calls, arguments.seed).await;
     tracer.flush(std::time::Duration::from_secs(5));
     if run.finish() {
         ExitCode::SUCCESS

@@ -9,7 +9,7 @@ use diwan::rpc::client::Discovery;
 use diwan::rpc::registry::{Announcement, RegistryClient, RegistryOptions, Servers, ZooKeeper};
 use diwan::rpc::server::Published;
 use diwan::rpc::{ConsumerOptions, Server, ServiceClient};
-use diwan_interop::until_terminated;
+use diwan_interop::serve_until_terminated;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
@@ -55,9 +55,9 @@ trait Echo {
     async fn echo(&self, text: String) -> String;
 }
 
-struct Same;
+struct EchoService;
 
-impl Echo for Same {
+impl Echo for EchoService {
     async fn echo(&self, text: String) -> String {
         text
     }
@@ -79,25 +79,25 @@ async fn main() -> Result<(), Box<dyn Error>> {
         ..RegistryOptions::new(servers)
     })?;
     match arguments.side {
-        Side::Provide { port } => provide(&registry, port, &arguments.unique_id).await,
-        Side::Consume => consume(&registry, arguments.unique_id).await,
-        Side::Follow => follow(&registry, arguments.unique_id).await,
+        Side::Provide { port } => run_provider(&registry, port, &arguments.unique_id).await,
+        Side::Consume => run_consumer(&registry, arguments.unique_id).await,
+        Side::Follow => follow_providers(&registry, arguments.unique_id).await,
     }
 }
 
-async fn provide(
+async fn run_provider(
     registry: &RegistryClient,
     port: u16,
     unique_id: &str,
 ) -> Result<(), Box<dyn Error>> {
     let server = Server::builder(format!("127.0.0.1:{port}"))
-        .publish(Published::from(EchoServer::new(Same)).unique_id(unique_id))
+        .publish(Published::from(EchoServer::new(EchoService)).unique_id(unique_id))
         .register(registry, Announcement::default())
         .start()?;
-    Ok(until_terminated(server).await?)
+    Ok(serve_until_terminated(server).await?)
 }
 
-async fn consume(registry: &RegistryClient, unique_id: String) -> Result<(), Box<dyn Error>> {
+async fn run_consumer(registry: &RegistryClient, unique_id: String) -> Result<(), Box<dyn Error>> {
     let mut list = registry.subscribe(&format!("harness.SofaRpcPeer$Echo:1.0:{unique_id}"));
     let listed = list.wait_for(|providers| !providers.is_empty());
     let provider = timeout(WAIT_TIMEOUT, listed).await??[0].clone();
@@ -123,15 +123,18 @@ async fn consume(registry: &RegistryClient, unique_id: String) -> Result<(), Box
         }
     }
     println!("ready");
-    let gone = list.wait_for(|providers| providers.is_empty());
-    timeout(WAIT_TIMEOUT, gone).await??;
+    let deregistered = list.wait_for(|providers| providers.is_empty());
+    timeout(WAIT_TIMEOUT, deregistered).await??;
     println!("ok 1000 calls");
     Ok(())
 }
 
 /// Calls the service in a loop. Only calls that are in flight when their server exits are expected
 /// to fail.
-async fn follow(registry: &RegistryClient, unique_id: String) -> Result<(), Box<dyn Error>> {
+async fn follow_providers(
+    registry: &RegistryClient,
+    unique_id: String,
+) -> Result<(), Box<dyn Error>> {
     let mut list = registry.subscribe(&format!("harness.SofaRpcPeer$Echo:1.0:{unique_id}"));
     let options = ConsumerOptions {
         unique_id,
@@ -143,13 +146,13 @@ async fn follow(registry: &RegistryClient, unique_id: String) -> Result<(), Box<
     let mut terminated = signal(SignalKind::terminate())?;
     let (mut calls, mut failed, mut listed) = (0, 0, 0);
     loop {
-        let now = list.borrow().len();
-        if std::mem::replace(&mut listed, now) != now {
-            println!("providers {now}");
+        let provider_count = list.borrow().len();
+        if std::mem::replace(&mut listed, provider_count) != provider_count {
+            println!("providers {provider_count}");
         }
         let text = format!("call {calls}");
         match echo.echo(text.clone()).await {
-            Ok(answer) if answer == text => {}
+            Ok(response) if response == text => {}
             Ok(_) => return Err("the echo differs from the request".into()),
             Err(error) => {
                 failed += 1;

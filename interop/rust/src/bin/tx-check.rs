@@ -42,7 +42,7 @@ impl From<RpcError<NoException>> for WorkError {
 
 /// A fault to inject into the next second-phase call.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Mishap {
+enum InjectedFault {
     Fails,
     Panics,
 }
@@ -51,37 +51,37 @@ enum Mishap {
 #[derive(Clone, Default)]
 struct Account {
     steps: Arc<Mutex<Vec<String>>>,
-    mishaps: Arc<Mutex<VecDeque<Mishap>>>,
+    faults: Arc<Mutex<VecDeque<InjectedFault>>>,
 }
 
 impl Account {
-    fn take(&self) -> Vec<String> {
-        std::mem::take(&mut *lock(&self.steps))
+    fn take_steps(&self) -> Vec<String> {
+        std::mem::take(&mut *lock_ignoring_poison(&self.steps))
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-struct Change {
+struct ChangeBalance {
     name: String,
     account: Account,
 }
 
-impl Change {
-    fn second_phase(&self, word: &str, cents: i64) -> Result<(), String> {
-        let mishap = lock(&self.account.mishaps).pop_front();
-        assert!(mishap != Some(Mishap::Panics), "injected panic");
-        if mishap == Some(Mishap::Fails) {
+impl ChangeBalance {
+    fn second_phase(&self, phase: &str, cents: i64) -> Result<(), String> {
+        let fault = lock_ignoring_poison(&self.account.faults).pop_front();
+        assert!(fault != Some(InjectedFault::Panics), "injected panic");
+        if fault == Some(InjectedFault::Fails) {
             return Err("injected failure".into());
         }
-        lock(&self.account.steps).push(format!("{word} {cents}"));
+        lock_ignoring_poison(&self.account.steps).push(format!("{phase} {cents}"));
         Ok(())
     }
 }
 
-impl TccAction for Change {
+impl TccAction for ChangeBalance {
     type Arguments = std::collections::BTreeMap<String, i64>;
     type Prepared = ();
     type Error = String;
@@ -91,24 +91,24 @@ impl TccAction for Change {
     }
 
     async fn prepare(&self, _: &Branch, arguments: &Self::Arguments) -> Result<(), String> {
-        let cents = cents(arguments)?;
+        let cents = cents_argument(arguments)?;
         if cents < 0 {
             return Err("a negative amount".into());
         }
-        lock(&self.account.steps).push(format!("try {cents}"));
+        lock_ignoring_poison(&self.account.steps).push(format!("try {cents}"));
         Ok(())
     }
 
     async fn commit(&self, _: &Branch, arguments: Self::Arguments) -> Result<(), String> {
-        self.second_phase("commit", cents(&arguments)?)
+        self.second_phase("commit", cents_argument(&arguments)?)
     }
 
     async fn rollback(&self, _: &Branch, arguments: Self::Arguments) -> Result<(), String> {
-        self.second_phase("rollback", cents(&arguments)?)
+        self.second_phase("rollback", cents_argument(&arguments)?)
     }
 }
 
-fn cents(arguments: &std::collections::BTreeMap<String, i64>) -> Result<i64, String> {
+fn cents_argument(arguments: &std::collections::BTreeMap<String, i64>) -> Result<i64, String> {
     let cents = arguments.get("cents").copied();
     cents.ok_or_else(|| "the argument `cents` is missing".to_owned())
 }
@@ -127,47 +127,47 @@ trait Participant {
     async fn transfer(&self, url: String, cents: i64, cents_there: i64) -> String;
 }
 
-struct Participating {
+struct ParticipantService {
     client: TxClient,
-    tcc: Tcc<Change>,
+    tcc: Tcc<ChangeBalance>,
     account: Account,
 }
 
-impl Participant for Participating {
+impl Participant for ParticipantService {
     async fn change(&self, cents: i64) -> String {
         let arguments = [("cents".to_owned(), cents)].into();
-        let tried = self.tcc.prepare(&arguments).await;
-        tried.map_or_else(|error| error.to_string(), |()| String::new())
+        let result = self.tcc.prepare(&arguments).await;
+        result.map_or_else(|error| error.to_string(), |()| String::new())
     }
 
     async fn steps(&self) -> Vec<String> {
-        self.account.take()
+        self.account.take_steps()
     }
 
     async fn transfer(&self, url: String, cents: i64, cents_there: i64) -> String {
         let work = async {
-            no_problem(self.change(cents).await)?;
-            let there = ParticipantClient::direct(&url, consumer());
-            let there = there.map_err(|error| WorkError::Other(error.to_string()))?;
-            no_problem(there.change(cents_there).await?)
+            error_if_not_empty(self.change(cents).await)?;
+            let remote = ParticipantClient::direct(&url, consumer_options());
+            let remote = remote.map_err(|error| WorkError::Other(error.to_string()))?;
+            error_if_not_empty(remote.change(cents_there).await?)
         };
         match Transactional::new("mixed").run(&self.client, work).await {
             Ok(()) => String::new(),
-            Err(WorkError::Other(why)) => why,
+            Err(WorkError::Other(reason)) => reason,
             Err(WorkError::Transaction(error)) => error.to_string(),
         }
     }
 }
 
-fn no_problem(said: String) -> Result<(), WorkError> {
-    if said.is_empty() {
+fn error_if_not_empty(message: String) -> Result<(), WorkError> {
+    if message.is_empty() {
         Ok(())
     } else {
-        Err(WorkError::Other(said))
+        Err(WorkError::Other(message))
     }
 }
 
-fn consumer() -> ConsumerOptions {
+fn consumer_options() -> ConsumerOptions {
     ConsumerOptions {
         filters: vec![Arc::new(XidFilter)],
         timeout: WAIT_TIMEOUT,
@@ -176,26 +176,26 @@ fn consumer() -> ConsumerOptions {
 }
 
 /// A participant with its own connections to the coordinator.
-struct Part {
+struct RunningParticipant {
     account: Account,
-    tcc: Tcc<Change>,
+    tcc: Tcc<ChangeBalance>,
     client: ParticipantClient,
     server: Server,
 }
 
-impl Part {
+impl RunningParticipant {
     fn start(coordinator: &str, name: &str) -> Result<Self, Error> {
         let account = Account::default();
         let options = TxOptions::new(name, coordinator.split(','));
         // A coordinator may remember the actions of an earlier run.
         let name = format!("tx-check-{name}-{}", std::process::id());
-        let action = Change {
+        let action = ChangeBalance {
             name,
             account: account.clone(),
         };
         let client = TxClient::start(options)?;
         let tcc = client.tcc(action)?;
-        let participant = Participating {
+        let participant = ParticipantService {
             client,
             tcc: tcc.clone(),
             account: account.clone(),
@@ -207,135 +207,159 @@ impl Part {
         Ok(Self {
             account,
             tcc,
-            client: ParticipantClient::direct(&url, consumer())?,
+            client: ParticipantClient::direct(&url, consumer_options())?,
             server,
         })
     }
 
     async fn change(&self, cents: i64) -> Result<(), WorkError> {
-        no_problem(self.client.change(cents).await?)
+        error_if_not_empty(self.client.change(cents).await?)
     }
 
     /// Returns and clears the recorded steps.
-    fn steps(&self) -> Vec<String> {
-        self.account.take()
+    fn take_steps(&self) -> Vec<String> {
+        self.account.take_steps()
     }
 
-    fn mishaps(&self, mishaps: &[Mishap]) {
-        lock(&self.account.mishaps).extend(mishaps);
+    fn inject_faults(&self, faults: &[InjectedFault]) {
+        lock_ignoring_poison(&self.account.faults).extend(faults);
     }
 
     /// Waits until `count` steps are recorded, and returns them.
-    async fn until(&self, count: usize) -> Result<Vec<String>, Error> {
-        let began = Instant::now();
-        while lock(&self.account.steps).len() < count {
-            if began.elapsed() > WAIT_TIMEOUT {
-                return Err(
-                    format!("timed out waiting for more steps after {:?}", self.steps()).into(),
-                );
+    async fn wait_for_steps(&self, count: usize) -> Result<Vec<String>, Error> {
+        let started = Instant::now();
+        while lock_ignoring_poison(&self.account.steps).len() < count {
+            if started.elapsed() > WAIT_TIMEOUT {
+                return Err(format!(
+                    "timed out waiting for more steps after {:?}",
+                    self.take_steps()
+                )
+                .into());
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        Ok(self.steps())
+        Ok(self.take_steps())
     }
 }
 
-struct World {
+struct Scenarios {
     client: TxClient,
-    one: Part,
-    other: Part,
+    first: RunningParticipant,
+    second: RunningParticipant,
 }
 
-fn check<T: PartialEq<U> + Debug, U: Debug>(what: &str, seen: T, should: U) -> Result<(), Error> {
-    if seen == should {
+fn check_equal<T: PartialEq<U> + Debug, U: Debug>(
+    label: &str,
+    actual: T,
+    expected: U,
+) -> Result<(), Error> {
+    if actual == expected {
         Ok(())
     } else {
-        Err(format!("{what}: {seen:?}, should be {should:?}").into())
+        Err(format!("{label}: {actual:?}, should be {expected:?}").into())
     }
 }
 
-impl World {
+impl Scenarios {
     async fn transfer(&self, cents: [i64; 2]) -> Result<String, WorkError> {
         let work = async {
-            self.one.change(cents[0]).await?;
-            self.other.change(cents[1]).await?;
+            self.first.change(cents[0]).await?;
+            self.second.change(cents[1]).await?;
             Ok(current_xid().unwrap_or_default())
         };
         Transactional::new("transfer").run(&self.client, work).await
     }
 
-    async fn without_branches(&self) -> Result<(), Error> {
+    async fn check_transactions_without_branches(&self) -> Result<(), Error> {
         let xid = self.client.begin("empty", WAIT_TIMEOUT).await?;
-        check(
+        check_equal(
             "status",
             self.client.status(&xid).await?,
             GlobalStatus::Begin,
         )?;
-        check(
+        check_equal(
             "commit",
             self.client.commit(&xid).await?,
             GlobalStatus::Committed,
         )?;
         let xid = self.client.begin("empty", WAIT_TIMEOUT).await?;
-        check(
+        check_equal(
             "rollback",
             self.client.rollback(&xid).await?,
             GlobalStatus::Rollbacked,
         )?;
-        check(
+        check_equal(
             "status",
             self.client.status(&xid).await?,
             GlobalStatus::Finished,
         )?;
         let unknown = "127.0.0.1:8091:1";
         let status = self.client.commit(unknown).await?;
-        check("commit of an unknown XID", status, GlobalStatus::Finished)?;
+        check_equal("commit of an unknown XID", status, GlobalStatus::Finished)?;
         let status = self.client.report(unknown, GlobalStatus::Committed).await?;
-        check("report of an unknown XID", status, GlobalStatus::Committed)
+        check_equal("report of an unknown XID", status, GlobalStatus::Committed)
     }
 
-    async fn commits(&self) -> Result<(), Error> {
+    async fn check_commit(&self) -> Result<(), Error> {
         let xid = self.transfer([1, 2]).await;
-        let xid = xid.map_err(|problem| format!("{problem:?}"))?;
-        check("one", self.one.steps(), ["try 1", "commit 1"])?;
-        check("other", self.other.steps(), ["try 2", "commit 2"])?;
-        check(
+        let xid = xid.map_err(|error| format!("{error:?}"))?;
+        check_equal("one", self.first.take_steps(), ["try 1", "commit 1"])?;
+        check_equal("other", self.second.take_steps(), ["try 2", "commit 2"])?;
+        check_equal(
             "status",
             self.client.status(&xid).await?,
             GlobalStatus::Finished,
         )
     }
 
-    async fn rolls_back(&self) -> Result<(), Error> {
+    async fn check_rollback(&self) -> Result<(), Error> {
         match self.transfer([3, -4]).await {
-            Err(WorkError::Other(why)) => check("reason", &*why, "a negative amount")?,
+            Err(WorkError::Other(reason)) => check_equal("reason", &*reason, "a negative amount")?,
             other => return Err(format!("{other:?}").into()),
         }
-        check("one", self.one.steps(), ["try 3", "rollback 3"])?;
-        check("other", self.other.steps(), ["rollback -4"])
+        check_equal("one", self.first.take_steps(), ["try 3", "rollback 3"])?;
+        check_equal("other", self.second.take_steps(), ["rollback -4"])
     }
 
-    async fn tells_again(&self) -> Result<(), Error> {
-        self.one.mishaps(&[Mishap::Fails, Mishap::Panics]);
-        let made = self.transfer([5, 6]).await;
-        made.map_err(|problem| format!("{problem:?}"))?;
-        check("one", self.one.until(2).await?, ["try 5", "commit 5"])?;
-        check("other", self.other.until(2).await?, ["try 6", "commit 6"])?;
-        self.one.mishaps(&[Mishap::Panics, Mishap::Fails]);
-        let refused = self.transfer([7, -8]).await;
-        check("refused", refused.is_err(), true)?;
-        check("one", self.one.until(2).await?, ["try 7", "rollback 7"])?;
-        check("other", self.other.until(1).await?, ["rollback -8"])
+    async fn check_second_phase_retries(&self) -> Result<(), Error> {
+        self.first
+            .inject_faults(&[InjectedFault::Fails, InjectedFault::Panics]);
+        let result = self.transfer([5, 6]).await;
+        result.map_err(|error| format!("{error:?}"))?;
+        check_equal(
+            "one",
+            self.first.wait_for_steps(2).await?,
+            ["try 5", "commit 5"],
+        )?;
+        check_equal(
+            "other",
+            self.second.wait_for_steps(2).await?,
+            ["try 6", "commit 6"],
+        )?;
+        self.first
+            .inject_faults(&[InjectedFault::Panics, InjectedFault::Fails]);
+        let rejected = self.transfer([7, -8]).await;
+        check_equal("refused", rejected.is_err(), true)?;
+        check_equal(
+            "one",
+            self.first.wait_for_steps(2).await?,
+            ["try 7", "rollback 7"],
+        )?;
+        check_equal(
+            "other",
+            self.second.wait_for_steps(1).await?,
+            ["rollback -8"],
+        )
     }
 
-    async fn is_timed_out(&self) -> Result<(), Error> {
+    async fn check_timeout(&self) -> Result<(), Error> {
         let short = Transactional {
             timeout: Duration::from_millis(1500),
             ..Transactional::new("short")
         };
         let work = async {
-            self.one.change(9).await?;
-            let steps = self.one.until(2).await;
+            self.first.change(9).await?;
+            let steps = self.first.wait_for_steps(2).await;
             steps.map_err(|error| WorkError::Other(error.to_string()))
         };
         match short.run(&self.client, work).await {
@@ -344,25 +368,27 @@ impl World {
         }
     }
 
-    async fn refuses_a_late_branch(&self) -> Result<(), Error> {
+    async fn check_late_branch_is_rejected(&self) -> Result<(), Error> {
         let xid = self.client.begin("late", WAIT_TIMEOUT).await?;
         self.client.rollback(&xid).await?;
         let arguments = [("cents".to_owned(), 1)].into();
-        let late = in_transaction(&*xid, self.one.tcc.prepare(&arguments)).await;
-        let known = [
+        let late = in_transaction(&*xid, self.first.tcc.prepare(&arguments)).await;
+        let expected_codes = [
             ExceptionCode::GlobalTransactionNotExist,
             ExceptionCode::GlobalTransactionNotActive,
         ];
         match late {
-            Err(PrepareError::Register(TxError::Refused { code, .. })) if known.contains(&code) => {
-                check("one", self.one.steps(), [""; 0])
+            Err(PrepareError::Register(TxError::Refused { code, .. }))
+                if expected_codes.contains(&code) =>
+            {
+                check_equal("one", self.first.take_steps(), [""; 0])
             }
             other => Err(format!("{other:?}").into()),
         }
     }
 
-    async fn nests(&self) -> Result<(), Error> {
-        for (propagation, takes_part) in [
+    async fn check_nested_transactions(&self) -> Result<(), Error> {
+        for (propagation, joins_outer) in [
             (Propagation::Required, true),
             (Propagation::RequiresNew, false),
         ] {
@@ -371,89 +397,96 @@ impl World {
                 ..Transactional::new("inner")
             };
             let work = async {
-                self.one.change(1).await?;
+                self.first.change(1).await?;
                 // The inner transaction fails, and the outer one ignores the error.
                 let inner = inner.run(&self.client, async {
-                    self.other.change(2).await?;
+                    self.second.change(2).await?;
                     Err::<(), _>(WorkError::Other("injected failure".into()))
                 });
                 let _ = inner.await;
                 Ok::<_, WorkError>(())
             };
-            let done = Transactional::new("outer").run(&self.client, work).await;
-            done.map_err(|problem| format!("{problem:?}"))?;
-            check("one", self.one.steps(), ["try 1", "commit 1"])?;
-            let end = if takes_part { "commit 2" } else { "rollback 2" };
-            check("other", self.other.steps(), ["try 2", end])?;
+            let result = Transactional::new("outer").run(&self.client, work).await;
+            result.map_err(|error| format!("{error:?}"))?;
+            check_equal("one", self.first.take_steps(), ["try 1", "commit 1"])?;
+            let final_step = if joins_outer {
+                "commit 2"
+            } else {
+                "rollback 2"
+            };
+            check_equal("other", self.second.take_steps(), ["try 2", final_step])?;
         }
         Ok(())
     }
 }
 
-async fn run(coordinator: &str) -> Result<bool, Error> {
-    let world = World {
+async fn run_scenarios(coordinator: &str) -> Result<bool, Error> {
+    let scenarios = Scenarios {
         client: TxClient::start(TxOptions::new("tx-check", coordinator.split(',')))?,
-        one: Part::start(coordinator, "one")?,
-        other: Part::start(coordinator, "other")?,
+        first: RunningParticipant::start(coordinator, "one")?,
+        second: RunningParticipant::start(coordinator, "other")?,
     };
     let mut passed = true;
-    let mut said = |name: &str, result: Result<(), Error>| match result {
+    let mut report = |name: &str, result: Result<(), Error>| match result {
         Ok(()) => println!("PASS {name}"),
         Err(error) => {
             passed = false;
             println!("FAIL {name}: {error}");
             // Clear the recorded steps, so that they do not affect the next scenario.
-            world.one.steps();
-            world.other.steps();
+            scenarios.first.take_steps();
+            scenarios.second.take_steps();
         }
     };
-    said(
+    report(
         "transactions without branches",
-        world.without_branches().await,
+        scenarios.check_transactions_without_branches().await,
     );
-    said(
+    report(
         "two participants over SOFARPC commit",
-        world.commits().await,
+        scenarios.check_commit().await,
     );
-    said(
+    report(
         "two participants over SOFARPC roll back",
-        world.rolls_back().await,
+        scenarios.check_rollback().await,
     );
-    said(
+    report(
         "a branch that fails or panics is retried",
-        world.tells_again().await,
+        scenarios.check_second_phase_retries().await,
     );
-    said(
+    report(
         "the coordinator rolls back a timed-out transaction",
-        world.is_timed_out().await,
+        scenarios.check_timeout().await,
     );
-    said(
+    report(
         "a branch of a finished transaction is rejected",
-        world.refuses_a_late_branch().await,
+        scenarios.check_late_branch_is_rejected().await,
     );
-    said("nested transactions", world.nests().await);
+    report(
+        "nested transactions",
+        scenarios.check_nested_transactions().await,
+    );
     Ok(passed)
 }
 
 /// Runs a participant until the process is killed.
-async fn serve(coordinator: &str) -> Result<bool, Error> {
-    let part = Part::start(coordinator, "mixed")?;
-    println!("listening on bolt://{}", part.server.local_addr());
+async fn serve_participant(coordinator: &str) -> Result<bool, Error> {
+    let participant = RunningParticipant::start(coordinator, "mixed")?;
+    println!("listening on bolt://{}", participant.server.local_addr());
     std::future::pending().await
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let done = match &arguments[..] {
-        [coordinator] => run(coordinator).await,
-        [serve, coordinator] if serve == "serve" => self::serve(coordinator).await,
+    let result = match &arguments[..] {
+        [coordinator] => run_scenarios(coordinator).await,
+        [serve, coordinator] if serve == "serve" => self::serve_participant(coordinator).await,
         _ => {
             eprintln!("usage: tx-check [serve] HOST:PORT[,HOST:PORT]...");
             return ExitCode::from(2);
         }
     };
-    match done {
+    match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {

@@ -3,28 +3,30 @@
 use diwan::rpc::client::CallOptions;
 use diwan::rpc::{RpcError, ServiceClient, Streaming};
 
-use super::failures::failed;
-use super::{Outcome, Remote, Run, WAIT_TIMEOUT, equal, is_true, options};
-use crate::bindings::{BeltClient, Counter, Menu, MenuClient, PbBeltClient, SOFA_BELT, portions};
-use crate::protobuf::cooked;
-use crate::samples::{cook, dish};
-use crate::service::remade;
+use super::failures::expect_failure;
+use super::{CaseRunner, Outcome, Remote, WAIT_TIMEOUT, check_equal, check_true, consumer_options};
+use crate::bindings::{
+    BeltClient, CounterService, Menu, MenuClient, PbBeltClient, SOFA_BELT, cook_with_portions,
+};
+use crate::protobuf::transform_cook_request;
+use crate::samples::{sample_cook_request, sample_dish};
+use crate::service::remake_dish;
 
-pub(super) async fn run(run: &mut Run, remote: &Remote) {
-    run.special("streams", streams(remote)).await;
-    run.special("protobuf-streams", protobuf_streams(remote))
+pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
+    run.opt_in_case("streams", check_streams(remote)).await;
+    run.opt_in_case("protobuf-streams", check_protobuf_streams(remote))
         .await;
-    run.special("rest", rest(remote)).await;
+    run.opt_in_case("rest", check_rest_routes(remote)).await;
 }
 
-fn limited() -> CallOptions {
+fn options_with_timeout() -> CallOptions {
     CallOptions {
         timeout: Some(WAIT_TIMEOUT),
         ..CallOptions::default()
     }
 }
 
-async fn all<T: Send + 'static>(mut stream: Streaming<T>) -> Result<Vec<T>, RpcError> {
+async fn collect_stream<T: Send + 'static>(mut stream: Streaming<T>) -> Result<Vec<T>, RpcError> {
     let mut items = Vec::new();
     while let Some(item) = stream.message().await? {
         items.push(item);
@@ -32,20 +34,20 @@ async fn all<T: Send + 'static>(mut stream: Streaming<T>) -> Result<Vec<T>, RpcE
     Ok(items)
 }
 
-async fn streams(remote: &Remote) -> Outcome {
+async fn check_streams(remote: &Remote) -> Outcome {
     let interface = if remote.url.ends_with("sofa") {
         SOFA_BELT
     } else {
         BeltClient::INTERFACE
     };
-    let belt = BeltClient::over(remote.any(interface)?).with(limited());
-    equal(
-        &(0..300).map(dish).collect(),
-        &all(belt.serve(Some(300)).await?).await?,
+    let belt = BeltClient::over(remote.generic_consumer(interface)?).with(options_with_timeout());
+    check_equal(
+        &(0..300).map(sample_dish).collect(),
+        &collect_stream(belt.serve(Some(300)).await?).await?,
     )?;
-    let error = failed(all(belt.serve(Some(-1)).await?).await)?.to_string();
-    is_true(&error, error.contains("jammed"))?;
-    equal(
+    let error = expect_failure(collect_stream(belt.serve(Some(-1)).await?).await)?.to_string();
+    check_true(&error, error.contains("jammed"))?;
+    check_equal(
         &5050,
         &belt.sum(Streaming::iter((1..=100).map(Some))).await?,
     )?;
@@ -54,53 +56,73 @@ async fn streams(remote: &Remote) -> Outcome {
     // Each response arrives before the next request is sent.
     for number in 0..20 {
         sender
-            .send(dish(number))
+            .send(sample_dish(number))
             .await
             .map_err(|error| error.to_string())?;
-        equal(&Some(remade(dish(number))), &responses.message().await?)?;
+        check_equal(
+            &Some(remake_dish(sample_dish(number))),
+            &responses.message().await?,
+        )?;
     }
     drop(sender);
-    equal(&None, &responses.message().await?)
+    check_equal(&None, &responses.message().await?)
 }
 
-async fn protobuf_streams(remote: &Remote) -> Outcome {
-    let belt = PbBeltClient::direct(&remote.url, options())?.with(limited());
-    equal(
-        &(0..2000).map(portions).collect(),
-        &all(belt.repeat(portions(2000)).await?).await?,
+async fn check_protobuf_streams(remote: &Remote) -> Outcome {
+    let belt = PbBeltClient::direct(&remote.url, consumer_options())?.with(options_with_timeout());
+    check_equal(
+        &(0..2000).map(cook_with_portions).collect(),
+        &collect_stream(belt.repeat(cook_with_portions(2000)).await?).await?,
     )?;
     // Dropping an endless stream cancels it, and leaves the connection usable.
-    equal(
-        &Some(portions(0)),
-        &belt.repeat(portions(i32::MAX)).await?.message().await?,
+    check_equal(
+        &Some(cook_with_portions(0)),
+        &belt
+            .repeat(cook_with_portions(i32::MAX))
+            .await?
+            .message()
+            .await?,
     )?;
-    equal(
-        &portions(5050),
-        &belt.total(Streaming::iter((0..=100).map(portions))).await?,
+    check_equal(
+        &cook_with_portions(5050),
+        &belt
+            .total(Streaming::iter((0..=100).map(cook_with_portions)))
+            .await?,
     )?;
-    let responses = belt.cook_each(Streaming::iter([cook(), cook()])).await?;
-    equal(&vec![cooked(cook()); 2], &all(responses).await?)
+    let responses = belt
+        .cook_each(Streaming::iter([
+            sample_cook_request(),
+            sample_cook_request(),
+        ]))
+        .await?;
+    check_equal(
+        &vec![transform_cook_request(sample_cook_request()); 2],
+        &collect_stream(responses).await?,
+    )
 }
 
-async fn rest(remote: &Remote) -> Outcome {
-    let menu = MenuClient::direct(&remote.url, options())?;
+async fn check_rest_routes(remote: &Remote) -> Outcome {
+    let menu = MenuClient::direct(&remote.url, consumer_options())?;
     for (number, name) in [
         (-1, None),
         (0, None),
         (77, None),
         (2, Some("a b&\u{4e2d}".to_owned())),
     ] {
-        equal(
-            &Counter.find(number, name.clone()).await,
+        check_equal(
+            &CounterService.find(number, name.clone()).await,
             &menu.find(number, name).await?,
         )?;
     }
-    equal(&remade(dish(5)), &menu.remake(dish(5)).await?)?;
-    equal(
+    check_equal(
+        &remake_dish(sample_dish(5)),
+        &menu.remake(sample_dish(5)).await?,
+    )?;
+    check_equal(
         &"7=\"\u{4e2d}",
         &&*menu.note("7".into(), "\"\u{4e2d}".into()).await?,
     )?;
     menu.remove(1).await?;
-    let error = failed(menu.remove(-1).await)?;
-    is_true(&error.to_string(), matches!(error, RpcError::Thrown(_)))
+    let error = expect_failure(menu.remove(-1).await)?;
+    check_true(&error.to_string(), matches!(error, RpcError::Thrown(_)))
 }

@@ -9,18 +9,18 @@ use diwan::net::bolt::{CallError, Client, ClientOptions, Handler};
 use diwan_bolt::{FrameWriter, Head, Kind, Version};
 use tokio::time::sleep;
 
-use super::{Outcome, Run, Wrong, equal, is_true};
-use crate::greeting::{GREETING_CLASS, Greeter, Greeting, GreetingCalls, head};
+use super::{CaseFailure, CaseRunner, Outcome, check_equal, check_true};
+use crate::greeting::{GREETING_CLASS, Greeter, Greeting, GreetingCalls, v1_request_head};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-struct Caller {
+struct GreetingCaller {
     client: Client,
     head: Head,
 }
 
-impl Caller {
-    async fn greet(&self, text: &str, count: i32) -> Result<Greeting, Wrong> {
+impl GreetingCaller {
+    async fn greet(&self, text: &str, count: i32) -> Result<Greeting, CaseFailure> {
         let greeting = Greeting::new(text, count);
         let peer = self.client.peer();
         Ok(peer
@@ -28,7 +28,7 @@ impl Caller {
             .await?)
     }
 
-    fn oneway(&self, text: &str) -> Outcome {
+    fn send_oneway(&self, text: &str) -> Outcome {
         let sent = self.client.peer().oneway(|out, id| {
             let kind = Kind::Oneway { timeout_ms: -1 };
             let head = Head {
@@ -48,8 +48,8 @@ impl Caller {
 }
 
 /// Runs every case against the server of `Greeting` at `addr`.
-pub async fn greetings(run: &mut Run, addr: SocketAddr) {
-    let v1 = head(TIMEOUT);
+pub async fn run_greeting_cases(run: &mut CaseRunner, addr: SocketAddr) {
+    let v1 = v1_request_head(TIMEOUT);
     for (name, version, switch) in [
         ("v1", Version::V1, 0),
         ("v2", Version::V2, 0),
@@ -67,15 +67,22 @@ pub async fn greetings(run: &mut Run, addr: SocketAddr) {
             ..v1
         };
         match Client::connect(addr, options) {
-            Ok(client) => cases(run, &format!("bolt-{name}"), &Caller { client, head }).await,
+            Ok(client) => {
+                run_cases_for_version(
+                    run,
+                    &format!("bolt-{name}"),
+                    &GreetingCaller { client, head },
+                )
+                .await
+            }
             Err(error) => println!("WRONG bolt-{name}: {error}"),
         }
     }
 }
 
-async fn cases(run: &mut Run, prefix: &str, caller: &Caller) {
+async fn run_cases_for_version(run: &mut CaseRunner, prefix: &str, caller: &GreetingCaller) {
     run.case(&format!("{prefix}-sync"), async {
-        equal(
+        check_equal(
             &Greeting::new("gnirts", 8),
             &caller.greet("string", 7).await?,
         )
@@ -84,13 +91,13 @@ async fn cases(run: &mut Run, prefix: &str, caller: &Caller) {
     run.case(&format!("{prefix}-oneway"), async {
         let before = caller.greet("count", 0).await?.count;
         for _ in 0..3 {
-            caller.oneway("oneway")?;
+            caller.send_oneway("oneway")?;
         }
-        let began = Instant::now();
+        let started = Instant::now();
         loop {
-            let now = caller.greet("count", 0).await?.count;
-            if now == before + 3 || began.elapsed() > TIMEOUT {
-                return equal(&(before + 3), &now);
+            let count = caller.greet("count", 0).await?.count;
+            if count == before + 3 || started.elapsed() > TIMEOUT {
+                return check_equal(&(before + 3), &count);
             }
             sleep(Duration::from_millis(20)).await;
         }
@@ -98,36 +105,36 @@ async fn cases(run: &mut Run, prefix: &str, caller: &Caller) {
     .await;
     run.case(&format!("{prefix}-timeout"), async {
         let (peer, greeting) = (caller.client.peer(), Greeting::new("sleep", 600));
-        let short = Duration::from_millis(300);
+        let short_timeout = Duration::from_millis(300);
         let outcome = peer
-            .greet(caller.head, GREETING_CLASS, &greeting, short)
+            .greet(caller.head, GREETING_CLASS, &greeting, short_timeout)
             .await;
         let text = outcome
             .err()
             .unwrap_or_else(|| "the call succeeded unexpectedly".into());
-        is_true(&text, text.contains("no response within"))?;
+        check_true(&text, text.contains("no response within"))?;
         sleep(Duration::from_millis(500)).await;
-        equal(&Greeting::new("x", 1), &caller.greet("x", 0).await?)
+        check_equal(&Greeting::new("x", 1), &caller.greet("x", 0).await?)
     })
     .await;
     run.case(&format!("{prefix}-exception"), async {
-        let text = refusal(caller, GREETING_CLASS, "throw").await;
-        is_true(&text, text.contains("thrown 5"))
+        let text = expect_error_text(caller, GREETING_CLASS, "throw").await;
+        check_true(&text, text.contains("thrown 5"))
     })
     .await;
     run.case(&format!("{prefix}-no-processor"), async {
-        let text = refusal(caller, b"com.diwan.interop.Tag", "nobody").await;
-        is_true(&text, text.contains("com.diwan.interop.Tag"))
+        let text = expect_error_text(caller, b"com.diwan.interop.Tag", "nobody").await;
+        check_true(&text, text.contains("com.diwan.interop.Tag"))
     })
     .await;
     run.case(&format!("{prefix}-server-calls"), async {
-        let got = caller.greet("call me", 21).await?;
-        equal(&Greeting::new("client got: from the server", 42), &got)
+        let response = caller.greet("call me", 21).await?;
+        check_equal(&Greeting::new("client got: from the server", 42), &response)
     })
     .await;
 }
 
-async fn refusal(caller: &Caller, class: &[u8], text: &str) -> String {
+async fn expect_error_text(caller: &GreetingCaller, class: &[u8], text: &str) -> String {
     let greeting = Greeting::new(text, 5);
     let peer = caller.client.peer();
     let outcome = peer.greet(caller.head, class, &greeting, TIMEOUT).await;

@@ -5,8 +5,8 @@ mod bindings;
 mod failures;
 mod generic;
 mod greetings;
-mod manners;
-mod many;
+mod invocation_styles;
+mod random_calls;
 mod structures;
 mod values;
 
@@ -18,49 +18,49 @@ use diwan::hessian::Limits;
 use diwan::net::bolt::ClientOptions;
 use diwan::rpc::{Consumer, ConsumerOptions, RpcError, ServiceClient, SetupError};
 
-pub use greetings::greetings;
+pub use greetings::run_greeting_cases;
 
 use crate::{KitchenClient, KitchenService};
 
 /// Maximum number of characters of a wrong response to print.
-const SHOWN_MAX: usize = 300;
+const PRINTED_CHARS_MAX: usize = 300;
 
 /// The reason why a case failed.
 #[derive(Debug)]
-pub struct Wrong(String);
+pub struct CaseFailure(String);
 
-impl<E: Display> From<RpcError<E>> for Wrong {
+impl<E: Display> From<RpcError<E>> for CaseFailure {
     fn from(error: RpcError<E>) -> Self {
         Self(error.to_string())
     }
 }
 
-impl From<SetupError> for Wrong {
+impl From<SetupError> for CaseFailure {
     fn from(error: SetupError) -> Self {
         Self(error.to_string())
     }
 }
 
-impl From<String> for Wrong {
-    fn from(problem: String) -> Self {
-        Self(problem)
+impl From<String> for CaseFailure {
+    fn from(reason: String) -> Self {
+        Self(reason)
     }
 }
 
 /// The result of a case.
-pub type Outcome = Result<(), Wrong>;
+pub type Outcome = Result<(), CaseFailure>;
 
 /// The selection of cases to run, and the counts of their results.
 #[derive(Debug, Default)]
-pub struct Run {
+pub struct CaseRunner {
     only: BTreeSet<String>,
     skip: BTreeSet<String>,
-    seen: BTreeSet<String>,
+    known_cases: BTreeSet<String>,
     ran: usize,
-    wrong: usize,
+    failed: usize,
 }
 
-impl Run {
+impl CaseRunner {
     /// Selects the cases in `only`, or all cases if it is empty, except those in `skip`.
     pub fn new(only: Vec<String>, skip: Vec<String>) -> Self {
         Self {
@@ -72,27 +72,27 @@ impl Run {
 
     /// Runs a case if it is selected, and prints its result.
     pub async fn case(&mut self, name: &str, work: impl Future<Output = Outcome>) {
-        self.seen.insert(name.into());
+        self.known_cases.insert(name.into());
         if (self.only.is_empty() || self.only.contains(name)) && !self.skip.contains(name) {
-            self.check(name, work).await;
+            self.execute_case(name, work).await;
         }
     }
 
     /// Runs a case that needs a specially configured server. It runs only if `only` names it.
-    pub async fn special(&mut self, name: &str, work: impl Future<Output = Outcome>) {
-        self.seen.insert(name.into());
+    pub async fn opt_in_case(&mut self, name: &str, work: impl Future<Output = Outcome>) {
+        self.known_cases.insert(name.into());
         if self.only.contains(name) {
-            self.check(name, work).await;
+            self.execute_case(name, work).await;
         }
     }
 
-    async fn check(&mut self, name: &str, work: impl Future<Output = Outcome>) {
+    async fn execute_case(&mut self, name: &str, work: impl Future<Output = Outcome>) {
         self.ran += 1;
         match work.await {
             Ok(()) => println!("ok {name}"),
-            Err(Wrong(problem)) => {
-                self.wrong += 1;
-                println!("WRONG {name}: {}", shortened(&problem));
+            Err(CaseFailure(reason)) => {
+                self.failed += 1;
+                println!("WRONG {name}: {}", shorten(&reason));
             }
         }
     }
@@ -101,13 +101,16 @@ impl Run {
     /// exist.
     pub fn finish(self) -> bool {
         let unknown: Vec<&String> = (self.only.iter().chain(&self.skip))
-            .filter(|name| !self.seen.contains(*name))
+            .filter(|name| !self.known_cases.contains(*name))
             .collect();
         if !unknown.is_empty() {
-            println!("no such case: {unknown:?}; there are {:?}", self.seen);
+            println!(
+                "no such case: {unknown:?}; there are {:?}",
+                self.known_cases
+            );
         }
-        println!("{} cases, {} wrong", self.ran, self.wrong);
-        self.wrong == 0 && self.ran > 0 && unknown.is_empty()
+        println!("{} cases, {} wrong", self.ran, self.failed);
+        self.failed == 0 && self.ran > 0 && unknown.is_empty()
     }
 }
 
@@ -125,8 +128,8 @@ impl Remote {
     /// # Errors
     ///
     /// Fails if the address is malformed.
-    pub fn new(host: &str, port: u16) -> Result<Self, Wrong> {
-        Self::at(format!("bolt://{host}:{port}"))
+    pub fn new(host: &str, port: u16) -> Result<Self, CaseFailure> {
+        Self::from_url(format!("bolt://{host}:{port}"))
     }
 
     /// Creates a client for the server at `url`, in any binding.
@@ -134,24 +137,24 @@ impl Remote {
     /// # Errors
     ///
     /// Fails if the URL is malformed.
-    pub fn at(url: String) -> Result<Self, Wrong> {
+    pub fn from_url(url: String) -> Result<Self, CaseFailure> {
         Ok(Self {
-            kitchen: KitchenClient::direct(&url, options())?,
+            kitchen: KitchenClient::direct(&url, consumer_options())?,
             url,
             local: KitchenService::default(),
         })
     }
 
-    fn kitchen_with(&self, options: ConsumerOptions) -> Result<KitchenClient, Wrong> {
+    fn kitchen_with(&self, options: ConsumerOptions) -> Result<KitchenClient, CaseFailure> {
         Ok(KitchenClient::direct(&self.url, options)?)
     }
 
     /// Returns a consumer for generic calls to `interface`.
-    fn any(&self, interface: &str) -> Result<Consumer, Wrong> {
+    fn generic_consumer(&self, interface: &str) -> Result<Consumer, CaseFailure> {
         let version = "1.0".into();
         let options = ConsumerOptions {
             version,
-            ..options()
+            ..consumer_options()
         };
         Ok(Consumer::direct(interface, &self.url, options)?)
     }
@@ -162,7 +165,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Returns the consumer options for all cases. Heartbeats are frequent enough to be observed, and
 /// the depth limit fits the `deep` case. Timeouts are long because a 10 MB message blocks the
 /// Node.js server on a busy host.
-fn options() -> ConsumerOptions {
+fn consumer_options() -> ConsumerOptions {
     ConsumerOptions {
         timeout: WAIT_TIMEOUT,
         connection: ClientOptions {
@@ -179,14 +182,14 @@ fn options() -> ConsumerOptions {
 }
 
 /// Runs every case, including `calls` calls with random arguments.
-pub async fn kitchen(run: &mut Run, remote: &Remote, calls: u32, seed: u64) {
-    values::run(run, remote).await;
-    structures::run(run, remote).await;
-    failures::run(run, remote).await;
-    manners::run(run, remote).await;
-    generic::run(run, remote).await;
-    bindings::run(run, remote).await;
-    many::run(run, remote, calls, seed).await;
+pub async fn run_kitchen_cases(run: &mut CaseRunner, remote: &Remote, calls: u32, seed: u64) {
+    values::run_cases(run, remote).await;
+    structures::run_cases(run, remote).await;
+    failures::run_cases(run, remote).await;
+    invocation_styles::run_cases(run, remote).await;
+    generic::run_cases(run, remote).await;
+    bindings::run_cases(run, remote).await;
+    random_calls::run_cases(run, remote, calls, seed).await;
 }
 
 /// Runs a case that compares the remote and the local response for each input. The optional view
@@ -208,12 +211,12 @@ macro_rules! each {
                 let expected = $crate::Kitchen::$method(&$remote.local, input.clone()).await;
                 let got = $remote.kitchen.$method(input.clone()).await;
                 let got = got.map_err(|error| {
-                    $crate::cases::Wrong::from(format!(
+                    $crate::cases::CaseFailure::from(format!(
                         "for {}: {error}",
-                        $crate::cases::shortened(&format!("{input:?}"))
+                        $crate::cases::shorten(&format!("{input:?}"))
                     ))
                 })?;
-                $crate::cases::equal(&$view(expected), &$view(got))?;
+                $crate::cases::check_equal(&$view(expected), &$view(got))?;
             }
             Ok(())
         })
@@ -222,33 +225,39 @@ macro_rules! each {
 }
 use each;
 
-fn equal<T: PartialEq + Debug>(expected: &T, got: &T) -> Outcome {
-    if expected == got {
+fn check_equal<T: PartialEq + Debug>(expected: &T, actual: &T) -> Outcome {
+    if expected == actual {
         return Ok(());
     }
-    let (expected, got) = (format!("{expected:?}"), format!("{got:?}"));
-    let same = (expected.chars().zip(got.chars())).take_while(|(a, b)| a == b);
-    let at = same.count();
-    let from =
-        |text: &str| shortened(&text.chars().skip(at.saturating_sub(20)).collect::<String>());
-    Err(Wrong(format!(
-        "at {at} expected {} but got {}",
-        from(&expected),
-        from(&got)
+    let (expected, actual) = (format!("{expected:?}"), format!("{actual:?}"));
+    let common_prefix = (expected.chars().zip(actual.chars())).take_while(|(a, b)| a == b);
+    let position = common_prefix.count();
+    let excerpt = |text: &str| {
+        shorten(
+            &text
+                .chars()
+                .skip(position.saturating_sub(20))
+                .collect::<String>(),
+        )
+    };
+    Err(CaseFailure(format!(
+        "at {position} expected {} but got {}",
+        excerpt(&expected),
+        excerpt(&actual)
     )))
 }
 
-fn is_true(what: &str, holds: bool) -> Outcome {
-    if holds {
+fn check_true(description: &str, condition: bool) -> Outcome {
+    if condition {
         Ok(())
     } else {
-        Err(Wrong(format!("assertion failed: {what}")))
+        Err(CaseFailure(format!("assertion failed: {description}")))
     }
 }
 
-fn shortened(text: &str) -> String {
+fn shorten(text: &str) -> String {
     let line = text.replace(['\n', '\r'], " ");
-    match line.char_indices().nth(SHOWN_MAX) {
+    match line.char_indices().nth(PRINTED_CHARS_MAX) {
         Some((end, _)) => format!("{}...", &line[..end]),
         None => line,
     }

@@ -4,25 +4,29 @@ use std::collections::{HashMap, HashSet};
 
 use diwan::hessian::{Date, JavaArray, Shared, Value};
 
-use super::{Outcome, Remote, Run, each, equal, is_true};
+use super::{CaseRunner, Outcome, Remote, check_equal, check_true, each};
 use crate::samples::{
-    bytes, cycle, decimal, dish, dishes, drawer, everything, knife, lonely, pan, words,
+    isolated_node, new_knife, new_pan, parse_decimal, patterned_bytes, sample_cycle, sample_dish,
+    sample_dishes, sample_drawer, sample_everything, word_set,
 };
 use crate::{
-    Dish, Drawer, Everything, Kitchen, LinkedList, Node, Spice, Tag, graph_text, ring, swap_peers,
+    Dish, Drawer, Everything, Kitchen, LinkedList, Node, Spice, Tag, build_ring, graph_text,
+    swap_peers,
 };
 
 fn dish_map(size: i32) -> HashMap<String, Dish> {
-    (0..size).map(|n| (format!("key-{n}"), dish(n))).collect()
+    (0..size)
+        .map(|n| (format!("key-{n}"), sample_dish(n)))
+        .collect()
 }
 
 /// Formats a value, so that shared references can be compared by content.
-fn text<T: std::fmt::Debug>(value: T) -> String {
+fn debug_text<T: std::fmt::Debug>(value: T) -> String {
     format!("{value:?}")
 }
 
 #[expect(clippy::too_many_lines, reason = "a flat list of cases")]
-pub(super) async fn run(run: &mut Run, remote: &Remote) {
+pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
     let (salt, chili) = (Some(Spice::Salt), Some(Spice::Chili));
     each!(run, remote, "enum", next_spice, [salt, chili, None]);
     let spices = vec![salt, chili, salt, Some(Spice::Pepper), salt];
@@ -42,19 +46,23 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
     );
     let lists = [
         Some(vec![]),
-        Some(dishes(1)),
-        Some(dishes(7)),
-        Some(dishes(8)),
-        Some(dishes(300)),
-        Some(vec![Some(dish(1)), None]),
+        Some(sample_dishes(1)),
+        Some(sample_dishes(7)),
+        Some(sample_dishes(8)),
+        Some(sample_dishes(300)),
+        Some(vec![Some(sample_dish(1)), None]),
         None,
     ];
     each!(run, remote, "list", reverse_dishes, lists);
-    let lists = [Some(LinkedList(vec![])), Some(LinkedList(dishes(3))), None];
+    let lists = [
+        Some(LinkedList(vec![])),
+        Some(LinkedList(sample_dishes(3))),
+        None,
+    ];
     each!(run, remote, "linked-list", rotate_dishes, lists);
     let sets = [
         Some(HashSet::new()),
-        Some(words(&["a", "b\u{fc}", "c"])),
+        Some(word_set(&["a", "b\u{fc}", "c"])),
         None,
     ];
     each!(run, remote, "set", upper_case, sets);
@@ -111,7 +119,7 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
         half_doubles,
         arrays.into_iter().chain([None])
     );
-    let menu = vec![Some(dish(1)), None, Some(dish(2))];
+    let menu = vec![Some(sample_dish(1)), None, Some(sample_dish(2))];
     each!(
         run,
         remote,
@@ -132,27 +140,28 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
         remote,
         "superclass",
         remake,
-        [Some(dish(3)), Some(Dish::default()), None]
+        [Some(sample_dish(3)), Some(Dish::default()), None]
     );
-    run.case("interface-field", tidy(remote)).await;
+    run.case("interface-field", check_interface_field(remote))
+        .await;
     each!(
         run,
         remote,
         "interface-argument",
         exchange,
-        [Some(knife(12.9)), Some(pan(30, true)), None]
+        [Some(new_knife(12.9)), Some(new_pan(30, true)), None]
     );
     let nested = Everything {
-        inner: Some(Box::new(everything(3))),
-        tool: Some(pan(31, true)),
-        ..everything(2)
+        inner: Some(Box::new(sample_everything(3))),
+        tool: Some(new_pan(31, true)),
+        ..sample_everything(2)
     };
     each!(
         run,
         remote,
         "everything",
         transform,
-        [Some(everything(1)), Some(nested.clone()), None]
+        [Some(sample_everything(1)), Some(nested.clone()), None]
     );
     each!(
         run,
@@ -163,54 +172,60 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
     );
 
     run.case("cycle", async {
-        let start = cycle();
-        let got = remote.kitchen.swap_peers(Some(start.clone())).await?;
+        let start = sample_cycle();
+        let response = remote.kitchen.swap_peers(Some(start.clone())).await?;
         let expected = swap_peers(&start);
-        equal(&graph_text(expected.as_ref()), &graph_text(got.as_ref()))?;
+        check_equal(&graph_text(expected.as_ref()), &graph_text(response.as_ref()))?;
         let next = |edge: &Shared<Node>| edge.get().and_then(|node| node.next.clone());
-        let around = got.as_ref().and_then(next).as_ref().and_then(next);
-        let around = around.as_ref().and_then(next);
-        let closes = matches!((&got, &around), (Some(got), Some(end)) if got.ptr_eq(end));
-        is_true("the ring closes", closes)
+        let after_full_circle = response.as_ref().and_then(next).as_ref().and_then(next);
+        let after_full_circle = after_full_circle.as_ref().and_then(next);
+        let closes = matches!((&response, &after_full_circle), (Some(response), Some(end)) if response.ptr_eq(end));
+        check_true("the ring closes", closes)
     })
     .await;
     run.case("cycle-null", async {
-        is_true("null", remote.kitchen.swap_peers(None).await?.is_none())
+        check_true("null", remote.kitchen.swap_peers(None).await?.is_none())
     })
     .await;
     run.case("cycle-count", async {
-        equal(&3, &remote.kitchen.reach(Some(cycle())).await?)?;
-        equal(&1, &remote.kitchen.reach(Some(lonely("x"))).await?)?;
-        equal(&0, &remote.kitchen.reach(None).await?)
+        check_equal(&3, &remote.kitchen.reach(Some(sample_cycle())).await?)?;
+        check_equal(&1, &remote.kitchen.reach(Some(isolated_node("x"))).await?)?;
+        check_equal(&0, &remote.kitchen.reach(None).await?)
     })
     .await;
-    run.case("ring", rings(remote, 40)).await;
+    run.case("ring", check_ring(remote, 40)).await;
     // The `next` references are nested 400 levels deep on the wire.
     run.case("deep", async {
-        equal(&400, &remote.kitchen.reach(ring(400)).await?)?;
-        rings(remote, 400).await
+        check_equal(&400, &remote.kitchen.reach(build_ring(400)).await?)?;
+        check_ring(remote, 400).await
     })
     .await;
     run.case("shared", async {
-        let twins = remote.kitchen.twins(Some(Shared::new(dish(4)))).await?;
+        let twins = remote
+            .kitchen
+            .twins(Some(Shared::new(sample_dish(4))))
+            .await?;
         let [Some(first), Some(second)] = &twins[..] else {
             return Err(format!("{twins:?}").into());
         };
-        equal(&Some(dish(4)), &first.get().map(|dish| dish.clone()))?;
-        is_true("the very same object twice", first.ptr_eq(second))
+        check_equal(&Some(sample_dish(4)), &first.get().map(|dish| dish.clone()))?;
+        check_true("the very same object twice", first.ptr_eq(second))
     })
     .await;
     run.case("shared-arguments", async {
-        let one = Some(lonely("one"));
-        let same = remote.kitchen.same(one.clone(), one.clone()).await?;
-        equal(&true, &same)?;
-        let other = remote.kitchen.same(one, Some(lonely("one"))).await?;
-        equal(&false, &other)
+        let node = Some(isolated_node("one"));
+        let same = remote.kitchen.same(node.clone(), node.clone()).await?;
+        check_equal(&true, &same)?;
+        let other = remote
+            .kitchen
+            .same(node, Some(isolated_node("one")))
+            .await?;
+        check_equal(&false, &other)
     })
     .await;
-    run.case("object", objects(remote)).await;
+    run.case("object", check_untyped_objects(remote)).await;
     run.case("arguments", async {
-        let got = remote.kitchen.join(
+        let response = remote.kitchen.join(
             -5,
             1 << 33,
             0.5,
@@ -218,43 +233,46 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
             Some("x\u{4e2d}".into()),
             Date(77),
             vec!["a".into(), "b".into()],
-            decimal("3.10"),
+            parse_decimal("3.10"),
         );
-        equal(
+        check_equal(
             &"-5,8589934592,0.5,true,x\u{4e2d},77,a+b,3.10".to_owned(),
-            &got.await?,
+            &response.await?,
         )
     })
     .await;
     run.case("void", async {
         let before = remote.kitchen.counter().await?;
         remote.kitchen.add(7).await?;
-        equal(&(before + 7), &remote.kitchen.counter().await?)
+        check_equal(&(before + 7), &remote.kitchen.counter().await?)
     })
     .await;
 }
 
-async fn tidy(remote: &Remote) -> Outcome {
-    for sent in [Some(drawer(&[])), Some(Drawer::default()), None] {
+async fn check_interface_field(remote: &Remote) -> Outcome {
+    for sent in [Some(sample_drawer(&[])), Some(Drawer::default()), None] {
         let expected = remote.local.tidy(sent.clone()).await;
-        let got = remote.kitchen.tidy(sent).await?;
-        equal(&text(&expected), &text(&got))?;
-        let first = got.as_ref().and_then(|drawer| drawer.tools.first());
-        if let (Some(drawer), Some(Some(first))) = (&got, first) {
+        let response = remote.kitchen.tidy(sent).await?;
+        check_equal(&debug_text(&expected), &debug_text(&response))?;
+        let first = response.as_ref().and_then(|drawer| drawer.tools.first());
+        if let (Some(drawer), Some(Some(first))) = (&response, first) {
             let favourite = drawer.favourite.as_ref();
             let is_first = favourite.is_some_and(|favourite| favourite.ptr_eq(first));
-            is_true("the favourite is the first tool itself", is_first)?;
+            check_true("the favourite is the first tool itself", is_first)?;
         }
     }
     Ok(())
 }
 
-async fn rings(remote: &Remote, size: i32) -> Outcome {
-    let got = remote.kitchen.ring(size).await?;
-    equal(&graph_text(ring(size).as_ref()), &graph_text(got.as_ref()))
+async fn check_ring(remote: &Remote, size: i32) -> Outcome {
+    let response = remote.kitchen.ring(size).await?;
+    check_equal(
+        &graph_text(build_ring(size).as_ref()),
+        &graph_text(response.as_ref()),
+    )
 }
 
-async fn objects(remote: &Remote) -> Outcome {
+async fn check_untyped_objects(remote: &Remote) -> Outcome {
     let spice = Value::object("com.diwan.interop.Spice", [("name", Value::str("CHILI"))]);
     let price = Value::object("java.math.BigDecimal", [("value", Value::str("1.10"))]);
     let pan = [("diameterCm", Value::int(1)), ("lid", Value::bool(true))];
@@ -266,7 +284,7 @@ async fn objects(remote: &Remote) -> Outcome {
         Value::str("text"),
         Value::null(),
         Value::date_ms(7),
-        Value::bytes(bytes(3).0),
+        Value::bytes(patterned_bytes(3).0),
         spice,
         Value::list(None, [Value::int(1), Value::str("x")]),
         Value::map(None, [(Value::str("k"), Value::int(1))]),
@@ -278,9 +296,9 @@ async fn objects(remote: &Remote) -> Outcome {
     ];
     for pair in values.chunks(2) {
         let [first, second] = pair else { continue };
-        let got = remote.kitchen.pair(first.clone(), second.clone()).await?;
-        let shown: Vec<String> = got.iter().map(Value::describe).collect();
-        equal(&vec![second.describe(), first.describe()], &shown)?;
+        let response = remote.kitchen.pair(first.clone(), second.clone()).await?;
+        let descriptions: Vec<String> = response.iter().map(Value::describe).collect();
+        check_equal(&vec![second.describe(), first.describe()], &descriptions)?;
     }
     Ok(())
 }

@@ -2,11 +2,14 @@
 
 use diwan::hessian::{BigInteger, Date, LocalDateTime, Locale};
 
-use super::{Remote, Run, each, equal};
+use super::{CaseRunner, Remote, check_equal, each};
 use crate::Times;
-use crate::samples::{UNICODE, bytes, date, decimal, duration, instant, long_text, time, times};
+use crate::samples::{
+    UNICODE, long_text, new_duration, new_instant, new_local_date, new_local_time, parse_decimal,
+    patterned_bytes, sample_times,
+};
 
-fn some<T: Clone>(values: &[T]) -> Vec<Option<T>> {
+fn all_some<T: Clone>(values: &[T]) -> Vec<Option<T>> {
     values.iter().cloned().map(Some).collect()
 }
 
@@ -14,12 +17,12 @@ fn with_null<T: Clone>(values: &[T]) -> Vec<Option<T>> {
     values.iter().cloned().map(Some).chain([None]).collect()
 }
 
-fn texts(values: &[&str]) -> Vec<Option<String>> {
+fn some_texts(values: &[&str]) -> Vec<Option<String>> {
     values.iter().map(|text| Some((*text).into())).collect()
 }
 
 #[expect(clippy::too_many_lines, reason = "a flat list of cases")]
-pub(super) async fn run(run: &mut Run, remote: &Remote) {
+pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
     each!(run, remote, "boolean", not, [true, false]);
     each!(run, remote, "byte", next_byte, [0, -128, 127, 47, -16]);
     each!(
@@ -105,41 +108,41 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
     each!(run, remote, "char", next_char, chars);
     run.case("boxed", async {
         let kitchen = &remote.kitchen;
-        equal(&kitchen.not_boxed(Some(true)).await?, &Some(false))?;
-        equal(&kitchen.next_boxed_byte(Some(9)).await?, &Some(10))?;
-        equal(&kitchen.next_boxed_short(Some(300)).await?, &Some(301))?;
-        equal(&kitchen.next_boxed_int(Some(70_000)).await?, &Some(70_001))?;
+        check_equal(&kitchen.not_boxed(Some(true)).await?, &Some(false))?;
+        check_equal(&kitchen.next_boxed_byte(Some(9)).await?, &Some(10))?;
+        check_equal(&kitchen.next_boxed_short(Some(300)).await?, &Some(301))?;
+        check_equal(&kitchen.next_boxed_int(Some(70_000)).await?, &Some(70_001))?;
         let big = 1 << 40;
-        equal(&kitchen.next_boxed_long(Some(big)).await?, &Some(big + 1))?;
-        equal(&kitchen.half_boxed_float(Some(2.5)).await?, &Some(1.25))?;
-        equal(&kitchen.half_boxed_double(Some(0.3)).await?, &Some(0.15))?;
+        check_equal(&kitchen.next_boxed_long(Some(big)).await?, &Some(big + 1))?;
+        check_equal(&kitchen.half_boxed_float(Some(2.5)).await?, &Some(1.25))?;
+        check_equal(&kitchen.half_boxed_double(Some(0.3)).await?, &Some(0.15))?;
         let letter = kitchen.next_boxed_char(Some('k')).await?;
-        equal(&letter, &Some("l".into()))
+        check_equal(&letter, &Some("l".into()))
     })
     .await;
     run.case("boxed-null", async {
         let kitchen = &remote.kitchen;
-        equal(&kitchen.not_boxed(None).await?, &None)?;
-        equal(&kitchen.next_boxed_byte(None).await?, &None)?;
-        equal(&kitchen.next_boxed_short(None).await?, &None)?;
-        equal(&kitchen.next_boxed_int(None).await?, &None)?;
-        equal(&kitchen.next_boxed_long(None).await?, &None)?;
-        equal(&kitchen.half_boxed_float(None).await?, &None)?;
-        equal(&kitchen.half_boxed_double(None).await?, &None)?;
-        equal(&kitchen.next_boxed_char(None).await?, &None)
+        check_equal(&kitchen.not_boxed(None).await?, &None)?;
+        check_equal(&kitchen.next_boxed_byte(None).await?, &None)?;
+        check_equal(&kitchen.next_boxed_short(None).await?, &None)?;
+        check_equal(&kitchen.next_boxed_int(None).await?, &None)?;
+        check_equal(&kitchen.next_boxed_long(None).await?, &None)?;
+        check_equal(&kitchen.half_boxed_float(None).await?, &None)?;
+        check_equal(&kitchen.half_boxed_double(None).await?, &None)?;
+        check_equal(&kitchen.next_boxed_char(None).await?, &None)
     })
     .await;
 
     let digits = |length: usize| "0123456789abcdef".repeat(length / 16 + 1)[..length].to_owned();
     let short = ["", "a", UNICODE, &digits(31), &digits(32), &digits(1023)];
-    each!(run, remote, "string", reverse, texts(&short));
+    each!(run, remote, "string", reverse, some_texts(&short));
     each!(run, remote, "string-null", reverse, [None::<String>]);
     each!(
         run,
         remote,
         "string-length",
         utf16_length,
-        texts(&["", UNICODE, "\u{1f600}"])
+        some_texts(&["", UNICODE, "\u{1f600}"])
     );
     let long = [
         digits(32_768),
@@ -147,20 +150,30 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
         long_text(false),
         long_text(true),
     ];
-    each!(run, remote, "string-long", reverse, some(&long));
-    each!(run, remote, "bytes-0", flip, [Some(bytes(0))]);
-    each!(run, remote, "bytes-15", flip, [Some(bytes(15))]);
-    each!(run, remote, "bytes-16", flip, [Some(bytes(16))]);
-    let some_bytes = [bytes(1023), bytes(1024), bytes(100_000)];
-    each!(run, remote, "bytes-100k", flip, some(&some_bytes));
+    each!(run, remote, "string-long", reverse, all_some(&long));
+    each!(run, remote, "bytes-0", flip, [Some(patterned_bytes(0))]);
+    each!(run, remote, "bytes-15", flip, [Some(patterned_bytes(15))]);
+    each!(run, remote, "bytes-16", flip, [Some(patterned_bytes(16))]);
+    let some_bytes = [
+        patterned_bytes(1023),
+        patterned_bytes(1024),
+        patterned_bytes(100_000),
+    ];
+    each!(run, remote, "bytes-100k", flip, all_some(&some_bytes));
     each!(run, remote, "bytes-null", flip, [None]);
-    each!(run, remote, "bytes-10mb", sum, [Some(bytes(10 << 20))]);
+    each!(
+        run,
+        remote,
+        "bytes-10mb",
+        sum,
+        [Some(patterned_bytes(10 << 20))]
+    );
     each!(
         run,
         remote,
         "bytes-10mb-answer",
         flip,
-        [Some(bytes(10 << 20))]
+        [Some(patterned_bytes(10 << 20))]
     );
 
     let dates = [
@@ -183,7 +196,7 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
         remote,
         "big-decimal",
         negate,
-        with_null(&decimals.map(decimal))
+        with_null(&decimals.map(parse_decimal))
     );
     let integers = [
         0,
@@ -207,45 +220,45 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
         remote,
         "local-date",
         next_local_date,
-        with_null(&[date(2024, 2, 28), date(-44, 3, 15)])
+        with_null(&[new_local_date(2024, 2, 28), new_local_date(-44, 3, 15)])
     );
     each!(
         run,
         remote,
         "local-time",
         next_local_time,
-        with_null(&[time(23, 59, 1, 999), time(0, 0, 0, 0)])
+        with_null(&[new_local_time(23, 59, 1, 999), new_local_time(0, 0, 0, 0)])
     );
-    let moment = LocalDateTime {
-        date: date(2023, 12, 31),
-        time: time(23, 0, 0, 1),
+    let date_time = LocalDateTime {
+        date: new_local_date(2023, 12, 31),
+        time: new_local_time(23, 0, 0, 1),
     };
     each!(
         run,
         remote,
         "local-date-time",
         next_local_date_time,
-        with_null(&[moment])
+        with_null(&[date_time])
     );
     each!(
         run,
         remote,
         "instant",
         next_instant,
-        with_null(&[instant(0, 0), instant(-2, 5)])
+        with_null(&[new_instant(0, 0), new_instant(-2, 5)])
     );
     each!(
         run,
         remote,
         "duration",
         twice,
-        with_null(&[duration(1, 500_000_000), duration(-3, 5)])
+        with_null(&[new_duration(1, 500_000_000), new_duration(-3, 5)])
     );
     each!(
         run,
         remote,
         "times",
         shift,
-        with_null(&[times(), Times::default()])
+        with_null(&[sample_times(), Times::default()])
     );
 }

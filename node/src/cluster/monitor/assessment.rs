@@ -19,7 +19,7 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 
 /// This node's knowledge of another node.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Peer {
+pub(super) struct PeerState {
     pub(super) report: Option<HealthReport>,
     pub(super) reported_at: Duration,
     /// The time of the last response to a request from this node.
@@ -30,14 +30,14 @@ pub(super) struct Peer {
     pub(super) unreachable_since: Option<Duration>,
 }
 
-impl Peer {
+impl PeerState {
     fn current_report(&self, now: Duration) -> Option<&HealthReport> {
         let is_current = now <= self.reported_at + REPORT_LIFETIME;
         self.report.as_ref().filter(|_| is_current)
     }
 }
 
-pub(super) type Peers = BTreeMap<String, Peer>;
+pub(super) type Peers = BTreeMap<String, PeerState>;
 
 /// The reasons why this node is fenced. They are stored, because the nodes that reported them may
 /// be unreachable after a restart.
@@ -51,12 +51,12 @@ pub(super) struct Fences {
 
 /// Measures how long an index has stayed below its target without advancing.
 #[derive(Default)]
-struct Progress {
+struct ProgressTracker {
     index: u64,
     advanced_at: Duration,
 }
 
-impl Progress {
+impl ProgressTracker {
     fn stalled_for(&mut self, now: Duration, index: u64, target: u64) -> Duration {
         if index >= target || index != self.index {
             self.advanced_at = now;
@@ -73,9 +73,9 @@ struct LogTracker {
     /// The last time at which this node was not a member. Reports from that time are outdated.
     outside_at: Option<Duration>,
     leader_contact_at: Duration,
-    applying: Progress,
-    replicating: Progress,
-    syncing: Progress,
+    applying: ProgressTracker,
+    replicating: ProgressTracker,
+    syncing: ProgressTracker,
 }
 
 pub(super) struct Assessment {
@@ -88,7 +88,7 @@ struct LogView<'a> {
     now: Duration,
     name: &'a str,
     log: &'a LogHealth,
-    own: &'a HealthReport,
+    own_report: &'a HealthReport,
     peers: &'a Peers,
 }
 
@@ -101,62 +101,73 @@ impl Assessment {
     }
 
     /// Completes this node's report with the results of the assessment.
-    pub(super) fn step(&mut self, now: Duration, own: &mut HealthReport, peers: &Peers) {
-        self.fences.superseded_by = self.newer_epoch(own, peers);
-        own.superseded_by.clone_from(&self.fences.superseded_by);
+    pub(super) fn step(&mut self, now: Duration, own_report: &mut HealthReport, peers: &Peers) {
+        self.fences.superseded_by = self.newer_epoch(own_report, peers);
+        own_report
+            .superseded_by
+            .clone_from(&self.fences.superseded_by);
 
         for (node, peer) in peers {
             if peer
                 .unreachable_since
                 .is_some_and(|since| now >= since + CUT_OFF_AFTER)
             {
-                own.unreachable.insert(node.clone());
+                own_report.unreachable.insert(node.clone());
             }
         }
 
-        for (name, log) in &own.logs {
+        for (name, log) in &own_report.logs {
             let tracker = self.trackers.entry(name.clone());
             let tracker = tracker.or_insert_with(|| LogTracker {
                 has_been_member: log.last_index > 0,
                 ..LogTracker::default()
             });
-            let target = if own.is_disk_full { 0 } else { log.last_index };
+            let target = if own_report.is_disk_full {
+                0
+            } else {
+                log.last_index
+            };
             let waited = tracker.syncing.stalled_for(now, log.durable_index, target);
-            own.is_disk_hung |= waited >= STALLED_AFTER;
+            own_report.is_disk_hung |= waited >= STALLED_AFTER;
         }
 
-        let assessed = own.logs.iter().map(|(name, log)| {
+        let assessed = own_report.logs.iter().map(|(name, log)| {
             let view = LogView {
                 now,
                 name,
                 log,
-                own,
+                own_report,
                 peers,
             };
             (name.clone(), self.assess_log(&view))
         });
-        own.logs = assessed.collect();
+        own_report.logs = assessed.collect();
     }
 
     /// Returns whether this node may be the leader of a log.
-    pub(super) fn is_electable(&self, own: &HealthReport, log: &str) -> bool {
-        let has_other_voters = own.logs.get(log).is_some_and(|log| log.voters.len() > 1);
+    pub(super) fn is_electable(&self, own_report: &HealthReport, log: &str) -> bool {
+        let has_other_voters = own_report
+            .logs
+            .get(log)
+            .is_some_and(|log| log.voters.len() > 1);
         let is_unreachable = self
             .trackers
             .get(log)
             .is_some_and(|tracker| tracker.is_unreachable);
-        let must_hand_over = (own.is_disk_hung && has_other_voters) || is_unreachable;
-        own.superseded_by.is_none() && !self.fences.removed_from.contains(log) && !must_hand_over
+        let must_hand_over = (own_report.is_disk_hung && has_other_voters) || is_unreachable;
+        own_report.superseded_by.is_none()
+            && !self.fences.removed_from.contains(log)
+            && !must_hand_over
     }
 
-    fn newer_epoch(&self, own: &HealthReport, peers: &Peers) -> Option<Epoch> {
+    fn newer_epoch(&self, own_report: &HealthReport, peers: &Peers) -> Option<Epoch> {
         peers
             .values()
             .filter_map(|peer| peer.report.as_ref())
-            .filter(|report| report.shares_history_with(own))
+            .filter(|report| report.shares_history_with(own_report))
             .map(|report| report.superseded_by.as_ref().unwrap_or(&report.epoch))
             .chain(&self.fences.superseded_by)
-            .filter(|epoch| epoch.supersedes(&own.epoch))
+            .filter(|epoch| epoch.supersedes(&own_report.epoch))
             .max()
             .cloned()
     }
@@ -166,13 +177,13 @@ impl Assessment {
             now,
             name,
             log,
-            own,
+            own_report,
             ..
         } = *view;
         let tracker = self.trackers.entry(name.to_owned()).or_default();
         let removed_from = &mut self.fences.removed_from;
 
-        let is_member = log.members.contains(&own.name);
+        let is_member = log.members.contains(&own_report.name);
         tracker.has_been_member |= is_member;
         tracker.is_unreachable = view.is_unreachable_for_a_majority();
         if !is_member {
@@ -194,9 +205,9 @@ impl Assessment {
             .stalled_for(now, log.durable_index, target);
         let idle = applying.max(now.saturating_sub(tracker.leader_contact_at));
 
-        let is_alone = log.voters.iter().all(|voter| *voter == own.name);
-        let makes_progress = idle < CUT_OFF_AFTER && !own.is_disk_hung;
-        let availability = if is_removed || own.superseded_by.is_some() {
+        let is_alone = log.voters.iter().all(|voter| *voter == own_report.name);
+        let makes_progress = idle < CUT_OFF_AFTER && !own_report.is_disk_hung;
+        let availability = if is_removed || own_report.superseded_by.is_some() {
             Availability::Fenced
         } else if makes_progress || is_alone {
             Availability::Serving
@@ -219,13 +230,13 @@ impl LogView<'_> {
     fn log_on(&self, node: &str) -> Option<&LogHealth> {
         let report = self.peers.get(node)?.current_report(self.now)?;
         let log = report.logs.get(self.name);
-        log.filter(|_| report.epoch == self.own.epoch)
+        log.filter(|_| report.epoch == self.own_report.epoch)
     }
 
     /// Receiving the leader's entries is not enough, because this node must also forward writes.
     fn leader_contact_at(&self) -> Option<Duration> {
         match self.log.leader.as_ref()? {
-            leader if *leader == self.own.name => Some(self.now),
+            leader if *leader == self.own_report.name => Some(self.now),
             leader => self.peers.get(leader)?.responded_at,
         }
     }
@@ -250,7 +261,7 @@ impl LogView<'_> {
                 other.leader.as_ref() == Some(node)
                     && other.is_membership_committed
                     && other.shares_history_with(self.log)
-                    && !other.members.contains(&self.own.name)
+                    && !other.members.contains(&self.own_report.name)
             });
             is_recent && is_relevant && excludes
         })
@@ -261,7 +272,7 @@ impl LogView<'_> {
         self.log.leader.as_ref().is_some_and(|leader| {
             let report = self.peers.get(leader).and_then(|peer| peer.report.as_ref());
             let log = report.and_then(|report| report.logs.get(self.name));
-            log.is_none_or(|log| log.members.contains(&self.own.name))
+            log.is_none_or(|log| log.members.contains(&self.own_report.name))
         })
     }
 
@@ -271,7 +282,7 @@ impl LogView<'_> {
         let complaints = voters
             .iter()
             .filter_map(|voter| self.peers.get(voter)?.current_report(self.now))
-            .filter(|report| report.unreachable.contains(&self.own.name));
+            .filter(|report| report.unreachable.contains(&self.own_report.name));
         2 * complaints.count() > voters.len()
     }
 
@@ -279,7 +290,7 @@ impl LogView<'_> {
         let may_have_leader = |voter: &&String| {
             let is_down = self.peers.get(*voter).is_some_and(|peer| peer.is_down);
             let has_no_leader = self.log_on(voter).is_some_and(|log| log.leader.is_none());
-            **voter != self.own.name && !is_down && !has_no_leader
+            **voter != self.own_report.name && !is_down && !has_no_leader
         };
         let voters = &self.log.voters;
         self.log.leader.is_some()

@@ -14,7 +14,7 @@ use crate::ROLES;
 use crate::transport::Transport;
 
 /// Duration of [`WithoutMajority::Pause`]. SOFARegistry's client reconnects within this time.
-const PAUSE: Duration = Duration::from_secs(6);
+const PORT_PAUSE_DURATION: Duration = Duration::from_secs(6);
 
 pub(crate) struct Enforcement {
     pub(super) view: Arc<ClusterView>,
@@ -75,7 +75,7 @@ impl Enforcement {
                 Availability::NoMajority | Availability::Fenced => {}
             }
             let cut_off_since = self.cut_off_since.get(role.name);
-            let is_pausing = cut_off_since.is_some_and(|since| now < *since + PAUSE);
+            let is_pausing = cut_off_since.is_some_and(|since| now < *since + PORT_PAUSE_DURATION);
 
             for port in role.ports {
                 let is_suspended = match port.without_majority {

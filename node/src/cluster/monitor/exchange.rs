@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::report::HealthReport;
 use super::{FIRST_CONTACT_TIMEOUT, Monitor};
-use crate::cluster::{ASK_TIMEOUT, PAUSE, PROBE_TIMEOUT};
+use crate::cluster::{PROBE_TIMEOUT, REQUEST_TIMEOUT, RETRY_INTERVAL};
 
-const CLASS: &str = "diwan.Health";
+const HEALTH_REPORT_CLASS: &str = "diwan.Health";
 const EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of nodes whose reports are kept.
 const PEERS_MAX: usize = 1_000;
@@ -27,7 +27,7 @@ pub(crate) async fn refuses_connections(node: &PeerId) -> bool {
 }
 
 impl Monitor {
-    pub(super) fn serve(&self) {
+    pub(super) fn serve_reports(&self) {
         let monitor = self.clone();
         let handler = move |request: Bytes, reply: ServiceReply| {
             // Dropping the reply reports an invalid request to the sender.
@@ -35,7 +35,7 @@ impl Monitor {
                 reply.send(monitor.encode_report_for(&sender));
             }
         };
-        self.node.serve(CLASS, Arc::new(handler));
+        self.node.serve(HEALTH_REPORT_CLASS, Arc::new(handler));
     }
 
     fn encode_report_for(&self, receiver: &str) -> Bytes {
@@ -65,21 +65,24 @@ impl Monitor {
     }
 
     /// Exchanges reports with a node, and returns whether that has succeeded.
-    pub(super) async fn exchange(&self, node: &PeerId, limit: Duration) -> bool {
+    pub(super) async fn exchange_reports(&self, node: &PeerId, call_timeout: Duration) -> bool {
         let request = self.encode_report_for(&node.to_string());
-        let response = self.node.call(node.clone(), CLASS, request, limit).await;
+        let response = self
+            .node
+            .call(node.clone(), HEALTH_REPORT_CLASS, request, call_timeout)
+            .await;
         response.is_ok_and(|report| self.record_report(&report).is_some())
     }
 
     pub(super) async fn keep_exchanging(self, node: PeerId) {
         let started = Instant::now();
         loop {
-            let mut has_reported = self.exchange(&node, ASK_TIMEOUT).await;
+            let mut has_reported = self.exchange_reports(&node, REQUEST_TIMEOUT).await;
             // Earlier releases and JRaft nodes send no reports.
-            let has_responded = has_reported || self.node.ping(node.clone(), ASK_TIMEOUT).await;
+            let has_responded = has_reported || self.node.ping(node.clone(), REQUEST_TIMEOUT).await;
             if has_responded && !has_reported {
                 // The connection may have opened just now, and readiness needs the first report.
-                has_reported = self.exchange(&node, ASK_TIMEOUT).await;
+                has_reported = self.exchange_reports(&node, REQUEST_TIMEOUT).await;
             }
 
             let is_down = !has_responded && refuses_connections(&node).await;
@@ -88,7 +91,7 @@ impl Monitor {
             // The first requests fail until the name is resolved and the connection is open.
             let is_connecting = !has_reported && started.elapsed() < FIRST_CONTACT_TIMEOUT;
             sleep(if is_connecting {
-                PAUSE
+                RETRY_INTERVAL
             } else {
                 EXCHANGE_INTERVAL
             })

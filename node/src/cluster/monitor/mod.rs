@@ -8,7 +8,7 @@ mod assessment;
 mod disk_probe;
 mod enforcement;
 mod exchange;
-mod memory;
+mod persistent_state;
 mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +31,7 @@ use assessment::{Assessment, Peers};
 use disk_probe::DiskProbe;
 pub(crate) use enforcement::Enforcement;
 pub(crate) use exchange::refuses_connections;
-use memory::Memory;
+use persistent_state::PersistentState;
 pub(crate) use report::HealthReport;
 use report::LogHealth;
 
@@ -43,17 +43,17 @@ const CLOCK_STEP_MAX: Duration = Duration::from_secs(1);
 /// Maximum time that a starting node waits for the other members' reports.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for which the report of a node that is not a contact is kept.
-const STRANGER_LIFETIME: Duration = Duration::from_secs(10);
+const NON_CONTACT_REPORT_LIFETIME: Duration = Duration::from_secs(10);
 
 /// A handle to the monitor. It is cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Monitor {
     node: NodeHandle,
-    state: Arc<Mutex<State>>,
-    memory: watch::Sender<Memory>,
+    state: Arc<Mutex<MonitorState>>,
+    memory: watch::Sender<PersistentState>,
 }
 
-struct State {
+struct MonitorState {
     /// The monitor's clock, which starts at zero.
     now: Duration,
     ticked_at: Instant,
@@ -83,19 +83,22 @@ impl Monitor {
         enforcement: Enforcement,
     ) -> io::Result<Self> {
         let path = data.join("members");
-        let memory: Memory = diwan_state_file::load(&path).unwrap_or_default();
+        let memory: PersistentState = diwan_state_file::load(&path).unwrap_or_default();
         let assessment = Assessment::new(memory.fences.clone());
         let monitor = Self {
             node,
             memory: watch::Sender::new(memory),
-            state: Arc::new(Mutex::new(State {
+            state: Arc::new(Mutex::new(MonitorState {
                 now: Duration::ZERO,
                 ticked_at: Instant::now(),
                 own: HealthReport::default(),
                 peers: Peers::new(),
             })),
         };
-        tokio::spawn(memory::keep_saved(path, monitor.memory.subscribe()));
+        tokio::spawn(persistent_state::save_on_change(
+            path,
+            monitor.memory.subscribe(),
+        ));
 
         let mut ticker = Ticker {
             monitor: monitor.clone(),
@@ -107,7 +110,7 @@ impl Monitor {
             exchanges: BTreeMap::new(),
         };
         ticker.tick().await;
-        monitor.serve();
+        monitor.serve_reports();
 
         let started = Instant::now();
         while monitor.awaits_first_reports() && started.elapsed() < FIRST_CONTACT_TIMEOUT {
@@ -123,7 +126,7 @@ impl Monitor {
         Ok(monitor)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, MonitorState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -190,7 +193,7 @@ impl Monitor {
         let mut exchanges = JoinSet::new();
         for member in members.iter().filter_map(|member| member.parse().ok()) {
             let monitor = self.clone();
-            exchanges.spawn(async move { monitor.exchange(&member, PROBE_TIMEOUT).await });
+            exchanges.spawn(async move { monitor.exchange_reports(&member, PROBE_TIMEOUT).await });
         }
         exchanges.join_all().await;
     }
@@ -221,7 +224,7 @@ impl Monitor {
 
         while !is_known() && started.elapsed() < 2 * FIRST_CONTACT_TIMEOUT {
             self.refresh().await;
-            sleep(super::PAUSE).await;
+            sleep(super::RETRY_INTERVAL).await;
         }
         // The member may have restarted with other settings since its last report.
         self.refresh().await;
@@ -283,7 +286,7 @@ impl Monitor {
 impl Ticker {
     /// Assesses this node and applies the result. Returns `None` once the node has stopped.
     async fn tick(&mut self) -> Option<()> {
-        let mut own = self.observe().await?;
+        let mut own = self.collect_own_report().await?;
         let monitor = self.monitor.clone();
         let mut state = monitor.state();
         let now = state.now + state.ticked_at.elapsed().min(CLOCK_STEP_MAX);
@@ -294,10 +297,10 @@ impl Ticker {
             .restrict_elections(&monitor.node, &self.assessment, &own);
         self.enforcement.restrict_clients(now, &own);
 
-        let contacts = self.remember(&own, &state.peers);
-        self.exchange_with(&contacts);
+        let contacts = self.update_persistent_state(&own, &state.peers);
+        self.update_exchange_tasks(&contacts);
         state.peers.retain(|node, peer| {
-            contacts.contains(node) || now < peer.reported_at + STRANGER_LIFETIME
+            contacts.contains(node) || now < peer.reported_at + NON_CONTACT_REPORT_LIFETIME
         });
 
         state.now = now;
@@ -306,7 +309,7 @@ impl Ticker {
         Some(())
     }
 
-    async fn observe(&self) -> Option<HealthReport> {
+    async fn collect_own_report(&self) -> Option<HealthReport> {
         let node = &self.monitor.node;
         let metrics = node.metrics().await?;
         // A new node adopts the epoch before its first entry, so this order never pairs entries
@@ -314,7 +317,7 @@ impl Ticker {
         let epoch = Epoch::from_suffix(&node.cluster_suffix().await?);
 
         let groups = metrics.groups.iter();
-        let logs = groups.map(|group| (group.name.clone(), LogHealth::of(group)));
+        let logs = groups.map(|group| (group.name.clone(), LogHealth::from_metrics(group)));
         let mut disks = std::iter::once(&metrics.disk).chain(&metrics.entries_disk);
         Some(HealthReport {
             name: metrics.id.to_string(),
@@ -328,7 +331,7 @@ impl Ticker {
     }
 
     /// Updates the memory and the roles' view of the settings. Returns the nodes to contact.
-    fn remember(&self, own: &HealthReport, peers: &Peers) -> BTreeSet<String> {
+    fn update_persistent_state(&self, own: &HealthReport, peers: &Peers) -> BTreeSet<String> {
         let mut memory = self.monitor.memory.borrow().clone();
         memory.fences.clone_from(&self.assessment.fences);
         memory.update_members(own, peers, diwan_clock::unix_ms());
@@ -344,7 +347,7 @@ impl Ticker {
         contacts
     }
 
-    fn exchange_with(&mut self, contacts: &BTreeSet<String>) {
+    fn update_exchange_tasks(&mut self, contacts: &BTreeSet<String>) {
         self.exchanges.retain(|node, task| {
             if !contacts.contains(node) {
                 task.abort();

@@ -48,7 +48,7 @@ pub(crate) struct LogHealth {
 }
 
 impl LogHealth {
-    pub(super) fn of(group: &GroupMetrics) -> Self {
+    pub(super) fn from_metrics(group: &GroupMetrics) -> Self {
         let status = &group.status;
         let configured = status.configuration.members();
         let followers = status.peers.iter().map(|follower| &follower.peer);

@@ -16,7 +16,7 @@ pub(crate) const INTERRUPTED: &str = "the server has stopped responding or has b
 
 /// The circuit breaker of one data source.
 #[derive(Debug, Default)]
-pub(crate) struct Breaker {
+pub(crate) struct CircuitBreaker {
     is_open: AtomicBool,
     connections: Mutex<Vec<Weak<Interruption>>>,
 }
@@ -34,7 +34,7 @@ impl Interruption {
     }
 }
 
-impl Breaker {
+impl CircuitBreaker {
     /// Returns whether new connections must fail immediately.
     pub(crate) fn is_open(&self) -> bool {
         self.is_open.load(SeqCst)
@@ -75,13 +75,16 @@ impl Breaker {
 }
 
 /// A stream that fails once its interruption has been requested.
-pub(super) struct Interruptible {
+pub(super) struct InterruptibleStream {
     pub(super) stream: Box<dyn Duplex>,
     pub(super) interruption: Arc<Interruption>,
 }
 
-impl Interruptible {
-    fn checked(&mut self, context: &Context<'_>) -> io::Result<Pin<&mut Box<dyn Duplex>>> {
+impl InterruptibleStream {
+    fn stream_unless_interrupted(
+        &mut self,
+        context: &Context<'_>,
+    ) -> io::Result<Pin<&mut Box<dyn Duplex>>> {
         self.interruption.waker.register(context.waker());
         if self.interruption.is_requested() {
             return Err(io::Error::other(INTERRUPTED));
@@ -90,31 +93,34 @@ impl Interruptible {
     }
 }
 
-impl AsyncRead for Interruptible {
+impl AsyncRead for InterruptibleStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.checked(context)?.poll_read(context, buffer)
+        self.stream_unless_interrupted(context)?
+            .poll_read(context, buffer)
     }
 }
 
-impl AsyncWrite for Interruptible {
+impl AsyncWrite for InterruptibleStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.checked(context)?.poll_write(context, bytes)
+        self.stream_unless_interrupted(context)?
+            .poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.checked(context)?.poll_flush(context)
+        self.stream_unless_interrupted(context)?.poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.checked(context)?.poll_shutdown(context)
+        self.stream_unless_interrupted(context)?
+            .poll_shutdown(context)
     }
 }
 
@@ -126,9 +132,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_waiting_read_fails_and_later_connections_are_unaffected() {
-        let breaker = Breaker::default();
+        let breaker = CircuitBreaker::default();
         let (stream, _silent_server) = duplex(16);
-        let mut stream = Interruptible {
+        let mut stream = InterruptibleStream {
             stream: Box::new(stream),
             interruption: breaker.register(),
         };

@@ -6,32 +6,32 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_mysql::{
-    Capabilities, Change, Command, Done, Greeting, Login, Malformed, Prepared, ServerError, Status,
-    read_column_count, read_text_row,
+    Capabilities, Command, Login, MalformedPacket, OkPacket, PrepareResponse, ServerError,
+    ServerHandshake, ServerStatus, SessionChange, read_column_count, read_text_row,
 };
 use diwan_sharding::Column;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
-use super::breaker::{Interruptible, Interruption};
-use super::pool::Slot;
-use super::statements::{Statement, Statements};
-use super::variables::{Variables, is_server_maintained, joined};
+use super::breaker::{InterruptibleStream, Interruption};
+use super::pool::PoolSlot;
+use super::statements::{Statement, StatementCache};
+use super::variables::{Variables, concat_bytes, is_server_maintained};
 use crate::DataSource;
-use crate::login::{LoginError, enter, greeted};
-use crate::packets::{MESSAGE_BYTES_MAX, Packets};
+use crate::login::{LoginError, connect_and_read_handshake, log_in_to_server};
+use crate::packets::{MESSAGE_BYTES_MAX, PacketStream};
 
 /// Statement that enables session state tracking, so that the server reports changes of variables,
 /// schema and transaction state. It also makes the server wait for an hour instead of a minute for
 /// its result to be read, because the proxy may read the results of other shards first.
-const TRACK: &[u8] = b"SET SESSION net_write_timeout = 3600, session_track_system_variables = '*', session_track_schema = ON, session_track_transaction_info = 'STATE'";
+const ENABLE_SESSION_TRACKING: &[u8] = b"SET SESSION net_write_timeout = 3600, session_track_system_variables = '*', session_track_schema = ON, session_track_transaction_info = 'STATE'";
 
 /// Statement without which MySQL rejects temporary tables in an XA transaction. It requires the
 /// SESSION_VARIABLES_ADMIN privilege, and everything else works without it.
-const KEEP_BRANCHES: &str = "SET xa_detach_on_prepare = OFF";
+const DISABLE_XA_DETACH: &str = "SET xa_detach_on_prepare = OFF";
 /// Timeout for statements that the proxy issues itself. The connection is abandoned when it
 /// expires.
-const CONTROL_WITHIN: Duration = Duration::from_secs(15);
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Capability flags that the proxy requests on every database connection.
 const CAPABILITIES: u32 = Capabilities::LONG_FLAG
     | Capabilities::PROTOCOL_41
@@ -41,7 +41,7 @@ const CAPABILITIES: u32 = Capabilities::LONG_FLAG
     | Capabilities::MULTI_RESULTS
     | Capabilities::PREPARED_MULTI_RESULTS
     | Capabilities::PLUGIN_AUTH
-    | Capabilities::PLUGIN_AUTH_COUNTED
+    | Capabilities::PLUGIN_AUTH_LENGTH_ENCODED
     | Capabilities::ATTRIBUTES
     | Capabilities::SESSION_TRACK
     | Capabilities::DEPRECATE_EOF;
@@ -62,7 +62,7 @@ pub(crate) enum BackendError {
 
 impl BackendError {
     /// Returns the MySQL error to send to the client.
-    pub(crate) fn to_client(&self) -> ServerError {
+    pub(crate) fn to_client_error(&self) -> ServerError {
         match self {
             Self::Server(error) => error.clone(),
             Self::Lost { .. } => ServerError::new(1158, b"08S01", self.to_string()),
@@ -70,7 +70,7 @@ impl BackendError {
         }
     }
 
-    pub(crate) fn number(&self) -> Option<u16> {
+    pub(crate) fn error_number(&self) -> Option<u16> {
         match self {
             Self::Server(error) => Some(error.number),
             _ => None,
@@ -80,18 +80,18 @@ impl BackendError {
 
 /// Options negotiated in the handshake. Connections with different options are not interchangeable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Kind {
+pub(crate) struct ConnectionOptions {
     /// Client capability flags that affect the semantics of statements.
     capabilities: u32,
     pub(crate) charset: u8,
 }
 
-impl Kind {
+impl ConnectionOptions {
     pub(crate) fn new(capabilities: u32, charset: u8) -> Self {
-        const MEANING: u32 =
+        const SEMANTIC_FLAGS: u32 =
             Capabilities::FOUND_ROWS | Capabilities::IGNORE_SPACE | Capabilities::LOCAL_FILES;
         Self {
-            capabilities: capabilities & MEANING,
+            capabilities: capabilities & SEMANTIC_FLAGS,
             charset,
         }
     }
@@ -100,7 +100,7 @@ impl Kind {
 /// The first part of a server response.
 pub(crate) enum ResponseStart {
     /// An OK packet without a result set.
-    Done(Done),
+    Done(OkPacket),
     /// The packet with which the server requests a client file for `LOAD DATA LOCAL`.
     File(Bytes),
     /// Column definitions of a result set whose rows follow.
@@ -110,7 +110,7 @@ pub(crate) enum ResponseStart {
 /// A row of a result set, or the packet that terminates it.
 pub(crate) enum Row {
     Row(Bytes),
-    End(Done),
+    End(OkPacket),
 }
 
 /// A connection to a database.
@@ -118,41 +118,41 @@ pub(crate) enum Row {
 /// Dropping it closes the connection, and the server rolls back any transaction that is not
 /// prepared.
 pub(crate) struct Backend {
-    pub(super) packets: Packets,
+    pub(super) packets: PacketStream,
     /// Index of the data source.
     pub(crate) source: usize,
     pub(crate) name: Arc<str>,
     /// Connection ID assigned by the server.
     pub(crate) id: u32,
-    pub(crate) kind: Kind,
+    pub(crate) kind: ConnectionOptions,
     pub(crate) variables: Arc<Variables>,
     /// The `SET` statement for the session variables of the data source's URL, if there are any.
     initial_variables: Option<Vec<u8>>,
     /// Number of outstanding responses.
-    pub(super) awaited: usize,
+    pub(super) pending_responses: usize,
     /// Statement that starts a transaction, to be sent with the next command.
-    pub(super) before: Option<Vec<u8>>,
+    pub(super) pending_begin: Option<Vec<u8>>,
     /// Statement that starts a transaction, once it has been sent and until its response is read.
-    pub(super) beginning: Option<Vec<u8>>,
+    pub(super) sent_begin: Option<Vec<u8>>,
     /// Whether multi-statement queries are enabled.
-    pub(super) takes_several: bool,
+    pub(super) allows_multi_statements: bool,
     is_broken: bool,
     /// The signal with which the pool's circuit breaker interrupts the connection.
     interruption: Option<Arc<Interruption>>,
     /// Value of `@@autocommit` on this connection.
-    pub(crate) commits_itself: bool,
+    pub(crate) is_autocommit: bool,
     /// Transaction state string, as reported by session state tracking.
     pub(crate) transaction: Vec<u8>,
     /// Whether the session has run `LOCK TABLES` here. MySQL stops reporting the locks after DDL.
     pub(crate) is_locked: bool,
     /// Names and values of the variables that recent statements changed.
-    pub(crate) changed: Vec<(Vec<u8>, Vec<u8>)>,
-    statements: Statements,
+    pub(crate) changed_variables: Vec<(Vec<u8>, Vec<u8>)>,
+    statements: StatementCache,
     /// Schema version for which the cached statements were prepared.
     schema_version: u64,
     pub(crate) idle_since: Instant,
     /// Pool slot that this connection occupies.
-    pub(super) slot: Option<Slot>,
+    pub(super) slot: Option<PoolSlot>,
     /// Pool permit, held while a session uses the connection.
     pub(crate) permit: Option<OwnedSemaphorePermit>,
     /// The server's `max_allowed_packet`, if known. The server closes a connection that sends a
@@ -163,73 +163,77 @@ pub(crate) struct Backend {
 impl Backend {
     /// Connects and logs in.
     pub(crate) async fn connect(
-        number: usize,
+        source_index: usize,
         source: &DataSource,
-        kind: Kind,
+        kind: ConnectionOptions,
     ) -> Result<Self, BackendError> {
         let name: Arc<str> = source.name.as_str().into();
-        let away = |why: String| BackendError::Away {
+        let unavailable = |reason: String| BackendError::Away {
             name: name.clone(),
-            why: format!("{}: {why}", source.address),
+            why: format!("{}: {reason}", source.address),
         };
-        let told = |error: LoginError| match error {
+        let map_login_error = |error: LoginError| match error {
             LoginError::Server(error) => BackendError::Server(error),
-            error => away(error.to_string()),
+            error => unavailable(error.to_string()),
         };
-        let (stream, first) = greeted(source).await.map_err(told)?;
-        let greeting = match Greeting::read(&first) {
-            Ok(greeting) => greeting,
+        let (stream, first_packet) = connect_and_read_handshake(source)
+            .await
+            .map_err(map_login_error)?;
+        let handshake = match ServerHandshake::read(&first_packet) {
+            Ok(handshake) => handshake,
             Err(malformed) => {
-                return Err(match ServerError::read(&first) {
+                return Err(match ServerError::read(&first_packet) {
                     Ok(error) => error.into(),
-                    Err(_) => away(malformed.to_string()),
+                    Err(_) => unavailable(malformed.to_string()),
                 });
             }
         };
-        let missing = CAPABILITIES & !greeting.capabilities;
+        let missing = CAPABILITIES & !handshake.capabilities;
         if missing & (Capabilities::SESSION_TRACK | Capabilities::DEPRECATE_EOF) != 0 {
-            return Err(away(
+            return Err(unavailable(
                 "the server lacks session state tracking; MariaDB 10.2, MySQL 5.7 or later is required".into(),
             ));
         }
         let login = Login {
             capabilities: CAPABILITIES | kind.capabilities,
-            extended: greeting.extended & Capabilities::EXTENDED_METADATA,
+            extended_capabilities: handshake.extended_capabilities
+                & Capabilities::EXTENDED_METADATA,
             packet_bytes_max: MESSAGE_BYTES_MAX as u32,
             charset: kind.charset,
             database: source.database.clone().into_bytes(),
             attributes: b"\x0c_client_name\x05diwan".to_vec(),
             ..Login::default()
         };
-        let (line, _) = match enter(source, stream, &greeting, login).await {
+        let (transport, _) = match log_in_to_server(source, stream, &handshake, login).await {
             Err(LoginError::NeedsTls) => {
                 let secure = source
                     .with_tls()
-                    .ok_or_else(|| told(LoginError::NeedsTls))?;
-                return Box::pin(Self::connect(number, &secure, kind)).await;
+                    .ok_or_else(|| map_login_error(LoginError::NeedsTls))?;
+                return Box::pin(Self::connect(source_index, &secure, kind)).await;
             }
-            entered => entered.map_err(told)?,
+            entered => entered.map_err(map_login_error)?,
         };
-        let assignments = Some(source.session_variables.as_bytes()).filter(|it| !it.is_empty());
+        let assignments =
+            Some(source.session_variables.as_bytes()).filter(|bytes| !bytes.is_empty());
         let mut backend = Self {
-            packets: Packets::new(line.into_duplex()),
-            source: number,
+            packets: PacketStream::new(transport.into_duplex()),
+            source: source_index,
             name,
-            id: greeting.connection,
+            id: handshake.connection,
             kind,
             variables: Arc::default(),
-            initial_variables: assignments.map(|it| joined(&[b"SET ", it])),
-            awaited: 0,
-            before: None,
-            beginning: None,
-            takes_several: true,
+            initial_variables: assignments.map(|bytes| concat_bytes(&[b"SET ", bytes])),
+            pending_responses: 0,
+            pending_begin: None,
+            sent_begin: None,
+            allows_multi_statements: true,
             is_broken: false,
             interruption: None,
-            commits_itself: true,
+            is_autocommit: true,
             transaction: Vec::new(),
             is_locked: false,
-            changed: Vec::new(),
-            statements: Statements::default(),
+            changed_variables: Vec::new(),
+            statements: StatementCache::default(),
             schema_version: 0,
             idle_since: Instant::now(),
             slot: None,
@@ -241,20 +245,21 @@ impl Backend {
     }
 
     async fn initialise(&mut self) -> Result<(), BackendError> {
-        let mut all = vec![TRACK.to_vec()];
-        all.extend(self.initial_variables.clone());
-        self.control(&all).await?;
-        if let Err(error @ BackendError::Lost { .. }) = self.control(&[KEEP_BRANCHES]).await {
+        let mut statements = vec![ENABLE_SESSION_TRACKING.to_vec()];
+        statements.extend(self.initial_variables.clone());
+        self.run_control(&statements).await?;
+        if let Err(error @ BackendError::Lost { .. }) = self.run_control(&[DISABLE_XA_DETACH]).await
+        {
             return Err(error);
         }
-        self.changed.clear();
+        self.changed_variables.clear();
         Ok(())
     }
 
     pub(super) fn allow_interruption(&mut self, interruption: Arc<Interruption>) {
         self.interruption = Some(interruption.clone());
         let stream = std::mem::replace(self.packets.stream(), Box::new(tokio::io::empty()));
-        *self.packets.stream() = Box::new(Interruptible {
+        *self.packets.stream() = Box::new(InterruptibleStream {
             stream,
             interruption,
         });
@@ -267,34 +272,34 @@ impl Backend {
             .is_some_and(Interruption::is_requested)
     }
 
-    pub(super) fn lost(&mut self, why: impl ToString) -> BackendError {
+    pub(super) fn connection_lost(&mut self, reason: impl ToString) -> BackendError {
         self.is_broken = true;
         BackendError::Lost {
             name: self.name.clone(),
-            why: why.to_string(),
+            why: reason.to_string(),
         }
     }
 
-    fn malformed(&mut self, malformed: &Malformed) -> BackendError {
-        self.lost(malformed)
+    fn protocol_error(&mut self, malformed: &MalformedPacket) -> BackendError {
+        self.connection_lost(malformed)
     }
 
     /// Returns whether the connection is intact and no response is outstanding.
-    pub(crate) fn is_answered(&self) -> bool {
-        self.awaited == 0 && !self.is_broken
+    pub(crate) fn is_ready(&self) -> bool {
+        self.pending_responses == 0 && !self.is_broken
     }
 
     /// Returns whether no response is outstanding and no transaction is open.
     pub(crate) fn is_clean(&self) -> bool {
-        self.is_answered()
-            && self.before.is_none()
+        self.is_ready()
+            && self.pending_begin.is_none()
             && !self.is_locked
             && self.transaction.iter().all(|letter| *letter == b'_')
     }
 
     /// Returns whether the open transaction may have modified or locked data.
     pub(crate) fn has_written(&self) -> bool {
-        Change::has_written(&self.transaction)
+        SessionChange::has_written(&self.transaction)
     }
 
     /// Returns whether `LOCK TABLES` is in effect.
@@ -303,8 +308,8 @@ impl Backend {
     }
 
     /// Returns whether the idle connection is still open and has received no unexpected data.
-    pub(crate) async fn is_silent(&mut self) -> bool {
-        self.is_answered() && self.packets.is_silent().await
+    pub(crate) async fn is_idle_and_open(&mut self) -> bool {
+        self.is_ready() && self.packets.is_idle_and_open().await
     }
 
     /// Waits until the server closes the idle connection, or the circuit breaker interrupts it.
@@ -313,7 +318,7 @@ impl Backend {
     }
 
     /// Marks the connection as broken, so that it is not returned to the pool.
-    pub(crate) fn close(&mut self) {
+    pub(crate) fn mark_broken(&mut self) {
         self.is_broken = true;
     }
 
@@ -323,79 +328,87 @@ impl Backend {
     }
 
     /// Releases large buffers and marks the connection as idle.
-    pub(crate) fn rest(&mut self) {
-        self.packets.trim();
-        self.changed.clear();
+    pub(crate) fn mark_idle(&mut self) {
+        self.packets.shrink_buffers();
+        self.changed_variables.clear();
         self.idle_since = Instant::now();
     }
 
     /// Sends a command that has a response.
     pub(crate) async fn send(&mut self, payload: &[u8]) -> Result<(), BackendError> {
-        self.begin_alone().await?;
+        self.send_pending_begin().await?;
         if payload.len() > self.command_bytes_max {
-            let (name, bytes, most) = (&self.name, payload.len(), self.command_bytes_max);
+            let (name, bytes, limit) = (&self.name, payload.len(), self.command_bytes_max);
             let text = format!(
-                "the command has {bytes} bytes, but max_allowed_packet of {name} is {most}"
+                "the command has {bytes} bytes, but max_allowed_packet of {name} is {limit}"
             );
             return Err(ServerError::new(1153, b"08S01", text).into());
         }
-        self.awaited += 1;
+        self.pending_responses += 1;
         self.packets.write_command(payload);
-        self.packets.flush().await.map_err(|error| self.lost(error))
+        self.packets
+            .flush()
+            .await
+            .map_err(|error| self.connection_lost(error))
     }
 
     /// Sends a further packet of the current command, such as a chunk of a file.
-    pub(crate) async fn send_on(&mut self, payload: &[u8]) -> Result<(), BackendError> {
+    pub(crate) async fn send_continuation(&mut self, payload: &[u8]) -> Result<(), BackendError> {
         self.packets.write(payload);
-        self.packets.flush().await.map_err(|error| self.lost(error))
+        self.packets
+            .flush()
+            .await
+            .map_err(|error| self.connection_lost(error))
     }
 
-    pub(super) async fn next(&mut self) -> Result<Bytes, BackendError> {
-        if let Some(before) = self.beginning.take() {
-            let begun = match self.payload().await {
-                Ok(payload) => self.done(&payload)?,
+    pub(super) async fn next_packet(&mut self) -> Result<Bytes, BackendError> {
+        if let Some(pending_begin) = self.sent_begin.take() {
+            let begin_result = match self.read_packet().await {
+                Ok(payload) => self.apply_ok_packet(&payload)?,
                 Err(error) => {
-                    self.before = Some(before);
+                    self.pending_begin = Some(pending_begin);
                     return Err(error);
                 }
             };
-            if begun.status & Status::MORE_RESULTS == 0 {
-                return Err(self.lost("the server started the transaction but returned no result for its first statement"));
+            if begin_result.status & ServerStatus::MORE_RESULTS == 0 {
+                return Err(self.connection_lost("the server started the transaction but returned no result for its first statement"));
             }
         }
-        self.payload().await
+        self.read_packet().await
     }
 
-    async fn payload(&mut self) -> Result<Bytes, BackendError> {
+    async fn read_packet(&mut self) -> Result<Bytes, BackendError> {
         let payload = match self.packets.read().await {
             Ok(payload) => payload,
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                return Err(self.lost("the server closed the connection"));
+                return Err(self.connection_lost("the server closed the connection"));
             }
-            Err(error) => return Err(self.lost(error)),
+            Err(error) => return Err(self.connection_lost(error)),
         };
         if payload.first() == Some(&0xff) {
-            self.awaited = self.awaited.saturating_sub(1);
+            self.pending_responses = self.pending_responses.saturating_sub(1);
             let error = ServerError::read(&payload);
             return Err(match error {
                 Ok(error) => error.into(),
-                Err(malformed) => self.malformed(&malformed),
+                Err(malformed) => self.protocol_error(&malformed),
             });
         }
         Ok(payload)
     }
 
-    fn done(&mut self, payload: &[u8]) -> Result<Done, BackendError> {
-        let done = Done::read(payload).map_err(|malformed| self.malformed(&malformed))?;
-        if done.status & Status::MORE_RESULTS == 0 {
-            self.awaited = self.awaited.saturating_sub(1);
+    fn apply_ok_packet(&mut self, payload: &[u8]) -> Result<OkPacket, BackendError> {
+        let done = OkPacket::read(payload).map_err(|malformed| self.protocol_error(&malformed))?;
+        if done.status & ServerStatus::MORE_RESULTS == 0 {
+            self.pending_responses = self.pending_responses.saturating_sub(1);
         }
-        self.commits_itself = done.status & Status::AUTOCOMMIT != 0;
+        self.is_autocommit = done.status & ServerStatus::AUTOCOMMIT != 0;
         for change in &done.changes {
             match change {
-                Change::Transaction(state) => self.transaction.clone_from(state),
-                Change::Variable(name, _) if is_server_maintained(name) => {}
-                Change::Variable(name, value) => self.changed.push((name.clone(), value.clone())),
+                SessionChange::Transaction(state) => self.transaction.clone_from(state),
+                SessionChange::Variable(name, _) if is_server_maintained(name) => {}
+                SessionChange::Variable(name, value) => {
+                    self.changed_variables.push((name.clone(), value.clone()))
+                }
                 _ => {}
             }
         }
@@ -403,54 +416,54 @@ impl Backend {
     }
 
     /// Reads the start of the next response.
-    pub(crate) async fn answer(&mut self) -> Result<ResponseStart, BackendError> {
-        let payload = self.next().await?;
+    pub(crate) async fn read_response_start(&mut self) -> Result<ResponseStart, BackendError> {
+        let payload = self.next_packet().await?;
         match payload.first() {
-            Some(0x00) => Ok(ResponseStart::Done(self.done(&payload)?)),
+            Some(0x00) => Ok(ResponseStart::Done(self.apply_ok_packet(&payload)?)),
             Some(0xfb) => Ok(ResponseStart::File(payload)),
             _ => {
                 let count = read_column_count(&payload);
-                let count = count.map_err(|malformed| self.malformed(&malformed))?;
-                Ok(ResponseStart::Columns(self.definitions(count).await?))
+                let count = count.map_err(|malformed| self.protocol_error(&malformed))?;
+                Ok(ResponseStart::Columns(self.read_definitions(count).await?))
             }
         }
     }
 
-    async fn definitions(&mut self, count: usize) -> Result<Vec<Bytes>, BackendError> {
+    async fn read_definitions(&mut self, count: usize) -> Result<Vec<Bytes>, BackendError> {
         let mut definitions = Vec::with_capacity(count);
         for _ in 0..count {
-            definitions.push(self.next().await?);
+            definitions.push(self.next_packet().await?);
         }
         Ok(definitions)
     }
 
     /// Reads the next row of the current result set.
-    pub(crate) async fn row(&mut self) -> Result<Row, BackendError> {
-        let payload = self.next().await?;
-        if Done::ends_rows(&payload) {
-            Ok(Row::End(self.done(&payload)?))
+    pub(crate) async fn read_row(&mut self) -> Result<Row, BackendError> {
+        let payload = self.next_packet().await?;
+        if OkPacket::ends_rows(&payload) {
+            Ok(Row::End(self.apply_ok_packet(&payload)?))
         } else {
             Ok(Row::Row(payload))
         }
     }
 
     /// Reads the next response to its end and discards its rows.
-    pub(crate) async fn finish(&mut self) -> Result<Done, BackendError> {
+    pub(crate) async fn discard_response(&mut self) -> Result<OkPacket, BackendError> {
         loop {
-            let done = match self.answer().await? {
+            let done = match self.read_response_start().await? {
                 ResponseStart::Done(done) => done,
                 // No client can supply the file here, so send an empty one.
                 ResponseStart::File(_) => {
-                    self.send_on(&[]).await?;
+                    self.send_continuation(&[]).await?;
                     continue;
                 }
                 ResponseStart::Columns(_) => loop {
-                    if let Row::End(done) = self.row().await? {
+                    if let Row::End(done) = self.read_row().await? {
                         break done;
                     }
                 },
             };
-            if done.status & Status::MORE_RESULTS == 0 {
+            if done.status & ServerStatus::MORE_RESULTS == 0 {
                 return Ok(done);
             }
         }
@@ -459,28 +472,31 @@ impl Backend {
     /// Runs internal statements, pipelined in one round trip.
     ///
     /// Statements after a failed one still run, so they must be harmless in that case.
-    pub(crate) async fn control<T: AsRef<[u8]>>(&mut self, all: &[T]) -> Result<(), BackendError> {
-        self.send_control(all).await?;
-        self.finish_control(all.len()).await
+    pub(crate) async fn run_control<T: AsRef<[u8]>>(
+        &mut self,
+        statements: &[T],
+    ) -> Result<(), BackendError> {
+        self.send_control(statements).await?;
+        self.finish_control(statements.len()).await
     }
 
     /// Sends internal statements. Call [`Self::finish_control`] to read their responses.
     pub(crate) async fn send_control<T: AsRef<[u8]>>(
         &mut self,
-        all: &[T],
+        statements: &[T],
     ) -> Result<(), BackendError> {
-        self.begin_alone().await?;
-        for sql in all {
-            self.keep_whole(sql.as_ref()).await?;
+        self.send_pending_begin().await?;
+        for sql in statements {
+            self.guard_against_multi_statements(sql.as_ref()).await?;
         }
-        for sql in all {
-            self.awaited += 1;
-            let payload = joined(&[&[Command::QUERY], sql.as_ref()]);
+        for sql in statements {
+            self.pending_responses += 1;
+            let payload = concat_bytes(&[&[Command::QUERY], sql.as_ref()]);
             self.packets.write_command(&payload);
         }
-        let sent = timeout(CONTROL_WITHIN, self.packets.flush()).await;
+        let sent = timeout(CONTROL_TIMEOUT, self.packets.flush()).await;
         sent.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-            .map_err(|error| self.lost(error))
+            .map_err(|error| self.connection_lost(error))
     }
 
     /// Reads the responses to `count` statements and returns the first error.
@@ -489,7 +505,7 @@ impl Backend {
         let finishing = async {
             let mut outcome = Ok(());
             for _ in 0..count {
-                match self.finish().await {
+                match self.discard_response().await {
                     Ok(_) => {}
                     Err(error @ BackendError::Server(_)) => outcome = outcome.and(Err(error)),
                     Err(error) => return Err(error),
@@ -497,17 +513,17 @@ impl Backend {
             }
             outcome
         };
-        let finished = timeout(CONTROL_WITHIN, finishing).await;
+        let finished = timeout(CONTROL_TIMEOUT, finishing).await;
         finished.unwrap_or_else(|_| {
             Err(BackendError::Lost {
                 name,
-                why: format!("no response within {} s", CONTROL_WITHIN.as_secs()),
+                why: format!("no response within {} s", CONTROL_TIMEOUT.as_secs()),
             })
         })
     }
 
     /// Runs an internal query, and calls `visit` with the column names and each row in text format.
-    pub(crate) async fn each_row(
+    pub(crate) async fn for_each_row(
         &mut self,
         sql: &[u8],
         visit: impl FnMut(&[String], Vec<Option<Vec<u8>>>),
@@ -522,17 +538,18 @@ impl Backend {
         &mut self,
     ) -> Result<[String; N], BackendError> {
         let mut values = Vec::new();
-        match timeout(CONTROL_WITHIN, self.read_rows(|_, row| values = row)).await {
+        match timeout(CONTROL_TIMEOUT, self.read_rows(|_, row| values = row)).await {
             Ok(outcome) => outcome?,
-            Err(elapsed) => return Err(self.lost(elapsed)),
+            Err(elapsed) => return Err(self.connection_lost(elapsed)),
         }
 
-        let values = <[_; N]>::try_from(values).map_err(|_| self.lost("unexpected result"))?;
+        let values =
+            <[_; N]>::try_from(values).map_err(|_| self.connection_lost("unexpected result"))?;
         Ok(values.map(|value| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()))
     }
 
     /// Runs an internal query that has one row. NULL becomes an empty string.
-    pub(crate) async fn control_row<const N: usize>(
+    pub(crate) async fn query_control_row<const N: usize>(
         &mut self,
         sql: &str,
     ) -> Result<[String; N], BackendError> {
@@ -544,19 +561,20 @@ impl Backend {
         &mut self,
         mut visit: impl FnMut(&[String], Vec<Option<Vec<u8>>>),
     ) -> Result<(), BackendError> {
-        if let ResponseStart::Columns(definitions) = self.answer().await? {
+        if let ResponseStart::Columns(definitions) = self.read_response_start().await? {
             let name = |payload: &Bytes| {
                 String::from_utf8_lossy(&Column::read(payload).unwrap_or_default().name)
                     .into_owned()
             };
             let names: Vec<String> = definitions.iter().map(name).collect();
-            while let Row::Row(row) = self.row().await? {
-                let values = read_text_row(&row).map_err(|malformed| self.malformed(&malformed))?;
+            while let Row::Row(row) = self.read_row().await? {
+                let values =
+                    read_text_row(&row).map_err(|malformed| self.protocol_error(&malformed))?;
                 visit(
                     &names,
                     values
                         .into_iter()
-                        .map(|it| it.map(<[u8]>::to_vec))
+                        .map(|bytes| bytes.map(<[u8]>::to_vec))
                         .collect(),
                 );
             }
@@ -565,48 +583,57 @@ impl Backend {
     }
 
     /// Runs an internal query and returns all rows in text format.
-    pub(crate) async fn rows(
+    pub(crate) async fn query_rows(
         &mut self,
         sql: &[u8],
     ) -> Result<Vec<Vec<Option<Vec<u8>>>>, BackendError> {
         let mut rows = Vec::new();
-        self.each_row(sql, |_, row| rows.push(row)).await?;
+        self.for_each_row(sql, |_, row| rows.push(row)).await?;
         Ok(rows)
     }
 
     /// Runs an internal query and returns its first value, if that is a number.
-    pub(crate) async fn number(&mut self, sql: &[u8]) -> Result<Option<u64>, BackendError> {
-        let rows = self.rows(sql).await?;
+    pub(crate) async fn query_number(&mut self, sql: &[u8]) -> Result<Option<u64>, BackendError> {
+        let rows = self.query_rows(sql).await?;
         let value = rows.first().and_then(|row| row.first()?.as_deref());
         Ok(value.and_then(|bytes| std::str::from_utf8(bytes).ok()?.parse().ok()))
     }
 
     /// Returns the value of column `name` in the first row of a query, or `None` if there is no
     /// row.
-    pub(crate) async fn column(
+    pub(crate) async fn query_column(
         &mut self,
         sql: &[u8],
         name: &str,
     ) -> Result<Option<Option<Vec<u8>>>, BackendError> {
         let mut found = None;
         let visit = |names: &[String], row: Vec<Option<Vec<u8>>>| {
-            found.get_or_insert_with(|| names.iter().zip(row).find(|(own, _)| *own == name)?.1);
+            found.get_or_insert_with(|| {
+                names
+                    .iter()
+                    .zip(row)
+                    .find(|(column_name, _)| *column_name == name)?
+                    .1
+            });
         };
-        self.each_row(sql, visit).await?;
+        self.for_each_row(sql, visit).await?;
         Ok(found)
     }
 
     /// Applies a session's variables to this connection.
-    pub(crate) async fn adopt(&mut self, variables: &Arc<Variables>) -> Result<(), BackendError> {
+    pub(crate) async fn apply_variables(
+        &mut self,
+        variables: &Arc<Variables>,
+    ) -> Result<(), BackendError> {
         if Arc::ptr_eq(&self.variables, variables) {
             return Ok(());
         }
-        if variables.beyond(&self.variables).is_none() {
-            self.make_new().await?;
+        if variables.set_statement_from(&self.variables).is_none() {
+            self.reset().await?;
         }
         let (mut wanted, mut present) = (variables.clone(), self.variables.clone());
-        while let Some(set) = wanted.beyond(&present).flatten() {
-            let error = match self.control(&[set]).await {
+        while let Some(set) = wanted.set_statement_from(&present).flatten() {
+            let error = match self.run_control(&[set]).await {
                 Ok(()) => break,
                 Err(BackendError::Server(error)) => error,
                 Err(other) => return Err(other),
@@ -618,7 +645,7 @@ impl Backend {
             wanted = Arc::new(settable);
             present = present.without_read_only(&error).map_or(present, Arc::new);
         }
-        self.changed.clear();
+        self.changed_variables.clear();
         self.variables = variables.clone();
         Ok(())
     }
@@ -627,9 +654,11 @@ impl Backend {
     ///
     /// Never call this while an XA branch is prepared on the connection: MariaDB would later report
     /// the branch as committed without committing it.
-    async fn make_new(&mut self) -> Result<(), BackendError> {
+    async fn reset(&mut self) -> Result<(), BackendError> {
         if !self.is_clean() {
-            return Err(self.lost("cannot reset the connection while a transaction is open"));
+            return Err(
+                self.connection_lost("cannot reset the connection while a transaction is open")
+            );
         }
         self.send(&[Command::RESET_CONNECTION]).await?;
         self.finish_control(1).await?;
@@ -641,7 +670,7 @@ impl Backend {
         let names = format!(
             "SET character_set_client = {id}, character_set_results = {id}, collation_connection = {id}"
         );
-        match self.control(&[names]).await {
+        match self.run_control(&[names]).await {
             Ok(()) | Err(BackendError::Server(_)) => self.initialise().await,
             Err(error) => Err(error),
         }
@@ -652,14 +681,16 @@ impl Backend {
         if let Some(statement) = self.statements.get(sql) {
             return Ok(statement);
         }
-        self.keep_whole(sql).await?;
-        self.send(&joined(&[&[Command::STMT_PREPARE], sql])).await?;
-        let payload = self.next().await?;
-        let prepared = Prepared::read(&payload).map_err(|malformed| self.malformed(&malformed))?;
+        self.guard_against_multi_statements(sql).await?;
+        self.send(&concat_bytes(&[&[Command::STMT_PREPARE], sql]))
+            .await?;
+        let payload = self.next_packet().await?;
+        let prepared =
+            PrepareResponse::read(&payload).map_err(|malformed| self.protocol_error(&malformed))?;
         // The parameter definitions are not needed, because the client sends the parameter types.
-        self.definitions(prepared.parameters.into()).await?;
-        let columns = self.definitions(prepared.columns.into()).await?;
-        self.awaited = self.awaited.saturating_sub(1);
+        self.read_definitions(prepared.parameters.into()).await?;
+        let columns = self.read_definitions(prepared.columns.into()).await?;
+        self.pending_responses = self.pending_responses.saturating_sub(1);
         let statement = Statement {
             id: prepared.statement,
             columns: columns.into(),

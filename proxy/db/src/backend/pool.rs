@@ -13,37 +13,37 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::breaker::{Breaker, INTERRUPTED};
-use super::connection::{Backend, BackendError, Kind};
+use super::breaker::{CircuitBreaker, INTERRUPTED};
+use super::connection::{Backend, BackendError, ConnectionOptions};
 use super::variables::Variables;
 use crate::DataSource;
 
 /// Maximum wait for a free connection. Matches ShardingSphere's `connectionTimeoutMilliseconds`.
-const TAKE_WITHIN: Duration = Duration::from_secs(30);
+const CHECKOUT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Idle time after which a pooled connection is closed.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct SourcePool {
     source: DataSource,
-    breaker: Arc<Breaker>,
+    breaker: Arc<CircuitBreaker>,
     /// Permits for sessions to check out a connection.
-    free: Arc<Semaphore>,
+    checkout_permits: Arc<Semaphore>,
     /// Permits to open further connections.
-    unopened: Arc<Semaphore>,
+    open_permits: Arc<Semaphore>,
     /// Idle connections of each core, with the most recently used last.
     idle: Vec<Mutex<Vec<Backend>>>,
     command_bytes_max: AtomicUsize,
 }
 
 /// A permit for one open connection to a data source, tied to a core.
-pub(super) struct Slot {
+pub(super) struct PoolSlot {
     core: usize,
     opened: OwnedSemaphorePermit,
 }
 
 /// Connection pools of all data sources.
 pub(crate) struct Pool {
-    places: Vec<SourcePool>,
+    source_pools: Vec<SourcePool>,
     /// Whether another pool has replaced this one, which then keeps no idle connections.
     is_retired: AtomicBool,
 }
@@ -60,91 +60,101 @@ pub struct PoolCounts {
 impl Pool {
     pub(crate) fn new(
         sources: &[DataSource],
-        breakers: impl Iterator<Item = Arc<Breaker>>,
+        breakers: impl Iterator<Item = Arc<CircuitBreaker>>,
     ) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let place = |(source, breaker): (&DataSource, _)| SourcePool {
+        let new_source_pool = |(source, breaker): (&DataSource, _)| SourcePool {
             breaker,
             source: source.clone(),
-            free: Arc::new(Semaphore::new(source.connections_max)),
-            unopened: Arc::new(Semaphore::new(source.connections_max)),
+            checkout_permits: Arc::new(Semaphore::new(source.connections_max)),
+            open_permits: Arc::new(Semaphore::new(source.connections_max)),
             idle: (0..cores).map(|_| Mutex::default()).collect(),
             command_bytes_max: AtomicUsize::new(usize::MAX),
         };
         Self {
-            places: sources.iter().zip(breakers).map(place).collect(),
+            source_pools: sources.iter().zip(breakers).map(new_source_pool).collect(),
             is_retired: AtomicBool::new(false),
         }
     }
 
-    pub(crate) fn counts(&self, number: usize) -> PoolCounts {
-        let place = &self.places[number];
+    pub(crate) fn counts(&self, source_index: usize) -> PoolCounts {
+        let source_pool = &self.source_pools[source_index];
         PoolCounts {
-            in_use: place.source.connections_max - place.free.available_permits(),
-            idle: place.all_idle().map(|idle| idle.len()).sum(),
+            in_use: source_pool.source.connections_max
+                - source_pool.checkout_permits.available_permits(),
+            idle: source_pool.all_idle().map(|idle| idle.len()).sum(),
         }
     }
 
     /// Records the `max_allowed_packet` of a data source.
-    pub(crate) fn limit_commands(&self, number: usize, bytes_max: usize) {
-        let limit = &self.places[number].command_bytes_max;
+    pub(crate) fn set_command_bytes_max(&self, source_index: usize, bytes_max: usize) {
+        let limit = &self.source_pools[source_index].command_bytes_max;
         limit.store(bytes_max, Relaxed);
     }
 
     /// Checks out an idle or new connection and applies `variables` to it.
-    pub(crate) async fn take(
+    pub(crate) async fn check_out(
         &self,
-        number: usize,
+        source_index: usize,
         core: usize,
-        kind: Kind,
+        options: ConnectionOptions,
         variables: &Arc<Variables>,
     ) -> Result<Backend, BackendError> {
-        let place = &self.places[number];
-        let free = match place.free.clone().try_acquire_owned() {
+        let source_pool = &self.source_pools[source_index];
+        let acquired = match source_pool.checkout_permits.clone().try_acquire_owned() {
             Ok(permit) => Ok(Ok(permit)),
-            Err(_) => timeout(TAKE_WITHIN, place.free.clone().acquire_owned()).await,
+            Err(_) => {
+                timeout(
+                    CHECKOUT_TIMEOUT,
+                    source_pool.checkout_permits.clone().acquire_owned(),
+                )
+                .await
+            }
         };
-        let Ok(Ok(permit)) = free else {
+        let Ok(Ok(permit)) = acquired else {
             return Err(BackendError::Away {
-                name: place.source.name.as_str().into(),
+                name: source_pool.source.name.as_str().into(),
                 why: format!(
                     "all {} connections were in use for {} s; increase maxPoolSize",
-                    place.source.connections_max,
-                    TAKE_WITHIN.as_secs()
+                    source_pool.source.connections_max,
+                    CHECKOUT_TIMEOUT.as_secs()
                 ),
             });
         };
         loop {
-            if place.breaker.is_open() {
+            if source_pool.breaker.is_open() {
                 return Err(BackendError::Away {
-                    name: place.source.name.as_str().into(),
+                    name: source_pool.source.name.as_str().into(),
                     why: INTERRUPTED.into(),
                 });
             }
 
-            let found = place.find(core, kind, variables).await;
+            let found = source_pool
+                .find_idle_or_slot(core, options, variables)
+                .await;
             let is_new = found.is_err();
             let mut backend = match found {
                 Ok(backend) => backend,
                 Err(slot) => {
-                    let interruption = place.breaker.register();
+                    let interruption = source_pool.breaker.register();
                     let mut backend =
-                        Box::pin(Backend::connect(number, &place.source, kind)).await?;
+                        Box::pin(Backend::connect(source_index, &source_pool.source, options))
+                            .await?;
                     backend.allow_interruption(interruption);
                     backend.slot = Some(slot);
                     backend
                 }
             };
-            if !is_new && !backend.is_silent().await {
+            if !is_new && !backend.is_idle_and_open().await {
                 continue;
             }
-            match backend.adopt(variables).await {
+            match backend.apply_variables(variables).await {
                 // The pooled connection was closed while idle, so try another one.
                 Err(BackendError::Lost { .. }) if !is_new => {}
                 Err(error) => return Err(error),
                 Ok(()) => {
                     backend.permit = Some(permit);
-                    backend.command_bytes_max = place.command_bytes_max.load(Relaxed);
+                    backend.command_bytes_max = source_pool.command_bytes_max.load(Relaxed);
                     return Ok(backend);
                 }
             }
@@ -152,27 +162,29 @@ impl Pool {
     }
 
     /// Returns a connection to the pool, or closes it if a response or a transaction is pending.
-    pub(crate) fn give(&self, mut backend: Backend) {
-        let slots = &self.places[backend.source].unopened;
-        let is_own = |slot: &Slot| Arc::ptr_eq(slot.opened.semaphore(), slots);
+    pub(crate) fn check_in(&self, mut backend: Backend) {
+        let slots = &self.source_pools[backend.source].open_permits;
+        let is_from_this_pool = |slot: &PoolSlot| Arc::ptr_eq(slot.opened.semaphore(), slots);
         let is_current =
-            backend.slot.as_ref().is_some_and(is_own) && !self.is_retired.load(Relaxed);
-        if !is_current || !backend.is_clean() || !backend.commits_itself {
+            backend.slot.as_ref().is_some_and(is_from_this_pool) && !self.is_retired.load(Relaxed);
+        if !is_current || !backend.is_clean() || !backend.is_autocommit {
             return;
         }
 
-        backend.rest();
+        backend.mark_idle();
         let permit = backend.permit.take();
         let core = backend.slot.as_ref().map_or(0, |slot| slot.core);
-        self.places[backend.source].idle(core).push(backend);
+        self.source_pools[backend.source]
+            .lock_idle(core)
+            .push(backend);
         drop(permit);
     }
 
     /// Closes connections that have exceeded the idle timeout.
-    pub(crate) fn tidy(&self) {
-        for mut idle in self.places.iter().flat_map(SourcePool::all_idle) {
+    pub(crate) fn close_expired(&self) {
+        for mut idle in self.source_pools.iter().flat_map(SourcePool::all_idle) {
             idle.retain(|backend| {
-                backend.idle_since.elapsed() < IDLE_MAX && !backend.is_interrupted()
+                backend.idle_since.elapsed() < IDLE_TIMEOUT && !backend.is_interrupted()
             });
         }
     }
@@ -180,45 +192,46 @@ impl Pool {
     /// Closes the idle connections now, and the others when they are returned.
     pub(crate) fn retire(&self) {
         self.is_retired.store(true, Relaxed);
-        (0..self.places.len()).for_each(|number| self.close_idle(number));
+        (0..self.source_pools.len()).for_each(|source_index| self.close_idle(source_index));
     }
 
     /// Closes all idle connections of a data source.
-    pub(crate) fn close_idle(&self, number: usize) {
-        for mut idle in self.places[number].all_idle() {
+    pub(crate) fn close_idle(&self, source_index: usize) {
+        for mut idle in self.source_pools[source_index].all_idle() {
             idle.clear();
         }
     }
 }
 
 impl SourcePool {
-    fn idle(&self, core: usize) -> MutexGuard<'_, Vec<Backend>> {
+    fn lock_idle(&self, core: usize) -> MutexGuard<'_, Vec<Backend>> {
         let idle = &self.idle[core % self.idle.len()];
         idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn all_idle(&self) -> impl Iterator<Item = MutexGuard<'_, Vec<Backend>>> {
-        (0..self.idle.len()).map(|core| self.idle(core))
+        (0..self.idle.len()).map(|core| self.lock_idle(core))
     }
 
     /// Returns an idle connection, or a slot for a new one. One of the two is always available to a
     /// session that holds a permit.
-    async fn find(
+    async fn find_idle_or_slot(
         &self,
         core: usize,
-        kind: Kind,
+        options: ConnectionOptions,
         variables: &Arc<Variables>,
-    ) -> Result<Backend, Slot> {
-        let best = |mut idle: MutexGuard<'_, Vec<Backend>>| take_best(&mut idle, kind, variables);
+    ) -> Result<Backend, PoolSlot> {
+        let take_match =
+            |mut idle: MutexGuard<'_, Vec<Backend>>| take_best_match(&mut idle, options, variables);
         loop {
-            if let Some(own) = best(self.idle(core)) {
-                return Ok(own);
+            if let Some(local) = take_match(self.lock_idle(core)) {
+                return Ok(local);
             }
-            if let Ok(opened) = self.unopened.clone().try_acquire_owned() {
-                return Err(Slot { core, opened });
+            if let Ok(opened) = self.open_permits.clone().try_acquire_owned() {
+                return Err(PoolSlot { core, opened });
             }
-            if let Some(lent) = self.all_idle().find_map(best) {
-                return Ok(lent);
+            if let Some(borrowed) = self.all_idle().find_map(take_match) {
+                return Ok(borrowed);
             }
             // Close an idle connection of another kind to free a slot.
             if let Some(mut idle) = self.all_idle().find(|idle| !idle.is_empty()) {
@@ -230,13 +243,17 @@ impl SourcePool {
 }
 
 /// Removes an idle connection of the given kind, preferring one that already has `variables`.
-fn take_best(idle: &mut Vec<Backend>, kind: Kind, variables: &Arc<Variables>) -> Option<Backend> {
-    let last = |fits: &dyn Fn(&Arc<Variables>) -> bool| {
-        let mut all = idle.iter();
-        all.rposition(|backend| backend.kind == kind && fits(&backend.variables))
+fn take_best_match(
+    idle: &mut Vec<Backend>,
+    options: ConnectionOptions,
+    variables: &Arc<Variables>,
+) -> Option<Backend> {
+    let last_matching = |fits: &dyn Fn(&Arc<Variables>) -> bool| {
+        let mut backends = idle.iter();
+        backends.rposition(|backend| backend.kind == options && fits(&backend.variables))
     };
-    let found = last(&|its| Arc::ptr_eq(its, variables))
-        .or_else(|| last(&|its| its == variables))
-        .or_else(|| last(&|_| true));
-    found.map(|at| idle.remove(at))
+    let found = last_matching(&|current| Arc::ptr_eq(current, variables))
+        .or_else(|| last_matching(&|current| current == variables))
+        .or_else(|| last_matching(&|_| true));
+    found.map(|index| idle.remove(index))
 }

@@ -30,54 +30,58 @@ pub(crate) struct Statement {
 
 /// Prepared statements keyed by SQL text, with least-recently-used eviction.
 #[derive(Debug, Default)]
-pub(crate) struct Statements {
-    known: HashMap<Vec<u8>, (Statement, u64), RandomState>,
-    extra: Vec<SemaphorePermit<'static>>,
-    uses: u64,
+pub(crate) struct StatementCache {
+    entries: HashMap<Vec<u8>, (Statement, u64), RandomState>,
+    extra_permits: Vec<SemaphorePermit<'static>>,
+    use_counter: u64,
 }
 
-impl Statements {
+impl StatementCache {
     pub(crate) fn get(&mut self, sql: &[u8]) -> Option<Statement> {
-        self.uses += 1;
-        let (statement, used) = self.known.get_mut(sql)?;
-        *used = self.uses;
+        self.use_counter += 1;
+        let (statement, last_used) = self.entries.get_mut(sql)?;
+        *last_used = self.use_counter;
         Some(statement.clone())
     }
 
     /// Adds a statement and returns the ID of the evicted one, which the caller must close.
     pub(crate) fn add(&mut self, sql: &[u8], statement: Statement) -> Option<u32> {
-        let is_full = self.known.len() >= STATEMENTS_MIN + self.extra.len() && !self.grow();
+        let is_full =
+            self.entries.len() >= STATEMENTS_MIN + self.extra_permits.len() && !self.try_grow();
         let large = self
-            .known
+            .entries
             .iter()
-            .find(|(known, _)| known.len() > LARGE_BYTES);
+            .find(|(cached_sql, _)| cached_sql.len() > LARGE_BYTES);
         let oldest = if large.is_some() && sql.len() > LARGE_BYTES {
             large
         } else if is_full {
-            self.known.iter().min_by_key(|(_, (_, used))| *used)
+            self.entries
+                .iter()
+                .min_by_key(|(_, (_, last_used))| *last_used)
         } else {
             None
         };
         let oldest = oldest.map(|(sql, _)| sql.clone());
-        let closed = oldest.and_then(|sql| self.known.remove(&sql));
-        self.known.insert(sql.to_vec(), (statement, self.uses));
-        closed.map(|(statement, _)| statement.id)
+        let evicted = oldest.and_then(|sql| self.entries.remove(&sql));
+        self.entries
+            .insert(sql.to_vec(), (statement, self.use_counter));
+        evicted.map(|(statement, _)| statement.id)
     }
 
     /// Obtains a permit for one more statement, and returns whether that succeeded.
-    fn grow(&mut self) -> bool {
-        self.known.len() < STATEMENTS_MAX
+    fn try_grow(&mut self) -> bool {
+        self.entries.len() < STATEMENTS_MAX
             && EXTRA_STATEMENTS
                 .try_acquire()
-                .map(|permit| self.extra.push(permit))
+                .map(|permit| self.extra_permits.push(permit))
                 .is_ok()
     }
 
     /// Removes all statements and returns their IDs.
     pub(crate) fn clear(&mut self) -> Vec<u32> {
-        self.extra.clear();
-        let known = std::mem::take(&mut self.known);
-        known
+        self.extra_permits.clear();
+        let entries = std::mem::take(&mut self.entries);
+        entries
             .into_values()
             .map(|(statement, _)| statement.id)
             .collect()
@@ -89,18 +93,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_statement_that_was_not_used_for_longest_leaves() {
-        let mut all = Statements::default();
-        let of = |id: usize| Statement {
+    fn least_recently_used_statement_is_evicted() {
+        let mut cache = StatementCache::default();
+        let statement_with_id = |id: usize| Statement {
             id: id as u32,
             columns: Arc::default(),
         };
         for id in 0..STATEMENTS_MAX {
-            assert!(all.get(&[id as u8]).is_none());
-            assert_eq!(all.add(&[id as u8], of(id)), None);
+            assert!(cache.get(&[id as u8]).is_none());
+            assert_eq!(cache.add(&[id as u8], statement_with_id(id)), None);
         }
-        assert_eq!(all.get(&[0]).unwrap().id, 0);
-        assert_eq!(all.add(b"another", of(99)), Some(1));
-        assert!(all.get(&[1]).is_none() && all.get(&[0]).is_some());
+        assert_eq!(cache.get(&[0]).unwrap().id, 0);
+        assert_eq!(cache.add(b"another", statement_with_id(99)), Some(1));
+        assert!(cache.get(&[1]).is_none() && cache.get(&[0]).is_some());
     }
 }

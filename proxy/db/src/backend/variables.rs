@@ -16,7 +16,7 @@ pub(crate) struct Variables {
 }
 
 /// Returns whether the proxy manages this variable itself.
-fn is_own(name: &[u8]) -> bool {
+fn is_proxy_managed(name: &[u8]) -> bool {
     matches!(
         name,
         b"autocommit" | b"last_insert_id" | b"identity" | b"insert_id"
@@ -49,22 +49,22 @@ fn is_number(value: &[u8]) -> bool {
 }
 
 /// Concatenates fragments of SQL or of a packet.
-pub(crate) fn joined(parts: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn concat_bytes(parts: &[&[u8]]) -> Vec<u8> {
     parts.concat()
 }
 
 /// Returns an SQL string literal that has the same meaning under every `sql_mode`.
-fn quoted(value: &[u8]) -> Vec<u8> {
+fn quote_literal(value: &[u8]) -> Vec<u8> {
     if value.contains(&b'\\') || value.contains(&b'\'') {
-        return joined(&[b"x'", hex::encode(value).as_bytes(), b"'"]);
+        return concat_bytes(&[b"x'", hex::encode(value).as_bytes(), b"'"]);
     }
-    joined(&[b"'", value, b"'"])
+    concat_bytes(&[b"'", value, b"'"])
 }
 
 impl Variables {
     /// Records a new value of a system variable, as reported by the server.
     pub(crate) fn set_system(&mut self, name: &[u8], value: &[u8]) {
-        if is_own(name) || is_server_maintained(name) {
+        if is_proxy_managed(name) || is_server_maintained(name) {
             return;
         }
         let literal = match value {
@@ -72,7 +72,7 @@ impl Variables {
             // name.
             b"" | b"NULL" if name == b"character_set_results" => b"NULL".to_vec(),
             value if is_number(value) => value.to_vec(),
-            value => quoted(value),
+            value => quote_literal(value),
         };
         // Setting the connection's character set also resets its collation.
         if name == b"character_set_connection" {
@@ -97,19 +97,19 @@ impl Variables {
     }
 
     /// Returns the literal of a system variable that the session has set.
-    pub(crate) fn system(&self, name: &str) -> Option<&[u8]> {
+    pub(crate) fn system_literal(&self, name: &str) -> Option<&[u8]> {
         self.system.get(name.as_bytes()).map(|literal| &**literal)
     }
 
     /// Returns a copy in which a system variable has this literal.
-    pub(crate) fn with(&self, name: &str, literal: impl Into<Vec<u8>>) -> Self {
+    pub(crate) fn with_system(&self, name: &str, literal: impl Into<Vec<u8>>) -> Self {
         let mut changed = self.clone();
         changed.system.insert(name.into(), literal.into());
         changed
     }
 
     /// Returns a copy in which a system variable has its default value.
-    pub(crate) fn without(&self, name: &str) -> Self {
+    pub(crate) fn without_system(&self, name: &str) -> Self {
         let mut changed = self.clone();
         changed.system.remove(name.as_bytes());
         changed
@@ -117,7 +117,7 @@ impl Variables {
 
     /// Returns whether `timestamp` is set, which stops the clock.
     pub(crate) fn has_fixed_time(&self) -> bool {
-        self.system("timestamp")
+        self.system_literal("timestamp")
             .is_some_and(|value| value != b"DEFAULT")
     }
 
@@ -135,16 +135,19 @@ impl Variables {
     ///
     /// The outer `None` means that `other` has additional variables, so the connection must be
     /// reset first.
-    pub(crate) fn beyond(&self, other: &Self) -> Option<Option<Vec<u8>>> {
+    pub(crate) fn set_statement_from(&self, other: &Self) -> Option<Option<Vec<u8>>> {
         // The clock is often stopped for one statement, also where a transaction prevents a reset.
-        if other.system("timestamp").is_some() && self.system("timestamp").is_none() {
-            return self.with("timestamp", "DEFAULT").beyond(other);
+        if other.system_literal("timestamp").is_some() && self.system_literal("timestamp").is_none()
+        {
+            return self
+                .with_system("timestamp", "DEFAULT")
+                .set_statement_from(other);
         }
 
-        let is_known = |own: &BTreeMap<_, _>, other: &BTreeMap<Vec<u8>, _>| {
-            other.keys().all(|name| own.contains_key(name))
+        let has_all_names = |target: &BTreeMap<_, _>, other: &BTreeMap<Vec<u8>, _>| {
+            other.keys().all(|name| target.contains_key(name))
         };
-        if !is_known(&self.system, &other.system) || !is_known(&self.user, &other.user) {
+        if !has_all_names(&self.system, &other.system) || !has_all_names(&self.user, &other.user) {
             return None;
         }
         let mut sql = Vec::new();
@@ -190,31 +193,34 @@ mod tests {
         );
         assert_eq!(variables.without_read_only(&error(1238, "other")), None);
         let rest = variables.without_read_only(&error(1238, "query_counter"));
-        let sql = rest.unwrap().beyond(&Variables::default()).flatten();
+        let sql = rest
+            .unwrap()
+            .set_statement_from(&Variables::default())
+            .flatten();
         assert_eq!(sql.unwrap(), b"SET SESSION wait_timeout = 9");
     }
 
     #[test]
-    fn another_connection_becomes_the_same() {
-        let new = Variables::default();
-        let mut one = new.clone();
-        one.set_system(b"sql_mode", b"ANSI_QUOTES");
-        one.set_system(b"character_set_results", b"");
-        one.set_system(b"wait_timeout", b"9");
-        one.set_system(b"autocommit", b"OFF");
-        one.set_user(b"`x y`", b"42".to_vec());
-        let sql = one.beyond(&new).unwrap().unwrap();
+    fn set_statement_contains_only_the_changed_variables() {
+        let defaults = Variables::default();
+        let mut first = defaults.clone();
+        first.set_system(b"sql_mode", b"ANSI_QUOTES");
+        first.set_system(b"character_set_results", b"");
+        first.set_system(b"wait_timeout", b"9");
+        first.set_system(b"autocommit", b"OFF");
+        first.set_user(b"`x y`", b"42".to_vec());
+        let sql = first.set_statement_from(&defaults).unwrap().unwrap();
         assert_eq!(
             String::from_utf8(sql).unwrap(),
             "SET SESSION character_set_results = NULL, SESSION sql_mode = 'ANSI_QUOTES', SESSION wait_timeout = 9, @`x y` = 42"
         );
-        assert_eq!(one.beyond(&one), Some(None));
-        assert_eq!(new.beyond(&one), None);
-        let mut two = one.clone();
-        two.set_system(b"time_zone", b"+01:00");
-        let sql = two.beyond(&one).unwrap().unwrap();
+        assert_eq!(first.set_statement_from(&first), Some(None));
+        assert_eq!(defaults.set_statement_from(&first), None);
+        let mut second = first.clone();
+        second.set_system(b"time_zone", b"+01:00");
+        let sql = second.set_statement_from(&first).unwrap().unwrap();
         assert_eq!(sql, b"SET SESSION time_zone = '+01:00'");
-        assert_eq!(quoted(b"a'b"), b"x'612762'");
+        assert_eq!(quote_literal(b"a'b"), b"x'612762'");
         assert!(
             is_number(b"-1.50") && !is_number(b"1.") && !is_number(b"") && !is_number(b"1.2.3")
         );

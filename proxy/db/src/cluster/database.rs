@@ -6,7 +6,7 @@ use diwan_mysql::ServerError;
 use diwan_sharding::{Keys, Options, Planner};
 
 use super::schemas::Schemas;
-use super::{Cluster, ReadPreference, Replicas};
+use super::{Cluster, ReadPreference, ReplicaGroup};
 use crate::login::database_denied;
 use crate::{LogicalDatabase, Settings, User};
 
@@ -16,7 +16,7 @@ const PLAN_CACHE_BYTES: usize = 32 << 20;
 /// The data source or replica group to which a name in the rules resolves.
 enum Route {
     Source(usize),
-    Group(Replicas),
+    Group(ReplicaGroup),
 }
 
 impl Route {
@@ -40,53 +40,62 @@ pub(crate) struct Database {
 impl Database {
     /// Creates a database. `options` supplies the settings that all planners have in common.
     pub(super) fn new(
-        own: &LogicalDatabase,
+        config: &LogicalDatabase,
         settings: &Settings,
         options: Options,
         keys: Option<Keys>,
     ) -> Self {
-        let number = |name: &str| {
-            let found = own.sources.iter().find(|(own, _)| own == name);
-            found.map_or(0, |(_, number)| *number)
+        let source_index = |name: &str| {
+            let found = config.sources.iter().find(|(config, _)| config == name);
+            found.map_or(0, |(_, source_index)| *source_index)
         };
-        let route = |name: &Arc<str>| match own.groups.iter().find(|group| *group.name == **name) {
-            Some(group) => (name.clone(), Route::Group(Replicas::new(group, number))),
-            None => (name.clone(), Route::Source(number(name))),
+        let route = |name: &Arc<str>| match config.groups.iter().find(|group| *group.name == **name)
+        {
+            Some(group) => (
+                name.clone(),
+                Route::Group(ReplicaGroup::new(group, source_index)),
+            ),
+            None => (name.clone(), Route::Source(source_index(name))),
         };
-        let numbers = own.sources.iter().map(|(_, number)| *number);
-        let physical: Vec<String> = numbers
-            .map(|number| settings.sources[number].database.clone())
+        let indexes = config.sources.iter().map(|(_, source_index)| *source_index);
+        let physical: Vec<String> = indexes
+            .map(|source_index| settings.sources[source_index].database.clone())
             .collect();
         let options = Options {
-            database: own.name.clone(),
+            database: config.name.clone(),
             physical_databases: physical.clone(),
             has_other_databases: settings.databases.len() > 1
                 || settings.users.iter().any(User::is_restricted),
             cache_bytes_max: PLAN_CACHE_BYTES / settings.databases.len(),
             ..options
         };
-        let planner = Planner::new(own.rules.clone(), options);
+        let planner = Planner::new(config.rules.clone(), options);
         Self {
-            name: own.name.clone(),
+            name: config.name.clone(),
             planner: match keys {
                 Some(keys) => planner.with_keys(keys),
                 None => planner,
             },
             physical,
-            routes: own.rules.sources().iter().map(route).collect(),
+            routes: config.rules.sources().iter().map(route).collect(),
             schemas: Mutex::default(),
         }
     }
 
-    fn route(&self, name: &str) -> Option<&Route> {
-        let found = self.routes.iter().find(|(own, _)| **own == *name);
+    fn find_route(&self, name: &str) -> Option<&Route> {
+        let found = self
+            .routes
+            .iter()
+            .find(|(route_name, _)| **route_name == *name);
         found.map(|(_, route)| route)
     }
 
     /// Returns the primary behind a name of the planner.
     pub(crate) fn primary(&self, name: &str) -> Result<usize, ServerError> {
         let unknown = || ServerError::new(1105, b"HY000", format!("unknown data source {name}"));
-        self.route(name).map(Route::primary).ok_or_else(unknown)
+        self.find_route(name)
+            .map(Route::primary)
+            .ok_or_else(unknown)
     }
 
     /// Returns each name of the planner, with its current primary.
@@ -106,14 +115,14 @@ impl Database {
 
     /// Returns all data sources behind a name of the planner.
     pub(super) fn members(&self, name: &str) -> &[usize] {
-        match self.route(name) {
+        match self.find_route(name) {
             Some(Route::Source(source)) => std::slice::from_ref(source),
             Some(Route::Group(group)) => &group.members,
             None => &[],
         }
     }
 
-    pub(super) fn groups(&self) -> impl Iterator<Item = &Replicas> {
+    pub(super) fn groups(&self) -> impl Iterator<Item = &ReplicaGroup> {
         self.routes.iter().filter_map(|(_, route)| match route {
             Route::Source(_) => None,
             Route::Group(group) => Some(group),
@@ -124,17 +133,17 @@ impl Database {
 impl Cluster {
     /// Returns the data source that should serve a statement for a name of a database's planner.
     /// `held` lists the data sources to which the session has a connection.
-    pub(crate) fn source(
+    pub(crate) fn choose_source(
         &self,
         database: &Database,
         name: &str,
-        wish: &ReadPreference,
+        preference: &ReadPreference,
         held: impl Iterator<Item = usize>,
     ) -> Result<usize, ServerError> {
-        match database.route(name) {
+        match database.find_route(name) {
             Some(Route::Group(replicas)) => {
                 let primary = &self.health[replicas.primary()];
-                Ok(replicas.choose(wish, held, |source| {
+                Ok(replicas.choose_source(preference, held, |source| {
                     self.health[source].can_serve_reads(primary)
                 }))
             }
@@ -161,14 +170,14 @@ impl Cluster {
         user: &User,
         name: &[u8],
     ) -> Result<Arc<Database>, ServerError> {
-        let shown = String::from_utf8_lossy(name);
+        let display_name = String::from_utf8_lossy(name);
         match self.find_database(name) {
-            _ if !user.may_use(&shown) => Err(database_denied(user, &shown)),
+            _ if !user.may_use(&display_name) => Err(database_denied(user, &display_name)),
             Some(database) => Ok(database.clone()),
             None => Err(ServerError::new(
                 1049,
                 b"42000",
-                format!("Unknown database '{shown}'"),
+                format!("Unknown database '{display_name}'"),
             )),
         }
     }

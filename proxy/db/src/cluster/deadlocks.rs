@@ -13,38 +13,38 @@ use super::Cluster;
 use crate::backend::{Backend, BackendError};
 
 /// Interval between deadlock checks.
-const PERIOD: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout of a deadlock check, so that a hung server does not block the later ones.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum time that a statement must have been waiting to be included in a deadlock check.
-const SUSPICIOUS: Duration = Duration::from_millis(300);
+const SUSPICIOUS_WAIT_MIN: Duration = Duration::from_millis(300);
 /// Query that returns pairs of waiting and blocking connection IDs.
-const WAITS: &str = "SELECT r.trx_mysql_thread_id, b.trx_mysql_thread_id FROM information_schema.INNODB_LOCK_WAITS w \
+const LOCK_WAITS_QUERY: &str = "SELECT r.trx_mysql_thread_id, b.trx_mysql_thread_id FROM information_schema.INNODB_LOCK_WAITS w \
      JOIN information_schema.INNODB_TRX r ON r.trx_id = w.requesting_trx_id \
      JOIN information_schema.INNODB_TRX b ON b.trx_id = w.blocking_trx_id";
 /// Lock wait query for MySQL 8, which has no `INNODB_LOCK_WAITS` table.
-const WAITS_MYSQL: &str = "SELECT waiting_pid, blocking_pid FROM sys.innodb_lock_waits";
+const LOCK_WAITS_QUERY_MYSQL: &str = "SELECT waiting_pid, blocking_pid FROM sys.innodb_lock_waits";
 
 /// A session that is in a transaction and is waiting for a database response.
 #[derive(Clone, Debug)]
-struct Waiting {
+struct WaitingSession {
     session: u32,
     since: Instant,
 }
 
 /// Checks for deadlocks periodically until the cluster is dropped.
-pub(super) async fn watch(cluster: Weak<Cluster>) {
+pub(super) async fn monitor_deadlocks(cluster: Weak<Cluster>) {
     let mut connections: HashMap<usize, Backend> = HashMap::new();
     loop {
-        sleep(PERIOD).await;
+        sleep(CHECK_INTERVAL).await;
         let Some(cluster) = cluster.upgrade() else {
             return;
         };
-        if cluster.waiting().0.len() < 2 {
+        if cluster.waiting_sessions().0.len() < 2 {
             connections.clear();
             continue;
         }
-        let outcome = timeout(CHECK_TIMEOUT, cluster.look_for_deadlock(&mut connections)).await;
+        let outcome = timeout(CHECK_TIMEOUT, cluster.break_deadlock(&mut connections)).await;
         if !matches!(outcome, Ok(Ok(()))) {
             tracing::debug!(?outcome, "failed to read lock waits for deadlock detection");
             connections.clear();
@@ -55,16 +55,16 @@ pub(super) async fn watch(cluster: Weak<Cluster>) {
 impl Cluster {
     /// Returns the waiting sessions and a map from each of their database connections to the
     /// session ID.
-    fn waiting(&self) -> (Vec<Waiting>, HashMap<(usize, u32), u32>) {
+    fn waiting_sessions(&self) -> (Vec<WaitingSession>, HashMap<(usize, u32), u32>) {
         let mut waiting = Vec::new();
         let mut owners = HashMap::new();
-        self.sessions.each(|session| {
+        self.sessions.for_each(|session| {
             let activity = session.activity();
             let is_suspicious = activity.is_in_transaction
                 && activity.statement.is_some()
-                && activity.since.elapsed() > SUSPICIOUS;
+                && activity.since.elapsed() > SUSPICIOUS_WAIT_MIN;
             if is_suspicious {
-                waiting.push(Waiting {
+                waiting.push(WaitingSession {
                     session: session.id,
                     since: activity.since,
                 });
@@ -75,11 +75,11 @@ impl Cluster {
         (waiting, owners)
     }
 
-    async fn look_for_deadlock(
+    async fn break_deadlock(
         self: &Arc<Self>,
         connections: &mut HashMap<usize, Backend>,
     ) -> Result<(), BackendError> {
-        let (waiting, owners) = self.waiting();
+        let (waiting, owners) = self.waiting_sessions();
         let mut waits = Vec::new();
         for source in self.reachable_primaries() {
             let mut backend = match connections.remove(&source) {
@@ -87,75 +87,86 @@ impl Cluster {
                 // Bypass the pool, because the waiting sessions may have exhausted it.
                 None => self.connect(source).await?,
             };
-            let rows = match backend.rows(WAITS.as_bytes()).await {
-                Err(BackendError::Server(_)) => backend.rows(WAITS_MYSQL.as_bytes()).await?,
+            let rows = match backend.query_rows(LOCK_WAITS_QUERY.as_bytes()).await {
+                Err(BackendError::Server(_)) => {
+                    backend
+                        .query_rows(LOCK_WAITS_QUERY_MYSQL.as_bytes())
+                        .await?
+                }
                 other => other?,
             };
             connections.insert(source, backend);
-            let number = |value: &Option<Vec<u8>>| {
+            let session_of = |value: &Option<Vec<u8>>| {
                 let text = std::str::from_utf8(value.as_deref()?).ok()?;
                 owners.get(&(source, text.parse().ok()?)).copied()
             };
             waits.extend(rows.iter().filter_map(|row| match &row[..] {
-                [waits, owns] => Some((number(waits)?, number(owns)?)),
+                [waits, blocker] => Some((session_of(waits)?, session_of(blocker)?)),
                 _ => None,
             }));
         }
-        let Some(circle) = circle(&waits) else {
+        let Some(cycle) = find_cycle(&waits) else {
             return Ok(());
         };
         // The databases were queried at different times. The cycle is real only if none of its
         // sessions has made progress since.
-        let (now, _) = self.waiting();
-        let has_stayed = |session: &u32| {
-            let of = |all: &[Waiting]| {
-                let mut all = all.iter();
-                all.find(|it| it.session == *session).map(|it| it.since)
+        let (still_waiting, _) = self.waiting_sessions();
+        let is_still_waiting = |session: &u32| {
+            let waiting_since = |sessions: &[WaitingSession]| {
+                let mut sessions = sessions.iter();
+                sessions
+                    .find(|entry| entry.session == *session)
+                    .map(|entry| entry.since)
             };
-            of(&now).is_some() && of(&now) == of(&waiting)
+            waiting_since(&still_waiting).is_some()
+                && waiting_since(&still_waiting) == waiting_since(&waiting)
         };
-        if !circle.iter().all(has_stayed) {
+        if !cycle.iter().all(is_still_waiting) {
             return Ok(());
         }
-        let in_circle = now.iter().filter(|it| circle.contains(&it.session));
-        let last = in_circle.max_by_key(|it| it.since).map(|it| it.session);
-        if let Some(victim) = last.and_then(|session| self.sessions.get(session.into())) {
+        let in_cycle = still_waiting
+            .iter()
+            .filter(|entry| cycle.contains(&entry.session));
+        let latest_waiter = in_cycle
+            .max_by_key(|entry| entry.since)
+            .map(|entry| entry.session);
+        if let Some(victim) = latest_waiter.and_then(|session| self.sessions.get(session.into())) {
             tracing::info!(
                 session = victim.id,
-                ?circle,
+                ?cycle,
                 "detected a deadlock across databases; interrupting the session"
             );
             victim.activity().is_deadlocked = true;
-            self.interrupt(&victim);
+            self.cancel_statement(&victim);
         }
         Ok(())
     }
 }
 
 /// Returns a cycle in the wait-for graph, if there is one.
-fn circle(waits: &[(u32, u32)]) -> Option<Vec<u32>> {
-    let mut next: HashMap<u32, Vec<u32>> = HashMap::new();
+fn find_cycle(waits: &[(u32, u32)]) -> Option<Vec<u32>> {
+    let mut waits_for: HashMap<u32, Vec<u32>> = HashMap::new();
     for (waiting, owner) in waits {
-        next.entry(*waiting).or_default().push(*owner);
+        waits_for.entry(*waiting).or_default().push(*owner);
     }
     // Repeatedly remove sessions that wait for no remaining session, because they cannot be in a
     // cycle. Every path among the remaining sessions then leads to a cycle.
     loop {
-        let left: Vec<u32> = next.keys().copied().collect();
-        let before = next.len();
-        next.retain(|_, owners| {
-            owners.retain(|owner| left.contains(owner));
+        let remaining: Vec<u32> = waits_for.keys().copied().collect();
+        let before = waits_for.len();
+        waits_for.retain(|_, owners| {
+            owners.retain(|owner| remaining.contains(owner));
             !owners.is_empty()
         });
-        if next.len() == before {
+        if waits_for.len() == before {
             break;
         }
     }
-    let mut path = vec![*next.keys().min()?];
+    let mut path = vec![*waits_for.keys().min()?];
     loop {
-        let owner = next.get(path.last()?)?.first()?;
-        if let Some(begin) = path.iter().position(|it| it == owner) {
-            return Some(path.split_off(begin));
+        let owner = waits_for.get(path.last()?)?.first()?;
+        if let Some(cycle_start) = path.iter().position(|entry| entry == owner) {
+            return Some(path.split_off(cycle_start));
         }
         path.push(*owner);
     }
@@ -166,14 +177,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_circle_is_found_among_those_who_wait() {
-        assert_eq!(circle(&[]), None);
-        assert_eq!(circle(&[(1, 2), (2, 3), (4, 2)]), None);
-        assert_eq!(circle(&[(1, 2), (2, 1)]), Some(vec![1, 2]));
-        assert_eq!(circle(&[(1, 2), (2, 3), (3, 2), (3, 9)]), Some(vec![2, 3]));
-        assert_eq!(circle(&[(5, 5)]), Some(vec![5]));
+    fn cycles_are_found_in_the_wait_for_graph() {
+        assert_eq!(find_cycle(&[]), None);
+        assert_eq!(find_cycle(&[(1, 2), (2, 3), (4, 2)]), None);
+        assert_eq!(find_cycle(&[(1, 2), (2, 1)]), Some(vec![1, 2]));
         assert_eq!(
-            circle(&[(7, 8), (1, 7), (8, 1), (8, 3)]),
+            find_cycle(&[(1, 2), (2, 3), (3, 2), (3, 9)]),
+            Some(vec![2, 3])
+        );
+        assert_eq!(find_cycle(&[(5, 5)]), Some(vec![5]));
+        assert_eq!(
+            find_cycle(&[(7, 8), (1, 7), (8, 1), (8, 3)]),
             Some(vec![1, 7, 8])
         );
     }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::backend::Breaker;
+use crate::backend::CircuitBreaker;
 use crate::xa::Branch;
 
 /// Maximum replication lag at which a replica still serves reads.
-pub(super) const LAG_MAX: Duration = Duration::from_secs(5);
+pub(super) const REPLICA_LAG_MAX: Duration = Duration::from_secs(5);
 /// Maximum time for which a statement waits for a health check.
 const RECHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -43,7 +43,7 @@ impl Default for Lag {
 impl Lag {
     pub(super) fn is_acceptable(self) -> bool {
         match self {
-            Self::Seconds(seconds) => seconds <= LAG_MAX.as_secs(),
+            Self::Seconds(seconds) => seconds <= REPLICA_LAG_MAX.as_secs(),
             Self::Stopped => false,
             Self::Unknown => true,
         }
@@ -51,15 +51,15 @@ impl Lag {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Observed {
+pub(crate) struct ObservedState {
     pub(crate) availability: Availability,
     pub(crate) lag: Lag,
     /// The last time at which the server responded and its lag was acceptable.
     pub(super) current_at: Option<Instant>,
     /// The start of the first check in an unbroken series without a response.
-    pub(super) silent_since: Option<Instant>,
+    pub(super) unresponsive_since: Option<Instant>,
     /// The start of the last XA recovery that has succeeded.
-    pub(super) swept_at: Option<Instant>,
+    pub(super) recovered_at: Option<Instant>,
     /// The prepared branches that the last XA recovery has listed.
     pub(super) prepared: Vec<Branch>,
     /// The prepared branches that the last two XA recoveries have both listed.
@@ -69,14 +69,14 @@ pub(crate) struct Observed {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Health {
-    observed: Mutex<Observed>,
-    pub(super) breaker: Arc<Breaker>,
+pub(crate) struct SourceHealth {
+    observed: Mutex<ObservedState>,
+    pub(super) breaker: Arc<CircuitBreaker>,
     /// Whether the data source is a writable primary whose prepared branches have been resolved.
     pub(super) accepts_writes: AtomicBool,
     /// Number of prepared branches that belong to another decision log, which this proxy must not
     /// resolve.
-    pub(super) foreign: AtomicU64,
+    pub(super) foreign_branches: AtomicU64,
     /// Whether the data source's account may not run `XA RECOVER`, although recovery needs it.
     pub(super) lacks_grant: AtomicBool,
     /// Starts the next check early.
@@ -85,8 +85,8 @@ pub(crate) struct Health {
     pub(super) checked: watch::Sender<Option<Instant>>,
 }
 
-impl Health {
-    pub(crate) fn observed(&self) -> MutexGuard<'_, Observed> {
+impl SourceHealth {
+    pub(crate) fn observed(&self) -> MutexGuard<'_, ObservedState> {
         self.observed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -119,7 +119,8 @@ impl Health {
         let primary_at = primary.observed().current_at;
         let times = replica_at.zip(primary_at);
         primary.is_down()
-            && times.is_some_and(|(replica_at, primary_at)| replica_at + LAG_MAX >= primary_at)
+            && times
+                .is_some_and(|(replica_at, primary_at)| replica_at + REPLICA_LAG_MAX >= primary_at)
     }
 
     /// Ends the data source's time as a primary, together with its transactions and named locks.
@@ -153,12 +154,12 @@ mod tests {
     #[test]
     fn a_stopped_replica_serves_only_if_it_was_current_when_its_primary_failed() {
         let now = Instant::now();
-        let replica = Health::default();
-        *replica.observed() = Observed {
+        let replica = SourceHealth::default();
+        *replica.observed() = ObservedState {
             availability: Availability::ReadOnly,
             lag: Lag::Stopped,
             current_at: Some(now),
-            ..Observed::default()
+            ..ObservedState::default()
         };
 
         for (availability, seconds_later, expected) in [
@@ -166,7 +167,7 @@ mod tests {
             (Availability::Down, 1, true),
             (Availability::Down, 60, false),
         ] {
-            let primary = Health::default();
+            let primary = SourceHealth::default();
             primary.observed().availability = availability;
             primary.observed().current_at = Some(now + Duration::from_secs(seconds_later));
             assert_eq!(replica.can_serve_reads(&primary), expected);

@@ -8,28 +8,28 @@ use tokio::time::sleep;
 
 use super::Cluster;
 use crate::backend::BackendError;
-use crate::session::Visible;
+use crate::session::SessionHandle;
 
 /// Initial delay before `KILL QUERY` is repeated. The delay doubles after each attempt.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const INITIAL_KILL_DELAY: Duration = Duration::from_millis(100);
 
 impl Cluster {
     /// Cancels a session's current statement on all databases that run it.
-    pub(crate) fn interrupt(self: &Arc<Self>, session: &Arc<Visible>) {
+    pub(crate) fn cancel_statement(self: &Arc<Self>, session: &Arc<SessionHandle>) {
         let mut activity = session.activity();
         if activity.statement.is_some() {
             activity.is_interrupted = true;
             activity.is_cancelled = true;
-            tokio::spawn(self.clone().insist(Arc::downgrade(session)));
+            tokio::spawn(self.clone().kill_until_finished(Arc::downgrade(session)));
         }
     }
 
     /// Repeats `KILL QUERY` until the statement finishes, because a server ignores a kill that
     /// arrives before the statement.
-    async fn insist(self: Arc<Self>, session: Weak<Visible>) {
-        let mut pause = FIRST_PAUSE;
+    async fn kill_until_finished(self: Arc<Self>, session: Weak<SessionHandle>) {
+        let mut delay = INITIAL_KILL_DELAY;
         while let Some(session) = session.upgrade() {
-            let killing = session.killing.lock().await;
+            let kill_guard = session.kill_lock.lock().await;
             let backends = match session.activity() {
                 activity if activity.is_cancelled => activity.backends.clone(),
                 _ => return,
@@ -39,9 +39,9 @@ impl Cluster {
             for error in kills.join_all().await.into_iter().filter_map(Result::err) {
                 tracing::warn!(session = session.id, %error, "failed to cancel a statement with KILL QUERY");
             }
-            drop(killing);
-            sleep(pause).await;
-            pause *= 2;
+            drop(kill_guard);
+            sleep(delay).await;
+            delay *= 2;
         }
     }
 
@@ -52,6 +52,8 @@ impl Cluster {
     ) -> Result<(), BackendError> {
         // Bypass the pool, because the statement may have exhausted it.
         let mut backend = self.connect(source).await?;
-        backend.control(&[format!("KILL QUERY {connection}")]).await
+        backend
+            .run_control(&[format!("KILL QUERY {connection}")])
+            .await
     }
 }

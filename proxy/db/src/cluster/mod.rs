@@ -3,36 +3,36 @@
 mod database;
 mod deadlocks;
 mod health;
+mod health_checks;
 mod interrupt;
-mod numbers;
 mod placement;
 mod recovery;
 mod replicas;
 mod roles;
 mod schemas;
 mod server_profile;
+mod shared_log_tasks;
 mod start;
-mod watch;
 mod write_gate;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, RwLock};
 
-use diwan_mysql::Greeting;
+use diwan_mysql::ServerHandshake;
 use diwan_net::ServerTls;
 use tokio::task::JoinSet;
 
 use crate::Settings;
-use crate::backend::{Backend, BackendError, Kind, Pool};
+use crate::backend::{Backend, BackendError, ConnectionOptions, Pool};
 use crate::live::{ChangeError, Lease};
-use crate::session::{Dialect, Registry};
-use crate::xa::{Logs, OpenError, SharedLogs};
+use crate::session::{Dialect, SessionRegistry};
+use crate::xa::{DecisionLogs, OpenError, SharedLogs};
 pub(crate) use database::Database;
-pub(crate) use health::{Health, Lag};
-pub(crate) use placement::{Scan, Verification};
-pub(crate) use replicas::{ReadPreference, Replicas};
-use server_profile::Defaults;
+pub(crate) use health::{Lag, SourceHealth};
+pub(crate) use placement::{ScanMode, Verification};
+pub(crate) use replicas::{ReadPreference, ReplicaGroup};
+use server_profile::SessionDefaults;
 pub(crate) use server_profile::has_mode;
 
 /// Collation ID of `utf8mb4`, used for the proxy's internal queries.
@@ -121,22 +121,22 @@ pub(crate) struct Cluster {
     /// that holds one never waits for a connection of `pool`, so the two cannot deadlock.
     pub(crate) scratch: Pool,
     /// XA decision logs, or `None` if transactions are LOCAL or there is only one primary.
-    pub(crate) logs: Option<Arc<Logs>>,
+    pub(crate) logs: Option<Arc<DecisionLogs>>,
     /// The logs that recovery uses. They stay open after a change to LOCAL transactions.
-    pub(crate) recovery_logs: Option<Arc<Logs>>,
-    pub(crate) sessions: Arc<Registry>,
+    pub(crate) recovery_logs: Option<Arc<DecisionLogs>>,
+    pub(crate) sessions: Arc<SessionRegistry>,
     pub(crate) counters: Arc<Counters>,
     /// Handshake sent to clients, derived from that of the first reachable database.
-    pub(crate) greeting: Greeting,
+    pub(crate) greeting: ServerHandshake,
     /// SQL dialect of the servers, which determines the comments that they execute.
     pub(crate) dialect: Dialect,
-    pub(crate) defaults: Defaults,
+    pub(crate) defaults: SessionDefaults,
     /// Counter that is incremented on every change of the rules or the schema.
     pub(crate) schema_version: Arc<AtomicU64>,
     pub(crate) lease: Arc<Lease>,
     /// The tables that must not be written, because their rule is being changed.
     suspended: RwLock<Vec<String>>,
-    health: Vec<Arc<Health>>,
+    health: Vec<Arc<SourceHealth>>,
     monitors: Mutex<JoinSet<()>>,
     is_retired: AtomicBool,
 }
@@ -147,12 +147,12 @@ impl Cluster {
         self.is_retired.load(SeqCst)
     }
 
-    pub(crate) fn health(&self, source: usize) -> &Health {
+    pub(crate) fn health(&self, source: usize) -> &SourceHealth {
         &self.health[source]
     }
 
     /// Starts the next health check and XA recovery of a data source early.
-    pub(crate) fn wake(&self, source: usize) {
+    pub(crate) fn wake_health_check(&self, source: usize) {
         self.health[source].wake.notify_one();
     }
 
@@ -164,10 +164,15 @@ impl Cluster {
 
     /// Opens a connection outside the pools.
     pub(crate) async fn connect(&self, source: usize) -> Result<Backend, BackendError> {
-        Backend::connect(source, &self.settings.sources[source], Self::own_kind()).await
+        Backend::connect(
+            source,
+            &self.settings.sources[source],
+            Self::internal_connection_options(),
+        )
+        .await
     }
 
-    pub(crate) fn own_kind() -> Kind {
-        Kind::new(0, UTF8MB4)
+    pub(crate) fn internal_connection_options() -> ConnectionOptions {
+        ConnectionOptions::new(0, UTF8MB4)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use diwan_sharding::{PlacementCheck, Requirement, write_yaml};
 
-use super::watch::SERVER_IDENTITY;
+use super::health_checks::SERVER_IDENTITY;
 use super::{Cluster, Database, StartError};
 use crate::backend::{BackendError, is_on};
 use crate::config::export_database;
@@ -15,7 +15,7 @@ const NO_SUCH_TABLE: u16 = 1146;
 
 /// The way in which a verification reads rows.
 #[derive(Clone, Copy)]
-pub(crate) enum Scan {
+pub(crate) enum ScanMode {
     /// Reads committed rows, and delays no transaction.
     Plain,
     /// Waits for the open transactions that have written rows under the old rules.
@@ -46,7 +46,7 @@ impl<'a> Verification<'a> {
             let Some(after) = new.find_database(before.name.as_bytes()) else {
                 continue;
             };
-            let successors = verification.successors(before, after).await?;
+            let successors = verification.shard_successors(before, after).await?;
             verification.check_shards(before, after)?;
             for check in after.planner.placement_checks(&before.planner, &successors) {
                 verification.checks.push((check, before, after));
@@ -56,7 +56,10 @@ impl<'a> Verification<'a> {
     }
 
     /// Verifies a change from a single relayed database to one with rules.
-    pub(crate) async fn of_relay(old: &Settings, new: &Settings) -> Result<(), StartError> {
+    pub(crate) async fn verify_from_relay(
+        old: &Settings,
+        new: &Settings,
+    ) -> Result<(), StartError> {
         if new.is_relay || !new.verifies_changes {
             return Ok(());
         }
@@ -71,7 +74,7 @@ impl<'a> Verification<'a> {
         let old = Cluster::new(old.clone(), &options, Some(&new)).await?;
         Ok(Verification::plan(&old, &new)
             .await?
-            .run(Scan::Locking)
+            .run(ScanMode::Locking)
             .await?)
     }
 
@@ -116,12 +119,12 @@ impl<'a> Verification<'a> {
         let sources = &self.new.settings.sources;
         for (name, primary) in after.shards() {
             let Ok(old_primary) = before.primary(name) else {
-                let twin = after.shards().find(|(other, index)| {
+                let duplicate = after.shards().find(|(other, index)| {
                     *other != name && sources[*index].has_location_of(&sources[primary])
                 });
-                if let Some((twin, _)) = twin {
+                if let Some((duplicate, _)) = duplicate {
                     return Err(ChangeError::Invalid(format!(
-                        "{name} and {twin} are the same database"
+                        "{name} and {duplicate} are the same database"
                     )));
                 }
                 continue;
@@ -142,7 +145,7 @@ impl<'a> Verification<'a> {
     }
 
     /// Maps the old name of each remaining shard to its new name.
-    async fn successors(
+    async fn shard_successors(
         &self,
         before: &Database,
         after: &Database,
@@ -193,7 +196,7 @@ impl<'a> Verification<'a> {
     }
 
     /// Returns the tables that must not be written from the locking scan until the change.
-    pub(crate) fn tables(&self) -> Vec<String> {
+    pub(crate) fn tables_to_suspend(&self) -> Vec<String> {
         let mut tables: Vec<String> = self
             .checks
             .iter()
@@ -205,10 +208,10 @@ impl<'a> Verification<'a> {
     }
 
     /// Reads the affected rows, and fails at the first table that the new rules would misplace.
-    pub(crate) async fn run(&self, mode: Scan) -> Result<(), ChangeError> {
+    pub(crate) async fn run(&self, mode: ScanMode) -> Result<(), ChangeError> {
         for (check, before, after) in &self.checks {
             let mut check = check.clone();
-            if let Scan::Locking = mode {
+            if let ScanMode::Locking = mode {
                 check.query += " LOCK IN SHARE MODE";
             }
 
@@ -271,13 +274,20 @@ async fn scan_rows(
 ) -> Result<(), BackendError> {
     let mut backend = cluster
         .scratch
-        .take(source, 0, Cluster::own_kind(), &Arc::default())
+        .check_out(
+            source,
+            0,
+            Cluster::internal_connection_options(),
+            &Arc::default(),
+        )
         .await?;
-    let outcome = backend.each_row(sql.as_bytes(), |_, row| visit(row)).await;
-    cluster.scratch.give(backend);
+    let outcome = backend
+        .for_each_row(sql.as_bytes(), |_, row| visit(row))
+        .await;
+    cluster.scratch.check_in(backend);
 
     match outcome {
-        Err(error) if error.number() == Some(NO_SUCH_TABLE) => Ok(()),
+        Err(error) if error.error_number() == Some(NO_SUCH_TABLE) => Ok(()),
         outcome => outcome,
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::Cluster;
 use crate::DataSource;
 use crate::backend::{Backend, BackendError};
-use crate::xa::{Logs, sweep_shard};
+use crate::xa::{DecisionLogs, sweep_shard};
 
 /// `ER_SPECIFIC_ACCESS_DENIED_ERROR`, and `XAER_RMERR`, which MySQL 8 returns for the same cause.
 const RECOVER_DENIED: [u16; 2] = [1227, 1401];
@@ -24,9 +24,9 @@ impl Cluster {
     }
 
     /// Resolves the prepared branches of a writable primary.
-    pub(super) async fn recover(
+    pub(super) async fn recover_branches(
         &self,
-        logs: &Logs,
+        logs: &DecisionLogs,
         backend: &mut Backend,
     ) -> Result<(), BackendError> {
         let source = backend.source;
@@ -35,67 +35,71 @@ impl Cluster {
             .iter()
             .filter(|member| member.shard == sources[source].shard);
         let members: Vec<&str> = members.map(|member| &*member.name).collect();
-        let swept = sweep_shard(logs, backend, &members).await;
+        let recovery = sweep_shard(logs, backend, &members).await;
 
         let health = &self.health[source];
-        let is_denied = swept.as_ref().is_err_and(|error| {
+        let is_denied = recovery.as_ref().is_err_and(|error| {
             error
-                .number()
-                .is_some_and(|it| RECOVER_DENIED.contains(&it))
+                .error_number()
+                .is_some_and(|error_number| RECOVER_DENIED.contains(&error_number))
         });
         // With one primary, every commit has a single phase and leaves nothing to recover.
         let lacks_grant = is_denied && self.logs.is_some() && self.primaries().len() > 1;
         if !health.lacks_grant.swap(lacks_grant, Relaxed)
-            && let Some(problem) = self.missing_grant(source)
+            && let Some(message) = self.missing_grant(source)
         {
-            tracing::error!("the proxy is not ready: {problem}");
+            tracing::error!("the proxy is not ready: {message}");
         }
         if is_denied {
             return Ok(());
         }
 
-        let swept = swept?;
+        let recovery = recovery?;
         let counters = &self.counters;
-        counters.committed_late.fetch_add(swept.committed, Relaxed);
+        counters
+            .committed_late
+            .fetch_add(recovery.committed, Relaxed);
         counters
             .rolled_back_late
-            .fetch_add(swept.rolled_back, Relaxed);
-        counters.lost.fetch_add(swept.lost, Relaxed);
-        counters.unconfirmed.fetch_add(swept.unconfirmed, Relaxed);
-        counters.inherited.fetch_add(swept.inherited, Relaxed);
-        if health.foreign.swap(swept.foreign, Relaxed) < swept.foreign {
+            .fetch_add(recovery.rolled_back, Relaxed);
+        counters.lost.fetch_add(recovery.lost, Relaxed);
+        counters
+            .unconfirmed
+            .fetch_add(recovery.unconfirmed, Relaxed);
+        counters.inherited.fetch_add(recovery.inherited, Relaxed);
+        if health.foreign_branches.swap(recovery.foreign, Relaxed) < recovery.foreign {
             tracing::warn!(
                 database = self.settings.sources[source].name,
-                branches = swept.foreign,
+                branches = recovery.foreign,
                 "database has prepared transactions of a proxy with a different decision \
                      log; run `diwan db tx list` to see them"
             );
         }
 
         let mut observed = health.observed();
-        observed.unresolved = std::mem::replace(&mut observed.prepared, swept.listed.clone());
+        observed.unresolved = std::mem::replace(&mut observed.prepared, recovery.listed.clone());
         observed
             .unresolved
-            .retain(|branch| swept.listed.contains(branch));
+            .retain(|branch| recovery.listed.contains(branch));
         Ok(())
     }
 
     /// Removes the decisions that no shard can need any more.
-    pub(super) fn forget_decisions(&self, logs: &Logs) {
+    pub(super) fn forget_decisions(&self, logs: &DecisionLogs) {
         let sources = &self.settings.sources;
-        let mut swept_at = HashMap::new();
+        let mut recovered_at = HashMap::new();
         for primary in self.primaries() {
             let time = self.health[primary]
                 .observed()
-                .swept_at
+                .recovered_at
                 .unwrap_or(self.lease.created);
             let members = sources
                 .iter()
                 .filter(|member| member.shard == sources[primary].shard);
-            swept_at.extend(members.map(|member| (&*member.name, time)));
+            recovered_at.extend(members.map(|member| (&*member.name, time)));
         }
 
         let now = Instant::now();
-        logs.tidy(|name| swept_at.get(name).copied().unwrap_or(now));
+        logs.forget_expired(|name| recovered_at.get(name).copied().unwrap_or(now));
     }
 }

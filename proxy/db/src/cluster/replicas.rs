@@ -20,7 +20,7 @@ pub(crate) struct ReadPreference {
 
 /// The servers of a read-write splitting group, as data source indexes.
 #[derive(Debug)]
-pub(crate) struct Replicas {
+pub(crate) struct ReplicaGroup {
     primary: AtomicUsize,
     /// The data sources that serve reads, which may include the primary.
     replicas: Vec<usize>,
@@ -34,10 +34,14 @@ pub(crate) struct Replicas {
     next: AtomicUsize,
 }
 
-impl Replicas {
-    pub(crate) fn new(group: &Group, number: impl Fn(&str) -> usize) -> Self {
-        let primary = number(&group.primary);
-        let replicas: Vec<usize> = group.replicas.iter().map(|name| number(name)).collect();
+impl ReplicaGroup {
+    pub(crate) fn new(group: &Group, source_index: impl Fn(&str) -> usize) -> Self {
+        let primary = source_index(&group.primary);
+        let replicas: Vec<usize> = group
+            .replicas
+            .iter()
+            .map(|name| source_index(name))
+            .collect();
         let mut members = [&[primary], &replicas[..]].concat();
         members.sort_unstable();
         members.dedup();
@@ -64,23 +68,23 @@ impl Replicas {
 
     /// Returns the data source for a statement. Skips unavailable replicas and falls back to the
     /// primary.
-    pub(crate) fn choose(
+    pub(crate) fn choose_source(
         &self,
-        wish: &ReadPreference,
+        preference: &ReadPreference,
         mut held: impl Iterator<Item = usize>,
-        can_answer: impl Fn(usize) -> bool,
+        can_serve: impl Fn(usize) -> bool,
     ) -> usize {
-        let is_for_primary = wish.access != Access::Read
-            || wish.needs_primary
-            || wish.is_in_transaction && self.in_transaction == InTransaction::Primary;
+        let is_for_primary = preference.access != Access::Read
+            || preference.needs_primary
+            || preference.is_in_transaction && self.in_transaction == InTransaction::Primary;
         if is_for_primary {
             return self.primary();
         }
         // A transaction keeps its server, so that it reads one consistent snapshot.
-        if let Some(kept) =
-            held.find(|source| self.replicas.contains(source) && can_answer(*source))
+        if let Some(current) =
+            held.find(|source| self.replicas.contains(source) && can_serve(*source))
         {
-            return kept;
+            return current;
         }
 
         let count = self.replicas.len();
@@ -88,20 +92,20 @@ impl Replicas {
             LoadBalancer::RoundRobin => self.next.fetch_add(1, Relaxed) % count,
             LoadBalancer::Random => random() as usize % count,
             LoadBalancer::Weighted(weights) => {
-                let all: u64 = weights.iter().copied().map(u64::from).sum();
-                let mut left = random() % all.max(1);
+                let total_weight: u64 = weights.iter().copied().map(u64::from).sum();
+                let mut remaining = random() % total_weight.max(1);
                 let chosen = weights.iter().position(|weight| {
                     let weight = u64::from(*weight);
-                    let is_chosen = left < weight;
-                    left = left.saturating_sub(weight);
+                    let is_chosen = remaining < weight;
+                    remaining = remaining.saturating_sub(weight);
                     is_chosen
                 });
                 chosen.unwrap_or(0)
             }
         };
-        let in_turn = (0..count).map(|step| self.replicas[(first + step) % count]);
-        let mut able = in_turn.filter(|source| can_answer(*source));
-        able.next().unwrap_or(self.primary())
+        let rotation = (0..count).map(|step| self.replicas[(first + step) % count]);
+        let mut available = rotation.filter(|source| can_serve(*source));
+        available.next().unwrap_or(self.primary())
     }
 }
 
@@ -112,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_answer_in_turn_where_they_may() {
+    fn reads_are_balanced_over_available_replicas_unless_they_need_the_primary() {
         let mut group = Group {
             name: "bank".into(),
             primary: "0".into(),
@@ -121,24 +125,24 @@ mod tests {
             balancer: LoadBalancer::RoundRobin,
             follows_primary: false,
         };
-        let number = |name: &str| name.parse().unwrap();
-        let replicas = Replicas::new(&group, number);
+        let source_index = |name: &str| name.parse().unwrap();
+        let replicas = ReplicaGroup::new(&group, source_index);
         let read = ReadPreference {
             access: Access::Read,
             is_in_transaction: false,
             needs_primary: false,
         };
         assert_eq!(
-            [(); 3].map(|()| replicas.choose(&read, empty(), |_| true)),
+            [(); 3].map(|()| replicas.choose_source(&read, empty(), |_| true)),
             [1, 2, 1]
         );
         assert_eq!(
-            [(); 3].map(|()| replicas.choose(&read, empty(), |at| at == 1)),
+            [(); 3].map(|()| replicas.choose_source(&read, empty(), |source| source == 1)),
             [1; 3]
         );
-        assert_eq!(replicas.choose(&read, empty(), |_| false), 0);
-        assert_eq!(replicas.choose(&read, once(2), |_| true), 2);
-        for wish in [
+        assert_eq!(replicas.choose_source(&read, empty(), |_| false), 0);
+        assert_eq!(replicas.choose_source(&read, once(2), |_| true), 2);
+        for preference in [
             ReadPreference {
                 access: Access::Lock,
                 ..read
@@ -152,12 +156,16 @@ mod tests {
                 ..read
             },
         ] {
-            assert_eq!(replicas.choose(&wish, once(2), |_| true), 0, "{wish:?}");
+            assert_eq!(
+                replicas.choose_source(&preference, once(2), |_| true),
+                0,
+                "{preference:?}"
+            );
         }
         group.balancer = LoadBalancer::Weighted(vec![0, 5]);
-        let replicas = Replicas::new(&group, number);
+        let replicas = ReplicaGroup::new(&group, source_index);
         assert_eq!(
-            [(); 9].map(|()| replicas.choose(&read, empty(), |_| true)),
+            [(); 9].map(|()| replicas.choose_source(&read, empty(), |_| true)),
             [2; 9]
         );
     }

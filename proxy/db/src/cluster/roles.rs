@@ -8,7 +8,7 @@ use diwan_mysql::ServerError;
 use tokio::time::{Instant, sleep};
 
 use super::health::{Availability, Lag};
-use super::{Cluster, Database, Replicas};
+use super::{Cluster, Database, ReplicaGroup};
 
 /// Maximum time for which a write waits until its group has a primary.
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,7 +43,7 @@ impl Cluster {
     }
 
     /// Returns the group with `followPrimary` to which a data source belongs.
-    pub(super) fn following_group(&self, source: usize) -> Option<&Replicas> {
+    pub(super) fn following_group(&self, source: usize) -> Option<&ReplicaGroup> {
         let mut groups = self.databases.iter().flat_map(|database| database.groups());
         groups.find(|group| group.follows_primary && group.members.contains(&source))
     }
@@ -92,7 +92,7 @@ impl Cluster {
             self.health[former].demote();
             group.set_primary(elected);
             self.counters.primary_changes.fetch_add(1, Relaxed);
-            self.wake(elected);
+            self.wake_health_check(elected);
         }
         elected == source
     }
@@ -115,15 +115,18 @@ impl Cluster {
         let deadline = Instant::now() + PRIMARY_TIMEOUT;
         while !self.health[group.primary()].accepts_writes() {
             if Instant::now() > deadline {
-                return Err(self.missing_primary(name, group));
+                return Err(self.missing_primary_error(name, group));
             }
-            group.members.iter().for_each(|member| self.wake(*member));
+            group
+                .members
+                .iter()
+                .for_each(|member| self.wake_health_check(*member));
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    fn missing_primary(&self, name: &str, group: &Replicas) -> ServerError {
+    fn missing_primary_error(&self, name: &str, group: &ReplicaGroup) -> ServerError {
         let describe = |member: &usize| {
             let state = match self.health[*member].observed().availability {
                 Availability::Unchecked | Availability::Down => "unreachable",
@@ -134,11 +137,11 @@ impl Cluster {
         };
         let states: Vec<String> = group.members.iter().map(describe).collect();
 
-        let text = format!(
+        let message = format!(
             "{name} needs exactly one writable server that has applied all changes: {}",
             states.join(", ")
         );
-        ServerError::new(1290, b"HY000", text)
+        ServerError::new(1290, b"HY000", message)
     }
 }
 

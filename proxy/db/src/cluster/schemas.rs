@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// statement when it starts, not when it finishes.
 const DDL_DURATION: Duration = Duration::from_secs(10);
 /// Maximum age of a schema, whatever the counters show.
-const AGE_MAX: Duration = Duration::from_secs(60);
+const SCHEMA_AGE_MAX: Duration = Duration::from_secs(60);
 /// Ratio of the pause between two reads to the duration of one. It bounds the load on the server.
 const PAUSE_FACTOR: u32 = 10;
 
@@ -48,12 +48,11 @@ impl Database {
     }
 
     /// Returns the number of DDL statements that have changed only some of their shards.
-    pub(crate) fn unfinished_ddl(&self) -> usize {
+    pub(crate) fn unfinished_ddl_count(&self) -> usize {
         let schemas = self.schemas();
-        let tables = schemas
-            .shards
-            .values()
-            .flat_map(|shard| shard.results[0].chunk_by(|one, other| one.first() == other.first()));
+        let tables = schemas.shards.values().flat_map(|shard| {
+            shard.results[0].chunk_by(|left, other| left.first() == other.first())
+        });
         let names = tables.filter_map(|columns| columns[0].first()?.as_ref());
         names
             .filter(|name| name.starts_with(DDL_RECORD_PREFIX.as_bytes()))
@@ -131,7 +130,7 @@ pub(super) async fn monitor_schema(cluster: Weak<Cluster>, source: usize) {
         }
 
         let is_suspect = |schema: &ShardSchema| {
-            schema.started < changed_at + DDL_DURATION || schema.started.elapsed() > AGE_MAX
+            schema.started < changed_at + DDL_DURATION || schema.started.elapsed() > SCHEMA_AGE_MAX
         };
         if cluster.is_read_due(source, is_suspect) {
             cluster.read_schemas(&[source], 0).await;
@@ -144,8 +143,8 @@ impl Cluster {
     fn shards_on(&self, source: usize) -> Vec<(&Database, &Arc<str>)> {
         let mut shards = Vec::new();
         for database in &self.databases {
-            let own = database.shards().filter(|(_, primary)| *primary == source);
-            shards.extend(own.map(|(name, _)| (&**database, name)));
+            let hosted = database.shards().filter(|(_, primary)| *primary == source);
+            shards.extend(hosted.map(|(name, _)| (&**database, name)));
         }
         shards
     }
@@ -190,7 +189,7 @@ impl Cluster {
                 .query_catalog(source, core, [SCHEMA_QUERY, NAMES_QUERY])
                 .await?,
             started,
-            paused_until: started + (started.elapsed() * PAUSE_FACTOR).min(AGE_MAX),
+            paused_until: started + (started.elapsed() * PAUSE_FACTOR).min(SCHEMA_AGE_MAX),
         };
 
         for (database, name) in self.shards_on(source) {
@@ -222,14 +221,19 @@ impl Cluster {
     ) -> Result<[Rows; N], BackendError> {
         let mut backend = self
             .scratch
-            .take(source, core, Self::own_kind(), &Arc::default())
+            .check_out(
+                source,
+                core,
+                Self::internal_connection_options(),
+                &Arc::default(),
+            )
             .await?;
         let mut results = [const { Rows::new() }; N];
         for (rows, sql) in results.iter_mut().zip(queries) {
-            *rows = backend.rows(sql.as_bytes()).await?;
+            *rows = backend.query_rows(sql.as_bytes()).await?;
         }
 
-        self.scratch.give(backend);
+        self.scratch.check_in(backend);
         Ok(results)
     }
 

@@ -3,20 +3,20 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use diwan_mysql::{Capabilities, Greeting, Status};
+use diwan_mysql::{Capabilities, ServerHandshake, ServerStatus};
 use tokio::time::sleep;
 
 use super::Cluster;
 use crate::Settings;
 use crate::backend::{Backend, BackendError};
-use crate::login::greeted;
+use crate::login::connect_and_read_handshake;
 
 /// Delay between attempts to reach the first database at startup.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The settings of a new session on the servers.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Defaults {
+pub(crate) struct SessionDefaults {
     /// Default collation ID of each character set.
     pub(crate) collations: HashMap<Vec<u8>, u16>,
     pub(crate) sql_mode: Vec<u8>,
@@ -24,23 +24,27 @@ pub(crate) struct Defaults {
 }
 
 /// Returns the handshake to send to clients, and the defaults of the same database.
-pub(super) async fn first_profile(settings: &Settings) -> (Greeting, Defaults) {
+pub(super) async fn wait_for_server_profile(
+    settings: &Settings,
+) -> (ServerHandshake, SessionDefaults) {
     loop {
-        for (number, source) in settings.sources.iter().enumerate() {
-            let greeted = greeted(source).await;
-            let greeting = match greeted.and_then(|(_, first)| Ok(Greeting::read(&first)?)) {
-                Ok(greeting) => greeting,
+        for (source_index, source) in settings.sources.iter().enumerate() {
+            let connected = connect_and_read_handshake(source).await;
+            let handshake = match connected
+                .and_then(|(_, first_packet)| Ok(ServerHandshake::read(&first_packet)?))
+            {
+                Ok(handshake) => handshake,
                 Err(error) => {
                     tracing::warn!(database = source.name, %error, "database is unreachable");
                     continue;
                 }
             };
-            match defaults(number, settings).await {
-                Ok(defaults) => return (own(greeting, &defaults), defaults),
+            match query_session_defaults(source_index, settings).await {
+                Ok(defaults) => return (proxy_handshake(handshake, &defaults), defaults),
                 Err(error) => tracing::warn!(%error, "failed to read the settings of the database"),
             }
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -51,15 +55,15 @@ pub(crate) fn has_mode(sql_mode: &[u8], mode: &str) -> bool {
         .any(|part| part == mode.as_bytes())
 }
 
-fn own(greeting: Greeting, defaults: &Defaults) -> Greeting {
+fn proxy_handshake(handshake: ServerHandshake, defaults: &SessionDefaults) -> ServerHandshake {
     let escapes = if has_mode(&defaults.sql_mode, "NO_BACKSLASH_ESCAPES") {
-        Status::NO_BACKSLASH_ESCAPES
+        ServerStatus::NO_BACKSLASH_ESCAPES
     } else {
         0
     };
-    Greeting {
-        status: Status::AUTOCOMMIT | escapes,
-        capabilities: greeting.capabilities & Capabilities::MYSQL
+    ServerHandshake {
+        status: ServerStatus::AUTOCOMMIT | escapes,
+        capabilities: handshake.capabilities & Capabilities::MYSQL
             | Capabilities::FOUND_ROWS
             | Capabilities::LONG_FLAG
             | Capabilities::DATABASE
@@ -73,21 +77,28 @@ fn own(greeting: Greeting, defaults: &Defaults) -> Greeting {
             | Capabilities::PREPARED_MULTI_RESULTS
             | Capabilities::PLUGIN_AUTH
             | Capabilities::ATTRIBUTES
-            | Capabilities::PLUGIN_AUTH_COUNTED
+            | Capabilities::PLUGIN_AUTH_LENGTH_ENCODED
             | Capabilities::SESSION_TRACK
             | Capabilities::DEPRECATE_EOF,
-        extended: greeting.extended
+        extended_capabilities: handshake.extended_capabilities
             & (Capabilities::EXTENDED_BULK | Capabilities::EXTENDED_METADATA),
-        ..greeting
+        ..handshake
     }
 }
 
-async fn defaults(number: usize, settings: &Settings) -> Result<Defaults, BackendError> {
-    let mut backend =
-        Backend::connect(number, &settings.sources[number], Cluster::own_kind()).await?;
-    let mut defaults = Defaults::default();
+async fn query_session_defaults(
+    source_index: usize,
+    settings: &Settings,
+) -> Result<SessionDefaults, BackendError> {
+    let mut backend = Backend::connect(
+        source_index,
+        &settings.sources[source_index],
+        Cluster::internal_connection_options(),
+    )
+    .await?;
+    let mut defaults = SessionDefaults::default();
     let sql = b"SELECT CHARACTER_SET_NAME, ID FROM information_schema.COLLATIONS WHERE IS_DEFAULT = 'Yes'";
-    for row in backend.rows(sql).await? {
+    for row in backend.query_rows(sql).await? {
         if let [Some(name), Some(id)] = &row[..]
             && let Ok(Ok(id)) = std::str::from_utf8(id).map(str::parse)
         {
@@ -95,7 +106,7 @@ async fn defaults(number: usize, settings: &Settings) -> Result<Defaults, Backen
         }
     }
     for row in backend
-        .rows(b"SELECT @@sql_mode, @@div_precision_increment")
+        .query_rows(b"SELECT @@sql_mode, @@div_precision_increment")
         .await?
     {
         if let Ok([Some(mode), Some(digits)]) = <[_; 2]>::try_from(row) {

@@ -9,14 +9,15 @@ use futures_util::future::join_all;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::task::JoinSet;
 
-use super::server_profile::first_profile;
+use super::server_profile::wait_for_server_profile;
 use super::{
-    Cluster, Database, Health, StartError, StartOptions, deadlocks, numbers, schemas, watch,
+    Cluster, Database, SourceHealth, StartError, StartOptions, deadlocks, health_checks, schemas,
+    shared_log_tasks,
 };
 use crate::backend::Pool;
 use crate::live::Lease;
 use crate::session::Dialect;
-use crate::xa::Logs;
+use crate::xa::DecisionLogs;
 use crate::{Settings, TransactionKind};
 
 fn source_names(settings: &Settings) -> BTreeSet<String> {
@@ -39,10 +40,12 @@ fn require_log(settings: &Settings, options: &StartOptions) -> Result<(), StartE
 async fn open_logs(
     settings: &Settings,
     options: &StartOptions,
-) -> Result<Option<Logs>, StartError> {
+) -> Result<Option<DecisionLogs>, StartError> {
     Ok(match (&options.logs, &options.data) {
-        (Some(shared), _) => Some(Logs::shared(shared.clone(), source_names(settings)).await),
-        (None, Some(data)) => Some(Logs::on_disk(data)?),
+        (Some(shared), _) => {
+            Some(DecisionLogs::shared(shared.clone(), source_names(settings)).await)
+        }
+        (None, Some(data)) => Some(DecisionLogs::on_disk(data)?),
         (None, None) => None,
     })
 }
@@ -67,9 +70,11 @@ fn logical_databases(
     // All planners share one key generator, because they have the same worker ID.
     let mut keys = former.map(|former| former.databases[0].planner.keys());
     let mut databases = Vec::new();
-    for own in &settings.databases {
-        let database = Database::new(own, settings, common.clone(), keys);
-        if let Some(earlier) = former.and_then(|former| former.find_database(own.name.as_bytes())) {
+    for config in &settings.databases {
+        let database = Database::new(config, settings, common.clone(), keys);
+        if let Some(earlier) =
+            former.and_then(|former| former.find_database(config.name.as_bytes()))
+        {
             database.inherit_schemas(earlier);
             inherit_primaries(&database, earlier);
         }
@@ -112,17 +117,17 @@ impl Cluster {
         } else {
             (
                 open_logs(&settings, options).await?.map(Arc::new),
-                first_profile(&settings).await,
+                wait_for_server_profile(&settings).await,
             )
         };
 
-        let dialect = Dialect::of(&greeting.version);
+        let dialect = Dialect::from_version(&greeting.version);
         let databases = logical_databases(&settings, options, dialect, former);
         if let Some(logs) = logs.as_ref().filter(|_| former.is_none()) {
-            numbers::look_after(logs, databases[0].planner.keys()).await;
+            shared_log_tasks::start_shared_log_tasks(logs, databases[0].planner.keys()).await;
         }
 
-        let mut health: Vec<Arc<Health>> = former
+        let mut health: Vec<Arc<SourceHealth>> = former
             .map(|former| former.health.clone())
             .unwrap_or_default();
         health.resize_with(settings.sources.len(), Arc::default);
@@ -202,13 +207,13 @@ impl Cluster {
     fn spawn_monitors(self: &Arc<Self>) {
         let mut monitors = self.monitors();
         for source in self.settings.active_sources() {
-            monitors.spawn(watch::monitor_health(Arc::downgrade(self), source));
+            monitors.spawn(health_checks::monitor_health(Arc::downgrade(self), source));
             monitors.spawn(schemas::monitor_schema(Arc::downgrade(self), source));
         }
 
-        monitors.spawn(watch::remove_expired(Arc::downgrade(self)));
+        monitors.spawn(health_checks::remove_expired(Arc::downgrade(self)));
         if self.logs.is_some() {
-            monitors.spawn(deadlocks::watch(Arc::downgrade(self)));
+            monitors.spawn(deadlocks::monitor_deadlocks(Arc::downgrade(self)));
         }
     }
 

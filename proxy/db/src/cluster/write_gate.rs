@@ -7,7 +7,7 @@ use diwan_mysql::ServerError;
 use tokio::time::{Instant, sleep};
 
 use super::Cluster;
-use crate::session::{SHOWN_BYTES, Visible};
+use crate::session::{SHOWN_STATEMENT_BYTES_MAX, SessionHandle};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -24,7 +24,7 @@ fn contains_word(sql: &[u8], name: &str) -> bool {
 }
 
 /// Returns whether a session has been running a possible write to one of `tables` since `time`.
-fn may_be_writing(session: &Visible, tables: &[String], time: Instant) -> bool {
+fn may_be_writing(session: &SessionHandle, tables: &[String], time: Instant) -> bool {
     let activity = session.activity();
     let Some(sql) = activity
         .statement
@@ -38,7 +38,7 @@ fn may_be_writing(session: &Visible, tables: &[String], time: Instant) -> bool {
         .trim_ascii_start()
         .get(..6)
         .is_some_and(|verb| verb.eq_ignore_ascii_case(b"SELECT"));
-    let is_truncated = sql.len() == SHOWN_BYTES;
+    let is_truncated = sql.len() == SHOWN_STATEMENT_BYTES_MAX;
     !is_query
         && tables
             .iter()
@@ -53,8 +53,8 @@ impl Cluster {
             .read()
             .unwrap_or_else(PoisonError::into_inner);
         if let Some(table) = tables.iter().find(|table| contains_word(sql, table)) {
-            let text = format!("the rule of {table} is being changed; try the statement again");
-            return Err(ServerError::new(1205, b"HY000", text));
+            let message = format!("the rule of {table} is being changed; try the statement again");
+            return Err(ServerError::new(1205, b"HY000", message));
         }
         Ok(())
     }
@@ -80,17 +80,17 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session::Registry;
+    use crate::session::SessionRegistry;
 
     #[test]
     fn only_writes_to_a_suspended_table_are_awaited() {
-        let session = Registry::default().add(1, "ann", ([127, 0, 0, 1], 1).into());
+        let session = SessionRegistry::default().add(1, "ann", ([127, 0, 0, 1], 1).into());
         for (sql, expected) in [
             ("DELETE FROM `Item`", true),
             ("DELETE FROM order_item", false),
             ("select * from item", false),
         ] {
-            session.begin(Some(sql.as_bytes()));
+            session.begin_activity(Some(sql.as_bytes()));
             assert_eq!(
                 may_be_writing(&session, &["item".into()], Instant::now()),
                 expected,

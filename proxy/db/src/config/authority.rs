@@ -5,19 +5,19 @@ use std::path::{Path, PathBuf};
 
 use diwan_document::{Node, TAG, Value};
 
-use super::reader::{Reader, entries, text_of};
+use super::reader::{ConfigReader, map_entries, scalar_text};
 use super::{LogicalDatabase, Severity, User};
 
 /// One `NAME@HOST=DATABASE` item of `user-database-mappings`.
-pub(super) struct Mapping {
-    place: (PathBuf, u32),
+pub(super) struct DatabaseMapping {
+    location: (PathBuf, u32),
     name: String,
     host: String,
     database: String,
 }
 
 /// Splits `NAME@HOST`. A missing or empty host means any address.
-fn grantee(text: &str) -> (String, String) {
+fn split_grantee(text: &str) -> (String, String) {
     let (name, host) = text.trim().rsplit_once('@').unwrap_or((text.trim(), ""));
     (
         name.to_owned(),
@@ -25,48 +25,55 @@ fn grantee(text: &str) -> (String, String) {
     )
 }
 
-impl Reader {
-    pub(super) fn authority(&mut self, file: &Path, node: &Node) {
-        for entry in entries(Some(node)) {
+impl ConfigReader {
+    pub(super) fn read_authority(&mut self, file: &Path, node: &Node) {
+        for entry in map_entries(Some(node)) {
             match &*entry.key {
-                "users" => self.users(file, &entry.node),
-                "privilege" | "provider" => self.privilege(file, &entry.node),
+                "users" => self.read_users(file, &entry.node),
+                "privilege" | "provider" => self.read_privilege(file, &entry.node),
                 TAG => {}
-                key => self.ignored(file, entry.line, &format!("authority.{key}")),
+                key => self.report_ignored(file, entry.line, &format!("authority.{key}")),
             }
         }
     }
 
     /// Reads a list of users. Before 5.3, each has the form `NAME@HOST:PASSWORD`, and 5.0.0-alpha
     /// has a mapping from names to their settings.
-    pub(super) fn users(&mut self, file: &Path, node: &Node) {
+    pub(super) fn read_users(&mut self, file: &Path, node: &Node) {
         let listed = node
             .items()
             .iter()
             .filter(|_| !matches!(node.value, Value::Map(_)));
-        let named = entries(Some(node))
+        let named = map_entries(Some(node))
             .iter()
             .map(|entry| (Some(entry.key.clone()), &entry.node));
         for (name, user) in listed.map(|user| (None, user)).chain(named) {
-            let of = |key: &str| user.get(key).map(text_of).unwrap_or_default();
+            let field_text = |key: &str| user.get(key).map(scalar_text).unwrap_or_default();
             let (account, password) = match &user.value {
                 Value::Text(text) => {
                     let (account, password) = text.split_once(':').unwrap_or((text, ""));
                     (account.to_owned(), password.to_owned())
                 }
-                _ => (name.unwrap_or_else(|| of("user")), of("password")),
+                _ => (
+                    name.unwrap_or_else(|| field_text("user")),
+                    field_text("password"),
+                ),
             };
-            let (name, host) = grantee(&account);
+            let (name, host) = split_grantee(&account);
             if name.is_empty() {
-                self.error(file, user.line, "authority.users: expected NAME@HOST");
+                self.report_error(file, user.line, "authority.users: expected NAME@HOST");
                 continue;
             }
-            for entry in entries(Some(user)) {
+            for entry in map_entries(Some(user)) {
                 if !["user", "password", "admin", "authorizedSchemas"].contains(&&*entry.key) {
-                    self.ignored(file, entry.line, &format!("authority.users.{}", entry.key));
+                    self.report_ignored(
+                        file,
+                        entry.line,
+                        &format!("authority.users.{}", entry.key),
+                    );
                 }
             }
-            let schemas = of("authorizedSchemas");
+            let schemas = field_text("authorizedSchemas");
             let databases = (!schemas.is_empty()).then(|| {
                 schemas
                     .split(',')
@@ -77,35 +84,35 @@ impl Reader {
                 name,
                 host,
                 password,
-                is_admin: of("admin") == "true",
+                is_admin: field_text("admin") == "true",
                 databases,
             });
         }
     }
 
-    fn privilege(&mut self, file: &Path, node: &Node) {
-        let kind = node.get("type").map(text_of).unwrap_or_default();
+    fn read_privilege(&mut self, file: &Path, node: &Node) {
+        let kind = node.get("type").map(scalar_text).unwrap_or_default();
         match &*kind.to_ascii_uppercase() {
             // NATIVE meant the privileges of the data sources' accounts, which apply in any case.
             "ALL_PERMITTED" | "ALL_PRIVILEGES_PERMITTED" | "NATIVE" => return,
             "DATABASE_PERMITTED" | "SCHEMA_PERMITTED" | "SCHEMA_PRIVILEGES_PERMITTED" => {}
-            _ => return self.error(file, node.line, format!("authority.privilege: unknown type '{kind}'; use ALL_PERMITTED or DATABASE_PERMITTED")),
+            _ => return self.report_error(file, node.line, format!("authority.privilege: unknown type '{kind}'; use ALL_PERMITTED or DATABASE_PERMITTED")),
         }
         let keys = ["user-database-mappings", "user-schema-mappings"];
         let Some(list) = keys.iter().find_map(|key| node.get("props")?.get(key)) else {
-            return self.error(
+            return self.report_error(
                 file,
                 node.line,
                 "authority.privilege: props.user-database-mappings is missing",
             );
         };
         let mut mappings = Vec::new();
-        for item in text_of(list)
+        for item in scalar_text(list)
             .split(',')
             .filter(|item| !item.trim().is_empty())
         {
             let Some((account, database)) = item.split_once('=') else {
-                self.error(
+                self.report_error(
                     file,
                     list.line,
                     format!(
@@ -115,9 +122,9 @@ impl Reader {
                 );
                 continue;
             };
-            let (name, host) = grantee(account);
-            mappings.push(Mapping {
-                place: (file.to_owned(), list.line),
+            let (name, host) = split_grantee(account);
+            mappings.push(DatabaseMapping {
+                location: (file.to_owned(), list.line),
                 name,
                 host,
                 database: database.trim().to_owned(),
@@ -127,21 +134,22 @@ impl Reader {
     }
 
     /// Restricts each user, except for administrators, to the databases of its mappings.
-    pub(super) fn grant(&mut self, databases: &[LogicalDatabase]) {
+    pub(super) fn apply_database_mappings(&mut self, databases: &[LogicalDatabase]) {
         let Some(mappings) = self.mappings.take() else {
             return;
         };
-        let applies = |mapping: &Mapping, user: &User| {
+        let applies = |mapping: &DatabaseMapping, user: &User| {
             mapping.name.eq_ignore_ascii_case(&user.name)
                 && (mapping.host == "%" || mapping.host.eq_ignore_ascii_case(&user.host))
         };
         for user in &mut self.users {
-            let own = mappings.iter().filter(|mapping| applies(mapping, user));
-            let own: Vec<String> = own.map(|mapping| mapping.database.clone()).collect();
-            user.databases = (!user.is_admin && !own.iter().any(|name| name == "*")).then_some(own);
+            let granted = mappings.iter().filter(|mapping| applies(mapping, user));
+            let granted: Vec<String> = granted.map(|mapping| mapping.database.clone()).collect();
+            user.databases =
+                (!user.is_admin && !granted.iter().any(|name| name == "*")).then_some(granted);
         }
-        for mapping @ Mapping {
-            place: (file, line),
+        for mapping @ DatabaseMapping {
+            location: (file, line),
             name,
             host,
             database,
@@ -152,13 +160,13 @@ impl Reader {
             } else if database != "*"
                 && !databases
                     .iter()
-                    .any(|it| it.name.eq_ignore_ascii_case(database))
+                    .any(|candidate| candidate.name.eq_ignore_ascii_case(database))
             {
                 format!("database {database}")
             } else {
                 continue;
             };
-            self.problem(
+            self.report(
                 file,
                 *line,
                 format!("authority.privilege: there is no {unknown}"),

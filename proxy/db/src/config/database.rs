@@ -7,21 +7,21 @@ use diwan_document::{Node, TAG, Value};
 use diwan_sharding::Rules;
 
 use super::groups::{Group, read_groups};
-use super::reader::{Reader, entries, text_of};
+use super::reader::{ConfigReader, map_entries, scalar_text};
 use super::url::unused_options;
 use super::{DataSource, LogicalDatabase, Severity};
 
 /// Default `maxPoolSize` of a data source.
-const CONNECTIONS_MAX: usize = 50;
+const DEFAULT_POOL_SIZE: usize = 50;
 
 /// The keys of a data source, each followed by its alternative names.
-const URL: [&str; 2] = ["url", "jdbcUrl"];
-const USER: [&str; 2] = ["username", "user"];
-const POOL_SIZE: [&str; 2] = ["maxPoolSize", "maximumPoolSize"];
+const URL_KEYS: [&str; 2] = ["url", "jdbcUrl"];
+const USER_KEYS: [&str; 2] = ["username", "user"];
+const POOL_SIZE_KEYS: [&str; 2] = ["maxPoolSize", "maximumPoolSize"];
 
 /// The keys of one file that define a logical database.
 #[derive(Default)]
-pub(super) struct Section {
+pub(super) struct DatabaseSection {
     pub(super) file: PathBuf,
     /// The line and value of `databaseName`.
     pub(super) name: Option<(u32, String)>,
@@ -30,7 +30,7 @@ pub(super) struct Section {
 }
 
 fn is_group_rule(rule: &Node) -> bool {
-    let tag = rule.get(TAG).map(text_of).unwrap_or_default();
+    let tag = rule.get(TAG).map(scalar_text).unwrap_or_default();
     tag == "READWRITE_SPLITTING" || tag == "REPLICA_QUERY"
 }
 
@@ -40,61 +40,71 @@ fn logical_sources<'a>(sources: &'a [DataSource], groups: &'a [Group]) -> Vec<&'
         .iter()
         .flat_map(|group| group.replicas.iter().chain([&group.primary]))
         .collect();
-    let alone = sources
+    let ungrouped = sources
         .iter()
         .map(|source| &source.name)
         .filter(|name| !members.contains(name));
     groups
         .iter()
         .map(|group| &group.name)
-        .chain(alone)
+        .chain(ungrouped)
         .map(|name| &**name)
         .collect()
 }
 
-impl Reader {
+impl ConfigReader {
     /// Reads `dataSources`. `common` holds the defaults of `dataSourceCommon`.
-    pub(super) fn sources(&mut self, section: &mut Section, node: &Node, common: Option<&Node>) {
+    pub(super) fn read_data_sources(
+        &mut self,
+        section: &mut DatabaseSection,
+        node: &Node,
+        common: Option<&Node>,
+    ) {
         let file = &section.file;
         if !matches!(node.value, Value::Map(_) | Value::Null) {
-            return self.error(file, node.line, "dataSources must be a mapping");
+            return self.report_error(file, node.line, "dataSources must be a mapping");
         }
-        for entry in entries(Some(node)) {
-            let of = |keys: &[&str]| {
+        for entry in map_entries(Some(node)) {
+            let field_text = |keys: &[&str]| {
                 let mut nodes = [&entry.node].into_iter().chain(common);
                 nodes
                     .find_map(|node| keys.iter().find_map(|key| node.get(key)))
-                    .map(text_of)
+                    .map(scalar_text)
                     .unwrap_or_default()
             };
-            let (url, place) = (of(&URL), format!("dataSources.{}", entry.key));
-            match DataSource::from_url(&url, &of(&USER), &of(&["password"])) {
+            let (url, key_path) = (field_text(&URL_KEYS), format!("dataSources.{}", entry.key));
+            match DataSource::from_url(&url, &field_text(&USER_KEYS), &field_text(&["password"])) {
                 Ok(source) => section.sources.push(DataSource {
                     name: entry.key.clone(),
-                    connections_max: of(&POOL_SIZE).parse().unwrap_or(CONNECTIONS_MAX).max(1),
+                    connections_max: field_text(&POOL_SIZE_KEYS)
+                        .parse()
+                        .unwrap_or(DEFAULT_POOL_SIZE)
+                        .max(1),
                     ..source
                 }),
-                Err(why) => self.error(file, entry.line, format!("{place}.url: {why}")),
+                Err(reason) => {
+                    self.report_error(file, entry.line, format!("{key_path}.url: {reason}"))
+                }
             }
             let is_used = |key: &&str| {
-                [URL, USER, POOL_SIZE, ["password", TAG]]
+                [URL_KEYS, USER_KEYS, POOL_SIZE_KEYS, ["password", TAG]]
                     .iter()
                     .any(|keys| keys.contains(key))
             };
-            let keys = entries(Some(&entry.node))
+            let keys = map_entries(Some(&entry.node))
                 .iter()
-                .chain(entries(common))
+                .chain(map_entries(common))
                 .map(|entry| &*entry.key);
-            for (what, unused) in [
+            for (kind, unused) in [
                 ("keys", keys.filter(|key| !is_used(key)).collect()),
                 ("URL options", unused_options(&url)),
             ] {
                 if !Vec::is_empty(&unused) {
-                    self.problem(
+                    self.report(
                         file,
                         entry.line,
                         format!(
-                            "{place}: these {what} have no effect: {}",
+                            "{key_path}: these {kind} have no effect: {}",
                             unused.join(", ")
                         ),
                         Severity::Note,
@@ -105,7 +115,7 @@ impl Reader {
     }
 
     /// Returns the logical databases and all their data sources.
-    pub(super) fn databases(&mut self) -> (Vec<LogicalDatabase>, Vec<DataSource>) {
+    pub(super) fn build_databases(&mut self) -> (Vec<LogicalDatabase>, Vec<DataSource>) {
         let sections = self.one_section_per_database();
         let is_shared = |name: &str| {
             let owners = sections
@@ -117,7 +127,7 @@ impl Reader {
         for section in &sections {
             let (line, name) = match (&section.name, section.sources.first()) {
                 (Some((line, name)), None) => {
-                    self.ignored(
+                    self.report_ignored(
                         &section.file,
                         *line,
                         &format!("the database {name}, which has no data sources,"),
@@ -129,28 +139,30 @@ impl Reader {
                 (None, Some(first)) => (1, first.database.clone()),
             };
             if section.name.is_some() && name.is_empty() {
-                self.error(&section.file, line, "databaseName is empty");
+                self.report_error(&section.file, line, "databaseName is empty");
             }
             if databases
                 .iter()
                 .any(|other| other.name.eq_ignore_ascii_case(&name))
             {
-                self.error(
+                self.report_error(
                     &section.file,
                     line,
                     format!("the database {name} is defined twice"),
                 );
             }
-            let (groups, rules) = self.rules(section);
-            let mut own = Vec::new();
+            let (groups, rules) = self.read_rules(section);
+            let mut source_indexes = Vec::new();
             for source in &section.sources {
-                let written = groups.iter().find(|group| group.primary == source.name);
-                let read = groups
+                let as_primary = groups.iter().find(|group| group.primary == source.name);
+                let as_replica = groups
                     .iter()
                     .find(|group| group.replicas.contains(&source.name));
-                let shard = written.or(read).map_or(&source.name, |group| &group.name);
+                let shard = as_primary
+                    .or(as_replica)
+                    .map_or(&source.name, |group| &group.name);
 
-                own.push((source.name.clone(), sources.len()));
+                source_indexes.push((source.name.clone(), sources.len()));
                 sources.push(DataSource {
                     // The decision log and the metrics identify a data source by its name.
                     name: if is_shared(&source.name) {
@@ -158,14 +170,14 @@ impl Reader {
                     } else {
                         source.name.clone()
                     },
-                    is_replica: written.is_none() && read.is_some(),
+                    is_replica: as_primary.is_none() && as_replica.is_some(),
                     shard: format!("{name}.{shard}"),
                     ..source.clone()
                 });
             }
             databases.push(LogicalDatabase {
                 name,
-                sources: own,
+                sources: source_indexes,
                 groups,
                 rules,
             });
@@ -174,7 +186,7 @@ impl Reader {
     }
 
     /// Returns the sections. The keys of a proxy's only database may be spread over several files.
-    fn one_section_per_database(&mut self) -> Vec<Section> {
+    fn one_section_per_database(&mut self) -> Vec<DatabaseSection> {
         let sections = std::mem::take(&mut self.sections);
         if sections
             .iter()
@@ -183,7 +195,7 @@ impl Reader {
             > 1
         {
             for section in sections.iter().filter(|section| section.name.is_none()) {
-                self.error(
+                self.report_error(
                     &section.file,
                     1,
                     "databaseName is missing, and there are several databases",
@@ -191,31 +203,31 @@ impl Reader {
             }
             return sections;
         }
-        let mut whole = Section::default();
+        let mut merged = DatabaseSection::default();
         for section in sections {
-            if !section.rules.is_empty() && !whole.rules.is_empty() {
-                self.error(
+            if !section.rules.is_empty() && !merged.rules.is_empty() {
+                self.report_error(
                     &section.file,
                     section.rules[0].line,
                     "rules are defined twice",
                 );
-            } else if !section.rules.is_empty() || whole.file.as_os_str().is_empty() {
-                (whole.file, whole.rules) = (section.file, section.rules);
+            } else if !section.rules.is_empty() || merged.file.as_os_str().is_empty() {
+                (merged.file, merged.rules) = (section.file, section.rules);
             }
-            whole.name = whole.name.or(section.name);
-            whole.sources.extend(section.sources);
+            merged.name = merged.name.or(section.name);
+            merged.sources.extend(section.sources);
         }
-        vec![whole]
+        vec![merged]
     }
 
-    fn rules(&mut self, section: &Section) -> (Vec<Group>, Rules) {
+    fn read_rules(&mut self, section: &DatabaseSection) -> (Vec<Group>, Rules) {
         let file = &section.file;
         let mut groups: Vec<Group> = Vec::new();
         for rule in section.rules.iter().filter(|rule| is_group_rule(rule)) {
-            for group in read_groups(rule, &mut |line, text| self.error(file, line, text)) {
+            for group in read_groups(rule, &mut |line, text| self.report_error(file, line, text)) {
                 for name in group.replicas.iter().chain([&group.primary]) {
                     if !section.sources.iter().any(|source| source.name == *name) {
-                        self.error(
+                        self.report_error(
                             file,
                             rule.line,
                             format!("{}: unknown data source {name}", group.name),
@@ -227,32 +239,33 @@ impl Reader {
                         "{} and {} share a data source, which followPrimary does not allow",
                         other.name, group.name
                     );
-                    self.error(file, rule.line, text);
+                    self.report_error(file, rule.line, text);
                 }
                 groups.push(group);
             }
         }
         let is_placement = |rule: &Node| {
             matches!(
-                rule.get(TAG).map(text_of).as_deref(),
+                rule.get(TAG).map(scalar_text).as_deref(),
                 Some("SINGLE" | "BROADCAST")
             )
         };
         // These two rules have no effect with a single data source.
         let is_plain = section.sources.len() == 1 && section.rules.iter().all(is_placement);
-        let others: Vec<&Node> = section
+        let table_rules: Vec<&Node> = section
             .rules
             .iter()
             .filter(|rule| !is_plain && !is_group_rule(rule))
             .collect();
-        let (rules, problems) = Rules::read(&others, &logical_sources(&section.sources, &groups));
-        for problem in problems {
-            let severity = if problem.is_fatal {
+        let (rules, diagnostics) =
+            Rules::read(&table_rules, &logical_sources(&section.sources, &groups));
+        for diagnostic in diagnostics {
+            let severity = if diagnostic.is_fatal {
                 Severity::Error
             } else {
                 Severity::Warning
             };
-            self.problem(file, problem.line, problem.text, severity);
+            self.report(file, diagnostic.line, diagnostic.text, severity);
         }
         (groups, rules)
     }

@@ -8,7 +8,7 @@ use diwan_sharding::{Rejection, write_yaml};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-use super::reader::{entries, text_of};
+use super::reader::{map_entries, scalar_text};
 
 /// The top-level keys that define a logical database.
 const DATABASE_KEYS: [&str; 5] = [
@@ -42,13 +42,13 @@ impl ConfigFile {
     fn root_for(&self, database: &str) -> Option<Node> {
         let root = parse(&self.text, true).ok()?;
         let name = root.get("databaseName").or(root.get("schemaName"));
-        name.is_none_or(|name| text_of(name) == database)
+        name.is_none_or(|name| scalar_text(name) == database)
             .then_some(root)
     }
 }
 
 /// Returns a hash of the contents of the files.
-pub(crate) fn fingerprint(files: &[ConfigFile]) -> String {
+pub(crate) fn content_fingerprint(files: &[ConfigFile]) -> String {
     let mut hash = Context::new(&SHA256);
     files
         .iter()
@@ -88,14 +88,14 @@ fn has_table_rules(root: &Node) -> bool {
     rules
         .iter()
         .filter_map(|rule| rule.get(TAG))
-        .any(|tag| tags.contains(&&*text_of(tag)))
+        .any(|tag| tags.contains(&&*scalar_text(tag)))
 }
 
 /// Returns the definition of a logical database, which may be spread over several files.
 pub(crate) fn export_database(files: &[ConfigFile], database: &str) -> Node {
     let mut exported: Vec<diwan_document::Entry> = Vec::new();
     for root in files.iter().filter_map(|file| file.root_for(database)) {
-        for entry in entries(Some(&root)) {
+        for entry in map_entries(Some(&root)) {
             if !DATABASE_KEYS.contains(&&*entry.key)
                 || entry.key == "rules" && !has_table_rules(&root)
             {
@@ -104,7 +104,9 @@ pub(crate) fn export_database(files: &[ConfigFile], database: &str) -> Node {
 
             let earlier = exported.iter_mut().find(|earlier| earlier.key == entry.key);
             match earlier.map(|earlier| &mut earlier.node.value) {
-                Some(Value::Map(earlier)) => earlier.extend_from_slice(entries(Some(&entry.node))),
+                Some(Value::Map(earlier)) => {
+                    earlier.extend_from_slice(map_entries(Some(&entry.node)))
+                }
                 _ => exported.push(entry.clone()),
             }
         }

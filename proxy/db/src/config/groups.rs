@@ -3,7 +3,7 @@
 
 use diwan_document::{Node, Value};
 
-use super::reader::text_of;
+use super::reader::scalar_text;
 
 /// A primary and the replicas that may serve its reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,12 +42,15 @@ fn defaults_to_primary(rule: &Node, group: &Node) -> bool {
         .any(|key| group.get(key).is_some());
     let name = group
         .get("loadBalancerName")
-        .map(text_of)
+        .map(scalar_text)
         .unwrap_or_default();
     let kind = rule
         .get("loadBalancers")
-        .and_then(|all| all.get(&name)?.get("type"));
-    let kind = kind.map(text_of).unwrap_or_default().to_ascii_uppercase();
+        .and_then(|balancers| balancers.get(&name)?.get("type"));
+    let kind = kind
+        .map(scalar_text)
+        .unwrap_or_default()
+        .to_ascii_uppercase();
 
     has_old_keys && !kind.starts_with("TRANSACTION_") && !kind.starts_with("FIXED_REPLICA_")
 }
@@ -72,13 +75,13 @@ pub enum LoadBalancer {
     Weighted(Vec<u32>),
 }
 
-/// Parses one `!READWRITE_SPLITTING` rule. Calls `problem` with the line and message of each error.
-pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) -> Vec<Group> {
+/// Parses one `!READWRITE_SPLITTING` rule. Calls `report_error` with the line and message of each error.
+pub(super) fn read_groups(rule: &Node, report_error: &mut impl FnMut(u32, String)) -> Vec<Group> {
     let node = rule
         .get("dataSourceGroups")
         .or_else(|| rule.get("dataSources"));
     let Some(Value::Map(entries)) = node.map(|node| &node.value) else {
-        problem(
+        report_error(
             rule.line,
             "!READWRITE_SPLITTING: dataSourceGroups is missing".into(),
         );
@@ -86,7 +89,7 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
     };
     let mut groups = Vec::new();
     for entry in entries {
-        let text = |key: &str| entry.node.get(key).map(text_of).unwrap_or_default();
+        let text = |key: &str| entry.node.get(key).map(scalar_text).unwrap_or_default();
         // The names are in `props` in 5.1, and in `staticStrategy` in 5.2 and 5.3.
         let holders = [
             Some(&entry.node),
@@ -99,8 +102,8 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
                 .flatten()
                 .find_map(|node| keys.iter().find_map(|key| node.get(key)))
         };
-        let mut wrong = |text: String| {
-            problem(
+        let mut report_group_error = |text: String| {
+            report_error(
                 entry.line,
                 format!("dataSourceGroups.{}: {text}", entry.key),
             );
@@ -121,7 +124,7 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
                 .map(Node::items)
                 .unwrap_or_default()
                 .iter()
-                .map(text_of)
+                .map(scalar_text)
                 .collect(),
         };
         let primary = find([
@@ -129,10 +132,10 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
             "write-data-source-name",
             "primaryDataSourceName",
         ])
-        .map(text_of)
+        .map(scalar_text)
         .unwrap_or_default();
         if primary.is_empty() || replicas.is_empty() {
-            wrong("writeDataSourceName and readDataSourceNames are required; the discovery of servers is not supported".into());
+            report_group_error("writeDataSourceName and readDataSourceNames are required; the discovery of servers is not supported".into());
             continue;
         }
         let in_transaction = match &*text("transactionalReadQueryStrategy") {
@@ -142,15 +145,17 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
             // different snapshot. Diwan always keeps one replica for the whole transaction.
             "" | "DYNAMIC" | "FIXED" => InTransaction::Replica,
             other => {
-                wrong(format!("unknown transactionalReadQueryStrategy {other}"));
+                report_group_error(format!("unknown transactionalReadQueryStrategy {other}"));
                 continue;
             }
         };
         let balancer = match &*text("loadBalancerName") {
             "" => LoadBalancer::RoundRobin,
             name => {
-                let node = rule.get("loadBalancers").and_then(|all| all.get(name));
-                let kind = node.and_then(|node| node.get("type")).map(text_of);
+                let node = rule
+                    .get("loadBalancers")
+                    .and_then(|balancers| balancers.get(name));
+                let kind = node.and_then(|node| node.get("type")).map(scalar_text);
                 let props = node.and_then(|node| node.get("props"));
                 // Before 5.4, a prefix of the type selected the routing of reads in a transaction.
                 let kind = kind.unwrap_or_default().to_ascii_uppercase();
@@ -162,13 +167,13 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
                     "RANDOM" => LoadBalancer::Random,
                     "WEIGHT" => {
                         let weight = |name: &String| {
-                            let text = props.and_then(|props| props.get(name)).map(text_of);
+                            let text = props.and_then(|props| props.get(name)).map(scalar_text);
                             text.and_then(|text| text.parse::<f64>().ok())
                                 .map_or(0, |weight| weight.ceil() as u32)
                         };
                         let weights: Vec<u32> = replicas.iter().map(weight).collect();
                         if weights.iter().all(|weight| *weight == 0) {
-                            wrong(format!("loadBalancers.{name}.props has no weight"));
+                            report_group_error(format!("loadBalancers.{name}.props has no weight"));
                         }
                         LoadBalancer::Weighted(weights)
                     }
@@ -176,7 +181,7 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
                         LoadBalancer::RoundRobin
                     }
                     _ => {
-                        wrong(format!("unknown load balancer {name}"));
+                        report_group_error(format!("unknown load balancer {name}"));
                         continue;
                     }
                 }
@@ -186,7 +191,7 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
             "true" => true,
             "" | "false" => false,
             other => {
-                wrong(format!("followPrimary must be true or false, not {other}"));
+                report_group_error(format!("followPrimary must be true or false, not {other}"));
                 continue;
             }
         };

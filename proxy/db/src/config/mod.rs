@@ -10,9 +10,11 @@ mod url;
 
 use std::fmt;
 
-pub(crate) use file::{ConfigFile, edit_database, export_database, fingerprint, omits_changes};
+pub(crate) use file::{
+    ConfigFile, content_fingerprint, edit_database, export_database, omits_changes,
+};
 pub use groups::{Group, InTransaction, LoadBalancer};
-pub use reader::load;
+pub use reader::load_settings;
 pub(crate) use reader::read_files;
 
 use diwan_mysql::rsa::PublicKey;
@@ -72,9 +74,11 @@ impl User {
     /// Returns whether the user may use a logical database.
     #[must_use]
     pub fn may_use(&self, database: &str) -> bool {
-        self.databases
-            .as_ref()
-            .is_none_or(|all| all.iter().any(|name| name.eq_ignore_ascii_case(database)))
+        self.databases.as_ref().is_none_or(|allowed| {
+            allowed
+                .iter()
+                .any(|name| name.eq_ignore_ascii_case(database))
+        })
     }
 }
 
@@ -135,14 +139,14 @@ pub enum TransactionKind {
 
 /// Limits on the rows that one query may copy into temporary tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Budget {
+pub struct FederationBudget {
     /// Maximum number of rows.
     pub rows: u64,
     /// Maximum size of the rows, in bytes.
     pub bytes: u64,
 }
 
-impl Default for Budget {
+impl Default for FederationBudget {
     fn default() -> Self {
         Self {
             rows: 20_000_000,
@@ -179,7 +183,7 @@ pub struct Settings {
     /// Accounts that may log in to the proxy.
     pub users: Vec<User>,
     /// Limits for queries that combine the rows of several shards on one server.
-    pub budget: Budget,
+    pub budget: FederationBudget,
     /// The `worker-id` of the SNOWFLAKE key generators.
     pub worker: Option<u16>,
     /// Whether a change to these settings is rejected if it would misplace existing rows.

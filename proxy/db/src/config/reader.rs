@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 
 use diwan_document::{Entry, Node, TAG, Value, parse};
 
-use super::authority::Mapping;
-use super::database::Section;
-use super::{Budget, ConfigFile, Diagnostic, Settings, Severity, TransactionKind, User};
+use super::authority::DatabaseMapping;
+use super::database::DatabaseSection;
+use super::{ConfigFile, Diagnostic, FederationBudget, Settings, Severity, TransactionKind, User};
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Top-level ShardingSphere keys that are accepted but ignored.
-const WITHOUT_EFFECT: [&str; 10] = [
+const IGNORED_KEYS: [&str; 10] = [
     "mode",
     "logging",
     "sqlParser",
@@ -26,7 +26,7 @@ const WITHOUT_EFFECT: [&str; 10] = [
 ];
 
 /// Rules of `server.yaml` before 5.3 that are accepted but ignored.
-const RULES_WITHOUT_EFFECT: [&str; 5] = [
+const IGNORED_RULES: [&str; 5] = [
     "SQL_PARSER",
     "SQL_TRANSLATOR",
     "SQL_FEDERATION",
@@ -35,15 +35,15 @@ const RULES_WITHOUT_EFFECT: [&str; 5] = [
 ];
 
 #[derive(Default)]
-pub(super) struct Reader {
-    problems: Vec<Diagnostic>,
+pub(super) struct ConfigReader {
+    diagnostics: Vec<Diagnostic>,
     /// The keys of each file that define a logical database.
-    pub(super) sections: Vec<Section>,
+    pub(super) sections: Vec<DatabaseSection>,
     transactions: TransactionKind,
     pub(super) users: Vec<User>,
     /// The databases of each user, or `None` if all users may use all databases.
-    pub(super) mappings: Option<Vec<Mapping>>,
-    budget: Budget,
+    pub(super) mappings: Option<Vec<DatabaseMapping>>,
+    budget: FederationBudget,
     worker: Option<u16>,
     skips_verification: bool,
     files: Vec<ConfigFile>,
@@ -54,38 +54,41 @@ pub(super) struct Reader {
 /// # Errors
 ///
 /// Returns all diagnostics if at least one of them is an error.
-pub fn load(path: &Path) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>> {
-    let mut reader = Reader::default();
-    for file in reader.files(path) {
-        reader.file(&file);
+pub fn load_settings(path: &Path) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>> {
+    let mut reader = ConfigReader::default();
+    for file in reader.list_config_files(path) {
+        reader.read_file(&file);
     }
-    finish(reader, path)
+    build_settings(reader, path)
 }
 
-/// Like [`load`], but for the contents of the files.
+/// Like [`load_settings`], but for the contents of the files.
 pub(crate) fn read_files(files: &[ConfigFile]) -> Result<Settings, Vec<Diagnostic>> {
-    let mut reader = Reader::default();
+    let mut reader = ConfigReader::default();
     for file in files {
-        reader.text(Path::new(&file.name), &file.text);
+        reader.read_text(Path::new(&file.name), &file.text);
     }
-    finish(reader, Path::new("configuration")).map(|(settings, _)| settings)
+    build_settings(reader, Path::new("configuration")).map(|(settings, _)| settings)
 }
 
-fn finish(mut reader: Reader, path: &Path) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>> {
+fn build_settings(
+    mut reader: ConfigReader,
+    path: &Path,
+) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>> {
     if reader.users.is_empty() {
-        reader.error(path, 1, "authority.users: at least one user is required");
+        reader.report_error(path, 1, "authority.users: at least one user is required");
     }
-    let (databases, sources) = reader.databases();
+    let (databases, sources) = reader.build_databases();
     if sources.is_empty() {
-        reader.error(path, 1, "dataSources: at least one data source is required");
+        reader.report_error(path, 1, "dataSources: at least one data source is required");
     }
-    reader.grant(&databases);
+    reader.apply_database_mappings(&databases);
     if reader
-        .problems
+        .diagnostics
         .iter()
-        .any(|problem| problem.severity == Severity::Error)
+        .any(|diagnostic| diagnostic.severity == Severity::Error)
     {
-        return Err(reader.problems);
+        return Err(reader.diagnostics);
     }
     // A relay does not read statements, so it can apply neither privileges nor column rules.
     let needs_checks =
@@ -101,18 +104,18 @@ fn finish(mut reader: Reader, path: &Path) -> Result<(Settings, Vec<Diagnostic>)
         verifies_changes: !reader.skips_verification,
         files: reader.files,
     };
-    Ok((settings, reader.problems))
+    Ok((settings, reader.diagnostics))
 }
 
-impl Reader {
-    pub(super) fn problem(
+impl ConfigReader {
+    pub(super) fn report(
         &mut self,
         file: &Path,
         line: u32,
         text: impl Into<String>,
         severity: Severity,
     ) {
-        self.problems.push(Diagnostic {
+        self.diagnostics.push(Diagnostic {
             file: file.display().to_string(),
             line,
             text: text.into(),
@@ -120,19 +123,19 @@ impl Reader {
         });
     }
 
-    pub(super) fn error(&mut self, file: &Path, line: u32, text: impl Into<String>) {
-        self.problem(file, line, text, Severity::Error);
+    pub(super) fn report_error(&mut self, file: &Path, line: u32, text: impl Into<String>) {
+        self.report(file, line, text, Severity::Error);
     }
 
-    pub(super) fn ignored(&mut self, file: &Path, line: u32, key: &str) {
-        self.problem(file, line, format!("{key} is ignored"), Severity::Warning);
+    pub(super) fn report_ignored(&mut self, file: &Path, line: u32, key: &str) {
+        self.report(file, line, format!("{key} is ignored"), Severity::Warning);
     }
 
-    fn files(&mut self, path: &Path) -> Vec<PathBuf> {
-        let Ok(folder) = fs::read_dir(path) else {
+    fn list_config_files(&mut self, path: &Path) -> Vec<PathBuf> {
+        let Ok(directory) = fs::read_dir(path) else {
             return vec![path.to_owned()];
         };
-        let is_ours = |path: &PathBuf| {
+        let is_config_file = |path: &PathBuf| {
             let name = path
                 .file_name()
                 .and_then(|name| name.to_str())
@@ -142,11 +145,11 @@ impl Reader {
             name.ends_with(".yaml")
                 && (is_database || name == "global.yaml" || name == "server.yaml")
         };
-        let mut files: Vec<PathBuf> = folder.flatten().map(|entry| entry.path()).collect();
-        files.retain(is_ours);
+        let mut files: Vec<PathBuf> = directory.flatten().map(|entry| entry.path()).collect();
+        files.retain(is_config_file);
         files.sort();
         if files.is_empty() {
-            self.error(
+            self.report_error(
                 path,
                 1,
                 "the directory contains neither global.yaml nor database-*.yaml",
@@ -155,7 +158,7 @@ impl Reader {
         files
     }
 
-    fn file(&mut self, file: &Path) {
+    fn read_file(&mut self, file: &Path) {
         let text = match fs::metadata(file) {
             Ok(metadata) if metadata.len() > FILE_BYTES_MAX => {
                 Err("the file is too large".to_owned())
@@ -163,49 +166,53 @@ impl Reader {
             // A comment may be in another encoding than UTF-8, such as GBK.
             _ => fs::read(file)
                 .map_err(|error| error.to_string())
-                .and_then(|bytes| without_foreign_comments(&bytes)),
+                .and_then(|bytes| decode_skipping_non_utf8_comments(&bytes)),
         };
         match text {
-            Ok(text) => self.text(file, &text),
-            Err(why) => self.error(file, 1, why),
+            Ok(text) => self.read_text(file, &text),
+            Err(reason) => self.report_error(file, 1, reason),
         }
     }
 
-    fn text(&mut self, file: &Path, text: &str) {
+    fn read_text(&mut self, file: &Path, text: &str) {
         let root = match parse(text, true) {
             Ok(root) => root,
-            Err(malformed) => return self.error(file, malformed.line, malformed.problem),
+            Err(malformed) => return self.report_error(file, malformed.line, malformed.problem),
         };
         self.files.push(ConfigFile::new(file, &root));
 
         // ShardingSphere ships example files that consist only of comments.
         if !matches!(root.value, Value::Map(_) | Value::Null) {
-            return self.error(
+            return self.report_error(
                 file,
                 root.line,
                 "the top level of the file must be a mapping",
             );
         }
-        let mut section = Section {
+        let mut section = DatabaseSection {
             file: file.to_owned(),
-            ..Section::default()
+            ..DatabaseSection::default()
         };
-        for entry in entries(Some(&root)) {
+        for entry in map_entries(Some(&root)) {
             let node = &entry.node;
             match &*entry.key {
-                "databaseName" | "schemaName" => section.name = Some((entry.line, text_of(node))),
-                "dataSources" => self.sources(&mut section, node, root.get("dataSourceCommon")),
+                "databaseName" | "schemaName" => {
+                    section.name = Some((entry.line, scalar_text(node)))
+                }
+                "dataSources" => {
+                    self.read_data_sources(&mut section, node, root.get("dataSourceCommon"))
+                }
                 "dataSourceCommon" => {}
                 "rules" => node
                     .items()
                     .iter()
-                    .for_each(|rule| self.rule(&mut section, rule)),
-                "transaction" => self.transaction(file, node),
-                "authority" | "authentication" => self.authority(file, node),
-                "users" => self.users(file, node),
-                "props" => self.properties(file, entry),
-                key if WITHOUT_EFFECT.contains(&key) => self.ignored(file, entry.line, key),
-                key => self.error(file, entry.line, format!("unknown key {key}")),
+                    .for_each(|rule| self.read_rule(&mut section, rule)),
+                "transaction" => self.read_transaction(file, node),
+                "authority" | "authentication" => self.read_authority(file, node),
+                "users" => self.read_users(file, node),
+                "props" => self.read_properties(file, entry),
+                key if IGNORED_KEYS.contains(&key) => self.report_ignored(file, entry.line, key),
+                key => self.report_error(file, entry.line, format!("unknown key {key}")),
             }
         }
         if section.name.is_some() || !section.sources.is_empty() || !section.rules.is_empty() {
@@ -214,74 +221,77 @@ impl Reader {
     }
 
     /// Reads an item of `rules`. Before 5.3, that list also held the global settings.
-    fn rule(&mut self, section: &mut Section, rule: &Node) {
-        match &*rule.get(TAG).map(text_of).unwrap_or_default() {
-            "AUTHORITY" => self.authority(&section.file, rule),
-            "TRANSACTION" => self.transaction(&section.file, rule),
-            tag if RULES_WITHOUT_EFFECT.contains(&tag) => {
-                self.ignored(&section.file, rule.line, &format!("!{tag}"))
+    fn read_rule(&mut self, section: &mut DatabaseSection, rule: &Node) {
+        match &*rule.get(TAG).map(scalar_text).unwrap_or_default() {
+            "AUTHORITY" => self.read_authority(&section.file, rule),
+            "TRANSACTION" => self.read_transaction(&section.file, rule),
+            tag if IGNORED_RULES.contains(&tag) => {
+                self.report_ignored(&section.file, rule.line, &format!("!{tag}"))
             }
             _ => {
-                self.worker_id(&section.file, rule);
+                self.read_worker_id(&section.file, rule);
                 section.rules.push(rule.clone());
             }
         }
     }
 
     /// Reads the `worker-id` of a rule's key generators, which all use one ID.
-    fn worker_id(&mut self, file: &Path, rule: &Node) {
-        let generators = entries(rule.get("keyGenerators")).iter();
+    fn read_worker_id(&mut self, file: &Path, rule: &Node) {
+        let generators = map_entries(rule.get("keyGenerators")).iter();
         for node in generators.filter_map(|entry| entry.node.get("props")?.get("worker-id")) {
-            let worker = text_of(node).parse().ok().filter(|worker| *worker < 1024);
+            let worker = scalar_text(node)
+                .parse()
+                .ok()
+                .filter(|worker| *worker < 1024);
             self.worker = self.worker.or(worker);
             if worker.is_none() || worker != self.worker {
                 let text = "worker-id is ignored: the proxy uses the first one between 0 and 1023";
-                self.problem(file, node.line, text, Severity::Warning);
+                self.report(file, node.line, text, Severity::Warning);
             }
         }
     }
 
-    fn transaction(&mut self, file: &Path, node: &Node) {
-        self.transactions = match &*node.get("defaultType").map(text_of).unwrap_or_default() {
+    fn read_transaction(&mut self, file: &Path, node: &Node) {
+        self.transactions = match &*node.get("defaultType").map(scalar_text).unwrap_or_default() {
             "" | "XA" => TransactionKind::Xa,
             "LOCAL" => TransactionKind::Local,
             other => {
                 let text =
                     format!("transaction.defaultType: {other} is not supported; use XA or LOCAL");
-                return self.error(file, node.line, text);
+                return self.report_error(file, node.line, text);
             }
         };
     }
 
-    fn properties(&mut self, file: &Path, properties: &Entry) {
-        let mut others = Vec::new();
-        for entry in entries(Some(&properties.node)) {
+    fn read_properties(&mut self, file: &Path, properties: &Entry) {
+        let mut ignored_keys = Vec::new();
+        for entry in map_entries(Some(&properties.node)) {
             let limit = match &*entry.key {
                 "federation-max-rows" => &mut self.budget.rows,
                 "federation-max-bytes" => &mut self.budget.bytes,
                 "verify-rule-changes" => {
-                    self.skips_verification = text_of(&entry.node) == "false";
+                    self.skips_verification = scalar_text(&entry.node) == "false";
                     continue;
                 }
                 key => {
-                    others.push(key);
+                    ignored_keys.push(key);
                     continue;
                 }
             };
-            match text_of(&entry.node).parse() {
+            match scalar_text(&entry.node).parse() {
                 Ok(number) => *limit = number,
-                Err(_) => self.error(
+                Err(_) => self.report_error(
                     file,
                     entry.line,
                     format!("props.{} must be a whole number", entry.key),
                 ),
             }
         }
-        if !others.is_empty() {
-            self.problem(
+        if !ignored_keys.is_empty() {
+            self.report(
                 file,
                 properties.line,
-                format!("these props are ignored: {}", others.join(", ")),
+                format!("these props are ignored: {}", ignored_keys.join(", ")),
                 Severity::Warning,
             );
         }
@@ -289,7 +299,7 @@ impl Reader {
 }
 
 /// Decodes a file as UTF-8, without the comments that are not valid in that encoding.
-fn without_foreign_comments(bytes: &[u8]) -> Result<String, String> {
+fn decode_skipping_non_utf8_comments(bytes: &[u8]) -> Result<String, String> {
     let mut text = String::with_capacity(bytes.len());
     for (number, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
         let chunk = line.utf8_chunks().next();
@@ -304,14 +314,14 @@ fn without_foreign_comments(bytes: &[u8]) -> Result<String, String> {
 }
 
 /// Returns the entries of a mapping, or none if the node is something else.
-pub(super) fn entries(node: Option<&Node>) -> &[Entry] {
+pub(super) fn map_entries(node: Option<&Node>) -> &[Entry] {
     match node.map(|node| &node.value) {
         Some(Value::Map(entries)) => entries,
         _ => &[],
     }
 }
 
-pub(super) fn text_of(node: &Node) -> String {
+pub(super) fn scalar_text(node: &Node) -> String {
     match &node.value {
         Value::Text(text) | Value::Number(text) => text.clone(),
         Value::Bool(value) => value.to_string(),
@@ -325,14 +335,14 @@ mod tests {
     use crate::config::LoadBalancer;
 
     #[test]
-    fn a_configuration_of_shardingsphere_is_read_or_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("database-bank.yaml");
-        let global = folder.path().join("global.yaml");
+    fn shardingsphere_configuration_loads_and_reports_ignored_keys() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("database-bank.yaml");
+        let global = directory.path().join("global.yaml");
         fs::write(&global, "mode:\n  type: Standalone\nauthority:\n  users:\n    - user: ann@%\n      password: 123\n").unwrap();
         let text = "databaseName: bank\ndataSources:\n  ds_0:\n    url: jdbc:mysql://127.0.0.1:3411/accounts?useSSL=false\n    username: root\n    password: diwan\nrules:\n- !SINGLE\n  tables:\n    - \"*.*\"\n";
         fs::write(&file, text).unwrap();
-        let (settings, problems) = load(folder.path()).unwrap();
+        let (settings, diagnostics) = load_settings(directory.path()).unwrap();
         assert_eq!(
             (&*settings.databases[0].name, &*settings.sources[0].address),
             ("bank", "127.0.0.1:3411")
@@ -341,20 +351,20 @@ mod tests {
             (&*settings.sources[0].database, &*settings.users[0].password),
             ("accounts", "123")
         );
-        assert_eq!(problems.len(), 1);
+        assert_eq!(diagnostics.len(), 1);
         assert!(
-            problems[0]
+            diagnostics[0]
                 .to_string()
                 .ends_with("global.yaml:1: mode is ignored")
         );
 
         assert!(settings.is_relay);
-        assert!(load(&folder.path().join("none.yaml")).is_err());
+        assert!(load_settings(&directory.path().join("none.yaml")).is_err());
     }
 
     #[test]
     fn a_directory_of_release_5_1_is_read() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let database = |name: &str| {
             format!(
                 "\u{feff}schemaName: {name}\r\ndataSources:\r\n  ds_0:\r\n    url: jdbc:mysql://db/{name}?serverTimezone=UTC\r\n    \
@@ -370,9 +380,9 @@ mod tests {
             ("config-encrypt.yaml", "#schemaName: encrypt_db\n#\n"),
             ("logback.xml", "<configuration/>"),
         ] {
-            fs::write(folder.path().join(name), text).unwrap();
+            fs::write(directory.path().join(name), text).unwrap();
         }
-        let (settings, problems) = load(folder.path()).unwrap();
+        let (settings, diagnostics) = load_settings(directory.path()).unwrap();
         let sources = settings.sources.iter().map(|source| &*source.name);
         assert_eq!(Vec::from_iter(sources), ["shop.ds_0", "staff.ds_0"]);
         let [root, ann] = &settings.users[..] else {
@@ -381,14 +391,22 @@ mod tests {
         assert_eq!((&*root.password, &*ann.host), ("ro:ot", "%"));
         assert!(root.may_use("staff") && ann.may_use("shop") && !ann.may_use("staff"));
         assert_eq!(settings.transactions, TransactionKind::Local);
-        assert!(problems.iter().all(|it| it.severity == Severity::Note));
-        assert!(problems.iter().any(|it| it.text.contains("serverTimezone")));
+        assert!(
+            diagnostics
+                .iter()
+                .all(|diagnostic| diagnostic.severity == Severity::Note)
+        );
+        assert!(
+            diagnostics
+                .iter()
+                .any(|diagnostic| diagnostic.text.contains("serverTimezone"))
+        );
     }
 
     #[test]
     fn primaries_and_replicas_are_read() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("database-bank.yaml");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("database-bank.yaml");
         let source = |name: &str| {
             format!("  {name}:\n    url: jdbc:mysql://127.0.0.1:3411/{name}\n    maxPoolSize: 7\n")
         };
@@ -401,7 +419,7 @@ mod tests {
             source("three")
         );
         fs::write(&file, &text).unwrap();
-        let (settings, _) = load(&file).unwrap();
+        let (settings, _) = load_settings(&file).unwrap();
         let group = &settings.databases[0].groups[0];
         assert_eq!((&*group.name, &*group.primary), ("bank", "one"));
         assert_eq!(group.replicas, ["two", "three"]);
@@ -411,10 +429,10 @@ mod tests {
         assert!(!settings.is_relay);
 
         fs::write(&file, text.replace("[two, three]", "[two, four]")).unwrap();
-        let problems = load(&file).unwrap_err();
-        let said = problems
+        let diagnostics = load_settings(&file).unwrap_err();
+        let is_reported = diagnostics
             .iter()
-            .any(|it| it.text == "bank: unknown data source four");
-        assert!(said, "{problems:?}");
+            .any(|diagnostic| diagnostic.text == "bank: unknown data source four");
+        assert!(is_reported, "{diagnostics:?}");
     }
 }

@@ -10,7 +10,8 @@ use super::{DataSource, ServerKey};
 impl DataSource {
     /// Returns the settings of a single connection to the server of a JDBC URL.
     pub(crate) fn from_url(url: &str, user: &str, password: &str) -> Result<Self, String> {
-        let (address, database) = place(url).ok_or("expected jdbc:mysql://HOST:PORT/DATABASE")?;
+        let (address, database) =
+            parse_location(url).ok_or("expected jdbc:mysql://HOST:PORT/DATABASE")?;
         if address.contains(',') {
             return Err("several hosts are not supported; define a data source for each host, and a !READWRITE_SPLITTING group with followPrimary: true".into());
         }
@@ -21,11 +22,12 @@ impl DataSource {
             database,
             user: user.to_owned(),
             password: password.to_owned(),
-            tls: tls_of(url)?,
-            server_key: server_key_of(url)?,
+            tls: tls_from_url(url)?,
+            server_key: server_key_from_url(url)?,
             connections_max: 1,
-            allows_tls: option(url, "useSSL") != Some("false")
-                && option(url, "sslMode").is_none_or(|mode| mode.eq_ignore_ascii_case("PREFERRED")),
+            allows_tls: url_option(url, "useSSL") != Some("false")
+                && url_option(url, "sslMode")
+                    .is_none_or(|mode| mode.eq_ignore_ascii_case("PREFERRED")),
             session_variables: session_variables(url),
             is_replica: false,
             shard: String::new(),
@@ -34,7 +36,7 @@ impl DataSource {
 
     /// Returns the same data source with TLS, without verifying the server's certificate.
     pub(crate) fn with_tls(&self) -> Option<Self> {
-        let tls = tls_of(&format!("jdbc:mysql://{}/?sslMode=REQUIRED", self.address)).ok()?;
+        let tls = tls_from_url(&format!("jdbc:mysql://{}/?sslMode=REQUIRED", self.address)).ok()?;
         Some(Self {
             tls,
             ..self.clone()
@@ -43,7 +45,7 @@ impl DataSource {
 }
 
 /// The URL options that the proxy applies.
-const OPTIONS: [&str; 7] = [
+const SUPPORTED_OPTIONS: [&str; 7] = [
     "sslMode",
     "useSSL",
     "serverSslCert",
@@ -53,17 +55,17 @@ const OPTIONS: [&str; 7] = [
     FORCE_TIME_ZONE,
 ];
 const FORCE_TIME_ZONE: &str = "forceConnectionTimeZoneToSession";
-const TIME_ZONES: [&str; 2] = ["connectionTimeZone", "serverTimezone"];
+const TIME_ZONE_OPTIONS: [&str; 2] = ["connectionTimeZone", "serverTimezone"];
 
 /// Returns the names of a URL's options that have no effect.
 pub(super) fn unused_options(url: &str) -> Vec<&str> {
-    let time_zones: &[&str] = if option(url, FORCE_TIME_ZONE) == Some("true") {
-        &TIME_ZONES
+    let time_zones: &[&str] = if url_option(url, FORCE_TIME_ZONE) == Some("true") {
+        &TIME_ZONE_OPTIONS
     } else {
         &[]
     };
     let is_used = |name: &str| {
-        OPTIONS
+        SUPPORTED_OPTIONS
             .iter()
             .chain(time_zones)
             .any(|used| used.eq_ignore_ascii_case(name))
@@ -85,14 +87,15 @@ fn session_variables(url: &str) -> String {
             .decode_utf8_lossy()
             .into_owned()
     };
-    let mut assignments =
-        Vec::from_iter(option(url, "sessionVariables").map(|text| decoded(text).replace(';', ",")));
-    let zone = TIME_ZONES
+    let mut assignments = Vec::from_iter(
+        url_option(url, "sessionVariables").map(|text| decoded(text).replace(';', ",")),
+    );
+    let zone = TIME_ZONE_OPTIONS
         .iter()
-        .find_map(|name| option(url, name))
+        .find_map(|name| url_option(url, name))
         .map(decoded);
     if let Some(zone) = zone.filter(|zone| {
-        option(url, FORCE_TIME_ZONE) == Some("true") && !["LOCAL", "SERVER"].contains(&&**zone)
+        url_option(url, FORCE_TIME_ZONE) == Some("true") && !["LOCAL", "SERVER"].contains(&&**zone)
     }) {
         // Servers accept offsets without loaded time zone tables, but only in the form `+08:00`.
         let zone = match zone.trim_start_matches("UTC").trim_start_matches("GMT") {
@@ -107,7 +110,7 @@ fn session_variables(url: &str) -> String {
 }
 
 /// Returns the value of a URL query option. Names are case-insensitive.
-fn option<'a>(url: &'a str, name: &str) -> Option<&'a str> {
+fn url_option<'a>(url: &'a str, name: &str) -> Option<&'a str> {
     let (_, options) = url.split_once('?')?;
     let mut pairs = options.split('&').filter_map(|pair| pair.split_once('='));
     let found = pairs.find(|(key, _)| key.eq_ignore_ascii_case(name));
@@ -115,7 +118,7 @@ fn option<'a>(url: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Returns the address and database name of a `jdbc:mysql://HOST:PORT/DATABASE?...` URL.
-fn place(url: &str) -> Option<(String, String)> {
+fn parse_location(url: &str) -> Option<(String, String)> {
     let rest = ["jdbc:mysql://", "jdbc:mariadb://"]
         .iter()
         .find_map(|scheme| url.strip_prefix(scheme))?;
@@ -134,8 +137,8 @@ fn place(url: &str) -> Option<(String, String)> {
 }
 
 /// Returns the TLS settings of a URL. TLS is disabled unless an option enables it.
-fn tls_of(url: &str) -> Result<Option<ClientTls>, String> {
-    let option = |name: &str| option(url, name);
+fn tls_from_url(url: &str) -> Result<Option<ClientTls>, String> {
+    let option = |name: &str| url_option(url, name);
     let mode = option("sslMode").unwrap_or_default().to_ascii_uppercase();
     let verifies = match mode.replace('-', "_").as_str() {
         "" if option("useSSL").or(option("useSsl")) == Some("true") => false,
@@ -153,7 +156,7 @@ fn tls_of(url: &str) -> Result<Option<ClientTls>, String> {
         None => None,
         Some(path) => Some(fs::read(path).map_err(|error| format!("{path}: {error}"))?),
     };
-    let (address, _) = place(url).unwrap_or_default();
+    let (address, _) = parse_location(url).unwrap_or_default();
     let host = address.rsplit_once(':').map_or("", |(host, _)| host);
     let pem = Pem {
         ca,
@@ -164,15 +167,15 @@ fn tls_of(url: &str) -> Result<Option<ClientTls>, String> {
 }
 
 /// Returns the source of the RSA key that encrypts the password when TLS is disabled.
-fn server_key_of(url: &str) -> Result<ServerKey, String> {
-    match option(url, "serverRSAPublicKeyFile") {
+fn server_key_from_url(url: &str) -> Result<ServerKey, String> {
+    match url_option(url, "serverRSAPublicKeyFile") {
         Some(path) => {
             let pem =
                 diwan_net::read_pem(path.as_ref()).map_err(|error| format!("{path}: {error}"))?;
             let key = PublicKey::read(&pem).map_err(|error| format!("{path}: {error}"))?;
             Ok(ServerKey::Known(key))
         }
-        None if option(url, "allowPublicKeyRetrieval") == Some("true") => Ok(ServerKey::Asked),
+        None if url_option(url, "allowPublicKeyRetrieval") == Some("true") => Ok(ServerKey::Asked),
         None => Ok(ServerKey::Unknown),
     }
 }
@@ -182,19 +185,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_read_as_drivers_read_them() {
+    fn jdbc_urls_are_parsed_like_connector_j() {
         assert_eq!(
-            place("jdbc:mysql://db/x"),
+            parse_location("jdbc:mysql://db/x"),
             Some(("db:3306".into(), "x".into()))
         );
-        assert_eq!(place("jdbc:postgresql://db/x"), None);
+        assert_eq!(parse_location("jdbc:postgresql://db/x"), None);
         let two_hosts = DataSource::from_url("jdbc:mysql://a:1,b:2/x", "", "");
-        assert!(two_hosts.is_err_and(|why| why.contains("followPrimary")));
+        assert!(two_hosts.is_err_and(|reason| reason.contains("followPrimary")));
         let url = |options: &str| format!("jdbc:mysql://db:3306/x?{options}");
-        let tls = |options: &str| tls_of(&url(options));
+        let tls = |options: &str| tls_from_url(&url(options));
         assert!(tls("useSSL=false").is_ok_and(|tls| tls.is_none()));
         assert!(tls("a=b&sslMode=REQUIRED").is_ok_and(|tls| tls.is_some()));
-        assert!(tls("sslMode=VERIFY_CA").is_err_and(|why| why.contains("serverSslCert")));
+        assert!(tls("sslMode=VERIFY_CA").is_err_and(|reason| reason.contains("serverSslCert")));
         let options =
             url("sessionVariables=a=1;b=%27x%27&serverTimezone=GMT%2B8&characterEncoding=utf8");
         assert_eq!(session_variables(&options), "a=1,b='x'");
@@ -205,7 +208,7 @@ mod tests {
         let forced = format!("{options}&{FORCE_TIME_ZONE}=true");
         assert_eq!(session_variables(&forced), "a=1,b='x', time_zone = '+8:00'");
         assert_eq!(unused_options(&forced), ["characterEncoding"]);
-        let key = |options: &str| server_key_of(&url(options));
+        let key = |options: &str| server_key_from_url(&url(options));
         assert_eq!(key("useSSL=false"), Ok(ServerKey::Unknown));
         assert_eq!(key("allowPublicKeyRetrieval=true"), Ok(ServerKey::Asked));
         assert!(key("serverRSAPublicKeyFile=/no/such").is_err());

@@ -7,10 +7,10 @@ use diwan_sharding::RuleChange;
 use tokio::time::{Instant, sleep};
 
 use super::members::Member;
-use super::register::{self, Transition, Version};
-use super::stored::Stored;
-use super::{ChangeError, Live};
-use crate::cluster::{Cluster, Scan, Verification};
+use super::shared_config::{self, ConfigVersion, Transition};
+use super::stored::StoredConfig;
+use super::{ChangeError, LiveConfig};
+use crate::cluster::{Cluster, ScanMode, Verification};
 use crate::config::{ConfigFile, edit_database, omits_changes};
 use crate::{SharedLogs, StartError};
 
@@ -18,12 +18,12 @@ use crate::{SharedLogs, StartError};
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-impl Live {
+impl LiveConfig {
     /// Applies the operator's files on all proxies. Files that this proxy has already loaded replace
     /// nothing, because another proxy may have published newer ones.
     pub(crate) async fn reload(&self, files: Vec<ConfigFile>) -> Result<(), StartError> {
         let mut loaded = self.loaded_files.lock().await;
-        let edit = |stored: &mut Stored| {
+        let edit = |stored: &mut StoredConfig| {
             let is_superseded = !stored.is_based_on(&loaded) && !stored.is_based_on(&files);
             if *loaded != files && is_superseded && omits_changes(&loaded, &stored.files, &files) {
                 return Err(ChangeError::OutdatedFiles);
@@ -39,7 +39,7 @@ impl Live {
             Ok(())
         };
 
-        let outcome = self.change(edit).await;
+        let outcome = self.apply_change(edit).await;
         if self.applied.lock().await.stored.is_based_on(&files) {
             *loaded = files;
         }
@@ -47,11 +47,15 @@ impl Live {
     }
 
     /// Applies a DistSQL statement on all proxies.
-    pub(crate) async fn edit(&self, database: &str, change: &RuleChange) -> Result<(), StartError> {
+    pub(crate) async fn apply_rule_change(
+        &self,
+        database: &str,
+        change: &RuleChange,
+    ) -> Result<(), StartError> {
         if self.options.logs.is_none() && self.options.data.is_none() {
             return Err(ChangeError::NoStore.into());
         }
-        self.change(|stored| {
+        self.apply_change(|stored| {
             Ok(edit_database(&mut stored.files, database, |root| {
                 change.apply(root)
             })?)
@@ -76,9 +80,9 @@ impl Live {
         Ok(())
     }
 
-    async fn change(
+    async fn apply_change(
         &self,
-        edit: impl FnOnce(&mut Stored) -> Result<(), ChangeError>,
+        edit: impl FnOnce(&mut StoredConfig) -> Result<(), ChangeError>,
     ) -> Result<(), StartError> {
         let _changing = self.changing.lock().await;
         let change = async {
@@ -89,7 +93,8 @@ impl Live {
             let mut stored = base.stored.clone();
             edit(&mut stored)?;
 
-            self.replace(base.version, &base.stored, &stored).await
+            self.verify_and_publish(base.version, &base.stored, &stored)
+                .await
         };
 
         let outcome = change.await;
@@ -99,11 +104,11 @@ impl Live {
         outcome
     }
 
-    async fn replace(
+    async fn verify_and_publish(
         &self,
-        mut base: Version,
-        former: &Stored,
-        stored: &Stored,
+        mut base: ConfigVersion,
+        former: &StoredConfig,
+        stored: &StoredConfig,
     ) -> Result<(), StartError> {
         // A suspension by another proxy makes the publication fail.
         base.suspended_by = None;
@@ -123,9 +128,9 @@ impl Live {
         let old = Cluster::new(former.settings()?, &self.options, Some(&current)).await?;
         let verification = Verification::plan(&old, &new).await?;
         // Most wrong changes fail here, before any write is suspended.
-        verification.run(Scan::Plain).await?;
+        verification.run(ScanMode::Plain).await?;
 
-        let tables = &verification.tables();
+        let tables = &verification.tables_to_suspend();
         if tables.is_empty() {
             return self
                 .publish(Transition::Configure {
@@ -140,8 +145,8 @@ impl Live {
         let verified = async {
             self.publish(Transition::Suspend { proxy_id, tables })
                 .await
-                .map_err(not_suspended)?;
-            verification.run(Scan::Locking).await?;
+                .map_err(suspension_error)?;
+            verification.run(ScanMode::Locking).await?;
             self.publish(Transition::Configure {
                 base: &base,
                 stored,
@@ -160,7 +165,7 @@ impl Live {
     /// Stores a transition, and waits until all proxies have applied it.
     async fn publish(&self, transition: Transition<'_>) -> Result<(), StartError> {
         if let Some(logs) = &self.options.logs {
-            let version = register::publish(logs, transition).await?;
+            let version = shared_config::publish_transition(logs, transition).await?;
             self.published.notify_one();
             return Ok(wait_for_confirmations(logs, version.epoch).await?);
         }
@@ -170,13 +175,13 @@ impl Live {
         if let Some((stored, directory)) = transition.stored().zip(self.options.data.as_ref()) {
             stored.write(directory)?;
         }
-        self.apply(&mut applied, version, transition.stored().cloned())
+        self.apply_version(&mut applied, version, transition.stored().cloned())
             .await
     }
 }
 
 /// Rewords the errors of a suspension that would suggest that the change itself is stored.
-fn not_suspended(error: StartError) -> StartError {
+fn suspension_error(error: StartError) -> StartError {
     match error {
         StartError::Change(ChangeError::Unconfirmed(proxies)) => {
             ChangeError::Unverified(format!("these proxies do not respond: {proxies}")).into()

@@ -8,8 +8,8 @@ use diwan_external_protocol::Seen;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::members::{Member, Membership};
-use super::register::{Transition, publish, read_configuration, read_version};
-use super::{ChangeError, LEASE, Live};
+use super::shared_config::{Transition, publish_transition, read_configuration, read_version};
+use super::{ChangeError, LEASE, LiveConfig};
 use crate::{SharedLogs, StartError};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -26,7 +26,7 @@ struct Follower {
 }
 
 /// Applies the changes of all proxies, and renews the lease.
-pub(super) async fn follow(live: Weak<Live>, logs: SharedLogs) {
+pub(super) async fn follow_shared_config(live: Weak<LiveConfig>, logs: SharedLogs) {
     let mut follower = None;
     let mut last_error = String::new();
     while let Some(live) = live.upgrade() {
@@ -49,19 +49,19 @@ pub(super) async fn follow(live: Weak<Live>, logs: SharedLogs) {
 }
 
 /// Removes the proxies whose lease has expired, and the suspensions that they have left.
-pub(super) async fn watch_peers(live: Weak<Live>, logs: SharedLogs) {
-    let mut last_signs = HashMap::new();
+pub(super) async fn watch_peers(live: Weak<LiveConfig>, logs: SharedLogs) {
+    let mut last_heartbeats = HashMap::new();
     while let Some(live) = live.upgrade() {
-        if let Err(error) = live.check_peers(&logs, &mut last_signs).await {
+        if let Err(error) = live.check_peers(&logs, &mut last_heartbeats).await {
             tracing::debug!(%error, "cannot check the other proxies");
-            last_signs.clear();
+            last_heartbeats.clear();
         }
         drop(live);
         sleep(HEARTBEAT_INTERVAL).await;
     }
 }
 
-impl Live {
+impl LiveConfig {
     async fn follow_once(
         &self,
         logs: &SharedLogs,
@@ -84,7 +84,7 @@ impl Live {
             Some(time) if time.elapsed() < HEARTBEAT_INTERVAL => time,
             _ => {
                 let started = Instant::now();
-                follower.membership.beat(logs).await?;
+                follower.membership.send_heartbeat(logs).await?;
                 *follower.heartbeat_at.insert(started)
             }
         };
@@ -95,8 +95,8 @@ impl Live {
             .reported
             .is_none_or(|(time, reported)| reported != epoch || time.elapsed() > REPORT_INTERVAL)
         {
-            let report = self.cluster().report(&self.options.name, epoch);
-            follower.membership.report(logs, &report).await?;
+            let report = self.cluster().build_report(&self.options.name, epoch);
+            follower.membership.send_report(logs, &report).await?;
             follower.reported = Some((Instant::now(), epoch));
         }
         Ok(follower)
@@ -110,7 +110,7 @@ impl Live {
             tracing::warn!(
                 "the log store has an older configuration than this proxy; replacing it"
             );
-            version = publish(
+            version = publish_transition(
                 logs,
                 Transition::Repair {
                     epoch: applied.version.epoch,
@@ -122,19 +122,21 @@ impl Live {
 
         if version.configuration != applied.version.configuration {
             let stored = read_configuration(logs, &version).await?;
-            let outcome = self.apply(&mut applied, version, Some(stored)).await;
+            let outcome = self
+                .apply_version(&mut applied, version, Some(stored))
+                .await;
             outcome.inspect_err(|_| self.lease.revoke())?;
         } else if version != applied.version {
-            self.apply(&mut applied, version, None).await?;
+            self.apply_version(&mut applied, version, None).await?;
         }
         Ok(applied.version.epoch)
     }
 
-    /// `last_signs` holds each member's last heartbeat, and the time of its last sign of life.
+    /// `last_heartbeats` holds each member's last heartbeat, and the time of its last sign of life.
     async fn check_peers(
         &self,
         logs: &SharedLogs,
-        last_signs: &mut HashMap<String, (Seen, Instant)>,
+        last_heartbeats: &mut HashMap<String, (Seen, Instant)>,
     ) -> Result<(), ChangeError> {
         let suspended_by = read_version(logs).await?.suspended_by;
         let members = Member::list(logs).await?;
@@ -143,17 +145,17 @@ impl Live {
             .iter()
             .filter(|member| member.proxy_id != self.proxy_id())
         {
-            let last_sign = last_signs
+            let last_heartbeat = last_heartbeats
                 .get(&member.log)
                 .filter(|(seen, _)| *seen == member.seen);
-            let silence = last_sign.map(|(_, time)| time.elapsed());
-            if silence.is_some_and(|silence| silence < 2 * HEARTBEAT_INTERVAL) {
+            let idle_time = last_heartbeat.map(|(_, time)| time.elapsed());
+            if idle_time.is_some_and(|idle_time| idle_time < 2 * HEARTBEAT_INTERVAL) {
                 continue;
             }
 
-            if silence.is_none() || self.cluster().is_proxy_connected(&member.proxy_id).await {
-                last_signs.insert(member.log.clone(), (member.seen, Instant::now()));
-            } else if silence > Some(LEASE + 3 * HEARTBEAT_INTERVAL) {
+            if idle_time.is_none() || self.cluster().is_proxy_connected(&member.proxy_id).await {
+                last_heartbeats.insert(member.log.clone(), (member.seen, Instant::now()));
+            } else if idle_time > Some(LEASE + 3 * HEARTBEAT_INTERVAL) {
                 // The margin covers the time in which the presence lock was not checked.
                 tracing::warn!(
                     proxy = member.report.name,
@@ -167,13 +169,13 @@ impl Live {
             return Ok(());
         };
         // This proxy leaves a suspension behind if the store fails during its change.
-        let idle = self
+        let idle_guard = self
             .changing
             .try_lock()
             .ok()
             .filter(|_| proxy_id == self.proxy_id());
-        if idle.is_some() || members.iter().all(|member| member.proxy_id != proxy_id) {
-            publish(logs, Transition::Resume { proxy_id }).await?;
+        if idle_guard.is_some() || members.iter().all(|member| member.proxy_id != proxy_id) {
+            publish_transition(logs, Transition::Resume { proxy_id }).await?;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use diwan_db_decisions::REPORT_LOG_PREFIX;
 use diwan_external_protocol::{Failure, Reply, Request, Seen};
 
 use super::ChangeError;
-use super::register::read_head;
+use super::shared_config::read_head;
 use crate::SharedLogs;
 
 /// The owner of a log while its proxy is being removed.
@@ -27,7 +27,7 @@ impl Member {
         let mut members = Vec::new();
         for log in (0..).map(log_name) {
             // Logs are created in order, so there are none after the first gap.
-            if !logs.has(&log).await? {
+            if !logs.exists(&log).await? {
                 break;
             }
 
@@ -76,11 +76,11 @@ impl Membership {
     /// Finds the proxy's entry, or else acquires the first free one.
     pub(super) async fn join(logs: &SharedLogs, proxy_id: &str) -> Result<Self, Failure> {
         let members = Member::list(logs).await?;
-        let own = members
+        let own_entry = members
             .into_iter()
             .find(|member| member.proxy_id == proxy_id);
 
-        for log in own
+        for log in own_entry
             .map(|member| member.log)
             .into_iter()
             .chain((0..).map(log_name))
@@ -122,22 +122,22 @@ impl Membership {
     }
 
     /// Sends a heartbeat. Fails if the proxy has been evicted.
-    pub(super) async fn beat(&self, logs: &SharedLogs) -> Result<(), ChangeError> {
+    pub(super) async fn send_heartbeat(&self, logs: &SharedLogs) -> Result<(), ChangeError> {
         self.call(logs, Request::Beat { term: self.term }).await
     }
 
-    pub(super) async fn report(
+    pub(super) async fn send_report(
         &mut self,
         logs: &SharedLogs,
         report: &ProxyReport,
     ) -> Result<(), ChangeError> {
         let snapshot = serde_json::to_string(report)?;
-        let over = self.report.replace(snapshot.clone());
+        let previous_snapshot = self.report.replace(snapshot.clone());
         self.call(
             logs,
             Request::Seal {
                 term: self.term,
-                over,
+                over: previous_snapshot,
                 snapshot,
             },
         )

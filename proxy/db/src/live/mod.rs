@@ -6,7 +6,7 @@
 //!   next statement, even inside a transaction.
 //! - If the new rules could misplace rows, writes to those tables are suspended on all proxies, and
 //!   the rows are read (`change.rs`).
-//! - Proxies that share a log store keep the configuration there (`register.rs`). They report the
+//! - Proxies that share a log store keep the configuration there (`shared_config.rs`). They report the
 //!   epoch that they have applied (`members.rs`), and serve only under a lease (`lease.rs`).
 
 mod change;
@@ -14,7 +14,7 @@ mod error;
 mod follow;
 mod lease;
 mod members;
-mod register;
+mod shared_config;
 mod stored;
 
 use std::sync::{Arc, PoisonError, RwLock};
@@ -32,24 +32,24 @@ use crate::{Settings, SharedLogs, StartError, StartOptions};
 pub use error::ChangeError;
 pub(crate) use lease::{EXPIRED, LEASE, Lease, presence_lock};
 use members::Member;
-use register::Version;
-use stored::Stored;
+use shared_config::ConfigVersion;
+use stored::StoredConfig;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state that this proxy has applied.
 #[derive(Clone, Default)]
-struct Applied {
-    version: Version,
-    stored: Stored,
+struct AppliedConfig {
+    version: ConfigVersion,
+    stored: StoredConfig,
 }
 
-pub(crate) struct Live {
+pub(crate) struct LiveConfig {
     cluster: RwLock<Arc<Cluster>>,
     options: StartOptions,
     lease: Arc<Lease>,
-    applied: Mutex<Applied>,
+    applied: Mutex<AppliedConfig>,
     /// The version of its own files that this proxy has loaded last.
     loaded_files: Mutex<Vec<ConfigFile>>,
     /// Lock that is held while this proxy changes the configuration.
@@ -61,20 +61,20 @@ pub(crate) struct Live {
     pub(crate) runtime: Handle,
 }
 
-async fn read_shared(logs: &SharedLogs) -> Result<Applied, ChangeError> {
+async fn read_shared_config(logs: &SharedLogs) -> Result<AppliedConfig, ChangeError> {
     logs.open(CONFIGURATION_LOG).await?;
-    let version = register::read_version(logs).await?;
+    let version = shared_config::read_version(logs).await?;
     let stored = match version.configuration {
-        0 => Stored::default(),
-        _ => register::read_configuration(logs, &version).await?,
+        0 => StoredConfig::default(),
+        _ => shared_config::read_configuration(logs, &version).await?,
     };
-    Ok(Applied { version, stored })
+    Ok(AppliedConfig { version, stored })
 }
 
 /// Returns the stored configuration, which has no files if there is none.
-async fn read_stored(options: &StartOptions) -> Result<Applied, ChangeError> {
+async fn read_stored_config(options: &StartOptions) -> Result<AppliedConfig, ChangeError> {
     while let Some(logs) = &options.logs {
-        match read_shared(logs).await {
+        match read_shared_config(logs).await {
             Err(error @ (ChangeError::Store(_) | ChangeError::Concurrent)) => {
                 tracing::warn!(%error, "cannot read the shared configuration; will retry");
                 sleep(RETRY_DELAY).await;
@@ -83,24 +83,28 @@ async fn read_stored(options: &StartOptions) -> Result<Applied, ChangeError> {
         }
     }
 
-    let stored = options.data.as_deref().map(Stored::read).transpose()?;
-    Ok(Applied {
+    let stored = options
+        .data
+        .as_deref()
+        .map(StoredConfig::read)
+        .transpose()?;
+    Ok(AppliedConfig {
         stored: stored.flatten().unwrap_or_default(),
-        ..Applied::default()
+        ..AppliedConfig::default()
     })
 }
 
 /// Fails if a starting proxy lacks a shared database, and so probably belongs to another deployment.
-fn require_databases(shared: &Stored, own: &Settings) -> Result<(), ChangeError> {
+fn require_databases(shared: &StoredConfig, local: &Settings) -> Result<(), ChangeError> {
     for database in shared
         .settings()
         .iter()
         .flat_map(|settings| &settings.databases)
     {
-        if !own
+        if !local
             .databases
             .iter()
-            .any(|own| own.name.eq_ignore_ascii_case(&database.name))
+            .any(|local| local.name.eq_ignore_ascii_case(&database.name))
         {
             return Err(ChangeError::MissingDatabase(database.name.clone()));
         }
@@ -108,14 +112,14 @@ fn require_databases(shared: &Stored, own: &Settings) -> Result<(), ChangeError>
     Ok(())
 }
 
-impl Live {
+impl LiveConfig {
     /// Starts with the stored configuration, unless the files of `settings` are newer.
     pub(crate) async fn start(
         mut settings: Settings,
         options: &StartOptions,
     ) -> Result<Arc<Self>, StartError> {
         let files = settings.files.clone();
-        let applied = read_stored(options).await?;
+        let applied = read_stored_config(options).await?;
         if applied.stored.includes(&files) && applied.stored.files != files {
             tracing::warn!("using the stored configuration, which is newer than the files");
             settings = applied.stored.settings()?;
@@ -140,7 +144,10 @@ impl Live {
 
         if let Some(logs) = &options.logs {
             let mut tasks = live.tasks.lock().await;
-            tasks.spawn(follow::follow(Arc::downgrade(&live), logs.clone()));
+            tasks.spawn(follow::follow_shared_config(
+                Arc::downgrade(&live),
+                logs.clone(),
+            ));
             tasks.spawn(follow::watch_peers(Arc::downgrade(&live), logs.clone()));
         }
         // The other proxies respect a suspension only if its owner is in their list.
@@ -179,11 +186,11 @@ impl Live {
     }
 
     /// Puts a version into effect. `stored` is its configuration, if that has changed.
-    async fn apply(
+    async fn apply_version(
         &self,
-        applied: &mut Applied,
-        version: Version,
-        stored: Option<Stored>,
+        applied: &mut AppliedConfig,
+        version: ConfigVersion,
+        stored: Option<StoredConfig>,
     ) -> Result<(), StartError> {
         let current = self.cluster();
         match &stored {
@@ -226,15 +233,15 @@ impl Live {
         if let Some(logs) = &self.options.logs {
             let resign = async {
                 let members = Member::list(logs).await.ok()?;
-                let own = members
+                let own_entry = members
                     .iter()
                     .find(|member| member.proxy_id == self.proxy_id())?;
-                own.evict(logs).await.ok()
+                own_entry.evict(logs).await.ok()
             };
             let _ = timeout(LEAVE_TIMEOUT, resign).await;
         }
         if let Some(logs) = &self.cluster().recovery_logs {
-            logs.leave().await;
+            logs.release_all().await;
         }
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::ChangeError;
-use crate::config::{ConfigFile, fingerprint, read_files};
+use crate::config::{ConfigFile, content_fingerprint, read_files};
 use crate::{Settings, Severity};
 
 const FILE_NAME: &str = "configuration.json";
@@ -16,21 +16,21 @@ const ORIGINS_MAX: usize = 1000;
 
 /// A configuration, with the changes that DistSQL has made to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Stored {
+pub(super) struct StoredConfig {
     pub(super) files: Vec<ConfigFile>,
     /// Fingerprints of the operator's files that have been loaded, with the most recent last.
     origins: Vec<String>,
 }
 
-impl Stored {
+impl StoredConfig {
     /// Returns whether this configuration is based on the files, or has superseded them.
     pub(super) fn includes(&self, files: &[ConfigFile]) -> bool {
-        self.origins.contains(&fingerprint(files))
+        self.origins.contains(&content_fingerprint(files))
     }
 
     /// Returns whether the files are those that were loaded last.
     pub(super) fn is_based_on(&self, files: &[ConfigFile]) -> bool {
-        self.origins.last() == Some(&fingerprint(files))
+        self.origins.last() == Some(&content_fingerprint(files))
     }
 
     /// Replaces the configuration with the operator's files, unless those have not changed.
@@ -42,7 +42,7 @@ impl Stored {
             tracing::warn!("the changed files replace the configuration that DistSQL has edited");
         }
 
-        self.origins.push(fingerprint(&files));
+        self.origins.push(content_fingerprint(&files));
         self.origins
             .drain(..self.origins.len().saturating_sub(ORIGINS_MAX));
         self.files = files;
@@ -51,10 +51,10 @@ impl Stored {
     pub(super) fn settings(&self) -> Result<Settings, ChangeError> {
         read_files(&self.files)
             .map(Settings::pooled)
-            .map_err(|problems| {
-                let errors = problems
+            .map_err(|diagnostics| {
+                let errors = diagnostics
                     .into_iter()
-                    .filter(|problem| problem.severity == Severity::Error);
+                    .filter(|diagnostic| diagnostic.severity == Severity::Error);
                 ChangeError::Invalid(
                     errors
                         .map(|error| error.text)

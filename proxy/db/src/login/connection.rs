@@ -12,19 +12,19 @@ use tokio::net::TcpStream;
 use crate::packets::Duplex;
 
 /// Idle time before the first TCP keepalive probe.
-const QUIET: Duration = Duration::from_secs(20);
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(20);
 /// Interval between TCP keepalive probes.
-const ASK_EVERY: Duration = Duration::from_secs(5);
-const ASKED_MAX: u32 = 3;
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+const KEEPALIVE_PROBES_MAX: u32 = 3;
 
 /// Enables `TCP_NODELAY` and keepalive. Without keepalive, a dead client host would keep its locks,
 /// and the proxy would wait forever for a dead database host.
-pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new()
-        .with_time(QUIET)
-        .with_interval(ASK_EVERY)
-        .with_retries(ASKED_MAX);
+        .with_time(KEEPALIVE_IDLE)
+        .with_interval(KEEPALIVE_INTERVAL)
+        .with_retries(KEEPALIVE_PROBES_MAX);
     SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
@@ -71,11 +71,11 @@ impl AsyncWrite for Connection {
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(context, pieces),
-            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(context, pieces),
+            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(context, slices),
+            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
         }
     }
 

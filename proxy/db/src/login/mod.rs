@@ -6,17 +6,22 @@ mod server;
 
 use std::time::Duration;
 
-use diwan_mysql::{Malformed, ServerError, write_packet};
+use diwan_mysql::{MalformedPacket, ServerError, write_packet};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-pub(crate) use client::{Arrival, admit, change_user, database_denied, greet, own_greeting};
-pub(crate) use connection::{Connection, prepare};
-pub(crate) use server::{enter, enter_again, greeted, set_session_variables};
+pub(crate) use client::{
+    ClientHandshake, authenticate_change_user, authenticate_client, client_handshake,
+    database_denied, exchange_handshake,
+};
+pub(crate) use connection::{Connection, configure_socket};
+pub(crate) use server::{
+    connect_and_read_handshake, log_in_again, log_in_to_server, set_session_variables,
+};
 
 /// Maximum size of a packet before authentication, in bytes.
 const PACKET_BYTES_MAX: usize = 64 << 10;
-const LOGIN_WITHIN: Duration = Duration::from_secs(10);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Error of a failed login.
 #[derive(Debug, thiserror::Error)]
@@ -24,7 +29,7 @@ pub(crate) enum LoginError {
     #[error("connection error: {0}")]
     Io(#[from] std::io::Error),
     #[error(transparent)]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedPacket),
     #[error("timed out during login")]
     Late,
     #[error("login packet of {0} bytes is too large")]
@@ -41,13 +46,13 @@ pub(crate) enum LoginError {
 }
 
 /// Packet reader and writer for one connection during login.
-pub(crate) struct Side<'a, S> {
+pub(crate) struct LoginChannel<'a, S> {
     pub(crate) stream: &'a mut S,
     /// Sequence number of the next packet.
     pub(crate) sequence: u8,
 }
 
-impl<'a, S: AsyncRead + AsyncWrite + Unpin> Side<'a, S> {
+impl<'a, S: AsyncRead + AsyncWrite + Unpin> LoginChannel<'a, S> {
     pub(crate) fn new(stream: &'a mut S, sequence: u8) -> Self {
         Self { stream, sequence }
     }
@@ -66,7 +71,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Side<'a, S> {
             self.stream.read_exact(&mut payload).await?;
             Ok(payload)
         };
-        let read = timeout(LOGIN_WITHIN, reading).await;
+        let read = timeout(LOGIN_TIMEOUT, reading).await;
         read.map_err(|_| LoginError::Late)?
     }
 
@@ -80,9 +85,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Side<'a, S> {
     }
 
     /// Sends an error packet to the client and fails the login.
-    pub(crate) async fn refuse<T>(&mut self, error: ServerError) -> Result<T, LoginError> {
+    pub(crate) async fn reject<T>(&mut self, error: ServerError) -> Result<T, LoginError> {
         self.write(&error.write()).await?;
-        let why = String::from_utf8_lossy(&error.text).into_owned();
-        Err(LoginError::Refused(why))
+        let reason = String::from_utf8_lossy(&error.text).into_owned();
+        Err(LoginError::Refused(reason))
     }
 }

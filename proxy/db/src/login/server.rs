@@ -2,32 +2,36 @@
 
 use std::time::Duration;
 
-use diwan_mysql::auth::prove;
+use diwan_mysql::auth::compute_auth_response;
 use diwan_mysql::rsa::{PublicKey, SEED_BYTES};
-use diwan_mysql::{Capabilities, ChangeUser, Command, Greeting, Login, Reply, ServerError};
+use diwan_mysql::{
+    AuthReply, Capabilities, ChangeUser, Command, Login, ServerError, ServerHandshake,
+};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{Connection, LoginError, Side, prepare};
+use super::{Connection, LoginChannel, LoginError, configure_socket};
 use crate::{DataSource, ServerKey};
 
 /// `caching_sha2_password` status for successful fast authentication. The next constant is the
 /// request for the full password.
-const FAST_IS_ENOUGH: [u8; 1] = [3];
-const PASSWORD_ITSELF: [u8; 1] = [4];
+const FAST_AUTH_SUCCESS: [u8; 1] = [3];
+const FULL_AUTH_REQUIRED: [u8; 1] = [4];
 /// Request for the server's public key, with which the password is encrypted.
-const ASK_FOR_KEY: u8 = 2;
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+const REQUEST_PUBLIC_KEY: u8 = 2;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Connects to a data source and returns the stream and the server's first packet.
-pub(crate) async fn greeted(source: &DataSource) -> Result<(TcpStream, Vec<u8>), LoginError> {
-    let connected = timeout(CONNECT_WITHIN, TcpStream::connect(&source.address)).await;
+pub(crate) async fn connect_and_read_handshake(
+    source: &DataSource,
+) -> Result<(TcpStream, Vec<u8>), LoginError> {
+    let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(&source.address)).await;
     let mut stream = connected.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))?;
-    prepare(&stream)?;
-    let first = Side::new(&mut stream, 0).read().await?;
-    Ok((stream, first))
+    configure_socket(&stream)?;
+    let first_packet = LoginChannel::new(&mut stream, 0).read().await?;
+    Ok((stream, first_packet))
 }
 
 /// Starts TLS if it is configured and logs in. Returns the connection and the server's OK packet.
@@ -35,16 +39,16 @@ pub(crate) async fn greeted(source: &DataSource) -> Result<(TcpStream, Vec<u8>),
 /// # Errors
 ///
 /// Returns [`LoginError::Server`] if the server rejects the login.
-pub(crate) async fn enter(
+pub(crate) async fn log_in_to_server(
     source: &DataSource,
     mut stream: TcpStream,
-    greeting: &Greeting,
+    greeting: &ServerHandshake,
     mut login: Login,
 ) -> Result<(Connection, Vec<u8>), LoginError> {
     let Some(tls) = &source.tls else {
-        let mut side = Side::new(&mut stream, 1);
-        let done = prove_oneself(source, &mut side, greeting, login).await?;
-        return Ok((Connection::Plain(stream), done));
+        let mut channel = LoginChannel::new(&mut stream, 1);
+        let ok_packet = send_credentials(source, &mut channel, greeting, login).await?;
+        return Ok((Connection::Plain(stream), ok_packet));
     };
     if greeting.capabilities & Capabilities::TLS == 0 {
         return Err(LoginError::Refused(format!(
@@ -53,32 +57,32 @@ pub(crate) async fn enter(
         )));
     }
     login.capabilities |= Capabilities::TLS;
-    let mut side = Side::new(&mut stream, 1);
-    side.write(&login.write_tls_wish()).await?;
-    let secured = timeout(CONNECT_WITHIN, tls.connect(stream)).await;
+    let mut channel = LoginChannel::new(&mut stream, 1);
+    channel.write(&login.write_tls_request()).await?;
+    let secured = timeout(CONNECT_TIMEOUT, tls.connect(stream)).await;
     let mut secured = secured.map_err(|_| LoginError::Late)??;
-    let mut side = Side::new(&mut secured, 2);
-    let done = prove_oneself(source, &mut side, greeting, login).await?;
-    Ok((Connection::Tls(Box::new(secured)), done))
+    let mut channel = LoginChannel::new(&mut secured, 2);
+    let ok_packet = send_credentials(source, &mut channel, greeting, login).await?;
+    Ok((Connection::Tls(Box::new(secured)), ok_packet))
 }
 
-async fn prove_oneself<S: AsyncRead + AsyncWrite + Unpin>(
+async fn send_credentials<S: AsyncRead + AsyncWrite + Unpin>(
     source: &DataSource,
-    server: &mut Side<'_, S>,
-    greeting: &Greeting,
+    server: &mut LoginChannel<'_, S>,
+    greeting: &ServerHandshake,
     login: Login,
 ) -> Result<Vec<u8>, LoginError> {
-    let proof = prove(&greeting.plugin, source.password.as_bytes(), &greeting.salt);
+    let proof = compute_auth_response(&greeting.plugin, source.password.as_bytes(), &greeting.salt);
     let is_secure = login.capabilities & Capabilities::TLS != 0;
     let login = Login {
         user: source.user.clone().into_bytes(),
         // The proof is empty for an unsupported plugin; the server may then switch to another one.
-        proof: proof.unwrap_or_default(),
+        auth_response: proof.unwrap_or_default(),
         plugin: greeting.plugin.clone(),
         ..login
     };
     server.write(&login.write()).await?;
-    converse(source, server, &greeting.salt, is_secure).await
+    run_auth_exchange(source, server, &greeting.salt, is_secure).await
 }
 
 /// Starts a new session as the same user with `COM_CHANGE_USER`, using the given database and
@@ -87,21 +91,21 @@ async fn prove_oneself<S: AsyncRead + AsyncWrite + Unpin>(
 /// # Errors
 ///
 /// Returns [`LoginError::Server`] if the server rejects the login.
-pub(crate) async fn enter_again<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn log_in_again<S: AsyncRead + AsyncWrite + Unpin>(
     source: &DataSource,
     stream: &mut S,
-    greeting: &Greeting,
-    wish: &ChangeUser,
+    greeting: &ServerHandshake,
+    request: &ChangeUser,
 ) -> Result<Vec<u8>, LoginError> {
-    let proof = prove(&greeting.plugin, source.password.as_bytes(), &greeting.salt);
-    let wish = ChangeUser {
+    let proof = compute_auth_response(&greeting.plugin, source.password.as_bytes(), &greeting.salt);
+    let request = ChangeUser {
         user: source.user.clone().into_bytes(),
-        ..wish.clone()
+        ..request.clone()
     };
-    let mut server = Side::new(stream, 0);
-    let payload = wish.write(&proof.unwrap_or_default(), &greeting.plugin);
+    let mut server = LoginChannel::new(stream, 0);
+    let payload = request.write(&proof.unwrap_or_default(), &greeting.plugin);
     server.write(&payload).await?;
-    converse(source, &mut server, &greeting.salt, source.tls.is_some()).await
+    run_auth_exchange(source, &mut server, &greeting.salt, source.tls.is_some()).await
 }
 
 /// Sets the session variables of a data source's URL on a relayed connection. Returns the OK packet
@@ -114,7 +118,7 @@ pub(crate) async fn set_session_variables<S: AsyncRead + AsyncWrite + Unpin>(
     if source.session_variables.is_empty() {
         return Ok(logged_in);
     }
-    let mut server = Side::new(stream, 0);
+    let mut server = LoginChannel::new(stream, 0);
     server
         .write(
             &[
@@ -130,69 +134,74 @@ pub(crate) async fn set_session_variables<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Responds to the server's authentication requests until it accepts or rejects the login.
-async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
+async fn run_auth_exchange<S: AsyncRead + AsyncWrite + Unpin>(
     source: &DataSource,
-    server: &mut Side<'_, S>,
+    server: &mut LoginChannel<'_, S>,
     salt: &[u8],
     is_secure: bool,
 ) -> Result<Vec<u8>, LoginError> {
     // Name the data source: the proxy's own credentials failed, not the client's.
-    let refused = |why: &str| {
-        let text = format!("{}: {why}", source.name);
+    let login_error = |reason: &str| {
+        let text = format!("{}: {reason}", source.name);
         LoginError::Server(ServerError::new(1045, b"28000", text))
     };
-    let unknown = |plugin: &[u8]| {
+    let unsupported_plugin = |plugin: &[u8]| {
         let plugin = String::from_utf8_lossy(plugin);
-        refused(&format!(
+        login_error(&format!(
             "the server requested an unsupported authentication plugin: {plugin}"
         ))
     };
     let password = source.password.as_bytes();
     let mut salt = salt.to_vec();
-    let mut is_key_asked = false;
+    let mut is_key_requested = false;
     loop {
         let payload = server.read().await?;
-        match Reply::read(&payload)? {
-            Reply::Ok => return Ok(payload),
-            Reply::Error(1045, why) => return Err(refused(&why)),
-            Reply::Error(..) => return Err(ServerError::read(&payload)?.into()),
-            Reply::Switch {
+        match AuthReply::read(&payload)? {
+            AuthReply::Ok => return Ok(payload),
+            AuthReply::Error(1045, reason) => return Err(login_error(&reason)),
+            AuthReply::Error(..) => return Err(ServerError::read(&payload)?.into()),
+            AuthReply::Switch {
                 plugin,
-                salt: other,
+                salt: new_salt,
             } => {
-                let proof = prove(&plugin, password, &other).ok_or_else(|| unknown(&plugin))?;
-                salt = other;
+                let proof = compute_auth_response(&plugin, password, &new_salt)
+                    .ok_or_else(|| unsupported_plugin(&plugin))?;
+                salt = new_salt;
                 server.write(&proof).await?;
             }
-            Reply::More(more) if more == FAST_IS_ENOUGH => {}
-            Reply::More(more) if more == PASSWORD_ITSELF && is_secure => {
+            AuthReply::More(more) if more == FAST_AUTH_SUCCESS => {}
+            AuthReply::More(more) if more == FULL_AUTH_REQUIRED && is_secure => {
                 let mut clear = password.to_vec();
                 clear.push(0);
                 server.write(&clear).await?;
             }
-            Reply::More(more) if more == PASSWORD_ITSELF => match &source.server_key {
-                ServerKey::Known(key) => server.write(&encrypted(source, key, &salt)?).await?,
+            AuthReply::More(more) if more == FULL_AUTH_REQUIRED => match &source.server_key {
+                ServerKey::Known(key) => {
+                    server.write(&encrypt_password(source, key, &salt)?).await?
+                }
                 ServerKey::Asked => {
-                    is_key_asked = true;
-                    server.write(&[ASK_FOR_KEY]).await?;
+                    is_key_requested = true;
+                    server.write(&[REQUEST_PUBLIC_KEY]).await?;
                 }
                 ServerKey::Unknown if source.allows_tls => return Err(LoginError::NeedsTls),
                 ServerKey::Unknown => {
-                    return Err(refused(
+                    return Err(login_error(
                         "the server has not cached this password and accepts it only over TLS \
                          or RSA-encrypted; add sslMode=REQUIRED to the url to enable TLS, or \
                          allowPublicKeyRetrieval=true to request the server's public key",
                     ));
                 }
             },
-            Reply::More(pem) if std::mem::take(&mut is_key_asked) => {
+            AuthReply::More(pem) if std::mem::take(&mut is_key_requested) => {
                 let key = PublicKey::read(&pem).map_err(|error| {
-                    refused(&format!("the server's public key is invalid: {error}"))
+                    login_error(&format!("the server's public key is invalid: {error}"))
                 })?;
-                server.write(&encrypted(source, &key, &salt)?).await?;
+                server
+                    .write(&encrypt_password(source, &key, &salt)?)
+                    .await?;
             }
-            Reply::More(_) => {
-                return Err(refused(
+            AuthReply::More(_) => {
+                return Err(login_error(
                     "the server sent an unexpected authentication request",
                 ));
             }
@@ -200,13 +209,17 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-fn encrypted(source: &DataSource, key: &PublicKey, salt: &[u8]) -> Result<Vec<u8>, LoginError> {
+fn encrypt_password(
+    source: &DataSource,
+    key: &PublicKey,
+    salt: &[u8],
+) -> Result<Vec<u8>, LoginError> {
     let mut seed = [0; SEED_BYTES];
     let is_random = SystemRandom::new().fill(&mut seed).is_ok();
     let encrypted = key.encrypt(source.password.as_bytes(), salt, &seed);
     encrypted.filter(|_| is_random).ok_or_else(|| {
-        let why = "cannot encrypt the password with the server's public key";
-        LoginError::Refused(format!("{}: {why}", source.name))
+        let reason = "cannot encrypt the password with the server's public key";
+        LoginError::Refused(format!("{}: {reason}", source.name))
     })
 }
 
@@ -219,23 +232,23 @@ mod tests {
 
     /// Mock of a MySQL 8 server that has not cached the password. The encryption itself is tested
     /// in `diwan_mysql::rsa`.
-    async fn server(mut stream: tokio::io::DuplexStream, pem: &[u8]) -> Vec<Vec<u8>> {
-        let mut side = Side::new(&mut stream, 1);
-        let mut heard = vec![side.read().await.unwrap()];
-        side.write(&[1, 4]).await.unwrap();
-        let mut said = side.read().await.unwrap();
-        if said == [ASK_FOR_KEY] {
-            side.write(&[&[1], pem].concat()).await.unwrap();
-            heard.push(said);
-            said = side.read().await.unwrap();
+    async fn mock_mysql_server(mut stream: tokio::io::DuplexStream, pem: &[u8]) -> Vec<Vec<u8>> {
+        let mut channel = LoginChannel::new(&mut stream, 1);
+        let mut received = vec![channel.read().await.unwrap()];
+        channel.write(&[1, 4]).await.unwrap();
+        let mut packet = channel.read().await.unwrap();
+        if packet == [REQUEST_PUBLIC_KEY] {
+            channel.write(&[&[1], pem].concat()).await.unwrap();
+            received.push(packet);
+            packet = channel.read().await.unwrap();
         }
-        heard.push(said);
-        side.write(&[0, 0, 0, 2, 0, 0, 0]).await.unwrap();
-        heard
+        received.push(packet);
+        channel.write(&[0, 0, 0, 2, 0, 0, 0]).await.unwrap();
+        received
     }
 
     #[tokio::test]
-    async fn a_password_leaves_encrypted_or_not_at_all() {
+    async fn password_is_sent_rsa_encrypted_or_not_at_all() {
         let pem = b"-----BEGIN PUBLIC KEY-----
 MIIBIjANBgkqhkiG9w0BAQEFAAOCAQ8AMIIBCgKCAQEA7kloIN6hszaIHxnJ3KFh
 xzG43x30xzTtf9AklZKu2g4KarRweifnna6eXBoHUcqz4mzmvlU3YTCu0MnvWk4v
@@ -266,28 +279,31 @@ OQIDAQAB
                 is_replica: false,
                 shard: String::new(),
             };
-            let greeting = Greeting {
+            let greeting = ServerHandshake {
                 version: b"8.4.0".to_vec(),
                 connection: 1,
                 capabilities: u32::MAX,
                 charset: 45,
                 status: 2,
-                extended: 0,
+                extended_capabilities: 0,
                 salt: [b'x'; 20],
                 plugin: CACHING_SHA2.into(),
             };
-            let (mut here, there) = duplex(4096);
-            let served = tokio::spawn(server(there, pem));
-            let mut side = Side::new(&mut here, 1);
-            let entered = prove_oneself(&source, &mut side, &greeting, Login::default()).await;
+            let (mut proxy_end, server_end) = duplex(4096);
+            let served = tokio::spawn(mock_mysql_server(server_end, pem));
+            let mut channel = LoginChannel::new(&mut proxy_end, 1);
+            let result = send_credentials(&source, &mut channel, &greeting, Login::default()).await;
             if packets == 0 {
-                let why = entered.unwrap_err().to_string();
-                assert!(why.contains("allowPublicKeyRetrieval"), "{why}");
+                let reason = result.unwrap_err().to_string();
+                assert!(reason.contains("allowPublicKeyRetrieval"), "{reason}");
                 continue;
             }
-            assert_eq!(entered.unwrap()[0], 0);
-            let heard = served.await.unwrap();
-            assert_eq!((heard.len(), heard[packets - 1].len()), (packets, 256));
+            assert_eq!(result.unwrap()[0], 0);
+            let received = served.await.unwrap();
+            assert_eq!(
+                (received.len(), received[packets - 1].len()),
+                (packets, 256)
+            );
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Execution of `BACKFILL ENCRYPTED COLUMNS`, in short transactions on one shard at a time.
 
-use diwan_mysql::{Done, Kind, Parameter, ServerError, read_binary_row};
+use diwan_mysql::{ColumnType, OkPacket, Parameter, ServerError, read_binary_row};
 use diwan_sharding::{Backfill, Column, Plan, Value};
 
-use super::client::Ending;
-use super::parameters::{UNSIGNED, value_of};
+use super::client::ResponseEnd;
+use super::parameters::{UNSIGNED, parameter_to_value};
 use super::{CommandError, Session};
 
 /// Maximum number of consecutive batches that change no row. Concurrent writes can cause one.
@@ -12,7 +12,7 @@ const STALLS_MAX: u32 = 3;
 
 /// Returns the last value of a row as a string.
 fn last_text(row: &[Parameter]) -> String {
-    match row.last().map(value_of) {
+    match row.last().map(parameter_to_value) {
         Some(Value::Text(text)) => String::from_utf8_lossy(&text).into_owned(),
         _ => String::new(),
     }
@@ -20,7 +20,10 @@ fn last_text(row: &[Parameter]) -> String {
 
 impl Session {
     /// Encrypts all pending values, and reports their number as the affected rows.
-    pub(super) async fn backfill(&mut self, backfills: Vec<Backfill>) -> Result<(), CommandError> {
+    pub(super) async fn run_backfill(
+        &mut self,
+        backfills: Vec<Backfill>,
+    ) -> Result<(), CommandError> {
         if !self.user.is_admin {
             return Err(ServerError::new(
                 1227,
@@ -29,18 +32,18 @@ impl Session {
             )
             .into());
         }
-        self.forget_notes();
-        self.commit_or_tell().await?;
+        self.clear_diagnostics();
+        self.commit_or_report().await?;
 
-        let mut done = Done::default();
+        let mut done = OkPacket::default();
         for backfill in backfills {
             let outcome = self.backfill_table(backfill).await;
             self.roll_back().await;
-            self.release();
+            self.release_connections();
             done.affected_rows += outcome?;
         }
 
-        self.finish(Ending::Ok, done);
+        self.finish_response(ResponseEnd::Ok, done);
         Ok(())
     }
 
@@ -77,7 +80,7 @@ impl Session {
         rows: &[Vec<Parameter>],
     ) -> Result<u64, CommandError> {
         if self.transaction.is_none() {
-            self.begin(false, false);
+            self.begin_transaction(false, false);
         }
 
         let mut changed = 0;
@@ -87,7 +90,7 @@ impl Session {
             changed += done.affected_rows;
         }
 
-        self.commit_or_tell().await?;
+        self.commit_or_report().await?;
         Ok(changed)
     }
 
@@ -102,9 +105,9 @@ impl Session {
         query: Plan,
         parameters: &[Parameter],
     ) -> Result<Vec<Vec<Parameter>>, CommandError> {
-        let previous = self.collect();
+        let previous = self.start_collecting();
         let outcome = self.run_plan(query, b"", Some(parameters)).await;
-        let mut cursor = self.collected(previous).await?;
+        let mut cursor = self.finish_collecting(previous).await?;
         outcome?;
 
         let columns = cursor
@@ -128,10 +131,10 @@ fn parameter_type(column: &Column) -> u8 {
     const BINARY_COLLATION: u16 = 63;
 
     match column.kind {
-        Kind::INT24 => Kind::LONG,
-        Kind::YEAR => Kind::SHORT,
+        ColumnType::INT24 => ColumnType::LONG,
+        ColumnType::YEAR => ColumnType::SHORT,
         BLOB.. if column.collation == BINARY_COLLATION => BLOB,
-        BLOB.. => Kind::VAR_STRING,
+        BLOB.. => ColumnType::VAR_STRING,
         kind => kind,
     }
 }

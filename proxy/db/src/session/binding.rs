@@ -6,12 +6,12 @@ use std::sync::{Arc, Weak};
 use diwan_mysql::Parameter;
 use diwan_sharding::{Plan, Rejection, RouteTemplate, TextSettings};
 
-use super::parameters::value_of;
+use super::parameters::parameter_to_value;
 use super::{CommandError, Session};
 use crate::cluster::Cluster;
 
 /// The state that is derived from a prepared statement's text.
-pub(super) struct Binding {
+pub(super) struct StatementBinding {
     /// The reference is weak, so that an unused statement does not keep a replaced cluster running.
     cluster: Weak<Cluster>,
     schema_version: u64,
@@ -37,7 +37,7 @@ pub(super) enum Execution {
 
 impl Session {
     /// Binds an authorised statement to the current database.
-    pub(super) fn new_binding(&self, sql: &[u8]) -> Binding {
+    pub(super) fn new_binding(&self, sql: &[u8]) -> StatementBinding {
         let database = &self.database;
         let index = self
             .cluster
@@ -45,7 +45,7 @@ impl Session {
             .iter()
             .position(|other| other.name == database.name);
 
-        Binding {
+        StatementBinding {
             cluster: Arc::downgrade(&self.cluster),
             schema_version: self.cluster.schema_version.load(Acquire),
             settings: TextSettings::from(&self.context),
@@ -60,7 +60,11 @@ impl Session {
 
     /// Enters the database of a prepared statement before an execution. The statement is authorised
     /// and planned again if the rules, users, schema or session settings have changed.
-    pub(super) fn bind(&mut self, id: u32, sql: &[u8]) -> Result<Execution, CommandError> {
+    pub(super) fn bind_statement(
+        &mut self,
+        id: u32,
+        sql: &[u8],
+    ) -> Result<Execution, CommandError> {
         let binding = &mut self.prepared.get(id)?.binding;
         let is_current = binding.cluster.as_ptr() == Arc::as_ptr(&self.cluster)
             && binding.schema_version == self.cluster.schema_version.load(Acquire)
@@ -108,14 +112,19 @@ impl Session {
         parameters: &[Parameter],
     ) -> Result<Plan, Rejection> {
         let planner = &self.database.planner;
-        let values = || parameters.iter().map(value_of).collect::<Vec<_>>();
+        let values = || {
+            parameters
+                .iter()
+                .map(parameter_to_value)
+                .collect::<Vec<_>>()
+        };
         let Some(template) = self.prepared.template.take() else {
             return planner.plan(sql, &values(), &self.context);
         };
 
         match template.stored_plan(
             planner,
-            |at| parameters.get(at).map(value_of),
+            |index| parameters.get(index).map(parameter_to_value),
             &self.context,
         ) {
             Some(plan) => Ok(plan.clone()),

@@ -4,72 +4,76 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_mysql::{Bulk, Done, ServerError, read_statement};
+use diwan_mysql::{BulkExecute, OkPacket, ServerError, read_statement_id};
 use diwan_sharding::{Access, Action, Merge};
 
-use super::client::Ending;
+use super::client::ResponseEnd;
 use super::cursor::Cursor;
-use super::prepared::wrong_arguments;
-use super::write::sum;
+use super::prepared::invalid_arguments_error;
+use super::write::sum_ok_packets;
 use super::{CommandError, Session};
 
 const SAVEPOINT: &[u8] = b"diwan_bulk";
 /// Maximum number of warnings kept, as with MariaDB's `max_error_count`.
-const NOTES_MAX: usize = 64;
+const WARNINGS_MAX: usize = 64;
 
 impl Session {
     /// Handles `COM_STMT_BULK_EXECUTE`.
     pub(super) async fn execute_bulk(&mut self, payload: &[u8]) -> Result<(), CommandError> {
-        let id = read_statement(payload)?;
+        let id = read_statement_id(payload)?;
         let statement = self.prepared.get(id)?;
-        let bulk = Bulk::read(payload, statement.long.len(), &statement.types);
-        let bulk = bulk.map_err(wrong_arguments)?;
+        let bulk = BulkExecute::read(payload, statement.long_data.len(), &statement.types);
+        let bulk = bulk.map_err(invalid_arguments_error)?;
         statement.types.clone_from(&bulk.types);
         let sql = statement.sql.clone();
-        self.bind(id, &sql)?;
-        self.visible.begin(Some(&sql));
-        self.forget_notes();
-        let is_own = self.transaction.is_none() && self.commits_itself;
-        if is_own {
-            self.begin(false, false)
+        self.bind_statement(id, &sql)?;
+        self.handle.begin_activity(Some(&sql));
+        self.clear_diagnostics();
+        let is_implicit = self.transaction.is_none() && self.is_autocommit;
+        if is_implicit {
+            self.begin_transaction(false, false)
         } else {
-            self.save(SAVEPOINT).await?
+            self.create_savepoint(SAVEPOINT).await?
         }
         self.cluster.counters.statements.fetch_add(1, Relaxed);
-        let previous = self.collect();
-        let answered = self.run_rows(&sql, bulk).await;
-        let returned = self.collected(previous).await;
-        match answered.and_then(|done| Ok((done, returned?))) {
+        let previous = self.start_collecting();
+        let outcome = self.run_rows(&sql, bulk).await;
+        let returned = self.finish_collecting(previous).await;
+        match outcome.and_then(|done| Ok((done, returned?))) {
             Ok((done, returned)) => {
-                if is_own {
-                    self.commit_or_tell().await?
+                if is_implicit {
+                    self.commit_or_report().await?
                 } else {
-                    self.back_to(SAVEPOINT, true).await?
+                    self.rollback_or_release_savepoint(SAVEPOINT, true).await?
                 }
                 self.finish_bulk(done, returned).await
             }
-            Err(trouble) => {
-                if is_own {
+            Err(error) => {
+                if is_implicit {
                     self.roll_back().await;
                 } else if self.transaction.is_some() {
-                    self.back_to(SAVEPOINT, false).await?;
+                    self.rollback_or_release_savepoint(SAVEPOINT, false).await?;
                 }
-                Err(trouble)
+                Err(error)
             }
         }
     }
 
     /// Acquires all connections that the batch needs, in data source order. In row order, two
     /// sessions could deadlock, each holding the last connection that the other needs.
-    async fn take_all(&mut self, sql: &[u8], mut bulk: Bulk<'_>) -> Result<(), CommandError> {
+    async fn acquire_batch_connections(
+        &mut self,
+        sql: &[u8],
+        mut bulk: BulkExecute<'_>,
+    ) -> Result<(), CommandError> {
         let mut sources = BTreeSet::new();
         let source_count = self.database.primaries().len();
         while sources.len() < source_count
-            && let Some(row) = bulk.row().map_err(wrong_arguments)?
+            && let Some(row) = bulk.next_row().map_err(invalid_arguments_error)?
         {
-            let stored = self.protect(sql, &row)?;
+            let stored = self.apply_column_rules(sql, &row)?;
             // A write that needs a read first may reach any data source.
-            let Ok(plan) = self.plan(&stored.sql, &stored.parameters) else {
+            let Ok(plan) = self.plan_statement(&stored.sql, &stored.parameters) else {
                 sources.extend(self.database.primaries());
                 break;
             };
@@ -77,27 +81,31 @@ impl Session {
                 let text = "This command is not supported in the prepared statement protocol yet";
                 return Err(ServerError::new(1295, b"HY000", text).into());
             };
-            sources.extend(self.sources(&parts, Access::Write)?);
+            sources.extend(self.sources_for(&parts, Access::Write)?);
             tokio::task::coop::consume_budget().await;
         }
-        let lanes = self.lanes(&Vec::from_iter(sources)).await?;
-        self.put_back(lanes);
+        let lanes = self.acquire_lanes(&Vec::from_iter(sources)).await?;
+        self.return_lanes(lanes);
         Ok(())
     }
 
-    async fn run_rows(&mut self, sql: &[u8], mut bulk: Bulk<'_>) -> Result<Done, CommandError> {
-        self.take_all(sql, bulk.clone()).await?;
+    async fn run_rows(
+        &mut self,
+        sql: &[u8],
+        mut bulk: BulkExecute<'_>,
+    ) -> Result<OkPacket, CommandError> {
+        self.acquire_batch_connections(sql, bulk.clone()).await?;
         let (mut total, before) = (None, self.context.last_insert_id);
         let mut first_key = None;
-        while let Some(row) = bulk.row().map_err(wrong_arguments)? {
-            let stored = self.protect(sql, &row)?;
-            let plan = self.plan(&stored.sql, &stored.parameters);
+        while let Some(row) = bulk.next_row().map_err(invalid_arguments_error)? {
+            let stored = self.apply_column_rules(sql, &row)?;
+            let plan = self.plan_statement(&stored.sql, &stored.parameters);
             let outcome = self
                 .run_or_federate(plan, &stored.sql, Some(&stored.parameters))
                 .await;
             let (_, done) = self.hide_values(&stored, outcome)?;
-            total = Some(sum(total.into_iter().chain([done]), &Merge::Sum));
-            self.notes.truncate(NOTES_MAX);
+            total = Some(sum_ok_packets(total.into_iter().chain([done]), &Merge::Sum));
+            self.diagnostics.truncate(WARNINGS_MAX);
             first_key =
                 first_key.or(Some(self.context.last_insert_id).filter(|key| *key != before));
         }
@@ -108,18 +116,18 @@ impl Session {
     /// Sends the response to a bulk execution. `returned` holds the rows of a `RETURNING` clause.
     async fn finish_bulk(
         &mut self,
-        done: Done,
+        done: OkPacket,
         mut returned: Box<Cursor>,
     ) -> Result<(), CommandError> {
         if returned.columns.is_empty() {
-            self.finish(Ending::Ok, done);
+            self.finish_response(ResponseEnd::Ok, done);
             return Ok(());
         }
-        self.client.columns(&returned.columns).await?;
+        self.client.write_columns(&returned.columns).await?;
         while let Some(row) = returned.next().await? {
-            self.client.row(&row).await?;
+            self.client.write_row(&row).await?;
         }
-        self.finish(Ending::Rows, done);
+        self.finish_response(ResponseEnd::Rows, done);
         Ok(())
     }
 }

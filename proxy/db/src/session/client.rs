@@ -4,17 +4,19 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_mysql::{Capabilities, Change, Done, ServerError, Status, write_column_count};
+use diwan_mysql::{
+    Capabilities, OkPacket, ServerError, ServerStatus, SessionChange, write_column_count,
+};
 use diwan_sharding::{Column, Format, LogicalNames, write_row};
 
 use super::cursor::Cursor;
-use super::federation::Scratch;
+use super::federation::ScratchConnection;
 use super::result_filter::ResultFilter;
-use crate::packets::Packets;
+use crate::packets::PacketStream;
 
 /// System variables whose changes MariaDB reports to clients by default. Source:
 /// MariaDB/server:sql/sys_vars.cc, session_track_system_variables
-const TRACKED: [&[u8]; 5] = [
+const TRACKED_VARIABLES: [&[u8]; 5] = [
     b"autocommit",
     b"character_set_client",
     b"character_set_connection",
@@ -22,12 +24,12 @@ const TRACKED: [&[u8]; 5] = [
     b"time_zone",
 ];
 /// Status flags that the proxy sets from its session state instead of copying them from a server.
-const OWN: u16 = Status::IN_TRANSACTION
-    | Status::AUTOCOMMIT
-    | Status::READ_ONLY
-    | Status::MORE_RESULTS
-    | Status::NO_BACKSLASH_ESCAPES
-    | Status::ANSI_QUOTES;
+const PROXY_STATUS_FLAGS: u16 = ServerStatus::IN_TRANSACTION
+    | ServerStatus::AUTOCOMMIT
+    | ServerStatus::READ_ONLY
+    | ServerStatus::MORE_RESULTS
+    | ServerStatus::NO_BACKSLASH_ESCAPES
+    | ServerStatus::ANSI_QUOTES;
 const VAR_STRING: u8 = 253;
 const LONGLONG: u8 = 8;
 const BINARY: u16 = 63;
@@ -35,7 +37,7 @@ const UTF8MB4: u16 = 45;
 
 /// Kind of packet that terminates a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum ResponseEnd {
     /// An OK packet for a response without a result set.
     Ok,
     /// The end of a result set.
@@ -43,26 +45,26 @@ pub(crate) enum Ending {
 }
 
 /// A destination for columns and rows other than the client.
-pub(crate) enum Sink {
+pub(crate) enum RowSink {
     Cursor(Box<Cursor>),
     /// A temporary table of a federated query.
-    Table(Box<Scratch>),
+    Table(Box<ScratchConnection>),
 }
 
 /// A client's connection and its response state.
 pub(crate) struct Client {
-    pub(crate) packets: Packets,
+    pub(crate) packets: PacketStream,
     pub(crate) capabilities: u32,
     /// Whether the client has negotiated MariaDB's extended metadata.
     pub(crate) has_extended_metadata: bool,
     /// The decryption and masking of the current result. It does not apply to a sink.
     pub(crate) filter: Option<Box<ResultFilter>>,
-    /// The [`OWN`] status flags to send in the next responses.
+    /// The [`PROXY_STATUS_FLAGS`] status flags to send in the next responses.
     pub(crate) status: u16,
-    /// Variables that the client asked to track in addition to [`TRACKED`].
+    /// Variables that the client asked to track in addition to [`TRACKED_VARIABLES`].
     pub(crate) tracked: Vec<Vec<u8>>,
     /// The destination of columns and rows while they must not reach the client.
-    pub(crate) sink: Option<Sink>,
+    pub(crate) sink: Option<RowSink>,
     /// The logical names of the current statement's database.
     pub(crate) names: Arc<LogicalNames>,
     /// Number of result sets that have been started.
@@ -72,22 +74,28 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    fn can(&self, capability: u32) -> bool {
+    fn has_capability(&self, capability: u32) -> bool {
         self.capabilities & capability != 0
     }
 
     /// Writes the column count and the column definitions of a result set.
-    pub(crate) async fn columns(&mut self, definitions: &[impl AsRef<[u8]>]) -> io::Result<()> {
+    pub(crate) async fn write_columns(
+        &mut self,
+        definitions: &[impl AsRef<[u8]>],
+    ) -> io::Result<()> {
         (self.results, self.rows) = (self.results + 1, 0);
         match &mut self.sink {
-            Some(Sink::Cursor(cursor)) => {
-                cursor.columns = definitions.iter().map(|it| it.as_ref().to_vec()).collect()
+            Some(RowSink::Cursor(cursor)) => {
+                cursor.columns = definitions
+                    .iter()
+                    .map(|item| item.as_ref().to_vec())
+                    .collect()
             }
-            Some(Sink::Table(scratch)) => scratch.expect(definitions),
+            Some(RowSink::Table(scratch)) => scratch.set_columns(definitions),
             None => match self
                 .filter
                 .as_mut()
-                .map(|filter| filter.columns(definitions))
+                .map(|filter| filter.filter_columns(definitions))
             {
                 None => self.start_result(definitions),
                 Some(Ok(converted)) => self.start_result(&converted),
@@ -95,25 +103,25 @@ impl Client {
                 Some(Err(_)) => {}
             },
         }
-        self.packets.relieve().await
+        self.packets.flush_if_full().await
     }
 
     fn start_result(&mut self, definitions: &[impl AsRef<[u8]>]) {
         self.packets.write(&write_column_count(definitions.len()));
-        self.definitions(definitions);
+        self.write_definitions(definitions);
     }
 
     /// Writes one column definition, with logical names.
-    pub(crate) fn definition(&mut self, definition: &[u8]) {
-        self.definition_with_suffix(definition, &[]);
+    pub(crate) fn write_definition(&mut self, definition: &[u8]) {
+        self.write_definition_with_suffix(definition, &[]);
     }
 
     /// Writes a column definition for `COM_FIELD_LIST`, with NULL as the column's default value.
-    pub(crate) fn field_definition(&mut self, definition: &[u8]) {
-        self.definition_with_suffix(definition, &[0xfb]);
+    pub(crate) fn write_field_definition(&mut self, definition: &[u8]) {
+        self.write_definition_with_suffix(definition, &[0xfb]);
     }
 
-    fn definition_with_suffix(&mut self, definition: &[u8], suffix: &[u8]) {
+    fn write_definition_with_suffix(&mut self, definition: &[u8], suffix: &[u8]) {
         self.packets.write_with(|out| {
             let start = out.len();
             if self.names.is_empty() {
@@ -128,78 +136,81 @@ impl Client {
     }
 
     /// Writes column or parameter definitions without the preceding count.
-    pub(crate) fn definitions(&mut self, definitions: &[impl AsRef<[u8]>]) {
+    pub(crate) fn write_definitions(&mut self, definitions: &[impl AsRef<[u8]>]) {
         for definition in definitions {
-            self.definition(definition.as_ref());
+            self.write_definition(definition.as_ref());
         }
-        if !definitions.is_empty() && !self.can(Capabilities::DEPRECATE_EOF) {
-            let done = Done {
-                status: self.status & !Status::MORE_RESULTS,
-                ..Done::default()
+        if !definitions.is_empty() && !self.has_capability(Capabilities::DEPRECATE_EOF) {
+            let done = OkPacket {
+                status: self.status & !ServerStatus::MORE_RESULTS,
+                ..OkPacket::default()
             };
             self.packets.write(&done.write_eof());
         }
     }
 
-    pub(crate) async fn row(&mut self, row: &Bytes) -> io::Result<()> {
+    pub(crate) async fn write_row(&mut self, row: &Bytes) -> io::Result<()> {
         self.rows += 1;
         match &mut self.sink {
-            Some(Sink::Cursor(cursor)) => cursor.push(row).await,
-            Some(Sink::Table(scratch)) => {
+            Some(RowSink::Cursor(cursor)) => cursor.push(row).await,
+            Some(RowSink::Table(scratch)) => {
                 // Nothing is written to the client for a long time, so check that it is still there.
                 if scratch.push(row).await && self.packets.is_closed().await {
                     return Err(io::ErrorKind::ConnectionAborted.into());
                 }
             }
-            None => match self.filter.as_mut().map(|filter| filter.row(row)) {
+            None => match self.filter.as_mut().map(|filter| filter.filter_row(row)) {
                 None => self.packets.write(row),
                 Some(Some(converted)) => self.packets.write(&converted),
                 Some(None) => {}
             },
         }
-        self.packets.relieve().await
+        self.packets.flush_if_full().await
     }
 
     /// Returns whether further rows of the current result would be discarded.
     pub(crate) fn is_full(&self) -> bool {
-        matches!(&self.sink, Some(Sink::Table(scratch)) if scratch.has_failed())
+        matches!(&self.sink, Some(RowSink::Table(scratch)) if scratch.has_failed())
     }
 
     /// Writes the final packet of a response, using the server's status except for the flags that
     /// the proxy manages.
-    pub(crate) fn end(&mut self, ending: Ending, mut done: Done) {
+    pub(crate) fn write_end(&mut self, ending: ResponseEnd, mut done: OkPacket) {
         if self.sink.is_some()
             || self
                 .filter
                 .as_ref()
-                .is_some_and(|filter| filter.outcome().is_err())
+                .is_some_and(|filter| filter.check_failure().is_err())
         {
             return;
         }
-        done.status = done.status & !OWN | self.status & OWN;
+        done.status = done.status & !PROXY_STATUS_FLAGS | self.status & PROXY_STATUS_FLAGS;
         done.changes.retain(|change| match change {
-            Change::Variable(name, _) => {
-                TRACKED.contains(&&**name) || self.tracked.iter().any(|it| it == name || it == b"*")
+            SessionChange::Variable(name, _) => {
+                TRACKED_VARIABLES.contains(&&**name)
+                    || self.tracked.iter().any(|item| item == name || item == b"*")
             }
-            Change::Schema(_) => true,
+            SessionChange::Schema(_) => true,
             _ => false,
         });
-        let tracks = self.can(Capabilities::SESSION_TRACK);
+        let tracks = self.has_capability(Capabilities::SESSION_TRACK);
         let payload = match ending {
-            Ending::Ok => done.write(false, tracks),
-            Ending::Rows if self.can(Capabilities::DEPRECATE_EOF) => done.write(true, tracks),
-            Ending::Rows => done.write_eof(),
+            ResponseEnd::Ok => done.write(false, tracks),
+            ResponseEnd::Rows if self.has_capability(Capabilities::DEPRECATE_EOF) => {
+                done.write(true, tracks)
+            }
+            ResponseEnd::Rows => done.write_eof(),
         };
         self.packets.write(&payload);
     }
 
-    pub(crate) fn error(&mut self, error: &ServerError) {
+    pub(crate) fn write_error(&mut self, error: &ServerError) {
         self.packets.write(&error.write());
     }
 
     /// Writes the columns and rows of a result set that the proxy generates. Each column has a name
     /// and is either an integer or a string.
-    pub(crate) async fn table(
+    pub(crate) async fn write_table(
         &mut self,
         columns: &[(&str, bool)],
         rows: &[Vec<Option<Vec<u8>>>],
@@ -213,10 +224,11 @@ impl Client {
             ..Column::default()
         };
         let columns: Vec<Column> = columns.iter().map(column).collect();
-        self.columns(&columns.iter().map(Column::write).collect::<Vec<_>>())
+        self.write_columns(&columns.iter().map(Column::write).collect::<Vec<_>>())
             .await?;
         for row in rows {
-            self.row(&write_row(row, &columns, format).into()).await?;
+            self.write_row(&write_row(row, &columns, format).into())
+                .await?;
         }
         Ok(())
     }

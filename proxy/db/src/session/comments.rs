@@ -16,13 +16,13 @@ pub(crate) struct Dialect {
 
 impl Dialect {
     /// Parses the version string of a handshake, such as `5.5.5-10.11.19-MariaDB-..` or `8.0.36`.
-    pub(crate) fn of(version: &[u8]) -> Self {
+    pub(crate) fn from_version(version: &[u8]) -> Self {
         let text = String::from_utf8_lossy(version).into_owned();
         let is_mariadb = text.contains("MariaDB");
         let text = text.strip_prefix("5.5.5-").unwrap_or(&text);
         let numbers = text.split(|letter: char| !letter.is_ascii_digit());
-        let version = numbers.take(3).fold(0, |all, part| {
-            all * 100 + part.parse::<u32>().unwrap_or(0).min(99)
+        let version = numbers.take(3).fold(0, |sum, part| {
+            sum * 100 + part.parse::<u32>().unwrap_or(0).min(99)
         });
         Self {
             is_mariadb,
@@ -32,7 +32,7 @@ impl Dialect {
 
     /// Returns whether the server executes the text after `/*!` or `/*M!`, and the length of its
     /// version prefix.
-    fn reads(self, code: &[u8], is_mariadb: bool) -> (bool, usize) {
+    fn executes_comment(self, code: &[u8], is_mariadb: bool) -> (bool, usize) {
         let digits = code.iter().take(6).take_while(|byte| byte.is_ascii_digit());
         let digits = match digits.count() {
             count @ 5..=6 => count,
@@ -41,53 +41,57 @@ impl Dialect {
         let text = String::from_utf8_lossy(&code[..digits]);
         let version = text.parse::<u32>().unwrap_or(0);
         // MariaDB ignores comments that are versioned for MySQL 5.7 or later.
-        let is_mysql_alone = (50_700..100_000).contains(&version) && !is_mariadb;
-        let is_for_us = if self.is_mariadb {
-            !is_mysql_alone
+        let is_mysql_only = (50_700..100_000).contains(&version) && !is_mariadb;
+        let is_for_this_product = if self.is_mariadb {
+            !is_mysql_only
         } else {
             !is_mariadb
         };
-        (is_for_us && version <= self.version, digits)
+        (is_for_this_product && version <= self.version, digits)
     }
 }
 
 /// Returns the statement with applicable executable comments unwrapped and the others replaced by
 /// spaces.
-pub(crate) fn resolved<'a>(sql: &'a [u8], dialect: Dialect, context: &Context) -> Cow<'a, [u8]> {
+pub(crate) fn resolve_executable_comments<'a>(
+    sql: &'a [u8],
+    dialect: Dialect,
+    context: &Context,
+) -> Cow<'a, [u8]> {
     if !sql.contains(&b'!') || !sql.windows(3).any(|part| part == b"/*!" || part == b"/*M") {
         return Cow::Borrowed(sql);
     }
     let mut out = sql.to_vec();
-    let mut at = 0;
+    let mut offset = 0;
     let mut is_open = false;
-    while at < sql.len() {
-        let rest = &sql[at..];
+    while offset < sql.len() {
+        let rest = &sql[offset..];
         let marker = [&b"/*!"[..], b"/*M!"]
             .into_iter()
             .find(|marker| rest.starts_with(marker));
-        at += match rest[0] {
+        offset += match rest[0] {
             b'/' if !is_open && marker.is_some() => {
                 let marker = marker.map_or(0, <[u8]>::len);
-                let (is_code, digits) = dialect.reads(&rest[marker..], marker == 4);
+                let (is_code, digits) = dialect.executes_comment(&rest[marker..], marker == 4);
                 is_open = is_code;
                 let bytes = if is_code {
                     marker + digits
                 } else {
-                    comment_bytes(rest)
+                    comment_length(rest)
                 };
-                out[at..at + bytes].fill(b' ');
+                out[offset..offset + bytes].fill(b' ');
                 bytes
             }
             b'*' if is_open && rest.starts_with(b"*/") => {
                 is_open = false;
-                out[at..at + 2].fill(b' ');
+                out[offset..offset + 2].fill(b' ');
                 2
             }
-            b'/' if rest.starts_with(b"/*") => comment_bytes(rest),
-            quote @ (b'\'' | b'"' | b'`') => text_bytes(rest, quote, context),
-            b'#' => line_bytes(rest),
+            b'/' if rest.starts_with(b"/*") => comment_length(rest),
+            quote @ (b'\'' | b'"' | b'`') => quoted_length(rest, quote, context),
+            b'#' => line_length(rest),
             b'-' if rest.starts_with(b"--") && rest.get(2).is_none_or(u8::is_ascii_whitespace) => {
-                line_bytes(rest)
+                line_length(rest)
             }
             _ => 1,
         };
@@ -96,45 +100,45 @@ pub(crate) fn resolved<'a>(sql: &'a [u8], dialect: Dialect, context: &Context) -
 }
 
 /// Returns the length of the string literal or quoted identifier at the start of `rest`.
-fn text_bytes(rest: &[u8], quote: u8, context: &Context) -> usize {
+fn quoted_length(rest: &[u8], quote: u8, context: &Context) -> usize {
     let has_escapes =
         quote != b'`' && !context.no_backslash_escapes && !(quote == b'"' && context.ansi_quotes);
-    let mut at = 1;
-    while at < rest.len() {
-        match rest[at] {
-            b'\\' if has_escapes => at += 1,
+    let mut offset = 1;
+    while offset < rest.len() {
+        match rest[offset] {
+            b'\\' if has_escapes => offset += 1,
             // A doubled quote needs no special case: the second quote starts a new literal that
             // continues the first.
-            byte if byte == quote => return at + 1,
+            byte if byte == quote => return offset + 1,
             _ => {}
         }
-        at += 1;
+        offset += 1;
     }
     rest.len()
 }
 
 /// Returns the number of bytes up to the end of the line.
-fn line_bytes(rest: &[u8]) -> usize {
+fn line_length(rest: &[u8]) -> usize {
     let end = rest.iter().position(|byte| *byte == b'\n');
     end.unwrap_or(rest.len()).max(1)
 }
 
 /// Returns the length of the comment at the start of `rest`, including nested comments.
-fn comment_bytes(rest: &[u8]) -> usize {
+fn comment_length(rest: &[u8]) -> usize {
     let mut depth = 0_u32;
-    let mut at = 0;
-    while at < rest.len() {
-        if rest[at..].starts_with(b"/*") {
+    let mut offset = 0;
+    while offset < rest.len() {
+        if rest[offset..].starts_with(b"/*") {
             depth += 1;
-            at += 2;
-        } else if rest[at..].starts_with(b"*/") {
+            offset += 2;
+        } else if rest[offset..].starts_with(b"*/") {
             depth -= 1;
-            at += 2;
+            offset += 2;
             if depth == 0 {
-                return at;
+                return offset;
             }
         } else {
-            at += 1;
+            offset += 1;
         }
     }
     rest.len()
@@ -150,15 +154,15 @@ mod tests {
 
     /// The expected values match the behaviour of MariaDB 10.11.19.
     #[test]
-    fn comments_are_code_for_whom_they_are_meant() {
-        let mariadb = Dialect::of(b"5.5.5-10.11.19-MariaDB-0+deb12u1");
-        let mysql = Dialect::of(b"8.0.36");
+    fn executable_comments_apply_by_product_and_version() {
+        let mariadb = Dialect::from_version(b"5.5.5-10.11.19-MariaDB-0+deb12u1");
+        let mysql = Dialect::from_version(b"8.0.36");
         assert_eq!((mariadb.version, mysql.version), (101_119, 80_036));
-        let check = |dialect, sql: &str, wanted: &str| {
-            let seen = resolved(sql.as_bytes(), dialect, &Context::default());
-            let seen = String::from_utf8(seen.into_owned()).unwrap();
-            let words: Vec<&str> = seen.split_whitespace().collect();
-            assert_eq!(words.join(" "), wanted, "{sql}");
+        let check = |dialect, sql: &str, expected: &str| {
+            let actual = resolve_executable_comments(sql.as_bytes(), dialect, &Context::default());
+            let actual = String::from_utf8(actual.into_owned()).unwrap();
+            let words: Vec<&str> = actual.split_whitespace().collect();
+            assert_eq!(words.join(" "), expected, "{sql}");
         };
         check(mariadb, "/*!40101 SET @a = 1 */", "SET @a = 1");
         check(
@@ -196,7 +200,7 @@ mod tests {
             let sql = pieces.concat();
             let sql = &sql.as_bytes()[..cut.index(sql.len() + 1)];
             for context in [Context::default(), Context { ansi_quotes: true, no_backslash_escapes: true, ..Context::default() }] {
-                let meant = resolved(sql, Dialect::of(b"10.11.19-MariaDB"), &context);
+                let meant = resolve_executable_comments(sql, Dialect::from_version(b"10.11.19-MariaDB"), &context);
                 prop_assert_eq!(meant.len(), sql.len());
                 let (first, rest) = diwan_sharding::first_statement(sql, &context);
                 prop_assert!(first.len() + rest.len() <= sql.len());

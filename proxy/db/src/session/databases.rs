@@ -15,8 +15,8 @@ pub(super) fn contains_name(sql: &[u8], name: &str) -> bool {
 
 impl Session {
     /// Sets the default database.
-    pub(super) fn select(&mut self, database: Option<Arc<Database>>) {
-        self.visible.activity().database = database.as_ref().map(|database| database.name.clone());
+    pub(super) fn select_database(&mut self, database: Option<Arc<Database>>) {
+        self.handle.activity().database = database.as_ref().map(|database| database.name.clone());
         self.selected = database;
         self.enter_database(self.fallback_database());
     }
@@ -38,7 +38,7 @@ impl Session {
             selected => Some(
                 selected
                     .as_ref()
-                    .map(|it| it.name.clone())
+                    .map(|default| default.name.clone())
                     .unwrap_or_default(),
             ),
         };
@@ -65,7 +65,7 @@ impl Session {
         let mut chosen: Option<Arc<Database>> = None;
         if self.selected.is_none() || self.cluster.databases.iter().any(is_other) {
             for qualifier in fallback.planner.qualifiers(sql, &self.context) {
-                let Some(database) = self.resolve(&qualifier)? else {
+                let Some(database) = self.resolve_qualifier(&qualifier)? else {
                     continue;
                 };
                 if let Some(other) = chosen
@@ -85,7 +85,10 @@ impl Session {
     }
 
     /// Returns the logical database that a qualifier denotes, if it denotes one.
-    fn resolve(&self, qualifier: &Qualifier) -> Result<Option<Arc<Database>>, ServerError> {
+    fn resolve_qualifier(
+        &self,
+        qualifier: &Qualifier,
+    ) -> Result<Option<Arc<Database>>, ServerError> {
         let (Qualifier::Named(name) | Qualifier::Possible(name)) = qualifier else {
             let missing = || ServerError::new(1046, b"3D000", "No database selected");
             return self.selected.clone().map(Some).ok_or_else(missing);

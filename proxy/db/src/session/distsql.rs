@@ -1,11 +1,11 @@
 //! Execution of DistSQL statements, which only administrators may run.
 
-use diwan_mysql::{Done, ServerError};
+use diwan_mysql::{OkPacket, ServerError};
 use diwan_sharding::{
     Action, DistSql, Format, Plan, TABLE_RULE_COLUMNS, describe_table_rules, write_yaml,
 };
 
-use super::client::Ending;
+use super::client::ResponseEnd;
 use super::{CommandError, Session};
 use crate::config::export_database;
 use crate::{ChangeError, StartError};
@@ -19,14 +19,14 @@ impl Session {
             let text = "Access denied; DistSQL requires a user with `admin: true`";
             return Err(ServerError::new(1227, b"42000", text).into());
         }
-        self.forget_notes();
+        self.clear_diagnostics();
         // The text can contain a password, and a suspension of its tables must not wait for it.
-        self.visible.begin(Some(b"DistSQL"));
+        self.handle.begin_activity(Some(b"DistSQL"));
 
         let live = self.live.clone();
         match statement {
             DistSql::Preview(sql) => {
-                let rows = self.preview(sql.trim_ascii())?;
+                let rows = self.preview_routes(sql.trim_ascii())?;
                 self.send_strings(&["data_source_name", "actual_sql"], rows)
                     .await
             }
@@ -59,8 +59,8 @@ impl Session {
                     return Err(ServerError::new(1192, b"HY000", text).into());
                 }
                 let database = self.database_name(None)?;
-                self.commit_or_tell().await?;
-                self.run_change(async move { live.edit(&database, &change).await })
+                self.commit_or_report().await?;
+                self.run_change(async move { live.apply_rule_change(&database, &change).await })
                     .await
             }
         }
@@ -78,17 +78,19 @@ impl Session {
         Ok(database.name.clone())
     }
 
-    fn preview(&mut self, sql: &[u8]) -> Result<Vec<Vec<Vec<u8>>>, CommandError> {
+    fn preview_routes(&mut self, sql: &[u8]) -> Result<Vec<Vec<Vec<u8>>>, CommandError> {
         self.choose_database(sql)?;
-        let stored = self.protect(sql, &[])?;
-        let plan = self.plan(&stored.sql, &[]).map_err(|mut rejection| {
-            if rejection.number == 1235 {
-                rejection.remedy =
-                    "If it is a query that runs on temporary tables, EXPLAIN shows its steps"
-                        .into();
-            }
-            rejection
-        })?;
+        let stored = self.apply_column_rules(sql, &[])?;
+        let plan = self
+            .plan_statement(&stored.sql, &[])
+            .map_err(|mut rejection| {
+                if rejection.number == 1235 {
+                    rejection.remedy =
+                        "If it is a query that runs on temporary tables, EXPLAIN shows its steps"
+                            .into();
+                }
+                rejection
+            })?;
         let Plan {
             action: Action::Run { parts, .. },
             access,
@@ -98,7 +100,7 @@ impl Session {
             return Ok(Vec::new());
         };
 
-        let sources = self.sources(&parts, access)?;
+        let sources = self.sources_for(&parts, access)?;
         let names = sources
             .into_iter()
             .map(|source| self.cluster.settings.sources[source].name.clone());
@@ -119,8 +121,10 @@ impl Session {
             .map(|row| row.into_iter().map(|text| Some(text.into())).collect())
             .collect();
 
-        self.client.table(&columns, &rows, Format::Text).await?;
-        self.finish(Ending::Rows, Done::default());
+        self.client
+            .write_table(&columns, &rows, Format::Text)
+            .await?;
+        self.finish_response(ResponseEnd::Rows, OkPacket::default());
         Ok(())
     }
 
@@ -137,7 +141,7 @@ impl Session {
             .map_err(std::io::Error::other)?
         {
             Ok(()) => {
-                self.finish(Ending::Ok, Done::default());
+                self.finish_response(ResponseEnd::Ok, OkPacket::default());
                 Ok(())
             }
             Err(StartError::Change(ChangeError::Statement(rejection))) => Err(rejection.into()),

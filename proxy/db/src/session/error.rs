@@ -1,6 +1,6 @@
 use std::io;
 
-use diwan_mysql::{Malformed, ServerError};
+use diwan_mysql::{MalformedPacket, ServerError};
 use diwan_sharding::Rejection;
 
 /// Failure of a command, before any error has been sent to the client.
@@ -27,17 +27,17 @@ impl From<ServerError> for CommandError {
 }
 
 impl From<Rejection> for CommandError {
-    fn from(refusal: Rejection) -> Self {
+    fn from(rejection: Rejection) -> Self {
         Self::Told(ServerError::new(
-            refusal.number,
-            &refusal.state,
-            refusal.to_string(),
+            rejection.number,
+            &rejection.state,
+            rejection.to_string(),
         ))
     }
 }
 
-impl From<Malformed> for CommandError {
-    fn from(malformed: Malformed) -> Self {
+impl From<MalformedPacket> for CommandError {
+    fn from(malformed: MalformedPacket) -> Self {
         Self::Told(ServerError::new(1835, b"HY000", malformed.to_string()))
     }
 }

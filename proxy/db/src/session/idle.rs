@@ -8,11 +8,11 @@ use bytes::Bytes;
 use futures_util::future::select_all;
 use tokio::time::Sleep;
 
-use super::transaction::Scope;
-use super::{Held, Session};
+use super::transaction::TransactionScope;
+use super::{HeldConnection, Session};
 
 /// Waits until a connection with changes or locks closes.
-async fn any_closed(held: &mut BTreeMap<usize, Held>) {
+async fn wait_for_stateful_close(held: &mut BTreeMap<usize, HeldConnection>) {
     let stateful = held
         .values_mut()
         .filter(|held| held.pin.is_some() || held.has_changed || held.backend.has_written());
@@ -34,23 +34,23 @@ impl Session {
         loop {
             tokio::select! {
                 biased;
-                () = any_closed(&mut self.held), if !self.held.is_empty() => {}
+                () = wait_for_stateful_close(&mut self.held), if !self.held.is_empty() => {}
                 // Serve a command that has already arrived, even during shutdown.
                 input = self.client.packets.read() => return Some(input),
-                () = self.visible.ended.notified() => return None,
+                () = self.handle.close_requested.notified() => return None,
                 () = &mut timer => return None,
             }
 
             // Another client may own the session's named locks by now.
             if self.held.values().any(|held| held.pin.is_some()) {
-                self.visible.end();
+                self.handle.request_close();
                 return None;
             }
 
             // The transaction cannot commit, so its locks on the other servers are released now.
             self.held.clear();
-            self.release();
-            self.set_scope(Scope::Lost);
+            self.release_connections();
+            self.set_scope(TransactionScope::Lost);
         }
     }
 }

@@ -1,12 +1,12 @@
 //! The key that an OK packet reports, and the session's value of `LAST_INSERT_ID()`.
 
-use diwan_mysql::{Done, read_text_row};
+use diwan_mysql::{OkPacket, read_text_row};
 use diwan_sharding::{Access, LastId, Plan};
 
 use super::{CommandError, Session};
 
 /// Returns the distinct data sources.
-fn distinct(sources: &[usize]) -> Vec<usize> {
+fn distinct_sources(sources: &[usize]) -> Vec<usize> {
     let mut sources = sources.to_vec();
     sources.sort_unstable();
     sources.dedup();
@@ -17,20 +17,20 @@ impl Session {
     /// Gives the connections of a statement the session's value, instead of another session's.
     pub(super) async fn share_last_id(&mut self, sources: &[usize]) -> Result<(), CommandError> {
         let sql = format!("SET last_insert_id = {}", self.context.last_insert_id);
-        for source in distinct(sources) {
-            let mut held = self.acquire(source).await?;
-            let outcome = held.backend.control(&[&sql]).await;
-            self.keep_after(held, outcome).await?;
+        for source in distinct_sources(sources) {
+            let mut held = self.acquire_connection(source).await?;
+            let outcome = held.backend.run_control(&[&sql]).await;
+            self.hold_and_check(held, outcome).await?;
         }
         Ok(())
     }
 
     /// Applies the effect of a successful statement to the session's value and to its response.
-    pub(super) async fn settle_keys(
+    pub(super) async fn update_last_insert_id(
         &mut self,
         plan: &Plan,
         sources: &[usize],
-        done: &mut Done,
+        done: &mut OkPacket,
     ) -> Result<(), CommandError> {
         if let Some(key) = self.first_stored_key(plan, done).await? {
             (done.insert_id, self.context.last_insert_id) = (key, key);
@@ -42,11 +42,11 @@ impl Session {
             LastId::Unchanged | LastId::Reported => {}
             LastId::OnServer => {
                 let before = self.context.last_insert_id;
-                for source in distinct(sources) {
-                    let mut held = self.acquire(source).await?;
-                    let value = held.backend.number(b"SELECT LAST_INSERT_ID()").await;
+                for source in distinct_sources(sources) {
+                    let mut held = self.acquire_connection(source).await?;
+                    let value = held.backend.query_number(b"SELECT LAST_INSERT_ID()").await;
                     if let Some(value) = self
-                        .keep_after(held, value)
+                        .hold_and_check(held, value)
                         .await?
                         .filter(|value| *value != before)
                     {
@@ -62,13 +62,15 @@ impl Session {
     async fn first_stored_key(
         &mut self,
         plan: &Plan,
-        done: &Done,
+        done: &OkPacket,
     ) -> Result<Option<u64>, CommandError> {
         if plan.key_probes.is_empty() || plan.generated_key == Some(done.insert_id) {
             return Ok(plan.generated_key);
         }
-        let sources = self.sources(&plan.key_probes, Access::Write)?;
-        let responses = self.read_all(&plan.key_probes, &sources, None).await?;
+        let sources = self.sources_for(&plan.key_probes, Access::Write)?;
+        let responses = self
+            .query_all_parts(&plan.key_probes, &sources, None)
+            .await?;
         let key = |row: &bytes::Bytes| {
             std::str::from_utf8((*read_text_row(row).ok()?.first()?)?)
                 .ok()?

@@ -3,13 +3,13 @@
 use diwan_mysql::Parameter;
 use diwan_sharding::{Context, Rejection, Value, placeholders};
 
-use super::parameters::value_of;
+use super::parameters::parameter_to_value;
 
 const DECIMAL_KINDS: [u8; 2] = [0, 246];
 const BLOB_KINDS: [u8; 4] = [249, 250, 251, 252];
 
-fn literal(parameter: &Parameter) -> String {
-    let bytes = match value_of(parameter) {
+fn parameter_literal(parameter: &Parameter) -> String {
+    let bytes = match parameter_to_value(parameter) {
         Value::Null => return "NULL".to_owned(),
         Value::Integer(number) => return number.to_string(),
         Value::Double(number) => return format!("{number:e}"),
@@ -44,7 +44,7 @@ pub(super) fn with_literals(
     let mut start = 0;
     for (offset, parameter) in placeholders(sql, context)?.into_iter().zip(parameters) {
         bound.extend_from_slice(&sql[start..offset]);
-        bound.extend_from_slice(format!(" {} ", literal(parameter)).as_bytes());
+        bound.extend_from_slice(format!(" {} ", parameter_literal(parameter)).as_bytes());
         start = offset + 1;
     }
 

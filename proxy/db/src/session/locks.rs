@@ -3,13 +3,13 @@
 //! A server does not allow XA under `LOCK TABLES`, and `START TRANSACTION` would release the locks.
 //! While a session holds locks, its transactions therefore run with `autocommit = 0`.
 
-use diwan_mysql::Done;
+use diwan_mysql::OkPacket;
 use diwan_sharding::Part;
 
-use super::statement::send;
+use super::statement::send_part;
 use super::{CommandError, Session};
 
-const PIN: &str = "LOCK TABLES";
+const LOCK_TABLES_PIN: &str = "LOCK TABLES";
 
 impl Session {
     pub(super) fn has_table_locks(&self) -> bool {
@@ -23,50 +23,50 @@ impl Session {
         &mut self,
         parts: &[Part],
         sources: &[usize],
-    ) -> Result<Done, CommandError> {
+    ) -> Result<OkPacket, CommandError> {
         self.unlock_tables().await?;
         // Lock in data source order, because no server could detect a deadlock across databases.
         let mut ordered: Vec<_> = sources.iter().zip(parts).collect();
         ordered.sort_by_key(|(source, _)| **source);
         for (&source, part) in ordered {
             let locked = async {
-                let mut held = self.acquire(source).await?;
+                let mut held = self.acquire_connection(source).await?;
                 let outcome = async {
-                    send(&mut held.backend, part, None).await?;
-                    held.backend.finish().await
+                    send_part(&mut held.backend, part, None).await?;
+                    held.backend.discard_response().await
                 };
                 let outcome = outcome.await;
                 held.backend.is_locked = outcome.is_ok();
-                self.keep_after(held, outcome).await
+                self.hold_and_check(held, outcome).await
             };
             if let Err(error) = locked.await {
                 self.unlock_tables().await?;
                 return Err(error);
             }
-            self.pin(&[source], PIN.as_bytes());
+            self.pin_connections(&[source], LOCK_TABLES_PIN.as_bytes());
         }
-        Ok(Done::default())
+        Ok(OkPacket::default())
     }
 
     /// Releases the table locks and the lock of `FLUSH TABLES WITH READ LOCK`. As on one server,
     /// this commits the transaction if there are table locks.
     pub(super) async fn unlock_tables(&mut self) -> Result<(), CommandError> {
         if self.has_table_locks() {
-            self.commit_or_tell().await?;
+            self.commit_or_report().await?;
         }
-        let mut failed = None;
+        let mut failure = None;
         for held in self.held.values_mut().filter(|held| held.branch.is_none()) {
             if held.pin.is_some()
-                && let Err(error) = held.backend.control(&["UNLOCK TABLES"]).await
+                && let Err(error) = held.backend.run_control(&["UNLOCK TABLES"]).await
             {
-                failed = Some(error);
+                failure = Some(error);
             }
-            held.pin.take_if(|pin| pin == PIN);
+            held.pin.take_if(|pin| pin == LOCK_TABLES_PIN);
             held.backend.is_locked = false;
         }
-        self.pin(&[], &[]);
-        match failed {
-            Some(error) => Err(self.fail(error).await),
+        self.pin_connections(&[], &[]);
+        match failure {
+            Some(error) => Err(self.handle_backend_error(error).await),
             None => Ok(()),
         }
     }

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
 use bytes::Bytes;
-use diwan_mysql::{Done, Parameter, ServerError};
+use diwan_mysql::{OkPacket, Parameter, ServerError};
 use diwan_sharding::{Column, Format, Merger, Part, Rejection, RowMerge, Step};
 
-use super::client::Ending;
+use super::client::ResponseEnd;
 use super::parameters::UNSIGNED;
-use super::statement::send;
-use super::{CommandError, Held, Session};
+use super::statement::send_part;
+use super::{CommandError, HeldConnection, Session};
 use crate::backend::{Backend, BackendError, ResponseStart, Row};
 use crate::packets::MESSAGE_BYTES_MAX;
 
@@ -21,12 +21,12 @@ const UNREAD_BYTES_MAX: usize = 1 << 20;
 
 /// A connection and the parts of a statement that it runs sequentially.
 pub(super) struct Lane {
-    pub(super) held: Held,
+    pub(super) held: HeldConnection,
     pub(super) parts: VecDeque<usize>,
 }
 
 /// Location of the rows of one part of a statement.
-enum Rows {
+enum PartRows {
     /// Rows buffered in memory, because the connection had to run another part.
     Here(VecDeque<Bytes>),
     /// Rows still to be read from the connection of the lane with this index.
@@ -39,7 +39,10 @@ enum Rows {
 impl Session {
     /// Acquires a connection for each data source and assigns it its parts. On failure, releases
     /// the connections already acquired.
-    pub(super) async fn lanes(&mut self, sources: &[usize]) -> Result<Vec<Lane>, CommandError> {
+    pub(super) async fn acquire_lanes(
+        &mut self,
+        sources: &[usize],
+    ) -> Result<Vec<Lane>, CommandError> {
         // Acquire connections in data source order, so that sessions cannot deadlock on the pools.
         let mut parts: BTreeMap<usize, VecDeque<usize>> = BTreeMap::new();
         for (part, source) in sources.iter().enumerate() {
@@ -47,20 +50,20 @@ impl Session {
         }
         let mut lanes = Vec::with_capacity(parts.len());
         for (source, parts) in parts {
-            match self.take(source).await {
+            match self.take_connection(source).await {
                 Ok(held) => lanes.push(Lane { held, parts }),
                 Err(error) => {
-                    self.put_back(lanes);
-                    return Err(self.fail(error).await);
+                    self.return_lanes(lanes);
+                    return Err(self.handle_backend_error(error).await);
                 }
             }
         }
         Ok(lanes)
     }
 
-    pub(super) fn put_back(&mut self, lanes: Vec<Lane>) {
+    pub(super) fn return_lanes(&mut self, lanes: Vec<Lane>) {
         for lane in lanes {
-            self.keep(lane.held);
+            self.hold_connection(lane.held);
         }
     }
 
@@ -71,74 +74,75 @@ impl Session {
         sources: &[usize],
         merge: &RowMerge,
         parameters: Option<&[Parameter]>,
-    ) -> Result<(Ending, Done), CommandError> {
-        let mut lanes = self.lanes(sources).await?;
-        let outcome = self.merge(&mut lanes, parts, merge, parameters).await;
+    ) -> Result<(ResponseEnd, OkPacket), CommandError> {
+        let mut lanes = self.acquire_lanes(sources).await?;
+        let outcome = self.merge_parts(&mut lanes, parts, merge, parameters).await;
         // If the client has gone, closing the connections is faster than reading their rows.
         let is_abandoned = matches!(outcome, Err(MergeError::Trouble(CommandError::Client(_))));
         for mut lane in lanes {
-            if is_abandoned || drain(&mut lane.held).await {
-                self.keep(lane.held);
+            if is_abandoned || discard_pending_rows(&mut lane.held).await {
+                self.hold_connection(lane.held);
             }
         }
         match outcome {
-            Ok(done) => Ok((Ending::Rows, done)),
-            Err(MergeError::Trouble(trouble)) => Err(trouble),
-            Err(MergeError::Backend(error)) => Err(self.fail(error).await),
+            Ok(done) => Ok((ResponseEnd::Rows, done)),
+            Err(MergeError::Trouble(error)) => Err(error),
+            Err(MergeError::Backend(error)) => Err(self.handle_backend_error(error).await),
         }
     }
 
-    async fn merge(
+    async fn merge_parts(
         &mut self,
         lanes: &mut [Lane],
         parts: &[Part],
         merge: &RowMerge,
         parameters: Option<&[Parameter]>,
-    ) -> Result<Done, MergeError> {
+    ) -> Result<OkPacket, MergeError> {
         let mut columns: Vec<Vec<Column>> = vec![Vec::new(); parts.len()];
-        let mut rows: Vec<Rows> = parts.iter().map(|_| Rows::Ended).collect();
-        let mut total = Done::default();
+        let mut rows: Vec<PartRows> = parts.iter().map(|_| PartRows::Ended).collect();
+        let mut total = OkPacket::default();
         let mut bytes = 0;
         loop {
-            let mut asked = Vec::new();
-            for (at, lane) in lanes.iter_mut().enumerate() {
+            let mut sent = Vec::new();
+            for (lane_index, lane) in lanes.iter_mut().enumerate() {
                 if let Some(part) = lane.parts.pop_front() {
-                    send(&mut lane.held.backend, &parts[part], parameters).await?;
-                    asked.push((at, part));
+                    send_part(&mut lane.held.backend, &parts[part], parameters).await?;
+                    sent.push((lane_index, part));
                 }
             }
-            if asked.is_empty() {
+            if sent.is_empty() {
                 break;
             }
-            for (at, part) in asked {
-                let lane = &mut lanes[at];
+            for (lane_index, part) in sent {
+                let lane = &mut lanes[lane_index];
                 columns[part] = read_columns(&mut lane.held.backend).await?;
                 if lane.parts.is_empty() || merge.is_sequential() {
-                    rows[part] = Rows::There(at);
+                    rows[part] = PartRows::There(lane_index);
                     for later in lane.parts.drain(..) {
-                        (rows[later], columns[later]) = (Rows::Later(at), columns[part].clone());
+                        (rows[later], columns[later]) =
+                            (PartRows::Later(lane_index), columns[part].clone());
                     }
                     continue;
                 }
                 // A connection streams one result at a time, so buffer this one before its next
                 // part.
-                let mut here = VecDeque::new();
+                let mut buffered = VecDeque::new();
                 loop {
-                    match lane.held.backend.row().await? {
+                    match lane.held.backend.read_row().await? {
                         Row::Row(row) => {
                             bytes += row.len();
                             if bytes > ROWS_BYTES_MAX {
-                                return Err(too_much());
+                                return Err(buffer_limit_exceeded());
                             }
-                            here.push_back(row);
+                            buffered.push_back(row);
                         }
                         Row::End(done) => {
-                            add(&mut total, &done);
+                            add_warnings_and_status(&mut total, &done);
                             break;
                         }
                     }
                 }
-                rows[part] = Rows::Here(here);
+                rows[part] = PartRows::Here(buffered);
             }
         }
         let format = match parameters {
@@ -154,16 +158,16 @@ impl Session {
             if !matches!(step, Step::Need(_))
                 && let Some(definitions) = definitions.take()
             {
-                self.client.columns(&definitions).await?;
+                self.client.write_columns(&definitions).await?;
             }
             match step {
                 Step::Row(_) if self.client.is_full() => return Ok(total),
-                Step::Row(row) => self.client.row(&row.into()).await?,
+                Step::Row(row) => self.client.write_row(&row.into()).await?,
                 Step::Done => return Ok(total),
                 Step::Need(part) => {
-                    if let Rows::Later(at) = rows[part] {
-                        let backend = &mut lanes[at].held.backend;
-                        send(backend, &parts[part], parameters).await?;
+                    if let PartRows::Later(lane_index) = rows[part] {
+                        let backend = &mut lanes[lane_index].held.backend;
+                        send_part(backend, &parts[part], parameters).await?;
                         let shape = |column: &Column| (column.kind, column.flags & UNSIGNED);
                         if !read_columns(backend)
                             .await?
@@ -171,27 +175,29 @@ impl Session {
                             .map(shape)
                             .eq(columns[part].iter().map(shape))
                         {
-                            return Err(unexpected(
+                            return Err(unexpected_response(
                                 "the shards returned different column types; use the same definition in all shards",
                             ));
                         }
-                        rows[part] = Rows::There(at);
+                        rows[part] = PartRows::There(lane_index);
                     }
                     let next = match &mut rows[part] {
-                        Rows::Here(here) => here.pop_front(),
-                        Rows::There(at) => match lanes[*at].held.backend.row().await? {
-                            Row::Row(row) => Some(row),
-                            Row::End(done) => {
-                                add(&mut total, &done);
-                                None
+                        PartRows::Here(buffered) => buffered.pop_front(),
+                        PartRows::There(lane_index) => {
+                            match lanes[*lane_index].held.backend.read_row().await? {
+                                Row::Row(row) => Some(row),
+                                Row::End(done) => {
+                                    add_warnings_and_status(&mut total, &done);
+                                    None
+                                }
                             }
-                        },
-                        Rows::Later(_) | Rows::Ended => None,
+                        }
+                        PartRows::Later(_) | PartRows::Ended => None,
                     };
                     match next {
                         Some(row) => merger.push(part, row.into())?,
                         None => {
-                            rows[part] = Rows::Ended;
+                            rows[part] = PartRows::Ended;
                             merger.end(part);
                         }
                     }
@@ -202,11 +208,14 @@ impl Session {
 }
 
 async fn read_columns(backend: &mut Backend) -> Result<Vec<Column>, MergeError> {
-    let ResponseStart::Columns(definitions) = backend.answer().await? else {
-        return Err(unexpected("a shard returned no result set"));
+    let ResponseStart::Columns(definitions) = backend.read_response_start().await? else {
+        return Err(unexpected_response("a shard returned no result set"));
     };
-    let columns: Option<_> = definitions.iter().map(|it| Column::read(it)).collect();
-    columns.ok_or_else(|| unexpected("a shard returned a malformed column definition"))
+    let columns: Option<_> = definitions
+        .iter()
+        .map(|definition| Column::read(definition))
+        .collect();
+    columns.ok_or_else(|| unexpected_response("a shard returned a malformed column definition"))
 }
 
 enum MergeError {
@@ -227,16 +236,16 @@ impl From<io::Error> for MergeError {
 }
 
 impl From<Rejection> for MergeError {
-    fn from(refusal: Rejection) -> Self {
-        Self::Trouble(refusal.into())
+    fn from(rejection: Rejection) -> Self {
+        Self::Trouble(rejection.into())
     }
 }
 
-fn unexpected(text: &str) -> MergeError {
+fn unexpected_response(text: &str) -> MergeError {
     MergeError::Trouble(ServerError::new(1105, b"HY000", text).into())
 }
 
-fn too_much() -> MergeError {
+fn buffer_limit_exceeded() -> MergeError {
     let text = format!(
         "buffered rows of several tables on one database exceed {ROWS_BYTES_MAX} bytes; add a \
          condition on the sharding column or a LIMIT"
@@ -245,10 +254,10 @@ fn too_much() -> MergeError {
 }
 
 /// Discards the rest of the outstanding responses. Returns false if the connection must be closed.
-async fn drain(held: &mut Held) -> bool {
+async fn discard_pending_rows(held: &mut HeldConnection) -> bool {
     let mut bytes = 0;
-    while !held.backend.is_answered() {
-        match held.backend.row().await {
+    while !held.backend.is_ready() {
+        match held.backend.read_row().await {
             Ok(Row::Row(row)) => bytes += row.len(),
             Ok(Row::End(_)) | Err(BackendError::Server(_)) => {}
             Err(_) => return false,
@@ -261,7 +270,7 @@ async fn drain(held: &mut Held) -> bool {
     true
 }
 
-pub(super) fn add(total: &mut Done, done: &Done) {
+pub(super) fn add_warnings_and_status(total: &mut OkPacket, done: &OkPacket) {
     total.warnings = total.warnings.saturating_add(done.warnings);
     total.status |= done.status;
 }

@@ -24,16 +24,16 @@ impl Session {
         source: usize,
         sql: String,
     ) -> Result<Option<Rows>, CommandError> {
-        let mut held = self.acquire(source).await?;
-        let outcome = match held.backend.rows(sql.as_bytes()).await {
+        let mut held = self.acquire_connection(source).await?;
+        let outcome = match held.backend.query_rows(sql.as_bytes()).await {
             Err(BackendError::Server(_)) => Ok(None),
             outcome => outcome.map(Some),
         };
-        self.keep_after(held, outcome).await
+        self.hold_and_check(held, outcome).await
     }
 
     /// Returns the name, type, collation, nullability and default of each column of a table.
-    async fn columns_of(
+    async fn query_table_columns(
         &mut self,
         source: usize,
         table: &str,
@@ -61,10 +61,10 @@ impl Session {
         }
 
         // Connections are acquired in data source order, so that sessions cannot deadlock.
-        let lanes = self.lanes(sources).await?;
-        self.put_back(lanes);
+        let lanes = self.acquire_lanes(sources).await?;
+        self.return_lanes(lanes);
         for (source, table) in sources.iter().zip(tables) {
-            match self.columns_of(*source, table).await? {
+            match self.query_table_columns(*source, table).await? {
                 Some(columns) => shards.existing.push(columns),
                 None => shards.tables.push((*source, table)),
             }
@@ -84,7 +84,7 @@ impl Session {
         let mut outcome = Ok(());
         for (source, table) in shards.tables {
             if self
-                .columns_of(source, table)
+                .query_table_columns(source, table)
                 .await?
                 .is_none_or(|columns| shards.existing.contains(&columns))
             {

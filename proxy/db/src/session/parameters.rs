@@ -1,46 +1,48 @@
 //! Conversion between prepared statement parameters and the planner's values.
 
-use diwan_mysql::{Execute, Kind, Parameter, write_counted};
+use diwan_mysql::{ColumnType, ExecuteRequest, Parameter, write_length_encoded_bytes};
 use diwan_sharding::{Argument, Value};
 
 /// The column flag of an unsigned number.
 pub(super) const UNSIGNED: u16 = 32;
 
 /// Converts a client's parameter to a planner value. Its length was validated when it was read.
-pub(crate) fn value_of(parameter: &Parameter) -> Value {
+pub(crate) fn parameter_to_value(parameter: &Parameter) -> Value {
     let Some(value) = &parameter.value else {
         return Value::Null;
     };
     let number = |bytes: usize| {
-        let mut all = [0; 16];
+        let mut buffer = [0; 16];
         let bytes = bytes.min(value.len());
-        all[..bytes].copy_from_slice(&value[..bytes]);
+        buffer[..bytes].copy_from_slice(&value[..bytes]);
         let is_negative = !parameter.is_unsigned && bytes > 0 && value[bytes - 1] & 0x80 != 0;
         if is_negative {
-            all[bytes..].fill(0xff);
+            buffer[bytes..].fill(0xff);
         }
-        Value::Integer(i128::from_le_bytes(all))
+        Value::Integer(i128::from_le_bytes(buffer))
     };
     match parameter.kind {
-        Kind::TINY => number(1),
-        Kind::SHORT | Kind::YEAR => number(2),
-        Kind::LONG | Kind::INT24 => number(4),
-        Kind::LONGLONG => number(8),
-        Kind::FLOAT => {
+        ColumnType::TINY => number(1),
+        ColumnType::SHORT | ColumnType::YEAR => number(2),
+        ColumnType::LONG | ColumnType::INT24 => number(4),
+        ColumnType::LONGLONG => number(8),
+        ColumnType::FLOAT => {
             let bytes = <[u8; 4]>::try_from(&value[..]).unwrap_or_default();
             Value::Double(f32::from_le_bytes(bytes).into())
         }
-        Kind::DOUBLE => {
+        ColumnType::DOUBLE => {
             let bytes = <[u8; 8]>::try_from(&value[..]).unwrap_or_default();
             Value::Double(f64::from_le_bytes(bytes))
         }
-        Kind::DATE | Kind::DATETIME | Kind::TIMESTAMP => Value::Text(moment(parameter.kind, value)),
-        Kind::TIME => Value::Text(span(value)),
-        _ => Value::Text(without_length(value).to_vec()),
+        ColumnType::DATE | ColumnType::DATETIME | ColumnType::TIMESTAMP => {
+            Value::Text(format_datetime(parameter.kind, value))
+        }
+        ColumnType::TIME => Value::Text(format_time(value)),
+        _ => Value::Text(strip_length_prefix(value).to_vec()),
     }
 }
 
-fn without_length(value: &[u8]) -> &[u8] {
+fn strip_length_prefix(value: &[u8]) -> &[u8] {
     let length_bytes = match value.first() {
         Some(0xfc) => 3,
         Some(0xfd) => 4,
@@ -50,49 +52,66 @@ fn without_length(value: &[u8]) -> &[u8] {
     value.get(length_bytes..).unwrap_or_default()
 }
 
-fn part(value: &[u8], at: usize, bytes: usize) -> u32 {
-    let part = value.get(at..at + bytes).unwrap_or_default();
+fn read_le_field(value: &[u8], offset: usize, bytes: usize) -> u32 {
+    let part = value.get(offset..offset + bytes).unwrap_or_default();
     part.iter()
         .rev()
-        .fold(0, |all, byte| all << 8 | u32::from(*byte))
+        .fold(0, |number, byte| number << 8 | u32::from(*byte))
 }
 
 /// Formats a binary date or datetime: length, year, month, day, hour, minute, second, microseconds.
-fn moment(kind: u8, value: &[u8]) -> Vec<u8> {
-    let [month, day, hour, minute, second] = [3, 4, 5, 6, 7].map(|at| part(value, at, 1));
-    let mut text = format!("{:04}-{month:02}-{day:02}", part(value, 1, 2));
-    if kind != Kind::DATE {
+fn format_datetime(kind: u8, value: &[u8]) -> Vec<u8> {
+    let [month, day, hour, minute, second] =
+        [3, 4, 5, 6, 7].map(|offset| read_le_field(value, offset, 1));
+    let mut text = format!("{:04}-{month:02}-{day:02}", read_le_field(value, 1, 2));
+    if kind != ColumnType::DATE {
         text += &format!(" {hour:02}:{minute:02}:{second:02}");
     }
     if value.len() > 8 {
-        text += &format!(".{:06}", part(value, 8, 4));
+        text += &format!(".{:06}", read_le_field(value, 8, 4));
     }
     text.into_bytes()
 }
 
 /// Formats a binary time: length, sign, days, hour, minute, second, microseconds.
-fn span(value: &[u8]) -> Vec<u8> {
-    let sign = if part(value, 1, 1) == 1 { "-" } else { "" };
-    let hours = part(value, 2, 4)
+fn format_time(value: &[u8]) -> Vec<u8> {
+    let sign = if read_le_field(value, 1, 1) == 1 {
+        "-"
+    } else {
+        ""
+    };
+    let hours = read_le_field(value, 2, 4)
         .saturating_mul(24)
-        .saturating_add(part(value, 6, 1));
-    let (minute, second) = (part(value, 7, 1), part(value, 8, 1));
+        .saturating_add(read_le_field(value, 6, 1));
+    let (minute, second) = (read_le_field(value, 7, 1), read_le_field(value, 8, 1));
     let mut text = format!("{sign}{hours:02}:{minute:02}:{second:02}");
     if value.len() > 9 {
-        text += &format!(".{:06}", part(value, 9, 4));
+        text += &format!(".{:06}", read_le_field(value, 9, 4));
     }
     text.into_bytes()
 }
 
 /// Converts a value generated by the planner to a parameter.
-pub(crate) fn parameter_of(value: &Value) -> Parameter {
+pub(crate) fn value_to_parameter(value: &Value) -> Parameter {
     let (kind, is_unsigned, value) = match value {
-        Value::Null => (Kind::NULL, false, None),
-        Value::Double(value) => (Kind::DOUBLE, false, Some(value.to_le_bytes().to_vec())),
+        Value::Null => (ColumnType::NULL, false, None),
+        Value::Double(value) => (
+            ColumnType::DOUBLE,
+            false,
+            Some(value.to_le_bytes().to_vec()),
+        ),
         Value::Integer(value) => match i64::try_from(*value) {
-            Ok(value) => (Kind::LONGLONG, false, Some(value.to_le_bytes().to_vec())),
+            Ok(value) => (
+                ColumnType::LONGLONG,
+                false,
+                Some(value.to_le_bytes().to_vec()),
+            ),
             Err(_) => match u64::try_from(*value) {
-                Ok(value) => (Kind::LONGLONG, true, Some(value.to_le_bytes().to_vec())),
+                Ok(value) => (
+                    ColumnType::LONGLONG,
+                    true,
+                    Some(value.to_le_bytes().to_vec()),
+                ),
                 Err(_) => text_parameter(value.to_string().as_bytes()),
             },
         },
@@ -106,13 +125,13 @@ pub(crate) fn parameter_of(value: &Value) -> Parameter {
 }
 
 /// Returns the parameters of a rewritten statement, given those of the client's.
-pub(super) fn arguments(wanted: &[Argument], client: &[Parameter]) -> Vec<Parameter> {
+pub(super) fn rewritten_parameters(wanted: &[Argument], client: &[Parameter]) -> Vec<Parameter> {
     let argument = |argument: &Argument| match argument {
-        Argument::Client(at) => client
-            .get(*at)
+        Argument::Client(offset) => client
+            .get(*offset)
             .cloned()
-            .unwrap_or_else(|| parameter_of(&Value::Null)),
-        Argument::New(value) => parameter_of(value),
+            .unwrap_or_else(|| value_to_parameter(&Value::Null)),
+        Argument::New(value) => value_to_parameter(value),
     };
     wanted.iter().map(argument).collect()
 }
@@ -124,20 +143,23 @@ pub(super) fn execute_payload(
     client: &[Parameter],
 ) -> Vec<u8> {
     let borrowed = wanted.iter().map(|argument| match argument {
-        Argument::Client(at) => client.get(*at),
+        Argument::Client(offset) => client.get(*offset),
         Argument::New(_) => None,
     });
 
     match borrowed.collect::<Option<Vec<_>>>() {
-        Some(parameters) => Execute::write(statement, &parameters),
-        None => Execute::write(statement, &Vec::from_iter(&arguments(wanted, client))),
+        Some(parameters) => ExecuteRequest::write(statement, &parameters),
+        None => ExecuteRequest::write(
+            statement,
+            &Vec::from_iter(&rewritten_parameters(wanted, client)),
+        ),
     }
 }
 
 fn text_parameter(text: &[u8]) -> (u8, bool, Option<Vec<u8>>) {
     let mut value = Vec::with_capacity(text.len() + 9);
-    write_counted(&mut value, text);
-    (Kind::VAR_STRING, false, Some(value))
+    write_length_encoded_bytes(&mut value, text);
+    (ColumnType::VAR_STRING, false, Some(value))
 }
 
 #[cfg(test)]
@@ -145,36 +167,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parameters_are_values_and_back() {
-        let of = |kind, is_unsigned, value: &[u8]| {
-            value_of(&Parameter {
+    fn parameters_convert_to_values_and_round_trip() {
+        let decode = |kind, is_unsigned, value: &[u8]| {
+            parameter_to_value(&Parameter {
                 kind,
                 is_unsigned,
                 value: Some(value.to_vec()),
             })
         };
-        assert_eq!(of(Kind::TINY, false, &[0xff]), Value::Integer(-1));
-        assert_eq!(of(Kind::TINY, true, &[0xff]), Value::Integer(255));
+        assert_eq!(decode(ColumnType::TINY, false, &[0xff]), Value::Integer(-1));
+        assert_eq!(decode(ColumnType::TINY, true, &[0xff]), Value::Integer(255));
         assert_eq!(
-            of(Kind::LONG, false, &[0, 0, 0, 0x80]),
+            decode(ColumnType::LONG, false, &[0, 0, 0, 0x80]),
             Value::Integer(-(1 << 31))
         );
         assert_eq!(
-            of(Kind::DOUBLE, false, &7_f64.to_le_bytes()),
+            decode(ColumnType::DOUBLE, false, &7_f64.to_le_bytes()),
             Value::Double(7.0)
         );
         let text = |text: &str| Value::Text(text.as_bytes().to_vec());
-        assert_eq!(of(Kind::VAR_STRING, false, b"\x03abc"), text("abc"));
+        assert_eq!(
+            decode(ColumnType::VAR_STRING, false, b"\x03abc"),
+            text("abc")
+        );
         let day = [4, 0xea, 7, 12, 21];
-        assert_eq!(of(Kind::DATE, false, &day), text("2026-12-21"));
-        assert_eq!(of(Kind::DATETIME, false, &day), text("2026-12-21 00:00:00"));
+        assert_eq!(decode(ColumnType::DATE, false, &day), text("2026-12-21"));
+        assert_eq!(
+            decode(ColumnType::DATETIME, false, &day),
+            text("2026-12-21 00:00:00")
+        );
         let moment = [11, 0xea, 7, 12, 21, 2, 19, 18, 1, 0, 0, 0];
         assert_eq!(
-            of(Kind::DATETIME, false, &moment),
+            decode(ColumnType::DATETIME, false, &moment),
             text("2026-12-21 02:19:18.000001")
         );
         let span = [8, 1, 34, 0, 0, 0, 22, 59, 59];
-        assert_eq!(of(Kind::TIME, false, &span), text("-838:59:59"));
+        assert_eq!(decode(ColumnType::TIME, false, &span), text("-838:59:59"));
         for value in [
             Value::Null,
             Value::Integer(-5),
@@ -182,7 +210,7 @@ mod tests {
             Value::Double(0.1),
             text(&"x".repeat(300)),
         ] {
-            assert_eq!(value_of(&parameter_of(&value)), value);
+            assert_eq!(parameter_to_value(&value_to_parameter(&value)), value);
         }
     }
 }

@@ -5,12 +5,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_mysql::{Execute, Malformed, Parameter, Prepared, ServerError, read_statement};
+use diwan_mysql::{
+    ExecuteRequest, MalformedPacket, Parameter, PrepareResponse, ServerError, read_statement_id,
+};
 use diwan_sharding::{Access, Action, Column, Format, RouteTemplate};
 use foldhash::fast::RandomState;
 
-use super::binding::{Binding, Execution};
-use super::comments::resolved;
+use super::binding::{Execution, StatementBinding};
+use super::comments::resolve_executable_comments;
 use super::cursor::Cursor;
 use super::result_filter::ResultFilter;
 use super::{CommandError, Session};
@@ -24,21 +26,21 @@ const STATEMENTS_MAX: usize = 16_382;
 const CURSORS_MAX: usize = 32;
 /// Statement ID that means the most recently prepared statement. MariaDB clients use it to avoid
 /// waiting for the real ID.
-const LAST: u32 = u32::MAX;
+const LAST_STATEMENT_ID: u32 = u32::MAX;
 
-pub(super) struct Statement {
+pub(super) struct PreparedStatement {
     pub(super) sql: Bytes,
-    pub(super) binding: Binding,
+    pub(super) binding: StatementBinding,
     has_columns: bool,
     pub(super) types: Vec<(u8, bool)>,
     /// Data received for each parameter through `COM_STMT_SEND_LONG_DATA`.
-    pub(super) long: Vec<Option<Vec<u8>>>,
+    pub(super) long_data: Vec<Option<Vec<u8>>>,
     /// Error from a rejected chunk of long data, reported on the next execution.
-    refused: Option<ServerError>,
+    long_data_error: Option<ServerError>,
 }
 
 /// The interface of a statement, as its client sees it.
-pub(super) struct Description {
+pub(super) struct StatementDescription {
     /// Definitions of the result columns.
     pub(super) columns: Vec<Vec<u8>>,
     placeholders: usize,
@@ -46,63 +48,71 @@ pub(super) struct Description {
 
 /// The prepared statements of a session.
 #[derive(Default)]
-pub(crate) struct All {
-    last: u32,
-    known: HashMap<u32, Statement, RandomState>,
+pub(crate) struct PreparedStatements {
+    last_id: u32,
+    by_id: HashMap<u32, PreparedStatement, RandomState>,
     /// The template of the statement that is about to be planned.
     pub(super) template: Option<Arc<RouteTemplate>>,
     /// Open cursors by statement ID.
     pub(super) cursors: HashMap<u32, Box<Cursor>, RandomState>,
 }
 
-impl All {
+impl PreparedStatements {
     /// Resolves a statement ID from the client, which may refer to the last prepared statement.
-    pub(super) fn number(&self, said: u32) -> u32 {
-        if said == LAST { self.last } else { said }
+    pub(super) fn resolve_id(&self, client_id: u32) -> u32 {
+        if client_id == LAST_STATEMENT_ID {
+            self.last_id
+        } else {
+            client_id
+        }
     }
 
-    pub(super) fn get(&mut self, said: u32) -> Result<&mut Statement, ServerError> {
-        let number = self.number(said);
-        self.known.get_mut(&number).ok_or_else(|| {
-            let text = format!("Unknown prepared statement handler ({number}) given to EXECUTE");
+    pub(super) fn get(&mut self, client_id: u32) -> Result<&mut PreparedStatement, ServerError> {
+        let statement_id = self.resolve_id(client_id);
+        self.by_id.get_mut(&statement_id).ok_or_else(|| {
+            let text =
+                format!("Unknown prepared statement handler ({statement_id}) given to EXECUTE");
             ServerError::new(1243, b"HY000", text)
         })
     }
 }
 
-pub(super) fn wrong_arguments(malformed: Malformed) -> ServerError {
+pub(super) fn invalid_arguments_error(malformed: MalformedPacket) -> ServerError {
     let text = format!("Incorrect arguments to mysqld_stmt_execute: {malformed}");
     ServerError::new(1210, b"HY000", text)
 }
 
 impl Session {
     /// Handles `COM_STMT_PREPARE`.
-    pub(crate) async fn prepare(&mut self, sql: Bytes) -> Result<(), CommandError> {
-        // Allocate an ID even if preparing fails. Otherwise `LAST` would run the previous statement
+    pub(crate) async fn prepare_statement(&mut self, sql: Bytes) -> Result<(), CommandError> {
+        // Allocate an ID even if preparing fails. Otherwise `LAST_STATEMENT_ID` would run the previous statement
         // with the parameters meant for this one.
-        let all = &mut self.prepared;
-        all.last = all.last.wrapping_add(1);
-        while all.last == 0 || all.last == LAST || all.known.contains_key(&all.last) {
-            all.last = all.last.wrapping_add(1);
+        let statements = &mut self.prepared;
+        statements.last_id = statements.last_id.wrapping_add(1);
+        while statements.last_id == 0
+            || statements.last_id == LAST_STATEMENT_ID
+            || statements.by_id.contains_key(&statements.last_id)
+        {
+            statements.last_id = statements.last_id.wrapping_add(1);
         }
-        if all.known.len() >= STATEMENTS_MAX {
+        if statements.by_id.len() >= STATEMENTS_MAX {
             let text = format!("Can't create more than {STATEMENTS_MAX} prepared statements");
             return Err(ServerError::new(1461, b"42000", text).into());
         }
-        let sql = match resolved(&sql, self.cluster.dialect, &self.context) {
+        let sql = match resolve_executable_comments(&sql, self.cluster.dialect, &self.context) {
             Cow::Borrowed(_) => sql,
-            Cow::Owned(meant) => meant.into(),
+            Cow::Owned(resolved_sql) => resolved_sql.into(),
         };
         self.choose_database(&sql)?;
-        let Description {
+        let StatementDescription {
             columns,
             placeholders,
-        } = self.describe(&sql).await?;
+        } = self.describe_statement(&sql).await?;
         // Describe parameters as MariaDB does, which also has no type for them yet.
         let parameter = Column {
             name: b"?".to_vec(),
             collation: 63,
-            kind: diwan_mysql::Kind::NULL,
+            kind: diwan_mysql::ColumnType::NULL,
             flags: 128,
             ..Column::default()
         };
@@ -114,87 +124,94 @@ impl Session {
             let text = "Prepared statement contains too many placeholders";
             return Err(ServerError::new(1390, b"HY000", text).into());
         };
-        let statement = Statement {
+        let statement = PreparedStatement {
             binding: self.new_binding(&sql),
             sql,
             has_columns: !columns.is_empty(),
             types: Vec::new(),
-            long: vec![None; placeholders],
-            refused: None,
+            long_data: vec![None; placeholders],
+            long_data_error: None,
         };
-        let all = &mut self.prepared;
-        all.known.insert(all.last, statement);
-        let answer = Prepared {
-            statement: all.last,
+        let statements = &mut self.prepared;
+        statements.by_id.insert(statements.last_id, statement);
+        let response = PrepareResponse {
+            statement: statements.last_id,
             columns: column_count,
             parameters: parameter_count,
             warnings: 0,
         };
-        self.client.packets.write(&answer.write());
-        self.client.definitions(&parameters);
-        self.client.definitions(&columns);
+        self.client.packets.write(&response.write());
+        self.client.write_definitions(&parameters);
+        self.client.write_definitions(&columns);
         Ok(())
     }
 
     /// Determines the parameters and result columns of a statement without running it.
-    pub(super) async fn describe(&mut self, sql: &[u8]) -> Result<Description, CommandError> {
-        let stored = self.protect(sql, &[])?;
+    pub(super) async fn describe_statement(
+        &mut self,
+        sql: &[u8],
+    ) -> Result<StatementDescription, CommandError> {
+        let stored = self.apply_column_rules(sql, &[])?;
         let planned = self.database.planner.prepare(&stored.sql, &self.context)?;
         let placeholders = stored.placeholders.unwrap_or(planned.parameters);
         let Some((source, describing)) = &planned.describe else {
-            return Ok(Description {
+            return Ok(StatementDescription {
                 columns: Vec::new(),
                 placeholders,
             });
         };
 
-        let mut held = self.acquire(self.database.primary(source)?).await?;
+        let mut held = self
+            .acquire_connection(self.database.primary(source)?)
+            .await?;
         let prepared = held.backend.prepare(describing).await;
-        let definitions = self.keep_after(held, prepared).await?.columns;
+        let definitions = self.hold_and_check(held, prepared).await?.columns;
 
         let columns = match stored.result {
-            Some(rules) => ResultFilter::new(rules, Format::Binary).columns(&definitions)?,
+            Some(rules) => ResultFilter::new(rules, Format::Binary).filter_columns(&definitions)?,
             None => definitions
                 .iter()
                 .map(|definition| definition.to_vec())
                 .collect(),
         };
-        Ok(Description {
+        Ok(StatementDescription {
             columns,
             placeholders,
         })
     }
 
     /// Handles `COM_STMT_EXECUTE`.
-    pub(crate) async fn execute(&mut self, payload: &[u8]) -> Result<(), CommandError> {
-        let number = self.prepared.number(read_statement(payload)?);
-        self.prepared.cursors.remove(&number);
-        let statement = self.prepared.get(number)?;
-        let execute = Execute::read(payload, &statement.long, &statement.types);
-        statement.long.fill(None);
-        if let Some(refused) = statement.refused.take() {
-            return Err(refused.into());
+    pub(crate) async fn execute_statement(&mut self, payload: &[u8]) -> Result<(), CommandError> {
+        let statement_id = self.prepared.resolve_id(read_statement_id(payload)?);
+        self.prepared.cursors.remove(&statement_id);
+        let statement = self.prepared.get(statement_id)?;
+        let execute = ExecuteRequest::read(payload, &statement.long_data, &statement.types);
+        statement.long_data.fill(None);
+        if let Some(long_data_error) = statement.long_data_error.take() {
+            return Err(long_data_error.into());
         }
-        let execute = execute.map_err(wrong_arguments)?;
+        let execute = execute.map_err(invalid_arguments_error)?;
         if let Some(types) = execute.types {
             statement.types = types;
         }
         let sql = statement.sql.clone();
-        let wants_cursor = execute.flags & Execute::CURSOR != 0 && statement.has_columns;
-        self.visible.begin(Some(&sql));
-        let execution = self.bind(number, &sql)?;
+        let wants_cursor = execute.flags & ExecuteRequest::CURSOR != 0 && statement.has_columns;
+        self.handle.begin_activity(Some(&sql));
+        let execution = self.bind_statement(statement_id, &sql)?;
 
         let parameters = &execute.parameters[..];
-        if wants_cursor && Box::pin(self.try_cursor(number, &sql, parameters)).await? {
+        if wants_cursor && Box::pin(self.try_cursor(statement_id, &sql, parameters)).await? {
             return Ok(());
         }
         match execution {
-            Execution::Protected => return self.protected_statement(&sql, Some(parameters)).await,
+            Execution::Protected => {
+                return self.run_protected_statement(&sql, Some(parameters)).await;
+            }
             Execution::Repeated(template) => self.prepared.template = template,
             Execution::First | Execution::Second => {}
         }
 
-        let outcome = self.statement(&sql, Some(parameters)).await;
+        let outcome = self.run_statement(&sql, Some(parameters)).await;
         self.prepared.template = None;
         outcome
     }
@@ -210,8 +227,8 @@ impl Session {
             return Ok(false);
         }
 
-        let stored = self.protect(sql, parameters)?;
-        let plan = self.plan(&stored.sql, &stored.parameters);
+        let stored = self.apply_column_rules(sql, parameters)?;
+        let plan = self.plan_statement(&stored.sql, &stored.parameters);
         if let Ok(plan) = &plan
             && !matches!(
                 (plan.access, &plan.action),
@@ -231,47 +248,53 @@ impl Session {
     /// Handles `COM_STMT_SEND_LONG_DATA`. The command has no response, so errors are reported when
     /// the statement is executed.
     pub(crate) fn add_long_data(&mut self, payload: &[u8]) {
-        let Ok(number) = read_statement(payload) else {
+        let Ok(statement_id) = read_statement_id(payload) else {
             return;
         };
-        let (Ok(statement), Some(&[low, high])) = (self.prepared.get(number), payload.get(5..7))
+        let (Ok(statement), Some(&[low, high])) =
+            (self.prepared.get(statement_id), payload.get(5..7))
         else {
             return;
         };
-        let has = statement.long.iter().flatten().map(Vec::len).sum::<usize>();
-        let piece = &payload[7..];
+        let received_bytes = statement
+            .long_data
+            .iter()
+            .flatten()
+            .map(Vec::len)
+            .sum::<usize>();
+        let chunk = &payload[7..];
         let parameter = usize::from(u16::from_le_bytes([low, high]));
-        match statement.long.get_mut(parameter) {
-            Some(long) if has + piece.len() <= MESSAGE_BYTES_MAX => {
-                long.get_or_insert_default().extend_from_slice(piece);
+        match statement.long_data.get_mut(parameter) {
+            Some(long_data) if received_bytes + chunk.len() <= MESSAGE_BYTES_MAX => {
+                long_data.get_or_insert_default().extend_from_slice(chunk);
             }
             Some(_) => {
                 let text = format!("Long data parameters exceed {MESSAGE_BYTES_MAX} bytes");
-                statement.refused = Some(ServerError::new(1153, b"08S01", text));
+                statement.long_data_error = Some(ServerError::new(1153, b"08S01", text));
             }
             None => {
                 let text = format!("Long data was sent for unknown parameter {parameter}");
-                statement.refused = Some(ServerError::new(1210, b"HY000", text));
+                statement.long_data_error = Some(ServerError::new(1210, b"HY000", text));
             }
         }
     }
 
     /// Handles `COM_STMT_RESET`.
     pub(crate) fn reset_statement(&mut self, payload: &[u8]) -> Result<(), CommandError> {
-        let number = self.prepared.number(read_statement(payload)?);
-        self.prepared.cursors.remove(&number);
-        let statement = self.prepared.get(number)?;
-        statement.long.fill(None);
-        statement.refused = None;
+        let statement_id = self.prepared.resolve_id(read_statement_id(payload)?);
+        self.prepared.cursors.remove(&statement_id);
+        let statement = self.prepared.get(statement_id)?;
+        statement.long_data.fill(None);
+        statement.long_data_error = None;
         Ok(())
     }
 
     /// Handles `COM_STMT_CLOSE`, which has no response.
     pub(crate) fn close_statement(&mut self, payload: &[u8]) {
-        if let Ok(number) = read_statement(payload) {
-            let number = self.prepared.number(number);
-            self.prepared.cursors.remove(&number);
-            self.prepared.known.remove(&number);
+        if let Ok(statement_id) = read_statement_id(payload) {
+            let statement_id = self.prepared.resolve_id(statement_id);
+            self.prepared.cursors.remove(&statement_id);
+            self.prepared.by_id.remove(&statement_id);
         }
     }
 }

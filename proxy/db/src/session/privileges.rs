@@ -40,7 +40,7 @@ impl Session {
     /// Rejects the physical name of another logical database that has encrypted or masked columns,
     /// because its rules would not apply.
     fn check_physical_names(&self, sql: &[u8]) -> Result<(), ServerError> {
-        let own = &self.database;
+        let current = &self.database;
         let protected = self
             .cluster
             .databases
@@ -48,13 +48,13 @@ impl Session {
             .filter(|other| other.planner.has_protected_columns());
 
         for other in protected {
-            let foreign = other
+            let other_names = other
                 .physical
                 .iter()
-                .filter(|name| **name != own.name && !own.physical.contains(name));
-            for physical in foreign.filter(|name| contains_name(sql, name)) {
+                .filter(|name| **name != current.name && !current.physical.contains(name));
+            for physical in other_names.filter(|name| contains_name(sql, name)) {
                 let is_physical = |qualifier: &Qualifier| matches!(qualifier, Qualifier::Named(name) | Qualifier::Possible(name) if name.eq_ignore_ascii_case(physical));
-                if own
+                if current
                     .planner
                     .qualifiers(sql, &self.context)
                     .iter()

@@ -5,12 +5,12 @@ use std::borrow::Cow;
 use diwan_mysql::{Parameter, ServerError};
 use diwan_sharding::{Format, ResultRules};
 
-use super::parameters::{arguments, value_of};
+use super::parameters::{parameter_to_value, rewritten_parameters};
 use super::result_filter::ResultFilter;
 use super::{CommandError, Session};
 
 /// Errors and warnings that quote a stored value: duplicate keys, and failed conversions.
-const QUOTES_VALUE: [u16; 15] = [
+const VALUE_QUOTING_ERRORS: [u16; 15] = [
     1062, 1292, 1300, 1366, 1367, 1411, 1525, 1586, 1761, 1762, 1916, 1917, 1918, 1977, 3854,
 ];
 
@@ -27,7 +27,7 @@ pub(super) struct StoredStatement<'a> {
 /// Removes the quoted values from a server's message. The name of a duplicate key is kept, because
 /// frameworks read it.
 fn redact_values(number: u16, message: &mut Vec<u8>) {
-    if !QUOTES_VALUE.contains(&number) {
+    if !VALUE_QUOTING_ERRORS.contains(&number) {
         return;
     }
     let Some(start) = message.iter().position(|byte| *byte == b'\'') else {
@@ -46,7 +46,7 @@ fn redact_values(number: u16, message: &mut Vec<u8>) {
 
 impl Session {
     /// Applies the `!ENCRYPT` and `!MASK` rules of the current database to a statement.
-    pub(super) fn protect<'a>(
+    pub(super) fn apply_column_rules<'a>(
         &self,
         sql: &'a [u8],
         parameters: &'a [Parameter],
@@ -63,12 +63,12 @@ impl Session {
             return Ok(stored);
         }
 
-        let values: Vec<_> = parameters.iter().map(value_of).collect();
+        let values: Vec<_> = parameters.iter().map(parameter_to_value).collect();
         let protected = planner
             .protect(sql, &values, &self.context)?
             .unwrap_or_default();
         if let Some(written) = protected.statement {
-            stored.parameters = arguments(&written.parameters, parameters).into();
+            stored.parameters = rewritten_parameters(&written.parameters, parameters).into();
             stored.sql = written.sql.into();
             stored.placeholders = Some(protected.placeholders);
         }
@@ -78,16 +78,16 @@ impl Session {
     }
 
     /// Executes a statement that may use protected columns, and writes its response.
-    pub(super) async fn protected_statement(
+    pub(super) async fn run_protected_statement(
         &mut self,
         sql: &[u8],
         parameters: Option<&[Parameter]>,
     ) -> Result<(), CommandError> {
         if let Some(backfills) = self.database.planner.backfills(sql, &self.context)? {
-            return Box::pin(self.backfill(backfills)).await;
+            return Box::pin(self.run_backfill(backfills)).await;
         }
 
-        let mut stored = self.protect(sql, parameters.unwrap_or_default())?;
+        let mut stored = self.apply_column_rules(sql, parameters.unwrap_or_default())?;
         let format = if parameters.is_some() {
             Format::Binary
         } else {
@@ -99,12 +99,12 @@ impl Session {
             .map(|rules| Box::new(ResultFilter::new(rules, format)));
 
         let outcome = self
-            .statement(&stored.sql, parameters.and(Some(&stored.parameters)))
+            .run_statement(&stored.sql, parameters.and(Some(&stored.parameters)))
             .await;
 
         let filter = self.client.filter.take();
         self.hide_values(&stored, outcome)?;
-        Ok(filter.map_or(Ok(()), |filter| filter.outcome())?)
+        Ok(filter.map_or(Ok(()), |filter| filter.check_failure())?)
     }
 
     /// Removes stored values from the error and the warnings of a statement on a masked table.
@@ -117,8 +117,8 @@ impl Session {
             return outcome;
         }
 
-        for note in &mut self.notes {
-            if let [_, Some(number), Some(message)] = &mut note[..] {
+        for diagnostic in &mut self.diagnostics {
+            if let [_, Some(number), Some(message)] = &mut diagnostic[..] {
                 redact_values(
                     String::from_utf8_lossy(number).parse().unwrap_or_default(),
                     message,

@@ -10,7 +10,7 @@ use crate::cluster::Database;
 
 impl Session {
     /// Fails if the session has lost its user, its default database or state on a server.
-    pub(super) async fn refresh(&mut self) -> Result<(), CommandError> {
+    pub(super) async fn refresh_configuration(&mut self) -> Result<(), CommandError> {
         if !self.cluster.lease.is_valid() {
             Box::pin(self.cluster.lease.wait_until_valid())
                 .await
@@ -35,7 +35,7 @@ impl Session {
                 name: held.backend.name.clone(),
                 why: INTERRUPTED.into(),
             };
-            return Err(CommandError::Ended(lost.to_client()));
+            return Err(CommandError::Ended(lost.to_client_error()));
         }
         Ok(())
     }
@@ -73,7 +73,7 @@ impl Session {
 
         self.user = user.clone();
         self.cluster = Arc::clone(&cluster);
-        self.select(selected);
+        self.select_database(selected);
         Ok(())
     }
 
@@ -82,7 +82,7 @@ impl Session {
         self.live.cluster().read_schemas(sources, self.core).await;
 
         // The announcement waits for a suspension of writes, which must not wait for this statement.
-        self.visible.begin(Some(b"REFRESH TABLE METADATA"));
+        self.handle.begin_activity(Some(b"REFRESH TABLE METADATA"));
         let live = self.live.clone();
         let announced = self
             .live
@@ -91,7 +91,7 @@ impl Session {
         // The DDL has taken effect, so an error would mislead a migration tool.
         if let Ok(Err(error)) = announced.await {
             tracing::warn!(%error, "other proxies may use the previous schema for up to a minute");
-            self.warn(format!(
+            self.add_warning(format!(
                 "Other proxies may use the previous schema for up to a minute: {error}"
             ));
         }

@@ -9,11 +9,11 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Maximum length of the statement text shown to other sessions, in bytes.
-pub(crate) const SHOWN_BYTES: usize = 1024;
+pub(crate) const SHOWN_STATEMENT_BYTES_MAX: usize = 1024;
 
 /// The current activity of a session.
 #[derive(Debug)]
-pub(crate) struct Activity {
+pub(crate) struct SessionActivity {
     /// Time at which the current statement or idle period started.
     pub(crate) since: Instant,
     pub(crate) statement: Option<Vec<u8>>,
@@ -37,20 +37,20 @@ pub(crate) struct Activity {
 
 /// The state of a session that other sessions and background tasks can access.
 #[derive(Debug)]
-pub(crate) struct Visible {
+pub(crate) struct SessionHandle {
     pub(crate) id: u32,
     pub(crate) user: Mutex<String>,
     pub(crate) peer: SocketAddr,
-    is_ended: AtomicBool,
+    is_close_requested: AtomicBool,
     is_killed: AtomicBool,
-    pub(crate) ended: Notify,
+    pub(crate) close_requested: Notify,
     /// Lock held while a `KILL QUERY` is in flight.
-    pub(crate) killing: tokio::sync::Mutex<()>,
-    activity: Mutex<Activity>,
+    pub(crate) kill_lock: tokio::sync::Mutex<()>,
+    activity: Mutex<SessionActivity>,
 }
 
-impl Visible {
-    pub(crate) fn activity(&self) -> MutexGuard<'_, Activity> {
+impl SessionHandle {
+    pub(crate) fn activity(&self) -> MutexGuard<'_, SessionActivity> {
         self.activity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -65,12 +65,13 @@ impl Visible {
     }
 
     /// Records the start of a statement, or of an idle period if `statement` is `None`.
-    pub(crate) fn begin(&self, statement: Option<&[u8]>) {
+    pub(crate) fn begin_activity(&self, statement: Option<&[u8]>) {
         let mut activity = self.activity();
         activity.since = Instant::now();
         activity.is_cancelled = statement.is_some() && self.is_killed();
         activity.is_deadlocked = false;
-        activity.statement = statement.map(|sql| sql[..sql.len().min(SHOWN_BYTES)].to_vec());
+        activity.statement =
+            statement.map(|sql| sql[..sql.len().min(SHOWN_STATEMENT_BYTES_MAX)].to_vec());
     }
 
     /// Returns whether the session has no running statement, transaction, pinned connection or
@@ -84,20 +85,20 @@ impl Visible {
     }
 
     /// Returns whether the session has been asked to close.
-    pub(crate) fn is_ended(&self) -> bool {
-        self.is_ended.load(Relaxed)
+    pub(crate) fn is_close_requested(&self) -> bool {
+        self.is_close_requested.load(Relaxed)
     }
 
     /// Asks the session to close once its current command has finished.
-    pub(crate) fn end(&self) {
-        self.is_ended.store(true, Relaxed);
-        self.ended.notify_one();
+    pub(crate) fn request_close(&self) {
+        self.is_close_requested.store(true, Relaxed);
+        self.close_requested.notify_one();
     }
 
     /// Asks the session to close without starting any further statement.
     pub(crate) fn kill(&self) {
         self.is_killed.store(true, Relaxed);
-        self.end();
+        self.request_close();
     }
 
     pub(crate) fn is_killed(&self) -> bool {
@@ -107,18 +108,18 @@ impl Visible {
 
 /// All sessions, keyed by the ID that `CONNECTION_ID()` returns.
 #[derive(Default)]
-pub(crate) struct Registry {
+pub(crate) struct SessionRegistry {
     next: AtomicU32,
-    sessions: Mutex<BTreeMap<u32, Arc<Visible>>>,
+    sessions: Mutex<BTreeMap<u32, Arc<SessionHandle>>>,
 }
 
-impl Registry {
-    fn sessions(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<Visible>>> {
+impl SessionRegistry {
+    fn sessions(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<SessionHandle>>> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Allocates a connection ID for a handshake.
-    pub(crate) fn number(&self) -> u32 {
+    pub(crate) fn allocate_connection_id(&self) -> u32 {
         loop {
             let id = self.next.fetch_add(1, Relaxed).wrapping_add(1);
             if id != 0 && !self.sessions().contains_key(&id) {
@@ -127,16 +128,16 @@ impl Registry {
         }
     }
 
-    pub(crate) fn add(&self, id: u32, user: &str, peer: SocketAddr) -> Arc<Visible> {
-        let session = Arc::new(Visible {
+    pub(crate) fn add(&self, id: u32, user: &str, peer: SocketAddr) -> Arc<SessionHandle> {
+        let session = Arc::new(SessionHandle {
             id,
             user: Mutex::new(user.to_owned()),
             peer,
-            is_ended: AtomicBool::new(false),
+            is_close_requested: AtomicBool::new(false),
             is_killed: AtomicBool::new(false),
-            ended: Notify::new(),
-            killing: tokio::sync::Mutex::default(),
-            activity: Mutex::new(Activity {
+            close_requested: Notify::new(),
+            kill_lock: tokio::sync::Mutex::default(),
+            activity: Mutex::new(SessionActivity {
                 since: Instant::now(),
                 statement: None,
                 database: None,
@@ -157,17 +158,17 @@ impl Registry {
         self.sessions().remove(&id);
     }
 
-    pub(crate) fn get(&self, id: u64) -> Option<Arc<Visible>> {
+    pub(crate) fn get(&self, id: u64) -> Option<Arc<SessionHandle>> {
         let id = u32::try_from(id).ok()?;
         self.sessions().get(&id).cloned()
     }
 
-    /// Calls `look` for every session. Keep it short, because the registry is locked meanwhile.
-    pub(crate) fn each(&self, mut look: impl FnMut(&Visible)) {
-        self.sessions().values().for_each(|session| look(session));
+    /// Calls `visit` for every session. Keep it short, because the registry is locked meanwhile.
+    pub(crate) fn for_each(&self, mut visit: impl FnMut(&SessionHandle)) {
+        self.sessions().values().for_each(|session| visit(session));
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<Visible>> {
+    pub(crate) fn all(&self) -> Vec<Arc<SessionHandle>> {
         self.sessions().values().cloned().collect()
     }
 }

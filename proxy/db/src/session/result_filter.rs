@@ -1,11 +1,12 @@
 //! Decryption and masking of a result set before it is sent to the client.
 
 use diwan_mysql::{
-    Kind, Malformed, Parameter, ServerError, read_binary_row, read_text_row, write_counted,
+    ColumnType, MalformedPacket, Parameter, ServerError, read_binary_row, read_text_row,
+    write_length_encoded_bytes,
 };
 use diwan_sharding::{Column, Format, ResultRules, Value, ValueError, ValueRule};
 
-use super::parameters::{UNSIGNED, value_of};
+use super::parameters::{UNSIGNED, parameter_to_value};
 
 /// The encoding of NULL in a row of the text protocol.
 const NULL: u8 = 0xfb;
@@ -19,7 +20,7 @@ enum FilterError {
     #[error(transparent)]
     Value(#[from] ValueError),
     #[error(transparent)]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedPacket),
 }
 
 /// The conversion of one result set. After a failure it discards all rows, so that the servers'
@@ -45,7 +46,7 @@ impl ResultFilter {
     }
 
     /// Returns the error that must replace the rest of the response, if there is one.
-    pub(super) fn outcome(&self) -> Result<(), ServerError> {
+    pub(super) fn check_failure(&self) -> Result<(), ServerError> {
         match &self.failure {
             Some(failure) => Err(ServerError::new(1105, b"HY000", failure.to_string())),
             None => Ok(()),
@@ -53,7 +54,7 @@ impl ResultFilter {
     }
 
     /// Returns the column definitions for the client.
-    pub(super) fn columns(
+    pub(super) fn filter_columns(
         &mut self,
         definitions: &[impl AsRef<[u8]>],
     ) -> Result<Vec<Vec<u8>>, ServerError> {
@@ -67,19 +68,19 @@ impl ResultFilter {
             Ok(value_rules) => self.value_rules = value_rules,
             Err(error) => self.failure = Some(error.into()),
         }
-        self.outcome()
+        self.check_failure()
             .map(|()| columns.iter().map(Column::write).collect())
     }
 
     /// Returns the row for the client, or `None` if the row must not be sent.
-    pub(super) fn row(&mut self, row: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn filter_row(&mut self, row: &[u8]) -> Option<Vec<u8>> {
         if self.failure.is_some() {
             return None;
         }
 
         let converted = match self.format {
-            Format::Text => self.text_row(row),
-            Format::Binary => self.binary_row(row),
+            Format::Text => self.filter_text_row(row),
+            Format::Binary => self.filter_binary_row(row),
         };
         converted.unwrap_or_else(|failure| {
             self.failure = Some(failure);
@@ -87,15 +88,15 @@ impl ResultFilter {
         })
     }
 
-    fn text_row(&self, row: &[u8]) -> Result<Option<Vec<u8>>, FilterError> {
+    fn filter_text_row(&self, row: &[u8]) -> Result<Option<Vec<u8>>, FilterError> {
         let mut out = Vec::with_capacity(row.len());
 
         for (value, rule) in read_text_row(row)?.into_iter().zip(&self.value_rules) {
             match (value, rule) {
                 (None, _) => out.push(NULL),
-                (Some(value), None) => write_counted(&mut out, value),
+                (Some(value), None) => write_length_encoded_bytes(&mut out, value),
                 (Some(value), Some(rule)) => match rule.apply(value)? {
-                    Some(value) => write_counted(&mut out, &value),
+                    Some(value) => write_length_encoded_bytes(&mut out, &value),
                     None => return Ok(None),
                 },
             }
@@ -103,7 +104,7 @@ impl ResultFilter {
         Ok(Some(out))
     }
 
-    fn binary_row(&self, row: &[u8]) -> Result<Option<Vec<u8>>, FilterError> {
+    fn filter_binary_row(&self, row: &[u8]) -> Result<Option<Vec<u8>>, FilterError> {
         let types: Vec<_> = self
             .columns
             .iter()
@@ -117,8 +118,8 @@ impl ResultFilter {
             match (&value.value, rule) {
                 (None, _) => {}
                 (Some(encoded), None) => out.extend_from_slice(encoded),
-                (Some(_), Some(rule)) => match rule.apply(&as_text(value, column))? {
-                    Some(text) => write_counted(&mut out, &text),
+                (Some(_), Some(rule)) => match rule.apply(&binary_value_to_text(value, column))? {
+                    Some(text) => write_length_encoded_bytes(&mut out, &text),
                     None => return Ok(None),
                 },
             }
@@ -128,22 +129,25 @@ impl ResultFilter {
 }
 
 /// Formats a binary value as the text protocol does, so that a mask hides the same characters.
-fn as_text(value: &Parameter, column: &Column) -> Vec<u8> {
+fn binary_value_to_text(value: &Parameter, column: &Column) -> Vec<u8> {
     let width = if column.flags & ZEROFILL == 0 {
         0
     } else {
         column.length.min(255) as usize
     };
     let digits = usize::from(column.decimals);
-    let has_clock = matches!(column.kind, Kind::DATETIME | Kind::TIMESTAMP | Kind::TIME);
+    let has_clock = matches!(
+        column.kind,
+        ColumnType::DATETIME | ColumnType::TIMESTAMP | ColumnType::TIME
+    );
 
-    let text = match value_of(value) {
+    let text = match parameter_to_value(value) {
         Value::Null => String::new(),
         Value::Integer(number) => format!("{number:0width$}"),
         Value::Double(number) if digits <= FIXED_DECIMALS_MAX => {
             format!("{number:0width$.digits$}")
         }
-        Value::Double(number) if column.kind == Kind::FLOAT => (number as f32).to_string(),
+        Value::Double(number) if column.kind == ColumnType::FLOAT => (number as f32).to_string(),
         Value::Double(number) => number.to_string(),
         Value::Text(text) if has_clock && digits > 0 => {
             let text = String::from_utf8_lossy(&text);

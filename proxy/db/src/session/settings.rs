@@ -5,17 +5,17 @@
 
 use std::time::Duration;
 
-use diwan_mysql::{Done, ServerError};
+use diwan_mysql::{OkPacket, ServerError};
 use diwan_sharding::{Assignment, Context, Target};
 
-use super::transaction::identifier;
-use super::{CommandError, IDLE_SECONDS, Session};
-use crate::backend::{Backend, BackendError, Variables, joined};
+use super::transaction::quote_identifier;
+use super::{CommandError, DEFAULT_IDLE_TIMEOUT_SECONDS, Session};
+use crate::backend::{Backend, BackendError, Variables, concat_bytes};
 use crate::cluster::has_mode;
 
 /// Variables that apply only to the next statement on the same connection, and therefore cannot be
 /// supported.
-const ONCE: [&[u8]; 3] = [b"insert_id", b"rand_seed1", b"rand_seed2"];
+const SINGLE_USE_VARIABLES: [&[u8]; 3] = [b"insert_id", b"rand_seed1", b"rand_seed2"];
 const CHARACTERISTICS: [&str; 6] = [
     "ISOLATION LEVEL READ UNCOMMITTED",
     "ISOLATION LEVEL READ COMMITTED",
@@ -25,14 +25,17 @@ const CHARACTERISTICS: [&str; 6] = [
     "READ WRITE",
 ];
 
-fn wrong_value(name: &str, value: &str) -> CommandError {
+fn invalid_value_error(name: &str, value: &str) -> CommandError {
     let text = format!("Variable '{name}' can't be set to the value of '{value}'");
     ServerError::new(1231, b"42000", text).into()
 }
 
 impl Session {
-    pub(crate) async fn set(&mut self, assignments: &[Assignment]) -> Result<Done, CommandError> {
-        let mut commits_itself = None;
+    pub(crate) async fn apply_assignments(
+        &mut self,
+        assignments: &[Assignment],
+    ) -> Result<OkPacket, CommandError> {
+        let mut autocommit = None;
         let mut for_server = Vec::new();
         for assignment @ Assignment {
             target,
@@ -43,27 +46,32 @@ impl Session {
         {
             match target {
                 Target::Session(name) if name == b"autocommit" => {
-                    commits_itself = Some(match &*self.evaluate(assignment).await? {
+                    autocommit = Some(match &*self.evaluate_assignment(assignment).await? {
                         "1" | "ON" | "TRUE" | "DEFAULT" => true,
                         "0" | "OFF" | "FALSE" => false,
-                        value => return Err(wrong_value("autocommit", value)),
+                        value => return Err(invalid_value_error("autocommit", value)),
                     });
                 }
                 // A server would apply this limit to each shard's part of a result.
                 Target::Session(name) if name == b"sql_select_limit" => {
-                    let limit = match &*self.evaluate(assignment).await? {
+                    let limit = match &*self.evaluate_assignment(assignment).await? {
                         "DEFAULT" => u64::MAX,
                         value => value
                             .parse::<i128>()
-                            .map_err(|_| wrong_value("sql_select_limit", value))?
+                            .map_err(|_| invalid_value_error("sql_select_limit", value))?
                             .clamp(0, u64::MAX.into()) as u64,
                     };
                     self.context.select_limit = Some(limit).filter(|limit| *limit < u64::MAX);
                 }
                 Target::User(name) if *has_query => {
-                    let query = joined(&[b"SELECT ", &value[..], b" INTO @", &identifier(name)]);
+                    let query = concat_bytes(&[
+                        b"SELECT ",
+                        &value[..],
+                        b" INTO @",
+                        &quote_identifier(name),
+                    ]);
                     self.choose_database(&query)?;
-                    let plan = self.plan(&query, &[]);
+                    let plan = self.plan_statement(&query, &[]);
                     self.run_or_federate(plan, &query, None).await?;
                 }
                 Target::Session(name) if name == b"session_track_system_variables" => {
@@ -77,7 +85,7 @@ impl Session {
                         .collect();
                 }
                 Target::Session(name) if name.starts_with(b"session_track_") => {}
-                Target::Session(name) if ONCE.contains(&&**name) => {
+                Target::Session(name) if SINGLE_USE_VARIABLES.contains(&&**name) => {
                     let name = String::from_utf8_lossy(name);
                     let text = format!(
                         "setting {name} is not supported, because it would apply to only one of \
@@ -86,15 +94,15 @@ impl Session {
                     return Err(ServerError::new(1235, b"42000", text).into());
                 }
                 Target::Session(name) if name == b"last_insert_id" || name == b"identity" => {
-                    let value = self.evaluate(assignment).await?;
+                    let value = self.evaluate_assignment(assignment).await?;
                     self.context.last_insert_id = value
                         .parse()
-                        .map_err(|_| wrong_value("last_insert_id", &value))?;
+                        .map_err(|_| invalid_value_error("last_insert_id", &value))?;
                 }
-                Target::Transaction { session: false } => self.characteristics(value)?,
+                Target::Transaction { session: false } => self.set_next_characteristics(value)?,
                 Target::Global(_) => {
                     for source in self.database.primaries() {
-                        self.tell_server(source, &joined(&[b"SET ", &sql[..]]))
+                        self.run_on_server(source, &concat_bytes(&[b"SET ", &sql[..]]))
                             .await?;
                     }
                 }
@@ -102,22 +110,22 @@ impl Session {
             }
         }
         let done = if for_server.is_empty() {
-            Done::default()
+            OkPacket::default()
         } else {
             self.set_on_server(&for_server).await?
         };
-        if let Some(commits_itself) = commits_itself {
-            if commits_itself && !self.commits_itself {
-                self.commit_or_tell().await?;
+        if let Some(autocommit) = autocommit {
+            if autocommit && !self.is_autocommit {
+                self.commit_or_report().await?;
             }
-            self.commits_itself = commits_itself;
-            self.show_status();
+            self.is_autocommit = autocommit;
+            self.update_status_flags();
         }
         Ok(done)
     }
 
     /// Handles `SET TRANSACTION`, which applies to the next transaction.
-    fn characteristics(&mut self, value: &[u8]) -> Result<(), CommandError> {
+    fn set_next_characteristics(&mut self, value: &[u8]) -> Result<(), CommandError> {
         if self.transaction.is_some() {
             let text =
                 "Transaction characteristics can't be changed while a transaction is in progress";
@@ -136,14 +144,14 @@ impl Session {
     }
 
     /// Runs a statement that returns no rows on one data source.
-    async fn tell_server(&mut self, source: usize, sql: &[u8]) -> Result<Done, CommandError> {
-        let mut held = self.acquire(source).await?;
-        held.backend.changed.clear();
+    async fn run_on_server(&mut self, source: usize, sql: &[u8]) -> Result<OkPacket, CommandError> {
+        let mut held = self.acquire_connection(source).await?;
+        held.backend.changed_variables.clear();
         let outcome = match held.backend.send_query(sql).await {
-            Ok(()) => held.backend.finish().await,
+            Ok(()) => held.backend.discard_response().await,
             Err(error) => Err(error),
         };
-        self.keep_after(held, outcome).await
+        self.hold_and_check(held, outcome).await
     }
 
     /// Returns the data source for statements without a table: one that the session already holds,
@@ -157,17 +165,20 @@ impl Session {
     }
 
     /// Returns the value to assign to a variable that the proxy manages, in upper case.
-    async fn evaluate(
+    async fn evaluate_assignment(
         &mut self,
         Assignment { value, sql, .. }: &Assignment,
     ) -> Result<String, CommandError> {
         let is_string = matches!(sql.last(), Some(b'\'' | b'"'));
         let mut value = value.clone();
         if !is_string && !value.iter().all(u8::is_ascii_alphanumeric) {
-            let mut held = self.acquire(self.any_source()).await?;
-            let rows = held.backend.rows(&joined(&[b"SELECT ", &value[..]])).await;
+            let mut held = self.acquire_connection(self.any_source()).await?;
+            let rows = held
+                .backend
+                .query_rows(&concat_bytes(&[b"SELECT ", &value[..]]))
+                .await;
             let first = self
-                .keep_after(held, rows)
+                .hold_and_check(held, rows)
                 .await?
                 .into_iter()
                 .flatten()
@@ -177,33 +188,41 @@ impl Session {
         Ok(String::from_utf8_lossy(&value).to_ascii_uppercase())
     }
 
-    async fn set_on_server(&mut self, assignments: &[&Assignment]) -> Result<Done, CommandError> {
+    async fn set_on_server(
+        &mut self,
+        assignments: &[&Assignment],
+    ) -> Result<OkPacket, CommandError> {
         let clauses: Vec<&[u8]> = assignments
             .iter()
             .map(|assignment| &assignment.sql[..])
             .collect();
         let (source, sql) = (
             self.any_source(),
-            joined(&[b"SET ", &clauses.join(&b", "[..])[..]]),
+            concat_bytes(&[b"SET ", &clauses.join(&b", "[..])[..]]),
         );
-        let done = self.tell_server(source, &sql).await?;
+        let done = self.run_on_server(source, &sql).await?;
         if done.warnings > 0 {
             self.read_warnings(&[source]).await;
         }
         let Some(mut held) = self.held.remove(&source) else {
             return Ok(done);
         };
-        let learned = self.learn_assignments(&mut held.backend, assignments).await;
-        self.keep_after(held, learned).await.map(|()| done)
+        let outcome = self
+            .read_back_assignments(&mut held.backend, assignments)
+            .await;
+        self.hold_and_check(held, outcome).await.map(|()| done)
     }
 
-    async fn learn_assignments(
+    async fn read_back_assignments(
         &mut self,
         backend: &mut Backend,
         assignments: &[&Assignment],
     ) -> Result<(), BackendError> {
-        let (mut variables, mut users) = (self.with_changes(backend), Vec::new());
-        let had_collation = self.variables.system("collation_connection").is_some();
+        let (mut variables, mut user_names) = (self.variables_with_changes(backend), Vec::new());
+        let had_collation = self
+            .variables
+            .system_literal("collation_connection")
+            .is_some();
         for Assignment {
             target, value, sql, ..
         } in assignments
@@ -213,19 +232,19 @@ impl Session {
                     .any(|part| part.eq_ignore_ascii_case(word))
             };
             match target {
-                Target::User(name) => users.push(identifier(name)),
+                Target::User(name) => user_names.push(quote_identifier(name)),
                 // The server reports the current time then, which would stop the clock elsewhere.
                 Target::Session(name)
                     if name == b"timestamp"
                         && (value.eq_ignore_ascii_case(b"DEFAULT") || value == b"0") =>
                 {
-                    variables = variables.with("timestamp", "DEFAULT");
+                    variables = variables.with_system("timestamp", "DEFAULT");
                 }
                 // Session tracking does not report the collation that these statements select.
                 _ if is_named(b"collat")
                     || *target == Target::Names && (had_collation || !is_named(b"NAMES")) =>
                 {
-                    let rows = backend.rows(b"SELECT @@collation_connection").await?;
+                    let rows = backend.query_rows(b"SELECT @@collation_connection").await?;
                     if let Some([Some(collation)]) = rows.first().map(|row| &row[..]) {
                         variables.set_system(b"collation_connection", collation);
                     }
@@ -233,7 +252,8 @@ impl Session {
                 _ => {}
             }
         }
-        self.learn(backend, variables, &users).await?;
+        self.store_variables(backend, variables, &user_names)
+            .await?;
 
         // SET NAMES also gives the results a collation, which appears in column definitions but
         // cannot be replayed. Mark the variable as unknown, so that this connection also replays it
@@ -241,17 +261,23 @@ impl Session {
         if assignments
             .iter()
             .any(|assignment| assignment.target == Target::Names)
-            && self.variables.system("character_set_results").is_some()
+            && self
+                .variables
+                .system_literal("character_set_results")
+                .is_some()
         {
-            backend.variables = self.variables.with("character_set_results", "").into();
+            backend.variables = self
+                .variables
+                .with_system("character_set_results", "")
+                .into();
         }
         Ok(())
     }
 
     /// Returns the session's variables with the changes that a connection has reported.
-    pub(super) fn with_changes(&self, backend: &mut Backend) -> Variables {
+    pub(super) fn variables_with_changes(&self, backend: &mut Backend) -> Variables {
         let mut variables = (*self.variables).clone();
-        for (name, value) in std::mem::take(&mut backend.changed) {
+        for (name, value) in std::mem::take(&mut backend.changed_variables) {
             variables.set_system(&name, &value);
         }
         variables
@@ -260,7 +286,7 @@ impl Session {
     /// Restores the initial values of the state that the proxy manages.
     pub(super) fn reset_context(&mut self) {
         self.context = Context {
-            connection_id: self.visible.id.into(),
+            connection_id: self.handle.id.into(),
             found_rows: Some(0),
             default_database: self.context.default_database.take(),
             ..Context::default()
@@ -274,7 +300,7 @@ impl Session {
         let text = |name: &str| {
             Some(
                 self.variables
-                    .system(name)?
+                    .system_literal(name)?
                     .split(|byte| *byte == b'\'')
                     .flatten()
                     .copied()
@@ -283,11 +309,11 @@ impl Session {
         };
         let mode = self
             .variables
-            .system("sql_mode")
+            .system_literal("sql_mode")
             .unwrap_or(&defaults.sql_mode);
         let digits = self
             .variables
-            .system("div_precision_increment")
+            .system_literal("div_precision_increment")
             .unwrap_or(&defaults.div_precision_increment);
         context.ansi_quotes = has_mode(mode, "ANSI_QUOTES");
         context.no_backslash_escapes = has_mode(mode, "NO_BACKSLASH_ESCAPES");
@@ -295,13 +321,13 @@ impl Session {
         context.has_unusual_arithmetic = digits != b"4"
             || ["HIGH_NOT_PRECEDENCE", "NO_UNSIGNED_SUBTRACTION", "ORACLE"]
                 .iter()
-                .any(|it| has_mode(mode, it));
+                .any(|flag| has_mode(mode, flag));
         let collation =
             text("character_set_client").and_then(|name| defaults.collations.get(&name).copied());
         context.collation = collation.unwrap_or(self.kind.charset.into());
         let seconds =
             text("wait_timeout").and_then(|seconds| String::from_utf8_lossy(&seconds).parse().ok());
-        self.idle_max = Duration::from_secs(seconds.unwrap_or(IDLE_SECONDS));
-        self.show_status();
+        self.idle_timeout = Duration::from_secs(seconds.unwrap_or(DEFAULT_IDLE_TIMEOUT_SECONDS));
+        self.update_status_flags();
     }
 }

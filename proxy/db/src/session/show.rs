@@ -2,34 +2,35 @@
 
 use std::sync::Arc;
 
-use diwan_mysql::Done;
+use diwan_mysql::OkPacket;
 use diwan_sharding::Format;
 
-use super::client::Ending;
-use super::{CommandError, Session, Visible};
+use super::client::ResponseEnd;
+use super::{CommandError, Session, SessionHandle};
 
-fn text(text: impl Into<Vec<u8>>) -> Option<Vec<u8>> {
+fn text_cell(text: impl Into<Vec<u8>>) -> Option<Vec<u8>> {
     Some(text.into())
 }
 
 impl Session {
     /// Sends a whole result set.
-    async fn show(
+    async fn send_result_set(
         &mut self,
         columns: &[(&str, bool)],
         rows: &[Vec<Option<Vec<u8>>>],
         format: Format,
     ) -> Result<(), CommandError> {
-        self.client.table(columns, rows, format).await?;
-        self.client.end(Ending::Rows, Done::default());
+        self.client.write_table(columns, rows, format).await?;
+        self.client
+            .write_end(ResponseEnd::Rows, OkPacket::default());
         self.context.row_count = -1;
         Ok(())
     }
 
     /// Returns the sessions that this user may see, each with its user name.
-    fn seen(&self) -> Vec<(Arc<Visible>, String)> {
-        let all = self.cluster.sessions.all().into_iter();
-        let named = all.map(|session| {
+    fn visible_sessions(&self) -> Vec<(Arc<SessionHandle>, String)> {
+        let sessions = self.cluster.sessions.all().into_iter();
+        let named = sessions.map(|session| {
             let user = session.user();
             (session, user)
         });
@@ -39,21 +40,25 @@ impl Session {
     }
 
     pub(super) async fn show_databases(&mut self, format: Format) -> Result<(), CommandError> {
-        let own = self
+        let permitted = self
             .cluster
             .databases_of(&self.user)
             .map(|database| database.name.clone());
-        let mut names: Vec<String> = own.chain(["information_schema".to_owned()]).collect();
+        let mut names: Vec<String> = permitted.chain(["information_schema".to_owned()]).collect();
         names.sort();
-        let rows: Vec<_> = names.into_iter().map(|name| vec![text(name)]).collect();
-        self.show(&[("Database", false)], &rows, format).await
+        let rows: Vec<_> = names
+            .into_iter()
+            .map(|name| vec![text_cell(name)])
+            .collect();
+        self.send_result_set(&[("Database", false)], &rows, format)
+            .await
     }
 
     /// Handles `SHOW PROCESSLIST` with MariaDB's columns. `State` shows why a session holds
     /// connections.
     pub(super) async fn show_processes(&mut self, format: Format) -> Result<(), CommandError> {
         let mut rows = Vec::new();
-        for (session, user) in self.seen() {
+        for (session, user) in self.visible_sessions() {
             let activity = session.activity();
             let command = if activity.statement.is_some() {
                 "Query"
@@ -71,13 +76,13 @@ impl Session {
                     .map(|pin| format!("connection pinned by: {pin}")),
             );
             rows.push(vec![
-                text(session.id.to_string()),
-                text(user),
-                text(session.peer.to_string()),
-                activity.database.clone().and_then(text),
-                text(command),
-                text(activity.since.elapsed().as_secs().to_string()),
-                text(state.join(", ")),
+                text_cell(session.id.to_string()),
+                text_cell(user),
+                text_cell(session.peer.to_string()),
+                activity.database.clone().and_then(text_cell),
+                text_cell(command),
+                text_cell(activity.since.elapsed().as_secs().to_string()),
+                text_cell(state.join(", ")),
                 activity.statement.clone(),
             ]);
         }
@@ -91,7 +96,7 @@ impl Session {
             ("State", false),
             ("Info", false),
         ];
-        self.show(&columns, &rows, format).await
+        self.send_result_set(&columns, &rows, format).await
     }
 
     /// Handles `SHOW SESSIONS`, which lists each session's connections and the reasons for holding
@@ -99,7 +104,7 @@ impl Session {
     pub(super) async fn show_sessions(&mut self, format: Format) -> Result<(), CommandError> {
         let sources = &self.cluster.settings.sources;
         let mut rows = Vec::new();
-        for (session, user) in self.seen() {
+        for (session, user) in self.visible_sessions() {
             let activity = session.activity();
             let backends = activity.backends.iter();
             let connections: Vec<String> = backends
@@ -113,11 +118,11 @@ impl Session {
                 reasons.push("a transaction".to_owned());
             }
             rows.push(vec![
-                text(session.id.to_string()),
-                text(user),
-                text(session.peer.to_string()),
-                text(connections.join(", ")),
-                text(reasons.join("; ")),
+                text_cell(session.id.to_string()),
+                text_cell(user),
+                text_cell(session.peer.to_string()),
+                text_cell(connections.join(", ")),
+                text_cell(reasons.join("; ")),
             ]);
         }
         let columns = [
@@ -127,30 +132,30 @@ impl Session {
             ("Connections", false),
             ("Kept for", false),
         ];
-        self.show(&columns, &rows, format).await
+        self.send_result_set(&columns, &rows, format).await
     }
 
     /// Reads the warnings of a statement from the connections that ran it.
     pub(super) async fn read_warnings(&mut self, sources: &[usize]) {
-        for (at, source) in sources.iter().enumerate() {
+        for (index, source) in sources.iter().enumerate() {
             let Some(held) = self.held.get_mut(source) else {
                 continue;
             };
-            if !sources[..at].contains(source)
-                && let Ok(rows) = held.backend.rows(b"SHOW WARNINGS").await
+            if !sources[..index].contains(source)
+                && let Ok(rows) = held.backend.query_rows(b"SHOW WARNINGS").await
             {
-                self.add_notes(rows);
+                self.add_server_warnings(rows);
             }
         }
     }
 
     /// Adds the rows of a server's `SHOW WARNINGS`, with logical names.
-    pub(super) fn add_notes(&mut self, rows: Vec<Vec<Option<Vec<u8>>>>) {
+    pub(super) fn add_server_warnings(&mut self, rows: Vec<Vec<Option<Vec<u8>>>>) {
         for mut row in rows {
             if let Some(Some(message)) = row.last_mut() {
                 *message = self.client.names.message(message);
             }
-            self.notes.push(row);
+            self.diagnostics.push(row);
         }
     }
 
@@ -163,19 +168,21 @@ impl Session {
         let words = String::from_utf8_lossy(sql).to_ascii_uppercase();
         let only_errors = words.contains("ERRORS");
         let is_wanted =
-            |row: &&Vec<Option<Vec<u8>>>| !only_errors || row.first() == Some(&text("Error"));
-        let rows: Vec<_> = self.notes.iter().filter(is_wanted).cloned().collect();
+            |row: &&Vec<Option<Vec<u8>>>| !only_errors || row.first() == Some(&text_cell("Error"));
+        let rows: Vec<_> = self.diagnostics.iter().filter(is_wanted).cloned().collect();
         if words.contains("COUNT(") {
-            let count = text(rows.len().to_string());
+            let count = text_cell(rows.len().to_string());
             let name = if only_errors {
                 "error_count"
             } else {
                 "warning_count"
             };
             let name = format!("@@session.{name}");
-            return self.show(&[(&name, true)], &[vec![count]], format).await;
+            return self
+                .send_result_set(&[(&name, true)], &[vec![count]], format)
+                .await;
         }
         let columns = [("Level", false), ("Code", true), ("Message", false)];
-        self.show(&columns, &rows, format).await
+        self.send_result_set(&columns, &rows, format).await
     }
 }

@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::databases::contains_name;
-use super::transaction::Scope;
+use super::transaction::TransactionScope;
 use super::{CommandError, Session};
 use crate::backend::BackendError;
 use crate::xa::{CommitPause, PauseError};
@@ -36,7 +36,9 @@ impl Session {
             && self.snapshot_sources().len() > 1
         {
             self.unlock_tables().await?;
-            self.warn("The snapshot has released the lock of FLUSH TABLES WITH READ LOCK".into());
+            self.add_warning(
+                "The snapshot has released the lock of FLUSH TABLES WITH READ LOCK".into(),
+            );
         }
 
         let characteristics = self.next_characteristics.take();
@@ -47,17 +49,17 @@ impl Session {
                 return Ok(());
             };
             self.roll_back().await;
-            self.release();
+            self.release_connections();
             self.next_characteristics = None;
 
-            tracing::debug!(session = self.visible.id, %error, "an attempt at a consistent snapshot has failed");
+            tracing::debug!(session = self.handle.id, %error, "an attempt at a consistent snapshot has failed");
             let is_final = matches!(error, PauseError::Backend(BackendError::Server(_)));
             if is_final || Instant::now() > deadline {
                 let text = format!("cannot take a consistent snapshot: {error}");
                 return Err(ServerError::new(1105, b"HY000", text).into());
             }
             sleep(Duration::from_millis(random() % RETRY_DELAY_MS_MAX)).await;
-            self.refresh().await?;
+            self.refresh_configuration().await?;
         }
     }
 
@@ -92,7 +94,7 @@ impl Session {
                     .map_err(|_| PauseError::Expired)??,
             );
         } else if sources.len() > 1 {
-            self.warn(
+            self.add_warning(
                 "The snapshot can include a part of a transaction, because transactions are LOCAL"
                     .into(),
             );
@@ -101,9 +103,9 @@ impl Session {
         if pause.is_some() {
             self.require_repeatable_reads();
         }
-        self.begin(is_read_only, true);
+        self.begin_transaction(is_read_only, true);
         self.acquire_all(&sources).await?;
-        self.set_scope(Scope::Snapshot);
+        self.set_scope(TransactionScope::Snapshot);
 
         if let Some(pause) = pause {
             for (source, held) in &mut self.held {
@@ -125,7 +127,7 @@ impl Session {
         let characteristics = self.next_characteristics.as_deref().unwrap_or_default();
         let level = ["transaction_isolation", "tx_isolation"]
             .iter()
-            .find_map(|name| self.variables.system(name));
+            .find_map(|name| self.variables.system_literal(name));
         let level = if contains_name(characteristics, "ISOLATION") {
             characteristics
         } else {
@@ -135,11 +137,11 @@ impl Session {
             return;
         }
 
-        let others = characteristics
+        let other_characteristics = characteristics
             .split(|byte| *byte == b',')
             .filter(|part| !part.is_empty() && !contains_name(part, "ISOLATION"));
         self.next_characteristics = Some(
-            others
+            other_characteristics
                 .chain([REPEATABLE_READ])
                 .collect::<Vec<_>>()
                 .join(&b','),
@@ -148,8 +150,8 @@ impl Session {
 
     async fn acquire_all(&mut self, sources: &[usize]) -> Result<(), BackendError> {
         for source in sources {
-            let held = self.take(*source).await?;
-            self.keep(held);
+            let held = self.take_connection(*source).await?;
+            self.hold_connection(held);
         }
         Ok(())
     }
@@ -157,7 +159,7 @@ impl Session {
     /// Gives the queries of one read a common snapshot on each server, unless a transaction or
     /// table locks already determine what they see. Returns whether it has started a transaction.
     pub(super) fn begin_statement_snapshot(&mut self) -> bool {
-        if !self.commits_itself
+        if !self.is_autocommit
             || self.transaction.is_some()
             || self.next_characteristics.is_some()
             || self.has_table_locks()
@@ -166,8 +168,8 @@ impl Session {
         }
 
         self.next_characteristics = Some(REPEATABLE_READ.to_vec());
-        self.begin(true, false);
-        self.set_scope(Scope::Statement);
+        self.begin_transaction(true, false);
+        self.set_scope(TransactionScope::Statement);
         true
     }
 }

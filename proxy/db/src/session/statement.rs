@@ -3,29 +3,29 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_clock::unix_ms;
-use diwan_mysql::{Done, Parameter, ServerError, Status};
+use diwan_mysql::{OkPacket, Parameter, ServerError, ServerStatus};
 use diwan_sharding::{
     Access, Action, Command, Format, FoundRows, Guard, LastId, Merge, Part, Plan, Rejection,
 };
 use futures_util::future::join_all;
 
-use super::client::{Client, Ending};
+use super::client::{Client, ResponseEnd};
 use super::literals::with_literals;
 use super::parameters::execute_payload;
-use super::transaction::{Scope, TransactionMode};
+use super::transaction::{TransactionMode, TransactionScope};
 use super::{CommandError, Session};
 use crate::backend::{Backend, BackendError, ResponseStart, Row};
 use crate::cluster::ReadPreference;
 
 /// The errors of a query that the shards cannot answer, or whose merge needs too much memory.
-const UNMERGEABLE: [u16; 2] = [1235, 1038];
+const UNMERGEABLE_ERRORS: [u16; 2] = [1235, 1038];
 
 /// The errors that an outdated schema can cause: an unknown column, a wrong number of values, and
 /// an unknown table.
 const SCHEMA_ERRORS: [u16; 3] = [1054, 1136, 1146];
 /// The errors of a server that is shutting down, of a lost connection, and of an unreachable server.
 const CONNECTION_ERRORS: [u16; 3] = [1053, 1158, 1429];
-const READ_ONLY: u16 = 1290;
+const READ_ONLY_ERROR: u16 = 1290;
 
 /// Returns the value of FOUND_ROWS() after a query on `backend` has sent this many rows.
 pub(super) async fn found_rows(
@@ -38,14 +38,14 @@ pub(super) async fn found_rows(
         FoundRows::Sent { offset } => {
             (sent > 0 || offset == 0).then(|| offset.saturating_add(sent))
         }
-        FoundRows::OnServer => Box::pin(backend?.number(b"SELECT FOUND_ROWS()"))
+        FoundRows::OnServer => Box::pin(backend?.query_number(b"SELECT FOUND_ROWS()"))
             .await
             .ok()?,
     }
 }
 
 /// Sends one part of a statement to a server, as a prepared statement if there are parameters.
-pub(crate) async fn send(
+pub(crate) async fn send_part(
     backend: &mut Backend,
     part: &Part,
     parameters: Option<&[Parameter]>,
@@ -60,7 +60,7 @@ pub(crate) async fn send(
 }
 
 /// Returns whether a statement consists of exactly these words, ignoring case.
-fn is_just(sql: &[u8], wanted: [&str; 2]) -> bool {
+fn is_exact_statement(sql: &[u8], wanted: [&str; 2]) -> bool {
     let words = sql.split(|byte| b" \t\r\n;".contains(byte));
     let mut words = words.filter(|word| !word.is_empty());
     let is_same = |wanted: &str| {
@@ -71,20 +71,20 @@ fn is_just(sql: &[u8], wanted: [&str; 2]) -> bool {
 }
 
 /// Reason why a response was not relayed completely.
-pub(crate) enum Interruption {
+pub(crate) enum RelayError {
     Client(std::io::Error),
     Backend(BackendError),
     /// The request failed before any part of the response was relayed.
     Silence(BackendError),
 }
 
-impl From<std::io::Error> for Interruption {
+impl From<std::io::Error> for RelayError {
     fn from(error: std::io::Error) -> Self {
         Self::Client(error)
     }
 }
 
-impl From<BackendError> for Interruption {
+impl From<BackendError> for RelayError {
     fn from(error: BackendError) -> Self {
         Self::Backend(error)
     }
@@ -92,51 +92,51 @@ impl From<BackendError> for Interruption {
 
 /// Relays a response unchanged, except for its final packet, which is returned. A slow client
 /// applies backpressure to the server.
-pub(super) async fn relay(
+pub(super) async fn relay_response(
     client: &mut Client,
     backend: &mut Backend,
-    mut first: ResponseStart,
-) -> Result<(Ending, Done), Interruption> {
+    mut response_start: ResponseStart,
+) -> Result<(ResponseEnd, OkPacket), RelayError> {
     loop {
-        let (ending, done) = match first {
-            ResponseStart::Done(done) => (Ending::Ok, done),
+        let (ending, done) = match response_start {
+            ResponseStart::Done(done) => (ResponseEnd::Ok, done),
             ResponseStart::File(request) => {
                 client.packets.write(&request);
                 client.packets.flush().await?;
                 loop {
-                    let piece = client.packets.read().await?;
-                    backend.send_on(&piece).await?;
-                    if piece.is_empty() {
+                    let chunk = client.packets.read().await?;
+                    backend.send_continuation(&chunk).await?;
+                    if chunk.is_empty() {
                         break;
                     }
                 }
-                first = backend.answer().await?;
+                response_start = backend.read_response_start().await?;
                 continue;
             }
             ResponseStart::Columns(definitions) => {
-                client.columns(&definitions).await?;
+                client.write_columns(&definitions).await?;
                 loop {
-                    match backend.row().await? {
-                        Row::Row(row) => client.row(&row).await?,
-                        Row::End(done) => break (Ending::Rows, done),
+                    match backend.read_row().await? {
+                        Row::Row(row) => client.write_row(&row).await?,
+                        Row::End(done) => break (ResponseEnd::Rows, done),
                     }
                 }
             }
         };
-        if done.status & Status::MORE_RESULTS == 0 {
+        if done.status & ServerStatus::MORE_RESULTS == 0 {
             return Ok((ending, done));
         }
         let status = client.status;
-        client.status |= Status::MORE_RESULTS;
-        client.end(ending, done);
+        client.status |= ServerStatus::MORE_RESULTS;
+        client.write_end(ending, done);
         client.status = status;
-        first = backend.answer().await?;
+        response_start = backend.read_response_start().await?;
     }
 }
 
 impl Session {
     /// Executes one statement and writes its response, or returns the error.
-    pub(crate) async fn statement(
+    pub(crate) async fn run_statement(
         &mut self,
         sql: &[u8],
         parameters: Option<&[Parameter]>,
@@ -148,15 +148,17 @@ impl Session {
             Format::Text
         };
         // These statements bypass the planner.
-        if is_just(sql, ["SHOW", "SESSIONS"]) {
+        if is_exact_statement(sql, ["SHOW", "SESSIONS"]) {
             return self.show_sessions(format).await;
         }
-        if is_just(sql, ["UNLOCK", "TABLES"]) || is_just(sql, ["UNLOCK", "TABLE"]) {
+        if is_exact_statement(sql, ["UNLOCK", "TABLES"])
+            || is_exact_statement(sql, ["UNLOCK", "TABLE"])
+        {
             self.unlock_tables().await?;
-            self.finish(Ending::Ok, Done::default());
+            self.finish_response(ResponseEnd::Ok, OkPacket::default());
             return Ok(());
         }
-        let plan = self.plan(sql, parameters.unwrap_or_default());
+        let plan = self.plan_statement(sql, parameters.unwrap_or_default());
         if !matches!(
             plan,
             Ok(Plan {
@@ -164,37 +166,41 @@ impl Session {
                 ..
             })
         ) {
-            self.forget_notes();
+            self.clear_diagnostics();
         }
         let (ending, done) = match plan {
             // A statement that contains only comments succeeds without running.
-            Err(rejection) if rejection.number == 1065 => (Ending::Ok, Done::default()),
+            Err(rejection) if rejection.number == 1065 => (ResponseEnd::Ok, OkPacket::default()),
             Ok(Plan {
                 action: Action::Session(Command::Set(_)),
                 ..
-            }) if parameters.is_some_and(|all| !all.is_empty()) => {
+            }) if parameters.is_some_and(|values| !values.is_empty()) => {
                 let sql = with_literals(sql, parameters.unwrap_or_default(), &self.context)?;
-                return Box::pin(self.statement(&sql, None)).await;
+                return Box::pin(self.run_statement(&sql, None)).await;
             }
             // The rare paths are boxed, so that they do not enlarge the future of every statement.
             Ok(Plan {
                 action: Action::Session(command),
                 ..
-            }) => return Box::pin(self.command(command, sql, format)).await,
+            }) => return Box::pin(self.run_session_command(command, sql, format)).await,
             plan => self.run_or_federate(plan, sql, parameters).await?,
         };
-        self.finish(ending, done);
+        self.finish_response(ending, done);
         Ok(())
     }
 
-    pub(super) fn plan(&mut self, sql: &[u8], parameters: &[Parameter]) -> Result<Plan, Rejection> {
-        self.shows_autocommit = !self.commits_itself
+    pub(super) fn plan_statement(
+        &mut self,
+        sql: &[u8],
+        parameters: &[Parameter],
+    ) -> Result<Plan, Rejection> {
+        self.shows_autocommit = !self.is_autocommit
             && sql
                 .windows(10)
-                .any(|it| it.eq_ignore_ascii_case(b"autocommit"));
-        let is_error = |note: &&Vec<Option<Vec<u8>>>| matches!(note.first(), Some(Some(level)) if level == b"Error");
-        self.context.warning_count = self.notes.len();
-        self.context.error_count = self.notes.iter().filter(is_error).count();
+                .any(|window| window.eq_ignore_ascii_case(b"autocommit"));
+        let is_error = |diagnostic: &&Vec<Option<Vec<u8>>>| matches!(diagnostic.first(), Some(Some(level)) if level == b"Error");
+        self.context.warning_count = self.diagnostics.len();
+        self.context.error_count = self.diagnostics.iter().filter(is_error).count();
         self.context.now_ms = unix_ms();
         self.plan_with_template(sql, parameters)
     }
@@ -205,8 +211,8 @@ impl Session {
         plan: Result<Plan, Rejection>,
         sql: &[u8],
         parameters: Option<&[Parameter]>,
-    ) -> Result<(Ending, Done), CommandError> {
-        let outcome = match self.attempt(plan, sql, parameters).await {
+    ) -> Result<(ResponseEnd, OkPacket), CommandError> {
+        let outcome = match self.try_plan(plan, sql, parameters).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(rejection)) => Box::pin(self.federate(sql, parameters, rejection)).await,
             Err(error) => Err(error),
@@ -221,12 +227,12 @@ impl Session {
 
     /// Executes a plan. The inner error means that the statement was rejected before it had any
     /// effect, so that another plan may be tried.
-    pub(super) async fn attempt(
+    pub(super) async fn try_plan(
         &mut self,
         plan: Result<Plan, Rejection>,
         sql: &[u8],
         parameters: Option<&[Parameter]>,
-    ) -> Result<Result<(Ending, Done), ServerError>, CommandError> {
+    ) -> Result<Result<(ResponseEnd, OkPacket), ServerError>, CommandError> {
         let results = self.client.results;
         let may_repeat = matches!(
             plan,
@@ -246,7 +252,7 @@ impl Session {
         match outcome {
             Err(CommandError::Told(error))
                 if may_repeat
-                    && UNMERGEABLE.contains(&error.number)
+                    && UNMERGEABLE_ERRORS.contains(&error.number)
                     && results == self.client.results =>
             {
                 Ok(Err(error))
@@ -261,9 +267,9 @@ impl Session {
         plan: Plan,
         sql: &[u8],
         parameters: Option<&[Parameter]>,
-    ) -> Result<(Ending, Done), CommandError> {
+    ) -> Result<(ResponseEnd, OkPacket), CommandError> {
         let Action::Run { parts, .. } = &plan.action else {
-            return Ok((Ending::Ok, Done::default()));
+            return Ok((ResponseEnd::Ok, OkPacket::default()));
         };
         if plan.access == Access::Write {
             self.cluster.admit_write(sql)?;
@@ -274,34 +280,35 @@ impl Session {
 
         // DDL commits implicitly, except for DDL on temporary tables.
         if plan.access == Access::Define && (!plan.pins_connection || !plan.changes_schema) {
-            Box::pin(self.commit_or_tell()).await?;
-        } else if !self.commits_itself && self.transaction.is_none() {
-            self.begin(false, false);
+            Box::pin(self.commit_or_report()).await?;
+        } else if !self.is_autocommit && self.transaction.is_none() {
+            self.begin_transaction(false, false);
         }
         // A write with several statements needs a transaction to be atomic.
         let is_divided = plan.access == Access::Write && (parts.len() > 1 || plan.guard.is_some());
         // `SET TRANSACTION` applies to the next transaction, even if that is a single autocommit
         // statement.
-        let is_special = plan.access != Access::Define && self.next_characteristics.is_some();
-        let is_own = self.transaction.is_none() && (is_divided || is_special);
-        let mut sources = self.sources(parts, plan.access)?;
-        if is_own {
-            self.begin(false, false);
+        let has_characteristics =
+            plan.access != Access::Define && self.next_characteristics.is_some();
+        let is_implicit = self.transaction.is_none() && (is_divided || has_characteristics);
+        let mut sources = self.sources_for(parts, plan.access)?;
+        if is_implicit {
+            self.begin_transaction(false, false);
         }
         let mut outcome = self
             .run_on_healthy_sources(&plan, parts, &mut sources, sql, parameters)
             .await;
         // A statement that has failed may also have left state on its connections.
         if plan.pins_connection {
-            self.pin(&sources, sql);
+            self.pin_connections(&sources, sql);
         }
         if plan.sets_variables {
-            let learned = Box::pin(self.learn_user_variables(sources[0], sql)).await;
-            outcome = outcome.and_then(|response| learned.map(|()| response));
+            let read_back = Box::pin(self.read_back_user_variables(sources[0], sql)).await;
+            outcome = outcome.and_then(|response| read_back.map(|()| response));
         }
-        if is_own && outcome.is_ok() {
-            Box::pin(self.commit_or_tell()).await?;
-        } else if is_own {
+        if is_implicit && outcome.is_ok() {
+            Box::pin(self.commit_or_report()).await?;
+        } else if is_implicit {
             Box::pin(self.roll_back()).await;
         }
         if plan.changes_schema && !plan.pins_connection {
@@ -311,7 +318,7 @@ impl Session {
     }
 
     async fn wait_for_primaries(&self, parts: &[Part]) -> Result<(), CommandError> {
-        for parts in parts.chunk_by(|one, other| one.source == other.source) {
+        for parts in parts.chunk_by(|left, right| left.source == right.source) {
             let name = &parts[0].source;
             let primary = self.database.primary(name)?;
             if !self.cluster.health(primary).accepts_writes() {
@@ -331,7 +338,7 @@ impl Session {
         sources: &mut Vec<usize>,
         sql: &[u8],
         parameters: Option<&[Parameter]>,
-    ) -> Result<(Ending, Done), CommandError> {
+    ) -> Result<(ResponseEnd, OkPacket), CommandError> {
         let is_plain_read = plan.access == Access::Read && plan.last_id != LastId::OnServer;
         let mut may_repeat = is_plain_read && self.transaction.is_none();
         let results = self.client.results;
@@ -347,7 +354,7 @@ impl Session {
             let Err(CommandError::Told(error)) = &outcome else {
                 return outcome;
             };
-            if error.number == READ_ONLY {
+            if error.number == READ_ONLY_ERROR {
                 self.discard_connections(sources);
             }
             if !may_repeat
@@ -357,18 +364,18 @@ impl Session {
                 return outcome;
             }
 
-            self.release();
+            self.release_connections();
             join_all(
                 sources
                     .iter()
                     .map(|source| self.cluster.health(*source).recheck()),
             )
             .await;
-            let others = self.sources(parts, plan.access)?;
-            if others == *sources {
+            let new_sources = self.sources_for(parts, plan.access)?;
+            if new_sources == *sources {
                 return outcome;
             }
-            *sources = others;
+            *sources = new_sources;
             may_repeat = false;
         }
     }
@@ -381,7 +388,7 @@ impl Session {
         });
         for source in sources {
             self.cluster.close_idle(*source);
-            self.cluster.wake(*source);
+            self.cluster.wake_health_check(*source);
         }
     }
 
@@ -393,32 +400,32 @@ impl Session {
         sources: &[usize],
         sql: &[u8],
         parameters: Option<&[Parameter]>,
-    ) -> Result<(Ending, Done), CommandError> {
+    ) -> Result<(ResponseEnd, OkPacket), CommandError> {
         let Action::Run { parts, merge } = &plan.action else {
-            return Ok((Ending::Ok, Done::default()));
+            return Ok((ResponseEnd::Ok, OkPacket::default()));
         };
-        self.refuse_torn_write(sources, plan.access, sql)?;
+        self.reject_non_atomic_write(sources, plan.access, sql)?;
         if let Some(guard) = &plan.guard {
-            Box::pin(self.verify(guard, parameters)).await?;
+            Box::pin(self.check_guard(guard, parameters)).await?;
         }
         if plan.last_id == LastId::OnServer {
             Box::pin(self.share_last_id(sources)).await?;
         }
         let (ending, mut done) = match merge {
             Merge::Pass => {
-                self.run_one(&parts[0], sources[0], plan, parameters)
+                self.run_single_part(&parts[0], sources[0], plan, parameters)
                     .await?
             }
             Merge::Rows(merge) => {
                 Box::pin(self.run_merged(parts, sources, merge, parameters)).await?
             }
             Merge::Locks => (
-                Ending::Ok,
+                ResponseEnd::Ok,
                 Box::pin(self.lock_tables(parts, sources)).await?,
             ),
             Merge::Definitions { tables, is_sharded } => {
                 let new_shards = Box::pin(self.find_new_shards(sql, sources, tables)).await?;
-                let done = Box::pin(self.run_definitions(
+                let done = Box::pin(self.run_sharded_ddl(
                     (parts, sources),
                     (tables, *is_sharded),
                     sql,
@@ -426,9 +433,9 @@ impl Session {
                 ))
                 .await?;
                 Box::pin(self.verify_new_shards(new_shards)).await?;
-                (Ending::Ok, done)
+                (ResponseEnd::Ok, done)
             }
-            merge => Box::pin(self.run_all(parts, sources, merge, parameters)).await?,
+            merge => Box::pin(self.run_all_parts(parts, sources, merge, parameters)).await?,
         };
         if plan.access == Access::Write {
             for source in sources {
@@ -437,7 +444,7 @@ impl Session {
                 }
             }
         }
-        if ending == Ending::Rows {
+        if ending == ResponseEnd::Rows {
             let backend = self.held.get_mut(&sources[0]).map(|held| &mut held.backend);
             self.context.found_rows = found_rows(plan.found_rows, self.client.rows, backend).await;
         }
@@ -446,18 +453,20 @@ impl Session {
             Box::pin(self.read_warnings(sources)).await;
         }
         if plan.generated_key.is_some() || plan.last_id != LastId::Unchanged {
-            Box::pin(self.settle_keys(plan, sources, &mut done)).await?;
+            Box::pin(self.update_last_insert_id(plan, sources, &mut done)).await?;
         }
         Ok((ending, done))
     }
 
-    async fn verify(
+    async fn check_guard(
         &mut self,
         guard: &Guard,
         parameters: Option<&[Parameter]>,
     ) -> Result<(), CommandError> {
-        let sources = self.sources(&guard.parts, Access::Lock)?;
-        let responses = self.read_all(&guard.parts, &sources, parameters).await?;
+        let sources = self.sources_for(&guard.parts, Access::Lock)?;
+        let responses = self
+            .query_all_parts(&guard.parts, &sources, parameters)
+            .await?;
         if responses.iter().all(|response| response.rows.is_empty()) {
             Ok(())
         } else {
@@ -466,35 +475,35 @@ impl Session {
     }
 
     /// Writes the final packet of a response.
-    pub(crate) fn finish(&mut self, ending: Ending, mut done: Done) {
-        done.warnings = done.warnings.saturating_add(self.own_warnings);
-        self.context.row_count = if ending == Ending::Ok {
+    pub(crate) fn finish_response(&mut self, ending: ResponseEnd, mut done: OkPacket) {
+        done.warnings = done.warnings.saturating_add(self.proxy_warnings);
+        self.context.row_count = if ending == ResponseEnd::Ok {
             done.affected_rows as i64
         } else {
             -1
         };
-        self.client.end(ending, done);
+        self.client.write_end(ending, done);
     }
 
-    pub(super) fn sources(
+    pub(super) fn sources_for(
         &self,
         parts: &[Part],
         access: Access,
     ) -> Result<Vec<usize>, CommandError> {
-        let wish = ReadPreference {
+        let preference = ReadPreference {
             access,
             is_in_transaction: self.is_in_transaction(),
-            needs_primary: self.scope() == Some(Scope::Snapshot)
+            needs_primary: self.scope() == Some(TransactionScope::Snapshot)
                 || self
                     .held
                     .values()
                     .any(|held| held.has_changed || held.pin.is_some()),
         };
         let source = |part: &Part| {
-            Ok(self.cluster.source(
+            Ok(self.cluster.choose_source(
                 &self.database,
                 &part.source,
-                &wish,
+                &preference,
                 self.held.keys().copied(),
             )?)
         };
@@ -503,14 +512,14 @@ impl Session {
 
     /// Rejects writes to several databases in a non-XA transaction, unless the transaction type is
     /// LOCAL. An INSERT under `LOCK TABLES` is exempt, because that is how a dump is restored.
-    fn refuse_torn_write(
+    fn reject_non_atomic_write(
         &self,
         sources: &[usize],
         access: Access,
         sql: &[u8],
     ) -> Result<(), CommandError> {
         let is_plain = self.transaction.as_ref().is_some_and(|open| {
-            matches!(open.manner, TransactionMode::Plain(_)) && self.cluster.logs.is_some()
+            matches!(open.mode, TransactionMode::Plain(_)) && self.cluster.logs.is_some()
         });
         let is_insert = || {
             sql.trim_ascii_start()
@@ -541,41 +550,43 @@ impl Session {
     }
 
     /// Runs a single-part statement and relays its response.
-    async fn run_one(
+    async fn run_single_part(
         &mut self,
         part: &Part,
         source: usize,
         plan: &Plan,
         parameters: Option<&[Parameter]>,
-    ) -> Result<(Ending, Done), CommandError> {
+    ) -> Result<(ResponseEnd, OkPacket), CommandError> {
         let mut is_repeatable = plan.access == Access::Read
             && plan.last_id != LastId::OnServer
             && self.transaction.is_none();
         loop {
-            let mut held = self.acquire(source).await?;
+            let mut held = self.acquire_connection(source).await?;
             is_repeatable &= held.pin.is_none();
-            let first = match send(&mut held.backend, part, parameters).await {
-                Ok(()) => held.backend.answer().await,
+            let response_start = match send_part(&mut held.backend, part, parameters).await {
+                Ok(()) => held.backend.read_response_start().await,
                 Err(error) => Err(error),
             };
-            let answered = match first {
-                Ok(first) => relay(&mut self.client, &mut held.backend, first).await,
-                Err(error) => Err(Interruption::Silence(error)),
-            };
-            match answered {
-                Ok(answered) => {
-                    self.keep(held);
-                    return Ok(answered);
+            let relayed = match response_start {
+                Ok(response_start) => {
+                    relay_response(&mut self.client, &mut held.backend, response_start).await
                 }
-                Err(Interruption::Client(error)) => return Err(error.into()),
+                Err(error) => Err(RelayError::Silence(error)),
+            };
+            match relayed {
+                Ok(relayed) => {
+                    self.hold_connection(held);
+                    return Ok(relayed);
+                }
+                Err(RelayError::Client(error)) => return Err(error.into()),
                 // The server probably closed the connection while it was idle, so retry the read
                 // once.
-                Err(Interruption::Silence(BackendError::Lost { .. })) if is_repeatable => {
+                Err(RelayError::Silence(BackendError::Lost { .. })) if is_repeatable => {
                     is_repeatable = false;
                 }
-                Err(Interruption::Silence(error) | Interruption::Backend(error)) => {
-                    self.keep(held);
-                    return Err(self.fail(error).await);
+                Err(RelayError::Silence(error) | RelayError::Backend(error)) => {
+                    self.hold_connection(held);
+                    return Err(self.handle_backend_error(error).await);
                 }
             }
         }
@@ -583,37 +594,41 @@ impl Session {
 
     /// Converts a database error into the client's error, and rolls back the transaction if it
     /// cannot continue.
-    pub(crate) async fn fail(&mut self, error: BackendError) -> CommandError {
+    pub(crate) async fn handle_backend_error(&mut self, error: BackendError) -> CommandError {
         let was_in_transaction = self.is_in_transaction();
-        let error = match error.number() {
+        let error = match error.error_number() {
             // The proxy interrupted the statement to break a deadlock across databases, so report a
             // deadlock.
-            Some(1317) if self.visible.activity().is_deadlocked => {
+            Some(1317) if self.handle.activity().is_deadlocked => {
                 let text = "Deadlock found when trying to get lock; try restarting transaction";
                 ServerError::new(1213, b"40001", text).into()
             }
             _ => error,
         };
-        let is_over = match &error {
+        let is_aborted = match &error {
             BackendError::Lost { .. } => true,
             BackendError::Away { .. } => false,
             // After a deadlock or an XA rollback error, the server has rolled back its branch. Roll
             // back the others, as a single database would.
             BackendError::Server(error) => matches!(error.number, 1213 | 1402 | 1613 | 1614),
         };
-        if was_in_transaction && is_over {
+        if was_in_transaction && is_aborted {
             self.roll_back().await;
         }
-        self.after(error, was_in_transaction)
+        self.to_command_error(error, was_in_transaction)
     }
 
-    pub(crate) fn after(&mut self, error: BackendError, was_in_transaction: bool) -> CommandError {
-        let told = error.to_client();
+    pub(crate) fn to_command_error(
+        &mut self,
+        error: BackendError,
+        was_in_transaction: bool,
+    ) -> CommandError {
+        let client_error = error.to_client_error();
         match error {
             BackendError::Lost { .. } if was_in_transaction || self.lost_pin.is_some() => {
-                CommandError::Ended(told)
+                CommandError::Ended(client_error)
             }
-            _ => CommandError::Told(told),
+            _ => CommandError::Told(client_error),
         }
     }
 }
@@ -623,9 +638,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statements_are_known_by_all_their_words() {
-        let is_it = |sql: &str| is_just(sql.as_bytes(), ["SHOW", "SESSIONS"]);
-        assert!(is_it(" show\n sessions ;"));
-        assert!(!is_it("show sessions like 'x'") && !is_it("show") && !is_it(""));
+    fn exact_statement_match_requires_all_words_and_no_others() {
+        let is_show_sessions = |sql: &str| is_exact_statement(sql.as_bytes(), ["SHOW", "SESSIONS"]);
+        assert!(is_show_sessions(" show\n sessions ;"));
+        assert!(
+            !is_show_sessions("show sessions like 'x'")
+                && !is_show_sessions("show")
+                && !is_show_sessions("")
+        );
     }
 }

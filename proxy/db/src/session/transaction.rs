@@ -3,23 +3,23 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_mysql::{ServerError, Status};
+use diwan_mysql::{ServerError, ServerStatus};
 
-use super::{CommandError, Held, Session};
-use crate::backend::{Backend, BackendError, joined};
-use crate::xa::{self, Branch, Outcome, Part, Undecided};
+use super::{CommandError, HeldConnection, Session};
+use crate::backend::{Backend, BackendError, concat_bytes};
+use crate::xa::{self, Branch, CommitBranch, CommitOutcome, XaTransaction};
 
 /// The way in which a transaction runs on its databases.
 pub(crate) enum TransactionMode {
     /// XA branches, which support two-phase commit.
-    Xa(Undecided),
+    Xa(XaTransaction),
     /// Independent local transactions, each started with this statement.
     Plain(Vec<u8>),
 }
 
 /// The purpose of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(super) enum TransactionScope {
     /// An ordinary transaction, which data sources join on first use.
     Ordinary,
     /// A consistent snapshot of the primaries, which no further data source may join.
@@ -31,8 +31,8 @@ pub(super) enum Scope {
 }
 
 pub(crate) struct Transaction {
-    scope: Scope,
-    pub(crate) manner: TransactionMode,
+    scope: TransactionScope,
+    pub(crate) mode: TransactionMode,
     /// Characteristics specified by `SET TRANSACTION`.
     characteristics: Option<Vec<u8>>,
     pub(super) savepoints: Vec<Vec<u8>>,
@@ -43,7 +43,7 @@ pub(crate) struct Transaction {
 }
 
 /// Quotes a name as an SQL identifier.
-pub(crate) fn identifier(name: &[u8]) -> Vec<u8> {
+pub(crate) fn quote_identifier(name: &[u8]) -> Vec<u8> {
     let mut out = vec![b'`'];
     for byte in name {
         out.push(*byte);
@@ -56,154 +56,164 @@ pub(crate) fn identifier(name: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the XA branch to commit on a connection, if it has one.
-fn part(held: &mut Held) -> Option<Part<'_, Backend>> {
-    Some(Part {
+fn branch_to_commit(held: &mut HeldConnection) -> Option<CommitBranch<'_, Backend>> {
+    Some(CommitBranch {
         branch: held.branch??,
         server: &mut held.backend,
         has_changed: held.has_changed,
-        is_over: false,
+        is_finished: false,
     })
 }
 
 /// Rolls back a connection's branch. Returns false if the connection must be closed to complete the
 /// rollback.
-async fn undo(held: &mut Held) -> bool {
+async fn roll_back_branch(held: &mut HeldConnection) -> bool {
     let Some(branch) = held.branch.take() else {
         return true;
     };
-    let undone = match branch {
-        Some(branch) => xa::undo(&mut held.backend, &branch).await,
-        None => held.backend.control(&["ROLLBACK"]).await,
+    let outcome = match branch {
+        Some(branch) => xa::roll_back_xa_branch(&mut held.backend, &branch).await,
+        None => held.backend.run_control(&["ROLLBACK"]).await,
     };
     held.has_changed = false;
-    held.backend.is_clean() || undone.is_ok() && held.backend.has_locked_tables()
+    held.backend.is_clean() || outcome.is_ok() && held.backend.has_locked_tables()
 }
 
 impl Session {
     /// Starts a transaction. Databases join it on first use.
-    pub(crate) fn begin(&mut self, is_read_only: bool, is_snapshot: bool) {
+    pub(crate) fn begin_transaction(&mut self, is_read_only: bool, is_snapshot: bool) {
         let characteristics = self.next_characteristics.take();
-        let manner = match &self.cluster.logs {
+        let mode = match &self.cluster.logs {
             Some(logs) if !is_read_only && !is_snapshot && !self.has_table_locks() => {
                 TransactionMode::Xa(logs.begin())
             }
             _ => {
-                let mut wishes = Vec::new();
+                let mut options = Vec::new();
                 if is_snapshot {
-                    wishes.push("WITH CONSISTENT SNAPSHOT");
+                    options.push("WITH CONSISTENT SNAPSHOT");
                 }
                 if is_read_only {
-                    wishes.push("READ ONLY");
+                    options.push("READ ONLY");
                 }
                 TransactionMode::Plain(
-                    format!("START TRANSACTION {}", wishes.join(", ")).into_bytes(),
+                    format!("START TRANSACTION {}", options.join(", ")).into_bytes(),
                 )
             }
         };
         self.transaction = Some(Transaction {
-            scope: Scope::Ordinary,
-            manner,
+            scope: TransactionScope::Ordinary,
+            mode,
             characteristics,
             savepoints: Vec::new(),
             is_read_only,
             members: BTreeSet::new(),
         });
-        self.show_status();
+        self.update_status_flags();
     }
 
-    pub(super) fn scope(&self) -> Option<Scope> {
+    pub(super) fn scope(&self) -> Option<TransactionScope> {
         self.transaction
             .as_ref()
             .map(|transaction| transaction.scope)
     }
 
-    pub(super) fn set_scope(&mut self, scope: Scope) {
+    pub(super) fn set_scope(&mut self, scope: TransactionScope) {
         if let Some(transaction) = &mut self.transaction {
             transaction.scope = scope;
         }
-        self.show_status();
+        self.update_status_flags();
     }
 
     /// Returns whether a transaction is open that is more than the snapshot of one read.
     pub(super) fn is_in_transaction(&self) -> bool {
-        self.scope().is_some_and(|scope| scope != Scope::Statement)
+        self.scope()
+            .is_some_and(|scope| scope != TransactionScope::Statement)
     }
 
     /// Updates the session status flags that are sent with each response.
-    pub(crate) fn show_status(&mut self) {
-        let mut status = self.client.status & Status::MORE_RESULTS;
-        if self.commits_itself {
-            status |= Status::AUTOCOMMIT;
+    pub(crate) fn update_status_flags(&mut self) {
+        let mut status = self.client.status & ServerStatus::MORE_RESULTS;
+        if self.is_autocommit {
+            status |= ServerStatus::AUTOCOMMIT;
         }
         if let Some(transaction) = &self.transaction
             && self.is_in_transaction()
         {
-            status |= Status::IN_TRANSACTION;
+            status |= ServerStatus::IN_TRANSACTION;
             if transaction.is_read_only {
-                status |= Status::READ_ONLY;
+                status |= ServerStatus::READ_ONLY;
             }
         }
         if self.context.no_backslash_escapes {
-            status |= Status::NO_BACKSLASH_ESCAPES;
+            status |= ServerStatus::NO_BACKSLASH_ESCAPES;
         }
         if self.context.ansi_quotes && self.cluster.dialect.is_mariadb {
-            status |= Status::ANSI_QUOTES;
+            status |= ServerStatus::ANSI_QUOTES;
         }
         self.client.status = status;
-        self.visible.activity().is_in_transaction = self.transaction.is_some();
+        self.handle.activity().is_in_transaction = self.transaction.is_some();
     }
 
     /// Joins a connection to the open transaction.
-    pub(crate) async fn join(&mut self, held: &mut Held) -> Result<(), BackendError> {
+    pub(crate) async fn join_transaction(
+        &mut self,
+        held: &mut HeldConnection,
+    ) -> Result<(), BackendError> {
         let Some(transaction) = &self.transaction else {
             return Ok(());
         };
         if held.branch.is_some() {
             return Ok(());
         }
-        if transaction.scope == Scope::Lost || transaction.members.contains(&held.backend.source) {
+        if transaction.scope == TransactionScope::Lost
+            || transaction.members.contains(&held.backend.source)
+        {
             let name = held.backend.name.clone();
-            let why = "a connection of the transaction was lost, together with its changes".into();
-            return Err(BackendError::Lost { name, why });
+            let reason =
+                "a connection of the transaction was lost, together with its changes".into();
+            return Err(BackendError::Lost { name, why: reason });
         }
-        if transaction.scope == Scope::Snapshot {
+        if transaction.scope == TransactionScope::Snapshot {
             let name = held.backend.name.clone();
-            let why = "it was not a reachable primary when the snapshot was taken; start a new transaction".into();
-            return Err(BackendError::Away { name, why });
+            let reason = "it was not a reachable primary when the snapshot was taken; start a new transaction".into();
+            return Err(BackendError::Away { name, why: reason });
         }
 
-        let mut all = Vec::new();
-        if !held.backend.commits_itself {
-            all.push(b"SET SESSION autocommit = 1".to_vec());
+        let mut statements = Vec::new();
+        if !held.backend.is_autocommit {
+            statements.push(b"SET SESSION autocommit = 1".to_vec());
         }
         if let Some(characteristics) = &transaction.characteristics {
-            all.push(joined(&[b"SET TRANSACTION ", &characteristics[..]]));
+            statements.push(concat_bytes(&[b"SET TRANSACTION ", &characteristics[..]]));
         }
-        let branch = match &transaction.manner {
+        let branch = match &transaction.mode {
             TransactionMode::Xa(undecided) => {
                 let branch = undecided.branch(held.backend.id);
                 let start = format!("XA START {branch}");
-                if all.is_empty() && transaction.savepoints.is_empty() {
-                    held.backend.begin_with(start)
+                if statements.is_empty() && transaction.savepoints.is_empty() {
+                    held.backend.schedule_begin(start)
                 } else {
-                    all.push(start.into_bytes())
+                    statements.push(start.into_bytes())
                 }
                 Some(branch)
             }
             TransactionMode::Plain(_) if held.backend.has_locked_tables() => {
-                all.push(b"SET SESSION autocommit = 0".to_vec());
+                statements.push(b"SET SESSION autocommit = 0".to_vec());
                 None
             }
             TransactionMode::Plain(begin) => {
-                all.push(begin.clone());
+                statements.push(begin.clone());
                 None
             }
         };
         for savepoint in &transaction.savepoints {
-            all.push(joined(&[b"SAVEPOINT ", &identifier(savepoint)[..]]));
+            statements.push(concat_bytes(&[
+                b"SAVEPOINT ",
+                &quote_identifier(savepoint)[..],
+            ]));
         }
-        if !all.is_empty() {
-            held.backend.control(&all).await?;
+        if !statements.is_empty() {
+            held.backend.run_control(&statements).await?;
         }
         held.branch = Some(branch);
         if let Some(transaction) = &mut self.transaction {
@@ -217,129 +227,131 @@ impl Session {
         let Some(transaction) = self.transaction.take() else {
             return;
         };
-        if transaction.scope != Scope::Statement {
+        if transaction.scope != TransactionScope::Statement {
             self.cluster.counters.rolled_back.fetch_add(1, Relaxed);
         }
-        self.undo_all().await;
+        self.roll_back_all_branches().await;
         drop(transaction);
-        self.show_status();
+        self.update_status_flags();
     }
 
-    async fn undo_all(&mut self) {
-        let members: Vec<usize> = self.members().collect();
+    async fn roll_back_all_branches(&mut self) {
+        let members: Vec<usize> = self.member_sources().collect();
         for source in members {
             if let Some(mut held) = self.held.remove(&source) {
-                if undo(&mut held).await {
+                if roll_back_branch(&mut held).await {
                     self.held.insert(source, held);
                     continue;
                 }
                 if let Some(pin) = &held.pin {
                     self.lost_pin = Some(pin.clone());
                 }
-                self.cluster.wake(source);
+                self.cluster.wake_health_check(source);
             }
         }
     }
 
-    fn members(&self) -> impl Iterator<Item = usize> {
+    fn member_sources(&self) -> impl Iterator<Item = usize> {
         let members = self.held.iter().filter(|(_, held)| held.branch.is_some());
         members.map(|(source, _)| *source)
     }
 
     /// Returns the missing grant if the transaction needs a two-phase commit that the proxy could
     /// not complete after a crash.
-    fn unrecoverable(&self) -> Option<String> {
+    fn missing_recovery_grant(&self) -> Option<String> {
         let writers = self.held.values().filter(|held| {
             held.branch.is_some() && (held.has_changed || held.backend.has_written())
         });
-        let problem = writers
+        let message = writers
             .clone()
             .find_map(|held| self.cluster.missing_grant(held.backend.source));
-        problem.filter(|_| writers.count() > 1)
+        message.filter(|_| writers.count() > 1)
     }
 
     /// Commits the open transaction and returns the outcome.
-    pub(crate) async fn commit(&mut self) -> Outcome {
+    pub(crate) async fn commit(&mut self) -> CommitOutcome {
         let Some(transaction) = &self.transaction else {
-            return Outcome::Committed;
+            return CommitOutcome::Committed;
         };
-        if transaction.scope == Scope::Lost {
+        if transaction.scope == TransactionScope::Lost {
             self.roll_back().await;
             let text = "rolled back: a connection of the transaction was lost";
-            return Outcome::RolledBack(ServerError::new(1180, b"40001", text));
+            return CommitOutcome::RolledBack(ServerError::new(1180, b"40001", text));
         }
-        let is_there = |source| self.members().any(|member| member == source);
-        if let Some(lost) = transaction.members.iter().find(|it| !is_there(**it)) {
+        let is_held = |source| self.member_sources().any(|member| member == source);
+        if let Some(lost) = transaction.members.iter().find(|member| !is_held(**member)) {
             let name = &self.cluster.settings.sources[*lost].name;
             let text = format!("rolled back: the connection to {name} was lost");
             self.roll_back().await;
-            return Outcome::RolledBack(ServerError::new(1180, b"40001", text));
+            return CommitOutcome::RolledBack(ServerError::new(1180, b"40001", text));
         }
-        if matches!(transaction.manner, TransactionMode::Xa(_))
-            && let Some(problem) = self.unrecoverable()
+        if matches!(transaction.mode, TransactionMode::Xa(_))
+            && let Some(message) = self.missing_recovery_grant()
         {
             self.roll_back().await;
-            return Outcome::RolledBack(ServerError::new(
+            return CommitOutcome::RolledBack(ServerError::new(
                 1227,
                 b"42000",
-                format!("rolled back: {problem}"),
+                format!("rolled back: {message}"),
             ));
         }
         let Some(transaction) = self.transaction.take() else {
-            return Outcome::Committed;
+            return CommitOutcome::Committed;
         };
-        let outcome = match transaction.manner {
+        let outcome = match transaction.mode {
             TransactionMode::Xa(undecided) => self.commit_branches(undecided).await,
             TransactionMode::Plain(_) => self.commit_plain().await,
         };
         let counters = &self.cluster.counters;
         match &outcome {
-            Outcome::Committed | Outcome::CommittedLate(_) => {}
-            Outcome::RolledBack(_) => {
+            CommitOutcome::Committed | CommitOutcome::CommittedLate(_) => {}
+            CommitOutcome::RolledBack(_) => {
                 counters.rolled_back.fetch_add(1, Relaxed);
             }
-            Outcome::Unknown(error) => {
+            CommitOutcome::Unknown(error) => {
                 counters.unknown.fetch_add(1, Relaxed);
-                tracing::error!(session = self.visible.id, %error, "transaction outcome is unknown");
+                tracing::error!(session = self.handle.id, %error, "transaction outcome is unknown");
             }
         }
-        self.show_status();
+        self.update_status_flags();
         outcome
     }
 
     /// Commits the open transaction and converts the outcome into a warning or an error for the
     /// client.
-    pub(crate) async fn commit_or_tell(&mut self) -> Result<(), CommandError> {
+    pub(crate) async fn commit_or_report(&mut self) -> Result<(), CommandError> {
         match self.commit().await {
-            Outcome::Committed => Ok(()),
-            Outcome::CommittedLate(sources) => {
+            CommitOutcome::Committed => Ok(()),
+            CommitOutcome::CommittedLate(sources) => {
                 let text = format!(
                     "Committed; the commit will be retried on these databases: {}",
                     sources.join(", ")
                 );
-                self.warn(text);
+                self.add_warning(text);
                 Ok(())
             }
-            Outcome::RolledBack(error) | Outcome::Unknown(error) => Err(CommandError::Told(error)),
+            CommitOutcome::RolledBack(error) | CommitOutcome::Unknown(error) => {
+                Err(CommandError::Told(error))
+            }
         }
     }
 
-    async fn commit_plain(&mut self) -> Outcome {
-        let members: Vec<usize> = self.members().collect();
-        let mut outcome = Outcome::Committed;
+    async fn commit_plain(&mut self) -> CommitOutcome {
+        let members: Vec<usize> = self.member_sources().collect();
+        let mut outcome = CommitOutcome::Committed;
         let mut committed = Vec::new();
         for source in members {
             let Some(mut held) = self.held.remove(&source) else {
                 continue;
             };
-            if !matches!(outcome, Outcome::Committed) {
-                if undo(&mut held).await {
+            if !matches!(outcome, CommitOutcome::Committed) {
+                if roll_back_branch(&mut held).await {
                     self.held.insert(source, held);
                 }
                 continue;
             }
             let has_written = held.backend.has_written();
-            match held.backend.control(&["COMMIT"]).await {
+            match held.backend.run_control(&["COMMIT"]).await {
                 Ok(()) => {
                     if has_written {
                         committed.push(held.backend.name.to_string());
@@ -363,9 +375,9 @@ impl Session {
                         ),
                     };
                     outcome = if lost || !committed.is_empty() {
-                        Outcome::Unknown(ServerError::new(1180, b"08007", text))
+                        CommitOutcome::Unknown(ServerError::new(1180, b"08007", text))
                     } else {
-                        Outcome::RolledBack(ServerError::new(1180, b"40001", text))
+                        CommitOutcome::RolledBack(ServerError::new(1180, b"40001", text))
                     };
                 }
             }
@@ -375,8 +387,8 @@ impl Session {
 
     /// Commits an XA transaction. Read-only branches are rolled back first and take no part in the
     /// commit.
-    async fn commit_branches(&mut self, mut undecided: Undecided) -> Outcome {
-        let members: Vec<usize> = self.members().collect();
+    async fn commit_branches(&mut self, mut undecided: XaTransaction) -> CommitOutcome {
+        let members: Vec<usize> = self.member_sources().collect();
         let mut writers = Vec::new();
         for source in members {
             let Some(mut held) = self.held.remove(&source) else {
@@ -384,19 +396,21 @@ impl Session {
             };
             if held.backend.has_written() || held.has_changed {
                 writers.push(held);
-            } else if undo(&mut held).await {
+            } else if roll_back_branch(&mut held).await {
                 self.held.insert(source, held);
             }
             // Losing a read-only connection does not affect the transaction.
         }
-        let mut parts: Vec<Part<'_, Backend>> = writers.iter_mut().filter_map(part).collect();
-        let outcome = xa::commit(&mut parts, &mut undecided, &self.cluster.counters).await;
-        let over = parts.into_iter().filter(|part| part.is_over);
-        let over: Vec<Branch> = over.map(|part| part.branch).collect();
+        let mut parts: Vec<CommitBranch<'_, Backend>> =
+            writers.iter_mut().filter_map(branch_to_commit).collect();
+        let outcome =
+            xa::commit_transaction(&mut parts, &mut undecided, &self.cluster.counters).await;
+        let finished = parts.into_iter().filter(|part| part.is_finished);
+        let finished: Vec<Branch> = finished.map(|part| part.branch).collect();
         for held in &mut writers {
             held.branch = held
                 .branch
-                .filter(|branch| branch.is_none_or(|branch| !over.contains(&branch)));
+                .filter(|branch| branch.is_none_or(|branch| !finished.contains(&branch)));
         }
         for mut held in writers {
             let source = held.backend.source;
@@ -410,8 +424,9 @@ impl Session {
             }
         }
         drop(undecided);
-        if !matches!(outcome, Outcome::Committed) {
-            (0..self.cluster.settings.sources.len()).for_each(|source| self.cluster.wake(source));
+        if !matches!(outcome, CommitOutcome::Committed) {
+            (0..self.cluster.settings.sources.len())
+                .for_each(|source| self.cluster.wake_health_check(source));
         }
         outcome
     }

@@ -1,12 +1,12 @@
 //! Execution of a statement that changes rows in several shards or copies.
 
 use bytes::Bytes;
-use diwan_mysql::{Done, Parameter, ServerError};
+use diwan_mysql::{OkPacket, Parameter, ServerError};
 use diwan_sharding::{Merge, Part};
 
-use super::client::Ending;
-use super::merge::{Lane, ROWS_BYTES_MAX, add};
-use super::statement::send;
+use super::client::ResponseEnd;
+use super::merge::{Lane, ROWS_BYTES_MAX, add_warnings_and_status};
+use super::statement::send_part;
 use super::{CommandError, Session};
 use crate::backend::{Backend, BackendError, ResponseStart, Row};
 
@@ -15,30 +15,33 @@ const SAVEPOINT: &str = "diwan_statement";
 
 /// The complete response to one part of a statement.
 #[derive(Default)]
-pub(super) struct Response {
+pub(super) struct PartResponse {
     columns: Vec<Bytes>,
     pub(super) rows: Vec<Bytes>,
-    pub(super) done: Done,
+    pub(super) done: OkPacket,
 }
 
 /// The outcome of each part, or `None` if it has not run.
-pub(super) type Outcomes = Vec<Option<Result<Response, BackendError>>>;
+pub(super) type Outcomes = Vec<Option<Result<PartResponse, BackendError>>>;
 
 /// Reads a response. `bytes` counts the rows that the whole statement holds in memory.
-async fn receive(backend: &mut Backend, bytes: &mut usize) -> Result<Response, BackendError> {
-    let mut response = Response::default();
-    match backend.answer().await? {
+async fn read_part_response(
+    backend: &mut Backend,
+    bytes: &mut usize,
+) -> Result<PartResponse, BackendError> {
+    let mut response = PartResponse::default();
+    match backend.read_response_start().await? {
         ResponseStart::Done(done) => response.done = done,
         ResponseStart::File(_) => {
             response.done = {
-                backend.send_on(&[]).await?;
-                backend.finish().await?
+                backend.send_continuation(&[]).await?;
+                backend.discard_response().await?
             }
         }
         ResponseStart::Columns(columns) => {
             response.columns = columns;
             response.done = loop {
-                match backend.row().await? {
+                match backend.read_row().await? {
                     Row::End(done) => break done,
                     Row::Row(row) => {
                         *bytes += row.len();
@@ -72,27 +75,27 @@ pub(super) async fn run_lanes(
     let (mut bytes, mut has_failed) = (0, false);
     while (continues || !has_failed) && lanes.iter().any(|lane| !lane.parts.is_empty()) {
         let mut sent = Vec::new();
-        for (at, lane) in lanes.iter_mut().enumerate() {
+        for (lane_index, lane) in lanes.iter_mut().enumerate() {
             if let Some(part) = lane.parts.pop_front() {
                 sent.push((
-                    at,
+                    lane_index,
                     part,
-                    send(&mut lane.held.backend, &parts[part], parameters).await,
+                    send_part(&mut lane.held.backend, &parts[part], parameters).await,
                 ));
             }
         }
-        for (at, part, sent) in sent {
+        for (lane_index, part, sent) in sent {
             let outcome = match sent {
-                Ok(()) => receive(&mut lanes[at].held.backend, &mut bytes).await,
+                Ok(()) => read_part_response(&mut lanes[lane_index].held.backend, &mut bytes).await,
                 Err(error) => Err(error),
             };
             has_failed |= outcome.is_err();
             // A statement that was killed or lost its connection must not continue there.
             if outcome
                 .as_ref()
-                .is_err_and(|error| error.number().is_none_or(|number| number == 1317))
+                .is_err_and(|error| error.error_number().is_none_or(|number| number == 1317))
             {
-                lanes[at].parts.clear();
+                lanes[lane_index].parts.clear();
             }
             outcomes[part] = Some(outcome);
         }
@@ -100,22 +103,22 @@ pub(super) async fn run_lanes(
 }
 
 /// Returns the responses in the order of their parts, or the most severe error.
-pub(super) fn responses(outcomes: Outcomes) -> Result<Vec<Response>, BackendError> {
-    let (mut responses, mut failed) = (Vec::new(), None);
+pub(super) fn collect_responses(outcomes: Outcomes) -> Result<Vec<PartResponse>, BackendError> {
+    let (mut responses, mut failure) = (Vec::new(), None);
     for outcome in outcomes.into_iter().flatten() {
         match outcome {
             Ok(response) => responses.push(response),
-            Err(error) => worst(&mut failed, error),
+            Err(error) => keep_worst_error(&mut failure, error),
         }
     }
-    failed.map_or(Ok(responses), Err)
+    failure.map_or(Ok(responses), Err)
 }
 
 /// Runs an internal statement on all lanes, and returns the first error.
 async fn control_all(lanes: &mut [Lane], sql: &str) -> Result<(), BackendError> {
     let mut outcome = Ok(());
     for lane in lanes {
-        outcome = outcome.and(lane.held.backend.control(&[sql]).await);
+        outcome = outcome.and(lane.held.backend.run_control(&[sql]).await);
     }
     outcome
 }
@@ -123,8 +126,8 @@ async fn control_all(lanes: &mut [Lane], sql: &str) -> Result<(), BackendError> 
 /// Runs an internal statement on all lanes, and closes each connection on which it fails.
 async fn control_or_close(lanes: &mut [Lane], sql: &str) {
     for lane in lanes {
-        if lane.held.backend.control(&[sql]).await.is_err() {
-            lane.held.backend.close();
+        if lane.held.backend.run_control(&[sql]).await.is_err() {
+            lane.held.backend.mark_broken();
         }
     }
 }
@@ -132,7 +135,7 @@ async fn control_or_close(lanes: &mut [Lane], sql: &str) {
 /// Returns a server's time in microseconds since the Unix epoch.
 pub(super) async fn server_time_us(backend: &mut Backend) -> Result<u64, BackendError> {
     let time = backend
-        .number(b"SELECT CAST(@@timestamp * 1000000 AS UNSIGNED)")
+        .query_number(b"SELECT CAST(@@timestamp * 1000000 AS UNSIGNED)")
         .await?;
     time.ok_or_else(|| {
         ServerError::new(1105, b"HY000", "the server did not return its time").into()
@@ -152,55 +155,55 @@ pub(super) async fn stop_clocks(lanes: &mut [Lane], time_us: u64) -> Result<(), 
 pub(super) async fn restart_clocks(lanes: &mut [Lane]) {
     control_or_close(lanes, "SET timestamp = DEFAULT").await;
     for lane in lanes {
-        lane.held.backend.changed.clear();
+        lane.held.backend.changed_variables.clear();
     }
 }
 
 impl Session {
     /// Runs queries with few rows and returns their responses.
-    pub(super) async fn read_all(
+    pub(super) async fn query_all_parts(
         &mut self,
         parts: &[Part],
         sources: &[usize],
         parameters: Option<&[Parameter]>,
-    ) -> Result<Vec<Response>, CommandError> {
-        let (mut lanes, mut outcomes) = (self.lanes(sources).await?, Outcomes::new());
+    ) -> Result<Vec<PartResponse>, CommandError> {
+        let (mut lanes, mut outcomes) = (self.acquire_lanes(sources).await?, Outcomes::new());
         run_lanes(&mut lanes, parts, parameters, false, &mut outcomes).await;
-        self.put_back(lanes);
-        match responses(outcomes) {
+        self.return_lanes(lanes);
+        match collect_responses(outcomes) {
             Ok(responses) => Ok(responses),
-            Err(error) => Err(self.fail(error).await),
+            Err(error) => Err(self.handle_backend_error(error).await),
         }
     }
 
     /// Runs the parts of a statement so that all of them take effect, or none.
-    pub(super) async fn run_all(
+    pub(super) async fn run_all_parts(
         &mut self,
         parts: &[Part],
         sources: &[usize],
         merge: &Merge,
         parameters: Option<&[Parameter]>,
-    ) -> Result<(Ending, Done), CommandError> {
-        let mut lanes = self.lanes(sources).await?;
+    ) -> Result<(ResponseEnd, OkPacket), CommandError> {
+        let mut lanes = self.acquire_lanes(sources).await?;
         let outcome = self
             .run_atomically(&mut lanes, parts, merge, parameters)
             .await;
-        self.put_back(lanes);
+        self.return_lanes(lanes);
         let responses = match outcome {
             Ok(responses) => responses,
-            Err(error) => return Err(self.fail(error).await),
+            Err(error) => return Err(self.handle_backend_error(error).await),
         };
-        let mut ending = Ending::Ok;
+        let mut ending = ResponseEnd::Ok;
         if let Some(first) = responses.first().filter(|first| !first.columns.is_empty()) {
-            self.client.columns(&first.columns).await?;
+            self.client.write_columns(&first.columns).await?;
             for row in responses.iter().flat_map(|response| &response.rows) {
-                self.client.row(row).await?;
+                self.client.write_row(row).await?;
             }
-            ending = Ending::Rows;
+            ending = ResponseEnd::Rows;
         }
         Ok((
             ending,
-            sum(responses.into_iter().map(|response| response.done), merge),
+            sum_ok_packets(responses.into_iter().map(|response| response.done), merge),
         ))
     }
 
@@ -210,7 +213,7 @@ impl Session {
         parts: &[Part],
         merge: &Merge,
         parameters: Option<&[Parameter]>,
-    ) -> Result<Vec<Response>, BackendError> {
+    ) -> Result<Vec<PartResponse>, BackendError> {
         // A single database rolls back the whole statement if it fails. Savepoints give the same
         // atomicity across parts. If creating one fails, nothing has run yet, and rolling back
         // could reach an earlier statement's savepoint of the same name.
@@ -224,7 +227,7 @@ impl Session {
         } else {
             let mut outcomes = Outcomes::new();
             run_lanes(lanes, parts, parameters, false, &mut outcomes).await;
-            responses(outcomes)
+            collect_responses(outcomes)
         };
         if outcome.is_err() && has_savepoint {
             // A partial statement must not be committed. Closing the connection prevents the
@@ -242,7 +245,7 @@ impl Session {
         parts: &[Part],
         generates_keys: bool,
         parameters: Option<&[Parameter]>,
-    ) -> Result<Vec<Response>, BackendError> {
+    ) -> Result<Vec<PartResponse>, BackendError> {
         if self.variables.has_fixed_time() {
             return self
                 .run_first_then_others(lanes, parts, generates_keys, parameters)
@@ -268,16 +271,16 @@ impl Session {
         parts: &[Part],
         generates_keys: bool,
         parameters: Option<&[Parameter]>,
-    ) -> Result<Vec<Response>, BackendError> {
+    ) -> Result<Vec<PartResponse>, BackendError> {
         let ((first, others), mut outcomes) = (lanes.split_at_mut(1), Outcomes::new());
         run_lanes(first, parts, parameters, false, &mut outcomes).await;
-        let (response, backend) = (responses(outcomes)?, &mut first[0].held.backend);
+        let (response, backend) = (collect_responses(outcomes)?, &mut first[0].held.backend);
         if response.iter().any(|response| response.done.warnings > 0) {
-            let rows = backend.rows(b"SHOW WARNINGS").await?;
-            self.add_notes(rows);
+            let rows = backend.query_rows(b"SHOW WARNINGS").await?;
+            self.add_server_warnings(rows);
         }
         let key = if generates_keys {
-            backend.number(b"SELECT LAST_INSERT_ID()").await?
+            backend.query_number(b"SELECT LAST_INSERT_ID()").await?
         } else {
             None
         };
@@ -287,7 +290,7 @@ impl Session {
             }
             let mut outcomes = Outcomes::new();
             run_lanes(others, parts, parameters, false, &mut outcomes).await;
-            responses(outcomes)
+            collect_responses(outcomes)
         };
         match (copied.await, key) {
             (Ok(_), Some(key)) => self.context.last_insert_id = key,
@@ -297,7 +300,7 @@ impl Session {
                 others
                     .iter_mut()
                     .filter(|_| key.is_some())
-                    .for_each(|lane| lane.held.backend.close());
+                    .for_each(|lane| lane.held.backend.mark_broken());
                 return Err(error);
             }
         }
@@ -306,23 +309,23 @@ impl Session {
 }
 
 /// Keeps the most severe error: a lost connection, then a deadlock rollback, then any other error.
-fn worst(known: &mut Option<BackendError>, error: BackendError) {
-    let weight = |error: &BackendError| match error {
+fn keep_worst_error(current: &mut Option<BackendError>, error: BackendError) {
+    let severity = |error: &BackendError| match error {
         BackendError::Lost { .. } => 3,
         BackendError::Server(error) if error.number == 1213 => 2,
         _ => 1,
     };
-    if known
+    if current
         .as_ref()
-        .is_none_or(|known| weight(known) < weight(&error))
+        .is_none_or(|current| severity(current) < severity(&error))
     {
-        *known = Some(error);
+        *current = Some(error);
     }
 }
 
-pub(super) fn sum(answers: impl Iterator<Item = Done>, merge: &Merge) -> Done {
-    let mut total: Option<Done> = None;
-    for done in answers {
+pub(super) fn sum_ok_packets(packets: impl Iterator<Item = OkPacket>, merge: &Merge) -> OkPacket {
+    let mut total: Option<OkPacket> = None;
+    for done in packets {
         match &mut total {
             None => total = Some(done),
             Some(total) if *merge == Merge::Same => {
@@ -334,7 +337,7 @@ pub(super) fn sum(answers: impl Iterator<Item = Done>, merge: &Merge) -> Done {
                 if total.insert_id == 0 {
                     total.insert_id = done.insert_id;
                 }
-                add(total, &done);
+                add_warnings_and_status(total, &done);
             }
         }
     }
@@ -343,20 +346,20 @@ pub(super) fn sum(answers: impl Iterator<Item = Done>, merge: &Merge) -> Done {
 
 /// Adds the numbers in two info strings such as `Rows matched: 1  Changed: 1  Warnings: 0`. Returns
 /// an empty string if their words differ.
-fn sum_info(one: &[u8], other: &[u8]) -> Vec<u8> {
+fn sum_info(left: &[u8], right: &[u8]) -> Vec<u8> {
     let words = |info: &[u8]| -> Vec<String> {
         let text = String::from_utf8_lossy(info).into_owned();
         text.split(' ').map(str::to_owned).collect()
     };
-    let (one, other) = (words(one), words(other));
-    if one.len() != other.len() {
+    let (left, right) = (words(left), words(right));
+    if left.len() != right.len() {
         return Vec::new();
     }
-    let mut sum = Vec::with_capacity(one.len());
-    for (one, other) in one.iter().zip(&other) {
-        match (one.parse::<u64>(), other.parse::<u64>()) {
-            (Ok(one), Ok(other)) => sum.push((one + other).to_string()),
-            _ if one == other => sum.push(one.clone()),
+    let mut sum = Vec::with_capacity(left.len());
+    for (left, right) in left.iter().zip(&right) {
+        match (left.parse::<u64>(), right.parse::<u64>()) {
+            (Ok(left), Ok(right)) => sum.push((left + right).to_string()),
+            _ if left == right => sum.push(left.clone()),
             _ => return Vec::new(),
         }
     }
@@ -368,28 +371,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_without_rows_are_added_up() {
-        let done = |affected_rows, insert_id, info: &str| Done {
+    fn ok_packets_of_shards_are_summed() {
+        let done = |affected_rows, insert_id, info: &str| OkPacket {
             affected_rows,
             insert_id,
             warnings: 1,
             info: info.as_bytes().to_vec(),
-            ..Done::default()
+            ..OkPacket::default()
         };
-        let all = || {
+        let packets = || {
             [
                 done(2, 0, "Rows matched: 2  Changed: 2  Warnings: 1"),
                 done(1, 7, "Rows matched: 3  Changed: 1  Warnings: 1"),
             ]
             .into_iter()
         };
-        let total = sum(all(), &Merge::Sum);
+        let total = sum_ok_packets(packets(), &Merge::Sum);
         assert_eq!(
             (total.affected_rows, total.insert_id, total.warnings),
             (3, 7, 2)
         );
         assert_eq!(total.info, b"Rows matched: 5  Changed: 3  Warnings: 2");
-        let same = sum(all(), &Merge::Same);
+        let same = sum_ok_packets(packets(), &Merge::Same);
         assert_eq!((same.affected_rows, same.warnings), (2, 1));
         assert_eq!(sum_info(b"Records: 2", b""), b"");
     }

@@ -10,11 +10,11 @@ use tokio::time::{Instant, sleep};
 
 use super::simulation::{ACCOUNTS, BALANCE, Simulation};
 use crate::backend::BackendError;
-use crate::xa::{Branch, Server};
+use crate::xa::{Branch, XaServer};
 
 /// A transaction branch on the simulated database.
 #[derive(Clone)]
-struct Part {
+struct SimBranch {
     /// XID as it appears in statements.
     name: String,
     is_ended: bool,
@@ -22,39 +22,39 @@ struct Part {
     changes: Vec<(u64, u64, i64)>,
 }
 
-struct Prepared {
-    part: Part,
+struct PreparedBranch {
+    part: SimBranch,
     /// The connection that prepared the branch. While it is open, no other connection can resolve
     /// the branch.
     owner: Option<u32>,
 }
 
 #[derive(Default)]
-pub(super) struct Database {
-    away_until: Option<Instant>,
+pub(super) struct SimDatabase {
+    down_until: Option<Instant>,
     last_connection: u32,
     /// Open connections, each with its active branch.
-    connections: BTreeMap<u32, Option<Part>>,
+    connections: BTreeMap<u32, Option<SimBranch>>,
     /// Connections whose client has disconnected, with the time at which the database detects it.
     closing: BTreeMap<u32, Instant>,
     /// Prepared branches in arrival order, because XIDs are not determined by the seed.
-    prepared: Vec<Prepared>,
+    prepared: Vec<PreparedBranch>,
     changes: BTreeMap<u64, i64>,
     /// Transfers with a committed branch on this database.
     pub(super) transfers: BTreeSet<u64>,
 }
 
-fn refused(number: u16) -> ServerError {
+fn server_error(number: u16) -> ServerError {
     ServerError::new(number, b"XAE00", "refused")
 }
 
 /// Parses an XID in statement syntax: `'diwan-..','7',1146572337`.
-fn branch(name: &str) -> Branch {
+fn parse_xid(name: &str) -> Branch {
     let mut parts = name.split(',').map(|part| part.trim_matches('\''));
     let (first, second, format) = (parts.next().unwrap(), parts.next().unwrap(), parts.next());
     let length = first.len().to_string();
     let data = [first, second].concat();
-    Branch::read(
+    Branch::from_recover_row(
         format.unwrap().as_bytes(),
         length.as_bytes(),
         data.as_bytes(),
@@ -62,21 +62,23 @@ fn branch(name: &str) -> Branch {
     .unwrap()
 }
 
-impl Database {
-    fn is_away(&self) -> bool {
-        self.away_until.is_some_and(|until| Instant::now() < until)
+impl SimDatabase {
+    fn is_down(&self) -> bool {
+        self.down_until.is_some_and(|until| Instant::now() < until)
     }
 
     /// Crashes the database for the given time. Prepared branches and their locks survive.
-    pub(super) fn crash(&mut self, away: Duration) {
-        self.away_until = Some(Instant::now() + away);
+    pub(super) fn crash(&mut self, downtime: Duration) {
+        self.down_until = Some(Instant::now() + downtime);
         self.connections.clear();
         self.closing.clear();
-        self.prepared.iter_mut().for_each(|it| it.owner = None);
+        self.prepared
+            .iter_mut()
+            .for_each(|entry| entry.owner = None);
     }
 
     fn connect(&mut self) -> Option<u32> {
-        if self.is_away() {
+        if self.is_down() {
             return None;
         }
         self.last_connection += 1;
@@ -86,78 +88,86 @@ impl Database {
 
     fn close(&mut self, connection: u32) {
         self.connections.remove(&connection);
-        let own = self.prepared.iter_mut();
-        own.filter(|it| it.owner == Some(connection))
-            .for_each(|it| it.owner = None);
+        let branches = self.prepared.iter_mut();
+        branches
+            .filter(|entry| entry.owner == Some(connection))
+            .for_each(|entry| entry.owner = None);
     }
 
     /// Records a client disconnect, which the database detects after a delay.
-    pub(super) fn leave(&mut self, connection: u32, after: Duration) {
-        let at = Instant::now() + after;
-        let known = self.closing.entry(connection).or_insert(at);
-        *known = at.min(*known);
+    pub(super) fn record_disconnect(&mut self, connection: u32, after: Duration) {
+        let detected_at = Instant::now() + after;
+        let earliest = self.closing.entry(connection).or_insert(detected_at);
+        *earliest = detected_at.min(*earliest);
     }
 
-    fn notice(&mut self) {
+    fn detect_disconnects(&mut self) {
         let now = Instant::now();
-        let gone: Vec<u32> = self
+        let detected: Vec<u32> = self
             .closing
             .iter()
-            .filter(|(_, at)| **at <= now)
+            .filter(|(_, detected_at)| **detected_at <= now)
             .map(|(connection, _)| *connection)
             .collect();
-        for connection in gone {
+        for connection in detected {
             self.closing.remove(&connection);
             self.close(connection);
         }
     }
 
-    fn commit(&mut self, part: Part) {
+    fn commit(&mut self, part: SimBranch) {
         for (transfer, account, amount) in part.changes {
             *self.changes.entry(account).or_default() += amount;
             self.transfers.insert(transfer);
         }
     }
 
-    fn is_locked(&self, account: u64, own: &str) -> bool {
+    fn is_locked(&self, account: u64, own_xid: &str) -> bool {
         let open = self.connections.values().flatten();
-        let prepared = self.prepared.iter().map(|it| &it.part);
+        let prepared = self.prepared.iter().map(|entry| &entry.part);
         open.chain(prepared)
-            .filter(|part| part.name != own)
+            .filter(|part| part.name != own_xid)
             .any(|part| part.changes.iter().any(|change| change.1 == account))
     }
 
     /// Returns the index of a prepared branch if `connection` may resolve it.
-    fn endable(&self, name: &str, connection: u32) -> Result<usize, ServerError> {
-        let found = self.prepared.iter().position(|it| it.part.name == name);
-        let at = found.ok_or_else(|| refused(1397))?;
-        match self.prepared[at].owner {
-            Some(owner) if owner != connection => Err(refused(1397)),
-            _ => Ok(at),
+    fn find_resolvable(&self, name: &str, connection: u32) -> Result<usize, ServerError> {
+        let found = self
+            .prepared
+            .iter()
+            .position(|entry| entry.part.name == name);
+        let index = found.ok_or_else(|| server_error(1397))?;
+        match self.prepared[index].owner {
+            Some(owner) if owner != connection => Err(server_error(1397)),
+            _ => Ok(index),
         }
     }
 
     fn execute(&mut self, connection: u32, sql: &str) -> Result<(), ServerError> {
-        self.notice();
+        self.detect_disconnects();
         let words: Vec<&str> = sql.split(' ').collect();
         let open = self.connections.get_mut(&connection);
-        let open = open.ok_or_else(|| refused(1927))?;
+        let open = open.ok_or_else(|| server_error(1927))?;
         match words[..] {
             ["XA", "START", name] => {
                 if open.is_some() {
-                    return Err(refused(1399));
+                    return Err(server_error(1399));
                 }
-                *open = Some(Part {
+                *open = Some(SimBranch {
                     name: name.to_owned(),
                     is_ended: false,
                     changes: Vec::new(),
                 });
             }
             ["MOVE", transfer, account, amount] => {
-                let own = open.as_ref().ok_or_else(|| refused(1399))?.name.clone();
+                let own_xid = open
+                    .as_ref()
+                    .ok_or_else(|| server_error(1399))?
+                    .name
+                    .clone();
                 let account: u64 = account.parse().unwrap();
-                if self.is_locked(account, &own) {
-                    return Err(refused(1205));
+                if self.is_locked(account, &own_xid) {
+                    return Err(server_error(1205));
                 }
                 let change = (transfer.parse().unwrap(), account, amount.parse().unwrap());
                 if let Some(Some(part)) = self.connections.get_mut(&connection) {
@@ -166,36 +176,38 @@ impl Database {
             }
             ["XA", "END", name] => match open {
                 Some(part) if part.name == name && !part.is_ended => part.is_ended = true,
-                _ => return Err(refused(1399)),
+                _ => return Err(server_error(1399)),
             },
             ["XA", "PREPARE", name] => match open.take() {
-                Some(part) if part.name == name && part.is_ended => self.prepared.push(Prepared {
-                    part,
-                    owner: Some(connection),
-                }),
+                Some(part) if part.name == name && part.is_ended => {
+                    self.prepared.push(PreparedBranch {
+                        part,
+                        owner: Some(connection),
+                    })
+                }
                 other => {
                     *open = other;
-                    return Err(refused(1399));
+                    return Err(server_error(1399));
                 }
             },
             ["XA", "COMMIT", name, "ONE", "PHASE"] => match open.take() {
                 Some(part) if part.name == name && part.is_ended => self.commit(part),
                 other => {
                     *open = other;
-                    return Err(refused(1399));
+                    return Err(server_error(1399));
                 }
             },
             ["XA", "COMMIT", name] => {
-                let at = self.endable(name, connection)?;
-                let prepared = self.prepared.remove(at);
+                let index = self.find_resolvable(name, connection)?;
+                let prepared = self.prepared.remove(index);
                 self.commit(prepared.part);
             }
             ["XA", "ROLLBACK", name] => match open.take() {
                 Some(part) if part.name == name && part.is_ended => {}
                 other => {
                     *open = other;
-                    let at = self.endable(name, connection)?;
-                    self.prepared.remove(at);
+                    let index = self.find_resolvable(name, connection)?;
+                    self.prepared.remove(index);
                 }
             },
             ["KILL", other] => self.close(other.parse().unwrap()),
@@ -205,53 +217,53 @@ impl Database {
     }
 
     /// Returns the XIDs of the prepared branches.
-    pub(super) fn prepared(&self) -> Vec<String> {
+    pub(super) fn prepared_xids(&self) -> Vec<String> {
         self.prepared
             .iter()
-            .map(|it| it.part.name.clone())
+            .map(|entry| entry.part.name.clone())
             .collect()
     }
 
-    pub(super) fn sum(&self) -> i64 {
+    pub(super) fn total_balance(&self) -> i64 {
         ACCOUNTS as i64 * BALANCE + self.changes.values().sum::<i64>()
     }
 }
 
 /// A proxy's connection to a database.
 pub(super) struct SimConnection {
-    world: Arc<Simulation>,
+    simulation: Arc<Simulation>,
     proxy: usize,
     database: usize,
     pub(super) connection: u32,
     name: Arc<str>,
-    answers: Option<oneshot::Receiver<Vec<Result<(), ServerError>>>>,
+    responses: Option<oneshot::Receiver<Vec<Result<(), ServerError>>>>,
 }
 
 impl SimConnection {
     pub(super) async fn connect(
-        world: &Arc<Simulation>,
+        simulation: &Arc<Simulation>,
         proxy: usize,
         database: usize,
     ) -> Result<Self, BackendError> {
         let name: Arc<str> = format!("ds_{database}").into();
-        world.travel(proxy).await;
-        let connection = world.database(database).connect();
-        world.travel(proxy).await;
+        simulation.simulate_latency(proxy).await;
+        let connection = simulation.database(database).connect();
+        simulation.simulate_latency(proxy).await;
         let Some(connection) = connection else {
-            let why = "away".into();
-            return Err(BackendError::Away { name, why });
+            let reason = "away".into();
+            return Err(BackendError::Away { name, why: reason });
         };
         Ok(Self {
-            world: world.clone(),
+            simulation: simulation.clone(),
             proxy,
             database,
             connection,
             name,
-            answers: None,
+            responses: None,
         })
     }
 
-    fn lost(&self) -> BackendError {
+    fn connection_lost(&self) -> BackendError {
         BackendError::Lost {
             name: self.name.clone(),
             why: "lost".into(),
@@ -261,71 +273,80 @@ impl SimConnection {
 
 impl Drop for SimConnection {
     fn drop(&mut self) {
-        let after = self.world.until_noticed();
-        let mut database = self.world.database(self.database);
-        database.leave(self.connection, after);
+        let after = self.simulation.disconnect_detection_delay();
+        let mut database = self.simulation.database(self.database);
+        database.record_disconnect(self.connection, after);
     }
 }
 
-impl Server for SimConnection {
+impl XaServer for SimConnection {
     fn name(&self) -> &Arc<str> {
         &self.name
     }
 
-    async fn tell(&mut self, all: &[String]) -> Result<(), BackendError> {
-        self.world.not_paused(self.proxy).await;
-        let (answer, answers) = oneshot::channel();
-        self.answers = Some(answers);
-        let (world, database, connection) = (self.world.clone(), self.database, self.connection);
-        let all = all.to_vec();
+    async fn send_statements(&mut self, statements: &[String]) -> Result<(), BackendError> {
+        self.simulation.wait_while_paused(self.proxy).await;
+        let (sender, responses) = oneshot::channel();
+        self.responses = Some(responses);
+        let (simulation, database, connection) =
+            (self.simulation.clone(), self.database, self.connection);
+        let statements = statements.to_vec();
         // The database executes the statements even if the proxy has crashed.
         tokio::spawn(async move {
-            sleep(world.delay()).await;
-            let is_lost = world.loses();
-            let mut done = Vec::new();
+            sleep(simulation.delay()).await;
+            let is_lost = simulation.drops_message();
+            let mut results = Vec::new();
             {
-                let mut database = world.database(database);
-                if is_lost || database.is_away() {
-                    return database.leave(connection, Duration::ZERO);
+                let mut database = simulation.database(database);
+                if is_lost || database.is_down() {
+                    return database.record_disconnect(connection, Duration::ZERO);
                 }
-                for sql in &all {
-                    done.push(database.execute(connection, sql));
+                for sql in &statements {
+                    results.push(database.execute(connection, sql));
                 }
             }
-            sleep(world.delay()).await;
-            if world.loses() {
-                world.database(database).leave(connection, Duration::ZERO)
+            sleep(simulation.delay()).await;
+            if simulation.drops_message() {
+                simulation
+                    .database(database)
+                    .record_disconnect(connection, Duration::ZERO)
             } else {
-                drop(answer.send(done))
+                drop(sender.send(results))
             }
         });
         Ok(())
     }
 
-    async fn hear(&mut self, _: usize) -> Result<(), BackendError> {
-        let answers = self.answers.take().ok_or_else(|| self.lost())?;
-        let answered = answers.await;
-        self.world.not_paused(self.proxy).await;
-        let answered = answered.map_err(|_| self.lost())?;
+    async fn read_responses(&mut self, _: usize) -> Result<(), BackendError> {
+        let responses = self
+            .responses
+            .take()
+            .ok_or_else(|| self.connection_lost())?;
+        let results = responses.await;
+        self.simulation.wait_while_paused(self.proxy).await;
+        let results = results.map_err(|_| self.connection_lost())?;
         // A real server sends no error on a killed connection, so report it as lost.
-        if answered.iter().any(|it| it == &Err(refused(1927))) {
-            return Err(self.lost());
+        if results
+            .iter()
+            .any(|entry| entry == &Err(server_error(1927)))
+        {
+            return Err(self.connection_lost());
         }
-        let first = answered.into_iter().find_map(Result::err);
+        let first = results.into_iter().find_map(Result::err);
         first.map_or(Ok(()), |error| Err(error.into()))
     }
 
-    async fn branches(&mut self) -> Result<Vec<Branch>, BackendError> {
-        self.world.travel(self.proxy).await;
-        let all = {
-            let mut database = self.world.database(self.database);
-            database.notice();
-            if database.is_away() || !database.connections.contains_key(&self.connection) {
-                return Err(self.lost());
+    async fn list_prepared(&mut self) -> Result<Vec<Branch>, BackendError> {
+        self.simulation.simulate_latency(self.proxy).await;
+        let xids = {
+            let mut database = self.simulation.database(self.database);
+            database.detect_disconnects();
+            if database.is_down() || !database.connections.contains_key(&self.connection) {
+                return Err(self.connection_lost());
             }
-            database.prepared()
+            database.prepared_xids()
         };
-        self.world.travel(self.proxy).await;
-        Ok(all.iter().map(|name| branch(name)).collect())
+        self.simulation.simulate_latency(self.proxy).await;
+        Ok(xids.iter().map(|name| parse_xid(name)).collect())
     }
 }

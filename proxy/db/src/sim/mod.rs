@@ -13,13 +13,13 @@ mod store;
 use simulation::Simulation;
 
 #[test]
-fn money_is_conserved_whatever_dies() {
+fn total_balance_is_conserved_under_crashes() {
     let (mut committed, mut late) = (0, 0);
-    for seed in diwan_sim::seeds(1..11) {
-        let report = Simulation::live(seed, false)
-            .unwrap_or_else(|what| panic!("SEEDS={seed}..{}: {what}", seed + 1));
+    for seed in diwan_sim::seed_range(1..11) {
+        let report = Simulation::run_seed(seed, false)
+            .unwrap_or_else(|violation| panic!("SEEDS={seed}..{}: {violation}", seed + 1));
         committed += report.committed;
-        late += report.ended_late;
+        late += report.recovered_branches;
         if seed % 1000 == 0 {
             println!("{seed}: {committed} transfers, {late} branches resolved by recovery");
         }
@@ -28,14 +28,17 @@ fn money_is_conserved_whatever_dies() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_world() {
+fn same_seed_produces_the_same_run() {
     for seed in [3, 4] {
-        assert_eq!(Simulation::live(seed, false), Simulation::live(seed, false));
+        assert_eq!(
+            Simulation::run_seed(seed, false),
+            Simulation::run_seed(seed, false)
+        );
     }
 }
 
 /// Verifies that the simulation detects a log that loses decisions.
 #[test]
-fn a_log_that_forgets_is_noticed() {
-    assert!((1..50).any(|seed| Simulation::live(seed, true).is_err()));
+fn log_that_loses_decisions_is_detected() {
+    assert!((1..50).any(|seed| Simulation::run_seed(seed, true).is_err()));
 }

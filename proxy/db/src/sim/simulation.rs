@@ -8,10 +8,13 @@ use diwan_sim::Random;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::database::{Database, SimConnection};
-use super::store::{self, Disk, Store, Way};
+use super::database::{SimConnection, SimDatabase};
+use super::store::{self, Disk, SimStore, StoreConnection};
 use crate::cluster::Counters;
-use crate::xa::{Decisions, Logs, Outcome, Part, SharedLogs, commit, say, sweep};
+use crate::xa::{
+    CommitBranch, CommitOutcome, DecisionLogs, Decisions, SharedLogs, commit_transaction,
+    run_statements, sweep_server,
+};
 
 const DATABASES: usize = 3;
 const PROXIES: usize = 3;
@@ -19,9 +22,9 @@ const CLIENTS: usize = 3;
 /// Number of accounts on each database.
 pub(super) const ACCOUNTS: u64 = 4;
 pub(super) const BALANCE: i64 = 1_000;
-const FAULTS: Duration = Duration::from_secs(40);
+const FAULT_PERIOD: Duration = Duration::from_secs(40);
 /// Length of the final fault-free period, in which all open transactions must be resolved.
-const CALM: Duration = Duration::from_secs(60);
+const FAULT_FREE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The outcome of a transfer as reported to its client.
 #[derive(Debug)]
@@ -33,10 +36,10 @@ struct Transfer {
 
 /// Result of a simulation run.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Report {
+pub(super) struct SimulationReport {
     pub(super) committed: u64,
     /// Number of branches that recovery resolved instead of their session.
-    pub(super) ended_late: u64,
+    pub(super) recovered_branches: u64,
     digest: u64,
 }
 
@@ -44,48 +47,48 @@ pub(super) struct Simulation {
     random: Mutex<Random>,
     /// Whether to acknowledge some decisions without storing them, to verify that the checks detect
     /// this.
-    pub(super) forgets: bool,
-    calm_from: Instant,
-    databases: Vec<Mutex<Database>>,
-    place: Mutex<Store>,
+    pub(super) loses_decisions: bool,
+    fault_free_from: Instant,
+    databases: Vec<Mutex<SimDatabase>>,
+    store: Mutex<SimStore>,
     disks: Mutex<Vec<Disk>>,
-    /// Time until which each proxy is paused. `cut_until` is the time until which it cannot reach
+    /// Time until which each proxy is paused. `partitioned_until` is the time until which it cannot reach
     /// the logs.
     paused_until: Mutex<[Option<Instant>; PROXIES]>,
-    cut_until: Mutex<[Option<Instant>; PROXIES]>,
+    partitioned_until: Mutex<[Option<Instant>; PROXIES]>,
     transfers: Mutex<Vec<Transfer>>,
-    ended_late: Mutex<u64>,
+    recovered_branches: Mutex<u64>,
 }
 
 impl Simulation {
     /// Runs one simulation.
-    pub(super) fn live(seed: u64, forgets: bool) -> Result<Report, String> {
+    pub(super) fn run_seed(seed: u64, loses_decisions: bool) -> Result<SimulationReport, String> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build();
         runtime.unwrap().block_on(async {
-            let world = Arc::new(Self {
+            let simulation = Arc::new(Self {
                 random: Mutex::new(Random::new(seed)),
-                forgets,
-                calm_from: Instant::now() + FAULTS,
+                loses_decisions,
+                fault_free_from: Instant::now() + FAULT_PERIOD,
                 databases: (0..DATABASES).map(|_| Mutex::default()).collect(),
-                place: Mutex::default(),
+                store: Mutex::default(),
                 disks: Mutex::new(vec![Disk::default(); PROXIES]),
                 paused_until: Mutex::default(),
-                cut_until: Mutex::default(),
+                partitioned_until: Mutex::default(),
                 transfers: Mutex::default(),
-                ended_late: Mutex::default(),
+                recovered_branches: Mutex::default(),
             });
             // In a quarter of the runs, each proxy has its log on a local disk.
             let is_shared = !seed.is_multiple_of(4);
             let mut proxies: Vec<JoinHandle<()>> = (0..PROXIES)
-                .map(|proxy| tokio::spawn(proxy_lives(world.clone(), proxy, is_shared)))
+                .map(|proxy| tokio::spawn(run_proxy(simulation.clone(), proxy, is_shared)))
                 .collect();
-            world.disturb(&mut proxies, is_shared).await;
-            sleep_until(world.calm_from + CALM).await;
+            simulation.inject_faults(&mut proxies, is_shared).await;
+            sleep_until(simulation.fault_free_from + FAULT_FREE_PERIOD).await;
             // The clients have stopped, and recovery has had time to finish.
-            let report = world.check();
+            let report = simulation.check_invariants();
             proxies.iter().for_each(JoinHandle::abort);
             report
         })
@@ -95,127 +98,129 @@ impl Simulation {
         draw(&mut self.random.lock().unwrap())
     }
 
-    pub(super) fn between(&self, from: u64, to: u64) -> u64 {
+    pub(super) fn random_between(&self, from: u64, to: u64) -> u64 {
         self.draw(|random| random.between(from, to))
     }
 
-    pub(super) fn database(&self, number: usize) -> MutexGuard<'_, Database> {
+    pub(super) fn database(&self, number: usize) -> MutexGuard<'_, SimDatabase> {
         self.databases[number].lock().unwrap()
     }
 
-    pub(super) fn place(&self) -> MutexGuard<'_, Store> {
-        self.place.lock().unwrap()
+    pub(super) fn store(&self) -> MutexGuard<'_, SimStore> {
+        self.store.lock().unwrap()
     }
 
     pub(super) fn disks(&self) -> MutexGuard<'_, Vec<Disk>> {
         self.disks.lock().unwrap()
     }
 
-    fn is_calm(&self) -> bool {
-        Instant::now() >= self.calm_from
+    fn is_fault_free(&self) -> bool {
+        Instant::now() >= self.fault_free_from
     }
 
     /// Returns a random one-way network delay.
     pub(super) fn delay(&self) -> Duration {
-        let is_slow = !self.is_calm() && self.draw(|random| random.permille(5));
-        let most = if is_slow { 3_000_000 } else { 5_000 };
-        Duration::from_micros(self.between(50, most))
+        let is_slow = !self.is_fault_free() && self.draw(|random| random.permille(5));
+        let delay_us_max = if is_slow { 3_000_000 } else { 5_000 };
+        Duration::from_micros(self.random_between(50, delay_us_max))
     }
 
     /// Returns whether to drop a message.
-    pub(super) fn loses(&self) -> bool {
-        !self.is_calm() && self.draw(|random| random.permille(8))
+    pub(super) fn drops_message(&self) -> bool {
+        !self.is_fault_free() && self.draw(|random| random.permille(8))
     }
 
     /// Returns the delay until a database detects a disconnect: almost none, or a keepalive
     /// timeout.
-    pub(super) fn until_noticed(&self) -> Duration {
-        let is_late = !self.is_calm() && self.draw(|random| random.chance(1, 5));
-        Duration::from_millis(self.between(0, if is_late { 20_000 } else { 5 }))
+    pub(super) fn disconnect_detection_delay(&self) -> Duration {
+        let is_late = !self.is_fault_free() && self.draw(|random| random.chance(1, 5));
+        Duration::from_millis(self.random_between(0, if is_late { 20_000 } else { 5 }))
     }
 
     /// Waits while the proxy is paused, so that it neither sends nor receives.
-    pub(super) async fn not_paused(&self, proxy: usize) {
+    pub(super) async fn wait_while_paused(&self, proxy: usize) {
         let until = self.paused_until.lock().unwrap()[proxy];
         if let Some(until) = until {
             sleep_until(until).await;
         }
     }
 
-    pub(super) async fn travel(&self, proxy: usize) {
-        self.not_paused(proxy).await;
+    pub(super) async fn simulate_latency(&self, proxy: usize) {
+        self.wait_while_paused(proxy).await;
         sleep(self.delay()).await;
-        self.not_paused(proxy).await;
+        self.wait_while_paused(proxy).await;
     }
 
     /// Returns whether a proxy is partitioned from the log store.
-    pub(super) fn is_cut(&self, proxy: usize) -> bool {
-        let until = self.cut_until.lock().unwrap()[proxy];
+    pub(super) fn is_partitioned(&self, proxy: usize) -> bool {
+        let until = self.partitioned_until.lock().unwrap()[proxy];
         until.is_some_and(|until| Instant::now() < until)
     }
 
     /// Injects random faults until the fault-free period starts.
-    async fn disturb(self: &Arc<Self>, proxies: &mut [JoinHandle<()>], is_shared: bool) {
+    async fn inject_faults(self: &Arc<Self>, proxies: &mut [JoinHandle<()>], is_shared: bool) {
         loop {
-            sleep(Duration::from_millis(self.between(50, 4_000))).await;
-            if self.is_calm() {
+            sleep(Duration::from_millis(self.random_between(50, 4_000))).await;
+            if self.is_fault_free() {
                 return;
             }
-            let proxy = self.between(0, PROXIES as u64 - 1) as usize;
-            let soon = Duration::from_millis(self.between(0, 12_000));
-            let until = (Instant::now() + soon).min(self.calm_from);
-            match self.between(0, 9) {
+            let proxy = self.random_between(0, PROXIES as u64 - 1) as usize;
+            let fault_duration = Duration::from_millis(self.random_between(0, 12_000));
+            let until = (Instant::now() + fault_duration).min(self.fault_free_from);
+            match self.random_between(0, 9) {
                 0..=3 => {
                     proxies[proxy].abort();
-                    let (world, away) = (self.clone(), self.between(0, 3_000));
+                    let (simulation, downtime) = (self.clone(), self.random_between(0, 3_000));
                     proxies[proxy] = tokio::spawn(async move {
-                        sleep(Duration::from_millis(away)).await;
-                        proxy_lives(world, proxy, is_shared).await;
+                        sleep(Duration::from_millis(downtime)).await;
+                        run_proxy(simulation, proxy, is_shared).await;
                     });
                 }
                 4 | 5 => {
-                    let database = self.between(0, DATABASES as u64 - 1) as usize;
-                    let away = until - Instant::now();
-                    self.database(database).crash(away);
+                    let database = self.random_between(0, DATABASES as u64 - 1) as usize;
+                    let downtime = until - Instant::now();
+                    self.database(database).crash(downtime);
                 }
-                6 => self.place().away_until = Some(until),
-                7 => self.cut_until.lock().unwrap()[proxy] = Some(until),
+                6 => self.store().down_until = Some(until),
+                7 => self.partitioned_until.lock().unwrap()[proxy] = Some(until),
                 _ => self.paused_until.lock().unwrap()[proxy] = Some(until),
             }
         }
     }
 
-    fn check(&self) -> Result<Report, String> {
+    fn check_invariants(&self) -> Result<SimulationReport, String> {
         let mut sum = 0;
         for number in 0..DATABASES {
             let database = self.database(number);
-            let left = database.prepared();
-            if !left.is_empty() {
-                return Err(format!("ds_{number} still has prepared branches: {left:?}"));
+            let unresolved = database.prepared_xids();
+            if !unresolved.is_empty() {
+                return Err(format!(
+                    "ds_{number} still has prepared branches: {unresolved:?}"
+                ));
             }
-            sum += database.sum();
+            sum += database.total_balance();
         }
         let expected = DATABASES as i64 * ACCOUNTS as i64 * BALANCE;
         if sum != expected {
             return Err(format!("the total balance is {sum}, expected {expected}"));
         }
-        let mut report = Report {
+        let mut report = SimulationReport {
             committed: 0,
-            ended_late: *self.ended_late.lock().unwrap(),
+            recovered_branches: *self.recovered_branches.lock().unwrap(),
             digest: 0xcbf2_9ce4_8422_2325,
         };
         for (number, transfer) in (0..).zip(&*self.transfers.lock().unwrap()) {
-            let is_there = |at: &&usize| self.database(**at).transfers.contains(&number);
-            let there = transfer.databases.iter().filter(is_there).count();
-            let is_whole = there == 0 || there == transfer.databases.len();
-            let is_committed = there > 0;
-            if !is_whole
+            let has_transfer = |index: &&usize| self.database(**index).transfers.contains(&number);
+            let committed_count = transfer.databases.iter().filter(has_transfer).count();
+            let is_atomic = committed_count == 0 || committed_count == transfer.databases.len();
+            let is_committed = committed_count > 0;
+            if !is_atomic
                 || transfer
                     .is_committed
-                    .is_some_and(|told| told != is_committed)
+                    .is_some_and(|reported| reported != is_committed)
             {
                 return Err(format!(
-                    "transfer {number} is committed on {there} databases: {transfer:?}"
+                    "transfer {number} is committed on {committed_count} databases: {transfer:?}"
                 ));
             }
             report.committed += u64::from(is_committed);
@@ -227,70 +232,90 @@ impl Simulation {
 }
 
 /// Runs a proxy until its task is aborted.
-async fn proxy_lives(world: Arc<Simulation>, proxy: usize, is_shared: bool) {
+async fn run_proxy(simulation: Arc<Simulation>, proxy: usize, is_shared: bool) {
     let names = (0..DATABASES).map(|number| format!("ds_{number}"));
     let logs = if is_shared {
-        let world = world.clone();
-        let shared = SharedLogs::new(Way { world, proxy });
-        Logs::shared(shared, names.collect()).await
+        let simulation = simulation.clone();
+        let shared = SharedLogs::new(StoreConnection { simulation, proxy });
+        DecisionLogs::shared(shared, names.collect()).await
     } else {
-        Logs::alone(Decisions::new(store::open(&world, proxy)))
+        DecisionLogs::unshared(Decisions::new(store::open_disk_log(&simulation, proxy)))
     };
     let logs = Arc::new(logs);
     let mut tasks = JoinSet::new();
-    let own = logs.clone();
+    let task_logs = logs.clone();
     tasks.spawn(async move {
-        own.keep_own().await;
+        task_logs.reacquire_when_lost().await;
         std::future::pending::<()>().await;
     });
-    let own = logs.clone();
+    let task_logs = logs.clone();
     tasks.spawn(async move {
         loop {
             sleep(Duration::from_secs(1)).await;
-            let _ = own.look_around().await;
+            let _ = task_logs.check_peer_logs().await;
         }
     });
     for database in 0..DATABASES {
-        tasks.spawn(finish(world.clone(), proxy, database, logs.clone()));
+        tasks.spawn(run_recovery(
+            simulation.clone(),
+            proxy,
+            database,
+            logs.clone(),
+        ));
     }
     for _ in 0..CLIENTS {
-        tasks.spawn(move_money(world.clone(), proxy, logs.clone()));
+        tasks.spawn(run_transfers(simulation.clone(), proxy, logs.clone()));
     }
     while tasks.join_next().await.is_some() {}
 }
 
 /// Periodically resolves the branches that sessions have left on a database.
-async fn finish(world: Arc<Simulation>, proxy: usize, database: usize, logs: Arc<Logs>) {
-    let mut line = None;
+async fn run_recovery(
+    simulation: Arc<Simulation>,
+    proxy: usize,
+    database: usize,
+    logs: Arc<DecisionLogs>,
+) {
+    let mut connection = None;
     loop {
         sleep(Duration::from_secs(2)).await;
-        if line.is_none() {
-            line = SimConnection::connect(&world, proxy, database).await.ok();
+        if connection.is_none() {
+            connection = SimConnection::connect(&simulation, proxy, database)
+                .await
+                .ok();
         }
-        let Some(server) = &mut line else { continue };
-        match sweep(&logs, server).await {
-            Ok(swept) => *world.ended_late.lock().unwrap() += swept.committed + swept.rolled_back,
-            Err(_) => line = None,
+        let Some(server) = &mut connection else {
+            continue;
+        };
+        match sweep_server(&logs, server).await {
+            Ok(swept) => {
+                *simulation.recovered_branches.lock().unwrap() +=
+                    swept.committed + swept.rolled_back
+            }
+            Err(_) => connection = None,
         }
-        logs.tidy(|_| tokio::time::Instant::now());
+        logs.forget_expired(|_| tokio::time::Instant::now());
     }
 }
 
 /// Runs a client that makes transfers until the fault-free period starts.
-async fn move_money(world: Arc<Simulation>, proxy: usize, logs: Arc<Logs>) {
+async fn run_transfers(simulation: Arc<Simulation>, proxy: usize, logs: Arc<DecisionLogs>) {
     let counters = Counters::default();
-    while !world.is_calm() {
-        sleep(Duration::from_millis(world.between(1, 60))).await;
-        let any = |count: usize| world.between(0, count as u64 - 1);
-        let sides = [any(DATABASES) as usize, any(DATABASES) as usize];
-        let amount = any(50) as i64 + 1;
+    while !simulation.is_fault_free() {
+        sleep(Duration::from_millis(simulation.random_between(1, 60))).await;
+        let random_below = |count: usize| simulation.random_between(0, count as u64 - 1);
+        let sides = [
+            random_below(DATABASES) as usize,
+            random_below(DATABASES) as usize,
+        ];
+        let amount = random_below(50) as i64 + 1;
         let changes = [
-            (any(ACCOUNTS as usize), -amount),
-            (any(ACCOUNTS as usize), amount),
+            (random_below(ACCOUNTS as usize), -amount),
+            (random_below(ACCOUNTS as usize), amount),
         ];
         let databases: BTreeSet<usize> = sides.into_iter().collect();
         let transfer = {
-            let mut transfers = world.transfers.lock().unwrap();
+            let mut transfers = simulation.transfers.lock().unwrap();
             transfers.push(Transfer {
                 databases: databases.clone(),
                 is_committed: None,
@@ -298,39 +323,44 @@ async fn move_money(world: Arc<Simulation>, proxy: usize, logs: Arc<Logs>) {
             transfers.len() - 1
         };
         let mut undecided = logs.begin();
-        let mut lines = Vec::new();
+        let mut connections = Vec::new();
         for database in databases {
-            let Ok(mut line) = SimConnection::connect(&world, proxy, database).await else {
+            let Ok(mut connection) = SimConnection::connect(&simulation, proxy, database).await
+            else {
                 break;
             };
-            let branch = undecided.branch(line.connection);
-            let mut all = vec![format!("XA START {branch}")];
+            let branch = undecided.branch(connection.connection);
+            let mut statements = vec![format!("XA START {branch}")];
             for (side, (account, amount)) in sides.into_iter().zip(changes) {
                 if side == database {
-                    all.push(format!("MOVE {transfer} {account} {amount}"));
+                    statements.push(format!("MOVE {transfer} {account} {amount}"));
                 }
             }
-            if say(&mut line, &all).await.is_err() {
+            if run_statements(&mut connection, &statements).await.is_err() {
                 break;
             }
-            lines.push((line, branch));
+            connections.push((connection, branch));
         }
         // Abandon a partly started transfer. It must leave no changes behind.
-        if lines.len() < world.transfers.lock().unwrap()[transfer].databases.len() {
+        if connections.len()
+            < simulation.transfers.lock().unwrap()[transfer]
+                .databases
+                .len()
+        {
             continue;
         }
-        let parts = lines.iter_mut().map(|(server, branch)| Part {
+        let parts = connections.iter_mut().map(|(server, branch)| CommitBranch {
             server,
             branch: *branch,
             has_changed: true,
-            is_over: false,
+            is_finished: false,
         });
         let mut parts: Vec<_> = parts.collect();
-        let outcome = commit(&mut parts, &mut undecided, &counters).await;
-        world.transfers.lock().unwrap()[transfer].is_committed = match outcome {
-            Outcome::Committed | Outcome::CommittedLate(_) => Some(true),
-            Outcome::RolledBack(_) => Some(false),
-            Outcome::Unknown(_) => None,
+        let outcome = commit_transaction(&mut parts, &mut undecided, &counters).await;
+        simulation.transfers.lock().unwrap()[transfer].is_committed = match outcome {
+            CommitOutcome::Committed | CommitOutcome::CommittedLate(_) => Some(true),
+            CommitOutcome::RolledBack(_) => Some(false),
+            CommitOutcome::Unknown(_) => None,
         };
     }
 }

@@ -6,93 +6,105 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_external_protocol::{Failure, Reply, Request};
-use diwan_sim::engine::Model;
+use diwan_sim::engine::LogStoreModel;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
 use super::simulation::Simulation;
-use crate::xa::{LogFuture, LogStore, Opened, Request as DiskRequest, TransactionId, Writer};
+use crate::xa::{
+    LogFuture, LogStore, LogWriter, OpenedLog, TransactionId, WriterRequest as DiskRequest,
+};
 
 /// A shared store such as etcd. Requests to it may be executed, lost or delayed.
 #[derive(Default)]
-pub(super) struct Store {
-    logs: BTreeMap<String, Model>,
-    pub(super) away_until: Option<Instant>,
+pub(super) struct SimStore {
+    logs: BTreeMap<String, LogStoreModel>,
+    pub(super) down_until: Option<Instant>,
 }
 
-impl Store {
-    fn is_away(&self) -> bool {
-        self.away_until.is_some_and(|until| Instant::now() < until)
+impl SimStore {
+    fn is_down(&self) -> bool {
+        self.down_until.is_some_and(|until| Instant::now() < until)
     }
 
-    fn carry_out(&mut self, log: &str, request: Request) -> Result<Reply, Failure> {
+    fn execute(&mut self, log: &str, request: Request) -> Result<Reply, Failure> {
         self.logs
             .entry(log.to_owned())
             .or_default()
-            .carry_out(request)
+            .execute(request)
     }
 }
 
 /// A proxy's unreliable connection to the shared store.
-pub(super) struct Way {
-    pub(super) world: Arc<Simulation>,
+pub(super) struct StoreConnection {
+    pub(super) simulation: Arc<Simulation>,
     pub(super) proxy: usize,
 }
 
-fn lost() -> Failure {
+fn request_lost() -> Failure {
     Failure::Unknown("lost".into())
 }
 
-impl LogStore for Way {
+impl LogStore for StoreConnection {
     fn open<'a>(&'a self, log: &'a str) -> LogFuture<'a, ()> {
         Box::pin(async move {
-            self.world.travel(self.proxy).await;
-            let mut place = self.world.place();
-            if place.is_away() {
-                return Err(lost());
+            self.simulation.simulate_latency(self.proxy).await;
+            let mut store = self.simulation.store();
+            if store.is_down() {
+                return Err(request_lost());
             }
-            place.logs.entry(log.to_owned()).or_default();
+            store.logs.entry(log.to_owned()).or_default();
             Ok(())
         })
     }
 
-    fn has<'a>(&'a self, log: &'a str) -> LogFuture<'a, bool> {
+    fn exists<'a>(&'a self, log: &'a str) -> LogFuture<'a, bool> {
         Box::pin(async move {
-            self.world.travel(self.proxy).await;
-            let place = self.world.place();
-            if place.is_away() {
-                Err(lost())
+            self.simulation.simulate_latency(self.proxy).await;
+            let store = self.simulation.store();
+            if store.is_down() {
+                Err(request_lost())
             } else {
-                Ok(place.logs.contains_key(log))
+                Ok(store.logs.contains_key(log))
             }
         })
     }
 
     fn call<'a>(&'a self, log: &'a str, request: Request) -> LogFuture<'a, Reply> {
         Box::pin(async move {
-            let world = &self.world;
-            world.travel(self.proxy).await;
-            if world.place().is_away() || world.is_cut(self.proxy) || world.loses() {
-                return Err(lost());
+            let simulation = &self.simulation;
+            simulation.simulate_latency(self.proxy).await;
+            if simulation.store().is_down()
+                || simulation.is_partitioned(self.proxy)
+                || simulation.drops_message()
+            {
+                return Err(request_lost());
             }
-            if world.loses() {
+            if simulation.drops_message() {
                 // Report a failure, but execute the request later anyway.
-                let (world, log) = (world.clone(), log.to_owned());
-                let late = world.between(10, 8_000);
+                let (simulation, log) = (simulation.clone(), log.to_owned());
+                let delay_ms = simulation.random_between(10, 8_000);
                 tokio::spawn(async move {
-                    sleep(Duration::from_millis(late)).await;
-                    let _ = world.place().carry_out(&log, request);
+                    sleep(Duration::from_millis(delay_ms)).await;
+                    let _ = simulation.store().execute(&log, request);
                 });
-                return Err(lost());
+                return Err(request_lost());
             }
             let is_append = matches!(request, Request::Append { .. });
-            let reply = if world.forgets && is_append && world.between(0, 3) == 0 {
+            let reply = if simulation.loses_decisions
+                && is_append
+                && simulation.random_between(0, 3) == 0
+            {
                 Ok(Reply::Done)
             } else {
-                world.place().carry_out(log, request)
+                simulation.store().execute(log, request)
             };
-            world.travel(self.proxy).await;
-            if world.loses() { Err(lost()) } else { reply }
+            simulation.simulate_latency(self.proxy).await;
+            if simulation.drops_message() {
+                Err(request_lost())
+            } else {
+                reply
+            }
         })
     }
 }
@@ -105,37 +117,37 @@ pub(super) struct Disk {
 }
 
 /// Opens the decision log on a proxy's simulated disk.
-pub(super) fn open(world: &Arc<Simulation>, proxy: usize) -> Opened {
+pub(super) fn open_disk_log(simulation: &Arc<Simulation>, proxy: usize) -> OpenedLog {
     let disk = {
-        let mut disks = world.disks();
+        let mut disks = simulation.disks();
         disks[proxy].epoch += 1;
         disks[proxy].clone()
     };
     let (requests, mut received) = mpsc::unbounded_channel();
-    let world = world.clone();
+    let simulation = simulation.clone();
     let task = tokio::spawn(async move {
         while let Some(request) = received.recv().await {
             match request {
                 DiskRequest::Decide(id, data, reply) => {
-                    sleep(world.delay()).await;
-                    if !world.forgets {
-                        world.disks()[proxy].decisions.insert(id, data);
+                    sleep(simulation.delay()).await;
+                    if !simulation.loses_decisions {
+                        simulation.disks()[proxy].decisions.insert(id, data);
                     }
-                    sleep(world.delay()).await;
+                    sleep(simulation.delay()).await;
                     let _ = reply.send(Ok(()));
                 }
-                DiskRequest::Forget(id) => drop(world.disks()[proxy].decisions.remove(&id)),
+                DiskRequest::Forget(id) => drop(simulation.disks()[proxy].decisions.remove(&id)),
                 DiskRequest::Reserve(..) | DiskRequest::Leave(_) => {}
             }
         }
     });
-    Opened {
+    OpenedLog {
         name: proxy as u64 + 1,
         epoch: disk.epoch,
-        whole_since: 0,
+        complete_since: 0,
         decisions: disk.decisions,
         number: None,
-        writer: Writer::Task(requests, task),
+        writer: LogWriter::Task(requests, task),
         failure: watch::Sender::new(None),
     }
 }

@@ -28,7 +28,7 @@ pub(crate) enum LogError {
 pub(crate) type LogReply = oneshot::Sender<Result<(), LogError>>;
 
 /// A request to the writer of a decision log.
-pub(crate) enum Request {
+pub(crate) enum WriterRequest {
     /// Stores a commit decision and replies once it is durable.
     Decide(TransactionId, Bytes, LogReply),
     /// Removes the decision of a finished transaction.
@@ -41,15 +41,15 @@ pub(crate) enum Request {
 }
 
 /// Handle to the thread or task that writes a decision log.
-pub(crate) enum Writer {
+pub(crate) enum LogWriter {
     /// A thread that exits when the sender is dropped.
-    Thread(std::sync::mpsc::Sender<Request>),
+    Thread(std::sync::mpsc::Sender<WriterRequest>),
     /// A task that is aborted when the handle is dropped.
-    Task(mpsc::UnboundedSender<Request>, JoinHandle<()>),
+    Task(mpsc::UnboundedSender<WriterRequest>, JoinHandle<()>),
 }
 
-impl Writer {
-    fn send(&self, request: Request) -> Result<(), LogError> {
+impl LogWriter {
+    fn send(&self, request: WriterRequest) -> Result<(), LogError> {
         let is_sent = match self {
             Self::Thread(requests) => requests.send(request).is_ok(),
             Self::Task(requests, _) => requests.send(request).is_ok(),
@@ -62,7 +62,7 @@ impl Writer {
     }
 }
 
-impl Drop for Writer {
+impl Drop for LogWriter {
     fn drop(&mut self) {
         if let Self::Task(_, task) = self {
             task.abort();
@@ -72,7 +72,7 @@ impl Drop for Writer {
 
 /// A proxy's worker ID among the proxies that share a log store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Number {
+pub(crate) struct WorkerAssignment {
     pub(crate) worker: u16,
     /// Time up to which previous owners may have generated keys with this ID, in milliseconds since
     /// the Unix epoch.
@@ -80,17 +80,17 @@ pub(crate) struct Number {
 }
 
 /// The recovered state and the writer of a newly opened decision log.
-pub(crate) struct Opened {
+pub(crate) struct OpenedLog {
     /// Unique ID of the log.
     pub(crate) name: u64,
     /// Epoch, which increases each time the log is opened.
     pub(crate) epoch: u64,
     /// First epoch for which the log is complete. Earlier decisions may be missing if it was
     /// restored from a backup.
-    pub(crate) whole_since: u64,
+    pub(crate) complete_since: u64,
     pub(crate) decisions: BTreeMap<TransactionId, Bytes>,
-    pub(crate) number: Option<Number>,
-    pub(crate) writer: Writer,
+    pub(crate) number: Option<WorkerAssignment>,
+    pub(crate) writer: LogWriter,
     /// Receives the reason when the log can no longer record decisions.
     pub(crate) failure: watch::Sender<Option<String>>,
 }
@@ -99,16 +99,16 @@ pub(crate) struct Opened {
 pub(crate) struct Decisions {
     pub(crate) name: u64,
     epoch: u64,
-    pub(crate) number: Option<Number>,
+    pub(crate) number: Option<WorkerAssignment>,
     next: AtomicU64,
     ledger: Mutex<Ledger>,
-    writer: Writer,
+    writer: LogWriter,
     failure: watch::Sender<Option<String>>,
 }
 
 /// Encodes participants for the log. Each is `w` (modified rows) or `r`, the data source name and a
 /// zero byte.
-fn encode(participants: &[Participant]) -> Bytes {
+fn encode_participants(participants: &[Participant]) -> Bytes {
     let mut data = Vec::new();
     for participant in participants {
         data.push(if participant.has_written { b'w' } else { b'r' });
@@ -118,7 +118,7 @@ fn encode(participants: &[Participant]) -> Bytes {
     data.into()
 }
 
-fn decode(data: &[u8]) -> Vec<Participant> {
+fn decode_participants(data: &[u8]) -> Vec<Participant> {
     let parts = data.split(|byte| *byte == 0);
     let participant = |part: &[u8]| {
         let (kind, name) = part.split_first()?;
@@ -133,13 +133,13 @@ fn decode(data: &[u8]) -> Vec<Participant> {
 impl Decisions {
     /// Opens a decision log in a directory that no other proxy uses.
     pub(crate) fn on_disk(path: &Path) -> Result<Self, OpenError> {
-        Ok(Self::new(disk::open(path)?))
+        Ok(Self::new(disk::open_disk_log(path)?))
     }
 
-    pub(crate) fn new(opened: Opened) -> Self {
-        let mut ledger = Ledger::whole_since(opened.whole_since);
+    pub(crate) fn new(opened: OpenedLog) -> Self {
+        let mut ledger = Ledger::complete_since(opened.complete_since);
         for (id, data) in &opened.decisions {
-            ledger.decide(*id, decode(data));
+            ledger.decide(*id, decode_participants(data));
         }
         Self {
             name: opened.name,
@@ -157,10 +157,10 @@ impl Decisions {
     }
 
     /// Starts a transaction. Recovery leaves its branches alone while the returned handle exists.
-    pub(crate) fn begin(self: &Arc<Self>) -> Undecided {
+    pub(crate) fn begin(self: &Arc<Self>) -> XaTransaction {
         let id = TransactionId::new(self.epoch, self.next.fetch_add(1, Relaxed));
         self.ledger().begin(id);
-        Undecided {
+        XaTransaction {
             decisions: self.clone(),
             id,
             is_in_doubt: false,
@@ -168,13 +168,13 @@ impl Decisions {
     }
 
     /// Records that a database has committed its branch.
-    pub(crate) fn finish(&self, id: TransactionId, source: &str) {
-        self.ledger().finish(id, source, Instant::now());
+    pub(crate) fn confirm_branch(&self, id: TransactionId, source: &str) {
+        self.ledger().confirm_branch(id, source, Instant::now());
     }
 
     /// Returns how to resolve a prepared branch that belongs to this log.
-    pub(crate) fn fate(&self, id: TransactionId) -> Resolution {
-        self.ledger().fate(id, self.epoch)
+    pub(crate) fn resolution_for(&self, id: TransactionId) -> Resolution {
+        self.ledger().resolution_for(id, self.epoch)
     }
 
     /// Returns true if a transaction started before this process opened the log.
@@ -193,23 +193,26 @@ impl Decisions {
     /// Returns the unfinished transactions, each with the databases that have yet to commit. That
     /// list is empty if there is no decision.
     pub(crate) fn open_transactions(&self) -> Vec<(TransactionId, Vec<String>)> {
-        self.ledger().open()
+        self.ledger().open_transactions()
     }
 
-    /// Removes decisions that are no longer needed. See [`Ledger::forget`].
-    pub(crate) fn tidy(&self, swept_at: impl Fn(&str) -> Instant) {
-        let forgotten = self.ledger().forget(swept_at);
+    /// Removes decisions that are no longer needed. See [`Ledger::forget_expired`].
+    pub(crate) fn forget_expired(&self, swept_at: impl Fn(&str) -> Instant) {
+        let forgotten = self.ledger().forget_expired(swept_at);
         for id in forgotten {
             // A failure is harmless: the next owner of the log finds these transactions finished.
-            let _ = self.writer.send(Request::Forget(id));
+            let _ = self.writer.send(WriterRequest::Forget(id));
         }
     }
 
     /// Waits until the log can no longer record decisions, and returns the reason.
-    pub(crate) async fn failed(&self) -> String {
+    pub(crate) async fn wait_for_failure(&self) -> String {
         let mut failure = self.failure.subscribe();
         let failed = failure.wait_for(Option::is_some).await;
-        failed.ok().and_then(|why| why.clone()).unwrap_or_default()
+        failed
+            .ok()
+            .and_then(|reason| reason.clone())
+            .unwrap_or_default()
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -218,23 +221,23 @@ impl Decisions {
 
     /// Reserves this proxy's worker ID for keys with timestamps up to `until_ms`.
     pub(crate) async fn reserve(&self, until_ms: u64) -> Result<(), LogError> {
-        let (reply, answer) = oneshot::channel();
-        self.writer.send(Request::Reserve(until_ms, reply))?;
-        let ended = || LogError::Failed("the log writer has stopped".into());
-        answer.await.map_err(|_| ended())?
+        let (reply, response) = oneshot::channel();
+        self.writer.send(WriterRequest::Reserve(until_ms, reply))?;
+        let writer_stopped = || LogError::Failed("the log writer has stopped".into());
+        response.await.map_err(|_| writer_stopped())?
     }
 
     /// Releases the log to other proxies.
-    pub(crate) async fn leave(&self) {
-        let (left, leaving) = oneshot::channel();
-        if self.writer.send(Request::Leave(left)).is_ok() {
-            let _ = leaving.await;
+    pub(crate) async fn release(&self) {
+        let (sender, released) = oneshot::channel();
+        if self.writer.send(WriterRequest::Leave(sender)).is_ok() {
+            let _ = released.await;
         }
     }
 }
 
 /// Handle of a transaction that a session still has to commit or roll back.
-pub(crate) struct Undecided {
+pub(crate) struct XaTransaction {
     decisions: Arc<Decisions>,
     pub(crate) id: TransactionId,
     /// Whether a decision was submitted without a definite result. If so, only the next owner of
@@ -242,7 +245,7 @@ pub(crate) struct Undecided {
     is_in_doubt: bool,
 }
 
-impl Undecided {
+impl XaTransaction {
     /// Returns the XID of this transaction's branch on a connection.
     pub(crate) fn branch(&self, connection: u32) -> Branch {
         Branch {
@@ -254,15 +257,18 @@ impl Undecided {
 
     /// Logs the decision to commit. After this succeeds, all branches will be committed despite any
     /// failure.
-    pub(crate) async fn decide(&mut self, participants: Vec<Participant>) -> Result<(), LogError> {
-        let (reply, answer) = oneshot::channel();
-        let request = Request::Decide(self.id, encode(&participants), reply);
+    pub(crate) async fn log_commit_decision(
+        &mut self,
+        participants: Vec<Participant>,
+    ) -> Result<(), LogError> {
+        let (reply, response) = oneshot::channel();
+        let request = WriterRequest::Decide(self.id, encode_participants(&participants), reply);
         self.decisions.writer.send(request)?;
         // Set the flag before waiting, so that recovery cannot roll back the branches if this
         // future is dropped while the decision is being written.
         self.is_in_doubt = true;
         // A writer that stops without replying may still have written the decision.
-        let outcome = answer
+        let outcome = response
             .await
             .unwrap_or_else(|_| Err(LogError::Failed("the log writer has stopped".into())));
         match &outcome {
@@ -271,25 +277,25 @@ impl Undecided {
                 self.is_in_doubt = false;
             }
             Err(LogError::Refused(_)) => self.is_in_doubt = false,
-            Err(LogError::Failed(why)) => {
-                self.decisions.failure.send_replace(Some(why.clone()));
+            Err(LogError::Failed(reason)) => {
+                self.decisions.failure.send_replace(Some(reason.clone()));
             }
         }
         outcome
     }
 
     /// Records that a database has committed its branch.
-    pub(crate) fn finish(&self, source: &str) {
-        self.decisions.finish(self.id, source);
+    pub(crate) fn confirm_branch(&self, source: &str) {
+        self.decisions.confirm_branch(self.id, source);
     }
 }
 
-impl Drop for Undecided {
+impl Drop for XaTransaction {
     fn drop(&mut self) {
         // An in-doubt transaction stays live. Otherwise recovery would find no decision in memory
         // and roll it back, although the log may contain one.
         if !self.is_in_doubt {
-            self.decisions.ledger().leave(self.id);
+            self.decisions.ledger().hand_to_recovery(self.id);
         }
     }
 }
@@ -299,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn participants_are_read_as_they_were_written() {
+    fn participants_round_trip() {
         let participants = vec![
             Participant {
                 source: "ds_0".into(),
@@ -310,7 +316,10 @@ mod tests {
                 has_written: false,
             },
         ];
-        assert_eq!(decode(&encode(&participants)), participants);
-        assert!(decode(b"").is_empty());
+        assert_eq!(
+            decode_participants(&encode_participants(&participants)),
+            participants
+        );
+        assert!(decode_participants(b"").is_empty());
     }
 }

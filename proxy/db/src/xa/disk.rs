@@ -7,12 +7,12 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-use diwan_wal::{Batch, Entry, Error, GroupId, Maintenance, Options, OsDirectory, Wal};
+use diwan_wal::{Batch, Entry, Error, GroupId, MaintenanceOutcome, Options, OsDirectory, Wal};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::sync::watch;
 
 use super::TransactionId;
-use super::decisions::{LogError, Opened, Request, Writer};
+use super::decisions::{LogError, LogWriter, OpenedLog, WriterRequest};
 
 /// Size of a log segment, in bytes. A decision takes a few hundred bytes, so four segments last for
 /// minutes at full load.
@@ -20,10 +20,10 @@ const SEGMENT_BYTES: u32 = 4 << 20;
 /// Size at which a write batch is closed, in bytes.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
 /// Interval between maintenance checks while the log is idle.
-const IDLE: Duration = Duration::from_secs(1);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// WAL group that stores the log's ID. Each transaction uses its own ID, which is never 0, as its
 /// group.
-const SELF: GroupId = GroupId(0);
+const LOG_ID_GROUP: GroupId = GroupId(0);
 
 /// Error from opening the decision log.
 #[derive(Debug, thiserror::Error)]
@@ -47,75 +47,85 @@ pub enum OpenError {
 }
 
 /// Opens the log in a directory, creating it if necessary.
-pub(super) fn open(path: &Path) -> Result<Opened, OpenError> {
-    let text = path.display().to_string();
+pub(super) fn open_disk_log(path: &Path) -> Result<OpenedLog, OpenError> {
+    let display_path = path.display().to_string();
     let directory = OsDirectory::open(path).map_err(|source| OpenError::Directory {
-        path: text.clone(),
+        path: display_path.clone(),
         source,
     })?;
-    let failed = |source| OpenError::Log {
-        path: text.clone(),
+    let log_error = |source| OpenError::Log {
+        path: display_path.clone(),
         source,
     };
     let mut salt = [0; 8];
     if SystemRandom::new().fill(&mut salt).is_err() {
         let source = io::Error::other("the system random number generator is unavailable");
-        return Err(OpenError::Directory { path: text, source });
+        return Err(OpenError::Directory {
+            path: display_path,
+            source,
+        });
     }
     let options = Options {
         segment_bytes: SEGMENT_BYTES,
         salt: u64::from_le_bytes(salt),
     };
-    let (mut wal, recovery) = Wal::open(directory, options).map_err(failed)?;
-    let known = recovery.groups.get(&SELF);
-    let known = known.and_then(|group| group.hard_state.as_ref());
-    let name = match known.map(|state| <[u8; 8]>::try_from(&state.vote[..])) {
+    let (mut wal, recovery) = Wal::open(directory, options).map_err(log_error)?;
+    let stored_id = recovery.groups.get(&LOG_ID_GROUP);
+    let stored_id = stored_id.and_then(|group| group.hard_state.as_ref());
+    let name = match stored_id.map(|state| <[u8; 8]>::try_from(&state.vote[..])) {
         Some(Ok(name)) => name,
         _ => {
             let mut batch = Batch::new();
-            batch.hard_state(SELF, 1, &salt);
-            wal.write(&mut batch).map_err(failed)?;
-            wal.sync().map_err(failed)?;
+            batch.set_hard_state(LOG_ID_GROUP, 1, &salt);
+            wal.write(&mut batch).map_err(log_error)?;
+            wal.sync().map_err(log_error)?;
             salt
         }
     };
     let reader = wal.reader();
     let mut decisions = BTreeMap::new();
-    for group in recovery.groups.keys().filter(|group| **group != SELF) {
-        for entry in reader.read(*group, 1..2, u64::MAX).map_err(failed)? {
+    for group in recovery
+        .groups
+        .keys()
+        .filter(|group| **group != LOG_ID_GROUP)
+    {
+        for entry in reader.read(*group, 1..2, u64::MAX).map_err(log_error)? {
             decisions.insert(TransactionId::from_bits(group.0), entry.data);
         }
     }
     let (requests, received) = channel();
     let spawned = thread::Builder::new()
         .name("decisions".into())
-        .spawn(move || write(wal, &received));
-    spawned.map_err(|source| OpenError::Directory { path: text, source })?;
-    Ok(Opened {
+        .spawn(move || run_writer(wal, &received));
+    spawned.map_err(|source| OpenError::Directory {
+        path: display_path,
+        source,
+    })?;
+    Ok(OpenedLog {
         name: u64::from_le_bytes(name),
         epoch: recovery.epoch,
-        whole_since: 0,
+        complete_since: 0,
         decisions,
         number: None,
-        writer: Writer::Thread(requests),
+        writer: LogWriter::Thread(requests),
         failure: watch::Sender::new(None),
     })
 }
 
 /// Serves requests until all senders are dropped or the disk fails.
-fn write(mut wal: Wal<OsDirectory>, requests: &Receiver<Request>) {
+fn run_writer(mut wal: Wal<OsDirectory>, requests: &Receiver<WriterRequest>) {
     let mut decided = Batch::new();
     let mut forgotten = Batch::new();
     let mut waiting = Vec::new();
     loop {
-        let mut next = match requests.recv_timeout(IDLE) {
+        let mut next = match requests.recv_timeout(MAINTENANCE_INTERVAL) {
             Ok(request) => Some(request),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => return,
         };
         while let Some(request) = next {
             match request {
-                Request::Decide(id, data, reply) => {
+                WriterRequest::Decide(id, data, reply) => {
                     let entry = Entry {
                         index: 1,
                         term: 1,
@@ -125,13 +135,13 @@ fn write(mut wal: Wal<OsDirectory>, requests: &Receiver<Request>) {
                     decided.append(GroupId(id.bits()), 1, &[entry]);
                     waiting.push(reply);
                 }
-                Request::Forget(id) => forgotten.remove(GroupId(id.bits())),
-                Request::Reserve(_, reply) => {
-                    let why = "key reservations require a shared log".to_owned();
-                    let _ = reply.send(Err(LogError::Refused(why)));
+                WriterRequest::Forget(id) => forgotten.remove(GroupId(id.bits())),
+                WriterRequest::Reserve(_, reply) => {
+                    let reason = "key reservations require a shared log".to_owned();
+                    let _ = reply.send(Err(LogError::Refused(reason)));
                 }
                 // A local log is released when all senders are dropped.
-                Request::Leave(_) => {}
+                WriterRequest::Leave(_) => {}
             }
             let is_full = decided.bytes() + forgotten.bytes() >= BATCH_BYTES_MAX;
             next = if is_full {
@@ -153,8 +163,8 @@ fn write(mut wal: Wal<OsDirectory>, requests: &Receiver<Request>) {
             Err(error) => Err(error),
         };
         let outcome = outcome.map_err(|error| match error {
-            Error::Failed(why) => LogError::Failed(why),
-            refused => LogError::Refused(refused.to_string()),
+            Error::Failed(reason) => LogError::Failed(reason),
+            rejected => LogError::Refused(rejected.to_string()),
         });
         decided.clear();
         for reply in waiting.drain(..) {
@@ -162,11 +172,11 @@ fn write(mut wal: Wal<OsDirectory>, requests: &Receiver<Request>) {
             let _ = reply.send(outcome.clone());
         }
         // Removals need no sync: after a crash, recovery finds those transactions finished again.
-        let kept = wal
+        let maintained = wal
             .write(&mut forgotten)
-            .and_then(|_| upkeep(&mut wal, bytes));
+            .and_then(|_| maintain_wal(&mut wal, bytes));
         forgotten.clear();
-        match kept {
+        match maintained {
             Ok(()) | Err(Error::Full) => {}
             Err(error) => tracing::error!(%error, "maintenance of the decision log failed"),
         }
@@ -176,8 +186,8 @@ fn write(mut wal: Wal<OsDirectory>, requests: &Receiver<Request>) {
     }
 }
 
-fn upkeep(wal: &mut Wal<OsDirectory>, written_bytes: u64) -> Result<(), Error> {
-    let Maintenance { awaits_sync, .. } = wal.maintain(2 * written_bytes.max(1 << 12))?;
+fn maintain_wal(wal: &mut Wal<OsDirectory>, written_bytes: u64) -> Result<(), Error> {
+    let MaintenanceOutcome { awaits_sync, .. } = wal.maintain(2 * written_bytes.max(1 << 12))?;
     // Sync only when idle. Under load, the next decision syncs anyway.
     if awaits_sync && written_bytes == 0 {
         wal.sync()?;
@@ -192,72 +202,74 @@ mod tests {
 
     use super::*;
 
-    fn ask(opened: &Opened, request: Request) {
+    fn send_request(opened: &OpenedLog, request: WriterRequest) {
         match &opened.writer {
-            Writer::Thread(requests) => requests.send(request).unwrap(),
-            Writer::Task(..) => panic!("a log on disk has a thread"),
+            LogWriter::Thread(requests) => requests.send(request).unwrap(),
+            LogWriter::Task(..) => panic!("a log on disk has a thread"),
         }
     }
 
     #[tokio::test]
-    async fn what_was_decided_is_there_after_opening_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let decide = async |opened: &Opened, id, data: &'static str| {
-            let (reply, answer) = oneshot::channel();
-            ask(
+    async fn decisions_survive_reopening() {
+        let directory = tempfile::tempdir().unwrap();
+        let decide = async |opened: &OpenedLog, id, data: &'static str| {
+            let (reply, response) = oneshot::channel();
+            send_request(
                 opened,
-                Request::Decide(id, Bytes::from_static(data.as_bytes()), reply),
+                WriterRequest::Decide(id, Bytes::from_static(data.as_bytes()), reply),
             );
-            answer.await.unwrap().unwrap();
+            response.await.unwrap().unwrap();
         };
         let reopen = || {
             // The writer thread holds the directory lock until it notices that its sender was
             // dropped.
-            diwan_testkit::eventually("the directory lock", || match open(folder.path()) {
-                Err(OpenError::Directory { source, .. })
-                    if source.kind() == io::ErrorKind::WouldBlock =>
-                {
-                    Err(source)
+            diwan_testkit::eventually("the directory lock", || {
+                match open_disk_log(directory.path()) {
+                    Err(OpenError::Directory { source, .. })
+                        if source.kind() == io::ErrorKind::WouldBlock =>
+                    {
+                        Err(source)
+                    }
+                    other => Ok(other.unwrap()),
                 }
-                other => Ok(other.unwrap()),
             })
         };
         let opened = reopen();
-        let (one, two) = (TransactionId::new(1, 1), TransactionId::new(1, 2));
+        let (first, second) = (TransactionId::new(1, 1), TransactionId::new(1, 2));
         assert_eq!((opened.epoch, opened.decisions.len()), (1, 0));
-        decide(&opened, one, "wds_0").await;
-        decide(&opened, two, "wds_1").await;
-        ask(&opened, Request::Forget(one));
+        decide(&opened, first, "wds_0").await;
+        decide(&opened, second, "wds_1").await;
+        send_request(&opened, WriterRequest::Forget(first));
         let name = opened.name;
         drop(opened);
         let opened = reopen();
         assert_eq!((opened.epoch, opened.name), (2, name));
-        assert_eq!(opened.decisions.get(&two).unwrap(), "wds_1");
+        assert_eq!(opened.decisions.get(&second).unwrap(), "wds_1");
         assert_eq!(opened.decisions.len(), 1);
     }
 
     #[tokio::test]
-    async fn what_is_forgotten_takes_no_room() {
-        let folder = tempfile::tempdir().unwrap();
-        let opened = open(folder.path()).unwrap();
+    async fn forgotten_decisions_free_their_disk_space() {
+        let directory = tempfile::tempdir().unwrap();
+        let opened = open_disk_log(directory.path()).unwrap();
         let data = Bytes::from(vec![b'x'; 1000]);
         let mut number = 0;
         for _ in 0..100 {
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             for _ in 0..1000 {
                 number += 1;
-                let (reply, answer) = oneshot::channel();
+                let (reply, response) = oneshot::channel();
                 let id = TransactionId::new(1, number);
-                let decide = Request::Decide(id, data.clone(), reply);
-                ask(&opened, decide);
-                answers.push((id, answer));
+                let decide = WriterRequest::Decide(id, data.clone(), reply);
+                send_request(&opened, decide);
+                responses.push((id, response));
             }
-            for (id, answer) in answers {
-                answer.await.unwrap().unwrap();
-                ask(&opened, Request::Forget(id));
+            for (id, response) in responses {
+                response.await.unwrap().unwrap();
+                send_request(&opened, WriterRequest::Forget(id));
             }
         }
-        let files = std::fs::read_dir(folder.path()).unwrap();
+        let files = std::fs::read_dir(directory.path()).unwrap();
         let bytes: u64 = files
             .map(|file| file.unwrap().metadata().unwrap().len())
             .sum();

@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// XA format ID, as in `XA START 'gtrid','bqual',FORMAT`. The bytes spell "DWN1".
-const FORMAT: u32 = 0x4457_4e31;
+const XA_FORMAT_ID: u32 = 0x4457_4e31;
 const NUMBER_BITS: u32 = 40;
 
 /// A transaction ID: the epoch of the proxy's decision log and a sequence number within that epoch.
@@ -69,24 +69,28 @@ impl fmt::Display for Branch {
             id,
             connection,
         } = self;
-        write!(f, "'diwan-{log:016x}-{id}','{connection}',{FORMAT}")
+        write!(f, "'diwan-{log:016x}-{id}','{connection}',{XA_FORMAT_ID}")
     }
 }
 
 impl Branch {
     /// Parses the format ID, gtrid length and data columns of an `XA RECOVER` row. Returns `None`
     /// for a branch of another transaction manager.
-    pub(crate) fn read(format: &[u8], first_bytes: &[u8], data: &[u8]) -> Option<Self> {
+    pub(crate) fn from_recover_row(
+        format: &[u8],
+        gtrid_length: &[u8],
+        data: &[u8],
+    ) -> Option<Self> {
         let text = |bytes| std::str::from_utf8(bytes).ok();
-        if text(format)?.parse() != Ok(FORMAT) {
+        if text(format)?.parse() != Ok(XA_FORMAT_ID) {
             return None;
         }
-        let (first, second) = text(data)?.split_at_checked(text(first_bytes)?.parse().ok()?)?;
-        let (log, id) = first.strip_prefix("diwan-")?.split_once('-')?;
+        let (gtrid, bqual) = text(data)?.split_at_checked(text(gtrid_length)?.parse().ok()?)?;
+        let (log, id) = gtrid.strip_prefix("diwan-")?.split_once('-')?;
         Some(Self {
             log: u64::from_str_radix(log, 16).ok()?,
             id: TransactionId::parse(id)?,
-            connection: second.parse().ok()?,
+            connection: bqual.parse().ok()?,
         })
     }
 }
@@ -96,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_branch_is_found_again() {
+    fn xid_is_formatted_and_parsed_back() {
         let branch = Branch {
             log: 0xfeed,
             id: TransactionId::new(3, 0xabc),
@@ -105,10 +109,13 @@ mod tests {
         let text = "'diwan-000000000000feed-3-abc','77',1146572337";
         assert_eq!(branch.to_string(), text);
         let data = b"diwan-000000000000feed-3-abc77";
-        assert_eq!(Branch::read(b"1146572337", b"28", data), Some(branch));
-        assert_eq!(Branch::read(b"1", b"28", data), None);
-        assert_eq!(Branch::read(b"1146572337", b"99", data), None);
-        assert_eq!(Branch::read(b"1146572337", b"2", b"ab"), None);
+        assert_eq!(
+            Branch::from_recover_row(b"1146572337", b"28", data),
+            Some(branch)
+        );
+        assert_eq!(Branch::from_recover_row(b"1", b"28", data), None);
+        assert_eq!(Branch::from_recover_row(b"1146572337", b"99", data), None);
+        assert_eq!(Branch::from_recover_row(b"1146572337", b"2", b"ab"), None);
         assert_eq!(TransactionId::parse("3-abc"), Some(branch.id));
         assert_eq!(TransactionId::parse("3-fffffffffffff"), None);
         let largest = Branch {
@@ -116,6 +123,11 @@ mod tests {
             id: TransactionId::new((1 << 24) - 1, (1 << 40) - 1),
             connection: u32::MAX,
         };
-        assert!(largest.to_string().find(',').is_some_and(|at| at <= 66));
+        assert!(
+            largest
+                .to_string()
+                .find(',')
+                .is_some_and(|offset| offset <= 66)
+        );
     }
 }

@@ -21,21 +21,21 @@ mod server;
 mod shared;
 mod sweep;
 
-pub(crate) use commit::{Outcome, Part, commit, undo};
-pub(crate) use decisions::{LogError, Number, Undecided};
+pub(crate) use commit::{CommitBranch, CommitOutcome, commit_transaction, roll_back_xa_branch};
+pub(crate) use decisions::{LogError, WorkerAssignment, XaTransaction};
 pub use disk::OpenError;
 pub(crate) use id::Branch;
 pub use id::TransactionId;
-pub(crate) use logs::Logs;
+pub(crate) use logs::DecisionLogs;
 pub(crate) use pause::{CommitPause, PauseError};
 pub(crate) use resolution::{Participant, Resolution};
-pub(crate) use server::Server;
+pub(crate) use server::XaServer;
 pub use shared::{LogFuture, LogStore, SharedLogs};
-pub(crate) use sweep::{End, end, sweep_shard};
+pub(crate) use sweep::{BranchOutcome, resolve_branch, sweep_shard};
 
 #[cfg(test)]
-pub(crate) use decisions::{Decisions, Opened, Request, Writer};
+pub(crate) use decisions::{Decisions, LogWriter, OpenedLog, WriterRequest};
 #[cfg(test)]
-pub(crate) use server::say;
+pub(crate) use server::run_statements;
 #[cfg(test)]
-pub(crate) use sweep::sweep;
+pub(crate) use sweep::sweep_server;

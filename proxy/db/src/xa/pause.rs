@@ -20,8 +20,8 @@ use diwan_random::random;
 use tokio::time::{Instant, sleep};
 
 use super::commit::run_and_check;
-use super::server::{Server, say};
-use super::{Branch, Part};
+use super::server::{XaServer, run_statements};
+use super::{Branch, CommitBranch};
 use crate::backend::{Backend, BackendError, is_on};
 
 pub(super) const PAUSE_LOCK: &str = "diwan.pause";
@@ -60,13 +60,13 @@ fn waiting_lock(branch: &Branch) -> String {
 }
 
 /// Delays a prepared transaction until none of its servers is paused.
-pub(super) async fn wait_for_resumption<S: Server>(
-    parts: &mut [Part<'_, S>],
+pub(super) async fn wait_for_resumption<S: XaServer>(
+    parts: &mut [CommitBranch<'_, S>],
 ) -> Result<(), BackendError> {
     let started = Instant::now();
     let release = |branch: &Branch| vec![format!("DO RELEASE_LOCK('{}')", waiting_lock(branch))];
     loop {
-        let waited = wait_visibly(parts, started).await;
+        let waited = wait_holding_branch_locks(parts, started).await;
         let is_paused = run_and_check(parts, release).await;
         if !waited.and(is_paused)? {
             return Ok(());
@@ -74,8 +74,8 @@ pub(super) async fn wait_for_resumption<S: Server>(
     }
 }
 
-async fn wait_visibly<S: Server>(
-    parts: &mut [Part<'_, S>],
+async fn wait_holding_branch_locks<S: XaServer>(
+    parts: &mut [CommitBranch<'_, S>],
     started: Instant,
 ) -> Result<(), BackendError> {
     let acquire = |branch: &Branch| vec![format!("DO GET_LOCK('{}', 0)", waiting_lock(branch))];
@@ -98,7 +98,7 @@ async fn wait_visibly<S: Server>(
             }
             if waited > KILL_DELAY {
                 // This fails if the connection has closed or belongs to another account.
-                let _ = say(server, &[format!("KILL {holder}")]).await;
+                let _ = run_statements(server, &[format!("KILL {holder}")]).await;
             }
             sleep(POLL_INTERVAL + waited / 8).await;
         }
@@ -132,24 +132,27 @@ impl CommitPause {
 
         // This first wait delays no commit. It lets the transactions that an earlier pause has
         // delayed finish, and it finds the branches that await recovery.
-        pause.drain(false).await?;
+        pause.wait_for_prepared_branches(false).await?;
 
         pause.started = Instant::now();
         for server in &mut pause.servers {
-            server.control(&[LIMIT_IDLE_TIME]).await?;
+            server.run_control(&[LIMIT_IDLE_TIME]).await?;
             if !try_lock(server, PAUSE_LOCK).await? {
                 return Err(PauseError::Contended);
             }
         }
-        pause.drain(true).await?;
+        pause.wait_for_prepared_branches(true).await?;
         Ok(pause)
     }
 
     /// Waits until the branches that are prepared now have finished, or optionally are waiting.
-    async fn drain(&mut self, accepts_waiting: bool) -> Result<(), PauseError> {
+    async fn wait_for_prepared_branches(
+        &mut self,
+        accepts_waiting: bool,
+    ) -> Result<(), PauseError> {
         let deadline = Instant::now() + DRAIN_TIMEOUT;
         for server in &mut self.servers {
-            let mut pending = server.branches().await?;
+            let mut pending = server.list_prepared().await?;
             while let Some(branch) = pending.last() {
                 if accepts_waiting && is_waiting(server, branch).await? {
                     pending.pop();
@@ -163,7 +166,7 @@ impl CommitPause {
                 }
 
                 sleep(POLL_INTERVAL).await;
-                let prepared = server.branches().await?;
+                let prepared = server.list_prepared().await?;
                 pending.retain(|branch| prepared.contains(branch));
             }
         }
@@ -180,7 +183,7 @@ impl CommitPause {
             "SELECT IS_USED_LOCK('{}') = IS_USED_LOCK('{PAUSE_LOCK}'), @@read_only",
             self.token
         );
-        let [is_paused, read_only] = connection.control_row(&sql).await?;
+        let [is_paused, read_only] = connection.query_control_row(&sql).await?;
 
         if must_be_writable && is_on(&read_only) {
             return Err(PauseError::Demoted(connection.name.to_string()));
@@ -202,12 +205,12 @@ impl CommitPause {
 
 async fn try_lock(server: &mut Backend, name: &str) -> Result<bool, BackendError> {
     let [is_granted] = server
-        .control_row(&format!("SELECT GET_LOCK('{name}', 0)"))
+        .query_control_row(&format!("SELECT GET_LOCK('{name}', 0)"))
         .await?;
     Ok(is_granted == "1")
 }
 
 async fn is_waiting(server: &mut Backend, branch: &Branch) -> Result<bool, BackendError> {
     let sql = format!("SELECT IS_FREE_LOCK('{}')", waiting_lock(branch));
-    Ok(server.control_row(&sql).await? == ["0"])
+    Ok(server.query_control_row(&sql).await? == ["0"])
 }

@@ -10,7 +10,7 @@ use super::TransactionId;
 /// Retention time of a decision after its transaction has finished. With
 /// `innodb_flush_log_at_trx_commit` = 0 or 2, a power failure can lose the last second, so
 /// committed branches reappear as prepared.
-const REMEMBERED: Duration = Duration::from_secs(10);
+const DECISION_RETENTION: Duration = Duration::from_secs(10);
 
 /// Action that recovery takes for a prepared branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,15 +41,15 @@ pub(crate) struct Ledger {
     /// The data sources that have confirmed each decided transaction.
     confirmed: BTreeMap<TransactionId, Vec<String>>,
     /// Transactions committed on all databases, with the time of completion.
-    over: VecDeque<(Instant, TransactionId)>,
+    completed: VecDeque<(Instant, TransactionId)>,
     /// First epoch for which no decision can be missing.
-    whole_since: u64,
+    complete_since: u64,
 }
 
 impl Ledger {
-    pub(crate) fn whole_since(epoch: u64) -> Self {
+    pub(crate) fn complete_since(epoch: u64) -> Self {
         Self {
-            whole_since: epoch,
+            complete_since: epoch,
             ..Self::default()
         }
     }
@@ -59,7 +59,7 @@ impl Ledger {
     }
 
     /// Hands a transaction over from its session to recovery.
-    pub(crate) fn leave(&mut self, id: TransactionId) {
+    pub(crate) fn hand_to_recovery(&mut self, id: TransactionId) {
         self.live.remove(&id);
     }
 
@@ -69,7 +69,7 @@ impl Ledger {
     }
 
     /// Records that a database has committed its branch.
-    pub(crate) fn finish(&mut self, id: TransactionId, source: &str, now: Instant) {
+    pub(crate) fn confirm_branch(&mut self, id: TransactionId, source: &str, now: Instant) {
         let Some(participants) = self.decided.get_mut(&id) else {
             return;
         };
@@ -81,7 +81,7 @@ impl Ledger {
             .extend(confirmed.map(|participant| participant.source));
         // Start the retention time only once, even if a branch is confirmed repeatedly.
         if participants.is_empty() && before > 0 {
-            self.over.push_back((now, id));
+            self.completed.push_back((now, id));
         }
     }
 
@@ -89,11 +89,14 @@ impl Ledger {
     ///
     /// `swept_at` returns the start of the last recovery on a data source's shard. Time passes only
     /// up to that moment, because a replica that is promoted later may lack the last commits.
-    pub(crate) fn forget(&mut self, swept_at: impl Fn(&str) -> Instant) -> Vec<TransactionId> {
+    pub(crate) fn forget_expired(
+        &mut self,
+        swept_at: impl Fn(&str) -> Instant,
+    ) -> Vec<TransactionId> {
         let mut forgotten = Vec::new();
-        self.over.retain(|(since, id)| {
+        self.completed.retain(|(since, id)| {
             let mut sources = self.confirmed.get(id).into_iter().flatten();
-            let is_needed = sources.any(|source| swept_at(source) < *since + REMEMBERED);
+            let is_needed = sources.any(|source| swept_at(source) < *since + DECISION_RETENTION);
             if !is_needed {
                 self.decided.remove(id);
                 self.confirmed.remove(id);
@@ -105,7 +108,7 @@ impl Ledger {
     }
 
     /// Returns how to resolve a branch of transaction `id`, given the log's current `epoch`.
-    pub(crate) fn fate(&self, id: TransactionId, epoch: u64) -> Resolution {
+    pub(crate) fn resolution_for(&self, id: TransactionId, epoch: u64) -> Resolution {
         // A later epoch means that this log is a stale copy. `live` takes precedence over
         // `decided`, because the session commits its own branches. A missing decision implies a
         // rollback only in epochs for which the log is complete.
@@ -115,7 +118,7 @@ impl Ledger {
             Resolution::Live
         } else if self.decided.contains_key(&id) {
             Resolution::Commit
-        } else if id.epoch() < self.whole_since {
+        } else if id.epoch() < self.complete_since {
             Resolution::Unknown
         } else {
             Resolution::Rollback
@@ -133,7 +136,10 @@ impl Ledger {
     /// Returns the decided transactions that no session owns and that `source` has not confirmed.
     pub(crate) fn unfinished(&self, source: &str) -> Vec<TransactionId> {
         let is_open = |(id, participants): &(&TransactionId, &Vec<Participant>)| {
-            !self.live.contains(id) && participants.iter().any(|it| it.source == source)
+            !self.live.contains(id)
+                && participants
+                    .iter()
+                    .any(|participant| participant.source == source)
         };
         let open = self.decided.iter().filter(is_open);
         open.map(|(id, _)| *id).collect()
@@ -141,16 +147,16 @@ impl Ledger {
 
     /// Returns the unfinished transactions, each with the databases that have yet to commit. That
     /// list is empty if there is no decision.
-    pub(crate) fn open(&self) -> Vec<(TransactionId, Vec<String>)> {
+    pub(crate) fn open_transactions(&self) -> Vec<(TransactionId, Vec<String>)> {
         let decided = self.decided.iter().filter(|(_, open)| !open.is_empty());
         let decided = decided.map(|(id, open)| {
             let sources = open.iter().map(|participant| participant.source.clone());
             (*id, sources.collect())
         });
         let live = self.live.iter().filter(|id| !self.decided.contains_key(id));
-        let mut all: Vec<_> = live.map(|id| (*id, Vec::new())).chain(decided).collect();
-        all.sort_by_key(|(id, _)| *id);
-        all
+        let mut transactions: Vec<_> = live.map(|id| (*id, Vec::new())).chain(decided).collect();
+        transactions.sort_by_key(|(id, _)| *id);
+        transactions
     }
 }
 
@@ -159,56 +165,60 @@ mod tests {
     use super::*;
 
     fn participants(names: &[&str]) -> Vec<Participant> {
-        let of = |name: &&str| Participant {
+        let participant = |name: &&str| Participant {
             source: (*name).to_owned(),
             has_written: true,
         };
-        names.iter().map(of).collect()
+        names.iter().map(participant).collect()
     }
 
     #[test]
     fn a_branch_is_committed_if_and_only_if_that_was_decided() {
         let mut ledger = Ledger::default();
-        let (old, own, next) = (
+        let (old, current, next) = (
             TransactionId::new(1, 7),
             TransactionId::new(2, 7),
             TransactionId::new(3, 7),
         );
         let now = Instant::now();
-        assert_eq!(ledger.fate(old, 2), Resolution::Rollback);
-        assert_eq!(ledger.fate(next, 2), Resolution::Unknown);
+        assert_eq!(ledger.resolution_for(old, 2), Resolution::Rollback);
+        assert_eq!(ledger.resolution_for(next, 2), Resolution::Unknown);
         ledger.decide(old, participants(&["a", "b"]));
-        assert_eq!(ledger.fate(old, 2), Resolution::Commit);
+        assert_eq!(ledger.resolution_for(old, 2), Resolution::Commit);
 
-        ledger.begin(own);
-        assert_eq!(ledger.fate(own, 2), Resolution::Live);
-        ledger.decide(own, participants(&["a"]));
-        assert_eq!(ledger.fate(own, 2), Resolution::Live);
+        ledger.begin(current);
+        assert_eq!(ledger.resolution_for(current, 2), Resolution::Live);
+        ledger.decide(current, participants(&["a"]));
+        assert_eq!(ledger.resolution_for(current, 2), Resolution::Live);
         assert_eq!(ledger.unfinished("a"), [old]);
-        ledger.leave(own);
-        assert_eq!(ledger.unfinished("a"), [old, own]);
-        assert!(ledger.has_written(own, "a") && !ledger.has_written(own, "b"));
+        ledger.hand_to_recovery(current);
+        assert_eq!(ledger.unfinished("a"), [old, current]);
+        assert!(ledger.has_written(current, "a") && !ledger.has_written(current, "b"));
 
         // A decision is kept until all databases have committed, plus the retention time.
-        ledger.finish(old, "a", now);
-        ledger.finish(old, "a", now);
+        ledger.confirm_branch(old, "a", now);
+        ledger.confirm_branch(old, "a", now);
         assert_eq!(
-            ledger.open(),
-            [(old, vec!["b".into()]), (own, vec!["a".into()])]
+            ledger.open_transactions(),
+            [(old, vec!["b".into()]), (current, vec!["a".into()])]
         );
-        assert!(ledger.forget(|_| now + REMEMBERED).is_empty());
-        ledger.finish(old, "b", now);
-        assert!(ledger.forget(|_| now).is_empty());
+        assert!(
+            ledger
+                .forget_expired(|_| now + DECISION_RETENTION)
+                .is_empty()
+        );
+        ledger.confirm_branch(old, "b", now);
+        assert!(ledger.forget_expired(|_| now).is_empty());
         let during_failover = |source: &str| {
             if source == "b" {
                 now
             } else {
-                now + 9 * REMEMBERED
+                now + 9 * DECISION_RETENTION
             }
         };
-        assert!(ledger.forget(during_failover).is_empty());
-        assert_eq!(ledger.fate(old, 2), Resolution::Commit);
-        assert_eq!(ledger.forget(|_| now + REMEMBERED), [old]);
-        assert_eq!(ledger.fate(old, 2), Resolution::Rollback);
+        assert!(ledger.forget_expired(during_failover).is_empty());
+        assert_eq!(ledger.resolution_for(old, 2), Resolution::Commit);
+        assert_eq!(ledger.forget_expired(|_| now + DECISION_RETENTION), [old]);
+        assert_eq!(ledger.resolution_for(old, 2), Resolution::Rollback);
     }
 }

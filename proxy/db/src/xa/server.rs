@@ -15,18 +15,24 @@ pub(crate) struct Readiness {
 }
 
 /// A connection to a database.
-pub(crate) trait Server: Send {
+pub(crate) trait XaServer: Send {
     /// Returns the name of the data source in the configuration.
     fn name(&self) -> &Arc<str>;
 
-    /// Sends statements. Call [`Self::hear`] to read their responses.
-    fn tell(&mut self, all: &[String]) -> impl Future<Output = Result<(), BackendError>> + Send;
+    /// Sends statements. Call [`Self::read_responses`] to read their responses.
+    fn send_statements(
+        &mut self,
+        statements: &[String],
+    ) -> impl Future<Output = Result<(), BackendError>> + Send;
 
     /// Reads the responses to `count` statements and returns the first error.
-    fn hear(&mut self, count: usize) -> impl Future<Output = Result<(), BackendError>> + Send;
+    fn read_responses(
+        &mut self,
+        count: usize,
+    ) -> impl Future<Output = Result<(), BackendError>> + Send;
 
     /// Returns all prepared branches that were created by Diwan proxies.
-    fn branches(&mut self) -> impl Future<Output = Result<Vec<Branch>, BackendError>> + Send;
+    fn list_prepared(&mut self) -> impl Future<Output = Result<Vec<Branch>, BackendError>> + Send;
 
     /// Sends the query whose response [`Self::read_readiness`] reads.
     fn request_readiness(&mut self) -> impl Future<Output = Result<(), BackendError>> + Send {
@@ -39,16 +45,16 @@ pub(crate) trait Server: Send {
     }
 }
 
-impl Server for Backend {
+impl XaServer for Backend {
     fn name(&self) -> &Arc<str> {
         &self.name
     }
 
-    async fn tell(&mut self, all: &[String]) -> Result<(), BackendError> {
-        self.send_control(all).await
+    async fn send_statements(&mut self, statements: &[String]) -> Result<(), BackendError> {
+        self.send_control(statements).await
     }
 
-    async fn hear(&mut self, count: usize) -> Result<(), BackendError> {
+    async fn read_responses(&mut self, count: usize) -> Result<(), BackendError> {
         self.finish_control(count).await
     }
 
@@ -65,11 +71,11 @@ impl Server for Backend {
         })
     }
 
-    async fn branches(&mut self) -> Result<Vec<Branch>, BackendError> {
-        let rows = self.rows(b"XA RECOVER").await?;
+    async fn list_prepared(&mut self) -> Result<Vec<Branch>, BackendError> {
+        let rows = self.query_rows(b"XA RECOVER").await?;
         let branch = |row: &Vec<Option<Vec<u8>>>| match &row[..] {
-            [Some(format), Some(first_bytes), _, Some(data)] => {
-                Branch::read(format, first_bytes, data)
+            [Some(format), Some(gtrid_length), _, Some(data)] => {
+                Branch::from_recover_row(format, gtrid_length, data)
             }
             _ => None,
         };
@@ -78,7 +84,10 @@ impl Server for Backend {
 }
 
 /// Sends statements in one batch and waits for all responses.
-pub(crate) async fn say(server: &mut impl Server, all: &[String]) -> Result<(), BackendError> {
-    server.tell(all).await?;
-    server.hear(all.len()).await
+pub(crate) async fn run_statements(
+    server: &mut impl XaServer,
+    statements: &[String],
+) -> Result<(), BackendError> {
+    server.send_statements(statements).await?;
+    server.read_responses(statements.len()).await
 }

@@ -6,21 +6,21 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::decisions::Decisions;
-use super::server::{Server, say};
-use super::{Branch, Logs, Resolution, TransactionId};
+use super::server::{XaServer, run_statements};
+use super::{Branch, DecisionLogs, Resolution, TransactionId};
 use crate::backend::BackendError;
 
 /// `XAER_NOTA`: the branch does not exist, or the connection that owns it is still open.
-const NOT_A_BRANCH: u16 = 1397;
+const XAER_NOTA: u16 = 1397;
 /// `XA_RBROLLBACK`: the server rolled back the branch, or the branch changed nothing.
 const ROLLED_BACK: u16 = 1402;
 /// Maximum number of attempts to resolve a branch while its owning connection is being killed.
-const TRIES: u32 = 20;
-const PAUSE: Duration = Duration::from_millis(50);
+const ATTEMPTS_MAX: u32 = 20;
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Branch counts from one recovery sweep of a database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sweep {
+pub(crate) struct SweepReport {
     /// The branches that were prepared at the start.
     pub(crate) listed: Vec<Branch>,
     pub(crate) committed: u64,
@@ -38,7 +38,7 @@ pub(crate) struct Sweep {
     pub(crate) foreign: u64,
 }
 
-impl Sweep {
+impl SweepReport {
     /// Records that a decided branch has disappeared, unless its commit has been confirmed or it
     /// changed no rows.
     fn count_absent(&mut self, log: &Decisions, id: TransactionId, members: &[&str]) {
@@ -61,7 +61,7 @@ impl Sweep {
 
 /// Result of committing or rolling back a branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum BranchOutcome {
     AsWanted,
     /// The server had already rolled back the branch.
     Undone,
@@ -71,26 +71,28 @@ pub(crate) enum End {
 
 /// Commits or rolls back a branch. Kills the owning connection if it is still open, because it
 /// blocks all others from resolving the branch.
-pub(crate) async fn end(
-    server: &mut impl Server,
+pub(crate) async fn resolve_branch(
+    server: &mut impl XaServer,
     branch: &Branch,
     commits: bool,
-) -> Result<End, BackendError> {
+) -> Result<BranchOutcome, BackendError> {
     let verb = if commits { "COMMIT" } else { "ROLLBACK" };
     let sql = [format!("XA {verb} {branch}")];
-    for _ in 0..TRIES {
-        match say(server, &sql).await {
-            Ok(()) => return Ok(End::AsWanted),
-            Err(error) if error.number() == Some(ROLLED_BACK) => return Ok(End::Undone),
-            Err(error) if error.number() == Some(NOT_A_BRANCH) => {
+    for _ in 0..ATTEMPTS_MAX {
+        match run_statements(server, &sql).await {
+            Ok(()) => return Ok(BranchOutcome::AsWanted),
+            Err(error) if error.error_number() == Some(ROLLED_BACK) => {
+                return Ok(BranchOutcome::Undone);
+            }
+            Err(error) if error.error_number() == Some(XAER_NOTA) => {
                 // The server returns this error both for a finished branch and for one whose owner
                 // is still connected. `XA RECOVER` distinguishes the two.
-                if !server.branches().await?.contains(branch) {
-                    return Ok(End::Gone);
+                if !server.list_prepared().await?.contains(branch) {
+                    return Ok(BranchOutcome::Gone);
                 }
                 // Ignore errors, because the connection may have closed in the meantime.
-                let _ = say(server, &[format!("KILL {}", branch.connection)]).await;
-                sleep(PAUSE).await;
+                let _ = run_statements(server, &[format!("KILL {}", branch.connection)]).await;
+                sleep(RETRY_DELAY).await;
             }
             Err(error) => return Err(error),
         }
@@ -106,7 +108,10 @@ pub(crate) async fn end(
 
 /// Sweeps a server that has no replicas.
 #[cfg(test)]
-pub(crate) async fn sweep(logs: &Logs, server: &mut impl Server) -> Result<Sweep, BackendError> {
+pub(crate) async fn sweep_server(
+    logs: &DecisionLogs,
+    server: &mut impl XaServer,
+) -> Result<SweepReport, BackendError> {
     let name = server.name().clone();
     sweep_shard(logs, server, &[&name]).await
 }
@@ -116,17 +121,17 @@ pub(crate) async fn sweep(logs: &Logs, server: &mut impl Server) -> Result<Sweep
 /// `members` names all data sources of its shard. A decision names the primary of its time, and a
 /// promoted replica inherits that primary's branches.
 pub(crate) async fn sweep_shard(
-    logs: &Logs,
-    server: &mut impl Server,
+    logs: &DecisionLogs,
+    server: &mut impl XaServer,
     members: &[&str],
-) -> Result<Sweep, BackendError> {
+) -> Result<SweepReport, BackendError> {
     let name = server.name().clone();
-    let mut sweep = Sweep::default();
-    let logs_now = logs.all();
+    let mut sweep = SweepReport::default();
+    let held_logs = logs.all_logs();
 
     // Collect the unfinished transactions before listing the branches. One decided later could be
     // missing from the list and be mistaken for committed.
-    let unfinished: Vec<Vec<_>> = logs_now
+    let unfinished: Vec<Vec<_>> = held_logs
         .iter()
         .map(|log| {
             members
@@ -135,35 +140,37 @@ pub(crate) async fn sweep_shard(
                 .collect()
         })
         .collect();
-    let branches = server.branches().await?;
+    let branches = server.list_prepared().await?;
 
     for branch in &branches {
         // Only the holder of a branch's log can tell whether a commit was decided.
-        let Some(log) = logs_now.iter().find(|log| log.name == branch.log) else {
-            sweep.foreign += u64::from(!logs.is_of_neighbour(branch));
+        let Some(log) = held_logs.iter().find(|log| log.name == branch.log) else {
+            sweep.foreign += u64::from(!logs.belongs_to_peer(branch));
             continue;
         };
         let id = branch.id;
-        match log.fate(id) {
+        match log.resolution_for(id) {
             Resolution::Unknown => sweep.foreign += 1,
             Resolution::Live => {}
             Resolution::Commit => {
-                let outcome = end(server, branch, true).await?;
-                if outcome == End::Undone
+                let outcome = resolve_branch(server, branch, true).await?;
+                if outcome == BranchOutcome::Undone
                     && members.iter().any(|member| log.has_written(id, member))
                 {
                     sweep.lost += 1;
                     tracing::error!(transaction = %id, database = %name, "the server rolled back a branch that was decided to commit");
-                } else if outcome == End::Gone {
+                } else if outcome == BranchOutcome::Gone {
                     sweep.count_absent(log, id, members);
                 } else {
                     sweep.committed += 1;
                     tracing::info!(transaction = %id, database = %name, "recovery committed a branch");
                 }
-                members.iter().for_each(|member| log.finish(id, member));
+                members
+                    .iter()
+                    .for_each(|member| log.confirm_branch(id, member));
             }
             Resolution::Rollback => {
-                end(server, branch, false).await?;
+                resolve_branch(server, branch, false).await?;
                 sweep.rolled_back += 1;
                 tracing::info!(transaction = %id, database = %name, "recovery rolled back a branch that has no commit decision");
             }
@@ -172,19 +179,25 @@ pub(crate) async fn sweep_shard(
 
     // Every branch is prepared before the decision is logged. A decided branch that is no longer
     // listed has therefore been committed, unless the database lost it.
-    for (log, unfinished) in logs_now.iter().zip(unfinished) {
+    for (log, unfinished) in held_logs.iter().zip(unfinished) {
         for id in unfinished {
-            let is_it = |branch: &Branch| (branch.log, branch.id) == (log.name, id);
-            if !branches.iter().any(is_it) {
+            let is_same_transaction = |branch: &Branch| (branch.log, branch.id) == (log.name, id);
+            if !branches.iter().any(is_same_transaction) {
                 sweep.count_absent(log, id, members);
-                members.iter().for_each(|member| log.finish(id, member));
+                members
+                    .iter()
+                    .for_each(|member| log.confirm_branch(id, member));
             }
         }
         // Keep an adopted log while one of its branches awaits an operator, who can resolve it only
         // on the proxy that holds the log.
-        let waits = |it: &Branch| it.log == log.name && log.fate(it.id) == Resolution::Unknown;
-        if !branches.iter().any(waits) {
-            members.iter().for_each(|member| logs.swept(log, member));
+        let awaits_operator = |branch: &Branch| {
+            branch.log == log.name && log.resolution_for(branch.id) == Resolution::Unknown
+        };
+        if !branches.iter().any(awaits_operator) {
+            members
+                .iter()
+                .for_each(|member| logs.record_sweep(log, member));
         }
     }
 
@@ -207,54 +220,63 @@ mod tests {
     use crate::xa::Participant;
 
     /// A database that has no prepared branches, as after a failover to a lagging replica.
-    struct Empty(Arc<str>);
+    struct EmptyServer(Arc<str>);
 
-    impl Server for Empty {
+    impl XaServer for EmptyServer {
         fn name(&self) -> &Arc<str> {
             &self.0
         }
 
-        async fn tell(&mut self, _: &[String]) -> Result<(), BackendError> {
+        async fn send_statements(&mut self, _: &[String]) -> Result<(), BackendError> {
             Ok(())
         }
 
-        async fn hear(&mut self, _: usize) -> Result<(), BackendError> {
+        async fn read_responses(&mut self, _: usize) -> Result<(), BackendError> {
             Ok(())
         }
 
-        async fn branches(&mut self) -> Result<Vec<Branch>, BackendError> {
+        async fn list_prepared(&mut self) -> Result<Vec<Branch>, BackendError> {
             Ok(Vec::new())
         }
     }
 
-    async fn absent(logs: &Logs, database: &str) -> (u64, u64) {
-        let swept = sweep(logs, &mut Empty(database.into())).await.unwrap();
+    async fn absent_counts(logs: &DecisionLogs, database: &str) -> (u64, u64) {
+        let swept = sweep_server(logs, &mut EmptyServer(database.into()))
+            .await
+            .unwrap();
         (swept.unconfirmed, swept.inherited)
     }
 
     #[tokio::test]
     async fn a_decided_branch_that_disappears_is_counted_once() {
         let directory = tempfile::tempdir().unwrap();
-        let logs = Logs::on_disk(directory.path()).unwrap();
+        let logs = DecisionLogs::on_disk(directory.path()).unwrap();
         let participants = [("confirmed", true), ("lost", true), ("reader", false)];
         let participants = participants.map(|(source, has_written)| Participant {
             source: source.into(),
             has_written,
         });
         let mut transaction = logs.begin();
-        transaction.decide(participants.into()).await.unwrap();
-        transaction.finish("confirmed");
-        assert_eq!(absent(&logs, "lost").await, (0, 0), "the session is active");
+        transaction
+            .log_commit_decision(participants.into())
+            .await
+            .unwrap();
+        transaction.confirm_branch("confirmed");
+        assert_eq!(
+            absent_counts(&logs, "lost").await,
+            (0, 0),
+            "the session is active"
+        );
         drop(transaction);
-        assert_eq!(absent(&logs, "confirmed").await, (0, 0));
-        assert_eq!(absent(&logs, "reader").await, (0, 0));
-        assert_eq!(absent(&logs, "lost").await, (1, 0));
-        assert_eq!(absent(&logs, "lost").await, (0, 0));
+        assert_eq!(absent_counts(&logs, "confirmed").await, (0, 0));
+        assert_eq!(absent_counts(&logs, "reader").await, (0, 0));
+        assert_eq!(absent_counts(&logs, "lost").await, (1, 0));
+        assert_eq!(absent_counts(&logs, "lost").await, (0, 0));
 
         drop(logs);
         // The writer thread releases the directory asynchronously.
-        let reopen = async || Logs::on_disk(directory.path());
+        let reopen = async || DecisionLogs::on_disk(directory.path());
         let reopened = diwan_testkit::eventually_async("the directory lock", reopen).await;
-        assert_eq!(absent(&reopened, "lost").await, (0, 1));
+        assert_eq!(absent_counts(&reopened, "lost").await, (0, 1));
     }
 }

@@ -10,29 +10,29 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
 
 use diwan_document::{Node, Value as Json, parse};
-use diwan_mysql::{Command, Kind, Parameter, ServerError, write_counted};
+use diwan_mysql::{ColumnType, Command, Parameter, ServerError, write_length_encoded_bytes};
 use diwan_sharding::Format;
 
-use crate::sessions::number;
-use crate::support::{Client, QueryResult, Running, Server};
-use random::Random;
-use results::difference;
+use crate::sessions::integer_parameter;
+use crate::support::{QueryResult, RunningProxy, Server, TestClient};
+use random::StatementGenerator;
+use results::describe_difference;
 
 /// The error of a statement that the proxy rejects.
 const UNSUPPORTED: u16 = 1235;
 
-fn string(text: &str) -> Parameter {
+fn string_parameter(text: &str) -> Parameter {
     let mut value = Vec::new();
-    write_counted(&mut value, text.as_bytes());
+    write_length_encoded_bytes(&mut value, text.as_bytes());
     Parameter {
-        kind: Kind::VAR_STRING,
+        kind: ColumnType::VAR_STRING,
         is_unsigned: false,
         value: Some(value),
     }
 }
 
-fn run(
-    client: &mut Client,
+fn run_statement(
+    client: &mut TestClient,
     sql: &str,
     parameters: &[Parameter],
     format: Format,
@@ -42,34 +42,35 @@ fn run(
     }
     let statement = client.prepare(sql)?.statement;
     let result = client.execute(statement, parameters);
-    client.write_only(&[&[Command::STMT_CLOSE][..], &statement.to_le_bytes()].concat());
+    client.send_command(&[&[Command::STMT_CLOSE][..], &statement.to_le_bytes()].concat());
     result
 }
 
 /// An unsharded database, and a proxy with the same tables in shards.
-struct Pair {
-    plain: Client,
-    proxied: Client,
-    _running: Running,
+struct ComparedDatabases {
+    plain: TestClient,
+    proxied: TestClient,
+    _running: RunningProxy,
 }
 
-impl Pair {
+impl ComparedDatabases {
     /// Recreates the databases `NAME` and `NAME_SOURCE`. `rules` starts with `rules:`.
     fn new(name: &str, sources: &[&str], rules: &str) -> Self {
         static SERVER: OnceLock<Server> = OnceLock::new();
-        let server = SERVER.get_or_init(|| Server::with("--innodb-flush-log-at-trx-commit=0"));
+        let server =
+            SERVER.get_or_init(|| Server::start_with("--innodb-flush-log-at-trx-commit=0"));
         let (mut root, address) = (server.client(""), server.address());
-        root.recreate(name);
+        root.recreate_database(name);
         let mut text = format!("databaseName: {name}\ndataSources:\n");
         for source in sources {
-            root.recreate(&format!("{name}_{source}"));
+            root.recreate_database(&format!("{name}_{source}"));
             text += &format!(
                 "  {source}: {{url: 'jdbc:mysql://{address}/{name}_{source}', username: root}}\n"
             );
         }
         text += &format!("{rules}\nauthority: {{users: [{{user: root}}]}}\n");
-        let running = Running::with(&[address], name, |_| text.clone(), None);
-        let proxied = Client::connect(running.address, "root", "", name).unwrap();
+        let running = RunningProxy::start_with(&[address], name, |_| text.clone(), None);
+        let proxied = TestClient::connect(running.address, "root", "", name).unwrap();
         Self {
             plain: server.client(name),
             proxied,
@@ -79,68 +80,75 @@ impl Pair {
 }
 
 #[derive(Default)]
-struct Count {
+struct ComparisonStats {
     equal: u32,
     /// Number of statements that also fail on the single database.
     failed: u32,
     rejected: BTreeMap<String, u32>,
-    wrong: Vec<String>,
+    mismatches: Vec<String>,
 }
 
-impl Count {
+impl ComparisonStats {
     fn compare(
         &mut self,
-        pair: &mut Pair,
+        pair: &mut ComparedDatabases,
         sql: &str,
         parameters: &[Parameter],
         is_ordered: bool,
         format: Format,
     ) {
         match [&mut pair.plain, &mut pair.proxied]
-            .map(|client| run(client, sql, parameters, format))
+            .map(|client| run_statement(client, sql, parameters, format))
         {
-            [Err(one), Err(other)] if one.number == other.number || other.number == UNSUPPORTED => {
+            [Err(expected_error), Err(actual_error)]
+                if expected_error.number == actual_error.number
+                    || actual_error.number == UNSUPPORTED =>
+            {
                 self.failed += 1
             }
-            [Ok(_), Err(error)] if error.number == UNSUPPORTED => self.reject(&error),
-            [Ok(wanted), Ok(found)] => match difference(&wanted, &found, is_ordered, format) {
-                None => self.equal += 1,
-                Some(what) => self.wrong.push(format!("{sql} ({format:?}): {what}")),
-            },
+            [Ok(_), Err(error)] if error.number == UNSUPPORTED => self.record_rejection(&error),
+            [Ok(wanted), Ok(found)] => {
+                match describe_difference(&wanted, &found, is_ordered, format) {
+                    None => self.equal += 1,
+                    Some(mismatch) => self
+                        .mismatches
+                        .push(format!("{sql} ({format:?}): {mismatch}")),
+                }
+            }
             results => {
                 let [wanted, found] = results.map(|result| {
                     result
-                        .map(|it| it.rows.len())
+                        .map(|item| item.rows.len())
                         .map_err(|error| error.to_string())
                 });
-                self.wrong
+                self.mismatches
                     .push(format!("{sql} ({format:?}): {found:?}, not {wanted:?}"));
             }
         }
     }
 
     /// Applies a change to both sides, unless the proxy rejects it.
-    fn change(&mut self, pair: &mut Pair, sql: &str) {
+    fn apply_change(&mut self, pair: &mut ComparedDatabases, sql: &str) {
         let outcome =
-            |client: &mut Client| client.query(sql).map(|result| result.done.affected_rows);
+            |client: &mut TestClient| client.query(sql).map(|result| result.done.affected_rows);
         match outcome(&mut pair.proxied) {
-            Err(error) if error.number == UNSUPPORTED => self.reject(&error),
+            Err(error) if error.number == UNSUPPORTED => self.record_rejection(&error),
             found => {
-                let [wanted, found] =
-                    [outcome(&mut pair.plain), found].map(|it| it.map_err(|error| error.number));
+                let [wanted, found] = [outcome(&mut pair.plain), found]
+                    .map(|item| item.map_err(|error| error.number));
                 assert_eq!(found, wanted, "{sql}");
             }
         }
     }
 
-    fn reject(&mut self, error: &ServerError) {
+    fn record_rejection(&mut self, error: &ServerError) {
         *self.rejected.entry(error.to_string()).or_default() += 1;
     }
 
     fn add(mut self, other: Self) -> Self {
         self.equal += other.equal;
         self.failed += other.failed;
-        self.wrong.extend(other.wrong);
+        self.mismatches.extend(other.mismatches);
         for (reason, count) in other.rejected {
             *self.rejected.entry(reason).or_default() += count;
         }
@@ -148,7 +156,7 @@ impl Count {
     }
 
     /// Prints the statistics. Asserts that no result is wrong and less than 3% are rejected.
-    fn report(self, name: &str) {
+    fn print_and_assert(self, name: &str) {
         let rejected: u32 = self.rejected.values().sum();
         println!(
             "{name}: {} results are equal, {rejected} are rejected, {} fail everywhere",
@@ -158,10 +166,10 @@ impl Count {
             println!("  {count} {reason}");
         }
         assert!(
-            self.wrong.is_empty(),
+            self.mismatches.is_empty(),
             "{} are wrong:\n{}",
-            self.wrong.len(),
-            self.wrong.join("\n")
+            self.mismatches.len(),
+            self.mismatches.join("\n")
         );
         assert!(
             rejected * 100 < (self.equal + rejected) * 3,
@@ -170,7 +178,7 @@ impl Count {
     }
 }
 
-fn text(node: &Node) -> String {
+fn node_text(node: &Node) -> String {
     match &node.value {
         Json::Text(text) | Json::Number(text) => text.clone(),
         _ => String::new(),
@@ -178,22 +186,24 @@ fn text(node: &Node) -> String {
 }
 
 /// Runs ShardingSphere's test queries on its test tables.
-fn scenario(name: &str, rules: &str, tables: &str) {
+fn run_scenario(name: &str, rules: &str, tables: &str) {
     let root = parse(rules, true).unwrap();
     let Json::Map(storage) = &root.get("storage").unwrap().value else {
         panic!("no storage");
     };
     let names: Vec<&str> = storage.iter().map(|entry| &*entry.key).collect();
-    let mut pair = Pair::new(name, &names, &rules[rules.find("rules:").unwrap()..]);
+    let mut pair = ComparedDatabases::new(name, &names, &rules[rules.find("rules:").unwrap()..]);
     // Rows that need a hint to be routed are omitted on both sides.
-    let mut setup = Count::default();
-    tables.lines().for_each(|sql| setup.change(&mut pair, sql));
+    let mut setup = ComparisonStats::default();
+    tables
+        .lines()
+        .for_each(|sql| setup.apply_change(&mut pair, sql));
     assert!(
         setup.rejected.keys().all(|reason| reason.contains("hints")),
         "{:?}",
         setup.rejected
     );
-    let mut count = Count::default();
+    let mut count = ComparisonStats::default();
     for line in include_str!("../../../sharding/tests/data/query.jsonl").lines() {
         let case = parse(line, false).unwrap();
         if !case
@@ -201,15 +211,15 @@ fn scenario(name: &str, rules: &str, tables: &str) {
             .unwrap()
             .items()
             .iter()
-            .any(|it| text(it) == name)
+            .any(|item| node_text(item) == name)
         {
             continue;
         }
         let is_ordered = case.get("ordered").unwrap().value == Json::Bool(true);
         for run in case.get("runs").unwrap().items() {
             let parameter = |node: &Node| match &node.value {
-                Json::Number(text) => number(text.parse().unwrap()),
-                _ => string(&text(node)),
+                Json::Number(text) => integer_parameter(text.parse().unwrap()),
+                _ => string_parameter(&node_text(node)),
             };
             let parameters: Vec<Parameter> = run.items().iter().map(parameter).collect();
             for format in [Format::Binary]
@@ -218,7 +228,7 @@ fn scenario(name: &str, rules: &str, tables: &str) {
             {
                 count.compare(
                     &mut pair,
-                    &text(case.get("sql").unwrap()),
+                    &node_text(case.get("sql").unwrap()),
                     &parameters,
                     is_ordered,
                     format,
@@ -226,13 +236,13 @@ fn scenario(name: &str, rules: &str, tables: &str) {
             }
         }
     }
-    count.report(name);
+    count.print_and_assert(name);
 }
 
 #[test]
 #[ignore = "needs a database server to compare with"]
-fn shardingspheres_queries_over_databases() {
-    scenario(
+fn shardingsphere_queries_match_with_database_sharding() {
+    run_scenario(
         "db",
         include_str!("../../../sharding/tests/data/db.yaml"),
         include_str!("../../../sharding/tests/data/db.sql"),
@@ -241,8 +251,8 @@ fn shardingspheres_queries_over_databases() {
 
 #[test]
 #[ignore = "needs a database server to compare with"]
-fn shardingspheres_queries_over_tables() {
-    scenario(
+fn shardingsphere_queries_match_with_table_sharding() {
+    run_scenario(
         "tbl",
         include_str!("../../../sharding/tests/data/tbl.yaml"),
         include_str!("../../../sharding/tests/data/tbl.sql"),
@@ -252,15 +262,15 @@ fn shardingspheres_queries_over_tables() {
 /// Each logical table has a hundred physical tables.
 #[test]
 #[ignore = "needs a database server to compare with"]
-fn shardingspheres_queries_over_databases_and_tables() {
-    scenario(
+fn shardingsphere_queries_match_with_database_and_table_sharding() {
+    run_scenario(
         "dbtbl",
         include_str!("../../../sharding/tests/data/dbtbl.yaml"),
         include_str!("../../../sharding/tests/data/dbtbl.sql"),
     );
 }
 
-const BANK: &str = "
+const BANK_RULES: &str = "
 rules:
 - !SHARDING
   tables:
@@ -280,7 +290,7 @@ rules:
 ";
 
 /// Rules for the bank's tables in a single data source, where `currency` is an ordinary table.
-const LOCAL: &str = "
+const LOCAL_RULES: &str = "
 rules:
 - !SHARDING
   tables:
@@ -303,28 +313,28 @@ const TABLES: [&str; 3] = [
 
 /// Replaces the integers in conditions and limits with parameters, using the various types that
 /// drivers send.
-fn parametrised(sql: &str) -> (String, Vec<Parameter>) {
+fn with_parameters(sql: &str) -> (String, Vec<Parameter>) {
     let (mut out, mut parameters) = (String::new(), Vec::new());
-    let mut takes = false;
+    let mut is_in_condition = false;
     for word in sql.split_inclusive([' ', '(', ')', ',']) {
         let (text, end) =
             word.split_at(word.len() - usize::from(word.ends_with([' ', '(', ')', ','])));
-        takes = match text {
+        is_in_condition = match text {
             "WHERE" | "LIMIT" | "ON" => true,
             "ORDER" | "GROUP" | "SELECT" | "HAVING" => false,
-            _ => takes,
+            _ => is_in_condition,
         };
         match text.parse::<i32>() {
-            Ok(value) if takes => {
+            Ok(value) if is_in_condition => {
                 parameters.push(match parameters.len() % 3 {
-                    _ if sql.contains("LIMIT") => number(value.into()),
-                    0 => number(value.into()),
+                    _ if sql.contains("LIMIT") => integer_parameter(value.into()),
+                    0 => integer_parameter(value.into()),
                     1 => Parameter {
-                        kind: Kind::DOUBLE,
+                        kind: ColumnType::DOUBLE,
                         is_unsigned: false,
                         value: Some(f64::from(value).to_le_bytes().to_vec()),
                     },
-                    _ => string(text),
+                    _ => string_parameter(text),
                 });
                 out.push('?');
             }
@@ -337,26 +347,26 @@ fn parametrised(sql: &str) -> (String, Vec<Parameter>) {
 
 /// Runs the rows, changes and queries that one seed generates. `name` is a database prefix that is
 /// unique among concurrent runs.
-fn run_seed(seed: u64, name: &str) -> Count {
-    let mut count = Count::default();
-    let mut random = Random(seed);
+fn run_seed(seed: u64, name: &str) -> ComparisonStats {
+    let mut count = ComparisonStats::default();
+    let mut random = StatementGenerator(seed);
     let (rules, names) = match seed % 3 {
-        0 => (LOCAL, &["ds_0"][..]),
-        _ => (BANK, &["ds_0", "ds_1", "ds_2"][..]),
+        0 => (LOCAL_RULES, &["ds_0"][..]),
+        _ => (BANK_RULES, &["ds_0", "ds_1", "ds_2"][..]),
     };
-    let mut pair = Pair::new(name, names, rules);
+    let mut pair = ComparedDatabases::new(name, names, rules);
     // ONLY_FULL_GROUP_BY is the default in MySQL 8, but not in MariaDB.
     let grouping = if seed.is_multiple_of(2) {
         "ONLY_FULL_GROUP_BY"
     } else {
         ""
     };
-    let mut both = |sql: &str| count.change(&mut pair, sql);
-    both(&format!("SET sql_mode = 'STRICT_TRANS_TABLES,{grouping}'"));
-    TABLES.iter().for_each(|table| both(table));
-    both("INSERT INTO currency VALUES ('EUR', 1), ('USD', 2)");
-    let rows: Vec<String> = (0..60).map(|id| random.account(id)).collect();
-    both(&format!("INSERT INTO account VALUES {}", rows.join(", ")));
+    let mut apply_to_both = |sql: &str| count.apply_change(&mut pair, sql);
+    apply_to_both(&format!("SET sql_mode = 'STRICT_TRANS_TABLES,{grouping}'"));
+    TABLES.iter().for_each(|table| apply_to_both(table));
+    apply_to_both("INSERT INTO currency VALUES ('EUR', 1), ('USD', 2)");
+    let rows: Vec<String> = (0..60).map(|id| random.account_row(id)).collect();
+    apply_to_both(&format!("INSERT INTO account VALUES {}", rows.join(", ")));
     let rows: Vec<String> = (0..90)
         .map(|id| {
             format!(
@@ -367,28 +377,28 @@ fn run_seed(seed: u64, name: &str) -> Count {
             )
         })
         .collect();
-    both(&format!(
+    apply_to_both(&format!(
         "INSERT INTO entry (id, account_id, amount, currency) VALUES {}",
         rows.join(", ")
     ));
     for _ in 0..40 {
-        both(&random.change());
+        apply_to_both(&random.random_write());
     }
-    for _ in 0..STATEMENTS {
-        let (sql, is_ordered) = random.query();
+    for _ in 0..STATEMENTS_PER_SEED {
+        let (sql, is_ordered) = random.random_query();
         let (sql, parameters, format) = match random.below(3) {
             0 => (sql, Vec::new(), Format::Text),
             1 => (sql, Vec::new(), Format::Binary),
             _ => {
-                let (sql, parameters) = parametrised(&sql);
+                let (sql, parameters) = with_parameters(&sql);
                 (sql, parameters, Format::Binary)
             }
         };
-        let wrong = count.wrong.len();
+        let earlier_count = count.mismatches.len();
         count.compare(&mut pair, &sql, &parameters, is_ordered, format);
-        for what in &mut count.wrong[wrong..] {
-            what.insert_str(0, &format!("seed {seed}: "));
-            println!("{what}");
+        for mismatch in &mut count.mismatches[earlier_count..] {
+            mismatch.insert_str(0, &format!("seed {seed}: "));
+            println!("{mismatch}");
         }
     }
     count
@@ -397,17 +407,17 @@ fn run_seed(seed: u64, name: &str) -> Count {
 #[test]
 #[ignore = "needs a database server to compare with"]
 fn rewritten_statements_keep_their_parameters() {
-    let mut pair = Pair::new("steps", &["ds_0", "ds_1", "ds_2"], BANK);
-    let mut count = Count::default();
+    let mut pair = ComparedDatabases::new("steps", &["ds_0", "ds_1", "ds_2"], BANK_RULES);
+    let mut count = ComparisonStats::default();
     for table in TABLES {
-        count.change(&mut pair, table);
+        count.apply_change(&mut pair, table);
     }
     for id in 0..30 {
-        count.change(
+        count.apply_change(
             &mut pair,
             &format!("INSERT INTO account (id, small) VALUES ({id}, {id} % 7)"),
         );
-        count.change(
+        count.apply_change(
             &mut pair,
             &format!(
                 "INSERT INTO entry VALUES ({id}, {}, {id} % 11, NULL)",
@@ -440,28 +450,31 @@ fn rewritten_statements_keep_their_parameters() {
         ("CHECKSUM TABLE entry", &[]),
     ];
     for (sql, values) in statements {
-        let parameters: Vec<Parameter> = values.iter().map(|&value| number(value)).collect();
+        let parameters: Vec<Parameter> = values
+            .iter()
+            .map(|&value| integer_parameter(value))
+            .collect();
         count.compare(&mut pair, sql, &parameters, true, Format::Binary);
         count.compare(&mut pair, "SELECT * FROM entry", &[], false, Format::Text);
     }
 
     assert_eq!(count.failed, 0);
-    count.report("steps");
+    count.print_and_assert("steps");
 }
 
 /// Number of statements per seed.
-const STATEMENTS: usize = 1000;
+const STATEMENTS_PER_SEED: usize = 1000;
 
 #[test]
 #[ignore = "needs a database server to compare with"]
-fn random_statements_over_a_bank() {
+fn random_statements_match_an_unsharded_database() {
     let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "1..7".to_owned());
     let (from, to) = seeds.split_once("..").unwrap();
     let (next, to) = (AtomicU64::new(from.parse().unwrap()), to.parse().unwrap());
     // Use more threads than cores, because each run mostly waits for the server.
     let threads = 2 * thread::available_parallelism().map_or(1, usize::from);
     let run = |number: usize| {
-        let mut count = Count::default();
+        let mut count = ComparisonStats::default();
         loop {
             let seed = next.fetch_add(1, Relaxed);
             if seed >= to {
@@ -478,7 +491,7 @@ fn random_statements_over_a_bank() {
             })
             .collect();
         let counts = threads.into_iter().map(|thread| thread.join().unwrap());
-        counts.fold(Count::default(), Count::add)
+        counts.fold(ComparisonStats::default(), ComparisonStats::add)
     });
-    count.report("bank");
+    count.print_and_assert("bank");
 }

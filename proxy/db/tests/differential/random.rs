@@ -1,9 +1,9 @@
 //! Seeded generator of statements on the tables of the bank.
 
 /// A seeded pseudo-random number generator.
-pub struct Random(pub u64);
+pub struct StatementGenerator(pub u64);
 
-impl Random {
+impl StatementGenerator {
     pub fn below(&mut self, end: u64) -> u64 {
         self.0 = self
             .0
@@ -16,7 +16,7 @@ impl Random {
         items[self.below(items.len() as u64) as usize]
     }
 
-    pub fn account(&mut self, id: u64) -> String {
+    pub fn account_row(&mut self, id: u64) -> String {
         let names = [
             "'a'", "'A'", "'á'", "'e'", "'É'", "'z'", "'Z'", "''", "'_'", "'0'", "'b c'", "'ß'",
             "'ss'", "NULL", "'a '", "'Ω'",
@@ -51,7 +51,7 @@ impl Random {
     }
 
     /// Returns a query with a deterministic result, and whether that result is ordered.
-    pub fn query(&mut self) -> (String, bool) {
+    pub fn random_query(&mut self) -> (String, bool) {
         let plain = [
             "id", "owner", "title", "code", "kind", "balance", "small", "rate", "opened", "clock",
         ];
@@ -138,30 +138,34 @@ impl Random {
             1 => format!(" LIMIT {}", self.below(20)),
             _ => String::new(),
         };
-        let (one, two) = (self.pick(&aggregates), self.pick(&aggregates));
+        let (first_expr, second_expr) = (self.pick(&aggregates), self.pick(&aggregates));
         match self.below(41) {
-            36.. => (self.nested(), true),
+            36.. => (self.nested_query(), true),
             34.. => {
                 let key = self.pick(&exact);
                 let order = self.pick(&["", " ORDER BY 1", " ORDER BY 2 DESC, 1"]);
                 // MariaDB treats the averages 14 / 2 and 7 / 1 as distinct.
-                let one = if one.starts_with("AVG") { two } else { one };
-                let one = if one.starts_with("AVG") {
+                let first_expr = if first_expr.starts_with("AVG") {
+                    second_expr
+                } else {
+                    first_expr
+                };
+                let first_expr = if first_expr.starts_with("AVG") {
                     "MAX(id)"
                 } else {
-                    one
+                    first_expr
                 };
                 (
                     format!(
-                        "SELECT DISTINCT {one} x, COUNT(*) y FROM account WHERE {condition} GROUP BY {key}{order}"
+                        "SELECT DISTINCT {first_expr} x, COUNT(*) y FROM account WHERE {condition} GROUP BY {key}{order}"
                     ),
                     !order.is_empty() && !order.ends_with("BY 1"),
                 )
             }
-            30.. => (self.union(), true),
-            26.. => (self.tricky(), true),
-            20.. => (self.named(), true),
-            12.. => (self.join(), true),
+            30.. => (self.union_query(), true),
+            26.. => (self.cross_shard_query(), true),
+            20.. => (self.alias_query(), true),
+            12.. => (self.join_query(), true),
             0 => (format!("SELECT * FROM account WHERE {condition}"), false),
             1 | 2 => {
                 let (first, second) = (self.pick(&plain), self.pick(&plain));
@@ -180,7 +184,7 @@ impl Random {
                 true,
             ),
             4 => (
-                format!("SELECT {one}, {two} FROM account WHERE {condition}"),
+                format!("SELECT {first_expr}, {second_expr} FROM account WHERE {condition}"),
                 true,
             ),
             5 | 6 => {
@@ -192,13 +196,13 @@ impl Random {
                     2 => format!(" HAVING x > {number} OR COUNT(*) IN (1, 3)"),
                     3 => " HAVING x IS NULL OR NOT AVG(small) > 66.66666".to_owned(),
                     4 => format!(" HAVING x / COUNT(*) <> {number} AND COUNT(DISTINCT small) > 1"),
-                    5 => format!(" HAVING {one} > {two}"),
+                    5 => format!(" HAVING {first_expr} > {second_expr}"),
                     6 => format!(" HAVING ROUND(AVG(balance)) NOT BETWEEN {number} AND 100"),
                     _ => String::new(),
                 };
                 (
                     format!(
-                        "SELECT {key} k, SUM(balance) x, {one}, {two} FROM account WHERE {condition} GROUP BY {key}{having} \
+                        "SELECT {key} k, SUM(balance) x, {first_expr}, {second_expr} FROM account WHERE {condition} GROUP BY {key}{having} \
                          ORDER BY {key}{direction}{limit}"
                     ),
                     true,
@@ -206,7 +210,7 @@ impl Random {
             }
             7 => (
                 format!(
-                    "SELECT COUNT(*) c, {one} FROM account WHERE {condition} GROUP BY {}",
+                    "SELECT COUNT(*) c, {first_expr} FROM account WHERE {condition} GROUP BY {}",
                     self.pick(&plain)
                 ),
                 false,
@@ -250,7 +254,7 @@ impl Random {
     }
 
     /// Returns a query in which aliases shadow column names in every clause.
-    fn named(&mut self) -> String {
+    fn alias_query(&mut self) -> String {
         let names = ["id", "small", "balance", "opened", "x", "y"];
         let values = [
             "a.id",
@@ -276,7 +280,8 @@ impl Random {
             "MAX(id) - MIN(id)",
             "COUNT(DISTINCT small)",
         ];
-        let (one, two, three) = (self.pick(&values), self.pick(&values), self.pick(&values));
+        let (first_expr, second_expr, third_expr) =
+            (self.pick(&values), self.pick(&values), self.pick(&values));
         let (x, y) = (self.pick(&names), self.pick(&names));
         let condition = self.pick(&[
             "1 = 1",
@@ -287,24 +292,28 @@ impl Random {
         ]);
         let mut distinct = self.pick(&["", "DISTINCT "]);
         // MariaDB ignores the offset of a LIMIT when the only row is constant.
-        if [one, two, three] == ["1"; 3] {
+        if [first_expr, second_expr, third_expr] == ["1"; 3] {
             distinct = "";
         }
         let order = match self.below(4) {
             0 => format!("{x}, 1, 2, 3"),
-            1 => format!("{two} DESC, 1, 2, 3"),
+            1 => format!("{second_expr} DESC, 1, 2, 3"),
             2 => "3 DESC, 2, 1".to_owned(),
             _ => format!("{y} DESC, {x}, 1, 2, 3"),
         };
         let limit = self.pick(&["", " LIMIT 7", " LIMIT 3, 9", " LIMIT 0"]);
         match self.below(4) {
             0 | 1 => format!(
-                "SELECT {distinct}{one} AS {x}, {two} {y}, {three} FROM account a WHERE {condition} ORDER BY {order}{limit}"
+                "SELECT {distinct}{first_expr} AS {x}, {second_expr} {y}, {third_expr} FROM account a WHERE {condition} ORDER BY {order}{limit}"
             ),
             2 => {
                 let (sum, other) = (self.pick(&sums), self.pick(&sums));
                 // With DISTINCT, MariaDB 10.11 adds trailing NULL rows to the preceding group.
-                let one = if one == "-balance" { "balance" } else { one };
+                let first_expr = if first_expr == "-balance" {
+                    "balance"
+                } else {
+                    first_expr
+                };
                 let having = self.pick(&["", " HAVING COUNT(*) > 2", " HAVING y > 3"]);
                 let order = self.pick(&[
                     "1",
@@ -316,7 +325,7 @@ impl Random {
                     "MAX(id) - COUNT(*), 1",
                 ]);
                 format!(
-                    "SELECT {one} AS x, {sum} AS y, {other} FROM account a WHERE {condition} GROUP BY {one}{having} ORDER BY {order}{limit}"
+                    "SELECT {first_expr} AS x, {sum} AS y, {other} FROM account a WHERE {condition} GROUP BY {first_expr}{having} ORDER BY {order}{limit}"
                 )
             }
             _ => {
@@ -334,7 +343,7 @@ impl Random {
     }
 
     /// Returns a query that appears to be computable per shard but is not.
-    fn tricky(&mut self) -> String {
+    fn cross_shard_query(&mut self) -> String {
         let id = self.below(9);
         let pair = self.pick(&["x.small = y.small", "x.id = y.id", "x.id = y.small"]);
         let key = self.pick(&[
@@ -344,7 +353,7 @@ impl Random {
             "a.id, e.amount",
             "e.account_id, e.currency",
         ]);
-        let join = self.pick(&["JOIN", "LEFT JOIN", "RIGHT JOIN"]);
+        let join_query = self.pick(&["JOIN", "LEFT JOIN", "RIGHT JOIN"]);
         let value = self.pick(&[
             "SUM(a.small) / COUNT(*)",
             "COUNT(*) > 1",
@@ -359,14 +368,14 @@ impl Random {
                 "WITH s AS (SELECT id, small FROM account) SELECT COUNT(*) FROM s x, s y WHERE x.id = {id} AND y.id = 7"
             ),
             2 | 3 => format!(
-                "SELECT {key}, {value} FROM account a {join} entry e ON a.id = e.account_id GROUP BY {key} ORDER BY 1, 2, 3 LIMIT {}",
+                "SELECT {key}, {value} FROM account a {join_query} entry e ON a.id = e.account_id GROUP BY {key} ORDER BY 1, 2, 3 LIMIT {}",
                 self.below(99)
             ),
             4 => format!(
                 "SELECT * FROM (SELECT id, ROW_NUMBER() OVER (ORDER BY id) n FROM account) d WHERE d.id = {id}"
             ),
             5 => format!(
-                "SELECT DISTINCT {value} FROM account a {join} entry e ON a.id = e.account_id GROUP BY {key} ORDER BY 1, 2"
+                "SELECT DISTINCT {value} FROM account a {join_query} entry e ON a.id = e.account_id GROUP BY {key} ORDER BY 1, 2"
             ),
             6 => {
                 // GROUP BY prefers the column `id` to the alias.
@@ -376,13 +385,13 @@ impl Random {
                 )
             }
             _ => format!(
-                "SELECT COUNT(*), SUM(d.n) FROM (SELECT {key} k, COUNT(*) n FROM account a {join} entry e ON a.id = e.account_id GROUP BY {key}) d \
+                "SELECT COUNT(*), SUM(d.n) FROM (SELECT {key} k, COUNT(*) n FROM account a {join_query} entry e ON a.id = e.account_id GROUP BY {key}) d \
                  JOIN account b ON b.id = d.k"
             ),
         }
     }
 
-    fn union(&mut self) -> String {
+    fn union_query(&mut self) -> String {
         let id = self.below(50);
         let selects = [
             format!("SELECT id, small x FROM account WHERE id = {id}"),
@@ -393,21 +402,24 @@ impl Random {
             format!("SELECT MAX(id), small FROM account WHERE id = {id} GROUP BY small"),
         ];
         let mut pick = || selects[self.below(selects.len() as u64) as usize].clone();
-        let (one, two, three) = (pick(), pick(), pick());
+        let (first_expr, second_expr, third_expr) = (pick(), pick(), pick());
         let sets = [
             self.pick(&["UNION", "UNION ALL"]),
             self.pick(&["UNION", "UNION ALL"]),
         ];
         let more = match self.below(2) {
             0 => String::new(),
-            _ => format!(" {} ({three})", sets[1]),
+            _ => format!(" {} ({third_expr})", sets[1]),
         };
         let order = self.pick(&["1, 2", "id DESC, 2", "2, id", "2 DESC, 1 LIMIT 5, 9"]);
-        format!("{one} {} {two}{more} ORDER BY {order}", sets[0])
+        format!(
+            "{first_expr} {} {second_expr}{more} ORDER BY {order}",
+            sets[0]
+        )
     }
 
     /// Returns a query with subqueries or windows.
-    fn nested(&mut self) -> String {
+    fn nested_query(&mut self) -> String {
         let inner = self.pick(&[
             "1 = 1",
             "e.amount > 20",
@@ -446,16 +458,16 @@ impl Random {
                 );
             }
             _ => {
-                let join = self.pick(&["JOIN", "LEFT JOIN", "RIGHT JOIN"]);
+                let join_query = self.pick(&["JOIN", "LEFT JOIN", "RIGHT JOIN"]);
                 let filter = self.pick(&[
                     "a.id < 9",
                     "b.small > 1",
                     "b.id IS NULL",
                     "IFNULL(a.small, 0) = 0",
                 ]);
-                let place = self.pick(&["WHERE", "AND"]);
+                let clause = self.pick(&["WHERE", "AND"]);
                 return format!(
-                    "SELECT a.id, b.id, b.{other} FROM account a {join} account b ON a.{other} = b.{other} AND a.id > b.id {place} {filter} ORDER BY 1, 2"
+                    "SELECT a.id, b.id, b.{other} FROM account a {join_query} account b ON a.{other} = b.{other} AND a.id > b.id {clause} {filter} ORDER BY 1, 2"
                 );
             }
         };
@@ -463,8 +475,8 @@ impl Random {
     }
 
     /// Returns an arbitrary join, whose rows may or may not be colocated.
-    fn join(&mut self) -> String {
-        let ons = [
+    fn join_query(&mut self) -> String {
+        let join_conditions = [
             "a.id = e.account_id",
             "a.id = e.id",
             "e.account_id = a.id AND e.amount > 9",
@@ -472,7 +484,7 @@ impl Random {
             "a.id = e.account_id AND a.id IN (5, 6)",
             "a.small = e.amount",
         ];
-        let thirds = [
+        let third_tables = [
             ("account b", "b.id = a.id"),
             ("account b", "b.id = e.account_id"),
             ("account b", "b.id = e.id"),
@@ -495,7 +507,7 @@ impl Random {
                 "b.id = e.account_id AND b.small > 0",
             ),
         ];
-        let wheres = [
+        let filters = [
             "1 = 1",
             "a.id = 5",
             "e.account_id = 5",
@@ -515,11 +527,11 @@ impl Random {
         ];
         let kinds = ["JOIN", "LEFT JOIN", "RIGHT JOIN", "JOIN"];
         let (first, second) = (self.pick(&kinds), self.pick(&kinds));
-        let on = self.pick(&ons);
+        let on = self.pick(&join_conditions);
         let third = match self.below(3) {
             0 => String::new(),
             1 => {
-                let (table, by) = thirds[self.below(thirds.len() as u64) as usize];
+                let (table, by) = third_tables[self.below(third_tables.len() as u64) as usize];
                 format!(" {second} {table} ON {by}")
             }
             // Nest a join inside the nullable side.
@@ -529,19 +541,19 @@ impl Random {
                     "b.id = e.account_id AND b.id = 5",
                     "b.id = e.id",
                 ]);
-                let condition = self.pick(&wheres);
+                let condition = self.pick(&filters);
                 return format!(
                     "SELECT COUNT(*), SUM(a.id), SUM(e.id), SUM(b.id) FROM account a {first} (entry e {second} account b ON {by}) ON {on} WHERE {condition}"
                 );
             }
         };
-        let condition = self.pick(&wheres);
+        let condition = self.pick(&filters);
         format!(
             "SELECT COUNT(*), SUM(a.id), SUM(e.id), SUM(a.balance) FROM account a {first} entry e ON {on}{third} WHERE {condition}"
         )
     }
 
-    pub fn change(&mut self) -> String {
+    pub fn random_write(&mut self) -> String {
         let id = self.below(80);
         match self.below(19) {
             16 => format!(
@@ -599,8 +611,8 @@ impl Random {
             3 => format!("DELETE FROM account WHERE id IN ({id}, {})", self.below(80)),
             4 => format!(
                 "REPLACE INTO account VALUES {}, {}",
-                self.account(id),
-                self.account(id + 100)
+                self.account_row(id),
+                self.account_row(id + 100)
             ),
             _ => format!(
                 "INSERT INTO entry VALUES ({}, {id}, {}, 'EUR')",

@@ -17,7 +17,7 @@ fn is_integer(kind: u8) -> bool {
 }
 
 /// Returns the name, type and scale of a column.
-fn describe(column: &Column, is_computed: bool) -> (String, u8, u8) {
+fn column_signature(column: &Column, is_computed: bool) -> (String, u8, u8) {
     let kind = match column.kind {
         kind if is_computed && is_integer(kind) => 8,
         254 if is_computed => 253,
@@ -29,7 +29,7 @@ fn describe(column: &Column, is_computed: bool) -> (String, u8, u8) {
 }
 
 /// Converts a binary row to text that does not depend on the width of its integers.
-fn decode(columns: &[Column], payload: &[u8]) -> Vec<String> {
+fn binary_row_to_text(columns: &[Column], payload: &[u8]) -> Vec<String> {
     let kind = |column: &Column| (column.kind, column.flags & UNSIGNED != 0);
     let types: Vec<_> = columns.iter().map(kind).collect();
     let values = read_binary_row(payload, &types).unwrap().into_iter();
@@ -47,7 +47,7 @@ fn decode(columns: &[Column], payload: &[u8]) -> Vec<String> {
     texts.collect()
 }
 
-fn rows(result: &QueryResult, format: Format) -> Vec<Vec<String>> {
+fn decoded_rows(result: &QueryResult, format: Format) -> Vec<Vec<String>> {
     let text = |value: Option<&[u8]>| value.unwrap_or(b"NULL").escape_ascii().to_string();
     let decoded = |payload: &Vec<u8>| match format {
         Format::Text => read_text_row(payload)
@@ -55,14 +55,17 @@ fn rows(result: &QueryResult, format: Format) -> Vec<Vec<String>> {
             .into_iter()
             .map(text)
             .collect(),
-        Format::Binary => decode(&result.columns, payload),
+        Format::Binary => binary_row_to_text(&result.columns, payload),
     };
     let mut rows: Vec<Vec<String>> = result.payloads.iter().map(decoded).collect();
     // MySQL pads the result of CASE to its declared scale only in a temporary table.
-    for (at, column) in result.columns.iter().enumerate() {
+    for (index, column) in result.columns.iter().enumerate() {
         if is_mysql() && column.kind == DECIMAL && column.name.starts_with(b"CASE") {
-            for row in rows.iter_mut().filter(|row| row[at].contains('.')) {
-                row[at] = row[at].trim_end_matches('0').trim_end_matches('.').into();
+            for row in rows.iter_mut().filter(|row| row[index].contains('.')) {
+                row[index] = row[index]
+                    .trim_end_matches('0')
+                    .trim_end_matches('.')
+                    .into();
             }
         }
     }
@@ -70,35 +73,36 @@ fn rows(result: &QueryResult, format: Format) -> Vec<Vec<String>> {
 }
 
 /// Describes the difference between two results, if there is one.
-pub fn difference(
+pub fn describe_difference(
     plain: &QueryResult,
-    other: &QueryResult,
+    proxied: &QueryResult,
     is_ordered: bool,
     format: Format,
 ) -> Option<String> {
-    let is_computed = |at: usize| {
-        let column = plain.columns.get(at);
-        column.is_none_or(|it| it.schema.is_empty() || it.original_table.is_empty())
+    let is_computed = |index: usize| {
+        let column = plain.columns.get(index);
+        column.is_none_or(|column| column.schema.is_empty() || column.original_table.is_empty())
     };
-    let [wanted, found] = [plain, other].map(|result| {
+    let [wanted, found] = [plain, proxied].map(|result| {
         let columns = result.columns.iter().enumerate();
-        let described = columns.map(|(at, column)| describe(column, is_computed(at)));
+        let described = columns.map(|(index, column)| column_signature(column, is_computed(index)));
         described.collect::<Vec<_>>()
     });
     if wanted != found {
         return Some(format!("columns {found:?}, not {wanted:?}"));
     }
-    let [mut wanted, mut found] = [plain, other].map(|result| rows(result, format));
+    let [mut wanted, mut found] = [plain, proxied].map(|result| decoded_rows(result, format));
     if !is_ordered {
         wanted.sort();
         found.sort();
     }
-    let at = (0..wanted.len().max(found.len())).find(|&at| wanted.get(at) != found.get(at))?;
+    let index =
+        (0..wanted.len().max(found.len())).find(|&index| wanted.get(index) != found.get(index))?;
     Some(format!(
-        "{} rows, not {}; row {at} is {:?}, not {:?}",
+        "{} rows, not {}; row {index} is {:?}, not {:?}",
         found.len(),
         wanted.len(),
-        found.get(at),
-        wanted.get(at)
+        found.get(index),
+        wanted.get(index)
     ))
 }

@@ -3,10 +3,11 @@
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
-use diwan_mysql::auth::prove;
+use diwan_mysql::auth::compute_auth_response;
 use diwan_mysql::{
-    Capabilities, ChangeUser, Command, Done, Execute, Fetch, Greeting, Login, Parameter, Prepared,
-    Reply, ServerError, read_column_count, read_text_row, write_packet,
+    AuthReply, Capabilities, ChangeUser, Command, ExecuteRequest, FetchRequest, Login, OkPacket,
+    Parameter, PrepareResponse, ServerError, ServerHandshake, read_column_count, read_text_row,
+    write_packet,
 };
 use diwan_testkit::wait_timeout;
 
@@ -20,7 +21,7 @@ pub struct QueryResult {
     /// The rows as they were received.
     pub payloads: Vec<Vec<u8>>,
     pub columns: Vec<Column>,
-    pub done: Done,
+    pub done: OkPacket,
 }
 
 impl QueryResult {
@@ -31,26 +32,26 @@ impl QueryResult {
     }
 }
 
-pub struct Client {
+pub struct TestClient {
     stream: TcpStream,
     pub id: u32,
     sequence: u8,
 }
 
-impl Client {
+impl TestClient {
     pub fn connect(
         address: SocketAddr,
         user: &str,
         password: &str,
         database: &str,
     ) -> io::Result<Self> {
-        Self::connect_by(None, address, user, password, database)
+        Self::connect_with_plugin(None, address, user, password, database)
     }
 
     /// Connects with a specific authentication plugin. Like MySQL's clients, sends no initial proof
     /// if the server names another plugin.
-    pub fn connect_by(
-        own_plugin: Option<&str>,
+    pub fn connect_with_plugin(
+        client_plugin: Option<&str>,
         address: SocketAddr,
         user: &str,
         password: &str,
@@ -64,13 +65,14 @@ impl Client {
             id: 0,
             sequence: 0,
         };
-        let greeting = Greeting::read(&client.read()?).map_err(io::Error::other)?;
-        client.id = greeting.connection;
-        let proof = match own_plugin {
-            Some(own) if own.as_bytes() != greeting.plugin => Vec::new(),
-            _ => prove(&greeting.plugin, password.as_bytes(), &greeting.salt).unwrap(),
+        let handshake = ServerHandshake::read(&client.read()?).map_err(io::Error::other)?;
+        client.id = handshake.connection;
+        let proof = match client_plugin {
+            Some(name) if name.as_bytes() != handshake.plugin => Vec::new(),
+            _ => compute_auth_response(&handshake.plugin, password.as_bytes(), &handshake.salt)
+                .unwrap(),
         };
-        let plugin = own_plugin.map_or(greeting.plugin, |own| own.as_bytes().to_vec());
+        let plugin = client_plugin.map_or(handshake.plugin, |name| name.as_bytes().to_vec());
         let login = Login {
             capabilities: Capabilities::PROTOCOL_41
                 | Capabilities::TRANSACTIONS
@@ -79,36 +81,36 @@ impl Client {
                 | Capabilities::MULTI_RESULTS
                 | Capabilities::SESSION_TRACK
                 | Capabilities::DEPRECATE_EOF,
-            extended: greeting.extended
+            extended_capabilities: handshake.extended_capabilities
                 & (Capabilities::EXTENDED_BULK | Capabilities::EXTENDED_METADATA),
             packet_bytes_max: 1 << 24,
             charset: 45,
             user: user.as_bytes().to_vec(),
-            proof,
+            auth_response: proof,
             database: database.as_bytes().to_vec(),
             plugin,
             ..Login::default()
         };
         client.write(&login.write(), 1)?;
-        client.prove(password)?;
+        client.authenticate(password)?;
         Ok(client)
     }
 
     /// Responds to authentication requests until the server accepts or rejects the login.
-    fn prove(&mut self, password: &str) -> io::Result<()> {
+    fn authenticate(&mut self, password: &str) -> io::Result<()> {
         loop {
             let reply = self.read()?;
-            match Reply::read(&reply).map_err(io::Error::other)? {
-                Reply::Ok => return Ok(()),
-                Reply::Error(..) => {
+            match AuthReply::read(&reply).map_err(io::Error::other)? {
+                AuthReply::Ok => return Ok(()),
+                AuthReply::Error(..) => {
                     let error = ServerError::read(&reply).map_err(io::Error::other)?;
                     return Err(io::Error::other(error));
                 }
-                Reply::Switch { plugin, salt } => {
-                    let proof = prove(&plugin, password.as_bytes(), &salt).unwrap();
+                AuthReply::Switch { plugin, salt } => {
+                    let proof = compute_auth_response(&plugin, password.as_bytes(), &salt).unwrap();
                     self.write(&proof, self.sequence)?;
                 }
-                Reply::More(_) => {}
+                AuthReply::More(_) => {}
             }
         }
     }
@@ -121,13 +123,13 @@ impl Client {
         password: &str,
         database: &str,
     ) -> io::Result<()> {
-        let wish = ChangeUser {
+        let request = ChangeUser {
             user: user.as_bytes().to_vec(),
             database: database.as_bytes().to_vec(),
             ..ChangeUser::default()
         };
-        self.write(&wish.write(&[], plugin.as_bytes()), 0)?;
-        self.prove(password)
+        self.write(&request.write(&[], plugin.as_bytes()), 0)?;
+        self.authenticate(password)
     }
 
     fn read(&mut self) -> io::Result<Vec<u8>> {
@@ -152,12 +154,12 @@ impl Client {
     }
 
     /// Returns true if the connection closes without delivering another packet.
-    pub fn is_ended(&mut self) -> bool {
+    pub fn is_closed(&mut self) -> bool {
         self.read().is_err()
     }
 
     /// Sends a command without reading a response.
-    pub fn write_only(&mut self, payload: &[u8]) {
+    pub fn send_command(&mut self, payload: &[u8]) {
         // The proxy may have closed the session.
         let _ = self.write(payload, 0);
     }
@@ -168,13 +170,13 @@ impl Client {
         self.read()
     }
 
-    fn answer(&mut self) -> io::Result<Result<QueryResult, ServerError>> {
+    fn read_response(&mut self) -> io::Result<Result<QueryResult, ServerError>> {
         let first = self.read()?;
         if let Ok(error) = ServerError::read(&first) {
             return Ok(Err(error));
         }
         if first[0] == 0 {
-            let done = Done::read(&first).map_err(io::Error::other)?;
+            let done = OkPacket::read(&first).map_err(io::Error::other)?;
             return Ok(Ok(QueryResult {
                 done,
                 ..QueryResult::default()
@@ -184,19 +186,21 @@ impl Client {
         for _ in 0..read_column_count(&first).map_err(io::Error::other)? {
             columns.push(Column::read(&self.read()?).unwrap());
         }
-        Ok(self.rows()?.map(|result| QueryResult { columns, ..result }))
+        Ok(self
+            .read_rows()?
+            .map(|result| QueryResult { columns, ..result }))
     }
 
-    fn rows(&mut self) -> io::Result<Result<QueryResult, ServerError>> {
-        let mut answer = QueryResult::default();
+    fn read_rows(&mut self) -> io::Result<Result<QueryResult, ServerError>> {
+        let mut result = QueryResult::default();
         loop {
             let payload = self.read()?;
             if let Ok(error) = ServerError::read(&payload) {
                 return Ok(Err(error));
             }
-            if Done::ends_rows(&payload) {
-                answer.done = Done::read(&payload).map_err(io::Error::other)?;
-                return Ok(Ok(answer));
+            if OkPacket::ends_rows(&payload) {
+                result.done = OkPacket::read(&payload).map_err(io::Error::other)?;
+                return Ok(Ok(result));
             }
             let text = |value: Option<&[u8]>| match value {
                 Some(value) => String::from_utf8_lossy(value).into_owned(),
@@ -211,20 +215,20 @@ impl Client {
                     .map(text)
                     .collect(),
             };
-            answer.rows.push(row);
-            answer.payloads.push(payload);
+            result.rows.push(row);
+            result.payloads.push(payload);
         }
     }
 
     /// Runs a statement. The outer error means that the connection was lost.
     pub fn try_query(&mut self, sql: &str) -> io::Result<Result<QueryResult, ServerError>> {
         self.write(&[&[Command::QUERY][..], sql.as_bytes()].concat(), 0)?;
-        self.answer()
+        self.read_response()
     }
 
     /// Reads the next result of a multi-statement query.
-    pub fn next(&mut self) -> Result<QueryResult, ServerError> {
-        self.answer().unwrap()
+    pub fn next_result(&mut self) -> Result<QueryResult, ServerError> {
+        self.read_response().unwrap()
     }
 
     pub fn query(&mut self, sql: &str) -> Result<QueryResult, ServerError> {
@@ -233,38 +237,38 @@ impl Client {
     }
 
     /// Runs a statement that must succeed.
-    pub fn ok(&mut self, sql: &str) -> QueryResult {
+    pub fn query_ok(&mut self, sql: &str) -> QueryResult {
         self.query(sql)
             .unwrap_or_else(|error| panic!("{sql}: {error}"))
     }
 
     /// Creates an empty database, replacing any that has this name.
-    pub fn recreate(&mut self, name: &str) {
-        self.ok(&format!("DROP DATABASE IF EXISTS `{name}`"));
-        self.ok(&format!("CREATE DATABASE `{name}` CHARACTER SET utf8mb4"));
+    pub fn recreate_database(&mut self, name: &str) {
+        self.query_ok(&format!("DROP DATABASE IF EXISTS `{name}`"));
+        self.query_ok(&format!("CREATE DATABASE `{name}` CHARACTER SET utf8mb4"));
     }
 
     /// Runs a statement and returns its formatted rows.
-    pub fn text(&mut self, sql: &str) -> String {
-        self.ok(sql).text()
+    pub fn query_text(&mut self, sql: &str) -> String {
+        self.query_ok(sql).text()
     }
 
     /// Runs a statement that must fail and returns its error number.
-    pub fn error(&mut self, sql: &str) -> u16 {
+    pub fn query_error(&mut self, sql: &str) -> u16 {
         match self.query(sql) {
-            Ok(answer) => panic!("{sql}: {answer:?}"),
+            Ok(result) => panic!("{sql}: {result:?}"),
             Err(error) => error.number,
         }
     }
 
     /// Prepares a statement and returns its ID and parameter count.
-    pub fn prepare(&mut self, sql: &str) -> Result<Prepared, ServerError> {
+    pub fn prepare(&mut self, sql: &str) -> Result<PrepareResponse, ServerError> {
         let payload = [&[Command::STMT_PREPARE][..], sql.as_bytes()].concat();
         let reply = self.command(&payload).unwrap();
         if let Ok(error) = ServerError::read(&reply) {
             return Err(error);
         }
-        let prepared = Prepared::read(&reply).unwrap();
+        let prepared = PrepareResponse::read(&reply).unwrap();
         for _ in 0..prepared.parameters + prepared.columns {
             self.read().unwrap();
         }
@@ -272,8 +276,9 @@ impl Client {
     }
 
     pub fn fetch(&mut self, statement: u32, rows: u32) -> Result<QueryResult, ServerError> {
-        self.write(&Fetch { statement, rows }.write(), 0).unwrap();
-        self.rows().unwrap()
+        self.write(&FetchRequest { statement, rows }.write(), 0)
+            .unwrap();
+        self.read_rows().unwrap()
     }
 
     pub fn execute(
@@ -282,8 +287,8 @@ impl Client {
         parameters: &[Parameter],
     ) -> Result<QueryResult, ServerError> {
         let parameters: Vec<&Parameter> = parameters.iter().collect();
-        self.write(&Execute::write(statement, &parameters), 0)
+        self.write(&ExecuteRequest::write(statement, &parameters), 0)
             .unwrap();
-        self.answer().unwrap()
+        self.read_response().unwrap()
     }
 }

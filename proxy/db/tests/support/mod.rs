@@ -7,23 +7,23 @@ mod servers;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use diwan_db::{Proxy, StartOptions, load};
+use diwan_db::{Proxy, StartOptions, load_settings};
 use diwan_net::ServerTls;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-pub use client::{Client, QueryResult};
-pub use relay::{Relay, Watch};
-pub use servers::{Server, is_mysql, servers};
+pub use client::{QueryResult, TestClient};
+pub use relay::{Relay, Trigger};
+pub use servers::{Server, is_mysql, shared_servers};
 
 /// Returns a ShardingSphere configuration. `account`, `transfer` and `item` are sharded by ID,
 /// `rate` is a broadcast table, and other tables are on a single database.
-pub fn configuration(addresses: &[SocketAddr], database: &str) -> String {
+pub fn bank_configuration(addresses: &[SocketAddr], database: &str) -> String {
     let mut text = "databaseName: bank\ndataSources:\n".to_owned();
-    for (at, address) in addresses.iter().enumerate() {
+    for (index, address) in addresses.iter().enumerate() {
         text += &format!(
-            "  ds_{at}:\n    url: jdbc:mysql://{address}/{database}?useSSL=false\n    username: root\n    password:\n    maxPoolSize: 20\n"
+            "  ds_{index}:\n    url: jdbc:mysql://{address}/{database}?useSSL=false\n    username: root\n    password:\n    maxPoolSize: 20\n"
         );
     }
     let last = addresses.len() - 1;
@@ -44,54 +44,57 @@ pub fn configuration(addresses: &[SocketAddr], database: &str) -> String {
 }
 
 /// Removes the rules from a configuration, for use with a single database.
-pub fn alone(text: String) -> String {
+pub fn without_rules(text: String) -> String {
     let (sources, _) = text.split_once("rules:").unwrap();
     let (_, users) = text.split_once("authority:").unwrap();
     format!("{sources}authority:{users}")
 }
 
 /// Writes a configuration file into a directory.
-pub fn write(folder: &Path, text: &str) -> PathBuf {
-    let path = folder.join("database-bank.yaml");
+pub fn write_config(directory: &Path, text: &str) -> PathBuf {
+    let path = directory.join("database-bank.yaml");
     std::fs::write(&path, text).unwrap();
     path
 }
 
 /// A proxy that runs in the test process.
-pub struct Running {
+pub struct RunningProxy {
     pub address: SocketAddr,
     pub proxy: Proxy,
     pub runtime: Runtime,
     pub folder: TempDir,
 }
 
-impl Running {
+impl RunningProxy {
     /// Creates the database `name` on each shared server and starts a proxy for them.
     pub fn start(name: &str) -> Self {
-        Self::in_front_of(&servers().map(Server::address), name)
+        Self::start_for_addresses(&shared_servers().map(Server::address), name)
     }
 
-    pub fn in_front_of(addresses: &[SocketAddr], name: &str) -> Self {
-        for server in servers() {
+    pub fn start_for_addresses(addresses: &[SocketAddr], name: &str) -> Self {
+        for server in shared_servers() {
             let mut client = server.client("");
-            client.recreate(name);
+            client.recreate_database(name);
         }
-        Self::with(addresses, name, |text| text, None)
+        Self::start_with(addresses, name, |text| text, None)
     }
 
-    /// Starts a proxy for existing databases, with a modified [`configuration`].
-    pub fn with(
+    /// Starts a proxy for existing databases, with a modified [`bank_configuration`].
+    pub fn start_with(
         addresses: &[SocketAddr],
         name: &str,
         change: impl Fn(String) -> String,
         tls: Option<ServerTls>,
     ) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let path = write(folder.path(), &change(configuration(addresses, name)));
-        let (settings, _) = load(&path).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = write_config(
+            directory.path(),
+            &change(bank_configuration(addresses, name)),
+        );
+        let (settings, _) = load_settings(&path).unwrap();
         let runtime = Runtime::new().unwrap();
         let options = StartOptions {
-            data: Some(folder.path().join("data")),
+            data: Some(directory.path().join("data")),
             tls,
             ..StartOptions::default()
         };
@@ -104,25 +107,29 @@ impl Running {
             address,
             proxy,
             runtime,
-            folder,
+            folder: directory,
         }
     }
 
     /// Edits the configuration file and reloads it.
     pub fn reload(&self, change: impl Fn(String) -> String) -> Result<(), diwan_db::StartError> {
         let text = std::fs::read_to_string(self.folder.path().join("database-bank.yaml")).unwrap();
-        let (settings, _) = load(&write(self.folder.path(), &change(text))).unwrap();
+        let (settings, _) =
+            load_settings(&write_config(self.folder.path(), &change(text))).unwrap();
         self.runtime.block_on(self.proxy.reload(settings))
     }
 
-    pub fn client(&self) -> Client {
-        Client::connect(self.address, "root", "diwan", "bank").unwrap()
+    pub fn client(&self) -> TestClient {
+        TestClient::connect(self.address, "root", "diwan", "bank").unwrap()
     }
 }
 
 /// Starts one proxy for a single database and one for three databases.
-pub fn both(name: &str) -> [Running; 2] {
-    let several = Running::start(name);
-    let first = [servers()[0].address()];
-    [Running::with(&first, name, alone, None), several]
+pub fn start_relayed_and_sharded(name: &str) -> [RunningProxy; 2] {
+    let sharded = RunningProxy::start(name);
+    let first = [shared_servers()[0].address()];
+    [
+        RunningProxy::start_with(&first, name, without_rules, None),
+        sharded,
+    ]
 }

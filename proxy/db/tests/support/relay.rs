@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 /// A trigger that a relay waits for.
-pub struct Watch {
+pub struct Trigger {
     /// String to find in the data that the proxy sends.
     pub word: String,
     /// Whether to close all connections before forwarding the string, and to reject new ones.
@@ -16,8 +16,8 @@ pub struct Watch {
 }
 
 #[derive(Default)]
-struct State {
-    watch: Option<(Watch, Sender<()>)>,
+struct RelayState {
+    watch: Option<(Trigger, Sender<()>)>,
     is_cut: bool,
     /// The server for new connections, if it has been changed.
     target: Option<SocketAddr>,
@@ -26,14 +26,14 @@ struct State {
 
 pub struct Relay {
     pub address: SocketAddr,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<RelayState>>,
 }
 
 impl Relay {
-    pub fn to(server: SocketAddr) -> Self {
+    pub fn start(server: SocketAddr) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let state = Arc::new(Mutex::new(State::default()));
+        let state = Arc::new(Mutex::new(RelayState::default()));
         let shared = state.clone();
         thread::spawn(move || {
             for client in listener.incoming() {
@@ -50,23 +50,23 @@ impl Relay {
                 state.connections.push(client.try_clone().unwrap());
                 let (from_client, to_server) =
                     (client.try_clone().unwrap(), server.try_clone().unwrap());
-                let there = shared.clone();
-                thread::spawn(move || pass(from_client, to_server, Some(&there)));
-                thread::spawn(move || pass(server, client, None));
+                let thread_state = shared.clone();
+                thread::spawn(move || forward(from_client, to_server, Some(&thread_state)));
+                thread::spawn(move || forward(server, client, None));
             }
         });
         Self { address, state }
     }
 
     /// Sets a trigger. The receiver is notified once when it fires.
-    pub fn watch(&self, watch: Watch) -> Receiver<()> {
+    pub fn set_trigger(&self, trigger: Trigger) -> Receiver<()> {
         let (sender, receiver) = channel();
-        self.state.lock().unwrap().watch = Some((watch, sender));
+        self.state.lock().unwrap().watch = Some((trigger, sender));
         receiver
     }
 
     /// Closes all connections, but keeps accepting new ones.
-    pub fn shake(&self) {
+    pub fn drop_connections(&self) {
         for connection in self.state.lock().unwrap().connections.drain(..) {
             let _ = connection.shutdown(Shutdown::Both);
         }
@@ -78,32 +78,32 @@ impl Relay {
     }
 
     /// Makes the database reachable again.
-    pub fn mend(&self) {
+    pub fn restore(&self) {
         self.state.lock().unwrap().is_cut = false;
     }
 }
 
-fn pass(mut from: TcpStream, mut to: TcpStream, state: Option<&Mutex<State>>) {
+fn forward(mut from: TcpStream, mut to: TcpStream, state: Option<&Mutex<RelayState>>) {
     let mut buffer = [0; 16 << 10];
     while let Ok(count @ 1..) = from.read(&mut buffer) {
         let bytes = &buffer[..count];
         if let Some(state) = state {
             let mut state = state.lock().unwrap();
-            let is_there = |(watch, _): &(Watch, _)| {
-                let word = watch.word.as_bytes();
+            let is_triggered = |(trigger, _): &(Trigger, _)| {
+                let word = trigger.word.as_bytes();
                 bytes.windows(word.len()).any(|part| part == word)
             };
-            if state.watch.as_ref().is_some_and(is_there)
-                && let Some((watch, sender)) = state.watch.take()
+            if state.watch.as_ref().is_some_and(is_triggered)
+                && let Some((trigger, sender)) = state.watch.take()
             {
-                if watch.cuts {
+                if trigger.cuts {
                     state.is_cut = true;
                     for connection in state.connections.drain(..) {
                         let _ = connection.shutdown(Shutdown::Both);
                     }
                 }
                 let _ = sender.send(());
-                if watch.cuts {
+                if trigger.cuts {
                     break;
                 }
             }

@@ -11,10 +11,10 @@ use std::sync::OnceLock;
 use diwan_testkit::{eventually_within, free_port, wait_timeout};
 use tempfile::TempDir;
 
-use super::Client;
+use super::TestClient;
 
 pub struct Server {
-    folder: TempDir,
+    directory: TempDir,
     port: u16,
     options: String,
     /// Guard process that stops the server when its standard input is closed.
@@ -25,26 +25,26 @@ pub struct Server {
 const MYSQL_OPTIONS: &str =
     "--mysqlx=OFF --innodb-redo-log-capacity=8M --innodb-doublewrite=OFF --skip-log-bin";
 
-fn mysqld() -> Option<String> {
+fn mysqld_path() -> Option<String> {
     std::env::var("MYSQLD").ok()
 }
 
 pub fn is_mysql() -> bool {
-    mysqld().is_some()
+    mysqld_path().is_some()
 }
 
-fn install(folder: &Path) {
-    let log = File::create(folder.join("install.log")).unwrap();
+fn init_data_directory(directory: &Path) {
+    let log = File::create(directory.join("install.log")).unwrap();
     let user = String::from_utf8(Command::new("id").arg("-un").output().unwrap().stdout).unwrap();
     let options = if is_mysql() {
         format!("--initialize-insecure {MYSQL_OPTIONS}")
     } else {
         "--auth-root-authentication-method=normal --skip-test-db".to_owned()
     };
-    let status = Command::new(mysqld().unwrap_or_else(|| "mariadb-install-db".to_owned()))
+    let status = Command::new(mysqld_path().unwrap_or_else(|| "mariadb-install-db".to_owned()))
         .arg("--no-defaults")
-        .arg(format!("--datadir={}", folder.join("data").display()))
-        .arg(format!("--tmpdir={}", folder.display()))
+        .arg(format!("--datadir={}", directory.join("data").display()))
+        .arg(format!("--tmpdir={}", directory.display()))
         .arg(format!("--user={}", user.trim()))
         .args(options.split(' '))
         .stderr(log.try_clone().unwrap())
@@ -52,22 +52,22 @@ fn install(folder: &Path) {
         .status();
     assert!(status.unwrap().success(), "cannot create a data directory");
     // Each copy of a MySQL directory must get its own server UUID.
-    let _ = std::fs::remove_file(folder.join("data/auto.cnf"));
+    let _ = std::fs::remove_file(directory.join("data/auto.cnf"));
 }
 
 impl Server {
     /// Starts a server for one test, with these additional options.
-    pub fn with(options: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+    pub fn start_with(options: &str) -> Self {
+        let directory = tempfile::tempdir().unwrap();
         let copied = Command::new("cp")
             .arg("-a")
-            .arg(template())
-            .arg(folder.path().join("data"))
+            .arg(template_directory())
+            .arg(directory.path().join("data"))
             .status();
         assert!(copied.unwrap().success());
         let port = free_port();
         let mut server = Self {
-            folder,
+            directory,
             port,
             options: options.to_owned(),
             guard: None,
@@ -78,17 +78,17 @@ impl Server {
 
     /// Starts the server, or restarts it on the same data.
     pub fn run(&mut self) {
-        let folder = self.folder.path().display();
+        let directory = self.directory.path().display();
         let user =
             String::from_utf8(Command::new("id").arg("-un").output().unwrap().stdout).unwrap();
-        let program = mysqld().map_or("mariadbd --no-defaults".to_owned(), |path| {
+        let program = mysqld_path().map_or("mariadbd --no-defaults".to_owned(), |path| {
             format!("{path} --no-defaults {MYSQL_OPTIONS}")
         });
         // The server does not notice that its parent exits, but `read` does.
         let script = format!(
-            "{program} --datadir={folder}/data --tmpdir={folder} --user={} --bind-address=127.0.0.1 --port={} --socket={folder}/socket \
-             --pid-file={folder}/pid --innodb-buffer-pool-size=32M --max-allowed-packet=16M --innodb-lock-wait-timeout=30 --max-connections=300 {} \
-             >{folder}/log 2>&1 </dev/null & server=$!; read -r word; kill -9 $server; [ \"$word\" = keep ] || rm -rf {folder}",
+            "{program} --datadir={directory}/data --tmpdir={directory} --user={} --bind-address=127.0.0.1 --port={} --socket={directory}/socket \
+             --pid-file={directory}/pid --innodb-buffer-pool-size=32M --max-allowed-packet=16M --innodb-lock-wait-timeout=30 --max-connections=300 {} \
+             >{directory}/log 2>&1 </dev/null & server=$!; read -r word; kill -9 $server; [ \"$word\" = keep ] || rm -rf {directory}",
             user.trim(),
             self.port,
             self.options
@@ -101,7 +101,7 @@ impl Server {
 
         // A start can include crash recovery.
         eventually_within(2 * wait_timeout(), "the database server", || {
-            Client::connect(self.address(), "root", "", "")
+            TestClient::connect(self.address(), "root", "", "")
         });
     }
 
@@ -115,7 +115,7 @@ impl Server {
 
     /// Freezes the server, so that its connections stay open without a response.
     pub fn pause(&self) {
-        let pid = std::fs::read_to_string(self.folder.path().join("pid")).unwrap();
+        let pid = std::fs::read_to_string(self.directory.path().join("pid")).unwrap();
         assert!(
             Command::new("sh")
                 .args(["-c", &format!("kill -STOP {pid}")])
@@ -129,8 +129,8 @@ impl Server {
         SocketAddr::from(([127, 0, 0, 1], self.port))
     }
 
-    pub fn client(&self, database: &str) -> Client {
-        Client::connect(self.address(), "root", "", database).unwrap()
+    pub fn client(&self, database: &str) -> TestClient {
+        TestClient::connect(self.address(), "root", "", database).unwrap()
     }
 }
 
@@ -141,28 +141,28 @@ impl Drop for Server {
 }
 
 /// Returns an empty data directory, which is initialised once.
-fn template() -> PathBuf {
+fn template_directory() -> PathBuf {
     static TEMPLATE: OnceLock<(PathBuf, Child)> = OnceLock::new();
     let (template, _) = TEMPLATE.get_or_init(|| {
-        let folder = tempfile::tempdir().unwrap().keep();
-        install(&folder);
+        let directory = tempfile::tempdir().unwrap().keep();
+        init_data_directory(&directory);
         // Statics are never dropped, so a guard process removes the directory.
-        let script = format!("cat >/dev/null; rm -rf '{}'", folder.display());
+        let script = format!("cat >/dev/null; rm -rf '{}'", directory.display());
         let guard = Command::new("sh")
             .args(["-c", &script])
             .stdin(Stdio::piped())
             .spawn();
-        (folder, guard.unwrap())
+        (directory, guard.unwrap())
     });
     template.join("data")
 }
 
 /// Returns three servers that all tests share. Each test uses its own databases on them.
-pub fn servers() -> [&'static Server; 3] {
+pub fn shared_servers() -> [&'static Server; 3] {
     static SERVERS: OnceLock<[Server; 3]> = OnceLock::new();
     let servers = SERVERS.get_or_init(|| {
         // A server with a binary log uses a different code path to prepare and commit.
-        ["", "--log-bin --server-id=7 --sync-binlog=1", ""].map(Server::with)
+        ["", "--log-bin --server-id=7 --sync-binlog=1", ""].map(Server::start_with)
     });
     servers.each_ref()
 }

@@ -7,19 +7,27 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use super::{AccessLog, Entry, Form, date};
+use super::{AccessLog, AccessLogEntry, LogFormat, format_timestamp};
 use crate::config::Section;
 
-pub(super) const TRACE: &str = "rpc_trace_context.sofaTraceId";
-const SPAN: &str = "rpc_trace_context.sofaRpcId";
+pub(super) const TRACE_ID_HEADER: &str = "rpc_trace_context.sofaTraceId";
+const SPAN_ID_HEADER: &str = "rpc_trace_context.sofaRpcId";
 const BAGGAGE: &str = "rpc_trace_context.sofaPenAttrs";
 const CALLER: &str = "rpc_trace_context.sofaCallerApp";
 const METHOD: &str = "sofa_head_method_name";
-pub(super) const HEADERS: [&str; 7] = [TRACE, SPAN, BAGGAGE, CALLER, METHOD, "method", "service"];
+pub(super) const HEADERS: [&str; 7] = [
+    TRACE_ID_HEADER,
+    SPAN_ID_HEADER,
+    BAGGAGE,
+    CALLER,
+    METHOD,
+    "method",
+    "service",
+];
 
 /// The side of a call on which a listener runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(crate) enum CallSide {
     /// The caller's sidecar (`type: egress`).
     Caller,
     /// The server's sidecar (`type: ingress`).
@@ -28,35 +36,35 @@ pub(crate) enum Side {
 
 /// The client and server digest logs configured by `tracing`.
 #[derive(Clone, Debug)]
-pub(crate) struct Digests {
+pub(crate) struct DigestLogs {
     caller: AccessLog,
     server: AccessLog,
 }
 
-impl Digests {
+impl DigestLogs {
     /// Parses the configuration of the SOFATracer driver.
     pub(crate) fn read(section: &Section<'_>) -> Option<Self> {
-        let folder = section
+        let directory = section
             .text("log_path")
-            .map_or_else(default_folder, str::to_owned);
+            .map_or_else(default_directory, str::to_owned);
         let start = |name: &str, side| {
             // MOSN simply concatenates the directory and the file name.
-            let path = format!("{}/{name}", folder.trim_end_matches('/'));
-            AccessLog::start(path, Form::Digest(side))
+            let path = format!("{}/{name}", directory.trim_end_matches('/'));
+            AccessLog::start(path, LogFormat::Digest(side))
         };
-        let logs = start("rpc-client-digest.log", Side::Caller)
-            .and_then(|caller| Ok((caller, start("rpc-server-digest.log", Side::Server)?)));
+        let logs = start("rpc-client-digest.log", CallSide::Caller)
+            .and_then(|caller| Ok((caller, start("rpc-server-digest.log", CallSide::Server)?)));
         match logs {
             Ok((caller, server)) => Some(Self { caller, server }),
             Err(error) => {
-                section.error("log_path", format!("{folder}: {error}"));
+                section.error("log_path", format!("{directory}: {error}"));
                 None
             }
         }
     }
 
     /// Returns the digest log for a listener of the given `type`.
-    pub(crate) fn of(&self, kind: &str) -> Option<AccessLog> {
+    pub(crate) fn for_listener_type(&self, kind: &str) -> Option<AccessLog> {
         match kind {
             "egress" => Some(self.caller.clone()),
             "ingress" => Some(self.server.clone()),
@@ -65,18 +73,24 @@ impl Digests {
     }
 }
 
-fn default_folder() -> String {
+fn default_directory() -> String {
     let home = std::env::var("HOME").unwrap_or_else(|_| ".".to_owned());
     format!("{home}/logs/tracelog/mosn")
 }
 
-pub(super) fn write(line: &mut String, side: Side, entry: &Entry, code: u16, took: Duration) {
+pub(super) fn write_digest(
+    line: &mut String,
+    side: CallSide,
+    entry: &AccessLogEntry,
+    code: u16,
+    duration: Duration,
+) {
     let header = |name: &str| match entry.header(name) {
         "-" => String::new(),
         value => value.to_owned(),
     };
-    let time = |time| date(time).replace('/', "-");
-    let ended = time(entry.started + took);
+    let time = |time| format_timestamp(time).replace('/', "-");
+    let ended = time(entry.started + duration);
     let method = match header(METHOD) {
         method if method.is_empty() => header("method"),
         method => method,
@@ -86,14 +100,14 @@ pub(super) fn write(line: &mut String, side: Side, entry: &Entry, code: u16, too
     put("timestamp", ended.clone());
     put(
         "traceId",
-        match header(TRACE) {
-            id if id.is_empty() => new_id(entry),
+        match header(TRACE_ID_HEADER) {
+            id if id.is_empty() => generate_trace_id(entry),
             id => id,
         },
     );
     put(
         "spanId",
-        match header(SPAN) {
+        match header(SPAN_ID_HEADER) {
             id if id.is_empty() => "0".to_owned(),
             id => id,
         },
@@ -108,17 +122,17 @@ pub(super) fn write(line: &mut String, side: Side, entry: &Entry, code: u16, too
         "mosn.data.timestamp",
         format!("[{},{ended}]", time(entry.started)),
     );
-    put("result.code", result(code).to_owned());
-    let millis = took.as_millis().to_string();
+    put("result.code", result_code(code).to_owned());
+    let millis = duration.as_millis().to_string();
     let (host, peer) = (entry.host.clone().unwrap_or_default(), entry.peer);
     match side {
-        Side::Server => {
+        CallSide::Server => {
             put("span.kind", "server".to_owned());
             put("remote.ip", peer.to_string());
             put("remote.app", header(CALLER));
             put("server.duration", millis);
         }
-        Side::Caller => {
+        CallSide::Caller => {
             put("span.kind", "client".to_owned());
             put("invoke.type", "sync".to_owned());
             put("router.record", String::new());
@@ -131,7 +145,7 @@ pub(super) fn write(line: &mut String, side: Side, entry: &Entry, code: u16, too
     *line += &Value::Object(fields).to_string();
 }
 
-fn result(code: u16) -> &'static str {
+fn result_code(code: u16) -> &'static str {
     match code {
         200 => "00",
         504 => "03",
@@ -142,7 +156,7 @@ fn result(code: u16) -> &'static str {
 
 /// Generates a SOFATracer trace ID from address, time, counter and process ID, for a call that has
 /// none. The ID is not added to the call.
-fn new_id(entry: &Entry) -> String {
+fn generate_trace_id(entry: &AccessLogEntry) -> String {
     static NEXT: AtomicU32 = AtomicU32::new(1000);
     let ip = match entry.peer.ip() {
         std::net::IpAddr::V4(ip) => u32::from(ip),

@@ -3,7 +3,7 @@ use serde_json::{Map, Value as Json, json};
 use crate::config::{self, Node, Snapshot, Value};
 
 /// Returns the configuration in the format of MOSN's `config_dump`, or `None` for an unknown query.
-pub(super) fn config(snapshot: &Snapshot, query: &[(&str, &str)]) -> Option<String> {
+pub(super) fn dump_config(snapshot: &Snapshot, query: &[(&str, &str)]) -> Option<String> {
     let tree = &snapshot.tree;
     let server = tree.get("servers").and_then(Node::first);
     let by_name = |list: Option<&Node>, key: &str| {
@@ -34,7 +34,7 @@ pub(super) fn config(snapshot: &Snapshot, query: &[(&str, &str)]) -> Option<Stri
         }
         rest
     };
-    let found = match query {
+    let selected = match query {
         [] => {
             json!({ "mosn_config": rest(), "listener": listeners, "cluster": clusters, "routers": routers })
         }
@@ -47,7 +47,7 @@ pub(super) fn config(snapshot: &Snapshot, query: &[(&str, &str)]) -> Option<Stri
         [("cluster", name)] => clusters.get(name).cloned().unwrap_or_default(),
         _ => return None,
     };
-    Some(found.to_string())
+    Some(selected.to_string())
 }
 
 /// Converts a configuration node to JSON, redacting private keys and the secrets in key sets.
@@ -57,7 +57,7 @@ fn to_json(node: &Node) -> Json {
     })
 }
 
-pub(super) fn environment(query: &[(&str, &str)]) -> String {
+pub(super) fn dump_environment(query: &[(&str, &str)]) -> String {
     let mut env = Map::new();
     let mut not_found = Vec::new();
     for (_, name) in query.iter().filter(|(key, _)| *key == "key") {

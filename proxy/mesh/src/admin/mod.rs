@@ -11,12 +11,12 @@ use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
-use diwan_http::server::serve_in;
+use diwan_http::server::serve_with_pool;
 use diwan_net::Listening;
 use diwan_net::admission::ConnectionPool;
 use tokio::net::TcpListener;
 
-use crate::mesh::Inner;
+use crate::mesh::MeshInner;
 
 const APIS: [&str; 12] = [
     "version",
@@ -40,14 +40,18 @@ static CONNECTIONS: ConnectionPool = ConnectionPool::new("mesh-admin");
 
 /// The set of endpoints that a port serves.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Pages {
+pub(crate) enum Endpoints {
     Admin,
     /// Only the metrics endpoint, at this path.
     Prometheus(String),
 }
 
 /// Serves a port until a reload replaces it.
-pub(crate) async fn serve(mesh: Arc<Inner>, pages: Pages, listener: Listening) {
+pub(crate) async fn serve_admin_port(
+    mesh: Arc<MeshInner>,
+    endpoints: Endpoints,
+    listener: Listening,
+) {
     let Listening::Tcp(listener) = listener else {
         return;
     };
@@ -55,20 +59,27 @@ pub(crate) async fn serve(mesh: Arc<Inner>, pages: Pages, listener: Listening) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "failed to start the admin listener"),
     };
-    let handler = move |request: Request| async move { respond(&mesh, &pages, request).await };
-    serve_in(&CONNECTIONS, listener, Router::new().fallback(handler)).await;
+    let handler =
+        move |request: Request| async move { handle_request(&mesh, &endpoints, request).await };
+    serve_with_pool(&CONNECTIONS, listener, Router::new().fallback(handler)).await;
 }
 
-async fn respond(mesh: &Arc<Inner>, pages: &Pages, request: Request) -> (StatusCode, String) {
-    let (status, text) = match pages {
-        Pages::Prometheus(path) if request.uri().path() == path => (200, stats::prometheus(mesh)),
-        Pages::Prometheus(_) => (404, String::new()),
-        Pages::Admin => admin(mesh, request).await,
+async fn handle_request(
+    mesh: &Arc<MeshInner>,
+    endpoints: &Endpoints,
+    request: Request,
+) -> (StatusCode, String) {
+    let (status, text) = match endpoints {
+        Endpoints::Prometheus(path) if request.uri().path() == path => {
+            (200, stats::render_prometheus(mesh))
+        }
+        Endpoints::Prometheus(_) => (404, String::new()),
+        Endpoints::Admin => handle_admin_request(mesh, request).await,
     };
     (StatusCode::from_u16(status).unwrap_or_default(), text)
 }
 
-async fn admin(mesh: &Arc<Inner>, request: Request) -> (u16, String) {
+async fn handle_admin_request(mesh: &Arc<MeshInner>, request: Request) -> (u16, String) {
     let (request, body) = request.into_parts();
     let uri = &request.uri;
     let query: Vec<(&str, &str)> = uri
@@ -78,19 +89,23 @@ async fn admin(mesh: &Arc<Inner>, request: Request) -> (u16, String) {
         .filter(|pair| !pair.is_empty())
         .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
         .collect();
-    let page = uri.path().strip_prefix("/api/v1/").unwrap_or(uri.path());
+    let endpoint = uri.path().strip_prefix("/api/v1/").unwrap_or(uri.path());
     let is_post = request.method == Method::POST;
-    match page {
+    match endpoint {
         "reload" if is_post => match mesh.reload(None) {
-            Ok(problems) => (200, lines(&problems) + "configuration reloaded\n"),
-            Err(problems) => (
+            Ok(diagnostics) => (
+                200,
+                format_diagnostics(&diagnostics) + "configuration reloaded\n",
+            ),
+            Err(diagnostics) => (
                 400,
-                lines(&problems) + "reload failed; the configuration is unchanged\n",
+                format_diagnostics(&diagnostics)
+                    + "reload failed; the configuration is unchanged\n",
             ),
         },
         "update_loglevel" | "enable_log" | "disable_log" if is_post => {
             match to_bytes(body, BODY_BYTES_MAX).await {
-                Ok(body) => switches::log(mesh, page, &body),
+                Ok(body) => switches::handle_log_request(mesh, endpoint, &body),
                 Err(_) => (400, "{ \"error\": \"read body error\" }".to_owned()),
             }
         }
@@ -104,7 +119,7 @@ async fn admin(mesh: &Arc<Inner>, request: Request) -> (u16, String) {
         "states" => (200, format!("pid={}&state=6", std::process::id())),
         "get_loglevel" => {
             let level = mesh.log.borrow().level;
-            let levels = switches::LOGS.map(|log| format!("\"{log}\":\"{level}\""));
+            let levels = switches::LOG_NAMES.map(|log| format!("\"{log}\":\"{level}\""));
             (200, format!("{{{}}}", levels.join(",")))
         }
         "features" => {
@@ -117,15 +132,15 @@ async fn admin(mesh: &Arc<Inner>, request: Request) -> (u16, String) {
             let features = features.map(|name| format!("\"{name}\": false"));
             (200, format!("{{ {} }}", features.join(", ")))
         }
-        "env" => (200, dump::environment(&query)),
-        "plugin" => switches::plugin(mesh, &query),
-        "config_dump" => match dump::config(&mesh.snapshot(), &query) {
+        "env" => (200, dump::dump_environment(&query)),
+        "plugin" => switches::handle_plugin_request(mesh, &query),
+        "config_dump" => match dump::dump_config(&mesh.snapshot(), &query) {
             Some(text) => (200, text),
             None => (500, "{ \"error\": \"internal error\" }".to_owned()),
         },
-        "stats" => (200, stats::json(mesh, &query)),
-        "stats_glob" => (200, stats::glob(mesh)),
-        "/metrics" => (200, stats::prometheus(mesh)),
+        "stats" => (200, stats::render_json(mesh, &query)),
+        "stats_glob" => (200, stats::render_global(mesh)),
+        "/metrics" => (200, stats::render_prometheus(mesh)),
         _ => {
             let apis = APIS.map(|name| format!("/api/v1/{name}"));
             (200, format!("supported APIs: {}\n", apis.join(" ")))
@@ -133,9 +148,9 @@ async fn admin(mesh: &Arc<Inner>, request: Request) -> (u16, String) {
     }
 }
 
-fn lines(problems: &[crate::Diagnostic]) -> String {
-    problems
+fn format_diagnostics(diagnostics: &[crate::Diagnostic]) -> String {
+    diagnostics
         .iter()
-        .map(|problem| format!("{problem}\n"))
+        .map(|diagnostic| format!("{diagnostic}\n"))
         .collect()
 }

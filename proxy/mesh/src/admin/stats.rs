@@ -7,30 +7,30 @@ use diwan_net::Stats;
 use serde_json::{Map, Value as Json};
 
 use crate::cluster::Host;
-use crate::mesh::Inner;
-use crate::metrics::{Downstream, Durations, ShardedMetrics, Upstream};
+use crate::mesh::MeshInner;
+use crate::metrics::{Downstream, DurationHistogram, ShardedMetrics, Upstream};
 use crate::{wasm, zipkin};
 
 /// The metrics of one listener, cluster or host.
-struct Group {
+struct MetricGroup {
     kind: &'static str,
     /// Key of the group in MOSN's JSON output, such as `listener.egress`.
-    place: String,
+    json_key: String,
     labels: Vec<(&'static str, String)>,
     counters: BTreeMap<&'static str, u64>,
     /// Name and histogram of the group's duration metric.
-    durations: Option<(&'static str, Durations)>,
+    durations: Option<(&'static str, DurationHistogram)>,
 }
 
-impl Group {
+impl MetricGroup {
     fn new(kind: &'static str, labels: Vec<(&'static str, String)>) -> Self {
-        let place: Vec<_> = labels
+        let json_key: Vec<_> = labels
             .iter()
             .map(|(key, value)| format!("{key}.{value}"))
             .collect();
         Self {
             kind,
-            place: place.join("."),
+            json_key: json_key.join("."),
             labels,
             counters: BTreeMap::new(),
             durations: None,
@@ -47,7 +47,9 @@ impl Group {
             self.add(name, *value);
         }
         if let Some((name, durations)) = &other.durations {
-            let (_, sum) = self.durations.get_or_insert((name, Durations::default()));
+            let (_, sum) = self
+                .durations
+                .get_or_insert((name, DurationHistogram::default()));
             sum.merge(durations);
         }
     }
@@ -80,7 +82,7 @@ impl Group {
 }
 
 /// Counters for enforced limits, which have no equivalent in MOSN.
-const LIMITS: [&str; 9] = [
+const LIMIT_COUNTERS: [&str; 9] = [
     "connections_refused",
     "tls_failed",
     "protocol_unknown",
@@ -92,16 +94,16 @@ const LIMITS: [&str; 9] = [
     "responses_unknown",
 ];
 
-fn collect(mesh: &Inner) -> Vec<Group> {
+fn collect_groups(mesh: &MeshInner) -> Vec<MetricGroup> {
     let mut groups = Vec::new();
-    let mut global = Group::new("downstream", vec![("proxy", "global".into())]);
+    let mut global = MetricGroup::new("downstream", vec![("proxy", "global".into())]);
     let snapshot = mesh.snapshot();
     for listener in snapshot.listeners.values() {
-        let mut group = Group::new("downstream", vec![("listener", listener.name.clone())]);
+        let mut group = MetricGroup::new("downstream", vec![("listener", listener.name.clone())]);
         for &(counter, name) in Downstream::ALL {
-            group.add(name, listener.sheet.sum(counter));
+            group.add(name, listener.metrics.sum(counter));
         }
-        group.durations = Some(("request_time", listener.sheet.durations()));
+        group.durations = Some(("request_time", listener.metrics.durations()));
         if let Some(stats) = mesh.listener_stats(&listener.name) {
             let names = [
                 "connection_total",
@@ -112,7 +114,7 @@ fn collect(mesh: &Inner) -> Vec<Group> {
             ];
             group.add_connections(&stats, names);
             for (name, value) in stats.snapshot() {
-                if LIMITS.contains(&name) {
+                if LIMIT_COUNTERS.contains(&name) {
                     group.add(name, value);
                 }
             }
@@ -122,18 +124,18 @@ fn collect(mesh: &Inner) -> Vec<Group> {
     }
     groups.push(global);
     for cluster in snapshot.all_clusters() {
-        let mut sum = Group::new("upstream", vec![("cluster", cluster.name.clone())]);
-        add_upstream(&mut sum, &cluster.sheet);
-        let mut health = Group::new("healthcheck", vec![("service", cluster.name.clone())]);
+        let mut sum = MetricGroup::new("upstream", vec![("cluster", cluster.name.clone())]);
+        add_upstream(&mut sum, &cluster.metrics);
+        let mut health = MetricGroup::new("healthcheck", vec![("service", cluster.name.clone())]);
         let mut hosts = Vec::new();
         for host in &cluster.members().hosts {
-            let group = of_host(&cluster.name, host);
+            let group = host_group(&cluster.name, host);
             sum.merge(&group);
             hosts.push(group);
-            let [attempts, good] = host.checks();
+            let [attempts, successes] = host.health_check_counts();
             health.add("attempt", attempts);
-            health.add("success", good);
-            health.add("failure", attempts - good);
+            health.add("success", successes);
+            health.add("failure", attempts - successes);
             // MOSN misspells this name.
             health.add("healty", u64::from(host.is_healthy()));
         }
@@ -146,19 +148,19 @@ fn collect(mesh: &Inner) -> Vec<Group> {
     groups
 }
 
-fn add_upstream(group: &mut Group, sheet: &ShardedMetrics) {
+fn add_upstream(group: &mut MetricGroup, metrics: &ShardedMetrics) {
     for &(counter, name) in Upstream::ALL {
-        group.add(name, sheet.sum(counter));
+        group.add(name, metrics.sum(counter));
     }
 }
 
-fn of_host(cluster: &str, host: &Host) -> Group {
+fn host_group(cluster: &str, host: &Host) -> MetricGroup {
     let labels = vec![
         ("cluster", cluster.to_owned()),
         ("host", host.address.clone()),
     ];
-    let mut group = Group::new("upstream", labels);
-    add_upstream(&mut group, &host.sheet);
+    let mut group = MetricGroup::new("upstream", labels);
+    add_upstream(&mut group, &host.metrics);
     let stats = host.dialer.stats();
     let names = [
         "connection_total",
@@ -169,17 +171,17 @@ fn of_host(cluster: &str, host: &Host) -> Group {
     ];
     group.add_connections(stats, names);
     group.add("connection_con_fail", stats.connect_failed.load(Relaxed));
-    group.durations = Some(("request_duration_time", host.sheet.durations()));
+    group.durations = Some(("request_duration_time", host.metrics.durations()));
     group
 }
 
-pub(super) fn json(mesh: &Inner, query: &[(&str, &str)]) -> String {
+pub(super) fn render_json(mesh: &MeshInner, query: &[(&str, &str)]) -> String {
     let wanted = query
         .iter()
         .find(|(key, _)| *key == "key")
         .map(|(_, kind)| *kind);
     let mut kinds = Map::new();
-    for group in collect(mesh) {
+    for group in collect_groups(mesh) {
         if wanted.is_some_and(|wanted| wanted != group.kind) {
             continue;
         }
@@ -187,21 +189,21 @@ pub(super) fn json(mesh: &Inner, query: &[(&str, &str)]) -> String {
             .values()
             .into_iter()
             .map(|(name, value)| (name, value.to_string().into()));
-        let places = kinds
+        let groups_by_key = kinds
             .entry(group.kind)
             .or_insert_with(|| Json::Object(Map::new()));
-        if let Json::Object(places) = places {
-            places.insert(group.place.clone(), Json::Object(values.collect()));
+        if let Json::Object(groups_by_key) = groups_by_key {
+            groups_by_key.insert(group.json_key.clone(), Json::Object(values.collect()));
         }
     }
     serde_json::to_string_pretty(&kinds).unwrap_or_default()
 }
 
-pub(super) fn glob(mesh: &Inner) -> String {
+pub(super) fn render_global(mesh: &MeshInner) -> String {
     let mut text = String::new();
-    for group in collect(mesh)
+    for group in collect_groups(mesh)
         .iter()
-        .filter(|group| group.place == "proxy.global")
+        .filter(|group| group.json_key == "proxy.global")
     {
         for (name, value) in group.values() {
             let _ = writeln!(text, "{name}:{value}");
@@ -212,23 +214,23 @@ pub(super) fn glob(mesh: &Inner) -> String {
 
 /// Returns the metrics in the Prometheus text format, which requires all samples of a metric to be
 /// adjacent: https://prometheus.io/docs/instrumenting/exposition_formats/
-pub(super) fn prometheus(mesh: &Inner) -> String {
+pub(super) fn render_prometheus(mesh: &MeshInner) -> String {
     let snapshot = mesh.snapshot();
     let percentiles = snapshot
         .prometheus
         .as_ref()
         .map(|prometheus| &prometheus.percentiles[..]);
     let mut families: BTreeMap<String, Text> = BTreeMap::new();
-    for group in collect(mesh) {
+    for group in collect_groups(mesh) {
         let labels = group.labels.iter();
         let labels: Vec<_> = labels.map(|(key, value)| (*key, value.as_str())).collect();
         for (name, value) in group.values() {
             let name = format!("{}_{name}", group.kind);
-            family(&mut families, &name).integer_sample(&name, &labels, value);
+            family_buffer(&mut families, &name).integer_sample(&name, &labels, value);
         }
         if let Some((name, durations)) = &group.durations {
             let name = format!("{}_{name}", group.kind);
-            let text = family(&mut families, &name);
+            let text = family_buffer(&mut families, &name);
             for percent in percentiles.unwrap_or(&[50.0, 99.0]) {
                 let percentile = format!("P{percent}");
                 let labels = [&labels[..], &[("percentile", &percentile)]].concat();
@@ -242,7 +244,7 @@ pub(super) fn prometheus(mesh: &Inner) -> String {
         "zipkin_spans_dropped_total",
         "counter",
         "Spans that did not reach the Zipkin collector.",
-        zipkin::DROPPED.load(Relaxed),
+        zipkin::DROPPED_SPANS.load(Relaxed),
     );
     extensions.one(
         "config_reload_failed_total",
@@ -255,7 +257,7 @@ pub(super) fn prometheus(mesh: &Inner) -> String {
 }
 
 /// Returns the output buffer of the metric family `name`, creating it if necessary.
-fn family<'a>(families: &'a mut BTreeMap<String, Text>, name: &str) -> &'a mut Text {
+fn family_buffer<'a>(families: &'a mut BTreeMap<String, Text>, name: &str) -> &'a mut Text {
     families.entry(name.to_owned()).or_insert_with(|| {
         let is_counter = ["_total", "_close", "_fail"]
             .iter()

@@ -6,74 +6,75 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use crate::filter::Process;
-use crate::mesh::Inner;
+use crate::mesh::MeshInner;
 
 /// Accepted names of the proxy's single log: MOSN's default name, and `stdout`.
-pub(super) const LOGS: [&str; 2] = ["", "stdout"];
+pub(super) const LOG_NAMES: [&str; 2] = ["", "stdout"];
 const LEVELS: [&str; 6] = ["FATAL", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 
 /// Handles `?status=all`, `?status=NAME`, `?enable=NAME` and `?disable=NAME`
 /// (`mosn/mosn:pkg/plugin/admin.go`).
-pub(super) fn plugin(mesh: &Inner, query: &[(&str, &str)]) -> (u16, String) {
+pub(super) fn handle_plugin_request(mesh: &MeshInner, query: &[(&str, &str)]) -> (u16, String) {
     // Several listeners may use the same plugin.
-    let mut programs: BTreeMap<String, Vec<Arc<Process>>> = BTreeMap::new();
-    for program in mesh.programs() {
-        programs
-            .entry(program.name.clone())
+    let mut plugins: BTreeMap<String, Vec<Arc<Process>>> = BTreeMap::new();
+    for process in mesh.plugin_processes() {
+        plugins
+            .entry(process.name.clone())
             .or_default()
-            .push(program);
+            .push(process);
     }
-    let line = |name: &str, programs: &[Arc<Process>]| {
-        let (enabled, on): (Vec<_>, Vec<_>) = programs.iter().map(|one| one.status()).unzip();
+    let line = |name: &str, plugins: &[Arc<Process>]| {
+        let (enabled, on): (Vec<_>, Vec<_>) =
+            plugins.iter().map(|instance| instance.status()).unzip();
         let (enable, on) = (enabled.contains(&true), on.contains(&true));
         format!("name:{name},enable:{enable},on:{on}\n")
     };
     let value = |wanted| query.iter().find(|(key, _)| *key == wanted);
-    let asked = ["enable", "disable", "status"].map(value);
-    let Some((what, name)) = asked.into_iter().flatten().next() else {
+    let requested = ["enable", "disable", "status"].map(value);
+    let Some((action, name)) = requested.into_iter().flatten().next() else {
         let usage = "Usage:\n/plugin?status=all\n/plugin?status=pluginname\n\
             /plugin?enable=pluginname\n/plugin?disable=pluginname\n";
         return (400, usage.to_owned());
     };
-    if (*what, *name) == ("status", "all") {
-        let lines = programs.iter().map(|(name, programs)| line(name, programs));
+    if (*action, *name) == ("status", "all") {
+        let lines = plugins.iter().map(|(name, plugins)| line(name, plugins));
         return (200, lines.collect());
     }
-    let Some(programs) = programs.get(*name) else {
+    let Some(plugins) = plugins.get(*name) else {
         return (400, format!("plugin {name} no register\n"));
     };
-    match *what {
-        "status" => return (200, line(name, programs)),
-        "enable" => programs.iter().for_each(Process::enable),
-        _ => programs.iter().for_each(|program| program.disable()),
+    match *action {
+        "status" => return (200, line(name, plugins)),
+        "enable" => plugins.iter().for_each(Process::enable),
+        _ => plugins.iter().for_each(|process| process.disable()),
     }
-    (200, format!("{what} {name} success\n"))
+    (200, format!("{action} {name} success\n"))
 }
 
 /// Handles `update_loglevel`, whose body is JSON, and `enable_log` and `disable_log`, whose body is
 /// the log name.
-pub(super) fn log(mesh: &Inner, page: &str, body: &[u8]) -> (u16, String) {
-    let (what, is_done) = if page == "update_loglevel" {
+pub(super) fn handle_log_request(mesh: &MeshInner, endpoint: &str, body: &[u8]) -> (u16, String) {
+    let (action, is_done) = if endpoint == "update_loglevel" {
         let update: Value = serde_json::from_slice(body).unwrap_or_default();
         let path = update["log_path"].as_str().unwrap_or_default();
         let level = LEVELS
             .into_iter()
-            .find(|level| update["log_level"] == *level && LOGS.contains(&path));
+            .find(|level| update["log_level"] == *level && LOG_NAMES.contains(&path));
         if let Some(level) = level {
             mesh.log.send_modify(|log| log.level = level);
         }
         ("update", level.is_some())
     } else {
-        let is_known = LOGS.iter().any(|log| log.as_bytes() == body);
+        let is_known = LOG_NAMES.iter().any(|log| log.as_bytes() == body);
         if is_known {
             mesh.log
-                .send_modify(|log| log.is_off = page == "disable_log");
+                .send_modify(|log| log.is_off = endpoint == "disable_log");
         }
-        (page.trim_end_matches("_log"), is_known)
+        (endpoint.trim_end_matches("_log"), is_known)
     };
     if is_done {
-        (200, format!("{what} logger success\n"))
+        (200, format!("{action} logger success\n"))
     } else {
-        (400, format!("{{ \"error\": \"{what} logger failed\" }}"))
+        (400, format!("{{ \"error\": \"{action} logger failed\" }}"))
     }
 }

@@ -2,11 +2,11 @@ use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use super::{Cluster, Host, Policy};
+use super::{BalancePolicy, Cluster, Host};
 
 /// Per-request inputs to load balancing.
 #[derive(Debug, Default)]
-pub(crate) struct Choice<'a> {
+pub(crate) struct BalanceInput<'a> {
     /// Current time in milliseconds; see [`tick`](super::host::tick).
     pub(crate) tick: u64,
     pub(crate) random: u64,
@@ -17,7 +17,7 @@ pub(crate) struct Choice<'a> {
 
 /// A subset of a cluster's hosts, with its round-robin state.
 #[derive(Debug, Default)]
-pub(crate) struct Group {
+pub(crate) struct HostGroup {
     hosts: Vec<usize>,
     /// Round-robin schedule. Each host appears in proportion to its weight, spread evenly over the
     /// round.
@@ -26,16 +26,16 @@ pub(crate) struct Group {
 }
 
 /// Maximum length of the round-robin schedule. Configured weights are at most 128.
-const TURNS_MAX: usize = 1 << 14;
+const SCHEDULE_LENGTH_MAX: usize = 1 << 14;
 
-impl Group {
-    pub(crate) fn new(hosts: Vec<usize>, all: &[Arc<Host>]) -> Self {
+impl HostGroup {
+    pub(crate) fn new(hosts: Vec<usize>, all_hosts: &[Arc<Host>]) -> Self {
         let weights: Vec<_> = hosts
             .iter()
-            .map(|&host| i64::from(all[host].weight))
+            .map(|&host| i64::from(all_hosts[host].weight))
             .collect();
         let total: i64 = weights.iter().sum();
-        let common = weights
+        let divisor = weights
             .iter()
             .copied()
             .fold(0, greatest_common_divisor)
@@ -44,16 +44,16 @@ impl Group {
         // Smooth weighted round robin, as in nginx. In each turn, every host gains its weight, and
         // the host with the most credit is picked and loses the total weight.
         let mut credit = vec![0; hosts.len()];
-        for _ in 0..((total / common) as usize).min(TURNS_MAX) {
+        for _ in 0..((total / divisor) as usize).min(SCHEDULE_LENGTH_MAX) {
             for (credit, weight) in credit.iter_mut().zip(&weights) {
                 *credit += weight;
             }
-            let most = credit
+            let richest = credit
                 .iter()
                 .enumerate()
                 .rev()
                 .max_by_key(|(_, credit)| **credit);
-            if let Some((index, _)) = most {
+            if let Some((index, _)) = richest {
                 credit[index] -= total;
                 order.push(hosts[index]);
             }
@@ -69,36 +69,36 @@ impl Group {
         &self.hosts
     }
 
-    /// Selects a host and returns its index in `all`.
+    /// Selects a host and returns its index in `all_hosts`.
     pub(crate) fn choose(
         &self,
         cluster: &Cluster,
-        all: &[Arc<Host>],
-        choice: &Choice<'_>,
+        all_hosts: &[Arc<Host>],
+        choice: &BalanceInput<'_>,
     ) -> Option<usize> {
-        let untried = |index: &usize| !choice.tried.contains(&all[*index].id);
-        let ready = |index: &usize| all[*index].is_ready(choice.tick) && untried(index);
+        let untried = |index: &usize| !choice.tried.contains(&all_hosts[*index].id);
+        let ready = |index: &usize| all_hosts[*index].is_ready(choice.tick) && untried(index);
         // As a last resort, use a host that is temporarily avoided.
-        let healthy = |index: &usize| all[*index].is_healthy() && untried(index);
-        let usable = |index: &usize| ready(index) && is_warm(cluster, &all[*index], choice);
-        self.pick(cluster.policy, all, choice, usable)
-            .or_else(|| self.pick(cluster.policy, all, choice, ready))
-            .or_else(|| self.pick(cluster.policy, all, choice, healthy))
+        let healthy = |index: &usize| all_hosts[*index].is_healthy() && untried(index);
+        let usable = |index: &usize| ready(index) && is_warm(cluster, &all_hosts[*index], choice);
+        self.pick(cluster.policy, all_hosts, choice, usable)
+            .or_else(|| self.pick(cluster.policy, all_hosts, choice, ready))
+            .or_else(|| self.pick(cluster.policy, all_hosts, choice, healthy))
     }
 
     fn pick(
         &self,
-        policy: Policy,
-        all: &[Arc<Host>],
-        choice: &Choice<'_>,
+        policy: BalancePolicy,
+        all_hosts: &[Arc<Host>],
+        choice: &BalanceInput<'_>,
         usable: impl Fn(&usize) -> bool,
     ) -> Option<usize> {
         match policy {
-            Policy::RoundRobin => self.in_turn(self.next.fetch_add(1, Relaxed), usable),
-            Policy::Random => self.in_turn(choice.random as usize, usable),
-            Policy::LeastRequest | Policy::PeakEwma => {
-                let by_latency = policy == Policy::PeakEwma;
-                let load = |index: usize| all[index].load(by_latency);
+            BalancePolicy::RoundRobin => self.pick_in_turn(self.next.fetch_add(1, Relaxed), usable),
+            BalancePolicy::Random => self.pick_in_turn(choice.random as usize, usable),
+            BalancePolicy::LeastRequest | BalancePolicy::PeakEwma => {
+                let by_latency = policy == BalancePolicy::PeakEwma;
+                let load = |index: usize| all_hosts[index].load(by_latency);
                 let usable: Vec<_> = self.hosts.iter().copied().filter(usable).collect();
                 let count = usable.len();
                 let first = *usable.get(choice.random as usize % count.max(1))?;
@@ -111,13 +111,13 @@ impl Group {
                     first
                 })
             }
-            Policy::Hash => {
+            BalancePolicy::Hash => {
                 let hash = choice.hash.unwrap_or(choice.random);
                 // Rendezvous hashing: adding or removing a host remaps only that host's share.
                 let rank = |&index: &usize| {
-                    let score = hash_of(&(hash, all[index].address.as_str()));
+                    let score = stable_hash(&(hash, all_hosts[index].address.as_str()));
                     let share = (score >> 11) as f64 / (1u64 << 53) as f64;
-                    -f64::from(all[index].weight) / share.max(f64::MIN_POSITIVE).ln()
+                    -f64::from(all_hosts[index].weight) / share.max(f64::MIN_POSITIVE).ln()
                 };
                 let usable = self.hosts.iter().copied().filter(usable);
                 usable.max_by(|a, b| rank(a).total_cmp(&rank(b)))
@@ -125,23 +125,25 @@ impl Group {
         }
     }
 
-    fn in_turn(&self, turn: usize, usable: impl Fn(&usize) -> bool) -> Option<usize> {
+    fn pick_in_turn(&self, turn: usize, usable: impl Fn(&usize) -> bool) -> Option<usize> {
         let next = self.order.get(turn % self.order.len().max(1))?;
         if usable(next) {
             return Some(*next);
         }
         // Distribute the turns of unavailable hosts among the others.
-        let others: Vec<_> = self.order.iter().filter(|index| usable(index)).collect();
-        others.get(turn % others.len().max(1)).map(|index| **index)
+        let available: Vec<_> = self.order.iter().filter(|index| usable(index)).collect();
+        available
+            .get(turn % available.len().max(1))
+            .map(|index| **index)
     }
 }
 
 /// Randomly admits a host during slow start, with a probability that grows with its age.
-fn is_warm(cluster: &Cluster, host: &Host, choice: &Choice<'_>) -> bool {
+fn is_warm(cluster: &Cluster, host: &Host, choice: &BalanceInput<'_>) -> bool {
     let Some(slow_start) = cluster.slow_start else {
         return true;
     };
-    let warmth = host.warmth(choice.tick, slow_start);
+    let warmth = host.slow_start_share(choice.tick, slow_start);
     ((choice.random >> 16) as u16) as f64 <= warmth * f64::from(u16::MAX)
 }
 
@@ -154,6 +156,6 @@ fn greatest_common_divisor(a: i64, b: i64) -> i64 {
 }
 
 /// Hashes with a fixed seed, so that all proxies select the same host.
-pub(crate) fn hash_of(value: &(impl std::hash::Hash + ?Sized)) -> u64 {
+pub(crate) fn stable_hash(value: &(impl std::hash::Hash + ?Sized)) -> u64 {
     foldhash::quality::FixedState::with_seed(0).hash_one(value)
 }

@@ -18,12 +18,12 @@ pub(crate) enum Resource {
 
 /// The `circuit_breakers` limits of a cluster.
 #[derive(Debug, Default)]
-pub(super) struct Breaker {
+pub(super) struct CircuitBreaker {
     /// Current count and maximum of each resource. A maximum of 0 means unlimited.
     limits: [(AtomicU32, u32); 4],
 }
 
-impl Breaker {
+impl CircuitBreaker {
     pub(super) fn read(section: &Section<'_>) -> Self {
         let keys = [
             "max_connections",
@@ -31,8 +31,8 @@ impl Breaker {
             "max_requests",
             "max_retries",
         ];
-        let all = section.sections("circuit_breakers");
-        let limit = |key| all.first().and_then(|breaker| breaker.number(key));
+        let sections = section.sections("circuit_breakers");
+        let limit = |key| sections.first().and_then(|breaker| breaker.number(key));
         Self {
             limits: keys.map(|key| (AtomicU32::new(0), limit(key).unwrap_or(0))),
         }
@@ -65,9 +65,9 @@ impl Drop for Permit {
 
 impl Cluster {
     /// Acquires the permit for a request, or counts and returns the overflow.
-    pub(crate) fn admit(self: &Arc<Self>, worker: usize) -> Result<Permit, Failure> {
-        self.take(Resource::Requests).ok_or_else(|| {
-            self.sheet.add(worker, Counter::RequestPendingOverflow, 1);
+    pub(crate) fn admit_request(self: &Arc<Self>, worker: usize) -> Result<Permit, Failure> {
+        self.try_acquire(Resource::Requests).ok_or_else(|| {
+            self.metrics.add(worker, Counter::RequestPendingOverflow, 1);
             Failure::new(
                 Cause::Overflow,
                 format!(
@@ -79,13 +79,13 @@ impl Cluster {
     }
 
     /// Acquires one unit of a resource, or returns `None` if its limit is reached.
-    pub(crate) fn take(self: &Arc<Self>, resource: Resource) -> Option<Permit> {
+    pub(crate) fn try_acquire(self: &Arc<Self>, resource: Resource) -> Option<Permit> {
         let (count, max) = &self.breaker.limits[resource as usize];
         // Skip counting without a limit, to avoid contention between workers.
         if *max == 0 {
             return Some(Permit(None));
         }
-        let place = Permit(Some((self.clone(), resource)));
-        (count.fetch_add(1, Relaxed) < *max).then_some(place)
+        let permit = Permit(Some((self.clone(), resource)));
+        (count.fetch_add(1, Relaxed) < *max).then_some(permit)
     }
 }

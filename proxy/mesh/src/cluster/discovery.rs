@@ -12,21 +12,21 @@ use tokio::time::{sleep, timeout};
 use super::health::check_health;
 use super::service::Service;
 use super::subscription::{ListedHost, ServiceName};
-use super::{Cluster, Found, Members, Registry};
+use super::{Cluster, DiscoveredHost, Members, Registry};
 use crate::metrics::ShardedMetrics;
 
 /// Maximum number of registry subscriptions per cluster. The limit is needed because callers choose
 /// the service names.
 const SERVICES_MAX: usize = 10_000;
 /// Maximum time that a call waits for the first provider list of its service.
-const FIRST_LIST: Duration = Duration::from_secs(5);
+const FIRST_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which a discovery task checks whether its configuration has been replaced.
-const STALE: Duration = Duration::from_secs(10);
+const STALE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The source of a cluster's host addresses.
-pub(super) enum Source {
+pub(super) enum HostSource {
     File,
-    Names(Names),
+    Names(DnsHosts),
     /// The providers of one service in a registry.
     Service(Service),
     /// The providers of whichever service a call names, with one derived cluster per service.
@@ -42,61 +42,68 @@ pub(super) enum Source {
 }
 
 /// Configured hosts, some of which have a DNS name instead of an address.
-pub(super) struct Names {
-    pub(super) hosts: Vec<Found>,
+pub(super) struct DnsHosts {
+    pub(super) hosts: Vec<DiscoveredHost>,
     /// Whether to use all addresses of a name instead of only one.
-    pub(super) takes_all: bool,
-    pub(super) every: Duration,
+    pub(super) uses_all_addresses: bool,
+    pub(super) refresh_interval: Duration,
 }
 
-impl Names {
+impl DnsHosts {
     /// Returns the hosts with their current addresses. A name that fails to resolve keeps its
     /// previous addresses.
-    pub(super) fn hosts(
+    pub(super) fn resolved_hosts(
         &self,
         resolved: &BTreeMap<String, Vec<SocketAddr>>,
         before: &Members,
-    ) -> Vec<Found> {
+    ) -> Vec<DiscoveredHost> {
         let mut hosts = Vec::new();
-        for one in &self.hosts {
-            if one.addr.is_some() {
-                hosts.push(one.clone());
+        for configured in &self.hosts {
+            if configured.addr.is_some() {
+                hosts.push(configured.clone());
                 continue;
             }
-            let old = before.hosts.iter().filter(|old| old.address == one.address);
+            let old = before
+                .hosts
+                .iter()
+                .filter(|old| old.address == configured.address);
             let old: Vec<_> = old.filter_map(|old| old.addr.clone()).collect();
-            let mut new: Vec<Address> = match resolved.get(&one.address) {
+            let mut new: Vec<Address> = match resolved.get(&configured.address) {
                 Some(found) if !found.is_empty() => {
                     found.iter().copied().map(Address::from).collect()
                 }
                 _ => old.clone(),
             };
-            if !self.takes_all {
+            if !self.uses_all_addresses {
                 // DNS servers rotate their results, so keep the current address while it is still
                 // listed.
-                if let Some(kept) = new.iter().position(|addr| old.contains(addr)) {
-                    new.swap(0, kept);
+                if let Some(current_index) = new.iter().position(|addr| old.contains(addr)) {
+                    new.swap(0, current_index);
                 }
                 new.truncate(1);
             }
-            let with = |addr| Found {
+            let with_address = |addr| DiscoveredHost {
                 addr,
-                ..one.clone()
+                ..configured.clone()
             };
             if new.is_empty() {
-                hosts.push(with(None))
+                hosts.push(with_address(None))
             } else {
-                hosts.extend(new.into_iter().map(Some).map(with))
+                hosts.extend(new.into_iter().map(Some).map(with_address))
             }
         }
         hosts
     }
 
-    async fn look_up(&self) -> BTreeMap<String, Vec<SocketAddr>> {
+    async fn resolve_names(&self) -> BTreeMap<String, Vec<SocketAddr>> {
         let mut resolved = BTreeMap::new();
-        for one in self.hosts.iter().filter(|one| one.addr.is_none()) {
-            if let Ok(found) = tokio::net::lookup_host(&one.address).await {
-                resolved.insert(one.address.clone(), sorted(found.collect()));
+        for configured in self
+            .hosts
+            .iter()
+            .filter(|configured| configured.addr.is_none())
+        {
+            if let Ok(found) = tokio::net::lookup_host(&configured.address).await {
+                resolved.insert(configured.address.clone(), sort_addresses(found.collect()));
             }
         }
         resolved
@@ -104,7 +111,7 @@ impl Names {
 }
 
 /// Sorts and deduplicates addresses, with IPv4 first.
-pub(super) fn sorted(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+pub(super) fn sort_addresses(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     addresses.sort_by_key(|addr| (addr.is_ipv6(), *addr));
     addresses.dedup();
     addresses
@@ -118,32 +125,32 @@ impl Cluster {
         name: &str,
     ) -> Option<std::borrow::Cow<'c, Arc<Self>>> {
         use std::borrow::Cow;
-        let Source::Services {
+        let HostSource::Services {
             clusters, adding, ..
         } = &self.source
         else {
             return Some(Cow::Borrowed(self));
         };
-        if let Some(known) = clusters.load().get(name) {
-            return Some(Cow::Owned(known.clone()));
+        if let Some(existing) = clusters.load().get(name) {
+            return Some(Cow::Owned(existing.clone()));
         }
         let current = adding.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut all = HashMap::clone(&clusters.load());
-        if let Some(known) = all.get(name) {
-            return Some(Cow::Owned(known.clone()));
+        let mut by_name = HashMap::clone(&clusters.load());
+        if let Some(existing) = by_name.get(name) {
+            return Some(Cow::Owned(existing.clone()));
         }
-        if all.len() >= SERVICES_MAX {
+        if by_name.len() >= SERVICES_MAX {
             return None;
         }
         let new = self.service_cluster(name)?;
-        tokio::task::spawn_local(new.clone().live(Weak::clone(&current)));
-        all.insert(name.to_owned(), new.clone());
-        clusters.store(Arc::new(all));
+        tokio::task::spawn_local(new.clone().run_discovery(Weak::clone(&current)));
+        by_name.insert(name.to_owned(), new.clone());
+        clusters.store(Arc::new(by_name));
         Some(Cow::Owned(new))
     }
 
     fn service_cluster(&self, name: &str) -> Option<Arc<Self>> {
-        let Source::Services {
+        let HostSource::Services {
             registry, pattern, ..
         } = &self.source
         else {
@@ -164,38 +171,39 @@ impl Cluster {
                     .clone(),
             ),
             subsets: self.subsets.clone(),
-            manner: self.manner.clone(),
-            source: Source::Service(Service::new(registry.clone(), service)),
+            host_options: self.host_options.clone(),
+            source: HostSource::Service(Service::new(registry.clone(), service)),
             policy: self.policy,
             slow_start: self.slow_start,
             connect_timeout: self.connect_timeout,
             health_check: self.health_check.clone(),
             breaker: self.breaker.with_same_limits(),
             outlier_window_end: 0.into(),
-            sheet: ShardedMetrics::new(self.manner.workers),
+            metrics: ShardedMetrics::new(self.host_options.workers),
         }))
     }
 
     /// Returns the derived clusters of the services called so far.
-    pub(crate) fn services(&self) -> Vec<Arc<Self>> {
+    pub(crate) fn service_clusters(&self) -> Vec<Arc<Self>> {
         match &self.source {
-            Source::Services { clusters, .. } => clusters.load().values().cloned().collect(),
+            HostSource::Services { clusters, .. } => clusters.load().values().cloned().collect(),
             _ => Vec::new(),
         }
     }
 
     /// Carries over the hosts that were discovered from the registry before a reload.
-    pub(super) fn renew(&self, before: &Self) {
-        if let (Source::Service(service), Source::Service(old)) = (&self.source, &before.source)
+    pub(super) fn inherit_hosts(&self, before: &Self) {
+        if let (HostSource::Service(service), HostSource::Service(old)) =
+            (&self.source, &before.source)
             && service.name == old.name
-            && let Some(list) = old.listed.borrow().clone()
+            && let Some(list) = old.current_list.borrow().clone()
         {
             // The previous configuration stays in effect if this one is invalid, so no host leaves yet.
-            let known = before.members.load_full();
+            let existing = before.members.load_full();
             let hosts = self
                 .usable_hosts(service, &list)
                 .into_iter()
-                .flat_map(|found| self.manner.host(found, &known.hosts));
+                .flat_map(|found| self.host_options.build_host(found, &existing.hosts));
             let selections = self
                 .selections
                 .lock()
@@ -205,33 +213,33 @@ impl Cluster {
                 self.subsets.as_ref(),
                 &selections,
             )));
-            service.listed.send_replace(Some(list));
+            service.current_list.send_replace(Some(list));
         }
 
-        let Source::Services { clusters, .. } = &self.source else {
+        let HostSource::Services { clusters, .. } = &self.source else {
             return;
         };
-        let mut all = HashMap::new();
-        for old in before.services() {
-            let Source::Service(service) = &old.source else {
+        let mut by_name = HashMap::new();
+        for old in before.service_clusters() {
+            let HostSource::Service(service) = &old.source else {
                 continue;
             };
             if let Some(new) = self.service_cluster(&service.name.name) {
-                new.renew(&old);
-                all.insert(service.name.name.clone(), new);
+                new.inherit_hosts(&old);
+                by_name.insert(service.name.name.clone(), new);
             }
         }
-        clusters.store(Arc::new(all));
+        clusters.store(Arc::new(by_name));
     }
 
     /// Activates the cluster when its configuration becomes the `current` one.
-    pub(crate) fn begin(&self, current: &Arc<()>) {
-        if let Source::Services { adding, .. } = &self.source {
+    pub(crate) fn activate(&self, current: &Arc<()>) {
+        if let HostSource::Services { adding, .. } = &self.source {
             *adding.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(current);
         }
     }
 
-    fn usable_hosts(&self, service: &Service, list: &[ListedHost]) -> Vec<Found> {
+    fn usable_hosts(&self, service: &Service, list: &[ListedHost]) -> Vec<DiscoveredHost> {
         service.usable_hosts(list, |label| {
             self.subsets
                 .as_ref()
@@ -240,30 +248,34 @@ impl Cluster {
     }
 
     /// Returns whether the host list is available, even if it is empty.
-    pub(crate) fn is_known(&self) -> bool {
+    pub(crate) fn has_host_list(&self) -> bool {
         match &self.source {
-            Source::Service(service) => service.listed.borrow().is_some(),
+            HostSource::Service(service) => service.current_list.borrow().is_some(),
             _ => true,
         }
     }
 
     /// Returns whether every request to this cluster would fail for lack of a healthy host.
     pub(crate) fn lacks_hosts(&self) -> bool {
-        !matches!(self.source, Source::Services { .. })
+        !matches!(self.source, HostSource::Services { .. })
             && !self.members().hosts.iter().any(|host| host.is_healthy())
     }
 
     /// Waits until the host list is available or the timeout expires.
-    pub(crate) async fn known(&self, within: Duration) {
-        if let Source::Service(service) = &self.source {
-            let mut known = service.listed.subscribe();
-            let _ = timeout(within.min(FIRST_LIST), known.wait_for(Option::is_some)).await;
+    pub(crate) async fn wait_for_hosts(&self, time_limit: Duration) {
+        if let HostSource::Service(service) = &self.source {
+            let mut existing = service.current_list.subscribe();
+            let _ = timeout(
+                time_limit.min(FIRST_LIST_TIMEOUT),
+                existing.wait_for(Option::is_some),
+            )
+            .await;
         }
     }
 
     /// Keeps the hosts up to date and runs their health checks while the configuration is
     /// `current`.
-    pub(crate) async fn live(self: Arc<Self>, current: Weak<()>) {
+    pub(crate) async fn run_discovery(self: Arc<Self>, current: Weak<()>) {
         let mut checked = HashSet::new();
         self.start_health_checks(&current, &mut checked);
 
@@ -273,18 +285,18 @@ impl Cluster {
         };
         let follow = async {
             match &self.source {
-                Source::File | Source::Services { .. } => {}
-                Source::Names(names) => self.follow_names(names, apply).await,
-                Source::Service(service) => {
+                HostSource::File | HostSource::Services { .. } => {}
+                HostSource::Names(names) => self.follow_names(names, apply).await,
+                HostSource::Service(service) => {
                     service
-                        .follow(|list| apply(self.usable_hosts(service, list)))
+                        .follow_host_list(|list| apply(self.usable_hosts(service, list)))
                         .await
                 }
             }
         };
         let replaced = async {
             while current.strong_count() > 0 {
-                sleep(STALE).await;
+                sleep(STALE_CHECK_INTERVAL).await;
             }
         };
 
@@ -294,12 +306,12 @@ impl Cluster {
         }
     }
 
-    async fn follow_names(&self, names: &Names, mut apply: impl FnMut(Vec<Found>)) {
+    async fn follow_names(&self, names: &DnsHosts, mut apply: impl FnMut(Vec<DiscoveredHost>)) {
         loop {
-            sleep(names.every).await;
-            let resolved = names.look_up().await;
+            sleep(names.refresh_interval).await;
+            let resolved = names.resolve_names().await;
             let before = self.members.load_full();
-            let found = names.hosts(&resolved, &before);
+            let found = names.resolved_hosts(&resolved, &before);
 
             let old = before.hosts.iter().map(|host| (&host.address, &host.addr));
             if !old.eq(found.iter().map(|host| (&host.address, &host.addr))) {

@@ -32,7 +32,7 @@ enum Probe {
 
 impl HealthCheck {
     pub(crate) fn read(section: &Section<'_>) -> Option<Self> {
-        section.not_needed(&["service_name"]);
+        section.accept_unused(&["service_name"]);
         let protocol = section.text("protocol").unwrap_or_default();
         let config = section.section("check_config");
         let http = config
@@ -40,7 +40,7 @@ impl HealthCheck {
             .and_then(|config| config.section("http_check_config"));
         let probe = match (&*protocol.to_ascii_lowercase(), &http) {
             ("http1", Some(http)) => Probe::Http(HttpProbe::read(http)),
-            (other, _) => rpc::codec(other).map_or(Probe::Connect, Probe::Heartbeat),
+            (other, _) => rpc::codec_by_name(other).map_or(Probe::Connect, Probe::Heartbeat),
         };
 
         let timeouts = [Some(section), http.as_ref()].into_iter().flatten();
@@ -48,7 +48,7 @@ impl HealthCheck {
             .filter_map(|section| section.duration("timeout"))
             .min();
         let interval = section.duration("interval");
-        let has_any = interval.is_some() || !protocol.is_empty() || section.has("timeout");
+        let has_any = interval.is_some() || !protocol.is_empty() || section.has_value("timeout");
         has_any.then(|| Self {
             probe,
             timeout: timeout.unwrap_or(Duration::from_secs(1)),
@@ -62,8 +62,8 @@ impl HealthCheck {
         })
     }
 
-    async fn is_good(&self, host: &Host) -> bool {
-        let asking = async {
+    async fn probe_host(&self, host: &Host) -> bool {
+        let probing = async {
             match &self.probe {
                 Probe::Connect => self.connect(host).await.map(drop),
                 Probe::Heartbeat(codec) => {
@@ -78,7 +78,7 @@ impl HealthCheck {
                 Probe::Http(probe) => probe.run(host, self.timeout).await,
             }
         };
-        matches!(timeout(self.timeout, asking).await, Ok(Some(())))
+        matches!(timeout(self.timeout, probing).await, Ok(Some(())))
     }
 
     async fn connect(&self, host: &Host) -> Option<diwan_net::Socket> {
@@ -94,24 +94,24 @@ pub(crate) async fn check_health(current: Weak<()>, cluster: Arc<Cluster>, host:
         return;
     };
     sleep(check.initial_delay).await;
-    let mut changes = 0;
-    while current.strong_count() > 0 && !host.has_left() {
-        let good = check.is_good(&host).await;
-        host.checked(good);
-        if good == host.is_healthy() {
-            changes = 0;
+    let mut consecutive_changes = 0;
+    while current.strong_count() > 0 && !host.is_removed() {
+        let is_passing = check.probe_host(&host).await;
+        host.record_health_check(is_passing);
+        if is_passing == host.is_healthy() {
+            consecutive_changes = 0;
         } else {
-            changes += 1;
+            consecutive_changes += 1;
         }
-        let threshold = if good {
+        let threshold = if is_passing {
             check.healthy_threshold
         } else {
             check.unhealthy_threshold
         };
-        if changes >= threshold && host.set_healthy(good) {
-            changes = 0;
+        if consecutive_changes >= threshold && host.set_healthy(is_passing) {
+            consecutive_changes = 0;
             let (cluster, host) = (&cluster.name, &host.address);
-            if good {
+            if is_passing {
                 tracing::info!(cluster, host, "host is healthy again");
             } else {
                 tracing::warn!(

@@ -11,7 +11,7 @@ use super::{Cluster, Metadata, NEXT_HOST, SlowStart};
 use crate::metrics::ShardedMetrics;
 
 /// Time for which other hosts are preferred after a host refuses a connection.
-const REFUSED: Duration = Duration::from_secs(1);
+const AVOID_DURATION: Duration = Duration::from_secs(1);
 
 /// An upstream server. The instance survives reloads that leave its settings unchanged.
 pub(crate) struct Host {
@@ -26,20 +26,20 @@ pub(crate) struct Host {
     pub(crate) metadata: Metadata,
     pub(crate) tls: Option<HostTls>,
     pub(crate) dialer: Dialer,
-    pub(crate) sheet: Arc<ShardedMetrics>,
+    pub(crate) metrics: Arc<ShardedMetrics>,
     /// Health according to the active health checks.
     healthy: AtomicBool,
     /// Whether the last attempt to connect has failed.
     unreachable: AtomicBool,
     /// Whether the host has been removed from its cluster.
-    left: AtomicBool,
+    removed: AtomicBool,
     /// Tick until which other hosts are preferred.
     avoid_until: AtomicU64,
     /// Tick until which the host is ejected as an outlier.
     ejected_until: AtomicU64,
     pub(super) errors: ErrorCounts,
     /// Tick from which slow start is measured.
-    since: AtomicU64,
+    slow_start_tick: AtomicU64,
     requests: AtomicU32,
     /// Peak-sensitive moving average of the response time, in microseconds.
     latency: AtomicU32,
@@ -62,7 +62,7 @@ impl fmt::Debug for Host {
 }
 
 /// Returns the milliseconds between the first call of this function and `now`.
-pub(crate) fn tick(now: Instant) -> u64 {
+pub(crate) fn to_tick(now: Instant) -> u64 {
     static START: OnceLock<Instant> = OnceLock::new();
     let start = *START.get_or_init(|| now);
     now.saturating_duration_since(start).as_millis() as u64
@@ -84,14 +84,14 @@ impl Host {
             metadata: Metadata::new(),
             tls: None,
             dialer: Dialer::new(limits),
-            sheet: ShardedMetrics::new(workers),
+            metrics: ShardedMetrics::new(workers),
             healthy: AtomicBool::new(true),
             unreachable: AtomicBool::new(false),
-            left: AtomicBool::new(false),
+            removed: AtomicBool::new(false),
             avoid_until: AtomicU64::new(0),
             ejected_until: AtomicU64::new(0),
             errors: ErrorCounts::default(),
-            since: AtomicU64::new(0),
+            slow_start_tick: AtomicU64::new(0),
             requests: AtomicU32::new(0),
             latency: AtomicU32::new(0),
             checks: Default::default(),
@@ -99,7 +99,7 @@ impl Host {
     }
 
     /// Returns whether `new` has the same settings, so that this host can be reused.
-    pub(super) fn is_same(&self, new: &Self) -> bool {
+    pub(super) fn has_same_settings(&self, new: &Self) -> bool {
         self.address == new.address
             && self.addr == new.addr
             && self.hostname == new.hostname
@@ -113,12 +113,12 @@ impl Host {
     }
 
     /// Marks the host as removed. Its connections close after their last responses.
-    pub(crate) fn leave(&self) {
-        self.left.store(true, Relaxed);
+    pub(crate) fn mark_removed(&self) {
+        self.removed.store(true, Relaxed);
     }
 
-    pub(crate) fn has_left(&self) -> bool {
-        self.left.load(Relaxed)
+    pub(crate) fn is_removed(&self) -> bool {
+        self.removed.load(Relaxed)
     }
 
     pub(crate) fn client_tls(&self) -> Option<&ClientTls> {
@@ -135,14 +135,14 @@ impl Host {
             let error = std::io::Error::other("the host name does not resolve to any address");
             return Err(CloseReason::Io(error));
         };
-        let within = cluster.connect_timeout;
+        let connect_timeout = cluster.connect_timeout;
         let tls = self.client_tls();
         let connected = match tls.filter(|_| !alpn.is_empty()) {
             Some(tls) => {
                 let tls = tls.with_alpn(alpn);
-                self.dialer.connect(addr, Some(&tls), within).await
+                self.dialer.connect(addr, Some(&tls), connect_timeout).await
             }
-            None => self.dialer.connect(addr, tls, within).await,
+            None => self.dialer.connect(addr, tls, connect_timeout).await,
         };
         self.unreachable.store(connected.is_err(), Relaxed);
         connected
@@ -152,13 +152,13 @@ impl Host {
         self.unreachable.load(Relaxed)
     }
 
-    pub(crate) fn checked(&self, good: bool) {
+    pub(crate) fn record_health_check(&self, is_passing: bool) {
         self.checks[0].fetch_add(1, Relaxed);
-        self.checks[1].fetch_add(u64::from(good), Relaxed);
+        self.checks[1].fetch_add(u64::from(is_passing), Relaxed);
     }
 
     /// Returns the numbers of attempted and of successful health checks.
-    pub(crate) fn checks(&self) -> [u64; 2] {
+    pub(crate) fn health_check_counts(&self) -> [u64; 2] {
         [self.checks[0].load(Relaxed), self.checks[1].load(Relaxed)]
     }
 
@@ -183,7 +183,7 @@ impl Host {
     pub(crate) fn set_healthy(&self, healthy: bool) -> bool {
         let changed = self.healthy.swap(healthy, Relaxed) != healthy;
         if changed && healthy {
-            self.since.store(tick(Instant::now()), Relaxed);
+            self.slow_start_tick.store(to_tick(Instant::now()), Relaxed);
             self.avoid_until.store(0, Relaxed);
             self.unreachable.store(false, Relaxed);
         }
@@ -193,14 +193,14 @@ impl Host {
     /// Temporarily prefers other hosts, after this one refused a connection or stopped accepting
     /// requests. Returns false if it was already being avoided.
     pub(crate) fn avoid(&self) -> bool {
-        let now = tick(Instant::now());
-        let until = now + REFUSED.as_millis() as u64;
+        let now = to_tick(Instant::now());
+        let until = now + AVOID_DURATION.as_millis() as u64;
         self.avoid_until.swap(until, Relaxed) <= now
     }
 
     /// Returns the fraction of its normal traffic that the host receives during slow start.
-    pub(super) fn warmth(&self, tick: u64, slow_start: SlowStart) -> f64 {
-        let age = tick.saturating_sub(self.since.load(Relaxed));
+    pub(super) fn slow_start_share(&self, tick: u64, slow_start: SlowStart) -> f64 {
+        let age = tick.saturating_sub(self.slow_start_tick.load(Relaxed));
         let elapsed = age as f64 / slow_start.duration.as_millis().max(1) as f64;
         elapsed
             .powf(slow_start.aggression.recip())
@@ -208,19 +208,19 @@ impl Host {
             .min(1.0)
     }
 
-    pub(crate) fn began(&self) {
+    pub(crate) fn request_started(&self) {
         self.requests.fetch_add(1, Relaxed);
     }
 
-    pub(crate) fn ended(&self, took: Duration) {
+    pub(crate) fn request_finished(&self, duration: Duration) {
         self.requests.fetch_sub(1, Relaxed);
-        let took = u32::try_from(took.as_micros()).unwrap_or(u32::MAX / 8);
+        let duration = u32::try_from(duration.as_micros()).unwrap_or(u32::MAX / 8);
         let old = self.latency.load(Relaxed);
         // A latency peak takes effect immediately and decays slowly.
-        let new = if took > old {
-            took
+        let new = if duration > old {
+            duration
         } else {
-            old - (old - took) / 8
+            old - (old - duration) / 8
         };
         self.latency.store(new, Relaxed);
     }

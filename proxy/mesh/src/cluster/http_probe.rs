@@ -59,7 +59,7 @@ impl HttpProbe {
 
         for _ in 0..REQUESTS_MAX {
             let socket = self.connect(host, timeout).await?;
-            let response = self.request(socket, authority, &target).await?;
+            let response = self.send_request(socket, authority, &target).await?;
             if self
                 .healthy_codes
                 .iter()
@@ -87,8 +87,8 @@ impl HttpProbe {
             (Some(true), None) => {
                 Some(ClientTls::from_system_roots(split_port(&host.address).0).ok()?)
             }
-            (Some(true), own) => own.cloned(),
-            (None, own) if host.addr.as_ref() == Some(&address) => own.cloned(),
+            (Some(true), host_tls) => host_tls.cloned(),
+            (None, host_tls) if host.addr.as_ref() == Some(&address) => host_tls.cloned(),
             _ => None,
         };
         host.dialer
@@ -97,7 +97,12 @@ impl HttpProbe {
             .ok()
     }
 
-    async fn request(&self, socket: Socket, authority: &str, target: &str) -> Option<Response<()>> {
+    async fn send_request(
+        &self,
+        socket: Socket,
+        authority: &str,
+        target: &str,
+    ) -> Option<Response<()>> {
         let request = Request::builder()
             .method(&*self.method)
             .uri(target)

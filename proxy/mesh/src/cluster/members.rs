@@ -3,8 +3,8 @@ use std::sync::Arc;
 
 use diwan_net::Address;
 
-use super::balance::Group;
-use super::{Choice, Cluster, Host, Metadata};
+use super::balance::HostGroup;
+use super::{BalanceInput, Cluster, Host, Metadata};
 use crate::config::{ClientContext, Section};
 
 /// A snapshot of a cluster's hosts.
@@ -12,16 +12,16 @@ use crate::config::{ClientContext, Section};
 pub(crate) struct Members {
     pub(crate) hosts: Vec<Arc<Host>>,
     /// The eligible hosts for each label selection of the cluster.
-    groups: Vec<Group>,
+    groups: Vec<HostGroup>,
     /// The labels of each group.
     pub(super) selections: Vec<Metadata>,
     /// The hosts for a request whose subset has no healthy host.
-    fallback: Group,
+    fallback: HostGroup,
 }
 
 /// A host as described by the configuration, DNS or a registry.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Found {
+pub(super) struct DiscoveredHost {
     pub(super) address: String,
     /// Resolved address, or `None` if the name does not resolve.
     pub(super) addr: Option<Address>,
@@ -42,49 +42,53 @@ pub(super) struct HostOptions {
 impl HostOptions {
     /// Creates a host, or reuses an identical one from `before` with its connections, health and
     /// counters.
-    pub(super) fn host(&self, found: Found, before: &[Arc<Host>]) -> Result<Arc<Host>, String> {
-        let Found {
+    pub(super) fn build_host(
+        &self,
+        discovered: DiscoveredHost,
+        before: &[Arc<Host>],
+    ) -> Result<Arc<Host>, String> {
+        let DiscoveredHost {
             address,
             addr,
             weight,
             metadata,
             hostname,
             is_plain,
-        } = found;
+        } = discovered;
         let mut new = Host::new(address, addr, weight, self.workers);
         new.metadata = metadata;
         new.hostname = hostname;
         if let Some(tls) = self.tls.as_ref().filter(|_| !is_plain) {
-            let own_name = new.address.rsplit_once(':');
-            let own_name = own_name.map_or(&*new.address, |(name, _)| name);
-            let name = new.hostname.as_deref().unwrap_or(own_name);
+            let address_name = new.address.rsplit_once(':');
+            let address_name = address_name.map_or(&*new.address, |(name, _)| name);
+            let name = new.hostname.as_deref().unwrap_or(address_name);
             new.tls = Some(tls.for_host(name)?);
         }
         let old = before
             .iter()
-            .find(|old| old.is_same(&new) && !old.has_left());
+            .find(|old| old.has_same_settings(&new) && !old.is_removed());
         Ok(old.cloned().unwrap_or_else(|| Arc::new(new)))
     }
 }
 
 /// Subset load balancing settings (`lb_subset_config`).
 #[derive(Clone, Debug, Default)]
-pub(super) struct Subsets {
+pub(super) struct SubsetConfig {
     /// Sets of label keys by which a route may select hosts, each sorted.
     selectors: Vec<Vec<String>>,
     /// Policy for routes whose subset is empty.
-    fallback: Fallback,
+    fallback: SubsetFallback,
 }
 
 #[derive(Clone, Debug, Default)]
-enum Fallback {
+enum SubsetFallback {
     #[default]
     None,
     Any,
     Labels(Metadata),
 }
 
-impl Subsets {
+impl SubsetConfig {
     pub(super) fn read(section: &Section<'_>) -> Option<Self> {
         let selectors = section.text_lists("subset_selectors");
         let selectors = selectors.into_iter().map(|keys| {
@@ -96,9 +100,9 @@ impl Subsets {
         let default = default.map(|default| default.pairs()).unwrap_or_default();
         let default = default.into_iter();
         let fallback = match section.number("fall_back_policy").unwrap_or(0) {
-            0 => Fallback::None,
-            1 => Fallback::Any,
-            _ => Fallback::Labels(
+            0 => SubsetFallback::None,
+            1 => SubsetFallback::Any,
+            _ => SubsetFallback::Labels(
                 default
                     .map(|(key, value)| (key.to_owned(), value.to_owned()))
                     .collect(),
@@ -130,9 +134,9 @@ impl Subsets {
 
     fn select_fallback(&self, hosts: &[Arc<Host>]) -> Vec<usize> {
         match &self.fallback {
-            Fallback::None => Vec::new(),
-            Fallback::Any => (0..hosts.len()).collect(),
-            Fallback::Labels(labels) => hosts_with(labels, hosts),
+            SubsetFallback::None => Vec::new(),
+            SubsetFallback::Any => (0..hosts.len()).collect(),
+            SubsetFallback::Labels(labels) => hosts_with(labels, hosts),
         }
     }
 }
@@ -151,7 +155,7 @@ fn hosts_with(labels: &Metadata, hosts: &[Arc<Host>]) -> Vec<usize> {
 impl Members {
     pub(super) fn new(
         hosts: Vec<Arc<Host>>,
-        subsets: Option<&Subsets>,
+        subsets: Option<&SubsetConfig>,
         selections: &[Metadata],
     ) -> Self {
         let groups = selections.iter().map(|wanted| {
@@ -159,21 +163,21 @@ impl Members {
                 Some(subsets) => subsets.select(wanted, &hosts),
                 None => (0..hosts.len()).collect(),
             };
-            Group::new(members, &hosts)
+            HostGroup::new(members, &hosts)
         });
         let fallback = subsets.map(|subsets| subsets.select_fallback(&hosts));
 
         Self {
             groups: groups.collect(),
             selections: selections.to_vec(),
-            fallback: Group::new(fallback.unwrap_or_default(), &hosts),
+            fallback: HostGroup::new(fallback.unwrap_or_default(), &hosts),
             hosts,
         }
     }
 
     /// Returns a group, or the fallback if the group has no healthy host or does not exist.
-    fn usable_group(&self, index: usize) -> &Group {
-        let is_usable = |group: &&Group| {
+    fn usable_group(&self, index: usize) -> &HostGroup {
+        let is_usable = |group: &&HostGroup| {
             self.fallback.hosts().is_empty()
                 || group
                     .hosts()
@@ -191,7 +195,7 @@ impl Members {
         &self,
         cluster: &Cluster,
         group: usize,
-        choice: &Choice<'_>,
+        choice: &BalanceInput<'_>,
     ) -> Option<&Arc<Host>> {
         let index = self
             .usable_group(group)
@@ -200,7 +204,7 @@ impl Members {
     }
 
     /// Returns the hosts of a group.
-    pub(crate) fn of(&self, group: usize) -> impl Iterator<Item = &Arc<Host>> {
+    pub(crate) fn hosts_in_group(&self, group: usize) -> impl Iterator<Item = &Arc<Host>> {
         let members = self.usable_group(group).hosts();
         members.iter().map(|&index| &self.hosts[index])
     }

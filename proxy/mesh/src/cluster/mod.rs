@@ -21,13 +21,13 @@ use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
 
-pub(crate) use balance::{Choice, hash_of};
-use breaker::Breaker;
+pub(crate) use balance::{BalanceInput, stable_hash};
+use breaker::CircuitBreaker;
 pub(crate) use breaker::{Permit, Resource};
-use discovery::Source;
+use discovery::HostSource;
 pub(crate) use health::HealthCheck;
-pub(crate) use host::{Host, HostTls, tick};
-use members::{Found, HostOptions, Members, Subsets};
+pub(crate) use host::{Host, HostTls, to_tick};
+use members::{DiscoveredHost, HostOptions, Members, SubsetConfig};
 pub(crate) use outlier::OutlierRule;
 pub(crate) use read::read_clusters;
 pub(crate) use registry::Registry;
@@ -50,18 +50,18 @@ pub(crate) struct Cluster {
     members: ArcSwap<Members>,
     /// The label sets that routes select. The first one is empty.
     selections: Mutex<Vec<Metadata>>,
-    subsets: Option<Subsets>,
-    manner: HostOptions,
-    source: Source,
-    policy: Policy,
+    subsets: Option<SubsetConfig>,
+    host_options: HostOptions,
+    source: HostSource,
+    policy: BalancePolicy,
     slow_start: Option<SlowStart>,
     pub(crate) connect_timeout: Duration,
     pub(crate) health_check: Option<Arc<HealthCheck>>,
-    breaker: Breaker,
+    breaker: CircuitBreaker,
     /// Tick at which outlier ejection next evaluates the hosts, or 0 before the first request.
     outlier_window_end: AtomicU64,
     /// Metrics for events that occur before a host is selected.
-    pub(crate) sheet: Arc<ShardedMetrics>,
+    pub(crate) metrics: Arc<ShardedMetrics>,
 }
 
 impl fmt::Debug for Cluster {
@@ -81,7 +81,7 @@ struct SlowStart {
 
 /// Load balancing policy (`lb_type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Policy {
+pub(crate) enum BalancePolicy {
     RoundRobin,
     Random,
     /// Selects the less loaded of two random hosts.
@@ -95,7 +95,7 @@ pub(crate) enum Policy {
 impl Cluster {
     /// Returns the index of the host group for a route's `metadata_match`. The index stays valid
     /// when hosts change.
-    pub(crate) fn group(&self, wanted: &Metadata) -> usize {
+    pub(crate) fn group_index(&self, wanted: &Metadata) -> usize {
         if self.subsets.is_none() {
             return 0;
         }
@@ -103,13 +103,13 @@ impl Cluster {
             .selections
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = selections.iter().position(|known| known == wanted) {
-            return known;
+        if let Some(existing) = selections.iter().position(|existing| existing == wanted) {
+            return existing;
         }
 
         // The clusters of services that were called before a reload need the same indexes.
-        for service in self.services() {
-            service.group(wanted);
+        for service in self.service_clusters() {
+            service.group_index(wanted);
         }
         selections.push(wanted.clone());
         let hosts = self.members.load().hosts.clone();
@@ -119,7 +119,7 @@ impl Cluster {
     }
 
     /// Returns the group that has a request's labels in addition to those of `group`.
-    pub(crate) fn narrow(&self, group: usize, labels: &Metadata) -> usize {
+    pub(crate) fn narrow_group(&self, group: usize, labels: &Metadata) -> usize {
         let Some(subsets) = self.subsets.as_ref().filter(|_| !labels.is_empty()) else {
             return group;
         };
@@ -127,11 +127,15 @@ impl Cluster {
         let mut wanted = members.selections.get(group).cloned().unwrap_or_default();
         wanted.extend(labels.clone());
 
-        match members.selections.iter().position(|known| *known == wanted) {
-            Some(known) => known,
+        match members
+            .selections
+            .iter()
+            .position(|existing| *existing == wanted)
+        {
+            Some(existing) => existing,
             // Callers choose the labels, so only those that a host has may create a group.
             None if subsets.select(&wanted, &members.hosts).is_empty() => NO_GROUP,
-            None => self.group(&wanted),
+            None => self.group_index(&wanted),
         }
     }
 
@@ -141,15 +145,15 @@ impl Cluster {
     }
 
     /// Selects a host of a group that is not among the IDs in `tried`.
-    pub(crate) fn choose(
+    pub(crate) fn choose_host(
         &self,
         group: usize,
         hash: Option<u64>,
         tried: &[usize],
         now: Instant,
     ) -> Option<Arc<Host>> {
-        let choice = Choice {
-            tick: tick(now),
+        let choice = BalanceInput {
+            tick: to_tick(now),
             random: diwan_random::random(),
             hash,
             tried,
@@ -158,16 +162,16 @@ impl Cluster {
     }
 
     /// Replaces the hosts. Unchanged hosts keep their connections.
-    fn set_members(&self, found: Vec<Found>) {
+    fn set_members(&self, discovered: Vec<DiscoveredHost>) {
         let selections = self
             .selections
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let before = self.members.load_full();
-        let mut hosts = Vec::with_capacity(found.len());
-        for one in found {
-            let address = one.address.clone();
-            match self.manner.host(one, &before.hosts) {
+        let mut hosts = Vec::with_capacity(discovered.len());
+        for candidate in discovered {
+            let address = candidate.address.clone();
+            match self.host_options.build_host(candidate, &before.hosts) {
                 Ok(host) => hosts.push(host),
                 Err(error) => {
                     tracing::warn!(cluster = %self.name, host = %address, %error, "failed to set up TLS for a host; it receives no requests");
@@ -177,7 +181,7 @@ impl Cluster {
         let members = Members::new(hosts, self.subsets.as_ref(), &selections);
         for old in &before.hosts {
             if !members.hosts.iter().any(|host| host.id == old.id) {
-                old.leave();
+                old.mark_removed();
             }
         }
         self.members.store(Arc::new(members));
@@ -185,7 +189,10 @@ impl Cluster {
 
     /// Returns whether the load balancing policy needs per-host counts of in-flight requests.
     pub(crate) fn counts_requests(&self) -> bool {
-        matches!(self.policy, Policy::LeastRequest | Policy::PeakEwma)
+        matches!(
+            self.policy,
+            BalancePolicy::LeastRequest | BalancePolicy::PeakEwma
+        )
     }
 }
 

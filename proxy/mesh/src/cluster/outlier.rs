@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
-use super::{Cluster, Host, tick};
+use super::{Cluster, Host, to_tick};
 use crate::config::Section;
 use crate::metrics::Upstream as Counter;
 
@@ -33,7 +33,7 @@ impl OutlierRule {
     /// Parses the filter's configuration. Returns `None` if the filter is not enabled.
     pub(crate) fn read(section: &Section<'_>) -> Option<Self> {
         // MOSN reads `maxIpRatio` but never uses it.
-        section.not_needed(&["maxIpRatio", "taskSize"]);
+        section.accept_unused(&["maxIpRatio", "taskSize"]);
         let number = |key, default| {
             section
                 .number(key)
@@ -68,17 +68,17 @@ impl OutlierRule {
         host.errors
             .errors
             .fetch_add(self.codes.contains(&code.into()).into(), Relaxed);
-        let (now, end) = (
-            tick(Instant::now()),
+        let (now, window_end) = (
+            to_tick(Instant::now()),
             cluster.outlier_window_end.load(Relaxed),
         );
         let next_end = now.saturating_add(self.window_ms);
-        if now < end
+        if now < window_end
             || cluster
                 .outlier_window_end
-                .compare_exchange(end, next_end, Relaxed, Relaxed)
+                .compare_exchange(window_end, next_end, Relaxed, Relaxed)
                 .is_err()
-            || end == 0
+            || window_end == 0
         {
             return;
         }
@@ -91,7 +91,7 @@ impl OutlierRule {
                 host.errors.errors.swap(0, Relaxed),
             )
         });
-        let outliers = self.outliers(&counts.collect::<Vec<_>>());
+        let outliers = self.find_outliers(&counts.collect::<Vec<_>>());
         for index in outliers
             .into_iter()
             .take(self.ejected_max.saturating_sub(ejected.len()))
@@ -99,18 +99,18 @@ impl OutlierRule {
             let host = active[index];
             tracing::warn!(cluster = %cluster.name, host = %host.address, for_ms = self.ejection_ms, "ejected a host because of its error rate");
             host.eject(now.saturating_add(self.ejection_ms));
-            host.sheet.add(worker, Counter::RequestFailureEject, 1);
+            host.metrics.add(worker, Counter::RequestFailureEject, 1);
         }
     }
 
     /// Returns the indexes of the outliers among pairs of request and error counts, worst first.
-    fn outliers(&self, counts: &[(u64, u64)]) -> Vec<usize> {
-        let judged = (0..counts.len()).filter(|&index| counts[index].0 >= self.requests_min);
+    fn find_outliers(&self, counts: &[(u64, u64)]) -> Vec<usize> {
+        let eligible = (0..counts.len()).filter(|&index| counts[index].0 >= self.requests_min);
         let rate = |(requests, errors): (u64, u64)| errors as f64 / requests as f64;
-        let total = judged.clone().fold((0, 0), |sum, index| {
+        let total = eligible.clone().fold((0, 0), |sum, index| {
             (sum.0 + counts[index].0, sum.1 + counts[index].1)
         });
-        let mut outliers: Vec<_> = judged
+        let mut outliers: Vec<_> = eligible
             .filter(|&index| rate(counts[index]) / rate(total) >= self.rate_multiple)
             .collect();
         outliers.sort_by(|&a, &b| rate(counts[b]).total_cmp(&rate(counts[a])));
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_host_that_is_much_worse_than_its_cluster_is_an_outlier() {
+    fn outliers_need_an_error_rate_far_above_the_cluster_average() {
         let rule = OutlierRule {
             codes: Vec::new(),
             window_ms: 1,
@@ -132,10 +132,10 @@ mod tests {
             ejected_max: 1,
             ejection_ms: 1,
         };
-        assert_eq!(rule.outliers(&[(10, 1), (10, 4)]), [1]);
-        assert_eq!(rule.outliers(&[(10, 8), (80, 0), (10, 9)]), [2, 0]);
+        assert_eq!(rule.find_outliers(&[(10, 1), (10, 4)]), [1]);
+        assert_eq!(rule.find_outliers(&[(10, 8), (80, 0), (10, 9)]), [2, 0]);
         for counts in [[(10, 0), (10, 0)], [(10, 10), (10, 10)], [(9, 9), (10, 0)]] {
-            assert!(rule.outliers(&counts).is_empty(), "{counts:?}");
+            assert!(rule.find_outliers(&counts).is_empty(), "{counts:?}");
         }
     }
 }

@@ -8,14 +8,16 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use diwan_net::Address;
 
-use super::discovery::{Names, Source, sorted};
+use super::discovery::{DnsHosts, HostSource, sort_addresses};
 use super::service::Service;
 use super::subscription::ServiceName;
 use super::{
-    Breaker, Cluster, Clusters, Found, HealthCheck, HostOptions, Members, Metadata, Policy,
-    Registry, SlowStart, Subsets,
+    BalancePolicy, CircuitBreaker, Cluster, Clusters, DiscoveredHost, HealthCheck, HostOptions,
+    Members, Metadata, Registry, SlowStart, SubsetConfig,
 };
-use crate::config::{Report, Section, files, read_client_tls, read_metadata, read_tree};
+use crate::config::{
+    DiagnosticReport, Section, list_config_files, read_client_tls, read_metadata, read_tree,
+};
 use crate::metrics::ShardedMetrics;
 
 /// Default connect timeout, as in `mosn/mosn:pkg/network/connection.go`.
@@ -24,98 +26,103 @@ const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3);
 const DNS_REFRESH_DEFAULT: Duration = Duration::from_secs(5);
 const WEIGHT_MAX: u32 = 128;
 
-/// Parses all clusters. Hosts that are unchanged from `before` keep their connections, health and
+/// Parses all clusters. Hosts that are unchanged from `previous` keep their connections, health and
 /// counters.
 pub(crate) fn read_clusters(
-    report: &Report,
+    report: &DiagnosticReport,
     section: &Section<'_>,
-    before: Option<&Clusters>,
+    previous: Option<&Clusters>,
     registry: &Arc<Registry>,
     workers: usize,
 ) -> Clusters {
-    let reader = Reader {
-        before,
+    let reader = ClusterReader {
+        previous,
         registry,
         workers,
     };
     let mut clusters = Clusters::new();
-    let mut add = |section: &Section<'_>| {
-        if let Some(cluster) = reader.cluster(section)
-            && let Some(earlier) = clusters.insert(cluster.name.clone(), Arc::new(cluster))
+    let mut add_cluster = |section: &Section<'_>| {
+        if let Some(cluster) = reader.read_cluster(section)
+            && let Some(replaced) = clusters.insert(cluster.name.clone(), Arc::new(cluster))
         {
             section.warn(
                 "name",
                 format!(
                     "duplicate cluster {:?} replaces the earlier definition",
-                    earlier.name
+                    replaced.name
                 ),
             );
         }
     };
-    section.sections("clusters").iter().for_each(&mut add);
-    if let Some(folder) = section.text("clusters_configs") {
-        match files(folder) {
-            Ok(files) => {
-                for file in files {
+    section
+        .sections("clusters")
+        .iter()
+        .for_each(&mut add_cluster);
+    if let Some(directory) = section.text("clusters_configs") {
+        match list_config_files(directory) {
+            Ok(paths) => {
+                for file in paths {
                     let tree = read_tree(report, &file);
                     let root = tree
                         .as_ref()
                         .and_then(|tree| Section::root(report, &file, tree));
-                    root.iter().for_each(&mut add);
+                    root.iter().for_each(&mut add_cluster);
                 }
             }
-            Err(error) => section.error("clusters_configs", format!("{folder}: {error}")),
+            Err(error) => section.error("clusters_configs", format!("{directory}: {error}")),
         }
     }
     clusters
 }
 
-struct Reader<'b> {
-    before: Option<&'b Clusters>,
+struct ClusterReader<'b> {
+    previous: Option<&'b Clusters>,
     registry: &'b Arc<Registry>,
     workers: usize,
 }
 
-impl Reader<'_> {
-    fn cluster(&self, section: &Section<'_>) -> Option<Cluster> {
-        let name = section.required("name")?.to_owned();
-        section.not_needed(&[
+impl ClusterReader<'_> {
+    fn read_cluster(&self, section: &Section<'_>) -> Option<Cluster> {
+        let name = section.required_text("name")?.to_owned();
+        section.accept_unused(&[
             "max_request_per_conn",
             "conn_buffer_limit_bytes",
             "cluster_pool_enable",
         ]);
-        let before = self.before.and_then(|before| before.get(&name));
+        let previous = self.previous.and_then(|previous| previous.get(&name));
         let tls = section.section("tls_context");
-        let manner = HostOptions {
+        let host_options = HostOptions {
             tls: tls.and_then(|tls| read_client_tls(&tls)).map(Arc::new),
             workers: self.workers,
         };
-        let (source, found) = self.source(section);
-        let known = before.map(|before| before.members());
-        let known = known.as_ref().map_or(&[][..], |known| &known.hosts);
-        let hosts = found.into_iter().filter_map(|found| {
-            let host = manner.host(found, known);
+        let (source, discovered) = self.read_host_source(section);
+        let existing = previous.map(|previous| previous.members());
+        let existing = existing
+            .as_ref()
+            .map_or(&[][..], |existing| &existing.hosts);
+        let hosts = discovered.into_iter().filter_map(|discovered| {
+            let host = host_options.build_host(discovered, existing);
             host.map_err(|error| section.error("tls_context", error))
                 .ok()
         });
         let hosts = hosts.collect();
         let subsets = section.section("lb_subset_config");
-        let subsets = subsets.and_then(|subsets| Subsets::read(&subsets));
-        let slow_start = section.section("slow_start").and_then(|slow| {
-            slow.not_needed(&["mode"]);
-            let positive = |key| slow.decimal(key).filter(|value| *value > 0.0);
+        let subsets = subsets.and_then(|subsets| SubsetConfig::read(&subsets));
+        let slow_start = section.section("slow_start").and_then(|config| {
+            config.accept_unused(&["mode"]);
+            let positive = |key| config.decimal(key).filter(|value| *value > 0.0);
             let (aggression, share_min) = (positive("aggression"), positive("min_weight_percent"));
             Some(SlowStart {
-                duration: slow.duration("slow_start_duration")?,
+                duration: config.duration("slow_start_duration")?,
                 aggression: aggression.unwrap_or(1.0),
                 share_min: share_min.unwrap_or(0.1),
             })
         });
         if let Some(keepalive) = section.section("keepalive") {
-            keepalive.not_needed(&["interval", "timeout"]);
+            keepalive.accept_unused(&["interval", "timeout"]);
         }
         if let Some(config) = section.section("lbconfig") {
-            config.not_needed(&["choice_count"]);
+            config.accept_unused(&["choice_count"]);
         }
         let selections = vec![Metadata::new()];
         let members = Members::new(hosts, subsets.as_ref(), &selections);
@@ -123,7 +130,7 @@ impl Reader<'_> {
             members: ArcSwap::from_pointee(members),
             selections: Mutex::new(selections),
             subsets,
-            manner,
+            host_options,
             source,
             policy: read_policy(section),
             slow_start,
@@ -134,35 +141,35 @@ impl Reader<'_> {
                 .section("health_check")
                 .and_then(|check| HealthCheck::read(&check))
                 .map(Arc::new),
-            breaker: Breaker::read(section),
+            breaker: CircuitBreaker::read(section),
             outlier_window_end: 0.into(),
-            sheet: before.map_or_else(
+            metrics: previous.map_or_else(
                 || ShardedMetrics::new(self.workers),
-                |before| before.sheet.clone(),
+                |previous| previous.metrics.clone(),
             ),
             name,
         };
-        if let Some(before) = before {
-            cluster.renew(before);
+        if let Some(previous) = previous {
+            cluster.inherit_hosts(previous);
         }
         Some(cluster)
     }
 
     /// Returns the source of a cluster's hosts and the hosts known so far.
-    fn source(&self, section: &Section<'_>) -> (Source, Vec<Found>) {
+    fn read_host_source(&self, section: &Section<'_>) -> (HostSource, Vec<DiscoveredHost>) {
         let kind = section.text("type").unwrap_or("SIMPLE");
         if kind == "REGISTRY" {
-            section.not_needed(&["hosts"]);
+            section.accept_unused(&["hosts"]);
             let registry = self.registry.clone();
             let source = match ServiceName::read(section, &registry) {
-                Some(pattern) if pattern.name.is_empty() => Source::Services {
+                Some(pattern) if pattern.name.is_empty() => HostSource::Services {
                     registry,
                     pattern,
                     clusters: ArcSwap::default(),
                     adding: Mutex::default(),
                 },
-                Some(name) => Source::Service(Service::new(registry, name)),
-                None => Source::File,
+                Some(name) => HostSource::Service(Service::new(registry, name)),
+                None => HostSource::File,
             };
             return (source, Vec::new());
         }
@@ -170,22 +177,22 @@ impl Reader<'_> {
             let text = format!("{kind} has no effect: requests are sent to the configured hosts");
             section.warn("type", text);
         }
-        let mut names = Names {
+        let mut dns_hosts = DnsHosts {
             hosts: Vec::new(),
-            takes_all: kind == "STRICT_DNS",
-            every: section
+            uses_all_addresses: kind == "STRICT_DNS",
+            refresh_interval: section
                 .duration("dns_refresh_rate")
                 .unwrap_or(DNS_REFRESH_DEFAULT)
                 .max(Duration::from_millis(100)),
         };
         let mut resolved = BTreeMap::new();
         for host in section.sections("hosts") {
-            let Some(address) = host.required("address") else {
+            let Some(address) = host.required_text("address") else {
                 continue;
             };
             // The port defaults to 80, as in
             // `mosn/mosn:pkg/upstream/cluster/strict_dns_cluster.go`.
-            let with_port = if names.takes_all && !address.contains(':') {
+            let with_port = if dns_hosts.uses_all_addresses && !address.contains(':') {
                 format!("{address}:80")
             } else {
                 address.to_owned()
@@ -198,8 +205,8 @@ impl Reader<'_> {
                 address.parse().ok().map(Address::Tcp)
             };
             if addr.is_none() {
-                match resolve(address) {
-                    Ok(found) => drop(resolved.insert(address.to_owned(), found)),
+                match resolve_address(address) {
+                    Ok(discovered) => drop(resolved.insert(address.to_owned(), discovered)),
                     Err(error) => {
                         host.warn(
                             "address",
@@ -210,7 +217,7 @@ impl Reader<'_> {
                     }
                 }
             }
-            names.hosts.push(Found {
+            dns_hosts.hosts.push(DiscoveredHost {
                 address: address.to_owned(),
                 addr,
                 weight: host.number("weight").unwrap_or(1).clamp(1, WEIGHT_MAX),
@@ -219,40 +226,42 @@ impl Reader<'_> {
                 is_plain: host.flag("tls_disable"),
             });
         }
-        let found = names.hosts(&resolved, &Members::default());
-        if names.hosts.iter().all(|host| host.addr.is_some()) {
-            (Source::File, found)
+        let discovered = dns_hosts.resolved_hosts(&resolved, &Members::default());
+        if dns_hosts.hosts.iter().all(|host| host.addr.is_some()) {
+            (HostSource::File, discovered)
         } else {
-            (Source::Names(names), found)
+            (HostSource::Names(dns_hosts), discovered)
         }
     }
 }
 
-fn read_policy(section: &Section<'_>) -> Policy {
+fn read_policy(section: &Section<'_>) -> BalancePolicy {
     match section.text("lb_type").unwrap_or("LB_ROUNDROBIN") {
-        "LB_RANDOM" => Policy::Random,
-        "LB_ROUNDROBIN" | "LB_WEIGHTED_ROUNDROBIN" | "LB_REQUEST_ROUNDROBIN" => Policy::RoundRobin,
+        "LB_RANDOM" => BalancePolicy::Random,
+        "LB_ROUNDROBIN" | "LB_WEIGHTED_ROUNDROBIN" | "LB_REQUEST_ROUNDROBIN" => {
+            BalancePolicy::RoundRobin
+        }
         // A worker has one connection per host, so the two policies are treated alike.
-        "LB_LEAST_REQUEST" | "LB_LEAST_CONNECTION" => Policy::LeastRequest,
-        "LB_PEAK_EWMA" => Policy::PeakEwma,
-        "LB_MAGLEV" => Policy::Hash,
+        "LB_LEAST_REQUEST" | "LB_LEAST_CONNECTION" => BalancePolicy::LeastRequest,
+        "LB_PEAK_EWMA" => BalancePolicy::PeakEwma,
+        "LB_MAGLEV" => BalancePolicy::Hash,
         other => {
             section.warn(
                 "lb_type",
                 format!("{other} has no effect: using round robin"),
             );
-            Policy::RoundRobin
+            BalancePolicy::RoundRobin
         }
     }
 }
 
-fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
-    let found = match address.to_socket_addrs() {
-        Ok(found) => sorted(found.collect()),
+fn resolve_address(address: &str) -> Result<Vec<SocketAddr>, String> {
+    let addresses = match address.to_socket_addrs() {
+        Ok(addresses) => sort_addresses(addresses.collect()),
         Err(error) => return Err(error.to_string()),
     };
-    if found.is_empty() {
+    if addresses.is_empty() {
         return Err("the name does not resolve to any address".into());
     }
-    Ok(found)
+    Ok(addresses)
 }

@@ -10,9 +10,9 @@ use diwan_nacos_client::{Key, NacosClient, NacosOptions};
 use diwan_rpc::client::Discovery as _;
 use diwan_rpc::registry::{DubboOptions, DubboRegistry, RegistryClient, RegistryOptions, Servers};
 
-use super::subscription::{Layout, ServiceName, Subscription};
+use super::subscription::{RegistryLayout, ServiceName, Subscription};
 use crate::config::{Origin, Section, read_address};
-use crate::saved::StateDirectory;
+use crate::state_directory::StateDirectory;
 
 const APPLICATION: &str = "diwan-mesh";
 
@@ -43,7 +43,7 @@ impl Registry {
     pub(crate) fn read(
         root: &Section<'_>,
         origin: &Origin,
-        before: Option<&Arc<Self>>,
+        previous: Option<&Arc<Self>>,
     ) -> Arc<Self> {
         let upgrade_directory = root.text("uds_dir").map(|path| StateDirectory(path.into()));
         let mut registry = Self {
@@ -68,7 +68,7 @@ impl Registry {
                 && old.nacos == registry.nacos
                 && old.state == registry.state
         };
-        before
+        previous
             .filter(is_same)
             .cloned()
             .unwrap_or_else(|| Arc::new(registry))
@@ -80,7 +80,9 @@ impl Registry {
             .into_iter()
             .map(str::to_owned)
             .collect();
-        if self.addresses.is_empty() && (!config.has("nacos") || config.has("applications")) {
+        if self.addresses.is_empty()
+            && (!config.has_value("nacos") || config.has_value("applications"))
+        {
             config.error(
                 "addresses",
                 "is missing: expected the HOST:PORT of the registry's HTTP endpoint",
@@ -113,14 +115,14 @@ impl Registry {
     }
 
     /// Returns the client of SOFARegistry.
-    pub(crate) fn client(&self) -> Option<&RegistryClient> {
+    pub(crate) fn sofa_client(&self) -> Option<&RegistryClient> {
         let client = self.client.get_or_init(|| {
             let options = RegistryOptions {
                 app: Some(APPLICATION.to_owned()),
                 ..RegistryOptions::new(Servers::Ask(self.addresses.clone()))
             };
-            let started = RegistryClient::start(options);
-            started
+            let result = RegistryClient::start(options);
+            result
                 .map_err(|error| tracing::error!(%error, "failed to start the registry client"))
                 .ok()
         });
@@ -146,11 +148,13 @@ impl Registry {
 
     pub(super) fn subscribe(&self, service: &ServiceName) -> Result<Subscription, Box<dyn Error>> {
         Ok(match service.layout {
-            Layout::SofaRegistry => {
-                let client = self.client().ok_or("the registry client has not started")?;
+            RegistryLayout::SofaRegistry => {
+                let client = self
+                    .sofa_client()
+                    .ok_or("the registry client has not started")?;
                 Subscription::Providers(client.subscribe(&service.name))
             }
-            Layout::Nacos | Layout::SofaInNacos => {
+            RegistryLayout::Nacos | RegistryLayout::SofaInNacos => {
                 let key = Key::new(&service.group, service.name_in_nacos());
                 let mut instances = self
                     .nacos_client(&service.namespace)?
@@ -158,7 +162,7 @@ impl Registry {
                 instances.mark_changed();
                 Subscription::Instances(instances)
             }
-            Layout::Dubbo(_) => {
+            RegistryLayout::Dubbo(_) => {
                 let options = DubboOptions {
                     group: service.group.clone(),
                     ..DubboOptions::new(APPLICATION)
@@ -173,7 +177,7 @@ impl Registry {
 
 fn read_login(config: &Section<'_>, options: &mut NacosOptions) {
     if let Some(user) = config.text("user")
-        && let Some(file) = config.required("password_file")
+        && let Some(file) = config.required_text("password_file")
         && let Err(error) = options.set_login_file(user, file)
     {
         config.error("password_file", format!("{file}: {error}"));

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::subscription::{Layout, ListedHost, ServiceName};
-use super::{Found, Registry};
+use super::subscription::{ListedHost, RegistryLayout, ServiceName};
+use super::{DiscoveredHost, Registry};
 
 /// Time after which the saved list is used, if the registry has not sent one.
 const SAVED_LIST_DELAY: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ pub(super) struct Service {
     pub(super) registry: Arc<Registry>,
     pub(super) name: ServiceName,
     /// The list that the cluster uses, or `None` before the first.
-    pub(super) listed: watch::Sender<Option<Vec<ListedHost>>>,
+    pub(super) current_list: watch::Sender<Option<Vec<ListedHost>>>,
 }
 
 impl Service {
@@ -30,7 +30,7 @@ impl Service {
         Self {
             registry,
             name,
-            listed: watch::Sender::new(None),
+            current_list: watch::Sender::new(None),
         }
     }
 
@@ -39,8 +39,8 @@ impl Service {
         &self,
         list: &[ListedHost],
         selects_by: impl Fn(&str) -> bool,
-    ) -> Vec<Found> {
-        let is_dubbo = matches!(self.name.layout, Layout::Dubbo(_));
+    ) -> Vec<DiscoveredHost> {
+        let is_dubbo = matches!(self.name.layout, RegistryLayout::Dubbo(_));
         let hosts = list.iter().filter_map(|host| {
             let mut metadata = host.metadata.clone();
             // The empty tag lets a subset select the untagged providers.
@@ -51,19 +51,19 @@ impl Service {
                 return None;
             }
 
-            Some(Found {
+            Some(DiscoveredHost {
                 address: format!("{}:{}", host.name, host.address.port()),
                 addr: Some(host.address.into()),
                 weight: host.weight,
                 metadata,
-                ..Found::default()
+                ..DiscoveredHost::default()
             })
         });
         hosts.collect()
     }
 
     /// Passes each new list to `apply`, and saves it.
-    pub(super) async fn follow(&self, apply: impl FnMut(&[ListedHost])) {
+    pub(super) async fn follow_host_list(&self, apply: impl FnMut(&[ListedHost])) {
         // A slow disk must not delay the next list.
         tokio::join!(self.receive_lists(apply), self.save_lists());
     }
@@ -76,9 +76,9 @@ impl Service {
             }
         };
         let mut publish = |list: Vec<ListedHost>| {
-            if self.listed.borrow().as_ref() != Some(&list) {
+            if self.current_list.borrow().as_ref() != Some(&list) {
                 apply(&list);
-                self.listed.send_replace(Some(list));
+                self.current_list.send_replace(Some(list));
             }
         };
 
@@ -93,11 +93,11 @@ impl Service {
         }
 
         loop {
-            let before = self.listed.borrow().clone().unwrap_or_default();
-            let list = subscription.hosts(self.name.layout, &before).await;
+            let previous = self.current_list.borrow().clone().unwrap_or_default();
+            let list = subscription.hosts(self.name.layout, &previous).await;
 
             hold_until = hold_until
-                .filter(|until| list.is_empty() && !before.is_empty() && Instant::now() < *until);
+                .filter(|until| list.is_empty() && !previous.is_empty() && Instant::now() < *until);
             if hold_until.is_none() {
                 publish(list);
             }
@@ -111,7 +111,7 @@ impl Service {
             .registry
             .state
             .as_ref()
-            .filter(|_| self.listed.borrow().is_none())?;
+            .filter(|_| self.current_list.borrow().is_none())?;
         let list = state.load(&self.name.state_key())?;
         tracing::warn!(
             service = self.name.name,
@@ -128,7 +128,7 @@ impl Service {
         // A name that never had a host gets no file.
         let mut saved: Vec<ListedHost> = state.load(&key).unwrap_or_default();
 
-        let mut lists = self.listed.subscribe();
+        let mut lists = self.current_list.subscribe();
         lists.mark_changed();
         while lists.changed().await.is_ok() {
             let Some(list) = lists

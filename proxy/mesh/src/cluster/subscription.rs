@@ -20,7 +20,7 @@ const WEIGHT_MAX: u32 = 1000;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct ServiceName {
-    pub(super) layout: Layout,
+    pub(super) layout: RegistryLayout,
     pub(super) namespace: String,
     pub(super) group: String,
     /// Empty if each call names its service.
@@ -29,7 +29,7 @@ pub(super) struct ServiceName {
 
 /// The way in which a framework registers its servers.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Layout {
+pub(super) enum RegistryLayout {
     SofaRegistry,
     SofaInNacos,
     /// The instances of a name, as Spring Cloud registers them.
@@ -45,37 +45,37 @@ impl ServiceName {
         let uses_sofa_registry = !registry.addresses.is_empty() && namespace.or(group).is_none();
 
         let layout = match section.text("discovery") {
-            None | Some("sofarpc") if uses_sofa_registry => Layout::SofaRegistry,
-            Some("sofarpc") => Layout::SofaInNacos,
-            None | Some("nacos") => Layout::Nacos,
-            Some("dubbo") => Layout::Dubbo(Binding::Dubbo),
-            Some("triple") => Layout::Dubbo(Binding::Triple),
+            None | Some("sofarpc") if uses_sofa_registry => RegistryLayout::SofaRegistry,
+            Some("sofarpc") => RegistryLayout::SofaInNacos,
+            None | Some("nacos") => RegistryLayout::Nacos,
+            Some("dubbo") => RegistryLayout::Dubbo(Binding::Dubbo),
+            Some("triple") => RegistryLayout::Dubbo(Binding::Triple),
             Some(_) => {
                 section.error("discovery", "expected nacos, sofarpc, dubbo or triple");
                 return None;
             }
         };
-        if layout != Layout::SofaRegistry && registry.nacos.is_none() {
+        if layout != RegistryLayout::SofaRegistry && registry.nacos.is_none() {
             section.error("type", "needs a registry: add an entry of type registry with `nacos` or `addresses` to `extends`, or use --node");
         }
 
         let name = match layout {
-            Layout::SofaRegistry | Layout::SofaInNacos => section.text("service"),
-            Layout::Nacos | Layout::Dubbo(_) => section.required("service"),
+            RegistryLayout::SofaRegistry | RegistryLayout::SofaInNacos => section.text("service"),
+            RegistryLayout::Nacos | RegistryLayout::Dubbo(_) => section.required_text("service"),
         };
-        if layout == Layout::SofaRegistry
+        if layout == RegistryLayout::SofaRegistry
             && name.is_some_and(|name| !name.contains(':'))
-            && !section.has("discovery")
+            && !section.has_value("discovery")
         {
             section.warn("service", "is not a SOFARPC name with a version: set `discovery` to nacos, dubbo, triple or sofarpc");
         }
 
-        let own_namespace = registry
+        let configured_namespace = registry
             .nacos
             .as_ref()
             .map(|nacos| &*nacos.namespace)
             .filter(|name| !name.is_empty());
-        let default_namespace = if layout == Layout::SofaInNacos {
+        let default_namespace = if layout == RegistryLayout::SofaInNacos {
             "sofa-rpc"
         } else {
             "public"
@@ -83,7 +83,7 @@ impl ServiceName {
         Some(Self {
             layout,
             namespace: namespace
-                .or(own_namespace)
+                .or(configured_namespace)
                 .unwrap_or(default_namespace)
                 .to_owned(),
             group: group.unwrap_or("DEFAULT_GROUP").to_owned(),
@@ -94,7 +94,7 @@ impl ServiceName {
     /// Returns the Nacos name. SOFARPC omits the version from it
     /// (`sofastack/sofa-rpc:registry/registry-nacos/.../NacosRegistryHelper.java`).
     pub(super) fn name_in_nacos(&self) -> String {
-        if self.layout != Layout::SofaInNacos {
+        if self.layout != RegistryLayout::SofaInNacos {
             return self.name.clone();
         }
 
@@ -106,9 +106,9 @@ impl ServiceName {
     /// Returns the key under which the hosts are saved. It must be the same in later releases.
     pub(super) fn state_key(&self) -> String {
         let layout = match self.layout {
-            Layout::SofaRegistry | Layout::SofaInNacos => "sofarpc",
-            Layout::Nacos => "nacos",
-            Layout::Dubbo(binding) => binding.scheme(),
+            RegistryLayout::SofaRegistry | RegistryLayout::SofaInNacos => "sofarpc",
+            RegistryLayout::Nacos => "nacos",
+            RegistryLayout::Dubbo(binding) => binding.scheme(),
         };
         ["hosts", layout, &self.namespace, &self.group, &self.name].join("\n")
     }
@@ -147,19 +147,26 @@ impl Subscription {
     }
 
     /// Returns the hosts that may receive requests. A name that does not resolve keeps the address
-    /// that it has in `before`.
-    pub(super) async fn hosts(&self, layout: Layout, before: &[ListedHost]) -> Vec<ListedHost> {
+    /// that it has in `previous_hosts`.
+    pub(super) async fn hosts(
+        &self,
+        layout: RegistryLayout,
+        previous_hosts: &[ListedHost],
+    ) -> Vec<ListedHost> {
         let mut hosts = Vec::new();
         match self {
             Self::Providers(list) => hosts.extend(
                 list.borrow()
                     .iter()
-                    .filter_map(|provider| from_provider(provider, layout)),
+                    .filter_map(|provider| host_from_provider(provider, layout)),
             ),
             Self::Instances(list) => {
                 let instances = list.borrow().clone().unwrap_or_default();
-                for instance in instances.iter().filter(|it| it.healthy && it.enabled) {
-                    hosts.extend(from_instance(instance, layout, before).await);
+                for instance in instances
+                    .iter()
+                    .filter(|instance| instance.healthy && instance.enabled)
+                {
+                    hosts.extend(host_from_instance(instance, layout, previous_hosts).await);
                 }
             }
         }
@@ -177,11 +184,11 @@ impl Subscription {
     }
 }
 
-fn from_provider(provider: &Provider, layout: Layout) -> Option<ListedHost> {
+fn host_from_provider(provider: &Provider, layout: RegistryLayout) -> Option<ListedHost> {
     let weight = match layout {
-        Layout::Dubbo(binding) if provider.binding() != binding => return None,
+        RegistryLayout::Dubbo(binding) if provider.binding() != binding => return None,
         // Dubbo's weight grows continuously during a warm-up, and each change would reconnect.
-        Layout::Dubbo(_) => provider.weight,
+        RegistryLayout::Dubbo(_) => provider.weight,
         _ => provider.weight_at(SystemTime::now()),
     };
 
@@ -193,20 +200,23 @@ fn from_provider(provider: &Provider, layout: Layout) -> Option<ListedHost> {
     })
 }
 
-async fn from_instance(
+async fn host_from_instance(
     instance: &Instance,
-    layout: Layout,
-    before: &[ListedHost],
+    layout: RegistryLayout,
+    previous_hosts: &[ListedHost],
 ) -> Option<ListedHost> {
     let resolved =
         tokio::net::lookup_host((instance.ip.trim_matches(['[', ']']), instance.port)).await;
-    let previous = || {
-        before
+    let previous_address = || {
+        previous_hosts
             .iter()
             .find(|host| host.name == instance.ip)
             .map(|host| (host.address.ip(), instance.port).into())
     };
-    let address = resolved.ok().and_then(Iterator::min).or_else(previous)?;
+    let address = resolved
+        .ok()
+        .and_then(Iterator::min)
+        .or_else(previous_address)?;
 
     let entries = instance.metadata.iter();
     let metadata: Metadata = entries
@@ -214,10 +224,10 @@ async fn from_instance(
         .collect();
 
     // Nacos' default weight of 1 corresponds to SOFARPC's default of 100.
-    let own_weight = metadata
+    let metadata_weight = metadata
         .get("weight")
-        .filter(|_| layout == Layout::SofaInNacos && instance.weight == 1.0);
-    let weight = own_weight
+        .filter(|_| layout == RegistryLayout::SofaInNacos && instance.weight == 1.0);
+    let weight = metadata_weight
         .and_then(|text| text.parse().ok())
         .unwrap_or((instance.weight * 100.0).ceil() as u32);
     Some(ListedHost {

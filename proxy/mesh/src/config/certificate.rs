@@ -47,7 +47,7 @@ fn value_with_id(sequence: &TaggedDerValue, id: &[u8]) -> Option<TaggedDerValue>
 /// Returns the elements of an encoded sequence.
 fn parse_sequence(der: &[u8]) -> Vec<TaggedDerValue> {
     let elements = yasna::parse_der(der, |sequence| {
-        sequence.collect_sequence_of(|it| it.read_tagged_der())
+        sequence.collect_sequence_of(|element| element.read_tagged_der())
     });
     elements.unwrap_or_default()
 }

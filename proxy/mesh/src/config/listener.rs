@@ -7,8 +7,8 @@ use diwan_net::Address;
 
 use super::tcp::{TcpProxy, read_tcp};
 use super::{Section, ServerContext, Snapshot, is_restriction, read_server_tls};
-use crate::access_log::{AccessLog, Digests, Entry};
-use crate::filter::{self, Environment, Filter};
+use crate::access_log::{AccessLog, AccessLogEntry, DigestLogs};
+use crate::filter::{self, Filter, FilterEnvironment};
 use crate::metrics::ShardedMetrics;
 use crate::request::Request;
 use crate::route::Router;
@@ -27,14 +27,14 @@ pub(crate) struct Listener {
     pub(crate) idle_timeout: Duration,
     pub(crate) access_logs: Arc<[AccessLog]>,
     pub(crate) zipkin: Option<Arc<Reporter>>,
-    pub(crate) sheet: Arc<ShardedMetrics>,
+    pub(crate) metrics: Arc<ShardedMetrics>,
 }
 
 #[derive(Debug)]
 pub(crate) enum Mode {
     /// Routes each request individually.
     Requests {
-        accepts: Accepts,
+        accepts: AcceptedProtocols,
         router: String,
         /// The version of HTTP towards the hosts, if it does not follow the caller's.
         upstream: Option<HttpVersion>,
@@ -67,24 +67,24 @@ impl HttpVersion {
 }
 
 /// The parts of a configuration that all its listeners use.
-pub(super) struct Shared<'a> {
-    pub(super) environment: &'a Environment<'a>,
+pub(super) struct ListenerEnvironment<'a> {
+    pub(super) environment: &'a FilterEnvironment<'a>,
     /// The listeners of the previous configuration.
-    pub(super) before: Option<&'a BTreeMap<String, Arc<Listener>>>,
-    pub(super) digests: Option<Digests>,
+    pub(super) previous: Option<&'a BTreeMap<String, Arc<Listener>>>,
+    pub(super) digests: Option<DigestLogs>,
     pub(super) zipkin: Option<Arc<Reporter>>,
     pub(super) workers: usize,
 }
 
 /// The protocols that a listener accepts, detected from a connection's first bytes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Accepts {
-    pub(crate) calls: Vec<&'static dyn Codec>,
-    pub(crate) http: Option<Http>,
+pub(crate) struct AcceptedProtocols {
+    pub(crate) rpc_codecs: Vec<&'static dyn Codec>,
+    pub(crate) http: Option<HttpVersions>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Http {
+pub(crate) enum HttpVersions {
     One,
     Two,
     /// HTTP/1 or HTTP/2, whichever the client uses.
@@ -101,23 +101,25 @@ impl Listener {
     }
 
     /// Returns whether a filter demands credentials for a normalised path.
-    pub(crate) fn guards(&self, path: &str) -> bool {
-        self.filters.iter().any(|(_, filter)| filter.guards(path))
+    pub(crate) fn requires_credentials(&self, path: &str) -> bool {
+        self.filters
+            .iter()
+            .any(|(_, filter)| filter.requires_credentials(path))
     }
 
     /// Starts the access log entry of a request, if the listener has access logs.
-    pub(crate) fn log_entry(
+    pub(crate) fn start_log_entry(
         &self,
         protocol: &'static str,
         request: &dyn Request,
-    ) -> Option<Box<Entry>> {
+    ) -> Option<Box<AccessLogEntry>> {
         if self.access_logs.is_empty() {
             return None;
         }
-        let own = (self.name.as_str(), &self.address);
-        Some(Box::new(Entry::new(
+        let name_and_address = (self.name.as_str(), &self.address);
+        Some(Box::new(AccessLogEntry::new(
             &self.access_logs,
-            own,
+            name_and_address,
             protocol,
             request,
         )))
@@ -137,27 +139,27 @@ const IDLE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(90);
 
 pub(crate) fn read_address(section: &Section<'_>, key: &str, text: &str) -> Option<SocketAddr> {
     // Go treats a missing host as all interfaces.
-    let full = match text.strip_prefix(':') {
+    let with_host = match text.strip_prefix(':') {
         Some(port) => format!("0.0.0.0:{port}"),
         None => text.to_owned(),
     };
-    let found = full
+    let address = with_host
         .to_socket_addrs()
         .ok()
-        .and_then(|mut found| found.next());
-    if found.is_none() {
+        .and_then(|mut address| address.next());
+    if address.is_none() {
         section.error(key, format!("invalid address {text:?}: expected HOST:PORT"));
     }
-    found
+    address
 }
 
 pub(super) fn read_listener(
     section: &Section<'_>,
-    shared: &Shared<'_>,
+    shared: &ListenerEnvironment<'_>,
     add_router: &mut impl FnMut(&Section<'_>),
 ) -> Option<Listener> {
-    section.not_needed(&["default_read_buffer_size", "reuseport", "log_path"]);
-    section.unsupported("use_original_dst", "transparent interception");
+    section.accept_unused(&["default_read_buffer_size", "reuseport", "log_path"]);
+    section.warn_unsupported("use_original_dst", "transparent interception");
     for filter in section.sections("listener_filters") {
         let kind = filter.text("type").unwrap_or_default();
         let feature = if kind == "original_dst" {
@@ -168,7 +170,7 @@ pub(super) fn read_listener(
         filter.discard(kind, format!("unknown filter {kind:?} is ignored{feature}"));
     }
     let kind = section.text("type").unwrap_or_default();
-    let address = section.required("address")?;
+    let address = section.required_text("address")?;
     let name = section.text("name").unwrap_or(address).to_owned();
     let network = section.text("network").unwrap_or("tcp");
     let address = match network {
@@ -238,8 +240,8 @@ pub(super) fn read_listener(
     };
     let alpn: &[&str] = match &mode {
         Mode::Requests { accepts, .. } => match accepts.http {
-            Some(Http::Two) => &["h2"],
-            Some(Http::Any) => &["h2", "http/1.1"],
+            Some(HttpVersions::Two) => &["h2"],
+            Some(HttpVersions::Any) => &["h2", "http/1.1"],
             _ => &[],
         },
         Mode::Tcp(_) => &[],
@@ -248,8 +250,8 @@ pub(super) fn read_listener(
     let has_open_fallback =
         matches!(&mode, Mode::Requests { fallback: Some(tcp), .. } if !tcp.checks_sources());
     let filters = filters.iter().filter_map(|filter| {
-        let kind = filter.required("type")?;
-        filter.unsupported("go_plugin_config", "loading Go plugins");
+        let kind = filter.required_text("type")?;
+        filter.warn_unsupported("go_plugin_config", "loading Go plugins");
         let config = filter.section_or_empty("config")?;
         if is_tcp {
             config.discard(kind, "has no effect: tcp_proxy runs no stream filters");
@@ -264,11 +266,15 @@ pub(super) fn read_listener(
             filter::read_filter(kind, &config, shared.environment)?,
         ))
     });
-    let before = shared.before.and_then(|before| before.get(&name));
+    let previous = shared.previous.and_then(|previous| previous.get(&name));
     let access_logs = section.sections("access_logs");
     let access_logs = access_logs.iter().filter_map(AccessLog::read);
-    let access_logs =
-        access_logs.chain(shared.digests.as_ref().and_then(|digests| digests.of(kind)));
+    let access_logs = access_logs.chain(
+        shared
+            .digests
+            .as_ref()
+            .and_then(|digests| digests.for_listener_type(kind)),
+    );
     let access_logs = access_logs.collect();
     Some(Listener {
         access_logs,
@@ -279,9 +285,9 @@ pub(super) fn read_listener(
         idle_timeout: section
             .duration("connection_idle_timeout")
             .unwrap_or(IDLE_TIMEOUT_DEFAULT),
-        sheet: before.map_or_else(
+        metrics: previous.map_or_else(
             || ShardedMetrics::new(shared.workers),
-            |before| before.sheet.clone(),
+            |previous| previous.metrics.clone(),
         ),
         zipkin: shared.zipkin.clone(),
         name,
@@ -289,15 +295,15 @@ pub(super) fn read_listener(
 }
 
 fn read_proxy(section: &Section<'_>, has_transcoder: bool) -> Option<Mode> {
-    section.not_needed(&["name", "concurrency_num"]);
+    section.accept_unused(&["name", "concurrency_num"]);
     let extend = section.section("extend_config");
     let sub_protocol = extend
         .as_ref()
         .and_then(|extend| extend.text("sub_protocol"));
     if let Some(extend) = &extend {
-        extend.not_needed(&["http2_use_stream", "enable_bolt_goaway"]);
+        extend.accept_unused(&["http2_use_stream", "enable_bolt_goaway"]);
     }
-    let read = |key| {
+    let read_protocol_key = |key| {
         let name = section.text(key)?;
         // Up to MOSN 0.25, the protocol is `X` and `sub_protocol` holds the actual name.
         let name = if name == "X" {
@@ -316,11 +322,12 @@ fn read_proxy(section: &Section<'_>, has_transcoder: bool) -> Option<Mode> {
         }
         accepts
     };
-    let accepts = read("downstream_protocol")?;
-    let converts =
-        |upstream: &Accepts| accepts.http.is_some() && (upstream.http.is_some() || has_transcoder);
-    if read("upstream_protocol")
-        .is_some_and(|upstream| !upstream.is_part_of(&accepts) && !converts(&upstream))
+    let accepts = read_protocol_key("downstream_protocol")?;
+    let can_convert = |upstream: &AcceptedProtocols| {
+        accepts.http.is_some() && (upstream.http.is_some() || has_transcoder)
+    };
+    if read_protocol_key("upstream_protocol")
+        .is_some_and(|upstream| !upstream.is_subset_of(&accepts) && !can_convert(&upstream))
     {
         section.warn(
             "upstream_protocol",
@@ -342,39 +349,43 @@ fn read_proxy(section: &Section<'_>, has_transcoder: bool) -> Option<Mode> {
     })
 }
 
-fn read_protocols(name: &str) -> Option<Accepts> {
-    let has = |wanted| {
+fn read_protocols(name: &str) -> Option<AcceptedProtocols> {
+    let is_listed = |wanted| {
         name.split(',')
             .any(|part| part.trim() == wanted || part.trim() == "Auto")
     };
-    let http = match (has("Http1"), has("Http2")) {
-        (true, true) => Some(Http::Any),
-        (true, false) => Some(Http::One),
-        (false, true) => Some(Http::Two),
+    let http = match (is_listed("Http1"), is_listed("Http2")) {
+        (true, true) => Some(HttpVersions::Any),
+        (true, false) => Some(HttpVersions::One),
+        (false, true) => Some(HttpVersions::Two),
         (false, false) => None,
     };
-    let mut calls = Vec::new();
+    let mut rpc_codecs = Vec::new();
     for part in name.split(',') {
         match part.trim() {
-            "Auto" => calls.extend(rpc::CODECS),
-            "bolt" | "boltv2" => calls.extend([rpc::BOLT, rpc::BOLT_V2]),
-            "dubbo" => calls.push(rpc::DUBBO),
+            "Auto" => rpc_codecs.extend(rpc::CODECS),
+            "bolt" | "boltv2" => rpc_codecs.extend([rpc::BOLT, rpc::BOLT_V2]),
+            "dubbo" => rpc_codecs.push(rpc::DUBBO),
             _ => {}
         }
     }
-    (http.is_some() || !calls.is_empty()).then_some(Accepts { calls, http })
+    (http.is_some() || !rpc_codecs.is_empty()).then_some(AcceptedProtocols { rpc_codecs, http })
 }
 
-impl PartialEq for Accepts {
+impl PartialEq for AcceptedProtocols {
     fn eq(&self, other: &Self) -> bool {
-        self.is_part_of(other) && other.is_part_of(self) && self.http == other.http
+        self.is_subset_of(other) && other.is_subset_of(self) && self.http == other.http
     }
 }
 
-impl Accepts {
-    fn is_part_of(&self, other: &Self) -> bool {
-        let names: Vec<_> = other.calls.iter().map(|codec| codec.name()).collect();
-        self.calls.iter().all(|codec| names.contains(&codec.name()))
-            && (self.http.is_none() || self.http == other.http || other.http == Some(Http::Any))
+impl AcceptedProtocols {
+    fn is_subset_of(&self, other: &Self) -> bool {
+        let names: Vec<_> = other.rpc_codecs.iter().map(|codec| codec.name()).collect();
+        self.rpc_codecs
+            .iter()
+            .all(|codec| names.contains(&codec.name()))
+            && (self.http.is_none()
+                || self.http == other.http
+                || other.http == Some(HttpVersions::Any))
     }
 }

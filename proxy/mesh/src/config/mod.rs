@@ -19,18 +19,18 @@ use std::time::Duration;
 use std::{fs, thread};
 
 pub(crate) use diwan_document::{Node, Value, parse};
-pub(crate) use listener::{Http, HttpVersion, Listener, Mode, read_address};
-use listener::{Shared, read_listener};
+pub(crate) use listener::{HttpVersion, HttpVersions, Listener, Mode, read_address};
+use listener::{ListenerEnvironment, read_listener};
 pub(crate) use networks::Networks;
 pub use origin::Origin;
 pub(crate) use restrictions::is_restriction;
 pub use section::Diagnostic;
-pub(crate) use section::{Report, Section};
+pub(crate) use section::{DiagnosticReport, Section};
 pub(crate) use tls::{ClientContext, ServerContext, read_client_tls, read_server_tls};
 
-use crate::access_log::Digests;
+use crate::access_log::DigestLogs;
 use crate::cluster::{Cluster, Clusters, Metadata, Registry, read_clusters};
-use crate::filter::Environment;
+use crate::filter::FilterEnvironment;
 use crate::route::{Router, read_router};
 use crate::wasm::Plugins;
 use crate::zipkin::Reporter;
@@ -58,7 +58,7 @@ pub(crate) struct Snapshot {
     pub(crate) workers: usize,
     /// Directory of the socket through which a new process contacts the running one for a hot
     /// upgrade.
-    pub(crate) upgrade_folder: Option<String>,
+    pub(crate) upgrade_directory: Option<String>,
     /// The raw configuration, for the admin API.
     pub(crate) tree: Node,
     /// The keys that were accepted although the proxy does not use them.
@@ -79,36 +79,37 @@ impl Snapshot {
     /// Returns the configured clusters and those derived for registry services.
     pub(crate) fn all_clusters(&self) -> Vec<Arc<Cluster>> {
         let clusters = self.clusters.values();
-        let all = clusters.flat_map(|cluster| [vec![cluster.clone()], cluster.services()].concat());
-        all.collect()
+        let all_clusters = clusters
+            .flat_map(|cluster| [vec![cluster.clone()], cluster.service_clusters()].concat());
+        all_clusters.collect()
     }
 
-    /// Marks the hosts that exist only in `before` as removed.
-    pub(crate) fn replaces(&self, before: &Self) {
-        let all = self.all_clusters();
-        let ids = all
+    /// Marks the hosts that exist only in `previous` as removed.
+    pub(crate) fn mark_removed_hosts(&self, previous: &Self) {
+        let all_clusters = self.all_clusters();
+        let ids = all_clusters
             .iter()
             .flat_map(|cluster| cluster.members().hosts.clone())
             .map(|host| host.id);
         let ids: HashSet<_> = ids.collect();
-        for cluster in before.all_clusters() {
+        for cluster in previous.all_clusters() {
             let members = cluster.members();
-            let gone = members.hosts.iter().filter(|host| !ids.contains(&host.id));
-            gone.for_each(|host| host.leave());
+            let removed = members.hosts.iter().filter(|host| !ids.contains(&host.id));
+            removed.for_each(|host| host.mark_removed());
         }
     }
 }
 
-/// Loads a configuration. State that is unchanged from `before` is reused.
+/// Loads a configuration. State that is unchanged from `previous` is reused.
 ///
 /// # Errors
 ///
 /// Returns all diagnostics if at least one of them is fatal.
-pub(crate) fn load(
+pub(crate) fn load_snapshot(
     origin: &Origin,
-    before: Option<&Snapshot>,
+    previous: Option<&Snapshot>,
 ) -> Result<(Snapshot, Vec<Diagnostic>), Vec<Diagnostic>> {
-    let report = Report::default();
+    let report = DiagnosticReport::default();
     let tree = match &origin.content {
         // The data ID always ends in `.yaml`, but JSON may have tabs, which YAML rejects.
         Some(content) => parse(content, false)
@@ -116,31 +117,33 @@ pub(crate) fn load(
             .or_else(|| parse_tree(&report, &origin.file, content)),
         None => read_tree(&report, &origin.file),
     };
-    let snapshot = tree.and_then(|tree| read(&report, origin, tree, before));
+    let snapshot = tree.and_then(|tree| read_snapshot(&report, origin, tree, previous));
 
-    let mut problems = report.problems.into_inner();
-    problems.sort_by(|a, b| (&a.file, a.line).cmp(&(&b.file, b.line)));
+    let mut diagnostics = report.diagnostics.into_inner();
+    diagnostics.sort_by(|a, b| (&a.file, a.line).cmp(&(&b.file, b.line)));
     match snapshot {
-        Some(snapshot) if problems.iter().all(|problem| !problem.fatal) => Ok((snapshot, problems)),
-        _ => Err(problems),
+        Some(snapshot) if diagnostics.iter().all(|diagnostic| !diagnostic.fatal) => {
+            Ok((snapshot, diagnostics))
+        }
+        _ => Err(diagnostics),
     }
 }
 
 /// Parses a file as JSON or YAML, depending on its extension.
-pub(crate) fn read_tree(report: &Report, file: &str) -> Option<Node> {
-    let problem = match read_file(file).map(String::from_utf8) {
+pub(crate) fn read_tree(report: &DiagnosticReport, file: &str) -> Option<Node> {
+    let message = match read_file(file).map(String::from_utf8) {
         Ok(Ok(text)) => return parse_tree(report, file, &text),
         Ok(Err(error)) => format!("the file is not valid UTF-8: {error}"),
         Err(error) => error.to_string(),
     };
     report
-        .problems
+        .diagnostics
         .borrow_mut()
-        .push(Diagnostic::error(file, problem));
+        .push(Diagnostic::error(file, message));
     None
 }
 
-fn parse_tree(report: &Report, file: &str, text: &str) -> Option<Node> {
+fn parse_tree(report: &DiagnosticReport, file: &str, text: &str) -> Option<Node> {
     let name = file.to_ascii_lowercase();
     let is_yaml = name.ends_with(".yaml") || name.ends_with(".yml");
 
@@ -149,7 +152,7 @@ fn parse_tree(report: &Report, file: &str, text: &str) -> Option<Node> {
         ..Diagnostic::error(file, malformed.problem)
     });
     parsed
-        .map_err(|error| report.problems.borrow_mut().push(error))
+        .map_err(|error| report.diagnostics.borrow_mut().push(error))
         .ok()
 }
 
@@ -168,9 +171,9 @@ pub(crate) fn read_file(file: &str) -> std::io::Result<Vec<u8>> {
 }
 
 /// Returns the JSON and YAML files in a directory, sorted by name.
-pub(crate) fn files(folder: &str) -> std::io::Result<Vec<String>> {
+pub(crate) fn list_config_files(directory: &str) -> std::io::Result<Vec<String>> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
         if matches!(extension.to_str(), Some("json" | "yaml" | "yml")) {
@@ -213,7 +216,7 @@ pub(crate) fn read_metadata(section: &Section<'_>, key: &str) -> Metadata {
 }
 
 /// Top-level keys of features that the proxy does not have.
-const OUT_OF_SCOPE: [(&str, &str); 5] = [
+const UNSUPPORTED_KEYS: [(&str, &str); 5] = [
     ("dynamic_resources", "xDS"),
     ("static_resources", "xDS"),
     ("node", "xDS"),
@@ -224,20 +227,23 @@ const OUT_OF_SCOPE: [(&str, &str); 5] = [
     ),
 ];
 
-fn read(
-    report: &Report,
+fn read_snapshot(
+    report: &DiagnosticReport,
     origin: &Origin,
     tree: Node,
-    before: Option<&Snapshot>,
+    previous: Option<&Snapshot>,
 ) -> Option<Snapshot> {
     let root = Section::root(report, &origin.file, &tree)?;
     // These keys concern only MOSN's own process.
-    root.not_needed(&["inherit_old_mosnconfig", "pprof"]);
-    for (key, feature) in OUT_OF_SCOPE {
-        root.unsupported(key, feature);
+    root.accept_unused(&["inherit_old_mosnconfig", "pprof"]);
+    for (key, feature) in UNSUPPORTED_KEYS {
+        root.warn_unsupported(key, feature);
     }
-    let stays = root.flag("disable_upgrade") || root.flag("close_graceful");
-    let upgrade_folder = root.text("uds_dir").filter(|_| !stays).map(str::to_owned);
+    let is_upgrade_disabled = root.flag("disable_upgrade") || root.flag("close_graceful");
+    let upgrade_directory = root
+        .text("uds_dir")
+        .filter(|_| !is_upgrade_disabled)
+        .map(str::to_owned);
     let servers = root.sections("servers");
     if servers.len() > 1 {
         root.warn("servers", "only the first entry has an effect");
@@ -250,7 +256,7 @@ fn read(
         );
         return None;
     };
-    server.not_needed(&[
+    server.accept_unused(&[
         "mosn_server_name",
         "default_log_path",
         "default_log_level",
@@ -262,23 +268,23 @@ fn read(
         None | Some(Value::Text(_)) => None,
         Some(_) => server.number::<usize>("processor"),
     };
-    let workers = before.map_or_else(
+    let workers = previous.map_or_else(
         || {
             processor
                 .filter(|&count| count > 0)
                 .unwrap_or_else(cores)
                 .min(256)
         },
-        |before| before.workers,
+        |previous| previous.workers,
     );
 
-    let registry = Registry::read(&root, origin, before.map(|before| &before.registry));
+    let registry = Registry::read(&root, origin, previous.map(|previous| &previous.registry));
     let manager = root.section("cluster_manager");
     let clusters = manager.map(|manager| {
         read_clusters(
             report,
             &manager,
-            before.map(|before| &before.clusters),
+            previous.map(|previous| &previous.clusters),
             &registry,
             workers,
         )
@@ -288,7 +294,7 @@ fn read(
     let log_base = root
         .section("plugin")
         .and_then(|plugin| plugin.text("log_base"));
-    let environment = Environment {
+    let environment = FilterEnvironment {
         clusters: &clusters,
         plugins: &plugins,
         log_base: log_base.unwrap_or("."),
@@ -304,21 +310,21 @@ fn read(
         .section("tracing")
         .map(|tracing| read_tracing(&tracing))
         .unwrap_or_default();
-    let shared = Shared {
+    let listener_environment = ListenerEnvironment {
         environment: &environment,
-        before: before.map(|before| &before.listeners),
+        previous: previous.map(|previous| &previous.listeners),
         digests,
         zipkin,
         workers,
     };
     let mut listeners = BTreeMap::new();
     for section in server.sections("listeners") {
-        if let Some(listener) = read_listener(&section, &shared, &mut add_router)
-            && let Some(earlier) = listeners.insert(listener.name.clone(), Arc::new(listener))
+        if let Some(listener) = read_listener(&section, &listener_environment, &mut add_router)
+            && let Some(duplicate) = listeners.insert(listener.name.clone(), Arc::new(listener))
         {
             section.error(
                 "name",
-                format!("duplicate listener name {:?}", earlier.name),
+                format!("duplicate listener name {:?}", duplicate.name),
             );
         }
     }
@@ -365,7 +371,7 @@ fn read(
         prometheus,
         graceful_timeout,
         workers,
-        upgrade_folder,
+        upgrade_directory,
         tree,
         notes: report.notes.take(),
         id: NEXT_ID.fetch_add(1, Relaxed),
@@ -406,8 +412,8 @@ fn check_route_filters(
     }
 }
 
-fn read_tracing(section: &Section<'_>) -> (Option<Digests>, Option<Arc<Reporter>>) {
-    let (is_on, driver) = (
+fn read_tracing(section: &Section<'_>) -> (Option<DigestLogs>, Option<Arc<Reporter>>) {
+    let (is_enabled, driver) = (
         section.flag("enable"),
         section.text("driver").unwrap_or_default(),
     );
@@ -415,10 +421,10 @@ fn read_tracing(section: &Section<'_>) -> (Option<Digests>, Option<Arc<Reporter>
         return (None, None);
     };
     match driver {
-        _ if !is_on => {}
-        "SOFATracer" => return (Digests::read(&config), None),
+        _ if !is_enabled => {}
+        "SOFATracer" => return (DigestLogs::read(&config), None),
         "Zipkin" => return (None, Reporter::read(&config).map(Arc::new)),
-        "PluginDriver" => section.unsupported("driver", "loading Go plugins"),
+        "PluginDriver" => section.warn_unsupported("driver", "loading Go plugins"),
         _ => section.warn(
             "driver",
             format!("{driver:?} has no effect: only SOFATracer and Zipkin are supported"),
@@ -429,7 +435,7 @@ fn read_tracing(section: &Section<'_>) -> (Option<Digests>, Option<Arc<Reporter>
 }
 
 fn read_prometheus(metrics: &Section<'_>) -> Option<Prometheus> {
-    metrics.not_needed(&[
+    metrics.accept_unused(&[
         "shm_zone",
         "shm_size",
         "flush_mosn",

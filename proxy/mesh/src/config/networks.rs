@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_contain_their_addresses_and_no_others() {
+    fn networks_match_only_addresses_within_their_prefix() {
         let cases = [
             ("10.1.0.0/16", "10.1.255.255", true),
             ("10.1.0.0/16", "10.2.0.0", false),
@@ -93,13 +93,13 @@ mod tests {
             ("10.1.0.0/16", "::ffff:10.1.0.1", true),
         ];
         for (network, address, expected) in cases {
-            let found = Network::read(network)
+            let is_contained = Network::read(network)
                 .unwrap()
                 .contains(address.parse().unwrap());
-            assert_eq!(found, expected, "{address} in {network}");
+            assert_eq!(is_contained, expected, "{address} in {network}");
         }
-        for wrong in ["10.0.0.0/33", "10.0.0", "", "10.0.0.0/-1"] {
-            assert_eq!(Network::read(wrong), None, "{wrong:?}");
+        for invalid in ["10.0.0.0/33", "10.0.0", "", "10.0.0.0/-1"] {
+            assert_eq!(Network::read(invalid), None, "{invalid:?}");
         }
     }
 }

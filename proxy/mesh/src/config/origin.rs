@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use diwan_nacos_client::NacosOptions;
 
-use crate::saved::StateDirectory;
+use crate::state_directory::StateDirectory;
 
 /// The source of a configuration, with the settings that the command line adds to it.
 #[derive(Clone, Default)]

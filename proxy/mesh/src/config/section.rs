@@ -55,8 +55,8 @@ impl fmt::Display for Diagnostic {
 
 /// Collects all diagnostics of a configuration, so that they can be reported together.
 #[derive(Debug, Default)]
-pub(crate) struct Report {
-    pub(crate) problems: RefCell<Vec<Diagnostic>>,
+pub(crate) struct DiagnosticReport {
+    pub(crate) diagnostics: RefCell<Vec<Diagnostic>>,
     /// The keys that were accepted without a warning, although their values were not read.
     pub(crate) notes: RefCell<Vec<Diagnostic>>,
 }
@@ -64,7 +64,7 @@ pub(crate) struct Report {
 /// An object in a configuration file. Keys are case-insensitive, as in Go. Keys that were never
 /// read are reported as having no effect when the section is dropped.
 pub(crate) struct Section<'a> {
-    report: &'a Report,
+    report: &'a DiagnosticReport,
     file: &'a str,
     path: String,
     line: u32,
@@ -76,16 +76,25 @@ pub(crate) struct Section<'a> {
 
 impl<'a> Section<'a> {
     /// Returns the root object of a file, or reports an error if the root is not an object.
-    pub(crate) fn root(report: &'a Report, file: &'a str, node: &'a Node) -> Option<Self> {
+    pub(crate) fn root(
+        report: &'a DiagnosticReport,
+        file: &'a str,
+        node: &'a Node,
+    ) -> Option<Self> {
         Self::new(report, file, String::new(), node)
     }
 
-    fn new(report: &'a Report, file: &'a str, path: String, node: &'a Node) -> Option<Self> {
+    fn new(
+        report: &'a DiagnosticReport,
+        file: &'a str,
+        path: String,
+        node: &'a Node,
+    ) -> Option<Self> {
         let entries = match &node.value {
             Value::Map(entries) => entries.as_slice(),
             Value::Null => &[],
             _ => {
-                report.problems.borrow_mut().push(Diagnostic {
+                report.diagnostics.borrow_mut().push(Diagnostic {
                     file: file.to_owned(),
                     line: node.line,
                     path,
@@ -117,16 +126,16 @@ impl<'a> Section<'a> {
         self.is_restriction.set(true);
     }
 
-    fn say(&self, key: &str, line: u32, text: String, fatal: bool) {
-        let problem = if !fatal && self.is_restriction.get() {
-            self.diagnostic(key, line, format!("{text}; {NOT_ENFORCED}"), true)
+    fn report_diagnostic(&self, key: &str, line: u32, text: String, fatal: bool) {
+        let diagnostic = if !fatal && self.is_restriction.get() {
+            self.build_diagnostic(key, line, format!("{text}; {NOT_ENFORCED}"), true)
         } else {
-            self.diagnostic(key, line, text, fatal)
+            self.build_diagnostic(key, line, text, fatal)
         };
-        self.report.problems.borrow_mut().push(problem);
+        self.report.diagnostics.borrow_mut().push(diagnostic);
     }
 
-    fn diagnostic(&self, key: &str, line: u32, text: String, fatal: bool) -> Diagnostic {
+    fn build_diagnostic(&self, key: &str, line: u32, text: String, fatal: bool) -> Diagnostic {
         let mut path = self.path.clone();
         if !path.is_empty() && !key.is_empty() && !key.starts_with('[') {
             path.push('.');
@@ -141,24 +150,27 @@ impl<'a> Section<'a> {
         }
     }
 
-    fn line_of(&self, key: &str) -> u32 {
-        let found = self.entries.iter().rfind(|entry| same(&entry.key, key));
-        found.map_or(self.line, |entry| entry.line)
+    fn key_line(&self, key: &str) -> u32 {
+        let matching_entry = self
+            .entries
+            .iter()
+            .rfind(|entry| is_same_key(&entry.key, key));
+        matching_entry.map_or(self.line, |entry| entry.line)
     }
 
     /// Reports a fatal error for `key`.
     pub(crate) fn error(&self, key: &str, text: impl Into<String>) {
-        self.say(key, self.line_of(key), text.into(), true);
+        self.report_diagnostic(key, self.key_line(key), text.into(), true);
     }
 
     /// Reports a warning for `key`.
     pub(crate) fn warn(&self, key: &str, text: impl Into<String>) {
-        self.say(key, self.line_of(key), text.into(), false);
+        self.report_diagnostic(key, self.key_line(key), text.into(), false);
     }
 
     /// Reports that `key`, if it is set, belongs to a feature that the proxy does not have.
-    pub(crate) fn unsupported(&self, key: &str, feature: &str) {
-        if self.has(key) {
+    pub(crate) fn warn_unsupported(&self, key: &str, feature: &str) {
+        if self.has_value(key) {
             self.node(key);
             self.warn(key, format!("has no effect: {feature} is not supported"));
         }
@@ -166,11 +178,12 @@ impl<'a> Section<'a> {
 
     /// Accepts keys whose values the proxy does not use, such as those that tune MOSN's internals.
     /// `diwan mesh check` lists them as notes.
-    pub(crate) fn not_needed(&self, keys: &[&str]) {
+    pub(crate) fn accept_unused(&self, keys: &[&str]) {
         for (entry, used) in self.entries.iter().zip(&self.used) {
-            let is_listed = keys.iter().any(|key| same(&entry.key, key));
+            let is_listed = keys.iter().any(|key| is_same_key(&entry.key, key));
             if is_listed && !used.replace(true) && !entry.node.is_empty() {
-                let note = self.diagnostic(&entry.key, entry.line, "is not used".to_owned(), false);
+                let note =
+                    self.build_diagnostic(&entry.key, entry.line, "is not used".to_owned(), false);
                 self.report.notes.borrow_mut().push(note);
             }
         }
@@ -178,7 +191,7 @@ impl<'a> Section<'a> {
 
     /// Accepts the unread keys of a section that is disabled.
     pub(crate) fn ignore_rest(&self) {
-        self.not_needed(&self.unread_keys());
+        self.accept_unused(&self.unread_keys());
     }
 
     /// Reports that the proxy cannot apply this section, whose name or type is `name`.
@@ -194,23 +207,28 @@ impl<'a> Section<'a> {
 
     /// Returns the value of `key`, treating null as absent.
     pub(crate) fn node(&self, key: &str) -> Option<&'a Node> {
-        let index = self.entries.iter().rposition(|e| same(&e.key, key))?;
+        let index = self
+            .entries
+            .iter()
+            .rposition(|e| is_same_key(&e.key, key))?;
         self.used[index].set(true);
         let node = &self.entries[index].node;
         (node.value != Value::Null).then_some(node)
     }
 
-    pub(crate) fn has(&self, key: &str) -> bool {
+    pub(crate) fn has_value(&self, key: &str) -> bool {
         let mut entries = self.entries.iter();
-        entries.any(|entry| same(&entry.key, key) && !entry.node.is_empty())
+        entries.any(|entry| is_same_key(&entry.key, key) && !entry.node.is_empty())
     }
 
     /// Returns whether the key is written, even without a value.
     pub(crate) fn has_key(&self, key: &str) -> bool {
-        self.entries.iter().any(|entry| same(&entry.key, key))
+        self.entries
+            .iter()
+            .any(|entry| is_same_key(&entry.key, key))
     }
 
-    fn wrong<T>(&self, key: &str, node: &Node, expected: &str) -> Option<T> {
+    fn report_type_error<T>(&self, key: &str, node: &Node, expected: &str) -> Option<T> {
         self.error(key, format!("expected {expected}, found {}", node.kind()));
         None
     }
@@ -220,12 +238,12 @@ impl<'a> Section<'a> {
         let node = self.node(key)?;
         match &node.value {
             Value::Text(text) => Some(text.as_str()).filter(|text| !text.is_empty()),
-            _ => self.wrong(key, node, "a string"),
+            _ => self.report_type_error(key, node, "a string"),
         }
     }
 
     /// Returns a string value, or reports an error if it is missing.
-    pub(crate) fn required(&self, key: &str) -> Option<&'a str> {
+    pub(crate) fn required_text(&self, key: &str) -> Option<&'a str> {
         let text = self.text(key);
         if text.is_none()
             && self
@@ -244,14 +262,16 @@ impl<'a> Section<'a> {
                 value: Value::Bool(value),
                 ..
             }) => *value,
-            Some(node) => self.wrong(key, node, "true or false").unwrap_or(false),
+            Some(node) => self
+                .report_type_error(key, node, "true or false")
+                .unwrap_or(false),
         }
     }
 
     pub(crate) fn number<N: TryFrom<i64>>(&self, key: &str) -> Option<N> {
         let node = self.node(key)?;
         let Value::Number(text) = &node.value else {
-            return self.wrong(key, node, "a number");
+            return self.report_type_error(key, node, "a number");
         };
         let number = text.parse::<i64>().ok().and_then(|n| N::try_from(n).ok());
         if number.is_none() {
@@ -264,7 +284,7 @@ impl<'a> Section<'a> {
     pub(crate) fn decimal(&self, key: &str) -> Option<f64> {
         let node = self.node(key)?;
         let Value::Number(text) = &node.value else {
-            return self.wrong(key, node, "a number");
+            return self.report_type_error(key, node, "a number");
         };
         text.parse().ok().filter(|number: &f64| number.is_finite())
     }
@@ -273,16 +293,16 @@ impl<'a> Section<'a> {
     pub(crate) fn percent(&self, key: &str) -> Option<f64> {
         let node = self.node(key)?;
         let Value::Number(text) = &node.value else {
-            return self.wrong(key, node, "a number");
+            return self.report_type_error(key, node, "a number");
         };
-        let share = text
+        let percentage = text
             .parse()
             .ok()
-            .filter(|share| (0.0..=100.0).contains(share));
-        if share.is_none() {
+            .filter(|percentage| (0.0..=100.0).contains(percentage));
+        if percentage.is_none() {
             self.error(key, format!("{text} is not between 0 and 100"));
         }
-        share
+        percentage
     }
 
     /// Returns a duration in Go's syntax, such as `1m30s`. A number means nanoseconds, and zero is
@@ -293,7 +313,7 @@ impl<'a> Section<'a> {
             Value::Text(text) if text.is_empty() => return None,
             Value::Text(text) => parse_duration(text),
             Value::Number(text) => text.parse().ok().map(Duration::from_nanos),
-            _ => return self.wrong(key, node, "a duration such as \"1.5s\""),
+            _ => return self.report_type_error(key, node, "a duration such as \"1.5s\""),
         };
         if duration.is_none() {
             self.error(
@@ -311,7 +331,9 @@ impl<'a> Section<'a> {
                 value: Value::List(items),
                 ..
             }) => items,
-            Some(node) => self.wrong(key, node, "a list").unwrap_or_default(),
+            Some(node) => self
+                .report_type_error(key, node, "a list")
+                .unwrap_or_default(),
         }
     }
 
@@ -322,7 +344,7 @@ impl<'a> Section<'a> {
                 Value::Text(text) => strings.push(text.as_str()),
                 _ => {
                     let text = format!("expected a string, found {}", node.kind());
-                    self.say(&format!("{key}[{index}]"), node.line, text, true);
+                    self.report_diagnostic(&format!("{key}[{index}]"), node.line, text, true);
                 }
             }
         }
@@ -338,7 +360,7 @@ impl<'a> Section<'a> {
                 }
                 _ => {
                     let text = format!("expected an integer, found {}", node.kind());
-                    self.say(&format!("{key}[{index}]"), node.line, text, true);
+                    self.report_diagnostic(&format!("{key}[{index}]"), node.line, text, true);
                 }
             }
         }
@@ -361,7 +383,7 @@ impl<'a> Section<'a> {
             };
             match strings {
                 Some(strings) => lists.push(strings),
-                None => self.say(
+                None => self.report_diagnostic(
                     &format!("{key}[{index}]"),
                     node.line,
                     "expected a list of strings".to_owned(),
@@ -372,7 +394,7 @@ impl<'a> Section<'a> {
         lists
     }
 
-    fn way(&self, key: &str) -> String {
+    fn child_path(&self, key: &str) -> String {
         if self.path.is_empty() {
             key.to_owned()
         } else {
@@ -382,7 +404,7 @@ impl<'a> Section<'a> {
 
     pub(crate) fn section(&self, key: &str) -> Option<Section<'a>> {
         let node = self.node(key)?;
-        self.child(self.way(key), node)
+        self.child(self.child_path(key), node)
     }
 
     /// Returns the object at `key`, or an empty one if the key is absent.
@@ -391,7 +413,7 @@ impl<'a> Section<'a> {
             return self.section(key);
         }
         Some(Self {
-            path: self.way(key),
+            path: self.child_path(key),
             entries: &[],
             used: Vec::new(),
             is_restriction: self.is_restriction.clone(),
@@ -401,13 +423,16 @@ impl<'a> Section<'a> {
 
     /// Returns the spelling of a key that this section uses, such as `localJwks` for `local_jwks`.
     /// Sections that are Protocol Buffers messages in MOSN allow both.
-    pub(crate) fn key<'k>(&self, snake_case: &'k str) -> &'k str
+    pub(crate) fn key_spelling<'k>(&self, snake_case: &'k str) -> &'k str
     where
         'a: 'k,
     {
         let joined = snake_case.replace('_', "");
-        let found = self.entries.iter().find(|entry| same(&entry.key, &joined));
-        found.map_or(snake_case, |entry| &entry.key)
+        let matching_entry = self
+            .entries
+            .iter()
+            .find(|entry| is_same_key(&entry.key, &joined));
+        matching_entry.map_or(snake_case, |entry| &entry.key)
     }
 
     pub(crate) fn sections(&self, key: &str) -> Vec<Section<'a>> {
@@ -416,7 +441,7 @@ impl<'a> Section<'a> {
             .iter()
             .enumerate()
             .filter_map(|(index, node)| {
-                let path = format!("{}[{index}]", self.way(key));
+                let path = format!("{}[{index}]", self.child_path(key));
                 self.child(path, node)
             });
         sections.collect()
@@ -435,7 +460,7 @@ impl<'a> Section<'a> {
                 Value::Null => {}
                 _ => {
                     let text = format!("expected a string, found {}", entry.node.kind());
-                    self.say(&entry.key, entry.line, text, true);
+                    self.report_diagnostic(&entry.key, entry.line, text, true);
                 }
             }
         }
@@ -447,7 +472,7 @@ impl<'a> Section<'a> {
         let mut sections = Vec::new();
         for (entry, used) in self.entries.iter().zip(&self.used) {
             used.set(true);
-            let path = self.way(&entry.key);
+            let path = self.child_path(&entry.key);
             if let Some(section) = self.child(path, &entry.node) {
                 sections.push((entry.key.as_str(), section));
             }
@@ -475,20 +500,20 @@ impl Drop for Section<'_> {
             }
 
             if contains_restriction(&entry.key, &entry.node) {
-                self.say(
+                self.report_diagnostic(
                     &entry.key,
                     entry.line,
                     format!("has no effect; {NOT_ENFORCED}"),
                     true,
                 );
             } else {
-                self.say(&entry.key, entry.line, "has no effect".to_owned(), false);
+                self.report_diagnostic(&entry.key, entry.line, "has no effect".to_owned(), false);
             }
         }
     }
 }
 
-fn same(key: &str, wanted: &str) -> bool {
+fn is_same_key(key: &str, wanted: &str) -> bool {
     key.eq_ignore_ascii_case(wanted)
 }
 
@@ -504,7 +529,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
         let value: f64 = rest[..digits].parse().ok()?;
         rest = &rest[digits..];
         let letters = rest.find(|c: char| c.is_ascii_digit() || c == '.');
-        let (unit, behind) = rest.split_at(letters.unwrap_or(rest.len()));
+        let (unit, remainder) = rest.split_at(letters.unwrap_or(rest.len()));
         nanos += value
             * match unit {
                 "ns" => 1.0,
@@ -515,7 +540,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
                 "h" => 3600e9,
                 _ => return None,
             };
-        rest = behind;
+        rest = remainder;
     }
     (!text.is_empty() && nanos < i64::MAX as f64).then(|| Duration::from_nanos(nanos as u64))
 }

@@ -52,7 +52,7 @@ impl TcpProxy {
 
 impl EndpointMatch {
     fn read(route: &Section<'_>, networks_key: &str, ports_key: &str) -> Self {
-        let ports_key = route.key(ports_key);
+        let ports_key = route.key_spelling(ports_key);
         let ranges = route
             .text(ports_key)
             .into_iter()
@@ -66,7 +66,7 @@ impl EndpointMatch {
         }
 
         Self {
-            networks: Networks::read_if_present(route, route.key(networks_key)),
+            networks: Networks::read_if_present(route, route.key_spelling(networks_key)),
             ports: ports.unwrap_or_default(),
         }
     }
@@ -89,10 +89,10 @@ fn parse_port_range(text: &str) -> Option<RangeInclusive<u16>> {
 }
 
 pub(super) fn read_tcp(section: &Section<'_>, clusters: &Clusters) -> Option<TcpProxy> {
-    section.not_needed(&["stat_prefix"]);
+    section.accept_unused(&["stat_prefix"]);
     let mut routes = Vec::new();
 
-    if section.has("cluster") || !section.has("routes") {
+    if section.has_value("cluster") || !section.has_value("routes") {
         routes.push(TcpRoute {
             source: EndpointMatch::default(),
             destination: EndpointMatch::default(),
@@ -127,7 +127,7 @@ pub(super) fn read_tcp(section: &Section<'_>, clusters: &Clusters) -> Option<Tcp
 }
 
 fn read_target(section: &Section<'_>, clusters: &Clusters) -> Option<Target> {
-    let name = section.required("cluster")?;
+    let name = section.required_text("cluster")?;
     let cluster = clusters.get(name).cloned();
     if cluster.is_none() {
         section.warn(

@@ -4,7 +4,7 @@ use diwan_net::{
 
 use super::certificate::host_names;
 use super::{Section, read_file};
-use crate::cluster::{HostTls, hash_of};
+use crate::cluster::{HostTls, stable_hash};
 
 /// TLS settings of a listener.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ fn read_pem(section: &Section<'_>, key: &str) -> Option<Vec<u8>> {
 fn read_context(section: &Section<'_>) -> Option<Pem> {
     if !section.flag("status") {
         // MOSN ignores the rest of a context that is not enabled.
-        if section.node("status").is_none() && section.has("require_client_cert") {
+        if section.node("status").is_none() && section.has_value("require_client_cert") {
             section.error(
                 "status",
                 "is missing: without it, there is no TLS and no client is verified",
@@ -51,7 +51,7 @@ fn read_context(section: &Section<'_>) -> Option<Pem> {
         return None;
     }
 
-    section.not_needed(&["ticket"]);
+    section.accept_unused(&["ticket"]);
     let alpn = section.text("alpn").unwrap_or_default();
     let alpn = alpn.split(',').filter(|name| !name.is_empty());
     Some(Pem {
@@ -111,7 +111,7 @@ pub(crate) fn read_server_tls(
 
 fn read_server_context(section: &Section<'_>, alpn: &[&str]) -> Option<TlsContext> {
     let pem = read_context(section)?;
-    let clients = match (
+    let client_auth = match (
         section.flag("verify_client"),
         section.flag("require_client_cert"),
     ) {
@@ -131,7 +131,7 @@ fn read_server_context(section: &Section<'_>, alpn: &[&str]) -> Option<TlsContex
         pem,
         default_alpn: alpn.iter().map(|name| name.as_bytes().to_vec()).collect(),
         server_name: section.text("server_name").map(str::to_owned),
-        clients,
+        clients: client_auth,
         curves: read_curves(section),
     };
     TlsContext::new(settings, host_names)
@@ -143,7 +143,7 @@ pub(crate) fn read_client_tls(section: &Section<'_>) -> Option<ClientContext> {
     let pem = read_context(section)?;
     let verify = !section.flag("insecure_skip");
     // These keys concern only a listener, also in MOSN.
-    section.not_needed(&["verify_client", "require_client_cert"]);
+    section.accept_unused(&["verify_client", "require_client_cert"]);
     let curves = read_curves(section);
     Some(ClientContext {
         pem,
@@ -155,11 +155,11 @@ pub(crate) fn read_client_tls(section: &Section<'_>) -> Option<ClientContext> {
 
 impl ClientContext {
     /// Returns the TLS settings for a host. The expected name is the cluster's `server_name`, or
-    /// else `own_name`.
-    pub(crate) fn for_host(&self, own_name: &str) -> Result<HostTls, String> {
-        let name = self.server_name.as_deref().unwrap_or(own_name);
+    /// else `host_name`.
+    pub(crate) fn for_host(&self, host_name: &str) -> Result<HostTls, String> {
+        let name = self.server_name.as_deref().unwrap_or(host_name);
         let tls = ClientTls::with_curves(&self.pem, name, self.verify, &self.curves);
-        let fingerprint = hash_of(&(
+        let fingerprint = stable_hash(&(
             &self.pem.ca,
             &self.pem.chain,
             &self.pem.key,

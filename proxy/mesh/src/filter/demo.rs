@@ -30,8 +30,8 @@ impl Filter for Demo {
 
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
         let mut headers = self.headers.iter();
-        let missing =
-            headers.find(|(name, value)| request.header(name).is_none_or(|found| found != *value));
+        let missing = headers
+            .find(|(name, value)| request.header(name).is_none_or(|actual| actual != *value));
         let Some((name, _)) = missing else {
             return Verdict::Continue;
         };

@@ -33,7 +33,7 @@ impl Fault {
         let headers = section.sections("headers");
         let headers = headers.iter().filter_map(|header| {
             let value = header.text("value").unwrap_or_default();
-            Some((header.required("name")?.to_owned(), value.to_owned()))
+            Some((header.required_text("name")?.to_owned(), value.to_owned()))
         });
         Self {
             delay,
@@ -50,11 +50,14 @@ impl Filter for Fault {
     }
 
     fn check(&self, request: &dyn Request, route: Option<&Route>) -> Verdict {
-        let is_for = |cluster: &String| cluster_of(request, route) == Some(cluster.as_str());
-        let has = |(name, value): &(String, String)| {
-            request.header(name).is_some_and(|found| found == *value)
+        let matches_cluster =
+            |cluster: &String| first_target_cluster(request, route) == Some(cluster.as_str());
+        let matches_header = |(name, value): &(String, String)| {
+            request.header(name).is_some_and(|actual| actual == *value)
         };
-        if !self.cluster.as_ref().is_none_or(is_for) || !self.headers.iter().all(has) {
+        if !self.cluster.as_ref().is_none_or(matches_cluster)
+            || !self.headers.iter().all(matches_header)
+        {
             return Verdict::Continue;
         }
         let abort = self
@@ -62,7 +65,7 @@ impl Filter for Fault {
             .filter(|(_, percent)| random_percent() < *percent);
         let abort = abort.map(|(status, _)| {
             let text = format!("{}: aborted by the fault filter", request.target());
-            Failure::new(Cause::Status(status).named(), text)
+            Failure::new(Cause::Status(status).normalized(), text)
         });
         let delay = self
             .delay
@@ -79,7 +82,7 @@ impl Filter for Fault {
 }
 
 /// Returns the name of a route's first target cluster.
-fn cluster_of<'r>(request: &dyn Request, route: Option<&'r Route>) -> Option<&'r str> {
+fn first_target_cluster<'r>(request: &dyn Request, route: Option<&'r Route>) -> Option<&'r str> {
     match &route?.action {
         Action::Forward(forward) => forward
             .targets

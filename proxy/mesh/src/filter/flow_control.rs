@@ -16,7 +16,7 @@ use crate::route::Route;
 /// (`alibaba/sentinel-golang:core/flow/rule.go`).
 #[derive(Clone)]
 pub(super) struct FlowControl {
-    is_on: bool,
+    is_enabled: bool,
     key: LimitKey,
     /// The resources that have a rule.
     resources: Arc<[String]>,
@@ -36,14 +36,14 @@ enum LimitKey {
 impl fmt::Debug for FlowControl {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("FlowControl")
-            .field("is_on", &self.is_on)
+            .field("is_on", &self.is_enabled)
             .finish_non_exhaustive()
     }
 }
 
 impl FlowControl {
     pub(super) fn read(section: &Section<'_>) -> Self {
-        section.not_needed(&["app_name", "log_path", "monitor", "callback_name"]);
+        section.accept_unused(&["app_name", "log_path", "monitor", "callback_name"]);
         let key = match section.text("limit_key_type").unwrap_or("PATH") {
             "PATH" => LimitKey::Path,
             "URI" => LimitKey::PathAndQuery,
@@ -74,7 +74,7 @@ impl FlowControl {
             Err(error) => section.warn("rules", error.to_string()),
         }
         Self {
-            is_on: section.flag("global_switch"),
+            is_enabled: section.flag("global_switch"),
             key,
             resources: sections
                 .iter()
@@ -90,13 +90,13 @@ impl FlowControl {
         }
     }
 
-    fn answer(&self, decision: Decision, target: &str) -> Option<Verdict> {
-        let Decision::Refused(refusal) = decision else {
+    fn rejection_verdict(&self, decision: Decision, target: &str) -> Option<Verdict> {
+        let Decision::Refused(rejection) = decision else {
             return None;
         };
         let text = format!(
             "{target}: rate limited; retry after {:?}",
-            refusal.retry_after
+            rejection.retry_after
         );
         let response = LocalResponse {
             headers: [("content-type", "text/plain; charset=utf-8")]
@@ -112,20 +112,20 @@ impl FlowControl {
 /// Converts a flow rule to the format of Sentinel for Java.
 fn read_rule(rule: &Section<'_>) -> Option<serde_json::Value> {
     let number = |key: &str| rule.number::<i64>(key).unwrap_or(0);
-    let resource = rule.required("resource")?;
+    let resource = rule.required_text("resource")?;
     // Sentinel for Go ignores `grade`, which belongs to the rules of Sentinel for Java.
-    rule.not_needed(&["id", "grade"]);
+    rule.accept_unused(&["id", "grade"]);
     let warms_up = number("tokenCalculateStrategy") == 1;
     let paces = number("controlBehavior") == 1;
     let interval = number("statIntervalInMs").clamp(0, 3_600_000);
-    let per_second = match interval {
+    let intervals_per_second = match interval {
         0 => 1.0,
         interval => 1_000.0 / interval as f64,
     };
     let threshold = rule.decimal("threshold").unwrap_or(0.0);
     let mut json = json!({
         "resource": resource,
-        "count": threshold * per_second,
+        "count": threshold * intervals_per_second,
         "controlBehavior": i32::from(warms_up) + 2 * i32::from(paces),
     });
     for key in ["warmUpPeriodSec", "maxQueueingTimeMs"] {
@@ -142,7 +142,7 @@ fn read_rule(rule: &Section<'_>) -> Option<serde_json::Value> {
 
 /// Requests admission and completes the entry immediately, because filters are not notified of
 /// responses.
-fn ask(resource: &Resource, entry: &mut Entry, now_ns: u64) -> Decision {
+fn request_admission(resource: &Resource, entry: &mut Entry, now_ns: u64) -> Decision {
     let call = Call::default();
     let decision = resource.ask(&call, entry, now_ns);
     if decision == Decision::Pass {
@@ -156,8 +156,9 @@ impl Filter for FlowControl {
         Phase::AfterRoute
     }
 
-    fn rules_for(&self, path: &str) -> Vec<usize> {
-        let has_path = |resource: &String| self.is_on && resource.split('?').next() == Some(path);
+    fn matching_rules(&self, path: &str) -> Vec<usize> {
+        let has_path =
+            |resource: &String| self.is_enabled && resource.split('?').next() == Some(path);
         self.resources
             .iter()
             .position(has_path)
@@ -166,7 +167,7 @@ impl Filter for FlowControl {
     }
 
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
-        if !self.is_on {
+        if !self.is_enabled {
             return Verdict::Continue;
         }
         let query = request.http().and_then(|http| http.query());
@@ -179,21 +180,23 @@ impl Filter for FlowControl {
 
         let resource = self.guard.resource(&target);
         let mut entry = Entry::default();
-        let now_ns = diwan_call::at_ns(request.moment().into_std());
-        match ask(&resource, &mut entry, now_ns) {
+        let now_ns = diwan_call::instant_to_ns(request.resumed_at().into_std());
+        match request_admission(&resource, &mut entry, now_ns) {
             Decision::Wait(wait) => {
                 let this = self.clone();
                 Verdict::Wait(Box::pin(async move {
-                    this.wait(resource, entry, wait, target).await
+                    this.wait_for_admission(resource, entry, wait, target).await
                 }))
             }
-            decision => self.answer(decision, &target).unwrap_or(Verdict::Continue),
+            decision => self
+                .rejection_verdict(decision, &target)
+                .unwrap_or(Verdict::Continue),
         }
     }
 }
 
 impl FlowControl {
-    async fn wait(
+    async fn wait_for_admission(
         &self,
         resource: Resource,
         mut entry: Entry,
@@ -202,9 +205,13 @@ impl FlowControl {
     ) -> Verdict {
         loop {
             tokio::time::sleep(wait).await;
-            match ask(&resource, &mut entry, diwan_call::now_ns()) {
-                Decision::Wait(more) => wait = more,
-                decision => return self.answer(decision, &target).unwrap_or(Verdict::Continue),
+            match request_admission(&resource, &mut entry, diwan_call::now_ns()) {
+                Decision::Wait(next_wait) => wait = next_wait,
+                decision => {
+                    return self
+                        .rejection_verdict(decision, &target)
+                        .unwrap_or(Verdict::Continue);
+                }
             }
         }
     }

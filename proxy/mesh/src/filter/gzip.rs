@@ -8,7 +8,7 @@ use flate2::write::GzEncoder;
 
 use crate::config::Section;
 use crate::headers::Headers;
-use crate::http::{Body, Chunk, Next, Response, Source};
+use crate::http::{Body, BodySource, Chunk, NextChunk, Response};
 
 /// Maximum input that is compressed before other requests get their turn, in bytes.
 const BATCH_BYTES: usize = 128 << 10;
@@ -38,7 +38,7 @@ impl Gzip {
             bytes_min: section.number("content_length").unwrap_or(0).max(1),
             content_types: content_types
                 .into_iter()
-                .map(|name| essence(name).to_owned())
+                .map(|name| strip_parameters(name).to_owned())
                 .collect(),
         }
     }
@@ -50,7 +50,7 @@ impl Gzip {
         let is_eligible = self
             .content_types
             .iter()
-            .any(|own| own.eq_ignore_ascii_case(essence(&content_type)))
+            .any(|configured| configured.eq_ignore_ascii_case(strip_parameters(&content_type)))
             && response
                 .body
                 .length()
@@ -77,7 +77,7 @@ impl Gzip {
         {
             headers.set("etag", weak);
         }
-        let compressed = Compressed {
+        let compressed = CompressedBody {
             input: std::mem::take(&mut response.body),
             encoder: Some(GzEncoder::new(Vec::new(), Compression::new(self.level))),
             trailers: None,
@@ -87,14 +87,17 @@ impl Gzip {
 }
 
 /// Returns a media type or a coding without its parameters.
-fn essence(value: &str) -> &str {
+fn strip_parameters(value: &str) -> &str {
     value.split(';').next().unwrap_or(value).trim()
 }
 
 fn accepts_gzip(request: &Headers) -> bool {
     let accepts = |wanted: &str| {
-        let mut codings = request.list("accept-encoding").map(String::from_utf8_lossy);
-        let coding = codings.find(|coding| essence(coding).eq_ignore_ascii_case(wanted))?;
+        let mut codings = request
+            .list_elements("accept-encoding")
+            .map(String::from_utf8_lossy);
+        let coding =
+            codings.find(|coding| strip_parameters(coding).eq_ignore_ascii_case(wanted))?;
         Some(
             coding
                 .split_once('=')
@@ -104,15 +107,15 @@ fn accepts_gzip(request: &Headers) -> bool {
     accepts("gzip").or_else(|| accepts("*")).unwrap_or(false)
 }
 
-struct Compressed {
+struct CompressedBody {
     input: Body,
     /// The encoder, until the input ends. It writes to memory, which cannot fail.
     encoder: Option<GzEncoder<Vec<u8>>>,
     trailers: Option<Headers>,
 }
 
-impl Source for Compressed {
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+impl BodySource for CompressedBody {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<NextChunk> {
         let Some(mut encoder) = self.encoder.take() else {
             return Poll::Ready(Ok(self.trailers.take().map(Chunk::Trailers)));
         };

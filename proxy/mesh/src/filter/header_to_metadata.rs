@@ -43,9 +43,9 @@ impl Rule {
         };
 
         Some(Self {
-            header: section.required("header")?.to_owned(),
+            header: section.required_text("header")?.to_owned(),
             when_present,
-            label: label.required("key")?.to_owned(),
+            label: label.required_text("key")?.to_owned(),
             value: label.text("value").map(str::to_owned),
             removes_header: section.flag("remove"),
         })

@@ -54,17 +54,17 @@ impl IpAccess {
     }
 
     fn allows(&self, address: IpAddr) -> bool {
-        let found = self
+        let matching_rule = self
             .rules
             .iter()
             .find(|(_, networks)| networks.contains(address));
-        found.map_or(self.allow_others, |(allow, _)| *allow)
+        matching_rule.map_or(self.allow_others, |(allow, _)| *allow)
     }
 }
 
 impl ForwardedHeader {
     /// Returns the caller's address, or `None` if the header does not establish it.
-    fn caller(&self, request: &dyn Request) -> Option<IpAddr> {
+    fn caller_address(&self, request: &dyn Request) -> Option<IpAddr> {
         let peer = request.peer().ip();
         let proxies = self.trusted_proxies.as_ref();
         if self.trusted_hops == Some(0) || proxies.is_some_and(|proxies| !proxies.contains(peer)) {
@@ -96,7 +96,7 @@ impl Filter for IpAccess {
 
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
         let caller = match &self.forwarded {
-            Some(header) => header.caller(request),
+            Some(header) => header.caller_address(request),
             None => Some(request.peer().ip()),
         };
 
@@ -106,6 +106,6 @@ impl Filter for IpAccess {
             None => "access denied: the forwarded address is invalid or does not fit trusted_hops"
                 .to_owned(),
         };
-        Verdict::Refuse(Failure::new(Cause::Denied, reason).within(request.target()))
+        Verdict::Refuse(Failure::new(Cause::Denied, reason).with_context(request.target()))
     }
 }

@@ -21,18 +21,18 @@ impl Mirroring {
     }
 
     /// Returns the host for each copy of a request.
-    pub(crate) fn hosts(self, cluster: &Cluster, group: usize) -> Vec<Arc<Host>> {
+    pub(crate) fn mirror_hosts(self, cluster: &Cluster, group: usize) -> Vec<Arc<Host>> {
         if self.broadcast {
             return cluster
                 .members()
-                .of(group)
+                .hosts_in_group(group)
                 .filter(|host| host.is_healthy())
                 .cloned()
                 .collect();
         }
         let now = std::time::Instant::now();
         (0..self.amplification)
-            .filter_map(|_| cluster.choose(group, None, &[], now))
+            .filter_map(|_| cluster.choose_host(group, None, &[], now))
             .collect()
     }
 }

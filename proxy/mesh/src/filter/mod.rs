@@ -53,7 +53,7 @@ pub(crate) enum Verdict {
 
 impl Verdict {
     /// Waits until the verdict is no longer [`Verdict::Wait`].
-    pub(crate) async fn settled(mut self) -> Self {
+    pub(crate) async fn resolve(mut self) -> Self {
         while let Self::Wait(next) = self {
             self = next.await;
         }
@@ -90,7 +90,7 @@ impl Filter for Extension {
 }
 
 /// The parts of a configuration that filters refer to.
-pub(crate) struct Environment<'a> {
+pub(crate) struct FilterEnvironment<'a> {
     pub(crate) clusters: &'a Clusters,
     pub(crate) plugins: &'a Plugins,
     /// The log directory of plugin processes.
@@ -105,12 +105,12 @@ pub(crate) trait Filter: Debug + Send + Sync {
     fn check(&self, request: &dyn Request, route: Option<&Route>) -> Verdict;
 
     /// Returns the indexes of the filter's rules that apply to a path.
-    fn rules_for(&self, _path: &str) -> Vec<usize> {
+    fn matching_rules(&self, _path: &str) -> Vec<usize> {
         Vec::new()
     }
 
     /// Returns whether the filter demands credentials for a path.
-    fn guards(&self, _path: &str) -> bool {
+    fn requires_credentials(&self, _path: &str) -> bool {
         false
     }
 
@@ -125,7 +125,7 @@ pub(crate) trait Filter: Debug + Send + Sync {
 pub(crate) fn read_filter(
     kind: &str,
     config: &Section<'_>,
-    environment: &Environment<'_>,
+    environment: &FilterEnvironment<'_>,
 ) -> Option<Arc<dyn Filter>> {
     Some(match kind {
         "fault" => Arc::new(fault::Fault::read(config)),
@@ -145,7 +145,7 @@ pub(crate) fn read_filter(
                 .plugins
                 .read_filter(config, environment.clusters)?,
         )),
-        "transcoder" => Arc::new(transcode::Rules::read(config)),
+        "transcoder" => Arc::new(transcode::TranscoderRules::read(config)),
         // In older versions of MOSN, this filter responded to heartbeats. The proxy always does.
         "healthcheck" => {
             config.ignore_rest();
@@ -163,13 +163,13 @@ pub(crate) type Chain = [(String, Arc<dyn Filter>)];
 
 /// A request's position in its listener's filter chain, and its route once one is selected.
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub(crate) struct ChainProgress {
     pub(crate) route: Option<Arc<Route>>,
     phase: Phase,
     next: usize,
 }
 
-impl Default for Progress {
+impl Default for ChainProgress {
     fn default() -> Self {
         Self {
             route: None,
@@ -179,7 +179,7 @@ impl Default for Progress {
     }
 }
 
-impl Progress {
+impl ChainProgress {
     /// Resumes the filter chain. Returns `None` at its end, when the route is final.
     pub(crate) fn advance(
         &mut self,
@@ -191,12 +191,17 @@ impl Progress {
             while let Some((kind, filter)) = chain.get(self.next) {
                 self.next += 1;
                 let route = self.route.as_deref();
-                let own = route.and_then(|route| route.filters.iter().find(|(own, _)| own == kind));
-                let filter = own.map_or(filter, |(_, own)| own);
+                let route_override = route.and_then(|route| {
+                    route
+                        .filters
+                        .iter()
+                        .find(|(route_override, _)| route_override == kind)
+                });
+                let filter = route_override.map_or(filter, |(_, route_override)| route_override);
                 if filter.phase() != self.phase {
                     continue;
                 }
-                match checked(kind, || filter.check(request, route)) {
+                match catch_filter_panic(kind, || filter.check(request, route)) {
                     Verdict::Continue => {}
                     other => return Some(other),
                 }
@@ -204,15 +209,17 @@ impl Progress {
             if self.phase == Phase::AfterRoute {
                 return None;
             }
-            self.route = router.and_then(|router| router.find(request)).cloned();
+            self.route = router
+                .and_then(|router| router.find_route(request))
+                .cloned();
             (self.phase, self.next) = (Phase::AfterRoute, 0);
         }
     }
 }
 
 /// Runs a filter, converting a panic into a failure of only that request.
-fn checked(kind: &str, check: impl FnOnce() -> Verdict) -> Verdict {
-    let panicked = |kind: &str| {
+fn catch_filter_panic(kind: &str, check: impl FnOnce() -> Verdict) -> Verdict {
+    let reject_after_panic = |kind: &str| {
         tracing::error!(filter = kind, "filter panicked; rejecting the request");
         let text = format!("the {kind} filter failed");
         Verdict::Refuse(Failure::new(Cause::Internal, text))
@@ -222,11 +229,11 @@ fn checked(kind: &str, check: impl FnOnce() -> Verdict) -> Verdict {
             let kind = kind.to_owned();
             Verdict::Wait(Box::pin(poll_fn(move |cx| {
                 let polled = catch_unwind(AssertUnwindSafe(|| verdict.as_mut().poll(cx)));
-                polled.unwrap_or_else(|_| Poll::Ready(panicked(&kind)))
+                polled.unwrap_or_else(|_| Poll::Ready(reject_after_panic(&kind)))
             })))
         }
         Ok(verdict) => verdict,
-        Err(_) => panicked(kind),
+        Err(_) => reject_after_panic(kind),
     }
 }
 
@@ -235,14 +242,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_filter_that_panics_refuses_its_request() {
-        let at_once = checked("broken", || panic!("at once"));
-        let Verdict::Wait(later) = checked("broken", || {
+    async fn filter_panic_rejects_the_request() {
+        let immediate = catch_filter_panic("broken", || panic!("at once"));
+        let Verdict::Wait(deferred) = catch_filter_panic("broken", || {
             Verdict::Wait(Box::pin(async { panic!("later") }))
         }) else {
             panic!("it wants to wait")
         };
-        for verdict in [at_once, later.await] {
+        for verdict in [immediate, deferred.await] {
             let Verdict::Refuse(failure) = verdict else {
                 panic!("the request was not rejected")
             };

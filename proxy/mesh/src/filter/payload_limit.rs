@@ -23,7 +23,7 @@ impl PayloadLimit {
     }
 
     /// Fails if a body of at least `bytes` is too large.
-    pub(crate) fn admit(self, bytes: u64) -> Result<(), Failure> {
+    pub(crate) fn check_size(self, bytes: u64) -> Result<(), Failure> {
         if self.bytes_max == 0 || bytes <= self.bytes_max {
             return Ok(());
         }
@@ -31,7 +31,7 @@ impl PayloadLimit {
             "the body has {bytes} bytes, the limit is {}",
             self.bytes_max
         );
-        Err(Failure::new(Cause::Status(self.status).named(), text))
+        Err(Failure::new(Cause::Status(self.status).normalized(), text))
     }
 }
 
@@ -41,8 +41,8 @@ impl Filter for PayloadLimit {
     }
 
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
-        match self.admit(request.body_bytes()) {
-            Err(failure) => Verdict::Refuse(failure.within(request.target())),
+        match self.check_size(request.body_bytes()) {
+            Err(failure) => Verdict::Refuse(failure.with_context(request.target())),
             Ok(()) if request.body_bytes() == 0 => Verdict::Extend(Extension::BodyLimit(*self)),
             Ok(()) => Verdict::Continue,
         }

@@ -12,7 +12,7 @@ const PATH_BYTES_MAX: usize = 16 << 10;
 
 /// Returns the path to forward instead of the caller's, or `None` if all servers' readings of that
 /// one select the same route and rules.
-pub(super) fn safe_spelling(
+pub(super) fn unambiguous_path(
     request: &HttpRequest<'_>,
     router: Option<&Router>,
 ) -> Result<Option<String>, Failure> {
@@ -22,22 +22,22 @@ pub(super) fn safe_spelling(
     }
 
     let decision = |reading: &str| {
-        let route = router.and_then(|router| router.find(&request.with_path(reading)));
+        let route = router.and_then(|router| router.find_route(&request.with_path(reading)));
         let filters = request
             .listener()
             .filters
             .iter()
             .chain(route.iter().flat_map(|route| &route.filters));
         let rules: Vec<_> = filters
-            .map(|(_, filter)| filter.rules_for(reading))
+            .map(|(_, filter)| filter.matching_rules(reading))
             .collect();
         (route.map(Arc::as_ptr), rules)
     };
-    let expected = decision(&path::normalize(raw));
+    let expected = decision(&path::normalize_path(raw));
     let is_safe = |spelling: &str| {
         !path::has_traversal(spelling)
-            && decision(&path::normalize(spelling)) == expected
-            && path::server_readings(spelling)
+            && decision(&path::normalize_path(spelling)) == expected
+            && path::server_interpretations(spelling)
                 .iter()
                 .all(|reading| decision(reading) == expected)
     };
@@ -49,12 +49,12 @@ pub(super) fn safe_spelling(
     if is_safe(&canonical) {
         Ok(Some(canonical))
     } else {
-        Err(rejection_of(request))
+        Err(ambiguous_path_failure(request))
     }
 }
 
-pub(super) fn rejection_of(request: &HttpRequest<'_>) -> Failure {
-    let problem =
+pub(super) fn ambiguous_path_failure(request: &HttpRequest<'_>) -> Failure {
+    let message =
         "the path is ambiguous, because servers differ in how they read `;`, `\\`, `%2F` and `..`";
-    Failure::new(Cause::Codec, problem).within(request.target())
+    Failure::new(Cause::Codec, message).with_context(request.target())
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
-use super::pool::{ConnectError, Link, RequestError};
+use super::pool::{ConnectError, RequestError, UpstreamLink};
 use super::record::UploadMeter;
-use super::replay::{Replay, Role};
+use super::replay::{ReaderRole, Replay};
 use super::{Body, RequestHead, Response, grpc};
 use crate::cluster::{Cluster, Host, OutlierRule, Permit, Resource};
 use crate::config::HttpVersion;
@@ -21,10 +21,10 @@ use crate::route::RetryPolicy;
 use crate::worker::Worker;
 
 /// Maximum number of times that a request is sent again because a host did not process it.
-const REFUSALS_MAX: u32 = 10;
+const UNPROCESSED_RESENDS_MAX: u32 = 10;
 
 /// The settings for sending one request.
-pub(crate) struct Attempts<'a> {
+pub(crate) struct RetryingSender<'a> {
     worker: &'a Rc<Worker>,
     cluster: &'a Arc<Cluster>,
     group: usize,
@@ -46,7 +46,7 @@ pub(crate) struct Attempt {
     cluster: Arc<Cluster>,
     pub(super) host: Arc<Host>,
     outliers: Option<Arc<OutlierRule>>,
-    began: Instant,
+    started: Instant,
     /// The time until the response headers, by which the load balancer compares hosts.
     latency: Option<Duration>,
     result: Counter,
@@ -59,7 +59,7 @@ impl Attempt {
         if self.result != Counter::RequestLocalReset {
             return;
         }
-        self.end(
+        self.record_result(
             if code < 500 {
                 Counter::ResponseSuccess
             } else {
@@ -69,7 +69,7 @@ impl Attempt {
         );
     }
 
-    fn end(&mut self, result: Counter, code: u16) {
+    fn record_result(&mut self, result: Counter, code: u16) {
         self.result = result;
         if let Some(rule) = self.outliers.take() {
             rule.record(self.worker, &self.cluster, &self.host, code);
@@ -79,17 +79,17 @@ impl Attempt {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        let (metrics, took) = (&self.host.sheet, self.began.elapsed());
+        let (metrics, duration) = (&self.host.metrics, self.started.elapsed());
         metrics.sub(self.worker, Counter::RequestActive);
         metrics.add(self.worker, self.result, 1);
-        metrics.took(self.worker, took);
+        metrics.record_duration(self.worker, duration);
         if self.cluster.counts_requests() {
-            self.host.ended(self.latency.unwrap_or(took));
+            self.host.request_finished(self.latency.unwrap_or(duration));
         }
     }
 }
 
-impl<'a> Attempts<'a> {
+impl<'a> RetryingSender<'a> {
     pub(crate) fn new(
         worker: &'a Rc<Worker>,
         cluster: &'a Arc<Cluster>,
@@ -120,29 +120,30 @@ impl<'a> Attempts<'a> {
         let mut retries_left = self.retry.as_ref().map_or(0, |policy| policy.count);
         let (replay, mut body) = if retries_left > 0 || self.version == HttpVersion::Two {
             let replay = Replay::new(body);
-            let body = replay.body(Role::Main).unwrap_or_default();
+            let body = replay.body(ReaderRole::Main).unwrap_or_default();
             (Some(replay), body)
         } else {
             (None, body)
         };
-        let again = || replay.as_ref()?.body(Role::Main);
-        let (mut tried, mut refusals, mut retry_permit) = (SmallVec::<[usize; 2]>::new(), 0, None);
+        let replay_body = || replay.as_ref()?.body(ReaderRole::Main);
+        let (mut tried, mut unprocessed_count, mut retry_permit) =
+            (SmallVec::<[usize; 2]>::new(), 0, None);
         // The failure to report if no host is left. It is `Lost` once the request may have been executed.
-        let mut last = Failure::new(Cause::NoHost, "no host is healthy");
+        let mut last_failure = Failure::new(Cause::NoHost, "no host is healthy");
         loop {
-            let began = Instant::now();
-            let Some(host) = self.next_host(&tried, began) else {
-                return Err(last);
+            let started = Instant::now();
+            let Some(host) = self.next_host(&tried, started) else {
+                return Err(last_failure);
             };
             tried.push(host.id);
-            let mut attempt = self.begin(host, began, retry_permit.take());
-            let at_host = |failure: Failure, attempt: &Attempt| {
-                failure.within(format_args!("host {}", attempt.host.address))
+            let mut attempt = self.start_attempt(host, started, retry_permit.take());
+            let with_host_context = |failure: Failure, attempt: &Attempt| {
+                failure.with_context(format_args!("host {}", attempt.host.address))
             };
             let link = self
-                .in_time(
-                    began,
-                    pin!(Link::open(
+                .with_timeout(
+                    started,
+                    pin!(UpstreamLink::open(
                         self.worker,
                         self.cluster,
                         &attempt.host,
@@ -152,15 +153,15 @@ impl<'a> Attempts<'a> {
                 .await;
             let result = match link {
                 Ok(Ok(link)) => self
-                    .in_time(began, pin!(link.send(&head_for(&attempt.host), body)))
+                    .with_timeout(started, pin!(link.send(&head_for(&attempt.host), body)))
                     .await
                     .flatten(),
-                Ok(Err(ConnectError::Failed(problem))) => {
+                Ok(Err(ConnectError::Failed(reason))) => {
                     // The request was never sent, so another host can safely receive it.
                     attempt.host.avoid();
-                    attempt.end(Counter::ConnectionRetry, Cause::NoHost.code());
-                    (last, retry_permit) = (
-                        at_host(Failure::new(last.cause, problem), &attempt),
+                    attempt.record_result(Counter::ConnectionRetry, Cause::NoHost.code());
+                    (last_failure, retry_permit) = (
+                        with_host_context(Failure::new(last_failure.cause, reason), &attempt),
                         attempt.retry_permit.take(),
                     );
                     continue;
@@ -176,25 +177,25 @@ impl<'a> Attempts<'a> {
             };
             let outcome = match result {
                 Ok(response) => {
-                    attempt.latency = self.cluster.counts_requests().then(|| began.elapsed());
+                    attempt.latency = self.cluster.counts_requests().then(|| started.elapsed());
                     Ok(response)
                 }
                 Err(RequestError::Request(failure)) => return Err(failure),
                 Err(RequestError::Refused) => {
                     attempt.result = Counter::ConnectionCloseNotify;
-                    refusals += 1;
-                    let refused = || {
-                        at_host(
+                    unprocessed_count += 1;
+                    let unprocessed_failure = || {
+                        with_host_context(
                             Failure::new(
-                                last.cause,
+                                last_failure.cause,
                                 "the request was refused without being processed",
                             ),
                             &attempt,
                         )
                     };
-                    body = again()
-                        .filter(|_| refusals <= REFUSALS_MAX)
-                        .ok_or_else(refused)?;
+                    body = replay_body()
+                        .filter(|_| unprocessed_count <= UNPROCESSED_RESENDS_MAX)
+                        .ok_or_else(unprocessed_failure)?;
                     tried.pop();
                     retry_permit = attempt.retry_permit.take();
                     continue;
@@ -205,40 +206,40 @@ impl<'a> Attempts<'a> {
                     } else {
                         Counter::RequestRemoteReset
                     };
-                    attempt.end(counter, failure.cause.code());
-                    Err(at_host(failure, &attempt))
+                    attempt.record_result(counter, failure.cause.code());
+                    Err(with_host_context(failure, &attempt))
                 }
             };
             let code = || {
                 outcome.as_ref().ok().map(|response| {
-                    grpc::status(&response.headers).map_or(response.status, grpc::http_status)
+                    grpc::parse_status(&response.headers).map_or(response.status, grpc::http_status)
                 })
             };
             // A host that closes the connection has usually executed the request. MOSN never repeats it.
-            let is_lost_change = || {
+            let may_have_changed_state = || {
                 outcome
                     .as_ref()
                     .is_err_and(|failure| failure.cause != Cause::Timeout)
                     && !head_for(&attempt.host).method.is_safe()
             };
             let wants_retry = retries_left > 0
-                && !is_lost_change()
+                && !may_have_changed_state()
                 && self
                     .retry
                     .as_ref()
-                    .is_some_and(|policy| code().is_none_or(|code| policy.is_failure(code)));
+                    .is_some_and(|policy| code().is_none_or(|code| policy.is_retryable(code)));
             attempt.retry_permit = None;
-            let next = wants_retry
-                .then(again)
+            let next_attempt = wants_retry
+                .then(replay_body)
                 .flatten()
-                .and_then(|body| Some((body, self.retry_permit()?)));
-            let Some((next_body, permit)) = next else {
+                .and_then(|body| Some((body, self.acquire_retry_permit()?)));
+            let Some((next_body, permit)) = next_attempt else {
                 return outcome.map(|response| (response, attempt));
             };
-            last = match code() {
+            last_failure = match code() {
                 Some(code) => {
-                    attempt.end(Counter::ResponseFailed, code);
-                    at_host(
+                    attempt.record_result(Counter::ResponseFailed, code);
+                    with_host_context(
                         Failure::new(Cause::Lost, format!("status {code}")),
                         &attempt,
                     )
@@ -256,7 +257,7 @@ impl<'a> Attempts<'a> {
             if self
                 .cluster
                 .members()
-                .of(self.group)
+                .hosts_in_group(self.group)
                 .all(|host| tried.contains(&host.id) || !host.is_healthy())
             {
                 tried.clear();
@@ -269,23 +270,28 @@ impl<'a> Attempts<'a> {
             Some(host) => tried.is_empty().then(|| host.clone()),
             None => self
                 .cluster
-                .choose(self.group, self.hash, tried, now.into_std()),
+                .choose_host(self.group, self.hash, tried, now.into_std()),
         }
     }
 
-    fn begin(&self, host: Arc<Host>, began: Instant, retry_permit: Option<Permit>) -> Attempt {
+    fn start_attempt(
+        &self,
+        host: Arc<Host>,
+        started: Instant,
+        retry_permit: Option<Permit>,
+    ) -> Attempt {
         let worker = self.worker.index;
-        host.sheet.add(worker, Counter::RequestTotal, 1);
-        host.sheet.add(worker, Counter::RequestActive, 1);
+        host.metrics.add(worker, Counter::RequestTotal, 1);
+        host.metrics.add(worker, Counter::RequestActive, 1);
         if self.cluster.counts_requests() {
-            host.began();
+            host.request_started();
         }
         Attempt {
             worker,
             cluster: self.cluster.clone(),
             host,
             outliers: self.outliers.clone(),
-            began,
+            started,
             latency: None,
             result: Counter::RequestLocalReset,
             retry_permit,
@@ -293,51 +299,51 @@ impl<'a> Attempts<'a> {
     }
 
     /// Acquires the permit for a retry, if there is time for one.
-    fn retry_permit(&self) -> Option<Permit> {
+    fn acquire_retry_permit(&self) -> Option<Permit> {
         if self
             .timeout
             .is_some_and(|timeout| self.deadline(timeout) <= Instant::now())
         {
             return None;
         }
-        let permit = self.cluster.take(Resource::Retries);
+        let permit = self.cluster.try_acquire(Resource::Retries);
         let counter = if permit.is_some() {
             Counter::RequestRetry
         } else {
             Counter::RequestRetryOverflow
         };
-        self.cluster.sheet.add(self.worker.index, counter, 1);
+        self.cluster.metrics.add(self.worker.index, counter, 1);
         permit
     }
 
-    fn deadline(&self, (began, timeout): (Instant, Duration)) -> Instant {
+    fn deadline(&self, (started, timeout): (Instant, Duration)) -> Instant {
         self.meter
             .as_ref()
-            .map_or(began, |meter| began.max(meter.last_chunk.get()))
+            .map_or(started, |meter| started.max(meter.last_chunk.get()))
             + timeout
     }
 
-    /// Runs a step of the attempt that started at `began`, within its own and the request's timeout.
-    async fn in_time<T>(
+    /// Runs a step of the attempt that started at `started`, within its own and the request's timeout.
+    async fn with_timeout<T>(
         &self,
-        began: Instant,
+        started: Instant,
         mut step: Pin<&mut impl Future<Output = T>>,
     ) -> Result<T, RequestError> {
-        let own = self
+        let attempt_timeout = self
             .retry
             .as_ref()
-            .and_then(|policy| Some((began, policy.timeout?)));
-        let earliest = || {
-            [self.timeout, own]
+            .and_then(|policy| Some((started, policy.timeout?)));
+        let earliest_deadline = || {
+            [self.timeout, attempt_timeout]
                 .into_iter()
                 .flatten()
                 .map(|timeout| (self.deadline(timeout), timeout.1))
                 .min()
         };
-        while let Some((deadline, timeout)) = earliest() {
+        while let Some((deadline, timeout)) = earliest_deadline() {
             match timeout_at(deadline, step.as_mut()).await {
                 Ok(output) => return Ok(output),
-                Err(_) if earliest() > Some((deadline, timeout)) => {}
+                Err(_) if earliest_deadline() > Some((deadline, timeout)) => {}
                 Err(_) => {
                     return Err(RequestError::Host(Failure::new(
                         Cause::Timeout,

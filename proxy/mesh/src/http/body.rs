@@ -14,11 +14,11 @@ pub(crate) enum Chunk {
 }
 
 /// The next part of a body, `None` at its end, or the reason why it stops early.
-pub(crate) type Next = Result<Option<Chunk>, Failure>;
+pub(crate) type NextChunk = Result<Option<Chunk>, Failure>;
 
 /// A producer of a body.
-pub(crate) trait Source {
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next>;
+pub(crate) trait BodySource {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<NextChunk>;
 
     /// Returns whether the body is known to have ended. The last chunk and the end can then be sent
     /// together.
@@ -32,7 +32,7 @@ pub(crate) trait Source {
 pub(crate) struct Body {
     first: Option<Chunk>,
     /// The source of the rest. It is dropped at the end, which releases its connection.
-    rest: Option<Box<dyn Source>>,
+    rest: Option<Box<dyn BodySource>>,
     /// The declared length of a streamed body.
     length: Option<u64>,
 }
@@ -46,7 +46,7 @@ impl Body {
         }
     }
 
-    pub(crate) fn streaming(source: impl Source + 'static, length: Option<u64>) -> Self {
+    pub(crate) fn streaming(source: impl BodySource + 'static, length: Option<u64>) -> Self {
         Self {
             first: None,
             rest: Some(Box::new(source)),
@@ -55,7 +55,7 @@ impl Body {
     }
 
     /// Returns the content, if all of it is in memory and there are no trailers.
-    pub(crate) fn whole(&self) -> Option<&Bytes> {
+    pub(crate) fn as_bytes(&self) -> Option<&Bytes> {
         static EMPTY: Bytes = Bytes::new();
         match (&self.first, &self.rest) {
             (None, None) => Some(&EMPTY),
@@ -66,7 +66,9 @@ impl Body {
 
     /// Returns the length of a body that has not been read yet, if it is known.
     pub(crate) fn length(&self) -> Option<u64> {
-        self.whole().map(|data| data.len() as u64).or(self.length)
+        self.as_bytes()
+            .map(|data| data.len() as u64)
+            .or(self.length)
     }
 
     pub(crate) fn forget_length(&mut self) {
@@ -82,7 +84,7 @@ impl Body {
     /// Reads the whole body and its trailers, or fails with 413.
     pub(crate) async fn collect(&mut self, bytes_max: usize) -> Result<(Bytes, Headers), Failure> {
         let (mut content, mut trailers) = (Vec::new(), Headers::default());
-        let admit = |bytes: u64| {
+        let check_size = |bytes: u64| {
             if bytes <= bytes_max as u64 {
                 Ok(())
             } else {
@@ -92,20 +94,20 @@ impl Body {
                 ))
             }
         };
-        admit(self.length().unwrap_or(0))?;
+        check_size(self.length().unwrap_or(0))?;
         while let Some(chunk) = poll_fn(|cx| self.poll_next(cx)).await? {
             match chunk {
                 Chunk::Data(data) => content.extend_from_slice(&data),
-                Chunk::Trailers(last) => trailers = last,
+                Chunk::Trailers(received_trailers) => trailers = received_trailers,
             }
-            admit(content.len() as u64)?;
+            check_size(content.len() as u64)?;
         }
         Ok((content.into(), trailers))
     }
 }
 
-impl Source for Body {
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+impl BodySource for Body {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<NextChunk> {
         if let Some(first) = self.first.take() {
             return Poll::Ready(Ok(Some(first)));
         }

@@ -39,7 +39,7 @@ impl TlsCaller {
         let mut admitted = self.admitted.borrow_mut();
         if admitted
             .as_ref()
-            .is_some_and(|(id, last)| *id == snapshot.id && last == authority)
+            .is_some_and(|(id, last_authority)| *id == snapshot.id && last_authority == authority)
         {
             return Ok(());
         }
@@ -55,9 +55,9 @@ impl TlsCaller {
             .is_none_or(admits)
             && (owners.is_empty() || owners.into_iter().any(admits));
         if !is_admitted {
-            let problem =
+            let message =
                 format!("{authority} requires another client certificate than this connection has");
-            return Err(Failure::new(Cause::Status(MISDIRECTED), problem));
+            return Err(Failure::new(Cause::Status(MISDIRECTED), message));
         }
 
         *admitted = Some((snapshot.id, authority.to_owned()));
@@ -72,15 +72,15 @@ fn route_owners<'c>(
     router: &Router,
     authority: &str,
 ) -> Vec<&'c TlsContext> {
-    let Some(host) = router.host_named(authority) else {
+    let Some(host) = router.virtual_host_for_authority(authority) else {
         return Vec::new();
     };
 
     let names = contexts.as_slice().iter().flat_map(TlsContext::names);
     let names = names.filter(|name| {
         router
-            .host_named(name)
-            .is_some_and(|found| std::ptr::eq(found, host))
+            .virtual_host_for_authority(name)
+            .is_some_and(|named_host| std::ptr::eq(named_host, host))
     });
     let domains = host.domains.iter().map(|domain| split_port(domain).0);
 

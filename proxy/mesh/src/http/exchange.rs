@@ -8,14 +8,14 @@ use std::sync::Arc;
 use diwan_net::Connection;
 use tokio::time::Instant;
 
-use super::ambiguous_path::safe_spelling;
+use super::ambiguous_path::unambiguous_path;
 use super::client_policy::TlsCaller;
-use super::forward::{Forwarding, Options};
-use super::record::{Delivery, Record};
+use super::forward::{FilterOptions, Forwarding};
+use super::record::{RequestRecord, ResponseDelivery};
 use super::{Body, RequestHead, Response, grpc, local};
 use crate::config::Listener;
 use crate::failure::{Cause, Failure};
-use crate::filter::{Extension, Gzip, Progress, Verdict};
+use crate::filter::{ChainProgress, Extension, Gzip, Verdict};
 use crate::metrics::Downstream as Counter;
 use crate::request::{HttpParts, Request};
 use crate::route::{Action, Route, Router, path};
@@ -32,8 +32,8 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    pub(super) fn count(&self, counter: Counter) {
-        self.listener.sheet.add(self.worker.index, counter, 1);
+    pub(super) fn increment_counter(&self, counter: Counter) {
+        self.listener.metrics.add(self.worker.index, counter, 1);
     }
 }
 
@@ -45,7 +45,7 @@ pub(super) struct HttpRequest<'a> {
     path: Cow<'a, str>,
     caller: &'a Caller,
     listener: &'a Listener,
-    moment: Instant,
+    resumed_at: Instant,
     body_bytes: u64,
 }
 
@@ -55,7 +55,7 @@ impl<'a> HttpRequest<'a> {
         listener: &'a Listener,
         head: &'a RequestHead,
         body: &Body,
-        moment: Instant,
+        resumed_at: Instant,
     ) -> Self {
         let parts = HttpParts {
             method: head.method.as_str(),
@@ -69,10 +69,10 @@ impl<'a> HttpRequest<'a> {
         Self {
             head,
             parts,
-            path: path::normalize(parts.raw_path()),
+            path: path::normalize_path(parts.raw_path()),
             caller,
             listener,
-            moment,
+            resumed_at,
             body_bytes: body.length().unwrap_or(0),
         }
     }
@@ -105,7 +105,7 @@ impl Request for HttpRequest<'_> {
     fn header_values(&self, name: &str) -> Vec<Cow<'_, str>> {
         self.head
             .headers
-            .all(name)
+            .get_all(name)
             .map(String::from_utf8_lossy)
             .collect()
     }
@@ -122,8 +122,8 @@ impl Request for HttpRequest<'_> {
         self.caller.connection.remote()
     }
 
-    fn moment(&self) -> Instant {
-        self.moment
+    fn resumed_at(&self) -> Instant {
+        self.resumed_at
     }
 
     fn body_bytes(&self) -> u64 {
@@ -150,7 +150,7 @@ struct ResponseFilters {
 pub(super) struct Exchange {
     caller: Rc<Caller>,
     /// The record, until the response has ended.
-    record: Option<Record>,
+    record: Option<RequestRecord>,
     filters: ResponseFilters,
 }
 
@@ -165,7 +165,7 @@ impl Exchange {
         caller.connection.request_begins();
         Self {
             caller: caller.clone(),
-            record: Some(Record::begin(caller)),
+            record: Some(RequestRecord::begin(caller)),
             filters: ResponseFilters::default(),
         }
     }
@@ -183,21 +183,23 @@ impl Exchange {
     /// Returns the response. Its body has to be read through [`deliver`](Self::deliver).
     pub(super) async fn run(&mut self, mut head: RequestHead, mut body: Body) -> Response {
         let caller = &self.caller;
-        let record = self.record.get_or_insert_with(|| Record::begin(caller));
+        let record = self
+            .record
+            .get_or_insert_with(|| RequestRecord::begin(caller));
         let snapshot = caller.worker.snapshot();
         let listener = snapshot
             .listeners
             .get(&caller.listener.name)
             .unwrap_or(&caller.listener);
         let is_grpc = grpc::is_grpc(&head.headers);
-        let request = HttpRequest::new(caller, listener, &head, &body, record.began);
-        record.request(&request, request.parts, head.version.name(), &mut body);
+        let request = HttpRequest::new(caller, listener, &head, &body, record.started);
+        record.record_request(&request, request.parts, head.version.name(), &mut body);
         let mut stage = RequestStage {
             caller,
             listener,
             record,
             filters: &mut self.filters,
-            options: Options::default(),
+            options: FilterOptions::default(),
         };
         let router = listener.router(&snapshot).map(|router| &**router);
         let check_tls = |tls: &TlsCaller| {
@@ -210,18 +212,18 @@ impl Exchange {
         let result = if let Some(Err(failure)) = caller.tls.as_ref().map(check_tls) {
             Err(failure)
         } else if listener.filters.is_empty() && request.has_plain_path() {
-            let route = router.and_then(|router| router.find(&request));
+            let route = router.and_then(|router| router.find_route(&request));
             stage
-                .follow(route.map(|route| &**route), &request, body)
+                .apply_route(route.map(|route| &**route), &request, body)
                 .await
         } else {
             drop(request);
-            Box::pin(stage.filter_and_follow(router, &mut head, body)).await
+            Box::pin(stage.filter_and_apply_route(router, &mut head, body)).await
         };
-        let fail = |failure: Failure, record: &mut Record| {
-            local::failure(record.failure.insert(failure), is_grpc)
+        let failure_response = |failure: Failure, record: &mut RequestRecord| {
+            local::failure_response(record.failure.insert(failure), is_grpc)
         };
-        let mut response = result.unwrap_or_else(|failure| fail(failure, record));
+        let mut response = result.unwrap_or_else(|failure| failure_response(failure, record));
         for stream in self.filters.wasm.iter().rev() {
             let upstream = record.cluster.as_ref().zip(record.attempt.as_ref());
             stream.set_upstream(
@@ -233,19 +235,19 @@ impl Exchange {
                 if let Some(attempt) = &mut record.attempt {
                     attempt.finish(response.status);
                 }
-                response = fail(failure, record);
+                response = failure_response(failure, record);
             }
         }
         // Compression comes last, so that the other filters see the plain body.
         if let Some(gzip) = &self.filters.gzip {
             gzip.compress(&head.headers, &mut response);
         }
-        record.response(&response);
+        record.record_response(&response);
         response
     }
 
-    pub(super) fn deliver(&mut self, body: Body) -> Delivery<'_> {
-        Delivery::new(body, &mut self.record)
+    pub(super) fn deliver(&mut self, body: Body) -> ResponseDelivery<'_> {
+        ResponseDelivery::new(body, &mut self.record)
     }
 }
 
@@ -253,36 +255,38 @@ impl Exchange {
 struct RequestStage<'a> {
     caller: &'a Caller,
     listener: &'a Listener,
-    record: &'a mut Record,
+    record: &'a mut RequestRecord,
     filters: &'a mut ResponseFilters,
-    options: Options,
+    options: FilterOptions,
 }
 
 impl RequestStage<'_> {
-    async fn filter_and_follow(
+    async fn filter_and_apply_route(
         &mut self,
         router: Option<&Router>,
         head: &mut RequestHead,
         mut body: Body,
     ) -> Result<Response, Failure> {
-        let (mut progress, mut moment) = (Progress::default(), self.record.began);
+        let (mut progress, mut resumed_at) = (ChainProgress::default(), self.record.started);
         loop {
-            let request = HttpRequest::new(self.caller, self.listener, head, &body, moment);
+            let request = HttpRequest::new(self.caller, self.listener, head, &body, resumed_at);
 
             // A filter may have changed the path, or a header that selects another route.
             if progress.route.is_none()
                 && !request.has_plain_path()
-                && let Some(path) = safe_spelling(&request, router)?
+                && let Some(path) = unambiguous_path(&request, router)?
             {
-                let replaced = ..request.parts.raw_path().len();
-                head.target.replace_range(replaced, &path);
+                let path_range = ..request.parts.raw_path().len();
+                head.target.replace_range(path_range, &path);
                 continue;
             }
 
             let Some(verdict) = progress.advance(&self.listener.filters, router, &request) else {
-                return self.follow(progress.route.as_deref(), &request, body).await;
+                return self
+                    .apply_route(progress.route.as_deref(), &request, body)
+                    .await;
             };
-            match verdict.settled().await {
+            match verdict.resolve().await {
                 Verdict::Continue | Verdict::Wait(_) => {}
                 Verdict::Refuse(failure) => return Err(failure),
                 Verdict::Edit(options) => options.apply(&mut head.headers),
@@ -312,11 +316,11 @@ impl RequestStage<'_> {
                     wasm::filter_request(&stream, scheme, head, &mut body).await?;
                 }
             }
-            moment = Instant::now();
+            resumed_at = Instant::now();
         }
     }
 
-    async fn follow(
+    async fn apply_route(
         &mut self,
         route: Option<&Route>,
         request: &HttpRequest<'_>,
@@ -327,8 +331,12 @@ impl RequestStage<'_> {
                 Cause::NoRoute,
                 format!("{}: no route", request.target()),
             )),
-            Some(Action::Direct { status, body }) => Ok(local::text(*status, body.clone())),
-            Some(Action::Redirect(rule)) => Ok(local::redirect(rule, request, request.parts)),
+            Some(Action::Direct { status, body }) => {
+                Ok(local::text_response(*status, body.clone()))
+            }
+            Some(Action::Redirect(rule)) => {
+                Ok(local::redirect_response(rule, request, request.parts))
+            }
             Some(Action::Forward(route)) => {
                 Forwarding {
                     caller: self.caller,

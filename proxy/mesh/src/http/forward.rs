@@ -9,9 +9,11 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::exchange::{Caller, HttpRequest};
-use super::record::Record;
-use super::replay::{Replay, Role};
-use super::{Attempts, Body, RequestHead, Response, Source as _, ambiguous_path, grpc, local};
+use super::record::RequestRecord;
+use super::replay::{ReaderRole, Replay};
+use super::{
+    Body, BodySource as _, RequestHead, Response, RetryingSender, ambiguous_path, grpc, local,
+};
 use crate::cluster::{Cluster, Host, Metadata, OutlierRule};
 use crate::config::{HttpVersion, Mode};
 use crate::failure::{Cause, Failure};
@@ -25,7 +27,7 @@ use crate::transcode::{Transcoded, Transcoder, grpc_response};
 
 /// The parts that filters have in forwarding a request.
 #[derive(Default)]
-pub(super) struct Options {
+pub(super) struct FilterOptions {
     pub(super) labels: Metadata,
     pub(super) mirroring: Option<Mirroring>,
     pub(super) outliers: Option<Arc<OutlierRule>>,
@@ -36,13 +38,13 @@ pub(super) struct Forwarding<'a> {
     pub(super) caller: &'a Caller,
     pub(super) request: &'a HttpRequest<'a>,
     pub(super) route: &'a Forward,
-    pub(super) options: &'a Options,
+    pub(super) options: &'a FilterOptions,
 }
 
 impl Forwarding<'_> {
     pub(super) async fn run(
         &self,
-        record: &mut Record,
+        record: &mut RequestRecord,
         mut body: Body,
     ) -> Result<Response, Failure> {
         // A rewrite can create `..`, as when `/files../x` has `/files` replaced by `/static/`.
@@ -50,7 +52,7 @@ impl Forwarding<'_> {
             .rewritten_path()
             .is_some_and(|path| has_traversal(&path))
         {
-            return Err(ambiguous_path::rejection_of(self.request));
+            return Err(ambiguous_path::ambiguous_path_failure(self.request));
         }
 
         let head = self.request.head;
@@ -58,31 +60,36 @@ impl Forwarding<'_> {
             .options
             .transcoder
             .as_deref()
-            .filter(|transcoder| transcoder.converts(head));
+            .filter(|transcoder| transcoder.needs_conversion(head));
         if let Some(mirroring) = self
             .options
             .mirroring
             .filter(|_| !head.is_websocket && transcoder.is_none())
             && let Some((cluster, group)) = self.route.mirror_target()
         {
-            body = self.mirror(record, mirroring.hosts(cluster, group), cluster, body);
+            body = self.send_mirror_copies(
+                record,
+                mirroring.mirror_hosts(cluster, group),
+                cluster,
+                body,
+            );
             if mirroring.broadcast {
-                return Ok(local::text(200, String::new()));
+                return Ok(local::text_response(200, String::new()));
             }
         }
         let mut response = match transcoder {
             Some(transcoder) => Box::pin(self.transcode(record, transcoder, body))
                 .await
-                .map_err(|failure| transcoder.failure(failure))?,
+                .map_err(|failure| transcoder.add_json_body(failure))?,
             None => {
                 let service = head.headers.text("service").unwrap_or_default();
-                let (cluster, group) = self.cluster(record, &service).await?;
+                let (cluster, group) = self.select_cluster(record, &service).await?;
                 self.send(
                     record,
                     &cluster,
                     group,
-                    self.version(),
-                    |host| self.head_for(Some(&cluster), Some(host)),
+                    self.upstream_version(),
+                    |host| self.upstream_head(Some(&cluster), Some(host)),
                     body,
                 )
                 .await?
@@ -103,42 +110,42 @@ impl Forwarding<'_> {
         Ok(response)
     }
 
-    async fn cluster(
+    async fn select_cluster(
         &self,
-        record: &mut Record,
+        record: &mut RequestRecord,
         service: &str,
     ) -> Result<(Cow<'_, Arc<Cluster>>, usize), Failure> {
-        let (cluster, group) = self.route.cluster(self.request, service)?;
+        let (cluster, group) = self.route.select_cluster(self.request, service)?;
         record.cluster = Some(Arc::clone(&cluster));
-        if !cluster.is_known() {
-            Box::pin(cluster.known(self.route.timeout())).await;
+        if !cluster.has_host_list() {
+            Box::pin(cluster.wait_for_hosts(self.route.timeout())).await;
         }
 
-        let group = cluster.narrow(group, &self.options.labels);
+        let group = cluster.narrow_group(group, &self.options.labels);
         Ok((cluster, group))
     }
 
     /// Returns the version of HTTP towards the hosts. A WebSocket uses HTTP/2 only if the configuration
     /// demands it, because few servers support that.
-    fn version(&self) -> HttpVersion {
-        let of_filter = self
+    fn upstream_version(&self) -> HttpVersion {
+        let filter_version = self
             .options
             .transcoder
             .as_ref()
             .and_then(|transcoder| transcoder.version());
-        let of_listener = match self.request.listener().mode {
+        let listener_version = match self.request.listener().mode {
             Mode::Requests { upstream, .. } => upstream,
             Mode::Tcp(_) => None,
         };
-        let of_caller = if self.request.head.is_websocket {
+        let caller_version = if self.request.head.is_websocket {
             HttpVersion::One
         } else {
             self.request.head.version
         };
-        of_filter
+        filter_version
             .or(self.route.version)
-            .or(of_listener)
-            .unwrap_or(of_caller)
+            .or(listener_version)
+            .unwrap_or(caller_version)
     }
 
     /// Returns the timeout in a header with which a caller overrides the route's.
@@ -157,42 +164,51 @@ impl Forwarding<'_> {
     fn timeout(&self) -> Option<Duration> {
         let default = || (!grpc::is_grpc(&self.request.head.headers)).then(|| self.route.timeout());
         self.requested_timeout("x-mosn-global-timeout")
-            .or(self.route.own_timeout)
+            .or(self.route.configured_timeout)
             .or_else(default)
     }
 
     fn rewritten_path(&self) -> Option<String> {
         self.route
             .rewrite
-            .path(self.request.parts, self.request.path()?)
+            .rewrite_path(self.request.parts, self.request.path()?)
     }
 
     /// Returns the request with the route's changes to its headers, path and host.
-    fn head_for(&self, cluster: Option<&Cluster>, host: Option<&Host>) -> Cow<'_, RequestHead> {
+    fn upstream_head(
+        &self,
+        cluster: Option<&Cluster>,
+        host: Option<&Host>,
+    ) -> Cow<'_, RequestHead> {
         let (request, rewrite) = (self.request, &self.route.rewrite);
         let mut head = Cow::Borrowed(request.head);
         let scope = Scope {
             cluster: cluster.map(|cluster| cluster.name.as_str()),
             host: host.map(|host| host.address.as_str()),
-            ..Scope::of(request)
+            ..Scope::for_request(request)
         };
         if let Some(options) = self.route.request_headers.resolve(scope) {
             options.apply(&mut head.to_mut().headers);
         }
-        let raw = request.parts.raw_path();
+        let raw_path = request.parts.raw_path();
         if let Some(path) = self.rewritten_path() {
-            head.to_mut().target.replace_range(..raw.len(), &path);
-            head.to_mut().headers.set("x-mosn-original-path", raw);
+            head.to_mut().target.replace_range(..raw_path.len(), &path);
+            head.to_mut().headers.set("x-mosn-original-path", raw_path);
         }
-        let by_header = || {
+        let host_from_header = || {
             Some(
                 head.headers
                     .text(rewrite.auto_host_header.as_ref()?)?
                     .into_owned(),
             )
         };
-        let by_host = || host.filter(|_| rewrite.auto_host)?.hostname.clone();
-        if let Some(name) = rewrite.host.clone().or_else(by_header).or_else(by_host) {
+        let host_from_upstream = || host.filter(|_| rewrite.auto_host)?.hostname.clone();
+        if let Some(name) = rewrite
+            .host
+            .clone()
+            .or_else(host_from_header)
+            .or_else(host_from_upstream)
+        {
             head.to_mut().headers.set("host", name);
         }
         head
@@ -200,7 +216,7 @@ impl Forwarding<'_> {
 
     async fn send<'h>(
         &self,
-        record: &mut Record,
+        record: &mut RequestRecord,
         cluster: &Arc<Cluster>,
         group: usize,
         version: HttpVersion,
@@ -210,16 +226,16 @@ impl Forwarding<'_> {
         let worker = &self.caller.worker;
         record.permit = Some(
             cluster
-                .admit(worker.index)
-                .map_err(|failure| failure.within(self.request.target()))?,
+                .admit_request(worker.index)
+                .map_err(|failure| failure.with_context(self.request.target()))?,
         );
-        let mut attempts = Attempts::new(worker, cluster, group, version);
+        let mut attempts = RetryingSender::new(worker, cluster, group, version);
         attempts.hash = self
             .route
             .hash
             .as_ref()
             .and_then(|key| key.hash(self.request));
-        attempts.timeout = self.timeout().map(|timeout| (record.began, timeout));
+        attempts.timeout = self.timeout().map(|timeout| (record.started, timeout));
         attempts.meter.clone_from(&record.meter);
         attempts.outliers.clone_from(&self.options.outliers);
         attempts.retry = self.route.retry.as_ref().map(Cow::Borrowed);
@@ -228,9 +244,9 @@ impl Forwarding<'_> {
         {
             policy.to_mut().timeout = Some(timeout);
         }
-        let sent = attempts.send(head_for, body).await;
-        let (response, attempt) = sent.map_err(|failure| {
-            failure.within(format_args!(
+        let result = attempts.send(head_for, body).await;
+        let (response, attempt) = result.map_err(|failure| {
+            failure.with_context(format_args!(
                 "{}: cluster {}",
                 self.request.target(),
                 cluster.name
@@ -241,9 +257,9 @@ impl Forwarding<'_> {
     }
 
     /// Sends a copy of the request to each of `hosts`, and returns the body for the request itself.
-    fn mirror(
+    fn send_mirror_copies(
         &self,
-        record: &Record,
+        record: &RequestRecord,
         hosts: Vec<Arc<Host>>,
         cluster: &Arc<Cluster>,
         body: Body,
@@ -254,27 +270,29 @@ impl Forwarding<'_> {
                 self.caller.worker.clone(),
                 cluster.clone(),
                 record.meter.clone(),
-                self.version(),
+                self.upstream_version(),
             );
-            let (Ok(permit), Some(body)) = (cluster.admit(worker.index), replay.body(Role::Mirror))
-            else {
+            let (Ok(permit), Some(body)) = (
+                cluster.admit_request(worker.index),
+                replay.body(ReaderRole::Mirror),
+            ) else {
                 continue;
             };
-            let (head, began, within) = (
-                self.head_for(Some(&cluster), Some(&host)).into_owned(),
-                record.began,
+            let (head, started, time_limit) = (
+                self.upstream_head(Some(&cluster), Some(&host)).into_owned(),
+                record.started,
                 self.route.timeout(),
             );
             tokio::task::spawn_local(async move {
-                let mut attempts = Attempts::new(&worker, &cluster, 0, version);
+                let mut attempts = RetryingSender::new(&worker, &cluster, 0, version);
                 (attempts.host, attempts.timeout, attempts.meter) =
-                    (Some(host), Some((began, within)), meter);
+                    (Some(host), Some((started, time_limit)), meter);
                 // The response is discarded. It is read so that the request body keeps flowing.
                 if let Ok((mut response, mut attempt)) =
                     attempts.send(|_| Cow::Borrowed(&head), body).await
                 {
                     while let Ok(Ok(Some(_))) =
-                        timeout(within, poll_fn(|cx| response.body.poll_next(cx))).await
+                        timeout(time_limit, poll_fn(|cx| response.body.poll_next(cx))).await
                     {
                     }
                     attempt.finish(response.status);
@@ -282,31 +300,34 @@ impl Forwarding<'_> {
                 drop(permit);
             });
         }
-        replay.body(Role::Main).unwrap_or_default()
+        replay.body(ReaderRole::Main).unwrap_or_default()
     }
 
     async fn transcode(
         &self,
-        record: &mut Record,
+        record: &mut RequestRecord,
         transcoder: &Transcoder,
         body: Body,
     ) -> Result<Response, Failure> {
-        let within = self.timeout().unwrap_or(self.route.timeout());
+        let time_limit = self.timeout().unwrap_or(self.route.timeout());
         let timed_out = |_| {
             Failure::new(
                 Cause::Timeout,
                 format!(
-                    "{}: no complete message within {within:?}",
+                    "{}: no complete message within {time_limit:?}",
                     self.request.target()
                 ),
             )
         };
-        let count = |_: &Failure| self.caller.count(Counter::TranscodeFailed);
-        let head = self.head_for(None, None);
-        match timeout(within, transcoder.request(&head, body, within))
-            .await
-            .map_err(timed_out)?
-            .inspect_err(count)?
+        let count_failure = |_: &Failure| self.caller.increment_counter(Counter::TranscodeFailed);
+        let head = self.upstream_head(None, None);
+        match timeout(
+            time_limit,
+            transcoder.convert_request(&head, body, time_limit),
+        )
+        .await
+        .map_err(timed_out)?
+        .inspect_err(count_failure)?
         {
             Transcoded::Grpc {
                 head,
@@ -314,7 +335,7 @@ impl Forwarding<'_> {
                 method,
             } => {
                 let (cluster, group) = self
-                    .cluster(record, method.parent_service().full_name())
+                    .select_cluster(record, method.parent_service().full_name())
                     .await?;
                 let response = self
                     .send(
@@ -326,7 +347,7 @@ impl Forwarding<'_> {
                         Body::full(message),
                     )
                     .await?;
-                timeout(within, grpc_response(method, response))
+                timeout(time_limit, grpc_response(method, response))
                     .await
                     .map_err(timed_out)?
             }
@@ -336,19 +357,19 @@ impl Forwarding<'_> {
                 frame,
                 json_arguments,
             } => {
-                let (cluster, group) = self.cluster(record, &service).await?;
+                let (cluster, group) = self.select_cluster(record, &service).await?;
                 let send = async |frame: &[u8]| {
                     let (sender, outcome) = oneshot::channel();
-                    let mut call = Call::unanswered(service.as_str().into(), record.began);
+                    let mut call = Call::without_caller(service.as_str().into(), record.started);
                     call.group = group;
-                    call.timeout = within;
+                    call.timeout = time_limit;
                     call.hash = self
                         .route
                         .hash
                         .as_ref()
                         .and_then(|key| key.hash(self.request));
-                    call.extras().outcome = Some(sender);
-                    call.extras().outliers = self.options.outliers.clone();
+                    call.extras_mut().outcome = Some(sender);
+                    call.extras_mut().outliers = self.options.outliers.clone();
                     call.send(
                         &self.caller.worker,
                         codec,
@@ -359,8 +380,8 @@ impl Forwarding<'_> {
 
                     let dropped = |_| Failure::new(Cause::Internal, "the call was dropped");
                     transcoder
-                        .response(&outcome.await.map_err(dropped)??)
-                        .inspect_err(count)
+                        .convert_response(&outcome.await.map_err(dropped)??)
+                        .inspect_err(count_failure)
                 };
 
                 let response = send(&frame).await?;
@@ -368,7 +389,7 @@ impl Forwarding<'_> {
                     return Ok(response);
                 }
 
-                let alternatives = transcoder.alternative_frames(&head, json_arguments, within);
+                let alternatives = transcoder.alternative_frames(&head, json_arguments, time_limit);
                 for alternative in alternatives.filter(|alternative| *alternative != frame) {
                     let response = send(&alternative).await?;
                     if response.status != 400 {

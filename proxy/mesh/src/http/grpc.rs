@@ -12,7 +12,7 @@ pub(crate) fn is_grpc(headers: &Headers) -> bool {
 }
 
 /// Returns the status in trailers, or in the headers of a response without messages.
-pub(crate) fn status(headers: &Headers) -> Option<u64> {
+pub(crate) fn parse_status(headers: &Headers) -> Option<u64> {
     headers.number("grpc-status")
 }
 
@@ -39,9 +39,9 @@ pub(crate) fn http_status(status: u64) -> u16 {
 pub(super) fn write_status(headers: &mut Headers, failure: &Failure) {
     const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
     const MESSAGE_BYTES_MAX: usize = 1024;
-    let own = failure.response.as_deref();
-    let status = own
-        .and_then(|own| own.grpc_status)
+    let local_response = failure.response.as_deref();
+    let status = local_response
+        .and_then(|local_response| local_response.grpc_status)
         .unwrap_or(match failure.cause.code() {
             400 => 3,
             401 => 16,
@@ -54,8 +54,8 @@ pub(super) fn write_status(headers: &mut Headers, failure: &Failure) {
             504 => 4,
             _ => 2,
         });
-    let message = own.map_or(failure.text.as_ref().into(), |own| {
-        String::from_utf8_lossy(&own.body)
+    let message = local_response.map_or(failure.text.as_ref().into(), |local_response| {
+        String::from_utf8_lossy(&local_response.body)
     });
     let message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].trim();
     headers.set("grpc-status", status.to_string());

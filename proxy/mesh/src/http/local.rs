@@ -6,7 +6,7 @@ use crate::headers::is_valid_field;
 use crate::request::{HttpParts, Request};
 use crate::route::Redirect;
 
-pub(super) fn text(status: u16, body: String) -> Response {
+pub(super) fn text_response(status: u16, body: String) -> Response {
     Response::new(final_status(status), "text/plain; charset=utf-8", body)
 }
 
@@ -20,16 +20,16 @@ fn final_status(status: u16) -> u16 {
 }
 
 /// Builds an HTTP error response, or a gRPC status for a gRPC request.
-pub(super) fn failure(failure: &Failure, is_grpc: bool) -> Response {
+pub(super) fn failure_response(failure: &Failure, is_grpc: bool) -> Response {
     let status = final_status(failure.cause.code());
     let mut response = match &failure.response {
-        Some(own) => Response {
+        Some(local_response) => Response {
             status,
             reason: None,
-            headers: own.headers.clone(),
-            body: Body::full(own.body.clone()),
+            headers: local_response.headers.clone(),
+            body: Body::full(local_response.body.clone()),
         },
-        None => text(status, format!("{}\n", failure.text)),
+        None => text_response(status, format!("{}\n", failure.text)),
     };
     if is_grpc {
         (response.status, response.body) = (200, Body::default());
@@ -40,7 +40,11 @@ pub(super) fn failure(failure: &Failure, is_grpc: bool) -> Response {
 }
 
 /// Builds a redirect. The query string is preserved unless the rule has its own.
-pub(super) fn redirect(rule: &Redirect, request: &dyn Request, http: HttpParts<'_>) -> Response {
+pub(super) fn redirect_response(
+    rule: &Redirect,
+    request: &dyn Request,
+    http: HttpParts<'_>,
+) -> Response {
     let path = rule.path.as_deref().unwrap_or(http.raw_path());
     let query = http
         .query()
@@ -58,7 +62,7 @@ pub(super) fn redirect(rule: &Redirect, request: &dyn Request, http: HttpParts<'
         origin.unwrap_or_default(),
         query.unwrap_or_default()
     );
-    let mut response = text(rule.code, String::new());
+    let mut response = text_response(rule.code, String::new());
     if is_valid_field(b"location", location.as_bytes()) {
         response.headers.push("location", location);
     }

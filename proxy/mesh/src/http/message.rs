@@ -43,7 +43,7 @@ pub(crate) struct Response {
 
 /// A response that has been read completely.
 #[derive(Debug, Default)]
-pub(crate) struct WholeResponse {
+pub(crate) struct BufferedResponse {
     pub(crate) status: u16,
     pub(crate) headers: Headers,
     pub(crate) body: Bytes,
@@ -60,9 +60,9 @@ impl Response {
         }
     }
 
-    pub(crate) async fn collect(mut self, bytes_max: usize) -> Result<WholeResponse, Failure> {
+    pub(crate) async fn collect(mut self, bytes_max: usize) -> Result<BufferedResponse, Failure> {
         let (body, trailers) = self.body.collect(bytes_max).await?;
-        Ok(WholeResponse {
+        Ok(BufferedResponse {
             status: self.status,
             headers: self.headers,
             body,
@@ -79,7 +79,7 @@ pub(super) fn has_body(method: &Method, status: u16) -> bool {
 /// Returns whether a header concerns only one connection (RFC 9110, 7.6.1). `TE: trailers` is
 /// forwarded, because gRPC servers require it.
 pub(super) fn is_hop_by_hop(name: &[u8], value: &[u8]) -> bool {
-    let is = |wanted: &str| name.eq_ignore_ascii_case(wanted.as_bytes());
+    let is_named = |wanted: &str| name.eq_ignore_ascii_case(wanted.as_bytes());
     [
         "connection",
         "keep-alive",
@@ -88,6 +88,6 @@ pub(super) fn is_hop_by_hop(name: &[u8], value: &[u8]) -> bool {
         "upgrade",
     ]
     .into_iter()
-    .any(is)
-        || is("te") && value != b"trailers"
+    .any(is_named)
+        || is_named("te") && value != b"trailers"
 }

@@ -1,6 +1,6 @@
 //! Proxying of HTTP/1, HTTP/2, gRPC and WebSocket.
 //!
-//! `one` and `two` translate between a version's wire format and the messages in `message`. An
+//! `http1` and `http2` translate between a version's wire format and the messages in `message`. An
 //! `exchange` passes a request through the filters to `forward`, whose `attempts` obtain a response.
 //! Bodies are streams throughout. A WebSocket is a request and a response whose bodies last until
 //! the connection closes.
@@ -12,27 +12,27 @@ mod client_policy;
 mod exchange;
 mod forward;
 pub(crate) mod grpc;
+mod http1;
+mod http2;
 mod local;
 mod message;
-mod one;
 mod pool;
 mod record;
 mod replay;
-mod two;
 mod upload;
 
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use attempts::Attempts;
-pub(crate) use body::{Body, Chunk, Next, Source};
+pub(crate) use attempts::RetryingSender;
+pub(crate) use body::{Body, BodySource, Chunk, NextChunk};
 use diwan_net::{CloseReason, Serving, Socket, Stats};
-pub(crate) use message::{RequestHead, Response, WholeResponse};
-pub(crate) use one::fuzz_messages;
+pub(crate) use http1::fuzz_messages;
+pub(crate) use message::{BufferedResponse, RequestHead, Response};
 pub(crate) use pool::Pool;
 
-use crate::config::{Http, Listener};
+use crate::config::{HttpVersions, Listener};
 use crate::worker::Worker;
 
 /// Maximum size of a message head or of trailers, in bytes. Envoy allows 60 KiB.
@@ -44,16 +44,16 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(30);
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Serves an HTTP connection until it closes.
-pub(crate) fn serve(
+pub(crate) fn serve_connection(
     worker: Rc<Worker>,
     listener: Arc<Listener>,
-    http: Http,
+    http: HttpVersions,
     socket: Socket,
 ) -> Serving {
-    let is_two = match http {
-        Http::One => false,
-        Http::Two => true,
-        Http::Any => socket.alpn() == Some(b"h2") || socket.unread().starts_with(b"PRI"),
+    let is_http2 = match http {
+        HttpVersions::One => false,
+        HttpVersions::Two => true,
+        HttpVersions::Any => socket.alpn() == Some(b"h2") || socket.unread().starts_with(b"PRI"),
     };
     socket.set_keepalive(KEEPALIVE);
     let caller = Rc::new(exchange::Caller {
@@ -65,10 +65,10 @@ pub(crate) fn serve(
             .map(client_policy::TlsCaller::new),
     });
     let connection = caller.connection.clone();
-    let serving: Serving = if is_two {
-        Box::pin(two::serve(caller, socket))
+    let serving: Serving = if is_http2 {
+        Box::pin(http2::serve_connection(caller, socket))
     } else {
-        Box::pin(one::serve(caller, socket))
+        Box::pin(http1::serve_connection(caller, socket))
     };
     Box::pin(async move {
         let (reason, stats) = (serving.await, connection.stats());
@@ -84,9 +84,9 @@ pub(crate) fn serve(
 
 /// Executor that runs hyper's background tasks on the connection's worker thread.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OnWorker;
+pub(crate) struct WorkerExecutor;
 
-impl<F: Future + 'static> hyper::rt::Executor<F> for OnWorker
+impl<F: Future + 'static> hyper::rt::Executor<F> for WorkerExecutor
 where
     F::Output: 'static,
 {

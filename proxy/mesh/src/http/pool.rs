@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use diwan_net::{Socket, Stats};
 
-use super::{Body, KEEPALIVE, RequestHead, Response, one, two};
+use super::{Body, KEEPALIVE, RequestHead, Response, http1, http2};
 use crate::cluster::{Cluster, Host, Permit, Resource};
 use crate::config::HttpVersion;
 use crate::failure::{Cause, Failure};
@@ -13,14 +13,14 @@ use crate::worker::Worker;
 
 #[derive(Default)]
 pub(crate) struct Pool {
-    pub(super) one: one::IdleConnections,
-    pub(super) two: two::SharedConnections,
+    pub(super) http1: http1::IdleConnections,
+    pub(super) http2: http2::SharedConnections,
 }
 
 /// The right to send one request on a connection.
-pub(super) enum Link {
-    One(one::Lease),
-    Two(two::Slot),
+pub(super) enum UpstreamLink {
+    One(http1::Lease),
+    Two(http2::StreamSlot),
 }
 
 /// The reason why a connection could not be established.
@@ -42,8 +42,8 @@ pub(super) enum RequestError {
 }
 
 impl RequestError {
-    pub(super) fn lost(problem: impl std::fmt::Display) -> Self {
-        Self::Host(Failure::new(Cause::Lost, problem.to_string()))
+    pub(super) fn lost(reason: impl std::fmt::Display) -> Self {
+        Self::Host(Failure::new(Cause::Lost, reason.to_string()))
     }
 }
 
@@ -61,13 +61,13 @@ impl Drop for OpenConnection {
 
 impl Pool {
     /// Drops closed connections and connections to removed hosts.
-    pub(crate) fn sweep(&self) {
-        self.one.sweep();
-        self.two.sweep();
+    pub(crate) fn remove_closed(&self) {
+        self.http1.sweep();
+        self.http2.sweep();
     }
 }
 
-impl Link {
+impl UpstreamLink {
     pub(super) async fn open(
         worker: &Rc<Worker>,
         cluster: &Arc<Cluster>,
@@ -75,8 +75,12 @@ impl Link {
         version: HttpVersion,
     ) -> Result<Self, ConnectError> {
         match version {
-            HttpVersion::One => one::Lease::take(worker, cluster, host).await.map(Self::One),
-            HttpVersion::Two => two::Slot::take(worker, cluster, host).await.map(Self::Two),
+            HttpVersion::One => http1::Lease::acquire(worker, cluster, host)
+                .await
+                .map(Self::One),
+            HttpVersion::Two => http2::StreamSlot::acquire(worker, cluster, host)
+                .await
+                .map(Self::Two),
         }
     }
 
@@ -93,20 +97,20 @@ impl Link {
 }
 
 /// Acquires the permit of a request that waits for a new connection.
-pub(super) fn wait_permit(cluster: &Arc<Cluster>) -> Result<Permit, ConnectError> {
+pub(super) fn acquire_pending_permit(cluster: &Arc<Cluster>) -> Result<Permit, ConnectError> {
     cluster
-        .take(Resource::PendingRequests)
+        .try_acquire(Resource::PendingRequests)
         .ok_or(ConnectError::Full("pending requests"))
 }
 
 /// Connects to a host. With TLS, `alpn` replaces the configured protocols unless it is empty.
-pub(super) async fn dial(
+pub(super) async fn connect_to_host(
     cluster: &Arc<Cluster>,
     host: &Arc<Host>,
     alpn: &[&[u8]],
 ) -> Result<(Socket, OpenConnection), ConnectError> {
     let permit = cluster
-        .take(Resource::Connections)
+        .try_acquire(Resource::Connections)
         .ok_or(ConnectError::Full("connections"))?;
     let socket = host
         .connect(cluster, alpn)

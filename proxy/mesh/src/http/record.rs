@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::attempts::Attempt;
 use super::exchange::Caller;
-use super::{Body, Chunk, Next, Response, Source, grpc};
-use crate::access_log::Entry;
+use super::{Body, BodySource, Chunk, NextChunk, Response, grpc};
+use crate::access_log::AccessLogEntry;
 use crate::cluster::{Cluster, Permit};
 use crate::failure::{Cause, Failure};
 use crate::filter::PayloadLimit;
@@ -28,10 +28,10 @@ pub(super) struct UploadMeter {
     pub(super) limit: Cell<Option<PayloadLimit>>,
 }
 
-struct Metered(Body, Rc<UploadMeter>);
+struct MeteredBody(Body, Rc<UploadMeter>);
 
-impl Source for Metered {
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+impl BodySource for MeteredBody {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<NextChunk> {
         let (chunk, meter) = (ready!(self.0.poll_next(cx))?, &self.1);
         meter.last_chunk.set(Instant::now());
         if let Some(Chunk::Data(data)) = &chunk {
@@ -39,7 +39,7 @@ impl Source for Metered {
             meter
                 .limit
                 .get()
-                .map_or(Ok(()), |limit| limit.admit(meter.bytes.get()))?;
+                .map_or(Ok(()), |limit| limit.check_size(meter.bytes.get()))?;
         }
         Poll::Ready(Ok(chunk))
     }
@@ -50,10 +50,10 @@ impl Source for Metered {
 }
 
 /// The data about one request. It is reported when the value is dropped.
-pub(super) struct Record {
+pub(super) struct RequestRecord {
     caller: Rc<Caller>,
-    pub(super) began: Instant,
-    log: Option<Box<Entry>>,
+    pub(super) started: Instant,
+    log: Option<Box<AccessLogEntry>>,
     span: Option<(Arc<SpanContext>, String)>,
     zipkin: Option<(Arc<Reporter>, Box<Span>)>,
     pub(super) meter: Option<Rc<UploadMeter>>,
@@ -72,13 +72,13 @@ pub(super) struct Record {
     is_complete: bool,
 }
 
-impl Record {
+impl RequestRecord {
     pub(super) fn begin(caller: &Rc<Caller>) -> Self {
-        caller.count(Counter::RequestTotal);
-        caller.count(Counter::RequestActive);
+        caller.increment_counter(Counter::RequestTotal);
+        caller.increment_counter(Counter::RequestActive);
         Self {
             caller: caller.clone(),
-            began: Instant::now(),
+            started: Instant::now(),
             log: None,
             span: None,
             zipkin: None,
@@ -97,7 +97,7 @@ impl Record {
     }
 
     /// Starts the log entry and the spans of a request, and the counting of its body.
-    pub(super) fn request(
+    pub(super) fn record_request(
         &mut self,
         request: &impl Request,
         http: HttpParts<'_>,
@@ -105,34 +105,34 @@ impl Record {
         body: &mut Body,
     ) {
         let listener = request.listener();
-        self.log = listener.log_entry(protocol, request);
+        self.log = listener.start_log_entry(protocol, request);
         self.zipkin = listener
             .zipkin
             .as_ref()
-            .and_then(|reporter| Some((reporter.clone(), reporter.start(request)?)));
-        self.span = span::of(request).map(|context| {
+            .and_then(|reporter| Some((reporter.clone(), reporter.start_span(request)?)));
+        self.span = span::start_for_request(request).map(|context| {
             // Source: open-telemetry/semantic-conventions:docs/http/http-spans.md
             context.set("url.path", http.raw_path().to_owned());
             (context, http.method.to_owned())
         });
-        if let Some(whole) = body.whole() {
-            self.bytes_received = whole.len() as u64;
+        if let Some(content) = body.as_bytes() {
+            self.bytes_received = content.len() as u64;
             return;
         }
         let meter = Rc::new(UploadMeter {
             bytes: Cell::new(0),
-            last_chunk: Cell::new(self.began),
+            last_chunk: Cell::new(self.started),
             limit: Cell::new(None),
         });
         let length = body.length();
-        *body = Body::streaming(Metered(std::mem::take(body), meter.clone()), length);
+        *body = Body::streaming(MeteredBody(std::mem::take(body), meter.clone()), length);
         self.meter = Some(meter);
     }
 
-    pub(super) fn response(&mut self, response: &Response) {
+    pub(super) fn record_response(&mut self, response: &Response) {
         self.status = response.status;
         if grpc::is_grpc(&response.headers) {
-            self.grpc_status = grpc::status(&response.headers);
+            self.grpc_status = grpc::parse_status(&response.headers);
             // gRPC-Web has its trailers in the body.
             self.has_grpc_trailers = !response
                 .headers
@@ -141,12 +141,12 @@ impl Record {
                 .starts_with(b"application/grpc-web");
         }
         if response.status == 101 {
-            self.caller.count(Counter::WebSocketTotal);
+            self.caller.increment_counter(Counter::WebSocketTotal);
         }
     }
 
     /// Returns the result as an HTTP status.
-    fn code(&self) -> u16 {
+    fn result_status(&self) -> u16 {
         match (&self.failure, self.grpc_status) {
             _ if self.status == 101 => 101,
             (Some(failure), _) => failure.cause.code(),
@@ -157,21 +157,25 @@ impl Record {
     }
 }
 
-impl Drop for Record {
+impl Drop for RequestRecord {
     fn drop(&mut self) {
-        let (code, took) = (self.code(), self.began.elapsed());
-        let (worker, metrics) = (self.caller.worker.index, &self.caller.listener.sheet);
+        let (code, duration) = (self.result_status(), self.started.elapsed());
+        let (worker, metrics) = (self.caller.worker.index, &self.caller.listener.metrics);
         let failure = self.failure.as_ref().filter(|_| code >= 400);
         metrics.sub(worker, Counter::RequestActive);
-        metrics.add(worker, Counter::code(code), 1);
+        metrics.add(worker, Counter::from_status(code), 1);
         metrics.add(worker, Counter::RequestFailed, failure.is_some().into());
         metrics.add(worker, Counter::RequestReset, (!self.is_complete).into());
-        metrics.took(worker, took);
+        metrics.record_duration(worker, duration);
         if let Some(failure) = failure {
             tracing::debug!(peer = %self.caller.connection.remote(), text = %failure.text, "request failed");
         }
         let has_failed = code >= 500 || self.grpc_status.is_some_and(|status| status != 0);
-        let record = calls::record(self.began, took, calls::outcome(failure, has_failed));
+        let record = calls::call_record(
+            self.started,
+            duration,
+            calls::classify_outcome(failure, has_failed),
+        );
         if let Some(attempt) = self
             .attempt
             .as_mut()
@@ -184,11 +188,11 @@ impl Drop for Record {
             self.attempt.as_ref().map(|attempt| &attempt.host.address),
         );
         if let Some(cluster) = cluster {
-            calls::ended(cluster, &record);
+            calls::record_call(cluster, &record);
         }
         if let Some((context, method)) = self.span.take() {
             context.set("http.response.status_code", u32::from(code));
-            span::ended(
+            span::finish_span(
                 context,
                 [cluster.map_or("", String::as_str), &method],
                 record,
@@ -209,29 +213,29 @@ impl Drop for Record {
                 .into_iter()
                 .map(|(name, value)| (name, value.to_string()));
             let tags = tags.chain(host.map(|host| ("upstream_host_address", host.clone())));
-            reporter.finish(
+            reporter.finish_span(
                 span,
-                took,
+                duration,
                 tags.chain(has_failed.then(|| ("error", code.to_string()))),
             );
         }
         if let Some(mut log) = self.log.take() {
             (log.host, log.cluster) = (host.cloned(), cluster.cloned());
             (log.bytes_received, log.bytes_sent) = (bytes_received, self.bytes_sent);
-            log.write(code, failure.is_some(), took);
+            log.write(code, failure.is_some(), duration);
         }
     }
 }
 
 /// A response body that is being sent to the caller. The record is reported before the end is sent, so a
 /// caller that has its response sees the updated limits and metrics.
-pub(super) struct Delivery<'a> {
+pub(super) struct ResponseDelivery<'a> {
     body: Body,
-    record: &'a mut Option<Record>,
+    record: &'a mut Option<RequestRecord>,
 }
 
-impl<'a> Delivery<'a> {
-    pub(super) fn new(body: Body, record: &'a mut Option<Record>) -> Self {
+impl<'a> ResponseDelivery<'a> {
+    pub(super) fn new(body: Body, record: &'a mut Option<RequestRecord>) -> Self {
         if body.is_finished()
             && let Some(mut record) = record.take()
         {
@@ -241,19 +245,21 @@ impl<'a> Delivery<'a> {
     }
 }
 
-impl Source for Delivery<'_> {
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+impl BodySource for ResponseDelivery<'_> {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<NextChunk> {
         let mut next = ready!(self.body.poll_next(cx));
         let Some(record) = self.record else {
             return Poll::Ready(next);
         };
         match &next {
             Ok(Some(Chunk::Data(data))) => record.bytes_sent += data.len() as u64,
-            Ok(Some(Chunk::Trailers(trailers))) => record.grpc_status = grpc::status(trailers),
+            Ok(Some(Chunk::Trailers(trailers))) => {
+                record.grpc_status = grpc::parse_status(trailers)
+            }
             Ok(None) => {}
             Err(failure) => {
                 if record.status == 101 && failure.cause == Cause::Timeout {
-                    record.caller.count(Counter::WebSocketHalfOpen);
+                    record.caller.increment_counter(Counter::WebSocketHalfOpen);
                 }
                 record.failure = Some(failure.clone());
                 if record.has_grpc_trailers {

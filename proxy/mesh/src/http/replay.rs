@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::{Body, Chunk, Next, Source};
+use super::{Body, BodySource, Chunk, NextChunk};
 use crate::failure::{Cause, Failure};
 
 /// Maximum size of the part of a body that is kept for slower readers, in bytes.
@@ -23,11 +23,11 @@ const MIRROR_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The start of a body, from which further readers can begin.
 pub(super) enum Replay {
     Whole(Bytes),
-    Stream(Tap, Option<u64>),
+    Stream(ReplayReader, Option<u64>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum ReaderRole {
     /// Reads for the route's own cluster, and sets the pace.
     Main,
     Mirror,
@@ -36,12 +36,12 @@ pub(super) enum Role {
 }
 
 /// One reader of a shared body.
-pub(super) struct Tap {
-    shared: Rc<RefCell<Shared>>,
+pub(super) struct ReplayReader {
+    shared: Rc<RefCell<ReplayBuffer>>,
     index: usize,
 }
 
-struct Shared {
+struct ReplayBuffer {
     source: Body,
     /// The chunks that some reader still needs. `dropped` chunks came before them.
     chunks: VecDeque<Chunk>,
@@ -49,14 +49,14 @@ struct Shared {
     kept_bytes: usize,
     failure: Option<Failure>,
     /// The readers. An entry is empty once its reader is gone or cut off.
-    readers: Vec<Option<Reader>>,
+    readers: Vec<Option<ReaderState>>,
     delay_left: Duration,
     /// The end of `delay_left`, while the main reader waits for mirrors.
-    waiting: Option<Pin<Box<Sleep>>>,
+    mirror_timer: Option<Pin<Box<Sleep>>>,
 }
 
-struct Reader {
-    role: Role,
+struct ReaderState {
+    role: ReaderRole,
     /// Number of chunks read so far.
     position: usize,
     waker: Option<Waker>,
@@ -64,11 +64,11 @@ struct Reader {
 
 impl Replay {
     pub(super) fn new(source: Body) -> Self {
-        if let Some(whole) = source.whole() {
-            return Self::Whole(whole.clone());
+        if let Some(content) = source.as_bytes() {
+            return Self::Whole(content.clone());
         }
         let length = source.length();
-        let shared = Shared {
+        let shared = ReplayBuffer {
             source,
             chunks: VecDeque::new(),
             dropped: 0,
@@ -76,27 +76,32 @@ impl Replay {
             failure: None,
             readers: Vec::new(),
             delay_left: MIRROR_DELAY_MAX,
-            waiting: None,
+            mirror_timer: None,
         };
-        Self::Stream(Tap::new(Rc::new(RefCell::new(shared)), Role::Start), length)
+        Self::Stream(
+            ReplayReader::new(Rc::new(RefCell::new(shared)), ReaderRole::Start),
+            length,
+        )
     }
 
     /// Returns the body from its start, or `None` if the start is no longer available.
-    pub(super) fn body(&self, role: Role) -> Option<Body> {
+    pub(super) fn body(&self, role: ReaderRole) -> Option<Body> {
         match self {
             Self::Whole(bytes) => Some(Body::full(bytes.clone())),
             Self::Stream(start, length) => {
                 let is_available = start.shared.borrow().readers[start.index].is_some();
-                is_available.then(|| Body::streaming(Tap::new(start.shared.clone(), role), *length))
+                is_available.then(|| {
+                    Body::streaming(ReplayReader::new(start.shared.clone(), role), *length)
+                })
             }
         }
     }
 }
 
-impl Tap {
-    fn new(shared: Rc<RefCell<Shared>>, role: Role) -> Self {
+impl ReplayReader {
+    fn new(shared: Rc<RefCell<ReplayBuffer>>, role: ReaderRole) -> Self {
         let index = shared.borrow().readers.len();
-        shared.borrow_mut().readers.push(Some(Reader {
+        shared.borrow_mut().readers.push(Some(ReaderState {
             role,
             position: 0,
             waker: None,
@@ -105,7 +110,7 @@ impl Tap {
     }
 }
 
-fn cost(chunk: &Chunk) -> usize {
+fn chunk_memory_size(chunk: &Chunk) -> usize {
     CHUNK_OVERHEAD
         + match chunk {
             Chunk::Data(data) => data.len(),
@@ -113,19 +118,19 @@ fn cost(chunk: &Chunk) -> usize {
         }
 }
 
-impl Shared {
+impl ReplayBuffer {
     /// Drops the chunks that all readers have seen, and wakes the readers that wait.
-    fn advance(&mut self) {
-        let needed = self
+    fn release_read_chunks(&mut self) {
+        let lowest_position = self
             .readers
             .iter()
             .flatten()
             .map(|reader| reader.position)
             .min();
-        while needed.is_none_or(|needed| self.dropped < needed)
+        while lowest_position.is_none_or(|lowest_position| self.dropped < lowest_position)
             && let Some(chunk) = self.chunks.pop_front()
         {
-            self.kept_bytes -= cost(&chunk);
+            self.kept_bytes -= chunk_memory_size(&chunk);
             self.dropped += 1;
         }
         self.readers
@@ -136,12 +141,12 @@ impl Shared {
     }
 
     /// Cuts off the readers that keep the buffer full, except for the one at `index`.
-    fn cut_off(&mut self, index: usize, is_cut: impl Fn(&Reader) -> bool) {
+    fn cut_off_readers(&mut self, index: usize, is_cut: impl Fn(&ReaderState) -> bool) {
         for (_, slot) in self
             .readers
             .iter_mut()
             .enumerate()
-            .filter(|(own, _)| *own != index)
+            .filter(|(slot_index, _)| *slot_index != index)
         {
             if let Some(waker) = slot
                 .take_if(|reader| is_cut(reader))
@@ -150,32 +155,32 @@ impl Shared {
                 waker.wake();
             }
         }
-        self.advance();
+        self.release_read_chunks();
     }
 
     /// Waits until the main reader at `index` may add a chunk to the buffer.
     fn poll_capacity(&mut self, index: usize, cx: &mut Context<'_>) -> Poll<()> {
         if self.kept_bytes > KEPT_BYTES_MAX {
-            self.cut_off(index, |reader| reader.role != Role::Mirror);
+            self.cut_off_readers(index, |reader| reader.role != ReaderRole::Mirror);
         }
         while self.kept_bytes > KEPT_BYTES_MAX {
             let (delay, oldest) = (self.delay_left, self.dropped);
             ready!(
-                self.waiting
+                self.mirror_timer
                     .get_or_insert_with(|| Box::pin(sleep(delay)))
                     .as_mut()
                     .poll(cx)
             );
-            self.cut_off(index, |reader| reader.position == oldest);
+            self.cut_off_readers(index, |reader| reader.position == oldest);
         }
-        if let Some(timer) = self.waiting.take() {
+        if let Some(timer) = self.mirror_timer.take() {
             self.delay_left = timer.deadline().saturating_duration_since(Instant::now());
         }
         Poll::Ready(())
     }
 
-    fn poll_read(&mut self, index: usize, cx: &mut Context<'_>) -> Poll<Next> {
-        let Some(&Reader { role, position, .. }) = self.readers[index].as_ref() else {
+    fn poll_read(&mut self, index: usize, cx: &mut Context<'_>) -> Poll<NextChunk> {
+        let Some(&ReaderState { role, position, .. }) = self.readers[index].as_ref() else {
             return Poll::Ready(Err(Failure::new(
                 Cause::Overflow,
                 "the host read the body too slowly",
@@ -188,7 +193,7 @@ impl Shared {
             if self.source.is_finished() {
                 return Poll::Ready(Ok(None));
             }
-            if role == Role::Main {
+            if role == ReaderRole::Main {
                 ready!(self.poll_capacity(index, cx));
             } else if self.kept_bytes > KEPT_BYTES_MAX {
                 return Poll::Pending;
@@ -198,10 +203,10 @@ impl Shared {
             let Some(chunk) = next? else {
                 return Poll::Ready(Ok(None));
             };
-            self.kept_bytes += cost(&chunk);
+            self.kept_bytes += chunk_memory_size(&chunk);
             self.chunks.push_back(chunk);
         }
-        self.readers[index] = Some(Reader {
+        self.readers[index] = Some(ReaderState {
             role,
             position: position + 1,
             waker: None,
@@ -210,31 +215,32 @@ impl Shared {
     }
 }
 
-impl Source for Tap {
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+impl BodySource for ReplayReader {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<NextChunk> {
         let shared = &mut *self.shared.borrow_mut();
         let next = shared.poll_read(self.index, cx);
         match &mut shared.readers[self.index] {
             Some(reader) if next.is_pending() => reader.waker = Some(cx.waker().clone()),
-            _ => shared.advance(),
+            _ => shared.release_read_chunks(),
         }
         next
     }
 
     fn is_finished(&self) -> bool {
         let shared = self.shared.borrow();
-        let is_at_end = |reader: &Reader| reader.position == shared.dropped + shared.chunks.len();
+        let is_at_end =
+            |reader: &ReaderState| reader.position == shared.dropped + shared.chunks.len();
         shared.source.is_finished()
             && shared.failure.is_none()
             && shared.readers[self.index].as_ref().is_some_and(is_at_end)
     }
 }
 
-impl Drop for Tap {
+impl Drop for ReplayReader {
     fn drop(&mut self) {
         let shared = &mut *self.shared.borrow_mut();
         shared.readers[self.index] = None;
         // The source may know only this reader's waker, so another reader has to poll it.
-        shared.advance();
+        shared.release_read_chunks();
     }
 }

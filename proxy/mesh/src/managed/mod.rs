@@ -11,8 +11,8 @@ use diwan_nacos_client::{ConfigContent, Key, NacosClient, NacosError, NacosOptio
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use self::status::Reporter;
-use crate::saved::StateDirectory;
+use self::status::StatusReporter;
+use crate::state_directory::StateDirectory;
 use crate::{Diagnostic, Mesh, Origin};
 
 /// Time for which a starting proxy waits for a node before it uses its saved file.
@@ -33,18 +33,18 @@ pub struct Manager {
     state: StateDirectory,
     state_key: String,
     published: watch::Receiver<Option<ConfigContent>>,
-    accepted: Option<Accepted>,
-    rejected: Option<Rejected>,
-    reporter: Reporter,
+    accepted: Option<AcceptedConfig>,
+    rejected: Option<RejectedConfig>,
+    reporter: StatusReporter,
 }
 
-struct Accepted {
+struct AcceptedConfig {
     content: Arc<str>,
     warnings: Vec<Diagnostic>,
     is_saved: bool,
 }
 
-struct Rejected {
+struct RejectedConfig {
     content: Arc<str>,
     errors: Vec<Diagnostic>,
     retry_at: Instant,
@@ -83,7 +83,7 @@ impl Manager {
             published: client.subscribe_config(key.clone()),
             accepted: None,
             rejected: None,
-            reporter: Reporter::new(client.clone(), group),
+            reporter: StatusReporter::new(client.clone(), group),
             client,
             key,
             is_forbidden: false,
@@ -124,7 +124,7 @@ impl Manager {
     }
 
     /// Applies each published file, and reports the proxy's status. It never returns.
-    pub async fn follow(&mut self, mesh: &Mesh) {
+    pub async fn follow_published_config(&mut self, mesh: &Mesh) {
         loop {
             if let Some(content) = self.untried_content() {
                 match mesh.inner.reload(Some(content.clone())) {
@@ -136,7 +136,7 @@ impl Manager {
             // A new cluster is not reported as empty only because its first list is in flight.
             let deadline = Instant::now() + FIRST_LIST_TIMEOUT;
             for cluster in mesh.inner.snapshot().clusters.values() {
-                cluster.known(deadline - Instant::now()).await;
+                cluster.wait_for_hosts(deadline - Instant::now()).await;
             }
             self.report_and_wait(Some(mesh)).await;
         }
@@ -164,7 +164,7 @@ impl Manager {
 
     fn accept(&mut self, content: Arc<str>, warnings: Vec<Diagnostic>) {
         warnings.iter().for_each(Diagnostic::log);
-        self.accepted = Some(Accepted {
+        self.accepted = Some(AcceptedConfig {
             content,
             warnings,
             is_saved: false,
@@ -174,7 +174,7 @@ impl Manager {
     fn reject(&mut self, content: Arc<str>, mut errors: Vec<Diagnostic>) {
         errors.retain(|error| error.fatal);
         errors.iter().for_each(Diagnostic::log);
-        self.rejected = Some(Rejected {
+        self.rejected = Some(RejectedConfig {
             content,
             errors,
             retry_at: Instant::now() + RETRY_INTERVAL,

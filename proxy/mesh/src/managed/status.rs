@@ -6,7 +6,7 @@ use std::time::Instant;
 use diwan_admin::proxies::{ProxyHost, ProxyRoute, ProxyStatus, STATUS_GROUP, STATUS_KEY};
 use diwan_nacos_client::{Instance, Key, NacosClient, Registration};
 
-use crate::cluster::{Cluster, tick};
+use crate::cluster::{Cluster, to_tick};
 use crate::config::{Listener, Snapshot};
 use crate::metrics::{Downstream, Upstream};
 use crate::route::{Action, Targets};
@@ -18,7 +18,7 @@ const HOSTS_MAX: usize = 1000;
 /// Maximum size of a report. An instance may have 1 MiB after its escaping.
 const REPORT_BYTES_MAX: usize = 300 << 10;
 
-pub(super) struct Reporter {
+pub(super) struct StatusReporter {
     client: NacosClient,
     service: Key,
     /// Distinguishes the processes at one IP address.
@@ -29,7 +29,7 @@ pub(super) struct Reporter {
     registration: Option<Registration>,
 }
 
-impl Reporter {
+impl StatusReporter {
     pub(super) fn new(client: NacosClient, group: &str) -> Self {
         Self {
             client,
@@ -113,7 +113,7 @@ pub(super) fn describe_traffic(snapshot: &Snapshot) -> ProxyStatus {
     let listeners = || snapshot.listeners.values();
     let total = |counter| {
         listeners()
-            .map(|listener| listener.sheet.sum(counter))
+            .map(|listener| listener.metrics.sum(counter))
             .sum()
     };
     let routes: Vec<_> = listeners()
@@ -201,17 +201,17 @@ fn describe_hosts(cluster: &Cluster) -> Vec<ProxyHost> {
         Upstream::ConnectionRetry,
     ];
 
-    let now = tick(Instant::now());
+    let now = to_tick(Instant::now());
     let members = cluster.members();
     let hosts = members.hosts.iter().map(|host| ProxyHost {
         cluster: cluster.name.clone(),
         address: host.address.clone(),
         weight: host.weight,
         healthy: host.is_ready(now) && !host.is_unreachable(),
-        requests: host.sheet.sum(Upstream::RequestTotal),
+        requests: host.metrics.sum(Upstream::RequestTotal),
         failures: FAILURES
             .into_iter()
-            .map(|counter| host.sheet.sum(counter))
+            .map(|counter| host.metrics.sum(counter))
             .sum(),
     });
     hosts.collect()

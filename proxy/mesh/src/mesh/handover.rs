@@ -12,35 +12,35 @@ use std::time::{Duration, Instant};
 use diwan_net::{Address, LateAnswers, Listening};
 use tokio::sync::mpsc;
 
-use super::{Inner, Port};
-use crate::rpc::Callers;
-use crate::upgrade::{self, Channel, Moved, Moving};
+use super::{MeshInner, Port};
+use crate::rpc::CallerChannels;
+use crate::upgrade::{self, HandoverChannel, HandoverItem, MovedConnection};
 use crate::worker::Worker;
 
 /// The file in `uds_dir` that holds the identity of the proxy that uses the directory.
 const IDENTITY_FILE: &str = "diwan-mesh.identity";
 
-type Sockets = BTreeMap<Address, Listening>;
+type ListeningSockets = BTreeMap<Address, Listening>;
 
 /// Asks the running process, if there is one, for its sockets.
 ///
 /// A managed proxy of another group would end that group's service, and one with another state
 /// directory could bring back an old file.
 pub(super) fn request_sockets(
-    folder: &str,
+    directory: &str,
     identity: &str,
-) -> io::Result<Option<(Channel, Sockets)>> {
-    diwan_directories::create_durably(Path::new(folder))?;
-    let handed_over = upgrade::inherit(folder)?;
+) -> io::Result<Option<(HandoverChannel, ListeningSockets)>> {
+    diwan_directories::create_durably(Path::new(directory))?;
+    let handed_over = upgrade::inherit_listeners(directory)?;
 
-    let identity_file = Path::new(folder).join(IDENTITY_FILE);
-    let running = std::fs::read_to_string(&identity_file).unwrap_or_default();
-    if running == identity {
+    let identity_file = Path::new(directory).join(IDENTITY_FILE);
+    let running_identity = std::fs::read_to_string(&identity_file).unwrap_or_default();
+    if running_identity == identity {
         return Ok(handed_over);
     }
-    if handed_over.is_some() && !running.is_empty() && !identity.is_empty() {
+    if handed_over.is_some() && !running_identity.is_empty() && !identity.is_empty() {
         return Err(io::Error::other(format!(
-            "is used by a proxy with {running}: use the same options to replace it, or another uds_dir"
+            "is used by a proxy with {running_identity}: use the same options to replace it, or another uds_dir"
         )));
     }
 
@@ -48,19 +48,19 @@ pub(super) fn request_sockets(
     Ok(handed_over)
 }
 
-impl Inner {
+impl MeshInner {
     /// Receives the open connections of the previous process, and the responses to its in-flight
     /// requests.
-    pub(super) fn adopt_connections(&self, mut channel: Channel) {
+    pub(super) fn adopt_connections(&self, mut channel: HandoverChannel) {
         let mut count = 0;
-        let mut later = Callers::new();
+        let mut pending_callers = CallerChannels::new();
         loop {
-            match channel.receive_moving() {
+            match channel.receive_item() {
                 Ok(Some(moving)) => {
-                    let is_connection = matches!(moving, Moving::Connection(_));
+                    let is_connection = matches!(moving, HandoverItem::Connection(_));
                     count += u32::from(is_connection);
-                    self.adopt(moving, &mut later);
-                    if is_connection && channel.taken().is_err() {
+                    self.adopt(moving, &mut pending_callers);
+                    if is_connection && channel.acknowledge_connection().is_err() {
                         break;
                     }
                 }
@@ -79,17 +79,17 @@ impl Inner {
 
     /// Adopts a connection, or forwards a response that was pending when its connection was handed
     /// over.
-    fn adopt(&self, moving: Moving, later: &mut Callers) {
+    fn adopt(&self, moving: HandoverItem, pending_callers: &mut CallerChannels) {
         match moving {
-            Moving::Connection(Moved {
+            HandoverItem::Connection(MovedConnection {
                 address,
-                number,
+                handover_id: number,
                 mut connection,
             }) => {
                 if number > 0 {
                     let (responses, to_write) = mpsc::unbounded_channel();
                     connection.answers = Some(LateAnswers { number, to_write });
-                    later.insert(number, responses);
+                    pending_callers.insert(number, responses);
                 }
                 let state = self.lock();
                 let mut ports = state.ports.values();
@@ -99,18 +99,20 @@ impl Inner {
                     let _ = port.server.adopt(connection);
                 }
             }
-            Moving::Answer(number, answer) => {
-                if let Some(responses) = later.get(&number) {
-                    let _ = responses.send(answer);
+            HandoverItem::Answer(number, response) => {
+                if let Some(responses) = pending_callers.get(&number) {
+                    let _ = responses.send(response);
                 }
             }
-            Moving::Answered(number) => drop(later.remove(&number)),
-            Moving::Answers(due) => {
-                let calls = due.calls.iter();
-                let callers =
-                    calls.filter_map(|call| Some((call.caller, later.get(&call.caller)?.clone())));
+            HandoverItem::Answered(number) => drop(pending_callers.remove(&number)),
+            HandoverItem::Answers(pending) => {
+                let calls = pending.calls.iter();
+                let callers = calls.filter_map(|call| {
+                    Some((call.caller, pending_callers.get(&call.caller)?.clone()))
+                });
                 let callers = callers.collect();
-                self.workers.spawn(0, move || due.pass_on(callers));
+                self.workers
+                    .spawn(0, move || pending.forward_responses(callers));
             }
         }
     }
@@ -120,19 +122,19 @@ impl Inner {
     /// # Errors
     ///
     /// Fails if the new process does not accept them. This process then continues to serve.
-    fn hand_over(self: &Arc<Self>, mut channel: Channel) -> io::Result<()> {
+    fn hand_over(self: &Arc<Self>, mut channel: HandoverChannel) -> io::Result<()> {
         let sockets = {
             let state = self.lock();
             let ports = state
                 .ports
                 .values()
                 .map(|port| (port.listener.address.clone(), &port.socket));
-            let pages = state
-                .pages
+            let admin_ports = state
+                .admin_ports
                 .iter()
-                .map(|(address, pages)| (Address::Tcp(*address), &pages.socket));
+                .map(|(address, admin_ports)| (Address::Tcp(*address), &admin_ports.socket));
             let sockets = ports
-                .chain(pages)
+                .chain(admin_ports)
                 .map(|(address, socket)| Ok((address, socket.try_clone()?)));
             sockets.collect::<io::Result<BTreeMap<_, _>>>()?
         };
@@ -140,107 +142,118 @@ impl Inner {
 
         let (ports, snapshot) = {
             let mut state = self.lock();
-            state.pages.clear();
+            state.admin_ports.clear();
             (std::mem::take(&mut state.ports), state.snapshot.clone())
         };
-        let (to, moving) = std::sync::mpsc::channel();
-        let within = snapshot.graceful_timeout;
+        let (moving_sender, moving) = std::sync::mpsc::channel();
+        let graceful_timeout = snapshot.graceful_timeout;
         for port in ports.into_values() {
-            let to = to.clone();
-            self.admin.spawn(0, move || release_port(port, within, to));
+            let moving_sender = moving_sender.clone();
+            self.admin.spawn(0, move || {
+                release_port(port, graceful_timeout, moving_sender)
+            });
         }
-        drop(to);
-        let mut until = Some(Instant::now() + within);
+        drop(moving_sender);
+        let mut deadline = Some(Instant::now() + graceful_timeout);
         let mut failure = None;
-        let mut later = Callers::new();
-        let mut due = Vec::new();
+        let mut pending_callers = CallerChannels::new();
+        let mut pending_calls = Vec::new();
         loop {
-            let left = |until: Instant| until.saturating_duration_since(Instant::now());
-            let next = match (due.pop(), &failure) {
+            let time_left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
+            let next = match (pending_calls.pop(), &failure) {
                 (Some(next), _) => Ok(next),
                 (None, Some(_)) => moving.recv().map_err(|_| RecvTimeoutError::Disconnected),
-                (None, None) => moving.recv_timeout(until.map_or(LAST_ANSWERS, left)),
+                (None, None) => {
+                    moving.recv_timeout(deadline.map_or(FINAL_RESPONSES_TIMEOUT, time_left))
+                }
             };
             let next = match next {
                 Ok(next) => next,
                 Err(RecvTimeoutError::Disconnected) => break,
-                Err(RecvTimeoutError::Timeout) if until.take().is_some() => {
-                    due = self.take_calls();
+                Err(RecvTimeoutError::Timeout) if deadline.take().is_some() => {
+                    pending_calls = self.take_pending_calls();
                     continue;
                 }
                 Err(RecvTimeoutError::Timeout) => break,
             };
             if failure.is_none() {
                 let sent = match &next {
-                    Moving::Connection(moved) => channel.send_connection(moved),
-                    Moving::Answer(number, answer) => channel.send_answer(*number, Some(answer)),
-                    Moving::Answered(number) => channel.send_answer(*number, None),
-                    Moving::Answers(due) => channel.send_due(due),
+                    HandoverItem::Connection(moved) => channel.send_connection(moved),
+                    HandoverItem::Answer(number, response) => {
+                        channel.send_response(*number, Some(response))
+                    }
+                    HandoverItem::Answered(number) => channel.send_response(*number, None),
+                    HandoverItem::Answers(pending_calls) => {
+                        channel.send_pending_responses(pending_calls)
+                    }
                 };
                 let Err(error) = sent else { continue };
                 // The new process has failed, so resume serving on the same sockets.
                 failure = Some(error);
-                let again = sockets
-                    .iter()
-                    .filter_map(|(a, socket)| Some((a.clone(), socket.try_clone().ok()?)));
-                self.lock().inherited = again.collect();
-                for problem in self.take_over(snapshot.clone()).err().unwrap_or_default() {
-                    tracing::error!("{problem}");
+                let cloned_sockets = sockets.iter().filter_map(|(address, socket)| {
+                    Some((address.clone(), socket.try_clone().ok()?))
+                });
+                self.lock().inherited = cloned_sockets.collect();
+                for diagnostic in self
+                    .apply_snapshot(snapshot.clone())
+                    .err()
+                    .unwrap_or_default()
+                {
+                    tracing::error!("{diagnostic}");
                 }
             }
-            self.adopt(next, &mut later);
+            self.adopt(next, &mut pending_callers);
         }
         match failure {
             Some(error) => Err(error),
-            None => channel.done(),
+            None => channel.send_done(),
         }
     }
 
     /// Collects the upstream connections that still have pending responses.
-    fn take_calls(&self) -> Vec<Moving> {
-        let (to, due) = std::sync::mpsc::channel();
+    fn take_pending_calls(&self) -> Vec<HandoverItem> {
+        let (moving_sender, receiver) = std::sync::mpsc::channel();
         for index in 0..self.workers.len() {
-            let to = to.clone();
-            self.workers.spawn(
-                index,
-                move || async move { Worker::current().move_calls(&to) },
-            );
+            let moving_sender = moving_sender.clone();
+            self.workers.spawn(index, move || async move {
+                Worker::current().hand_over_calls(&moving_sender)
+            });
         }
-        drop(to);
+        drop(moving_sender);
         // The timeout keeps a host that has stopped reading from blocking the handover.
-        std::iter::from_fn(|| due.recv_timeout(LAST_ANSWERS).ok()).collect()
+        std::iter::from_fn(|| receiver.recv_timeout(FINAL_RESPONSES_TIMEOUT).ok()).collect()
     }
 }
 
 /// Time to wait for the final responses at the end of a handover.
-const LAST_ANSWERS: Duration = Duration::from_secs(1);
+const FINAL_RESPONSES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Releases a port's connections, and their pending responses, to the handover channel.
-async fn release_port(port: Port, within: Duration, to: Sender<Moving>) {
-    let (one, mut released) = mpsc::unbounded_channel();
+async fn release_port(port: Port, graceful_timeout: Duration, moving_sender: Sender<HandoverItem>) {
+    let (released_sender, mut released) = mpsc::unbounded_channel();
     let address = port.listener.address.clone();
     drop(port.socket);
     // Sending cannot fail, because the receiver reads until all senders are dropped.
     let send = |mut connection: diwan_net::Released| {
         let responses = connection.answers.take();
         let number = responses.as_ref().map_or(0, |responses| responses.number);
-        let moved = Moved {
+        let moved = MovedConnection {
             address: address.clone(),
-            number,
+            handover_id: number,
             connection,
         };
-        let _ = to.send(Moving::Connection(moved));
+        let _ = moving_sender.send(HandoverItem::Connection(moved));
         if let Some(mut responses) = responses {
-            let to = to.clone();
+            let moving_sender = moving_sender.clone();
             tokio::task::spawn_local(async move {
-                while let Some(answer) = responses.to_write.recv().await {
-                    let _ = to.send(Moving::Answer(number, answer));
+                while let Some(response) = responses.to_write.recv().await {
+                    let _ = moving_sender.send(HandoverItem::Answer(number, response));
                 }
-                let _ = to.send(Moving::Answered(number));
+                let _ = moving_sender.send(HandoverItem::Answered(number));
             });
         }
     };
-    let mut releasing = pin!(port.server.release(one, within));
+    let mut releasing = pin!(port.server.release(released_sender, graceful_timeout));
     loop {
         tokio::select! {
             () = releasing.as_mut() => break,
@@ -253,13 +266,13 @@ async fn release_port(port: Port, within: Duration, to: Sender<Moving>) {
 }
 
 /// Waits for a new process and returns after a successful handover.
-pub(super) fn offer_upgrade(inner: &Weak<Inner>, listener: &UnixListener) {
+pub(super) fn offer_upgrade(inner: &Weak<MeshInner>, listener: &UnixListener) {
     for stream in listener.incoming() {
         let Some(inner) = inner.upgrade() else { return };
         let Ok(stream) = stream else { continue };
         tracing::info!("hot upgrade: a new process requested a handover");
         inner.lock().is_handing_over = true;
-        match inner.hand_over(Channel::new(stream)) {
+        match inner.hand_over(HandoverChannel::new(stream)) {
             Ok(()) => {
                 inner.replaced.send_replace(true);
                 return;

@@ -17,16 +17,16 @@ use diwan_net::{
 use diwan_rpc::registry::RegistryClient;
 use tokio::sync::{oneshot, watch};
 
-use crate::admin::{self, Pages};
-use crate::config::{Diagnostic, Listener, Mode, Origin, Snapshot, load};
+use crate::admin::{self, Endpoints};
+use crate::config::{Diagnostic, Listener, Mode, Origin, Snapshot, load_snapshot};
 use crate::filter::Process;
-use crate::listen::protocols;
+use crate::listen::protocol_handlers;
 use crate::upgrade;
 use crate::worker::Worker;
 
 /// A running proxy.
 pub struct Mesh {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<MeshInner>,
     took_over: bool,
 }
 
@@ -38,22 +38,22 @@ pub struct Applications {
     pub registry: RegistryClient,
     /// Directory through which the published services are passed to the next process in a hot
     /// upgrade.
-    pub folder: Option<PathBuf>,
+    pub directory: Option<PathBuf>,
     /// Whether this process replaced another one in a hot upgrade.
     pub took_over: bool,
 }
 
 /// State of the proxy, shared with the admin API.
-pub(crate) struct Inner {
+pub(crate) struct MeshInner {
     file: String,
     /// The source of the running configuration. Its lock is held throughout a reload.
     origin: Mutex<Origin>,
     workers: Workers,
     /// The directory in which this process offers a hot upgrade.
-    upgrade_folder: Option<String>,
+    upgrade_directory: Option<String>,
     /// Dedicated thread for the admin API, so that it never delays proxied requests.
     admin: Workers,
-    state: Mutex<State>,
+    state: Mutex<MeshState>,
     /// Number of reloads that were rejected.
     pub(crate) reloads_failed: AtomicU64,
     /// Set when another process has replaced this one.
@@ -71,15 +71,15 @@ pub struct LogLevel {
     pub is_off: bool,
 }
 
-struct State {
+struct MeshState {
     /// Listening sockets inherited from the previous process that are not being served yet.
     inherited: BTreeMap<Address, Listening>,
     snapshot: Arc<Snapshot>,
     /// Open ports by listener name.
     ports: BTreeMap<String, Port>,
-    pages: BTreeMap<SocketAddr, OpenPages>,
+    admin_ports: BTreeMap<SocketAddr, AdminPort>,
     /// Token that keeps health checks and discovery running until it is dropped.
-    checks: Arc<()>,
+    background_token: Arc<()>,
     /// Whether a new process is taking the ports, or has taken them.
     is_handing_over: bool,
 }
@@ -96,8 +96,8 @@ struct Port {
 }
 
 /// An admin or metrics port, served until the sender is dropped.
-struct OpenPages {
-    pages: Pages,
+struct AdminPort {
+    endpoints: Endpoints,
     socket: Listening,
     _open: oneshot::Sender<()>,
 }
@@ -107,19 +107,19 @@ struct OpenPages {
 /// # Errors
 ///
 /// Returns all diagnostics if at least one of them is fatal.
-pub fn check(file: impl Into<Origin>) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
-    load(&file.into(), None).map(|(_, problems)| problems)
+pub fn check_config(file: impl Into<Origin>) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
+    load_snapshot(&file.into(), None).map(|(_, diagnostics)| diagnostics)
 }
 
-/// Like [`check`], but also returns the keys that the proxy accepts without needing their values.
+/// Like [`check_config`], but also returns the keys that the proxy accepts without needing their values.
 ///
 /// # Errors
 ///
 /// Returns all diagnostics if at least one of them is fatal.
-pub fn check_with_notes(
+pub fn check_config_with_notes(
     file: impl Into<Origin>,
 ) -> Result<(Vec<Diagnostic>, Vec<Diagnostic>), Vec<Diagnostic>> {
-    load(&file.into(), None).map(|(snapshot, warnings)| (warnings, snapshot.notes))
+    load_snapshot(&file.into(), None).map(|(snapshot, warnings)| (warnings, snapshot.notes))
 }
 
 impl Mesh {
@@ -131,7 +131,7 @@ impl Mesh {
     pub fn start(file: impl Into<Origin>) -> Result<(Self, Vec<Diagnostic>), Vec<Diagnostic>> {
         let origin = file.into();
         let file = &origin.file;
-        let (snapshot, problems) = load(&origin, None)?;
+        let (snapshot, diagnostics) = load_snapshot(&origin, None)?;
         let snapshot = Arc::new(snapshot);
         let fail = |error: io::Error| vec![Diagnostic::error(file, error.to_string())];
         let workers = Workers::start("diwan-mesh", Some(snapshot.workers)).map_err(fail)?;
@@ -139,31 +139,31 @@ impl Mesh {
             let snapshot = snapshot.clone();
             workers.spawn(index, move || async move { Worker::start(index, snapshot) });
         }
-        let mut before = None;
+        let mut previous_process = None;
         let mut inherited = BTreeMap::new();
-        if let Some(folder) = &snapshot.upgrade_folder {
+        if let Some(directory) = &snapshot.upgrade_directory {
             // Fail if a running process does not hand over its sockets, because its ports are still
             // in use.
-            let handed_over = handover::request_sockets(folder, &origin.identity);
+            let handed_over = handover::request_sockets(directory, &origin.identity);
             if let Some((channel, sockets)) =
-                handed_over.map_err(|error| uds_dir_error(file, folder, &error))?
+                handed_over.map_err(|error| uds_dir_error(file, directory, &error))?
             {
-                (before, inherited) = (Some(channel), sockets);
+                (previous_process, inherited) = (Some(channel), sockets);
             }
         }
-        let state = State {
+        let state = MeshState {
             inherited,
             snapshot: snapshot.clone(),
             ports: BTreeMap::new(),
-            pages: BTreeMap::new(),
-            checks: Arc::default(),
+            admin_ports: BTreeMap::new(),
+            background_token: Arc::default(),
             is_handing_over: false,
         };
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(MeshInner {
             file: file.to_owned(),
             origin: Mutex::new(origin.clone()),
             workers,
-            upgrade_folder: snapshot.upgrade_folder.clone(),
+            upgrade_directory: snapshot.upgrade_directory.clone(),
             admin: Workers::start("diwan-admin", Some(1)).map_err(fail)?,
             state: Mutex::new(state),
             reloads_failed: AtomicU64::new(0),
@@ -173,22 +173,22 @@ impl Mesh {
                 is_off: false,
             }),
         });
-        inner.take_over(snapshot.clone())?;
+        inner.apply_snapshot(snapshot.clone())?;
         // Close the ports that only the previous process had.
         inner.lock().inherited.clear();
 
-        let took_over = before.is_some();
-        if let Some(mut channel) = before {
-            channel.ready().map_err(fail)?;
+        let took_over = previous_process.is_some();
+        if let Some(mut channel) = previous_process {
+            channel.send_ready().map_err(fail)?;
             let inner = inner.clone();
             thread::spawn(move || inner.adopt_connections(channel));
         }
-        if let Some(folder) = &snapshot.upgrade_folder {
-            let listener = upgrade::offer(folder).map_err(fail)?;
+        if let Some(directory) = &snapshot.upgrade_directory {
+            let listener = upgrade::bind_handover_socket(directory).map_err(fail)?;
             let inner = Arc::downgrade(&inner);
             thread::spawn(move || handover::offer_upgrade(&inner, &listener));
         }
-        Ok((Self { inner, took_over }, problems))
+        Ok((Self { inner, took_over }, diagnostics))
     }
 
     /// Reloads the configuration without interrupting in-flight requests, and returns its warnings.
@@ -207,8 +207,8 @@ impl Mesh {
         let registry = &snapshot.registry;
         Some(Applications {
             address: registry.applications?,
-            registry: registry.client()?.clone(),
-            folder: snapshot.upgrade_folder.clone().map(PathBuf::from),
+            registry: registry.sofa_client()?.clone(),
+            directory: snapshot.upgrade_directory.clone().map(PathBuf::from),
             took_over: self.took_over,
         })
     }
@@ -219,7 +219,7 @@ impl Mesh {
     }
 
     /// Waits until another process has replaced this one and taken over its connections.
-    pub async fn replaced(&self) {
+    pub async fn wait_until_replaced(&self) {
         let mut replaced = self.inner.replaced.subscribe();
         // This cannot fail, because `self` holds the sender.
         let _ = replaced.wait_for(|replaced| *replaced).await;
@@ -227,10 +227,10 @@ impl Mesh {
 
     /// Stops accepting connections and closes the existing ones gracefully.
     pub async fn stop(self) {
-        let (ports, within) = {
+        let (ports, graceful_timeout) = {
             let mut state = self.inner.lock();
-            state.pages.clear();
-            state.checks = Arc::default();
+            state.admin_ports.clear();
+            state.background_token = Arc::default();
             (
                 std::mem::take(&mut state.ports),
                 state.snapshot.graceful_timeout,
@@ -238,7 +238,7 @@ impl Mesh {
         };
         let stopping = ports.into_values().map(|port| {
             drop(port.socket);
-            tokio::spawn(port.server.stop(within))
+            tokio::spawn(port.server.stop(graceful_timeout))
         });
         for server in stopping.collect::<Vec<_>>() {
             // A server that panicked has no connections left either.
@@ -251,14 +251,14 @@ impl Drop for Mesh {
     fn drop(&mut self) {
         // Kill the plugins explicitly, because workers may still hold the configuration when the
         // process exits.
-        for program in self.inner.programs() {
-            program.kill();
+        for process in self.inner.plugin_processes() {
+            process.kill();
         }
     }
 }
 
-impl Inner {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl MeshInner {
+    fn lock(&self) -> MutexGuard<'_, MeshState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -267,7 +267,7 @@ impl Inner {
     }
 
     /// Returns the plugin processes of the listeners' filters.
-    pub(crate) fn programs(&self) -> Vec<Arc<Process>> {
+    pub(crate) fn plugin_processes(&self) -> Vec<Arc<Process>> {
         let snapshot = self.snapshot();
         let filters = snapshot
             .listeners
@@ -301,27 +301,32 @@ impl Inner {
 
         let mut origin = current.clone();
         origin.content = content.or(origin.content);
-        let count = |_: &Vec<Diagnostic>| _ = self.reloads_failed.fetch_add(1, Relaxed);
-        let (snapshot, mut problems) = load(&origin, Some(&self.snapshot())).inspect_err(count)?;
-        problems.extend(self.check_upgrade_folder(&snapshot).inspect_err(count)?);
-        self.take_over(Arc::new(snapshot)).inspect_err(count)?;
+        let count_failure = |_: &Vec<Diagnostic>| _ = self.reloads_failed.fetch_add(1, Relaxed);
+        let (snapshot, mut diagnostics) =
+            load_snapshot(&origin, Some(&self.snapshot())).inspect_err(count_failure)?;
+        diagnostics.extend(
+            self.check_upgrade_directory(&snapshot)
+                .inspect_err(count_failure)?,
+        );
+        self.apply_snapshot(Arc::new(snapshot))
+            .inspect_err(count_failure)?;
 
         *current = origin;
         tracing::info!(file = %self.file, "configuration reloaded");
-        Ok(problems)
+        Ok(diagnostics)
     }
 
     /// Returns a warning if `uds_dir` has changed, and fails if the proxy could not restart with it.
-    fn check_upgrade_folder(
+    fn check_upgrade_directory(
         &self,
         snapshot: &Snapshot,
     ) -> Result<Option<Diagnostic>, Vec<Diagnostic>> {
-        if snapshot.upgrade_folder == self.upgrade_folder {
+        if snapshot.upgrade_directory == self.upgrade_directory {
             return Ok(None);
         }
-        if let Some(folder) = &snapshot.upgrade_folder {
-            diwan_directories::create_durably(Path::new(folder))
-                .map_err(|error| uds_dir_error(&self.file, folder, &error))?;
+        if let Some(directory) = &snapshot.upgrade_directory {
+            diwan_directories::create_durably(Path::new(directory))
+                .map_err(|error| uds_dir_error(&self.file, directory, &error))?;
         }
 
         let text = "uds_dir: the change applies only after a restart".to_owned();
@@ -333,7 +338,7 @@ impl Inner {
 
     /// Applies a configuration. Opens all new ports first, and publishes the snapshot to the
     /// workers only if that succeeds.
-    fn take_over(self: &Arc<Self>, snapshot: Arc<Snapshot>) -> Result<(), Vec<Diagnostic>> {
+    fn apply_snapshot(self: &Arc<Self>, snapshot: Arc<Snapshot>) -> Result<(), Vec<Diagnostic>> {
         let mut state = self.lock();
         let fail = |listener: &Listener, error: io::Error| {
             let text = format!(
@@ -346,16 +351,16 @@ impl Inner {
         let mut sockets = Vec::new();
         for (name, listener) in &snapshot.listeners {
             let old = state.ports.get(name);
-            if old.is_some_and(|port| port.suits(listener)) {
+            if old.is_some_and(|port| port.is_reusable_for(listener)) {
                 continue;
             }
             // Reuse the socket of an unchanged address, so that no connection is refused while its
             // server is replaced.
-            let same = state
+            let same_address_port = state
                 .ports
                 .values()
                 .find(|port| port.listener.address == listener.address);
-            let socket = match same {
+            let socket = match same_address_port {
                 Some(port) => port.socket.try_clone(),
                 None => match state.inherited.remove(&listener.address) {
                     Some(socket) => Ok(socket),
@@ -366,17 +371,17 @@ impl Inner {
         }
 
         let mut pages = Vec::new();
-        for (address, wanted) in wanted_pages(&snapshot) {
+        for (address, wanted) in configured_admin_ports(&snapshot) {
             if state
-                .pages
+                .admin_ports
                 .get(&address)
-                .is_none_or(|open| open.pages != wanted)
+                .is_none_or(|open| open.endpoints != wanted)
             {
-                let place = Address::Tcp(address);
-                let inherited = state.inherited.remove(&place);
-                let socket = match state.pages.get(&address) {
+                let listen_address = Address::Tcp(address);
+                let inherited = state.inherited.remove(&listen_address);
+                let socket = match state.admin_ports.get(&address) {
                     Some(open) => open.socket.try_clone(),
-                    None => inherited.map_or_else(|| Listening::open(&place), Ok),
+                    None => inherited.map_or_else(|| Listening::open(&listen_address), Ok),
                 };
                 let socket = socket.map_err(|error| {
                     vec![Diagnostic::error(
@@ -392,33 +397,34 @@ impl Inner {
         let mut opened = Vec::new();
         for (listener, socket) in sockets {
             let port = self
-                .serve(socket, listener)
+                .start_server(socket, listener)
                 .map_err(|error| fail(listener, error))?;
             opened.push((listener.name.clone(), port));
         }
 
-        state.checks = Arc::default();
+        state.background_token = Arc::default();
         for cluster in snapshot.all_clusters() {
-            cluster.begin(&state.checks);
-            let current = Arc::downgrade(&state.checks);
-            self.workers.spawn(0, move || cluster.live(current));
+            cluster.activate(&state.background_token);
+            let current = Arc::downgrade(&state.background_token);
+            self.workers
+                .spawn(0, move || cluster.run_discovery(current));
         }
-        snapshot.replaces(&state.snapshot);
+        snapshot.mark_removed_hosts(&state.snapshot);
         for index in 0..self.workers.len() {
             let snapshot = snapshot.clone();
             self.workers.spawn(index, move || async move {
                 Worker::current().set_snapshot(snapshot);
             });
         }
-        let within = snapshot.graceful_timeout;
-        let gone = |name: &String, _: &mut Port| !snapshot.listeners.contains_key(name);
-        let mut ended: Vec<_> = state
+        let graceful_timeout = snapshot.graceful_timeout;
+        let is_removed = |name: &String, _: &mut Port| !snapshot.listeners.contains_key(name);
+        let mut retired_ports: Vec<_> = state
             .ports
-            .extract_if(.., gone)
+            .extract_if(.., is_removed)
             .map(|(_, port)| port)
             .collect();
         for (name, port) in opened {
-            ended.extend(state.ports.insert(name, port));
+            retired_ports.extend(state.ports.insert(name, port));
         }
         for port in state.ports.values_mut() {
             let listener = &snapshot.listeners[&port.listener.name];
@@ -427,40 +433,40 @@ impl Inner {
             }
             port.listener = listener.clone();
         }
-        for port in ended {
+        for port in retired_ports {
             self.workers.spawn(0, move || async move {
                 drop(port.socket);
-                port.server.stop(within).await;
+                port.server.stop(graceful_timeout).await;
             });
         }
-        let wanted = wanted_pages(&snapshot);
+        let wanted = configured_admin_ports(&snapshot);
         state
-            .pages
+            .admin_ports
             .retain(|address, _| wanted.iter().any(|(wanted, _)| wanted == address));
         for (address, pages, socket) in pages {
             let (open, closed) = oneshot::channel();
-            let Ok(kept) = socket.try_clone() else {
+            let Ok(retained_socket) = socket.try_clone() else {
                 continue;
             };
-            let (mesh, shown) = (self.clone(), pages.clone());
+            let (mesh, served_endpoints) = (self.clone(), pages.clone());
             self.admin.spawn(0, move || async move {
                 tokio::select! {
-                    () = admin::serve(mesh, shown, socket) => {}
+                    () = admin::serve_admin_port(mesh, served_endpoints, socket) => {}
                     _ = closed => {}
                 }
             });
-            let open = OpenPages {
-                pages,
-                socket: kept,
+            let open = AdminPort {
+                endpoints: pages,
+                socket: retained_socket,
                 _open: open,
             };
-            state.pages.insert(address, open);
+            state.admin_ports.insert(address, open);
         }
         state.snapshot = snapshot;
         Ok(())
     }
 
-    fn serve(&self, socket: Listening, listener: &Arc<Listener>) -> io::Result<Port> {
+    fn start_server(&self, socket: Listening, listener: &Arc<Listener>) -> io::Result<Port> {
         let tls = listener.tls.as_ref();
         let options = ServerOptions {
             limits: ConnectionLimits {
@@ -479,7 +485,7 @@ impl Inner {
         let server = Server::start_on(
             &self.workers,
             socket.try_clone()?,
-            protocols(listener),
+            protocol_handlers(listener),
             options,
         )?;
         Ok(Port {
@@ -498,7 +504,7 @@ const CONNECTIONS_MAX: usize = 1_000_000;
 impl Port {
     /// Returns whether the port's server can be kept for the new listener settings. Routes and
     /// filters do not matter, because they are looked up per request.
-    fn suits(&self, new: &Listener) -> bool {
+    fn is_reusable_for(&self, new: &Listener) -> bool {
         let old = &self.listener;
         let same_protocols = match (&old.mode, &new.mode) {
             (Mode::Requests { accepts: old, .. }, Mode::Requests { accepts: new, .. }) => {
@@ -516,8 +522,8 @@ impl Port {
     }
 }
 
-fn wanted_pages(snapshot: &Snapshot) -> Vec<(SocketAddr, Pages)> {
-    let admin = snapshot.admin.map(|address| (address, Pages::Admin));
+fn configured_admin_ports(snapshot: &Snapshot) -> Vec<(SocketAddr, Endpoints)> {
+    let admin = snapshot.admin.map(|address| (address, Endpoints::Admin));
     // Like MOSN, listen on all interfaces, because Prometheus scrapes from another host.
     let prometheus = snapshot
         .prometheus
@@ -525,14 +531,14 @@ fn wanted_pages(snapshot: &Snapshot) -> Vec<(SocketAddr, Pages)> {
         .filter(|prometheus| prometheus.port > 0);
     let prometheus = prometheus.map(|prometheus| {
         let address = SocketAddr::from(([0, 0, 0, 0], prometheus.port));
-        (address, Pages::Prometheus(prometheus.endpoint.clone()))
+        (address, Endpoints::Prometheus(prometheus.endpoint.clone()))
     });
     admin.into_iter().chain(prometheus).collect()
 }
 
-fn uds_dir_error(file: &str, folder: &str, error: &io::Error) -> Vec<Diagnostic> {
+fn uds_dir_error(file: &str, directory: &str, error: &io::Error) -> Vec<Diagnostic> {
     vec![Diagnostic::error(
         file,
-        format!("uds_dir: {folder}: {error}"),
+        format!("uds_dir: {directory}: {error}"),
     )]
 }

@@ -7,10 +7,10 @@ use diwan_random::random;
 use regex_lite::Regex;
 
 use super::{HeaderRules, Scope, Variable, path};
-use crate::cluster::{Cluster, hash_of};
+use crate::cluster::{Cluster, stable_hash};
 use crate::config::HttpVersion;
 use crate::failure::{Cause, Failure};
-use crate::request::{HttpParts, Request, cookie};
+use crate::request::{HttpParts, Request, cookie_value};
 use crate::worker::random_percent;
 
 /// The default response timeout (`mosn/mosn:pkg/types/const.go`, GlobalTimeout).
@@ -33,7 +33,7 @@ pub(crate) enum Action {
 pub(crate) struct Forward {
     pub(crate) targets: Targets,
     /// The response timeout, if the route sets one.
-    pub(crate) own_timeout: Option<Duration>,
+    pub(crate) configured_timeout: Option<Duration>,
     /// The version of HTTP towards the hosts, if the route sets one.
     pub(crate) version: Option<HttpVersion>,
     pub(crate) retry: Option<RetryPolicy>,
@@ -47,19 +47,18 @@ pub(crate) struct Forward {
 
 impl Forward {
     pub(crate) fn timeout(&self) -> Duration {
-        self.own_timeout.unwrap_or(TIMEOUT_DEFAULT)
+        self.configured_timeout.unwrap_or(TIMEOUT_DEFAULT)
     }
 
     /// Selects the cluster for a request, and the index of its host group. A registry cluster is
     /// resolved to the cluster of `service`.
-    pub(crate) fn cluster(
+    pub(crate) fn select_cluster(
         &self,
         request: &dyn Request,
         service: &str,
     ) -> Result<(Cow<'_, Arc<Cluster>>, usize), Failure> {
-        let no_route = |problem: &str| {
-            Failure::new(Cause::NoRoute, format!("{}: {problem}", request.target()))
-        };
+        let no_route =
+            |reason: &str| Failure::new(Cause::NoRoute, format!("{}: {reason}", request.target()));
         let unknown = |name: &str| no_route(&format!("unknown cluster {name}"));
         let target = self.targets.pick(request).map_err(|name| unknown(&name))?;
         let cluster = target
@@ -94,9 +93,9 @@ pub(crate) enum HashKey {
 impl HashKey {
     pub(crate) fn hash(&self, request: &dyn Request) -> Option<u64> {
         match self {
-            Self::Header(name) => request.header(name).map(|value| hash_of(&*value)),
-            Self::Cookie(name) => cookie(request, name).map(|value| hash_of(&*value)),
-            Self::SourceIp => Some(hash_of(&request.peer().ip())),
+            Self::Header(name) => request.header(name).map(|value| stable_hash(&*value)),
+            Self::Cookie(name) => cookie_value(request, name).map(|value| stable_hash(&*value)),
+            Self::SourceIp => Some(stable_hash(&request.peer().ip())),
         }
     }
 }
@@ -119,7 +118,7 @@ pub(crate) struct Target {
     pub(crate) name: String,
     /// The cluster, or `None` if it does not exist.
     pub(crate) cluster: Option<Arc<Cluster>>,
-    /// Index of the cluster's host group; see [`Cluster::group`].
+    /// Index of the cluster's host group; see [`Cluster::group_index`].
     pub(crate) group: usize,
 }
 
@@ -128,19 +127,21 @@ impl Targets {
     pub(crate) fn pick(&self, request: &dyn Request) -> Result<&Target, String> {
         Ok(match self {
             Self::Named(variable, targets) => {
-                let name = variable.value(Scope::of(request)).unwrap_or_default();
+                let name = variable
+                    .evaluate(Scope::for_request(request))
+                    .unwrap_or_default();
                 return targets.get(&*name).ok_or_else(|| name.into_owned());
             }
             Self::One(target) => target,
             Self::Weighted { total, parts } => {
-                let mut left = random() as u32 % total;
-                let found = parts.iter().find(|(weight, _)| {
-                    let found = left < *weight;
-                    left = left.saturating_sub(*weight);
-                    found
+                let mut remaining = random() as u32 % total;
+                let selected = parts.iter().find(|(weight, _)| {
+                    let selected = remaining < *weight;
+                    remaining = remaining.saturating_sub(*weight);
+                    selected
                 });
                 // A part is always found, because the weights add up to the total.
-                &found.unwrap_or(&parts[0]).1
+                &selected.unwrap_or(&parts[0]).1
             }
         })
     }
@@ -175,7 +176,7 @@ pub(crate) struct RetryPolicy {
 }
 
 impl RetryPolicy {
-    pub(crate) fn is_failure(&self, code: u16) -> bool {
+    pub(crate) fn is_retryable(&self, code: u16) -> bool {
         if self.codes.is_empty() {
             code >= 500
         } else {
@@ -198,23 +199,23 @@ pub(crate) struct Rewrite {
 }
 
 impl Rewrite {
-    /// Returns the rewritten and encoded path, or `None` if no rewrite applies. `normal` is the
+    /// Returns the rewritten and encoded path, or `None` if no rewrite applies. `normalized` is the
     /// request's normalised path.
-    pub(crate) fn path(&self, request: HttpParts<'_>, normal: &str) -> Option<String> {
-        let rewritten = if let Some((prefix, instead)) = &self.prefix {
-            let rest = normal.strip_prefix(prefix.as_str())?;
+    pub(crate) fn rewrite_path(&self, request: HttpParts<'_>, normalized: &str) -> Option<String> {
+        let rewritten = if let Some((prefix, replacement)) = &self.prefix {
+            let rest = normalized.strip_prefix(prefix.as_str())?;
             // Keep escapes such as `%2F` in the rest, unless normalisation also removed segments.
-            let is_same = |raw: &&str| path::decode_where(raw, |_| true) == rest;
+            let is_equivalent = |raw: &&str| path::decode_where(raw, |_| true) == rest;
             let rest = request
                 .raw_path()
                 .strip_prefix(prefix.as_str())
-                .filter(is_same)
-                .map_or_else(|| path::encode(rest), str::to_owned);
-            format!("{}{rest}", path::encode_target(instead))
+                .filter(is_equivalent)
+                .map_or_else(|| path::encode_path(rest), str::to_owned);
+            format!("{}{rest}", path::encode_target(replacement))
         } else {
-            let (regex, instead) = self.regex.as_ref()?;
-            let rewritten = regex.replace_all(normal, instead.as_str());
-            (rewritten != normal).then(|| path::encode(&rewritten))?
+            let (regex, replacement) = self.regex.as_ref()?;
+            let rewritten = regex.replace_all(normalized, replacement.as_str());
+            (rewritten != normalized).then(|| path::encode_path(&rewritten))?
         };
         Some(if rewritten.starts_with('/') {
             rewritten

@@ -45,7 +45,7 @@ impl Condition {
         if text.len() > BYTES_MAX {
             return Err(parser.error("at most 4,096 bytes"));
         }
-        let condition = parser.any()?;
+        let condition = parser.parse_or()?;
         if parser.rest.trim().is_empty() {
             Ok(condition)
         } else {
@@ -54,11 +54,13 @@ impl Condition {
     }
 
     /// Evaluates the condition. An attribute that the request lacks is the empty string.
-    pub(crate) fn holds(&self, request: &dyn Request) -> bool {
+    pub(crate) fn evaluate(&self, request: &dyn Request) -> bool {
         match self {
             Self::Constant(value) => *value,
-            Self::Not(inner) => !inner.holds(request),
-            Self::If(parts) => parts[if parts[0].holds(request) { 1 } else { 2 }].holds(request),
+            Self::Not(inner) => !inner.evaluate(request),
+            Self::If(parts) => {
+                parts[if parts[0].evaluate(request) { 1 } else { 2 }].evaluate(request)
+            }
             Self::Compare(left, compare, right) => {
                 compare(&left.value(request), &right.value(request))
             }
@@ -71,7 +73,9 @@ impl Operand {
     fn value<'a>(&'a self, request: &'a dyn Request) -> Cow<'a, str> {
         match self {
             Self::Literal(text) => text.into(),
-            Self::Variable(variable) => variable.value(Scope::of(request)).unwrap_or_default(),
+            Self::Variable(variable) => variable
+                .evaluate(Scope::for_request(request))
+                .unwrap_or_default(),
         }
     }
 }
@@ -103,45 +107,53 @@ impl Parser<'_> {
         }
     }
 
-    fn any(&mut self) -> Result<Condition, SyntaxError> {
-        let mut left = self.all()?;
+    fn parse_or(&mut self) -> Result<Condition, SyntaxError> {
+        let mut left = self.parse_and()?;
         while self.accept("||") {
-            left = Condition::If(Box::new([left, Condition::Constant(true), self.all()?]));
+            left = Condition::If(Box::new([
+                left,
+                Condition::Constant(true),
+                self.parse_and()?,
+            ]));
         }
         Ok(left)
     }
 
-    fn all(&mut self) -> Result<Condition, SyntaxError> {
-        let mut left = self.nested()?;
+    fn parse_and(&mut self) -> Result<Condition, SyntaxError> {
+        let mut left = self.parse_nested()?;
         while self.accept("&&") {
-            left = Condition::If(Box::new([left, self.nested()?, Condition::Constant(false)]));
+            left = Condition::If(Box::new([
+                left,
+                self.parse_nested()?,
+                Condition::Constant(false),
+            ]));
         }
         Ok(left)
     }
 
-    fn nested(&mut self) -> Result<Condition, SyntaxError> {
+    fn parse_nested(&mut self) -> Result<Condition, SyntaxError> {
         if self.depth == DEPTH_MAX {
             return Err(self.error("less nesting"));
         }
         self.depth += 1;
-        let condition = self.term();
+        let condition = self.parse_term();
         self.depth -= 1;
         condition
     }
 
-    fn term(&mut self) -> Result<Condition, SyntaxError> {
+    fn parse_term(&mut self) -> Result<Condition, SyntaxError> {
         if self.accept("!") {
-            return Ok(Condition::Not(Box::new(self.nested()?)));
+            return Ok(Condition::Not(Box::new(self.parse_nested()?)));
         }
         if self.accept("(") {
-            return self.before(")");
+            return self.parse_until(")");
         }
         if self.accept("conditional") {
             self.expect("(")?;
             return Ok(Condition::If(Box::new([
-                self.before(",")?,
-                self.before(",")?,
-                self.before(")")?,
+                self.parse_until(",")?,
+                self.parse_until(",")?,
+                self.parse_until(")")?,
             ])));
         }
         for (word, value) in [("true", true), ("false", false)] {
@@ -149,16 +161,16 @@ impl Parser<'_> {
                 return Ok(Condition::Constant(value));
             }
         }
-        self.comparison()
+        self.parse_comparison()
     }
 
-    fn before(&mut self, token: &'static str) -> Result<Condition, SyntaxError> {
-        let condition = self.any()?;
+    fn parse_until(&mut self, token: &'static str) -> Result<Condition, SyntaxError> {
+        let condition = self.parse_or()?;
         self.expect(token)?;
         Ok(condition)
     }
 
-    fn comparison(&mut self) -> Result<Condition, SyntaxError> {
+    fn parse_comparison(&mut self) -> Result<Condition, SyntaxError> {
         type Compare = fn(&str, &str) -> bool;
         const OPERATORS: [(&str, Compare); 5] = [
             ("==", |a, b| a == b),
@@ -167,30 +179,30 @@ impl Parser<'_> {
             (".endsWith(", |a, b| a.ends_with(b)),
             (".contains(", |a, b| a.contains(b)),
         ];
-        let left = self.operand()?;
+        let left = self.parse_operand()?;
         if self.accept(".matches(") {
-            let regex = Regex::new(&self.string()?)
+            let regex = Regex::new(&self.parse_string()?)
                 .map_err(|_| self.error("a valid regular expression"))?;
             self.expect(")")?;
             return Ok(Condition::Matches(left, regex));
         }
         let operator = OPERATORS.into_iter().find(|(token, _)| self.accept(token));
         let (token, compare) = operator.ok_or_else(|| self.error("a comparison of strings"))?;
-        let right = self.operand()?;
+        let right = self.parse_operand()?;
         if token.ends_with('(') {
             self.expect(")")?;
         }
         Ok(Condition::Compare(left, compare, right))
     }
 
-    fn operand(&mut self) -> Result<Operand, SyntaxError> {
-        type Keyed = fn(String) -> Variable;
-        let maps: [(&str, Keyed); 2] = [
+    fn parse_operand(&mut self) -> Result<Operand, SyntaxError> {
+        type KeyedVariable = fn(String) -> Variable;
+        let maps: [(&str, KeyedVariable); 2] = [
             ("request.headers[", Variable::Header),
             ("request.query_params[", Variable::Parameter),
         ];
         if let Some((_, variable)) = maps.into_iter().find(|(name, _)| self.accept(name)) {
-            let key = self.string()?;
+            let key = self.parse_string()?;
             self.expect("]")?;
             return Ok(Operand::Variable(variable(key)));
         }
@@ -208,11 +220,11 @@ impl Parser<'_> {
         ];
         match attributes.into_iter().find(|(name, _)| self.accept(name)) {
             Some((_, variable)) => Ok(Operand::Variable(variable)),
-            None => self.string().map(Operand::Literal),
+            None => self.parse_string().map(Operand::Literal),
         }
     }
 
-    fn string(&mut self) -> Result<String, SyntaxError> {
+    fn parse_string(&mut self) -> Result<String, SyntaxError> {
         let mut characters = self.rest.trim_start().chars();
         let quote = characters
             .next()

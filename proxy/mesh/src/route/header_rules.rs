@@ -38,7 +38,7 @@ impl HeaderOptions {
                 headers.push(name, value);
             } else {
                 let values = headers
-                    .all(name)
+                    .get_all(name)
                     .filter(|old| !old.is_empty())
                     .chain([value.as_bytes()]);
                 let joined = values.collect::<Vec<_>>().join(&b',');
@@ -51,7 +51,7 @@ impl HeaderOptions {
     pub(crate) fn apply_to_pairs(&self, pairs: &mut Vec<(String, String)>) {
         pairs.retain(|(name, _)| !self.remove.contains(name));
         for (name, value, append) in &self.add {
-            let old = pairs.extract_if(.., |(own, _)| own == name).last();
+            let old = pairs.extract_if(.., |(key, _)| key == name).last();
             let value = match old {
                 Some((_, old)) if *append && !old.is_empty() => format!("{old},{value}"),
                 _ => value.clone(),
@@ -73,10 +73,10 @@ impl HeaderRules {
     /// Parses the rules for requests and for responses.
     pub(super) fn read(section: &Section<'_>) -> [Self; 2] {
         ["request", "response"].map(|side| {
-            let added = section.sections(&format!("{side}_headers_to_add"));
-            let add = added.iter().filter_map(|option| {
+            let added_headers = section.sections(&format!("{side}_headers_to_add"));
+            let add = added_headers.iter().filter_map(|option| {
                 let header = option.section("header")?;
-                let key = header.required("key")?.to_owned();
+                let key = header.required_text("key")?.to_owned();
                 let value = header.text("value").unwrap_or_default().to_owned();
                 Some((
                     key,
@@ -107,7 +107,7 @@ impl HeaderRules {
     }
 
     /// Returns these rules followed by those of an outer scope.
-    pub(super) fn and(&self, outer: &Self) -> Self {
+    pub(super) fn followed_by(&self, outer: &Self) -> Self {
         let inner = Self::new(self.options.add.clone(), outer.options.remove.clone());
         Self {
             variables: [&inner.variables[..], &outer.variables].concat(),
@@ -127,7 +127,7 @@ impl HeaderRules {
         for (index, variable) in self.variables.iter().enumerate() {
             if let Some(variable) = variable {
                 Arc::make_mut(&mut options).add[index].1 =
-                    variable.value(scope).unwrap_or_default().into_owned();
+                    variable.evaluate(scope).unwrap_or_default().into_owned();
             }
         }
         Some(options)

@@ -65,17 +65,17 @@ pub(crate) enum Mismatch<'a> {
 
 impl Matcher {
     pub(crate) fn matches(&self, request: &dyn Request) -> bool {
-        self.mismatch(request).is_none()
+        self.first_mismatch(request).is_none()
     }
 
     /// Returns the first condition that fails. The caller formats it only if needed.
-    pub(crate) fn mismatch(&self, request: &dyn Request) -> Option<Mismatch<'_>> {
-        if let Some(wanted) = &self.path
+    pub(crate) fn first_mismatch(&self, request: &dyn Request) -> Option<Mismatch<'_>> {
+        if let Some(path_match) = &self.path
             && !request.path().is_some_and(|path| {
-                wanted.matches(path) || self.is_denial && wanted.matches_loosely(path)
+                path_match.matches(path) || self.is_denial && path_match.matches_loosely(path)
             })
         {
-            return Some(Mismatch::Path(wanted));
+            return Some(Mismatch::Path(path_match));
         }
         if let Some(method) = &self.method
             && request.http().is_none_or(|http| http.method != method)
@@ -91,11 +91,11 @@ impl Matcher {
         {
             return Some(Mismatch::Variables);
         }
-        let failed = self
+        let failed_expression = self
             .expressions
             .iter()
-            .find(|(_, condition)| !condition.holds(request));
-        failed.map(|(text, _)| Mismatch::Expression(text))
+            .find(|(_, condition)| !condition.evaluate(request));
+        failed_expression.map(|(text, _)| Mismatch::Expression(text))
     }
 
     /// Describes the conditions for an operator. It omits the values of headers, which may be secret.
@@ -142,13 +142,13 @@ impl Matcher {
             path: PathMatch::read(section),
             ..Self::default()
         };
-        if matcher.path.is_none() && section.has("variables") {
+        if matcher.path.is_none() && section.has_value("variables") {
             let conditions = section.sections("variables");
             matcher.variables = conditions
                 .iter()
                 .map(|condition| VariableMatch::read(condition, is_denial))
                 .collect::<Option<_>>()?;
-        } else if matcher.path.is_none() && section.has("dsl_expressions") {
+        } else if matcher.path.is_none() && section.has_value("dsl_expressions") {
             matcher.expressions = section
                 .sections("dsl_expressions")
                 .iter()
@@ -166,7 +166,7 @@ impl Matcher {
 
     fn read_headers(&mut self, headers: &[Section<'_>]) -> Option<()> {
         for header in headers {
-            let name = header.required("name")?.to_owned();
+            let name = header.required_text("name")?.to_owned();
             let value = header.text("value").unwrap_or_default();
             let is_regex = header.flag("regex");
             if name == "method" && self.path.is_some() {
@@ -229,16 +229,16 @@ impl PathMatch {
     /// Returns whether the path matches for a server that ignores letter case and a trailing slash,
     /// as Express does.
     pub(crate) fn matches_loosely(&self, path: &str) -> bool {
-        let bare = path.strip_suffix('/').unwrap_or(path);
+        let without_slash = path.strip_suffix('/').unwrap_or(path);
         match self {
             Self::Prefix(prefix) => {
                 let start = path.as_bytes().get(..prefix.len());
                 start.is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
-                    || bare.eq_ignore_ascii_case(prefix.trim_end_matches('/'))
+                    || without_slash.eq_ignore_ascii_case(prefix.trim_end_matches('/'))
             }
-            Self::Exact(exact) => bare.eq_ignore_ascii_case(exact.trim_end_matches('/')),
+            Self::Exact(exact) => without_slash.eq_ignore_ascii_case(exact.trim_end_matches('/')),
             Self::Regex(_, caseless) => {
-                caseless.is_match(bare) || caseless.is_match(&format!("{bare}/"))
+                caseless.is_match(without_slash) || caseless.is_match(&format!("{without_slash}/"))
             }
         }
     }
@@ -255,7 +255,7 @@ impl PathMatch {
 impl HeaderMatch {
     fn matches(&self, request: &dyn Request) -> bool {
         match &self.value {
-            Pattern::Any if request.is_call() => true,
+            Pattern::Any if request.is_rpc_call() => true,
             pattern => request
                 .header(&self.name)
                 .is_some_and(|value| pattern.matches(&value)),
@@ -294,7 +294,10 @@ impl VariableMatch {
     }
 
     fn matches(&self, request: &dyn Request) -> bool {
-        let value = self.variable.value(Scope::of(request)).unwrap_or_default();
+        let value = self
+            .variable
+            .evaluate(Scope::for_request(request))
+            .unwrap_or_default();
         self.value
             .as_ref()
             .is_some_and(|pattern| pattern.matches(&value))
@@ -317,7 +320,7 @@ impl Pattern {
 }
 
 pub(super) fn read_variable(section: &Section<'_>, key: &str) -> Option<Variable> {
-    let name = section.required(key)?;
+    let name = section.required_text(key)?;
     Some(Variable::parse(name).unwrap_or_else(|| {
         section.warn(key, format!("unknown variable {name:?} is always empty"));
         Variable::Unknown

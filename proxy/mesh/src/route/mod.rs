@@ -48,37 +48,41 @@ pub(crate) struct Route {
 impl Router {
     /// Returns the virtual host for a request's authority: an exact match, else the longest
     /// `*.suffix`, else `*` (`mosn/mosn:pkg/router/routers_impl.go`).
-    pub(crate) fn host(&self, request: &dyn Request) -> Option<&VirtualHost> {
+    pub(crate) fn select_virtual_host(&self, request: &dyn Request) -> Option<&VirtualHost> {
         // Fast path for the common case of a single catch-all virtual host.
-        if let [only] = self.hosts.as_slice()
-            && let [domain] = only.domains.as_slice()
+        if let [only_host] = self.hosts.as_slice()
+            && let [domain] = only_host.domains.as_slice()
             && domain == "*"
         {
-            return Some(only);
+            return Some(only_host);
         }
-        self.host_named(&request.authority().unwrap_or_default())
+        self.virtual_host_for_authority(&request.authority().unwrap_or_default())
     }
 
-    pub(crate) fn host_named(&self, authority: &str) -> Option<&VirtualHost> {
+    pub(crate) fn virtual_host_for_authority(&self, authority: &str) -> Option<&VirtualHost> {
         let authority = authority.to_ascii_lowercase();
         let (name, port) = split_port(&authority);
         let rank = |domain: &str| {
-            let (pattern, wanted_port) = split_port(domain);
-            let port_rank = match wanted_port {
+            let (pattern, pattern_port) = split_port(domain);
+            let port_rank = match pattern_port {
                 "" | "*" if pattern == "*" => return Some((0, 0, 0)),
-                _ if wanted_port == port => 2,
+                _ if pattern_port == port => 2,
                 "*" => 1,
                 // MOSN ignores a domain without a port here. The proxy uses it if nothing else matches.
                 "" => 0,
                 _ => return None,
             };
-            let kind = match pattern.strip_prefix('*') {
+            let name_rank = match pattern.strip_prefix('*') {
                 Some(suffix) if name.len() > suffix.len() && name.ends_with(suffix) => 1,
                 None if pattern == name => 2,
                 _ => return None,
             };
-            let kind = if port_rank == 0 { kind - 3 } else { kind };
-            Some((kind, port_rank, pattern.len()))
+            let name_rank = if port_rank == 0 {
+                name_rank - 3
+            } else {
+                name_rank
+            };
+            Some((name_rank, port_rank, pattern.len()))
         };
         let best = self.hosts.iter().filter_map(|host| {
             let ranks = host.domains.iter().filter_map(|domain| rank(domain));
@@ -89,8 +93,8 @@ impl Router {
             .map(|(_, host)| host)
     }
 
-    pub(crate) fn find(&self, request: &dyn Request) -> Option<&Arc<Route>> {
-        let host = self.host(request)?;
+    pub(crate) fn find_route(&self, request: &dyn Request) -> Option<&Arc<Route>> {
+        let host = self.select_virtual_host(request)?;
         host.routes
             .iter()
             .find(|route| route.matcher.matches(request))

@@ -14,7 +14,7 @@ const RAW_BYTE_OFFSET: u32 = 0x10_ff00;
 const SEPARATORS: &[u8] = b"/\\;";
 
 /// Returns whether all servers read a path in the same way.
-pub(crate) fn is_plain(raw: &str) -> bool {
+pub(crate) fn is_unambiguous(raw: &str) -> bool {
     let mut previous = 0;
     raw.bytes().all(|byte| {
         let follows_slash = std::mem::replace(&mut previous, byte) == b'/';
@@ -23,8 +23,8 @@ pub(crate) fn is_plain(raw: &str) -> bool {
 }
 
 /// Decodes a path, merges repeated slashes and resolves `.` and `..`.
-pub(crate) fn normalize(raw: &str) -> Cow<'_, str> {
-    if is_plain(raw) || !raw.starts_with('/') {
+pub(crate) fn normalize_path(raw: &str) -> Cow<'_, str> {
+    if is_unambiguous(raw) || !raw.starts_with('/') {
         return Cow::Borrowed(raw);
     }
     Cow::Owned(resolve_segments(&decode_where(raw, |_| true)))
@@ -44,7 +44,7 @@ pub(crate) fn has_traversal(raw: &str) -> bool {
 
 /// Returns the paths that servers may see in `raw`. Tomcat removes `;` parameters, Express decodes
 /// nothing before it selects a handler, and others take `%2F` or a backslash for a slash.
-pub(crate) fn server_readings(raw: &str) -> Vec<String> {
+pub(crate) fn server_interpretations(raw: &str) -> Vec<String> {
     let steps: [fn(&str) -> String; 6] = [
         remove_parameters,
         |path| decode_where(path, needs_no_escape),
@@ -54,16 +54,18 @@ pub(crate) fn server_readings(raw: &str) -> Vec<String> {
         resolve_segments,
     ];
 
-    let mut readings = vec![raw.to_owned()];
+    let mut interpretations = vec![raw.to_owned()];
     for step in steps {
-        readings.extend(Vec::from_iter(readings.iter().map(|path| step(path))));
-        readings.sort_unstable();
-        readings.dedup();
+        interpretations.extend(Vec::from_iter(
+            interpretations.iter().map(|path| step(path)),
+        ));
+        interpretations.sort_unstable();
+        interpretations.dedup();
     }
 
     // The remaining characters have no other spelling than their escape.
     let is_escape_only = |byte| !needs_no_escape(byte) && !SEPARATORS.contains(&byte);
-    readings
+    interpretations
         .iter()
         .map(|path| decode_where(path, is_escape_only))
         .collect()
@@ -80,12 +82,12 @@ fn remove_parameters(path: &str) -> String {
     segments.collect::<Vec<_>>().join("/")
 }
 
-/// Decodes the escapes of the bytes for which `is_wanted` returns true.
-pub(crate) fn decode_where(path: &str, is_wanted: impl Fn(u8) -> bool) -> String {
+/// Decodes the escapes of the bytes for which `should_decode` returns true.
+pub(crate) fn decode_where(path: &str, should_decode: impl Fn(u8) -> bool) -> String {
     let mut bytes = Vec::with_capacity(path.len());
     let mut position = 0;
     while let Some(&byte) = path.as_bytes().get(position) {
-        let escaped = escape_at(path, position).filter(|&byte| is_wanted(byte));
+        let escaped = escape_at(path, position).filter(|&byte| should_decode(byte));
         bytes.push(escaped.unwrap_or(byte));
         position += if escaped.is_some() { 3 } else { 1 };
     }
@@ -129,7 +131,7 @@ fn resolve_segments(path: &str) -> String {
 }
 
 /// Encodes a normalised path for a request line.
-pub(crate) fn encode(path: &str) -> String {
+pub(crate) fn encode_path(path: &str) -> String {
     let mut encoded = String::with_capacity(path.len());
     for letter in path.chars() {
         match u32::from(letter).checked_sub(RAW_BYTE_OFFSET) {
@@ -162,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equivalent_paths_have_one_form() {
+    fn equivalent_paths_normalize_to_the_same_form() {
         for (raw, expected) in [
             ("/", "/"),
             ("//admin", "/admin"),
@@ -178,18 +180,18 @@ mod tests {
             ("/%2561", "/%61"),
             ("*", "*"),
         ] {
-            assert_eq!(normalize(raw), expected, "{raw}");
-            assert_eq!(normalize(&encode(expected)), expected, "{raw}");
+            assert_eq!(normalize_path(raw), expected, "{raw}");
+            assert_eq!(normalize_path(&encode_path(expected)), expected, "{raw}");
         }
     }
 
     proptest::proptest! {
         #[test]
         fn the_canonical_spelling_keeps_the_meaning(raw in "(/(a|é|%61|%D6|%2F|%25|%3B|;|%20){0,3}){1,5}") {
-            let normal = normalize(&raw);
-            assert_eq!(normalize(&canonical_spelling(&raw)), normal);
-            assert_eq!(normalize(&encode(&normal)), normal);
-            assert!(server_readings(&raw).contains(&normal.into_owned()));
+            let normal = normalize_path(&raw);
+            assert_eq!(normalize_path(&canonical_spelling(&raw)), normal);
+            assert_eq!(normalize_path(&encode_path(&normal)), normal);
+            assert!(server_interpretations(&raw).contains(&normal.into_owned()));
         }
     }
 }

@@ -9,47 +9,53 @@ use super::{
     Route, Router, Target, Targets, VirtualHost, read_regex,
 };
 use crate::cluster::Metadata;
-use crate::config::{HttpVersion, Report, Section, files, read_metadata, read_tree};
-use crate::filter::{self, Environment, Phase};
+use crate::config::{
+    DiagnosticReport, HttpVersion, Section, list_config_files, read_metadata, read_tree,
+};
+use crate::filter::{self, FilterEnvironment, Phase};
 
 /// The objects that routes refer to by name.
-struct Context<'c> {
-    environment: &'c Environment<'c>,
+struct RouteParser<'c> {
+    environment: &'c FilterEnvironment<'c>,
 }
 
 pub(crate) fn read_router(
-    report: &Report,
+    report: &DiagnosticReport,
     section: &Section<'_>,
-    environment: &Environment<'_>,
+    environment: &FilterEnvironment<'_>,
 ) -> Option<Router> {
-    let context = Context { environment };
-    let name = section.required("router_config_name")?.to_owned();
-    let outer = HeaderRules::read(section);
+    let parser = RouteParser { environment };
+    let name = section.required_text("router_config_name")?.to_owned();
+    let outer_rules = HeaderRules::read(section);
     let mut hosts: Vec<_> = section
         .sections("virtual_hosts")
         .iter()
-        .map(|host| context.virtual_host(host, &outer))
+        .map(|host| parser.read_virtual_host(host, &outer_rules))
         .collect();
-    if let Some(folder) = section.text("router_configs") {
-        match files(folder) {
+    if let Some(directory) = section.text("router_configs") {
+        match list_config_files(directory) {
             Ok(files) => {
                 for file in files {
                     let Some(tree) = read_tree(report, &file) else {
                         continue;
                     };
                     if let Some(host) = Section::root(report, &file, &tree) {
-                        hosts.push(context.virtual_host(&host, &outer));
+                        hosts.push(parser.read_virtual_host(&host, &outer_rules));
                     }
                 }
             }
-            Err(error) => section.error("router_configs", format!("{folder}: {error}")),
+            Err(error) => section.error("router_configs", format!("{directory}: {error}")),
         }
     }
     Some(Router { name, hosts })
 }
 
-impl Context<'_> {
-    fn virtual_host(&self, section: &Section<'_>, outer: &[HeaderRules; 2]) -> VirtualHost {
+impl RouteParser<'_> {
+    fn read_virtual_host(
+        &self,
+        section: &Section<'_>,
+        outer_rules: &[HeaderRules; 2],
+    ) -> VirtualHost {
         let name = section.text("name").unwrap_or_default().to_owned();
         let domains: Vec<_> = section
             .strings("domains")
@@ -63,16 +69,19 @@ impl Context<'_> {
             );
         }
         let [request, response] = HeaderRules::read(section);
-        let outer = [request.and(&outer[0]), response.and(&outer[1])];
+        let outer_rules = [
+            request.followed_by(&outer_rules[0]),
+            response.followed_by(&outer_rules[1]),
+        ];
         let routes = section.sections("routers");
         let routes = routes.iter().enumerate().filter_map(|(index, route)| {
             let name = format!("{name}[{index}]");
-            self.route(route, name, &outer).map(Arc::new)
+            self.read_route(route, name, &outer_rules).map(Arc::new)
         });
         let routes = routes.collect();
         if let Some(filters) = section
             .section("per_filter_config")
-            .filter(|it| !it.unread_keys().is_empty())
+            .filter(|config| !config.unread_keys().is_empty())
         {
             filters.discard("", "has no effect on a virtual host: set it on each route");
         }
@@ -83,11 +92,11 @@ impl Context<'_> {
         }
     }
 
-    fn route(
+    fn read_route(
         &self,
         section: &Section<'_>,
         name: String,
-        outer: &[HeaderRules; 2],
+        outer_rules: &[HeaderRules; 2],
     ) -> Option<Route> {
         let direct = section.section("direct_response");
         let status = direct.as_ref().and_then(|direct| direct.number("status"));
@@ -96,7 +105,7 @@ impl Context<'_> {
             None => Matcher::default(),
         };
         // Route metadata is only used by a control plane.
-        section.not_needed(&["metadata"]);
+        section.accept_unused(&["metadata"]);
         let filters = section.section("per_filter_config");
         let filters = filters.map(|filters| filters.named_sections());
         let filters = filters
@@ -128,11 +137,11 @@ impl Context<'_> {
             })
         } else if let Some(route) = section.section("route") {
             let mirror = section.section("request_mirror_policies");
-            let mirror = mirror.filter(|mirror| mirror.has("cluster"));
-            let mut forward = self.forward(&route, &matcher, outer)?;
+            let mirror = mirror.filter(|mirror| mirror.has_value("cluster"));
+            let mut forward = self.read_forward(&route, &matcher, outer_rules)?;
             forward.mirror = mirror.and_then(|mirror| {
                 Some(Mirror {
-                    target: self.target(&mirror, "cluster", &Metadata::new())?,
+                    target: self.read_target(&mirror, "cluster", &Metadata::new())?,
                     percent: mirror.percent("percent").unwrap_or(100.0),
                 })
             });
@@ -149,8 +158,8 @@ impl Context<'_> {
         })
     }
 
-    fn target(&self, section: &Section<'_>, key: &str, wanted: &Metadata) -> Option<Target> {
-        let name = section.required(key)?;
+    fn read_target(&self, section: &Section<'_>, key: &str, labels: &Metadata) -> Option<Target> {
+        let name = section.required_text(key)?;
         let cluster = self.environment.clusters.get(name).cloned();
         if cluster.is_none() {
             section.warn(
@@ -160,27 +169,29 @@ impl Context<'_> {
         }
         Some(Target {
             name: name.to_owned(),
-            group: cluster.as_ref().map_or(0, |cluster| cluster.group(wanted)),
+            group: cluster
+                .as_ref()
+                .map_or(0, |cluster| cluster.group_index(labels)),
             cluster,
         })
     }
 
-    fn forward(
+    fn read_forward(
         &self,
         section: &Section<'_>,
         matcher: &Matcher,
-        outer: &[HeaderRules; 2],
+        outer_rules: &[HeaderRules; 2],
     ) -> Option<Forward> {
-        let wanted = read_metadata(section, "metadata_match");
+        let labels = read_metadata(section, "metadata_match");
         let weighted = section.sections("weighted_clusters");
         let targets = if weighted.is_empty()
-            && !section.has("cluster_name")
-            && section.has("cluster_variable")
+            && !section.has_value("cluster_name")
+            && section.has_value("cluster_variable")
         {
             let targets = self.environment.clusters.iter().map(|(name, cluster)| {
                 let target = Target {
                     name: name.clone(),
-                    group: cluster.group(&wanted),
+                    group: cluster.group_index(&labels),
                     cluster: Some(cluster.clone()),
                 };
                 (name.clone(), target)
@@ -190,15 +201,15 @@ impl Context<'_> {
                 targets.collect(),
             )
         } else if weighted.is_empty() {
-            Targets::One(self.target(section, "cluster_name", &wanted)?)
+            Targets::One(self.read_target(section, "cluster_name", &labels)?)
         } else {
-            section.not_needed(&["cluster_name"]);
+            section.accept_unused(&["cluster_name"]);
             let parts = weighted.iter().filter_map(|part| {
                 let part = part.section("cluster")?;
-                let mut wanted = wanted.clone();
-                wanted.extend(read_metadata(&part, "metadata_match"));
+                let mut labels = labels.clone();
+                labels.extend(read_metadata(&part, "metadata_match"));
                 let weight = part.number("weight").unwrap_or(0);
-                Some((weight, self.target(&part, "name", &wanted)?))
+                Some((weight, self.read_target(&part, "name", &labels)?))
             });
             let parts: Vec<(u32, Target)> = parts.collect();
             let total = parts.iter().map(|(weight, _)| weight).sum();
@@ -215,7 +226,7 @@ impl Context<'_> {
             let timeout = retry.duration("retry_timeout");
             if !retry.flag("retry_on") {
                 // MOSN still limits the only attempt.
-                retry.not_needed(&["num_retries", "status_codes"]);
+                retry.accept_unused(&["num_retries", "status_codes"]);
                 return timeout.map(|_| RetryPolicy {
                     timeout,
                     ..RetryPolicy::default()
@@ -225,25 +236,25 @@ impl Context<'_> {
             Some(RetryPolicy {
                 count: retry.number("num_retries").unwrap_or(1),
                 timeout,
-                codes: read_codes(&retry),
+                codes: read_status_codes(&retry),
             })
         });
         let prefix = match &matcher.path {
             Some(PathMatch::Prefix(prefix) | PathMatch::Exact(prefix)) => Some(prefix.clone()),
             _ => None,
         };
-        let prefix_rewrite = section.text("prefix_rewrite").and_then(|instead| {
+        let prefix_rewrite = section.text("prefix_rewrite").and_then(|replacement| {
             if prefix.is_none() {
                 section.warn(
                     "prefix_rewrite",
                     "has no effect: the route matches neither a prefix nor a path",
                 );
             }
-            Some((prefix?, instead.to_owned()))
+            Some((prefix?, replacement.to_owned()))
         });
         let regex_rewrite = section.section("regex_rewrite").and_then(|rewrite| {
             let pattern = rewrite.section("pattern")?;
-            let regex = read_regex(&pattern, "regex", pattern.required("regex")?)?;
+            let regex = read_regex(&pattern, "regex", pattern.required_text("regex")?)?;
             Some((
                 regex,
                 rewrite.text("substitution").unwrap_or_default().to_owned(),
@@ -261,33 +272,33 @@ impl Context<'_> {
         let hash = hash.iter().find_map(|policy| {
             if let Some(header) = policy.section("header") {
                 return Some(HashKey::Header(
-                    header.required("key")?.to_ascii_lowercase(),
+                    header.required_text("key")?.to_ascii_lowercase(),
                 ));
             }
             if let Some(cookie) = policy.section("cookie") {
-                cookie.not_needed(&["path", "ttl"]);
-                return Some(HashKey::Cookie(cookie.required("name")?.to_owned()));
+                cookie.accept_unused(&["path", "ttl"]);
+                return Some(HashKey::Cookie(cookie.required_text("name")?.to_owned()));
             }
             policy.section("source_ip").map(|_| HashKey::SourceIp)
         });
         let [request, response] = HeaderRules::read(section);
         Some(Forward {
             targets,
-            own_timeout: section.duration("timeout"),
+            configured_timeout: section.duration("timeout"),
             version: section
                 .text("upstream_protocol")
                 .and_then(HttpVersion::parse),
             retry,
             rewrite,
-            request_headers: request.and(&outer[0]),
-            response_headers: response.and(&outer[1]),
+            request_headers: request.followed_by(&outer_rules[0]),
+            response_headers: response.followed_by(&outer_rules[1]),
             hash,
             mirror: None,
         })
     }
 }
 
-fn read_codes(section: &Section<'_>) -> Vec<u16> {
+fn read_status_codes(section: &Section<'_>) -> Vec<u16> {
     let codes = section.numbers("status_codes");
     codes
         .into_iter()

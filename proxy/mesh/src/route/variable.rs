@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use crate::access_log;
 use crate::headers::Headers;
-use crate::request::{Request, cookie};
+use crate::request::{Request, cookie_value};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Variable {
@@ -45,7 +45,7 @@ pub(crate) struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    pub(crate) fn of(request: &'a dyn Request) -> Self {
+    pub(crate) fn for_request(request: &'a dyn Request) -> Self {
         Self {
             request,
             cluster: None,
@@ -87,7 +87,7 @@ impl Variable {
         })
     }
 
-    pub(crate) fn value<'a>(&self, scope: Scope<'a>) -> Option<Cow<'a, str>> {
+    pub(crate) fn evaluate<'a>(&self, scope: Scope<'a>) -> Option<Cow<'a, str>> {
         let request = scope.request;
         Some(match self {
             Self::Method => request.http()?.method.into(),
@@ -99,7 +99,7 @@ impl Variable {
             Self::Scheme => request.http()?.scheme.into(),
             Self::Header(name) => request.header(name)?,
             Self::Parameter(name) => request.http()?.parameter(name)?,
-            Self::Cookie(name) => cookie(request, name)?.into(),
+            Self::Cookie(name) => cookie_value(request, name)?.into(),
             Self::RpcMethod => request
                 .header("sofa_head_method_name")
                 .or_else(|| request.header("method"))?,
@@ -108,7 +108,8 @@ impl Variable {
             Self::ListenerAddress => request.listener().address.to_string().into(),
             Self::ListenerName => request.listener().name.as_str().into(),
             Self::StartTime => {
-                access_log::date(SystemTime::now() - request.moment().elapsed()).into()
+                access_log::format_timestamp(SystemTime::now() - request.resumed_at().elapsed())
+                    .into()
             }
             Self::BodyBytes => request.body_bytes().to_string().into(),
             Self::Cluster => scope.cluster?.into(),

@@ -21,16 +21,16 @@ pub(super) struct Bolt {
 const ERROR_HEADER: &str = "error";
 
 impl Bolt {
-    fn protocol(&self) -> u8 {
+    fn protocol_code(&self) -> u8 {
         if self.is_v2 { 2 } else { 1 }
     }
 
-    fn id_at(&self) -> usize {
+    fn id_offset(&self) -> usize {
         if self.is_v2 { 6 } else { 5 }
     }
 }
 
-fn head_of(head: diwan_bolt::Head) -> Head {
+fn convert_head(head: diwan_bolt::Head) -> Head {
     let is_heartbeat = head.command == Command::Heartbeat;
     let (kind, timeout_ms, status) = match head.kind {
         Kind::Response { status } if is_heartbeat => (FrameKind::HeartbeatAnswer, 0, status),
@@ -66,15 +66,15 @@ fn head_of(head: diwan_bolt::Head) -> Head {
     }
 }
 
-fn head_for(to: ReplyTo) -> diwan_bolt::Head {
+fn bolt_head_for(reply_to: ReplyTo) -> diwan_bolt::Head {
     diwan_bolt::Head {
-        version: match to.version {
+        version: match reply_to.version {
             0 => Version::V1,
             1 => Version::V2,
             _ => Version::V2Crc,
         },
-        switch: to.switch,
-        ..diwan_bolt::Head::request(to.id as u32, to.serialization, 0)
+        switch: reply_to.switch,
+        ..diwan_bolt::Head::request(reply_to.id as u32, reply_to.serialization, 0)
     }
 }
 
@@ -94,8 +94,8 @@ impl Codec for Bolt {
         usize::from(self.is_v2)
     }
 
-    fn recognize(&self, first: &[u8]) -> Recognition {
-        if first.first() == Some(&self.protocol()) {
+    fn recognize(&self, prefix: &[u8]) -> Recognition {
+        if prefix.first() == Some(&self.protocol_code()) {
             Recognition::Yes
         } else {
             Recognition::No
@@ -104,7 +104,7 @@ impl Codec for Bolt {
 
     fn decode(&self, input: &[u8]) -> Result<Decoded, String> {
         if let Some(&first) = input.first()
-            && first != self.protocol()
+            && first != self.protocol_code()
         {
             return Err(format!(
                 "byte 0: unexpected protocol code {first} on a {} connection",
@@ -113,27 +113,27 @@ impl Codec for Bolt {
         }
         match diwan_bolt::decode(input, FRAME_BYTES_MAX_DEFAULT) {
             Ok(diwan_bolt::Decoded::Frame { frame, bytes }) => Ok(Decoded::Frame {
-                head: head_of(frame.head),
+                head: convert_head(frame.head),
                 bytes,
             }),
             Ok(diwan_bolt::Decoded::Incomplete { bytes }) => Ok(Decoded::Incomplete { bytes }),
-            Ok(diwan_bolt::Decoded::TooLarge(refused)) => Ok(Decoded::TooLarge {
-                head: head_of(refused.head),
-                bytes: refused.bytes,
+            Ok(diwan_bolt::Decoded::TooLarge(oversized)) => Ok(Decoded::TooLarge {
+                head: convert_head(oversized.head),
+                bytes: oversized.bytes,
             }),
             Err(error) => Err(error.to_string()),
         }
     }
 
     fn header<'a>(&self, frame: &'a [u8], name: &str) -> Option<Cow<'a, str>> {
-        let mut found = None;
+        let mut last_value = None;
         // The last duplicate wins, as in SOFABolt's map. Names are case-sensitive, as in MOSN.
         for (key, value) in header_map(frame)?.raw().map_while(Result::ok) {
             if key == name.as_bytes() {
-                found = Some(value);
+                last_value = Some(value);
             }
         }
-        found.map(String::from_utf8_lossy)
+        last_value.map(String::from_utf8_lossy)
     }
 
     fn headers(&self, frame: &[u8]) -> Vec<(String, String)> {
@@ -151,20 +151,20 @@ impl Codec for Bolt {
             return None;
         };
         let mut out = Vec::new();
-        let mut new = FrameWriter::begin(&mut out, frame.head, frame.class);
-        new.header(|out| {
+        let mut writer = FrameWriter::begin(&mut out, frame.head, frame.class);
+        writer.header(|out| {
             headers
                 .iter()
                 .for_each(|(key, value)| write_entry(out, key, value))
         });
-        new.content().extend_from_slice(frame.content);
-        new.finish().ok()?;
+        writer.content().extend_from_slice(frame.content);
+        writer.finish().ok()?;
         Some(out)
     }
 
     fn set_id(&self, frame: &mut [u8], id: u64) {
-        let at = self.id_at();
-        frame[at..at + 4].copy_from_slice(&(id as u32).to_be_bytes());
+        let offset = self.id_offset();
+        frame[offset..offset + 4].copy_from_slice(&(id as u32).to_be_bytes());
         // A Bolt v2 frame of version 2 with switch bit 0 set ends with a CRC32 of all preceding
         // bytes.
         if self.is_v2 && frame[1] == 2 && frame[11] & 1 != 0 {
@@ -173,7 +173,7 @@ impl Codec for Bolt {
         }
     }
 
-    fn write_failure(&self, out: &mut Vec<u8>, to: ReplyTo, failure: &Failure) {
+    fn write_failure(&self, out: &mut Vec<u8>, reply_to: ReplyTo, failure: &Failure) {
         let status = match failure.cause {
             Cause::NoRoute | Cause::NoHost => Status::NoProcessor,
             // `NoProcessor` would wrongly imply that the request was not executed.
@@ -185,7 +185,7 @@ impl Codec for Bolt {
             Cause::Status(200) => Status::Success,
             Cause::Internal | Cause::Cancelled | Cause::Status(_) => Status::Unknown,
         };
-        let mut frame = FrameWriter::begin(out, head_for(to).response(status), b"");
+        let mut frame = FrameWriter::begin(out, bolt_head_for(reply_to).response(status), b"");
         // Truncate the message, because a header block is limited to 32 KiB.
         let text = &failure.text[..failure.text.floor_char_boundary(1024)];
         if status != Status::Success {
@@ -196,7 +196,7 @@ impl Codec for Bolt {
     }
 
     fn write_heartbeat(&self, out: &mut Vec<u8>, id: u32) {
-        let to = ReplyTo {
+        let reply_to = ReplyTo {
             id: u64::from(id),
             serialization: 1,
             version: u8::from(self.is_v2),
@@ -204,12 +204,12 @@ impl Codec for Bolt {
         };
         let head = diwan_bolt::Head {
             command: Command::Heartbeat,
-            ..head_for(to)
+            ..bolt_head_for(reply_to)
         };
         let _ = FrameWriter::begin(out, head, b"").finish();
     }
 
-    fn write_heartbeat_answer(&self, out: &mut Vec<u8>, heartbeat: &[u8]) {
+    fn write_heartbeat_response(&self, out: &mut Vec<u8>, heartbeat: &[u8]) {
         if let Ok(diwan_bolt::Decoded::Frame { frame, .. }) =
             diwan_bolt::decode(heartbeat, usize::MAX)
         {
@@ -255,14 +255,15 @@ mod tests {
             remove: vec!["Old".to_owned()],
         };
         let codec = Bolt { is_v2: false };
-        let changed = codec.with_headers(&request, &options).unwrap();
-        let pairs = codec.headers(&changed);
+        let changed_frame = codec.with_headers(&request, &options).unwrap();
+        let pairs = codec.headers(&changed_frame);
         let pairs: Vec<_> = pairs
             .iter()
             .map(|(key, value)| (&**key, &**value))
             .collect();
         assert_eq!(pairs, [("service", "s"), ("zone", "b"), ("New", "b")]);
-        let Ok(diwan_bolt::Decoded::Frame { frame, .. }) = diwan_bolt::decode(&changed, usize::MAX)
+        let Ok(diwan_bolt::Decoded::Frame { frame, .. }) =
+            diwan_bolt::decode(&changed_frame, usize::MAX)
         else {
             panic!("no frame")
         };

@@ -6,19 +6,21 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use diwan_net::{CloseReason, Connection, LateAnswers};
-use diwan_timer::Key;
+use diwan_timer::TimerKey;
 use diwan_trace::SpanContext;
 use smallvec::SmallVec;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::due::DueAnswer;
 use super::filters;
+use super::pending_responses::PendingResponse;
 use super::{Codec, Head, ReplyTo};
-use crate::access_log::Entry;
+use crate::access_log::AccessLogEntry;
 use crate::calls;
-use crate::cluster::{Choice, Cluster, Host, Metadata, OutlierRule, Permit, Resource, tick};
+use crate::cluster::{
+    BalanceInput, Cluster, Host, Metadata, OutlierRule, Permit, Resource, to_tick,
+};
 use crate::failure::{Cause, Failure};
 use crate::metrics::{Downstream as Counter, ShardedMetrics, Upstream as UpstreamCounter};
 use crate::route::{HeaderOptions, RetryPolicy};
@@ -39,39 +41,39 @@ pub(crate) struct Caller {
     pub(crate) connection: Rc<Connection>,
     pub(crate) codec: &'static dyn Codec,
     pub(crate) worker: Rc<Worker>,
-    pub(crate) sheet: Arc<ShardedMetrics>,
-    gone: Cell<bool>,
+    pub(crate) metrics: Arc<ShardedMetrics>,
+    is_closed: Cell<bool>,
     /// Destination of responses after the connection has been handed over to another process.
-    elsewhere: RefCell<Option<Elsewhere>>,
+    handover: RefCell<Option<HandoverChannel>>,
     /// Number of active pauses caused by hosts that cannot keep up with this caller.
     pauses: Cell<u32>,
     services: RefCell<Vec<Rc<str>>>,
 }
 
 /// Channel for responses to a connection that another process has taken over.
-struct Elsewhere {
+struct HandoverChannel {
     /// ID of the connection in the handover protocol.
-    number: u64,
-    answers: UnboundedSender<Vec<u8>>,
+    handover_id: u64,
+    responses: UnboundedSender<Vec<u8>>,
 }
 
 /// Counter for the IDs of handed-over connections that have pending responses.
-static NEXT_MOVED: AtomicU64 = AtomicU64::new(1);
+static NEXT_HANDOVER_ID: AtomicU64 = AtomicU64::new(1);
 
 impl Caller {
     pub(crate) fn new(
         connection: Rc<Connection>,
         codec: &'static dyn Codec,
         worker: Rc<Worker>,
-        sheet: Arc<ShardedMetrics>,
+        metrics: Arc<ShardedMetrics>,
     ) -> Rc<Self> {
         Rc::new(Self {
             connection,
             codec,
             worker,
-            sheet,
-            gone: Cell::new(false),
-            elsewhere: RefCell::default(),
+            metrics,
+            is_closed: Cell::new(false),
+            handover: RefCell::default(),
             pauses: Cell::new(0),
             services: RefCell::default(),
         })
@@ -81,22 +83,28 @@ impl Caller {
         self.connection.remote()
     }
 
-    pub(crate) fn closed(&self) {
-        self.gone.set(true);
+    pub(crate) fn mark_closed(&self) {
+        self.is_closed.set(true);
     }
 
     /// Prepares the connection for handover. All further responses are sent to the returned
     /// channel.
-    pub(crate) fn leave_answers(&self) -> LateAnswers {
-        let (answers, to_write) = unbounded_channel();
-        let number = NEXT_MOVED.fetch_add(1, Relaxed);
-        self.elsewhere.replace(Some(Elsewhere { number, answers }));
-        LateAnswers { number, to_write }
+    pub(crate) fn redirect_responses(&self) -> LateAnswers {
+        let (responses, to_write) = unbounded_channel();
+        let handover_id = NEXT_HANDOVER_ID.fetch_add(1, Relaxed);
+        self.handover.replace(Some(HandoverChannel {
+            handover_id,
+            responses,
+        }));
+        LateAnswers {
+            number: handover_id,
+            to_write,
+        }
     }
 
     /// Returns whether the connection has been handed over to another process.
-    pub(crate) fn is_elsewhere(&self) -> bool {
-        self.elsewhere.borrow().is_some()
+    pub(crate) fn is_handed_over(&self) -> bool {
+        self.handover.borrow().is_some()
     }
 
     /// Stops reading from the caller until each pause is matched by a [`resume`](Self::resume).
@@ -111,28 +119,28 @@ impl Caller {
     }
 
     /// Interns a service name, so that its calls share one allocation.
-    pub(crate) fn service(&self, name: &str) -> Rc<str> {
+    pub(crate) fn intern_service_name(&self, name: &str) -> Rc<str> {
         let mut services = self.services.borrow_mut();
-        if let Some(known) = services.iter().find(|known| ***known == *name) {
-            return known.clone();
+        if let Some(existing) = services.iter().find(|existing| ***existing == *name) {
+            return existing.clone();
         }
         if services.len() == SERVICES_MAX {
             services.clear();
         }
-        let new: Rc<str> = name.into();
-        services.push(new.clone());
-        new
+        let interned: Rc<str> = name.into();
+        services.push(interned.clone());
+        interned
     }
 
     fn write(&self, append: impl FnOnce(&mut Vec<u8>)) {
-        if let Some(elsewhere) = &*self.elsewhere.borrow() {
-            let mut answer = Vec::new();
-            append(&mut answer);
+        if let Some(handover) = &*self.handover.borrow() {
+            let mut response = Vec::new();
+            append(&mut response);
             // The receiver may be gone if the other process has exited.
-            let _ = elsewhere.answers.send(answer);
+            let _ = handover.responses.send(response);
             return;
         }
-        if self.gone.get() {
+        if self.is_closed.get() {
             return;
         }
         self.connection.write(|outbox| append(outbox.buffer()));
@@ -152,28 +160,28 @@ pub(crate) struct Call {
     caller: Option<Rc<Caller>>,
     pub(crate) service: Rc<str>,
     reply_to: ReplyTo,
-    began: Instant,
+    started_at: Instant,
     /// Timeout measured from `began`. Zero for a one-way request.
     pub(crate) timeout: Duration,
-    pub(crate) timer: Option<Key>,
+    pub(crate) timer: Option<TimerKey>,
     /// Index of the cluster's host group that may serve the request.
     pub(crate) group: usize,
     /// Hash that selects the host, if the route has a hash policy.
     pub(crate) hash: Option<u64>,
     /// Header changes to apply to the response.
-    pub(crate) answer_headers: Option<Arc<HeaderOptions>>,
+    pub(crate) response_headers: Option<Arc<HeaderOptions>>,
     tried: SmallVec<[usize; 2]>,
-    again: Option<Box<RetryState>>,
+    retry_state: Option<Box<RetryState>>,
     /// Whether an earlier attempt may have executed the request.
-    may_be_done: bool,
+    may_have_executed: bool,
     /// Circuit breaker permit for the cluster's request limit.
-    place: Option<Permit>,
-    pub(crate) log: Option<Box<Entry>>,
+    permit: Option<Permit>,
+    pub(crate) log: Option<Box<AccessLogEntry>>,
     /// Trace span of the request.
     pub(crate) span: Option<Arc<SpanContext>>,
     /// The state that only calls with filters or without an RPC caller need.
     extras: Option<Box<Extras>>,
-    answered: bool,
+    is_finished: bool,
 }
 
 #[derive(Default)]
@@ -193,65 +201,71 @@ struct RetryState {
     frame: Rc<[u8]>,
     policy: RetryPolicy,
     attempts_left: u32,
-    place: Option<Permit>,
+    permit: Option<Permit>,
 }
 
 impl Call {
     pub(crate) fn new(caller: &Rc<Caller>, head: &Head, service: Rc<str>) -> Self {
         let (worker, connection) = (caller.worker.index, &caller.connection);
         connection.request_begins();
-        caller.sheet.add(worker, Counter::RequestTotal, 1);
-        caller.sheet.add(worker, Counter::RequestActive, 1);
+        caller.metrics.add(worker, Counter::RequestTotal, 1);
+        caller.metrics.add(worker, Counter::RequestActive, 1);
         Self {
             caller: Some(caller.clone()),
             service,
             reply_to: head.reply_to,
-            began: connection.now(),
+            started_at: connection.now(),
             timeout: Duration::ZERO,
             timer: None,
             group: 0,
             hash: None,
-            answer_headers: None,
+            response_headers: None,
             tried: SmallVec::new(),
-            again: None,
-            may_be_done: false,
-            place: None,
+            retry_state: None,
+            may_have_executed: false,
+            permit: None,
             log: None,
             span: None,
             extras: None,
-            answered: false,
+            is_finished: false,
         }
     }
 
     /// Creates a one-way or mirrored call, whose response is discarded.
-    pub(crate) fn unanswered(service: Rc<str>, began: Instant) -> Self {
+    pub(crate) fn without_caller(service: Rc<str>, started_at: Instant) -> Self {
         Self {
             caller: None,
             service,
             reply_to: ReplyTo::default(),
-            began,
+            started_at,
             timeout: Duration::ZERO,
             timer: None,
             group: 0,
             hash: None,
-            answer_headers: None,
+            response_headers: None,
             tried: SmallVec::new(),
-            again: None,
-            may_be_done: false,
-            place: None,
+            retry_state: None,
+            may_have_executed: false,
+            permit: None,
             log: None,
             span: None,
             extras: None,
-            answered: false,
+            is_finished: false,
         }
     }
 
-    pub(crate) fn extras(&mut self) -> &mut Extras {
+    pub(crate) fn extras_mut(&mut self) -> &mut Extras {
         self.extras.get_or_insert_default()
     }
 
     /// Records the result of an attempt for outlier ejection.
-    pub(super) fn attempt_ended(&self, worker: &Worker, cluster: &Cluster, host: &Host, code: u16) {
+    pub(super) fn record_attempt(
+        &self,
+        worker: &Worker,
+        cluster: &Cluster,
+        host: &Host,
+        code: u16,
+    ) {
         if let Some(rule) = self
             .extras
             .as_ref()
@@ -271,8 +285,8 @@ impl Call {
     }
 
     /// Completes a one-way request after it has been sent.
-    pub(crate) fn sent(mut self) {
-        self.answered = true;
+    pub(crate) fn finish_oneway(mut self) {
+        self.is_finished = true;
         if self.span.is_some() {
             self.finish(200, None, Instant::now());
         }
@@ -280,51 +294,58 @@ impl Call {
 
     /// Returns the state that another process needs to forward the response, if it has taken over
     /// the caller.
-    pub(super) fn due(&self, id: u32, now: Instant) -> Option<DueAnswer> {
-        let elsewhere = self.caller.as_ref()?.elsewhere.borrow();
-        Some(DueAnswer {
+    pub(super) fn to_pending_response(&self, id: u32, now: Instant) -> Option<PendingResponse> {
+        let handover = self.caller.as_ref()?.handover.borrow();
+        Some(PendingResponse {
             id,
-            caller: elsewhere.as_ref()?.number,
+            caller: handover.as_ref()?.handover_id,
             reply_to: self.reply_to,
             service: self.service.to_string(),
-            waited: now.saturating_duration_since(self.began),
+            waited: now.saturating_duration_since(self.started_at),
             timeout: self.timeout,
-            headers: self.answer_headers.as_deref().cloned().unwrap_or_default(),
+            headers: self
+                .response_headers
+                .as_deref()
+                .cloned()
+                .unwrap_or_default(),
         })
     }
 
     /// Completes the call locally. The new process forwards and counts its response.
-    pub(super) fn moved(mut self) {
-        self.answered = true;
+    pub(super) fn finish_handed_over(mut self) {
+        self.is_finished = true;
         if let Some(log) = self.log.take() {
-            log.write(0, false, self.began.elapsed());
+            log.write(0, false, self.started_at.elapsed());
         }
         if let Some(caller) = &self.caller {
             let worker = caller.worker.index;
-            caller.sheet.sub(worker, Counter::RequestActive);
+            caller.metrics.sub(worker, Counter::RequestActive);
             caller.connection.request_ends();
         }
     }
 
     pub(crate) fn deadline(&self) -> Instant {
-        let attempt = self.again.as_ref().and_then(|again| again.policy.timeout);
-        let whole = self.began + self.timeout;
-        match attempt {
-            Some(attempt) => whole.min(Instant::now() + attempt),
-            None => whole,
+        let attempt_timeout = self
+            .retry_state
+            .as_ref()
+            .and_then(|retry_state| retry_state.policy.timeout);
+        let call_deadline = self.started_at + self.timeout;
+        match attempt_timeout {
+            Some(attempt_timeout) => call_deadline.min(Instant::now() + attempt_timeout),
+            None => call_deadline,
         }
     }
 
-    pub(crate) fn began(&self) -> Instant {
-        self.began
+    pub(crate) fn started_at(&self) -> Instant {
+        self.started_at
     }
 
     /// Counts the call towards the cluster's limit of concurrent requests.
     pub(super) fn admit(&mut self, worker: &Worker, cluster: &Arc<Cluster>) -> Result<(), Failure> {
-        self.place = Some(
+        self.permit = Some(
             cluster
-                .admit(worker.index)
-                .map_err(|failure| failure.within(&self.service))?,
+                .admit_request(worker.index)
+                .map_err(|failure| failure.with_context(&self.service))?,
         );
         Ok(())
     }
@@ -342,39 +363,39 @@ impl Call {
             return self.fail(failure);
         }
         if let Some(extras) = &self.extras {
-            self.group = cluster.narrow(self.group, &extras.labels);
+            self.group = cluster.narrow_group(self.group, &extras.labels);
         }
         if let Some(policy) = retry.filter(|_| frame.len() <= RETRY_BYTES_MAX) {
-            self.again = Some(Box::new(RetryState {
+            self.retry_state = Some(Box::new(RetryState {
                 frame: frame.into(),
                 policy: policy.clone(),
                 attempts_left: policy.count,
-                place: None,
+                permit: None,
             }));
         }
-        self.send_to_next(worker, codec, cluster, frame, "no host is healthy");
+        self.send_to_next_host(worker, codec, cluster, frame, "no host is healthy");
     }
 
-    /// Sends the request to a host that has not been tried. `problem` describes the previous
+    /// Sends the request to a host that has not been tried. `last_error` describes the previous
     /// failure and is reported if no host is left.
-    pub(crate) fn send_to_next(
+    pub(crate) fn send_to_next_host(
         mut self,
         worker: &Rc<Worker>,
         codec: &'static dyn Codec,
         cluster: &Arc<Cluster>,
         frame: &[u8],
-        problem: &str,
+        last_error: &str,
     ) {
-        let choice = Choice {
-            tick: tick(self.began.into_std()),
+        let choice = BalanceInput {
+            tick: to_tick(self.started_at.into_std()),
             random: diwan_random::random(),
             hash: self.hash,
             tried: &self.tried,
         };
         let members = cluster.members();
         let Some(host) = members.choose(cluster, self.group, &choice) else {
-            let text = format!("{}: cluster {}: {problem}", self.service, cluster.name);
-            let cause = if self.may_be_done {
+            let text = format!("{}: cluster {}: {last_error}", self.service, cluster.name);
+            let cause = if self.may_have_executed {
                 Cause::Lost
             } else {
                 Cause::NoHost
@@ -386,48 +407,50 @@ impl Call {
             log.host = Some(host.address.clone());
             log.cluster = Some(cluster.name.clone());
         }
-        worker.upstream(cluster, host, codec).send(self, frame);
+        worker
+            .upstream_for_host(cluster, host, codec)
+            .send(self, frame);
     }
 
-    pub(crate) fn may_be_sent_again(&self) -> bool {
-        self.again.is_some()
+    pub(crate) fn has_retry_state(&self) -> bool {
+        self.retry_state.is_some()
     }
 
     /// Retries the request if the route's policy allows it for this failure. Otherwise returns the
     /// call.
-    pub(crate) fn send_again(
+    pub(crate) fn retry_if_allowed(
         mut self,
         worker: &Rc<Worker>,
         codec: &'static dyn Codec,
         cluster: &Arc<Cluster>,
         cause: Cause,
-        problem: &str,
+        last_error: &str,
     ) -> Option<Self> {
-        let Some(mut again) = self.again.take() else {
+        let Some(mut retry_state) = self.retry_state.take() else {
             return Some(self);
         };
-        let in_time = Instant::now() < self.began + self.timeout;
-        let is_retried = cause == Cause::Timeout || again.policy.is_failure(cause.code());
-        if again.attempts_left == 0 || !is_retried || !in_time {
+        let in_time = Instant::now() < self.started_at + self.timeout;
+        let is_retried = cause == Cause::Timeout || retry_state.policy.is_retryable(cause.code());
+        if retry_state.attempts_left == 0 || !is_retried || !in_time {
             return Some(self);
         }
-        again.place = None;
-        let Some(place) = cluster.take(Resource::Retries) else {
+        retry_state.permit = None;
+        let Some(permit) = cluster.try_acquire(Resource::Retries) else {
             cluster
-                .sheet
+                .metrics
                 .add(worker.index, UpstreamCounter::RequestRetryOverflow, 1);
             return Some(self);
         };
         cluster
-            .sheet
+            .metrics
             .add(worker.index, UpstreamCounter::RequestRetry, 1);
-        again.attempts_left -= 1;
-        again.place = Some(place);
+        retry_state.attempts_left -= 1;
+        retry_state.permit = Some(permit);
         // Once all hosts have been tried, allow them again.
-        let choice = Choice {
-            tick: tick(self.began.into_std()),
+        let choice = BalanceInput {
+            tick: to_tick(self.started_at.into_std()),
             tried: &self.tried,
-            ..Choice::default()
+            ..BalanceInput::default()
         };
         if cluster
             .members()
@@ -436,21 +459,21 @@ impl Call {
         {
             self.tried.clear();
         }
-        self.may_be_done = true;
-        let frame = again.frame.clone();
-        self.again = Some(again);
-        self.send_to_next(worker, codec, cluster, &frame, problem);
+        self.may_have_executed = true;
+        let frame = retry_state.frame.clone();
+        self.retry_state = Some(retry_state);
+        self.send_to_next_host(worker, codec, cluster, &frame, last_error);
         None
     }
 
     /// Forwards the host's response to the caller.
-    pub(crate) fn answer(mut self, frame: &[u8], code: u16, now: Instant) {
+    pub(crate) fn forward_response(mut self, frame: &[u8], code: u16, now: Instant) {
         if let Some(extras) = self.extras.take() {
             if let Some(outcome) = extras.outcome {
                 // The receiver is gone if the HTTP caller has disconnected.
                 let _ = outcome.send(Ok(frame.to_vec()));
             } else if !extras.streams.is_empty() {
-                tokio::task::spawn_local(filters::respond(
+                tokio::task::spawn_local(filters::filter_response(
                     self,
                     extras.streams,
                     frame.to_vec(),
@@ -463,11 +486,12 @@ impl Call {
             log.bytes_sent = frame.len() as u64;
         }
         if let Some(caller) = &self.caller {
-            let options = self.answer_headers.as_ref();
-            let changed = options.and_then(|options| caller.codec.with_headers(frame, options));
+            let options = self.response_headers.as_ref();
+            let changed_frame =
+                options.and_then(|options| caller.codec.with_headers(frame, options));
             caller.write(|out| {
                 let start = out.len();
-                out.extend_from_slice(changed.as_deref().unwrap_or(frame));
+                out.extend_from_slice(changed_frame.as_deref().unwrap_or(frame));
                 caller.codec.set_id(&mut out[start..], self.reply_to.id);
             });
         }
@@ -491,7 +515,7 @@ impl Call {
         if let Some(caller) = &self.caller {
             let (peer, text) = (caller.peer(), &failure.text);
             tracing::debug!(%peer, code, %text, "call failed");
-            caller.sheet.add(
+            caller.metrics.add(
                 caller.worker.index,
                 Counter::RequestFailed,
                 (code != 200).into(),
@@ -503,29 +527,29 @@ impl Call {
 
     fn finish(&mut self, code: u16, failure: Option<&Failure>, now: Instant) {
         let failed = failure.is_some() && code != 200;
-        self.answered = true;
+        self.is_finished = true;
         if let Some(log) = self.log.take() {
-            log.write(code, failed, now.saturating_duration_since(self.began));
+            log.write(code, failed, now.saturating_duration_since(self.started_at));
         }
-        let took = now.saturating_duration_since(self.began);
-        let outcome = calls::outcome(failure, failed || code >= 500);
-        let record = calls::record(self.began, took, outcome);
+        let elapsed = now.saturating_duration_since(self.started_at);
+        let outcome = calls::classify_outcome(failure, failed || code >= 500);
+        let record = calls::call_record(self.started_at, elapsed, outcome);
         if let Some(context) = self.span.take() {
-            span::ended(context, [&self.service, &self.service], record, failure);
+            span::finish_span(context, [&self.service, &self.service], record, failure);
         }
         let Some(caller) = &self.caller else { return };
-        calls::ended(&self.service, &record);
+        calls::record_call(&self.service, &record);
         let worker = caller.worker.index;
-        caller.sheet.sub(worker, Counter::RequestActive);
-        caller.sheet.add(worker, Counter::code(code), 1);
-        caller.sheet.took(worker, took);
+        caller.metrics.sub(worker, Counter::RequestActive);
+        caller.metrics.add(worker, Counter::from_status(code), 1);
+        caller.metrics.record_duration(worker, elapsed);
         caller.connection.request_ends();
     }
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
-        if !self.answered {
+        if !self.is_finished {
             let text = format!(
                 "{}: internal error: the proxy dropped the request",
                 self.service

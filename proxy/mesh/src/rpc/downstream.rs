@@ -6,8 +6,8 @@ use std::time::Duration;
 use diwan_net::{CloseReason, Connection, LateAnswers, Received, Session, Stats};
 use tokio::time::Instant;
 
-use super::codec::each_frame;
-use super::filters::Filtered;
+use super::codec::for_each_frame;
+use super::filters::FilteredRequest;
 use super::request::FrameRequest;
 use super::{Call, Caller, Codec, FrameKind, Head, ReplyTo};
 use crate::config::{Listener, Snapshot};
@@ -26,18 +26,18 @@ pub(crate) struct Downstream {
     /// ID of the configuration snapshot that `listener` belongs to.
     snapshot_id: u64,
     /// Whether the go-away frame has been sent.
-    told_to_leave: bool,
+    go_away_sent: bool,
     /// Requests received during shutdown in a protocol that has no go-away frame.
-    held: Vec<ReplyTo>,
+    held_rejections: Vec<ReplyTo>,
     held_since: Option<Instant>,
 }
 
 /// Grace period added to a caller's own timeout, so that the caller normally times out first with
 /// its own error.
-const AFTER_CALLER: Duration = Duration::from_millis(100);
+const CALLER_TIMEOUT_GRACE: Duration = Duration::from_millis(100);
 
-/// Maximum time for which a rejection is delayed; see [`Downstream::refuse`].
-const HOLD: Duration = Duration::from_secs(1);
+/// Maximum time for which a rejection is delayed; see [`Downstream::queue_rejection`].
+const REJECTION_DELAY_MAX: Duration = Duration::from_secs(1);
 
 impl Downstream {
     pub(crate) fn new(
@@ -47,18 +47,18 @@ impl Downstream {
         listener: &Arc<Listener>,
     ) -> Self {
         Self {
-            caller: Caller::new(connection, codec, worker.clone(), listener.sheet.clone()),
+            caller: Caller::new(connection, codec, worker.clone(), listener.metrics.clone()),
             snapshot_id: worker.snapshot().id,
             listener: listener.clone(),
-            told_to_leave: false,
-            held: Vec::new(),
+            go_away_sent: false,
+            held_rejections: Vec::new(),
             held_since: None,
         }
     }
 
     /// Switches to the newest configuration for one batch of input. No snapshot is held between
     /// batches.
-    fn refresh(&mut self) -> Arc<Snapshot> {
+    fn refresh_snapshot(&mut self) -> Arc<Snapshot> {
         let snapshot = self.caller.worker.snapshot();
         if snapshot.id != self.snapshot_id {
             self.snapshot_id = snapshot.id;
@@ -69,14 +69,14 @@ impl Downstream {
         snapshot
     }
 
-    fn frame(&mut self, snapshot: &Snapshot, head: &Head, frame: &[u8]) {
+    fn handle_frame(&mut self, snapshot: &Snapshot, head: &Head, frame: &[u8]) {
         match head.kind {
-            FrameKind::Request if self.must_refuse() => self.refuse(head),
-            FrameKind::Request | FrameKind::Oneway => self.request(snapshot, head, frame),
+            FrameKind::Request if self.must_reject() => self.queue_rejection(head),
+            FrameKind::Request | FrameKind::Oneway => self.handle_request(snapshot, head, frame),
             FrameKind::Heartbeat => self.caller.connection.write(|outbox| {
                 self.caller
                     .codec
-                    .write_heartbeat_answer(outbox.buffer(), frame);
+                    .write_heartbeat_response(outbox.buffer(), frame);
             }),
             FrameKind::Response => {
                 Stats::add(&self.caller.connection.stats().responses_unknown, 1);
@@ -85,7 +85,7 @@ impl Downstream {
         }
     }
 
-    fn must_refuse(&self) -> bool {
+    fn must_reject(&self) -> bool {
         self.caller.connection.is_draining() && !self.caller.codec.has_go_away()
     }
 
@@ -93,18 +93,18 @@ impl Downstream {
     ///
     /// They retry immediately and might select this proxy again. The response is therefore delayed
     /// until the connection closes, when all callers are waiting and no request is in transit.
-    fn refuse(&mut self, head: &Head) {
-        self.held.push(head.reply_to);
+    fn queue_rejection(&mut self, head: &Head) {
+        self.held_rejections.push(head.reply_to);
         self.held_since.get_or_insert(self.caller.connection.now());
     }
 
-    fn release_held(&mut self) {
+    fn send_held_rejections(&mut self) {
         self.held_since = None;
         let failure = Failure::new(
             Cause::Overflow,
             "the proxy is shutting down; retry on another server",
         );
-        for reply_to in self.held.drain(..) {
+        for reply_to in self.held_rejections.drain(..) {
             self.caller.connection.write(|outbox| {
                 self.caller
                     .codec
@@ -113,26 +113,26 @@ impl Downstream {
         }
     }
 
-    fn request(&self, snapshot: &Snapshot, head: &Head, frame: &[u8]) {
+    fn handle_request(&self, snapshot: &Snapshot, head: &Head, frame: &[u8]) {
         let caller = &self.caller;
         let request = FrameRequest::new(caller, &self.listener, frame, caller.connection.now());
         let service = request.header("service");
-        let service = caller.service(
+        let service = caller.intern_service_name(
             service
                 .as_deref()
                 .unwrap_or("a call with an undecodable service name"),
         );
         let mut call = if head.kind == FrameKind::Request {
             let mut call = Call::new(caller, head, service);
-            call.log = self.listener.log_entry(caller.codec.name(), &request);
+            call.log = self.listener.start_log_entry(caller.codec.name(), &request);
             call
         } else {
             caller
-                .sheet
+                .metrics
                 .add(caller.worker.index, Counter::RequestTotal, 1);
-            Call::unanswered(service, caller.connection.now())
+            Call::without_caller(service, caller.connection.now())
         };
-        call.span = span::of(&request);
+        call.span = span::start_for_request(&request);
         if !caller.connection.has_room() {
             let text = format!(
                 "{}: too many concurrent requests from one caller",
@@ -142,8 +142,8 @@ impl Downstream {
         }
         let router = self.listener.router(snapshot);
         if self.listener.filters.is_empty() {
-            let route = router.and_then(|router| router.find(&request));
-            return follow(
+            let route = router.and_then(|router| router.find_route(&request));
+            return apply_route(
                 caller,
                 call,
                 head,
@@ -152,12 +152,12 @@ impl Downstream {
                 None,
             );
         }
-        Filtered::new(caller, call, head, &self.listener, router).run(frame);
+        FilteredRequest::new(caller, call, head, &self.listener, router).run(frame);
     }
 }
 
 /// Applies a route's action to a request.
-pub(super) fn follow(
+pub(super) fn apply_route(
     caller: &Rc<Caller>,
     mut call: Call,
     head: &Head,
@@ -165,69 +165,71 @@ pub(super) fn follow(
     route: Option<&Route>,
     mirroring: Option<Mirroring>,
 ) {
-    let refuse = |call: Call, cause, text: String| call.fail(Failure::new(cause, text));
+    let reject = |call: Call, cause, text: String| call.fail(Failure::new(cause, text));
     let forward = match route.map(|route| &route.action) {
         Some(Action::Forward(forward)) => forward,
         Some(Action::Direct { status, body }) => {
             let text = format!("{}: {body}", call.service);
-            return refuse(call, Cause::Status(*status).named(), text);
+            return reject(call, Cause::Status(*status).normalized(), text);
         }
         Some(Action::Redirect(_)) => {
             let text = format!(
                 "{}: the route is a redirect, which only HTTP supports",
                 call.service
             );
-            return refuse(call, Cause::NoRoute, text);
+            return reject(call, Cause::NoRoute, text);
         }
         None => {
             let text = format!("{}: no route", call.service);
-            return refuse(call, Cause::NoRoute, text);
+            return reject(call, Cause::NoRoute, text);
         }
     };
     let (worker, codec, frame) = (&caller.worker, caller.codec, request.frame);
     if let Some(mirroring) = mirroring
         && let Some((cluster, group)) = forward.mirror_target()
     {
-        for host in mirroring.hosts(cluster, group) {
-            let mut copy = Call::unanswered(call.service.clone(), call.began());
-            (copy.group, copy.timeout) = (group, forward.timeout());
-            if copy.admit(worker, cluster).is_ok() {
-                worker.upstream(cluster, &host, codec).send(copy, frame);
+        for host in mirroring.mirror_hosts(cluster, group) {
+            let mut mirrored_call = Call::without_caller(call.service.clone(), call.started_at());
+            (mirrored_call.group, mirrored_call.timeout) = (group, forward.timeout());
+            if mirrored_call.admit(worker, cluster).is_ok() {
+                worker
+                    .upstream_for_host(cluster, &host, codec)
+                    .send(mirrored_call, frame);
             } else {
-                copy.sent();
+                mirrored_call.finish_oneway();
             }
         }
         if mirroring.broadcast {
-            return refuse(
+            return reject(
                 call,
                 Cause::Status(200),
                 "the request was broadcast".to_owned(),
             );
         }
     }
-    let (cluster, group) = match forward.cluster(request, &call.service) {
-        Ok(found) => found,
+    let (cluster, group) = match forward.select_cluster(request, &call.service) {
+        Ok(selected) => selected,
         Err(failure) => return call.fail(failure),
     };
     let scope = Scope {
         cluster: Some(&cluster.name),
-        ..Scope::of(request)
+        ..Scope::for_request(request)
     };
     call.group = group;
     call.hash = forward.hash.as_ref().and_then(|key| key.hash(request));
-    call.answer_headers = forward.response_headers.resolve(scope);
+    call.response_headers = forward.response_headers.resolve(scope);
     if head.kind == FrameKind::Request {
         call.timeout = head
             .timeout
-            .map_or(forward.timeout(), |timeout| timeout + AFTER_CALLER)
+            .map_or(forward.timeout(), |timeout| timeout + CALLER_TIMEOUT_GRACE)
             .max(Duration::from_millis(1));
     }
-    let changed = forward
+    let changed_frame = forward
         .request_headers
         .resolve(scope)
         .and_then(|options| codec.with_headers(frame, &options));
-    let frame = changed.as_deref().unwrap_or(frame);
-    if cluster.is_known() {
+    let frame = changed_frame.as_deref().unwrap_or(frame);
+    if cluster.has_host_list() {
         return call.send(worker, codec, &cluster, frame, forward.retry.as_ref());
     }
     // The first calls of a service wait for its provider list from the registry.
@@ -239,23 +241,27 @@ pub(super) fn follow(
         } else {
             call.timeout
         };
-        cluster.known(wait_max).await;
+        cluster.wait_for_hosts(wait_max).await;
         call.send(&worker, codec, &cluster, &frame, retry.as_ref());
     });
 }
 
 impl Session for Downstream {
     fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason> {
-        let snapshot = self.refresh();
+        let snapshot = self.refresh_snapshot();
         let (codec, connection) = (self.caller.codec, self.caller.connection.clone());
-        let outcome = each_frame(
+        let outcome = for_each_frame(
             codec,
             connection.stats(),
             input,
             |head, frame| match frame {
-                Ok(frame) => self.frame(&snapshot, head, frame),
+                Ok(frame) => self.handle_frame(&snapshot, head, frame),
                 Err(bytes) if head.kind == FrameKind::Request => {
-                    let call = Call::new(&self.caller, head, self.caller.service("a call"));
+                    let call = Call::new(
+                        &self.caller,
+                        head,
+                        self.caller.intern_service_name("a call"),
+                    );
                     let text = format!("a request of {bytes} bytes is too large");
                     call.fail(Failure::new(Cause::Codec, text));
                 }
@@ -269,16 +275,16 @@ impl Session for Downstream {
     }
 
     fn poll(&mut self, _: &mut Context<'_>, now: Instant) -> Result<Option<Instant>, CloseReason> {
-        let release_at = self.held_since.map(|since| since + HOLD);
+        let release_at = self.held_since.map(|since| since + REJECTION_DELAY_MAX);
         if release_at.is_some_and(|release_at| now >= release_at) {
-            self.release_held();
+            self.send_held_rejections();
         }
         Ok(self.held_since.and(release_at))
     }
 
     fn finish(&mut self) {
-        self.release_held();
-        if !std::mem::replace(&mut self.told_to_leave, true) {
+        self.send_held_rejections();
+        if !std::mem::replace(&mut self.go_away_sent, true) {
             let caller = &self.caller;
             caller
                 .connection
@@ -287,10 +293,10 @@ impl Session for Downstream {
     }
 
     fn leave_answers(&mut self) -> Option<LateAnswers> {
-        Some(self.caller.leave_answers())
+        Some(self.caller.redirect_responses())
     }
 
     fn closed(&mut self, _: &CloseReason) {
-        self.caller.closed();
+        self.caller.mark_closed();
     }
 }

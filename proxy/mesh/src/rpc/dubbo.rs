@@ -12,12 +12,12 @@ use crate::failure::{Cause, Failure};
 use crate::route::HeaderOptions;
 
 /// MOSN's names for the leading fields of a request body.
-const FIELDS: [&str; 4] = ["service", "version", "method", "dubbo"];
+const LEADING_FIELDS: [&str; 4] = ["service", "version", "method", "dubbo"];
 
 #[derive(Debug)]
 pub(super) struct Dubbo;
 
-fn head_of(head: diwan_dubbo::Head, frame: Option<&Frame<'_>>) -> Head {
+fn convert_head(head: diwan_dubbo::Head, frame: Option<&Frame<'_>>) -> Head {
     let is_go_away = frame.is_some_and(Frame::is_readonly_event);
     let (kind, status) = match head.kind {
         Kind::Request { two_way: true } => (FrameKind::Request, 0),
@@ -49,7 +49,7 @@ fn head_of(head: diwan_dubbo::Head, frame: Option<&Frame<'_>>) -> Head {
     }
 }
 
-fn body_of(frame: &[u8]) -> Option<RequestBody<'_>> {
+fn request_body(frame: &[u8]) -> Option<RequestBody<'_>> {
     match diwan_dubbo::decode(frame, usize::MAX) {
         Ok(diwan_dubbo::Decoded::Frame { frame, .. }) => {
             Some(RequestBody::new(frame.head.serialization, frame.body))
@@ -58,9 +58,9 @@ fn body_of(frame: &[u8]) -> Option<RequestBody<'_>> {
     }
 }
 
-fn attachments_of(frame: &[u8]) -> Option<AttachmentMap<'_>> {
+fn decode_attachments(frame: &[u8]) -> Option<AttachmentMap<'_>> {
     match diwan_dubbo::decode(frame, usize::MAX) {
-        Ok(diwan_dubbo::Decoded::Frame { frame, .. }) => AttachmentMap::of(frame),
+        Ok(diwan_dubbo::Decoded::Frame { frame, .. }) => AttachmentMap::from_frame(frame),
         _ => None,
     }
 }
@@ -78,8 +78,8 @@ impl Codec for Dubbo {
         2
     }
 
-    fn recognize(&self, first: &[u8]) -> Recognition {
-        match (first.starts_with(&MAGIC), first) {
+    fn recognize(&self, prefix: &[u8]) -> Recognition {
+        match (prefix.starts_with(&MAGIC), prefix) {
             (true, _) => Recognition::Yes,
             (false, [byte]) if *byte == MAGIC[0] => Recognition::More,
             _ => Recognition::No,
@@ -89,13 +89,13 @@ impl Codec for Dubbo {
     fn decode(&self, input: &[u8]) -> Result<Decoded, String> {
         match diwan_dubbo::decode(input, FRAME_BYTES_MAX_DEFAULT) {
             Ok(diwan_dubbo::Decoded::Frame { frame, bytes }) => Ok(Decoded::Frame {
-                head: head_of(frame.head, Some(&frame)),
+                head: convert_head(frame.head, Some(&frame)),
                 bytes,
             }),
             Ok(diwan_dubbo::Decoded::Incomplete { bytes }) => Ok(Decoded::Incomplete { bytes }),
-            Ok(diwan_dubbo::Decoded::TooLarge(refused)) => Ok(Decoded::TooLarge {
-                head: head_of(refused.head, None),
-                bytes: refused.bytes,
+            Ok(diwan_dubbo::Decoded::TooLarge(oversized)) => Ok(Decoded::TooLarge {
+                head: convert_head(oversized.head, None),
+                bytes: oversized.bytes,
             }),
             Err(error) => Err(error.to_string()),
         }
@@ -103,7 +103,7 @@ impl Codec for Dubbo {
 
     /// Returns one of the four leading body fields under MOSN's name for it, or else an attachment.
     fn header<'a>(&self, frame: &'a [u8], name: &str) -> Option<Cow<'a, str>> {
-        let body = body_of(frame)?;
+        let body = request_body(frame)?;
         match name {
             "service" => Some(body.head().ok()?.path),
             "version" => Some(body.head().ok()?.version),
@@ -135,24 +135,29 @@ impl Codec for Dubbo {
         } else {
             Vec::new()
         };
-        if let Some(attachments) = attachments_of(frame) {
-            headers.retain(|(name, _)| FIELDS.contains(&name.as_str()));
-            let others = attachments
+        if let Some(attachments) = decode_attachments(frame) {
+            headers.retain(|(name, _)| LEADING_FIELDS.contains(&name.as_str()));
+            let other_attachments = attachments
                 .iter()
-                .filter(|(name, _)| !FIELDS.contains(name));
-            headers.extend(others.map(|(name, value)| (name.to_owned(), value.to_owned())));
+                .filter(|(name, _)| !LEADING_FIELDS.contains(name));
+            headers
+                .extend(other_attachments.map(|(name, value)| (name.to_owned(), value.to_owned())));
         }
         headers
     }
 
     /// Replaces the attachments. The leading fields, and attachments with their names, are read-only.
     fn replace_headers(&self, frame: &[u8], headers: &[(String, String)]) -> Option<Vec<u8>> {
-        let attachments = attachments_of(frame)?;
-        let kept = attachments.iter().filter(|(name, _)| FIELDS.contains(name));
-        let new = headers
+        let attachments = decode_attachments(frame)?;
+        let read_only = attachments
+            .iter()
+            .filter(|(name, _)| LEADING_FIELDS.contains(name));
+        let replacements = headers
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
-        Some(attachments.replaced(kept.chain(new.filter(|(name, _)| !FIELDS.contains(name)))))
+        Some(attachments.frame_with_attachments(
+            read_only.chain(replacements.filter(|(name, _)| !LEADING_FIELDS.contains(name))),
+        ))
     }
 
     /// Routes do not change Dubbo frames, as in MOSN.
@@ -164,7 +169,7 @@ impl Codec for Dubbo {
         diwan_dubbo::set_id(frame, id);
     }
 
-    fn write_failure(&self, out: &mut Vec<u8>, to: ReplyTo, failure: &Failure) {
+    fn write_failure(&self, out: &mut Vec<u8>, reply_to: ReplyTo, failure: &Failure) {
         let status = match failure.cause {
             Cause::NoRoute | Cause::NoHost | Cause::Lost => Status::ServiceNotFound,
             Cause::Timeout => Status::ClientTimeout,
@@ -175,14 +180,14 @@ impl Codec for Dubbo {
             }
         };
         let text = format!("{}|{}", failure.cause.code(), failure.text);
-        write_error(out, to.serialization, to.id, status, &text);
+        write_error(out, reply_to.serialization, reply_to.id, status, &text);
     }
 
     fn write_heartbeat(&self, out: &mut Vec<u8>, id: u32) {
         write_heartbeat(out, u64::from(id));
     }
 
-    fn write_heartbeat_answer(&self, out: &mut Vec<u8>, heartbeat: &[u8]) {
+    fn write_heartbeat_response(&self, out: &mut Vec<u8>, heartbeat: &[u8]) {
         if let Ok(diwan_dubbo::Decoded::Frame { frame, .. }) =
             diwan_dubbo::decode(heartbeat, usize::MAX)
         {

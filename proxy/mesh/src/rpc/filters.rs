@@ -5,27 +5,27 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::downstream::follow;
+use super::downstream::apply_route;
 use super::request::FrameRequest;
 use super::{Call, Caller, Codec, Head};
 use crate::config::Listener;
 use crate::failure::{Cause, Failure};
-use crate::filter::{Extension, Mirroring, Progress, Verdict};
+use crate::filter::{ChainProgress, Extension, Mirroring, Verdict};
 use crate::route::Router;
 use crate::wasm::{Side, Stream};
 
 /// A request that is passing through the filters.
-pub(super) struct Filtered {
+pub(super) struct FilteredRequest {
     caller: Rc<Caller>,
     call: Call,
     head: Head,
     listener: Arc<Listener>,
     router: Option<Arc<Router>>,
-    progress: Progress,
+    progress: ChainProgress,
     mirroring: Option<Mirroring>,
 }
 
-impl Filtered {
+impl FilteredRequest {
     pub(super) fn new(
         caller: &Rc<Caller>,
         call: Call,
@@ -39,7 +39,7 @@ impl Filtered {
             head: *head,
             listener: listener.clone(),
             router: router.cloned(),
-            progress: Progress::default(),
+            progress: ChainProgress::default(),
             mirroring: None,
         }
     }
@@ -48,8 +48,8 @@ impl Filtered {
     /// may change it.
     pub(super) fn run(mut self, frame: &[u8]) {
         let now = self.caller.connection.now();
-        match self.advance(frame, now) {
-            None => self.follow(frame, now),
+        match self.advance_filters(frame, now) {
+            None => self.apply_matched_route(frame, now),
             Some(Verdict::Refuse(failure)) => self.call.fail(failure),
             Some(verdict) => drop(tokio::task::spawn_local(
                 self.resume(frame.to_vec(), verdict),
@@ -58,7 +58,7 @@ impl Filtered {
     }
 
     /// Runs filters until one returns a verdict that needs more than bookkeeping.
-    fn advance(&mut self, frame: &[u8], now: Instant) -> Option<Verdict> {
+    fn advance_filters(&mut self, frame: &[u8], now: Instant) -> Option<Verdict> {
         let request = FrameRequest::new(&self.caller, &self.listener, frame, now);
         loop {
             match self
@@ -67,10 +67,10 @@ impl Filtered {
             {
                 Verdict::Extend(Extension::Mirror(mirroring)) => self.mirroring = Some(mirroring),
                 Verdict::Extend(Extension::Outliers(rule)) => {
-                    self.call.extras().outliers = Some(rule)
+                    self.call.extras_mut().outliers = Some(rule)
                 }
                 Verdict::Extend(Extension::Subset(labels, edits)) => {
-                    self.call.extras().labels.extend(labels);
+                    self.call.extras_mut().labels.extend(labels);
                     if !edits.is_empty() {
                         return Some(Verdict::Edit(edits));
                     }
@@ -85,20 +85,24 @@ impl Filtered {
 
     async fn resume(mut self, mut frame: Vec<u8>, mut verdict: Verdict) {
         loop {
-            if let Err(failure) = self.apply(verdict, &mut frame).await {
+            if let Err(failure) = self.apply_verdict(verdict, &mut frame).await {
                 return self.call.fail(failure);
             }
             let now = Instant::now();
-            match self.advance(&frame, now) {
+            match self.advance_filters(&frame, now) {
                 Some(next) => verdict = next,
-                None => return self.follow(&frame, now),
+                None => return self.apply_matched_route(&frame, now),
             }
         }
     }
 
-    async fn apply(&mut self, verdict: Verdict, frame: &mut Vec<u8>) -> Result<(), Failure> {
+    async fn apply_verdict(
+        &mut self,
+        verdict: Verdict,
+        frame: &mut Vec<u8>,
+    ) -> Result<(), Failure> {
         let codec = self.caller.codec;
-        match verdict.settled().await {
+        match verdict.resolve().await {
             Verdict::Refuse(failure) => Err(failure),
             Verdict::Edit(options) if !options.is_empty() => {
                 let mut headers = codec.editable_headers(frame);
@@ -109,7 +113,7 @@ impl Filtered {
                 let request =
                     FrameRequest::new(&self.caller, &self.listener, frame, Instant::now());
                 let stream = self.caller.worker.wasm.open(&plugin, &request)?;
-                self.call.extras().streams.push(stream.clone());
+                self.call.extras_mut().streams.push(stream.clone());
                 let headers = codec.editable_headers(frame);
                 stream
                     .on_headers(Side::Request, headers.into_iter().collect(), true)
@@ -124,9 +128,9 @@ impl Filtered {
         }
     }
 
-    fn follow(self, frame: &[u8], now: Instant) {
+    fn apply_matched_route(self, frame: &[u8], now: Instant) {
         let request = FrameRequest::new(&self.caller, &self.listener, frame, now);
-        follow(
+        apply_route(
             &self.caller,
             self.call,
             &self.head,
@@ -144,17 +148,22 @@ fn replace_headers(
     frame: &mut Vec<u8>,
     headers: &[(String, String)],
 ) -> Result<(), Failure> {
-    let problem = "a filter changed the headers, but they are too large or the serialization is not Hessian 2";
+    let message = "a filter changed the headers, but they are too large or the serialization is not Hessian 2";
     *frame = codec
         .replace_headers(frame, headers)
-        .ok_or(Failure::new(Cause::Internal, problem))?;
+        .ok_or(Failure::new(Cause::Internal, message))?;
     Ok(())
 }
 
 /// Passes a response through the WebAssembly filters of its request, in reverse order.
-pub(super) async fn respond(call: Call, streams: Vec<Rc<Stream>>, mut frame: Vec<u8>, code: u16) {
+pub(super) async fn filter_response(
+    call: Call,
+    streams: Vec<Rc<Stream>>,
+    mut frame: Vec<u8>,
+    code: u16,
+) {
     let Some(codec) = call.caller().map(|caller| caller.codec) else {
-        return call.answer(&frame, code, Instant::now());
+        return call.forward_response(&frame, code, Instant::now());
     };
     for stream in streams.iter().rev() {
         stream.set_upstream(code, None);
@@ -169,10 +178,10 @@ pub(super) async fn respond(call: Call, streams: Vec<Rc<Stream>>, mut frame: Vec
             return call.fail(failure);
         }
         // An error response of Dubbo has no attachments, and passes unchanged.
-        let changed = stream.changed_headers(Side::Response);
-        frame = changed
+        let changed_headers = stream.changed_headers(Side::Response);
+        frame = changed_headers
             .and_then(|headers| codec.replace_headers(&frame, &headers.to_strings()))
             .unwrap_or(frame);
     }
-    call.answer(&frame, code, Instant::now());
+    call.forward_response(&frame, code, Instant::now());
 }

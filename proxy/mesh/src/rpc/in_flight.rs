@@ -5,7 +5,7 @@
 pub(crate) struct InFlight<T> {
     /// Slots, whose number is a power of two.
     slots: Vec<Option<(u32, T)>>,
-    next: u32,
+    next_id: u32,
     len: usize,
 }
 
@@ -16,7 +16,7 @@ impl<T> Default for InFlight<T> {
     fn default() -> Self {
         Self {
             slots: Vec::new(),
-            next: 1,
+            next_id: 1,
             len: 0,
         }
     }
@@ -33,9 +33,9 @@ impl<T> InFlight<T> {
             self.grow();
         }
         loop {
-            let id = self.next;
-            self.next = self.next.wrapping_add(1);
-            let index = self.index(id);
+            let id = self.next_id;
+            self.next_id = self.next_id.wrapping_add(1);
+            let index = self.slot_index(id);
             // Skip an ID whose slot is still occupied by a slow request.
             if self.slots[index].is_none() {
                 self.slots[index] = Some((id, request));
@@ -47,23 +47,23 @@ impl<T> InFlight<T> {
 
     /// Allocates an ID without storing a request.
     pub(crate) fn skip_id(&mut self) -> u32 {
-        let id = self.next;
-        self.next = self.next.wrapping_add(1);
+        let id = self.next_id;
+        self.next_id = self.next_id.wrapping_add(1);
         id
     }
 
     pub(crate) fn get_mut(&mut self, id: u32) -> Option<&mut T> {
-        let index = self.index(id);
+        let index = self.slot_index(id);
         match self.slots.get_mut(index) {
-            Some(Some((own, request))) if *own == id => Some(request),
+            Some(Some((stored_id, request))) if *stored_id == id => Some(request),
             _ => None,
         }
     }
 
     pub(crate) fn remove(&mut self, id: u32) -> Option<T> {
-        let index = self.index(id);
+        let index = self.slot_index(id);
         let slot = self.slots.get_mut(index)?;
-        if slot.as_ref().is_none_or(|(own, _)| *own != id) {
+        if slot.as_ref().is_none_or(|(stored_id, _)| *stored_id != id) {
             return None;
         }
         self.len -= 1;
@@ -75,12 +75,12 @@ impl<T> InFlight<T> {
         self.len = 0;
         let slots = std::mem::take(&mut self.slots);
         let mut requests: Vec<_> = slots.into_iter().flatten().collect();
-        let next = self.next;
-        requests.sort_by_key(|(id, _)| id.wrapping_sub(next));
+        let next_id = self.next_id;
+        requests.sort_by_key(|(id, _)| id.wrapping_sub(next_id));
         requests
     }
 
-    fn index(&self, id: u32) -> usize {
+    fn slot_index(&self, id: u32) -> usize {
         id as usize & self.slots.len().wrapping_sub(1)
     }
 
@@ -90,7 +90,7 @@ impl<T> InFlight<T> {
         self.slots.resize_with(count, || None);
         for (id, request) in old.into_iter().flatten() {
             // IDs that had different slots cannot collide, because the new index uses more bits.
-            let index = self.index(id);
+            let index = self.slot_index(id);
             self.slots[index] = Some((id, request));
         }
     }
@@ -103,9 +103,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_answer_finds_its_request_and_only_once() {
+    fn each_id_returns_its_request_exactly_once() {
         let mut in_flight = InFlight {
-            next: u32::MAX - 50,
+            next_id: u32::MAX - 50,
             ..InFlight::default()
         };
         let mut model = HashMap::new();
@@ -125,15 +125,15 @@ mod tests {
             }
             assert_eq!(in_flight.len, model.len());
         }
-        let mut left: Vec<_> = model.into_values().collect();
-        left.sort_unstable();
+        let mut remaining: Vec<_> = model.into_values().collect();
+        remaining.sort_unstable();
         let drained: Vec<_> = in_flight
             .drain()
             .into_iter()
             .map(|(_, number)| number)
             .collect();
         assert!(in_flight.is_empty());
-        assert_eq!(drained.len(), left.len());
+        assert_eq!(drained.len(), remaining.len());
         assert!(drained.is_sorted(), "the order in which they came");
     }
 }

@@ -10,16 +10,16 @@ mod call;
 mod codec;
 mod downstream;
 mod dubbo;
-mod due;
 mod filters;
 mod in_flight;
+mod pending_responses;
 mod request;
 mod upstream;
 
 pub(crate) use call::{Call, Caller};
 pub(crate) use codec::{Codec, Decoded, FrameKind, Head, ReplyTo};
 pub(crate) use downstream::Downstream;
-pub(crate) use due::{Callers, DueAnswers};
+pub(crate) use pending_responses::{CallerChannels, PendingResponses};
 pub(crate) use upstream::Upstream;
 
 pub(crate) const BOLT: &dyn Codec = &bolt::Bolt { is_v2: false };
@@ -28,6 +28,6 @@ pub(crate) const DUBBO: &dyn Codec = &dubbo::Dubbo;
 pub(crate) const CODECS: [&dyn Codec; 3] = [BOLT, BOLT_V2, DUBBO];
 
 /// Returns the codec with this configuration name.
-pub(crate) fn codec(name: &str) -> Option<&'static dyn Codec> {
+pub(crate) fn codec_by_name(name: &str) -> Option<&'static dyn Codec> {
     CODECS.into_iter().find(|codec| codec.name() == name)
 }

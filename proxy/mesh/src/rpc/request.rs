@@ -14,7 +14,7 @@ pub(crate) struct FrameRequest<'a> {
     pub(super) frame: &'a [u8],
     listener: &'a Listener,
     peer: SocketAddr,
-    moment: Instant,
+    received_at: Instant,
     /// Cached service name, which almost every route reads.
     service: OnceCell<Option<Cow<'a, str>>>,
 }
@@ -24,14 +24,14 @@ impl<'a> FrameRequest<'a> {
         caller: &Caller,
         listener: &'a Listener,
         frame: &'a [u8],
-        moment: Instant,
+        received_at: Instant,
     ) -> Self {
         Self {
             codec: caller.codec,
             frame,
             listener,
             peer: caller.peer(),
-            moment,
+            received_at,
             service: OnceCell::new(),
         }
     }
@@ -60,8 +60,8 @@ impl Request for FrameRequest<'_> {
         self.peer
     }
 
-    fn moment(&self) -> Instant {
-        self.moment
+    fn resumed_at(&self) -> Instant {
+        self.received_at
     }
 
     fn body_bytes(&self) -> u64 {

@@ -9,21 +9,21 @@ use diwan_net::{CloseReason, Connection, Received, Session, Stats};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::Instant;
 
-use super::codec::each_frame;
+use super::codec::for_each_frame;
 use super::in_flight::InFlight;
-use super::{Call, Caller, Codec, DueAnswers, FrameKind, Head};
+use super::{Call, Caller, Codec, FrameKind, Head, PendingResponses};
 use crate::cluster::{Cluster, Host, Permit, Resource};
 use crate::failure::{Cause, Failure};
 use crate::metrics::Upstream as Counter;
-use crate::upgrade::Moving;
+use crate::upgrade::HandoverItem;
 use crate::worker::Worker;
 
 /// Size of a host's unsent output above which its callers are paused, in bytes.
-const WAITING_BYTES_MAX: usize = 4 << 20;
+const UNSENT_BYTES_MAX: usize = 4 << 20;
 /// Maximum total size of the calls queued while connecting, in bytes.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
 /// Number of missed heartbeats after which the connection is considered dead.
-const HEARTBEATS_MAX: u32 = 3;
+const MISSED_HEARTBEATS_MAX: u32 = 3;
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An RPC connection to a host, shared by all callers on this worker.
@@ -38,7 +38,7 @@ pub(crate) struct Upstream {
     /// Callers that are paused until the host catches up.
     paused: RefCell<Vec<Rc<Caller>>>,
     /// Whether the connection closes after its last response.
-    leaving: Cell<bool>,
+    is_draining: Cell<bool>,
 }
 
 enum State {
@@ -69,9 +69,9 @@ impl Upstream {
             }),
             in_flight: RefCell::default(),
             paused: RefCell::default(),
-            leaving: Cell::new(false),
+            is_draining: Cell::new(false),
         });
-        tokio::task::spawn_local(upstream.clone().live());
+        tokio::task::spawn_local(upstream.clone().connect_and_run());
         upstream
     }
 
@@ -81,25 +81,25 @@ impl Upstream {
         }
     }
 
-    fn count(&self, counter: Counter) {
-        self.host.sheet.add(self.worker.index, counter, 1);
+    fn increment(&self, counter: Counter) {
+        self.host.metrics.add(self.worker.index, counter, 1);
     }
 
-    async fn live(self: Rc<Self>) {
+    async fn connect_and_run(self: Rc<Self>) {
         let (host, cluster) = (&self.host, self.cluster.borrow().clone());
-        let Some(_place) = cluster.take(Resource::Connections) else {
-            return self.has_no_connection(&cluster);
+        let Some(_permit) = cluster.try_acquire(Resource::Connections) else {
+            return self.fail_on_connection_limit(&cluster);
         };
         match host.connect(&cluster, &[]).await {
-            Err(reason) => self.refused(&reason),
+            Err(reason) => self.on_connect_failed(&reason),
             Ok(socket) => {
                 let connection = socket.connection().clone();
-                self.connected(&connection);
+                self.on_connected(&connection);
                 let session = UpstreamSession {
                     upstream: self.clone(),
                     connection,
-                    asked: None,
-                    missed: 0,
+                    heartbeat_sent_at: None,
+                    missed_heartbeats: 0,
                 };
                 let reason = socket.run(|_| Box::new(session)).await;
                 tracing::debug!(host = %host.address, %reason, "upstream connection closed");
@@ -107,9 +107,9 @@ impl Upstream {
         }
     }
 
-    fn connected(&self, connection: &Rc<Connection>) {
-        let before = self.state.replace(State::Connected(connection.clone()));
-        let State::Connecting { queue, .. } = before else {
+    fn on_connected(&self, connection: &Rc<Connection>) {
+        let previous_state = self.state.replace(State::Connected(connection.clone()));
+        let State::Connecting { queue, .. } = previous_state else {
             return;
         };
         for (id, frame, _) in queue {
@@ -125,44 +125,44 @@ impl Upstream {
             if is_oneway == Some(true)
                 && let Some(mut call) = self.in_flight.borrow_mut().remove(id)
             {
-                self.call_ended(&mut call, Instant::now());
-                call.sent();
+                self.record_call_end(&mut call, Instant::now());
+                call.finish_oneway();
             }
         }
         self.close_if_done();
     }
 
     /// Handles a failed connect. No request was sent, so all of them can move to another host.
-    fn refused(self: &Rc<Self>, reason: &CloseReason) {
-        let is_news = self.host.avoid();
-        self.worker.forget(self);
+    fn on_connect_failed(self: &Rc<Self>, reason: &CloseReason) {
+        let is_new_failure = self.host.avoid();
+        self.worker.remove_upstream(self);
         let State::Connecting { queue, .. } = self.state.replace(State::Closed) else {
             return;
         };
         let cluster = self.cluster.borrow().clone();
-        let problem = format!("host {}: {reason}", self.host.address);
-        if is_news {
-            tracing::warn!(cluster = %cluster.name, %problem, "failed to connect to an upstream host");
+        let message = format!("host {}: {reason}", self.host.address);
+        if is_new_failure {
+            tracing::warn!(cluster = %cluster.name, %message, "failed to connect to an upstream host");
         }
-        for (id, frame, place) in queue {
-            drop(place);
+        for (id, frame, permit) in queue {
+            drop(permit);
             let call = self.in_flight.borrow_mut().remove(id);
             if let Some(mut call) = call {
-                self.call_ended(&mut call, Instant::now());
-                call.attempt_ended(&self.worker, &cluster, &self.host, Cause::NoHost.code());
-                call.send_to_next(&self.worker, self.codec, &cluster, &frame, &problem);
+                self.record_call_end(&mut call, Instant::now());
+                call.record_attempt(&self.worker, &cluster, &self.host, Cause::NoHost.code());
+                call.send_to_next_host(&self.worker, self.codec, &cluster, &frame, &message);
             }
         }
     }
 
     /// Fails the queued calls because the cluster has reached its connection limit.
-    fn has_no_connection(self: &Rc<Self>, cluster: &Cluster) {
-        self.worker.forget(self);
+    fn fail_on_connection_limit(self: &Rc<Self>, cluster: &Cluster) {
+        self.worker.remove_upstream(self);
         self.state.replace(State::Closed);
         let calls = self.in_flight.borrow_mut().drain();
         for (_, mut call) in calls {
-            self.call_ended(&mut call, Instant::now());
-            self.count(Counter::RequestPendingOverflow);
+            self.record_call_end(&mut call, Instant::now());
+            self.increment(Counter::RequestPendingOverflow);
             let text = format!(
                 "{}: cluster {} has reached its limit of connections",
                 call.service, cluster.name
@@ -174,30 +174,30 @@ impl Upstream {
     /// Sends a request, or queues it until the connection is established.
     pub(crate) fn send(self: &Rc<Self>, call: Call, frame: &[u8]) {
         let state = &mut *self.state.borrow_mut();
-        let waits = match state {
+        let pending_permit = match state {
             State::Connecting { bytes, .. } if *bytes <= QUEUE_BYTES_MAX => {
-                self.cluster.borrow().take(Resource::PendingRequests)
+                self.cluster.borrow().try_acquire(Resource::PendingRequests)
             }
             _ => None,
         };
-        if matches!(state, State::Connecting { .. }) && waits.is_none() {
-            self.count(Counter::RequestPendingOverflow);
+        if matches!(state, State::Connecting { .. }) && pending_permit.is_none() {
+            self.increment(Counter::RequestPendingOverflow);
             let text = format!(
                 "{}: too many requests are waiting for a connection to {}",
                 call.service, self.host.address
             );
             return call.fail(Failure::new(Cause::Overflow, text));
         }
-        self.count(Counter::RequestTotal);
+        self.increment(Counter::RequestTotal);
         let is_oneway = call.is_oneway();
         let caller = call.caller().cloned();
         let id = if is_oneway && matches!(state, State::Connected(_)) {
-            call.sent();
+            call.finish_oneway();
             self.in_flight.borrow_mut().skip_id()
         } else {
-            self.count(Counter::RequestActive);
+            self.increment(Counter::RequestActive);
             if self.cluster.borrow().counts_requests() {
-                self.host.began();
+                self.host.request_started();
             }
             let deadline = call.deadline();
             let mut in_flight = self.in_flight.borrow_mut();
@@ -216,7 +216,7 @@ impl Upstream {
         match state {
             State::Connected(connection) => {
                 connection.write(|outbox| append(outbox.buffer()));
-                if connection.outbox_bytes() > WAITING_BYTES_MAX
+                if connection.outbox_bytes() > UNSENT_BYTES_MAX
                     && let Some(caller) = caller
                 {
                     caller.pause();
@@ -227,7 +227,7 @@ impl Upstream {
                 let mut frame = Vec::new();
                 append(&mut frame);
                 *bytes += frame.len();
-                queue.extend(waits.map(|place| (id, frame, place)));
+                queue.extend(pending_permit.map(|permit| (id, frame, permit)));
             }
             // Unreachable, because the worker removes an upstream before it is closed.
             State::Closed => {}
@@ -235,58 +235,60 @@ impl Upstream {
     }
 
     /// Cancels the timer and updates the metrics of a call that has left this connection.
-    fn call_ended(&self, call: &mut Call, now: Instant) {
+    fn record_call_end(&self, call: &mut Call, now: Instant) {
         if let Some(timer) = call.timer.take() {
             self.worker.timers.cancel(timer);
         }
-        let took = now.saturating_duration_since(call.began());
+        let elapsed = now.saturating_duration_since(call.started_at());
         self.host
-            .sheet
+            .metrics
             .sub(self.worker.index, Counter::RequestActive);
-        self.host.sheet.took(self.worker.index, took);
+        self.host
+            .metrics
+            .record_duration(self.worker.index, elapsed);
         if self.cluster.borrow().counts_requests() {
-            self.host.ended(took);
+            self.host.request_finished(elapsed);
         }
     }
 
-    fn response(&self, head: &Head, frame: &[u8], now: Instant, connection: &Connection) {
+    fn handle_response(&self, head: &Head, frame: &[u8], now: Instant, connection: &Connection) {
         let id = u32::try_from(head.reply_to.id).ok();
         let call = id.and_then(|id| self.in_flight.borrow_mut().remove(id));
         let Some(mut call) = call else {
             return Stats::add(&connection.stats().responses_unknown, 1);
         };
-        self.call_ended(&mut call, now);
-        call.attempt_ended(&self.worker, &self.cluster.borrow(), &self.host, head.code);
-        self.count(match head.code {
+        self.record_call_end(&mut call, now);
+        call.record_attempt(&self.worker, &self.cluster.borrow(), &self.host, head.code);
+        self.increment(match head.code {
             200..=499 => Counter::ResponseSuccess,
             _ => Counter::ResponseFailed,
         });
-        if call.may_be_sent_again() {
+        if call.has_retry_state() {
             let cluster = self.cluster.borrow().clone();
-            let problem = "the host returned an error";
-            match call.send_again(
+            let message = "the host returned an error";
+            match call.retry_if_allowed(
                 &self.worker,
                 self.codec,
                 &cluster,
                 Cause::Status(head.code),
-                problem,
+                message,
             ) {
-                Some(back) => call = back,
+                Some(not_retried) => call = not_retried,
                 None => return,
             }
         }
-        call.answer(frame, head.code, now);
+        call.forward_response(frame, head.code, now);
     }
 
     /// Retries or fails a call that received no response on this connection.
-    fn give_up(&self, mut call: Call, cause: Cause, problem: &str) {
-        self.call_ended(&mut call, Instant::now());
+    fn retry_or_fail(&self, mut call: Call, cause: Cause, message: &str) {
+        self.record_call_end(&mut call, Instant::now());
         let cluster = self.cluster.borrow().clone();
-        call.attempt_ended(&self.worker, &cluster, &self.host, cause.code());
-        let problem = format!("host {}: {problem}", self.host.address);
-        let call = call.send_again(&self.worker, self.codec, &cluster, cause, &problem);
+        call.record_attempt(&self.worker, &cluster, &self.host, cause.code());
+        let message = format!("host {}: {message}", self.host.address);
+        let call = call.retry_if_allowed(&self.worker, self.codec, &cluster, cause, &message);
         if let Some(call) = call {
-            let text = format!("{}: cluster {}, {problem}", call.service, cluster.name);
+            let text = format!("{}: cluster {}, {message}", call.service, cluster.name);
             call.fail(Failure::new(cause, text));
         }
     }
@@ -295,59 +297,61 @@ impl Upstream {
     pub(crate) fn time_out(&self, id: u32) {
         let call = self.in_flight.borrow_mut().remove(id);
         if let Some(call) = call {
-            self.count(Counter::RequestTimeout);
-            let problem = format!("no response within {:?}", call.timeout);
-            self.give_up(call, Cause::Timeout, &problem);
+            self.increment(Counter::RequestTimeout);
+            let message = format!("no response within {:?}", call.timeout);
+            self.retry_or_fail(call, Cause::Timeout, &message);
             self.close_if_done();
         }
     }
 
     /// Hands this connection over to the new process, which forwards the responses to the callers
     /// that it has taken over. All other calls fail with an error.
-    pub(crate) async fn move_calls(self: Rc<Self>, to: Sender<Moving>) {
-        self.worker.forget(&self);
-        let (one, mut released) = unbounded_channel();
+    pub(crate) async fn hand_over_calls(self: Rc<Self>, handover: Sender<HandoverItem>) {
+        self.worker.remove_upstream(&self);
+        let (release_sender, mut released) = unbounded_channel();
         if self.host.client_tls().is_none()
             && let State::Connected(connection) = &*self.state.borrow()
         {
-            connection.release_to(one);
+            connection.release_to(release_sender);
         } else {
-            drop(one);
+            drop(release_sender);
         }
         let connection = released.recv().await;
         let now = Instant::now();
         let calls = self.in_flight.borrow_mut().drain();
-        let due = calls.iter().filter_map(|(id, call)| call.due(*id, now));
-        let due = due.collect();
+        let pending = calls
+            .iter()
+            .filter_map(|(id, call)| call.to_pending_response(*id, now));
+        let pending = pending.collect();
         // Send the pending calls before completing them, so that the new process has them before it
         // sees the end of their response channels.
-        let is_elsewhere = connection.is_some_and(|connection| {
-            let due = DueAnswers {
+        let is_handed_over = connection.is_some_and(|connection| {
+            let pending = PendingResponses {
                 codec: self.codec,
-                calls: due,
+                calls: pending,
                 connection,
             };
-            to.send(Moving::Answers(due)).is_ok()
+            handover.send(HandoverItem::Answers(pending)).is_ok()
         });
         for (_, mut call) in calls {
-            if is_elsewhere && call.caller().is_some_and(|caller| caller.is_elsewhere()) {
-                self.call_ended(&mut call, now);
-                call.moved();
+            if is_handed_over && call.caller().is_some_and(|caller| caller.is_handed_over()) {
+                self.record_call_end(&mut call, now);
+                call.finish_handed_over();
             } else {
-                let problem = "no response arrived before the proxy was replaced";
-                self.give_up(call, Cause::Timeout, problem);
+                let message = "no response arrived before the proxy was replaced";
+                self.retry_or_fail(call, Cause::Timeout, message);
             }
         }
     }
 
     /// Stops accepting requests and closes the connection after the last response.
-    pub(crate) fn leave(&self) {
-        self.leaving.set(true);
+    pub(crate) fn close_when_idle(&self) {
+        self.is_draining.set(true);
         self.close_if_done();
     }
 
     fn close_if_done(&self) {
-        if self.leaving.get()
+        if self.is_draining.get()
             && self.in_flight.borrow().is_empty()
             && let State::Connected(connection) = &*self.state.borrow()
         {
@@ -367,27 +371,27 @@ struct UpstreamSession {
     upstream: Rc<Upstream>,
     connection: Rc<Connection>,
     /// Time at which the outstanding heartbeat was sent.
-    asked: Option<Instant>,
-    missed: u32,
+    heartbeat_sent_at: Option<Instant>,
+    missed_heartbeats: u32,
 }
 
 impl UpstreamSession {
-    fn frame(&mut self, head: &Head, frame: &[u8]) {
+    fn handle_frame(&mut self, head: &Head, frame: &[u8]) {
         let upstream = &self.upstream;
         match head.kind {
             FrameKind::Response => {
-                upstream.response(head, frame, self.connection.now(), &self.connection);
+                upstream.handle_response(head, frame, self.connection.now(), &self.connection);
             }
             FrameKind::Heartbeat => self.connection.write(|outbox| {
                 upstream
                     .codec
-                    .write_heartbeat_answer(outbox.buffer(), frame);
+                    .write_heartbeat_response(outbox.buffer(), frame);
             }),
             FrameKind::GoAway => {
-                upstream.count(Counter::ConnectionCloseNotify);
+                upstream.increment(Counter::ConnectionCloseNotify);
                 upstream.host.avoid();
-                upstream.worker.forget(upstream);
-                upstream.leave();
+                upstream.worker.remove_upstream(upstream);
+                upstream.close_when_idle();
             }
             FrameKind::Request => {
                 // The connection is shared, so the intended caller cannot be determined.
@@ -407,18 +411,18 @@ impl UpstreamSession {
 impl Session for UpstreamSession {
     fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason> {
         let (codec, connection) = (self.upstream.codec, self.connection.clone());
-        let outcome = each_frame(
+        let outcome = for_each_frame(
             codec,
             connection.stats(),
             input,
             |head, frame| match frame {
-                Ok(frame) => self.frame(head, frame),
+                Ok(frame) => self.handle_frame(head, frame),
                 Err(bytes) => {
                     let id = u32::try_from(head.reply_to.id).ok();
                     let call = id.and_then(|id| self.upstream.in_flight.borrow_mut().remove(id));
                     if let Some(call) = call {
-                        let problem = format!("the response of {bytes} bytes is too large");
-                        self.upstream.give_up(call, Cause::Codec, &problem);
+                        let message = format!("the response of {bytes} bytes is too large");
+                        self.upstream.retry_or_fail(call, Cause::Codec, &message);
                     }
                 }
             },
@@ -430,15 +434,15 @@ impl Session for UpstreamSession {
     fn poll(&mut self, _: &mut Context<'_>, now: Instant) -> Result<Option<Instant>, CloseReason> {
         let interval = self.upstream.codec.heartbeat_interval();
         let last_read = self.connection.last_read();
-        if let Some(asked) = self.asked {
-            if last_read > asked {
-                (self.asked, self.missed) = (None, 0);
-            } else if now < asked + HEARTBEAT_TIMEOUT {
-                return Ok(Some(asked + HEARTBEAT_TIMEOUT));
+        if let Some(heartbeat_sent_at) = self.heartbeat_sent_at {
+            if last_read > heartbeat_sent_at {
+                (self.heartbeat_sent_at, self.missed_heartbeats) = (None, 0);
+            } else if now < heartbeat_sent_at + HEARTBEAT_TIMEOUT {
+                return Ok(Some(heartbeat_sent_at + HEARTBEAT_TIMEOUT));
             } else {
-                self.missed += 1;
-                if self.missed == HEARTBEATS_MAX {
-                    return Err(CloseReason::Heartbeat(self.missed));
+                self.missed_heartbeats += 1;
+                if self.missed_heartbeats == MISSED_HEARTBEATS_MAX {
+                    return Err(CloseReason::Heartbeat(self.missed_heartbeats));
                 }
             }
         } else if now < last_read + interval {
@@ -447,39 +451,39 @@ impl Session for UpstreamSession {
         let id = self.upstream.in_flight.borrow_mut().skip_id();
         self.connection
             .write(|outbox| self.upstream.codec.write_heartbeat(outbox.buffer(), id));
-        self.asked = Some(now);
+        self.heartbeat_sent_at = Some(now);
         Ok(Some(now + HEARTBEAT_TIMEOUT))
     }
 
-    fn written(&mut self, left: usize) {
-        if left <= WAITING_BYTES_MAX / 2 {
+    fn written(&mut self, unsent_bytes: usize) {
+        if unsent_bytes <= UNSENT_BYTES_MAX / 2 {
             self.upstream.resume_callers();
         }
     }
 
     fn closed(&mut self, reason: &CloseReason) {
         let upstream = &self.upstream;
-        upstream.worker.forget(upstream);
+        upstream.worker.remove_upstream(upstream);
         upstream.state.replace(State::Closed);
         upstream.resume_callers();
         if matches!(reason, CloseReason::Released) {
             return;
         }
         let calls = upstream.in_flight.borrow_mut().drain();
-        let by_host = matches!(
+        let closed_by_host = matches!(
             reason,
             CloseReason::Peer | CloseReason::PeerInFrame { .. } | CloseReason::Io(_)
         );
-        upstream.count(match (by_host, calls.is_empty()) {
+        upstream.increment(match (closed_by_host, calls.is_empty()) {
             (true, true) => Counter::ConnectionRemoteClose,
             (true, false) => Counter::RemoteCloseWithActive,
             (false, true) => Counter::ConnectionLocalClose,
             (false, false) => Counter::LocalCloseWithActive,
         });
-        let problem = format!("the connection was lost before the response arrived: {reason}");
+        let message = format!("the connection was lost before the response arrived: {reason}");
         for (_, call) in calls {
-            upstream.count(Counter::RequestRemoteReset);
-            upstream.give_up(call, Cause::Lost, &problem);
+            upstream.increment(Counter::RequestRemoteReset);
+            upstream.retry_or_fail(call, Cause::Lost, &message);
         }
     }
 }

@@ -4,7 +4,7 @@
 use prost_reflect::{Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::{Value as Json, json};
 
-use super::{Template, invalid};
+use super::{Template, invalid_request};
 use crate::failure::Failure;
 
 /// One combination of HTTP method and path at which a gRPC method is reachable.
@@ -30,7 +30,7 @@ impl Binding {
     }
 
     /// Returns the bindings in a method's annotation. The error is an invalid path template.
-    pub(super) fn annotated(method: &MethodDescriptor) -> Result<Vec<Self>, String> {
+    pub(super) fn from_annotation(method: &MethodDescriptor) -> Result<Vec<Self>, String> {
         let extension = method
             .parent_pool()
             .get_extension_by_name("google.api.http");
@@ -42,10 +42,10 @@ impl Binding {
             .into_iter()
             .chain(rule["additionalBindings"].as_array().into_iter().flatten());
         let bindings = rules.filter_map(|rule| {
-            let usual = ["get", "put", "post", "delete", "patch"]
+            let standard_verb = ["get", "put", "post", "delete", "patch"]
                 .into_iter()
                 .find_map(|verb| Some((verb, rule[verb].as_str()?)));
-            let (verb, template) = usual.or_else(|| {
+            let (verb, template) = standard_verb.or_else(|| {
                 rule["custom"]["kind"]
                     .as_str()
                     .zip(rule["custom"]["path"].as_str())
@@ -62,7 +62,7 @@ impl Binding {
     }
 
     /// Returns a request message in JSON, from its body, the query and the path.
-    pub(super) fn message(
+    pub(super) fn build_message(
         &self,
         body: Option<Json>,
         variables: &[(&str, String)],
@@ -71,16 +71,16 @@ impl Binding {
         let (input, mut message) = (self.method.input(), json!({}));
         match (self.body.as_deref(), body) {
             (Some("*"), Some(body)) => message = body,
-            (Some(field), Some(body)) => set(&mut message, &input, field, body)?,
+            (Some(field), Some(body)) => set_field(&mut message, &input, field, body)?,
             _ => {}
         }
         for (name, value) in
             form_urlencoded::parse(query.as_bytes()).filter(|_| self.body.as_deref() != Some("*"))
         {
-            set(&mut message, &input, &name, value.into())?;
+            set_field(&mut message, &input, &name, value.into())?;
         }
         for (name, value) in variables {
-            set(&mut message, &input, name, value.as_str().into())?;
+            set_field(&mut message, &input, name, value.as_str().into())?;
         }
         Ok(message)
     }
@@ -114,7 +114,7 @@ fn to_camel_case(text: &str) -> String {
 
 /// Sets the field with a dotted name. An unknown name is ignored, because a query may have
 /// parameters for filters, such as a token.
-fn set(
+fn set_field(
     mut target: &mut Json,
     message: &MessageDescriptor,
     name: &str,
@@ -139,14 +139,14 @@ fn set(
         }
         let object = target
             .as_object_mut()
-            .ok_or_else(|| invalid(format!("{name} is not inside an object")))?;
+            .ok_or_else(|| invalid_request(format!("{name} is not inside an object")))?;
         // JSON may spell a field in two ways. Only one may remain, so that the body cannot override the path.
-        let other = (field.name() != field.json_name())
+        let by_proto_name = (field.name() != field.json_name())
             .then(|| object.remove(field.name()))
             .flatten();
         target = object
             .entry(field.json_name())
-            .or_insert(other.unwrap_or_default());
+            .or_insert(by_proto_name.unwrap_or_default());
     }
 
     if let Some(converted) = value.as_str().and_then(|text| convert_text(&kind, text)) {

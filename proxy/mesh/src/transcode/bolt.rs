@@ -4,22 +4,22 @@ use diwan_bolt::{Decoded, Frame, FrameWriter, Head, HeaderMap, Kind, write_entry
 use diwan_hessian::{Decoder, Encode as _, Encoder, Limits};
 use diwan_sofarpc::{CallResult, RequestHead as CallHead, names, read_response, write_request};
 
-use super::java::{Invocation, Returned};
-use super::{Transcoded, invalid, undecodable};
+use super::java::{CallOutcome, Invocation};
+use super::{Transcoded, invalid_request, undecodable_response};
 use crate::failure::Failure;
 use crate::headers::is_valid_field;
 use crate::http::{Body, RequestHead, Response};
 use crate::rpc::BOLT;
 
-fn frame_of(bytes: &[u8]) -> Result<Frame<'_>, Failure> {
-    match diwan_bolt::decode(bytes, usize::MAX).map_err(undecodable)? {
+fn decode_frame(bytes: &[u8]) -> Result<Frame<'_>, Failure> {
+    match diwan_bolt::decode(bytes, usize::MAX).map_err(undecodable_response)? {
         Decoded::Frame { frame, .. } => Ok(frame),
-        _ => Err(undecodable("the frame is incomplete")),
+        _ => Err(undecodable_response("the frame is incomplete")),
     }
 }
 
 /// Wraps an HTTP request in a frame, as `http2bolt_simple` does. Header names become lower case.
-pub(super) fn raw_request(
+pub(super) fn encode_raw_request(
     head: &RequestHead,
     body: &[u8],
     timeout_ms: i32,
@@ -37,7 +37,7 @@ pub(super) fn raw_request(
             .for_each(|(name, value)| write_entry(out, &name.to_ascii_lowercase(), value))
     });
     writer.content().extend_from_slice(body);
-    writer.finish().map_err(invalid)?;
+    writer.finish().map_err(invalid_request)?;
     Ok(Transcoded::Call {
         codec: BOLT,
         service: head
@@ -50,8 +50,8 @@ pub(super) fn raw_request(
     })
 }
 
-pub(super) fn raw_response(bytes: &[u8]) -> Result<Response, Failure> {
-    let frame = frame_of(bytes)?;
+pub(super) fn decode_raw_response(bytes: &[u8]) -> Result<Response, Failure> {
+    let frame = decode_frame(bytes)?;
     let headers = HeaderMap::new(frame.header).raw().map_while(Result::ok);
     Ok(Response {
         status: if frame.head.kind == (Kind::Response { status: 0 }) {
@@ -68,7 +68,7 @@ pub(super) fn raw_response(bytes: &[u8]) -> Result<Response, Failure> {
 }
 
 /// Writes a SOFARPC request.
-pub(super) fn request(call: &Invocation<'_>) -> Result<Transcoded, Failure> {
+pub(super) fn encode_request(call: &Invocation<'_>) -> Result<Transcoded, Failure> {
     let service = call.method.service.clone();
     let head = CallHead {
         service: &service,
@@ -93,7 +93,7 @@ pub(super) fn request(call: &Invocation<'_>) -> Result<Transcoded, Failure> {
         arguments,
         None,
     )
-    .map_err(invalid)?;
+    .map_err(invalid_request)?;
     Ok(Transcoded::Call {
         codec: BOLT,
         service,
@@ -102,21 +102,21 @@ pub(super) fn request(call: &Invocation<'_>) -> Result<Transcoded, Failure> {
     })
 }
 
-pub(super) fn response(bytes: &[u8]) -> Result<Returned<'_>, Failure> {
+pub(super) fn decode_response(bytes: &[u8]) -> Result<CallOutcome<'_>, Failure> {
     let not_hessian = |_| Err(diwan_sofarpc::Error::Missing("Hessian content"));
     Ok(
         match read_response(
-            &frame_of(bytes)?,
+            &decode_frame(bytes)?,
             Limits::default(),
             Decoder::get,
             Decoder::get,
             not_hessian,
         )
-        .map_err(undecodable)?
+        .map_err(undecodable_response)?
         {
-            CallResult::Value(value) => Returned::Value(value),
-            CallResult::Exception(thrown) => Returned::Exception(thrown),
-            CallResult::Error(message) => Returned::Error(502, message),
+            CallResult::Value(value) => CallOutcome::Value(value),
+            CallResult::Exception(exception) => CallOutcome::Exception(exception),
+            CallResult::Error(message) => CallOutcome::Error(502, message),
             CallResult::Failure { status, message } => {
                 let code = match status {
                     4 => 503,
@@ -125,7 +125,7 @@ pub(super) fn response(bytes: &[u8]) -> Result<Returned<'_>, Failure> {
                     18 => 400,
                     _ => 502,
                 };
-                Returned::Error(
+                CallOutcome::Error(
                     code,
                     message.unwrap_or_else(|| format!("Bolt status {status}")),
                 )

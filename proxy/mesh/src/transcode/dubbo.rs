@@ -1,17 +1,17 @@
 //! The Dubbo frames of transcoded requests.
 
 use diwan_dubbo::{
-    Decoded, Kind, NO_VERSION, RequestHead, ResultKind, Status, descriptor, read_result,
+    Decoded, Kind, NO_VERSION, RequestHead, ResultKind, Status, jvm_descriptor, read_result,
     write_invocation,
 };
 use diwan_hessian::{Decoder, Dialect, Encode as _, Encoder, Limits};
 
-use super::java::{Invocation, Returned};
-use super::{Transcoded, undecodable};
+use super::java::{CallOutcome, Invocation};
+use super::{Transcoded, undecodable_response};
 use crate::failure::Failure;
 use crate::rpc::DUBBO;
 
-pub(super) fn request(call: &Invocation<'_>) -> Transcoded {
+pub(super) fn encode_request(call: &Invocation<'_>) -> Transcoded {
     let method = call.method;
     let version = method.version.as_deref().unwrap_or(NO_VERSION);
     let head = RequestHead {
@@ -20,7 +20,7 @@ pub(super) fn request(call: &Invocation<'_>) -> Transcoded {
         version: version.into(),
         method: method.name.as_str().into(),
     };
-    let descriptor = descriptor(call.arguments.iter().map(|(_, class)| class.as_str()));
+    let descriptor = jvm_descriptor(call.arguments.iter().map(|(_, class)| class.as_str()));
     let arguments = |encoder: &mut Encoder<'_>| {
         encoder.adapt_time_classes();
         call.arguments
@@ -28,7 +28,7 @@ pub(super) fn request(call: &Invocation<'_>) -> Transcoded {
             .for_each(|(value, _)| value.encode(encoder))
     };
     let timeout = call.timeout_ms.to_string();
-    let own = [
+    let standard = [
         ("path", &*method.service),
         ("interface", &method.service),
         ("version", version),
@@ -39,7 +39,7 @@ pub(super) fn request(call: &Invocation<'_>) -> Transcoded {
         .iter()
         .map(|(key, value)| (key.as_str(), value.as_str()));
     let attachments = forwarded
-        .chain(own)
+        .chain(standard)
         .chain(method.group.as_deref().map(|group| ("group", group)));
     let mut frame = Vec::new();
     write_invocation(
@@ -58,19 +58,21 @@ pub(super) fn request(call: &Invocation<'_>) -> Transcoded {
     }
 }
 
-pub(super) fn response(bytes: &[u8]) -> Result<Returned<'_>, Failure> {
+pub(super) fn decode_response(bytes: &[u8]) -> Result<CallOutcome<'_>, Failure> {
     let Decoded::Frame { frame, .. } =
-        diwan_dubbo::decode(bytes, usize::MAX).map_err(undecodable)?
+        diwan_dubbo::decode(bytes, usize::MAX).map_err(undecodable_response)?
     else {
-        return Err(undecodable("the frame is incomplete"));
+        return Err(undecodable_response("the frame is incomplete"));
     };
     let decoder = |bytes| Decoder::with(bytes, Some(Dialect::Final), Limits::default());
     let returned = match frame.head.kind {
         Kind::Response { status } if status == Status::Ok as u8 => {
             read_result(frame.body, Limits::default(), |_, _| {}).and_then(|result| {
                 match result.kind {
-                    ResultKind::Exception => decoder(result.value).get().map(Returned::Exception),
-                    ResultKind::Value => decoder(result.value).get().map(Returned::Value),
+                    ResultKind::Exception => {
+                        decoder(result.value).get().map(CallOutcome::Exception)
+                    }
+                    ResultKind::Value => decoder(result.value).get().map(CallOutcome::Value),
                 }
             })
         }
@@ -83,8 +85,8 @@ pub(super) fn response(bytes: &[u8]) -> Result<Returned<'_>, Failure> {
             };
             decoder(frame.body)
                 .str()
-                .map(|message| Returned::Error(code, message.unwrap_or_default().into_owned()))
+                .map(|message| CallOutcome::Error(code, message.unwrap_or_default().into_owned()))
         }
     };
-    returned.map_err(undecodable)
+    returned.map_err(undecodable_response)
 }

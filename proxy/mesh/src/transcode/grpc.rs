@@ -13,29 +13,32 @@ use serde_json::{Value as Json, json};
 
 use super::binding::{Binding, native_path};
 use super::template::split_verb;
-use super::{JSON, MESSAGE_BYTES_MAX, Transcoded, invalid, json_response, parse_json, undecodable};
+use super::{
+    JSON, MESSAGE_BYTES_MAX, Transcoded, invalid_request, json_response, parse_json,
+    undecodable_response,
+};
 use crate::config::{HttpVersion, Section, read_file};
 use crate::failure::{Cause, Failure};
 use crate::headers::Headers;
-use crate::http::{Body, Chunk, Next, RequestHead, Response, Source, grpc};
+use crate::http::{Body, BodySource, Chunk, NextChunk, RequestHead, Response, grpc};
 use crate::request::Request;
 
 /// A gRPC message starts with a compression flag and a 32-bit length.
 const PREFIX_BYTES: usize = 5;
 
 #[derive(Debug)]
-pub(crate) struct Gateway {
+pub(crate) struct GrpcGateway {
     /// The bindings in their order of precedence.
     bindings: Vec<Binding>,
 }
 
 /// A binding with the values of its path's variables.
-type Selected<'a> = (&'a Binding, Vec<(&'a str, String)>);
+type SelectedBinding<'a> = (&'a Binding, Vec<(&'a str, String)>);
 
-impl Gateway {
+impl GrpcGateway {
     pub(super) fn read(section: &Section<'_>) -> Option<Self> {
-        let file = section.required("descriptor_set")?;
-        let fail = |problem: String| section.error("descriptor_set", format!("{file}: {problem}"));
+        let file = section.required_text("descriptor_set")?;
+        let fail = |reason: String| section.error("descriptor_set", format!("{file}: {reason}"));
         let bytes = read_file(file)
             .map_err(|error| fail(error.to_string()))
             .ok()?;
@@ -63,7 +66,7 @@ impl Gateway {
             .filter(|service| names.is_empty() || names.contains(&service.full_name()))
         {
             for method in service.methods() {
-                let annotated = Binding::annotated(&method)
+                let annotated = Binding::from_annotation(&method)
                     .map_err(|template| fail(format!("invalid path template {template:?}")))
                     .ok()?;
                 if implicit_paths == "all"
@@ -76,11 +79,11 @@ impl Gateway {
         }
 
         bindings.sort_by_key(|binding| binding.http_method == "*");
-        bindings.sort_by(|one, other| one.path.precedence(&other.path));
+        bindings.sort_by(|left, right| left.path.cmp_precedence(&right.path));
         Some(Self { bindings })
     }
 
-    fn select(&self, http_method: &str, path: &str) -> Option<Selected<'_>> {
+    fn select_binding(&self, http_method: &str, path: &str) -> Option<SelectedBinding<'_>> {
         // A colon is part of a variable unless some template has the word after it as its verb.
         let is_verb = |verb: &str| {
             self.bindings
@@ -97,7 +100,7 @@ impl Gateway {
             .filter(|binding| {
                 binding.path.verb == verb && [http_method, "*"].contains(&&*binding.http_method)
             })
-            .find_map(|binding| Some((binding, binding.path.capture(&parts)?)))
+            .find_map(|binding| Some((binding, binding.path.capture_variables(&parts)?)))
     }
 
     /// Rejects a call at `/SERVICE/METHOD` that needs no token there, but would at an annotated path.
@@ -118,16 +121,16 @@ impl Gateway {
             .bindings
             .iter()
             .filter(|binding| is_called(&binding.method));
-        if bindings.any(|binding| listener.guards(&binding.path.example()))
-            && !listener.guards(path)
+        if bindings.any(|binding| listener.requires_credentials(&binding.path.example_path()))
+            && !listener.requires_credentials(path)
         {
-            let problem = "the method needs a token at its annotated path, but no rule of jwt_authn requires one at this path";
-            return Err(Failure::new(Cause::Denied, problem).within(request.target()));
+            let reason = "the method needs a token at its annotated path, but no rule of jwt_authn requires one at this path";
+            return Err(Failure::new(Cause::Denied, reason).with_context(request.target()));
         }
         Ok(())
     }
 
-    pub(super) fn request(
+    pub(super) fn convert_request(
         &self,
         original: &RequestHead,
         body: &[u8],
@@ -137,8 +140,9 @@ impl Gateway {
             .target
             .split_once('?')
             .unwrap_or((&original.target, ""));
-        let (binding, variables) =
-            self.select(original.method.as_str(), path).ok_or_else(|| {
+        let (binding, variables) = self
+            .select_binding(original.method.as_str(), path)
+            .ok_or_else(|| {
                 Failure::new(
                     Cause::NoRoute,
                     format!("no method is bound to {} {path}", original.method),
@@ -157,10 +161,10 @@ impl Gateway {
         for body in bodies {
             let encoded = DynamicMessage::deserialize_with_options(
                 method.input(),
-                binding.message(body, &variables, query)?,
+                binding.build_message(body, &variables, query)?,
                 &options,
             )
-            .map_err(invalid)?
+            .map_err(invalid_request)?
             .encode_to_vec();
             message.extend([&[0][..], &(encoded.len() as u32).to_be_bytes(), &encoded].concat());
             if message.len() > MESSAGE_BYTES_MAX {
@@ -171,7 +175,7 @@ impl Gateway {
             }
         }
         let mut head = RequestHead::new(Method::POST, native_path(&method), HttpVersion::Two);
-        head.headers = metadata(&original.headers);
+        head.headers = metadata_headers(&original.headers);
         head.headers.push("content-type", "application/grpc");
         head.headers.set("te", "trailers");
         if !method.is_server_streaming() {
@@ -188,10 +192,10 @@ impl Gateway {
 }
 
 /// Returns the headers that do not describe the encoding of a message.
-fn metadata(headers: &Headers) -> Headers {
+fn metadata_headers(headers: &Headers) -> Headers {
     let starts_with = |name: &[u8], start: &str| {
         name.get(..start.len())
-            .is_some_and(|own| own.eq_ignore_ascii_case(start.as_bytes()))
+            .is_some_and(|prefix| prefix.eq_ignore_ascii_case(start.as_bytes()))
     };
     headers
         .iter()
@@ -204,16 +208,19 @@ fn metadata(headers: &Headers) -> Headers {
 }
 
 /// Converts a response. A server stream becomes a JSON array that grows as messages arrive.
-pub(crate) async fn response(
+pub(crate) async fn convert_response(
     method: MethodDescriptor,
     response: Response,
 ) -> Result<Response, Failure> {
     if response.status != 200 {
-        return Err(undecodable(format!("HTTP status {}", response.status)));
+        return Err(undecodable_response(format!(
+            "HTTP status {}",
+            response.status
+        )));
     }
-    let mut headers = metadata(&response.headers);
+    let mut headers = metadata_headers(&response.headers);
     headers.push("content-type", JSON);
-    let mut messages = Messages {
+    let mut messages = MessageReader {
         body: response.body,
         descriptor: method.output(),
         input: BytesMut::new(),
@@ -223,7 +230,7 @@ pub(crate) async fn response(
     let first = poll_fn(|cx| messages.poll_message(cx)).await?;
     let body = match first {
         Some(first) if method.is_server_streaming() => {
-            let array = JsonArray {
+            let array = JsonArrayStream {
                 messages,
                 first: Some(first),
             };
@@ -234,11 +241,17 @@ pub(crate) async fn response(
                 body: Body::streaming(array, None),
             });
         }
-        Some(only) if poll_fn(|cx| messages.poll_message(cx)).await?.is_none() => Some(only),
-        Some(_) => return Err(undecodable("a unary method returned several messages")),
+        Some(only_message) if poll_fn(|cx| messages.poll_message(cx)).await?.is_none() => {
+            Some(only_message)
+        }
+        Some(_) => {
+            return Err(undecodable_response(
+                "a unary method returned several messages",
+            ));
+        }
         None => method.is_server_streaming().then(|| "[]".to_owned()),
     };
-    match (messages.error(), body) {
+    match (messages.call_error(), body) {
         (Some((status, error)), _) => Ok(json_response(status, &error)),
         (None, Some(body)) => Ok(Response {
             status: 200,
@@ -246,11 +259,11 @@ pub(crate) async fn response(
             headers,
             body: Body::full(body),
         }),
-        (None, None) => Err(undecodable("it has no message")),
+        (None, None) => Err(undecodable_response("it has no message")),
     }
 }
 
-struct Messages {
+struct MessageReader {
     body: Body,
     descriptor: MessageDescriptor,
     input: BytesMut,
@@ -259,23 +272,25 @@ struct Messages {
     is_finished: bool,
 }
 
-impl Messages {
+impl MessageReader {
     /// Returns the next message in JSON, or `None` at the end.
     fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<String>, Failure>> {
         loop {
             if let Some(&[flag, ref length @ ..]) = self.input.first_chunk::<PREFIX_BYTES>() {
                 let length = u32::from_be_bytes(*length) as usize;
                 if flag != 0 || length > MESSAGE_BYTES_MAX {
-                    return Poll::Ready(Err(undecodable("a message is compressed or too large")));
+                    return Poll::Ready(Err(undecodable_response(
+                        "a message is compressed or too large",
+                    )));
                 }
                 if let Some(bytes) = self.input.get(PREFIX_BYTES..PREFIX_BYTES + length) {
                     let message = DynamicMessage::decode(self.descriptor.clone(), bytes)
-                        .map_err(undecodable)?;
+                        .map_err(undecodable_response)?;
                     self.input.advance(PREFIX_BYTES + length);
                     return Poll::Ready(
                         serde_json::to_string(&message)
                             .map(Some)
-                            .map_err(undecodable),
+                            .map_err(undecodable_response),
                     );
                 }
             }
@@ -283,15 +298,17 @@ impl Messages {
                 Some(Chunk::Data(data)) => self.input.extend_from_slice(&data),
                 Some(Chunk::Trailers(trailers)) => self.trailers = trailers,
                 None if self.input.is_empty() => return Poll::Ready(Ok(None)),
-                None => return Poll::Ready(Err(undecodable("its last message is incomplete"))),
+                None => {
+                    return Poll::Ready(Err(undecodable_response("its last message is incomplete")));
+                }
             }
         }
     }
 
     /// Returns the HTTP status and the description of a call that has failed.
-    fn error(&self) -> Option<(u16, Json)> {
+    fn call_error(&self) -> Option<(u16, Json)> {
         const UNKNOWN: u64 = 2;
-        let status = grpc::status(&self.trailers).unwrap_or(UNKNOWN);
+        let status = grpc::parse_status(&self.trailers).unwrap_or(UNKNOWN);
         let message =
             percent_encoding::percent_decode(self.trailers.get("grpc-message").unwrap_or_default())
                 .decode_utf8_lossy();
@@ -305,22 +322,24 @@ impl Messages {
 }
 
 /// The messages of a server stream. An error after the first message becomes the last element.
-struct JsonArray {
-    messages: Messages,
+struct JsonArrayStream {
+    messages: MessageReader,
     first: Option<String>,
 }
 
-impl Source for JsonArray {
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+impl BodySource for JsonArrayStream {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<NextChunk> {
         let text = match self.first.take() {
             Some(first) => format!("[{first}\n"),
             None => match ready!(self.messages.poll_message(cx))? {
                 Some(message) => format!(",{message}\n"),
                 None => {
                     self.messages.is_finished = true;
-                    self.messages.error().map_or("]".to_owned(), |(_, error)| {
-                        format!(",{}\n]", json!({ "error": error }))
-                    })
+                    self.messages
+                        .call_error()
+                        .map_or("]".to_owned(), |(_, error)| {
+                            format!(",{}\n]", json!({ "error": error }))
+                        })
                 }
             },
         };

@@ -12,7 +12,7 @@ use diwan_java::{
 use serde_json::{Map, Value as Json, json};
 
 use super::query::query_arguments;
-use super::{JSON, Transcoded, bolt, dubbo, invalid, json_response, parse_json};
+use super::{JSON, Transcoded, bolt, dubbo, invalid_request, json_response, parse_json};
 use crate::config::Section;
 use crate::failure::{Cause, Failure, LocalResponse};
 use crate::http::{RequestHead, Response};
@@ -25,13 +25,13 @@ pub(super) enum Protocol {
 }
 
 /// The methods that callers may invoke. Only those in the configuration are reachable.
-pub(crate) struct Gateway {
+pub(crate) struct JavaGateway {
     protocol: Protocol,
     types: Types,
     /// The methods by their paths.
     methods: HashMap<String, JavaMethod>,
     /// Names of the request headers that become attachments.
-    forwarded: Vec<String>,
+    forwarded_headers: Vec<String>,
     /// Whether results are written without markers such as `$class`.
     is_plain: bool,
 }
@@ -56,20 +56,20 @@ pub(super) struct Invocation<'a> {
 }
 
 /// The result of a call that reached a server.
-pub(super) enum Returned<'a> {
+pub(super) enum CallOutcome<'a> {
     Value(Value<'a>),
     Exception(Throwable),
     /// The server could not call the method. The number is the equivalent HTTP status.
     Error(u16, String),
 }
 
-impl fmt::Debug for Gateway {
+impl fmt::Debug for JavaGateway {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.methods.keys()).finish()
     }
 }
 
-impl Gateway {
+impl JavaGateway {
     pub(super) fn read(section: &Section<'_>, protocol: Protocol) -> Option<Self> {
         let types = section
             .text("types")
@@ -78,7 +78,7 @@ impl Gateway {
             .map_err(|error| section.error("types", error.to_string()))
             .ok()?;
         let mut methods = HashMap::new();
-        if !section.has("methods") {
+        if !section.has_value("methods") {
             section.error(
                 "methods",
                 "is missing: list the methods that callers may invoke",
@@ -89,7 +89,7 @@ impl Gateway {
                 continue;
             };
             let path = entry.text("path").map_or_else(
-                || format!("/{}/{}", interface(&method.service), method.name),
+                || format!("/{}/{}", interface_name(&method.service), method.name),
                 str::to_owned,
             );
             if methods.insert(path.clone(), method).is_some() {
@@ -104,26 +104,27 @@ impl Gateway {
             types,
             methods,
             is_plain: section.flag("plain_json"),
-            forwarded: forwarded.map(str::to_owned).collect(),
+            forwarded_headers: forwarded.map(str::to_owned).collect(),
         })
     }
 
-    pub(super) fn request(
+    pub(super) fn convert_request(
         &self,
         head: &RequestHead,
         body: &[u8],
         timeout_ms: i32,
     ) -> Result<Transcoded, Failure> {
         let (path, query) = head.target.split_once('?').unwrap_or((&head.target, ""));
-        let path = path::normalize(path);
+        let path = path::normalize_path(path);
         let method = self.methods.get(&*path).ok_or_else(|| {
             Failure::new(Cause::NoRoute, format!("no method has the path {path}"))
         })?;
         method.check_http_method(head.method.as_str())?;
 
-        let from_query = query_arguments(query, |name| method.class_of(name), &self.types)?;
-        let arguments = method.arguments(parse_json(body, parse_exact_json)?, from_query)?;
-        let mut call = self.encode(method, &arguments, head, timeout_ms)?;
+        let from_query = query_arguments(query, |name| method.parameter_class(name), &self.types)?;
+        let arguments =
+            method.collect_arguments(parse_json(body, parse_exact_json)?, from_query)?;
+        let mut call = self.encode_call(method, &arguments, head, timeout_ms)?;
 
         if let Transcoded::Call { json_arguments, .. } = &mut call {
             *json_arguments = arguments;
@@ -139,17 +140,17 @@ impl Gateway {
         timeout_ms: i32,
     ) -> impl Iterator<Item = Vec<u8>> {
         let path = head.target.split('?').next().unwrap_or_default();
-        let method = self.methods.get(&*path::normalize(path));
+        let method = self.methods.get(&*path::normalize_path(path));
 
         alternatives_with_doubles(arguments).filter_map(move |arguments| {
-            match self.encode(method?, &arguments, head, timeout_ms) {
+            match self.encode_call(method?, &arguments, head, timeout_ms) {
                 Ok(Transcoded::Call { frame, .. }) => Some(frame),
                 _ => None,
             }
         })
     }
 
-    fn encode(
+    fn encode_call(
         &self,
         method: &JavaMethod,
         arguments: &[Json],
@@ -161,19 +162,20 @@ impl Gateway {
             .zip(&method.parameter_types)
             .enumerate()
             .map(|(index, (json, class))| {
-                if !has_shape_of(json, class) {
-                    return Err(invalid(format!(
+                if !has_shape_of_class(json, class) {
+                    return Err(invalid_request(format!(
                         "argument {}: expected a {class}",
                         index + 1
                     )));
                 }
-                let converted = self
-                    .check_classes(json, class)
-                    .and_then(|()| to_value(json, Some(class), &self.types).map_err(invalid));
-                converted.map_err(|failure| failure.within(format_args!("argument {}", index + 1)))
+                let converted = self.check_classes(json, class).and_then(|()| {
+                    to_value(json, Some(class), &self.types).map_err(invalid_request)
+                });
+                converted
+                    .map_err(|failure| failure.with_context(format_args!("argument {}", index + 1)))
             });
         let attachments = self
-            .forwarded
+            .forwarded_headers
             .iter()
             .filter_map(|name| Some((name.clone(), head.headers.text(name)?.into_owned())));
         let invocation = Invocation {
@@ -183,8 +185,8 @@ impl Gateway {
             timeout_ms,
         };
         match self.protocol {
-            Protocol::Bolt => bolt::request(&invocation),
-            Protocol::Dubbo => Ok(dubbo::request(&invocation)),
+            Protocol::Bolt => bolt::encode_request(&invocation),
+            Protocol::Dubbo => Ok(dubbo::encode_request(&invocation)),
         }
     }
 
@@ -195,11 +197,11 @@ impl Gateway {
             let is_listed = class == declared
                 || class == "java.sql.Timestamp"
                 || self.types.is_object(class)
-                || self.types.constants(class).is_some();
+                || self.types.enum_constants(class).is_some();
             if is_listed {
                 Ok(())
             } else {
-                Err(invalid(format!(
+                Err(invalid_request(format!(
                     "the class {class:?} is not in the types file"
                 )))
             }
@@ -208,7 +210,7 @@ impl Gateway {
             Json::Array(items) => match &items[..] {
                 // Jackson's form of a typed array.
                 [Json::String(class), Json::Array(_)] if class.starts_with('[') => {
-                    Err(invalid("an array cannot name its class"))
+                    Err(invalid_request("an array cannot name its class"))
                 }
                 _ => items
                     .iter()
@@ -231,22 +233,22 @@ impl Gateway {
         }
     }
 
-    pub(super) fn response(&self, frame: &[u8]) -> Result<Response, Failure> {
+    pub(super) fn convert_response(&self, frame: &[u8]) -> Result<Response, Failure> {
         let returned = match self.protocol {
-            Protocol::Bolt => bolt::response(frame)?,
-            Protocol::Dubbo => dubbo::response(frame)?,
+            Protocol::Bolt => bolt::decode_response(frame)?,
+            Protocol::Dubbo => dubbo::decode_response(frame)?,
         };
         Ok(match returned {
-            Returned::Value(value) if self.is_plain => {
+            CallOutcome::Value(value) if self.is_plain => {
                 Response::new(200, JSON, to_plain_json(&from_value(&value)))
             }
-            Returned::Value(value) => json_response(200, &from_value(&value)),
-            Returned::Exception(thrown) => json_response(
+            CallOutcome::Value(value) => json_response(200, &from_value(&value)),
+            CallOutcome::Exception(exception) => json_response(
                 500,
-                &json!({ "exception": thrown.class, "message": thrown.message }),
+                &json!({ "exception": exception.class, "message": exception.message }),
             ),
             // Servers append a stack trace, which is not meant for callers.
-            Returned::Error(status, message) => {
+            CallOutcome::Error(status, message) => {
                 json_response(status, &json!({ "message": message.lines().next() }))
             }
         })
@@ -255,7 +257,7 @@ impl Gateway {
 
 /// Returns false for a container in place of a simple value, and for null in place of a primitive,
 /// for which a server would silently use 0.
-fn has_shape_of(json: &Json, class: &str) -> bool {
+fn has_shape_of_class(json: &Json, class: &str) -> bool {
     const BOXED: [&str; 9] = [
         "String",
         "Long",
@@ -283,24 +285,27 @@ fn has_shape_of(json: &Json, class: &str) -> bool {
 /// Returns whether `json` is a number that the parser has marked to keep its digits.
 fn is_exact_number(json: &Json) -> bool {
     let fields = json.as_object().filter(|fields| fields.len() == 1);
-    fields.is_some_and(|it| it.contains_key("$decimal") || it.contains_key("$integer"))
+    fields.is_some_and(|object| object.contains_key("$decimal") || object.contains_key("$integer"))
 }
 
 /// Returns the interface in a SOFARPC service name such as `com.x.Echo:1.0`.
-fn interface(service: &str) -> &str {
+fn interface_name(service: &str) -> &str {
     service.split(':').next().unwrap_or(service)
 }
 
 impl JavaMethod {
     fn read(section: &Section<'_>, protocol: Protocol, types: &Types) -> Option<Self> {
-        let service = section.required("service")?;
-        let parsed = parse_method(section.required("method")?);
+        let service = section.required_text("service")?;
+        let parsed = parse_method(section.required_text("method")?);
         let (name, declared) = parsed
-            .map_err(|problem| section.error("method", problem))
+            .map_err(|reason| section.error("method", reason))
             .ok()?;
-        let parameter_types = match (declared, &types.methods(interface(service), name)[..]) {
+        let parameter_types = match (
+            declared,
+            &types.overloads(interface_name(service), name)[..],
+        ) {
             (Some(declared), _) => declared,
-            (None, [only]) => only.to_vec(),
+            (None, [only_signature]) => only_signature.to_vec(),
             (None, _) => {
                 section.error(
                     "method",
@@ -320,7 +325,7 @@ impl JavaMethod {
                 format!("must have {} names", parameter_types.len()),
             );
         }
-        let of_dubbo = |key| {
+        let dubbo_option = |key| {
             (protocol == Protocol::Dubbo)
                 .then(|| section.text(key))
                 .flatten()
@@ -346,8 +351,8 @@ impl JavaMethod {
                 .map(str::to_ascii_uppercase)
                 .collect(),
             name: name.to_owned(),
-            version: of_dubbo("version"),
-            group: of_dubbo("group"),
+            version: dubbo_option("version"),
+            group: dubbo_option("group"),
             parameter_types,
             parameter_names,
         })
@@ -368,7 +373,7 @@ impl JavaMethod {
         ))
     }
 
-    fn class_of(&self, parameter: &str) -> Option<&str> {
+    fn parameter_class(&self, parameter: &str) -> Option<&str> {
         let index = self
             .parameter_names
             .iter()
@@ -377,7 +382,7 @@ impl JavaMethod {
     }
 
     /// Splits a body into the arguments. The query supplies the named ones that the body lacks.
-    fn arguments(
+    fn collect_arguments(
         &self,
         body: Option<Json>,
         mut query: Map<String, Json>,
@@ -401,14 +406,18 @@ impl JavaMethod {
                     })
                     .collect();
                 match named.keys().next() {
-                    Some(other) => return Err(invalid(format!("unknown parameter {other:?}"))),
+                    Some(unknown_name) => {
+                        return Err(invalid_request(format!(
+                            "unknown parameter {unknown_name:?}"
+                        )));
+                    }
                     None => arguments,
                 }
             }
-            Some(only) => vec![only],
+            Some(argument) => vec![argument],
         };
         if arguments.len() != count {
-            return Err(invalid(format!(
+            return Err(invalid_request(format!(
                 "{} takes {count} arguments, but the body has {}",
                 self.name,
                 arguments.len()

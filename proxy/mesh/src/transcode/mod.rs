@@ -16,7 +16,7 @@ use bytes::Bytes;
 use prost_reflect::MethodDescriptor;
 use serde_json::{Value as Json, json};
 
-pub(crate) use self::grpc::response as grpc_response;
+pub(crate) use self::grpc::convert_response as grpc_response;
 use self::java::Protocol;
 pub(crate) use self::template::Template;
 use crate::config::{HttpVersion, Section};
@@ -33,10 +33,10 @@ const JSON: &str = "application/json";
 
 /// The transcoders of a filter. The first whose header condition holds applies.
 #[derive(Debug)]
-pub(crate) struct Rules(Vec<(Option<Header>, Arc<Transcoder>)>);
+pub(crate) struct TranscoderRules(Vec<(Option<HeaderCondition>, Arc<Transcoder>)>);
 
 /// The name and the value of a header.
-type Header = (String, String);
+type HeaderCondition = (String, String);
 
 #[derive(Debug)]
 pub(crate) enum Transcoder {
@@ -44,8 +44,8 @@ pub(crate) enum Transcoder {
     Version(HttpVersion),
     /// Uses the headers and the body as the header map and the content of a Bolt frame.
     RawBolt,
-    Java(java::Gateway),
-    Grpc(grpc::Gateway),
+    Java(java::JavaGateway),
+    Grpc(grpc::GrpcGateway),
 }
 
 /// A request in the protocol of its host.
@@ -63,10 +63,10 @@ pub(crate) enum Transcoded {
     },
 }
 
-impl Rules {
+impl TranscoderRules {
     pub(crate) fn read(section: &Section<'_>) -> Self {
         // MOSN can also transcode before routing. Routes here always match the HTTP request.
-        section.not_needed(&["trans"]);
+        section.accept_unused(&["trans"]);
         let rules = section.sections("rules");
         let rules = rules.iter().filter_map(|rule| {
             let matcher = rule.section_or_empty("matcher_config")?;
@@ -81,13 +81,13 @@ impl Rules {
             }
             let header = matcher.section("config").and_then(|header| {
                 Some((
-                    header.required("name")?.to_owned(),
-                    header.required("value")?.to_owned(),
+                    header.required_text("name")?.to_owned(),
+                    header.required_text("value")?.to_owned(),
                 ))
             });
             let info = rule.section_or_empty("rule_info")?;
-            info.not_needed(&["description"]);
-            let of_protocol = match info.text("upstream_protocol") {
+            info.accept_unused(&["description"]);
+            let kind_for_protocol = match info.text("upstream_protocol") {
                 Some("Http1") => Some("http2Tohttp"),
                 Some("Http2") => Some("httpTohttp2"),
                 Some("bolt") => Some("http2bolt_simple"),
@@ -95,8 +95,8 @@ impl Rules {
             };
             let kind = info
                 .text("type")
-                .or(of_protocol)
-                .or_else(|| info.required("type"))?;
+                .or(kind_for_protocol)
+                .or_else(|| info.required_text("type"))?;
             Some((
                 header,
                 Transcoder::read(kind, &info.section_or_empty("config")?)?,
@@ -112,7 +112,7 @@ impl Rules {
     }
 }
 
-impl Filter for Rules {
+impl Filter for TranscoderRules {
     fn phase(&self) -> Phase {
         Phase::AfterRoute
     }
@@ -122,16 +122,18 @@ impl Filter for Rules {
             if let Transcoder::Grpc(gateway) = &**transcoder
                 && let Err(failure) = gateway.check_native_path(request)
             {
-                return Verdict::Refuse(transcoder.failure(failure));
+                return Verdict::Refuse(transcoder.add_json_body(failure));
             }
         }
 
-        let holds = |(name, value): &Header| request.header(name).is_some_and(|own| own == *value);
-        let found = self
+        let header_matches = |(name, value): &HeaderCondition| {
+            request.header(name).is_some_and(|actual| actual == *value)
+        };
+        let matching_rule = self
             .0
             .iter()
-            .find(|(header, _)| header.as_ref().is_none_or(holds));
-        found.map_or(Verdict::Continue, |(_, transcoder)| {
+            .find(|(header, _)| header.as_ref().is_none_or(header_matches));
+        matching_rule.map_or(Verdict::Continue, |(_, transcoder)| {
             Verdict::Extend(Extension::Transcode(transcoder.clone()))
         })
     }
@@ -143,14 +145,14 @@ impl Transcoder {
             "http2Tohttp" => Self::Version(HttpVersion::One),
             "httpTohttp2" => Self::Version(HttpVersion::Two),
             "http2bolt_simple" => Self::RawBolt,
-            "json2bolt" => Self::Java(java::Gateway::read(section, Protocol::Bolt)?),
-            "json2dubbo" => Self::Java(java::Gateway::read(section, Protocol::Dubbo)?),
-            "json2grpc" => Self::Grpc(grpc::Gateway::read(section)?),
+            "json2bolt" => Self::Java(java::JavaGateway::read(section, Protocol::Bolt)?),
+            "json2dubbo" => Self::Java(java::JavaGateway::read(section, Protocol::Dubbo)?),
+            "json2grpc" => Self::Grpc(grpc::GrpcGateway::read(section)?),
             other => {
-                let known = "json2bolt, json2dubbo, json2grpc, http2bolt_simple, httpTohttp2 or http2Tohttp";
+                let supported = "json2bolt, json2dubbo, json2grpc, http2bolt_simple, httpTohttp2 or http2Tohttp";
                 section.warn(
                     "type",
-                    format!("unknown transcoder {other:?} is ignored: expected {known}"),
+                    format!("unknown transcoder {other:?} is ignored: expected {supported}"),
                 );
                 return None;
             }
@@ -166,7 +168,7 @@ impl Transcoder {
     }
 
     /// Returns whether the request's body has to be converted. Native gRPC calls pass through.
-    pub(crate) fn converts(&self, head: &RequestHead) -> bool {
+    pub(crate) fn needs_conversion(&self, head: &RequestHead) -> bool {
         match self {
             Self::Version(_) => false,
             Self::Grpc(_) => !http::grpc::is_grpc(&head.headers),
@@ -175,21 +177,21 @@ impl Transcoder {
     }
 
     /// Reads and converts a request. `timeout` is passed on to the host.
-    pub(crate) async fn request(
+    pub(crate) async fn convert_request(
         &self,
         head: &RequestHead,
         mut body: Body,
         timeout: Duration,
     ) -> Result<Transcoded, Failure> {
         if head.is_websocket {
-            return Err(invalid("a WebSocket cannot be converted"));
+            return Err(invalid_request("a WebSocket cannot be converted"));
         }
         let (body, _) = body.collect(MESSAGE_BYTES_MAX).await?;
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         match self {
-            Self::Java(gateway) => gateway.request(head, &body, timeout_ms),
-            Self::Grpc(gateway) => gateway.request(head, &body, timeout_ms),
-            Self::RawBolt | Self::Version(_) => bolt::raw_request(head, &body, timeout_ms),
+            Self::Java(gateway) => gateway.convert_request(head, &body, timeout_ms),
+            Self::Grpc(gateway) => gateway.convert_request(head, &body, timeout_ms),
+            Self::RawBolt | Self::Version(_) => bolt::encode_raw_request(head, &body, timeout_ms),
         }
     }
 
@@ -209,15 +211,15 @@ impl Transcoder {
     }
 
     /// Converts the response frame of a [`Transcoded::Call`].
-    pub(crate) fn response(&self, frame: &[u8]) -> Result<Response, Failure> {
+    pub(crate) fn convert_response(&self, frame: &[u8]) -> Result<Response, Failure> {
         match self {
-            Self::Java(gateway) => gateway.response(frame),
-            _ => bolt::raw_response(frame),
+            Self::Java(gateway) => gateway.convert_response(frame),
+            _ => bolt::decode_raw_response(frame),
         }
     }
 
     /// Gives a failure a JSON body if the caller expects JSON.
-    pub(crate) fn failure(&self, mut failure: Failure) -> Failure {
+    pub(crate) fn add_json_body(&self, mut failure: Failure) -> Failure {
         if matches!(self, Self::Java(_) | Self::Grpc(_)) {
             let response = failure.response.get_or_insert_default();
             if response.body.is_empty() {
@@ -230,16 +232,13 @@ impl Transcoder {
 }
 
 /// Returns the failure of a request that does not fit its method.
-fn invalid(problem: impl std::fmt::Display) -> Failure {
-    Failure::new(Cause::Codec, problem.to_string())
+fn invalid_request(reason: impl std::fmt::Display) -> Failure {
+    Failure::new(Cause::Codec, reason.to_string())
 }
 
 /// Returns the failure of a response that cannot be converted.
-fn undecodable(problem: impl std::fmt::Display) -> Failure {
-    Failure::new(
-        Cause::Lost,
-        format!("cannot decode the response: {problem}"),
-    )
+fn undecodable_response(reason: impl std::fmt::Display) -> Failure {
+    Failure::new(Cause::Lost, format!("cannot decode the response: {reason}"))
 }
 
 /// Parses a JSON body. Returns `None` if it is empty.
@@ -254,7 +253,7 @@ fn parse_json(
     (!body.is_empty())
         .then(|| parse(body))
         .transpose()
-        .map_err(|error| invalid(format!("invalid JSON: {error}")))
+        .map_err(|error| invalid_request(format!("invalid JSON: {error}")))
 }
 
 fn json_response(status: u16, json: &Json) -> Response {

@@ -3,7 +3,7 @@
 use diwan_java::Types;
 use serde_json::{Map, Value as Json, json};
 
-use super::invalid;
+use super::invalid_request;
 use crate::failure::Failure;
 
 /// Maximum number of parts in a name such as `filter.page.size`.
@@ -25,10 +25,12 @@ pub(super) fn query_arguments<'t>(
             continue;
         };
         if value.contains(char::REPLACEMENT_CHARACTER) {
-            return Err(invalid(format!("the query parameter {name} is not UTF-8")));
+            return Err(invalid_request(format!(
+                "the query parameter {name} is not UTF-8"
+            )));
         }
 
-        let repeated = || invalid(format!("the query sets {name} more than once"));
+        let repeated_error = || invalid_request(format!("the query sets {name} more than once"));
         let mut target = arguments.entry(parameter).or_insert(Json::Null);
         for field in parts {
             if target.is_null() {
@@ -36,17 +38,17 @@ pub(super) fn query_arguments<'t>(
             }
             target = target
                 .as_object_mut()
-                .ok_or_else(repeated)?
+                .ok_or_else(repeated_error)?
                 .entry(field)
                 .or_insert(Json::Null);
-            class = types.field(class, field).unwrap_or_default();
+            class = types.field_type(class, field).unwrap_or_default();
         }
 
         match target {
             Json::Null if is_collection(class) => *target = json!([value]),
             Json::Null => *target = value.into(),
             Json::Array(items) => items.push(value.into()),
-            _ => return Err(repeated()),
+            _ => return Err(repeated_error()),
         }
     }
     Ok(arguments)

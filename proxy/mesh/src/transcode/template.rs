@@ -44,7 +44,7 @@ impl Template {
                 let (field, shape) = variable.split_once('=').unwrap_or((variable, "*"));
                 let first = template.segments.len();
                 for segment in shape.split('/') {
-                    template.push(segment)?;
+                    template.push_segment(segment)?;
                 }
                 template
                     .variables
@@ -52,14 +52,14 @@ impl Template {
                 rest = after;
             } else {
                 let (segment, after) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-                template.push(segment)?;
+                template.push_segment(segment)?;
                 rest = after;
             }
         }
         Some(template)
     }
 
-    fn push(&mut self, text: &str) -> Option<()> {
+    fn push_segment(&mut self, text: &str) -> Option<()> {
         let segment = match text {
             "*" => Segment::AnyOne,
             "**" if !self.segments.contains(&Segment::AnyNumber) => Segment::AnyNumber,
@@ -71,7 +71,7 @@ impl Template {
     }
 
     /// Returns each field with its value, if the segments of an encoded path match.
-    pub(super) fn capture(&self, parts: &[&str]) -> Option<Vec<(&str, String)>> {
+    pub(super) fn capture_variables(&self, parts: &[&str]) -> Option<Vec<(&str, String)>> {
         let wildcard = self
             .segments
             .iter()
@@ -88,13 +88,13 @@ impl Template {
             _ => index,
         };
 
-        let fits = |(index, segment): (usize, &Segment)| match segment {
+        let segment_matches = |(index, segment): (usize, &Segment)| match segment {
             Segment::Literal(text) => {
                 decode_where(parts[position(index)], |byte| !byte.is_ascii()) == *text
             }
             Segment::AnyOne | Segment::AnyNumber => true,
         };
-        if !has_right_length || !self.segments.iter().enumerate().all(fits) {
+        if !has_right_length || !self.segments.iter().enumerate().all(segment_matches) {
             return None;
         }
 
@@ -110,15 +110,17 @@ impl Template {
     }
 
     /// Orders the more specific template first. After `**`, that is the one with more segments.
-    pub(super) fn precedence(&self, other: &Self) -> Ordering {
+    pub(super) fn cmp_precedence(&self, other: &Self) -> Ordering {
         let mut pairs = self.segments.iter().zip(&other.segments);
-        if let Some((own, others)) = pairs.find(|(own, others)| own != others) {
-            return own.cmp(others);
+        if let Some((segment, other_segment)) =
+            pairs.find(|(segment, other_segment)| segment != other_segment)
+        {
+            return segment.cmp(other_segment);
         }
 
-        let shared = &self.segments[..self.segments.len().min(other.segments.len())];
+        let common_prefix = &self.segments[..self.segments.len().min(other.segments.len())];
         let by_length = self.segments.len().cmp(&other.segments.len());
-        if shared.contains(&Segment::AnyNumber) {
+        if common_prefix.contains(&Segment::AnyNumber) {
             by_length.reverse()
         } else {
             by_length
@@ -126,7 +128,7 @@ impl Template {
     }
 
     /// Returns one path that matches.
-    pub(super) fn example(&self) -> String {
+    pub(super) fn example_path(&self) -> String {
         let segments = self.segments.iter().map(|segment| match segment {
             Segment::Literal(text) => text,
             Segment::AnyOne | Segment::AnyNumber => "1",
@@ -157,9 +159,9 @@ mod tests {
             length in 0..7_usize,
         ) {
             if let Some(template) = Template::parse(&text) {
-                let example = template.example();
-                assert!(template.capture(&Vec::from_iter(example.split('/').skip(1))).is_some());
-                template.capture(&vec!["a"; length]);
+                let example = template.example_path();
+                assert!(template.capture_variables(&Vec::from_iter(example.split('/').skip(1))).is_some());
+                template.capture_variables(&vec!["a"; length]);
             }
         }
     }

@@ -20,11 +20,11 @@ pub(super) const BODY_BYTES_MAX: usize = 8 << 20;
 const CALLOUTS_MAX: usize = 10_000;
 const CALLOUT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
-pub(super) fn function(name: &str) -> Option<HostFunction> {
+pub(super) fn find_host_function(name: &str) -> Option<HostFunction> {
     Some(match name {
         "proxy_log" => |host, call| {
-            call.bytes(1)
-                .map(|message| host.log(call.number(0), message))
+            call.bytes_argument(1)
+                .map(|message| host.log(call.u32_argument(0), message))
         },
         "proxy_get_log_level" => |_, call| call.write(0, &log_level().to_le_bytes()),
         "proxy_get_current_time_nanoseconds" => {
@@ -33,26 +33,29 @@ pub(super) fn function(name: &str) -> Option<HostFunction> {
         "proxy_set_tick_period_milliseconds" => set_tick_period,
         "proxy_set_effective_context" => set_context,
         "proxy_get_configuration" => |host, call| {
-            call.return_bytes(0, buffer(host, if host.is_configuring { 7 } else { 6 })?)
+            call.return_bytes(
+                0,
+                buffer_for_kind(host, if host.is_configuring { 7 } else { 6 })?,
+            )
         },
         "proxy_get_buffer_bytes" => get_buffer,
         "proxy_get_buffer_status" => |host, call| {
             call.write(
                 1,
-                &(buffer(host, call.number(0))?.len() as u32).to_le_bytes(),
+                &(buffer_for_kind(host, call.u32_argument(0))?.len() as u32).to_le_bytes(),
             )
         },
         "proxy_set_buffer_bytes" => set_buffer,
         "proxy_get_header_map_size" => get_map_size,
         "proxy_get_header_map_pairs" => |host, call| {
-            let headers = map(host, call.number(0));
+            let headers = header_map(host, call.u32_argument(0));
             call.return_with(1, |out| {
                 write_map(out, headers.unwrap_or(&Headers::default()))
             })
         },
         "proxy_get_header_map_value" => |host, call| {
-            let value = map(host, call.number(0))
-                .zip(str::from_utf8(call.bytes(1)?).ok())
+            let value = header_map(host, call.u32_argument(0))
+                .zip(str::from_utf8(call.bytes_argument(1)?).ok())
                 .and_then(|(headers, name)| headers.get(name));
             call.return_bytes(3, value.ok_or(Status::NOT_FOUND)?)
         },
@@ -64,23 +67,24 @@ pub(super) fn function(name: &str) -> Option<HostFunction> {
             |host, call| change_field(host, call, |headers, name, value| headers.set(name, value))
         }
         "proxy_remove_header_map_value" => |host, call| {
-            let name = String::from_utf8_lossy(call.bytes(1)?);
-            map_mut(host, call.number(0)).map(|(headers, _)| headers.remove(&name))
+            let name = String::from_utf8_lossy(call.bytes_argument(1)?);
+            header_map_mut(host, call.u32_argument(0)).map(|(headers, _)| headers.remove(&name))
         },
         "proxy_get_property" => |host, call| {
             call.return_bytes(
                 2,
-                &properties::get(host, call.bytes(0)?).ok_or(Status::NOT_FOUND)?,
+                &properties::read_property(host, call.bytes_argument(0)?)
+                    .ok_or(Status::NOT_FOUND)?,
             )
         },
         "proxy_set_property" => |host, call| {
             host.stream()?
                 .properties
-                .set(call.bytes(0)?, call.bytes(2)?)
+                .set(call.bytes_argument(0)?, call.bytes_argument(2)?)
         },
-        "proxy_continue_stream" => |host, call| resume(host, call.number(0)),
-        "proxy_continue_request" => |host, _| resume(host, 0),
-        "proxy_continue_response" => |host, _| resume(host, 1),
+        "proxy_continue_stream" => |host, call| resume_message(host, call.u32_argument(0)),
+        "proxy_continue_request" => |host, _| resume_message(host, 0),
+        "proxy_continue_response" => |host, _| resume_message(host, 1),
         "proxy_close_stream" => |host, _| {
             host.stream().map(|stream| {
                 stream.fail(Failure::new(
@@ -90,15 +94,21 @@ pub(super) fn function(name: &str) -> Option<HostFunction> {
             })
         },
         "proxy_send_local_response" => send_local_response,
-        "proxy_http_call" => http_call,
+        "proxy_http_call" => start_http_callout,
         "proxy_get_shared_data" => |host, call| {
-            let (value, version) = host.shared.get(call.bytes(0)?).ok_or(Status::NOT_FOUND)?;
+            let (value, version) = host
+                .shared
+                .get(call.bytes_argument(0)?)
+                .ok_or(Status::NOT_FOUND)?;
             call.return_bytes(2, &value)
                 .and_then(|()| call.write(4, &version.to_le_bytes()))
         },
         "proxy_set_shared_data" => |host, call| {
-            host.shared
-                .set(call.bytes(0)?, call.bytes(2)?, call.number(4))
+            host.shared.set(
+                call.bytes_argument(0)?,
+                call.bytes_argument(2)?,
+                call.u32_argument(4),
+            )
         },
         "proxy_define_metric" => define_metric,
         "proxy_increment_metric" => increment_metric,
@@ -108,7 +118,7 @@ pub(super) fn function(name: &str) -> Option<HostFunction> {
                 1,
                 &host
                     .shared
-                    .with_metric(call.number(0), |metric| Ok(metric.value))?
+                    .with_metric(call.u32_argument(0), |metric| Ok(metric.value))?
                     .to_le_bytes(),
             )
         },
@@ -123,7 +133,7 @@ pub(super) fn function(name: &str) -> Option<HostFunction> {
     })
 }
 
-pub(super) fn unimplemented(_: &mut Host, _: &mut HostCall<'_>) -> Result<(), Status> {
+pub(super) fn return_unimplemented(_: &mut Host, _: &mut HostCall<'_>) -> Result<(), Status> {
     Err(Status::UNIMPLEMENTED)
 }
 
@@ -137,12 +147,12 @@ fn log_level() -> u32 {
 }
 
 fn set_tick_period(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
-    host.effects.tick_period = Some(Duration::from_millis(call.number(0).into()));
+    host.effects.tick_period = Some(Duration::from_millis(call.u32_argument(0).into()));
     Ok(())
 }
 
 fn set_context(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
-    let context = call.number(0);
+    let context = call.u32_argument(0);
     if context != host.plugin.root_context && !host.streams.contains_key(&context) {
         return Err(Status::BAD_ARGUMENT);
     }
@@ -151,16 +161,16 @@ fn set_context(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
 }
 
 /// Returns the message for a stream or buffer type, which are 0 for the request and 1 for the response.
-fn message(host: &mut Host, kind: u32) -> Result<&mut Message, Status> {
+fn message_for_kind(host: &mut Host, kind: u32) -> Result<&mut Message, Status> {
     host.stream()?
         .messages
         .get_mut(kind as usize)
         .ok_or(Status::BAD_ARGUMENT)
 }
 
-fn resume(host: &mut Host, kind: u32) -> Result<(), Status> {
+fn resume_message(host: &mut Host, kind: u32) -> Result<(), Status> {
     // The SDKs panic on an error, although a request may end while its module waits for a timer.
-    if let Ok(message) = message(host, kind) {
+    if let Ok(message) = message_for_kind(host, kind) {
         message.may_continue = true;
         message
             .waker
@@ -171,9 +181,9 @@ fn resume(host: &mut Host, kind: u32) -> Result<(), Status> {
     Ok(())
 }
 
-fn buffer(host: &mut Host, kind: u32) -> Result<&[u8], Status> {
+fn buffer_for_kind(host: &mut Host, kind: u32) -> Result<&[u8], Status> {
     Ok(match kind {
-        0 | 1 => &message(host, kind)?.body,
+        0 | 1 => &message_for_kind(host, kind)?.body,
         4 => &host.callout_response.body,
         6 => &host.plugin.program.configuration,
         7 => &host.plugin.configuration,
@@ -182,28 +192,33 @@ fn buffer(host: &mut Host, kind: u32) -> Result<&[u8], Status> {
 }
 
 /// Returns the part of a buffer of this `length` that the arguments 1 and 2 select.
-fn selected(call: &HostCall<'_>, length: usize) -> std::ops::Range<usize> {
-    let (start, count) = (call.number(1) as usize, call.number(2) as usize);
+fn selected_range(call: &HostCall<'_>, length: usize) -> std::ops::Range<usize> {
+    let (start, count) = (call.u32_argument(1) as usize, call.u32_argument(2) as usize);
     start.min(length)..(start + count).min(length)
 }
 
 fn get_buffer(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
-    let buffer = buffer(host, call.number(0))?;
-    call.return_bytes(3, &buffer[selected(call, buffer.len())])
+    let buffer = buffer_for_kind(host, call.u32_argument(0))?;
+    call.return_bytes(3, &buffer[selected_range(call, buffer.len())])
 }
 
 fn set_buffer(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
-    let (message, new) = (message(host, call.number(0))?, call.bytes(3)?);
-    let old = selected(call, message.body.len());
-    if message.body.len() - old.len() + new.len() > BODY_BYTES_MAX {
+    let (message, replacement) = (
+        message_for_kind(host, call.u32_argument(0))?,
+        call.bytes_argument(3)?,
+    );
+    let replaced_range = selected_range(call, message.body.len());
+    if message.body.len() - replaced_range.len() + replacement.len() > BODY_BYTES_MAX {
         return Err(Status::BAD_ARGUMENT);
     }
-    message.has_resized_body |= old.len() != new.len();
-    message.body.splice(old, new.iter().copied());
+    message.has_resized_body |= replaced_range.len() != replacement.len();
+    message
+        .body
+        .splice(replaced_range, replacement.iter().copied());
     Ok(())
 }
 
-fn map(host: &Host, kind: u32) -> Option<&Headers> {
+fn header_map(host: &Host, kind: u32) -> Option<&Headers> {
     match kind {
         0..=3 => {
             let message = &host.streams.get(&host.context)?.messages[kind as usize / 2];
@@ -220,9 +235,9 @@ fn map(host: &Host, kind: u32) -> Option<&Headers> {
 }
 
 /// Returns a map for a change, and whether it belongs to an HTTP message.
-fn map_mut(host: &mut Host, kind: u32) -> Result<(&mut Headers, bool), Status> {
+fn header_map_mut(host: &mut Host, kind: u32) -> Result<(&mut Headers, bool), Status> {
     let is_http = host.stream()?.properties.is_http;
-    let message = message(host, kind / 2)?;
+    let message = message_for_kind(host, kind / 2)?;
     message.has_changed_headers |= kind.is_multiple_of(2);
     Ok((
         if kind.is_multiple_of(2) {
@@ -235,7 +250,9 @@ fn map_mut(host: &mut Host, kind: u32) -> Result<(&mut Headers, bool), Status> {
 }
 
 fn get_map_size(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
-    let fields = map(host, call.number(0)).ok_or(Status::NOT_FOUND)?.iter();
+    let fields = header_map(host, call.u32_argument(0))
+        .ok_or(Status::NOT_FOUND)?
+        .iter();
     let size = 4 + fields
         .map(|(name, value)| name.len() + value.len() + 10)
         .sum::<usize>();
@@ -243,8 +260,8 @@ fn get_map_size(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> 
 }
 
 fn set_map(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
-    let (headers, is_http) = map_mut(host, call.number(0))?;
-    *headers = read_map(call.bytes(1)?, is_http)?;
+    let (headers, is_http) = header_map_mut(host, call.u32_argument(0))?;
+    *headers = read_map(call.bytes_argument(1)?, is_http)?;
     Ok(())
 }
 
@@ -254,12 +271,12 @@ fn change_field(
     change: fn(&mut Headers, &str, &[u8]),
 ) -> Result<(), Status> {
     let (name, value) = (
-        str::from_utf8(call.bytes(1)?).map_err(|_| Status::BAD_ARGUMENT)?,
-        call.bytes(3)?,
+        str::from_utf8(call.bytes_argument(1)?).map_err(|_| Status::BAD_ARGUMENT)?,
+        call.bytes_argument(3)?,
     );
-    let (headers, is_http) = map_mut(host, call.number(0))?;
+    let (headers, is_http) = header_map_mut(host, call.u32_argument(0))?;
     if headers.buffer_bytes() + name.len() + value.len() > MAP_BYTES_MAX
-        || is_http && !http::is_valid(name.as_bytes(), value)
+        || is_http && !http::is_settable_header(name.as_bytes(), value)
     {
         return Err(Status::BAD_ARGUMENT);
     }
@@ -298,7 +315,9 @@ fn read_map(bytes: &[u8], is_http: bool) -> Result<Headers, Status> {
             .chunks_exact(2)
             .map(|lengths| part(lengths[0]).zip(part(lengths[1])));
         fields
-            .map(|field| field.filter(|(name, value)| !is_http || http::is_valid(name, value)))
+            .map(|field| {
+                field.filter(|(name, value)| !is_http || http::is_settable_header(name, value))
+            })
             .collect()
     };
     (bytes.len() <= MAP_BYTES_MAX)
@@ -308,10 +327,13 @@ fn read_map(bytes: &[u8], is_http: bool) -> Result<Headers, Status> {
 }
 
 fn send_local_response(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
-    let status = u16::try_from(call.number(0))
+    let status = u16::try_from(call.u32_argument(0))
         .ok()
         .filter(|status| (200..1000).contains(status));
-    let (mut headers, body) = (read_map(call.bytes(5)?, true)?, call.bytes(3)?);
+    let (mut headers, body) = (
+        read_map(call.bytes_argument(5)?, true)?,
+        call.bytes_argument(3)?,
+    );
     let status = status
         .filter(|_| body.len() <= BODY_BYTES_MAX)
         .ok_or(Status::BAD_ARGUMENT)?;
@@ -321,7 +343,7 @@ fn send_local_response(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), S
     }
     // The body is the message of an RPC error.
     let text = String::from_utf8_lossy(&body[..body.len().min(1024)]).into_owned();
-    let grpc_status = u8::try_from(call.number(7)).ok();
+    let grpc_status = u8::try_from(call.u32_argument(7)).ok();
     if let Ok(stream) = host.stream() {
         stream.fail(Failure::local(
             status,
@@ -337,14 +359,17 @@ fn send_local_response(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), S
 }
 
 /// Starts a callout. Its destination is the name of a cluster, as in Envoy, or a URL, as in MOSN.
-fn http_call(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
-    let name = String::from_utf8_lossy(call.bytes(0)?);
-    let timeout = Some(call.number(8))
+fn start_http_callout(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
+    let name = String::from_utf8_lossy(call.bytes_argument(0)?);
+    let timeout = Some(call.u32_argument(8))
         .filter(|ms| *ms > 0)
         .map_or(CALLOUT_TIMEOUT_DEFAULT, |ms| {
             Duration::from_millis(ms.into())
         });
-    let (mut headers, body) = (read_map(call.bytes(2)?, true)?, call.bytes(4)?);
+    let (mut headers, body) = (
+        read_map(call.bytes_argument(2)?, true)?,
+        call.bytes_argument(4)?,
+    );
     let mut callout = match host.plugin.clusters.get(&*name) {
         Some(cluster) => {
             let head = RequestHead::new(hyper::Method::GET, "/", HttpVersion::One);
@@ -388,14 +413,20 @@ fn define_metric(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status>
         MetricKind::Histogram,
     ];
     let kind = kinds
-        .get(call.number(0) as usize)
+        .get(call.u32_argument(0) as usize)
         .ok_or(Status::BAD_ARGUMENT)?;
-    call.write(3, &host.shared.define(*kind, call.bytes(1)?)?.to_le_bytes())
+    call.write(
+        3,
+        &host
+            .shared
+            .define_metric(*kind, call.bytes_argument(1)?)?
+            .to_le_bytes(),
+    )
 }
 
 fn increment_metric(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
     let offset = call.arguments[1] as i64;
-    host.shared.with_metric(call.number(0), |metric| {
+    host.shared.with_metric(call.u32_argument(0), |metric| {
         if metric.kind == MetricKind::Histogram || metric.kind == MetricKind::Counter && offset < 0
         {
             return Err(Status::BAD_ARGUMENT);
@@ -406,14 +437,13 @@ fn increment_metric(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Stat
 }
 
 fn record_metric(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
-    host.shared.with_metric(call.number(0), |metric| {
-        let before = if metric.kind == MetricKind::Gauge {
+    host.shared.with_metric(call.u32_argument(0), |metric| {
+        let base = if metric.kind == MetricKind::Gauge {
             0
         } else {
             metric.value
         };
-        (metric.value, metric.samples) =
-            (before.wrapping_add(call.arguments[1]), metric.samples + 1);
+        (metric.value, metric.samples) = (base.wrapping_add(call.arguments[1]), metric.samples + 1);
         Ok(())
     })
 }
@@ -424,6 +454,6 @@ pub(crate) fn fuzz_inputs(data: &[u8]) {
     if let Ok(headers) = read_map(data, false) {
         let mut written = Vec::new();
         write_map(&mut written, &headers);
-        assert!(read_map(&written, false).is_ok_and(|again| again.iter().eq(headers.iter())));
+        assert!(read_map(&written, false).is_ok_and(|reread| reread.iter().eq(headers.iter())));
     }
 }

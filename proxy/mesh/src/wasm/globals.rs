@@ -1,7 +1,7 @@
 //! Exports all globals of a module, so that the sandbox can save and restore them.
 
 /// The start of the added export names.
-pub(super) const PREFIX: &str = "diwan:global:";
+pub(super) const EXPORT_NAME_PREFIX: &str = "diwan:global:";
 
 const HEADER_BYTES: usize = 8;
 const GLOBAL_SECTION: u8 = 6;
@@ -12,32 +12,32 @@ const GLOBAL_EXPORT: u8 = 3;
 /// must not import globals.
 pub(super) fn export_all(module: &[u8]) -> Option<Vec<u8>> {
     let (header, mut rest) = module.split_at_checked(HEADER_BYTES)?;
-    let (mut out, mut globals) = (header.to_vec(), 0);
+    let (mut out, mut global_count) = (header.to_vec(), 0);
     while let Some(&id) = rest.split_off_first() {
-        let size = read_number(&mut rest)?;
+        let size = read_leb128(&mut rest)?;
         let mut content = rest.split_off(..size)?;
         let mut section = Vec::new();
         if id == GLOBAL_SECTION {
-            globals = read_number(&mut { content }).filter(|count| *count <= size)?;
+            global_count = read_leb128(&mut { content }).filter(|count| *count <= size)?;
         } else if id == EXPORT_SECTION {
-            write_number(&mut section, read_number(&mut content)? + globals);
-            for index in 0..globals {
-                let name = format!("{PREFIX}{index}");
-                write_number(&mut section, name.len());
+            write_leb128(&mut section, read_leb128(&mut content)? + global_count);
+            for index in 0..global_count {
+                let name = format!("{EXPORT_NAME_PREFIX}{index}");
+                write_leb128(&mut section, name.len());
                 section.extend(name.bytes().chain([GLOBAL_EXPORT]));
-                write_number(&mut section, index);
+                write_leb128(&mut section, index);
             }
         }
         section.extend_from_slice(content);
         out.push(id);
-        write_number(&mut out, section.len());
+        write_leb128(&mut out, section.len());
         out.append(&mut section);
     }
     Some(out)
 }
 
 /// Reads an unsigned 32-bit LEB128 number.
-fn read_number(input: &mut &[u8]) -> Option<usize> {
+fn read_leb128(input: &mut &[u8]) -> Option<usize> {
     let mut number = 0;
     for shift in (0..32).step_by(7) {
         let byte = input.split_off_first()?;
@@ -49,7 +49,7 @@ fn read_number(input: &mut &[u8]) -> Option<usize> {
     None
 }
 
-fn write_number(out: &mut Vec<u8>, mut number: usize) {
+fn write_leb128(out: &mut Vec<u8>, mut number: usize) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;

@@ -8,33 +8,33 @@ use std::time::Duration;
 use super::plugin::Plugin;
 use super::properties::Properties;
 use super::sandbox::Status;
-use super::shared::Shared;
+use super::shared::SharedPluginState;
 use crate::callout::Callout;
 use crate::failure::Failure;
 use crate::headers::Headers;
-use crate::http::WholeResponse;
+use crate::http::BufferedResponse;
 
 pub(super) struct Host {
     pub(super) plugin: Arc<Plugin>,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SharedPluginState>,
     /// The context to which host functions apply.
     pub(super) context: u32,
     pub(super) streams: HashMap<u32, StreamState, foldhash::fast::RandomState>,
-    pub(super) effects: Effects,
+    pub(super) effects: DeferredEffects,
     pub(super) next_token: u32,
     pub(super) callouts_in_flight: usize,
     /// The response of the callout whose callback is running.
-    pub(super) callout_response: WholeResponse,
+    pub(super) callout_response: BufferedResponse,
     /// Whether `proxy_on_configure` is running.
     pub(super) is_configuring: bool,
     /// Whether the module runs only to validate a configuration. Its log is then not printed.
-    pub(super) is_on_trial: bool,
+    pub(super) is_validating: bool,
     pub(super) last_log: Option<String>,
 }
 
 /// The requests of the running callback that take effect only if it does not trap.
 #[derive(Default)]
-pub(super) struct Effects {
+pub(super) struct DeferredEffects {
     /// Each callout with its token and the context that made it.
     pub(super) callouts: Vec<(u32, u32, Callout)>,
     pub(super) tick_period: Option<Duration>,
@@ -73,25 +73,25 @@ pub(super) struct Message {
 impl Host {
     pub(super) fn new(plugin: Arc<Plugin>) -> Self {
         Self {
-            shared: Shared::of(&plugin.program.name),
-            is_on_trial: false,
-            ..Self::on_trial(plugin)
+            shared: SharedPluginState::for_plugin(&plugin.program.name),
+            is_validating: false,
+            ..Self::for_validation(plugin)
         }
     }
 
     /// Creates a host whose data and metrics are its own.
-    pub(super) fn on_trial(plugin: Arc<Plugin>) -> Self {
+    pub(super) fn for_validation(plugin: Arc<Plugin>) -> Self {
         Self {
             context: plugin.root_context,
             plugin,
             shared: Arc::default(),
             streams: HashMap::default(),
-            effects: Effects::default(),
+            effects: DeferredEffects::default(),
             next_token: 0,
             callouts_in_flight: 0,
-            callout_response: WholeResponse::default(),
+            callout_response: BufferedResponse::default(),
             is_configuring: false,
-            is_on_trial: true,
+            is_validating: true,
             last_log: None,
         }
     }
@@ -105,13 +105,13 @@ impl Host {
     pub(super) fn log(&mut self, level: u32, message: &[u8]) {
         const BYTES_MAX: usize = 16 << 10;
         let text = || {
-            crate::access_log::one_line(&String::from_utf8_lossy(
+            crate::access_log::escape_control_chars(&String::from_utf8_lossy(
                 message[..message.len().min(BYTES_MAX)].trim_ascii_end(),
             ))
         };
         let plugin = &self.plugin.program.name;
         match level {
-            _ if self.is_on_trial => self.last_log = Some(text()),
+            _ if self.is_validating => self.last_log = Some(text()),
             0 => tracing::trace!(target: "wasm", plugin, "{}", text()),
             1 => tracing::debug!(target: "wasm", plugin, "{}", text()),
             2 => tracing::info!(target: "wasm", plugin, "{}", text()),

@@ -6,8 +6,8 @@ use hyper::Method;
 
 use super::{Side, Stream};
 use crate::failure::Failure;
-use crate::headers::{Headers, decimal, is_valid_field};
-use crate::http::{Body, RequestHead, Response, Source as _};
+use crate::headers::{Headers, is_valid_field, parse_decimal};
+use crate::http::{Body, BodySource as _, RequestHead, Response};
 
 pub(crate) async fn filter_request(
     stream: &Rc<Stream>,
@@ -16,22 +16,22 @@ pub(crate) async fn filter_request(
     body: &mut Body,
 ) -> Result<(), Failure> {
     let authority = head.headers.get("host").unwrap_or_default();
-    let pseudo = [
+    let pseudo_headers = [
         (":authority", authority),
         (":path", head.target.as_bytes()),
         (":method", head.method.as_str().as_bytes()),
         (":scheme", scheme.as_bytes()),
     ];
-    if let Some(changed) = filter(
+    if let Some(changed_headers) = filter_message(
         stream,
         Side::Request,
-        map(&pseudo, &head.headers),
+        build_header_map(&pseudo_headers, &head.headers),
         body,
         head.is_websocket,
     )
     .await?
     {
-        apply_to_request(&changed, head);
+        apply_to_request(&changed_headers, head);
     }
     Ok(())
 }
@@ -44,7 +44,7 @@ pub(crate) async fn filter_response(
         response_map(response.status, &response.headers),
         response.status == 101,
     );
-    if let Some(changed) = filter(
+    if let Some(changed_headers) = filter_message(
         stream,
         Side::Response,
         headers,
@@ -53,13 +53,13 @@ pub(crate) async fn filter_response(
     )
     .await?
     {
-        if let Some(status) = changed
+        if let Some(status) = changed_headers
             .number(":status")
             .filter(|status| *status != u64::from(response.status) && *status >= 200)
         {
             (response.status, response.reason) = (status as u16, None);
         }
-        response.headers = changed
+        response.headers = changed_headers
             .iter()
             .filter(|(name, _)| !name.starts_with(b":"))
             .collect();
@@ -69,7 +69,7 @@ pub(crate) async fn filter_response(
 
 /// Passes a message to the module, and returns its headers if they have changed. The frames of a
 /// WebSocket are not passed.
-async fn filter(
+async fn filter_message(
     stream: &Rc<Stream>,
     side: Side,
     headers: Headers,
@@ -84,24 +84,24 @@ async fn filter(
     Ok(stream.changed_headers(side))
 }
 
-fn map(pseudo: &[(&str, &[u8])], headers: &Headers) -> Headers {
+fn build_header_map(pseudo_headers: &[(&str, &[u8])], headers: &Headers) -> Headers {
     const SPARE_FIELDS: usize = 8;
     let mut map = Headers::with_capacity(
         headers.len() + SPARE_FIELDS,
         headers.buffer_bytes() + 32 * SPARE_FIELDS,
     );
-    pseudo
+    pseudo_headers
         .iter()
         .for_each(|(name, value)| map.push(name, value));
-    let others = headers
+    let other_headers = headers
         .iter()
         .filter(|(name, _)| !name.eq_ignore_ascii_case(b"host"));
-    others.for_each(|(name, value)| map.push_lowercase(name, value));
+    other_headers.for_each(|(name, value)| map.push_lowercase(name, value));
     map
 }
 
 pub(super) fn response_map(status: u16, headers: &Headers) -> Headers {
-    map(&[(":status", status.to_string().as_bytes())], headers)
+    build_header_map(&[(":status", status.to_string().as_bytes())], headers)
 }
 
 /// Replaces the headers of a request, and those parts of its request line that `map` has.
@@ -120,19 +120,19 @@ pub(super) fn apply_to_request(map: &Headers, head: &mut RequestHead) {
         .or(map.get(":authority"))
         .or(head.headers.get("host"))
         .filter(|host| !host.is_empty());
-    let others = map
+    let other_headers = map
         .iter()
         .filter(|(name, _)| !name.starts_with(b":") && !name.eq_ignore_ascii_case(b"host"));
     let mut headers = Headers::with_capacity(map.len(), map.buffer_bytes());
     host.map(|host| (&b"host"[..], host))
         .into_iter()
-        .chain(others)
+        .chain(other_headers)
         .for_each(|(name, value)| headers.push(name, value));
     head.headers = headers;
 }
 
 /// Returns whether a module may set this header or pseudo-header.
-pub(super) fn is_valid(name: &[u8], value: &[u8]) -> bool {
+pub(super) fn is_settable_header(name: &[u8], value: &[u8]) -> bool {
     let Some(pseudo) = name.strip_prefix(b":") else {
         return is_valid_field(name, value);
     };
@@ -143,7 +143,7 @@ pub(super) fn is_valid(name: &[u8], value: &[u8]) -> bool {
                     && !value.iter().any(|byte| b" \t#".contains(byte))
             }
             b"method" => Method::from_bytes(value).is_ok_and(|method| method != Method::CONNECT),
-            b"status" => decimal(value).is_some_and(|status| (100..1000).contains(&status)),
+            b"status" => parse_decimal(value).is_some_and(|status| (100..1000).contains(&status)),
             _ => true,
         }
 }

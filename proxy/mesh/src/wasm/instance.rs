@@ -8,14 +8,14 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::host::{Effects, Host, StreamState};
+use super::host::{DeferredEffects, Host, StreamState};
 use super::plugin::Plugin;
 use super::properties::Properties;
 use super::sandbox::{Callback, Sandbox};
 use super::stream::Stream;
 use crate::callout::Callout;
 use crate::failure::{Cause, Failure};
-use crate::http::WholeResponse;
+use crate::http::BufferedResponse;
 use crate::metrics::Downstream as Counter;
 use crate::request::Request;
 use crate::worker::Worker;
@@ -37,16 +37,19 @@ impl Instances {
         self.current.take();
         for plugin in plugins {
             // A request reports the error, after another attempt.
-            let _ = self.get(plugin);
+            let _ = self.get_or_start(plugin);
         }
     }
 
-    fn get(&self, plugin: &Arc<Plugin>) -> Result<Rc<Instance>, String> {
+    fn get_or_start(&self, plugin: &Arc<Plugin>) -> Result<Rc<Instance>, String> {
         let mut current = self.current.borrow_mut();
-        if let Some(index) = current.iter().position(|(own, _)| Arc::ptr_eq(own, plugin)) {
+        if let Some(index) = current
+            .iter()
+            .position(|(running_plugin, _)| Arc::ptr_eq(running_plugin, plugin))
+        {
             let (instance, mut retired) = (&current[index].1, self.retired.borrow_mut());
             retired.retain(|instance| instance.strong_count() > 0);
-            if !instance.sandbox.borrow().is_worn_out()
+            if !instance.sandbox.borrow().needs_replacement()
                 || retired.len() >= RETIRED_MAX && Rc::strong_count(instance) > 1
             {
                 return Ok(instance.clone());
@@ -59,8 +62,8 @@ impl Instances {
             last_context: Cell::new(0),
             timer: Cell::new(None),
         });
-        let effects = instance.host(|host| std::mem::take(&mut host.effects));
-        instance.apply(effects);
+        let effects = instance.with_host(|host| std::mem::take(&mut host.effects));
+        instance.apply_effects(effects);
         current.push((plugin.clone(), instance.clone()));
         Ok(instance)
     }
@@ -71,11 +74,11 @@ impl Instances {
         plugin: &Arc<Plugin>,
         request: &dyn Request,
     ) -> Result<Rc<Stream>, Failure> {
-        let properties = Properties::of(request);
+        let properties = Properties::from_request(request);
         let instance = self
-            .get(plugin)
-            .map_err(|problem| report(plugin, Some(&properties), &problem))?;
-        let id = instance.host(|host| {
+            .get_or_start(plugin)
+            .map_err(|reason| report_failure(plugin, Some(&properties), &reason))?;
+        let id = instance.with_host(|host| {
             let mut ids = std::iter::successors(Some(instance.last_context.get()), |id| {
                 Some(id.wrapping_add(1) & i32::MAX as u32)
             })
@@ -104,7 +107,7 @@ impl Instances {
             )
             .is_err()
         {
-            let failure = instance.host(|host| host.streams.remove(&id)?.failure);
+            let failure = instance.with_host(|host| host.streams.remove(&id)?.failure);
             return Err(
                 failure.unwrap_or(Failure::new(Cause::Internal, "a WebAssembly filter failed"))
             );
@@ -114,10 +117,10 @@ impl Instances {
 }
 
 /// Logs and counts the failure of a module, and returns the error for the caller.
-fn report(plugin: &Plugin, request: Option<&Properties>, problem: &str) -> Failure {
+fn report_failure(plugin: &Plugin, request: Option<&Properties>, reason: &str) -> Failure {
     tracing::warn!(
         plugin = plugin.program.name,
-        problem,
+        reason,
         "a WebAssembly filter failed"
     );
     if let Some(request) = request {
@@ -127,7 +130,7 @@ fn report(plugin: &Plugin, request: Option<&Properties>, problem: &str) -> Failu
     }
     Failure::new(
         Cause::Internal,
-        format!("a WebAssembly filter failed in {problem}"),
+        format!("a WebAssembly filter failed in {reason}"),
     )
 }
 
@@ -147,7 +150,7 @@ impl Drop for Instance {
 }
 
 impl Instance {
-    pub(super) fn host<T>(&self, access: impl FnOnce(&mut Host) -> T) -> T {
+    pub(super) fn with_host<T>(&self, access: impl FnOnce(&mut Host) -> T) -> T {
         access(self.sandbox.borrow_mut().host())
     }
 
@@ -164,12 +167,12 @@ impl Instance {
         let result = sandbox.call(callback, arguments, body_bytes);
         let host = sandbox.host();
         let effects = std::mem::take(&mut host.effects);
-        let result = result.map_err(|problem| {
+        let result = result.map_err(|reason| {
             let stream = host.streams.get_mut(&context);
-            let failure = report(
+            let failure = report_failure(
                 &host.plugin,
                 stream.as_ref().map(|stream| &stream.properties),
-                &problem,
+                &reason,
             );
             if let Some(stream) = stream {
                 stream.has_trapped = true;
@@ -178,24 +181,24 @@ impl Instance {
             Trapped
         })?;
         drop(sandbox);
-        self.apply(effects);
+        self.apply_effects(effects);
         Ok(result)
     }
 
-    fn apply(self: &Rc<Self>, effects: Effects) {
+    fn apply_effects(self: &Rc<Self>, effects: DeferredEffects) {
         for (token, context, callout) in effects.callouts {
-            self.host(|host| host.callouts_in_flight += 1);
-            tokio::task::spawn_local(call_out(Rc::downgrade(self), token, context, callout));
+            self.with_host(|host| host.callouts_in_flight += 1);
+            tokio::task::spawn_local(run_callout(Rc::downgrade(self), token, context, callout));
         }
         if let Some(period) = effects.tick_period {
             let timer = (!period.is_zero())
-                .then(|| tokio::task::spawn_local(tick(Rc::downgrade(self), period)));
+                .then(|| tokio::task::spawn_local(run_tick_timer(Rc::downgrade(self), period)));
             self.timer.replace(timer).iter().for_each(JoinHandle::abort);
         }
     }
 }
 
-async fn tick(instance: Weak<Instance>, period: Duration) {
+async fn run_tick_timer(instance: Weak<Instance>, period: Duration) {
     let mut ticks = interval_at(Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -203,7 +206,7 @@ async fn tick(instance: Weak<Instance>, period: Duration) {
         let Some(instance) = instance.upgrade() else {
             return;
         };
-        let root = instance.host(|host| host.plugin.root_context);
+        let root = instance.with_host(|host| host.plugin.root_context);
         if instance
             .call(root, Callback::Tick, [root, 0, 0, 0, 0], 0)
             .is_err()
@@ -215,15 +218,15 @@ async fn tick(instance: Weak<Instance>, period: Duration) {
 }
 
 /// Sends a callout and passes its response to the module. A failed callout has no headers.
-async fn call_out(instance: Weak<Instance>, token: u32, context: u32, callout: Callout) {
+async fn run_callout(instance: Weak<Instance>, token: u32, context: u32, callout: Callout) {
     let response = match callout.send().await {
-        Ok(response) => WholeResponse {
+        Ok(response) => BufferedResponse {
             headers: super::http::response_map(response.status, &response.headers),
             ..response
         },
         Err(failure) => {
             tracing::debug!(problem = %failure.text, "a callout of a WebAssembly filter failed");
-            WholeResponse::default()
+            BufferedResponse::default()
         }
     };
     let Some(instance) = instance.upgrade() else {
@@ -235,7 +238,7 @@ async fn call_out(instance: Weak<Instance>, token: u32, context: u32, callout: C
         response.trailers.len(),
     ]
     .map(|size| size as u32);
-    let root = instance.host(|host| {
+    let root = instance.with_host(|host| {
         (host.callout_response, host.callouts_in_flight) = (response, host.callouts_in_flight - 1);
         host.plugin.root_context
     });
@@ -245,5 +248,5 @@ async fn call_out(instance: Weak<Instance>, token: u32, context: u32, callout: C
         [root, token, headers, body, trailers],
         u64::from(body),
     );
-    instance.host(|host| host.callout_response = WholeResponse::default());
+    instance.with_host(|host| host.callout_response = BufferedResponse::default());
 }

@@ -9,7 +9,7 @@ use wasmi::{CompilationMode, Config, Engine, ExternType, Linker, Module};
 
 use super::fuel::Fuel;
 use super::host::Host;
-use super::sandbox::{self, Data, Sandbox};
+use super::sandbox::{self, Sandbox, StoreData};
 use super::{abi, globals, wasi};
 use crate::cluster::Clusters;
 use crate::config::{Section, Value, read_file, to_json};
@@ -27,7 +27,7 @@ pub(super) struct Program {
     /// The name in logs and metrics. Programs with the same name share data and metrics.
     pub(super) name: String,
     pub(super) module: Module,
-    pub(super) linker: Linker<Data>,
+    pub(super) linker: Linker<StoreData>,
     pub(super) fuel: Fuel,
     pub(super) memory_bytes_max: usize,
     pub(super) configuration: Vec<u8>,
@@ -62,7 +62,7 @@ impl Plugins {
     pub(crate) fn read(root: &Section<'_>) -> Self {
         let sections = root.sections("wasm_global_plugins");
         let global = sections.iter().filter_map(|section| {
-            let name = section.required("plugin_name")?;
+            let name = section.required_text("plugin_name")?;
             Some((name.to_owned(), Program::read(section, Some(name))))
         });
         Self {
@@ -87,13 +87,14 @@ impl Plugins {
             }),
             None => Program::read(section, None),
         };
-        section.not_needed(&["instance_num"]);
+        section.accept_unused(&["instance_num"]);
         let root_context = section
             .number("root_context_id")
             .filter(|id| *id > 0)
             .unwrap_or(1);
         let root_id = section.text("root_id").unwrap_or_default().to_owned();
-        let configuration = read_configuration(section).unwrap_or_else(|| read_pairs(section));
+        let configuration =
+            read_configuration(section).unwrap_or_else(|| read_string_pairs(section));
         let plugin = Arc::new(Plugin {
             program: program?,
             root_context,
@@ -101,13 +102,10 @@ impl Plugins {
             configuration,
             clusters: clusters.clone(),
         });
-        if let Err(problem) = Sandbox::start(Host::on_trial(plugin.clone())) {
+        if let Err(error) = Sandbox::start(Host::for_validation(plugin.clone())) {
             section.error(
                 "",
-                format!(
-                    "the module {} does not start: {problem}",
-                    plugin.program.name
-                ),
+                format!("the module {} does not start: {error}", plugin.program.name),
             );
             return None;
         }
@@ -130,7 +128,7 @@ fn read_configuration(section: &Section<'_>) -> Option<Vec<u8>> {
 }
 
 /// Returns the remaining strings of a section as MOSN passes them, in the format of a header map.
-fn read_pairs(section: &Section<'_>) -> Vec<u8> {
+fn read_string_pairs(section: &Section<'_>) -> Vec<u8> {
     let unread = section.unread_keys();
     let pairs = unread.into_iter().filter_map(|key| match &section.node(key)?.value {
         Value::Text(text) => Some((key, text)),
@@ -149,9 +147,9 @@ fn read_pairs(section: &Section<'_>) -> Vec<u8> {
 impl Program {
     fn read(outer: &Section<'_>, name: Option<&str>) -> Option<Arc<Self>> {
         // Each worker has one instance, and the engine is always wasmi. MOSN ignores `cpu` and `mem`.
-        outer.not_needed(&["instance_num"]);
+        outer.accept_unused(&["instance_num"]);
         let section = outer.section_or_empty("vm_config")?;
-        section.not_needed(&["engine", "cpu", "mem"]);
+        section.accept_unused(&["engine", "cpu", "mem"]);
         let fuel = section.number("fuel").filter(|fuel| *fuel > 0);
         let memory_mib = section
             .number::<u16>("memory_mib")
@@ -161,13 +159,13 @@ impl Program {
             read_configuration(&section).unwrap_or_default(),
             section.text("vm_id"),
         );
-        let path = section.required("path")?;
+        let path = section.required_text("path")?;
         let bytes = read_file(path).map_err(|error| error.to_string());
         let fuel = Fuel::for_module(bytes.as_deref().unwrap_or_default(), fuel);
-        let compiled = bytes.and_then(|bytes| compile(&bytes));
-        let linked = compiled.and_then(|module| Ok((link(&module, &section)?, module)));
+        let compiled = bytes.and_then(|bytes| compile_module(&bytes));
+        let linked = compiled.and_then(|module| Ok((link_imports(&module, &section)?, module)));
         let (linker, module) = linked
-            .map_err(|problem| section.error("path", format!("{path}: {problem}")))
+            .map_err(|error| section.error("path", format!("{path}: {error}")))
             .ok()?;
         let name = id.or(name).unwrap_or(path).to_owned();
         Some(Arc::new(Self {
@@ -181,7 +179,7 @@ impl Program {
     }
 }
 
-fn compile(bytes: &[u8]) -> Result<Module, String> {
+fn compile_module(bytes: &[u8]) -> Result<Module, String> {
     if !bytes.starts_with(b"\0asm") {
         return Err("not a binary WebAssembly module".to_owned());
     }
@@ -209,27 +207,27 @@ fn compile(bytes: &[u8]) -> Result<Module, String> {
 
 /// Resolves a module's imports. A function of the ABI or of WASI that the proxy lacks returns an error
 /// when it is called, because SDKs import functions that a filter never uses.
-fn link(module: &Module, section: &Section<'_>) -> Result<Linker<Data>, String> {
+fn link_imports(module: &Module, section: &Section<'_>) -> Result<Linker<StoreData>, String> {
     let mut linker = Linker::new(module.engine());
     linker.allow_shadowing(true);
     for import in module.imports() {
-        let (space, name) = (import.module(), import.name());
-        let function = match (space, abi::function(name)) {
-            ("wasi_snapshot_preview1" | "wasi_unstable", _) => Some(wasi::function(name)),
+        let (namespace, name) = (import.module(), import.name());
+        let function = match (namespace, abi::find_host_function(name)) {
+            ("wasi_snapshot_preview1" | "wasi_unstable", _) => Some(wasi::find_host_function(name)),
             ("env", None) if name.starts_with("proxy_") => {
                 section.warn("path", format!("the module imports {name}, which is not supported and returns UNIMPLEMENTED"));
-                Some(abi::unimplemented as _)
+                Some(abi::return_unimplemented as _)
             }
             ("env", function) => function,
             _ => None,
         };
         let (Some(function), ExternType::Func(signature)) = (function, import.ty()) else {
             return Err(format!(
-                "the module imports {space}.{name}, which is not part of proxy-wasm"
+                "the module imports {namespace}.{name}, which is not part of proxy-wasm"
             ));
         };
         let defined = linker.func_new(
-            space,
+            namespace,
             name,
             signature.clone(),
             move |caller, arguments, results| {

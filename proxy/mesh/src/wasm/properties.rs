@@ -16,8 +16,8 @@ use crate::metrics::ShardedMetrics;
 use crate::request::Request;
 
 /// Maximum number of properties that a module can set for one request, and their maximum size.
-const OWN_MAX: usize = 256;
-const OWN_BYTES_MAX: usize = 64 << 10;
+const CUSTOM_PROPERTIES_MAX: usize = 256;
+const CUSTOM_PROPERTY_BYTES_MAX: usize = 64 << 10;
 
 /// The facts about a request that are not in its headers.
 pub(super) struct Properties {
@@ -27,49 +27,49 @@ pub(super) struct Properties {
     peer: SocketAddr,
     local: Address,
     listener: String,
-    began: Instant,
+    started_at: Instant,
     body_bytes: u64,
     pub(super) status: Option<u16>,
     pub(super) upstream: Option<(Arc<Cluster>, Arc<cluster::Host>)>,
-    own: BTreeMap<Vec<u8>, Vec<u8>>,
+    custom: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Properties {
-    pub(super) fn of(request: &dyn Request) -> Self {
+    pub(super) fn from_request(request: &dyn Request) -> Self {
         let listener = request.listener();
         let protocol = match request.protocol() {
             "Http1" => "HTTP/1.1",
             "Http2" => "HTTP/2",
-            other => crate::rpc::codec(other).map_or("", |codec| codec.name()),
+            other => crate::rpc::codec_by_name(other).map_or("", |codec| codec.name()),
         };
         Self {
-            is_http: !request.is_call(),
-            metrics: listener.sheet.clone(),
+            is_http: !request.is_rpc_call(),
+            metrics: listener.metrics.clone(),
             protocol,
             peer: request.peer(),
             local: listener.address.clone(),
             listener: listener.name.clone(),
-            began: request.moment(),
+            started_at: request.resumed_at(),
             body_bytes: request.body_bytes(),
             status: None,
             upstream: None,
-            own: BTreeMap::new(),
+            custom: BTreeMap::new(),
         }
     }
 
     pub(super) fn set(&mut self, path: &[u8], value: &[u8]) -> Result<(), Status> {
-        if path.len() + value.len() > OWN_BYTES_MAX
-            || self.own.len() == OWN_MAX && !self.own.contains_key(path)
+        if path.len() + value.len() > CUSTOM_PROPERTY_BYTES_MAX
+            || self.custom.len() == CUSTOM_PROPERTIES_MAX && !self.custom.contains_key(path)
         {
             return Err(Status::INTERNAL_FAILURE);
         }
-        self.own.insert(path.to_vec(), value.to_vec());
+        self.custom.insert(path.to_vec(), value.to_vec());
         Ok(())
     }
 }
 
 /// Returns the property whose path has its parts separated by null bytes.
-pub(super) fn get(host: &Host, path: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn read_property(host: &Host, path: &[u8]) -> Option<Vec<u8>> {
     let parts: Vec<_> = str::from_utf8(path)
         .ok()?
         .trim_end_matches('\0')
@@ -80,13 +80,14 @@ pub(super) fn get(host: &Host, path: &[u8]) -> Option<Vec<u8>> {
         ["plugin_root_id"] => Some(host.plugin.root_id.clone().into()),
         _ => {
             let stream = host.streams.get(&host.context)?;
-            of_stream(stream, &parts).or_else(|| stream.properties.own.get(path).cloned())
+            read_stream_property(stream, &parts)
+                .or_else(|| stream.properties.custom.get(path).cloned())
         }
     }
 }
 
-fn of_stream(stream: &StreamState, path: &[&str]) -> Option<Vec<u8>> {
-    let (own, [request, response]) = (&stream.properties, &stream.messages);
+fn read_stream_property(stream: &StreamState, path: &[&str]) -> Option<Vec<u8>> {
+    let (properties, [request, response]) = (&stream.properties, &stream.messages);
     let header = |name| request.headers.get(name).map(<[u8]>::to_vec);
     let text = |text: &str| Some(text.as_bytes().to_vec());
     let number = |number: u64| Some(number.to_le_bytes().to_vec());
@@ -107,13 +108,14 @@ fn of_stream(stream: &StreamState, path: &[&str]) -> Option<Vec<u8>> {
         ["request", "useragent"] => header("user-agent"),
         ["request", "id"] => header("x-request-id"),
         ["request", "headers", name] => header(name),
-        ["request", "protocol"] => text(own.protocol),
-        ["request", "size"] => number(own.body_bytes),
+        ["request", "protocol"] => text(properties.protocol),
+        ["request", "size"] => number(properties.body_bytes),
         ["request", "time"] => number(
-            diwan_clock::since_epoch(SystemTime::now() - own.began.elapsed()).as_nanos() as u64,
+            diwan_clock::since_epoch(SystemTime::now() - properties.started_at.elapsed()).as_nanos()
+                as u64,
         ),
-        ["request", "duration"] => number(own.began.elapsed().as_nanos() as u64),
-        ["response", "code"] => number(own.status?.into()),
+        ["request", "duration"] => number(properties.started_at.elapsed().as_nanos() as u64),
+        ["response", "code"] => number(properties.status?.into()),
         ["response", "headers", name] => response.headers.get(name).map(<[u8]>::to_vec),
         ["response", "trailers", name] => response.trailers.get(name).map(<[u8]>::to_vec),
         ["response", "grpc_status"] => number(
@@ -122,13 +124,13 @@ fn of_stream(stream: &StreamState, path: &[&str]) -> Option<Vec<u8>> {
                 .number("grpc-status")
                 .or(response.headers.number("grpc-status"))?,
         ),
-        ["source", "address"] => text(&own.peer.to_string()),
-        ["source", "port"] => number(own.peer.port().into()),
-        ["destination", "address"] => text(&own.local.to_string()),
-        ["destination", "port"] => number(own.local.port()?.port().into()),
-        ["listener_name"] => text(&own.listener),
-        ["cluster_name"] | ["xds", "cluster_name"] => text(&own.upstream.as_ref()?.0.name),
-        ["upstream", "address"] => text(&own.upstream.as_ref()?.1.address),
+        ["source", "address"] => text(&properties.peer.to_string()),
+        ["source", "port"] => number(properties.peer.port().into()),
+        ["destination", "address"] => text(&properties.local.to_string()),
+        ["destination", "port"] => number(properties.local.port()?.port().into()),
+        ["listener_name"] => text(&properties.listener),
+        ["cluster_name"] | ["xds", "cluster_name"] => text(&properties.upstream.as_ref()?.0.name),
+        ["upstream", "address"] => text(&properties.upstream.as_ref()?.1.address),
         _ => None,
     }
 }

@@ -93,13 +93,13 @@ pub(super) struct HostCall<'a> {
 }
 
 impl<'a> HostCall<'a> {
-    pub(super) fn number(&self, index: usize) -> u32 {
+    pub(super) fn u32_argument(&self, index: usize) -> u32 {
         self.arguments[index] as u32
     }
 
     /// Returns the bytes whose address and length are the arguments from `index`.
-    pub(super) fn bytes(&self, index: usize) -> Result<&'a [u8], Status> {
-        self.read(self.number(index), self.number(index + 1))
+    pub(super) fn bytes_argument(&self, index: usize) -> Result<&'a [u8], Status> {
+        self.read(self.u32_argument(index), self.u32_argument(index + 1))
     }
 
     pub(super) fn read(&self, address: u32, length: u32) -> Result<&'a [u8], Status> {
@@ -114,10 +114,12 @@ impl<'a> HostCall<'a> {
     /// Writes `bytes` to the address in the argument at `index`.
     pub(super) fn write(&mut self, index: usize, bytes: &[u8]) -> Result<(), Status> {
         let (address, bytes) = (
-            self.number(index),
+            self.u32_argument(index),
             self.journal.append(|out| out.extend_from_slice(bytes)),
         );
-        self.journal.steps.push(Step::Write { address, bytes });
+        self.journal
+            .steps
+            .push(JournalStep::Write { address, bytes });
         Ok(())
     }
 
@@ -129,10 +131,12 @@ impl<'a> HostCall<'a> {
         fill: impl FnOnce(&mut Vec<u8>),
     ) -> Result<(), Status> {
         let (out, bytes) = (
-            [self.number(index), self.number(index + 1)],
+            [self.u32_argument(index), self.u32_argument(index + 1)],
             self.journal.append(fill),
         );
-        self.journal.steps.push(Step::Allocate { out, bytes });
+        self.journal
+            .steps
+            .push(JournalStep::Allocate { out, bytes });
         Ok(())
     }
 
@@ -143,7 +147,7 @@ impl<'a> HostCall<'a> {
 
 #[derive(Default)]
 struct Journal {
-    steps: Vec<Step>,
+    steps: Vec<JournalStep>,
     /// The data to which the steps refer.
     bytes: Vec<u8>,
     fuel_used: u64,
@@ -151,7 +155,7 @@ struct Journal {
 
 /// An input to the module. The steps of a host function end with `Return`.
 #[derive(Clone)]
-enum Step {
+enum JournalStep {
     Call(Callback, [u32; 5]),
     Write { address: u32, bytes: Range<usize> },
     Allocate { out: [u32; 2], bytes: Range<usize> },
@@ -166,12 +170,12 @@ impl Journal {
     }
 
     fn size(&self) -> usize {
-        self.bytes.len() + self.steps.len() * size_of::<Step>()
+        self.bytes.len() + self.steps.len() * size_of::<JournalStep>()
     }
 }
 
 /// The data in the module's store.
-pub(super) struct Data {
+pub(super) struct StoreData {
     host: Host,
     journal: Journal,
     /// The index of the next step, during a replay.
@@ -184,7 +188,7 @@ pub(super) struct Data {
 /// Executes a host function, or repeats its effects during a replay.
 pub(super) fn call_host(
     function: HostFunction,
-    mut caller: Caller<'_, Data>,
+    mut caller: Caller<'_, StoreData>,
     arguments: &[Val],
     results: &mut [Val],
 ) -> Result<(), Error> {
@@ -193,20 +197,20 @@ pub(super) fn call_host(
         .exports
         .ok_or_else(|| Error::new("the start function calls the host"))?;
     let (bytes, data) = memory.data_and_store_mut(&mut caller);
-    let (first, mut fuel) = (
+    let (first_step, mut fuel) = (
         data.replaying.unwrap_or(data.journal.steps.len()),
         HOST_CALL_FUEL,
     );
     if data.replaying.is_none() {
-        let number = |value: &Val| {
+        let to_u64 = |value: &Val| {
             value
                 .i32()
                 .map(|value| u64::from(value as u32))
                 .or(value.i64().map(|value| value as u64))
         };
         let arguments =
-            std::array::from_fn(|index| arguments.get(index).and_then(number).unwrap_or(0));
-        let before = data.journal.bytes.len();
+            std::array::from_fn(|index| arguments.get(index).and_then(to_u64).unwrap_or(0));
+        let journal_bytes_before = data.journal.bytes.len();
         let mut call = HostCall {
             arguments,
             memory: bytes,
@@ -216,8 +220,8 @@ pub(super) fn call_host(
         let status = function(&mut data.host, &mut call)
             .err()
             .unwrap_or(Status(0));
-        fuel += (call.bytes_read.get() + call.journal.bytes.len() - before) as u64;
-        data.journal.steps.push(Step::Return(status));
+        fuel += (call.bytes_read.get() + call.journal.bytes.len() - journal_bytes_before) as u64;
+        data.journal.steps.push(JournalStep::Return(status));
         if data.journal.size() > JOURNAL_BYTES + 2 * data.host.plugin.program.memory_bytes_max {
             return Err(TrapCode::OutOfFuel.into());
         }
@@ -226,20 +230,20 @@ pub(super) fn call_host(
         .journal
         .steps
         .iter()
-        .skip(first)
-        .position(|step| matches!(step, Step::Return(_)));
-    let last = first + count.ok_or_else(|| Error::new("the replay has diverged"))?;
+        .skip(first_step)
+        .position(|step| matches!(step, JournalStep::Return(_)));
+    let last_step = first_step + count.ok_or_else(|| Error::new("the replay has diverged"))?;
     // The allocator may call the host itself. Its steps follow those of this call.
-    data.replaying = data.replaying.map(|_| last + 1);
-    let left = caller
+    data.replaying = data.replaying.map(|_| last_step + 1);
+    let fuel_left = caller
         .get_fuel()?
         .checked_sub(fuel)
         .ok_or(TrapCode::OutOfFuel)?;
-    caller.set_fuel(left)?;
-    for index in first..=last {
+    caller.set_fuel(fuel_left)?;
+    for index in first_step..=last_step {
         let (address, bytes) = match caller.data().journal.steps[index].clone() {
-            Step::Write { address, bytes } => (address, bytes),
-            Step::Allocate { out, bytes } => {
+            JournalStep::Write { address, bytes } => (address, bytes),
+            JournalStep::Allocate { out, bytes } => {
                 let allocator = allocator.ok_or_else(|| {
                     Error::new("the module exports neither proxy_on_memory_allocate nor malloc")
                 })?;
@@ -259,15 +263,15 @@ pub(super) fn call_host(
                 )?;
                 (address, bytes)
             }
-            Step::Return(Status::EXIT) => return Err(Error::i32_exit(0)),
-            Step::Return(status) => {
+            JournalStep::Return(Status::EXIT) => return Err(Error::i32_exit(0)),
+            JournalStep::Return(status) => {
                 results
                     .iter_mut()
                     .filter(|result| result.ty() == ValType::I32)
                     .for_each(|result| *result = Val::I32(status.0 as i32));
                 break;
             }
-            Step::Call(..) => return Err(Error::new("the replay has diverged")),
+            JournalStep::Call(..) => return Err(Error::new("the replay has diverged")),
         };
         let (memory, data) = memory.data_and_store_mut(&mut caller);
         let target = memory
@@ -280,7 +284,7 @@ pub(super) fn call_host(
 
 /// An instantiated module.
 struct Guest {
-    store: Store<Data>,
+    store: Store<StoreData>,
     memory: Memory,
     globals: Vec<Global>,
     /// Each callback with its numbers of parameters and results, which differ between ABI versions.
@@ -294,7 +298,7 @@ impl Guest {
             .memory_size(program.memory_bytes_max)
             .table_elements(TABLE_ELEMENTS_MAX)
             .tables(4);
-        let data = Data {
+        let data = StoreData {
             host,
             journal: Journal::default(),
             replaying: None,
@@ -314,8 +318,9 @@ impl Guest {
             .into_iter()
             .find_map(|name| instance.get_typed_func(&store, name).ok());
         store.data_mut().exports = Some((memory, allocator));
-        let globals = (0..)
-            .map_while(|index| instance.get_global(&store, &format!("{}{index}", globals::PREFIX)));
+        let globals = (0..).map_while(|index| {
+            instance.get_global(&store, &format!("{}{index}", globals::EXPORT_NAME_PREFIX))
+        });
         let globals = globals
             .filter(|global| {
                 global.ty(&store).mutability().is_mut() && global.ty(&store).content().is_num()
@@ -358,7 +363,7 @@ impl Guest {
 pub(super) struct Sandbox {
     guest: Guest,
     /// The memory and the globals at the start of the journal.
-    saved: (Vec<u8>, Vec<Val>),
+    checkpoint: (Vec<u8>, Vec<Val>),
     /// Whether a trap could not be undone, so that no callback may run any more.
     is_broken: bool,
     /// Whether the module has reached its memory limit, which a leak makes permanent.
@@ -369,7 +374,7 @@ impl Sandbox {
     /// Instantiates and configures a module. The error describes why that failed.
     pub(super) fn start(host: Host) -> Result<Self, String> {
         let plugin = host.plugin.clone();
-        let mut guest = Guest::new(host).map_err(|error| describe(&error))?;
+        let mut guest = Guest::new(host).map_err(|error| describe_error(&error))?;
         let (root, is_reactor) = (
             plugin.root_context,
             guest.callbacks[Callback::Initialize as usize].is_some(),
@@ -386,12 +391,12 @@ impl Sandbox {
         ];
         for (callback, context, size) in entry.iter().map(|entry| (*entry, 0, 0)).chain(steps) {
             guest.store.data_mut().host.is_configuring = callback == Callback::Configure;
-            let problem = match guest.run(callback, [context, size as u32, 0, 0, 0]) {
+            let reason = match guest.run(callback, [context, size as u32, 0, 0, 0]) {
                 Ok(Some(0)) if matches!(callback, Callback::VmStart | Callback::Configure) => {
                     "it returned false".to_owned()
                 }
                 Err(error) if callback != Callback::Start || error.i32_exit_status().is_none() => {
-                    describe(&error)
+                    describe_error(&error)
                 }
                 _ => continue,
             };
@@ -403,18 +408,18 @@ impl Sandbox {
                 .iter()
                 .map(|line| format!(" after logging {line:?}"));
             return Err(format!(
-                "{}: {problem}{}",
+                "{}: {reason}{}",
                 EXPORTS[callback as usize],
                 logged.collect::<String>()
             ));
         }
         let mut sandbox = Self {
             guest,
-            saved: Default::default(),
+            checkpoint: Default::default(),
             is_broken: false,
             is_exhausted: false,
         };
-        sandbox.save();
+        sandbox.save_checkpoint();
         Ok(sandbox)
     }
 
@@ -423,7 +428,7 @@ impl Sandbox {
     }
 
     /// Returns whether new requests should get a new instance.
-    pub(super) fn is_worn_out(&self) -> bool {
+    pub(super) fn needs_replacement(&self) -> bool {
         self.is_broken || self.is_exhausted
     }
 
@@ -447,8 +452,8 @@ impl Sandbox {
             .fuel
             .for_callback(body_bytes);
         let steps = &mut store.data_mut().journal.steps;
-        let good_steps = steps.len();
-        steps.push(Step::Call(callback, arguments));
+        let steps_before_call = steps.len();
+        steps.push(JournalStep::Call(callback, arguments));
         let result = store
             .set_fuel(fuel)
             .and_then(|()| self.guest.run(callback, arguments));
@@ -460,27 +465,28 @@ impl Sandbox {
         let journal = &mut store.data_mut().journal;
         journal.fuel_used += fuel - fuel_left;
         if let Err(error) = &result {
-            journal.steps.truncate(good_steps);
+            journal.steps.truncate(steps_before_call);
             self.is_exhausted |= error.as_trap_code() == Some(TrapCode::GrowthOperationLimited);
-            self.is_broken = self.restore().is_err();
+            self.is_broken = self.restore_checkpoint().is_err();
         } else if journal.size() > memory_bytes.max(JOURNAL_BYTES)
             || journal.fuel_used > JOURNAL_FUEL
         {
-            self.save();
+            self.save_checkpoint();
         }
-        result.map_err(|error| format!("{}: {}", EXPORTS[callback as usize], describe(&error)))
+        result
+            .map_err(|error| format!("{}: {}", EXPORTS[callback as usize], describe_error(&error)))
     }
 
     /// Copies the module's state, and starts a new journal.
-    fn save(&mut self) {
+    fn save_checkpoint(&mut self) {
         let Guest {
             store,
             memory,
             globals,
             ..
         } = &mut self.guest;
-        memory.data(&*store).clone_into(&mut self.saved.0);
-        self.saved.1 = globals.iter().map(|global| global.get(&*store)).collect();
+        memory.data(&*store).clone_into(&mut self.checkpoint.0);
+        self.checkpoint.1 = globals.iter().map(|global| global.get(&*store)).collect();
         let journal = &mut store.data_mut().journal;
         journal.fuel_used = 0;
         journal.steps.clear();
@@ -490,29 +496,33 @@ impl Sandbox {
 
     /// Rebuilds the module's state from the copy and the journal. It needs a new instance, because a
     /// memory cannot shrink.
-    fn restore(&mut self) -> Result<(), Error> {
-        let mut guest = Guest::new(Host::on_trial(self.host().plugin.clone()))?;
-        let missing = self
-            .saved
+    fn restore_checkpoint(&mut self) -> Result<(), Error> {
+        let mut guest = Guest::new(Host::for_validation(self.host().plugin.clone()))?;
+        let missing_bytes = self
+            .checkpoint
             .0
             .len()
             .saturating_sub(guest.memory.data_size(&guest.store));
-        guest.memory.grow(&mut guest.store, missing as u64 >> 16)?;
-        guest.memory.write(&mut guest.store, 0, &self.saved.0)?;
-        for (global, value) in guest.globals.iter().zip(&self.saved.1) {
+        guest
+            .memory
+            .grow(&mut guest.store, missing_bytes as u64 >> 16)?;
+        guest
+            .memory
+            .write(&mut guest.store, 0, &self.checkpoint.0)?;
+        for (global, value) in guest.globals.iter().zip(&self.checkpoint.1) {
             global.set(&mut guest.store, value.clone())?;
         }
         let journal = std::mem::take(&mut self.guest.store.data_mut().journal);
         guest.store.set_fuel(journal.fuel_used.saturating_mul(2))?;
         guest.store.data_mut().journal = journal;
-        let mut next = 0;
-        while let Some(step) = guest.store.data().journal.steps.get(next) {
-            let Step::Call(callback, arguments) = *step else {
+        let mut next_step = 0;
+        while let Some(step) = guest.store.data().journal.steps.get(next_step) {
+            let JournalStep::Call(callback, arguments) = *step else {
                 return Err(Error::new("the replay has diverged"));
             };
-            guest.store.data_mut().replaying = Some(next + 1);
+            guest.store.data_mut().replaying = Some(next_step + 1);
             guest.run(callback, arguments)?;
-            next = guest
+            next_step = guest
                 .store
                 .data_mut()
                 .replaying
@@ -521,12 +531,12 @@ impl Sandbox {
         }
         std::mem::swap(&mut guest.store.data_mut().host, self.host());
         self.guest = guest;
-        self.save();
+        self.save_checkpoint();
         Ok(())
     }
 }
 
-fn describe(error: &Error) -> String {
+fn describe_error(error: &Error) -> String {
     match error.as_trap_code() {
         Some(TrapCode::OutOfFuel) => "it used up its fuel".to_owned(),
         Some(TrapCode::GrowthOperationLimited) => "it reached its memory limit".to_owned(),

@@ -13,16 +13,17 @@ const ENTRY_OVERHEAD: usize = 64;
 const METRICS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 256;
 
-static BY_NAME: Mutex<BTreeMap<String, Arc<Shared>>> = Mutex::new(BTreeMap::new());
+static STATE_BY_PLUGIN: Mutex<BTreeMap<String, Arc<SharedPluginState>>> =
+    Mutex::new(BTreeMap::new());
 
 #[derive(Default)]
-pub(super) struct Shared {
-    data: Mutex<Entries>,
+pub(super) struct SharedPluginState {
+    data: Mutex<SharedEntries>,
     metrics: Mutex<Metrics>,
 }
 
 #[derive(Default)]
-struct Entries {
+struct SharedEntries {
     /// Each value with its version, by which a module detects concurrent changes.
     values: HashMap<Vec<u8>, (Vec<u8>, u32)>,
     bytes: usize,
@@ -50,22 +51,25 @@ pub(super) enum MetricKind {
     Histogram,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Shared {
-    pub(super) fn of(name: &str) -> Arc<Self> {
-        lock(&BY_NAME).entry(name.to_owned()).or_default().clone()
+impl SharedPluginState {
+    pub(super) fn for_plugin(name: &str) -> Arc<Self> {
+        lock_ignoring_poison(&STATE_BY_PLUGIN)
+            .entry(name.to_owned())
+            .or_default()
+            .clone()
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<(Vec<u8>, u32)> {
-        lock(&self.data).values.get(key).cloned()
+        lock_ignoring_poison(&self.data).values.get(key).cloned()
     }
 
     /// Stores a value if `version` is 0 or the current one. An empty value removes the entry.
     pub(super) fn set(&self, key: &[u8], value: &[u8], version: u32) -> Result<(), Status> {
-        let data = &mut *lock(&self.data);
+        let data = &mut *lock_ignoring_poison(&self.data);
         let old = data.values.get(key);
         if version != 0 && old.is_some_and(|(_, current)| *current != version) {
             return Err(Status::CAS_MISMATCH);
@@ -92,7 +96,7 @@ impl Shared {
     }
 
     /// Returns the ID of a metric, which is created if it is new.
-    pub(super) fn define(&self, kind: MetricKind, name: &[u8]) -> Result<u32, Status> {
+    pub(super) fn define_metric(&self, kind: MetricKind, name: &[u8]) -> Result<u32, Status> {
         let name = name.iter().take(NAME_BYTES_MAX).map(|&byte| {
             if byte.is_ascii_alphanumeric() {
                 char::from(byte)
@@ -101,7 +105,7 @@ impl Shared {
             }
         });
         let name = format!("wasm_{}", name.collect::<String>());
-        let Metrics { all, by_name } = &mut *lock(&self.metrics);
+        let Metrics { all, by_name } = &mut *lock_ignoring_poison(&self.metrics);
         match by_name.get(&name) {
             Some(&id) if all[id as usize].kind == kind => Ok(id),
             Some(_) => Err(Status::BAD_ARGUMENT),
@@ -123,7 +127,7 @@ impl Shared {
         access: impl FnOnce(&mut Metric) -> Result<T, Status>,
     ) -> Result<T, Status> {
         access(
-            lock(&self.metrics)
+            lock_ignoring_poison(&self.metrics)
                 .all
                 .get_mut(id as usize)
                 .ok_or(Status::NOT_FOUND)?,
@@ -134,8 +138,11 @@ impl Shared {
 /// Appends the metrics of all modules. A histogram appears as a summary without quantiles.
 pub(crate) fn write_metrics(out: &mut Text) {
     let mut families = BTreeMap::<String, Text>::new();
-    for (plugin, shared) in &*lock(&BY_NAME) {
-        let (metrics, labels) = (lock(&shared.metrics), [("plugin", plugin.as_str())]);
+    for (plugin, shared) in &*lock_ignoring_poison(&STATE_BY_PLUGIN) {
+        let (metrics, labels) = (
+            lock_ignoring_poison(&shared.metrics),
+            [("plugin", plugin.as_str())],
+        );
         for (name, &id) in &metrics.by_name {
             let (metric, text) = (
                 &metrics.all[id as usize],

@@ -16,7 +16,7 @@ use super::sandbox::Callback;
 use crate::cluster::{Cluster, Host};
 use crate::failure::{Cause, Failure};
 use crate::headers::Headers;
-use crate::http::{Body, Chunk, Next, Source};
+use crate::http::{Body, BodySource, Chunk, NextChunk};
 
 /// Maximum time for which a module may pause a message.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -31,8 +31,8 @@ impl Stream {
         Self { instance, id }
     }
 
-    fn state<T>(&self, access: impl FnOnce(&mut StreamState) -> T) -> T {
-        self.instance.host(|host| {
+    fn with_state<T>(&self, access: impl FnOnce(&mut StreamState) -> T) -> T {
+        self.instance.with_host(|host| {
             access(
                 host.streams
                     .get_mut(&self.id)
@@ -41,18 +41,18 @@ impl Stream {
         })
     }
 
-    pub(super) fn message<T>(&self, side: Side, access: impl FnOnce(&mut Message) -> T) -> T {
-        self.state(|state| access(&mut state.messages[side as usize]))
+    pub(super) fn with_message<T>(&self, side: Side, access: impl FnOnce(&mut Message) -> T) -> T {
+        self.with_state(|state| access(&mut state.messages[side as usize]))
     }
 
     pub(crate) fn set_upstream(&self, status: u16, upstream: Option<(Arc<Cluster>, Arc<Host>)>) {
-        self.state(|state| {
+        self.with_state(|state| {
             (state.properties.status, state.properties.upstream) = (Some(status), upstream)
         });
     }
 
     /// Runs the callback for a part of a message, which may continue unless the module pauses it.
-    fn notify(
+    fn run_callback(
         &self,
         side: Side,
         callbacks: [Callback; 2],
@@ -60,8 +60,8 @@ impl Stream {
         is_last: bool,
         body_bytes: u64,
     ) {
-        let is_skipped = self.state(|state| state.has_trapped || state.failure.is_some());
-        self.message(side, |message| message.may_continue = false);
+        let is_skipped = self.with_state(|state| state.has_trapped || state.failure.is_some());
+        self.with_message(side, |message| message.may_continue = false);
         let call = || {
             self.instance.call(
                 self.id,
@@ -71,13 +71,13 @@ impl Stream {
             )
         };
         if is_skipped || matches!(call(), Ok(None | Some(0))) {
-            self.message(side, |message| message.may_continue = true);
+            self.with_message(side, |message| message.may_continue = true);
         }
     }
 
     /// Waits until the module lets a message continue, responds itself, or fails.
     fn poll_continue(&self, side: Side, cx: &Context<'_>) -> Poll<Result<(), Failure>> {
-        self.state(|state| {
+        self.with_state(|state| {
             let message = &mut state.messages[side as usize];
             match state.failure.take() {
                 Some(failure) => Poll::Ready(Err(failure)),
@@ -99,10 +99,10 @@ impl Stream {
         is_last: bool,
     ) -> Result<(), Failure> {
         let count = headers.len();
-        self.message(side, |message| {
+        self.with_message(side, |message| {
             (message.headers, message.has_changed_headers) = (headers, false)
         });
-        self.notify(
+        self.run_callback(
             side,
             [Callback::RequestHeaders, Callback::ResponseHeaders],
             count,
@@ -116,7 +116,7 @@ impl Stream {
 
     /// Returns the headers of a message if the module has changed them.
     pub(crate) fn changed_headers(&self, side: Side) -> Option<Headers> {
-        self.message(side, |message| {
+        self.with_message(side, |message| {
             message.has_changed_headers.then(|| message.headers.clone())
         })
     }
@@ -138,12 +138,14 @@ impl Stream {
         *body = Body::streaming(filtered, length);
         // A declared length goes out with the headers, so those wait until it is known whether the module
         // changes the body. The headers of an open-ended stream do not wait.
-        let first = poll_fn(|cx| match body.poll_first(cx) {
+        let first_chunk = poll_fn(|cx| match body.poll_first(cx) {
             Poll::Pending if length.is_none() => Poll::Ready(Ok(())),
             other => other,
         });
-        timeout(PAUSE_TIMEOUT, first).await.unwrap_or(Ok(()))?;
-        if self.message(side, |message| {
+        timeout(PAUSE_TIMEOUT, first_chunk)
+            .await
+            .unwrap_or(Ok(()))?;
+        if self.with_message(side, |message| {
             message.has_resized_body || message.headers.get("content-length").is_none()
         }) {
             body.forget_length();
@@ -155,13 +157,14 @@ impl Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         for callback in [Callback::Done, Callback::Log, Callback::Delete] {
-            if callback == Callback::Delete || !self.state(|state| state.has_trapped) {
+            if callback == Callback::Delete || !self.with_state(|state| state.has_trapped) {
                 let _ = self
                     .instance
                     .call(self.id, callback, [self.id, 0, 0, 0, 0], 0);
             }
         }
-        self.instance.host(|host| host.streams.remove(&self.id));
+        self.instance
+            .with_host(|host| host.streams.remove(&self.id));
     }
 }
 
@@ -189,7 +192,7 @@ enum Stage {
 
 impl FilteredBody {
     /// Passes the next chunk to the module.
-    fn feed(&mut self, chunk: Option<Chunk>) -> Result<(), Failure> {
+    fn feed_chunk(&mut self, chunk: Option<Chunk>) -> Result<(), Failure> {
         let (stream, side, is_last) = (&self.stream, self.side, self.input.is_finished());
         if is_last {
             self.stage = Stage::Ended(None);
@@ -198,8 +201,8 @@ impl FilteredBody {
             Some(Chunk::Trailers(trailers)) => {
                 let count = trailers.len();
                 self.has_trailers = true;
-                stream.message(side, |message| message.trailers = trailers);
-                stream.notify(
+                stream.with_message(side, |message| message.trailers = trailers);
+                stream.run_callback(
                     side,
                     [Callback::RequestTrailers, Callback::ResponseTrailers],
                     count,
@@ -211,7 +214,7 @@ impl FilteredBody {
             Some(Chunk::Data(data)) => data,
             None => bytes::Bytes::new(),
         };
-        let size = stream.message(side, |message| {
+        let size = stream.with_message(side, |message| {
             message.body.extend_from_slice(&data);
             message.body.len()
         });
@@ -226,7 +229,7 @@ impl FilteredBody {
                 format!("a WebAssembly filter holds more than {BODY_BYTES_MAX} bytes of the body"),
             ));
         }
-        stream.notify(
+        stream.run_callback(
             side,
             [Callback::RequestBody, Callback::ResponseBody],
             size,
@@ -237,12 +240,12 @@ impl FilteredBody {
     }
 }
 
-impl Source for FilteredBody {
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+impl BodySource for FilteredBody {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<NextChunk> {
         loop {
             if matches!(self.stage, Stage::Released) {
                 let trailers = || {
-                    self.stream.message(self.side, |message| {
+                    self.stream.with_message(self.side, |message| {
                         message
                             .trailers
                             .iter()
@@ -260,7 +263,7 @@ impl Source for FilteredBody {
                 }
                 let data = self
                     .stream
-                    .message(self.side, |message| std::mem::take(&mut message.body));
+                    .with_message(self.side, |message| std::mem::take(&mut message.body));
                 if !data.is_empty() {
                     return Poll::Ready(Ok(Some(Chunk::Data(data.into()))));
                 }
@@ -274,7 +277,7 @@ impl Source for FilteredBody {
                 return Poll::Ready(Err(paused_too_long()));
             } else {
                 let chunk = ready!(self.input.poll_next(cx))?;
-                self.feed(chunk)?;
+                self.feed_chunk(chunk)?;
             }
         }
     }

@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use jiff::civil::DateTime;
 
-use super::pattern::Pattern;
+use super::pattern::DateTimePattern;
 use crate::key::Key;
 
 /// Maximum number of intervals enumerated for a range. Longer ranges are routed to all targets.
-const STEPS_MAX: i64 = 10_000;
+const INTERVALS_MAX: i64 = 10_000;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Interval {
-    pub(super) pattern: Pattern,
+    pub(super) pattern: DateTimePattern,
     pub(super) from: DateTime,
     /// Latest start of an interval, or `None` if there is no upper bound.
     pub(super) to: Option<DateTime>,
     /// Pattern that formats an interval's start as the table name suffix.
-    pub(super) suffix: Pattern,
+    pub(super) suffix: DateTimePattern,
     pub(super) amount: i64,
     pub(super) unit: Unit,
 }
@@ -31,8 +31,8 @@ pub(super) enum Unit {
 
 impl Interval {
     /// Returns the start of the interval with this index.
-    fn step(&self, number: i64) -> Option<DateTime> {
-        let amount = number.checked_mul(self.amount)?;
+    fn interval_start(&self, index: i64) -> Option<DateTime> {
+        let amount = index.checked_mul(self.amount)?;
         match self.unit {
             Unit::Months(months) => {
                 let span = jiff::Span::new()
@@ -51,7 +51,7 @@ impl Interval {
 
     /// Returns the index of the interval that contains `time`, or `None` if it precedes the first
     /// one.
-    fn number(&self, time: DateTime) -> Option<i64> {
+    fn interval_index(&self, time: DateTime) -> Option<i64> {
         if time < self.from {
             return None;
         }
@@ -60,24 +60,24 @@ impl Interval {
             Unit::Months(months) => months * 28 * 86_400,
             Unit::Seconds(seconds) => seconds,
         };
-        let since = time.duration_since(self.from).as_secs();
-        let mut number = since / length.checked_mul(self.amount)?;
-        while number > 0 && self.step(number).is_none_or(|begin| begin > time) {
-            number -= 1;
+        let elapsed_seconds = time.duration_since(self.from).as_secs();
+        let mut index = elapsed_seconds / length.checked_mul(self.amount)?;
+        while index > 0 && self.interval_start(index).is_none_or(|start| start > time) {
+            index -= 1;
         }
-        Some(number)
+        Some(index)
     }
 
-    fn target(&self, targets: &[Arc<str>], number: i64) -> Option<usize> {
-        let begin = self.step(number)?;
-        if self.to.is_some_and(|to| begin > to) {
+    fn target_for_interval(&self, targets: &[Arc<str>], index: i64) -> Option<usize> {
+        let start = self.interval_start(index)?;
+        if self.to.is_some_and(|to| start > to) {
             return None;
         }
-        let suffix = self.suffix.format(begin);
+        let suffix = self.suffix.format(start);
         targets.iter().position(|target| target.ends_with(&suffix))
     }
 
-    fn time(&self, key: &Key) -> Result<DateTime, String> {
+    fn parse_key(&self, key: &Key) -> Result<DateTime, String> {
         let time = match key {
             Key::Time(time) => Some(*time),
             key => self.pattern.parse(&key.to_string()),
@@ -85,58 +85,62 @@ impl Interval {
         time.ok_or_else(|| format!("'{key}' does not match datetime-pattern"))
     }
 
-    pub(super) fn exact(&self, targets: &[Arc<str>], key: &Key) -> Result<Option<usize>, String> {
-        let number = self.number(self.time(key)?);
-        Ok(number.and_then(|number| self.target(targets, number)))
+    pub(super) fn target_for_key(
+        &self,
+        targets: &[Arc<str>],
+        key: &Key,
+    ) -> Result<Option<usize>, String> {
+        let index = self.interval_index(self.parse_key(key)?);
+        Ok(index.and_then(|index| self.target_for_interval(targets, index)))
     }
 
-    pub(super) fn range(
+    pub(super) fn targets_for_range(
         &self,
         targets: &[Arc<str>],
         low: Bound<&Key>,
         high: Bound<&Key>,
     ) -> Result<Vec<bool>, String> {
-        let mut found = vec![false; targets.len()];
+        let mut selected = vec![false; targets.len()];
         let first = match low {
             Bound::Included(key) | Bound::Excluded(key) => {
-                self.number(self.time(key)?).unwrap_or(0)
+                self.interval_index(self.parse_key(key)?).unwrap_or(0)
             }
             Bound::Unbounded => 0,
         };
         let end = match high {
-            Bound::Included(key) => Some((self.time(key)?, true)),
-            Bound::Excluded(key) => Some((self.time(key)?, false)),
+            Bound::Included(key) => Some((self.parse_key(key)?, true)),
+            Bound::Excluded(key) => Some((self.parse_key(key)?, false)),
             Bound::Unbounded => None,
         };
-        for number in first.. {
-            let Some(begin) = self.step(number) else {
+        for index in first.. {
+            let Some(start) = self.interval_start(index) else {
                 break;
             };
             let is_after = match end {
-                Some((end, is_included)) => begin > end || begin == end && !is_included,
+                Some((end, is_included)) => start > end || start == end && !is_included,
                 None => false,
             };
-            if is_after || self.to.is_some_and(|to| begin > to) {
+            if is_after || self.to.is_some_and(|to| start > to) {
                 break;
             }
-            if number - first > STEPS_MAX {
+            if index - first > INTERVALS_MAX {
                 return Ok(vec![true; targets.len()]);
             }
-            let suffix = self.suffix.format(begin);
-            for (at, target) in targets.iter().enumerate() {
-                found[at] |= target.ends_with(&suffix);
+            let suffix = self.suffix.format(start);
+            for (position, target) in targets.iter().enumerate() {
+                selected[position] |= target.ends_with(&suffix);
             }
         }
-        Ok(found)
+        Ok(selected)
     }
 }
 
 /// Parses a key such as `2026-12-21 02:19:18`, which may be followed by a fraction.
-pub(super) fn moment(key: &Key) -> Option<DateTime> {
+pub(super) fn parse_datetime_key(key: &Key) -> Option<DateTime> {
     if let Key::Time(time) = key {
         return Some(*time);
     }
     let text = key.to_string();
-    let pattern = Pattern::read("yyyy-MM-dd HH:mm:ss").ok()?;
+    let pattern = DateTimePattern::read("yyyy-MM-dd HH:mm:ss").ok()?;
     (text.len() >= 19).then(|| pattern.parse(&text)).flatten()
 }

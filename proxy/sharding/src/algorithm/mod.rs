@@ -43,26 +43,26 @@ pub(crate) enum Algorithm {
 /// Naming scheme of a table's databases or physical tables. For example, `t_order_07` has the
 /// prefix `t_order_` and two digits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Naming {
+pub(crate) struct NamingScheme {
     pub prefix: String,
     pub digits: usize,
 }
 
 type Keys<'a> = &'a [(&'a str, &'a Key)];
 
-impl Naming {
+impl NamingScheme {
     /// Infers the scheme from `names`. A leading `logical` name is kept in the prefix even if it
     /// ends in digits.
-    pub(crate) fn of(names: &[Arc<str>], logical: &str) -> Self {
+    pub(crate) fn infer(names: &[Arc<str>], logical: &str) -> Self {
         let Some(first) = names.first() else {
             return Self::default();
         };
-        let own = first
+        let logical_prefix = first
             .get(..logical.len())
-            .filter(|own| own.eq_ignore_ascii_case(logical));
-        let fixed = own.map_or(0, str::len);
-        let rest = first[fixed..].trim_end_matches(|it: char| it.is_ascii_digit());
-        let prefix = first[..fixed + rest.len()].to_owned();
+            .filter(|logical_prefix| logical_prefix.eq_ignore_ascii_case(logical));
+        let fixed_length = logical_prefix.map_or(0, str::len);
+        let rest = first[fixed_length..].trim_end_matches(|letter: char| letter.is_ascii_digit());
+        let prefix = first[..fixed_length + rest.len()].to_owned();
         let lengths = names
             .iter()
             .map(|name| name.len().saturating_sub(prefix.len()));
@@ -70,7 +70,7 @@ impl Naming {
         Self { prefix, digits }
     }
 
-    fn find(&self, targets: &[Arc<str>], number: &str) -> Option<usize> {
+    fn find_target(&self, targets: &[Arc<str>], number: &str) -> Option<usize> {
         let digits = self.digits;
         let name = format!("{}{number:0>digits$}", self.prefix);
         targets.iter().position(|target| **target == *name)
@@ -79,7 +79,7 @@ impl Naming {
 
 impl Algorithm {
     /// Returns the number of tables if the algorithm determines it, as needed by `autoTables`.
-    pub(crate) fn tables(&self) -> Option<u32> {
+    pub(crate) fn table_count(&self) -> Option<u32> {
         match self {
             Self::Modulo { count, .. }
             | Self::HashModulo { count }
@@ -89,10 +89,10 @@ impl Algorithm {
         }
     }
 
-    /// Returns whether this algorithm gives the same result for all keys that `former` accepts.
-    pub(crate) fn extends(&self, former: &Self) -> bool {
-        let (Self::Interval(new), Self::Interval(old)) = (self, former) else {
-            return self == former;
+    /// Returns whether this algorithm gives the same result for all keys that `previous` accepts.
+    pub(crate) fn extends(&self, previous: &Self) -> bool {
+        let (Self::Interval(new), Self::Interval(old)) = (self, previous) else {
+            return self == previous;
         };
         let ends_later = new.to.is_none() || old.to.is_some() && new.to >= old.to;
         ends_later
@@ -104,47 +104,47 @@ impl Algorithm {
 
     /// Returns the target for the key values, or `None` if that target does not exist and no row
     /// can match.
-    pub(crate) fn exact(
+    pub(crate) fn target_for_keys(
         &self,
-        naming: &Naming,
+        naming: &NamingScheme,
         targets: &[Arc<str>],
         keys: Keys<'_>,
     ) -> Result<Option<usize>, String> {
         if let Self::Inline(template) = self {
             let name = template.evaluate(keys)?;
-            let found = targets
+            let position = targets
                 .iter()
                 .position(|target| target.eq_ignore_ascii_case(&name));
-            return Ok(found);
+            return Ok(position);
         }
         let Some((_, key)) = keys.first() else {
             return Err("the shard key value is missing".to_owned());
         };
         if let Self::Interval(interval) = self {
-            return interval.exact(targets, key);
+            return interval.target_for_key(targets, key);
         }
         let mut number = self.partition(key)?.to_string();
         if let Self::Modulo { padding, .. } = self {
             let padding = *padding;
             number = format!("{number:0>padding$}");
         }
-        Ok(naming.find(targets, &number))
+        Ok(naming.find_target(targets, &number))
     }
 
     /// Marks the targets that may contain keys within a range.
-    pub(crate) fn range(
+    pub(crate) fn targets_for_range(
         &self,
-        naming: &Naming,
+        naming: &NamingScheme,
         targets: &[Arc<str>],
         low: Bound<&Key>,
         high: Bound<&Key>,
     ) -> Result<Vec<bool>, String> {
-        let end = |bound: Bound<&Key>| match bound {
+        let partition_of_bound = |bound: Bound<&Key>| match bound {
             Bound::Included(key) | Bound::Excluded(key) => self.partition(key).map(Some),
             Bound::Unbounded => Ok(None),
         };
         let numbers: Vec<u64> = match self {
-            Self::Interval(interval) => return interval.range(targets, low, high),
+            Self::Interval(interval) => return interval.targets_for_range(targets, low, high),
             Self::Inline(_) | Self::HashModulo { .. } => return Ok(vec![true; targets.len()]),
             Self::Modulo { count, cut, .. } => {
                 let key = |bound| match bound {
@@ -163,22 +163,23 @@ impl Algorithm {
                     .collect()
             }
             Self::Boundaries(_) | Self::AutoInterval { .. } => {
-                let last = u64::from(self.tables().unwrap_or(1)) - 1;
-                (end(low)?.unwrap_or(0)..=end(high)?.unwrap_or(last)).collect()
+                let last = u64::from(self.table_count().unwrap_or(1)) - 1;
+                (partition_of_bound(low)?.unwrap_or(0)..=partition_of_bound(high)?.unwrap_or(last))
+                    .collect()
             }
         };
-        let mut found = vec![false; targets.len()];
+        let mut selected = vec![false; targets.len()];
         for number in numbers {
             let mut number = number.to_string();
             if let Self::Modulo { padding, .. } = self {
                 let padding = *padding;
                 number = format!("{number:0>padding$}");
             }
-            if let Some(at) = naming.find(targets, &number) {
-                found[at] = true;
+            if let Some(position) = naming.find_target(targets, &number) {
+                selected[position] = true;
             }
         }
-        Ok(found)
+        Ok(selected)
     }
 
     /// Returns the partition number of a key.
@@ -188,7 +189,7 @@ impl Algorithm {
                 Ok(modulo_key(key, *cut)?.rem_euclid(i128::from(*count)) as u64)
             }
             Self::HashModulo { count } => {
-                Ok(i64::from(key.hash()).unsigned_abs() % u64::from(*count))
+                Ok(i64::from(key.java_hash_code()).unsigned_abs() % u64::from(*count))
             }
             Self::Boundaries(boundaries) => {
                 let text = key.to_string();
@@ -202,11 +203,11 @@ impl Algorithm {
                 seconds,
                 count,
             } => {
-                let time = interval::moment(key)
+                let time = interval::parse_datetime_key(key)
                     .ok_or_else(|| format!("'{key}' is not a valid datetime"))?;
-                let since = time.duration_since(*from).as_secs();
+                let elapsed_seconds = time.duration_since(*from).as_secs();
                 // ShardingSphere formats the quotient with two decimals before it rounds up.
-                let rounded: f64 = format!("{:.2}", since as f64 / *seconds as f64)
+                let rounded: f64 = format!("{:.2}", elapsed_seconds as f64 / *seconds as f64)
                     .parse()
                     .unwrap_or_default();
                 let last = f64::from(*count) - 1.0;
@@ -229,7 +230,7 @@ fn modulo_key(key: &Key, cut: (usize, usize)) -> Result<i128, String> {
                 .map_err(|_| format!("'{key}' is not an integer"))
         };
         return key
-            .long()
+            .long_value()
             .map_or_else(whole_text, |value| Ok(i128::from(value)));
     }
     let units: Vec<u16> = key.to_string().encode_utf16().collect();

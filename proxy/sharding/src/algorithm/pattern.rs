@@ -4,33 +4,33 @@ use jiff::civil::DateTime;
 
 /// A parsed date-time pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Pattern {
+pub(super) struct DateTimePattern {
     text: String,
-    pieces: Vec<Piece>,
+    parts: Vec<PatternPart>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Piece {
+enum PatternPart {
     Text(char),
     /// A pattern letter and its repeat count.
     Field(char, usize),
 }
 
-const FIELDS: &str = "yuMdHmsS";
+const FIELD_LETTERS: &str = "yuMdHmsS";
 
-impl Pattern {
+impl DateTimePattern {
     pub(super) fn read(text: &str) -> Result<Self, String> {
-        let mut pieces: Vec<Piece> = Vec::new();
+        let mut parts: Vec<PatternPart> = Vec::new();
         let mut is_quoted = false;
         for letter in text.chars() {
             match letter {
                 '\'' => is_quoted = !is_quoted,
                 letter if is_quoted || !letter.is_ascii_alphabetic() => {
-                    pieces.push(Piece::Text(letter));
+                    parts.push(PatternPart::Text(letter));
                 }
-                letter if FIELDS.contains(letter) => match pieces.last_mut() {
-                    Some(Piece::Field(last, count)) if *last == letter => *count += 1,
-                    _ => pieces.push(Piece::Field(letter, 1)),
+                letter if FIELD_LETTERS.contains(letter) => match parts.last_mut() {
+                    Some(PatternPart::Field(last, count)) if *last == letter => *count += 1,
+                    _ => parts.push(PatternPart::Field(letter, 1)),
                 },
                 letter => {
                     return Err(format!(
@@ -41,14 +41,14 @@ impl Pattern {
         }
         Ok(Self {
             text: text.to_owned(),
-            pieces,
+            parts,
         })
     }
 
-    fn has(&self, letter: char) -> bool {
-        self.pieces
+    fn has_field(&self, letter: char) -> bool {
+        self.parts
             .iter()
-            .any(|piece| matches!(piece, Piece::Field(field, _) if *field == letter))
+            .any(|part| matches!(part, PatternPart::Field(field, _) if *field == letter))
     }
 
     /// Parses a value, ignoring characters beyond the pattern's length. A shorter value is accepted
@@ -56,29 +56,29 @@ impl Pattern {
     pub(super) fn parse(&self, value: &str) -> Option<DateTime> {
         let length = self.text.chars().count();
         let value: String = value.chars().take(length).collect();
-        let shorter = value.chars().count() < length;
-        let relaxed = if shorter {
+        let is_shorter = value.chars().count() < length;
+        let truncated = if is_shorter {
             let text: String = self.text.chars().take(value.chars().count()).collect();
             Some(Self::read(&text).ok()?)
         } else {
             None
         };
-        let pattern = relaxed.as_ref().unwrap_or(self);
+        let pattern = truncated.as_ref().unwrap_or(self);
         if ['H', 'd', 'M']
             .iter()
-            .any(|&field| self.has(field) && !pattern.has(field))
+            .any(|&field| self.has_field(field) && !pattern.has_field(field))
         {
             return None;
         }
         let (mut year, mut month, mut day) = (1970i16, 1i8, 1i8);
         let (mut hour, mut minute, mut second, mut nanos) = (0i8, 0i8, 0i8, 0i32);
         let mut rest = &*value;
-        for piece in &pattern.pieces {
-            match piece {
-                Piece::Text(letter) => rest = rest.strip_prefix(*letter)?,
-                Piece::Field(field, count) => {
+        for part in &pattern.parts {
+            match part {
+                PatternPart::Text(letter) => rest = rest.strip_prefix(*letter)?,
+                PatternPart::Field(field, count) => {
                     let digits = rest.get(..*count)?;
-                    if !digits.bytes().all(|it| it.is_ascii_digit()) {
+                    if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
                         return None;
                     }
                     rest = &rest[*count..];
@@ -102,19 +102,19 @@ impl Pattern {
 
     pub(super) fn format(&self, time: DateTime) -> String {
         let mut text = String::new();
-        for piece in &self.pieces {
-            let (number, count) = match piece {
-                Piece::Text(letter) => {
+        for part in &self.parts {
+            let (number, count) = match part {
+                PatternPart::Text(letter) => {
                     text.push(*letter);
                     continue;
                 }
-                Piece::Field('S', count) => {
+                PatternPart::Field('S', count) => {
                     let nanos = format!("{:09}", time.subsec_nanosecond());
                     text.push_str(&nanos[..(*count).min(9)]);
                     continue;
                 }
-                Piece::Field('y' | 'u', 2) => (i32::from(time.year()) % 100, 2),
-                Piece::Field(field, count) => {
+                PatternPart::Field('y' | 'u', 2) => (i32::from(time.year()) % 100, 2),
+                PatternPart::Field(field, count) => {
                     let number = match field {
                         'y' | 'u' => i32::from(time.year()),
                         'M' => i32::from(time.month()),

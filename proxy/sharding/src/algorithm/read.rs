@@ -1,8 +1,8 @@
 //! Parsing of an algorithm's `type` and `props`.
 
 use super::Algorithm;
-use super::interval::{Interval, Unit, moment};
-use super::pattern::Pattern;
+use super::interval::{Interval, Unit, parse_datetime_key};
+use super::pattern::DateTimePattern;
 use crate::groovy::Template;
 use crate::key::Key;
 
@@ -71,35 +71,38 @@ impl Algorithm {
     pub(crate) fn read(kind: &str, properties: Properties<'_>) -> Result<Self, String> {
         let kind = kind.to_ascii_uppercase();
         if kind == "CLASS_BASED" {
-            let class = of(properties, "algorithmClassName").unwrap_or("the class");
+            let class = find_property(properties, "algorithmClassName").unwrap_or("the class");
             return Err(format!(
                 "CLASS_BASED: {class} is Java code and cannot run in Diwan; use an INLINE expression instead"
             ));
         }
-        let known = PROPERTIES.iter().find(|(name, _)| *name == kind);
-        let (_, known) = known.ok_or_else(|| format!("unknown algorithm type {kind}"))?;
+        let allowed = PROPERTIES.iter().find(|(name, _)| *name == kind);
+        let (_, allowed) = allowed.ok_or_else(|| format!("unknown algorithm type {kind}"))?;
         if let Some((name, _)) = properties
             .iter()
-            .find(|(name, _)| !known.contains(&&**name))
+            .find(|(name, _)| !allowed.contains(&&**name))
         {
             return Err(format!("{kind} has no property {name}"));
         }
-        let number = |name: &str, default: Option<i64>| match (of(properties, name), default) {
-            (Some(text), _) => text
-                .trim()
-                .parse()
-                .map_err(|_| format!("{name}: '{text}' is not an integer")),
-            (None, Some(default)) => Ok(default),
-            (None, None) => Err(format!("{kind} needs {name}")),
+        let number =
+            |name: &str, default: Option<i64>| match (find_property(properties, name), default) {
+                (Some(text), _) => text
+                    .trim()
+                    .parse()
+                    .map_err(|_| format!("{name}: '{text}' is not an integer")),
+                (None, Some(default)) => Ok(default),
+                (None, None) => Err(format!("{kind} needs {name}")),
+            };
+        let text = |name: &str| {
+            find_property(properties, name).ok_or_else(|| format!("{kind} needs {name}"))
         };
-        let text = |name: &str| of(properties, name).ok_or_else(|| format!("{kind} needs {name}"));
         let positive = |name: &str, default| match number(name, default)? {
             value if value > 0 => Ok(value),
             value => Err(format!("{name}: {value} must be greater than 0")),
         };
         let time = |name: &str| {
             let value = text(name)?;
-            moment(&Key::Text(value.to_owned()))
+            parse_datetime_key(&Key::Text(value.to_owned()))
                 .ok_or_else(|| format!("{name}: '{value}' is not a valid datetime"))
         };
         match &*kind {
@@ -113,7 +116,7 @@ impl Algorithm {
                     usize::try_from(number(name, Some(0))?)
                         .map_err(|_| format!("{name} must not be negative"))
                 };
-                let padding = match of(properties, "zero-padding") {
+                let padding = match find_property(properties, "zero-padding") {
                     Some("true") => (count - 1).to_string().len(),
                     _ => 0,
                 };
@@ -132,7 +135,8 @@ impl Algorithm {
                 if count > PARTITIONS_MAX {
                     return Err(format!("the range needs too many tables ({count})"));
                 }
-                let mut boundaries: Vec<i64> = (0..count).map(|at| low + at * volume).collect();
+                let mut boundaries: Vec<i64> =
+                    (0..count).map(|index| low + index * volume).collect();
                 boundaries.push(high);
                 Ok(Self::Boundaries(boundaries))
             }
@@ -168,8 +172,8 @@ impl Algorithm {
                 }
             }
             "INTERVAL" => {
-                let pattern = Pattern::read(text("datetime-pattern")?)?;
-                let time = |name: &str| match of(properties, name) {
+                let pattern = DateTimePattern::read(text("datetime-pattern")?)?;
+                let time = |name: &str| match find_property(properties, name) {
                     Some(value) => {
                         let time = pattern.parse(value);
                         time.map(Some).ok_or_else(|| {
@@ -178,7 +182,7 @@ impl Algorithm {
                     }
                     None => Ok(None),
                 };
-                let unit = of(properties, "datetime-interval-unit").unwrap_or("DAYS");
+                let unit = find_property(properties, "datetime-interval-unit").unwrap_or("DAYS");
                 let unit = match &*unit.to_ascii_uppercase() {
                     "SECONDS" => Unit::Seconds(1),
                     "MINUTES" => Unit::Seconds(60),
@@ -194,14 +198,15 @@ impl Algorithm {
                 Ok(Self::Interval(Box::new(Interval {
                     from: time("datetime-lower")?.ok_or("INTERVAL needs datetime-lower")?,
                     to: time("datetime-upper")?,
-                    suffix: Pattern::read(text("sharding-suffix-pattern")?)?,
+                    suffix: DateTimePattern::read(text("sharding-suffix-pattern")?)?,
                     amount: positive("datetime-interval-amount", Some(1))?,
                     unit,
                     pattern,
                 })))
             }
             "HINT_INLINE" => {
-                let expression = of(properties, "algorithm-expression").unwrap_or("${value}");
+                let expression =
+                    find_property(properties, "algorithm-expression").unwrap_or("${value}");
                 Ok(Self::Inline(Template::read(expression.trim())?))
             }
             _ => Ok(Self::Inline(Template::read(
@@ -211,7 +216,7 @@ impl Algorithm {
     }
 }
 
-fn of<'a>(properties: Properties<'a>, name: &str) -> Option<&'a str> {
-    let found = properties.iter().find(|(key, _)| key == name);
-    found.map(|(_, value)| &**value)
+fn find_property<'a>(properties: Properties<'a>, name: &str) -> Option<&'a str> {
+    let property = properties.iter().find(|(key, _)| key == name);
+    property.map(|(_, value)| &**value)
 }

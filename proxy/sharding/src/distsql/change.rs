@@ -5,7 +5,7 @@ use diwan_document::{Node, TAG, Value};
 use super::clause::Clause;
 use super::yaml::{entry_mut, new_node, remove_key, scalar_text, set_text, write_yaml};
 use crate::Rejection;
-use crate::rules::read::entries;
+use crate::rules::read::map_entries;
 
 /// The keys of a table that DistSQL defines. `ALTER` keeps all others.
 const TABLE_KEYS: [&str; 7] = [
@@ -54,9 +54,9 @@ impl RuleChange {
         for definition in &self.definitions {
             match self.operation {
                 // The proxy checks the privilege for XA recovery in any case.
-                Operation::RegisterUnit if definition.is("CHECK_PRIVILEGES") => {}
+                Operation::RegisterUnit if definition.has_name("CHECK_PRIVILEGES") => {}
                 Operation::RegisterUnit => {
-                    self.register(definition, entry_mut(root, "dataSources"))?
+                    self.register_storage_unit(definition, entry_mut(root, "dataSources"))?
                 }
                 _ => {
                     let mut rules = root
@@ -64,7 +64,7 @@ impl RuleChange {
                         .map(Node::items)
                         .unwrap_or_default()
                         .to_vec();
-                    self.define_table(definition, sharding_rule(&mut rules))?;
+                    self.define_table(definition, sharding_rule_mut(&mut rules))?;
                     entry_mut(root, "rules").value = Value::List(rules);
                 }
             }
@@ -72,7 +72,7 @@ impl RuleChange {
         Ok(())
     }
 
-    fn duplicate(&self, kind: &str, name: &str) -> Result<(), Rejection> {
+    fn reject_duplicate(&self, kind: &str, name: &str) -> Result<(), Rejection> {
         if self.skips_existing {
             return Ok(());
         }
@@ -84,30 +84,30 @@ impl RuleChange {
         ))
     }
 
-    fn register(&self, unit: &Clause, sources: &mut Node) -> Result<(), Rejection> {
+    fn register_storage_unit(&self, unit: &Clause, sources: &mut Node) -> Result<(), Rejection> {
         if sources.get(&unit.name).is_some() {
-            return self.duplicate("storage unit", &unit.name);
+            return self.reject_duplicate("storage unit", &unit.name);
         }
-        let url = if let Some(url) = unit.find("URL") {
-            unit.allow("URL USER PASSWORD PROPERTIES")?;
-            url.text()?.to_owned()
+        let url = if let Some(url) = unit.find_child("URL") {
+            unit.check_children("URL USER PASSWORD PROPERTIES")?;
+            url.required_value()?.to_owned()
         } else {
-            unit.allow("HOST PORT DB USER PASSWORD PROPERTIES")?;
+            unit.check_children("HOST PORT DB USER PASSWORD PROPERTIES")?;
             format!(
                 "jdbc:mysql://{}:{}/{}",
-                unit.value_of("HOST")?,
-                unit.value_of("PORT")?,
-                unit.value_of("DB")?
+                unit.child_value("HOST")?,
+                unit.child_value("PORT")?,
+                unit.child_value("DB")?
             )
         };
 
         let source = entry_mut(sources, &unit.name);
         set_text(source, "url", &url);
-        set_text(source, "username", unit.value_of("USER")?);
-        if let Some(password) = unit.find("PASSWORD") {
-            set_text(source, "password", password.text()?);
+        set_text(source, "username", unit.child_value("USER")?);
+        if let Some(password) = unit.find_child("PASSWORD") {
+            set_text(source, "password", password.required_value()?);
         }
-        unit.find("PROPERTIES")
+        unit.find_child("PROPERTIES")
             .map_or(Ok(()), |properties| set_properties(source, properties))
     }
 
@@ -118,7 +118,7 @@ impl RuleChange {
             .find_map(|section| Some((section, rule.get(section)?.get(name)?.clone())));
         let (former_section, mut table) = match (existing, self.operation) {
             (Some(existing), Operation::AlterRule) => existing,
-            (Some(_), _) => return self.duplicate("sharding table rule", name),
+            (Some(_), _) => return self.reject_duplicate("sharding table rule", name),
             (None, Operation::AlterRule) => {
                 let reason = format!("the sharding table rule {name} does not exist");
                 return Err(Rejection::new(
@@ -163,7 +163,7 @@ fn key_epoch(table: &Node, rule: &Node) -> Option<String> {
 }
 
 /// Returns the `!SHARDING` rule, and creates it if necessary.
-fn sharding_rule(rules: &mut Vec<Node>) -> &mut Node {
+fn sharding_rule_mut(rules: &mut Vec<Node>) -> &mut Node {
     let position = rules
         .iter()
         .position(|rule| scalar_text(rule.get(TAG)) == "SHARDING");
@@ -180,35 +180,37 @@ fn define_nodes(
     table: &mut Node,
     rule: &mut Node,
 ) -> Result<&'static str, Rejection> {
-    if let Some(units) = definition.find("STORAGE_UNITS") {
-        definition
-            .allow("STORAGE_UNITS SHARDING_COLUMN TYPE KEY_GENERATE_STRATEGY AUDIT_STRATEGY")?;
+    if let Some(units) = definition.find_child("STORAGE_UNITS") {
+        definition.check_children(
+            "STORAGE_UNITS SHARDING_COLUMN TYPE KEY_GENERATE_STRATEGY AUDIT_STRATEGY",
+        )?;
         let algorithm = add_algorithm(
             entry_mut(rule, "shardingAlgorithms"),
             &definition.name,
             definition,
         )?;
 
-        set_text(table, "actualDataSources", &units.list());
+        set_text(table, "actualDataSources", &units.joined_child_names());
         let strategy = entry_mut(entry_mut(table, "shardingStrategy"), "standard");
         set_text(
             strategy,
             "shardingColumn",
-            definition.value_of("SHARDING_COLUMN")?,
+            definition.child_value("SHARDING_COLUMN")?,
         );
         set_text(strategy, "shardingAlgorithmName", &algorithm);
         return Ok("autoTables");
     }
 
-    definition
-        .allow("DATANODES DATABASE_STRATEGY TABLE_STRATEGY KEY_GENERATE_STRATEGY AUDIT_STRATEGY")?;
+    definition.check_children(
+        "DATANODES DATABASE_STRATEGY TABLE_STRATEGY KEY_GENERATE_STRATEGY AUDIT_STRATEGY",
+    )?;
     set_text(
         table,
         "actualDataNodes",
-        &definition.child("DATANODES")?.list(),
+        &definition.required_child("DATANODES")?.joined_child_names(),
     );
     for level in ["database", "table"] {
-        if let Some(strategy) = definition.find(&format!("{level}_STRATEGY")) {
+        if let Some(strategy) = definition.find_child(&format!("{level}_STRATEGY")) {
             let prefix = format!("{}_{level}", definition.name);
             define_strategy(
                 strategy,
@@ -227,8 +229,8 @@ fn define_strategy(
     strategy: &mut Node,
     rule: &mut Node,
 ) -> Result<(), Rejection> {
-    clause.allow("TYPE SHARDING_COLUMN SHARDING_COLUMNS SHARDING_ALGORITHM")?;
-    let kind = clause.value_of("TYPE")?.to_ascii_lowercase();
+    clause.check_children("TYPE SHARDING_COLUMN SHARDING_COLUMNS SHARDING_ALGORITHM")?;
+    let kind = clause.child_value("TYPE")?.to_ascii_lowercase();
     let strategy = entry_mut(strategy, &kind);
     if kind == "none" {
         return Ok(());
@@ -238,13 +240,13 @@ fn define_strategy(
         ("SHARDING_COLUMN", "shardingColumn"),
         ("SHARDING_COLUMNS", "shardingColumns"),
     ] {
-        if let Some(columns) = clause.find(name) {
-            set_text(strategy, key, columns.text()?);
+        if let Some(columns) = clause.find_child(name) {
+            set_text(strategy, key, columns.required_value()?);
         }
     }
 
-    let algorithm = clause.child("SHARDING_ALGORITHM")?;
-    algorithm.allow("TYPE")?;
+    let algorithm = clause.required_child("SHARDING_ALGORITHM")?;
+    algorithm.check_children("TYPE")?;
     let name = add_algorithm(entry_mut(rule, "shardingAlgorithms"), prefix, algorithm)?;
     set_text(strategy, "shardingAlgorithmName", &name);
     Ok(())
@@ -255,23 +257,23 @@ fn define_key_and_audit(
     table: &mut Node,
     rule: &mut Node,
 ) -> Result<(), Rejection> {
-    if let Some(key) = definition.find("KEY_GENERATE_STRATEGY") {
-        key.allow("COLUMN TYPE")?;
+    if let Some(key) = definition.find_child("KEY_GENERATE_STRATEGY") {
+        key.check_children("COLUMN TYPE")?;
         let generator = add_algorithm(entry_mut(rule, "keyGenerators"), &definition.name, key)?;
         let strategy = entry_mut(table, "keyGenerateStrategy");
-        set_text(strategy, "column", key.value_of("COLUMN")?);
+        set_text(strategy, "column", key.child_value("COLUMN")?);
         set_text(strategy, "keyGeneratorName", &generator);
     }
 
-    if let Some(audit) = definition.find("AUDIT_STRATEGY") {
-        audit.allow("TYPE ALLOW_HINT_DISABLE")?;
+    if let Some(audit) = definition.find_child("AUDIT_STRATEGY") {
+        audit.check_children("TYPE ALLOW_HINT_DISABLE")?;
         let auditor = add_algorithm(entry_mut(rule, "auditors"), &definition.name, audit)?;
         let strategy = entry_mut(table, "auditStrategy");
         entry_mut(strategy, "auditorNames").value =
             Value::List(vec![new_node(Value::Text(auditor))]);
-        if let Some(allows_hint) = audit.find("ALLOW_HINT_DISABLE") {
+        if let Some(allows_hint) = audit.find_child("ALLOW_HINT_DISABLE") {
             entry_mut(strategy, "allowHintDisable").value =
-                Value::Bool(allows_hint.text()?.eq_ignore_ascii_case("true"));
+                Value::Bool(allows_hint.required_value()?.eq_ignore_ascii_case("true"));
         }
     }
     Ok(())
@@ -284,23 +286,23 @@ fn add_algorithm(
     prefix: &str,
     parent: &Clause,
 ) -> Result<String, Rejection> {
-    let clause = parent.child("TYPE")?;
-    clause.allow("NAME PROPERTIES")?;
-    let kind = clause.value_of("NAME")?;
+    let clause = parent.required_child("TYPE")?;
+    clause.check_children("NAME PROPERTIES")?;
+    let kind = clause.child_value("NAME")?;
 
     let mut algorithm = new_node(Value::Null);
     set_text(&mut algorithm, "type", kind);
-    if let Some(properties) = clause.find("PROPERTIES") {
+    if let Some(properties) = clause.find_child("PROPERTIES") {
         set_properties(entry_mut(&mut algorithm, "props"), properties)?;
     }
 
     let base = format!("{prefix}_{kind}").to_lowercase();
     let numbered =
-        (2..entries(Some(algorithms)).len() + 2).map(|number| format!("{base}_{number}"));
+        (2..map_entries(Some(algorithms)).len() + 2).map(|number| format!("{base}_{number}"));
     let is_usable = |name: &String| {
         algorithms
             .get(name)
-            .is_none_or(|other| write_yaml(other) == write_yaml(&algorithm))
+            .is_none_or(|existing| write_yaml(existing) == write_yaml(&algorithm))
     };
     let name = [base.clone()]
         .into_iter()
@@ -314,7 +316,7 @@ fn add_algorithm(
 
 fn set_properties(map: &mut Node, properties: &Clause) -> Result<(), Rejection> {
     for property in &properties.children {
-        set_text(map, &property.name, property.text()?);
+        set_text(map, &property.name, property.required_value()?);
     }
     Ok(())
 }

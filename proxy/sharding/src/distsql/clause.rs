@@ -1,6 +1,6 @@
 //! The grammar that all DistSQL definitions share: lists of `NAME`, `NAME = VALUE` and `NAME (..)`.
 
-use crate::lexer::{Kind, Lexed};
+use crate::lexer::{Lexed, TokenKind};
 use crate::{Context, Rejection};
 
 const DEPTH_MAX: usize = 8;
@@ -17,31 +17,31 @@ pub(super) struct Clause {
 }
 
 impl Clause {
-    pub(super) fn is(&self, name: &str) -> bool {
+    pub(super) fn has_name(&self, name: &str) -> bool {
         self.name.eq_ignore_ascii_case(name)
     }
 
-    pub(super) fn find(&self, name: &str) -> Option<&Self> {
-        self.children.iter().find(|child| child.is(name))
+    pub(super) fn find_child(&self, name: &str) -> Option<&Self> {
+        self.children.iter().find(|child| child.has_name(name))
     }
 
-    pub(super) fn child(&self, name: &str) -> Result<&Self, Rejection> {
-        self.find(name)
+    pub(super) fn required_child(&self, name: &str) -> Result<&Self, Rejection> {
+        self.find_child(name)
             .ok_or_else(|| Rejection::syntax(format!("{}: {name} is missing", self.name)))
     }
 
-    pub(super) fn text(&self) -> Result<&str, Rejection> {
+    pub(super) fn required_value(&self) -> Result<&str, Rejection> {
         self.value
             .as_deref()
             .ok_or_else(|| Rejection::syntax(format!("{} has no value", self.name)))
     }
 
-    pub(super) fn value_of(&self, name: &str) -> Result<&str, Rejection> {
-        self.child(name)?.text()
+    pub(super) fn child_value(&self, name: &str) -> Result<&str, Rejection> {
+        self.required_child(name)?.required_value()
     }
 
     /// Returns the names of the children, joined by commas.
-    pub(super) fn list(&self) -> String {
+    pub(super) fn joined_child_names(&self) -> String {
         self.children
             .iter()
             .map(|child| &*child.name)
@@ -50,10 +50,10 @@ impl Clause {
     }
 
     /// Fails if a child is repeated, or is not one of the space-separated `names`.
-    pub(super) fn allow(&self, names: &str) -> Result<(), Rejection> {
+    pub(super) fn check_children(&self, names: &str) -> Result<(), Rejection> {
         let mut unused: Vec<&str> = names.split(' ').collect();
         for child in &self.children {
-            let Some(position) = unused.iter().position(|name| child.is(name)) else {
+            let Some(position) = unused.iter().position(|name| child.has_name(name)) else {
                 let expected = names.replace(' ', ", ");
                 return Err(Rejection::syntax(format!(
                     "{}: unexpected {}; expected at most one each of {expected}",
@@ -66,13 +66,13 @@ impl Clause {
     }
 }
 
-pub(super) struct Parser<'a> {
+pub(super) struct ClauseParser<'a> {
     lexed: &'a Lexed<'a>,
     context: &'a Context,
     position: usize,
 }
 
-impl<'a> Parser<'a> {
+impl<'a> ClauseParser<'a> {
     pub(super) fn new(lexed: &'a Lexed<'a>, context: &'a Context) -> Self {
         Self {
             lexed,
@@ -86,7 +86,7 @@ impl<'a> Parser<'a> {
         let is_match = words
             .split(' ')
             .zip(self.position..)
-            .all(|(word, token)| self.lexed.is(token, word));
+            .all(|(word, token)| self.lexed.token_is(token, word));
         if is_match {
             self.position += words.split(' ').count();
         }
@@ -94,51 +94,53 @@ impl<'a> Parser<'a> {
     }
 
     /// Reads an identifier or a literal.
-    fn value(&mut self) -> Result<String, Rejection> {
+    fn parse_value(&mut self) -> Result<String, Rejection> {
         let sign = if self.accept("-") { "-" } else { "" };
         let token = self.position;
         self.position += 1;
 
         let value = match self.lexed.kind(token).filter(|_| token < TOKENS_MAX) {
-            Some(Kind::Word | Kind::Name) => self.lexed.name(token).into_bytes(),
-            Some(Kind::Text) => self.lexed.string(token, self.context),
-            Some(Kind::Integer | Kind::Decimal) => self.lexed.text(token).to_vec(),
-            _ => return Err(self.lexed.syntax(token)),
+            Some(TokenKind::Word | TokenKind::Name) => self.lexed.unquoted_name(token).into_bytes(),
+            Some(TokenKind::Text) => self.lexed.string_value(token, self.context),
+            Some(TokenKind::Integer | TokenKind::Decimal) => self.lexed.text(token).to_vec(),
+            _ => return Err(self.lexed.syntax_error(token)),
         };
         let value = String::from_utf8(value)
             .map_err(|_| Rejection::syntax("DistSQL must be sent as UTF-8"))?;
         Ok(format!("{sign}{value}"))
     }
 
-    pub(super) fn value_after(&mut self, words: &str) -> Result<Option<String>, Rejection> {
-        self.accept(words).then(|| self.value()).transpose()
+    pub(super) fn parse_value_after(&mut self, words: &str) -> Result<Option<String>, Rejection> {
+        self.accept(words).then(|| self.parse_value()).transpose()
     }
 
-    pub(super) fn clauses(&mut self, depth: usize) -> Result<Vec<Clause>, Rejection> {
-        let mut clauses = vec![self.clause(depth)?];
+    pub(super) fn parse_clauses(&mut self, depth: usize) -> Result<Vec<Clause>, Rejection> {
+        let mut clauses = vec![self.parse_clause(depth)?];
         while self.accept(",") {
-            clauses.push(self.clause(depth)?);
+            clauses.push(self.parse_clause(depth)?);
         }
         Ok(clauses)
     }
 
-    fn clause(&mut self, depth: usize) -> Result<Clause, Rejection> {
+    fn parse_clause(&mut self, depth: usize) -> Result<Clause, Rejection> {
         let mut clause = Clause {
-            name: self.value()?,
-            value: self.value_after("=")?,
+            name: self.parse_value()?,
+            value: self.parse_value_after("=")?,
             children: Vec::new(),
         };
-        let is_list = clause.is("SHARDING_COLUMNS") || clause.is("CHECK_PRIVILEGES");
+        let is_list = clause.has_name("SHARDING_COLUMNS") || clause.has_name("CHECK_PRIVILEGES");
 
         if let Some(value) = &mut clause.value {
-            while is_list && !self.lexed.is_any(self.position + 2, &["=", "("]) && self.accept(",")
+            while is_list
+                && !self.lexed.token_is_any(self.position + 2, &["=", "("])
+                && self.accept(",")
             {
-                value.extend([",", &self.value()?]);
+                value.extend([",", &self.parse_value()?]);
             }
         } else if !self.accept("( )") && depth < DEPTH_MAX && self.accept("(") {
-            clause.children = self.clauses(depth + 1)?;
+            clause.children = self.parse_clauses(depth + 1)?;
             if !self.accept(")") {
-                return Err(self.lexed.syntax(self.position));
+                return Err(self.lexed.syntax_error(self.position));
             }
         }
         Ok(clause)
@@ -150,7 +152,7 @@ impl<'a> Parser<'a> {
         if self.position < self.lexed.tokens.len()
             || !Lexed::read(rest, self.context)?.tokens.is_empty()
         {
-            return Err(self.lexed.syntax(self.position));
+            return Err(self.lexed.syntax_error(self.position));
         }
         Ok(())
     }

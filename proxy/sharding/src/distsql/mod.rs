@@ -9,7 +9,7 @@ mod yaml;
 
 use change::Operation;
 pub use change::RuleChange;
-use clause::Parser;
+use clause::ClauseParser;
 pub use show::{TABLE_RULE_COLUMNS, describe_table_rules};
 pub use yaml::write_yaml;
 
@@ -79,12 +79,12 @@ impl DistSql {
             return Ok(None);
         };
 
-        let mut parser = Parser::new(&lexed, context);
+        let mut parser = ClauseParser::new(&lexed, context);
         let statement = if parser.accept("PREVIEW") {
             return Ok(Some(Self::Preview(
                 [
-                    &sql[..lexed.bytes(0, 1).start],
-                    &sql[lexed.bytes(0, 1).end..],
+                    &sql[..lexed.byte_range(0, 1).start],
+                    &sql[lexed.byte_range(0, 1).end..],
                 ]
                 .concat(),
             )));
@@ -92,16 +92,16 @@ impl DistSql {
             // All tables are read, so the names of a table and its storage unit are not needed.
             return Ok(Some(Self::Refresh));
         } else if parser.accept("EXPORT DATABASE CONFIGURATION") {
-            Self::Export(parser.value_after("FROM")?)
+            Self::Export(parser.parse_value_after("FROM")?)
         } else if parser.accept("SHOW SHARDING TABLE RULES") {
             Self::ShowRules {
                 table: None,
-                database: parser.value_after("FROM")?,
+                database: parser.parse_value_after("FROM")?,
             }
-        } else if let Some(table) = parser.value_after("SHOW SHARDING TABLE RULE")? {
+        } else if let Some(table) = parser.parse_value_after("SHOW SHARDING TABLE RULE")? {
             Self::ShowRules {
                 table: Some(table),
-                database: parser.value_after("FROM")?,
+                database: parser.parse_value_after("FROM")?,
             }
         } else if let Some((_, operation)) = Operation::ALL
             .into_iter()
@@ -110,7 +110,7 @@ impl DistSql {
             Self::Change(RuleChange {
                 operation,
                 skips_existing: operation != Operation::AlterRule && parser.accept("IF NOT EXISTS"),
-                definitions: parser.clauses(0)?,
+                definitions: parser.parse_clauses(0)?,
             })
         } else {
             return Ok(None);

@@ -3,7 +3,7 @@
 use diwan_document::{Entry, Node, TAG};
 
 use super::yaml::scalar_text;
-use crate::rules::read::entries;
+use crate::rules::read::map_entries;
 
 /// The columns of [`describe_table_rules`].
 pub const TABLE_RULE_COLUMNS: [&str; 16] = [
@@ -33,9 +33,9 @@ pub fn describe_table_rules(root: &Node) -> Vec<Vec<String>> {
         .iter()
         .filter(|rule| scalar_text(rule.get(TAG)) == "SHARDING")
     {
-        let tables = entries(rule.get("tables"))
+        let tables = map_entries(rule.get("tables"))
             .iter()
-            .chain(entries(rule.get("autoTables")));
+            .chain(map_entries(rule.get("autoTables")));
         rows.extend(tables.map(|table| describe_table(rule, table)));
     }
     rows
@@ -55,7 +55,7 @@ fn describe_table(
             .or_else(|| rule.get(&format!("default{kind}Strategy")))
     };
     let setting = |kind: &str, key: &str| strategy(kind)?.get(key);
-    let automatic = table.get("shardingStrategy");
+    let auto_strategy = table.get("shardingStrategy");
 
     let mut row = vec![
         name.clone(),
@@ -64,9 +64,9 @@ fn describe_table(
     ];
     row.extend(describe_strategy(
         rule,
-        strategy("database").filter(|_| automatic.is_none()),
+        strategy("database").filter(|_| auto_strategy.is_none()),
     ));
-    row.extend(describe_strategy(rule, automatic.or(strategy("table"))));
+    row.extend(describe_strategy(rule, auto_strategy.or(strategy("table"))));
 
     row.push(scalar_text(setting("keyGenerate", "column")));
     row.extend(describe_algorithm(
@@ -89,7 +89,7 @@ fn describe_table(
 fn describe_strategy(rule: &Node, strategy: Option<&Node>) -> [String; 4] {
     let Some(Entry {
         key: kind, node, ..
-    }) = entries(strategy).first()
+    }) = map_entries(strategy).first()
     else {
         return Default::default();
     };
@@ -116,7 +116,7 @@ fn describe_strategy(rule: &Node, strategy: Option<&Node>) -> [String; 4] {
 /// Returns the type and the properties of a named algorithm.
 fn describe_algorithm(algorithms: Option<&Node>, name: Option<&Node>) -> [String; 2] {
     let setting = |key: &str| algorithms?.get(&scalar_text(name))?.get(key);
-    let properties = entries(setting("props"))
+    let properties = map_entries(setting("props"))
         .iter()
         .map(|entry| format!("{}={}", entry.key, scalar_text(Some(&entry.node))));
     [

@@ -8,7 +8,7 @@ pub(super) fn new_node(value: Value) -> Node {
 
 /// Returns a scalar as text. Anything else is empty.
 pub(super) fn scalar_text(node: Option<&Node>) -> String {
-    node.and_then(crate::rules::read::text)
+    node.and_then(crate::rules::read::scalar_str)
         .unwrap_or_default()
         .to_owned()
 }
@@ -68,12 +68,12 @@ fn write_value(node: &Node, indent: usize, yaml: &mut String) {
         }
         Value::Map(entries) => {
             let mut entries = &entries[..];
-            if let [tag, others @ ..] = entries
+            if let [tag, other_entries @ ..] = entries
                 && tag.key == TAG
-                && is_plain(&scalar_text(Some(&tag.node)))
+                && is_plain_scalar(&scalar_text(Some(&tag.node)))
             {
                 yaml.extend([" !", &scalar_text(Some(&tag.node))]);
-                entries = others;
+                entries = other_entries;
             }
 
             if entries.is_empty() {
@@ -88,7 +88,7 @@ fn write_value(node: &Node, indent: usize, yaml: &mut String) {
 }
 
 /// Returns whether YAML 1.1 and 1.2 both read the text as a string without quotes.
-fn is_plain(text: &str) -> bool {
+fn is_plain_scalar(text: &str) -> bool {
     let reserved = ["null", "true", "false", "yes", "no", "on", "off", "y", "n"];
     text.starts_with(|letter: char| letter.is_ascii_alphabetic())
         && text
@@ -98,7 +98,7 @@ fn is_plain(text: &str) -> bool {
 }
 
 fn quote_if_needed(text: &str) -> String {
-    if is_plain(text) {
+    if is_plain_scalar(text) {
         return text.to_owned();
     }
 

@@ -6,7 +6,7 @@ use std::fmt;
 
 use super::parse::Expression;
 use super::{NAMES_MAX, Value};
-use crate::key::{Key, whole};
+use crate::key::{Key, integer_part};
 
 /// Scale of a quotient that has no exact decimal representation.
 const QUOTIENT_SCALE: u32 = 10;
@@ -30,22 +30,23 @@ impl Expression {
         match self {
             Self::Constant(value) => Ok(value.clone()),
             Self::Variable(name) => {
-                let found = variables
+                let variable = variables
                     .iter()
                     .find(|(key, _)| key.eq_ignore_ascii_case(name));
-                match found {
+                match variable {
                     Some((_, key)) => Ok(Value::Key((*key).clone())),
                     None => Err(format!("{name} has no value")),
                 }
             }
             Self::List(items) => {
-                let items: Result<_, _> = items.iter().map(|it| it.evaluate(variables)).collect();
+                let items: Result<_, _> =
+                    items.iter().map(|item| item.evaluate(variables)).collect();
                 Ok(Value::List(items?))
             }
             Self::Unary('!', value) => Ok(Value::Bool(!is_true(&value.evaluate(variables)?))),
             Self::Unary(_, value) => {
                 let zero = Value::Key(Key::Int(0));
-                calculate("-", zero, value.evaluate(variables)?)
+                apply_binary_operator("-", zero, value.evaluate(variables)?)
             }
             Self::Binary("&&", left, right) => Ok(Value::Bool(
                 is_true(&left.evaluate(variables)?) && is_true(&right.evaluate(variables)?),
@@ -53,7 +54,7 @@ impl Expression {
             Self::Binary("||", left, right) => Ok(Value::Bool(
                 is_true(&left.evaluate(variables)?) || is_true(&right.evaluate(variables)?),
             )),
-            Self::Binary(operator, left, right) => calculate(
+            Self::Binary(operator, left, right) => apply_binary_operator(
                 operator,
                 left.evaluate(variables)?,
                 right.evaluate(variables)?,
@@ -90,16 +91,18 @@ impl Expression {
                 }
                 Ok(Value::List(results))
             }
-            Self::As(value, kind) => convert(value.evaluate(variables)?, kind),
+            Self::As(value, kind) => convert_to_type(value.evaluate(variables)?, kind),
             Self::Call(value, name, arguments) => {
-                let arguments: Result<Vec<Value>, _> =
-                    arguments.iter().map(|it| it.evaluate(variables)).collect();
+                let arguments: Result<Vec<Value>, _> = arguments
+                    .iter()
+                    .map(|item| item.evaluate(variables))
+                    .collect();
                 let arguments = arguments?;
                 match &**value {
                     Self::Variable(class) if class.starts_with(char::is_uppercase) => {
-                        call_class(class, name, arguments)
+                        call_static_method(class, name, arguments)
                     }
-                    value => call(value.evaluate(variables)?, name, &arguments),
+                    value => call_method(value.evaluate(variables)?, name, &arguments),
                 }
             }
         }
@@ -111,13 +114,13 @@ fn is_true(value: &Value) -> bool {
         Value::Null => false,
         Value::Bool(value) => *value,
         Value::Key(Key::Text(text)) => !text.is_empty(),
-        Value::Key(key) => key.long() != Some(0),
+        Value::Key(key) => key.long_value() != Some(0),
         Value::List(items) => !items.is_empty(),
     }
 }
 
 /// Ranks numeric types from narrowest to widest. An operation has the type of its wider operand.
-fn width(key: &Key) -> Option<u8> {
+fn numeric_rank(key: &Key) -> Option<u8> {
     match key {
         Key::Int(_) => Some(0),
         Key::Long(_) => Some(1),
@@ -128,27 +131,27 @@ fn width(key: &Key) -> Option<u8> {
     }
 }
 
-fn integer(key: &Key) -> i128 {
+fn to_integer(key: &Key) -> i128 {
     match key {
         Key::Big(value) => *value,
-        Key::Decimal(digits, scale) => whole(*digits, *scale),
-        key => i128::from(key.long().unwrap_or_default()),
+        Key::Decimal(digits, scale) => integer_part(*digits, *scale),
+        key => i128::from(key.long_value().unwrap_or_default()),
     }
 }
 
-fn double(key: &Key) -> f64 {
+fn to_double(key: &Key) -> f64 {
     match key {
         Key::Double(value) => *value,
         Key::Decimal(digits, scale) => *digits as f64 / 10f64.powi(*scale as i32),
-        key => integer(key) as f64,
+        key => to_integer(key) as f64,
     }
 }
 
 /// Returns the unscaled values of both operands at the larger scale, and that scale.
-fn aligned(left: &Key, right: &Key) -> Option<(i128, i128, u32)> {
+fn align_scales(left: &Key, right: &Key) -> Option<(i128, i128, u32)> {
     let parts = |key: &Key| match key {
         Key::Decimal(digits, scale) => (*digits, *scale),
-        key => (integer(key), 0),
+        key => (to_integer(key), 0),
     };
     let ((left, left_scale), (right, right_scale)) = (parts(left), parts(right));
     let scale = left_scale.max(right_scale);
@@ -156,7 +159,7 @@ fn aligned(left: &Key, right: &Key) -> Option<(i128, i128, u32)> {
     Some((raise(left, left_scale)?, raise(right, right_scale)?, scale))
 }
 
-fn calculate(operator: &str, left: Value, right: Value) -> Result<Value, String> {
+fn apply_binary_operator(operator: &str, left: Value, right: Value) -> Result<Value, String> {
     let (left, right) = match (left, right) {
         (Value::Key(left), Value::Key(right)) => (left, right),
         (Value::List(mut left), right) if operator == "+" => {
@@ -174,10 +177,10 @@ fn calculate(operator: &str, left: Value, right: Value) -> Result<Value, String>
             };
         }
     };
-    let nothing = || format!("cannot evaluate {left} {operator} {right}");
+    let make_error = || format!("cannot evaluate {left} {operator} {right}");
     match operator {
         "==" | "!=" | "<" | "<=" | ">" | ">=" => {
-            let order = compare(&left, &right)?;
+            let order = compare_keys(&left, &right)?;
             return Ok(Value::Bool(match operator {
                 "==" => order.is_eq(),
                 "!=" => order.is_ne(),
@@ -188,23 +191,23 @@ fn calculate(operator: &str, left: Value, right: Value) -> Result<Value, String>
             }));
         }
         "&" | "|" | "^" | "<<" | ">>" | ">>>" => {
-            return bits(operator, &left, &right)
+            return apply_bitwise_operator(operator, &left, &right)
                 .map(Value::Key)
-                .ok_or_else(nothing);
+                .ok_or_else(make_error);
         }
-        ".." | "..<" => return range(&left, &right, operator == "..<"),
-        "+" if width(&left).is_none() || width(&right).is_none() => {
+        ".." | "..<" => return expand_range(&left, &right, operator == "..<"),
+        "+" if numeric_rank(&left).is_none() || numeric_rank(&right).is_none() => {
             return Ok(Value::Key(Key::Text(format!("{left}{right}"))));
         }
         _ => {}
     }
-    let wider = width(&left)
-        .zip(width(&right))
+    let result_rank = numeric_rank(&left)
+        .zip(numeric_rank(&right))
         .map(|(left, right)| left.max(right))
-        .ok_or_else(nothing)?;
-    let value = match (operator, wider) {
+        .ok_or_else(make_error)?;
+    let value = match (operator, result_rank) {
         (_, 4) => {
-            let (left, right) = (double(&left), double(&right));
+            let (left, right) = (to_double(&left), to_double(&right));
             Some(Key::Double(match operator {
                 "+" => left + right,
                 "-" => left - right,
@@ -214,10 +217,10 @@ fn calculate(operator: &str, left: Value, right: Value) -> Result<Value, String>
                 _ => left.powf(right),
             }))
         }
-        ("/", _) => divide(&left, &right),
-        (_, 3) => decimal(operator, &left, &right),
+        ("/", _) => divide_as_decimal(&left, &right),
+        (_, 3) => apply_decimal_operator(operator, &left, &right),
         _ => {
-            let (left, right) = (integer(&left), integer(&right));
+            let (left, right) = (to_integer(&left), to_integer(&right));
             let value = match operator {
                 "+" => left.checked_add(right),
                 "-" => left.checked_sub(right),
@@ -228,26 +231,26 @@ fn calculate(operator: &str, left: Value, right: Value) -> Result<Value, String>
                     .and_then(|right| left.checked_pow(right)),
             };
             // Exponentiation widens its result. All other operations overflow as in Java.
-            value.map(|value| match (operator, wider) {
-                ("**", _) => Key::integer(value),
+            value.map(|value| match (operator, result_rank) {
+                ("**", _) => Key::from_integer(value),
                 (_, 0) => Key::Int(value as i32),
                 (_, 1) => Key::Long(value as i64),
                 _ => Key::Big(value),
             })
         }
     };
-    value.map(Value::Key).ok_or_else(nothing)
+    value.map(Value::Key).ok_or_else(make_error)
 }
 
 /// Applies a bitwise operator. A shift has the type of its left operand, and uses only the low bits
 /// of its distance.
-fn bits(operator: &str, left: &Key, right: &Key) -> Option<Key> {
-    let (own, other) = (
-        width(left).filter(|it| *it < 2)?,
-        width(right).filter(|it| *it < 2)?,
+fn apply_bitwise_operator(operator: &str, left: &Key, right: &Key) -> Option<Key> {
+    let (left_rank, right_rank) = (
+        numeric_rank(left).filter(|item| *item < 2)?,
+        numeric_rank(right).filter(|item| *item < 2)?,
     );
-    let (value, operand) = (left.long()?, right.long()?);
-    let is_long = own == 1 || other == 1 && !operator.starts_with(['<', '>']);
+    let (value, operand) = (left.long_value()?, right.long_value()?);
+    let is_long = left_rank == 1 || right_rank == 1 && !operator.starts_with(['<', '>']);
     let distance = operand & if is_long { 63 } else { 31 };
     let result = match operator {
         "&" => value & operand,
@@ -265,7 +268,7 @@ fn bits(operator: &str, left: &Key, right: &Key) -> Option<Key> {
     })
 }
 
-fn decimal(operator: &str, left: &Key, right: &Key) -> Option<Key> {
+fn apply_decimal_operator(operator: &str, left: &Key, right: &Key) -> Option<Key> {
     if operator == "*" {
         let scale = |key: &Key| match key {
             Key::Decimal(_, scale) => *scale,
@@ -273,12 +276,12 @@ fn decimal(operator: &str, left: &Key, right: &Key) -> Option<Key> {
         };
         let digits = |key: &Key| match key {
             Key::Decimal(digits, _) => *digits,
-            key => integer(key),
+            key => to_integer(key),
         };
         let product = digits(left).checked_mul(digits(right))?;
         return Some(Key::Decimal(product, scale(left) + scale(right)));
     }
-    let (left, right, scale) = aligned(left, right)?;
+    let (left, right, scale) = align_scales(left, right)?;
     let digits = match operator {
         "+" => left.checked_add(right)?,
         "-" => left.checked_sub(right)?,
@@ -289,8 +292,8 @@ fn decimal(operator: &str, left: &Key, right: &Key) -> Option<Key> {
 }
 
 /// Returns the exact quotient if it has at most 10 decimals, and otherwise rounds to 10.
-fn divide(left: &Key, right: &Key) -> Option<Key> {
-    let (left, right, _) = aligned(left, right)?;
+fn divide_as_decimal(left: &Key, right: &Key) -> Option<Key> {
+    let (left, right, _) = align_scales(left, right)?;
     for scale in 0..=QUOTIENT_SCALE {
         let digits = left.checked_mul(10i128.pow(scale))?;
         if digits.checked_rem(right)? == 0 {
@@ -299,63 +302,65 @@ fn divide(left: &Key, right: &Key) -> Option<Key> {
     }
     let digits = left.checked_mul(10i128.pow(QUOTIENT_SCALE))?;
     let (quotient, rest) = (digits / right, digits % right);
-    let is_up = rest.unsigned_abs() * 2 >= right.unsigned_abs();
+    let rounds_up = rest.unsigned_abs() * 2 >= right.unsigned_abs();
     let sign = if (left < 0) == (right < 0) { 1 } else { -1 };
     Some(Key::Decimal(
-        quotient + i128::from(is_up) * sign,
+        quotient + i128::from(rounds_up) * sign,
         QUOTIENT_SCALE,
     ))
 }
 
 /// Compares two values. A one-character string is compared with a number by its character code.
-fn compare(left: &Key, right: &Key) -> Result<Ordering, String> {
+fn compare_keys(left: &Key, right: &Key) -> Result<Ordering, String> {
     let letter = |key: &Key| match key {
         Key::Text(text) if text.chars().count() == 1 => {
             text.chars().next().map(|letter| Key::Int(letter as i32))
         }
         _ => None,
     };
-    let nothing = || format!("{left} and {right} cannot be compared");
+    let make_error = || format!("{left} and {right} cannot be compared");
     match (left, right) {
         (Key::Text(left), Key::Text(right)) => return Ok(left.cmp(right)),
         (Key::Time(left), Key::Time(right)) => return Ok(left.cmp(right)),
-        (Key::Text(_), _) => return compare(&letter(left).ok_or_else(nothing)?, right),
-        (_, Key::Text(_)) => return compare(left, &letter(right).ok_or_else(nothing)?),
+        (Key::Text(_), _) => return compare_keys(&letter(left).ok_or_else(make_error)?, right),
+        (_, Key::Text(_)) => return compare_keys(left, &letter(right).ok_or_else(make_error)?),
         _ => {}
     }
-    if width(left) == Some(4) || width(right) == Some(4) {
-        return double(left).partial_cmp(&double(right)).ok_or_else(nothing);
+    if numeric_rank(left) == Some(4) || numeric_rank(right) == Some(4) {
+        return to_double(left)
+            .partial_cmp(&to_double(right))
+            .ok_or_else(make_error);
     }
-    let (left, right, _) = aligned(left, right).ok_or_else(nothing)?;
+    let (left, right, _) = align_scales(left, right).ok_or_else(make_error)?;
     Ok(left.cmp(&right))
 }
 
-fn range(left: &Key, right: &Key, is_open: bool) -> Result<Value, String> {
-    if width(left).is_none() || width(right).is_none() {
+fn expand_range(left: &Key, right: &Key, is_exclusive: bool) -> Result<Value, String> {
+    if numeric_rank(left).is_none() || numeric_rank(right).is_none() {
         return Err(format!("{left}..{right}: range bounds must be numbers"));
     }
-    let (from, to) = (integer(left), integer(right));
+    let (from, to) = (to_integer(left), to_integer(right));
     if to.saturating_sub(from).unsigned_abs() > NAMES_MAX as u128 {
         return Err(format!("the range {left}..{right} is too long"));
     }
-    let item = |value| Value::Key(Key::integer(value));
+    let item = |value| Value::Key(Key::from_integer(value));
     let mut items: Vec<Value> = if from <= to {
         (from..=to).map(item).collect()
     } else {
         (to..=from).rev().map(item).collect()
     };
-    if is_open {
+    if is_exclusive {
         items.pop();
     }
     Ok(Value::List(items))
 }
 
-fn convert(value: Value, kind: &str) -> Result<Value, String> {
+fn convert_to_type(value: Value, kind: &str) -> Result<Value, String> {
     let Value::Key(key) = &value else {
         return Err(format!("cannot convert {value} to {kind}"));
     };
     let number = match key {
-        Key::Text(text) => Key::integer(
+        Key::Text(text) => Key::from_integer(
             text.trim()
                 .parse()
                 .map_err(|_| format!("cannot convert '{text}' to {kind}"))?,
@@ -364,48 +369,49 @@ fn convert(value: Value, kind: &str) -> Result<Value, String> {
         key => key.clone(),
     };
     Ok(Value::Key(match kind {
-        "int" | "Integer" => Key::Int(integer(&number) as i32),
-        "long" | "Long" => Key::Long(integer(&number) as i64),
-        "BigInteger" => Key::Big(integer(&number)),
-        "double" | "Double" => Key::Double(double(&number)),
+        "int" | "Integer" => Key::Int(to_integer(&number) as i32),
+        "long" | "Long" => Key::Long(to_integer(&number) as i64),
+        "BigInteger" => Key::Big(to_integer(&number)),
+        "double" | "Double" => Key::Double(to_double(&number)),
         "String" => Key::Text(key.to_string()),
         _ => return Err(format!("unsupported type {kind}")),
     }))
 }
 
-fn call_class(class: &str, name: &str, mut arguments: Vec<Value>) -> Result<Value, String> {
-    let unknown = || format!("unsupported method {class}.{name}");
+fn call_static_method(class: &str, name: &str, mut arguments: Vec<Value>) -> Result<Value, String> {
+    let unsupported_error = || format!("unsupported method {class}.{name}");
     if (class, name) == ("String", "format") {
         return format_text(&arguments);
     }
     let second = (arguments.len() == 2).then(|| arguments.pop()).flatten();
     let (Some(first), true) = (arguments.pop(), arguments.is_empty()) else {
-        return Err(unknown());
+        return Err(unsupported_error());
     };
     match (class, name, second) {
         ("Math", "abs", None) => match first {
             Value::Key(Key::Int(value)) => Ok(Value::Key(Key::Int(value.wrapping_abs()))),
             Value::Key(Key::Long(value)) => Ok(Value::Key(Key::Long(value.wrapping_abs()))),
             Value::Key(Key::Double(value)) => Ok(Value::Key(Key::Double(value.abs()))),
-            _ => Err(unknown()),
+            _ => Err(unsupported_error()),
         },
         ("Math", "floorMod", Some(second)) => {
-            let rest = calculate("%", first, second.clone())?;
-            let sum = calculate("+", rest, second.clone())?;
-            calculate("%", sum, second)
+            let rest = apply_binary_operator("%", first, second.clone())?;
+            let sum = apply_binary_operator("+", rest, second.clone())?;
+            apply_binary_operator("%", sum, second)
         }
         ("Math", "max" | "min", Some(second)) => {
-            let is_less = calculate("<", first.clone(), second.clone())? == Value::Bool(true);
+            let is_less =
+                apply_binary_operator("<", first.clone(), second.clone())? == Value::Bool(true);
             Ok(if is_less == (name == "min") {
                 first
             } else {
                 second
             })
         }
-        ("Long", "parseLong" | "valueOf", None) => convert(first, "Long"),
-        ("Integer", "parseInt" | "valueOf", None) => convert(first, "Integer"),
-        ("String", "valueOf", None) => convert(first, "String"),
-        _ => Err(unknown()),
+        ("Long", "parseLong" | "valueOf", None) => convert_to_type(first, "Long"),
+        ("Integer", "parseInt" | "valueOf", None) => convert_to_type(first, "Integer"),
+        ("String", "valueOf", None) => convert_to_type(first, "String"),
+        _ => Err(unsupported_error()),
     }
 }
 
@@ -414,93 +420,101 @@ fn format_text(arguments: &[Value]) -> Result<Value, String> {
     let Some((Value::Key(Key::Text(pattern)), values)) = arguments.split_first() else {
         return Err("String.format needs a format string".to_owned());
     };
-    let unknown = || format!("unsupported format string '{pattern}'");
+    let unsupported_error = || format!("unsupported format string '{pattern}'");
     let mut text = String::new();
     let mut values = values.iter();
     let mut parts = pattern.split('%');
     text.push_str(parts.next().unwrap_or_default());
     for part in parts {
-        let end = part.find(['d', 's']).ok_or_else(unknown)?;
-        let value = values.next().ok_or_else(unknown)?.to_string();
+        let end = part.find(['d', 's']).ok_or_else(unsupported_error)?;
+        let value = values.next().ok_or_else(unsupported_error)?.to_string();
         let digits = match part[..end].strip_prefix('0') {
             Some(digits) => digits
                 .parse::<usize>()
                 .ok()
-                .filter(|&it| it < 100)
-                .ok_or_else(unknown)?,
+                .filter(|&item| item < 100)
+                .ok_or_else(unsupported_error)?,
             None if end == 0 => 0,
-            None => return Err(unknown()),
+            None => return Err(unsupported_error()),
         };
         text.push_str(&format!("{value:0>digits$}{}", &part[end + 1..]));
     }
     Ok(Value::Key(Key::Text(text)))
 }
 
-fn call(value: Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
+fn call_method(value: Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
     let Value::Key(key) = &value else {
         return Err(format!("{value} has no method {name}()"));
     };
-    let unknown = || {
+    let unsupported_error = || {
         format!(
             "{key} has no method {name}() with {} arguments",
             arguments.len()
         )
     };
     let text = |text: String| Ok(Value::Key(Key::Text(text)));
-    let number = |at: usize| match arguments.get(at) {
-        Some(Value::Key(key)) => key.long().and_then(|it| usize::try_from(it).ok()),
+    let number = |index: usize| match arguments.get(index) {
+        Some(Value::Key(key)) => key.long_value().and_then(|item| usize::try_from(item).ok()),
         _ => None,
     };
     match (name, arguments) {
         ("toString", []) => return text(key.to_string()),
-        ("hashCode", []) => return Ok(Value::Key(Key::Int(key.hash()))),
-        ("intValue" | "longValue", []) if width(key).is_none() => return Err(unknown()),
-        ("intValue" | "toInteger", []) => return convert(value, "int"),
-        ("longValue" | "toLong", []) => return convert(value, "long"),
-        ("toBigInteger", []) => return convert(value, "BigInteger"),
-        ("mod", [other]) => return calculate("%", value, other.clone()),
-        ("abs", []) => return call_class("Math", "abs", vec![value]),
+        ("hashCode", []) => return Ok(Value::Key(Key::Int(key.java_hash_code()))),
+        ("intValue" | "longValue", []) if numeric_rank(key).is_none() => {
+            return Err(unsupported_error());
+        }
+        ("intValue" | "toInteger", []) => return convert_to_type(value, "int"),
+        ("longValue" | "toLong", []) => return convert_to_type(value, "long"),
+        ("toBigInteger", []) => return convert_to_type(value, "BigInteger"),
+        ("mod", [other]) => return apply_binary_operator("%", value, other.clone()),
+        ("abs", []) => return call_static_method("Math", "abs", vec![value]),
         ("intdiv", [Value::Key(other)]) => {
-            let is_whole = |key: &Key| width(key).is_some_and(|width| width < 3);
-            if !is_whole(key) || !is_whole(other) {
-                return Err(unknown());
+            let is_integer = |key: &Key| numeric_rank(key).is_some_and(|width| width < 3);
+            if !is_integer(key) || !is_integer(other) {
+                return Err(unsupported_error());
             }
-            let quotient = integer(key)
-                .checked_div(integer(other))
-                .ok_or_else(unknown)?;
-            return Ok(Value::Key(match width(key).max(width(other)) {
-                Some(0) => Key::Int(quotient as i32),
-                Some(1) => Key::Long(quotient as i64),
-                _ => Key::Big(quotient),
-            }));
+            let quotient = to_integer(key)
+                .checked_div(to_integer(other))
+                .ok_or_else(unsupported_error)?;
+            return Ok(Value::Key(
+                match numeric_rank(key).max(numeric_rank(other)) {
+                    Some(0) => Key::Int(quotient as i32),
+                    Some(1) => Key::Long(quotient as i64),
+                    _ => Key::Big(quotient),
+                },
+            ));
         }
         _ => {}
     }
-    let Key::Text(own) = key else {
-        return Err(unknown());
+    let Key::Text(receiver) = key else {
+        return Err(unsupported_error());
     };
-    let units: Vec<u16> = own.encode_utf16().collect();
+    let units: Vec<u16> = receiver.encode_utf16().collect();
     match (name, arguments.len()) {
         ("length" | "size", 0) => Ok(Value::Key(Key::Int(units.len() as i32))),
-        ("toUpperCase", 0) => text(own.to_uppercase()),
-        ("toLowerCase", 0) => text(own.to_lowercase()),
-        ("trim", 0) => text(own.trim().to_owned()),
+        ("toUpperCase", 0) => text(receiver.to_uppercase()),
+        ("toLowerCase", 0) => text(receiver.to_lowercase()),
+        ("trim", 0) => text(receiver.trim().to_owned()),
         ("substring", 1 | 2) => {
-            let from = number(0).ok_or_else(unknown)?;
+            let from = number(0).ok_or_else(unsupported_error)?;
             let to = if arguments.len() == 2 {
                 number(1)
             } else {
                 Some(units.len())
             };
-            let part = to.and_then(|to| units.get(from..to)).ok_or_else(unknown)?;
+            let part = to
+                .and_then(|to| units.get(from..to))
+                .ok_or_else(unsupported_error)?;
             text(String::from_utf16_lossy(part))
         }
         ("padLeft", 1 | 2) => {
-            let length = number(0).filter(|&it| it < 100).ok_or_else(unknown)?;
+            let length = number(0)
+                .filter(|&item| item < 100)
+                .ok_or_else(unsupported_error)?;
             let filler = arguments.get(1).map_or(" ".to_owned(), ToString::to_string);
             let missing = length.saturating_sub(units.len());
-            text(format!("{}{own}", filler.repeat(missing)))
+            text(format!("{}{receiver}", filler.repeat(missing)))
         }
-        _ => Err(unknown()),
+        _ => Err(unsupported_error()),
     }
 }

@@ -43,103 +43,111 @@ impl Expression {
     /// Parses an expression up to its closing brace, and returns it with the number of bytes
     /// consumed.
     pub(super) fn read(text: &str) -> Result<(Self, usize), String> {
-        let mut parser = Parser {
+        let mut parser = ExpressionParser {
             text,
-            at: 0,
+            position: 0,
             depth: 0,
         };
-        let expression = parser.choice()?;
-        if parser.takes("}") {
-            Ok((expression, parser.at))
+        let expression = parser.parse_conditional()?;
+        if parser.accept("}") {
+            Ok((expression, parser.position))
         } else {
-            Err(parser.problem("expected '}'"))
+            Err(parser.syntax_error("expected '}'"))
         }
     }
 
     /// Returns a copy of the expression with a variable renamed.
-    pub(super) fn renamed(&self, from: &str, to: &str) -> Self {
-        let again = |it: &Self| Box::new(it.renamed(from, to));
-        let all = |items: &[Self]| items.iter().map(|it| it.renamed(from, to)).collect();
+    pub(super) fn with_renamed_variable(&self, from: &str, to: &str) -> Self {
+        let rename = |expression: &Self| Box::new(expression.with_renamed_variable(from, to));
+        let rename_all = |items: &[Self]| {
+            items
+                .iter()
+                .map(|expression| expression.with_renamed_variable(from, to))
+                .collect()
+        };
         match self {
             Self::Constant(_) => self.clone(),
             Self::Variable(name) if name == from => Self::Variable(to.to_owned()),
             Self::Variable(_) => self.clone(),
-            Self::List(items) => Self::List(all(items)),
-            Self::Unary(operator, value) => Self::Unary(*operator, again(value)),
+            Self::List(items) => Self::List(rename_all(items)),
+            Self::Unary(operator, value) => Self::Unary(*operator, rename(value)),
             Self::Binary(operator, left, right) => {
-                Self::Binary(operator, again(left), again(right))
+                Self::Binary(operator, rename(left), rename(right))
             }
             Self::Choice(condition, left, right) => {
-                Self::Choice(again(condition), again(left), again(right))
+                Self::Choice(rename(condition), rename(left), rename(right))
             }
-            Self::As(value, kind) => Self::As(again(value), kind.clone()),
+            Self::As(value, kind) => Self::As(rename(value), kind.clone()),
             Self::Collect(list, name, body) => {
-                Self::Collect(again(list), name.clone(), again(body))
+                Self::Collect(rename(list), name.clone(), rename(body))
             }
             Self::Call(value, name, arguments) => {
-                Self::Call(again(value), name.clone(), all(arguments))
+                Self::Call(rename(value), name.clone(), rename_all(arguments))
             }
         }
     }
 }
 
-struct Parser<'a> {
+struct ExpressionParser<'a> {
     text: &'a str,
-    at: usize,
+    position: usize,
     depth: u32,
 }
 
-impl<'a> Parser<'a> {
-    fn problem(&self, what: &str) -> String {
+impl<'a> ExpressionParser<'a> {
+    fn syntax_error(&self, message: &str) -> String {
         format!(
-            "{what} at '{}'",
-            self.text[self.at..].chars().take(20).collect::<String>()
+            "{message} at '{}'",
+            self.text[self.position..]
+                .chars()
+                .take(20)
+                .collect::<String>()
         )
     }
 
-    fn rest(&mut self) -> &'a str {
-        let rest = &self.text[self.at..];
-        self.at += rest.len() - rest.trim_start().len();
-        &self.text[self.at..]
+    fn skip_whitespace(&mut self) -> &'a str {
+        let rest = &self.text[self.position..];
+        self.position += rest.len() - rest.trim_start().len();
+        &self.text[self.position..]
     }
 
-    fn takes(&mut self, sign: &str) -> bool {
-        let is_next = self.rest().starts_with(sign);
-        self.at += if is_next { sign.len() } else { 0 };
+    fn accept(&mut self, sign: &str) -> bool {
+        let is_next = self.skip_whitespace().starts_with(sign);
+        self.position += if is_next { sign.len() } else { 0 };
         is_next
     }
 
-    fn name(&mut self) -> Option<String> {
-        let rest = self.rest();
-        let is_part = |it: char| it.is_alphanumeric() || it == '_';
-        let end = rest.find(|it| !is_part(it)).unwrap_or(rest.len());
+    fn parse_name(&mut self) -> Option<String> {
+        let rest = self.skip_whitespace();
+        let is_part = |letter: char| letter.is_alphanumeric() || letter == '_';
+        let end = rest.find(|letter| !is_part(letter)).unwrap_or(rest.len());
         let name = rest[..end].to_owned();
-        let is_name = name.starts_with(|it: char| it.is_alphabetic() || it == '_');
-        self.at += if is_name { end } else { 0 };
+        let is_name = name.starts_with(|letter: char| letter.is_alphabetic() || letter == '_');
+        self.position += if is_name { end } else { 0 };
         is_name.then_some(name)
     }
 
-    fn deeper(&mut self) -> Result<(), String> {
+    fn increase_depth(&mut self) -> Result<(), String> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            Err(self.problem("the expression is nested too deeply"))
+            Err(self.syntax_error("the expression is nested too deeply"))
         } else {
             Ok(())
         }
     }
 
-    fn choice(&mut self) -> Result<Expression, String> {
-        self.deeper()?;
-        let condition = self.binary(0)?;
-        let expression = if self.takes("?") {
-            let left = self.choice()?;
-            if !self.takes(":") {
-                return Err(self.problem("expected ':'"));
+    fn parse_conditional(&mut self) -> Result<Expression, String> {
+        self.increase_depth()?;
+        let condition = self.parse_binary(0)?;
+        let expression = if self.accept("?") {
+            let left = self.parse_conditional()?;
+            if !self.accept(":") {
+                return Err(self.syntax_error("expected ':'"));
             }
             Expression::Choice(
                 Box::new(condition),
                 Box::new(left),
-                Box::new(self.choice()?),
+                Box::new(self.parse_conditional()?),
             )
         } else {
             condition
@@ -148,85 +156,85 @@ impl<'a> Parser<'a> {
         Ok(expression)
     }
 
-    fn binary(&mut self, level: usize) -> Result<Expression, String> {
+    fn parse_binary(&mut self, level: usize) -> Result<Expression, String> {
         let Some(operators) = OPERATORS.get(level) else {
-            return self.unary();
+            return self.parse_unary();
         };
-        let mut left = self.binary(level + 1)?;
+        let mut left = self.parse_binary(level + 1)?;
         let mut count = 0;
         loop {
             let operator = operators.iter().copied().find(|sign| {
                 // Do not match `*` as the first half of `**`, and likewise for `&&` and `||`.
-                let is_doubled =
-                    ["*", "&", "|"].contains(sign) && self.rest().starts_with(&sign.repeat(2));
-                !is_doubled && self.takes(sign)
+                let is_doubled = ["*", "&", "|"].contains(sign)
+                    && self.skip_whitespace().starts_with(&sign.repeat(2));
+                !is_doubled && self.accept(sign)
             });
             let Some(operator) = operator else {
                 return Ok(left);
             };
             count += 1;
             if count > DEPTH_MAX {
-                return Err(self.problem("the expression is too long"));
+                return Err(self.syntax_error("the expression is too long"));
             }
-            let right = self.binary(level + 1)?;
+            let right = self.parse_binary(level + 1)?;
             left = Expression::Binary(operator, Box::new(left), Box::new(right));
         }
     }
 
-    fn unary(&mut self) -> Result<Expression, String> {
-        self.deeper()?;
+    fn parse_unary(&mut self) -> Result<Expression, String> {
+        self.increase_depth()?;
         let sign = ['-', '!']
             .into_iter()
-            .find(|sign| self.takes(&sign.to_string()));
+            .find(|sign| self.accept(&sign.to_string()));
         let value = match sign {
-            Some(sign) => Expression::Unary(sign, Box::new(self.unary()?)),
-            None => self.postfix()?,
+            Some(sign) => Expression::Unary(sign, Box::new(self.parse_unary()?)),
+            None => self.parse_postfix()?,
         };
         self.depth -= 1;
         Ok(value)
     }
 
-    fn postfix(&mut self) -> Result<Expression, String> {
-        let mut value = self.primary()?;
+    fn parse_postfix(&mut self) -> Result<Expression, String> {
+        let mut value = self.parse_primary()?;
         for _ in 0..DEPTH_MAX {
-            let rest = self.rest();
+            let rest = self.skip_whitespace();
             if rest.starts_with('.') && !rest.starts_with("..") {
-                self.at += 1;
+                self.position += 1;
                 let name = self
-                    .name()
-                    .ok_or_else(|| self.problem("expected a method name"))?;
-                if name == "collect" && self.takes("{") {
-                    value = self.closure(value)?;
+                    .parse_name()
+                    .ok_or_else(|| self.syntax_error("expected a method name"))?;
+                if name == "collect" && self.accept("{") {
+                    value = self.parse_closure(value)?;
                     continue;
                 }
-                if !self.takes("(") {
-                    return Err(self.problem("expected '('"));
+                if !self.accept("(") {
+                    return Err(self.syntax_error("expected '('"));
                 }
-                let arguments = self.list(")")?;
+                let arguments = self.parse_list(")")?;
                 value = Expression::Call(Box::new(value), name, arguments);
             } else if rest.starts_with("as ") {
-                self.at += 2;
+                self.position += 2;
                 let kind = self
-                    .name()
-                    .ok_or_else(|| self.problem("expected a type name"))?;
+                    .parse_name()
+                    .ok_or_else(|| self.syntax_error("expected a type name"))?;
                 value = Expression::As(Box::new(value), kind);
             } else {
                 return Ok(value);
             }
         }
-        Err(self.problem("the expression is too long"))
+        Err(self.syntax_error("the expression is too long"))
     }
 
     /// Parses the closure of `collect`, after its opening brace.
-    fn closure(&mut self, list: Expression) -> Result<Expression, String> {
-        let start = self.at;
-        let parameter = self.name().filter(|_| self.takes("->"));
+    fn parse_closure(&mut self, list: Expression) -> Result<Expression, String> {
+        let start = self.position;
+        let parameter = self.parse_name().filter(|_| self.accept("->"));
         if parameter.is_none() {
-            self.at = start;
+            self.position = start;
         }
-        let body = self.choice()?;
-        if !self.takes("}") {
-            return Err(self.problem("expected '}'"));
+        let body = self.parse_conditional()?;
+        if !self.accept("}") {
+            return Err(self.syntax_error("expected '}'"));
         }
         let parameter = parameter.unwrap_or_else(|| "it".to_owned());
         Ok(Expression::Collect(
@@ -237,83 +245,89 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a string after its opening quote. `${..}` in double quotes becomes a concatenation.
-    fn string(&mut self, quote: char) -> Result<Expression, String> {
+    fn parse_string(&mut self, quote: char) -> Result<Expression, String> {
         let mut value: Option<Expression> = None;
         for _ in 0..DEPTH_MAX {
-            let rest = &self.text[self.at..];
+            let rest = &self.text[self.position..];
             let end = rest.find([quote, '\\', '$']);
-            let end = end.ok_or_else(|| self.problem("unterminated string"))?;
+            let end = end.ok_or_else(|| self.syntax_error("unterminated string"))?;
             let append = |value: Option<Expression>, next| match value {
                 Some(value) => Expression::Binary("+", Box::new(value), Box::new(next)),
                 None => next,
             };
-            let text = append(value, constant(Key::Text(rest[..end].to_owned())));
-            self.at += end;
-            if self.takes(&quote.to_string()) {
+            let text = append(
+                value,
+                constant_expression(Key::Text(rest[..end].to_owned())),
+            );
+            self.position += end;
+            if self.accept(&quote.to_string()) {
                 return Ok(text);
             }
-            if quote != '"' || !self.takes("${") && !self.takes("$->{") {
-                return Err(self.problem("escapes and `$name` in strings are not supported"));
+            if quote != '"' || !self.accept("${") && !self.accept("$->{") {
+                return Err(self.syntax_error("escapes and `$name` in strings are not supported"));
             }
-            value = Some(append(Some(text), self.choice()?));
-            if !self.takes("}") {
-                return Err(self.problem("expected '}'"));
+            value = Some(append(Some(text), self.parse_conditional()?));
+            if !self.accept("}") {
+                return Err(self.syntax_error("expected '}'"));
             }
         }
-        Err(self.problem("the expression is too long"))
+        Err(self.syntax_error("the expression is too long"))
     }
 
-    fn list(&mut self, end: &str) -> Result<Vec<Expression>, String> {
+    fn parse_list(&mut self, end: &str) -> Result<Vec<Expression>, String> {
         let mut items = Vec::new();
-        while !self.takes(end) {
-            if !items.is_empty() && !self.takes(",") {
-                return Err(self.problem("expected ','"));
+        while !self.accept(end) {
+            if !items.is_empty() && !self.accept(",") {
+                return Err(self.syntax_error("expected ','"));
             }
-            items.push(self.choice()?);
+            items.push(self.parse_conditional()?);
         }
         Ok(items)
     }
 
-    fn primary(&mut self) -> Result<Expression, String> {
-        if self.takes("(") {
-            let value = self.choice()?;
-            if !self.takes(")") {
-                return Err(self.problem("expected ')'"));
+    fn parse_primary(&mut self) -> Result<Expression, String> {
+        if self.accept("(") {
+            let value = self.parse_conditional()?;
+            if !self.accept(")") {
+                return Err(self.syntax_error("expected ')'"));
             }
             // `(long) id` is a cast.
             return match &value {
                 Expression::Variable(kind) if is_type(kind) => {
-                    Ok(Expression::As(Box::new(self.unary()?), kind.clone()))
+                    Ok(Expression::As(Box::new(self.parse_unary()?), kind.clone()))
                 }
                 _ => Ok(value),
             };
         }
-        if self.takes("[") {
-            return Ok(Expression::List(self.list("]")?));
+        if self.accept("[") {
+            return Ok(Expression::List(self.parse_list("]")?));
         }
         for quote in ['\'', '"'] {
-            if self.takes(&quote.to_string()) {
-                return self.string(quote);
+            if self.accept(&quote.to_string()) {
+                return self.parse_string(quote);
             }
         }
-        if self.rest().starts_with(|it: char| it.is_ascii_digit()) {
-            return self.number();
+        if self
+            .skip_whitespace()
+            .starts_with(|letter: char| letter.is_ascii_digit())
+        {
+            return self.parse_number();
         }
-        match self.name() {
+        match self.parse_name() {
             Some(name) => Ok(match &*name {
                 "true" => Expression::Constant(Value::Bool(true)),
                 "false" => Expression::Constant(Value::Bool(false)),
                 "null" => Expression::Constant(Value::Null),
                 _ => Expression::Variable(name),
             }),
-            None => Err(self.problem("expected a value")),
+            None => Err(self.syntax_error("expected a value")),
         }
     }
 
-    fn number(&mut self) -> Result<Expression, String> {
-        let rest = self.rest();
+    fn parse_number(&mut self) -> Result<Expression, String> {
+        let rest = self.skip_whitespace();
         let digits = |text: &str| {
-            text.find(|it: char| !it.is_ascii_digit())
+            text.find(|letter: char| !letter.is_ascii_digit())
                 .unwrap_or(text.len())
         };
         let mut end = digits(rest);
@@ -328,18 +342,18 @@ impl<'a> Parser<'a> {
         let text = rest[..end].replace('.', "");
         let value: i128 = text
             .parse()
-            .map_err(|_| self.problem("the number is too long"))?;
-        self.at += end;
-        let is_long = ["L", "l"].iter().any(|suffix| self.takes(suffix));
-        Ok(constant(match fraction {
+            .map_err(|_| self.syntax_error("the number is too long"))?;
+        self.position += end;
+        let is_long = ["L", "l"].iter().any(|suffix| self.accept(suffix));
+        Ok(constant_expression(match fraction {
             0 if is_long => Key::Long(value as i64),
-            0 => Key::integer(value),
+            0 => Key::from_integer(value),
             scale => Key::Decimal(value, scale as u32),
         }))
     }
 }
 
-fn constant(key: Key) -> Expression {
+fn constant_expression(key: Key) -> Expression {
     Expression::Constant(Value::Key(key))
 }
 

@@ -29,7 +29,7 @@ pub struct Column {
 const UNSIGNED: u16 = 32;
 const DECIMAL: u8 = 246;
 /// Type codes of TINY, SHORT, INT24, LONG and LONGLONG, narrowest first.
-const INTEGERS: [u8; 5] = [1, 2, 9, 3, 8];
+const INTEGER_TYPES: [u8; 5] = [1, 2, 9, 3, 8];
 const CATALOG: &[u8] = b"def";
 /// Length of the fixed-size fields at the end of a definition, in bytes.
 const FIXED_BYTES: u8 = 12;
@@ -41,19 +41,19 @@ impl Column {
     /// shows whether it has MariaDB's extended metadata.
     pub fn read(payload: &[u8]) -> Option<Self> {
         let mut rest = payload;
-        read_text(&mut rest)?;
+        read_length_encoded(&mut rest)?;
         let mut column = Self {
-            schema: read_text(&mut rest)?.to_vec(),
-            table: read_text(&mut rest)?.to_vec(),
-            original_table: read_text(&mut rest)?.to_vec(),
-            name: read_text(&mut rest)?.to_vec(),
-            original_name: read_text(&mut rest)?.to_vec(),
+            schema: read_length_encoded(&mut rest)?.to_vec(),
+            table: read_length_encoded(&mut rest)?.to_vec(),
+            original_table: read_length_encoded(&mut rest)?.to_vec(),
+            name: read_length_encoded(&mut rest)?.to_vec(),
+            original_name: read_length_encoded(&mut rest)?.to_vec(),
             ..Self::default()
         };
         if rest.len() > TAIL_BYTES {
-            let before = rest;
-            read_text(&mut rest)?;
-            column.extended = before[..before.len() - rest.len()].to_vec();
+            let with_extended = rest;
+            read_length_encoded(&mut rest)?;
+            column.extended = with_extended[..with_extended.len() - rest.len()].to_vec();
         }
         let fixed = rest.get(..TAIL_BYTES)?;
         column.collation = u16::from_le_bytes([fixed[1], fixed[2]]);
@@ -67,7 +67,7 @@ impl Column {
     /// Adds or removes the field for MariaDB's extended metadata in the definition at `out[start..]`.
     pub fn negotiate_extended(out: &mut Vec<u8>, start: usize, is_wanted: bool) {
         let mut rest = &out[start..];
-        let has_names = (0..6).all(|_| read_text(&mut rest).is_some());
+        let has_names = (0..6).all(|_| read_length_encoded(&mut rest).is_some());
         if !has_names || rest.len() < TAIL_BYTES {
             return;
         }
@@ -90,15 +90,15 @@ impl Column {
         if self.kind == other.kind && self.collation == other.collation {
             return true;
         }
-        let width = |column: &Self| match column.kind {
-            DECIMAL if column.decimals == 0 => Some(INTEGERS.len()),
-            kind => INTEGERS.iter().position(|integer| *integer == kind),
+        let other_width = |column: &Self| match column.kind {
+            DECIMAL if column.decimals == 0 => Some(INTEGER_TYPES.len()),
+            kind => INTEGER_TYPES.iter().position(|integer| *integer == kind),
         };
-        let (Some(own), Some(width)) = (width(self), width(other)) else {
+        let (Some(own_width), Some(other_width)) = (other_width(self), other_width(other)) else {
             return false;
         };
         let length = self.length.max(other.length);
-        if width > own {
+        if other_width > own_width {
             self.kind = other.kind;
         }
         if (self.flags ^ other.flags) & UNSIGNED != 0 {
@@ -121,7 +121,7 @@ impl Column {
             &self.original_name,
         ];
         for text in texts {
-            write_text(&mut out, text);
+            write_length_encoded(&mut out, text);
         }
         out.extend(&self.extended);
         out.push(FIXED_BYTES);
@@ -135,7 +135,7 @@ impl Column {
 }
 
 /// Reads a length-encoded string. Source: MariaDB/server:sql-common/pack.c
-pub(crate) fn read_text<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub(crate) fn read_length_encoded<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (&first, tail) = rest.split_first()?;
     let (bytes, tail) = match first {
         0..=250 => (usize::from(first), tail),
@@ -153,7 +153,7 @@ pub(crate) fn read_text<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(text)
 }
 
-pub(crate) fn write_text(out: &mut Vec<u8>, text: &[u8]) {
+pub(crate) fn write_length_encoded(out: &mut Vec<u8>, text: &[u8]) {
     let bytes = text.len() as u64;
     match bytes {
         0..=250 => out.push(bytes as u8),

@@ -13,9 +13,9 @@ pub(crate) struct Decimal {
 }
 
 /// Number of decimal digits per word in the server's representation.
-const DIGITS_AT_ONCE: usize = 9;
+const DIGITS_PER_WORD: usize = 9;
 /// Number of decimals that division and AVG add: the default `div_precision_increment`.
-pub(crate) const AVERAGE_DIGITS: usize = 4;
+pub(crate) const DIV_PRECISION_INCREMENT: usize = 4;
 /// Maximum number of digits of a divisor, so that long division fits in 128 bits.
 const DIVISOR_DIGITS_MAX: usize = 37;
 /// Maximum number of digits accepted. No server produces longer numbers.
@@ -32,7 +32,7 @@ impl Decimal {
         let point = text.iter().position(|&byte| byte == b'.');
         let scale = point.map_or(0, |point| text.len() - point - 1);
         let count = text.len() - usize::from(point.is_some());
-        let is_digit = |(at, byte): (usize, &u8)| byte.is_ascii_digit() || Some(at) == point;
+        let is_digit = |(index, byte): (usize, &u8)| byte.is_ascii_digit() || Some(index) == point;
         if count == 0 || count > DIGITS_MAX || !text.iter().enumerate().all(is_digit) {
             return None;
         }
@@ -54,27 +54,27 @@ impl Decimal {
     }
 
     /// Returns the digits at a larger scale, zero-padded to at least `length`.
-    fn widened(&self, scale: usize, length: usize) -> Vec<u8> {
-        let own = self.digits.len() + scale - self.scale;
-        let mut digits = vec![0; length.saturating_sub(own)];
+    fn digits_at_scale(&self, scale: usize, length: usize) -> Vec<u8> {
+        let digit_count = self.digits.len() + scale - self.scale;
+        let mut digits = vec![0; length.saturating_sub(digit_count)];
         digits.extend(&self.digits);
-        digits.resize(length.max(own), 0);
+        digits.resize(length.max(digit_count), 0);
         digits
     }
 
-    fn aligned(&self, other: &Self) -> (Vec<u8>, Vec<u8>, usize) {
+    fn aligned_digits(&self, other: &Self) -> (Vec<u8>, Vec<u8>, usize) {
         let scale = self.scale.max(other.scale);
-        let length = |it: &Self| it.digits.len() + scale - it.scale;
+        let length = |number: &Self| number.digits.len() + scale - number.scale;
         let length = length(self).max(length(other));
         (
-            self.widened(scale, length),
-            other.widened(scale, length),
+            self.digits_at_scale(scale, length),
+            other.digits_at_scale(scale, length),
             scale,
         )
     }
 
     pub(crate) fn add(&self, other: &Self) -> Self {
-        let (mut left, mut right, scale) = self.aligned(other);
+        let (mut left, mut right, scale) = self.aligned_digits(other);
         if self.is_negative == other.is_negative {
             let mut carry = 0;
             for (left, right) in left.iter_mut().zip(&right).rev() {
@@ -90,9 +90,9 @@ impl Decimal {
         }
         let mut borrow = 0;
         for (left, right) in left.iter_mut().zip(&right).rev() {
-            let taken = right + borrow;
-            borrow = u8::from(*left < taken);
-            *left = *left + 10 * borrow - taken;
+            let subtrahend = right + borrow;
+            borrow = u8::from(*left < subtrahend);
+            *left = *left + 10 * borrow - subtrahend;
         }
         Self::new(self.is_negative != is_swapped, left, scale)
     }
@@ -101,19 +101,19 @@ impl Decimal {
         Self::new(!self.is_negative, self.digits.clone(), self.scale)
     }
 
-    pub(crate) fn multiply(&self, other: &Self) -> Self {
-        let mut product = vec![0u32; self.digits.len() + other.digits.len()];
-        for (at, one) in self.digits.iter().enumerate().rev() {
-            for (by, other) in other.digits.iter().enumerate().rev() {
-                let place = at + by + 1;
-                let sum = product[place] + u32::from(*one) * u32::from(*other);
-                product[place] = sum % 10;
-                product[place - 1] += sum / 10;
+    pub(crate) fn multiply(&self, other_digit: &Self) -> Self {
+        let mut product = vec![0u32; self.digits.len() + other_digit.digits.len()];
+        for (index, digit) in self.digits.iter().enumerate().rev() {
+            for (other_index, other_digit) in other_digit.digits.iter().enumerate().rev() {
+                let position = index + other_index + 1;
+                let sum = product[position] + u32::from(*digit) * u32::from(*other_digit);
+                product[position] = sum % 10;
+                product[position - 1] += sum / 10;
             }
         }
         let digits = product.into_iter().map(|digit| digit as u8).collect();
-        let is_negative = self.is_negative != other.is_negative;
-        Self::new(is_negative, digits, self.scale + other.scale)
+        let is_negative = self.is_negative != other_digit.is_negative;
+        Self::new(is_negative, digits, self.scale + other_digit.scale)
     }
 
     /// Returns the value rounded or padded to `scale` decimals.
@@ -132,39 +132,40 @@ impl Decimal {
     /// Divides with the server's intermediate precision, truncating at a multiple of nine decimals.
     /// Returns `None` if the divisor is zero or too long. Source: MariaDB/server:strings/decimal.c,
     /// do_div_mod
-    pub(crate) fn divide(&self, by: &Self) -> Option<Self> {
-        if by.is_zero() || by.digits.len() > DIVISOR_DIGITS_MAX {
+    pub(crate) fn divide(&self, denominator: &Self) -> Option<Self> {
+        if denominator.is_zero() || denominator.digits.len() > DIVISOR_DIGITS_MAX {
             return None;
         }
-        let word = |it: &Self| it.scale.next_multiple_of(DIGITS_AT_ONCE);
-        let known = word(self) + word(by);
-        let more = AVERAGE_DIGITS.saturating_sub(known - self.scale - by.scale);
-        let computed = (known + more).next_multiple_of(DIGITS_AT_ONCE);
+        let word_aligned_scale = |number: &Self| number.scale.next_multiple_of(DIGITS_PER_WORD);
+        let operand_scale = word_aligned_scale(self) + word_aligned_scale(denominator);
+        let extra_scale =
+            DIV_PRECISION_INCREMENT.saturating_sub(operand_scale - self.scale - denominator.scale);
+        let quotient_scale = (operand_scale + extra_scale).next_multiple_of(DIGITS_PER_WORD);
         let add = |number, digit: &u8| number * 10 + u128::from(*digit);
-        let (mut rest, divisor) = (0u128, by.digits.iter().fold(0u128, add));
-        let mut quotient = self.widened(computed + by.scale, 0);
+        let (mut remainder, divisor) = (0u128, denominator.digits.iter().fold(0u128, add));
+        let mut quotient = self.digits_at_scale(quotient_scale + denominator.scale, 0);
         for digit in &mut quotient {
-            rest = add(rest, digit);
-            *digit = (rest / divisor) as u8;
-            rest %= divisor;
+            remainder = add(remainder, digit);
+            *digit = (remainder / divisor) as u8;
+            remainder %= divisor;
         }
-        let is_negative = self.is_negative != by.is_negative;
-        Some(Self::new(is_negative, quotient, computed))
+        let is_negative = self.is_negative != denominator.is_negative;
+        Some(Self::new(is_negative, quotient, quotient_scale))
     }
 
     fn rounded(mut self, scale: usize) -> Self {
-        let cut = self.scale.saturating_sub(scale);
-        if cut == 0 {
-            let digits = self.widened(scale, 0);
+        let dropped_digits = self.scale.saturating_sub(scale);
+        if dropped_digits == 0 {
+            let digits = self.digits_at_scale(scale, 0);
             return Self::new(self.is_negative, digits, scale);
         }
-        let missing = (cut + 1).saturating_sub(self.digits.len());
+        let missing = (dropped_digits + 1).saturating_sub(self.digits.len());
         self.digits.splice(0..0, vec![0; missing]);
-        let end = self.digits.len() - cut;
-        let is_up = self.digits[end] >= 5;
+        let end = self.digits.len() - dropped_digits;
+        let rounds_up = self.digits[end] >= 5;
         self.digits.truncate(end);
         let rounded = Self::new(self.is_negative, self.digits, scale);
-        if is_up {
+        if rounds_up {
             rounded.add(&Self::new(self.is_negative, vec![1], scale))
         } else {
             rounded
@@ -178,13 +179,13 @@ impl Decimal {
 
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let digits = self.widened(self.scale, self.scale + 1);
+        let digits = self.digits_at_scale(self.scale, self.scale + 1);
         let point = digits.len() - self.scale;
         if self.is_negative {
             f.write_str("-")?;
         }
-        for (at, digit) in digits.iter().enumerate() {
-            if at == point {
+        for (index, digit) in digits.iter().enumerate() {
+            if index == point {
                 f.write_str(".")?;
             }
             write!(f, "{digit}")?;
@@ -195,7 +196,7 @@ impl fmt::Display for Decimal {
 
 impl Ord for Decimal {
     fn cmp(&self, other: &Self) -> Ordering {
-        let (left, right, _) = self.aligned(other);
+        let (left, right, _) = self.aligned_digits(other);
         match (self.is_negative, other.is_negative) {
             (false, true) => Ordering::Greater,
             (true, false) => Ordering::Less,
@@ -223,12 +224,12 @@ impl Eq for Decimal {}
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Decimal {
+    fn parse_decimal(text: &str) -> Decimal {
         Decimal::read(text.as_bytes()).unwrap()
     }
 
     #[test]
-    fn sums_and_quotients_are_those_of_a_database() {
+    fn sums_and_quotients_match_mariadb() {
         let sums = [
             ("1", "2", "3"),
             ("99.95", "0.05", "100.00"),
@@ -243,12 +244,12 @@ mod tests {
         ];
         for (left, right, sum) in sums {
             assert_eq!(
-                read(left).add(&read(right)).to_string(),
+                parse_decimal(left).add(&parse_decimal(right)).to_string(),
                 sum,
                 "{left} + {right}"
             );
             assert_eq!(
-                read(right).add(&read(left)).to_string(),
+                parse_decimal(right).add(&parse_decimal(left)).to_string(),
                 sum,
                 "{right} + {left}"
             );
@@ -268,17 +269,24 @@ mod tests {
             ("0", "7", 4, "0.0000"),
             ("1.5", "-0.25", 5, "-6.00000"),
         ];
-        for (number, by, scale, quotient) in quotients {
-            let by = read(by);
-            let found = read(number).divide(&by).unwrap().with_scale(scale);
-            assert_eq!(found.to_string(), quotient, "{number} / {by}");
+        for (number, divisor, scale, quotient) in quotients {
+            let divisor = parse_decimal(divisor);
+            let actual = parse_decimal(number)
+                .divide(&divisor)
+                .unwrap()
+                .with_scale(scale);
+            assert_eq!(actual.to_string(), quotient, "{number} / {divisor}");
         }
-        assert!(read("1").divide(&read("0.00")).is_none());
-        assert!(read("1").divide(&read(&"9".repeat(38))).is_none());
+        assert!(parse_decimal("1").divide(&parse_decimal("0.00")).is_none());
+        assert!(
+            parse_decimal("1")
+                .divide(&parse_decimal(&"9".repeat(38)))
+                .is_none()
+        );
     }
 
     #[test]
-    fn products_have_all_digits() {
+    fn multiplication_keeps_all_digits() {
         let products = [
             ("12", "12", "144"),
             ("-1.5", "0.2", "-0.30"),
@@ -290,10 +298,15 @@ mod tests {
             ("0.00", "-7", "0.00"),
         ];
         for (left, right, product) in products {
-            assert_eq!(read(left).multiply(&read(right)).to_string(), product);
+            assert_eq!(
+                parse_decimal(left)
+                    .multiply(&parse_decimal(right))
+                    .to_string(),
+                product
+            );
         }
-        assert_eq!(read("0").with_scale(2).to_string(), "0.00");
-        assert_eq!(read("-1.005").with_scale(2).to_string(), "-1.01");
+        assert_eq!(parse_decimal("0").with_scale(2).to_string(), "0.00");
+        assert_eq!(parse_decimal("-1.005").with_scale(2).to_string(), "-1.01");
     }
 
     #[test]
@@ -302,9 +315,9 @@ mod tests {
             "-10", "-9.5", "-0.1", "0", "0.05", "0.5", "3", "10", "10.01",
         ];
         for pair in ordered.windows(2) {
-            assert!(read(pair[0]) < read(pair[1]), "{pair:?}");
+            assert!(parse_decimal(pair[0]) < parse_decimal(pair[1]), "{pair:?}");
         }
-        assert_eq!(read("1.50"), read("001.5"));
+        assert_eq!(parse_decimal("1.50"), parse_decimal("001.5"));
         for text in ["", "-", ".", "1e5", "1.2.3", "a"] {
             assert!(Decimal::read(text.as_bytes()).is_none(), "{text}");
         }

@@ -7,8 +7,8 @@
 
 use std::cmp::Ordering;
 
-use super::decimal::{AVERAGE_DIGITS, Decimal};
-use super::value::{Double, Sortable};
+use super::decimal::{DIV_PRECISION_INCREMENT, Decimal};
+use super::value::{Double, SortableValue};
 use super::{Column, ColumnPosition};
 use crate::Rejection;
 use crate::syntax::Comparison;
@@ -46,7 +46,7 @@ const DECIMALS_MAX: usize = 38;
 
 /// Numeric type of an intermediate value. An operation uses the wider type of its operands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum NumberKind {
     Whole { is_unsigned: bool },
     Decimal,
     Double,
@@ -55,17 +55,17 @@ enum Kind {
 /// An intermediate value with its type and display precision.
 #[derive(Clone, Debug)]
 pub(super) struct Number {
-    value: Sortable,
-    kind: Kind,
+    value: SortableValue,
+    kind: NumberKind,
     /// Number of decimals that a server displays. The value may have more.
     decimals: usize,
 }
 
 /// Function that reads an operand from a merged row. Returns `None` if the value does not match its
 /// column's type.
-pub(super) type Read<'a> = &'a dyn Fn(&ColumnPosition) -> Option<Number>;
+pub(super) type ReadOperand<'a> = &'a dyn Fn(&ColumnPosition) -> Option<Number>;
 
-pub(super) fn malformed() -> Rejection {
+pub(super) fn malformed_value_error() -> Rejection {
     Rejection::new(
         2027,
         b"HY000",
@@ -74,22 +74,22 @@ pub(super) fn malformed() -> Rejection {
     )
 }
 
-fn out_of_range() -> Rejection {
+fn out_of_range_error() -> Rejection {
     let text = "BIGINT value is out of range in an expression of aggregates";
     Rejection::new(1690, b"22003", text, "")
 }
 
 impl<L> Formula<L> {
-    /// Converts the leaves of the formula with `change`.
+    /// Converts the leaves of the formula with `convert`.
     pub(crate) fn map<M>(
         self,
-        change: &mut dyn FnMut(L) -> Result<M, Rejection>,
+        convert: &mut dyn FnMut(L) -> Result<M, Rejection>,
     ) -> Result<Formula<M>, Rejection> {
         Ok(match self {
-            Self::Value(value) => Formula::Value(change(value)?),
+            Self::Value(value) => Formula::Value(convert(value)?),
             Self::Constant(text) => Formula::Constant(text),
             Self::Call(operation, items) => {
-                let items: Result<_, _> = items.into_iter().map(|item| item.map(change)).collect();
+                let items: Result<_, _> = items.into_iter().map(|item| item.map(convert)).collect();
                 Formula::Call(operation, items?)
             }
         })
@@ -98,11 +98,13 @@ impl<L> Formula<L> {
 
 impl Formula {
     /// Calls `visit` for every column position in the formula.
-    pub(crate) fn places(&mut self, visit: &dyn Fn(&mut ColumnPosition)) {
+    pub(crate) fn visit_positions(&mut self, visit: &dyn Fn(&mut ColumnPosition)) {
         match self {
-            Self::Value(place) => visit(place),
+            Self::Value(position) => visit(position),
             Self::Constant(_) => {}
-            Self::Call(_, items) => items.iter_mut().for_each(|item| item.places(visit)),
+            Self::Call(_, items) => items
+                .iter_mut()
+                .for_each(|item| item.visit_positions(visit)),
         }
     }
 
@@ -111,62 +113,68 @@ impl Formula {
     /// # Errors
     ///
     /// Fails if a value is malformed or an integer overflows.
-    pub(super) fn value(&self, read: Read<'_>) -> Result<Number, Rejection> {
+    pub(super) fn evaluate(&self, read: ReadOperand<'_>) -> Result<Number, Rejection> {
         match self {
-            Self::Value(place) => read(place).ok_or_else(malformed),
+            Self::Value(position) => read(position).ok_or_else(malformed_value_error),
             Self::Constant(text) => Ok(Number::constant(text.as_deref())),
             Self::Call(operation, items) => {
                 let items: Result<Vec<Number>, _> =
-                    items.iter().map(|item| item.value(read)).collect();
-                operation.of(items?)
+                    items.iter().map(|item| item.evaluate(read)).collect();
+                operation.apply(items?)
             }
         }
     }
 
     /// Returns whether the condition is true for a group. NULL counts as false.
-    pub(super) fn holds(&self, read: Read<'_>) -> Result<bool, Rejection> {
-        Ok(self.value(read)?.truth() == Some(true))
+    pub(super) fn holds(&self, read: ReadOperand<'_>) -> Result<bool, Rejection> {
+        Ok(self.evaluate(read)?.truth() == Some(true))
     }
 }
 
 impl Operation {
-    fn of(self, items: Vec<Number>) -> Result<Number, Rejection> {
+    fn apply(self, items: Vec<Number>) -> Result<Number, Rejection> {
         let kind = items
             .iter()
             .map(|item| item.kind)
-            .fold(Kind::Whole { is_unsigned: false }, Kind::max);
-        let most = items.iter().map(|item| item.decimals).max().unwrap_or(0);
+            .fold(NumberKind::Whole { is_unsigned: false }, NumberKind::max);
+        let decimals_max = items.iter().map(|item| item.decimals).max().unwrap_or(0);
         match (self, &items[..]) {
-            (Self::Add | Self::Subtract | Self::Multiply | Self::Divide, [one, other]) => {
-                self.calculate(one, other, kind)
+            (Self::Add | Self::Subtract | Self::Multiply | Self::Divide, [left, right]) => {
+                self.calculate(left, right, kind)
             }
-            (Self::Compare(comparison), [one, other]) => {
-                let has_null = [one, other].map(|it| it.value == Sortable::Null);
-                Ok(Number::truth_value(match (comparison, has_null) {
-                    (Comparison::Same, [true, other]) => Some(other),
+            (Self::Compare(comparison), [left, right]) => {
+                let has_null = [left, right].map(|operand| operand.value == SortableValue::Null);
+                Ok(Number::from_truth(match (comparison, has_null) {
+                    (Comparison::Same, [true, right]) => Some(right),
                     (Comparison::Same, [_, true]) => Some(false),
-                    (_, [false, false]) => {
-                        Some(comparison.holds(one.shown().compare(&other.shown())))
-                    }
+                    (_, [false, false]) => Some(
+                        comparison.holds(left.displayed_value().compare(&right.displayed_value())),
+                    ),
                     _ => None,
                 }))
             }
             (Self::And | Self::Or, _) => {
                 // Three-valued logic: a decisive operand wins; otherwise any NULL makes the result
                 // NULL.
-                let decides = self == Self::Or;
+                let decisive_value = self == Self::Or;
                 let truths = || items.iter().map(Number::truth);
-                Ok(Number::truth_value(match () {
-                    () if truths().any(|truth| truth == Some(decides)) => Some(decides),
+                Ok(Number::from_truth(match () {
+                    () if truths().any(|truth| truth == Some(decisive_value)) => {
+                        Some(decisive_value)
+                    }
                     () if truths().any(|truth| truth.is_none()) => None,
-                    () => Some(!decides),
+                    () => Some(!decisive_value),
                 }))
             }
-            (Self::Not, [item]) => Ok(Number::truth_value(item.truth().map(|truth| !truth))),
-            (Self::IsNull, [item]) => Ok(Number::truth_value(Some(item.value == Sortable::Null))),
+            (Self::Not, [item]) => Ok(Number::from_truth(item.truth().map(|truth| !truth))),
+            (Self::IsNull, [item]) => {
+                Ok(Number::from_truth(Some(item.value == SortableValue::Null)))
+            }
             (Self::First, _) => {
-                let found = items.into_iter().find(|item| item.value != Sortable::Null);
-                Ok(Number::of(found, kind, most))
+                let selected = items
+                    .into_iter()
+                    .find(|item| item.value != SortableValue::Null);
+                Ok(Number::with_common_type(selected, kind, decimals_max))
             }
             (Self::Choose, _) => {
                 // Only the result values determine the type, not the conditions.
@@ -175,24 +183,28 @@ impl Operation {
                     pairs.filter_map(<[Number]>::last)
                 };
                 let kind = values().map(|item| item.kind).max().unwrap_or(kind);
-                let most = values().map(|item| item.decimals).max().unwrap_or(0);
-                let found = items.chunks(2).find_map(|pair| match pair {
+                let decimals_max = values().map(|item| item.decimals).max().unwrap_or(0);
+                let selected = items.chunks(2).find_map(|pair| match pair {
                     [condition, value] => (condition.truth() == Some(true)).then_some(value),
                     rest => rest.first(),
                 });
-                Ok(Number::of(found.cloned(), kind, most))
+                Ok(Number::with_common_type(
+                    selected.cloned(),
+                    kind,
+                    decimals_max,
+                ))
             }
             (Self::Round(digits), [item]) => {
                 let value = match &item.value {
-                    Sortable::Decimal(value) if value.scale() > digits => {
-                        Sortable::Decimal(value.with_scale(digits))
+                    SortableValue::Decimal(value) if value.scale() > digits => {
+                        SortableValue::Decimal(value.with_scale(digits))
                     }
-                    Sortable::Double(value) => {
+                    SortableValue::Double(value) => {
                         let power = 10f64.powi(digits as i32);
                         let scaled = value.0 * power;
                         let rounded = scaled.round_ties_even() / power;
                         let rounded = if scaled.is_finite() { rounded } else { value.0 };
-                        Sortable::Double(Double(rounded))
+                        SortableValue::Double(Double(rounded))
                     }
                     value => value.clone(),
                 };
@@ -202,55 +214,61 @@ impl Operation {
                     ..item.clone()
                 })
             }
-            _ => Err(malformed()),
+            _ => Err(malformed_value_error()),
         }
     }
 
-    fn calculate(self, one: &Number, other: &Number, kind: Kind) -> Result<Number, Rejection> {
+    fn calculate(
+        self,
+        left: &Number,
+        right: &Number,
+        kind: NumberKind,
+    ) -> Result<Number, Rejection> {
         let (kind, decimals) = match (self, kind) {
-            (Self::Divide, Kind::Whole { .. } | Kind::Decimal) => {
-                (Kind::Decimal, one.decimals + AVERAGE_DIGITS)
+            (Self::Divide, NumberKind::Whole { .. } | NumberKind::Decimal) => {
+                (NumberKind::Decimal, left.decimals + DIV_PRECISION_INCREMENT)
             }
-            (Self::Multiply, kind) => (kind, one.decimals + other.decimals),
-            (_, kind) => (kind, one.decimals.max(other.decimals)),
+            (Self::Multiply, kind) => (kind, left.decimals + right.decimals),
+            (_, kind) => (kind, left.decimals.max(right.decimals)),
         };
         let decimals = decimals.min(DECIMALS_MAX);
         let null = Number {
-            value: Sortable::Null,
+            value: SortableValue::Null,
             kind,
             decimals,
         };
-        if one.value == Sortable::Null || other.value == Sortable::Null {
+        if left.value == SortableValue::Null || right.value == SortableValue::Null {
             return Ok(null);
         }
         let value = match kind {
-            Kind::Double => {
-                let (one, other) = (one.value.double(), other.value.double());
-                Some(Sortable::Double(Double(match self {
-                    Self::Add => one + other,
-                    Self::Subtract => one - other,
-                    Self::Multiply => one * other,
-                    _ if other == 0.0 => return Ok(null),
-                    _ => one / other,
+            NumberKind::Double => {
+                let (left, right) = (left.value.to_double(), right.value.to_double());
+                Some(SortableValue::Double(Double(match self {
+                    Self::Add => left + right,
+                    Self::Subtract => left - right,
+                    Self::Multiply => left * right,
+                    _ if right == 0.0 => return Ok(null),
+                    _ => left / right,
                 })))
             }
-            Kind::Decimal => {
-                let numbers = (one.value.decimal(), other.value.decimal());
-                let (Some(one), Some(other)) = numbers else {
-                    return Err(malformed());
+            NumberKind::Decimal => {
+                let numbers = (left.value.to_decimal(), right.value.to_decimal());
+                let (Some(left), Some(right)) = numbers else {
+                    return Err(malformed_value_error());
                 };
-                Some(Sortable::Decimal(match self {
-                    Self::Add => one.add(&other),
-                    Self::Subtract => one.add(&other.negated()),
-                    Self::Multiply => one.multiply(&other),
-                    _ if other.is_zero() => return Ok(null),
-                    _ => one.divide(&other).ok_or_else(out_of_range)?,
+                Some(SortableValue::Decimal(match self {
+                    Self::Add => left.add(&right),
+                    Self::Subtract => left.add(&right.negated()),
+                    Self::Multiply => left.multiply(&right),
+                    _ if right.is_zero() => return Ok(null),
+                    _ => left.divide(&right).ok_or_else(out_of_range_error)?,
                 }))
             }
-            Kind::Whole { is_unsigned } => {
-                let (Sortable::Integer(one), Sortable::Integer(other)) = (&one.value, &other.value)
+            NumberKind::Whole { is_unsigned } => {
+                let (SortableValue::Integer(left), SortableValue::Integer(right)) =
+                    (&left.value, &right.value)
                 else {
-                    return Err(malformed());
+                    return Err(malformed_value_error());
                 };
                 let range = if is_unsigned {
                     0..=i128::from(u64::MAX)
@@ -258,29 +276,29 @@ impl Operation {
                     i128::from(i64::MIN)..=i128::from(i64::MAX)
                 };
                 let value = match self {
-                    Self::Add => one.checked_add(*other),
-                    Self::Subtract => one.checked_sub(*other),
-                    _ => one.checked_mul(*other),
+                    Self::Add => left.checked_add(*right),
+                    Self::Subtract => left.checked_sub(*right),
+                    _ => left.checked_mul(*right),
                 };
                 value
                     .filter(|value| range.contains(value))
-                    .map(Sortable::Integer)
+                    .map(SortableValue::Integer)
             }
         };
-        let value = value.ok_or_else(out_of_range)?;
+        let value = value.ok_or_else(out_of_range_error)?;
         Ok(Number { value, ..null })
     }
 }
 
 impl Number {
     /// Wraps a column's value with the column's numeric type and scale.
-    pub(super) fn read(column: &Column, value: Sortable) -> Self {
+    pub(super) fn read(column: &Column, value: SortableValue) -> Self {
         let kind = match () {
-            () if column.is_double() => Kind::Double,
-            () if column.is_integer() => Kind::Whole {
+            () if column.is_double() => NumberKind::Double,
+            () if column.is_integer() => NumberKind::Whole {
                 is_unsigned: column.flags & super::value::UNSIGNED != 0,
             },
-            () => Kind::Decimal,
+            () => NumberKind::Decimal,
         };
         Self {
             value,
@@ -290,17 +308,17 @@ impl Number {
     }
 
     fn constant(text: Option<&str>) -> Self {
-        let value = text.map_or(Sortable::Null, |text| {
+        let value = text.map_or(SortableValue::Null, |text| {
             match (text.parse(), Decimal::read(text.as_bytes())) {
-                (Ok(whole), _) => Sortable::Integer(whole),
-                (_, Some(value)) => Sortable::Decimal(value),
-                _ => Sortable::Double(Double(text.parse().unwrap_or_default())),
+                (Ok(integer), _) => SortableValue::Integer(integer),
+                (_, Some(value)) => SortableValue::Decimal(value),
+                _ => SortableValue::Double(Double(text.parse().unwrap_or_default())),
             }
         });
         let (kind, decimals) = match &value {
-            Sortable::Decimal(value) => (Kind::Decimal, value.scale()),
-            Sortable::Double(_) => (Kind::Double, 0),
-            _ => (Kind::Whole { is_unsigned: false }, 0),
+            SortableValue::Decimal(value) => (NumberKind::Decimal, value.scale()),
+            SortableValue::Double(_) => (NumberKind::Double, 0),
+            _ => (NumberKind::Whole { is_unsigned: false }, 0),
         };
         Self {
             value,
@@ -309,20 +327,22 @@ impl Number {
         }
     }
 
-    fn truth_value(truth: Option<bool>) -> Self {
+    fn from_truth(truth: Option<bool>) -> Self {
         Self {
-            value: truth.map_or(Sortable::Null, |truth| Sortable::Integer(i128::from(truth))),
-            kind: Kind::Whole { is_unsigned: false },
+            value: truth.map_or(SortableValue::Null, |truth| {
+                SortableValue::Integer(i128::from(truth))
+            }),
+            kind: NumberKind::Whole { is_unsigned: false },
             decimals: 0,
         }
     }
 
     /// Converts the selected alternative to the common type of all alternatives.
-    fn of(found: Option<Self>, kind: Kind, decimals: usize) -> Self {
-        let value = found.map_or(Sortable::Null, |found| found.value);
-        let value = match (kind, value.decimal()) {
-            (Kind::Double, Some(value)) => Sortable::Double(Double(value.to_f64())),
-            (Kind::Decimal, Some(value)) => Sortable::Decimal(value),
+    fn with_common_type(selected: Option<Self>, kind: NumberKind, decimals: usize) -> Self {
+        let value = selected.map_or(SortableValue::Null, |selected| selected.value);
+        let value = match (kind, value.to_decimal()) {
+            (NumberKind::Double, Some(value)) => SortableValue::Double(Double(value.to_f64())),
+            (NumberKind::Decimal, Some(value)) => SortableValue::Decimal(value),
             _ => value,
         };
         Self {
@@ -334,23 +354,23 @@ impl Number {
 
     fn truth(&self) -> Option<bool> {
         match &self.value {
-            Sortable::Null => None,
-            Sortable::Double(value) => Some(value.0 != 0.0),
-            value => Some(value.decimal().is_some_and(|value| !value.is_zero())),
+            SortableValue::Null => None,
+            SortableValue::Double(value) => Some(value.0 != 0.0),
+            value => Some(value.to_decimal().is_some_and(|value| !value.is_zero())),
         }
     }
 
     /// Returns the value rounded to the precision that a server displays.
-    fn shown(&self) -> Sortable {
+    fn displayed_value(&self) -> SortableValue {
         match &self.value {
-            Sortable::Decimal(value) if value.scale() > self.decimals => {
-                Sortable::Decimal(value.with_scale(self.decimals))
+            SortableValue::Decimal(value) if value.scale() > self.decimals => {
+                SortableValue::Decimal(value.with_scale(self.decimals))
             }
             value => value.clone(),
         }
     }
 
-    pub(super) fn into_value(self) -> Sortable {
+    pub(super) fn into_value(self) -> SortableValue {
         self.value
     }
 }
@@ -368,8 +388,8 @@ impl Comparison {
     }
 }
 
-impl Sortable {
-    pub(super) fn decimal(&self) -> Option<Decimal> {
+impl SortableValue {
+    pub(super) fn to_decimal(&self) -> Option<Decimal> {
         match self {
             Self::Integer(value) => Decimal::read(value.to_string().as_bytes()),
             Self::Decimal(value) => Some(value.clone()),
@@ -377,18 +397,18 @@ impl Sortable {
         }
     }
 
-    fn double(&self) -> f64 {
+    fn to_double(&self) -> f64 {
         match self {
             Self::Double(value) => value.0,
-            value => value.decimal().unwrap_or_default().to_f64(),
+            value => value.to_decimal().unwrap_or_default().to_f64(),
         }
     }
 
     /// Compares two numbers by value, regardless of their types.
     fn compare(&self, other: &Self) -> Ordering {
-        match (self.decimal(), other.decimal()) {
-            (Some(one), Some(other)) => one.cmp(&other),
-            _ => Double(self.double()).cmp(&Double(other.double())),
+        match (self.to_decimal(), other.to_decimal()) {
+            (Some(left), Some(other)) => left.cmp(&other),
+            _ => Double(self.to_double()).cmp(&Double(other.to_double())),
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::decimal::{AVERAGE_DIGITS, Decimal};
-use super::formula::{Formula, Number, malformed};
-use super::row::{Row, computed, write};
-use super::value::{BINARY_COLLATION, Double, Sortable, kind};
+use super::decimal::{DIV_PRECISION_INCREMENT, Decimal};
+use super::formula::{Formula, Number, malformed_value_error};
+use super::row::{Row, computed_column, encode_row};
+use super::value::{BINARY_COLLATION, Double, SortableValue, kind};
 use super::{
-    Column, ColumnPosition, Directed, Format, Function, Grouping, Key, RowMerge, SortKey,
-    comparable, directed,
+    Column, ColumnPosition, DirectedValue, Format, Function, Grouping, ResolvedKey, RowMerge,
+    SortKey, comparison_column, row_sort_key,
 };
 use crate::Rejection;
 
@@ -16,28 +16,28 @@ use crate::Rejection;
 pub(super) const VALUE_BYTES: usize = 64;
 
 /// Function that resolves sort keys to column indexes.
-type Find<'a> = &'a dyn Fn(&[SortKey]) -> Result<Vec<Key>, Rejection>;
+type ResolveKeys<'a> = &'a dyn Fn(&[SortKey]) -> Result<Vec<ResolvedKey>, Rejection>;
 
 pub(super) struct Groups {
-    grouping: Kind,
-    keys: Vec<Key>,
+    grouping: GroupingKind,
+    keys: Vec<ResolvedKey>,
     functions: Vec<Aggregate>,
     /// Column definitions as the shards sent them.
     columns: Vec<Column>,
     /// Column definitions after aggregation, which may change their types.
     results: Vec<Column>,
-    shown: usize,
+    visible_count: usize,
     format: Format,
-    order: Vec<Key>,
+    order: Vec<ResolvedKey>,
     filter: Option<Formula>,
     formulas: Vec<(usize, Formula)>,
-    current: Option<(Vec<Directed>, Group)>,
-    all: BTreeMap<Vec<Directed>, Group>,
+    current: Option<(Vec<DirectedValue>, Group)>,
+    groups_by_key: BTreeMap<Vec<DirectedValue>, Group>,
     finished: Option<VecDeque<Vec<u8>>>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum GroupingKind {
     All,
     Sorted,
     Unsorted,
@@ -45,33 +45,33 @@ enum Kind {
 
 /// An aggregate function with resolved column indexes.
 struct Aggregate {
-    at: usize,
+    index: usize,
     function: Function,
     /// Index of the input column: the value, its collation weight, or the sum of an average.
     /// `count` is the count column of an average.
-    by: usize,
+    input_index: usize,
     count: usize,
 }
 
 struct Group {
     row: Option<Row>,
-    totals: Vec<Total>,
+    totals: Vec<Accumulator>,
 }
 
-enum Total {
+enum Accumulator {
     /// A running sum, count or bitwise aggregate.
-    Value(Sortable),
+    Value(SortableValue),
     /// The sort key and raw value of the current minimum or maximum.
-    Best(Sortable, Option<Vec<u8>>),
-    Average(Sortable, i128),
-    Distinct(BTreeSet<Sortable>),
+    Best(SortableValue, Option<Vec<u8>>),
+    Average(SortableValue, i128),
+    Distinct(BTreeSet<SortableValue>),
     Text(Option<Vec<u8>>),
 }
 
 /// Returns a lower bound of the server's `group_concat_max_len`, beyond which it truncates results.
 /// The column length assumes the widest characters of both the client's and the column's character
 /// set.
-fn concat_bytes(column: &Column) -> usize {
+fn group_concat_bytes_max(column: &Column) -> usize {
     const LETTER_BYTES_MAX: usize = 4;
     let bytes = column.length as usize;
     match column.collation {
@@ -87,13 +87,13 @@ impl Groups {
         columns: &[Column],
         visible: &mut [Column],
         format: Format,
-        find: Find<'_>,
+        find: ResolveKeys<'_>,
     ) -> Result<Option<Self>, Rejection> {
         let (grouping, keys) = match &merge.grouping {
             Grouping::None => return Ok(None),
-            Grouping::All => (Kind::All, &[][..]),
-            Grouping::Sorted(keys) => (Kind::Sorted, &keys[..]),
-            Grouping::Unsorted(keys) => (Kind::Unsorted, &keys[..]),
+            Grouping::All => (GroupingKind::All, &[][..]),
+            Grouping::Sorted(keys) => (GroupingKind::Sorted, &keys[..]),
+            Grouping::Unsorted(keys) => (GroupingKind::Unsorted, &keys[..]),
         };
         let missing = || {
             Rejection::unsupported(
@@ -103,26 +103,28 @@ impl Groups {
         };
         let mut results = columns.to_vec();
         let mut functions = Vec::new();
-        for (place, function) in &merge.functions {
-            let at = place.find(columns).ok_or_else(missing)?;
-            let own = &columns[at];
-            let find = |place: &ColumnPosition| place.find(columns).ok_or_else(missing);
-            let (mut by, mut count) = (at, at);
+        for (position, function) in &merge.functions {
+            let index = position.resolve(columns).ok_or_else(missing)?;
+            let column = &columns[index];
+            let find = |position: &ColumnPosition| position.resolve(columns).ok_or_else(missing);
+            let (mut input_index, mut count) = (index, index);
             match function {
                 Function::Min(weight) | Function::Max(weight) | Function::CountDistinct(weight) => {
-                    by = comparable(at, weight.as_ref(), columns)?;
+                    input_index = comparison_column(index, weight.as_ref(), columns)?;
                 }
-                Function::Average(sum, number) => (by, count) = (find(sum)?, find(number)?),
+                Function::Average(sum, number) => {
+                    (input_index, count) = (find(sum)?, find(number)?)
+                }
                 _ => {}
             }
-            let decimals = |more: u8| {
-                if own.is_double() {
+            let decimals = |extra_digits: u8| {
+                if column.is_double() {
                     31
                 } else {
-                    own.decimals + more
+                    column.decimals + extra_digits
                 }
             };
-            let wide = if own.is_double() {
+            let wide_type = if column.is_double() {
                 kind::DOUBLE
             } else {
                 kind::NEWDECIMAL
@@ -130,32 +132,40 @@ impl Groups {
             match function {
                 // For DISTINCT aggregates, the shards return the argument values, so the column
                 // type must be changed to that of the aggregate's result.
-                Function::CountDistinct(_) => results[at] = computed(own, kind::LONGLONG, 0),
-                Function::SumDistinct => results[at] = computed(own, wide, decimals(0)),
+                Function::CountDistinct(_) => {
+                    results[index] = computed_column(column, kind::LONGLONG, 0)
+                }
+                Function::SumDistinct => {
+                    results[index] = computed_column(column, wide_type, decimals(0))
+                }
                 Function::AverageDistinct => {
-                    results[at] = computed(own, wide, decimals(AVERAGE_DIGITS as u8))
+                    results[index] =
+                        computed_column(column, wide_type, decimals(DIV_PRECISION_INCREMENT as u8))
                 }
                 _ => {}
             }
-            if let Some(shown) = visible.get_mut(at) {
-                let name = std::mem::take(&mut shown.name);
-                *shown = results[at].clone();
-                shown.name = name;
+            if let Some(visible_column) = visible.get_mut(index) {
+                let name = std::mem::take(&mut visible_column.name);
+                *visible_column = results[index].clone();
+                visible_column.name = name;
             }
             functions.push(Aggregate {
-                at,
+                index,
                 function: function.clone(),
-                by,
+                input_index,
                 count,
             });
         }
         let order = match grouping {
-            Kind::Unsorted => find(&merge.order)?,
-            Kind::All | Kind::Sorted => Vec::new(),
+            GroupingKind::Unsorted => find(&merge.order)?,
+            GroupingKind::All | GroupingKind::Sorted => Vec::new(),
         };
         let mut formulas = Vec::new();
-        for (place, formula) in &merge.formulas {
-            formulas.push((place.find(columns).ok_or_else(missing)?, formula.clone()));
+        for (position, formula) in &merge.formulas {
+            formulas.push((
+                position.resolve(columns).ok_or_else(missing)?,
+                formula.clone(),
+            ));
         }
         Ok(Some(Self {
             grouping,
@@ -163,96 +173,108 @@ impl Groups {
             functions,
             columns: columns.to_vec(),
             results,
-            shown: visible.len(),
+            visible_count: visible.len(),
             format,
             order,
             filter: merge.filter.clone(),
             formulas,
             current: None,
-            all: BTreeMap::new(),
+            groups_by_key: BTreeMap::new(),
             finished: None,
         }))
     }
 
     /// Adds a row. Returns the row of a completed group, if any, and the number of additional bytes
     /// held in memory.
-    pub(super) fn add(&mut self, row: Row) -> Result<(Option<Vec<u8>>, usize), Rejection> {
-        let key = directed(&self.keys, &self.columns, self.format, |at| row.value(at));
-        let key = key.ok_or_else(malformed)?;
-        if self.grouping == Kind::Sorted {
+    pub(super) fn add_row(&mut self, row: Row) -> Result<(Option<Vec<u8>>, usize), Rejection> {
+        let key = row_sort_key(&self.keys, &self.columns, self.format, |index| {
+            row.value(index)
+        });
+        let key = key.ok_or_else(malformed_value_error)?;
+        if self.grouping == GroupingKind::Sorted {
             // The input is sorted by the group key, so a new key means that no shard has more rows
             // of the current group.
             let finished = match self.current.take() {
                 Some((current, mut group)) if current == key => {
-                    let bytes = self.absorb(&mut group, &row)?;
+                    let bytes = self.accumulate(&mut group, &row)?;
                     self.current = Some((key, group));
                     return Ok((None, bytes));
                 }
-                Some((_, group)) => self.row(group)?,
+                Some((_, group)) => self.output_row(group)?,
                 None => None,
             };
-            let mut group = self.begin();
-            let bytes = self.absorb(&mut group, &row)?;
+            let mut group = self.new_group();
+            let bytes = self.accumulate(&mut group, &row)?;
             group.row = Some(row);
             self.current = Some((key, group));
             return Ok((finished, bytes));
         }
-        let (mut group, mut bytes) = match self.all.remove(&key) {
+        let (mut group, mut bytes) = match self.groups_by_key.remove(&key) {
             Some(group) => (group, 0),
-            None => (self.begin(), VALUE_BYTES * (self.columns.len() + key.len())),
+            None => (
+                self.new_group(),
+                VALUE_BYTES * (self.columns.len() + key.len()),
+            ),
         };
-        bytes += self.absorb(&mut group, &row)?;
+        bytes += self.accumulate(&mut group, &row)?;
         if group.row.is_none() {
             bytes += row.payload.len();
             group.row = Some(row);
         }
-        self.all.insert(key, group);
+        self.groups_by_key.insert(key, group);
         Ok((None, bytes))
     }
 
     /// Returns the next output row, after all parts have ended.
-    pub(super) fn next(&mut self) -> Result<Option<Vec<u8>>, Rejection> {
-        if self.grouping == Kind::Sorted {
+    pub(super) fn next_row(&mut self) -> Result<Option<Vec<u8>>, Rejection> {
+        if self.grouping == GroupingKind::Sorted {
             return match self.current.take() {
-                Some((_, group)) => self.row(group),
+                Some((_, group)) => self.output_row(group),
                 None => Ok(None),
             };
         }
         if self.finished.is_none() {
-            let mut groups: Vec<Group> = std::mem::take(&mut self.all).into_values().collect();
+            let mut groups: Vec<Group> = std::mem::take(&mut self.groups_by_key)
+                .into_values()
+                .collect();
             // An aggregate query without GROUP BY returns one row even if no shard returns any.
-            if groups.is_empty() && self.grouping == Kind::All {
-                groups.push(self.begin());
+            if groups.is_empty() && self.grouping == GroupingKind::All {
+                groups.push(self.new_group());
             }
             let mut rows = Vec::with_capacity(groups.len());
             for group in groups {
-                let values = self.finish(group)?;
+                let values = self.final_values(group)?;
                 // HAVING and ORDER BY need the merged aggregates, not a shard's partial ones.
-                if !self.passes(&values)? {
+                if !self.passes_having(&values)? {
                     continue;
                 }
-                let value = |at: usize| values[at].as_deref();
-                let key = directed(&self.order, &self.results, self.format, value);
-                rows.push((key.ok_or_else(malformed)?, self.shown(&values)));
+                let value = |index: usize| values[index].as_deref();
+                let key = row_sort_key(&self.order, &self.results, self.format, value);
+                rows.push((
+                    key.ok_or_else(malformed_value_error)?,
+                    self.encode_visible_row(&values),
+                ));
             }
-            rows.sort_by(|one, other| one.0.cmp(&other.0));
+            rows.sort_by(|left, right| left.0.cmp(&right.0));
             self.finished = Some(rows.into_iter().map(|(_, row)| row).collect());
         }
         Ok(self.finished.as_mut().and_then(VecDeque::pop_front))
     }
 
-    fn begin(&self) -> Group {
-        let total = |step: &Aggregate| match step.function {
-            Function::Min(_) | Function::Max(_) => Total::Best(Sortable::Null, None),
-            Function::Average(..) => Total::Average(Sortable::Null, 0),
+    fn new_group(&self) -> Group {
+        let total = |aggregate: &Aggregate| match aggregate.function {
+            Function::Min(_) | Function::Max(_) => Accumulator::Best(SortableValue::Null, None),
+            Function::Average(..) => Accumulator::Average(SortableValue::Null, 0),
             Function::CountDistinct(_) | Function::SumDistinct | Function::AverageDistinct => {
-                Total::Distinct(BTreeSet::new())
+                Accumulator::Distinct(BTreeSet::new())
             }
-            Function::Concat(_) => Total::Text(None),
-            Function::Sum => Total::Value(Sortable::Null),
+            Function::Concat(_) => Accumulator::Text(None),
+            Function::Sum => Accumulator::Value(SortableValue::Null),
             // Start with the result that the function has for no rows.
-            Function::Count | Function::Or | Function::Xor => Total::Value(Sortable::Integer(0)),
-            Function::And => Total::Value(Sortable::Integer(i128::from(u64::MAX))),
+            Function::Count | Function::Or | Function::Xor => {
+                Accumulator::Value(SortableValue::Integer(0))
+            }
+            Function::And => Accumulator::Value(SortableValue::Integer(i128::from(u64::MAX))),
         };
         Group {
             row: None,
@@ -261,184 +283,197 @@ impl Groups {
     }
 
     /// Adds a row to a group's aggregates and returns the number of bytes by which they grew.
-    fn absorb(&self, group: &mut Group, row: &Row) -> Result<usize, Rejection> {
-        let mut grown = 0;
-        for (step, total) in self.functions.iter().zip(&mut group.totals) {
-            let read = |at: usize| {
-                let value = self.columns[at].sortable(row.value(at), self.format);
-                value.ok_or_else(malformed)
+    fn accumulate(&self, group: &mut Group, row: &Row) -> Result<usize, Rejection> {
+        let mut added_bytes = 0;
+        for (aggregate, total) in self.functions.iter().zip(&mut group.totals) {
+            let read = |index: usize| {
+                let value = self.columns[index].decode_value(row.value(index), self.format);
+                value.ok_or_else(malformed_value_error)
             };
-            let value = read(step.by)?;
+            let value = read(aggregate.input_index)?;
             // Aggregates ignore NULL, which is also what a shard returns for an empty SUM or MIN.
-            if value == Sortable::Null {
+            if value == SortableValue::Null {
                 continue;
             }
             match total {
-                Total::Value(sum) => {
-                    *sum = match &step.function {
-                        Function::Sum | Function::Count => add(sum, &value),
-                        function => bits(function, sum, &value),
+                Accumulator::Value(sum) => {
+                    *sum = match &aggregate.function {
+                        Function::Sum | Function::Count => add_values(sum, &value),
+                        function => combine_bits(function, sum, &value),
                     }
                 }
                 // Compare by the sort key, but keep the original value for the client.
-                Total::Best(best, kept) => {
-                    let is_better = match step.function {
+                Accumulator::Best(best, raw_value) => {
+                    let is_better = match aggregate.function {
                         Function::Min(_) => value < *best,
                         _ => value > *best,
                     };
-                    if *best == Sortable::Null || is_better {
+                    if *best == SortableValue::Null || is_better {
                         *best = value;
-                        *kept = row.value(step.at).map(<[u8]>::to_vec);
+                        *raw_value = row.value(aggregate.index).map(<[u8]>::to_vec);
                     }
                 }
                 // An average of averages would weight the shards equally, so add up their sums and
                 // counts and divide once at the end.
-                Total::Average(sum, count) => {
-                    *sum = add(sum, &value);
-                    if let Sortable::Integer(more) = read(step.count)? {
-                        *count += more;
+                Accumulator::Average(sum, count) => {
+                    *sum = add_values(sum, &value);
+                    if let SortableValue::Integer(text_part) = read(aggregate.count)? {
+                        *count += text_part;
                     }
                 }
                 // The same value can occur in several shards, so per-shard counts cannot be added.
-                Total::Distinct(values) => {
-                    let bytes = row.value(step.by).map_or(0, <[u8]>::len) + VALUE_BYTES;
-                    grown += if values.insert(value) { bytes } else { 0 };
+                Accumulator::Distinct(values) => {
+                    let bytes =
+                        row.value(aggregate.input_index).map_or(0, <[u8]>::len) + VALUE_BYTES;
+                    added_bytes += if values.insert(value) { bytes } else { 0 };
                 }
-                Total::Text(text) => {
-                    let more = row.value(step.at).unwrap_or_default();
-                    grown += more.len();
-                    match (text.as_mut(), &step.function) {
+                Accumulator::Text(text) => {
+                    let text_part = row.value(aggregate.index).unwrap_or_default();
+                    added_bytes += text_part.len();
+                    match (text.as_mut(), &aggregate.function) {
                         (Some(text), Function::Concat(separator)) => {
                             text.extend(separator);
-                            text.extend(more);
+                            text.extend(text_part);
                         }
-                        _ => *text = Some(more.to_vec()),
+                        _ => *text = Some(text_part.to_vec()),
                     }
                 }
             }
         }
-        Ok(grown)
+        Ok(added_bytes)
     }
 
     /// Computes the final values of all columns of a group.
-    fn finish(&self, group: Group) -> Result<Vec<Option<Vec<u8>>>, Rejection> {
-        let none = || vec![None; self.columns.len()];
-        let mut values = group.row.map_or_else(none, |row| row.values());
-        for (step, total) in self.functions.iter().zip(group.totals) {
-            let column = &self.results[step.at];
-            let average = |sum: Sortable, count: i128| match sum {
-                _ if count <= 0 => Sortable::Null,
-                Sortable::Double(sum) => Sortable::Double(Double(sum.0 / count as f64)),
+    fn final_values(&self, group: Group) -> Result<Vec<Option<Vec<u8>>>, Rejection> {
+        let null_row = || vec![None; self.columns.len()];
+        let mut values = group.row.map_or_else(null_row, |row| row.values());
+        for (aggregate, total) in self.functions.iter().zip(group.totals) {
+            let column = &self.results[aggregate.index];
+            let average = |sum: SortableValue, count: i128| match sum {
+                _ if count <= 0 => SortableValue::Null,
+                SortableValue::Double(sum) => SortableValue::Double(Double(sum.0 / count as f64)),
                 sum => {
-                    let sum = sum.decimal().unwrap_or_default();
+                    let sum = sum.to_decimal().unwrap_or_default();
                     let count = Decimal::read(count.to_string().as_bytes()).unwrap_or_default();
                     let quotient = sum.divide(&count).unwrap_or_default();
-                    Sortable::Decimal(quotient.with_scale(usize::from(column.decimals)))
+                    SortableValue::Decimal(quotient.with_scale(usize::from(column.decimals)))
                 }
             };
             let value = match total {
                 // A single server might have truncated this result, and the exact limit is unknown
                 // here. Reject it instead of returning a different value.
-                Total::Text(Some(text)) if text.len() > concat_bytes(column) => {
+                Accumulator::Text(Some(text)) if text.len() > group_concat_bytes_max(column) => {
                     return Err(Rejection::unsupported(
                         "a GROUP_CONCAT across shards may exceed the server's length limit",
                         "Increase group_concat_max_len, or add a condition on the shard key",
                     ));
                 }
-                Total::Best(_, value) | Total::Text(value) => {
-                    values[step.at] = value;
+                Accumulator::Best(_, value) | Accumulator::Text(value) => {
+                    values[aggregate.index] = value;
                     continue;
                 }
-                Total::Value(value) => value,
-                Total::Average(sum, count) => average(sum, count),
-                Total::Distinct(found) => {
-                    let count = found.len() as i128;
+                Accumulator::Value(value) => value,
+                Accumulator::Average(sum, count) => average(sum, count),
+                Accumulator::Distinct(distinct_values) => {
+                    let count = distinct_values.len() as i128;
                     let sum = || {
-                        found
+                        distinct_values
                             .iter()
-                            .fold(Sortable::Null, |sum, value| add(&sum, value))
+                            .fold(SortableValue::Null, |sum, value| add_values(&sum, value))
                     };
-                    match step.function {
-                        Function::CountDistinct(_) => Sortable::Integer(count),
+                    match aggregate.function {
+                        Function::CountDistinct(_) => SortableValue::Integer(count),
                         Function::SumDistinct => sum(),
                         _ => average(sum(), count),
                     }
                 }
             };
-            values[step.at] = column.value(&value, self.format);
+            values[aggregate.index] = column.encode_value(&value, self.format);
         }
         // An expression such as `SUM(a) / COUNT(*)` cannot be merged from per-shard results, so
         // recompute it from the merged aggregates.
-        for (at, formula) in &self.formulas {
+        for (index, formula) in &self.formulas {
             let value = match formula
-                .value(&|place| self.number(&values, place))?
+                .evaluate(&|position| self.read_operand(&values, position))?
                 .into_value()
             {
-                Sortable::Decimal(value) => {
-                    Sortable::Decimal(value.with_scale(usize::from(self.results[*at].decimals)))
-                }
+                SortableValue::Decimal(value) => SortableValue::Decimal(
+                    value.with_scale(usize::from(self.results[*index].decimals)),
+                ),
                 value => value,
             };
-            let column = &self.results[*at];
-            if !column.holds(&value) {
+            let column = &self.results[*index];
+            if !column.is_in_range(&value) {
                 let name = String::from_utf8_lossy(&column.name);
                 let text = format!("BIGINT value is out of range in '{name}'");
                 return Err(Rejection::new(1690, b"22003", text, ""));
             }
-            values[*at] = column.value(&value, self.format);
+            values[*index] = column.encode_value(&value, self.format);
         }
         Ok(values)
     }
 
     /// Returns the client's row for a group, or `None` if HAVING rejects it.
-    fn row(&self, group: Group) -> Result<Option<Vec<u8>>, Rejection> {
-        let values = self.finish(group)?;
-        Ok(self.passes(&values)?.then(|| self.shown(&values)))
+    fn output_row(&self, group: Group) -> Result<Option<Vec<u8>>, Rejection> {
+        let values = self.final_values(group)?;
+        Ok(self
+            .passes_having(&values)?
+            .then(|| self.encode_visible_row(&values)))
     }
 
     /// Reads an operand of a formula from a group's values.
-    fn number(&self, values: &[Option<Vec<u8>>], place: &ColumnPosition) -> Option<Number> {
-        let at = place.find(&self.results)?;
-        let column = &self.results[at];
-        let value = column.sortable(values[at].as_deref(), self.format)?;
+    fn read_operand(
+        &self,
+        values: &[Option<Vec<u8>>],
+        position: &ColumnPosition,
+    ) -> Option<Number> {
+        let index = position.resolve(&self.results)?;
+        let column = &self.results[index];
+        let value = column.decode_value(values[index].as_deref(), self.format)?;
         Some(Number::read(column, value))
     }
 
-    fn passes(&self, values: &[Option<Vec<u8>>]) -> Result<bool, Rejection> {
+    fn passes_having(&self, values: &[Option<Vec<u8>>]) -> Result<bool, Rejection> {
         match &self.filter {
-            Some(filter) => filter.holds(&|place| self.number(values, place)),
+            Some(filter) => filter.holds(&|position| self.read_operand(values, position)),
             None => Ok(true),
         }
     }
 
-    fn shown(&self, values: &[Option<Vec<u8>>]) -> Vec<u8> {
-        let values: Vec<Option<&[u8]>> =
-            values[..self.shown].iter().map(Option::as_deref).collect();
-        write(&values, &self.results, self.format)
+    fn encode_visible_row(&self, values: &[Option<Vec<u8>>]) -> Vec<u8> {
+        let values: Vec<Option<&[u8]>> = values[..self.visible_count]
+            .iter()
+            .map(Option::as_deref)
+            .collect();
+        encode_row(&values, &self.results, self.format)
     }
 }
 
-fn add(sum: &Sortable, value: &Sortable) -> Sortable {
+fn add_values(sum: &SortableValue, value: &SortableValue) -> SortableValue {
     match (sum, value) {
-        (Sortable::Null, value) => value.clone(),
-        (Sortable::Integer(sum), Sortable::Integer(value)) => Sortable::Integer(sum + value),
-        (Sortable::Double(sum), Sortable::Double(value)) => {
-            Sortable::Double(Double(sum.0 + value.0))
+        (SortableValue::Null, value) => value.clone(),
+        (SortableValue::Integer(sum), SortableValue::Integer(value)) => {
+            SortableValue::Integer(sum + value)
         }
-        (sum, value) => match (sum.decimal(), value.decimal()) {
-            (Some(sum), Some(value)) => Sortable::Decimal(sum.add(&value)),
+        (SortableValue::Double(sum), SortableValue::Double(value)) => {
+            SortableValue::Double(Double(sum.0 + value.0))
+        }
+        (sum, value) => match (sum.to_decimal(), value.to_decimal()) {
+            (Some(sum), Some(value)) => SortableValue::Decimal(sum.add(&value)),
             _ => sum.clone(),
         },
     }
 }
 
-fn bits(function: &Function, sum: &Sortable, value: &Sortable) -> Sortable {
+fn combine_bits(function: &Function, sum: &SortableValue, value: &SortableValue) -> SortableValue {
     match (sum, value) {
-        (Sortable::Integer(sum), Sortable::Integer(value)) => Sortable::Integer(match function {
-            Function::And => sum & value,
-            Function::Or => sum | value,
-            _ => sum ^ value,
-        }),
+        (SortableValue::Integer(sum), SortableValue::Integer(value)) => {
+            SortableValue::Integer(match function {
+                Function::And => sum & value,
+                Function::Or => sum | value,
+                _ => sum ^ value,
+            })
+        }
         (_, value) => value.clone(),
     }
 }

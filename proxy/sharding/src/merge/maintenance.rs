@@ -24,7 +24,7 @@ impl MaintenanceReport {
         }
     }
 
-    pub(super) fn add(&mut self, mut row: Values) {
+    pub(super) fn add_row(&mut self, mut row: Values) {
         let is_checksum = row.len() == 2;
         let text_columns = if is_checksum { 1 } else { row.len() };
         for value in row.iter_mut().take(text_columns).flatten() {
@@ -38,7 +38,7 @@ impl MaintenanceReport {
         }
     }
 
-    pub(super) fn pop(&mut self) -> Option<Values> {
+    pub(super) fn pop_row(&mut self) -> Option<Values> {
         self.rows.pop_front()
     }
 }

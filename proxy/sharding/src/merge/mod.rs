@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, BinaryHeap, HashSet};
 use std::sync::Arc;
 
 pub use column::Column;
-pub(crate) use column::{read_text, write_text};
+pub(crate) use column::{read_length_encoded, write_length_encoded};
 pub use row::write_row;
 pub(crate) use value::{ENUM, SET, kind};
 
@@ -22,7 +22,7 @@ pub(crate) use formula::{Formula, Operation};
 use group::Groups;
 use maintenance::MaintenanceReport;
 use row::Row;
-use value::Sortable;
+use value::SortableValue;
 
 /// Instructions for merging rows, created by the planner and executed by a [`Merger`].
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -53,9 +53,9 @@ pub struct RowMerge {
     /// LIKE pattern that filters the first column.
     pub(crate) like: Option<Vec<u8>>,
     /// Names to translate in rows that describe one table, as those of SHOW INDEX do.
-    pub(crate) described: Option<Arc<LogicalNames>>,
+    pub(crate) describe_names: Option<Arc<LogicalNames>>,
     /// Names to translate in the result of a statement such as ANALYZE TABLE.
-    pub(crate) maintained: Option<Arc<LogicalNames>>,
+    pub(crate) maintenance_names: Option<Arc<LogicalNames>>,
     /// Whether all parts are the same SELECT on different shards, and so have the same columns.
     pub(crate) is_uniform: bool,
 }
@@ -76,7 +76,7 @@ pub(crate) enum Grouping {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct SortKey {
-    pub place: ColumnPosition,
+    pub position: ColumnPosition,
     /// Helper column with the collation sort key, if the value is a string.
     pub weight: Option<Weight>,
     pub descending: bool,
@@ -84,7 +84,7 @@ pub(crate) struct SortKey {
 
 impl RowMerge {
     /// Returns whether the parts' rows can simply be concatenated in any order.
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn is_concatenation(&self) -> bool {
         let (tables, is_uniform) = (self.tables.clone(), self.is_uniform);
         *self
             == Self {
@@ -104,7 +104,7 @@ impl RowMerge {
 /// A helper column that holds the collation sort key of a string column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Weight {
-    pub place: ColumnPosition,
+    pub position: ColumnPosition,
     /// Whether the key is the Unix time of a TIMESTAMP instead.
     pub is_instant: bool,
 }
@@ -173,25 +173,25 @@ pub enum Step {
 
 /// A sort value wrapped so that it compares in its sort direction.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Directed {
-    Ascending(Sortable),
-    Descending(Reverse<Sortable>),
+pub(crate) enum DirectedValue {
+    Ascending(SortableValue),
+    Descending(Reverse<SortableValue>),
 }
 
 /// A sort key with a resolved column index.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Key {
-    at: usize,
+pub(crate) struct ResolvedKey {
+    index: usize,
     descending: bool,
 }
 
-struct Waiting {
-    key: Vec<Directed>,
+struct BufferedRow {
+    key: Vec<DirectedValue>,
     part: usize,
     row: Row,
 }
 
-impl Ord for Waiting {
+impl Ord for BufferedRow {
     /// Reverses the order so that the max-heap yields the smallest row. Ties are broken by part
     /// index.
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
@@ -199,19 +199,19 @@ impl Ord for Waiting {
     }
 }
 
-impl PartialOrd for Waiting {
+impl PartialOrd for BufferedRow {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Waiting {
+impl PartialEq for BufferedRow {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Waiting {}
+impl Eq for BufferedRow {}
 
 /// Merges the result sets of a plan's parts, buffering as few rows as possible. A sorted merge
 /// holds one row per part.
@@ -220,34 +220,34 @@ impl Eq for Waiting {}
 pub struct Merger {
     format: Format,
     /// Column definitions common to all parts, including helper columns.
-    sent: Vec<Column>,
+    common_columns: Vec<Column>,
     /// Column definitions of parts whose binary rows must be converted to wider numeric types.
-    others: Vec<Option<Vec<Column>>>,
+    columns_to_convert: Vec<Option<Vec<Column>>>,
     /// Column definitions sent to the client.
     columns: Vec<Column>,
-    order: Vec<Key>,
+    order: Vec<ResolvedKey>,
     /// Unfinished parts with no buffered row. The last one is read next.
-    missing: Vec<usize>,
+    parts_to_read: Vec<usize>,
     /// The next row of each part, ordered by sort key.
-    heap: BinaryHeap<Waiting>,
+    heap: BinaryHeap<BufferedRow>,
     ready: Option<(usize, Row)>,
     groups: Option<Groups>,
     names: Vec<(Vec<u8>, Vec<u8>)>,
     renames_values: bool,
     like: Option<Vec<u8>>,
-    described: Option<Arc<LogicalNames>>,
+    describe_names: Option<Arc<LogicalNames>>,
     report: Option<MaintenanceReport>,
     /// Sorted, deduplicated rows with replaced table names.
-    listed: BTreeSet<Vec<Option<Vec<u8>>>>,
+    renamed_rows: BTreeSet<Vec<Option<Vec<u8>>>>,
     distinct_parts: usize,
     seen: HashSet<Vec<u8>>,
     offset: u64,
-    left: Option<u64>,
+    rows_left: Option<u64>,
     bytes: usize,
     bytes_max: usize,
 }
 
-fn malformed(part: usize) -> Rejection {
+fn malformed_row_error(part: usize) -> Rejection {
     Rejection::new(
         2027,
         b"HY000",
@@ -269,32 +269,33 @@ impl Merger {
         format: Format,
         bytes_max: usize,
     ) -> Result<Self, Rejection> {
-        let mut first = columns.first().cloned().unwrap_or_default();
-        for (part, other) in columns.iter().enumerate() {
-            let mut pairs = first.iter_mut().zip(other);
-            let is_alike = pairs.all(|(one, other)| one.widen(other));
-            if other.len() != first.len() || !is_alike {
+        let mut common = columns.first().cloned().unwrap_or_default();
+        for (part, part_columns) in columns.iter().enumerate() {
+            let mut pairs = common.iter_mut().zip(part_columns);
+            let is_alike = pairs.all(|(column, part_columns)| column.widen(part_columns));
+            if part_columns.len() != common.len() || !is_alike {
                 return Err(Rejection::unsupported(
                     format!("parts 0 and {part} of the query returned different column types"),
                     "Use the same column types in all shards and UNION branches",
                 ));
             }
         }
-        let other = |columns: &Vec<Column>| {
-            let mut pairs = columns.iter().zip(&first);
-            let is_other = pairs.any(|(own, sent)| own.kind != sent.kind);
-            (format == Format::Binary && is_other).then(|| columns.clone())
+        let part_columns = |columns: &Vec<Column>| {
+            let mut pairs = columns.iter().zip(&common);
+            let has_other_type =
+                pairs.any(|(column, common_columns)| column.kind != common_columns.kind);
+            (format == Format::Binary && has_other_type).then(|| columns.clone())
         };
-        let others = columns.iter().map(other).collect();
-        let shown = first.len().saturating_sub(merge.hidden);
+        let columns_to_convert = columns.iter().map(part_columns).collect();
+        let visible_count = common.len().saturating_sub(merge.hidden);
         // Duplicates are detected by comparing row bytes. Reject columns whose collation could make
         // different bytes equal.
         if merge.distinct_parts > 0 {
-            for at in 0..shown {
-                comparable(at, None, &first)?;
+            for index in 0..visible_count {
+                comparison_column(index, None, &common)?;
             }
         }
-        let mut visible = first[..shown].to_vec();
+        let mut visible = common[..visible_count].to_vec();
         for column in &mut visible {
             for (physical, logical) in &merge.tables {
                 for table in [&mut column.table, &mut column.original_table] {
@@ -304,15 +305,20 @@ impl Merger {
                 }
             }
         }
-        for (place, name) in &merge.names {
-            if let Some(column) = place.find(&first).and_then(|at| visible.get_mut(at)) {
+        for (position, name) in &merge.names {
+            if let Some(column) = position
+                .resolve(&common)
+                .and_then(|index| visible.get_mut(index))
+            {
                 column.name.clone_from(name);
             }
         }
-        let keys = |keys: &[SortKey]| -> Result<Vec<Key>, Rejection> {
-            keys.iter().map(|key| key.find(&first, shown)).collect()
+        let keys = |keys: &[SortKey]| -> Result<Vec<ResolvedKey>, Rejection> {
+            keys.iter()
+                .map(|key| key.resolve(&common, visible_count))
+                .collect()
         };
-        let groups = Groups::new(merge, &first, &mut visible, format, &keys)?;
+        let groups = Groups::new(merge, &common, &mut visible, format, &keys)?;
         // Unsorted groups are sorted after aggregation, so the input order does not matter.
         let order = match merge.grouping {
             Grouping::None | Grouping::Sorted(_) => keys(&merge.order)?,
@@ -323,27 +329,27 @@ impl Merger {
         });
         Ok(Self {
             format,
-            sent: first,
-            others,
+            common_columns: common,
+            columns_to_convert,
             columns: visible,
             order,
-            missing: (0..columns.len()).rev().collect(),
+            parts_to_read: (0..columns.len()).rev().collect(),
             heap: BinaryHeap::new(),
             ready: None,
             groups,
             names: names.collect(),
             renames_values: merge.renames_values,
             like: merge.like.clone(),
-            described: merge.described.clone(),
+            describe_names: merge.describe_names.clone(),
             report: merge
-                .maintained
+                .maintenance_names
                 .clone()
                 .map(|names| MaintenanceReport::new(names, format)),
-            listed: BTreeSet::new(),
+            renamed_rows: BTreeSet::new(),
             distinct_parts: merge.distinct_parts,
             seen: HashSet::new(),
             offset: merge.offset,
-            left: merge.limit,
+            rows_left: merge.limit,
             bytes: 0,
             bytes_max,
         })
@@ -354,7 +360,7 @@ impl Merger {
         &self.columns
     }
 
-    fn take(&mut self, bytes: usize) -> Result<(), Rejection> {
+    fn reserve_memory(&mut self, bytes: usize) -> Result<(), Rejection> {
         self.bytes += bytes;
         if self.bytes > self.bytes_max {
             Err(Rejection::new(
@@ -377,28 +383,32 @@ impl Merger {
     ///
     /// Fails if the row is malformed or the memory limit is exceeded.
     pub fn push(&mut self, part: usize, row: Vec<u8>) -> Result<(), Rejection> {
-        let row = match self.others.get(part) {
-            Some(Some(columns)) => row::converted(row, columns, &self.sent),
-            _ => Row::read(row, &self.sent, self.format),
+        let row = match self.columns_to_convert.get(part) {
+            Some(Some(columns)) => row::convert_binary_row(row, columns, &self.common_columns),
+            _ => Row::read(row, &self.common_columns, self.format),
         };
-        let row = row.ok_or_else(|| malformed(part))?;
-        // Without an order, the part stays in `missing`, so the parts are read one after another
+        let row = row.ok_or_else(|| malformed_row_error(part))?;
+        // Without an order, the part stays in `parts_to_read`, so the parts are read one after another
         // and no row is buffered.
         if self.order.is_empty() {
             self.ready = Some((part, row));
             return Ok(());
         }
-        let key = directed(&self.order, &self.sent, self.format, |at| row.value(at));
-        let key = key.ok_or_else(|| malformed(part))?;
-        self.missing.retain(|&missing| missing != part);
-        self.take(row.payload.len())?;
-        self.heap.push(Waiting { key, part, row });
+        let key = row_sort_key(&self.order, &self.common_columns, self.format, |index| {
+            row.value(index)
+        });
+        let key = key.ok_or_else(|| malformed_row_error(part))?;
+        self.parts_to_read
+            .retain(|&parts_to_read| parts_to_read != part);
+        self.reserve_memory(row.payload.len())?;
+        self.heap.push(BufferedRow { key, part, row });
         Ok(())
     }
 
     /// Signals that a part has no more rows.
     pub fn end(&mut self, part: usize) {
-        self.missing.retain(|&missing| missing != part);
+        self.parts_to_read
+            .retain(|&parts_to_read| parts_to_read != part);
     }
 
     /// Advances the merge and returns the next step.
@@ -408,41 +418,45 @@ impl Merger {
     /// Fails if values cannot be merged, for example if a sum is out of range.
     pub fn step(&mut self) -> Result<Step, Rejection> {
         loop {
-            if self.left == Some(0) {
+            if self.rows_left == Some(0) {
                 return Ok(Step::Done);
             }
             // K-way merge: the smallest row is known only when every unfinished part has a row in
             // the heap. After a pop, that row's part must be read again.
             let next = match self.ready.take() {
                 Some(row) => Some(row),
-                None => match self.missing.last() {
+                None => match self.parts_to_read.last() {
                     Some(&part) => return Ok(Step::Need(part)),
-                    None => self.heap.pop().map(|waiting| {
-                        self.bytes -= waiting.row.payload.len();
-                        self.missing.push(waiting.part);
-                        (waiting.part, waiting.row)
+                    None => self.heap.pop().map(|buffered| {
+                        self.bytes -= buffered.row.payload.len();
+                        self.parts_to_read.push(buffered.part);
+                        (buffered.part, buffered.row)
                     }),
                 },
             };
             if let Some(report) = &mut self.report {
                 if let Some((_, row)) = next {
-                    report.add(row.values());
+                    report.add_row(row.values());
                     continue;
                 }
-                return Ok(report.pop().map_or(Step::Done, |values| {
+                return Ok(report.pop_row().map_or(Step::Done, |values| {
                     let values: Vec<_> = values.iter().map(Option::as_deref).collect();
-                    Step::Row(row::write(&values, &self.columns, self.format))
+                    Step::Row(row::encode_row(&values, &self.columns, self.format))
                 }));
             }
             // Renaming changes the order and creates duplicates, so all rows are collected before
             // the first one is returned.
             if self.renames_values {
                 match next {
-                    Some((_, row)) => self.list(&row)?,
-                    None => match self.listed.pop_first() {
-                        Some(values) if self.counts() => {
+                    Some((_, row)) => self.collect_renamed_row(&row)?,
+                    None => match self.renamed_rows.pop_first() {
+                        Some(values) if self.apply_offset_and_limit() => {
                             let values: Vec<_> = values.iter().map(Option::as_deref).collect();
-                            return Ok(Step::Row(row::write(&values, &self.columns, self.format)));
+                            return Ok(Step::Row(row::encode_row(
+                                &values,
+                                &self.columns,
+                                self.format,
+                            )));
                         }
                         Some(_) => {}
                         None => return Ok(Step::Done),
@@ -454,28 +468,28 @@ impl Merger {
                 match next {
                     None => return Ok(Step::Done),
                     Some((part, row)) => {
-                        let row = match &self.described {
+                        let row = match &self.describe_names {
                             Some(names) => self.with_logical_names(&row, names),
-                            None => row.visible(&self.columns, self.format),
+                            None => row.into_visible_payload(&self.columns, self.format),
                         };
-                        if self.is_first(part, &row)? && self.counts() {
+                        if self.is_first_occurrence(part, &row)? && self.apply_offset_and_limit() {
                             return Ok(Step::Row(row));
                         }
                         continue;
                     }
                 }
             };
-            let (finished, grown) = match next {
-                Some((_, row)) => groups.add(row)?,
-                None => match groups.next()? {
+            let (finished, added_bytes) = match next {
+                Some((_, row)) => groups.add_row(row)?,
+                None => match groups.next_row()? {
                     Some(row) => (Some(row), 0),
                     None => return Ok(Step::Done),
                 },
             };
-            self.take(grown)?;
+            self.reserve_memory(added_bytes)?;
             if let Some(row) = finished
-                && self.is_first(0, &row)?
-                && self.counts()
+                && self.is_first_occurrence(0, &row)?
+                && self.apply_offset_and_limit()
             {
                 return Ok(Step::Row(row));
             }
@@ -483,28 +497,28 @@ impl Merger {
     }
 
     /// Returns false if the row is a duplicate that must be removed.
-    fn is_first(&mut self, part: usize, row: &[u8]) -> Result<bool, Rejection> {
+    fn is_first_occurrence(&mut self, part: usize, row: &[u8]) -> Result<bool, Rejection> {
         // In a UNION, the parts after the last DISTINCT operator keep their duplicates.
         if part >= self.distinct_parts {
             return Ok(true);
         }
         let is_first = self.seen.insert(row.to_vec());
         if is_first {
-            self.take(row.len() + group::VALUE_BYTES)?;
+            self.reserve_memory(row.len() + group::VALUE_BYTES)?;
         }
         Ok(is_first)
     }
 
     /// Applies OFFSET and LIMIT to one row, and returns whether to emit it.
-    fn counts(&mut self) -> bool {
+    fn apply_offset_and_limit(&mut self) -> bool {
         // OFFSET can only be applied to the merged rows, because no shard knows how many rows of
         // other shards precede its own.
         if self.offset > 0 {
             self.offset -= 1;
             return false;
         }
-        if let Some(left) = &mut self.left {
-            *left -= 1;
+        if let Some(rows_left) = &mut self.rows_left {
+            *rows_left -= 1;
         }
         true
     }
@@ -512,12 +526,12 @@ impl Merger {
     /// Translates a row of SHOW CREATE TABLE or SHOW INDEX, whose first value is the table's name.
     fn with_logical_names(&self, row: &Row, names: &LogicalNames) -> Vec<u8> {
         let table = row.value(0).unwrap_or_default();
-        let logical = |(at, column): (usize, &Column)| {
-            let value = row.value(at)?;
+        let logical = |(index, column): (usize, &Column)| {
+            let value = row.value(index)?;
             Some(match &column.name[..] {
-                _ if at == 0 => names.table(value).to_vec(),
+                _ if index == 0 => names.logical_table(value).to_vec(),
                 b"Key_name" => names
-                    .constraint(value, table)
+                    .logical_constraint(value, table)
                     .unwrap_or_else(|| value.to_vec()),
                 b"Create Table" | b"Create View" => names.definition(value),
                 _ => value.to_vec(),
@@ -525,10 +539,10 @@ impl Merger {
         };
         let values: Vec<_> = self.columns.iter().enumerate().map(logical).collect();
         let values: Vec<_> = values.iter().map(Option::as_deref).collect();
-        row::write(&values, &self.columns, self.format)
+        row::encode_row(&values, &self.columns, self.format)
     }
 
-    fn list(&mut self, row: &Row) -> Result<(), Rejection> {
+    fn collect_renamed_row(&mut self, row: &Row) -> Result<(), Rejection> {
         let mut values = row.values();
         values.truncate(self.columns.len());
         if let Some(Some(table)) = values.first_mut()
@@ -547,10 +561,10 @@ impl Merger {
             && self
                 .like
                 .as_ref()
-                .is_none_or(|pattern| is_like(first, pattern))
+                .is_none_or(|pattern| matches_like_pattern(first, pattern))
         {
-            self.take(row.payload.len())?;
-            self.listed.insert(values);
+            self.reserve_memory(row.payload.len())?;
+            self.renamed_rows.insert(values);
         }
         Ok(())
     }
@@ -558,108 +572,110 @@ impl Merger {
 
 /// Matches a LIKE pattern: `%` matches any sequence, `_` matches one byte, and a backslash escapes
 /// them.
-fn is_like(value: &[u8], pattern: &[u8]) -> bool {
-    let (mut at, mut by) = (0, 0);
+fn matches_like_pattern(value: &[u8], pattern: &[u8]) -> bool {
+    let (mut text_index, mut pattern_index) = (0, 0);
     // Backtracking point: the pattern position after the last `%`, and the end of the text that it
     // has matched.
-    let mut again: Option<(usize, usize)> = None;
-    while at < value.len() {
-        let escaped = pattern.get(by) == Some(&b'\\') && by + 1 < pattern.len();
-        let sign = pattern.get(by + usize::from(escaped));
-        let is_same = sign.is_some_and(|sign| sign.eq_ignore_ascii_case(&value[at]));
+    let mut backtrack: Option<(usize, usize)> = None;
+    while text_index < value.len() {
+        let escaped =
+            pattern.get(pattern_index) == Some(&b'\\') && pattern_index + 1 < pattern.len();
+        let sign = pattern.get(pattern_index + usize::from(escaped));
+        let is_same = sign.is_some_and(|sign| sign.eq_ignore_ascii_case(&value[text_index]));
         if sign == Some(&b'%') && !escaped {
-            again = Some((by + 1, at));
-            by += 1;
+            backtrack = Some((pattern_index + 1, text_index));
+            pattern_index += 1;
         } else if is_same || sign == Some(&b'_') && !escaped {
-            by += 1 + usize::from(escaped);
-            at += 1;
-        } else if let Some((next, from)) = again {
-            again = Some((next, from + 1));
-            (by, at) = (next, from + 1);
+            pattern_index += 1 + usize::from(escaped);
+            text_index += 1;
+        } else if let Some((next, from)) = backtrack {
+            backtrack = Some((next, from + 1));
+            (pattern_index, text_index) = (next, from + 1);
         } else {
             return false;
         }
     }
-    pattern[by..].iter().all(|&sign| sign == b'%')
+    pattern[pattern_index..].iter().all(|&sign| sign == b'%')
 }
 
 /// Returns a row's sort key, or `None` if a value is malformed.
-pub(crate) fn directed<'v>(
-    keys: &[Key],
+pub(crate) fn row_sort_key<'v>(
+    keys: &[ResolvedKey],
     columns: &[Column],
     format: Format,
     value: impl Fn(usize) -> Option<&'v [u8]>,
-) -> Option<Vec<Directed>> {
-    let key = |key: &Key| {
-        let value = columns[key.at].sortable(value(key.at), format)?;
+) -> Option<Vec<DirectedValue>> {
+    let key = |key: &ResolvedKey| {
+        let value = columns[key.index].decode_value(value(key.index), format)?;
         Some(if key.descending {
-            Directed::Descending(Reverse(value))
+            DirectedValue::Descending(Reverse(value))
         } else {
-            Directed::Ascending(value)
+            DirectedValue::Ascending(value)
         })
     };
     keys.iter().map(key).collect()
 }
 
 impl ColumnPosition {
-    pub(crate) fn find(&self, columns: &[Column]) -> Option<usize> {
+    pub(crate) fn resolve(&self, columns: &[Column]) -> Option<usize> {
         match self {
-            Self::Start(at) => Some(*at),
-            Self::End(at) => columns.len().checked_sub(at + 1),
+            Self::Start(index) => Some(*index),
+            Self::End(index) => columns.len().checked_sub(index + 1),
             Self::Name(table, name) => columns.iter().position(|column| {
-                let is_named = |own: &[u8], name: &str| own.eq_ignore_ascii_case(name.as_bytes());
+                let is_named =
+                    |actual: &[u8], name: &str| actual.eq_ignore_ascii_case(name.as_bytes());
                 is_named(&column.name, name)
                     && table
                         .as_ref()
                         .is_none_or(|table| is_named(&column.table, table))
             }),
         }
-        .filter(|&at| at < columns.len())
+        .filter(|&index| index < columns.len())
     }
 }
 
 impl SortKey {
     /// Resolves the key's column. A numeric position may refer only to the client's own columns,
-    /// which are the first `shown`.
-    fn find(&self, columns: &[Column], shown: usize) -> Result<Key, Rejection> {
-        if let ColumnPosition::Start(at) = self.place
-            && at >= shown
+    /// which are the first `visible_count`.
+    fn resolve(&self, columns: &[Column], visible_count: usize) -> Result<ResolvedKey, Rejection> {
+        if let ColumnPosition::Start(index) = self.position
+            && index >= visible_count
         {
-            let text = format!("Unknown column '{}' in 'order clause'", at + 1);
+            let text = format!("Unknown column '{}' in 'order clause'", index + 1);
             return Err(Rejection::new(1054, b"42S22", text, ""));
         }
-        let at = self.place.find(columns).ok_or_else(|| {
+        let index = self.position.resolve(columns).ok_or_else(|| {
             Rejection::unsupported(
                 "an ORDER BY column is missing from the shard's result",
                 "Select the column by name",
             )
         })?;
-        let at = comparable(at, self.weight.as_ref(), columns)?;
-        Ok(Key {
-            at,
+        let index = comparison_column(index, self.weight.as_ref(), columns)?;
+        Ok(ResolvedKey {
+            index,
             descending: self.descending,
         })
     }
 }
 
-/// Returns the index of the column used to compare column `at`: the column itself, or its collation
+/// Returns the index of the column used to compare column `index`: the column itself, or its collation
 /// sort key.
-pub(crate) fn comparable(
-    at: usize,
+pub(crate) fn comparison_column(
+    index: usize,
     weight: Option<&Weight>,
     columns: &[Column],
 ) -> Result<usize, Rejection> {
-    let column = &columns[at];
+    let column = &columns[index];
     // A string has the binary collation if `character_set_results` is binary, so prefer its sort key.
     if column.has_plain_order()
         && weight.is_none_or(|weight| !weight.is_instant && !column.is_string())
     {
-        return Ok(at);
+        return Ok(index);
     }
     // Servers order JSON values by their type and content, for which there is no sort key.
     let weight = weight.filter(|_| column.kind != kind::JSON);
     weight
-        .and_then(|weight| weight.place.find(columns))
+        .and_then(|weight| weight.position.resolve(columns))
         .ok_or_else(|| {
             let name = String::from_utf8_lossy(&column.name);
             Rejection::unsupported(

@@ -31,7 +31,7 @@ pub(crate) const BINARY_COLLATION: u16 = 63;
 
 /// A value with a total order, in which NULL sorts first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Sortable {
+pub(crate) enum SortableValue {
     Null,
     Integer(i128),
     Decimal(Decimal),
@@ -97,32 +97,42 @@ impl Column {
     /// Returns whether the column sorts by its bytes or numeric value, and not by a collation or an
     /// ENUM, SET or JSON order.
     pub(crate) fn has_plain_order(&self) -> bool {
-        let is_listed = self.flags & (ENUM | SET) != 0 || self.kind == kind::JSON;
-        !is_listed && (!self.is_string() || self.collation == BINARY_COLLATION)
+        let has_special_order = self.flags & (ENUM | SET) != 0 || self.kind == kind::JSON;
+        !has_special_order && (!self.is_string() || self.collation == BINARY_COLLATION)
     }
 
     /// Decodes a value for comparison, or returns `None` if it is malformed.
-    pub(crate) fn sortable(&self, value: Option<&[u8]>, format: Format) -> Option<Sortable> {
+    pub(crate) fn decode_value(
+        &self,
+        value: Option<&[u8]>,
+        format: Format,
+    ) -> Option<SortableValue> {
         let Some(value) = value else {
-            return Some(Sortable::Null);
+            return Some(SortableValue::Null);
         };
         Some(match format {
-            _ if self.is_decimal() => Sortable::Decimal(Decimal::read(value)?),
+            _ if self.is_decimal() => SortableValue::Decimal(Decimal::read(value)?),
             Format::Text if self.is_integer() => {
-                Sortable::Integer(std::str::from_utf8(value).ok()?.parse().ok()?)
+                SortableValue::Integer(std::str::from_utf8(value).ok()?.parse().ok()?)
             }
             Format::Text if self.is_double() => {
-                Sortable::Double(Double(std::str::from_utf8(value).ok()?.parse().ok()?))
+                SortableValue::Double(Double(std::str::from_utf8(value).ok()?.parse().ok()?))
             }
-            Format::Text if self.kind == kind::TIME => Sortable::Integer(clock(value)?),
-            Format::Binary if self.is_integer() => Sortable::Integer(self.integer(value)?),
-            Format::Binary if self.kind == kind::FLOAT => Sortable::Double(Double(f64::from(
+            Format::Text if self.kind == kind::TIME => {
+                SortableValue::Integer(parse_time_micros(value)?)
+            }
+            Format::Binary if self.is_integer() => {
+                SortableValue::Integer(self.decode_binary_integer(value)?)
+            }
+            Format::Binary if self.kind == kind::FLOAT => SortableValue::Double(Double(f64::from(
                 f32::from_le_bytes(value.try_into().ok()?),
             ))),
             Format::Binary if self.kind == kind::DOUBLE => {
-                Sortable::Double(Double(f64::from_le_bytes(value.try_into().ok()?)))
+                SortableValue::Double(Double(f64::from_le_bytes(value.try_into().ok()?)))
             }
-            Format::Binary if self.kind == kind::TIME => Sortable::Integer(binary_clock(value)?),
+            Format::Binary if self.kind == kind::TIME => {
+                SortableValue::Integer(decode_binary_time_micros(value)?)
+            }
             Format::Binary if self.is_time() => {
                 let mut bytes = [0; 11];
                 bytes.get_mut(..value.len())?.copy_from_slice(value);
@@ -130,13 +140,13 @@ impl Column {
                 // equals time order.
                 bytes[..2].reverse();
                 bytes[7..].reverse();
-                Sortable::Bytes(bytes.to_vec())
+                SortableValue::Bytes(bytes.to_vec())
             }
-            _ => Sortable::Bytes(value.to_vec()),
+            _ => SortableValue::Bytes(value.to_vec()),
         })
     }
 
-    fn integer(&self, value: &[u8]) -> Option<i128> {
+    fn decode_binary_integer(&self, value: &[u8]) -> Option<i128> {
         let is_negative = self.flags & UNSIGNED == 0
             && self.kind != kind::YEAR
             && value.last().is_some_and(|last| last & 0x80 != 0);
@@ -160,9 +170,9 @@ impl Column {
 
     /// Returns whether a value is within the range of an integer column. Always true for other
     /// columns.
-    pub(crate) fn holds(&self, value: &Sortable) -> bool {
+    pub(crate) fn is_in_range(&self, value: &SortableValue) -> bool {
         let (true, Some(bytes), Some(value)) =
-            (self.is_integer(), self.binary_bytes(), value.decimal())
+            (self.is_integer(), self.binary_bytes(), value.to_decimal())
         else {
             return true;
         };
@@ -178,21 +188,21 @@ impl Column {
     }
 
     /// Encodes a value for this column, or returns `None` for NULL.
-    pub(crate) fn value(&self, value: &Sortable, format: Format) -> Option<Vec<u8>> {
+    pub(crate) fn encode_value(&self, value: &SortableValue, format: Format) -> Option<Vec<u8>> {
         let double = |value: f64| match (format, self.kind) {
-            (Format::Text, _) => double_text(value).into_bytes(),
+            (Format::Text, _) => format_double(value).into_bytes(),
             (_, kind::FLOAT) => (value as f32).to_le_bytes().to_vec(),
             _ => value.to_le_bytes().to_vec(),
         };
         let bytes = match value {
-            Sortable::Null => return None,
-            Sortable::Integer(value) if self.is_double() => double(*value as f64),
-            Sortable::Integer(value) => match (format, self.binary_bytes()) {
+            SortableValue::Null => return None,
+            SortableValue::Integer(value) if self.is_double() => double(*value as f64),
+            SortableValue::Integer(value) => match (format, self.binary_bytes()) {
                 (Format::Binary, Some(width)) => value.to_le_bytes()[..width].to_vec(),
                 _ => value.to_string().into_bytes(),
             },
-            Sortable::Decimal(value) if self.is_double() => double(value.to_f64()),
-            Sortable::Decimal(value) => {
+            SortableValue::Decimal(value) if self.is_double() => double(value.to_f64()),
+            SortableValue::Decimal(value) => {
                 let text = value.to_string();
                 match (format, self.binary_bytes()) {
                     (Format::Binary, Some(width)) => {
@@ -201,15 +211,15 @@ impl Column {
                     _ => text.into_bytes(),
                 }
             }
-            Sortable::Double(value) => double(value.0),
-            Sortable::Bytes(bytes) => bytes.clone(),
+            SortableValue::Double(value) => double(value.0),
+            SortableValue::Bytes(bytes) => bytes.clone(),
         };
         Some(bytes)
     }
 }
 
 /// Formats a float as the shortest string that round-trips, using an exponent where MariaDB does.
-fn double_text(value: f64) -> String {
+fn format_double(value: f64) -> String {
     let size = value.abs();
     if size == 0.0 || (1e-15..1e15).contains(&size) {
         format!("{value}")
@@ -219,7 +229,7 @@ fn double_text(value: f64) -> String {
 }
 
 /// Parses a TIME such as `-838:59:59.000000` into microseconds.
-fn clock(text: &[u8]) -> Option<i128> {
+fn parse_time_micros(text: &[u8]) -> Option<i128> {
     let text = std::str::from_utf8(text).ok()?;
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |text| (-1, text));
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
@@ -231,18 +241,18 @@ fn clock(text: &[u8]) -> Option<i128> {
     Some(sign * (seconds * 1_000_000 + micros))
 }
 
-fn binary_clock(value: &[u8]) -> Option<i128> {
+fn decode_binary_time_micros(value: &[u8]) -> Option<i128> {
     let mut bytes = [0; 12];
     bytes.get_mut(..value.len())?.copy_from_slice(value);
-    let number = |at: usize| {
+    let read_u32 = |offset: usize| {
         i128::from(u32::from_le_bytes([
-            bytes[at],
-            bytes[at + 1],
-            bytes[at + 2],
-            bytes[at + 3],
+            bytes[offset],
+            bytes[offset + 1],
+            bytes[offset + 2],
+            bytes[offset + 3],
         ]))
     };
-    let clock = i128::from(bytes[5]) * 3600 + i128::from(bytes[6]) * 60 + i128::from(bytes[7]);
-    let micros = (number(1) * 86_400 + clock) * 1_000_000 + number(8);
+    let seconds = i128::from(bytes[5]) * 3600 + i128::from(bytes[6]) * 60 + i128::from(bytes[7]);
+    let micros = (read_u32(1) * 86_400 + seconds) * 1_000_000 + read_u32(8);
     Some(if bytes[0] == 1 { -micros } else { micros })
 }

@@ -1,11 +1,11 @@
 //! Analysis of conditions: which columns are equal, and which values they can have.
 
-use super::{Limit, Link, MemberKind, Names};
-use crate::syntax::{Column, Comparison, Expression, ExpressionKind, Item, ItemValue, Query};
+use super::{Constraint, EqualityLink, MemberKind, NameResolver};
+use crate::syntax::{Column, Comparison, Expression, ExpressionKind, ItemValue, Query, SelectItem};
 
 /// The rows to which a condition applies.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scope {
+pub(crate) enum ConditionScope {
     /// All rows of the query block.
     All,
     /// Only the matched rows of an outer join. The members in this index range form the nullable
@@ -13,54 +13,65 @@ pub(crate) enum Scope {
     Matched(usize, usize),
 }
 
-impl<'s> Names<'s, '_> {
+impl<'s> NameResolver<'s, '_> {
     /// Records the constraints that a condition puts on columns.
-    pub(super) fn restrict(&mut self, condition: &'s Expression, block: usize, scope: Scope) {
+    pub(super) fn record_constraints(
+        &mut self,
+        condition: &'s Expression,
+        block: usize,
+        scope: ConditionScope,
+    ) {
         match &condition.kind {
             ExpressionKind::And(items) => {
                 for item in items {
-                    self.restrict(item, block, scope);
+                    self.record_constraints(item, block, scope);
                 }
             }
             ExpressionKind::Or(items) => {
                 // An OR constrains a column only if every branch constrains that same column.
-                let column = items.iter().map(|item| self.equality(item, block));
+                let column = items
+                    .iter()
+                    .map(|item| self.column_equal_to_constants(item, block));
                 let columns: Option<Vec<_>> = column.collect();
                 if let Some((first, rest)) = columns.as_deref().and_then(<[_]>::split_first)
                     && rest.iter().all(|other| other == first)
                 {
-                    self.limit(first.clone(), Limit::Any(items), scope);
+                    self.add_constraint(first.clone(), Constraint::Any(items), scope);
                 }
             }
             ExpressionKind::Compare(comparison, sides) => {
-                self.compare(*comparison, sides, block, scope);
+                self.record_comparison(*comparison, sides, block, scope);
             }
             ExpressionKind::In(items) => match &items[0].kind {
                 ExpressionKind::Column(column) => {
-                    if let Some(column) = self.own_column(block, column) {
-                        self.limit(column, Limit::Values(&items[1..]), scope);
+                    if let Some(column) = self.resolve_in_block(block, column) {
+                        self.add_constraint(column, Constraint::Values(&items[1..]), scope);
                     }
                 }
                 ExpressionKind::Row(columns) => {
-                    for (at, column) in columns.iter().enumerate() {
+                    for (index, column) in columns.iter().enumerate() {
                         let ExpressionKind::Column(column) = &column.kind else {
                             continue;
                         };
-                        if let Some(column) = self.own_column(block, column) {
-                            self.limit(column, Limit::Rows(&items[1..], at), scope);
+                        if let Some(column) = self.resolve_in_block(block, column) {
+                            self.add_constraint(
+                                column,
+                                Constraint::Rows(&items[1..], index),
+                                scope,
+                            );
                         }
                     }
                 }
                 _ => {}
             },
-            ExpressionKind::InQuery(value, query) => self.in_query(value, query, block),
+            ExpressionKind::InQuery(value, query) => self.record_in_subquery(value, query, block),
             ExpressionKind::Between(sides) => {
                 let [value, low, high] = &**sides;
                 if let ExpressionKind::Column(column) = &value.kind
-                    && let Some(column) = self.own_column(block, column)
+                    && let Some(column) = self.resolve_in_block(block, column)
                 {
-                    self.limit(column.clone(), Limit::Low(low, true), scope);
-                    self.limit(column, Limit::High(high, true), scope);
+                    self.add_constraint(column.clone(), Constraint::Low(low, true), scope);
+                    self.add_constraint(column, Constraint::High(high, true), scope);
                 }
             }
             _ => {}
@@ -69,14 +80,18 @@ impl<'s> Names<'s, '_> {
 
     /// Resolves a column only if it belongs to this block. A subquery's condition on an outer
     /// column does not restrict the outer rows.
-    fn own_column(&self, block: usize, column: &Column) -> Option<(usize, String)> {
-        let found = self.column(block, column)?;
-        (self.members[found.0].block == block).then_some(found)
+    fn resolve_in_block(&self, block: usize, column: &Column) -> Option<(usize, String)> {
+        let resolved = self.resolve_column(block, column)?;
+        (self.members[resolved.0].block == block).then_some(resolved)
     }
 
     /// Returns the column of `column = constant`, `column IN (constants)` or an OR of such
     /// conditions.
-    fn equality(&self, expression: &Expression, block: usize) -> Option<(usize, String)> {
+    fn column_equal_to_constants(
+        &self,
+        expression: &Expression,
+        block: usize,
+    ) -> Option<(usize, String)> {
         match &expression.kind {
             ExpressionKind::Compare(Comparison::Equal, sides) => {
                 let column = sides.iter().find_map(|side| match &side.kind {
@@ -85,87 +100,98 @@ impl<'s> Names<'s, '_> {
                 })?;
                 let is_constant = sides.iter().any(Expression::is_constant);
                 is_constant
-                    .then(|| self.own_column(block, column))
+                    .then(|| self.resolve_in_block(block, column))
                     .flatten()
             }
             ExpressionKind::In(items) => match &items[0].kind {
-                ExpressionKind::Column(column) => self.own_column(block, column),
+                ExpressionKind::Column(column) => self.resolve_in_block(block, column),
                 _ => None,
             },
             ExpressionKind::Or(items) => {
-                let first = self.equality(items.first()?, block)?;
-                let is_same = |item| self.equality(item, block).as_ref() == Some(&first);
+                let first = self.column_equal_to_constants(items.first()?, block)?;
+                let is_same =
+                    |item| self.column_equal_to_constants(item, block).as_ref() == Some(&first);
                 items.iter().all(is_same).then_some(first)
             }
             _ => None,
         }
     }
 
-    fn compare(
+    fn record_comparison(
         &mut self,
         comparison: Comparison,
         sides: &'s [Expression; 2],
         block: usize,
-        scope: Scope,
+        scope: ConditionScope,
     ) {
         let [left, right] = sides;
         match (&left.kind, &right.kind) {
-            (ExpressionKind::Column(one), ExpressionKind::Column(other)) => {
-                let (one, other) = (self.column(block, one), self.column(block, other));
-                if let (Comparison::Equal, Some(one), Some(other)) = (comparison, one, other) {
+            (ExpressionKind::Column(first), ExpressionKind::Column(second)) => {
+                let (first, second) = (
+                    self.resolve_column(block, first),
+                    self.resolve_column(block, second),
+                );
+                if let (Comparison::Equal, Some(first), Some(second)) = (comparison, first, second)
+                {
                     let is_own = |member: usize| self.members[member].block == block;
-                    match (is_own(one.0), is_own(other.0)) {
-                        (true, true) => self.link((one.0, &one.1), (other.0, &other.1), scope),
-                        (false, true) => self.enter(one, other),
-                        (true, false) => self.enter(other, one),
+                    match (is_own(first.0), is_own(second.0)) {
+                        (true, true) => {
+                            self.link_columns((first.0, &first.1), (second.0, &second.1), scope)
+                        }
+                        (false, true) => self.link_outer_to_inner(first, second),
+                        (true, false) => self.link_outer_to_inner(second, first),
                         (false, false) => {}
                     }
                 }
             }
-            (ExpressionKind::Row(one), ExpressionKind::Row(_))
+            (ExpressionKind::Row(first), ExpressionKind::Row(_))
                 if comparison == Comparison::Equal =>
             {
-                for (at, column) in one.iter().enumerate() {
+                for (index, column) in first.iter().enumerate() {
                     if let ExpressionKind::Column(column) = &column.kind
-                        && let Some(column) = self.own_column(block, column)
+                        && let Some(column) = self.resolve_in_block(block, column)
                     {
-                        self.limit(column, Limit::Rows(std::slice::from_ref(right), at), scope);
+                        self.add_constraint(
+                            column,
+                            Constraint::Rows(std::slice::from_ref(right), index),
+                            scope,
+                        );
                     }
                 }
             }
             (ExpressionKind::Column(column), _) => {
-                self.compare_value(column, comparison, right, block, scope);
+                self.record_value_comparison(column, comparison, right, block, scope);
             }
             (_, ExpressionKind::Column(column)) => {
-                self.compare_value(column, comparison.turned(), left, block, scope);
+                self.record_value_comparison(column, comparison.swapped(), left, block, scope);
             }
             _ => {}
         }
     }
 
-    fn compare_value(
+    fn record_value_comparison(
         &mut self,
         column: &Column,
         comparison: Comparison,
         value: &'s Expression,
         block: usize,
-        scope: Scope,
+        scope: ConditionScope,
     ) {
-        let limit = match comparison {
-            Comparison::Equal => Limit::Values(std::slice::from_ref(value)),
-            Comparison::Less => Limit::High(value, false),
-            Comparison::LessOrEqual => Limit::High(value, true),
-            Comparison::Greater => Limit::Low(value, false),
-            Comparison::GreaterOrEqual => Limit::Low(value, true),
+        let constraint = match comparison {
+            Comparison::Equal => Constraint::Values(std::slice::from_ref(value)),
+            Comparison::Less => Constraint::High(value, false),
+            Comparison::LessOrEqual => Constraint::High(value, true),
+            Comparison::Greater => Constraint::Low(value, false),
+            Comparison::GreaterOrEqual => Constraint::Low(value, true),
             Comparison::Different | Comparison::Same => return,
         };
-        if let Some(column) = self.own_column(block, column) {
-            self.limit(column, limit, scope);
+        if let Some(column) = self.resolve_in_block(block, column) {
+            self.add_constraint(column, constraint, scope);
         }
     }
 
     /// Analyses `a.x IN (SELECT b.x ..)`, for which only the rows of `b` with `a`'s value matter.
-    fn in_query(&mut self, value: &Expression, query: &Query, block: usize) {
+    fn record_in_subquery(&mut self, value: &Expression, query: &Query, block: usize) {
         let ExpressionKind::Column(column) = &value.kind else {
             return;
         };
@@ -175,64 +201,77 @@ impl<'s> Names<'s, '_> {
         let Some(select) = self.blocks[inner].select else {
             return;
         };
-        let is_plain = query.others.is_empty()
+        let is_plain = query.further_operands.is_empty()
             && query.limit.is_none()
             && select.group.is_empty()
             && !select.has_windows(query)
-            && !select.is_one_row(self.lexed);
+            && !select.aggregates_to_one_row(self.lexed);
         let item = match &select.items[..] {
             [item] if is_plain => item
                 .column()
-                .and_then(|column| self.own_column(inner, column)),
+                .and_then(|column| self.resolve_in_block(inner, column)),
             _ => None,
         };
-        if let (Some(outer), Some(item)) = (self.column(block, column), item) {
-            self.enter(outer, item);
+        if let (Some(outer), Some(item)) = (self.resolve_column(block, column), item) {
+            self.link_outer_to_inner(outer, item);
         }
     }
 
-    fn limit(&mut self, column: (usize, String), limit: Limit<'s>, scope: Scope) {
+    fn add_constraint(
+        &mut self,
+        column: (usize, String),
+        constraint: Constraint<'s>,
+        scope: ConditionScope,
+    ) {
         let is_strong = match scope {
-            Scope::All => true,
+            ConditionScope::All => true,
             // An outer join keeps the rows of its preserved side regardless of the condition.
-            Scope::Matched(from, to) if (from..to).contains(&column.0) => false,
-            Scope::Matched(..) => return,
+            ConditionScope::Matched(from, to) if (from..to).contains(&column.0) => false,
+            ConditionScope::Matched(..) => return,
         };
-        let variable = self.variable(column.0, &column.1);
-        self.limits.push((variable, limit, is_strong));
+        let variable = self.intern_variable(column.0, &column.1);
+        self.constraints.push((variable, constraint, is_strong));
     }
 
-    pub(super) fn link(&mut self, one: (usize, &str), other: (usize, &str), scope: Scope) {
-        let is_missing = |member: usize| match scope {
-            Scope::All => false,
-            Scope::Matched(from, to) => (from..to).contains(&member),
+    pub(super) fn link_columns(
+        &mut self,
+        first: (usize, &str),
+        second: (usize, &str),
+        scope: ConditionScope,
+    ) {
+        let is_nullable = |member: usize| match scope {
+            ConditionScope::All => false,
+            ConditionScope::Matched(from, to) => (from..to).contains(&member),
         };
-        let sides = [is_missing(one.0), is_missing(other.0)];
-        let (one, other) = (self.variable(one.0, one.1), self.variable(other.0, other.1));
-        for (from, to, from_missing, to_missing) in [
-            (one, other, sides[0], sides[1]),
-            (other, one, sides[1], sides[0]),
+        let sides = [is_nullable(first.0), is_nullable(second.0)];
+        let (first, second) = (
+            self.intern_variable(first.0, first.1),
+            self.intern_variable(second.0, second.1),
+        );
+        for (from, to, from_nullable, to_nullable) in [
+            (first, second, sides[0], sides[1]),
+            (second, first, sides[1], sides[0]),
         ] {
             // If both columns are on the preserved side, the condition only determines whether
             // there is a match.
-            if scope != Scope::All && !from_missing && !to_missing {
+            if scope != ConditionScope::All && !from_nullable && !to_nullable {
                 continue;
             }
-            self.links[from].push(Link {
+            self.links[from].push(EqualityLink {
                 to,
-                weakens: to_missing && !from_missing,
-                needs_strong: from_missing && !to_missing,
+                weakens: to_nullable && !from_nullable,
+                needs_strong: from_nullable && !to_nullable,
             });
         }
     }
 
     /// Records that a subquery's column equals an outer column.
-    fn enter(&mut self, outer: (usize, String), inner: (usize, String)) {
+    fn link_outer_to_inner(&mut self, outer: (usize, String), inner: (usize, String)) {
         let (outer, inner) = (
-            self.variable(outer.0, &outer.1),
-            self.variable(inner.0, &inner.1),
+            self.intern_variable(outer.0, &outer.1),
+            self.intern_variable(inner.0, &inner.1),
         );
-        self.links[outer].push(Link {
+        self.links[outer].push(EqualityLink {
             to: inner,
             weakens: true,
             needs_strong: false,
@@ -240,37 +279,47 @@ impl<'s> Names<'s, '_> {
     }
 
     /// Records that the `target` column of an INSERT receives select item number `item` of `block`.
-    pub(crate) fn fill(&mut self, target: (usize, &str), block: usize, item: usize) {
+    pub(crate) fn record_insert_source(
+        &mut self,
+        target: (usize, &str),
+        block: usize,
+        item: usize,
+    ) {
         let Some(select) = self.blocks[block].select else {
             return;
         };
-        let found = match &select.items[..] {
+        let resolved = match &select.items[..] {
             // `SELECT *` from a single table returns its columns in definition order.
             [
-                Item {
+                SelectItem {
                     value: ItemValue::All(None),
                     ..
                 },
             ] => self.nth_column(block, item),
             items => match items.get(item).map(|item| &item.value) {
                 Some(ItemValue::Expression(value)) if value.is_constant() => {
-                    let limit = Limit::Values(std::slice::from_ref(value));
-                    self.limit((target.0, target.1.to_owned()), limit, Scope::All);
+                    let constraint = Constraint::Values(std::slice::from_ref(value));
+                    self.add_constraint(
+                        (target.0, target.1.to_owned()),
+                        constraint,
+                        ConditionScope::All,
+                    );
                     return;
                 }
                 _ => {
-                    let column = items.get(item).and_then(Item::column);
-                    column.and_then(|column| self.column(block, column))
+                    let column = items.get(item).and_then(SelectItem::column);
+                    column.and_then(|column| self.resolve_column(block, column))
                 }
             },
         };
-        if let Some((member, column)) = found {
-            self.link((target.0, target.1), (member, &column), Scope::All);
+        if let Some((member, column)) = resolved {
+            self.link_columns((target.0, target.1), (member, &column), ConditionScope::All);
         }
     }
 
     fn nth_column(&self, block: usize, item: usize) -> Option<(usize, String)> {
-        let mut members = (0..self.members.len()).filter(|&at| self.members[at].block == block);
+        let mut members =
+            (0..self.members.len()).filter(|&index| self.members[index].block == block);
         let (member, None) = (members.next()?, members.next()) else {
             return None;
         };

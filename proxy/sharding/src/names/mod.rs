@@ -11,12 +11,14 @@ mod walk;
 
 use std::collections::HashMap;
 
-pub(crate) use conditions::Scope;
+pub(crate) use conditions::ConditionScope;
 
 use crate::lexer::Lexed;
 use crate::rules::Rules;
 use crate::schema::{self, Schema};
-use crate::syntax::{At, Column, Expression, ExpressionKind, Query, Select, Span, TableName};
+use crate::syntax::{
+    Column, Expression, ExpressionKind, Query, Select, Span, TableName, TokenIndex,
+};
 
 /// Placement of a table across the data sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +37,7 @@ pub(crate) enum TableLocation {
 
 /// A table or derived table in a FROM clause.
 #[derive(Clone, Debug)]
-pub(crate) struct Member<'s> {
+pub(crate) struct FromMember<'s> {
     pub block: usize,
     /// Lower-case name or alias that qualifies its columns.
     pub name: String,
@@ -47,7 +49,7 @@ pub(crate) struct Member<'s> {
 #[derive(Clone, Debug)]
 pub(crate) enum MemberKind<'s> {
     Table {
-        place: TableLocation,
+        location: TableLocation,
         columns: Option<&'s schema::Table>,
         has_alias: bool,
         /// The table's name in the FROM clause.
@@ -63,15 +65,15 @@ pub(crate) enum MemberKind<'s> {
 
 /// A query block: a SELECT, or the tables of an UPDATE or DELETE.
 #[derive(Clone, Debug)]
-pub(crate) struct Block<'s> {
+pub(crate) struct QueryBlock<'s> {
     pub parent: Option<usize>,
-    pub role: Role,
+    pub role: BlockRole,
     pub select: Option<&'s Select>,
     pub query: Option<&'s Query>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum BlockRole {
     /// A block that produces the statement's result rows.
     Top,
     /// A block in a FROM or WITH clause.
@@ -82,7 +84,7 @@ pub(crate) enum Role {
 
 /// An occurrence of a table name in a statement.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mention {
+pub(crate) struct TableMention {
     pub name: TableName,
     pub member: usize,
 }
@@ -91,7 +93,7 @@ pub(crate) struct Mention {
 type Variable = (usize, String);
 
 #[derive(Clone, Copy, Debug)]
-struct Link {
+struct EqualityLink {
     to: usize,
     /// Whether a constraint that crosses this link holds only for matched rows afterwards.
     weakens: bool,
@@ -101,7 +103,7 @@ struct Link {
 
 /// A constraint on the values of a column.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Limit<'s> {
+pub(crate) enum Constraint<'s> {
     /// The column equals one of these values.
     Values(&'s [Expression]),
     /// The column equals the element at this index of one of these row constructors.
@@ -116,7 +118,7 @@ pub(crate) enum Limit<'s> {
 
 /// A common table expression, with its SELECT blocks and column names.
 #[derive(Clone, Debug)]
-struct Common {
+struct CommonTable {
     name: String,
     /// The tokens from the name to the closing parenthesis of the query.
     span: Span,
@@ -128,14 +130,14 @@ struct Common {
 
 /// The parts of a statement, in the order of their analysis.
 #[derive(Default)]
-pub(crate) struct Trace<'s> {
+pub(crate) struct AnalysisTrace<'s> {
     /// All queries, including the branches of a UNION. A query precedes those inside it.
-    pub queries: Vec<(&'s Query, Role)>,
+    pub queries: Vec<(&'s Query, BlockRole)>,
     /// The WHERE and ON conditions, each with its block.
-    pub conditions: Vec<(usize, &'s Expression, Scope)>,
+    pub conditions: Vec<(usize, &'s Expression, ConditionScope)>,
     /// The column references, each with its block.
     pub columns: Vec<(usize, &'s Column)>,
-    pub common_reads: Vec<CommonRead>,
+    pub common_reads: Vec<CommonTableRead>,
     pub shared_columns: Vec<SharedColumn>,
 }
 
@@ -144,45 +146,45 @@ pub(crate) struct SharedColumn {
     pub name: String,
     /// The members on the left and on the right side.
     pub members: [usize; 2],
-    pub scope: Scope,
+    pub scope: ConditionScope,
 }
 
 /// A reference to a common table expression.
 #[derive(Clone, Copy)]
-pub(crate) struct CommonRead {
-    pub at: At,
+pub(crate) struct CommonTableRead {
+    pub at: TokenIndex,
     pub has_alias: bool,
     pub definition: Span,
     pub is_recursive: bool,
 }
 
-pub(crate) struct Names<'s, 'l> {
+pub(crate) struct NameResolver<'s, 'l> {
     pub lexed: &'l Lexed<'l>,
     rules: &'s Rules,
     schema: &'s Schema,
     database: &'s str,
-    pub members: Vec<Member<'s>>,
-    pub blocks: Vec<Block<'s>>,
-    pub mentions: Vec<Mention>,
+    pub members: Vec<FromMember<'s>>,
+    pub blocks: Vec<QueryBlock<'s>>,
+    pub mentions: Vec<TableMention>,
     /// The calls of MATCH, each with its block.
     pub searches: Vec<(usize, &'s Expression)>,
     /// The calls of MATCH that are used as booleans.
     tested_searches: Vec<Span>,
     /// Details for a federation. They are recorded only if this is set before the analysis.
-    pub trace: Option<Trace<'s>>,
+    pub trace: Option<AnalysisTrace<'s>>,
     variables: Vec<Variable>,
-    links: Vec<Vec<Link>>,
-    limits: Vec<(usize, Limit<'s>, bool)>,
+    links: Vec<Vec<EqualityLink>>,
+    constraints: Vec<(usize, Constraint<'s>, bool)>,
     /// Block index of each subquery, keyed by its first token.
-    subqueries: HashMap<At, usize>,
+    subqueries: HashMap<TokenIndex, usize>,
     /// The common table expressions in scope.
-    common: Vec<Common>,
+    common_tables: Vec<CommonTable>,
     /// A common table expression that is referenced more than once, so its rows may be combined
     /// with those of other shards.
-    pub repeated: Option<String>,
+    pub repeated_common_table: Option<String>,
 }
 
-impl<'s, 'l> Names<'s, 'l> {
+impl<'s, 'l> NameResolver<'s, 'l> {
     pub(crate) fn new(
         lexed: &'l Lexed<'l>,
         rules: &'s Rules,
@@ -202,54 +204,67 @@ impl<'s, 'l> Names<'s, 'l> {
             trace: None,
             variables: Vec::new(),
             links: Vec::new(),
-            limits: Vec::new(),
+            constraints: Vec::new(),
             subqueries: HashMap::new(),
-            common: Vec::new(),
-            repeated: None,
+            common_tables: Vec::new(),
+            repeated_common_table: None,
         }
     }
 
     /// Returns a table's location and columns.
-    pub(crate) fn place(&self, name: TableName) -> (TableLocation, Option<&'s schema::Table>) {
-        if self.is_foreign(name) {
+    pub(crate) fn table_location(
+        &self,
+        name: TableName,
+    ) -> (TableLocation, Option<&'s schema::Table>) {
+        if self.is_in_other_database(name) {
             return (TableLocation::Unknown, None);
         }
-        place(self.rules, self.schema, &self.lexed.name(name.name))
+        locate_table(
+            self.rules,
+            self.schema,
+            &self.lexed.unquoted_name(name.name),
+        )
     }
 
     /// Returns whether a table name is qualified with another database.
-    pub(crate) fn is_foreign(&self, name: TableName) -> bool {
-        let database = name.database.map(|at| self.lexed.name(at));
+    pub(crate) fn is_in_other_database(&self, name: TableName) -> bool {
+        let database = name.database.map(|index| self.lexed.unquoted_name(index));
         database.is_some_and(|database| !database.eq_ignore_ascii_case(self.database))
     }
 
     /// Resolves a column reference in a block to its member and name, or returns `None` if that is
     /// not possible.
-    pub(crate) fn column(&self, mut block: usize, column: &Column) -> Option<(usize, String)> {
-        let name = self.lexed.name(column.name).to_lowercase();
-        let qualifier = column.table.map(|at| self.lexed.name(at).to_lowercase());
+    pub(crate) fn resolve_column(
+        &self,
+        mut block: usize,
+        resolve_column: &Column,
+    ) -> Option<(usize, String)> {
+        let name = self.lexed.unquoted_name(resolve_column.name).to_lowercase();
+        let qualifier = resolve_column
+            .table
+            .map(|index| self.lexed.unquoted_name(index).to_lowercase());
         loop {
             let members = || {
                 let members = self.members.iter().enumerate();
                 members.filter(move |(_, member)| member.block == block)
             };
-            let found = match &qualifier {
+            let matching_member = match &qualifier {
                 Some(qualifier) => members().find(|(_, member)| member.name == *qualifier),
                 None => match members().count() {
                     // With a single member, the column must belong to it unless the schema shows
                     // otherwise.
                     1 => members()
                         .next()
-                        .filter(|(at, _)| self.has_column(*at, &name) != Some(false)),
-                    _ => members().find(|(at, _)| self.has_column(*at, &name) == Some(true)),
+                        .filter(|(index, _)| self.has_column(*index, &name) != Some(false)),
+                    _ => members().find(|(index, _)| self.has_column(*index, &name) == Some(true)),
                 },
             };
             // A member with unknown columns may hide the column of an outer block.
-            let may_hide = || members().any(|(at, _)| self.has_column(at, &name).is_none());
-            if found.is_none() && qualifier.is_none() && may_hide() {
+            let may_hide = || members().any(|(index, _)| self.has_column(index, &name).is_none());
+            if matching_member.is_none() && qualifier.is_none() && may_hide() {
                 return None;
             }
-            match (found, self.blocks.get(block)?.parent) {
+            match (matching_member, self.blocks.get(block)?.parent) {
                 (Some((member, _)), _) => return Some((member, name)),
                 (None, Some(parent)) => block = parent,
                 (None, None) => return None,
@@ -269,8 +284,8 @@ impl<'s, 'l> Names<'s, 'l> {
                 )
             }
             MemberKind::Derived { columns, .. } => {
-                let is_it = |column: &Option<String>| column.as_deref() == Some(name);
-                if columns.iter().any(is_it) {
+                let is_same_name = |column: &Option<String>| column.as_deref() == Some(name);
+                if columns.iter().any(is_same_name) {
                     Some(true)
                 } else if columns.iter().any(Option::is_none) {
                     None
@@ -283,21 +298,25 @@ impl<'s, 'l> Names<'s, 'l> {
 
     /// Returns the schema definition of a member's column, following derived tables to the base
     /// table.
-    pub(crate) fn definition(&self, member: usize, name: &str) -> Option<&'s schema::Column> {
+    pub(crate) fn member_column_definition(
+        &self,
+        member: usize,
+        name: &str,
+    ) -> Option<&'s schema::Column> {
         match &self.members[member].kind {
             MemberKind::Table { columns, .. } => {
                 let mut columns = (*columns)?.columns.iter();
                 columns.find(|column| column.name.eq_ignore_ascii_case(name))
             }
             MemberKind::Derived { blocks, columns } => {
-                let at = columns
+                let index = columns
                     .iter()
                     .position(|column| column.as_deref() == Some(name))?;
                 let block = *blocks.first()?;
-                let item = self.blocks[block].select?.items.get(at)?;
+                let item = self.blocks[block].select?.items.get(index)?;
                 let column = item.column()?;
-                let (member, name) = self.column(block, column)?;
-                self.definition(member, &name)
+                let (member, name) = self.resolve_column(block, column)?;
+                self.member_column_definition(member, &name)
             }
         }
     }
@@ -308,8 +327,8 @@ impl<'s, 'l> Names<'s, 'l> {
         block: usize,
         column: &Column,
     ) -> Option<&'s schema::Column> {
-        let (member, name) = self.column(block, column)?;
-        self.definition(member, &name)
+        let (member, name) = self.resolve_column(block, column)?;
+        self.member_column_definition(member, &name)
     }
 
     /// Returns the members of a block's FROM clause, from left to right.
@@ -330,27 +349,30 @@ impl<'s, 'l> Names<'s, 'l> {
         }
     }
 
-    fn variable(&mut self, member: usize, name: &str) -> usize {
-        let is_it = |variable: &Variable| variable.0 == member && variable.1 == name;
-        self.variables.iter().position(is_it).unwrap_or_else(|| {
-            self.variables.push((member, name.to_owned()));
-            self.links.push(Vec::new());
-            self.variables.len() - 1
-        })
+    fn intern_variable(&mut self, member: usize, name: &str) -> usize {
+        let is_same_column = |variable: &Variable| variable.0 == member && variable.1 == name;
+        self.variables
+            .iter()
+            .position(is_same_column)
+            .unwrap_or_else(|| {
+                self.variables.push((member, name.to_owned()));
+                self.links.push(Vec::new());
+                self.variables.len() - 1
+            })
     }
 
     /// Returns two flags per variable: whether it equals `start` in matched rows, and whether it
     /// does in all rows.
-    fn equals(&self, start: usize, is_strong: bool) -> Vec<[bool; 2]> {
+    fn equal_variables(&self, start: usize, is_strong: bool) -> Vec<[bool; 2]> {
         let mut seen = vec![[false; 2]; self.variables.len()];
-        let mut next = vec![(start, is_strong)];
-        while let Some((variable, is_strong)) = next.pop() {
+        let mut pending = vec![(start, is_strong)];
+        while let Some((variable, is_strong)) = pending.pop() {
             if std::mem::replace(&mut seen[variable][usize::from(is_strong)], true) {
                 continue;
             }
             for link in &self.links[variable] {
                 if is_strong || !link.needs_strong {
-                    next.push((link.to, is_strong && !link.weakens));
+                    pending.push((link.to, is_strong && !link.weakens));
                 }
             }
         }
@@ -358,39 +380,41 @@ impl<'s, 'l> Names<'s, 'l> {
     }
 
     /// Returns all constraints on a member's column, including those of linked columns.
-    pub(crate) fn limits(&self, member: usize, column: &str) -> Vec<Limit<'s>> {
-        let is_it = |variable: &Variable| variable.0 == member && variable.1 == column;
-        let Some(wanted) = self.variables.iter().position(is_it) else {
+    pub(crate) fn constraints_on(&self, member: usize, column: &str) -> Vec<Constraint<'s>> {
+        let is_same_column = |variable: &Variable| variable.0 == member && variable.1 == column;
+        let Some(target) = self.variables.iter().position(is_same_column) else {
             return Vec::new();
         };
-        let mut found = Vec::new();
-        for (variable, limit, is_strong) in &self.limits {
-            if *variable == wanted || self.equals(*variable, *is_strong)[wanted] != [false; 2] {
-                found.push(*limit);
+        let mut constraints = Vec::new();
+        for (variable, constraint, is_strong) in &self.constraints {
+            if *variable == target
+                || self.equal_variables(*variable, *is_strong)[target] != [false; 2]
+            {
+                constraints.push(*constraint);
             }
         }
-        found
+        constraints
     }
 
     /// Returns whether two columns are equal in all matched rows.
     pub(crate) fn is_linked(&self, member: (usize, &str), other: (usize, &str)) -> bool {
-        self.equality_of(member, other) != [false; 2]
+        self.equality_flags(member, other) != [false; 2]
     }
 
     /// Returns whether two columns are equal in every row, including the NULL-extended rows of
     /// outer joins.
     pub(crate) fn is_equal(&self, member: (usize, &str), other: (usize, &str)) -> bool {
-        self.equality_of(member, other)[1]
+        self.equality_flags(member, other)[1]
     }
 
-    fn equality_of(&self, member: (usize, &str), other: (usize, &str)) -> [bool; 2] {
+    fn equality_flags(&self, member: (usize, &str), other: (usize, &str)) -> [bool; 2] {
         let find = |(member, name): (usize, &str)| {
-            let is_it = |it: &Variable| it.0 == member && it.1 == name;
-            self.variables.iter().position(is_it)
+            let is_same_column = |variable: &Variable| variable.0 == member && variable.1 == name;
+            self.variables.iter().position(is_same_column)
         };
         match (find(member), find(other)) {
             _ if member == other => [true; 2],
-            (Some(member), Some(other)) => self.equals(member, true)[other],
+            (Some(member), Some(other)) => self.equal_variables(member, true)[other],
             _ => [false; 2],
         }
     }
@@ -399,45 +423,46 @@ impl<'s, 'l> Names<'s, 'l> {
     pub(crate) fn key_columns(&self, member: usize) -> Vec<&'s str> {
         match self.members[member].kind {
             MemberKind::Table {
-                place: TableLocation::Sharded(table),
+                location: TableLocation::Sharded(table),
                 ..
             } => self.rules.tables[table].key_columns(),
             _ => Vec::new(),
         }
     }
 
-    pub(crate) fn sharded(&self) -> impl Iterator<Item = (usize, usize)> {
+    pub(crate) fn sharded_members(&self) -> impl Iterator<Item = (usize, usize)> {
         let members = self.members.iter().enumerate();
-        members.filter_map(|(at, member)| match member.kind {
+        members.filter_map(|(index, member)| match member.kind {
             MemberKind::Table {
-                place: TableLocation::Sharded(table),
+                location: TableLocation::Sharded(table),
                 ..
-            } => Some((at, table)),
+            } => Some((index, table)),
             _ => None,
         })
     }
 }
 
 /// Returns a table's location and columns.
-pub(crate) fn place<'s>(
+pub(crate) fn locate_table<'s>(
     rules: &Rules,
     schema: &'s Schema,
     name: &str,
 ) -> (TableLocation, Option<&'s schema::Table>) {
-    let at = |source: usize, table: &str| schema.table(rules.sources.get(source)?, table);
-    if let Some(table) = rules.table(name) {
+    let table_in_source =
+        |source: usize, table: &str| schema.table(rules.sources.get(source)?, table);
+    if let Some(table) = rules.table_index(name) {
         // The schema of a data source is missing if it has been down since the start.
         let mut nodes = rules.tables[table].nodes.iter();
         return (
             TableLocation::Sharded(table),
-            nodes.find_map(|node| at(node.source, &node.table)),
+            nodes.find_map(|node| table_in_source(node.source, &node.table)),
         );
     }
     let lower = name.to_lowercase();
     if rules.broadcast.contains(&lower) {
         return (
             TableLocation::Broadcast,
-            (0..rules.sources.len()).find_map(|source| at(source, name)),
+            (0..rules.sources.len()).find_map(|source| table_in_source(source, name)),
         );
     }
     let named = rules
@@ -445,17 +470,18 @@ pub(crate) fn place<'s>(
         .iter()
         .find(|pattern| pattern.table.as_ref() == Some(&lower));
     if let Some(source) = named.and_then(|pattern| pattern.source) {
-        return (TableLocation::Single(source), at(source, name));
+        return (TableLocation::Single(source), table_in_source(source, name));
     }
-    let mut found = (0..rules.sources.len()).filter_map(|source| Some((source, at(source, name)?)));
-    match (found.next(), found.next()) {
+    let mut candidates = (0..rules.sources.len())
+        .filter_map(|source| Some((source, table_in_source(source, name)?)));
+    match (candidates.next(), candidates.next()) {
         (None, _) => (TableLocation::Unknown, None),
         (Some((_, table)), Some(_)) => (TableLocation::Several, Some(table)),
         (Some((source, table)), None) => (TableLocation::Single(source), Some(table)),
     }
 }
 
-impl crate::syntax::Item {
+impl crate::syntax::SelectItem {
     /// Returns the column if the select item is a plain column reference.
     pub(crate) fn column(&self) -> Option<&Column> {
         match &self.value {

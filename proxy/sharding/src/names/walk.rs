@@ -1,35 +1,35 @@
 //! Single pass over a statement that resolves table names and collects the conditions on columns.
 
-use super::conditions::Scope;
+use super::conditions::ConditionScope;
 use super::{
-    Block, Common, CommonRead, Link, Member, MemberKind, Mention, Names, Role, SharedColumn,
-    TableLocation,
+    BlockRole, CommonTable, CommonTableRead, EqualityLink, FromMember, MemberKind, NameResolver,
+    QueryBlock, SharedColumn, TableLocation, TableMention,
 };
 use crate::syntax::{
-    Body, Expression, ExpressionKind, Item, ItemValue, JoinKind, Order, Query, Select, Source,
-    Span, TableName,
+    Expression, ExpressionKind, ItemValue, JoinKind, OrderItem, Query, QueryBody, Select,
+    SelectItem, Span, TableName, TableSource,
 };
 
-impl<'s> Names<'s, '_> {
+impl<'s> NameResolver<'s, '_> {
     /// Analyses a query and returns the blocks of its SELECTs.
-    pub(crate) fn query(
+    pub(crate) fn analyze_query(
         &mut self,
         query: &'s Query,
         parent: Option<usize>,
-        role: Role,
+        role: BlockRole,
     ) -> Vec<usize> {
         if let Some(trace) = &mut self.trace {
             trace.queries.push((query, role));
         }
-        let known = self.common.len();
+        let outer_common_count = self.common_tables.len();
         for common in &query.with {
-            let name = self.lexed.name(common.name).to_lowercase();
+            let name = self.lexed.unquoted_name(common.name).to_lowercase();
             let span = Span {
                 from: common.name,
                 to: common.query.span.to + 1,
             };
             if common.recursive {
-                self.common.push(Common {
+                self.common_tables.push(CommonTable {
                     name: name.clone(),
                     span,
                     is_recursive: true,
@@ -38,17 +38,17 @@ impl<'s> Names<'s, '_> {
                     is_read: false,
                 });
             }
-            let blocks = self.query(&common.query, parent, Role::Derived);
+            let blocks = self.analyze_query(&common.query, parent, BlockRole::Derived);
             let columns = if common.columns.is_empty() {
-                self.outputs(&blocks)
+                self.output_columns(&blocks)
             } else {
                 common
                     .columns
                     .iter()
-                    .map(|&at| Some(self.lexed.name(at).to_lowercase()))
+                    .map(|&index| Some(self.lexed.unquoted_name(index).to_lowercase()))
                     .collect()
             };
-            self.common.push(Common {
+            self.common_tables.push(CommonTable {
                 name,
                 span,
                 is_recursive: common.recursive,
@@ -57,61 +57,66 @@ impl<'s> Names<'s, '_> {
                 is_read: false,
             });
         }
-        let bodies = std::iter::once(&query.first).chain(query.others.iter().map(|(_, body)| body));
+        let bodies = std::iter::once(&query.first)
+            .chain(query.further_operands.iter().map(|(_, body)| body));
         let mut blocks = Vec::new();
         for body in bodies {
             match body {
-                Body::Select(select) => blocks.push(self.select(select, query, parent, role)),
-                Body::Query(query) => blocks.extend(self.query(query, parent, role)),
+                QueryBody::Select(select) => {
+                    blocks.push(self.analyze_select(select, query, parent, role))
+                }
+                QueryBody::Query(query) => blocks.extend(self.analyze_query(query, parent, role)),
             }
         }
         if let Some(&first) = blocks.first() {
             self.subqueries.insert(query.span.from, first);
-            self.order(&query.order, first);
+            self.analyze_order(&query.order, first);
             for table in &query.locked {
-                self.qualifier(table.database, table.name, first);
+                self.record_qualifier(table.database, table.name, first);
             }
         }
-        self.common.truncate(known);
+        self.common_tables.truncate(outer_common_count);
         blocks
     }
 
-    fn order(&mut self, order: &'s [Order], block: usize) {
+    fn analyze_order(&mut self, order: &'s [OrderItem], block: usize) {
         for item in order {
-            self.expression(&item.value, block);
+            self.analyze_expression(&item.value, block);
         }
     }
 
-    fn select(
+    fn analyze_select(
         &mut self,
         select: &'s Select,
         query: &'s Query,
         parent: Option<usize>,
-        role: Role,
+        role: BlockRole,
     ) -> usize {
-        let block = self.block(parent, role);
+        let block = self.add_block(parent, role);
         self.blocks[block].select = Some(select);
         self.blocks[block].query = Some(query);
         if let Some(source) = &select.from {
-            self.source(source, block, false);
+            self.analyze_source(source, block, false);
         }
         for item in &select.items {
             match &item.value {
-                ItemValue::All(Some(name)) => self.qualifier(name.database, name.name, block),
+                ItemValue::All(Some(name)) => {
+                    self.record_qualifier(name.database, name.name, block)
+                }
                 ItemValue::All(None) => {}
-                ItemValue::Expression(value) => self.expression(value, block),
+                ItemValue::Expression(value) => self.analyze_expression(value, block),
             }
         }
-        self.condition(select.condition.as_ref(), block);
-        self.order(&select.group, block);
+        self.analyze_where(select.condition.as_ref(), block);
+        self.analyze_order(&select.group, block);
         for value in select.having.iter().chain(&select.window_values) {
-            self.expression(value, block);
+            self.analyze_expression(value, block);
         }
         block
     }
 
-    pub(crate) fn block(&mut self, parent: Option<usize>, role: Role) -> usize {
-        self.blocks.push(Block {
+    pub(crate) fn add_block(&mut self, parent: Option<usize>, role: BlockRole) -> usize {
+        self.blocks.push(QueryBlock {
             parent,
             role,
             select: None,
@@ -121,44 +126,46 @@ impl<'s> Names<'s, '_> {
     }
 
     /// Analyses a WHERE clause.
-    pub(crate) fn condition(&mut self, condition: Option<&'s Expression>, block: usize) {
+    pub(crate) fn analyze_where(&mut self, condition: Option<&'s Expression>, block: usize) {
         if let Some(condition) = condition {
-            self.filter(condition, block, Scope::All);
+            self.analyze_filter(condition, block, ConditionScope::All);
         }
     }
 
-    fn filter(&mut self, condition: &'s Expression, block: usize, scope: Scope) {
-        self.expression(condition, block);
-        self.record_test(condition);
-        self.restrict(condition, block, scope);
+    fn analyze_filter(&mut self, condition: &'s Expression, block: usize, scope: ConditionScope) {
+        self.analyze_expression(condition, block);
+        self.record_boolean_use(condition);
+        self.record_constraints(condition, block, scope);
         if let Some(trace) = &mut self.trace {
             trace.conditions.push((block, condition, scope));
         }
     }
 
     /// Returns the column names of a derived table.
-    fn outputs(&self, blocks: &[usize]) -> Vec<Option<String>> {
+    fn output_columns(&self, blocks: &[usize]) -> Vec<Option<String>> {
         let Some(select) = blocks.first().and_then(|&block| self.blocks[block].select) else {
             return vec![None];
         };
-        let name = |item: &Item| {
-            let at = item
+        let name = |item: &SelectItem| {
+            let index = item
                 .alias
                 .or_else(|| item.column().map(|column| column.name));
-            at.map(|at| self.lexed.name(at).to_lowercase())
+            index.map(|index| self.lexed.unquoted_name(index).to_lowercase())
         };
         select.items.iter().map(name).collect()
     }
 
     /// Analyses the tables of a FROM clause.
-    pub(crate) fn source(&mut self, source: &'s Source, block: usize, nullable: bool) {
+    pub(crate) fn analyze_source(&mut self, source: &'s TableSource, block: usize, nullable: bool) {
         match source {
-            Source::Nothing => {}
-            Source::Table { name, alias } => self.table(*name, *alias, block, nullable),
-            Source::JsonTable { document, alias } => {
-                self.expression(document, block);
-                let name = alias.map(|at| self.lexed.name(at).to_lowercase());
-                self.derived(
+            TableSource::Nothing => {}
+            TableSource::Table { name, alias } => {
+                self.add_table_member(*name, *alias, block, nullable)
+            }
+            TableSource::JsonTable { document, alias } => {
+                self.analyze_expression(document, block);
+                let name = alias.map(|index| self.lexed.unquoted_name(index).to_lowercase());
+                self.add_derived_member(
                     name.unwrap_or_default(),
                     Vec::new(),
                     vec![None],
@@ -167,7 +174,7 @@ impl<'s> Names<'s, '_> {
                     false,
                 );
             }
-            Source::Derived {
+            TableSource::Derived {
                 query,
                 alias,
                 columns,
@@ -176,20 +183,20 @@ impl<'s> Names<'s, '_> {
                 // Only a LATERAL table can refer to other tables of the same FROM clause. It is evaluated for
                 // each of their rows, like a subquery in an expression.
                 let blocks = if *is_lateral {
-                    self.query(query, Some(block), Role::Expression)
+                    self.analyze_query(query, Some(block), BlockRole::Expression)
                 } else {
-                    self.query(query, self.blocks[block].parent, Role::Derived)
+                    self.analyze_query(query, self.blocks[block].parent, BlockRole::Derived)
                 };
                 let names = if columns.is_empty() {
-                    self.outputs(&blocks)
+                    self.output_columns(&blocks)
                 } else {
                     columns
                         .iter()
-                        .map(|&at| Some(self.lexed.name(at).to_lowercase()))
+                        .map(|&index| Some(self.lexed.unquoted_name(index).to_lowercase()))
                         .collect()
                 };
-                let name = alias.map(|at| self.lexed.name(at).to_lowercase());
-                self.derived(
+                let name = alias.map(|index| self.lexed.unquoted_name(index).to_lowercase());
+                self.add_derived_member(
                     name.unwrap_or_default(),
                     blocks,
                     names,
@@ -198,33 +205,33 @@ impl<'s> Names<'s, '_> {
                     !is_lateral,
                 );
             }
-            Source::Join(join) => {
+            TableSource::Join(join) => {
                 let (left, right) = match join.kind {
                     JoinKind::Inner => (nullable, nullable),
                     JoinKind::Left => (nullable, true),
                     JoinKind::Right => (true, nullable),
                 };
                 let first = self.members.len();
-                self.source(&join.left, block, left);
+                self.analyze_source(&join.left, block, left);
                 let middle = self.members.len();
-                self.source(&join.right, block, right);
+                self.analyze_source(&join.right, block, right);
                 let last = self.members.len();
                 let scope = match join.kind {
-                    JoinKind::Inner if nullable => Scope::Matched(first, last),
-                    JoinKind::Inner => Scope::All,
-                    JoinKind::Left => Scope::Matched(middle, last),
-                    JoinKind::Right => Scope::Matched(first, middle),
+                    JoinKind::Inner if nullable => ConditionScope::Matched(first, last),
+                    JoinKind::Inner => ConditionScope::All,
+                    JoinKind::Left => ConditionScope::Matched(middle, last),
+                    JoinKind::Right => ConditionScope::Matched(first, middle),
                 };
                 if let Some(on) = &join.on {
-                    self.filter(on, block, scope);
+                    self.analyze_filter(on, block, scope);
                 }
                 let mut shared: Vec<String> = join
                     .using
                     .iter()
-                    .map(|&at| self.lexed.name(at).to_lowercase())
+                    .map(|&index| self.lexed.unquoted_name(index).to_lowercase())
                     .collect();
                 if join.natural {
-                    shared = self.shared_columns(first, middle, last);
+                    shared = self.natural_join_columns(first, middle, last);
                 }
                 for name in shared {
                     let find_in = |names: &Self, from: usize, to: usize| {
@@ -236,7 +243,7 @@ impl<'s> Names<'s, '_> {
                     if let (Some(left), Some(right)) =
                         (find_in(self, first, middle), find_in(self, middle, last))
                     {
-                        self.link((left, &name), (right, &name), scope);
+                        self.link_columns((left, &name), (right, &name), scope);
 
                         // After an earlier RIGHT JOIN, the name may denote another member's column.
                         let is_certain = |member: usize, end: usize| {
@@ -260,7 +267,7 @@ impl<'s> Names<'s, '_> {
     }
 
     /// Returns the columns common to both sides of a NATURAL JOIN.
-    fn shared_columns(&self, first: usize, middle: usize, last: usize) -> Vec<String> {
+    fn natural_join_columns(&self, first: usize, middle: usize, last: usize) -> Vec<String> {
         let columns = |member: usize| match &self.members[member].kind {
             MemberKind::Table {
                 columns: Some(table),
@@ -278,38 +285,46 @@ impl<'s> Names<'s, '_> {
         shared
     }
 
-    fn table(&mut self, name: TableName, alias: Option<usize>, block: usize, nullable: bool) {
-        let own = self.lexed.name(name.name).to_lowercase();
-        let visible = alias.map(|at| self.lexed.name(at).to_lowercase());
-        let mut common = self.common.iter_mut().rev();
-        if let Some(common) = common.find(|common| name.database.is_none() && common.name == own) {
+    fn add_table_member(
+        &mut self,
+        name: TableName,
+        alias: Option<usize>,
+        block: usize,
+        nullable: bool,
+    ) {
+        let table_name = self.lexed.unquoted_name(name.name).to_lowercase();
+        let alias_name = alias.map(|index| self.lexed.unquoted_name(index).to_lowercase());
+        let mut common = self.common_tables.iter_mut().rev();
+        if let Some(common) =
+            common.find(|common| name.database.is_none() && common.name == table_name)
+        {
             if std::mem::replace(&mut common.is_read, true) {
-                self.repeated = Some(own.clone());
+                self.repeated_common_table = Some(table_name.clone());
             }
             if let Some(trace) = &mut self.trace {
-                trace.common_reads.push(CommonRead {
+                trace.common_reads.push(CommonTableRead {
                     at: name.name,
                     has_alias: alias.is_some(),
                     definition: common.span,
                     is_recursive: common.is_recursive,
                 });
             }
-            let Common {
+            let CommonTable {
                 blocks, columns, ..
             } = common.clone();
-            let name = visible.unwrap_or(own);
-            return self.derived(name, blocks, columns, block, nullable, false);
+            let name = alias_name.unwrap_or(table_name);
+            return self.add_derived_member(name, blocks, columns, block, nullable, false);
         }
-        let (place, columns) = self.place(name);
-        self.mentions.push(Mention {
+        let (place, columns) = self.table_location(name);
+        self.mentions.push(TableMention {
             name,
             member: self.members.len(),
         });
-        self.members.push(Member {
+        self.members.push(FromMember {
             block,
-            name: visible.unwrap_or(own),
+            name: alias_name.unwrap_or(table_name),
             kind: MemberKind::Table {
-                place,
+                location: place,
                 columns,
                 has_alias: alias.is_some(),
                 name,
@@ -318,17 +333,17 @@ impl<'s> Names<'s, '_> {
         });
     }
 
-    fn derived(
+    fn add_derived_member(
         &mut self,
         name: String,
         blocks: Vec<usize>,
         columns: Vec<Option<String>>,
         block: usize,
         nullable: bool,
-        is_own: bool,
+        is_only_reader: bool,
     ) {
         let member = self.members.len();
-        self.members.push(Member {
+        self.members.push(FromMember {
             block,
             name,
             kind: MemberKind::Derived {
@@ -346,30 +361,35 @@ impl<'s> Names<'s, '_> {
         };
         // An outer condition can be pushed down only if the rows have no other reader, it removes
         // whole groups, and no LIMIT or window depends on row positions.
-        let may_enter = is_own
+        let may_push_down = is_only_reader
             && query.limit.is_none()
             && !select.has_windows(query)
-            && !select.is_one_row(self.lexed);
+            && !select.aggregates_to_one_row(self.lexed);
         for (item, name) in select.items.iter().zip(&columns) {
-            let found = item.column().and_then(|column| self.column(inner, column));
-            let (Some((source, column)), Some(name)) = (found, name) else {
+            let resolved = item
+                .column()
+                .and_then(|column| self.resolve_column(inner, column));
+            let (Some((source, column)), Some(name)) = (resolved, name) else {
                 continue;
             };
             let is_grouped = select.group.is_empty()
                 || select.group.iter().any(|group| match &group.value.kind {
                     ExpressionKind::Column(group) => {
-                        self.column(inner, group) == Some((source, column.clone()))
+                        self.resolve_column(inner, group) == Some((source, column.clone()))
                     }
                     _ => false,
                 });
-            let (outer, inner) = (self.variable(member, name), self.variable(source, &column));
-            self.links[inner].push(Link {
+            let (outer, inner) = (
+                self.intern_variable(member, name),
+                self.intern_variable(source, &column),
+            );
+            self.links[inner].push(EqualityLink {
                 to: outer,
                 weakens: nullable,
                 needs_strong: false,
             });
-            if may_enter && is_grouped {
-                self.links[outer].push(Link {
+            if may_push_down && is_grouped {
+                self.links[outer].push(EqualityLink {
                     to: inner,
                     weakens: true,
                     needs_strong: false,
@@ -379,7 +399,7 @@ impl<'s> Names<'s, '_> {
     }
 
     /// Analyses the names and subqueries in an expression.
-    pub(crate) fn expression(&mut self, expression: &'s Expression, block: usize) {
+    pub(crate) fn analyze_expression(&mut self, expression: &'s Expression, block: usize) {
         self.record_search(expression, block);
         match &expression.kind {
             ExpressionKind::Column(column) => {
@@ -387,31 +407,36 @@ impl<'s> Names<'s, '_> {
                     trace.columns.push((block, column));
                 }
                 if let Some(table) = column.table {
-                    self.qualifier(column.database, table, block);
+                    self.record_qualifier(column.database, table, block);
                 }
             }
             ExpressionKind::Query(query)
             | ExpressionKind::Exists(query)
             | ExpressionKind::InQuery(_, query) => {
-                self.query(query, Some(block), Role::Expression);
+                self.analyze_query(query, Some(block), BlockRole::Expression);
             }
             _ => {}
         }
         for child in expression.children() {
-            self.expression(child, block);
+            self.analyze_expression(child, block);
         }
     }
 
     /// Records the qualifier of `table.column` for rewriting to the physical name, unless it is an
     /// alias.
-    pub(crate) fn qualifier(&mut self, database: Option<usize>, table: usize, mut block: usize) {
-        let name = self.lexed.name(table).to_lowercase();
+    pub(crate) fn record_qualifier(
+        &mut self,
+        database: Option<usize>,
+        table: usize,
+        mut block: usize,
+    ) {
+        let name = self.lexed.unquoted_name(table).to_lowercase();
         loop {
-            let found = self
+            let position = self
                 .members
                 .iter()
-                .position(|it| it.block == block && it.name == name);
-            if let Some(member) = found {
+                .position(|member| member.block == block && member.name == name);
+            if let Some(member) = position {
                 if let MemberKind::Table {
                     has_alias: false, ..
                 } = self.members[member].kind
@@ -420,7 +445,7 @@ impl<'s> Names<'s, '_> {
                         database,
                         name: table,
                     };
-                    self.mentions.push(Mention { name, member });
+                    self.mentions.push(TableMention { name, member });
                 }
                 return;
             }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::Rejection;
-use crate::lexer::{Kind, Lexed};
+use crate::lexer::{Lexed, TokenKind};
 use crate::syntax::{self, Statement};
 
 /// Maximum number of tokens of a cached statement. Longer ones are typically multi-row INSERTs that
@@ -13,24 +13,24 @@ const TOKENS_MAX: usize = 2000;
 /// Estimated memory per token of a parsed statement, in bytes.
 const TOKEN_BYTES: usize = 150;
 
-type Parsed = HashMap<Box<[u8]>, Arc<Statement>>;
+type StatementMap = HashMap<Box<[u8]>, Arc<Statement>>;
 
 /// A two-generation cache. Entries that were not used while the young generation filled up are
 /// evicted.
 #[derive(Debug)]
-pub(crate) struct Cache {
+pub(crate) struct StatementCache {
     bytes_max: usize,
     generations: Mutex<Generations>,
 }
 
 #[derive(Debug, Default)]
 struct Generations {
-    young: Parsed,
-    old: Parsed,
+    young: StatementMap,
+    old: StatementMap,
     young_bytes: usize,
 }
 
-impl Cache {
+impl StatementCache {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {
             bytes_max,
@@ -40,13 +40,13 @@ impl Cache {
 
     pub(crate) fn parse(&self, lexed: &Lexed<'_>) -> Result<Arc<Statement>, Rejection> {
         if lexed.tokens.len() > TOKENS_MAX || self.bytes_max == 0 {
-            return syntax::parse(lexed).map(Arc::new);
+            return syntax::parse_statement(lexed).map(Arc::new);
         }
         let key = fingerprint(lexed);
         if let Some(statement) = self.find(&key) {
             return Ok(statement);
         }
-        let statement = Arc::new(syntax::parse(lexed)?);
+        let statement = Arc::new(syntax::parse_statement(lexed)?);
         let mut generations = self
             .generations
             .lock()
@@ -93,10 +93,13 @@ impl Generations {
 /// depends on nothing else.
 fn fingerprint(lexed: &Lexed<'_>) -> Vec<u8> {
     let mut key = Vec::with_capacity(lexed.end + lexed.tokens.len());
-    for (at, token) in lexed.tokens.iter().enumerate() {
+    for (index, token) in lexed.tokens.iter().enumerate() {
         key.push(token.kind as u8);
-        if matches!(token.kind, Kind::Word | Kind::Name | Kind::Sign) {
-            key.extend(lexed.text(at));
+        if matches!(
+            token.kind,
+            TokenKind::Word | TokenKind::Name | TokenKind::Sign
+        ) {
+            key.extend(lexed.text(index));
             key.push(0);
         }
     }
@@ -109,8 +112,8 @@ mod tests {
     use crate::Context;
 
     #[test]
-    fn literals_are_not_told_apart_and_memory_is_bounded() {
-        let cache = Cache::new(100_000);
+    fn cache_ignores_literal_values_and_bounds_its_memory() {
+        let cache = StatementCache::new(100_000);
         let context = Context::default();
         let parse = |sql: &str| {
             let lexed = Lexed::read(sql.as_bytes(), &context).unwrap();
@@ -127,7 +130,7 @@ mod tests {
             parse(&format!("SELECT a{number} FROM t"));
         }
         let generations = cache.generations.lock().unwrap();
-        let bytes = |parsed: &Parsed| {
+        let bytes = |parsed: &StatementMap| {
             parsed
                 .keys()
                 .map(|key| key.len() + 4 * TOKEN_BYTES)

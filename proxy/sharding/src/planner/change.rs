@@ -2,65 +2,71 @@
 
 use std::sync::Arc;
 
-use super::place::Placement;
-use super::{Request, select};
-use crate::constant::{Literal, written};
-use crate::names::{Limit, MemberKind, Names, Role, TableLocation};
-use crate::rewrite::{Bit, Edit, Rewriter, Written, identifier, table_edits};
-use crate::route::Route;
-use crate::schema::{Class, RANDOM_FUNCTIONS};
-use crate::syntax::{Column, Delete, Expression, ExpressionKind, Filter, Update};
+use super::shard_selection::Placement;
+use super::{PlanRequest, select};
+use crate::constant::{Literal, stored_key};
+use crate::names::{BlockRole, Constraint, MemberKind, NameResolver, TableLocation};
+use crate::rewrite::{Edit, EditPart, Rewriter, Written, quote_identifier, table_edits};
+use crate::route::TableRouter;
+use crate::schema::{RANDOM_FUNCTIONS, TypeClass};
+use crate::syntax::{Column, Delete, Expression, ExpressionKind, RowFilter, Update};
 use crate::{Access, Guard, Merge, Part, Plan, Rejection};
 
-fn refuse<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Rejection> {
+fn reject<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Rejection> {
     Err(Rejection::unsupported(reason, remedy))
 }
 
-impl<'s> Names<'s, '_> {
-    pub(crate) fn assignments(&mut self, all: &'s [(Column, Expression)], block: usize) {
-        for (column, value) in all {
+impl<'s> NameResolver<'s, '_> {
+    pub(crate) fn analyze_assignments(
+        &mut self,
+        assignments: &'s [(Column, Expression)],
+        block: usize,
+    ) {
+        for (column, value) in assignments {
             if let Some(table) = column.table {
-                self.qualifier(column.database, table, block);
+                self.record_qualifier(column.database, table, block);
             }
-            self.expression(value, block);
+            self.analyze_expression(value, block);
         }
     }
 
-    pub(crate) fn selection(&mut self, filter: &'s Filter, block: usize) {
-        self.condition(filter.condition.as_ref(), block);
+    pub(crate) fn analyze_selection(&mut self, filter: &'s RowFilter, block: usize) {
+        self.analyze_where(filter.condition.as_ref(), block);
         for order in &filter.order {
-            self.expression(&order.value, block);
+            self.analyze_expression(&order.value, block);
         }
     }
 }
 
-impl<'s> Request<'s> {
-    pub(super) fn update(&self, update: &'s Update) -> Result<Plan, Rejection> {
-        let mut names = self.names();
-        let block = names.block(None, Role::Top);
-        names.source(&update.source, block, false);
-        names.assignments(&update.set, block);
-        names.selection(&update.filter, block);
+impl<'s> PlanRequest<'s> {
+    pub(super) fn plan_update(&self, update: &'s Update) -> Result<Plan, Rejection> {
+        let mut names = self.name_resolver();
+        let block = names.add_block(None, BlockRole::Top);
+        names.analyze_source(&update.source, block, false);
+        names.analyze_assignments(&update.set, block);
+        names.analyze_selection(&update.filter, block);
         let mut targets = Vec::new();
         for (column, _) in &update.set {
-            match names.column(block, column) {
+            match names.resolve_column(block, column) {
                 Some((member, _)) => targets.push(member),
                 None => {
-                    return refuse(
+                    return reject(
                         "cannot determine the table of a column in SET",
                         "Qualify it as table.column",
                     );
                 }
             }
         }
-        if let Some(plan) = self.broadcast(&names, &targets, &update.filter)? {
+        if let Some(plan) = self.plan_broadcast_change(&names, &targets, &update.filter)? {
             return Ok(plan);
         }
-        let placement = self.place(&names)?;
-        self.check(&names, &placement, &targets, &update.filter)?;
+        let placement = self.select_shards(&names)?;
+        self.check_multi_shard_change(&names, &placement, &targets, &update.filter)?;
         let mut unproven = Vec::new();
         for assignment @ (column, value) in &update.set {
-            if let Err(rejection) = self.check_stays(&names, &placement, block, column, value) {
+            if let Err(rejection) =
+                self.check_row_stays_in_shard(&names, &placement, block, column, value)
+            {
                 if update.filter.condition.is_none()
                     || !self.is_comparable(&names, block, assignment)
                 {
@@ -78,60 +84,63 @@ impl<'s> Request<'s> {
                     .into_iter()
                     .map(|(assignment, _)| assignment)
                     .collect();
-                self.guarded(&names, &placement, (update, condition), &keys, rejection)
+                self.plan_guarded_update(&names, &placement, (update, condition), &keys, rejection)
             }
-            _ => self.change(&names, placement, Vec::new(), false),
+            _ => self.plan_change(&names, placement, Vec::new(), false),
         }
     }
 
     /// Returns whether comparing a shard key with its new value shows that the assignment keeps it.
     fn is_comparable(
         &self,
-        names: &Names<'s, '_>,
+        names: &NameResolver<'s, '_>,
         block: usize,
         (column, value): &(Column, Expression),
     ) -> bool {
         let definition = names
-            .column(block, column)
-            .and_then(|(member, name)| names.definition(member, &name));
-        let (Some(definition), Some(literal)) = (definition, self.constants().known(value)) else {
+            .resolve_column(block, column)
+            .and_then(|(member, name)| names.member_column_definition(member, &name));
+        let (Some(definition), Some(literal)) = (definition, self.constants().known_value(value))
+        else {
             return false;
         };
         // The number 7 equals the string '07', which belongs to another shard than '7'.
-        let is_converted = matches!(definition.class, Class::Text { .. } | Class::Binary)
+        let is_converted = matches!(definition.class, TypeClass::Text { .. } | TypeClass::Binary)
             && !matches!(literal, Literal::Text(_));
-        !is_converted && written(&literal, Some(definition), false).is_ok()
+        !is_converted && stored_key(&literal, Some(definition), false).is_ok()
     }
 
     /// Plans an UPDATE that assigns shard keys, as an ORM does when it saves a whole row. A locking read
     /// verifies that all matching rows already have these values.
-    fn guarded(
+    fn plan_guarded_update(
         &self,
-        names: &Names<'s, '_>,
+        names: &NameResolver<'s, '_>,
         placement: &Placement,
         (update, condition): (&Update, &Expression),
         keys: &[&(Column, Expression)],
         rejection: Rejection,
     ) -> Result<Plan, Rejection> {
         let lexed = self.lexed;
-        let range = lexed.bytes(condition.span.from, condition.span.to);
-        let comparisons = |before: &str| {
-            let mut bits = vec![Bit::Text(before.to_owned())];
+        let range = lexed.byte_range(condition.span.from, condition.span.to);
+        let comparisons = |prefix: &str| {
+            let mut bits = vec![EditPart::Text(prefix.to_owned())];
             for (column, value) in keys {
                 let first = column.database.or(column.table).unwrap_or(column.name);
-                bits.push(Bit::Copy(lexed.bytes(first, column.name + 1)));
-                bits.push(Bit::Text(" <=> (".to_owned()));
-                bits.push(Bit::Copy(lexed.bytes(value.span.from, value.span.to)));
-                bits.push(Bit::Text(") AND ".to_owned()));
+                bits.push(EditPart::Copy(lexed.byte_range(first, column.name + 1)));
+                bits.push(EditPart::Text(" <=> (".to_owned()));
+                bits.push(EditPart::Copy(
+                    lexed.byte_range(value.span.from, value.span.to),
+                ));
+                bits.push(EditPart::Text(") AND ".to_owned()));
             }
             bits.pop();
-            bits.push(Bit::Text("))".to_owned()));
+            bits.push(EditPart::Text("))".to_owned()));
             // Session values are part of the table edits, so that the copies also have them.
             let edits = vec![
                 Edit::replace(range.start..range.start, "("),
                 Edit {
                     range: range.end..range.end,
-                    with: bits,
+                    replacement: bits,
                 },
             ];
             Ok::<_, Rejection>(Rewriter::new(
@@ -144,19 +153,19 @@ impl<'s> Request<'s> {
         let (unchanged, changed) = (comparisons(") AND (")?, comparisons(") AND NOT (")?);
         let (mut parts, mut reads) = (Vec::new(), Vec::new());
         for shard in &placement.parts {
-            let name = |member: usize| shard.table(self, names, member);
-            parts.push(self.part(shard.source, unchanged.write(0..lexed.end, &name)));
+            let name = |member: usize| shard.physical_table(self, names, member);
+            parts.push(self.new_part(shard.source, unchanged.write(0..lexed.end, &name)));
             let mut read = Written::default();
             read.push("SELECT 1 FROM ");
             changed.write_range(
-                lexed.bytes(update.source_span.from, update.source_span.to),
+                lexed.byte_range(update.source_span.from, update.source_span.to),
                 &name,
                 &mut read,
             );
             read.push(" WHERE ");
             changed.write_range(range.clone(), &name, &mut read);
             read.push(" LIMIT 1 FOR UPDATE");
-            reads.push(self.part(shard.source, read));
+            reads.push(self.new_part(shard.source, read));
         }
         let guard = Some(Box::new(Guard {
             parts: reads,
@@ -164,55 +173,55 @@ impl<'s> Request<'s> {
         }));
         Ok(Plan {
             guard,
-            ..self.run(parts, Merge::Sum, Access::Write)
+            ..self.plan_from_parts(parts, Merge::Sum, Access::Write)
         })
     }
 
-    pub(super) fn delete(&self, delete: &'s Delete) -> Result<Plan, Rejection> {
-        let mut names = self.names();
-        let block = names.block(None, Role::Top);
-        names.source(&delete.source, block, false);
+    pub(super) fn plan_delete(&self, delete: &'s Delete) -> Result<Plan, Rejection> {
+        let mut names = self.name_resolver();
+        let block = names.add_block(None, BlockRole::Top);
+        names.analyze_source(&delete.source, block, false);
         let mut targets = Vec::new();
         for name in &delete.targets {
-            names.qualifier(name.database, name.name, block);
-            let wanted = self.lexed.name(name.name).to_lowercase();
+            names.record_qualifier(name.database, name.name, block);
+            let target_name = self.lexed.unquoted_name(name.name).to_lowercase();
             match names
                 .members
                 .iter()
-                .position(|member| member.name == wanted)
+                .position(|member| member.name == target_name)
             {
                 Some(member) => targets.push(member),
-                None => return refuse(format!("{wanted} is not a table of the DELETE"), ""),
+                None => return reject(format!("{target_name} is not a table of the DELETE"), ""),
             }
         }
         if targets.is_empty() {
             targets.push(0);
         }
-        names.selection(&delete.filter, block);
+        names.analyze_selection(&delete.filter, block);
         for value in delete.returning.iter().flatten() {
-            names.expression(value, block);
+            names.analyze_expression(value, block);
         }
-        if let Some(plan) = self.broadcast(&names, &targets, &delete.filter)? {
+        if let Some(plan) = self.plan_broadcast_change(&names, &targets, &delete.filter)? {
             return Ok(plan);
         }
-        let placement = self.place(&names)?;
+        let placement = self.select_shards(&names)?;
 
-        self.check(&names, &placement, &targets, &delete.filter)?;
-        self.change(&names, placement, Vec::new(), delete.returning.is_some())
+        self.check_multi_shard_change(&names, &placement, &targets, &delete.filter)?;
+        self.plan_change(&names, placement, Vec::new(), delete.returning.is_some())
     }
 
     /// Plans a change whose target is a broadcast table. Returns `None` for other targets.
-    fn broadcast(
+    fn plan_broadcast_change(
         &self,
-        names: &Names<'s, '_>,
+        names: &NameResolver<'s, '_>,
         targets: &[usize],
-        filter: &Filter,
+        filter: &RowFilter,
     ) -> Result<Option<Plan>, Rejection> {
         let is_broadcast = |member: usize| {
             matches!(
                 names.members[member].kind,
                 MemberKind::Table {
-                    place: TableLocation::Broadcast,
+                    location: TableLocation::Broadcast,
                     ..
                 }
             )
@@ -221,16 +230,16 @@ impl<'s> Request<'s> {
             return Ok(None);
         }
 
-        let edits = Vec::from_iter(self.total_order(names, filter)?);
-        self.change_everywhere(names, edits, false).map(Some)
+        let edits = Vec::from_iter(self.total_order_edit(names, filter)?);
+        self.plan_for_all_sources(names, edits, false).map(Some)
     }
 
     /// Returns the edit that adds the primary key to the order of a change with LIMIT, so that it
     /// selects the same rows in each copy of a broadcast table.
-    fn total_order(
+    fn total_order_edit(
         &self,
-        names: &Names<'s, '_>,
-        filter: &Filter,
+        names: &NameResolver<'s, '_>,
+        filter: &RowFilter,
     ) -> Result<Option<Edit>, Rejection> {
         if filter.limit.is_none() || self.rules.sources.len() == 1 {
             return Ok(None);
@@ -243,19 +252,25 @@ impl<'s> Request<'s> {
             _ => Vec::new(),
         };
         if key.is_empty() {
-            return refuse(
+            return reject(
                 "LIMIT may select different rows in each data source",
                 "Give the table a primary key",
             );
         }
 
-        let columns: Vec<String> = key.iter().map(|column| identifier(&column.name)).collect();
+        let columns: Vec<String> = key
+            .iter()
+            .map(|column| quote_identifier(&column.name))
+            .collect();
         let separator = if filter.order.is_empty() {
             " ORDER BY"
         } else {
             ","
         };
-        let start = self.lexed.bytes(filter.span.to - 2, filter.span.to).start;
+        let start = self
+            .lexed
+            .byte_range(filter.span.to - 2, filter.span.to)
+            .start;
         Ok(Some(Edit::replace(
             start..start,
             format!("{separator} {} ", columns.join(", ")),
@@ -263,20 +278,20 @@ impl<'s> Request<'s> {
     }
 
     /// Plans a statement on broadcast tables for every data source.
-    pub(super) fn change_everywhere(
+    pub(super) fn plan_for_all_sources(
         &self,
-        names: &Names<'s, '_>,
+        names: &NameResolver<'s, '_>,
         mut edits: Vec<Edit>,
         generates_keys: bool,
     ) -> Result<Plan, Rejection> {
-        let other = names.members.iter().find(|member| {
-            matches!(&member.kind, MemberKind::Table { place, .. } if *place != TableLocation::Broadcast)
+        let non_broadcast = names.members.iter().find(|member| {
+            matches!(&member.kind, MemberKind::Table { location: place, .. } if *place != TableLocation::Broadcast)
         });
-        if let Some(other) = other.filter(|_| self.rules.sources.len() > 1) {
-            return refuse(
+        if let Some(non_broadcast) = non_broadcast.filter(|_| self.rules.sources.len() > 1) {
+            return reject(
                 format!(
                     "a change of a broadcast table cannot read {}, which is not a broadcast table",
-                    other.name
+                    non_broadcast.name
                 ),
                 "Read the values in a separate statement",
             );
@@ -284,13 +299,16 @@ impl<'s> Request<'s> {
 
         edits.extend(self.session_edits()?);
         let calls = (0..self.lexed.tokens.len())
-            .filter(|&at| self.rules.sources.len() > 1 && self.lexed.is(at + 1, "("));
-        for at in calls {
-            if self.lexed.is(at, "SYSDATE") {
+            .filter(|&index| self.rules.sources.len() > 1 && self.lexed.token_is(index + 1, "("));
+        for index in calls {
+            if self.lexed.token_is(index, "SYSDATE") {
                 // Unlike SYSDATE(), NOW() returns the timestamp that all copies share.
-                edits.push(Edit::replace(self.lexed.bytes(at, at + 1), "NOW"));
-            } else if self.lexed.is_any(at, &RANDOM_FUNCTIONS) {
-                return refuse(
+                edits.push(Edit::replace(
+                    self.lexed.byte_range(index, index + 1),
+                    "NOW",
+                ));
+            } else if self.lexed.token_is_any(index, &RANDOM_FUNCTIONS) {
+                return reject(
                     "a non-deterministic function would write a different value to each data source",
                     "Generate the value in the application",
                 );
@@ -299,45 +317,47 @@ impl<'s> Request<'s> {
 
         let rewriter = Rewriter::new(self.lexed, table_edits(names), edits);
         let parts = (0..self.rules.sources.len())
-            .map(|source| self.part(source, rewriter.write(0..self.lexed.end, &|_| None)));
+            .map(|source| self.new_part(source, rewriter.write(0..self.lexed.end, &|_| None)));
         let parts: Vec<Part> = parts.collect();
-        Ok(self.run(parts, Merge::Copies { generates_keys }, Access::Write))
+        Ok(self.plan_from_parts(parts, Merge::Copies { generates_keys }, Access::Write))
     }
 
     /// Verifies that a change can safely run on several shards.
-    fn check(
+    fn check_multi_shard_change(
         &self,
-        names: &Names<'_, '_>,
+        names: &NameResolver<'_, '_>,
         placement: &Placement,
         targets: &[usize],
-        filter: &Filter,
+        filter: &RowFilter,
     ) -> Result<(), Rejection> {
         if placement.parts.len() < 2 {
             return Ok(());
         }
-        select::closed(names)?;
+        select::check_derived_tables(names)?;
         if self.effects.sets_variables {
-            return refuse(
+            return reject(
                 "each shard would assign its own value to a user variable",
                 "Add a condition on the shard key, or compute the values in the application",
             );
         }
         // `Planner::write_step` plans such a statement in two steps.
         if filter.limit.is_some() {
-            return refuse(
+            return reject(
                 "LIMIT cannot be divided among the shards of this UPDATE or DELETE",
                 "Select the rows by their key, or add a condition on the shard key",
             );
         }
-        let is_divided = |member: usize| match &names.members[member].kind {
-            MemberKind::Table { place, .. } => place.is_sharded(),
+        let is_sharded = |member: usize| match &names.members[member].kind {
+            MemberKind::Table {
+                location: place, ..
+            } => place.is_sharded(),
             MemberKind::Derived { .. } => false,
         };
         let has_root = placement.root.is_some_and(|root| targets.contains(&root));
-        if targets.iter().all(|&member| is_divided(member)) && (has_root || targets.len() == 1) {
+        if targets.iter().all(|&member| is_sharded(member)) && (has_root || targets.len() == 1) {
             Ok(())
         } else {
-            refuse(
+            reject(
                 "a table that is not sharded would be changed once for each shard",
                 "Change it in a separate statement",
             )
@@ -345,19 +365,19 @@ impl<'s> Request<'s> {
     }
 
     /// Verifies that an assignment to a shard key keeps the row in its shard.
-    fn check_stays(
+    fn check_row_stays_in_shard(
         &self,
-        names: &Names<'s, '_>,
+        names: &NameResolver<'s, '_>,
         placement: &Placement,
         block: usize,
         column: &Column,
         value: &'s Expression,
     ) -> Result<(), Rejection> {
-        let Some((member, name)) = names.column(block, column) else {
+        let Some((member, name)) = names.resolve_column(block, column) else {
             return Ok(());
         };
         let MemberKind::Table {
-            place: TableLocation::Sharded(table),
+            location: TableLocation::Sharded(table),
             ..
         } = names.members[member].kind
         else {
@@ -365,36 +385,38 @@ impl<'s> Request<'s> {
         };
         let table = &self.rules.tables[table];
         let is_key = table.key_columns().contains(&&*name);
-        let is_same = matches!(&value.kind, ExpressionKind::Column(other) if names.column(block, other) == Some((member, name.clone())));
+        let is_same = matches!(&value.kind, ExpressionKind::Column(other) if names.resolve_column(block, other) == Some((member, name.clone())));
         if !is_key || is_same || table.nodes.len() == 1 {
             return Ok(());
         }
-        let column = |name: &str| names.definition(member, name);
-        let route = Route {
+        let column = |name: &str| names.member_column_definition(member, name);
+        let route = TableRouter {
             table,
             hint: self.hint,
             constants: self.constants(),
             column: &column,
         };
-        let found = route.nodes(&|key| {
+        let selected = route.matching_nodes(&|key| {
             if key == name {
-                vec![Limit::Values(std::slice::from_ref(value))]
+                vec![Constraint::Values(std::slice::from_ref(value))]
             } else {
-                names.limits(member, key)
+                names.constraints_on(member, key)
             }
         });
-        let nodes: Vec<usize> = (0..found.len()).filter(|&at| found[at]).collect();
-        let stays = match (&nodes[..], &placement.parts[..]) {
+        let nodes: Vec<usize> = (0..selected.len())
+            .filter(|&index| selected[index])
+            .collect();
+        let stays_in_shard = match (&nodes[..], &placement.parts[..]) {
             ([node], [part]) => {
-                part.table(self, names, member) == Some(table.nodes[*node].table.clone())
+                part.physical_table(self, names, member) == Some(table.nodes[*node].table.clone())
                     && part.source == table.nodes[*node].source
             }
             _ => false,
         };
-        if stays {
+        if stays_in_shard {
             Ok(())
         } else {
-            refuse(
+            reject(
                 format!(
                     "{}.{name} is a shard key, and the new value may belong to another shard",
                     table.name
@@ -405,9 +427,9 @@ impl<'s> Request<'s> {
     }
 
     /// Plans a statement for its shards, with physical names, session values and further edits.
-    pub(super) fn change(
+    pub(super) fn plan_change(
         &self,
-        names: &Names<'s, '_>,
+        names: &NameResolver<'s, '_>,
         placement: Placement,
         mut edits: Vec<Edit>,
         is_returning: bool,
@@ -415,8 +437,9 @@ impl<'s> Request<'s> {
         edits.extend(self.session_edits()?);
         let rewriter = Rewriter::new(self.lexed, table_edits(names), edits);
         let parts = placement.parts.iter().map(|shard| {
-            let name = |member: usize| -> Option<Arc<str>> { shard.table(self, names, member) };
-            self.part(shard.source, rewriter.write(0..self.lexed.end, &name))
+            let name =
+                |member: usize| -> Option<Arc<str>> { shard.physical_table(self, names, member) };
+            self.new_part(shard.source, rewriter.write(0..self.lexed.end, &name))
         });
         let parts: Vec<Part> = parts.collect();
         let merge = if is_returning {
@@ -424,6 +447,6 @@ impl<'s> Request<'s> {
         } else {
             Merge::Sum
         };
-        Ok(self.run(parts, merge, Access::Write))
+        Ok(self.plan_from_parts(parts, merge, Access::Write))
     }
 }

@@ -2,26 +2,26 @@
 
 use std::sync::Arc;
 
-use super::Request;
-use crate::lexer::Kind;
-use crate::logical_names::{new_constraint, stored_names};
+use super::PlanRequest;
+use crate::lexer::TokenKind;
+use crate::logical_names::{new_constraint_name, stored_names};
 use crate::merge::RowMerge;
 use crate::names::TableLocation;
-use crate::rewrite::{Edit, identifier};
-use crate::syntax::{Definition, NameUse, TableName, Verb};
+use crate::rewrite::{Edit, quote_identifier};
+use crate::syntax::{DdlStatement, DdlVerb, NameUse, TableName};
 use crate::{Access, Merge, Part, Plan, Rejection};
 
-fn refuse<T>(reason: impl Into<String>, remedy: impl Into<String>) -> Result<T, Rejection> {
+fn reject<T>(reason: impl Into<String>, remedy: impl Into<String>) -> Result<T, Rejection> {
     Err(Rejection::unsupported(reason, remedy))
 }
 
 /// One target of a DDL statement: a data source and, for sharded tables, the data node index.
-struct Shard {
+struct DdlTarget {
     source: usize,
     node: Option<usize>,
 }
 
-impl Request<'_> {
+impl PlanRequest<'_> {
     /// Returns the data source of each shard or copy of a table, with its name if that differs.
     pub(super) fn physical_tables(&self, name: TableName) -> Vec<(usize, Option<Arc<str>>)> {
         match self.location(name) {
@@ -30,16 +30,16 @@ impl Request<'_> {
                 .iter()
                 .map(|node| (node.source, Some(node.table.clone())))
                 .collect(),
-            place => self
-                .sources(place)
+            location => self
+                .sources_at(location)
                 .into_iter()
                 .map(|source| (source, None))
                 .collect(),
         }
     }
 
-    fn sources(&self, place: TableLocation) -> Vec<usize> {
-        match place {
+    fn sources_at(&self, location: TableLocation) -> Vec<usize> {
+        match location {
             TableLocation::Sharded(table) => self.rules.tables[table]
                 .nodes
                 .iter()
@@ -52,26 +52,26 @@ impl Request<'_> {
         }
     }
 
-    pub(super) fn define(&self, definition: &Definition) -> Result<Plan, Rejection> {
-        if let Some(plan) = self.rename()? {
+    pub(super) fn plan_definition(&self, definition: &DdlStatement) -> Result<Plan, Rejection> {
+        if let Some(plan) = self.plan_rename()? {
             return Ok(plan);
         }
-        if definition.verb == Verb::Maintain {
-            return self.maintain(definition);
+        if definition.verb == DdlVerb::Maintain {
+            return self.plan_maintenance(definition);
         }
 
         let (parts, tables) = match self.definition_parts(definition, Vec::new()) {
             // DROP TABLE can list tables that are sharded differently, so drop them one by one.
-            Err(_) if definition.verb == Verb::Drop && definition.tables.len() > 1 => {
-                self.separate_parts(definition)?
+            Err(_) if definition.verb == DdlVerb::Drop && definition.tables.len() > 1 => {
+                self.parts_per_table(definition)?
             }
-            found => found?,
+            result => result?,
         };
 
         // These statements can simply be repeated after a failure.
-        let is_repeatable = definition.verb == Verb::Truncate
+        let is_repeatable = definition.verb == DdlVerb::Truncate
             || definition.is_temporary
-            || self.lexed.is_any(
+            || self.lexed.token_is_any(
                 self.lexed.tokens.len().saturating_sub(2),
                 &["DISABLE", "ENABLE"],
             );
@@ -85,30 +85,30 @@ impl Request<'_> {
             changes_schema: true,
             guard: self.check_definition(definition)?,
             pins_connection: definition.is_temporary,
-            ..self.run(parts, merge, Access::Define)
+            ..self.plan_from_parts(parts, merge, Access::Define)
         })
     }
 
     /// Plans ANALYZE, CHECK, CHECKSUM, OPTIMIZE or REPAIR TABLE.
-    fn maintain(&self, definition: &Definition) -> Result<Plan, Rejection> {
-        let (parts, _) = self.separate_parts(definition)?;
+    fn plan_maintenance(&self, definition: &DdlStatement) -> Result<Plan, Rejection> {
+        let (parts, _) = self.parts_per_table(definition)?;
         let merge = RowMerge {
-            maintained: Some(self.planner.names.clone()),
+            maintenance_names: Some(self.planner.names.clone()),
             ..RowMerge::default()
         };
 
         // All maintenance statements except CHECKSUM TABLE commit implicitly.
-        let access = if self.lexed.is(0, "CHECKSUM") {
+        let access = if self.lexed.token_is(0, "CHECKSUM") {
             Access::Lock
         } else {
             Access::Define
         };
-        Ok(self.run(parts, Merge::Rows(Arc::new(merge)), access))
+        Ok(self.plan_from_parts(parts, Merge::Rows(Arc::new(merge)), access))
     }
 
-    fn separate_parts(
+    fn parts_per_table(
         &self,
-        definition: &Definition,
+        definition: &DdlStatement,
     ) -> Result<(Vec<Part>, Vec<String>), Rejection> {
         let first_token = |name: &TableName| name.database.unwrap_or(name.name);
         let (from, to) = (
@@ -117,26 +117,28 @@ impl Request<'_> {
         );
         let (mut parts, mut tables) = (Vec::new(), Vec::new());
         for name in &definition.tables {
-            let others = [
-                self.lexed.bytes(from, first_token(name)),
-                self.lexed.bytes(name.name + 1, to),
+            let other_tables = [
+                self.lexed.byte_range(from, first_token(name)),
+                self.lexed.byte_range(name.name + 1, to),
             ];
-            let removals = others
+            let removals = other_tables
                 .into_iter()
                 .filter(|range| !range.is_empty())
                 .map(|range| Edit::replace(range, ""));
-            let alone = Definition {
+            let single_table = DdlStatement {
                 tables: vec![*name],
                 ..definition.clone()
             };
-            let (mut more_parts, more_tables) =
-                self.definition_parts(&alone, removals.collect())?;
+            let (mut table_parts, table_names) =
+                self.definition_parts(&single_table, removals.collect())?;
             // Checksums are added up, so only one copy of a broadcast table may contribute.
-            if self.lexed.is(0, "CHECKSUM") && self.location(*name) == TableLocation::Broadcast {
-                more_parts.truncate(1);
+            if self.lexed.token_is(0, "CHECKSUM")
+                && self.location(*name) == TableLocation::Broadcast
+            {
+                table_parts.truncate(1);
             }
-            parts.extend(more_parts);
-            tables.extend(more_tables);
+            parts.extend(table_parts);
+            tables.extend(table_names);
         }
         Ok((parts, tables))
     }
@@ -144,25 +146,27 @@ impl Request<'_> {
     /// Returns the statement for each shard, and the quoted name of the first table in each.
     fn definition_parts(
         &self,
-        definition: &Definition,
+        definition: &DdlStatement,
         common_edits: Vec<Edit>,
     ) -> Result<(Vec<Part>, Vec<String>), Rejection> {
         if let Some(template) = definition.template {
-            return self.like_parts(definition, template);
+            return self.create_like_parts(definition, template);
         }
 
-        let all = definition.tables.iter().chain(&definition.references);
-        let main = self.location(definition.tables[0]);
-        if let Some(at) = definition.other {
-            let names_divided = self.names_divided(at);
-            let is_divided = matches!(main, TableLocation::Sharded(_) | TableLocation::Broadcast)
-                || names_divided;
-            if is_divided && self.rules.sources.len() > 1
-                || main.is_sharded()
-                || names_divided && !definition.is_view
+        let all_tables = definition.tables.iter().chain(&definition.references);
+        let main_location = self.location(definition.tables[0]);
+        if let Some(index) = definition.copy_or_rename_token {
+            let names_distributed = self.names_distributed_table(index);
+            let is_distributed = matches!(
+                main_location,
+                TableLocation::Sharded(_) | TableLocation::Broadcast
+            ) || names_distributed;
+            if is_distributed && self.rules.sources.len() > 1
+                || main_location.is_sharded()
+                || names_distributed && !definition.is_view
             {
-                let word = String::from_utf8_lossy(self.lexed.text(at)).into_owned();
-                return refuse(
+                let word = String::from_utf8_lossy(self.lexed.text(index)).into_owned();
+                return reject(
                     format!(
                         "{word} is not supported in DDL that involves a sharded or broadcast table"
                     ),
@@ -171,64 +175,67 @@ impl Request<'_> {
             }
         }
         // The first table with several data nodes determines the shards for all others.
-        let divided = all
+        let leading_table = all_tables
             .map(|&name| self.location(name))
-            .find_map(|place| match place {
+            .find_map(|location| match location {
                 TableLocation::Sharded(table) if self.rules.tables[table].nodes.len() > 1 => {
                     Some(table)
                 }
                 _ => None,
             });
-        let shards: Vec<Shard> = match (divided, main) {
+        let shards: Vec<DdlTarget> = match (leading_table, main_location) {
             (Some(table), _) => {
                 let nodes = self.rules.tables[table].nodes.iter().enumerate();
-                let shard = |(at, node): (usize, &crate::rules::DataNode)| Shard {
+                let shard = |(index, node): (usize, &crate::rules::DataNode)| DdlTarget {
                     source: node.source,
-                    node: Some(at),
+                    node: Some(index),
                 };
                 nodes.map(shard).collect()
             }
-            (None, main) => {
-                let places = definition.tables.iter().map(|&name| self.location(name));
-                let sharded = places.clone().find(|place| {
-                    matches!(place, TableLocation::Sharded(_) | TableLocation::Single(_))
+            (None, main_location) => {
+                let locations = definition.tables.iter().map(|&name| self.location(name));
+                let sharded = locations.clone().find(|location| {
+                    matches!(
+                        location,
+                        TableLocation::Sharded(_) | TableLocation::Single(_)
+                    )
                 });
                 // A new view or copy belongs to the data source of the tables that it reads. Temporary
                 // tables are always in the default data source, because the schema does not list them.
-                let read = definition
-                    .other
+                let read_location = definition
+                    .copy_or_rename_token
                     .filter(|_| !definition.is_temporary)
                     .into_iter()
-                    .flat_map(|at| at..self.lexed.tokens.len());
-                let read = read
-                    .map(|at| self.location_of_token(at))
-                    .find(|place| matches!(place, TableLocation::Single(_)));
-                let sources = self.sources(sharded.or(read).unwrap_or(main));
+                    .flat_map(|index| index..self.lexed.tokens.len());
+                let read_location = read_location
+                    .map(|index| self.location_of_token(index))
+                    .find(|location| matches!(location, TableLocation::Single(_)));
+                let sources = self.sources_at(sharded.or(read_location).unwrap_or(main_location));
                 sources
                     .into_iter()
-                    .map(|source| Shard { source, node: None })
+                    .map(|source| DdlTarget { source, node: None })
                     .collect()
             }
         };
-        let repeats = shards.len() > 1
+        let runs_on_several_shards = shards.len() > 1
             && matches!(
                 definition.verb,
-                Verb::Drop | Verb::Alter | Verb::Create | Verb::Truncate
+                DdlVerb::Drop | DdlVerb::Alter | DdlVerb::Create | DdlVerb::Truncate
             );
         for &name in &definition.tables {
-            let place = self.location(name);
-            let follows = match (place, divided) {
-                (TableLocation::Sharded(table), Some(divided)) => {
-                    self.rules.tables[table].binding == self.rules.tables[divided].binding
+            let location = self.location(name);
+            let is_sharded_alike = match (location, leading_table) {
+                (TableLocation::Sharded(table), Some(leading_table)) => {
+                    self.rules.tables[table].binding == self.rules.tables[leading_table].binding
                 }
                 (TableLocation::Broadcast, None) => true,
                 _ => false,
             };
-            if repeats && !follows {
-                return refuse(
+            if runs_on_several_shards && !is_sharded_alike {
+                return reject(
                     format!(
                         "{} is not sharded like the other tables of the statement",
-                        self.lexed.name(name.name)
+                        self.lexed.unquoted_name(name.name)
                     ),
                     "Use a separate statement for each table",
                 );
@@ -238,120 +245,133 @@ impl Request<'_> {
         for shard in &shards {
             let mut edits = common_edits.clone();
             for &name in definition.tables.iter().chain(&definition.references) {
-                edits.extend(self.name_edit(name, self.table_in(shard, name)?));
+                edits.extend(self.name_edit(name, self.physical_name_in_shard(shard, name)?));
             }
-            let own = self.table_in(shard, definition.tables[0])?;
-            let own = own.unwrap_or_else(|| self.lexed.name(definition.tables[0].name).into());
-            for &(at, usage) in &definition.names {
-                let name = self.lexed.name(at);
-                let stored = self.stored_name(&name, usage, definition.tables[0], shard, &own);
+            let physical_name = self.physical_name_in_shard(shard, definition.tables[0])?;
+            let physical_name = physical_name
+                .unwrap_or_else(|| self.lexed.unquoted_name(definition.tables[0].name).into());
+            for &(index, usage) in &definition.names {
+                let name = self.lexed.unquoted_name(index);
+                let stored =
+                    self.stored_name(&name, usage, definition.tables[0], shard, &physical_name);
                 if stored != name {
-                    let is_plain = self.lexed.kind(at) == Some(Kind::Word) && !stored.contains('-');
+                    let is_plain =
+                        self.lexed.kind(index) == Some(TokenKind::Word) && !stored.contains('-');
                     edits.push(Edit::replace(
-                        self.lexed.bytes(at, at + 1),
+                        self.lexed.byte_range(index, index + 1),
                         if is_plain {
                             stored
                         } else {
-                            identifier(&stored)
+                            quote_identifier(&stored)
                         },
                     ));
                 }
             }
-            parts.push(self.part(shard.source, self.edited(edits)));
-            tables.push(identifier(&own));
+            parts.push(self.new_part(shard.source, self.edited_statement(edits)));
+            tables.push(quote_identifier(&physical_name));
         }
         Ok((parts, tables))
     }
 
-    /// Returns the name of an index or constraint in the physical table `own` of a shard.
+    /// Returns the name of an index or constraint in the physical table `physical_name` of a shard.
     fn stored_name(
         &self,
         name: &str,
         usage: NameUse,
         table: TableName,
-        shard: &Shard,
-        own: &str,
+        shard: &DdlTarget,
+        physical_name: &str,
     ) -> String {
-        let (logical, node) = (self.lexed.name(table.name), shard.node.unwrap_or(0));
-        let known = self.schema.table(&self.rules.sources[shard.source], own);
-        let exists =
-            |name: &String| known.is_some_and(|table| table.names.contains(&name.to_lowercase()));
+        let (logical, node) = (
+            self.lexed.unquoted_name(table.name),
+            shard.node.unwrap_or(0),
+        );
+        let stored_table = self
+            .schema
+            .table(&self.rules.sources[shard.source], physical_name);
+        let exists = |name: &String| {
+            stored_table.is_some_and(|table| table.names.contains(&name.to_lowercase()))
+        };
         if usage != NameUse::NewConstraint
-            && let Some(found) = stored_names(name, &logical, own, node)
+            && let Some(stored) = stored_names(name, &logical, physical_name, node)
                 .into_iter()
                 .find(exists)
         {
-            return found;
+            return stored;
         }
-        if usage == NameUse::Index || own.eq_ignore_ascii_case(&logical) {
+        if usage == NameUse::Index || physical_name.eq_ignore_ascii_case(&logical) {
             return name.to_owned();
         }
         let neighbours = self
             .physical_tables(table)
             .into_iter()
             .filter(|(source, _)| *source == shard.source);
-        new_constraint(name, own, node, neighbours.count() == 1)
+        new_constraint_name(name, physical_name, node, neighbours.count() == 1)
     }
 
     /// Returns whether any token from `from` on names a sharded or broadcast table.
-    fn names_divided(&self, from: usize) -> bool {
-        (from..self.lexed.tokens.len()).any(|at| {
+    fn names_distributed_table(&self, from: usize) -> bool {
+        (from..self.lexed.tokens.len()).any(|index| {
             matches!(
-                self.location_of_token(at),
+                self.location_of_token(index),
                 TableLocation::Sharded(_) | TableLocation::Broadcast
             )
         })
     }
 
     /// Returns a table's physical name in a shard, or `None` if the name is unchanged.
-    fn table_in(&self, shard: &Shard, name: TableName) -> Result<Option<Arc<str>>, Rejection> {
-        let place = self.location(name);
-        let away = || {
-            refuse(
+    fn physical_name_in_shard(
+        &self,
+        shard: &DdlTarget,
+        name: TableName,
+    ) -> Result<Option<Arc<str>>, Rejection> {
+        let location = self.location(name);
+        let reject_other_source = || {
+            reject(
                 format!(
                     "{} is not in data source {}, which holds another table of the statement",
-                    self.lexed.name(name.name),
+                    self.lexed.unquoted_name(name.name),
                     self.rules.sources[shard.source]
                 ),
                 "A foreign key or DDL statement cannot span data sources",
             )
         };
-        match place {
+        match location {
             TableLocation::Sharded(table) => {
                 let nodes = &self.rules.tables[table].nodes;
                 let node = match (shard.node, nodes.len()) {
                     (_, 1) => 0,
                     (Some(node), _) => node,
-                    (None, _) => return away(),
+                    (None, _) => return reject_other_source(),
                 };
                 match nodes.get(node).filter(|node| node.source == shard.source) {
                     Some(node) => Ok(Some(node.table.clone())),
-                    None => away(),
+                    None => reject_other_source(),
                 }
             }
-            TableLocation::Single(source) if source != shard.source => away(),
+            TableLocation::Single(source) if source != shard.source => reject_other_source(),
             _ => Ok(None),
         }
     }
 
     /// Returns the edit that replaces a table's name and removes its database qualifier.
     pub(super) fn name_edit(&self, name: TableName, table: Option<Arc<str>>) -> Option<Edit> {
-        let own = self.lexed.bytes(name.name, name.name + 1);
-        if self.names().is_foreign(name) {
+        let name_range = self.lexed.byte_range(name.name, name.name + 1);
+        if self.name_resolver().is_in_other_database(name) {
             return None;
         }
-        let start = name
-            .database
-            .map_or(own.start, |at| self.lexed.bytes(at, at + 1).start);
+        let start = name.database.map_or(name_range.start, |index| {
+            self.lexed.byte_range(index, index + 1).start
+        });
         let text = String::from_utf8_lossy(self.lexed.text(name.name)).into_owned();
         let text = match (table, self.lexed.kind(name.name)) {
-            (Some(table), Some(Kind::Name)) => {
+            (Some(table), Some(TokenKind::Name)) => {
                 format!("{}{table}{}", &text[..1], &text[text.len() - 1..])
             }
             (Some(table), _) => table.to_string(),
             (None, _) if name.database.is_none() => return None,
             (None, _) => text,
         };
-        Some(Edit::replace(start..own.end, text))
+        Some(Edit::replace(start..name_range.end, text))
     }
 }

@@ -1,11 +1,13 @@
 //! Checks that DDL keeps the rules valid, every row in its shard, and broadcast copies equal.
 
-use super::Request;
+use super::PlanRequest;
 use crate::names::TableLocation;
-use crate::rewrite::{Written, identifier};
+use crate::rewrite::{Written, quote_identifier};
 use crate::rules::ShardedTable;
-use crate::schema::{Class, Column, RANDOM_FUNCTIONS, declared_type, integer_range, type_length};
-use crate::syntax::{At, Clause, Definition, ForeignKey, Span, TableName, Verb};
+use crate::schema::{
+    Column, RANDOM_FUNCTIONS, TypeClass, declared_type, integer_range, type_length,
+};
+use crate::syntax::{Clause, DdlStatement, DdlVerb, ForeignKey, Span, TableName, TokenIndex};
 use crate::{Guard, Rejection};
 
 const ALL_ROWS: &str = "TRUE";
@@ -17,12 +19,12 @@ struct Hazard {
 }
 
 /// Returns the condition for the rows whose shard may change if a shard key gets another type.
-fn moved_rows(table: &ShardedTable, old: &Column, new_type: &str) -> Option<String> {
+fn moved_rows_condition(table: &ShardedTable, old: &Column, new_type: &str) -> Option<String> {
     if old.sql_type == new_type {
         return None;
     }
-    let name = identifier(&old.name);
-    let new_class = Class::of(new_type, None);
+    let name = quote_identifier(&old.name);
+    let new_class = TypeClass::from_sql_type(new_type, None);
     let length = type_length(new_type);
 
     if let (Some(_), Some((low, high))) = (integer_range(&old.sql_type), integer_range(new_type)) {
@@ -36,39 +38,41 @@ fn moved_rows(table: &ShardedTable, old: &Column, new_type: &str) -> Option<Stri
     }
 
     let keeps_values = match (&old.class, &new_class) {
-        (Class::Text { .. }, Class::Text { .. }) => {
+        (TypeClass::Text { .. }, TypeClass::Text { .. }) => {
             return Some(format!("CHAR_LENGTH({name}) > {}", length?));
         }
-        (Class::Binary, Class::Binary) if !new_type.starts_with("binary") => {
+        (TypeClass::Binary, TypeClass::Binary) if !new_type.starts_with("binary") => {
             return Some(format!("LENGTH({name}) > {}", length?));
         }
         (
-            Class::Time {
+            TypeClass::Time {
                 has_clock: true,
                 digits: old,
             },
-            Class::Time {
+            TypeClass::Time {
                 has_clock: true,
                 digits: new,
             },
         ) => new >= old,
-        (Class::Decimal(_), _) => old.class == new_class && length >= type_length(&old.sql_type),
+        (TypeClass::Decimal(_), _) => {
+            old.class == new_class && length >= type_length(&old.sql_type)
+        }
         _ => false,
     };
     (!keeps_values).then(|| ALL_ROWS.to_owned())
 }
 
-impl Request<'_> {
+impl PlanRequest<'_> {
     /// Rejects DDL that contradicts the rules. Returns a guard if that depends on the stored rows.
     pub(super) fn check_definition(
         &self,
-        definition: &Definition,
+        definition: &DdlStatement,
     ) -> Result<Option<Box<Guard>>, Rejection> {
         let name = definition.tables[0];
         if self.physical_tables(name).len() < 2 {
             return Ok(None);
         }
-        let (location, stored) = self.names().place(name);
+        let (location, stored) = self.name_resolver().table_location(name);
         let sharded = self.sharded_table(name);
 
         let mut hazards = Vec::new();
@@ -84,8 +88,9 @@ impl Request<'_> {
                     },
                     _,
                 ) => {
-                    let old = old_name.and_then(|at| stored?.column(&self.lexed.name(at)));
-                    let name = self.lexed.name(name).to_lowercase();
+                    let old =
+                        old_name.and_then(|index| stored?.column(&self.lexed.unquoted_name(index)));
+                    let name = self.lexed.unquoted_name(name).to_lowercase();
                     if let Some(table) =
                         sharded.filter(|table| table.key_columns().contains(&&*name))
                     {
@@ -97,7 +102,7 @@ impl Request<'_> {
             }
         }
 
-        let needs_guard = definition.verb == Verb::Alter && !hazards.is_empty();
+        let needs_guard = definition.verb == DdlVerb::Alter && !hazards.is_empty();
         Ok(needs_guard.then(|| Box::new(self.hazard_guard(name, &hazards))))
     }
 
@@ -108,8 +113,8 @@ impl Request<'_> {
         }
     }
 
-    fn check_removal(&self, table: &ShardedTable, column: At) -> Result<(), Rejection> {
-        let name = self.lexed.name(column).to_lowercase();
+    fn check_removal(&self, table: &ShardedTable, column: TokenIndex) -> Result<(), Rejection> {
+        let name = self.lexed.unquoted_name(column).to_lowercase();
         let (role, remedy) = if table.key_columns().contains(&&*name) {
             (
                 "a shard key",
@@ -142,11 +147,12 @@ impl Request<'_> {
         else {
             return Ok(());
         };
-        let is_named = |at: At, name: &str| self.lexed.name(at).to_lowercase() == name;
+        let is_named =
+            |index: TokenIndex, name: &str| self.lexed.unquoted_name(index).to_lowercase() == name;
         let is_paired = |(child_key, parent_key): (&str, &str)| {
             let mut pairs = key.columns.iter().zip(&key.parent_columns);
-            pairs.any(|(&own, &referenced)| {
-                is_named(own, child_key) && is_named(referenced, parent_key)
+            pairs.any(|(&column, &referenced)| {
+                is_named(column, child_key) && is_named(referenced, parent_key)
             })
         };
 
@@ -173,13 +179,16 @@ impl Request<'_> {
         &self,
         table: &ShardedTable,
         name: &str,
-        old: Option<&Column>,
+        old_column: Option<&Column>,
         attributes: Span,
     ) -> Result<Option<Hazard>, Rejection> {
         let lexed = self.lexed;
         let mut tokens = (attributes.from..attributes.to)
-            .take_while(|&at| !lexed.is_any(at, &["REFERENCES", "CHECK"]));
-        if tokens.any(|at| lexed.is(at, "UPDATE") || lexed.is(at, "AS") && lexed.is(at + 1, "(")) {
+            .take_while(|&index| !lexed.token_is_any(index, &["REFERENCES", "CHECK"]));
+        if tokens.any(|index| {
+            lexed.token_is(index, "UPDATE")
+                || lexed.token_is(index, "AS") && lexed.token_is(index + 1, "(")
+        }) {
             return Err(Rejection::unsupported(
                 format!(
                     "a server would change the shard key {}.{name} without moving the row",
@@ -189,8 +198,10 @@ impl Request<'_> {
             ));
         }
 
-        let condition = match old {
-            Some(old) => moved_rows(table, old, &declared_type(lexed, attributes)),
+        let condition = match old_column {
+            Some(old_column) => {
+                moved_rows_condition(table, old_column, &declared_type(lexed, attributes))
+            }
             None => Some(ALL_ROWS.to_owned()),
         };
         Ok(condition.map(|condition| Hazard {
@@ -204,49 +215,55 @@ impl Request<'_> {
         &self,
         location: TableLocation,
         name: &str,
-        old: Option<&Column>,
+        old_column: Option<&Column>,
         attributes: Span,
     ) -> Option<Hazard> {
         let lexed = self.lexed;
-        let mut tokens = (attributes.from..attributes.to).take_while(|&at| !lexed.is(at, "AFTER"));
+        let mut tokens =
+            (attributes.from..attributes.to).take_while(|&index| !lexed.token_is(index, "AFTER"));
 
         if tokens
             .clone()
-            .any(|at| lexed.is_any(at, &["AUTO_INCREMENT", "SERIAL"]))
+            .any(|index| lexed.token_is_any(index, &["AUTO_INCREMENT", "SERIAL"]))
         {
-            let condition = match old {
-                Some(old) if old.is_auto_increment => return None,
-                Some(old) => format!("{0} = 0 OR {0} IS NULL", identifier(&old.name)),
+            let condition = match old_column {
+                Some(old_column) if old_column.is_auto_increment => return None,
+                Some(old_column) => {
+                    format!("{0} = 0 OR {0} IS NULL", quote_identifier(&old_column.name))
+                }
                 None => ALL_ROWS.to_owned(),
             };
             let reason = format!("each shard would number the stored rows separately for {name}");
             return Some(Hazard { condition, reason });
         }
 
-        let is_random =
-            tokens.any(|at| lexed.is_any(at, &RANDOM_FUNCTIONS) && lexed.is(at + 1, "("));
-        (is_random && old.is_none() && location == TableLocation::Broadcast).then(|| Hazard {
-            condition: ALL_ROWS.to_owned(),
-            reason: format!("each data source would compute its own values for {name}"),
+        let is_random = tokens.any(|index| {
+            lexed.token_is_any(index, &RANDOM_FUNCTIONS) && lexed.token_is(index + 1, "(")
+        });
+        (is_random && old_column.is_none() && location == TableLocation::Broadcast).then(|| {
+            Hazard {
+                condition: ALL_ROWS.to_owned(),
+                reason: format!("each data source would compute its own values for {name}"),
+            }
         })
     }
 
     fn hazard_guard(&self, name: TableName, hazards: &[Hazard]) -> Guard {
         let conditions: Vec<&str> = hazards.iter().map(|hazard| &*hazard.condition).collect();
         let reasons: Vec<&str> = hazards.iter().map(|hazard| &*hazard.reason).collect();
-        let logical = self.lexed.name(name.name);
+        let logical = self.lexed.unquoted_name(name.name);
 
         let parts = self
             .physical_tables(name)
             .into_iter()
             .map(|(source, physical)| {
-                let table = identifier(physical.as_deref().unwrap_or(&logical));
+                let table = quote_identifier(physical.as_deref().unwrap_or(&logical));
                 let mut read = Written::default();
                 read.push(format!(
                     "SELECT 1 FROM {table} WHERE {} LIMIT 1",
                     conditions.join(" OR ")
                 ));
-                self.part(source, read)
+                self.new_part(source, read)
             });
         Guard {
             parts: parts.collect(),

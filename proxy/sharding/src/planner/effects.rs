@@ -3,13 +3,13 @@
 //! Sessions share connections, so a server's own value of `LAST_INSERT_ID()` or `FOUND_ROWS()` may
 //! belong to another client. Such calls are replaced with the session's values.
 
-use super::Request;
+use super::PlanRequest;
 use crate::Rejection;
 use crate::constant::sets_last_insert_id;
-use crate::lexer::{Kind, Lexed};
+use crate::lexer::{Lexed, TokenKind};
 use crate::rewrite::{Edit, string_literal};
 use crate::schema::{FunctionEffect, LOCK_FUNCTIONS, Schema, StoredFunction};
-use crate::syntax::{At, Span};
+use crate::syntax::{Span, TokenIndex};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SessionValue {
@@ -42,7 +42,7 @@ const VARIABLES: [(&str, SessionValue); 5] = [
 
 /// The result of one pass over a statement's tokens, which also works if it cannot be parsed.
 #[derive(Debug, Default)]
-pub(super) struct Effects<'a> {
+pub(super) struct SessionEffects<'a> {
     /// The references to session values.
     pub values: Vec<(Span, SessionValue)>,
     pub takes_lock: bool,
@@ -53,47 +53,55 @@ pub(super) struct Effects<'a> {
     /// Whether the statement has SQL_CALC_FOUND_ROWS.
     pub counts_rows: bool,
     /// The calls of stored functions, each with the token of its name.
-    pub functions: Vec<(At, &'a StoredFunction)>,
+    pub functions: Vec<(TokenIndex, &'a StoredFunction)>,
     /// The strongest effect of the stored functions, views and sequences that the statement uses.
     pub function_effect: FunctionEffect,
 }
 
-fn variable(lexed: &Lexed<'_>, at: usize) -> Option<SessionValue> {
-    let is_assigned = lexed.is(0, "SET")
-        && lexed.is_any(at.saturating_sub(1), &["SET", ","])
-        && lexed.is_any(at + 1, &["=", ":="]);
-    let name = lexed.name(at).to_ascii_lowercase();
+fn session_variable(lexed: &Lexed<'_>, index: usize) -> Option<SessionValue> {
+    let is_assigned = lexed.token_is(0, "SET")
+        && lexed.token_is_any(index.saturating_sub(1), &["SET", ","])
+        && lexed.token_is_any(index + 1, &["=", ":="]);
+    let name = lexed.unquoted_name(index).to_ascii_lowercase();
     let name = name
         .trim_start_matches("@@")
         .trim_start_matches("session.")
         .trim_start_matches("local.");
-    let found = VARIABLES.iter().find(|(known, _)| *known == name);
-    found.filter(|_| !is_assigned).map(|(_, value)| *value)
+    let entry = VARIABLES
+        .iter()
+        .find(|(variable_name, _)| *variable_name == name);
+    entry.filter(|_| !is_assigned).map(|(_, value)| *value)
 }
 
-impl<'a> Effects<'a> {
+impl<'a> SessionEffects<'a> {
     pub(super) fn scan(lexed: &Lexed<'_>, schema: &'a Schema) -> Self {
         let mut effects = Self::default();
-        for (at, token) in lexed.tokens.iter().enumerate() {
+        for (index, token) in lexed.tokens.iter().enumerate() {
             match token.kind {
-                Kind::Sign if at > 0 && lexed.text(at) == b"(" => {
-                    effects.call(lexed, schema, at - 1)
+                TokenKind::Sign if index > 0 && lexed.text(index) == b"(" => {
+                    effects.record_call(lexed, schema, index - 1)
                 }
-                Kind::Sign => effects.sets_variables |= lexed.text(at) == b":=",
-                Kind::UserVariable => effects.sets_variables |= at > 0 && lexed.is(at - 1, "INTO"),
-                Kind::SystemVariable => {
+                TokenKind::Sign => effects.sets_variables |= lexed.text(index) == b":=",
+                TokenKind::UserVariable => {
+                    effects.sets_variables |= index > 0 && lexed.token_is(index - 1, "INTO")
+                }
+                TokenKind::SystemVariable => {
                     let span = Span {
-                        from: at,
-                        to: at + 1,
+                        from: index,
+                        to: index + 1,
                     };
                     effects
                         .values
-                        .extend(variable(lexed, at).map(|value| (span, value)));
+                        .extend(session_variable(lexed, index).map(|value| (span, value)));
                 }
-                Kind::Word if lexed.is(at, "NEXT") && lexed.is(at + 1, "VALUE") => {
+                TokenKind::Word
+                    if lexed.token_is(index, "NEXT") && lexed.token_is(index + 1, "VALUE") =>
+                {
                     effects.add_effect(FunctionEffect::Writes)
                 }
-                Kind::Word => effects.counts_rows |= lexed.is(at, "SQL_CALC_FOUND_ROWS"),
+                TokenKind::Word => {
+                    effects.counts_rows |= lexed.token_is(index, "SQL_CALC_FOUND_ROWS")
+                }
                 _ => {}
             }
         }
@@ -124,48 +132,48 @@ impl<'a> Effects<'a> {
     }
 
     /// Records a call if its target is a stored function or a sequence of MariaDB.
-    fn stored_call(&mut self, lexed: &Lexed<'_>, schema: &'a Schema, name: usize) {
-        let is_qualified = name >= 2 && lexed.is(name - 1, ".");
+    fn record_stored_call(&mut self, lexed: &Lexed<'_>, schema: &'a Schema, name: usize) {
+        let is_qualified = name >= 2 && lexed.token_is(name - 1, ".");
         let previous = name.saturating_sub(if is_qualified { 3 } else { 1 });
         if !lexed.is_identifier(name)
-            || lexed.is_any(previous, &["INTO", "INSERT", "REPLACE", "IGNORE", "CALL"])
+            || lexed.token_is_any(previous, &["INTO", "INSERT", "REPLACE", "IGNORE", "CALL"])
         {
             return;
         }
 
         // The body of another database's function is unknown.
-        let is_foreign = is_qualified && !lexed.name(name - 2).eq_ignore_ascii_case("sys");
+        let is_foreign = is_qualified && !lexed.unquoted_name(name - 2).eq_ignore_ascii_case("sys");
         if schema.has_programs()
-            && let Some(function) = schema.function(&lexed.name(name))
+            && let Some(function) = schema.function(&lexed.unquoted_name(name))
         {
             self.functions.push((name, function));
             self.add_effect(schema.function_effect(function));
-        } else if is_foreign || lexed.is_any(name, &["NEXTVAL", "SETVAL"]) {
+        } else if is_foreign || lexed.token_is_any(name, &["NEXTVAL", "SETVAL"]) {
             self.add_effect(FunctionEffect::Writes);
         }
     }
 
     /// Examines the token at `name`, which an opening parenthesis follows.
-    fn call(&mut self, lexed: &Lexed<'_>, schema: &'a Schema, name: usize) {
-        self.takes_lock |= lexed.is(name, "GET_LOCK");
-        self.sets_last_id |= lexed.is(name, "LAST_INSERT_ID") && sets_last_insert_id(lexed);
-        self.uses_named_lock |= lexed.is_any(name, &LOCK_FUNCTIONS);
-        self.stored_call(lexed, schema, name);
+    fn record_call(&mut self, lexed: &Lexed<'_>, schema: &'a Schema, name: usize) {
+        self.takes_lock |= lexed.token_is(name, "GET_LOCK");
+        self.sets_last_id |= lexed.token_is(name, "LAST_INSERT_ID") && sets_last_insert_id(lexed);
+        self.uses_named_lock |= lexed.token_is_any(name, &LOCK_FUNCTIONS);
+        self.record_stored_call(lexed, schema, name);
 
-        if lexed.is(name + 2, ")") && (name == 0 || !lexed.is(name - 1, ".")) {
+        if lexed.token_is(name + 2, ")") && (name == 0 || !lexed.token_is(name - 1, ".")) {
             let span = Span {
                 from: name,
                 to: name + 3,
             };
-            let found = FUNCTIONS
+            let entry = FUNCTIONS
                 .iter()
-                .find(|(function, _)| lexed.is(name, function));
-            self.values.extend(found.map(|(_, value)| (span, *value)));
+                .find(|(function, _)| lexed.token_is(name, function));
+            self.values.extend(entry.map(|(_, value)| (span, *value)));
         }
     }
 }
 
-impl Request<'_> {
+impl PlanRequest<'_> {
     /// Returns the edits that replace references to session values with those values, and that
     /// remove the logical database from the calls of stored functions.
     pub(super) fn session_edits(&self) -> Result<Vec<Edit>, Rejection> {
@@ -193,7 +201,7 @@ impl Request<'_> {
                 SessionValue::SelectLimit => context.select_limit.unwrap_or(u64::MAX).to_string(),
             };
             // The space keeps `AND@@identity` from becoming one word.
-            let range = self.lexed.bytes(span.from, span.to);
+            let range = self.lexed.byte_range(span.from, span.to);
             let is_joined =
                 range.start > 0 && self.lexed.sql[range.start - 1].is_ascii_alphanumeric();
             Ok(Edit::replace(
@@ -203,7 +211,7 @@ impl Request<'_> {
         };
         let qualifiers = self
             .function_qualifiers()
-            .map(|at| Ok(Edit::replace(self.lexed.bytes(at, at + 2), " ")));
+            .map(|index| Ok(Edit::replace(self.lexed.byte_range(index, index + 2), " ")));
         self.effects
             .values
             .iter()
@@ -213,13 +221,14 @@ impl Request<'_> {
     }
 
     /// Returns the tokens that qualify a stored function with the logical database.
-    pub(super) fn function_qualifiers(&self) -> impl Iterator<Item = At> {
+    pub(super) fn function_qualifiers(&self) -> impl Iterator<Item = TokenIndex> {
         let candidates = self
             .effects
             .functions
             .iter()
             .filter_map(|(name, _)| name.checked_sub(2));
-        candidates.filter(|&at| self.lexed.is(at + 1, ".") && self.is_own_database(at))
+        candidates
+            .filter(|&index| self.lexed.token_is(index + 1, ".") && self.is_own_database(index))
     }
 
     /// Returns the value of DATABASE(), or an empty string for NULL.

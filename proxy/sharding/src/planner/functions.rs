@@ -1,13 +1,13 @@
 //! The servers on which named locks and stored functions may run.
 
-use super::Request;
-use super::effects::Effects;
+use super::PlanRequest;
+use super::effects::SessionEffects;
 use crate::lexer::Lexed;
 use crate::privileges::is_reserved_lock_name;
 use crate::schema::FunctionEffect;
 use crate::{Access, Action, Command, Merge, Plan, Rejection, Target};
 
-impl Request<'_> {
+impl PlanRequest<'_> {
     /// Returns the access of a query that has no locking clause.
     pub(super) fn read_access(&self) -> Access {
         let effects = self.effects;
@@ -23,9 +23,13 @@ impl Request<'_> {
     /// Returns the name of a stored function of the statement that a data source lacks.
     pub(super) fn missing_function(&self, source: &str) -> Option<String> {
         let mut calls = self.effects.functions.iter();
-        let (name, _) =
-            calls.find(|(_, function)| !function.sources.iter().any(|own| **own == *source))?;
-        Some(self.lexed.name(*name))
+        let (name, _) = calls.find(|(_, function)| {
+            !function
+                .sources
+                .iter()
+                .any(|function_source| **function_source == *source)
+        })?;
+        Some(self.lexed.unquoted_name(*name))
     }
 
     /// Returns the data source for the named locks and stored functions of the statement, if it has
@@ -80,9 +84,9 @@ impl Request<'_> {
     /// Returns whether a string of the statement names a lock with which proxies coordinate.
     fn has_reserved_name(&self) -> bool {
         let mut strings = (0..self.lexed.tokens.len())
-            .filter(|token| self.lexed.kind(*token) == Some(crate::lexer::Kind::Text));
+            .filter(|token| self.lexed.kind(*token) == Some(crate::lexer::TokenKind::Text));
 
-        strings.any(|token| is_reserved_lock_name(&self.lexed.string(token, self.context)))
+        strings.any(|token| is_reserved_lock_name(&self.lexed.string_value(token, self.context)))
             || self.parameters.iter().any(
                 |value| matches!(value, crate::Value::Text(text) if is_reserved_lock_name(text)),
             )
@@ -121,7 +125,7 @@ impl Request<'_> {
         for assignment in assignments {
             if self.effects.needs_primary() && matches!(assignment.target, Target::User(_)) {
                 let lexed = Lexed::read(&assignment.sql, self.context)?;
-                assignment.has_query |= Effects::scan(&lexed, self.schema).needs_primary();
+                assignment.has_query |= SessionEffects::scan(&lexed, self.schema).needs_primary();
             }
         }
         Ok(())

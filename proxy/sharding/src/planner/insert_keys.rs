@@ -1,10 +1,10 @@
 //! The rules for the AUTO_INCREMENT column of an INSERT, and its effect on LAST_INSERT_ID().
 
-use super::Request;
+use super::PlanRequest;
 use crate::constant::Literal;
-use crate::lexer::Kind;
+use crate::lexer::TokenKind;
 use crate::schema::{Column, Table};
-use crate::syntax::{Expression, Insert, Rows};
+use crate::syntax::{Expression, Insert, InsertRows};
 use crate::{LastId, Plan};
 
 /// The value that a row gives to a key column.
@@ -19,7 +19,7 @@ pub(super) enum KeyValue {
 }
 
 impl Table {
-    pub(super) fn auto_increment(&self) -> Option<&Column> {
+    pub(super) fn auto_increment_column(&self) -> Option<&Column> {
         self.columns.iter().find(|column| column.is_auto_increment)
     }
 }
@@ -28,9 +28,11 @@ impl Insert {
     /// Returns the values of each row, or `None` for INSERT .. SELECT.
     pub(super) fn value_rows(&self) -> Option<Vec<Vec<&Expression>>> {
         match &self.rows {
-            Rows::Values(rows) => Some(rows.iter().map(|(_, row)| row.iter().collect()).collect()),
-            Rows::Set(set) => Some(vec![set.iter().map(|(_, value)| value).collect()]),
-            Rows::Query(_) => None,
+            InsertRows::Values(rows) => {
+                Some(rows.iter().map(|(_, row)| row.iter().collect()).collect())
+            }
+            InsertRows::Set(set) => Some(vec![set.iter().map(|(_, value)| value).collect()]),
+            InsertRows::Query(_) => None,
         }
     }
 }
@@ -45,17 +47,19 @@ impl Plan {
     }
 }
 
-impl Request<'_> {
+impl PlanRequest<'_> {
     /// Returns the lower-case names of the columns that an INSERT provides, if they are known.
     pub(super) fn given_columns(
         &self,
         insert: &Insert,
         table: Option<&Table>,
     ) -> Option<Vec<String>> {
-        let name = |at: usize| self.lexed.name(at).to_lowercase();
+        let name = |index: usize| self.lexed.unquoted_name(index).to_lowercase();
         Some(match (&insert.columns, &insert.rows) {
-            (Some(columns), _) => columns.iter().map(|&at| name(at)).collect(),
-            (None, Rows::Set(set)) => set.iter().map(|(column, _)| name(column.name)).collect(),
+            (Some(columns), _) => columns.iter().map(|&index| name(index)).collect(),
+            (None, InsertRows::Set(set)) => {
+                set.iter().map(|(column, _)| name(column.name)).collect()
+            }
             (None, _) => {
                 let visible = table?.columns.iter().filter(|column| !column.is_invisible);
                 visible.map(|column| column.name.to_lowercase()).collect()
@@ -65,11 +69,11 @@ impl Request<'_> {
 
     /// Returns whether a value is the keyword DEFAULT.
     pub(super) fn is_default(&self, value: &Expression) -> bool {
-        value.span.to == value.span.from + 1 && self.lexed.is(value.span.from, "DEFAULT")
+        value.span.to == value.span.from + 1 && self.lexed.token_is(value.span.from, "DEFAULT")
     }
 
     /// Classifies the value of a key column. Only an AUTO_INCREMENT column treats 0 like NULL.
-    pub(super) fn key_value(
+    pub(super) fn classify_key_value(
         &self,
         value: Option<&Expression>,
         is_auto_increment: bool,
@@ -77,9 +81,9 @@ impl Request<'_> {
         let Some(value) = value.filter(|value| !self.is_default(value)) else {
             return KeyValue::Generated;
         };
-        match self.constants().known(value) {
+        match self.constants().known_value(value) {
             Some(Literal::Null) => KeyValue::Generated,
-            Some(literal) => match literal.whole() {
+            Some(literal) => match literal.as_integer() {
                 Some(0) if is_auto_increment && !self.context.no_auto_value_on_zero => {
                     KeyValue::Generated
                 }
@@ -94,32 +98,33 @@ impl Request<'_> {
     /// Returns whether a value of unknown type could request a new key. A calculation or a function
     /// call is assumed not to.
     pub(super) fn may_request_key(&self, value: &Expression) -> bool {
-        self.lexed.kind(value.span.from) == Some(Kind::UserVariable)
-            || self.constants().known(value).is_some()
+        self.lexed.kind(value.span.from) == Some(TokenKind::UserVariable)
+            || self.constants().known_value(value).is_some()
     }
 
     /// Classifies the AUTO_INCREMENT value of each row. The result is empty if the table has no
     /// such column.
-    pub(super) fn auto_values(&self, insert: &Insert, table: &Table) -> Vec<KeyValue> {
-        let Some(column) = table.auto_increment() else {
+    pub(super) fn auto_increment_values(&self, insert: &Insert, table: &Table) -> Vec<KeyValue> {
+        let Some(column) = table.auto_increment_column() else {
             return Vec::new();
         };
         let given = self.given_columns(insert, Some(table)).unwrap_or_default();
-        let at = given
+        let index = given
             .iter()
             .position(|name| *name == column.name.to_lowercase());
-        let value =
-            |row: &Vec<&Expression>| self.key_value(at.and_then(|at| row.get(at).copied()), true);
+        let value = |row: &Vec<&Expression>| {
+            self.classify_key_value(index.and_then(|index| row.get(index).copied()), true)
+        };
         match insert.value_rows() {
             Some(rows) => rows.iter().map(value).collect(),
-            None if at.is_none() => vec![KeyValue::Generated],
+            None if index.is_none() => vec![KeyValue::Generated],
             None => vec![KeyValue::Unknown],
         }
     }
 
     /// Returns whether an INSERT may store fewer rows than it has, without failing.
     pub(super) fn may_skip_rows(&self, insert: &Insert) -> bool {
-        !insert.update.is_empty() || (1..4).any(|at| self.lexed.is(at, "IGNORE"))
+        !insert.update.is_empty() || (1..4).any(|index| self.lexed.token_is(index, "IGNORE"))
     }
 
     /// Returns the effect on LAST_INSERT_ID() of an INSERT whose keys one server generates.
@@ -127,7 +132,7 @@ impl Request<'_> {
         let Some(table) = table else {
             return LastId::OnServer;
         };
-        let values = self.auto_values(insert, table);
+        let values = self.auto_increment_values(insert, table);
         // After an update, the OK packet has the existing row's key. A result set has no key.
         let is_reported = insert.update.is_empty() && insert.returning.is_none();
         if values.is_empty()

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::Request;
+use super::PlanRequest;
 use crate::merge::{ColumnPosition as At, RowMerge};
-use crate::rewrite::{Edit, Written, identifier, string_literal};
-use crate::syntax::{Inspected, Inspection};
+use crate::rewrite::{Edit, Written, quote_identifier, string_literal};
+use crate::syntax::{Inspection, InspectionKind};
 use crate::{Access, Merge, Part, Plan, Rejection};
 
 const TABLE_STATUS: &str = "TABLE_NAME AS Name, ENGINE AS Engine, VERSION AS Version, \
@@ -30,7 +30,7 @@ const CHARACTER_SETS: &str = "CHARACTER_SET_CLIENT AS character_set_client, \
     COLLATION_CONNECTION AS collation_connection, DATABASE_COLLATION AS `Database Collation`";
 
 /// Returns the only string that a LIKE pattern matches, if it has no wildcard.
-fn only_match(pattern: &[u8]) -> Option<Vec<u8>> {
+fn literal_pattern(pattern: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = pattern.iter().copied();
     let mut text = Vec::new();
     while let Some(byte) = bytes.next() {
@@ -43,40 +43,41 @@ fn only_match(pattern: &[u8]) -> Option<Vec<u8>> {
     Some(text)
 }
 
-impl Request<'_> {
+impl PlanRequest<'_> {
     /// Returns whether a SHOW statement has a `FROM` clause that names another database.
-    fn is_elsewhere(&self, inspection: &Inspection) -> bool {
+    fn names_other_database(&self, inspection: &Inspection) -> bool {
         inspection.database.is_some_and(|span| {
             !self
                 .lexed
-                .name(span.to - 1)
+                .unquoted_name(span.to - 1)
                 .eq_ignore_ascii_case(self.database)
         })
     }
 
     /// Returns the pattern of a SHOW statement's LIKE clause.
-    fn pattern(&self, inspection: &Inspection) -> Option<Vec<u8>> {
+    fn like_pattern(&self, inspection: &Inspection) -> Option<Vec<u8>> {
         let filter = inspection
             .filter
-            .filter(|it| self.lexed.is(it.from, "LIKE") && it.to == it.from + 2)?;
-        Some(self.lexed.string(filter.from + 1, self.context))
+            .filter(|span| self.lexed.token_is(span.from, "LIKE") && span.to == span.from + 2)?;
+        Some(self.lexed.string_value(filter.from + 1, self.context))
     }
 
     /// Returns the query on `information_schema` that is equivalent to a SHOW statement, if the
     /// statement lists the objects of all data sources.
-    pub(super) fn as_select(&self, inspection: &Inspection) -> Option<Written> {
-        let (lexed, kind, pattern) = (self.lexed, inspection.kind, self.pattern(inspection));
-        if self.is_elsewhere(inspection)
-            || self.planner.is_transparent && kind != Inspected::Databases
+    pub(super) fn show_as_select(&self, inspection: &Inspection) -> Option<Written> {
+        let (lexed, kind, pattern) = (self.lexed, inspection.kind, self.like_pattern(inspection));
+        if self.names_other_database(inspection)
+            || self.planner.is_transparent && kind != InspectionKind::Databases
         {
             return None;
         }
-        let own = |column: &str| format!("{column} = {}", string_literal(self.database.as_bytes()));
+        let is_this_database =
+            |column: &str| format!("{column} = {}", string_literal(self.database.as_bytes()));
         // The select list, the view, its condition, and the column to which LIKE applies.
         let (items, view, condition, name) = match kind {
-            Inspected::Tables if inspection.filter.is_some() && pattern.is_none() => {
-                let title = identifier(&format!("Tables_in_{}", self.database));
-                let kind = if lexed.is(1, "FULL") {
+            InspectionKind::Tables if inspection.filter.is_some() && pattern.is_none() => {
+                let title = quote_identifier(&format!("Tables_in_{}", self.database));
+                let kind = if lexed.token_is(1, "FULL") {
                     ", TABLE_TYPE AS Table_type"
                 } else {
                     ""
@@ -84,36 +85,36 @@ impl Request<'_> {
                 (
                     format!("TABLE_NAME AS {title}{kind}"),
                     "TABLES",
-                    own("TABLE_SCHEMA"),
+                    is_this_database("TABLE_SCHEMA"),
                     "TABLE_NAME",
                 )
             }
-            Inspected::TableStatus => {
-                let more = if self.planner.is_mariadb {
+            InspectionKind::TableStatus => {
+                let extra_columns = if self.planner.is_mariadb {
                     MARIADB_TABLE_STATUS
                 } else {
                     ""
                 };
                 (
-                    format!("{TABLE_STATUS}{more}"),
+                    format!("{TABLE_STATUS}{extra_columns}"),
                     "TABLES",
-                    own("TABLE_SCHEMA"),
+                    is_this_database("TABLE_SCHEMA"),
                     "TABLE_NAME",
                 )
             }
-            Inspected::Triggers => (
+            InspectionKind::Triggers => (
                 format!("{TRIGGERS}, {CHARACTER_SETS}"),
                 "TRIGGERS",
-                own("TRIGGER_SCHEMA"),
+                is_this_database("TRIGGER_SCHEMA"),
                 "EVENT_OBJECT_TABLE",
             ),
-            Inspected::Events => (
+            InspectionKind::Events => (
                 format!("{EVENTS}, {CHARACTER_SETS}"),
                 "EVENTS",
-                own("EVENT_SCHEMA"),
+                is_this_database("EVENT_SCHEMA"),
                 "EVENT_NAME",
             ),
-            Inspected::Procedures | Inspected::Functions => {
+            InspectionKind::Procedures | InspectionKind::Functions => {
                 let language = if self.planner.is_mariadb {
                     ""
                 } else {
@@ -122,7 +123,7 @@ impl Request<'_> {
                 let items = format!(
                     "ROUTINE_SCHEMA AS Db, ROUTINE_NAME AS Name, ROUTINE_TYPE AS Type, {language}{ROUTINES}, {CHARACTER_SETS}"
                 );
-                let kind = if kind == Inspected::Procedures {
+                let kind = if kind == InspectionKind::Procedures {
                     "PROCEDURE"
                 } else {
                     "FUNCTION"
@@ -134,11 +135,11 @@ impl Request<'_> {
                     "ROUTINE_NAME",
                 )
             }
-            Inspected::Databases => {
+            InspectionKind::Databases => {
                 let suffix = pattern
                     .as_ref()
-                    .map(|it| format!(" ({})", String::from_utf8_lossy(it)));
-                let title = identifier(&format!("Database{}", suffix.unwrap_or_default()));
+                    .map(|pattern| format!(" ({})", String::from_utf8_lossy(pattern)));
+                let title = quote_identifier(&format!("Database{}", suffix.unwrap_or_default()));
                 (
                     format!("SCHEMA_NAME AS {title}"),
                     "SCHEMATA",
@@ -154,11 +155,11 @@ impl Request<'_> {
         ));
         let filter = inspection
             .filter
-            .map(|span| &lexed.sql[lexed.bytes(span.from, span.to)]);
+            .map(|span| &lexed.sql[lexed.byte_range(span.from, span.to)]);
         let is_like = inspection
             .filter
-            .is_some_and(|span| lexed.is(span.from, "LIKE"));
-        match pattern.as_deref().and_then(only_match) {
+            .is_some_and(|span| lexed.token_is(span.from, "LIKE"));
+        match pattern.as_deref().and_then(literal_pattern) {
             // An equality lets the servers read a single table.
             Some(text) if text.is_ascii() => {
                 written.push(format!(" AND {name} = {}", string_literal(&text)))
@@ -182,34 +183,34 @@ impl Request<'_> {
         Some(written)
     }
 
-    pub(super) fn inspect(&self, inspection: &Inspection) -> Result<Plan, Rejection> {
+    pub(super) fn plan_inspection(&self, inspection: &Inspection) -> Result<Plan, Rejection> {
         let mut edits = self.session_edits()?;
-        let is_elsewhere = self.is_elsewhere(inspection);
-        if let Some(span) = inspection.database.filter(|_| !is_elsewhere) {
-            edits.push(Edit::replace(self.lexed.bytes(span.from, span.to), ""));
+        let names_other_database = self.names_other_database(inspection);
+        if let Some(span) = inspection.database.filter(|_| !names_other_database) {
+            edits.push(Edit::replace(self.lexed.byte_range(span.from, span.to), ""));
         }
-        if inspection.kind == Inspected::Tables
-            && !is_elsewhere
-            && (inspection.filter.is_none() || self.pattern(inspection).is_some())
+        if inspection.kind == InspectionKind::Tables
+            && !names_other_database
+            && (inspection.filter.is_none() || self.like_pattern(inspection).is_some())
         {
-            return Ok(self.show_tables(inspection, edits));
+            return Ok(self.plan_show_tables(inspection, edits));
         }
         let mut source = self.available_source(self.rules.default_source);
         let mut merge = Merge::Pass;
-        if let Some(table) = inspection.table.filter(|_| !is_elsewhere) {
+        if let Some(table) = inspection.table.filter(|_| !names_other_database) {
             let physical;
             (source, physical) = self.physical_tables(table).swap_remove(0);
             edits.extend(self.name_edit(table, physical));
-            if inspection.kind != Inspected::Columns && !self.planner.names.is_empty() {
+            if inspection.kind != InspectionKind::Columns && !self.planner.names.is_empty() {
                 let described = Some(self.planner.names.clone());
                 merge = Merge::Rows(Arc::new(RowMerge {
-                    described,
+                    describe_names: described,
                     ..RowMerge::default()
                 }));
             }
         }
-        Ok(self.run(
-            vec![self.part(source, self.edited(edits))],
+        Ok(self.plan_from_parts(
+            vec![self.new_part(source, self.edited_statement(edits))],
             merge,
             Access::Read,
         ))
@@ -217,19 +218,22 @@ impl Request<'_> {
 
     /// Plans SHOW TABLES for all data sources, showing the shards of a table under its logical
     /// name.
-    fn show_tables(&self, inspection: &Inspection, mut edits: Vec<Edit>) -> Plan {
+    fn plan_show_tables(&self, inspection: &Inspection, mut edits: Vec<Edit>) -> Plan {
         let mut merge = RowMerge {
             renames_values: true,
             ..RowMerge::default()
         };
         let mut title = format!("Tables_in_{}", self.database);
-        if let (Some(filter), Some(pattern)) = (inspection.filter, self.pattern(inspection)) {
+        if let (Some(filter), Some(pattern)) = (inspection.filter, self.like_pattern(inspection)) {
             // The pattern applies to logical names, which the servers do not have, so the merger
             // evaluates it.
 
             title = format!("{title} ({})", String::from_utf8_lossy(&pattern));
             merge.like = Some(pattern);
-            edits.push(Edit::replace(self.lexed.bytes(filter.from, filter.to), ""));
+            edits.push(Edit::replace(
+                self.lexed.byte_range(filter.from, filter.to),
+                "",
+            ));
         }
         merge.names.push((At::Start(0), title.into_bytes()));
         for table in &self.rules.tables {
@@ -239,9 +243,10 @@ impl Request<'_> {
                     .push((node.table.to_string(), table.name.clone()));
             }
         }
-        let written = self.edited(edits);
-        let parts = (0..self.rules.sources.len()).map(|source| self.part(source, written.clone()));
+        let written = self.edited_statement(edits);
+        let parts =
+            (0..self.rules.sources.len()).map(|source| self.new_part(source, written.clone()));
         let parts: Vec<Part> = parts.collect();
-        self.run(parts, Merge::Rows(Arc::new(merge)), Access::Read)
+        self.plan_from_parts(parts, Merge::Rows(Arc::new(merge)), Access::Read)
     }
 }

@@ -25,15 +25,15 @@ pub struct Worker {
 
 /// Generator of unique keys. Clones are cheap and share their state.
 #[derive(Clone, Debug)]
-pub struct Keys(Arc<Mutex<State>>);
+pub struct Keys(Arc<Mutex<GeneratorState>>);
 
 #[derive(Debug, Default)]
-struct State {
+struct GeneratorState {
     worker: Option<Worker>,
     last_ms: u64,
     sequence: u64,
     /// Sequence number with which the most recent millisecond started.
-    begin: Option<u64>,
+    start_sequence: Option<u64>,
     /// Counter from which UUIDs are derived.
     counter: u128,
 }
@@ -41,26 +41,26 @@ struct State {
 impl Keys {
     pub(super) fn new(worker: Option<u16>, seed: u128) -> Self {
         let worker = worker.filter(|number| *number < 1024);
-        Self(Arc::new(Mutex::new(State {
+        Self(Arc::new(Mutex::new(GeneratorState {
             worker: worker.map(|number| Worker {
                 number,
                 after_ms: 0,
                 until_ms: u64::MAX,
             }),
             counter: seed,
-            ..State::default()
+            ..GeneratorState::default()
         })))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn lock_state(&self) -> MutexGuard<'_, GeneratorState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets the SNOWFLAKE worker, either to extend its reservation or to switch to another ID.
     pub fn set_worker(&self, worker: Worker) {
-        let mut state = self.state();
-        let is_same = state.worker.is_some_and(|known| {
-            (known.number, known.after_ms) == (worker.number, worker.after_ms)
+        let mut state = self.lock_state();
+        let is_same = state.worker.is_some_and(|current| {
+            (current.number, current.after_ms) == (worker.number, worker.after_ms)
         });
         if !is_same {
             // Continue after the last key that a previous owner of this ID may have generated.
@@ -71,31 +71,35 @@ impl Keys {
 
     /// Generates the keys of one statement. Up to 4096 SNOWFLAKE keys are consecutive, because
     /// drivers derive the keys of a multi-row INSERT from the first one.
-    pub(super) fn make_all(
+    pub(super) fn generate_batch(
         &self,
         generator: Generator,
         now_ms: u64,
         count: usize,
     ) -> Result<Vec<Value>, Rejection> {
-        let mut state = self.state();
+        let mut state = self.lock_state();
         if now_ms <= state.last_ms && state.sequence + count as u64 > SEQUENCE_MAX {
             state.sequence = SEQUENCE_MAX;
         }
         (0..count)
-            .map(|_| Self::next(&mut state, generator, now_ms))
+            .map(|_| Self::next_key(&mut state, generator, now_ms))
             .collect()
     }
 
     /// Generates a key. SNOWFLAKE keys increase even if the clock goes back or more than 4096 are
     /// needed in one millisecond.
-    fn next(state: &mut State, generator: Generator, now_ms: u64) -> Result<Value, Rejection> {
+    fn next_key(
+        state: &mut GeneratorState,
+        generator: Generator,
+        now_ms: u64,
+    ) -> Result<Value, Rejection> {
         match generator {
             #[cfg(test)]
             Generator::Fixed(value) => Ok(Value::Integer(i128::from(value))),
             Generator::Uuid => {
                 state.counter = state.counter.wrapping_add(1);
                 Ok(Value::Text(
-                    format!("{:032x}", mix(state.counter)).into_bytes(),
+                    format!("{:032x}", scramble(state.counter)).into_bytes(),
                 ))
             }
             Generator::Snowflake {
@@ -112,29 +116,32 @@ impl Keys {
                     offset_minutes.map_or(0, |offset| EPOCH_OFFSET_MINUTES - offset);
                 let epoch_ms = EPOCH_MS.saturating_add_signed(i64::from(shift_minutes) * 60_000);
                 let now_ms = now_ms.max(epoch_ms);
-                let (at_ms, sequence, begin) = if now_ms > state.last_ms {
-                    let next = state.begin.map_or(0, |begin| begin + 1);
-                    let begin = if next > u64::from(vibration_max) {
+                let (timestamp_ms, sequence, start_sequence) = if now_ms > state.last_ms {
+                    let next = state
+                        .start_sequence
+                        .map_or(0, |start_sequence| start_sequence + 1);
+                    let start_sequence = if next > u64::from(vibration_max) {
                         0
                     } else {
                         next
                     };
-                    (now_ms, begin, Some(begin))
+                    (now_ms, start_sequence, Some(start_sequence))
                 } else if state.sequence == SEQUENCE_MAX {
-                    (state.last_ms + 1, 0, state.begin)
+                    (state.last_ms + 1, 0, state.start_sequence)
                 } else {
-                    (state.last_ms, state.sequence + 1, state.begin)
+                    (state.last_ms, state.sequence + 1, state.start_sequence)
                 };
-                if at_ms > worker.until_ms {
+                if timestamp_ms > worker.until_ms {
                     return Err(Rejection::unsupported(
                         "cannot generate SNOWFLAKE keys, because the reservation of this \
                          proxy's worker ID has expired",
                         "Key generation resumes when the shared decision log is reachable again",
                     ));
                 }
-                (state.last_ms, state.sequence, state.begin) = (at_ms, sequence, begin);
+                (state.last_ms, state.sequence, state.start_sequence) =
+                    (timestamp_ms, sequence, start_sequence);
                 let number = u64::from(worker.number);
-                let key = (at_ms - epoch_ms) << 22 | number << 12 | sequence;
+                let key = (timestamp_ms - epoch_ms) << 22 | number << 12 | sequence;
                 Ok(Value::Integer(i128::from(key)))
             }
         }
@@ -142,7 +149,7 @@ impl Keys {
 }
 
 /// Scrambles a counter. Every step is invertible, so distinct inputs give distinct outputs.
-fn mix(mut value: u128) -> u128 {
+fn scramble(mut value: u128) -> u128 {
     for factor in [
         0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835,
         0xbf58_476d_1ce4_e5b9_94d0_49bb_1331_11eb,
@@ -159,8 +166,8 @@ mod tests {
     use std::collections::HashSet;
 
     impl Keys {
-        fn make(&self, generator: Generator, now_ms: u64) -> Result<Value, Rejection> {
-            Ok(self.make_all(generator, now_ms, 1)?.remove(0))
+        fn generate_one(&self, generator: Generator, now_ms: u64) -> Result<Value, Rejection> {
+            Ok(self.generate_batch(generator, now_ms, 1)?.remove(0))
         }
     }
 
@@ -168,8 +175,8 @@ mod tests {
     fn the_keys_of_a_statement_are_consecutive() {
         let keys = Keys::new(Some(5), 1);
         for _ in 0..3 {
-            let all = keys
-                .make_all(
+            let batch = keys
+                .generate_batch(
                     Generator::Snowflake {
                         vibration_max: 1,
                         offset_minutes: None,
@@ -178,51 +185,51 @@ mod tests {
                     3000,
                 )
                 .unwrap();
-            let [Value::Integer(first), .., Value::Integer(last)] = all[..] else {
-                panic!("{all:?}")
+            let [Value::Integer(first), .., Value::Integer(last)] = batch[..] else {
+                panic!("{batch:?}")
             };
             assert_eq!(last - first, 2999);
         }
     }
 
     #[test]
-    fn keys_never_repeat_whatever_the_clock_does() {
-        let maker = Keys::new(Some(5), 1);
+    fn keys_are_unique_even_if_the_clock_goes_back() {
+        let keys = Keys::new(Some(5), 1);
         let generator = Generator::Snowflake {
             vibration_max: 1,
             offset_minutes: None,
         };
-        let make = |now_ms| match maker.make(generator, now_ms).unwrap() {
+        let generate = |now_ms| match keys.generate_one(generator, now_ms).unwrap() {
             Value::Integer(key) => key as u64,
             value => panic!("{value:?}"),
         };
-        let begin = EPOCH_MS + 1000;
-        assert_eq!(make(begin), 1000 << 22 | 5 << 12);
-        assert_eq!(make(begin), 1000 << 22 | 5 << 12 | 1);
-        assert_eq!(make(begin + 1), 1001 << 22 | 5 << 12 | 1);
-        let mut last = make(begin + 1);
-        for at in 0..10_000 {
-            let key = make(begin - at % 3);
+        let start_ms = EPOCH_MS + 1000;
+        assert_eq!(generate(start_ms), 1000 << 22 | 5 << 12);
+        assert_eq!(generate(start_ms), 1000 << 22 | 5 << 12 | 1);
+        assert_eq!(generate(start_ms + 1), 1001 << 22 | 5 << 12 | 1);
+        let mut last = generate(start_ms + 1);
+        for index in 0..10_000 {
+            let key = generate(start_ms - index % 3);
             assert!(key > last);
             last = key;
         }
-        let none = Keys::new(None, 1).make(generator, begin);
-        assert!(none.unwrap_err().to_string().contains("worker"));
+        let without_worker = Keys::new(None, 1).generate_one(generator, start_ms);
+        assert!(without_worker.unwrap_err().to_string().contains("worker"));
 
         let uuids: HashSet<_> = (0..1000)
-            .map(|_| format!("{:?}", maker.make(Generator::Uuid, 0)))
+            .map(|_| format!("{:?}", keys.generate_one(Generator::Uuid, 0)))
             .collect();
         assert_eq!(uuids.len(), 1000);
     }
 
     #[test]
-    fn a_number_that_others_had_makes_new_keys_only() {
-        let maker = Keys::new(None, 1);
+    fn reused_worker_id_generates_keys_only_within_its_reservation() {
+        let keys = Keys::new(None, 1);
         let generator = Generator::Snowflake {
             vibration_max: 1,
             offset_minutes: None,
         };
-        let make = |now_ms| match maker.make(generator, EPOCH_MS + now_ms) {
+        let generate = |now_ms| match keys.generate_one(generator, EPOCH_MS + now_ms) {
             Ok(Value::Integer(key)) => Some(key as u64),
             _ => None,
         };
@@ -231,14 +238,14 @@ mod tests {
             after_ms: EPOCH_MS + 2,
             until_ms: EPOCH_MS + until_ms,
         };
-        assert_eq!(make(0), None);
-        maker.set_worker(worker(5));
-        assert_eq!(make(0), Some(3 << 22 | 6 << 12));
-        assert_eq!(make(5), Some(5 << 22 | 6 << 12));
-        maker.set_worker(worker(5));
-        assert_eq!(make(5), Some(5 << 22 | 6 << 12 | 1));
-        assert_eq!(make(6), None);
-        maker.set_worker(worker(9));
-        assert_eq!(make(6), Some(6 << 22 | 6 << 12 | 1));
+        assert_eq!(generate(0), None);
+        keys.set_worker(worker(5));
+        assert_eq!(generate(0), Some(3 << 22 | 6 << 12));
+        assert_eq!(generate(5), Some(5 << 22 | 6 << 12));
+        keys.set_worker(worker(5));
+        assert_eq!(generate(5), Some(5 << 22 | 6 << 12 | 1));
+        assert_eq!(generate(6), None);
+        keys.set_worker(worker(9));
+        assert_eq!(generate(6), Some(6 << 22 | 6 << 12 | 1));
     }
 }

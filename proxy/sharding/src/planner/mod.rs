@@ -12,10 +12,10 @@ mod insert_keys;
 mod inspect;
 mod keys;
 mod new_tables;
-mod place;
 mod qualifiers;
 mod query;
 mod select;
+mod shard_selection;
 mod union;
 mod unparsed;
 
@@ -24,7 +24,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use crate::hint::Hint;
 use crate::lexer::Lexed;
 use crate::merge::RowMerge;
-use crate::names::{Names, TableLocation};
+use crate::names::{NameResolver, TableLocation};
 use crate::rewrite::Written;
 use crate::route_template::RouteTemplates;
 use crate::rules::{Options, Rules};
@@ -34,8 +34,8 @@ use crate::{
     Access, Action, CatalogRead, CatalogRows, Command, Context, FoundRows, LastId, LogicalNames,
     Merge, Part, Plan, Prepared, Rejection, Value,
 };
-use cache::Cache;
-use effects::Effects;
+use cache::StatementCache;
+use effects::SessionEffects;
 pub use federation::{
     Federation, Fragment, FragmentRows, JoinKeys, LimitedWrite, Subquery, WriteStep,
     is_invalid_date, json_expression,
@@ -51,7 +51,7 @@ pub struct Planner {
     pub(crate) database: String,
     pub(crate) schema: RwLock<Arc<Schema>>,
     pub(crate) keys: Keys,
-    pub(crate) cache: Cache,
+    pub(crate) cache: StatementCache,
     pub(crate) templates: RouteTemplates,
     pub(crate) names: Arc<LogicalNames>,
     /// Whether the server's own `information_schema` is correct for clients.
@@ -60,9 +60,9 @@ pub struct Planner {
 }
 
 /// A statement and everything that its plan depends on.
-struct Request<'a> {
+struct PlanRequest<'a> {
     planner: &'a Planner,
-    effects: &'a Effects<'a>,
+    effects: &'a SessionEffects<'a>,
     rules: &'a Rules,
     schema: &'a Schema,
     database: &'a str,
@@ -93,7 +93,7 @@ impl Planner {
             database: options.database,
             keys: Keys::new(options.worker, options.seed),
             templates: RouteTemplates::default(),
-            cache: Cache::new(options.cache_bytes_max),
+            cache: StatementCache::new(options.cache_bytes_max),
         }
     }
 
@@ -115,7 +115,7 @@ impl Planner {
 
     /// Returns the queries that read this database's part of a view of `information_schema`.
     pub fn catalog_parts(&self, read: &CatalogRead) -> Vec<Part> {
-        let Some(sql) = read.query(&self.rules, &self.database) else {
+        let Some(sql) = read.source_query(&self.rules, &self.database) else {
             return Vec::new();
         };
         let part = |source: &Arc<str>| Part {
@@ -126,16 +126,16 @@ impl Planner {
         self.rules.sources.iter().map(part).collect()
     }
 
-    /// Adds a row that the query with index `part` has returned to `all`, with logical names.
+    /// Adds a row that the query with index `part` has returned to `rows`, with logical names.
     pub fn add_catalog_row(
         &self,
         read: &CatalogRead,
         part: usize,
         columns: &[String],
         row: Vec<Option<Vec<u8>>>,
-        all: &mut CatalogRows,
+        rows: &mut CatalogRows,
     ) {
-        read.add((&self.rules, &self.names), part, columns, row, all);
+        read.add_row((&self.rules, &self.names), part, columns, row, rows);
     }
 
     /// Replaces the table metadata.
@@ -164,36 +164,36 @@ impl Planner {
         context: &Context,
     ) -> Result<Plan, Rejection> {
         self.with_request(sql, parameters, context, |request| {
-            if let Some(mut command) = request.command()? {
+            if let Some(mut command) = request.session_command()? {
                 request.route_assignments(&mut command)?;
                 return Ok(Plan::new(Action::Session(command), Access::Read));
             }
             if let Some(source) = request.hinted_source() {
-                return Ok(request.as_written(source));
+                return Ok(request.plan_verbatim(source));
             }
             match self.cache.parse(request.lexed) {
-                Ok(statement) => match request.equivalent(&statement) {
-                    Some(other) => self.plan(&other.sql, parameters, context),
-                    None => request.check_functions(request.plan(&statement)?),
+                Ok(statement) => match request.equivalent_statement(&statement) {
+                    Some(rewritten) => self.plan(&rewritten.sql, parameters, context),
+                    None => request.check_functions(request.plan_statement(&statement)?),
                 },
-                Err(rejection) => request.check_functions(request.unparsed(rejection)?),
+                Err(rejection) => request.check_functions(request.plan_unparsed(rejection)?),
             }
         })
     }
 
-    /// Tokenises a statement and calls `work` with it.
+    /// Tokenises a statement and calls `action` with it.
     fn with_request<T>(
         &self,
         sql: &[u8],
         parameters: &[Value],
         context: &Context,
-        work: impl FnOnce(&Request<'_>) -> Result<T, Rejection>,
+        action: impl FnOnce(&PlanRequest<'_>) -> Result<T, Rejection>,
     ) -> Result<T, Rejection> {
-        let lexed = self.read(sql, context)?;
+        let lexed = self.tokenize(sql, context)?;
         let schema = self.schema();
-        work(&Request {
+        action(&PlanRequest {
             planner: self,
-            effects: &Effects::scan(&lexed, &schema),
+            effects: &SessionEffects::scan(&lexed, &schema),
             rules: &self.rules,
             schema: &schema,
             database: &self.database,
@@ -206,7 +206,7 @@ impl Planner {
         })
     }
 
-    pub(crate) fn read<'s>(
+    pub(crate) fn tokenize<'s>(
         &self,
         sql: &'s [u8],
         context: &Context,
@@ -234,25 +234,27 @@ impl Planner {
     ///
     /// # Errors
     ///
-    /// Fails like [`Self::plan`], for problems that can be detected without parameter values.
+    /// Fails like [`Self::plan_statement`], for problems that can be detected without parameter values.
     pub fn prepare(&self, sql: &[u8], context: &Context) -> Result<Prepared, Rejection> {
         self.with_request(sql, &[], context, |request| {
-            let describe = if request.command()?.is_some() {
+            let describe = if request.session_command()?.is_some() {
                 None
             } else if let Some(source) = request.hinted_source() {
-                first_part(request.as_written(source))
+                first_part(request.plan_verbatim(source))
             } else {
                 match self.cache.parse(request.lexed).as_deref() {
-                    Ok(Statement::Query(query)) => request.describe(query)?,
-                    Ok(statement @ Statement::Inspect(_)) => match request.equivalent(statement) {
-                        Some(other) => self.prepare(&other.sql, context)?.describe,
-                        None => first_part(request.plan(statement)?),
-                    },
+                    Ok(Statement::Query(query)) => request.describe_statement(query)?,
+                    Ok(statement @ Statement::Inspect(_)) => {
+                        match request.equivalent_statement(statement) {
+                            Some(rewritten) => self.prepare(&rewritten.sql, context)?.describe,
+                            None => first_part(request.plan_statement(statement)?),
+                        }
+                    }
                     Ok(statement @ Statement::Explain(_)) => {
-                        request.plan(statement).ok().and_then(first_part)
+                        request.plan_statement(statement).ok().and_then(first_part)
                     }
                     Ok(_) => None,
-                    Err(rejection) => first_part(request.unparsed(rejection.clone())?),
+                    Err(rejection) => first_part(request.plan_unparsed(rejection.clone())?),
                 }
             };
             Ok(Prepared {
@@ -273,65 +275,65 @@ fn first_part(plan: Plan) -> Option<SourceStatement> {
     }
 }
 
-impl<'a> Request<'a> {
-    fn names(&self) -> Names<'a, 'a> {
-        Names::new(self.lexed, self.rules, self.schema, self.database)
+impl<'a> PlanRequest<'a> {
+    fn name_resolver(&self) -> NameResolver<'a, 'a> {
+        NameResolver::new(self.lexed, self.rules, self.schema, self.database)
     }
 
     fn location(&self, name: TableName) -> TableLocation {
-        self.names().place(name).0
+        self.name_resolver().table_location(name).0
     }
 
     /// Returns the data source to which a hint sends the statement unchanged.
     fn hinted_source(&self) -> Option<usize> {
         self.hint
             .source
-            .or(self.hint.as_written.then_some(self.rules.default_source))
+            .or(self.hint.skips_rewrite.then_some(self.rules.default_source))
     }
 
     /// Parses a session command, with the session's values in the place of references to them.
-    fn command(&self) -> Result<Option<Command>, Rejection> {
-        if self.effects.values.is_empty() || !self.lexed.is(0, "SET") {
-            return syntax::command(self.lexed, self.context);
+    fn session_command(&self) -> Result<Option<Command>, Rejection> {
+        if self.effects.values.is_empty() || !self.lexed.token_is(0, "SET") {
+            return syntax::parse_session_command(self.lexed, self.context);
         }
-        let written = self.edited(self.session_edits()?);
-        syntax::command(&Lexed::read(&written.sql, self.context)?, self.context)
+        let written = self.edited_statement(self.session_edits()?);
+        syntax::parse_session_command(&Lexed::read(&written.sql, self.context)?, self.context)
     }
 
     /// Returns another statement to plan instead, which has the same parameters.
-    fn equivalent(&self, statement: &Statement) -> Option<Written> {
+    fn equivalent_statement(&self, statement: &Statement) -> Option<Written> {
         match statement {
             Statement::Query(query) => self.with_select_limit(query),
-            Statement::Inspect(inspection) => self.as_select(inspection),
+            Statement::Inspect(inspection) => self.show_as_select(inspection),
             _ => None,
         }
     }
 
-    fn plan(&self, statement: &'a Statement) -> Result<Plan, Rejection> {
+    fn plan_statement(&self, statement: &'a Statement) -> Result<Plan, Rejection> {
         match statement {
-            Statement::Query(query) => self.query(query),
-            Statement::Insert(insert) => self.insert(insert),
-            Statement::Update(update) => self.update(update),
-            Statement::Delete(delete) => self.delete(delete),
-            Statement::Define(definition) => self.define(definition),
-            Statement::Inspect(inspection) => self.inspect(inspection),
+            Statement::Query(query) => self.plan_query(query),
+            Statement::Insert(insert) => self.plan_insert(insert),
+            Statement::Update(update) => self.plan_update(update),
+            Statement::Delete(delete) => self.plan_delete(delete),
+            Statement::Define(definition) => self.plan_definition(definition),
+            Statement::Inspect(inspection) => self.plan_inspection(inspection),
             Statement::Explain(statement) => {
-                let request = Request {
+                let request = PlanRequest {
                     explains: true,
                     ..*self
                 };
-                let mut plan = request.plan(statement)?;
-                if let Action::Run { parts, merge } = &mut plan.action
+                let mut plan_statement = request.plan_statement(statement)?;
+                if let Action::Run { parts, merge } = &mut plan_statement.action
                     && parts.len() > 1
                 {
                     *merge = Merge::Rows(Arc::new(RowMerge::default()));
                 }
-                Ok(Plan::new(plan.action, Access::Read))
+                Ok(Plan::new(plan_statement.action, Access::Read))
             }
         }
     }
 
-    fn part(&self, source: usize, written: Written) -> Part {
+    fn new_part(&self, source: usize, written: Written) -> Part {
         Part {
             source: self.rules.sources.get(source).cloned().unwrap_or_default(),
             sql: written.sql,
@@ -339,7 +341,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    fn run(&self, parts: Vec<Part>, merge: Merge, access: Access) -> Plan {
+    fn plan_from_parts(&self, parts: Vec<Part>, merge: Merge, access: Access) -> Plan {
         let merge = match merge {
             Merge::Sum
             | Merge::Same

@@ -2,24 +2,28 @@
 
 use std::collections::BTreeMap;
 
-use super::Request;
+use super::PlanRequest;
 use crate::names::TableLocation;
-use crate::rewrite::{Written, identifier};
-use crate::syntax::{Definition, TableName, renamed_tables};
+use crate::rewrite::{Written, quote_identifier};
+use crate::syntax::{DdlStatement, TableName, renamed_tables};
 use crate::{Access, Merge, Part, Plan, Rejection};
 
-impl Request<'_> {
+impl PlanRequest<'_> {
     /// Returns the statements of CREATE TABLE .. LIKE, and the quoted name of each new table. Any
     /// shard of the template in the same data source supplies the definition.
-    pub(super) fn like_parts(
+    pub(super) fn create_like_parts(
         &self,
-        definition: &Definition,
+        definition: &DdlStatement,
         template: TableName,
     ) -> Result<(Vec<Part>, Vec<String>), Rejection> {
         let target = definition.tables[0];
-        let logical = self.lexed.name(target.name);
+        let logical = self.lexed.unquoted_name(target.name);
         let templates = self.physical_tables(template);
-        let template_in = |source: usize| templates.iter().find(|(own, _)| *own == source);
+        let template_in = |source: usize| {
+            templates
+                .iter()
+                .find(|(template_source, _)| *template_source == source)
+        };
 
         let mut targets = self.physical_tables(target);
         let has_no_location =
@@ -35,26 +39,29 @@ impl Request<'_> {
                 return Err(Rejection::unsupported(
                     format!(
                         "{} is not in data source {}, where {logical} must be created",
-                        self.lexed.name(template.name),
+                        self.lexed.unquoted_name(template.name),
                         self.rules.sources[source]
                     ),
                     "Use the definition that SHOW CREATE TABLE returns",
                 ));
             };
 
-            tables.push(identifier(physical.as_deref().unwrap_or(&logical)));
+            tables.push(quote_identifier(physical.as_deref().unwrap_or(&logical)));
             let edits = [
                 self.name_edit(target, physical),
                 self.name_edit(template, physical_template.clone()),
             ];
-            parts.push(self.part(source, self.edited(edits.into_iter().flatten().collect())));
+            parts.push(self.new_part(
+                source,
+                self.edited_statement(edits.into_iter().flatten().collect()),
+            ));
         }
         Ok((parts, tables))
     }
 
     /// Plans the renaming of sharded or broadcast tables as one atomic statement for each data
     /// source. Returns `None` for all other statements.
-    pub(super) fn rename(&self) -> Result<Option<Plan>, Rejection> {
+    pub(super) fn plan_rename(&self) -> Result<Option<Plan>, Rejection> {
         let pairs = renamed_tables(self.lexed).unwrap_or_default();
         let has_rule = |name: &TableName| {
             matches!(
@@ -73,7 +80,7 @@ impl Request<'_> {
                 by_source
                     .entry(source)
                     .or_default()
-                    .push([identifier(&old), identifier(&new)]);
+                    .push([quote_identifier(&old), quote_identifier(&new)]);
             }
         }
 
@@ -95,7 +102,7 @@ impl Request<'_> {
             let clauses: Vec<String> = renames.iter().map(|pair| pair.join(" TO ")).collect();
             let mut written = Written::default();
             written.push(format!("RENAME TABLE {}", clauses.join(", ")));
-            parts.push(self.part(source, written));
+            parts.push(self.new_part(source, written));
         }
 
         let merge = Merge::Definitions {
@@ -104,13 +111,13 @@ impl Request<'_> {
         };
         Ok(Some(Plan {
             changes_schema: true,
-            ..self.run(parts, merge, Access::Define)
+            ..self.plan_from_parts(parts, merge, Access::Define)
         }))
     }
 
     /// Returns the data source and the name of each shard or copy of a table.
     pub(super) fn stored_tables(&self, name: TableName) -> impl Iterator<Item = (usize, String)> {
-        let logical = self.lexed.name(name.name);
+        let logical = self.lexed.unquoted_name(name.name);
         self.physical_tables(name)
             .into_iter()
             .map(move |(source, physical)| {
@@ -120,8 +127,8 @@ impl Request<'_> {
 
     /// Verifies that the rule of the new name finds every row where it is.
     fn check_rename(&self, old: TableName, new: TableName) -> Result<(), Rejection> {
-        let old_name = self.lexed.name(old.name);
-        let new_name = self.lexed.name(new.name);
+        let old_name = self.lexed.unquoted_name(old.name);
+        let new_name = self.lexed.unquoted_name(new.name);
         let has_same_rule = match (self.sharded_table(old), self.sharded_table(new)) {
             (Some(old), Some(new)) => {
                 old.is_sharded_like(new) && old.key_columns() == new.key_columns()

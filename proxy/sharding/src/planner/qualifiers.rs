@@ -3,8 +3,8 @@
 use super::Planner;
 use crate::Context;
 use crate::lexer::Lexed;
-use crate::names::{MemberKind, Names, Role};
-use crate::syntax::{self, Inspected, Rows, Statement, TableName};
+use crate::names::{BlockRole, MemberKind, NameResolver};
+use crate::syntax::{self, InsertRows, InspectionKind, Statement, TableName};
 
 /// The database of a table or other object in a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,11 +20,11 @@ pub enum Qualifier {
 /// Returns the tables that a statement uses, except for those that only DDL's tokens reveal.
 pub(crate) fn statement_tables<'s>(
     statement: &'s Statement,
-    mut names: Names<'s, '_>,
+    mut names: NameResolver<'s, '_>,
 ) -> Vec<TableName> {
-    let block = names.block(None, Role::Top);
+    let block = names.add_block(None, BlockRole::Top);
     match statement {
-        Statement::Query(query) => _ = names.query(query, None, Role::Top),
+        Statement::Query(query) => _ = names.analyze_query(query, None, BlockRole::Top),
         Statement::Explain(inner) => return statement_tables(inner, names),
         Statement::Inspect(inspection) => {
             return Vec::from_iter(inspection.table.filter(|_| inspection.database.is_none()));
@@ -38,32 +38,32 @@ pub(crate) fn statement_tables<'s>(
             .concat();
         }
         Statement::Insert(insert) => {
-            names.source(&insert.target, block, false);
-            names.assignments(&insert.update, block);
+            names.analyze_source(&insert.target, block, false);
+            names.analyze_assignments(&insert.update, block);
             let mut values = Vec::from_iter(insert.returning.iter().flatten());
             match &insert.rows {
-                Rows::Values(rows) => values.extend(rows.iter().flat_map(|(_, row)| row)),
-                Rows::Set(set) => values.extend(set.iter().map(|(_, value)| value)),
-                Rows::Query(query) => _ = names.query(query, None, Role::Top),
+                InsertRows::Values(rows) => values.extend(rows.iter().flat_map(|(_, row)| row)),
+                InsertRows::Set(set) => values.extend(set.iter().map(|(_, value)| value)),
+                InsertRows::Query(query) => _ = names.analyze_query(query, None, BlockRole::Top),
             }
             values
                 .into_iter()
-                .for_each(|value| names.expression(value, block));
+                .for_each(|value| names.analyze_expression(value, block));
         }
         Statement::Update(update) => {
-            names.source(&update.source, block, false);
-            names.assignments(&update.set, block);
-            names.selection(&update.filter, block);
+            names.analyze_source(&update.source, block, false);
+            names.analyze_assignments(&update.set, block);
+            names.analyze_selection(&update.filter, block);
         }
         Statement::Delete(delete) => {
-            names.source(&delete.source, block, false);
-            names.selection(&delete.filter, block);
+            names.analyze_source(&delete.source, block, false);
+            names.analyze_selection(&delete.filter, block);
             for value in delete.returning.iter().flatten() {
-                names.expression(value, block);
+                names.analyze_expression(value, block);
             }
         }
     }
-    let name = |member: &crate::names::Member<'_>| match member.kind {
+    let name = |member: &crate::names::FromMember<'_>| match member.kind {
         MemberKind::Table { name, .. } => Some(name),
         MemberKind::Derived { .. } => None,
     };
@@ -76,55 +76,57 @@ impl Planner {
         let Ok(lexed) = Lexed::read(sql, context) else {
             return Vec::new();
         };
-        let identifiers = || (1..lexed.tokens.len()).filter(|&at| lexed.is_identifier(at));
-        let before_dots = identifiers().filter(|&at| lexed.is(at + 1, "."));
-        let is_command = !matches!(syntax::command(&lexed, context), Ok(None));
+        let identifiers = || (1..lexed.tokens.len()).filter(|&index| lexed.is_identifier(index));
+        let before_dots = identifiers().filter(|&index| lexed.token_is(index + 1, "."));
+        let is_command = !matches!(syntax::parse_session_command(&lexed, context), Ok(None));
         let Ok(statement) = self.cache.parse(&lexed) else {
-            let after_keywords = identifiers().filter(|&at| {
-                !is_command && lexed.is_any(at - 1, &["DATABASE", "SCHEMA", "EXISTS"])
+            let after_keywords = identifiers().filter(|&index| {
+                !is_command && lexed.token_is_any(index - 1, &["DATABASE", "SCHEMA", "EXISTS"])
             });
-            let found = before_dots.chain(after_keywords);
-            let mut found: Vec<_> = found
-                .map(|at| Qualifier::Possible(lexed.name(at)))
+            let qualifiers = before_dots.chain(after_keywords);
+            let mut qualifiers: Vec<_> = qualifiers
+                .map(|index| Qualifier::Possible(lexed.unquoted_name(index)))
                 .collect();
-            if found.is_empty()
-                && (lexed.is_any(0, &["CALL", "LOCK"]) || crate::compound::is_program(&lexed))
+            if qualifiers.is_empty()
+                && (lexed.token_is_any(0, &["CALL", "LOCK"])
+                    || crate::compound::is_stored_program(&lexed))
             {
-                found.push(Qualifier::Default);
+                qualifiers.push(Qualifier::Default);
             }
-            return found;
+            return qualifiers;
         };
-        let named = |at: Option<usize>| {
-            at.map_or(Qualifier::Default, |at| Qualifier::Named(lexed.name(at)))
+        let qualifier_of = |index: Option<usize>| {
+            index.map_or(Qualifier::Default, |index| {
+                Qualifier::Named(lexed.unquoted_name(index))
+            })
         };
         let schema = self.schema();
-        let names = Names::new(&lexed, &self.rules, &schema, &self.database);
-        let mut found: Vec<_> = statement_tables(&statement, names)
+        let names = NameResolver::new(&lexed, &self.rules, &schema, &self.database);
+        let mut qualifiers: Vec<_> = statement_tables(&statement, names)
             .iter()
-            .map(|table| named(table.database))
+            .map(|table| qualifier_of(table.database))
             .collect();
         match &*statement {
             Statement::Inspect(inspection) => match (inspection.database, inspection.kind) {
-                (Some(clause), _) => found.push(named(Some(clause.to - 1))),
+                (Some(clause), _) => qualifiers.push(qualifier_of(Some(clause.to - 1))),
                 (
                     None,
-                    Inspected::Tables
-                    | Inspected::TableStatus
-                    | Inspected::Triggers
-                    | Inspected::Events,
-                ) => found.push(Qualifier::Default),
+                    InspectionKind::Tables
+                    | InspectionKind::TableStatus
+                    | InspectionKind::Triggers
+                    | InspectionKind::Events,
+                ) => qualifiers.push(Qualifier::Default),
                 _ => {}
             },
-            Statement::Define(_) => {
-                found.extend(before_dots.map(|at| Qualifier::Possible(lexed.name(at))))
-            }
+            Statement::Define(_) => qualifiers
+                .extend(before_dots.map(|index| Qualifier::Possible(lexed.unquoted_name(index)))),
             // A stored function can have a qualifier, like a table.
-            _ => found.extend(
+            _ => qualifiers.extend(
                 before_dots
-                    .filter(|&at| lexed.is(at + 3, "("))
-                    .map(|at| named(Some(at))),
+                    .filter(|&index| lexed.token_is(index + 3, "("))
+                    .map(|index| qualifier_of(Some(index))),
             ),
         }
-        found
+        qualifiers
     }
 }

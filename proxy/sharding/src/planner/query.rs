@@ -3,27 +3,27 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::place::Shard;
-use super::{Request, SourceStatement, select};
+use super::shard_selection::Shard;
+use super::{PlanRequest, SourceStatement, select};
 use crate::merge::RowMerge;
-use crate::names::{MemberKind, Names, Role};
+use crate::names::{BlockRole, MemberKind, NameResolver};
 use crate::rewrite::{Edit, Rewriter, Written, table_edits};
-use crate::syntax::{Body, Item, ItemValue, Query, Span};
+use crate::syntax::{ItemValue, Query, QueryBody, SelectItem, Span};
 use crate::{Access, FoundRows, Merge, Plan, Rejection};
 
 /// Rewritten statements with their data source indexes, and the merge for their rows.
-pub(super) type Parts = (Vec<(usize, Written)>, Option<RowMerge>);
+pub(super) type RewrittenParts = (Vec<(usize, Written)>, Option<RowMerge>);
 
 fn has_limit(query: &Query) -> bool {
     query.limit.is_some()
-        || matches!(&query.first, Body::Query(inner) if query.others.is_empty() && has_limit(inner))
+        || matches!(&query.first, QueryBody::Query(inner) if query.further_operands.is_empty() && has_limit(inner))
 }
 
-impl<'a> Request<'a> {
+impl<'a> PlanRequest<'a> {
     /// Returns the query with `sql_select_limit` as its LIMIT, if that setting applies to it.
     pub(super) fn with_select_limit(&self, query: &Query) -> Option<Written> {
         let limit = self.context.select_limit.filter(|_| !has_limit(query))?;
-        let end = self.lexed.bytes(0, query.limit_at).end;
+        let end = self.lexed.byte_range(0, query.limit_position).end;
         let mut written = Written::default();
         written.push(&self.lexed.sql[..end]);
         written.push(format!(" LIMIT {limit} "));
@@ -32,62 +32,69 @@ impl<'a> Request<'a> {
     }
 
     /// Returns the source of the value of FOUND_ROWS() after a query.
-    pub(super) fn found_rows(&self, query: &Query) -> FoundRows {
+    pub(super) fn found_rows_source(&self, query: &Query) -> FoundRows {
         if self.effects.counts_rows {
             return FoundRows::OnServer;
         }
         let limit = query.limit.filter(|limit| limit.offset.is_some());
         let offset = limit
-            .and_then(|limit| self.limit(limit).ok())
+            .and_then(|limit| self.evaluate_limit(limit).ok())
             .map_or(0, |(offset, _)| offset);
         FoundRows::Sent { offset }
     }
 
     /// Returns the edits that add aliases to rewritten select items, because a column without an
     /// alias is named after its text.
-    fn titles(&self, names: &Names<'_, '_>, query: &Query) -> Vec<(usize, Edit)> {
-        let is_sharded = |member: usize| matches!(names.members[member].kind, MemberKind::Table { place, .. } if place.is_sharded());
+    fn alias_edits(&self, names: &NameResolver<'_, '_>, query: &Query) -> Vec<(usize, Edit)> {
+        let is_sharded = |member: usize| matches!(names.members[member].kind, MemberKind::Table { location: place, .. } if place.is_sharded());
         let has_mention = |span: Span| {
             names
                 .mentions
                 .iter()
-                .any(|it| span.contains(it.name.name) && is_sharded(it.member))
+                .any(|mention| span.contains(mention.name.name) && is_sharded(mention.member))
         };
-        self.titles_where(query, &has_mention)
+        self.alias_edits_where(query, &has_mention)
     }
 
     /// Returns the edits that add aliases to the select items whose tokens satisfy `is_rewritten` or
     /// refer to a session value, each with the start of its item.
-    pub(super) fn titles_where(
+    pub(super) fn alias_edits_where(
         &self,
         query: &Query,
         is_rewritten: &dyn Fn(Span) -> bool,
     ) -> Vec<(usize, Edit)> {
         let select = match &query.first {
-            Body::Select(select) => select,
-            Body::Query(query) => return self.titles_where(query, is_rewritten),
+            QueryBody::Select(select) => select,
+            QueryBody::Query(query) => return self.alias_edits_where(query, is_rewritten),
         };
-        let changes = |item: &&Item| {
+        let needs_alias = |item: &&SelectItem| {
             let is_plain = item.column().is_some() || matches!(item.value, ItemValue::All(_));
             let has_value = || {
                 self.effects
                     .values
                     .iter()
                     .any(|(span, _)| item.span.contains(span.from))
-                    || self.function_qualifiers().any(|at| item.span.contains(at))
+                    || self
+                        .function_qualifiers()
+                        .any(|index| item.span.contains(index))
             };
             item.alias.is_none() && !is_plain && (is_rewritten(item.span) || has_value())
         };
-        let title = |item: &Item| {
-            let range = self.lexed.bytes(item.span.from, item.span.to);
+        let alias_edit = |item: &SelectItem| {
+            let range = self.lexed.byte_range(item.span.from, item.span.to);
             let text = String::from_utf8_lossy(&self.lexed.sql[range.clone()]).into_owned();
             let text = format!(" AS `{}`", text.replace('`', "``"));
             (range.start, Edit::replace(range.end..range.end, text))
         };
-        select.items.iter().filter(changes).map(title).collect()
+        select
+            .items
+            .iter()
+            .filter(needs_alias)
+            .map(alias_edit)
+            .collect()
     }
 
-    pub(super) fn query(&self, query: &'a Query) -> Result<Plan, Rejection> {
+    pub(super) fn plan_query(&self, query: &'a Query) -> Result<Plan, Rejection> {
         let access = if query.locks {
             Access::Lock
         } else {
@@ -95,33 +102,35 @@ impl<'a> Request<'a> {
         };
         let (parts, merge) = if self.context.locks_reads && !query.locks {
             self.locking_parts(query)?
-        } else if query.others.is_empty() {
-            self.parts(query, 0..self.lexed.end)?
+        } else if query.further_operands.is_empty() {
+            self.rewrite_for_shards(query, 0..self.lexed.end)?
         } else {
-            self.union(query)?
+            self.plan_union(query)?
         };
         let parts = parts
             .into_iter()
-            .map(|(source, written)| self.part(source, written));
+            .map(|(source, written)| self.new_part(source, written));
         let merge = merge.map_or(Merge::Pass, |merge| Merge::Rows(Arc::new(merge)));
         Ok(Plan {
-            found_rows: self.found_rows(query),
-            ..self.run(parts.collect(), merge, access)
+            found_rows: self.found_rows_source(query),
+            ..self.plan_from_parts(parts.collect(), merge, access)
         })
     }
 
     /// Rewrites a query so that it takes shared locks. A locking clause covers only its own SELECT,
     /// so a query with several is rejected here and runs as a federation.
-    fn locking_parts(&self, query: &'a Query) -> Result<Parts, Rejection> {
-        let selects = (0..self.lexed.tokens.len()).filter(|&at| self.lexed.is(at, "SELECT"));
-        if selects.count() > 1 || !matches!(query.first, Body::Select(_)) {
+    fn locking_parts(&self, query: &'a Query) -> Result<RewrittenParts, Rejection> {
+        let selects =
+            (0..self.lexed.tokens.len()).filter(|&index| self.lexed.token_is(index, "SELECT"));
+        if selects.count() > 1 || !matches!(query.first, QueryBody::Select(_)) {
             return Err(Rejection::unsupported(
                 "cannot lock the rows of a nested subquery",
                 "Read its values in a separate statement",
             ));
         }
 
-        let (mut parts, merge) = self.parts(query, self.lexed.bytes(0, query.span.to))?;
+        let (mut parts, merge) =
+            self.rewrite_for_shards(query, self.lexed.byte_range(0, query.span.to))?;
         for (_, written) in &mut parts {
             written.push(" LOCK IN SHARE MODE");
         }
@@ -129,17 +138,21 @@ impl<'a> Request<'a> {
     }
 
     /// Rewrites the query in `range` for each shard, and returns the merge if there are several.
-    pub(super) fn parts(&self, query: &'a Query, range: Range<usize>) -> Result<Parts, Rejection> {
-        let mut names = self.names();
-        names.query(query, None, Role::Top);
-        let placement = self.place(&names)?;
+    pub(super) fn rewrite_for_shards(
+        &self,
+        query: &'a Query,
+        range: Range<usize>,
+    ) -> Result<RewrittenParts, Rejection> {
+        let mut names = self.name_resolver();
+        names.analyze_query(query, None, BlockRole::Top);
+        let placement = self.select_shards(&names)?;
         let mut edits = self.session_edits()?;
-        let titles = self.titles(&names, query);
+        let aliases = self.alias_edits(&names, query);
         if placement.parts.len() == 1 {
-            edits.extend(titles.into_iter().map(|(_, edit)| edit));
+            edits.extend(aliases.into_iter().map(|(_, edit)| edit));
             let rewriter = Rewriter::new(self.lexed, table_edits(&names), edits);
             let shard = &placement.parts[0];
-            let name = |member: usize| shard.table(self, &names, member);
+            let name = |member: usize| shard.physical_table(self, &names, member);
             return Ok((vec![(shard.source, rewriter.write(range, &name))], None));
         }
         if self.effects.sets_variables || self.effects.takes_lock || self.effects.sets_last_id {
@@ -148,18 +161,20 @@ impl<'a> Request<'a> {
                 "Add a condition on the shard key, or keep the value in the application",
             ));
         }
-        let merging = select::merging(self, &names, query, &placement)?;
+        let merge_plan = select::plan_merge(self, &names, query, &placement)?;
         // Select items that are replaced entirely already have their names.
-        let is_free = |start: usize| {
-            let mut edits = merging.edits.iter();
+        let is_unreplaced = |start: usize| {
+            let mut edits = merge_plan.edits.iter();
             !edits.any(|edit| edit.range.start == start && !edit.range.is_empty())
         };
-        let titles = titles.into_iter().filter(|(start, _)| is_free(*start));
-        edits.extend(titles.map(|(_, edit)| edit));
-        edits.extend(merging.edits);
+        let aliases = aliases
+            .into_iter()
+            .filter(|(start, _)| is_unreplaced(*start));
+        edits.extend(aliases.map(|(_, edit)| edit));
+        edits.extend(merge_plan.edits);
         let rewriter = Rewriter::new(self.lexed, table_edits(&names), edits);
-        let may_unite = merging.may_unite && !self.explains && !self.context.locks_reads;
-        let last = self.lexed.bytes(0, self.lexed.tokens.len()).end;
+        let may_unite = merge_plan.may_unite && !self.explains && !self.context.locks_reads;
+        let last = self.lexed.byte_range(0, self.lexed.tokens.len()).end;
         let range = if may_unite {
             range.start..range.end.min(last)
         } else {
@@ -167,9 +182,9 @@ impl<'a> Request<'a> {
         };
         let mut parts: Vec<(usize, Written)> = Vec::with_capacity(placement.parts.len());
         for shard in &placement.parts {
-            let name = |member: usize| shard.table(self, &names, member);
-            let is_beside = |part: &&mut (usize, Written)| may_unite && part.0 == shard.source;
-            match parts.iter_mut().find(is_beside) {
+            let name = |member: usize| shard.physical_table(self, &names, member);
+            let is_same_source = |part: &&mut (usize, Written)| may_unite && part.0 == shard.source;
+            match parts.iter_mut().find(is_same_source) {
                 Some((_, written)) => {
                     written.sql.extend(b" UNION ALL ");
                     rewriter.write_range(range.clone(), &name, written);
@@ -177,42 +192,49 @@ impl<'a> Request<'a> {
                 None => parts.push((shard.source, rewriter.write(range.clone(), &name))),
             }
         }
-        let mut merge = merging.merge;
+        let mut merge = merge_plan.merge;
         // The merged result uses the column definitions of the first part.
         merge.tables = self.physical_names(&names, &placement.parts[0]);
         Ok((parts, Some(merge)))
     }
 
-    fn physical_names(&self, names: &Names<'_, '_>, shard: &Shard) -> Vec<(String, String)> {
+    fn physical_names(&self, names: &NameResolver<'_, '_>, shard: &Shard) -> Vec<(String, String)> {
         let name = |(member, table): (usize, usize)| {
-            let physical = shard.table(self, names, member)?;
+            let physical = shard.physical_table(self, names, member)?;
             Some((physical.to_string(), self.rules.tables[table].name.clone()))
         };
-        names.sharded().filter_map(name).collect()
+        names.sharded_members().filter_map(name).collect()
     }
 
     /// Rewrites a query for an arbitrary shard, from which its result columns can be obtained.
-    pub(super) fn describe(&self, query: &'a Query) -> Result<Option<SourceStatement>, Rejection> {
-        let found = self.on_any_shard(query, 0..self.lexed.end, None)?;
-        let part = found.map(|(source, written)| self.part(source, written));
+    pub(super) fn describe_statement(
+        &self,
+        query: &'a Query,
+    ) -> Result<Option<SourceStatement>, Rejection> {
+        let rewritten = self.rewrite_for_any_shard(query, 0..self.lexed.end, None)?;
+        let part = rewritten.map(|(source, written)| self.new_part(source, written));
         Ok(part.map(|part| (part.source, part.sql)))
     }
 
     /// Rewrites the query in `range` for a shard that has all of its tables, if there is one.
     /// `source` restricts the search to one data source.
-    pub(super) fn on_any_shard(
+    pub(super) fn rewrite_for_any_shard(
         &self,
         query: &'a Query,
         range: Range<usize>,
         source: Option<usize>,
     ) -> Result<Option<(usize, Written)>, Rejection> {
-        let mut names = self.names();
-        names.query(query, None, Role::Top);
+        let mut names = self.name_resolver();
+        names.analyze_query(query, None, BlockRole::Top);
         let mut edits = self.session_edits()?;
-        edits.extend(self.titles(&names, query).into_iter().map(|(_, edit)| edit));
+        edits.extend(
+            self.alias_edits(&names, query)
+                .into_iter()
+                .map(|(_, edit)| edit),
+        );
         let rewriter = Rewriter::new(self.lexed, table_edits(&names), edits);
         Ok(self.any_shard(&names, source).map(|shard| {
-            let name = |member: usize| shard.table(self, &names, member);
+            let name = |member: usize| shard.physical_table(self, &names, member);
             (shard.source, rewriter.write(range, &name))
         }))
     }

@@ -1,89 +1,102 @@
 //! Planning of UNION. Each SELECT is routed to its own shards, and all rows are merged.
 
-use super::Request;
-use super::query::Parts;
+use super::PlanRequest;
+use super::query::RewrittenParts;
 use crate::Rejection;
 use crate::constant::Literal;
 use crate::merge::{ColumnPosition, RowMerge, SortKey};
-use crate::names::Role;
-use crate::syntax::{Body, ExpressionKind, Item, ItemValue, Order, Query, Select, Set};
+use crate::names::BlockRole;
+use crate::syntax::{
+    ExpressionKind, ItemValue, OrderItem, Query, QueryBody, Select, SelectItem, SetOperator,
+};
 
-fn refuse<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Rejection> {
+fn reject<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Rejection> {
     Err(Rejection::unsupported(reason, remedy))
 }
 
-impl<'a> Request<'a> {
-    pub(super) fn union(&self, query: &'a Query) -> Result<Parts, Rejection> {
-        let mut names = self.names();
-        names.query(query, None, Role::Top);
+impl<'a> PlanRequest<'a> {
+    pub(super) fn plan_union(&self, query: &'a Query) -> Result<RewrittenParts, Rejection> {
+        let mut names = self.name_resolver();
+        names.analyze_query(query, None, BlockRole::Top);
         if self
-            .place(&names)
+            .select_shards(&names)
             .is_ok_and(|placement| placement.parts.len() == 1)
         {
-            return self.parts(query, 0..self.lexed.end);
+            return self.rewrite_for_shards(query, 0..self.lexed.end);
         }
         let remedy = "Run the SELECTs separately, or restrict them to the same shard key value";
-        if query.others.iter().any(|(set, _)| *set == Set::Other) {
-            return refuse("INTERSECT or EXCEPT is not supported across shards", remedy);
+        if query
+            .further_operands
+            .iter()
+            .any(|(set, _)| *set == SetOperator::Other)
+        {
+            return reject("INTERSECT or EXCEPT is not supported across shards", remedy);
         }
         // Duplicates are removed up to the last UNION. Rows of a later UNION ALL are kept.
-        let is_union = |(set, _): &(Set, Body)| *set == Set::Union;
-        let distinct = query.others.iter().rposition(is_union).map(|at| at + 1);
+        let is_union = |(set, _): &(SetOperator, QueryBody)| *set == SetOperator::Union;
+        let last_distinct = query
+            .further_operands
+            .iter()
+            .rposition(is_union)
+            .map(|index| index + 1);
         if !query.with.is_empty()
             || query.locks
             || query.into.is_some()
             || self.explains
             || self.effects.counts_rows
         {
-            return refuse(
+            return reject(
                 "UNION with WITH, INTO, SQL_CALC_FOUND_ROWS, locking or EXPLAIN is not supported across shards",
                 remedy,
             );
         }
         let mut merge = RowMerge::default();
         let mut parts = Vec::new();
-        let bodies = std::iter::once(&query.first).chain(query.others.iter().map(|(_, body)| body));
+        let bodies = std::iter::once(&query.first)
+            .chain(query.further_operands.iter().map(|(_, body)| body));
         for (number, body) in bodies.enumerate() {
-            let Body::Query(inner) = body else {
-                return refuse("this UNION is not supported across shards", remedy);
+            let QueryBody::Query(inner) = body else {
+                return reject("this UNION is not supported across shards", remedy);
             };
-            let (more, own) =
-                self.parts(inner, self.lexed.bytes(inner.span.from, inner.span.to))?;
-            let is_plain = own.as_ref().is_none_or(RowMerge::is_plain);
+            let (branch_parts, branch_merge) = self
+                .rewrite_for_shards(inner, self.lexed.byte_range(inner.span.from, inner.span.to))?;
+            let is_plain = branch_merge.as_ref().is_none_or(RowMerge::is_concatenation);
             if !is_plain
                 || !inner.order.is_empty()
                 || inner.limit.is_some()
-                || !inner.others.is_empty()
+                || !inner.further_operands.is_empty()
             {
-                return refuse(
+                return reject(
                     "grouping, DISTINCT, ORDER BY or LIMIT in a UNION is not supported across shards",
                     remedy,
                 );
             }
-            merge
-                .tables
-                .extend(own.map(|own| own.tables).unwrap_or_default());
-            parts.extend(more);
-            if distinct == Some(number) {
+            merge.tables.extend(
+                branch_merge
+                    .map(|branch_merge| branch_merge.tables)
+                    .unwrap_or_default(),
+            );
+            parts.extend(branch_parts);
+            if last_distinct == Some(number) {
                 merge.distinct_parts = parts.len();
             }
         }
         let first = first_select(query).filter(|select| is_star_free(select));
         for order in &query.order {
-            merge.order.push(self.union_key(first, order)?);
+            merge.order.push(self.union_sort_key(first, order)?);
         }
         if let Some(limit) = query.limit {
-            (merge.offset, merge.limit) = self.limit(limit)?;
+            (merge.offset, merge.limit) = self.evaluate_limit(limit)?;
         }
         let mut suffix = String::new();
         for (number, key) in merge.order.iter().enumerate() {
-            if let ColumnPosition::Start(at) = key.place {
-                let before = if number == 0 { " ORDER BY" } else { "," };
+            if let ColumnPosition::Start(index) = key.position {
+                let separator = if number == 0 { " ORDER BY" } else { "," };
                 let direction = if key.descending { " DESC" } else { "" };
-                suffix += &format!("{before} {}{direction}", at + 1);
+                suffix += &format!("{separator} {}{direction}", index + 1);
             }
         }
-        if distinct.is_none()
+        if last_distinct.is_none()
             && let Some(count) = merge.limit
         {
             suffix += &format!(" LIMIT {}", merge.offset.saturating_add(count));
@@ -95,35 +108,41 @@ impl<'a> Request<'a> {
     }
 
     /// Resolves an ORDER BY item of a UNION to a column of its first SELECT.
-    fn union_key(&self, first: Option<&Select>, order: &Order) -> Result<SortKey, Rejection> {
+    fn union_sort_key(
+        &self,
+        first: Option<&Select>,
+        order: &OrderItem,
+    ) -> Result<SortKey, Rejection> {
         let items = first.map(|select| &select.items[..]).unwrap_or_default();
-        let at = match (self.constants().value(&order.value), &order.value.kind) {
+        let index = match (self.constants().value(&order.value), &order.value.kind) {
             (Some(Literal::Integer(number)), _) => usize::try_from(number)
                 .ok()
                 .and_then(|number| number.checked_sub(1)),
             (_, ExpressionKind::Column(column)) if column.table.is_none() => {
-                let name = self.lexed.name(column.name);
-                let is_called = |item: &Item| {
-                    let own = item
+                let name = self.lexed.unquoted_name(column.name);
+                let has_name = |item: &SelectItem| {
+                    let name_token = item
                         .alias
                         .or_else(|| item.column().map(|column| column.name));
-                    own.is_some_and(|at| self.lexed.name(at).eq_ignore_ascii_case(&name))
+                    name_token.is_some_and(|index| {
+                        self.lexed.unquoted_name(index).eq_ignore_ascii_case(&name)
+                    })
                 };
-                let mut called = (0..items.len()).filter(|&at| is_called(&items[at]));
-                match (called.next(), called.next()) {
-                    (Some(at), None) => Some(at),
+                let mut matching_items = (0..items.len()).filter(|&index| has_name(&items[index]));
+                match (matching_items.next(), matching_items.next()) {
+                    (Some(index), None) => Some(index),
                     _ => None,
                 }
             }
             _ => None,
         };
-        match at {
-            Some(at) => Ok(SortKey {
-                place: ColumnPosition::Start(at),
+        match index {
+            Some(index) => Ok(SortKey {
+                position: ColumnPosition::Start(index),
                 weight: None,
                 descending: order.descending,
             }),
-            None => refuse(
+            None => reject(
                 "ORDER BY of a UNION across shards is not a column of its first SELECT",
                 "Order by a column name or position",
             ),
@@ -133,12 +152,12 @@ impl<'a> Request<'a> {
 
 fn first_select(query: &Query) -> Option<&Select> {
     match &query.first {
-        Body::Select(select) => Some(select),
-        Body::Query(query) => first_select(query),
+        QueryBody::Select(select) => Some(select),
+        QueryBody::Query(query) => first_select(query),
     }
 }
 
 fn is_star_free(select: &Select) -> bool {
-    let is_value = |item: &Item| matches!(item.value, ItemValue::Expression(_));
+    let is_value = |item: &SelectItem| matches!(item.value, ItemValue::Expression(_));
     select.items.iter().all(is_value)
 }

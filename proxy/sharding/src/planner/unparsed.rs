@@ -1,20 +1,20 @@
 //! Planning of the statements that the parser does not cover, from their tokens alone.
 
-use super::Request;
+use super::PlanRequest;
 use crate::names::TableLocation;
-use crate::rewrite::{Edit, Rewriter, Written, identifier, string_literal};
+use crate::rewrite::{Edit, Rewriter, Written, quote_identifier, string_literal};
 use crate::syntax::TableName;
 use crate::{Access, Action, Command, FoundRows, LastId, Merge, Part, Plan, Rejection};
 
-const READS: [&str; 8] = [
+const READ_VERBS: [&str; 8] = [
     "SELECT", "SHOW", "EXPLAIN", "DESC", "DESCRIBE", "HELP", "DO", "(",
 ];
-const DEFINITIONS: [&str; 7] = [
+const DDL_VERBS: [&str; 7] = [
     "CREATE", "ALTER", "DROP", "TRUNCATE", "RENAME", "GRANT", "REVOKE",
 ];
 
 /// Statements that may leave state on their connection.
-const STATEFUL: [&str; 7] = [
+const STATEFUL_VERBS: [&str; 7] = [
     "PREPARE",
     "EXECUTE",
     "DEALLOCATE",
@@ -24,26 +24,26 @@ const STATEFUL: [&str; 7] = [
     "CALL",
 ];
 
-impl Request<'_> {
+impl PlanRequest<'_> {
     /// Plans the statement for one data source without rewriting it, except for removing hints.
-    pub(super) fn as_written(&self, source: usize) -> Plan {
-        self.for_source(source, Vec::new())
+    pub(super) fn plan_verbatim(&self, source: usize) -> Plan {
+        self.plan_for_source(source, Vec::new())
     }
 
-    fn for_source(&self, source: usize, edits: Vec<Edit>) -> Plan {
-        let access = if self.lexed.is_any(0, &READS) {
+    fn plan_for_source(&self, source: usize, edits: Vec<Edit>) -> Plan {
+        let access = if self.lexed.token_is_any(0, &READ_VERBS) {
             Access::Read
-        } else if self.lexed.is_any(0, &DEFINITIONS) {
+        } else if self.lexed.token_is_any(0, &DDL_VERBS) {
             Access::Define
         } else {
             Access::Write
         };
-        let mut plan = self.run(
-            vec![self.part(source, self.edited(edits))],
+        let mut plan = self.plan_from_parts(
+            vec![self.new_part(source, self.edited_statement(edits))],
             Merge::Pass,
             access,
         );
-        plan.pins_connection |= self.lexed.is_any(0, &STATEFUL);
+        plan.pins_connection |= self.lexed.token_is_any(0, &STATEFUL_VERBS);
         plan.changes_schema = access == Access::Define;
         if access == Access::Define {
             // The body of a stored program does not run now.
@@ -51,97 +51,107 @@ impl Request<'_> {
             (plan.last_id, plan.found_rows) = (LastId::Unchanged, FoundRows::Sent { offset: 0 });
         } else if access == Access::Write {
             plan.last_id = LastId::OnServer;
-            plan.sets_variables |= self.lexed.is_any(0, &["CALL", "EXECUTE", "SET", "GET"]);
+            plan.sets_variables |= self
+                .lexed
+                .token_is_any(0, &["CALL", "EXECUTE", "SET", "GET"]);
         }
         plan
     }
 
     /// Returns the whole statement with these edits.
-    pub(super) fn edited(&self, edits: Vec<Edit>) -> Written {
+    pub(super) fn edited_statement(&self, edits: Vec<Edit>) -> Written {
         Rewriter::new(self.lexed, edits, Vec::new()).write(0..self.lexed.end, &|_| None)
     }
 
-    pub(super) fn is_own_database(&self, at: usize) -> bool {
-        self.lexed.is_identifier(at) && self.lexed.name(at).eq_ignore_ascii_case(self.database)
+    pub(super) fn is_own_database(&self, index: usize) -> bool {
+        self.lexed.is_identifier(index)
+            && self
+                .lexed
+                .unquoted_name(index)
+                .eq_ignore_ascii_case(self.database)
     }
 
     /// Returns the location of the table that has the name of this token.
-    pub(super) fn location_of_token(&self, at: usize) -> TableLocation {
-        if !self.lexed.is_identifier(at) {
+    pub(super) fn location_of_token(&self, index: usize) -> TableLocation {
+        if !self.lexed.is_identifier(index) {
             return TableLocation::Unknown;
         }
         self.location(TableName {
             database: None,
-            name: at,
+            name: index,
         })
     }
 
     /// Plans the statement for one data source, with session values and without the logical
     /// database's name.
-    fn passed_to(&self, source: usize) -> Result<Plan, Rejection> {
+    fn plan_passthrough(&self, source: usize) -> Result<Plan, Rejection> {
         let lexed = self.lexed;
-        let mut edits = if lexed.is_any(0, &DEFINITIONS) {
+        let mut edits = if lexed.token_is_any(0, &DDL_VERBS) {
             Vec::new()
         } else {
             self.session_edits()?
         };
-        for at in 1..lexed.tokens.len() {
-            let is_qualifier =
-                lexed.is(at + 1, ".") && !lexed.is(at - 1, ".") && self.is_own_database(at);
-            if is_qualifier && self.location_of_token(at) == TableLocation::Unknown {
-                edits.push(Edit::replace(lexed.bytes(at, at + 2), ""));
+        for index in 1..lexed.tokens.len() {
+            let is_qualifier = lexed.token_is(index + 1, ".")
+                && !lexed.token_is(index - 1, ".")
+                && self.is_own_database(index);
+            if is_qualifier && self.location_of_token(index) == TableLocation::Unknown {
+                edits.push(Edit::replace(lexed.byte_range(index, index + 2), ""));
             }
         }
-        Ok(self.for_source(source, edits))
+        Ok(self.plan_for_source(source, edits))
     }
 
     /// Handles a statement that the parser rejected, by passing it through if one data source holds
     /// all of its tables and stored programs.
-    pub(super) fn unparsed(&self, rejection: Rejection) -> Result<Plan, Rejection> {
+    pub(super) fn plan_unparsed(&self, rejection: Rejection) -> Result<Plan, Rejection> {
         let lexed = self.lexed;
-        if lexed.is(0, "LOCK") && lexed.is_any(1, &["TABLE", "TABLES"]) {
-            return self.lock_tables();
+        if lexed.token_is(0, "LOCK") && lexed.token_is_any(1, &["TABLE", "TABLES"]) {
+            return self.plan_lock_tables();
         }
-        if let Some(plan) = self.rename()? {
+        if let Some(plan) = self.plan_rename()? {
             return Ok(plan);
         }
-        if let Some(plan) = self.database_statement() {
+        if let Some(plan) = self.plan_database_statement() {
             return plan;
         }
         if self.rules.is_plain() {
-            return self.passed_to(0);
+            return self.plan_passthrough(0);
         }
-        let mut home = None;
-        for at in (0..lexed.tokens.len()).filter(|&at| lexed.is_identifier(at)) {
-            let program = self.schema.program(&lexed.name(at));
-            let source = match (self.location_of_token(at), program) {
-                (_, Some(source)) => self.rules.source(source),
+        let mut common_source = None;
+        for index in (0..lexed.tokens.len()).filter(|&index| lexed.is_identifier(index)) {
+            let program = self.schema.program_source(&lexed.unquoted_name(index));
+            let source = match (self.location_of_token(index), program) {
+                (_, Some(source)) => self.rules.source_index(source),
                 (TableLocation::Unknown, None) => continue,
                 (TableLocation::Single(source), None) => Some(source),
                 _ => None,
             };
-            if source.is_none() || home.is_some_and(|home| Some(home) != source) {
-                return Err(self.spans_sources(rejection));
+            if source.is_none()
+                || common_source.is_some_and(|common_source| Some(common_source) != source)
+            {
+                return Err(self.multi_source_error(rejection));
             }
-            home = source;
+            common_source = source;
         }
-        if home.is_none() && lexed.is(0, "FLUSH") {
-            let plan = self.run(
-                self.for_all_sources(&self.edited(Vec::new())),
+        if common_source.is_none() && lexed.token_is(0, "FLUSH") {
+            let plan = self.plan_from_parts(
+                self.parts_for_all_sources(&self.edited_statement(Vec::new())),
                 Merge::Same,
                 Access::Define,
             );
-            let pins_connection = lexed.is(lexed.tokens.len() - 1, "LOCK");
+            let pins_connection = lexed.token_is(lexed.tokens.len() - 1, "LOCK");
             return Ok(Plan {
                 pins_connection,
                 ..plan
             });
         }
-        let is_harmless = lexed.is_any(0, &["SELECT", "SHOW", "HELP", "DO", "UNLOCK", "CALL"]);
-        match home {
-            Some(source) => self.passed_to(source),
+        let is_harmless =
+            lexed.token_is_any(0, &["SELECT", "SHOW", "HELP", "DO", "UNLOCK", "CALL"]);
+        match common_source {
+            Some(source) => self.plan_passthrough(source),
             None if is_harmless || self.defines_program() => {
-                self.passed_to(self.available_source(self.rules.default_source))
+                self.plan_passthrough(self.available_source(self.rules.default_source))
             }
             None => Err(Rejection {
                 remedy: "To send the statement unchanged to one server, prefix it with /* \
@@ -153,10 +163,10 @@ impl Request<'_> {
     }
 
     fn defines_program(&self) -> bool {
-        crate::compound::is_program(self.lexed)
+        crate::compound::is_stored_program(self.lexed)
     }
 
-    fn spans_sources(&self, rejection: Rejection) -> Rejection {
+    fn multi_source_error(&self, rejection: Rejection) -> Rejection {
         if !self.defines_program() {
             return rejection;
         }
@@ -166,32 +176,33 @@ impl Request<'_> {
         )
     }
 
-    fn for_all_sources(&self, written: &Written) -> Vec<Part> {
+    fn parts_for_all_sources(&self, written: &Written) -> Vec<Part> {
         let sources = 0..self.rules.sources.len();
         sources
-            .map(|source| self.part(source, written.clone()))
+            .map(|source| self.new_part(source, written.clone()))
             .collect()
     }
 
     /// Plans CREATE DATABASE, ALTER DATABASE and SHOW CREATE DATABASE for the logical database.
-    fn database_statement(&self) -> Option<Result<Plan, Rejection>> {
+    fn plan_database_statement(&self) -> Option<Result<Plan, Rejection>> {
         let lexed = self.lexed;
-        let is_show = lexed.is(0, "SHOW") && lexed.is(1, "CREATE");
+        let is_show = lexed.token_is(0, "SHOW") && lexed.token_is(1, "CREATE");
         let keyword = 1 + usize::from(is_show);
-        if !lexed.is_any(keyword, &["DATABASE", "SCHEMA"]) {
+        if !lexed.token_is_any(keyword, &["DATABASE", "SCHEMA"]) {
             return None;
         }
-        let is_conditional = lexed.is(keyword + 1, "IF");
+        let is_conditional = lexed.token_is(keyword + 1, "IF");
         let name = keyword + if is_conditional { 4 } else { 1 };
         let is_named = self.is_own_database(name);
-        if lexed.is(0, "ALTER")
-            && (is_named || lexed.is_any(name, &["DEFAULT", "CHARACTER", "CHARSET", "COLLATE"]))
+        if lexed.token_is(0, "ALTER")
+            && (is_named
+                || lexed.token_is_any(name, &["DEFAULT", "CHARACTER", "CHARSET", "COLLATE"]))
         {
-            let edit = is_named.then(|| Edit::replace(lexed.bytes(name, name + 1), ""));
-            let parts = self.for_all_sources(&self.edited(Vec::from_iter(edit)));
-            return Some(Ok(self.run(parts, Merge::Same, Access::Define)));
+            let edit = is_named.then(|| Edit::replace(lexed.byte_range(name, name + 1), ""));
+            let parts = self.parts_for_all_sources(&self.edited_statement(Vec::from_iter(edit)));
+            return Some(Ok(self.plan_from_parts(parts, Merge::Same, Access::Define)));
         }
-        if !is_named || !is_show && !lexed.is(0, "CREATE") {
+        if !is_named || !is_show && !lexed.token_is(0, "CREATE") {
             return None;
         }
         Some(if is_show {
@@ -202,7 +213,7 @@ impl Request<'_> {
             };
             let start = format!(
                 "CREATE DATABASE {condition}{} /*!40100 DEFAULT CHARACTER SET ",
-                identifier(self.database)
+                quote_identifier(self.database)
             );
             let mut written = Written::default();
             written.push(format!(
@@ -211,8 +222,8 @@ impl Request<'_> {
                 string_literal(self.database.as_bytes()),
                 string_literal(start.as_bytes()),
             ));
-            Ok(self.run(
-                vec![self.part(self.rules.default_source, written)],
+            Ok(self.plan_from_parts(
+                vec![self.new_part(self.rules.default_source, written)],
                 Merge::Pass,
                 Access::Read,
             ))
@@ -225,24 +236,24 @@ impl Request<'_> {
     }
 
     /// Plans LOCK TABLES as one statement for each data source that holds one of the tables.
-    fn lock_tables(&self) -> Result<Plan, Rejection> {
+    fn plan_lock_tables(&self) -> Result<Plan, Rejection> {
         let lexed = self.lexed;
         let mut statements = vec![Written::default(); self.rules.sources.len()];
         let mut from = 2;
         while from <= lexed.tokens.len() {
-            let to = (from..lexed.tokens.len()).find(|&at| lexed.is(at, ","));
+            let to = (from..lexed.tokens.len()).find(|&index| lexed.token_is(index, ","));
             let to = to.unwrap_or(lexed.tokens.len());
-            let database = lexed.is(from + 1, ".").then_some(from);
+            let database = lexed.token_is(from + 1, ".").then_some(from);
             let table = TableName {
                 database,
                 name: from + 2 * usize::from(database.is_some()),
             };
             if !lexed.is_identifier(table.name) || table.name + 1 >= to {
-                return Err(lexed.syntax(from));
+                return Err(lexed.syntax_error(from));
             }
-            let is_foreign = self.names().is_foreign(table);
-            let own =
-                &lexed.sql[lexed.bytes(if is_foreign { from } else { table.name }, table.name + 1)];
+            let is_foreign = self.name_resolver().is_in_other_database(table);
+            let name_text = &lexed.sql
+                [lexed.byte_range(if is_foreign { from } else { table.name }, table.name + 1)];
             for (source, physical) in self.physical_tables(table) {
                 let written = &mut statements[source];
                 written.push(if written.sql.is_empty() {
@@ -251,11 +262,11 @@ impl Request<'_> {
                     ", "
                 });
                 match physical {
-                    Some(name) => written.push(identifier(&name)),
-                    None => written.push(own),
+                    Some(name) => written.push(quote_identifier(&name)),
+                    None => written.push(name_text),
                 }
                 written.push(" ");
-                written.push(&lexed.sql[lexed.bytes(table.name + 1, to)]);
+                written.push(&lexed.sql[lexed.byte_range(table.name + 1, to)]);
             }
             from = to + 1;
         }
@@ -263,7 +274,7 @@ impl Request<'_> {
             .into_iter()
             .enumerate()
             .filter(|(_, written)| !written.sql.is_empty());
-        let parts = statements.map(|(source, written)| self.part(source, written));
-        Ok(self.run(parts.collect(), Merge::Locks, Access::Define))
+        let parts = statements.map(|(source, written)| self.new_part(source, written));
+        Ok(self.plan_from_parts(parts.collect(), Merge::Locks, Access::Define))
     }
 }

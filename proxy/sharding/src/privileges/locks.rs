@@ -2,8 +2,8 @@
 
 use super::{Confinement, Denial};
 use crate::Context;
-use crate::lexer::Kind;
-use crate::syntax::At;
+use crate::lexer::TokenKind;
+use crate::syntax::TokenIndex;
 
 const RESERVED_PREFIX: &str = "diwan.";
 
@@ -22,10 +22,10 @@ impl Confinement<'_> {
     /// Denies each `GET_LOCK` whose argument could evaluate to a reserved name.
     pub(super) fn check_lock_names(&self, context: &Context) -> Result<(), Denial> {
         let lexed = self.lexed;
-        let mut calls = (0..lexed.tokens.len()).filter(|&at| {
-            lexed.is(at + 1, "(")
-                && lexed.is_identifier(at)
-                && lexed.name(at).eq_ignore_ascii_case("GET_LOCK")
+        let mut calls = (0..lexed.tokens.len()).filter(|&index| {
+            lexed.token_is(index + 1, "(")
+                && lexed.is_identifier(index)
+                && lexed.unquoted_name(index).eq_ignore_ascii_case("GET_LOCK")
         });
 
         if calls.all(|call| self.is_unreserved_name(call + 2, context)) {
@@ -36,21 +36,21 @@ impl Confinement<'_> {
         )))
     }
 
-    fn is_unreserved_name(&self, argument: At, context: &Context) -> bool {
+    fn is_unreserved_name(&self, argument: TokenIndex, context: &Context) -> bool {
         let lexed = self.lexed;
-        let literal_argument = |at: At| {
-            (lexed.kind(at) == Some(Kind::Text) && lexed.is(at + 1, ","))
-                .then(|| lexed.string(at, context))
+        let literal_argument = |index: TokenIndex| {
+            (lexed.kind(index) == Some(TokenKind::Text) && lexed.token_is(index + 1, ","))
+                .then(|| lexed.string_value(index, context))
         };
 
         // The planner checks the values of parameters in these statements.
-        if lexed.parameter(argument).is_some() && lexed.is(argument + 1, ",") {
+        if lexed.parameter_index(argument).is_some() && lexed.token_is(argument + 1, ",") {
             return !self.is_verbatim
-                && lexed.is(argument - 2, "GET_LOCK")
-                && lexed.is_any(0, &["SELECT", "DO"]);
+                && lexed.token_is(argument - 2, "GET_LOCK")
+                && lexed.token_is_any(0, &["SELECT", "DO"]);
         }
 
-        if lexed.is(argument, "CONCAT") && lexed.is(argument + 1, "(") {
+        if lexed.token_is(argument, "CONCAT") && lexed.token_is(argument + 1, "(") {
             return literal_argument(argument + 2).is_some_and(|prefix| {
                 !is_reserved_lock_name(&prefix)
                     && !RESERVED_PREFIX.starts_with(&normalize_lock_name(&prefix))
@@ -61,12 +61,13 @@ impl Confinement<'_> {
     }
 
     /// Returns whether a comma, and no operator, follows the parentheses that start at `open`.
-    fn ends_argument(&self, open: At) -> bool {
+    fn ends_argument(&self, open: TokenIndex) -> bool {
         let mut depth = 0;
-        let close = (open..self.lexed.tokens.len()).find(|&at| {
-            depth += i32::from(self.lexed.is(at, "(")) - i32::from(self.lexed.is(at, ")"));
+        let close = (open..self.lexed.tokens.len()).find(|&index| {
+            depth += i32::from(self.lexed.token_is(index, "("))
+                - i32::from(self.lexed.token_is(index, ")"));
             depth == 0
         });
-        close.is_some_and(|close| self.lexed.is(close + 1, ","))
+        close.is_some_and(|close| self.lexed.token_is(close + 1, ","))
     }
 }

@@ -11,9 +11,9 @@ use crate::ambiguity::check_tokens;
 use crate::catalog::find_view;
 use crate::hint::Hint;
 use crate::lexer::Lexed;
-use crate::names::{Names, TableLocation, place};
+use crate::names::{NameResolver, TableLocation, locate_table};
 use crate::planner::statement_tables;
-use crate::syntax::{At, Inspected, Statement};
+use crate::syntax::{InspectionKind, Statement, TokenIndex};
 use crate::{Context, Planner, Rejection};
 pub(crate) use locks::is_reserved_lock_name;
 
@@ -86,7 +86,7 @@ impl Planner {
             lexed: &lexed,
             physical_databases,
             statement: statement.as_deref(),
-            is_verbatim: hint.source.is_some() || hint.as_written,
+            is_verbatim: hint.source.is_some() || hint.skips_rewrite,
         };
 
         let start = confinement.check_operation()?;
@@ -104,10 +104,10 @@ impl Planner {
 }
 
 impl Confinement<'_> {
-    /// Checks the database name at `at`. `is_translated` is whether the planner replaces a logical
+    /// Checks the database name at `index`. `is_translated` is whether the planner replaces a logical
     /// name there. Otherwise a server resolves the name, and may find an unrelated database.
-    fn check_database(&self, at: At, is_translated: bool) -> Result<(), Denial> {
-        let name = self.lexed.name(at);
+    fn check_database(&self, index: TokenIndex, is_translated: bool) -> Result<(), Denial> {
+        let name = self.lexed.unquoted_name(index);
         let is_logical = name.eq_ignore_ascii_case(&self.planner.database);
         let physical = self.physical_databases;
         let is_physical = !physical.is_empty() && physical.iter().all(|other| *other == name);
@@ -130,7 +130,7 @@ impl Confinement<'_> {
 
         let lists_all_databases = matches!(
             inspection.kind,
-            Inspected::Databases | Inspected::Procedures | Inspected::Functions
+            InspectionKind::Databases | InspectionKind::Procedures | InspectionKind::Functions
         );
         if lists_all_databases && self.is_verbatim {
             return Err(Denial::Operation(
@@ -139,39 +139,43 @@ impl Confinement<'_> {
         }
 
         match inspection.database.map(|clause| clause.to - 1) {
-            Some(at) if !self.is_named(at, "information_schema") => self.check_database(at, true),
+            Some(index) if !self.is_named(index, "information_schema") => {
+                self.check_database(index, true)
+            }
             _ => Ok(()),
         }
     }
 
-    fn check_qualifiers(&self, qualifiers: &[At]) -> Result<(), Denial> {
+    fn check_qualifiers(&self, qualifiers: &[TokenIndex]) -> Result<(), Denial> {
         if qualifiers.is_empty() {
             return Ok(());
         }
 
         let planner = self.planner;
         let schema = planner.schema();
-        let names = Names::new(self.lexed, &planner.rules, &schema, &planner.database);
+        let names = NameResolver::new(self.lexed, &planner.rules, &schema, &planner.database);
         let tables = self
             .statement
             .map(|statement| statement_tables(statement, names));
         // In an unparsed statement, the planner keeps a qualifier that is also a table's name.
         let is_table_name =
-            place(&planner.rules, &schema, &planner.database).0 != TableLocation::Unknown;
+            locate_table(&planner.rules, &schema, &planner.database).0 != TableLocation::Unknown;
         // The session runs the subquery of `SET @name = (SELECT ..)` as a query, and checks it then.
         let is_checked_later = self.assigns_query_to_user_variable();
 
-        for &at in qualifiers {
+        for &index in qualifiers {
             let is_translated = match &tables {
-                Some(tables) => tables.iter().any(|table| table.database == Some(at)),
-                None => is_checked_later || !is_table_name && !self.lexed.is(0, "SET"),
+                Some(tables) => tables.iter().any(|table| table.database == Some(index)),
+                None => is_checked_later || !is_table_name && !self.lexed.token_is(0, "SET"),
             };
 
-            if self.is_named(at, "information_schema") || self.is_named(at, "performance_schema") {
+            if self.is_named(index, "information_schema")
+                || self.is_named(index, "performance_schema")
+            {
                 let is_query = matches!(self.statement, Some(Statement::Query(_)));
-                self.check_system_view(at, is_checked_later || is_query && is_translated)?;
+                self.check_system_view(index, is_checked_later || is_query && is_translated)?;
             } else {
-                self.check_database(at, is_translated)?;
+                self.check_database(index, is_translated)?;
             }
         }
         Ok(())
@@ -179,12 +183,12 @@ impl Confinement<'_> {
 
     /// Checks a view of a system database. The proxy limits the rows of a catalog view to the
     /// user's databases, but only in a query that it plans.
-    fn check_system_view(&self, database: At, is_planned: bool) -> Result<(), Denial> {
-        let view = self.lexed.name(database + 2);
+    fn check_system_view(&self, database: TokenIndex, is_planned: bool) -> Result<(), Denial> {
+        let view = self.lexed.unquoted_name(database + 2);
         let is_public = PUBLIC_VIEWS
             .iter()
             .any(|public| public.eq_ignore_ascii_case(&view))
-            && self.lexed.is_any(0, &["SELECT", "WITH", "(", "SET"]);
+            && self.lexed.token_is_any(0, &["SELECT", "WITH", "(", "SET"]);
         let is_filtered = is_planned
             && !self.is_verbatim
             && !self.planner.is_transparent
@@ -194,13 +198,13 @@ impl Confinement<'_> {
         if is_public || is_filtered {
             return Ok(());
         }
-        let database = self.lexed.name(database);
+        let database = self.lexed.unquoted_name(database);
         Err(Denial::Operation(format!(
             "{database}.{view} in this statement"
         )))
     }
 
-    fn is_named(&self, at: At, name: &str) -> bool {
-        self.lexed.name(at).eq_ignore_ascii_case(name)
+    fn is_named(&self, index: TokenIndex, name: &str) -> bool {
+        self.lexed.unquoted_name(index).eq_ignore_ascii_case(name)
     }
 }

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use crate::lexer::Lexed;
-use crate::syntax::At;
+use crate::syntax::TokenIndex;
 
 /// Functions in whose arguments FROM does not introduce a table.
 const FUNCTIONS_WITH_FROM: [&str; 5] = ["EXTRACT", "TRIM", "SUBSTRING", "SUBSTR", "MID"];
@@ -25,7 +25,7 @@ enum Clause {
 
 /// The state of one level of parentheses.
 #[derive(Clone, Copy, Default)]
-struct Level {
+struct NestingLevel {
     clause: Clause,
     has_join: bool,
     is_function_with_from: bool,
@@ -36,57 +36,64 @@ struct Level {
 /// Returns the tokens that qualify a table, function or sequence with its database.
 pub(super) fn database_qualifiers(
     lexed: &Lexed<'_>,
-    tokens: Range<At>,
+    tokens: Range<TokenIndex>,
     is_mariadb: bool,
-) -> Vec<At> {
+) -> Vec<TokenIndex> {
     let mut qualifiers = Vec::new();
     let mut outer_levels = Vec::new();
-    let mut level = Level {
-        is_definition: lexed.is_any(tokens.start, &["CREATE", "ALTER"]),
-        ..Level::default()
+    let mut level = NestingLevel {
+        is_definition: lexed.token_is_any(tokens.start, &["CREATE", "ALTER"]),
+        ..NestingLevel::default()
     };
 
-    for at in tokens {
-        if lexed.follows(at, &["."]) {
+    for index in tokens {
+        if lexed.follows(index, &["."]) {
             continue;
         }
 
-        let is_qualifier =
-            lexed.is_identifier(at) && lexed.is(at + 1, ".") && !lexed.is(at + 2, "*");
+        let is_qualifier = lexed.is_identifier(index)
+            && lexed.token_is(index + 1, ".")
+            && !lexed.token_is(index + 2, "*");
         if is_qualifier {
             // `FROM .name` is an old notation for a table of the default database.
-            let is_keyword = lexed.is_any(at, &["FROM", "JOIN", "STRAIGHT_JOIN", "TABLE"]);
-            if level.clause == Clause::Objects || is_keyword || is_routine_or_sequence(lexed, at) {
-                qualifiers.push(at);
+            let is_keyword = lexed.token_is_any(index, &["FROM", "JOIN", "STRAIGHT_JOIN", "TABLE"]);
+            if level.clause == Clause::Objects || is_keyword || is_routine_or_sequence(lexed, index)
+            {
+                qualifiers.push(index);
             }
-        } else if lexed.is(at, "(") {
+        } else if lexed.token_is(index, "(") {
             outer_levels.push(level);
-            level = level.nested(lexed, at);
-        } else if lexed.is(at, ")") {
+            level = level.nested(lexed, index);
+        } else if lexed.token_is(index, ")") {
             level = outer_levels.pop().unwrap_or_default();
         } else {
-            level.advance(lexed, at, is_mariadb);
+            level.advance(lexed, index, is_mariadb);
         }
     }
 
     qualifiers
 }
 
-fn is_routine_or_sequence(lexed: &Lexed<'_>, at: At) -> bool {
-    let has_three_parts = lexed.is(at + 3, ".");
-    let last = if has_three_parts { at + 4 } else { at + 2 };
+fn is_routine_or_sequence(lexed: &Lexed<'_>, index: TokenIndex) -> bool {
+    let has_three_parts = lexed.token_is(index + 3, ".");
+    let last = if has_three_parts {
+        index + 4
+    } else {
+        index + 2
+    };
 
-    lexed.is(last + 1, "(")
-        || has_three_parts && ["nextval", "currval"].contains(&&*lexed.name(last).to_lowercase())
-        || lexed.follows(at, &["FOR"]) && lexed.follows(at - 1, &["VALUE"])
-        || lexed.follows(at, &["("]) && lexed.follows(at - 1, &SEQUENCE_FUNCTIONS)
+    lexed.token_is(last + 1, "(")
+        || has_three_parts
+            && ["nextval", "currval"].contains(&&*lexed.unquoted_name(last).to_lowercase())
+        || lexed.follows(index, &["FOR"]) && lexed.follows(index - 1, &["VALUE"])
+        || lexed.follows(index, &["("]) && lexed.follows(index - 1, &SEQUENCE_FUNCTIONS)
 }
 
-impl Level {
-    /// Returns the state after the opening parenthesis at `at`.
-    fn nested(self, lexed: &Lexed<'_>, at: At) -> Self {
+impl NestingLevel {
+    /// Returns the state after the opening parenthesis at `index`.
+    fn nested(self, lexed: &Lexed<'_>, index: TokenIndex) -> Self {
         let lists_objects =
-            self.clause == Clause::Objects && !lexed.follows(at, &["JSON_TABLE", "CHECK"]);
+            self.clause == Clause::Objects && !lexed.follows(index, &["JSON_TABLE", "CHECK"]);
         Self {
             clause: if lists_objects {
                 Clause::Objects
@@ -94,40 +101,40 @@ impl Level {
                 Clause::Expression
             },
             has_join: false,
-            is_function_with_from: lexed.follows(at, &FUNCTIONS_WITH_FROM),
+            is_function_with_from: lexed.follows(index, &FUNCTIONS_WITH_FROM),
             is_definition: self.is_definition,
         }
     }
 
-    fn advance(&mut self, lexed: &Lexed<'_>, at: At, is_mariadb: bool) {
-        if lexed.is(at, "SELECT") {
+    fn advance(&mut self, lexed: &Lexed<'_>, index: TokenIndex, is_mariadb: bool) {
+        if lexed.token_is(index, "SELECT") {
             *self = Self {
                 clause: Clause::Expression,
                 ..Self::default()
             };
-        } else if lexed.is(at, "JOIN")
-            || lexed.is(at, "STRAIGHT_JOIN") && self.clause != Clause::Expression
+        } else if lexed.token_is(index, "JOIN")
+            || lexed.token_is(index, "STRAIGHT_JOIN") && self.clause != Clause::Expression
         {
             self.has_join = true;
             self.clause = Clause::Objects;
-        } else if lexed.is(at, "ON") && self.has_join {
+        } else if lexed.token_is(index, "ON") && self.has_join {
             self.clause = Clause::JoinCondition;
-        } else if !self.is_definition && starts_expression(lexed, at, is_mariadb) {
+        } else if !self.is_definition && starts_expression(lexed, index, is_mariadb) {
             self.clause = Clause::Expression;
-        } else if lexed.is_any(at, &["TABLE", "INTO", "UPDATE", "REFERENCES"])
-            || lexed.is(at, "FROM") && !self.is_function_with_from
-            || lexed.is(at, ",") && self.clause == Clause::JoinCondition
+        } else if lexed.token_is_any(index, &["TABLE", "INTO", "UPDATE", "REFERENCES"])
+            || lexed.token_is(index, "FROM") && !self.is_function_with_from
+            || lexed.token_is(index, ",") && self.clause == Clause::JoinCondition
         {
             self.clause = Clause::Objects;
         }
     }
 }
 
-fn starts_expression(lexed: &Lexed<'_>, at: At, is_mariadb: bool) -> bool {
-    lexed.is_any(at, &["WHERE", "HAVING", "SET"])
+fn starts_expression(lexed: &Lexed<'_>, index: TokenIndex, is_mariadb: bool) -> bool {
+    lexed.token_is_any(index, &["WHERE", "HAVING", "SET"])
         // `USE INDEX FOR ORDER BY (..)` is part of a list of tables.
-        || lexed.is(at, "BY") && !lexed.follows(at.saturating_sub(1), &["FOR"])
-        || lexed.is(at, "UPDATE") && lexed.follows(at, &["KEY"])
+        || lexed.token_is(index, "BY") && !lexed.follows(index.saturating_sub(1), &["FOR"])
+        || lexed.token_is(index, "UPDATE") && lexed.follows(index, &["KEY"])
         // MySQL does not reserve this word, so it can be an alias there.
-        || lexed.is(at, "RETURNING") && is_mariadb
+        || lexed.token_is(index, "RETURNING") && is_mariadb
 }

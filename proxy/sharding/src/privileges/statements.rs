@@ -1,8 +1,8 @@
 //! The kinds of statements that a restricted user may run. All others are denied.
 
 use super::{Confinement, Denial};
-use crate::lexer::Kind;
-use crate::syntax::At;
+use crate::lexer::TokenKind;
+use crate::syntax::TokenIndex;
 
 /// First words of the statements that affect only the session and the objects that they name. The
 /// proxy executes KILL and USE itself, with their own checks.
@@ -130,52 +130,56 @@ const SERVER_SETTINGS: [&str; 22] = [
 
 impl Confinement<'_> {
     /// Checks the kind of the statement. Returns its first token after any `SET STATEMENT` prefix.
-    pub(super) fn check_operation(&self) -> Result<At, Denial> {
+    pub(super) fn check_operation(&self) -> Result<TokenIndex, Denial> {
         let lexed = self.lexed;
         let start = self.check_prefix()?;
         self.check_server_access(start)?;
 
         let is_permitted = match &*lexed.text(start).to_ascii_uppercase() {
-            b"BEGIN" => !lexed.is(1, "NOT"),
-            b"START" => lexed.is(1, "TRANSACTION"),
-            b"LOCK" | b"UNLOCK" | b"RENAME" => lexed.is_any(1, &["TABLE", "TABLES"]),
-            b"LOAD" => (2..4).any(|at| lexed.is(at, "LOCAL") && lexed.is(at + 1, "INFILE")),
+            b"BEGIN" => !lexed.token_is(1, "NOT"),
+            b"START" => lexed.token_is(1, "TRANSACTION"),
+            b"LOCK" | b"UNLOCK" | b"RENAME" => lexed.token_is_any(1, &["TABLE", "TABLES"]),
+            b"LOAD" => (2..4)
+                .any(|index| lexed.token_is(index, "LOCAL") && lexed.token_is(index + 1, "INFILE")),
             // `EXPLAIN FOR` selects another connection or another default database.
-            b"EXPLAIN" | b"DESCRIBE" | b"DESC" => !(1..lexed.tokens.len())
-                .any(|at| lexed.is(at, "FOR") && !lexed.is_any(at + 1, &["UPDATE", "SHARE"])),
+            b"EXPLAIN" | b"DESCRIBE" | b"DESC" => !(1..lexed.tokens.len()).any(|index| {
+                lexed.token_is(index, "FOR") && !lexed.token_is_any(index + 1, &["UPDATE", "SHARE"])
+            }),
             b"SET" => return self.check_settings(1, lexed.tokens.len()).map(|()| start),
             b"SHOW" => self.is_permitted_show()?,
             b"CREATE" | b"ALTER" | b"DROP" => self.is_permitted_definition(start)?,
-            _ => lexed.is_any(start, &CONFINED_VERBS),
+            _ => lexed.token_is_any(start, &CONFINED_VERBS),
         };
 
         if is_permitted {
             Ok(start)
         } else {
-            Err(self.denied_words(start))
+            Err(self.operation_denial(start))
         }
     }
 
     /// Returns whether the statement is one assignment of the form `SET @name = (SELECT ..)`.
     pub(super) fn assigns_query_to_user_variable(&self) -> bool {
         let lexed = self.lexed;
-        lexed.is(0, "SET")
-            && lexed.kind(1) == Some(Kind::UserVariable)
-            && lexed.is(4, "SELECT")
-            && !self.outside_parentheses().any(|at| lexed.is(at, ","))
+        lexed.token_is(0, "SET")
+            && lexed.kind(1) == Some(TokenKind::UserVariable)
+            && lexed.token_is(4, "SELECT")
+            && !self
+                .tokens_outside_parentheses()
+                .any(|index| lexed.token_is(index, ","))
     }
 
-    fn denied_words(&self, first: At) -> Denial {
-        let words = (first..first + 2).filter(|&at| self.lexed.is_identifier(at));
-        let words: Vec<String> = words.map(|at| self.lexed.name(at)).collect();
+    fn operation_denial(&self, first: TokenIndex) -> Denial {
+        let words = (first..first + 2).filter(|&index| self.lexed.is_identifier(index));
+        let words: Vec<String> = words.map(|index| self.lexed.unquoted_name(index)).collect();
         Denial::Operation(words.join(" "))
     }
 
-    fn outside_parentheses(&self) -> impl Iterator<Item = At> {
+    fn tokens_outside_parentheses(&self) -> impl Iterator<Item = TokenIndex> {
         let mut depth = 0_usize;
-        (0..self.lexed.tokens.len()).filter(move |&at| {
-            depth += usize::from(self.lexed.is(at, "("));
-            depth = depth.saturating_sub(usize::from(self.lexed.is(at, ")")));
+        (0..self.lexed.tokens.len()).filter(move |&index| {
+            depth += usize::from(self.lexed.token_is(index, "("));
+            depth = depth.saturating_sub(usize::from(self.lexed.token_is(index, ")")));
             depth == 0
         })
     }
@@ -183,38 +187,42 @@ impl Confinement<'_> {
     /// Checks a `SET STATEMENT .. FOR` prefix, and returns its number of tokens.
     fn check_prefix(&self) -> Result<usize, Denial> {
         let lexed = self.lexed;
-        if !lexed.is(0, "SET") || !lexed.is(1, "STATEMENT") {
+        if !lexed.token_is(0, "SET") || !lexed.token_is(1, "STATEMENT") {
             return Ok(0);
         }
 
-        match self.outside_parentheses().find(|&at| lexed.is(at, "FOR")) {
+        match self
+            .tokens_outside_parentheses()
+            .find(|&index| lexed.token_is(index, "FOR"))
+        {
             Some(end)
-                if lexed.is_any(end + 1, &PREFIXABLE_VERBS)
+                if lexed.token_is_any(end + 1, &PREFIXABLE_VERBS)
                     && !lexed.follows(end, &["VALUE", "."]) =>
             {
                 self.check_settings(2, end)?;
                 Ok(end + 1)
             }
-            _ => Err(self.denied_words(0)),
+            _ => Err(self.operation_denial(0)),
         }
     }
 
     /// Checks the assignments in the tokens `from..to`.
-    fn check_settings(&self, from: At, to: At) -> Result<(), Denial> {
+    fn check_settings(&self, from: TokenIndex, to: TokenIndex) -> Result<(), Denial> {
         let lexed = self.lexed;
         let commas = self
-            .outside_parentheses()
-            .filter(|&at| at < to && lexed.is(at, ","));
+            .tokens_outside_parentheses()
+            .filter(|&index| index < to && lexed.token_is(index, ","));
 
         for first in commas.map(|comma| comma + 1).chain([from]) {
-            if lexed.kind(first) == Some(Kind::UserVariable) {
+            if lexed.kind(first) == Some(TokenKind::UserVariable) {
                 continue;
             }
 
             // `GLOBAL x`, `@@global.x` and their quoted forms all become `global.x`.
-            let tokens = (first..to).take_while(|&at| !lexed.is_any(at, &["=", ":=", ","]));
+            let tokens =
+                (first..to).take_while(|&index| !lexed.token_is_any(index, &["=", ":=", ","]));
             let text: String = tokens
-                .map(|at| lexed.name(at).to_lowercase() + ".")
+                .map(|index| lexed.unquoted_name(index).to_lowercase() + ".")
                 .collect();
             let words = text.split(['@', '.', '`', '"', '\'']);
             let words: Vec<&str> = words
@@ -234,29 +242,30 @@ impl Confinement<'_> {
     }
 
     /// Denies the clauses and functions that access a server's files or manage the server.
-    fn check_server_access(&self, start: At) -> Result<(), Denial> {
+    fn check_server_access(&self, start: TokenIndex) -> Result<(), Denial> {
         let lexed = self.lexed;
-        let is_definition = lexed.is_any(start, &["CREATE", "ALTER"]);
+        let is_definition = lexed.token_is_any(start, &["CREATE", "ALTER"]);
 
-        for at in (0..lexed.tokens.len()).filter(|&at| lexed.is_identifier(at)) {
-            let value = at + 1 + usize::from(lexed.is(at + 1, "="));
-            let is_denied = if lexed.is(at + 1, "(") {
-                let name = lexed.name(at).to_lowercase();
-                let is_table = lexed.follows(at, &["INTO", "TABLE", "EXISTS", "REFERENCES"]);
+        for index in (0..lexed.tokens.len()).filter(|&index| lexed.is_identifier(index)) {
+            let value = index + 1 + usize::from(lexed.token_is(index + 1, "="));
+            let is_denied = if lexed.token_is(index + 1, "(") {
+                let name = lexed.unquoted_name(index).to_lowercase();
+                let is_table = lexed.follows(index, &["INTO", "TABLE", "EXISTS", "REFERENCES"]);
                 !is_table && is_server_function(&name)
-            } else if is_definition && lexed.is(at, "ENGINE") {
-                let engine = lexed.name(value).to_lowercase();
+            } else if is_definition && lexed.token_is(index, "ENGINE") {
+                let engine = lexed.unquoted_name(value).to_lowercase();
                 !engine.is_ascii()
                     || engine.contains('\\')
                     || REMOTE_ENGINES.contains(&engine.trim())
-            } else if is_definition && lexed.is_any(at, &["DIRECTORY", "CONNECTION"]) {
-                lexed.kind(value) == Some(Kind::Text)
+            } else if is_definition && lexed.token_is_any(index, &["DIRECTORY", "CONNECTION"]) {
+                lexed.kind(value) == Some(TokenKind::Text)
             } else {
-                lexed.is(at, "INTO") && lexed.is_any(at + 1, &["OUTFILE", "DUMPFILE"])
+                lexed.token_is(index, "INTO")
+                    && lexed.token_is_any(index + 1, &["OUTFILE", "DUMPFILE"])
             };
 
             if is_denied {
-                return Err(self.denied_words(at));
+                return Err(self.operation_denial(index));
             }
         }
         Ok(())
@@ -264,87 +273,91 @@ impl Confinement<'_> {
 
     fn is_permitted_show(&self) -> Result<bool, Denial> {
         let lexed = self.lexed;
-        if lexed.is(1, "CREATE") {
-            if lexed.is_any(2, &["DATABASE", "SCHEMA"]) {
-                self.check_database(self.after_existence_condition(3), true)?;
+        if lexed.token_is(1, "CREATE") {
+            if lexed.token_is_any(2, &["DATABASE", "SCHEMA"]) {
+                self.check_database(self.skip_existence_condition(3), true)?;
                 return Ok(true);
             }
-            return Ok(lexed.is_any(2, &OBJECTS) || lexed.is_any(2, &PROGRAMS));
+            return Ok(lexed.token_is_any(2, &OBJECTS) || lexed.token_is_any(2, &PROGRAMS));
         }
 
         // `mariadb-dump --routines` sends `SHOW PACKAGE [BODY] STATUS WHERE Db = 'name'`.
-        if lexed.is(1, "PACKAGE") {
-            let status = 2 + usize::from(lexed.is(2, "BODY"));
+        if lexed.token_is(1, "PACKAGE") {
+            let status = 2 + usize::from(lexed.token_is(2, "BODY"));
             let name = status + 4;
             let has_filter = (status..)
                 .zip(["STATUS", "WHERE", "Db", "="])
-                .all(|(at, word)| lexed.is(at, word));
+                .all(|(index, word)| lexed.token_is(index, word));
             return Ok(has_filter
-                && lexed.kind(name) == Some(Kind::Text)
+                && lexed.kind(name) == Some(TokenKind::Text)
                 && lexed.tokens.len() == name + 1
                 && self.check_database(name, true).is_ok());
         }
 
         let mut subject = 1;
-        while lexed.is_any(
+        while lexed.token_is_any(
             subject,
             &["FULL", "EXTENDED", "GLOBAL", "SESSION", "LOCAL", "STORAGE"],
         ) {
             subject += 1;
         }
-        Ok(lexed.is_any(subject, &PUBLIC_SUBJECTS)
-            || lexed.is_any(subject, &DATABASE_SUBJECTS) && self.statement.is_some())
+        Ok(lexed.token_is_any(subject, &PUBLIC_SUBJECTS)
+            || lexed.token_is_any(subject, &DATABASE_SUBJECTS) && self.statement.is_some())
     }
 
-    fn is_permitted_definition(&self, verb: At) -> Result<bool, Denial> {
+    fn is_permitted_definition(&self, verb: TokenIndex) -> Result<bool, Denial> {
         let lexed = self.lexed;
         let object = self.object_keyword(verb);
-        let name = self.after_existence_condition(object + 1);
+        let name = self.skip_existence_condition(object + 1);
 
-        if lexed.is_any(object, &["DATABASE", "SCHEMA"]) {
-            let is_unnamed =
-                lexed.is(verb, "ALTER") && lexed.is_any(name, &["DEFAULT", "CHARACTER", "COLLATE"]);
+        if lexed.token_is_any(object, &["DATABASE", "SCHEMA"]) {
+            let is_unnamed = lexed.token_is(verb, "ALTER")
+                && lexed.token_is_any(name, &["DEFAULT", "CHARACTER", "COLLATE"]);
             if !is_unnamed {
-                self.check_database(name, object == 1 && !lexed.is(verb, "DROP"))?;
+                self.check_database(name, object == 1 && !lexed.token_is(verb, "DROP"))?;
             }
             return Ok(true);
         }
 
-        if lexed.is_any(object, &PROGRAMS) {
+        if lexed.token_is_any(object, &PROGRAMS) {
             return Err(Denial::Operation(
                 "DDL for stored programs, because they run with the privileges of the data source"
                     .to_owned(),
             ));
         }
-        Ok(lexed.is_any(object, &OBJECTS))
+        Ok(lexed.token_is_any(object, &OBJECTS))
     }
 
     /// Returns the token that specifies the kind of object in a DDL statement.
-    fn object_keyword(&self, verb: At) -> At {
+    fn object_keyword(&self, verb: TokenIndex) -> TokenIndex {
         let lexed = self.lexed;
-        let mut at = verb + 1;
+        let mut index = verb + 1;
 
         loop {
-            if lexed.is_any(at, &["ALGORITHM", "DEFINER"]) && lexed.is(at + 1, "=") {
-                at += 3;
+            if lexed.token_is_any(index, &["ALGORITHM", "DEFINER"])
+                && lexed.token_is(index + 1, "=")
+            {
+                index += 3;
                 // An account ends with `@host`, and CURRENT_USER may have parentheses.
-                while lexed.kind(at) == Some(Kind::UserVariable) || lexed.is_any(at, &["(", ")"]) {
-                    at += 1;
+                while lexed.kind(index) == Some(TokenKind::UserVariable)
+                    || lexed.token_is_any(index, &["(", ")"])
+                {
+                    index += 1;
                 }
-            } else if lexed.is_any(at, &MODIFIERS) {
-                at += 1;
+            } else if lexed.token_is_any(index, &MODIFIERS) {
+                index += 1;
             } else {
-                return at;
+                return index;
             }
         }
     }
 
     /// Skips `IF EXISTS` or `IF NOT EXISTS`.
-    fn after_existence_condition(&self, mut at: At) -> At {
-        while self.lexed.is_any(at, &["IF", "NOT", "EXISTS"]) {
-            at += 1;
+    fn skip_existence_condition(&self, mut index: TokenIndex) -> TokenIndex {
+        while self.lexed.token_is_any(index, &["IF", "NOT", "EXISTS"]) {
+            index += 1;
         }
-        at
+        index
     }
 }
 
@@ -353,10 +366,10 @@ fn is_server_function(name: &str) -> bool {
     // Servers look up functions without regard to accents and trailing spaces.
     let starts_like = |prefix: &str| {
         let mut letters = name.chars();
-        prefix.chars().all(|wanted| {
+        prefix.chars().all(|expected| {
             letters
                 .next()
-                .is_some_and(|letter| letter == wanted || wanted != '_' && !letter.is_ascii())
+                .is_some_and(|letter| letter == expected || expected != '_' && !letter.is_ascii())
         })
     };
 

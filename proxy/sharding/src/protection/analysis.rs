@@ -8,11 +8,11 @@ use super::scope::{Fields, Scope, is_confusable};
 use super::{Protected, ResultRules};
 use crate::constant::Constants;
 use crate::lexer::Lexed;
-use crate::rewrite::{Bit, Edit, Rewriter};
-use crate::syntax::{At, Span, Statement};
+use crate::rewrite::{Edit, EditPart, Rewriter};
+use crate::syntax::{Span, Statement, TokenIndex};
 use crate::{Planner, Rejection, Schema};
 
-pub(super) struct Analysis<'a> {
+pub(super) struct ProtectionAnalysis<'a> {
     pub planner: &'a Planner,
     pub schema: &'a Schema,
     pub lexed: &'a Lexed<'a>,
@@ -25,7 +25,7 @@ pub(super) struct Analysis<'a> {
     /// Lower-case names and aliases of protected columns.
     pub protected_names: HashSet<String>,
     /// The column references that match no known column.
-    pub unresolved: Vec<At>,
+    pub unresolved: Vec<TokenIndex>,
     /// Number of SELECT blocks that have been analysed.
     pub select_count: usize,
     /// Whether the meaning of each token has been determined.
@@ -34,7 +34,7 @@ pub(super) struct Analysis<'a> {
     used_mask: Option<Arc<ColumnRule>>,
 }
 
-impl<'a> Analysis<'a> {
+impl<'a> ProtectionAnalysis<'a> {
     pub(super) fn new(
         planner: &'a Planner,
         schema: &'a Schema,
@@ -62,7 +62,7 @@ impl<'a> Analysis<'a> {
     }
 
     pub(super) fn run(mut self, statement: &Statement) -> Result<Protected, Rejection> {
-        let fields = self.statement(statement)?;
+        let fields = self.analyze_statement(statement)?;
         self.check_coverage()?;
 
         let mut protected = Protected::default();
@@ -77,14 +77,14 @@ impl<'a> Analysis<'a> {
         Ok(protected)
     }
 
-    fn statement(&mut self, statement: &Statement) -> Result<Fields, Rejection> {
+    fn analyze_statement(&mut self, statement: &Statement) -> Result<Fields, Rejection> {
         match statement {
-            Statement::Query(query) => return self.query(query),
-            Statement::Insert(insert) => self.insert(insert)?,
-            Statement::Update(update) => self.update(update)?,
-            Statement::Delete(delete) => self.delete(delete)?,
+            Statement::Query(query) => return self.analyze_query(query),
+            Statement::Insert(insert) => self.analyze_insert(insert)?,
+            Statement::Update(update) => self.analyze_update(update)?,
+            Statement::Delete(delete) => self.analyze_delete(delete)?,
             Statement::Explain(inner) => {
-                self.statement(inner)?;
+                self.analyze_statement(inner)?;
                 if let Some(rule) = &self.used_mask {
                     return Err(rule.reject(
                         "used in EXPLAIN, because a plan can quote its values",
@@ -92,7 +92,7 @@ impl<'a> Analysis<'a> {
                     ));
                 }
             }
-            Statement::Define(_) | Statement::Inspect(_) => return Err(self.unanalysed(0)),
+            Statement::Define(_) | Statement::Inspect(_) => return Err(self.unanalysed_error(0)),
         }
         Ok(Fields::default())
     }
@@ -103,86 +103,86 @@ impl<'a> Analysis<'a> {
         let mut select_count = 0;
         let mut is_index_hint = false;
 
-        for at in 0..lexed.tokens.len() {
-            is_index_hint |= lexed.is_any(at, &["INDEX", "KEY"])
-                && lexed.follows(at, &["USE", "FORCE", "IGNORE"])
-                && !self.visited[at - 1];
-            is_index_hint &= !lexed.is(at, ")");
-            if self.visited[at] || is_index_hint || !lexed.is_identifier(at) {
+        for index in 0..lexed.tokens.len() {
+            is_index_hint |= lexed.token_is_any(index, &["INDEX", "KEY"])
+                && lexed.follows(index, &["USE", "FORCE", "IGNORE"])
+                && !self.visited[index - 1];
+            is_index_hint &= !lexed.token_is(index, ")");
+            if self.visited[index] || is_index_hint || !lexed.is_identifier(index) {
                 continue;
             }
 
-            select_count += usize::from(lexed.is(at, "SELECT"));
-            let name = lexed.name(at).to_lowercase();
+            select_count += usize::from(lexed.token_is(index, "SELECT"));
+            let name = lexed.unquoted_name(index).to_lowercase();
             if select_count > self.select_count
-                || lexed.is(at, "TABLE")
+                || lexed.token_is(index, "TABLE")
                 || self.protected_names.contains(&name)
                 || is_confusable(&name)
             {
-                return Err(self.unanalysed(at));
+                return Err(self.unanalysed_error(index));
             }
         }
 
         let has_confusable_name = self.protected_names.iter().any(|name| is_confusable(name));
-        let may_be_protected = |at: &&At| {
-            let name = lexed.name(**at).to_lowercase();
+        let may_be_protected = |index: &&TokenIndex| {
+            let name = lexed.unquoted_name(**index).to_lowercase();
             has_confusable_name || is_confusable(&name) || self.protected_names.contains(&name)
         };
         match self.unresolved.iter().find(may_be_protected) {
-            Some(&at) => Err(self.unanalysed(at)),
+            Some(&index) => Err(self.unanalysed_error(index)),
             None => Ok(()),
         }
     }
 
-    pub(super) fn unanalysed(&self, at: At) -> Rejection {
+    pub(super) fn unanalysed_error(&self, index: TokenIndex) -> Rejection {
         Rejection::unsupported(
             format!(
                 "cannot determine whether '{}' uses an encrypted or masked column",
-                self.lexed.name(at)
+                self.lexed.unquoted_name(index)
             ),
             "Simplify the statement, or use a different name",
         )
     }
 
     /// Returns the innermost query block.
-    pub(super) fn scope(&mut self) -> &mut Scope {
+    pub(super) fn innermost_scope(&mut self) -> &mut Scope {
         let innermost = self.scopes.len() - 1;
         &mut self.scopes[innermost]
     }
 
-    pub(super) fn visit(&mut self, tokens: impl IntoIterator<Item = At>) {
-        for at in tokens {
-            self.visited[at] = true;
+    pub(super) fn mark_visited(&mut self, tokens: impl IntoIterator<Item = TokenIndex>) {
+        for index in tokens {
+            self.visited[index] = true;
         }
     }
 
-    pub(super) fn note_use(&mut self, rule: &Arc<ColumnRule>) {
+    pub(super) fn record_use(&mut self, rule: &Arc<ColumnRule>) {
         if rule.mask.is_some() {
             self.used_mask = Some(rule.clone());
         }
     }
 
-    pub(super) fn copy_token(&self, at: At) -> Bit {
-        Bit::Copy(self.lexed.bytes(at, at + 1))
+    pub(super) fn copy_token(&self, index: TokenIndex) -> EditPart {
+        EditPart::Copy(self.lexed.byte_range(index, index + 1))
     }
 
-    pub(super) fn replace(&mut self, span: Span, with: Vec<Bit>) {
-        let range = self.lexed.bytes(span.from, span.to);
-        self.edits.push(Edit { range, with });
+    pub(super) fn replace_span(&mut self, span: Span, replacement: Vec<EditPart>) {
+        let range = self.lexed.byte_range(span.from, span.to);
+        self.edits.push(Edit { range, replacement });
     }
 
-    pub(super) fn replace_token(&mut self, at: At, with: Vec<Bit>) {
-        self.replace(
+    pub(super) fn replace_token(&mut self, index: TokenIndex, replacement: Vec<EditPart>) {
+        self.replace_span(
             Span {
-                from: at,
-                to: at + 1,
+                from: index,
+                to: index + 1,
             },
-            with,
+            replacement,
         );
     }
 
-    pub(super) fn append_to_token(&mut self, at: At, text: String) {
-        let end = self.lexed.bytes(at, at + 1).end;
+    pub(super) fn append_to_token(&mut self, index: TokenIndex, text: String) {
+        let end = self.lexed.byte_range(index, index + 1).end;
         self.edits.push(Edit::replace(end..end, text));
     }
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::rules::{ColumnRule, StoredColumn};
 use crate::lexer::Lexed;
-use crate::names::{TableLocation, place};
-use crate::rewrite::{identifier, string_literal};
+use crate::names::{TableLocation, locate_table};
+use crate::rewrite::{quote_identifier, string_literal};
 use crate::{Access, Action, Argument, Context, Merge, Part, Plan, Planner, Rejection, Value};
 
 const KEYWORDS: [&str; 3] = ["BACKFILL", "ENCRYPTED", "COLUMNS"];
@@ -53,14 +53,14 @@ impl Planner {
             || !KEYWORDS
                 .iter()
                 .enumerate()
-                .all(|(at, word)| lexed.is(at, word))
+                .all(|(index, word)| lexed.token_is(index, word))
         {
             return Err(Rejection::syntax(
                 "expected BACKFILL ENCRYPTED COLUMNS table",
             ));
         }
 
-        let name = lexed.name(KEYWORDS.len());
+        let name = lexed.unquoted_name(KEYWORDS.len());
         let mut backfills = Vec::new();
         for rule in self
             .rules
@@ -84,7 +84,7 @@ impl Planner {
                         rule: rule.clone(),
                         plaintext: format!(
                             "CAST(CONVERT({} USING utf8mb4) AS BINARY)",
-                            identifier(&plain.name)
+                            quote_identifier(&plain.name)
                         ),
                         primary_key: Vec::new(),
                         timestamps: Vec::new(),
@@ -103,7 +103,7 @@ impl Planner {
 
     /// Returns the data source index and physical name of each shard or copy of a table.
     fn stored_tables(&self, name: &str) -> Vec<(usize, Arc<str>)> {
-        match place(&self.rules, &self.schema(), name).0 {
+        match locate_table(&self.rules, &self.schema(), name).0 {
             TableLocation::Sharded(table) => self.rules.tables[table]
                 .nodes
                 .iter()
@@ -139,7 +139,7 @@ impl Backfill {
         let keys: Vec<String> = self
             .primary_key
             .iter()
-            .map(|name| identifier(name))
+            .map(|name| quote_identifier(name))
             .collect();
         let first_key = keys.first().ok_or_else(|| {
             self.rule
@@ -150,8 +150,9 @@ impl Backfill {
         } else {
             String::new()
         };
-        let is_empty =
-            |column: &StoredColumn| format!("COALESCE({}, '') = ''", identifier(&column.name));
+        let is_empty = |column: &StoredColumn| {
+            format!("COALESCE({}, '') = ''", quote_identifier(&column.name))
+        };
         let pending: Vec<String> = self
             .rule
             .stored_columns()
@@ -164,10 +165,10 @@ impl Backfill {
              ORDER BY {keys} LIMIT {BATCH_ROWS}",
             keys = keys.join(", "),
             plaintext = self.plaintext,
-            table = identifier(&self.table),
+            table = quote_identifier(&self.table),
             pending = pending.join(" OR "),
         );
-        Ok(self.plan(
+        Ok(self.single_part_plan(
             sql,
             Vec::from_iter(continues.then_some(Argument::Client(0))),
             Access::Lock,
@@ -184,7 +185,7 @@ impl Backfill {
         let mut assignments: Vec<String> = self
             .timestamps
             .iter()
-            .map(|name| format!("{0} = {0}", identifier(name)))
+            .map(|name| format!("{0} = {0}", quote_identifier(name)))
             .collect();
         let mut arguments = Vec::new();
         for column in self.rule.stored_columns() {
@@ -194,7 +195,7 @@ impl Backfill {
                 .map(|encryptor| encryptor.encrypt(plaintext))
             {
                 planner.check_capacity(&self.rule, column, ciphertext.len())?;
-                assignments.push(format!("{} = ?", identifier(&column.name)));
+                assignments.push(format!("{} = ?", quote_identifier(&column.name)));
                 arguments.push(Argument::New(Value::Text(ciphertext.into())));
             }
         }
@@ -210,15 +211,15 @@ impl Backfill {
         let key: String = self
             .primary_key
             .iter()
-            .map(|name| identifier(name) + " = ? AND ")
+            .map(|name| quote_identifier(name) + " = ? AND ")
             .collect();
         let sql = format!(
             "UPDATE {} SET {} WHERE {key}{} = UNHEX(?)",
-            identifier(&self.table),
+            quote_identifier(&self.table),
             assignments.join(", "),
             self.plaintext
         );
-        Ok(self.plan(sql, arguments, Access::Write))
+        Ok(self.single_part_plan(sql, arguments, Access::Write))
     }
 
     fn column_query(&self, view: &str, condition: &str) -> Plan {
@@ -227,10 +228,10 @@ impl Backfill {
             "SELECT COLUMN_NAME FROM information_schema.{view} \
              WHERE TABLE_SCHEMA = DATABASE() AND TABLE_NAME = {table} AND {condition}"
         );
-        self.plan(sql, Vec::new(), Access::Lock)
+        self.single_part_plan(sql, Vec::new(), Access::Lock)
     }
 
-    fn plan(&self, sql: String, parameters: Vec<Argument>, access: Access) -> Plan {
+    fn single_part_plan(&self, sql: String, parameters: Vec<Argument>, access: Access) -> Plan {
         let parts = vec![Part {
             source: self.source.clone(),
             sql: sql.into(),

@@ -3,9 +3,9 @@
 
 use super::rules::{ColumnRule, StoredColumn, TableRule, is_same_name};
 use crate::lexer::Lexed;
-use crate::names::place;
+use crate::names::locate_table;
 use crate::schema::{declared_type, type_length};
-use crate::syntax::{Clause, Definition};
+use crate::syntax::{Clause, DdlStatement};
 use crate::{Planner, Rejection};
 
 /// Returns the number of ASCII characters that a column type holds.
@@ -47,7 +47,7 @@ impl Planner {
     pub(super) fn check_type_changes(
         &self,
         lexed: &Lexed<'_>,
-        definition: &Definition,
+        definition: &DdlStatement,
         table: &TableRule,
     ) -> Result<(), Rejection> {
         for clause in definition.clauses(lexed) {
@@ -59,8 +59,8 @@ impl Planner {
             else {
                 continue;
             };
-            let name = lexed.name(name);
-            let Some(rule) = table.owner(&name) else {
+            let name = lexed.unquoted_name(name);
+            let Some(rule) = table.owning_rule(&name) else {
                 continue;
             };
 
@@ -86,7 +86,7 @@ impl Planner {
     /// Returns the capacity of a column of the rule's table, if the column exists.
     fn stored_capacity(&self, rule: &ColumnRule, name: &str) -> Option<usize> {
         let schema = self.schema();
-        let (_, table) = place(&self.rules, &schema, &rule.table);
+        let (_, table) = locate_table(&self.rules, &schema, &rule.table);
         let column = table?
             .columns
             .iter()

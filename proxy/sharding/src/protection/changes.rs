@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::rules::{ColumnRule, Protection, StoredColumn, is_same_name};
-use crate::rewrite::identifier;
+use crate::rewrite::quote_identifier;
 use crate::schema::Table;
 
 /// A stored column that queries start to use, and the one that has had the current values so far.
 #[derive(Clone, Debug)]
-pub(crate) struct Handover {
+pub(crate) struct ColumnHandover {
     origin: StoredColumn,
     target: StoredColumn,
 }
@@ -19,7 +19,7 @@ impl Protection {
     }
 
     /// Returns the handovers in one table if these rules replace `former`.
-    pub(crate) fn handovers(&self, former: &Self, table: &str) -> Vec<Handover> {
+    pub(crate) fn handovers(&self, former: &Self, table: &str) -> Vec<ColumnHandover> {
         let rules = [self, former]
             .into_iter()
             .filter_map(|rules| rules.table(table.as_bytes()));
@@ -30,22 +30,22 @@ impl Protection {
 
         let mut handovers = Vec::new();
         for name in names {
-            let clear = StoredColumn {
+            let plain_column = StoredColumn {
                 name: name.clone(),
                 encryptor: None,
             };
             let [old, mut new] = [former, self].map(|rules| {
                 let rule = rules.column_rule(table, name);
                 let used = [
-                    rule.and_then(ColumnRule::read_column),
-                    rule.and_then(ColumnRule::search_column),
+                    rule.and_then(ColumnRule::column_for_reads),
+                    rule.and_then(ColumnRule::column_for_searches),
                 ];
-                used.map(|column| column.unwrap_or(&clear)).to_vec()
+                used.map(|column| column.unwrap_or(&plain_column)).to_vec()
             });
 
             new.dedup();
             new.retain(|target| !old.contains(target));
-            handovers.extend(new.into_iter().map(|target| Handover {
+            handovers.extend(new.into_iter().map(|target| ColumnHandover {
                 origin: old[0].clone(),
                 target: target.clone(),
             }));
@@ -54,17 +54,17 @@ impl Protection {
     }
 
     /// Returns whether queries use the same stored values as under `former`.
-    pub(crate) fn reads_like(&self, former: &Self) -> bool {
+    pub(crate) fn reads_same_columns(&self, former: &Self) -> bool {
         let mut tables = self.tables.keys().chain(former.tables.keys());
         tables.all(|table| self.handovers(former, table).is_empty())
     }
 }
 
-impl Handover {
-    /// Returns the select list for [`Self::violation`], or `None` if no value is at risk.
+impl ColumnHandover {
+    /// Returns the select list for [`Self::describe_mismatch`], or `None` if no value is at risk.
     pub(crate) fn select_list(&self, definition: &Table) -> Option<String> {
         let stored =
-            |column: &StoredColumn| Some(identifier(&definition.column(&column.name)?.name));
+            |column: &StoredColumn| Some(quote_identifier(&definition.column(&column.name)?.name));
         let target = match stored(&self.target) {
             // Without the rule, a query for the logical column fails.
             None if self.target.encryptor.is_none() => return None,
@@ -74,7 +74,7 @@ impl Handover {
     }
 
     /// Describes the difference if the two columns of a row do not represent the same value.
-    pub(crate) fn violation(&self, row: &[Option<Vec<u8>>]) -> Option<String> {
+    pub(crate) fn describe_mismatch(&self, row: &[Option<Vec<u8>>]) -> Option<String> {
         let is_equal = match row {
             [Some(origin), Some(target)] => self.are_equal(origin, target),
             _ => row.iter().all(Option::is_none),
@@ -94,14 +94,14 @@ impl Handover {
             .encryptor
             .as_ref()
             .filter(|_| is_same_name(&self.origin.name, &self.target.name));
-        let clear = match self.origin.encryptor.as_ref().or(adopted) {
+        let plaintext = match self.origin.encryptor.as_ref().or(adopted) {
             Some(encryptor) => encryptor.decrypt(origin),
             None => String::from_utf8(origin.to_vec()).ok(),
         };
 
-        clear.is_some_and(|clear| match &self.target.encryptor {
-            Some(encryptor) => encryptor.encrypt(&clear).as_bytes() == target.trim_ascii(),
-            None => clear.as_bytes() == target,
+        plaintext.is_some_and(|plaintext| match &self.target.encryptor {
+            Some(encryptor) => encryptor.encrypt(&plaintext).as_bytes() == target.trim_ascii(),
+            None => plaintext.as_bytes() == target,
         })
     }
 }

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use super::analysis::Analysis;
+use super::analysis::ProtectionAnalysis;
 use super::rules::{ColumnRule, StoredColumn};
-use super::scope::{Clause, Reference};
+use super::scope::{Clause, ProtectedReference};
 use crate::constant::Literal;
-use crate::lexer::Kind;
-use crate::rewrite::{Bit, identifier};
+use crate::lexer::TokenKind;
+use crate::rewrite::{EditPart, quote_identifier};
 use crate::syntax::{Column, Comparison, Expression, ExpressionKind, Query, Span};
 use crate::{Rejection, Value};
 
-fn unsupported_use(rule: &ColumnRule) -> Rejection {
+fn unsupported_use_error(rule: &ColumnRule) -> Rejection {
     rule.reject(
         "used in this expression",
         "Select the column itself, or use it with =, <>, IN, IS NULL or COUNT",
@@ -21,12 +21,12 @@ fn unsupported_use(rule: &ColumnRule) -> Rejection {
 /// Verifies that two values have the same encryptor and mask. Otherwise equal values would differ
 /// on the server, or one of them would reveal the other.
 pub(super) fn check_comparable(
-    one: Option<&ColumnRule>,
-    other: Option<&ColumnRule>,
+    first: Option<&ColumnRule>,
+    second: Option<&ColumnRule>,
 ) -> Result<(), Rejection> {
-    match (one, other) {
+    match (first, second) {
         (None, None) => Ok(()),
-        (Some(one), Some(other)) if one.read_encryptor() == other.read_encryptor() && one.mask == other.mask => Ok(()),
+        (Some(first), Some(second)) if first.read_encryptor() == second.read_encryptor() && first.mask == second.mask => Ok(()),
         (Some(rule), _) | (_, Some(rule)) => Err(rule.reject(
             "compared or combined with this value",
             "Compare it with a literal, a parameter, or a column that has the same encryptor and mask",
@@ -34,58 +34,62 @@ pub(super) fn check_comparable(
     }
 }
 
-impl Analysis<'_> {
-    pub(super) fn expressions<'e>(
+impl ProtectionAnalysis<'_> {
+    pub(super) fn analyze_expressions<'e>(
         &mut self,
-        all: impl IntoIterator<Item = &'e Expression>,
+        expressions: impl IntoIterator<Item = &'e Expression>,
     ) -> Result<(), Rejection> {
-        all.into_iter()
-            .try_for_each(|expression| self.expression(expression))
+        expressions
+            .into_iter()
+            .try_for_each(|expression| self.analyze_expression(expression))
     }
 
     /// Analyses an expression whose value must be neither encrypted nor masked.
-    pub(super) fn expression(&mut self, expression: &Expression) -> Result<(), Rejection> {
+    pub(super) fn analyze_expression(&mut self, expression: &Expression) -> Result<(), Rejection> {
         // With PIPES_AS_CONCAT, `||` binds more tightly than the syntax tree shows.
         let span = expression.span;
-        let is_exact = !self.lexed.is(span.to, "||") && !self.lexed.follows(span.from, &["||"]);
+        let is_exact =
+            !self.lexed.token_is(span.to, "||") && !self.lexed.follows(span.from, &["||"]);
 
         match &expression.kind {
             ExpressionKind::Column(column) => self
-                .read(*column)?
-                .map_or(Ok(()), |rule| Err(unsupported_use(&rule))),
+                .analyze_column_read(*column)?
+                .map_or(Ok(()), |rule| Err(unsupported_use_error(&rule))),
             ExpressionKind::Compare(
                 Comparison::Equal | Comparison::Different | Comparison::Same,
                 sides,
             ) if is_exact => {
                 if sides[0].is_constant() {
-                    self.equality(&sides[1], &sides[..1])
+                    self.analyze_equality(&sides[1], &sides[..1])
                 } else {
-                    self.equality(&sides[0], &sides[1..])
+                    self.analyze_equality(&sides[0], &sides[1..])
                 }
             }
-            ExpressionKind::In(items) if is_exact => self.equality(&items[0], &items[1..]),
-            ExpressionKind::InQuery(value, query) => self.in_query(value, query, is_exact),
-            ExpressionKind::Query(query) => {
-                self.query(query)?.require_clear("the value of a subquery")
+            ExpressionKind::In(items) if is_exact => self.analyze_equality(&items[0], &items[1..]),
+            ExpressionKind::InQuery(value, query) => {
+                self.analyze_in_subquery(value, query, is_exact)
             }
-            ExpressionKind::Exists(query) => self.query(query).map(drop),
+            ExpressionKind::Query(query) => self
+                .analyze_query(query)?
+                .require_unprotected("the value of a subquery"),
+            ExpressionKind::Exists(query) => self.analyze_query(query).map(drop),
             ExpressionKind::Other(items) if self.is_null_test(span, items) => {
-                self.operand(&items[0]).map(drop)
+                self.analyze_operand(&items[0]).map(drop)
             }
             ExpressionKind::Call(call) => {
-                self.visit([call.name]);
-                if self.lexed.is(call.name, "COUNT")
+                self.mark_visited([call.name]);
+                if self.lexed.token_is(call.name, "COUNT")
                     && !self.lexed.follows(call.name, &["."])
                     && !call.window
                 {
                     call.arguments
                         .iter()
-                        .try_for_each(|argument| self.operand(argument).map(drop))
+                        .try_for_each(|argument| self.analyze_operand(argument).map(drop))
                 } else {
-                    self.expressions(&call.arguments)
+                    self.analyze_expressions(&call.arguments)
                 }
             }
-            _ => self.expressions(expression.children()),
+            _ => self.analyze_expressions(expression.children()),
         }
     }
 
@@ -94,8 +98,10 @@ impl Analysis<'_> {
             return false;
         };
         let operator = operand.span.to;
-        let value = operator + 1 + usize::from(self.lexed.is(operator + 1, "NOT"));
-        span.contains(value) && self.lexed.is(operator, "IS") && self.lexed.is(value, "NULL")
+        let value = operator + 1 + usize::from(self.lexed.token_is(operator + 1, "NOT"));
+        span.contains(value)
+            && self.lexed.token_is(operator, "IS")
+            && self.lexed.token_is(value, "NULL")
     }
 
     /// Returns the column if an expression has nothing else but parentheses. The parser also
@@ -106,33 +112,36 @@ impl Analysis<'_> {
         };
         let first = column.database.or(column.table).unwrap_or(column.name);
         (expression.span.from..first)
-            .all(|at| self.lexed.is(at, "("))
+            .all(|index| self.lexed.token_is(index, "("))
             .then_some(column)
     }
 
     /// Analyses an expression that may be a protected column, and returns the rule of its values.
-    pub(super) fn operand(
+    pub(super) fn analyze_operand(
         &mut self,
         expression: &Expression,
     ) -> Result<Option<Arc<ColumnRule>>, Rejection> {
         match self.bare_column(expression) {
-            Some(column) => self.read(column),
-            None => self.expression(expression).map(|()| None),
+            Some(column) => self.analyze_column_read(column),
+            None => self.analyze_expression(expression).map(|()| None),
         }
     }
 
-    fn read(&mut self, column: Column) -> Result<Option<Arc<ColumnRule>>, Rejection> {
-        let Some(reference) = self.resolve(column)? else {
+    fn analyze_column_read(
+        &mut self,
+        column: Column,
+    ) -> Result<Option<Arc<ColumnRule>>, Rejection> {
+        let Some(reference) = self.resolve_reference(column)? else {
             return Ok(None);
         };
-        if let Some(stored) = reference.rule.read_column() {
-            self.rename(&reference, stored);
+        if let Some(stored) = reference.rule.column_for_reads() {
+            self.use_stored_column(&reference, stored);
         }
         Ok(Some(reference.rule).filter(|rule| rule.changes_values()))
     }
 
     /// Replaces a logical column of a stored table with one of its stored columns.
-    fn rename(&mut self, reference: &Reference, stored: &StoredColumn) {
+    fn use_stored_column(&mut self, reference: &ProtectedReference, stored: &StoredColumn) {
         let Some(table) = reference.stored_in else {
             return;
         };
@@ -141,74 +150,89 @@ impl Analysis<'_> {
         let mut name = Vec::new();
         if reference.column.table.is_none() {
             name.extend([
-                Bit::Text(" ".to_owned()),
+                EditPart::Text(" ".to_owned()),
                 self.copy_token(table),
-                Bit::Text(".".to_owned()),
+                EditPart::Text(".".to_owned()),
             ]);
         }
-        name.push(Bit::Text(identifier(&stored.name)));
+        name.push(EditPart::Text(quote_identifier(&stored.name)));
         self.replace_token(reference.column.name, name);
     }
 
     /// Analyses the comparison of `subject` with each of `values`.
-    fn equality(&mut self, subject: &Expression, values: &[Expression]) -> Result<(), Rejection> {
+    fn analyze_equality(
+        &mut self,
+        subject: &Expression,
+        values: &[Expression],
+    ) -> Result<(), Rejection> {
         if let Some(column) = self
             .bare_column(subject)
             .filter(|_| values.iter().all(Expression::is_constant))
         {
-            return self.search(column, values);
+            return self.rewrite_search(column, values);
         }
 
-        let rule = self.operand(subject)?;
+        let rule = self.analyze_operand(subject)?;
         for value in values {
-            check_comparable(rule.as_deref(), self.operand(value)?.as_deref())?;
+            check_comparable(rule.as_deref(), self.analyze_operand(value)?.as_deref())?;
         }
         Ok(())
     }
 
-    fn search(&mut self, column: Column, constants: &[Expression]) -> Result<(), Rejection> {
-        let Some(reference) = self.resolve(column)? else {
+    fn rewrite_search(
+        &mut self,
+        column: Column,
+        constants: &[Expression],
+    ) -> Result<(), Rejection> {
+        let Some(reference) = self.resolve_reference(column)? else {
             return Ok(());
         };
         let rule = &reference.rule;
-        let can_assist = reference.stored_in.is_some() && self.scope().clause == Clause::Filter;
+        let can_assist =
+            reference.stored_in.is_some() && self.innermost_scope().clause == Clause::Filter;
         let stored = if can_assist {
-            rule.search_column()
+            rule.column_for_searches()
         } else {
-            rule.read_column()
+            rule.column_for_reads()
         };
         let Some(stored) = stored else {
             return Ok(());
         };
 
-        self.rename(&reference, stored);
+        self.use_stored_column(&reference, stored);
         for constant in constants {
-            let ciphertext = self.ciphertext(rule, stored, constant)?;
-            self.replace(constant.span, vec![self.stored_value(constant, ciphertext)]);
+            let ciphertext = self.encrypt_constant(rule, stored, constant)?;
+            self.replace_span(
+                constant.span,
+                vec![self.constant_replacement(constant, ciphertext)],
+            );
         }
         Ok(())
     }
 
-    fn in_query(
+    fn analyze_in_subquery(
         &mut self,
         value: &Expression,
         query: &Query,
         is_exact: bool,
     ) -> Result<(), Rejection> {
-        let fields = self.query(query)?;
+        let fields = self.analyze_query(query)?;
         if let [field] = &fields.known[..]
             && is_exact
             && !fields.is_partial
         {
-            return check_comparable(self.operand(value)?.as_deref(), field.rule.as_deref());
+            return check_comparable(
+                self.analyze_operand(value)?.as_deref(),
+                field.rule.as_deref(),
+            );
         }
 
-        fields.require_clear("compared as part of a row")?;
-        self.expression(value)
+        fields.require_unprotected("compared as part of a row")?;
+        self.analyze_expression(value)
     }
 
     /// Encrypts a constant for a stored column. Returns `None` if the constant stays as it is.
-    pub(super) fn ciphertext(
+    pub(super) fn encrypt_constant(
         &self,
         rule: &ColumnRule,
         stored: &StoredColumn,
@@ -218,42 +242,48 @@ impl Analysis<'_> {
         let Some(encryptor) = stored.encryptor.as_ref().filter(|_| !is_unbound) else {
             return Ok(None);
         };
-        let unknown = || {
+        let cannot_encrypt = || {
             rule.reject(
                 "given a value that the proxy cannot encrypt",
                 "Pass a number or a UTF-8 string, as a literal or a parameter",
             )
         };
 
-        let text = match self.constants.value(value).ok_or_else(unknown)? {
+        let text = match self.constants.value(value).ok_or_else(cannot_encrypt)? {
             Literal::Null => return Ok(None),
-            Literal::Text(bytes) => String::from_utf8(bytes).map_err(|_| unknown())?,
+            Literal::Text(bytes) => String::from_utf8(bytes).map_err(|_| cannot_encrypt())?,
             Literal::Integer(number) => number.to_string(),
             Literal::Double(number) => number.to_string(),
-            Literal::Decimal(digits, scale) => decimal_text(digits, scale as usize),
+            Literal::Decimal(digits, scale) => format_decimal(digits, scale as usize),
         };
         Ok(Some(encryptor.encrypt(&text)))
     }
 
     /// Returns the replacement of a constant. A parameter stays a parameter, so that the server's
     /// prepared statement can be reused.
-    pub(super) fn stored_value(&self, value: &Expression, ciphertext: Option<String>) -> Bit {
+    pub(super) fn constant_replacement(
+        &self,
+        value: &Expression,
+        ciphertext: Option<String>,
+    ) -> EditPart {
         match ciphertext {
-            None => Bit::Copy(self.lexed.bytes(value.span.from, value.span.to)),
-            Some(text) if self.has_parameter(value) => Bit::Value(Value::Text(text.into_bytes())),
-            Some(text) => Bit::Text(format!("'{text}'")),
+            None => EditPart::Copy(self.lexed.byte_range(value.span.from, value.span.to)),
+            Some(text) if self.has_parameter(value) => {
+                EditPart::Value(Value::Text(text.into_bytes()))
+            }
+            Some(text) => EditPart::Text(format!("'{text}'")),
         }
     }
 
     fn has_parameter(&self, value: &Expression) -> bool {
-        matches!(value.kind, ExpressionKind::Constant(at) | ExpressionKind::Negative(at) if self.lexed.kind(at) == Some(Kind::Parameter))
+        matches!(value.kind, ExpressionKind::Constant(index) | ExpressionKind::Negative(index) if self.lexed.kind(index) == Some(TokenKind::Parameter))
     }
 }
 
-fn decimal_text(digits: i128, scale: usize) -> String {
+fn format_decimal(digits: i128, scale: usize) -> String {
     let sign = if digits < 0 { "-" } else { "" };
     let magnitude = digits.unsigned_abs().to_string();
     let padded = "0".repeat((scale + 1).saturating_sub(magnitude.len())) + &magnitude;
-    let (whole, fraction) = padded.split_at(padded.len() - scale);
-    format!("{sign}{whole}.{fraction}")
+    let (integer, fraction) = padded.split_at(padded.len() - scale);
+    format!("{sign}{integer}.{fraction}")
 }

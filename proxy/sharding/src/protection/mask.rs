@@ -54,14 +54,14 @@ impl Mask {
             Self::Inside(region, replacement) | Self::Outside(region, replacement) => {
                 let positions = region.positions(text);
                 let hides_region = matches!(self, Self::Inside(..));
-                let shown = |(at, letter)| {
-                    if positions.contains(&at) == hides_region {
+                let mask_char = |(index, letter)| {
+                    if positions.contains(&index) == hides_region {
                         *replacement
                     } else {
                         letter
                     }
                 };
-                text.chars().enumerate().map(shown).collect()
+                text.chars().enumerate().map(mask_char).collect()
             }
             Self::Md5 { salt } => salted_md5(text, salt),
             Self::Random([upper, lower, digits, others]) => {

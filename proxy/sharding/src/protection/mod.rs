@@ -29,11 +29,11 @@ use std::sync::Arc;
 use crate::ambiguity::check_tokens;
 use crate::constant::Constants;
 use crate::lexer::Lexed;
-use crate::syntax::{At, Inspected, Inspection, Statement, TableName};
+use crate::syntax::{Inspection, InspectionKind, Statement, TableName, TokenIndex};
 use crate::{Context, Planner, Rejection, Value, Written};
-use analysis::Analysis;
+use analysis::ProtectionAnalysis;
 pub use backfill::Backfill;
-pub(crate) use changes::Handover;
+pub(crate) use changes::ColumnHandover;
 pub(crate) use read::read_rules;
 pub use results::{ResultRules, ValueError, ValueRule};
 pub(crate) use rules::Protection;
@@ -76,13 +76,14 @@ impl Planner {
 
         let mut lexed = Lexed::read(sql, context)?;
         check_tokens(&lexed, context)?;
-        unparsed::check_indirect(&lexed)?;
+        unparsed::reject_indirect_sql(&lexed)?;
         // The rewritten statement keeps its hints as ordinary comments.
         lexed.hints.clear();
 
         let mut tables: Vec<&Arc<TableRule>> = Vec::new();
-        for table in (0..lexed.tokens.len()).filter_map(|at| self.rule_of_token(&lexed, at)) {
-            if !tables.iter().any(|known| Arc::ptr_eq(known, table)) {
+        for table in (0..lexed.tokens.len()).filter_map(|index| self.rule_for_token(&lexed, index))
+        {
+            if !tables.iter().any(|existing| Arc::ptr_eq(existing, table)) {
                 tables.push(table);
             }
         }
@@ -96,14 +97,14 @@ impl Planner {
                 for table in definition
                     .tables
                     .iter()
-                    .filter_map(|name| self.rule_of_table(&lexed, *name))
+                    .filter_map(|name| self.rule_for_table(&lexed, *name))
                 {
                     unparsed::check_definition(&lexed, table)?;
                     self.check_type_changes(&lexed, definition, table)?;
                 }
             }
             Ok(Statement::Inspect(inspection)) if unparsed::is_self_contained(&lexed) => {
-                protected.result = self.column_listing(&lexed, inspection)?;
+                protected.result = self.column_listing_rules(&lexed, inspection)?;
             }
             Ok(Statement::Define(_) | Statement::Inspect(_)) | Err(_) => {
                 for table in &tables {
@@ -117,7 +118,8 @@ impl Planner {
                     parameters,
                     context,
                 };
-                protected = Analysis::new(self, &schema, constants, &tables).run(statement)?;
+                protected =
+                    ProtectionAnalysis::new(self, &schema, constants, &tables).run(statement)?;
             }
         }
 
@@ -127,36 +129,37 @@ impl Planner {
     }
 
     /// Returns the rule of the logical or physical table that has the name of this token.
-    fn rule_of_token(&self, lexed: &Lexed<'_>, at: At) -> Option<&Arc<TableRule>> {
+    fn rule_for_token(&self, lexed: &Lexed<'_>, index: TokenIndex) -> Option<&Arc<TableRule>> {
         let name = lexed
-            .is_identifier(at)
-            .then(|| lexed.name(at).to_lowercase())?;
+            .is_identifier(index)
+            .then(|| lexed.unquoted_name(index).to_lowercase())?;
         let protection = &self.rules.protection;
         protection
             .table(name.as_bytes())
-            .or_else(|| protection.table(self.names.table(name.as_bytes())))
+            .or_else(|| protection.table(self.names.logical_table(name.as_bytes())))
     }
 
     /// Returns the rule of a table, unless its qualifier names an unrelated database.
-    fn rule_of_table(&self, lexed: &Lexed<'_>, name: TableName) -> Option<&Arc<TableRule>> {
-        let is_own = name.database.is_none_or(|at| {
-            let qualifier = lexed.name(at);
+    fn rule_for_table(&self, lexed: &Lexed<'_>, name: TableName) -> Option<&Arc<TableRule>> {
+        let is_this_database = name.database.is_none_or(|index| {
+            let qualifier = lexed.unquoted_name(index);
             self.names
-                .database(qualifier.as_bytes())
+                .logical_database(qualifier.as_bytes())
                 .eq_ignore_ascii_case(self.database.as_bytes())
         });
-        self.rule_of_token(lexed, name.name).filter(|_| is_own)
+        self.rule_for_token(lexed, name.name)
+            .filter(|_| is_this_database)
     }
 
     /// Returns the rules that give SHOW COLUMNS the logical names of encrypted columns.
-    fn column_listing(
+    fn column_listing_rules(
         &self,
         lexed: &Lexed<'_>,
         inspection: &Inspection,
     ) -> Result<Option<ResultRules>, Rejection> {
         let Some(name) = inspection
             .table
-            .filter(|_| inspection.kind == Inspected::Columns)
+            .filter(|_| inspection.kind == InspectionKind::Columns)
         else {
             return Ok(None);
         };
@@ -164,7 +167,7 @@ impl Planner {
             .database
             .map(|clause| clause.to - 1)
             .or(name.database);
-        let table = self.rule_of_table(lexed, TableName { database, ..name });
+        let table = self.rule_for_table(lexed, TableName { database, ..name });
         let Some(table) = table.filter(|table| table.has_encryption()) else {
             return Ok(None);
         };

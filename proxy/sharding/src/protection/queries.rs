@@ -1,60 +1,60 @@
 //! Tracking of protected columns through select lists, derived tables and set operations.
 
-use super::analysis::Analysis;
+use super::analysis::ProtectionAnalysis;
 use super::expressions::check_comparable;
 use super::rules::is_same_name;
 use super::scope::{Clause, Field, Fields, Relation, Scope};
 use crate::Rejection;
-use crate::lexer::Kind;
-use crate::names::{Names, place};
-use crate::rewrite::{Bit, identifier};
+use crate::lexer::TokenKind;
+use crate::names::{NameResolver, locate_table};
+use crate::rewrite::{EditPart, quote_identifier};
 use crate::syntax::{
-    At, Body, Column, Common, Expression, ExpressionKind, Item, ItemValue, Join, Order, Query,
-    Select, Source, TableName,
+    Column, CommonTableExpression, Expression, ExpressionKind, ItemValue, Join, OrderItem, Query,
+    QueryBody, Select, SelectItem, TableName, TableSource, TokenIndex,
 };
 
 /// Maximum number of result columns. Nested wildcards could otherwise multiply them without bound.
 const COLUMNS_MAX: usize = 4096;
 /// Maximum length of the name that a server derives from an expression, in characters.
-const TITLE_LETTERS_MAX: usize = 255;
+const COLUMN_NAME_CHARS_MAX: usize = 255;
 
-impl Analysis<'_> {
+impl ProtectionAnalysis<'_> {
     /// Analyses a query and returns its result columns.
-    pub(super) fn query(&mut self, query: &Query) -> Result<Fields, Rejection> {
+    pub(super) fn analyze_query(&mut self, query: &Query) -> Result<Fields, Rejection> {
         let outer_common_tables = self.common_tables.len();
         for common in &query.with {
-            self.common_table(common)?;
+            self.analyze_common_table(common)?;
         }
 
         self.scopes.push(Scope::default());
-        let fields = self.body(&query.first)?;
-        for (_, body) in &query.others {
-            check_set_operation(&fields, &self.body(body)?)?;
+        let fields = self.analyze_body(&query.first)?;
+        for (_, body) in &query.further_operands {
+            check_set_operation(&fields, &self.analyze_body(body)?)?;
         }
         if query.into.is_some() {
-            fields.require_clear("stored in a variable")?;
+            fields.require_unprotected("stored in a variable")?;
         }
 
-        self.scope().selected.clone_from(&fields.known);
-        self.scope().clause = Clause::AfterSelect;
-        self.order(&query.order)?;
-        self.visit(query.locked.iter().map(|table| table.name));
+        self.innermost_scope().selected.clone_from(&fields.known);
+        self.innermost_scope().clause = Clause::AfterSelect;
+        self.analyze_order(&query.order)?;
+        self.mark_visited(query.locked.iter().map(|table| table.name));
 
         self.scopes.pop();
         self.common_tables.truncate(outer_common_tables);
         Ok(fields)
     }
 
-    fn body(&mut self, body: &Body) -> Result<Fields, Rejection> {
+    fn analyze_body(&mut self, body: &QueryBody) -> Result<Fields, Rejection> {
         match body {
-            Body::Select(select) => self.select(select),
-            Body::Query(query) => self.query(query),
+            QueryBody::Select(select) => self.analyze_select(select),
+            QueryBody::Query(query) => self.analyze_query(query),
         }
     }
 
-    fn common_table(&mut self, common: &Common) -> Result<(), Rejection> {
+    fn analyze_common_table(&mut self, common: &CommonTableExpression) -> Result<(), Rejection> {
         // Whether one name hides another depends on the server's case sensitivity.
-        let name = self.lexed.name(common.name);
+        let name = self.lexed.unquoted_name(common.name);
         let is_repeated = self
             .common_tables
             .iter()
@@ -62,28 +62,32 @@ impl Analysis<'_> {
         if is_repeated
             || self
                 .planner
-                .rule_of_token(self.lexed, common.name)
+                .rule_for_token(self.lexed, common.name)
                 .is_some()
         {
-            return Err(self.unanalysed(common.name));
+            return Err(self.unanalysed_error(common.name));
         }
 
-        let fields = self.derived_table(&common.query, &common.columns)?;
+        let fields = self.analyze_derived_table(&common.query, &common.columns)?;
         if common.recursive {
-            fields.require_clear("returned by a recursive query")?;
+            fields.require_unprotected("returned by a recursive query")?;
         }
-        self.visit([common.name]);
+        self.mark_visited([common.name]);
         self.common_tables.push((name, fields));
         Ok(())
     }
 
-    fn derived_table(&mut self, query: &Query, column_names: &[At]) -> Result<Fields, Rejection> {
-        let mut fields = self.query(query)?;
-        for (field, &at) in fields.known.iter_mut().zip(column_names) {
-            field.name = self.lexed.name(at);
+    fn analyze_derived_table(
+        &mut self,
+        query: &Query,
+        column_names: &[TokenIndex],
+    ) -> Result<Fields, Rejection> {
+        let mut fields = self.analyze_query(query)?;
+        for (field, &index) in fields.known.iter_mut().zip(column_names) {
+            field.name = self.lexed.unquoted_name(index);
         }
 
-        self.visit(column_names.iter().copied());
+        self.mark_visited(column_names.iter().copied());
         self.protect_names(&fields);
         Ok(fields)
     }
@@ -95,31 +99,32 @@ impl Analysis<'_> {
     }
 
     /// Adds the tables of a FROM clause to the innermost scope.
-    pub(super) fn source(&mut self, source: &Source) -> Result<(), Rejection> {
+    pub(super) fn analyze_source(&mut self, source: &TableSource) -> Result<(), Rejection> {
         let relation = match source {
-            Source::Nothing => return Ok(()),
-            Source::Join(join) => return self.join(join),
-            Source::Table { name, alias, .. } => Relation {
+            TableSource::Nothing => return Ok(()),
+            TableSource::Join(join) => return self.analyze_join(join),
+            TableSource::Table { name, alias, .. } => Relation {
                 qualifier: alias.or(Some(name.name)),
-                ..self.table(*name)?
+                ..self.table_relation(*name)?
             },
-            Source::JsonTable { document, alias } => {
-                self.expression(document)?;
+            TableSource::JsonTable { document, alias } => {
+                self.analyze_expression(document)?;
                 Relation {
                     qualifier: *alias,
                     fields: Fields::unknown(),
                     table: None,
                 }
             }
-            Source::Derived {
+            TableSource::Derived {
                 query,
                 alias,
                 columns,
                 is_lateral,
             } => {
-                let invisible = (!is_lateral).then(|| std::mem::take(&mut self.scope().relations));
-                let fields = self.derived_table(query, columns)?;
-                self.scope()
+                let invisible =
+                    (!is_lateral).then(|| std::mem::take(&mut self.innermost_scope().relations));
+                let fields = self.analyze_derived_table(query, columns)?;
+                self.innermost_scope()
                     .relations
                     .extend(invisible.into_iter().flatten());
                 Relation {
@@ -130,14 +135,14 @@ impl Analysis<'_> {
             }
         };
 
-        self.visit(relation.qualifier);
-        self.scope().relations.push(relation);
+        self.mark_visited(relation.qualifier);
+        self.innermost_scope().relations.push(relation);
         Ok(())
     }
 
-    fn table(&mut self, name: TableName) -> Result<Relation, Rejection> {
-        self.visit(name.database.into_iter().chain([name.name]));
-        let text = self.lexed.name(name.name);
+    fn table_relation(&mut self, name: TableName) -> Result<Relation, Rejection> {
+        self.mark_visited(name.database.into_iter().chain([name.name]));
+        let text = self.lexed.unquoted_name(name.name);
         let common = self
             .common_tables
             .iter()
@@ -150,16 +155,15 @@ impl Analysis<'_> {
         }
 
         let planner = self.planner;
-        let table = planner.rule_of_table(self.lexed, name);
+        let table = planner.rule_for_table(self.lexed, name);
         let (_, definition) = match table {
-            Some(table) => place(&planner.rules, self.schema, &table.name),
-            None => {
-                Names::new(self.lexed, &planner.rules, self.schema, &planner.database).place(name)
-            }
+            Some(table) => locate_table(&planner.rules, self.schema, &table.name),
+            None => NameResolver::new(self.lexed, &planner.rules, self.schema, &planner.database)
+                .table_location(name),
         };
 
         let stored = definition.iter().flat_map(|definition| &definition.columns);
-        let known = stored
+        let known_fields = stored
             .filter(|column| !column.is_invisible)
             .filter_map(|column| {
                 let name = table.map_or(Some(&*column.name), |table| {
@@ -172,7 +176,7 @@ impl Analysis<'_> {
                 })
             });
         let fields = Fields {
-            known: known.collect(),
+            known: known_fields.collect(),
             is_partial: definition.is_none(),
         };
 
@@ -203,18 +207,22 @@ impl Analysis<'_> {
         })
     }
 
-    fn join(&mut self, join: &Join) -> Result<(), Rejection> {
-        self.source(&join.left)?;
-        self.source(&join.right)?;
-        self.scope().merges_columns |= join.natural || !join.using.is_empty();
+    fn analyze_join(&mut self, join: &Join) -> Result<(), Rejection> {
+        self.analyze_source(&join.left)?;
+        self.analyze_source(&join.right)?;
+        self.innermost_scope().merges_columns |= join.natural || !join.using.is_empty();
 
         if join.natural
-            && let Some(rule) = self.scope().relations.iter().find_map(Relation::first_rule)
+            && let Some(rule) = self
+                .innermost_scope()
+                .relations
+                .iter()
+                .find_map(Relation::first_rule)
         {
             return Err(rule.reject("part of a NATURAL JOIN", "Join with ON"));
         }
         for &name in &join.using {
-            if let Some(reference) = self.resolve(Column {
+            if let Some(reference) = self.resolve_reference(Column {
                 database: None,
                 table: None,
                 name,
@@ -222,49 +230,55 @@ impl Analysis<'_> {
                 return Err(reference.rule.reject("listed in USING", "Join with ON"));
             }
         }
-        self.expressions(&join.on)
+        self.analyze_expressions(&join.on)
     }
 
-    fn select(&mut self, select: &Select) -> Result<Fields, Rejection> {
+    fn analyze_select(&mut self, select: &Select) -> Result<Fields, Rejection> {
         self.select_count += 1;
         if let Some(source) = &select.from {
-            self.source(source)?;
+            self.analyze_source(source)?;
         }
-        self.expressions(&select.condition)?;
+        self.analyze_expressions(&select.condition)?;
 
-        self.scope().clause = Clause::Values;
-        let fields = self.select_list(&select.items)?;
+        self.innermost_scope().clause = Clause::Values;
+        let fields = self.analyze_select_list(&select.items)?;
         if select.into.is_some() {
-            fields.require_clear("stored in a variable")?;
+            fields.require_unprotected("stored in a variable")?;
         }
 
-        self.scope().clause = Clause::AfterSelect;
+        self.innermost_scope().clause = Clause::AfterSelect;
         for group in &select.group {
-            if self.lexed.is_any(group.value.span.to, &["ASC", "DESC"]) {
-                self.order(std::slice::from_ref(group))?;
+            if self
+                .lexed
+                .token_is_any(group.value.span.to, &["ASC", "DESC"])
+            {
+                self.analyze_order(std::slice::from_ref(group))?;
             } else {
-                self.operand(&group.value)?;
+                self.analyze_operand(&group.value)?;
             }
         }
-        self.expressions(&select.having)?;
+        self.analyze_expressions(&select.having)?;
         Ok(fields)
     }
 
-    fn select_list(&mut self, items: &[Item]) -> Result<Fields, Rejection> {
+    fn analyze_select_list(&mut self, items: &[SelectItem]) -> Result<Fields, Rejection> {
         let mut fields = Fields::default();
         let mut computed = Vec::new();
 
         for item in items {
-            self.visit(item.alias);
+            self.mark_visited(item.alias);
             match &item.value {
                 ItemValue::All(table) => {
-                    self.wildcard(item, table.map(|table| table.name), &mut fields)?
+                    self.expand_wildcard(item, table.map(|table| table.name), &mut fields)?
                 }
                 ItemValue::Expression(value) if self.bare_column(value).is_some() => {
-                    fields.known.push(self.item(item, value)?);
+                    fields.known.push(self.analyze_select_item(item, value)?);
                 }
                 ItemValue::Expression(value) => {
-                    let name = item.alias.map(|at| self.lexed.name(at)).unwrap_or_default();
+                    let name = item
+                        .alias
+                        .map(|index| self.lexed.unquoted_name(index))
+                        .unwrap_or_default();
                     fields.known.push(Field { name, rule: None });
                     computed.push((item, value));
                 }
@@ -283,85 +297,89 @@ impl Analysis<'_> {
         self.protect_names(&fields);
 
         // Expressions come last, because their subqueries can refer to the aliases of columns.
-        self.scope().selected.clone_from(&fields.known);
+        self.innermost_scope().selected.clone_from(&fields.known);
         for (item, value) in computed {
-            self.item(item, value)?;
+            self.analyze_select_item(item, value)?;
         }
         Ok(fields)
     }
 
     /// Analyses a select item, and preserves its name if it is rewritten.
-    fn item(&mut self, item: &Item, value: &Expression) -> Result<Field, Rejection> {
+    fn analyze_select_item(
+        &mut self,
+        item: &SelectItem,
+        value: &Expression,
+    ) -> Result<Field, Rejection> {
         let edit_count = self.edits.len();
-        let rule = self.operand(value)?;
+        let rule = self.analyze_operand(value)?;
 
         let name = match item
             .alias
             .or(self.bare_column(value).map(|column| column.name))
         {
-            Some(at) => self.lexed.name(at),
+            Some(index) => self.lexed.unquoted_name(index),
             None => {
-                let text = &self.lexed.sql[self.lexed.bytes(item.span.from, item.span.to)];
+                let text = &self.lexed.sql[self.lexed.byte_range(item.span.from, item.span.to)];
                 String::from_utf8_lossy(text)
                     .chars()
-                    .take(TITLE_LETTERS_MAX)
+                    .take(COLUMN_NAME_CHARS_MAX)
                     .collect()
             }
         };
         if item.alias.is_none() && self.edits.len() > edit_count {
-            self.append_to_token(item.span.to - 1, format!(" AS {}", identifier(&name)));
+            self.append_to_token(item.span.to - 1, format!(" AS {}", quote_identifier(&name)));
         }
         Ok(Field { name, rule })
     }
 
     /// Adds the columns of `*` or `table.*` to `fields`. Those of a protected table are listed in the
     /// statement, so that their positions are right even if the table has been altered.
-    fn wildcard(
+    fn expand_wildcard(
         &mut self,
-        item: &Item,
-        qualifier: Option<At>,
+        item: &SelectItem,
+        qualifier: Option<TokenIndex>,
         fields: &mut Fields,
     ) -> Result<(), Rejection> {
-        self.visit(item.span.from..item.span.to);
-        let mut relations = self.scope().relations.clone();
+        self.mark_visited(item.span.from..item.span.to);
+        let mut relations = self.innermost_scope().relations.clone();
         relations.retain(|relation| self.has_qualifier(relation, qualifier));
 
-        let is_merged = qualifier.is_none() && self.scope().merges_columns;
-        let is_unclear = is_merged || qualifier.is_some() && relations.len() > 1;
+        let is_merged = qualifier.is_none() && self.innermost_scope().merges_columns;
+        let is_ambiguous = is_merged || qualifier.is_some() && relations.len() > 1;
         if let Some(rule) = relations
             .iter()
             .find_map(Relation::first_rule)
-            .filter(|_| is_unclear)
+            .filter(|_| is_ambiguous)
         {
             return Err(rule.reject(
                 "selected with * from this join",
                 "List the columns, or join with ON",
             ));
         }
-        fields.is_partial |= is_unclear;
+        fields.is_partial |= is_ambiguous;
 
         let mut list = Vec::new();
         for relation in &relations {
             let qualifier = relation
                 .qualifier
-                .ok_or_else(|| self.unanalysed(item.span.from))?;
-            for column in self.expand(relation, fields)? {
+                .ok_or_else(|| self.unanalysed_error(item.span.from))?;
+            for column in self.expand_relation(relation, fields)? {
                 let separator = if list.is_empty() { " " } else { ", " };
                 list.extend([
-                    Bit::Text(separator.to_owned()),
+                    EditPart::Text(separator.to_owned()),
                     self.copy_token(qualifier),
-                    Bit::Text(format!(".{column}")),
+                    EditPart::Text(format!(".{column}")),
                 ]);
             }
         }
         if relations.iter().any(|relation| relation.table.is_some()) {
-            self.replace(item.span, list);
+            self.replace_span(item.span, list);
         }
         Ok(())
     }
 
     /// Adds the columns of a relation to `fields`, and returns their unqualified select items.
-    fn expand(
+    fn expand_relation(
         &mut self,
         relation: &Relation,
         fields: &mut Fields,
@@ -372,16 +390,22 @@ impl Analysis<'_> {
             return Ok(vec!["*".to_owned()]);
         };
         if relation.fields.is_partial {
-            return Err(self.missing_table(&table.name));
+            return Err(self.missing_table_error(&table.name));
         }
 
         let mut items = Vec::new();
         for Field { name, rule } in &relation.fields.known {
-            items.push(match rule.as_ref().and_then(|rule| rule.read_column()) {
-                Some(stored) => format!("{} AS {}", identifier(&stored.name), identifier(name)),
-                None => identifier(name),
-            });
-            rule.iter().for_each(|rule| self.note_use(rule));
+            items.push(
+                match rule.as_ref().and_then(|rule| rule.column_for_reads()) {
+                    Some(stored) => format!(
+                        "{} AS {}",
+                        quote_identifier(&stored.name),
+                        quote_identifier(name)
+                    ),
+                    None => quote_identifier(name),
+                },
+            );
+            rule.iter().for_each(|rule| self.record_use(rule));
             fields.known.push(Field {
                 name: name.clone(),
                 rule: rule.clone().filter(|rule| rule.changes_values()),
@@ -390,7 +414,7 @@ impl Analysis<'_> {
         Ok(items)
     }
 
-    pub(super) fn missing_table(&self, name: &str) -> Rejection {
+    pub(super) fn missing_table_error(&self, name: &str) -> Rejection {
         Rejection::new(
             1146,
             b"42S02",
@@ -400,16 +424,18 @@ impl Analysis<'_> {
     }
 
     /// Analyses an ORDER BY clause. The order of ciphertexts is unrelated to that of their values.
-    pub(super) fn order(&mut self, order: &[Order]) -> Result<(), Rejection> {
-        for Order { value, .. } in order {
-            let mut rules = Vec::from_iter(self.operand(value)?);
+    pub(super) fn analyze_order(&mut self, order: &[OrderItem]) -> Result<(), Rejection> {
+        for OrderItem { value, .. } in order {
+            let mut rules = Vec::from_iter(self.analyze_operand(value)?);
 
-            if let ExpressionKind::Constant(at) = value.kind {
+            if let ExpressionKind::Constant(index) = value.kind {
                 // A server may also treat a parameter as the position of a column.
-                let is_parameter = self.lexed.kind(at) == Some(Kind::Parameter);
-                let position = self.lexed.name(at).parse::<usize>().ok();
-                let selected = self.scope().selected.iter().zip(1..);
-                let sorted = selected.filter(|(_, own)| is_parameter || position == Some(*own));
+                let is_parameter = self.lexed.kind(index) == Some(TokenKind::Parameter);
+                let position = self.lexed.unquoted_name(index).parse::<usize>().ok();
+                let selected = self.innermost_scope().selected.iter().zip(1..);
+                let sorted = selected.filter(|(_, field_position)| {
+                    is_parameter || position == Some(*field_position)
+                });
                 rules.extend(sorted.filter_map(|(field, _)| field.rule.clone()));
             }
 
@@ -424,10 +450,12 @@ impl Analysis<'_> {
 /// Verifies that two operands of UNION, INTERSECT or EXCEPT need the same conversions.
 fn check_set_operation(first: &Fields, other: &Fields) -> Result<(), Rejection> {
     if first.is_partial || other.is_partial || first.known.len() != other.known.len() {
-        first.require_clear("combined with different columns")?;
-        return other.require_clear("combined with different columns");
+        first.require_unprotected("combined with different columns")?;
+        return other.require_unprotected("combined with different columns");
     }
 
     let mut pairs = first.known.iter().zip(&other.known);
-    pairs.try_for_each(|(one, other)| check_comparable(one.rule.as_deref(), other.rule.as_deref()))
+    pairs.try_for_each(|(field, other)| {
+        check_comparable(field.rule.as_deref(), other.rule.as_deref())
+    })
 }

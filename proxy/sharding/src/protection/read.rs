@@ -8,7 +8,7 @@ use diwan_document::{Node, TAG, Value};
 use super::encryptor::Encryptor;
 use super::mask::{Mask, Region};
 use super::rules::{ColumnRule, Encryption, Protection, StoredColumn, is_same_name};
-use crate::rules::read::{entries, text};
+use crate::rules::read::{map_entries, scalar_str};
 use crate::{Diagnostic, Rules};
 
 const QUERY_WITH_CIPHER: &str = "queryWithCipherColumn";
@@ -31,12 +31,12 @@ struct Section<'a> {
 pub(crate) fn read_rules(
     items: &[&Node],
     sharding: &Rules,
-    problems: &mut Vec<Diagnostic>,
+    diagnostics: &mut Vec<Diagnostic>,
 ) -> Protection {
     let mut protection = Protection::default();
 
     for node in items {
-        let (tag, algorithms) = match node.get(TAG).and_then(text) {
+        let (tag, algorithms) = match node.get(TAG).and_then(scalar_str) {
             Some(tag @ "ENCRYPT") => (tag, "encryptors"),
             Some(tag @ "MASK") => (tag, "maskAlgorithms"),
             _ => continue,
@@ -45,19 +45,19 @@ pub(crate) fn read_rules(
             node,
             path: format!("!{tag}"),
         };
-        problems.extend(
+        diagnostics.extend(
             rule.check_keys(&["tables", algorithms, QUERY_WITH_CIPHER])
                 .err(),
         );
 
-        for (table_name, table) in rule.children("tables", problems) {
-            problems.extend(
+        for (table_name, table) in rule.children("tables", diagnostics) {
+            diagnostics.extend(
                 table
                     .check_keys(&["columns", "name", QUERY_WITH_CIPHER])
                     .err(),
             );
 
-            for (column_name, column) in table.children("columns", problems) {
+            for (column_name, column) in table.children("columns", diagnostics) {
                 let target = protection.column_entry(table_name, column_name);
                 let outcome = if tag == "MASK" {
                     read_mask(&rule, &column).map(|mask| target.mask = Some(mask))
@@ -67,9 +67,9 @@ pub(crate) fn read_rules(
                         check_not_key(target, sharding, &column)
                     })
                 };
-                problems.extend(outcome.err());
+                diagnostics.extend(outcome.err());
             }
-            problems.extend(protection.check_distinct(table_name, &table).err());
+            diagnostics.extend(protection.check_distinct_columns(table_name, &table).err());
         }
     }
 
@@ -81,11 +81,11 @@ impl Protection {
         let table = Arc::make_mut(self.tables.entry(table_name.to_lowercase()).or_default());
         table_name.clone_into(&mut table.name);
 
-        let known = table
+        let existing = table
             .columns
             .iter()
             .position(|column| is_same_name(&column.name, name));
-        let position = known.unwrap_or_else(|| {
+        let position = existing.unwrap_or_else(|| {
             table.columns.push(Arc::new(ColumnRule {
                 table: table_name.to_owned(),
                 name: name.to_owned(),
@@ -97,7 +97,7 @@ impl Protection {
     }
 
     /// Verifies that each stored column of a table has only one purpose.
-    fn check_distinct(&self, table: &str, section: &Section<'_>) -> Result<(), Diagnostic> {
+    fn check_distinct_columns(&self, table: &str, section: &Section<'_>) -> Result<(), Diagnostic> {
         let mut names = Vec::new();
         for column in self
             .table(table.as_bytes())
@@ -131,7 +131,10 @@ fn check_not_key(
     sharding: &Rules,
     section: &Section<'_>,
 ) -> Result<(), Diagnostic> {
-    let Some(table) = sharding.table(&column.table).map(|at| &sharding.tables[at]) else {
+    let Some(table) = sharding
+        .table_index(&column.table)
+        .map(|index| &sharding.tables[index])
+    else {
         return Ok(());
     };
 
@@ -196,7 +199,7 @@ fn read_stored_column(
         return Ok(None);
     };
 
-    let algorithm = rule.algorithm("encryptors", encryptor_name, column)?;
+    let algorithm = rule.find_algorithm("encryptors", encryptor_name, column)?;
     let encryptor = match &*algorithm.required("type")?.to_ascii_uppercase() {
         "AES" => {
             let digest = algorithm
@@ -218,7 +221,8 @@ fn read_stored_column(
 
 fn read_mask(rule: &Section<'_>, column: &Section<'_>) -> Result<Mask, Diagnostic> {
     column.check_keys(&["maskAlgorithm", "logicColumn"])?;
-    let algorithm = rule.algorithm("maskAlgorithms", column.required("maskAlgorithm")?, column)?;
+    let algorithm =
+        rule.find_algorithm("maskAlgorithms", column.required("maskAlgorithm")?, column)?;
     let kind = algorithm.required("type")?.to_ascii_uppercase();
 
     let region = match &*kind {
@@ -236,12 +240,12 @@ fn read_mask(rule: &Section<'_>, column: &Section<'_>) -> Result<Mask, Diagnosti
             ]));
         }
         "KEEP_FIRST_N_LAST_M" | "MASK_FIRST_N_LAST_M" => Region::Middle {
-            first: algorithm.number("props.first-n")?,
-            last: algorithm.number("props.last-m")?,
+            first: algorithm.required_number("props.first-n")?,
+            last: algorithm.required_number("props.last-m")?,
         },
         "KEEP_FROM_X_TO_Y" | "MASK_FROM_X_TO_Y" => {
-            let from = algorithm.number("props.from-x")?;
-            let to = algorithm.number("props.to-y")?;
+            let from = algorithm.required_number("props.from-x")?;
+            let to = algorithm.required_number("props.to-y")?;
             if from > to {
                 return Err(algorithm.error("props.from-x exceeds props.to-y"));
             }
@@ -266,10 +270,10 @@ fn read_mask(rule: &Section<'_>, column: &Section<'_>) -> Result<Mask, Diagnosti
 }
 
 impl<'a> Section<'a> {
-    fn error(&self, problem: &str) -> Diagnostic {
+    fn error(&self, message: &str) -> Diagnostic {
         Diagnostic {
             line: self.node.line,
-            text: format!("{}: {problem}", self.path),
+            text: format!("{}: {message}", self.path),
             is_fatal: true,
         }
     }
@@ -286,13 +290,13 @@ impl<'a> Section<'a> {
     }
 
     /// Returns the entries of the mapping under `key`.
-    fn children(&self, key: &str, problems: &mut Vec<Diagnostic>) -> Vec<(&'a str, Self)> {
+    fn children(&self, key: &str, diagnostics: &mut Vec<Diagnostic>) -> Vec<(&'a str, Self)> {
         let Some(parent) = self.child(key) else {
             return Vec::new();
         };
-        problems.extend(parent.check_mapping().err());
+        diagnostics.extend(parent.check_mapping().err());
 
-        let children = entries(Some(parent.node)).iter().map(|entry| {
+        let children = map_entries(Some(parent.node)).iter().map(|entry| {
             let path = format!("{}.{}", parent.path, entry.key);
             (
                 &*entry.key,
@@ -314,7 +318,7 @@ impl<'a> Section<'a> {
 
     fn check_keys(&self, keys: &[&str]) -> Result<(), Diagnostic> {
         self.check_mapping()?;
-        match entries(Some(self.node))
+        match map_entries(Some(self.node))
             .iter()
             .find(|entry| entry.key != TAG && !keys.contains(&&*entry.key))
         {
@@ -327,8 +331,15 @@ impl<'a> Section<'a> {
     }
 
     /// Returns the algorithm `name` of a rule, to which `column` refers.
-    fn algorithm(&self, list: &str, name: &str, column: &Section<'_>) -> Result<Self, Diagnostic> {
-        let algorithm = self.child(list).and_then(|all| all.child(name));
+    fn find_algorithm(
+        &self,
+        list: &str,
+        name: &str,
+        column: &Section<'_>,
+    ) -> Result<Self, Diagnostic> {
+        let algorithm = self
+            .child(list)
+            .and_then(|algorithms| algorithms.child(name));
         let algorithm =
             algorithm.ok_or_else(|| column.error(&format!("{name} is not defined in {list}")))?;
         algorithm.check_keys(&["type", "props"])?;
@@ -340,7 +351,7 @@ impl<'a> Section<'a> {
         let node = path
             .split('.')
             .try_fold(self.node, |node, key| node.get(key))?;
-        text(node).filter(|text| !text.is_empty())
+        scalar_str(node).filter(|text| !text.is_empty())
     }
 
     fn required(&self, path: &str) -> Result<&'a str, Diagnostic> {
@@ -348,7 +359,7 @@ impl<'a> Section<'a> {
             .ok_or_else(|| self.error(&format!("{path} is missing")))
     }
 
-    fn number(&self, path: &str) -> Result<usize, Diagnostic> {
+    fn required_number(&self, path: &str) -> Result<usize, Diagnostic> {
         self.required(path)?
             .parse()
             .map_err(|_| self.error(&format!("{path} must be a whole number")))

@@ -19,10 +19,10 @@ const DIGEST_BYTES: u32 = 32 * 4;
 
 /// The changes that turn a server's result set into the client's.
 #[derive(Clone, Debug)]
-pub struct ResultRules(Shape);
+pub struct ResultRules(ResultShape);
 
 #[derive(Clone, Debug)]
-enum Shape {
+enum ResultShape {
     /// The expected columns of a query, and whether the client uses UTF-8.
     Query(Vec<Field>, bool),
     /// The result of SHOW COLUMNS, whose first column holds stored column names.
@@ -63,11 +63,11 @@ pub enum ValueError {
 
 impl ResultRules {
     pub(super) fn query(fields: Vec<Field>, context: &Context) -> Self {
-        Self(Shape::Query(fields, is_utf8(context.collation)))
+        Self(ResultShape::Query(fields, is_utf8(context.collation)))
     }
 
     pub(super) fn column_listing(table: Arc<TableRule>) -> Self {
-        Self(Shape::ColumnListing(table))
+        Self(ResultShape::ColumnListing(table))
     }
 
     /// Changes a server's column definitions into the client's, and returns each column's rule.
@@ -77,16 +77,17 @@ impl ResultRules {
     /// Fails if a rule could be applied to the wrong column.
     pub fn bind(&self, columns: &mut [Column]) -> Result<Vec<Option<ValueRule>>, ValueError> {
         match &self.0 {
-            Shape::ColumnListing(table) => {
-                let rule = |at| (at == 0).then(|| ValueRule(Conversion::ColumnName(table.clone())));
+            ResultShape::ColumnListing(table) => {
+                let rule =
+                    |index| (index == 0).then(|| ValueRule(Conversion::ColumnName(table.clone())));
                 Ok((0..columns.len()).map(rule).collect())
             }
-            Shape::Query(fields, is_utf8_client) if fields.len() == columns.len() => fields
+            ResultShape::Query(fields, is_utf8_client) if fields.len() == columns.len() => fields
                 .iter()
                 .zip(columns)
                 .map(|(field, column)| bind_column(field, column, *is_utf8_client))
                 .collect(),
-            Shape::Query(..) => Err(ValueError::UnexpectedColumns),
+            ResultShape::Query(..) => Err(ValueError::UnexpectedColumns),
         }
     }
 }

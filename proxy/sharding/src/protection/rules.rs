@@ -50,10 +50,10 @@ pub(super) struct StoredColumn {
 }
 
 /// Returns whether two names are equal, ignoring case.
-pub(super) fn is_same_name(one: &str, other: &str) -> bool {
-    one.chars()
+pub(super) fn is_same_name(left: &str, right: &str) -> bool {
+    left.chars()
         .flat_map(char::to_lowercase)
-        .eq(other.chars().flat_map(char::to_lowercase))
+        .eq(right.chars().flat_map(char::to_lowercase))
 }
 
 impl Protection {
@@ -95,23 +95,27 @@ impl TableRule {
 
     /// Returns a rule that has a logical or stored column of this name, apart from accents.
     pub(super) fn similar_column(&self, name: &str) -> Option<&Arc<ColumnRule>> {
-        self.columns
-            .iter()
-            .find(|column| column.names().any(|own| is_similar_name(own, name)))
+        self.columns.iter().find(|column| {
+            column
+                .names()
+                .any(|column_name| is_similar_name(column_name, name))
+        })
     }
 
     /// Returns the rule that has this logical or stored column.
-    pub(super) fn owner(&self, name: &str) -> Option<&Arc<ColumnRule>> {
-        self.columns
-            .iter()
-            .find(|column| column.names().any(|own| is_same_name(own, name)))
+    pub(super) fn owning_rule(&self, name: &str) -> Option<&Arc<ColumnRule>> {
+        self.columns.iter().find(|column| {
+            column
+                .names()
+                .any(|column_name| is_same_name(column_name, name))
+        })
     }
 
     /// Returns the name under which clients see a stored column, or `None` if it is hidden. An
     /// encrypted column has the position of its cipher column.
     pub(super) fn logical_column<'a>(&'a self, stored: &'a str) -> Option<&'a str> {
         match self
-            .owner(stored)
+            .owning_rule(stored)
             .map(|rule| (&rule.name, &rule.encryption))
         {
             Some((name, Some(encryption))) => {
@@ -141,25 +145,25 @@ impl ColumnRule {
     }
 
     /// Returns the column from which an encrypted value is read.
-    pub(super) fn read_column(&self) -> Option<&StoredColumn> {
+    pub(super) fn column_for_reads(&self) -> Option<&StoredColumn> {
         let encryption = self.encryption.as_ref()?;
         let plain = encryption.plain.as_ref().filter(|_| encryption.reads_plain);
         plain.or(Some(&encryption.cipher))
     }
 
     /// Returns the column in which an encrypted value is searched.
-    pub(super) fn search_column(&self) -> Option<&StoredColumn> {
+    pub(super) fn column_for_searches(&self) -> Option<&StoredColumn> {
         let encryption = self.encryption.as_ref()?;
         let assisted = encryption
             .assisted
             .as_ref()
             .filter(|_| !encryption.reads_plain);
-        assisted.or(self.read_column())
+        assisted.or(self.column_for_reads())
     }
 
     /// Returns the encryptor of the values that a query reads.
     pub(super) fn read_encryptor(&self) -> Option<&Encryptor> {
-        self.read_column()?.encryptor.as_deref()
+        self.column_for_reads()?.encryptor.as_deref()
     }
 
     /// Returns whether a server's values differ from those that a client receives.

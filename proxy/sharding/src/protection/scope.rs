@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use super::analysis::Analysis;
+use super::analysis::ProtectionAnalysis;
 use super::rules::{ColumnRule, TableRule, is_same_name};
 use crate::Rejection;
-use crate::syntax::{At, Column};
+use crate::syntax::{Column, TokenIndex};
 
 /// Maximum length of a column name, in characters.
-const NAME_LETTERS_MAX: usize = 64;
+const NAME_CHARS_MAX: usize = 64;
 
 /// A column of a table or of a query's result.
 #[derive(Clone, Debug, Default)]
@@ -33,7 +33,7 @@ pub(super) struct Fields {
 #[derive(Clone, Default)]
 pub(super) struct Relation {
     /// The token of the name or alias that qualifies the columns.
-    pub qualifier: Option<At>,
+    pub qualifier: Option<TokenIndex>,
     pub fields: Fields,
     /// The rule of a stored table.
     pub table: Option<Arc<TableRule>>,
@@ -62,17 +62,17 @@ pub(super) struct Scope {
 }
 
 /// A resolved reference to a protected column.
-pub(super) struct Reference {
+pub(super) struct ProtectedReference {
     pub column: Column,
     pub rule: Arc<ColumnRule>,
     /// The qualifier of the stored table, or `None` for a result column of a query.
-    pub stored_in: Option<At>,
+    pub stored_in: Option<TokenIndex>,
 }
 
 /// A column that a name may denote.
 struct Candidate {
     rule: Option<Arc<ColumnRule>>,
-    stored_in: Option<At>,
+    stored_in: Option<TokenIndex>,
 }
 
 /// Returns whether a server may treat another spelling as the same name. Servers ignore some
@@ -80,16 +80,16 @@ struct Candidate {
 pub(super) fn is_confusable(name: &str) -> bool {
     let is_exact =
         |letter: char| letter.is_ascii_graphic() && letter != '\\' || is_ideograph(letter);
-    name.is_empty() || name.chars().count() > NAME_LETTERS_MAX || !name.chars().all(is_exact)
+    name.is_empty() || name.chars().count() > NAME_CHARS_MAX || !name.chars().all(is_exact)
 }
 
 /// Returns whether two names can differ only in case and accents.
-pub(super) fn is_similar_name(one: &str, other: &str) -> bool {
+pub(super) fn is_similar_name(left: &str, right: &str) -> bool {
     let may_have_accent = |letter: char| !letter.is_ascii() && !is_ideograph(letter);
-    let may_match = |(one, other): (char, char)| {
-        one.eq_ignore_ascii_case(&other) || may_have_accent(one) || may_have_accent(other)
+    let may_match = |(left, right): (char, char)| {
+        left.eq_ignore_ascii_case(&right) || may_have_accent(left) || may_have_accent(right)
     };
-    one.chars().count() == other.chars().count() && one.chars().zip(other.chars()).all(may_match)
+    left.chars().count() == right.chars().count() && left.chars().zip(right.chars()).all(may_match)
 }
 
 fn is_ideograph(letter: char) -> bool {
@@ -109,7 +109,7 @@ impl Fields {
     }
 
     /// Rejects a use of these columns if one of them is protected.
-    pub(super) fn require_clear(&self, usage: &str) -> Result<(), Rejection> {
+    pub(super) fn require_unprotected(&self, usage: &str) -> Result<(), Rejection> {
         match self.first_rule() {
             Some(rule) => Err(rule.reject(
                 usage,
@@ -137,7 +137,11 @@ impl Relation {
     }
 
     fn candidate(&self, name: &str) -> Option<Candidate> {
-        if let Some(rule) = self.table.as_ref().and_then(|table| table.owner(name)) {
+        if let Some(rule) = self
+            .table
+            .as_ref()
+            .and_then(|table| table.owning_rule(name))
+        {
             return Some(Candidate {
                 rule: Some(rule.clone()),
                 stored_in: self.qualifier,
@@ -175,31 +179,37 @@ impl Candidate {
     }
 }
 
-fn ambiguous_column(rule: &ColumnRule) -> Rejection {
+fn ambiguous_column_error(rule: &ColumnRule) -> Rejection {
     rule.reject(
         "distinguished from another column or alias",
         "Qualify each use of the name with a unique table alias",
     )
 }
 
-impl Analysis<'_> {
+impl ProtectionAnalysis<'_> {
     /// Returns whether a relation has this qualifier. Every relation matches `None`.
-    pub(super) fn has_qualifier(&self, relation: &Relation, qualifier: Option<At>) -> bool {
-        qualifier.is_none_or(|wanted| {
-            relation
-                .qualifier
-                .is_some_and(|own| is_same_name(&self.lexed.name(own), &self.lexed.name(wanted)))
+    pub(super) fn has_qualifier(&self, relation: &Relation, qualifier: Option<TokenIndex>) -> bool {
+        qualifier.is_none_or(|expected| {
+            relation.qualifier.is_some_and(|actual| {
+                is_same_name(
+                    &self.lexed.unquoted_name(actual),
+                    &self.lexed.unquoted_name(expected),
+                )
+            })
         })
     }
 
     /// Resolves a column reference. Returns `None` if the column is not protected.
-    pub(super) fn resolve(&mut self, column: Column) -> Result<Option<Reference>, Rejection> {
-        self.visit(
+    pub(super) fn resolve_reference(
+        &mut self,
+        column: Column,
+    ) -> Result<Option<ProtectedReference>, Rejection> {
+        self.mark_visited(
             [column.database, column.table, Some(column.name)]
                 .into_iter()
                 .flatten(),
         );
-        let name = self.lexed.name(column.name);
+        let name = self.lexed.unquoted_name(column.name);
 
         let Some(candidate) = self.innermost_candidate(&name, column.table)? else {
             self.unresolved.push(column.name);
@@ -215,8 +225,8 @@ impl Analysis<'_> {
             ));
         }
 
-        self.note_use(&rule);
-        Ok(Some(Reference {
+        self.record_use(&rule);
+        Ok(Some(ProtectedReference {
             column,
             rule,
             stored_in: candidate.stored_in,
@@ -226,7 +236,7 @@ impl Analysis<'_> {
     fn innermost_candidate(
         &self,
         name: &str,
-        qualifier: Option<At>,
+        qualifier: Option<TokenIndex>,
     ) -> Result<Option<Candidate>, Rejection> {
         let mut innermost: Option<Candidate> = None;
         let mut may_be_hidden = false;
@@ -238,47 +248,50 @@ impl Analysis<'_> {
                     .iter()
                     .filter(|relation| self.has_qualifier(relation, qualifier))
             };
-            let mut found: Vec<Candidate> = relations()
+            let mut candidates: Vec<Candidate> = relations()
                 .filter_map(|relation| relation.candidate(name))
                 .collect();
-            let column_count = found.len();
+            let column_count = candidates.len();
             let mut similar = relations()
                 .find_map(|relation| relation.similar_column(name))
-                .filter(|_| found.is_empty());
+                .filter(|_| candidates.is_empty());
 
             // A subquery in the select list can also refer to the aliases of that list.
             if qualifier.is_none() && (distance > 0 || scope.clause == Clause::AfterSelect) {
-                found.extend(field_candidates(&scope.selected, name));
-                similar =
-                    similar.or(similar_column(&scope.selected, name).filter(|_| found.is_empty()));
+                candidates.extend(field_candidates(&scope.selected, name));
+                similar = similar
+                    .or(similar_column(&scope.selected, name).filter(|_| candidates.is_empty()));
             }
 
             if let Some(inner) = &innermost {
                 // If the inner table has lost the column, the server reads the outer one.
-                let others = found
+                let different = candidates
                     .iter()
                     .filter(|outer| outer.conversion() != inner.conversion());
-                match others
+                match different
                     .filter_map(|outer| outer.rule.as_ref())
                     .find(|rule| rule.mask.is_some())
                 {
-                    Some(rule) => return Err(ambiguous_column(rule)),
+                    Some(rule) => return Err(ambiguous_column_error(rule)),
                     None => continue,
                 }
             }
 
             if let Some(rule) = similar {
-                return Err(ambiguous_column(rule));
+                return Err(ambiguous_column_error(rule));
             }
-            if let Some(rule) = found.iter().find_map(|candidate| candidate.rule.as_ref()) {
-                let differs = found
+            if let Some(rule) = candidates
+                .iter()
+                .find_map(|candidate| candidate.rule.as_ref())
+            {
+                let differs = candidates
                     .iter()
-                    .any(|candidate| candidate.conversion() != found[0].conversion());
+                    .any(|candidate| candidate.conversion() != candidates[0].conversion());
                 if may_be_hidden || differs || column_count > 1 {
-                    return Err(ambiguous_column(rule));
+                    return Err(ambiguous_column_error(rule));
                 }
             }
-            innermost = found.into_iter().next();
+            innermost = candidates.into_iter().next();
             may_be_hidden |= relations().any(|relation| relation.fields.is_partial);
         }
 

@@ -2,50 +2,52 @@
 
 use std::sync::Arc;
 
-use super::analysis::Analysis;
+use super::analysis::ProtectionAnalysis;
 use super::rules::{ColumnRule, StoredColumn, is_same_name};
 use super::scope::{Clause, Relation};
 use crate::Rejection;
-use crate::rewrite::{Bit, identifier};
-use crate::syntax::{At, Column, Delete, Expression, ExpressionKind, Filter, Insert, Rows, Update};
+use crate::rewrite::{EditPart, quote_identifier};
+use crate::syntax::{
+    Column, Delete, Expression, ExpressionKind, Insert, InsertRows, RowFilter, TokenIndex, Update,
+};
 
 /// The rule of each column of an INSERT, if the column is encrypted.
-type Targets = Vec<Option<Arc<ColumnRule>>>;
+type TargetRules = Vec<Option<Arc<ColumnRule>>>;
 
 fn stored_names(rule: &ColumnRule) -> String {
     let names: Vec<String> = rule
         .stored_columns()
-        .map(|stored| identifier(&stored.name))
+        .map(|stored| quote_identifier(&stored.name))
         .collect();
     names.join(", ")
 }
 
-impl Analysis<'_> {
-    pub(super) fn insert(&mut self, insert: &Insert) -> Result<(), Rejection> {
+impl ProtectionAnalysis<'_> {
+    pub(super) fn analyze_insert(&mut self, insert: &Insert) -> Result<(), Rejection> {
         // The query cannot refer to the target table, so it is analysed first.
-        if let Rows::Query(query) = &insert.rows {
-            self.query(query)?
-                .require_clear("copied by INSERT .. SELECT")?;
+        if let InsertRows::Query(query) = &insert.rows {
+            self.analyze_query(query)?
+                .require_unprotected("copied by INSERT .. SELECT")?;
         }
-        self.source(&insert.target)?;
-        self.scope().clause = Clause::Values;
+        self.analyze_source(&insert.target)?;
+        self.innermost_scope().clause = Clause::Values;
 
         let rows_end = match &insert.rows {
-            Rows::Set(assignments) => {
-                self.assignments(assignments, None)?;
+            InsertRows::Set(assignments) => {
+                self.analyze_assignments(assignments, None)?;
                 assignments.last().map(|(_, value)| value.span.to)
             }
-            Rows::Values(rows) => {
+            InsertRows::Values(rows) => {
                 if rows.iter().any(|(_, values)| !values.is_empty()) {
-                    let targets = self.targets(insert)?;
+                    let targets = self.rewrite_column_list(insert)?;
                     for (index, (_, values)) in rows.iter().enumerate() {
-                        self.row(&targets, values, index + 1)?;
+                        self.encrypt_row(&targets, values, index + 1)?;
                     }
                 }
                 rows.last().map(|(span, _)| span.to)
             }
-            Rows::Query(_) => {
-                if let Some(rule) = self.targets(insert)?.iter().flatten().next() {
+            InsertRows::Query(_) => {
+                if let Some(rule) = self.rewrite_column_list(insert)?.iter().flatten().next() {
                     return Err(
                         rule.reject("filled by INSERT .. SELECT", "Insert the rows with VALUES")
                     );
@@ -56,10 +58,10 @@ impl Analysis<'_> {
         };
 
         let row_alias = rows_end
-            .filter(|&at| self.lexed.is(at, "AS"))
-            .map(|at| at + 1);
-        self.assignments(&insert.update, row_alias)?;
-        self.returning(insert.returning.as_deref())
+            .filter(|&index| self.lexed.token_is(index, "AS"))
+            .map(|index| index + 1);
+        self.analyze_assignments(&insert.update, row_alias)?;
+        self.analyze_returning(insert.returning.as_deref())
     }
 
     /// Checks ON DUPLICATE KEY UPDATE after a query. It can read the query's tables, which are no
@@ -69,13 +71,14 @@ impl Analysis<'_> {
         assignments: &[(Column, Expression)],
     ) -> Result<(), Rejection> {
         let lexed = self.lexed;
-        let may_be_protected = |&at: &At| {
-            let is_new_value = lexed.follows(at, &["("]) && lexed.follows(at - 1, &["VALUES"]);
-            lexed.is_identifier(at)
+        let may_be_protected = |&index: &TokenIndex| {
+            let is_new_value =
+                lexed.follows(index, &["("]) && lexed.follows(index - 1, &["VALUES"]);
+            lexed.is_identifier(index)
                 && !is_new_value
                 && self
                     .protected_names
-                    .contains(&lexed.name(at).to_lowercase())
+                    .contains(&lexed.unquoted_name(index).to_lowercase())
         };
 
         let mut tokens = assignments
@@ -83,42 +86,47 @@ impl Analysis<'_> {
             .flat_map(|(_, value)| value.span.from..value.span.to);
         tokens
             .find(may_be_protected)
-            .map_or(Ok(()), |at| Err(self.unanalysed(at)))
+            .map_or(Ok(()), |index| Err(self.unanalysed_error(index)))
     }
 
-    pub(super) fn update(&mut self, update: &Update) -> Result<(), Rejection> {
-        self.source(&update.source)?;
-        self.filter(&update.filter)?;
+    pub(super) fn analyze_update(&mut self, update: &Update) -> Result<(), Rejection> {
+        self.analyze_source(&update.source)?;
+        self.analyze_filter(&update.filter)?;
 
-        self.scope().clause = Clause::Values;
-        self.assignments(&update.set, None)
+        self.innermost_scope().clause = Clause::Values;
+        self.analyze_assignments(&update.set, None)
     }
 
-    pub(super) fn delete(&mut self, delete: &Delete) -> Result<(), Rejection> {
-        self.visit(delete.targets.iter().map(|table| table.name));
-        self.source(&delete.source)?;
-        self.filter(&delete.filter)?;
-        self.returning(delete.returning.as_deref())
+    pub(super) fn analyze_delete(&mut self, delete: &Delete) -> Result<(), Rejection> {
+        self.mark_visited(delete.targets.iter().map(|table| table.name));
+        self.analyze_source(&delete.source)?;
+        self.analyze_filter(&delete.filter)?;
+        self.analyze_returning(delete.returning.as_deref())
     }
 
-    fn filter(&mut self, filter: &Filter) -> Result<(), Rejection> {
-        self.expressions(&filter.condition)?;
-        self.order(&filter.order)
+    fn analyze_filter(&mut self, filter: &RowFilter) -> Result<(), Rejection> {
+        self.analyze_expressions(&filter.condition)?;
+        self.analyze_order(&filter.order)
     }
 
     /// Rejects protected columns in RETURNING, because a failed decryption could not undo the write.
-    fn returning(&mut self, values: Option<&[Expression]>) -> Result<(), Rejection> {
+    fn analyze_returning(&mut self, values: Option<&[Expression]>) -> Result<(), Rejection> {
         let Some(values) = values else {
             return Ok(());
         };
         let lexed = self.lexed;
         let has_wildcard = (0..lexed.tokens.len())
-            .any(|at| lexed.is(at, "*") && lexed.follows(at, &["RETURNING", ","]));
+            .any(|index| lexed.token_is(index, "*") && lexed.follows(index, &["RETURNING", ","]));
 
         let edit_count = self.edits.len();
-        self.expressions(values)?;
+        self.analyze_expressions(values)?;
         let is_affected = has_wildcard || self.edits.len() > edit_count;
-        match self.scope().relations.iter().find_map(Relation::first_rule) {
+        match self
+            .innermost_scope()
+            .relations
+            .iter()
+            .find_map(Relation::first_rule)
+        {
             Some(rule) if is_affected => {
                 Err(rule.reject("used in RETURNING", "List only the other columns"))
             }
@@ -127,20 +135,24 @@ impl Analysis<'_> {
     }
 
     /// Writes the stored columns into the column list of an INSERT.
-    fn targets(&mut self, insert: &Insert) -> Result<Targets, Rejection> {
+    fn rewrite_column_list(&mut self, insert: &Insert) -> Result<TargetRules, Rejection> {
         let Some(names) = &insert.columns else {
-            return self.implicit_targets();
+            return self.add_column_list();
         };
         // A server treats an empty list like a missing one.
         if names.is_empty()
-            && let Some(rule) = self.scope().relations.iter().find_map(Relation::first_rule)
+            && let Some(rule) = self
+                .innermost_scope()
+                .relations
+                .iter()
+                .find_map(Relation::first_rule)
         {
             return Err(rule.reject("inserted with an empty column list", "List the columns"));
         }
 
         let mut targets = Vec::new();
         for &name in names {
-            let reference = self.resolve(Column {
+            let reference = self.resolve_reference(Column {
                 database: None,
                 table: None,
                 name,
@@ -149,21 +161,26 @@ impl Analysis<'_> {
                 .map(|reference| reference.rule)
                 .filter(|rule| rule.encryption.is_some());
             if let Some(rule) = &rule {
-                self.replace_token(name, vec![Bit::Text(stored_names(rule))]);
+                self.replace_token(name, vec![EditPart::Text(stored_names(rule))]);
             }
             targets.push(rule);
         }
         Ok(targets)
     }
 
-    fn implicit_targets(&mut self) -> Result<Targets, Rejection> {
-        let target = self.scope().relations.first().cloned().unwrap_or_default();
+    fn add_column_list(&mut self) -> Result<TargetRules, Rejection> {
+        let target = self
+            .innermost_scope()
+            .relations
+            .first()
+            .cloned()
+            .unwrap_or_default();
         let table = target.table.filter(|table| table.has_encryption());
         let Some((table, table_token)) = table.zip(target.qualifier) else {
             return Ok(Vec::new());
         };
         if target.fields.is_partial {
-            return Err(self.missing_table(&table.name));
+            return Err(self.missing_table_error(&table.name));
         }
 
         let mut names = Vec::new();
@@ -172,7 +189,7 @@ impl Analysis<'_> {
             let rule = field.rule.filter(|rule| rule.encryption.is_some());
             names.push(
                 rule.as_deref()
-                    .map_or_else(|| identifier(&field.name), stored_names),
+                    .map_or_else(|| quote_identifier(&field.name), stored_names),
             );
             targets.push(rule);
         }
@@ -181,20 +198,20 @@ impl Analysis<'_> {
         Ok(targets)
     }
 
-    fn row(
+    fn encrypt_row(
         &mut self,
-        targets: &Targets,
+        targets: &TargetRules,
         values: &[Expression],
-        number: usize,
+        row_number: usize,
     ) -> Result<(), Rejection> {
         if !targets.is_empty() && targets.len() != values.len() {
-            let text = format!("Column count doesn't match value count at row {number}");
+            let text = format!("Column count doesn't match value count at row {row_number}");
             return Err(Rejection::new(1136, b"21S01", text, ""));
         }
 
         for (index, value) in values.iter().enumerate() {
             let Some(Some(rule)) = targets.get(index) else {
-                self.expression(value)?;
+                self.analyze_expression(value)?;
                 continue;
             };
 
@@ -202,24 +219,24 @@ impl Analysis<'_> {
             for stored in rule.stored_columns() {
                 list.extend([
                     self.written_value(rule, stored, value)?,
-                    Bit::Text(", ".to_owned()),
+                    EditPart::Text(", ".to_owned()),
                 ]);
             }
             list.pop();
-            self.replace(value.span, list);
+            self.replace_span(value.span, list);
         }
         Ok(())
     }
 
     /// Analyses assignments. `row_alias` is the name of the new row in ON DUPLICATE KEY UPDATE.
-    fn assignments(
+    fn analyze_assignments(
         &mut self,
         assignments: &[(Column, Expression)],
-        row_alias: Option<At>,
+        row_alias: Option<TokenIndex>,
     ) -> Result<(), Rejection> {
         for (column, value) in assignments {
-            let Some(target) = self.resolve(*column)? else {
-                self.expression(value)?;
+            let Some(target) = self.resolve_reference(*column)? else {
+                self.analyze_expression(value)?;
                 continue;
             };
             if target.stored_in.is_none() {
@@ -228,14 +245,14 @@ impl Analysis<'_> {
                     .reject("updated through a derived table", "Update its table"));
             }
 
-            let copied = self.same_column(*column, value, row_alias);
+            let copied = self.self_assignment_token(*column, value, row_alias);
             if copied.is_some() {
-                self.visit(value.span.from..value.span.to);
+                self.mark_visited(value.span.from..value.span.to);
             }
             if target.rule.encryption.is_some() {
-                self.encrypted_assignment(&target.rule, *column, value, copied)?;
+                self.rewrite_encrypted_assignment(&target.rule, *column, value, copied)?;
             } else if copied.is_none() {
-                self.expression(value)?;
+                self.analyze_expression(value)?;
             }
         }
         Ok(())
@@ -243,10 +260,17 @@ impl Analysis<'_> {
 
     /// Returns the column's token in a value such as `c`, `VALUES(c)` or `new.c` that is assigned
     /// to `c`. Such a value is already in its stored form.
-    fn same_column(&self, target: Column, value: &Expression, row_alias: Option<At>) -> Option<At> {
+    fn self_assignment_token(
+        &self,
+        target: Column,
+        value: &Expression,
+        row_alias: Option<TokenIndex>,
+    ) -> Option<TokenIndex> {
         let source = match &value.kind {
             ExpressionKind::Call(call)
-                if self.lexed.is_any(value.span.from, &["VALUES", "VALUE"])
+                if self
+                    .lexed
+                    .token_is_any(value.span.from, &["VALUES", "VALUE"])
                     && call.name == value.span.from =>
             {
                 let [argument] = &call.arguments[..] else {
@@ -257,50 +281,53 @@ impl Analysis<'_> {
             _ => self.bare_column(value)?,
         };
 
-        let name = |token: Option<At>| token.map(|at| self.lexed.name(at));
+        let name = |token: Option<TokenIndex>| token.map(|index| self.lexed.unquoted_name(index));
         let is_same_table = name(source.table) == name(target.table)
             || row_alias.is_some() && name(source.table) == name(row_alias);
         let is_same = is_same_table
-            && is_same_name(&self.lexed.name(source.name), &self.lexed.name(target.name));
+            && is_same_name(
+                &self.lexed.unquoted_name(source.name),
+                &self.lexed.unquoted_name(target.name),
+            );
         is_same.then_some(source.name)
     }
 
     /// Replaces an assignment with one for each stored column.
-    fn encrypted_assignment(
+    fn rewrite_encrypted_assignment(
         &mut self,
         rule: &ColumnRule,
         column: Column,
         value: &Expression,
-        copied: Option<At>,
+        copied: Option<TokenIndex>,
     ) -> Result<(), Rejection> {
         let mut list = Vec::new();
 
         for stored in rule.stored_columns() {
-            let name = identifier(&stored.name);
+            let name = quote_identifier(&stored.name);
             if list.is_empty() {
-                self.replace_token(column.name, vec![Bit::Text(name.clone())]);
+                self.replace_token(column.name, vec![EditPart::Text(name.clone())]);
             } else {
                 let qualifier = self
                     .lexed
-                    .bytes(column.table.unwrap_or(column.name), column.name);
+                    .byte_range(column.table.unwrap_or(column.name), column.name);
                 list.extend([
-                    Bit::Text(", ".to_owned()),
-                    Bit::Copy(qualifier),
-                    Bit::Text(format!("{name} = ")),
+                    EditPart::Text(", ".to_owned()),
+                    EditPart::Copy(qualifier),
+                    EditPart::Text(format!("{name} = ")),
                 ]);
             }
 
             match copied {
-                Some(at) => list.extend([
-                    Bit::Copy(self.lexed.bytes(value.span.from, at)),
-                    Bit::Text(name),
-                    Bit::Copy(self.lexed.bytes(at + 1, value.span.to)),
+                Some(index) => list.extend([
+                    EditPart::Copy(self.lexed.byte_range(value.span.from, index)),
+                    EditPart::Text(name),
+                    EditPart::Copy(self.lexed.byte_range(index + 1, value.span.to)),
                 ]),
                 None => list.push(self.written_value(rule, stored, value)?),
             }
         }
 
-        self.replace(value.span, list);
+        self.replace_span(value.span, list);
         Ok(())
     }
 
@@ -309,14 +336,14 @@ impl Analysis<'_> {
         rule: &ColumnRule,
         stored: &StoredColumn,
         value: &Expression,
-    ) -> Result<Bit, Rejection> {
-        if self.lexed.is(value.span.from, "DEFAULT") && value.span.to == value.span.from + 1 {
+    ) -> Result<EditPart, Rejection> {
+        if self.lexed.token_is(value.span.from, "DEFAULT") && value.span.to == value.span.from + 1 {
             return Ok(self.copy_token(value.span.from));
         }
-        let ciphertext = self.ciphertext(rule, stored, value)?;
+        let ciphertext = self.encrypt_constant(rule, stored, value)?;
 
         self.planner
             .check_capacity(rule, stored, ciphertext.as_ref().map_or(0, String::len))?;
-        Ok(self.stored_value(value, ciphertext))
+        Ok(self.constant_replacement(value, ciphertext))
     }
 }

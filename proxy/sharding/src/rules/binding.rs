@@ -12,59 +12,71 @@ use crate::algorithm::Algorithm;
 /// # Errors
 ///
 /// Returns a description of the difference if the tables are not sharded identically.
-pub(super) fn align(first: &ShardedTable, table: &mut ShardedTable) -> Result<(), String> {
-    let place = |table: &ShardedTable, at: usize| {
-        let node = &table.nodes[at];
+pub(super) fn align_nodes(first: &ShardedTable, table: &mut ShardedTable) -> Result<(), String> {
+    let node_identity = |table: &ShardedTable, index: usize| {
+        let node = &table.nodes[index];
         let suffix = node.table.get(table.table_naming.prefix.len()..);
         (node.source, suffix.unwrap_or_default().to_owned())
     };
-    let differs = |what: &str| Err(format!("{} and {} have {what}", first.name, table.name));
-    let places: HashMap<_, _> = (0..table.nodes.len())
-        .map(|at| (place(table, at), at))
+    let difference = |description: &str| {
+        Err(format!(
+            "{} and {} have {description}",
+            first.name, table.name
+        ))
+    };
+    let index_by_identity: HashMap<_, _> = (0..table.nodes.len())
+        .map(|index| (node_identity(table, index), index))
         .collect();
     let mut nodes = Vec::with_capacity(table.nodes.len());
-    for at in 0..first.nodes.len() {
-        match places.get(&place(first, at)) {
-            Some(&other) => nodes.push(table.nodes[other].clone()),
-            None => return differs("different data nodes"),
+    for index in 0..first.nodes.len() {
+        match index_by_identity.get(&node_identity(first, index)) {
+            Some(&other_index) => nodes.push(table.nodes[other_index].clone()),
+            None => return difference("different data nodes"),
         }
     }
     if nodes.len() != table.nodes.len() {
-        return differs("different data nodes");
+        return difference("different data nodes");
     }
-    let is_alike = is_alike(&first.by_source, &table.by_source, ["", ""])
-        && is_alike(
+    let is_equivalent = are_strategies_equivalent(&first.by_source, &table.by_source, ["", ""])
+        && are_strategies_equivalent(
             &first.by_table,
             &table.by_table,
             [&first.table_naming.prefix, &table.table_naming.prefix],
         );
-    if !is_alike {
-        return differs("different sharding algorithms");
+    if !is_equivalent {
+        return difference("different sharding algorithms");
     }
     table.nodes = nodes;
     table.binding = first.binding;
     Ok(())
 }
 
-fn is_alike(left: &Strategy, right: &Strategy, prefixes: [&str; 2]) -> bool {
-    let inner = |left: &Arc<Algorithm>, right: &Arc<Algorithm>, columns: [&[String]; 2]| {
+fn are_strategies_equivalent(left: &Strategy, right: &Strategy, prefixes: [&str; 2]) -> bool {
+    let are_algorithms_equivalent = |left: &Arc<Algorithm>,
+                                     right: &Arc<Algorithm>,
+                                     columns: [&[String]; 2]| {
         match (&**left, &**right) {
             (Algorithm::Inline(left), Algorithm::Inline(right)) => {
-                let column = |at: usize| columns[at].first().map_or("value", |it| it);
+                let column = |index: usize| columns[index].first().map_or("value", |names| names);
                 // Expressions over several columns must use the same column names.
-                let is_single = columns.iter().all(|it| it.len() <= 1) || columns[0] == columns[1];
+                let is_single =
+                    columns.iter().all(|names| names.len() <= 1) || columns[0] == columns[1];
                 is_single
-                    && left.is_alike(right, [(prefixes[0], column(0)), (prefixes[1], column(1))])
+                    && left
+                        .is_equivalent(right, [(prefixes[0], column(0)), (prefixes[1], column(1))])
             }
             (left, right) => left == right,
         }
     };
     match (left, right) {
         (Strategy::None, Strategy::None) => true,
-        (Strategy::Columns(one, left), Strategy::Columns(other, right)) => {
-            one.len() == other.len() && inner(left, right, [one, other])
+        (Strategy::Columns(left_columns, left), Strategy::Columns(right_columns, right)) => {
+            left_columns.len() == right_columns.len()
+                && are_algorithms_equivalent(left, right, [left_columns, right_columns])
         }
-        (Strategy::Hint(left), Strategy::Hint(right)) => inner(left, right, [&[], &[]]),
+        (Strategy::Hint(left), Strategy::Hint(right)) => {
+            are_algorithms_equivalent(left, right, [&[], &[]])
+        }
         _ => false,
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use diwan_document::Node;
 
 use crate::Schema;
-use crate::algorithm::{Algorithm, Naming};
+use crate::algorithm::{Algorithm, NamingScheme};
 use crate::protection::Protection;
 
 /// An error or warning about a rule.
@@ -59,8 +59,8 @@ pub(crate) struct ShardedTable {
     pub source_names: Vec<Arc<str>>,
     pub by_source: Strategy,
     pub by_table: Strategy,
-    pub source_naming: Naming,
-    pub table_naming: Naming,
+    pub source_naming: NamingScheme,
+    pub table_naming: NamingScheme,
     /// Whether the table is in `autoTables`, whose physical tables are numbered across all sources.
     pub is_auto: bool,
     pub key: Option<GeneratedKey>,
@@ -122,7 +122,7 @@ impl Rules {
     /// Parses the routing, encryption and masking items of `rules:`. `sources` holds the
     /// keys of `dataSources`, in order.
     pub fn read(rules: &[&Node], sources: &[&str]) -> (Self, Vec<Diagnostic>) {
-        read::read(rules, sources)
+        read::read_rules(rules, sources)
     }
 
     /// Returns the names of the data sources and groups to which the rules refer.
@@ -130,11 +130,11 @@ impl Rules {
         &self.sources
     }
 
-    pub(crate) fn source(&self, name: &str) -> Option<usize> {
+    pub(crate) fn source_index(&self, name: &str) -> Option<usize> {
         self.sources.iter().position(|source| **source == *name)
     }
 
-    pub(crate) fn table(&self, name: &str) -> Option<usize> {
+    pub(crate) fn table_index(&self, name: &str) -> Option<usize> {
         self.tables
             .iter()
             .position(|table| table.name.eq_ignore_ascii_case(name))
@@ -163,20 +163,21 @@ impl Strategy {
 
 impl ShardedTable {
     /// Groups the data nodes by source. Call this once the nodes are final.
-    fn lay_out(&mut self, sources: &[Arc<str>]) {
+    fn group_nodes_by_source(&mut self, sources: &[Arc<str>]) {
         self.layout.clear();
-        for (at, node) in self.nodes.iter().enumerate() {
+        for (index, node) in self.nodes.iter().enumerate() {
             // `autoTables` are numbered across all sources, so they form one group.
-            let is_it = |group: &&mut SourceTables| self.is_auto || group.source == node.source;
-            match self.layout.iter_mut().find(is_it) {
+            let is_same_group =
+                |group: &&mut SourceTables| self.is_auto || group.source == node.source;
+            match self.layout.iter_mut().find(is_same_group) {
                 Some(group) => {
                     group.tables.push(node.table.clone());
-                    group.nodes.push(at);
+                    group.nodes.push(index);
                 }
                 None => self.layout.push(SourceTables {
                     source: node.source,
                     tables: vec![node.table.clone()],
-                    nodes: vec![at],
+                    nodes: vec![index],
                 }),
             }
         }
@@ -204,18 +205,18 @@ impl ShardedTable {
     /// Returns whether equal keys select the data node with the same index in both tables.
     pub(crate) fn is_sharded_like(&self, other: &Self) -> bool {
         let mut aligned = other.clone();
-        binding::align(self, &mut aligned).is_ok() && aligned.nodes == other.nodes
+        binding::align_nodes(self, &mut aligned).is_ok() && aligned.nodes == other.nodes
     }
 
     /// Returns the distinct shard key columns, in lower case.
     pub(crate) fn key_columns(&self) -> Vec<&str> {
         let mut columns: Vec<&str> = Vec::new();
-        let all = self
+        let all_columns = self
             .by_source
             .columns()
             .iter()
             .chain(self.by_table.columns());
-        for column in all {
+        for column in all_columns {
             if !columns.contains(&&**column) {
                 columns.push(column);
             }

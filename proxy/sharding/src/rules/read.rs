@@ -11,24 +11,24 @@ use super::{
     DataNode, Diagnostic, GeneratedKey, Generator, Rules, ShardedTable, SinglePattern, Strategy,
     binding,
 };
-use crate::algorithm::{Algorithm, Naming};
+use crate::algorithm::{Algorithm, NamingScheme};
 use crate::{groovy, protection};
 
-struct Reader<'a> {
-    problems: Vec<Diagnostic>,
+struct RuleReader<'a> {
+    diagnostics: Vec<Diagnostic>,
     rules: Rules,
     /// Algorithms of the current `!SHARDING` rule, by lower-case name.
     algorithms: HashMap<String, Arc<Algorithm>>,
     generators: HashMap<String, Generator>,
     auditors: Vec<String>,
     /// The data nodes used by any table so far.
-    taken: HashSet<DataNode>,
+    used_nodes: HashSet<DataNode>,
     default_column: Option<&'a str>,
 }
 
-pub(super) fn read(rules: &[&Node], sources: &[&str]) -> (Rules, Vec<Diagnostic>) {
-    let mut reader = Reader {
-        problems: Vec::new(),
+pub(super) fn read_rules(rules: &[&Node], sources: &[&str]) -> (Rules, Vec<Diagnostic>) {
+    let mut reader = RuleReader {
+        diagnostics: Vec::new(),
         rules: Rules {
             sources: sources.iter().map(|&name| name.into()).collect(),
             ..Rules::default()
@@ -36,26 +36,26 @@ pub(super) fn read(rules: &[&Node], sources: &[&str]) -> (Rules, Vec<Diagnostic>
         algorithms: HashMap::new(),
         generators: HashMap::new(),
         auditors: Vec::new(),
-        taken: HashSet::new(),
+        used_nodes: HashSet::new(),
         default_column: None,
     };
     for rule in rules {
-        match rule.get(TAG).and_then(text).unwrap_or_default() {
-            "SHARDING" => reader.sharding(rule),
-            "BROADCAST" => reader.broadcast(rule),
-            "SINGLE" | "SINGLE_TABLE" => reader.single(rule),
+        match rule.get(TAG).and_then(scalar_str).unwrap_or_default() {
+            "SHARDING" => reader.read_sharding_rule(rule),
+            "BROADCAST" => reader.read_broadcast_rule(rule),
+            "SINGLE" | "SINGLE_TABLE" => reader.read_single_rule(rule),
             "ENCRYPT" | "MASK" => {}
-            tag => reader.fail(rule.line, format!("rules: unsupported rule !{tag}")),
+            tag => reader.report_error(rule.line, format!("rules: unsupported rule !{tag}")),
         }
     }
     for table in &mut reader.rules.tables {
-        table.lay_out(&reader.rules.sources);
+        table.group_nodes_by_source(&reader.rules.sources);
     }
-    reader.rules.protection = protection::read_rules(rules, &reader.rules, &mut reader.problems);
-    (reader.rules, reader.problems)
+    reader.rules.protection = protection::read_rules(rules, &reader.rules, &mut reader.diagnostics);
+    (reader.rules, reader.diagnostics)
 }
 
-pub(crate) fn text(node: &Node) -> Option<&str> {
+pub(crate) fn scalar_str(node: &Node) -> Option<&str> {
     match &node.value {
         Value::Text(text) | Value::Number(text) => Some(text),
         Value::Bool(true) => Some("true"),
@@ -69,45 +69,45 @@ fn utc_offset_minutes(text: &str) -> Option<i16> {
     i16::try_from(offset.seconds() / 60).ok()
 }
 
-pub(crate) fn entries(node: Option<&Node>) -> &[Entry] {
+pub(crate) fn map_entries(node: Option<&Node>) -> &[Entry] {
     match node.map(|node| &node.value) {
         Some(Value::Map(entries)) => entries,
         _ => &[],
     }
 }
 
-impl<'a> Reader<'a> {
-    fn fail(&mut self, line: u32, text: impl Into<String>) {
-        self.problems.push(Diagnostic {
+impl<'a> RuleReader<'a> {
+    fn report_error(&mut self, line: u32, text: impl Into<String>) {
+        self.diagnostics.push(Diagnostic {
             line,
             text: text.into(),
             is_fatal: true,
         });
     }
 
-    fn note(&mut self, line: u32, text: impl Into<String>) {
-        self.fail(line, text);
-        if let Some(problem) = self.problems.last_mut() {
-            problem.is_fatal = false;
+    fn report_warning(&mut self, line: u32, text: impl Into<String>) {
+        self.report_error(line, text);
+        if let Some(diagnostic) = self.diagnostics.last_mut() {
+            diagnostic.is_fatal = false;
         }
     }
 
     /// Reports every key of `node` that is not in `keys`.
-    fn known(&mut self, node: &Node, place: &str, keys: &[&str]) {
+    fn check_keys(&mut self, node: &Node, path: &str, keys: &[&str]) {
         if !matches!(node.value, Value::Map(_) | Value::Null) {
-            self.fail(
+            self.report_error(
                 node.line,
-                format!("{place}: expected an object, found {}", node.kind()),
+                format!("{path}: expected an object, found {}", node.kind()),
             );
         }
-        for entry in entries(Some(node)) {
+        for entry in map_entries(Some(node)) {
             if !keys.contains(&&*entry.key) && entry.key != TAG {
-                self.fail(entry.line, format!("unknown key {place}.{}", entry.key));
+                self.report_error(entry.line, format!("unknown key {path}.{}", entry.key));
             }
         }
     }
 
-    fn sharding(&mut self, rule: &'a Node) {
+    fn read_sharding_rule(&mut self, rule: &'a Node) {
         let keys = [
             "tables",
             "autoTables",
@@ -125,77 +125,81 @@ impl<'a> Reader<'a> {
             "scaling",
             "scalingName",
         ];
-        self.known(rule, "!SHARDING", &keys);
+        self.check_keys(rule, "!SHARDING", &keys);
         for key in ["shardingCache", "scaling", "scalingName"] {
             if let Some(node) = rule.get(key) {
-                self.note(node.line, format!("{key} is ignored"));
+                self.report_warning(node.line, format!("{key} is ignored"));
             }
         }
-        self.default_column = rule.get("defaultShardingColumn").and_then(text);
-        for entry in entries(rule.get("shardingAlgorithms")) {
-            let place = format!("shardingAlgorithms.{}", entry.key);
-            if let Some((kind, properties)) = self.kind(entry, &place) {
+        self.default_column = rule.get("defaultShardingColumn").and_then(scalar_str);
+        for entry in map_entries(rule.get("shardingAlgorithms")) {
+            let path = format!("shardingAlgorithms.{}", entry.key);
+            if let Some((kind, properties)) = self.read_type_and_props(entry, &path) {
                 match Algorithm::read(&kind, &properties) {
                     Ok(algorithm) => {
                         let name = entry.key.to_lowercase();
                         self.algorithms.insert(name, Arc::new(algorithm));
                     }
-                    Err(why) => self.fail(entry.line, format!("{place}: {why}")),
+                    Err(reason) => self.report_error(entry.line, format!("{path}: {reason}")),
                 }
             }
         }
-        for entry in entries(rule.get("keyGenerators")) {
-            self.generator(entry);
+        for entry in map_entries(rule.get("keyGenerators")) {
+            self.read_generator(entry);
         }
-        for entry in entries(rule.get("auditors")) {
-            let place = format!("auditors.{}", entry.key);
-            match self.kind(entry, &place) {
+        for entry in map_entries(rule.get("auditors")) {
+            let path = format!("auditors.{}", entry.key);
+            match self.read_type_and_props(entry, &path) {
                 Some((kind, _)) if kind == "DML_SHARDING_CONDITIONS" => {
                     self.auditors.push(entry.key.to_lowercase());
                 }
                 Some((kind, _)) => {
-                    self.fail(entry.line, format!("{place}: unknown auditor type {kind}"))
+                    self.report_error(entry.line, format!("{path}: unknown auditor type {kind}"))
                 }
                 None => {}
             }
         }
-        for entry in entries(rule.get("tables")) {
-            self.table(rule, entry);
+        for entry in map_entries(rule.get("tables")) {
+            self.read_table(rule, entry);
         }
-        for entry in entries(rule.get("autoTables")) {
-            self.auto_table(rule, entry);
+        for entry in map_entries(rule.get("autoTables")) {
+            self.read_auto_table(rule, entry);
         }
         for group in rule
             .get("bindingTables")
             .map(Node::items)
             .unwrap_or_default()
         {
-            self.bind(group);
+            self.read_binding_group(group);
         }
         // Before 5.4, broadcast tables had no rule of their own.
-        self.broadcast_tables(rule.get("broadcastTables"));
+        self.read_broadcast_tables(rule.get("broadcastTables"));
     }
 
     /// Reads the `type` and `props` of an entry.
-    fn kind(&mut self, entry: &Entry, place: &str) -> Option<(String, Vec<(String, String)>)> {
-        self.known(&entry.node, place, &["type", "props"]);
-        let Some(kind) = entry.node.get("type").and_then(text) else {
-            self.fail(entry.line, format!("{place} has no type"));
+    fn read_type_and_props(
+        &mut self,
+        entry: &Entry,
+        path: &str,
+    ) -> Option<(String, Vec<(String, String)>)> {
+        self.check_keys(&entry.node, path, &["type", "props"]);
+        let Some(kind) = entry.node.get("type").and_then(scalar_str) else {
+            self.report_error(entry.line, format!("{path} has no type"));
             return None;
         };
-        let properties = entries(entry.node.get("props")).iter();
-        let properties = properties.map(|it| {
+        let properties = map_entries(entry.node.get("props")).iter();
+        let properties = properties.map(|property| {
             (
-                it.key.clone(),
-                text(&it.node).unwrap_or_default().to_owned(),
+                property.key.clone(),
+                scalar_str(&property.node).unwrap_or_default().to_owned(),
             )
         });
         Some((kind.to_ascii_uppercase(), properties.collect()))
     }
 
-    fn generator(&mut self, entry: &Entry) {
-        let place = format!("keyGenerators.{}", entry.key);
-        let Some((kind, properties)) = self.kind(entry, &place) else {
+    fn read_generator(&mut self, entry: &Entry) {
+        let path = format!("keyGenerators.{}", entry.key);
+        let Some((kind, properties)) = self.read_type_and_props(entry, &path) else {
             return;
         };
         let mut vibration_max = 1;
@@ -205,18 +209,18 @@ impl<'a> Reader<'a> {
                 "epoch-utc-offset" if kind == "SNOWFLAKE" => {
                     offset_minutes = utc_offset_minutes(value);
                     if offset_minutes.is_none() {
-                        self.fail(
+                        self.report_error(
                             entry.line,
-                            format!("{place}: {name} must be an offset such as '+09:00'"),
+                            format!("{path}: {name} must be an offset such as '+09:00'"),
                         );
                     }
                 }
                 "max-vibration-offset" if kind == "SNOWFLAKE" => {
                     match value.parse().ok().filter(|&value: &u16| value < 4096) {
                         Some(value) => vibration_max = value,
-                        None => self.fail(
+                        None => self.report_error(
                             entry.line,
-                            format!("{place}: {name} must be between 0 and 4095"),
+                            format!("{path}: {name} must be between 0 and 4095"),
                         ),
                     }
                 }
@@ -224,12 +228,11 @@ impl<'a> Reader<'a> {
                 "worker-id" if kind == "SNOWFLAKE" => {}
                 // The generator never waits for the clock.
                 "max-tolerate-time-difference-milliseconds" if kind == "SNOWFLAKE" => {
-                    self.note(entry.line, format!("{place}: {name} is ignored"));
+                    self.report_warning(entry.line, format!("{path}: {name} is ignored"));
                 }
-                _ => self.fail(
-                    entry.line,
-                    format!("{place}: {kind} has no property {name}"),
-                ),
+                _ => {
+                    self.report_error(entry.line, format!("{path}: {kind} has no property {name}"))
+                }
             }
         }
         let generator = match &*kind {
@@ -241,9 +244,9 @@ impl<'a> Reader<'a> {
             #[cfg(test)]
             "REWRITE.FIXTURE" => Generator::Fixed(1),
             _ => {
-                return self.fail(
+                return self.report_error(
                     entry.line,
-                    format!("{place}: unknown key generator type {kind}"),
+                    format!("{path}: unknown key generator type {kind}"),
                 );
             }
         };
@@ -251,20 +254,20 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a table's strategy, falling back to the rule's default strategy.
-    fn strategy(
+    fn read_strategy(
         &mut self,
         rule: &Node,
-        own: Option<&Node>,
+        explicit: Option<&Node>,
         default: &str,
-        place: &str,
+        path: &str,
     ) -> Strategy {
-        let Some(node) = own.or_else(|| rule.get(default)) else {
+        let Some(node) = explicit.or_else(|| rule.get(default)) else {
             return Strategy::None;
         };
-        self.known(node, place, &["standard", "complex", "hint", "none"]);
-        let [entry] = entries(Some(node)) else {
-            if !entries(Some(node)).is_empty() {
-                self.fail(node.line, format!("{place}: expected exactly one strategy"));
+        self.check_keys(node, path, &["standard", "complex", "hint", "none"]);
+        let [entry] = map_entries(Some(node)) else {
+            if !map_entries(Some(node)).is_empty() {
+                self.report_error(node.line, format!("{path}: expected exactly one strategy"));
             }
             return Strategy::None;
         };
@@ -274,14 +277,14 @@ impl<'a> Reader<'a> {
             "hint" => &["shardingAlgorithmName"],
             _ => return Strategy::None,
         };
-        self.known(&entry.node, place, keys);
+        self.check_keys(&entry.node, path, keys);
         let name = entry
             .node
             .get("shardingAlgorithmName")
-            .and_then(text)
+            .and_then(scalar_str)
             .unwrap_or_default();
         let Some(algorithm) = self.algorithms.get(&name.to_lowercase()).cloned() else {
-            self.fail(entry.line, format!("{place}: unknown algorithm '{name}'"));
+            self.report_error(entry.line, format!("{path}: unknown algorithm '{name}'"));
             return Strategy::None;
         };
         if entry.key == "hint" {
@@ -290,7 +293,7 @@ impl<'a> Reader<'a> {
         let columns = entry
             .node
             .get(keys[0])
-            .and_then(text)
+            .and_then(scalar_str)
             .or(self.default_column);
         let columns: Vec<String> = columns
             .unwrap_or_default()
@@ -299,7 +302,7 @@ impl<'a> Reader<'a> {
             .filter(|column| !column.is_empty())
             .collect();
         if columns.is_empty() {
-            self.fail(entry.line, format!("{place}: {} is missing", keys[0]));
+            self.report_error(entry.line, format!("{path}: {} is missing", keys[0]));
             return Strategy::None;
         }
         if let Algorithm::Inline(template) = &*algorithm {
@@ -307,25 +310,30 @@ impl<'a> Reader<'a> {
                 !template.has_variable(column) && !template.has_variable(&column.to_uppercase())
             });
             if let Some(missing) = missing {
-                self.fail(
+                self.report_error(
                     entry.line,
-                    format!("{place}: the expression does not use the column {missing}"),
+                    format!("{path}: the expression does not use the column {missing}"),
                 );
             }
         }
         Strategy::Columns(columns, algorithm)
     }
 
-    fn key(&mut self, rule: &Node, own: Option<&Node>, place: &str) -> Option<GeneratedKey> {
+    fn read_generated_key(
+        &mut self,
+        rule: &Node,
+        explicit: Option<&Node>,
+        path: &str,
+    ) -> Option<GeneratedKey> {
         let default = rule.get("defaultKeyGenerateStrategy");
-        let node = own.or(default)?;
-        self.known(node, place, &["column", "keyGeneratorName"]);
-        let of = |key: &str| {
-            let own = own.and_then(|node| node.get(key)).and_then(text);
-            own.or_else(|| default.and_then(|node| node.get(key)).and_then(text))
+        let node = explicit.or(default)?;
+        self.check_keys(node, path, &["column", "keyGeneratorName"]);
+        let setting = |key: &str| {
+            let explicit = explicit.and_then(|node| node.get(key)).and_then(scalar_str);
+            explicit.or_else(|| default.and_then(|node| node.get(key)).and_then(scalar_str))
         };
-        let column = of("column")?.to_owned();
-        let name = of("keyGeneratorName").map(str::to_lowercase);
+        let column = setting("column")?.to_owned();
+        let name = setting("keyGeneratorName").map(str::to_lowercase);
         // The default generator is SNOWFLAKE.
         let generator = match &name {
             None => Some(Generator::Snowflake {
@@ -338,38 +346,35 @@ impl<'a> Reader<'a> {
             Some(generator) => Some(GeneratedKey { column, generator }),
             None => {
                 let name = name.unwrap_or_default();
-                self.fail(
-                    node.line,
-                    format!("{place}: unknown key generator '{name}'"),
-                );
+                self.report_error(node.line, format!("{path}: unknown key generator '{name}'"));
                 None
             }
         }
     }
 
-    fn needs_key(&mut self, rule: &Node, own: Option<&Node>, place: &str) -> bool {
-        let Some(node) = own.or_else(|| rule.get("defaultAuditStrategy")) else {
+    fn read_audit_strategy(&mut self, rule: &Node, explicit: Option<&Node>, path: &str) -> bool {
+        let Some(node) = explicit.or_else(|| rule.get("defaultAuditStrategy")) else {
             return false;
         };
-        self.known(node, place, &["auditorNames", "allowHintDisable"]);
+        self.check_keys(node, path, &["auditorNames", "allowHintDisable"]);
         let names = node
             .get("auditorNames")
             .map(Node::items)
             .unwrap_or_default();
         for name in names {
-            let name = text(name).unwrap_or_default().to_lowercase();
+            let name = scalar_str(name).unwrap_or_default().to_lowercase();
             if !self.auditors.contains(&name) {
-                self.fail(node.line, format!("{place}: unknown auditor '{name}'"));
+                self.report_error(node.line, format!("{path}: unknown auditor '{name}'"));
             }
         }
         !names.is_empty()
     }
 
-    fn exact_key(&mut self, table: &Entry) -> Option<bool> {
+    fn read_exact_key(&mut self, table: &Entry) -> Option<bool> {
         let node = table.node.get("exactShardingKey")?;
-        let value = text(node).and_then(|value| value.parse().ok());
+        let value = scalar_str(node).and_then(|value| value.parse().ok());
         if value.is_none() {
-            self.fail(
+            self.report_error(
                 node.line,
                 format!("{}: exactShardingKey must be true or false", table.key),
             );
@@ -377,8 +382,8 @@ impl<'a> Reader<'a> {
         value
     }
 
-    fn table(&mut self, rule: &Node, entry: &Entry) {
-        let (place, node) = (format!("tables.{}", entry.key), &entry.node);
+    fn read_table(&mut self, rule: &Node, entry: &Entry) {
+        let (path, node) = (format!("tables.{}", entry.key), &entry.node);
         let keys = [
             "logicTable",
             "actualDataNodes",
@@ -388,8 +393,8 @@ impl<'a> Reader<'a> {
             "auditStrategy",
             "exactShardingKey",
         ];
-        self.known(node, &place, &keys);
-        let names = match node.get("actualDataNodes").and_then(text) {
+        self.check_keys(node, &path, &keys);
+        let names = match node.get("actualDataNodes").and_then(scalar_str) {
             Some(names) => names.to_owned(),
             // By default, the table exists under its logical name in every data source.
             None => {
@@ -401,27 +406,29 @@ impl<'a> Reader<'a> {
                 names.collect::<Vec<_>>().join(",")
             }
         };
-        let nodes = match groovy::expand(&names) {
+        let nodes = match groovy::expand_names(&names) {
             Ok(names) => names,
-            Err(why) => return self.fail(entry.line, format!("{place}.actualDataNodes: {why}")),
+            Err(reason) => {
+                return self.report_error(entry.line, format!("{path}.actualDataNodes: {reason}"));
+            }
         };
-        let by_source = self.strategy(
+        let by_source = self.read_strategy(
             rule,
             node.get("databaseStrategy"),
             "defaultDatabaseStrategy",
-            &format!("{place}.databaseStrategy"),
+            &format!("{path}.databaseStrategy"),
         );
-        let by_table = self.strategy(
+        let by_table = self.read_strategy(
             rule,
             node.get("tableStrategy"),
             "defaultTableStrategy",
-            &format!("{place}.tableStrategy"),
+            &format!("{path}.tableStrategy"),
         );
-        self.add(rule, entry, &nodes, by_source, by_table, false);
+        self.add_table(rule, entry, &nodes, by_source, by_table, false);
     }
 
-    fn auto_table(&mut self, rule: &Node, entry: &Entry) {
-        let (place, node) = (format!("autoTables.{}", entry.key), &entry.node);
+    fn read_auto_table(&mut self, rule: &Node, entry: &Entry) {
+        let (path, node) = (format!("autoTables.{}", entry.key), &entry.node);
         let keys = [
             "logicTable",
             "actualDataSources",
@@ -430,33 +437,36 @@ impl<'a> Reader<'a> {
             "auditStrategy",
             "exactShardingKey",
         ];
-        self.known(node, &place, &keys);
-        let sources = match node.get("actualDataSources").and_then(text) {
-            Some(names) => groovy::expand(names),
+        self.check_keys(node, &path, &keys);
+        let sources = match node.get("actualDataSources").and_then(scalar_str) {
+            Some(names) => groovy::expand_names(names),
             None => Ok(self.rules.sources.iter().map(ToString::to_string).collect()),
         };
         let sources = match sources {
             Ok(sources) if !sources.is_empty() => sources,
-            Ok(_) => return self.fail(entry.line, format!("{place} has no data sources")),
-            Err(why) => return self.fail(entry.line, format!("{place}.actualDataSources: {why}")),
+            Ok(_) => return self.report_error(entry.line, format!("{path} has no data sources")),
+            Err(reason) => {
+                return self
+                    .report_error(entry.line, format!("{path}.actualDataSources: {reason}"));
+            }
         };
-        let place = format!("{place}.shardingStrategy");
-        let strategy = self.strategy(rule, node.get("shardingStrategy"), "", &place);
+        let path = format!("{path}.shardingStrategy");
+        let strategy = self.read_strategy(rule, node.get("shardingStrategy"), "", &path);
         let count = match &strategy {
-            Strategy::Columns(_, algorithm) => algorithm.tables(),
+            Strategy::Columns(_, algorithm) => algorithm.table_count(),
             _ => None,
         };
         let Some(count) = count else {
             let text = "expected MOD, HASH_MOD, VOLUME_RANGE, BOUNDARY_RANGE or AUTO_INTERVAL";
-            return self.fail(entry.line, format!("{place}: {text}"));
+            return self.report_error(entry.line, format!("{path}: {text}"));
         };
         let nodes: Vec<String> = (0..count as usize)
-            .map(|at| format!("{}.{}_{at}", sources[at % sources.len()], entry.key))
+            .map(|index| format!("{}.{}_{index}", sources[index % sources.len()], entry.key))
             .collect();
-        self.add(rule, entry, &nodes, Strategy::None, strategy, true);
+        self.add_table(rule, entry, &nodes, Strategy::None, strategy, true);
     }
 
-    fn add(
+    fn add_table(
         &mut self,
         rule: &Node,
         entry: &Entry,
@@ -465,52 +475,56 @@ impl<'a> Reader<'a> {
         by_table: Strategy,
         is_auto: bool,
     ) {
-        let place = &entry.key;
+        let path = &entry.key;
         let mut nodes: Vec<DataNode> = Vec::with_capacity(names.len());
         for name in names {
             let Some((source, table)) = name.split_once('.') else {
-                return self.fail(
+                return self.report_error(
                     entry.line,
-                    format!("{place}: '{name}' is not of the form SOURCE.TABLE"),
+                    format!("{path}: '{name}' is not of the form SOURCE.TABLE"),
                 );
             };
-            let Some(at) = self.rules.sources.iter().position(|it| **it == *source) else {
-                return self.fail(
+            let Some(index) = self
+                .rules
+                .sources
+                .iter()
+                .position(|candidate| **candidate == *source)
+            else {
+                return self.report_error(
                     entry.line,
-                    format!("{place}: unknown data source '{source}'"),
+                    format!("{path}: unknown data source '{source}'"),
                 );
             };
             let node = DataNode {
-                source: at,
+                source: index,
                 table: table.into(),
             };
-            if !self.taken.insert(node.clone()) {
-                let text = format!(
-                    "{place}: data node '{name}' is listed twice, here or by another table"
-                );
-                return self.fail(entry.line, text);
+            if !self.used_nodes.insert(node.clone()) {
+                let text =
+                    format!("{path}: data node '{name}' is listed twice, here or by another table");
+                return self.report_error(entry.line, text);
             }
             nodes.push(node);
         }
         if nodes.is_empty() {
-            return self.fail(entry.line, format!("{place} has no data nodes"));
+            return self.report_error(entry.line, format!("{path} has no data nodes"));
         }
-        if self.rules.table(place).is_some() {
-            return self.fail(entry.line, format!("table {place} is defined twice"));
+        if self.rules.table_index(path).is_some() {
+            return self.report_error(entry.line, format!("table {path} is defined twice"));
         }
-        let key = self.key(rule, entry.node.get("keyGenerateStrategy"), place);
-        let needs_key = self.needs_key(rule, entry.node.get("auditStrategy"), place);
-        let has_exact_key = self.exact_key(entry);
+        let key = self.read_generated_key(rule, entry.node.get("keyGenerateStrategy"), path);
+        let needs_key = self.read_audit_strategy(rule, entry.node.get("auditStrategy"), path);
+        let has_exact_key = self.read_exact_key(entry);
         let sources: Vec<Arc<str>> = nodes
             .iter()
             .map(|node| self.rules.sources[node.source].clone())
             .collect();
         let tables: Vec<Arc<str>> = nodes.iter().map(|node| node.table.clone()).collect();
         self.rules.tables.push(ShardedTable {
-            name: place.clone(),
+            name: path.clone(),
             binding: self.rules.tables.len(),
-            source_naming: Naming::of(&sources, ""),
-            table_naming: Naming::of(&tables, place),
+            source_naming: NamingScheme::infer(&sources, ""),
+            table_naming: NamingScheme::infer(&tables, path),
             nodes,
             layout: Vec::new(),
             source_names: Vec::new(),
@@ -524,41 +538,45 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses a binding group such as `t_order, t_item` or `name:t_order,t_item`.
-    fn bind(&mut self, group: &Node) {
-        let names = text(group).unwrap_or_default();
+    fn read_binding_group(&mut self, group: &Node) {
+        let names = scalar_str(group).unwrap_or_default();
         let names = names.split_once(':').map_or(names, |(_, names)| names);
         let mut first = None;
         for name in names.split(',').map(str::trim) {
-            let Some(at) = self.rules.table(name) else {
-                self.fail(
+            let Some(index) = self.rules.table_index(name) else {
+                self.report_error(
                     group.line,
                     format!("bindingTables: '{name}' is not a sharded table"),
                 );
                 continue;
             };
             let Some(first) = &first else {
-                first = Some(self.rules.tables[at].clone());
+                first = Some(self.rules.tables[index].clone());
                 continue;
             };
-            if let Err(why) = binding::align(first, &mut self.rules.tables[at]) {
-                self.fail(
+            if let Err(reason) = binding::align_nodes(first, &mut self.rules.tables[index]) {
+                self.report_error(
                     group.line,
-                    format!("bindingTables: {why}, so they cannot be bound"),
+                    format!("bindingTables: {reason}, so they cannot be bound"),
                 );
             }
         }
     }
 
-    fn broadcast(&mut self, rule: &Node) {
-        self.known(rule, "!BROADCAST", &["tables"]);
-        self.broadcast_tables(rule.get("tables"));
+    fn read_broadcast_rule(&mut self, rule: &Node) {
+        self.check_keys(rule, "!BROADCAST", &["tables"]);
+        self.read_broadcast_tables(rule.get("tables"));
     }
 
-    fn broadcast_tables(&mut self, tables: Option<&Node>) {
+    fn read_broadcast_tables(&mut self, tables: Option<&Node>) {
         for table in tables.map(Node::items).unwrap_or_default() {
-            for name in text(table).unwrap_or_default().split(',').map(str::trim) {
-                if self.rules.table(name).is_some() {
-                    self.fail(
+            for name in scalar_str(table)
+                .unwrap_or_default()
+                .split(',')
+                .map(str::trim)
+            {
+                if self.rules.table_index(name).is_some() {
+                    self.report_error(
                         table.line,
                         format!("!BROADCAST: {name} is already a sharded table"),
                     );
@@ -568,39 +586,50 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn single(&mut self, rule: &Node) {
-        self.known(rule, "!SINGLE", &["tables", "defaultDataSource"]);
-        let source = |rules: &Rules, name: &str| rules.sources.iter().position(|it| **it == *name);
+    fn read_single_rule(&mut self, rule: &Node) {
+        self.check_keys(rule, "!SINGLE", &["tables", "defaultDataSource"]);
+        let source = |rules: &Rules, name: &str| {
+            rules
+                .sources
+                .iter()
+                .position(|candidate| **candidate == *name)
+        };
         if let Some(node) = rule.get("defaultDataSource") {
-            let name = text(node).unwrap_or_default();
+            let name = scalar_str(node).unwrap_or_default();
             match source(&self.rules, name) {
-                Some(at) => self.rules.default_source = at,
-                None => self.fail(node.line, format!("!SINGLE: unknown data source '{name}'")),
+                Some(index) => self.rules.default_source = index,
+                None => {
+                    self.report_error(node.line, format!("!SINGLE: unknown data source '{name}'"))
+                }
             }
         }
         for table in rule.get("tables").map(Node::items).unwrap_or_default() {
-            for name in text(table).unwrap_or_default().split(',').map(str::trim) {
+            for name in scalar_str(table)
+                .unwrap_or_default()
+                .split(',')
+                .map(str::trim)
+            {
                 // `*.*.*` and `ds_0.public.t` include a schema name, which is ignored because MySQL
                 // has none.
                 let parts: Vec<&str> = name.split('.').collect();
                 let (Some(&first), Some(&last), true) =
                     (parts.first(), parts.last(), parts.len() > 1)
                 else {
-                    self.fail(
+                    self.report_error(
                         table.line,
                         format!("!SINGLE: '{name}' is not of the form SOURCE.TABLE"),
                     );
                     continue;
                 };
-                let at = source(&self.rules, first);
-                if at.is_none() && first != "*" {
-                    self.fail(
+                let index = source(&self.rules, first);
+                if index.is_none() && first != "*" {
+                    self.report_error(
                         table.line,
                         format!("!SINGLE: unknown data source '{first}'"),
                     );
                 }
                 self.rules.single.push(SinglePattern {
-                    source: at,
+                    source: index,
                     table: (last != "*").then(|| last.to_lowercase()),
                 });
             }

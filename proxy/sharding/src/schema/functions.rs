@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::Schema;
 use crate::Context;
-use crate::lexer::{Kind, Lexed};
+use crate::lexer::{Lexed, TokenKind};
 
 /// The functions that acquire, release or inspect a named lock.
 pub(crate) const LOCK_FUNCTIONS: [&str; 5] = [
@@ -62,13 +62,13 @@ struct References {
 
 impl References {
     fn add(&mut self, lexed: &Lexed<'_>) {
-        for at in (0..lexed.tokens.len()).filter(|&at| lexed.is_identifier(at)) {
-            let names = if lexed.is(at + 1, "(") {
+        for index in (0..lexed.tokens.len()).filter(|&index| lexed.is_identifier(index)) {
+            let names = if lexed.token_is(index + 1, "(") {
                 &mut self.functions
             } else {
                 &mut self.identifiers
             };
-            names.insert(lexed.name(at).to_lowercase());
+            names.insert(lexed.unquoted_name(index).to_lowercase());
         }
     }
 }
@@ -96,14 +96,14 @@ impl ViewCalls {
         };
 
         self.references.add(&lexed);
-        for name in (1..lexed.tokens.len()).filter(|&at| lexed.is(at + 1, "(")) {
-            if lexed.is_any(name, &LOCK_FUNCTIONS) {
+        for name in (1..lexed.tokens.len()).filter(|&index| lexed.token_is(index + 1, "(")) {
+            if lexed.token_is_any(name, &LOCK_FUNCTIONS) {
                 self.effect = FunctionEffect::Locks;
-            } else if lexed.is_any(name, &["NEXTVAL", "SETVAL"]) {
+            } else if lexed.token_is_any(name, &["NEXTVAL", "SETVAL"]) {
                 self.effect = self.effect.max(FunctionEffect::Writes);
-            } else if lexed.is(name - 1, ".") {
+            } else if lexed.token_is(name - 1, ".") {
                 self.qualified_functions
-                    .insert(lexed.name(name).to_lowercase());
+                    .insert(lexed.unquoted_name(name).to_lowercase());
             }
         }
     }
@@ -111,11 +111,16 @@ impl ViewCalls {
 
 impl StoredFunction {
     /// Adds the definition on one data source. `declared_access` is its `SQL_DATA_ACCESS`.
-    pub(super) fn add(&mut self, source: &str, declared_access: &str, body: Option<&[u8]>) {
+    pub(super) fn add_definition(
+        &mut self,
+        source: &str,
+        declared_access: &str,
+        body: Option<&[u8]>,
+    ) {
         self.sources.push(source.into());
 
         let body = body.filter(|body| !body.is_empty());
-        let examined = body.and_then(|body| self.examine(body));
+        let examined = body.and_then(|body| self.examine_body(body));
         let effect = examined.unwrap_or(match declared_access {
             "no sql" => FunctionEffect::Computes,
             "reads sql data" => FunctionEffect::Reads,
@@ -125,7 +130,7 @@ impl StoredFunction {
     }
 
     /// Records the calls of a body and returns its effect, or `None` if it cannot be tokenised.
-    fn examine(&mut self, body: &[u8]) -> Option<FunctionEffect> {
+    fn examine_body(&mut self, body: &[u8]) -> Option<FunctionEffect> {
         // The lexer stops at a semicolon, and the catalog has already resolved all escapes.
         let body: Vec<u8> = body
             .iter()
@@ -139,23 +144,29 @@ impl StoredFunction {
 
         self.references.add(&lexed);
         (0..lexed.tokens.len())
-            .map(|at| token_effect(&lexed, at))
+            .map(|index| token_effect(&lexed, index))
             .max()
     }
 }
 
-fn token_effect(lexed: &Lexed<'_>, at: usize) -> FunctionEffect {
+fn token_effect(lexed: &Lexed<'_>, index: usize) -> FunctionEffect {
     // INSERT and REPLACE are also the names of string functions.
-    let is_insert = lexed.is_any(at, &["INSERT", "REPLACE"]) && !lexed.is(at + 1, "(");
-    let is_qualified_call = lexed.is(at, ".") && lexed.is(at + 2, "(");
-    let is_assignment = lexed.kind(at) == Some(Kind::UserVariable)
-        && (lexed.is_any(at + 1, &["=", ":="]) || lexed.is(at.saturating_sub(1), "INTO"));
+    let is_insert =
+        lexed.token_is_any(index, &["INSERT", "REPLACE"]) && !lexed.token_is(index + 1, "(");
+    let is_qualified_call = lexed.token_is(index, ".") && lexed.token_is(index + 2, "(");
+    let is_assignment = lexed.kind(index) == Some(TokenKind::UserVariable)
+        && (lexed.token_is_any(index + 1, &["=", ":="])
+            || lexed.token_is(index.saturating_sub(1), "INTO"));
 
-    if lexed.is_any(at, &LOCK_FUNCTIONS) {
+    if lexed.token_is_any(index, &LOCK_FUNCTIONS) {
         FunctionEffect::Locks
-    } else if is_insert || is_qualified_call || is_assignment || lexed.is_any(at, &SIDE_EFFECTS) {
+    } else if is_insert
+        || is_qualified_call
+        || is_assignment
+        || lexed.token_is_any(index, &SIDE_EFFECTS)
+    {
         FunctionEffect::Writes
-    } else if lexed.is_any(at, &["SELECT", "TABLE"]) {
+    } else if lexed.token_is_any(index, &["SELECT", "TABLE"]) {
         FunctionEffect::Reads
     } else {
         FunctionEffect::Computes
@@ -189,13 +200,18 @@ impl Schema {
     /// Returns the strongest side effect of the views that a statement names.
     pub(crate) fn view_effect(&self, lexed: &Lexed<'_>) -> Option<FunctionEffect> {
         // These statements use a view's definition, but do not evaluate it.
-        if self.view_effects.is_empty() || lexed.is_any(0, &["SHOW", "DESC", "DESCRIBE", "LOCK"]) {
+        if self.view_effects.is_empty()
+            || lexed.token_is_any(0, &["SHOW", "DESC", "DESCRIBE", "LOCK"])
+        {
             return None;
         }
 
         (0..lexed.tokens.len())
-            .filter(|&at| lexed.is_identifier(at))
-            .filter_map(|at| self.view_effects.get(&lexed.name(at).to_lowercase()))
+            .filter(|&index| lexed.is_identifier(index))
+            .filter_map(|index| {
+                self.view_effects
+                    .get(&lexed.unquoted_name(index).to_lowercase())
+            })
             .copied()
             .max()
     }

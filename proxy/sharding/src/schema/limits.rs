@@ -3,19 +3,19 @@
 use super::Column;
 use crate::Rejection;
 use crate::key::Key;
-use crate::lexer::{Kind, Lexed};
+use crate::lexer::{Lexed, TokenKind};
 use crate::syntax::Span;
 
 /// Returns the type of a column definition in the notation of `information_schema`.
 pub(crate) fn declared_type(lexed: &Lexed<'_>, attributes: Span) -> String {
-    let mut sql_type = lexed.name(attributes.from).to_lowercase();
-    let mut at = attributes.from + 1;
-    while at < attributes.to && lexed.kind(at) != Some(Kind::Word) {
-        sql_type += &String::from_utf8_lossy(lexed.text(at));
-        at += 1;
+    let mut sql_type = lexed.unquoted_name(attributes.from).to_lowercase();
+    let mut index = attributes.from + 1;
+    while index < attributes.to && lexed.kind(index) != Some(TokenKind::Word) {
+        sql_type += &String::from_utf8_lossy(lexed.text(index));
+        index += 1;
     }
 
-    if lexed.is_any(at, &["UNSIGNED", "ZEROFILL"]) {
+    if lexed.token_is_any(index, &["UNSIGNED", "ZEROFILL"]) {
         sql_type += " unsigned";
     }
     sql_type

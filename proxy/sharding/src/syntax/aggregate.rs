@@ -29,19 +29,19 @@ const AGGREGATES: [&str; 21] = [
 
 /// Returns whether an expression contains an aggregate function.
 pub(crate) fn has_aggregate(lexed: &Lexed<'_>, value: &Expression) -> bool {
-    let is_one = match &value.kind {
-        ExpressionKind::Call(call) if !call.window => {
-            AGGREGATES.iter().any(|name| lexed.is(call.name, name))
-        }
+    let is_aggregate = match &value.kind {
+        ExpressionKind::Call(call) if !call.window => AGGREGATES
+            .iter()
+            .any(|name| lexed.token_is(call.name, name)),
         _ => false,
     };
-    is_one || value.children().any(|child| has_aggregate(lexed, child))
+    is_aggregate || value.children().any(|child| has_aggregate(lexed, child))
 }
 
 /// Returns whether an expression contains a DISTINCT aggregate.
 pub(crate) fn has_distinct_aggregate(lexed: &Lexed<'_>, value: &Expression) -> bool {
-    let is_one = matches!(&value.kind, ExpressionKind::Call(call) if call.distinct);
-    is_one && has_aggregate(lexed, value)
+    let is_distinct = matches!(&value.kind, ExpressionKind::Call(call) if call.distinct);
+    is_distinct && has_aggregate(lexed, value)
         || (value.children()).any(|child| has_distinct_aggregate(lexed, child))
 }
 
@@ -61,7 +61,7 @@ impl Select {
     }
 
     /// Returns whether the SELECT aggregates all rows into one.
-    pub(crate) fn is_one_row(&self, lexed: &Lexed<'_>) -> bool {
+    pub(crate) fn aggregates_to_one_row(&self, lexed: &Lexed<'_>) -> bool {
         self.group.is_empty()
             && (self.having.is_some() || self.values().any(|value| has_aggregate(lexed, value)))
     }

@@ -1,11 +1,11 @@
 //! Parsing of the clauses of CREATE TABLE and ALTER TABLE that concern columns and foreign keys.
 
-use super::{At, Definition, Parser, Span, TableName, Verb};
+use super::{DdlStatement, DdlVerb, Parser, Span, TableName, TokenIndex};
 use crate::Rejection;
 use crate::lexer::Lexed;
 
 /// Keywords that start the definition of something other than a column.
-const NOT_COLUMNS: [&str; 10] = [
+const NON_COLUMN_KEYWORDS: [&str; 10] = [
     "CONSTRAINT",
     "FOREIGN",
     "PRIMARY",
@@ -22,26 +22,26 @@ const NOT_COLUMNS: [&str; 10] = [
 pub(crate) enum Clause {
     /// A new or redefined column. `attributes` starts with its type.
     Column {
-        old_name: Option<At>,
-        name: At,
+        old_name: Option<TokenIndex>,
+        name: TokenIndex,
         attributes: Span,
     },
     /// The name of a column that is dropped or renamed.
-    Removal(At),
+    Removal(TokenIndex),
     ForeignKey(ForeignKey),
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct ForeignKey {
-    pub columns: Vec<At>,
+    pub columns: Vec<TokenIndex>,
     pub parent: TableName,
-    pub parent_columns: Vec<At>,
+    pub parent_columns: Vec<TokenIndex>,
     /// Whether the reference is an attribute of a column, which MySQL ignores.
     pub is_inline: bool,
 }
 
 /// Splits the list that starts at `from`. It ends at an unmatched `)` or with the statement.
-fn list_items(lexed: &Lexed<'_>, mut from: At) -> Vec<Span> {
+fn list_items(lexed: &Lexed<'_>, mut from: TokenIndex) -> Vec<Span> {
     let mut items = Vec::new();
     let mut depth = 0_usize;
     let mut to = from;
@@ -64,29 +64,29 @@ fn list_items(lexed: &Lexed<'_>, mut from: At) -> Vec<Span> {
     items
 }
 
-impl Definition {
+impl DdlStatement {
     /// Returns the clauses of the statement. Malformed ones are left to the server.
     pub(crate) fn clauses(&self, lexed: &Lexed<'_>) -> Vec<Clause> {
         let mut clauses = Vec::new();
         let start = self.tables[0].name + 1;
-        if !(0..start).any(|at| lexed.is(at, "TABLE")) {
+        if !(0..start).any(|index| lexed.token_is(index, "TABLE")) {
             return clauses;
         }
 
         let mut parser = Parser {
             lexed,
-            at: start,
+            position: start,
             depth: 0,
         };
-        if self.verb == Verb::Create && parser.takes("(") {
-            parser.table_elements(&mut clauses);
-        } else if self.verb == Verb::Alter {
-            if !parser.takes("NOWAIT") && parser.takes("WAIT") {
-                parser.at += 1;
+        if self.verb == DdlVerb::Create && parser.accept("(") {
+            parser.parse_table_elements(&mut clauses);
+        } else if self.verb == DdlVerb::Alter {
+            if !parser.accept("NOWAIT") && parser.accept("WAIT") {
+                parser.position += 1;
             }
-            for item in list_items(lexed, parser.at) {
-                parser.at = item.from;
-                let _ = parser.alteration(item.to, &mut clauses);
+            for item in list_items(lexed, parser.position) {
+                parser.position = item.from;
+                let _ = parser.parse_alteration(item.to, &mut clauses);
             }
         }
         clauses
@@ -94,55 +94,61 @@ impl Definition {
 }
 
 impl Parser<'_> {
-    fn table_elements(&mut self, clauses: &mut Vec<Clause>) {
-        for item in list_items(self.lexed, self.at) {
-            self.at = item.from;
-            let _ = self.table_element(None, item.to, clauses);
+    fn parse_table_elements(&mut self, clauses: &mut Vec<Clause>) {
+        for item in list_items(self.lexed, self.position) {
+            self.position = item.from;
+            let _ = self.parse_table_element(None, item.to, clauses);
         }
     }
 
-    fn alteration(&mut self, end: At, clauses: &mut Vec<Clause>) -> Result<(), Rejection> {
+    fn parse_alteration(
+        &mut self,
+        end: TokenIndex,
+        clauses: &mut Vec<Clause>,
+    ) -> Result<(), Rejection> {
         let lexed = self.lexed;
-        let verb = self.name()?;
-        let has_keyword = self.takes("COLUMN");
-        self.condition_on_existence()?;
+        let verb = self.parse_name()?;
+        let has_keyword = self.accept("COLUMN");
+        self.skip_existence_condition()?;
 
         match &lexed.text(verb).to_ascii_uppercase()[..] {
-            b"ADD" if self.takes("(") => self.table_elements(clauses),
-            b"ADD" => self.table_element(None, end, clauses)?,
-            b"MODIFY" => self.table_element(Some(self.at), end, clauses)?,
+            b"ADD" if self.accept("(") => self.parse_table_elements(clauses),
+            b"ADD" => self.parse_table_element(None, end, clauses)?,
+            b"MODIFY" => self.parse_table_element(Some(self.position), end, clauses)?,
             b"CHANGE" => {
-                let old_name = self.name()?;
-                if lexed.name(old_name).to_lowercase() != lexed.name(self.at).to_lowercase() {
+                let old_name = self.parse_name()?;
+                if lexed.unquoted_name(old_name).to_lowercase()
+                    != lexed.unquoted_name(self.position).to_lowercase()
+                {
                     clauses.push(Clause::Removal(old_name));
                 }
-                self.table_element(Some(old_name), end, clauses)?;
+                self.parse_table_element(Some(old_name), end, clauses)?;
             }
-            b"DROP" if !lexed.is_any(self.at, &NOT_COLUMNS) => {
-                clauses.push(Clause::Removal(self.name()?))
+            b"DROP" if !lexed.token_is_any(self.position, &NON_COLUMN_KEYWORDS) => {
+                clauses.push(Clause::Removal(self.parse_name()?))
             }
-            b"RENAME" if has_keyword => clauses.push(Clause::Removal(self.name()?)),
+            b"RENAME" if has_keyword => clauses.push(Clause::Removal(self.parse_name()?)),
             _ => {}
         }
         Ok(())
     }
 
     /// Parses the definition of a column, index or constraint, which ends before `end`.
-    fn table_element(
+    fn parse_table_element(
         &mut self,
-        old_name: Option<At>,
-        end: At,
+        old_name: Option<TokenIndex>,
+        end: TokenIndex,
         clauses: &mut Vec<Clause>,
     ) -> Result<(), Rejection> {
         let lexed = self.lexed;
-        let start = self.at;
-        let find = |word: &str| (start..end).find(|&at| lexed.is(at, word));
+        let start = self.position;
+        let find = |word: &str| (start..end).find(|&index| lexed.token_is(index, word));
 
-        let is_column = !lexed.is_any(start, &NOT_COLUMNS);
+        let is_column = !lexed.token_is_any(start, &NON_COLUMN_KEYWORDS);
         if is_column {
-            let name = self.name()?;
+            let name = self.parse_name()?;
             let attributes = Span {
-                from: self.at,
+                from: self.position,
                 to: end,
             };
             clauses.push(Clause::Column {
@@ -158,14 +164,14 @@ impl Parser<'_> {
         let columns = if is_column {
             vec![start]
         } else {
-            self.at = find("(").unwrap_or(end);
-            self.names()?
+            self.position = find("(").unwrap_or(end);
+            self.parse_name_list()?
         };
 
-        self.at = keyword + 1;
-        let parent = self.table_name()?;
-        let parent_columns = if self.is("(") {
-            self.names()?
+        self.position = keyword + 1;
+        let parent = self.parse_table_name()?;
+        let parent_columns = if self.next_is("(") {
+            self.parse_name_list()?
         } else {
             columns.clone()
         };
@@ -183,27 +189,27 @@ impl Parser<'_> {
 pub(crate) fn renamed_tables(lexed: &Lexed<'_>) -> Option<Vec<[TableName; 2]>> {
     let mut parser = Parser {
         lexed,
-        at: 0,
+        position: 0,
         depth: 0,
     };
-    let is_alter = parser.takes("ALTER");
-    if !is_alter && !parser.takes("RENAME") || !parser.takes_any(&["TABLE", "TABLES"]) {
+    let is_alter = parser.accept("ALTER");
+    if !is_alter && !parser.accept("RENAME") || !parser.accept_any(&["TABLE", "TABLES"]) {
         return None;
     }
 
     let mut pairs = Vec::new();
     loop {
-        let old = parser.table_name().ok()?;
+        let old = parser.parse_table_name().ok()?;
         if is_alter {
-            parser.needs("RENAME").ok()?;
-            parser.takes_any(&["TO", "AS"]);
+            parser.expect("RENAME").ok()?;
+            parser.accept_any(&["TO", "AS"]);
         } else {
-            parser.needs("TO").ok()?;
+            parser.expect("TO").ok()?;
         }
-        pairs.push([old, parser.table_name().ok()?]);
+        pairs.push([old, parser.parse_table_name().ok()?]);
 
-        if is_alter || !parser.takes(",") {
-            return parser.kind().is_none().then_some(pairs);
+        if is_alter || !parser.accept(",") {
+            return parser.next_kind().is_none().then_some(pairs);
         }
     }
 }

@@ -1,40 +1,42 @@
 //! Parsing of SHOW and of the table references in DDL.
 
-use super::{Definition, Inspected, Inspection, NameUse, Parser, Span, Statement, TableName, Verb};
+use super::{
+    DdlStatement, DdlVerb, Inspection, InspectionKind, NameUse, Parser, Span, Statement, TableName,
+};
 use crate::Rejection;
 
 impl Parser<'_> {
-    pub(super) fn definition(&mut self) -> Result<Definition, Rejection> {
+    pub(super) fn parse_definition(&mut self) -> Result<DdlStatement, Rejection> {
         let verbs = [
-            ("CREATE", Verb::Create),
-            ("ALTER", Verb::Alter),
-            ("DROP", Verb::Drop),
-            ("TRUNCATE", Verb::Truncate),
-            ("ANALYZE", Verb::Maintain),
-            ("OPTIMIZE", Verb::Maintain),
-            ("CHECK", Verb::Maintain),
-            ("REPAIR", Verb::Maintain),
-            ("CHECKSUM", Verb::Maintain),
+            ("CREATE", DdlVerb::Create),
+            ("ALTER", DdlVerb::Alter),
+            ("DROP", DdlVerb::Drop),
+            ("TRUNCATE", DdlVerb::Truncate),
+            ("ANALYZE", DdlVerb::Maintain),
+            ("OPTIMIZE", DdlVerb::Maintain),
+            ("CHECK", DdlVerb::Maintain),
+            ("REPAIR", DdlVerb::Maintain),
+            ("CHECKSUM", DdlVerb::Maintain),
         ];
-        let verb = verbs.iter().find(|(word, _)| self.is(word));
+        let verb = verbs.iter().find(|(word, _)| self.next_is(word));
         let Some(&(_, verb)) = verb else {
-            return Err(self.unexpected());
+            return Err(self.unexpected_token());
         };
-        self.at += 1;
-        if verb == Verb::Create && self.takes("OR") {
-            self.needs("REPLACE")?;
+        self.position += 1;
+        if verb == DdlVerb::Create && self.accept("OR") {
+            self.expect("REPLACE")?;
         }
-        let mut definition = Definition {
+        let mut definition = DdlStatement {
             verb,
             tables: Vec::new(),
             references: Vec::new(),
             names: Vec::new(),
             is_view: false,
-            is_temporary: self.takes("TEMPORARY"),
-            other: None,
+            is_temporary: self.accept("TEMPORARY"),
+            copy_or_rename_token: None,
             template: None,
         };
-        while self.takes_any(&[
+        while self.accept_any(&[
             "UNIQUE",
             "FULLTEXT",
             "SPATIAL",
@@ -44,175 +46,178 @@ impl Parser<'_> {
             "NO_WRITE_TO_BINLOG",
             "LOCAL",
         ]) {}
-        if self.takes("INDEX") {
-            self.condition_on_existence()?;
-            let name = self.name()?;
-            if verb == Verb::Drop {
+        if self.accept("INDEX") {
+            self.skip_existence_condition()?;
+            let name = self.parse_name()?;
+            if verb == DdlVerb::Drop {
                 definition.names.push((name, NameUse::Index));
             }
-            if self.takes("USING") {
-                self.name()?;
+            if self.accept("USING") {
+                self.parse_name()?;
             }
-            self.needs("ON")?;
-            definition.tables.push(self.table_name()?);
-            self.details(&mut definition)?;
+            self.expect("ON")?;
+            definition.tables.push(self.parse_table_name()?);
+            self.scan_definition_names(&mut definition)?;
             return Ok(definition);
         }
-        definition.is_view = self.takes("VIEW");
+        definition.is_view = self.accept("VIEW");
         if !definition.is_view
-            && !self.takes("TABLE")
-            && !self.takes("TABLES")
-            && verb != Verb::Truncate
+            && !self.accept("TABLE")
+            && !self.accept("TABLES")
+            && verb != DdlVerb::Truncate
         {
-            return Err(self.unexpected());
+            return Err(self.unexpected_token());
         }
-        self.condition_on_existence()?;
-        definition.tables.push(self.table_name()?);
-        let is_list = matches!(verb, Verb::Drop | Verb::Maintain);
-        while is_list && self.takes(",") {
-            definition.tables.push(self.table_name()?);
+        self.skip_existence_condition()?;
+        definition.tables.push(self.parse_table_name()?);
+        let is_list = matches!(verb, DdlVerb::Drop | DdlVerb::Maintain);
+        while is_list && self.accept(",") {
+            definition.tables.push(self.parse_table_name()?);
         }
-        self.details(&mut definition)?;
+        self.scan_definition_names(&mut definition)?;
         Ok(definition)
     }
 
     /// Skips `IF EXISTS` or `IF NOT EXISTS`.
-    pub(super) fn condition_on_existence(&mut self) -> Result<(), Rejection> {
-        if self.takes("IF") {
-            self.takes("NOT");
-            self.needs("EXISTS")?;
+    pub(super) fn skip_existence_condition(&mut self) -> Result<(), Rejection> {
+        if self.accept("IF") {
+            self.accept("NOT");
+            self.expect("EXISTS")?;
         }
         Ok(())
     }
 
     /// Scans the rest of a DDL statement for the names of indexes, constraints and other tables.
-    fn details(&mut self, definition: &mut Definition) -> Result<(), Rejection> {
+    fn scan_definition_names(&mut self, definition: &mut DdlStatement) -> Result<(), Rejection> {
         let lexed = self.lexed;
-        if !matches!(definition.verb, Verb::Create | Verb::Alter) {
-            self.at = lexed.tokens.len();
+        if !matches!(definition.verb, DdlVerb::Create | DdlVerb::Alter) {
+            self.position = lexed.tokens.len();
         }
-        while self.kind().is_some() {
-            let at = self.at;
-            let is_change = lexed.is_any(at, &["DROP", "ALTER", "RENAME"]);
-            self.at += 1;
-            if is_change && self.takes_any(&["INDEX", "KEY"]) {
-                self.condition_on_existence()?;
-                definition.names.push((self.name()?, NameUse::Index));
-            } else if is_change && self.takes_any(&["FOREIGN", "CONSTRAINT", "CHECK"]) {
-                self.takes("KEY");
-                self.condition_on_existence()?;
-                definition.names.push((self.name()?, NameUse::Constraint));
-            } else if lexed.is(at, "CONSTRAINT") {
-                self.condition_on_existence()?;
+        while self.next_kind().is_some() {
+            let index = self.position;
+            let is_change = lexed.token_is_any(index, &["DROP", "ALTER", "RENAME"]);
+            self.position += 1;
+            if is_change && self.accept_any(&["INDEX", "KEY"]) {
+                self.skip_existence_condition()?;
+                definition.names.push((self.parse_name()?, NameUse::Index));
+            } else if is_change && self.accept_any(&["FOREIGN", "CONSTRAINT", "CHECK"]) {
+                self.accept("KEY");
+                self.skip_existence_condition()?;
+                definition
+                    .names
+                    .push((self.parse_name()?, NameUse::Constraint));
+            } else if lexed.token_is(index, "CONSTRAINT") {
+                self.skip_existence_condition()?;
                 // The name of a UNIQUE constraint belongs to its table, like that of any index.
-                if lexed.is_any(self.at + 1, &["FOREIGN", "CHECK"]) {
+                if lexed.token_is_any(self.position + 1, &["FOREIGN", "CHECK"]) {
                     definition
                         .names
-                        .push((self.name()?, NameUse::NewConstraint));
-                    self.at += 1;
+                        .push((self.parse_name()?, NameUse::NewConstraint));
+                    self.position += 1;
                 }
-            } else if lexed.is(at, "FOREIGN") && self.takes("KEY") {
-                self.condition_on_existence()?;
-                if lexed.is_identifier(self.at) {
+            } else if lexed.token_is(index, "FOREIGN") && self.accept("KEY") {
+                self.skip_existence_condition()?;
+                if lexed.is_identifier(self.position) {
                     definition
                         .names
-                        .push((self.name()?, NameUse::NewConstraint));
+                        .push((self.parse_name()?, NameUse::NewConstraint));
                 }
-            } else if lexed.is(at, "REFERENCES") {
-                definition.references.push(self.table_name()?);
-            } else if lexed.is(at, "LIKE") && at <= definition.tables[0].name + 2 {
+            } else if lexed.token_is(index, "REFERENCES") {
+                definition.references.push(self.parse_table_name()?);
+            } else if lexed.token_is(index, "LIKE") && index <= definition.tables[0].name + 2 {
                 // Elsewhere, LIKE is the operator in a CHECK constraint.
-                definition.template = Some(self.table_name()?);
-            } else if lexed.is_any(at, &["SELECT", "EXCHANGE"])
-                || lexed.is(at, "RENAME") && !self.is("COLUMN")
+                definition.template = Some(self.parse_table_name()?);
+            } else if lexed.token_is_any(index, &["SELECT", "EXCHANGE"])
+                || lexed.token_is(index, "RENAME") && !self.next_is("COLUMN")
             {
-                definition.other = definition.other.or(Some(at));
+                definition.copy_or_rename_token = definition.copy_or_rename_token.or(Some(index));
             }
         }
         Ok(())
     }
 
-    pub(super) fn show(&mut self) -> Result<Inspection, Rejection> {
-        self.at += 1;
-        while self.takes_any(&["FULL", "EXTENDED"]) {}
-        let kinds: [(&[&str], &str, Inspected); 10] = [
-            (&["TABLES"], "", Inspected::Tables),
-            (&["COLUMNS", "FIELDS"], "", Inspected::Columns),
-            (&["INDEX", "INDEXES", "KEYS"], "", Inspected::Indexes),
-            (&["TRIGGERS"], "", Inspected::Triggers),
-            (&["EVENTS"], "", Inspected::Events),
-            (&["DATABASES", "SCHEMAS"], "", Inspected::Databases),
-            (&["TABLE"], "STATUS", Inspected::TableStatus),
-            (&["PROCEDURE"], "STATUS", Inspected::Procedures),
-            (&["FUNCTION"], "STATUS", Inspected::Functions),
-            (&["CREATE"], "", Inspected::Create),
+    pub(super) fn parse_show(&mut self) -> Result<Inspection, Rejection> {
+        self.position += 1;
+        while self.accept_any(&["FULL", "EXTENDED"]) {}
+        let kinds: [(&[&str], &str, InspectionKind); 10] = [
+            (&["TABLES"], "", InspectionKind::Tables),
+            (&["COLUMNS", "FIELDS"], "", InspectionKind::Columns),
+            (&["INDEX", "INDEXES", "KEYS"], "", InspectionKind::Indexes),
+            (&["TRIGGERS"], "", InspectionKind::Triggers),
+            (&["EVENTS"], "", InspectionKind::Events),
+            (&["DATABASES", "SCHEMAS"], "", InspectionKind::Databases),
+            (&["TABLE"], "STATUS", InspectionKind::TableStatus),
+            (&["PROCEDURE"], "STATUS", InspectionKind::Procedures),
+            (&["FUNCTION"], "STATUS", InspectionKind::Functions),
+            (&["CREATE"], "", InspectionKind::Create),
         ];
-        let found = kinds.iter().find(|(first, second, _)| {
-            self.lexed.is_any(self.at, first) && (second.is_empty() || self.is_after(1, second))
+        let matched = kinds.iter().find(|(first, second, _)| {
+            self.lexed.token_is_any(self.position, first)
+                && (second.is_empty() || self.lookahead_is(1, second))
         });
         let mut inspection = Inspection {
-            kind: Inspected::Server,
+            kind: InspectionKind::Server,
             table: None,
             database: None,
             filter: None,
         };
-        if let Some((_, second, kind)) = found {
-            self.at += 1 + usize::from(!second.is_empty());
+        if let Some((_, second, kind)) = matched {
+            self.position += 1 + usize::from(!second.is_empty());
             inspection.kind = *kind;
             let before_table: &[&str] = match kind {
-                Inspected::Columns | Inspected::Indexes => &["FROM", "IN"],
-                Inspected::Create => &["TABLE", "VIEW"],
+                InspectionKind::Columns | InspectionKind::Indexes => &["FROM", "IN"],
+                InspectionKind::Create => &["TABLE", "VIEW"],
                 _ => &[],
             };
-            if self.takes_any(before_table) {
-                inspection.table = Some(self.table_name()?);
+            if self.accept_any(before_table) {
+                inspection.table = Some(self.parse_table_name()?);
             } else if !before_table.is_empty() {
-                return Err(self.unexpected());
+                return Err(self.unexpected_token());
             }
-            self.database(&mut inspection)?;
-            inspection.filter = self.kind().map(|_| self.span_to_end());
+            self.parse_database_clause(&mut inspection)?;
+            inspection.filter = self.next_kind().map(|_| self.span_to_end());
         }
-        self.at = self.lexed.tokens.len();
+        self.position = self.lexed.tokens.len();
         Ok(inspection)
     }
 
     fn span_to_end(&self) -> Span {
         Span {
-            from: self.at,
+            from: self.position,
             to: self.lexed.tokens.len(),
         }
     }
 
     /// Parses `FROM database`, whose logical name may differ from the name on the servers.
-    fn database(&mut self, inspection: &mut Inspection) -> Result<(), Rejection> {
-        let from = self.at;
-        if self.takes("FROM") || self.takes("IN") {
-            self.name()?;
-            inspection.database = Some(self.span(from));
+    fn parse_database_clause(&mut self, inspection: &mut Inspection) -> Result<(), Rejection> {
+        let from = self.position;
+        if self.accept("FROM") || self.accept("IN") {
+            self.parse_name()?;
+            inspection.database = Some(self.span_from(from));
         }
         Ok(())
     }
 
     /// Parses `EXPLAIN SELECT ..` or `DESCRIBE t`.
-    pub(super) fn explain(&mut self) -> Result<Statement, Rejection> {
-        self.at += 1;
-        if self.takes("FORMAT") {
-            self.needs("=")?;
-            self.name()?;
+    pub(super) fn parse_explain(&mut self) -> Result<Statement, Rejection> {
+        self.position += 1;
+        if self.accept("FORMAT") {
+            self.expect("=")?;
+            self.parse_name()?;
         }
-        self.takes_any(&["EXTENDED", "PARTITIONS"]);
+        self.accept_any(&["EXTENDED", "PARTITIONS"]);
         if [
             "SELECT", "INSERT", "REPLACE", "UPDATE", "DELETE", "WITH", "(",
         ]
         .iter()
-        .any(|word| self.is(word))
+        .any(|word| self.next_is(word))
         {
-            return Ok(Statement::Explain(Box::new(self.statement()?)));
+            return Ok(Statement::Explain(Box::new(self.parse_any_statement()?)));
         }
-        let table: TableName = self.table_name()?;
-        self.at = self.lexed.tokens.len();
+        let table: TableName = self.parse_table_name()?;
+        self.position = self.lexed.tokens.len();
         Ok(Statement::Inspect(Inspection {
-            kind: Inspected::Columns,
+            kind: InspectionKind::Columns,
             table: Some(table),
             database: None,
             filter: None,

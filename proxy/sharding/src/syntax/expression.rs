@@ -3,7 +3,7 @@
 
 use super::{Call, Column, Comparison, Expression, ExpressionKind, Parser, is_reserved};
 use crate::Rejection;
-use crate::lexer::Kind;
+use crate::lexer::TokenKind;
 
 use ExpressionKind::{And, Between, Compare, Constant, In, InQuery, Negative, Or, Other, Row};
 
@@ -23,7 +23,7 @@ const ARITHMETIC: [&str; 14] = [
 ];
 
 /// Keywords that may appear between the arguments of a function call.
-const IN_CALLS: [&str; 20] = [
+const ARGUMENT_KEYWORDS: [&str; 20] = [
     "FROM",
     "FOR",
     "AS",
@@ -49,24 +49,26 @@ const IN_CALLS: [&str; 20] = [
 impl Parser<'_> {
     /// Parses an expression, starting with OR and `||`, which have the lowest precedence. `||`
     /// never restricts routing, because PIPES_AS_CONCAT changes its meaning.
-    pub(super) fn expression(&mut self) -> Result<Expression, Rejection> {
-        self.deeper(|it| {
-            let from = it.at;
-            let mut items = vec![it.conjunction()?];
+    pub(super) fn parse_expression(&mut self) -> Result<Expression, Rejection> {
+        self.parse_nested(|parser| {
+            let from = parser.position;
+            let mut items = vec![parser.parse_conjunction()?];
             let mut is_plain = true;
             loop {
                 match () {
-                    () if it.takes("OR") => {}
-                    () if it.takes("||") || it.takes("XOR") || it.takes(":=") => is_plain = false,
+                    () if parser.accept("OR") => {}
+                    () if parser.accept("||") || parser.accept("XOR") || parser.accept(":=") => {
+                        is_plain = false
+                    }
                     () => break,
                 }
-                items.push(it.conjunction()?);
+                items.push(parser.parse_conjunction()?);
             }
-            Ok(it.joined(from, items, if is_plain { Or } else { Other }))
+            Ok(parser.combine_items(from, items, if is_plain { Or } else { Other }))
         })
     }
 
-    fn joined(
+    fn combine_items(
         &self,
         from: usize,
         mut items: Vec<Expression>,
@@ -77,275 +79,281 @@ impl Parser<'_> {
             last => {
                 items.extend(last);
                 Expression {
-                    span: self.span(from),
+                    span: self.span_from(from),
                     kind: kind(items),
                 }
             }
         }
     }
 
-    fn conjunction(&mut self) -> Result<Expression, Rejection> {
-        let from = self.at;
-        let mut items = vec![self.negation()?];
-        while self.takes("AND") || self.takes("&&") {
-            items.push(self.negation()?);
+    fn parse_conjunction(&mut self) -> Result<Expression, Rejection> {
+        let from = self.position;
+        let mut items = vec![self.parse_negation()?];
+        while self.accept("AND") || self.accept("&&") {
+            items.push(self.parse_negation()?);
         }
-        Ok(self.joined(from, items, And))
+        Ok(self.combine_items(from, items, And))
     }
 
-    fn negation(&mut self) -> Result<Expression, Rejection> {
-        let from = self.at;
-        if self.takes("NOT") {
-            let value = self.deeper(Self::negation)?;
-            return Ok(self.other(from, vec![value]));
+    fn parse_negation(&mut self) -> Result<Expression, Rejection> {
+        let from = self.position;
+        if self.accept("NOT") {
+            let value = self.parse_nested(Self::parse_negation)?;
+            return Ok(self.opaque_expression(from, vec![value]));
         }
-        self.comparison()
+        self.parse_comparison()
     }
 
-    fn other(&self, from: usize, items: Vec<Expression>) -> Expression {
+    fn opaque_expression(&self, from: usize, items: Vec<Expression>) -> Expression {
         Expression {
-            span: self.span(from),
+            span: self.span_from(from),
             kind: Other(items),
         }
     }
 
-    fn comparison(&mut self) -> Result<Expression, Rejection> {
-        let from = self.at;
-        let mut value = self.predicate()?;
+    fn parse_comparison(&mut self) -> Result<Expression, Rejection> {
+        let from = self.position;
+        let mut value = self.parse_predicate()?;
         loop {
-            if self.takes("IS") {
-                self.takes("NOT");
-                if !self.takes_any(&["NULL", "TRUE", "FALSE", "UNKNOWN"]) {
-                    return Err(self.unexpected());
+            if self.accept("IS") {
+                self.accept("NOT");
+                if !self.accept_any(&["NULL", "TRUE", "FALSE", "UNKNOWN"]) {
+                    return Err(self.unexpected_token());
                 }
-                value = self.other(from, vec![value]);
+                value = self.opaque_expression(from, vec![value]);
                 continue;
             }
-            let operator = COMPARISONS.iter().find(|(sign, _)| self.is(sign));
+            let operator = COMPARISONS.iter().find(|(sign, _)| self.next_is(sign));
             let Some((_, operator)) = operator else {
                 return Ok(value);
             };
-            self.at += 1;
+            self.position += 1;
             let is_first = !matches!(value.kind, Compare(..));
-            let is_subquery = self.takes_any(&["ALL", "ANY", "SOME"]);
-            let other = self.predicate()?;
+            let is_subquery = self.accept_any(&["ALL", "ANY", "SOME"]);
+            let right = self.parse_predicate()?;
             value = if is_first && !is_subquery {
                 Expression {
-                    span: self.span(from),
-                    kind: Compare(*operator, Box::new([value, other])),
+                    span: self.span_from(from),
+                    kind: Compare(*operator, Box::new([value, right])),
                 }
             } else {
                 // In `a = b = c`, the left operand is a boolean result, so it cannot restrict
                 // routing.
-                self.other(from, vec![value, other])
+                self.opaque_expression(from, vec![value, right])
             };
         }
     }
 
-    fn predicate(&mut self) -> Result<Expression, Rejection> {
-        let from = self.at;
-        let value = self.arithmetic()?;
-        let is_negated = self.takes("NOT");
-        let kind = if self.takes("IN") {
-            self.needs("(")?;
+    fn parse_predicate(&mut self) -> Result<Expression, Rejection> {
+        let from = self.position;
+        let value = self.parse_arithmetic()?;
+        let is_negated = self.accept("NOT");
+        let kind = if self.accept("IN") {
+            self.expect("(")?;
             let kind = if self.is_query() {
-                InQuery(Box::new(value), Box::new(self.query()?))
+                InQuery(Box::new(value), Box::new(self.parse_query()?))
             } else {
-                let mut items = vec![value, self.expression()?];
-                while self.takes(",") {
-                    items.push(self.expression()?);
+                let mut items = vec![value, self.parse_expression()?];
+                while self.accept(",") {
+                    items.push(self.parse_expression()?);
                 }
                 In(items)
             };
-            self.needs(")")?;
+            self.expect(")")?;
             kind
-        } else if self.takes("BETWEEN") {
-            let low = self.arithmetic()?;
-            self.needs("AND")?;
-            let high = self.predicate()?;
+        } else if self.accept("BETWEEN") {
+            let low = self.parse_arithmetic()?;
+            self.expect("AND")?;
+            let high = self.parse_predicate()?;
             Between(Box::new([value, low, high]))
-        } else if self.takes_any(&["LIKE", "REGEXP", "RLIKE"]) {
-            let mut items = vec![value, self.arithmetic()?];
-            if self.takes("ESCAPE") {
-                items.push(self.arithmetic()?);
+        } else if self.accept_any(&["LIKE", "REGEXP", "RLIKE"]) {
+            let mut items = vec![value, self.parse_arithmetic()?];
+            if self.accept("ESCAPE") {
+                items.push(self.parse_arithmetic()?);
             }
             Other(items)
-        } else if self.is("SOUNDS") || self.is("MEMBER") {
-            self.at += 2;
-            Other(vec![value, self.arithmetic()?])
+        } else if self.next_is("SOUNDS") || self.next_is("MEMBER") {
+            self.position += 2;
+            Other(vec![value, self.parse_arithmetic()?])
         } else if is_negated {
-            return Err(self.unexpected());
+            return Err(self.unexpected_token());
         } else {
             return Ok(value);
         };
         let predicate = Expression {
-            span: self.span(from),
+            span: self.span_from(from),
             kind,
         };
         Ok(if is_negated {
-            self.other(from, vec![predicate])
+            self.opaque_expression(from, vec![predicate])
         } else {
             predicate
         })
     }
 
     /// Parses arithmetic as a flat list, because operator precedence does not affect routing.
-    fn arithmetic(&mut self) -> Result<Expression, Rejection> {
-        let from = self.at;
-        let mut items = vec![self.simple()?];
-        while self.takes_any(&ARITHMETIC) {
-            items.push(self.simple()?);
+    fn parse_arithmetic(&mut self) -> Result<Expression, Rejection> {
+        let from = self.position;
+        let mut items = vec![self.parse_simple_expression()?];
+        while self.accept_any(&ARITHMETIC) {
+            items.push(self.parse_simple_expression()?);
         }
-        Ok(self.joined(from, items, Other))
+        Ok(self.combine_items(from, items, Other))
     }
 
-    fn simple(&mut self) -> Result<Expression, Rejection> {
-        let from = self.at;
-        let value = self.primary()?;
-        if self.takes("COLLATE") {
-            self.at += 1;
-            return Ok(self.other(from, vec![value]));
+    fn parse_simple_expression(&mut self) -> Result<Expression, Rejection> {
+        let from = self.position;
+        let value = self.parse_primary()?;
+        if self.accept("COLLATE") {
+            self.position += 1;
+            return Ok(self.opaque_expression(from, vec![value]));
         }
         Ok(value)
     }
 
-    fn primary(&mut self) -> Result<Expression, Rejection> {
-        let from = self.at;
-        let kind = match self.kind() {
-            Some(Kind::Integer | Kind::Decimal | Kind::Float | Kind::Bits | Kind::Parameter) => {
-                self.at += 1;
+    fn parse_primary(&mut self) -> Result<Expression, Rejection> {
+        let from = self.position;
+        let kind = match self.next_kind() {
+            Some(
+                TokenKind::Integer
+                | TokenKind::Decimal
+                | TokenKind::Float
+                | TokenKind::Bits
+                | TokenKind::Parameter,
+            ) => {
+                self.position += 1;
                 Constant(from)
             }
-            Some(Kind::Text) => {
-                self.at += 1;
-                if self.kind() == Some(Kind::Text) {
+            Some(TokenKind::Text) => {
+                self.position += 1;
+                if self.next_kind() == Some(TokenKind::Text) {
                     // Adjacent string literals are concatenated: 'a' 'b' is 'ab'.
-                    while self.kind() == Some(Kind::Text) {
-                        self.at += 1;
+                    while self.next_kind() == Some(TokenKind::Text) {
+                        self.position += 1;
                     }
                     Other(Vec::new())
                 } else {
                     Constant(from)
                 }
             }
-            Some(Kind::UserVariable | Kind::SystemVariable) => {
-                self.at += 1;
+            Some(TokenKind::UserVariable | TokenKind::SystemVariable) => {
+                self.position += 1;
                 Other(Vec::new())
             }
-            Some(Kind::Name) => return self.column_or_call(),
-            Some(Kind::Word) => return self.word(),
-            Some(Kind::Sign) => return self.sign(),
-            None => return Err(self.unexpected()),
+            Some(TokenKind::Name) => return self.parse_column_or_call(),
+            Some(TokenKind::Word) => return self.parse_after_word(),
+            Some(TokenKind::Sign) => return self.parse_after_sign(),
+            None => return Err(self.unexpected_token()),
         };
         Ok(Expression {
-            span: self.span(from),
+            span: self.span_from(from),
             kind,
         })
     }
 
-    fn sign(&mut self) -> Result<Expression, Rejection> {
-        let from = self.at;
-        if self.takes("(") {
+    fn parse_after_sign(&mut self) -> Result<Expression, Rejection> {
+        let from = self.position;
+        if self.accept("(") {
             let mut inner = if self.is_query() {
-                let query = self.deeper(Self::query)?;
+                let query = self.parse_nested(Self::parse_query)?;
                 Expression {
                     span: query.span,
                     kind: ExpressionKind::Query(Box::new(query)),
                 }
             } else {
-                let mut items = vec![self.expression()?];
-                while self.takes(",") {
-                    items.push(self.expression()?);
+                let mut items = vec![self.parse_expression()?];
+                while self.accept(",") {
+                    items.push(self.parse_expression()?);
                 }
-                self.joined(from, items, Row)
+                self.combine_items(from, items, Row)
             };
-            self.needs(")")?;
-            inner.span = self.span(from);
+            self.expect(")")?;
+            inner.span = self.span_from(from);
             return Ok(inner);
         }
         // An ODBC escape such as `{d '2026-01-01'}`.
-        if self.takes("{") {
-            self.at += 1;
-            let value = self.expression()?;
-            self.needs("}")?;
-            return Ok(self.other(from, vec![value]));
+        if self.accept("{") {
+            self.position += 1;
+            let value = self.parse_expression()?;
+            self.expect("}")?;
+            return Ok(self.opaque_expression(from, vec![value]));
         }
-        let is_minus = self.takes("-");
-        if !is_minus && !self.takes_any(&["+", "~", "!"]) {
-            return Err(self.unexpected());
+        let is_minus = self.accept("-");
+        if !is_minus && !self.accept_any(&["+", "~", "!"]) {
+            return Err(self.unexpected_token());
         }
-        let value = self.deeper(Self::simple)?;
+        let value = self.parse_nested(Self::parse_simple_expression)?;
         let kind = match value.kind {
-            Constant(at) if is_minus => Negative(at),
+            Constant(index) if is_minus => Negative(index),
             _ => Other(vec![value]),
         };
         Ok(Expression {
-            span: self.span(from),
+            span: self.span_from(from),
             kind,
         })
     }
 
-    fn word(&mut self) -> Result<Expression, Rejection> {
-        let from = self.at;
+    fn parse_after_word(&mut self) -> Result<Expression, Rejection> {
+        let from = self.position;
         let word = self.lexed.text(from).to_ascii_uppercase();
-        let is_call = self.is_after(1, "(");
+        let is_call = self.lookahead_is(1, "(");
         let next = self.lexed.kind(from + 1);
         let kind = match &*word {
             b"NULL" | b"TRUE" | b"FALSE" => {
-                self.at += 1;
+                self.position += 1;
                 Constant(from)
             }
             b"DEFAULT" if !is_call => {
-                self.at += 1;
+                self.position += 1;
                 Other(Vec::new())
             }
             b"EXISTS" => {
-                self.at += 1;
-                self.needs("(")?;
-                let query = self.deeper(Self::query)?;
-                self.needs(")")?;
+                self.position += 1;
+                self.expect("(")?;
+                let query = self.parse_nested(Self::parse_query)?;
+                self.expect(")")?;
                 ExpressionKind::Exists(Box::new(query))
             }
             b"CASE" => {
-                self.at += 1;
+                self.position += 1;
                 let mut items = Vec::new();
-                while !self.takes("END") {
-                    if !self.takes_any(&["WHEN", "THEN", "ELSE"]) && !items.is_empty() {
-                        return Err(self.unexpected());
+                while !self.accept("END") {
+                    if !self.accept_any(&["WHEN", "THEN", "ELSE"]) && !items.is_empty() {
+                        return Err(self.unexpected_token());
                     }
-                    items.push(self.expression()?);
+                    items.push(self.parse_expression()?);
                 }
                 Other(items)
             }
             // `BINARY x` can be routed like `x`, because it matches a subset of the same rows.
             b"BINARY" => {
-                self.at += 1;
-                let mut value = self.deeper(Self::simple)?;
-                value.span = self.span(from);
+                self.position += 1;
+                let mut value = self.parse_nested(Self::parse_simple_expression)?;
+                value.span = self.span_from(from);
                 return Ok(value);
             }
             b"INTERVAL" if !is_call || self.is_interval() => {
-                self.at += 1;
-                let value = self.deeper(Self::expression)?;
-                self.name()?;
+                self.position += 1;
+                let value = self.parse_nested(Self::parse_expression)?;
+                self.parse_name()?;
                 Other(vec![value])
             }
-            b"DATE" | b"TIME" | b"TIMESTAMP" if next == Some(Kind::Text) => {
-                self.at += 2;
+            b"DATE" | b"TIME" | b"TIMESTAMP" if next == Some(TokenKind::Text) => {
+                self.position += 2;
                 Other(Vec::new())
             }
             // A string with a character set introducer, such as `_utf8mb4'..'` or `N'..'`.
-            word if matches!(next, Some(Kind::Text | Kind::Bits))
+            word if matches!(next, Some(TokenKind::Text | TokenKind::Bits))
                 && (word[0] == b'_' || word == b"N") =>
             {
-                self.at += 2;
+                self.position += 2;
                 Constant(from + 1)
             }
             b"CURRENT_TIMESTAMP" | b"CURRENT_DATE" | b"CURRENT_TIME" | b"CURRENT_USER"
             | b"LOCALTIME" | b"LOCALTIMESTAMP" | b"UTC_DATE" | b"UTC_TIME" | b"UTC_TIMESTAMP"
                 if !is_call =>
             {
-                self.at += 1;
+                self.position += 1;
                 ExpressionKind::Call(Call {
                     name: from,
                     distinct: false,
@@ -356,13 +364,13 @@ impl Parser<'_> {
                     partition: 0..0,
                 })
             }
-            word if is_reserved(word) && !(is_call && is_function(word)) => {
-                return Err(self.unexpected());
+            word if is_reserved(word) && !(is_call && is_function_keyword(word)) => {
+                return Err(self.unexpected_token());
             }
-            _ => return self.column_or_call(),
+            _ => return self.parse_column_or_call(),
         };
         Ok(Expression {
-            span: self.span(from),
+            span: self.span_from(from),
             kind,
         })
     }
@@ -371,11 +379,11 @@ impl Parser<'_> {
     /// `INTERVAL(1, 2, 3)`.
     fn is_interval(&self) -> bool {
         let mut depth = 0u32;
-        for at in self.at + 1.. {
-            match self.lexed.text(at) {
+        for index in self.position + 1.. {
+            match self.lexed.text(index) {
                 b"(" => depth += 1,
                 b"," if depth == 1 => return false,
-                b")" if depth == 1 => return self.lexed.kind(at + 1) == Some(Kind::Word),
+                b")" if depth == 1 => return self.lexed.kind(index + 1) == Some(TokenKind::Word),
                 b")" => depth -= 1,
                 b"" => return false,
                 _ => {}
@@ -384,20 +392,20 @@ impl Parser<'_> {
         false
     }
 
-    fn column_or_call(&mut self) -> Result<Expression, Rejection> {
-        let from = self.at;
-        let first = self.name()?;
-        if self.is("(") {
-            return self.call(from);
+    fn parse_column_or_call(&mut self) -> Result<Expression, Rejection> {
+        let from = self.position;
+        let first = self.parse_name()?;
+        if self.next_is("(") {
+            return self.parse_call(from);
         }
         let mut names = vec![first];
-        while names.len() < 3 && self.is(".") && !self.is_after(1, "*") {
-            self.at += 1;
-            names.push(self.name()?);
+        while names.len() < 3 && self.next_is(".") && !self.lookahead_is(1, "*") {
+            self.position += 1;
+            names.push(self.parse_name()?);
         }
-        if self.is("(") {
+        if self.next_is("(") {
             // A qualified call: `database.function(..)`.
-            return self.call(from);
+            return self.parse_call(from);
         }
         let column = match names[..] {
             [database, table, name] => Column {
@@ -417,30 +425,34 @@ impl Parser<'_> {
             },
         };
         Ok(Expression {
-            span: self.span(from),
+            span: self.span_from(from),
             kind: ExpressionKind::Column(column),
         })
     }
 
     /// Parses a window specification after its opening parenthesis. The frame is skipped.
     /// Appends its expressions to `values`, and returns the indexes of those in PARTITION BY.
-    pub(super) fn window(
+    pub(super) fn parse_window(
         &mut self,
         values: &mut Vec<Expression>,
     ) -> Result<std::ops::Range<usize>, Rejection> {
         let is_clause = self
             .lexed
-            .is_any(self.at, &["PARTITION", "ORDER", "ROWS", "RANGE", ")"]);
+            .token_is_any(self.position, &["PARTITION", "ORDER", "ROWS", "RANGE", ")"]);
         if !is_clause {
-            self.name()?;
+            self.parse_name()?;
         }
 
         let mut partition = 0..0;
         for clause in ["PARTITION", "ORDER"] {
             let first = values.len();
-            if self.takes(clause) {
-                self.needs("BY")?;
-                values.extend(self.order()?.into_iter().map(|order| order.value));
+            if self.accept(clause) {
+                self.expect("BY")?;
+                values.extend(
+                    self.parse_order_list()?
+                        .into_iter()
+                        .map(|order| order.value),
+                );
             }
             if clause == "PARTITION" {
                 partition = first..values.len();
@@ -450,26 +462,26 @@ impl Parser<'_> {
         Ok(partition)
     }
 
-    fn call(&mut self, from: usize) -> Result<Expression, Rejection> {
-        let name = self.at - 1;
-        let is_cast = self.lexed.is(name, "CAST") || self.lexed.is(name, "CONVERT");
-        self.needs("(")?;
+    fn parse_call(&mut self, from: usize) -> Result<Expression, Rejection> {
+        let name = self.position - 1;
+        let is_cast = self.lexed.token_is(name, "CAST") || self.lexed.token_is(name, "CONVERT");
+        self.expect("(")?;
         let mut call = Call {
             name,
-            distinct: self.takes("DISTINCT"),
+            distinct: self.accept("DISTINCT"),
             star: false,
             arguments: Vec::new(),
             is_plain: true,
             window: false,
             partition: 0..0,
         };
-        self.takes("ALL");
-        if self.is("*") && self.is_after(1, ")") {
+        self.accept("ALL");
+        if self.next_is("*") && self.lookahead_is(1, ")") {
             call.star = true;
-            self.at += 1;
+            self.position += 1;
         }
-        while !self.takes(")") {
-            if self.takes(",") {
+        while !self.accept(")") {
+            if self.accept(",") {
                 // CONVERT(x, CHAR(10)) and CAST(x AS CHAR(10)) end with a type.
                 if is_cast {
                     self.skip_parentheses()?;
@@ -477,49 +489,49 @@ impl Parser<'_> {
                 }
                 continue;
             }
-            if self.takes_any(&IN_CALLS) {
+            if self.accept_any(&ARGUMENT_KEYWORDS) {
                 call.is_plain = false;
                 if is_cast
-                    || self.lexed.is(self.at - 1, "AS")
-                    || self.lexed.is(self.at - 1, "RETURNING")
+                    || self.lexed.token_is(self.position - 1, "AS")
+                    || self.lexed.token_is(self.position - 1, "RETURNING")
                 {
                     self.skip_parentheses()?;
                     break;
                 }
                 continue;
             }
-            if self.is("SELECT") || self.is("WITH") {
-                let query = self.deeper(Self::query)?;
+            if self.next_is("SELECT") || self.next_is("WITH") {
+                let query = self.parse_nested(Self::parse_query)?;
                 call.arguments.push(Expression {
                     span: query.span,
                     kind: ExpressionKind::Query(Box::new(query)),
                 });
                 continue;
             }
-            call.arguments.push(self.expression()?);
+            call.arguments.push(self.parse_expression()?);
         }
-        if self.takes("AGAINST") {
-            self.needs("(")?;
-            call.arguments.push(self.arithmetic()?);
+        if self.accept("AGAINST") {
+            self.expect("(")?;
+            call.arguments.push(self.parse_arithmetic()?);
             self.skip_parentheses()?;
         }
-        if self.takes("OVER") {
+        if self.accept("OVER") {
             call.window = true;
-            if self.takes("(") {
-                call.partition = self.window(&mut call.arguments)?;
+            if self.accept("(") {
+                call.partition = self.parse_window(&mut call.arguments)?;
             } else {
-                self.name()?;
+                self.parse_name()?;
             }
         }
         Ok(Expression {
-            span: self.span(from),
+            span: self.span_from(from),
             kind: ExpressionKind::Call(call),
         })
     }
 }
 
 /// Returns whether a reserved word is a function name when a parenthesis follows.
-fn is_function(word: &[u8]) -> bool {
+fn is_function_keyword(word: &[u8]) -> bool {
     [
         "IF", "LEFT", "RIGHT", "MOD", "INSERT", "VALUES", "MATCH", "INTERVAL", "REPLACE", "ANY",
     ]

@@ -11,11 +11,11 @@ mod tree;
 mod write;
 
 use crate::Rejection;
-use crate::lexer::{Kind, Lexed};
+use crate::lexer::{Lexed, TokenKind};
 
 pub(crate) use aggregate::{has_aggregate, has_distinct_aggregate, has_window};
 pub(crate) use clauses::{Clause, ForeignKey, renamed_tables};
-pub(crate) use session::command;
+pub(crate) use session::parse_session_command;
 pub(crate) use tree::*;
 
 /// Maximum nesting depth of parentheses and subqueries. Each level uses several kilobytes of stack.
@@ -23,95 +23,96 @@ const DEPTH_MAX: u32 = 60;
 
 pub(crate) struct Parser<'a> {
     pub lexed: &'a Lexed<'a>,
-    pub at: At,
+    pub position: TokenIndex,
     depth: u32,
 }
 
 /// Parses a statement that is not a session [`command`].
-pub(crate) fn parse(lexed: &Lexed<'_>) -> Result<Statement, Rejection> {
+pub(crate) fn parse_statement(lexed: &Lexed<'_>) -> Result<Statement, Rejection> {
     let mut parser = Parser {
         lexed,
-        at: 0,
+        position: 0,
         depth: 0,
     };
-    let statement = parser.statement()?;
-    if parser.at == lexed.tokens.len() {
+    let statement = parser.parse_any_statement()?;
+    if parser.position == lexed.tokens.len() {
         Ok(statement)
     } else {
-        Err(parser.unexpected())
+        Err(parser.unexpected_token())
     }
 }
 
 impl<'a> Parser<'a> {
-    fn statement(&mut self) -> Result<Statement, Rejection> {
-        let word = self.lexed.text(self.at).to_ascii_uppercase();
+    fn parse_any_statement(&mut self) -> Result<Statement, Rejection> {
+        let word = self.lexed.text(self.position).to_ascii_uppercase();
         match &*word {
-            b"SELECT" | b"WITH" | b"(" => Ok(Statement::Query(self.query()?)),
-            b"INSERT" | b"REPLACE" => Ok(Statement::Insert(self.insert()?)),
-            b"UPDATE" => Ok(Statement::Update(self.update()?)),
-            b"DELETE" => Ok(Statement::Delete(self.delete()?)),
-            b"SHOW" => Ok(Statement::Inspect(self.show()?)),
-            b"EXPLAIN" | b"DESCRIBE" | b"DESC" => self.explain(),
-            _ => Ok(Statement::Define(self.definition()?)),
+            b"SELECT" | b"WITH" | b"(" => Ok(Statement::Query(self.parse_query()?)),
+            b"INSERT" | b"REPLACE" => Ok(Statement::Insert(self.parse_insert()?)),
+            b"UPDATE" => Ok(Statement::Update(self.parse_update()?)),
+            b"DELETE" => Ok(Statement::Delete(self.parse_delete()?)),
+            b"SHOW" => Ok(Statement::Inspect(self.parse_show()?)),
+            b"EXPLAIN" | b"DESCRIBE" | b"DESC" => self.parse_explain(),
+            _ => Ok(Statement::Define(self.parse_definition()?)),
         }
     }
 
-    pub(crate) fn unexpected(&self) -> Rejection {
-        self.lexed.syntax(self.at)
+    pub(crate) fn unexpected_token(&self) -> Rejection {
+        self.lexed.syntax_error(self.position)
     }
 
-    fn is(&self, word: &str) -> bool {
-        self.lexed.is(self.at, word)
+    fn next_is(&self, word: &str) -> bool {
+        self.lexed.token_is(self.position, word)
     }
 
-    fn is_after(&self, ahead: usize, word: &str) -> bool {
-        self.lexed.is(self.at + ahead, word)
+    fn lookahead_is(&self, ahead: usize, word: &str) -> bool {
+        self.lexed.token_is(self.position + ahead, word)
     }
 
-    fn takes(&mut self, word: &str) -> bool {
-        let is_next = self.is(word);
-        self.at += usize::from(is_next);
+    fn accept(&mut self, word: &str) -> bool {
+        let is_next = self.next_is(word);
+        self.position += usize::from(is_next);
         is_next
     }
 
     /// Consumes the next token if it is one of `words`, and returns whether it did.
-    fn takes_any(&mut self, words: &[&str]) -> bool {
-        words.iter().any(|word| self.takes(word))
+    fn accept_any(&mut self, words: &[&str]) -> bool {
+        words.iter().any(|word| self.accept(word))
     }
 
-    fn needs(&mut self, word: &str) -> Result<(), Rejection> {
-        if self.takes(word) {
+    fn expect(&mut self, word: &str) -> Result<(), Rejection> {
+        if self.accept(word) {
             Ok(())
         } else {
-            Err(self.unexpected())
+            Err(self.unexpected_token())
         }
     }
 
-    fn kind(&self) -> Option<Kind> {
-        self.lexed.kind(self.at)
+    fn next_kind(&self) -> Option<TokenKind> {
+        self.lexed.kind(self.position)
     }
 
     /// Parses a quoted or unquoted identifier.
-    fn name(&mut self) -> Result<At, Rejection> {
-        match self.kind() {
-            Some(Kind::Word | Kind::Name) => {
-                self.at += 1;
-                Ok(self.at - 1)
+    fn parse_name(&mut self) -> Result<TokenIndex, Rejection> {
+        match self.next_kind() {
+            Some(TokenKind::Word | TokenKind::Name) => {
+                self.position += 1;
+                Ok(self.position - 1)
             }
-            _ => Err(self.unexpected()),
+            _ => Err(self.unexpected_token()),
         }
     }
 
     /// Parses `name` or `database.name`.
-    fn table_name(&mut self) -> Result<TableName, Rejection> {
-        if self.kind() == Some(Kind::Word) && is_reserved(self.lexed.text(self.at)) {
-            return Err(self.unexpected());
+    fn parse_table_name(&mut self) -> Result<TableName, Rejection> {
+        if self.next_kind() == Some(TokenKind::Word) && is_reserved(self.lexed.text(self.position))
+        {
+            return Err(self.unexpected_token());
         }
-        let name = self.name()?;
-        if self.takes(".") {
+        let name = self.parse_name()?;
+        if self.accept(".") {
             Ok(TableName {
                 database: Some(name),
-                name: self.name()?,
+                name: self.parse_name()?,
             })
         } else {
             Ok(TableName {
@@ -123,33 +124,33 @@ impl<'a> Parser<'a> {
 
     /// Parses an optional alias: `AS name`, or a name that is not reserved. A string literal is
     /// accepted if `may_be_text` is set.
-    fn alias(&mut self, may_be_text: bool) -> Result<Option<At>, Rejection> {
-        let has_as = self.takes("AS");
-        let is_alias = match self.kind() {
-            Some(Kind::Name) => true,
-            Some(Kind::Text) => may_be_text,
-            Some(Kind::Word) => has_as || !is_reserved(self.lexed.text(self.at)),
+    fn parse_alias(&mut self, may_be_text: bool) -> Result<Option<TokenIndex>, Rejection> {
+        let has_as = self.accept("AS");
+        let is_alias = match self.next_kind() {
+            Some(TokenKind::Name) => true,
+            Some(TokenKind::Text) => may_be_text,
+            Some(TokenKind::Word) => has_as || !is_reserved(self.lexed.text(self.position)),
             _ => false,
         };
         match (is_alias, has_as) {
             (true, _) => {
-                self.at += 1;
-                Ok(Some(self.at - 1))
+                self.position += 1;
+                Ok(Some(self.position - 1))
             }
-            (false, true) => Err(self.unexpected()),
+            (false, true) => Err(self.unexpected_token()),
             (false, false) => Ok(None),
         }
     }
 
     /// Parses a list of names such as `(a, b)`.
-    fn names(&mut self) -> Result<Vec<At>, Rejection> {
-        self.needs("(")?;
+    fn parse_name_list(&mut self) -> Result<Vec<TokenIndex>, Rejection> {
+        self.expect("(")?;
         let mut names = Vec::new();
-        while !self.takes(")") {
+        while !self.accept(")") {
             if !names.is_empty() {
-                self.needs(",")?;
+                self.expect(",")?;
             }
-            names.push(self.name()?);
+            names.push(self.parse_name()?);
         }
         Ok(names)
     }
@@ -158,20 +159,20 @@ impl<'a> Parser<'a> {
     fn skip_parentheses(&mut self) -> Result<(), Rejection> {
         let mut depth = 1u32;
         while depth > 0 {
-            match self.lexed.text(self.at) {
+            match self.lexed.text(self.position) {
                 b"(" => depth += 1,
                 b")" => depth -= 1,
-                b"" => return Err(self.unexpected()),
+                b"" => return Err(self.unexpected_token()),
                 _ => {}
             }
-            self.at += 1;
+            self.position += 1;
         }
         Ok(())
     }
 
-    fn deeper<T>(
+    fn parse_nested<T>(
         &mut self,
-        read: impl FnOnce(&mut Self) -> Result<T, Rejection>,
+        parse_inner: impl FnOnce(&mut Self) -> Result<T, Rejection>,
     ) -> Result<T, Rejection> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
@@ -180,13 +181,16 @@ impl<'a> Parser<'a> {
                 "Reduce the nesting",
             ));
         }
-        let result = read(self);
+        let result = parse_inner(self);
         self.depth -= 1;
         result
     }
 
-    fn span(&self, from: At) -> Span {
-        Span { from, to: self.at }
+    fn span_from(&self, from: TokenIndex) -> Span {
+        Span {
+            from,
+            to: self.position,
+        }
     }
 }
 

@@ -1,13 +1,13 @@
 //! Parsing of SELECT, UNION, WITH and FROM clauses.
 
 use super::{
-    Body, Common, Item, ItemValue, Join, JoinKind, Limit, Order, Parser, Query, Select, Set,
-    Source, Span, TableName,
+    CommonTableExpression, ItemValue, Join, JoinKind, LimitClause, OrderItem, Parser, Query,
+    QueryBody, Select, SelectItem, SetOperator, Span, TableName, TableSource,
 };
 use crate::Rejection;
-use crate::lexer::Kind;
+use crate::lexer::TokenKind;
 
-const OPTIONS: [&str; 8] = [
+const SELECT_OPTIONS: [&str; 8] = [
     "ALL",
     "HIGH_PRIORITY",
     "STRAIGHT_JOIN",
@@ -22,104 +22,105 @@ const OPTIONS: [&str; 8] = [
 const TABLES_MAX: usize = 61;
 
 impl Parser<'_> {
-    pub(super) fn query(&mut self) -> Result<Query, Rejection> {
-        self.deeper(Self::whole_query)
+    pub(super) fn parse_query(&mut self) -> Result<Query, Rejection> {
+        self.parse_nested(Self::parse_query_clauses)
     }
 
     /// Returns whether a query starts at the current token, which follows an opening parenthesis.
     /// In `((SELECT ..) d JOIN t)` or `((SELECT ..) + 1)`, the inner query is only an operand.
     pub(super) fn is_query(&self) -> bool {
-        let first = (self.at..).find(|&at| !self.lexed.is(at, "("));
-        let first = first.unwrap_or(self.at);
-        if !self.lexed.is_any(first, &["SELECT", "WITH"]) {
+        let first = (self.position..).find(|&index| !self.lexed.token_is(index, "("));
+        let first = first.unwrap_or(self.position);
+        if !self.lexed.token_is_any(first, &["SELECT", "WITH"]) {
             return false;
         }
         let mut depth = 0_usize;
-        let end = (self.at..self.lexed.tokens.len()).find(|&at| {
-            depth += usize::from(self.lexed.is(at, "("));
-            depth = depth.saturating_sub(usize::from(self.lexed.is(at, ")")));
+        let end = (self.position..self.lexed.tokens.len()).find(|&index| {
+            depth += usize::from(self.lexed.token_is(index, "("));
+            depth = depth.saturating_sub(usize::from(self.lexed.token_is(index, ")")));
             depth == 0
         });
         let continuations = [")", "UNION", "INTERSECT", "EXCEPT", "ORDER", "LIMIT"];
-        first == self.at || end.is_some_and(|end| self.lexed.is_any(end + 1, &continuations))
+        first == self.position
+            || end.is_some_and(|end| self.lexed.token_is_any(end + 1, &continuations))
     }
 
-    fn whole_query(&mut self) -> Result<Query, Rejection> {
-        let from = self.at;
+    fn parse_query_clauses(&mut self) -> Result<Query, Rejection> {
+        let from = self.position;
         let mut with = Vec::new();
-        if self.takes("WITH") {
-            let recursive = self.takes("RECURSIVE");
+        if self.accept("WITH") {
+            let recursive = self.accept("RECURSIVE");
             loop {
-                with.push(self.common(recursive)?);
-                if !self.takes(",") {
+                with.push(self.parse_common_table(recursive)?);
+                if !self.accept(",") {
                     break;
                 }
             }
         }
-        let mut first = self.body()?;
+        let mut first = self.parse_query_body()?;
         let mut others = Vec::new();
         loop {
-            let set = if self.takes("UNION") {
-                if self.takes("ALL") {
-                    Set::UnionAll
+            let set = if self.accept("UNION") {
+                if self.accept("ALL") {
+                    SetOperator::UnionAll
                 } else {
-                    Set::Union
+                    SetOperator::Union
                 }
-            } else if self.takes_any(&["INTERSECT", "EXCEPT", "MINUS"]) {
-                self.takes("ALL");
-                Set::Other
+            } else if self.accept_any(&["INTERSECT", "EXCEPT", "MINUS"]) {
+                self.accept("ALL");
+                SetOperator::Other
             } else {
                 break;
             };
-            self.takes("DISTINCT");
-            let from = self.at;
-            let body = self.body()?;
-            others.push((set, alone(from, body)));
+            self.accept("DISTINCT");
+            let from = self.position;
+            let body = self.parse_query_body()?;
+            others.push((set, wrap_in_query(from, body)));
         }
         if !others.is_empty() {
-            first = alone(from, first);
+            first = wrap_in_query(from, first);
         }
-        let order = if self.takes("ORDER") {
-            self.needs("BY")?;
-            self.order()?
+        let order = if self.accept("ORDER") {
+            self.expect("BY")?;
+            self.parse_order_list()?
         } else {
             Vec::new()
         };
-        let limit_at = self.at;
-        let limit = self.limit()?;
-        let mut into = self.into()?;
+        let limit_at = self.position;
+        let limit = self.parse_limit()?;
+        let mut into = self.parse_into()?;
         let mut locked = Vec::new();
-        let locks = self.locks(&mut locked)?;
-        into = into.or(self.into()?);
-        if let Body::Select(select) = &first {
+        let locks = self.parse_locking_clauses(&mut locked)?;
+        into = into.or(self.parse_into()?);
+        if let QueryBody::Select(select) = &first {
             into = into.or(select.into);
         }
         Ok(Query {
-            span: self.span(from),
+            span: self.span_from(from),
             with,
             first,
-            others,
+            further_operands: others,
             order,
             limit,
             locks,
-            limit_at,
+            limit_position: limit_at,
             locked,
             into,
         })
     }
 
-    fn common(&mut self, recursive: bool) -> Result<Common, Rejection> {
-        let name = self.name()?;
-        let columns = if self.is("(") {
-            self.names()?
+    fn parse_common_table(&mut self, recursive: bool) -> Result<CommonTableExpression, Rejection> {
+        let name = self.parse_name()?;
+        let columns = if self.next_is("(") {
+            self.parse_name_list()?
         } else {
             Vec::new()
         };
-        self.needs("AS")?;
-        self.needs("(")?;
-        let query = self.query()?;
-        self.needs(")")?;
-        Ok(Common {
+        self.expect("AS")?;
+        self.expect("(")?;
+        let query = self.parse_query()?;
+        self.expect(")")?;
+        Ok(CommonTableExpression {
             recursive,
             name,
             columns,
@@ -127,84 +128,84 @@ impl Parser<'_> {
         })
     }
 
-    fn body(&mut self) -> Result<Body, Rejection> {
-        if self.takes("(") {
-            let query = self.query()?;
-            self.needs(")")?;
-            return Ok(Body::Query(Box::new(query)));
+    fn parse_query_body(&mut self) -> Result<QueryBody, Rejection> {
+        if self.accept("(") {
+            let query = self.parse_query()?;
+            self.expect(")")?;
+            return Ok(QueryBody::Query(Box::new(query)));
         }
-        self.needs("SELECT")?;
-        Ok(Body::Select(Box::new(self.select()?)))
+        self.expect("SELECT")?;
+        Ok(QueryBody::Select(Box::new(self.parse_select()?)))
     }
 
-    fn select(&mut self) -> Result<Select, Rejection> {
+    fn parse_select(&mut self) -> Result<Select, Rejection> {
         let mut select = Select::default();
         loop {
-            if self.is("DISTINCT") || self.is("DISTINCTROW") {
-                select.distinct = Some(self.at);
-                self.at += 1;
-            } else if self.takes("SQL_CALC_FOUND_ROWS") {
-                select.counts = true;
-            } else if !self.takes_any(&OPTIONS) {
+            if self.next_is("DISTINCT") || self.next_is("DISTINCTROW") {
+                select.distinct = Some(self.position);
+                self.position += 1;
+            } else if self.accept("SQL_CALC_FOUND_ROWS") {
+                select.calc_found_rows = true;
+            } else if !self.accept_any(&SELECT_OPTIONS) {
                 break;
             }
         }
         loop {
-            select.items.push(self.item()?);
-            if !self.takes(",") {
+            select.items.push(self.parse_select_item()?);
+            if !self.accept(",") {
                 break;
             }
         }
-        select.into = self.into()?;
-        if self.takes("FROM") {
-            select.from = Some(self.sources()?);
+        select.into = self.parse_into()?;
+        if self.accept("FROM") {
+            select.from = Some(self.parse_from_list()?);
         }
-        select.condition_at = self.at;
-        if self.takes("WHERE") {
-            select.condition = Some(self.expression()?);
+        select.condition_position = self.position;
+        if self.accept("WHERE") {
+            select.condition = Some(self.parse_expression()?);
         }
-        let group = self.at;
-        if self.takes("GROUP") {
-            self.needs("BY")?;
-            select.group = self.order()?;
-            select.group_span = self.span(group);
-            if self.takes("WITH") {
-                self.needs("ROLLUP")?;
+        let group_start = self.position;
+        if self.accept("GROUP") {
+            self.expect("BY")?;
+            select.group = self.parse_order_list()?;
+            select.group_span = self.span_from(group_start);
+            if self.accept("WITH") {
+                self.expect("ROLLUP")?;
                 select.rollup = true;
             }
         }
-        let having = self.at;
-        if self.takes("HAVING") {
-            select.having = Some(self.expression()?);
-            select.having_span = self.span(having);
+        let having_start = self.position;
+        if self.accept("HAVING") {
+            select.having = Some(self.parse_expression()?);
+            select.having_span = self.span_from(having_start);
         }
-        while self.takes("WINDOW") || select.windows && self.takes(",") {
+        while self.accept("WINDOW") || select.windows && self.accept(",") {
             select.windows = true;
-            self.name()?;
-            self.needs("AS")?;
-            self.needs("(")?;
-            self.window(&mut select.window_values)?;
+            self.parse_name()?;
+            self.expect("AS")?;
+            self.expect("(")?;
+            self.parse_window(&mut select.window_values)?;
         }
-        select.end = self.at;
+        select.end = self.position;
         Ok(select)
     }
 
-    fn item(&mut self) -> Result<Item, Rejection> {
-        let from = self.at;
-        let item = |it: &Self, value| Item {
-            span: it.span(from),
+    fn parse_select_item(&mut self) -> Result<SelectItem, Rejection> {
+        let from = self.position;
+        let item = |parser: &Self, value| SelectItem {
+            span: parser.span_from(from),
             alias: None,
             value,
         };
-        if self.takes("*") {
+        if self.accept("*") {
             return Ok(item(self, ItemValue::All(None)));
         }
         for ahead in [2, 4] {
-            let is_name = matches!(self.kind(), Some(Kind::Word | Kind::Name));
+            let is_name = matches!(self.next_kind(), Some(TokenKind::Word | TokenKind::Name));
             let is_all = is_name
-                && self.is_after(1, ".")
-                && self.is_after(ahead, "*")
-                && (ahead == 2 || self.is_after(3, "."));
+                && self.lookahead_is(1, ".")
+                && self.lookahead_is(ahead, "*")
+                && (ahead == 2 || self.lookahead_is(3, "."));
             if is_all {
                 let name = match ahead {
                     2 => TableName {
@@ -216,27 +217,27 @@ impl Parser<'_> {
                         name: from + 2,
                     },
                 };
-                self.at += ahead + 1;
+                self.position += ahead + 1;
                 return Ok(item(self, ItemValue::All(Some(name))));
             }
         }
-        let value = self.expression()?;
+        let value = self.parse_expression()?;
         let mut item = item(self, ItemValue::Expression(value));
-        item.alias = self.alias(true)?;
-        item.span = self.span(from);
+        item.alias = self.parse_alias(true)?;
+        item.span = self.span_from(from);
         Ok(item)
     }
 
-    pub(super) fn sources(&mut self) -> Result<Source, Rejection> {
-        let mut source = self.joined_sources()?;
+    pub(super) fn parse_from_list(&mut self) -> Result<TableSource, Rejection> {
+        let mut source = self.parse_joins()?;
         let mut count = 0;
-        while self.takes(",") {
+        while self.accept(",") {
             count += 1;
             if count > TABLES_MAX {
-                return Err(self.unexpected());
+                return Err(self.unexpected_token());
             }
-            let right = self.joined_sources()?;
-            source = Source::Join(Box::new(Join {
+            let right = self.parse_joins()?;
+            source = TableSource::Join(Box::new(Join {
                 left: source,
                 right,
                 kind: JoinKind::Inner,
@@ -248,30 +249,30 @@ impl Parser<'_> {
         Ok(source)
     }
 
-    fn joined_sources(&mut self) -> Result<Source, Rejection> {
-        let mut source = self.source()?;
+    fn parse_joins(&mut self) -> Result<TableSource, Rejection> {
+        let mut source = self.parse_table_factor()?;
         for _ in 0..TABLES_MAX {
-            let natural = self.takes("NATURAL");
+            let natural = self.accept("NATURAL");
             let mut kind = JoinKind::Inner;
-            if self.is("LEFT") || self.is("RIGHT") {
-                kind = if self.is("LEFT") {
+            if self.next_is("LEFT") || self.next_is("RIGHT") {
+                kind = if self.next_is("LEFT") {
                     JoinKind::Left
                 } else {
                     JoinKind::Right
                 };
-                self.at += 1;
-                self.takes("OUTER");
-                self.needs("JOIN")?;
-            } else if self.takes("INNER") || self.takes("CROSS") {
-                self.needs("JOIN")?;
-            } else if !self.takes("JOIN") && !self.takes("STRAIGHT_JOIN") {
+                self.position += 1;
+                self.accept("OUTER");
+                self.expect("JOIN")?;
+            } else if self.accept("INNER") || self.accept("CROSS") {
+                self.expect("JOIN")?;
+            } else if !self.accept("JOIN") && !self.accept("STRAIGHT_JOIN") {
                 return if natural {
-                    Err(self.unexpected())
+                    Err(self.unexpected_token())
                 } else {
                     Ok(source)
                 };
             }
-            let right = self.source()?;
+            let right = self.parse_table_factor()?;
             let mut join = Join {
                 left: source,
                 right,
@@ -280,156 +281,156 @@ impl Parser<'_> {
                 using: Vec::new(),
                 natural,
             };
-            if self.takes("ON") {
-                join.on = Some(self.expression()?);
-            } else if self.takes("USING") {
-                join.using = self.names()?;
+            if self.accept("ON") {
+                join.on = Some(self.parse_expression()?);
+            } else if self.accept("USING") {
+                join.using = self.parse_name_list()?;
             }
-            source = Source::Join(Box::new(join));
+            source = TableSource::Join(Box::new(join));
         }
-        Err(self.unexpected())
+        Err(self.unexpected_token())
     }
 
-    fn source(&mut self) -> Result<Source, Rejection> {
-        if self.is("JSON_TABLE") && self.is_after(1, "(") {
-            self.at += 2;
-            let document = Box::new(self.expression()?);
+    fn parse_table_factor(&mut self) -> Result<TableSource, Rejection> {
+        if self.next_is("JSON_TABLE") && self.lookahead_is(1, "(") {
+            self.position += 2;
+            let document = Box::new(self.parse_expression()?);
             self.skip_parentheses()?;
-            let alias = self.alias(false)?;
-            return Ok(Source::JsonTable { document, alias });
+            let alias = self.parse_alias(false)?;
+            return Ok(TableSource::JsonTable { document, alias });
         }
-        let is_lateral = self.is_after(1, "(") && self.takes("LATERAL");
-        if self.takes("(") {
+        let is_lateral = self.lookahead_is(1, "(") && self.accept("LATERAL");
+        if self.accept("(") {
             if self.is_query() {
-                let query = Box::new(self.query()?);
-                self.needs(")")?;
-                let alias = self.alias(false)?;
-                let columns = if self.is("(") {
-                    self.names()?
+                let query = Box::new(self.parse_query()?);
+                self.expect(")")?;
+                let alias = self.parse_alias(false)?;
+                let columns = if self.next_is("(") {
+                    self.parse_name_list()?
                 } else {
                     Vec::new()
                 };
-                return Ok(Source::Derived {
+                return Ok(TableSource::Derived {
                     query,
                     alias,
                     columns,
                     is_lateral,
                 });
             }
-            let source = self.deeper(Self::sources)?;
-            self.needs(")")?;
+            let source = self.parse_nested(Self::parse_from_list)?;
+            self.expect(")")?;
             return Ok(source);
         }
-        if self.takes("DUAL") {
-            return Ok(Source::Nothing);
+        if self.accept("DUAL") {
+            return Ok(TableSource::Nothing);
         }
-        let name = self.table_name()?;
+        let name = self.parse_table_name()?;
         // Reject other table functions, and PARTITION (p0), which refers to one physical table.
-        if self.is("(") || self.is("PARTITION") {
-            return Err(self.unexpected());
+        if self.next_is("(") || self.next_is("PARTITION") {
+            return Err(self.unexpected_token());
         }
-        let alias = self.alias(false)?;
-        while self.takes_any(&["USE", "FORCE", "IGNORE"]) {
-            if !self.takes_any(&["INDEX", "KEY"]) {
-                return Err(self.unexpected());
+        let alias = self.parse_alias(false)?;
+        while self.accept_any(&["USE", "FORCE", "IGNORE"]) {
+            if !self.accept_any(&["INDEX", "KEY"]) {
+                return Err(self.unexpected_token());
             }
-            while !self.takes("(") {
-                if !self.takes_any(&["FOR", "JOIN", "ORDER", "GROUP", "BY"]) {
-                    return Err(self.unexpected());
+            while !self.accept("(") {
+                if !self.accept_any(&["FOR", "JOIN", "ORDER", "GROUP", "BY"]) {
+                    return Err(self.unexpected_token());
                 }
             }
             self.skip_parentheses()?;
         }
-        Ok(Source::Table { name, alias })
+        Ok(TableSource::Table { name, alias })
     }
 
-    pub(super) fn order(&mut self) -> Result<Vec<Order>, Rejection> {
+    pub(super) fn parse_order_list(&mut self) -> Result<Vec<OrderItem>, Rejection> {
         let mut items = Vec::new();
         loop {
-            let value = self.expression()?;
-            let descending = self.takes("DESC");
+            let value = self.parse_expression()?;
+            let descending = self.accept("DESC");
             if !descending {
-                self.takes("ASC");
+                self.accept("ASC");
             }
-            items.push(Order { value, descending });
-            if !self.takes(",") {
+            items.push(OrderItem { value, descending });
+            if !self.accept(",") {
                 return Ok(items);
             }
         }
     }
 
-    pub(super) fn limit(&mut self) -> Result<Option<Limit>, Rejection> {
-        if !self.takes("LIMIT") {
+    pub(super) fn parse_limit(&mut self) -> Result<Option<LimitClause>, Rejection> {
+        if !self.accept("LIMIT") {
             return Ok(None);
         }
-        let first = self.count()?;
-        if self.takes(",") {
-            return Ok(Some(Limit {
+        let first = self.parse_row_count()?;
+        if self.accept(",") {
+            return Ok(Some(LimitClause {
                 offset: Some(first),
-                count: self.count()?,
+                count: self.parse_row_count()?,
             }));
         }
-        let offset = if self.takes("OFFSET") {
-            Some(self.count()?)
+        let offset = if self.accept("OFFSET") {
+            Some(self.parse_row_count()?)
         } else {
             None
         };
-        Ok(Some(Limit {
+        Ok(Some(LimitClause {
             offset,
             count: first,
         }))
     }
 
-    fn count(&mut self) -> Result<usize, Rejection> {
-        match self.kind() {
-            Some(Kind::Integer | Kind::Parameter) => {
-                self.at += 1;
-                Ok(self.at - 1)
+    fn parse_row_count(&mut self) -> Result<usize, Rejection> {
+        match self.next_kind() {
+            Some(TokenKind::Integer | TokenKind::Parameter) => {
+                self.position += 1;
+                Ok(self.position - 1)
             }
-            _ => Err(self.unexpected()),
+            _ => Err(self.unexpected_token()),
         }
     }
 
-    fn into(&mut self) -> Result<Option<usize>, Rejection> {
-        if !self.takes("INTO") {
+    fn parse_into(&mut self) -> Result<Option<usize>, Rejection> {
+        if !self.accept("INTO") {
             return Ok(None);
         }
-        let from = self.at;
-        if self.takes("OUTFILE") || self.takes("DUMPFILE") {
+        let from = self.position;
+        if self.accept("OUTFILE") || self.accept("DUMPFILE") {
             return Err(Rejection::unsupported(
                 "INTO OUTFILE is not supported, because it would write a file on one of several servers",
                 "Read the rows and write the file in the application",
             ));
         }
-        while self.kind() == Some(Kind::UserVariable) || self.is(",") {
-            self.at += 1;
+        while self.next_kind() == Some(TokenKind::UserVariable) || self.next_is(",") {
+            self.position += 1;
         }
         Ok(Some(from))
     }
 
-    fn locks(&mut self, locked: &mut Vec<TableName>) -> Result<bool, Rejection> {
+    fn parse_locking_clauses(&mut self, locked: &mut Vec<TableName>) -> Result<bool, Rejection> {
         let mut locks = false;
         loop {
-            if self.takes("FOR") {
-                if !self.takes("UPDATE") && !self.takes("SHARE") {
-                    return Err(self.unexpected());
+            if self.accept("FOR") {
+                if !self.accept("UPDATE") && !self.accept("SHARE") {
+                    return Err(self.unexpected_token());
                 }
-                if self.takes("OF") {
-                    locked.push(self.table_name()?);
-                    while self.takes(",") {
-                        locked.push(self.table_name()?);
+                if self.accept("OF") {
+                    locked.push(self.parse_table_name()?);
+                    while self.accept(",") {
+                        locked.push(self.parse_table_name()?);
                     }
                 }
-                if self.takes("SKIP") {
-                    self.needs("LOCKED")?;
-                } else if self.takes("WAIT") {
-                    self.count()?;
+                if self.accept("SKIP") {
+                    self.expect("LOCKED")?;
+                } else if self.accept("WAIT") {
+                    self.parse_row_count()?;
                 } else {
-                    self.takes("NOWAIT");
+                    self.accept("NOWAIT");
                 }
-            } else if self.takes("LOCK") {
+            } else if self.accept("LOCK") {
                 for word in ["IN", "SHARE", "MODE"] {
-                    self.needs(word)?;
+                    self.expect(word)?;
                 }
             } else {
                 return Ok(locks);
@@ -440,20 +441,20 @@ impl Parser<'_> {
 }
 
 /// Wraps a SELECT of a UNION in a query of its own.
-fn alone(from: usize, body: Body) -> Body {
+fn wrap_in_query(from: usize, body: QueryBody) -> QueryBody {
     let to = match &body {
-        Body::Select(select) => select.end,
-        Body::Query(_) => return body,
+        QueryBody::Select(select) => select.end,
+        QueryBody::Query(_) => return body,
     };
-    Body::Query(Box::new(Query {
+    QueryBody::Query(Box::new(Query {
         span: Span { from, to },
         with: Vec::new(),
         first: body,
-        others: Vec::new(),
+        further_operands: Vec::new(),
         order: Vec::new(),
         limit: None,
         locks: false,
-        limit_at: to,
+        limit_position: to,
         locked: Vec::new(),
         into: None,
     }))

@@ -1,51 +1,54 @@
 //! Parsing of the transaction and session statements that the proxy executes itself.
 
-use super::{At, Parser};
-use crate::lexer::{Kind, Lexed};
+use super::{Parser, TokenIndex};
+use crate::lexer::{Lexed, TokenKind};
 use crate::{Assignment, Command, Context, Rejection, Target};
 
 /// Parses a session command, or returns `None` if the statement is not one.
-pub(crate) fn command(lexed: &Lexed<'_>, context: &Context) -> Result<Option<Command>, Rejection> {
+pub(crate) fn parse_session_command(
+    lexed: &Lexed<'_>,
+    context: &Context,
+) -> Result<Option<Command>, Rejection> {
     let mut parser = Parser {
         lexed,
-        at: 0,
+        position: 0,
         depth: 0,
     };
-    let Some(command) = parser.command(context)? else {
+    let Some(command) = parser.parse_command(context)? else {
         return Ok(None);
     };
-    if parser.at == lexed.tokens.len() {
+    if parser.position == lexed.tokens.len() {
         Ok(Some(command))
     } else {
-        Err(parser.unexpected())
+        Err(parser.unexpected_token())
     }
 }
 
 impl Parser<'_> {
-    fn command(&mut self, context: &Context) -> Result<Option<Command>, Rejection> {
+    fn parse_command(&mut self, context: &Context) -> Result<Option<Command>, Rejection> {
         let word = self.lexed.text(0).to_ascii_uppercase();
-        self.at = 1;
+        self.position = 1;
         let command = match &*word {
-            b"BEGIN" if !self.is("NOT") => {
-                self.takes("WORK");
+            b"BEGIN" if !self.next_is("NOT") => {
+                self.accept("WORK");
                 Command::Begin {
                     read_only: false,
                     snapshot: false,
                 }
             }
             b"START" => {
-                self.needs("TRANSACTION")?;
+                self.expect("TRANSACTION")?;
                 let (mut read_only, mut snapshot) = (false, false);
                 loop {
-                    if self.takes("READ") {
-                        read_only |= self.takes("ONLY");
-                        self.takes("WRITE");
-                    } else if self.takes("WITH") {
-                        self.needs("CONSISTENT")?;
-                        self.needs("SNAPSHOT")?;
+                    if self.accept("READ") {
+                        read_only |= self.accept("ONLY");
+                        self.accept("WRITE");
+                    } else if self.accept("WITH") {
+                        self.expect("CONSISTENT")?;
+                        self.expect("SNAPSHOT")?;
                         snapshot = true;
                     }
-                    if !self.takes(",") {
+                    if !self.accept(",") {
                         break;
                     }
                 }
@@ -55,41 +58,46 @@ impl Parser<'_> {
                 }
             }
             b"COMMIT" => {
-                self.takes("WORK");
-                let (chain, release) = self.ending()?;
+                self.accept("WORK");
+                let (chain, release) = self.parse_chain_and_release()?;
                 Command::Commit { chain, release }
             }
             b"ROLLBACK" => {
-                self.takes("WORK");
-                if self.takes("TO") {
-                    self.takes("SAVEPOINT");
-                    return Ok(Some(Command::RollbackTo(self.own_name()?)));
+                self.accept("WORK");
+                if self.accept("TO") {
+                    self.accept("SAVEPOINT");
+                    return Ok(Some(Command::RollbackTo(self.parse_unquoted_name()?)));
                 }
-                let (chain, release) = self.ending()?;
+                let (chain, release) = self.parse_chain_and_release()?;
                 Command::Rollback { chain, release }
             }
-            b"SAVEPOINT" => Command::Savepoint(self.own_name()?),
+            b"SAVEPOINT" => Command::Savepoint(self.parse_unquoted_name()?),
             b"RELEASE" => {
-                self.needs("SAVEPOINT")?;
-                Command::ReleaseSavepoint(self.own_name()?)
+                self.expect("SAVEPOINT")?;
+                Command::ReleaseSavepoint(self.parse_unquoted_name()?)
             }
-            b"USE" => Command::Use(self.own_name()?),
+            b"USE" => Command::Use(self.parse_unquoted_name()?),
             b"KILL" => {
-                self.takes_any(&["HARD", "SOFT"]);
-                let query = self.takes("QUERY");
+                self.accept_any(&["HARD", "SOFT"]);
+                let query = self.accept("QUERY");
                 if !query {
-                    self.takes("CONNECTION");
+                    self.accept("CONNECTION");
                 }
-                let id = String::from_utf8_lossy(self.lexed.text(self.at)).parse();
-                let id = id.map_err(|_| self.unexpected())?;
-                self.at += 1;
+                let id = String::from_utf8_lossy(self.lexed.text(self.position)).parse();
+                let id = id.map_err(|_| self.unexpected_token())?;
+                self.position += 1;
                 Command::Kill { id, query }
             }
-            b"SET" if !self.is("STATEMENT") => Command::Set(self.settings(context)?),
+            b"SET" if !self.next_is("STATEMENT") => Command::Set(self.parse_settings(context)?),
             b"SHOW" => {
-                self.takes("FULL");
-                let command = match self.lexed.text(self.at).to_ascii_uppercase().as_slice() {
-                    b"DATABASES" | b"SCHEMAS" if self.at + 1 == self.lexed.tokens.len() => {
+                self.accept("FULL");
+                let command = match self
+                    .lexed
+                    .text(self.position)
+                    .to_ascii_uppercase()
+                    .as_slice()
+                {
+                    b"DATABASES" | b"SCHEMAS" if self.position + 1 == self.lexed.tokens.len() => {
                         Command::ShowDatabases
                     }
                     b"PROCESSLIST" => Command::ShowProcesses,
@@ -97,7 +105,7 @@ impl Parser<'_> {
                     _ => return Ok(None),
                 };
                 // Skip LIKE and LIMIT clauses, which are left to the session.
-                self.at = self.lexed.tokens.len();
+                self.position = self.lexed.tokens.len();
                 command
             }
             _ => return Ok(None),
@@ -105,51 +113,56 @@ impl Parser<'_> {
         Ok(Some(command))
     }
 
-    fn own_name(&mut self) -> Result<Vec<u8>, Rejection> {
-        let at = self.name()?;
-        Ok(self.lexed.name(at).into_bytes())
+    fn parse_unquoted_name(&mut self) -> Result<Vec<u8>, Rejection> {
+        let index = self.parse_name()?;
+        Ok(self.lexed.unquoted_name(index).into_bytes())
     }
 
     /// Parses `[AND [NO] CHAIN] [[NO] RELEASE]`.
-    fn ending(&mut self) -> Result<(bool, bool), Rejection> {
+    fn parse_chain_and_release(&mut self) -> Result<(bool, bool), Rejection> {
         let mut chain = false;
-        if self.takes("AND") {
-            chain = !self.takes("NO");
-            self.needs("CHAIN")?;
+        if self.accept("AND") {
+            chain = !self.accept("NO");
+            self.expect("CHAIN")?;
         }
-        let is_kept = self.takes("NO");
-        let release = self.takes("RELEASE");
-        if is_kept && !release {
-            Err(self.unexpected())
+        let has_no = self.accept("NO");
+        let release = self.accept("RELEASE");
+        if has_no && !release {
+            Err(self.unexpected_token())
         } else {
-            Ok((chain, release && !is_kept))
+            Ok((chain, release && !has_no))
         }
     }
 
-    fn settings(&mut self, context: &Context) -> Result<Vec<Assignment>, Rejection> {
+    fn parse_settings(&mut self, context: &Context) -> Result<Vec<Assignment>, Rejection> {
         let mut assignments = Vec::new();
         loop {
-            assignments.push(self.setting(context)?);
-            if !self.takes(",") {
+            assignments.push(self.parse_setting(context)?);
+            if !self.accept(",") {
                 return Ok(assignments);
             }
         }
     }
 
-    fn setting(&mut self, context: &Context) -> Result<Assignment, Rejection> {
-        let from = self.at;
-        let lower = |at: At| self.lexed.name(at).to_ascii_lowercase().into_bytes();
-        if self.is("NAMES") || self.is("CHARSET") || self.is("CHARACTER") {
-            self.at += if self.is("CHARACTER") { 2 } else { 1 };
-            return self.assignment(Target::Names, from, context);
+    fn parse_setting(&mut self, context: &Context) -> Result<Assignment, Rejection> {
+        let from = self.position;
+        let lower = |index: TokenIndex| {
+            self.lexed
+                .unquoted_name(index)
+                .to_ascii_lowercase()
+                .into_bytes()
+        };
+        if self.next_is("NAMES") || self.next_is("CHARSET") || self.next_is("CHARACTER") {
+            self.position += if self.next_is("CHARACTER") { 2 } else { 1 };
+            return self.parse_assignment_value(Target::Names, from, context);
         }
-        let is_global = self.is("GLOBAL");
-        let is_session = self.is("SESSION") || self.is("LOCAL");
+        let is_global = self.next_is("GLOBAL");
+        let is_session = self.next_is("SESSION") || self.next_is("LOCAL");
         if is_global || is_session {
-            self.at += 1;
+            self.position += 1;
         }
-        if self.is("TRANSACTION") {
-            self.at += 1;
+        if self.next_is("TRANSACTION") {
+            self.position += 1;
             let target = if is_global {
                 Target::Global(b"transaction".to_vec())
             } else {
@@ -158,18 +171,20 @@ impl Parser<'_> {
                 }
             };
             // Take the rest of the statement, because commas separate the characteristics here.
-            let value = self.lexed.bytes(self.at, self.lexed.tokens.len());
-            self.at = self.lexed.tokens.len();
+            let value = self
+                .lexed
+                .byte_range(self.position, self.lexed.tokens.len());
+            self.position = self.lexed.tokens.len();
             return Ok(Assignment {
                 target,
                 value: self.lexed.sql[value].to_vec(),
                 has_query: false,
-                sql: self.lexed.sql[self.lexed.bytes(from, self.at)].to_vec(),
+                sql: self.lexed.sql[self.lexed.byte_range(from, self.position)].to_vec(),
             });
         }
-        let target = match self.kind() {
-            Some(Kind::UserVariable) => {
-                let name = lower(self.at);
+        let target = match self.next_kind() {
+            Some(TokenKind::UserVariable) => {
+                let name = lower(self.position);
                 let name = name.strip_prefix(b"@").unwrap_or(&name);
                 Target::User(
                     name.iter()
@@ -178,67 +193,74 @@ impl Parser<'_> {
                         .collect(),
                 )
             }
-            Some(Kind::SystemVariable) => {
-                let name = lower(self.at);
+            Some(TokenKind::SystemVariable) => {
+                let name = lower(self.position);
                 let name = name.strip_prefix(b"@@").unwrap_or(&name).to_vec();
                 let scopes = [&b"global."[..], b"session.", b"local."];
                 let scope = scopes.iter().position(|scope| name.starts_with(scope));
-                let name = name[scope.map_or(0, |at| scopes[at].len())..].to_vec();
+                let name = name[scope.map_or(0, |index| scopes[index].len())..].to_vec();
                 // Without a scope, these two variables apply only to the next transaction.
                 let is_isolation = name == b"transaction_isolation" || name == b"tx_isolation";
                 match scope {
                     Some(0) => Target::Global(name),
-                    None if is_isolation && self.lexed.kind(self.at + 2) == Some(Kind::Text) => {
-                        self.at += 2;
-                        let mut next =
-                            self.assignment(Target::Transaction { session: false }, from, context)?;
-                        let level = String::from_utf8_lossy(&next.value).replace('-', " ");
-                        next.value = format!("ISOLATION LEVEL {level}").into_bytes();
-                        return Ok(next);
+                    None if is_isolation
+                        && self.lexed.kind(self.position + 2) == Some(TokenKind::Text) =>
+                    {
+                        self.position += 2;
+                        let mut assignment = self.parse_assignment_value(
+                            Target::Transaction { session: false },
+                            from,
+                            context,
+                        )?;
+                        let level = String::from_utf8_lossy(&assignment.value).replace('-', " ");
+                        assignment.value = format!("ISOLATION LEVEL {level}").into_bytes();
+                        return Ok(assignment);
                     }
                     _ => Target::Session(name),
                 }
             }
-            Some(Kind::Word | Kind::Name) if is_global => Target::Global(lower(self.at)),
-            Some(Kind::Word | Kind::Name) => Target::Session(lower(self.at)),
-            _ => return Err(self.unexpected()),
+            Some(TokenKind::Word | TokenKind::Name) if is_global => {
+                Target::Global(lower(self.position))
+            }
+            Some(TokenKind::Word | TokenKind::Name) => Target::Session(lower(self.position)),
+            _ => return Err(self.unexpected_token()),
         };
-        self.at += 1;
-        if !self.takes("=") {
-            self.needs(":=")?;
+        self.position += 1;
+        if !self.accept("=") {
+            self.expect(":=")?;
         }
-        self.assignment(target, from, context)
+        self.parse_assignment_value(target, from, context)
     }
 
     /// Parses an assignment's value, up to the next comma outside of parentheses.
-    fn assignment(
+    fn parse_assignment_value(
         &mut self,
         target: Target,
-        from: At,
+        from: TokenIndex,
         context: &Context,
     ) -> Result<Assignment, Rejection> {
-        let start = self.at;
-        while self.kind().is_some() && !self.is(",") {
-            if self.takes("(") {
+        let start = self.position;
+        while self.next_kind().is_some() && !self.next_is(",") {
+            if self.accept("(") {
                 self.skip_parentheses()?
             } else {
-                self.at += 1
+                self.position += 1
             }
         }
-        if self.at == start {
-            return Err(self.unexpected());
+        if self.position == start {
+            return Err(self.unexpected_token());
         }
-        let is_text = self.at == start + 1 && self.lexed.kind(start) == Some(Kind::Text);
+        let is_text = self.position == start + 1 && self.lexed.kind(start) == Some(TokenKind::Text);
         let value = if is_text {
-            self.lexed.string(start, context)
+            self.lexed.string_value(start, context)
         } else {
-            self.lexed.sql[self.lexed.bytes(start, self.at)].to_vec()
+            self.lexed.sql[self.lexed.byte_range(start, self.position)].to_vec()
         };
         Ok(Assignment {
             target,
             value,
-            has_query: (start..self.at).any(|at| self.lexed.is(at, "SELECT")),
-            sql: self.lexed.sql[self.lexed.bytes(from, self.at)].to_vec(),
+            has_query: (start..self.position).any(|index| self.lexed.token_is(index, "SELECT")),
+            sql: self.lexed.sql[self.lexed.byte_range(from, self.position)].to_vec(),
         })
     }
 }
@@ -248,11 +270,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sessions_are_told_what_clients_set() {
+    fn session_commands_and_assignments_are_parsed() {
         let read = |sql: &str| {
             let context = Context::default();
             let lexed = Lexed::read(sql.as_bytes(), &context).unwrap();
-            command(&lexed, &context)
+            parse_session_command(&lexed, &context)
         };
         let set = |target, value: &str, sql: &str| Assignment {
             target,

@@ -1,13 +1,13 @@
 //! Syntax tree types.
 
 /// Index of a token.
-pub(crate) type At = usize;
+pub(crate) type TokenIndex = usize;
 
 /// A half-open range of token indexes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Span {
-    pub from: At,
-    pub to: At,
+    pub from: TokenIndex,
+    pub to: TokenIndex,
 }
 
 #[derive(Clone, Debug)]
@@ -16,7 +16,7 @@ pub(crate) enum Statement {
     Insert(Insert),
     Update(Update),
     Delete(Delete),
-    Define(Definition),
+    Define(DdlStatement),
     /// A SHOW or DESCRIBE statement.
     Inspect(Inspection),
     /// EXPLAIN, with the statement to explain.
@@ -27,56 +27,56 @@ pub(crate) enum Statement {
 pub(crate) struct Query {
     pub span: Span,
     /// Common table expressions of the WITH clause.
-    pub with: Vec<Common>,
-    pub first: Body,
-    pub others: Vec<(Set, Body)>,
-    pub order: Vec<Order>,
-    pub limit: Option<Limit>,
+    pub with: Vec<CommonTableExpression>,
+    pub first: QueryBody,
+    pub further_operands: Vec<(SetOperator, QueryBody)>,
+    pub order: Vec<OrderItem>,
+    pub limit: Option<LimitClause>,
     /// Whether the query has a locking clause such as FOR UPDATE or LOCK IN SHARE MODE.
     pub locks: bool,
     /// Index of the token before which a LIMIT clause belongs.
-    pub limit_at: At,
+    pub limit_position: TokenIndex,
     /// Table names of a `FOR UPDATE OF` clause.
     pub locked: Vec<TableName>,
     /// First token after INTO, if the query has that clause.
-    pub into: Option<At>,
+    pub into: Option<TokenIndex>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Set {
+pub(crate) enum SetOperator {
     UnionAll,
     Union,
     Other,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Body {
+pub(crate) enum QueryBody {
     Select(Box<Select>),
     /// A query in parentheses.
     Query(Box<Query>),
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Common {
+pub(crate) struct CommonTableExpression {
     pub recursive: bool,
-    pub name: At,
-    pub columns: Vec<At>,
+    pub name: TokenIndex,
+    pub columns: Vec<TokenIndex>,
     pub query: Query,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Select {
-    pub distinct: Option<At>,
+    pub distinct: Option<TokenIndex>,
     /// Whether SQL_CALC_FOUND_ROWS is specified.
-    pub counts: bool,
-    pub items: Vec<Item>,
+    pub calc_found_rows: bool,
+    pub items: Vec<SelectItem>,
     /// First token after an INTO that precedes FROM.
-    pub into: Option<At>,
-    pub from: Option<Source>,
+    pub into: Option<TokenIndex>,
+    pub from: Option<TableSource>,
     /// Index of the token before which a WHERE clause belongs.
-    pub condition_at: At,
+    pub condition_position: TokenIndex,
     pub condition: Option<Expression>,
-    pub group: Vec<Order>,
+    pub group: Vec<OrderItem>,
     /// Tokens of the GROUP BY clause.
     pub group_span: Span,
     pub rollup: bool,
@@ -86,13 +86,13 @@ pub(crate) struct Select {
     /// The expressions of the WINDOW clause.
     pub window_values: Vec<Expression>,
     /// Index of the token after the last clause of this SELECT, before any ORDER BY or LIMIT.
-    pub end: At,
+    pub end: TokenIndex,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Item {
+pub(crate) struct SelectItem {
     pub span: Span,
-    pub alias: Option<At>,
+    pub alias: Option<TokenIndex>,
     pub value: ItemValue,
 }
 
@@ -105,27 +105,27 @@ pub(crate) enum ItemValue {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TableName {
-    pub database: Option<At>,
-    pub name: At,
+    pub database: Option<TokenIndex>,
+    pub name: TokenIndex,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Source {
+pub(crate) enum TableSource {
     Table {
         name: TableName,
-        alias: Option<At>,
+        alias: Option<TokenIndex>,
     },
     Derived {
         query: Box<Query>,
-        alias: Option<At>,
-        columns: Vec<At>,
+        alias: Option<TokenIndex>,
+        columns: Vec<TokenIndex>,
         /// Whether the query is LATERAL, so that it can refer to the preceding tables.
         is_lateral: bool,
     },
     /// A call of JSON_TABLE, with the expression that yields its document.
     JsonTable {
         document: Box<Expression>,
-        alias: Option<At>,
+        alias: Option<TokenIndex>,
     },
     Join(Box<Join>),
     /// The dummy table DUAL.
@@ -134,11 +134,11 @@ pub(crate) enum Source {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Join {
-    pub left: Source,
-    pub right: Source,
+    pub left: TableSource,
+    pub right: TableSource,
     pub kind: JoinKind,
     pub on: Option<Expression>,
-    pub using: Vec<At>,
+    pub using: Vec<TokenIndex>,
     pub natural: bool,
 }
 
@@ -150,15 +150,15 @@ pub(crate) enum JoinKind {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Order {
+pub(crate) struct OrderItem {
     pub value: Expression,
     pub descending: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limit {
-    pub offset: Option<At>,
-    pub count: At,
+pub(crate) struct LimitClause {
+    pub offset: Option<TokenIndex>,
+    pub count: TokenIndex,
 }
 
 #[derive(Clone, Debug)]
@@ -170,9 +170,9 @@ pub(crate) struct Expression {
 #[derive(Clone, Debug)]
 pub(crate) enum ExpressionKind {
     /// A single token: a number, string, NULL, TRUE, FALSE or placeholder.
-    Constant(At),
+    Constant(TokenIndex),
     /// A constant token preceded by a minus sign.
-    Negative(At),
+    Negative(TokenIndex),
     Column(Column),
     And(Vec<Expression>),
     Or(Vec<Expression>),
@@ -193,9 +193,9 @@ pub(crate) enum ExpressionKind {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Column {
-    pub database: Option<At>,
-    pub table: Option<At>,
-    pub name: At,
+    pub database: Option<TokenIndex>,
+    pub table: Option<TokenIndex>,
+    pub name: TokenIndex,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,7 +213,7 @@ pub(crate) enum Comparison {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
-    pub name: At,
+    pub name: TokenIndex,
     pub distinct: bool,
     /// Whether the argument is `*`, as in COUNT(*).
     pub star: bool,
@@ -229,10 +229,10 @@ pub(crate) struct Call {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Insert {
-    pub target: Source,
+    pub target: TableSource,
     /// The column list, or `None` for all columns in table order.
-    pub columns: Option<Vec<At>>,
-    pub rows: Rows,
+    pub columns: Option<Vec<TokenIndex>>,
+    pub rows: InsertRows,
     /// Assignments of ON DUPLICATE KEY UPDATE.
     pub update: Vec<(Column, Expression)>,
     /// The expressions of the RETURNING clause, if there is one.
@@ -240,7 +240,7 @@ pub(crate) struct Insert {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Rows {
+pub(crate) enum InsertRows {
     /// VALUES rows, each with its span including the parentheses.
     Values(Vec<(Span, Vec<Expression>)>),
     /// Assignments of the `INSERT .. SET a = 1` form.
@@ -250,18 +250,18 @@ pub(crate) enum Rows {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Update {
-    pub source: Source,
+    pub source: TableSource,
     pub source_span: Span,
     pub set: Vec<(Column, Expression)>,
-    pub filter: Filter,
+    pub filter: RowFilter,
 }
 
 /// The clauses that select the rows of an UPDATE or DELETE.
 #[derive(Clone, Debug)]
-pub(crate) struct Filter {
+pub(crate) struct RowFilter {
     pub condition: Option<Expression>,
-    pub order: Vec<Order>,
-    pub limit: Option<Limit>,
+    pub order: Vec<OrderItem>,
+    pub limit: Option<LimitClause>,
     /// Tokens of all three clauses.
     pub span: Span,
 }
@@ -270,25 +270,25 @@ pub(crate) struct Filter {
 pub(crate) struct Delete {
     /// Target tables of a multi-table `DELETE a, b FROM ..`.
     pub targets: Vec<TableName>,
-    pub source: Source,
+    pub source: TableSource,
     pub source_span: Span,
-    pub filter: Filter,
+    pub filter: RowFilter,
     pub returning: Option<Vec<Expression>>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Definition {
-    pub verb: Verb,
+pub(crate) struct DdlStatement {
+    pub verb: DdlVerb,
     /// Tables that are created, altered or dropped.
     pub tables: Vec<TableName>,
     /// Tables that foreign keys reference.
     pub references: Vec<TableName>,
     /// Names of indexes and constraints that may differ on the servers.
-    pub names: Vec<(At, NameUse)>,
+    pub names: Vec<(TokenIndex, NameUse)>,
     pub is_view: bool,
     pub is_temporary: bool,
     /// First keyword that copies rows from another table, or renames a table.
-    pub other: Option<At>,
+    pub copy_or_rename_token: Option<TokenIndex>,
     /// The table whose definition CREATE TABLE .. LIKE copies.
     pub template: Option<TableName>,
 }
@@ -303,7 +303,7 @@ pub(crate) enum NameUse {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verb {
+pub(crate) enum DdlVerb {
     Create,
     Alter,
     Drop,
@@ -314,7 +314,7 @@ pub(crate) enum Verb {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Inspection {
-    pub kind: Inspected,
+    pub kind: InspectionKind,
     pub table: Option<TableName>,
     /// The `FROM database` clause, which rewriting removes.
     pub database: Option<Span>,
@@ -323,7 +323,7 @@ pub(crate) struct Inspection {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Inspected {
+pub(crate) enum InspectionKind {
     /// The SHOW TABLES statement.
     Tables,
     /// SHOW COLUMNS or DESCRIBE.
@@ -343,14 +343,14 @@ pub(crate) enum Inspected {
 }
 
 impl Span {
-    pub(crate) fn contains(self, at: At) -> bool {
-        (self.from..self.to).contains(&at)
+    pub(crate) fn contains(self, index: TokenIndex) -> bool {
+        (self.from..self.to).contains(&index)
     }
 }
 
 impl Comparison {
     /// Returns the equivalent comparison for swapped operands.
-    pub(crate) fn turned(self) -> Self {
+    pub(crate) fn swapped(self) -> Self {
         match self {
             Self::Less => Self::Greater,
             Self::LessOrEqual => Self::GreaterOrEqual,

@@ -1,9 +1,11 @@
 //! Parsing of INSERT, REPLACE, UPDATE and DELETE.
 
-use super::{Column, Delete, Expression, Filter, Insert, Parser, Rows, Source, Update};
+use super::{
+    Column, Delete, Expression, Insert, InsertRows, Parser, RowFilter, TableSource, Update,
+};
 use crate::Rejection;
 
-const OPTIONS: [&str; 5] = [
+const WRITE_OPTIONS: [&str; 5] = [
     "LOW_PRIORITY",
     "DELAYED",
     "HIGH_PRIORITY",
@@ -12,58 +14,59 @@ const OPTIONS: [&str; 5] = [
 ];
 
 impl Parser<'_> {
-    pub(super) fn insert(&mut self) -> Result<Insert, Rejection> {
-        self.at += 1;
-        while self.takes_any(&OPTIONS) {}
-        self.takes("INTO");
-        let target = Source::Table {
-            name: self.table_name()?,
+    pub(super) fn parse_insert(&mut self) -> Result<Insert, Rejection> {
+        self.position += 1;
+        while self.accept_any(&WRITE_OPTIONS) {}
+        self.accept("INTO");
+        let target = TableSource::Table {
+            name: self.parse_table_name()?,
             alias: None,
         };
-        let has_columns = self.is("(") && !self.is_after(1, "SELECT") && !self.is_after(1, "WITH");
+        let has_columns =
+            self.next_is("(") && !self.lookahead_is(1, "SELECT") && !self.lookahead_is(1, "WITH");
         let columns = if has_columns {
-            Some(self.names()?)
+            Some(self.parse_name_list()?)
         } else {
             None
         };
-        let rows = if self.takes("VALUES") || self.takes("VALUE") {
+        let rows = if self.accept("VALUES") || self.accept("VALUE") {
             let mut rows = Vec::new();
             loop {
-                let from = self.at;
-                self.needs("(")?;
+                let from = self.position;
+                self.expect("(")?;
                 let mut values = Vec::new();
-                while !self.takes(")") {
+                while !self.accept(")") {
                     if !values.is_empty() {
-                        self.needs(",")?;
+                        self.expect(",")?;
                     }
-                    values.push(self.expression()?);
+                    values.push(self.parse_expression()?);
                 }
-                rows.push((self.span(from), values));
-                if !self.takes(",") {
+                rows.push((self.span_from(from), values));
+                if !self.accept(",") {
                     break;
                 }
             }
-            Rows::Values(rows)
-        } else if self.takes("SET") {
-            Rows::Set(self.assignments()?)
+            InsertRows::Values(rows)
+        } else if self.accept("SET") {
+            InsertRows::Set(self.parse_assignments()?)
         } else {
-            Rows::Query(Box::new(self.query()?))
+            InsertRows::Query(Box::new(self.parse_query()?))
         };
         // MySQL 8 allows an alias for the inserted row.
-        if self.takes("AS") {
-            self.name()?;
-            if self.is("(") {
-                self.names()?;
+        if self.accept("AS") {
+            self.parse_name()?;
+            if self.next_is("(") {
+                self.parse_name_list()?;
             }
         }
         let mut update = Vec::new();
-        if self.takes("ON") {
+        if self.accept("ON") {
             for word in ["DUPLICATE", "KEY", "UPDATE"] {
-                self.needs(word)?;
+                self.expect(word)?;
             }
-            update = self.assignments()?;
+            update = self.parse_assignments()?;
         }
-        let returning = self.returning()?;
+        let returning = self.parse_returning()?;
         Ok(Insert {
             target,
             columns,
@@ -73,109 +76,109 @@ impl Parser<'_> {
         })
     }
 
-    fn returning(&mut self) -> Result<Option<Vec<Expression>>, Rejection> {
-        if !self.takes("RETURNING") {
+    fn parse_returning(&mut self) -> Result<Option<Vec<Expression>>, Rejection> {
+        if !self.accept("RETURNING") {
             return Ok(None);
         }
         let mut values = Vec::new();
         loop {
-            if !self.takes("*") {
-                values.push(self.expression()?);
-                self.alias(true)?;
+            if !self.accept("*") {
+                values.push(self.parse_expression()?);
+                self.parse_alias(true)?;
             }
-            if !self.takes(",") {
+            if !self.accept(",") {
                 return Ok(Some(values));
             }
         }
     }
 
-    fn assignments(&mut self) -> Result<Vec<(Column, Expression)>, Rejection> {
+    fn parse_assignments(&mut self) -> Result<Vec<(Column, Expression)>, Rejection> {
         let mut assignments = Vec::new();
         loop {
-            let name = self.table_name()?;
+            let name = self.parse_table_name()?;
             let mut column = Column {
                 database: None,
                 table: name.database,
                 name: name.name,
             };
-            if self.takes(".") {
+            if self.accept(".") {
                 column = Column {
                     database: name.database,
                     table: Some(name.name),
-                    name: self.name()?,
+                    name: self.parse_name()?,
                 };
             }
-            if !self.takes("=") {
-                self.needs(":=")?;
+            if !self.accept("=") {
+                self.expect(":=")?;
             }
-            assignments.push((column, self.expression()?));
-            if !self.takes(",") {
+            assignments.push((column, self.parse_expression()?));
+            if !self.accept(",") {
                 return Ok(assignments);
             }
         }
     }
 
-    pub(super) fn update(&mut self) -> Result<Update, Rejection> {
-        self.at += 1;
-        while self.takes_any(&OPTIONS) {}
-        let from = self.at;
-        let source = self.sources()?;
-        let source_span = self.span(from);
-        self.needs("SET")?;
-        let set = self.assignments()?;
+    pub(super) fn parse_update(&mut self) -> Result<Update, Rejection> {
+        self.position += 1;
+        while self.accept_any(&WRITE_OPTIONS) {}
+        let from = self.position;
+        let source = self.parse_from_list()?;
+        let source_span = self.span_from(from);
+        self.expect("SET")?;
+        let set = self.parse_assignments()?;
         Ok(Update {
             source,
             source_span,
             set,
-            filter: self.filter()?,
+            filter: self.parse_filter()?,
         })
     }
 
-    fn filter(&mut self) -> Result<Filter, Rejection> {
-        let from = self.at;
-        let condition = if self.takes("WHERE") {
-            Some(self.expression()?)
+    fn parse_filter(&mut self) -> Result<RowFilter, Rejection> {
+        let from = self.position;
+        let condition = if self.accept("WHERE") {
+            Some(self.parse_expression()?)
         } else {
             None
         };
         let mut order = Vec::new();
-        if self.takes("ORDER") {
-            self.needs("BY")?;
-            order = self.order()?;
+        if self.accept("ORDER") {
+            self.expect("BY")?;
+            order = self.parse_order_list()?;
         }
-        Ok(Filter {
+        Ok(RowFilter {
             condition,
             order,
-            limit: self.limit()?,
-            span: self.span(from),
+            limit: self.parse_limit()?,
+            span: self.span_from(from),
         })
     }
 
-    pub(super) fn delete(&mut self) -> Result<Delete, Rejection> {
-        self.at += 1;
-        while self.takes_any(&OPTIONS) {}
+    pub(super) fn parse_delete(&mut self) -> Result<Delete, Rejection> {
+        self.position += 1;
+        while self.accept_any(&WRITE_OPTIONS) {}
         let mut targets = Vec::new();
-        if !self.takes("FROM") {
+        if !self.accept("FROM") {
             loop {
-                targets.push(self.table_name()?);
-                if self.takes(".") {
-                    self.needs("*")?;
+                targets.push(self.parse_table_name()?);
+                if self.accept(".") {
+                    self.expect("*")?;
                 }
-                if !self.takes(",") {
+                if !self.accept(",") {
                     break;
                 }
             }
-            self.needs("FROM")?;
+            self.expect("FROM")?;
         }
-        let from = self.at;
-        let source = self.sources()?;
-        let source_span = self.span(from);
+        let from = self.position;
+        let source = self.parse_from_list()?;
+        let source_span = self.span_from(from);
         // The form `DELETE FROM a USING a JOIN b` is not supported.
-        if self.is("USING") {
-            return Err(self.unexpected());
+        if self.next_is("USING") {
+            return Err(self.unexpected_token());
         }
-        let filter = self.filter()?;
-        let returning = self.returning()?;
+        let filter = self.parse_filter()?;
+        let returning = self.parse_returning()?;
         Ok(Delete {
             targets,
             source,

@@ -11,8 +11,8 @@ use diwan_admin::config::{
     self as api, CheckSyntax, ConfigItem, ConfigItemList, GrayRelease, ItemQuery, PublishRequest,
     ReleaseAction, ReleaseMetadata, SyntaxCheck, SyntaxProblem,
 };
-use diwan_admin::server::{Call, Handlers, Reply};
-use diwan_admin::{ApiError, ErrorCode, ListQuery, Order, Reason, Revision};
+use diwan_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_admin::{ApiError, ErrorCode, ListQuery, Reason, Revision, SortOrder};
 use diwan_auth::Principal;
 
 use super::namespaces::is_description;
@@ -21,7 +21,7 @@ use super::{ADMIN_BODY_BYTES_MAX, ChangeError, Configuration};
 use crate::state::{About, Audience, Command, Item, Key, KeyError, Publish, Rejection, Release};
 
 /// Name of the gray release that `diwan config rollout` creates.
-const ROLLOUT: &str = "rollout";
+const ROLLOUT_GRAY_NAME: &str = "rollout";
 const DEFAULT_LIMIT: usize = 1_000;
 const SORT_FIELDS: [&str; 7] = [
     "name",
@@ -35,58 +35,68 @@ const SORT_FIELDS: [&str; 7] = [
 
 impl Configuration {
     /// Returns the admin API. Each request needs its caller's [`Principal`] as an extension.
-    pub fn operator(self) -> Router {
+    pub fn admin_router(self) -> Router {
         let api = Handlers(self.clone());
         let item = api
-            .get(read)
-            .merge(api.put(publish))
-            .merge(api.delete(remove));
+            .get(read_item)
+            .merge(api.put(publish_item))
+            .merge(api.delete(remove_item));
         Router::new()
-            .route("/config/v1/items", api.get(list))
+            .route("/config/v1/items", api.get(list_items))
             .route("/config/v1/items/{namespace}/{group}/{data_id}", item)
             .route(
                 "/config/v1/items/{namespace}/{group}/{data_id}/watchers",
-                api.get(listeners::of_item),
+                api.get(listeners::list_item_watchers),
             )
             .route(
                 "/config/v1/items/{namespace}/{group}/{data_id}/releases",
-                api.get(releases::list),
+                api.get(releases::list_releases),
             )
             .route(
                 "/config/v1/items/{namespace}/{group}/{data_id}/releases/{number}",
-                api.get(releases::read),
+                api.get(releases::read_release),
             )
             .route(
                 "/config/v1/items/{namespace}/{group}/{data_id}/{action}",
-                api.post(act),
+                api.post(run_release_action),
             )
-            .route("/config/v1/check", api.post(check))
-            .route("/config/v1/listeners", api.get(listeners::of_client))
-            .route("/config/v1/namespaces", api.get(namespaces::list))
+            .route("/config/v1/check", api.post(check_syntax))
+            .route(
+                "/config/v1/listeners",
+                api.get(listeners::list_client_listeners),
+            )
+            .route(
+                "/config/v1/namespaces",
+                api.get(namespaces::list_namespaces),
+            )
             .route(
                 "/config/v1/namespaces/{namespace}",
-                api.put(namespaces::put)
-                    .merge(api.delete(namespaces::remove)),
+                api.put(namespaces::put_namespace)
+                    .merge(api.delete(namespaces::remove_namespace)),
             )
             .route(
                 "/config/v1/namespaces/{namespace}/clone",
-                api.post(transfer::clone),
+                api.post(transfer::clone_items),
             )
             .route(
                 "/config/v1/namespaces/{namespace}/import",
-                api.post(transfer::import),
+                api.post(transfer::import_items),
             )
             .route(
                 "/config/v1/namespaces/{namespace}/export",
-                api.get(transfer::export),
+                api.get(transfer::export_items),
             )
             .layer(DefaultBodyLimit::max(ADMIN_BODY_BYTES_MAX))
             .merge(self.user_routes())
     }
 
     /// Applies a command on behalf of the request's caller.
-    pub(super) async fn change_for(&self, call: &Call, command: Command) -> Reply<Revision> {
-        let revision = self.change(call.extension()?, command).await?;
+    pub(super) async fn apply_for_caller(
+        &self,
+        call: &ApiRequest,
+        command: Command,
+    ) -> Reply<Revision> {
+        let revision = self.apply_change(call.extension()?, command).await?;
         Ok(Json(Revision { revision }))
     }
 }
@@ -112,7 +122,7 @@ impl From<ChangeError> for ApiError {
         };
         let response = Self::new(code, &error);
         match error {
-            ChangeError::Form(error) => response.because(
+            ChangeError::Form(error) => response.with_reason(
                 Reason::SyntaxError,
                 &[
                     ("format", &error.kind),
@@ -122,7 +132,7 @@ impl From<ChangeError> for ApiError {
                 ],
             ),
             ChangeError::Refused(Rejection::Changed(_)) => {
-                response.because(Reason::EditConflict, &[])
+                response.with_reason(Reason::EditConflict, &[])
             }
             _ => response,
         }
@@ -197,13 +207,16 @@ pub(super) fn describe_live(key: &Key, item: &Item, with_content: bool) -> Confi
     }
 }
 
-fn describe(key: &Key, item: &Item, with_content: bool) -> ConfigItem {
+fn describe_item(key: &Key, item: &Item, with_content: bool) -> ConfigItem {
     let grays = item.grays.iter().map(|(name, gray)| {
         let audience = describe_audience(&gray.audience);
         let release = describe_release(&gray.release, with_content);
         (name.clone(), GrayRelease { audience, release })
     });
-    let earlier = item.earlier.iter().map(|one| describe_release(one, true));
+    let earlier = item
+        .earlier
+        .iter()
+        .map(|release| describe_release(release, true));
     ConfigItem {
         grays: grays.collect(),
         earlier: with_content.then(|| earlier.collect()),
@@ -211,11 +224,11 @@ fn describe(key: &Key, item: &Item, with_content: bool) -> ConfigItem {
     }
 }
 
-fn key(call: &Call) -> Result<Key, KeyError> {
+fn key_from_path(call: &ApiRequest) -> Result<Key, KeyError> {
     Key::new(
-        call.path("namespace"),
-        call.path("group"),
-        call.path("data_id"),
+        call.path_parameter("namespace"),
+        call.path_parameter("group"),
+        call.path_parameter("data_id"),
     )
 }
 
@@ -224,12 +237,12 @@ fn has_value(item: &Item) -> bool {
 }
 
 /// Returns the author of a change: the name in the request, or else the user who is logged in.
-fn author(call: &Call, given: String) -> Result<String, ApiError> {
+fn resolve_author(call: &ApiRequest, requested: String) -> Result<String, ApiError> {
     let user = call
         .extension::<Principal>()?
         .name()
-        .filter(|_| given.is_empty());
-    Ok(user.map_or(given, str::to_owned))
+        .filter(|_| requested.is_empty());
+    Ok(user.map_or(requested, str::to_owned))
 }
 
 /// Returns the release that represents an item in a list.
@@ -238,13 +251,15 @@ fn listed_release(item: &Item) -> Option<&Release> {
     item.live.as_ref().or_else(gray)
 }
 
-fn is_selected(wanted: &ItemQuery, query: &ListQuery, key: &Key, item: &Item) -> bool {
+fn is_selected(filter: &ItemQuery, query: &ListQuery, key: &Key, item: &Item) -> bool {
     let Some(Release { about, content, .. }) = listed_release(item) else {
         return false;
     };
-    let is = |wanted: &Option<String>, value: &str| wanted.as_ref().is_none_or(|it| it == value);
-    let is_in = |namespace: &String| key.namespace == *namespace;
-    let has = |part: &String| {
+    let field_matches = |filter: &Option<String>, value: &str| {
+        filter.as_ref().is_none_or(|expected| expected == value)
+    };
+    let is_in_namespace = |namespace: &String| key.namespace == *namespace;
+    let contains_text = |part: &String| {
         if query.ignore_case {
             ListQuery::contains_ignoring_case(content, part)
         } else {
@@ -254,15 +269,15 @@ fn is_selected(wanted: &ItemQuery, query: &ListQuery, key: &Key, item: &Item) ->
     // Earlier releases listed the descriptions of namespaces, and their clients send none of these
     // parameters.
     let hides_descriptions =
-        wanted.namespace.is_some() || query.ignore_case || !wanted.sort.is_empty();
+        filter.namespace.is_some() || query.ignore_case || !filter.sort.is_empty();
     !(hides_descriptions && is_description(key))
-        && wanted.namespace.as_ref().is_none_or(is_in)
-        && is(&wanted.group, &key.group)
-        && is(&wanted.format, &about.kind)
-        && is(&wanted.application, &about.application)
-        && !(wanted.gray && item.grays.is_empty())
+        && filter.namespace.as_ref().is_none_or(is_in_namespace)
+        && field_matches(&filter.group, &key.group)
+        && field_matches(&filter.format, &about.kind)
+        && field_matches(&filter.application, &about.application)
+        && !(filter.gray && item.grays.is_empty())
         && (query.contains.is_empty() || query.matches(&key.to_string()))
-        && wanted.content.as_ref().is_none_or(has)
+        && filter.content.as_ref().is_none_or(contains_text)
 }
 
 fn sort_key<'a>(field: &str, key: &'a Key, item: &'a Item) -> Option<(&'a str, u64)> {
@@ -278,35 +293,37 @@ fn sort_key<'a>(field: &str, key: &'a Key, item: &'a Item) -> Option<(&'a str, u
     })
 }
 
-async fn list(configuration: Configuration, call: Call) -> Reply<ConfigItemList> {
-    let query = call.list()?.limited(DEFAULT_LIMIT, usize::MAX);
-    let (mut wanted, caller) = (
+async fn list_items(configuration: Configuration, call: ApiRequest) -> Reply<ConfigItemList> {
+    let query = call
+        .list_query()?
+        .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
+    let (mut filter, caller) = (
         call.query::<ItemQuery>()?,
         call.extension::<Principal>()?.clone(),
     );
-    wanted.namespace = wanted.namespace.as_deref().map(stored_namespace);
-    let order = Order::parse(&wanted.sort, &SORT_FIELDS)?;
+    filter.namespace = filter.namespace.as_deref().map(stored_namespace);
+    let order = SortOrder::parse(&filter.sort, &SORT_FIELDS)?;
     // A search in the content can read gigabytes.
     let scan = move || {
         let mut matches = configuration
             .scan(&caller)
-            .filter(|(key, item)| is_selected(&wanted, &query, key, item));
-        let page = if wanted.sort.is_empty() {
+            .filter(|(key, item)| is_selected(&filter, &query, key, item));
+        let page = if filter.sort.is_empty() {
             query.scan(&mut matches)
         } else {
             order.page(
                 &query,
                 matches.collect(),
                 |(key, item), (other_key, other)| {
-                    let one = (sort_key(order.field, key, item), key);
-                    one.cmp(&(sort_key(order.field, other_key, other), other_key))
+                    let sort_position = (sort_key(order.field, key, item), key);
+                    sort_position.cmp(&(sort_key(order.field, other_key, other), other_key))
                 },
             )
         };
         let items = page
             .items
             .iter()
-            .map(|(key, item)| describe(key, item, false));
+            .map(|(key, item)| describe_item(key, item, false));
         Json(ConfigItemList {
             items: items.collect(),
             more: page.more,
@@ -318,12 +335,12 @@ async fn list(configuration: Configuration, call: Call) -> Reply<ConfigItemList>
         .map_err(ApiError::internal)
 }
 
-async fn check(_: Configuration, call: Call) -> Reply<SyntaxCheck> {
+async fn check_syntax(_: Configuration, call: ApiRequest) -> Reply<SyntaxCheck> {
     let CheckSyntax { kind, content } = call.json()?;
     if content.len() > super::CONTENT_BYTES_MAX {
         return Err(ChangeError::TooLarge.into());
     }
-    let result = tokio::task::spawn_blocking(move || crate::check(&kind, &content)).await;
+    let result = tokio::task::spawn_blocking(move || crate::check_syntax(&kind, &content)).await;
     let error = result
         .map_err(ApiError::internal)?
         .err()
@@ -335,51 +352,51 @@ async fn check(_: Configuration, call: Call) -> Reply<SyntaxCheck> {
     Ok(Json(SyntaxCheck { error }))
 }
 
-async fn read(configuration: Configuration, call: Call) -> Reply<ConfigItem> {
-    let key = call.extension::<Principal>()?.read(key(&call)?)?;
+async fn read_item(configuration: Configuration, call: ApiRequest) -> Reply<ConfigItem> {
+    let key = call.extension::<Principal>()?.read(key_from_path(&call)?)?;
     let lookup = || configuration.item(&key);
-    let found = configuration
+    let item = configuration
         .find(|| lookup().filter(|item| has_value(item)))
         .await;
     // A deleted configuration still has its history.
-    let found = found.map_err(ApiError::unavailable)?.or_else(lookup);
-    let found = found.ok_or_else(|| ApiError::missing("configuration", &*key))?;
-    Ok(Json(describe(&key, &found, true)))
+    let item = item.map_err(ApiError::unavailable)?.or_else(lookup);
+    let item = item.ok_or_else(|| ApiError::missing("configuration", &*key))?;
+    Ok(Json(describe_item(&key, &item, true)))
 }
 
-async fn publish(configuration: Configuration, call: Call) -> Reply<Revision> {
+async fn publish_item(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
     let mut request: PublishRequest = call.json()?;
-    request.about.author = author(&call, request.about.author)?;
+    request.about.author = resolve_author(&call, request.about.author)?;
     let audience = request.audience.map(parse_audience).transpose()?;
     let publish = Publish {
-        key: key(&call)?,
+        key: key_from_path(&call)?,
         about: request.about.into(),
         expected_md5: request.expected_md5,
-        gray: audience.map(|audience| (ROLLOUT.to_owned(), audience)),
+        gray: audience.map(|audience| (ROLLOUT_GRAY_NAME.to_owned(), audience)),
         content: request.content.into(),
     };
     configuration
-        .change_for(&call, Command::Publish(publish))
+        .apply_for_caller(&call, Command::Publish(publish))
         .await
 }
 
-async fn remove(configuration: Configuration, call: Call) -> Reply<Revision> {
-    let key = key(&call)?;
+async fn remove_item(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
+    let key = key_from_path(&call)?;
     let remove = Command::Remove { key, gray: None };
-    configuration.change_for(&call, remove).await
+    configuration.apply_for_caller(&call, remove).await
 }
 
-async fn act(configuration: Configuration, call: Call) -> Reply<Revision> {
-    let key = key(&call)?;
+async fn run_release_action(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
+    let key = key_from_path(&call)?;
     let request: ReleaseAction = call.json_or_default()?;
-    let gray = request.gray.unwrap_or_else(|| ROLLOUT.to_owned());
-    let command = match (call.path("action"), request.audience) {
+    let gray = request.gray.unwrap_or_else(|| ROLLOUT_GRAY_NAME.to_owned());
+    let command = match (call.path_parameter("action"), request.audience) {
         ("rollback", None) => {
             let (key, author) = (
                 call.extension::<Principal>()?.read(key)?,
-                author(&call, request.author)?,
+                resolve_author(&call, request.author)?,
             );
-            releases::rollback(
+            releases::rollback_command(
                 &configuration,
                 &key,
                 request.number,
@@ -405,5 +422,5 @@ async fn act(configuration: Configuration, call: Call) -> Reply<Revision> {
             )));
         }
     };
-    configuration.change_for(&call, command).await
+    configuration.apply_for_caller(&call, command).await
 }

@@ -22,42 +22,45 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
-use super::rejections::count_refused;
-use super::{ClientValue, Configuration, Shared, Unconfirmed};
+use super::rejections::count_rejections;
+use super::{ClientValue, Configuration, SharedConfiguration, Unconfirmed};
 use crate::state::{Client, Key, Release};
 
-const HOLD: Duration = Duration::from_secs(60);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(60);
 const DEFAULT_CLUSTER: &str = "default";
 const PROPERTIES_SUFFIX: &str = ".properties";
 
 /// Returns the router that implements Apollo's config service.
-pub fn apollo(configuration: Configuration) -> Router {
+pub fn apollo_router(configuration: Configuration) -> Router {
     Router::new()
-        .route("/services/config", get(services))
-        .route("/configs/{application}/{cluster}/{namespace}", get(read))
+        .route("/services/config", get(list_services))
+        .route(
+            "/configs/{application}/{cluster}/{namespace}",
+            get(read_config),
+        )
         .route(
             "/configfiles/{application}/{cluster}/{namespace}",
-            get(file),
+            get(read_properties_file),
         )
         .route(
             "/configfiles/json/{application}/{cluster}/{namespace}",
-            get(map),
+            get(read_json_file),
         )
         .route(
             "/configfiles/raw/{application}/{cluster}/{namespace}",
-            get(raw),
+            get(read_raw_file),
         )
-        .route("/notifications/v2", get(notifications))
+        .route("/notifications/v2", get(poll_notifications))
         .layer(from_fn_with_state(
-            configuration.refusals.clone(),
-            count_refused,
+            configuration.rejections.clone(),
+            count_rejections,
         ))
         .with_state(Arc::new(configuration))
 }
 
 /// Handles Apollo's service discovery request. A client tries the next listed node if one fails.
-async fn services(
-    State(configuration): State<Shared>,
+async fn list_services(
+    State(configuration): State<SharedConfiguration>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     tls: Option<Extension<OverTls>>,
     headers: HeaderMap,
@@ -85,7 +88,7 @@ async fn services(
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Parameters {
+struct ApolloQuery {
     release_key: String,
     ip: String,
     label: String,
@@ -106,23 +109,23 @@ struct Messages {
 #[serde(rename_all = "camelCase")]
 struct Notification {
     namespace_name: String,
-    #[serde(default = "unknown")]
+    #[serde(default = "unknown_notification_id")]
     notification_id: i64,
 }
 
-fn unknown() -> i64 {
+fn unknown_notification_id() -> i64 {
     -1
 }
 
 /// An authenticated application, with the cluster and data centre of its client.
-struct Reader<'a> {
+struct KeyResolver<'a> {
     configuration: &'a Configuration,
     caller: Principal,
     cluster: &'a str,
     data_center: &'a str,
 }
 
-impl Reader<'_> {
+impl KeyResolver<'_> {
     /// Returns the keys with a given data ID, in order of precedence.
     ///
     /// The groups are the client's cluster, its data centre and the default cluster. The
@@ -143,18 +146,18 @@ impl Reader<'_> {
     ///
     /// Source:
     /// apolloconfig/apollo:apollo-configservice/src/main/java/com/ctrip/framework/apollo/configservice/util/NamespaceUtil.java
-    fn keys(&self, namespace: &str) -> Vec<Readable<Key>> {
+    fn lookup_keys(&self, namespace: &str) -> Vec<Readable<Key>> {
         let mut keys = Vec::new();
         for key in self.exact_keys(without_suffix(namespace)) {
             let suffixed = Key {
                 data_id: format!("{}{PROPERTIES_SUFFIX}", key.data_id),
                 ..key.clone()
             };
-            let mut others = self.configuration.key_spellings(&key);
-            others.retain(|other| *other != key);
-            others.extend(self.configuration.key_spellings(&suffixed));
+            let mut spellings = self.configuration.key_spellings(&key);
+            spellings.retain(|other| *other != key);
+            spellings.extend(self.configuration.key_spellings(&suffixed));
             keys.push(key);
-            keys.extend(others);
+            keys.extend(spellings);
         }
         keys.into_iter()
             .flat_map(|key| self.caller.read(key))
@@ -167,19 +170,19 @@ impl Reader<'_> {
         let suffixed = format!("{}{PROPERTIES_SUFFIX}", without_suffix(namespace));
         let suffixed = self.exact_keys(&suffixed).into_iter();
         let suffixed = suffixed.flat_map(|key| self.caller.read(key));
-        suffixed.chain(self.keys(namespace)).collect()
+        suffixed.chain(self.lookup_keys(namespace)).collect()
     }
 }
 
 fn without_suffix(namespace: &str) -> &str {
-    let at = namespace.len().saturating_sub(PROPERTIES_SUFFIX.len());
-    match namespace.split_at_checked(at) {
+    let split_at = namespace.len().saturating_sub(PROPERTIES_SUFFIX.len());
+    match namespace.split_at_checked(split_at) {
         Some((name, suffix)) if suffix.eq_ignore_ascii_case(PROPERTIES_SUFFIX) => name,
         _ => namespace,
     }
 }
 
-impl Parameters {
+impl ApolloQuery {
     fn client(&self, application: &str, peer: SocketAddr) -> Client {
         let labels = [("label", &self.label), ("zone", &self.data_center)];
         let labels = labels.into_iter().filter(|(_, value)| !value.is_empty());
@@ -201,30 +204,33 @@ impl Parameters {
 ///
 /// The search covers the application's own keys and then the shared keys. In each set it stops at
 /// the first key that has a release.
-fn found(
+fn resolve_releases(
     configuration: &Configuration,
     keys: &[Readable<Key>],
     client: &Client,
 ) -> Vec<(Readable<Key>, Option<Release>)> {
-    let mut last: Option<&str> = None;
-    let mut found = Vec::new();
+    let mut namespace_with_release: Option<&str> = None;
+    let mut resolved = Vec::new();
     for key in keys {
-        if last != Some(&key.namespace) {
+        if namespace_with_release != Some(&key.namespace) {
             let release = configuration.release(key, client);
-            last = release.is_some().then_some(&*key.namespace).or(last);
-            found.push((key.clone(), release));
+            namespace_with_release = release
+                .is_some()
+                .then_some(&*key.namespace)
+                .or(namespace_with_release);
+            resolved.push((key.clone(), release));
         }
     }
-    found
+    resolved
 }
 
-fn md5(release: Option<&Release>) -> String {
+fn md5_or_empty(release: Option<&Release>) -> String {
     release.map_or_else(String::new, |release| release.md5.clone())
 }
 
 /// Converts releases to Apollo's key-value map. A properties file yields its entries. Any other
 /// format yields the single entry `content`.
-fn values(namespace: &str, releases: &[Release]) -> Pairs {
+fn to_apollo_values(namespace: &str, releases: &[Release]) -> Pairs {
     let namespace = namespace.to_ascii_lowercase();
     let is_file = [".yaml", ".yml", ".json", ".xml", ".txt"]
         .iter()
@@ -236,24 +242,24 @@ fn values(namespace: &str, releases: &[Release]) -> Pairs {
             .into_iter()
             .collect();
     }
-    let all = releases
+    let entries = releases
         .iter()
         .rev()
-        .flat_map(|release| properties::read(&release.content));
-    all.collect()
+        .flat_map(|release| properties::parse(&release.content));
+    entries.collect()
 }
 
 /// The axum extractors of an Apollo read request.
-type Request = (
-    State<Shared>,
+type ReadRequest = (
+    State<SharedConfiguration>,
     ConnectInfo<SocketAddr>,
     Path<(String, String, String)>,
-    Query<Parameters>,
+    Query<ApolloQuery>,
     HeaderMap,
     Uri,
 );
 
-struct Namespace {
+struct ResolvedNamespace {
     releases: Vec<Release>,
     values: Pairs,
 }
@@ -284,83 +290,88 @@ impl IntoResponse for ReadError {
     }
 }
 
-async fn find(request: &Request) -> Result<Option<Namespace>, ReadError> {
-    let (State(configuration), ConnectInfo(peer), Path(place), Query(asked), headers, uri) =
-        request;
-    let (application, cluster, namespace) = place;
-    let caller = configuration.apollo_caller(application, headers, uri)?;
+async fn resolve_namespace(request: &ReadRequest) -> Result<Option<ResolvedNamespace>, ReadError> {
+    let (State(configuration), ConnectInfo(peer), Path(path), Query(query), headers, uri) = request;
+    let (application, cluster, namespace) = path;
+    let caller = configuration.authenticate_apollo_caller(application, headers, uri)?;
     // Another node may have notified the client of a change that this node has not applied yet.
-    let messages: Messages = serde_json::from_str(&asked.messages).unwrap_or_default();
+    let messages: Messages = serde_json::from_str(&query.messages).unwrap_or_default();
     let newest = messages.details.values().copied().max();
     if let Some(newest) = newest.and_then(|newest| u64::try_from(newest).ok()) {
         configuration.wait_applied(newest).await;
     }
-    let reader = Reader {
+    let resolver = KeyResolver {
         configuration,
         caller,
         cluster,
-        data_center: &asked.data_center,
+        data_center: &query.data_center,
     };
-    let client = asked.client(application, *peer);
-    let lookup = || found(configuration, &reader.keys(namespace), &client);
-    let with_release = || Some(lookup()).filter(|all| all.iter().any(|(_, it)| it.is_some()));
-    let found = configuration
+    let client = query.client(application, *peer);
+    let lookup = || resolve_releases(configuration, &resolver.lookup_keys(namespace), &client);
+    let with_release =
+        || Some(lookup()).filter(|releases| releases.iter().any(|(_, release)| release.is_some()));
+    let resolved = configuration
         .find(with_release)
         .await?
         .unwrap_or_else(lookup);
-    let held = found
+    let held_values = resolved
         .iter()
-        .map(|(key, release)| (Key::clone(key), Some(md5(release.as_ref()))));
-    configuration.visitors.heard(&client, held.collect());
-    let releases: Vec<Release> = found.into_iter().filter_map(|(_, one)| one).collect();
-    let values = values(namespace, &releases);
-    Ok((!releases.is_empty()).then_some(Namespace { releases, values }))
+        .map(|(key, release)| (Key::clone(key), Some(md5_or_empty(release.as_ref()))));
+    configuration
+        .polling_clients
+        .record_request(&client, held_values.collect());
+    let releases: Vec<Release> = resolved
+        .into_iter()
+        .filter_map(|(_, release)| release)
+        .collect();
+    let values = to_apollo_values(namespace, &releases);
+    Ok((!releases.is_empty()).then_some(ResolvedNamespace { releases, values }))
 }
 
-async fn read(request: Request) -> Result<Response, ReadError> {
-    let (_, _, Path((application, cluster, namespace)), Query(asked), ..) = &request;
-    let Some(found) = find(&request).await? else {
-        let why = format!(
+async fn read_config(request: ReadRequest) -> Result<Response, ReadError> {
+    let (_, _, Path((application, cluster, namespace)), Query(query), ..) = &request;
+    let Some(resolved) = resolve_namespace(&request).await? else {
+        let message = format!(
             "Could not load configurations with appId: {application}, clusterName: {cluster}, namespace: {namespace}"
         );
-        return Ok((StatusCode::NOT_FOUND, why).into_response());
+        return Ok((StatusCode::NOT_FOUND, message).into_response());
     };
-    let release_keys = found
+    let release_keys = resolved
         .releases
         .iter()
         .map(|release| format!("{}-{}", release.number, release.md5));
     let release_key = release_keys.collect::<Vec<_>>().join("+");
-    if release_key == asked.release_key {
+    if release_key == query.release_key {
         return Ok(StatusCode::NOT_MODIFIED.into_response());
     }
     Ok(Json(json!({
         "appId": application,
         "cluster": cluster,
         "namespaceName": namespace,
-        "configurations": found.values,
+        "configurations": resolved.values,
         "releaseKey": release_key,
     }))
     .into_response())
 }
 
-async fn file(request: Request) -> Result<Response, ReadError> {
-    Ok(match find(&request).await? {
+async fn read_properties_file(request: ReadRequest) -> Result<Response, ReadError> {
+    Ok(match resolve_namespace(&request).await? {
         None => StatusCode::NOT_FOUND.into_response(),
-        Some(found) => properties::write(&found.values).into_response(),
+        Some(resolved) => properties::write(&resolved.values).into_response(),
     })
 }
 
-async fn map(request: Request) -> Result<Response, ReadError> {
-    Ok(match find(&request).await? {
+async fn read_json_file(request: ReadRequest) -> Result<Response, ReadError> {
+    Ok(match resolve_namespace(&request).await? {
         None => StatusCode::NOT_FOUND.into_response(),
-        Some(found) => Json(found.values).into_response(),
+        Some(resolved) => Json(resolved.values).into_response(),
     })
 }
 
-async fn raw(request: Request) -> Result<Response, ReadError> {
-    let found = find(&request).await?;
+async fn read_raw_file(request: ReadRequest) -> Result<Response, ReadError> {
+    let resolved = resolve_namespace(&request).await?;
     Ok(
-        match found.and_then(|mut found| found.releases.drain(..).next()) {
+        match resolved.and_then(|mut resolved| resolved.releases.drain(..).next()) {
             None => StatusCode::NOT_FOUND.into_response(),
             Some(release) => release.content.to_string().into_response(),
         },
@@ -369,19 +380,19 @@ async fn raw(request: Request) -> Result<Response, ReadError> {
 
 /// Handles Apollo's long poll. Responds as soon as a namespace is newer than the client's
 /// notification ID, or with 304 on timeout.
-async fn notifications(
-    State(configuration): State<Shared>,
+async fn poll_notifications(
+    State(configuration): State<SharedConfiguration>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
-    Query(asked): Query<Parameters>,
+    Query(query): Query<ApolloQuery>,
     headers: HeaderMap,
     uri: Uri,
 ) -> Response {
-    let caller = match configuration.apollo_caller(&asked.app_id, &headers, &uri) {
+    let caller = match configuration.authenticate_apollo_caller(&query.app_id, &headers, &uri) {
         Ok(caller) => caller,
         Err(error) => return ReadError::from(error).into_response(),
     };
-    let known: Vec<Notification> = match serde_json::from_str(&asked.notifications) {
-        Ok(known) => known,
+    let subscriptions: Vec<Notification> = match serde_json::from_str(&query.notifications) {
+        Ok(subscriptions) => subscriptions,
         Err(error) => {
             return (
                 StatusCode::BAD_REQUEST,
@@ -390,39 +401,55 @@ async fn notifications(
                 .into_response();
         }
     };
-    let until = Instant::now() + HOLD;
-    let client = asked.client(&asked.app_id, peer);
-    let client = configuration.visitors.recognised(client);
-    let watcher = configuration.watchers().wait();
-    let mut held = Vec::new();
-    let reader = Reader {
+    let deadline = Instant::now() + LONG_POLL_TIMEOUT;
+    let client = query.client(&query.app_id, peer);
+    let client = configuration.polling_clients.with_recorded_labels(client);
+    let watcher = configuration.watchers().register_long_poll();
+    let mut held_values = Vec::new();
+    let resolver = KeyResolver {
         configuration: &configuration,
         caller,
-        cluster: &asked.cluster,
-        data_center: &asked.data_center,
+        cluster: &query.cluster,
+        data_center: &query.data_center,
     };
-    for one in &known {
-        for key in reader.watched_keys(&one.namespace_name) {
-            watcher.hold(key, ClientValue::default());
+    for subscription in &subscriptions {
+        for key in resolver.watched_keys(&subscription.namespace_name) {
+            watcher.watch_key(key, ClientValue::default());
         }
-        for (key, release) in found(&configuration, &reader.keys(&one.namespace_name), &client) {
+        for (key, release) in resolve_releases(
+            &configuration,
+            &resolver.lookup_keys(&subscription.namespace_name),
+            &client,
+        ) {
             // A client that was notified of the latest change reads the value immediately,
             // possibly from another node. Assume that it has the value.
-            let revision = i64::try_from(configuration.revision_of(&key));
-            let knows = revision.is_ok_and(|revision| revision <= one.notification_id);
-            held.push((Key::clone(&key), knows.then(|| md5(release.as_ref()))));
+            let revision = i64::try_from(configuration.item_revision(&key));
+            let has_latest =
+                revision.is_ok_and(|revision| revision <= subscription.notification_id);
+            held_values.push((
+                Key::clone(&key),
+                has_latest.then(|| md5_or_empty(release.as_ref())),
+            ));
         }
     }
-    configuration.visitors.heard(&client, held);
+    configuration
+        .polling_clients
+        .record_request(&client, held_values);
     loop {
-        let changed: Vec<_> = known
+        let changed: Vec<_> = subscriptions
             .iter()
-            .filter_map(|one| news(&configuration, one, &reader.keys(&one.namespace_name)))
+            .filter_map(|subscription| {
+                notification_if_newer(
+                    &configuration,
+                    subscription,
+                    &resolver.lookup_keys(&subscription.namespace_name),
+                )
+            })
             .collect();
         if !changed.is_empty() {
             return Json(changed).into_response();
         }
-        if timeout_at(until, watcher.next()).await.is_err() {
+        if timeout_at(deadline, watcher.next_changes()).await.is_err() {
             return StatusCode::NOT_MODIFIED.into_response();
         }
     }
@@ -431,9 +458,9 @@ async fn notifications(
 /// Returns the notification for a namespace, or `None` if the client is up to date.
 ///
 /// Notification IDs are global revisions. They only increase and are the same on every node.
-fn news(
+fn notification_if_newer(
     configuration: &Configuration,
-    known: &Notification,
+    subscription: &Notification,
     keys: &[Readable<Key>],
 ) -> Option<serde_json::Value> {
     let revision = |key: &Readable<Key>| {
@@ -442,10 +469,10 @@ fn news(
     };
     let details: BTreeMap<String, u64> = keys.iter().filter_map(revision).collect();
     let newest = details.values().copied().max()?;
-    let is_new = i64::try_from(newest).is_ok_and(|newest| newest > known.notification_id);
+    let is_new = i64::try_from(newest).is_ok_and(|newest| newest > subscription.notification_id);
     is_new.then(|| {
         json!({
-            "namespaceName": known.namespace_name,
+            "namespaceName": subscription.namespace_name,
             "notificationId": newest,
             "messages": { "details": details },
         })

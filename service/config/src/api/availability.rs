@@ -16,13 +16,13 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
-use diwan_nacos::{Code, Failure, push};
+use diwan_nacos::{Code, Failure, push_payload};
 use diwan_role::Availability;
 use serde_json::json;
 use tokio::sync::watch;
 
 use super::Configuration;
-use super::open_api::rejected;
+use super::open_api::rejection_response;
 
 /// Interval at which clients that have connected in the meantime are sent away.
 const REDIRECT_INTERVAL: Duration = Duration::from_secs(5);
@@ -31,13 +31,13 @@ const REDIRECTED_MAX: usize = 100_000;
 
 /// Decides which requests this node serves.
 #[derive(Clone)]
-pub(super) struct Gate {
+pub(super) struct AvailabilityGate {
     availability: watch::Receiver<Availability>,
     /// Whether this node's copy of the log has been current since the node started.
     is_loaded: Arc<AtomicBool>,
 }
 
-impl Default for Gate {
+impl Default for AvailabilityGate {
     fn default() -> Self {
         Self {
             availability: watch::channel(Availability::Serving).1,
@@ -46,12 +46,12 @@ impl Default for Gate {
     }
 }
 
-fn outdated() -> Failure {
+fn outdated_failure() -> Failure {
     let message = "this node has no contact with a majority of the cluster; use another node";
     Failure::new(Code::Unavailable, message)
 }
 
-impl Gate {
+impl AvailabilityGate {
     pub(super) fn availability(&self) -> Availability {
         *self.availability.borrow()
     }
@@ -59,7 +59,7 @@ impl Gate {
     /// Fails if this node must not serve any request.
     pub(super) fn check_membership(&self) -> Result<(), Failure> {
         match self.availability() {
-            Availability::Fenced => Err(outdated()),
+            Availability::Fenced => Err(outdated_failure()),
             _ => Ok(()),
         }
     }
@@ -67,19 +67,19 @@ impl Gate {
     /// Fails if another node may have newer configurations.
     pub(super) fn check_configurations(&self) -> Result<(), Failure> {
         if self.availability() >= Availability::CutOff || !self.is_loaded.load(Relaxed) {
-            return Err(outdated());
+            return Err(outdated_failure());
         }
         Ok(())
     }
 }
 
 async fn reject_if_outdated(
-    State(mut gate): State<Gate>,
+    State(mut gate): State<AvailabilityGate>,
     request: Request,
     next: Next,
 ) -> Response {
     if let Err(failure) = gate.check_configurations() {
-        return rejected(failure);
+        return rejection_response(failure);
     }
 
     // A long poll would otherwise keep its client for up to a minute.
@@ -90,19 +90,19 @@ async fn reject_if_outdated(
     tokio::select! {
         biased;
         response = next.run(request) => response,
-        true = cut_off => rejected(outdated()),
+        true = cut_off => rejection_response(outdated_failure()),
     }
 }
 
 impl Configuration {
     /// Makes the service follow the availability of its log. It serves no configurations until
     /// [`Self::mark_loaded`] is called.
-    pub(crate) fn following(mut self, availability: watch::Receiver<Availability>) -> Self {
-        self.gate = Gate {
+    pub(crate) fn with_availability(mut self, availability: watch::Receiver<Availability>) -> Self {
+        self.gate = AvailabilityGate {
             availability,
             is_loaded: Arc::default(),
         };
-        tokio::spawn(self.clone().keep_redirecting());
+        tokio::spawn(self.clone().redirect_clients_while_unavailable());
         self
     }
 
@@ -111,11 +111,11 @@ impl Configuration {
     }
 
     /// Makes `router` respond with 503 while another node may have newer configurations.
-    pub(crate) fn unless_outdated(&self, router: Router) -> Router {
+    pub(crate) fn with_availability_check(&self, router: Router) -> Router {
         router.layer(from_fn_with_state(self.gate.clone(), reject_if_outdated))
     }
 
-    async fn keep_redirecting(self) {
+    async fn redirect_clients_while_unavailable(self) {
         let mut availability = self.gate.availability.clone();
         let mut redirected = HashSet::new();
         loop {
@@ -155,7 +155,7 @@ impl Configuration {
             }
 
             // A client whose queue is full is not reading, and its session times out.
-            let reset = push("ConnectResetRequest", session.next_push(), json!({}));
+            let reset = push_payload("ConnectResetRequest", session.next_push_id(), json!({}));
             let _ = session.pushes.try_send(Ok(reset));
         }
 

@@ -6,23 +6,23 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::Connection;
 
 #[derive(Default)]
-pub(super) struct Connections(Mutex<BTreeMap<u64, Arc<Connection>>>);
+pub(super) struct ConnectionTable(Mutex<BTreeMap<u64, Arc<Connection>>>);
 
-impl Connections {
-    fn table(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Connection>>> {
+impl ConnectionTable {
+    fn lock_table(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Connection>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn add(&self, connection: &Arc<Connection>) {
-        self.table().insert(connection.id, connection.clone());
+        self.lock_table().insert(connection.id, connection.clone());
     }
 
     pub(super) fn remove(&self, connection: &Connection) {
-        self.table().remove(&connection.id);
+        self.lock_table().remove(&connection.id);
     }
 
     /// Returns the connections from oldest to newest.
     pub(super) fn all(&self) -> Vec<Arc<Connection>> {
-        self.table().values().cloned().collect()
+        self.lock_table().values().cloned().collect()
     }
 }

@@ -15,9 +15,9 @@ use super::{CONTENT_BYTES_MAX, ChangeError};
 use crate::state::Key;
 
 /// Name of the metadata file in the current Nacos export format.
-const METADATA: &str = ".metadata.yml";
+const METADATA_FILE: &str = ".metadata.yml";
 /// Name of the metadata file in the older Nacos export format. It lists only application names.
-const OLD_METADATA: &str = ".meta.yml";
+const OLD_METADATA_FILE: &str = ".meta.yml";
 /// Maximum decompressed size of one zip entry, in bytes. It exceeds the maximum size of a
 /// configuration.
 const ENTRY_BYTES_MAX: usize = 16 << 20;
@@ -45,7 +45,7 @@ pub const NOT_UTF8: &str = "the content is not UTF-8";
 /// The content of an export file.
 #[derive(Debug, Default, PartialEq)]
 pub struct Export {
-    pub entries: Vec<Entry>,
+    pub entries: Vec<ExportEntry>,
     /// Group and data ID of each configuration whose content is not text.
     pub not_utf8: Vec<(String, String)>,
     /// Names of the files that are not configurations.
@@ -54,16 +54,16 @@ pub struct Export {
 
 /// A configuration read from an export file.
 #[derive(Debug, PartialEq)]
-pub struct Entry {
+pub struct ExportEntry {
     pub group: String,
     pub data_id: String,
     pub content: String,
     pub about: ReleaseMetadata,
 }
 
-impl Entry {
+impl ExportEntry {
     /// Returns the admin API's request that publishes this entry.
-    pub fn request(&self, expected_md5: Option<&str>) -> PublishRequest {
+    pub fn publish_request(&self, expected_md5: Option<&str>) -> PublishRequest {
         PublishRequest {
             content: self.content.clone(),
             about: self.about.clone(),
@@ -76,31 +76,38 @@ impl Entry {
 impl Export {
     /// Describes each entry that a node would reject in `namespace`. `is_accepted` is called for an
     /// entry that fails the format check, because a node can turn that check off.
-    pub fn rejected(&self, namespace: &str, is_accepted: impl Fn(&Entry) -> bool) -> Vec<String> {
+    pub fn describe_rejected_entries(
+        &self,
+        namespace: &str,
+        is_accepted: impl Fn(&ExportEntry) -> bool,
+    ) -> Vec<String> {
         let unreadable = self.not_utf8.iter();
         let unreadable = unreadable.map(|(group, id)| format!("{group}/{id}: {NOT_UTF8}"));
         let invalid = self.entries.iter().filter_map(|entry| {
-            let why = if let Err(error) = Key::new(namespace, &entry.group, &entry.data_id) {
+            let reason = if let Err(error) = Key::new(namespace, &entry.group, &entry.data_id) {
                 error.to_string()
             } else if entry.content.len() > CONTENT_BYTES_MAX {
                 ChangeError::TooLarge.to_string()
             } else {
-                let error = crate::check(&entry.about.kind, &entry.content).err();
+                let error = crate::check_syntax(&entry.about.kind, &entry.content).err();
                 ChangeError::Form(error.filter(|_| !is_accepted(entry))?).to_string()
             };
-            Some(format!("{}/{}: {why}", entry.group, entry.data_id))
+            Some(format!("{}/{}: {reason}", entry.group, entry.data_id))
         });
-        let mut all = Vec::from_iter(unreadable.chain(invalid));
-        if all.is_empty() && self.entries.is_empty() && !self.skipped.is_empty() {
-            all.push("no file is named GROUP/DATA-ID".to_owned());
+        let mut problems = Vec::from_iter(unreadable.chain(invalid));
+        if problems.is_empty() && self.entries.is_empty() && !self.skipped.is_empty() {
+            problems.push("no file is named GROUP/DATA-ID".to_owned());
         }
-        all
+        problems
     }
 }
 
 /// Returns the size of a file's entries after decompression, which must not exceed `bytes_max`.
 pub fn unpacked_size(file: &[u8], bytes_max: usize) -> Result<usize, ImportError> {
-    let size = zip::entries(file)?.iter().map(|entry| entry.size).sum();
+    let size = zip::list_entries(file)?
+        .iter()
+        .map(|entry| entry.size)
+        .sum();
     if size > bytes_max {
         return Err(ImportError::TooLarge(bytes_max));
     }
@@ -118,11 +125,11 @@ fn is_system_file(name: &str) -> bool {
 /// Returns the directory, with its slash, that encloses an export that was unpacked and packed
 /// again. Returns an empty string if there is none.
 fn enclosing_directory<'a>(mut names: impl Iterator<Item = &'a str> + Clone) -> &'a str {
-    let deep = names.clone().find(|name| name.matches('/').count() == 2);
-    let directory = deep.and_then(|name| name.split_inclusive('/').next());
+    let nested_name = names.clone().find(|name| name.matches('/').count() == 2);
+    let directory = nested_name.and_then(|name| name.split_inclusive('/').next());
     let encloses = |directory: &&str| {
         names.all(|name| match name.strip_prefix(directory) {
-            Some(rest) => rest.contains('/') || [METADATA, OLD_METADATA].contains(&rest),
+            Some(rest) => rest.contains('/') || [METADATA_FILE, OLD_METADATA_FILE].contains(&rest),
             None => false,
         })
     };
@@ -135,10 +142,10 @@ fn enclosing_directory<'a>(mut names: impl Iterator<Item = &'a str> + Clone) -> 
 ///
 /// Fails if the file is not a valid zip file, if its entries exceed `bytes_max` in total, or if its
 /// metadata is malformed.
-pub fn read(file: &[u8], bytes_max: usize) -> Result<Export, ImportError> {
+pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError> {
     unpacked_size(file, bytes_max)?;
     let (mut export, mut files) = (Export::default(), BTreeMap::new());
-    for entry in zip::entries(file)? {
+    for entry in zip::list_entries(file)? {
         // Some Windows tools write backslashes.
         let name = entry.name.replace('\\', "/");
         if is_system_file(&name) {
@@ -153,12 +160,14 @@ pub fn read(file: &[u8], bytes_max: usize) -> Result<Export, ImportError> {
         Some(entry) => String::from_utf8(entry.content(ENTRY_BYTES_MAX)?)
             .map_err(|_| ImportError::Metadata(format!("{name} is not UTF-8"))),
     };
-    let (mut described, old) = (
-        metadata(&metadata_file(METADATA)?)?,
-        metadata_file(OLD_METADATA)?,
+    let (mut metadata_by_key, old_metadata) = (
+        parse_metadata(&metadata_file(METADATA_FILE)?)?,
+        metadata_file(OLD_METADATA_FILE)?,
     );
-    let old = old.lines().take(ENTRIES_MAX);
-    let applications: BTreeMap<_, _> = old.filter_map(|line| line.split_once('=')).collect();
+    let old_metadata = old_metadata.lines().take(ENTRIES_MAX);
+    let applications: BTreeMap<_, _> = old_metadata
+        .filter_map(|line| line.split_once('='))
+        .collect();
     for (name, entry) in files {
         let parts = name[root.len()..].split_once('/');
         let Some((group, data_id)) = parts.filter(|(_, data_id)| !data_id.contains('/')) else {
@@ -166,7 +175,7 @@ pub fn read(file: &[u8], bytes_max: usize) -> Result<Export, ImportError> {
             continue;
         };
         let key = (group.to_owned(), data_id.to_owned());
-        let mut about = described.remove(&key).unwrap_or_default();
+        let mut about = metadata_by_key.remove(&key).unwrap_or_default();
         let Ok(content) = String::from_utf8(entry.content(ENTRY_BYTES_MAX)?) else {
             export.not_utf8.push(key);
             continue;
@@ -181,43 +190,46 @@ pub fn read(file: &[u8], bytes_max: usize) -> Result<Export, ImportError> {
         if let Some(application) = applications.get(&*old_name) {
             (*application).clone_into(&mut about.application);
         }
-        export.entries.push(Entry {
+        export.entries.push(ExportEntry {
             group: key.0,
             data_id: key.1,
             content,
             about,
         });
     }
-    let without_file = described.into_keys();
-    let without_file = without_file.map(|(group, id)| format!("{group}/{id} (only in {METADATA})"));
+    let without_file = metadata_by_key.into_keys();
+    let without_file =
+        without_file.map(|(group, id)| format!("{group}/{id} (only in {METADATA_FILE})"));
     export.skipped.extend(without_file);
     Ok(export)
 }
 
 /// Parses the metadata file, which has a list of flat maps under the key `metadata`. Returns each
 /// entry's metadata by group and data ID.
-fn metadata(text: &str) -> Result<BTreeMap<(String, String), ReleaseMetadata>, ImportError> {
+fn parse_metadata(text: &str) -> Result<BTreeMap<(String, String), ReleaseMetadata>, ImportError> {
     /// Nesting depth of an entry's fields.
-    const FIELDS: usize = 3;
+    const FIELD_DEPTH: usize = 3;
     if crate::format::is_too_large_for_yaml(text) {
-        return Err(ImportError::Metadata(format!("{METADATA} is too large")));
+        return Err(ImportError::Metadata(format!(
+            "{METADATA_FILE} is too large"
+        )));
     }
-    let (mut all, mut depth) = (BTreeMap::new(), 0_usize);
+    let (mut entries, mut depth) = (BTreeMap::new(), 0_usize);
     let (mut name, mut about) = <((String, String), ReleaseMetadata)>::default();
     let mut field: Option<String> = None;
     for event in Parser::new_from_str(text.trim_start_matches('\u{feff}')) {
-        let invalid = |error| ImportError::Metadata(format!("{METADATA}: {error}"));
+        let invalid = |error| ImportError::Metadata(format!("{METADATA_FILE}: {error}"));
         match event.map_err(invalid)?.0 {
             Event::MappingStart(..) | Event::SequenceStart(..) => {
                 (depth, field) = (depth + 1, None)
             }
-            Event::MappingEnd if depth == FIELDS && all.len() < ENTRIES_MAX => {
-                all.insert(std::mem::take(&mut name), std::mem::take(&mut about));
+            Event::MappingEnd if depth == FIELD_DEPTH && entries.len() < ENTRIES_MAX => {
+                entries.insert(std::mem::take(&mut name), std::mem::take(&mut about));
                 depth -= 1;
             }
             Event::MappingEnd | Event::SequenceEnd => depth = depth.saturating_sub(1),
             Event::Alias(_) => field = None,
-            Event::Scalar(text, style, ..) if depth == FIELDS => {
+            Event::Scalar(text, style, ..) if depth == FIELD_DEPTH => {
                 let Some(field) = field.take() else {
                     field = Some(text.into_owned());
                     continue;
@@ -237,11 +249,11 @@ fn metadata(text: &str) -> Result<BTreeMap<(String, String), ReleaseMetadata>, I
             _ => {}
         }
     }
-    Ok(all)
+    Ok(entries)
 }
 
 /// Writes the live releases of `items`, which must include their content.
-pub fn write(items: Vec<ConfigItem>) -> Result<Vec<u8>, ZipError> {
+pub fn write_export(items: Vec<ConfigItem>) -> Result<Vec<u8>, ZipError> {
     let mut files = Vec::new();
     let mut metadata = String::from("metadata:\n");
     for item in items {
@@ -261,7 +273,7 @@ pub fn write(items: Vec<ConfigItem>) -> Result<Vec<u8>, ZipError> {
         let content = live.content.unwrap_or_default().into_bytes();
         files.push((format!("{}/{}", item.group, item.data_id), content));
     }
-    files.push((METADATA.to_owned(), metadata.into_bytes()));
+    files.push((METADATA_FILE.to_owned(), metadata.into_bytes()));
     zip::write(&files)
 }
 
@@ -273,7 +285,7 @@ mod tests {
 
     #[test]
     fn content_and_metadata_survive_a_round_trip() {
-        let entry = Entry {
+        let entry = ExportEntry {
             group: "g".into(),
             data_id: "limits.yaml".into(),
             content: "a: 1\n".into(),
@@ -295,18 +307,18 @@ mod tests {
             ..ConfigItem::default()
         };
         assert_eq!(
-            read(&write(vec![item]).unwrap(), BYTES_MAX)
+            read_export(&write_export(vec![item]).unwrap(), BYTES_MAX)
                 .unwrap()
                 .entries,
             [entry]
         );
     }
 
-    fn read_files(files: &[(&str, &[u8])]) -> Result<Export, ImportError> {
+    fn read_zip_of(files: &[(&str, &[u8])]) -> Result<Export, ImportError> {
         let files = files
             .iter()
-            .map(|(name, it)| (name.to_string(), it.to_vec()));
-        read(&zip::write(&Vec::from_iter(files)).unwrap(), BYTES_MAX)
+            .map(|(name, content)| (name.to_string(), content.to_vec()));
+        read_export(&zip::write(&Vec::from_iter(files)).unwrap(), BYTES_MAX)
     }
 
     #[test]
@@ -314,7 +326,7 @@ mod tests {
         // SnakeYAML folds a long description.
         let new = b"metadata:\n- appName: null\n  dataId: a\n  desc: one\n    two\n  group: g\n  \
             type: yaml\n- {dataId: gone, group: g}\n";
-        let export = read_files(&[("g/a", b"x"), (METADATA, new)]).unwrap();
+        let export = read_zip_of(&[("g/a", b"x"), (METADATA_FILE, new)]).unwrap();
         let about = &export.entries[0].about;
         assert_eq!(
             [&about.description, &about.kind, &about.application],
@@ -322,10 +334,10 @@ mod tests {
         );
         assert_eq!(export.skipped, ["g/gone (only in .metadata.yml)"]);
         let old = b"g.a~json.app=shop\r\n";
-        let export = read_files(&[("g/a.json", b"1"), (OLD_METADATA, old)]).unwrap();
+        let export = read_zip_of(&[("g/a.json", b"1"), (OLD_METADATA_FILE, old)]).unwrap();
         let about = &export.entries[0].about;
         assert_eq!([&about.application, &about.kind], ["shop", "json"]);
-        let error = read_files(&[(METADATA, b"metadata: [")]).unwrap_err();
+        let error = read_zip_of(&[(METADATA_FILE, b"metadata: [")]).unwrap_err();
         assert!(matches!(error, ImportError::Metadata(_)), "{error}");
     }
 
@@ -339,21 +351,24 @@ mod tests {
             (&["g\\a"], 0),
         ] {
             let files = Vec::from_iter(names.iter().map(|name| (*name, &b"x"[..])));
-            let export = read_files(&files).unwrap();
-            let found = export.entries.iter().map(|it| (&*it.group, &*it.data_id));
-            assert!(found.eq([("g", "a")]), "{names:?}");
+            let export = read_zip_of(&files).unwrap();
+            let keys = export
+                .entries
+                .iter()
+                .map(|entry| (&*entry.group, &*entry.data_id));
+            assert!(keys.eq([("g", "a")]), "{names:?}");
             assert_eq!(export.skipped.len(), skipped, "{names:?}");
         }
-        let export = read_files(&[("g/a", b"\xff")]).unwrap();
+        let export = read_zip_of(&[("g/a", b"\xff")]).unwrap();
         assert_eq!(export.not_utf8, [("g".to_owned(), "a".to_owned())]);
     }
 
     #[test]
     fn an_invalid_or_oversized_file_is_rejected() {
-        assert!(read(b"PK nothing", BYTES_MAX).is_err());
-        let too_much = zip::write(&[("g/a".to_owned(), b"xx".to_vec())]).unwrap();
+        assert!(read_export(b"PK nothing", BYTES_MAX).is_err());
+        let oversized = zip::write(&[("g/a".to_owned(), b"xx".to_vec())]).unwrap();
         assert!(
-            read(&too_much, 1)
+            read_export(&oversized, 1)
                 .unwrap_err()
                 .to_string()
                 .contains("exceeds the limit of 1 bytes")

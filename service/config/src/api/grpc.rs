@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use diwan_auth::Principal;
-use diwan_nacos::{Code, Failure, Payload, Request, RequestError, push, response};
+use diwan_nacos::{Code, Failure, Payload, Request, RequestError, push_payload, response_payload};
 use diwan_net::Listener;
 use diwan_net::admission::CLIENT_CONNECTIONS;
 use serde_json::{Map, Value, json};
@@ -27,8 +27,8 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 
 use super::grpc_transport::{RequestBody, serve_connection};
-use super::payloads::Payloads;
-use super::{Configuration, Shared, Watcher, nacos};
+use super::payloads::PayloadReader;
+use super::{Configuration, SharedConfiguration, Watcher, nacos};
 use crate::state::Client;
 
 /// Idle time after which the server probes a client. The stream is closed if the client stays idle
@@ -36,22 +36,22 @@ use crate::state::Client;
 ///
 /// Source:
 /// alibaba/nacos:core/src/main/java/com/alibaba/nacos/core/remote/NacosRuntimeConnectionEjector.java
-const SILENCE: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
-type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Handler for the Nacos naming (service discovery) requests that arrive on the configuration
 /// service's gRPC connections.
-pub trait Naming: Send + Sync + 'static {
+pub trait NamingHandler: Send + Sync + 'static {
     /// Handles a naming request and returns its response.
-    fn answer(
+    fn handle_request(
         &self,
         connection: Arc<Connection>,
         caller: Principal,
         request: Request,
-    ) -> Boxed<Result<Payload, Failure>>;
+    ) -> BoxFuture<Result<Payload, Failure>>;
     /// Notifies the handler that a client's stream has closed.
-    fn ended(&self, connection: &Connection);
+    fn on_stream_closed(&self, connection: &Connection);
 }
 
 /// A Nacos client's gRPC connection.
@@ -63,10 +63,10 @@ pub struct Connection {
     /// Set once the client has opened its stream.
     pub session: OnceLock<Session>,
     /// Whether the client has made a unary call since the last idle check.
-    has_spoken: AtomicBool,
+    is_active: AtomicBool,
     /// Whether the client's stream has closed. Later calls on the connection are rejected as
     /// unregistered.
-    has_ended: AtomicBool,
+    is_closed: AtomicBool,
 }
 
 impl Connection {
@@ -75,12 +75,12 @@ impl Connection {
         format!("{}_{}", self.id, self.peer)
     }
 
-    fn said_something(&self) {
-        self.has_spoken.store(true, Relaxed);
+    fn mark_active(&self) {
+        self.is_active.store(true, Relaxed);
     }
 
-    fn has_said_something(&self) -> bool {
-        self.has_spoken.swap(false, Relaxed)
+    fn take_activity(&self) -> bool {
+        self.is_active.swap(false, Relaxed)
     }
 }
 
@@ -93,12 +93,12 @@ pub struct Session {
     /// Channel for the requests that the server pushes to the client.
     pub pushes: mpsc::Sender<Result<Payload, Status>>,
     pub(super) watcher: Watcher,
-    next_push: AtomicU64,
-    awaited: Mutex<Awaited>,
+    next_push_id: AtomicU64,
+    pending_responses: Mutex<PendingResponses>,
 }
 
 /// The receivers of the responses that a client still has to send, by request ID.
-type Awaited = BTreeMap<u64, oneshot::Sender<Map<String, Value>>>;
+type PendingResponses = BTreeMap<u64, oneshot::Sender<Map<String, Value>>>;
 
 impl Session {
     pub(super) fn new(
@@ -112,68 +112,73 @@ impl Session {
             client_version,
             pushes,
             watcher,
-            next_push: AtomicU64::new(1),
-            awaited: Mutex::default(),
+            next_push_id: AtomicU64::new(1),
+            pending_responses: Mutex::default(),
         }
     }
 
     /// Returns a new request ID for a push to the client.
-    pub fn next_push(&self) -> u64 {
-        self.next_push.fetch_add(1, Relaxed)
+    pub fn next_push_id(&self) -> u64 {
+        self.next_push_id.fetch_add(1, Relaxed)
     }
 
-    fn awaited(&self) -> MutexGuard<'_, Awaited> {
-        self.awaited.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pending_responses(&self) -> MutexGuard<'_, PendingResponses> {
+        self.pending_responses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends a request to the client, and returns its response if it arrives within `limit`.
+    /// Sends a request to the client, and returns its response if it arrives within `wait_max`.
     pub(super) async fn request(
         &self,
         class: &str,
         content: &Value,
-        limit: Duration,
+        wait_max: Duration,
     ) -> Option<Map<String, Value>> {
-        let (id, (sender, response)) = (self.next_push(), oneshot::channel());
+        let (id, (sender, response)) = (self.next_push_id(), oneshot::channel());
         // Remove the entries of requests that timed out or were cancelled.
-        self.awaited().retain(|_, sender| !sender.is_closed());
-        self.awaited().insert(id, sender);
-        self.pushes.try_send(Ok(push(class, id, content))).ok()?;
-        timeout(limit, response).await.ok()?.ok()
+        self.pending_responses()
+            .retain(|_, sender| !sender.is_closed());
+        self.pending_responses().insert(id, sender);
+        self.pushes
+            .try_send(Ok(push_payload(class, id, content)))
+            .ok()?;
+        timeout(wait_max, response).await.ok()?.ok()
     }
 
     /// Passes a response to the caller of [`Self::request`]. Returns `None` if none waits for it.
-    fn deliver(&self, payload: &Payload) -> Option<()> {
-        if self.awaited().is_empty() {
+    fn deliver_response(&self, payload: &Payload) -> Option<()> {
+        if self.pending_responses().is_empty() {
             return None;
         }
         let response: Map<String, Value> = serde_json::from_slice(payload.json()).ok()?;
         let id = response.get("requestId")?.as_str()?.parse().ok()?;
-        self.awaited().remove(&id)?.send(response).ok()
+        self.pending_responses().remove(&id)?.send(response).ok()
     }
 }
 
 #[derive(Clone)]
-pub(super) struct Service {
-    configuration: Shared,
-    naming: Option<Arc<dyn Naming>>,
+pub(super) struct GrpcService {
+    configuration: SharedConfiguration,
+    naming: Option<Arc<dyn NamingHandler>>,
 }
 
 /// Serves Nacos gRPC clients on `listener`. Naming requests are passed to `naming`.
-pub async fn serve(
+pub async fn serve_grpc(
     listener: impl Into<Listener>,
     configuration: Configuration,
-    naming: Option<Arc<dyn Naming>>,
+    naming: Option<Arc<dyn NamingHandler>>,
 ) {
     let listener = listener.into();
-    let (admitted, accepted) = mpsc::channel(1);
+    let (connection_sender, accepted) = mpsc::channel(1);
     tokio::spawn(async move {
-        while !admitted.is_closed() {
+        while !connection_sender.is_closed() {
             let incoming = listener.accept(&CLIENT_CONNECTIONS).await;
-            let admitted = admitted.clone();
+            let connection_sender = connection_sender.clone();
             tokio::spawn(async move {
                 if let Some(connection) = incoming.negotiate().await {
                     // The send fails only after the server has stopped.
-                    let _ = admitted.send(connection).await;
+                    let _ = connection_sender.send(connection).await;
                 }
             });
         }
@@ -185,9 +190,9 @@ pub async fn serve(
 pub async fn serve_streams<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     accepted: impl Stream<Item = (S, SocketAddr)> + Send,
     configuration: Configuration,
-    naming: Option<Arc<dyn Naming>>,
+    naming: Option<Arc<dyn NamingHandler>>,
 ) {
-    let service = Service {
+    let service = GrpcService {
         configuration: Arc::new(configuration),
         naming,
     };
@@ -198,8 +203,8 @@ pub async fn serve_streams<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
             id,
             peer,
             session: OnceLock::new(),
-            has_spoken: AtomicBool::new(false),
-            has_ended: AtomicBool::new(false),
+            is_active: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
         };
         tokio::spawn(serve_connection(
             service.clone(),
@@ -210,7 +215,7 @@ pub async fn serve_streams<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
 }
 
 /// Converts an error from parsing a request into the failure returned to the client.
-fn unread(error: &RequestError) -> Failure {
+fn parse_failure(error: &RequestError) -> Failure {
     let code = match error {
         RequestError::Unknown(_) => Code::NoHandler,
         RequestError::NoClass | RequestError::Malformed { .. } => Code::BadParameter,
@@ -218,58 +223,58 @@ fn unread(error: &RequestError) -> Failure {
     Failure::new(code, error)
 }
 
-impl Service {
-    pub(super) fn payloads(&self, body: RequestBody) -> Payloads {
-        Payloads::new(body, self.configuration.refusals.clone())
+impl GrpcService {
+    pub(super) fn payloads(&self, body: RequestBody) -> PayloadReader {
+        PayloadReader::new(body, self.configuration.rejections.clone())
     }
 
     /// Handles a unary call.
-    pub(super) async fn call(
+    pub(super) async fn handle_unary_call(
         &self,
         connection: &Arc<Connection>,
-        mut payloads: Payloads,
+        mut payloads: PayloadReader,
     ) -> Result<Payload, Status> {
         let message = payloads.next().await?;
         let missing = || Status::invalid_argument("the gRPC request contains no message");
         let (payload, _reservation) = message.ok_or_else(missing)?;
-        Ok(self.answer(connection, payload).await)
+        Ok(self.respond(connection, payload).await)
     }
 
     /// Handles a request and returns its response. A rejection is counted and uses the response
     /// class that the client expects.
-    async fn answer(&self, connection: &Arc<Connection>, payload: Payload) -> Payload {
+    async fn respond(&self, connection: &Arc<Connection>, payload: Payload) -> Payload {
         let mut class = "ErrorResponse";
-        let answer = self.carry_out(connection, payload, &mut class).await;
-        answer.unwrap_or_else(|failure| {
-            let why = &failure.message;
-            tracing::debug!(peer = %connection.peer, why, "rejected a request from a Nacos client");
-            self.configuration.refusals.count(failure.code);
-            response::<()>(class, Err(failure))
+        let result = self.dispatch_request(connection, payload, &mut class).await;
+        result.unwrap_or_else(|failure| {
+            let reason = &failure.message;
+            tracing::debug!(peer = %connection.peer, reason, "rejected a request from a Nacos client");
+            self.configuration.rejections.count_rejection(failure.code);
+            response_payload::<()>(class, Err(failure))
         })
     }
 
-    async fn carry_out(
+    async fn dispatch_request(
         &self,
         connection: &Arc<Connection>,
         payload: Payload,
         class: &mut &'static str,
     ) -> Result<Payload, Failure> {
-        let request = Request::read(&payload).map_err(|error| unread(&error))?;
+        let request = Request::read(&payload).map_err(|error| parse_failure(&error))?;
         self.configuration.gate.check_membership()?;
         if let Request::ServerCheck = request {
-            return Ok(nacos::server_check(connection));
+            return Ok(nacos::server_check_response(connection));
         }
         let unregistered = || Failure::new(Code::Unregistered, "Connection is unregistered.");
         let session = connection.session.get();
-        let session = session.filter(|_| !connection.has_ended.load(Relaxed));
+        let session = session.filter(|_| !connection.is_closed.load(Relaxed));
         let session = session.ok_or_else(unregistered)?;
         let configuration = &self.configuration;
-        connection.said_something();
+        connection.mark_active();
         *class = nacos::response_class(&request);
         if let Request::HealthCheck = request {
-            return Ok(response("HealthCheckResponse", Ok(())));
+            return Ok(response_payload("HealthCheckResponse", Ok(())));
         }
-        let caller = &configuration.nacos_caller(payload.header("accessToken"))?;
+        let caller = &configuration.authenticate_nacos_caller(payload.header("accessToken"))?;
         if matches!(
             request,
             Request::ConfigQuery(_)
@@ -279,28 +284,38 @@ impl Service {
         ) {
             configuration.gate.check_configurations()?;
         }
-        let change = nacos::change(&request);
-        let answer = match request {
+        let change = nacos::describe_change(&request);
+        let result = match request {
             Request::ConfigQuery(query) => {
-                nacos::query(configuration, caller, session, &payload, &query).await
+                nacos::query_config(configuration, caller, session, &payload, &query).await
             }
             Request::ConfigPublish(publish) => {
                 // Boxed, so that the frequent reads do not carry the large state of a write.
-                Box::pin(nacos::publish(configuration, caller, session, publish)).await
+                Box::pin(nacos::publish_config(
+                    configuration,
+                    caller,
+                    session,
+                    publish,
+                ))
+                .await
             }
             Request::ConfigRemove(remove) => {
-                Box::pin(nacos::remove(configuration, caller, &remove)).await
+                Box::pin(nacos::remove_config(configuration, caller, &remove)).await
             }
             Request::ConfigListen(listen) => {
-                nacos::listen(configuration, caller, session, listen).await
+                nacos::update_listeners(configuration, caller, session, listen).await
             }
             naming => match &self.naming {
                 Some(services) => {
-                    let handled = services.answer(connection.clone(), caller.clone(), naming);
+                    let handled =
+                        services.handle_request(connection.clone(), caller.clone(), naming);
                     let result = handled.await;
                     // Nacos' naming handlers fail with this class, and Go's SDK returns an error
                     // only for it (alibaba/nacos:core/.../grpc/GrpcRequestAcceptor.java).
-                    if result.as_ref().is_err_and(|it| it.code != Code::Forbidden) {
+                    if result
+                        .as_ref()
+                        .is_err_and(|failure| failure.code != Code::Forbidden)
+                    {
                         *class = "ErrorResponse";
                     }
                     result
@@ -311,78 +326,90 @@ impl Service {
                 )),
             },
         };
-        if let Some(tell) = configuration.on_change.get()
-            && let Some(what) = change
+        if let Some(audit) = configuration.on_change.get()
+            && let Some(description) = change
         {
-            tell(connection.peer, caller.name(), &what, answer.is_ok());
+            audit(connection.peer, caller.name(), &description, result.is_ok());
         }
-        answer
+        result
     }
 }
 
-impl Service {
+impl GrpcService {
     /// Processes a client's stream until it closes or times out, then cleans up the session.
-    pub(super) async fn attend(
+    pub(super) async fn run_session(
         self,
         connection: Arc<Connection>,
-        mut stream: Payloads,
+        mut stream: PayloadReader,
         pushes: mpsc::Sender<Result<Payload, Status>>,
     ) {
-        let (mut notifier, mut was_asked) = (None, false);
+        let (mut notifier, mut was_probed) = (None, false);
         loop {
-            let (payload, _reservation) = match timeout(SILENCE, stream.next()).await {
+            let (payload, _reservation) = match timeout(IDLE_TIMEOUT, stream.next()).await {
                 Ok(Ok(Some(message))) => message,
                 Ok(_) => break,
                 // The stream is idle, but the client is alive: it has made unary calls on this
                 // connection.
-                Err(_) if connection.has_said_something() => continue,
-                Err(_) if was_asked => {
-                    self.configuration.refusals.silent.fetch_add(1, Relaxed);
+                Err(_) if connection.take_activity() => continue,
+                Err(_) if was_probed => {
+                    self.configuration.rejections.silent.fetch_add(1, Relaxed);
                     break;
                 }
                 Err(_) => {
-                    was_asked = true;
-                    let id = connection.session.get().map_or(0, Session::next_push);
-                    let question = push("ClientDetectionRequest", id, json!({}));
-                    let _ = pushes.try_send(Ok(question));
+                    was_probed = true;
+                    let id = connection.session.get().map_or(0, Session::next_push_id);
+                    let probe = push_payload("ClientDetectionRequest", id, json!({}));
+                    let _ = pushes.try_send(Ok(probe));
                     continue;
                 }
             };
-            was_asked = false;
+            was_probed = false;
             match Request::read(&payload) {
                 Ok(Request::Setup(setup)) if connection.session.get().is_none() => {
                     let configuration = &self.configuration;
                     let pushes = pushes.clone();
-                    let setup = nacos::setup(configuration, &connection, &payload, setup, pushes);
+                    let setup =
+                        nacos::start_session(configuration, &connection, &payload, setup, pushes);
                     setup.await;
                     configuration.connections.add(&connection);
-                    let task = nacos::notify(configuration.clone(), connection.clone());
+                    let task =
+                        nacos::push_change_notifications(configuration.clone(), connection.clone());
                     notifier = Some(tokio::spawn(task));
                 }
                 // Reject a second setup request: a client's identity must not change during a
                 // session.
-                Ok(Request::Setup(_)) => self.configuration.refusals.count(Code::BadParameter),
+                Ok(Request::Setup(_)) => self
+                    .configuration
+                    .rejections
+                    .count_rejection(Code::BadParameter),
                 // Most responses only acknowledge a push.
-                Ok(_) => _ = connection.session.get().and_then(|it| it.deliver(&payload)),
+                Ok(_) => {
+                    _ = connection
+                        .session
+                        .get()
+                        .and_then(|session| session.deliver_response(&payload))
+                }
                 Err(error) => {
-                    self.configuration.refusals.count(unread(&error).code);
+                    self.configuration
+                        .rejections
+                        .count_rejection(parse_failure(&error).code);
                     tracing::debug!(peer = %connection.peer, %error, "ignored an invalid message from a Nacos client");
                 }
             }
         }
-        connection.has_ended.store(true, Relaxed);
+        connection.is_closed.store(true, Relaxed);
         self.configuration.connections.remove(&connection);
         if let Some(notifier) = notifier {
             notifier.abort();
         }
         if let Some(session) = connection.session.get() {
-            session.watcher.end();
+            session.watcher.unregister();
         }
         if let Some(naming) = &self.naming {
-            naming.ended(&connection);
+            naming.on_stream_closed(&connection);
         }
         // If the client is still alive, this error makes it reconnect.
-        let end = Status::unavailable("the server has closed this session; reconnect");
-        let _ = pushes.send(Err(end)).await;
+        let close_status = Status::unavailable("the server has closed this session; reconnect");
+        let _ = pushes.send(Err(close_status)).await;
     }
 }

@@ -24,12 +24,12 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-use super::grpc::{Connection, Service};
+use super::grpc::{Connection, GrpcService};
 
 /// Maximum number of pushes queued for a client. When the queue is full, the sending task waits.
 const PUSHES_MAX: usize = 64;
 /// Idle time after which a connection is pinged, and the timeout of that ping.
-const KEEPALIVE: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Receive window of a connection and of each stream, in bytes.
 const WINDOW_BYTES: u32 = 1 << 20;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
@@ -56,7 +56,7 @@ impl Body for RequestBody {
 
 /// Serves one connection until it closes or stops responding.
 pub(super) async fn serve_connection(
-    service: Service,
+    service: GrpcService,
     connection: Arc<Connection>,
     socket: impl AsyncRead + AsyncWrite + Unpin,
 ) {
@@ -66,7 +66,7 @@ pub(super) async fn serve_connection(
         .max_header_list_size(HEADER_BYTES_MAX)
         .handshake(socket);
     // Boxed, so that the handshake's state does not stay part of this task.
-    let Ok(Ok(mut http2)) = Box::pin(timeout(2 * KEEPALIVE, handshake)).await else {
+    let Ok(Ok(mut http2)) = Box::pin(timeout(2 * KEEPALIVE_INTERVAL, handshake)).await else {
         return;
     };
     let Some(mut pings) = http2.ping_pong() else {
@@ -74,7 +74,7 @@ pub(super) async fn serve_connection(
     };
     let mut calls = FuturesUnordered::new();
     let (mut idle, mut last_active, mut is_pinging) =
-        (pin!(sleep(KEEPALIVE)), Instant::now(), false);
+        (pin!(sleep(KEEPALIVE_INTERVAL)), Instant::now(), false);
     poll_fn(|cx| {
         loop {
             while let Poll::Ready(Some(_)) = calls.poll_next_unpin(cx) {}
@@ -82,7 +82,7 @@ pub(super) async fn serve_connection(
             match http2.poll_accept(cx) {
                 Poll::Ready(Some(Ok((request, respond)))) => {
                     last_active = Instant::now();
-                    calls.push(handle(&service, &connection, request, respond));
+                    calls.push(handle_stream(&service, &connection, request, respond));
                     continue;
                 }
                 Poll::Ready(_) => return Poll::Ready(()),
@@ -92,13 +92,13 @@ pub(super) async fn serve_connection(
                 (last_active, is_pinging) = (Instant::now(), false);
             }
             ready!(idle.as_mut().poll(cx));
-            if last_active.elapsed() < KEEPALIVE {
-                idle.as_mut().reset(last_active + KEEPALIVE);
+            if last_active.elapsed() < KEEPALIVE_INTERVAL {
+                idle.as_mut().reset(last_active + KEEPALIVE_INTERVAL);
             } else if is_pinging || pings.send_ping(Ping::opaque()).is_err() {
                 return Poll::Ready(());
             } else {
                 is_pinging = true;
-                idle.as_mut().reset(Instant::now() + KEEPALIVE);
+                idle.as_mut().reset(Instant::now() + KEEPALIVE_INTERVAL);
             }
         }
     })
@@ -106,8 +106,8 @@ pub(super) async fn serve_connection(
 }
 
 /// Handles one HTTP/2 stream. An error means that the client has reset it.
-async fn handle(
-    service: &Service,
+async fn handle_stream(
+    service: &GrpcService,
     connection: &Arc<Connection>,
     request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
@@ -117,21 +117,25 @@ async fn handle(
     let result = match head.uri.path() {
         "/Request/request" => tokio::select! {
             biased;
-            result = service.call(connection, payloads) => result,
+            result = service.handle_unary_call(connection, payloads) => result,
             reset = poll_fn(|cx| respond.poll_reset(cx)) => return reset.map(drop),
         },
         "/BiRequestStream/requestBiStream" => {
             let (pushes, queue) = mpsc::channel(PUSHES_MAX);
             // The session has its own task, because it must clean up after the connection has closed.
-            tokio::spawn(service.clone().attend(connection.clone(), payloads, pushes));
-            return forward(queue, respond.send_response(response_head(), false)?).await;
+            tokio::spawn(
+                service
+                    .clone()
+                    .run_session(connection.clone(), payloads, pushes),
+            );
+            return forward_pushes(queue, respond.send_response(response_head(), false)?).await;
         }
         _ => Err(Status::unimplemented("unknown gRPC method")),
     };
     match result {
         Ok(response) => {
             let mut stream = respond.send_response(response_head(), false)?;
-            stream.send_data(encode(&response), false)?;
+            stream.send_data(encode_grpc_message(&response), false)?;
             let ok = (
                 HeaderName::from_static("grpc-status"),
                 HeaderValue::from_static("0"),
@@ -144,7 +148,7 @@ async fn handle(
 
 /// Sends a session's pushes. It takes the next one only when the client's window is open, so that
 /// a client that does not read fills the queue instead of the node's memory.
-async fn forward(
+async fn forward_pushes(
     mut queue: mpsc::Receiver<Result<Payload, Status>>,
     mut stream: SendStream<Bytes>,
 ) -> Result<(), h2::Error> {
@@ -166,7 +170,7 @@ async fn forward(
                 .await
                 .unwrap_or(closed)?;
         }
-        stream.send_data(encode(&push), false)?;
+        stream.send_data(encode_grpc_message(&push), false)?;
     };
     stream.send_trailers(status.into_http::<()>().into_parts().0.headers)
 }
@@ -179,7 +183,7 @@ fn response_head() -> Response<()> {
 }
 
 /// Returns an uncompressed gRPC message.
-fn encode(payload: &Payload) -> Bytes {
+fn encode_grpc_message(payload: &Payload) -> Bytes {
     let length = payload.encoded_len();
     let mut message = Vec::with_capacity(5 + length);
     message.put_u8(0);

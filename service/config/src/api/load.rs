@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use diwan_nacos::push;
+use diwan_nacos::push_payload;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -16,11 +16,11 @@ use super::nodes::NodeQuery;
 use super::{Configuration, Connection};
 
 /// Time that a client has to report its metrics. It is below the timeout of a [`NodeQuery`].
-const CLIENT_TIMEOUT: Duration = Duration::from_millis(800);
+const CLIENT_METRICS_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// The number of a node's connections.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Load {
+pub(super) struct NodeLoad {
     /// Name of the node.
     pub(super) node: String,
     /// Address of its Nacos HTTP port.
@@ -41,13 +41,16 @@ pub(super) struct Redirection {
 
 /// Pairs the nodes that exceed the average by more than `factor` with those that are as far below
 /// it. As in Nacos, a node gives up at most a tenth of its connections at a time.
-fn plan(mut loads: Vec<Load>, factor: f32) -> Vec<Redirection> {
-    let total: usize = loads.iter().map(|it| it.connections).sum();
+fn plan_redirections(mut loads: Vec<NodeLoad>, factor: f32) -> Vec<Redirection> {
+    let total: usize = loads.iter().map(|load| load.connections).sum();
     let average = (total / loads.len().max(1)) as f32;
     let [low, high] = [1.0 - factor, 1.0 + factor].map(|share| (average * share) as usize);
-    loads.sort_by_key(|it| it.connections);
-    let busy = loads.iter().rev().take_while(|it| it.connections > high);
-    let idle = loads.iter().take_while(|it| it.connections < low);
+    loads.sort_by_key(|load| load.connections);
+    let busy = loads
+        .iter()
+        .rev()
+        .take_while(|load| load.connections > high);
+    let idle = loads.iter().take_while(|load| load.connections < low);
     let redirections = busy.zip(idle).map(|(from, to)| Redirection {
         node: from.node.clone(),
         kept: high.max(from.connections * 9 / 10),
@@ -57,7 +60,7 @@ fn plan(mut loads: Vec<Load>, factor: f32) -> Vec<Redirection> {
 }
 
 /// Makes a client reconnect to `HOST:PORT`, or to the next server in its own list.
-pub(super) fn reset(connection: &Connection, to: Option<&str>) {
+pub(super) fn send_connect_reset(connection: &Connection, to: Option<&str>) {
     let Some(session) = connection.session.get() else {
         return;
     };
@@ -65,17 +68,17 @@ pub(super) fn reset(connection: &Connection, to: Option<&str>) {
         Some((ip, port)) => json!({ "serverIp": ip, "serverPort": port }),
         None => json!({}),
     };
-    let request = push("ConnectResetRequest", session.next_push(), content);
+    let request = push_payload("ConnectResetRequest", session.next_push_id(), content);
     // A client whose queue is full has stopped reading, and the idle check closes its stream.
     let _ = session.pushes.try_send(Ok(request));
 }
 
 impl Configuration {
-    pub(super) fn load_here(&self) -> Load {
-        let own = self.nodes.as_ref();
-        let own = own.map(|nodes| (nodes.name.clone(), nodes.endpoints.nacos.clone()));
-        let (node, address) = own.unwrap_or_default();
-        Load {
+    pub(super) fn local_load(&self) -> NodeLoad {
+        let identity = self.nodes.as_ref();
+        let identity = identity.map(|nodes| (nodes.name.clone(), nodes.endpoints.nacos.clone()));
+        let (node, address) = identity.unwrap_or_default();
+        NodeLoad {
             node,
             address,
             connections: self.connections.all().len(),
@@ -83,37 +86,46 @@ impl Configuration {
     }
 
     /// Returns the load of each node that responds, sorted by address.
-    pub(super) async fn loads(&self) -> Vec<Load> {
-        let mut all: Vec<Load> = self.responses(&NodeQuery::Load).await;
-        all.push(self.load_here());
-        all.sort_by(|one, other| one.address.cmp(&other.address));
-        all
+    pub(super) async fn cluster_loads(&self) -> Vec<NodeLoad> {
+        let mut loads: Vec<NodeLoad> = self.collect_responses(&NodeQuery::Load).await;
+        loads.push(self.local_load());
+        loads.sort_by(|left, right| left.address.cmp(&right.address));
+        loads
     }
 
     /// Executes the redirection that names this node, if there is one. Returns whether there is.
-    pub(super) fn redirect_here(&self, all: &[Redirection]) -> bool {
+    pub(super) fn apply_local_redirection(&self, redirections: &[Redirection]) -> bool {
         let name = self.nodes.as_ref().map(|nodes| &nodes.name);
-        let Some(own) = all.iter().find(|it| Some(&it.node) == name) else {
+        let Some(local) = redirections
+            .iter()
+            .find(|redirection| Some(&redirection.node) == name)
+        else {
             return false;
         };
-        for connection in self.connections.all().iter().skip(own.kept) {
-            reset(connection, Some(&own.to));
+        for connection in self.connections.all().iter().skip(local.kept) {
+            send_connect_reset(connection, Some(&local.to));
         }
         true
     }
 
     /// Moves connections from busy to idle nodes. Returns false if a busy node does not respond.
     pub(super) async fn rebalance(&self, factor: f32) -> bool {
-        let all = plan(self.loads().await, factor);
-        let mut executed: Vec<bool> = self.responses(&NodeQuery::Redirect(all.clone())).await;
-        executed.push(self.redirect_here(&all));
-        executed.into_iter().filter(|it| *it).count() == all.len()
+        let redirections = plan_redirections(self.cluster_loads().await, factor);
+        let mut executed: Vec<bool> = self
+            .collect_responses(&NodeQuery::Redirect(redirections.clone()))
+            .await;
+        executed.push(self.apply_local_redirection(&redirections));
+        executed
+            .into_iter()
+            .filter(|is_executed| *is_executed)
+            .count()
+            == redirections.len()
     }
 
     /// Requests the metrics of this node's configuration clients at `ip`. With a `key` in Nacos'
     /// notation, they include the value that each client holds. A client that does not respond in
     /// time is omitted.
-    pub(super) async fn client_metrics_here(
+    pub(super) async fn local_client_metrics(
         &self,
         ip: &str,
         key: Option<&str>,
@@ -122,17 +134,23 @@ impl Configuration {
             ["cacheData", "snapshotData"].map(|kind| json!({ "type": kind, "key": key }))
         });
         let request = json!({ "metricsKeys": Vec::from_iter(keys) });
-        let all = self.connections.all();
-        let sessions = all.iter().filter_map(|it| it.session.get());
+        let connections = self.connections.all();
+        let sessions = connections.iter().filter_map(|item| item.session.get());
         let responses = sessions
-            .filter(|it| it.client.ip == ip)
-            .filter(|it| {
-                it.client
+            .filter(|item| item.client.ip == ip)
+            .filter(|item| {
+                item.client
                     .labels
                     .get("module")
-                    .is_none_or(|it| it != "naming")
+                    .is_none_or(|item| item != "naming")
             })
-            .map(|it| it.request("ClientConfigMetricRequest", &request, CLIENT_TIMEOUT));
+            .map(|item| {
+                item.request(
+                    "ClientConfigMetricRequest",
+                    &request,
+                    CLIENT_METRICS_TIMEOUT,
+                )
+            });
         let mut metrics = Map::new();
         for mut response in join_all(responses).await.into_iter().flatten() {
             if let Some(Value::Object(reported)) = response.remove("metrics") {
@@ -142,12 +160,14 @@ impl Configuration {
         metrics
     }
 
-    /// Like [`Self::client_metrics_here`], but for the clients of all nodes.
+    /// Like [`Self::local_client_metrics`], but for the clients of all nodes.
     pub(super) async fn client_metrics(&self, ip: &str, key: Option<&str>) -> Map<String, Value> {
         let query = NodeQuery::ClientMetrics(ip.to_owned(), key.map(str::to_owned));
-        let (own, others): (_, Vec<Map<_, _>>) =
-            tokio::join!(self.client_metrics_here(ip, key), self.responses(&query));
-        others.into_iter().flatten().chain(own).collect()
+        let (local, remote): (_, Vec<Map<_, _>>) = tokio::join!(
+            self.local_client_metrics(ip, key),
+            self.collect_responses(&query)
+        );
+        remote.into_iter().flatten().chain(local).collect()
     }
 }
 
@@ -164,17 +184,23 @@ mod tests {
             (&[1, 0, 0], &[]),
             (&[], &[]),
         ] {
-            let loads = counts.iter().enumerate().map(|(at, &connections)| Load {
-                node: format!("node {at}"),
-                address: format!("host{at}:8848"),
-                connections,
-            });
+            let loads = counts
+                .iter()
+                .enumerate()
+                .map(|(index, &connections)| NodeLoad {
+                    node: format!("node {index}"),
+                    address: format!("host{index}:8848"),
+                    connections,
+                });
             let expected = expected.iter().map(|&(from, kept, to)| Redirection {
                 node: format!("node {from}"),
                 kept,
                 to: format!("host{to}:8848"),
             });
-            assert_eq!(plan(loads.collect(), 0.1), Vec::from_iter(expected));
+            assert_eq!(
+                plan_redirections(loads.collect(), 0.1),
+                Vec::from_iter(expected)
+            );
         }
     }
 }

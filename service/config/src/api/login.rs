@@ -23,8 +23,8 @@ use ring::hmac;
 use serde_json::json;
 
 use super::Configuration;
-use super::open_api::rejected;
-use super::rejections::count_refused;
+use super::open_api::rejection_response;
+use super::rejections::count_rejections;
 
 /// Maximum size of a body that is searched for a token. An import is the largest request.
 const BODY_BYTES_MAX: usize = 32 << 20;
@@ -34,13 +34,13 @@ const LOGIN_BYTES_MAX: usize = 64 << 10;
 const SIGNATURE_SKEW_MAX: Duration = Duration::from_secs(60);
 
 /// Converts a missing permission to Nacos' error.
-pub fn forbidden(denied: Denied) -> Failure {
+pub fn forbidden_failure(denied: Denied) -> Failure {
     Failure::new(Code::Forbidden, denied)
 }
 
 /// Converts an authentication failure to a Nacos error. The messages are copied from Nacos, because
 /// users search for them.
-fn unauthenticated(error: AuthError) -> Failure {
+fn authentication_failure(error: AuthError) -> Failure {
     let message = match error {
         AuthError::Unavailable => return Failure::new(Code::Unavailable, error),
         AuthError::WrongPassword => return Failure::new(Code::Forbidden, error),
@@ -55,18 +55,21 @@ fn unauthenticated(error: AuthError) -> Failure {
 
 impl Configuration {
     /// Authenticates a Nacos client by its token.
-    pub(super) fn nacos_caller(&self, token: Option<&str>) -> Result<Principal, Failure> {
+    pub(super) fn authenticate_nacos_caller(
+        &self,
+        token: Option<&str>,
+    ) -> Result<Principal, Failure> {
         match &self.login {
             None => Ok(Principal::unrestricted()),
             Some(login) => login
                 .authenticate(token.unwrap_or_default())
-                .map_err(unauthenticated),
+                .map_err(authentication_failure),
         }
     }
 
     /// Authenticates an Apollo application by the signature of its request. An application without
     /// an access key is accepted only if login is disabled.
-    pub(super) fn apollo_caller(
+    pub(super) fn authenticate_apollo_caller(
         &self,
         application: &str,
         headers: &HeaderMap,
@@ -93,8 +96,8 @@ impl Configuration {
         let namespaces = self.namespace_spellings(id);
         let exact = namespaces.iter().find(|namespace| *namespace == id);
         let signer = || users.signers().find(|name| name.eq_ignore_ascii_case(id));
-        let other = namespaces.first().map(String::as_str);
-        let stored = exact.map(String::as_str).or_else(signer).or(other);
+        let any_spelling = namespaces.first().map(String::as_str);
+        let stored = exact.map(String::as_str).or_else(signer).or(any_spelling);
         stored.unwrap_or(id).to_owned()
     }
 }
@@ -105,10 +108,10 @@ fn check_signature(
     headers: &HeaderMap,
     uri: &Uri,
 ) -> Result<(), AuthError> {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let authorization = text(header::AUTHORIZATION.as_str()).ok_or(AuthError::Missing)?;
+    let header_text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let authorization = header_text(header::AUTHORIZATION.as_str()).ok_or(AuthError::Missing)?;
     let signed_at = || {
-        let timestamp = text("timestamp")?;
+        let timestamp = header_text("timestamp")?;
         let signature = authorization
             .strip_prefix("Apollo ")?
             .strip_prefix(application)?;
@@ -127,7 +130,7 @@ fn check_signature(
 
 /// Adds Nacos' login routes to `router`, and passes each caller's [`Principal`] to its handlers as
 /// a request extension. Rejected requests are counted.
-pub fn guarded(configuration: Configuration, router: Router) -> Router {
+pub fn with_login(configuration: Configuration, router: Router) -> Router {
     let login = post(log_in);
     let logins = Router::new()
         .route("/nacos/v1/auth/login", login.clone())
@@ -135,9 +138,15 @@ pub fn guarded(configuration: Configuration, router: Router) -> Router {
         .route("/nacos/v3/auth/user/login", login)
         .with_state(configuration.login.clone());
     router
-        .layer(from_fn_with_state(configuration.login, authenticate))
+        .layer(from_fn_with_state(
+            configuration.login,
+            authenticate_request,
+        ))
         .merge(logins)
-        .layer(from_fn_with_state(configuration.refusals, count_refused))
+        .layer(from_fn_with_state(
+            configuration.rejections,
+            count_rejections,
+        ))
 }
 
 async fn log_in(State(login): State<Option<Authenticator>>, request: Request) -> Response {
@@ -163,7 +172,7 @@ async fn log_in(State(login): State<Option<Authenticator>>, request: Request) ->
             "username": name,
         }))
         .into_response(),
-        Err(error) => rejected(unauthenticated(error)),
+        Err(error) => rejection_response(authentication_failure(error)),
     }
 }
 
@@ -180,7 +189,7 @@ fn plain_token(request: &Request) -> Option<&str> {
         .or_else(in_query)
 }
 
-async fn authenticate(
+async fn authenticate_request(
     State(login): State<Option<Authenticator>>,
     mut request: Request,
     next: Next,
@@ -195,7 +204,7 @@ async fn authenticate(
         && request.headers().contains_key(header::AUTHORIZATION)
     {
         // As in Nacos, only these routes accept HTTP Basic, which is how Prometheus logs in.
-        Login::shared(&login, true)
+        Login::for_cluster_users(&login, true)
             .authenticate(request.headers())
             .await
     } else {
@@ -205,7 +214,9 @@ async fn authenticate(
         };
         let parameters = Parameters::new(head.uri.query(), &body);
         // Like Nacos, accept a name and a password in place of a token. Seata's scripts send them.
-        let caller = match ["accessToken", "username", "password"].map(|it| parameters.get(it)) {
+        let caller = match ["accessToken", "username", "password"]
+            .map(|parameter| parameters.get(parameter))
+        {
             ["", name, password] if !name.is_empty() && !password.is_empty() => {
                 login.authenticate_basic(name, password).await
             }
@@ -216,7 +227,7 @@ async fn authenticate(
     };
     let caller = match caller {
         Ok(caller) => caller,
-        Err(error) => return rejected(unauthenticated(error)),
+        Err(error) => return rejection_response(authentication_failure(error)),
     };
     request.extensions_mut().insert(caller.clone());
     let mut response = next.run(request).await;

@@ -37,19 +37,19 @@ pub(super) struct Member {
 pub(super) struct MemberCache(Mutex<Option<(Instant, Arc<[Member]>)>>);
 
 /// Splits `HOST:PORT`.
-fn split(address: &str) -> (&str, &str) {
+fn split_host_port(address: &str) -> (&str, &str) {
     address.rsplit_once(':').unwrap_or((address, ""))
 }
 
 fn is_loopback(address: &str) -> bool {
-    let host = split(address).0.trim_matches(['[', ']']);
+    let host = split_host_port(address).0.trim_matches(['[', ']']);
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 impl Configuration {
     pub(super) fn node_count(&self) -> usize {
         let nodes = self.nodes.as_ref();
-        nodes.map_or(1, |nodes| nodes.all.borrow().len())
+        nodes.map_or(1, |nodes| nodes.names.borrow().len())
     }
 
     /// Returns all nodes, sorted by their Nacos address.
@@ -58,25 +58,34 @@ impl Configuration {
             return Arc::default();
         };
         let mut cache = self.members.0.lock().await;
-        if let Some((at, members)) = &*cache
-            && at.elapsed() < MEMBERS_LIFETIME
+        if let Some((fetched_at, members)) = &*cache
+            && fetched_at.elapsed() < MEMBERS_LIFETIME
         {
             return members.clone();
         }
-        let others = nodes.query_others(&*nodes.node_caller, &NodeQuery::Endpoints);
-        let own = (nodes.name.clone(), Ok(nodes.endpoints.clone()));
-        let all = others.await.into_iter().chain([own]);
-        let mut all = Vec::from_iter(all.map(|(name, response)| Member {
-            is_up: response.is_ok(),
-            is_own: name == nodes.name,
-            // An unreachable node is shown with its host and this node's port.
-            endpoints: response.unwrap_or_else(|_| Endpoints {
-                nacos: format!("{}:{}", split(&name).0, split(&nodes.endpoints.nacos).1),
-                apollo: String::new(),
-            }),
-        }));
-        all.sort_by(|one, other| one.endpoints.nacos.cmp(&other.endpoints.nacos));
-        cache.insert((Instant::now(), all.into())).1.clone()
+        let peer_responses = nodes.query_others(&*nodes.node_caller, &NodeQuery::Endpoints);
+        let own_response = (nodes.name.clone(), Ok(nodes.endpoints.clone()));
+        let nodes_with_endpoints = peer_responses.await.into_iter().chain([own_response]);
+        let mut nodes_with_endpoints =
+            Vec::from_iter(nodes_with_endpoints.map(|(name, response)| Member {
+                is_up: response.is_ok(),
+                is_own: name == nodes.name,
+                // An unreachable node is shown with its host and this node's port.
+                endpoints: response.unwrap_or_else(|_| Endpoints {
+                    nacos: format!(
+                        "{}:{}",
+                        split_host_port(&name).0,
+                        split_host_port(&nodes.endpoints.nacos).1
+                    ),
+                    apollo: String::new(),
+                }),
+            }));
+        nodes_with_endpoints
+            .sort_by(|left, right| left.endpoints.nacos.cmp(&right.endpoints.nacos));
+        cache
+            .insert((Instant::now(), nodes_with_endpoints.into()))
+            .1
+            .clone()
     }
 
     /// Returns the addresses of the live nodes that a client at `peer` can use.
@@ -90,23 +99,25 @@ impl Configuration {
         headers: &HeaderMap,
         port: fn(&Endpoints) -> &String,
     ) -> Vec<String> {
-        let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
-        let own = self.nodes.as_ref().map(|nodes| &**port(&nodes.endpoints));
+        let host = headers
+            .get(header::HOST)
+            .and_then(|value| value.to_str().ok());
+        let own_address = self.nodes.as_ref().map(|nodes| &**port(&nodes.endpoints));
         let is_cut_off = self.gate.availability() == Availability::CutOff;
-        let mut all = Vec::from_iter(host.or(own).map(str::to_owned));
+        let mut addresses = Vec::from_iter(host.or(own_address).map(str::to_owned));
         if self.nodes.as_ref().is_some_and(|nodes| nodes.lists_peers) {
             for member in self.members().await.iter() {
                 let address = port(&member.endpoints);
                 let is_reachable = peer.ip().to_canonical().is_loopback() || !is_loopback(address);
                 let may_be_up = member.is_up || is_cut_off && !address.is_empty();
-                if may_be_up && !member.is_own && is_reachable && !all.contains(address) {
-                    all.push(address.clone());
+                if may_be_up && !member.is_own && is_reachable && !addresses.contains(address) {
+                    addresses.push(address.clone());
                 }
             }
         }
         if is_cut_off {
-            all.reverse();
+            addresses.reverse();
         }
-        all
+        addresses
     }
 }

@@ -5,18 +5,18 @@ mod admin;
 mod apollo;
 mod availability;
 mod connections;
-mod encoded;
 pub mod export_format;
 mod grpc;
 mod grpc_transport;
 mod load;
 mod login;
 mod members;
+mod message_cache;
 mod nacos;
 mod namespaces;
 mod nodes;
 mod open_api;
-mod pace;
+mod pacer;
 mod payloads;
 mod polling_clients;
 mod reads;
@@ -29,30 +29,30 @@ mod watch;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use connections::Connections;
+use connections::ConnectionTable;
 use diwan_auth::{Authenticator, Denied};
 use diwan_service_host::{OnChange, Options, SubmitError};
-use encoded::Encoded;
 use members::MemberCache;
-use pace::Pace;
+use message_cache::MessageCache;
+use pacer::NotificationPacer;
 use polling_clients::PollingClients;
-use store::Store;
+use store::ConfigStore;
 use tokio::sync::watch as signal;
 
-pub use apollo::apollo;
-pub use grpc::{Connection, Naming, serve, serve_streams};
-pub use login::{forbidden, guarded};
+pub use apollo::apollo_router;
+pub use grpc::{Connection, NamingHandler, serve_grpc, serve_streams};
+pub use login::{forbidden_failure, with_login};
 pub use members::Endpoints;
 pub use namespaces::NAMESPACES_GROUP;
-pub use nodes::{NODE_CLASS, Nodes, WATCHERS_CLASS};
+pub use nodes::{ClusterNodes, NODE_CLASS, WATCHERS_CLASS};
 pub(crate) use open_api::FILE_BYTES_MAX;
-pub use open_api::{nacos, nacos_without_login};
+pub use open_api::{nacos_public_router, nacos_router};
 pub use reads::Unconfirmed;
 pub use rejections::Rejections;
 pub use users::PASSWORD_BYTES_MIN;
-pub use watch::{ClientValue, Watcher, Watchers, Watching};
+pub use watch::{ClientValue, Watcher, Watchers, WatchingClient};
 
-use crate::format::FormError;
+use crate::format::FormatError;
 use crate::state::{Configs, Rejection};
 
 /// Maximum size of a configuration's content, in bytes. It is lower than the Nacos limit because
@@ -74,7 +74,7 @@ pub enum ChangeError {
     Refused(#[from] Rejection),
     /// The content is not valid in its declared format.
     #[error("{0} (config.validate_format = false turns this check off)")]
-    Form(#[from] FormError),
+    Form(#[from] FormatError),
     /// The content exceeds the maximum size. The message is copied from Nacos, because users search
     /// for it.
     ///
@@ -99,21 +99,21 @@ pub enum ChangeError {
 /// Handle to the configuration service on this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Configuration {
-    store: Store,
+    store: ConfigStore,
     watchers: Watchers,
-    visitors: Arc<PollingClients>,
+    polling_clients: Arc<PollingClients>,
     validates_format: bool,
     /// Authenticates clients. `None` if they do not have to log in.
     login: Option<Authenticator>,
-    nodes: Option<Nodes>,
+    nodes: Option<ClusterNodes>,
     members: Arc<MemberCache>,
-    connections: Arc<Connections>,
-    rejection_log: Arc<rejections::LogLimit>,
-    encoded: Arc<Encoded>,
-    pace: Arc<Pace>,
-    refusals: Arc<Rejections>,
+    connections: Arc<ConnectionTable>,
+    rejection_log: Arc<rejections::LogRateLimiter>,
+    message_cache: Arc<MessageCache>,
+    pacer: Arc<NotificationPacer>,
+    rejections: Arc<Rejections>,
     on_change: Arc<OnceLock<OnChange>>,
-    gate: availability::Gate,
+    gate: availability::AvailabilityGate,
     /// Set to true when this node shuts down, which redirects its clients to other nodes.
     stopping: signal::Sender<bool>,
 }
@@ -127,37 +127,41 @@ impl Configuration {
         login: Option<Authenticator>,
     ) -> Self {
         let watchers = Watchers::default();
-        let changed = watchers.clone();
-        let host = diwan_service_host::start(options, |_, ()| {}, move |key| changed.changed(&key));
+        let notified_watchers = watchers.clone();
+        let host = diwan_service_host::start(
+            options,
+            |_, ()| {},
+            move |key| notified_watchers.notify_changed(&key),
+        );
         Self {
-            store: Store::new(host),
+            store: ConfigStore::new(host),
             watchers,
-            visitors: Arc::default(),
+            polling_clients: Arc::default(),
             validates_format,
             login,
             nodes: None,
             members: Arc::default(),
             connections: Arc::default(),
             rejection_log: Arc::default(),
-            encoded: Arc::default(),
-            pace: Arc::default(),
-            refusals: Arc::default(),
+            message_cache: Arc::default(),
+            pacer: Arc::default(),
+            rejections: Arc::default(),
             on_change: Arc::default(),
-            gate: availability::Gate::default(),
+            gate: availability::AvailabilityGate::default(),
             stopping: signal::Sender::new(false),
         }
     }
 
     /// Registers the callback that is invoked when a gRPC client publishes or removes a
     /// configuration. Call this before serving clients.
-    pub fn on_change(&self, tell: OnChange) {
+    pub fn on_change(&self, callback: OnChange) {
         // This is called only once, so `set` cannot fail.
-        let _ = self.on_change.set(tell);
+        let _ = self.on_change.set(callback);
     }
 
     /// Returns the counters of rejected client requests.
-    pub fn refusals(&self) -> &Rejections {
-        &self.refusals
+    pub fn rejections(&self) -> &Rejections {
+        &self.rejections
     }
 
     /// Tells the connected Nacos clients to reconnect to another node, because this node is
@@ -176,4 +180,4 @@ impl Configuration {
 type Labels = BTreeMap<String, String>;
 
 /// Shared handle to the service, cloned for each request.
-type Shared = Arc<Configuration>;
+type SharedConfiguration = Arc<Configuration>;

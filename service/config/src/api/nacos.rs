@@ -8,7 +8,7 @@ use std::sync::Arc;
 use diwan_auth::{Principal, Readable};
 use diwan_nacos::{
     ClientSetup, Code, ConfigKey, ConfigListen, ConfigPublish, ConfigQuery, ConfigRemove, Failure,
-    Payload, Request, push, response,
+    Payload, Request, push_payload, response_payload,
 };
 use serde::Serialize;
 use serde_json::json;
@@ -16,39 +16,42 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::grpc::{Connection, Session};
-use super::login::forbidden;
-use super::{ChangeError, ClientValue, Configuration, Labels, Shared};
+use super::login::forbidden_failure;
+use super::{ChangeError, ClientValue, Configuration, Labels, SharedConfiguration};
 use crate::state::{About, Audience, Client, Command, Key, Publish, Rejection};
 
 /// Maximum number of configurations that one connection may watch. The Nacos Java client watches up
 /// to 3,000 per connection and opens another connection for more.
-const KEYS_MAX: usize = 100_000;
+const WATCHED_KEYS_MAX: usize = 100_000;
 
 /// Request header with which a Nacos client selects a tagged gray release.
-pub(super) const TAG: &str = "Vipserver-Tag";
+pub(super) const TAG_HEADER: &str = "Vipserver-Tag";
 /// Name of the gray release that a publish request with `betaIps` creates.
-pub(super) const BETA: &str = "beta";
+pub(super) const BETA_GRAY_NAME: &str = "beta";
 /// Name of the client label that holds the value of the `Vipserver-Tag` header.
 const TAG_LABEL: &str = "tag";
 
-pub(super) fn server_check(connection: &Connection) -> Payload {
-    let answer = json!({
+pub(super) fn server_check_response(connection: &Connection) -> Payload {
+    let body = json!({
         "connectionId": connection.name(),
         "supportAbilityNegotiation": true,
     });
-    response("ServerCheckResponse", Ok(answer))
+    response_payload("ServerCheckResponse", Ok(body))
 }
 
-pub(super) async fn setup(
+pub(super) async fn start_session(
     configuration: &Configuration,
     connection: &Connection,
     payload: &Payload,
     setup: ClientSetup,
     pushes: mpsc::Sender<Result<Payload, Status>>,
 ) {
-    let said = payload.metadata.as_ref().map(|it| it.client_ip.clone());
+    let reported_ip = payload
+        .metadata
+        .as_ref()
+        .map(|metadata| metadata.client_ip.clone());
     let client = Client {
-        ip: said
+        ip: reported_ip
             .filter(|ip| !ip.is_empty())
             .unwrap_or_else(|| connection.peer.ip().to_string()),
         application: setup.labels.get("AppName").cloned().unwrap_or_default(),
@@ -60,16 +63,16 @@ pub(super) async fn setup(
         version = setup.client_version,
         "Nacos client connected"
     );
-    let watcher = configuration.watchers().add(client.clone());
+    let watcher = configuration.watchers().register_client(client.clone());
     let session = Session::new(client, setup.client_version, pushes.clone(), watcher);
-    let id = session.next_push();
+    let id = session.next_push_id();
     let _ = connection.session.set(session);
     // Older clients send no ability table. They do not support this acknowledgement and do not wait
     // for it.
     if setup.ability_table.is_some() {
         let abilities = json!({ "abilityTable": { "supportPersistentInstanceByGrpc": true } });
         let _ = pushes
-            .send(Ok(push("SetupAckRequest", id, abilities)))
+            .send(Ok(push_payload("SetupAckRequest", id, abilities)))
             .await;
     }
 }
@@ -91,30 +94,38 @@ pub(super) fn response_class(request: &Request) -> &'static str {
 }
 
 /// Describes a publish or remove request for the audit log. Returns `None` for other requests.
-pub(super) fn change(request: &Request) -> Option<String> {
-    let named = |verb, tenant: &str, group: &str, data_id: &str| {
+pub(super) fn describe_change(request: &Request) -> Option<String> {
+    let describe = |verb, tenant: &str, group: &str, data_id: &str| {
         Some(format!("{verb} {data_id} of {group} in {tenant:?}"))
     };
     match request {
-        Request::ConfigPublish(one) => named("publish", &one.tenant, &one.group, &one.data_id),
-        Request::ConfigRemove(one) => named("remove", &one.tenant, &one.group, &one.data_id),
+        Request::ConfigPublish(change) => {
+            describe("publish", &change.tenant, &change.group, &change.data_id)
+        }
+        Request::ConfigRemove(change) => {
+            describe("remove", &change.tenant, &change.group, &change.data_id)
+        }
         _ => None,
     }
 }
 
 /// Builds a release's metadata from request parameters, accepting the parameter names of all Nacos
 /// API versions.
-pub(super) fn about(said: impl Fn(&str) -> String, caller: &Principal, client: &Client) -> About {
-    let either = |v1_name, v2_name| match said(v1_name) {
-        value if value.is_empty() => said(v2_name),
+pub(super) fn release_metadata(
+    parameter: impl Fn(&str) -> String,
+    caller: &Principal,
+    client: &Client,
+) -> About {
+    let either = |v1_name, v2_name| match parameter(v1_name) {
+        value if value.is_empty() => parameter(v2_name),
         value => value,
     };
     About {
-        kind: said("type"),
+        kind: parameter("type"),
         tags: either("config_tags", "configTags"),
-        description: said("desc"),
-        application: said("appName"),
-        encrypted_data_key: said("encryptedDataKey"),
+        description: parameter("desc"),
+        application: parameter("appName"),
+        encrypted_data_key: parameter("encryptedDataKey"),
         author: match either("src_user", "srcUser") {
             user if user.is_empty() => caller.name().unwrap_or(&client.ip).to_owned(),
             user => user,
@@ -123,7 +134,7 @@ pub(super) fn about(said: impl Fn(&str) -> String, caller: &Principal, client: &
 }
 
 /// Returns the session's client identity, with the request's tag added as a label if there is one.
-fn asking(session: &Session, tag: Option<&str>) -> Client {
+fn client_with_tag(session: &Session, tag: Option<&str>) -> Client {
     let mut client = session.client.clone();
     if let Some(tag) = tag.filter(|tag| !tag.is_empty()) {
         client.labels.insert(TAG_LABEL.into(), tag.to_owned());
@@ -131,7 +142,7 @@ fn asking(session: &Session, tag: Option<&str>) -> Client {
     client
 }
 
-fn key(tenant: &str, group: &str, data_id: &str) -> Result<Key, Failure> {
+fn parse_key(tenant: &str, group: &str, data_id: &str) -> Result<Key, Failure> {
     Key::new(tenant, group, data_id).map_err(|error| Failure::new(Code::BadParameter, error))
 }
 
@@ -146,7 +157,7 @@ pub(super) fn listened_key(
     let key = Key::new(tenant, group, data_id).ok();
     key.map(|key| caller.read(key))
         .transpose()
-        .map_err(forbidden)
+        .map_err(forbidden_failure)
 }
 
 #[derive(Serialize)]
@@ -159,7 +170,7 @@ struct ConfigContent {
     last_modified: u64,
 }
 
-pub(super) async fn query(
+pub(super) async fn query_config(
     configuration: &Configuration,
     caller: &Principal,
     session: &Session,
@@ -167,19 +178,19 @@ pub(super) async fn query(
     query: &ConfigQuery,
 ) -> Result<Payload, Failure> {
     const CLASS: &str = "ConfigQueryResponse";
-    let tag = payload.header(TAG).or(Some(&*query.tag));
-    let key = key(&query.tenant, &query.group, &query.data_id)?;
-    let key = caller.read(key).map_err(forbidden)?;
-    let client = asking(session, tag);
+    let tag = payload.header(TAG_HEADER).or(Some(&*query.tag));
+    let key = parse_key(&query.tenant, &query.group, &query.data_id)?;
+    let key = caller.read(key).map_err(forbidden_failure)?;
+    let client = client_with_tag(session, tag);
     let release = configuration
         .find(|| configuration.release(&key, &client))
         .await?;
     session
         .watcher
-        .read(&key, release.as_ref().map_or("", |it| &it.md5));
+        .record_read(&key, release.as_ref().map_or("", |found| &found.md5));
     let release = release.ok_or_else(|| Failure::new(Code::NotFound, "config data not exist"))?;
     let subject = (CLASS, release.revision, "");
-    Ok(configuration.encoded.get(subject, || {
+    Ok(configuration.message_cache.get_or_encode(subject, || {
         let content = ConfigContent {
             content: release.content,
             md5: release.md5,
@@ -191,7 +202,7 @@ pub(super) async fn query(
             encrypted_data_key: release.about.encrypted_data_key,
             last_modified: release.at_ms,
         };
-        response(CLASS, Ok(content))
+        response_payload(CLASS, Ok(content))
     }))
 }
 
@@ -212,7 +223,10 @@ impl From<ChangeError> for Failure {
 
 /// Converts the Nacos parameters `betaIps` and `tag` to a gray release name and audience. Returns
 /// `None` if both are empty.
-pub(super) fn gray(beta_ips: &str, tag: &str) -> Result<Option<(String, Audience)>, Failure> {
+pub(super) fn parse_gray_release(
+    beta_ips: &str,
+    tag: &str,
+) -> Result<Option<(String, Audience)>, Failure> {
     if !beta_ips.is_empty() {
         let ips = beta_ips.split(',').map(|ip| ip.trim().parse());
         let ips: Result<BTreeSet<_>, _> = ips.collect();
@@ -222,7 +236,7 @@ pub(super) fn gray(beta_ips: &str, tag: &str) -> Result<Option<(String, Audience
                 format!("invalid betaIps {beta_ips:?}: expected comma-separated IP addresses"),
             )
         });
-        return Ok(Some((BETA.into(), Audience::Ips(ips?))));
+        return Ok(Some((BETA_GRAY_NAME.into(), Audience::Ips(ips?))));
     }
     Ok((!tag.is_empty()).then(|| {
         let audience = Audience::Label {
@@ -233,13 +247,13 @@ pub(super) fn gray(beta_ips: &str, tag: &str) -> Result<Option<(String, Audience
     }))
 }
 
-pub(super) async fn publish(
+pub(super) async fn publish_config(
     configuration: &Configuration,
     caller: &Principal,
     session: &Session,
     request: ConfigPublish,
 ) -> Result<Payload, Failure> {
-    let said = |name: &str| {
+    let parameter = |name: &str| {
         request
             .addition_map
             .get(name)
@@ -248,14 +262,14 @@ pub(super) async fn publish(
             .unwrap_or_default()
     };
     let publish = Publish {
-        key: key(&request.tenant, &request.group, &request.data_id)?,
-        about: about(said, caller, &session.client),
+        key: parse_key(&request.tenant, &request.group, &request.data_id)?,
+        about: release_metadata(parameter, caller, &session.client),
         expected_md5: request.cas_md5.clone().filter(|md5| !md5.is_empty()),
-        gray: gray(&said("betaIps"), &said("tag"))?,
+        gray: parse_gray_release(&parameter("betaIps"), &parameter("tag"))?,
         content: request.content.as_str().into(),
     };
     publish_or_create(configuration, caller, publish).await?;
-    Ok(response("ConfigPublishResponse", Ok(())))
+    Ok(response_payload("ConfigPublishResponse", Ok(())))
 }
 
 /// Publishes for a Nacos client, and logs a rejection, because the Java client reports only `false`.
@@ -272,7 +286,7 @@ pub(super) async fn publish_or_create(
         result.map(drop).map_err(Failure::from)
     };
     if let Err(Failure { code, message }) = &result
-        && configuration.rejection_log.admit()
+        && configuration.rejection_log.try_log_line()
     {
         // Dubbo's providers routinely lose a compare-and-set and retry.
         if *code == Code::Conflict {
@@ -295,7 +309,7 @@ async fn compare_and_set(
     publish: Publish,
 ) -> Result<u64, ChangeError> {
     match configuration
-        .change(caller, Command::Publish(publish.clone()))
+        .apply_change(caller, Command::Publish(publish.clone()))
         .await
     {
         Err(ChangeError::Refused(Rejection::Changed(current))) if current.is_empty() => {
@@ -303,20 +317,22 @@ async fn compare_and_set(
                 expected_md5: Some(current),
                 ..publish
             };
-            configuration.change(caller, Command::Publish(create)).await
+            configuration
+                .apply_change(caller, Command::Publish(create))
+                .await
         }
         result => result,
     }
 }
 
-pub(super) async fn remove(
+pub(super) async fn remove_config(
     configuration: &Configuration,
     caller: &Principal,
     request: &ConfigRemove,
 ) -> Result<Payload, Failure> {
-    let key = key(&request.tenant, &request.group, &request.data_id)?;
+    let key = parse_key(&request.tenant, &request.group, &request.data_id)?;
     remove_tagged(configuration, caller, key, &request.tag).await?;
-    Ok(response("ConfigRemoveResponse", Ok(())))
+    Ok(response_payload("ConfigRemoveResponse", Ok(())))
 }
 
 /// Removes the live value, or the gray release for `tag` if the tag is not empty. A missing value
@@ -339,10 +355,10 @@ pub(super) async fn remove_release(
     gray: Option<String>,
 ) -> Result<(), Failure> {
     let remove = Command::Remove { key, gray };
-    Ok(configuration.remove(caller, remove).await?)
+    Ok(configuration.apply_removal(caller, remove).await?)
 }
 
-pub(super) async fn listen(
+pub(super) async fn update_listeners(
     configuration: &Configuration,
     caller: &Principal,
     session: &Session,
@@ -350,9 +366,12 @@ pub(super) async fn listen(
 ) -> Result<Payload, Failure> {
     const CLASS: &str = "ConfigChangeBatchListenResponse";
     let mut watched = Vec::new();
-    if request.listen && session.watcher.count() + request.config_listen_contexts.len() > KEYS_MAX {
-        let why = format!("a connection may watch at most {KEYS_MAX} configurations");
-        return Err(Failure::new(Code::TooMany, why));
+    if request.listen
+        && session.watcher.watched_key_count() + request.config_listen_contexts.len()
+            > WATCHED_KEYS_MAX
+    {
+        let message = format!("a connection may watch at most {WATCHED_KEYS_MAX} configurations");
+        return Err(Failure::new(Code::TooMany, message));
     }
     // A rejected request must not register any of its listeners.
     let mut contexts = Vec::new();
@@ -362,23 +381,28 @@ pub(super) async fn listen(
     }
     for (key, context) in contexts {
         if !request.listen {
-            session.watcher.release(&key);
+            session.watcher.unwatch_key(&key);
             continue;
         }
         // Register the listener before comparing MD5s, so that a change in between is not missed.
-        let held = ClientValue {
+        let client_value = ClientValue {
             md5: context.md5.clone(),
             namespace: context.tenant.clone(),
         };
-        session.watcher.hold(key.clone(), held);
+        session.watcher.watch_key(key.clone(), client_value);
         watched.push((key, context));
     }
-    let held: Vec<_> = watched.iter().map(|(key, one)| (key, &*one.md5)).collect();
-    let outdated = configuration.outdated(&session.client, &held).await?;
-    let (mut changed, mut last) = (Vec::new(), 0);
+    let client_value: Vec<_> = watched
+        .iter()
+        .map(|(key, entry)| (key, &*entry.md5))
+        .collect();
+    let outdated = configuration
+        .check_outdated(&session.client, &client_value)
+        .await?;
+    let (mut changed, mut revision) = (Vec::new(), 0);
     for ((key, context), is_outdated) in watched.into_iter().zip(outdated) {
         if is_outdated {
-            last = configuration.revision_of(&key);
+            revision = configuration.item_revision(&key);
             changed.push(ConfigKey {
                 data_id: context.data_id,
                 group: context.group,
@@ -386,57 +410,64 @@ pub(super) async fn listen(
             });
         }
     }
-    let write = || response(CLASS, Ok(json!({ "changedConfigs": changed })));
+    let encode = || response_payload(CLASS, Ok(json!({ "changedConfigs": changed })));
     Ok(match &changed[..] {
         // After a change, many clients listen again at the same time, so cache the common
         // responses.
-        [] => configuration.encoded.get((CLASS, 0, ""), write),
-        [one] if last > 0 => configuration.encoded.get((CLASS, last, &one.tenant), write),
-        _ => write(),
+        [] => configuration
+            .message_cache
+            .get_or_encode((CLASS, 0, ""), encode),
+        [entry] if revision > 0 => configuration
+            .message_cache
+            .get_or_encode((CLASS, revision, &entry.tenant), encode),
+        _ => encode(),
     })
 }
 
 /// Pushes change notifications to a client until its stream closes. The client then fetches the new
 /// values itself.
-pub(super) async fn notify(configuration: Shared, connection: Arc<Connection>) {
+pub(super) async fn push_change_notifications(
+    configuration: SharedConfiguration,
+    connection: Arc<Connection>,
+) {
     let Some(session) = connection.session.get() else {
         return;
     };
     let mut stopping = configuration.stopping.subscribe();
     loop {
         let changed = tokio::select! {
-            changed = session.watcher.next() => changed,
+            changed = session.watcher.next_changes() => changed,
             () = async { drop(stopping.wait_for(|stopping| *stopping).await) } => {
                 // A reset request without an address makes the client pick the next server from its
                 // own list.
-                let request = push("ConnectResetRequest", session.next_push(), json!({}));
+                let request = push_payload("ConnectResetRequest", session.next_push_id(), json!({}));
                 let _ = session.pushes.send(Ok(request)).await;
                 return;
             }
         };
-        configuration.pace.turn().await;
-        for (key, held) in changed {
-            if configuration.md5(&key, &session.client) == held.md5 {
+        configuration.pacer.wait_for_send_time().await;
+        for (key, client_value) in changed {
+            if configuration.md5(&key, &session.client) == client_value.md5 {
                 continue;
             }
             const CLASS: &str = "ConfigChangeNotifyRequest";
-            let (revision, namespace) = (configuration.revision_of(&key), held.namespace);
+            let (revision, namespace) = (configuration.item_revision(&key), client_value.namespace);
             let subject = (CLASS, revision, &*namespace);
             // Use the revision as the request ID, so that all clients can share one encoded
             // message. Acknowledgements are ignored, so the ID need not be unique.
-            let write = || {
+            let encode = || {
                 let changed = ConfigKey {
                     data_id: key.data_id.clone(),
                     group: key.group.clone(),
                     tenant: namespace.clone(),
                 };
-                push(CLASS, revision, changed)
+                push_payload(CLASS, revision, changed)
             };
             let request = match revision {
                 // The deleted configuration has been evicted, so it has no revision to use as a
                 // cache key.
-                0 => write(),
-                _ => configuration.encoded.get(subject, write),
+                0 => encode(),
+                _ => configuration.message_cache.get_or_encode(subject, encode),
             };
             if session.pushes.send(Ok(request)).await.is_err() {
                 return;
@@ -446,7 +477,7 @@ pub(super) async fn notify(configuration: Shared, connection: Arc<Connection>) {
 }
 
 /// Returns the labels of an HTTP client. The tag is its only label.
-pub(super) fn labels(tag: Option<&str>) -> Labels {
+pub(super) fn tag_labels(tag: Option<&str>) -> Labels {
     tag.map(|tag| (TAG_LABEL.to_owned(), tag.to_owned()))
         .into_iter()
         .collect()

@@ -19,13 +19,13 @@ pub(super) fn is_description(key: &Key) -> bool {
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Description {
+pub(super) struct NamespaceDescription {
     pub(super) name: String,
     pub(super) description: String,
 }
 
 /// Returns the command that stores `value` as JSON under `key`.
-pub(super) fn publish_json(
+pub(super) fn publish_json_command(
     key: Key,
     value: &impl Serialize,
     expected_md5: Option<String>,
@@ -45,18 +45,21 @@ pub(super) fn publish_json(
 impl Configuration {
     /// Returns the description of each namespace and the number of its live configurations, as far
     /// as `caller` may read them. The ID of `public` is empty.
-    pub(super) fn namespaces(&self, caller: &Principal) -> BTreeMap<String, (Description, usize)> {
-        let mut all: BTreeMap<String, (Description, usize)> = BTreeMap::new();
-        all.entry(String::new()).or_default().0.name = "public".to_owned();
+    pub(super) fn namespaces(
+        &self,
+        caller: &Principal,
+    ) -> BTreeMap<String, (NamespaceDescription, usize)> {
+        let mut namespaces: BTreeMap<String, (NamespaceDescription, usize)> = BTreeMap::new();
+        namespaces.entry(String::new()).or_default().0.name = "public".to_owned();
         for (key, item) in self.scan(caller) {
             let Some(live) = &item.live else { continue };
             if is_description(&key) {
                 let description = serde_json::from_str(&live.content).unwrap_or_default();
-                all.entry(key.data_id).or_default().0 = description;
+                namespaces.entry(key.data_id).or_default().0 = description;
             } else {
-                all.entry(key.namespace).or_default().1 += 1;
+                namespaces.entry(key.namespace).or_default().1 += 1;
             }
         }
-        all
+        namespaces
     }
 }

@@ -36,11 +36,11 @@ pub(super) enum NodeQuery {
 
 /// This node's identity in the cluster and its transport to the other nodes.
 #[derive(Clone)]
-pub struct Nodes {
+pub struct ClusterNodes {
     /// Name of this node.
     pub name: String,
     /// Names of all nodes, updated when the membership changes.
-    pub all: watch::Receiver<Vec<String>>,
+    pub names: watch::Receiver<Vec<String>>,
     /// Sends [`WATCHERS_CLASS`] requests to the other nodes.
     pub caller: Arc<dyn Caller>,
     /// Sends [`NODE_CLASS`] requests to the other nodes.
@@ -51,7 +51,7 @@ pub struct Nodes {
     pub lists_peers: bool,
 }
 
-impl Nodes {
+impl ClusterNodes {
     /// Sends `query` to all other nodes concurrently, and returns each node's name and response.
     pub(super) async fn query_others<T: DeserializeOwned + Send + 'static>(
         &self,
@@ -60,7 +60,7 @@ impl Nodes {
     ) -> Vec<(String, Result<T, String>)> {
         let query = Bytes::from(serde_json::to_vec(query).unwrap_or_default());
         let mut calls = JoinSet::new();
-        let others: Vec<String> = self.all.borrow().clone();
+        let others: Vec<String> = self.names.borrow().clone();
         for name in others.into_iter().filter(|name| *name != self.name) {
             let call = caller.request(&name, query.clone());
             calls.spawn(async move {
@@ -78,7 +78,7 @@ impl Nodes {
 /// A client that watches a configuration, as reported by one node to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Seen {
+pub(super) struct ReportedWatcher {
     pub(super) ip: String,
     pub(super) application: String,
     pub(super) labels: BTreeMap<String, String>,
@@ -88,7 +88,7 @@ pub(super) struct Seen {
     pub(super) age_ms: Option<u64>,
 }
 
-impl Seen {
+impl ReportedWatcher {
     pub(super) fn client(&self) -> Client {
         Client {
             ip: self.ip.clone(),
@@ -99,40 +99,46 @@ impl Seen {
 }
 
 /// Each node's name with its watchers, or with the error from querying that node.
-pub(super) type Everywhere = Vec<(String, Result<Vec<Seen>, String>)>;
+pub(super) type WatchersByNode = Vec<(String, Result<Vec<ReportedWatcher>, String>)>;
 
 impl Configuration {
     /// Makes watcher listings also query `nodes`.
     #[must_use]
-    pub fn among(mut self, nodes: Nodes) -> Self {
+    pub fn with_nodes(mut self, nodes: ClusterNodes) -> Self {
         self.nodes = Some(nodes);
         self
     }
 
-    fn seen(&self, key: &Key) -> Vec<Seen> {
-        let watching = self.watchers().of(key).into_iter().map(|one| Seen {
-            ip: one.client.ip,
-            application: one.client.application,
-            labels: one.client.labels,
-            md5: one.md5,
-            age_ms: None,
-        });
-        let visitors = self.visitors.of(key).into_iter();
-        let visitors = visitors.map(|(client, md5, age)| Seen {
+    fn local_watchers(&self, key: &Key) -> Vec<ReportedWatcher> {
+        let watching = self
+            .watchers()
+            .clients_watching(key)
+            .into_iter()
+            .map(|watcher| ReportedWatcher {
+                ip: watcher.client.ip,
+                application: watcher.client.application,
+                labels: watcher.client.labels,
+                md5: watcher.md5,
+                age_ms: None,
+            });
+        let polling = self.polling_clients.clients_polling(key).into_iter();
+        let polling = polling.map(|(client, md5, age)| ReportedWatcher {
             ip: client.ip,
             application: client.application,
             labels: client.labels,
             md5,
             age_ms: Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
         });
-        watching.chain(visitors).collect()
+        watching.chain(polling).collect()
     }
 
     /// Handles another node's request for this node's watchers of a configuration. Returns `None`
     /// if the request is malformed.
-    pub fn asked(&self, content: &[u8]) -> Option<Bytes> {
+    pub fn handle_watchers_query(&self, content: &[u8]) -> Option<Bytes> {
         let key: Key = serde_json::from_slice(content).ok()?;
-        serde_json::to_vec(&self.seen(&key)).ok().map(Bytes::from)
+        serde_json::to_vec(&self.local_watchers(&key))
+            .ok()
+            .map(Bytes::from)
     }
 
     /// Handles another node's [`NODE_CLASS`] request. Returns `None` if the request is malformed.
@@ -140,68 +146,84 @@ impl Configuration {
         let response = match serde_json::from_slice(content).ok()? {
             NodeQuery::Endpoints if self.gate.check_configurations().is_err() => return None,
             NodeQuery::Endpoints => serde_json::to_vec(&self.nodes.as_ref()?.endpoints),
-            NodeQuery::WatchedBy(ip) => serde_json::to_vec(&self.watched_here(&ip)),
-            NodeQuery::Load => serde_json::to_vec(&self.load_here()),
-            NodeQuery::Redirect(all) => serde_json::to_vec(&self.redirect_here(&all)),
+            NodeQuery::WatchedBy(ip) => serde_json::to_vec(&self.locally_watched_by(&ip)),
+            NodeQuery::Load => serde_json::to_vec(&self.local_load()),
+            NodeQuery::Redirect(redirections) => {
+                serde_json::to_vec(&self.apply_local_redirection(&redirections))
+            }
             NodeQuery::ClientMetrics(ip, key) => {
-                serde_json::to_vec(&self.client_metrics_here(&ip, key.as_deref()).await)
+                serde_json::to_vec(&self.local_client_metrics(&ip, key.as_deref()).await)
             }
         };
         response.ok().map(Bytes::from)
     }
 
     /// Sends `query` to the other nodes, and returns the responses that arrive in time.
-    pub(super) async fn responses<T: DeserializeOwned + Send + 'static>(
+    pub(super) async fn collect_responses<T: DeserializeOwned + Send + 'static>(
         &self,
         query: &NodeQuery,
     ) -> Vec<T> {
         let Some(nodes) = &self.nodes else {
             return Vec::new();
         };
-        let all = nodes.query_others(&*nodes.node_caller, query).await;
-        all.into_iter().flat_map(|(_, it)| it).collect()
+        let results = nodes.query_others(&*nodes.node_caller, query).await;
+        results.into_iter().flat_map(|(_, result)| result).collect()
     }
 
-    fn watched_here(&self, ip: &str) -> Vec<(Key, String)> {
-        [self.watchers().watched_by(ip), self.visitors.watched_by(ip)].concat()
+    fn locally_watched_by(&self, ip: &str) -> Vec<(Key, String)> {
+        [
+            self.watchers().watched_by(ip),
+            self.polling_clients.watched_by(ip),
+        ]
+        .concat()
     }
 
     /// Returns the configurations that the clients at `ip` watch on any node that responds, with
     /// their MD5s. Those that `caller` may not read are omitted.
     pub(super) async fn watched_by(&self, caller: &Principal, ip: &str) -> Vec<(Key, String)> {
-        let mut all = self.watched_here(ip);
-        let others: Vec<Vec<_>> = self.responses(&NodeQuery::WatchedBy(ip.to_owned())).await;
-        all.extend(others.into_iter().flatten());
-        all.retain(|(key, _)| caller.may_read(key));
-        all
+        let mut watched = self.locally_watched_by(ip);
+        let others: Vec<Vec<_>> = self
+            .collect_responses(&NodeQuery::WatchedBy(ip.to_owned()))
+            .await;
+        watched.extend(others.into_iter().flatten());
+        watched.retain(|(key, _)| caller.may_read(key));
+        watched
     }
 
     /// Queries all nodes concurrently for the watchers of a configuration.
-    pub(super) async fn watching(&self, key: &Readable<Key>) -> Everywhere {
+    pub(super) async fn watchers_on_all_nodes(&self, key: &Readable<Key>) -> WatchersByNode {
         let Some(nodes) = &self.nodes else {
-            return vec![(String::new(), Ok(self.seen(key)))];
+            return vec![(String::new(), Ok(self.local_watchers(key)))];
         };
-        let mut all = nodes.query_others(&*nodes.caller, &**key).await;
-        all.push((nodes.name.clone(), Ok(self.seen(key))));
-        all.sort_by(|(one, _), (other, _)| one.cmp(other));
-        keep_newest(&mut all);
-        all
+        let mut by_node = nodes.query_others(&*nodes.caller, &**key).await;
+        by_node.push((nodes.name.clone(), Ok(self.local_watchers(key))));
+        by_node.sort_by(|(watcher, _), (right, _)| watcher.cmp(right));
+        keep_newest_reports(&mut by_node);
+        by_node
     }
 }
 
 /// Keeps only the most recent report of each polling client. Such a client may poll a different
 /// node each time.
-fn keep_newest(all: &mut Everywhere) {
-    let name = |one: &Seen| (one.ip.clone(), one.application.clone());
+fn keep_newest_reports(by_node: &mut WatchersByNode) {
+    let name = |watcher: &ReportedWatcher| (watcher.ip.clone(), watcher.application.clone());
     let mut newest: BTreeMap<(String, String), u64> = BTreeMap::new();
-    for one in all.iter().flat_map(|(_, said)| said.iter().flatten()) {
-        if let Some(age) = one.age_ms {
-            let known = newest.entry(name(one)).or_insert(age);
-            *known = age.min(*known);
+    for watcher in by_node
+        .iter()
+        .flat_map(|(_, report)| report.iter().flatten())
+    {
+        if let Some(age) = watcher.age_ms {
+            let age_min = newest.entry(name(watcher)).or_insert(age);
+            *age_min = age.min(*age_min);
         }
     }
-    for seen in all.iter_mut().filter_map(|(_, said)| said.as_mut().ok()) {
-        seen.retain(|one| one.age_ms.is_none() || one.age_ms.as_ref() == newest.get(&name(one)));
+    for seen in by_node
+        .iter_mut()
+        .filter_map(|(_, report)| report.as_mut().ok())
+    {
+        seen.retain(|watcher| {
+            watcher.age_ms.is_none() || watcher.age_ms.as_ref() == newest.get(&name(watcher))
+        });
     }
 }
 
@@ -210,14 +232,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_a_client_that_asks_many_nodes_the_last_one_is_believed() {
-        let seen = |ip: &str, md5: &str, age_ms| Seen {
+    fn only_the_newest_report_of_a_polling_client_is_kept() {
+        let seen = |ip: &str, md5: &str, age_ms| ReportedWatcher {
             ip: ip.to_owned(),
             md5: md5.to_owned(),
             age_ms,
-            ..Seen::default()
+            ..ReportedWatcher::default()
         };
-        let mut all = vec![
+        let mut by_node = vec![
             ("a".to_owned(), Ok(vec![seen("1", "old", Some(50))])),
             ("b".to_owned(), Err("away".to_owned())),
             (
@@ -228,9 +250,11 @@ mod tests {
                 ]),
             ),
         ];
-        keep_newest(&mut all);
-        let left = all.iter().flat_map(|(_, said)| said.iter().flatten());
-        let left: Vec<&str> = left.map(|one| &*one.md5).collect();
-        assert_eq!(left, ["new", "connected"]);
+        keep_newest_reports(&mut by_node);
+        let remaining = by_node
+            .iter()
+            .flat_map(|(_, report)| report.iter().flatten());
+        let remaining: Vec<&str> = remaining.map(|watcher| &*watcher.md5).collect();
+        assert_eq!(remaining, ["new", "connected"]);
     }
 }

@@ -14,16 +14,16 @@ use super::grpc_transport::RequestBody;
 const MESSAGE_BYTES_MAX: usize = 10 << 20;
 
 /// Reader of the Nacos payloads in one gRPC call.
-pub(super) struct Payloads {
+pub(super) struct PayloadReader {
     reader: GrpcReader<RequestBody>,
-    refusals: Arc<Rejections>,
+    rejections: Arc<Rejections>,
 }
 
-impl Payloads {
-    pub(super) fn new(body: RequestBody, refusals: Arc<Rejections>) -> Self {
+impl PayloadReader {
+    pub(super) fn new(body: RequestBody, rejections: Arc<Rejections>) -> Self {
         Self {
             reader: GrpcReader::new(body, MESSAGE_BYTES_MAX, &CLIENT_MEMORY),
-            refusals,
+            rejections,
         }
     }
 
@@ -35,13 +35,13 @@ impl Payloads {
             Err(error) => {
                 let status = Status::new(i32::from(error.grpc_status()).into(), error.to_string());
                 if status.code() == tonic::Code::ResourceExhausted {
-                    self.refusals.count(Code::TooLarge);
+                    self.rejections.count_rejection(Code::TooLarge);
                 }
                 return Err(status);
             }
         };
         if message.is_compressed {
-            self.refusals.count(Code::BadParameter);
+            self.rejections.count_rejection(Code::BadParameter);
             return Err(Status::unimplemented(
                 "compressed messages are not supported",
             ));
@@ -50,11 +50,11 @@ impl Payloads {
             Ok(payload) => Ok(Some((payload, message.reservation))),
             Err(error @ PayloadError::TooManyElements(_)) => {
                 CLIENT_MEMORY.count_too_large();
-                self.refusals.count(Code::TooLarge);
+                self.rejections.count_rejection(Code::TooLarge);
                 Err(Status::resource_exhausted(error.to_string()))
             }
             Err(error @ PayloadError::Malformed(_)) => {
-                self.refusals.count(Code::BadParameter);
+                self.rejections.count_rejection(Code::BadParameter);
                 Err(Status::invalid_argument(error.to_string()))
             }
         }

@@ -51,7 +51,7 @@ impl Configuration {
     /// Returns whether this node is current, has a leader and is not shutting down.
     pub(super) async fn is_ready(&self) -> bool {
         let is_stopping = *self.stopping.borrow();
-        !is_stopping && self.read(CONFIRM_TIMEOUT).await
+        !is_stopping && self.wait_until_current(CONFIRM_TIMEOUT).await
     }
 
     /// Runs `lookup`. If it finds nothing, waits until this node has applied every committed
@@ -62,7 +62,7 @@ impl Configuration {
         if let Some(found) = lookup() {
             return Ok(Some(found));
         }
-        if self.read(CONFIRM_TIMEOUT).await {
+        if self.wait_until_current(CONFIRM_TIMEOUT).await {
             Ok(lookup())
         } else {
             Err(Unconfirmed)
@@ -71,22 +71,25 @@ impl Configuration {
 
     /// Returns for each key and MD5 whether the client has to fetch the configuration again.
     /// Waits for the leader at most once.
-    pub(super) async fn outdated(
+    pub(super) async fn check_outdated(
         &self,
         client: &Client,
-        held: &[(&Readable<Key>, &str)],
+        client_values: &[(&Readable<Key>, &str)],
     ) -> Result<Vec<bool>, Unconfirmed> {
         let compare = || -> Vec<_> {
-            let all = held.iter().map(|(key, md5)| self.compare(key, client, md5));
-            all.collect()
+            let comparisons = client_values
+                .iter()
+                .map(|(key, md5)| self.compare_md5(key, client, md5));
+            comparisons.collect()
         };
         let local = compare();
         let has_missing = local.contains(&Comparison::Missing);
-        if (has_missing || local.contains(&Comparison::Unknown)) && self.read(CONFIRM_TIMEOUT).await
+        if (has_missing || local.contains(&Comparison::Unknown))
+            && self.wait_until_current(CONFIRM_TIMEOUT).await
         {
             return Ok(compare()
                 .iter()
-                .map(|one| *one != Comparison::Current)
+                .map(|comparison| *comparison != Comparison::Current)
                 .collect());
         }
         if has_missing {
@@ -94,18 +97,20 @@ impl Configuration {
         }
         Ok(local
             .iter()
-            .map(|one| *one == Comparison::Outdated)
+            .map(|comparison| *comparison == Comparison::Outdated)
             .collect())
     }
 
-    fn compare(&self, key: &Readable<Key>, client: &Client, held: &str) -> Comparison {
+    fn compare_md5(&self, key: &Readable<Key>, client: &Client, client_md5: &str) -> Comparison {
         let item = self.item(key);
         let mut releases = item.iter().flat_map(|item| item.releases());
         match item.as_ref().and_then(|item| item.release_for(key, client)) {
-            None if held.is_empty() => Comparison::Current,
+            None if client_md5.is_empty() => Comparison::Current,
             None => Comparison::Missing,
-            Some(current) if current.md5 == held => Comparison::Current,
-            Some(_) if held.is_empty() || releases.any(|one| one.md5 == held) => {
+            Some(current) if current.md5 == client_md5 => Comparison::Current,
+            Some(_)
+                if client_md5.is_empty() || releases.any(|release| release.md5 == client_md5) =>
+            {
                 Comparison::Outdated
             }
             Some(_) => Comparison::Unknown,

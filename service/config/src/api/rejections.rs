@@ -17,11 +17,11 @@ const LOG_PERIOD: Duration = Duration::from_secs(60);
 
 /// Limits the log lines about rejections, so that a client that retries cannot fill the log.
 #[derive(Debug, Default)]
-pub(super) struct LogLimit(Mutex<Option<(Instant, u32)>>);
+pub(super) struct LogRateLimiter(Mutex<Option<(Instant, u32)>>);
 
-impl LogLimit {
+impl LogRateLimiter {
     /// Counts a line, and returns whether it may be written.
-    pub(super) fn admit(&self) -> bool {
+    pub(super) fn try_log_line(&self) -> bool {
         let mut period = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         period.take_if(|(start, _)| start.elapsed() >= LOG_PERIOD);
         let (_, lines) = period.get_or_insert_with(|| (Instant::now(), 0));
@@ -65,7 +65,7 @@ refusals! {
 }
 
 impl Rejections {
-    pub(super) fn count(&self, code: Code) {
+    pub(super) fn count_rejection(&self, code: Code) {
         let counter = match code {
             Code::BadParameter => &self.malformed,
             Code::NoHandler => &self.unknown,
@@ -82,21 +82,21 @@ impl Rejections {
 
 /// Middleware that counts rejected requests. It classifies a response by its [`Code`] extension, or
 /// by its HTTP status if it has none.
-pub(super) async fn count_refused(
-    State(refusals): State<Arc<Rejections>>,
+pub(super) async fn count_rejections(
+    State(rejections): State<Arc<Rejections>>,
     request: Request,
     next: Next,
 ) -> Response {
-    let answer = next.run(request).await;
-    let code = answer.extensions().get().copied();
-    let code = code.or(match answer.status() {
+    let response = next.run(request).await;
+    let code = response.extensions().get().copied();
+    let code = code.or(match response.status() {
         StatusCode::BAD_REQUEST => Some(Code::BadParameter),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Some(Code::Forbidden),
         StatusCode::PAYLOAD_TOO_LARGE => Some(Code::TooLarge),
         _ => None,
     });
     if let Some(code) = code {
-        refusals.count(code);
+        rejections.count_rejection(code);
     }
-    answer
+    response
 }

@@ -7,8 +7,8 @@ use super::Configuration;
 use crate::state::Key;
 
 /// Returns the stored names that equal `name` except for the case of ASCII letters, in sorted order.
-/// `name_from` returns the first stored name that is not less than its argument.
-fn spellings(name: &str, name_from: impl Fn(&str) -> Option<String>) -> Vec<String> {
+/// `first_name_from` returns the first stored name that is not less than its argument.
+fn find_spellings(name: &str, first_name_from: impl Fn(&str) -> Option<String>) -> Vec<String> {
     // Each prefix is paired with the first stored name that starts with it.
     let mut prefixes = vec![(String::new(), String::new())];
     for character in name.chars() {
@@ -17,31 +17,31 @@ fn spellings(name: &str, name_from: impl Fn(&str) -> Option<String>) -> Vec<Stri
             character.to_ascii_lowercase(),
         ];
         cases.dedup();
-        let mut longer = Vec::new();
-        for (prefix, first) in &prefixes {
+        let mut longer_prefixes = Vec::new();
+        for (prefix, first_name) in &prefixes {
             for case in &cases {
                 let prefix = format!("{prefix}{case}");
-                let first = if *first >= prefix {
-                    Some(first.clone())
+                let first_name = if *first_name >= prefix {
+                    Some(first_name.clone())
                 } else {
-                    name_from(&prefix)
+                    first_name_from(&prefix)
                 };
-                let first = first.filter(|first| first.starts_with(&prefix));
-                longer.extend(first.map(|first| (prefix, first)));
+                let first_name = first_name.filter(|first_name| first_name.starts_with(&prefix));
+                longer_prefixes.extend(first_name.map(|first_name| (prefix, first_name)));
             }
         }
-        prefixes = longer;
+        prefixes = longer_prefixes;
         if prefixes.is_empty() {
             break;
         }
     }
-    prefixes.retain(|(prefix, first)| prefix == first && !prefix.is_empty());
+    prefixes.retain(|(prefix, first_name)| prefix == first_name && !prefix.is_empty());
     prefixes.into_iter().map(|(prefix, _)| prefix).collect()
 }
 
 impl Configuration {
-    fn key_from_parts(&self, namespace: &str, group: &str, data_id: &str) -> Option<Key> {
-        self.key_from(&Key {
+    fn first_key_from_parts(&self, namespace: &str, group: &str, data_id: &str) -> Option<Key> {
+        self.first_key_from(&Key {
             namespace: namespace.to_owned(),
             group: group.to_owned(),
             data_id: data_id.to_owned(),
@@ -50,21 +50,24 @@ impl Configuration {
 
     /// Returns the stored spellings of a namespace.
     pub(super) fn namespace_spellings(&self, namespace: &str) -> Vec<String> {
-        spellings(namespace, |from| {
-            Some(self.key_from_parts(from, "", "")?.namespace)
+        find_spellings(namespace, |lower_bound| {
+            Some(self.first_key_from_parts(lower_bound, "", "")?.namespace)
         })
     }
 
     /// Returns the stored keys of `key`'s namespace that differ from it only in letter case.
     pub(super) fn key_spellings(&self, key: &Key) -> Vec<Key> {
-        let key_from = |group: &str, data_id: &str| {
-            let found = self.key_from_parts(&key.namespace, group, data_id);
+        let first_key_from = |group: &str, data_id: &str| {
+            let found = self.first_key_from_parts(&key.namespace, group, data_id);
             found.filter(|found| found.namespace == key.namespace)
         };
         let mut keys = Vec::new();
-        for group in spellings(&key.group, |from| Some(key_from(from, "")?.group)) {
-            let data_ids = spellings(&key.data_id, |from| {
-                let found = key_from(&group, from).filter(|found| found.group == group);
+        for group in find_spellings(&key.group, |lower_bound| {
+            Some(first_key_from(lower_bound, "")?.group)
+        }) {
+            let data_ids = find_spellings(&key.data_id, |lower_bound| {
+                let found =
+                    first_key_from(&group, lower_bound).filter(|found| found.group == group);
                 Some(found?.data_id)
             });
             keys.extend(data_ids.into_iter().map(|data_id| Key {
@@ -97,7 +100,7 @@ mod tests {
             name in "[aAbB._]{1,3}",
         ) {
             let stored: BTreeSet<String> = stored;
-            let found = spellings(&name, |from| stored.range(from.to_owned()..).next().cloned());
+            let found = find_spellings(&name, |from| stored.range(from.to_owned()..).next().cloned());
             let scanned = stored.iter().filter(|it| it.eq_ignore_ascii_case(&name));
             prop_assert_eq!(found, Vec::from_iter(scanned.cloned()));
         }

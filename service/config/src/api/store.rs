@@ -1,6 +1,6 @@
 //! The only access to the replicated configurations.
 //!
-//! The field of [`Store`] is private to this module. Every function that returns or changes a
+//! The field of [`ConfigStore`] is private to this module. Every function that returns or changes a
 //! configuration takes a [`Readable`] permit or the caller's [`Principal`], so a protocol handler
 //! cannot reach a value without a permission check on its parsed name.
 
@@ -16,7 +16,7 @@ use diwan_service_host::Host;
 use tokio::time::{Instant, timeout_at};
 
 use super::{CONTENT_BYTES_MAX, ChangeError, Configuration};
-use crate::format::check;
+use crate::format::check_syntax;
 use crate::state::{
     Client, Command, Configs, Item, Key, Publish, RELEASES_KEPT, Rejection, Release,
 };
@@ -28,9 +28,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 const SCAN_CHUNK: usize = 256;
 
 #[derive(Clone)]
-pub(super) struct Store(Host<Configs>);
+pub(super) struct ConfigStore(Host<Configs>);
 
-impl Store {
+impl ConfigStore {
     pub(super) fn new(host: Host<Configs>) -> Self {
         Self(host)
     }
@@ -43,8 +43,8 @@ impl Store {
             // The state machine learns the log's version only when it applies a command, so submit
             // a no-op.
             self.submit(Command::Tick).await?;
-            let is_upgraded = |all: &Configs| all.users().is_upgraded();
-            if !self.0.read(CHANGE_TIMEOUT).await || !is_upgraded(&self.0.state().lock()) {
+            let is_upgraded = |configs: &Configs| configs.users().is_upgraded();
+            if !self.0.read_barrier(CHANGE_TIMEOUT).await || !is_upgraded(&self.0.state().lock()) {
                 return Err(ChangeError::NotUpgraded);
             }
         }
@@ -61,7 +61,7 @@ impl Store {
     }
 
     async fn wait_applied(&self, revision: u64) -> bool {
-        let applied = self.wait_until(|all| all.revision() >= revision);
+        let applied = self.wait_until(|configs| configs.revision() >= revision);
         timeout_at(Instant::now() + CHANGE_TIMEOUT, applied)
             .await
             .is_ok()
@@ -79,13 +79,13 @@ impl Store {
     }
 }
 
-impl UserStore for Store {
+impl UserStore for ConfigStore {
     fn users(&self) -> Arc<Users> {
         self.0.state().lock().users().clone()
     }
 
-    fn changed<'a>(&'a self, known: &'a Arc<Users>) -> BoxFuture<'a, ()> {
-        Box::pin(self.wait_until(|all| !Arc::ptr_eq(all.users(), known)))
+    fn changed<'a>(&'a self, previous: &'a Arc<Users>) -> BoxFuture<'a, ()> {
+        Box::pin(self.wait_until(|configs| !Arc::ptr_eq(configs.users(), previous)))
     }
 
     fn change(&self, change: UserChange) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -102,42 +102,46 @@ impl Configuration {
     /// Commits a change for `caller` and waits until this node has applied it. Returns its revision.
     /// # Errors
     /// See [`ChangeError`].
-    pub async fn change(&self, caller: &Principal, command: Command) -> Result<u64, ChangeError> {
+    pub async fn apply_change(
+        &self,
+        caller: &Principal,
+        command: Command,
+    ) -> Result<u64, ChangeError> {
         let command = caller.write(command)?.into_inner();
         if let Command::Publish(publish) = &command {
-            self.validate(publish)?;
+            self.validate_content(publish)?;
         }
         self.store.commit(command).await
     }
 
     /// Commits a removal. It is not an error if the object does not exist.
-    pub(super) async fn remove(
+    pub(super) async fn apply_removal(
         &self,
         caller: &Principal,
         command: Command,
     ) -> Result<(), ChangeError> {
-        match self.change(caller, command).await {
+        match self.apply_change(caller, command).await {
             Ok(_) | Err(ChangeError::Refused(Rejection::NotFound(_))) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
     /// Checks the size and the format of the content.
-    pub(super) fn validate(&self, publish: &Publish) -> Result<(), ChangeError> {
+    pub(super) fn validate_content(&self, publish: &Publish) -> Result<(), ChangeError> {
         if publish.content.len() > CONTENT_BYTES_MAX {
             return Err(ChangeError::TooLarge);
         }
         // The format of an encrypted value cannot be checked.
         if self.validates_format && publish.about.encrypted_data_key.is_empty() {
-            check(&publish.about.kind, &publish.content)?;
+            check_syntax(&publish.about.kind, &publish.content)?;
         }
         Ok(())
     }
 
     /// Returns the first stored key that is not less than `key`. It reveals a name but no value, so
     /// a caller must authorise the key before it shows it to a client.
-    pub(super) fn key_from(&self, key: &Key) -> Option<Key> {
-        self.store.0.state().lock().key_from(key).cloned()
+    pub(super) fn first_key_from(&self, key: &Key) -> Option<Key> {
+        self.store.0.state().lock().first_key_from(key).cloned()
     }
 
     /// Returns the releases that all clients have received, newest first. Of the archived ones, only
@@ -148,20 +152,24 @@ impl Configuration {
         item: &Item,
         with_content: Option<u64>,
     ) -> io::Result<Vec<Release>> {
-        let mut all: Vec<Release> = item.earlier.iter().chain(&item.live).cloned().collect();
-        let is_found = with_content.is_some_and(|revision| all.iter().any(|it| it.is_at(revision)));
+        let mut releases: Vec<Release> = item.earlier.iter().chain(&item.live).cloned().collect();
+        let is_found = with_content.is_some_and(|revision| {
+            releases
+                .iter()
+                .any(|entry| entry.changed_at_revision(revision))
+        });
         if item.earlier.len() >= RELEASES_KEPT && !is_found {
-            all.extend(self.archived(key, with_content).await?);
+            releases.extend(self.archived_releases(key, with_content).await?);
         }
-        all.sort_by_key(|release| Reverse(release.revision));
+        releases.sort_by_key(|release| Reverse(release.revision));
         // A release may have moved to the archive between the two reads.
-        all.dedup_by_key(|release| release.revision);
-        Ok(all)
+        releases.dedup_by_key(|release| release.revision);
+        Ok(releases)
     }
 
     /// Returns a configuration's releases in this node's archive. Only the release with the
     /// revision `with_content` has its content, because all of them might not fit into memory.
-    async fn archived(
+    async fn archived_releases(
         &self,
         key: &Readable<Key>,
         with_content: Option<u64>,
@@ -170,24 +178,24 @@ impl Configuration {
             return Ok(Vec::new());
         };
         let id = key.to_string();
-        let pick = move |record: Record| {
+        let decode_release = move |record: Record| {
             let value = Some(record.value).filter(|_| record.id == id)?;
             let mut release: Release = serde_json::from_slice(&value).ok()?;
-            if with_content.is_some_and(|revision| release.is_at(revision)) {
+            if with_content.is_some_and(|revision| release.changed_at_revision(revision)) {
                 let value: serde_json::Value = serde_json::from_slice(&value).ok()?;
                 release.content = value["content"].as_str()?.into();
             }
             Some(release)
         };
         let scan = move || {
-            let (mut all, mut before) = (Vec::new(), None);
+            let (mut releases, mut cursor) = (Vec::new(), None);
             loop {
-                let page = archive.list(before, usize::MAX, &pick);
+                let page = archive.list(cursor, usize::MAX, &decode_release);
                 let page = page.map_err(io::Error::other)?;
-                all.extend(page.entries);
-                before = page.more;
-                if before.is_none() || all.last().is_some_and(|oldest| oldest.number == 1) {
-                    return Ok(all);
+                releases.extend(page.entries);
+                cursor = page.more;
+                if cursor.is_none() || releases.last().is_some_and(|oldest| oldest.number == 1) {
+                    return Ok(releases);
                 }
             }
         };
@@ -211,7 +219,7 @@ impl Configuration {
     }
 
     /// Returns the revision of a configuration's last change, or 0 for an unknown configuration.
-    pub(super) fn revision_of(&self, key: &Readable<Key>) -> u64 {
+    pub(super) fn item_revision(&self, key: &Readable<Key>) -> u64 {
         self.item(key).map_or(0, |item| item.revision)
     }
 
@@ -232,8 +240,8 @@ impl Configuration {
     ) -> impl Iterator<Item = (Key, Arc<Item>)> {
         let chunks = std::iter::from_fn(move || {
             let chunk: Vec<_> = {
-                let all = self.store.0.state().lock();
-                let items = all.items_after(last.as_ref()).take(SCAN_CHUNK);
+                let configs = self.store.0.state().lock();
+                let items = configs.items_after(last.as_ref()).take(SCAN_CHUNK);
                 items
                     .map(|(key, item)| (key.clone(), item.clone()))
                     .collect()
@@ -250,8 +258,8 @@ impl Configuration {
     }
 
     /// Waits until this node has applied every committed change. Returns false on timeout.
-    pub async fn read(&self, timeout: Duration) -> bool {
-        self.store.0.read(timeout).await
+    pub async fn wait_until_current(&self, timeout: Duration) -> bool {
+        self.store.0.read_barrier(timeout).await
     }
 
     /// Waits up to 3 s until this node has applied `revision`. Returns false on timeout.

@@ -1,7 +1,7 @@
 //! The admin API for users, grants and access keys.
 
 use axum::{Json, Router};
-use diwan_admin::server::{Call, Handlers, Reply};
+use diwan_admin::server::{ApiRequest, Handlers, Reply};
 use diwan_admin::users::{
     self as api, MessageKey, NewSecret, PutAccessKey, PutGrant, PutMessageKey, PutUser, UserGrant,
     UserList, UserRole,
@@ -26,7 +26,7 @@ impl Configuration {
     pub fn user_routes(self) -> Router {
         let api = Handlers(self);
         Router::new()
-            .route("/config/v1/users", api.get(list))
+            .route("/config/v1/users", api.get(list_users))
             .route("/config/v1/grants", api.get(list_grants))
             .route(
                 "/config/v1/users/{name}",
@@ -34,7 +34,7 @@ impl Configuration {
             )
             .route(
                 "/config/v1/users/{name}/grants/{namespace}/{group}",
-                api.put(grant).merge(api.delete(revoke)),
+                api.put(put_grant).merge(api.delete(revoke_grant)),
             )
             .route(
                 "/config/v1/access-keys/{application}",
@@ -55,7 +55,7 @@ impl Configuration {
 )]
 pub(super) struct InvalidName;
 
-pub(super) fn check_name(name: &str) -> Result<(), InvalidName> {
+pub(super) fn validate_name(name: &str) -> Result<(), InvalidName> {
     let is_invalid = |character: char| character.is_control() || character.is_whitespace();
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(is_invalid) {
         return Err(InvalidName);
@@ -64,12 +64,18 @@ pub(super) fn check_name(name: &str) -> Result<(), InvalidName> {
 }
 
 /// Hashes a password on a thread that may block.
-pub(super) async fn hash(password: String) -> Result<String, JoinError> {
+pub(super) async fn hash_password_in_background(password: String) -> Result<String, JoinError> {
     tokio::task::spawn_blocking(move || hash_password(&password)).await
 }
 
-async fn change(store: &Configuration, call: &Call, change: UserChange) -> Reply<Revision> {
-    store.change_for(call, Command::Users(change)).await
+async fn apply_user_change(
+    configuration: &Configuration,
+    call: &ApiRequest,
+    change: UserChange,
+) -> Reply<Revision> {
+    configuration
+        .apply_for_caller(call, Command::Users(change))
+        .await
 }
 
 /// Returns a namespace's stored name, which is empty for `public`.
@@ -77,7 +83,7 @@ pub(super) fn stored_namespace(namespace: &str) -> String {
     if namespace == "public" { "" } else { namespace }.to_owned()
 }
 
-fn describe(name: &str, user: &User) -> api::User {
+fn describe_user(name: &str, user: &User) -> api::User {
     let namespaces = user.namespaces.iter();
     let namespaces = namespaces.map(|name| if name.is_empty() { "public" } else { name });
     let grants = user.grants.iter().map(|grant| api::Grant {
@@ -98,13 +104,20 @@ fn describe(name: &str, user: &User) -> api::User {
     }
 }
 
-async fn list(store: Configuration, call: Call) -> Reply<UserList> {
+async fn list_users(configuration: Configuration, call: ApiRequest) -> Reply<UserList> {
     call.extension::<Principal>()?.read(Scope::Users)?;
-    let (query, all) = (call.list()?, store.store.users());
-    let users = all.all().iter().filter(|(name, _)| query.matches(name));
-    let page = query.page(users.map(|(name, user)| describe(name, user)).collect());
-    let signers = all.signers().filter(|name| query.matches(name));
-    let keys = all
+    let (query, stored_users) = (call.list_query()?, configuration.store.users());
+    let users = stored_users
+        .all()
+        .iter()
+        .filter(|(name, _)| query.matches(name));
+    let page = query.page(
+        users
+            .map(|(name, user)| describe_user(name, user))
+            .collect(),
+    );
+    let signers = stored_users.signers().filter(|name| query.matches(name));
+    let keys = stored_users
         .message_keys()
         .iter()
         .filter(|(name, _)| query.matches(name));
@@ -121,16 +134,16 @@ async fn list(store: Configuration, call: Call) -> Reply<UserList> {
     }))
 }
 
-async fn list_grants(store: Configuration, call: Call) -> Reply<Rows<UserGrant>> {
+async fn list_grants(configuration: Configuration, call: ApiRequest) -> Reply<Rows<UserGrant>> {
     const FIELDS: [SortField<UserGrant>; 3] = [
-        ("user", |it| it.user.as_str().into()),
-        ("namespace", |it| it.namespace.as_str().into()),
-        ("group", |it| it.group.as_str().into()),
+        ("user", |row| row.user.as_str().into()),
+        ("namespace", |row| row.namespace.as_str().into()),
+        ("group", |row| row.group.as_str().into()),
     ];
     call.extension::<Principal>()?.read(Scope::Users)?;
-    let (query, mut all) = (call.list()?, Vec::new());
-    for (name, user) in store.store.users().all() {
-        all.extend(user.grants.iter().map(|grant| UserGrant {
+    let (query, mut rows) = (call.list_query()?, Vec::new());
+    for (name, user) in configuration.store.users().all() {
+        rows.extend(user.grants.iter().map(|grant| UserGrant {
             user: name.clone(),
             namespace: match &*grant.namespace {
                 "" => "public".to_owned(),
@@ -140,18 +153,22 @@ async fn list_grants(store: Configuration, call: Call) -> Reply<Rows<UserGrant>>
             writes: grant.writes,
         }));
     }
-    all.retain(|it| {
-        [&it.user, &it.namespace, &it.group]
+    rows.retain(|row| {
+        [&row.user, &row.namespace, &row.group]
             .iter()
             .any(|text| query.matches(text))
     });
-    Ok(Json(call.sorted_page(all, &FIELDS)?.into()))
+    Ok(Json(call.sorted_page(rows, &FIELDS)?.into()))
 }
 
 /// Prevents a user who is logged in from removing the last administrator. The loopback port may do
 /// that, because it needs no administrator to create a new one.
-fn keep_an_admin(store: &Configuration, call: &Call, name: &str) -> Result<(), ApiError> {
-    let users = store.store.users();
+fn reject_removing_last_admin(
+    configuration: &Configuration,
+    call: &ApiRequest,
+    name: &str,
+) -> Result<(), ApiError> {
+    let users = configuration.store.users();
     let admins = users
         .all()
         .iter()
@@ -161,14 +178,14 @@ fn keep_an_admin(store: &Configuration, call: &Call, name: &str) -> Result<(), A
     {
         let message = format!("{name} is the last administrator: make another user one first");
         return Err(ApiError::new(ErrorCode::Conflict, message)
-            .because(Reason::LastAdmin, &[("name", &name)]));
+            .with_reason(Reason::LastAdmin, &[("name", &name)]));
     }
     Ok(())
 }
 
-async fn put_user(store: Configuration, call: Call) -> Reply<Revision> {
-    let (name, user) = (call.path("name"), call.json::<PutUser>()?);
-    check_name(name).map_err(|error| ApiError::invalid_name("name", error))?;
+async fn put_user(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
+    let (name, user) = (call.path_parameter("name"), call.json::<PutUser>()?);
+    validate_name(name).map_err(|error| ApiError::invalid_name("name", error))?;
     let role = user.role.map(|role| match role {
         UserRole::Viewer => Role::Viewer,
         UserRole::Operator => Role::Operator,
@@ -176,7 +193,7 @@ async fn put_user(store: Configuration, call: Call) -> Reply<Revision> {
     });
     let is_admin = user.admin || role == Some(Role::Admin);
     if !is_admin {
-        keep_an_admin(&store, &call, name)?;
+        reject_removing_last_admin(&configuration, &call, name)?;
     }
     for namespace in user.namespaces.iter().flatten() {
         if is_admin || role != Some(Role::Viewer) {
@@ -196,50 +213,54 @@ async fn put_user(store: Configuration, call: Call) -> Reply<Revision> {
                 "the password must have at least {PASSWORD_BYTES_MIN} characters; `diwan config \
                  user put --allow-short-password` accepts a shorter one that clients already use"
             ))
-            .because(Reason::WeakPassword, &[("length_min", &PASSWORD_BYTES_MIN)]));
+            .with_reason(Reason::WeakPassword, &[("length_min", &PASSWORD_BYTES_MIN)]));
         }
-        Some(password) => Some(hash(password).await.map_err(ApiError::internal)?),
+        Some(password) => Some(
+            hash_password_in_background(password)
+                .await
+                .map_err(ApiError::internal)?,
+        ),
     };
-    let put = UserChange::Put {
+    let command = UserChange::Put {
         name: name.to_owned(),
         password,
         is_admin,
         role,
         namespaces: user
             .namespaces
-            .map(|all| all.iter().map(|name| stored_namespace(name)).collect()),
+            .map(|names| names.iter().map(|name| stored_namespace(name)).collect()),
         secret: random_token(),
     };
-    change(&store, &call, put).await
+    apply_user_change(&configuration, &call, command).await
 }
 
-async fn remove_user(store: Configuration, call: Call) -> Reply<Revision> {
-    keep_an_admin(&store, &call, call.path("name"))?;
-    let remove = UserChange::Remove(call.path("name").to_owned());
-    change(&store, &call, remove).await
+async fn remove_user(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
+    reject_removing_last_admin(&configuration, &call, call.path_parameter("name"))?;
+    let command = UserChange::Remove(call.path_parameter("name").to_owned());
+    apply_user_change(&configuration, &call, command).await
 }
 
-async fn grant(store: Configuration, call: Call) -> Reply<Revision> {
+async fn put_grant(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
     let PutGrant { write } = call.json()?;
     let grant = Grant {
-        namespace: stored_namespace(call.path("namespace")),
-        group: call.path("group").to_owned(),
+        namespace: stored_namespace(call.path_parameter("namespace")),
+        group: call.path_parameter("group").to_owned(),
         writes: write,
     };
-    let grant = UserChange::Grant(call.path("name").to_owned(), grant);
-    change(&store, &call, grant).await
+    let grant = UserChange::Grant(call.path_parameter("name").to_owned(), grant);
+    apply_user_change(&configuration, &call, grant).await
 }
 
-async fn revoke(store: Configuration, call: Call) -> Reply<Revision> {
+async fn revoke_grant(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
     let revoke = UserChange::Revoke {
-        name: call.path("name").to_owned(),
-        namespace: stored_namespace(call.path("namespace")),
-        group: call.path("group").to_owned(),
+        name: call.path_parameter("name").to_owned(),
+        namespace: stored_namespace(call.path_parameter("namespace")),
+        group: call.path_parameter("group").to_owned(),
     };
-    change(&store, &call, revoke).await
+    apply_user_change(&configuration, &call, revoke).await
 }
 
-async fn add_access_key(store: Configuration, call: Call) -> Reply<NewSecret> {
+async fn add_access_key(configuration: Configuration, call: ApiRequest) -> Reply<NewSecret> {
     let PutAccessKey { secret } = call.json_or_default()?;
     let secret = secret.unwrap_or_else(random_token);
     if secret.is_empty() || secret.len() > SECRET_BYTES_MAX {
@@ -247,23 +268,25 @@ async fn add_access_key(store: Configuration, call: Call) -> Reply<NewSecret> {
             "invalid secret: use 1 to {SECRET_BYTES_MAX} bytes"
         )));
     }
-    let add = UserChange::AccessKey {
-        application: call.path("application").to_owned(),
+    let command = UserChange::AccessKey {
+        application: call.path_parameter("application").to_owned(),
         secret: Some(secret.clone()),
     };
-    let revision = change(&store, &call, add).await?.revision;
+    let revision = apply_user_change(&configuration, &call, command)
+        .await?
+        .revision;
     Ok(Json(NewSecret { revision, secret }))
 }
 
-async fn remove_access_key(store: Configuration, call: Call) -> Reply<Revision> {
-    let remove = UserChange::AccessKey {
-        application: call.path("application").to_owned(),
+async fn remove_access_key(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
+    let command = UserChange::AccessKey {
+        application: call.path_parameter("application").to_owned(),
         secret: None,
     };
-    change(&store, &call, remove).await
+    apply_user_change(&configuration, &call, command).await
 }
 
-async fn add_message_key(store: Configuration, call: Call) -> Reply<NewSecret> {
+async fn add_message_key(configuration: Configuration, call: ApiRequest) -> Reply<NewSecret> {
     let PutMessageKey { may, keep_secret } = call.json()?;
     let is_incomplete =
         |right: &&String| right.contains(char::is_whitespace) || right.ends_with(':');
@@ -271,37 +294,44 @@ async fn add_message_key(store: Configuration, call: Call) -> Reply<NewSecret> {
         return Err(ApiError::invalid(InvalidRight(right.clone())));
     }
     let secret = if keep_secret {
-        current_secret(&store, call.path("name")).await?
+        current_secret(&configuration, call.path_parameter("name")).await?
     } else {
         random_token()
     };
     let key = format!("{secret} {}", may.join(" "));
     QueueKey::parse(&key).map_err(ApiError::invalid)?;
-    let add = UserChange::MessageKey {
-        name: call.path("name").to_owned(),
+    let command = UserChange::MessageKey {
+        name: call.path_parameter("name").to_owned(),
         key: Some(key),
     };
-    let revision = change(&store, &call, add).await?.revision;
+    let revision = apply_user_change(&configuration, &call, command)
+        .await?
+        .revision;
 
     // A secret is shown only when it is created.
     let secret = if keep_secret { String::new() } else { secret };
     Ok(Json(NewSecret { revision, secret }))
 }
 
-async fn current_secret(store: &Configuration, name: &str) -> Result<String, ApiError> {
+async fn current_secret(configuration: &Configuration, name: &str) -> Result<String, ApiError> {
     // An outdated copy would bring back a secret that has been replaced.
-    if !store.is_ready().await {
+    if !configuration.is_ready().await {
         return Err(ApiError::unavailable("this node cannot reach a leader"));
     }
 
-    let users = store.store.users();
+    let users = configuration.store.users();
     let key = users.message_keys().get(name);
     let secret = key.and_then(|key| key.split_whitespace().next());
     let missing = || ApiError::not_found(format!("access key {name} does not exist"));
     secret.map(str::to_owned).ok_or_else(missing)
 }
 
-async fn remove_message_key(store: Configuration, call: Call) -> Reply<Revision> {
-    let name = call.path("name").to_owned();
-    change(&store, &call, UserChange::MessageKey { name, key: None }).await
+async fn remove_message_key(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
+    let name = call.path_parameter("name").to_owned();
+    apply_user_change(
+        &configuration,
+        &call,
+        UserChange::MessageKey { name, key: None },
+    )
+    .await
 }

@@ -10,19 +10,19 @@ use crate::state::{Client, Key};
 
 /// All clients that watch configurations on this node. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Watchers(Arc<Mutex<Table>>);
+pub struct Watchers(Arc<Mutex<WatcherTable>>);
 
 #[derive(Default)]
-struct Table {
-    next: u64,
+struct WatcherTable {
+    next_id: u64,
     by_key: HashMap<Key, BTreeSet<u64>>,
-    watchers: BTreeMap<u64, Entry>,
+    watchers: BTreeMap<u64, WatcherEntry>,
 }
 
-struct Entry {
-    /// Identity of the client, or `None` for a long poll. See [`Watchers::wait`].
+struct WatcherEntry {
+    /// Identity of the client, or `None` for a long poll. See [`Watchers::register_long_poll`].
     client: Option<Client>,
-    held: HashMap<Readable<Key>, ClientValue>,
+    client_values: HashMap<Readable<Key>, ClientValue>,
     changed: BTreeSet<Key>,
     wake: Arc<Notify>,
 }
@@ -39,7 +39,7 @@ pub struct ClientValue {
 
 /// A client that watches a configuration, with the value that it has.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Watching {
+pub struct WatchingClient {
     pub client: Client,
     /// MD5 of the client's value, or empty if the client has none.
     pub md5: String,
@@ -53,28 +53,28 @@ pub struct Watcher {
 }
 
 impl Watchers {
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn lock_table(&self) -> MutexGuard<'_, WatcherTable> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Registers a client, initially with no watched configurations.
-    pub fn add(&self, client: Client) -> Watcher {
-        self.enter(Some(client))
+    pub fn register_client(&self, client: Client) -> Watcher {
+        self.register(Some(client))
     }
 
     /// Registers an anonymous watcher for one long poll. It is not listed, because `PollingClients`
     /// tracks such clients across polls.
-    pub(super) fn wait(&self) -> Watcher {
-        self.enter(None)
+    pub(super) fn register_long_poll(&self) -> Watcher {
+        self.register(None)
     }
 
-    fn enter(&self, client: Option<Client>) -> Watcher {
-        let mut table = self.table();
-        let (id, wake) = (table.next, Arc::new(Notify::new()));
-        table.next += 1;
-        let entry = Entry {
+    fn register(&self, client: Option<Client>) -> Watcher {
+        let mut table = self.lock_table();
+        let (id, wake) = (table.next_id, Arc::new(Notify::new()));
+        table.next_id += 1;
+        let entry = WatcherEntry {
             client,
-            held: HashMap::new(),
+            client_values: HashMap::new(),
             changed: BTreeSet::new(),
             wake: wake.clone(),
         };
@@ -87,8 +87,8 @@ impl Watchers {
     }
 
     /// Wakes the watchers of a configuration that has changed.
-    pub fn changed(&self, key: &Key) {
-        let table = &mut *self.table();
+    pub fn notify_changed(&self, key: &Key) {
+        let table = &mut *self.lock_table();
         for id in table.by_key.get(key).into_iter().flatten() {
             if let Some(entry) = table.watchers.get_mut(id) {
                 entry.changed.insert(key.clone());
@@ -98,13 +98,16 @@ impl Watchers {
     }
 
     /// Returns the connected clients that watch a configuration.
-    pub fn of(&self, key: &Key) -> Vec<Watching> {
-        let table = self.table();
+    pub fn clients_watching(&self, key: &Key) -> Vec<WatchingClient> {
+        let table = self.lock_table();
         let ids = table.by_key.get(key).into_iter().flatten();
         let entries = ids.filter_map(|id| table.watchers.get(id));
         let watching = entries.filter_map(|entry| {
-            let md5 = entry.held.get(key).map(|held| held.md5.clone());
-            Some(Watching {
+            let md5 = entry
+                .client_values
+                .get(key)
+                .map(|client_value| client_value.md5.clone());
+            Some(WatchingClient {
                 client: entry.client.clone()?,
                 md5: md5.unwrap_or_default(),
             })
@@ -114,73 +117,74 @@ impl Watchers {
 
     /// Returns the configurations that the connected clients at `ip` watch, with their MD5s.
     pub(super) fn watched_by(&self, ip: &str) -> Vec<(Key, String)> {
-        let table = self.table();
+        let table = self.lock_table();
         let entries = table.watchers.values();
-        let entries = entries.filter(|it| it.client.as_ref().is_some_and(|client| client.ip == ip));
-        let held = entries.flat_map(|entry| &entry.held);
+        let entries =
+            entries.filter(|entry| entry.client.as_ref().is_some_and(|client| client.ip == ip));
+        let held = entries.flat_map(|entry| &entry.client_values);
         held.map(|(key, held)| (Key::clone(key), held.md5.clone()))
             .collect()
     }
 
     /// Returns the number of watchers, including pending long polls.
     pub fn count(&self) -> usize {
-        self.table().watchers.len()
+        self.lock_table().watchers.len()
     }
 }
 
 impl Watcher {
     /// Starts watching a configuration and records the value that the client has.
-    pub fn hold(&self, key: Readable<Key>, held: ClientValue) {
-        let table = &mut *self.watchers.table();
+    pub fn watch_key(&self, key: Readable<Key>, client_value: ClientValue) {
+        let table = &mut *self.watchers.lock_table();
         if let Some(entry) = table.watchers.get_mut(&self.id) {
             table
                 .by_key
                 .entry(Key::clone(&key))
                 .or_default()
                 .insert(self.id);
-            entry.held.insert(key, held);
+            entry.client_values.insert(key, client_value);
         }
     }
 
     /// Returns the number of configurations that the client watches.
-    pub fn count(&self) -> usize {
-        let table = self.watchers.table();
+    pub fn watched_key_count(&self) -> usize {
+        let table = self.watchers.lock_table();
         table
             .watchers
             .get(&self.id)
-            .map_or(0, |entry| entry.held.len())
+            .map_or(0, |entry| entry.client_values.len())
     }
 
     /// Records the MD5 of the value that the client has just read. Does nothing if the client does
     /// not watch `key`.
-    pub fn read(&self, key: &Key, md5: &str) {
-        let table = &mut *self.watchers.table();
+    pub fn record_read(&self, key: &Key, md5: &str) {
+        let table = &mut *self.watchers.lock_table();
         let entry = table.watchers.get_mut(&self.id);
-        if let Some(held) = entry.and_then(|entry| entry.held.get_mut(key)) {
-            md5.clone_into(&mut held.md5);
+        if let Some(client_value) = entry.and_then(|entry| entry.client_values.get_mut(key)) {
+            md5.clone_into(&mut client_value.md5);
         }
     }
 
     /// Stops watching a configuration.
-    pub fn release(&self, key: &Key) {
-        let table = &mut *self.watchers.table();
+    pub fn unwatch_key(&self, key: &Key) {
+        let table = &mut *self.watchers.lock_table();
         if let Some(entry) = table.watchers.get_mut(&self.id) {
-            entry.held.remove(key);
+            entry.client_values.remove(key);
             entry.changed.remove(key);
         }
-        forget(&mut table.by_key, key, self.id);
+        remove_from_index(&mut table.by_key, key, self.id);
     }
 
     /// Waits for changes and returns the changed configurations, each with the value that the
     /// client has. Multiple changes to one configuration are coalesced.
-    pub async fn next(&self) -> Vec<(Readable<Key>, ClientValue)> {
+    pub async fn next_changes(&self) -> Vec<(Readable<Key>, ClientValue)> {
         loop {
             let notified = self.wake.notified();
-            if let Some(entry) = self.watchers.table().watchers.get_mut(&self.id)
+            if let Some(entry) = self.watchers.lock_table().watchers.get_mut(&self.id)
                 && !entry.changed.is_empty()
             {
                 let changed = std::mem::take(&mut entry.changed).into_iter();
-                let held = changed.filter_map(|key| entry.held.get_key_value(&key));
+                let held = changed.filter_map(|key| entry.client_values.get_key_value(&key));
                 return held
                     .map(|(key, held)| (key.clone(), held.clone()))
                     .collect();
@@ -192,11 +196,11 @@ impl Watcher {
 
 impl Watcher {
     /// Removes the client and all of its watches from the table.
-    pub fn end(&self) {
-        let table = &mut *self.watchers.table();
+    pub fn unregister(&self) {
+        let table = &mut *self.watchers.lock_table();
         if let Some(entry) = table.watchers.remove(&self.id) {
-            for key in entry.held.keys() {
-                forget(&mut table.by_key, key, self.id);
+            for key in entry.client_values.keys() {
+                remove_from_index(&mut table.by_key, key, self.id);
             }
         }
     }
@@ -204,11 +208,11 @@ impl Watcher {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        self.end();
+        self.unregister();
     }
 }
 
-fn forget(by_key: &mut HashMap<Key, BTreeSet<u64>>, key: &Key, id: u64) {
+fn remove_from_index(by_key: &mut HashMap<Key, BTreeSet<u64>>, key: &Key, id: u64) {
     if let Some(ids) = by_key.get_mut(key) {
         ids.remove(&id);
         if ids.is_empty() {

@@ -5,7 +5,7 @@
 //! this dialect, so the check is limited to the errors on which these parsers agree.
 
 /// The byte offset and the description of an error.
-type Error = (usize, &'static str);
+type SyntaxError = (usize, &'static str);
 
 /// Bare words that are values. A word that starts with one of them or like a number is also one.
 const LITERALS: [&str; 7] = [
@@ -34,18 +34,20 @@ enum Expected {
     Element,
 }
 
-struct Tokens<'a> {
+struct Tokenizer<'a> {
     content: &'a str,
     rest: &'a str,
 }
 
-impl<'a> Tokens<'a> {
+impl<'a> Tokenizer<'a> {
     /// Returns the next token with its byte offset.
-    fn next(&mut self) -> Result<(usize, Token<'a>), Error> {
-        let is_space = |it: char| it.is_whitespace() || it.is_control() || it == '\u{feff}';
+    fn next_token(&mut self) -> Result<(usize, Token<'a>), SyntaxError> {
+        let is_space = |character: char| {
+            character.is_whitespace() || character.is_control() || character == '\u{feff}'
+        };
         loop {
             self.rest = self.rest.trim_start_matches(is_space);
-            let at = self.content.len() - self.rest.len();
+            let offset = self.content.len() - self.rest.len();
             if let Some(comment) = self.rest.strip_prefix("//") {
                 self.rest = comment.split_once('\n').map_or("", |(_, rest)| rest);
                 continue;
@@ -56,20 +58,24 @@ impl<'a> Tokens<'a> {
             }
             let (token, length) = match self.rest.chars().next() {
                 None => (Token::End, 0),
-                Some(it @ ('{' | '}' | '[' | ']' | ',' | ':')) => (Token::Punctuation(it), 1),
+                Some(character @ ('{' | '}' | '[' | ']' | ',' | ':')) => {
+                    (Token::Punctuation(character), 1)
+                }
                 Some('"' | '\'') => {
                     let length = quoted_length(self.rest.as_bytes());
-                    (Token::Quoted, length.ok_or((at, "unclosed string"))?)
+                    (Token::Quoted, length.ok_or((offset, "unclosed string"))?)
                 }
                 Some(first) => {
-                    let ends = |it: char| it <= ' ' || "{}[],:\"'/".contains(it);
-                    let after = self.rest[first.len_utf8()..].find(ends);
-                    let length = after.map_or(self.rest.len(), |it| it + first.len_utf8());
+                    let ends_word =
+                        |character: char| character <= ' ' || "{}[],:\"'/".contains(character);
+                    let word_end = self.rest[first.len_utf8()..].find(ends_word);
+                    let length =
+                        word_end.map_or(self.rest.len(), |character| character + first.len_utf8());
                     (Token::Word(&self.rest[..length]), length)
                 }
             };
             self.rest = &self.rest[length..];
-            return Ok((at, token));
+            return Ok((offset, token));
         }
     }
 
@@ -78,7 +84,7 @@ impl<'a> Tokens<'a> {
     fn skip_unquoted_key(&mut self) -> bool {
         let mut key = self
             .rest
-            .trim_start_matches(|it: char| it.is_ascii_whitespace())
+            .trim_start_matches(|character: char| character.is_ascii_whitespace())
             .chars();
         if key.as_str().starts_with("//") || key.as_str().starts_with("/*") {
             return false;
@@ -86,9 +92,9 @@ impl<'a> Tokens<'a> {
         if matches!(key.next(), None | Some('"' | '\'' | ',' | '{' | '}' | '[')) {
             return false;
         }
-        let rest = key
-            .as_str()
-            .trim_start_matches(|it: char| !it.is_ascii_whitespace() && !":{}[],".contains(it));
+        let rest = key.as_str().trim_start_matches(|character: char| {
+            !character.is_ascii_whitespace() && !":{}[],".contains(character)
+        });
         self.rest = rest.trim_start().strip_prefix(':').unwrap_or(rest);
         true
     }
@@ -100,56 +106,58 @@ impl<'a> Tokens<'a> {
             let rest = self.rest.split_once(')');
             return rest.map(|(_, rest)| self.rest = rest).is_some();
         }
-        let is_number = word.starts_with(|it: char| it.is_ascii_digit() || "+-.".contains(it));
+        let is_number = word
+            .starts_with(|character: char| character.is_ascii_digit() || "+-.".contains(character));
         is_number || LITERALS.iter().any(|literal| word.starts_with(literal))
     }
 }
 
 /// Returns the length of the string at the start of `bytes`, including its quotes.
 fn quoted_length(bytes: &[u8]) -> Option<usize> {
-    let mut at = 1;
-    while *bytes.get(at)? != bytes[0] {
-        at += if bytes[at] == b'\\' { 2 } else { 1 };
+    let mut offset = 1;
+    while *bytes.get(offset)? != bytes[0] {
+        offset += if bytes[offset] == b'\\' { 2 } else { 1 };
     }
-    Some(at + 1)
+    Some(offset + 1)
 }
 
-pub(super) fn check(content: &str) -> Result<(), Error> {
-    check_as(content, false).or_else(|error| check_as(content, true).map_err(|_| error))
+pub(super) fn check_json(content: &str) -> Result<(), SyntaxError> {
+    check_json_dialect(content, false)
+        .or_else(|error| check_json_dialect(content, true).map_err(|_| error))
 }
 
 /// Checks the syntax. With `is_fastjson2`, an unquoted key may contain quotes and need not be
 /// followed by a colon.
-fn check_as(content: &str, is_fastjson2: bool) -> Result<(), Error> {
+fn check_json_dialect(content: &str, is_fastjson2: bool) -> Result<(), SyntaxError> {
     use Token::{End, Punctuation, Quoted, Word};
 
     let rest = content;
-    let mut tokens = Tokens { content, rest };
+    let mut tokens = Tokenizer { content, rest };
     // The state to which each open bracket returns when it closes.
-    let mut open: Vec<Expected> = Vec::new();
+    let mut open_brackets: Vec<Expected> = Vec::new();
     let mut expected = Expected::Value;
     loop {
         if is_fastjson2 && expected == Expected::Key && tokens.skip_unquoted_key() {
             expected = Expected::Value;
         }
-        let (at, token) = tokens.next()?;
+        let (offset, token) = tokens.next_token()?;
         let after_value = match expected {
             Expected::Value => Expected::Key,
             Expected::Key => Expected::Colon,
-            other => other,
+            unchanged => unchanged,
         };
         expected = match (expected, token) {
-            (_, End) if open.is_empty() => return Ok(()),
-            (_, End) => return Err((at, "unclosed bracket")),
+            (_, End) if open_brackets.is_empty() => return Ok(()),
+            (_, End) => return Err((offset, "unclosed bracket")),
             (Expected::Colon, Punctuation(':')) => Expected::Value,
-            (Expected::Colon, _) => return Err((at, "expected `:`")),
+            (Expected::Colon, _) => return Err((offset, "expected `:`")),
             (Expected::Key | Expected::Element, Punctuation(',')) => expected,
             (Expected::Key, Punctuation('}')) | (Expected::Element, Punctuation(']')) => {
-                open.pop().unwrap_or(expected)
+                open_brackets.pop().unwrap_or(expected)
             }
             // fastjson also accepts an object or an array as a key.
             (_, Punctuation(bracket @ ('{' | '['))) => {
-                open.push(after_value);
+                open_brackets.push(after_value);
                 if bracket == '{' {
                     Expected::Key
                 } else {
@@ -157,14 +165,14 @@ fn check_as(content: &str, is_fastjson2: bool) -> Result<(), Error> {
                 }
             }
             (Expected::Key, Quoted | Word(_)) => Expected::Colon,
-            (Expected::Key, _) => return Err((at, "expected a key or `}`")),
+            (Expected::Key, _) => return Err((offset, "expected a key or `}`")),
             // These words are followed by an array or a string, which is the actual value.
             (_, Word("Set" | "TreeSet" | "x")) => continue,
             (_, Word(word)) if tokens.finish_word(word) => after_value,
             (_, Quoted) => after_value,
-            _ => return Err((at, "expected a value")),
+            _ => return Err((offset, "expected a value")),
         };
-        if open.is_empty() {
+        if open_brackets.is_empty() {
             return Ok(());
         }
     }
@@ -188,9 +196,9 @@ mod tests {
             "{a\": 1, @\"b\": [null1]}",
             "",
         ] {
-            assert_eq!(check(content), Ok(()), "{content}");
+            assert_eq!(check_json(content), Ok(()), "{content}");
         }
-        for (content, at) in [
+        for (content, offset) in [
             ("{\"a\": }", 6),
             ("{\"a\" 1}", 5),
             ("{\"a\": text}", 6),
@@ -200,14 +208,14 @@ mod tests {
             ("a: 1", 0),
         ] {
             assert_eq!(
-                check(content).map_err(|error| error.0),
-                Err(at),
+                check_json(content).map_err(|error| error.0),
+                Err(offset),
                 "{content}"
             );
         }
     }
 
-    fn values() -> impl Strategy<Value = Value> {
+    fn json_values() -> impl Strategy<Value = Value> {
         let leaf = prop_oneof![
             any::<f64>().prop_map(Value::from),
             any::<Option<bool>>().prop_map(Value::from),
@@ -228,11 +236,11 @@ mod tests {
         })]
 
         #[test]
-        fn standard_json_is_accepted_and_its_truncations_are_not(value in values()) {
+        fn standard_json_is_accepted_and_its_truncations_are_not(value in json_values()) {
             let text = format!("[{value:#}]");
-            prop_assert_eq!(check(&text), Ok(()));
+            prop_assert_eq!(check_json(&text), Ok(()));
             for (at, _) in text.char_indices().skip(1) {
-                prop_assert!(check(&text[..at]).is_err(), "{}", &text[..at]);
+                prop_assert!(check_json(&text[..at]).is_err(), "{}", &text[..at]);
             }
         }
     }

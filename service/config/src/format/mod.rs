@@ -19,7 +19,7 @@ const TOML_SEPARATORS_MAX: usize = 50_000;
 /// A syntax error in a configuration's content.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {kind}: line {line}, column {column}: {why}")]
-pub struct FormError {
+pub struct FormatError {
     /// Declared format, such as `yaml`.
     pub kind: String,
     /// Line number, starting at 1.
@@ -36,31 +36,31 @@ pub struct FormError {
 /// # Errors
 ///
 /// Returns the position and description of the first syntax error.
-pub fn check(kind: &str, content: &str) -> Result<(), FormError> {
+pub fn check_syntax(kind: &str, content: &str) -> Result<(), FormatError> {
     let content = content.strip_prefix('\u{feff}').unwrap_or(content);
-    let wrong = |line: usize, column: usize, why: String| FormError {
+    let error_at = |line: usize, column: usize, reason: String| FormatError {
         kind: kind.to_owned(),
         line,
         column,
-        why,
+        why: reason,
     };
     match kind.to_ascii_lowercase().as_str() {
-        "json" => json::check(content).map_err(|(at, why)| {
-            let (line, column) = place(content, at);
-            wrong(line, column, why.to_owned())
+        "json" => json::check_json(content).map_err(|(offset, reason)| {
+            let (line, column) = line_and_column(content, offset);
+            error_at(line, column, reason.to_owned())
         }),
         // These parsers keep hundreds of bytes for each token: TOML's for the whole document, and
         // YAML's for a flow collection. A value with more tokens is accepted without a check.
         "yaml" | "yml" if is_too_large_for_yaml(content) => Ok(()),
-        "toml" if has_more_than(content, b",[{=.\n", TOML_SEPARATORS_MAX) => Ok(()),
+        "toml" if has_more_separators_than(content, b",[{=.\n", TOML_SEPARATORS_MAX) => Ok(()),
         "yaml" | "yml" => match Parser::new_from_str(content).find_map(Result::err) {
             None => Ok(()),
             Some(_) if is_yaml_1_1(content) => Ok(()),
             Some(error) => {
-                let place = error.marker();
-                Err(wrong(
-                    place.line(),
-                    place.col() + 1,
+                let marker = error.marker();
+                Err(error_at(
+                    marker.line(),
+                    marker.col() + 1,
                     error.info().to_owned(),
                 ))
             }
@@ -68,13 +68,14 @@ pub fn check(kind: &str, content: &str) -> Result<(), FormError> {
         "toml" => match toml::de::DeTable::parse(content) {
             Ok(_) => Ok(()),
             Err(error) => {
-                let (line, column) = place(content, error.span().map_or(0, |span| span.start));
-                Err(wrong(line, column, error.message().to_owned()))
+                let (line, column) =
+                    line_and_column(content, error.span().map_or(0, |span| span.start));
+                Err(error_at(line, column, error.message().to_owned()))
             }
         },
-        "xml" => xml(content).map_err(|(at, why)| {
-            let (line, column) = place(content, at);
-            wrong(line, column, why)
+        "xml" => check_xml(content).map_err(|(offset, reason)| {
+            let (line, column) = line_and_column(content, offset);
+            error_at(line, column, reason)
         }),
         _ => Ok(()),
     }
@@ -82,7 +83,7 @@ pub fn check(kind: &str, content: &str) -> Result<(), FormError> {
 
 /// Returns whether parsing `content` as YAML could take too much memory.
 pub(crate) fn is_too_large_for_yaml(content: &str) -> bool {
-    has_more_than(content, b",[{", YAML_SEPARATORS_MAX)
+    has_more_separators_than(content, b",[{", YAML_SEPARATORS_MAX)
 }
 
 /// Returns whether libyaml parses `content`. It has the same grammar as SnakeYAML, which differs
@@ -93,7 +94,7 @@ fn is_yaml_1_1(content: &str) -> bool {
     };
 
     let (mut parser, mut depth) = (libyaml_safer::Parser::new(), 0_usize);
-    let content = for_libyaml(content);
+    let content = adapt_for_libyaml(content);
     parser.set_input(content.as_bytes());
     loop {
         let event = match parser.parse() {
@@ -112,7 +113,7 @@ fn is_yaml_1_1(content: &str) -> bool {
 }
 
 /// Rewrites `content` in ways that do not affect SnakeYAML's verdict, but that libyaml needs.
-fn for_libyaml(content: &str) -> String {
+fn adapt_for_libyaml(content: &str) -> String {
     let (mut text, mut is_in_tag) = (String::with_capacity(content.len() + 1), false);
     for character in content.chars() {
         // The parser panics if a comma follows a tag directly.
@@ -128,14 +129,14 @@ fn for_libyaml(content: &str) -> String {
     text + "\n"
 }
 
-fn has_more_than(content: &str, separators: &[u8], count: usize) -> bool {
-    let mut found = content.bytes().filter(|byte| separators.contains(byte));
-    found.nth(count).is_some()
+fn has_more_separators_than(content: &str, separators: &[u8], count: usize) -> bool {
+    let mut matching = content.bytes().filter(|byte| separators.contains(byte));
+    matching.nth(count).is_some()
 }
 
-/// Returns the line and column of the byte offset `at`, both starting at 1.
-fn place(content: &str, at: usize) -> (usize, usize) {
-    let before = content.get(..at.min(content.len())).unwrap_or_default();
+/// Returns the line and column of the byte offset `offset`, both starting at 1.
+fn line_and_column(content: &str, offset: usize) -> (usize, usize) {
+    let before = content.get(..offset.min(content.len())).unwrap_or_default();
     let line = before.rsplit('\n').next().unwrap_or_default();
     (before.matches('\n').count() + 1, line.chars().count() + 1)
 }
@@ -144,27 +145,27 @@ fn place(content: &str, at: usize) -> (usize, usize) {
 /// element.
 fn is_blank(text: &str) -> bool {
     text.chars()
-        .all(|it| matches!(it, '\u{feff}' | ' ' | '\t' | '\r' | '\n'))
+        .all(|character| matches!(character, '\u{feff}' | ' ' | '\t' | '\r' | '\n'))
 }
 
 /// Checks that `content` is well-formed XML. On failure, returns the byte offset and a description.
 ///
 /// Entities are not resolved, because they may be declared externally.
-fn xml(content: &str) -> Result<(), (usize, String)> {
+fn check_xml(content: &str) -> Result<(), (usize, String)> {
     let mut reader = Reader::from_str(content);
     reader.config_mut().expand_empty_elements = true;
-    let (mut open, mut has_root) = (0_usize, false);
+    let (mut depth, mut has_root) = (0_usize, false);
     loop {
-        let at = usize::try_from(reader.buffer_position()).unwrap_or(usize::MAX);
-        let wrong = |why: &dyn ToString| Err((at, why.to_string()));
+        let offset = usize::try_from(reader.buffer_position()).unwrap_or(usize::MAX);
+        let error_at = |reason: &dyn ToString| Err((offset, reason.to_string()));
         let event = reader.read_event();
         let event = event.map_err(|error| {
-            let at = usize::try_from(reader.error_position()).unwrap_or(usize::MAX);
-            (at, error.to_string())
+            let offset = usize::try_from(reader.error_position()).unwrap_or(usize::MAX);
+            (offset, error.to_string())
         })?;
         match event {
-            Event::Start(_) if open == 0 && has_root => {
-                return wrong(&"more than one root element");
+            Event::Start(_) if depth == 0 && has_root => {
+                return error_at(&"more than one root element");
             }
             Event::Start(element) => {
                 // Detect duplicate attributes here, because the library's own check takes quadratic
@@ -172,20 +173,22 @@ fn xml(content: &str) -> Result<(), (usize, String)> {
                 let mut names = BTreeSet::new();
                 for attribute in element.attributes().with_checks(false) {
                     match attribute {
-                        Ok(one) if names.insert(one.key.0) => {}
-                        Ok(one) => return wrong(&format!("duplicate attribute {}", one.key.0)),
-                        Err(error) => return wrong(&error),
+                        Ok(parsed) if names.insert(parsed.key.0) => {}
+                        Ok(parsed) => {
+                            return error_at(&format!("duplicate attribute {}", parsed.key.0));
+                        }
+                        Err(error) => return error_at(&error),
                     }
                 }
-                (open, has_root) = (open + 1, true);
+                (depth, has_root) = (depth + 1, true);
             }
-            Event::End(_) => open = open.saturating_sub(1),
-            Event::Text(text) if open > 0 || is_blank(&text) => {}
-            Event::Text(_) | Event::CData(_) | Event::GeneralRef(_) if open == 0 => {
-                return wrong(&"text outside the root element");
+            Event::End(_) => depth = depth.saturating_sub(1),
+            Event::Text(text) if depth > 0 || is_blank(&text) => {}
+            Event::Text(_) | Event::CData(_) | Event::GeneralRef(_) if depth == 0 => {
+                return error_at(&"text outside the root element");
             }
-            Event::Eof if open > 0 => return wrong(&"unclosed element"),
-            Event::Eof if !has_root => return wrong(&"no root element"),
+            Event::Eof if depth > 0 => return error_at(&"unclosed element"),
+            Event::Eof if !has_root => return error_at(&"no root element"),
             Event::Eof => return Ok(()),
             _ => {}
         }
@@ -211,13 +214,13 @@ mod tests {
             "a: 1\n\u{feff}b: 2\n",
             "a: &配置 [\n1\n]\nb: *配置",
         ] {
-            assert_eq!(check("yaml", content), Ok(()), "{content}");
+            assert_eq!(check_syntax("yaml", content), Ok(()), "{content}");
         }
     }
 
     #[test]
-    fn a_mistake_is_named_with_its_place() {
-        for (kind, good, bad, line, column) in [
+    fn syntax_errors_are_reported_with_line_and_column() {
+        for (kind, valid, invalid, line, column) in [
             ("json", "{\"a\": [1, 2]}", "{\n \"a\": }", 2, 7),
             (
                 "yaml",
@@ -235,22 +238,25 @@ mod tests {
             ("xml", "<a/>\n", "", 1, 1),
             ("xml", "<a b='<'/>", "text", 1, 1),
         ] {
-            assert_eq!(check(kind, good), Ok(()));
-            let error = check(kind, bad).unwrap_err();
+            assert_eq!(check_syntax(kind, valid), Ok(()));
+            let error = check_syntax(kind, invalid).unwrap_err();
             assert_eq!((error.line, error.column), (line, column), "{error}");
-            assert_eq!(check(kind, &format!("\u{feff}{good}")), Ok(()));
-            assert_eq!(check(kind, &format!("\u{feff}{bad}")), Err(error));
+            assert_eq!(check_syntax(kind, &format!("\u{feff}{valid}")), Ok(()));
+            assert_eq!(
+                check_syntax(kind, &format!("\u{feff}{invalid}")),
+                Err(error)
+            );
         }
-        assert_eq!(check("properties", "{"), Ok(()));
+        assert_eq!(check_syntax("properties", "{"), Ok(()));
         for tag in ["!,", "!<a>,", "!a!b,"] {
-            assert!(check("yaml", &format!("a: [{tag}b")).is_err());
+            assert!(check_syntax("yaml", &format!("a: [{tag}b")).is_err());
         }
-        assert!(check("json", &"[".repeat(100_000)).is_err());
-        assert!(check("yaml", &"[".repeat(100_000)).is_err());
-        assert!(check("xml", &"<a>".repeat(100_000)).is_err());
+        assert!(check_syntax("json", &"[".repeat(100_000)).is_err());
+        assert!(check_syntax("yaml", &"[".repeat(100_000)).is_err());
+        assert!(check_syntax("xml", &"<a>".repeat(100_000)).is_err());
         let attributes: String = (0..100_000)
             .map(|number| format!(" a{number}=''"))
             .collect();
-        assert_eq!(check("xml", &format!("<a{attributes}/>")), Ok(()));
+        assert_eq!(check_syntax("xml", &format!("<a{attributes}/>")), Ok(()));
     }
 }

@@ -8,16 +8,16 @@ use diwan_role::{ConfigService, ConfigValue, Node, Task};
 use crate::api::Configuration;
 use crate::state::Key;
 
-struct Local(Configuration);
+struct LocalConfigService(Configuration);
 
 /// Makes the configurations available to the other roles.
-pub(super) fn offer(node: &Node, configuration: &Configuration) {
-    let service = Arc::new(Local(configuration.clone()));
+pub(super) fn register_local_service(node: &Node, configuration: &Configuration) {
+    let service = Arc::new(LocalConfigService(configuration.clone()));
     // The role starts only once, so `set` cannot fail.
     let _ = node.config.service.set(service);
 }
 
-impl ConfigService for Local {
+impl ConfigService for LocalConfigService {
     fn revision(&self) -> u64 {
         self.0.revision()
     }

@@ -5,13 +5,13 @@ use diwan_metrics::Readings;
 
 use crate::api::Configuration;
 
-pub(crate) fn read(configuration: &Configuration, readings: &Readings) {
+pub(crate) fn collect_metrics(configuration: &Configuration, readings: &Readings) {
     let caller = Principal::unrestricted();
     let items = configuration
         .scan(&caller)
         .filter(|(_, item)| item.live.is_some());
     let (items, revision) = (items.count(), configuration.revision());
-    let figures = [
+    let metrics = [
         (
             "items",
             "Number of configurations that have a live value",
@@ -28,12 +28,12 @@ pub(crate) fn read(configuration: &Configuration, readings: &Readings) {
             configuration.watchers().count() as u64,
         ),
     ];
-    readings.add_all("diwan_config_", figures);
-    for (why, count) in configuration.refusals().snapshot() {
+    readings.add_all("diwan_config_", metrics);
+    for (reason, count) in configuration.rejections().snapshot() {
         readings.add(
             "diwan_config_refused_total",
             "Rejected configuration client requests, by reason",
-            &[("why", why)],
+            &[("why", reason)],
             count as f64,
         );
     }

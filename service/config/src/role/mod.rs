@@ -20,26 +20,26 @@ use diwan_role::{
 };
 use diwan_service_host::{Options, Service as _};
 
-use crate::api::{self, Configuration, Endpoints, NODE_CLASS, Nodes, WATCHERS_CLASS};
+use crate::api::{self, ClusterNodes, Configuration, Endpoints, NODE_CLASS, WATCHERS_CLASS};
 use crate::state::{Command, Configs};
 use paths::{NAMING_PATHS, body_rules, is_audited};
 
-pub use users::users_only;
+pub use users::users_only_role;
 
 /// Name of the Raft group that stores the releases.
 const GROUP: &str = "config";
 /// Timeout for querying another node for its watchers.
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+const WATCHERS_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for other queries to a node. An Apollo client waits for them, for at most 5 s.
 const NODE_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-const FAREWELL: Duration = Duration::from_millis(50);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_millis(50);
 /// Offset from the Nacos HTTP port to the gRPC port. Nacos clients derive the gRPC port this way.
 ///
 /// Source:
 /// alibaba/nacos:common/src/main/java/com/alibaba/nacos/common/remote/client/grpc/GrpcSdkClient.java
-const GRPC_OFFSET: u16 = 1000;
-const NACOS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8848);
-const APOLLO: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
+const GRPC_PORT_OFFSET: u16 = 1000;
+const NACOS_DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8848);
+const APOLLO_DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 const APOLLO_PATHS: [&str; 4] = [
     "/services/config",
     "/configs/",
@@ -72,18 +72,18 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     admin_body_bytes_max: api::ADMIN_BODY_BYTES_MAX,
     routes: ROUTES,
     shared: &["login", "context_path"],
-    ..RoleDescriptor::new("config", Config::KEYS, read)
+    ..RoleDescriptor::new("config", Config::KEYS, parse_role_config)
 };
 
 role_section! { config: Config {
     /// enable the configuration service
     enabled: bool = true,
     /// Nacos HTTP API (gRPC on this port + 1000)
-    nacos: SocketAddr = NACOS,
+    nacos: SocketAddr = NACOS_DEFAULT_ADDRESS,
     /// path under which the Nacos HTTP API is served, in addition to /nacos
     context_path: String = "/nacos".to_owned(),
     /// Apollo config service API
-    apollo: SocketAddr = APOLLO,
+    apollo: SocketAddr = APOLLO_DEFAULT_ADDRESS,
     /// Nacos HTTP address in the other nodes' server lists, as HOST:PORT, if it differs from the
     /// listen address
     advertise: Option<String> = None,
@@ -100,10 +100,10 @@ role_section! { config: Config {
     validate_format | "check_forms": bool = true,
 } }
 
-fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
-    let table = Config::read(text)?;
-    for (key, addr) in [("nacos", table.nacos), ("apollo", table.apollo)] {
-        if !addr.ip().is_loopback() && !table.open && !table.login {
+fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
+    let config = Config::read(text)?;
+    for (key, addr) in [("nacos", config.nacos), ("apollo", config.apollo)] {
+        if !addr.ip().is_loopback() && !config.open && !config.login {
             return Err(ConfigError(format!(
                 "config.{key} = {addr}: any client that reaches this address could read and \
                  change every configuration; set config.login = true, or set config.open = \
@@ -112,8 +112,8 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
         }
     }
     for (key, address) in [
-        ("advertise", &table.advertise),
-        ("advertise_apollo", &table.advertise_apollo),
+        ("advertise", &config.advertise),
+        ("advertise_apollo", &config.advertise_apollo),
     ] {
         let Some(address) = address else { continue };
         let (host, port) = address.rsplit_once(':').unwrap_or_default();
@@ -123,14 +123,15 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
             )));
         }
     }
-    let context = &table.context_path;
-    let is_valid = |it: char| it.is_ascii_alphanumeric() || "/-_.".contains(it);
+    let context = &config.context_path;
+    let is_valid =
+        |character: char| character.is_ascii_alphanumeric() || "/-_.".contains(character);
     if !context.starts_with('/') || !context.chars().all(is_valid) {
         return Err(ConfigError(format!(
             "config.context_path = {context:?}: use a path that starts with /, such as /nacos"
         )));
     }
-    Ok(Box::new(table))
+    Ok(Box::new(config))
 }
 
 impl Role for Config {
@@ -146,8 +147,8 @@ impl Role for Config {
     }
 }
 
-fn grpc(http: SocketAddr) -> SocketAddr {
-    SocketAddr::new(http.ip(), http.port().saturating_add(GRPC_OFFSET))
+fn grpc_address(http: SocketAddr) -> SocketAddr {
+    SocketAddr::new(http.ip(), http.port().saturating_add(GRPC_PORT_OFFSET))
 }
 
 /// Returns the address at which clients reach a port of this node.
@@ -164,10 +165,10 @@ fn client_address(node: &Node, listen: SocketAddr, advertise: Option<&str>) -> S
 
 /// Waits until this node's copy of the log is current, and then makes it available. It is safe to
 /// cancel the wait.
-async fn load(node: &Node, configuration: &Configuration) {
-    users::load(node, configuration).await;
+async fn load_and_enable(node: &Node, configuration: &Configuration) {
+    users::load_users(node, configuration).await;
     configuration.mark_loaded();
-    local::offer(node, configuration);
+    local::register_local_service(node, configuration);
 }
 
 impl Config {
@@ -176,18 +177,19 @@ impl Config {
         node: Node,
         options: Options<Configs>,
     ) -> Result<Configuration, RoleError> {
-        let all = node.watch_members(GROUP).await;
+        let members = node.watch_members(GROUP).await;
         let configuration = Configuration::start(
             options,
             self.validate_format,
-            self.login.then(|| users::with_saved_copy(&node)),
+            self.login
+                .then(|| users::authenticator_with_saved_users(&node)),
         )
-        .following(node.view.watch_availability(GROUP));
-        configuration.on_change(node.ports.audit(grpc(self.nacos), "Nacos"));
-        let configuration = configuration.among(Nodes {
+        .with_availability(node.view.watch_availability(GROUP));
+        configuration.on_change(node.ports.audit(grpc_address(self.nacos), "Nacos"));
+        let configuration = configuration.with_nodes(ClusterNodes {
             name: node.name.clone(),
-            all,
-            caller: node.cluster.caller(WATCHERS_CLASS, CALL_TIMEOUT),
+            names: members,
+            caller: node.cluster.caller(WATCHERS_CLASS, WATCHERS_QUERY_TIMEOUT),
             node_caller: node.cluster.caller(NODE_CLASS, NODE_QUERY_TIMEOUT),
             endpoints: Endpoints {
                 nacos: client_address(&node, self.nacos, self.advertise.as_deref()),
@@ -195,12 +197,12 @@ impl Config {
             },
             lists_peers: self.list_peers,
         });
-        let asked = configuration.clone();
+        let watchers_source = configuration.clone();
         node.cluster.serve(
             WATCHERS_CLASS,
             Box::new(move |content, reply| {
-                if let Some(answer) = asked.asked(&content) {
-                    reply(answer);
+                if let Some(response) = watchers_source.handle_watchers_query(&content) {
+                    reply(response);
                 }
             }),
         );
@@ -208,12 +210,12 @@ impl Config {
         let mut availability = node.view.watch_availability(GROUP);
         // Without a majority, the ports open before the log is loaded and serve only discovery.
         let is_loaded = tokio::select! {
-            () = load(&node, &configuration) => true,
+            () = load_and_enable(&node, &configuration) => true,
             _ = availability.wait_for(|current| *current != Availability::Serving) => false,
         };
         self.open_ports(&node, &configuration).await?;
         if !is_loaded {
-            load(&node, &configuration).await;
+            load_and_enable(&node, &configuration).await;
         }
 
         // Other nodes list this one only after its ports are open.
@@ -241,18 +243,19 @@ impl Config {
         configuration: &Configuration,
     ) -> Result<(), RoleError> {
         let nacos = self.serve_nacos(node, configuration).await;
-        let apollo = configuration.unless_outdated(api::apollo(configuration.clone()));
+        let apollo =
+            configuration.with_availability_check(api::apollo_router(configuration.clone()));
         let apollo = node
             .ports
             .serve_under("config.apollo", self.apollo, &APOLLO_PATHS, apollo)
             .await;
 
-        for (key, addr, listens) in [
+        for (key, addr, listen_result) in [
             ("config.nacos", self.nacos, nacos),
             ("config.apollo", self.apollo, apollo.map(drop)),
         ] {
             node.ports
-                .served("configuration service", (key, addr), listens)?;
+                .served("configuration service", (key, addr), listen_result)?;
         }
         Ok(())
     }
@@ -260,41 +263,47 @@ impl Config {
     /// Starts the Nacos HTTP and gRPC listeners, which serve both configuration and naming
     /// requests.
     async fn serve_nacos(&self, node: &Node, configuration: &Configuration) -> std::io::Result<()> {
-        let listener = node.ports.listen("config.nacos", grpc(self.nacos))?;
-        let http = configuration.unless_outdated(api::nacos(configuration.clone()));
-        let http = api::guarded(configuration.clone(), http);
-        let http = http.merge(api::nacos_without_login(configuration.clone()));
+        let listener = node
+            .ports
+            .listen("config.nacos", grpc_address(self.nacos))?;
+        let http = configuration.with_availability_check(api::nacos_router(configuration.clone()));
+        let http = api::with_login(configuration.clone(), http);
+        let http = http.merge(api::nacos_public_router(configuration.clone()));
         let bound = node
             .ports
             .serve_under("config.nacos", self.nacos, &["/nacos/"], http)
             .await?;
         let context = self.context_path.clone();
-        let rewrite = Box::new(move |path: &str| paths::canonical(&context, path));
+        let rewrite = Box::new(move |path: &str| paths::canonical_path(&context, path));
         node.ports.rewrite_paths(bound, rewrite).await;
-        let services = naming::routes(node.registry.clone());
-        let services = api::guarded(configuration.clone(), services);
+        let services = naming::naming_routes(node.registry.clone());
+        let services = api::with_login(configuration.clone(), services);
         node.ports
             .serve_under("config.nacos", self.nacos, &NAMING_PATHS, services)
             .await?;
-        let naming = Arc::new(naming::Registry(node.registry.clone()));
-        tokio::spawn(api::serve(listener, configuration.clone(), Some(naming)));
+        let naming = Arc::new(naming::NamingForwarder(node.registry.clone()));
+        tokio::spawn(api::serve_grpc(
+            listener,
+            configuration.clone(),
+            Some(naming),
+        ));
         Ok(())
     }
 }
 
 impl Running for Configuration {
     fn routes(&self) -> Router {
-        self.clone().operator()
+        self.clone().admin_router()
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
-        Box::pin(async { metrics::read(self, readings) })
+        Box::pin(async { metrics::collect_metrics(self, readings) })
     }
 
     fn stop(&self) -> Task<'_, ()> {
         Configuration::stop(self);
         // Give the pending reset requests time to reach the clients before the process exits.
-        Box::pin(tokio::time::sleep(FAREWELL))
+        Box::pin(tokio::time::sleep(SHUTDOWN_GRACE_PERIOD))
     }
 
     fn archives(&self) -> Vec<(&'static str, Status)> {

@@ -11,13 +11,13 @@ use diwan_nacos::{Code, Failure, Payload};
 use diwan_role::{LocalRegistry, NacosPeer, Task};
 use tower::ServiceExt as _;
 
-use crate::api::{Connection, Naming};
+use crate::api::{Connection, NamingHandler};
 
 /// Forwards naming requests that arrive over gRPC to the local registry.
-pub(crate) struct Registry(pub(crate) Arc<LocalRegistry>);
+pub(crate) struct NamingForwarder(pub(crate) Arc<LocalRegistry>);
 
 /// Returns a router that forwards HTTP naming requests to the local registry.
-pub(crate) fn routes(registry: Arc<LocalRegistry>) -> Router {
+pub(crate) fn naming_routes(registry: Arc<LocalRegistry>) -> Router {
     let forward =
         async |State(registry): State<Arc<LocalRegistry>>, request: Request| match registry
             .service
@@ -27,15 +27,15 @@ pub(crate) fn routes(registry: Arc<LocalRegistry>) -> Router {
                 Ok(response) => response,
                 Err(never) => match never {},
             },
-            None => (StatusCode::SERVICE_UNAVAILABLE, WITHOUT_REGISTRY).into_response(),
+            None => (StatusCode::SERVICE_UNAVAILABLE, NO_REGISTRY_MESSAGE).into_response(),
         };
     Router::new().fallback(forward).with_state(registry)
 }
 
-const WITHOUT_REGISTRY: &str = "the service registry on this node is disabled or still starting";
+const NO_REGISTRY_MESSAGE: &str = "the service registry on this node is disabled or still starting";
 
-impl Naming for Registry {
-    fn answer(
+impl NamingHandler for NamingForwarder {
+    fn handle_request(
         &self,
         connection: Arc<Connection>,
         caller: Principal,
@@ -43,8 +43,8 @@ impl Naming for Registry {
     ) -> Task<'static, Result<Payload, Failure>> {
         let registry = self.0.service.get().cloned();
         Box::pin(async move {
-            let without = || Failure::new(Code::ServerError, WITHOUT_REGISTRY);
-            let registry = registry.ok_or_else(without)?;
+            let no_registry = || Failure::new(Code::ServerError, NO_REGISTRY_MESSAGE);
+            let registry = registry.ok_or_else(no_registry)?;
             let session = connection.session.get();
             let peer = NacosPeer {
                 connection: connection.id,
@@ -60,7 +60,7 @@ impl Naming for Registry {
         })
     }
 
-    fn ended(&self, connection: &Connection) {
+    fn on_stream_closed(&self, connection: &Connection) {
         if let Some(registry) = self.0.service.get() {
             registry.nacos_closed(connection.id);
         }

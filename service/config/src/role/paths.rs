@@ -22,7 +22,7 @@ const LISTENER_BYTES_MAX: usize = 4 << 20;
 
 /// Returns the path under `/nacos` and without a trailing slash that `path` stands for. Returns
 /// `None` if the path is already in that form or does not belong to Nacos' API.
-pub(super) fn canonical(context: &str, path: &str) -> Option<String> {
+pub(super) fn canonical_path(context: &str, path: &str) -> Option<String> {
     // With the context path `/`, other roles on the port must keep paths such as `/v1/traces`.
     let is_api = |rest: &&str| {
         let mut segments = rest.split('/');
@@ -36,8 +36,8 @@ pub(super) fn canonical(context: &str, path: &str) -> Option<String> {
                 )
         )
     };
-    let under = |context: &str| path.strip_prefix(context).filter(is_api);
-    let rest = under(context.trim_end_matches('/')).or_else(|| under("/nacos"))?;
+    let strip_context = |context: &str| path.strip_prefix(context).filter(is_api);
+    let rest = strip_context(context.trim_end_matches('/')).or_else(|| strip_context("/nacos"))?;
     let rest = rest.trim_end_matches('/');
     (path.strip_prefix("/nacos") != Some(rest)).then(|| format!("/nacos{rest}"))
 }
@@ -72,7 +72,7 @@ pub(super) fn is_audited(method: &Method, path: &str) -> bool {
     }
     !["/beat", "/listener", "/login"]
         .iter()
-        .any(|call| path.ends_with(call))
+        .any(|suffix| path.ends_with(suffix))
 }
 
 #[cfg(test)]
@@ -106,7 +106,7 @@ mod tests {
             ("/", "/configs/shop/default/application/", None),
         ] {
             assert_eq!(
-                canonical(context, path).as_deref(),
+                canonical_path(context, path).as_deref(),
                 expected,
                 "{context} {path}"
             );

@@ -18,31 +18,31 @@ use crate::state::Configs;
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Name of the file with the last applied users. A node that restarts without a leader cannot read
 /// them from its log, because it does not know which entries are committed.
-const SAVED_USERS: &str = "users";
+const SAVED_USERS_FILE: &str = "users";
 
 /// Waits until this node's copy of the log is current, and then enables logins on all ports.
-pub(crate) async fn load(node: &Node, configuration: &Configuration) {
+pub(crate) async fn load_users(node: &Node, configuration: &Configuration) {
     // An outdated copy could lack values, or still have a user who was removed.
-    while !configuration.read(WARNING_INTERVAL).await {
+    while !configuration.wait_until_current(WARNING_INTERVAL).await {
         tracing::warn!(
             "the configuration service is waiting for Raft group `{GROUP}` to elect a leader"
         );
     }
     node.users.attach(configuration.user_store());
-    tokio::spawn(keep_copy_saved(
-        node.data.join(SAVED_USERS),
+    tokio::spawn(save_users_on_change(
+        node.data.join(SAVED_USERS_FILE),
         configuration.user_store(),
     ));
 }
 
 /// Returns an authenticator that uses the users from before the restart until the log is loaded.
 /// Only discovery is served during that time.
-pub(crate) fn with_saved_copy(node: &Node) -> Authenticator {
-    let saved = diwan_state_file::load::<Users>(&node.data.join(SAVED_USERS));
+pub(crate) fn authenticator_with_saved_users(node: &Node) -> Authenticator {
+    let saved = diwan_state_file::load::<Users>(&node.data.join(SAVED_USERS_FILE));
     node.users.with_fallback(saved.map(Arc::new))
 }
 
-async fn keep_copy_saved(path: PathBuf, store: impl UserStore) {
+async fn save_users_on_change(path: PathBuf, store: impl UserStore) {
     loop {
         let users = store.users();
         if let Err(error) = diwan_state_file::save(&path, &*users).await {
@@ -58,7 +58,7 @@ async fn keep_copy_saved(path: PathBuf, store: impl UserStore) {
 
 /// Returns the role for a node that runs with `--no-config` but requires logins. The role opens no
 /// ports.
-pub fn users_only() -> Box<dyn Role> {
+pub fn users_only_role() -> Box<dyn Role> {
     Box::new(UsersOnly)
 }
 
@@ -73,7 +73,7 @@ impl Role for UsersOnly {
     fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
         storage.host(GROUP, Configs::default(), |node, options| async move {
             let configuration = Configuration::start(options, true, None);
-            load(&node, &configuration).await;
+            load_users(&node, &configuration).await;
             Ok(RunningUsers(configuration))
         })
     }
@@ -84,8 +84,9 @@ struct RunningUsers(Configuration);
 impl Running for RunningUsers {
     fn routes(&self) -> Router {
         self.0.clone().user_routes().fallback(async || {
-            let why = "the configuration service is disabled on this node, which stores only users";
-            diwan_auth::json_rejection(axum::http::StatusCode::SERVICE_UNAVAILABLE, why)
+            let message =
+                "the configuration service is disabled on this node, which stores only users";
+            diwan_auth::json_rejection(axum::http::StatusCode::SERVICE_UNAVAILABLE, message)
         })
     }
 

@@ -12,7 +12,7 @@ use diwan_service_host::{Context, Ended, Output, Service, State, json};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Client, Command, CommandResult, Deletion, Gray, Key, Publish, Rejection, Release, entry,
+    Client, Command, CommandResult, Deletion, GrayRelease, Key, Publish, Rejection, Release, entry,
     md5_of, snapshot,
 };
 
@@ -24,9 +24,9 @@ const GRAYS_MAX: usize = 10;
 /// Maximum number of deleted configurations whose history is kept for rollback.
 const REMOVED_KEPT: usize = 10_000;
 /// First log version whose snapshots store identical values of a configuration only once.
-const ONCE_SINCE: u32 = 2;
+const DEDUPLICATION_SINCE: u32 = 2;
 /// From this version of the log on, releases are dated by the wall clock.
-const DATED_SINCE: u32 = 3;
+const WALL_TIME_SINCE: u32 = 3;
 /// From this version of the log on, [`Users::is_upgraded`] is true.
 const SESSIONS_SINCE: u32 = 4;
 /// From this version of the log on, a release records its deletion.
@@ -43,7 +43,7 @@ pub struct Item {
     /// deleted.
     pub live: Option<Release>,
     /// Gray releases, by name.
-    pub grays: BTreeMap<String, Gray>,
+    pub grays: BTreeMap<String, GrayRelease>,
     /// Previous live releases, newest first.
     pub earlier: VecDeque<Release>,
 }
@@ -56,7 +56,7 @@ impl Item {
     pub fn release_for(&self, key: &Key, client: &Client) -> Option<&Release> {
         let grays = self.grays.values().filter(|gray| match self.grays.len() {
             0 => false,
-            _ => gray.audience.has(client, &key.to_string()),
+            _ => gray.audience.includes(client, &key.to_string()),
         });
         let gray = grays.min_by_key(|gray| gray.audience.rank());
         gray.map(|gray| &gray.release).or(self.live.as_ref())
@@ -87,7 +87,7 @@ pub struct Configs {
     pub(super) removed: VecDeque<(u64, Key)>,
     pub(super) users: Arc<Users>,
     /// Whether all nodes can read the snapshot format that stores identical values only once.
-    pub(super) writes_once: bool,
+    pub(super) deduplicates_values: bool,
 }
 
 impl Configs {
@@ -118,13 +118,13 @@ impl Configs {
     }
 
     /// Returns the first key that is not less than `key`.
-    pub fn key_from(&self, key: &Key) -> Option<&Key> {
+    pub fn first_key_from(&self, key: &Key) -> Option<&Key> {
         Some(self.items.range(key..).next()?.0)
     }
 
     fn publish(
         &mut self,
-        at: Context,
+        context: Context,
         publish: Publish,
         output: &mut Output<Self>,
     ) -> CommandResult {
@@ -136,10 +136,10 @@ impl Configs {
             content,
         } = publish;
         let items = Arc::make_mut(&mut self.items);
-        let known = items.get(&key);
+        let existing = items.get(&key);
         let current = match &gray {
-            None => known.and_then(|item| item.live.as_ref()),
-            Some((name, _)) => known
+            None => existing.and_then(|item| item.live.as_ref()),
+            Some((name, _)) => existing
                 .and_then(|item| item.grays.get(name))
                 .map(|gray| &gray.release),
         };
@@ -150,19 +150,20 @@ impl Configs {
         {
             return Err(Rejection::Changed(current_md5.to_owned()));
         }
-        let same = current.filter(|release| release.md5 == md5 && release.about == about);
-        if let (None, Some(same)) = (&gray, same) {
-            return Ok(same.revision);
+        let unchanged = current.filter(|release| release.md5 == md5 && release.about == about);
+        if let (None, Some(unchanged)) = (&gray, unchanged) {
+            return Ok(unchanged.revision);
         }
         // Share the content with an identical retained release to save memory.
-        let equal = known.and_then(|item| {
+        let shared_content = existing.and_then(|item| {
             let mut releases = item.releases();
-            let equal = releases.find(|one| one.md5 == md5 && one.content == content);
-            equal.map(|one| one.content.clone())
+            let shared_content =
+                releases.find(|release| release.md5 == md5 && release.content == content);
+            shared_content.map(|release| release.content.clone())
         });
-        let content = equal.unwrap_or(content);
-        let grays = known.map_or(0, |item| item.grays.len());
-        if gray.is_some() && current.is_none() && grays >= GRAYS_MAX {
+        let content = shared_content.unwrap_or(content);
+        let gray_count = existing.map_or(0, |item| item.grays.len());
+        if gray.is_some() && current.is_none() && gray_count >= GRAYS_MAX {
             return Err(Rejection::TooManyGrays(GRAYS_MAX));
         }
         let item = Arc::make_mut(items.entry(key.clone()).or_default());
@@ -172,16 +173,16 @@ impl Configs {
         let release = Release {
             number: item.newest,
             revision: self.revision,
-            at_ms: at.date_ms(),
+            at_ms: context.date_ms(),
             md5,
             about,
             deletion: None,
             content,
         };
         match gray {
-            None => replace(&key, item, Some(release), output),
+            None => replace_live_release(&key, item, Some(release), output),
             Some((name, audience)) => {
-                item.grays.insert(name, Gray { audience, release });
+                item.grays.insert(name, GrayRelease { audience, release });
             }
         }
         output.event(key);
@@ -190,14 +191,14 @@ impl Configs {
 
     /// Modifies an existing configuration and advances the revision. The closure returns false if
     /// the release to change does not exist.
-    fn change(
+    fn modify_item(
         &mut self,
         key: Key,
-        what: &str,
+        subject: &str,
         output: &mut Output<Self>,
         change: impl FnOnce(&Key, &mut Item, u64, &mut Output<Self>) -> bool,
     ) -> CommandResult {
-        let missing = || Rejection::NotFound(format!("{what} of {key}"));
+        let missing = || Rejection::NotFound(format!("{subject} of {key}"));
         let items = Arc::make_mut(&mut self.items);
         let item = Arc::make_mut(items.get_mut(&key).ok_or_else(missing)?);
         if !change(&key, item, self.revision + 1, output) {
@@ -209,18 +210,18 @@ impl Configs {
             self.removed.push_back((item.newest, key.clone()));
         }
         output.event(key);
-        self.forget();
+        self.evict_deleted_items();
         Ok(self.revision)
     }
 
     /// Evicts the oldest deleted configurations while more than `REMOVED_KEPT` are retained.
-    fn forget(&mut self) {
+    fn evict_deleted_items(&mut self) {
         while self.removed.len() > REMOVED_KEPT
             && let Some((newest, key)) = self.removed.pop_front()
         {
             let items = Arc::make_mut(&mut self.items);
-            let is_gone = |item: &Arc<Item>| item.newest == newest && item.live.is_none();
-            if items.get(&key).is_some_and(is_gone) {
+            let is_still_deleted = |item: &Arc<Item>| item.newest == newest && item.live.is_none();
+            if items.get(&key).is_some_and(is_still_deleted) {
                 items.remove(&key);
             }
         }
@@ -229,9 +230,14 @@ impl Configs {
 
 /// Replaces or removes the live release. The previous one joins the history, and releases beyond
 /// the history limit are archived.
-fn replace(key: &Key, item: &mut Item, live: Option<Release>, output: &mut Output<Configs>) {
-    if let Some(before) = std::mem::replace(&mut item.live, live) {
-        item.earlier.push_front(before);
+fn replace_live_release(
+    key: &Key,
+    item: &mut Item,
+    live: Option<Release>,
+    output: &mut Output<Configs>,
+) {
+    if let Some(previous) = std::mem::replace(&mut item.live, live) {
+        item.earlier.push_front(previous);
     }
     while item.earlier.len() > RELEASES_KEPT
         && let Some(oldest) = item.earlier.pop_back()
@@ -259,52 +265,57 @@ impl Service for Configs {
     const BATCH_MAX: usize = 1;
 
     fn encode(commands: &[Command]) -> Bytes {
-        entry::write(commands)
+        entry::encode_commands(commands)
     }
 
     fn decode(content: &[u8]) -> Vec<Command> {
-        entry::read(content).unwrap_or_default()
+        entry::decode_commands(content).unwrap_or_default()
     }
 
-    fn encode_answers(answers: &[CommandResult]) -> Bytes {
-        json::encode(answers)
+    fn encode_answers(responses: &[CommandResult]) -> Bytes {
+        json::encode(responses)
     }
 
     fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
         json::decode(content)
     }
 
-    const WALL_TIME_VERSION: Option<u32> = Some(DATED_SINCE);
+    const WALL_TIME_VERSION: Option<u32> = Some(WALL_TIME_SINCE);
 
     fn version() -> u32 {
         SESSIONS_SINCE
     }
 
-    fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> CommandResult {
-        self.writes_once = at.version >= ONCE_SINCE;
-        if at.version >= SESSIONS_SINCE && !self.users.is_upgraded() {
+    fn apply(
+        &mut self,
+        context: Context,
+        command: Command,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        self.deduplicates_values = context.version >= DEDUPLICATION_SINCE;
+        if context.version >= SESSIONS_SINCE && !self.users.is_upgraded() {
             Arc::make_mut(&mut self.users).set_upgraded();
         }
         match command {
-            Command::Publish(publish) => self.publish(at, publish, output),
+            Command::Publish(publish) => self.publish(context, publish, output),
             Command::Remove { key, gray } => {
-                let what = gray.as_ref().map(|gray| format!("gray release {gray:?}"));
-                let what = what.as_deref().unwrap_or("value");
-                self.change(
+                let subject = gray.as_ref().map(|gray| format!("gray release {gray:?}"));
+                let subject = subject.as_deref().unwrap_or("value");
+                self.modify_item(
                     key,
-                    what,
+                    subject,
                     output,
                     |key, item, revision, output| match gray {
                         Some(name) => item.grays.remove(&name).is_some(),
                         None if item.live.is_none() => false,
                         None => {
                             if let Some(live) = &mut item.live
-                                && at.version >= DELETIONS_SINCE
+                                && context.version >= DELETIONS_SINCE
                             {
-                                let at_ms = at.date_ms();
+                                let at_ms = context.date_ms();
                                 live.deletion = Some(Deletion { revision, at_ms });
                             }
-                            replace(key, item, None, output);
+                            replace_live_release(key, item, None, output);
                             true
                         }
                     },
@@ -314,22 +325,24 @@ impl Service for Configs {
                 key,
                 number,
                 author,
-            } => self.change(
+            } => self.modify_item(
                 key,
                 "earlier release",
                 output,
                 |key, item, revision, output| {
-                    let wanted = |release: &&Release| number.is_none_or(|it| it == release.number);
-                    let Some(mut release) = item.earlier.iter().find(wanted).cloned() else {
+                    let is_requested = |release: &&Release| {
+                        number.is_none_or(|requested| requested == release.number)
+                    };
+                    let Some(mut release) = item.earlier.iter().find(is_requested).cloned() else {
                         return false;
                     };
                     item.newest += 1;
                     release.number = item.newest;
                     release.revision = revision;
-                    release.at_ms = at.date_ms();
+                    release.at_ms = context.date_ms();
                     release.about.author = author;
                     release.deletion = None;
-                    replace(key, item, Some(release), output);
+                    replace_live_release(key, item, Some(release), output);
                     true
                 },
             ),
@@ -337,7 +350,7 @@ impl Service for Configs {
                 key,
                 gray,
                 audience,
-            } => self.change(
+            } => self.modify_item(
                 key,
                 &format!("gray release {gray:?}"),
                 output,
@@ -346,22 +359,22 @@ impl Service for Configs {
                     gray.map(|gray| gray.audience = audience).is_some()
                 },
             ),
-            Command::Promote { key, gray } => self.change(
+            Command::Promote { key, gray } => self.modify_item(
                 key,
                 &format!("gray release {gray:?}"),
                 output,
                 |key, item, _, output| {
                     let gray = item.grays.remove(&gray);
                     let release = gray.map(|gray| gray.release);
-                    let there_is = release.is_some();
-                    if there_is {
-                        replace(key, item, release, output);
+                    let exists = release.is_some();
+                    if exists {
+                        replace_live_release(key, item, release, output);
                     }
-                    there_is
+                    exists
                 },
             ),
             Command::Users(change) => {
-                Arc::make_mut(&mut self.users).apply(change, at.date_ms() / 1_000)?;
+                Arc::make_mut(&mut self.users).apply(change, context.date_ms() / 1_000)?;
                 self.revision += 1;
                 Ok(self.revision)
             }
@@ -394,7 +407,7 @@ impl Service for Configs {
 
     fn snapshot(state: &State<Self>) -> SnapshotWriter {
         let frozen = state.lock().clone();
-        Box::new(move |out: &mut dyn io::Write| snapshot::write(&frozen, out))
+        Box::new(move |out: &mut dyn io::Write| snapshot::write_snapshot(&frozen, out))
     }
 
     fn restore(
@@ -402,7 +415,7 @@ impl Service for Configs {
         input: &mut dyn io::Read,
         events: &mut Vec<Key>,
     ) -> io::Result<Self> {
-        let configs = snapshot::read(input)?;
+        let configs = snapshot::read_snapshot(input)?;
         events.extend(configs.items.keys().cloned());
         Ok(configs)
     }

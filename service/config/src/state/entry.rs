@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::Command;
 
-pub(super) fn write(commands: &[Command]) -> Bytes {
+pub(super) fn encode_commands(commands: &[Command]) -> Bytes {
     let mut out = Vec::new();
     // Writing to a `Vec` cannot fail.
     let _ = write_part(&mut out, &serde_json::to_vec(commands).unwrap_or_default());
@@ -24,7 +24,7 @@ pub(super) fn write(commands: &[Command]) -> Bytes {
 
 /// Decodes the commands in a log entry. Every replica treats an undecodable entry as an empty
 /// batch.
-pub(super) fn read(mut entry: &[u8]) -> io::Result<Vec<Command>> {
+pub(super) fn decode_commands(mut entry: &[u8]) -> io::Result<Vec<Command>> {
     let json = read_part(&mut entry)?.unwrap_or_default();
     let mut commands: Vec<Command> = serde_json::from_slice(&json)?;
     for command in &mut commands {

@@ -55,7 +55,7 @@ impl Key {
     pub fn new(namespace: &str, group: &str, data_id: &str) -> Result<Self, KeyError> {
         // Clients spell the public namespace as either `public` or an empty string.
         let namespace = if namespace == "public" { "" } else { namespace };
-        check("the namespace", namespace, 128)?;
+        validate_key_part("the namespace", namespace, 128)?;
         for (part, text, length_max) in [("the group", group, 128), ("the data id", data_id, 256)] {
             match text {
                 "" => return Err(KeyError::Missing(part)),
@@ -65,7 +65,7 @@ impl Key {
                         character: '.',
                     });
                 }
-                _ => check(part, text, length_max)?,
+                _ => validate_key_part(part, text, length_max)?,
             }
         }
         Ok(Self {
@@ -87,9 +87,9 @@ impl Resource for Key {
     }
 }
 
-fn check(part: &'static str, text: &str, length_max: usize) -> Result<(), KeyError> {
-    let is_usual = |it: char| it.is_alphanumeric() || "-_.:".contains(it);
-    if let Some(character) = text.chars().find(|it| !is_usual(*it)) {
+fn validate_key_part(part: &'static str, text: &str, length_max: usize) -> Result<(), KeyError> {
+    let is_allowed = |character: char| character.is_alphanumeric() || "-_.:".contains(character);
+    if let Some(character) = text.chars().find(|character| !is_allowed(*character)) {
         return Err(KeyError::Character { part, character });
     }
     let length = text.chars().count();

@@ -10,4 +10,4 @@ mod snapshot;
 pub use command::{Command, CommandResult, Publish, Rejection};
 pub use configs::{Configs, Item, RELEASES_KEPT};
 pub use key::{Key, KeyError};
-pub use release::{About, Audience, Client, Deletion, Gray, Release, md5_of};
+pub use release::{About, Audience, Client, Deletion, GrayRelease, Release, md5_of};

@@ -55,8 +55,11 @@ pub struct Deletion {
 
 impl Release {
     /// Returns whether this release was published or deleted at `revision`.
-    pub fn is_at(&self, revision: u64) -> bool {
-        self.revision == revision || self.deletion.is_some_and(|it| it.revision == revision)
+    pub fn changed_at_revision(&self, revision: u64) -> bool {
+        self.revision == revision
+            || self
+                .deletion
+                .is_some_and(|deletion| deletion.revision == revision)
     }
 }
 
@@ -112,12 +115,12 @@ impl Audience {
 
     /// Returns whether `client` is in the audience. `key` salts the hash, so that a percentage
     /// selects different clients for each configuration.
-    pub fn has(&self, client: &Client, key: &str) -> bool {
+    pub fn includes(&self, client: &Client, key: &str) -> bool {
         match self {
             Self::Percent(percent) => {
                 let name = format!("{}\0{}\0{key}", client.ip, client.application);
-                let [a, b, ..] = md5::compute(name).0;
-                u16::from_be_bytes([a, b]) % 100 < u16::from(*percent)
+                let [high_byte, low_byte, ..] = md5::compute(name).0;
+                u16::from_be_bytes([high_byte, low_byte]) % 100 < u16::from(*percent)
             }
             Self::Ips(ips) => client.ip.parse().is_ok_and(|ip| ips.contains(&ip)),
             Self::Label { name, value } => client.labels.get(name) == Some(value),
@@ -127,7 +130,7 @@ impl Audience {
 
 /// A gray release: a release that only a subset of the clients receives.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gray {
+pub struct GrayRelease {
     pub audience: Audience,
     pub release: Release,
 }

@@ -11,26 +11,27 @@ use std::sync::Arc;
 use super::entry::{read_part, read_text, write_part};
 use super::{Configs, Item, Key};
 
-pub(super) fn write(configs: &Configs, out: &mut dyn Write) -> io::Result<()> {
-    let head = (configs.revision, &configs.removed, &configs.users);
-    let head = if configs.writes_once {
+pub(super) fn write_snapshot(configs: &Configs, out: &mut dyn Write) -> io::Result<()> {
+    let header = (configs.revision, &configs.removed, &configs.users);
+    let header = if configs.deduplicates_values {
         // The fourth header element makes older binaries, which do not support the indexes, reject
         // the snapshot.
-        serde_json::to_vec(&(head.0, head.1, head.2, true))?
+        serde_json::to_vec(&(header.0, header.1, header.2, true))?
     } else {
-        serde_json::to_vec(&head)?
+        serde_json::to_vec(&header)?
     };
-    write_part(out, &head)?;
+    write_part(out, &header)?;
     for (key, item) in &*configs.items {
         write_part(out, &serde_json::to_vec(&(key, &**item))?)?;
         let grays = item.grays.values().map(|gray| &gray.release);
         let mut written: Vec<&Arc<str>> = Vec::new();
         for release in item.live.iter().chain(&item.earlier).chain(grays) {
-            if configs.writes_once {
-                let mut known = written.iter();
-                let known = known.position(|one| Arc::ptr_eq(one, &release.content));
-                out.write_all(&(known.unwrap_or(written.len()) as u64).to_be_bytes())?;
-                if known.is_some() {
+            if configs.deduplicates_values {
+                let mut earlier_index = written.iter();
+                let earlier_index =
+                    earlier_index.position(|content| Arc::ptr_eq(content, &release.content));
+                out.write_all(&(earlier_index.unwrap_or(written.len()) as u64).to_be_bytes())?;
+                if earlier_index.is_some() {
                     continue;
                 }
                 written.push(&release.content);
@@ -41,11 +42,11 @@ pub(super) fn write(configs: &Configs, out: &mut dyn Write) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn read(input: &mut dyn Read) -> io::Result<Configs> {
-    let head = read_part(input)?.ok_or(io::ErrorKind::UnexpectedEof)?;
-    let (revision, removed, users, writes_once) = match serde_json::from_slice(&head) {
+pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Configs> {
+    let header = read_part(input)?.ok_or(io::ErrorKind::UnexpectedEof)?;
+    let (revision, removed, users, writes_once) = match serde_json::from_slice(&header) {
         Ok((revision, removed, users)) => (revision, removed, users, false),
-        Err(_) => serde_json::from_slice(&head)?,
+        Err(_) => serde_json::from_slice(&header)?,
     };
     let mut items = BTreeMap::new();
     while let Some(json) = read_part(input)? {
@@ -53,17 +54,20 @@ pub(super) fn read(input: &mut dyn Read) -> io::Result<Configs> {
         let mut contents: Vec<Arc<str>> = Vec::new();
         for release in item.releases_mut() {
             if writes_once {
-                let mut number = [0; 8];
-                input.read_exact(&mut number)?;
-                let number = usize::try_from(u64::from_be_bytes(number));
-                if let Some(known) = number.ok().and_then(|number| contents.get(number)) {
-                    release.content = known.clone();
+                let mut index = [0; 8];
+                input.read_exact(&mut index)?;
+                let index = usize::try_from(u64::from_be_bytes(index));
+                if let Some(existing) = index.ok().and_then(|index| contents.get(index)) {
+                    release.content = existing.clone();
                     continue;
                 }
             }
             let content = read_text(input)?;
-            let known = contents.iter().find(|known| **known == content).cloned();
-            release.content = known.unwrap_or(content);
+            let existing = contents
+                .iter()
+                .find(|existing| **existing == content)
+                .cloned();
+            release.content = existing.unwrap_or(content);
             contents.push(release.content.clone());
         }
         items.insert(key, Arc::new(item));
@@ -73,6 +77,6 @@ pub(super) fn read(input: &mut dyn Read) -> io::Result<Configs> {
         items: Arc::new(items),
         removed,
         users,
-        writes_once,
+        deduplicates_values: writes_once,
     })
 }

@@ -20,18 +20,18 @@ use tower::ServiceExt as _;
 /// A node's copy of the log.
 struct Replica {
     machine: Box<dyn StateMachine>,
-    waiting: VecDeque<(u64, LogTime, Bytes)>,
+    pending_entries: VecDeque<(u64, LogTime, Bytes)>,
     is_cut_off: bool,
     version: u32,
 }
 
 impl Replica {
     fn catch_up(&mut self) -> Option<Bytes> {
-        let mut last = None;
+        let mut last_response = None;
         while !self.is_cut_off
-            && let Some((index, time, data)) = self.waiting.pop_front()
+            && let Some((index, time, data)) = self.pending_entries.pop_front()
         {
-            last = Some(self.machine.apply(Entry {
+            last_response = Some(self.machine.apply(Entry {
                 index,
                 epoch: 1,
                 time,
@@ -39,7 +39,7 @@ impl Replica {
                 data: &data,
             }));
         }
-        last
+        last_response
     }
 }
 
@@ -51,7 +51,7 @@ pub struct ClusterOptions {
 }
 
 #[derive(Default)]
-struct Log {
+struct SharedLog {
     replicas: Vec<Replica>,
     index: u64,
     options: ClusterOptions,
@@ -61,7 +61,7 @@ struct Log {
 }
 
 pub struct Cluster {
-    log: Arc<Mutex<Log>>,
+    log: Arc<Mutex<SharedLog>>,
     pub nodes: Vec<Node>,
 }
 
@@ -73,26 +73,26 @@ pub struct Node {
 
 impl Cluster {
     pub fn new(count: usize) -> Self {
-        Self::with(count, ClusterOptions::default())
+        Self::with_options(count, ClusterOptions::default())
     }
 
-    pub fn with(count: usize, options: ClusterOptions) -> Self {
-        let log = Arc::new(Mutex::new(Log {
+    pub fn with_options(count: usize, options: ClusterOptions) -> Self {
+        let log = Arc::new(Mutex::new(SharedLog {
             options,
-            ..Log::default()
+            ..SharedLog::default()
         }));
-        let nodes = (0..count).map(|place| Self::node(&log, place, Configs::default()));
+        let nodes = (0..count).map(|index| Self::start_node(&log, index, Configs::default()));
         let nodes = nodes.collect();
         Self { log, nodes }
     }
 
-    fn node(log: &Arc<Mutex<Log>>, place: usize, configs: Configs) -> Node {
+    fn start_node(log: &Arc<Mutex<SharedLog>>, index: usize, configs: Configs) -> Node {
         let options = log.lock().unwrap().options.clone();
         let (state, signals) = State::new(configs, options.archive);
         let login = options.has_login.then(Authenticator::default);
         log.lock().unwrap().replicas.push(Replica {
             machine: state.machine(),
-            waiting: VecDeque::new(),
+            pending_entries: VecDeque::new(),
             is_cut_off: false,
             version: if options.has_login {
                 Configs::version()
@@ -100,16 +100,18 @@ impl Cluster {
                 1
             },
         });
-        let (shared, asked) = (log.clone(), log.clone());
+        let (propose_log, barrier_log) = (log.clone(), log.clone());
         let configuration = Configuration::start(
             Options {
                 state: state.clone(),
                 signals,
                 propose: proposer_fn(move |entry, _| {
-                    let answer = shared.lock().unwrap().append(&entry);
-                    async { Ok(answer) }
+                    let response = propose_log.lock().unwrap().append(&entry);
+                    async { Ok(response) }
                 }),
-                barrier: barrier_fn(move || !asked.lock().unwrap().replicas[place].is_cut_off),
+                barrier: barrier_fn(move || {
+                    !barrier_log.lock().unwrap().replicas[index].is_cut_off
+                }),
             },
             true,
             login.clone(),
@@ -117,15 +119,15 @@ impl Cluster {
         if let Some(login) = login {
             login.attach(configuration.user_store());
         }
-        let nacos = api::nacos(configuration.clone());
-        let routes = api::guarded(configuration.clone(), nacos)
-            .merge(api::nacos_without_login(configuration.clone()))
-            .merge(api::apollo(configuration.clone()))
+        let nacos = api::nacos_router(configuration.clone());
+        let routes = api::with_login(configuration.clone(), nacos)
+            .merge(api::nacos_public_router(configuration.clone()))
+            .merge(api::apollo_router(configuration.clone()))
             .merge(
                 configuration
                     .clone()
-                    .operator()
-                    .layer(axum::Extension(anyone())),
+                    .admin_router()
+                    .layer(axum::Extension(unrestricted_caller())),
             );
         Node {
             configuration,
@@ -135,11 +137,11 @@ impl Cluster {
     }
 
     /// Sets the log timestamps of the next entries, in seconds.
-    pub fn clocks(&self, seconds: &[u64]) {
+    pub fn set_entry_timestamps(&self, seconds: &[u64]) {
         self.log.lock().unwrap().times.extend(seconds);
     }
 
-    pub fn cut_off(&self, node: usize, is_cut_off: bool) {
+    pub fn set_cut_off(&self, node: usize, is_cut_off: bool) {
         let mut log = self.log.lock().unwrap();
         log.replicas[node].is_cut_off = is_cut_off;
         log.replicas[node].catch_up();
@@ -148,57 +150,58 @@ impl Cluster {
     /// Replaces a node with a new one that is restored from a snapshot of its state.
     pub fn restart(&mut self, node: usize) {
         let mut snapshot = Vec::new();
-        let old = &self.nodes[node].state;
-        Configs::snapshot(old)(&mut snapshot).unwrap();
-        let configs = Configs::restore(old, &mut snapshot.as_slice(), &mut Vec::new()).unwrap();
-        self.nodes[node] = Self::node(&self.log, node, configs);
+        let old_state = &self.nodes[node].state;
+        Configs::snapshot(old_state)(&mut snapshot).unwrap();
+        let configs =
+            Configs::restore(old_state, &mut snapshot.as_slice(), &mut Vec::new()).unwrap();
+        self.nodes[node] = Self::start_node(&self.log, node, configs);
         let mut log = self.log.lock().unwrap();
-        let new = log.replicas.pop().unwrap();
-        log.replicas[node] = new;
+        let new_replica = log.replicas.pop().unwrap();
+        log.replicas[node] = new_replica;
     }
 }
 
-impl Log {
+impl SharedLog {
     fn append(&mut self, entry: &Bytes) -> Bytes {
         self.index += 1;
         let seconds = self.times.pop_front().unwrap_or(self.index);
-        let mut answer = None;
+        let mut response = None;
         for replica in &mut self.replicas {
             let entry = (self.index, LogTime(seconds * 1_000_000), entry.clone());
-            replica.waiting.push_back(entry);
-            answer = replica.catch_up().or(answer);
+            replica.pending_entries.push_back(entry);
+            response = replica.catch_up().or(response);
         }
-        answer.expect("a majority is there")
+        response.expect("a majority is there")
     }
 }
 
-pub fn anyone() -> Principal {
+pub fn unrestricted_caller() -> Principal {
     Principal::unrestricted()
 }
 
-pub fn key() -> Key {
+pub fn test_key() -> Key {
     Key::new("public", "g", "limits").unwrap()
 }
 
 impl Node {
-    /// Publishes a value to all clients, or as a gray release if `for_some` is set.
-    pub async fn publish(&self, content: &str, for_some: Option<Audience>) {
+    /// Publishes a value to all clients, or as a gray release if `gray_audience` is set.
+    pub async fn publish(&self, content: &str, gray_audience: Option<Audience>) {
         let publish = Publish {
-            key: key(),
+            key: test_key(),
             about: About::default(),
             expected_md5: None,
-            gray: for_some.map(|audience| ("rollout".to_owned(), audience)),
+            gray: gray_audience.map(|audience| ("rollout".to_owned(), audience)),
             content: content.into(),
         };
-        let caller = anyone();
+        let caller = unrestricted_caller();
         let published = self
             .configuration
-            .change(&caller, Command::Publish(publish));
+            .apply_change(&caller, Command::Publish(publish));
         published.await.unwrap();
     }
 
     /// Sends an HTTP request from the address `ip` and returns the response's status and body.
-    pub async fn ask(
+    pub async fn request_text(
         &self,
         ip: &str,
         method: &str,
@@ -206,17 +209,19 @@ impl Node {
         headers: &[(&str, &str)],
         body: &str,
     ) -> (u16, String) {
-        let (status, body) = self.send(ip, method, path, headers, body.into()).await;
+        let (status, body) = self
+            .request_bytes(ip, method, path, headers, body.into())
+            .await;
         (status, String::from_utf8(body.to_vec()).unwrap())
     }
 
     /// Sends a request without a body. A response that is not JSON is returned as a string.
-    pub async fn json(&self, method: &str, path: &str) -> serde_json::Value {
-        let (_, body) = self.ask("10.0.0.1", method, path, &[], "").await;
+    pub async fn request_json(&self, method: &str, path: &str) -> serde_json::Value {
+        let (_, body) = self.request_text("10.0.0.1", method, path, &[], "").await;
         serde_json::from_str(&body).unwrap_or(body.into())
     }
 
-    pub async fn send(
+    pub async fn request_bytes(
         &self,
         ip: &str,
         method: &str,
@@ -231,16 +236,16 @@ impl Node {
         let mut request = request.body(Body::from(body)).unwrap();
         let peer = SocketAddr::new(ip.parse().unwrap(), 1);
         request.extensions_mut().insert(ConnectInfo(peer));
-        let answer = self.routes.clone().oneshot(request).await.unwrap();
-        let status = answer.status().as_u16();
-        let body = axum::body::to_bytes(answer.into_body(), usize::MAX)
+        let response = self.routes.clone().oneshot(request).await.unwrap();
+        let status = response.status().as_u16();
+        let body = axum::body::to_bytes(response.into_body(), usize::MAX)
             .await
             .unwrap();
         (status, body)
     }
 
-    pub async fn read(&self, ip: &str) -> String {
+    pub async fn read_value(&self, ip: &str) -> String {
         let path = "/nacos/v1/cs/configs?dataId=limits&group=g";
-        self.ask(ip, "GET", path, &[], "").await.1
+        self.request_text(ip, "GET", path, &[], "").await.1
     }
 }

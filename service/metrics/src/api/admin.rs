@@ -2,13 +2,13 @@
 
 use axum::{Json, Router};
 use diwan_admin::metrics::{MetricsQuery, MetricsStatus, QueryResult, ResultSeries};
-use diwan_admin::server::{Call, Handlers, Reply};
+use diwan_admin::server::{ApiRequest, Handlers, Reply};
 use diwan_admin::{ApiError, Reason};
 use serde::Deserialize;
 
-use super::{Parameters, Success};
+use super::{Parameters, SuccessResponse};
 use crate::Metrics;
-use crate::peers::Request;
+use crate::peers::PeerRequest;
 use crate::service::now_ms;
 
 /// Number of steps of a range query that does not specify a step.
@@ -18,7 +18,7 @@ const DEFAULT_STEPS: i64 = 240;
 type Point = (f64, String);
 
 #[derive(Deserialize)]
-struct Row {
+struct PrometheusSeries {
     metric: std::collections::BTreeMap<String, String>,
     value: Option<Point>,
     #[serde(default)]
@@ -27,36 +27,38 @@ struct Row {
 
 #[derive(Deserialize)]
 #[serde(tag = "resultType", content = "result", rename_all = "lowercase")]
-enum Data {
+enum PrometheusData {
     #[serde(alias = "string")]
     Scalar(Point),
     #[serde(alias = "vector")]
-    Matrix(Vec<Row>),
+    Matrix(Vec<PrometheusSeries>),
 }
 
 /// A response of Prometheus' API. It can come from `metrics.remote_query`.
 #[derive(Deserialize)]
-struct Envelope {
-    data: Data,
+struct PrometheusResponse {
+    data: PrometheusData,
     #[serde(default)]
     warnings: Vec<String>,
     #[serde(default)]
     infos: Vec<String>,
 }
 
-fn convert(Success(body): Success) -> Result<QueryResult, serde_json::Error> {
-    let Envelope {
+fn convert_prometheus_response(
+    SuccessResponse(body): SuccessResponse,
+) -> Result<QueryResult, serde_json::Error> {
+    let PrometheusResponse {
         data,
         warnings,
         infos,
     } = serde_json::from_slice(&body)?;
     let rows = match data {
-        Data::Scalar(point) => vec![Row {
+        PrometheusData::Scalar(point) => vec![PrometheusSeries {
             metric: Default::default(),
             value: Some(point),
             values: Vec::new(),
         }],
-        Data::Matrix(rows) => rows,
+        PrometheusData::Matrix(rows) => rows,
     };
     let series = rows.into_iter().map(|row| {
         let points = row.value.into_iter().chain(row.values);
@@ -75,7 +77,7 @@ fn convert(Success(body): Success) -> Result<QueryResult, serde_json::Error> {
     })
 }
 
-async fn query(metrics: Metrics, call: Call) -> Reply<QueryResult> {
+async fn evaluate_query(metrics: Metrics, call: ApiRequest) -> Reply<QueryResult> {
     let MetricsQuery {
         query,
         time_ms,
@@ -83,7 +85,7 @@ async fn query(metrics: Metrics, call: Call) -> Reply<QueryResult> {
         step_ms,
         limit,
     } = call.query()?;
-    let (end_ms, seconds) = (time_ms.unwrap_or_else(now_ms), |ms: i64| {
+    let (end_ms, format_seconds) = (time_ms.unwrap_or_else(now_ms), |ms: i64| {
         (ms as f64 / 1e3).to_string()
     });
     let mut parameters = vec![("query", query), ("limit", limit.unwrap_or(0).to_string())];
@@ -93,11 +95,11 @@ async fn query(metrics: Metrics, call: Call) -> Reply<QueryResult> {
         let start_ms = end_ms.saturating_sub(since_ms - since_ms % step_ms.max(1));
         parameters.extend(
             [("start", start_ms), ("end", end_ms), ("step", step_ms)]
-                .map(|(name, ms)| (name, seconds(ms))),
+                .map(|(name, ms)| (name, format_seconds(ms))),
         );
         "query_range"
     } else {
-        parameters.push(("time", seconds(end_ms)));
+        parameters.push(("time", format_seconds(end_ms)));
         "query"
     };
     let parameters = Parameters(
@@ -106,23 +108,29 @@ async fn query(metrics: Metrics, call: Call) -> Reply<QueryResult> {
             .map(|(name, value)| (name.to_owned(), value))
             .collect(),
     );
-    let response = metrics.prometheus(route, parameters).await.map_err(|it| {
-        if it.status.is_client_error() {
-            ApiError::invalid(&it.message).because(Reason::InvalidQuery, &[("detail", &it.message)])
-        } else {
-            ApiError::unavailable(it.message)
-        }
-    })?;
-    let converted =
-        tokio::task::spawn_blocking(|| convert(response).map_err(|it| it.to_string())).await;
+    let response = metrics
+        .handle_prometheus_route(route, parameters)
+        .await
+        .map_err(|error| {
+            if error.status.is_client_error() {
+                ApiError::invalid(&error.message)
+                    .with_reason(Reason::InvalidQuery, &[("detail", &error.message)])
+            } else {
+                ApiError::unavailable(error.message)
+            }
+        })?;
+    let converted = tokio::task::spawn_blocking(|| {
+        convert_prometheus_response(response).map_err(|error| error.to_string())
+    })
+    .await;
     let result = converted.unwrap_or_else(|error| Err(error.to_string()));
     result
         .map(Json)
-        .map_err(|why| ApiError::unavailable(format!("cannot read the result: {why}")))
+        .map_err(|reason| ApiError::unavailable(format!("cannot read the result: {reason}")))
 }
 
-async fn status(metrics: Metrics, _: Call) -> Reply<MetricsStatus> {
-    let (nodes, warnings) = metrics.gather(Request::Status).await;
+async fn cluster_status(metrics: Metrics, _: ApiRequest) -> Reply<MetricsStatus> {
+    let (nodes, warnings) = metrics.gather_from_all_nodes(PeerRequest::Status).await;
     Ok(Json(MetricsStatus {
         nodes: nodes.into_iter().map(|(_, status)| status).collect(),
         warnings,
@@ -134,8 +142,8 @@ impl Metrics {
     pub fn admin_routes(&self) -> Router {
         let api = Handlers(self.clone());
         Router::new()
-            .route("/metrics/v1/query", api.get(query))
-            .route("/metrics/v1/status", api.get(status))
+            .route("/metrics/v1/query", api.get(evaluate_query))
+            .route("/metrics/v1/status", api.get(cluster_status))
             .merge(self.rule_routes())
     }
 }

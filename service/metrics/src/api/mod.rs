@@ -19,7 +19,7 @@ use serde_json::json;
 
 use crate::Metrics;
 pub(crate) use parameters::Parameters;
-pub(crate) use response::{Failure, Success};
+pub(crate) use response::{ErrorResponse, SuccessResponse};
 
 /// The release of Prometheus whose API and language are implemented. Grafana chooses its requests
 /// by this version.
@@ -32,8 +32,8 @@ impl Metrics {
     /// Returns the routes that accept samples.
     pub fn write_routes(&self) -> Router {
         Router::new()
-            .route(WRITE_PATH, post(write::remote_write))
-            .route(OTLP_PATH, post(write::otlp))
+            .route(WRITE_PATH, post(write::handle_remote_write))
+            .route(OTLP_PATH, post(write::handle_otlp))
             .layer(DefaultBodyLimit::max(
                 diwan_http::server::DECOMPRESSED_BYTES_MAX,
             ))
@@ -48,7 +48,7 @@ impl Metrics {
                            headers: HeaderMap,
                            body: Bytes| {
             metrics
-                .prometheus(&route, Parameters::new(&uri, &headers, &body))
+                .handle_prometheus_route(&route, Parameters::new(&uri, &headers, &body))
                 .await
         };
         Router::new()
@@ -57,14 +57,14 @@ impl Metrics {
     }
 
     /// Handles a route below `/api/v1/`.
-    pub(crate) async fn prometheus(
+    pub(crate) async fn handle_prometheus_route(
         &self,
         route: &str,
         parameters: Parameters,
-    ) -> Result<Success, Failure> {
+    ) -> Result<SuccessResponse, ErrorResponse> {
         let label = route
             .strip_prefix("label/")
-            .and_then(|it| it.strip_suffix("/values"));
+            .and_then(|rest| rest.strip_suffix("/values"));
         let reads_samples = label.is_some()
             || [
                 "query",
@@ -75,7 +75,7 @@ impl Metrics {
             ]
             .contains(&route);
         if let Some(remote) = self.options.remote_query.as_ref().filter(|_| reads_samples) {
-            return remote::query(
+            return remote::forward_query(
                 remote,
                 (route, label),
                 &parameters,
@@ -84,20 +84,20 @@ impl Metrics {
             .await;
         }
         match route {
-            "query" | "query_range" => self.query(parameters, route == "query_range").await,
-            "query_exemplars" => self.exemplars(&parameters).await,
-            "series" => self.series(parameters).await,
-            _ if reads_samples => self.labels(&parameters, label).await,
-            "metadata" => self.descriptions(&parameters).await,
+            "query" | "query_range" => self.handle_query(parameters, route == "query_range").await,
+            "query_exemplars" => self.list_exemplars(&parameters).await,
+            "series" => self.list_series(parameters).await,
+            _ if reads_samples => self.list_labels(&parameters, label).await,
+            "metadata" => self.list_metadata(&parameters).await,
             "rules" => self.prometheus_rules(&parameters).await,
             "alerts" => self.prometheus_alerts().await,
-            "targets" => self.scrape_targets(&parameters).await,
+            "targets" => self.list_scrape_targets(&parameters).await,
             "status/buildinfo" => {
-                let diwan = concat!("diwan-", env!("CARGO_PKG_VERSION"));
-                let build = json!({ "version": PROMETHEUS_VERSION, "revision": diwan, "branch": "", "buildUser": "", "buildDate": "", "goVersion": "" });
-                Ok(Success::new(&build, []))
+                let revision = concat!("diwan-", env!("CARGO_PKG_VERSION"));
+                let build = json!({ "version": PROMETHEUS_VERSION, "revision": revision, "branch": "", "buildUser": "", "buildDate": "", "goVersion": "" });
+                Ok(SuccessResponse::new(&build, []))
             }
-            _ => Err(Failure::new(
+            _ => Err(ErrorResponse::new(
                 StatusCode::NOT_FOUND,
                 format!("unknown route /api/v1/{route:.100}"),
             )),

@@ -2,98 +2,118 @@
 
 use std::time::Duration;
 
-use diwan_promql::{Annotation, Labels, Outcome, QueryError, Sample, Series, Value, format_value};
+use diwan_promql::{
+    Annotation, Labels, QueryError, QueryOutcome, Sample, Series, Value, format_value,
+};
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 
-use super::response::TRUNCATED;
-use super::{Failure, Parameters, Success};
+use super::response::TRUNCATED_WARNING;
+use super::{ErrorResponse, Parameters, SuccessResponse};
 use crate::Metrics;
-use crate::evaluate::Times;
+use crate::evaluate::EvaluationTimes;
 use crate::service::now_ms;
 
 /// A time that is serialised as seconds, without a fraction if it has none.
 pub(crate) struct Seconds(pub(crate) i64);
 
 impl Serialize for Seconds {
-    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 % 1_000 {
-            0 => out.serialize_i64(self.0 / 1_000),
-            _ => out.serialize_f64(self.0 as f64 / 1e3),
+            0 => serializer.serialize_i64(self.0 / 1_000),
+            _ => serializer.serialize_f64(self.0 as f64 / 1e3),
         }
     }
 }
 
-fn point(sample: &Sample) -> (Seconds, String) {
+fn format_point(sample: &Sample) -> (Seconds, String) {
     (Seconds(sample.time_ms), format_value(sample.value))
 }
 
 /// Serialises a part of a result without copying it.
-struct Borrowed<'a, T: ?Sized>(&'a T);
+struct SerializeRef<'a, T: ?Sized>(&'a T);
 
-impl Serialize for Borrowed<'_, Labels> {
-    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        out.collect_map(self.0.iter())
+impl Serialize for SerializeRef<'_, Labels> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter())
     }
 }
 
-impl Serialize for Borrowed<'_, [Sample]> {
-    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        out.collect_seq(self.0.iter().map(point))
+impl Serialize for SerializeRef<'_, [Sample]> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(format_point))
     }
 }
 
 #[derive(Serialize)]
-struct Row<'a> {
-    metric: Borrowed<'a, Labels>,
+struct ResultRow<'a> {
+    metric: SerializeRef<'a, Labels>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<(Seconds, String)>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    values: Option<Borrowed<'a, [Sample]>>,
+    values: Option<SerializeRef<'a, [Sample]>>,
 }
 
-fn rows(series: &[Series], is_matrix: bool) -> Vec<Row<'_>> {
-    let rows = series.iter().map(|it| Row {
-        metric: Borrowed(&it.labels),
-        value: it.samples.first().filter(|_| !is_matrix).map(point),
-        values: is_matrix.then_some(Borrowed(&it.samples[..])),
+fn result_rows(series: &[Series], is_matrix: bool) -> Vec<ResultRow<'_>> {
+    let rows = series.iter().map(|series| ResultRow {
+        metric: SerializeRef(&series.labels),
+        value: series
+            .samples
+            .first()
+            .filter(|_| !is_matrix)
+            .map(format_point),
+        values: is_matrix.then_some(SerializeRef(&series.samples[..])),
     });
     rows.collect()
 }
 
 /// A result with the time of its evaluation.
-struct Data(Value, i64);
+struct TimedResult(Value, i64);
 
-impl Serialize for Data {
-    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        fn typed<S: Serializer>(
-            out: S,
+impl Serialize for TimedResult {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        fn serialize_typed_result<S: Serializer>(
+            serializer: S,
             kind: &str,
             result: impl Serialize,
         ) -> Result<S::Ok, S::Error> {
-            let mut map = out.serialize_map(None)?;
+            let mut map = serializer.serialize_map(None)?;
             map.serialize_entry("resultType", kind)?;
             map.serialize_entry("result", &result)?;
             map.end()
         }
         match &self.0 {
-            Value::Scalar(value) => typed(out, "scalar", (Seconds(self.1), format_value(*value))),
-            Value::String(text) => typed(out, "string", (Seconds(self.1), text)),
-            Value::Vector(series) => typed(out, "vector", rows(series, false)),
-            Value::Matrix(series) => typed(out, "matrix", rows(series, true)),
+            Value::Scalar(value) => serialize_typed_result(
+                serializer,
+                "scalar",
+                (Seconds(self.1), format_value(*value)),
+            ),
+            Value::String(text) => {
+                serialize_typed_result(serializer, "string", (Seconds(self.1), text))
+            }
+            Value::Vector(series) => {
+                serialize_typed_result(serializer, "vector", result_rows(series, false))
+            }
+            Value::Matrix(series) => {
+                serialize_typed_result(serializer, "matrix", result_rows(series, true))
+            }
         }
     }
 }
 
-fn times(parameters: &Parameters, is_range: bool) -> Result<Times, Failure> {
+fn evaluation_times(
+    parameters: &Parameters,
+    is_range: bool,
+) -> Result<EvaluationTimes, ErrorResponse> {
     if !is_range {
-        return Ok(Times::Instant(
+        return Ok(EvaluationTimes::Instant(
             parameters.time_ms("time")?.unwrap_or_else(now_ms),
         ));
     }
-    let required =
-        |name, value: Option<i64>| value.ok_or_else(|| Failure::parameter(name, "it is required"));
-    Ok(Times::Range {
+    let required = |name, value: Option<i64>| {
+        value.ok_or_else(|| ErrorResponse::invalid_parameter(name, "it is required"))
+    };
+    Ok(EvaluationTimes::Range {
         start_ms: required("start", parameters.time_ms("start")?)?,
         end_ms: required("end", parameters.time_ms("end")?)?,
         step_ms: required("step", parameters.duration_ms("step")?)?,
@@ -101,37 +121,43 @@ fn times(parameters: &Parameters, is_range: bool) -> Result<Times, Failure> {
 }
 
 impl Metrics {
-    pub(super) async fn query(
+    pub(super) async fn handle_query(
         &self,
         parameters: Parameters,
         is_range: bool,
-    ) -> Result<Success, Failure> {
-        let (times, limit) = (times(&parameters, is_range)?, parameters.limit()?);
-        let asked = parameters
+    ) -> Result<SuccessResponse, ErrorResponse> {
+        let (times, limit) = (
+            evaluation_times(&parameters, is_range)?,
+            parameters.limit()?,
+        );
+        let requested_timeout = parameters
             .duration_ms("timeout")?
             .map(|it| Duration::from_millis(it.max(0) as u64));
-        let timeout = asked
+        let timeout = requested_timeout
             .unwrap_or(Duration::MAX)
             .min(self.options.query_timeout);
-        let result = self.read(&self.evaluators, timeout, move |reading| {
+        let result = self.run_query(&self.evaluators, timeout, move |context| {
             let query = parameters
-                .query()
+                .parse_query()
                 .map_err(|it| QueryError::Invalid(it.message))?;
-            let Outcome {
+            let QueryOutcome {
                 mut value,
                 mut annotations,
-            } = reading.evaluate(&query, times)?;
+            } = context.evaluate(&query, times)?;
             if let Value::Vector(series) | Value::Matrix(series) = &mut value
                 && series.len() > limit
             {
                 series.truncate(limit);
-                annotations.insert(Annotation::Warning(TRUNCATED.to_owned()));
+                annotations.insert(Annotation::Warning(TRUNCATED_WARNING.to_owned()));
             }
-            let (Times::Instant(time_ms)
-            | Times::Range {
+            let (EvaluationTimes::Instant(time_ms)
+            | EvaluationTimes::Range {
                 end_ms: time_ms, ..
             }) = times;
-            Ok(Success::annotated(&Data(value, time_ms), annotations))
+            Ok(SuccessResponse::with_annotations(
+                &TimedResult(value, time_ms),
+                annotations,
+            ))
         });
         Ok(result.await?)
     }

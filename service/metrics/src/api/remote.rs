@@ -8,24 +8,24 @@ use diwan_http::client::{Client, Limits};
 use diwan_spool::Endpoint;
 use serde_json::Value;
 
-use super::{Failure, Parameters, Success};
+use super::{ErrorResponse, Parameters, SuccessResponse};
 
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
 
 /// Sends a request for a known route. `label` is the name in the route of a label's values.
-pub(super) async fn query(
+pub(super) async fn forward_query(
     remote: &Endpoint,
     (route, label): (&str, Option<&str>),
     parameters: &Parameters,
     timeout: Duration,
-) -> Result<Success, Failure> {
+) -> Result<SuccessResponse, ErrorResponse> {
     let form = form_urlencoded::Serializer::new(String::new())
         .extend_pairs(&parameters.0)
         .finish();
     let (request, body) = match label {
         None => {
             let request = remote
-                .below(&format!("/api/v1/{route}"))
+                .with_route(&format!("/api/v1/{route}"))
                 .request(Method::POST);
             (
                 request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded"),
@@ -39,11 +39,14 @@ pub(super) async fn query(
                     .bytes()
                     .all(|it| it.is_ascii_alphanumeric() || it == b'_') =>
         {
-            return Err(Failure::parameter("name", "invalid label name"));
+            return Err(ErrorResponse::invalid_parameter(
+                "name",
+                "invalid label name",
+            ));
         }
         // Prometheus accepts only GET on this route.
         Some(_) => {
-            let mut endpoint = remote.below(&format!("/api/v1/{route}"));
+            let mut endpoint = remote.with_route(&format!("/api/v1/{route}"));
             let separator = if endpoint.path.contains('?') {
                 '&'
             } else {
@@ -53,26 +56,29 @@ pub(super) async fn query(
             (endpoint.request(Method::GET), Bytes::new())
         }
     };
-    let failed = |why: &dyn std::fmt::Display| {
-        Failure::new(
+    let bad_gateway = |reason: &dyn std::fmt::Display| {
+        ErrorResponse::new(
             StatusCode::BAD_GATEWAY,
-            format_args!("metrics.remote_query at {}: {why}", remote.origin.address()),
+            format_args!(
+                "metrics.remote_query at {}: {reason}",
+                remote.origin.address()
+            ),
         )
     };
     let limits = Limits::new(timeout, RESPONSE_BYTES_MAX);
     let response = Client::default()
         .send(&remote.origin, request, body, limits)
         .await
-        .map_err(|it| failed(&it))?;
+        .map_err(|it| bad_gateway(&it))?;
     let (status, body) = (response.status(), response.into_body());
     if status.is_success() && body.trim_ascii_start().starts_with(b"{") {
-        return Ok(Success(body));
+        return Ok(SuccessResponse(body));
     }
     let error =
         serde_json::from_slice::<Value>(&body[..body.len().min(1 << 20)]).unwrap_or_default();
     match (status.as_u16(), error["error"].as_str()) {
-        (400 | 422 | 503, Some(message)) => Err(Failure::new(status, message)),
-        _ => Err(failed(&format_args!(
+        (400 | 422 | 503, Some(message)) => Err(ErrorResponse::new(status, message)),
+        _ => Err(bad_gateway(&format_args!(
             "unexpected response with status {status}"
         ))),
     }

@@ -11,17 +11,17 @@ use serde::Serialize;
 use serde_json::json;
 
 /// The warning for a result that the parameter `limit` has shortened.
-pub(crate) const TRUNCATED: &str = "results truncated due to limit";
+pub(crate) const TRUNCATED_WARNING: &str = "results truncated due to limit";
 
 /// The JSON body of a successful response.
-pub(crate) struct Success(pub(crate) Bytes);
+pub(crate) struct SuccessResponse(pub(crate) Bytes);
 
-impl Success {
+impl SuccessResponse {
     pub(crate) fn new(data: &impl Serialize, warnings: impl IntoIterator<Item = String>) -> Self {
-        Self::annotated(data, warnings.into_iter().map(Annotation::Warning))
+        Self::with_annotations(data, warnings.into_iter().map(Annotation::Warning))
     }
 
-    pub(crate) fn annotated(
+    pub(crate) fn with_annotations(
         data: &impl Serialize,
         annotations: impl IntoIterator<Item = Annotation>,
     ) -> Self {
@@ -50,19 +50,19 @@ impl Success {
     }
 }
 
-impl IntoResponse for Success {
+impl IntoResponse for SuccessResponse {
     fn into_response(self) -> Response {
         ([(header::CONTENT_TYPE, "application/json")], self.0).into_response()
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub(crate) struct ErrorResponse {
     pub(crate) status: StatusCode,
     pub(crate) message: String,
 }
 
-impl Failure {
+impl ErrorResponse {
     pub(crate) fn new(status: StatusCode, message: impl Display) -> Self {
         Self {
             status,
@@ -70,15 +70,15 @@ impl Failure {
         }
     }
 
-    pub(crate) fn parameter(name: &str, why: impl Display) -> Self {
+    pub(crate) fn invalid_parameter(name: &str, reason: impl Display) -> Self {
         Self::new(
             StatusCode::BAD_REQUEST,
-            format_args!("invalid parameter {name:?}: {why}"),
+            format_args!("invalid parameter {name:?}: {reason}"),
         )
     }
 }
 
-impl From<QueryError> for Failure {
+impl From<QueryError> for ErrorResponse {
     fn from(error: QueryError) -> Self {
         let status = match error {
             QueryError::Invalid(_) | QueryError::Unsupported(_) => StatusCode::BAD_REQUEST,
@@ -90,7 +90,7 @@ impl From<QueryError> for Failure {
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for ErrorResponse {
     fn into_response(self) -> Response {
         let kind = match self.status.as_u16() {
             400 => "bad_data",

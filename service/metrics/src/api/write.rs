@@ -12,19 +12,22 @@ use diwan_role::SamplesError;
 use diwan_samples::remote_write;
 
 use crate::Metrics;
-use crate::ingest::undecodable;
+use crate::ingest::from_decode_error;
 
 const SOURCE: &str = "remote_write";
-const SECOND_VERSION: &str = "io.prometheus.write.v2.Request";
+const V2_MESSAGE_TYPE: &str = "io.prometheus.write.v2.Request";
 
-fn not_decompressed(error: DecompressError) -> SamplesError {
+fn from_decompress_error(error: DecompressError) -> SamplesError {
     match error {
         DecompressError::TooLarge => SamplesError::TooLarge(error.to_string()),
-        DecompressError::Malformed(why) => SamplesError::Malformed(why),
+        DecompressError::Malformed(reason) => SamplesError::Malformed(reason),
     }
 }
 
-fn failure(error: &SamplesError, body: impl FnOnce(StatusCode) -> Response) -> Response {
+fn samples_error_response(
+    error: &SamplesError,
+    body: impl FnOnce(StatusCode) -> Response,
+) -> Response {
     let (status, retry) = match error {
         SamplesError::Malformed(_) => (StatusCode::BAD_REQUEST, None),
         SamplesError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, None),
@@ -41,44 +44,45 @@ fn content_type(headers: &HeaderMap) -> &str {
     kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default()
 }
 
-pub(super) async fn remote_write(
+pub(super) async fn handle_remote_write(
     State(metrics): State<Metrics>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let message = content_type(&headers)
+    let message_type = content_type(&headers)
         .split_once("proto=")
         .map(|(_, name)| name.trim_matches([' ', '"', ';']));
-    let decode = match message {
+    let decode = match message_type {
         None | Some("prometheus.WriteRequest") => remote_write::decode_v1,
-        Some(SECOND_VERSION) => remote_write::decode_v2,
+        Some(V2_MESSAGE_TYPE) => remote_write::decode_v2,
         Some(_) => {
-            let why =
-                format!("unknown message type: use prometheus.WriteRequest or {SECOND_VERSION}\n");
-            return (StatusCode::UNSUPPORTED_MEDIA_TYPE, why).into_response();
+            let reason =
+                format!("unknown message type: use prometheus.WriteRequest or {V2_MESSAGE_TYPE}\n");
+            return (StatusCode::UNSUPPORTED_MEDIA_TYPE, reason).into_response();
         }
     };
     let encoding = Some(content_encoding(&headers))
-        .filter(|it| !it.is_empty())
+        .filter(|encoding| !encoding.is_empty())
         .unwrap_or("snappy")
         .to_owned();
     let decode = move || {
-        decode(&decompress(&encoding, body).map_err(not_decompressed)?).map_err(undecodable)
+        decode(&decompress(&encoding, body).map_err(from_decompress_error)?)
+            .map_err(from_decode_error)
     };
     let store = async {
-        let batch = metrics.decode(SOURCE, decode).await?;
+        let batch = metrics.run_decoder(SOURCE, decode).await?;
         let (samples, exemplars) = (
             batch.sample_count() as u64 + batch.drops.total(),
             batch.exemplar_count(),
         );
         metrics
-            .store(SOURCE, batch)
+            .store_batch(SOURCE, batch)
             .await
             .map(|drops| (samples - drops.total(), exemplars, drops))
     };
     match store.await {
         Ok((samples, exemplars, drops)) => {
-            let written = [
+            let written_headers = [
                 (
                     "x-prometheus-remote-write-samples-written",
                     samples.to_string(),
@@ -94,15 +98,17 @@ pub(super) async fn remote_write(
             ];
             // The valid samples are stored in both cases. A sender does not repeat after a 400.
             match drops.message() {
-                None => (StatusCode::NO_CONTENT, written).into_response(),
-                Some(why) => (StatusCode::BAD_REQUEST, written, why + "\n").into_response(),
+                None => (StatusCode::NO_CONTENT, written_headers).into_response(),
+                Some(reason) => {
+                    (StatusCode::BAD_REQUEST, written_headers, reason + "\n").into_response()
+                }
             }
         }
-        Err(error) => failure(&error, |_| format!("{error}\n").into_response()),
+        Err(error) => samples_error_response(&error, |_| format!("{error}\n").into_response()),
     }
 }
 
-pub(super) async fn otlp(
+pub(super) async fn handle_otlp(
     State(metrics): State<Metrics>,
     headers: HeaderMap,
     body: Bytes,
@@ -111,13 +117,13 @@ pub(super) async fn otlp(
         Encoding::of(content_type(&headers).as_bytes()),
         content_encoding(&headers).to_owned(),
     );
-    let request = move || decompress(&compression, body).map_err(not_decompressed);
+    let request = move || decompress(&compression, body).map_err(from_decompress_error);
     match metrics.export_otlp(encoding, request).await {
         Ok(response) => (
             [(header::CONTENT_TYPE, encoding.content_type())],
             encoding.encode(&response),
         )
             .into_response(),
-        Err(error) => failure(&error, |status| otlp_error(&headers, status, &error)),
+        Err(error) => samples_error_response(&error, |status| otlp_error(&headers, status, &error)),
     }
 }

@@ -13,10 +13,10 @@ use diwan_role::settings::ConfigError;
 
 use super::settings::Config;
 use crate::Metrics;
-use crate::api::{Failure, OTLP_PATH};
+use crate::api::{ErrorResponse, OTLP_PATH};
 
-fn reject(status: StatusCode, message: &str) -> Response {
-    Failure::new(status, message).into_response()
+fn rejection_response(status: StatusCode, message: &str) -> Response {
+    ErrorResponse::new(status, message).into_response()
 }
 
 /// Returns all routes of the port.
@@ -26,28 +26,28 @@ pub(super) fn guarded_routes(
     node: &Node,
 ) -> Result<Router, ConfigError> {
     let token = settings.write_token()?;
-    let check = move |request: Request, next: Next| {
-        let checked = token
+    let require_token = move |request: Request, next: Next| {
+        let token_check = token
             .as_deref()
-            .map(|it| check_shared_token(bearer_token(request.headers()), it));
+            .map(|expected| check_shared_token(bearer_token(request.headers()), expected));
         async move {
-            let Some(Err(error)) = checked else {
+            let Some(Err(error)) = token_check else {
                 return next.run(request).await;
             };
-            let why = format!(
+            let message = format!(
                 "{error}: send the header Authorization: Bearer TOKEN (metrics.write_token_file)"
             );
             let rejection = match request.uri().path() {
-                OTLP_PATH => otlp_error(request.headers(), StatusCode::UNAUTHORIZED, why),
-                _ => reject(StatusCode::UNAUTHORIZED, &why),
+                OTLP_PATH => otlp_error(request.headers(), StatusCode::UNAUTHORIZED, message),
+                _ => rejection_response(StatusCode::UNAUTHORIZED, &message),
             };
             ([(header::WWW_AUTHENTICATE, "Bearer")], rejection).into_response()
         }
     };
-    let login = Login::shared(&node.users, settings.login);
+    let login = Login::for_cluster_users(&node.users, settings.login);
     Ok(Router::new()
         .route("/-/healthy", get("Diwan is healthy.\n"))
         .route("/-/ready", get("Diwan is ready.\n"))
-        .merge(metrics.write_routes().route_layer(from_fn(check)))
-        .merge(login.require(Role::Viewer, reject, metrics.query_routes())))
+        .merge(metrics.write_routes().route_layer(from_fn(require_token)))
+        .merge(login.require_role(Role::Viewer, rejection_response, metrics.query_routes())))
 }

@@ -3,9 +3,9 @@
 use diwan_metrics::Readings;
 
 use crate::Metrics;
-use crate::service::lock;
+use crate::service::lock_ignoring_poison;
 
-pub(super) async fn read(metrics: &Metrics, readings: &Readings) {
+pub(super) async fn collect_readings(metrics: &Metrics, readings: &Readings) {
     let reader = metrics.clone();
     let Ok(status) = tokio::task::spawn_blocking(move || reader.status()).await else {
         return;
@@ -62,7 +62,10 @@ pub(super) async fn read(metrics: &Metrics, readings: &Readings) {
         }
     }
     for result in ["ok", "error", "limit", "timeout"] {
-        let count = lock(&metrics.queries).get(result).copied().unwrap_or(0);
+        let count = lock_ignoring_poison(&metrics.queries)
+            .get(result)
+            .copied()
+            .unwrap_or(0);
         readings.add(
             "diwan_metrics_queries_total",
             "Finished queries, by result",

@@ -18,11 +18,11 @@ use diwan_role::{
 };
 
 use crate::api::{OTLP_PATH, WRITE_PATH};
-use crate::rules::{self, Intervals, Log};
+use crate::rules::{self, RuleIntervals, UnopenedLog};
 use crate::{Metrics, Peers};
 use settings::Config;
 
-const LISTEN: &str = "metrics.listen";
+const LISTEN_KEY: &str = "metrics.listen";
 /// The class of the requests between nodes.
 const PEERS_CLASS: &str = "diwan.metrics";
 /// Timeout of a request to another node. After it, the result is marked as incomplete.
@@ -43,16 +43,16 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     strict_defaults: &[("login", true)],
     shared_logins: &["login"],
     ports: &[PortKind::new(
-        LISTEN,
+        LISTEN_KEY,
         TlsSupport::Full,
         &[&["metrics.write_token_file"], &["metrics.login"]],
     )],
     body_rules,
-    logs: &[rules::LOG],
+    logs: &[rules::LOG_NAME],
     admin_body_bytes_max: rules::BODY_BYTES_MAX,
     routes: ROUTES,
     shared: &["login", "write_token_file"],
-    ..RoleDescriptor::new("metrics", Config::KEYS, read)
+    ..RoleDescriptor::new("metrics", Config::KEYS, read_role)
 };
 
 fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
@@ -63,8 +63,8 @@ fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
     }
 }
 
-fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
-    Ok(Box::new(Config::checked(text)?))
+fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
+    Ok(Box::new(Config::read_and_validate(text)?))
 }
 
 impl Role for Config {
@@ -74,7 +74,7 @@ impl Role for Config {
 
     fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
         storage.metrics.is_enabled.store(true, Relaxed);
-        let (spec, log) = Log::new();
+        let (spec, log) = UnopenedLog::new();
         let prepared = Prepared::new(vec![spec], move |node| self.start(node, log));
         // Queries must not wait for a leader. The routes of the rules wait for it themselves.
         Ok(Prepared {
@@ -85,9 +85,9 @@ impl Role for Config {
 }
 
 impl Config {
-    async fn start(self, node: Node, log: Log) -> Result<Metrics, RoleError> {
+    async fn start(self, node: Node, log: UnopenedLog) -> Result<Metrics, RoleError> {
         let directory = node.data.join("metrics");
-        let what = format!("metrics store in {}", directory.display());
+        let description = format!("metrics store in {}", directory.display());
         let peers = Peers {
             own_name: node.name.clone(),
             others: node.watch_other_nodes(),
@@ -95,16 +95,16 @@ impl Config {
         };
         let metrics = Metrics::open(self.options(directory)?, peers)
             .await
-            .map_err(RoleError::io(what))?;
-        let served = metrics.clone();
+            .map_err(RoleError::io(description))?;
+        let peer_handler = metrics.clone();
         node.serve_nodes(PEERS_CLASS, move |request| {
-            let served = served.clone();
-            async move { served.handle_peer(&request).await }
+            let peer_handler = peer_handler.clone();
+            async move { peer_handler.handle_peer(&request).await }
         });
         let _ = node.metrics.service.set(Arc::new(metrics.clone()));
         let scrape = self.scrape_options()?;
         let _ = node.metrics.notifier.set(Arc::new(metrics.clone()));
-        let intervals = Intervals {
+        let intervals = RuleIntervals {
             evaluation_ms: self.evaluation_interval_ms as i64,
             probe: scrape.interval,
         };
@@ -112,21 +112,21 @@ impl Config {
         metrics.scrape_self(node.metrics.clone(), scrape.interval);
         if !(scrape.targets.is_empty() && scrape.services.is_empty() && scrape.metadata.is_empty())
         {
-            tokio::spawn(metrics.clone().scrape(scrape, node.registry.clone()));
+            tokio::spawn(metrics.clone().run_scraping(scrape, node.registry.clone()));
         }
         // A node that existed before this role must not take the port from a Prometheus on its host.
-        if !node.is_upgraded || node.ports.is_configured(LISTEN) {
+        if !node.is_upgraded || node.ports.is_configured(LISTEN_KEY) {
             let routes = access::guarded_routes(&metrics, &self, &node)?;
-            let result = node.serve_http(LISTEN, self.listen, routes).await;
+            let result = node.serve_http(LISTEN_KEY, self.listen, routes).await;
             node.ports
-                .served("metrics store", (LISTEN, self.listen), result)?;
-            if !node.ports.is_in_use(LISTEN) {
+                .served("metrics store", (LISTEN_KEY, self.listen), result)?;
+            if !node.ports.is_in_use(LISTEN_KEY) {
                 tracing::info!(listen = %self.listen, "metrics store listening");
             }
         } else {
-            node.ports.leave_closed(LISTEN);
+            node.ports.leave_closed(LISTEN_KEY);
             tracing::info!(
-                "Prometheus' API is not served, because the data directory is older than the metrics store; set {LISTEN} to serve it"
+                "Prometheus' API is not served, because the data directory is older than the metrics store; set {LISTEN_KEY} to serve it"
             );
         }
         Ok(metrics)
@@ -139,7 +139,7 @@ impl Running for Metrics {
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
-        Box::pin(metrics::read(self, readings))
+        Box::pin(metrics::collect_readings(self, readings))
     }
 
     fn stop(&self) -> Task<'_, ()> {

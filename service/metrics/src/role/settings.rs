@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use diwan_role::settings::{ConfigError, within};
+use diwan_role::settings::{ConfigError, check_in_range};
 use diwan_role::{role_section, secrets};
 use diwan_spool::Endpoint;
 
@@ -57,42 +57,42 @@ role_section! { metrics: Config {
 
 impl Config {
     /// Reads the table, and checks everything that the start of the role needs.
-    pub(super) fn checked(text: &str) -> Result<Self, ConfigError> {
+    pub(super) fn read_and_validate(text: &str) -> Result<Self, ConfigError> {
         let table = Self::read(text)?;
-        within("metrics.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
-        within("metrics.bytes_max", table.bytes_max, 16 << 20, 1 << 50)?;
-        within("metrics.series_max", table.series_max, 1_000, 1 << 30)?;
-        within(
+        check_in_range("metrics.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
+        check_in_range("metrics.bytes_max", table.bytes_max, 16 << 20, 1 << 50)?;
+        check_in_range("metrics.series_max", table.series_max, 1_000, 1 << 30)?;
+        check_in_range(
             "metrics.series_per_metric_max",
             table.series_per_metric_max,
             100,
             1 << 30,
         )?;
-        within(
+        check_in_range(
             "metrics.query_timeout_ms",
             table.query_timeout_ms,
             100,
             3_600_000,
         )?;
-        within(
+        check_in_range(
             "metrics.query_samples_max",
             table.query_samples_max,
             1_000,
             1 << 50,
         )?;
-        within(
+        check_in_range(
             "metrics.scrape_interval_ms",
             table.scrape_interval_ms,
             100,
             240_000,
         )?;
-        within(
+        check_in_range(
             "metrics.remote_write_buffer_bytes",
             table.remote_write_buffer_bytes,
             1 << 20,
             1 << 50,
         )?;
-        within(
+        check_in_range(
             "metrics.evaluation_interval_ms",
             table.evaluation_interval_ms,
             100,
@@ -105,27 +105,27 @@ impl Config {
     }
 
     pub(super) fn write_token(&self) -> Result<Option<std::sync::Arc<str>>, ConfigError> {
-        secrets::token("metrics.write_token_file", self.write_token_file.as_deref())
+        secrets::read_shared_token("metrics.write_token_file", self.write_token_file.as_deref())
     }
 
     pub(super) fn options(&self, directory: PathBuf) -> Result<Options, ConfigError> {
-        let headers = secrets::optional_text(
+        let headers = secrets::read_optional_secret_text(
             "metrics.remote_headers_file",
             self.remote_headers_file.as_deref(),
         )?;
-        let endpoint = |key: &str, url: &Option<String>| {
+        let parse_endpoint = |key: &str, url: &Option<String>| {
             let parsed = url
                 .as_deref()
-                .map(|url| Endpoint::parse(url, &headers)?.other_than(self.listen))
+                .map(|url| Endpoint::parse(url, &headers)?.reject_own_port(self.listen))
                 .transpose();
-            parsed.map_err(|why| ConfigError(format!("metrics.{key}: {why}")))
+            parsed.map_err(|reason| ConfigError(format!("metrics.{key}: {reason}")))
         };
         // Prometheus and VictoriaMetrics both have this path.
-        let with_path = |it: Endpoint| {
-            if it.path.len() <= 1 {
-                it.below(crate::api::WRITE_PATH)
+        let with_default_path = |endpoint: Endpoint| {
+            if endpoint.path.len() <= 1 {
+                endpoint.with_route(crate::api::WRITE_PATH)
             } else {
-                it
+                endpoint
             }
         };
         Ok(Options {
@@ -138,22 +138,22 @@ impl Config {
             },
             query_timeout: Duration::from_millis(self.query_timeout_ms),
             query_samples_max: self.query_samples_max,
-            remote_write: endpoint("remote_write", &self.remote_write)?
-                .map(|it| (with_path(it), self.remote_write_buffer_bytes)),
-            remote_query: endpoint("remote_query", &self.remote_query)?,
+            remote_write: parse_endpoint("remote_write", &self.remote_write)?
+                .map(|endpoint| (with_default_path(endpoint), self.remote_write_buffer_bytes)),
+            remote_query: parse_endpoint("remote_query", &self.remote_query)?,
         })
     }
 
     pub(super) fn scrape_options(&self) -> Result<ScrapeOptions, ConfigError> {
-        let headers = secrets::optional_text(
+        let headers = secrets::read_optional_secret_text(
             "metrics.scrape_headers_file",
             self.scrape_headers_file.as_deref(),
         )?;
-        let target = |(number, text): (usize, &String)| {
+        let parse_target = |(number, text): (usize, &String)| {
             StaticTarget::parse(text, &headers)
-                .map_err(|why| ConfigError(format!("metrics.scrape, entry {number}: {why}")))
+                .map_err(|reason| ConfigError(format!("metrics.scrape, entry {number}: {reason}")))
         };
-        let entry = |text: &String| match text.split_once('=') {
+        let parse_entry = |text: &String| match text.split_once('=') {
             Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
             None => Err(ConfigError(format!(
                 "metrics.scrape_metadata: expected KEY=VALUE instead of {text:?}"
@@ -163,13 +163,13 @@ impl Config {
             interval: Duration::from_millis(self.scrape_interval_ms),
             targets: (1..)
                 .zip(&self.scrape)
-                .map(target)
+                .map(parse_target)
                 .collect::<Result<_, _>>()?,
             services: self.scrape_services.clone(),
             metadata: self
                 .scrape_metadata
                 .iter()
-                .map(entry)
+                .map(parse_entry)
                 .collect::<Result<_, _>>()?,
             path: self.scrape_path.clone(),
         })

@@ -6,15 +6,15 @@ use axum::{Json, Router};
 use diwan_admin::alerts::{
     ReceiverList, ReceiverSettings, RuleFile, RuleList, RulesReport, TestResult,
 };
-use diwan_admin::server::{Call, Handlers, Reply};
+use diwan_admin::server::{ApiRequest, Handlers, Reply};
 use diwan_admin::{ApiError, ErrorCode, Revision};
 use diwan_role::Alarm;
 
 use super::catalog::{BUILTIN, BUILTIN_TEXT, is_builtin};
 use super::notify::receiver::Receiver;
-use super::notify::single_alert;
-use super::state::{Command, Ledger, Notification, Rejection, StoredFile};
-use super::{RuleError, check, lists};
+use super::notify::standalone_alert;
+use super::state::{Command, Notification, Rejection, RulesLedger, StoredFile};
+use super::{RuleError, check_rule_file, lists};
 use crate::Metrics;
 
 const NAME_BYTES_MAX: usize = 128;
@@ -37,20 +37,23 @@ impl Metrics {
     pub(crate) fn rule_routes(&self) -> Router {
         let api = Handlers(self.clone());
         Router::new()
-            .route("/metrics/v1/rules", api.get(rules))
+            .route("/metrics/v1/rules", api.get(list_rules))
             .route(
                 "/metrics/v1/rules/{name}",
-                api.get(file)
+                api.get(get_file)
                     .merge(api.put(put_file))
                     .merge(api.delete(delete_file)),
             )
             .route(
                 "/metrics/v1/disabled-alerts/{name}",
-                api.put(disable).merge(api.delete(enable)),
+                api.put(disable_alert).merge(api.delete(enable_alert)),
             )
-            .route("/metrics/v1/alerts", api.get(lists::alerts))
-            .route("/metrics/v1/rule-summaries", api.get(lists::summaries))
-            .route("/metrics/v1/receivers", api.get(receivers))
+            .route("/metrics/v1/alerts", api.get(lists::list_alerts))
+            .route(
+                "/metrics/v1/rule-summaries",
+                api.get(lists::list_rule_summaries),
+            )
+            .route("/metrics/v1/receivers", api.get(list_receivers))
             .route(
                 "/metrics/v1/receivers/{name}",
                 api.put(put_receiver).merge(api.delete(delete_receiver)),
@@ -59,12 +62,12 @@ impl Metrics {
     }
 }
 
-fn name(call: &Call) -> Result<String, ApiError> {
-    let name = call.path("name");
+fn validated_name(call: &ApiRequest) -> Result<String, ApiError> {
+    let name = call.path_parameter("name");
     if name.len() > NAME_BYTES_MAX
         || !name
             .chars()
-            .all(|it| it.is_alphanumeric() || "._-".contains(it))
+            .all(|character| character.is_alphanumeric() || "._-".contains(character))
     {
         return Err(ApiError::invalid(
             "a name has at most 128 bytes, and consists of letters, digits, `.`, `_` and `-`",
@@ -73,8 +76,8 @@ fn name(call: &Call) -> Result<String, ApiError> {
     Ok(name.to_owned())
 }
 
-fn own_file_name(call: &Call) -> Result<String, ApiError> {
-    match name(call)? {
+fn editable_file_name(call: &ApiRequest) -> Result<String, ApiError> {
+    match validated_name(call)? {
         name if name == BUILTIN => Err(ApiError::invalid(
             "the built-in rules cannot be changed: disable an alert, or define one with the same name in another file",
         )),
@@ -82,24 +85,24 @@ fn own_file_name(call: &Call) -> Result<String, ApiError> {
     }
 }
 
-async fn change(metrics: &Metrics, command: Command) -> Reply<Revision> {
+async fn submit_change(metrics: &Metrics, command: Command) -> Reply<Revision> {
     Ok(Json(Revision {
         revision: metrics.rules.submit(command).await?,
     }))
 }
 
 /// Looks up an item in this node's copy of the log. Without a leader, the copy can be outdated.
-async fn find<T>(
+async fn find_in_ledger<T>(
     metrics: &Metrics,
-    what: String,
-    find: impl FnOnce(&Ledger) -> Option<T>,
+    description: String,
+    find: impl FnOnce(&RulesLedger) -> Option<T>,
 ) -> Result<T, RuleError> {
     let host = &metrics.rules.member()?.host;
-    host.read(READ_TIMEOUT).await;
-    Ok(find(&host.state().lock()).ok_or(Rejection::NotFound(what))?)
+    host.read_barrier(READ_TIMEOUT).await;
+    Ok(find(&host.state().lock()).ok_or(Rejection::NotFound(description))?)
 }
 
-async fn rules(metrics: Metrics, _: Call) -> Reply<RuleList> {
+async fn list_rules(metrics: Metrics, _: ApiRequest) -> Reply<RuleList> {
     let RulesReport {
         leader,
         groups,
@@ -115,7 +118,7 @@ async fn rules(metrics: Metrics, _: Call) -> Reply<RuleList> {
     }))
 }
 
-async fn receivers(metrics: Metrics, _: Call) -> Reply<ReceiverList> {
+async fn list_receivers(metrics: Metrics, _: ApiRequest) -> Reply<ReceiverList> {
     let RulesReport {
         receivers,
         warnings,
@@ -127,12 +130,12 @@ async fn receivers(metrics: Metrics, _: Call) -> Reply<ReceiverList> {
     }))
 }
 
-async fn file(metrics: Metrics, call: Call) -> Reply<RuleFile> {
-    let text = match &*name(&call)? {
+async fn get_file(metrics: Metrics, call: ApiRequest) -> Reply<RuleFile> {
+    let text = match &*validated_name(&call)? {
         BUILTIN => BUILTIN_TEXT.to_owned(),
         name => {
-            find(&metrics, format!("the rule file {name}"), |it| {
-                Some(it.files.get(name)?.text.to_string())
+            find_in_ledger(&metrics, format!("the rule file {name}"), |ledger| {
+                Some(ledger.files.get(name)?.text.to_string())
             })
             .await?
         }
@@ -140,19 +143,19 @@ async fn file(metrics: Metrics, call: Call) -> Reply<RuleFile> {
     Ok(Json(RuleFile { text }))
 }
 
-async fn put_file(metrics: Metrics, call: Call) -> Reply<Revision> {
-    let (name, RuleFile { text }) = (own_file_name(&call)?, call.json()?);
-    let checked = tokio::task::spawn_blocking(|| {
-        check(&text).map(|rules| StoredFile {
+async fn put_file(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
+    let (name, RuleFile { text }) = (editable_file_name(&call)?, call.json()?);
+    let validation = tokio::task::spawn_blocking(|| {
+        check_rule_file(&text).map(|rules| StoredFile {
             text: text.into(),
             rules,
         })
     });
-    let file = checked
+    let file = validation
         .await
         .map_err(ApiError::internal)?
-        .map_err(|why| ApiError::invalid(format!("rule file {name}: {why}")))?;
-    change(
+        .map_err(|reason| ApiError::invalid(format!("rule file {name}: {reason}")))?;
+    submit_change(
         &metrics,
         Command::File {
             name,
@@ -162,38 +165,38 @@ async fn put_file(metrics: Metrics, call: Call) -> Reply<Revision> {
     .await
 }
 
-async fn delete_file(metrics: Metrics, call: Call) -> Reply<Revision> {
-    change(
+async fn delete_file(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
+    submit_change(
         &metrics,
         Command::File {
-            name: own_file_name(&call)?,
+            name: editable_file_name(&call)?,
             file: None,
         },
     )
     .await
 }
 
-async fn set_disabled(metrics: &Metrics, call: &Call, is_disabled: bool) -> Reply<Revision> {
-    let alert = name(call)?;
+async fn set_disabled(metrics: &Metrics, call: &ApiRequest, is_disabled: bool) -> Reply<Revision> {
+    let alert = validated_name(call)?;
     if !is_builtin(&alert) {
         return Err(ApiError::not_found(format!(
             "there is no built-in alert {alert}"
         )));
     }
-    change(metrics, Command::Disable { alert, is_disabled }).await
+    submit_change(metrics, Command::Disable { alert, is_disabled }).await
 }
 
-async fn disable(metrics: Metrics, call: Call) -> Reply<Revision> {
+async fn disable_alert(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
     set_disabled(&metrics, &call, true).await
 }
 
-async fn enable(metrics: Metrics, call: Call) -> Reply<Revision> {
+async fn enable_alert(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
     set_disabled(&metrics, &call, false).await
 }
 
-async fn put_receiver(metrics: Metrics, call: Call) -> Reply<Revision> {
+async fn put_receiver(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
     // The parser's message could quote a credential.
-    let unreadable = |error: serde_json::Error| {
+    let invalid_body = |error: serde_json::Error| {
         ApiError::invalid(format!(
             "the body does not describe a receiver: see line {}, column {}",
             error.line(),
@@ -201,11 +204,11 @@ async fn put_receiver(metrics: Metrics, call: Call) -> Reply<Revision> {
         ))
     };
     let (name, settings) = (
-        name(&call)?,
-        serde_json::from_slice::<ReceiverSettings>(&call.body).map_err(unreadable)?,
+        validated_name(&call)?,
+        serde_json::from_slice::<ReceiverSettings>(&call.body).map_err(invalid_body)?,
     );
     Receiver::new(&name, settings.clone()).map_err(ApiError::invalid)?;
-    change(
+    submit_change(
         &metrics,
         Command::Receiver {
             name,
@@ -215,11 +218,11 @@ async fn put_receiver(metrics: Metrics, call: Call) -> Reply<Revision> {
     .await
 }
 
-async fn delete_receiver(metrics: Metrics, call: Call) -> Reply<Revision> {
-    change(
+async fn delete_receiver(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
+    submit_change(
         &metrics,
         Command::Receiver {
-            name: name(&call)?,
+            name: validated_name(&call)?,
             settings: None,
         },
     )
@@ -227,9 +230,9 @@ async fn delete_receiver(metrics: Metrics, call: Call) -> Reply<Revision> {
 }
 
 /// Sends one message from this node, without the queue and without retries.
-async fn test_receiver(metrics: Metrics, call: Call) -> Reply<TestResult> {
-    let name = name(&call)?;
-    let settings = find(&metrics, format!("the receiver {name}"), |it| {
+async fn test_receiver(metrics: Metrics, call: ApiRequest) -> Reply<TestResult> {
+    let name = validated_name(&call)?;
+    let settings = find_in_ledger(&metrics, format!("the receiver {name}"), |it| {
         Some(it.receivers.get(&name)?.settings.clone())
     })
     .await?;
@@ -241,13 +244,13 @@ async fn test_receiver(metrics: Metrics, call: Call) -> Reply<TestResult> {
         ],
         "This is a test notification",
     );
-    let sent = receiver
+    let result = receiver
         .send(&[&Notification {
-            alert: single_alert(alarm),
+            alert: standalone_alert(alarm),
             resolved_ms: None,
         }])
         .await;
     Ok(Json(TestResult {
-        error: sent.err().map(|it| it.to_string()),
+        error: result.err().map(|it| it.to_string()),
     }))
 }

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use diwan_promql::{METRIC_NAME, format_value};
 
 use super::RuleError;
-use super::file::Alerting;
-use super::state::{Alert, Alerts, Pairs, fingerprint};
-use super::template::{Element, Environment, Template};
+use super::file::AlertingFields;
+use super::state::{Alert, Alerts, StringPairs, fingerprint};
+use super::template::{Template, TemplateEnvironment, VectorElement};
 
 /// Maximum size of the labels of an alert, and of its annotations.
 pub(super) const PAIRS_BYTES_MAX: usize = 4 << 10;
@@ -20,42 +20,42 @@ pub(super) const GRACE_MS: i64 = 180_000;
 
 /// The circumstances in which this leader last saw the condition of an alert.
 #[derive(Clone, Debug, Default)]
-struct Sighting {
+struct LastObservation {
     /// The nodes that did not respond then. The alert evidently does not depend on their samples.
-    missing: BTreeSet<String>,
+    missing_nodes: BTreeSet<String>,
     /// The time before which the absence of the condition does not end the alert.
     held_until_ms: i64,
 }
 
 /// The leader's view of the alerts of one rule.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tracked {
+pub(super) struct TrackedAlerts {
     /// The alerts, with the value and annotations of the last evaluation.
     pub(super) alerts: Alerts,
-    sightings: BTreeMap<u64, Sighting>,
+    observations: BTreeMap<u64, LastObservation>,
 }
 
 /// Shortens the values so that they fit in [`PAIRS_BYTES_MAX`]. Short values are kept whole.
-pub(super) fn shorten(pairs: &mut Pairs) {
-    let mut room = PAIRS_BYTES_MAX.saturating_sub(pairs.keys().map(String::len).sum());
+pub(super) fn truncate_values(pairs: &mut StringPairs) {
+    let mut remaining_bytes = PAIRS_BYTES_MAX.saturating_sub(pairs.keys().map(String::len).sum());
     let mut values = Vec::from_iter(pairs.values_mut());
-    values.sort_by_key(|it| std::cmp::Reverse(it.len()));
+    values.sort_by_key(|value| std::cmp::Reverse(value.len()));
     while let Some(value) = values.pop() {
-        let mut length = value.len().min(room / (values.len() + 1));
+        let mut length = value.len().min(remaining_bytes / (values.len() + 1));
         while !value.is_char_boundary(length) {
             length -= 1;
         }
         value.truncate(length);
-        room -= length;
+        remaining_bytes -= length;
     }
 }
 
 /// Returns a new pending alert for each element of a result.
-pub(super) fn instantiate(
+pub(super) fn instantiate_alerts(
     name: &str,
-    rule: &Alerting,
-    elements: &[Element],
-    environment: &Environment<'_>,
+    rule: &AlertingFields,
+    elements: &[VectorElement],
+    environment: &TemplateEnvironment<'_>,
 ) -> Result<BTreeMap<u64, Alert>, RuleError> {
     let mut alerts = BTreeMap::new();
     for element in elements {
@@ -64,10 +64,10 @@ pub(super) fn instantiate(
             let text = template.expand(element, environment);
             (
                 name.clone(),
-                text.unwrap_or_else(|why| format!("<error expanding template: {why}>")),
+                text.unwrap_or_else(|error| format!("<error expanding template: {error}>")),
             )
         };
-        let mut labels = Pairs::from_iter(
+        let mut labels = StringPairs::from_iter(
             element
                 .labels
                 .iter()
@@ -85,7 +85,7 @@ pub(super) fn instantiate(
             return Err(RuleError::LabelsTooLarge);
         }
         let mut annotations = rule.annotations.iter().map(expand).collect();
-        shorten(&mut annotations);
+        truncate_values(&mut annotations);
         let alert = Alert {
             labels,
             annotations,
@@ -99,58 +99,60 @@ pub(super) fn instantiate(
     Ok(alerts)
 }
 
-impl Tracked {
-    /// Returns the alerts after an evaluation at `time_ms`, to which the `missing` nodes did not
-    /// contribute. `logged` are the alerts in the log, and `found` are those in the result.
+impl TrackedAlerts {
+    /// Returns the alerts after an evaluation at `time_ms`, to which the `missing_nodes` nodes did not
+    /// contribute. `logged` are the alerts in the log, and `current` are those in the result.
     pub(super) fn advance(
         &self,
-        rule: &Alerting,
+        rule: &AlertingFields,
         logged: &Alerts,
-        found: BTreeMap<u64, Alert>,
-        (time_ms, missing): (i64, &BTreeSet<String>),
+        current: BTreeMap<u64, Alert>,
+        (time_ms, missing_nodes): (i64, &BTreeSet<String>),
     ) -> Self {
         let mut next = Self::default();
-        for (id, mut alert) in found {
-            let known = logged.get(&id);
-            alert.active_ms = known.map_or(time_ms, |it| it.active_ms);
+        for (id, mut alert) in current {
+            let previous = logged.get(&id);
+            alert.active_ms = previous.map_or(time_ms, |logged_alert| logged_alert.active_ms);
             let is_due = time_ms - alert.active_ms >= rule.for_ms;
-            alert.fired_ms = known
-                .and_then(|it| it.fired_ms)
+            alert.fired_ms = previous
+                .and_then(|logged_alert| logged_alert.fired_ms)
                 .or(is_due.then_some(time_ms));
             next.alerts.insert(id, Arc::new(alert));
-            next.sightings.insert(
+            next.observations.insert(
                 id,
-                Sighting {
-                    missing: missing.clone(),
+                LastObservation {
+                    missing_nodes: missing_nodes.clone(),
                     held_until_ms: i64::MIN,
                 },
             );
         }
-        for (id, known) in logged {
+        for (id, previous) in logged {
             if next.alerts.contains_key(id) {
                 continue;
             }
             // An alert without a sighting comes from an earlier leader or from before a restart.
-            let mut sighting = self.sightings.get(id).cloned().unwrap_or_default();
-            if !self.sightings.contains_key(id) || !missing.is_subset(&sighting.missing) {
-                sighting.held_until_ms = time_ms + GRACE_MS;
+            let mut observation = self.observations.get(id).cloned().unwrap_or_default();
+            if !self.observations.contains_key(id)
+                || !missing_nodes.is_subset(&observation.missing_nodes)
+            {
+                observation.held_until_ms = time_ms + GRACE_MS;
             }
-            let mut alert = self.refreshed(*id, known);
-            if time_ms >= sighting.held_until_ms {
+            let mut alert = self.with_latest_values(*id, previous);
+            if time_ms >= observation.held_until_ms {
                 let since_ms = *alert.keep_firing_since_ms.get_or_insert(time_ms);
                 if alert.fired_ms.is_none() || time_ms - since_ms >= rule.keep_firing_for_ms {
                     continue;
                 }
             }
             next.alerts.insert(*id, Arc::new(alert));
-            next.sightings.insert(*id, sighting);
+            next.observations.insert(*id, observation);
         }
         next
     }
 
     /// Returns an alert of the log with its latest value and annotations.
-    pub(super) fn refreshed(&self, id: u64, logged: &Alert) -> Alert {
-        let latest = self.alerts.get(&id).map_or(logged, |it| it);
+    pub(super) fn with_latest_values(&self, id: u64, logged: &Alert) -> Alert {
+        let latest = self.alerts.get(&id).map_or(logged, |tracked| tracked);
         Alert {
             value: latest.value.clone(),
             annotations: latest.annotations.clone(),
@@ -160,8 +162,9 @@ impl Tracked {
 
     /// Returns the alerts whose state differs from the log, and the IDs of those that have ended.
     /// A new value or annotation alone is not a difference.
-    pub(super) fn differences(&self, logged: &Alerts) -> (Alerts, Vec<u64>) {
-        let state = |it: &Arc<Alert>| (it.active_ms, it.fired_ms, it.keep_firing_since_ms);
+    pub(super) fn differences_from_log(&self, logged: &Alerts) -> (Alerts, Vec<u64>) {
+        let state =
+            |alert: &Arc<Alert>| (alert.active_ms, alert.fired_ms, alert.keep_firing_since_ms);
         let mut changed = self.alerts.clone();
         changed.retain(|id, alert| logged.get(id).map(state) != Some(state(alert)));
         (

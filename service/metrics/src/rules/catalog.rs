@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::file::{self, Group, Rule};
+use super::file::{self, ParsedGroup, Rule};
 use super::state::{StoredFile, fingerprint};
 
 /// The name under which the built-in rules appear as a file.
@@ -12,14 +12,14 @@ pub(super) const BUILTIN_TEXT: &str = include_str!("../../../../deploy/alerts.ym
 
 pub(super) struct ActiveGroup {
     pub(super) file: String,
-    pub(super) group: Group,
+    pub(super) group: ParsedGroup,
     /// The key of each rule. It stays the same when the rule's expression, durations, annotations
     /// or position change, so that an edit does not restart the rule's alerts.
     keys: Vec<String>,
 }
 
 impl ActiveGroup {
-    fn new(file: &str, group: Group) -> Self {
+    fn new(file: &str, group: ParsedGroup) -> Self {
         let mut counts = BTreeMap::<String, usize>::new();
         let key = |rule: &Rule| {
             let kind = if rule.alerting.is_some() {
@@ -51,7 +51,7 @@ impl ActiveGroup {
 }
 
 #[derive(Default)]
-pub(super) struct Catalog {
+pub(super) struct RuleCatalog {
     pub(super) revision: u64,
     pub(super) groups: Vec<Arc<ActiveGroup>>,
     /// One message for each stored file that this release cannot parse.
@@ -60,20 +60,20 @@ pub(super) struct Catalog {
 
 /// Returns whether `name` is the name of a built-in alert.
 pub(super) fn is_builtin(name: &str) -> bool {
-    let groups = file::parse(BUILTIN_TEXT).unwrap_or_default();
+    let groups = file::parse_rule_file(BUILTIN_TEXT).unwrap_or_default();
     groups
         .iter()
-        .flat_map(|it| &it.rules)
+        .flat_map(|group| &group.rules)
         .any(|rule| rule.name == name)
 }
 
-impl Catalog {
+impl RuleCatalog {
     pub(super) fn new(
         revision: u64,
         files: &BTreeMap<String, StoredFile>,
         disabled: BTreeSet<String>,
     ) -> Self {
-        let (mut catalog, mut replaced) = (
+        let (mut catalog, mut excluded_builtins) = (
             Self {
                 revision,
                 ..Self::default()
@@ -86,21 +86,23 @@ impl Catalog {
             .map(|(name, file)| (&**name, &*file.text))
             .chain([(BUILTIN, BUILTIN_TEXT)])
         {
-            let groups = file::parse(text).map_err(|why| {
+            let groups = file::parse_rule_file(text).map_err(|error| {
                 catalog
                     .warnings
-                    .push(format!("the rule file {name} is ignored: {why}"))
+                    .push(format!("the rule file {name} is ignored: {error}"))
             });
             for mut group in groups.unwrap_or_default() {
                 if name == BUILTIN {
-                    group.rules.retain(|rule| !replaced.contains(&rule.name));
+                    group
+                        .rules
+                        .retain(|rule| !excluded_builtins.contains(&rule.name));
                 } else {
-                    replaced.extend(
+                    excluded_builtins.extend(
                         group
                             .rules
                             .iter()
-                            .filter(|it| it.alerting.is_some())
-                            .map(|it| it.name.clone()),
+                            .filter(|rule| rule.alerting.is_some())
+                            .map(|rule| rule.name.clone()),
                     );
                 }
                 catalog.groups.push(Arc::new(ActiveGroup::new(name, group)));

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use diwan_promql::{Labels, METRIC_NAME, Query, STALE, Sample, Value};
+use diwan_promql::{Labels, METRIC_NAME, Query, STALE_MARKER, Sample, Value};
 use diwan_samples::Batch;
 
 use super::RuleError;
-use super::alerting::{Tracked, instantiate};
+use super::alerting::{TrackedAlerts, instantiate_alerts};
 use super::catalog::ActiveGroup;
 use super::file::Rule;
 use super::leader::Leader;
-use super::state::{Alert, Alerts, Pairs, Rejection, fingerprint};
-use super::template::{Element, Environment, TemplateError};
-use crate::evaluate::{Reading, Times};
-use crate::service::{lock, now_ms};
+use super::state::{Alert, Alerts, Rejection, StringPairs, fingerprint};
+use super::template::{TemplateEnvironment, TemplateError, VectorElement};
+use crate::evaluate::{EvaluationTimes, QueryContext};
+use crate::service::{lock_ignoring_poison, now_ms};
 
 /// Maximum number of series in the result of an alerting rule or of a template's query.
 const ALERTS_PER_RULE_MAX: usize = 2_000;
@@ -26,11 +26,11 @@ const SERIES_PER_RULE_MAX: usize = 100_000;
 
 /// The result of a rule's last evaluation.
 #[derive(Default)]
-pub(super) struct RuleMemory {
+pub(super) struct LastEvaluation {
     pub(super) time_ms: i64,
     pub(super) duration: Duration,
     pub(super) error: Option<String>,
-    pub(super) tracked: Arc<Tracked>,
+    pub(super) tracked: Arc<TrackedAlerts>,
     /// The keys of the series that the last successful evaluation has written.
     series: Arc<BTreeSet<String>>,
 }
@@ -45,12 +45,12 @@ fn mark_stale(
         batch.start_key(key);
         batch.push(Sample {
             time_ms,
-            value: STALE,
+            value: STALE_MARKER,
         });
     }
 }
 
-impl RuleMemory {
+impl LastEvaluation {
     /// Adds a stale marker for each series that the rule has written.
     pub(super) fn mark_all_stale(&self, time_ms: i64, batch: &mut Batch) {
         mark_stale(
@@ -63,37 +63,40 @@ impl RuleMemory {
 }
 
 /// One evaluation of a group.
-struct Round {
+struct GroupEvaluation {
     group: Arc<ActiveGroup>,
     revision: u64,
     time_ms: i64,
     /// The nodes that have not responded. Later rules of the round do not wait for them again.
-    missing: BTreeSet<String>,
+    missing_nodes: BTreeSet<String>,
 }
 
-enum Product {
+enum RuleOutput {
     Samples(Batch),
     Alerts(BTreeMap<u64, Alert>),
 }
 
-fn vector(
-    reading: &Reading<'_>,
+fn evaluate_as_vector(
+    context: &QueryContext<'_>,
     query: &Query,
     time_ms: i64,
     limit: usize,
-) -> Result<Vec<Element>, RuleError> {
-    match reading.evaluate(query, Times::Instant(time_ms))?.value {
-        Value::Scalar(value) => Ok(vec![Element {
+) -> Result<Vec<VectorElement>, RuleError> {
+    match context
+        .evaluate(query, EvaluationTimes::Instant(time_ms))?
+        .value
+    {
+        Value::Scalar(value) => Ok(vec![VectorElement {
             labels: Labels::default(),
             value,
         }]),
         Value::Vector(series) if series.len() > limit => Err(RuleError::Limit(series.len(), limit)),
         Value::Vector(series) => Ok(series
             .into_iter()
-            .filter_map(|it| {
-                Some(Element {
-                    value: it.samples.first()?.value,
-                    labels: it.labels,
+            .filter_map(|series| {
+                Some(VectorElement {
+                    value: series.samples.first()?.value,
+                    labels: series.labels,
                 })
             })
             .collect()),
@@ -102,24 +105,27 @@ fn vector(
 }
 
 /// Runs the query of a rule, and applies the rule's labels and templates to the result.
-fn produce(
-    reading: &Reading<'_>,
+fn evaluate_rule_query(
+    context: &QueryContext<'_>,
     rule: &Rule,
     time_ms: i64,
     group_limit: usize,
-) -> Result<Product, RuleError> {
-    let limit = |own: usize| {
+) -> Result<RuleOutput, RuleError> {
+    let effective_limit = |limit_for_kind: usize| {
         if group_limit == 0 {
-            own
+            limit_for_kind
         } else {
-            own.min(group_limit)
+            limit_for_kind.min(group_limit)
         }
     };
     let Some(alerting) = &rule.alerting else {
         let mut batch = Batch::default();
-        for Element { mut labels, value } in
-            vector(reading, &rule.query, time_ms, limit(SERIES_PER_RULE_MAX))?
-        {
+        for VectorElement { mut labels, value } in evaluate_as_vector(
+            context,
+            &rule.query,
+            time_ms,
+            effective_limit(SERIES_PER_RULE_MAX),
+        )? {
             labels.set(METRIC_NAME, &*rule.name);
             rule.labels
                 .iter()
@@ -128,34 +134,43 @@ fn produce(
             batch.push(Sample { time_ms, value });
             batch
                 .check_size()
-                .map_err(|why| RuleError::Store(why.to_string()))?;
+                .map_err(|error| RuleError::Store(error.to_string()))?;
         }
-        return Ok(Product::Samples(batch));
+        return Ok(RuleOutput::Samples(batch));
     };
-    let elements = vector(reading, &rule.query, time_ms, limit(ALERTS_PER_RULE_MAX))?;
+    let elements = evaluate_as_vector(
+        context,
+        &rule.query,
+        time_ms,
+        effective_limit(ALERTS_PER_RULE_MAX),
+    )?;
     // Most templates send the same query for every alert.
-    let last = RefCell::new(None::<(String, Vec<Element>)>);
+    let last_query = RefCell::new(None::<(String, Vec<VectorElement>)>);
     let query = |text: &str| {
-        if let Some((_, result)) = last.borrow().as_ref().filter(|(known, _)| known == text) {
+        if let Some((_, result)) = last_query
+            .borrow()
+            .as_ref()
+            .filter(|(cached_text, _)| cached_text == text)
+        {
             return Ok(result.clone());
         }
         let result = Query::parse(text)
             .map_err(RuleError::from)
-            .and_then(|it| vector(reading, &it, time_ms, ALERTS_PER_RULE_MAX));
-        let result = result.map_err(|why| TemplateError(why.to_string()))?;
-        last.replace(Some((text.to_owned(), result.clone())));
+            .and_then(|parsed| evaluate_as_vector(context, &parsed, time_ms, ALERTS_PER_RULE_MAX));
+        let result = result.map_err(|error| TemplateError(error.to_string()))?;
+        last_query.replace(Some((text.to_owned(), result.clone())));
         Ok(result)
     };
-    instantiate(
+    instantiate_alerts(
         &rule.name,
         alerting,
         &elements,
-        &Environment {
+        &TemplateEnvironment {
             time_ms,
             query: &query,
         },
     )
-    .map(Product::Alerts)
+    .map(RuleOutput::Alerts)
 }
 
 /// Returns the samples of the metric `ALERTS`.
@@ -178,8 +193,8 @@ fn alert_samples(alerts: &Alerts, time_ms: i64) -> Batch {
     batch
 }
 
-fn keys(batch: &Batch) -> BTreeSet<String> {
-    batch.series().map(|it| it.key.to_owned()).collect()
+fn series_keys(batch: &Batch) -> BTreeSet<String> {
+    batch.series().map(|series| series.key.to_owned()).collect()
 }
 
 impl Leader {
@@ -190,7 +205,7 @@ impl Leader {
             .interval_ms
             .unwrap_or(self.intervals.evaluation_ms);
         // The times depend only on the group, so they stay regular when the leader changes.
-        let offset_ms = (fingerprint(&Pairs::from([(
+        let offset_ms = (fingerprint(&StringPairs::from([(
             group.file.clone(),
             group.group.name.clone(),
         )])) % interval_ms as u64) as i64;
@@ -206,17 +221,17 @@ impl Leader {
             time_ms = after_ms + interval_ms - (after_ms - offset_ms).rem_euclid(interval_ms);
             tokio::time::sleep(Duration::from_millis((time_ms - now_ms) as u64)).await;
             let start = Instant::now();
-            let mut round = Round {
+            let mut round = GroupEvaluation {
                 group: group.clone(),
                 revision,
                 time_ms,
-                missing: BTreeSet::new(),
+                missing_nodes: BTreeSet::new(),
             };
             for (index, (key, rule)) in group.rules().enumerate() {
                 let start = Instant::now();
-                let error = match self.evaluate(&mut round, index, key).await {
+                let error = match self.evaluate_rule(&mut round, index, key).await {
                     Err(RuleError::Rejected(Rejection::Outdated)) => break,
-                    result => result.err().map(|it| it.to_string()),
+                    result => result.err().map(|error| error.to_string()),
                 };
                 let counter = if error.is_some() {
                     &counters.failed_evaluations
@@ -224,9 +239,9 @@ impl Leader {
                     &counters.evaluations
                 };
                 counter.fetch_add(1, Relaxed);
-                let mut rules = lock(&self.rules);
-                let memory = rules.entry(key.to_owned()).or_default();
-                if let (None, Some(error)) = (&memory.error, &error) {
+                let mut rules = lock_ignoring_poison(&self.rules);
+                let last_evaluation = rules.entry(key.to_owned()).or_default();
+                if let (None, Some(error)) = (&last_evaluation.error, &error) {
                     tracing::warn!(
                         file = group.file,
                         rule = rule.name,
@@ -234,7 +249,11 @@ impl Leader {
                         "cannot evaluate a rule"
                     );
                 }
-                (memory.time_ms, memory.duration, memory.error) = (time_ms, start.elapsed(), error);
+                (
+                    last_evaluation.time_ms,
+                    last_evaluation.duration,
+                    last_evaluation.error,
+                ) = (time_ms, start.elapsed(), error);
             }
             counters.missed_evaluations.fetch_add(
                 start.elapsed().as_millis() as u64 / interval_ms as u64,
@@ -244,30 +263,35 @@ impl Leader {
     }
 
     /// Evaluates one rule. If its query fails, its alerts stay as they are.
-    async fn evaluate(&self, round: &mut Round, index: usize, key: &str) -> Result<(), RuleError> {
-        let (group, missing) = (round.group.clone(), round.missing.clone());
+    async fn evaluate_rule(
+        &self,
+        round: &mut GroupEvaluation,
+        index: usize,
+        key: &str,
+    ) -> Result<(), RuleError> {
+        let (group, missing_nodes) = (round.group.clone(), round.missing_nodes.clone());
         let query_ms = round.time_ms - group.group.query_offset_ms;
-        let read = move |reading: &Reading<'_>| {
-            reading.failed.replace(missing);
-            let product = produce(
-                reading,
+        let read = move |context: &QueryContext<'_>| {
+            context.failed_nodes.replace(missing_nodes);
+            let output = evaluate_rule_query(
+                context,
                 &group.group.rules[index],
                 query_ms,
                 group.group.limit,
             );
-            Ok((product, reading.failed.take()))
+            Ok((output, context.failed_nodes.take()))
         };
-        let product;
-        (product, round.missing) = self
+        let output;
+        (output, round.missing_nodes) = self
             .metrics
-            .read(&self.evaluators, self.metrics.options.query_timeout, read)
+            .run_query(&self.evaluators, self.metrics.options.query_timeout, read)
             .await?;
-        let memory = lock(&self.rules)
+        let last_evaluation = lock_ignoring_poison(&self.rules)
             .get(key)
-            .map(|it| (it.tracked.clone(), it.series.clone()));
-        let (mut tracked, mut previous) = memory.unwrap_or_default();
-        let mut batch = match (product?, &round.group.group.rules[index].alerting) {
-            (Product::Alerts(found), Some(alerting)) => {
+            .map(|last| (last.tracked.clone(), last.series.clone()));
+        let (mut tracked, mut previous) = last_evaluation.unwrap_or_default();
+        let mut batch = match (output?, &round.group.group.rules[index].alerting) {
+            (RuleOutput::Alerts(alerts), Some(alerting)) => {
                 let logged = self
                     .host
                     .state()
@@ -279,38 +303,38 @@ impl Leader {
                 tracked = Arc::new(tracked.advance(
                     alerting,
                     &logged,
-                    found,
-                    (round.time_ms, &round.missing),
+                    alerts,
+                    (round.time_ms, &round.missing_nodes),
                 ));
-                self.record(
+                self.record_transition(
                     key,
                     (round.revision, round.time_ms),
-                    tracked.differences(&logged),
+                    tracked.differences_from_log(&logged),
                 )
                 .await?;
                 // The log also has the alerts for which an earlier leader has written samples.
-                Arc::make_mut(&mut previous).extend(keys(&alert_samples(&logged, query_ms)));
+                Arc::make_mut(&mut previous).extend(series_keys(&alert_samples(&logged, query_ms)));
                 alert_samples(&tracked.alerts, query_ms)
             }
-            (Product::Samples(batch), _) => {
+            (RuleOutput::Samples(batch), _) => {
                 // A series may be absent only because its samples are on a missing node.
-                if !round.missing.is_empty() {
+                if !round.missing_nodes.is_empty() {
                     previous = Arc::default();
                 }
                 batch
             }
-            (Product::Alerts(_), None) => Batch::default(),
+            (RuleOutput::Alerts(_), None) => Batch::default(),
         };
-        let current = keys(&batch);
+        let current = series_keys(&batch);
         if current.len() < batch.sample_count() {
             return Err(RuleError::Duplicate);
         }
         mark_stale(&previous, &current, query_ms, &mut batch);
         {
-            let mut rules = lock(&self.rules);
-            let memory = rules.entry(key.to_owned()).or_default();
-            (memory.tracked, memory.series) = (tracked, Arc::new(current));
+            let mut rules = lock_ignoring_poison(&self.rules);
+            let last_evaluation = rules.entry(key.to_owned()).or_default();
+            (last_evaluation.tracked, last_evaluation.series) = (tracked, Arc::new(current));
         }
-        self.store(batch).await
+        self.store_samples(batch).await
     }
 }

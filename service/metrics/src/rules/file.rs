@@ -29,11 +29,11 @@ pub struct RuleFileError {
     pub message: String,
 }
 
-type Parsed<T> = Result<T, RuleFileError>;
+type ParseResult<T> = Result<T, RuleFileError>;
 
 /// Rules that are evaluated in order, at the same times.
 #[derive(Debug)]
-pub(super) struct Group {
+pub(super) struct ParsedGroup {
     pub(super) name: String,
     /// `None` selects `metrics.evaluation_interval_ms`.
     pub(super) interval_ms: Option<i64>,
@@ -52,19 +52,19 @@ pub(super) struct Rule {
     /// The labels of the rule and of its group, as they were written.
     pub(super) labels: BTreeMap<String, String>,
     /// `None` for a recording rule.
-    pub(super) alerting: Option<Alerting>,
+    pub(super) alerting: Option<AlertingFields>,
 }
 
 /// The fields that only an alerting rule has.
 #[derive(Debug, Default)]
-pub(super) struct Alerting {
+pub(super) struct AlertingFields {
     pub(super) for_ms: i64,
     pub(super) keep_firing_for_ms: i64,
     pub(super) labels: BTreeMap<String, Template>,
     pub(super) annotations: BTreeMap<String, Template>,
 }
 
-fn error(line: u32, message: impl Display) -> RuleFileError {
+fn error_at_line(line: u32, message: impl Display) -> RuleFileError {
     RuleFileError {
         line,
         message: message.to_string(),
@@ -72,20 +72,20 @@ fn error(line: u32, message: impl Display) -> RuleFileError {
 }
 
 /// The entries of a YAML object.
-struct Fields<'a> {
+struct ObjectFields<'a> {
     line: u32,
     entries: BTreeMap<&'a str, &'a Entry>,
 }
 
-impl<'a> Fields<'a> {
-    fn new(node: &'a Node, what: &str) -> Parsed<Self> {
+impl<'a> ObjectFields<'a> {
+    fn new(node: &'a Node, description: &str) -> ParseResult<Self> {
         let list = match &node.value {
             Value::Map(entries) => &entries[..],
             Value::Null => &[],
             _ => {
-                return Err(error(
+                return Err(error_at_line(
                     node.line,
-                    format_args!("{what} must be an object, not {}", node.kind()),
+                    format_args!("{description} must be an object, not {}", node.kind()),
                 ));
             }
         };
@@ -96,7 +96,7 @@ impl<'a> Fields<'a> {
                 .insert(&*entry.key, entry)
                 .is_some_and(|old| old.line >= node.line)
             {
-                return Err(error(
+                return Err(error_at_line(
                     entry.line,
                     format_args!("the key `{:.100}` is repeated", entry.key),
                 ));
@@ -109,15 +109,17 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads an object that may have only the given keys.
-    fn with_keys(node: &'a Node, what: &str, keys: &[&str]) -> Parsed<Self> {
-        let fields = Self::new(node, what)?;
-        if let Some(Entry { key, line, .. }) =
-            fields.entries.values().find(|it| !keys.contains(&&*it.key))
+    fn with_keys(node: &'a Node, description: &str, keys: &[&str]) -> ParseResult<Self> {
+        let fields = Self::new(node, description)?;
+        if let Some(Entry { key, line, .. }) = fields
+            .entries
+            .values()
+            .find(|entry| !keys.contains(&&*entry.key))
         {
-            return Err(error(
+            return Err(error_at_line(
                 *line,
                 format_args!(
-                    "unknown key `{key:.100}` in {what}: expected {}",
+                    "unknown key `{key:.100}` in {description}: expected {}",
                     keys.join(", ")
                 ),
             ));
@@ -129,68 +131,72 @@ impl<'a> Fields<'a> {
         self.entries
             .get(key)
             .copied()
-            .filter(|it| it.node.value != Value::Null)
+            .filter(|entry| entry.node.value != Value::Null)
     }
 
-    fn list(&self, key: &str) -> Parsed<&'a [Node]> {
-        match self.get(key).map(|it| (it.line, &it.node)) {
-            Some((line, node)) if !matches!(node.value, Value::List(_)) => Err(error(
+    fn get_list(&self, key: &str) -> ParseResult<&'a [Node]> {
+        match self.get(key).map(|entry| (entry.line, &entry.node)) {
+            Some((line, node)) if !matches!(node.value, Value::List(_)) => Err(error_at_line(
                 line,
                 format_args!("`{key}` must be a list, not {}", node.kind()),
             )),
-            found => Ok(found.map_or(&[], |(_, node)| node.items())),
+            present => Ok(present.map_or(&[], |(_, node)| node.items())),
         }
     }
 
-    fn name(&self, key: &str) -> Parsed<Option<&'a str>> {
+    fn get_name(&self, key: &str) -> ParseResult<Option<&'a str>> {
         self.get(key)
-            .map(|entry| valid_name(text(entry)?, entry.line))
+            .map(|entry| validate_name(scalar_text(entry)?, entry.line))
             .transpose()
     }
 
-    fn duration_ms(&self, key: &str) -> Parsed<i64> {
+    fn duration_ms(&self, key: &str) -> ParseResult<i64> {
         let Some(entry) = self.get(key) else {
             return Ok(0);
         };
-        let text = text(entry)?;
-        let has_unit = text == "0" || text.ends_with(|it: char| it.is_ascii_lowercase());
+        let text = scalar_text(entry)?;
+        let has_unit =
+            text == "0" || text.ends_with(|character: char| character.is_ascii_lowercase());
         let message = || {
             format!("`{key}`: expected a duration such as 30s or 1h30m instead of `{text:.100}`")
         };
         parse_duration_ms(text)
             .filter(|_| has_unit)
-            .ok_or_else(|| error(entry.line, message()))
+            .ok_or_else(|| error_at_line(entry.line, message()))
     }
 
     /// Returns the entries of `labels` or `annotations`.
-    fn pairs(&self, key: &str) -> Parsed<BTreeMap<&'a str, &'a Entry>> {
+    fn get_pairs(&self, key: &str) -> ParseResult<BTreeMap<&'a str, &'a Entry>> {
         let Some(entry) = self.get(key) else {
             return Ok(BTreeMap::new());
         };
         let pairs = Self::new(&entry.node, &format!("`{key}`"))?.entries;
         if pairs.len() > LABELS_MAX {
-            return Err(error(
+            return Err(error_at_line(
                 entry.line,
                 format_args!("there are more than {LABELS_MAX} {key}"),
             ));
         }
         for pair in pairs.values() {
-            text(pair)?;
-            if valid_name(&pair.key, pair.line)? == METRIC_NAME && key == "labels" {
-                return Err(error(pair.line, "a rule cannot set the label __name__"));
+            scalar_text(pair)?;
+            if validate_name(&pair.key, pair.line)? == METRIC_NAME && key == "labels" {
+                return Err(error_at_line(
+                    pair.line,
+                    "a rule cannot set the label __name__",
+                ));
             }
         }
         Ok(pairs)
     }
 }
 
-fn text(entry: &Entry) -> Parsed<&str> {
+fn scalar_text(entry: &Entry) -> ParseResult<&str> {
     match &entry.node.value {
         Value::Text(text) | Value::Number(text) => Ok(text),
         Value::Bool(true) => Ok("true"),
         Value::Bool(false) => Ok("false"),
         Value::Null => Ok(""),
-        _ => Err(error(
+        _ => Err(error_at_line(
             entry.line,
             format_args!(
                 "`{:.100}` must be a string, not {}: put it in quotes",
@@ -201,9 +207,9 @@ fn text(entry: &Entry) -> Parsed<&str> {
     }
 }
 
-fn valid_name(name: &str, line: u32) -> Parsed<&str> {
+fn validate_name(name: &str, line: u32) -> ParseResult<&str> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
-        return Err(error(
+        return Err(error_at_line(
             line,
             format_args!("a name must have 1 to {NAME_BYTES_MAX} bytes and no control characters"),
         ));
@@ -211,11 +217,11 @@ fn valid_name(name: &str, line: u32) -> Parsed<&str> {
     Ok(name)
 }
 
-fn templates(pairs: &BTreeMap<&str, &Entry>) -> Parsed<BTreeMap<String, Template>> {
+fn parse_templates(pairs: &BTreeMap<&str, &Entry>) -> ParseResult<BTreeMap<String, Template>> {
     let parse = |entry: &&Entry| {
-        let template = Template::parse(text(entry)?);
+        let template = Template::parse(scalar_text(entry)?);
         let template = template.map_err(|why| {
-            error(
+            error_at_line(
                 entry.line,
                 format_args!("template of `{}`: {why}", entry.key),
             )
@@ -226,12 +232,16 @@ fn templates(pairs: &BTreeMap<&str, &Entry>) -> Parsed<BTreeMap<String, Template
 }
 
 /// The remaining capacity of a file.
-struct Budget {
+struct FileBudget {
     rules: usize,
     bytes: usize,
 }
 
-fn rule(node: &Node, group_labels: &BTreeMap<&str, &Entry>, budget: &mut Budget) -> Parsed<Rule> {
+fn parse_rule(
+    node: &Node,
+    group_labels: &BTreeMap<&str, &Entry>,
+    budget: &mut FileBudget,
+) -> ParseResult<Rule> {
     let keys = [
         "alert",
         "record",
@@ -241,9 +251,9 @@ fn rule(node: &Node, group_labels: &BTreeMap<&str, &Entry>, budget: &mut Budget)
         "labels",
         "annotations",
     ];
-    let fields = Fields::with_keys(node, "a rule", &keys)?;
-    let invalid = |message: &str| error(fields.line, message);
-    let (name, is_alerting) = match (fields.name("alert")?, fields.name("record")?) {
+    let fields = ObjectFields::with_keys(node, "a rule", &keys)?;
+    let invalid = |message: &str| error_at_line(fields.line, message);
+    let (name, is_alerting) = match (fields.get_name("alert")?, fields.get_name("record")?) {
         (Some(name), None) => (name, true),
         (None, Some(name)) if name.contains(['{', '}']) => {
             return Err(invalid(
@@ -256,13 +266,13 @@ fn rule(node: &Node, group_labels: &BTreeMap<&str, &Entry>, budget: &mut Budget)
     let expr = fields
         .get("expr")
         .ok_or_else(|| invalid("a rule needs `expr`"))?;
-    let (mut labels, annotations) = (group_labels.clone(), fields.pairs("annotations")?);
-    labels.extend(fields.pairs("labels")?);
+    let (mut labels, annotations) = (group_labels.clone(), fields.get_pairs("annotations")?);
+    labels.extend(fields.get_pairs("labels")?);
 
     let strings = labels.values().chain(annotations.values()).chain([&expr]);
     let bytes = strings
-        .map(|it| Ok(it.key.len() + text(it)?.len()))
-        .sum::<Parsed<usize>>()?;
+        .map(|entry| Ok(entry.key.len() + scalar_text(entry)?.len()))
+        .sum::<ParseResult<usize>>()?;
     let too_many = || invalid(&format!("the file has more than {RULES_MAX} rules"));
     budget.rules = budget.rules.checked_sub(1).ok_or_else(too_many)?;
     budget.bytes = budget
@@ -270,18 +280,18 @@ fn rule(node: &Node, group_labels: &BTreeMap<&str, &Entry>, budget: &mut Budget)
         .checked_sub(bytes)
         .ok_or_else(|| invalid("the expanded rules exceed 1 MiB: split the file"))?;
 
-    let query = Query::parse(text(expr)?)
-        .map_err(|why| error(expr.line, format_args!("`expr` of {name}: {why}")))?;
+    let query = Query::parse(scalar_text(expr)?)
+        .map_err(|why| error_at_line(expr.line, format_args!("`expr` of {name}: {why}")))?;
     let (for_ms, keep_firing_for_ms) = (
         fields.duration_ms("for")?,
         fields.duration_ms("keep_firing_for")?,
     );
     let alerting = if is_alerting {
-        Some(Alerting {
+        Some(AlertingFields {
             for_ms,
             keep_firing_for_ms,
-            labels: templates(&labels)?,
-            annotations: templates(&annotations)?,
+            labels: parse_templates(&labels)?,
+            annotations: parse_templates(&annotations)?,
         })
     } else if for_ms > 0 || keep_firing_for_ms > 0 || !annotations.is_empty() {
         return Err(invalid(
@@ -292,17 +302,17 @@ fn rule(node: &Node, group_labels: &BTreeMap<&str, &Entry>, budget: &mut Budget)
     };
     let labels = labels
         .values()
-        .map(|it| Ok((it.key.clone(), text(it)?.to_owned())));
+        .map(|entry| Ok((entry.key.clone(), scalar_text(entry)?.to_owned())));
     Ok(Rule {
         name: name.to_owned(),
-        expression: text(expr)?.trim().to_owned(),
+        expression: scalar_text(expr)?.trim().to_owned(),
         query,
-        labels: labels.collect::<Parsed<_>>()?,
+        labels: labels.collect::<ParseResult<_>>()?,
         alerting,
     })
 }
 
-fn group(node: &Node, budget: &mut Budget) -> Parsed<Group> {
+fn parse_group(node: &Node, budget: &mut FileBudget) -> ParseResult<ParsedGroup> {
     let keys = [
         "name",
         "interval",
@@ -311,55 +321,55 @@ fn group(node: &Node, budget: &mut Budget) -> Parsed<Group> {
         "labels",
         "rules",
     ];
-    let fields = Fields::with_keys(node, "a group", &keys)?;
+    let fields = ObjectFields::with_keys(node, "a group", &keys)?;
     let name = fields
-        .name("name")?
-        .ok_or_else(|| error(fields.line, "a group needs a `name`"))?;
+        .get_name("name")?
+        .ok_or_else(|| error_at_line(fields.line, "a group needs a `name`"))?;
     let interval_ms = Some(fields.duration_ms("interval")?).filter(|it| *it > 0);
     if let Some(entry) = fields
         .get("interval")
         .filter(|_| interval_ms.is_some_and(|it| it < INTERVAL_MS_MIN))
     {
-        return Err(error(
+        return Err(error_at_line(
             entry.line,
             format_args!("`interval` must be at least {INTERVAL_MS_MIN}ms"),
         ));
     }
-    let limit = |entry| {
-        text(entry)?
+    let parse_limit = |entry| {
+        scalar_text(entry)?
             .parse()
-            .map_err(|_| error(entry.line, "`limit` must be a non-negative integer"))
+            .map_err(|_| error_at_line(entry.line, "`limit` must be a non-negative integer"))
     };
-    let labels = fields.pairs("labels")?;
-    Ok(Group {
+    let labels = fields.get_pairs("labels")?;
+    Ok(ParsedGroup {
         name: name.to_owned(),
         interval_ms,
         query_offset_ms: fields.duration_ms("query_offset")?,
-        limit: fields.get("limit").map_or(Ok(0), limit)?,
+        limit: fields.get("limit").map_or(Ok(0), parse_limit)?,
         rules: fields
-            .list("rules")?
+            .get_list("rules")?
             .iter()
-            .map(|it| rule(it, &labels, budget))
-            .collect::<Parsed<_>>()?,
+            .map(|it| parse_rule(it, &labels, budget))
+            .collect::<ParseResult<_>>()?,
     })
 }
 
 /// Parses a rule file. Groups without rules are omitted.
-pub(super) fn parse(text: &str) -> Parsed<Vec<Group>> {
+pub(super) fn parse_rule_file(text: &str) -> ParseResult<Vec<ParsedGroup>> {
     if text.len() > FILE_BYTES_MAX {
-        return Err(error(1, "the file exceeds 256 KiB: split it"));
+        return Err(error_at_line(1, "the file exceeds 256 KiB: split it"));
     }
     let root = diwan_document::parse(&text.replace("\r\n", "\n"), true)
-        .map_err(|it| error(it.line, it.problem))?;
-    let mut budget = Budget {
+        .map_err(|it| error_at_line(it.line, it.problem))?;
+    let mut budget = FileBudget {
         rules: RULES_MAX,
         bytes: EXPANDED_BYTES_MAX,
     };
     let (mut groups, mut names) = (Vec::new(), BTreeSet::new());
-    for node in Fields::with_keys(&root, "the file", &["groups"])?.list("groups")? {
-        let group = group(node, &mut budget)?;
+    for node in ObjectFields::with_keys(&root, "the file", &["groups"])?.get_list("groups")? {
+        let group = parse_group(node, &mut budget)?;
         if !names.insert(group.name.clone()) {
-            return Err(error(
+            return Err(error_at_line(
                 node.line,
                 format_args!("the group name `{}` is repeated", group.name),
             ));
@@ -374,6 +384,9 @@ pub(super) fn parse(text: &str) -> Parsed<Vec<Group>> {
 /// # Errors
 ///
 /// Returns the first error with its line.
-pub fn check(text: &str) -> Result<usize, RuleFileError> {
-    Ok(parse(text)?.iter().map(|group| group.rules.len()).sum())
+pub fn check_rule_file(text: &str) -> Result<usize, RuleFileError> {
+    Ok(parse_rule_file(text)?
+        .iter()
+        .map(|group| group.rules.len())
+        .sum())
 }

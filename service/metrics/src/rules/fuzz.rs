@@ -3,7 +3,7 @@
 use diwan_promql::Labels;
 
 use super::file;
-use super::template::{Element, Environment, Template};
+use super::template::{Template, TemplateEnvironment, VectorElement};
 
 const SEEDS: [&str; 3] = [
     super::catalog::BUILTIN_TEXT,
@@ -12,7 +12,7 @@ const SEEDS: [&str; 3] = [
 ];
 
 /// Returns valid inputs from which a fuzzer can start.
-pub fn seeds() -> Vec<Vec<u8>> {
+pub fn seed_inputs() -> Vec<Vec<u8>> {
     SEEDS.map(Vec::from).into()
 }
 
@@ -23,16 +23,16 @@ pub fn seeds() -> Vec<Vec<u8>> {
 /// Panics if the line endings or a byte order mark change the result.
 pub fn fuzz_rules(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
-    let groups = file::parse(&text);
+    let groups = file::parse_rule_file(&text);
     if !text.contains(['\r', '\u{feff}']) && text.len() < file::FILE_BYTES_MAX / 4 {
-        let windows = file::check(&format!("\u{feff}{}", text.replace('\n', "\r\n")));
-        assert_eq!(windows, file::check(&text));
+        let crlf_result = file::check_rule_file(&format!("\u{feff}{}", text.replace('\n', "\r\n")));
+        assert_eq!(crlf_result, file::check_rule_file(&text));
     }
-    let element = Element {
+    let element = VectorElement {
         labels: Labels::from_iter([("job", "a"), ("instance", "h:1")]),
         value: data.len() as f64 / 7.0,
     };
-    let environment = Environment {
+    let environment = TemplateEnvironment {
         time_ms: 0,
         query: &|_| Ok(vec![element.clone(); 3]),
     };
@@ -41,11 +41,11 @@ pub fn fuzz_rules(data: &[u8]) {
         .flatten()
         .flat_map(|it| &it.rules)
         .filter_map(|it| it.alerting.as_ref());
-    let (own, templates) = (
+    let (input_template, templates) = (
         Template::parse(&text),
         rules.flat_map(|it| it.labels.values().chain(it.annotations.values())),
     );
-    for template in templates.chain(own.as_ref().ok()) {
+    for template in templates.chain(input_template.as_ref().ok()) {
         let _ = template.expand(&element, &environment);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use diwan_admin::alerts::{Delivery, ReceiverSettings};
-use diwan_promql::{METRIC_NAME, STALE, Sample};
+use diwan_promql::{METRIC_NAME, STALE_MARKER, Sample};
 use diwan_samples::Batch;
 use diwan_service_host::Host;
 use serde::de::IgnoredAny;
@@ -13,16 +13,16 @@ use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
-use super::catalog::Catalog;
-use super::evaluator::RuleMemory;
-use super::state::{Alerts, Command, Ledger, Transition};
-use super::{Intervals, RuleError};
+use super::catalog::RuleCatalog;
+use super::evaluator::LastEvaluation;
+use super::state::{Alerts, Command, RulesLedger, Transition};
+use super::{RuleError, RuleIntervals};
 use crate::Metrics;
-use crate::peers::Request;
-use crate::service::{lock, now_ms};
+use crate::peers::PeerRequest;
+use crate::service::{lock_ignoring_poison, now_ms};
 
 /// Maximum number of rules that are evaluated at the same time.
-const EVALUATORS: usize = 2;
+const CONCURRENT_EVALUATIONS_MAX: usize = 2;
 /// Size at which the changes of one evaluation continue in another log entry.
 const ENTRY_BYTES: usize = 256 << 10;
 /// Pause before a failed write to the log is repeated.
@@ -31,24 +31,24 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The state of one leadership. None of it is needed by the next leader.
 pub(super) struct Leader {
     pub(super) metrics: Metrics,
-    pub(super) host: Host<Ledger>,
+    pub(super) host: Host<RulesLedger>,
     epoch: u64,
-    pub(super) intervals: Intervals,
+    pub(super) intervals: RuleIntervals,
     /// Rules have their own permits, so that the queries of dashboards cannot delay them.
     pub(super) evaluators: Arc<Semaphore>,
     /// The result of the last evaluation, by the key of the rule.
-    pub(super) rules: Mutex<BTreeMap<String, RuleMemory>>,
+    pub(super) rules: Mutex<BTreeMap<String, LastEvaluation>>,
     pub(super) deliveries: Mutex<BTreeMap<String, Delivery>>,
 }
 
 impl Leader {
     pub(super) fn new(
         metrics: Metrics,
-        host: Host<Ledger>,
+        host: Host<RulesLedger>,
         epoch: u64,
-        intervals: Intervals,
+        intervals: RuleIntervals,
     ) -> Self {
-        let evaluators = Arc::new(Semaphore::new(EVALUATORS));
+        let evaluators = Arc::new(Semaphore::new(CONCURRENT_EVALUATIONS_MAX));
         Self {
             metrics,
             host,
@@ -94,41 +94,45 @@ impl Leader {
         running: &mut BTreeMap<String, (ReceiverSettings, AbortHandle)>,
         tasks: &mut JoinSet<()>,
     ) {
-        let wanted = self.host.state().lock().receivers.clone();
+        let configured = self.host.state().lock().receivers.clone();
         let is_obsolete = |name: &String, (settings, _): &mut (ReceiverSettings, _)| {
-            wanted.get(name).is_none_or(|it| it.settings != *settings)
+            configured
+                .get(name)
+                .is_none_or(|stored| stored.settings != *settings)
         };
         for (name, (_, task)) in running.extract_if(.., is_obsolete) {
             task.abort();
-            lock(&self.deliveries).remove(&name);
+            lock_ignoring_poison(&self.deliveries).remove(&name);
         }
         while tasks.try_join_next().is_some() {}
-        for (name, receiver) in wanted {
+        for (name, receiver) in configured {
             running.entry(name.clone()).or_insert_with(|| {
-                let task = tasks.spawn(self.clone().deliver(name, receiver.settings.clone()));
+                let task = tasks.spawn(self.clone().run_delivery(name, receiver.settings.clone()));
                 (receiver.settings, task)
             });
         }
     }
 
     /// Resolves the alerts of the rules that no longer exist, and marks their series as stale.
-    async fn retire_rules(&self, catalog: &Catalog) -> Result<(), RuleError> {
+    async fn retire_rules(&self, catalog: &RuleCatalog) -> Result<(), RuleError> {
         let keys = BTreeSet::from_iter(
             catalog
                 .groups
                 .iter()
-                .flat_map(|it| it.rules())
+                .flat_map(|group| group.rules())
                 .map(|(key, _)| key),
         );
         let (time_ms, mut batch) = (now_ms(), Batch::default());
-        for (_, memory) in lock(&self.rules).extract_if(.., |key, _| !keys.contains(&**key)) {
-            memory.mark_all_stale(time_ms, &mut batch);
+        for (_, last_evaluation) in
+            lock_ignoring_poison(&self.rules).extract_if(.., |key, _| !keys.contains(&**key))
+        {
+            last_evaluation.mark_all_stale(time_ms, &mut batch);
         }
-        let _ = self.store(batch).await;
-        let mut orphans = self.host.state().lock().alerts.clone();
-        orphans.retain(|key, _| !keys.contains(&**key));
-        for (key, alerts) in orphans {
-            self.record(
+        let _ = self.store_samples(batch).await;
+        let mut orphaned_alerts = self.host.state().lock().alerts.clone();
+        orphaned_alerts.retain(|key, _| !keys.contains(&**key));
+        for (key, alerts) in orphaned_alerts {
+            self.record_transition(
                 &key,
                 (catalog.revision, time_ms),
                 (Alerts::new(), alerts.into_keys().collect()),
@@ -139,13 +143,13 @@ impl Leader {
     }
 
     /// Writes the changed and the ended alerts of a rule to the log, if there are any.
-    pub(super) async fn record(
+    pub(super) async fn record_transition(
         &self,
         rule: &str,
         (revision, time_ms): (u64, i64),
         (changed, ended): (Alerts, Vec<u64>),
     ) -> Result<(), RuleError> {
-        let empty = Transition {
+        let template = Transition {
             epoch: self.epoch,
             revision,
             rule: rule.to_owned(),
@@ -158,15 +162,15 @@ impl Leader {
                 .rules
                 .submit(Command::Alerts(Transition {
                     ended,
-                    ..empty.clone()
+                    ..template.clone()
                 }))
                 .await?;
         }
         let mut changed = changed.into_iter().peekable();
         while changed.peek().is_some() {
-            let (mut transition, mut bytes) = (empty.clone(), 0);
+            let (mut transition, mut bytes) = (template.clone(), 0);
             while let Some((id, alert)) = changed.next_if(|_| bytes < ENTRY_BYTES) {
-                bytes += serde_json::to_vec(&alert).map_or(0, |it| it.len());
+                bytes += serde_json::to_vec(&alert).map_or(0, |encoded| encoded.len());
                 transition.changed.insert(id, alert);
             }
             self.metrics
@@ -177,34 +181,42 @@ impl Leader {
         Ok(())
     }
 
-    pub(super) async fn store(&self, batch: Batch) -> Result<(), RuleError> {
+    pub(super) async fn store_samples(&self, batch: Batch) -> Result<(), RuleError> {
         if batch.sample_count() == 0 && batch.drops.total() == 0 {
             return Ok(());
         }
-        let stored = self.metrics.store("rules", batch).await;
-        let problem = stored.map_or_else(|error| Some(error.to_string()), |drops| drops.message());
-        problem.map_or(Ok(()), |why| Err(RuleError::Store(why)))
+        let result = self.metrics.store_batch("rules", batch).await;
+        let error_message =
+            result.map_or_else(|error| Some(error.to_string()), |drops| drops.message());
+        error_message.map_or(Ok(()), |reason| Err(RuleError::Store(reason)))
     }
 
     /// Stores `up` with the value 0 for each node that does not respond. A node stores its own `up`,
     /// so the series would otherwise disappear together with the node.
     async fn probe_nodes(self: Arc<Self>) {
-        let mut down = Vec::new();
+        let mut down_nodes = Vec::new();
         loop {
             sleep(self.intervals.probe).await;
             let members = self.metrics.peers.others.borrow().clone();
-            let (responses, _) = self.metrics.gather::<IgnoredAny>(Request::TargetIds).await;
-            let removed = Vec::from_iter(down.into_iter().filter(|node| !members.contains(node)));
-            down = Vec::from_iter(
+            let (responses, _) = self
+                .metrics
+                .gather_from_all_nodes::<IgnoredAny>(PeerRequest::TargetIds)
+                .await;
+            let removed_nodes = Vec::from_iter(
+                down_nodes
+                    .into_iter()
+                    .filter(|node| !members.contains(node)),
+            );
+            down_nodes = Vec::from_iter(
                 members
                     .into_iter()
                     .filter(|node| responses.iter().all(|(name, _)| name != node)),
             );
             let mut batch = Batch::default();
-            for (node, value) in down
+            for (node, value) in down_nodes
                 .iter()
-                .map(|it| (it, 0.0))
-                .chain(removed.iter().map(|it| (it, STALE)))
+                .map(|node| (node, 0.0))
+                .chain(removed_nodes.iter().map(|node| (node, STALE_MARKER)))
             {
                 batch.start(&mut [(METRIC_NAME, "up"), ("job", "diwan"), ("instance", node)]);
                 batch.push(Sample {
@@ -212,7 +224,7 @@ impl Leader {
                     value,
                 });
             }
-            let _ = self.store(batch).await;
+            let _ = self.store_samples(batch).await;
         }
     }
 }

@@ -6,14 +6,20 @@ use diwan_admin::alerts::{
     ActiveAlert, AlertList, RuleKind, RuleState, RuleStatus, RuleSummary, RuleSummaryList,
     RulesReport,
 };
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 
 use super::catalog::BUILTIN;
 use crate::Metrics;
 
-fn state(rule: &RuleStatus) -> RuleState {
+fn rule_state(rule: &RuleStatus) -> RuleState {
     match rule.state() {
-        _ if rule.evaluation.iter().any(|it| it.error.is_some()) => RuleState::Failing,
+        _ if rule
+            .evaluation
+            .iter()
+            .any(|evaluation| evaluation.error.is_some()) =>
+        {
+            RuleState::Failing
+        }
         _ if rule.kind == RuleKind::Recording => RuleState::Recording,
         "firing" => RuleState::Firing,
         "pending" => RuleState::Pending,
@@ -22,34 +28,37 @@ fn state(rule: &RuleStatus) -> RuleState {
 }
 
 /// Lists the rules without their alerts. By default, the built-in rules come last.
-pub(super) async fn summaries(metrics: Metrics, call: Call) -> Reply<RuleSummaryList> {
+pub(super) async fn list_rule_summaries(
+    metrics: Metrics,
+    call: ApiRequest,
+) -> Reply<RuleSummaryList> {
     const FIELDS: [SortField<RuleSummary>; 3] = [
         ("name", |it| it.name.as_str().into()),
         ("state", |it| (it.state as u64).into()),
         ("file", |it| it.file.as_str().into()),
     ];
-    let (query, report) = (call.list()?, metrics.rules_report().await?);
-    let (mut all, mut list) = (Vec::new(), RuleSummaryList::default());
+    let (query, report) = (call.list_query()?, metrics.rules_report().await?);
+    let (mut summaries, mut list) = (Vec::new(), RuleSummaryList::default());
     for group in report.groups {
         *list.files.entry(group.file.clone()).or_default() += group.rules.len();
-        all.extend(group.rules.into_iter().map(|rule| RuleSummary {
+        summaries.extend(group.rules.into_iter().map(|rule| RuleSummary {
             file: group.file.clone(),
-            state: state(&rule),
+            state: rule_state(&rule),
             name: rule.name,
             query: rule.query,
             for_ms: rule.for_ms,
             error: rule.evaluation.and_then(|it| it.error),
         }));
     }
-    all.extend(report.disabled.into_iter().map(|name| RuleSummary {
+    summaries.extend(report.disabled.into_iter().map(|name| RuleSummary {
         file: BUILTIN.to_owned(),
         state: RuleState::Disabled,
         name,
         ..RuleSummary::default()
     }));
-    all.retain(|it| query.matches(&it.name) || query.matches(&it.file));
-    all.sort_by_key(|it| it.file == BUILTIN);
-    let page = call.sorted_page(all, &FIELDS)?;
+    summaries.retain(|it| query.matches(&it.name) || query.matches(&it.file));
+    summaries.sort_by_key(|it| it.file == BUILTIN);
+    let page = call.sorted_page(summaries, &FIELDS)?;
     Ok(Json(RuleSummaryList {
         rules: page.items,
         more: page.more,
@@ -59,7 +68,7 @@ pub(super) async fn summaries(metrics: Metrics, call: Call) -> Reply<RuleSummary
     }))
 }
 
-pub(super) async fn alerts(metrics: Metrics, call: Call) -> Reply<AlertList> {
+pub(super) async fn list_alerts(metrics: Metrics, call: ApiRequest) -> Reply<AlertList> {
     const FIELDS: [SortField<ActiveAlert>; 3] = [
         ("name", |it| {
             it.labels.get("alertname").map_or("", |name| name).into()
@@ -67,7 +76,7 @@ pub(super) async fn alerts(metrics: Metrics, call: Call) -> Reply<AlertList> {
         ("state", |it| it.state().into()),
         ("since", |it| it.active_ms.unsigned_abs().into()),
     ];
-    let query = call.list()?;
+    let query = call.list_query()?;
     let RulesReport {
         groups, warnings, ..
     } = metrics.rules_report().await?;

@@ -31,14 +31,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::Metrics;
-use crate::service::lock;
-use catalog::Catalog;
-pub use file::{RuleFileError, check};
+use crate::service::lock_ignoring_poison;
+use catalog::RuleCatalog;
+pub use file::{RuleFileError, check_rule_file};
 use leader::Leader;
-use state::{Command, Ledger, Rejection};
+use state::{Command, Rejection, RulesLedger};
 
 /// The name of the log.
-pub(crate) const LOG: &str = "metrics";
+pub(crate) const LOG_NAME: &str = "metrics";
 /// The body limit of the admin routes. JSON can double the size of a rule file.
 pub(crate) const BODY_BYTES_MAX: usize = 3 * file::FILE_BYTES_MAX;
 /// The class of the request with which a node fetches the leader's report.
@@ -71,7 +71,7 @@ enum RuleError {
 
 /// The events that this node has counted while it was the leader.
 #[derive(Default)]
-struct Counters {
+struct LeaderCounters {
     evaluations: AtomicU64,
     failed_evaluations: AtomicU64,
     missed_evaluations: AtomicU64,
@@ -92,7 +92,7 @@ enum Leadership {
 
 /// The intervals that the settings specify.
 #[derive(Clone, Copy)]
-pub(crate) struct Intervals {
+pub(crate) struct RuleIntervals {
     /// The interval of the groups that do not specify one.
     pub(crate) evaluation_ms: i64,
     /// The interval at which the leader checks that the other nodes respond.
@@ -100,64 +100,66 @@ pub(crate) struct Intervals {
 }
 
 /// The parts that exist once this node is a member of the log.
-struct Member {
-    host: Host<Ledger>,
+struct LogMembership {
+    host: Host<RulesLedger>,
     caller: Arc<dyn Caller>,
-    intervals: Intervals,
+    intervals: RuleIntervals,
 }
 
 /// The rules of a node. Ingestion and queries do not depend on them.
 #[derive(Default)]
 pub(crate) struct Rules {
-    member: OnceLock<Member>,
+    member: OnceLock<LogMembership>,
     leadership: Mutex<Leadership>,
     /// Is notified of each change of the state.
     changes: watch::Sender<()>,
-    catalog: tokio::sync::Mutex<Option<Arc<Catalog>>>,
-    counters: Counters,
+    catalog: tokio::sync::Mutex<Option<Arc<RuleCatalog>>>,
+    counters: LeaderCounters,
 }
 
 /// The log before the node has opened it.
-pub(crate) struct Log(State<Ledger>, Signals<Ledger>);
+pub(crate) struct UnopenedLog(State<RulesLedger>, Signals<RulesLedger>);
 
-impl Log {
+impl UnopenedLog {
     pub(crate) fn new() -> (LogSpec, Self) {
         // Nothing is archived, which saves the archive's thread and file.
-        let (state, signals) = State::new(Ledger::default(), None);
+        let (state, signals) = State::new(RulesLedger::default(), None);
         let replica = state.clone();
         (
-            LogSpec::new(LOG, move || replica.machine()),
+            LogSpec::new(LOG_NAME, move || replica.machine()),
             Self(state, signals),
         )
     }
 
     /// Waits until the node is a member of the log. Then it runs a [`Leader`] whenever the node is
     /// the leader, until the log closes.
-    pub(crate) async fn run(self, metrics: Metrics, node: Node, intervals: Intervals) {
+    pub(crate) async fn run(self, metrics: Metrics, node: Node, intervals: RuleIntervals) {
         let Self(state, mut signals) = self;
-        node.until_member(LOG).await;
-        let (forward, forwarded) = mpsc::unbounded_channel::<Signal<Ledger>>();
+        node.until_member(LOG_NAME).await;
+        let (forward, forwarded) = mpsc::unbounded_channel::<Signal<RulesLedger>>();
         let options = Options {
             state,
             signals: forwarded,
-            propose: node.cluster.proposer(LOG),
-            barrier: node.cluster.barrier(LOG),
+            propose: node.cluster.proposer(LOG_NAME),
+            barrier: node.cluster.barrier(LOG_NAME),
         };
         let host = diwan_service_host::start(options, |_, _| {}, |()| {});
         let (rules, caller) = (
             &metrics.rules,
             node.cluster.caller(REPORT_CLASS, CALL_TIMEOUT),
         );
-        let _ = rules.member.set(Member {
+        let _ = rules.member.set(LogMembership {
             host: host.clone(),
             caller,
             intervals,
         });
-        let served = metrics.clone();
-        node.serve_nodes(REPORT_CLASS, move |_| report::serve(served.clone()));
+        let report_source = metrics.clone();
+        node.serve_nodes(REPORT_CLASS, move |_| {
+            report::serve_report(report_source.clone())
+        });
 
         // Dropping the set stops all work of a leadership.
-        let mut leading = JoinSet::new();
+        let mut leader_tasks = JoinSet::new();
         while let Some(signal) = signals.recv().await {
             match &signal {
                 Signal::Leads { epoch } => {
@@ -167,15 +169,16 @@ impl Log {
                         *epoch,
                         intervals,
                     ));
-                    leading = JoinSet::new();
-                    leading.spawn(leader.clone().run());
-                    *lock(&rules.leadership) = Leadership::Local(leader);
+                    leader_tasks = JoinSet::new();
+                    leader_tasks.spawn(leader.clone().run());
+                    *lock_ignoring_poison(&rules.leadership) = Leadership::Local(leader);
                 }
                 Signal::Follows(leader) => {
-                    leading.abort_all();
-                    *lock(&rules.leadership) = leader.as_ref().map_or(Leadership::Unknown, |it| {
-                        Leadership::Remote(it.node.clone())
-                    });
+                    leader_tasks.abort_all();
+                    *lock_ignoring_poison(&rules.leadership) =
+                        leader.as_ref().map_or(Leadership::Unknown, |leader| {
+                            Leadership::Remote(leader.node.clone())
+                        });
                 }
                 Signal::Effects(dropped) => drop(
                     rules
@@ -187,12 +190,12 @@ impl Log {
             }
             let _ = forward.send(signal);
         }
-        *lock(&rules.leadership) = Leadership::Unknown;
+        *lock_ignoring_poison(&rules.leadership) = Leadership::Unknown;
     }
 }
 
 impl Rules {
-    fn member(&self) -> Result<&Member, RuleError> {
+    fn member(&self) -> Result<&LogMembership, RuleError> {
         self.member.get().ok_or(RuleError::NotMember)
     }
 
@@ -206,11 +209,14 @@ impl Rules {
     }
 
     /// Returns the parsed rules of the revision that this node has applied.
-    async fn catalog(&self, host: &Host<Ledger>) -> Arc<Catalog> {
+    async fn catalog(&self, host: &Host<RulesLedger>) -> Arc<RuleCatalog> {
         let mut cached = self.catalog.lock().await;
         let (revision, files, disabled) = {
             let ledger = host.state().lock();
-            if let Some(catalog) = cached.as_ref().filter(|it| it.revision == ledger.revision) {
+            if let Some(catalog) = cached
+                .as_ref()
+                .filter(|catalog| catalog.revision == ledger.revision)
+            {
                 return catalog.clone();
             }
             (
@@ -219,7 +225,9 @@ impl Rules {
                 ledger.disabled.clone(),
             )
         };
-        match tokio::task::spawn_blocking(move || Catalog::new(revision, &files, disabled)).await {
+        match tokio::task::spawn_blocking(move || RuleCatalog::new(revision, &files, disabled))
+            .await
+        {
             Ok(catalog) => cached.insert(Arc::new(catalog)).clone(),
             // The node is shutting down. An empty catalog would resolve all alerts.
             Err(_) => std::future::pending().await,

@@ -7,26 +7,26 @@ use diwan_admin::alerts::{ActiveAlert, RuleGroup, RuleKind, RuleStatus, RulesRep
 use diwan_promql::Matcher;
 use serde_json::{Value, json};
 
-use super::report::timestamp;
-use super::template::exponential;
+use super::report::format_timestamp;
+use super::template::format_exponential;
 use crate::Metrics;
-use crate::api::{Failure, Parameters, Success};
+use crate::api::{ErrorResponse, Parameters, SuccessResponse};
 
-fn alert(alert: &ActiveAlert) -> Value {
+fn alert_json(alert: &ActiveAlert) -> Value {
     let mut value = json!({
         "labels": alert.labels,
         "annotations": alert.annotations,
         "state": alert.state(),
-        "activeAt": timestamp(Some(alert.active_ms)),
-        "value": exponential(alert.value.parse().unwrap_or(f64::NAN), None),
+        "activeAt": format_timestamp(Some(alert.active_ms)),
+        "value": format_exponential(alert.value.parse().unwrap_or(f64::NAN), None),
     });
     if alert.keep_firing_since_ms.is_some() {
-        value["keepFiringSince"] = timestamp(alert.keep_firing_since_ms).into();
+        value["keepFiringSince"] = format_timestamp(alert.keep_firing_since_ms).into();
     }
     value
 }
 
-fn rule(rule: &RuleStatus, with_alerts: bool) -> Value {
+fn rule_json(rule: &RuleStatus, with_alerts: bool) -> Value {
     let evaluation = rule.evaluation.as_ref();
     let mut value = json!({
         "type": rule.kind,
@@ -35,7 +35,7 @@ fn rule(rule: &RuleStatus, with_alerts: bool) -> Value {
         "labels": rule.labels,
         "health": evaluation.map_or("unknown", |it| if it.error.is_some() { "err" } else { "ok" }),
         "evaluationTime": evaluation.map_or(0.0, |it| it.duration_us as f64 / 1e6),
-        "lastEvaluation": timestamp(evaluation.map(|it| it.time_ms)),
+        "lastEvaluation": format_timestamp(evaluation.map(|it| it.time_ms)),
     });
     if let Some(error) = evaluation.and_then(|it| it.error.as_deref()) {
         value["lastError"] = error.into();
@@ -49,41 +49,41 @@ fn rule(rule: &RuleStatus, with_alerts: bool) -> Value {
             .alerts
             .iter()
             .filter(|_| with_alerts)
-            .map(alert)
+            .map(alert_json)
             .collect();
     }
     value
 }
 
-fn group(group: &RuleGroup, with_alerts: bool) -> Value {
+fn group_json(group: &RuleGroup, with_alerts: bool) -> Value {
     let evaluations = || group.rules.iter().filter_map(|it| it.evaluation.as_ref());
     json!({
         "name": group.name,
         "file": group.file,
-        "rules": Vec::from_iter(group.rules.iter().map(|it| rule(it, with_alerts))),
+        "rules": Vec::from_iter(group.rules.iter().map(|it| rule_json(it, with_alerts))),
         "interval": group.interval_ms as f64 / 1e3,
         "limit": group.limit,
         "evaluationTime": evaluations().map(|it| it.duration_us).sum::<u64>() as f64 / 1e6,
-        "lastEvaluation": timestamp(evaluations().map(|it| it.time_ms).max()),
+        "lastEvaluation": format_timestamp(evaluations().map(|it| it.time_ms).max()),
     })
 }
 
 impl Metrics {
-    async fn report_or_failure(&self) -> Result<RulesReport, Failure> {
+    async fn report_or_unavailable(&self) -> Result<RulesReport, ErrorResponse> {
         self.rules_report()
             .await
-            .map_err(|error| Failure::new(StatusCode::SERVICE_UNAVAILABLE, error))
+            .map_err(|error| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, error))
     }
 
-    pub(crate) async fn prometheus_alerts(&self) -> Result<Success, Failure> {
-        let report = self.report_or_failure().await?;
+    pub(crate) async fn prometheus_alerts(&self) -> Result<SuccessResponse, ErrorResponse> {
+        let report = self.report_or_unavailable().await?;
         let alerts = report
             .groups
             .iter()
             .flat_map(|it| &it.rules)
             .flat_map(|it| &it.alerts);
-        Ok(Success::new(
-            &json!({ "alerts": Vec::from_iter(alerts.map(alert)) }),
+        Ok(SuccessResponse::new(
+            &json!({ "alerts": Vec::from_iter(alerts.map(alert_json)) }),
             report.warnings,
         ))
     }
@@ -92,7 +92,7 @@ impl Metrics {
     pub(crate) async fn prometheus_rules(
         &self,
         parameters: &Parameters,
-    ) -> Result<Success, Failure> {
+    ) -> Result<SuccessResponse, ErrorResponse> {
         let kind = match parameters
             .get("type")
             .map(str::to_ascii_lowercase)
@@ -101,7 +101,12 @@ impl Metrics {
             None => None,
             Some("alert") => Some(RuleKind::Alerting),
             Some("record") => Some(RuleKind::Recording),
-            Some(_) => return Err(Failure::parameter("type", "expected alert or record")),
+            Some(_) => {
+                return Err(ErrorResponse::invalid_parameter(
+                    "type",
+                    "expected alert or record",
+                ));
+            }
         };
         let with_alerts = match parameters
             .get("exclude_alerts")
@@ -111,7 +116,7 @@ impl Metrics {
             None | Some("false" | "0") => true,
             Some("true" | "1") => false,
             Some(_) => {
-                return Err(Failure::parameter(
+                return Err(ErrorResponse::invalid_parameter(
                     "exclude_alerts",
                     "expected true or false",
                 ));
@@ -119,9 +124,10 @@ impl Metrics {
         };
         let selectors = parameters.selectors()?;
         let is_listed = |name, value: &str| {
-            parameters.all(name).next().is_none() || parameters.all(name).any(|it| it == value)
+            parameters.get_all(name).next().is_none()
+                || parameters.get_all(name).any(|it| it == value)
         };
-        let is_wanted = |rule: &RuleStatus| {
+        let is_included = |rule: &RuleStatus| {
             let matches =
                 |it: &Matcher| it.matches(rule.labels.get(it.name()).map_or("", String::as_str));
             let is_selected =
@@ -134,15 +140,15 @@ impl Metrics {
             mut groups,
             warnings,
             ..
-        } = self.report_or_failure().await?;
+        } = self.report_or_unavailable().await?;
         groups.retain_mut(|it| {
-            it.rules.retain(is_wanted);
+            it.rules.retain(is_included);
             !it.rules.is_empty()
                 && is_listed("file[]", &it.file)
                 && is_listed("rule_group[]", &it.name)
         });
-        Ok(Success::new(
-            &json!({ "groups": Vec::from_iter(groups.iter().map(|it| group(it, with_alerts))) }),
+        Ok(SuccessResponse::new(
+            &json!({ "groups": Vec::from_iter(groups.iter().map(|it| group_json(it, with_alerts))) }),
             warnings,
         ))
     }

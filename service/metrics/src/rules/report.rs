@@ -9,27 +9,31 @@ use diwan_admin::alerts::{
 use diwan_metrics::Readings;
 
 use super::catalog::ActiveGroup;
-use super::evaluator::RuleMemory;
+use super::evaluator::LastEvaluation;
 use super::file::Rule;
 use super::state::{Alert, Alerts};
-use super::{Leadership, Member, RuleError};
+use super::{Leadership, LogMembership, RuleError};
 use crate::Metrics;
-use crate::service::lock;
+use crate::service::lock_ignoring_poison;
 
-const NO_LEADER: &str = "the leader of the log `metrics` is unknown or has not responded, so the \
+const NO_LEADER_WARNING: &str = "the leader of the log `metrics` is unknown or has not responded, so the \
                          alerts may be outdated";
 
 /// Formats a time in RFC 3339. An absent time is Go's zero time, as in Prometheus.
-pub(super) fn timestamp(time_ms: Option<i64>) -> String {
+pub(super) fn format_timestamp(time_ms: Option<i64>) -> String {
     let time = time_ms.and_then(|it| jiff::Timestamp::from_millisecond(it).ok());
     time.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |it| it.to_string())
 }
 
-fn rule_status(rule: &Rule, logged: Option<&Alerts>, memory: Option<&RuleMemory>) -> RuleStatus {
+fn rule_status(
+    rule: &Rule,
+    logged: Option<&Alerts>,
+    last_evaluation: Option<&LastEvaluation>,
+) -> RuleStatus {
     let alerts = logged.into_iter().flatten().map(|(id, logged)| {
-        let alert = memory.map_or_else(
+        let alert = last_evaluation.map_or_else(
             || Alert::clone(logged),
-            |it| it.tracked.refreshed(*id, logged),
+            |it| it.tracked.with_latest_values(*id, logged),
         );
         let Alert {
             labels,
@@ -66,17 +70,19 @@ fn rule_status(rule: &Rule, logged: Option<&Alerts>, memory: Option<&RuleMemory>
         annotations: annotations
             .map(|(name, template)| (name.clone(), template.source.clone()))
             .collect(),
-        evaluation: memory.filter(|it| it.time_ms > 0).map(|it| Evaluation {
-            time_ms: it.time_ms,
-            duration_us: it.duration.as_micros() as u64,
-            error: it.error.clone(),
-        }),
+        evaluation: last_evaluation
+            .filter(|it| it.time_ms > 0)
+            .map(|it| Evaluation {
+                time_ms: it.time_ms,
+                duration_us: it.duration.as_micros() as u64,
+                error: it.error.clone(),
+            }),
         alerts,
     }
 }
 
 /// Responds to another node's request for the report.
-pub(super) async fn serve(metrics: Metrics) -> Option<Bytes> {
+pub(super) async fn serve_report(metrics: Metrics) -> Option<Bytes> {
     let report = metrics.local_report(metrics.rules.member().ok()?).await;
     serde_json::to_vec(&report).ok().map(Bytes::from)
 }
@@ -84,12 +90,15 @@ pub(super) async fn serve(metrics: Metrics) -> Option<Bytes> {
 impl Metrics {
     /// Returns the leader's report, or this node's copy of the log with a warning.
     pub(super) async fn rules_report(&self) -> Result<RulesReport, RuleError> {
-        let (member, leadership) = (self.rules.member()?, lock(&self.rules.leadership).clone());
+        let (member, leadership) = (
+            self.rules.member()?,
+            lock_ignoring_poison(&self.rules.leadership).clone(),
+        );
         if let Leadership::Remote(leader) = leadership {
             let response = member.caller.request(&leader, Bytes::new()).await;
             if let Some(report) = response
                 .ok()
-                .and_then(|it| serde_json::from_slice(&it).ok())
+                .and_then(|body| serde_json::from_slice(&body).ok())
             {
                 return Ok(report);
             }
@@ -99,9 +108,9 @@ impl Metrics {
 
     async fn local_report(
         &self,
-        Member {
+        LogMembership {
             host, intervals, ..
-        }: &Member,
+        }: &LogMembership,
     ) -> RulesReport {
         let catalog = self.rules.catalog(host).await;
         let mut report = RulesReport {
@@ -117,26 +126,26 @@ impl Metrics {
                     name: name.clone(),
                     kind: it.settings.kind,
                     selector: it.settings.selector.clone(),
-                    queued: ledger.queued(it.position).len() as u64,
+                    queued: ledger.queued_from(it.position).len() as u64,
                     delivery: Default::default(),
                 }));
             ledger.alerts.clone()
         };
-        let leadership = lock(&self.rules.leadership).clone();
-        let memories = if let Leadership::Local(leader) = &leadership {
+        let leadership = lock_ignoring_poison(&self.rules.leadership).clone();
+        let last_evaluations = if let Leadership::Local(leader) = &leadership {
             report.leader = Some(self.peers.own_name.clone());
             for receiver in &mut report.receivers {
-                receiver.delivery = lock(&leader.deliveries)
+                receiver.delivery = lock_ignoring_poison(&leader.deliveries)
                     .get(&receiver.name)
                     .cloned()
                     .unwrap_or_default();
             }
-            Some(lock(&leader.rules))
+            Some(lock_ignoring_poison(&leader.rules))
         } else {
-            report.warnings.push(NO_LEADER.to_owned());
+            report.warnings.push(NO_LEADER_WARNING.to_owned());
             None
         };
-        let describe = |active: &ActiveGroup| RuleGroup {
+        let describe_group = |active: &ActiveGroup| RuleGroup {
             file: active.file.clone(),
             name: active.group.name.clone(),
             interval_ms: active.group.interval_ms.unwrap_or(intervals.evaluation_ms),
@@ -147,31 +156,34 @@ impl Metrics {
                     rule_status(
                         rule,
                         alerts.get(key),
-                        memories.as_ref().and_then(|it| it.get(key)),
+                        last_evaluations.as_ref().and_then(|it| it.get(key)),
                     )
                 })
                 .collect(),
         };
-        report.groups = catalog.groups.iter().map(|it| describe(it)).collect();
+        report.groups = catalog.groups.iter().map(|it| describe_group(it)).collect();
         report
     }
 
     /// Adds the metrics of rules and notifications. The gauges are zero except on the leader.
     pub(crate) fn read_rule_metrics(&self, readings: &Readings) {
-        let (counters, leadership) = (&self.rules.counters, lock(&self.rules.leadership).clone());
+        let (counters, leadership) = (
+            &self.rules.counters,
+            lock_ignoring_poison(&self.rules.leadership).clone(),
+        );
         let (mut pending, mut firing, mut queued, mut failing_rules, mut failing_receivers) =
             (0, 0, 0, 0, 0);
         if let Leadership::Local(leader) = leadership {
-            failing_rules = lock(&leader.rules)
+            failing_rules = lock_ignoring_poison(&leader.rules)
                 .values()
                 .filter(|it| it.error.is_some())
                 .count() as u64;
-            failing_receivers = lock(&leader.deliveries)
+            failing_receivers = lock_ignoring_poison(&leader.deliveries)
                 .values()
                 .filter(|it| it.error.is_some())
                 .count() as u64;
             let ledger = leader.host.state().lock();
-            queued = ledger.queued(0).len() as u64;
+            queued = ledger.queued_from(0).len() as u64;
             for alert in ledger.alerts.values().flat_map(Alerts::values) {
                 *(if alert.fired_ms.is_some() {
                     &mut firing

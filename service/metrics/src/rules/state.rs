@@ -24,17 +24,17 @@ const ALERTS_MAX: usize = 10_000;
 /// Maximum number of queued notifications. The oldest is dropped first.
 pub(super) const QUEUE_MAX: usize = 10_000;
 
-pub(super) type Pairs = BTreeMap<String, String>;
+pub(super) type StringPairs = BTreeMap<String, String>;
 /// The alerts of one rule, by the [`fingerprint`] of their labels.
 pub(super) type Alerts = BTreeMap<u64, Arc<Alert>>;
 
 /// Returns the hash by which Alertmanager identifies a label set: FNV-1a, with the byte 255 after
 /// each name and value.
-pub(super) fn fingerprint(labels: &Pairs) -> u64 {
+pub(super) fn fingerprint(labels: &StringPairs) -> u64 {
     let bytes = labels
         .iter()
         .flat_map(|(name, value)| [name, value])
-        .flat_map(|it| it.bytes().chain([255]));
+        .flat_map(|text| text.bytes().chain([255]));
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
     })
@@ -44,8 +44,8 @@ pub(super) fn fingerprint(labels: &Pairs) -> u64 {
 /// state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Alert {
-    pub(super) labels: Pairs,
-    pub(super) annotations: Pairs,
+    pub(super) labels: StringPairs,
+    pub(super) annotations: StringPairs,
     pub(super) value: String,
     /// The time at which the condition became true.
     pub(super) active_ms: i64,
@@ -147,7 +147,7 @@ pub(super) enum Rejection {
 pub(super) type Outcome = Result<u64, Rejection>;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct Ledger {
+pub(super) struct RulesLedger {
     /// The number of changes to the files, the disabled alerts and the receivers.
     pub(super) revision: u64,
     pub(super) files: BTreeMap<String, StoredFile>,
@@ -161,17 +161,20 @@ pub(super) struct Ledger {
     queue_start: u64,
 }
 
-fn check_limit(count: usize, limit: usize, what: &str) -> Result<(), Rejection> {
+fn check_limit(count: usize, limit: usize, description: &str) -> Result<(), Rejection> {
     if count > limit {
-        Err(Rejection::TooMany(what.to_owned(), limit))
+        Err(Rejection::TooMany(description.to_owned(), limit))
     } else {
         Ok(())
     }
 }
 
-impl Ledger {
+impl RulesLedger {
     /// Returns the queued notifications from `position` on.
-    pub(super) fn queued(&self, position: u64) -> impl ExactSizeIterator<Item = &Notification> {
+    pub(super) fn queued_from(
+        &self,
+        position: u64,
+    ) -> impl ExactSizeIterator<Item = &Notification> {
         self.queue
             .iter()
             .skip(position.saturating_sub(self.queue_start) as usize)
@@ -185,22 +188,22 @@ impl Ledger {
     /// the number of the latter.
     fn trim_queue(&mut self) -> u64 {
         let end = self.queue_end();
-        let needed = self
+        let first_needed = self
             .receivers
             .values()
-            .map(|it| it.position)
+            .map(|receiver| receiver.position)
             .min()
             .unwrap_or(end);
-        let start = needed.max(end.saturating_sub(QUEUE_MAX as u64));
+        let start = first_needed.max(end.saturating_sub(QUEUE_MAX as u64));
         self.queue.drain(..(start - self.queue_start) as usize);
         self.queue_start = start;
         self.receivers
             .values_mut()
-            .for_each(|it| it.position = it.position.max(start));
-        start - needed
+            .for_each(|receiver| receiver.position = receiver.position.max(start));
+        start - first_needed
     }
 
-    fn transition(
+    fn apply_transition(
         &mut self,
         Transition {
             rule,
@@ -210,10 +213,10 @@ impl Ledger {
             ..
         }: Transition,
     ) -> Result<(), Rejection> {
-        let known = self.alerts.get(&rule);
+        let existing = self.alerts.get(&rule);
         let added = changed
             .keys()
-            .filter(|id| !known.is_some_and(|it| it.contains_key(id)))
+            .filter(|id| !existing.is_some_and(|it| it.contains_key(id)))
             .count();
         check_limit(
             self.alerts.values().map(Alerts::len).sum::<usize>() + added,
@@ -248,8 +251,8 @@ impl Ledger {
         Ok(())
     }
 
-    fn change(&mut self, epoch: u64, command: Command) -> Result<(), Rejection> {
-        let is_setting = matches!(
+    fn apply_command(&mut self, epoch: u64, command: Command) -> Result<(), Rejection> {
+        let changes_settings = matches!(
             command,
             Command::File { .. } | Command::Disable { .. } | Command::Receiver { .. }
         );
@@ -284,15 +287,15 @@ impl Ledger {
                 name,
                 settings: Some(settings),
             } => {
-                let known = self.receivers.get(&name);
+                let existing = self.receivers.get(&name);
                 check_limit(
-                    self.receivers.len() + usize::from(known.is_none()),
+                    self.receivers.len() + usize::from(existing.is_none()),
                     RECEIVERS_MAX,
                     "receivers",
                 )?;
-                let position = known.map_or(self.queue_end(), |it| it.position);
+                let position = existing.map_or(self.queue_end(), |it| it.position);
                 // Storing the same settings again must not cause a reminder.
-                let repeated_ms = known
+                let repeated_ms = existing
                     .filter(|it| it.settings == settings)
                     .and_then(|it| it.repeated_ms);
                 self.receivers.insert(
@@ -315,7 +318,7 @@ impl Ledger {
             Command::Alerts(it) if (it.epoch, it.revision) != (epoch, self.revision) => {
                 return Err(Rejection::Outdated);
             }
-            Command::Alerts(transition) => self.transition(transition)?,
+            Command::Alerts(transition) => self.apply_transition(transition)?,
             Command::Notify(alert) => self.queue.push_back(Notification {
                 alert,
                 resolved_ms: None,
@@ -333,12 +336,12 @@ impl Ledger {
             }
             Command::Tick => {}
         }
-        self.revision += u64::from(is_setting);
+        self.revision += u64::from(changes_settings);
         Ok(())
     }
 }
 
-impl Service for Ledger {
+impl Service for RulesLedger {
     type Command = Command;
     type Response = Outcome;
     /// The number of notifications that were dropped because the queue was full.
@@ -367,7 +370,7 @@ impl Service for Ledger {
     }
 
     fn apply(&mut self, context: Context, command: Command, output: &mut Output<Self>) -> Outcome {
-        self.change(context.epoch, command)?;
+        self.apply_command(context.epoch, command)?;
         match self.trim_queue() {
             0 => {}
             dropped => output.effect(dropped),

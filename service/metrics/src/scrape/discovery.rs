@@ -6,7 +6,7 @@ use diwan_role::{LocalRegistry, RegisteredInstance};
 use diwan_spool::Endpoint;
 
 use super::ScrapeOptions;
-use super::target::{Source, Target};
+use super::target::{ScrapeSource, ScrapeTarget};
 
 /// Maximum number of targets from the registry.
 const DISCOVERED_MAX: usize = 10_000;
@@ -42,15 +42,15 @@ impl StaticTarget {
 }
 
 /// Builds the target of an instance. Spring Cloud Alibaba registers the `management` entries.
-fn of_instance(instance: &RegisteredInstance, default_path: &str) -> Option<Target> {
-    let entry = |key| instance.metadata.get(key).map(String::as_str);
-    let port = entry("prometheus.io/port").or(entry("management.port"));
+fn target_for_instance(instance: &RegisteredInstance, default_path: &str) -> Option<ScrapeTarget> {
+    let metadata_value = |key| instance.metadata.get(key).map(String::as_str);
+    let port = metadata_value("prometheus.io/port").or(metadata_value("management.port"));
     let port = port.and_then(|it| it.parse().ok()).unwrap_or(instance.port);
-    let is_secure =
-        entry("prometheus.io/scheme").map_or(entry("secure") == Some("true"), |it| it == "https");
+    let is_secure = metadata_value("prometheus.io/scheme")
+        .map_or(metadata_value("secure") == Some("true"), |it| it == "https");
     let path = match (
-        entry("prometheus.io/path"),
-        entry("management.endpoints.web.base-path"),
+        metadata_value("prometheus.io/path"),
+        metadata_value("management.endpoints.web.base-path"),
     ) {
         (Some(path), _) => path.to_owned(),
         (None, Some(base)) => format!("{}/prometheus", base.trim_end_matches('/')),
@@ -72,27 +72,27 @@ fn of_instance(instance: &RegisteredInstance, default_path: &str) -> Option<Targ
     let job = namespace.map_or(instance.service.clone(), |it| {
         format!("{it}/{}", instance.service)
     });
-    Some(Target::new(
-        Source::Http(endpoint),
+    Some(ScrapeTarget::new(
+        ScrapeSource::Http(endpoint),
         &[("instance", &address), ("job", &job)],
     ))
 }
 
 /// Returns the targets by their IDs, or `None` if the registry cannot be read at the moment.
-pub(super) async fn discover(
+pub(super) async fn discover_targets(
     options: &ScrapeOptions,
     registry: &LocalRegistry,
-) -> Option<BTreeMap<u64, Target>> {
-    let fixed = options
+) -> Option<BTreeMap<u64, ScrapeTarget>> {
+    let static_targets = options
         .targets
         .iter()
         .map(|StaticTarget { job, endpoint }| {
-            Target::new(
-                Source::Http(endpoint.clone()),
+            ScrapeTarget::new(
+                ScrapeSource::Http(endpoint.clone()),
                 &[("instance", endpoint.origin.address()), ("job", job)],
             )
         });
-    let mut targets = Vec::from_iter(fixed);
+    let mut targets = Vec::from_iter(static_targets);
     let uses_registry = !options.services.is_empty() || !options.metadata.is_empty();
     if let Some(registry) = registry.service.get().filter(|_| uses_registry) {
         let is_selected = |instance: &&RegisteredInstance| {
@@ -113,7 +113,8 @@ pub(super) async fn discover(
         };
         let instances = registry.instances().await?;
         let selected = instances.iter().filter(is_selected).take(DISCOVERED_MAX);
-        targets.extend(selected.filter_map(|instance| of_instance(instance, &options.path)));
+        targets
+            .extend(selected.filter_map(|instance| target_for_instance(instance, &options.path)));
     }
     Some(
         targets

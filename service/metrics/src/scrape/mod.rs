@@ -17,10 +17,10 @@ use tokio::sync::oneshot;
 use twox_hash::XxHash32;
 
 use crate::Metrics;
-use crate::peers::Request;
-use crate::service::lock;
+use crate::peers::PeerRequest;
+use crate::service::lock_ignoring_poison;
 pub use discovery::StaticTarget;
-use target::{Ending, Source, Target};
+use target::{ScrapeSource, ScrapeTarget, StopReason};
 
 /// Maximum time between two rounds of discovery.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
@@ -40,7 +40,7 @@ pub struct ScrapeOptions {
 /// The state of a target, in the format of Prometheus' route `targets`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Report {
+pub(crate) struct TargetReport {
     discovered_labels: BTreeMap<String, String>,
     labels: BTreeMap<String, String>,
     pub(crate) scrape_pool: String,
@@ -55,21 +55,24 @@ pub(crate) struct Report {
 }
 
 #[derive(Default)]
-pub(crate) struct Targets {
+pub(crate) struct ScrapeTargets {
     /// The IDs of the targets that this node's settings select.
     pub(crate) configured: BTreeSet<u64>,
     /// The targets that this node scrapes.
-    reports: BTreeMap<u64, Report>,
+    reports: BTreeMap<u64, TargetReport>,
 }
 
-impl Targets {
-    pub(crate) fn reports(&self) -> Vec<Report> {
+impl ScrapeTargets {
+    pub(crate) fn reports(&self) -> Vec<TargetReport> {
         self.reports.values().cloned().collect()
     }
 
     /// Returns the numbers of all targets and of those whose last scrape failed.
     pub(crate) fn counts(&self) -> (u64, u64) {
-        let failing = self.reports.values().filter(|it| it.health == "down");
+        let failing = self
+            .reports
+            .values()
+            .filter(|report| report.health == "down");
         (self.reports.len() as u64, failing.count() as u64)
     }
 }
@@ -84,19 +87,23 @@ impl Metrics {
     /// Stores the node's own metrics at each interval.
     pub fn scrape_self(&self, local: Arc<LocalMetrics>, interval: Duration) {
         let labels = [("instance", &*self.peers.own_name), ("job", "diwan")];
-        let target = Target::new(Source::Own(local), &labels);
+        let target = ScrapeTarget::new(ScrapeSource::Own(local), &labels);
         tokio::spawn(target.run(self.clone(), interval, std::future::pending()));
     }
 
     /// Discovers targets and scrapes those that belong to this node. It never returns.
-    pub async fn scrape(self, options: ScrapeOptions, registry: Arc<LocalRegistry>) {
-        let mut running = BTreeMap::<u64, oneshot::Sender<Ending>>::new();
+    pub async fn run_scraping(self, options: ScrapeOptions, registry: Arc<LocalRegistry>) {
+        let mut running = BTreeMap::<u64, oneshot::Sender<StopReason>>::new();
         loop {
             // If the registry cannot be read, its targets stay as they are.
-            if let Some(mut targets) = discovery::discover(&options, &registry).await {
+            if let Some(mut targets) = discovery::discover_targets(&options, &registry).await {
                 let configured = BTreeSet::from_iter(targets.keys().copied());
-                lock(&self.targets).configured.clone_from(&configured);
-                let (nodes, _) = self.gather::<BTreeSet<u64>>(Request::TargetIds).await;
+                lock_ignoring_poison(&self.targets)
+                    .configured
+                    .clone_from(&configured);
+                let (nodes, _) = self
+                    .gather_from_all_nodes::<BTreeSet<u64>>(PeerRequest::TargetIds)
+                    .await;
                 targets.retain(|id, _| {
                     let candidates = nodes.iter().filter(|(_, ids)| ids.contains(id));
                     let owner =
@@ -105,16 +112,16 @@ impl Metrics {
                 });
                 for (id, stop) in running.extract_if(.., |id, _| !targets.contains_key(id)) {
                     let _ = stop.send(if configured.contains(&id) {
-                        Ending::Moved
+                        StopReason::Moved
                     } else {
-                        Ending::Removed
+                        StopReason::Removed
                     });
                 }
                 for (id, target) in targets {
                     running.entry(id).or_insert_with(|| {
                         let (stop, stopped) = oneshot::channel();
-                        let ending = async { stopped.await.unwrap_or(Ending::Moved) };
-                        tokio::spawn(target.run(self.clone(), options.interval, ending));
+                        let stop_reason = async { stopped.await.unwrap_or(StopReason::Moved) };
+                        tokio::spawn(target.run(self.clone(), options.interval, stop_reason));
                         stop
                     });
                 }

@@ -12,47 +12,47 @@ use diwan_http::client::{Client, Limits};
 use diwan_http::server::{DECOMPRESSED_BYTES_MAX, content_encoding, decompress};
 use diwan_role::{LocalMetrics, SamplesError};
 use diwan_samples::exposition::{self, Scrape};
-use diwan_samples::{Batch, METRIC_NAME, STALE, Sample};
+use diwan_samples::{Batch, METRIC_NAME, STALE_MARKER, Sample};
 use diwan_spool::Endpoint;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::{Report, stable_hash};
+use super::{TargetReport, stable_hash};
 use crate::Metrics;
-use crate::ingest::undecodable;
-use crate::service::{lock, now_ms};
+use crate::ingest::from_decode_error;
+use crate::service::{lock_ignoring_poison, now_ms};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_OWN_SCRAPE_MS: i64 = 2_000;
 const ACCEPT: &str =
     "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5,*/*;q=0.1";
 /// The responses that are being received or wait to be decoded. The limit bounds their memory.
-static DOWNLOADS: Semaphore = Semaphore::const_new(256);
+static DOWNLOAD_PERMITS: Semaphore = Semaphore::const_new(256);
 /// The targets share one client, so that the certificate authorities are loaded once.
 static CLIENT: LazyLock<Client> = LazyLock::new(Client::default);
 
-pub(super) enum Source {
+pub(super) enum ScrapeSource {
     Http(Endpoint),
     Own(Arc<LocalMetrics>),
 }
 
 /// The reason why this node stops scraping a target.
-pub(super) enum Ending {
+pub(super) enum StopReason {
     /// Another node continues its series.
     Moved,
     Removed,
 }
 
-struct Page {
-    /// The permit from [`DOWNLOADS`].
+struct ScrapeResponse {
+    /// The permit from [`DOWNLOAD_PERMITS`].
     _slot: Option<SemaphorePermit<'static>>,
     body: Bytes,
     encoding: String,
     is_open_metrics: bool,
 }
 
-pub(super) struct Target {
+pub(super) struct ScrapeTarget {
     pub(super) id: u64,
-    source: Source,
+    source: ScrapeSource,
     labels: Arc<[(String, String)]>,
     /// The compressed keys of the last scrape, each followed by two NULs.
     keys: Vec<u8>,
@@ -80,15 +80,15 @@ fn mark_stale(batch: &mut Batch, previous: &[u8], time_ms: i64) -> Vec<u8> {
             batch.start_key(&format!("{key}\0"));
             batch.push(Sample {
                 time_ms,
-                value: STALE,
+                value: STALE_MARKER,
             });
         }
     }
     compressed
 }
 
-impl Target {
-    pub(super) fn new(source: Source, labels: &[(&str, &str)]) -> Self {
+impl ScrapeTarget {
+    pub(super) fn new(source: ScrapeSource, labels: &[(&str, &str)]) -> Self {
         let labels = labels
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
@@ -110,31 +110,33 @@ impl Target {
 
     fn url(&self) -> String {
         match &self.source {
-            Source::Http(Endpoint { origin, path, .. }) => {
+            ScrapeSource::Http(Endpoint { origin, path, .. }) => {
                 format!(
                     "http{}://{}{path}",
                     if origin.is_tls() { "s" } else { "" },
                     origin.address()
                 )
             }
-            Source::Own(_) => "self".to_owned(),
+            ScrapeSource::Own(_) => "self".to_owned(),
         }
     }
 
     fn source_name(&self) -> &'static str {
         match self.source {
-            Source::Http(_) => "scrape",
-            Source::Own(_) => "node",
+            ScrapeSource::Http(_) => "scrape",
+            ScrapeSource::Own(_) => "node",
         }
     }
 
-    async fn fetch(&self, timeout: Duration) -> Result<Page, String> {
+    async fn fetch_response(&self, timeout: Duration) -> Result<ScrapeResponse, String> {
         let endpoint = match &self.source {
-            Source::Http(endpoint) => endpoint,
-            Source::Own(local) => {
-                let stopping = "the node is shutting down";
-                let text = local.own.get().ok_or(stopping)?().await.ok_or(stopping)?;
-                return Ok(Page {
+            ScrapeSource::Http(endpoint) => endpoint,
+            ScrapeSource::Own(local) => {
+                let shutdown_message = "the node is shutting down";
+                let text = local.own.get().ok_or(shutdown_message)?()
+                    .await
+                    .ok_or(shutdown_message)?;
+                return Ok(ScrapeResponse {
                     _slot: None,
                     body: text.into(),
                     encoding: String::new(),
@@ -150,24 +152,27 @@ impl Target {
             "x-prometheus-scrape-timeout-seconds",
             timeout.as_secs_f64().to_string(),
         );
-        let slot = DOWNLOADS.acquire().await.ok();
-        let sent = CLIENT.send(
+        let slot = DOWNLOAD_PERMITS.acquire().await.ok();
+        let sending = CLIENT.send(
             &endpoint.origin,
             request,
             Bytes::new(),
             Limits::new(timeout, DECOMPRESSED_BYTES_MAX),
         );
-        let (head, body) = sent.await.map_err(|error| error.to_string())?.into_parts();
+        let (head, body) = sending
+            .await
+            .map_err(|error| error.to_string())?
+            .into_parts();
         if !head.status.is_success() {
             return Err(format!("server returned HTTP status {}", head.status));
         }
-        let kind = head
+        let content_type = head
             .headers
             .get(header::CONTENT_TYPE)
-            .map(|it| it.as_bytes().to_ascii_lowercase());
+            .map(|value| value.as_bytes().to_ascii_lowercase());
         let is_open_metrics =
-            kind.is_some_and(|it| it.starts_with(b"application/openmetrics-text"));
-        Ok(Page {
+            content_type.is_some_and(|value| value.starts_with(b"application/openmetrics-text"));
+        Ok(ScrapeResponse {
             _slot: slot,
             body,
             encoding: content_encoding(&head.headers).to_owned(),
@@ -177,22 +182,22 @@ impl Target {
 
     /// Decodes a page. Returns its samples with the stale markers, their number without the
     /// markers, and their keys.
-    async fn decode(
+    async fn decode_response(
         &self,
         metrics: &Metrics,
-        page: Page,
+        response: ScrapeResponse,
         time_ms: i64,
     ) -> Result<(Batch, usize, Vec<u8>), String> {
         let (labels, previous) = (self.labels.clone(), self.keys.clone());
         let decode = move || {
-            let body = decompress(&page.encoding, page.body)
-                .map_err(|it| SamplesError::Malformed(it.to_string()))?;
+            let body = decompress(&response.encoding, response.body)
+                .map_err(|error| SamplesError::Malformed(error.to_string()))?;
             let scrape = Scrape {
                 time_ms,
-                is_open_metrics: page.is_open_metrics,
+                is_open_metrics: response.is_open_metrics,
                 labels: &labels,
             };
-            let mut batch = exposition::decode(&body, scrape).map_err(undecodable)?;
+            let mut batch = exposition::decode(&body, scrape).map_err(from_decode_error)?;
             let (count, keys) = (
                 batch.sample_count(),
                 mark_stale(&mut batch, &previous, time_ms),
@@ -200,19 +205,19 @@ impl Target {
             Ok((batch, count, keys))
         };
         metrics
-            .decode(self.source_name(), decode)
+            .run_decoder(self.source_name(), decode)
             .await
-            .map_err(|it| it.to_string())
+            .map_err(|error| error.to_string())
     }
 
-    fn all_stale(&mut self, time_ms: i64) -> Batch {
+    fn mark_all_stale(&mut self, time_ms: i64) -> Batch {
         let mut batch = Batch::default();
         self.keys = mark_stale(&mut batch, &self.keys, time_ms);
         batch
     }
 
     /// Returns the series that describe a scrape.
-    fn summary(&self, time_ms: i64, values: [f64; 3]) -> Batch {
+    fn summary_batch(&self, time_ms: i64, values: [f64; 3]) -> Batch {
         let mut batch = Batch::default();
         for (name, value) in ["up", "scrape_duration_seconds", "scrape_samples_scraped"]
             .into_iter()
@@ -226,30 +231,35 @@ impl Target {
     }
 
     /// Stores a summary and its samples with one sync. Returns the reason why samples were dropped.
-    async fn store(&self, metrics: &Metrics, summary: Batch, samples: Batch) -> Option<String> {
+    async fn store_scrape(
+        &self,
+        metrics: &Metrics,
+        summary: Batch,
+        samples: Batch,
+    ) -> Option<String> {
         // The summary is first, so that it gets its series before a flood reaches the limit.
-        let (_, stored) = tokio::join!(biased; metrics.store.append(summary, now_ms()), metrics.store(self.source_name(), samples));
-        stored.map_or_else(|error| Some(error.to_string()), |drops| drops.message())
+        let (_, result) = tokio::join!(biased; metrics.store.append(summary, now_ms()), metrics.store_batch(self.source_name(), samples));
+        result.map_or_else(|error| Some(error.to_string()), |drops| drops.message())
     }
 
-    async fn scrape(
+    async fn scrape_once(
         &mut self,
         metrics: &Metrics,
         (time_ms, timeout): (i64, Duration),
-        report: &mut Report,
+        report: &mut TargetReport,
     ) {
         let start = Instant::now();
-        let page = self.fetch(timeout).await;
+        let response = self.fetch_response(timeout).await;
         report.last_scrape_duration = start.elapsed().as_micros() as f64 / 1e6;
-        let (batch, count, error) = match async { self.decode(metrics, page?, time_ms).await }.await
-        {
-            Ok((batch, count, keys)) => {
-                self.keys = keys;
-                (batch, count, None)
-            }
-            Err(error) => (self.all_stale(time_ms), 0, Some(error)),
-        };
-        let summary = self.summary(
+        let (batch, count, error) =
+            match async { self.decode_response(metrics, response?, time_ms).await }.await {
+                Ok((batch, count, keys)) => {
+                    self.keys = keys;
+                    (batch, count, None)
+                }
+                Err(error) => (self.mark_all_stale(time_ms), 0, Some(error)),
+            };
+        let summary = self.summary_batch(
             time_ms,
             [
                 f64::from(error.is_none()),
@@ -257,24 +267,24 @@ impl Target {
                 count as f64,
             ],
         );
-        let dropped = self.store(metrics, summary, batch).await;
+        let drop_reason = self.store_scrape(metrics, summary, batch).await;
         report.health = if error.is_none() { "up" } else { "down" }.to_owned();
-        report.last_error = error.or(dropped).unwrap_or_default();
+        report.last_error = error.or(drop_reason).unwrap_or_default();
         report.last_scrape = jiff::Timestamp::from_millisecond(time_ms)
             .unwrap_or_default()
             .to_string();
     }
 
-    /// Scrapes the target at each interval until `ending` resolves.
+    /// Scrapes the target at each interval until `stop_reason` resolves.
     pub(super) async fn run(
         mut self,
         metrics: Metrics,
         interval: Duration,
-        ending: impl Future<Output = Ending>,
+        stop_reason: impl Future<Output = StopReason>,
     ) {
-        let (interval_ms, timeout) = (interval.as_millis() as i64, TIMEOUT.min(interval));
+        let (interval_ms, timeout) = (interval.as_millis() as i64, SCRAPE_TIMEOUT.min(interval));
         let labels = std::collections::BTreeMap::from_iter(self.labels.iter().cloned());
-        let mut report = Report {
+        let mut report = TargetReport {
             scrape_pool: labels.get("job").cloned().unwrap_or_default(),
             scrape_url: self.url(),
             global_url: self.url(),
@@ -283,14 +293,14 @@ impl Target {
             scrape_interval: format!("{interval:?}"),
             scrape_timeout: format!("{timeout:?}"),
             labels,
-            ..Report::default()
+            ..TargetReport::default()
         };
         // The times depend only on the target. Scrapes are thus spread over the interval, their
         // timestamps compress well, and two nodes that overlap during a move store the same ones.
         let offset_ms = (self.id % interval_ms as u64) as i64;
-        let (mut ending, mut time_ms) = (std::pin::pin!(ending), 0);
-        let ending = loop {
-            lock(&metrics.targets)
+        let (mut stop_reason, mut time_ms) = (std::pin::pin!(stop_reason), 0);
+        let stop_reason = loop {
+            lock_ignoring_poison(&metrics.targets)
                 .reports
                 .insert(self.id, report.clone());
             let now_ms = now_ms();
@@ -301,7 +311,7 @@ impl Target {
                 now_ms
             };
             // A node that has just started should soon have something to show.
-            let wait_ms_max = if time_ms == 0 && matches!(self.source, Source::Own(_)) {
+            let wait_ms_max = if time_ms == 0 && matches!(self.source, ScrapeSource::Own(_)) {
                 FIRST_OWN_SCRAPE_MS
             } else {
                 interval_ms
@@ -309,17 +319,24 @@ impl Target {
             time_ms = after_ms
                 + wait_ms_max.min(interval_ms - (after_ms - offset_ms).rem_euclid(interval_ms));
             tokio::select! {
-                ending = &mut ending => break ending,
+                stop_reason = &mut stop_reason => break stop_reason,
                 () = tokio::time::sleep(Duration::from_millis((time_ms - now_ms) as u64)) => {}
             }
-            self.scrape(&metrics, (time_ms, timeout), &mut report).await;
-        };
-        lock(&metrics.targets).reports.remove(&self.id);
-        if matches!(ending, Ending::Removed) {
-            let time_ms = now_ms().max(time_ms - interval_ms + 1);
-            let stale = self.all_stale(time_ms);
-            self.store(&metrics, self.summary(time_ms, [STALE; 3]), stale)
+            self.scrape_once(&metrics, (time_ms, timeout), &mut report)
                 .await;
+        };
+        lock_ignoring_poison(&metrics.targets)
+            .reports
+            .remove(&self.id);
+        if matches!(stop_reason, StopReason::Removed) {
+            let time_ms = now_ms().max(time_ms - interval_ms + 1);
+            let stale = self.mark_all_stale(time_ms);
+            self.store_scrape(
+                &metrics,
+                self.summary_batch(time_ms, [STALE_MARKER; 3]),
+                stale,
+            )
+            .await;
         }
     }
 }

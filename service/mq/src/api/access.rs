@@ -15,10 +15,10 @@ use jiff::tz::TimeZone;
 
 use super::signed_date;
 
-type Known = HashMap<String, Definition>;
+type KeyTable = HashMap<String, KeyDefinition>;
 
 #[derive(Debug)]
-struct Definition {
+struct KeyDefinition {
     key: Arc<QueueKey>,
     /// The permissions as the operator wrote them, such as `send:orders-*`.
     permissions: Vec<String>,
@@ -27,9 +27,9 @@ struct Definition {
 /// The queue's access keys with their secrets and permissions. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Users {
-    known: Arc<Known>,
+    static_keys: Arc<KeyTable>,
     /// Access keys that can change at run time. If set, every client must authenticate.
-    others: Option<Arc<RwLock<Known>>>,
+    runtime_keys: Option<Arc<RwLock<KeyTable>>>,
     client_time_zone: Option<TimeZone>,
 }
 
@@ -50,10 +50,14 @@ pub(super) enum AccessError {
 
 /// Checks that a key has `right` on a topic or a group. A retry topic belongs to its consumer group,
 /// so it needs the permission for that group.
-pub(super) fn authorize(key: &QueueKey, right: Right, name: &str) -> Result<(), AccessError> {
+pub(super) fn check_permission(
+    key: &QueueKey,
+    right: Right,
+    name: &str,
+) -> Result<(), AccessError> {
     let is_allowed = match (right, name.strip_prefix("%RETRY%")) {
-        (Right::Send | Right::Consume, Some(group)) => key.may(Right::Group, group),
-        _ => key.may(right, name),
+        (Right::Send | Right::Consume, Some(group)) => key.has_right(Right::Group, group),
+        _ => key.has_right(right, name),
     };
     if is_allowed {
         Ok(())
@@ -65,7 +69,8 @@ pub(super) fn authorize(key: &QueueKey, right: Right, name: &str) -> Result<(), 
 /// Checks that a key may see the queues and offsets of a topic, which its producers and its
 /// consumers both need.
 pub(super) fn authorize_metadata(key: &QueueKey, topic: &str) -> Result<(), AccessError> {
-    authorize(key, Right::Send, topic).or_else(|_| authorize(key, Right::Consume, topic))
+    check_permission(key, Right::Send, topic)
+        .or_else(|_| check_permission(key, Right::Consume, topic))
 }
 
 impl Users {
@@ -77,17 +82,17 @@ impl Users {
     /// Returns a description of the first invalid definition.
     pub(crate) fn new(lines: impl IntoIterator<Item = (String, String)>) -> Result<Self, String> {
         Ok(Self {
-            known: Arc::new(Self::read(lines)?),
-            others: None,
+            static_keys: Arc::new(Self::parse_definitions(lines)?),
+            runtime_keys: None,
             client_time_zone: None,
         })
     }
 
-    /// Requires every client to authenticate, and enables the access keys that `set_others`
+    /// Requires every client to authenticate, and enables the access keys that `set_runtime_keys`
     /// supplies at run time.
     #[must_use]
-    pub fn with_others(mut self) -> Self {
-        self.others = Some(Arc::default());
+    pub fn with_runtime_keys(mut self) -> Self {
+        self.runtime_keys = Some(Arc::default());
         self
     }
 
@@ -104,24 +109,26 @@ impl Users {
     /// # Errors
     ///
     /// Returns a description of the first invalid definition. No key changes in that case.
-    pub(crate) fn set_others(
+    pub(crate) fn set_runtime_keys(
         &self,
         lines: impl IntoIterator<Item = (String, String)>,
     ) -> Result<(), String> {
-        let new = Self::read(lines)?;
-        if let Some(others) = &self.others {
-            *others.write().unwrap_or_else(PoisonError::into_inner) = new;
+        let parsed = Self::parse_definitions(lines)?;
+        if let Some(runtime_keys) = &self.runtime_keys {
+            *runtime_keys.write().unwrap_or_else(PoisonError::into_inner) = parsed;
         }
         Ok(())
     }
 
-    fn read(lines: impl IntoIterator<Item = (String, String)>) -> Result<Known, String> {
+    fn parse_definitions(
+        lines: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<KeyTable, String> {
         let keys = lines.into_iter().map(|(name, definition)| {
             let key = QueueKey::parse(&definition)
                 .map_err(|error| format!("invalid access key {name}: {error}"))?;
             // The first word is the secret.
             let permissions = definition.split_whitespace().skip(1);
-            let definition = Definition {
+            let definition = KeyDefinition {
                 key: Arc::new(key),
                 permissions: permissions.map(str::to_owned).collect(),
             };
@@ -132,46 +139,60 @@ impl Users {
 
     /// Returns whether authentication is disabled, which is the case if no access keys are
     /// configured.
-    pub(super) fn is_open(&self) -> bool {
-        self.known.is_empty() && self.others.is_none()
+    pub(super) fn is_auth_disabled(&self) -> bool {
+        self.static_keys.is_empty() && self.runtime_keys.is_none()
     }
 
     /// Returns the permissions of each access key.
     pub(super) fn permissions(&self) -> BTreeMap<String, Vec<String>> {
-        let others = self.others.as_ref().map(|others| others.read());
-        let others = others.map(|others| others.unwrap_or_else(PoisonError::into_inner));
+        let runtime_keys = self
+            .runtime_keys
+            .as_ref()
+            .map(|runtime_keys| runtime_keys.read());
+        let runtime_keys =
+            runtime_keys.map(|runtime_keys| runtime_keys.unwrap_or_else(PoisonError::into_inner));
         // A static key takes precedence, so it is inserted last.
-        let all = others.iter().flat_map(|it| it.iter()).chain(&*self.known);
-        all.map(|(name, it)| (name.clone(), it.permissions.clone()))
+        let definitions = runtime_keys
+            .iter()
+            .flat_map(|definition| definition.iter())
+            .chain(&*self.static_keys);
+        definitions
+            .map(|(name, definition)| (name.clone(), definition.permissions.clone()))
             .collect()
     }
 
     /// Returns whether the access key `name`, which a client has used earlier, may send to `topic`
     /// now.
     pub(super) fn may_send(&self, name: Option<&str>, topic: &str) -> bool {
-        let key = name.and_then(|name| self.key(name));
-        self.is_open() || key.is_some_and(|key| authorize(&key, Right::Send, topic).is_ok())
+        let key = name.and_then(|name| self.find_key(name));
+        self.is_auth_disabled()
+            || key.is_some_and(|key| check_permission(&key, Right::Send, topic).is_ok())
     }
 
-    fn key(&self, name: &str) -> Option<Arc<QueueKey>> {
-        let other = || {
-            let others = self.others.as_ref()?.read();
-            let others = others.unwrap_or_else(PoisonError::into_inner);
-            others.get(name).map(|it| it.key.clone())
+    fn find_key(&self, name: &str) -> Option<Arc<QueueKey>> {
+        let runtime_key = || {
+            let runtime_keys = self.runtime_keys.as_ref()?.read();
+            let runtime_keys = runtime_keys.unwrap_or_else(PoisonError::into_inner);
+            runtime_keys
+                .get(name)
+                .map(|definition| definition.key.clone())
         };
-        self.known.get(name).map(|it| it.key.clone()).or_else(other)
+        self.static_keys
+            .get(name)
+            .map(|definition| definition.key.clone())
+            .or_else(runtime_key)
     }
 
-    fn verified<'a>(
+    fn verify_signature<'a>(
         &self,
         name: &str,
         parts: impl IntoIterator<Item = &'a [u8]>,
         signature: &[u8],
     ) -> Result<Arc<QueueKey>, AccessError> {
-        let user = self
-            .key(name)
-            .filter(|key| key.has_signed(parts, signature));
-        user.ok_or_else(|| {
+        let key = self
+            .find_key(name)
+            .filter(|key| key.verify_signature(parts, signature));
+        key.ok_or_else(|| {
             AuthError::InvalidToken.counted();
             AccessError::Signature(name.chars().take(100).collect())
         })
@@ -179,15 +200,15 @@ impl Users {
 
     /// Authenticates a remoting command. The signature covers the values of all other fields,
     /// sorted by field name, followed by the body.
-    pub(super) fn of_command<'a>(
+    pub(super) fn authenticate_command<'a>(
         &self,
         fields: impl Iterator<Item = (&'a str, &'a str)>,
         body: &'a [u8],
     ) -> Result<Arc<QueueKey>, AccessError> {
         let mut fields: Vec<(&str, &str)> = fields.collect();
         // Most names are one letter, for which this is faster than calling `memcmp`.
-        fields.sort_by(|(one, _), (other, _)| one.bytes().cmp(other.bytes()));
-        let value_of = |wanted: &str| fields.iter().find(|(name, _)| *name == wanted);
+        fields.sort_by(|(left, _), (right, _)| left.bytes().cmp(right.bytes()));
+        let value_of = |field_name: &str| fields.iter().find(|(name, _)| *name == field_name);
         let ((_, name), (_, signature)) = value_of("AccessKey")
             .zip(value_of("Signature"))
             .ok_or(AccessError::Nobody)?;
@@ -195,37 +216,39 @@ impl Users {
         let length = STANDARD.decode_slice(signature, &mut decoded).unwrap_or(0);
         let signed = fields.iter().filter(|(name, _)| *name != "Signature");
         let parts = signed.map(|(_, value)| value.as_bytes()).chain([body]);
-        self.verified(name, parts, &decoded[..length])
+        self.verify_signature(name, parts, &decoded[..length])
     }
 
     /// Authenticates a gRPC call by its authorization header, which has the form `MQv2-HMAC-SHA1
     /// Credential=KEY, SignedHeaders=x-mq-date-time, Signature=HEX`.
-    pub(super) fn of_call(
+    pub(super) fn authenticate_call(
         &self,
         authorization: &str,
         date_time: &str,
         now: Timestamp,
     ) -> Result<Arc<QueueKey>, AccessError> {
         let parts = authorization.split_once(' ').map_or("", |(_, parts)| parts);
-        let of = |name: &str| {
+        let parameter = |name: &str| {
             let mut parts = parts
                 .split(',')
                 .filter_map(|part| part.trim().split_once('='));
-            parts.find(|(its, _)| *its == name).map(|(_, value)| value)
+            parts
+                .find(|(part_name, _)| *part_name == name)
+                .map(|(_, value)| value)
         };
-        let (name, signature) = of("Credential")
-            .zip(of("Signature"))
+        let (name, signature) = parameter("Credential")
+            .zip(parameter("Signature"))
             .ok_or(AccessError::Nobody)?;
         // Some clients append their region to the access key, after a slash.
         let name = name.split('/').next().unwrap_or_default();
         // A malformed signature is rejected and counted like a wrong one.
         let signature = hex::decode(signature).unwrap_or_default();
-        let user = self.verified(name, [date_time.as_bytes()], &signature)?;
+        let key = self.verify_signature(name, [date_time.as_bytes()], &signature)?;
         if !signed_date::is_recent(date_time, now, self.client_time_zone.as_ref()) {
             AuthError::ExpiredToken.counted();
             return Err(AccessError::Expired(date_time.chars().take(40).collect()));
         }
-        Ok(user)
+        Ok(key)
     }
 }
 
@@ -235,7 +258,7 @@ mod tests {
 
     use super::*;
 
-    fn users() -> Users {
+    fn sample_users() -> Users {
         let lines = [
             ("ann", "secret send:orders-* group:billing"),
             ("root", "other admin"),
@@ -245,23 +268,27 @@ mod tests {
     }
 
     #[test]
-    fn others_come_and_go() {
-        assert!(Users::default().is_open());
-        let users = users().with_others();
+    fn runtime_keys_can_be_added_and_removed() {
+        assert!(Users::default().is_auth_disabled());
+        let users = sample_users().with_runtime_keys();
         let tag = sign(&Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, b"new"), b"x");
-        let is_known = || users.verified("bob", [&b"x"[..]], tag.as_ref()).is_ok();
-        assert!(!is_known());
+        let is_accepted = || {
+            users
+                .verify_signature("bob", [&b"x"[..]], tag.as_ref())
+                .is_ok()
+        };
+        assert!(!is_accepted());
         let line = |line: &str| [("bob".to_owned(), line.to_owned())];
-        users.set_others(line("new consume:orders")).unwrap();
-        users.set_others(line("new")).unwrap_err();
-        assert!(is_known());
-        users.set_others([]).unwrap();
-        assert!(!is_known() && !users.is_open());
+        users.set_runtime_keys(line("new consume:orders")).unwrap();
+        users.set_runtime_keys(line("new")).unwrap_err();
+        assert!(is_accepted());
+        users.set_runtime_keys([]).unwrap();
+        assert!(!is_accepted() && !users.is_auth_disabled());
     }
 
     #[test]
-    fn signatures_of_both_generations() {
-        let users = users();
+    fn remoting_and_grpc_signatures_are_verified() {
+        let users = sample_users();
         let key = Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, b"secret");
         // The signature covers the values sorted by field name (AccessKey, a, b), then the body.
         let signature = STANDARD.encode(sign(&key, b"ann12body"));
@@ -274,25 +301,29 @@ mod tests {
             ]
         };
         users
-            .of_command(fields(&signature).into_iter(), b"body")
+            .authenticate_command(fields(&signature).into_iter(), b"body")
             .unwrap();
-        let refused = users
-            .of_command(fields(&signature).into_iter(), b"other")
+        let error = users
+            .authenticate_command(fields(&signature).into_iter(), b"other")
             .unwrap_err();
-        assert_eq!(refused, AccessError::Signature("ann".into()));
+        assert_eq!(error, AccessError::Signature("ann".into()));
         assert_eq!(
-            users.of_command([].into_iter(), b"").unwrap_err(),
+            users.authenticate_command([].into_iter(), b"").unwrap_err(),
             AccessError::Nobody
         );
 
         let hex = hex::encode_upper(sign(&key, b"20261220T160000Z"));
-        let said =
+        let authorization =
             format!("MQv2-HMAC-SHA1 Credential=ann, SignedHeaders=x-mq-date-time, Signature={hex}");
         let now = "2026-12-20T16:00:00Z".parse().unwrap();
-        users.of_call(&said, "20261220T160000Z", now).unwrap();
-        users.of_call(&said, "20261220T160001Z", now).unwrap_err();
+        users
+            .authenticate_call(&authorization, "20261220T160000Z", now)
+            .unwrap();
+        users
+            .authenticate_call(&authorization, "20261220T160001Z", now)
+            .unwrap_err();
         assert_eq!(
-            users.of_call("Basic x", "", now).unwrap_err(),
+            users.authenticate_call("Basic x", "", now).unwrap_err(),
             AccessError::Nobody
         );
     }

@@ -10,11 +10,11 @@ use axum::{Json, Router};
 use diwan_admin::mq::{
     PutTopic, Topic, TopicDetails, TopicList, TopicQuery, TopicQueue, TopicSettings,
 };
-use diwan_admin::server::{Call, Handlers, Reply};
-use diwan_admin::{ApiError, Empty, ErrorCode, Order};
+use diwan_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_admin::{ApiError, Empty, ErrorCode, SortOrder};
 use diwan_rocketmq::check_topic;
 
-use super::{ChangeError, Messages, system_topics};
+use super::{ChangeError, MessageLog, system_topics};
 use crate::state::{Broker, Command, RETENTION_ATTRIBUTE, Rejection, TopicConfig};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -22,41 +22,46 @@ const SORT_FIELDS: [&str; 4] = ["name", "queues", "messages", "type"];
 /// The body limit of the admin routes. JSON needs up to six bytes for each byte of a message.
 pub const ADMIN_BODY_BYTES_MAX: usize = 7 * super::message::BODY_BYTES_MAX;
 
-impl Messages {
+impl MessageLog {
     /// Returns the routes below `/mq/v1/`.
-    pub fn operator(self) -> Router {
+    pub fn admin_routes(self) -> Router {
         let api = Handlers(self);
-        let topic = api
-            .get(topic)
+        let topic_handlers = api
+            .get(get_topic)
             .merge(api.put(put_topic))
             .merge(api.delete(delete_topic));
-        let topic_messages = api.get(messages::tail).merge(api.post(messages::send));
+        let topic_messages = api
+            .get(messages::tail_topic)
+            .merge(api.post(messages::send_message));
         Router::new()
-            .route("/mq/v1/topics", api.get(topics))
-            .route("/mq/v1/topics/{topic}", topic)
+            .route("/mq/v1/topics", api.get(list_topics))
+            .route("/mq/v1/topics/{topic}", topic_handlers)
             .route("/mq/v1/topics/{topic}/messages", topic_messages)
-            .route("/mq/v1/groups", api.get(groups::list))
+            .route("/mq/v1/groups", api.get(groups::list_groups))
             .route(
                 "/mq/v1/groups/{group}",
-                api.get(groups::read)
-                    .merge(api.put(groups::put))
-                    .merge(api.delete(groups::remove)),
+                api.get(groups::get_group)
+                    .merge(api.put(groups::put_group))
+                    .merge(api.delete(groups::delete_group)),
             )
             .route(
                 "/mq/v1/groups/{group}/reset",
                 api.get(groups::preview_reset)
-                    .merge(api.post(groups::reset)),
+                    .merge(api.post(groups::reset_offsets)),
             )
-            .route("/mq/v1/groups/{group}/dead", api.get(dead_letters::list))
+            .route(
+                "/mq/v1/groups/{group}/dead",
+                api.get(dead_letters::list_dead_letters),
+            )
             .route(
                 "/mq/v1/groups/{group}/dead/{action}",
-                api.post(dead_letters::remove),
+                api.post(dead_letters::remove_dead_letters),
             )
-            .route("/mq/v1/delayed", api.get(messages::delayed))
-            .route("/mq/v1/messages", api.get(search::search))
-            .route("/mq/v1/messages/{id}", api.get(messages::show))
-            .route("/mq/v1/tier/adopt", api.post(tier::adopt))
-            .route("/mq/v1/transactions", api.get(messages::transactions))
+            .route("/mq/v1/delayed", api.get(messages::list_delayed_messages))
+            .route("/mq/v1/messages", api.get(search::search_messages))
+            .route("/mq/v1/messages/{id}", api.get(messages::get_message))
+            .route("/mq/v1/tier/adopt", api.post(tier::adopt_objects))
+            .route("/mq/v1/transactions", api.get(messages::list_half_messages))
     }
 }
 
@@ -70,43 +75,51 @@ impl From<ChangeError> for ApiError {
         };
         let response = Self::new(code, &error);
         match error {
-            ChangeError::Refused(Rejection::NoTopic(name)) => response.about_missing("topic", name),
-            ChangeError::Refused(Rejection::NoGroup(name)) => response.about_missing("group", name),
+            ChangeError::Refused(Rejection::NoTopic(name)) => {
+                response.with_missing_object("topic", name)
+            }
+            ChangeError::Refused(Rejection::NoGroup(name)) => {
+                response.with_missing_object("group", name)
+            }
             _ => response,
         }
     }
 }
 
 /// Runs a listing over the frozen states of all logs, on a thread that may block.
-async fn in_all_logs<T: Send + 'static>(
-    messages: &Messages,
+async fn list_from_all_logs<T: Send + 'static>(
+    messages: &MessageLog,
     list: impl FnOnce(&[Broker]) -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    let states: Vec<Broker> = messages.all().iter().map(Messages::frozen).collect();
+    let states: Vec<Broker> = messages
+        .all_logs()
+        .iter()
+        .map(MessageLog::frozen_state)
+        .collect();
     tokio::task::spawn_blocking(move || list(&states))
         .await
         .map_err(ApiError::internal)
 }
 
-async fn topics(messages: Messages, call: Call) -> Reply<TopicList> {
+async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList> {
     /// A topic's configuration in its first log, and its queues and messages in all logs.
     type Row<'a> = (&'a TopicConfig, u32, u64);
 
-    let (query, wanted) = (call.list()?, call.query::<TopicQuery>()?);
-    let order = Order::parse(&wanted.sort, &SORT_FIELDS)?;
-    in_all_logs(&messages, move |states| {
-        let matches = states.iter().flat_map(Broker::topics);
-        let matches = matches.filter(|(name, topic)| {
+    let (query, topic_query) = (call.list_query()?, call.query::<TopicQuery>()?);
+    let order = SortOrder::parse(&topic_query.sort, &SORT_FIELDS)?;
+    list_from_all_logs(&messages, move |states| {
+        let matching_topics = states.iter().flat_map(Broker::topics);
+        let matching_topics = matching_topics.filter(|(name, topic)| {
             let is_system = name.starts_with('%') || system_topics::is_system(topic);
-            wanted.system.is_none_or(|system| system == is_system)
+            topic_query.system.is_none_or(|system| system == is_system)
                 && !system_topics::is_unused(topic)
                 && query.matches(name)
         });
-        let mut rows: Vec<Row<'_>> = matches
+        let mut rows: Vec<Row<'_>> = matching_topics
             .map(|(_, topic)| {
                 let stored = topic
                     .queues()
-                    .map(|(_, queue)| queue.next() - queue.first());
+                    .map(|(_, queue)| queue.next_offset() - queue.first_offset());
                 (&topic.config, topic.config.write_queues, stored.sum())
             })
             .collect();
@@ -120,14 +133,14 @@ async fn topics(messages: Messages, call: Call) -> Reply<TopicList> {
                 is_same
             });
         }
-        let page = order.page(&query, rows, |one, other| {
+        let page = order.page(&query, rows, |left, right| {
             let by_field = match order.field {
-                "queues" => one.1.cmp(&other.1),
-                "messages" => one.2.cmp(&other.2),
-                "type" => one.0.message_type().cmp(other.0.message_type()),
+                "queues" => left.1.cmp(&right.1),
+                "messages" => left.2.cmp(&right.2),
+                "type" => left.0.message_type().cmp(right.0.message_type()),
                 _ => std::cmp::Ordering::Equal,
             };
-            by_field.then_with(|| one.0.name.cmp(&other.0.name))
+            by_field.then_with(|| left.0.name.cmp(&right.0.name))
         });
         let topics = page
             .items
@@ -148,26 +161,26 @@ async fn topics(messages: Messages, call: Call) -> Reply<TopicList> {
     .await
 }
 
-async fn topic(messages: Messages, call: Call) -> Reply<TopicDetails> {
-    let name = call.path("topic");
+async fn get_topic(messages: MessageLog, call: ApiRequest) -> Reply<TopicDetails> {
+    let name = call.path_parameter("topic");
     let (mut config, mut queues) = (None, Vec::new());
-    for log in messages.all() {
-        let state = log.frozen();
+    for log in messages.all_logs() {
+        let state = log.frozen_state();
         let Some(topic) = state.topic(name) else {
             continue;
         };
         queues.extend(topic.queues().map(|(number, queue)| TopicQueue {
             broker: log.settings().broker_name.to_string(),
             queue: number,
-            first: queue.first(),
-            next: queue.next(),
+            first: queue.first_offset(),
+            next: queue.next_offset(),
         }));
         config.get_or_insert_with(|| topic.config.clone());
     }
     let config = config.ok_or_else(|| ApiError::missing("topic", name))?;
     let policy = messages.retention_policy();
-    let default_keep_ms = policy.map_or(messages.settings().keep.as_millis() as u64, |it| {
-        it.rule.keep_ms
+    let default_keep_ms = policy.map_or(messages.settings().keep.as_millis() as u64, |policy| {
+        policy.rule.keep_ms
     });
 
     Ok(Json(TopicDetails {
@@ -186,23 +199,23 @@ async fn topic(messages: Messages, call: Call) -> Reply<TopicDetails> {
     }))
 }
 
-async fn put_topic(messages: Messages, call: Call) -> Reply<Empty> {
-    let name = call.path("topic");
+async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
+    let name = call.path_parameter("topic");
     check_topic(name).map_err(|error| ApiError::invalid_name("topic", error))?;
-    let new: PutTopic = call.json_or_default()?;
-    let known = {
+    let request: PutTopic = call.json_or_default()?;
+    let existing = {
         let state = messages.state().lock();
         state.topic(name).map(|topic| topic.config.clone())
     };
-    let queues = new.queues.unwrap_or(super::route::AUTO_QUEUES);
-    let mut config = known.unwrap_or_else(|| TopicConfig::new(name, queues));
-    if let Some(queues) = new.queues {
+    let queues = request.queues.unwrap_or(super::route::AUTO_QUEUES);
+    let mut config = existing.unwrap_or_else(|| TopicConfig::new(name, queues));
+    if let Some(queues) = request.queues {
         // Queues that are no longer written stay readable, because they may have messages.
         (config.read_queues, config.write_queues) = (queues.max(config.read_queues), queues);
     }
-    config.perm = new.perm.unwrap_or(config.perm);
+    config.perm = request.perm.unwrap_or(config.perm);
     config.attributes.remove(system_topics::SYSTEM_ATTRIBUTE);
-    if let Some(kind) = new.kind {
+    if let Some(kind) = request.kind {
         if !["NORMAL", "FIFO", "DELAY", "TRANSACTION", "MIXED"].contains(&&*kind) {
             return Err(ApiError::invalid(format!(
                 "invalid topic type {kind}: use NORMAL, FIFO, DELAY, TRANSACTION or MIXED"
@@ -210,7 +223,7 @@ async fn put_topic(messages: Messages, call: Call) -> Reply<Empty> {
         }
         config.attributes.insert("message.type".to_owned(), kind);
     }
-    if let Some(durability) = new.durability {
+    if let Some(durability) = request.durability {
         if !["quorum", "async"].contains(&&*durability) {
             return Err(ApiError::invalid(format!(
                 "invalid durability {durability}: use quorum or async"
@@ -220,11 +233,11 @@ async fn put_topic(messages: Messages, call: Call) -> Reply<Empty> {
             .attributes
             .insert("durability".to_owned(), durability);
     }
-    match new.keep_hours {
+    match request.keep_hours {
         Some(0) => drop(config.attributes.remove(RETENTION_ATTRIBUTE)),
         Some(hours) => {
             // An upgrade in progress would still delete the messages after `mq.keep_hours`.
-            for log in messages.all() {
+            for log in messages.all_logs() {
                 if !log.wait_for_version_5().await {
                     let reason =
                         "a topic's own retention time is available after all members are upgraded";
@@ -237,17 +250,17 @@ async fn put_topic(messages: Messages, call: Call) -> Reply<Empty> {
         }
         None => {}
     }
-    for log in messages.all() {
-        log.change(Command::Topic(config.clone())).await?;
+    for log in messages.all_logs() {
+        log.submit(Command::Topic(config.clone())).await?;
     }
     Ok(Json(Empty {}))
 }
 
-async fn delete_topic(messages: Messages, call: Call) -> Reply<Empty> {
-    let topic = call.path("topic");
+async fn delete_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
+    let topic = call.path_parameter("topic");
     let mut result = Err(ApiError::missing("topic", topic));
-    for log in messages.all() {
-        match log.change(Command::DeleteTopic(topic.into())).await {
+    for log in messages.all_logs() {
+        match log.submit(Command::DeleteTopic(topic.into())).await {
             Ok(_) => result = Ok(Json(Empty {})),
             // Another log may have the topic.
             Err(ChangeError::Refused(Rejection::NoTopic(_))) => {}

@@ -1,7 +1,7 @@
 //! The messages of one send request, which are stored together in one log entry.
 
-use super::message::Outgoing;
-use super::produce::keys;
+use super::message::ProducedMessage;
+use super::produce::indexed_keys;
 use crate::state::Name;
 
 /// Maximum size of a batch in the log, in bytes. A Raft entry has at most 8 MiB, and a
@@ -28,10 +28,10 @@ pub(super) enum BatchError {
 
 /// At least one message. All messages have the same topic, and they fit into one log entry.
 #[derive(Debug)]
-pub(super) struct Batch(Vec<Outgoing>);
+pub(super) struct MessageBatch(Vec<ProducedMessage>);
 
-impl Batch {
-    pub(super) fn new(messages: Vec<Outgoing>) -> Result<Self, BatchError> {
+impl MessageBatch {
+    pub(super) fn new(messages: Vec<ProducedMessage>) -> Result<Self, BatchError> {
         let first = messages.first().ok_or(BatchError::Empty)?;
         if messages.iter().any(|message| message.topic != first.topic) {
             return Err(BatchError::MixedTopics);
@@ -49,30 +49,30 @@ impl Batch {
         &self.0[0].topic
     }
 
-    pub(super) fn messages(&self) -> &[Outgoing] {
+    pub(super) fn messages(&self) -> &[ProducedMessage] {
         &self.0
     }
 
-    pub(super) fn into_messages(self) -> Vec<Outgoing> {
+    pub(super) fn into_messages(self) -> Vec<ProducedMessage> {
         self.0
     }
 }
 
-impl From<Outgoing> for Batch {
+impl From<ProducedMessage> for MessageBatch {
     /// A single message always fits, because its body and its properties are limited.
-    fn from(message: Outgoing) -> Self {
+    fn from(message: ProducedMessage) -> Self {
         Self(vec![message])
     }
 }
 
 /// Returns an upper bound for the size of a message in the log.
-fn stored_bytes_max(message: &Outgoing) -> usize {
+fn stored_bytes_max(message: &ProducedMessage) -> usize {
     // Each name and each value is followed by a separator.
     let properties = message.properties.iter();
     let property_bytes: usize = properties
         .map(|(name, value)| name.len() + value.len() + 2)
         .sum();
-    let key_bytes = KEY_BYTES * keys(&message.properties).count();
+    let key_bytes = KEY_BYTES * indexed_keys(&message.properties).count();
 
     MESSAGE_OVERHEAD_BYTES + key_bytes + message.topic.len() + property_bytes + message.body.len()
 }
@@ -86,13 +86,13 @@ mod tests {
 
     use super::*;
     use crate::api::produce::to_put;
-    use crate::state::{Broker, Command, DeliveryTime, Position, Target};
+    use crate::state::{Broker, Command, DeliveryTime, Position, PositionTarget};
 
-    fn message(key_count: usize, body_bytes: usize) -> Outgoing {
+    fn outgoing_message(key_count: usize, body_bytes: usize) -> ProducedMessage {
         let mut properties = Properties::default();
         properties.set(key::KEYS, "k ".repeat(key_count));
 
-        Outgoing {
+        ProducedMessage {
             topic: "orders".into(),
             queue: None,
             flag: 0,
@@ -111,7 +111,7 @@ mod tests {
     fn the_estimate_is_never_below_the_size_in_the_log() {
         for key_count in [0, 1, 3_000] {
             for body_bytes in 0..32 {
-                let message = message(key_count, body_bytes);
+                let message = outgoing_message(key_count, body_bytes);
                 let estimate = stored_bytes_max(&message);
 
                 let entry = Broker::encode(&[Command::Put(Arc::new(to_put(message, 0)))]);
@@ -125,9 +125,9 @@ mod tests {
 
     #[test]
     fn a_position_addresses_the_end_of_the_largest_batch() {
-        let target = Target::Entry {
+        let target = PositionTarget::Entry {
             index: 1,
-            at: ENTRY_BYTES_MAX,
+            entry_offset: ENTRY_BYTES_MAX,
         };
         assert_eq!(Position::entry(1, ENTRY_BYTES_MAX).target(), target);
     }

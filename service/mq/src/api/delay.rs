@@ -114,16 +114,18 @@ impl DelayLevels {
     ///
     /// Source for the order of precedence:
     /// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/util/HookUtils.java
-    pub(super) fn due(&self, properties: &Properties) -> DeliveryTime {
-        let number = |name| properties.get(name)?.parse::<u64>().ok();
-        let level = number(key::DELAY_LEVEL).filter(|level| *level > 0);
+    pub(super) fn delivery_time(&self, properties: &Properties) -> DeliveryTime {
+        let numeric_property = |name| properties.get(name)?.parse::<u64>().ok();
+        let level = numeric_property(key::DELAY_LEVEL).filter(|level| *level > 0);
         let delay_ms = level
             .map(|level| self.delay_ms(u32::try_from(level).unwrap_or(u32::MAX)))
-            .or_else(|| Some(number(key::TIMER_DELAY_SEC)?.saturating_mul(1_000)))
-            .or_else(|| number(key::TIMER_DELAY_MS));
+            .or_else(|| Some(numeric_property(key::TIMER_DELAY_SEC)?.saturating_mul(1_000)))
+            .or_else(|| numeric_property(key::TIMER_DELAY_MS));
         match delay_ms {
             Some(ms) => DeliveryTime::After(ms),
-            None => number(key::TIMER_DELIVER_MS).map_or(DeliveryTime::Now, DeliveryTime::At),
+            None => {
+                numeric_property(key::TIMER_DELIVER_MS).map_or(DeliveryTime::Now, DeliveryTime::At)
+            }
         }
     }
 }
@@ -149,7 +151,7 @@ pub(super) fn recall_handle(topic: &str, broker: &str, due_ms: u64, id: &str) ->
 
 /// Parses a recall handle into the topic, the delivery time and the message's unique ID. Returns
 /// `None` if the handle is invalid.
-pub(super) fn read_recall_handle(handle: &str) -> Option<(String, u64, String)> {
+pub(super) fn parse_recall_handle(handle: &str) -> Option<(String, u64, String)> {
     let text = String::from_utf8(URL_SAFE.decode(handle).ok()?).ok()?;
     match text.split(' ').collect::<Vec<_>>()[..] {
         ["v1", topic, _, due_ms, id] => {
@@ -165,14 +167,14 @@ mod tests {
 
     const DEFAULT: &str = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h";
 
-    fn levels(text: &str) -> DelayLevels {
+    fn parse_levels(text: &str) -> DelayLevels {
         text.parse().unwrap()
     }
 
     #[test]
     fn custom_levels_are_parsed_or_rejected_with_the_reason() {
-        assert_eq!(levels(DEFAULT).to_string(), DEFAULT);
-        let custom = levels(" 90s  2d ");
+        assert_eq!(parse_levels(DEFAULT).to_string(), DEFAULT);
+        let custom = parse_levels(" 90s  2d ");
         let delays = [0, 1, 2, 3].map(|level| custom.delay_ms(level));
         assert_eq!(delays, [0, 90_000, 172_800_000, 172_800_000]);
         assert_eq!(custom.backoffs_ms(&GroupConfig::new("g")), [172_800_000]);
@@ -195,13 +197,19 @@ mod tests {
     fn a_forwarded_timer_message_is_not_delayed_again() {
         let mut properties = Properties::read("TIMER_DELAY_SEC\u{1}2\u{2}");
         mark_delivered(&mut properties, 77);
-        assert_eq!(levels(DEFAULT).due(&properties), DeliveryTime::At(77));
+        assert_eq!(
+            parse_levels(DEFAULT).delivery_time(&properties),
+            DeliveryTime::At(77)
+        );
         properties.set(key::TIMER_DELAY_MS, "9");
-        assert_eq!(levels(DEFAULT).due(&properties), DeliveryTime::After(9));
+        assert_eq!(
+            parse_levels(DEFAULT).delivery_time(&properties),
+            DeliveryTime::After(9)
+        );
     }
 
     #[test]
-    fn levels_come_before_timers() {
+    fn delay_level_takes_precedence_over_timer_properties() {
         for (text, due) in [
             ("", DeliveryTime::Now),
             (
@@ -215,7 +223,7 @@ mod tests {
             ("TIMER_DELAY_MS\u{1}x\u{2}", DeliveryTime::Now),
         ] {
             assert_eq!(
-                levels(DEFAULT).due(&Properties::read(text)),
+                parse_levels(DEFAULT).delivery_time(&Properties::read(text)),
                 due,
                 "{text:?}"
             );
@@ -223,28 +231,34 @@ mod tests {
     }
 
     #[test]
-    fn each_repetition_waits_longer_or_as_the_group_says() {
-        let usual = GroupConfig::new("g");
-        let own = GroupConfig {
+    fn retry_backoff_follows_the_delay_levels_or_the_group_policy() {
+        let default_group = GroupConfig::new("g");
+        let custom_group = GroupConfig {
             retry_ms: vec![7, 9],
-            ..usual.clone()
+            ..default_group.clone()
         };
-        for (times, as_usual, as_it_says) in [(0, 10_000, 7), (1, 30_000, 9), (99, 7_200_000, 9)] {
-            assert_eq!(levels(DEFAULT).retry_after_ms(&usual, times), as_usual);
-            assert_eq!(levels(DEFAULT).retry_after_ms(&own, times), as_it_says);
+        for (times, default_ms, custom_ms) in [(0, 10_000, 7), (1, 30_000, 9), (99, 7_200_000, 9)] {
+            assert_eq!(
+                parse_levels(DEFAULT).retry_after_ms(&default_group, times),
+                default_ms
+            );
+            assert_eq!(
+                parse_levels(DEFAULT).retry_after_ms(&custom_group, times),
+                custom_ms
+            );
         }
     }
 
     #[test]
-    fn handles_for_a_recall() {
+    fn recall_handles_round_trip_and_invalid_ones_are_rejected() {
         let handle = recall_handle("t", "b", 7, "id");
         assert_eq!(handle, "djEgdCBiIDcgaWQ=");
         assert_eq!(
-            read_recall_handle(&handle),
+            parse_recall_handle(&handle),
             Some(("t".into(), 7, "id".into()))
         );
-        for none in ["", "x", "djEgdCBi", "!"] {
-            assert_eq!(read_recall_handle(none), None);
+        for invalid in ["", "x", "djEgdCBi", "!"] {
+            assert_eq!(parse_recall_handle(invalid), None);
         }
     }
 }

@@ -9,31 +9,33 @@ use diwan_rocketmq::{Message, OffsetId, Properties, key, sys_flag};
 use tokio::time::sleep;
 
 use super::message::{PROPERTIES_BYTES_MAX, REGION};
-use super::{Messages, delay};
-use crate::segment::{Access, SegmentError, Store};
+use super::{MessageLog, delay};
+use crate::segment::{Access, SegmentError, SegmentStore};
 use crate::state::{
-    Copied, DeliveryTime, Location, Name, Position, Segment, StoredMessage, Target, UNDECIDED_TOPIC,
+    DeliveryTime, MessageCopy, MessageLocation, Name, Position, PositionTarget, Segment,
+    StoredMessage, UNDECIDED_TOPIC,
 };
 
 /// Maximum size of the cache of recently read log entries, in bytes.
 pub(super) const CACHE_BYTES: usize = 16 << 20;
 /// Maximum number of attempts to read a log entry. An entry that is committed on other nodes may
 /// not be on this node's disk yet.
-const WRITE_ATTEMPTS: u32 = 200;
-const WRITE_PAUSE: Duration = Duration::from_millis(5);
+const READ_ATTEMPTS_MAX: u32 = 200;
+const READ_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The store time and the content of a log entry.
-pub(super) type Entry = (u64, Bytes);
+pub(super) type TimedEntry = (u64, Bytes);
 
-type SegmentRead<T> = fn(&Store, &Segment, Position, Access) -> Result<Option<T>, SegmentError>;
+type SegmentRead<T> =
+    fn(&SegmentStore, &Segment, Position, Access) -> Result<Option<T>, SegmentError>;
 
 /// A message prepared for delivery to a consumer.
 #[derive(Clone, Debug)]
-pub(super) struct Delivered {
+pub(super) struct DeliveredMessage {
     pub(super) topic: Name,
     pub(super) queue: u32,
     pub(super) offset: u64,
-    pub(super) place: Position,
+    pub(super) position: Position,
     pub(super) stored_ms: u64,
     /// Delivery time of a delayed message, in milliseconds since the Unix epoch.
     pub(super) due_ms: Option<u64>,
@@ -43,7 +45,7 @@ pub(super) struct Delivered {
     pub(super) message: StoredMessage,
 }
 
-impl Delivered {
+impl DeliveredMessage {
     /// Returns the store time that RocketMQ clients see. RocketMQ stores a delayed message again
     /// when it is due.
     pub(super) fn client_stored_ms(&self) -> u64 {
@@ -51,7 +53,7 @@ impl Delivered {
     }
 
     /// Appends the message to `out` in the encoding of the remoting protocol.
-    pub(super) fn write(&self, store_host: SocketAddr, out: &mut Vec<u8>) {
+    pub(super) fn write_remoting(&self, store_host: SocketAddr, out: &mut Vec<u8>) {
         let is_committed = self.sys_flag & sys_flag::TRANSACTION == sys_flag::COMMIT;
         let mut properties = self.properties.write();
         // Java consumers record a trace only for a message that has a region.
@@ -64,7 +66,7 @@ impl Delivered {
             topic: &self.topic,
             queue_id: self.queue as i32,
             queue_offset: self.offset as i64,
-            physical_offset: self.place.offset(),
+            physical_offset: self.position.offset(),
             flag: self.message.flag,
             sys_flag: self.sys_flag,
             born_ms: self.message.born_ms as i64,
@@ -72,7 +74,11 @@ impl Delivered {
             stored_ms: self.client_stored_ms() as i64,
             store_host,
             reconsume_times: self.reconsume_times as i32,
-            prepared_offset: if is_committed { self.place.offset() } else { 0 },
+            prepared_offset: if is_committed {
+                self.position.offset()
+            } else {
+                0
+            },
             properties: &properties,
             body: &self.message.body,
         };
@@ -84,22 +90,22 @@ impl Delivered {
     }
 }
 
-impl Messages {
+impl MessageLog {
     /// Returns the store time and content of a log entry, from the cache or the disk. Returns
     /// `None` if this node does not have the entry within about a second.
-    pub(super) async fn entry(&self, index: u64) -> io::Result<Option<Entry>> {
+    pub(super) async fn read_entry(&self, index: u64) -> io::Result<Option<TimedEntry>> {
         let inner = &self.0;
         if let Some(entry) = inner.cache.get(&index) {
             return Ok(Some(entry));
         }
-        for _ in 0..WRITE_ATTEMPTS {
+        for _ in 0..READ_ATTEMPTS_MAX {
             let log = inner.log.clone();
             if let Some((time, entry)) = inner.readers.disk.run(move || log.read(index)).await?? {
                 let entry = (self.state().lock().stored_ms(index, time.0 / 1_000), entry);
                 inner.cache.add(index, entry.clone(), entry.1.len());
                 return Ok(Some(entry));
             }
-            sleep(WRITE_PAUSE).await;
+            sleep(READ_RETRY_INTERVAL).await;
         }
         Ok(None)
     }
@@ -108,64 +114,77 @@ impl Messages {
     /// if the message has been deleted, or if this node does not have it yet.
     async fn read_stored<T: Send + 'static>(
         &self,
-        place: Position,
+        position: Position,
         from_log: fn(u64, StoredMessage) -> T,
         from_segment: SegmentRead<T>,
     ) -> io::Result<Option<T>> {
-        let locate = || self.state().lock().locate(place);
+        let locate = || self.state().lock().locate(position);
         while let Some(location) = locate() {
-            let found = match location {
-                Location::Log { index, at } => match self.entry(index).await? {
+            let result = match location {
+                MessageLocation::Log {
+                    index,
+                    at: entry_offset,
+                } => match self.read_entry(index).await? {
                     Some((ms, entry)) => {
-                        return Ok(StoredMessage::read(&entry, at).map(|it| from_log(ms, it)));
+                        return Ok(StoredMessage::read(&entry, entry_offset)
+                            .map(|message| from_log(ms, message)));
                     }
                     None => Ok(None),
                 },
-                Location::Segment(segment, origin) => {
-                    let read =
-                        move |store: &Store, access| from_segment(store, &segment, origin, access);
-                    self.in_store(read).await?
+                MessageLocation::Segment(segment, origin) => {
+                    let read = move |store: &SegmentStore, access| {
+                        from_segment(store, &segment, origin, access)
+                    };
+                    self.read_from_store(read).await?
                 }
             };
             // The message may have moved to a segment or to the tier since it was located.
-            if matches!(found, Ok(Some(_))) || locate() == Some(location) {
-                return found.map_err(|error| self.failed_read(error));
+            if matches!(result, Ok(Some(_))) || locate() == Some(location) {
+                return result.map_err(|error| self.count_failed_read(error));
             }
         }
         Ok(None)
     }
 
     /// Reads a message and its store time in milliseconds since the Unix epoch.
-    pub(super) async fn stored(&self, place: Position) -> io::Result<Option<(u64, StoredMessage)>> {
-        self.read_stored(place, |ms, message| (ms, message), Store::message)
-            .await
+    pub(super) async fn read_stored_message(
+        &self,
+        position: Position,
+    ) -> io::Result<Option<(u64, StoredMessage)>> {
+        self.read_stored(
+            position,
+            |ms, message| (ms, message),
+            SegmentStore::read_message,
+        )
+        .await
     }
 
     /// Returns the store time of a message in milliseconds since the Unix epoch.
-    pub(super) async fn stored_ms(&self, place: Position) -> io::Result<Option<u64>> {
-        self.read_stored(place, |ms, _| ms, Store::stored_ms).await
+    pub(super) async fn read_stored_ms(&self, position: Position) -> io::Result<Option<u64>> {
+        self.read_stored(position, |ms, _| ms, SegmentStore::stored_ms)
+            .await
     }
 
-    /// Returns the copy record if `place` refers to a retry or dead-letter copy of a message.
-    pub(super) fn origin(&self, place: Position) -> Option<Copied> {
-        match place.target() {
-            Target::Copy(number) => self.state().lock().copied(number).cloned(),
-            Target::Entry { .. } => None,
+    /// Returns the copy record if `position` refers to a retry or dead-letter copy of a message.
+    pub(super) fn copy_record(&self, position: Position) -> Option<MessageCopy> {
+        match position.target() {
+            PositionTarget::Copy(number) => self.state().lock().copy_by_number(number).cloned(),
+            PositionTarget::Entry { .. } => None,
         }
     }
 
     /// Reads a message of a queue and prepares it for delivery. Returns `None` if the message was
     /// deleted or is not on this node yet.
-    pub(super) async fn message(
+    pub(super) async fn read_for_delivery(
         &self,
         topic: &Name,
         queue: u32,
         offset: u64,
-        place: Position,
-    ) -> io::Result<Option<Delivered>> {
-        let copied = self.origin(place);
-        let first = copied.as_ref().map_or(place, |copied| copied.of);
-        let Some((stored_ms, message)) = self.stored(first).await? else {
+        position: Position,
+    ) -> io::Result<Option<DeliveredMessage>> {
+        let copied = self.copy_record(position);
+        let source_position = copied.as_ref().map_or(position, |copied| copied.of);
+        let Some((stored_ms, message)) = self.read_stored_message(source_position).await? else {
             return Ok(None);
         };
         let mut properties = Properties::read(&message.properties);
@@ -201,10 +220,10 @@ impl Messages {
             reconsume_times = reconsume_times.saturating_add(copied.times);
             // A message that a consumer sent to its group's retry topic itself already names its
             // source topic.
-            let said = properties
+            let declared_topic = properties
                 .get(key::RETRY_TOPIC)
                 .filter(|_| message.topic.starts_with('%'));
-            let origin = said.unwrap_or(&message.topic).to_owned();
+            let origin = declared_topic.unwrap_or(&message.topic).to_owned();
             properties.set(key::RETRY_TOPIC, &*origin);
             properties.set(key::ORIGIN_MESSAGE_ID, id.to_string());
             if copied.is_dead {
@@ -214,11 +233,11 @@ impl Messages {
                 properties.set(key::DEAD_MESSAGE_ID, id.to_string());
             }
         }
-        Ok(Some(Delivered {
+        Ok(Some(DeliveredMessage {
             topic: topic.clone(),
             queue,
             offset,
-            place,
+            position,
             stored_ms,
             due_ms,
             reconsume_times,
@@ -229,47 +248,52 @@ impl Messages {
     }
 
     /// Returns whether the message at `offset` has been deleted from its queue.
-    pub(super) fn is_gone(&self, topic: &str, queue: u32, offset: u64) -> bool {
+    pub(super) fn is_deleted(&self, topic: &str, queue: u32, offset: u64) -> bool {
         let state = self.state().lock();
         let queue = state.topic(topic).and_then(|topic| topic.queue(queue));
-        queue.is_none_or(|queue| offset < queue.first())
+        queue.is_none_or(|queue| offset < queue.first_offset())
     }
 
-    /// Reads the message at `place` and looks up its queue and offset. With `is_waiting`, the
+    /// Reads the message at `position` and looks up its queue and offset. With `is_waiting`, the
     /// lookup is skipped, because a half or delayed message is in no queue yet.
-    pub(super) async fn at(
+    pub(super) async fn read_at_position(
         &self,
-        place: Position,
+        position: Position,
         is_waiting: bool,
-    ) -> io::Result<Option<Delivered>> {
-        let first = self.origin(place).map_or(place, |copied| copied.of);
-        let Target::Entry { index, .. } = first.target() else {
+    ) -> io::Result<Option<DeliveredMessage>> {
+        let source_position = self
+            .copy_record(position)
+            .map_or(position, |copied| copied.of);
+        let PositionTarget::Entry { index, .. } = source_position.target() else {
             return Ok(None);
         };
         // Reject an invalid index here, so that a made-up message ID does not wait for an entry
         // that does not exist.
-        let newest = self.state().lock().newest();
+        let newest = self.state().lock().last_applied_index();
         if index > newest || index == 0 {
             return Ok(None);
         }
-        let Some((_, message)) = self.stored(first).await? else {
+        let Some((_, message)) = self.read_stored_message(source_position).await? else {
             return Ok(None);
         };
-        let topic = match self.origin(place) {
-            Some(copied) if copied.is_dead => crate::state::dead_topic(&copied.group),
+        let topic = match self.copy_record(position) {
+            Some(copied) if copied.is_dead => crate::state::dead_letter_topic(&copied.group),
             Some(copied) => crate::state::retry_topic(&copied.group),
             None => message.topic,
         };
         if is_waiting {
-            return self.message(&topic, message.queue, 0, place).await;
+            return self
+                .read_for_delivery(&topic, message.queue, 0, position)
+                .await;
         }
 
         // A half message enters either its own topic or that of the undecided ones.
         for topic in [topic, UNDECIDED_TOPIC.into()] {
-            let lookup = self.look_up(move |reader| reader.find(Some(&topic), place));
-            if let Some(found) = lookup.await? {
+            let lookup =
+                self.look_up_index(move |reader| reader.find_message(Some(&topic), position));
+            if let Some(queued) = lookup.await? {
                 return self
-                    .message(&found.topic, found.queue, found.offset, place)
+                    .read_for_delivery(&queued.topic, queued.queue, queued.offset, position)
                     .await;
             }
         }

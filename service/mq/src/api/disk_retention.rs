@@ -9,21 +9,21 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::Messages;
+use super::MessageLog;
 use super::retention_policy::RetentionPolicy;
-use crate::state::{Command, CommandResult, Name, Retention};
+use crate::state::{Command, CommandResult, Name, RetentionRule};
 
 /// Interval between checks of the free disk space.
-const EVERY: Duration = Duration::from_millis(500);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Minimum retention time in milliseconds. Newer messages are kept however full the disk is.
 const KEEP_MS_MIN: u64 = 60_000;
 /// Interval between deletions of consumed messages while free space is below the reserve.
-const EXPIRE_EVERY: Duration = Duration::from_secs(5);
+const EARLY_EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Returns the free and total bytes of the file system that contains `folder`. As in `df` and in
+/// Returns the free and total bytes of the file system that contains `directory`. As in `df` and in
 /// RocketMQ, the total does not include free blocks that the file system reserves.
-pub(super) fn room(folder: &Path) -> Option<(u64, u64)> {
-    let disk = rustix::fs::statvfs(folder).ok()?;
+pub(super) fn free_and_total_bytes(directory: &Path) -> Option<(u64, u64)> {
+    let disk = rustix::fs::statvfs(directory).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
     let used = disk.f_blocks.saturating_sub(disk.f_bfree);
     Some((bytes(disk.f_bavail), bytes(used + disk.f_bavail)))
@@ -34,7 +34,7 @@ pub(super) fn room(folder: &Path) -> Option<(u64, u64)> {
 /// Once sends are rejected, free space must exceed the reserve by a quarter before they are
 /// accepted again. This hysteresis keeps the state from flapping, because small commands continue
 /// to use the reserve.
-fn is_short(free: u64, reserve: u64, was_short: bool) -> bool {
+fn is_below_reserve(free: u64, reserve: u64, was_short: bool) -> bool {
     free < if was_short {
         reserve.saturating_add(reserve / 4)
     } else {
@@ -42,39 +42,39 @@ fn is_short(free: u64, reserve: u64, was_short: bool) -> bool {
     }
 }
 
-impl Messages {
+impl MessageLog {
     /// Returns whether a majority of the nodes is low on disk space, so that new messages could
     /// soon no longer be stored on a majority.
-    pub(super) fn is_full(&self) -> bool {
-        let own = self.0.is_short_of_room.load(Relaxed);
+    pub(super) fn is_majority_low_on_disk(&self) -> bool {
+        let is_locally_low = self.0.is_low_on_disk.load(Relaxed);
         let settings = self.settings();
         let state = self.state().lock();
-        if !own && state.short_of_room().is_empty() {
+        if !is_locally_low && state.low_disk_nodes().is_empty() {
             return false;
         }
         let members = settings.members.borrow();
         // Use this node's own measurement, which is fresher than its replicated status, and ignore
         // the status of nodes that have left the cluster.
         let is_other = |node: &&String| **node != settings.node && members.contains(node);
-        let others = state.short_of_room().iter().filter(is_other).count();
-        2 * (others + usize::from(own)) > members.len().max(1)
+        let other_low_nodes = state.low_disk_nodes().iter().filter(is_other).count();
+        2 * (other_low_nodes + usize::from(is_locally_low)) > members.len().max(1)
     }
 
     /// Monitors this node's free disk space, replicates its low-space status, and deletes consumed
     /// messages early while space is low.
-    pub(super) async fn watch_room(self) {
+    pub(super) async fn monitor_disk_space(self) {
         let settings = self.settings();
-        let folder = &settings.data;
-        let mut expired = None::<Instant>;
+        let directory = &settings.data;
+        let mut last_expiry = None::<Instant>;
         loop {
-            sleep(EVERY).await;
-            let Some((free, _)) = room(folder) else {
+            sleep(SPACE_CHECK_INTERVAL).await;
+            let Some((free, _)) = free_and_total_bytes(directory) else {
                 continue;
             };
-            let was = self.0.is_short_of_room.load(Relaxed);
-            let is_short = is_short(free, settings.reserve_bytes, was);
-            if is_short != was {
-                self.0.is_short_of_room.store(is_short, Relaxed);
+            let was_short = self.0.is_low_on_disk.load(Relaxed);
+            let is_short = is_below_reserve(free, settings.reserve_bytes, was_short);
+            if is_short != was_short {
+                self.0.is_low_on_disk.store(is_short, Relaxed);
                 let free_mb = free >> 20;
                 if is_short {
                     let oldest_topic = self.oldest_topic().await;
@@ -90,8 +90,12 @@ impl Messages {
                     );
                 }
             }
-            let is_known = self.state().lock().short_of_room().contains(&settings.node);
-            if is_known != is_short {
+            let is_replicated_as_short = self
+                .state()
+                .lock()
+                .low_disk_nodes()
+                .contains(&settings.node);
+            if is_replicated_as_short != is_short {
                 let node = settings.node.clone();
                 // A failure can be ignored: the next iteration resubmits until the replicated state
                 // matches.
@@ -99,12 +103,12 @@ impl Messages {
             }
             // The deletion applies to all nodes, so one full disk of three must not cause it.
             if is_short
-                && self.is_full()
+                && self.is_majority_low_on_disk()
                 && self.expires_early()
-                && expired.is_none_or(|at| at.elapsed() >= EXPIRE_EVERY)
+                && last_expiry.is_none_or(|time| time.elapsed() >= EARLY_EXPIRY_INTERVAL)
                 && let Some(policy) = self.retention_policy()
             {
-                expired = Some(Instant::now());
+                last_expiry = Some(Instant::now());
                 self.expire_consumed(policy.rule, KEEP_MS_MIN).await;
             }
         }
@@ -112,12 +116,12 @@ impl Messages {
 
     /// Periodically deletes expired messages, and shortens the retention of consumed messages while
     /// disk usage exceeds its threshold.
-    pub(super) async fn expire(self) {
-        let mut sooner_ms = u64::MAX;
+    pub(super) async fn run_retention(self) {
+        let mut shortened_keep_ms = u64::MAX;
         loop {
-            sleep(super::EXPIRE_EVERY).await;
+            sleep(super::EXPIRY_INTERVAL).await;
             // A node that lags may not know all members.
-            if !self.read().await {
+            if !self.catch_up().await {
                 continue;
             }
             let Some(RetentionPolicy { rule, disk_percent }) = self.retention_policy() else {
@@ -132,7 +136,7 @@ impl Messages {
             let before = totals();
             self.delete_expired(rule, None).await;
             // Wait until this node has applied the deletions, so that its totals include them.
-            self.read().await;
+            self.catch_up().await;
             let lost = totals().lost.saturating_sub(before.lost);
             if lost > 0 {
                 tracing::warn!(
@@ -148,35 +152,35 @@ impl Messages {
                      mq.keep_unread to keep them"
                 );
             }
-            let used = room(&self.settings().data)
-                .and_then(|(free, all)| (100 * all.saturating_sub(free)).checked_div(all));
-            match used {
+            let used_percent = free_and_total_bytes(&self.settings().data)
+                .and_then(|(free, total)| (100 * total.saturating_sub(free)).checked_div(total));
+            match used_percent {
                 Some(share) if share > disk_percent && self.expires_early() => {
                     // Halve the retention time on each pass, so that the oldest messages are
                     // deleted first and no more are deleted than necessary.
                     let longest_ms = self
-                        .frozen()
+                        .frozen_state()
                         .longest_keep_ms()
                         .unwrap_or(0)
                         .max(rule.keep_ms);
-                    sooner_ms = (sooner_ms.min(longest_ms) / 2).max(KEEP_MS_MIN);
+                    shortened_keep_ms = (shortened_keep_ms.min(longest_ms) / 2).max(KEEP_MS_MIN);
                     let oldest_topic = self.oldest_topic().await;
                     tracing::warn!(
                         share,
                         oldest_topic = oldest_topic.as_deref(),
-                        keep_s = sooner_ms / 1_000,
+                        keep_s = shortened_keep_ms / 1_000,
                         "disk usage is above the threshold: deleting consumed messages early"
                     );
-                    self.expire_consumed(rule, sooner_ms).await;
+                    self.expire_consumed(rule, shortened_keep_ms).await;
                 }
-                _ => sooner_ms = u64::MAX,
+                _ => shortened_keep_ms = u64::MAX,
             }
         }
     }
 
     pub(super) fn retention_policy(&self) -> Option<RetentionPolicy> {
         let settings = self.settings();
-        RetentionPolicy::of(&settings.members.borrow(), &settings.view)
+        RetentionPolicy::from_members(&settings.members.borrow(), &settings.view)
     }
 
     /// Returns whether a full disk shortens the retention time. With a tier it does not, because
@@ -186,14 +190,14 @@ impl Messages {
     }
 
     async fn oldest_topic(&self) -> Option<Name> {
-        self.scan(|state| state.oldest_topic().cloned())
+        self.scan_state(|state| state.oldest_topic().cloned())
             .await
             .ok()?
     }
 
     /// Submits the commands that delete expired messages. No other function submits them. After a
     /// failure, the next periodic call deletes the remaining messages.
-    async fn delete_expired(&self, mut rule: Retention, keep_ms_max: Option<u64>) {
+    async fn delete_expired(&self, mut rule: RetentionRule, keep_ms_max: Option<u64>) {
         let host = &self.0.host;
         let horizon_ms = rule.keep_ms;
         // Log versions before 5 ignore `keep_ms_max`.
@@ -222,8 +226,8 @@ impl Messages {
 
     /// Frees disk space by deleting consumed messages older than `keep_ms`, before the configured
     /// retention time has passed.
-    async fn expire_consumed(&self, configured: Retention, keep_ms: u64) {
-        let rule = Retention {
+    async fn expire_consumed(&self, configured: RetentionRule, keep_ms: u64) {
+        let rule = RetentionRule {
             keep_ms: configured.keep_ms,
             even_unconsumed: false,
             // Messages that no group reads are unconsumed, so they are deleted early only if the
@@ -244,15 +248,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_room_is_needed_to_go_on_than_to_stop() {
+    fn resuming_sends_needs_more_free_space_than_the_reserve() {
         for (free, was_short, expected) in [
             (100, false, false),
             (99, false, true),
             (100, true, true),
             (125, true, false),
         ] {
-            assert_eq!(is_short(free, 100, was_short), expected, "{free}");
+            assert_eq!(is_below_reserve(free, 100, was_short), expected, "{free}");
         }
-        assert!(!is_short(0, 0, false));
+        assert!(!is_below_reserve(0, 0, false));
     }
 }

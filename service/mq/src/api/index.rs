@@ -8,35 +8,35 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Messages, PAUSE};
-use crate::segment::{Access, Queued, Reader, SegmentError, Store};
-use crate::state::{Broker, Name, Position, Record, Records};
+use super::{MessageLog, POLL_INTERVAL};
+use crate::segment::{Access, IndexReader, QueuedMessage, SegmentError, SegmentStore};
+use crate::state::{Broker, IndexRecord, Name, Position, RecordLookup};
 
 /// Maximum time that a search waits for this node to write a segment that was just sealed.
 const UNWRITTEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time that a read waits for a good copy of a segment. The repair continues afterwards.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Messages {
+impl MessageLog {
     /// Runs a lookup on cached data, or else on the local disk, or else on the object store.
-    pub(super) async fn in_store<T: Send + 'static>(
+    pub(super) async fn read_from_store<T: Send + 'static>(
         &self,
-        lookup: impl Fn(&Store, Access) -> Result<T, SegmentError> + Send + Sync + 'static,
+        lookup: impl Fn(&SegmentStore, Access) -> Result<T, SegmentError> + Send + Sync + 'static,
     ) -> io::Result<Result<T, SegmentError>> {
         match lookup(&self.0.store, Access::Cached) {
             Err(SegmentError::NotCached) => {}
             result => return Ok(result),
         }
         let (lookup, readers) = (Arc::new(lookup), &self.0.readers);
-        let with = |access| {
+        let lookup_with = |access| {
             let (store, lookup) = (self.0.store.clone(), lookup.clone());
             move || lookup(&store, access)
         };
-        let result = match readers.disk.run(with(Access::Local)).await? {
+        let result = match readers.disk.run(lookup_with(Access::Local)).await? {
             Err(SegmentError::NotCached) => {
                 let read = readers
                     .tier_outage
-                    .read(&readers.store, with(Access::Blocking));
+                    .run_read(&readers.store, lookup_with(Access::Blocking));
                 let result = read.await;
                 result.inspect_err(|_| self.0.store.errors().add_timeout())?
             }
@@ -45,7 +45,7 @@ impl Messages {
 
         match result {
             Err(error) if self.repair_segment(&error).await => {
-                readers.store.run(with(Access::Blocking)).await
+                readers.store.run(lookup_with(Access::Blocking)).await
             }
             result => Ok(result),
         }
@@ -61,22 +61,22 @@ impl Messages {
     }
 
     /// Counts a failed read of a segment.
-    pub(super) fn failed_read(&self, error: SegmentError) -> io::Error {
+    pub(super) fn count_failed_read(&self, error: SegmentError) -> io::Error {
         self.0.store.errors().add(&error);
         error.into()
     }
 
     /// Runs a short lookup on the current state.
-    pub(super) async fn look_up<T: Send + 'static>(
+    pub(super) async fn look_up_index<T: Send + 'static>(
         &self,
-        lookup: impl Fn(Reader<'_>) -> Result<T, SegmentError> + Send + Sync + 'static,
+        lookup: impl Fn(IndexReader<'_>) -> Result<T, SegmentError> + Send + Sync + 'static,
     ) -> io::Result<T> {
         let lookup = Arc::new(lookup);
         let attempt = || {
-            let (state, lookup) = (self.frozen(), lookup.clone());
-            self.in_store(move |store, access| {
+            let (state, lookup) = (self.frozen_state(), lookup.clone());
+            self.read_from_store(move |store, access| {
                 let state = &state;
-                lookup(Reader {
+                lookup(IndexReader {
                     state,
                     store,
                     access,
@@ -88,50 +88,54 @@ impl Messages {
             Err(SegmentError::Missing(_) | SegmentError::Corrupt(..)) => attempt().await?,
             result => result,
         }
-        .map_err(|error| self.failed_read(error))
+        .map_err(|error| self.count_failed_read(error))
     }
 
     /// Runs a lookup that may visit many segments.
     pub(super) async fn scan_segments<T: Send + 'static>(
         &self,
-        scan: impl FnOnce(Reader<'_>) -> Result<T, SegmentError> + Clone + Send + 'static,
+        scan: impl FnOnce(IndexReader<'_>) -> Result<T, SegmentError> + Clone + Send + 'static,
     ) -> io::Result<T> {
         let mut repaired_files = BTreeSet::new();
         loop {
             let store = self.0.store.clone();
             let scan = scan.clone();
-            let attempt = self.scan(move |state| {
-                scan(Reader {
+            let attempt = self.scan_state(move |state| {
+                scan(IndexReader {
                     state,
                     store: &store,
                     access: Access::Blocking,
                 })
             });
             let error = match attempt.await? {
-                Ok(found) => return Ok(found),
+                Ok(result) => return Ok(result),
                 Err(error) => error,
             };
 
             if !repaired_files.insert(error.file_name()) || !self.repair_segment(&error).await {
-                return Err(self.failed_read(error));
+                return Err(self.count_failed_read(error));
             }
         }
     }
 
     /// Returns up to `count` consecutive records of a queue, from offset `from` or from the queue's
     /// start. The result is empty only at the end of the queue.
-    pub(super) async fn records(
+    pub(super) async fn read_records(
         &self,
         topic: &str,
         queue: u32,
         from: u64,
         count: usize,
-    ) -> io::Result<Vec<(u64, Record)>> {
-        if let Records::InMemory(records) = self.state().lock().records(topic, queue, from, count) {
+    ) -> io::Result<Vec<(u64, IndexRecord)>> {
+        if let RecordLookup::InMemory(records) = self
+            .state()
+            .lock()
+            .look_up_records(topic, queue, from, count)
+        {
             return Ok(records);
         }
         let topic = Name::from(topic);
-        self.look_up(move |reader| reader.records(&topic, queue, from, count))
+        self.look_up_index(move |reader| reader.records(&topic, queue, from, count))
             .await
     }
 
@@ -142,32 +146,32 @@ impl Messages {
         queue: u32,
         offset: u64,
     ) -> io::Result<Option<Position>> {
-        let records = self.records(topic, queue, offset, 1).await?;
+        let records = self.read_records(topic, queue, offset, 1).await?;
         let found = records.first().filter(|(found, _)| *found == offset);
         Ok(found.map(|(_, record)| record.place))
     }
 
     /// Returns the store time of the message at an offset of a queue.
-    pub(super) async fn time_at(
+    pub(super) async fn stored_ms_at(
         &self,
         topic: &str,
         queue: u32,
         offset: u64,
     ) -> io::Result<Option<u64>> {
         match self.position_at(topic, queue, offset).await? {
-            Some(place) => self.stored_ms(place).await,
+            Some(position) => self.read_stored_ms(position).await,
             None => Ok(None),
         }
     }
 
-    /// Searches the messages of `topic`, or of all topics, as [`Reader::search`] describes.
-    pub(super) async fn search(
+    /// Searches the messages of `topic`, or of all topics, as [`IndexReader::search`] describes.
+    pub(super) async fn search_by_key(
         &self,
         topic: Option<Name>,
         checksums: impl Fn(&Broker) -> BTreeSet<u32> + Send + Sync + 'static,
         period_ms: RangeInclusive<u64>,
         count: usize,
-    ) -> io::Result<Vec<Queued>> {
+    ) -> io::Result<Vec<QueuedMessage>> {
         let checksums = Arc::new(checksums);
         self.scan_keys(move |reader| {
             reader.search(topic.as_deref(), &checksums(reader.state), period_ms, count)
@@ -179,7 +183,7 @@ impl Messages {
     /// so the scan waits until this node has written all files.
     pub(super) async fn scan_keys<T: Send + 'static>(
         &self,
-        scan: impl FnOnce(Reader<'_>) -> Result<T, SegmentError> + Clone + Send + 'static,
+        scan: impl FnOnce(IndexReader<'_>) -> Result<T, SegmentError> + Clone + Send + 'static,
     ) -> io::Result<T> {
         let deadline = Instant::now() + UNWRITTEN_TIMEOUT;
         while Instant::now() < deadline {
@@ -188,10 +192,10 @@ impl Messages {
                 let is_written = reader.state.first_unwritten().is_none();
                 is_written.then(|| scan(reader)).transpose()
             });
-            if let Some(found) = attempt.await? {
-                return Ok(found);
+            if let Some(result) = attempt.await? {
+                return Ok(result);
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
         Err(io::Error::other(
             "the index of keys is being written; retry later",

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Messages;
-use crate::state::{Name, Progress};
+use super::MessageLog;
+use crate::state::{ConsumerProgress, Name};
 
 /// Maximum number of messages read to determine lag times. Further queues do not contribute to the
 /// times.
-const LOOKS_MAX: usize = 2_000;
+const TIME_READS_MAX: usize = 2_000;
 /// Maximum time for those reads. A slow object store must not delay the metrics.
-const LOOK_TIME_MAX: Duration = Duration::from_secs(2);
+const TIME_READS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A consumer group's lag on one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,59 +25,63 @@ pub struct Lag {
     pub queueing_ms: u64,
 }
 
-impl Messages {
+impl MessageLog {
     /// Returns the lag of each consumer group on each topic, keyed by group and topic.
     pub async fn lags(&self) -> BTreeMap<(Name, Name), Lag> {
-        self.lags_of(|_| true).await
+        self.lags_of_groups(|_| true).await
     }
 
     /// Like [`Self::lags`], for the groups that `is_wanted` accepts.
-    pub(super) async fn lags_of(
+    pub(super) async fn lags_of_groups(
         &self,
         is_wanted: impl Fn(&Name) -> bool,
     ) -> BTreeMap<(Name, Name), Lag> {
-        let mut all = BTreeMap::<(Name, Name), Lag>::new();
+        let mut lags = BTreeMap::<(Name, Name), Lag>::new();
         // The messages whose age is needed: group and topic, whether the message is undelivered,
         // and its queue and offset.
         let mut oldest = Vec::<((Name, Name), bool, u32, u64)>::new();
-        let state = self.frozen();
+        let state = self.frozen_state();
         for (name, group) in state.groups().filter(|(name, _)| is_wanted(name)) {
             for backlog in state.backlogs(group) {
                 let (queue, Some(offset)) = (backlog.queue, backlog.offset) else {
                     continue;
                 };
                 let key = (name.clone(), backlog.topic.clone());
-                let lag = all.entry(key.clone()).or_default();
+                let lag = lags.entry(key.clone()).or_default();
                 lag.messages += backlog.lag();
                 lag.in_flight += backlog.in_flight() as u64;
-                let untouched = backlog
+                let undelivered_offset = backlog
                     .progress
-                    .and_then(Progress::untouched)
+                    .and_then(ConsumerProgress::first_undelivered)
                     .unwrap_or(offset);
-                for (is_untouched, offset) in [(false, offset), (true, untouched)] {
-                    let offset = offset.max(queue.first());
-                    if offset < queue.next() {
-                        oldest.push((key.clone(), is_untouched, backlog.number, offset));
+                for (is_undelivered, offset) in [(false, offset), (true, undelivered_offset)] {
+                    let offset = offset.max(queue.first_offset());
+                    if offset < queue.next_offset() {
+                        oldest.push((key.clone(), is_undelivered, backlog.number, offset));
                     }
                 }
             }
         }
         drop(state);
         let add_times = async {
-            for (key, is_untouched, queue, offset) in oldest.into_iter().take(LOOKS_MAX) {
+            for (key, is_undelivered, queue, offset) in oldest.into_iter().take(TIME_READS_MAX) {
                 // A message that cannot be read does not contribute.
-                let time = self.time_at(&key.1, queue, offset).await.ok().flatten();
-                if let Some((lag, ms)) = all.get_mut(&key).zip(time) {
-                    let waits = if is_untouched {
+                let time = self
+                    .stored_ms_at(&key.1, queue, offset)
+                    .await
+                    .ok()
+                    .flatten();
+                if let Some((lag, ms)) = lags.get_mut(&key).zip(time) {
+                    let age_ms = if is_undelivered {
                         &mut lag.queueing_ms
                     } else {
                         &mut lag.latency_ms
                     };
-                    *waits = self.now_ms().saturating_sub(ms).max(*waits);
+                    *age_ms = self.now_ms().saturating_sub(ms).max(*age_ms);
                 }
             }
         };
-        let _ = tokio::time::timeout(LOOK_TIME_MAX, add_times).await;
-        all
+        let _ = tokio::time::timeout(TIME_READS_TIMEOUT, add_times).await;
+        lags
     }
 }

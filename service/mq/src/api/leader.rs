@@ -9,22 +9,22 @@ use crate::state::Broker;
 
 /// Intercepts the log's signals to record the current leader in `leader`, and forwards them
 /// unchanged.
-pub(super) fn watch(
+pub(super) fn track_leader(
     options: Options<Broker>,
     node: String,
     leader: Arc<Mutex<Option<String>>>,
 ) -> Options<Broker> {
     let (forward, signals) = mpsc::unbounded_channel();
-    let mut said = options.signals;
+    let mut log_signals = options.signals;
     tokio::spawn(async move {
-        while let Some(signal) = said.recv().await {
-            let leads = match &signal {
+        while let Some(signal) = log_signals.recv().await {
+            let new_leader = match &signal {
                 Signal::Leads { .. } => Some(node.clone()),
-                Signal::Follows(Some(other)) => Some(other.node.clone()),
+                Signal::Follows(Some(remote)) => Some(remote.node.clone()),
                 _ => None,
             };
-            if leads.is_some() {
-                *leader.lock().unwrap_or_else(PoisonError::into_inner) = leads;
+            if new_leader.is_some() {
+                *leader.lock().unwrap_or_else(PoisonError::into_inner) = new_leader;
             }
             if forward.send(signal).is_err() {
                 return;

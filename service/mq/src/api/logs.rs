@@ -3,30 +3,30 @@
 
 use std::sync::{OnceLock, Weak};
 
-use super::{Inner, Messages};
+use super::{MessageLog, MessageLogState};
 
 /// All logs of this node's message queue, including this one.
 #[derive(Default)]
-pub(super) struct Siblings(OnceLock<Vec<Weak<Inner>>>);
+pub(super) struct SiblingLogs(OnceLock<Vec<Weak<MessageLogState>>>);
 
-impl Messages {
+impl MessageLog {
     /// Links several logs into one message queue.
-    pub fn join(logs: &[Self]) {
-        for one in logs {
-            let all = logs.iter().map(|log| std::sync::Arc::downgrade(&log.0));
+    pub fn link_logs(logs: &[Self]) {
+        for current_log in logs {
+            let handles = logs.iter().map(|log| std::sync::Arc::downgrade(&log.0));
             // This is called only once, so `set` cannot fail.
-            let _ = one.0.siblings.0.set(all.collect());
+            let _ = current_log.0.siblings.0.set(handles.collect());
         }
     }
 
     /// Returns all logs of the message queue, in order.
-    pub(super) fn all(&self) -> Vec<Self> {
+    pub(super) fn all_logs(&self) -> Vec<Self> {
         let siblings = self.0.siblings.0.get().into_iter().flatten();
-        let all: Vec<Self> = siblings.filter_map(Weak::upgrade).map(Self).collect();
-        if all.is_empty() {
+        let logs: Vec<Self> = siblings.filter_map(Weak::upgrade).map(Self).collect();
+        if logs.is_empty() {
             vec![self.clone()]
         } else {
-            all
+            logs
         }
     }
 }

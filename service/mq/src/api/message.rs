@@ -18,7 +18,7 @@ pub(super) const REGION: &str = "DefaultRegion";
 
 /// A message received from a producer and not yet stored.
 #[derive(Clone, Debug)]
-pub(super) struct Outgoing {
+pub(super) struct ProducedMessage {
     pub(super) topic: Name,
     /// Target queue, or `None` to let the broker choose.
     pub(super) queue: Option<u32>,

@@ -6,20 +6,20 @@
 mod access;
 mod admin;
 mod batch;
-mod check;
 mod clients;
+mod command_batcher;
 mod delay;
 mod deliver;
 mod disk_retention;
 mod federation;
 mod filter;
-mod gather;
 mod grpc;
 mod index;
 mod lag;
 mod leader;
 mod log_version;
 mod logs;
+mod long_poll;
 mod message;
 mod offsets;
 mod peers;
@@ -35,8 +35,8 @@ mod signed_date;
 mod statistics;
 mod storage;
 mod system_topics;
-mod take;
 mod tier_outage;
+mod transaction_check;
 mod transactions;
 mod waiters;
 
@@ -55,13 +55,13 @@ use diwan_service_host::{Host, OnChange, Options, SubmitError};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::segment::{Cache, Store, Tier};
+use crate::segment::{FifoCache, SegmentStore, Tier};
 use crate::state::{
-    Addresses, Broker, Checks, Command, CommandResult, Event, Name, Rejection, checksum,
+    Addresses, Broker, CheckSchedule, Command, CommandResult, Event, Name, Rejection, checksum,
 };
-use clients::Clients;
-use deliver::Delivered;
-use waiters::Waiters;
+use clients::RemotingClients;
+use deliver::DeliveredMessage;
+use waiters::ArrivalNotifiers;
 
 pub use access::Users;
 pub use admin::ADMIN_BODY_BYTES_MAX;
@@ -69,17 +69,17 @@ pub use delay::{DelayLevels, DelayLevelsError};
 pub use federation::Federation;
 pub(crate) use filter::fuzz_filter;
 pub use lag::Lag;
+pub use storage::StorageUsage;
 pub(crate) use storage::TIER_GRACE_HOURS_DEFAULT;
-pub use storage::Usage;
 
 /// Maximum time that a change waits for a leader. It is shorter than the clients' 3 s timeout.
 const SUBMIT_TIMEOUT: Duration = Duration::from_millis(2_500);
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Interval between deletions of expired messages.
-const EXPIRE_EVERY: Duration = Duration::from_secs(60);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Idle timeout of client connections. Clients send a heartbeat every 30 s, and RocketMQ also
 /// disconnects them after two minutes.
-const IDLE: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The allow list and TLS of each port of the queue.
 #[derive(Clone, Debug, Default)]
@@ -144,7 +144,7 @@ pub struct Settings {
     /// This node's `mq.tier_grace_hours`.
     pub tier_grace_hours: u64,
     /// Schedule of transaction checks.
-    pub checks: Checks,
+    pub checks: CheckSchedule,
     /// Access keys and their permissions. If there are none, authentication is disabled.
     pub users: Users,
 }
@@ -173,60 +173,60 @@ impl From<io::Error> for ChangeError {
 
 /// Fuzzes the parsers of recall handles and receipt handles.
 pub(crate) fn fuzz_handles(text: &str) {
-    let _ = delay::read_recall_handle(text);
+    let _ = delay::parse_recall_handle(text);
     if let Some(receipt) = grpc::read_receipt(text) {
-        let again = grpc::write_receipt(&receipt);
-        assert_eq!(grpc::read_receipt(&again), Some(receipt));
+        let encoded = grpc::write_receipt(&receipt);
+        assert_eq!(grpc::read_receipt(&encoded), Some(receipt));
     }
 }
 
 /// Converts the results of a batch of commands. The first rejection fails the whole batch.
-fn changed(
-    answers: Result<Vec<CommandResult>, SubmitError>,
+fn fail_on_rejection(
+    results: Result<Vec<CommandResult>, SubmitError>,
 ) -> Result<Vec<CommandResult>, ChangeError> {
-    let answers = answers.map_err(|error| match error {
-        SubmitError::NotDone(why) if why.contains(&*ProposalError::DiskFull.to_string()) => {
+    let results = results.map_err(|error| match error {
+        SubmitError::NotDone(reason) if reason.contains(&*ProposalError::DiskFull.to_string()) => {
             Rejection::DiskFull.into()
         }
         error => ChangeError::Log(error),
     })?;
-    let answers = answers.into_iter().map(|answer| match answer {
-        CommandResult::Refused(refusal) => Err(refusal.into()),
-        answer => Ok(answer),
+    let results = results.into_iter().map(|result| match result {
+        CommandResult::Refused(rejection) => Err(rejection.into()),
+        result => Ok(result),
     });
-    answers.collect()
+    results.collect()
 }
 
-struct Inner {
+struct MessageLogState {
     host: Host<Broker>,
     settings: Settings,
     /// Name of the system topic to which consumers address their replies.
     reply_topic: String,
-    clients: Clients,
-    grpc: grpc::Clients,
-    silent: peers::Silent,
-    waiters: Arc<Waiters>,
+    clients: RemotingClients,
+    grpc: grpc::GrpcSessions,
+    unreachable_peers: peers::UnreachablePeers,
+    waiters: Arc<ArrivalNotifiers>,
     log: Arc<dyn RetainedEntries>,
-    store: Arc<Store>,
+    store: Arc<SegmentStore>,
     /// Recently read log entries, by index.
-    cache: Cache<u64, deliver::Entry>,
-    readers: readers::Readers,
+    cache: FifoCache<u64, deliver::TimedEntry>,
+    readers: readers::ReadLimits,
     usage: storage::SharedUsage,
     /// Starts the next review of the objects in the tier early.
     review_requested: tokio::sync::Notify,
     statistics: statistics::Statistics,
     filters: filter::FilterCounters,
-    is_short_of_room: AtomicBool,
+    is_low_on_disk: AtomicBool,
     /// Number of messages rejected because of low disk space.
-    refused_for_room: AtomicU64,
+    low_disk_rejections: AtomicU64,
     /// Number of messages that were acknowledged before replication and then lost.
-    not_kept: AtomicU64,
+    lost_async_messages: AtomicU64,
     /// Number of requests that received an error response.
-    refused: Arc<AtomicU64>,
+    error_responses: Arc<AtomicU64>,
     expired_signatures: AtomicU64,
     /// Broker address embedded in offset message IDs. It is the same on all nodes.
     store_host: Mutex<SocketAddr>,
-    siblings: logs::Siblings,
+    siblings: logs::SiblingLogs,
     on_change: OnceLock<OnChange>,
     /// Name of the last known leader.
     leader: Arc<Mutex<Option<String>>>,
@@ -235,9 +235,9 @@ struct Inner {
 
 /// Handle to one message log on this node. Cheap to clone.
 #[derive(Clone)]
-pub struct Messages(Arc<Inner>);
+pub struct MessageLog(Arc<MessageLogState>);
 
-impl Messages {
+impl MessageLog {
     /// Starts the service. Its background tasks run on the current thread's runtime.
     pub fn start(
         options: Options<Broker>,
@@ -245,66 +245,69 @@ impl Messages {
         log: Arc<dyn RetainedEntries>,
         tier: Option<Arc<dyn Tier>>,
     ) -> Self {
-        let waiters = Arc::new(Waiters::default());
+        let waiters = Arc::new(ArrivalNotifiers::default());
         let leader = Arc::new(Mutex::new(None));
-        let options = leader::watch(options, settings.node.clone(), leader.clone());
-        let (checks, to_check) = tokio::sync::mpsc::unbounded_channel();
-        let woken = waiters.clone();
+        let options = leader::track_leader(options, settings.node.clone(), leader.clone());
+        let (checks, due_checks) = tokio::sync::mpsc::unbounded_channel();
+        let event_waiters = waiters.clone();
         let host = diwan_service_host::start(
             options,
             |_, never| match never {},
             move |event| match event {
-                Event::Check(place) => drop(checks.send(place)),
-                Event::Arrived(topic, queue) => woken.arrived(&topic, queue),
-                Event::Reset(_) => woken.all(),
+                Event::Check(position) => drop(checks.send(position)),
+                Event::Arrived(topic, queue) => event_waiters.notify_arrival(&topic, queue),
+                Event::Reset(_) => event_waiters.notify_all(),
             },
         );
         let advertised = settings.advertised.broker.parse();
-        let messages = Self(Arc::new(Inner {
+        let messages = Self(Arc::new(MessageLogState {
             host,
             store_host: Mutex::new(advertised.unwrap_or(settings.broker)),
             reply_topic: format!("{}_REPLY_TOPIC", settings.cluster),
             settings,
-            clients: Clients::default(),
-            grpc: grpc::Clients::default(),
-            silent: peers::Silent::default(),
+            clients: RemotingClients::default(),
+            grpc: grpc::GrpcSessions::default(),
+            unreachable_peers: peers::UnreachablePeers::default(),
             waiters,
-            store: Arc::new(Store::new(log.attachments().to_owned(), tier)),
+            store: Arc::new(SegmentStore::new(log.attachments().to_owned(), tier)),
             log,
-            cache: Cache::new(deliver::CACHE_BYTES),
-            readers: readers::Readers::default(),
+            cache: FifoCache::new(deliver::CACHE_BYTES),
+            readers: readers::ReadLimits::default(),
             usage: Mutex::default(),
             review_requested: tokio::sync::Notify::new(),
             statistics: statistics::Statistics::default(),
             filters: filter::FilterCounters::default(),
-            is_short_of_room: AtomicBool::new(false),
-            refused_for_room: AtomicU64::new(0),
-            not_kept: AtomicU64::new(0),
-            refused: Arc::default(),
+            is_low_on_disk: AtomicBool::new(false),
+            low_disk_rejections: AtomicU64::new(0),
+            lost_async_messages: AtomicU64::new(0),
+            error_responses: Arc::default(),
             expired_signatures: AtomicU64::new(0),
-            siblings: logs::Siblings::default(),
+            siblings: logs::SiblingLogs::default(),
             on_change: OnceLock::new(),
             leader,
             servers: Mutex::default(),
         }));
-        tokio::spawn(messages.clone().present());
-        tokio::spawn(messages.clone().keep_system_topics());
+        tokio::spawn(messages.clone().keep_node_registered());
+        tokio::spawn(messages.clone().maintain_system_topics());
         tokio::spawn(messages.clone().sample_statistics());
-        tokio::spawn(messages.clone().look_for_others());
-        tokio::spawn(messages.clone().expire());
-        tokio::spawn(messages.clone().watch_room());
-        tokio::spawn(messages.clone().keep_sealing());
-        tokio::spawn(messages.clone().keep_collecting());
-        tokio::spawn(messages.clone().keep_reviewing_tier());
-        tokio::spawn(check::run(messages.clone(), to_check));
+        tokio::spawn(messages.clone().probe_peers());
+        tokio::spawn(messages.clone().run_retention());
+        tokio::spawn(messages.clone().monitor_disk_space());
+        tokio::spawn(messages.clone().run_sealing());
+        tokio::spawn(messages.clone().run_garbage_collection());
+        tokio::spawn(messages.clone().run_tier_reviews());
+        tokio::spawn(transaction_check::run_transaction_checks(
+            messages.clone(),
+            due_checks,
+        ));
         messages
     }
 
     /// Registers the callback that is invoked when a client changes a topic, a group or offsets.
     /// Call this before serving clients.
-    pub fn on_change(&self, tell: OnChange) {
+    pub fn set_change_callback(&self, callback: OnChange) {
         // This is called only once, so `set` cannot fail.
-        let _ = self.0.on_change.set(tell);
+        let _ = self.0.on_change.set(callback);
     }
 
     /// Starts the listeners. Returns one result per address: the name server (if configured), the
@@ -323,16 +326,20 @@ impl Messages {
     pub fn listen_with(&self, policies: PortPolicies) -> io::Result<Vec<io::Result<()>>> {
         let workers = Workers::start("diwan-mq", None)?;
         let mut options = ServerOptions::default();
-        options.limits.idle_timeout = IDLE;
+        options.limits.idle_timeout = IDLE_TIMEOUT;
         options.admission = Some(Admission::CLIENT);
         let settings = &self.0.settings;
-        let remoting = || remoting::protocol(self.clone());
-        let names = settings
+        let remoting = || remoting::remoting_protocol(self.clone());
+        let name_server = settings
             .name_server
             .map(|addr| (addr, remoting(), policies.name_server));
         let ports = [
             (settings.broker, remoting(), policies.broker),
-            (settings.grpc, grpc::protocol(self.clone()), policies.grpc),
+            (
+                settings.grpc,
+                grpc::grpc_protocol(self.clone()),
+                policies.grpc,
+            ),
         ];
         options.tls = settings.tls.clone();
         // TLS is optional for clients.
@@ -347,7 +354,7 @@ impl Messages {
             self.servers().push(server);
             Ok(())
         };
-        Ok(names.into_iter().chain(ports).map(serve).collect())
+        Ok(name_server.into_iter().chain(ports).map(serve).collect())
     }
 
     fn servers(&self) -> std::sync::MutexGuard<'_, Vec<Server>> {
@@ -359,15 +366,15 @@ impl Messages {
         &self.0.settings
     }
 
-    fn clients(&self) -> &Clients {
+    fn clients(&self) -> &RemotingClients {
         &self.0.clients
     }
 
-    fn grpc_clients(&self) -> &grpc::Clients {
+    fn grpc_clients(&self) -> &grpc::GrpcSessions {
         &self.0.grpc
     }
 
-    fn waiters(&self) -> &Waiters {
+    fn waiters(&self) -> &ArrivalNotifiers {
         &self.0.waiters
     }
 
@@ -385,15 +392,16 @@ impl Messages {
     }
 
     /// Recalls a delayed message that has not been delivered yet. Returns its unique ID.
-    async fn recall(&self, topic: &Name, handle: &str) -> Result<String, ChangeError> {
-        let read = delay::read_recall_handle(handle).filter(|(its, ..)| **its == **topic);
-        let (_, due_ms, id) = read.ok_or(Rejection::NotWaiting)?;
+    async fn recall_delayed(&self, topic: &Name, handle: &str) -> Result<String, ChangeError> {
+        let parsed = delay::parse_recall_handle(handle)
+            .filter(|(handle_topic, ..)| **handle_topic == **topic);
+        let (_, due_ms, id) = parsed.ok_or(Rejection::NotWaiting)?;
         let recall = Command::Recall {
             topic: topic.clone(),
             due_ms,
             id: checksum(&id),
         };
-        self.change(recall).await?;
+        self.submit(recall).await?;
         Ok(id)
     }
 
@@ -414,57 +422,57 @@ impl Messages {
     /// # Errors
     ///
     /// See [`ChangeError`].
-    pub async fn change(&self, command: Command) -> Result<CommandResult, ChangeError> {
-        let answers = self.change_all(vec![command]).await?;
+    pub async fn submit(&self, command: Command) -> Result<CommandResult, ChangeError> {
+        let results = self.submit_all(vec![command]).await?;
         let unknown = || SubmitError::Unknown("the log returned no result for the command".into());
-        Ok(answers.into_iter().next().ok_or_else(unknown)?)
+        Ok(results.into_iter().next().ok_or_else(unknown)?)
     }
 
     /// Submits commands that are stored consecutively in the log, and returns their results.
-    async fn change_all(&self, commands: Vec<Command>) -> Result<Vec<CommandResult>, ChangeError> {
-        changed(self.0.host.submit_all_once(commands, SUBMIT_TIMEOUT).await)
+    async fn submit_all(&self, commands: Vec<Command>) -> Result<Vec<CommandResult>, ChangeError> {
+        fail_on_rejection(self.0.host.submit_all_once(commands, SUBMIT_TIMEOUT).await)
     }
 
     /// Waits until this node has applied every committed change. Returns false on timeout.
-    pub async fn read(&self) -> bool {
-        self.0.host.read(SUBMIT_TIMEOUT).await
+    pub async fn catch_up(&self) -> bool {
+        self.0.host.read_barrier(SUBMIT_TIMEOUT).await
     }
 
     /// Ensures that a topic exists, creating it if automatic creation is allowed.
-    async fn topic_to_write(&self, name: &Name, queues: u32) -> Result<(), ChangeError> {
-        let is_there = self.state().lock().topic(name).is_some();
-        if is_there {
+    async fn ensure_topic(&self, name: &Name, queues: u32) -> Result<(), ChangeError> {
+        let exists = self.state().lock().topic(name).is_some();
+        if exists {
             Ok(())
         } else {
-            Box::pin(self.make_topic(name, queues)).await
+            Box::pin(self.auto_create_topic(name, queues)).await
         }
     }
 
-    async fn make_topic(&self, name: &Name, queues: u32) -> Result<(), ChangeError> {
+    async fn auto_create_topic(&self, name: &Name, queues: u32) -> Result<(), ChangeError> {
         self.ensure_system_topic(name).await;
         // The topic may have just been created on another node, so catch up with the leader.
-        self.read().await;
+        self.catch_up().await;
         if self.state().lock().topic(name).is_some() {
             return Ok(());
         }
-        let is_groups = name.starts_with("%RETRY%") || name.starts_with("%DLQ%");
-        if !self.0.settings.creates_topics && !is_groups {
+        let is_group_topic = name.starts_with("%RETRY%") || name.starts_with("%DLQ%");
+        if !self.0.settings.creates_topics && !is_group_topic {
             return Err(Rejection::NoTopic(name.clone()).into());
         }
-        let queues = if is_groups {
+        let queues = if is_group_topic {
             1
         } else {
             queues.clamp(1, route::AUTO_QUEUES)
         };
         let config = crate::state::TopicConfig::new(name, queues);
-        self.change(Command::NewTopic(config.clone())).await?;
-        self.read().await;
-        if !is_groups {
-            for log in self.all() {
+        self.submit(Command::NewTopic(config.clone())).await?;
+        self.catch_up().await;
+        if !is_group_topic {
+            for log in self.all_logs() {
                 if log.state().lock().topic(name).is_none() {
                     // A failure can be ignored, because the first send to that log creates the
                     // topic.
-                    let _ = log.change(Command::NewTopic(config.clone())).await;
+                    let _ = log.submit(Command::NewTopic(config.clone())).await;
                 }
             }
         }
@@ -473,37 +481,42 @@ impl Messages {
 
     /// Keeps this node's advertised addresses and transaction check settings registered in the
     /// replicated state.
-    async fn present(self) {
+    async fn keep_node_registered(self) {
         let settings = &self.0.settings;
         loop {
-            self.read().await;
-            let (known, checks) = {
+            self.catch_up().await;
+            let (is_registered, has_current_checks) = {
                 let state = self.state().lock();
-                let known = state.nodes().get(&settings.node) == Some(&settings.advertised);
-                (known, state.checks() == settings.checks)
+                let is_registered = state.nodes().get(&settings.node) == Some(&settings.advertised);
+                (is_registered, state.check_schedule() == settings.checks)
             };
             let mut commands = Vec::new();
-            if !known {
+            if !is_registered {
                 commands.push(Command::Node {
                     name: settings.node.clone(),
                     at: settings.advertised.clone(),
                 });
             }
-            if !checks {
+            if !has_current_checks {
                 commands.push(Command::Checks(settings.checks));
             }
             for command in commands {
-                if let Err(error) = self.change(command).await {
+                if let Err(error) = self.submit(command).await {
                     tracing::debug!(%error, "cannot register this node in the queue's log yet; will retry");
                 }
             }
-            sleep(if known { EXPIRE_EVERY } else { PAUSE * 10 }).await;
+            sleep(if is_registered {
+                EXPIRY_INTERVAL
+            } else {
+                POLL_INTERVAL * 10
+            })
+            .await;
         }
     }
 
     /// Closes all client connections and stops the listeners.
     pub async fn stop(&self) {
-        grpc::send_elsewhere(self);
+        grpc::request_reconnection(self);
         let servers = std::mem::take(&mut *self.servers());
         for server in servers {
             server.stop(Duration::from_secs(1)).await;
@@ -511,37 +524,37 @@ impl Messages {
     }
 
     /// Returns the numbers of remoting consumers, remoting producers and gRPC clients.
-    pub fn clients_count(&self) -> [usize; 3] {
-        let (consumers, producers) = self.clients().count();
+    pub fn client_counts(&self) -> [usize; 3] {
+        let (consumers, producers) = self.clients().member_counts();
         [consumers, producers, self.grpc_clients().count()]
     }
 
     /// Returns whether this node is low on disk space, and the number of messages rejected for low
     /// disk space.
-    pub fn short_of_room(&self) -> (bool, u64) {
-        let is_short = self.0.is_short_of_room.load(Relaxed);
-        (is_short, self.0.refused_for_room.load(Relaxed))
+    pub fn low_disk_status(&self) -> (bool, u64) {
+        let is_short = self.0.is_low_on_disk.load(Relaxed);
+        (is_short, self.0.low_disk_rejections.load(Relaxed))
     }
 
     /// Returns the number of acknowledged messages on topics with durability `async` that did not
     /// become durable.
-    pub fn not_kept(&self) -> u64 {
-        self.0.not_kept.load(Relaxed)
+    pub fn lost_async_count(&self) -> u64 {
+        self.0.lost_async_messages.load(Relaxed)
     }
 
     /// Returns the number of requests that were malformed or received an error response.
-    pub fn refused(&self) -> u64 {
-        self.0.refused.load(Relaxed)
+    pub fn error_response_count(&self) -> u64 {
+        self.0.error_responses.load(Relaxed)
     }
 
     /// Returns the number of gRPC calls that were rejected because their signed date was not
     /// recent.
-    pub fn expired_signatures(&self) -> u64 {
+    pub fn expired_signature_count(&self) -> u64 {
         self.0.expired_signatures.load(Relaxed)
     }
 
     /// Returns the number of open client connections.
-    pub fn connections(&self) -> usize {
+    pub fn connection_count(&self) -> usize {
         self.servers().iter().map(Server::connections).sum()
     }
 }

@@ -8,17 +8,17 @@ use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
-use super::Messages;
+use super::MessageLog;
 use crate::state::Addresses;
 
 /// Interval between reachability probes of the other nodes.
-const EVERY: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PEER_TIMEOUT: Duration = Duration::from_millis(300);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Broker addresses that failed the last reachability probe.
 #[derive(Default)]
-pub(super) struct Silent(Mutex<BTreeSet<String>>);
+pub(super) struct UnreachablePeers(Mutex<BTreeSet<String>>);
 
 /// A node without a majority accepts a connection, but closes it immediately.
 async fn accepts_clients(address: &str) -> bool {
@@ -30,70 +30,75 @@ async fn accepts_clients(address: &str) -> bool {
         .is_err()
 }
 
-impl Messages {
+impl MessageLog {
     /// Returns the other members and their client addresses, with reachable nodes first.
-    pub(super) fn others(&self) -> Vec<(String, Addresses)> {
-        let own = &self.settings().node;
+    pub(super) fn other_members(&self) -> Vec<(String, Addresses)> {
+        let own_name = &self.settings().node;
         let nodes = self.state().lock().nodes().clone();
         let members = self.settings().members.borrow().clone();
-        let is_other = |node: &String| node != own && members.contains(node);
+        let is_other = |node: &String| node != own_name && members.contains(node);
         let mut nodes: Vec<_> = nodes
             .into_iter()
             .filter(|(node, _)| is_other(node))
             .collect();
-        let silent = self.0.silent.0.lock();
-        let silent = silent.unwrap_or_else(PoisonError::into_inner);
-        nodes.sort_by_key(|(_, at)| silent.contains(&at.broker));
+        let unreachable = self.0.unreachable_peers.0.lock();
+        let unreachable = unreachable.unwrap_or_else(PoisonError::into_inner);
+        nodes.sort_by_key(|(_, addresses)| unreachable.contains(&addresses.broker));
         nodes
     }
 
     /// Returns whether a node's broker port passed the last reachability probe.
-    pub(super) fn answers(&self, at: &Addresses) -> bool {
-        let silent = self.0.silent.0.lock();
-        let silent = silent.unwrap_or_else(PoisonError::into_inner);
-        !silent.contains(&at.broker)
+    pub(super) fn is_reachable(&self, addresses: &Addresses) -> bool {
+        let unreachable = self.0.unreachable_peers.0.lock();
+        let unreachable = unreachable.unwrap_or_else(PoisonError::into_inner);
+        !unreachable.contains(&addresses.broker)
     }
 
     /// Returns whether this node should handle requests that clients send to every node. It does so
     /// if it is the leader or the leader is unreachable.
-    pub(super) fn is_asked_first(&self) -> bool {
+    pub(super) fn is_primary_responder(&self) -> bool {
         let leader = self.leader();
-        let mut others = self.others().into_iter();
-        let leads = others.find(|(node, _)| Some(node) == leader.as_ref());
-        leads.is_none_or(|(_, at)| !self.answers(&at))
+        let mut others = self.other_members().into_iter();
+        let leading_member = others.find(|(node, _)| Some(node) == leader.as_ref());
+        leading_member.is_none_or(|(_, addresses)| !self.is_reachable(&addresses))
     }
 
     /// Returns the broker address of the member whose name sorts first. Every node uses it in
     /// offset message IDs, so a message has the same ID on all nodes.
-    async fn first_host(&self) -> Option<SocketAddr> {
+    async fn first_member_address(&self) -> Option<SocketAddr> {
         let first = self.settings().members.borrow().iter().min().cloned()?;
         let address = self.state().lock().nodes().get(&first)?.broker.clone();
 
         // An ID holds an IP address, so a host name is resolved. IPv4 addresses sort first.
-        let resolved = timeout(EVERY, lookup_host(address)).await.ok()?;
+        let resolved = timeout(PROBE_INTERVAL, lookup_host(address)).await.ok()?;
         resolved.ok()?.min()
     }
 
     /// Periodically probes the other nodes and updates the address used in offset message IDs.
-    pub(super) async fn look_for_others(self) {
+    pub(super) async fn probe_peers(self) {
         loop {
-            if let Some(first) = self.first_host().await {
+            if let Some(first) = self.first_member_address().await {
                 let host = self.0.store_host.lock();
                 *host.unwrap_or_else(PoisonError::into_inner) = first;
             }
-            let others = self.others();
-            for (_, at) in &others {
-                let answers = accepts_clients(&at.broker).await;
-                let silent = self.0.silent.0.lock();
-                let mut silent = silent.unwrap_or_else(PoisonError::into_inner);
-                if answers {
-                    silent.remove(&at.broker)
+            let others = self.other_members();
+            for (_, addresses) in &others {
+                let is_reachable = accepts_clients(&addresses.broker).await;
+                let unreachable = self.0.unreachable_peers.0.lock();
+                let mut unreachable = unreachable.unwrap_or_else(PoisonError::into_inner);
+                if is_reachable {
+                    unreachable.remove(&addresses.broker)
                 } else {
-                    silent.insert(at.broker.clone())
+                    unreachable.insert(addresses.broker.clone())
                 };
             }
             let is_alone = self.settings().members.borrow().len() < 2;
-            sleep(if is_alone { EVERY * 10 } else { EVERY }).await;
+            sleep(if is_alone {
+                PROBE_INTERVAL * 10
+            } else {
+                PROBE_INTERVAL
+            })
+            .await;
         }
     }
 }

@@ -10,10 +10,10 @@ use std::time::Duration;
 use diwan_service_host::SubmitError;
 use tokio::time::{Instant, sleep};
 
-use super::deliver::Delivered;
-use super::filter::Filter;
-use super::take::{receipt, topic_of};
-use super::{ChangeError, Messages};
+use super::deliver::DeliveredMessage;
+use super::filter::MessageFilter;
+use super::long_poll::{delivery_topic, receipt_for};
+use super::{ChangeError, MessageLog};
 use crate::state::{Command, CommandResult, Delivery, Pop, Release};
 
 /// Time for which a release is repeated while the log has no leader.
@@ -24,15 +24,15 @@ const REPORT_DELAY: Duration = Duration::from_millis(500);
 
 /// The result of one pop command.
 #[derive(Default)]
-pub(super) struct Popped {
-    pub(super) messages: Vec<(Delivery, Delivered)>,
+pub(super) struct PopResult {
+    pub(super) messages: Vec<(Delivery, DeliveredMessage)>,
     /// The reason why further messages were released.
     pub(super) read_error: Option<ChangeError>,
 }
 
 /// Releases all messages of a pop when it is dropped, which also covers a cancelled request.
 struct ReleaseGuard<'a> {
-    messages: &'a Messages,
+    messages: &'a MessageLog,
     pop: &'a Pop,
     on_lost: &'a dyn Fn(),
     is_armed: bool,
@@ -42,21 +42,21 @@ impl Drop for ReleaseGuard<'_> {
     fn drop(&mut self) {
         if self.is_armed {
             (self.on_lost)();
-            self.messages.release(self.pop, &[]);
+            self.messages.release_unsent(self.pop, &[]);
         }
     }
 }
 
-impl Messages {
+impl MessageLog {
     /// Submits `command`, which contains `pop`, and reads the assigned messages. `on_lost` is called
     /// if this fails or is cancelled after messages may have been assigned.
     pub(super) async fn pop_and_read(
         &self,
         command: Command,
         pop: &Pop,
-        filter: &Filter,
+        filter: &MessageFilter,
         on_lost: &dyn Fn(),
-    ) -> Result<Popped, ChangeError> {
+    ) -> Result<PopResult, ChangeError> {
         let mut guard = ReleaseGuard {
             messages: self,
             pop,
@@ -64,7 +64,7 @@ impl Messages {
             is_armed: true,
         };
 
-        let deliveries = match self.change(command).await {
+        let deliveries = match self.submit(command).await {
             Ok(CommandResult::Popped(deliveries)) => deliveries,
             Ok(other) => {
                 let reason = format!("unexpected result from a pop command: {other:?}");
@@ -81,7 +81,7 @@ impl Messages {
         let sent: Vec<Delivery> = sent.collect();
         match &popped.read_error {
             Some(error) if !self.state().lock().has_version_5() => return Err(error.clone()),
-            Some(_) => self.release(pop, &sent),
+            Some(_) => self.release_unsent(pop, &sent),
             None if sent.is_empty() => {}
             None => self.report_later(pop.clone(), sent),
         }
@@ -95,7 +95,7 @@ impl Messages {
         tokio::spawn(async move {
             sleep(REPORT_DELAY.min(Duration::from_millis(pop.hide_ms / 2))).await;
             if !messages.are_acknowledged(&pop, &sent) {
-                messages.release(&pop, &sent);
+                messages.release_unsent(&pop, &sent);
             }
         });
     }
@@ -107,13 +107,13 @@ impl Messages {
         };
 
         sent.iter().all(|delivery| {
-            let progress = group.progress(&topic_of(pop, delivery), delivery.queue);
+            let progress = group.progress(&delivery_topic(pop, delivery), delivery.queue);
             progress.is_some_and(|progress| progress.is_acknowledged(delivery.offset))
         })
     }
 
     /// Reports the messages `sent` in the background, and releases the pop's other messages.
-    fn release(&self, pop: &Pop, sent: &[Delivery]) {
+    fn release_unsent(&self, pop: &Pop, sent: &[Delivery]) {
         // A request can be dropped while its runtime shuts down.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
@@ -137,13 +137,13 @@ impl Messages {
     async fn read_deliveries(
         &self,
         pop: &Pop,
-        filter: &Filter,
+        filter: &MessageFilter,
         deliveries: Vec<Delivery>,
-    ) -> Result<Popped, ChangeError> {
+    ) -> Result<PopResult, ChangeError> {
         let started = Instant::now();
         let is_ordered = self.is_ordered(pop);
-        let mut popped = Popped::default();
-        let mut unwanted = Vec::new();
+        let mut popped = PopResult::default();
+        let mut filtered_out = Vec::new();
         let mut blocked_queues = BTreeSet::new();
 
         for delivery in deliveries {
@@ -153,10 +153,10 @@ impl Messages {
             }
 
             match self.read_delivery(pop, &delivery).await {
-                Ok(Some(message)) if self.is_wanted(pop, filter, &delivery, &message) => {
+                Ok(Some(message)) if self.passes_filter(pop, filter, &delivery, &message) => {
                     popped.messages.push((delivery, message));
                 }
-                Ok(Some(_)) => unwanted.push(receipt(pop, &delivery)),
+                Ok(Some(_)) => filtered_out.push(receipt_for(pop, &delivery)),
                 Ok(None) => {}
                 Err(error) => {
                     // A node that lags would wait again for each of the queue's newer messages.
@@ -168,12 +168,12 @@ impl Messages {
             }
         }
 
-        if !unwanted.is_empty() {
-            self.change(Command::Ack(unwanted)).await?;
+        if !filtered_out.is_empty() {
+            self.submit(Command::Ack(filtered_out)).await?;
         }
         let messages = &popped.messages;
         let bytes = messages.iter().map(|(_, it)| it.message.body.len()).sum();
-        self.count_out(&pop.group, &pop.topic, messages.len(), bytes, started);
+        self.count_delivered(&pop.group, &pop.topic, messages.len(), bytes, started);
         Ok(popped)
     }
 
@@ -185,16 +185,21 @@ impl Messages {
     }
 
     /// Reads an assigned message. Returns `None` if it has been deleted.
-    async fn read_delivery(&self, pop: &Pop, delivery: &Delivery) -> io::Result<Option<Delivered>> {
-        let topic = topic_of(pop, delivery);
-        let read = || self.message(&topic, delivery.queue, delivery.offset, delivery.place);
+    async fn read_delivery(
+        &self,
+        pop: &Pop,
+        delivery: &Delivery,
+    ) -> io::Result<Option<DeliveredMessage>> {
+        let topic = delivery_topic(pop, delivery);
+        let read =
+            || self.read_for_delivery(&topic, delivery.queue, delivery.offset, delivery.place);
         if let Some(message) = read().await? {
             return Ok(Some(message));
         }
 
         // The leader has assigned the message, but this node may not have applied it yet.
-        if self.read().await {
-            if self.is_gone(&topic, delivery.queue, delivery.offset) {
+        if self.catch_up().await {
+            if self.is_deleted(&topic, delivery.queue, delivery.offset) {
                 return Ok(None);
             } else if let Some(message) = read().await? {
                 return Ok(Some(message));
@@ -206,12 +211,12 @@ impl Messages {
 
     /// Completes the filtering. The state machine matches only the tag's checksum, which can
     /// collide, and an SQL92 selection includes the messages that were unreadable.
-    fn is_wanted(
+    fn passes_filter(
         &self,
         pop: &Pop,
-        filter: &Filter,
+        filter: &MessageFilter,
         delivery: &Delivery,
-        message: &Delivered,
+        message: &DeliveredMessage,
     ) -> bool {
         delivery.is_retry
             || filter.matches_tag(message.tag())

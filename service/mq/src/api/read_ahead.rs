@@ -2,8 +2,10 @@
 
 use std::io;
 
-use super::{ChangeError, Messages};
-use crate::state::{Broker, Command, Load, Location, Pop, Position, Postpone, retry_topic};
+use super::{ChangeError, MessageLog};
+use crate::state::{
+    Broker, Command, MessageLocation, Pop, Position, Postpone, RecordLoad, retry_topic,
+};
 
 /// Number of records that one command loads.
 const LOAD_RECORDS: usize = 512;
@@ -34,43 +36,49 @@ pub(super) fn rotated_queues(state: &Broker, pop: &Pop) -> impl Iterator<Item = 
     let topic = state.topic(&pop.topic);
     let count = topic.map_or(1, |topic| topic.config.read_queues.max(1));
     // The log index is hashed because it may advance by a multiple of the queue count between pops.
-    let start = crc32fast::hash(&state.newest().to_le_bytes()) % count;
-    let others = if pop.queue.is_some() { 0 } else { count };
-    let rotated = (start..start + others).map(move |number| number % count);
+    let start = crc32fast::hash(&state.last_applied_index().to_le_bytes()) % count;
+    let rotation_len = if pop.queue.is_some() { 0 } else { count };
+    let rotated = (start..start + rotation_len).map(move |number| number % count);
     pop.queue.into_iter().chain(rotated)
 }
 
-impl Messages {
+impl MessageLog {
     /// Returns whether the group has not received all sealed messages that `pop` may take.
     pub(super) fn has_sealed_backlog(&self, pop: &Pop) -> bool {
         let state = self.state().lock();
-        let Some(topic) = state.topic(&pop.topic).filter(|_| state.sealed() > 0) else {
+        let Some(topic) = state
+            .topic(&pop.topic)
+            .filter(|_| state.last_sealed_index() > 0)
+        else {
             return false;
         };
         let group = state.group(&pop.group);
         rotated_queues(&state, pop).any(|number| {
             let progress = group.and_then(|group| group.progress(&pop.topic, number));
-            let next = progress.and_then(|it| it.untouched().or(it.offset));
+            let next = progress.and_then(|it| it.first_undelivered().or(it.offset));
             topic
                 .queue(number)
-                .is_some_and(|it| next.unwrap_or(0).max(it.first()) < it.first_unsealed())
+                .is_some_and(|it| next.unwrap_or(0).max(it.first_offset()) < it.first_unsealed())
         })
     }
 
     /// Loads the sealed records that `pop` needs. Returns whether there were any. A queue whose
     /// records are unreadable is added to `unreadable`.
-    pub(super) async fn read_ahead(
+    pub(super) async fn load_sealed_records(
         &self,
         pop: &Pop,
         unreadable: &mut UnreadableIndexes,
     ) -> Result<bool, ChangeError> {
-        if self.state().lock().sealed() == 0 {
+        if self.state().lock().last_sealed_index() == 0 {
             return Ok(false);
         }
 
         let mut loads = Vec::new();
-        for (queue, segment, from) in self.to_load(pop) {
-            let records = match self.records(&pop.topic, queue, from, LOAD_RECORDS).await {
+        for (queue, segment, from) in self.pending_loads(pop) {
+            let records = match self
+                .read_records(&pop.topic, queue, from, LOAD_RECORDS)
+                .await
+            {
                 Ok(records) => records,
                 Err(error) => {
                     unreadable.add(queue, from, error);
@@ -78,7 +86,7 @@ impl Messages {
                 }
             };
             if records.first().is_some_and(|(offset, _)| *offset == from) {
-                loads.push(Command::Load(Load {
+                loads.push(Command::Load(RecordLoad {
                     group: pop.group.clone(),
                     topic: pop.topic.clone(),
                     queue,
@@ -91,21 +99,21 @@ impl Messages {
 
         let has_loads = !loads.is_empty();
         if has_loads {
-            self.change_all(loads).await?;
-            self.read().await;
+            self.submit_all(loads).await?;
+            self.catch_up().await;
         }
 
         // Older log versions cannot undo an attempt, so the pop must fail before it counts one.
         if !self.state().lock().has_version_5() {
-            for place in self.upcoming(pop) {
-                self.stored(place).await?;
+            for position in self.upcoming_sealed_positions(pop) {
+                self.read_stored_message(position).await?;
             }
         }
         Ok(has_loads)
     }
 
     /// Lets an unordered group pass over the `unreadable` messages. Returns whether it has tried.
-    pub(super) async fn postpone(
+    pub(super) async fn postpone_unreadable(
         &self,
         pop: &Pop,
         unreadable: &UnreadableIndexes,
@@ -125,13 +133,13 @@ impl Messages {
                 offset,
             })
         });
-        self.change_all(commands.collect()).await?;
-        self.read().await;
+        self.submit_all(commands.collect()).await?;
+        self.catch_up().await;
         Ok(true)
     }
 
     /// Returns the queue, segment and first offset of each load that `pop` needs.
-    fn to_load(&self, pop: &Pop) -> Vec<(u32, u64, u64)> {
+    fn pending_loads(&self, pop: &Pop) -> Vec<(u32, u64, u64)> {
         let state = self.state().lock();
         let now_ms = state.timeout_ms(self.now_ms());
 
@@ -139,24 +147,25 @@ impl Messages {
             let queue = state.topic(&pop.topic)?.queue(number)?;
             let progress = state.group(&pop.group)?.progress(&pop.topic, number)?;
             let postponed = progress.postponed_to_load(queue, now_ms);
-            let from = postponed.or_else(|| progress.to_load(queue, pop.count))?;
+            let from = postponed.or_else(|| progress.next_offset_to_load(queue, pop.count))?;
             Some((number, queue.run_at(from)?.segment, from))
         });
         loads.take(QUEUES_MAX).collect()
     }
 
     /// Returns sealed messages that `pop` may deliver, with due redeliveries first in each queue.
-    fn upcoming(&self, pop: &Pop) -> Vec<Position> {
+    fn upcoming_sealed_positions(&self, pop: &Pop) -> Vec<Position> {
         let state = self.state().lock();
         let (now_ms, retries) = (state.timeout_ms(self.now_ms()), retry_topic(&pop.group));
         let queues = rotated_queues(&state, pop).map(|number| (&pop.topic, number));
         let upcoming = queues.chain([(&retries, 0)]).filter_map(|(topic, number)| {
             let queue = state.topic(topic)?.queue(number)?;
             let progress = state.group(&pop.group)?.progress(topic, number)?;
-            Some(progress.upcoming(queue, now_ms))
+            Some(progress.upcoming_positions(queue, now_ms))
         });
-        let is_sealed =
-            |place: &Position| matches!(state.locate(*place), Some(Location::Segment(..)));
+        let is_sealed = |position: &Position| {
+            matches!(state.locate(*position), Some(MessageLocation::Segment(..)))
+        };
         upcoming
             .flatten()
             .filter(is_sealed)

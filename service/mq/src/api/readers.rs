@@ -16,33 +16,33 @@ const STORE_WAIT_MAX: Duration = Duration::from_secs(5);
 const SCAN_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Separate limits, so that slow scans or an unresponsive object store do not delay local reads.
-pub(super) struct Readers {
-    pub(super) disk: Limit,
-    pub(super) store: Limit,
-    pub(super) scans: Limit,
+pub(super) struct ReadLimits {
+    pub(super) disk: BlockingReadLimit,
+    pub(super) store: BlockingReadLimit,
+    pub(super) scans: BlockingReadLimit,
     pub(super) tier_outage: TierOutage,
 }
 
-impl Default for Readers {
+impl Default for ReadLimits {
     fn default() -> Self {
         Self {
-            disk: Limit::new(8),
-            store: Limit::new(16).with_wait_max(STORE_WAIT_MAX),
-            scans: Limit::new(2).with_wait_max(SCAN_WAIT_MAX),
+            disk: BlockingReadLimit::new(8),
+            store: BlockingReadLimit::new(16).with_wait_max(STORE_WAIT_MAX),
+            scans: BlockingReadLimit::new(2).with_wait_max(SCAN_WAIT_MAX),
             tier_outage: TierOutage::default(),
         }
     }
 }
 
-pub(super) struct Limit {
-    turns: Arc<Semaphore>,
+pub(super) struct BlockingReadLimit {
+    permits: Arc<Semaphore>,
     wait_max: Option<Duration>,
 }
 
-impl Limit {
+impl BlockingReadLimit {
     fn new(concurrent_max: usize) -> Self {
         Self {
-            turns: Arc::new(Semaphore::new(concurrent_max)),
+            permits: Arc::new(Semaphore::new(concurrent_max)),
             wait_max: None,
         }
     }
@@ -57,13 +57,15 @@ impl Limit {
         &self,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        let turn = self.turns.clone().acquire_owned();
+        let acquisition = self.permits.clone().acquire_owned();
         let permit = match self.wait_max {
-            Some(wait_max) => tokio::time::timeout(wait_max, turn).await.map_err(|_| {
-                let message = "too many reads are waiting for stored messages; retry later";
-                io::Error::new(io::ErrorKind::TimedOut, message)
-            })?,
-            None => turn.await,
+            Some(wait_max) => tokio::time::timeout(wait_max, acquisition)
+                .await
+                .map_err(|_| {
+                    let message = "too many reads are waiting for stored messages; retry later";
+                    io::Error::new(io::ErrorKind::TimedOut, message)
+                })?,
+            None => acquisition.await,
         };
         let permit = permit.map_err(io::Error::other)?;
 
@@ -87,15 +89,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_cancelled_read_keeps_its_turn_until_it_returns() {
-        let (limit, (release, released)) = (Limit::new(1), mpsc::channel::<()>());
-        let short = Duration::from_millis(20);
+    async fn cancelled_read_holds_its_permit_until_it_returns() {
+        let (limit, (release, released)) = (BlockingReadLimit::new(1), mpsc::channel::<()>());
+        let short_wait = Duration::from_millis(20);
         assert!(
-            timeout(short, limit.run(move || released.recv()))
+            timeout(short_wait, limit.run(move || released.recv()))
                 .await
                 .is_err()
         );
-        assert!(timeout(short, limit.run(|| ())).await.is_err());
+        assert!(timeout(short_wait, limit.run(|| ())).await.is_err());
         drop(release);
         limit.run(|| ()).await.unwrap();
     }

@@ -3,23 +3,23 @@
 
 use diwan_role::ClusterView;
 
-use crate::state::Retention;
+use crate::state::RetentionRule;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RetentionPolicy {
-    pub(super) rule: Retention,
+    pub(super) rule: RetentionRule,
     /// Disk usage above which consumed messages are deleted early.
     pub(super) disk_percent: u64,
 }
 
 impl RetentionPolicy {
     /// Returns `None` if the settings of a member are unknown.
-    pub(super) fn of(members: &[String], view: &ClusterView) -> Option<Self> {
+    pub(super) fn from_members(members: &[String], view: &ClusterView) -> Option<Self> {
         let largest = |key| view.setting_values::<u64>(members, key)?.into_iter().max();
         let switches = |key| view.setting_values::<bool>(members, key);
 
         Some(Self {
-            rule: Retention {
+            rule: RetentionRule {
                 keep_ms: largest("mq.keep_hours")?.saturating_mul(3_600_000),
                 even_unconsumed: !switches("mq.drop_unconsumed")?.contains(&false),
                 keeps_unread: switches("mq.keep_unread")?.contains(&true),
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_values_that_keep_the_most_data_apply() {
+    fn policy_uses_the_member_settings_that_keep_the_most_data() {
         let node = |name: &str, values: [&str; 4]| {
             let keys = [
                 "keep_hours",
@@ -58,11 +58,11 @@ mod tests {
         );
         let members = ["a", "b", "unknown"].map(str::to_owned);
 
-        let policy = RetentionPolicy::of(&members[..2], &view).unwrap();
+        let policy = RetentionPolicy::from_members(&members[..2], &view).unwrap();
         assert_eq!(policy.rule.keep_ms, 2160 * 3_600_000);
         assert!(!policy.rule.even_unconsumed && policy.rule.keeps_unread);
         assert_eq!(policy.disk_percent, 90);
 
-        assert!(RetentionPolicy::of(&members, &view).is_none());
+        assert!(RetentionPolicy::from_members(&members, &view).is_none());
     }
 }

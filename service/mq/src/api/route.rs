@@ -7,7 +7,7 @@ use diwan_rocketmq::name_server::Queues;
 use diwan_rocketmq::{Broker, Route};
 use tokio::time::timeout;
 
-use super::Messages;
+use super::MessageLog;
 use crate::state::{TopicConfig, WRITABLE};
 
 /// Number of queues of an automatically created topic.
@@ -24,27 +24,35 @@ const ROUTE_TIMEOUT: Duration = Duration::from_millis(500);
 /// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/topic/TopicValidator.java
 pub(super) const AUTO_TOPIC: &str = "TBW102";
 
-impl Messages {
+impl MessageLog {
     /// Returns this log's broker entry for a route. The leader's address comes first, as broker ID
     /// 0.
-    pub(super) fn broker(&self) -> Broker {
+    pub(super) fn broker_entry(&self) -> Broker {
         Broker {
             name: self.settings().broker_name.clone(),
             cluster: self.settings().cluster.clone(),
-            addresses: (0..).zip(self.addresses()).collect(),
+            addresses: (0..).zip(self.broker_addresses()).collect(),
         }
     }
 
     /// Returns the broker addresses of all nodes. Reachable nodes come first, starting with the
     /// leader.
-    fn addresses(&self) -> Vec<String> {
+    fn broker_addresses(&self) -> Vec<String> {
         let settings = self.settings();
         let leader = self.leader();
-        let own = (settings.node.clone(), settings.advertised.clone());
-        let mut nodes = vec![own];
-        nodes.extend(self.others());
-        nodes.sort_by_key(|(node, at)| (!self.answers(at), Some(node) != leader.as_ref()));
-        nodes.into_iter().map(|(_, at)| at.broker).collect()
+        let own_node = (settings.node.clone(), settings.advertised.clone());
+        let mut nodes = vec![own_node];
+        nodes.extend(self.other_members());
+        nodes.sort_by_key(|(node, node_addresses)| {
+            (
+                !self.is_reachable(node_addresses),
+                Some(node) != leader.as_ref(),
+            )
+        });
+        nodes
+            .into_iter()
+            .map(|(_, node_addresses)| node_addresses.broker)
+            .collect()
     }
 
     /// Returns additional broker names under which the other nodes accept sends.
@@ -53,17 +61,21 @@ impl Messages {
     /// refreshes its route only after 30 s. The number of names does not depend on the members,
     /// because producers select a queue by its index in the route.
     fn retry_brokers(&self) -> Vec<Broker> {
-        let addresses = self.addresses();
-        let living = self
-            .others()
+        let addresses = self.broker_addresses();
+        let reachable_count = self
+            .other_members()
             .iter()
-            .filter(|(_, at)| self.answers(at))
+            .filter(|(_, node_addresses)| self.is_reachable(node_addresses))
             .count()
             + 1;
         let brokers = (1..=self.settings().retry_brokers).map(|number| Broker {
             name: format!("{}-{number}", self.settings().broker_name),
             cluster: self.settings().cluster.clone(),
-            addresses: [(0, addresses[number % living.min(addresses.len())].clone())].into(),
+            addresses: [(
+                0,
+                addresses[number % reachable_count.min(addresses.len())].clone(),
+            )]
+            .into(),
         });
         brokers.collect()
     }
@@ -81,31 +93,34 @@ impl Messages {
     /// Returns whether a broker name belongs to another broker group, and not to one of this
     /// cluster's logs.
     pub(super) fn is_other_group(&self, name: &str) -> bool {
-        !self.all().iter().any(|log| log.is_own_name(name))
+        !self.all_logs().iter().any(|log| log.is_own_name(name))
     }
 
     /// Returns a topic's route across all logs and all registered brokers, or `None` if the topic
     /// does not exist.
-    pub(super) async fn route(&self, name: &str) -> Option<Route> {
+    pub(super) async fn topic_route(&self, name: &str) -> Option<Route> {
         let mut route = self.federation().directory().route(name);
         // Ordered producers select a queue by its index in the route, so every name server must
         // list the same queues. The name servers of other groups do not have the additional names.
         let is_shared = self.federation().is_enabled();
-        for log in self.all() {
+        for log in self.all_logs() {
             let Some(queues) = log.own_queues(name).await else {
                 continue;
             };
-            let broker = log.broker();
+            let broker = log.broker_entry();
             let is_writable = queues.perm & WRITABLE != 0
                 && queues.write > 0
-                && !self.federation().read_only().contains(&broker.name);
+                && !self.federation().read_only_brokers().contains(&broker.name);
             route.add(broker, queues);
             if is_shared {
-                let nodes = log.others().into_iter().map(|(_, at)| at);
+                let nodes = log
+                    .other_members()
+                    .into_iter()
+                    .map(|(_, node_addresses)| node_addresses);
                 let nodes = nodes.chain([log.settings().advertised.clone()]);
-                route
-                    .grpc_addresses
-                    .extend(nodes.map(|at| (at.broker, at.grpc)));
+                route.grpc_addresses.extend(
+                    nodes.map(|node_addresses| (node_addresses.broker, node_addresses.grpc)),
+                );
             }
             if is_writable && !is_shared && !name.starts_with('%') {
                 // Each name has all queues, so that they stay evenly used. It also lists the read
@@ -119,7 +134,7 @@ impl Messages {
                 }
             }
         }
-        let read_only = self.federation().read_only();
+        let read_only = self.federation().read_only_brokers();
         for (broker, _, _, perm) in &mut route.queues {
             if read_only.contains(broker) {
                 *perm &= !WRITABLE;
@@ -129,7 +144,7 @@ impl Messages {
             route.queues.sort();
             route
                 .brokers
-                .sort_by(|one, other| one.name.cmp(&other.name));
+                .sort_by(|left, right| left.name.cmp(&right.name));
         }
         (!route.queues.is_empty()).then_some(route)
     }
@@ -138,7 +153,7 @@ impl Messages {
         let mut config = self.topic_config(name);
         if config.is_none() {
             // The topic may have just been created on another node, so catch up with the leader.
-            let _ = timeout(ROUTE_TIMEOUT, self.read()).await;
+            let _ = timeout(ROUTE_TIMEOUT, self.catch_up()).await;
             config = self.topic_config(name);
         }
         config.map(|config| self.queues_of(&config))
@@ -156,8 +171,11 @@ impl Messages {
 
     /// Returns the queues of all topics of this log, for a registration.
     pub(super) fn own_topics(&self) -> BTreeMap<String, Queues> {
-        let (state, auto) = (self.frozen(), self.topic_config(AUTO_TOPIC));
-        let configs = state.topics().map(|(_, topic)| &topic.config).chain(&auto);
+        let (state, auto_topic) = (self.frozen_state(), self.topic_config(AUTO_TOPIC));
+        let configs = state
+            .topics()
+            .map(|(_, topic)| &topic.config)
+            .chain(&auto_topic);
         let topics = configs.map(|config| (config.name.to_string(), self.queues_of(config)));
         topics.collect()
     }

@@ -21,7 +21,7 @@ const EASTERNMOST_S: i64 = 14 * 3_600;
 pub(super) fn is_recent(date: &str, now: Timestamp, zone: Option<&TimeZone>) -> bool {
     let Ok(local) = DateTime::strptime("%Y%m%dT%H%M%SZ", date) else {
         let signed = date.parse::<Timestamp>();
-        return signed.is_ok_and(|at| (at.as_second() - now.as_second()).abs() <= TOLERANCE_S);
+        return signed.is_ok_and(|time| (time.as_second() - now.as_second()).abs() <= TOLERANCE_S);
     };
     let ahead_s = local.duration_since(Offset::UTC.to_datetime(now)).as_secs();
     let is_near = |offset_s: i64| (ahead_s - offset_s).abs() <= TOLERANCE_S;
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_expire_in_every_format() {
+    fn signed_dates_are_checked_for_recency_in_every_format() {
         let now = "2026-07-01T12:00:00Z".parse().unwrap();
         let berlin = TimeZone::get("Europe/Berlin").unwrap();
         for (date, in_any_zone, in_berlin) in [

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::readers::Limit;
+use super::readers::BlockingReadLimit;
 use crate::segment::SegmentError;
 
 /// Time after which a read that is still running starts an outage.
@@ -25,16 +25,16 @@ pub(super) struct TierOutage(Arc<Mutex<Option<Instant>>>);
 impl TierOutage {
     /// Runs a read within `limit`. If the caller stops waiting, a read that has started continues:
     /// it fills the cache, and its success ends the outage.
-    pub(super) async fn read<T: Send + 'static>(
+    pub(super) async fn run_read<T: Send + 'static>(
         &self,
-        limit: &Limit,
+        limit: &BlockingReadLimit,
         read: impl FnOnce() -> Result<T, SegmentError> + Send + 'static,
     ) -> io::Result<Result<T, SegmentError>> {
         let outage = self.clone();
         let read = move || {
             let result = read();
             match result {
-                Err(SegmentError::Unavailable(..)) => outage.start(),
+                Err(SegmentError::Unavailable(..)) => outage.start_outage(),
                 _ => *outage.next_probe() = None,
             }
             result
@@ -45,7 +45,7 @@ impl TierOutage {
             .await
             .unwrap_or_else(|_| {
                 if time_limit == READ_TIMEOUT {
-                    self.start();
+                    self.start_outage();
                 }
                 let reason = "the object store is unavailable or slow; retry later";
                 Err(io::Error::new(io::ErrorKind::TimedOut, reason))
@@ -56,7 +56,7 @@ impl TierOutage {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn start(&self) {
+    fn start_outage(&self) {
         self.next_probe().get_or_insert_with(Instant::now);
     }
 
@@ -76,12 +76,12 @@ impl TierOutage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::readers::Readers;
+    use crate::api::readers::ReadLimits;
 
     #[tokio::test]
     async fn only_a_probe_waits_between_a_failure_and_the_next_success() {
         let outage = TierOutage::default();
-        let limit = Readers::default().store;
+        let limit = ReadLimits::default().store;
         let unavailable = || {
             Err::<(), _>(SegmentError::Unavailable(
                 "a".into(),
@@ -91,7 +91,7 @@ mod tests {
         assert_eq!(outage.next_timeout(), READ_TIMEOUT);
 
         assert!(!matches!(
-            outage.read(&limit, unavailable).await,
+            outage.run_read(&limit, unavailable).await,
             Ok(Ok(()))
         ));
         assert_eq!(outage.next_timeout(), PROBE_TIMEOUT);
@@ -99,8 +99,8 @@ mod tests {
 
         // This read is released only after its caller has received an error.
         let (release, released) = std::sync::mpsc::channel::<()>();
-        let late = outage.read(&limit, move || Ok(released.recv())).await;
-        assert_eq!(late.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        let late_result = outage.run_read(&limit, move || Ok(released.recv())).await;
+        assert_eq!(late_result.unwrap_err().kind(), io::ErrorKind::TimedOut);
 
         drop(release);
         while outage.next_probe().is_some() {

@@ -8,25 +8,28 @@ use std::time::Duration;
 use diwan_service_host::SubmitError;
 use tokio::time::{Instant, sleep};
 
-use super::{ChangeError, Messages, PAUSE};
-use crate::state::{Command, Half, Position, Rejection};
+use super::{ChangeError, MessageLog, POLL_INTERVAL};
+use crate::state::{Command, HalfMessageState, Position, Rejection};
 
 /// Time for which each step of a decision is repeated. Afterwards a transaction check obtains the
 /// decision again.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(600);
 
-impl Messages {
-    /// Returns the half message at `place`, without reading its bytes.
+impl MessageLog {
+    /// Returns the half message at `position`, without reading its bytes.
     ///
     /// # Errors
     ///
     /// There is no undecided transaction at that position, or this node cannot catch up.
-    pub(super) async fn half(&self, place: Position) -> Result<Half, ChangeError> {
+    pub(super) async fn find_half_message(
+        &self,
+        position: Position,
+    ) -> Result<HalfMessageState, ChangeError> {
         let deadline = Instant::now() + DECISION_TIMEOUT;
         let mut has_caught_up = false;
 
         loop {
-            if let Some(half) = self.state().lock().half(place) {
+            if let Some(half) = self.state().lock().half_message(position) {
                 return Ok(half.clone());
             } else if has_caught_up {
                 return Err(Rejection::NoHalf.into());
@@ -35,30 +38,40 @@ impl Messages {
                 return Err(SubmitError::NotDone(reason.into()).into());
             }
 
-            has_caught_up = self.read().await;
+            has_caught_up = self.catch_up().await;
             if !has_caught_up {
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
     }
 
-    /// Commits or rolls back the half message at `place`.
+    /// Commits or rolls back the half message at `position`.
     ///
     /// # Errors
     ///
     /// The transaction is already decided, its topic was deleted, or the log stays unavailable.
-    pub(super) async fn decide(&self, place: Position, commit: bool) -> Result<(), ChangeError> {
+    pub(super) async fn decide_transaction(
+        &self,
+        position: Position,
+        commit: bool,
+    ) -> Result<(), ChangeError> {
         let deadline = Instant::now() + DECISION_TIMEOUT;
         let mut unknown_outcome = None;
 
         loop {
-            match self.change(Command::End { place, commit }).await {
+            match self
+                .submit(Command::End {
+                    place: position,
+                    commit,
+                })
+                .await
+            {
                 Ok(_) => return Ok(()),
                 Err(ChangeError::Log(error)) if Instant::now() < deadline => {
                     if matches!(error, SubmitError::Unknown(_)) {
                         unknown_outcome = Some(error.into());
                     }
-                    sleep(PAUSE).await;
+                    sleep(POLL_INTERVAL).await;
                 }
                 // After a lost response, a rejection may mean that the earlier attempt succeeded.
                 Err(error) => return Err(unknown_outcome.unwrap_or(error)),

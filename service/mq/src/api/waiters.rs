@@ -8,11 +8,11 @@ use tokio::sync::Notify;
 use crate::state::Name;
 
 /// Number of new entries after which the table is swept for entries without waiters.
-const SWEEP: usize = 1_024;
+const SWEEP_THRESHOLD: usize = 1_024;
 
 /// Notifiers for waiting consumers, per queue and per topic.
 #[derive(Default)]
-pub(super) struct Waiters(Mutex<WaitingQueues>);
+pub(super) struct ArrivalNotifiers(Mutex<WaitingQueues>);
 
 #[derive(Default)]
 struct WaitingQueues {
@@ -20,7 +20,7 @@ struct WaitingQueues {
     sweep_at: usize,
 }
 
-impl Waiters {
+impl ArrivalNotifiers {
     fn lock(&self) -> MutexGuard<'_, WaitingQueues> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -30,28 +30,28 @@ impl Waiters {
     ///
     /// To avoid missing a message, create the `notified` future first, then check the queue, then
     /// await the future.
-    pub(super) fn of(&self, topic: &Name, queue: Option<u32>) -> Arc<Notify> {
-        let mut known = self.lock();
-        if known.by_queue.len() >= known.sweep_at {
-            known
+    pub(super) fn notifier_for(&self, topic: &Name, queue: Option<u32>) -> Arc<Notify> {
+        let mut table = self.lock();
+        if table.by_queue.len() >= table.sweep_at {
+            table
                 .by_queue
                 .retain(|_, notify| Arc::strong_count(notify) > 1);
-            known.sweep_at = known.by_queue.len() + SWEEP;
+            table.sweep_at = table.by_queue.len() + SWEEP_THRESHOLD;
         }
-        let notify = known.by_queue.entry((topic.clone(), queue));
+        let notify = table.by_queue.entry((topic.clone(), queue));
         notify.or_default().clone()
     }
 
-    pub(super) fn arrived(&self, topic: &Name, queue: u32) {
-        let known = self.lock();
+    pub(super) fn notify_arrival(&self, topic: &Name, queue: u32) {
+        let table = self.lock();
         for queue in [Some(queue), None] {
-            if let Some(notify) = known.by_queue.get(&(topic.clone(), queue)) {
+            if let Some(notify) = table.by_queue.get(&(topic.clone(), queue)) {
                 notify.notify_waiters();
             }
         }
     }
 
-    pub(super) fn all(&self) {
+    pub(super) fn notify_all(&self) {
         self.lock()
             .by_queue
             .values()

@@ -6,20 +6,20 @@ use std::time::Duration;
 use diwan_auth::AllowList;
 use diwan_metrics::Readings;
 use diwan_rocketmq::check_topic;
-use diwan_role::secrets::users;
-use diwan_role::settings::{ConfigError, within};
+use diwan_role::secrets::read_password_file;
+use diwan_role::settings::{ConfigError, check_in_range};
 
 use super::Config;
-use crate::api::{Federation, Messages};
+use crate::api::{Federation, MessageLog};
 
 /// Maximum length of the cluster name and the broker name. Names of system topics contain them.
 const NAME_BYTES_MAX: usize = 64;
 
 /// Validates the settings that concern other broker groups.
-pub(super) fn read(table: &Config) -> Result<Federation, ConfigError> {
+pub(super) fn parse_federation_settings(table: &Config) -> Result<Federation, ConfigError> {
     check_name("mq.cluster", &table.cluster)?;
     check_name("mq.broker_name", &table.broker_name)?;
-    within(
+    check_in_range(
         "mq.join_read_only_ms",
         table.join_read_only_ms,
         0,
@@ -28,24 +28,25 @@ pub(super) fn read(table: &Config) -> Result<Federation, ConfigError> {
     let mut register_with = table.register_with.clone();
     register_with.sort();
     register_with.dedup();
-    if let Some(address) = register_with.iter().find(|it| !is_address(it)) {
+    if let Some(address) = register_with.iter().find(|address| !is_address(address)) {
         return Err(ConfigError(format!(
             "mq.register_with: invalid address {address:?}; write each name server as HOST:PORT"
         )));
     }
-    let keys = users("mq.register_key_file", table.register_key_file.as_deref())?;
+    let keys = read_password_file("mq.register_key_file", table.register_key_file.as_deref())?;
     if keys.0.len() > 1 {
-        let why = "mq.register_key_file: the file must have one line, with a key and its secret";
-        return Err(ConfigError(why.to_owned()));
+        let message =
+            "mq.register_key_file: the file must have one line, with a key and its secret";
+        return Err(ConfigError(message.to_owned()));
     }
     let accept_from = AllowList::parse(&table.accept_brokers_from)
         .map_err(|error| ConfigError(format!("mq.accept_brokers_from: {error}")))?;
     let has_keys = table.login || table.users_file.is_some();
     if table.accept_brokers && accept_from.is_empty() && !has_keys {
-        let why = "mq.accept_brokers = true: a registered broker receives clients' messages; list \
+        let message = "mq.accept_brokers = true: a registered broker receives clients' messages; list \
                    the brokers' networks in mq.accept_brokers_from, or set mq.login = true and \
                    give them an admin access key";
-        return Err(ConfigError(why.to_owned()));
+        return Err(ConfigError(message.to_owned()));
     }
     Ok(Federation {
         register_with,
@@ -73,8 +74,8 @@ fn is_address(address: &str) -> bool {
     })
 }
 
-pub(super) fn metrics(logs: &[Messages], readings: &Readings) {
-    let Some(federation) = logs.first().map(Messages::federation) else {
+pub(super) fn collect_federation_metrics(logs: &[MessageLog], readings: &Readings) {
+    let Some(federation) = logs.first().map(MessageLog::federation) else {
         return;
     };
     let gauges = [
@@ -90,7 +91,7 @@ pub(super) fn metrics(logs: &[Messages], readings: &Readings) {
         ),
     ];
     readings.add_all("", gauges);
-    for (reason, count) in federation.rejections() {
+    for (reason, count) in federation.rejection_counts() {
         readings.add(
             "diwan_mq_registrations_rejected_total",
             "Requests of other brokers that this node's name server has rejected",
@@ -98,7 +99,7 @@ pub(super) fn metrics(logs: &[Messages], readings: &Readings) {
             count as f64,
         );
     }
-    for (reason, count) in federation.failures() {
+    for (reason, count) in federation.failure_counts() {
         readings.add(
             "diwan_mq_registration_failures_total",
             "Failed attempts of this node to register with a name server of mq.register_with",

@@ -7,21 +7,21 @@ use std::collections::BTreeMap;
 
 use diwan_metrics::Readings;
 
-use crate::api::{Lag, Messages};
+use crate::api::{Lag, MessageLog};
 use crate::state::{Name, Totals};
 
 /// Extracts a gauge's value from a consumer group's lag.
-type Reading = fn(&Lag) -> u64;
+type LagExtractor = fn(&Lag) -> u64;
 
 /// Maximum number of topics that have a series of their own.
 const TOPICS_MAX: usize = 500;
 
 /// Reports the queue's metrics, aggregated over all logs.
-pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
-    let sum = |of: &dyn Fn(&Messages) -> u64| logs.iter().map(of).sum::<u64>();
-    let total = |of: fn(&Totals) -> u64| sum(&|log| of(log.state().lock().totals()));
-    let traffic = |kind: usize| sum(&|log| log.traffic()[kind]);
-    let clients = |kind: usize| sum(&|log| log.clients_count()[kind] as u64);
+pub(crate) async fn collect_readings(logs: &[MessageLog], readings: &Readings) {
+    let sum = |value_of: &dyn Fn(&MessageLog) -> u64| logs.iter().map(value_of).sum::<u64>();
+    let total = |value_of: fn(&Totals) -> u64| sum(&|log| value_of(log.state().lock().totals()));
+    let traffic = |kind: usize| sum(&|log| log.traffic_totals()[kind]);
+    let clients = |kind: usize| sum(&|log| log.client_counts()[kind] as u64);
     let figures = [
         (
             "rocketmq_messages_in_total",
@@ -66,22 +66,22 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
         (
             "diwan_mq_requests_refused_total",
             "Client requests that were malformed or received an error response",
-            sum(&Messages::refused),
+            sum(&MessageLog::error_response_count),
         ),
         (
             "diwan_mq_invalid_filters_total",
             "Subscriptions and consume requests that were rejected because their filter is invalid",
-            sum(&Messages::invalid_filters),
+            sum(&MessageLog::invalid_filter_count),
         ),
         (
             "diwan_mq_filter_errors_total",
             "Evaluations of an SQL92 filter that failed on a property's type and skipped the message",
-            sum(&Messages::filter_errors),
+            sum(&MessageLog::filter_error_count),
         ),
         (
             "diwan_mq_expired_signatures_total",
             "gRPC calls that were rejected because their signed date was not recent",
-            sum(&Messages::expired_signatures),
+            sum(&MessageLog::expired_signature_count),
         ),
         (
             "rocketmq_half_messages",
@@ -91,7 +91,7 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
         (
             "rocketmq_timing_messages",
             "Messages that are waiting for their delivery time",
-            sum(&|log| log.state().lock().timed_count() as u64),
+            sum(&|log| log.state().lock().delayed_count() as u64),
         ),
         (
             "rocketmq_consumer_connections",
@@ -111,7 +111,7 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
         (
             "diwan_mq_connections",
             "Open client connections",
-            sum(&|log| log.connections() as u64),
+            sum(&|log| log.connection_count() as u64),
         ),
         (
             "diwan_mq_repeated_total",
@@ -153,7 +153,7 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
             "1 if this node's last attempt to upload, check or delete a segment in mq.tier failed, otherwise 0",
             u64::from(
                 logs.iter()
-                    .map(Messages::disk_usage)
+                    .map(MessageLog::disk_usage)
                     .any(|usage| usage.is_tier_failing || usage.is_review_failing),
             ),
         ),
@@ -180,32 +180,35 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
         (
             "diwan_mq_disk_full",
             "1 if this node's free disk space is below mq.reserve_mb, otherwise 0",
-            u64::from(logs.iter().any(|log| log.short_of_room().0)),
+            u64::from(logs.iter().any(|log| log.low_disk_status().0)),
         ),
         (
             "diwan_mq_refused_total",
             "Messages rejected because of low disk space",
-            sum(&|log| log.short_of_room().1),
+            sum(&|log| log.low_disk_status().1),
         ),
         (
             "diwan_mq_not_kept_total",
             "Acknowledged messages of topics with durability async that may have been lost",
-            sum(&Messages::not_kept),
+            sum(&MessageLog::lost_async_count),
         ),
         (
             "diwan_mq_remembered",
             "Messages in the deduplication window, which only earlier releases use",
-            sum(&|log| log.state().lock().remembered().0 as u64),
+            sum(&|log| log.state().lock().deduplication_counts().0 as u64),
         ),
         (
             "diwan_mq_forgotten_early_total",
             "Messages evicted early from the ten-minute deduplication window because it was full",
-            sum(&|log| log.state().lock().remembered().1),
+            sum(&|log| log.state().lock().deduplication_counts().1),
         ),
     ];
     readings.add_all("", figures);
     let mut errors = BTreeMap::<&str, u64>::new();
-    for (kind, count) in logs.iter().flat_map(|log| log.segment_errors().all()) {
+    for (kind, count) in logs
+        .iter()
+        .flat_map(|log| log.segment_errors().counts_by_kind())
+    {
         *errors.entry(kind).or_default() += count;
     }
     for (kind, count) in errors {
@@ -217,18 +220,18 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
             count as f64,
         );
     }
-    read_topics(logs, readings);
-    let mut behind = BTreeMap::<(Name, Name), Lag>::new();
+    collect_topic_readings(logs, readings);
+    let mut lags = BTreeMap::<(Name, Name), Lag>::new();
     for log in logs {
         for (key, lag) in log.lags().await {
-            let sum = behind.entry(key).or_default();
+            let sum = lags.entry(key).or_default();
             sum.messages += lag.messages;
             sum.in_flight += lag.in_flight;
             sum.latency_ms = sum.latency_ms.max(lag.latency_ms);
             sum.queueing_ms = sum.queueing_ms.max(lag.queueing_ms);
         }
     }
-    let gauges: [(&str, &str, Reading); 5] = [
+    let gauges: [(&str, &str, LagExtractor); 5] = [
         (
             "rocketmq_consumer_lag_messages",
             "Messages that a consumer group has not consumed",
@@ -255,21 +258,21 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
             |lag| lag.queueing_ms,
         ),
     ];
-    for (name, help, of) in gauges {
-        for ((group, topic), lag) in &behind {
+    for (name, help, value_of) in gauges {
+        for ((group, topic), lag) in &lags {
             let labels = [("consumer_group", &**group), ("topic", &**topic)];
-            readings.add(name, help, &labels, of(lag) as f64);
+            readings.add(name, help, &labels, value_of(lag) as f64);
         }
     }
 }
 
 /// Reports the number of messages of the topics that have received the most.
-fn read_topics(logs: &[Messages], readings: &Readings) {
+fn collect_topic_readings(logs: &[MessageLog], readings: &Readings) {
     let mut totals = BTreeMap::<Name, u64>::new();
     for log in logs {
-        let state = log.state().lock().frozen();
+        let state = log.state().lock().frozen_view();
         for (name, topic) in state.topics().filter(|(name, _)| !name.starts_with('%')) {
-            let messages: u64 = topic.queues().map(|(_, queue)| queue.next()).sum();
+            let messages: u64 = topic.queues().map(|(_, queue)| queue.next_offset()).sum();
             if messages > 0 {
                 *totals.entry(name.clone()).or_default() += messages;
             }

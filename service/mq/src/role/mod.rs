@@ -14,8 +14,8 @@ use diwan_auth::Authenticator;
 use diwan_metrics::Readings;
 use diwan_net::{ClientAuth, Pem, ServerTls};
 use diwan_objects::{Bucket, Location};
-use diwan_role::secrets::users;
-use diwan_role::settings::{ConfigError, within};
+use diwan_role::secrets::read_password_file;
+use diwan_role::settings::{ConfigError, check_in_range};
 use diwan_role::{
     Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
     WithoutMajority, role_section,
@@ -23,13 +23,13 @@ use diwan_role::{
 use diwan_service_host::{Options, Service as _};
 
 use crate::api::{
-    DelayLevels, Federation, Messages, PortPolicies, Settings, TIER_GRACE_HOURS_DEFAULT, Users,
+    DelayLevels, Federation, MessageLog, PortPolicies, Settings, TIER_GRACE_HOURS_DEFAULT, Users,
 };
 use crate::segment::Tier;
-use crate::state::{Addresses, Broker, Checks, Command};
+use crate::state::{Addresses, Broker, CheckSchedule, Command};
 
 /// Names of the Raft groups that store messages. The first `mq.logs` of them are used.
-const GROUPS: [&str; 8] = ["mq", "mq-1", "mq-2", "mq-3", "mq-4", "mq-5", "mq-6", "mq-7"];
+const LOG_NAMES: [&str; 8] = ["mq", "mq-1", "mq-2", "mq-3", "mq-4", "mq-5", "mq-6", "mq-7"];
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 const ROUTES: &str = "\
@@ -43,11 +43,15 @@ POST /mq/v1/tier/adopt            take ownership of the objects in mq.tier after
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "message queue",
     off: ("no-mq", "Disable the message queue"),
-    logs: &GROUPS,
+    logs: &LOG_NAMES,
     strict_defaults: &[("login", true)],
     shared_logins: &["login"],
     own_logins: &["users_file"],
-    ports: &[port("mq.name_server"), port("mq.broker"), port("mq.grpc")],
+    ports: &[
+        queue_port("mq.name_server"),
+        queue_port("mq.broker"),
+        queue_port("mq.grpc"),
+    ],
     keeps_entries: true,
     after_restore: Some(|_| Broker::encode(&[Command::Restored])),
     admin_body_bytes_max: crate::api::ADMIN_BODY_BYTES_MAX,
@@ -69,10 +73,10 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
         "transaction_check_after_ms",
         "transaction_check_every_ms",
     ],
-    ..RoleDescriptor::new("mq", Config::KEYS, read)
+    ..RoleDescriptor::new("mq", Config::KEYS, read_role)
 };
 
-const fn port(key: &'static str) -> PortKind {
+const fn queue_port(key: &'static str) -> PortKind {
     PortKind::new(key, TlsSupport::Full, &[&["mq.login", "mq.users_file"]])
         .without_majority(WithoutMajority::Close)
         .on_loopback_unless(&["login", "users_file", "open"])
@@ -153,7 +157,7 @@ role_section! { mq: Config {
     transaction_check_every_ms: u64 = 30_000,
 } }
 
-fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
+fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Config::read(text)?;
     for (key, addr) in table.ports() {
         let is_guarded = table.login || table.users_file.is_some();
@@ -165,16 +169,16 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
             )));
         }
     }
-    within("mq.logs", table.logs.into(), 1, GROUPS.len() as u64)?;
-    within("mq.retry_brokers", table.retry_brokers.into(), 0, 8)?;
-    within("mq.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
-    within(
+    check_in_range("mq.logs", table.logs.into(), 1, LOG_NAMES.len() as u64)?;
+    check_in_range("mq.retry_brokers", table.retry_brokers.into(), 0, 8)?;
+    check_in_range("mq.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
+    check_in_range(
         "mq.tier_grace_hours",
         table.tier_grace_hours,
         0,
         24 * 36_500,
     )?;
-    within("mq.disk_percent", table.disk_percent, 1, 100)?;
+    check_in_range("mq.disk_percent", table.disk_percent, 1, 100)?;
     let checks = [
         (
             "mq.transaction_check_after_ms",
@@ -186,10 +190,11 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
         ),
     ];
     for (key, ms) in checks {
-        within(key, ms, 100, 86_400_000)?;
+        check_in_range(key, ms, 100, 86_400_000)?;
     }
-    let users = users("mq.users_file", table.users_file.as_deref())?;
-    let users = Users::new(users.0).map_err(|why| ConfigError(format!("mq.users_file: {why}")))?;
+    let users = read_password_file("mq.users_file", table.users_file.as_deref())?;
+    let users =
+        Users::new(users.0).map_err(|error| ConfigError(format!("mq.users_file: {error}")))?;
     let users = match &table.client_time_zone {
         Some(zone) => users
             .with_client_time_zone(zone)
@@ -197,7 +202,7 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
         None => users,
     };
     let users = if table.login {
-        users.with_others()
+        users.with_runtime_keys()
     } else {
         users
     };
@@ -206,8 +211,8 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
         delay_levels.map_err(|error| ConfigError(format!("mq.delay_levels: {error}")))?;
     let tier = table.tier.as_deref().map(str::parse).transpose();
     let tier = tier.map_err(|error| ConfigError(format!("mq.tier: {error}")))?;
-    Ok(Box::new(Queue {
-        federation: federation::read(&table)?,
+    Ok(Box::new(QueueRole {
+        federation: federation::parse_federation_settings(&table)?,
         tier,
         table,
         users,
@@ -216,7 +221,7 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
 }
 
 #[derive(Debug)]
-struct Queue {
+struct QueueRole {
     table: Config,
     users: Users,
     tier: Option<Location>,
@@ -224,37 +229,39 @@ struct Queue {
     federation: Federation,
 }
 
-impl Role for Queue {
+impl Role for QueueRole {
     fn is_enabled(&self) -> bool {
         self.table.enabled
     }
 
     fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
-        let names = GROUPS[..self.table.logs.into()].iter();
+        let names = LOG_NAMES[..self.table.logs.into()].iter();
         let logs = names.map(|name| storage.log(name, Broker::default()));
         let (specs, logs): (_, Vec<_>) = logs.collect::<Result<_, _>>()?;
         Ok(Prepared::new(specs, async move |node| {
-            let unserved = GROUPS.get(usize::from(self.table.logs));
+            let unserved = LOG_NAMES.get(usize::from(self.table.logs));
             if let Some(log) = unserved.filter(|log| node.cluster.has_stored(log)) {
-                let why = format!(
+                let message = format!(
                     "mq.logs = {}, but the data directory has the log {log}, whose messages would not be delivered: restore the previous value",
                     self.table.logs
                 );
-                return Err(ConfigError(why).into());
+                return Err(ConfigError(message).into());
             }
             if self.table.login {
-                tokio::spawn(follow_keys(node.users.clone(), self.users.clone()));
+                tokio::spawn(sync_access_keys(node.users.clone(), self.users.clone()));
             }
-            let mut all = Vec::new();
+            let mut started_logs = Vec::new();
             for (number, log) in (0..).zip(logs) {
                 let group = log.name;
                 let options = log.open(&node).await?;
-                all.push(self.start(&node, (number, group), options).await?);
+                started_logs.push(self.start_log(&node, (number, group), options).await?);
             }
-            Messages::join(&all);
-            self.listen(&node, &all)?;
-            all.iter().for_each(Messages::federate);
-            Ok(Queues(all))
+            MessageLog::link_logs(&started_logs);
+            self.listen(&node, &started_logs)?;
+            started_logs
+                .iter()
+                .for_each(MessageLog::start_federation_tasks);
+            Ok(RunningQueue(started_logs))
         }))
     }
 }
@@ -263,8 +270,8 @@ impl Config {
     fn ports(&self) -> Vec<(&'static str, SocketAddr)> {
         let mut ports = vec![("mq.name_server", self.name_server)];
         for log in 0..self.logs {
-            ports.push(("mq.broker", behind(self.broker, log)));
-            ports.push(("mq.grpc", behind(self.grpc, log)));
+            ports.push(("mq.broker", listen_address_of_log(self.broker, log)));
+            ports.push(("mq.grpc", listen_address_of_log(self.grpc, log)));
         }
         ports
     }
@@ -272,13 +279,13 @@ impl Config {
 
 /// Returns the listen address of log number `log`. The logs use consecutive ports, starting at
 /// `first`.
-fn behind(first: SocketAddr, log: u16) -> SocketAddr {
+fn listen_address_of_log(first: SocketAddr, log: u16) -> SocketAddr {
     SocketAddr::new(first.ip(), first.port().saturating_add(log))
 }
 
 /// Returns the advertised address of log number `log`. The logs use consecutive ports, starting at
 /// `first`.
-fn advertised_behind(first: String, log: u16) -> String {
+fn advertised_address_of_log(first: String, log: u16) -> String {
     let parts = first.rsplit_once(':');
     match parts.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?))) {
         Some((host, port)) => format!("{host}:{}", port.saturating_add(log)),
@@ -286,34 +293,38 @@ fn advertised_behind(first: String, log: u16) -> String {
     }
 }
 
-impl Queue {
-    async fn start(
+impl QueueRole {
+    async fn start_log(
         &self,
         node: &Node,
         (number, group): (u16, &'static str),
         options: Options<Broker>,
-    ) -> Result<Messages, RoleError> {
+    ) -> Result<MessageLog, RoleError> {
         let table = &self.table;
-        let gone =
+        let log_not_found =
             || RoleError::io("cannot open the message queue's log")(ErrorKind::NotFound.into());
-        let log = node.cluster.entries(group).await.ok_or_else(gone)?;
-        let at = |addr| {
+        let log = node
+            .cluster
+            .entries(group)
+            .await
+            .ok_or_else(log_not_found)?;
+        let advertise = |addr| {
             let first = node.advertised("mq", addr, table.advertise.as_deref());
-            advertised_behind(first, number)
+            advertised_address_of_log(first, number)
         };
-        let all = node.watch_members(group).await;
+        let members = node.watch_members(group).await;
         let settings = Settings {
             number,
             name_server: (number == 0).then_some(table.name_server),
-            broker: behind(table.broker, number),
-            grpc: behind(table.grpc, number),
-            tls: Some(certificate()?),
+            broker: listen_address_of_log(table.broker, number),
+            grpc: listen_address_of_log(table.grpc, number),
+            tls: Some(self_signed_tls()?),
             advertised: Addresses {
-                broker: at(table.broker),
-                grpc: at(table.grpc),
+                broker: advertise(table.broker),
+                grpc: advertise(table.grpc),
             },
             node: node.name.clone(),
-            members: all,
+            members,
             broker_name: match number {
                 0 => table.broker_name.clone(),
                 number => format!("{}_{number}", table.broker_name),
@@ -332,10 +343,10 @@ impl Queue {
             segment_bytes: node.segment_bytes.into(),
             tier_local_bytes: table.tier_local_mb.saturating_mul(1 << 20),
             tier_grace_hours: table.tier_grace_hours,
-            checks: Checks {
+            checks: CheckSchedule {
                 first_ms: table.transaction_check_after_ms,
                 every_ms: table.transaction_check_every_ms,
-                ..Checks::default()
+                ..CheckSchedule::default()
             },
             users: self.users.clone(),
         };
@@ -347,26 +358,29 @@ impl Queue {
             .transpose()
             .map_err(RoleError::io("cannot use mq.tier"))?;
         let tier = tier.map(|bucket| Arc::new(bucket) as Arc<dyn Tier>);
-        let messages = Messages::start(options, settings, log, tier);
-        messages.on_change(node.ports.audit(behind(table.broker, number), "RocketMQ"));
+        let messages = MessageLog::start(options, settings, log, tier);
+        messages.set_change_callback(
+            node.ports
+                .audit(listen_address_of_log(table.broker, number), "RocketMQ"),
+        );
         Ok(messages)
     }
 
-    fn listen(&self, node: &Node, logs: &[Messages]) -> Result<(), RoleError> {
+    fn listen(&self, node: &Node, logs: &[MessageLog]) -> Result<(), RoleError> {
         let table = &self.table;
         let policies = PortPolicies {
             name_server: node.ports.policy("mq.name_server"),
             broker: node.ports.policy("mq.broker"),
             grpc: node.ports.policy("mq.grpc"),
         };
-        let listen = |log: &Messages| {
+        let listen = |log: &MessageLog| {
             log.listen_with(policies.clone()).map_err(RoleError::io(
                 "cannot start the message queue's worker threads",
             ))
         };
-        let listens: Vec<_> = logs.iter().map(listen).collect::<Result<_, _>>()?;
-        for (port, listens) in table.ports().into_iter().zip(listens.into_iter().flatten()) {
-            node.ports.served("message queue", port, listens)?;
+        let results: Vec<_> = logs.iter().map(listen).collect::<Result<_, _>>()?;
+        for (port, results) in table.ports().into_iter().zip(results.into_iter().flatten()) {
+            node.ports.served("message queue", port, results)?;
         }
         tracing::info!(name_server = %table.name_server, broker = %table.broker, grpc = %table.grpc, "message queue listening");
         Ok(())
@@ -374,11 +388,11 @@ impl Queue {
 }
 
 /// Copies the access keys from the user store to the queue whenever they change.
-async fn follow_keys(authenticator: Authenticator, keys: Users) {
+async fn sync_access_keys(authenticator: Authenticator, keys: Users) {
     let store = authenticator.store().await;
     loop {
         let users = store.users();
-        if let Err(why) = keys.set_others(users.message_keys().clone()) {
+        if let Err(why) = keys.set_runtime_keys(users.message_keys().clone()) {
             tracing::error!(
                 why,
                 "the new access keys are invalid; keeping the previous ones"
@@ -390,43 +404,43 @@ async fn follow_keys(authenticator: Authenticator, keys: Users) {
 
 /// Generates a self-signed certificate. RocketMQ gRPC clients use TLS by default and accept any
 /// certificate.
-fn certificate() -> Result<ServerTls, RoleError> {
-    let failed = |error: &dyn ToString| {
+fn self_signed_tls() -> Result<ServerTls, RoleError> {
+    let tls_error = |error: &dyn ToString| {
         RoleError::io("cannot generate the message queue's TLS certificate")(std::io::Error::other(
             error.to_string(),
         ))
     };
-    let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]);
-    let made = made.map_err(|error| failed(&error))?;
+    let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]);
+    let generated = generated.map_err(|error| tls_error(&error))?;
     let pem = Pem {
-        chain: Some(made.cert.pem().into_bytes()),
-        key: Some(made.signing_key.serialize_pem().into_bytes()),
+        chain: Some(generated.cert.pem().into_bytes()),
+        key: Some(generated.signing_key.serialize_pem().into_bytes()),
         alpn: vec![b"h2".to_vec()],
         ca: None,
     };
-    ServerTls::from_pem(vec![(None, pem)], ClientAuth::None).map_err(|error| failed(&error))
+    ServerTls::from_pem(vec![(None, pem)], ClientAuth::None).map_err(|error| tls_error(&error))
 }
 
 /// The running message queue, with one handle per log.
-struct Queues(Vec<Messages>);
+struct RunningQueue(Vec<MessageLog>);
 
-impl Running for Queues {
+impl Running for RunningQueue {
     fn routes(&self) -> Router {
         // The first log's routes cover all logs.
         let first = self.0.first().cloned();
-        first.map_or_else(Router::new, Messages::operator)
+        first.map_or_else(Router::new, MessageLog::admin_routes)
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
-        federation::metrics(&self.0, readings);
-        Box::pin(metrics::read(&self.0, readings))
+        federation::collect_federation_metrics(&self.0, readings);
+        Box::pin(metrics::collect_readings(&self.0, readings))
     }
 
     fn stop(&self) -> Task<'_, ()> {
         Box::pin(async {
             // Leave the external routes while the listeners still serve clients.
             if let Some(first) = self.0.first() {
-                first.federation().leave().await;
+                first.federation().stop_registering().await;
             }
             for log in &self.0 {
                 log.stop().await;

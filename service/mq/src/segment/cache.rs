@@ -6,21 +6,21 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use foldhash::HashMap;
 
-pub(crate) struct Cache<K, V> {
+pub(crate) struct FifoCache<K, V> {
     bytes_max: usize,
-    items: Mutex<Items<K, V>>,
+    items: Mutex<CacheItems<K, V>>,
 }
 
-struct Items<K, V> {
+struct CacheItems<K, V> {
     by_key: HashMap<K, V>,
     /// The key and size of each item, the oldest first.
     order: VecDeque<(K, usize)>,
     bytes: usize,
 }
 
-impl<K: Copy + Eq + Hash, V: Clone> Cache<K, V> {
+impl<K: Copy + Eq + Hash, V: Clone> FifoCache<K, V> {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        let items = Items {
+        let items = CacheItems {
             by_key: HashMap::default(),
             order: VecDeque::new(),
             bytes: 0,
@@ -31,7 +31,7 @@ impl<K: Copy + Eq + Hash, V: Clone> Cache<K, V> {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Items<K, V>> {
+    fn lock(&self) -> MutexGuard<'_, CacheItems<K, V>> {
         self.items.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -56,8 +56,11 @@ impl<K: Copy + Eq + Hash, V: Clone> Cache<K, V> {
     pub(crate) fn remove(&self, key: &K) {
         let mut items = self.lock();
         if items.by_key.remove(key).is_some()
-            && let Some(at) = items.order.iter().position(|(other, _)| other == key)
-            && let Some((_, bytes)) = items.order.remove(at)
+            && let Some(index) = items
+                .order
+                .iter()
+                .position(|(candidate, _)| candidate == key)
+            && let Some((_, bytes)) = items.order.remove(index)
         {
             items.bytes -= bytes;
         }

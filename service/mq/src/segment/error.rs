@@ -68,7 +68,7 @@ impl ErrorCounts {
     }
 
     /// Returns the name and the count of each kind.
-    pub fn all(&self) -> impl Iterator<Item = (&'static str, u64)> {
+    pub fn counts_by_kind(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let counts = self.0.iter().map(|count| count.load(Relaxed));
         ["missing", "corrupt", "unavailable"]
             .into_iter()

@@ -9,14 +9,15 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 
-use super::cache::Cache;
+use super::cache::FifoCache;
 use super::error::SegmentError;
 use super::format::{
-    CHECKSUM_BYTES, Directory, FOOTER_BYTES, KeyRow, PAGE_ROWS, Placement, Row, Table, directory_of,
+    CHECKSUM_BYTES, Directory, FOOTER_BYTES, IndexRow, IndexTable, KeyRow, PAGE_ROWS, Placement,
+    directory_extent,
 };
-use super::streams::Streams;
+use super::streams::StreamDetector;
 use super::tier::Tier;
-use crate::state::{Position, Record, RunRecords};
+use crate::state::{IndexRecord, Position, RunRecords};
 
 /// Whether a lookup may block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,31 +41,31 @@ const TAIL_BYTES: u64 = 32 << 10;
 pub(super) type Extent = (u64, u32);
 
 /// The verified chunks of all open files, by the ID of their file and their byte offset.
-pub(super) struct Chunks {
-    blocks: Cache<(u64, u64), Bytes>,
+pub(super) struct ChunkCache {
+    blocks: FifoCache<(u64, u64), Bytes>,
     /// Index pages have their own cache, because a replay would evict them before their last use.
-    pages: Cache<(u64, u64), Bytes>,
-    pub(super) streams: Streams,
+    pages: FifoCache<(u64, u64), Bytes>,
+    pub(super) streams: StreamDetector,
 }
 
-impl Default for Chunks {
+impl Default for ChunkCache {
     fn default() -> Self {
         Self {
-            blocks: Cache::new(BLOCK_CACHE_BYTES),
-            pages: Cache::new(PAGE_CACHE_BYTES),
-            streams: Streams::default(),
+            blocks: FifoCache::new(BLOCK_CACHE_BYTES),
+            pages: FifoCache::new(PAGE_CACHE_BYTES),
+            streams: StreamDetector::default(),
         }
     }
 }
 
-pub(super) enum Source {
+pub(super) enum FileSource {
     Local(File),
     /// The object store, and the name of the object.
     Tiered(Arc<dyn Tier>, String),
 }
 
-impl Source {
-    fn read(&self, range: Range<u64>) -> io::Result<Bytes> {
+impl FileSource {
+    fn read_range(&self, range: Range<u64>) -> io::Result<Bytes> {
         let length = (range.end - range.start) as usize;
         let bytes = match self {
             Self::Local(file) => {
@@ -86,18 +87,18 @@ impl Source {
 pub(super) struct SegmentFile {
     /// A number that is unique to this open file. Files of the same segment can differ.
     id: u64,
-    source: Source,
+    source: FileSource,
     bytes: u64,
-    pub(super) chunks: Arc<Chunks>,
+    pub(super) chunks: Arc<ChunkCache>,
     pub(super) directory: Directory,
 }
 
 impl SegmentFile {
     pub(super) fn open(
         name: String,
-        source: Source,
+        source: FileSource,
         bytes: u64,
-        chunks: Arc<Chunks>,
+        chunks: Arc<ChunkCache>,
     ) -> Result<Self, SegmentError> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let mut file = Self {
@@ -112,25 +113,26 @@ impl SegmentFile {
         };
 
         let tail_start = bytes.saturating_sub(TAIL_BYTES);
-        let tail = file.read(tail_start..bytes)?;
+        let tail = file.result(tail_start..bytes)?;
         let footer = &tail[tail.len().saturating_sub(FOOTER_BYTES as usize)..];
-        let extent = directory_of(bytes, footer).ok_or_else(|| file.corrupt("invalid footer"))?;
+        let extent = directory_extent(bytes, footer)
+            .ok_or_else(|| file.corruption_error("invalid footer"))?;
         let directory = match extent.0.checked_sub(tail_start) {
-            Some(start) => file.verify(&tail.slice(start as usize..), extent)?,
+            Some(start) => file.verify_chunk(&tail.slice(start as usize..), extent)?,
             None => file.read_chunk(extent)?,
         };
 
         let directory = serde_json::from_slice::<Directory>(&directory);
-        let directory = directory.map_err(|_| file.corrupt("invalid directory"))?;
+        let directory = directory.map_err(|_| file.corruption_error("invalid directory"))?;
         if directory.name != file.directory.name {
-            return Err(file.corrupt("it has the content of another segment"));
+            return Err(file.corruption_error("it has the content of another segment"));
         }
         file.directory = directory;
         Ok(file)
     }
 
     pub(super) fn is_local(&self) -> bool {
-        matches!(self.source, Source::Local(_))
+        matches!(self.source, FileSource::Local(_))
     }
 
     /// Returns the approximate memory use of the directory.
@@ -138,57 +140,62 @@ impl SegmentFile {
         self.directory.blocks.len() * 32 + self.directory.runs.len() * 96
     }
 
-    pub(super) fn corrupt(&self, why: &'static str) -> SegmentError {
-        SegmentError::Corrupt(self.directory.name.clone(), why)
+    pub(super) fn corruption_error(&self, reason: &'static str) -> SegmentError {
+        SegmentError::Corrupt(self.directory.name.clone(), reason)
     }
 
-    pub(super) fn read(&self, range: Range<u64>) -> Result<Bytes, SegmentError> {
-        let read = self.source.read(range);
-        read.map_err(|error| SegmentError::from_io(&self.directory.name, error))
+    pub(super) fn result(&self, range: Range<u64>) -> Result<Bytes, SegmentError> {
+        let result = self.source.read_range(range);
+        result.map_err(|error| SegmentError::from_io(&self.directory.name, error))
     }
 
     /// Returns the bytes of the file that a chunk and its checksum occupy.
-    pub(super) fn range_of(&self, (at, bytes): Extent) -> Result<Range<u64>, SegmentError> {
-        let end = at.saturating_add(u64::from(bytes) + CHECKSUM_BYTES);
+    pub(super) fn chunk_range(&self, (offset, bytes): Extent) -> Result<Range<u64>, SegmentError> {
+        let end = offset.saturating_add(u64::from(bytes) + CHECKSUM_BYTES);
         if end > self.bytes {
-            return Err(self.corrupt("it is truncated"));
+            return Err(self.corruption_error("it is truncated"));
         }
-        Ok(at..end)
+        Ok(offset..end)
     }
 
     /// Returns the chunk at the start of `data`, which must also contain the chunk's checksum.
-    pub(super) fn verify(&self, data: &Bytes, (_, bytes): Extent) -> Result<Bytes, SegmentError> {
+    pub(super) fn verify_chunk(
+        &self,
+        data: &Bytes,
+        (_, bytes): Extent,
+    ) -> Result<Bytes, SegmentError> {
         let chunk = data.slice(..bytes as usize);
         if !data[chunk.len()..].starts_with(&crc32c::crc32c(&chunk).to_le_bytes()) {
-            return Err(self.corrupt("a checksum does not match"));
+            return Err(self.corruption_error("a checksum does not match"));
         }
         Ok(chunk)
     }
 
     fn read_chunk(&self, extent: Extent) -> Result<Bytes, SegmentError> {
-        self.verify(&self.read(self.range_of(extent)?)?, extent)
+        self.verify_chunk(&self.result(self.chunk_range(extent)?)?, extent)
     }
 
-    fn cache_of(&self, (at, _): Extent) -> &Cache<(u64, u64), Bytes> {
-        if at < self.directory.records.at {
+    fn cache_for(&self, (offset, _): Extent) -> &FifoCache<(u64, u64), Bytes> {
+        if offset < self.directory.records.at {
             &self.chunks.blocks
         } else {
             &self.chunks.pages
         }
     }
 
-    pub(super) fn cached(&self, extent: Extent) -> Option<Bytes> {
-        self.cache_of(extent).get(&(self.id, extent.0))
+    pub(super) fn cached_chunk(&self, extent: Extent) -> Option<Bytes> {
+        self.cache_for(extent).get(&(self.id, extent.0))
     }
 
     pub(super) fn add_to_cache(&self, extent: Extent, chunk: Bytes) {
         let bytes = chunk.len() + CACHE_ENTRY_BYTES;
-        self.cache_of(extent).add((self.id, extent.0), chunk, bytes);
+        self.cache_for(extent)
+            .add((self.id, extent.0), chunk, bytes);
     }
 
-    fn chunk(&self, extent: Option<Extent>, access: Access) -> Result<Bytes, SegmentError> {
-        let extent = extent.ok_or_else(|| self.corrupt("invalid index"))?;
-        match self.cached(extent) {
+    fn load_chunk(&self, extent: Option<Extent>, access: Access) -> Result<Bytes, SegmentError> {
+        let extent = extent.ok_or_else(|| self.corruption_error("invalid index"))?;
+        match self.cached_chunk(extent) {
             Some(chunk) => Ok(chunk),
             None if access == Access::Cached => Err(SegmentError::NotCached),
             None if access == Access::Local && !self.is_local() => Err(SegmentError::NotCached),
@@ -200,51 +207,51 @@ impl SegmentFile {
         }
     }
 
-    fn rows<R: Row>(
+    fn read_rows<R: IndexRow>(
         &self,
-        table: &Table,
+        table: &IndexTable,
         rows: Range<u32>,
         access: Access,
     ) -> Result<Vec<R>, SegmentError> {
         let mut found = Vec::new();
         while found.len() < rows.len() {
-            let (row, before) = (rows.start + found.len() as u32, found.len());
-            let page = self.chunk(table.page::<R>(row / PAGE_ROWS), access)?;
+            let (row, count_before) = (rows.start + found.len() as u32, found.len());
+            let page = self.load_chunk(table.page_extent::<R>(row / PAGE_ROWS), access)?;
             let page = page.chunks_exact(R::BYTES).skip((row % PAGE_ROWS) as usize);
-            found.extend(page.take(rows.len() - before).map(R::read));
-            if found.len() == before {
-                return Err(self.corrupt("invalid index"));
+            found.extend(page.take(rows.len() - count_before).map(R::read));
+            if found.len() == count_before {
+                return Err(self.corruption_error("invalid index"));
             }
         }
         Ok(found)
     }
 
     /// Returns the last `count` rows with a sort key, in descending order.
-    fn search<R: Row>(
+    fn search_rows<R: IndexRow>(
         &self,
-        table: &Table,
+        table: &IndexTable,
         key: u64,
         count: usize,
         access: Access,
     ) -> Result<Vec<R>, SegmentError> {
         let mut found = Vec::new();
         for number in (0..table.first_keys.partition_point(|first| *first <= key)).rev() {
-            let page = self.chunk(table.page::<R>(number as u32), access)?;
-            let row = |nth: usize| R::read(&page[nth * R::BYTES..][..R::BYTES]);
+            let page = self.load_chunk(table.page_extent::<R>(number as u32), access)?;
+            let row = |index: usize| R::read(&page[index * R::BYTES..][..R::BYTES]);
             let (mut low, mut high) = (0, page.len() / R::BYTES);
             while low < high {
                 let middle = low.midpoint(high);
-                if row(middle).key() <= Some(key) {
+                if row(middle).sort_key() <= Some(key) {
                     low = middle + 1;
                 } else {
                     high = middle;
                 }
             }
-            let same = (0..low)
+            let equal_rows = (0..low)
                 .rev()
                 .map(row)
-                .take_while(|it| it.key() == Some(key));
-            found.extend(same.take(count - found.len()));
+                .take_while(|candidate| candidate.sort_key() == Some(key));
+            found.extend(equal_rows.take(count - found.len()));
             if found.len() == count || table.first_keys[number] < key {
                 break;
             }
@@ -253,24 +260,24 @@ impl SegmentFile {
     }
 
     /// Returns the records of a queue's offsets.
-    pub(super) fn records(
+    pub(super) fn read_records(
         &self,
         (topic, queue): (&str, u32),
         offsets: Range<u64>,
         access: Access,
-    ) -> Result<Vec<Record>, SegmentError> {
+    ) -> Result<Vec<IndexRecord>, SegmentError> {
         let runs = &self.directory.runs;
-        let at = runs.binary_search_by(|run| (&*run.topic, run.queue).cmp(&(topic, queue)));
-        let rows = at.ok().and_then(|at| {
-            let run = Some(&runs[at]).filter(|run| offsets.end <= run.offsets.end)?;
+        let index = runs.binary_search_by(|run| (&*run.topic, run.queue).cmp(&(topic, queue)));
+        let rows = index.ok().and_then(|index| {
+            let run = Some(&runs[index]).filter(|run| offsets.end <= run.offsets.end)?;
             let row = |offset: u64| {
-                let nth = offset.checked_sub(run.offsets.start)?;
-                run.row.checked_add(nth.try_into().ok()?)
+                let index = offset.checked_sub(run.offsets.start)?;
+                run.row.checked_add(index.try_into().ok()?)
             };
             Some(row(offsets.start)?..row(offsets.end)?)
         });
-        let rows = rows.ok_or_else(|| self.corrupt("it lacks records of a queue"))?;
-        self.rows(&self.directory.records, rows, access)
+        let rows = rows.ok_or_else(|| self.corruption_error("it lacks records of a queue"))?;
+        self.read_rows(&self.directory.records, rows, access)
     }
 
     pub(super) fn all_records(&self) -> Result<Vec<RunRecords>, SegmentError> {
@@ -280,7 +287,7 @@ impl SegmentFile {
                 topic: run.topic.clone(),
                 queue: run.queue,
                 start: run.offsets.start,
-                records: self.records(queue, run.offsets.clone(), Access::Blocking)?,
+                records: self.read_records(queue, run.offsets.clone(), Access::Blocking)?,
             })
         });
         runs.collect()
@@ -288,40 +295,47 @@ impl SegmentFile {
 
     pub(super) fn all_placements(&self) -> Result<Vec<Placement>, SegmentError> {
         let table = &self.directory.placements;
-        self.rows(table, 0..table.rows, Access::Blocking)
+        self.read_rows(table, 0..table.rows, Access::Blocking)
     }
 
-    pub(super) fn placement(
+    pub(super) fn find_placement(
         &self,
-        place: Position,
+        position: Position,
         access: Access,
     ) -> Result<Option<Placement>, SegmentError> {
-        let found = self.search(&self.directory.placements, place.0, 1, access)?;
+        let found = self.search_rows(&self.directory.placements, position.0, 1, access)?;
         Ok(found.first().copied())
     }
 
     /// Returns the block that contains a message. For a consumer that reads an object sequentially,
     /// it also fetches the next blocks of the message's queue.
-    pub(super) fn block(&self, of: &Placement, access: Access) -> Result<Bytes, SegmentError> {
-        let extent = self.directory.blocks.get(of.block as usize).copied();
+    pub(super) fn read_block(
+        &self,
+        placement: &Placement,
+        access: Access,
+    ) -> Result<Bytes, SegmentError> {
+        let extent = self.directory.blocks.get(placement.block as usize).copied();
         let needs_request = access == Access::Blocking
             && !self.is_local()
-            && extent.is_some_and(|extent| self.cached(extent).is_none());
+            && extent.is_some_and(|extent| self.cached_chunk(extent).is_none());
         if needs_request {
-            self.prefetch(of)?;
+            self.prefetch(placement)?;
         }
 
-        self.chunk(extent, access)
+        self.load_chunk(extent, access)
     }
 
     /// Returns the newest `count` messages that have a key or a unique ID with this checksum.
-    pub(super) fn by_checksum(
+    pub(super) fn find_by_checksum(
         &self,
         checksum: u32,
         count: usize,
         access: Access,
     ) -> Result<Vec<Position>, SegmentError> {
-        let rows = self.search(&self.directory.keys, checksum.into(), count, access)?;
-        Ok(rows.into_iter().map(|KeyRow(_, place)| place).collect())
+        let rows = self.search_rows(&self.directory.keys, checksum.into(), count, access)?;
+        Ok(rows
+            .into_iter()
+            .map(|KeyRow(_, position)| position)
+            .collect())
     }
 }

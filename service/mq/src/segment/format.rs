@@ -4,7 +4,7 @@
 //! be read and verified alone.
 //!
 //! 1. Blocks of messages in the encoding of log entries. Messages of the same queue are adjacent.
-//! 2. The offset index: the [`Record`] of each message, run after run.
+//! 2. The offset index: the [`IndexRecord`] of each message, run after run.
 //! 3. The position and time index: one [`Placement`] per message, sorted by position.
 //! 4. The key index: one [`KeyRow`] per key and unique ID, sorted by checksum.
 //! 5. The [`Directory`], as JSON.
@@ -19,7 +19,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{Name, Position, Record};
+use crate::state::{IndexRecord, Name, Position};
 
 pub(super) const MAGIC: [u8; 4] = *b"DMQ1";
 pub(super) const FOOTER_BYTES: u64 = 12;
@@ -39,9 +39,9 @@ pub(super) struct Directory {
     pub(super) blocks: Vec<(u64, u32)>,
     /// The runs, sorted by topic and queue.
     pub(super) runs: Vec<StoredRun>,
-    pub(super) records: Table,
-    pub(super) placements: Table,
-    pub(super) keys: Table,
+    pub(super) records: IndexTable,
+    pub(super) placements: IndexTable,
+    pub(super) keys: IndexTable,
 }
 
 /// The part of the offset index that belongs to one queue.
@@ -56,9 +56,9 @@ pub(super) struct StoredRun {
 
 impl Directory {
     /// Returns the run and the queue offset of a row of the offset index.
-    pub(super) fn run_of(&self, row: u32) -> Option<(&StoredRun, u64)> {
-        let later = self.runs.partition_point(|run| run.row <= row);
-        let run = self.runs.get(later.checked_sub(1)?)?;
+    pub(super) fn run_and_offset_of_row(&self, row: u32) -> Option<(&StoredRun, u64)> {
+        let next_run = self.runs.partition_point(|run| run.row <= row);
+        let run = self.runs.get(next_run.checked_sub(1)?)?;
         let offset = run
             .offsets
             .start
@@ -69,7 +69,7 @@ impl Directory {
 
 /// The location of an index in its file.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Table {
+pub(super) struct IndexTable {
     /// Byte offset of the first page.
     pub(super) at: u64,
     pub(super) rows: u32,
@@ -77,39 +77,44 @@ pub(super) struct Table {
     pub(super) first_keys: Vec<u64>,
 }
 
-impl Table {
+impl IndexTable {
     /// Returns the byte offset and size of a page, without its checksum.
-    pub(super) fn page<R: Row>(&self, page: u32) -> Option<(u64, u32)> {
+    pub(super) fn page_extent<R: IndexRow>(&self, page: u32) -> Option<(u64, u32)> {
         let rows = self.rows.checked_sub(page.checked_mul(PAGE_ROWS)?)?;
         let stride = u64::from(PAGE_ROWS) * R::BYTES as u64 + CHECKSUM_BYTES;
-        let at = self.at.checked_add(u64::from(page) * stride)?;
-        (rows > 0).then_some((at, rows.min(PAGE_ROWS) * R::BYTES as u32))
+        let offset = self.at.checked_add(u64::from(page) * stride)?;
+        (rows > 0).then_some((offset, rows.min(PAGE_ROWS) * R::BYTES as u32))
     }
 }
 
 /// A row of an index.
-pub(super) trait Row: Copy {
+pub(super) trait IndexRow: Copy {
     const BYTES: usize;
 
     fn write(self, out: &mut Vec<u8>);
 
-    /// Decodes exactly [`Row::BYTES`] bytes.
+    /// Decodes exactly [`IndexRow::BYTES`] bytes.
     fn read(bytes: &[u8]) -> Self;
 
     /// Returns the value by which the table is sorted, if it is sorted.
-    fn key(self) -> Option<u64>;
+    fn sort_key(self) -> Option<u64>;
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+fn u32_at(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes([
+        bytes[offset],
+        bytes[offset + 1],
+        bytes[offset + 2],
+        bytes[offset + 3],
+    ])
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from(u32_at(bytes, at)) | u64::from(u32_at(bytes, at + 4)) << 32
+fn u64_at(bytes: &[u8], offset: usize) -> u64 {
+    u64::from(u32_at(bytes, offset)) | u64::from(u32_at(bytes, offset + 4)) << 32
 }
 
-impl Row for Record {
-    const BYTES: usize = Record::BYTES;
+impl IndexRow for IndexRecord {
+    const BYTES: usize = IndexRecord::BYTES;
 
     fn write(self, out: &mut Vec<u8>) {
         out.extend(self.encode());
@@ -119,7 +124,7 @@ impl Row for Record {
         Self::decode(bytes).unwrap_or_default()
     }
 
-    fn key(self) -> Option<u64> {
+    fn sort_key(self) -> Option<u64> {
         None
     }
 }
@@ -127,7 +132,7 @@ impl Row for Record {
 /// The location of a message in its file, and its store time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Placement {
-    pub(super) place: Position,
+    pub(super) position: Position,
     /// Store time in milliseconds since the Unix epoch.
     pub(super) stored_ms: u64,
     /// The message's row in the offset index, or [`NONE`] if it is in no run of this segment.
@@ -135,34 +140,34 @@ pub(super) struct Placement {
     /// The block with the message, or [`NONE`] if an earlier segment stores it.
     pub(super) block: u32,
     /// Byte offset of the message in its block.
-    pub(super) at: u32,
+    pub(super) offset_in_block: u32,
     pub(super) bytes: u32,
 }
 
-impl Row for Placement {
+impl IndexRow for Placement {
     const BYTES: usize = 32;
 
     fn write(self, out: &mut Vec<u8>) {
-        out.extend(self.place.0.to_le_bytes());
+        out.extend(self.position.0.to_le_bytes());
         out.extend(self.stored_ms.to_le_bytes());
-        for number in [self.record, self.block, self.at, self.bytes] {
+        for number in [self.record, self.block, self.offset_in_block, self.bytes] {
             out.extend(number.to_le_bytes());
         }
     }
 
     fn read(bytes: &[u8]) -> Self {
         Self {
-            place: Position(u64_at(bytes, 0)),
+            position: Position(u64_at(bytes, 0)),
             stored_ms: u64_at(bytes, 8),
             record: u32_at(bytes, 16),
             block: u32_at(bytes, 20),
-            at: u32_at(bytes, 24),
+            offset_in_block: u32_at(bytes, 24),
             bytes: u32_at(bytes, 28),
         }
     }
 
-    fn key(self) -> Option<u64> {
-        Some(self.place.0)
+    fn sort_key(self) -> Option<u64> {
+        Some(self.position.0)
     }
 }
 
@@ -170,7 +175,7 @@ impl Row for Placement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct KeyRow(pub(super) u32, pub(super) Position);
 
-impl Row for KeyRow {
+impl IndexRow for KeyRow {
     const BYTES: usize = 12;
 
     fn write(self, out: &mut Vec<u8>) {
@@ -182,40 +187,40 @@ impl Row for KeyRow {
         Self(u32_at(bytes, 0), Position(u64_at(bytes, 4)))
     }
 
-    fn key(self) -> Option<u64> {
+    fn sort_key(self) -> Option<u64> {
         Some(self.0.into())
     }
 }
 
 /// Returns the byte offset and size of the directory of a file with this size and footer.
-pub(super) fn directory_of(file_bytes: u64, footer: &[u8]) -> Option<(u64, u32)> {
+pub(super) fn directory_extent(file_bytes: u64, footer: &[u8]) -> Option<(u64, u32)> {
     if footer.len() as u64 != FOOTER_BYTES || footer[4..8] != MAGIC {
         return None;
     }
     let bytes = u32_at(footer, 0);
-    let at = file_bytes.checked_sub(FOOTER_BYTES + CHECKSUM_BYTES + u64::from(bytes))?;
-    Some((at, bytes))
+    let offset = file_bytes.checked_sub(FOOTER_BYTES + CHECKSUM_BYTES + u64::from(bytes))?;
+    Some((offset, bytes))
 }
 
 /// Fuzzes the decoders of footers, directories and rows.
 pub(crate) fn fuzz_file(data: &[u8]) {
-    fn round_trip<R: Row>(data: &[u8]) {
+    fn assert_row_round_trips<R: IndexRow>(data: &[u8]) {
         for bytes in data.chunks_exact(R::BYTES) {
-            let mut again = Vec::new();
-            R::read(bytes).write(&mut again);
-            assert_eq!(again, bytes);
+            let mut encoded = Vec::new();
+            R::read(bytes).write(&mut encoded);
+            assert_eq!(encoded, bytes);
         }
     }
-    round_trip::<Record>(data);
-    round_trip::<Placement>(data);
-    round_trip::<KeyRow>(data);
+    assert_row_round_trips::<IndexRecord>(data);
+    assert_row_round_trips::<Placement>(data);
+    assert_row_round_trips::<KeyRow>(data);
     let footer = &data[data.len().saturating_sub(FOOTER_BYTES as usize)..];
-    let directory = directory_of(data.len() as u64, footer);
-    assert!(directory.is_none_or(|(at, bytes)| at + u64::from(bytes) < data.len() as u64));
+    let directory = directory_extent(data.len() as u64, footer);
+    assert!(directory.is_none_or(|(offset, bytes)| offset + u64::from(bytes) < data.len() as u64));
     if let Ok(directory) = serde_json::from_slice::<Directory>(data) {
         for number in [0, 1, PAGE_ROWS, NONE] {
-            let _ = directory.run_of(number);
-            let _ = directory.placements.page::<Placement>(number);
+            let _ = directory.run_and_offset_of_row(number);
+            let _ = directory.placements.page_extent::<Placement>(number);
         }
     }
 }

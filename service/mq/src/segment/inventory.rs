@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use diwan_role::Epoch;
 
 use super::ownership::StoredObject;
-use super::store::Store;
+use super::store::SegmentStore;
 use super::tier::Tier;
 use crate::state::{Broker, Segment};
 
@@ -18,7 +18,7 @@ const LOGGED_OBJECTS_MAX: usize = 10;
 
 /// The result of a [review](Inventory::review).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Findings {
+pub struct ReviewFindings {
     /// Number of needed objects that another cluster owns.
     pub inherited: u64,
     /// Number of inherited objects whose deletion their owner has scheduled.
@@ -48,38 +48,38 @@ pub struct Adoption {
 
 /// The objects of one log, from the point of view of one cluster. All methods block, and fail if the
 /// store is unavailable.
-pub struct Inventory {
+pub struct ObjectInventory {
     tier: Arc<dyn Tier>,
     cluster: Epoch,
 }
 
-impl Store {
+impl SegmentStore {
     /// Returns the inventory of the cluster in the given epoch.
     ///
     /// # Errors
     ///
     /// No object store is configured.
-    pub fn inventory(&self, cluster: Epoch) -> io::Result<Inventory> {
+    pub fn inventory(&self, cluster: Epoch) -> io::Result<ObjectInventory> {
         let tier = self.tier()?.clone();
-        Ok(Inventory { tier, cluster })
+        Ok(ObjectInventory { tier, cluster })
     }
 }
 
 /// Returns the segment of `state` of which `object` is a copy.
-fn segment_of<'a>(state: &'a Broker, object: &StoredObject) -> Option<&'a Segment> {
-    let segment = state.segment_of(object.id.segment_number()?)?;
+fn segment_of_object<'a>(state: &'a Broker, object: &StoredObject) -> Option<&'a Segment> {
+    let segment = state.segment_containing(object.id.segment_number()?)?;
     (segment.name() == object.id.segment).then_some(segment)
 }
 
 /// Returns whether `state` reads messages from `object`. Interrupted uploads and other clusters
 /// create further copies of a segment.
 fn is_needed(state: &Broker, object: &StoredObject) -> bool {
-    let needed = segment_of(state, object).and_then(|segment| segment.object);
+    let needed = segment_of_object(state, object).and_then(|segment| segment.object);
     needed.is_some_and(|needed| needed.checksum == object.id.checksum)
 }
 
 #[expect(clippy::missing_errors_doc, reason = "the type documents its errors")]
-impl Inventory {
+impl ObjectInventory {
     /// A forced recovery passes the objects of the earlier epochs to the new one.
     fn owns(&self, object: &StoredObject) -> bool {
         let owner = object.owner();
@@ -87,9 +87,9 @@ impl Inventory {
     }
 
     /// Schedules the deletion of this cluster's objects of a segment that holds no retained message.
-    pub fn release(&self, segment: &Segment, due_ms: u64) -> io::Result<()> {
+    pub fn release_segment(&self, segment: &Segment, due_ms: u64) -> io::Result<()> {
         let tier = &*self.tier;
-        for mut object in StoredObject::of_segment(tier, &segment.name())? {
+        for mut object in StoredObject::list_for_segment(tier, &segment.name())? {
             if self.owns(&object) {
                 object.claim(tier, &self.cluster)?;
                 object.schedule_deletion(tier, due_ms)?;
@@ -100,13 +100,13 @@ impl Inventory {
 
     /// Deletes the objects whose grace period has ended, and checks those that `state` needs. The
     /// state must be current.
-    pub fn review(&self, state: &Broker, now_ms: u64) -> io::Result<Findings> {
-        let mut findings = Findings::default();
+    pub fn review(&self, state: &Broker, now_ms: u64) -> io::Result<ReviewFindings> {
+        let mut findings = ReviewFindings::default();
         let mut present = BTreeSet::new();
 
-        for object in StoredObject::all(&*self.tier) {
+        for object in StoredObject::list_all(&*self.tier) {
             let object = object?;
-            let Some(segment) = segment_of(state, &object) else {
+            let Some(segment) = segment_of_object(state, &object) else {
                 findings.released_bytes += self.delete_if_due(object, now_ms)?;
                 continue;
             };
@@ -178,11 +178,11 @@ impl Inventory {
         let mut progress = Adoption::default();
         let mut time_spent = Duration::ZERO;
 
-        for object in StoredObject::all(tier) {
+        for object in StoredObject::list_all(tier) {
             let object = object?;
             let due_ms = match scope {
                 AdoptionScope::Needed if !is_needed(state, &object) => continue,
-                AdoptionScope::All { due_ms } if segment_of(state, &object).is_none() => {
+                AdoptionScope::All { due_ms } if segment_of_object(state, &object).is_none() => {
                     Some(due_ms)
                 }
                 _ => None,

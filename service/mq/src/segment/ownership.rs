@@ -56,12 +56,12 @@ impl ObjectId {
         self.segment.split_once('-')?.0.parse().ok()
     }
 
-    fn name(&self, rest: &str) -> String {
+    fn object_name(&self, rest: &str) -> String {
         format!("{}/{:08x}.{rest}", self.segment, self.checksum)
     }
 
     fn record_name(&self, kind: &str, (number, cluster): &(u64, Epoch)) -> String {
-        self.name(&format!("{kind}.{number}.{}", cluster_name(cluster)))
+        self.object_name(&format!("{kind}.{number}.{}", cluster_name(cluster)))
     }
 }
 
@@ -89,13 +89,13 @@ impl StoredObject {
     }
 
     /// Returns the objects of one segment.
-    pub(super) fn of_segment(tier: &dyn Tier, segment: &str) -> io::Result<Vec<Self>> {
+    pub(super) fn list_for_segment(tier: &dyn Tier, segment: &str) -> io::Result<Vec<Self>> {
         let mut objects = BTreeMap::new();
         for listed in tier.list(segment) {
             let listed = listed?;
             if let Some((id, rest)) = ObjectId::parse(&listed.name) {
                 let object = objects.entry(id.clone()).or_insert_with(|| Self::new(id));
-                object.add(rest, listed.bytes);
+                object.add_listed_entry(rest, listed.bytes);
             }
         }
         Ok(objects.into_values().collect())
@@ -103,7 +103,7 @@ impl StoredObject {
 
     /// Returns all objects without holding them in memory. The result may be outdated, and lacks
     /// records if the store does not sort its listings. [Reload](Self::reload) it before a change.
-    pub(super) fn all(tier: &dyn Tier) -> impl Iterator<Item = io::Result<Self>> + use<> {
+    pub(super) fn list_all(tier: &dyn Tier) -> impl Iterator<Item = io::Result<Self>> + use<> {
         let mut listing = tier.list("").fuse();
         let mut current = None::<Self>;
 
@@ -120,7 +120,7 @@ impl StoredObject {
                 let complete = current.take_if(|object| object.id != id);
                 current
                     .get_or_insert_with(|| Self::new(id))
-                    .add(rest, bytes);
+                    .add_listed_entry(rest, bytes);
                 if complete.is_some() {
                     return complete.map(Ok);
                 }
@@ -131,12 +131,12 @@ impl StoredObject {
 
     /// Returns the current records of this object.
     pub(super) fn reload(self, tier: &dyn Tier) -> io::Result<Self> {
-        let objects = Self::of_segment(tier, &self.id.segment)?;
-        let found = objects.into_iter().find(|object| object.id == self.id);
-        Ok(found.unwrap_or_else(|| Self::new(self.id)))
+        let objects = Self::list_for_segment(tier, &self.id.segment)?;
+        let current = objects.into_iter().find(|object| object.id == self.id);
+        Ok(current.unwrap_or_else(|| Self::new(self.id)))
     }
 
-    fn add(&mut self, rest: &str, bytes: u64) {
+    fn add_listed_entry(&mut self, rest: &str, bytes: u64) {
         match rest.split_once('.') {
             Some(("owner", record)) => self.owners.extend(parse_record(record)),
             Some(("delete", record)) => self.deletions.extend(parse_record(record)),
@@ -184,7 +184,7 @@ impl StoredObject {
     /// Deletes the object before its records, so that an interruption leaves at most empty records
     /// behind.
     pub(super) fn delete(&self, tier: &dyn Tier) -> io::Result<()> {
-        tier.delete(&self.id.name("seg"))?;
+        tier.delete(&self.id.object_name("seg"))?;
 
         let owners = self.owners.iter().map(|record| ("owner", record));
         let deletions = self.deletions.iter().map(|record| ("delete", record));

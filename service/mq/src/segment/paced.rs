@@ -7,12 +7,12 @@ use std::io::{self, Write};
 /// Number of written bytes after which the file is synced.
 const PART_BYTES: usize = 2 << 20;
 
-pub(super) struct Paced {
+pub(super) struct PacedFileWriter {
     file: File,
     unsynced: usize,
 }
 
-impl Paced {
+impl PacedFileWriter {
     pub(super) fn new(file: File) -> Self {
         Self { file, unsynced: 0 }
     }
@@ -23,7 +23,7 @@ impl Paced {
     }
 }
 
-impl Write for Paced {
+impl Write for PacedFileWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.unsynced >= PART_BYTES {
             self.file.sync_data()?;

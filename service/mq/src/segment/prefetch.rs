@@ -14,9 +14,9 @@ use std::thread;
 
 use super::error::SegmentError;
 use super::file::{Access, Extent, SegmentFile};
-use super::format::{PAGE_ROWS, Placement, Row};
-use super::streams::Miss;
-use crate::state::Record;
+use super::format::{IndexRow, PAGE_ROWS, Placement};
+use super::streams::CacheMiss;
+use crate::state::IndexRecord;
 
 /// Size above which adjacent chunks are divided into several requests.
 const REQUEST_BYTES_MAX: u64 = 2 << 20;
@@ -28,7 +28,7 @@ const INDEX_WINDOWS: u64 = 4;
 const INDEX_SHARE: u64 = 4;
 
 /// Adjacent chunks that one request reads.
-struct Request {
+struct RangeRequest {
     range: Range<u64>,
     extents: Vec<Extent>,
 }
@@ -52,12 +52,12 @@ impl SegmentFile {
     /// next ones of its queue are cached afterwards.
     pub(super) fn prefetch(&self, message: &Placement) -> Result<(), SegmentError> {
         let directory = &self.directory;
-        let Some((run, offset)) = directory.run_of(message.record) else {
+        let Some((run, offset)) = directory.run_and_offset_of_row(message.record) else {
             return Ok(());
         };
 
         let average_bytes = directory.message_bytes / u64::from(directory.placements.rows.max(1));
-        let miss = Miss {
+        let miss = CacheMiss {
             topic: &run.topic,
             queue: run.queue,
             offset,
@@ -66,7 +66,7 @@ impl SegmentFile {
                 .block_extent(message)
                 .map_or(0, |(_, bytes)| bytes.into()),
         };
-        let Some(window) = self.chunks.streams.record(&miss) else {
+        let Some(window) = self.chunks.streams.record_miss(&miss) else {
             return Ok(());
         };
 
@@ -81,7 +81,7 @@ impl SegmentFile {
 
         let index_bytes = window.bytes / INDEX_SHARE;
         let rows = (INDEX_WINDOWS * (window.bytes / miss.message_bytes + 1))
-            .min(index_bytes / Record::BYTES as u64)
+            .min(index_bytes / IndexRecord::BYTES as u64)
             .min(run.offsets.end - offset);
         let rows = message.record..message.record.saturating_add(rows as u32);
         match self.fetch_window(rows, window.bytes) {
@@ -101,7 +101,8 @@ impl SegmentFile {
         let directory = &self.directory;
 
         let page_numbers = rows.start / PAGE_ROWS..rows.end.div_ceil(PAGE_ROWS);
-        let pages = page_numbers.filter_map(|page| directory.records.page::<Record>(page));
+        let pages =
+            page_numbers.filter_map(|page| directory.records.page_extent::<IndexRecord>(page));
         self.fetch_pages(&pages.collect::<Vec<_>>())?;
         let records = self.cached_records(rows);
 
@@ -110,26 +111,27 @@ impl SegmentFile {
             let later_page = first_keys.partition_point(|first| *first <= record.place.0);
             directory
                 .placements
-                .page::<Placement>(later_page.checked_sub(1)? as u32)
+                .page_extent::<Placement>(later_page.checked_sub(1)? as u32)
         });
         self.fetch_pages(&first_extents(pages, window_bytes / INDEX_SHARE))?;
 
         let placements = records
             .iter()
-            .map_while(|record| self.placement(record.place, Access::Cached).ok());
+            .map_while(|record| self.find_placement(record.place, Access::Cached).ok());
         let blocks = placements.filter_map(|placement| self.block_extent(&placement?));
-        self.fetch(&first_extents(blocks, window_bytes))
+        self.fetch_chunks(&first_extents(blocks, window_bytes))
     }
 
     /// Returns the records of `rows`, up to the first page that is not cached.
-    fn cached_records(&self, rows: Range<u32>) -> Vec<Record> {
+    fn cached_records(&self, rows: Range<u32>) -> Vec<IndexRecord> {
         let page_numbers = rows.start / PAGE_ROWS..rows.end.div_ceil(PAGE_ROWS);
-        let pages = page_numbers
-            .map_while(|page| self.cached(self.directory.records.page::<Record>(page)?));
+        let pages = page_numbers.map_while(|page| {
+            self.cached_chunk(self.directory.records.page_extent::<IndexRecord>(page)?)
+        });
 
         let mut records = Vec::new();
         for page in pages {
-            records.extend(page.chunks_exact(Record::BYTES).map(Record::read));
+            records.extend(page.chunks_exact(IndexRecord::BYTES).map(IndexRecord::read));
         }
         records.drain(..records.len().min((rows.start % PAGE_ROWS) as usize));
         records.truncate(rows.len());
@@ -139,19 +141,22 @@ impl SegmentFile {
     /// Fetches index pages, unless the first half of them is cached.
     fn fetch_pages(&self, pages: &[Extent]) -> Result<(), SegmentError> {
         let first_half = &pages[..pages.len().min(pages.len() / 2 + 1)];
-        if first_half.iter().all(|page| self.cached(*page).is_some()) {
+        if first_half
+            .iter()
+            .all(|page| self.cached_chunk(*page).is_some())
+        {
             return Ok(());
         }
-        self.fetch(pages)
+        self.fetch_chunks(pages)
     }
 
     /// Adds the intact chunks among `extents` to the cache.
-    fn fetch(&self, extents: &[Extent]) -> Result<(), SegmentError> {
+    fn fetch_chunks(&self, extents: &[Extent]) -> Result<(), SegmentError> {
         let requests = self.plan_requests(extents)?;
         let next_request = AtomicUsize::new(0);
         let work = || {
             while let Some(request) = requests.get(next_request.fetch_add(1, Relaxed)) {
-                self.execute(request)
+                self.execute_request(request)
                     .inspect_err(|_| next_request.store(requests.len(), Relaxed))?;
             }
             Ok(())
@@ -177,10 +182,13 @@ impl SegmentFile {
         })
     }
 
-    fn plan_requests(&self, extents: &[Extent]) -> Result<Vec<Request>, SegmentError> {
-        let mut requests = Vec::<Request>::new();
-        for &extent in extents.iter().filter(|it| self.cached(**it).is_none()) {
-            let range = self.range_of(extent)?;
+    fn plan_requests(&self, extents: &[Extent]) -> Result<Vec<RangeRequest>, SegmentError> {
+        let mut requests = Vec::<RangeRequest>::new();
+        for &extent in extents
+            .iter()
+            .filter(|extent| self.cached_chunk(**extent).is_none())
+        {
+            let range = self.chunk_range(extent)?;
             match requests.last_mut() {
                 Some(last)
                     if last.range.end == range.start
@@ -189,7 +197,7 @@ impl SegmentFile {
                     last.range.end = range.end;
                     last.extents.push(extent);
                 }
-                _ => requests.push(Request {
+                _ => requests.push(RangeRequest {
                     range,
                     extents: vec![extent],
                 }),
@@ -198,11 +206,11 @@ impl SegmentFile {
         Ok(requests)
     }
 
-    fn execute(&self, request: &Request) -> Result<(), SegmentError> {
-        let response = self.read(request.range.clone())?;
+    fn execute_request(&self, request: &RangeRequest) -> Result<(), SegmentError> {
+        let response = self.result(request.range.clone())?;
         for &extent in &request.extents {
             let start = (extent.0 - request.range.start) as usize;
-            if let Ok(chunk) = self.verify(&response.slice(start..), extent) {
+            if let Ok(chunk) = self.verify_chunk(&response.slice(start..), extent) {
                 self.add_to_cache(extent, chunk);
             }
         }

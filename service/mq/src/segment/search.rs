@@ -9,8 +9,8 @@ use std::ops::RangeInclusive;
 
 use super::error::SegmentError;
 use super::file::SegmentFile;
-use super::reader::{Queued, Reader, selected};
-use crate::state::{Position, Segment, Target};
+use super::reader::{IndexReader, QueuedMessage, selected_topics};
+use crate::state::{Position, PositionTarget, Segment};
 
 /// Maximum number of messages in a page.
 const PAGE_MESSAGES: usize = 10_000;
@@ -32,7 +32,7 @@ pub struct KeySearch<'a> {
 }
 
 #[expect(clippy::missing_errors_doc, reason = "the type documents its errors")]
-impl Reader<'_> {
+impl IndexReader<'_> {
     /// Returns the newest `count` candidates of a [`KeySearch`].
     pub fn search(
         self,
@@ -40,23 +40,24 @@ impl Reader<'_> {
         checksums: &BTreeSet<u32>,
         period_ms: RangeInclusive<u64>,
         count: usize,
-    ) -> Result<Vec<Queued>, SegmentError> {
+    ) -> Result<Vec<QueuedMessage>, SegmentError> {
         let search = KeySearch {
             topic,
             checksums,
             period_ms,
         };
 
-        let mut found = Vec::<Queued>::new();
-        while found.len() < count {
-            let page = self.search_page(&search, found.last().map(|it| it.place))?;
+        let mut candidates = Vec::<QueuedMessage>::new();
+        while candidates.len() < count {
+            let page =
+                self.search_page(&search, candidates.last().map(|queued| queued.position))?;
             if page.is_empty() {
                 break;
             }
-            found.extend(page);
+            candidates.extend(page);
         }
-        found.truncate(count);
-        Ok(found)
+        candidates.truncate(count);
+        Ok(candidates)
     }
 
     /// Returns the next candidates, the newest first. `before` is the position of the last
@@ -67,7 +68,7 @@ impl Reader<'_> {
         self,
         search: &KeySearch<'_>,
         before: Option<Position>,
-    ) -> Result<Vec<Queued>, SegmentError> {
+    ) -> Result<Vec<QueuedMessage>, SegmentError> {
         let before = before.unwrap_or(Position(u64::MAX));
         let unsealed = self.search_unsealed(search, before);
         if !unsealed.is_empty() {
@@ -75,8 +76,8 @@ impl Reader<'_> {
         }
 
         let numbers = self.segments_to_search(search).into_iter().rev();
-        let segments = numbers.filter_map(|number| self.state.segment_of(number));
-        for segment in segments.filter(|it| Position::entry(it.first, 0) < before) {
+        let segments = numbers.filter_map(|number| self.state.segment_containing(number));
+        for segment in segments.filter(|segment| Position::entry(segment.first, 0) < before) {
             let page = self.search_segment(search, segment, before)?;
             if !page.is_empty() {
                 return Ok(page);
@@ -87,31 +88,31 @@ impl Reader<'_> {
 
     /// Searches the records in memory. It omits messages that were first stored in a segment,
     /// because the search of that segment finds them.
-    fn search_unsealed(self, search: &KeySearch<'_>, before: Position) -> Vec<Queued> {
+    fn search_unsealed(self, search: &KeySearch<'_>, before: Position) -> Vec<QueuedMessage> {
         let keys = self.state.unsealed_keys();
         let keys = keys.filter(|(checksum, _)| search.checksums.contains(checksum));
-        let keyed: BTreeSet<_> = keys.map(|(_, place)| place).collect();
-        let places = Position::entry(self.state.sealed() + 1, 0)..before;
+        let keyed: BTreeSet<_> = keys.map(|(_, position)| position).collect();
+        let positions = Position::entry(self.state.last_sealed_index() + 1, 0)..before;
 
-        let mut found = Vec::new();
-        for topic in selected(self.state, search.topic) {
+        let mut candidates = Vec::new();
+        for topic in selected_topics(self.state, search.topic) {
             for (number, queue) in topic.queues() {
                 let matches = queue.unsealed_from(0).filter(|(_, record)| {
-                    places.contains(&record.place)
+                    positions.contains(&record.place)
                         && (search.checksums.contains(&record.id) || keyed.contains(&record.place))
                 });
-                found.extend(matches.map(|(offset, record)| Queued {
+                candidates.extend(matches.map(|(offset, record)| QueuedMessage {
                     topic: topic.config.name.clone(),
                     queue: number,
                     offset,
-                    place: record.place,
+                    position: record.place,
                 }));
             }
         }
 
-        found.sort_unstable_by_key(|it| Reverse(it.place));
-        found.truncate(PAGE_MESSAGES);
-        found
+        candidates.sort_unstable_by_key(|queued| Reverse(queued.position));
+        candidates.truncate(PAGE_MESSAGES);
+        candidates
     }
 
     /// Returns the numbers of the segments with messages that may have entered a searched queue
@@ -119,22 +120,26 @@ impl Reader<'_> {
     fn segments_to_search(self, search: &KeySearch<'_>) -> BTreeSet<u64> {
         let from_ms = search.period_ms.start().saturating_sub(STORE_TIME_ERROR_MS);
         let is_recent = |number| {
-            let segment = self.state.segment_of(number);
+            let segment = self.state.segment_containing(number);
             segment.is_some_and(|segment| segment.sealed_ms >= from_ms)
         };
 
         let mut numbers = BTreeSet::new();
-        let topics = selected(self.state, search.topic).into_iter();
+        let topics = selected_topics(self.state, search.topic).into_iter();
         for (_, queue) in topics.flat_map(|topic| topic.queues()) {
             for run in queue.runs().filter(|run| is_recent(run.segment)) {
                 numbers.insert(run.segment);
                 numbers.extend(run.late.iter().map(|(number, _)| *number));
             }
             for (_, record) in queue.unsealed_from(0) {
-                if let Target::Entry { index, .. } = record.place.target()
-                    && index <= self.state.sealed()
+                if let PositionTarget::Entry { index, .. } = record.place.target()
+                    && index <= self.state.last_sealed_index()
                 {
-                    numbers.extend(self.state.segment_of(index).map(|segment| segment.last));
+                    numbers.extend(
+                        self.state
+                            .segment_containing(index)
+                            .map(|segment| segment.last),
+                    );
                 }
             }
         }
@@ -146,24 +151,25 @@ impl Reader<'_> {
         search: &KeySearch<'_>,
         segment: &Segment,
         before: Position,
-    ) -> Result<Vec<Queued>, SegmentError> {
-        let mut places = BTreeSet::new();
+    ) -> Result<Vec<QueuedMessage>, SegmentError> {
+        let mut positions = BTreeSet::new();
         for checksum in search.checksums {
-            let read = |file: &SegmentFile| file.by_checksum(*checksum, usize::MAX, self.access);
-            places.extend(self.store.with(segment, self.access, read)?);
+            let read =
+                |file: &SegmentFile| file.find_by_checksum(*checksum, usize::MAX, self.access);
+            positions.extend(self.store.with_segment_file(segment, self.access, read)?);
         }
 
-        let mut found = Vec::new();
-        for &place in places.range(..before).rev() {
+        let mut candidates = Vec::new();
+        for &position in positions.range(..before).rev() {
             // An earlier store time proves nothing, because the message may have become due later.
-            let stored_ms = self.store.stored_ms(segment, place, self.access)?;
+            let stored_ms = self.store.stored_ms(segment, position, self.access)?;
             if stored_ms.is_some_and(|ms| ms <= *search.period_ms.end()) {
-                found.extend(self.find(search.topic, place)?);
+                candidates.extend(self.find_message(search.topic, position)?);
             }
-            if found.len() == PAGE_MESSAGES {
+            if candidates.len() == PAGE_MESSAGES {
                 break;
             }
         }
-        Ok(found)
+        Ok(candidates)
     }
 }

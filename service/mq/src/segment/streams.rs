@@ -24,7 +24,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const EXTRA_REQUESTS_MAX: usize = 16;
 
 /// A read of a message whose block is not cached.
-pub(super) struct Miss<'a> {
+pub(super) struct CacheMiss<'a> {
     pub(super) topic: &'a Name,
     pub(super) queue: u32,
     pub(super) offset: u64,
@@ -34,13 +34,13 @@ pub(super) struct Miss<'a> {
 }
 
 /// The amount that a miss should read ahead.
-pub(super) struct Window {
+pub(super) struct ReadAheadWindow {
     pub(super) bytes: u64,
     /// Locked while the window is fetched, so that concurrent consumers do not fetch it twice.
     pub(super) fetching: Arc<Mutex<()>>,
 }
 
-struct Stream {
+struct SequentialStream {
     topic: Name,
     queue: u32,
     /// Offset of the last miss.
@@ -53,8 +53,8 @@ struct Stream {
     fetching: Arc<Mutex<()>>,
 }
 
-impl Stream {
-    fn is_continued_by(&self, miss: &Miss<'_>) -> bool {
+impl SequentialStream {
+    fn is_continued_by(&self, miss: &CacheMiss<'_>) -> bool {
         self.queue == miss.queue
             && self.topic == *miss.topic
             && self.offset < miss.offset
@@ -64,19 +64,19 @@ impl Stream {
 
 /// Returns an offset that is certainly after the messages in the `bytes` that follow a miss, unless
 /// their sizes differ widely from the estimate.
-fn offset_after(miss: &Miss<'_>, bytes: u64) -> u64 {
+fn offset_after(miss: &CacheMiss<'_>, bytes: u64) -> u64 {
     let messages = bytes.max(miss.block_bytes) / miss.message_bytes + 1;
     miss.offset.saturating_add(4 * messages)
 }
 
 /// The streams of one log.
-pub(super) struct Streams {
+pub(super) struct StreamDetector {
     /// Ordered by the time of the last miss.
-    streams: Mutex<Vec<Stream>>,
+    streams: Mutex<Vec<SequentialStream>>,
     extra_requests: Semaphore,
 }
 
-impl Default for Streams {
+impl Default for StreamDetector {
     fn default() -> Self {
         Self {
             streams: Mutex::default(),
@@ -85,21 +85,24 @@ impl Default for Streams {
     }
 }
 
-impl Streams {
-    fn lock(&self) -> MutexGuard<'_, Vec<Stream>> {
+impl StreamDetector {
+    fn lock(&self) -> MutexGuard<'_, Vec<SequentialStream>> {
         self.streams.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a miss, and returns its window unless it starts a stream.
-    pub(super) fn record(&self, miss: &Miss<'_>) -> Option<Window> {
+    pub(super) fn record_miss(&self, miss: &CacheMiss<'_>) -> Option<ReadAheadWindow> {
         let mut streams = self.lock();
         streams.retain(|stream| stream.missed_at.elapsed() < IDLE_TIMEOUT);
 
-        let Some(index) = streams.iter().rposition(|it| it.is_continued_by(miss)) else {
+        let Some(index) = streams
+            .iter()
+            .rposition(|stream| stream.is_continued_by(miss))
+        else {
             if streams.len() == STREAMS_MAX {
                 streams.remove(0);
             }
-            streams.push(Stream {
+            streams.push(SequentialStream {
                 topic: miss.topic.clone(),
                 queue: miss.queue,
                 offset: miss.offset,
@@ -112,7 +115,10 @@ impl Streams {
         };
 
         let mut stream = streams.remove(index);
-        let other_windows = streams.iter().filter(|it| it.window_bytes > 0).count();
+        let other_windows = streams
+            .iter()
+            .filter(|stream| stream.window_bytes > 0)
+            .count();
         let share_bytes = ALL_WINDOWS_BYTES / (other_windows as u64 + 1);
         let grown_bytes = FIRST_WINDOW_BYTES.max(stream.window_bytes * WINDOW_GROWTH);
         stream.window_bytes = grown_bytes.min(share_bytes);
@@ -120,7 +126,7 @@ impl Streams {
         stream.offset_max = offset_after(miss, stream.window_bytes);
         stream.missed_at = Instant::now();
 
-        let window = Window {
+        let window = ReadAheadWindow {
             bytes: stream.window_bytes,
             fetching: stream.fetching.clone(),
         };

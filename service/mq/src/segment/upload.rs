@@ -7,11 +7,11 @@ use std::os::unix::fs::FileExt as _;
 use diwan_role::Epoch;
 
 use super::error::SegmentError;
-use super::format::{CHECKSUM_BYTES, FOOTER_BYTES, directory_of};
+use super::format::{CHECKSUM_BYTES, FOOTER_BYTES, directory_extent};
 use super::ownership::{ObjectId, StoredObject, cluster_name};
-use super::store::Store;
+use super::store::SegmentStore;
 use super::tier::Tier;
-use crate::state::{Object, Segment};
+use crate::state::{Segment, TieredObject};
 
 /// Size of the reads that verify an upload.
 const VERIFY_BYTES: u64 = 8 << 20;
@@ -19,7 +19,7 @@ const VERIFY_BYTES: u64 = 8 << 20;
 const BUFFER_BYTES: u64 = 256 << 10;
 
 /// The content of an object: the first `file_bytes` of a file, and then `tail`.
-struct Content {
+struct ObjectContent {
     file: File,
     file_bytes: u64,
     tail: Vec<u8>,
@@ -27,8 +27,8 @@ struct Content {
     checksum: u32,
 }
 
-impl Content {
-    fn unchanged(file: File) -> io::Result<Self> {
+impl ObjectContent {
+    fn from_file(file: File) -> io::Result<Self> {
         let file_bytes = file.metadata()?.len();
         let mut checksum = [0; CHECKSUM_BYTES as usize];
         file.read_exact_at(&mut checksum, file_bytes.saturating_sub(CHECKSUM_BYTES))?;
@@ -50,7 +50,7 @@ impl Content {
         let bytes = file.metadata()?.len();
         let mut footer = [0; FOOTER_BYTES as usize];
         file.read_exact_at(&mut footer, bytes.saturating_sub(FOOTER_BYTES))?;
-        let Some((directory_start, _)) = directory_of(bytes, &footer) else {
+        let Some((directory_start, _)) = directory_extent(bytes, &footer) else {
             return Ok(None);
         };
 
@@ -82,8 +82,8 @@ impl Content {
         }))
     }
 
-    fn object(&self) -> Object {
-        Object {
+    fn object(&self) -> TieredObject {
+        TieredObject {
             bytes: self.file_bytes + self.tail.len() as u64,
             checksum: self.checksum,
         }
@@ -104,14 +104,14 @@ fn is_stored_intact(tier: &dyn Tier, name: &str, bytes: u64) -> io::Result<bool>
     Ok(is_intact(checksum) && tier.size(name)? == bytes)
 }
 
-impl Store {
+impl SegmentStore {
     /// Uploads the file of a segment as an object that `cluster` owns, reads the object back and
     /// verifies its checksum.
     ///
     /// # Errors
     ///
     /// The store is unavailable, or the file or the object is corrupt.
-    pub fn upload(&self, segment: &Segment, cluster: &Epoch) -> Result<Object, SegmentError> {
+    pub fn upload(&self, segment: &Segment, cluster: &Epoch) -> Result<TieredObject, SegmentError> {
         match self.upload_if_intact(segment, cluster) {
             Ok(Some(object)) => Ok(object),
             Ok(None) => Err(SegmentError::Corrupt(
@@ -122,15 +122,19 @@ impl Store {
         }
     }
 
-    fn upload_if_intact(&self, segment: &Segment, cluster: &Epoch) -> io::Result<Option<Object>> {
+    fn upload_if_intact(
+        &self,
+        segment: &Segment,
+        cluster: &Epoch,
+    ) -> io::Result<Option<TieredObject>> {
         let tier = &**self.tier()?;
         let file = self.open_file(segment)?;
 
         // The cluster from which this one was restored or recovered may upload the same file.
         let content = if *cluster == Epoch::default() {
-            Some(Content::unchanged(file)?)
+            Some(ObjectContent::from_file(file)?)
         } else {
-            Content::with_uploader(file, &cluster_name(cluster))?
+            ObjectContent::with_uploader(file, &cluster_name(cluster))?
         };
         let Some(content) = content else {
             return Ok(None);

@@ -5,8 +5,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::format::{Directory, KeyRow, MAGIC, NONE, PAGE_ROWS, Placement, Row, StoredRun, Table};
-use crate::state::{Position, Record, Retained, RunRecords, part_checksums};
+use super::format::{
+    Directory, IndexRow, IndexTable, KeyRow, MAGIC, NONE, PAGE_ROWS, Placement, StoredRun,
+};
+use crate::state::{IndexRecord, Position, RetainedMessages, RunRecords, part_checksums};
 
 /// Size at which a block ends.
 const BLOCK_BYTES: usize = 128 << 10;
@@ -25,18 +27,18 @@ pub struct LogEntry {
 }
 
 /// Decides which records and messages of a segment are written.
-pub(super) struct Selection<'a> {
-    retained: &'a Retained,
+pub(super) struct RetainedSelection<'a> {
+    retained: &'a RetainedMessages,
     runs: Vec<StoredRun>,
-    records: Vec<Record>,
+    records: Vec<IndexRecord>,
     /// The position of every record of the segment, with its new row or `NONE` if it is deleted.
     rows: Vec<(Position, u32)>,
 }
 
-impl<'a> Selection<'a> {
-    pub(super) fn new(all: &[RunRecords], retained: &'a Retained) -> Self {
+impl<'a> RetainedSelection<'a> {
+    pub(super) fn new(all_runs: &[RunRecords], retained: &'a RetainedMessages) -> Self {
         let (mut runs, mut records, mut rows) = (Vec::new(), Vec::new(), Vec::new());
-        for run in all {
+        for run in all_runs {
             let end = run.start + run.records.len() as u64;
             let first = retained.queues.get(&(run.topic.clone(), run.queue));
             let first = first.map_or(end, |first| (*first).clamp(run.start, end));
@@ -64,59 +66,64 @@ impl<'a> Selection<'a> {
     }
 
     /// Returns `None` if a message is not kept, and otherwise its row in the offset index or `NONE`.
-    pub(super) fn keeps(&self, place: Position) -> Option<u32> {
-        let at = self.rows.binary_search_by_key(&place, |(place, _)| *place);
-        match at.ok().map(|at| self.rows[at].1) {
+    pub(super) fn row_if_kept(&self, position: Position) -> Option<u32> {
+        let index = self
+            .rows
+            .binary_search_by_key(&position, |(position, _)| *position);
+        match index.ok().map(|index| self.rows[index].1) {
             Some(row) if row != NONE => Some(row),
             None if self.retained.has_late => Some(NONE),
-            _ => self.retained.places.contains(&place).then_some(NONE),
+            _ => self.retained.positions.contains(&position).then_some(NONE),
         }
     }
 }
 
 /// A destination that tracks the size and the checksum of everything written.
-struct Output<W> {
-    to: W,
+struct ChecksummedOutput<W> {
+    destination: W,
     bytes: u64,
     checksum: u32,
 }
 
-impl<W: Write> Output<W> {
-    fn raw(&mut self, bytes: &[u8]) -> io::Result<()> {
+impl<W: Write> ChecksummedOutput<W> {
+    fn write_raw(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.bytes += bytes.len() as u64;
         self.checksum = crc32c::crc32c_append(self.checksum, bytes);
-        self.to.write_all(bytes)
+        self.destination.write_all(bytes)
     }
 
     /// Writes a chunk, and returns its byte offset and size.
-    fn chunk(&mut self, bytes: &[u8]) -> io::Result<(u64, u32)> {
-        let at = self.bytes;
-        self.raw(bytes)?;
-        self.raw(&crc32c::crc32c(bytes).to_le_bytes())?;
-        Ok((at, u32::try_from(bytes.len()).map_err(io::Error::other)?))
+    fn write_chunk(&mut self, bytes: &[u8]) -> io::Result<(u64, u32)> {
+        let offset = self.bytes;
+        self.write_raw(bytes)?;
+        self.write_raw(&crc32c::crc32c(bytes).to_le_bytes())?;
+        Ok((
+            offset,
+            u32::try_from(bytes.len()).map_err(io::Error::other)?,
+        ))
     }
 
-    fn table<R: Row>(&mut self, rows: &[R]) -> io::Result<Table> {
-        let mut table = Table {
+    fn write_table<R: IndexRow>(&mut self, rows: &[R]) -> io::Result<IndexTable> {
+        let mut table = IndexTable {
             at: self.bytes,
             rows: rows.len() as u32,
             first_keys: Vec::new(),
         };
         let mut bytes = Vec::new();
         for page in rows.chunks(PAGE_ROWS as usize) {
-            table.first_keys.extend(page[0].key());
+            table.first_keys.extend(page[0].sort_key());
             bytes.clear();
             page.iter().for_each(|row| row.write(&mut bytes));
-            self.chunk(&bytes)?;
+            self.write_chunk(&bytes)?;
         }
         Ok(table)
     }
 }
 
 /// Builds a file from the messages of a segment.
-pub(super) struct Writer<'a, W> {
-    out: Output<W>,
-    selection: Selection<'a>,
+pub(super) struct SegmentWriter<'a, W> {
+    out: ChecksummedOutput<W>,
+    selection: RetainedSelection<'a>,
     directory: Directory,
     placements: Vec<Placement>,
     keys: Vec<KeyRow>,
@@ -125,12 +132,12 @@ pub(super) struct Writer<'a, W> {
     window_bytes: Vec<u8>,
 }
 
-impl<'a, W: Write> Writer<'a, W> {
-    pub(super) fn new(name: String, selection: Selection<'a>, to: W) -> Self {
+impl<'a, W: Write> SegmentWriter<'a, W> {
+    pub(super) fn new(name: String, selection: RetainedSelection<'a>, destination: W) -> Self {
         let count = selection.records.len();
         Self {
-            out: Output {
-                to,
+            out: ChecksummedOutput {
+                destination,
                 bytes: 0,
                 checksum: 0,
             },
@@ -147,18 +154,24 @@ impl<'a, W: Write> Writer<'a, W> {
     }
 
     /// Adds a message in the encoding of log entries, unless it is no longer retained.
-    pub(super) fn add(&mut self, place: Position, stored_ms: u64, part: &[u8]) -> io::Result<()> {
-        let Some(record) = self.selection.keeps(place) else {
+    pub(super) fn add_message(
+        &mut self,
+        position: Position,
+        stored_ms: u64,
+        part: &[u8],
+    ) -> io::Result<()> {
+        let Some(record) = self.selection.row_if_kept(position) else {
             return Ok(());
         };
         let checksums = part_checksums(part).filter(|checksum| *checksum != 0);
-        self.keys.extend(checksums.map(|it| KeyRow(it, place)));
+        self.keys
+            .extend(checksums.map(|checksum| KeyRow(checksum, position)));
         let placement = Placement {
-            place,
+            position,
             stored_ms,
             record,
             block: NONE,
-            at: 0,
+            offset_in_block: 0,
             bytes: part.len() as u32,
         };
         if self.window_bytes.len() + part.len() > WINDOW_BYTES {
@@ -173,15 +186,15 @@ impl<'a, W: Write> Writer<'a, W> {
     fn write_window(&mut self) -> io::Result<()> {
         self.window.sort_by_key(|(placement, _)| placement.record);
         let (mut block, count) = (Vec::new(), self.window.len());
-        for (nth, (placement, bytes)) in self.window.drain(..).enumerate() {
+        for (index, (placement, bytes)) in self.window.drain(..).enumerate() {
             self.placements.push(Placement {
                 block: self.directory.blocks.len() as u32,
-                at: block.len() as u32,
+                offset_in_block: block.len() as u32,
                 ..placement
             });
             block.extend_from_slice(&self.window_bytes[bytes]);
-            if block.len() >= BLOCK_BYTES || nth + 1 == count {
-                self.directory.blocks.push(self.out.chunk(&block)?);
+            if block.len() >= BLOCK_BYTES || index + 1 == count {
+                self.directory.blocks.push(self.out.write_chunk(&block)?);
                 block.clear();
             }
         }
@@ -198,36 +211,40 @@ impl<'a, W: Write> Writer<'a, W> {
         for (record, row) in self.selection.records.iter().zip(0..) {
             if record.place < start {
                 self.placements.push(Placement {
-                    place: record.place,
+                    position: record.place,
                     stored_ms: 0,
                     record: row,
                     block: NONE,
-                    at: 0,
+                    offset_in_block: 0,
                     bytes: 0,
                 });
             }
         }
-        let placed = self.placements.iter().filter(|it| it.record != NONE);
+        let placed = self
+            .placements
+            .iter()
+            .filter(|placement| placement.record != NONE);
         let missing = self.selection.records.len().abs_diff(placed.count());
         if missing > 0 {
             return Err(io::Error::other(format!(
                 "{missing} of its messages are not in the log"
             )));
         }
-        self.placements.sort_unstable_by_key(|it| it.place);
+        self.placements
+            .sort_unstable_by_key(|placement| placement.position);
         self.keys.sort_unstable();
         self.keys.dedup();
         let directory = serde_json::to_vec(&Directory {
             runs: self.selection.runs,
-            records: self.out.table(&self.selection.records)?,
-            placements: self.out.table(&self.placements)?,
-            keys: self.out.table(&self.keys)?,
+            records: self.out.write_table(&self.selection.records)?,
+            placements: self.out.write_table(&self.placements)?,
+            keys: self.out.write_table(&self.keys)?,
             ..self.directory
         })?;
-        let (_, bytes) = self.out.chunk(&directory)?;
-        self.out.raw(&bytes.to_le_bytes())?;
-        self.out.raw(&MAGIC)?;
-        self.out.raw(&self.out.checksum.to_le_bytes())?;
-        Ok(self.out.to)
+        let (_, bytes) = self.out.write_chunk(&directory)?;
+        self.out.write_raw(&bytes.to_le_bytes())?;
+        self.out.write_raw(&MAGIC)?;
+        self.out.write_raw(&self.out.checksum.to_le_bytes())?;
+        Ok(self.out.destination)
     }
 }

@@ -51,13 +51,13 @@ impl LateArrivals {
     /// Discards the marks that are obsolete now that the queue starts at `first`.
     pub(super) fn trim(&mut self, topic: &Name, queue: u32, first: u64) {
         if let Some(marks) = self.0.get_mut(&(topic.clone(), queue)) {
-            let before = marks.partition_point(|(offset, _)| *offset <= first);
-            marks.drain(..before.saturating_sub(1));
+            let obsolete_count = marks.partition_point(|(offset, _)| *offset <= first);
+            marks.drain(..obsolete_count.saturating_sub(1));
         }
     }
 
     /// Clamps all arrival times to `now_ms` after the wall clock was set back.
-    pub(super) fn set_back(&mut self, now_ms: u64) {
+    pub(super) fn clamp_to_now(&mut self, now_ms: u64) {
         for marks in self.0.values_mut() {
             let future = marks.iter_mut().rev().take_while(|(_, ms)| *ms > now_ms);
             future.for_each(|(_, ms)| *ms = now_ms);

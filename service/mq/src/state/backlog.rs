@@ -1,7 +1,7 @@
 //! The unconsumed messages of a consumer group.
 
 use super::broker::Broker;
-use super::group::{Group, Progress};
+use super::group::{ConsumerProgress, Group};
 use super::position::{Name, retry_topic};
 use super::queue::Queue;
 
@@ -13,19 +13,19 @@ pub struct Backlog<'a> {
     pub queue: &'a Queue,
     /// The offset of the next message to consume, unless the group has none yet.
     pub offset: Option<u64>,
-    pub progress: Option<&'a Progress>,
+    pub progress: Option<&'a ConsumerProgress>,
 }
 
 impl Backlog<'_> {
     /// Returns the number of messages after the group's offset.
     pub fn lag(&self) -> u64 {
         self.offset
-            .map_or(0, |offset| self.queue.next().saturating_sub(offset))
+            .map_or(0, |offset| self.queue.next_offset().saturating_sub(offset))
     }
 
     /// Returns the number of delivered but unacknowledged messages.
     pub fn in_flight(&self) -> usize {
-        self.progress.map_or(0, Progress::flying)
+        self.progress.map_or(0, ConsumerProgress::in_flight_count)
     }
 }
 
@@ -35,31 +35,36 @@ impl Broker {
     /// The group's retry queue is included as soon as it has a message, because a retry is unconsumed
     /// even before the group has an offset there.
     pub fn backlogs<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = Backlog<'a>> {
-        let known = group.all().filter_map(|(topic, number, progress)| {
-            let queue = self.topic(topic)?.queue(number)?;
-            let is_retries = topic.starts_with("%RETRY%");
-            let offset = progress.offset.or(is_retries.then(|| queue.first()));
-            Some(Backlog {
-                topic,
-                number,
-                queue,
-                offset,
-                progress: Some(progress),
-            })
-        });
+        let with_progress = group
+            .all_progress()
+            .filter_map(|(topic, number, progress)| {
+                let queue = self.topic(topic)?.queue(number)?;
+                let is_retry_topic = topic.starts_with("%RETRY%");
+                let offset = progress
+                    .offset
+                    .or(is_retry_topic.then(|| queue.first_offset()));
+                Some(Backlog {
+                    topic,
+                    number,
+                    queue,
+                    offset,
+                    progress: Some(progress),
+                })
+            });
         let retries = self
             .topic(&retry_topic(&group.config.name))
             .and_then(|topic| {
                 let (name, queue) = (&topic.config.name, topic.queue(0)?);
-                let is_new = queue.first() < queue.next() && group.progress(name, 0).is_none();
+                let is_new =
+                    queue.first_offset() < queue.next_offset() && group.progress(name, 0).is_none();
                 is_new.then(|| Backlog {
                     topic: name,
                     number: 0,
                     queue,
-                    offset: Some(queue.first()),
+                    offset: Some(queue.first_offset()),
                     progress: None,
                 })
             });
-        known.chain(retries)
+        with_progress.chain(retries)
     }
 }

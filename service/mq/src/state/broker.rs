@@ -16,16 +16,16 @@ use super::arrivals::LateArrivals;
 use super::clock::TimerCorrection;
 use super::command::{Addresses, Command, CommandResult, Event, Rejection, is_default};
 use super::configure::too_many_groups;
+use super::deduplication::{DeduplicationWindow, WithdrawnMessages};
 use super::group::{Group, GroupConfig};
 use super::position::{Name, Position};
 use super::queue::Queue;
-use super::recent::{Recent, Withdrawn};
-use super::retention::{Batch, Retention};
-use super::sealing::{Segment, Unwritten};
+use super::retention::{ExpiryBatch, RetentionRule};
+use super::sealing::{Segment, UnwrittenRuns};
 use super::shared_map::{self, SharedMap};
 use super::store_times::StoreTimes;
 use super::topic::Topic;
-use super::transactions::{Checks, Half};
+use super::transactions::{CheckSchedule, HalfMessageState};
 use super::{entry, result, snapshot};
 
 /// The newest log version that this release supports.
@@ -58,38 +58,38 @@ use super::{entry, result, snapshot};
 /// - a deleted group can leave its offsets behind.
 pub const VERSION: u32 = 5;
 /// Maximum number of delayed and half messages together. Further ones are rejected.
-pub(super) const WAITING_MAX: usize = 10_000_000;
+pub(super) const PENDING_MESSAGES_MAX: usize = 10_000_000;
 /// Tolerance around the delivery time within which a recalled message is searched, in milliseconds.
-const RECALL_MS: u64 = 60_000;
+const RECALL_WINDOW_MS: u64 = 60_000;
 
 /// The replicated state of one message log: its topics, consumer groups and pending messages.
 #[derive(Clone, Debug, Default)]
 pub struct Broker {
-    pub(super) head: Head,
+    pub(super) head: BrokerMetadata,
     pub(super) topics: SharedMap<Name, Arc<Topic>>,
     pub(super) groups: SharedMap<Name, Arc<Group>>,
-    pub(super) waiting: Waiting,
-    pub(super) copies: SharedMap<u64, Copied>,
+    pub(super) waiting: PendingMessages,
+    pub(super) copies: SharedMap<u64, MessageCopy>,
     /// The sealed segments by their number.
     pub(super) segments: SharedMap<u64, Segment>,
     /// The segments whose files this node still has to write. Replicas differ in this field.
-    pub(super) unwritten: SharedMap<u64, Unwritten>,
+    pub(super) unwritten: SharedMap<u64, UnwrittenRuns>,
     /// Index of the unsealed messages by key, with one record per key. Each record's `tag` field
     /// holds the key's checksum.
     pub(super) keys: Queue,
-    pub(super) recent: Recent,
+    pub(super) recent: DeduplicationWindow,
 }
 
 /// The counters, clocks and other small parts of the broker state.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Head {
+pub(super) struct BrokerMetadata {
     pub(super) nodes: BTreeMap<String, Addresses>,
     /// Index of the last applied log entry.
     pub(super) index: u64,
     pub(super) receipts: u64,
     pub(super) copies: u64,
     pub(super) halves: u64,
-    pub(super) checks: Checks,
+    pub(super) checks: CheckSchedule,
     /// Pairs of wall time and log index, oldest first. Retention uses them to find the entries that
     /// are older than a given time.
     pub(super) marks: VecDeque<(u64, u64)>,
@@ -104,7 +104,7 @@ pub(super) struct Head {
     #[serde(default)]
     pub(super) late: LateArrivals,
     #[serde(default)]
-    pub(super) withdrawn: Withdrawn,
+    pub(super) withdrawn: WithdrawnMessages,
     /// Index of the last sealed entry.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) sealed: u64,
@@ -138,11 +138,11 @@ pub struct Totals {
 
 /// Delayed and half messages, which are stored but not yet in a queue.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Waiting {
+pub(super) struct PendingMessages {
     /// Delayed messages, ordered by delivery time and position.
-    pub(super) timed: SharedMap<(u64, Position), Waiter>,
+    pub(super) timed: SharedMap<(u64, Position), PendingMessage>,
     /// Half messages whose transaction is undecided.
-    pub(super) halves: SharedMap<Position, Half>,
+    pub(super) halves: SharedMap<Position, HalfMessageState>,
     /// Half messages, ordered by the time of their next transaction check.
     #[serde(with = "shared_map::keys")]
     pub(super) checks: SharedMap<(u64, Position), ()>,
@@ -150,7 +150,7 @@ pub(super) struct Waiting {
 
 /// Index data of a message that is stored but not yet in a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Waiter {
+pub struct PendingMessage {
     /// Topic to which the message will be delivered.
     pub topic: Name,
     /// Queue to which the message will be delivered.
@@ -171,7 +171,7 @@ pub struct Waiter {
 /// A retry or dead letter. It refers to the stored bytes of the source message, under another
 /// topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Copied {
+pub struct MessageCopy {
     /// Position of the source message.
     pub of: Position,
     /// Consumer group that owns this retry or dead letter.
@@ -201,14 +201,14 @@ impl Broker {
     /// Returns a read-only view that can be scanned without the state lock. The cost does not
     /// depend on the number of messages, topics or groups. The view omits the data that only
     /// commands use, such as the deduplication window and the ages of entries.
-    pub fn frozen(&self) -> Self {
+    pub fn frozen_view(&self) -> Self {
         Self {
-            head: Head {
+            head: BrokerMetadata {
                 index: self.head.index,
                 copies: self.head.copies,
                 clock: self.head.clock.clone(),
                 sealed: self.head.sealed,
-                ..Head::default()
+                ..BrokerMetadata::default()
             },
             topics: self.topics.clone(),
             groups: self.groups.clone(),
@@ -217,7 +217,7 @@ impl Broker {
             segments: self.segments.clone(),
             unwritten: self.unwritten.clone(),
             keys: self.keys.clone(),
-            recent: Recent::default(),
+            recent: DeduplicationWindow::default(),
         }
     }
 
@@ -227,7 +227,7 @@ impl Broker {
     }
 
     /// Returns the number of messages that are waiting for their delivery time.
-    pub fn timed_count(&self) -> usize {
+    pub fn delayed_count(&self) -> usize {
         self.waiting.timed.len()
     }
 
@@ -235,7 +235,7 @@ impl Broker {
     /// scans the index.
     pub(super) fn oldest_origin(&self) -> Option<u64> {
         let queues = self.topics.values().flat_map(|topic| &topic.queues);
-        let queues = queues.filter_map(Queue::oldest);
+        let queues = queues.filter_map(Queue::oldest_entry_index);
         let timed = self.waiting.timed.values().map(|waiter| waiter.oldest);
         let halves = self.waiting.halves.values().map(|half| half.waiter.oldest);
         queues.chain(timed).chain(halves).min()
@@ -281,47 +281,47 @@ impl Broker {
     }
 
     /// Returns the schedule of transaction checks.
-    pub fn checks(&self) -> Checks {
+    pub fn check_schedule(&self) -> CheckSchedule {
         self.head.checks
     }
 
     /// Returns the index of the last applied log entry.
-    pub fn newest(&self) -> u64 {
+    pub fn last_applied_index(&self) -> u64 {
         self.head.index
     }
 
     /// Returns the retry or dead letter with this copy number.
-    pub fn copied(&self, number: u64) -> Option<&Copied> {
+    pub fn copy_by_number(&self, number: u64) -> Option<&MessageCopy> {
         self.copies.get(&number)
     }
 
-    /// Returns a consumer group's retries and dead letters of the message at `place`.
+    /// Returns a consumer group's retries and dead letters of the message at `position`.
     pub fn copies_of<'a>(
         &'a self,
-        place: Position,
+        position: Position,
         group: &'a Name,
-    ) -> impl Iterator<Item = &'a Copied> + Clone {
+    ) -> impl Iterator<Item = &'a MessageCopy> + Clone {
         let copies = self.copies.values();
-        copies.filter(move |copied| copied.of == place && copied.group == *group)
+        copies.filter(move |copied| copied.of == position && copied.group == *group)
     }
 
     /// Returns all half messages whose transaction is undecided.
-    pub fn halves(&self) -> impl Iterator<Item = (Position, &Half)> {
+    pub fn half_messages(&self) -> impl Iterator<Item = (Position, &HalfMessageState)> {
         self.waiting
             .halves
             .iter()
-            .map(|(place, half)| (*place, half))
+            .map(|(position, half)| (*position, half))
     }
 
-    /// Returns the half message at `place` if its transaction is undecided.
-    pub fn half(&self, place: Position) -> Option<&Half> {
-        self.waiting.halves.get(&place)
+    /// Returns the half message at `position` if its transaction is undecided.
+    pub fn half_message(&self, position: Position) -> Option<&HalfMessageState> {
+        self.waiting.halves.get(&position)
     }
 
     /// Returns the delayed messages in order of delivery time.
-    pub fn timed(&self) -> impl Iterator<Item = (u64, Position, &Waiter)> {
+    pub fn delayed_messages(&self) -> impl Iterator<Item = (u64, Position, &PendingMessage)> {
         let timed = self.waiting.timed.iter();
-        timed.map(|((due_ms, place), waiter)| (*due_ms, *place, waiter))
+        timed.map(|((due_ms, position), waiter)| (*due_ms, *position, waiter))
     }
 
     /// Returns the key checksum and position of each key of an unsealed message, the oldest first.
@@ -337,8 +337,8 @@ impl Broker {
 
     /// Returns the number of messages in the deduplication window, and the number evicted from it
     /// early.
-    pub fn remembered(&self) -> (usize, u64) {
-        (self.recent.len(), self.recent.forgotten_early)
+    pub fn deduplication_counts(&self) -> (usize, u64) {
+        (self.recent.len(), self.recent.evicted_early)
     }
 
     /// Returns the leader epoch of the last entry and the wall time at the log time `time`, or
@@ -351,11 +351,11 @@ impl Broker {
     /// Converts the log time of entry `index` to its store time in milliseconds since the Unix
     /// epoch.
     pub fn stored_ms(&self, index: u64, log_ms: u64) -> u64 {
-        self.head.clock.of_entry(index, log_ms)
+        self.head.clock.store_time_ms(index, log_ms)
     }
 
     /// Returns the names of the nodes that are low on disk space.
-    pub fn short_of_room(&self) -> &BTreeSet<String> {
+    pub fn low_disk_nodes(&self) -> &BTreeSet<String> {
         &self.head.short_of_room
     }
 }
@@ -374,23 +374,23 @@ impl Service for Broker {
     }
 
     fn bytes(command: &Command) -> usize {
-        command.bytes()
+        command.payload_bytes()
     }
 
     fn encode(commands: &[Command]) -> Bytes {
-        entry::encode(commands).into()
+        entry::encode_commands(commands).into()
     }
 
     fn decode(entry: &[u8]) -> Vec<Command> {
-        entry::decode(entry)
+        entry::decode_commands(entry)
     }
 
-    fn encode_answers(answers: &[CommandResult]) -> Bytes {
-        result::encode(answers).into()
+    fn encode_answers(results: &[CommandResult]) -> Bytes {
+        result::encode_results(results).into()
     }
 
     fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
-        result::decode(content)
+        result::decode_results(content)
     }
 
     fn apply(
@@ -404,16 +404,16 @@ impl Service for Broker {
             _ => None,
         };
         let now_ms = self.update_clock(context, reported_ms);
-        let now = self.moment(now_ms);
-        self.mark(context.index, now_ms);
+        let now = self.dual_clock_time(now_ms);
+        self.record_time_mark(context.index, now_ms);
         self.head.index = context.index;
 
-        match command.limited_to(context.version) {
+        match command.limited_to_version(context.version) {
             Command::Put(put) => {
                 let put = Arc::unwrap_or_clone(put);
-                match self.put(context.index, now_ms, put, output) {
+                match self.store_message(context.index, now_ms, put, output) {
                     Ok(stored) => CommandResult::Stored(stored),
-                    Err(refusal) => CommandResult::Refused(refusal),
+                    Err(rejection) => CommandResult::Refused(rejection),
                 }
             }
             Command::Topic(config) => self.set_topic(config, true),
@@ -423,14 +423,14 @@ impl Service for Broker {
             Command::NewGroup(name) => self.set_group(GroupConfig::new(&name), false),
             Command::DeleteGroup(name) => self.delete_group(name),
             Command::DeleteGroupKeepingOffsets(name) => self.delete_group_keeping_offsets(name),
-            Command::Consumed { group, offsets } => self.consumed(&group, offsets),
+            Command::Consumed { group, offsets } => self.commit_offsets(&group, offsets),
             Command::Reset { group, offsets } => {
-                let offsets = self.known(offsets);
+                let offsets = self.retain_existing_queues(offsets);
                 let Some(progress) = self.group_mut(&group) else {
                     return too_many_groups();
                 };
                 for (topic, queue, offset) in offsets {
-                    progress.of(&topic, queue).reset(offset);
+                    progress.progress_mut(&topic, queue).reset(offset);
                 }
                 output.event(Event::Reset(group));
                 CommandResult::Done
@@ -443,7 +443,7 @@ impl Service for Broker {
                 if self.has_queue(&topic, queue)
                     && let Some(group) = self.group_mut(&group)
                 {
-                    group.of(&topic, queue).reset = None;
+                    group.progress_mut(&topic, queue).reset = None;
                 }
                 CommandResult::Done
             }
@@ -458,28 +458,33 @@ impl Service for Broker {
                     return too_many_groups();
                 };
                 queues.retain(|(topic, queue)| {
-                    group.of(topic, *queue).lock(&client, now.timeout_ms, ms)
+                    group
+                        .progress_mut(topic, *queue)
+                        .lock(&client, now.timeout_ms, ms)
                 });
                 CommandResult::Locked(queues)
             }
-            Command::Back(back) => self.back(back, now_ms, output),
-            Command::End { place, commit } => self.end(place, commit, now_ms, output),
-            Command::Checked(place) => self.count_check(place),
-            Command::Pop(pop) => self.pop(&pop, None, now_ms, output),
+            Command::Back(back) => self.send_back(back, now_ms, output),
+            Command::End {
+                place: position,
+                commit,
+            } => self.end_transaction(position, commit, now_ms, output),
+            Command::Checked(position) => self.count_check(position),
+            Command::Pop(pop) => self.pop_messages(&pop, None, now_ms, output),
             Command::PopSelected(pop, selections) => {
-                self.pop(&pop, Some(&selections), now_ms, output)
+                self.pop_messages(&pop, Some(&selections), now_ms, output)
             }
-            Command::Release(release) => self.release(&release, now, output),
-            Command::Ack(receipts) => self.ack(&receipts, output),
+            Command::Release(release) => self.release_pop(&release, now, output),
+            Command::Ack(receipts) => self.acknowledge_all(&receipts, output),
             Command::Claim {
                 group,
                 topic,
                 queue,
                 ms,
-            } => self.claim((&group, &topic, queue), ms, now_ms, output),
+            } => self.claim_queue((&group, &topic, queue), ms, now_ms, output),
             Command::Unclaim(group) => {
                 if let Some(group) = self.groups.get_mut(&group) {
-                    Arc::make_mut(group).unclaim();
+                    Arc::make_mut(group).release_claims();
                 }
                 CommandResult::Done
             }
@@ -498,15 +503,15 @@ impl Service for Broker {
                 let Some(group) = self.groups.get_mut(&receipt.group) else {
                     return CommandResult::Refused(Rejection::NoGroup(receipt.group));
                 };
-                match Arc::make_mut(group).hide(&receipt, until, next) {
+                match Arc::make_mut(group).change_invisibility(&receipt, until, next) {
                     Ok(()) => {
                         output.event(Event::Arrived(receipt.topic, receipt.queue));
                         CommandResult::Receipt(receipt.until_ms.map_or(next, |_| until.wall_ms))
                     }
-                    Err(refusal) => CommandResult::Refused(refusal),
+                    Err(rejection) => CommandResult::Refused(rejection),
                 }
             }
-            Command::Bury(receipt) => self.give_up(receipt, now_ms, output),
+            Command::Bury(receipt) => self.acknowledge_as_dead_letter(receipt, now_ms, output),
             Command::Renew { group, client, ms } => {
                 if let Some(group) = self.groups.get_mut(&group) {
                     Arc::make_mut(group).renew(client, now.timeout_ms, ms);
@@ -517,24 +522,27 @@ impl Service for Broker {
                 let timed = &mut self.waiting.timed;
                 // The time in the recall handle came from the receiving node's clock and may differ
                 // from the log's, so search a window around it.
-                let from = due_ms.saturating_sub(RECALL_MS);
-                let to = due_ms.saturating_add(RECALL_MS);
-                let found = timed
+                let from = due_ms.saturating_sub(RECALL_WINDOW_MS);
+                let to = due_ms.saturating_add(RECALL_WINDOW_MS);
+                let recalled_key = timed
                     .iter_from((from, Position(0)))
                     .take_while(|((due_ms, _), _)| *due_ms < to)
                     .find(|(_, waiter)| waiter.topic == topic && waiter.id == id)
                     .map(|(key, _)| *key);
-                match found {
+                match recalled_key {
                     Some(key) => {
                         timed.remove(&key);
-                        self.withdraw(key.1, now_ms);
+                        self.record_withdrawal(key.1, now_ms);
                         CommandResult::Done
                     }
                     None => CommandResult::Refused(Rejection::NotWaiting),
                 }
             }
-            Command::Node { name, at } => {
-                self.head.nodes.insert(name, at);
+            Command::Node {
+                name,
+                at: addresses,
+            } => {
+                self.head.nodes.insert(name, addresses);
                 CommandResult::Done
             }
             Command::Drop {
@@ -542,25 +550,25 @@ impl Service for Broker {
                 queue,
                 before,
             } => {
-                self.trim(&topic, queue, before);
+                self.trim_queue(&topic, queue, before);
                 CommandResult::Done
             }
             Command::RemoveDead {
                 group,
-                places,
+                places: positions,
                 resends,
-            } => self.remove_dead(&group, &places, resends, now_ms, output),
+            } => self.remove_dead_letters(&group, &positions, resends, now_ms, output),
             Command::Expire {
                 keep_ms,
                 even_unconsumed,
                 keeps_unread,
             } => {
-                let rule = Retention {
+                let rule = RetentionRule {
                     keep_ms,
                     even_unconsumed,
                     keeps_unread,
                 };
-                self.expire(now_ms, rule, None)
+                self.expire_messages(now_ms, rule, None)
             }
             Command::ExpireBatch {
                 rule,
@@ -568,20 +576,20 @@ impl Service for Broker {
                 keep_ms_max,
                 from,
             } => {
-                let batch = Batch {
+                let batch = ExpiryBatch {
                     horizon_ms,
                     keep_ms_max,
                     from,
                 };
-                self.expire(now_ms, rule, Some(batch))
+                self.expire_messages(now_ms, rule, Some(batch))
             }
             Command::Seal { through } => self.seal(through, now_ms),
-            Command::Tiered { segment, object } => self.tiered(segment, object),
-            Command::Untiered(segment) => self.untiered(segment),
-            Command::Forget(segments) => self.forget(&segments),
-            Command::Load(load) => self.load(load),
+            Command::Tiered { segment, object } => self.mark_tiered(segment, object),
+            Command::Untiered(segment) => self.mark_untiered(segment),
+            Command::Forget(segments) => self.forget_segments(&segments),
+            Command::Load(load) => self.load_records(load),
             Command::Postpone(postpone) => self.postpone(&postpone, self.timeout_ms(now_ms)),
-            Command::Restored => self.restored(output),
+            Command::Restored => self.apply_restore_marker(output),
             Command::Checks(checks) => {
                 self.head.checks = checks;
                 CommandResult::Done
@@ -589,7 +597,7 @@ impl Service for Broker {
             // The time has advanced, so process the timers that are due.
             Command::Tick | Command::Clock { .. } => {
                 self.correct_timers();
-                self.tick(now, output);
+                self.process_due_timers(now, output);
                 CommandResult::Done
             }
         }

@@ -11,7 +11,7 @@ use diwan_service_host::{Context, WallOffset};
 use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;
-use super::position::{Position, Target};
+use super::position::{Position, PositionTarget};
 use super::store_times::StoreTimes;
 
 /// Minimum backward clock step that triggers a correction, in milliseconds. A smaller step only
@@ -22,12 +22,12 @@ const CORRECTION_BATCH: usize = 2_000;
 
 /// An instant, expressed on both the wall clock and the timeout clock.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Moment {
+pub(super) struct DualClockTime {
     pub(super) wall_ms: u64,
     pub(super) timeout_ms: u64,
 }
 
-impl Moment {
+impl DualClockTime {
     pub(super) fn after(self, ms: u64) -> Self {
         Self {
             wall_ms: self.wall_ms.saturating_add(ms),
@@ -50,14 +50,14 @@ pub(super) struct TimerCorrection {
 }
 
 impl TimerCorrection {
-    /// Returns by how many milliseconds the timer of the message at `place` is too late.
-    fn error_ms(&self, place: Position) -> u64 {
-        match place.target() {
-            Target::Entry { index, .. } if self.suspects.contains(&index) => {
+    /// Returns by how many milliseconds the timer of the message at `position` is too late.
+    fn error_ms(&self, position: Position) -> u64 {
+        match position.target() {
+            PositionTarget::Entry { index, .. } if self.suspects.contains(&index) => {
                 self.clock.timer_error_ms(index).min(self.step_ms)
             }
             // A retry does not record when it was scheduled.
-            Target::Copy(number) if number <= self.last_copy => self.step_ms,
+            PositionTarget::Copy(number) if number <= self.last_copy => self.step_ms,
             _ => 0,
         }
     }
@@ -79,7 +79,7 @@ impl Broker {
             self.head.clock.timeout_offset.get_or_insert(start);
         }
         if context.wall.is_some() && latest_ms > now_ms + STEP_MS_MIN {
-            self.set_back(context.index, now_ms, latest_ms - now_ms);
+            self.handle_clock_set_back(context.index, now_ms, latest_ms - now_ms);
         }
         now_ms
     }
@@ -99,24 +99,24 @@ impl Broker {
             .saturating_sub(self.head.clock.missed_ms)
     }
 
-    pub(super) fn moment(&self, wall_ms: u64) -> Moment {
-        Moment {
+    pub(super) fn dual_clock_time(&self, wall_ms: u64) -> DualClockTime {
+        DualClockTime {
             wall_ms,
             timeout_ms: self.timeout_ms(wall_ms),
         }
     }
 
-    fn set_back(&mut self, index: u64, now_ms: u64, step_ms: u64) {
+    fn handle_clock_set_back(&mut self, index: u64, now_ms: u64, step_ms: u64) {
         // Treat messages with a future store time as stored now, so that none of them expires
         // early.
         let marks = &mut self.head.marks;
-        let past = marks.partition_point(|(ms, _)| *ms <= now_ms);
-        let first_suspect = past.checked_sub(1).map_or(0, |last| marks[last].1);
-        marks.truncate(past + 1);
-        if let Some((ms, _)) = marks.get_mut(past) {
+        let past_count = marks.partition_point(|(ms, _)| *ms <= now_ms);
+        let first_suspect = past_count.checked_sub(1).map_or(0, |last| marks[last].1);
+        marks.truncate(past_count + 1);
+        if let Some((ms, _)) = marks.get_mut(past_count) {
             *ms = now_ms;
         }
-        self.head.late.set_back(now_ms);
+        self.head.late.clamp_to_now(now_ms);
         self.head.timer_corrections.push_back(TimerCorrection {
             next: (0, Position(0)),
             step_ms,
@@ -147,9 +147,9 @@ impl Broker {
             self.head.timer_corrections.pop_front();
         }
         drop(remaining);
-        for ((due_ms, place), error_ms) in moves {
-            if let Some(waiter) = timed.remove(&(due_ms, place)) {
-                timed.insert((due_ms.saturating_sub(error_ms), place), waiter);
+        for ((due_ms, position), error_ms) in moves {
+            if let Some(waiter) = timed.remove(&(due_ms, position)) {
+                timed.insert((due_ms.saturating_sub(error_ms), position), waiter);
             }
         }
     }

@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::group::GroupConfig;
 use super::position::{Name, Position};
-use super::queue::Record;
-use super::retention::Retention;
-use super::sealing::Object;
+use super::queue::IndexRecord;
+use super::retention::RetentionRule;
+use super::sealing::TieredObject;
 use super::topic::TopicConfig;
-use super::transactions::Checks;
+use super::transactions::CheckSchedule;
 
 /// Approximate size of an index record in a command, in bytes.
 const RECORD_JSON_BYTES: usize = 72;
@@ -70,7 +70,7 @@ pub enum Command {
         ms: u64,
     },
     /// Sends a message back for a later retry, or to the dead-letter topic.
-    Back(Back),
+    Back(SendBack),
     /// Commits or rolls back a half message.
     End {
         /// Position of the half message.
@@ -84,7 +84,7 @@ pub enum Command {
     Pop(Pop),
     /// Pops with a filter that the node has already evaluated. New messages are delivered only from
     /// the selections. Added in log version 4.
-    PopSelected(Pop, Vec<Selection>),
+    PopSelected(Pop, Vec<FilterSelection>),
     /// Reports which messages of a pop were sent, and returns the others. Added in log version 5.
     Release(Release),
     /// Acknowledges popped messages.
@@ -160,7 +160,7 @@ pub enum Command {
     /// Deletes expired messages with a bounded amount of work. It replaces `Expire` from log
     /// version 4 on. The response is [`CommandResult::Resume`] until all queues have been visited.
     ExpireBatch {
-        rule: Retention,
+        rule: RetentionRule,
         /// The configured retention time. Before log version 5, the ages of older messages are no
         /// longer tracked.
         horizon_ms: u64,
@@ -174,20 +174,20 @@ pub enum Command {
     /// Seals the entries that are not sealed yet, up to and including `through`, as one segment.
     Seal { through: u64 },
     /// Records that a segment has a verified copy in object storage.
-    Tiered { segment: u64, object: Object },
+    Tiered { segment: u64, object: TieredObject },
     /// Records that the segment with this number is stored in its file again. Only a restore appends
     /// it, to a log of version 4 or later.
     Untiered(u64),
     /// Removes the segments with these numbers. They must hold no retained message.
     Forget(Vec<u64>),
     /// Supplies sealed index records for a group's next pops.
-    Load(Load),
+    Load(RecordLoad),
     /// Lets an unordered group pass over messages whose index is unreadable. Added in log version 5.
     Postpone(Postpone),
     /// Marks the point at which the log was restored from a backup or lost its newest entries.
     Restored,
     /// Sets the schedule of transaction checks.
-    Checks(Checks),
+    Checks(CheckSchedule),
     /// Advances the clock and fires the timers that are due.
     Tick,
     /// Reports the leader's wall clock. Entries that carry their own wall time ignore the fields.
@@ -216,8 +216,8 @@ pub struct Put {
     /// Delay before the first transaction check, in seconds. 0 selects the default.
     pub check_after_s: u32,
     /// Deduplication key, or `None` if the message is not deduplicated.
-    pub unique: Option<Unique>,
-    pub content: Content,
+    pub unique: Option<DeduplicationKey>,
+    pub content: MessageContent,
 }
 
 /// The time at which a message becomes available to consumers.
@@ -234,7 +234,7 @@ pub enum DeliveryTime {
 
 /// Deduplication key that distinguishes a retried send from a new message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Unique {
+pub struct DeduplicationKey {
     /// Unique ID that the producer assigned to the message.
     pub id: [u8; 16],
     /// A checksum of the body, the properties and the producer. A message with the same ID and a
@@ -244,7 +244,7 @@ pub struct Unique {
 
 /// A message's content, or its location once it is in the log.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Content {
+pub enum MessageContent {
     /// Content that has not been written to the log yet.
     New(NewMessage),
     /// The message is in the log.
@@ -278,7 +278,7 @@ pub struct NewMessage {
 
 /// A request to retry a message later or to make it a dead letter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Back {
+pub struct SendBack {
     pub group: Name,
     /// Position of the message, which may itself be a retry.
     pub place: Position,
@@ -301,7 +301,7 @@ pub struct Back {
 
 /// Consecutive index records that a node has read from a segment for a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Load {
+pub struct RecordLoad {
     pub group: Name,
     pub topic: Name,
     pub queue: u32,
@@ -309,7 +309,7 @@ pub struct Load {
     pub segment: u64,
     /// Offset of the first record.
     pub from: u64,
-    pub records: Vec<Record>,
+    pub records: Vec<IndexRecord>,
 }
 
 /// The offset at which a node could not read the index of a queue for a group.
@@ -368,7 +368,7 @@ pub struct Release {
 
 /// The result of evaluating a consumer's filter for consecutive messages of a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Selection {
+pub struct FilterSelection {
     pub queue: u32,
     /// Offsets of the evaluated messages.
     pub offsets: Range<u64>,
@@ -414,7 +414,7 @@ pub enum CommandResult {
     /// The command was rejected.
     Refused(Rejection),
     /// The message was stored, either now or by an earlier attempt.
-    Stored(Stored),
+    Stored(StoredLocation),
     /// The requested queues that the consumer has locked.
     Locked(Vec<(Name, u32)>),
     /// The messages assigned to the consumer.
@@ -432,7 +432,7 @@ pub enum CommandResult {
 
 /// Location of a stored message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stored {
+pub struct StoredLocation {
     pub queue: u32,
     /// Queue offset. It is 0 for a delayed message and a sequence number for a half message,
     /// because neither is in a queue yet.
@@ -521,9 +521,9 @@ pub type Attributes = BTreeMap<String, String>;
 impl Command {
     /// Returns the size of the message or the records that the command carries, or 0 for the other
     /// commands, which are small.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn payload_bytes(&self) -> usize {
         match self {
-            Self::Put(put) => put.bytes(),
+            Self::Put(put) => put.encoded_bytes(),
             Self::Load(load) => load.records.len() * RECORD_JSON_BYTES,
             _ => 0,
         }
@@ -531,8 +531,8 @@ impl Command {
 
     /// Returns the command as a release that supports only `version` decodes it. Such a release
     /// ignores unknown fields, and treats an unknown command as a tick.
-    pub(super) fn limited_to(mut self, version: u32) -> Self {
-        if version < self.first_version() {
+    pub(super) fn limited_to_version(mut self, version: u32) -> Self {
+        if version < self.minimum_version() {
             return Self::Tick;
         }
 
@@ -547,7 +547,7 @@ impl Command {
         self
     }
 
-    fn first_version(&self) -> u32 {
+    fn minimum_version(&self) -> u32 {
         match self {
             Self::DeleteGroupKeepingOffsets(_)
             | Self::Checked(_)

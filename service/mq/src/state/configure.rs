@@ -9,12 +9,12 @@ use super::position::{Name, retry_topic};
 use super::topic::{QUEUES_MAX, Topic, TopicConfig, WRITABLE};
 
 /// Maximum number of topics, and of consumer groups.
-const NAMES_MAX: usize = 1_000_000;
+const TOPICS_OR_GROUPS_MAX: usize = 1_000_000;
 
 impl Broker {
     /// Creates a group's retry or dead-letter topic if it does not exist. Before log version 4, a
     /// dead-letter topic is not readable until an operator permits it.
-    pub(super) fn make_group_topic(&mut self, name: &Name, is_dead: bool) {
+    pub(super) fn ensure_group_topic(&mut self, name: &Name, is_dead: bool) {
         if !self.topics.contains_key(name) {
             let mut config = TopicConfig::new(name, 1);
             if is_dead && !self.has_version_4() {
@@ -29,16 +29,18 @@ impl Broker {
         if config.read_queues.max(config.write_queues) > QUEUES_MAX {
             return CommandResult::Refused(Rejection::TooMany("queues".into()));
         }
-        let is_full = self.topics.len() >= NAMES_MAX;
+        let is_full = self.topics.len() >= TOPICS_OR_GROUPS_MAX;
         match self.topics.get_mut(&config.name) {
             Some(topic) if replace => {
                 let topic = Arc::make_mut(topic);
-                let (name, was_read) = (config.name.clone(), topic.config.read_queues);
-                let had_queues = topic.queues.len();
+                let (name, previous_read_queues) = (config.name.clone(), topic.config.read_queues);
+                let previous_queue_count = topic.queues.len();
                 topic.config = config;
-                topic.grow();
-                if topic.config.read_queues > was_read || topic.queues.len() > had_queues {
-                    self.subscribe_to_added_queues(&name, was_read);
+                topic.add_missing_queues();
+                if topic.config.read_queues > previous_read_queues
+                    || topic.queues.len() > previous_queue_count
+                {
+                    self.subscribe_to_added_queues(&name, previous_read_queues);
                 }
             }
             Some(_) => {}
@@ -59,24 +61,27 @@ impl Broker {
         let Some(topic) = self.topic(name).filter(|_| self.has_version_4()).cloned() else {
             return;
         };
-        for group in self.group_names(|group| group.has_offset_in(name)) {
+        for group in self.matching_group_names(|group| group.has_offset_in(name)) {
             let Some(group) = self.group_mut(&group) else {
                 continue;
             };
             for (number, queue) in topic.queues().skip(first_added as usize) {
-                group.of(name, number).offset.get_or_insert(queue.first());
+                group
+                    .progress_mut(name, number)
+                    .offset
+                    .get_or_insert(queue.first_offset());
             }
         }
     }
 
-    fn group_names(&self, is_wanted: impl Fn(&Group) -> bool) -> Vec<Name> {
+    fn matching_group_names(&self, is_wanted: impl Fn(&Group) -> bool) -> Vec<Name> {
         let groups = self.groups.iter().filter(|(_, group)| is_wanted(group));
         groups.map(|(name, _)| name.clone()).collect()
     }
 
     pub(super) fn set_group(&mut self, config: GroupConfig, replace: bool) -> CommandResult {
-        self.make_group_topic(&retry_topic(&config.name), false);
-        let is_full = self.groups.len() >= NAMES_MAX;
+        self.ensure_group_topic(&retry_topic(&config.name), false);
+        let is_full = self.groups.len() >= TOPICS_OR_GROUPS_MAX;
         match self.groups.get_mut(&config.name) {
             Some(group) if replace => Arc::make_mut(group).config = config,
             Some(_) => {}
@@ -88,7 +93,7 @@ impl Broker {
                 let mut group = Group::new(config);
                 let offsets = self.head.deleted_groups.remove(&name);
                 for (topic, queue, offset) in offsets.unwrap_or_default() {
-                    group.of(&topic, queue).offset = Some(offset);
+                    group.progress_mut(&topic, queue).offset = Some(offset);
                 }
                 self.groups.insert(name, Arc::new(group));
             }
@@ -106,7 +111,7 @@ impl Broker {
     }
 
     pub(super) fn delete_group_keeping_offsets(&mut self, name: Name) -> CommandResult {
-        if self.head.deleted_groups.len() >= NAMES_MAX {
+        if self.head.deleted_groups.len() >= TOPICS_OR_GROUPS_MAX {
             let limit = "deleted groups with offsets".into();
             return CommandResult::Refused(Rejection::TooMany(limit));
         }
@@ -115,7 +120,7 @@ impl Broker {
         };
 
         let offsets: Vec<_> = group
-            .all()
+            .all_progress()
             .filter_map(|(topic, queue, progress)| Some((topic.clone(), queue, progress.offset?)))
             .collect();
         if !offsets.is_empty() {
@@ -129,9 +134,11 @@ impl Broker {
     fn drop_offsets_of_deleted_groups(&mut self, topic: &Name) {
         let deleted_groups = self.head.deleted_groups.iter();
         let remaining = deleted_groups.filter_map(|(group, offsets)| {
-            let others = offsets.iter().filter(|(other, ..)| other != topic);
-            let others: Vec<_> = others.cloned().collect();
-            (!others.is_empty()).then(|| (group.clone(), others))
+            let remaining_offsets = offsets
+                .iter()
+                .filter(|(offset_topic, ..)| offset_topic != topic);
+            let remaining_offsets: Vec<_> = remaining_offsets.cloned().collect();
+            (!remaining_offsets.is_empty()).then(|| (group.clone(), remaining_offsets))
         });
         self.head.deleted_groups = remaining.collect();
     }
@@ -161,7 +168,9 @@ impl Broker {
                 ends.remove(&(name.clone(), number));
             }
         }
-        for group in self.group_names(|group| group.all().any(|(topic, ..)| topic == name)) {
+        for group in
+            self.matching_group_names(|group| group.all_progress().any(|(topic, ..)| topic == name))
+        {
             if let Some(group) = self.group_mut(&group) {
                 group.progress.retain(|(topic, _), _| topic != name);
             }
@@ -171,7 +180,10 @@ impl Broker {
 
     /// Drops the offsets of queues that do not exist, so that clients cannot fill the memory with
     /// made-up names.
-    pub(super) fn known(&self, mut offsets: Vec<(Name, u32, u64)>) -> Vec<(Name, u32, u64)> {
+    pub(super) fn retain_existing_queues(
+        &self,
+        mut offsets: Vec<(Name, u32, u64)>,
+    ) -> Vec<(Name, u32, u64)> {
         offsets.retain(|(topic, queue, _)| self.has_queue(topic, *queue));
         offsets
     }

@@ -5,21 +5,23 @@ use std::sync::Arc;
 use diwan_service_host::Output;
 
 use super::broker::Broker;
-use super::clock::Moment;
-use super::command::{Back, CommandResult, Event, Pop, Receipt, Rejection, Release, Selection};
+use super::clock::DualClockTime;
+use super::command::{
+    CommandResult, Event, FilterSelection, Pop, Receipt, Rejection, Release, SendBack,
+};
 use super::configure::too_many_groups;
-use super::pop::{Popped, Source};
-use super::position::{Name, Position, Target, retry_topic};
-use super::queue::{Queue, Record};
+use super::pop::{PopAccumulator, PopSource};
+use super::position::{Name, Position, PositionTarget, retry_topic};
+use super::queue::{IndexRecord, Queue};
 
 impl Broker {
-    pub(super) fn consumed(
+    pub(super) fn commit_offsets(
         &mut self,
         name: &Name,
         offsets: Vec<(Name, u32, u64)>,
     ) -> CommandResult {
         let retries = retry_topic(name);
-        let mut offsets = self.known(offsets);
+        let mut offsets = self.retain_existing_queues(offsets);
         if self.has_version_4() {
             for (topic, queue, offset) in &mut offsets {
                 // The consumer read this offset before a restore, or before the topic was
@@ -33,24 +35,24 @@ impl Broker {
             return too_many_groups();
         };
         for (topic, queue, offset) in &offsets {
-            group.of(topic, *queue).consumed(*offset);
+            group.progress_mut(topic, *queue).commit_offset(*offset);
         }
         // Only the owning group reads a retry topic, so consumed retries can be deleted
         // immediately.
         for (topic, queue, offset) in offsets {
             if topic == retries {
-                self.trim(&topic, queue, offset);
+                self.trim_queue(&topic, queue, offset);
             }
         }
         CommandResult::Done
     }
 
-    pub(super) fn trim(&mut self, topic: &Name, queue: u32, first: u64) {
+    pub(super) fn trim_queue(&mut self, topic: &Name, queue: u32, first: u64) {
         let Some(topic) = self.topics.get_mut(topic) else {
             return;
         };
-        let is_there = |queue: &Queue| first > queue.first();
-        if topic.queue(queue).is_some_and(is_there) {
+        let has_older_messages = |queue: &Queue| first > queue.first_offset();
+        if topic.queue(queue).is_some_and(has_older_messages) {
             self.head.late.trim(&topic.config.name, queue, first);
             let copies = &mut self.copies;
             let queue = &mut Arc::make_mut(topic).queues[queue as usize];
@@ -60,10 +62,10 @@ impl Broker {
 
     /// Assigns messages of a topic to a consumer. The group's due retries come first, whichever
     /// topic they were sent to.
-    pub(super) fn pop(
+    pub(super) fn pop_messages(
         &mut self,
         pop: &Pop,
-        selections: Option<&[Selection]>,
+        selections: Option<&[FilterSelection]>,
         now_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
@@ -71,27 +73,27 @@ impl Broker {
             return CommandResult::Refused(Rejection::NoTopic(pop.topic.clone()));
         };
         let retries = retry_topic(&pop.group);
-        let again = self
+        let retry_source = self
             .topics
             .get(&retries)
             .filter(|_| self.pops_retries(&pop.group))
             .cloned();
-        let count = topic.config.read_queues.max(1);
+        let queue_count = topic.config.read_queues.max(1);
         let copies = self.copies.clone();
-        let times = |place: Position| match place.target() {
-            Target::Copy(number) => copies.get(&number).map_or(0, |copy| copy.times),
-            Target::Entry { .. } => 0,
+        let retry_count = |position: Position| match position.target() {
+            PositionTarget::Copy(number) => copies.get(&number).map_or(0, |copy| copy.times),
+            PositionTarget::Entry { .. } => 0,
         };
-        let (now, has_version_3) = (self.moment(now_ms), self.has_version_3());
-        let mut popped = Popped {
+        let (now, has_version_3) = (self.dual_clock_time(now_ms), self.has_version_3());
+        let mut popped = PopAccumulator {
             receipts: self.head.receipts,
-            ..Popped::default()
+            ..PopAccumulator::default()
         };
         let Some(group) = self.group_mut(&pop.group) else {
             return too_many_groups();
         };
         group.popped_ms = now.timeout_ms;
-        if let Some(queue) = again.as_ref().and_then(|topic| topic.queue(0))
+        if let Some(queue) = retry_source.as_ref().and_then(|topic| topic.queue(0))
             && pop.topic != retries
         {
             let pop = Pop {
@@ -99,26 +101,26 @@ impl Broker {
                 tags: Vec::new(),
                 ..pop.clone()
             };
-            let source = Source::new(0, queue, None);
-            group.pop(&pop, source, &times, now, has_version_3, &mut popped);
+            let source = PopSource::new(0, queue, None);
+            group.pop_from_queue(&pop, source, &retry_count, now, has_version_3, &mut popped);
             popped
                 .deliveries
                 .iter_mut()
-                .for_each(|one| one.is_retry = true);
+                .for_each(|delivery| delivery.is_retry = true);
         }
         let queues = match pop.queue {
             Some(queue) => queue..queue.saturating_add(1),
             // Rotate the starting queue, so that no queue is starved.
             None => {
-                let start = (popped.receipts % u64::from(count)) as u32;
-                start..start + count
+                let start = (popped.receipts % u64::from(queue_count)) as u32;
+                start..start + queue_count
             }
         };
         for number in queues {
             let number = if pop.queue.is_some() {
                 number
             } else {
-                number % count
+                number % queue_count
             };
             let Some(queue) = topic.queue(number) else {
                 continue;
@@ -130,23 +132,23 @@ impl Broker {
             if popped.deliveries.len() >= pop.count as usize && !is_new() {
                 continue;
             }
-            let source = Source::new(number, queue, selections);
-            group.pop(pop, source, &times, now, has_version_3, &mut popped);
+            let source = PopSource::new(number, queue, selections);
+            group.pop_from_queue(pop, source, &retry_count, now, has_version_3, &mut popped);
         }
         self.head.receipts = popped.receipts;
         // Drop the shared clone first. Otherwise the writes below would trigger a copy-on-write.
         drop(copies);
         for record in popped.dead {
-            self.bury(&pop.group, record, now_ms, output);
+            self.move_to_dead_letters(&pop.group, record, now_ms, output);
         }
         self.trim_retries(&pop.group);
         CommandResult::Popped(popped.deliveries)
     }
 
-    pub(super) fn release(
+    pub(super) fn release_pop(
         &mut self,
         release: &Release,
-        now: Moment,
+        now: DualClockTime,
         output: &mut Output<Self>,
     ) -> CommandResult {
         let Some(group) = self.groups.get_mut(&release.group) else {
@@ -170,18 +172,18 @@ impl Broker {
             .get(group)
             .and_then(|group| group.progress(&retries, 0));
         if let Some(offset) = progress.and_then(|progress| progress.offset) {
-            self.trim(&retries, 0, offset);
+            self.trim_queue(&retries, 0, offset);
         }
     }
 
-    pub(super) fn bury(
+    pub(super) fn move_to_dead_letters(
         &mut self,
         group: &Name,
-        record: Record,
+        record: IndexRecord,
         now_ms: u64,
         output: &mut Output<Self>,
     ) {
-        let back = Back {
+        let back = SendBack {
             group: group.clone(),
             place: record.place,
             tag: record.tag,
@@ -191,13 +193,19 @@ impl Broker {
             bytes: record.bytes,
             from: None,
         };
-        self.back_after(back, 1, now_ms, output);
+        self.create_retry_or_dead_letter(back, 1, now_ms, output);
     }
 
-    pub(super) fn ack(&mut self, receipts: &[Receipt], output: &mut Output<Self>) -> CommandResult {
+    pub(super) fn acknowledge_all(
+        &mut self,
+        receipts: &[Receipt],
+        output: &mut Output<Self>,
+    ) -> CommandResult {
         let may_repeat = self.has_version_4();
-        let acked = receipts.iter().map(|it| self.acked(it, may_repeat));
-        let outcomes: Vec<Result<(), Rejection>> = acked.collect();
+        let results = receipts
+            .iter()
+            .map(|receipt| self.acknowledge_one(receipt, may_repeat));
+        let outcomes: Vec<Result<(), Rejection>> = results.collect();
         for receipt in receipts {
             if self
                 .groups
@@ -213,7 +221,7 @@ impl Broker {
         CommandResult::Each(outcomes)
     }
 
-    fn acked(&mut self, receipt: &Receipt, may_repeat: bool) -> Result<(), Rejection> {
+    fn acknowledge_one(&mut self, receipt: &Receipt, may_repeat: bool) -> Result<(), Rejection> {
         let Some(group) = self.groups.get_mut(&receipt.group) else {
             return Err(Rejection::NoGroup(receipt.group.clone()));
         };
@@ -222,7 +230,7 @@ impl Broker {
 
     /// Acknowledges a popped message and moves it to the dead-letter topic, at its consumer's
     /// request.
-    pub(super) fn give_up(
+    pub(super) fn acknowledge_as_dead_letter(
         &mut self,
         receipt: Receipt,
         now_ms: u64,
@@ -232,12 +240,12 @@ impl Broker {
         let queue = topic.and_then(|topic| topic.queue(receipt.queue));
         let group = self.groups.get(&receipt.group);
         let progress = group.and_then(|group| group.progress(&receipt.topic, receipt.queue));
-        let record = progress.and_then(|progress| progress.record(queue?, receipt.offset));
-        if let Err(refusal) = self.acked(&receipt, false) {
-            return CommandResult::Refused(refusal);
+        let record = progress.and_then(|progress| progress.record_at(queue?, receipt.offset));
+        if let Err(rejection) = self.acknowledge_one(&receipt, false) {
+            return CommandResult::Refused(rejection);
         }
         if let Some(record) = record {
-            self.bury(&receipt.group, record, now_ms, output);
+            self.move_to_dead_letters(&receipt.group, record, now_ms, output);
         }
         self.trim_retries(&receipt.group);
         output.event(Event::Arrived(receipt.topic, receipt.queue));
@@ -248,7 +256,7 @@ impl Broker {
     ///
     /// In an unordered group, messages in flight become retries. In an ordered group, the claim is
     /// rejected until their invisible time has ended, and the pull consumer then starts with them.
-    pub(super) fn claim(
+    pub(super) fn claim_queue(
         &mut self,
         (name, topic, number): (&Name, &Name, u32),
         ms: u64,
@@ -268,8 +276,8 @@ impl Broker {
             return CommandResult::Refused(Rejection::InUse);
         };
         drop(source);
-        for (record, attempts, until_ms) in claimed.given {
-            let back = Back {
+        for (record, attempts, until_ms) in claimed.unacknowledged {
+            let back = SendBack {
                 group: name.clone(),
                 place: record.place,
                 tag: record.tag,
@@ -279,7 +287,7 @@ impl Broker {
                 bytes: record.bytes,
                 from: None,
             };
-            self.back_after(back, attempts, now_ms, output);
+            self.create_retry_or_dead_letter(back, attempts, now_ms, output);
         }
         self.trim_retries(name);
         CommandResult::Claimed(claimed.from)

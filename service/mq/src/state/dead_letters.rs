@@ -6,8 +6,8 @@ use std::sync::Arc;
 use diwan_service_host::Output;
 
 use super::broker::Broker;
-use super::command::{Back, CommandResult};
-use super::position::{Name, Position, Target, dead_topic};
+use super::command::{CommandResult, SendBack};
+use super::position::{Name, Position, PositionTarget, dead_letter_topic};
 
 /// The number of a group's oldest dead letters that can be selected. It limits how long one command
 /// blocks the log.
@@ -19,37 +19,37 @@ impl Broker {
     ///
     /// A queue has no gaps, so the older letters move to higher offsets. A consumer of the
     /// dead-letter topic may therefore see a letter twice, but it misses none.
-    pub(super) fn remove_dead(
+    pub(super) fn remove_dead_letters(
         &mut self,
         group: &Name,
-        places: &[Position],
+        positions: &[Position],
         resends: bool,
         now_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let (name, mut wanted) = (dead_topic(group), BTreeSet::from_iter(places));
+        let (name, mut selected) = (dead_letter_topic(group), BTreeSet::from_iter(positions));
         let (mut removed, mut kept) = (Vec::new(), Vec::new());
         let Some(queue) = self.topic(&name).and_then(|topic| topic.queue(0)) else {
             return CommandResult::Each(Vec::new());
         };
-        let (first, mut moved) = (queue.first(), 0);
+        let (first, mut moved_count) = (queue.first_offset(), 0);
         for (_, record) in queue.unsealed_from(0).take(SELECTABLE_MAX) {
-            if wanted.is_empty() {
+            if selected.is_empty() {
                 break;
-            } else if wanted.remove(&record.place) {
+            } else if selected.remove(&record.place) {
                 removed.push(record);
-                moved = kept.len();
+                moved_count = kept.len();
             } else {
-                kept.push((record, self.oldest_of(record.place)));
+                kept.push((record, self.origin_entry_index(record.place)));
             }
         }
-        kept.truncate(moved);
+        kept.truncate(moved_count);
         for record in removed.iter().filter(|_| resends) {
             let copy = match record.place.target() {
-                Target::Copy(number) => self.copied(number),
-                Target::Entry { .. } => None,
+                PositionTarget::Copy(number) => self.copy_by_number(number),
+                PositionTarget::Entry { .. } => None,
             };
-            let back = Back {
+            let back = SendBack {
                 group: group.clone(),
                 place: copy.map_or(record.place, |copy| copy.of),
                 tag: record.tag,
@@ -59,7 +59,7 @@ impl Broker {
                 bytes: record.bytes,
                 from: None,
             };
-            self.back_after(back, 1, now_ms, output);
+            self.create_retry_or_dead_letter(back, 1, now_ms, output);
         }
         // Gather the removed letters at the start of the queue, where trimming releases them.
         let reordered = removed.iter().map(|record| (*record, u64::MAX)).chain(kept);
@@ -69,7 +69,7 @@ impl Broker {
                 queue.replace(offset, record, oldest);
             }
         }
-        self.trim(&name, 0, first + removed.len() as u64);
+        self.trim_queue(&name, 0, first + removed.len() as u64);
         CommandResult::Each(vec![Ok(()); removed.len()])
     }
 }

@@ -15,18 +15,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use diwan_rocketmq::{Properties, key};
 
-use super::command::{Command, Content, DeliveryTime, NewMessage, Put, Unique};
+use super::command::{Command, DeduplicationKey, DeliveryTime, MessageContent, NewMessage, Put};
 use super::position::{ALIGNMENT, Name, checksum};
 
-const JSON: u8 = 0;
-const MESSAGE: u8 = 1;
-const PART_HEAD: usize = 8;
-const VERSION: u8 = 1;
-const HEAD: usize = 96;
-const HALF: u8 = 1;
-const UNIQUE: u8 = 2;
+const KIND_JSON: u8 = 0;
+const KIND_MESSAGE: u8 = 1;
+const PART_HEADER_BYTES: usize = 8;
+const MESSAGE_FORMAT_VERSION: u8 = 1;
+const MESSAGE_HEADER_BYTES: usize = 96;
+const FLAG_HALF: u8 = 1;
+const FLAG_UNIQUE: u8 = 2;
 /// Flag for a delivery time that is a delay relative to the store time.
-const AFTER: u8 = 4;
+const FLAG_RELATIVE_DELAY: u8 = 4;
 
 /// A message read from the log. Its body shares the entry's memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,94 +56,94 @@ pub struct StoredMessage {
 
 /// Returns the size of a message's part, including its header and padding.
 fn size_in_log(message: &[u8]) -> u32 {
-    (PART_HEAD + message.len()).next_multiple_of(ALIGNMENT) as u32
+    (PART_HEADER_BYTES + message.len()).next_multiple_of(ALIGNMENT) as u32
 }
 
 fn message_at(entry: &[u8], at: usize) -> Option<&[u8]> {
-    let (kind, message) = part(entry, at)?;
-    (kind == MESSAGE).then_some(message)
+    let (kind, message) = read_part(entry, at)?;
+    (kind == KIND_MESSAGE).then_some(message)
 }
 
 /// Returns the whole part of the message at byte `at` of an entry. Parts can be concatenated, and
 /// [`StoredMessage::read`] reads the result like an entry.
 pub(crate) fn part_at(entry: &[u8], at: usize) -> Option<&[u8]> {
     let message = message_at(entry, at)?;
-    layout(message)?;
+    message_layout(message)?;
     entry.get(at..at + size_in_log(message) as usize)
 }
 
 /// Returns the byte offset and the part of each message in an entry.
 pub(crate) fn message_parts(entry: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
-    let next = |at: &usize| Some(at + size_in_log(part(entry, *at)?.1) as usize);
+    let next = |at: &usize| Some(at + size_in_log(read_part(entry, *at)?.1) as usize);
     std::iter::successors(Some(0), next).filter_map(|at| Some((at, part_at(entry, at)?)))
 }
 
 /// Returns the checksums of the unique ID and the keys of the message in a part.
 pub(crate) fn part_checksums(part: &[u8]) -> impl Iterator<Item = u32> {
-    let message = message_at(part, 0).and_then(|message| Some((message, layout(message)?)));
+    let message = message_at(part, 0).and_then(|message| Some((message, message_layout(message)?)));
     message.into_iter().flat_map(|(message, layout)| {
-        let keys = message[HEAD..layout.topic].chunks_exact(4);
+        let keys = message[MESSAGE_HEADER_BYTES..layout.topic].chunks_exact(4);
         keys.map(|key| u32_at(key, 0)).chain([u32_at(message, 12)])
     })
 }
 
-pub(super) fn encode(commands: &[Command]) -> Vec<u8> {
-    let bytes = commands.iter().map(Command::bytes).sum::<usize>();
+pub(super) fn encode_commands(commands: &[Command]) -> Vec<u8> {
+    let bytes = commands.iter().map(Command::payload_bytes).sum::<usize>();
     let mut out = Vec::with_capacity(bytes + 128 * commands.len());
     for command in commands {
         let start = out.len();
-        out.extend([0; PART_HEAD]);
+        out.extend([0; PART_HEADER_BYTES]);
         out[start] = match command {
             Command::Put(put) => {
                 write_put(put, &mut out);
-                MESSAGE
+                KIND_MESSAGE
             }
             other => {
                 // Writing to a `Vec` cannot fail, and these commands are always serialisable.
                 let _ = serde_json::to_writer(&mut out, other);
-                JSON
+                KIND_JSON
             }
         };
-        let part = (out.len() - start - PART_HEAD) as u32;
-        out[start + 4..start + 8].copy_from_slice(&part.to_le_bytes());
+        let part_bytes = (out.len() - start - PART_HEADER_BYTES) as u32;
+        out[start + 4..start + 8].copy_from_slice(&part_bytes.to_le_bytes());
         out.resize(out.len().next_multiple_of(ALIGNMENT), 0);
     }
     out
 }
 
 /// Decodes the commands in an entry. Every replica treats an undecodable command as a tick.
-pub(super) fn decode(entry: &[u8]) -> Vec<Command> {
+pub(super) fn decode_commands(entry: &[u8]) -> Vec<Command> {
     let mut commands = Vec::new();
     let mut at = 0;
-    while let Some((kind, part)) = part(entry, at) {
+    while let Some((kind, part)) = read_part(entry, at) {
         commands.push(match kind {
-            MESSAGE => read_put(part, at).unwrap_or(Command::Tick),
+            KIND_MESSAGE => read_put(part, at).unwrap_or(Command::Tick),
             _ => serde_json::from_slice(part).unwrap_or(Command::Tick),
         });
-        at = (at + PART_HEAD + part.len()).next_multiple_of(ALIGNMENT);
+        at = (at + PART_HEADER_BYTES + part.len()).next_multiple_of(ALIGNMENT);
     }
     commands
 }
 
-fn part(entry: &[u8], at: usize) -> Option<(u8, &[u8])> {
-    let head = entry.get(at..at.checked_add(PART_HEAD)?)?;
+fn read_part(entry: &[u8], at: usize) -> Option<(u8, &[u8])> {
+    let head = entry.get(at..at.checked_add(PART_HEADER_BYTES)?)?;
     let bytes = u32_at(head, 4) as usize;
-    let part = entry.get(at + PART_HEAD..)?.get(..bytes)?;
+    let part = entry.get(at + PART_HEADER_BYTES..)?.get(..bytes)?;
     Some((head[0], part))
 }
 
 fn write_put(put: &Put, out: &mut Vec<u8>) {
-    let Content::New(message) = &put.content else {
+    let MessageContent::New(message) = &put.content else {
         return;
     };
     let (mut flags, due_ms) = match put.due {
         DeliveryTime::Now => (0, 0),
         DeliveryTime::At(ms) => (0, ms),
-        DeliveryTime::After(ms) => (AFTER, ms),
+        DeliveryTime::After(ms) => (FLAG_RELATIVE_DELAY, ms),
     };
-    flags |= if put.is_half { HALF } else { 0 };
-    flags |= if put.unique.is_some() { UNIQUE } else { 0 };
-    out.extend([VERSION, flags]);
+    flags |= if put.is_half { FLAG_HALF } else { 0 };
+    flags |= if put.unique.is_some() { FLAG_UNIQUE } else { 0 };
+    out.extend([MESSAGE_FORMAT_VERSION, flags]);
     out.extend((put.topic.len() as u16).to_le_bytes());
     out.extend(put.queue.to_le_bytes());
     out.extend(put.tag.to_le_bytes());
@@ -173,40 +173,40 @@ fn write_put(put: &Put, out: &mut Vec<u8>) {
 }
 
 /// Byte offsets of the variable-length fields in an encoded message.
-struct Layout {
+struct MessageLayout {
     topic: usize,
     properties: usize,
     body: usize,
 }
 
-fn layout(part: &[u8]) -> Option<Layout> {
-    if part.len() < HEAD || part[0] != VERSION {
+fn message_layout(part: &[u8]) -> Option<MessageLayout> {
+    if part.len() < MESSAGE_HEADER_BYTES || part[0] != MESSAGE_FORMAT_VERSION {
         return None;
     }
     let keys = usize::from(u16_at(part, 44));
-    let topic = HEAD + 4 * keys;
+    let topic = MESSAGE_HEADER_BYTES + 4 * keys;
     let properties = topic + usize::from(u16_at(part, 2));
     let body = properties + usize::from(u16_at(part, 46));
     let is_whole = body + u32_at(part, 68) as usize == part.len();
-    is_whole.then_some(Layout {
+    is_whole.then_some(MessageLayout {
         topic,
         properties,
         body,
     })
 }
 
-fn due(part: &[u8]) -> DeliveryTime {
+fn read_delivery_time(part: &[u8]) -> DeliveryTime {
     match u64_at(part, 16) {
-        ms if part[1] & AFTER != 0 => DeliveryTime::After(ms),
+        ms if part[1] & FLAG_RELATIVE_DELAY != 0 => DeliveryTime::After(ms),
         0 => DeliveryTime::Now,
         ms => DeliveryTime::At(ms),
     }
 }
 
 fn read_put(part: &[u8], at: usize) -> Option<Command> {
-    let layout = layout(part)?;
-    let keys = part[HEAD..layout.topic].chunks_exact(4);
-    let unique = Unique {
+    let layout = message_layout(part)?;
+    let keys = part[MESSAGE_HEADER_BYTES..layout.topic].chunks_exact(4);
+    let unique = DeduplicationKey {
         id: part[72..88].try_into().ok()?,
         body_crc: u32_at(part, 88),
     };
@@ -218,11 +218,11 @@ fn read_put(part: &[u8], at: usize) -> Option<Command> {
         tag: u32_at(part, 8),
         id: u32_at(part, 12),
         keys: keys.map(|key| u32_at(key, 0)).collect(),
-        due: due(part),
+        due: read_delivery_time(part),
         check_after_s: u32_at(part, 92),
-        is_half: part[1] & HALF != 0,
-        unique: (part[1] & UNIQUE != 0).then_some(unique),
-        content: Content::Stored {
+        is_half: part[1] & FLAG_HALF != 0,
+        unique: (part[1] & FLAG_UNIQUE != 0).then_some(unique),
+        content: MessageContent::Stored {
             at,
             bytes: size_in_log(part),
             producer_group: producer_group(part, &layout).map_or(0, checksum),
@@ -231,8 +231,8 @@ fn read_put(part: &[u8], at: usize) -> Option<Command> {
 }
 
 /// Returns the producer group of a half message. Other messages are not parsed.
-fn producer_group<'a>(part: &'a [u8], layout: &Layout) -> Option<&'a str> {
-    if part[1] & HALF == 0 {
+fn producer_group<'a>(part: &'a [u8], layout: &MessageLayout) -> Option<&'a str> {
+    if part[1] & FLAG_HALF == 0 {
         return None;
     }
 
@@ -244,7 +244,7 @@ impl StoredMessage {
     /// Reads the message at byte `at` of an entry. Returns `None` if there is none.
     pub fn read(entry: &Bytes, at: usize) -> Option<Self> {
         let part = message_at(entry, at)?;
-        let layout = layout(part)?;
+        let layout = message_layout(part)?;
         let text = |from, to| std::str::from_utf8(&part[from..to]).ok();
         let ip: [u8; 16] = part[48..64].try_into().ok()?;
         let ip = Ipv6Addr::from(ip).to_canonical();
@@ -256,7 +256,7 @@ impl StoredMessage {
             born_ms: u64_at(part, 24),
             born_host: SocketAddr::new(ip, u32_at(part, 64) as u16),
             reconsume_times: u32_at(part, 40),
-            due: due(part),
+            due: read_delivery_time(part),
             properties: text(layout.properties, layout.body)?.to_owned(),
             body: entry.slice_ref(&part[layout.body..]),
             bytes: size_in_log(part),
@@ -266,12 +266,12 @@ impl StoredMessage {
 
 impl Put {
     /// Returns the approximate encoded size of the message, excluding the entry's framing.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn encoded_bytes(&self) -> usize {
         match &self.content {
-            Content::New(NewMessage {
+            MessageContent::New(NewMessage {
                 properties, body, ..
-            }) => HEAD + properties.len() + body.len(),
-            Content::Stored { .. } => 0,
+            }) => MESSAGE_HEADER_BYTES + properties.len() + body.len(),
+            MessageContent::Stored { .. } => 0,
         }
     }
 }

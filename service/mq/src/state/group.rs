@@ -49,7 +49,7 @@ pub struct Group {
     pub config: GroupConfig,
     /// Progress by topic and queue.
     #[serde(with = "entries")]
-    pub(super) progress: BTreeMap<(Name, u32), Progress>,
+    pub(super) progress: BTreeMap<(Name, u32), ConsumerProgress>,
     /// Time of the group's last pop, in milliseconds on the timeout clock.
     #[serde(default)]
     pub popped_ms: u64,
@@ -57,7 +57,7 @@ pub struct Group {
 
 /// A consumer group's progress in one queue.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Progress {
+pub struct ConsumerProgress {
     /// Committed offset: the next message to consume. `None` if the group has no offset yet.
     pub offset: Option<u64>,
     /// Offset of a reset that no consumer has acknowledged yet.
@@ -91,7 +91,7 @@ impl Group {
     /// # Errors
     ///
     /// The group is disabled.
-    pub fn may_consume(&self) -> Result<(), Rejection> {
+    pub fn check_enabled(&self) -> Result<(), Rejection> {
         if self.config.is_enabled {
             Ok(())
         } else {
@@ -100,7 +100,7 @@ impl Group {
     }
 
     /// Returns the group's progress in a queue.
-    pub fn progress(&self, topic: &str, queue: u32) -> Option<&Progress> {
+    pub fn progress(&self, topic: &str, queue: u32) -> Option<&ConsumerProgress> {
         self.progress.get(&(topic.into(), queue))
     }
 
@@ -113,30 +113,30 @@ impl Group {
     }
 
     /// Returns the group's progress in every queue, with the topic and queue number.
-    pub fn all(&self) -> impl Iterator<Item = (&Name, u32, &Progress)> {
-        let all = self.progress.iter();
-        all.map(|((topic, queue), progress)| (topic, *queue, progress))
+    pub fn all_progress(&self) -> impl Iterator<Item = (&Name, u32, &ConsumerProgress)> {
+        let entries = self.progress.iter();
+        entries.map(|((topic, queue), progress)| (topic, *queue, progress))
     }
 
-    pub(super) fn of(&mut self, topic: &Name, queue: u32) -> &mut Progress {
+    pub(super) fn progress_mut(&mut self, topic: &Name, queue: u32) -> &mut ConsumerProgress {
         self.progress.entry((topic.clone(), queue)).or_default()
     }
 }
 
 /// Returns the start offset for a new consumer group, as RocketMQ does: the first message of a
 /// recently created queue, and otherwise the end of the queue.
-pub fn first_offset(queue: &Queue, now_ms: u64) -> u64 {
-    const YOUNG_MS: u64 = 3_600_000;
-    if queue.first() == 0 && now_ms < queue.since_ms + YOUNG_MS {
+pub fn start_offset_for_new_group(queue: &Queue, now_ms: u64) -> u64 {
+    const RECENT_QUEUE_MS: u64 = 3_600_000;
+    if queue.first_offset() == 0 && now_ms < queue.since_ms + RECENT_QUEUE_MS {
         0
     } else {
-        queue.next()
+        queue.next_offset()
     }
 }
 
-impl Progress {
+impl ConsumerProgress {
     /// Returns the client ID of the consumer that currently holds the queue's lock.
-    pub fn owner(&self, now_ms: u64) -> Option<&str> {
+    pub fn lock_owner(&self, now_ms: u64) -> Option<&str> {
         let lock = self.lock.as_ref().filter(|(_, until)| *until > now_ms);
         lock.map(|(client, _)| &**client)
     }
@@ -144,7 +144,7 @@ impl Progress {
     /// Locks the queue for `client`, or unlocks it if `ms` is 0. Returns false if another consumer
     /// holds the lock.
     pub(super) fn lock(&mut self, client: &str, now_ms: u64, ms: u64) -> bool {
-        let is_free = self.owner(now_ms).is_none_or(|owner| owner == client);
+        let is_free = self.lock_owner(now_ms).is_none_or(|owner| owner == client);
         if is_free {
             self.lock = (ms > 0).then(|| (client.to_owned(), now_ms + ms));
         }
@@ -152,7 +152,7 @@ impl Progress {
     }
 
     /// Commits a pull consumer's offset, unless it is stale or a reset is pending.
-    pub(super) fn consumed(&mut self, offset: u64) {
+    pub(super) fn commit_offset(&mut self, offset: u64) {
         if offset < self.claimed_from {
             return;
         }
@@ -160,8 +160,8 @@ impl Progress {
         if self.reset.is_none() {
             self.offset = Some(offset);
             // Discard the idle pop state, so that pop consumers resume from the committed offset.
-            if let Some(handed) = &self.handed
-                && handed.first_unacknowledged() == handed.next
+            if let Some(pop_state) = &self.handed
+                && pop_state.first_unacknowledged() == pop_state.next
             {
                 self.handed = None;
             }

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::clock::Moment;
+use super::clock::DualClockTime;
 use super::command::{Pop, Release, is_default};
 use super::group::entries;
-use super::postponed::Postponed;
-use super::queue::Record;
+use super::postponed::PostponedOffsets;
+use super::queue::IndexRecord;
 
 /// First and longest backoff for a message that was not sent, in milliseconds. Without it,
 /// unreadable messages would fill every pop.
@@ -46,9 +46,9 @@ pub(super) struct PopState {
     pub(super) acked_early: BTreeSet<u64>,
     /// The records of the sealed messages that are in flight or will be delivered next.
     #[serde(default, with = "entries", skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) sealed: BTreeMap<u64, Record>,
+    pub(super) sealed: BTreeMap<u64, IndexRecord>,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) postponed: Postponed,
+    pub(super) postponed: PostponedOffsets,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -91,7 +91,7 @@ impl InFlightMessage {
         }
     }
 
-    pub(super) fn hide(&mut self, until: Moment) {
+    pub(super) fn hide(&mut self, until: DualClockTime) {
         self.hidden_until_ms = until.timeout_ms;
         self.wall_until_ms = Some(until.wall_ms).filter(|ms| *ms != until.timeout_ms);
     }
@@ -106,7 +106,7 @@ impl InFlightMessage {
         self.pop != 0 && now_ms < self.hidden_until_ms.saturating_add(REPORT_TIMEOUT_MS)
     }
 
-    fn release(&mut self, now: Moment) {
+    fn release(&mut self, now: DualClockTime) {
         self.hide(now.after(backoff_ms(self.releases)));
 
         self.renewed_until_ms = 0;
@@ -128,16 +128,16 @@ impl PopState {
 
     /// Counts the attempts of a pop's sent messages, and releases its other messages. Returns whether
     /// any were released.
-    pub(super) fn release(&mut self, release: &Release, now: Moment) -> bool {
+    pub(super) fn release(&mut self, release: &Release, now: DualClockTime) -> bool {
         let mut has_released = false;
-        let flying = self.flying.iter_mut();
-        for (offset, flying) in flying.filter(|(_, it)| it.pop == release.pop) {
-            if release.sent.contains(&flying.receipt) {
-                flying.mark_sent();
+        let in_flight = self.flying.iter_mut();
+        for (offset, in_flight) in in_flight.filter(|(_, message)| message.pop == release.pop) {
+            if release.sent.contains(&in_flight.receipt) {
+                in_flight.mark_sent();
             } else {
-                self.due.remove(&(flying.hidden_until_ms, *offset));
-                flying.release(now);
-                self.due.insert((flying.hidden_until_ms, *offset));
+                self.due.remove(&(in_flight.hidden_until_ms, *offset));
+                in_flight.release(now);
+                self.due.insert((in_flight.hidden_until_ms, *offset));
                 has_released = true;
             }
         }
@@ -151,7 +151,7 @@ impl PopState {
 
     /// Makes the messages that were acknowledged early due again, and returns their offsets. They
     /// are then processed after the retry of the earlier message, as in RocketMQ.
-    pub(super) fn rewind(&mut self) -> BTreeSet<u64> {
+    pub(super) fn requeue_acked_early(&mut self) -> BTreeSet<u64> {
         let first = self.flying.keys().next().copied().unwrap_or(self.next);
         let offsets = std::mem::take(&mut self.acked_early).split_off(&first);
         for offset in &offsets {
@@ -164,14 +164,14 @@ impl PopState {
 
     /// Returns the offset of the first message that is not acknowledged.
     pub(super) fn first_unacknowledged(&self) -> u64 {
-        let first_flying = self.flying.keys().next().copied();
-        let candidates = first_flying.into_iter().chain(self.postponed.first());
+        let first_in_flight = self.flying.keys().next().copied();
+        let candidates = first_in_flight.into_iter().chain(self.postponed.first());
         candidates.min().unwrap_or(self.next)
     }
 
-    pub(super) fn sort(&mut self) {
-        let flying = self.flying.iter();
-        let due = flying.map(|(offset, flying)| (flying.hidden_until_ms, *offset));
+    pub(super) fn rebuild_due_order(&mut self) {
+        let in_flight = self.flying.iter();
+        let due = in_flight.map(|(offset, in_flight)| (in_flight.hidden_until_ms, *offset));
         self.due = due.collect();
     }
 
@@ -184,7 +184,7 @@ impl PopState {
             .is_some_and(|(offset, _)| *offset < first)
         {
             self.flying = self.flying.split_off(&first);
-            self.sort();
+            self.rebuild_due_order();
         }
     }
 }

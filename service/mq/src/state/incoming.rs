@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use diwan_service_host::Output;
 
-use super::broker::{Broker, Copied, WAITING_MAX, Waiter};
-use super::command::{Back, CommandResult, Content, DeliveryTime, Event, Put, Rejection, Stored};
-use super::position::{Position, Target, dead_topic, retry_topic};
-use super::queue::Record;
+use super::broker::{Broker, MessageCopy, PENDING_MESSAGES_MAX, PendingMessage};
+use super::command::{
+    CommandResult, DeliveryTime, Event, MessageContent, Put, Rejection, SendBack, StoredLocation,
+};
+use super::position::{Position, PositionTarget, dead_letter_topic, retry_topic};
+use super::queue::IndexRecord;
 use super::topic::WRITABLE;
-use super::transactions::{NewHalf, UNDECIDED_TOPIC};
+use super::transactions::{NewHalfMessage, UNDECIDED_TOPIC};
 
 /// Maximum number of retries and dead letters together. Further send-backs are rejected.
 const COPIES_MAX: usize = 10_000_000;
@@ -18,13 +20,15 @@ const COPIES_MAX: usize = 10_000_000;
 impl Broker {
     /// Returns the index of the entry in which a message was first stored. That entry determines
     /// the age of the message.
-    pub(super) fn oldest_of(&self, place: Position) -> u64 {
-        match place.target() {
-            Target::Entry { index, .. } => index,
-            Target::Copy(number) => match self.copies.get(&number).map(|copy| copy.of.target()) {
-                Some(Target::Entry { index, .. }) => index,
-                _ => u64::MAX,
-            },
+    pub(super) fn origin_entry_index(&self, position: Position) -> u64 {
+        match position.target() {
+            PositionTarget::Entry { index, .. } => index,
+            PositionTarget::Copy(number) => {
+                match self.copies.get(&number).map(|copy| copy.of.target()) {
+                    Some(PositionTarget::Entry { index, .. }) => index,
+                    _ => u64::MAX,
+                }
+            }
         }
     }
 
@@ -35,7 +39,7 @@ impl Broker {
 
     /// Returns whether the topic of a delayed or half message was deleted while the message was
     /// waiting. The message is then deleted too. Before log version 5, it recreates the topic.
-    pub(super) fn has_lost_its_topic(&self, waiter: &Waiter) -> bool {
+    pub(super) fn is_topic_deleted(&self, waiter: &PendingMessage) -> bool {
         let topic = &*waiter.topic;
         let is_created_on_demand =
             topic.starts_with("%RETRY%") || topic.starts_with("%DLQ%") || topic == UNDECIDED_TOPIC;
@@ -43,16 +47,16 @@ impl Broker {
         self.has_version_5() && !is_created_on_demand && self.topic(topic).is_none()
     }
 
-    pub(super) fn deliver(
+    pub(super) fn append_to_queue(
         &mut self,
-        waiter: &Waiter,
-        place: Position,
+        waiter: &PendingMessage,
+        position: Position,
         now_ms: u64,
         output: &mut Output<Self>,
-    ) -> Stored {
+    ) -> StoredLocation {
         let Some(topic) = self.topics.get_mut(&waiter.topic) else {
-            self.make_group_topic(&waiter.topic, false);
-            return self.deliver(waiter, place, now_ms, output);
+            self.ensure_group_topic(&waiter.topic, false);
+            return self.append_to_queue(waiter, position, now_ms, output);
         };
         let topic = Arc::make_mut(topic);
         let queue = if (waiter.queue as usize) < topic.queues.len() {
@@ -60,17 +64,17 @@ impl Broker {
         } else {
             0
         };
-        let record = Record {
-            place,
+        let record = IndexRecord {
+            place: position,
             tag: waiter.tag,
             id: waiter.id,
             bytes: waiter.bytes,
         };
-        let index = &mut topic.queues[queue as usize];
-        if index.next() == 0 {
-            index.since_ms = now_ms;
+        let queue_index = &mut topic.queues[queue as usize];
+        if queue_index.next_offset() == 0 {
+            queue_index.since_ms = now_ms;
         }
-        let offset = index.push(record, waiter.oldest);
+        let offset = queue_index.push(record, waiter.oldest);
         if waiter.oldest < self.head.index && self.has_version_3() {
             let may_thin = self.has_version_5();
             self.head
@@ -78,23 +82,23 @@ impl Broker {
                 .add(&waiter.topic, queue, offset, now_ms, may_thin);
         }
         output.event_once(Event::Arrived(waiter.topic.clone(), queue));
-        Stored {
+        StoredLocation {
             queue,
             offset,
-            place,
+            place: position,
             is_repeated: false,
         }
     }
 
-    pub(super) fn put(
+    pub(super) fn store_message(
         &mut self,
         index: u64,
         now_ms: u64,
         mut put: Put,
         output: &mut Output<Self>,
-    ) -> Result<Stored, Rejection> {
-        let Content::Stored {
-            at,
+    ) -> Result<StoredLocation, Rejection> {
+        let MessageContent::Stored {
+            at: entry_offset,
             bytes,
             producer_group,
         } = put.content
@@ -109,7 +113,7 @@ impl Broker {
         }
         if self.has_version_4() && topic.config.write_queues > 0 {
             // The number of queues may have been lowered since the node chose this one.
-            if put.queue >= topic.config.queues() {
+            if put.queue >= topic.config.queue_count() {
                 put.queue = 0;
             }
         } else if put.queue >= topic.config.write_queues {
@@ -127,22 +131,22 @@ impl Broker {
             self.head.totals.repeated += 1;
             return Ok(stored);
         }
-        let waits = self.waiting.timed.len() + self.waiting.halves.len();
-        if waits >= WAITING_MAX && (put.is_half || put.due != DeliveryTime::Now) {
+        let pending = self.waiting.timed.len() + self.waiting.halves.len();
+        if pending >= PENDING_MESSAGES_MAX && (put.is_half || put.due != DeliveryTime::Now) {
             return Err(Rejection::TooMany("delayed and half messages".into()));
         }
         self.head.totals.messages += 1;
-        let place = Position::entry(index, at);
+        let position = Position::entry(index, entry_offset);
         for key in &put.keys {
-            let record = Record {
-                place,
+            let record = IndexRecord {
+                place: position,
                 tag: *key,
                 id: put.id,
                 bytes: 0,
             };
             self.keys.push(record, u64::MAX);
         }
-        let waiter = Waiter {
+        let waiter = PendingMessage {
             topic: put.topic,
             queue: put.queue,
             tag: put.tag,
@@ -151,10 +155,10 @@ impl Broker {
             bytes: self.recorded_size(bytes),
             has_fixed_time: self.has_version_4() && matches!(put.due, DeliveryTime::At(_)),
         };
-        let waits = |offset| Stored {
+        let pending = |offset| StoredLocation {
             queue: put.queue,
             offset,
-            place,
+            place: position,
             is_repeated: false,
         };
         let topic = waiter.topic.clone();
@@ -166,20 +170,20 @@ impl Broker {
         let stored = if put.is_half {
             self.head.halves += 1;
             let offset = self.head.halves - 1;
-            let half = NewHalf {
+            let half = NewHalfMessage {
                 waiter,
                 producer_group,
                 due_ms,
                 check_after_s: put.check_after_s,
             };
-            self.add_half(place, half, now_ms);
-            waits(offset)
+            self.add_half(position, half, now_ms);
+            pending(offset)
         } else if due_ms > now_ms {
             let waiting = &mut self.waiting;
-            waiting.timed.insert((due_ms, place), waiter);
-            waits(0)
+            waiting.timed.insert((due_ms, position), waiter);
+            pending(0)
         } else {
-            self.deliver(&waiter, place, now_ms, output)
+            self.append_to_queue(&waiter, position, now_ms, output)
         };
         if let Some(unique) = &put.unique {
             let since_ms = self.deduplication_ms(now_ms);
@@ -190,18 +194,18 @@ impl Broker {
 
     /// Records that a message was rolled back or recalled, so that sending it again is not treated
     /// as a duplicate.
-    pub(super) fn withdraw(&mut self, place: Position, now_ms: u64) {
+    pub(super) fn record_withdrawal(&mut self, position: Position, now_ms: u64) {
         if self.has_version_3() {
             let since_ms = self.deduplication_ms(now_ms);
-            self.head.withdrawn.add(place, since_ms);
+            self.head.withdrawn.add(position, since_ms);
         }
     }
 
     /// Schedules a retry of a message for a group, or makes it a dead letter. Fails if the limit on
     /// copies is reached.
-    pub(super) fn back(
+    pub(super) fn send_back(
         &mut self,
-        back: Back,
+        back: SendBack,
         now_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
@@ -211,51 +215,51 @@ impl Broker {
             // The message expired while the command was in flight.
             CommandResult::Refused(Rejection::OldReceipt)
         } else {
-            self.back_after(back, 1, now_ms, output)
+            self.create_retry_or_dead_letter(back, 1, now_ms, output)
         }
     }
 
-    /// Creates a retry or dead letter after `more` further attempts.
+    /// Creates a retry or dead letter after `new_attempts` further attempts.
     ///
     /// From log version 3 on, this ignores the limit on copies. The message is no longer in flight,
     /// so a rejection would lose it.
-    pub(super) fn back_after(
+    pub(super) fn create_retry_or_dead_letter(
         &mut self,
-        back: Back,
-        more: u32,
+        back: SendBack,
+        new_attempts: u32,
         now_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
         if self.copies.len() >= COPIES_MAX && !self.has_version_3() {
             return too_many_copies();
         }
-        let (of, before) = match back.place.target() {
-            Target::Entry { .. } => (back.place, 0),
-            Target::Copy(number) => match self.copies.get(&number) {
+        let (source, earlier_retries) = match back.place.target() {
+            PositionTarget::Entry { .. } => (back.place, 0),
+            PositionTarget::Copy(number) => match self.copies.get(&number) {
                 Some(copy) => (copy.of, copy.times),
                 None => return CommandResult::Refused(Rejection::OldReceipt),
             },
         };
-        let times = before.saturating_add(more);
+        let times = earlier_retries.saturating_add(new_attempts);
         let after_ms = back.after_ms.filter(|_| times <= back.times_max);
         let is_dead = after_ms.is_none();
-        let oldest = self.oldest_of(of);
+        let oldest = self.origin_entry_index(source);
         self.head.copies += 1;
         let number = self.head.copies;
-        let copy = Copied {
-            of,
+        let copy = MessageCopy {
+            of: source,
             group: back.group.clone(),
             times: if is_dead { times - 1 } else { times },
             is_dead,
         };
         self.copies.insert(number, copy);
         let topic = if is_dead {
-            dead_topic(&back.group)
+            dead_letter_topic(&back.group)
         } else {
             retry_topic(&back.group)
         };
         self.head.totals.dead += u64::from(is_dead);
-        let waiter = Waiter {
+        let waiter = PendingMessage {
             topic,
             queue: 0,
             tag: back.tag,
@@ -264,17 +268,17 @@ impl Broker {
             bytes: self.recorded_size(back.bytes),
             has_fixed_time: false,
         };
-        let place = Position::copy(number);
+        let position = Position::copy(number);
         match after_ms {
             Some(ms) if ms > 0 => {
                 let waiting = &mut self.waiting;
                 waiting
                     .timed
-                    .insert((now_ms.saturating_add(ms), place), waiter);
+                    .insert((now_ms.saturating_add(ms), position), waiter);
             }
             _ => {
-                self.make_group_topic(&waiter.topic, is_dead);
-                self.deliver(&waiter, place, now_ms, output);
+                self.ensure_group_topic(&waiter.topic, is_dead);
+                self.append_to_queue(&waiter, position, now_ms, output);
             }
         }
         CommandResult::Done

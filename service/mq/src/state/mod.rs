@@ -8,6 +8,7 @@ mod command;
 mod configure;
 mod consume;
 mod dead_letters;
+mod deduplication;
 mod entry;
 mod group;
 mod in_flight;
@@ -17,7 +18,6 @@ mod position;
 mod postponed;
 mod queue;
 mod read_ahead;
-mod recent;
 mod references;
 mod restore;
 mod result;
@@ -28,25 +28,30 @@ mod shared_map;
 mod snapshot;
 mod store_times;
 mod thinning;
-mod time;
+mod timers;
 mod topic;
 mod transactions;
 
 pub use backlog::Backlog;
-pub use broker::{Broker, Copied, Totals, VERSION, Waiter};
+pub use broker::{Broker, MessageCopy, PendingMessage, Totals, VERSION};
 pub use command::{
-    Addresses, Attributes, Back, Command, CommandResult, Content, Delivery, DeliveryTime, Event,
-    Load, NewMessage, Pop, Postpone, Put, Receipt, Rejection, Release, Selection, Stored, Unique,
+    Addresses, Attributes, Command, CommandResult, DeduplicationKey, Delivery, DeliveryTime, Event,
+    FilterSelection, MessageContent, NewMessage, Pop, Postpone, Put, Receipt, RecordLoad,
+    Rejection, Release, SendBack, StoredLocation,
 };
 pub use entry::StoredMessage;
 pub(crate) use entry::{message_parts, part_at, part_checksums};
-pub use group::{Group, GroupConfig, Progress, first_offset};
-pub use position::{Name, Position, Target, checksum, dead_topic, key_checksum, retry_topic};
-pub use queue::{Queue, Record};
-pub use references::Retained;
-pub use retention::Retention;
-pub use run::Run;
-pub use sealing::{Location, Object, Records, RunRecords, Segment, Unwritten};
+pub use group::{ConsumerProgress, Group, GroupConfig, start_offset_for_new_group};
+pub use position::{
+    Name, Position, PositionTarget, checksum, dead_letter_topic, key_checksum, retry_topic,
+};
+pub use queue::{IndexRecord, Queue};
+pub use references::RetainedMessages;
+pub use retention::RetentionRule;
+pub use run::SealedRun;
+pub use sealing::{
+    MessageLocation, RecordLookup, RunRecords, Segment, TieredObject, UnwrittenRuns,
+};
 pub(crate) use snapshot::{read as read_snapshot, write as write_snapshot};
 pub use topic::{QUEUES_MAX, READABLE, RETENTION_ATTRIBUTE, Topic, TopicConfig, WRITABLE};
-pub use transactions::{Checks, Half, UNDECIDED_TOPIC};
+pub use transactions::{CheckSchedule, HalfMessageState, UNDECIDED_TOPIC};

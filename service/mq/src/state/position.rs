@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// Alignment of the parts of a log entry, in bytes.
 pub(super) const ALIGNMENT: usize = 16;
 const SLOT_BITS: u32 = 19;
-const COPY: u64 = 1 << 62;
+const COPY_BIT: u64 = 1 << 62;
 
 /// The permanent identity of a message: the part of a log entry in which it was first stored, or
 /// a [copy](super::Copied) that refers to such a part. Clients see it as the physical offset.
@@ -20,38 +20,38 @@ pub struct Position(pub u64);
 
 /// The decoded form of a [`Position`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target {
+pub enum PositionTarget {
     /// A message stored in a log entry.
     Entry {
         /// Index of the log entry.
         index: u64,
         /// Byte offset of the message in the entry.
-        at: usize,
+        entry_offset: usize,
     },
     /// A retry or dead letter, identified by its copy number.
     Copy(u64),
 }
 
 impl Position {
-    /// Returns the position of the message at byte `at` of entry `index`. `at` must be aligned to
+    /// Returns the position of the message at byte `entry_offset` of entry `index`. `entry_offset` must be aligned to
     /// 16 bytes.
-    pub fn entry(index: u64, at: usize) -> Self {
-        Self(index << SLOT_BITS | (at / ALIGNMENT) as u64)
+    pub fn entry(index: u64, entry_offset: usize) -> Self {
+        Self(index << SLOT_BITS | (entry_offset / ALIGNMENT) as u64)
     }
 
     /// Returns the position of the retry or dead letter with this copy number.
     pub fn copy(number: u64) -> Self {
-        Self(COPY | number)
+        Self(COPY_BIT | number)
     }
 
     /// Decodes the position.
-    pub fn target(self) -> Target {
-        match self.0 & COPY {
-            0 => Target::Entry {
+    pub fn target(self) -> PositionTarget {
+        match self.0 & COPY_BIT {
+            0 => PositionTarget::Entry {
                 index: self.0 >> SLOT_BITS,
-                at: (self.0 & ((1 << SLOT_BITS) - 1)) as usize * ALIGNMENT,
+                entry_offset: (self.0 & ((1 << SLOT_BITS) - 1)) as usize * ALIGNMENT,
             },
-            _ => Target::Copy(self.0 & !COPY),
+            _ => PositionTarget::Copy(self.0 & !COPY_BIT),
         }
     }
 
@@ -115,7 +115,7 @@ pub fn retry_topic(group: &str) -> Name {
 }
 
 /// Returns the name of a consumer group's dead-letter topic.
-pub fn dead_topic(group: &str) -> Name {
+pub fn dead_letter_topic(group: &str) -> Name {
     Name::from(&*format!("%DLQ%{group}"))
 }
 

@@ -12,7 +12,7 @@ use super::group::entries;
 use super::in_flight::backoff_ms;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Postponed {
+pub(super) struct PostponedOffsets {
     /// The end of each range of offsets, by its start. A range lies within one run.
     #[serde(with = "entries")]
     ranges: BTreeMap<u64, u64>,
@@ -24,7 +24,7 @@ pub(super) struct Postponed {
     retry_ms: u64,
 }
 
-impl Postponed {
+impl PostponedOffsets {
     pub(super) fn first(&self) -> Option<u64> {
         self.ranges.keys().next().copied()
     }
@@ -76,7 +76,11 @@ impl Postponed {
 
     /// Drops the offsets before `first`, which have been deleted from the queue.
     pub(super) fn forget_before(&mut self, first: u64) {
-        while let Some(oldest) = self.ranges.first_entry().filter(|it| *it.key() < first) {
+        while let Some(oldest) = self
+            .ranges
+            .first_entry()
+            .filter(|entry| *entry.key() < first)
+        {
             let end = oldest.remove();
             if first < end {
                 self.ranges.insert(first, end);

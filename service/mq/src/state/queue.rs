@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::position::{Position, Target};
-use super::run::Run;
+use super::position::{Position, PositionTarget};
+use super::run::SealedRun;
 use super::shared_map::SharedMap;
 
 /// Number of records per chunk. A chunk is the unit of copy-on-write while a snapshot shares the
 /// queue.
-const CHUNK: u64 = 512;
+const CHUNK_RECORDS: u64 = 512;
 /// Size of a record in a snapshot, in bytes.
 const RECORD_BYTES: usize = 16;
 
 /// The index record of one message in a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub struct IndexRecord {
     /// Permanent position of the message in the log.
     pub place: Position,
     /// [Checksum](super::checksum) of the message's tag.
@@ -28,25 +28,25 @@ pub struct Record {
     pub bytes: u32,
 }
 
-impl Record {
+impl IndexRecord {
     /// Size of an encoded record.
     pub(crate) const BYTES: usize = 20;
 
     pub(crate) fn encode(self) -> [u8; Self::BYTES] {
         let mut out = [0; Self::BYTES];
         out[..8].copy_from_slice(&self.place.0.to_le_bytes());
-        for (at, number) in [(8, self.tag), (12, self.id), (16, self.bytes)] {
-            out[at..at + 4].copy_from_slice(&number.to_le_bytes());
+        for (offset, number) in [(8, self.tag), (12, self.id), (16, self.bytes)] {
+            out[offset..offset + 4].copy_from_slice(&number.to_le_bytes());
         }
         out
     }
 
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let (place, both) = (Position(take(&mut bytes)?), take(&mut bytes)?);
+        let (position, checksums) = (Position(take_u64(&mut bytes)?), take_u64(&mut bytes)?);
         Some(Self {
-            place,
-            tag: both as u32,
-            id: (both >> 32) as u32,
+            place: position,
+            tag: checksums as u32,
+            id: (checksums >> 32) as u32,
             bytes: u32::from_le_bytes(bytes.try_into().ok()?),
         })
     }
@@ -65,18 +65,18 @@ struct Chunk {
 }
 
 impl Chunk {
-    fn get(&self, position: usize) -> Option<Record> {
-        let &(place, tag, id) = self.records.get(position)?;
-        let bytes = self.sizes.get(position).copied().unwrap_or(0);
-        Some(Record {
-            place,
+    fn get(&self, index: usize) -> Option<IndexRecord> {
+        let &(position, tag, id) = self.records.get(index)?;
+        let bytes = self.sizes.get(index).copied().unwrap_or(0);
+        Some(IndexRecord {
+            place: position,
             tag,
             id,
             bytes,
         })
     }
 
-    fn push(&mut self, record: Record) {
+    fn push(&mut self, record: IndexRecord) {
         if record.bytes > 0 {
             self.sizes.resize(self.records.len(), 0);
             self.sizes.push(record.bytes);
@@ -94,8 +94,8 @@ pub struct Queue {
     unsealed: u64,
     next: u64,
     /// The runs by the offset of their last message.
-    runs: SharedMap<u64, Run>,
-    /// The chunks by their first offset divided by [`CHUNK`].
+    runs: SharedMap<u64, SealedRun>,
+    /// The chunks by their first offset divided by [`CHUNK_RECORDS`].
     chunks: SharedMap<u64, Arc<Chunk>>,
     /// Time at which the queue received its first message, in milliseconds since the Unix epoch.
     pub since_ms: u64,
@@ -103,12 +103,12 @@ pub struct Queue {
 
 impl Queue {
     /// Returns the offset of the oldest retained message, or the next offset if the queue is empty.
-    pub fn first(&self) -> u64 {
+    pub fn first_offset(&self) -> u64 {
         self.first
     }
 
     /// Returns the offset that the next message will get.
-    pub fn next(&self) -> u64 {
+    pub fn next_offset(&self) -> u64 {
         self.next
     }
 
@@ -118,70 +118,71 @@ impl Queue {
     }
 
     /// Returns the runs of the sealed messages, the oldest first.
-    pub fn runs(&self) -> impl Iterator<Item = &Run> {
+    pub fn runs(&self) -> impl Iterator<Item = &SealedRun> {
         self.runs.values()
     }
 
     /// Returns the run of the message at `offset`, if the message is retained and sealed.
-    pub fn run_at(&self, offset: u64) -> Option<&Run> {
+    pub fn run_at(&self, offset: u64) -> Option<&SealedRun> {
         let run = self.runs.iter_from(offset).next();
         run.filter(|_| offset >= self.first).map(|(_, run)| run)
     }
 
     /// Returns the record at `offset` if it is in memory.
-    pub fn unsealed(&self, offset: u64) -> Option<Record> {
+    pub fn unsealed_record(&self, offset: u64) -> Option<IndexRecord> {
         if !(self.unsealed..self.next).contains(&offset) {
             return None;
         }
         self.chunks
-            .get(&(offset / CHUNK))?
-            .get((offset % CHUNK) as usize)
+            .get(&(offset / CHUNK_RECORDS))?
+            .get((offset % CHUNK_RECORDS) as usize)
     }
 
     /// Iterates over the offsets and records in memory, starting at `from`.
-    pub fn unsealed_from(&self, from: u64) -> impl Iterator<Item = (u64, Record)> {
+    pub fn unsealed_from(&self, from: u64) -> impl Iterator<Item = (u64, IndexRecord)> {
         let from = from.max(self.unsealed);
         self.chunks
-            .iter_from(from / CHUNK)
+            .iter_from(from / CHUNK_RECORDS)
             .flat_map(move |(number, chunk)| {
-                let start = number * CHUNK;
+                let start = number * CHUNK_RECORDS;
                 let offsets = from.max(start)..start + chunk.records.len() as u64;
                 offsets
                     .filter_map(move |offset| Some((offset, chunk.get((offset - start) as usize)?)))
             })
     }
 
-    /// Returns the offset of the unsealed message at `place`, first stored in the entry `index`.
+    /// Returns the offset of the unsealed message at `position`, first stored in the entry `index`.
     /// This visits every chunk, so do not call it under the state lock.
-    pub fn find(&self, place: Position, index: u64) -> Option<u64> {
+    pub fn find_offset(&self, position: Position, index: u64) -> Option<u64> {
         let chunks = self.chunks.iter().rev();
-        let mut possible = chunks.filter(|(_, it)| it.oldest <= index && place <= it.highest);
-        let offset = possible.find_map(|(number, chunk)| {
-            let at = chunk
+        let mut candidate_chunks =
+            chunks.filter(|(_, chunk)| chunk.oldest <= index && position <= chunk.highest);
+        let offset = candidate_chunks.find_map(|(number, chunk)| {
+            let slot = chunk
                 .records
                 .iter()
-                .position(|(other, ..)| *other == place)?;
-            Some(number * CHUNK + at as u64)
+                .position(|(candidate, ..)| *candidate == position)?;
+            Some(number * CHUNK_RECORDS + slot as u64)
         });
         offset.filter(|offset| *offset >= self.unsealed)
     }
 
     /// Appends a record for a message that was first stored in entry `oldest`. Returns its offset.
-    pub(super) fn push(&mut self, record: Record, oldest: u64) -> u64 {
+    pub(super) fn push(&mut self, record: IndexRecord, oldest: u64) -> u64 {
         let offset = self.next;
-        if let Some(chunk) = self.chunks.get_mut(&(offset / CHUNK)) {
+        if let Some(chunk) = self.chunks.get_mut(&(offset / CHUNK_RECORDS)) {
             let chunk = Arc::make_mut(chunk);
             chunk.push(record);
             chunk.oldest = chunk.oldest.min(oldest);
         } else {
             let mut chunk = Chunk {
                 // Placeholders for the records that have been trimmed.
-                records: vec![Default::default(); (offset % CHUNK) as usize],
+                records: vec![Default::default(); (offset % CHUNK_RECORDS) as usize],
                 oldest,
                 ..Chunk::default()
             };
             chunk.push(record);
-            self.chunks.insert(offset / CHUNK, Arc::new(chunk));
+            self.chunks.insert(offset / CHUNK_RECORDS, Arc::new(chunk));
         }
         self.next += 1;
         offset
@@ -189,56 +190,61 @@ impl Queue {
 
     /// Replaces the record at `offset`, which must exist, with one of a message that was first stored
     /// in entry `oldest`.
-    pub(super) fn replace(&mut self, offset: u64, record: Record, oldest: u64) {
-        let Some(chunk) = self.chunks.get_mut(&(offset / CHUNK)) else {
+    pub(super) fn replace(&mut self, offset: u64, record: IndexRecord, oldest: u64) {
+        let Some(chunk) = self.chunks.get_mut(&(offset / CHUNK_RECORDS)) else {
             return;
         };
-        let (chunk, at) = (Arc::make_mut(chunk), (offset % CHUNK) as usize);
-        chunk.records[at] = (record.place, record.tag, record.id);
-        if record.bytes > 0 && chunk.sizes.len() <= at {
-            chunk.sizes.resize(at + 1, 0);
+        let (chunk, slot) = (Arc::make_mut(chunk), (offset % CHUNK_RECORDS) as usize);
+        chunk.records[slot] = (record.place, record.tag, record.id);
+        if record.bytes > 0 && chunk.sizes.len() <= slot {
+            chunk.sizes.resize(slot + 1, 0);
         }
-        if let Some(size) = chunk.sizes.get_mut(at) {
+        if let Some(size) = chunk.sizes.get_mut(slot) {
             *size = record.bytes;
         }
         chunk.oldest = chunk.oldest.min(oldest);
         chunk.highest = chunk.highest.max(record.place);
     }
 
-    /// Removes the records before `first`, and passes the number of each removed copy to `copy`.
-    pub(super) fn trim(&mut self, first: u64, copy: impl FnMut(u64)) {
+    /// Removes the records before `first`, and passes the number of each removed copy to `on_copy_removed`.
+    pub(super) fn trim(&mut self, first: u64, on_copy_removed: impl FnMut(u64)) {
         self.first = first.clamp(self.first, self.next);
-        while let Some(last) = self.runs.first_key().copied().filter(|it| *it < self.first) {
+        while let Some(last) = self
+            .runs
+            .first_key()
+            .copied()
+            .filter(|last_offset| *last_offset < self.first)
+        {
             self.runs.remove(&last);
         }
-        self.drop_records(self.first, copy);
+        self.drop_records(self.first, on_copy_removed);
     }
 
     /// Replaces the first records in memory with their run.
-    pub(super) fn seal(&mut self, run: Run) {
+    pub(super) fn seal(&mut self, run: SealedRun) {
         self.drop_records(run.end, |_| {});
         self.runs.insert(run.end - 1, run);
     }
 
-    fn drop_records(&mut self, first: u64, mut copy: impl FnMut(u64)) {
+    fn drop_records(&mut self, first: u64, mut on_copy_removed: impl FnMut(u64)) {
         let first = first.clamp(self.unsealed, self.next);
         let chunks = self
             .chunks
             .iter()
-            .take_while(|(number, _)| **number * CHUNK < first);
+            .take_while(|(number, _)| **number * CHUNK_RECORDS < first);
         for (number, chunk) in chunks.filter(|(_, chunk)| chunk.highest >= Position::copy(0)) {
-            for (offset, (place, ..)) in (number * CHUNK..).zip(&chunk.records) {
-                if let Target::Copy(number) = place.target()
+            for (offset, (position, ..)) in (number * CHUNK_RECORDS..).zip(&chunk.records) {
+                if let PositionTarget::Copy(number) = position.target()
                     && (self.unsealed..first).contains(&offset)
                 {
-                    copy(number);
+                    on_copy_removed(number);
                 }
             }
         }
         if first == self.next {
             self.chunks = SharedMap::default();
         } else {
-            for number in self.unsealed / CHUNK..first / CHUNK {
+            for number in self.unsealed / CHUNK_RECORDS..first / CHUNK_RECORDS {
                 self.chunks.remove(&number);
             }
         }
@@ -246,20 +252,22 @@ impl Queue {
     }
 
     /// Returns a lower bound for the entries in which the queue's messages were first stored.
-    pub(super) fn oldest(&self) -> Option<u64> {
+    pub(super) fn oldest_entry_index(&self) -> Option<u64> {
         let sealed = self.runs().map(|run| run.oldest);
-        sealed.chain(self.chunks.values().map(|it| it.oldest)).min()
+        sealed
+            .chain(self.chunks.values().map(|chunk| chunk.oldest))
+            .min()
     }
 
     /// Returns the start of the queue and its runs for a snapshot, unless it has no runs.
-    pub(super) fn sealed_part(&self) -> Option<(u64, Vec<&Run>)> {
+    pub(super) fn sealed_part(&self) -> Option<(u64, Vec<&SealedRun>)> {
         (self.first < self.unsealed).then(|| (self.first, self.runs().collect()))
     }
 
     /// Restores the output of [`Queue::sealed_part`]. Returns `None` if it is invalid.
-    pub(super) fn set_sealed_part(&mut self, (first, runs): (u64, Vec<Run>)) -> Option<()> {
+    pub(super) fn set_sealed_part(&mut self, (first, runs): (u64, Vec<SealedRun>)) -> Option<()> {
         let is_valid = runs.iter().all(|run| run.start < run.end)
-            && runs.windows(2).all(|two| two[0].end == two[1].start)
+            && runs.windows(2).all(|pair| pair[0].end == pair[1].start)
             && (runs.first()?.start..runs.first()?.end).contains(&first)
             && runs.last()?.end == self.unsealed;
         is_valid.then(|| {
@@ -281,9 +289,9 @@ impl Queue {
 
     /// Reads the output of [`Queue::write_sizes`]. Returns `None` if it is invalid.
     pub(super) fn read_sizes(&mut self, mut bytes: &[u8]) -> Option<()> {
-        let mut number = self.unsealed / CHUNK;
+        let mut number = self.unsealed / CHUNK_RECORDS;
         while !bytes.is_empty() {
-            let count = usize::try_from(take(&mut bytes)?).ok()?;
+            let count = usize::try_from(take_u64(&mut bytes)?).ok()?;
             let (sizes, rest) = bytes.split_at_checked(count.checked_mul(4)?)?;
             let sizes = sizes
                 .chunks_exact(4)
@@ -296,59 +304,63 @@ impl Queue {
     }
 
     /// Appends the snapshot encoding of the records in memory to `out`.
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
+    pub(super) fn write_snapshot(&self, out: &mut Vec<u8>) {
         for number in [self.unsealed, self.next, self.since_ms] {
             out.extend(number.to_le_bytes());
         }
         for chunk in self.chunks.values() {
             out.extend(chunk.oldest.to_le_bytes());
             out.extend((chunk.records.len() as u32).to_le_bytes());
-            for (place, tag, id) in &chunk.records {
-                out.extend(place.0.to_le_bytes());
+            for (position, tag, id) in &chunk.records {
+                out.extend(position.0.to_le_bytes());
                 out.extend(tag.to_le_bytes());
                 out.extend(id.to_le_bytes());
             }
         }
     }
 
-    /// Reads the output of [`Queue::write`]. Returns `None` if it is invalid.
-    pub(super) fn read(mut bytes: &[u8]) -> Option<Self> {
-        let first = take(&mut bytes)?;
+    /// Reads the output of [`Queue::write_snapshot`]. Returns `None` if it is invalid.
+    pub(super) fn read_snapshot(mut bytes: &[u8]) -> Option<Self> {
+        let first = take_u64(&mut bytes)?;
         let mut queue = Self {
             first,
             unsealed: first,
             runs: SharedMap::default(),
-            next: take(&mut bytes)?,
-            since_ms: take(&mut bytes)?,
+            next: take_u64(&mut bytes)?,
+            since_ms: take_u64(&mut bytes)?,
             chunks: SharedMap::default(),
         };
         while !bytes.is_empty() {
-            let oldest = take(&mut bytes)?;
+            let oldest = take_u64(&mut bytes)?;
             let (count, rest) = bytes.split_first_chunk::<4>()?;
             let count = u32::from_le_bytes(*count) as usize;
             let records = rest.get(..count.checked_mul(RECORD_BYTES)?)?;
             bytes = &rest[records.len()..];
             let records = records.chunks_exact(RECORD_BYTES).map(|mut record| {
-                let place = take(&mut record).unwrap_or_default();
-                let both = take(&mut record).unwrap_or_default();
-                (Position(place), both as u32, (both >> 32) as u32)
+                let position = take_u64(&mut record).unwrap_or_default();
+                let checksums = take_u64(&mut record).unwrap_or_default();
+                (
+                    Position(position),
+                    checksums as u32,
+                    (checksums >> 32) as u32,
+                )
             });
             let records: Vec<_> = records.collect();
-            let highest = records.iter().map(|(place, ..)| *place).max();
+            let highest = records.iter().map(|(position, ..)| *position).max();
             let chunk = Chunk {
                 records,
                 sizes: Vec::new(),
                 oldest,
                 highest: highest.unwrap_or_default(),
             };
-            let number = queue.first / CHUNK + queue.chunks.len() as u64;
+            let number = queue.first / CHUNK_RECORDS + queue.chunks.len() as u64;
             queue.chunks.insert(number, Arc::new(chunk));
         }
         Some(queue)
     }
 }
 
-pub(super) fn take(bytes: &mut &[u8]) -> Option<u64> {
+pub(super) fn take_u64(bytes: &mut &[u8]) -> Option<u64> {
     let (number, rest) = bytes.split_first_chunk::<8>()?;
     *bytes = rest;
     Some(u64::from_le_bytes(*number))
@@ -359,9 +371,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_stay_whatever_is_trimmed_and_written() {
+    fn offsets_are_preserved_across_trimming_and_snapshots() {
         let mut queue = Queue::default();
-        let record = |number: u64| Record {
+        let record = |number: u64| IndexRecord {
             place: Position::entry(number + 1, 16),
             tag: number as u32,
             id: 7,
@@ -373,31 +385,34 @@ mod tests {
         for first in [0, 1, 511, 512, 700, 1_024, 1_999, 2_000] {
             queue.trim(first, |_| {});
             let mut bytes = Vec::new();
-            queue.write(&mut bytes);
-            let mut read = Queue::read(&bytes).unwrap();
+            queue.write_snapshot(&mut bytes);
+            let mut restored = Queue::read_snapshot(&bytes).unwrap();
             let mut sizes = Vec::new();
             queue.write_sizes(&mut sizes);
-            read.read_sizes(&sizes).unwrap();
-            for queue in [&queue, &read] {
-                assert_eq!((queue.first(), queue.next()), (first, 2_000));
-                assert_eq!(queue.unsealed(first.wrapping_sub(1)), None);
-                assert_eq!(queue.unsealed(2_000), None);
+            restored.read_sizes(&sizes).unwrap();
+            for queue in [&queue, &restored] {
+                assert_eq!((queue.first_offset(), queue.next_offset()), (first, 2_000));
+                assert_eq!(queue.unsealed_record(first.wrapping_sub(1)), None);
+                assert_eq!(queue.unsealed_record(2_000), None);
                 for offset in [0, 511, 512, 1_999] {
-                    let found = queue.find(record(offset).place, offset + 1);
+                    let found = queue.find_offset(record(offset).place, offset + 1);
                     assert_eq!(found, (offset >= first).then_some(offset));
                 }
-                let there: Vec<u64> = queue.unsealed_from(0).map(|(offset, _)| offset).collect();
-                assert_eq!(there, (first..2_000).collect::<Vec<_>>());
+                let offsets: Vec<u64> = queue.unsealed_from(0).map(|(offset, _)| offset).collect();
+                assert_eq!(offsets, (first..2_000).collect::<Vec<_>>());
                 assert!(
                     queue
                         .unsealed_from(0)
                         .all(|(offset, found)| found == record(offset))
                 );
             }
-            assert_eq!(read.push(record(9), 3), 2_000);
-            assert_eq!(read.unsealed(2_000), Some(record(9)));
-            assert_eq!(read.oldest(), Some(3.min(first / 512 * 512 + 1)));
-            assert!(Queue::read(&bytes[..bytes.len() - 1]).is_none());
+            assert_eq!(restored.push(record(9), 3), 2_000);
+            assert_eq!(restored.unsealed_record(2_000), Some(record(9)));
+            assert_eq!(
+                restored.oldest_entry_index(),
+                Some(3.min(first / 512 * 512 + 1))
+            );
+            assert!(Queue::read_snapshot(&bytes[..bytes.len() - 1]).is_none());
         }
     }
 }

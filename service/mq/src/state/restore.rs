@@ -18,10 +18,10 @@ const RECEIPT_GAP: u64 = 1 << 40;
 impl Broker {
     /// Records the end of each queue, and resets each group to its committed offset. Commits are
     /// then ignored until a consumer has acknowledged the reset.
-    pub(super) fn restored(&mut self, output: &mut Output<Self>) -> CommandResult {
+    pub(super) fn apply_restore_marker(&mut self, output: &mut Output<Self>) -> CommandResult {
         let queues = self.topics.iter().flat_map(|(name, topic)| {
-            let ends = topic.queues().filter(|(_, queue)| queue.next() > 0);
-            ends.map(|(number, queue)| ((name.clone(), number), queue.next()))
+            let ends = topic.queues().filter(|(_, queue)| queue.next_offset() > 0);
+            ends.map(|(number, queue)| ((name.clone(), number), queue.next_offset()))
         });
         self.head.restored_ends = Some(queues.collect());
         self.head.receipts += RECEIPT_GAP;
@@ -29,7 +29,7 @@ impl Broker {
             let mut group = Arc::clone(group);
             for ((topic, number), progress) in &mut Arc::make_mut(&mut group).progress {
                 // Pop consumers hold no offset of their own, so they need no reset.
-                if let Some(offset) = progress.offset.filter(|_| !progress.is_handed()) {
+                if let Some(offset) = progress.offset.filter(|_| !progress.has_pop_state()) {
                     progress.reset(offset.min(self.queue_end(topic, *number)));
                 }
             }
@@ -41,7 +41,7 @@ impl Broker {
 
     pub(super) fn queue_end(&self, topic: &str, queue: u32) -> u64 {
         let queue = self.topic(topic).and_then(|topic| topic.queue(queue));
-        queue.map_or(0, |queue| queue.next())
+        queue.map_or(0, |queue| queue.next_offset())
     }
 
     /// Returns the offset at which a consumer resumes when its own offset is beyond the end of the
@@ -49,7 +49,9 @@ impl Broker {
     /// restore, or else the current end.
     pub fn resume_offset(&self, group: &str, topic: &Name, queue: u32) -> u64 {
         let end = self.queue_end(topic, queue);
-        let progress = self.group(group).and_then(|it| it.progress(topic, queue));
+        let progress = self
+            .group(group)
+            .and_then(|group| group.progress(topic, queue));
         let committed = progress.and_then(|progress| progress.offset);
         let restored = self.head.restored_ends.as_ref();
         let restored = restored.map(|ends| ends.get(&(topic.clone(), queue)).map_or(0, |end| *end));

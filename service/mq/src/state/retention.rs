@@ -9,21 +9,21 @@ use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;
 use super::command::CommandResult;
+use super::deduplication::{DeduplicationWindow, WithdrawnMessages};
 use super::position::Name;
 use super::queue::Queue;
-use super::recent::{Recent, Withdrawn};
 use super::thinning::thin_marks;
 use super::topic::TopicConfig;
 
 /// Minimum interval between two marks, in milliseconds. It determines the precision of message
 /// ages.
-const MARK_MS: u64 = 60_000;
+const MARK_INTERVAL_MS: u64 = 60_000;
 /// Maximum number of queues, groups and records that one batch of expiry visits.
 const BATCH_VISITS: u64 = 50_000;
 
 /// The rule that decides which messages expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Retention {
+pub struct RetentionRule {
     /// Minimum age of an expired message, in milliseconds, unless its topic has its own.
     pub keep_ms: u64,
     /// Whether messages expire even if a consumer group has not consumed them.
@@ -33,7 +33,7 @@ pub struct Retention {
 }
 
 /// The parameters of [`Command::ExpireBatch`](super::Command::ExpireBatch).
-pub(super) struct Batch {
+pub(super) struct ExpiryBatch {
     pub(super) horizon_ms: u64,
     pub(super) keep_ms_max: Option<u64>,
     pub(super) from: Option<(Name, u32)>,
@@ -41,7 +41,7 @@ pub(super) struct Batch {
 
 /// The age at which the messages of one topic expire.
 #[derive(Clone, Copy)]
-struct Cutoff {
+struct ExpiryCutoff {
     /// Messages that were first stored before this log entry are old.
     index: u64,
     /// Messages that entered their queue at or after this time are kept.
@@ -49,10 +49,10 @@ struct Cutoff {
 }
 
 impl Broker {
-    /// Records a mark for the entry `index` if the last mark is at least `MARK_MS` old.
-    pub(super) fn mark(&mut self, index: u64, now_ms: u64) {
+    /// Records a mark for the entry `index` if the last mark is at least `MARK_INTERVAL_MS` old.
+    pub(super) fn record_time_mark(&mut self, index: u64, now_ms: u64) {
         let last = self.head.marks.back();
-        if last.is_none_or(|(ms, _)| ms + MARK_MS <= now_ms) {
+        if last.is_none_or(|(ms, _)| ms + MARK_INTERVAL_MS <= now_ms) {
             self.head.marks.push_back((now_ms, index));
             if self.has_version_5() {
                 thin_marks(&mut self.head.marks, now_ms, |(time_ms, _)| time_ms);
@@ -62,13 +62,13 @@ impl Broker {
 
     /// Deletes expired messages. This is the only entry point of expiry. Without a `batch` it
     /// visits everything in one command, as log versions before 4 require.
-    pub(super) fn expire(
+    pub(super) fn expire_messages(
         &mut self,
         now_ms: u64,
-        rule: Retention,
-        batch: Option<Batch>,
+        rule: RetentionRule,
+        batch: Option<ExpiryBatch>,
     ) -> CommandResult {
-        let default_cutoff = self.cutoff(now_ms, rule.keep_ms);
+        let default_cutoff = self.cutoff_for(now_ms, rule.keep_ms);
         let keep_ms_max = batch.as_ref().and_then(|batch| batch.keep_ms_max);
         let mut budget = batch.as_ref().map_or(u64::MAX, |_| BATCH_VISITS);
         self.forget_old_times(now_ms, rule, batch.as_ref());
@@ -81,9 +81,9 @@ impl Broker {
             let Some(cutoff) = default_cutoff else {
                 return CommandResult::Done;
             };
-            let end = self.keys.first().saturating_add(budget);
-            let first_key = self.first_young(&self.keys, cutoff.index, end);
-            budget -= first_key - self.keys.first();
+            let end = self.keys.first_offset().saturating_add(budget);
+            let first_key = self.first_unexpired_offset(&self.keys, cutoff.index, end);
+            budget -= first_key - self.keys.first_offset();
             self.keys.trim(first_key, |_| {});
             if budget == 0 {
                 return CommandResult::Resume(first_topic, first_queue);
@@ -94,7 +94,7 @@ impl Broker {
         // cheap, because trimming modifies it during the loop.
         for (name, topic) in self.topics.clone().iter_from(first_topic.clone()) {
             let cutoff = if self.has_version_5() {
-                self.cutoff(now_ms, keep_ms_of(&topic.config, rule, keep_ms_max))
+                self.cutoff_for(now_ms, effective_keep_ms(&topic.config, rule, keep_ms_max))
             } else {
                 default_cutoff
             };
@@ -105,16 +105,18 @@ impl Broker {
                 // message, and there may be many groups.
                 let mut visits = 1;
                 if let Some(cutoff) = cutoff
-                    && self.first_young(queue, cutoff.index, queue.first() + 1) > queue.first()
+                    && self.first_unexpired_offset(queue, cutoff.index, queue.first_offset() + 1)
+                        > queue.first_offset()
                 {
-                    let end = queue.first().saturating_add(budget);
-                    let first = self.first_kept((name, number, queue), rule, cutoff, end);
-                    self.trim(name, number, first);
+                    let end = queue.first_offset().saturating_add(budget);
+                    let first =
+                        self.first_retained_offset((name, number, queue), rule, cutoff, end);
+                    self.trim_queue(name, number, first);
                     // The budget ran out inside this queue, so it may have more expired messages.
                     if first == end {
                         return CommandResult::Resume(name.clone(), number);
                     }
-                    visits += first - queue.first() + self.groups.len() as u64;
+                    visits += first - queue.first_offset() + self.groups.len() as u64;
                 }
                 budget = budget.saturating_sub(visits);
                 if budget == 0 {
@@ -126,21 +128,21 @@ impl Broker {
     }
 
     /// Converts a retention time to a cutoff. Returns `None` if no entry is that old.
-    fn cutoff(&self, now_ms: u64, keep_ms: u64) -> Option<Cutoff> {
-        let old = self.old_marks(now_ms, keep_ms);
-        let first_young = self.head.marks.get(old);
+    fn cutoff_for(&self, now_ms: u64, keep_ms: u64) -> Option<ExpiryCutoff> {
+        let old_count = self.old_mark_count(now_ms, keep_ms);
+        let first_unexpired_offset = self.head.marks.get(old_count);
 
-        (old > 0).then(|| Cutoff {
-            index: first_young.map_or(self.head.index, |(_, index)| *index),
+        (old_count > 0).then(|| ExpiryCutoff {
+            index: first_unexpired_offset.map_or(self.head.index, |(_, index)| *index),
             time_ms: now_ms - keep_ms,
         })
     }
 
     /// Drops the marks, clock offsets and recent sends that are no longer needed.
-    fn forget_old_times(&mut self, now_ms: u64, rule: Retention, batch: Option<&Batch>) {
+    fn forget_old_times(&mut self, now_ms: u64, rule: RetentionRule, batch: Option<&ExpiryBatch>) {
         let Some(batch) = batch else {
-            if let Some(cutoff) = self.cutoff(now_ms, rule.keep_ms) {
-                self.forget_unused_marks(self.old_marks(now_ms, rule.keep_ms), cutoff.index);
+            if let Some(cutoff) = self.cutoff_for(now_ms, rule.keep_ms) {
+                self.forget_unused_marks(self.old_mark_count(now_ms, rule.keep_ms), cutoff.index);
             }
             return;
         };
@@ -148,11 +150,11 @@ impl Broker {
         if self.has_version_5() {
             // Marks are only thinned, because a topic may have any retention time. Only nodes of
             // earlier releases request deduplication.
-            self.recent = Recent::default();
-            self.head.withdrawn = Withdrawn::default();
+            self.recent = DeduplicationWindow::default();
+            self.head.withdrawn = WithdrawnMessages::default();
         } else {
             // The newest obsolete mark stays, so that a later pass finds an old mark.
-            let obsolete = self.old_marks(now_ms, batch.horizon_ms.max(rule.keep_ms));
+            let obsolete = self.old_mark_count(now_ms, batch.horizon_ms.max(rule.keep_ms));
             self.head.marks.drain(..obsolete.saturating_sub(1));
         }
 
@@ -163,34 +165,35 @@ impl Broker {
     }
 
     /// Returns the number of marks whose entries are all older than `keep_ms`.
-    fn old_marks(&self, now_ms: u64, keep_ms: u64) -> usize {
-        // The entries before the next mark were stored less than `MARK_MS` after this one.
-        let is_old = |(ms, _): &(u64, u64)| (ms + MARK_MS).saturating_add(keep_ms) < now_ms;
+    fn old_mark_count(&self, now_ms: u64, keep_ms: u64) -> usize {
+        // The entries before the next mark were stored less than `MARK_INTERVAL_MS` after this one.
+        let is_old =
+            |(ms, _): &(u64, u64)| (ms + MARK_INTERVAL_MS).saturating_add(keep_ms) < now_ms;
         self.head.marks.partition_point(is_old)
     }
 
     /// Drops the marks and clock offsets that are no longer needed. Used before log version 4.
-    fn forget_unused_marks(&mut self, mut old: usize, before: u64) {
+    fn forget_unused_marks(&mut self, mut old_count: usize, before: u64) {
         let needed = self.oldest_origin().unwrap_or(before).min(before);
         if self.has_version_3() {
             // Keep the marks of retained messages. A message that is kept now may later expire
             // under another rule, which needs its age.
             let marks = &self.head.marks;
-            old = marks
+            old_count = marks
                 .partition_point(|(_, index)| *index <= needed)
                 .saturating_sub(1);
         }
-        self.head.marks.drain(..old);
+        self.head.marks.drain(..old_count);
         self.head.clock.forget_before(needed);
     }
 
     /// Returns the offset of the first message of a queue that does not expire, but at most `end`.
     /// Messages that expire without having been consumed are counted.
-    fn first_kept(
+    fn first_retained_offset(
         &mut self,
         (name, number, queue): (&Name, u32, &Queue),
-        rule: Retention,
-        cutoff: Cutoff,
+        rule: RetentionRule,
+        cutoff: ExpiryCutoff,
         end: u64,
     ) -> u64 {
         let before = cutoff.index;
@@ -207,26 +210,30 @@ impl Broker {
             end
         };
 
-        match self.consumed_by_all(name, number) {
+        match self.lowest_committed_offset(name, number) {
             // By default, the slowest group limits what is deleted.
             Some(consumed) if !rule.even_unconsumed => {
-                self.first_young(queue, before, consumed.min(end))
+                self.first_unexpired_offset(queue, before, consumed.min(end))
             }
             Some(consumed) => {
-                let first = self.first_young(queue, before, end);
+                let first = self.first_unexpired_offset(queue, before, end);
                 // A group's offset can be before the start of the queue. From log version 3 on,
                 // the messages that an earlier pass deleted are not counted as lost again.
-                let counted = if has_version_3 { queue.first() } else { 0 };
+                let counted = if has_version_3 {
+                    queue.first_offset()
+                } else {
+                    0
+                };
                 self.head.totals.lost += first.saturating_sub(consumed.max(counted));
                 first
             }
             // No group consumes the queue. Older log versions must keep their own rule, so that all
             // replicas delete the same messages during an upgrade.
-            None if !has_version_3 => self.first_young(queue, before, end),
-            None if rule.keeps_unread => queue.first(),
+            None if !has_version_3 => self.first_unexpired_offset(queue, before, end),
+            None if rule.keeps_unread => queue.first_offset(),
             None => {
-                let first = self.first_young(queue, before, end_before_late);
-                self.head.totals.unread += first - queue.first();
+                let first = self.first_unexpired_offset(queue, before, end_before_late);
+                self.head.totals.unread += first - queue.first_offset();
                 first
             }
         }
@@ -246,34 +253,35 @@ impl Broker {
             topic
                 .queues
                 .iter()
-                .filter_map(move |queue| Some((queue.oldest()?, name)))
+                .filter_map(move |queue| Some((queue.oldest_entry_index()?, name)))
         });
         let timed = self
-            .timed()
+            .delayed_messages()
             .map(|(_, _, waiter)| (waiter.oldest, &waiter.topic));
         queued.chain(timed).min().map(|(_, name)| name)
     }
 
     /// Returns the offset of the first message that was stored in entry `before` or later. The
     /// search stops at offset `end`.
-    fn first_young(&self, queue: &Queue, before: u64, end: u64) -> u64 {
-        let end = end.max(queue.first());
+    fn first_unexpired_offset(&self, queue: &Queue, before: u64, end: u64) -> u64 {
+        let end = end.max(queue.first_offset());
         for run in queue.runs() {
             if run.newest >= before {
-                return run.start.max(queue.first());
+                return run.start.max(queue.first_offset());
             } else if run.end >= end {
                 return end;
             }
         }
         let mut records = queue.unsealed_from(0);
-        let young =
-            records.find(|(offset, one)| *offset >= end || self.oldest_of(one.place) >= before);
-        young.map_or(queue.next(), |(offset, _)| offset)
+        let first_unexpired = records.find(|(offset, record)| {
+            *offset >= end || self.origin_entry_index(record.place) >= before
+        });
+        first_unexpired.map_or(queue.next_offset(), |(offset, _)| offset)
     }
 
     /// Returns the lowest committed offset among the groups that consume a queue, or `None` if no
     /// group does.
-    fn consumed_by_all(&self, topic: &Name, queue: u32) -> Option<u64> {
+    fn lowest_committed_offset(&self, topic: &Name, queue: u32) -> Option<u64> {
         let groups = self.groups.values();
         let offsets = groups.filter_map(|group| group.progress(topic, queue)?.offset);
         // A retry topic belongs to its group even before the group has an offset in it, so treat
@@ -287,7 +295,7 @@ impl Broker {
     }
 }
 
-fn keep_ms_of(topic: &TopicConfig, rule: Retention, keep_ms_max: Option<u64>) -> u64 {
+fn effective_keep_ms(topic: &TopicConfig, rule: RetentionRule, keep_ms_max: Option<u64>) -> u64 {
     let keep_ms = topic.keep_ms().unwrap_or(rule.keep_ms);
     keep_ms.min(keep_ms_max.unwrap_or(u64::MAX))
 }

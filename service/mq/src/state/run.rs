@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// Consecutive messages of one queue whose index records are in the same segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Run {
+pub struct SealedRun {
     /// Offset of the first message. It is before the queue's start if the run is partly deleted.
     pub start: u64,
     /// Offset after the last message.

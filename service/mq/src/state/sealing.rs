@@ -1,7 +1,7 @@
 //! Sealing, which moves messages and their index from the log and from memory to segment files.
 //!
 //! 1. [`Command::Seal`] ends a range of log entries. Each queue replaces the records of that range
-//!    with one [`Run`]. The records stay in memory as an [`Unwritten`] segment.
+//!    with one [`SealedRun`]. The records stay in memory as an [`UnwrittenRuns`] segment.
 //! 2. Each node writes its own file of the segment and calls [`Broker::mark_written`]. Only then
 //!    does it delete the entries.
 //! 3. [`Command::Tiered`] records that a verified copy is in object storage. The restore of a
@@ -19,10 +19,10 @@ use diwan_log::RequiredObject;
 use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;
-use super::command::{Command, CommandResult, Load, Postpone};
-use super::position::{Name, Position, Target};
-use super::queue::Record;
-use super::run::Run;
+use super::command::{Command, CommandResult, Postpone, RecordLoad};
+use super::position::{Name, Position, PositionTarget};
+use super::queue::IndexRecord;
+use super::run::SealedRun;
 
 /// A sealed range of log entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ pub struct Segment {
     /// earlier one with its number, which can exist after a restore.
     pub sealed_ms: u64,
     /// The copy in object storage, if there is one.
-    pub object: Option<Object>,
+    pub object: Option<TieredObject>,
 }
 
 impl Segment {
@@ -51,7 +51,7 @@ impl Segment {
 
     /// Returns the name of an object of this segment. Members and clusters may upload different
     /// files of a segment, so the name includes the checksum.
-    pub fn object_name(&self, object: Object) -> String {
+    pub fn object_name(&self, object: TieredObject) -> String {
         format!("{}/{:08x}.seg", self.name(), object.checksum)
     }
 
@@ -73,28 +73,28 @@ impl Segment {
 
 /// A verified copy of a segment in object storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Object {
+pub struct TieredObject {
     pub bytes: u64,
     /// CRC-32C of the object without its last four bytes, which repeat this value.
     pub checksum: u32,
 }
 
-/// The index records of one [`Run`].
+/// The index records of one [`SealedRun`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunRecords {
     pub topic: Name,
     pub queue: u32,
     /// Offset of the first record.
     pub start: u64,
-    pub records: Vec<Record>,
+    pub records: Vec<IndexRecord>,
 }
 
 /// The records of a segment whose file this node has not written yet, by topic and queue.
-pub type Unwritten = Arc<Vec<RunRecords>>;
+pub type UnwrittenRuns = Arc<Vec<RunRecords>>;
 
 /// The current location of a message's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Location {
+pub enum MessageLocation {
     /// The message is at byte `at` of a log entry.
     Log { index: u64, at: usize },
     /// The message is in a segment file, under the position at which it was first stored.
@@ -103,16 +103,16 @@ pub enum Location {
 
 /// Consecutive index records of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Records {
+pub enum RecordLookup {
     /// The offsets and records. The list is empty at the end of the queue.
-    InMemory(Vec<(u64, Record)>),
+    InMemory(Vec<(u64, IndexRecord)>),
     /// The records of these offsets must be read from a segment file.
     Sealed(Segment, Range<u64>),
 }
 
 impl Broker {
     /// Returns the index of the last sealed entry, or 0 if nothing is sealed.
-    pub fn sealed(&self) -> u64 {
+    pub fn last_sealed_index(&self) -> u64 {
         self.head.sealed
     }
 
@@ -122,13 +122,13 @@ impl Broker {
     }
 
     /// Returns the segment that contains the entry `index`.
-    pub fn segment_of(&self, index: u64) -> Option<&Segment> {
+    pub fn segment_containing(&self, index: u64) -> Option<&Segment> {
         let (_, segment) = self.segments.iter_from(index).next()?;
         (segment.first <= index).then_some(segment)
     }
 
     /// Returns the records of a segment whose file this node has not written yet.
-    pub fn unwritten(&self, segment: u64) -> Option<&Unwritten> {
+    pub fn unwritten_runs(&self, segment: u64) -> Option<&UnwrittenRuns> {
         self.unwritten.get(&segment)
     }
 
@@ -140,7 +140,7 @@ impl Broker {
     /// Returns whether a segment has messages that are neither in object storage nor readable from
     /// a log that starts at `first_entry`.
     pub fn needs_file(&self, segment: &Segment, first_entry: u64) -> bool {
-        let Some(runs) = self.unwritten(segment.last) else {
+        let Some(runs) = self.unwritten_runs(segment.last) else {
             return segment.object.is_none();
         };
         let deleted_entries = segment.first..first_entry;
@@ -153,8 +153,8 @@ impl Broker {
             .iter()
             .flat_map(|run| &run.records)
             .map(|record| record.place);
-        let mut places = queued.chain(self.retained_in(segment.last).places);
-        places.any(|place| deleted_entries.contains(&self.oldest_of(place)))
+        let mut positions = queued.chain(self.retained_in(segment.last).positions);
+        positions.any(|position| deleted_entries.contains(&self.origin_entry_index(position)))
     }
 
     /// Records that this node's file of a segment is durable. This is the only change of the state
@@ -163,54 +163,66 @@ impl Broker {
         self.unwritten.remove(&segment);
     }
 
-    /// Returns the position at which a message was first stored. It differs from `place` for
+    /// Returns the position at which a message was first stored. It differs from `position` for
     /// retries and dead letters.
-    pub fn origin_of(&self, place: Position) -> Option<Position> {
-        match place.target() {
-            Target::Entry { .. } => Some(place),
-            Target::Copy(number) => self.copies.get(&number).map(|copy| copy.of),
+    pub fn origin_of(&self, position: Position) -> Option<Position> {
+        match position.target() {
+            PositionTarget::Entry { .. } => Some(position),
+            PositionTarget::Copy(number) => self.copies.get(&number).map(|copy| copy.of),
         }
     }
 
     /// Returns the location of a message's bytes, or `None` if they have been deleted.
-    pub fn locate(&self, place: Position) -> Option<Location> {
-        let origin = self.origin_of(place)?;
-        let Target::Entry { index, at } = origin.target() else {
+    pub fn locate(&self, position: Position) -> Option<MessageLocation> {
+        let origin = self.origin_of(position)?;
+        let PositionTarget::Entry {
+            index,
+            entry_offset: at,
+        } = origin.target()
+        else {
             return None;
         };
         if index <= self.head.sealed {
-            let segment = self.segment_of(index)?;
+            let segment = self.segment_containing(index)?;
             if !self.unwritten.contains_key(&segment.last) {
-                return Some(Location::Segment(*segment, origin));
+                return Some(MessageLocation::Segment(*segment, origin));
             }
         }
-        Some(Location::Log { index, at })
+        Some(MessageLocation::Log { index, at })
     }
 
     /// Returns up to `count` records of a queue, from offset `from` or from the queue's start. The
     /// result may end early, at the end of a run.
-    pub fn records(&self, topic: &str, number: u32, from: u64, count: usize) -> Records {
+    pub fn look_up_records(
+        &self,
+        topic: &str,
+        number: u32,
+        from: u64,
+        count: usize,
+    ) -> RecordLookup {
         let Some(queue) = self.topic(topic).and_then(|topic| topic.queue(number)) else {
-            return Records::InMemory(Vec::new());
+            return RecordLookup::InMemory(Vec::new());
         };
-        let from = from.max(queue.first());
+        let from = from.max(queue.first_offset());
         let run = queue.run_at(from);
         let Some((run, segment)) =
             run.and_then(|run| Some((run, self.segments.get(&run.segment)?)))
         else {
-            return Records::InMemory(queue.unsealed_from(from).take(count).collect());
+            return RecordLookup::InMemory(queue.unsealed_from(from).take(count).collect());
         };
         let offsets = from..run.end.min(from.saturating_add(count as u64));
-        let unwritten = self.unwritten(run.segment).and_then(|runs| {
-            let at = runs.binary_search_by(|it| (&*it.topic, it.queue).cmp(&(topic, number)));
-            runs.get(at.ok()?)
+        let unwritten = self.unwritten_runs(run.segment).and_then(|runs| {
+            let run_index = runs.binary_search_by(|candidate| {
+                (&*candidate.topic, candidate.queue).cmp(&(topic, number))
+            });
+            runs.get(run_index.ok()?)
         });
         match unwritten {
             Some(run) => {
                 let records = run.records.iter().skip((from - run.start) as usize);
-                Records::InMemory(offsets.zip(records.copied()).collect())
+                RecordLookup::InMemory(offsets.zip(records.copied()).collect())
             }
-            None => Records::Sealed(*segment, offsets),
+            None => RecordLookup::Sealed(*segment, offsets),
         }
     }
 
@@ -219,16 +231,19 @@ impl Broker {
         if !(first..self.head.index).contains(&through) {
             return CommandResult::Done;
         }
-        let runs = self.sealable(through);
+        let runs = self.sealable_runs(through);
         for (name, group) in self.groups.clone().iter() {
-            if group.all().any(|(.., progress)| progress.is_handed()) {
+            if group
+                .all_progress()
+                .any(|(.., progress)| progress.has_pop_state())
+            {
                 let mut group = Arc::clone(group);
-                Arc::make_mut(&mut group).keep_sealed(&runs);
+                Arc::make_mut(&mut group).retain_needed_records(&runs);
                 self.groups.insert(name.clone(), group);
             }
         }
         for records in &runs {
-            let run = self.summarize(records, first..through + 1);
+            let run = self.summarize_run(records, first..through + 1);
             if let Some(topic) = self.topics.get_mut(&records.topic) {
                 Arc::make_mut(topic).queues[records.queue as usize].seal(run);
             }
@@ -252,14 +267,14 @@ impl Broker {
 
     /// Returns the leading unsealed records of each queue that were stored up to entry `through`.
     /// The queues of retries and dead letters stay in memory, because commands edit them.
-    fn sealable(&self, through: u64) -> Vec<RunRecords> {
+    fn sealable_runs(&self, through: u64) -> Vec<RunRecords> {
         let end = Position::entry(through + 1, 0);
-        let is_copies = |name: &Name| name.starts_with("%RETRY%") || name.starts_with("%DLQ%");
+        let is_copy_topic = |name: &Name| name.starts_with("%RETRY%") || name.starts_with("%DLQ%");
         let mut runs = Vec::new();
-        for (name, topic) in self.topics().filter(|(name, _)| !is_copies(name)) {
+        for (name, topic) in self.topics().filter(|(name, _)| !is_copy_topic(name)) {
             for (number, queue) in topic.queues() {
                 let records = queue.unsealed_from(0).map(|(_, record)| record);
-                let records: Vec<_> = records.take_while(|it| it.place < end).collect();
+                let records: Vec<_> = records.take_while(|record| record.place < end).collect();
                 if !records.is_empty() {
                     runs.push(RunRecords {
                         topic: name.clone(),
@@ -273,19 +288,19 @@ impl Broker {
         runs
     }
 
-    fn summarize(&self, sealed: &RunRecords, entries: Range<u64>) -> Run {
+    fn summarize_run(&self, sealed: &RunRecords, entries: Range<u64>) -> SealedRun {
         let (mut oldest, mut newest, mut bytes) = (u64::MAX, 0, 0);
         let mut late = BTreeMap::<u64, u64>::new();
         for record in &sealed.records {
-            let index = self.oldest_of(record.place);
+            let index = self.origin_entry_index(record.place);
             (oldest, newest) = (oldest.min(index), newest.max(index));
             if entries.contains(&index) {
                 bytes += u64::from(record.bytes);
-            } else if let Some(segment) = self.segment_of(index) {
+            } else if let Some(segment) = self.segment_containing(index) {
                 *late.entry(segment.last).or_default() += u64::from(record.bytes);
             }
         }
-        Run {
+        SealedRun {
             start: sealed.start,
             end: sealed.start + sealed.records.len() as u64,
             segment: entries.end - 1,
@@ -296,7 +311,7 @@ impl Broker {
         }
     }
 
-    pub(super) fn tiered(&mut self, number: u64, object: Object) -> CommandResult {
+    pub(super) fn mark_tiered(&mut self, number: u64, object: TieredObject) -> CommandResult {
         if let Some(segment) = self.segments.get_mut(&number) {
             // After a change of leader, two nodes may have uploaded the segment. The first copy
             // stays.
@@ -306,14 +321,14 @@ impl Broker {
         CommandResult::Done
     }
 
-    pub(super) fn untiered(&mut self, number: u64) -> CommandResult {
+    pub(super) fn mark_untiered(&mut self, number: u64) -> CommandResult {
         if let Some(segment) = self.segments.get_mut(&number) {
             segment.object = None;
         }
         CommandResult::Done
     }
 
-    pub(super) fn forget(&mut self, numbers: &[u64]) -> CommandResult {
+    pub(super) fn forget_segments(&mut self, numbers: &[u64]) -> CommandResult {
         for number in numbers {
             self.segments.remove(number);
             self.unwritten.remove(number);
@@ -322,39 +337,41 @@ impl Broker {
     }
 
     /// Hands sealed records to a group's pop state, unless the topic has been recreated.
-    pub(super) fn load(&mut self, load: Load) -> CommandResult {
-        let queue = self.topic(&load.topic).and_then(|it| it.queue(load.queue));
+    pub(super) fn load_records(&mut self, load: RecordLoad) -> CommandResult {
+        let queue = self
+            .topic(&load.topic)
+            .and_then(|topic| topic.queue(load.queue));
         let run = queue.and_then(|queue| queue.run_at(load.from));
         let end = load.from.saturating_add(load.records.len() as u64);
         if run.is_some_and(|run| run.segment == load.segment && end <= run.end)
             && let Some(group) = self.groups.get_mut(&load.group)
         {
-            Arc::make_mut(group).load(&load);
+            Arc::make_mut(group).load_records(&load);
         }
         CommandResult::Done
     }
 
     pub(super) fn postpone(&mut self, postpone: &Postpone, now_ms: u64) -> CommandResult {
         let topic = self.topics.get(&postpone.topic);
-        if let Some(queue) = topic.and_then(|it| it.queue(postpone.queue))
+        if let Some(queue) = topic.and_then(|topic| topic.queue(postpone.queue))
             && let Some(run) = queue.run_at(postpone.offset)
             && let Some(group) = self.groups.get_mut(&postpone.group)
         {
-            Arc::make_mut(group).postpone(postpone, run.end, queue.first(), now_ms);
+            Arc::make_mut(group).postpone(postpone, run.end, queue.first_offset(), now_ms);
         }
         CommandResult::Done
     }
 
-    /// Returns whether a send-back may refer to the message at `place`, which the sender has found
+    /// Returns whether a send-back may refer to the message at `position`, which the sender has found
     /// at `from`. A sealed message must still be in its queue, or its bytes may be deleted.
-    pub(super) fn may_refer_to(&self, place: Position, from: Option<&(Name, u32, u64)>) -> bool {
-        let Target::Entry { index, .. } = place.target() else {
+    pub(super) fn may_refer_to(&self, position: Position, from: Option<&(Name, u32, u64)>) -> bool {
+        let PositionTarget::Entry { index, .. } = position.target() else {
             return true;
         };
         let is_queued = |(topic, number, offset): &(Name, u32, u64)| {
             let queue = self.topic(topic).and_then(|topic| topic.queue(*number));
-            queue.is_some_and(|queue| match queue.unsealed(*offset) {
-                Some(record) => self.origin_of(record.place) == Some(place),
+            queue.is_some_and(|queue| match queue.unsealed_record(*offset) {
+                Some(record) => self.origin_of(record.place) == Some(position),
                 None => queue
                     .run_at(*offset)
                     .is_some_and(|run| (run.oldest..=run.newest).contains(&index)),

@@ -41,12 +41,12 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let later = self
+        let next_leaf = self
             .leaves
             .partition_point(|leaf| leaf[0].0.borrow() <= key);
-        let leaf = later.saturating_sub(1);
+        let leaf = next_leaf.saturating_sub(1);
         let position = self.leaves.get(leaf).map_or(Err(0), |leaf| {
-            leaf.binary_search_by(|(other, _)| other.borrow().cmp(key))
+            leaf.binary_search_by(|(candidate, _)| candidate.borrow().cmp(key))
         });
         (leaf, position)
     }

@@ -8,8 +8,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::broker::Broker;
-use super::queue::{Queue, Record, take};
-use super::recent::Recent;
+use super::deduplication::DeduplicationWindow;
+use super::queue::{IndexRecord, Queue, take_u64};
 use super::sealing::RunRecords;
 use super::topic::Topic;
 
@@ -33,40 +33,40 @@ const SEGMENTS: u8 = 12;
 const UNWRITTEN: u8 = 13;
 
 pub(crate) fn write(state: &Broker, out: &mut dyn Write) -> io::Result<()> {
-    json(HEAD, &state.head, out)?;
+    write_json_part(HEAD, &state.head, out)?;
     let mut bytes = Vec::new();
-    let mut queue = |kind, queue: &Queue, out: &mut dyn Write| {
+    let mut write_queue = |kind, write_queue: &Queue, out: &mut dyn Write| {
         bytes.clear();
-        queue.write(&mut bytes);
-        part(kind, &bytes, out)?;
+        write_queue.write_snapshot(&mut bytes);
+        write_part(kind, &bytes, out)?;
         bytes.clear();
-        queue.write_sizes(&mut bytes);
-        optional_part(SIZES, &bytes, out)?;
-        queue
+        write_queue.write_sizes(&mut bytes);
+        write_part_unless_empty(SIZES, &bytes, out)?;
+        write_queue
             .sealed_part()
-            .map_or(Ok(()), |runs| json(RUNS, &runs, out))
+            .map_or(Ok(()), |runs| write_json_part(RUNS, &runs, out))
     };
     for topic in state.topics.values() {
-        json(TOPIC, &topic.config, out)?;
-        for one in &topic.queues {
-            queue(QUEUE, one, out)?;
+        write_json_part(TOPIC, &topic.config, out)?;
+        for topic_queue in &topic.queues {
+            write_queue(QUEUE, topic_queue, out)?;
         }
     }
-    queue(KEYS, &state.keys, out)?;
+    write_queue(KEYS, &state.keys, out)?;
     for group in state.groups.values() {
-        json(GROUP, &**group, out)?;
+        write_json_part(GROUP, &**group, out)?;
     }
-    json(WAITING, &state.waiting, out)?;
-    json(COPIES, &state.copies, out)?;
+    write_json_part(WAITING, &state.waiting, out)?;
+    write_json_part(COPIES, &state.copies, out)?;
     if !state.segments.is_empty() {
-        json(SEGMENTS, &state.segments, out)?;
+        write_json_part(SEGMENTS, &state.segments, out)?;
     }
     for (segment, runs) in state.unwritten.iter() {
-        part(UNWRITTEN, &write_unwritten(*segment, runs), out)?;
+        write_part(UNWRITTEN, &write_unwritten(*segment, runs), out)?;
     }
-    part_header(RECENT, state.recent.bytes(), out)?;
+    write_part_header(RECENT, state.recent.snapshot_bytes(), out)?;
     state.recent.write(out)?;
-    part(END, &[], out)
+    write_part(END, &[], out)
 }
 
 fn write_unwritten(segment: u64, runs: &[RunRecords]) -> Vec<u8> {
@@ -83,44 +83,47 @@ fn write_unwritten(segment: u64, runs: &[RunRecords]) -> Vec<u8> {
 }
 
 fn read_unwritten(mut bytes: &[u8]) -> Option<(u64, Vec<RunRecords>)> {
-    let (segment, mut runs) = (take(&mut bytes)?, Vec::new());
+    let (segment, mut runs) = (take_u64(&mut bytes)?, Vec::new());
     while !bytes.is_empty() {
-        let (name, count) = (take(&mut bytes)? as usize, take(&mut bytes)? as usize);
-        let (queue, start) = (take(&mut bytes)? as u32, take(&mut bytes)?);
+        let (name, count) = (
+            take_u64(&mut bytes)? as usize,
+            take_u64(&mut bytes)? as usize,
+        );
+        let (queue, start) = (take_u64(&mut bytes)? as u32, take_u64(&mut bytes)?);
         let (name, rest) = bytes.split_at_checked(name)?;
-        let (records, rest) = rest.split_at_checked(count.checked_mul(Record::BYTES)?)?;
+        let (records, rest) = rest.split_at_checked(count.checked_mul(IndexRecord::BYTES)?)?;
         bytes = rest;
         runs.push(RunRecords {
             topic: std::str::from_utf8(name).ok()?.into(),
             queue,
             start,
             records: records
-                .chunks(Record::BYTES)
-                .map(Record::decode)
+                .chunks(IndexRecord::BYTES)
+                .map(IndexRecord::decode)
                 .collect::<Option<_>>()?,
         });
     }
     Some((segment, runs))
 }
 
-fn json(kind: u8, value: &impl Serialize, out: &mut dyn Write) -> io::Result<()> {
-    part(kind, &serde_json::to_vec(value)?, out)
+fn write_json_part(kind: u8, value: &impl Serialize, out: &mut dyn Write) -> io::Result<()> {
+    write_part(kind, &serde_json::to_vec(value)?, out)
 }
 
 /// Omits an empty part, so that older releases can read the snapshots of older log versions.
-fn optional_part(kind: u8, bytes: &[u8], out: &mut dyn Write) -> io::Result<()> {
+fn write_part_unless_empty(kind: u8, bytes: &[u8], out: &mut dyn Write) -> io::Result<()> {
     if bytes.is_empty() {
         return Ok(());
     }
-    part(kind, bytes, out)
+    write_part(kind, bytes, out)
 }
 
-fn part(kind: u8, bytes: &[u8], out: &mut dyn Write) -> io::Result<()> {
-    part_header(kind, bytes.len(), out)?;
+fn write_part(kind: u8, bytes: &[u8], out: &mut dyn Write) -> io::Result<()> {
+    write_part_header(kind, bytes.len(), out)?;
     out.write_all(bytes)
 }
 
-fn part_header(kind: u8, bytes: usize, out: &mut dyn Write) -> io::Result<()> {
+fn write_part_header(kind: u8, bytes: usize, out: &mut dyn Write) -> io::Result<()> {
     out.write_all(&[kind])?;
     out.write_all(&(bytes as u64).to_le_bytes())
 }
@@ -137,8 +140,10 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
         if input.take(length).read_to_end(&mut bytes)? as u64 != length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let queue =
-            || Queue::read(&bytes).ok_or_else(|| wrong("corrupt snapshot: invalid queue index"));
+        let queue = || {
+            Queue::read_snapshot(&bytes)
+                .ok_or_else(|| invalid_data("corrupt snapshot: invalid queue index"))
+        };
         if !matches!(kind[0], QUEUE | SIZES | RUNS)
             && let Some(topic) = topic.take()
         {
@@ -147,47 +152,47 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
                 .insert(topic.config.name.clone(), Arc::new(topic));
         }
         match kind[0] {
-            HEAD => state.head = parse(&bytes)?,
+            HEAD => state.head = parse_json(&bytes)?,
             TOPIC => {
                 topic = Some(Topic {
-                    config: parse(&bytes)?,
+                    config: parse_json(&bytes)?,
                     queues: Vec::new(),
                 });
             }
             QUEUE => match &mut topic {
                 Some(topic) => topic.queues.push(queue()?),
-                None => return Err(wrong("corrupt snapshot: a queue index has no topic")),
+                None => return Err(invalid_data("corrupt snapshot: a queue index has no topic")),
             },
             SIZES => {
                 let queue = topic.as_mut().and_then(|topic| topic.queues.last_mut());
-                let read = queue.and_then(|queue| queue.read_sizes(&bytes));
-                read.ok_or_else(|| wrong("corrupt snapshot: invalid message sizes"))?;
+                let parsed = queue.and_then(|queue| queue.read_sizes(&bytes));
+                parsed.ok_or_else(|| invalid_data("corrupt snapshot: invalid message sizes"))?;
             }
             RUNS => {
                 let (queue, runs) = (
-                    topic.as_mut().and_then(|it| it.queues.last_mut()),
-                    parse(&bytes)?,
+                    topic.as_mut().and_then(|topic| topic.queues.last_mut()),
+                    parse_json(&bytes)?,
                 );
-                let read = queue.and_then(|queue| queue.set_sealed_part(runs));
-                read.ok_or_else(|| wrong("corrupt snapshot: invalid runs"))?;
+                let parsed = queue.and_then(|queue| queue.set_sealed_part(runs));
+                parsed.ok_or_else(|| invalid_data("corrupt snapshot: invalid runs"))?;
             }
-            SEGMENTS => state.segments = parse(&bytes)?,
+            SEGMENTS => state.segments = parse_json(&bytes)?,
             UNWRITTEN => {
-                let read = read_unwritten(&bytes);
-                let (segment, runs) =
-                    read.ok_or_else(|| wrong("corrupt snapshot: invalid segment records"))?;
+                let parsed = read_unwritten(&bytes);
+                let (segment, runs) = parsed
+                    .ok_or_else(|| invalid_data("corrupt snapshot: invalid segment records"))?;
                 state.unwritten.insert(segment, Arc::new(runs));
             }
             KEYS => state.keys = queue()?,
             GROUP => {
-                let group: super::group::Group = parse(&bytes)?;
+                let group: super::group::Group = parse_json(&bytes)?;
                 state
                     .groups
                     .insert(group.config.name.clone(), Arc::new(group));
             }
-            WAITING => state.waiting = parse(&bytes)?,
-            COPIES => state.copies = parse(&bytes)?,
-            RECENT => state.recent = Recent::read(&bytes),
+            WAITING => state.waiting = parse_json(&bytes)?,
+            COPIES => state.copies = parse_json(&bytes)?,
+            RECENT => state.recent = DeduplicationWindow::read(&bytes),
             END => return Ok(state),
             _ => {
                 return Err(io::Error::new(
@@ -199,10 +204,10 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
     }
 }
 
-fn parse<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     serde_json::from_slice(bytes).map_err(io::Error::from)
 }
 
-fn wrong(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn invalid_data(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }

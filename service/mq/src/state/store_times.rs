@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::command::is_default;
 
 /// Precision of store times, in milliseconds.
-const STEP_MS: u64 = 200;
+const PRECISION_MS: u64 = 200;
 const CORRECTIONS_MAX: usize = 100;
 
 /// The mapping from log time to wall time, for the last entry and for all retained entries.
@@ -51,7 +51,7 @@ impl StoreTimes {
             timeout_offset.0 = timeout_offset.0.saturating_add(missed_ms);
             self.missed_ms = self.missed_ms.saturating_add(missed_ms.unsigned_abs());
         }
-        if self.offset_at(u64::MAX).0.abs_diff(self.offset.0) >= STEP_MS {
+        if self.offset_at(u64::MAX).0.abs_diff(self.offset.0) >= PRECISION_MS {
             self.history.push_back((context.index, self.offset));
         }
     }
@@ -66,7 +66,10 @@ impl StoreTimes {
     /// Returns how far a timer of the entry at `index` is ahead of the current clock, after all
     /// earlier corrections.
     pub(super) fn timer_error_ms(&self, index: u64) -> u64 {
-        let mut later = self.corrections.iter().filter(|(at, _)| *at > index);
+        let mut later = self
+            .corrections
+            .iter()
+            .filter(|(corrected_index, _)| *corrected_index > index);
         let corrected = later.next().map_or(i64::MAX, |(_, offset)| offset.0);
         let offset = self.offset_at(index).0.min(corrected);
         u64::try_from(offset.saturating_sub(self.offset.0)).unwrap_or(0)
@@ -78,16 +81,16 @@ impl StoreTimes {
         self.corrections.retain(|(_, offset)| offset.0 < current.0);
         // Bound the list by merging the two oldest corrections. This can make a timer late, but
         // never early.
-        if let [(_, lowest), (at, _), ..] = self.corrections[..]
+        if let [(_, lowest), (later_index, _), ..] = self.corrections[..]
             && self.corrections.len() >= CORRECTIONS_MAX
         {
-            self.corrections.splice(..2, [(at, lowest)]);
+            self.corrections.splice(..2, [(later_index, lowest)]);
         }
         self.corrections.push((index, current));
     }
 
     /// Returns the store time of the entry at `index`, whose log time is `log_ms`.
-    pub(super) fn of_entry(&self, index: u64, log_ms: u64) -> u64 {
+    pub(super) fn store_time_ms(&self, index: u64, log_ms: u64) -> u64 {
         log_ms.saturating_add_signed(self.offset_at(index).0)
     }
 
@@ -105,9 +108,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_keep_their_times_however_long_nobody_led() {
+    fn store_times_are_preserved_across_periods_without_a_leader() {
         const HOUR_MS: u64 = 3_600_000;
-        let at = |index, log_ms: u64| Context {
+        let context_at = |index, log_ms: u64| Context {
             index,
             now: LogTime(log_ms * 1_000),
             wall: None,
@@ -116,10 +119,10 @@ mod tests {
         };
         let mut clock = StoreTimes::default();
         assert_eq!(clock.offset.wall_ms(LogTime(5_000_000)), 5_000);
-        clock.update(at(10, 6_000), Some(6_000 + HOUR_MS));
+        clock.update(context_at(10, 6_000), Some(6_000 + HOUR_MS));
         // The offset shrinks. Steps below the precision add no history entry.
-        clock.update(at(20, 7_050), Some(7_000 + HOUR_MS));
-        clock.update(at(30, 8_300), Some(8_000 + HOUR_MS));
+        clock.update(context_at(20, 7_050), Some(7_000 + HOUR_MS));
+        clock.update(context_at(30, 8_300), Some(8_000 + HOUR_MS));
         assert_eq!(clock.history.len(), 2);
         for (index, log_ms, wall_ms) in [
             (9, 5_900, 5_900),
@@ -127,14 +130,14 @@ mod tests {
             (25, 7_100, 7_100 + HOUR_MS),
             (31, 8_400, 8_100 + HOUR_MS),
         ] {
-            assert_eq!(clock.of_entry(index, log_ms), wall_ms, "{index}");
+            assert_eq!(clock.store_time_ms(index, log_ms), wall_ms, "{index}");
         }
         let due_ms = 9_000 + HOUR_MS;
         assert_eq!(clock.offset.wall_ms(clock.offset.log_time(due_ms)), due_ms);
         clock.forget_before(25);
         assert_eq!(clock.history.len(), 2);
         clock.forget_before(30);
-        assert_eq!(clock.of_entry(31, 8_400), 8_100 + HOUR_MS);
+        assert_eq!(clock.store_time_ms(31, 8_400), 8_100 + HOUR_MS);
         assert_eq!(clock.history.len(), 1);
     }
 }

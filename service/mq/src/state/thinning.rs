@@ -43,10 +43,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn years_of_marks_stay_few_and_precise() {
+    fn thinning_bounds_the_mark_count_and_the_time_error() {
         const YEAR_MS: u64 = 365 * 86_400_000;
 
-        for seed in diwan_sim::seeds(0..3) {
+        for seed in diwan_sim::seed_range(0..3) {
             let mut random = diwan_sim::Random::new(seed);
             let mut times_ms = vec![1_800_000_000_000];
             let mut marks = VecDeque::new();

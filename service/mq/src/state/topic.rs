@@ -50,7 +50,7 @@ impl TopicConfig {
     }
 
     /// Returns the number of queues that are read or written.
-    pub fn queues(&self) -> u32 {
+    pub fn queue_count(&self) -> u32 {
         self.read_queues.max(self.write_queues)
     }
 
@@ -86,14 +86,14 @@ impl Topic {
             config,
             queues: Vec::new(),
         };
-        topic.grow();
+        topic.add_missing_queues();
         topic
     }
 
     /// Adds queues until their number matches the configuration. Queues are never removed, because
     /// they may hold unconsumed messages.
-    pub(super) fn grow(&mut self) {
-        let count = self.config.queues();
+    pub(super) fn add_missing_queues(&mut self) {
+        let count = self.config.queue_count();
         if self.queues.len() < count as usize {
             self.queues.resize_with(count as usize, Queue::default);
         }

@@ -3,8 +3,8 @@
 use diwan_service_host::Output;
 use serde::{Deserialize, Serialize};
 
-use super::broker::{Broker, Waiter};
-use super::clock::Moment;
+use super::broker::{Broker, PendingMessage};
+use super::clock::DualClockTime;
 use super::command::{CommandResult, Event, Rejection, is_default};
 use super::position::Position;
 
@@ -13,7 +13,7 @@ pub const UNDECIDED_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 
 /// Schedule on which producers are asked for the outcome of undecided transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Checks {
+pub struct CheckSchedule {
     /// Delay between storing a half message and its first check, in milliseconds.
     pub first_ms: u64,
     /// Interval between checks, in milliseconds.
@@ -22,7 +22,7 @@ pub struct Checks {
     pub count_max: u32,
 }
 
-impl Default for Checks {
+impl Default for CheckSchedule {
     fn default() -> Self {
         Self {
             first_ms: 6_000,
@@ -34,9 +34,9 @@ impl Default for Checks {
 
 /// A half message: a transactional message that is neither committed nor rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Half {
+pub struct HalfMessageState {
     /// The message to deliver if the transaction commits.
-    pub waiter: Waiter,
+    pub waiter: PendingMessage,
     /// Time at which the message was stored, in milliseconds since the Unix epoch.
     pub since_ms: u64,
     /// Number of transaction checks that were sent.
@@ -54,70 +54,77 @@ pub struct Half {
 }
 
 /// The parts of a half message that its producer has specified.
-pub(super) struct NewHalf {
-    pub(super) waiter: Waiter,
+pub(super) struct NewHalfMessage {
+    pub(super) waiter: PendingMessage,
     pub(super) producer_group: u32,
     pub(super) due_ms: u64,
     pub(super) check_after_s: u32,
 }
 
 impl Broker {
-    pub(super) fn add_half(&mut self, place: Position, new: NewHalf, now_ms: u64) {
-        let delay_ms = if new.check_after_s > 0 && self.has_version_3() {
-            u64::from(new.check_after_s) * 1_000
+    pub(super) fn add_half(&mut self, position: Position, request: NewHalfMessage, now_ms: u64) {
+        let delay_ms = if request.check_after_s > 0 && self.has_version_3() {
+            u64::from(request.check_after_s) * 1_000
         } else {
             self.head.checks.first_ms
         };
         let check_ms = self.timeout_ms(now_ms) + delay_ms;
 
-        let half = Half {
-            waiter: new.waiter,
+        let half = HalfMessageState {
+            waiter: request.waiter,
             since_ms: now_ms,
             checks: 0,
             unsent_checks: 0,
-            producer_group: self.has_version_5().then_some(new.producer_group),
+            producer_group: self.has_version_5().then_some(request.producer_group),
             check_ms,
-            due_ms: new.due_ms,
+            due_ms: request.due_ms,
         };
-        self.waiting.halves.insert(place, half);
-        self.waiting.checks.insert((check_ms, place), ());
+        self.waiting.halves.insert(position, half);
+        self.waiting.checks.insert((check_ms, position), ());
     }
 
-    pub(super) fn end(
+    pub(super) fn end_transaction(
         &mut self,
-        place: Position,
+        position: Position,
         commit: bool,
         now_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let Some(half) = self.waiting.halves.remove(&place) else {
+        let Some(half) = self.waiting.halves.remove(&position) else {
             return CommandResult::Refused(Rejection::NoHalf);
         };
-        self.waiting.checks.remove(&(half.check_ms, place));
+        self.waiting.checks.remove(&(half.check_ms, position));
 
         if !commit {
             self.head.totals.rolled_back += 1;
-            self.withdraw(place, now_ms);
+            self.record_withdrawal(position, now_ms);
             return CommandResult::Done;
         }
-        if self.has_lost_its_topic(&half.waiter) {
+        if self.is_topic_deleted(&half.waiter) {
             return CommandResult::Refused(Rejection::NoTopic(half.waiter.topic));
         }
 
         self.head.totals.committed += 1;
         if half.due_ms > now_ms {
-            self.waiting.timed.insert((half.due_ms, place), half.waiter);
+            self.waiting
+                .timed
+                .insert((half.due_ms, position), half.waiter);
             return CommandResult::Done;
         }
-        CommandResult::Stored(self.deliver(&half.waiter, place, now_ms, output))
+        CommandResult::Stored(self.append_to_queue(&half.waiter, position, now_ms, output))
     }
 
     /// Requests the check of a half message and schedules the next one. After the last check, it
     /// moves the message to [`UNDECIDED_TOPIC`].
-    pub(super) fn start_check(&mut self, place: Position, now: Moment, output: &mut Output<Self>) {
+    pub(super) fn start_check(
+        &mut self,
+        position: Position,
+        now: DualClockTime,
+        output: &mut Output<Self>,
+    ) {
         let schedule = self.head.checks;
         let counts_when_sent = self.has_version_5();
-        let Some(half) = self.waiting.halves.get_mut(&place) else {
+        let Some(half) = self.waiting.halves.get_mut(&position) else {
             return;
         };
 
@@ -128,21 +135,21 @@ impl Broker {
                 half.checks += 1;
             }
             half.check_ms = now.timeout_ms + schedule.every_ms;
-            self.waiting.checks.insert((half.check_ms, place), ());
-            output.event(Event::Check(place));
-        } else if let Some(half) = self.waiting.halves.remove(&place) {
-            let waiter = Waiter {
+            self.waiting.checks.insert((half.check_ms, position), ());
+            output.event(Event::Check(position));
+        } else if let Some(half) = self.waiting.halves.remove(&position) {
+            let waiter = PendingMessage {
                 topic: UNDECIDED_TOPIC.into(),
                 queue: 0,
                 ..half.waiter
             };
-            self.deliver(&waiter, place, now.wall_ms, output);
+            self.append_to_queue(&waiter, position, now.wall_ms, output);
         }
     }
 
     /// Counts a check that was sent. It counts once, even if several nodes have sent it.
-    pub(super) fn count_check(&mut self, place: Position) -> CommandResult {
-        if let Some(half) = self.waiting.halves.get_mut(&place)
+    pub(super) fn count_check(&mut self, position: Position) -> CommandResult {
+        if let Some(half) = self.waiting.halves.get_mut(&position)
             && half.unsent_checks > 0
         {
             half.unsent_checks = 0;

@@ -12,52 +12,52 @@ use diwan_admin::observe::{
     OperationStatisticsList, ReceivedRequests, ServiceCalls, ServiceSize, Span, SpanCounts,
     SpanEvent, SpanLink, StatisticsQuery, StoreSize, Trace, TraceSummary,
 };
-use diwan_admin::server::{Call, Handlers, with_total};
+use diwan_admin::server::{ApiRequest, Handlers, with_total};
 use diwan_admin::{ApiError, Period, Reason};
 use diwan_clock::unix_ns;
 use diwan_otlp::{KeyValue, from_hex, to_hex};
 use serde_json::{Map, Value};
 
 use super::jaeger::LIMIT_MAX;
-use super::nodes::AnswerGaps;
-use super::times::duration_ns;
-use super::{Observe, Protocol};
-use crate::oddities::CLOCKS_DIFFER_NS;
-use crate::store::{Query, Range, TraceId};
-use crate::trace::{Node, json as plain, kind_name, summarize};
+use super::nodes::ResultGaps;
+use super::times::parse_duration_ns;
+use super::{IngestProtocol, TraceService};
+use crate::anomalies::CLOCK_SKEW_NS_MAX;
+use crate::store::{NanosecondRange, SpanQuery, TraceId};
+use crate::trace::{TraceNode, kind_name, summarize_trace, value_to_json as plain};
 
 /// Time within which an application exports its buffered spans of a requested trace.
-const PROGRAMS_SEND: Duration = Duration::from_secs(3);
+const APPLICATION_EXPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time within which other nodes learn that a trace was requested.
-const NODES_LEARN: Duration = Duration::from_millis(1_200);
-const PAUSE: Duration = Duration::from_millis(200);
+const NODE_PROPAGATION_DELAY: Duration = Duration::from_millis(1_200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Typical time for which applications buffer the spans of unsampled traces, in nanoseconds.
-const PROGRAMS_HOLD_NS: u64 = 10_000_000_000;
+const APPLICATION_BUFFER_NS: u64 = 10_000_000_000;
 
 /// Default threshold for a slow call, in nanoseconds.
-const SLOW_NS: u64 = 1_000_000_000;
+const DEFAULT_SLOW_NS: u64 = 1_000_000_000;
 /// Default period of the dependency graph and of statistics, in milliseconds.
-const PERIOD_MS: u64 = 3_600_000;
+const DEFAULT_PERIOD_MS: u64 = 3_600_000;
 
-impl Observe {
+impl TraceService {
     /// Returns the routes below `/observe/v1/`.
-    pub fn operator(&self) -> Router {
+    pub fn admin_routes(&self) -> Router {
         let api = Handlers(self.clone());
         Router::new()
-            .route("/observe/v1/status", api.get(status))
-            .route("/observe/v1/services", api.get(services))
-            .route("/observe/v1/operations", api.get(operations))
-            .route("/observe/v1/dependencies", api.get(dependencies))
-            .route("/observe/v1/statistics", api.get(statistics))
-            .route("/observe/v1/traces", api.get(find))
-            .route("/observe/v1/traces/{id}", api.get(trace))
+            .route("/observe/v1/status", api.get(get_status))
+            .route("/observe/v1/services", api.get(list_service_calls))
+            .route("/observe/v1/operations", api.get(list_operations))
+            .route("/observe/v1/dependencies", api.get(list_dependencies))
+            .route("/observe/v1/statistics", api.get(list_operation_statistics))
+            .route("/observe/v1/traces", api.get(find_traces))
+            .route("/observe/v1/traces/{id}", api.get(get_trace))
     }
 
     /// Returns the status of this node alone.
-    pub(super) fn own_status(&self) -> ObserveStatus {
+    pub(super) fn local_status(&self) -> ObserveStatus {
         let (counters, size) = (self.store.counters(), self.store.size());
-        let received = Protocol::ALL.map(|(protocol, name)| {
-            let (requests, malformed) = self.received.of(protocol);
+        let received = IngestProtocol::ALL.map(|(protocol, name)| {
+            let (requests, malformed) = self.received.counts_for(protocol);
             (
                 name.to_owned(),
                 ReceivedRequests {
@@ -78,7 +78,7 @@ impl Observe {
             ("busy", &counters.busy),
             ("disk", &counters.disk),
         ];
-        let programs = self.kept.fates().into_iter().map(|(name, counts)| {
+        let applications = self.kept.span_counts().into_iter().map(|(name, counts)| {
             (
                 name,
                 SpanCounts {
@@ -100,54 +100,59 @@ impl Observe {
                 .into(),
             shortened: count(&counters.shortened),
             expired_segments: count(&counters.expired),
-            damaged: count(&counters.damaged),
+            damaged: count(&counters.corrupt),
             services,
-            programs: programs.collect(),
-            nodes_whose_programs_hold: u64::from(self.kept.is_held()),
+            programs: applications.collect(),
+            nodes_whose_programs_hold: u64::from(self.kept.has_buffering_application()),
             nodes: 1,
         }
     }
 }
 
-async fn status(observe: Observe, _: Call) -> Result<Response, ApiError> {
+async fn get_status(observe: TraceService, _: ApiRequest) -> Result<Response, ApiError> {
     let (status, gaps) = observe.status().await;
-    Ok(gaps.mark(Json(status).into_response()))
+    Ok(gaps.add_header(Json(status).into_response()))
 }
 
 /// Lists the calls of each service in the last minute, the busiest service first.
-async fn services(observe: Observe, call: Call) -> Result<Response, ApiError> {
-    let query = call.list()?;
-    let (mut active, gaps) = observe.active().await;
-    active.retain(|one| query.matches(&one.service));
-    active.sort_by_key(|one| std::cmp::Reverse(one.calls));
-    let services = active.iter().map(|one| ServiceCalls {
-        service: one.service.clone(),
-        calls: one.calls,
-        per_second: one.calls as f64 / one.seconds,
-        errors: one.errors,
-        error_share: one.errors as f64 / one.calls.max(1) as f64,
-        p50_us: one.within_us(0.5),
-        p99_us: one.within_us(0.99),
+async fn list_service_calls(observe: TraceService, call: ApiRequest) -> Result<Response, ApiError> {
+    let query = call.list_query()?;
+    let (mut active, gaps) = observe.recent_activity().await;
+    active.retain(|activity| query.matches(&activity.service));
+    active.sort_by_key(|activity| std::cmp::Reverse(activity.calls));
+    let services = active.iter().map(|activity| ServiceCalls {
+        service: activity.service.clone(),
+        calls: activity.calls,
+        per_second: activity.calls as f64 / activity.seconds,
+        errors: activity.errors,
+        error_share: activity.errors as f64 / activity.calls.max(1) as f64,
+        p50_us: activity.quantile_us(0.5),
+        p99_us: activity.quantile_us(0.99),
     });
     let page = query.page(services.collect());
-    Ok(gaps.mark(with_total(page.items, page.total)))
+    Ok(gaps.add_header(with_total(page.items, page.total)))
 }
 
-async fn operations(observe: Observe, call: Call) -> Result<Response, ApiError> {
-    let (query, OperationQuery { service }) =
-        (call.list()?.limited(1_000, usize::MAX), call.query()?);
-    let (mut all, gaps) = observe.operations().await;
-    let services = BTreeSet::from_iter(all.iter().map(|one| &one.service));
+async fn list_operations(observe: TraceService, call: ApiRequest) -> Result<Response, ApiError> {
+    let (query, OperationQuery { service }) = (
+        call.list_query()?.with_limit_bounds(1_000, usize::MAX),
+        call.query()?,
+    );
+    let (mut matching, gaps) = observe.operations().await;
+    let services = BTreeSet::from_iter(matching.iter().map(|operation| &operation.service));
     let services = services.into_iter().cloned().collect();
-    all.retain(|one| {
-        service.as_ref().is_none_or(|it| *it == one.service) && query.matches(&one.name)
+    matching.retain(|operation| {
+        service
+            .as_ref()
+            .is_none_or(|name| *name == operation.service)
+            && query.matches(&operation.name)
     });
-    let page = query.page(all);
-    let operations = page.items.into_iter().map(|one| Operation {
-        service: one.service,
-        name: one.name,
-        kind: kind_name(one.kind).to_owned(),
-        spans: one.spans,
+    let page = query.page(matching);
+    let operations = page.items.into_iter().map(|operation| Operation {
+        service: operation.service,
+        name: operation.name,
+        kind: kind_name(operation.kind).to_owned(),
+        spans: operation.spans,
     });
     let list = OperationList {
         operations: operations.collect(),
@@ -155,29 +160,39 @@ async fn operations(observe: Observe, call: Call) -> Result<Response, ApiError> 
         total: page.total,
         services,
     };
-    Ok(gaps.mark(Json(list).into_response()))
+    Ok(gaps.add_header(Json(list).into_response()))
 }
 
-async fn dependencies(observe: Observe, call: Call) -> Result<Response, ApiError> {
-    let (query, range) = (call.list()?, range(call.query()?));
-    let (mut all, gaps) = observe.dependencies(range, true).await;
-    all.retain(|one| query.matches(&one.caller) || query.matches(&one.callee));
-    let page = query.page(all);
+async fn list_dependencies(observe: TraceService, call: ApiRequest) -> Result<Response, ApiError> {
+    let (query, range) = (call.list_query()?, period_to_range(call.query()?));
+    let (mut matching, gaps) = observe.dependencies(range, true).await;
+    matching.retain(|dependency| {
+        query.matches(&dependency.caller) || query.matches(&dependency.callee)
+    });
+    let page = query.page(matching);
     let list = DependencyList {
         dependencies: page.items,
         more: page.more,
         total: page.total,
     };
-    Ok(gaps.mark(Json(list).into_response()))
+    Ok(gaps.add_header(Json(list).into_response()))
 }
 
-async fn statistics(observe: Observe, call: Call) -> Result<Response, ApiError> {
-    let (query, StatisticsQuery { service }) =
-        (call.list()?.limited(1_000, usize::MAX), call.query()?);
-    let (all, gaps) = observe.statistics(service, range(call.query()?)).await;
+async fn list_operation_statistics(
+    observe: TraceService,
+    call: ApiRequest,
+) -> Result<Response, ApiError> {
+    let (query, StatisticsQuery { service }) = (
+        call.list_query()?.with_limit_bounds(1_000, usize::MAX),
+        call.query()?,
+    );
+    let (totals, gaps) = observe
+        .statistics(service, period_to_range(call.query()?))
+        .await;
     let page = query.page(
-        all.operations()
-            .filter(|one| query.matches(&one.name))
+        totals
+            .into_operations()
+            .filter(|operation| query.matches(&operation.name))
             .collect(),
     );
     let list = OperationStatisticsList {
@@ -185,13 +200,13 @@ async fn statistics(observe: Observe, call: Call) -> Result<Response, ApiError> 
         more: page.more,
         total: page.total,
     };
-    Ok(gaps.mark(Json(list).into_response()))
+    Ok(gaps.add_header(Json(list).into_response()))
 }
 
-fn range(Period { from_ms, to_ms }: Period) -> Range {
+fn period_to_range(Period { from_ms, to_ms }: Period) -> NanosecondRange {
     let to_ms = to_ms.unwrap_or_else(diwan_clock::unix_ms);
-    let from_ms = from_ms.unwrap_or(to_ms.saturating_sub(PERIOD_MS));
-    Range {
+    let from_ms = from_ms.unwrap_or(to_ms.saturating_sub(DEFAULT_PERIOD_MS));
+    NanosecondRange {
         min: from_ms.saturating_mul(1_000_000),
         max: last_ns(to_ms),
     }
@@ -203,10 +218,10 @@ fn last_ns(ms: u64) -> u64 {
 }
 
 /// Parses the parameters of a [`diwan_admin::observe::TraceQuery`] and the limit.
-fn query(pairs: &[(String, String)]) -> Result<Query, String> {
-    let (mut query, now) = (Query::default(), unix_ns());
+fn parse_trace_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
+    let (mut query, now) = (SpanQuery::default(), unix_ns());
     // Exclude spans with future timestamps, which would otherwise always be listed first.
-    query.start.max = now + CLOCKS_DIFFER_NS;
+    query.start.max = now + CLOCK_SKEW_NS_MAX;
     for (key, value) in pairs {
         let number = || {
             value
@@ -217,15 +232,15 @@ fn query(pairs: &[(String, String)]) -> Result<Query, String> {
             "service" => query.service = Some(value.clone()),
             "operation" => query.operation = Some(value.clone()),
             "error" => query.is_error = Some(value != "false"),
-            "slow" if value.is_empty() => query.duration.min = SLOW_NS,
-            "slow" => query.duration.min = duration_ns(value)?,
-            "since" => query.start.min = now.saturating_sub(duration_ns(value)?),
-            "until" => query.start.max = now.saturating_sub(duration_ns(value)?),
-            "came" => query.came_within_ms = Some(duration_ns(value)? / 1_000_000),
+            "slow" if value.is_empty() => query.duration.min = DEFAULT_SLOW_NS,
+            "slow" => query.duration.min = parse_duration_ns(value)?,
+            "since" => query.start.min = now.saturating_sub(parse_duration_ns(value)?),
+            "until" => query.start.max = now.saturating_sub(parse_duration_ns(value)?),
+            "came" => query.came_within_ms = Some(parse_duration_ns(value)? / 1_000_000),
             "after" => query.start.min = number()?,
             "from_ms" => query.start.min = number()?.saturating_mul(1_000_000),
             "to_ms" => query.start.max = last_ns(number()?),
-            "max_duration" => query.duration.max = duration_ns(value)?,
+            "max_duration" => query.duration.max = parse_duration_ns(value)?,
             "where" => query.conditions.push(value.parse()?),
             "offset" | "count" | "ignore_case" => {}
             "limit" => {
@@ -246,66 +261,69 @@ fn query(pairs: &[(String, String)]) -> Result<Query, String> {
     Ok(query)
 }
 
-async fn find(observe: Observe, call: Call) -> Result<Response, ApiError> {
-    let mut query = query(&call.query::<Vec<_>>()?).map_err(|why| {
-        ApiError::invalid(&why).because(Reason::InvalidQuery, &[("detail", &why)])
+async fn find_traces(observe: TraceService, call: ApiRequest) -> Result<Response, ApiError> {
+    let mut query = parse_trace_query(&call.query::<Vec<_>>()?).map_err(|reason| {
+        ApiError::invalid(&reason).with_reason(Reason::InvalidQuery, &[("detail", &reason)])
     })?;
-    let mut paging = call.list()?;
+    let mut paging = call.list_query()?;
     paging.limit = Some(query.limit);
     // Only the newest `LIMIT_MAX` matches can be listed or counted.
     let scan_limit = paging.scan_limit().min(LIMIT_MAX + 1);
     query.limit = scan_limit;
-    let (mut ids, mut gaps) = observe.find(query).await;
+    let (mut ids, mut gaps) = observe.find_trace_ids(query).await;
     let is_truncated = ids.len() == scan_limit;
     ids.truncate(LIMIT_MAX);
     let page = paging.page_of_prefix(ids, is_truncated);
-    let (traces, more_gaps) = observe.traces(page.items).await;
-    gaps.add(more_gaps);
+    let (traces, more_gaps) = observe.load_traces_with_losses(page.items).await;
+    gaps.merge(more_gaps);
     let traces: Vec<_> = traces
         .iter()
-        .map(|(id, nodes)| describe(id, nodes))
+        .map(|(id, nodes)| describe_trace(id, nodes))
         .collect();
-    Ok(gaps.mark(with_total(traces, page.total)))
+    Ok(gaps.add_header(with_total(traces, page.total)))
 }
 
-impl Observe {
+impl TraceService {
     /// Loads a trace by ID. If applications may still buffer some of its spans, requests those
     /// spans and waits for them.
-    pub(super) async fn asked_for(&self, id: TraceId) -> (Vec<(TraceId, Vec<Node>)>, AnswerGaps) {
-        let ((traces, away), (status, _)) = tokio::join!(self.load(vec![id]), self.status());
-        let holding = status.nodes_whose_programs_hold;
-        let may_come = match traces.first() {
-            None => self.kept.has_programs() || holding > 0,
+    pub(super) async fn load_awaiting_buffered_spans(
+        &self,
+        id: TraceId,
+    ) -> (Vec<(TraceId, Vec<TraceNode>)>, ResultGaps) {
+        let ((traces, gaps), (status, _)) = tokio::join!(self.load_traces(vec![id]), self.status());
+        let buffering_nodes = status.nodes_whose_programs_hold;
+        let may_have_more_spans = match traces.first() {
+            None => self.kept.has_polling_applications() || buffering_nodes > 0,
             Some((_, nodes)) => {
                 let ends = nodes.iter().map(|node| node.entry.span.end_time_unix_nano);
-                let is_young = ends
+                let is_recent = ends
                     .max()
-                    .is_some_and(|end| unix_ns().abs_diff(end) < PROGRAMS_HOLD_NS);
-                is_young && holding > 0 && !self.kept.is_kept(&id)
+                    .is_some_and(|end| unix_ns().abs_diff(end) < APPLICATION_BUFFER_NS);
+                is_recent && buffering_nodes > 0 && !self.kept.is_kept(&id)
             }
         };
-        if !may_come {
-            return (traces, away.with_lost(&status));
+        if !may_have_more_spans {
+            return (traces, gaps.with_lost_spans(&status));
         }
-        self.kept.ask_for([id]);
-        if holding > u64::from(self.kept.is_held()) {
-            tokio::time::sleep(NODES_LEARN).await;
+        self.kept.mark_kept([id]);
+        if buffering_nodes > u64::from(self.kept.has_buffering_application()) {
+            tokio::time::sleep(NODE_PROPAGATION_DELAY).await;
         }
-        let asked = tokio::time::Instant::now();
-        while asked.elapsed() < PROGRAMS_SEND {
-            tokio::time::sleep(PAUSE).await;
-            if !traces.is_empty() || !self.load(vec![id]).await.0.is_empty() {
+        let requested_at = tokio::time::Instant::now();
+        while requested_at.elapsed() < APPLICATION_EXPORT_TIMEOUT {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if !traces.is_empty() || !self.load_traces(vec![id]).await.0.is_empty() {
                 // Give the other applications time to export their spans as well.
-                tokio::time::sleep(PAUSE * 3).await;
+                tokio::time::sleep(POLL_INTERVAL * 3).await;
                 break;
             }
         }
-        self.traces(vec![id]).await
+        self.load_traces_with_losses(vec![id]).await
     }
 }
 
-fn describe(id: &TraceId, nodes: &[Node]) -> TraceSummary {
-    let summary = summarize(nodes);
+fn describe_trace(id: &TraceId, nodes: &[TraceNode]) -> TraceSummary {
+    let summary = summarize_trace(nodes);
     TraceSummary {
         trace: to_hex(id),
         service: summary.service,
@@ -318,15 +336,18 @@ fn describe(id: &TraceId, nodes: &[Node]) -> TraceSummary {
     }
 }
 
-fn attributes(all: &[KeyValue]) -> Map<String, Value> {
-    let pairs = all
-        .iter()
-        .map(|one| (one.key.clone(), one.value().map_or(Value::Null, plain)));
+fn attributes_to_json(key_values: &[KeyValue]) -> Map<String, Value> {
+    let pairs = key_values.iter().map(|attribute| {
+        (
+            attribute.key.clone(),
+            attribute.value().map_or(Value::Null, plain),
+        )
+    });
     pairs.collect()
 }
 
 /// Describes the spans, and the distinct resources to which they refer.
-fn describe_spans(nodes: &[Node]) -> (Vec<Span>, Vec<Map<String, Value>>) {
+fn describe_spans(nodes: &[TraceNode]) -> (Vec<Span>, Vec<Map<String, Value>>) {
     let (mut resources, mut by_address, mut by_content) =
         (Vec::new(), HashMap::new(), HashMap::new());
     let spans = nodes.iter().map(|node| {
@@ -334,7 +355,7 @@ fn describe_spans(nodes: &[Node]) -> (Vec<Span>, Vec<Map<String, Value>>) {
         let index = by_address
             .entry(Arc::as_ptr(&node.entry.resource))
             .or_insert_with(|| {
-                let resource = attributes(&node.entry.resource.attributes);
+                let resource = attributes_to_json(&node.entry.resource.attributes);
                 *by_content.entry(resource.clone()).or_insert_with(|| {
                     resources.push(resource);
                     resources.len() - 1
@@ -345,12 +366,12 @@ fn describe_spans(nodes: &[Node]) -> (Vec<Span>, Vec<Map<String, Value>>) {
     (spans.collect(), resources)
 }
 
-fn describe_span(node: &Node, resource: usize) -> Span {
+fn describe_span(node: &TraceNode, resource: usize) -> Span {
     let span = &node.entry.span;
     let events = span.events.iter().map(|event| SpanEvent {
         time_ns: event.time_unix_nano,
         name: event.name.clone(),
-        attributes: attributes(&event.attributes),
+        attributes: attributes_to_json(&event.attributes),
     });
     let links = span.links.iter().map(|link| SpanLink {
         trace: to_hex(&link.trace_id),
@@ -368,7 +389,7 @@ fn describe_span(node: &Node, resource: usize) -> Span {
         duration_ns: span.duration_ns(),
         error: span.is_error(),
         message: message.filter(|message| !message.is_empty()),
-        attributes: attributes(&span.attributes),
+        attributes: attributes_to_json(&span.attributes),
         events: events.collect(),
         parent: (!span.parent_span_id.is_empty()).then(|| to_hex(&span.parent_span_id)),
         resource,
@@ -376,15 +397,16 @@ fn describe_span(node: &Node, resource: usize) -> Span {
     }
 }
 
-async fn trace(observe: Observe, call: Call) -> Result<Response, ApiError> {
+async fn get_trace(observe: TraceService, call: ApiRequest) -> Result<Response, ApiError> {
     let invalid = || ApiError::invalid("invalid trace ID: expected up to 32 hexadecimal digits");
-    let id = from_hex::<16>(call.path("id")).ok_or_else(invalid)?;
-    let (traces, gaps) = observe.asked_for(id).await;
+    let id = from_hex::<16>(call.path_parameter("id")).ok_or_else(invalid)?;
+    let (traces, gaps) = observe.load_awaiting_buffered_spans(id).await;
     let Some((id, nodes)) = traces.first() else {
-        let error = ApiError::not_found("trace not found").about_missing("trace", to_hex(&id));
-        return Ok(gaps.mark(error.into_response()));
+        let error =
+            ApiError::not_found("trace not found").with_missing_object("trace", to_hex(&id));
+        return Ok(gaps.add_header(error.into_response()));
     };
-    let (summary, (spans, resources)) = (describe(id, nodes), describe_spans(nodes));
+    let (summary, (spans, resources)) = (describe_trace(id, nodes), describe_spans(nodes));
     let trace = Trace {
         trace: summary.trace,
         service: summary.service,
@@ -396,5 +418,5 @@ async fn trace(observe: Observe, call: Call) -> Result<Response, ApiError> {
         errors: summary.errors,
         services: summary.services,
     };
-    Ok(gaps.mark(Json(trace).into_response()))
+    Ok(gaps.add_header(Json(trace).into_response()))
 }

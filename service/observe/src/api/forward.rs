@@ -10,7 +10,7 @@ use axum::body::Bytes;
 use diwan_otlp::Encoding;
 use diwan_spool::{Endpoint, Forwarder, Protocol};
 
-use super::Observe;
+use super::TraceService;
 
 /// A concatenation of protobuf requests is also a request.
 const TRACES: Protocol = Protocol {
@@ -39,7 +39,7 @@ pub(super) struct Forwarders {
 }
 
 impl Forwarders {
-    pub(super) fn logs(&self, encoding: Encoding) -> &Forwarder {
+    pub(super) fn log_forwarder(&self, encoding: Encoding) -> &Forwarder {
         match encoding {
             Encoding::Protobuf => &self.logs,
             Encoding::Json => &self.json_logs,
@@ -48,18 +48,18 @@ impl Forwarders {
 }
 
 /// Returns once `request` is in the forwarder's buffer.
-pub(super) async fn queue(forwarder: &Forwarder, request: Bytes) {
+pub(super) async fn enqueue_request(forwarder: &Forwarder, request: Bytes) {
     let forwarder = forwarder.clone();
     let _ = tokio::task::spawn_blocking(move || forwarder.push(&request)).await;
 }
 
-impl Observe {
+impl TraceService {
     /// Forwards spans and logs to `endpoint`, through buffers of `bytes_max` in `directory`.
     ///
     /// # Errors
     ///
     /// A buffer cannot be opened.
-    pub fn forwarding(
+    pub fn with_forwarding(
         mut self,
         directory: &Path,
         bytes_max: u64,
@@ -69,7 +69,7 @@ impl Observe {
             Forwarder::start(
                 directory.join(protocol.signal),
                 bytes_max,
-                endpoint.below(route),
+                endpoint.with_route(route),
                 protocol,
             )
         };
@@ -84,6 +84,6 @@ impl Observe {
     pub(crate) fn forwarders(&self) -> impl Iterator<Item = &Forwarder> {
         self.forwarders
             .iter()
-            .flat_map(|it| [&it.traces, &it.logs, &it.json_logs])
+            .flat_map(|forwarders| [&forwarders.traces, &forwarders.logs, &forwarders.json_logs])
     }
 }

@@ -4,31 +4,31 @@ use diwan_http::server::decompress;
 
 use super::jaeger_filter;
 use super::kept::{KeptRequest, KeptResponse};
-use super::lookout::Metrics;
+use super::lookout::LookoutMetrics;
 use super::nodes;
-use crate::store::{Links, Query, fuzz_batches, read_entries};
+use crate::store::{ServiceLinks, SpanQuery, fuzz_batches, read_entries};
 
 /// Feeds `data` to the parsers for input from SOFALookout clients, applications and other nodes.
-pub fn fuzz_edge(data: &[u8]) {
-    let metrics = Metrics::default();
+pub fn fuzz_api_parsers(data: &[u8]) {
+    let metrics = LookoutMetrics::default();
     let plain = decompress("snappy", data.to_vec().into());
     for body in [data, &plain.unwrap_or_default()] {
-        let _ = metrics.add(body, "");
-        let _ = metrics.text();
+        let _ = metrics.apply_body(body, "");
+        let _ = metrics.to_prometheus_text();
     }
     fuzz_batches(data);
     let _ = serde_json::from_slice::<KeptRequest>(data);
-    let _ = serde_json::from_slice::<KeptResponse>(data).map(|answer| answer.ids().count());
+    let _ = serde_json::from_slice::<KeptResponse>(data).map(|response| response.ids().count());
     let _ = serde_json::from_slice::<nodes::PeerRequest>(data);
     let _ = read_entries(data);
-    let _ = Links::read(data).map(|links| links.count());
+    let _ = ServiceLinks::decode(data).map(|links| links.call_counts());
     if let Ok(text) = std::str::from_utf8(data) {
-        let _ = jaeger_filter::read(text, &mut Query::default());
+        let _ = jaeger_filter::parse_filter(text, &mut SpanQuery::default());
     }
 }
 
 /// Returns the seed corpus for the fuzz target.
-pub fn edge_seeds() -> Vec<Vec<u8>> {
+pub fn api_parser_seeds() -> Vec<Vec<u8>> {
     let seeds: [&[u8]; 7] = [
         br#"{"op":"and","args":[{"call":{"op":"gt","args":[{"field":{"name":"duration","level":"span"}},{"scalar":{"value":"2s"}}]}},{"call":{"op":"eq","args":[{"attr":{"key":"a"}},{"scalar":{"value":"b"}}]}}]}"#,
         br#"{"op":"or","args":[{"call":{"op":"not","args":[{"call":{"op":"exists","args":[{"attr":{"key":"a"}}]}}]}},{"call":{"op":"regex","args":[{"field":{"name":"name","level":"span"}},{"scalar":{"value":"a[b-d]+"}}]}},{"call":{"op":"in","args":[{"attr":{"key":"a","level":"span"}},{"list":{"type":"int","values":["1"]}}]}}]}"#,

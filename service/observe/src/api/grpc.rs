@@ -16,37 +16,37 @@ use http_body_util::{BodyExt as _, Full};
 use prost::Message;
 use tonic::Status;
 
-use super::ingest::{RETRY_SECONDS, read_spans, response};
-use super::{IngestError, Observe, Protocol, REQUEST_BYTES_MAX};
+use super::ingest::{RETRY_SECONDS, read_spans, trace_export_response};
+use super::{IngestError, IngestProtocol, REQUEST_BYTES_MAX, TraceService};
 
-const TRACES: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
-const METRICS: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
-const LOGS: &str = "/opentelemetry.proto.collector.logs.v1.LogsService/Export";
-const STATUS: HeaderName = HeaderName::from_static("grpc-status");
+const TRACES_PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+const METRICS_PATH: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
+const LOGS_PATH: &str = "/opentelemetry.proto.collector.logs.v1.LogsService/Export";
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
-impl Observe {
+impl TraceService {
     /// Returns the routes of OTLP over gRPC. They read their bodies within the memory budget.
-    pub fn otlp_grpc(&self) -> Router {
-        let why = "this node accepts only the OTLP services for traces, metrics and logs";
-        let unknown = async move || Status::unimplemented(why).into_http::<Body>();
+    pub fn otlp_grpc_routes(&self) -> Router {
+        let reason = "this node accepts only the OTLP services for traces, metrics and logs";
+        let unimplemented = async move || Status::unimplemented(reason).into_http::<Body>();
         Router::new()
-            .route(TRACES, post(traces))
-            .route(METRICS, post(metrics))
-            .route(LOGS, post(logs))
-            .fallback(unknown)
+            .route(TRACES_PATH, post(export_traces))
+            .route(METRICS_PATH, post(export_metrics))
+            .route(LOGS_PATH, post(export_logs))
+            .fallback(unimplemented)
             .with_state(self.clone())
     }
 }
 
 /// Reads the request's message and passes it to `handle`, while its memory is reserved.
-async fn unary<T: Message>(
+async fn handle_unary<T: Message>(
     request: Request,
     handle: impl AsyncFnOnce(Result<Bytes, IngestError>) -> Result<T, IngestError>,
 ) -> Response {
     let (head, body) = request.into_parts();
     let mut reader = GrpcReader::new(body, REQUEST_BYTES_MAX, &CLIENT_MEMORY);
-    let malformed = |why: String| (Err(IngestError::Malformed(why)), None);
-    let (plain, _reservation) = match reader.next().await {
+    let malformed = |reason: String| (Err(IngestError::Malformed(reason)), None);
+    let (payload, _reservation) = match reader.next().await {
         Ok(Some(message)) if message.is_compressed => {
             let encoding = head.headers.get("grpc-encoding");
             let encoding = encoding.and_then(|name| name.to_str().ok()).unwrap_or("");
@@ -63,40 +63,43 @@ async fn unary<T: Message>(
             return Status::new(code, error.to_string()).into_http();
         }
     };
-    match handle(plain).await {
-        Ok(response) => success(&response.encode_to_vec()),
-        Err(error) => failure(&error),
+    match handle(payload).await {
+        Ok(response) => success_response(&response.encode_to_vec()),
+        Err(error) => error_response(&error),
     }
 }
 
-async fn traces(State(observe): State<Observe>, request: Request) -> Response {
+async fn export_traces(State(observe): State<TraceService>, request: Request) -> Response {
     let store = async move |message: Result<Bytes, IngestError>| {
         let batch = message.and_then(|message| read_spans(message, Encoding::Protobuf));
-        observe.take(Protocol::OtlpGrpc, batch).await.map(response)
+        observe
+            .ingest_spans(IngestProtocol::OtlpGrpc, batch)
+            .await
+            .map(trace_export_response)
     };
-    unary(request, store).await
+    handle_unary(request, store).await
 }
 
-async fn metrics(State(observe): State<Observe>, request: Request) -> Response {
-    unary(request, async move |message: Result<Bytes, IngestError>| {
-        observe.take_metrics(message?, Encoding::Protobuf).await
+async fn export_metrics(State(observe): State<TraceService>, request: Request) -> Response {
+    handle_unary(request, async move |message: Result<Bytes, IngestError>| {
+        observe.ingest_metrics(message?, Encoding::Protobuf).await
     })
     .await
 }
 
-async fn logs(State(observe): State<Observe>, request: Request) -> Response {
-    unary(request, async move |message: Result<Bytes, IngestError>| {
-        observe.take_logs(message?, Encoding::Protobuf).await
+async fn export_logs(State(observe): State<TraceService>, request: Request) -> Response {
+    handle_unary(request, async move |message: Result<Bytes, IngestError>| {
+        observe.ingest_logs(message?, Encoding::Protobuf).await
     })
     .await
 }
 
-fn success(message: &[u8]) -> Response {
+fn success_response(message: &[u8]) -> Response {
     let mut framed = vec![0];
     framed.extend((message.len() as u32).to_be_bytes());
     framed.extend(message);
     let mut trailers = HeaderMap::new();
-    trailers.insert(STATUS, HeaderValue::from_static("0"));
+    trailers.insert(GRPC_STATUS, HeaderValue::from_static("0"));
     let body = Full::new(Bytes::from(framed)).with_trailers(std::future::ready(Some(Ok(trailers))));
     (
         [(header::CONTENT_TYPE, "application/grpc")],
@@ -106,7 +109,7 @@ fn success(message: &[u8]) -> Response {
 }
 
 /// Returns a gRPC error response, which consists of headers only.
-fn failure(error: &IngestError) -> Response {
+fn error_response(error: &IngestError) -> Response {
     let mut status = RpcStatus::new(error.status().as_u16(), error);
     if matches!(error, IngestError::Unavailable(_)) {
         status = status.with_retry(RETRY_SECONDS);

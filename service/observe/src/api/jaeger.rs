@@ -17,30 +17,35 @@ use diwan_clock::unix_ns;
 use diwan_otlp::{KeyValue, Span, Value, from_hex, to_hex};
 use serde_json::{Value as Json_, json};
 
-use super::Observe;
-use super::nodes::AnswerGaps;
-use super::times::duration_ns;
-use crate::store::{Comparison, Condition, Field, Filter, Query, Range, Test, TraceId};
-use crate::trace::{Node, json as plain, kind_name, text};
+use super::TraceService;
+use super::nodes::ResultGaps;
+use super::times::parse_duration_ns;
+use crate::store::{
+    Comparison, Condition, NanosecondRange, SpanField, SpanFilter, SpanQuery, TraceId, ValueTest,
+};
+use crate::trace::{TraceNode, kind_name, value_to_json as plain, value_to_text};
 
 /// Default time range of a search, in nanoseconds.
 const LOOKBACK_NS: u64 = 2 * 86_400 * 1_000_000_000;
-const LIMIT: usize = 100;
+const DEFAULT_LIMIT: usize = 100;
 pub(super) const LIMIT_MAX: usize = 1_500;
 
-impl Observe {
+impl TraceService {
     /// Returns the routes of Jaeger's query API, including API v3.
-    pub fn jaeger(&self) -> Router {
+    pub fn jaeger_routes(&self) -> Router {
         Router::new()
-            .route("/api/services", get(services))
-            .route("/api/services/{service}/operations", get(names))
-            .route("/api/operations", get(operations))
-            .route("/api/traces", get(find))
-            .route("/api/traces/{id}", get(trace))
-            .route("/api/dependencies", get(dependencies))
-            .merge(super::jaeger_v3::routes())
+            .route("/api/services", get(list_services))
+            .route(
+                "/api/services/{service}/operations",
+                get(list_operation_names),
+            )
+            .route("/api/operations", get(list_operations))
+            .route("/api/traces", get(find_traces))
+            .route("/api/traces/{id}", get(get_trace))
+            .route("/api/dependencies", get(list_dependencies))
+            .merge(super::jaeger_v3::v3_routes())
             .fallback(async || {
-                refusal(
+                error_response(
                     StatusCode::NOT_FOUND,
                     "not found: this port serves the Jaeger query API, for example /api/services",
                 )
@@ -49,68 +54,75 @@ impl Observe {
     }
 }
 
-type Pairs = Parameters<Vec<(String, String)>>;
+type QueryPairs = Parameters<Vec<(String, String)>>;
 
-fn first<'a>(pairs: &'a [(String, String)], key: &str) -> Option<&'a str> {
+fn first_parameter<'a>(pairs: &'a [(String, String)], key: &str) -> Option<&'a str> {
     let mut values = pairs
         .iter()
         .filter(|(name, value)| name == key && !value.is_empty());
     values.next().map(|(_, value)| value.as_str())
 }
 
-fn success(data: Vec<Json_>, away: &AnswerGaps) -> Response {
+fn success_response(data: Vec<Json_>, gaps: &ResultGaps) -> Response {
     let total = data.len();
     let body = json!({ "data": data, "total": total, "limit": 0, "offset": 0, "errors": null });
-    away.mark(Json(body).into_response())
+    gaps.add_header(Json(body).into_response())
 }
 
-fn refusal(status: StatusCode, why: &str) -> Response {
-    let errors = [json!({ "code": status.as_u16(), "msg": why })];
+fn error_response(status: StatusCode, reason: &str) -> Response {
+    let errors = [json!({ "code": status.as_u16(), "msg": reason })];
     let body = json!({ "data": null, "total": 0, "limit": 0, "offset": 0, "errors": errors });
     (status, Json(body)).into_response()
 }
 
-async fn services(State(observe): State<Observe>) -> Response {
-    let (names, away) = observe.services().await;
-    success(names.into_iter().map(Json_::String).collect(), &away)
+async fn list_services(State(observe): State<TraceService>) -> Response {
+    let (names, gaps) = observe.services().await;
+    success_response(names.into_iter().map(Json_::String).collect(), &gaps)
 }
 
-async fn names(State(observe): State<Observe>, Path(service): Path<String>) -> Response {
-    let (operations, away) = observe.operations().await;
+async fn list_operation_names(
+    State(observe): State<TraceService>,
+    Path(service): Path<String>,
+) -> Response {
+    let (operations, gaps) = observe.operations().await;
     let mut names: Vec<String> = operations
         .into_iter()
-        .filter(|one| one.service == service)
-        .map(|one| one.name)
+        .filter(|operation| operation.service == service)
+        .map(|operation| operation.name)
         .collect();
     names.dedup();
-    success(names.into_iter().map(Json_::String).collect(), &away)
+    success_response(names.into_iter().map(Json_::String).collect(), &gaps)
 }
 
-async fn operations(State(observe): State<Observe>, Parameters(pairs): Pairs) -> Response {
-    let Some(service) = first(&pairs, "service") else {
-        return refusal(StatusCode::BAD_REQUEST, "parameter 'service' is required");
+async fn list_operations(
+    State(observe): State<TraceService>,
+    Parameters(pairs): QueryPairs,
+) -> Response {
+    let Some(service) = first_parameter(&pairs, "service") else {
+        return error_response(StatusCode::BAD_REQUEST, "parameter 'service' is required");
     };
-    let kind = first(&pairs, "spanKind");
-    let (operations, away) = observe.operations().await;
-    let fitting = operations.into_iter().filter(|one| {
-        one.service == service && kind.is_none_or(|kind| kind == kind_name(one.kind))
+    let kind = first_parameter(&pairs, "spanKind");
+    let (operations, gaps) = observe.operations().await;
+    let matching = operations.into_iter().filter(|operation| {
+        operation.service == service && kind.is_none_or(|kind| kind == kind_name(operation.kind))
     });
-    let shown = fitting.map(|one| json!({ "name": one.name, "spanKind": kind_name(one.kind) }));
-    success(shown.collect(), &away)
+    let rows = matching
+        .map(|operation| json!({ "name": operation.name, "spanKind": kind_name(operation.kind) }));
+    success_response(rows.collect(), &gaps)
 }
 
 /// Parses the query parameters of `/api/traces`.
-fn query(pairs: &[(String, String)]) -> Result<Query, String> {
-    let number = |key: &str| match first(pairs, key) {
+fn parse_search_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
+    let number = |key: &str| match first_parameter(pairs, key) {
         None => Ok(None),
         Some(text) => text
             .parse::<u64>()
             .map(Some)
             .map_err(|error| format!("unable to parse param '{key}': {error}")),
     };
-    let duration = |key: &str| match first(pairs, key) {
+    let duration = |key: &str| match first_parameter(pairs, key) {
         None => Ok(None),
-        Some(text) => duration_ns(text)
+        Some(text) => parse_duration_ns(text)
             .map(Some)
             .map_err(|error| format!("unable to parse param '{key}': {error}")),
     };
@@ -128,67 +140,73 @@ fn query(pairs: &[(String, String)]) -> Result<Query, String> {
                 tags.push((key.to_owned(), value.to_owned()));
             }
             "tags" => {
-                let all: HashMap<String, String> =
+                let parsed_tags: HashMap<String, String> =
                     serde_json::from_str(value).map_err(|error| {
                         format!("malformed 'tags' parameter, cannot unmarshal JSON: {error}")
                     })?;
-                tags.extend(all);
+                tags.extend(parsed_tags);
             }
             _ => {}
         }
     }
-    let mut query = Query {
-        service: first(pairs, "service").map(str::to_owned),
-        operation: first(pairs, "operation").map(str::to_owned),
-        start: Range {
+    let mut query = SpanQuery {
+        service: first_parameter(pairs, "service").map(str::to_owned),
+        operation: first_parameter(pairs, "operation").map(str::to_owned),
+        start: NanosecondRange {
             min: start,
             max: end,
         },
-        duration: Range {
+        duration: NanosecondRange {
             min: duration("minDuration")?.unwrap_or(0),
             max: duration("maxDuration")?.unwrap_or(u64::MAX),
         },
-        limit: limit(number("limit")?.unwrap_or(0) as usize),
-        ..Query::default()
+        limit: effective_limit(number("limit")?.unwrap_or(0) as usize),
+        ..SpanQuery::default()
     };
-    wanted(&mut query, tags);
+    add_tag_conditions(&mut query, tags);
     Ok(query)
 }
 
 /// Returns the effective result limit. Clients send 0 to request the default.
-pub(super) fn limit(wanted: usize) -> usize {
-    match wanted {
-        0 => LIMIT,
-        wanted => wanted.min(LIMIT_MAX),
+pub(super) fn effective_limit(requested: usize) -> usize {
+    match requested {
+        0 => DEFAULT_LIMIT,
+        requested => requested.min(LIMIT_MAX),
     }
 }
 
-/// Adds tag conditions to `query`. A tag matches an attribute, or a value that [`tags`] or the
+/// Adds tag conditions to `query`. A tag matches an attribute, or a value that [`span_tags`] or the
 /// span's logs show as a tag.
-pub(super) fn wanted(query: &mut Query, tags: impl IntoIterator<Item = (String, String)>) {
+pub(super) fn add_tag_conditions(
+    query: &mut SpanQuery,
+    tags: impl IntoIterator<Item = (String, String)>,
+) {
     for (key, value) in tags {
-        let is = |word: &str| Test::Is(Comparison::Equal, word.to_owned());
-        let shown = match (key.as_str(), value.as_str()) {
-            ("error", "true") => Some(Filter::Field(Field::Status, is("error"))),
+        let equals = |word: &str| ValueTest::Is(Comparison::Equal, word.to_owned());
+        let field_filter = match (key.as_str(), value.as_str()) {
+            ("error", "true") => Some(SpanFilter::Field(SpanField::Status, equals("error"))),
             ("error", "false") => {
                 query.is_error = Some(false);
                 continue;
             }
-            ("otel.status_code", code) => {
-                Some(Filter::Field(Field::Status, is(&code.to_lowercase())))
+            ("otel.status_code", code) => Some(SpanFilter::Field(
+                SpanField::Status,
+                equals(&code.to_lowercase()),
+            )),
+            ("otel.status_description", text) => {
+                Some(SpanFilter::Field(SpanField::Message, equals(text)))
             }
-            ("otel.status_description", text) => Some(Filter::Field(Field::Message, is(text))),
-            ("otel.scope.name", name) => Some(Filter::Field(Field::Scope, is(name))),
+            ("otel.scope.name", name) => Some(SpanFilter::Field(SpanField::Scope, equals(name))),
             ("span.kind", "internal") => {
-                let kinds =
-                    ["internal", "unspecified"].map(|kind| Filter::Field(Field::Kind, is(kind)));
-                Some(Filter::Any(kinds.into()))
+                let kinds = ["internal", "unspecified"]
+                    .map(|kind| SpanFilter::Field(SpanField::Kind, equals(kind)));
+                Some(SpanFilter::Any(kinds.into()))
             }
-            ("span.kind", kind) => Some(Filter::Field(Field::Kind, is(kind))),
+            ("span.kind", kind) => Some(SpanFilter::Field(SpanField::Kind, equals(kind))),
             // Search events only for these keys. Block summaries do not cover events, so searching
             // them for every tag would read every block.
             (key, value) if key == "event" || key.starts_with("exception.") => {
-                Some(Filter::Event(key.to_owned(), is(value)))
+                Some(SpanFilter::Event(key.to_owned(), equals(value)))
             }
             _ => None,
         };
@@ -198,59 +216,73 @@ pub(super) fn wanted(query: &mut Query, tags: impl IntoIterator<Item = (String, 
             comparison,
             value,
         };
-        match shown {
-            Some(shown) => query
+        match field_filter {
+            Some(field_filter) => query
                 .filters
-                .push(Filter::Any(vec![shown, attribute.into()])),
+                .push(SpanFilter::Any(vec![field_filter, attribute.into()])),
             None => query.conditions.push(attribute),
         }
     }
 }
 
-async fn find(State(observe): State<Observe>, Parameters(pairs): Pairs) -> Response {
-    let given: Vec<&str> = pairs
+async fn find_traces(
+    State(observe): State<TraceService>,
+    Parameters(pairs): QueryPairs,
+) -> Response {
+    let requested_ids: Vec<&str> = pairs
         .iter()
         .filter(|(key, _)| key == "traceID")
         .map(|(_, id)| id.as_str())
         .collect();
-    let (traces, away) = if given.is_empty() {
-        match query(&pairs) {
-            Ok(query) if query.service.is_some() => observe.found(query).await,
-            Ok(_) => return refusal(StatusCode::BAD_REQUEST, "parameter 'service' is required"),
-            Err(why) => return refusal(StatusCode::BAD_REQUEST, &why),
+    let (traces, gaps) = if requested_ids.is_empty() {
+        match parse_search_query(&pairs) {
+            Ok(query) if query.service.is_some() => observe.search_traces(query).await,
+            Ok(_) => {
+                return error_response(StatusCode::BAD_REQUEST, "parameter 'service' is required");
+            }
+            Err(reason) => return error_response(StatusCode::BAD_REQUEST, &reason),
         }
     } else {
-        let read = given.iter().take(LIMIT_MAX).map(|id| from_hex::<16>(id));
-        match read.collect::<Option<Vec<TraceId>>>() {
-            Some(ids) => observe.traces(ids).await,
-            None => return refusal(StatusCode::BAD_REQUEST, NO_ID),
+        let parsed_ids = requested_ids
+            .iter()
+            .take(LIMIT_MAX)
+            .map(|id| from_hex::<16>(id));
+        match parsed_ids.collect::<Option<Vec<TraceId>>>() {
+            Some(ids) => observe.load_traces_with_losses(ids).await,
+            None => return error_response(StatusCode::BAD_REQUEST, INVALID_ID_MESSAGE),
         }
     };
-    show_all(&traces, &away)
+    traces_response(&traces, &gaps)
 }
 
-const NO_ID: &str = "invalid trace ID: expected up to 32 hexadecimal digits";
+const INVALID_ID_MESSAGE: &str = "invalid trace ID: expected up to 32 hexadecimal digits";
 
-fn show_all(traces: &[(TraceId, Vec<Node>)], away: &AnswerGaps) -> Response {
-    let traces = traces.iter().map(|(id, nodes)| show(id, nodes, away));
-    success(traces.collect(), away)
+fn traces_response(traces: &[(TraceId, Vec<TraceNode>)], gaps: &ResultGaps) -> Response {
+    let traces = traces
+        .iter()
+        .map(|(id, nodes)| trace_to_json(id, nodes, gaps));
+    success_response(traces.collect(), gaps)
 }
 
-async fn trace(State(observe): State<Observe>, Path(id): Path<String>) -> Response {
+async fn get_trace(State(observe): State<TraceService>, Path(id): Path<String>) -> Response {
     let Some(id) = from_hex::<16>(&id) else {
-        return refusal(StatusCode::BAD_REQUEST, NO_ID);
+        return error_response(StatusCode::BAD_REQUEST, INVALID_ID_MESSAGE);
     };
-    let (traces, away) = observe.asked_for(id).await;
+    let (traces, gaps) = observe.load_awaiting_buffered_spans(id).await;
     if traces.is_empty() {
-        away.mark(refusal(StatusCode::NOT_FOUND, "trace not found"))
+        gaps.add_header(error_response(StatusCode::NOT_FOUND, "trace not found"))
     } else {
-        show_all(&traces, &away)
+        traces_response(&traces, &gaps)
     }
 }
 
-async fn dependencies(State(observe): State<Observe>, Parameters(pairs): Pairs) -> Response {
+async fn list_dependencies(
+    State(observe): State<TraceService>,
+    Parameters(pairs): QueryPairs,
+) -> Response {
     let ms = |key| {
-        first(&pairs, key).map(|text| text.parse::<u64>().map(|ms| ms.saturating_mul(1_000_000)))
+        first_parameter(&pairs, key)
+            .map(|text| text.parse::<u64>().map(|ms| ms.saturating_mul(1_000_000)))
     };
     let (end, lookback) = match (ms("endTs").transpose(), ms("lookback").transpose()) {
         (Ok(end), Ok(lookback)) => (
@@ -258,56 +290,56 @@ async fn dependencies(State(observe): State<Observe>, Parameters(pairs): Pairs) 
             lookback.unwrap_or(86_400_000_000_000),
         ),
         _ => {
-            return refusal(
+            return error_response(
                 StatusCode::BAD_REQUEST,
                 "parameters 'endTs' and 'lookback' must be numbers of milliseconds",
             );
         }
     };
-    let range = Range {
+    let range = NanosecondRange {
         min: end.saturating_sub(lookback),
         max: end,
     };
-    let (links, away) = observe.dependencies(range, false).await;
+    let (links, gaps) = observe.dependencies(range, false).await;
     let links = links.into_iter().map(|it| (it.caller, it.callee, it.calls));
-    let service = first(&pairs, "service");
-    let is_wanted = |(parent, child, _): &(String, String, _)| {
+    let service = first_parameter(&pairs, "service");
+    let involves_service = |(parent, child, _): &(String, String, _)| {
         service.is_none_or(|it| it == parent || it == child)
     };
-    let links = links.filter(is_wanted).map(
+    let links = links.filter(involves_service).map(
         |(parent, child, calls)| json!({ "parent": parent, "child": child, "callCount": calls }),
     );
-    success(links.collect(), &away)
+    success_response(links.collect(), &gaps)
 }
 
 /// Converts a trace to Jaeger's JSON model.
-fn show(id: &TraceId, nodes: &[Node], away: &AnswerGaps) -> Json_ {
+fn trace_to_json(id: &TraceId, nodes: &[TraceNode], gaps: &ResultGaps) -> Json_ {
     let trace = to_hex(id);
-    let (mut places, mut processes) = (HashMap::new(), serde_json::Map::new());
+    let (mut process_ids, mut processes) = (HashMap::new(), serde_json::Map::new());
     let spans = nodes.iter().map(|node| {
         let resource = &node.entry.resource;
-        let next = places.len() + 1;
-        let process = places
+        let next = process_ids.len() + 1;
+        let process = process_ids
             .entry(std::sync::Arc::as_ptr(resource))
             .or_insert_with(|| {
                 let name = format!("p{next}");
                 let tags = resource
                     .attributes
                     .iter()
-                    .filter(|one| one.key != "service.name")
-                    .map(tag);
+                    .filter(|attribute| attribute.key != "service.name")
+                    .map(to_tag);
                 let process =
                     json!({ "serviceName": resource.service(), "tags": tags.collect::<Vec<_>>() });
                 processes.insert(name.clone(), process);
                 name
             });
-        show_span(&trace, node, process)
+        span_to_json(&trace, node, process)
     });
     let spans: Vec<Json_> = spans.collect();
-    json!({ "traceID": trace, "spans": spans, "processes": processes, "warnings": away.text().map(|text| [text]) })
+    json!({ "traceID": trace, "spans": spans, "processes": processes, "warnings": gaps.description().map(|text| [text]) })
 }
 
-fn show_span(trace: &str, node: &Node, process: &str) -> Json_ {
+fn span_to_json(trace: &str, node: &TraceNode, process: &str) -> Json_ {
     let span = &node.entry.span;
     let reference = |kind: &str, trace: &str, span: &[u8]| json!({ "refType": kind, "traceID": trace, "spanID": to_hex(span) });
     let mut references = Vec::new();
@@ -321,7 +353,7 @@ fn show_span(trace: &str, node: &Node, process: &str) -> Json_ {
     );
     let logs = span.events.iter().map(|event| {
         let name = (!event.name.is_empty()).then(|| KeyValue::text("event", event.name.as_str()));
-        let fields: Vec<Json_> = name.iter().chain(&event.attributes).map(tag).collect();
+        let fields: Vec<Json_> = name.iter().chain(&event.attributes).map(to_tag).collect();
         json!({ "timestamp": event.time_unix_nano / 1_000, "fields": fields })
     });
     let warnings = node
@@ -335,7 +367,7 @@ fn show_span(trace: &str, node: &Node, process: &str) -> Json_ {
         "references": references,
         "startTime": span.start_time_unix_nano / 1_000,
         "duration": span.duration_ns() / 1_000,
-        "tags": tags(node, span),
+        "tags": span_tags(node, span),
         "logs": logs.collect::<Vec<_>>(),
         "processID": process,
         "warnings": warnings,
@@ -343,9 +375,9 @@ fn show_span(trace: &str, node: &Node, process: &str) -> Json_ {
 }
 
 /// Returns the span's attributes and its other OTLP fields as Jaeger tags.
-fn tags(node: &Node, span: &Span) -> Vec<Json_> {
-    let mut tags: Vec<Json_> = span.attributes.iter().map(tag).collect();
-    let mut add = |one: KeyValue| tags.push(tag(&one));
+fn span_tags(node: &TraceNode, span: &Span) -> Vec<Json_> {
+    let mut tags: Vec<Json_> = span.attributes.iter().map(to_tag).collect();
+    let mut add = |attribute: KeyValue| tags.push(to_tag(&attribute));
     add(KeyValue::text("span.kind", kind_name(span.kind)));
     let scope = &node.entry.scope;
     for (key, value) in [
@@ -363,7 +395,7 @@ fn tags(node: &Node, span: &Span) -> Vec<Json_> {
     } else if span
         .status
         .as_ref()
-        .is_some_and(|it| it.code == diwan_otlp::status::OK)
+        .is_some_and(|status| status.code == diwan_otlp::status::OK)
     {
         add(KeyValue::text("otel.status_code", "OK"));
     }
@@ -383,8 +415,8 @@ fn tags(node: &Node, span: &Span) -> Vec<Json_> {
     tags
 }
 
-fn tag(one: &KeyValue) -> Json_ {
-    let (kind, value) = match one.value() {
+fn to_tag(attribute: &KeyValue) -> Json_ {
+    let (kind, value) = match attribute.value() {
         None => ("string", Json_::String(String::new())),
         Some(value @ Value::Bool(_)) => ("bool", plain(value)),
         // JavaScript would round such a number.
@@ -392,7 +424,7 @@ fn tag(one: &KeyValue) -> Json_ {
         Some(Value::Bytes(bytes)) => ("binary", STANDARD.encode(bytes).into()),
         Some(value @ Value::Int(_)) => ("int64", plain(value)),
         Some(value @ Value::Double(_)) => ("float64", plain(value)),
-        Some(value) => ("string", text(value).into()),
+        Some(value) => ("string", value_to_text(value).into()),
     };
-    json!({ "key": one.key, "type": kind, "value": value })
+    json!({ "key": attribute.key, "type": kind, "value": value })
 }

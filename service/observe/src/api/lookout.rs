@@ -23,77 +23,83 @@ use diwan_metrics::{Format, Text};
 use diwan_samples::{Batch, METRIC_NAME};
 use serde_json::{Map, Value};
 
-use super::{IngestError, Observe, Protocol, REQUEST_BYTES_MAX};
+use super::{IngestError, IngestProtocol, REQUEST_BYTES_MAX, TraceService};
 
 /// Maximum number of series. New series beyond it are dropped.
 const SERIES_MAX: usize = 50_000;
 /// Maximum number of series per metric name, so that one high-cardinality metric cannot displace
 /// the others.
-const SERIES_OF_NAME_MAX: usize = 5_000;
+const SERIES_PER_NAME_MAX: usize = 5_000;
 /// Maximum size of a series' name and labels. Every series has its own copy of the labels.
 const SERIES_BYTES_MAX: usize = 4 << 10;
 /// Time without updates after which a series is removed.
-const KEPT: Duration = Duration::from_secs(600);
+const SERIES_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Minutes that a client without an application name must wait before it retries.
 const WAIT_MINUTES: &str = "5";
 /// Tags that describe how a metric was reported. They are not exported as labels.
-const OF_THE_WAY: [&str; 2] = ["_type_", "priority"];
+const TRANSPORT_TAGS: [&str; 2] = ["_type_", "priority"];
 
 /// Latest metric values from all clients.
 #[derive(Debug, Default)]
-pub(super) struct Metrics {
-    families: Mutex<Families>,
+pub(super) struct LookoutMetrics {
+    families: Mutex<MetricFamilies>,
     /// Limits the blocking work to one request at a time, which bounds its memory.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    work_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug, Default)]
-struct Families {
-    all: BTreeMap<String, Family>,
+struct MetricFamilies {
+    by_name: BTreeMap<String, MetricFamily>,
     series: usize,
-    refused: u64,
-    looked_at: Option<Instant>,
+    dropped_samples: u64,
+    last_sweep: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct Family {
+struct MetricFamily {
     is_counter: bool,
-    series: BTreeMap<Vec<(String, String)>, Sample>,
+    series: BTreeMap<Vec<(String, String)>, LatestSample>,
 }
 
 #[derive(Debug)]
-struct Sample {
+struct LatestSample {
     value: f64,
     /// Timestamp of the reporting step, as sent by the client.
     step: String,
-    came: Instant,
+    updated_at: Instant,
 }
 
-impl Observe {
+impl TraceService {
     /// Returns the routes of the SOFALookout gateway, and `/metrics` for Prometheus.
-    pub fn lookout(&self) -> Router {
+    pub fn lookout_routes(&self) -> Router {
         Router::new()
             // Clients send a GET request first, as a health check.
-            .route("/datas", get(async || StatusCode::OK).post(datas))
-            .route("/metrics", get(metrics))
+            .route("/datas", get(async || StatusCode::OK).post(ingest_metrics))
+            .route("/metrics", get(serve_metrics))
             .layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX))
             .with_state(self.clone())
     }
 }
 
-async fn datas(State(observe): State<Observe>, headers: HeaderMap, body: Bytes) -> Response {
+async fn ingest_metrics(
+    State(observe): State<TraceService>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
     if headers.get("app").is_none_or(|app| app.is_empty()) {
         let wait = [("wait-minutes", WAIT_MINUTES)];
         return (StatusCode::FORBIDDEN, wait, "the App header is required\n").into_response();
     }
-    let place = Protocol::Lookout as usize;
-    observe.received.requests[place].fetch_add(1, Relaxed);
-    let instance = headers.get("client-ip").and_then(|it| it.to_str().ok());
+    let protocol_index = IngestProtocol::Lookout as usize;
+    observe.received.requests[protocol_index].fetch_add(1, Relaxed);
+    let instance = headers
+        .get("client-ip")
+        .and_then(|value| value.to_str().ok());
     let instance = instance.unwrap_or_default().to_owned();
-    let add = move |metrics: &Metrics| {
+    let add = move |metrics: &LookoutMetrics| {
         let body = decompress(content_encoding(&headers), body)?;
         metrics
-            .add(&body, &instance)
+            .apply_body(&body, &instance)
             .map_err(IngestError::Malformed)
     };
     let store = async {
@@ -106,9 +112,9 @@ async fn datas(State(observe): State<Observe>, headers: HeaderMap, body: Bytes) 
     };
     match store.await {
         Ok(()) => StatusCode::OK.into_response(),
-        Err(error @ IngestError::Unavailable(_)) => error.into_text(),
+        Err(error @ IngestError::Unavailable(_)) => error.into_text_response(),
         Err(error) => {
-            observe.received.malformed[place].fetch_add(1, Relaxed);
+            observe.received.malformed[protocol_index].fetch_add(1, Relaxed);
             (StatusCode::BAD_REQUEST, format!("{error}\n")).into_response()
         }
     }
@@ -116,19 +122,23 @@ async fn datas(State(observe): State<Observe>, headers: HeaderMap, body: Bytes) 
 
 /// Serves the metrics in the Prometheus text format. OpenMetrics is not offered: there are no
 /// exemplars, and it would merge a client's gauge `a` and counter `a_total` into one family.
-async fn metrics(State(observe): State<Observe>) -> Response {
+async fn serve_metrics(State(observe): State<TraceService>) -> Response {
     let kind = [(header::CONTENT_TYPE, Format::Text.content_type())];
-    match observe.metrics.run_blocking(Metrics::text).await {
+    match observe
+        .metrics
+        .run_blocking(LookoutMetrics::to_prometheus_text)
+        .await
+    {
         Ok(text) => (kind, text).into_response(),
-        Err(error) => error.into_text(),
+        Err(error) => error.into_text_response(),
     }
 }
 
 /// Maps a field of a SOFALookout metric to its Prometheus name, whether it is a counter, and its
 /// value.
-fn named(metric: &str, field: &str, value: f64) -> (String, bool, f64) {
-    let (before, last) = match field.rsplit_once('.') {
-        Some((before, last)) => (format!("{metric}.{before}"), last),
+fn map_field(metric: &str, field: &str, value: f64) -> (String, bool, f64) {
+    let (prefix, last) = match field.rsplit_once('.') {
+        Some((prefix, last)) => (format!("{metric}.{prefix}"), last),
         None => (metric.to_owned(), field),
     };
     let (suffix, is_counter) = match last {
@@ -139,17 +149,17 @@ fn named(metric: &str, field: &str, value: f64) -> (String, bool, f64) {
         "elapPerExec" => (".seconds.mean", false),
         "max" => (".max", false),
         "rate" => (".rate", false),
-        other => return (format!("{before}.{other}"), false, value),
+        other => return (format!("{prefix}.{other}"), false, value),
     };
-    (before + suffix, is_counter, value)
+    (prefix + suffix, is_counter, value)
 }
 
 /// Converts `name` to a valid Prometheus name.
-fn fit(name: &str) -> String {
-    let fits = |char: char| char.is_ascii_alphanumeric() || char == '_';
+fn sanitize_name(name: &str) -> String {
+    let is_valid = |char: char| char.is_ascii_alphanumeric() || char == '_';
     let name: String = name
         .chars()
-        .map(|char| if fits(char) { char } else { '_' })
+        .map(|char| if is_valid(char) { char } else { '_' })
         .collect();
     if name.starts_with(|first: char| first.is_ascii_digit()) || name.is_empty() {
         format!("_{name}")
@@ -163,15 +173,15 @@ fn read_object(text: &str) -> Result<Map<String, Value>, String> {
     serde_json::from_str(text).map_err(|error| error.to_string())
 }
 
-fn step(object: &Map<String, Value>) -> &str {
+fn step_timestamp(object: &Map<String, Value>) -> &str {
     object.get("time").and_then(Value::as_str).unwrap_or("")
 }
 
-fn labels(object: &Map<String, Value>) -> Vec<(String, String)> {
+fn object_labels(object: &Map<String, Value>) -> Vec<(String, String)> {
     let tags = object.get("tags").and_then(Value::as_object);
     let mut labels: Vec<(String, String)> = (tags.into_iter().flatten())
-        .filter(|(key, _)| !OF_THE_WAY.contains(&key.as_str()))
-        .filter_map(|(key, value)| Some((fit(key), value.as_str()?.to_owned())))
+        .filter(|(key, _)| !TRANSPORT_TAGS.contains(&key.as_str()))
+        .filter_map(|(key, value)| Some((sanitize_name(key), value.as_str()?.to_owned())))
         .collect();
     labels.sort();
     labels.dedup_by(|next, first| next.0 == first.0);
@@ -179,7 +189,7 @@ fn labels(object: &Map<String, Value>) -> Vec<(String, String)> {
 }
 
 /// Returns the metric, the field and the value of each number in an object.
-fn numbers(object: &Map<String, Value>) -> impl Iterator<Item = (&str, &str, f64)> {
+fn numeric_fields(object: &Map<String, Value>) -> impl Iterator<Item = (&str, &str, f64)> {
     let metrics = object.iter().filter(|(metric, _)| *metric != "tags");
     metrics.flat_map(|(metric, fields)| {
         let fields = fields.as_object().into_iter().flatten();
@@ -193,22 +203,22 @@ fn add_samples(
     instance: &str,
     batch: &mut Batch,
 ) -> Result<(), String> {
-    let time = step(object)
+    let time = step_timestamp(object)
         .parse()
         .unwrap_or_else(|_| jiff::Timestamp::now());
-    let labels = labels(object);
+    let labels = object_labels(object);
     let labels = labels.iter().take(diwan_samples::key::LABELS_MAX);
     let mut labels = Vec::from_iter(labels.map(|(name, value)| (&**name, &**value)));
     if labels.iter().all(|(name, _)| *name != "instance") {
         labels.push(("instance", instance));
     }
-    for (metric, field, value) in numbers(object) {
-        let (name, is_counter, value) = named(
+    for (metric, field, value) in numeric_fields(object) {
+        let (name, is_counter, value) = map_field(
             &metric[..metric.floor_char_boundary(SERIES_BYTES_MAX)],
             field,
             value,
         );
-        batch.start(&mut [&labels[..], &[(METRIC_NAME, &*fit(&name))]].concat());
+        batch.start(&mut [&labels[..], &[(METRIC_NAME, &*sanitize_name(&name))]].concat());
         batch.set_delta(is_counter);
         let value = if is_counter { value.max(0.0) } else { value };
         batch.push(diwan_samples::Sample {
@@ -220,15 +230,15 @@ fn add_samples(
     Ok(())
 }
 
-impl Metrics {
+impl LookoutMetrics {
     /// Runs `work` off the node's main thread, so that a large request delays no other role.
     async fn run_blocking<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Result<T, IngestError> {
-        let (metrics, turn) = (self.clone(), self.turn.clone().lock_owned().await);
+        let (metrics, work_lock) = (self.clone(), self.work_lock.clone().lock_owned().await);
         let task = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _turn = work_lock;
             work(&metrics)
         });
         let result = task.await;
@@ -237,12 +247,14 @@ impl Metrics {
 
     /// Applies a body of tab-separated JSON objects, and returns its samples. Nothing is applied if
     /// any object is invalid.
-    pub(super) fn add(&self, body: &[u8], instance: &str) -> Result<Batch, String> {
+    pub(super) fn apply_body(&self, body: &[u8], instance: &str) -> Result<Batch, String> {
         let text = std::str::from_utf8(body).map_err(|error| error.to_string())?;
         let objects = || {
-            let objects = text.split('\t').filter(|one| !one.trim().is_empty());
-            objects.enumerate().map(|(index, one)| {
-                read_object(one)
+            let objects = text
+                .split('\t')
+                .filter(|object_text| !object_text.trim().is_empty());
+            objects.enumerate().map(|(index, object_text)| {
+                read_object(object_text)
                     .map_err(|error| format!("invalid JSON object number {}: {error}", index + 1))
             })
         };
@@ -251,16 +263,16 @@ impl Metrics {
         objects().try_for_each(|object| add_samples(&object?, instance, &mut batch))?;
         let mut families = self.families.lock().unwrap_or_else(PoisonError::into_inner);
         for object in objects() {
-            families.object(&object?);
+            families.apply_object(&object?);
         }
         Ok(batch)
     }
 
-    pub(super) fn text(&self) -> String {
+    pub(super) fn to_prometheus_text(&self) -> String {
         let mut families = self.families.lock().unwrap_or_else(PoisonError::into_inner);
-        families.forget();
+        families.remove_idle_series();
         let mut text = Text::default();
-        for (name, family) in &families.all {
+        for (name, family) in &families.by_name {
             let kind = if family.is_counter {
                 "counter"
             } else {
@@ -280,59 +292,59 @@ impl Metrics {
             "diwan_observe_lookout_refused_total",
             "counter",
             "SOFALookout samples dropped because there are too many series or their labels are too long",
-            families.refused,
+            families.dropped_samples,
         );
         text.0
     }
 }
 
-impl Families {
-    fn object(&mut self, object: &Map<String, Value>) {
-        let (step, labels) = (step(object), labels(object));
+impl MetricFamilies {
+    fn apply_object(&mut self, object: &Map<String, Value>) {
+        let (step, labels) = (step_timestamp(object), object_labels(object));
         let label_bytes = labels
             .iter()
             .map(|(key, value)| size_of::<(String, String)>() + key.len() + value.len());
         let shared_bytes = label_bytes.sum::<usize>() + step.len();
-        for (metric, field, value) in numbers(object) {
+        for (metric, field, value) in numeric_fields(object) {
             if shared_bytes + metric.len() + field.len() > SERIES_BYTES_MAX {
-                self.refused += 1;
+                self.dropped_samples += 1;
             } else {
-                self.number(named(metric, field, value), &labels, step);
+                self.apply_value(map_field(metric, field, value), &labels, step);
             }
         }
     }
 
-    fn number(
+    fn apply_value(
         &mut self,
         (name, is_counter, value): (String, bool, f64),
         labels: &[(String, String)],
         step: &str,
     ) {
-        let name = fit(&name);
-        let known = self.all.get(&name);
-        if known.is_none_or(|family| !family.series.contains_key(labels)) {
+        let name = sanitize_name(&name);
+        let existing = self.by_name.get(&name);
+        if existing.is_none_or(|family| !family.series.contains_key(labels)) {
             if self.is_full(&name) {
-                self.forget();
+                self.remove_idle_series();
             }
             if self.is_full(&name) {
-                self.refused += 1;
+                self.dropped_samples += 1;
                 return;
             }
             self.series += 1;
         }
-        let family = self.all.entry(name).or_insert_with(|| Family {
+        let family = self.by_name.entry(name).or_insert_with(|| MetricFamily {
             is_counter,
             series: BTreeMap::new(),
         });
         let sample = family
             .series
             .entry(labels.to_vec())
-            .or_insert_with(|| Sample {
+            .or_insert_with(|| LatestSample {
                 value: 0.0,
                 step: String::new(),
-                came: Instant::now(),
+                updated_at: Instant::now(),
             });
-        sample.came = Instant::now();
+        sample.updated_at = Instant::now();
         if !family.is_counter {
             sample.value = value
         } else if sample.step != step || step.is_empty() {
@@ -343,23 +355,33 @@ impl Families {
     }
 
     fn is_full(&self, name: &str) -> bool {
-        let of_name = self.all.get(name).map_or(0, |family| family.series.len());
-        self.series >= SERIES_MAX || of_name >= SERIES_OF_NAME_MAX
+        let series_of_name = self
+            .by_name
+            .get(name)
+            .map_or(0, |family| family.series.len());
+        self.series >= SERIES_MAX || series_of_name >= SERIES_PER_NAME_MAX
     }
 
-    fn forget(&mut self) {
-        const PAUSE: Duration = Duration::from_secs(10);
-        if self.looked_at.is_some_and(|then| then.elapsed() < PAUSE) {
+    fn remove_idle_series(&mut self) {
+        const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+        if self
+            .last_sweep
+            .is_some_and(|time| time.elapsed() < SWEEP_INTERVAL)
+        {
             return;
         }
-        self.looked_at = Some(Instant::now());
-        self.all.retain(|_, family| {
+        self.last_sweep = Some(Instant::now());
+        self.by_name.retain(|_, family| {
             family
                 .series
-                .retain(|_, sample| sample.came.elapsed() < KEPT);
+                .retain(|_, sample| sample.updated_at.elapsed() < SERIES_IDLE_TIMEOUT);
             !family.series.is_empty()
         });
-        self.series = self.all.values().map(|family| family.series.len()).sum();
+        self.series = self
+            .by_name
+            .values()
+            .map(|family| family.series.len())
+            .sum();
     }
 }
 
@@ -368,7 +390,7 @@ mod tests {
     use super::*;
 
     /// Request body captured from the Java client 1.6.1.
-    const DATAS: &str = concat!(
+    const CAPTURED_BODY: &str = concat!(
         r#"{"time":"2026-12-20T05:37:38+00:00","tags":{"app":"shop","_type_":"g","region":"north"},"shop.stock":{"value":42.0}}"#,
         "\t",
         r#"{"time":"2026-12-20T05:37:38+00:00","tags":{"app":"shop","_type_":"c","region":"north"},"shop.orders":{"rate":27.0,"count":54}}"#,
@@ -379,13 +401,13 @@ mod tests {
     );
 
     #[test]
-    fn steps_are_added_up_once() {
-        let metrics = Metrics::default();
-        metrics.add(DATAS.as_bytes(), "").unwrap();
-        metrics.add(DATAS.as_bytes(), "").unwrap();
-        let next = DATAS.replace("05:37:38", "05:37:40");
-        metrics.add(next.as_bytes(), "").unwrap();
-        let text = metrics.text();
+    fn counters_accumulate_each_step_once() {
+        let metrics = LookoutMetrics::default();
+        metrics.apply_body(CAPTURED_BODY.as_bytes(), "").unwrap();
+        metrics.apply_body(CAPTURED_BODY.as_bytes(), "").unwrap();
+        let next = CAPTURED_BODY.replace("05:37:38", "05:37:40");
+        metrics.apply_body(next.as_bytes(), "").unwrap();
+        let text = metrics.to_prometheus_text();
         for line in [
             "shop_stock{app=\"shop\",region=\"north\"} 42",
             "# TYPE shop_orders_total counter",
@@ -394,31 +416,40 @@ mod tests {
             "shop_pay_seconds_total{app=\"shop\",region=\"north\"} 0.5",
             "lookout_scheduler_poller_skipped_total{app=\"shop\"} 3",
         ] {
-            assert!(text.lines().any(|one| one == line), "{line}: {text}");
+            assert!(
+                text.lines().any(|candidate| candidate == line),
+                "{line}: {text}"
+            );
         }
-        let why = metrics.add(b"{}\t{\"a\":", "").unwrap_err();
-        assert!(why.starts_with("invalid JSON object number 2: "), "{why}");
+        let error = metrics.apply_body(b"{}\t{\"a\":", "").unwrap_err();
+        assert!(
+            error.starts_with("invalid JSON object number 2: "),
+            "{error}"
+        );
     }
 
     #[test]
-    fn series_have_an_end() {
-        let mut families = Families::default();
+    fn number_of_series_is_limited() {
+        let mut families = MetricFamilies::default();
         for number in 0..SERIES_MAX + 3 {
             let labels = [("id".to_owned(), number.to_string())];
-            families.number((format!("a{}", number % 20), false, 1.0), &labels, "");
+            families.apply_value((format!("a{}", number % 20), false, 1.0), &labels, "");
         }
-        assert_eq!((families.series, families.refused), (SERIES_MAX, 3));
+        assert_eq!((families.series, families.dropped_samples), (SERIES_MAX, 3));
     }
 
     #[test]
-    fn labels_that_explode_leave_room_for_other_names() {
-        let mut families = Families::default();
+    fn high_cardinality_metric_does_not_displace_other_metrics() {
+        let mut families = MetricFamilies::default();
         for number in 0..SERIES_MAX {
             let labels = [("id".to_owned(), number.to_string())];
-            families.number(("a".to_owned(), false, 1.0), &labels, "");
+            families.apply_value(("a".to_owned(), false, 1.0), &labels, "");
         }
-        families.number(("b".to_owned(), false, 1.0), &[], "");
-        assert!(families.all.contains_key("b"));
-        assert_eq!(families.refused as usize, SERIES_MAX - SERIES_OF_NAME_MAX);
+        families.apply_value(("b".to_owned(), false, 1.0), &[], "");
+        assert!(families.by_name.contains_key("b"));
+        assert_eq!(
+            families.dropped_samples as usize,
+            SERIES_MAX - SERIES_PER_NAME_MAX
+        );
     }
 }

@@ -22,15 +22,15 @@ use diwan_http::server::DecompressError;
 use diwan_role::{LocalMetrics, SamplesError};
 
 pub use diwan_http::server::DECOMPRESSED_BYTES_MAX as REQUEST_BYTES_MAX;
-pub use fuzz::{edge_seeds, fuzz_edge};
-pub use nodes::{NODES_CLASS, Nodes, PeerPosition, STALE};
+pub use fuzz::{api_parser_seeds, fuzz_api_parsers};
+pub use nodes::{GAPS_HEADER, NODES_CLASS, PeerNodes, PeerPosition};
 
-use crate::activity::{Activity, Sent};
-use crate::store::{Batch, Rejections, Store, StoreError};
+use crate::activity::{ActivityTracker, SenderStatistics};
+use crate::store::{Rejections, SpanBatch, SpanStore, StoreError};
 
 /// Ingestion protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Protocol {
+pub enum IngestProtocol {
     /// OTLP over gRPC.
     OtlpGrpc,
     /// OTLP over HTTP.
@@ -41,7 +41,7 @@ pub enum Protocol {
     Lookout,
 }
 
-impl Protocol {
+impl IngestProtocol {
     /// All protocols, with their names in metrics and in the status.
     pub const ALL: [(Self, &str); 4] = [
         (Self::OtlpGrpc, "otlp_grpc"),
@@ -53,42 +53,42 @@ impl Protocol {
 
 /// Counters of received and malformed requests, by protocol.
 #[derive(Debug, Default)]
-pub struct Received {
+pub struct RequestCounters {
     requests: [AtomicU64; 4],
     malformed: [AtomicU64; 4],
 }
 
-impl Received {
+impl RequestCounters {
     /// Returns the number of all requests and the number of malformed requests for `protocol`.
-    pub fn of(&self, protocol: Protocol) -> (u64, u64) {
-        let place = protocol as usize;
+    pub fn counts_for(&self, protocol: IngestProtocol) -> (u64, u64) {
+        let index = protocol as usize;
         (
-            self.requests[place].load(Relaxed),
-            self.malformed[place].load(Relaxed),
+            self.requests[index].load(Relaxed),
+            self.malformed[index].load(Relaxed),
         )
     }
 }
 
 /// Handle to the trace service of a node. Cheap to clone.
 #[derive(Clone)]
-pub struct Observe {
-    store: Store,
-    received: Arc<Received>,
+pub struct TraceService {
+    store: SpanStore,
+    received: Arc<RequestCounters>,
     kept: Arc<kept::KeptTraces>,
-    activity: Arc<Activity>,
-    metrics: Arc<lookout::Metrics>,
+    activity: Arc<ActivityTracker>,
+    metrics: Arc<lookout::LookoutMetrics>,
     /// The store for the metrics that arrive at the OTLP and SOFALookout ports.
     samples: Arc<LocalMetrics>,
     forwarders: Option<Arc<forward::Forwarders>>,
     /// Connection to the other nodes of the cluster.
-    nodes: Option<Nodes>,
+    nodes: Option<PeerNodes>,
     /// Names of the nodes that did not respond to the last request.
-    silent: Arc<Mutex<BTreeSet<String>>>,
+    unresponsive_nodes: Arc<Mutex<BTreeSet<String>>>,
 }
 
-impl Observe {
+impl TraceService {
     /// Creates a service that reads from and writes to `store`.
-    pub fn new(store: Store) -> Self {
+    pub fn new(store: SpanStore) -> Self {
         Self {
             store,
             received: Arc::default(),
@@ -98,7 +98,7 @@ impl Observe {
             samples: Arc::default(),
             forwarders: None,
             nodes: None,
-            silent: Arc::default(),
+            unresponsive_nodes: Arc::default(),
         }
     }
 
@@ -109,40 +109,40 @@ impl Observe {
     }
 
     /// Returns the span store.
-    pub fn store(&self) -> &Store {
+    pub fn store(&self) -> &SpanStore {
         &self.store
     }
 
     /// Returns the request counters since startup.
-    pub fn received(&self) -> &Received {
+    pub fn request_counters(&self) -> &RequestCounters {
         &self.received
     }
 
     /// Stores a decoded batch, or counts the request as malformed if decoding failed.
-    async fn take(
+    async fn ingest_spans(
         &self,
-        protocol: Protocol,
-        read: Result<Batch, IngestError>,
+        protocol: IngestProtocol,
+        decoded: Result<SpanBatch, IngestError>,
     ) -> Result<Rejections, IngestError> {
         self.received.requests[protocol as usize].fetch_add(1, Relaxed);
-        match read {
+        match decoded {
             Ok(mut batch) => {
                 let request =
                     Some(std::mem::take(&mut batch.request)).filter(|_| !batch.is_empty());
                 let forwarded = self.forwarders.as_ref().zip(request);
                 let senders = batch
-                    .calls()
-                    .map(|(resource, spans)| Sent::new(resource, &spans));
-                let senders: Vec<Sent> = senders.collect();
-                let refusals = self.store.add_batch(batch).await?;
-                for sent in senders {
-                    self.activity.count(&sent);
-                    self.kept.ask_for(sent.failed);
+                    .calls_by_resource()
+                    .map(|(resource, spans)| SenderStatistics::new(resource, &spans));
+                let senders: Vec<SenderStatistics> = senders.collect();
+                let rejections = self.store.add_batch(batch).await?;
+                for statistics in senders {
+                    self.activity.count_sender(&statistics);
+                    self.kept.mark_kept(statistics.failed);
                 }
                 if let Some((forwarders, request)) = forwarded {
-                    forward::queue(&forwarders.traces, request).await;
+                    forward::enqueue_request(&forwarders.traces, request).await;
                 }
-                Ok(refusals)
+                Ok(rejections)
             }
             Err(error) => {
                 self.received.malformed[protocol as usize].fetch_add(1, Relaxed);
@@ -152,12 +152,12 @@ impl Observe {
     }
 
     /// Runs a store query on the blocking thread pool.
-    async fn ask<T: Send + 'static>(
+    async fn query_store<T: Send + 'static>(
         &self,
-        question: impl FnOnce(&Store) -> T + Send + 'static,
+        query: impl FnOnce(&SpanStore) -> T + Send + 'static,
     ) -> Option<T> {
         let store = self.store.clone();
-        tokio::task::spawn_blocking(move || question(&store))
+        tokio::task::spawn_blocking(move || query(&store))
             .await
             .ok()
     }
@@ -188,7 +188,7 @@ impl From<StoreError> for IngestError {
 impl From<DecompressError> for IngestError {
     fn from(error: DecompressError) -> Self {
         match error {
-            DecompressError::Malformed(why) => Self::Malformed(why),
+            DecompressError::Malformed(reason) => Self::Malformed(reason),
             DecompressError::TooLarge => Self::TooLarge(error.to_string()),
         }
     }
@@ -197,9 +197,9 @@ impl From<DecompressError> for IngestError {
 impl From<SamplesError> for IngestError {
     fn from(error: SamplesError) -> Self {
         match error {
-            SamplesError::Malformed(why) => Self::Malformed(why),
-            SamplesError::TooLarge(why) => Self::TooLarge(why),
-            SamplesError::Unavailable(why) => Self::Unavailable(why),
+            SamplesError::Malformed(reason) => Self::Malformed(reason),
+            SamplesError::TooLarge(reason) => Self::TooLarge(reason),
+            SamplesError::Unavailable(reason) => Self::Unavailable(reason),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Parsers for durations and timestamps in query parameters.
 
 /// Parses a duration in Go syntax (`1h30m`, `1.5s`, `250us`) to nanoseconds.
-pub(super) fn duration_ns(text: &str) -> Result<u64, String> {
+pub(super) fn parse_duration_ns(text: &str) -> Result<u64, String> {
     const UNITS: [(&str, f64); 8] = [
         ("ns", 1.0),
         ("us", 1e3),
@@ -12,7 +12,7 @@ pub(super) fn duration_ns(text: &str) -> Result<u64, String> {
         ("h", 3600e9),
         ("d", 86_400e9),
     ];
-    let wrong =
+    let invalid =
         || format!("invalid duration {text:?}: expected a value such as 1.5s, 20ms or 1h30m");
     if text == "0" {
         return Ok(0);
@@ -21,28 +21,28 @@ pub(super) fn duration_ns(text: &str) -> Result<u64, String> {
     while !rest.is_empty() {
         let digits = rest
             .find(|char: char| !char.is_ascii_digit() && char != '.')
-            .ok_or_else(wrong)?;
-        let (number, more) = rest.split_at(digits);
-        let unit = more
+            .ok_or_else(invalid)?;
+        let (number, remainder) = rest.split_at(digits);
+        let unit = remainder
             .find(|char: char| char.is_ascii_digit())
-            .unwrap_or(more.len());
-        let (name, more) = more.split_at(unit);
+            .unwrap_or(remainder.len());
+        let (name, remainder) = remainder.split_at(unit);
         let (_, unit) = UNITS
             .iter()
-            .find(|(known, _)| *known == name)
-            .ok_or_else(wrong)?;
-        ns += number.parse::<f64>().map_err(|_| wrong())? * unit;
-        rest = more;
+            .find(|(unit_name, _)| *unit_name == name)
+            .ok_or_else(invalid)?;
+        ns += number.parse::<f64>().map_err(|_| invalid())? * unit;
+        rest = remainder;
     }
     if text.is_empty() {
-        Err(wrong())
+        Err(invalid())
     } else {
         Ok(ns as u64)
     }
 }
 
 /// Parses an RFC 3339 timestamp to nanoseconds since the Unix epoch.
-pub(super) fn timestamp_ns(text: &str) -> Result<u64, String> {
+pub(super) fn parse_timestamp_ns(text: &str) -> Result<u64, String> {
     let time: jiff::Timestamp = text
         .parse()
         .map_err(|error| format!("invalid timestamp {text:?}: {error}"))?;
@@ -54,14 +54,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_as_go_does() {
-        assert_eq!(duration_ns("1h30m1.5s"), Ok(5_401_500_000_000));
-        assert_eq!(duration_ns("250µs"), Ok(250_000));
-        for wrong in ["", "5", "s", "1x", "1.2.3s", "-1s"] {
-            assert!(duration_ns(wrong).is_err(), "{wrong}");
+    fn durations_and_timestamps_are_parsed_as_in_go() {
+        assert_eq!(parse_duration_ns("1h30m1.5s"), Ok(5_401_500_000_000));
+        assert_eq!(parse_duration_ns("250µs"), Ok(250_000));
+        for invalid in ["", "5", "s", "1x", "1.2.3s", "-1s"] {
+            assert!(parse_duration_ns(invalid).is_err(), "{invalid}");
         }
-        assert_eq!(timestamp_ns("1970-01-01T00:00:01.5Z"), Ok(1_500_000_000));
-        assert_eq!(timestamp_ns("2999-01-01T00:00:00Z"), Ok(u64::MAX));
-        assert!(timestamp_ns("yesterday").is_err());
+        assert_eq!(
+            parse_timestamp_ns("1970-01-01T00:00:01.5Z"),
+            Ok(1_500_000_000)
+        );
+        assert_eq!(parse_timestamp_ns("2999-01-01T00:00:00Z"), Ok(u64::MAX));
+        assert!(parse_timestamp_ns("yesterday").is_err());
     }
 }

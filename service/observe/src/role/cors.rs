@@ -9,18 +9,21 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 
 /// The routes that pages may call. Their responses reveal nothing about stored data.
-const PATHS: [&str; 4] = ["/v1/traces", "/v1/logs", "/v1/metrics", "/api/v2/spans"];
+const CORS_PATHS: [&str; 4] = ["/v1/traces", "/v1/logs", "/v1/metrics", "/api/v2/spans"];
 /// Time for which a browser may cache a preflight response, in seconds. Chromium allows no more.
 const CACHE_SECONDS: u32 = 7_200;
 
 /// Returns a router that accepts spans from pages with these origins. It must wrap the check of the
 /// token, because a preflight request has none.
-pub(super) fn allow(origins: &[String], router: Router) -> Router {
-    router.layer(from_fn_with_state(Arc::<[String]>::from(origins), respond))
+pub(super) fn with_cors(origins: &[String], router: Router) -> Router {
+    router.layer(from_fn_with_state(
+        Arc::<[String]>::from(origins),
+        handle_cors,
+    ))
 }
 
 /// Returns whether `origin` matches a pattern, in which one `*` stands for any text.
-fn is_match(pattern: &str, origin: &str) -> bool {
+fn matches_origin(pattern: &str, origin: &str) -> bool {
     let pattern = pattern.trim_end_matches('/').to_ascii_lowercase();
     match pattern.split_once('*') {
         Some((start, end)) => origin
@@ -30,10 +33,15 @@ fn is_match(pattern: &str, origin: &str) -> bool {
     }
 }
 
-async fn respond(State(origins): State<Arc<[String]>>, request: Request, next: Next) -> Response {
+async fn handle_cors(
+    State(origins): State<Arc<[String]>>,
+    request: Request,
+    next: Next,
+) -> Response {
     let is_allowed = |origin: &&HeaderValue| {
         let origin = origin.to_str().unwrap_or_default();
-        PATHS.contains(&request.uri().path()) && origins.iter().any(|it| is_match(it, origin))
+        CORS_PATHS.contains(&request.uri().path())
+            && origins.iter().any(|it| matches_origin(it, origin))
     };
     let Some(origin) = request
         .headers()
@@ -48,14 +56,14 @@ async fn respond(State(origins): State<Arc<[String]>>, request: Request, next: N
             .headers()
             .get(header::ACCESS_CONTROL_REQUEST_HEADERS);
         let allowed = requested.map(|it| [(header::ACCESS_CONTROL_ALLOW_HEADERS, it.clone())]);
-        let fixed = [
+        let fixed_headers = [
             (
                 header::ACCESS_CONTROL_ALLOW_METHODS,
                 HeaderValue::from_static("POST"),
             ),
             (header::ACCESS_CONTROL_MAX_AGE, CACHE_SECONDS.into()),
         ];
-        (StatusCode::NO_CONTENT, fixed, allowed, ()).into_response()
+        (StatusCode::NO_CONTENT, fixed_headers, allowed, ()).into_response()
     } else {
         next.run(request).await
     };
@@ -81,12 +89,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_listed_origins_may_send_and_only_spans() {
+    async fn cors_is_allowed_only_for_listed_origins_and_ingestion_routes() {
         let origins = [
             "https://*.example.com".to_owned(),
             "http://A:3000/".to_owned(),
         ];
-        let router = allow(
+        let router = with_cors(
             &origins,
             Router::new().fallback(async || StatusCode::UNAUTHORIZED),
         );

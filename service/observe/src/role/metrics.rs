@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use diwan_metrics::Readings;
 
-use crate::api::{Observe, Protocol};
+use crate::api::{IngestProtocol, TraceService};
 
-pub(crate) fn read(observe: &Observe, readings: &Readings) {
+pub(crate) fn collect_readings(observe: &TraceService, readings: &Readings) {
     let (counters, size) = (observe.store().counters(), observe.store().size());
-    for (protocol, name) in Protocol::ALL {
-        let (requests, malformed) = observe.received().of(protocol);
+    for (protocol, name) in IngestProtocol::ALL {
+        let (requests, malformed) = observe.request_counters().counts_for(protocol);
         let labels = [("protocol", name)];
         readings.add(
             "diwan_observe_requests_total",
@@ -61,7 +61,7 @@ pub(crate) fn read(observe: &Observe, readings: &Readings) {
         (
             "damaged_total",
             "Corrupt blocks found in segment files",
-            count(&counters.damaged),
+            count(&counters.corrupt),
         ),
         ("spans", "Spans currently stored", size.spans),
         (

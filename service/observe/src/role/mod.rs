@@ -14,36 +14,36 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::request::Parts;
 use diwan_http::server::Syntax;
-use diwan_http::server::serve_in;
+use diwan_http::server::serve_with_pool;
 use diwan_metrics::Readings;
 use diwan_net::admission::CLIENT_CONNECTIONS;
-use diwan_role::settings::{ConfigError, within};
+use diwan_role::settings::{ConfigError, check_in_range};
 use diwan_role::{
     Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
     role_section, secrets,
 };
 use diwan_spool::Endpoint;
 
-use crate::api::{NODES_CLASS, Nodes, Observe};
-use crate::store::{Retention, Store};
-use access::Access;
+use crate::api::{NODES_CLASS, PeerNodes, TraceService};
+use crate::store::{Retention, SpanStore};
+use access::PortAccess;
 
-const fn local(port: u16) -> SocketAddr {
+const fn loopback_address(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)
 }
 
 /// Timeout of a query to another node. After it, the result is marked as incomplete.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval at which the IDs of kept traces are fetched from other nodes.
-const LEARN_EVERY: Duration = Duration::from_secs(1);
+const KEPT_IDS_FETCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Default addresses. The ports are those that OpenTelemetry, Zipkin, Jaeger and SOFALookout
 /// clients use by default.
-const OTLP_GRPC: SocketAddr = local(4317);
-const OTLP_HTTP: SocketAddr = local(4318);
-const ZIPKIN: SocketAddr = local(9411);
-const JAEGER: SocketAddr = local(16686);
-const LOOKOUT: SocketAddr = local(7200);
+const OTLP_GRPC: SocketAddr = loopback_address(4317);
+const OTLP_HTTP: SocketAddr = loopback_address(4318);
+const ZIPKIN: SocketAddr = loopback_address(9411);
+const JAEGER: SocketAddr = loopback_address(16686);
+const LOOKOUT: SocketAddr = loopback_address(7200);
 
 const ROUTES: &str = "GET  /observe/v1/status           trace store status of all nodes: spans received, and spans dropped by reason
 GET  /observe/v1/services         calls, errors and latency of each service in the last minute
@@ -71,7 +71,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     body_rules,
     routes: ROUTES,
     shared: &["login", "write_token_file"],
-    ..RoleDescriptor::new("observe", Config::KEYS, read)
+    ..RoleDescriptor::new("observe", Config::KEYS, read_role)
 };
 
 /// The loopback port to which a node sends its own spans. It has no setting.
@@ -120,11 +120,11 @@ role_section! { observe: Config {
     forward_headers_file: Option<PathBuf> = None,
 } }
 
-fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
+fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Config::read(text)?;
-    within("observe.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
-    within("observe.bytes_max", table.bytes_max, 16 << 20, 1 << 50)?;
-    within(
+    check_in_range("observe.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
+    check_in_range("observe.bytes_max", table.bytes_max, 16 << 20, 1 << 50)?;
+    check_in_range(
         "observe.forward_buffer_bytes",
         table.forward_buffer_bytes,
         1 << 20,
@@ -148,80 +148,95 @@ impl Role for Config {
 impl Config {
     fn forward_endpoint(&self) -> Result<Option<Endpoint>, ConfigError> {
         let headers = self.forward_headers_file.as_deref();
-        let headers = secrets::optional_text("observe.forward_headers_file", headers)?;
+        let headers = secrets::read_optional_secret_text("observe.forward_headers_file", headers)?;
         let endpoint = self
             .forward
             .as_deref()
             .map(|url| Endpoint::parse(url, &headers));
         let endpoint = endpoint
-            .map(|it| it?.other_than(self.otlp_http))
+            .map(|parsed| parsed?.reject_own_port(self.otlp_http))
             .transpose();
-        endpoint.map_err(|why| ConfigError(format!("observe.forward: {why}")))
+        endpoint.map_err(|reason| ConfigError(format!("observe.forward: {reason}")))
     }
 
-    fn forwarding(&self, observe: Observe, node: &Node) -> Result<Observe, RoleError> {
+    fn enable_forwarding(
+        &self,
+        observe: TraceService,
+        node: &Node,
+    ) -> Result<TraceService, RoleError> {
         let Some(endpoint) = self.forward_endpoint()? else {
             return Ok(observe);
         };
         let directory = node.data.join("forward");
-        let started = observe.forwarding(&directory, self.forward_buffer_bytes, &endpoint);
+        let started = observe.with_forwarding(&directory, self.forward_buffer_bytes, &endpoint);
         started.map_err(RoleError::io(format!("buffer in {}", directory.display())))
     }
 
-    async fn start(self, node: Node) -> Result<Observe, RoleError> {
+    async fn start(self, node: Node) -> Result<TraceService, RoleError> {
         let directory = node.data.join("observe");
         let retention = Retention {
             keep: Duration::from_secs(self.keep_hours * 3_600),
             bytes_max: self.bytes_max,
         };
-        let what = format!("trace store in {}", directory.display());
-        let opening = tokio::task::spawn_blocking(move || Store::open(directory, retention));
+        let description = format!("trace store in {}", directory.display());
+        let opening = tokio::task::spawn_blocking(move || SpanStore::open(directory, retention));
         let store = opening.await.map_err(io::Error::other).flatten();
-        let observe = Observe::new(store.map_err(RoleError::io(what))?);
+        let observe = TraceService::new(store.map_err(RoleError::io(description))?);
         let observe = observe.with_metrics(node.metrics.clone());
-        let observe = among_nodes(self.forwarding(observe, &node)?, &node);
-        let access = Access::new(&self, &node)?;
-        let http = |key, addr, router| {
+        let observe = connect_to_peers(self.enable_forwarding(observe, &node)?, &node);
+        let access = PortAccess::new(&self, &node)?;
+        let serve_http = |key, addr, router| {
             node.serve_http(
                 key,
                 addr,
-                cors::allow(&self.cors_origins, access.guard(router)),
+                cors::with_cors(&self.cors_origins, access.guard(router)),
             )
         };
         let ports = [
             (
                 "observe.otlp_grpc",
                 self.otlp_grpc,
-                grpc(&node, self.otlp_grpc, access.guard(observe.otlp_grpc())),
+                serve_grpc(
+                    &node,
+                    self.otlp_grpc,
+                    access.guard(observe.otlp_grpc_routes()),
+                ),
             ),
             (
                 "observe.otlp_http",
                 self.otlp_http,
-                http("observe.otlp_http", self.otlp_http, observe.otlp()).await,
+                serve_http(
+                    "observe.otlp_http",
+                    self.otlp_http,
+                    observe.otlp_http_routes(),
+                )
+                .await,
             ),
             (
                 "observe.zipkin",
                 self.zipkin,
-                http("observe.zipkin", self.zipkin, observe.zipkin()).await,
+                serve_http("observe.zipkin", self.zipkin, observe.zipkin_routes()).await,
             ),
             (
                 "observe.jaeger",
                 self.jaeger,
-                http("observe.jaeger", self.jaeger, observe.jaeger()).await,
+                serve_http("observe.jaeger", self.jaeger, observe.jaeger_routes()).await,
             ),
             (
                 "observe.lookout",
                 self.lookout,
-                http("observe.lookout", self.lookout, observe.lookout()).await,
+                serve_http("observe.lookout", self.lookout, observe.lookout_routes()).await,
             ),
         ];
-        for (key, addr, listens) in ports {
-            node.ports.served("trace store", (key, addr), listens)?;
+        for (key, addr, result) in ports {
+            node.ports.served("trace store", (key, addr), result)?;
         }
         if node.ports.requires_tls("observe.otlp_http") {
             // The node's own exporter has no TLS, so it gets a separate port on loopback.
-            let router = access.guard(observe.otlp());
-            let served = node.ports.serve_under(OWN_TRACES, local(0), &["/"], router);
+            let router = access.guard(observe.otlp_http_routes());
+            let served = node
+                .ports
+                .serve_under(OWN_TRACES, loopback_address(0), &["/"], router);
             node.traces
                 .connect(served.await.map_err(RoleError::io(OWN_TRACES))?);
         } else if !node.ports.is_in_use("observe.otlp_http") {
@@ -233,41 +248,41 @@ impl Config {
 }
 
 /// Connects the service to the cluster, so that it queries other nodes and serves their requests.
-fn among_nodes(observe: Observe, node: &Node) -> Observe {
-    let observe = observe.among(Nodes {
+fn connect_to_peers(observe: TraceService, node: &Node) -> TraceService {
+    let observe = observe.with_peers(PeerNodes {
         others: node.watch_other_nodes(),
         caller: node.cluster.caller(NODES_CLASS, CALL_TIMEOUT),
     });
-    let learning = observe.clone();
+    let fetcher = observe.clone();
     tokio::spawn(async move {
-        let mut known = HashMap::new();
+        let mut positions = HashMap::new();
         loop {
-            tokio::time::sleep(LEARN_EVERY).await;
-            learning.learn_from_others(&mut known).await;
+            tokio::time::sleep(KEPT_IDS_FETCH_INTERVAL).await;
+            fetcher.fetch_kept_ids_from_peers(&mut positions).await;
         }
     });
-    let served = observe.clone();
+    let peer_handler = observe.clone();
     node.serve_nodes(NODES_CLASS, move |request| {
-        let served = served.clone();
-        async move { served.received_from_node(&request).await }
+        let peer_handler = peer_handler.clone();
+        async move { peer_handler.handle_peer_request(&request).await }
     });
     observe
 }
 
-fn grpc(node: &Node, addr: SocketAddr, router: Router) -> io::Result<()> {
+fn serve_grpc(node: &Node, addr: SocketAddr, router: Router) -> io::Result<()> {
     let listener = node.ports.listen("observe.otlp_grpc", addr)?;
-    let router = diwan_role::unless_suspended(node.ports.policy("observe.otlp_grpc"), router);
-    tokio::spawn(serve_in(&CLIENT_CONNECTIONS, listener, router));
+    let router = diwan_role::reject_while_suspended(node.ports.policy("observe.otlp_grpc"), router);
+    tokio::spawn(serve_with_pool(&CLIENT_CONNECTIONS, listener, router));
     Ok(())
 }
 
-impl Running for Observe {
+impl Running for TraceService {
     fn routes(&self) -> Router {
-        self.operator()
+        self.admin_routes()
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
-        Box::pin(async { metrics::read(self, readings) })
+        Box::pin(async { metrics::collect_readings(self, readings) })
     }
 
     fn stop(&self) -> Task<'_, ()> {

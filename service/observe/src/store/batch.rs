@@ -7,22 +7,23 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use diwan_otlp::{
-    Budget, ExportTraceServiceRequest, Field, Fields, InstrumentationScope, KeyValue, Resource,
-    ResourceSpans, Shape, Span, status,
+    ElementBudget, ExportTraceServiceRequest, Field, Fields, InstrumentationScope, KeyValue,
+    MessageType, Resource, ResourceSpans, Span, status,
 };
 use foldhash::quality::RandomState;
 use prost::Message as _;
 
 use super::TraceId;
-use super::admit::{
-    ATTRIBUTES_MAX, Rejections, bound, problem, shorten, shorten_resource, truncated,
+use super::limits::{
+    ATTRIBUTES_MAX, Rejections, apply_span_limits, invalid_id_reason, shorten_attribute,
+    shorten_resource, text_prefix,
 };
 
 pub(super) type SpanId = [u8; 8];
 
 /// The accepted spans of a request, and a summary of the rejected ones.
 #[derive(Clone, Debug, Default)]
-pub struct Batch {
+pub struct SpanBatch {
     pub(super) resources: Vec<Resource>,
     /// Origins of spans, as an index into `resources` and an instrumentation scope.
     pub(super) sources: Vec<(usize, InstrumentationScope)>,
@@ -36,7 +37,7 @@ pub struct Batch {
     /// The encoded request, until it has been taken for forwarding.
     pub(crate) request: Bytes,
     pub(super) shortened: u64,
-    pub(super) refusals: Rejections,
+    pub(super) rejections: Rejections,
 }
 
 /// A span in a batch. Rarely used fields are in `rest`.
@@ -65,7 +66,7 @@ impl BatchSpan {
 }
 
 /// The fields of a span that call statistics need.
-pub(crate) struct Call<'b> {
+pub(crate) struct CallSpan<'b> {
     pub(crate) trace: &'b TraceId,
     pub(crate) kind: i32,
     pub(crate) is_root: bool,
@@ -74,14 +75,14 @@ pub(crate) struct Call<'b> {
     pub(crate) duration_ns: u64,
 }
 
-impl Batch {
+impl SpanBatch {
     /// Decodes an OTLP request in the protobuf encoding.
     ///
     /// # Errors
     ///
     /// Returns an error if `request` is not a valid OTLP request.
-    pub fn read(request: &Bytes) -> Result<Self, diwan_otlp::Error> {
-        if let Some(batch) = Reader::default().request(request) {
+    pub fn from_protobuf(request: &Bytes) -> Result<Self, diwan_otlp::Error> {
+        if let Some(batch) = FastDecoder::default().decode_request(request) {
             return Ok(Self {
                 request: request.clone(),
                 ..batch
@@ -95,11 +96,11 @@ impl Batch {
     /// Creates a batch from spans that are already decoded.
     pub fn new(resource_spans: Vec<ResourceSpans>) -> Self {
         let request = ExportTraceServiceRequest { resource_spans }.encode_to_vec();
-        let reader = Reader {
-            budget: Budget::UNLIMITED,
-            ..Reader::default()
+        let reader = FastDecoder {
+            budget: ElementBudget::UNLIMITED,
+            ..FastDecoder::default()
         };
-        let batch = reader.request(&request).unwrap_or_default();
+        let batch = reader.decode_request(&request).unwrap_or_default();
         Self {
             request: request.into(),
             ..batch
@@ -112,15 +113,15 @@ impl Batch {
     }
 
     /// Returns each resource with its spans.
-    pub(crate) fn calls(&self) -> impl Iterator<Item = (&Resource, Vec<Call<'_>>)> {
+    pub(crate) fn calls_by_resource(&self) -> impl Iterator<Item = (&Resource, Vec<CallSpan<'_>>)> {
         let mut rest = &self.spans[..];
         std::iter::from_fn(move || {
             let resource_of = |span: &BatchSpan| self.sources[span.source as usize].0;
             let resource = resource_of(rest.first()?);
             let length = rest.partition_point(|span| resource_of(span) == resource);
-            let (own, others) = rest.split_at(length);
-            rest = others;
-            let calls = own.iter().map(|span| Call {
+            let (resource_spans, remaining) = rest.split_at(length);
+            rest = remaining;
+            let calls = resource_spans.iter().map(|span| CallSpan {
                 trace: &span.trace,
                 kind: span.kind,
                 is_root: span.parent.is_none(),
@@ -134,28 +135,31 @@ impl Batch {
 }
 
 /// Map from the encoded form of a value to its index in the batch.
-type Known<'b> = HashMap<&'b [u8], u32, RandomState>;
+type IndexByEncoding<'b> = HashMap<&'b [u8], u32, RandomState>;
 
 #[derive(Default)]
-struct Reader<'b> {
-    batch: Batch,
-    budget: Budget,
-    names: Known<'b>,
-    pairs: Known<'b>,
+struct FastDecoder<'b> {
+    batch: SpanBatch,
+    budget: ElementBudget,
+    names: IndexByEncoding<'b>,
+    pairs: IndexByEncoding<'b>,
     /// Number of truncated strings in each attribute pair.
-    cut: Vec<u32>,
+    truncation_counts: Vec<u32>,
 }
 
 /// The optional field 1 of a message, its repeated field 2 and its schema URL.
-type Container<'b> = (&'b [u8], Vec<&'b [u8]>, &'b str);
+type ContainerFields<'b> = (&'b [u8], Vec<&'b [u8]>, &'b str);
 
-fn message_and_list<'b>(message: &'b [u8], budget: &mut Budget) -> Option<Container<'b>> {
-    let (mut one, mut list, mut schema_url) = (None, Vec::new(), "");
+fn read_container<'b>(
+    message: &'b [u8],
+    budget: &mut ElementBudget,
+) -> Option<ContainerFields<'b>> {
+    let (mut first_field, mut list, mut schema_url) = (None, Vec::new(), "");
     for field in Fields(message) {
         match field? {
-            (1, Field::Bytes(bytes)) if one.is_none() => one = Some(bytes),
+            (1, Field::Bytes(bytes)) if first_field.is_none() => first_field = Some(bytes),
             (2, Field::Bytes(bytes)) => {
-                budget.span().ok()?;
+                budget.count_span().ok()?;
                 list.push(bytes);
             }
             (3, Field::Bytes(bytes)) => schema_url = str::from_utf8(bytes).ok()?,
@@ -163,41 +167,45 @@ fn message_and_list<'b>(message: &'b [u8], budget: &mut Budget) -> Option<Contai
             _ => {}
         }
     }
-    Some((one.unwrap_or_default(), list, schema_url))
+    Some((first_field.unwrap_or_default(), list, schema_url))
 }
 
 /// Fast decoder. Field numbers are those of the messages in `diwan_otlp`. `None` means that the
 /// input needs the general decoder, not that it is invalid.
-impl<'b> Reader<'b> {
-    fn request(mut self, request: &'b [u8]) -> Option<Batch> {
+impl<'b> FastDecoder<'b> {
+    fn decode_request(mut self, request: &'b [u8]) -> Option<SpanBatch> {
         self.batch.bytes = request.len() as u64;
         for field in Fields(request) {
             let (1, Field::Bytes(spans)) = field? else {
                 return None;
             };
-            self.budget.span().ok()?;
-            let (resource, scopes, schema_url) = message_and_list(spans, &mut self.budget)?;
-            self.budget.message(Shape::Resource, resource).ok()?;
+            self.budget.count_span().ok()?;
+            let (resource, scopes, schema_url) = read_container(spans, &mut self.budget)?;
+            self.budget
+                .count_message(MessageType::Resource, resource)
+                .ok()?;
             let mut resource = Resource::decode(resource).ok()?;
             schema_url.clone_into(&mut resource.stored_schema_url);
             self.batch.shortened += shorten_resource(&mut resource);
             self.batch.resources.push(resource);
             for spans in scopes {
-                let (scope, spans, schema_url) = message_and_list(spans, &mut self.budget)?;
-                self.budget.message(Shape::Scope, scope).ok()?;
+                let (scope, spans, schema_url) = read_container(spans, &mut self.budget)?;
+                self.budget.count_message(MessageType::Scope, scope).ok()?;
                 let mut scope = InstrumentationScope::decode(scope).ok()?;
                 schema_url.clone_into(&mut scope.stored_schema_url);
-                self.batch.shortened += super::admit::shorten_scope(&mut scope);
+                self.batch.shortened += super::limits::shorten_scope(&mut scope);
                 self.batch
                     .sources
                     .push((self.batch.resources.len() - 1, scope));
-                spans.into_iter().try_for_each(|span| self.span(span))?;
+                spans
+                    .into_iter()
+                    .try_for_each(|span| self.decode_span(span))?;
             }
         }
         Some(self.batch)
     }
 
-    fn span(&mut self, bytes: &'b [u8]) -> Option<()> {
+    fn decode_span(&mut self, bytes: &'b [u8]) -> Option<()> {
         let (mut trace, mut id, mut parent, mut name): (&[u8], &[u8], &[u8], &[u8]) =
             Default::default();
         let mut span = BatchSpan {
@@ -215,7 +223,7 @@ impl<'b> Reader<'b> {
             rest: None,
         };
         let (first, mut has_status, mut has_rest) = (self.batch.attributes.len(), false, false);
-        let mut cut = 0;
+        let mut truncation_count = 0;
         for field in Fields(bytes) {
             match field? {
                 (1, Field::Bytes(bytes)) => trace = bytes,
@@ -226,8 +234,8 @@ impl<'b> Reader<'b> {
                 (7, Field::Fixed64(time)) => span.start = time,
                 (8, Field::Fixed64(time)) => span.end = time,
                 (9, Field::Bytes(bytes)) => {
-                    let pair = self.pair(bytes)?;
-                    cut += self.cut[pair as usize];
+                    let pair = self.intern_pair(bytes)?;
+                    truncation_count += self.truncation_counts[pair as usize];
                     self.batch.attributes.push(pair);
                 }
                 (15, Field::Bytes(bytes)) if !has_status => {
@@ -252,20 +260,22 @@ impl<'b> Reader<'b> {
         }
         let count = self.batch.attributes.len() - first;
         self.batch.attributes.truncate(first + ATTRIBUTES_MAX);
-        let left_out = (count.saturating_sub(ATTRIBUTES_MAX) + cut as usize) as u32;
-        if has_rest || left_out > 0 {
-            self.budget.message(Shape::Span, bytes).ok()?;
-            let mut whole = Span::decode(bytes).ok()?;
+        let dropped_count =
+            (count.saturating_sub(ATTRIBUTES_MAX) + truncation_count as usize) as u32;
+        if has_rest || dropped_count > 0 {
+            self.budget.count_message(MessageType::Span, bytes).ok()?;
+            let mut full_span = Span::decode(bytes).ok()?;
             // The attributes are already stored in the batch.
-            whole.attributes.clear();
-            self.batch.shortened += bound(&mut whole);
-            whole.dropped_attributes_count =
-                whole.dropped_attributes_count.saturating_add(left_out);
-            self.batch.shortened += u64::from(left_out);
-            span.rest = rest_of(whole);
+            full_span.attributes.clear();
+            self.batch.shortened += apply_span_limits(&mut full_span);
+            full_span.dropped_attributes_count = full_span
+                .dropped_attributes_count
+                .saturating_add(dropped_count);
+            self.batch.shortened += u64::from(dropped_count);
+            span.rest = uncommon_fields(full_span);
         }
-        span.name = self.name(name)?;
-        match problem(trace, id) {
+        span.name = self.intern_name(name)?;
+        match invalid_id_reason(trace, id) {
             None => {
                 span.trace = trace.try_into().unwrap_or_default();
                 span.id = id.try_into().unwrap_or_default();
@@ -275,47 +285,50 @@ impl<'b> Reader<'b> {
                 span.attributes = (self.batch.attributes.len() - first) as u32;
                 self.batch.spans.push(span);
             }
-            Some(why) => {
+            Some(reason) => {
                 self.batch.attributes.truncate(first);
-                let refusals = &mut self.batch.refusals;
-                if refusals.spans == 0 {
+                let rejections = &mut self.batch.rejections;
+                if rejections.spans == 0 {
                     let name = &self.batch.names[span.name as usize];
-                    refusals.why = format!("span {:?}: {why}", truncated(name, 100));
+                    rejections.reason = format!("span {:?}: {reason}", text_prefix(name, 100));
                 }
-                refusals.spans += 1;
+                rejections.spans += 1;
             }
         }
         Some(())
     }
 
-    fn name(&mut self, bytes: &'b [u8]) -> Option<u32> {
-        if let Some(place) = self.names.get(bytes) {
-            return Some(*place);
+    fn intern_name(&mut self, bytes: &'b [u8]) -> Option<u32> {
+        if let Some(index) = self.names.get(bytes) {
+            return Some(*index);
         }
         let mut name = String::from_utf8(bytes.to_vec()).ok()?;
-        self.batch.shortened += super::admit::cut(&mut name);
+        self.batch.shortened += super::limits::truncate_text(&mut name);
         self.batch.names.push(name);
-        let place = self.batch.names.len() as u32 - 1;
-        self.names.insert(bytes, place);
-        Some(place)
+        let index = self.batch.names.len() as u32 - 1;
+        self.names.insert(bytes, index);
+        Some(index)
     }
 
-    fn pair(&mut self, bytes: &'b [u8]) -> Option<u32> {
-        if let Some(place) = self.pairs.get(bytes) {
-            return Some(*place);
+    fn intern_pair(&mut self, bytes: &'b [u8]) -> Option<u32> {
+        if let Some(index) = self.pairs.get(bytes) {
+            return Some(*index);
         }
-        self.budget.message(Shape::KeyValue, bytes).ok()?;
+        self.budget
+            .count_message(MessageType::KeyValue, bytes)
+            .ok()?;
         let mut pair = KeyValue::decode(bytes).ok()?;
-        self.cut.push(shorten(&mut pair) as u32);
+        self.truncation_counts
+            .push(shorten_attribute(&mut pair) as u32);
         self.batch.pairs.push(pair);
-        let place = self.batch.pairs.len() as u32 - 1;
-        self.pairs.insert(bytes, place);
-        Some(place)
+        let index = self.batch.pairs.len() as u32 - 1;
+        self.pairs.insert(bytes, index);
+        Some(index)
     }
 }
 
 /// Returns the fields of a span that have no column, or `None` if they are all empty.
-pub(super) fn rest_of(span: Span) -> Option<Box<Span>> {
+pub(super) fn uncommon_fields(span: Span) -> Option<Box<Span>> {
     let rest = Span {
         trace_id: Bytes::new(),
         span_id: Bytes::new(),
@@ -334,22 +347,22 @@ pub(super) fn rest_of(span: Span) -> Option<Box<Span>> {
 
 /// Checks that the fast decoder agrees with the general decoder on `data`.
 pub(crate) fn fuzz_batches(data: &[u8]) {
-    let Some(batch) = Reader::default().request(data) else {
+    let Some(batch) = FastDecoder::default().decode_request(data) else {
         return;
     };
     if let Ok(request) = ExportTraceServiceRequest::decode(data) {
         let scopes = request
             .resource_spans
             .iter()
-            .flat_map(|one| &one.scope_spans);
+            .flat_map(|resource_spans| &resource_spans.scope_spans);
         let spans: usize = scopes.map(|scope| scope.spans.len()).sum();
         assert_eq!(
-            batch.spans.len() as u64 + batch.refusals.spans,
+            batch.spans.len() as u64 + batch.rejections.spans,
             spans as u64
         );
-        let again = Batch::new(request.resource_spans);
-        assert_eq!(batch.spans.len(), again.spans.len());
-        assert_eq!(batch.attributes.len(), again.attributes.len());
+        let reencoded = SpanBatch::new(request.resource_spans);
+        assert_eq!(batch.spans.len(), reencoded.spans.len());
+        assert_eq!(batch.attributes.len(), reencoded.attributes.len());
     }
 }
 
@@ -360,7 +373,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_common_stands_once_and_what_is_odd_is_read_all_the_same() {
+    fn shared_values_are_interned_and_unusual_input_uses_the_general_decoder() {
         let span = |id: u8| Span {
             trace_id: vec![1; 16].into(),
             span_id: vec![id; 8].into(),
@@ -377,8 +390,8 @@ mod tests {
             resource_spans: vec![ResourceSpans::new(Resource::default(), spans)],
         };
         let bytes = request.encode_to_vec();
-        let batch = Batch::read(&bytes.clone().into()).unwrap();
-        assert_eq!((batch.spans.len(), batch.refusals.spans), (4, 1));
+        let batch = SpanBatch::from_protobuf(&bytes.clone().into()).unwrap();
+        assert_eq!((batch.spans.len(), batch.rejections.spans), (4, 1));
         assert_eq!((batch.names.len(), batch.pairs.len()), (1, 6));
         assert_eq!(batch.attributes, [0, 2, 0, 3, 0, 4, 0, 5]);
         let events = batch.spans[3].rest.as_ref().map(|rest| rest.events.len());
@@ -391,14 +404,18 @@ mod tests {
         };
         let mut parts = [part.encode_to_vec(), part.encode_to_vec()].concat();
         parts.extend([0xa0, 0x06, 0x01]);
-        let mut odd = vec![0x0a, parts.len() as u8];
-        odd.extend(parts);
-        assert!(Reader::default().request(&odd).is_none());
-        assert!(Batch::read(&odd.into()).is_ok());
+        let mut unusual = vec![0x0a, parts.len() as u8];
+        unusual.extend(parts);
+        assert!(FastDecoder::default().decode_request(&unusual).is_none());
+        assert!(SpanBatch::from_protobuf(&unusual.into()).is_ok());
         for end in 0..bytes.len() {
-            let cut = Bytes::copy_from_slice(&bytes[..end]);
-            let by_the_book = diwan_otlp::read_protobuf(cut.clone()).is_ok();
-            assert_eq!(Batch::read(&cut).is_ok(), by_the_book, "{end}");
+            let truncated_request = Bytes::copy_from_slice(&bytes[..end]);
+            let is_valid = diwan_otlp::read_protobuf(truncated_request.clone()).is_ok();
+            assert_eq!(
+                SpanBatch::from_protobuf(&truncated_request).is_ok(),
+                is_valid,
+                "{end}"
+            );
         }
     }
 }

@@ -10,17 +10,17 @@ use diwan_otlp::{kind, status};
 use foldhash::quality::RandomState;
 use prost::Message;
 
-use super::batch::Batch;
-use super::builder::{Builder, Places};
-use super::filter::{Prepared, Row};
-use super::index::{Summary, SummaryOperation, fingerprint};
-use super::links::{Call, Links};
-use super::{Field, Filter, Query, Range, Test, TraceId, attributes};
-use crate::Entry;
+use super::batch::SpanBatch;
+use super::builder::{BatchIndexMap, BlockBuilder};
+use super::filter::{PreparedFilter, SpanRow};
+use super::index::{BlockSummary, SummaryOperation, trace_fingerprint};
+use super::links::{LinkSpan, ServiceLinks};
+use super::{NanosecondRange, SpanField, SpanFilter, SpanQuery, TraceId, ValueTest, bloom};
+use crate::SpanEntry;
 
 /// A distinct attribute (key and value) in a block.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Pair {
+pub(super) struct AttributePair {
     /// Index of the key in `texts`.
     #[prost(uint32, tag = "1")]
     pub(super) key: u32,
@@ -30,7 +30,7 @@ pub(super) struct Pair {
 
 /// Rarely used fields of a span, such as events, links and the status message.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Rest {
+pub(super) struct UncommonFields {
     #[prost(uint32, tag = "1")]
     pub(super) place: u32,
     #[prost(message, optional, tag = "2")]
@@ -39,7 +39,7 @@ pub(super) struct Rest {
 
 /// A block of spans. Unless documented otherwise, a column has one value per span.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Columns {
+pub(super) struct BlockColumns {
     #[prost(string, repeated, tag = "1")]
     pub(super) texts: Vec<String>,
     #[prost(message, repeated, tag = "2")]
@@ -47,7 +47,7 @@ pub(super) struct Columns {
     #[prost(message, repeated, tag = "3")]
     pub(super) scopes: Vec<InstrumentationScope>,
     #[prost(message, repeated, tag = "4")]
-    pub(super) pairs: Vec<Pair>,
+    pub(super) pairs: Vec<AttributePair>,
     /// Distinct trace IDs, 16 bytes each.
     #[prost(bytes = "vec", tag = "5")]
     pub(super) traces: Vec<u8>,
@@ -87,17 +87,17 @@ pub(super) struct Columns {
     #[prost(uint32, repeated, tag = "19")]
     pub(super) attribute: Vec<u32>,
     #[prost(message, repeated, tag = "20")]
-    pub(super) rest: Vec<Rest>,
+    pub(super) rest: Vec<UncommonFields>,
 }
 
-impl Columns {
+impl BlockColumns {
     /// Encodes the block and compresses it with LZ4.
-    pub(super) fn write(&self) -> Vec<u8> {
+    pub(super) fn to_compressed_bytes(&self) -> Vec<u8> {
         lz4_flex::block::compress_prepend_size(&self.encode_to_vec())
     }
 
-    pub(super) fn read(bytes: &[u8]) -> Result<Self, String> {
-        let bytes = decompressed(bytes)?;
+    pub(super) fn from_compressed_bytes(bytes: &[u8]) -> Result<Self, String> {
+        let bytes = decompress_block(bytes)?;
         let columns = Self::decode(&*bytes).map_err(|error| error.to_string())?;
         let spans = columns.duration.len();
         let lengths = [
@@ -120,8 +120,8 @@ impl Columns {
         }
     }
 
-    fn text(&self, place: u32) -> &str {
-        self.texts.get(place as usize).map_or("", String::as_str)
+    fn text_at(&self, index: u32) -> &str {
+        self.texts.get(index as usize).map_or("", String::as_str)
     }
 
     fn trace_id(&self, trace: u32) -> TraceId {
@@ -133,16 +133,16 @@ impl Columns {
         id.unwrap_or_default()
     }
 
-    fn service(&self, place: usize) -> &str {
-        let resource = self.resources.get(self.resource[place] as usize);
+    fn service_at(&self, index: usize) -> &str {
+        let resource = self.resources.get(self.resource[index] as usize);
         resource.map_or("", Resource::service)
     }
 
-    fn id(&self, place: usize) -> &[u8] {
-        self.ids.get(place * 8..place * 8 + 8).unwrap_or_default()
+    fn span_id_at(&self, index: usize) -> &[u8] {
+        self.ids.get(index * 8..index * 8 + 8).unwrap_or_default()
     }
 
-    fn starts(&self) -> impl Iterator<Item = u64> {
+    fn start_times(&self) -> impl Iterator<Item = u64> {
         self.start.iter().scan(0_u64, |last, difference| {
             *last = last.wrapping_add(*difference as u64);
             Some(*last)
@@ -150,35 +150,38 @@ impl Columns {
     }
 
     /// Returns the attributes of each span, as indexes into `pairs`.
-    fn attributes(&self) -> impl Iterator<Item = &[u32]> {
+    fn attributes_by_span(&self) -> impl Iterator<Item = &[u32]> {
         let mut rest = &self.attribute[..];
         self.attributes.iter().map(move |count| {
-            let (own, others) = rest.split_at((*count as usize).min(rest.len()));
-            rest = others;
-            own
+            let (span_attributes, remaining) = rest.split_at((*count as usize).min(rest.len()));
+            rest = remaining;
+            span_attributes
         })
     }
 
     /// Returns the parent ID of each span, which is empty for a root span.
-    fn parents(&self) -> impl Iterator<Item = &[u8]> {
-        let mut others = self.parents.chunks_exact(8);
-        self.parent.iter().map(move |place| match *place {
+    fn parent_ids(&self) -> impl Iterator<Item = &[u8]> {
+        let mut external_parents = self.parents.chunks_exact(8);
+        self.parent.iter().map(move |index| match *index {
             0 => &[][..],
-            -1 => others.next().unwrap_or_default(),
-            place => self.id(place.max(1) as usize - 1),
+            -1 => external_parents.next().unwrap_or_default(),
+            index => self.span_id_at(index.max(1) as usize - 1),
         })
     }
 
     fn key_value(&self, pair: u32) -> Option<KeyValue> {
         let pair = self.pairs.get(pair as usize)?;
         Some(KeyValue {
-            key: self.text(pair.key).to_owned(),
+            key: self.text_at(pair.key).to_owned(),
             value: pair.value.clone(),
         })
     }
 
     /// Returns the spans of the traces that `is_wanted` accepts.
-    pub(super) fn entries(&self, is_wanted: impl Fn(&TraceId) -> bool) -> Vec<(TraceId, Entry)> {
+    pub(super) fn entries_of_traces(
+        &self,
+        is_wanted: impl Fn(&TraceId) -> bool,
+    ) -> Vec<(TraceId, SpanEntry)> {
         let traces: Vec<Option<TraceId>> = self
             .traces
             .chunks_exact(16)
@@ -196,30 +199,30 @@ impl Columns {
             .filter_map(|rest| Some((rest.place, rest.span.as_ref()?)))
             .collect();
         let mut entries = Vec::new();
-        for (place, ((start, attributes), parent)) in self
-            .starts()
-            .zip(self.attributes())
-            .zip(self.parents())
+        for (index, ((start, attributes), parent)) in self
+            .start_times()
+            .zip(self.attributes_by_span())
+            .zip(self.parent_ids())
             .enumerate()
         {
-            let Some(Some(trace)) = traces.get(self.trace[place] as usize) else {
+            let Some(Some(trace)) = traces.get(self.trace[index] as usize) else {
                 continue;
             };
             let rest = rest
-                .get(&(place as u32))
+                .get(&(index as u32))
                 .copied()
                 .cloned()
                 .unwrap_or_default();
-            let status = Some(self.status[place]).filter(|code| *code != 0);
+            let status = Some(self.status[index]).filter(|code| *code != 0);
             let span = Span {
                 trace_id: Bytes::copy_from_slice(trace),
-                span_id: Bytes::copy_from_slice(self.id(place)),
+                span_id: Bytes::copy_from_slice(self.span_id_at(index)),
                 parent_span_id: Bytes::copy_from_slice(parent),
-                name: self.text(self.name[place]).to_owned(),
-                kind: self.kind[place],
-                flags: self.flags[place],
+                name: self.text_at(self.name[index]).to_owned(),
+                kind: self.kind[index],
+                flags: self.flags[index],
                 start_time_unix_nano: start,
-                end_time_unix_nano: start.saturating_add(self.duration[place]),
+                end_time_unix_nano: start.saturating_add(self.duration[index]),
                 attributes: attributes
                     .iter()
                     .filter_map(|pair| self.key_value(*pair))
@@ -230,16 +233,16 @@ impl Columns {
                 })),
                 ..rest
             };
-            let own = |place: u32| place as usize;
+            let to_usize = |index: u32| index as usize;
             entries.push((
                 *trace,
-                Entry {
+                SpanEntry {
                     resource: resources
-                        .get(own(self.resource[place]))
+                        .get(to_usize(self.resource[index]))
                         .cloned()
                         .unwrap_or_default(),
                     scope: scopes
-                        .get(own(self.scope[place]))
+                        .get(to_usize(self.scope[index]))
                         .cloned()
                         .unwrap_or_default(),
                     span,
@@ -250,36 +253,40 @@ impl Columns {
     }
 
     /// Returns the trace ID and start time of each span that matches `query`.
-    pub(super) fn matching(&self, query: &Query) -> Vec<(TraceId, u64)> {
-        let conditions = query.conditions.iter().cloned().map(Filter::from);
+    pub(super) fn matching_spans(&self, query: &SpanQuery) -> Vec<(TraceId, u64)> {
+        let conditions = query.conditions.iter().cloned().map(SpanFilter::from);
         let filters = conditions.chain(query.filters.iter().cloned());
-        let filters: Vec<Prepared> = filters.map(|one| one.prepare(self)).collect();
+        let filters: Vec<PreparedFilter> = filters.map(|filter| filter.prepare(self)).collect();
         let mut matching = Vec::new();
-        for (place, (start, attributes)) in self.starts().zip(self.attributes()).enumerate() {
-            let row = Row {
-                place,
+        for (index, (start, attributes)) in self
+            .start_times()
+            .zip(self.attributes_by_span())
+            .enumerate()
+        {
+            let row = SpanRow {
+                index,
                 start,
-                duration: self.duration[place],
-                resource: self.resource[place],
-                name: self.name[place],
-                kind: self.kind[place],
-                status: self.status[place],
+                duration: self.duration[index],
+                resource: self.resource[index],
+                name: self.name[index],
+                kind: self.kind[index],
+                status: self.status[index],
                 attributes,
             };
             let is_error = row.status == status::ERROR;
             let (name, service) = (&query.operation, &query.service);
-            let fits = query.start.contains(start)
+            let is_match = query.start.contains(start)
                 && query.duration.contains(row.duration)
                 && query.is_error.is_none_or(|wanted| wanted == is_error)
                 && name
                     .as_ref()
-                    .is_none_or(|name| *name == self.text(row.name))
+                    .is_none_or(|name| *name == self.text_at(row.name))
                 && service
                     .as_ref()
-                    .is_none_or(|name| *name == self.service(place))
+                    .is_none_or(|name| *name == self.service_at(index))
                 && filters.iter().all(|filter| filter.accepts(&row));
-            if fits {
-                matching.push((self.trace_id(self.trace[place]), start));
+            if is_match {
+                matching.push((self.trace_id(self.trace[index]), start));
             }
         }
         matching
@@ -289,32 +296,37 @@ impl Columns {
     fn all_attributes(&self) -> impl Iterator<Item = (&str, &Value)> {
         let pairs = self.pairs.iter().filter_map(|pair| {
             let value = pair.value.as_ref()?.value.as_ref()?;
-            Some((self.text(pair.key), value))
+            Some((self.text_at(pair.key), value))
         });
-        let resources = self.resources.iter().flat_map(|one| &one.attributes);
-        pairs.chain(resources.filter_map(attributes::pair))
+        let resources = self
+            .resources
+            .iter()
+            .flat_map(|resource| &resource.attributes);
+        pairs.chain(resources.filter_map(bloom::key_and_value))
     }
 
     /// Estimates the bytes that each span takes in the block. The size of a shared value is divided
     /// among its spans.
-    fn weights(&self) -> Vec<f32> {
-        const OWN_BYTES: f32 = 12.0;
+    fn estimated_span_bytes(&self) -> Vec<f32> {
+        const FIXED_SPAN_BYTES: f32 = 12.0;
         let mut uses = vec![0_u32; self.pairs.len()];
         for pair in &self.attribute {
             if let Some(uses) = uses.get_mut(*pair as usize) {
                 *uses += 1;
             }
         }
-        let each = self.pairs.iter().zip(&uses).map(|(pair, uses)| {
+        let pair_weights = self.pairs.iter().zip(&uses).map(|(pair, uses)| {
             let length = pair.value.as_ref().map_or(0, AnyValue::encoded_len);
             1.0 + length as f32 / (*uses).max(1) as f32
         });
-        let each: Vec<f32> = each.collect();
-        let of_pairs = self.attributes().map(|pairs| {
-            let known = pairs.iter().filter_map(|pair| each.get(*pair as usize));
-            OWN_BYTES + known.sum::<f32>()
+        let pair_weights: Vec<f32> = pair_weights.collect();
+        let span_weights = self.attributes_by_span().map(|pairs| {
+            let shares = pairs
+                .iter()
+                .filter_map(|pair| pair_weights.get(*pair as usize));
+            FIXED_SPAN_BYTES + shares.sum::<f32>()
         });
-        let mut weights: Vec<f32> = of_pairs.collect();
+        let mut weights: Vec<f32> = span_weights.collect();
         for rest in &self.rest {
             if let Some(weight) = weights.get_mut(rest.place as usize) {
                 *weight += rest.encoded_len() as f32;
@@ -323,30 +335,30 @@ impl Columns {
         weights
     }
 
-    pub(super) fn summary(&self, received_ms: u64) -> Summary {
-        let starts = || self.starts();
-        let weights = self.weights();
+    pub(super) fn summarize(&self, received_ms: u64) -> BlockSummary {
+        let starts = || self.start_times();
+        let weights = self.estimated_span_bytes();
         // Group by index first, which is cheaper than by string: there are many spans and few
         // names.
-        let mut by_place: HashMap<(u32, u32, i32), (u32, f32), RandomState> = HashMap::default();
-        for (place, weight) in weights.iter().enumerate() {
-            let key = (self.resource[place], self.name[place], self.kind[place]);
-            let count = by_place.entry(key).or_default();
+        let mut by_index: HashMap<(u32, u32, i32), (u32, f32), RandomState> = HashMap::default();
+        for (index, weight) in weights.iter().enumerate() {
+            let key = (self.resource[index], self.name[index], self.kind[index]);
+            let count = by_index.entry(key).or_default();
             *count = (count.0 + 1, count.1 + weight);
         }
         let mut operations: HashMap<(&str, &str, i32), (u32, f32)> = HashMap::new();
-        for ((resource, name, kind), (spans, weight)) in by_place {
+        for ((resource, name, kind), (spans, weight)) in by_index {
             let resource = self.resources.get(resource as usize);
             let service = resource.map_or("", Resource::service);
-            let count = operations.entry((service, self.text(name), kind));
+            let count = operations.entry((service, self.text_at(name), kind));
             let count = count.or_default();
             *count = (count.0 + spans, count.1 + weight);
         }
-        let all: f32 = weights.iter().sum();
+        let total_weight: f32 = weights.iter().sum();
         let mut traces: Vec<u32> = self
             .traces
             .chunks_exact(16)
-            .filter_map(|id| Some(fingerprint(&id.try_into().ok()?)))
+            .filter_map(|id| Some(trace_fingerprint(&id.try_into().ok()?)))
             .collect();
         traces.sort_unstable();
         let operation =
@@ -356,10 +368,10 @@ impl Columns {
                     name: name.to_owned(),
                     kind,
                     spans,
-                    share: weight / all,
+                    share: weight / total_weight,
                 }
             };
-        Summary {
+        BlockSummary {
             spans: self.duration.len() as u32,
             received_ms,
             start_min: starts().min().unwrap_or(0),
@@ -372,34 +384,43 @@ impl Columns {
                 .count() as u32,
             operations: operations.into_iter().map(operation).collect(),
             traces,
-            attributes: attributes::filter(self.all_attributes()),
+            attributes: bloom::build_bloom_filter(self.all_attributes()),
         }
     }
 
     /// Counts the spans of `service` that started within `time`.
-    pub(super) fn measure(&self, service: &str, time: Range, statistics: &mut super::Statistics) {
-        for (place, start) in self.starts().enumerate() {
-            if time.contains(start) && self.service(place) == service {
-                let is_error = self.status[place] == status::ERROR;
-                statistics.count(self.text(self.name[place]), self.duration[place], is_error);
+    pub(super) fn add_to_statistics(
+        &self,
+        service: &str,
+        time: NanosecondRange,
+        statistics: &mut super::ServiceStatistics,
+    ) {
+        for (index, start) in self.start_times().enumerate() {
+            if time.contains(start) && self.service_at(index) == service {
+                let is_error = self.status[index] == status::ERROR;
+                statistics.count_span(
+                    self.text_at(self.name[index]),
+                    self.duration[index],
+                    is_error,
+                );
             }
         }
     }
 
     /// Adds the spans that overlap `time` to the dependency data in `links`.
-    pub(super) fn link(&self, time: Range, links: &mut Links) {
-        for (place, (parent, start)) in self.parents().zip(self.starts()).enumerate() {
-            if start > time.max || start.saturating_add(self.duration[place]) < time.min {
+    pub(super) fn add_to_links(&self, time: NanosecondRange, links: &mut ServiceLinks) {
+        for (index, (parent, start)) in self.parent_ids().zip(self.start_times()).enumerate() {
+            if start > time.max || start.saturating_add(self.duration[index]) < time.min {
                 continue;
             }
-            links.span(
-                self.service(place),
-                Call {
-                    trace: self.trace_id(self.trace[place]),
-                    id: self.id(place).try_into().unwrap_or_default(),
+            links.add_span(
+                self.service_at(index),
+                LinkSpan {
+                    trace: self.trace_id(self.trace[index]),
+                    id: self.span_id_at(index).try_into().unwrap_or_default(),
                     parent: parent.try_into().unwrap_or_default(),
-                    is_server: self.kind[place] == kind::SERVER,
-                    is_error: self.status[place] == status::ERROR,
+                    is_server: self.kind[index] == kind::SERVER,
+                    is_error: self.status[index] == status::ERROR,
                     service: 0,
                 },
             );
@@ -409,7 +430,7 @@ impl Columns {
 
 /// Decompresses a size-prefixed LZ4 block. Rejects a declared size that exceeds LZ4's maximum
 /// compression ratio.
-pub(super) fn decompressed(bytes: &[u8]) -> Result<Vec<u8>, String> {
+pub(super) fn decompress_block(bytes: &[u8]) -> Result<Vec<u8>, String> {
     let size = bytes
         .first_chunk()
         .map_or(0, |size| u32::from_le_bytes(*size) as usize);
@@ -420,12 +441,12 @@ pub(super) fn decompressed(bytes: &[u8]) -> Result<Vec<u8>, String> {
 }
 
 /// Encodes spans as one block, for transfer to another node.
-pub fn write_entries(entries: Vec<Entry>) -> Vec<u8> {
-    let mut builder = Builder::default();
+pub fn write_entries(entries: Vec<SpanEntry>) -> Vec<u8> {
+    let mut builder = BlockBuilder::default();
     entries
         .into_iter()
         .for_each(|entry| builder.add_entry(entry));
-    builder.finish().write()
+    builder.finish().to_compressed_bytes()
 }
 
 /// Decodes a block from another node into its spans, each with its trace ID.
@@ -433,47 +454,56 @@ pub fn write_entries(entries: Vec<Entry>) -> Vec<u8> {
 /// # Errors
 ///
 /// Returns an error if `bytes` is not a valid block.
-pub(crate) fn read_entries(bytes: &[u8]) -> Result<Vec<(TraceId, Entry)>, String> {
-    Ok(Columns::read(bytes)?.entries(|_| true))
+pub(crate) fn read_entries(bytes: &[u8]) -> Result<Vec<(TraceId, SpanEntry)>, String> {
+    Ok(BlockColumns::from_compressed_bytes(bytes)?.entries_of_traces(|_| true))
 }
 
 /// Fuzz entry point: decodes `data` as a compressed and as an uncompressed block, and runs every
 /// kind of query on it.
 pub fn fuzz_blocks(data: &[u8]) {
     let plain = lz4_flex::block::compress_prepend_size(data);
-    for columns in [Columns::read(data), Columns::read(&plain)]
-        .into_iter()
-        .flatten()
+    for columns in [
+        BlockColumns::from_compressed_bytes(data),
+        BlockColumns::from_compressed_bytes(&plain),
+    ]
+    .into_iter()
+    .flatten()
     {
-        let mut again = Builder::default();
-        for (_, entry) in columns.entries(|_| true) {
+        let mut builder = BlockBuilder::default();
+        for (_, entry) in columns.entries_of_traces(|_| true) {
             if entry.span.trace_id.len() == 16 && entry.span.span_id.len() == 8 {
-                again.add_entry(entry);
+                builder.add_entry(entry);
             }
         }
-        let _ = again.finish().summary(0);
-        let _ = columns.summary(0);
-        let _ = columns.matching(&Query {
+        let _ = builder.finish().summarize(0);
+        let _ = columns.summarize(0);
+        let _ = columns.matching_spans(&SpanQuery {
             conditions: "a > 1".parse().into_iter().collect(),
-            filters: vec![Filter::Field(Field::Name, Test::Exists)],
-            ..Query::default()
+            filters: vec![SpanFilter::Field(SpanField::Name, ValueTest::Exists)],
+            ..SpanQuery::default()
         });
-        let mut links = Links::default();
-        columns.link(Range::default(), &mut links);
-        assert_eq!(Links::read(&links.write_with_errors()).as_ref(), Ok(&links));
-        let _ = links.count();
+        let mut links = ServiceLinks::default();
+        columns.add_to_links(NanosecondRange::default(), &mut links);
+        assert_eq!(
+            ServiceLinks::decode(&links.encode_with_errors()).as_ref(),
+            Ok(&links)
+        );
+        let _ = links.call_counts();
     }
 }
 
 /// Builds one block from all the given spans.
-fn block_of(spans: Vec<diwan_otlp::ResourceSpans>) -> Columns {
-    let (mut batch, mut builder) = (Batch::new(spans), Builder::default());
-    let (spans, mut places) = (std::mem::take(&mut batch.spans), Places::of(&batch));
+fn build_block(spans: Vec<diwan_otlp::ResourceSpans>) -> BlockColumns {
+    let (mut batch, mut builder) = (SpanBatch::new(spans), BlockBuilder::default());
+    let (spans, mut mapping) = (
+        std::mem::take(&mut batch.spans),
+        BatchIndexMap::for_batch(&batch),
+    );
     let mut attributes = &batch.attributes[..];
     for span in spans {
-        let (own, others) = attributes.split_at(span.attributes as usize);
-        attributes = others;
-        builder.add_from(&batch, &mut places, span, own);
+        let (span_attributes, remaining) = attributes.split_at(span.attributes as usize);
+        attributes = remaining;
+        builder.add_from_batch(&batch, &mut mapping, span, span_attributes);
     }
     builder.finish()
 }
@@ -481,9 +511,13 @@ fn block_of(spans: Vec<diwan_otlp::ResourceSpans>) -> Columns {
 /// Returns the seed corpus for the block fuzz target.
 pub fn block_seeds() -> Vec<Vec<u8>> {
     let seeds = diwan_otlp::fuzz::seeds().into_iter();
-    let read = seeds.filter_map(|seed| diwan_otlp::read_json(&seed).ok());
-    let columns = block_of(read.flat_map(|request| request.resource_spans).collect());
-    vec![columns.encode_to_vec(), columns.write()]
+    let requests = seeds.filter_map(|seed| diwan_otlp::read_json(&seed).ok());
+    let columns = build_block(
+        requests
+            .flat_map(|request| request.resource_spans)
+            .collect(),
+    );
+    vec![columns.encode_to_vec(), columns.to_compressed_bytes()]
 }
 
 #[cfg(test)]
@@ -492,7 +526,7 @@ mod tests {
 
     use super::*;
 
-    fn span(trace: u8, id: u8, parent: u8) -> Span {
+    fn sample_span(trace: u8, id: u8, parent: u8) -> Span {
         let parent_span_id = if parent == 0 {
             Bytes::new()
         } else {
@@ -515,13 +549,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_is_what_was_written() {
+    fn block_round_trips_spans_and_supports_summaries_and_queries() {
         let mut spans = vec![
-            span(1, 1, 0),
-            span(1, 2, 1),
-            span(2, 3, 9),
-            span(1, 4, 5),
-            span(1, 5, 2),
+            sample_span(1, 1, 0),
+            sample_span(1, 2, 1),
+            sample_span(2, 3, 9),
+            sample_span(1, 4, 5),
+            sample_span(1, 5, 2),
         ];
         spans[1].status = Some(Status {
             code: status::ERROR,
@@ -537,29 +571,29 @@ mod tests {
         });
         spans[4].trace_state = "a=b".into();
         let resource = Resource::new(vec![KeyValue::text("service.name", "shop")]);
-        let block = block_of(vec![diwan_otlp::ResourceSpans::new(
+        let block = build_block(vec![diwan_otlp::ResourceSpans::new(
             resource.clone(),
             spans.clone(),
         )]);
-        let columns = Columns::read(&block.write()).unwrap();
-        let read: Vec<Span> = columns
-            .entries(|_| true)
+        let columns = BlockColumns::from_compressed_bytes(&block.to_compressed_bytes()).unwrap();
+        let decoded: Vec<Span> = columns
+            .entries_of_traces(|_| true)
             .into_iter()
             .map(|(_, entry)| entry.span)
             .collect();
-        assert_eq!(read, spans);
-        let second = columns.entries(|trace| *trace == [2; 16]);
+        assert_eq!(decoded, spans);
+        let second = columns.entries_of_traces(|trace| *trace == [2; 16]);
         assert!(second.len() == 1 && *second[0].1.resource == resource);
-        let summary = columns.summary(7);
+        let summary = columns.summarize(7);
         assert_eq!(
             (summary.spans, summary.errors, summary.traces.len()),
             (5, 2, 2)
         );
         assert_eq!(summary.operations.len(), 3);
-        let query = Query {
+        let query = SpanQuery {
             conditions: vec!["id > 4".parse().unwrap()],
-            ..Query::default()
+            ..SpanQuery::default()
         };
-        assert_eq!(columns.matching(&query), [([1; 16], 999_995)]);
+        assert_eq!(columns.matching_spans(&query), [([1; 16], 999_995)]);
     }
 }

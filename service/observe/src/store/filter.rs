@@ -4,38 +4,38 @@ use diwan_otlp::{KeyValue, Span, Value};
 use regex_lite::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 
-use super::attributes::may_have;
-use super::block::Columns;
-use super::{Comparison, Condition, Range};
+use super::block::BlockColumns;
+use super::bloom::may_contain;
+use super::{Comparison, Condition, NanosecondRange};
 
 /// Maximum size of a compiled regular expression. Matching time per character grows with this size.
 const PATTERN_BYTES_MAX: usize = 10 << 10;
 
 /// A predicate on a span.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Filter {
+pub enum SpanFilter {
     /// Matches if all filters match.
-    All(Vec<Filter>),
+    All(Vec<SpanFilter>),
     /// Matches if at least one filter matches.
-    Any(Vec<Filter>),
+    Any(Vec<SpanFilter>),
     /// Matches if the filter does not match.
-    Not(Box<Filter>),
+    Not(Box<SpanFilter>),
     /// Matches if the span's start time is in the range.
-    Start(Range),
+    Start(NanosecondRange),
     /// Matches if the span's duration is in the range.
-    Duration(Range),
+    Duration(NanosecondRange),
     /// Matches if an attribute with this key passes the test.
-    Attribute(String, Level, Test),
+    Attribute(String, AttributeLevel, ValueTest),
     /// Matches if the built-in field passes the test.
-    Field(Field, Test),
+    Field(SpanField, ValueTest),
     /// Matches if an event has an attribute with this key that passes the test. The key `event`
     /// refers to the event's name.
-    Event(String, Test),
+    Event(String, ValueTest),
 }
 
 /// Level at which an attribute is looked up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Level {
+pub enum AttributeLevel {
     /// Span attributes and resource attributes.
     Any,
     /// Span attributes only.
@@ -46,7 +46,7 @@ pub enum Level {
 
 /// A built-in field that every span has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Field {
+pub enum SpanField {
     /// Service name.
     Service,
     /// Span name.
@@ -61,9 +61,9 @@ pub enum Field {
     Scope,
 }
 
-impl Field {
+impl SpanField {
     /// Returns the possible values of the field, or an empty slice for a free-form field.
-    pub fn words(self) -> &'static [&'static str] {
+    pub fn possible_values(self) -> &'static [&'static str] {
         match self {
             Self::Kind => &[
                 "unspecified",
@@ -81,13 +81,13 @@ impl Field {
 
 /// A test on the value of an attribute or field.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Test {
+pub enum ValueTest {
     /// Accepts any value.
     Exists,
     /// Compares the value with a constant.
     Is(Comparison, String),
     /// Compares the value with a constant, and requires the value to have the given type.
-    IsTyped(Comparison, String, Type),
+    IsTyped(Comparison, String, ValueType),
     /// Accepts a value that contains a match of the regular expression.
     Matches(Pattern),
 }
@@ -95,7 +95,7 @@ pub enum Test {
 /// Type of an attribute value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Type {
+pub enum ValueType {
     /// A string.
     String,
     /// An integer.
@@ -134,24 +134,24 @@ impl PartialEq for Pattern {
     }
 }
 
-impl Test {
+impl ValueTest {
     fn accepts(&self, value: &Value) -> bool {
         match self {
             Self::Exists => true,
-            Self::Is(comparison, wanted) => comparison.holds(value, wanted),
-            Self::IsTyped(comparison, wanted, kind) => {
+            Self::Is(comparison, expected) => comparison.evaluate(value, expected),
+            Self::IsTyped(comparison, expected, kind) => {
                 let is_of_type = matches!(
                     (kind, value),
-                    (Type::String, Value::String(_))
-                        | (Type::Int, Value::Int(_))
-                        | (Type::Double, Value::Double(_))
-                        | (Type::Bool, Value::Bool(_))
+                    (ValueType::String, Value::String(_))
+                        | (ValueType::Int, Value::Int(_))
+                        | (ValueType::Double, Value::Double(_))
+                        | (ValueType::Bool, Value::Bool(_))
                 );
-                is_of_type && comparison.holds(value, wanted)
+                is_of_type && comparison.evaluate(value, expected)
             }
             Self::Matches(pattern) => match value {
                 Value::String(text) => pattern.0.is_match(text),
-                other => pattern.0.is_match(&crate::trace::text(other)),
+                other => pattern.0.is_match(&crate::trace::value_to_text(other)),
             },
         }
     }
@@ -163,12 +163,12 @@ impl Test {
 
 /// A filter prepared for one block. Each distinct value is tested once, however many spans share
 /// it.
-pub(super) enum Prepared {
+pub(super) enum PreparedFilter {
     All(Vec<Self>),
     Any(Vec<Self>),
     Not(Box<Self>),
-    Start(Range),
-    Duration(Range),
+    Start(NanosecondRange),
+    Duration(NanosecondRange),
     /// Test results by attribute pair index and by resource index.
     Attribute(Vec<bool>, Vec<bool>),
     /// Test results by column value.
@@ -180,8 +180,8 @@ pub(super) enum Prepared {
 }
 
 /// One span of a block, with its values given as dictionary indexes.
-pub(super) struct Row<'c> {
-    pub(super) place: usize,
+pub(super) struct SpanRow<'c> {
+    pub(super) index: usize,
     pub(super) start: u64,
     pub(super) duration: u64,
     pub(super) resource: u32,
@@ -191,24 +191,30 @@ pub(super) struct Row<'c> {
     pub(super) attributes: &'c [u32],
 }
 
-impl From<Condition> for Filter {
-    fn from(of: Condition) -> Self {
-        Self::Attribute(of.key, Level::Any, Test::Is(of.comparison, of.value))
+impl From<Condition> for SpanFilter {
+    fn from(condition: Condition) -> Self {
+        Self::Attribute(
+            condition.key,
+            AttributeLevel::Any,
+            ValueTest::Is(condition.comparison, condition.value),
+        )
     }
 }
 
-impl Filter {
+impl SpanFilter {
     /// Returns false if a block cannot contain a match, given its error flag and its attribute
     /// Bloom filter.
-    pub(super) fn may_hold(&self, has_errors: bool, attributes: &[u8]) -> bool {
+    pub(super) fn may_match_block(&self, has_errors: bool, attributes: &[u8]) -> bool {
         match self {
-            Self::Any(all) => all.iter().any(|one| one.may_hold(has_errors, attributes)),
-            Self::Field(Field::Status, Test::Is(Comparison::Equal, word)) => {
+            Self::Any(filters) => filters
+                .iter()
+                .any(|filter| filter.may_match_block(has_errors, attributes)),
+            Self::Field(SpanField::Status, ValueTest::Is(Comparison::Equal, word)) => {
                 has_errors || word != "error"
             }
-            Self::Attribute(key, _, Test::Is(comparison, value)) => {
+            Self::Attribute(key, _, ValueTest::Is(comparison, value)) => {
                 let (key, comparison, value) = (key.clone(), *comparison, value.clone());
-                may_have(
+                may_contain(
                     attributes,
                     &Condition {
                         key,
@@ -221,21 +227,22 @@ impl Filter {
         }
     }
 
-    pub(super) fn prepare(&self, columns: &Columns) -> Prepared {
-        let each = |all: &[Self]| all.iter().map(|one| one.prepare(columns)).collect();
+    pub(super) fn prepare(&self, columns: &BlockColumns) -> PreparedFilter {
+        let prepare_all =
+            |filters: &[Self]| filters.iter().map(|one| one.prepare(columns)).collect();
         match self {
-            Self::All(all) => Prepared::All(each(all)),
-            Self::Any(all) => Prepared::Any(each(all)),
-            Self::Not(one) => Prepared::Not(Box::new(one.prepare(columns))),
-            Self::Start(range) => Prepared::Start(*range),
-            Self::Duration(range) => Prepared::Duration(*range),
-            Self::Attribute(key, level, test) => attribute(columns, key, *level, test),
-            Self::Field(Field::Service, test) => {
+            Self::All(filters) => PreparedFilter::All(prepare_all(filters)),
+            Self::Any(filters) => PreparedFilter::Any(prepare_all(filters)),
+            Self::Not(one) => PreparedFilter::Not(Box::new(one.prepare(columns))),
+            Self::Start(range) => PreparedFilter::Start(*range),
+            Self::Duration(range) => PreparedFilter::Duration(*range),
+            Self::Attribute(key, level, test) => prepare_attribute(columns, key, *level, test),
+            Self::Field(SpanField::Service, test) => {
                 let services = columns.resources.iter().map(|one| one.service());
                 let services = services.map(|name| test.accepts_text(name));
-                Prepared::Attribute(Vec::new(), services.collect())
+                PreparedFilter::Attribute(Vec::new(), services.collect())
             }
-            Self::Field(Field::Name, test) => {
+            Self::Field(SpanField::Name, test) => {
                 let mut is_name = vec![false; columns.texts.len()];
                 for name in &columns.name {
                     if let Some(is_name) = is_name.get_mut(*name as usize) {
@@ -244,87 +251,104 @@ impl Filter {
                 }
                 let names = is_name.iter().zip(&columns.texts);
                 let names = names.map(|(is_name, text)| *is_name && test.accepts_text(text));
-                Prepared::Name(names.collect())
+                PreparedFilter::Name(names.collect())
             }
-            Self::Field(Field::Scope, test) => {
+            Self::Field(SpanField::Scope, test) => {
                 let scopes = columns
                     .scopes
                     .iter()
                     .map(|one| test.accepts_text(&one.name));
                 let scopes: Vec<bool> = scopes.collect();
-                let is_so = |scope: &u32| scopes.get(*scope as usize) == Some(&true);
-                Prepared::Spans(columns.scope.iter().map(is_so).collect())
+                let is_accepted = |scope: &u32| scopes.get(*scope as usize) == Some(&true);
+                PreparedFilter::Spans(columns.scope.iter().map(is_accepted).collect())
             }
-            Self::Field(Field::Message, test) => by_rest(columns, |span| {
+            Self::Field(SpanField::Message, test) => prepare_uncommon_field(columns, |span| {
                 span.status
                     .iter()
                     .any(|status| test.accepts_text(&status.message))
             }),
-            Self::Event(key, test) => by_rest(columns, |span| {
+            Self::Event(key, test) => prepare_uncommon_field(columns, |span| {
                 span.events.iter().any(|event| {
                     key == "event" && test.accepts_text(&event.name)
-                        || has(&event.attributes, key, test)
+                        || has_matching_attribute(&event.attributes, key, test)
                 })
             }),
             Self::Field(field, test) => {
-                let words = field.words().iter().map(|word| test.accepts_text(word));
+                let words = field
+                    .possible_values()
+                    .iter()
+                    .map(|word| test.accepts_text(word));
                 match field {
-                    Field::Kind => Prepared::Kind(words.collect()),
-                    _ => Prepared::Status(words.collect()),
+                    SpanField::Kind => PreparedFilter::Kind(words.collect()),
+                    _ => PreparedFilter::Status(words.collect()),
                 }
             }
         }
     }
 }
 
-fn has(attributes: &[KeyValue], key: &str, test: &Test) -> bool {
-    let mut named = attributes.iter().filter(|one| one.key == key);
-    named.any(|one| one.value().is_some_and(|value| test.accepts(value)))
+fn has_matching_attribute(attributes: &[KeyValue], key: &str, test: &ValueTest) -> bool {
+    let mut with_key = attributes.iter().filter(|attribute| attribute.key == key);
+    with_key.any(|attribute| attribute.value().is_some_and(|value| test.accepts(value)))
 }
 
 /// Evaluates a predicate on the rarely used span fields, which have no column.
-fn by_rest(columns: &Columns, is_so: impl Fn(&Span) -> bool) -> Prepared {
+fn prepare_uncommon_field(
+    columns: &BlockColumns,
+    predicate: impl Fn(&Span) -> bool,
+) -> PreparedFilter {
     let mut spans = vec![false; columns.duration.len()];
     for rest in &columns.rest {
-        if let Some(place) = spans.get_mut(rest.place as usize) {
-            *place = rest.span.as_ref().is_some_and(&is_so);
+        if let Some(result) = spans.get_mut(rest.place as usize) {
+            *result = rest.span.as_ref().is_some_and(&predicate);
         }
     }
-    Prepared::Spans(spans)
+    PreparedFilter::Spans(spans)
 }
 
-fn attribute(columns: &Columns, key: &str, level: Level, test: &Test) -> Prepared {
+fn prepare_attribute(
+    columns: &BlockColumns,
+    key: &str,
+    level: AttributeLevel,
+    test: &ValueTest,
+) -> PreparedFilter {
     let is_key: Vec<bool> = columns.texts.iter().map(|text| text == key).collect();
     let pairs = columns.pairs.iter().map(|pair| {
         let value = pair.value.as_ref().and_then(|value| value.value.as_ref());
-        is_key.get(pair.key as usize) == Some(&true) && value.is_some_and(|one| test.accepts(one))
+        is_key.get(pair.key as usize) == Some(&true)
+            && value.is_some_and(|value| test.accepts(value))
     });
     let resources = columns.resources.iter();
-    let resources = resources.map(|resource| has(&resource.attributes, key, test));
-    Prepared::Attribute(
-        pairs.take_while(|_| level != Level::Resource).collect(),
-        resources.take_while(|_| level != Level::Span).collect(),
+    let resources =
+        resources.map(|resource| has_matching_attribute(&resource.attributes, key, test));
+    PreparedFilter::Attribute(
+        pairs
+            .take_while(|_| level != AttributeLevel::Resource)
+            .collect(),
+        resources
+            .take_while(|_| level != AttributeLevel::Span)
+            .collect(),
     )
 }
 
-impl Prepared {
-    pub(super) fn accepts(&self, row: &Row<'_>) -> bool {
-        let is_so = |known: &[bool], place: usize| known.get(place) == Some(&true);
+impl PreparedFilter {
+    pub(super) fn accepts(&self, row: &SpanRow<'_>) -> bool {
+        let is_accepted = |results: &[bool], index: usize| results.get(index) == Some(&true);
         match self {
-            Self::All(all) => all.iter().all(|one| one.accepts(row)),
-            Self::Any(all) => all.iter().any(|one| one.accepts(row)),
-            Self::Not(one) => !one.accepts(row),
+            Self::All(filters) => filters.iter().all(|filter| filter.accepts(row)),
+            Self::Any(filters) => filters.iter().any(|filter| filter.accepts(row)),
+            Self::Not(filter) => !filter.accepts(row),
             Self::Start(range) => range.contains(row.start),
             Self::Duration(range) => range.contains(row.duration),
             Self::Attribute(pairs, resources) => {
-                let mut own = row.attributes.iter();
-                own.any(|pair| is_so(pairs, *pair as usize))
-                    || is_so(resources, row.resource as usize)
+                let mut span_pairs = row.attributes.iter();
+                span_pairs.any(|pair| is_accepted(pairs, *pair as usize))
+                    || is_accepted(resources, row.resource as usize)
             }
-            Self::Name(names) => is_so(names, row.name as usize),
-            Self::Kind(kinds) => is_so(kinds, row.kind as usize),
-            Self::Status(codes) => is_so(codes, row.status as usize),
-            Self::Spans(spans) => is_so(spans, row.place),
+            Self::Name(names) => is_accepted(names, row.name as usize),
+            Self::Kind(kinds) => is_accepted(kinds, row.kind as usize),
+            Self::Status(codes) => is_accepted(codes, row.status as usize),
+            Self::Spans(spans) => is_accepted(spans, row.index),
         }
     }
 }

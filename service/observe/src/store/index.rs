@@ -9,18 +9,18 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use serde::{Deserialize, Serialize};
 
-use super::block::Columns;
+use super::block::BlockColumns;
 use super::segment::{self, Segment};
-use super::{Counters, Query, Size, TraceId, attributes};
+use super::{SpanQuery, SpanStoreSize, StoreCounters, TraceId, bloom};
 
 /// Returns the 32-bit hash under which a summary records a trace ID.
-pub(super) fn fingerprint(id: &TraceId) -> u32 {
+pub(super) fn trace_fingerprint(id: &TraceId) -> u32 {
     crc32c::crc32c(id)
 }
 
 /// Summary of a block's contents, stored in front of the block.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Summary {
+pub(super) struct BlockSummary {
     #[prost(uint32, tag = "1")]
     pub(super) spans: u32,
     #[prost(uint64, tag = "2")]
@@ -82,22 +82,22 @@ pub(super) struct BlockLocation {
     pub(super) length: u32,
     pub(super) crc: u32,
     /// Summary of the block. Its list of operations has been moved to `operations`.
-    pub(super) summary: Summary,
+    pub(super) summary: BlockSummary,
     /// Operations in the block, as (number in the index, span count, bytes).
     operations: Box<[(u32, u32, u32)]>,
-    pub(super) is_damaged: AtomicBool,
+    pub(super) is_corrupt: AtomicBool,
 }
 
 impl BlockLocation {
-    pub(super) fn read(&self) -> Result<Columns, String> {
-        if self.is_damaged.load(Relaxed) {
+    pub(super) fn result(&self) -> Result<BlockColumns, String> {
+        if self.is_corrupt.load(Relaxed) {
             return Err("the block is corrupt".to_owned());
         }
         let mut bytes = vec![0; self.length as usize];
-        let read = self.segment.file.read_exact_at(&mut bytes, self.offset);
-        read.map_err(|error| error.to_string())?;
+        let result = self.segment.file.read_exact_at(&mut bytes, self.offset);
+        result.map_err(|error| error.to_string())?;
         if crc32c::crc32c(&bytes) == self.crc {
-            Columns::read(&bytes)
+            BlockColumns::from_compressed_bytes(&bytes)
         } else {
             Err("corrupt block: checksum mismatch".to_owned())
         }
@@ -106,7 +106,7 @@ impl BlockLocation {
 
 /// Index of all blocks, grouped by segment.
 #[derive(Default)]
-pub(super) struct Index {
+pub(super) struct BlockIndex {
     pub(super) segments: BTreeMap<u64, Vec<Arc<BlockLocation>>>,
     /// Number of the newest segment file, even if that file is unreadable.
     pub(super) last_number: u64,
@@ -117,45 +117,45 @@ pub(super) struct Index {
     numbers: HashMap<(String, String, i32), u32>,
 }
 
-impl Index {
-    pub(super) fn open(directory: &Path, counters: &Counters) -> io::Result<Self> {
+impl BlockIndex {
+    pub(super) fn open(directory: &Path, counters: &StoreCounters) -> io::Result<Self> {
         let mut index = Self::default();
-        for (number, path) in segment::list(directory)? {
+        for (number, path) in segment::list_segments(directory)? {
             index.last_number = number;
-            let damaged_before = counters.damaged.load(Relaxed);
-            let (segment, blocks) = match segment::open(number, path.clone(), counters) {
+            let corrupt_before = counters.corrupt.load(Relaxed);
+            let (segment, blocks) = match segment::open_segment(number, path.clone(), counters) {
                 Ok(opened) => opened,
                 Err(error) => {
-                    counters.damaged.fetch_add(1, Relaxed);
+                    counters.corrupt.fetch_add(1, Relaxed);
                     tracing::warn!(segment = %path.display(), %error, "cannot read a span segment: its spans are skipped and the file is kept");
                     continue;
                 }
             };
-            if blocks.is_empty() && counters.damaged.load(Relaxed) > damaged_before {
-                diwan_spool::set_aside(&segment.path)?;
+            if blocks.is_empty() && counters.corrupt.load(Relaxed) > corrupt_before {
+                diwan_spool::quarantine_file(&segment.path)?;
             } else if blocks.is_empty() {
                 // The segment holds no acknowledged span.
                 diwan_spool::remove_tracked(&segment.path)?;
             }
             for block in blocks {
-                index.add(&segment, block);
+                index.add_block(&segment, block);
             }
         }
         Ok(index)
     }
 
-    pub(super) fn add(&mut self, segment: &Arc<Segment>, block: segment::Block) {
+    pub(super) fn add_block(&mut self, segment: &Arc<Segment>, block: segment::StoredBlock) {
         let mut summary = block.summary;
-        let (length, all) = (block.length as f32, summary.spans.max(1) as f32);
+        let (length, span_count) = (block.length as f32, summary.spans.max(1) as f32);
         let operations = std::mem::take(&mut summary.operations)
             .into_iter()
-            .map(|one| {
-                let share = if one.share > 0.0 {
-                    one.share
+            .map(|operation| {
+                let share = if operation.share > 0.0 {
+                    operation.share
                 } else {
-                    one.spans as f32 / all
+                    operation.spans as f32 / span_count
                 };
-                let key = (one.service, one.name, one.kind);
+                let key = (operation.service, operation.name, operation.kind);
                 let number = match self.numbers.get(&key) {
                     Some(number) => *number,
                     None => {
@@ -168,28 +168,28 @@ impl Index {
                         number
                     }
                 };
-                (number, one.spans, (length * share) as u32)
+                (number, operation.spans, (length * share) as u32)
             });
-        let place = BlockLocation {
+        let location = BlockLocation {
             operations: operations.collect(),
             segment: segment.clone(),
             offset: block.offset,
             length: block.length,
             crc: block.crc,
             summary,
-            is_damaged: AtomicBool::new(false),
+            is_corrupt: AtomicBool::new(false),
         };
         self.segments
             .entry(segment.number)
             .or_default()
-            .push(Arc::new(place));
+            .push(Arc::new(location));
     }
 
     /// Frees operation names that no block refers to. Otherwise, applications that put IDs in span
     /// names would grow the index without bound.
-    pub(super) fn forget_operations(&mut self) {
+    pub(super) fn free_unused_operations(&mut self) {
         let mut is_used = vec![false; self.operations.len()];
-        for (number, ..) in self.places().flat_map(|place| &place.operations) {
+        for (number, ..) in self.blocks().flat_map(|location| &location.operations) {
             is_used[*number as usize] = true;
         }
         for (_, number) in self
@@ -201,21 +201,21 @@ impl Index {
         }
     }
 
-    fn places(&self) -> impl Iterator<Item = &Arc<BlockLocation>> {
+    fn blocks(&self) -> impl Iterator<Item = &Arc<BlockLocation>> {
         self.segments.values().flatten()
     }
 
-    pub(super) fn size(&self) -> Size {
-        Size {
+    pub(super) fn size(&self) -> SpanStoreSize {
+        SpanStoreSize {
             spans: self
-                .places()
-                .map(|place| u64::from(place.summary.spans))
+                .blocks()
+                .map(|location| u64::from(location.summary.spans))
                 .sum(),
             bytes: self
                 .segments
                 .values()
-                .filter_map(|places| places.last())
-                .map(|last| last.end())
+                .filter_map(|locations| locations.last())
+                .map(|last| last.end_offset())
                 .sum(),
             segments: self.segments.len() as u64,
         }
@@ -223,7 +223,7 @@ impl Index {
 
     pub(super) fn operations(&self) -> Vec<Operation> {
         let mut counts = vec![(0, 0); self.operations.len()];
-        for (number, spans, bytes) in self.places().flat_map(|place| &place.operations) {
+        for (number, spans, bytes) in self.blocks().flat_map(|location| &location.operations) {
             let count = &mut counts[*number as usize];
             *count = (count.0 + u64::from(*spans), count.1 + u64::from(*bytes));
         }
@@ -246,7 +246,7 @@ impl Index {
     }
 
     /// Returns the blocks that may contain a span that matches `query`.
-    pub(super) fn matching(&self, query: &Query) -> Vec<Arc<BlockLocation>> {
+    pub(super) fn candidate_blocks(&self, query: &SpanQuery) -> Vec<Arc<BlockLocation>> {
         let is_wanted: Vec<bool> = self
             .operations
             .iter()
@@ -258,47 +258,47 @@ impl Index {
                     && query.operation.as_ref().is_none_or(|wanted| wanted == name)
             })
             .collect();
-        let came_ms = query
-            .came_within_ms
-            .map_or(0, |within| diwan_clock::unix_ms().saturating_sub(within));
-        let fits = |place: &&Arc<BlockLocation>| {
-            let summary = &place.summary;
+        let received_after_ms = query.came_within_ms.map_or(0, |within_ms| {
+            diwan_clock::unix_ms().saturating_sub(within_ms)
+        });
+        let may_match = |location: &&Arc<BlockLocation>| {
+            let summary = &location.summary;
             summary.start_min <= query.start.max
                 && summary.start_max >= query.start.min
-                && summary.received_ms >= came_ms
+                && summary.received_ms >= received_after_ms
                 && summary.duration_max >= query.duration.min
                 && (query.is_error != Some(true) || summary.errors > 0)
                 && query
                     .conditions
                     .iter()
-                    .all(|condition| attributes::may_have(&summary.attributes, condition))
+                    .all(|condition| bloom::may_contain(&summary.attributes, condition))
                 && query
                     .filters
                     .iter()
-                    .all(|filter| filter.may_hold(summary.errors > 0, &summary.attributes))
-                && place
+                    .all(|filter| filter.may_match_block(summary.errors > 0, &summary.attributes))
+                && location
                     .operations
                     .iter()
                     .any(|(number, ..)| is_wanted[*number as usize])
         };
-        self.places().filter(fits).cloned().collect()
+        self.blocks().filter(may_match).cloned().collect()
     }
 
     /// Returns the blocks that may contain spans of the traces with these fingerprints.
-    pub(super) fn with_traces(&self, prints: &[u32]) -> Vec<Arc<BlockLocation>> {
-        let has = |place: &&Arc<BlockLocation>| {
-            let traces = &place.summary.traces;
-            prints
+    pub(super) fn blocks_with_traces(&self, fingerprints: &[u32]) -> Vec<Arc<BlockLocation>> {
+        let has_trace = |location: &&Arc<BlockLocation>| {
+            let traces = &location.summary.traces;
+            fingerprints
                 .iter()
-                .any(|print| traces.binary_search(print).is_ok())
+                .any(|fingerprint| traces.binary_search(fingerprint).is_ok())
         };
-        self.places().filter(has).cloned().collect()
+        self.blocks().filter(has_trace).cloned().collect()
     }
 }
 
 impl BlockLocation {
     /// Returns the file offset at which the block ends.
-    pub(super) fn end(&self) -> u64 {
+    pub(super) fn end_offset(&self) -> u64 {
         self.offset + u64::from(self.length)
     }
 }

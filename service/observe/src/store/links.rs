@@ -10,7 +10,7 @@ pub(super) type SpanId = [u8; 8];
 
 /// The fields of a span that identify its caller and callee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Call {
+pub(super) struct LinkSpan {
     pub(super) trace: TraceId,
     pub(super) id: SpanId,
     /// Parent span ID, or all zeros for a root span.
@@ -21,28 +21,28 @@ pub(super) struct Call {
     pub(super) service: u32,
 }
 
-/// Size of one encoded `Call` in a message between nodes, in bytes.
+/// Size of one encoded `LinkSpan` in a message between nodes, in bytes.
 const CALL_BYTES: usize = 16 + 8 + 8 + 1 + 4;
 
 /// Dependency data collected from several blocks or nodes, which may hold parts of the same traces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Links {
+pub struct ServiceLinks {
     names: Vec<String>,
     services: HashMap<String, u32>,
-    calls: Vec<Call>,
+    calls: Vec<LinkSpan>,
 }
 
 /// Reads a little-endian `u32` from the front of `rest`.
-fn number(rest: &mut &[u8]) -> Option<u32> {
-    let (number, more) = rest.split_first_chunk::<4>()?;
-    *rest = more;
+fn take_u32(rest: &mut &[u8]) -> Option<u32> {
+    let (number, remainder) = rest.split_first_chunk::<4>()?;
+    *rest = remainder;
     Some(u32::from_le_bytes(*number))
 }
 
-impl Links {
-    fn service(&mut self, name: &str) -> u32 {
-        if let Some(known) = self.services.get(name) {
-            return *known;
+impl ServiceLinks {
+    fn intern_service(&mut self, name: &str) -> u32 {
+        if let Some(index) = self.services.get(name) {
+            return *index;
         }
         let next = self.names.len() as u32;
         self.names.push(name.to_owned());
@@ -50,22 +50,24 @@ impl Links {
         next
     }
 
-    pub(super) fn span(&mut self, service: &str, call: Call) {
-        let service = self.service(service);
-        self.calls.push(Call { service, ..call });
+    pub(super) fn add_span(&mut self, service: &str, call: LinkSpan) {
+        let service = self.intern_service(service);
+        self.calls.push(LinkSpan { service, ..call });
     }
 
     /// Merges the data from another node.
-    pub fn add(&mut self, other: Self) {
+    pub fn merge(&mut self, other: Self) {
         for call in other.calls {
-            self.span(&other.names[call.service as usize], call);
+            self.add_span(&other.names[call.service as usize], call);
         }
     }
 
     /// Returns the dependencies as (caller, callee, number of calls), sorted by name.
-    pub fn count(&self) -> Vec<(String, String, u64)> {
-        let all = self.dependencies().into_iter();
-        all.map(|it| (it.caller, it.callee, it.calls)).collect()
+    pub fn call_counts(&self) -> Vec<(String, String, u64)> {
+        let dependencies = self.dependencies().into_iter();
+        dependencies
+            .map(|dependency| (dependency.caller, dependency.callee, dependency.calls))
+            .collect()
     }
 
     /// Returns the dependencies with their calls and errors, sorted by name.
@@ -79,16 +81,20 @@ impl Links {
         let mut counts: HashMap<(u32, u32), (u64, u64)> = HashMap::new();
         // Count a span only once if it was sent twice.
         let mut seen = HashSet::new();
-        let once = |call: &&Call| seen.insert((call.trace, call.id, call.is_server, call.service));
-        for call in self.calls.iter().filter(once) {
-            let of = |id, is_server| spans.get(&(call.trace, id, is_server));
-            let client = call.is_server.then(|| of(call.id, false)).flatten();
+        let is_first_occurrence =
+            |call: &&LinkSpan| seen.insert((call.trace, call.id, call.is_server, call.service));
+        for call in self.calls.iter().filter(is_first_occurrence) {
+            let service_of = |id, is_server| spans.get(&(call.trace, id, is_server));
+            let client = call.is_server.then(|| service_of(call.id, false)).flatten();
             // If a client span and a server span share the parent ID, choose one: a proxy's span
             // belongs under the client span.
-            let (server, other) = (of(call.parent, true), of(call.parent, false));
-            let is_servers = call.is_server || server == Some(&call.service);
+            let (server, other) = (
+                service_of(call.parent, true),
+                service_of(call.parent, false),
+            );
+            let prefers_server = call.is_server || server == Some(&call.service);
             let caller = client
-                .or(server.filter(|_| is_servers))
+                .or(server.filter(|_| prefers_server))
                 .or(other)
                 .or(server);
             if let Some(caller) = caller.filter(|caller| **caller != call.service) {
@@ -97,8 +103,8 @@ impl Links {
                 *errors += u64::from(call.is_error);
             }
         }
-        let name = |place: u32| self.names[place as usize].clone();
-        let mut named: Vec<Dependency> = counts
+        let name = |index: u32| self.names[index as usize].clone();
+        let mut dependencies: Vec<Dependency> = counts
             .into_iter()
             .map(|((from, to), (calls, errors))| Dependency {
                 caller: name(from),
@@ -107,18 +113,20 @@ impl Links {
                 errors,
             })
             .collect();
-        named.sort_by(|one, other| (&one.caller, &one.callee).cmp(&(&other.caller, &other.callee)));
-        named
+        dependencies.sort_by(|first, other| {
+            (&first.caller, &first.callee).cmp(&(&other.caller, &other.callee))
+        });
+        dependencies
     }
 
     /// Encodes the data for another node: length-prefixed service names followed by the calls,
     /// compressed with LZ4. Earlier releases read this form, which has no errors.
-    pub fn write(&self) -> Vec<u8> {
+    pub fn encode_without_errors(&self) -> Vec<u8> {
         self.encode(false)
     }
 
-    /// Like [`Self::write`], but marks the failed calls.
-    pub fn write_with_errors(&self) -> Vec<u8> {
+    /// Like [`Self::encode_without_errors`], but marks the failed calls.
+    pub fn encode_with_errors(&self) -> Vec<u8> {
         self.encode(true)
     }
 
@@ -143,30 +151,30 @@ impl Links {
     /// # Errors
     ///
     /// Returns an error if `bytes` is truncated or malformed.
-    pub(crate) fn read(bytes: &[u8]) -> Result<Self, String> {
-        let bytes = super::block::decompressed(bytes)?;
-        let damaged = || "truncated dependency data".to_owned();
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let bytes = super::block::decompress_block(bytes)?;
+        let truncated = || "truncated dependency data".to_owned();
         let mut rest = &bytes[..];
         let mut links = Self::default();
-        for _ in 0..number(&mut rest).ok_or_else(damaged)? {
-            let length = number(&mut rest).ok_or_else(damaged)? as usize;
-            let (name, more) = rest.split_at_checked(length).ok_or_else(damaged)?;
-            rest = more;
-            links.service(&String::from_utf8_lossy(name));
+        for _ in 0..take_u32(&mut rest).ok_or_else(truncated)? {
+            let length = take_u32(&mut rest).ok_or_else(truncated)? as usize;
+            let (name, remainder) = rest.split_at_checked(length).ok_or_else(truncated)?;
+            rest = remainder;
+            links.intern_service(&String::from_utf8_lossy(name));
         }
         let calls = rest.chunks_exact(CALL_BYTES);
         if !calls.remainder().is_empty() {
-            return Err(damaged());
+            return Err(truncated());
         }
         for call in calls {
-            let id = |at: usize| call[at..at + 8].try_into().unwrap_or_default();
+            let id = |offset: usize| call[offset..offset + 8].try_into().unwrap_or_default();
             let service = call[33..].try_into().map_or(0, u32::from_le_bytes);
             if service as usize >= links.names.len() {
                 return Err(
                     "invalid dependency data: a call refers to an unknown service".to_owned(),
                 );
             }
-            links.calls.push(Call {
+            links.calls.push(LinkSpan {
                 trace: call[..16].try_into().unwrap_or_default(),
                 id: id(16),
                 parent: id(24),
@@ -185,7 +193,7 @@ mod tests {
 
     #[test]
     fn only_the_current_encoding_marks_failed_calls() {
-        let call = Call {
+        let call = LinkSpan {
             trace: [1; 16],
             id: [2; 8],
             parent: [0; 8],
@@ -193,17 +201,25 @@ mod tests {
             is_error: true,
             service: 0,
         };
-        let mut links = Links::default();
-        links.span("shop", call);
-        assert_eq!(Links::read(&links.write_with_errors()).as_ref(), Ok(&links));
-        assert!(!Links::read(&links.write()).unwrap().calls[0].is_error);
+        let mut links = ServiceLinks::default();
+        links.add_span("shop", call);
+        assert_eq!(
+            ServiceLinks::decode(&links.encode_with_errors()).as_ref(),
+            Ok(&links)
+        );
+        assert!(
+            !ServiceLinks::decode(&links.encode_without_errors())
+                .unwrap()
+                .calls[0]
+                .is_error
+        );
     }
 
     #[test]
-    fn parts_of_several_nodes_make_one_picture() {
+    fn links_from_several_nodes_merge_into_one_graph() {
         let span = |service: &str, id: u8, parent: u8, is_server| {
-            let mut links = Links::default();
-            let call = Call {
+            let mut links = ServiceLinks::default();
+            let call = LinkSpan {
                 trace: [1; 16],
                 id: [id; 8],
                 parent: [parent; 8],
@@ -211,25 +227,25 @@ mod tests {
                 is_error: false,
                 service: 0,
             };
-            links.span(service, call);
-            Links::read(&links.write()).unwrap()
+            links.add_span(service, call);
+            ServiceLinks::decode(&links.encode_without_errors()).unwrap()
         };
-        let mut all = span("shop", 1, 0, false);
-        all.add(span("bank", 1, 0, true));
-        all.add(span("vault", 2, 1, true));
-        all.add(span("mesh", 3, 1, false));
-        all.add(span("vault", 2, 1, true));
+        let mut merged = span("shop", 1, 0, false);
+        merged.merge(span("bank", 1, 0, true));
+        merged.merge(span("vault", 2, 1, true));
+        merged.merge(span("mesh", 3, 1, false));
+        merged.merge(span("vault", 2, 1, true));
         let calls = |from: &str, to: &str| (from.to_owned(), to.to_owned(), 1);
         assert_eq!(
-            all.count(),
+            merged.call_counts(),
             [
                 calls("bank", "vault"),
                 calls("shop", "bank"),
                 calls("shop", "mesh")
             ]
         );
-        for wrong in [&b""[..], b"abc", &[9, 0, 0, 0, 1, 2]] {
-            assert!(Links::read(wrong).is_err());
+        for invalid in [&b""[..], b"abc", &[9, 0, 0, 0, 1, 2]] {
+            assert!(ServiceLinks::decode(invalid).is_err());
         }
     }
 }

@@ -1,13 +1,13 @@
 //! On-disk span store. Segment files hold blocks of spans, and each block has a summary that
 //! searches use.
 
-mod admit;
-mod attributes;
 mod batch;
 mod block;
+mod bloom;
 mod builder;
 mod filter;
 mod index;
+mod limits;
 mod links;
 mod query;
 mod segment;
@@ -24,27 +24,27 @@ use std::time::Duration;
 use diwan_otlp::ResourceSpans;
 use tokio::sync::oneshot;
 
-pub use admit::Rejections;
-pub(crate) use admit::{ATTRIBUTES_MAX, EVENTS_MAX};
-pub use batch::Batch;
+pub use batch::SpanBatch;
 pub(crate) use block::read_entries;
 pub use block::{block_seeds, fuzz_blocks, write_entries};
-pub use filter::{Field, Filter, Level, Pattern, Test, Type};
+pub use filter::{AttributeLevel, Pattern, SpanField, SpanFilter, ValueTest, ValueType};
 pub use index::Operation;
-pub use links::Links;
-pub use query::{Comparison, Condition, Query, Range};
-pub use statistics::Statistics;
+pub use limits::Rejections;
+pub(crate) use limits::{ATTRIBUTES_MAX, EVENTS_MAX};
+pub use links::ServiceLinks;
+pub use query::{Comparison, Condition, NanosecondRange, SpanQuery};
+pub use statistics::ServiceStatistics;
 
-use crate::Entry;
-pub(crate) use batch::{Call, fuzz_batches};
-use index::{Index, fingerprint};
-use writer::{Job, Writer};
+use crate::SpanEntry;
+pub(crate) use batch::{CallSpan, fuzz_batches};
+use index::{BlockIndex, trace_fingerprint};
+use writer::{SpanWriter, WriteJob};
 
 /// A 16-byte trace ID.
 pub type TraceId = [u8; 16];
 
 /// Maximum number of spans loaded for one response, so that an endless trace cannot exhaust memory.
-pub const LOADED_MAX: usize = 500_000;
+pub const LOADED_SPANS_MAX: usize = 500_000;
 /// Maximum size of the write queue, in bytes. Further requests are rejected.
 const QUEUE_BYTES_MAX: u64 = 64 << 20;
 
@@ -73,7 +73,7 @@ pub enum StoreError {
 
 /// Store counters since startup.
 #[derive(Debug, Default)]
-pub struct Counters {
+pub struct StoreCounters {
     /// Number of spans written to disk.
     pub stored: AtomicU64,
     /// Number of blocks written.
@@ -89,26 +89,26 @@ pub struct Counters {
     /// Number of segments deleted because of the age or size limit.
     pub expired: AtomicU64,
     /// Number of corrupt blocks and block headers found.
-    pub damaged: AtomicU64,
+    pub corrupt: AtomicU64,
 }
 
-struct Shared {
-    index: RwLock<Index>,
-    counters: Counters,
+struct StoreState {
+    index: RwLock<BlockIndex>,
+    counters: StoreCounters,
     /// Size of the write queue, in bytes.
-    queued: AtomicU64,
+    queued_bytes: AtomicU64,
 }
 
 /// Handle to the span store of a node. Cheap to clone.
 #[derive(Clone)]
-pub struct Store {
-    shared: Arc<Shared>,
-    jobs: Arc<Mutex<Option<mpsc::Sender<Job>>>>,
+pub struct SpanStore {
+    shared: Arc<StoreState>,
+    jobs: Arc<Mutex<Option<mpsc::Sender<WriteJob>>>>,
 }
 
 /// Current size of the store.
 #[derive(Clone, Debug, Default, serde::Serialize)]
-pub struct Size {
+pub struct SpanStoreSize {
     /// Number of spans.
     pub spans: u64,
     /// Size on disk, in bytes.
@@ -117,7 +117,7 @@ pub struct Size {
     pub segments: u64,
 }
 
-impl Store {
+impl SpanStore {
     /// Opens the store in `directory`, reads the summaries of all blocks and starts the writer
     /// thread.
     ///
@@ -128,18 +128,18 @@ impl Store {
     pub fn open(directory: PathBuf, retention: Retention) -> io::Result<Self> {
         diwan_directories::create_durably(&directory)?;
         diwan_spool::record_losses(&directory);
-        let counters = Counters::default();
-        let index = Index::open(&directory, &counters)?;
-        let shared = Arc::new(Shared {
+        let counters = StoreCounters::default();
+        let index = BlockIndex::open(&directory, &counters)?;
+        let shared = Arc::new(StoreState {
             index: RwLock::new(index),
             counters,
-            queued: AtomicU64::new(0),
+            queued_bytes: AtomicU64::new(0),
         });
-        let (jobs, waiting) = mpsc::channel();
-        let writer = Writer::new(directory, retention, shared.clone());
+        let (jobs, job_receiver) = mpsc::channel();
+        let writer = SpanWriter::new(directory, retention, shared.clone());
         std::thread::Builder::new()
             .name("spans".to_owned())
-            .spawn(move || writer.run(&waiting))?;
+            .spawn(move || writer.run(&job_receiver))?;
         Ok(Self {
             shared,
             jobs: Arc::new(Mutex::new(Some(jobs))),
@@ -153,7 +153,7 @@ impl Store {
     ///
     /// Returns an error if no span was stored. The request can be retried.
     pub async fn add(&self, spans: Vec<ResourceSpans>) -> Result<Rejections, StoreError> {
-        self.add_batch(Batch::new(spans)).await
+        self.add_batch(SpanBatch::new(spans)).await
     }
 
     /// Stores a decoded batch and returns once it is on disk.
@@ -161,39 +161,39 @@ impl Store {
     /// # Errors
     ///
     /// See [`add`](Self::add).
-    pub async fn add_batch(&self, mut batch: Batch) -> Result<Rejections, StoreError> {
+    pub async fn add_batch(&self, mut batch: SpanBatch) -> Result<Rejections, StoreError> {
         let counters = &self.shared.counters;
-        let refusals = std::mem::take(&mut batch.refusals);
+        let rejections = std::mem::take(&mut batch.rejections);
         counters.shortened.fetch_add(batch.shortened, Relaxed);
         let count = batch.spans.len() as u64;
         if count == 0 {
-            counters.invalid.fetch_add(refusals.spans, Relaxed);
-            return Ok(refusals);
+            counters.invalid.fetch_add(rejections.spans, Relaxed);
+            return Ok(rejections);
         }
         let bytes = batch.bytes;
-        if self.shared.queued.fetch_add(bytes, Relaxed) > QUEUE_BYTES_MAX {
-            self.shared.queued.fetch_sub(bytes, Relaxed);
+        if self.shared.queued_bytes.fetch_add(bytes, Relaxed) > QUEUE_BYTES_MAX {
+            self.shared.queued_bytes.fetch_sub(bytes, Relaxed);
             counters.busy.fetch_add(count, Relaxed);
             return Err(StoreError::Busy);
         }
         let (done, written) = oneshot::channel();
-        let job = Job { batch, done };
-        let sent = match &*self.jobs.lock().unwrap_or_else(PoisonError::into_inner) {
+        let job = WriteJob { batch, done };
+        let is_queued = match &*self.jobs.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(jobs) => jobs.send(job).is_ok(),
             None => false,
         };
-        let result = if sent {
+        let result = if is_queued {
             written.await.unwrap_or(Err(StoreError::Stopped))
         } else {
-            self.shared.queued.fetch_sub(bytes, Relaxed);
+            self.shared.queued_bytes.fetch_sub(bytes, Relaxed);
             Err(StoreError::Stopped)
         };
         if let Err(error) = result {
             counters.disk.fetch_add(count, Relaxed);
             return Err(error);
         }
-        counters.invalid.fetch_add(refusals.spans, Relaxed);
-        Ok(refusals)
+        counters.invalid.fetch_add(rejections.spans, Relaxed);
+        Ok(rejections)
     }
 
     /// Stops accepting spans. Spans that are already queued are still written.
@@ -205,35 +205,37 @@ impl Store {
     }
 
     /// Returns the counters since startup.
-    pub fn counters(&self) -> &Counters {
+    pub fn counters(&self) -> &StoreCounters {
         &self.shared.counters
     }
 
     /// Returns the current size of the store.
-    pub fn size(&self) -> Size {
-        self.index(Index::size)
+    pub fn size(&self) -> SpanStoreSize {
+        self.with_index(BlockIndex::size)
     }
 
     /// Returns the operations of all services.
     pub fn operations(&self) -> Vec<Operation> {
-        self.index(Index::operations)
+        self.with_index(BlockIndex::operations)
     }
 
-    fn index<T>(&self, ask: impl FnOnce(&Index) -> T) -> T {
-        ask(&self
-            .shared
-            .index
-            .read()
-            .unwrap_or_else(PoisonError::into_inner))
+    fn with_index<T>(&self, inspect: impl FnOnce(&BlockIndex) -> T) -> T {
+        inspect(
+            &self
+                .shared
+                .index
+                .read()
+                .unwrap_or_else(PoisonError::into_inner),
+        )
     }
 
-    fn read(&self, place: &index::BlockLocation) -> Option<block::Columns> {
-        let columns = place.read();
-        if let Err(why) = &columns {
+    fn read_block(&self, location: &index::BlockLocation) -> Option<block::BlockColumns> {
+        let columns = location.result();
+        if let Err(error) = &columns {
             // Report each corrupt block only once. It is not read again.
-            if !place.is_damaged.swap(true, Relaxed) {
-                tracing::warn!(segment = %place.segment.path.display(), offset = place.offset, why, "cannot read a block: its spans are lost");
-                self.shared.counters.damaged.fetch_add(1, Relaxed);
+            if !location.is_corrupt.swap(true, Relaxed) {
+                tracing::warn!(segment = %location.segment.path.display(), offset = location.offset, error, "cannot read a block: its spans are lost");
+                self.shared.counters.corrupt.fetch_add(1, Relaxed);
             }
         }
         columns.ok()
@@ -241,22 +243,22 @@ impl Store {
 
     /// Returns the IDs and start times of the newest traces with a matching span, newest first.
     /// Blocks on disk I/O.
-    pub fn find(&self, query: &Query) -> Vec<(TraceId, u64)> {
-        let mut places = self.index(|index| index.matching(query));
-        places.sort_by_key(|place| std::cmp::Reverse(place.summary.start_max));
+    pub fn find_traces(&self, query: &SpanQuery) -> Vec<(TraceId, u64)> {
+        let mut locations = self.with_index(|index| index.candidate_blocks(query));
+        locations.sort_by_key(|location| std::cmp::Reverse(location.summary.start_max));
         let mut newest: HashMap<TraceId, u64> = HashMap::new();
         // Start time of the oldest trace that is still within the limit.
         let mut oldest = 0;
-        for place in places {
-            if newest.len() >= query.limit && place.summary.start_max < oldest {
+        for location in locations {
+            if newest.len() >= query.limit && location.summary.start_max < oldest {
                 break;
             }
-            let Some(columns) = self.read(&place) else {
+            let Some(columns) = self.read_block(&location) else {
                 continue;
             };
-            for (trace, start) in columns.matching(query) {
-                let known = newest.entry(trace).or_default();
-                *known = start.max(*known);
+            for (trace, start) in columns.matching_spans(query) {
+                let latest_start = newest.entry(trace).or_default();
+                *latest_start = start.max(*latest_start);
             }
             if newest.len() >= query.limit {
                 let mut starts: Vec<u64> = newest.values().copied().collect();
@@ -274,24 +276,31 @@ impl Store {
         found
     }
 
-    /// Returns the unmodified spans of these traces, at most [`LOADED_MAX`]. Blocks on disk I/O.
-    pub fn load(&self, ids: &[TraceId]) -> HashMap<TraceId, Vec<Entry>> {
-        self.load_up_to(ids, LOADED_MAX)
+    /// Returns the unmodified spans of these traces, at most [`LOADED_SPANS_MAX`]. Blocks on disk I/O.
+    pub fn load_traces(&self, ids: &[TraceId]) -> HashMap<TraceId, Vec<SpanEntry>> {
+        self.load_up_to(ids, LOADED_SPANS_MAX)
     }
 
-    fn load_up_to(&self, ids: &[TraceId], mut left: usize) -> HashMap<TraceId, Vec<Entry>> {
+    fn load_up_to(
+        &self,
+        ids: &[TraceId],
+        mut remaining: usize,
+    ) -> HashMap<TraceId, Vec<SpanEntry>> {
         let wanted: HashSet<TraceId> = ids.iter().copied().collect();
-        let prints: Vec<u32> = ids.iter().map(fingerprint).collect();
-        let places = self.index(|index| index.with_traces(&prints));
-        let mut traces: HashMap<TraceId, Vec<Entry>> = HashMap::new();
-        for columns in places.iter().filter_map(|place| self.read(place)) {
-            let mut entries = columns.entries(|trace| wanted.contains(trace));
-            entries.truncate(left);
-            left -= entries.len();
+        let fingerprints: Vec<u32> = ids.iter().map(trace_fingerprint).collect();
+        let locations = self.with_index(|index| index.blocks_with_traces(&fingerprints));
+        let mut traces: HashMap<TraceId, Vec<SpanEntry>> = HashMap::new();
+        for columns in locations
+            .iter()
+            .filter_map(|location| self.read_block(location))
+        {
+            let mut entries = columns.entries_of_traces(|trace| wanted.contains(trace));
+            entries.truncate(remaining);
+            remaining -= entries.len();
             for (trace, entry) in entries {
                 traces.entry(trace).or_default().push(entry);
             }
-            if left == 0 {
+            if remaining == 0 {
                 break;
             }
         }
@@ -300,45 +309,45 @@ impl Store {
 
     /// Returns the dependency data for the given time range. Reads at most the newest million
     /// spans.
-    pub fn links(&self, start: Range) -> Links {
-        let mut links = Links::default();
+    pub fn links(&self, start: NanosecondRange) -> ServiceLinks {
+        let mut links = ServiceLinks::default();
         self.visit_newest(
-            &Query {
+            &SpanQuery {
                 start,
-                ..Query::default()
+                ..SpanQuery::default()
             },
-            |columns| columns.link(start, &mut links),
+            |columns| columns.add_to_links(start, &mut links),
         );
         links
     }
 
     /// Returns the statistics of a service's spans that started in a time range. Reads at most the
     /// newest million spans.
-    pub fn statistics(&self, service: &str, start: Range) -> Statistics {
-        let mut statistics = Statistics::default();
-        let query = Query {
+    pub fn statistics(&self, service: &str, start: NanosecondRange) -> ServiceStatistics {
+        let mut statistics = ServiceStatistics::default();
+        let query = SpanQuery {
             service: Some(service.to_owned()),
             start,
-            ..Query::default()
+            ..SpanQuery::default()
         };
         self.visit_newest(&query, |columns| {
-            columns.measure(service, start, &mut statistics)
+            columns.add_to_statistics(service, start, &mut statistics)
         });
         statistics
     }
 
     /// Visits the newest blocks that may match `query`, up to a million spans.
-    fn visit_newest(&self, query: &Query, mut visit: impl FnMut(&block::Columns)) {
+    fn visit_newest(&self, query: &SpanQuery, mut visit: impl FnMut(&block::BlockColumns)) {
         const SPANS_MAX: u64 = 1_000_000;
-        let mut places = self.index(|index| index.matching(query));
-        places.sort_by_key(|place| std::cmp::Reverse(place.summary.start_max));
-        let mut seen = 0;
-        for place in places {
-            seen += u64::from(place.summary.spans);
-            if seen > SPANS_MAX {
+        let mut locations = self.with_index(|index| index.candidate_blocks(query));
+        locations.sort_by_key(|location| std::cmp::Reverse(location.summary.start_max));
+        let mut span_count = 0;
+        for location in locations {
+            span_count += u64::from(location.summary.spans);
+            if span_count > SPANS_MAX {
                 break;
             }
-            if let Some(columns) = self.read(&place) {
+            if let Some(columns) = self.read_block(&location) {
                 visit(&columns);
             }
         }
@@ -352,19 +361,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn of_a_trace_that_never_ends_so_much_is_read_and_no_more() {
+    async fn loading_a_trace_stops_at_the_span_limit() {
         let directory = tempfile::tempdir().unwrap();
         let retention = Retention {
             keep: Duration::from_secs(60),
             bytes_max: 1 << 30,
         };
-        let store = Store::open(directory.path().to_owned(), retention).unwrap();
+        let store = SpanStore::open(directory.path().to_owned(), retention).unwrap();
         let trace = [7; 16];
-        for turn in 0..20_u64 {
+        for round in 0..20_u64 {
             let span = |number: u64| Span {
                 trace_id: trace.to_vec().into(),
-                span_id: (turn * 10 + number + 1).to_be_bytes().to_vec().into(),
-                start_time_unix_nano: turn,
+                span_id: (round * 10 + number + 1).to_be_bytes().to_vec().into(),
+                start_time_unix_nano: round,
                 ..Span::default()
             };
             let spans = ResourceSpans {
@@ -377,8 +386,8 @@ mod tests {
             store.add(vec![spans]).await.unwrap();
         }
         assert_eq!(store.load_up_to(&[trace], 95)[&trace].len(), 95);
-        assert_eq!(store.load(&[trace])[&trace].len(), 200);
+        assert_eq!(store.load_traces(&[trace])[&trace].len(), 200);
         // A search returns the trace only once.
-        assert_eq!(store.find(&Query::default()), [(trace, 19)]);
+        assert_eq!(store.find_traces(&SpanQuery::default()), [(trace, 19)]);
     }
 }

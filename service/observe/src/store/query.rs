@@ -3,18 +3,18 @@
 use diwan_otlp::Value;
 use serde::{Deserialize, Serialize};
 
-use super::Filter;
+use super::SpanFilter;
 
 /// An inclusive range of nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Range {
+pub struct NanosecondRange {
     /// Inclusive lower bound.
     pub min: u64,
     /// Inclusive upper bound.
     pub max: u64,
 }
 
-impl Default for Range {
+impl Default for NanosecondRange {
     fn default() -> Self {
         Self {
             min: 0,
@@ -23,7 +23,7 @@ impl Default for Range {
     }
 }
 
-impl Range {
+impl NanosecondRange {
     /// Returns whether `value` is in the range.
     pub fn contains(&self, value: u64) -> bool {
         (self.min..=self.max).contains(&value)
@@ -32,37 +32,37 @@ impl Range {
 
 /// Search criteria, all of which one span must meet. The default query matches every span.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Query {
+pub struct SpanQuery {
     /// Service name.
     pub service: Option<String>,
     /// Span name.
     pub operation: Option<String>,
     /// Range of the start time, in nanoseconds since the Unix epoch.
-    pub start: Range,
+    pub start: NanosecondRange,
     /// Approximate maximum time since the node received the span, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub came_within_ms: Option<u64>,
     /// Range of the duration, in nanoseconds.
-    pub duration: Range,
+    pub duration: NanosecondRange,
     /// Required error status, or `None` for any.
     pub is_error: Option<bool>,
     /// Conditions on span attributes or resource attributes.
     pub conditions: Vec<Condition>,
     /// Additional filter expressions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub filters: Vec<Filter>,
+    pub filters: Vec<SpanFilter>,
     /// Maximum number of traces to return.
     pub limit: usize,
 }
 
-impl Default for Query {
+impl Default for SpanQuery {
     fn default() -> Self {
         Self {
             service: None,
             operation: None,
-            start: Range::default(),
+            start: NanosecondRange::default(),
             came_within_ms: None,
-            duration: Range::default(),
+            duration: NanosecondRange::default(),
             is_error: None,
             conditions: Vec::new(),
             filters: Vec::new(),
@@ -115,14 +115,18 @@ impl std::str::FromStr for Condition {
 
     /// Parses a condition such as `amount > 1000`.
     fn from_str(text: &str) -> Result<Self, String> {
-        let at = text.find(['=', '!', '<', '>']);
-        let found = at.and_then(|at| {
-            let rest = &text[at..];
-            let mut known = COMPARISONS.iter();
-            let (sign, comparison) = known.find(|(sign, _)| rest.starts_with(sign))?;
-            Some((text[..at].trim(), *comparison, rest[sign.len()..].trim()))
+        let operator_index = text.find(['=', '!', '<', '>']);
+        let parts = operator_index.and_then(|operator_index| {
+            let rest = &text[operator_index..];
+            let mut operators = COMPARISONS.iter();
+            let (sign, comparison) = operators.find(|(sign, _)| rest.starts_with(sign))?;
+            Some((
+                text[..operator_index].trim(),
+                *comparison,
+                rest[sign.len()..].trim(),
+            ))
         });
-        let is_more = |value: &str| {
+        let has_more_conditions = |value: &str| {
             // A quoted string, such as an SQL statement, is a single value.
             let quoted = value
                 .strip_prefix(['"', '\''])
@@ -132,8 +136,8 @@ impl std::str::FromStr for Condition {
             words.any(|word| ["and", "or", "&&", "||"].contains(&&*word.to_lowercase()))
                 && value.contains(['=', '<', '>'])
         };
-        match found {
-            Some((.., value)) if is_more(value) => Err(format!(
+        match parts {
+            Some((.., value)) if has_more_conditions(value) => Err(format!(
                 "{text:?} contains more than one condition: pass each separately, and all must match"
             )),
             Some((.., value)) if value.starts_with(['=', '<', '>', '~']) => Err(format!(
@@ -153,8 +157,8 @@ impl std::str::FromStr for Condition {
 }
 
 impl Comparison {
-    /// Returns whether the comparison of `value` with `wanted` is true.
-    pub(super) fn holds(self, value: &Value, wanted: &str) -> bool {
+    /// Returns whether the comparison of `value` with `expected` is true.
+    pub(super) fn evaluate(self, value: &Value, expected: &str) -> bool {
         use std::cmp::Ordering::{Equal, Greater, Less};
         let finite = |text: &str| text.parse().ok().filter(|number: &f64| number.is_finite());
         let number = match value {
@@ -165,15 +169,17 @@ impl Comparison {
             Value::String(text) => finite(text),
             _ => None,
         };
-        let text = crate::trace::text(value);
-        let order = match (number, finite(wanted)) {
-            _ if text == wanted => Some(Equal),
+        let text = crate::trace::value_to_text(value);
+        let order = match (number, finite(expected)) {
+            _ if text == expected => Some(Equal),
             // Compare integers exactly, because IDs can have more digits than an `f64` preserves.
-            (Some(number), Some(near)) => match (text.parse::<i128>(), wanted.parse::<i128>()) {
-                (Ok(whole), Ok(wanted)) => Some(whole.cmp(&wanted)),
-                _ => number.partial_cmp(&near),
-            },
-            (None, None) => Some(text.as_str().cmp(wanted)),
+            (Some(number), Some(expected_number)) => {
+                match (text.parse::<i128>(), expected.parse::<i128>()) {
+                    (Ok(integer), Ok(expected)) => Some(integer.cmp(&expected)),
+                    _ => number.partial_cmp(&expected_number),
+                }
+            }
+            (None, None) => Some(text.as_str().cmp(expected)),
             // A non-numeric value and a number have no order.
             _ => None,
         };
@@ -196,7 +202,7 @@ mod tests {
     fn conditions_compare_numbers_as_numbers() {
         let accepts = |condition: &str, value| {
             let condition: Condition = condition.parse().unwrap();
-            condition.comparison.holds(&value, &condition.value)
+            condition.comparison.evaluate(&value, &condition.value)
         };
         assert!(accepts("amount > 1000", Value::Int(1001)));
         assert!(!accepts("amount > 1000", Value::Int(999)));
@@ -221,7 +227,7 @@ mod tests {
             "sql = 'a = 1 or b = 2'",
             Value::String("a = 1 or b = 2".into())
         ));
-        for wrong in [
+        for invalid in [
             "amount",
             "= 1",
             "a => 1",
@@ -229,7 +235,7 @@ mod tests {
             "a > 1 and b = 2",
             "a = 'x' OR b = 'y'",
         ] {
-            assert!(wrong.parse::<Condition>().is_err(), "{wrong}");
+            assert!(invalid.parse::<Condition>().is_err(), "{invalid}");
         }
     }
 }

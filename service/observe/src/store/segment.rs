@@ -10,12 +10,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use prost::Message as _;
 
-use super::Counters;
-use super::block::Columns;
-use super::index::Summary;
+use super::StoreCounters;
+use super::block::BlockColumns;
+use super::index::BlockSummary;
 
 /// Extension of the temporary file that replaces a segment after a merge.
-pub(super) const MERGING: &str = "merging";
+pub(super) const MERGING_EXTENSION: &str = "merging";
 const MAGIC: [u8; 4] = *b"DSP1";
 /// Size of a block header: the magic, the lengths of the summary and the columns, their checksums,
 /// and a checksum of the header.
@@ -28,39 +28,43 @@ pub(super) struct Segment {
 }
 
 /// Summary and position of one block in a segment.
-pub(super) struct Block {
-    pub(super) summary: Summary,
+pub(super) struct StoredBlock {
+    pub(super) summary: BlockSummary,
     pub(super) offset: u64,
     pub(super) length: u32,
     pub(super) crc: u32,
 }
 
-pub(super) fn path(directory: &Path, number: u64) -> PathBuf {
+pub(super) fn segment_path(directory: &Path, number: u64) -> PathBuf {
     directory.join(format!("{number:010}.spans"))
 }
 
 /// Returns the number and path of each segment, oldest first.
-pub(super) fn list(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
-    let mut found = Vec::new();
+pub(super) fn list_segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+    let mut segments = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();
-        if path.extension().is_some_and(|end| end == MERGING) {
+        if path.extension().is_some_and(|end| end == MERGING_EXTENSION) {
             // The node stopped before this merge finished.
             std::fs::remove_file(&path)?;
             continue;
         }
         let name = path.file_name().and_then(|name| name.to_str());
         let number = name.and_then(|name| name.strip_suffix(".spans")?.parse().ok());
-        found.extend(number.map(|number| (number, path)));
+        segments.extend(number.map(|number| (number, path)));
     }
-    found.sort();
-    Ok(found)
+    segments.sort();
+    Ok(segments)
 }
 
 /// Encodes a block that will be written at `offset`.
-pub(super) fn write(columns: &Columns, received_ms: u64, offset: u64) -> (Vec<u8>, Block) {
-    let summary = columns.summary(received_ms);
-    let (head, body) = (summary.encode_to_vec(), columns.write());
+pub(super) fn encode_block(
+    columns: &BlockColumns,
+    received_ms: u64,
+    offset: u64,
+) -> (Vec<u8>, StoredBlock) {
+    let summary = columns.summarize(received_ms);
+    let (head, body) = (summary.encode_to_vec(), columns.to_compressed_bytes());
     let crc = crc32c::crc32c(&body);
     let mut bytes = MAGIC.to_vec();
     for number in [
@@ -73,7 +77,7 @@ pub(super) fn write(columns: &Columns, received_ms: u64, offset: u64) -> (Vec<u8
     }
     bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
     bytes.extend(&head);
-    let block = Block {
+    let block = StoredBlock {
         summary,
         offset: offset + bytes.len() as u64,
         length: body.len() as u32,
@@ -85,38 +89,38 @@ pub(super) fn write(columns: &Columns, received_ms: u64, offset: u64) -> (Vec<u8
 
 /// Parses a block header into the lengths and checksums of the summary and the columns. Returns
 /// `None` if it is corrupt.
-fn header(bytes: &[u8]) -> Option<[u32; 4]> {
+fn parse_block_header(bytes: &[u8]) -> Option<[u32; 4]> {
     let bytes = bytes.get(..HEADER_BYTES)?;
-    let number = |at: usize| {
-        bytes[at..at + 4]
+    let number = |offset: usize| {
+        bytes[offset..offset + 4]
             .try_into()
             .map(u32::from_le_bytes)
             .unwrap_or(0)
     };
-    let is_whole =
+    let is_intact =
         bytes.starts_with(&MAGIC) && crc32c::crc32c(&bytes[..HEADER_BYTES - 4]) == number(20);
-    is_whole.then(|| [4, 8, 12, 16].map(number))
+    is_intact.then(|| [4, 8, 12, 16].map(number))
 }
 
 /// Opens a segment and reads the summaries of its blocks.
-pub(super) fn open(
+pub(super) fn open_segment(
     number: u64,
     path: PathBuf,
-    counters: &Counters,
-) -> io::Result<(Arc<Segment>, Vec<Block>)> {
+    counters: &StoreCounters,
+) -> io::Result<(Arc<Segment>, Vec<StoredBlock>)> {
     let file = File::open(&path)?;
-    let about = file.metadata()?;
+    let metadata = file.metadata()?;
     // The file's modification time replaces the time in a corrupt summary. Using the current time
     // would extend the retention of this and all later segments at every restart.
-    let (length, written_ms) = (about.len(), about.mtime().max(0) as u64 * 1_000);
+    let (length, written_ms) = (metadata.len(), metadata.mtime().max(0) as u64 * 1_000);
     let (mut offset, mut blocks) = (0, Vec::new());
     while offset + (HEADER_BYTES as u64) < length {
         let mut bytes = [0; HEADER_BYTES];
         file.read_exact_at(&mut bytes, offset)?;
-        let Some([head, body, head_crc, crc]) = header(&bytes) else {
-            counters.damaged.fetch_add(1, Relaxed);
+        let Some([head, body, head_crc, crc]) = parse_block_header(&bytes) else {
+            counters.corrupt.fetch_add(1, Relaxed);
             tracing::warn!(segment = %path.display(), offset, "corrupt block header in a span segment: some spans are lost");
-            match next(&file, offset + 1, length)? {
+            match find_next_header(&file, offset + 1, length)? {
                 Some(next) => offset = next,
                 None => break,
             }
@@ -132,22 +136,24 @@ pub(super) fn open(
         let mut bytes = vec![0; head as usize];
         file.read_exact_at(&mut bytes, offset + HEADER_BYTES as u64)?;
         let summary = if crc32c::crc32c(&bytes) == head_crc {
-            Summary::decode(&*bytes).ok()
+            BlockSummary::decode(&*bytes).ok()
         } else {
             let mut bytes = vec![0; body as usize];
             file.read_exact_at(&mut bytes, columns)?;
-            let is_whole = crc32c::crc32c(&bytes) == crc;
-            let read = is_whole.then(|| Columns::read(&bytes).ok()).flatten();
-            read.map(|columns| columns.summary(written_ms))
+            let is_intact = crc32c::crc32c(&bytes) == crc;
+            let decoded = is_intact
+                .then(|| BlockColumns::from_compressed_bytes(&bytes).ok())
+                .flatten();
+            decoded.map(|columns| columns.summarize(written_ms))
         };
         match summary {
-            Some(summary) => blocks.push(Block {
+            Some(summary) => blocks.push(StoredBlock {
                 summary,
                 offset: columns,
                 length: body,
                 crc,
             }),
-            None => drop(counters.damaged.fetch_add(1, Relaxed)),
+            None => drop(counters.corrupt.fetch_add(1, Relaxed)),
         }
         offset = columns + u64::from(body);
     }
@@ -155,17 +161,18 @@ pub(super) fn open(
 }
 
 /// Returns the offset of the next valid block header, starting the search at `from`.
-fn next(file: &File, from: u64, length: u64) -> io::Result<Option<u64>> {
-    const CHUNK: u64 = 1 << 20;
-    let mut at = from;
-    while at < length {
-        let mut bytes = vec![0; (length - at).min(CHUNK + HEADER_BYTES as u64) as usize];
-        file.read_exact_at(&mut bytes, at)?;
-        let found = (0..bytes.len()).find(|place| header(&bytes[*place..]).is_some());
-        if let Some(place) = found {
-            return Ok(Some(at + place as u64));
+fn find_next_header(file: &File, from: u64, length: u64) -> io::Result<Option<u64>> {
+    const SCAN_CHUNK_BYTES: u64 = 1 << 20;
+    let mut offset = from;
+    while offset < length {
+        let mut bytes =
+            vec![0; (length - offset).min(SCAN_CHUNK_BYTES + HEADER_BYTES as u64) as usize];
+        file.read_exact_at(&mut bytes, offset)?;
+        let found = (0..bytes.len()).find(|index| parse_block_header(&bytes[*index..]).is_some());
+        if let Some(index) = found {
+            return Ok(Some(offset + index as u64));
         }
-        at += CHUNK;
+        offset += SCAN_CHUNK_BYTES;
     }
     Ok(None)
 }

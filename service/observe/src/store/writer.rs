@@ -12,15 +12,15 @@ use std::time::Duration;
 use diwan_clock::unix_ms;
 use tokio::sync::oneshot;
 
-use super::batch::Batch;
-use super::builder::{Builder, Places};
-use super::segment::{self, MERGING, Segment};
-use super::{Retention, Shared, StoreError};
+use super::batch::SpanBatch;
+use super::builder::{BatchIndexMap, BlockBuilder};
+use super::segment::{self, MERGING_EXTENSION, Segment};
+use super::{Retention, StoreError, StoreState};
 
 /// Segment size, in bytes, at which a new segment is started.
 const SEGMENT_BYTES: u64 = 32 << 20;
 /// Number of spans at which no more batches are added to one write.
-const WRITE_SPANS: usize = 32_768;
+const SPANS_PER_WRITE_MAX: usize = 32_768;
 /// Target number of spans per block. A query always reads a candidate block in full.
 const BLOCK_SPANS: usize = 4_096;
 /// Maximum number of blocks per segment. Blocks are small when traffic is low.
@@ -29,25 +29,25 @@ const BLOCKS_MAX: usize = 4_096;
 /// larger ones.
 const SMALL_BLOCK_SPANS: u64 = 1_024;
 /// Interval of the retention check while no spans arrive.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A batch to write, with the channel for its result.
-pub(super) struct Job {
-    pub(super) batch: Batch,
+pub(super) struct WriteJob {
+    pub(super) batch: SpanBatch,
     pub(super) done: oneshot::Sender<Result<(), StoreError>>,
 }
 
-pub(super) struct Writer {
+pub(super) struct SpanWriter {
     directory: PathBuf,
     retention: Retention,
-    shared: Arc<Shared>,
-    next: u64,
+    shared: Arc<StoreState>,
+    next_segment_number: u64,
     /// Segment that is being appended to, and its length in bytes.
     active: Option<(Arc<Segment>, u64)>,
 }
 
-impl Writer {
-    pub(super) fn new(directory: PathBuf, retention: Retention, shared: Arc<Shared>) -> Self {
+impl SpanWriter {
+    pub(super) fn new(directory: PathBuf, retention: Retention, shared: Arc<StoreState>) -> Self {
         let index = shared.index.read().unwrap_or_else(PoisonError::into_inner);
         let last = index.last_number;
         drop(index);
@@ -55,39 +55,40 @@ impl Writer {
             directory,
             retention,
             shared,
-            next: last + 1,
+            next_segment_number: last + 1,
             active: None,
         }
     }
 
-    pub(super) fn run(mut self, jobs: &Receiver<Job>) {
+    pub(super) fn run(mut self, jobs: &Receiver<WriteJob>) {
         loop {
-            match jobs.recv_timeout(IDLE) {
-                Ok(job) => self.write(job, jobs),
+            match jobs.recv_timeout(IDLE_CHECK_INTERVAL) {
+                Ok(job) => self.write_queued_jobs(job, jobs),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            self.expire();
+            self.delete_expired_segments();
         }
     }
 
-    fn write(&mut self, job: Job, jobs: &Receiver<Job>) {
-        let (mut all, mut spans, mut bytes, mut waiting) = (Vec::new(), 0, 0, Vec::new());
+    fn write_queued_jobs(&mut self, job: WriteJob, jobs: &Receiver<WriteJob>) {
+        let (mut batches, mut spans, mut bytes, mut result_senders) =
+            (Vec::new(), 0, 0, Vec::new());
         let mut next = Some(job);
         while let Some(job) = next {
             spans += job.batch.spans.len();
             bytes += job.batch.bytes;
-            all.push(job.batch);
-            waiting.push(job.done);
-            next = if spans < WRITE_SPANS {
+            batches.push(job.batch);
+            result_senders.push(job.done);
+            next = if spans < SPANS_PER_WRITE_MAX {
                 jobs.try_recv().ok()
             } else {
                 None
             };
         }
-        let blocks = blocks(all, spans);
+        let blocks = distribute_into_blocks(batches, spans);
         let count = blocks.len() as u64;
-        let result = self.append(blocks).map_err(|error| {
+        let result = self.append_blocks(blocks).map_err(|error| {
             tracing::warn!(%error, spans, "cannot write spans to disk: rejecting them");
             StoreError::Disk(error.to_string())
         });
@@ -95,21 +96,22 @@ impl Writer {
             self.shared.counters.stored.fetch_add(spans as u64, Relaxed);
             self.shared.counters.blocks.fetch_add(count, Relaxed);
         }
-        self.shared.queued.fetch_sub(bytes, Relaxed);
-        for done in waiting {
+        self.shared.queued_bytes.fetch_sub(bytes, Relaxed);
+        for done in result_senders {
             let _ = done.send(result.clone());
         }
     }
 
-    fn append(&mut self, builders: Vec<Builder>) -> io::Result<()> {
+    fn append_blocks(&mut self, builders: Vec<BlockBuilder>) -> io::Result<()> {
         let (segment, offset) = match self.active.take() {
             Some(active) => active,
-            None => (self.begin()?, 0),
+            None => (self.create_segment()?, 0),
         };
         let (mut bytes, mut blocks) = (Vec::new(), Vec::new());
         for builder in builders {
-            let place = offset + bytes.len() as u64;
-            let (written, block) = segment::write(&builder.finish(), unix_ms(), place);
+            let block_offset = offset + bytes.len() as u64;
+            let (written, block) =
+                segment::encode_block(&builder.finish(), unix_ms(), block_offset);
             bytes.extend(written);
             blocks.push(block);
         }
@@ -133,51 +135,56 @@ impl Writer {
             .write()
             .unwrap_or_else(PoisonError::into_inner);
         for block in blocks {
-            index.add(&segment, block);
+            index.add_block(&segment, block);
         }
-        let places = index
+        let locations = index
             .segments
             .get(&segment.number)
             .map_or(&[][..], Vec::as_slice);
-        let began_ms = places.first().map_or(0, |first| first.summary.received_ms);
+        let started_ms = locations
+            .first()
+            .map_or(0, |first| first.summary.received_ms);
         // A segment expires only with its newest span, so close it early if traffic is low.
         let is_young =
-            Duration::from_millis(unix_ms().saturating_sub(began_ms)) < self.retention.keep / 8;
-        let blocks = places.len();
+            Duration::from_millis(unix_ms().saturating_sub(started_ms)) < self.retention.keep / 8;
+        let blocks = locations.len();
         drop(index);
         let segment_bytes = SEGMENT_BYTES.min(self.retention.bytes_max / 8);
         if end < segment_bytes && blocks < BLOCKS_MAX && is_young {
             self.active = Some((segment, end));
-        } else if let Err(error) = self.merge(&segment) {
+        } else if let Err(error) = self.merge_small_blocks(&segment) {
             tracing::warn!(segment = %segment.path.display(), %error, "cannot merge the small blocks of a span segment: keeping them unmerged");
-            let _ = std::fs::remove_file(segment.path.with_extension(MERGING));
+            let _ = std::fs::remove_file(segment.path.with_extension(MERGING_EXTENSION));
         }
         Ok(())
     }
 
     /// Rewrites a full segment with larger blocks, which use less disk space and memory and are
     /// faster to search.
-    fn merge(&self, segment: &Segment) -> io::Result<()> {
+    fn merge_small_blocks(&self, segment: &Segment) -> io::Result<()> {
         let index = self
             .shared
             .index
             .read()
             .unwrap_or_else(PoisonError::into_inner);
-        let places = index
+        let locations = index
             .segments
             .get(&segment.number)
             .cloned()
             .unwrap_or_default();
         drop(index);
-        let spans: u64 = places
+        let spans: u64 = locations
             .iter()
-            .map(|place| u64::from(place.summary.spans))
+            .map(|location| u64::from(location.summary.spans))
             .sum();
-        if places.len() < 2 || spans / places.len() as u64 >= SMALL_BLOCK_SPANS {
+        if locations.len() < 2 || spans / locations.len() as u64 >= SMALL_BLOCK_SPANS {
             return Ok(());
         }
-        let received_ms = places.iter().map(|place| place.summary.received_ms).max();
-        let path = segment.path.with_extension(MERGING);
+        let received_ms = locations
+            .iter()
+            .map(|location| location.summary.received_ms)
+            .max();
+        let path = segment.path.with_extension(MERGING_EXTENSION);
         let mut options = OpenOptions::new();
         let file = options
             .read(true)
@@ -185,15 +192,16 @@ impl Writer {
             .create(true)
             .truncate(true)
             .open(&path)?;
-        let (mut blocks, mut offset, mut builder) = (Vec::new(), 0, Builder::default());
-        for (number, place) in places.iter().enumerate() {
-            let columns = place.read().map_err(io::Error::other)?;
-            for (_, entry) in columns.entries(|_| true) {
+        let (mut blocks, mut offset, mut builder) = (Vec::new(), 0, BlockBuilder::default());
+        for (number, location) in locations.iter().enumerate() {
+            let columns = location.result().map_err(io::Error::other)?;
+            for (_, entry) in columns.entries_of_traces(|_| true) {
                 builder.add_entry(entry);
             }
-            if builder.len() >= BLOCK_SPANS || number + 1 == places.len() {
+            if builder.len() >= BLOCK_SPANS || number + 1 == locations.len() {
                 let columns = std::mem::take(&mut builder).finish();
-                let (bytes, block) = segment::write(&columns, received_ms.unwrap_or(0), offset);
+                let (bytes, block) =
+                    segment::encode_block(&columns, received_ms.unwrap_or(0), offset);
                 file.write_all_at(&bytes, offset)?;
                 offset += bytes.len() as u64;
                 blocks.push(block);
@@ -215,27 +223,27 @@ impl Writer {
             .unwrap_or_else(PoisonError::into_inner);
         index.segments.remove(&segment.number);
         for block in blocks {
-            index.add(&merged, block);
+            index.add_block(&merged, block);
         }
         Ok(())
     }
 
-    fn begin(&mut self) -> io::Result<Arc<Segment>> {
-        let number = self.next;
-        let path = segment::path(&self.directory, number);
+    fn create_segment(&mut self) -> io::Result<Arc<Segment>> {
+        let number = self.next_segment_number;
+        let path = segment::segment_path(&self.directory, number);
         let file = OpenOptions::new()
             .read(true)
             .write(true)
             .create_new(true)
             .open(&path)?;
         File::open(&self.directory)?.sync_all()?;
-        self.next += 1;
+        self.next_segment_number += 1;
         Ok(Arc::new(Segment { number, path, file }))
     }
 
     /// Deletes segments whose newest span has expired, and the oldest segments while the store
     /// exceeds its size limit.
-    fn expire(&mut self) {
+    fn delete_expired_segments(&mut self) {
         let oldest_ms = unix_ms().saturating_sub(self.retention.keep.as_millis() as u64);
         let mut index = self
             .shared
@@ -244,49 +252,52 @@ impl Writer {
             .unwrap_or_else(PoisonError::into_inner);
         let mut bytes = index.size().bytes;
         while let Some(first) = index.segments.first_entry() {
-            let places = first.get();
-            let newest_ms = places
+            let locations = first.get();
+            let newest_ms = locations
                 .iter()
-                .map(|place| place.summary.received_ms)
+                .map(|location| location.summary.received_ms)
                 .max()
                 .unwrap_or(0);
             if newest_ms >= oldest_ms && bytes <= self.retention.bytes_max {
                 return;
             }
-            let places = first.remove();
-            index.forget_operations();
-            bytes -= places.last().map_or(0, |last| last.end());
+            let locations = first.remove();
+            index.free_unused_operations();
+            bytes -= locations.last().map_or(0, |last| last.end_offset());
             self.shared.counters.expired.fetch_add(1, Relaxed);
-            let Some(place) = places.first() else {
+            let Some(location) = locations.first() else {
                 continue;
             };
             if self
                 .active
                 .as_ref()
-                .is_some_and(|(active, _)| active.number == place.segment.number)
+                .is_some_and(|(active, _)| active.number == location.segment.number)
             {
                 self.active = None;
             }
-            if let Err(error) = diwan_spool::remove_tracked(&place.segment.path) {
-                tracing::warn!(segment = %place.segment.path.display(), %error, "cannot delete an expired span segment");
+            if let Err(error) = diwan_spool::remove_tracked(&location.segment.path) {
+                tracing::warn!(segment = %location.segment.path.display(), %error, "cannot delete an expired span segment");
             }
         }
     }
 }
 
 /// Distributes the spans of the batches over blocks. All spans of a trace go to the same block.
-fn blocks(all: Vec<Batch>, count: usize) -> Vec<Builder> {
-    let mut blocks: Vec<Builder> = Vec::new();
-    blocks.resize_with(count.div_ceil(BLOCK_SPANS).max(1), Builder::default);
-    for mut batch in all {
+fn distribute_into_blocks(batches: Vec<SpanBatch>, count: usize) -> Vec<BlockBuilder> {
+    let mut blocks: Vec<BlockBuilder> = Vec::new();
+    blocks.resize_with(count.div_ceil(BLOCK_SPANS).max(1), BlockBuilder::default);
+    for mut batch in batches {
         let spans = std::mem::take(&mut batch.spans);
-        let mut places: Vec<Places> = blocks.iter().map(|_| Places::of(&batch)).collect();
+        let mut mappings: Vec<BatchIndexMap> = blocks
+            .iter()
+            .map(|_| BatchIndexMap::for_batch(&batch))
+            .collect();
         let mut attributes = &batch.attributes[..];
         for span in spans {
             let block = crc32c::crc32c(&span.trace) as usize % blocks.len();
-            let (own, others) = attributes.split_at(span.attributes as usize);
-            attributes = others;
-            blocks[block].add_from(&batch, &mut places[block], span, own);
+            let (span_attributes, remaining) = attributes.split_at(span.attributes as usize);
+            attributes = remaining;
+            blocks[block].add_from_batch(&batch, &mut mappings[block], span, span_attributes);
         }
     }
     blocks.retain(|block| block.len() > 0);

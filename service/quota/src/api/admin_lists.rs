@@ -7,23 +7,23 @@ use axum::Json;
 use diwan_admin::quota::{
     ApplicationRules, GuardedQuery, GuardedResource, ResourceList, SentinelApplication,
 };
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::{Rows, SortField};
 
 use super::Quota;
 use super::admin::{find_rules, matching_applications};
 use crate::state::RuleText;
 
-fn response_us(resource: &GuardedResource) -> u64 {
+fn response_time_us(resource: &GuardedResource) -> u64 {
     resource.average_us.or(resource.p99_us).unwrap_or_default()
 }
 
 /// Adds up the reports of each application's processes. The response time is that of the slowest.
-fn totals(reports: impl Iterator<Item = GuardedResource>) -> Vec<GuardedResource> {
-    let mut all = BTreeMap::new();
+fn sum_by_resource(reports: impl Iterator<Item = GuardedResource>) -> Vec<GuardedResource> {
+    let mut totals = BTreeMap::new();
     for report in reports {
         let total: &mut GuardedResource =
-            match all.entry((report.app.clone(), report.resource.clone())) {
+            match totals.entry((report.app.clone(), report.resource.clone())) {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => {
                     entry.insert(GuardedResource {
@@ -33,7 +33,7 @@ fn totals(reports: impl Iterator<Item = GuardedResource>) -> Vec<GuardedResource
                     continue;
                 }
             };
-        if response_us(&report) > response_us(total) {
+        if response_time_us(&report) > response_time_us(total) {
             (total.average_us, total.p99_us) = (report.average_us, report.p99_us);
         }
         for (sum, count) in [
@@ -50,24 +50,24 @@ fn totals(reports: impl Iterator<Item = GuardedResource>) -> Vec<GuardedResource
         }
         total.breakers.extend(report.breakers);
     }
-    all.into_values().collect()
+    totals.into_values().collect()
 }
 
-pub(super) async fn resources(quota: Quota, call: Call) -> Reply<ResourceList> {
+pub(super) async fn list_resources(quota: Quota, call: ApiRequest) -> Reply<ResourceList> {
     const FIELDS: [SortField<GuardedResource>; 5] = [
-        ("resource", |it| it.resource.as_str().into()),
-        ("pass", |it| it.pass.into()),
-        ("blocked", |it| it.refused.into()),
-        ("errors", |it| it.errors.into()),
-        ("time", |it| response_us(it).into()),
+        ("resource", |resource| resource.resource.as_str().into()),
+        ("pass", |resource| resource.pass.into()),
+        ("blocked", |resource| resource.refused.into()),
+        ("errors", |resource| resource.errors.into()),
+        ("time", |resource| response_time_us(resource).into()),
     ];
-    let (query, GuardedQuery { app, .. }) = (call.list()?, call.query()?);
-    let reports = quota.guarded(app.as_deref()).await.into_iter();
-    let mut all = totals(reports.flat_map(serde_json::from_value));
-    let mut applications = Vec::from_iter(all.iter().map(|it| it.app.clone()));
+    let (query, GuardedQuery { app, .. }) = (call.list_query()?, call.query()?);
+    let reports = quota.guarded_resources(app.as_deref()).await.into_iter();
+    let mut resources = sum_by_resource(reports.flat_map(serde_json::from_value));
+    let mut applications = Vec::from_iter(resources.iter().map(|resource| resource.app.clone()));
     applications.dedup();
-    all.retain(|it| query.matches(&it.app) || query.matches(&it.resource));
-    let page = call.sorted_page(all, &FIELDS)?;
+    resources.retain(|resource| query.matches(&resource.app) || query.matches(&resource.resource));
+    let page = call.sorted_page(resources, &FIELDS)?;
     Ok(Json(ResourceList {
         resources: page.items,
         applications,
@@ -76,38 +76,44 @@ pub(super) async fn resources(quota: Quota, call: Call) -> Reply<ResourceList> {
     }))
 }
 
-pub(super) async fn machines(quota: Quota, call: Call) -> Reply<Rows<SentinelApplication>> {
+pub(super) async fn list_machines(
+    quota: Quota,
+    call: ApiRequest,
+) -> Reply<Rows<SentinelApplication>> {
     const FIELDS: [SortField<SentinelApplication>; 3] = [
-        ("app", |it| it.app.as_str().into()),
+        ("app", |application| application.app.as_str().into()),
         // The matches are already in this order.
         ("address", |_| 0.into()),
-        ("version", |it| it.version.as_str().into()),
+        ("version", |application| application.version.as_str().into()),
     ];
-    let all = matching_applications(&quota, &call.list()?).await;
-    Ok(Json(call.sorted_page(all, &FIELDS)?.into()))
+    let applications = matching_applications(&quota, &call.list_query()?).await;
+    Ok(Json(call.sorted_page(applications, &FIELDS)?.into()))
 }
 
-pub(super) async fn rule_sets(quota: Quota, call: Call) -> Reply<Rows<ApplicationRules<RuleText>>> {
+pub(super) async fn list_rule_sets(
+    quota: Quota,
+    call: ApiRequest,
+) -> Reply<Rows<ApplicationRules<RuleText>>> {
     const FIELDS: [SortField<(String, u64)>; 2] = [
-        ("app", |it| it.0.as_str().into()),
-        ("changed", |it| it.1.into()),
+        ("app", |entry| entry.0.as_str().into()),
+        ("changed", |entry| entry.1.into()),
     ];
-    let query = call.list()?;
-    let all = quota.look(|quotas| {
-        let all = quotas.namespaces().iter();
-        let matches = all.filter(|(name, _)| query.matches(name));
+    let query = call.list_query()?;
+    let namespaces = quota.with_rules(|quotas| {
+        let namespaces = quotas.namespaces().iter();
+        let matches = namespaces.filter(|(name, _)| query.matches(name));
         matches
-            .map(|(name, it)| (name.clone(), it.changed_ms))
+            .map(|(name, entry)| (name.clone(), entry.changed_ms))
             .collect()
     });
-    let page = call.sorted_page(all, &FIELDS)?;
+    let page = call.sorted_page(namespaces, &FIELDS)?;
     let rows = page.items.into_iter().filter_map(|(app, _)| {
-        let found = find_rules(&quota, &app)?;
+        let namespace_rules = find_rules(&quota, &app)?;
         Some(ApplicationRules {
             app,
-            rules: found.rules,
-            revision: found.revision,
-            changed_ms: found.changed_ms,
+            rules: namespace_rules.rules,
+            revision: namespace_rules.revision,
+            changed_ms: namespace_rules.changed_ms,
         })
     });
     Ok(Json(Rows {
@@ -122,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_processes_of_an_application_are_added_up() {
+    fn reports_are_summed_per_application_and_resource() {
         let reports = [("shop", 2, 30), ("bank", 4, 10), ("shop", 3, 20)];
         let reports = reports.map(|(app, pass, average_us)| GuardedResource {
             app: app.to_owned(),
@@ -130,8 +136,12 @@ mod tests {
             average_us: Some(average_us),
             ..GuardedResource::default()
         });
-        let all = totals(reports.into_iter());
-        let all = Vec::from_iter(all.iter().map(|it| (&*it.app, it.pass, response_us(it))));
-        assert_eq!(all, [("bank", 4, 10), ("shop", 5, 30)]);
+        let totals = sum_by_resource(reports.into_iter());
+        let totals = Vec::from_iter(
+            totals
+                .iter()
+                .map(|total| (&*total.app, total.pass, response_time_us(total))),
+        );
+        assert_eq!(totals, [("bank", 4, 10), ("shop", 5, 30)]);
     }
 }

@@ -18,8 +18,8 @@ use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 
 use super::applications::Application;
-use super::{Quota, general, lock, now_ms};
-use crate::state::{Command, FlowConfig, Kind, Rule, RuleText};
+use super::{Quota, general, lock_ignoring_poison, now_ms};
+use crate::state::{ClusterRule, Command, FlowConfig, RuleText, StoredRuleKind};
 
 /// Maximum size of a command's body, in bytes. It fits 100,000 rules.
 pub const COMMAND_BYTES_MAX: usize = 32 << 20;
@@ -58,19 +58,19 @@ const COMMANDS: [(&str, &str); 10] = [
 ];
 
 /// Error message of a failed command. It is sent as plain text with status 400, as in Sentinel.
-pub(super) struct Failure(pub(super) String);
+pub(super) struct CommandFailure(pub(super) String);
 
 impl Quota {
     /// Returns the router for Sentinel's commands. Parameters may be in the query string or in a
     /// form body.
-    pub fn commands(self) -> Router {
-        Router::new().fallback(command).with_state(self)
+    pub fn command_routes(self) -> Router {
+        Router::new().fallback(handle_command).with_state(self)
     }
 }
 
-async fn command(State(quota): State<Quota>, request: Request) -> Response {
-    let from = request.extensions().get::<ConnectInfo<SocketAddr>>();
-    let from = from.map(|ConnectInfo(from)| *from);
+async fn handle_command(State(quota): State<Quota>, request: Request) -> Response {
+    let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
+    let peer = peer.map(|ConnectInfo(peer)| *peer);
     let (head, body) = request.into_parts();
     let Ok(body) = to_bytes(body, COMMAND_BYTES_MAX).await else {
         return StatusCode::PAYLOAD_TOO_LARGE.into_response();
@@ -78,9 +78,9 @@ async fn command(State(quota): State<Quota>, request: Request) -> Response {
     let path = head.uri.path().trim_matches('/');
     if path == "guard/report" {
         let message = serde_json::from_slice(&body);
-        return match (message, from) {
-            (Ok(message), Some(from)) => quota
-                .reported(message, from.ip())
+        return match (message, peer) {
+            (Ok(message), Some(peer)) => quota
+                .handle_process_report(message, peer.ip())
                 .to_string()
                 .into_response(),
             (Err(error), _) => (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
@@ -90,13 +90,13 @@ async fn command(State(quota): State<Quota>, request: Request) -> Response {
     let query = head.uri.query().unwrap_or("");
     let parameters = read_parameters(query, &String::from_utf8_lossy(&body));
     drop(body);
-    match quota.answer(path, &parameters, from).await {
+    match quota.execute_command(path, &parameters, peer).await {
         Some(Ok(text)) => text.into_response(),
-        Some(Err(Failure(why))) => (StatusCode::BAD_REQUEST, why).into_response(),
+        Some(Err(CommandFailure(message))) => (StatusCode::BAD_REQUEST, message).into_response(),
         None if path.is_empty() => (StatusCode::BAD_REQUEST, "Invalid command").into_response(),
         None => {
-            let why = format!("Unknown command `{path}`");
-            (StatusCode::BAD_REQUEST, why).into_response()
+            let message = format!("Unknown command `{path}`");
+            (StatusCode::BAD_REQUEST, message).into_response()
         }
     }
 }
@@ -105,22 +105,22 @@ fn read_parameters(query: &str, form: &str) -> HashMap<String, String> {
     let pairs = query.split('&').chain(form.trim().split('&'));
     let pairs = pairs.filter_map(|pair| pair.split_once('='));
     pairs
-        .map(|(name, value)| (name.to_owned(), decoded(value)))
+        .map(|(name, value)| (name.to_owned(), decode_form_value(value)))
         .collect()
 }
 
-fn decoded(value: &str) -> String {
+fn decode_form_value(value: &str) -> String {
     let value = value.replace('+', " ");
     percent_decode_str(&value).decode_utf8_lossy().into_owned()
 }
 
-impl From<TooManyElements> for Failure {
+impl From<TooManyElements> for CommandFailure {
     fn from(error: TooManyElements) -> Self {
         Self(format!("data: {error}"))
     }
 }
 
-impl From<serde_json::Error> for Failure {
+impl From<serde_json::Error> for CommandFailure {
     fn from(error: serde_json::Error) -> Self {
         Self(format!("invalid data: {error}"))
     }
@@ -129,35 +129,37 @@ impl From<serde_json::Error> for Failure {
 /// Parses the parameter `data`. Most clients URL-encode it once, and the dashboard twice.
 fn parse_data<T>(
     parameters: &HashMap<String, String>,
-    parse: impl Fn(&str) -> Result<T, Failure>,
-) -> Result<T, Failure> {
+    parse: impl Fn(&str) -> Result<T, CommandFailure>,
+) -> Result<T, CommandFailure> {
     let text = parameters.get("data").map_or("", |data| data.trim());
     if text.is_empty() {
-        return Err(Failure("empty data".into()));
+        return Err(CommandFailure("empty data".into()));
     }
-    parse(text).or_else(|error| parse(&decoded(text)).map_err(|_| error))
+    parse(text).or_else(|error| parse(&decode_form_value(text)).map_err(|_| error))
 }
 
-fn parse_tree(text: &str) -> Result<Json, Failure> {
+fn parse_json_tree(text: &str) -> Result<Json, CommandFailure> {
     check_json(text.as_bytes())?;
     Ok(serde_json::from_str(text)?)
 }
 
 /// Returns the parameter `data` as a JSON tree.
-pub(super) fn data(parameters: &HashMap<String, String>) -> Result<Json, Failure> {
-    parse_data(parameters, parse_tree)
+pub(super) fn parse_json_data(
+    parameters: &HashMap<String, String>,
+) -> Result<Json, CommandFailure> {
+    parse_data(parameters, parse_json_tree)
 }
 
 /// Decodes a list of cluster rules one at a time. Like Sentinel, it skips invalid rules.
-fn parse_rules(kind: Kind, text: &str) -> Result<Vec<RuleText>, Failure> {
+fn parse_rules(kind: StoredRuleKind, text: &str) -> Result<Vec<RuleText>, CommandFailure> {
     // A growing vector may hold twice as many references as there are elements.
     let list_bytes = text.matches(',').count() * 2 * size_of::<&RawValue>();
     check_estimate(text.as_bytes(), list_bytes)?;
     let list: Vec<&RawValue> = serde_json::from_str(text)?;
     let (mut rules, mut first_error) = (Vec::new(), None);
     for (index, rule) in list.iter().enumerate() {
-        let rule = parse_tree(rule.get())?;
-        match Rule::read(kind, index, &rule) {
+        let rule = parse_json_tree(rule.get())?;
+        match ClusterRule::parse(kind, index, &rule) {
             Ok(_) => rules.push(RuleText::from(&rule)),
             Err(error) => first_error = first_error.or(Some(error)),
         }
@@ -170,94 +172,109 @@ fn parse_rules(kind: Kind, text: &str) -> Result<Vec<RuleText>, Failure> {
 }
 
 /// Parses an optional numeric parameter. An empty string yields `None`.
-pub(super) fn number(name: &str, text: &str) -> Result<Option<u64>, Failure> {
+pub(super) fn parse_optional_number(name: &str, text: &str) -> Result<Option<u64>, CommandFailure> {
     match text.parse() {
         _ if text.is_empty() => Ok(None),
         Ok(number) => Ok(Some(number)),
-        Err(_) => Err(Failure(format!("{name} must be a non-negative integer"))),
+        Err(_) => Err(CommandFailure(format!(
+            "{name} must be a non-negative integer"
+        ))),
     }
 }
 
 /// Fuzzes every parser of external input: commands, guard reports, messages from other nodes, and
 /// responses of Java applications.
-pub(crate) fn fuzz(bytes: &[u8]) {
+pub(crate) fn fuzz_parsers(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let parameters = read_parameters("", &text);
-    let _ = data(&parameters).is_ok();
-    let _ = parse_rules(Kind::Flow, &text).is_ok();
-    super::nodes::fuzz(bytes);
-    super::programs::fuzz(bytes);
-    for one in super::java::read_metric(&text) {
-        super::java::breaker_states(&one, None, Some(&[]));
+    let _ = parse_json_data(&parameters).is_ok();
+    let _ = parse_rules(StoredRuleKind::Flow, &text).is_ok();
+    super::nodes::fuzz_node_messages(bytes);
+    super::programs::fuzz_process_report(bytes);
+    for report in super::java::parse_latest_metrics(&text) {
+        super::java::infer_breaker_states(&report, None, Some(&[]));
     }
 }
 
 impl Quota {
-    async fn answer(
+    async fn execute_command(
         &self,
         path: &str,
         parameters: &HashMap<String, String>,
-        from: Option<SocketAddr>,
-    ) -> Option<Result<String, Failure>> {
+        peer: Option<SocketAddr>,
+    ) -> Option<Result<String, CommandFailure>> {
         let namespace = parameters.get("namespace").map_or("", |name| name.trim());
         Some(match path {
-            "cluster/server/flowRules" => Ok(self.rules_of(namespace, Kind::Flow)),
-            "cluster/server/paramRules" => Ok(self.rules_of(namespace, Kind::Param)),
+            "cluster/server/flowRules" => {
+                Ok(self.cluster_rules_json(namespace, StoredRuleKind::Flow))
+            }
+            "cluster/server/paramRules" => {
+                Ok(self.cluster_rules_json(namespace, StoredRuleKind::Param))
+            }
             "cluster/server/modifyFlowRules" => {
-                self.modify(namespace, Kind::Flow, parameters).await
+                self.replace_cluster_rules(namespace, StoredRuleKind::Flow, parameters)
+                    .await
             }
             "cluster/server/modifyParamRules" => {
-                self.modify(namespace, Kind::Param, parameters).await
+                self.replace_cluster_rules(namespace, StoredRuleKind::Param, parameters)
+                    .await
             }
-            "cluster/server/modifyFlowConfig" => self.configure(namespace, data(parameters)).await,
-            "cluster/server/info" => Ok(self.info().to_string()),
+            "cluster/server/modifyFlowConfig" => {
+                self.set_flow_config(namespace, parse_json_data(parameters))
+                    .await
+            }
+            "cluster/server/info" => Ok(self.server_info().to_string()),
             "cluster/server/fetchConfig" if !namespace.is_empty() => {
-                let config = self.look(|quotas| {
-                    let own = quotas.namespaces().get(namespace);
-                    own.map_or(quotas.global_config(), |own| own.config)
+                let config = self.with_rules(|quotas| {
+                    let existing = quotas.namespaces().get(namespace);
+                    existing.map_or(quotas.global_config(), |existing| existing.config)
                 });
                 Ok(json!({ "flow": config }).to_string())
             }
             "cluster/server/fetchConfig" => {
-                let info = self.info();
+                let info = self.server_info();
                 let config = json!({ "transport": info["transport"], "flow": info["flow"], "namespaceSet": info["namespaceSet"] });
                 Ok(config.to_string())
             }
             "cluster/server/metricList" if namespace.is_empty() => {
-                Err(Failure("failed: namespace cannot be empty".into()))
+                Err(CommandFailure("failed: namespace cannot be empty".into()))
             }
             "cluster/server/metricList" => {
-                let limits = self.limits_of(&[namespace.to_owned()]).await;
+                let limits = self.leader_rule_metrics(&[namespace.to_owned()]).await;
                 Ok(limits.iter().map(Json::to_string).collect())
             }
             "cluster/server/modifyTransportConfig" => self.check_transport(parameters),
             "cluster/server/modifyNamespaceSet" => self.check_namespace_set(parameters),
             "api" => {
-                let all = general::COMMANDS.iter().chain(&COMMANDS);
-                let all =
-                    all.map(|(name, about)| json!({ "url": format!("/{name}"), "desc": about }));
-                Ok(all.collect::<Json>().to_string())
+                let commands = general::COMMANDS.iter().chain(&COMMANDS);
+                let commands = commands.map(
+                    |(name, description)| json!({ "url": format!("/{name}"), "desc": description }),
+                );
+                Ok(commands.collect::<Json>().to_string())
             }
-            "registry/machine" => self.register(parameters, from),
-            _ => return self.general(path, parameters).await,
+            "registry/machine" => self.handle_heartbeat(parameters, peer),
+            _ => return self.execute_general_command(path, parameters).await,
         })
     }
 
     /// Handles `modifyTransportConfig`. The transport cannot be changed by a command, so only the
     /// current values are accepted.
-    fn check_transport(&self, parameters: &HashMap<String, String>) -> Result<String, Failure> {
+    fn check_transport(
+        &self,
+        parameters: &HashMap<String, String>,
+    ) -> Result<String, CommandFailure> {
         let differs = |name: &str, current: u16| {
             let value = parameters.get(name);
             value.is_some_and(|value| value.trim().parse() != Ok(current))
         };
-        if differs("port", self.port()) {
-            return Err(Failure(format!(
+        if differs("port", self.token_port()) {
+            return Err(CommandFailure(format!(
                 "the token server's port is {} and cannot be changed by a command: set quota.listen",
-                self.port()
+                self.token_port()
             )));
         }
         if differs("idleSeconds", IDLE_SECONDS) {
-            return Err(Failure(format!(
+            return Err(CommandFailure(format!(
                 "idleSeconds is {IDLE_SECONDS} and cannot be changed"
             )));
         }
@@ -267,19 +284,22 @@ impl Quota {
     /// Sentinel stops serving the namespaces that are missing from the set. Diwan serves every
     /// namespace that has rules, so it rejects a set that omits one of them. Source:
     /// `alibaba/Sentinel:sentinel-cluster/sentinel-cluster-server-default/.../ClusterServerConfigManager.java`
-    fn check_namespace_set(&self, parameters: &HashMap<String, String>) -> Result<String, Failure> {
-        let wanted: HashSet<String> = serde_json::from_value(data(parameters)?)?;
-        let omitted = self.look(|quotas| {
+    fn check_namespace_set(
+        &self,
+        parameters: &HashMap<String, String>,
+    ) -> Result<String, CommandFailure> {
+        let requested: HashSet<String> = serde_json::from_value(parse_json_data(parameters)?)?;
+        let omitted = self.with_rules(|quotas| {
             let mut served = quotas.namespaces().iter().filter(|(_, namespace)| {
                 let mut rules = namespace.rules.iter();
-                rules.any(|(kind, rules)| *kind != Kind::Local && !rules.is_empty())
+                rules.any(|(kind, rules)| *kind != StoredRuleKind::Local && !rules.is_empty())
             });
             // Sentinel always keeps `default` in the set.
-            let omitted = served.find(|(name, _)| *name != "default" && !wanted.contains(*name));
+            let omitted = served.find(|(name, _)| *name != "default" && !requested.contains(*name));
             omitted.map(|(name, _)| name.clone())
         });
         match omitted {
-            Some(name) => Err(Failure(format!(
+            Some(name) => Err(CommandFailure(format!(
                 "namespace {name:?} has cluster rules and cannot be removed from the set: delete its rules first"
             ))),
             None => Ok("success".into()),
@@ -287,21 +307,22 @@ impl Quota {
     }
 
     /// Lists the rules of the log, followed by the rules of the store that are in effect.
-    fn rules_of(&self, namespace: &str, kind: Kind) -> String {
+    fn cluster_rules_json(&self, namespace: &str, kind: StoredRuleKind) -> String {
         let is_wanted = |name: &str| namespace.is_empty() || name == namespace;
-        let (current, store) = (self.rules(), self.inner.rules.store());
+        let (current, store) = (self.current_ruleset(), self.inner.rules.store_rules());
         let entries = store.0.iter();
-        let entries = entries.filter(|(_, it)| it.kind == kind && is_wanted(&it.application));
+        let entries =
+            entries.filter(|(_, entry)| entry.kind == kind && is_wanted(&entry.application));
         let from_store = entries.flat_map(|(data_id, entry)| {
             let data_ids = &current.data_ids;
             entry.rules.iter().filter_map(move |(rule, text)| {
                 (data_ids.get(&(kind, rule.flow_id)) == Some(data_id)).then_some(text)
             })
         });
-        self.look(|quotas| {
-            let all = quotas.namespaces().iter();
-            let all = all.filter(|(name, _)| is_wanted(name));
-            let rules = all.filter_map(|(_, namespace)| namespace.rules.get(&kind));
+        self.with_rules(|quotas| {
+            let namespaces = quotas.namespaces().iter();
+            let namespaces = namespaces.filter(|(name, _)| is_wanted(name));
+            let rules = namespaces.filter_map(|(_, namespace)| namespace.rules.get(&kind));
             let mut rules = Vec::from_iter(rules.flatten());
             for rule in from_store {
                 rules.push(rule);
@@ -311,18 +332,18 @@ impl Quota {
     }
 
     /// Replaces a namespace's rules of one kind.
-    async fn modify(
+    async fn replace_cluster_rules(
         &self,
         namespace: &str,
-        kind: Kind,
+        kind: StoredRuleKind,
         parameters: &HashMap<String, String>,
-    ) -> Result<String, Failure> {
+    ) -> Result<String, CommandFailure> {
         if namespace.is_empty() {
-            return Err(Failure("empty namespace".into()));
+            return Err(CommandFailure("empty namespace".into()));
         }
         let rules = parse_data(parameters, |text| parse_rules(kind, text))?;
         let namespace = namespace.to_owned();
-        self.command(Command::Rules {
+        self.submit_command(Command::Rules {
             namespace,
             kind,
             rules,
@@ -330,13 +351,13 @@ impl Quota {
         .await
     }
 
-    async fn configure(
+    async fn set_flow_config(
         &self,
         namespace: &str,
-        data: Result<Json, Failure>,
-    ) -> Result<String, Failure> {
+        data: Result<Json, CommandFailure>,
+    ) -> Result<String, CommandFailure> {
         let config: FlowConfig = serde_json::from_value(data?).map_err(|error| {
-            Failure(format!("decode cluster server flow config error: {error}"))
+            CommandFailure(format!("decode cluster server flow config error: {error}"))
         })?;
         let is_valid = [
             config.exceed_count,
@@ -346,84 +367,85 @@ impl Quota {
         .iter()
         .all(|number| *number >= 0.0);
         if !is_valid {
-            return Err(Failure("Bad flow config".into()));
+            return Err(CommandFailure("Bad flow config".into()));
         }
         let namespace = namespace.to_owned();
-        self.command(Command::Config { namespace, config }).await
+        self.submit_command(Command::Config { namespace, config })
+            .await
     }
 
-    pub(super) async fn command(&self, command: Command) -> Result<String, Failure> {
-        let changed = self.change(command).await;
-        let revision = changed.map_err(|error| Failure(error.to_string()))?;
+    pub(super) async fn submit_command(&self, command: Command) -> Result<String, CommandFailure> {
+        let result = self.submit_change(command).await;
+        let revision = result.map_err(|error| CommandFailure(error.to_string()))?;
         // Wait until this node has applied the change, because the caller may request tokens here
         // next.
-        let _ = self.host.read(super::SUBMIT_TIMEOUT).await;
+        let _ = self.host.read_barrier(super::SUBMIT_TIMEOUT).await;
         tracing::debug!(revision, "updated Sentinel rules");
         Ok("success".into())
     }
 
-    fn port(&self) -> u16 {
+    fn token_port(&self) -> u16 {
         let port = self.inner.advertise.rsplit_once(':');
         port.and_then(|(_, port)| port.parse().ok()).unwrap_or(0)
     }
 
     /// Returns the flow settings of the namespaces in the log and in the store.
-    pub(super) fn namespaces(&self) -> BTreeMap<String, FlowConfig> {
-        let mut all = BTreeMap::from_iter(self.rules().namespaces.iter().cloned());
+    pub(super) fn namespace_configs(&self) -> BTreeMap<String, FlowConfig> {
+        let mut configs = BTreeMap::from_iter(self.current_ruleset().namespaces.iter().cloned());
         // The rule set is rebuilt shortly after the log changes, so it may lack the last change.
-        self.look(|quotas| {
+        self.with_rules(|quotas| {
             let logged = quotas.namespaces().iter();
-            all.extend(logged.map(|(name, namespace)| (name.clone(), namespace.config)));
+            configs.extend(logged.map(|(name, namespace)| (name.clone(), namespace.config)));
         });
-        all
+        configs
     }
 
-    fn info(&self) -> Json {
-        let all = self.namespaces();
-        let namespaces: Vec<&String> = all.keys().collect();
-        let connections = self.clients().into_iter();
+    fn server_info(&self) -> Json {
+        let configs = self.namespace_configs();
+        let namespaces: Vec<&String> = configs.keys().collect();
+        let connections = self.client_counts().into_iter();
         let connections = connections.map(|(namespace, count)| json!({ "namespace": namespace, "connectedCount": count, "connectionSet": [] }));
-        let flow = json!(self.look(|quotas| quotas.global_config()));
-        let (mut desk, now_ms) = (lock(&self.inner.desk), now_ms());
-        let limits = all.iter().map(|(name, config)| {
-            let asked = desk.ledger.questions(name, now_ms);
-            json!({ "namespace": name, "currentQps": asked as f64, "maxAllowedQps": config.max_allowed_qps })
+        let flow = json!(self.with_rules(|quotas| quotas.global_config()));
+        let (mut decider, now_ms) = (lock_ignoring_poison(&self.inner.decider), now_ms());
+        let limits = configs.iter().map(|(name, config)| {
+            let request_count = decider.ledger.recent_request_count(name, now_ms);
+            json!({ "namespace": name, "currentQps": request_count as f64, "maxAllowedQps": config.max_allowed_qps })
         });
         let limits: Vec<Json> = limits.collect();
-        drop(desk);
+        drop(decider);
         json!({
-            "port": self.port(),
+            "port": self.token_port(),
             "connection": connections.collect::<Vec<_>>(),
             "requestLimitData": limits,
-            "transport": { "port": self.port(), "idleSeconds": IDLE_SECONDS },
+            "transport": { "port": self.token_port(), "idleSeconds": IDLE_SECONDS },
             "flow": flow,
             "namespaceSet": namespaces,
             "embedded": false,
-            "appName": general::OWN,
+            "appName": general::OWN_APP_NAME,
         })
     }
 
     /// Returns the metrics of a namespace's cluster rules, by resource.
-    pub(super) fn metrics_of(&self, namespace: &str) -> Json {
-        let (rules, now_ms) = (self.rules(), now_ms());
+    pub(super) fn rule_metrics(&self, namespace: &str) -> Json {
+        let (rules, now_ms) = (self.current_ruleset(), now_ms());
         let mut metrics = serde_json::Map::new();
-        let mut desk = lock(&self.inner.desk);
-        let mut all: Vec<_> = rules.rules.values().collect();
-        all.sort_unstable_by_key(|(rule, _)| (rule.kind, rule.flow_id));
-        for (rule, place) in all {
-            if rules.namespaces[*place].0 != namespace {
+        let mut decider = lock_ignoring_poison(&self.inner.decider);
+        let mut sorted_rules: Vec<_> = rules.rules.values().collect();
+        sorted_rules.sort_unstable_by_key(|(rule, _)| (rule.kind, rule.flow_id));
+        for (rule, namespace_index) in sorted_rules {
+            if rules.namespaces[*namespace_index].0 != namespace {
                 continue;
             }
-            let figures = desk.ledger.figures(rule, now_ms);
-            let arguments = figures.arguments.iter();
+            let rates = decider.ledger.rule_rates(rule, now_ms);
+            let arguments = rates.arguments.iter();
             let arguments: serde_json::Map<String, Json> = arguments
                 .map(|(value, count)| (diwan_sentinel::argument_text(value), json!(count)))
                 .collect();
             let metric = json!({
                 "flowId": rule.flow_id,
                 "resourceName": rule.resource,
-                "passQps": figures.pass,
-                "blockQps": figures.blocked,
+                "passQps": rates.pass,
+                "blockQps": rates.blocked,
                 "rt": 0,
                 "timestamp": now_ms,
                 "topParams": arguments,
@@ -439,29 +461,29 @@ impl Quota {
     }
 
     /// Handles an application's registration heartbeat.
-    fn register(
+    fn handle_heartbeat(
         &self,
         parameters: &HashMap<String, String>,
-        from: Option<SocketAddr>,
-    ) -> Result<String, Failure> {
-        let get = |name: &str| parameters.get(name).map_or("", |value| value.trim());
-        let port = get("port").parse().ok().filter(|port| *port > 0);
-        let (Some(port), Some(from), false) = (port, from, get("app").is_empty()) else {
-            let answer = json!({ "success": false, "code": -1, "msg": "the parameters app and port are required" });
-            return Ok(answer.to_string());
+        peer: Option<SocketAddr>,
+    ) -> Result<String, CommandFailure> {
+        let parameter = |name: &str| parameters.get(name).map_or("", |value| value.trim());
+        let port = parameter("port").parse().ok().filter(|port| *port > 0);
+        let (Some(port), Some(peer), false) = (port, peer, parameter("app").is_empty()) else {
+            let response = json!({ "success": false, "code": -1, "msg": "the parameters app and port are required" });
+            return Ok(response.to_string());
         };
         let ip = if self.inner.trusts_addresses {
-            get("ip").parse().unwrap_or(from.ip())
+            parameter("ip").parse().unwrap_or(peer.ip())
         } else {
             // Ignore the reported IP. Otherwise a caller could make this node send requests to any
             // host.
-            from.ip()
+            peer.ip()
         };
-        self.registered(Application {
-            app: get("app").chars().take(200).collect(),
+        self.register_application(Application {
+            app: parameter("app").chars().take(200).collect(),
             ip,
             port,
-            version: get("v").chars().take(50).collect(),
+            version: parameter("v").chars().take(50).collect(),
         });
         Ok(json!({ "success": true, "code": 0, "msg": "success" }).to_string())
     }

@@ -10,18 +10,18 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
 
 use diwan_clock::unix_ms;
-use diwan_sentinel::rules::{RuleKind, RuleLists, is_among, is_shadow};
+use diwan_sentinel::rules::{RuleKind, RuleLists, is_rule_subset, is_shadow};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use crate::command_centre::{CommandCentre, CommandError};
-use crate::state::{Kind, Namespace, RuleText};
+use crate::state::{Namespace, RuleText, StoredRuleKind};
 
 /// Time after a change during which a new leader finishes the removals of its predecessor, in
 /// milliseconds.
 const HANDOVER_MS: u64 = 60_000;
 
-type Lists = BTreeMap<RuleKind, Vec<Json>>;
+type RulesByKind = BTreeMap<RuleKind, Vec<Json>>;
 
 /// The result of the latest delivery to one application instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,20 +35,20 @@ pub(super) struct DeliveryStatus {
 #[derive(Clone, Debug)]
 pub(super) struct Delivery {
     pub(super) status: DeliveryStatus,
-    pushed: BTreeMap<RuleKind, Pushed>,
+    pushed: BTreeMap<RuleKind, PushedDigests>,
     /// Time of the first heartbeat that this node received, in milliseconds since the Unix epoch.
     registered_ms: u64,
 }
 
 /// Digests of a list as it was sent, and as the application reported it afterwards.
 #[derive(Clone, Copy, Debug)]
-struct Pushed {
+struct PushedDigests {
     sent: u64,
     reported: u64,
 }
 
 /// Hashes a list regardless of its order, because Sentinel keeps rules in hash tables.
-fn digest(rules: &[Json]) -> u64 {
+fn hash_rules(rules: &[Json]) -> u64 {
     let hash = |rule: &Json| {
         let mut hasher = DefaultHasher::new();
         rule.to_string().hash(&mut hasher);
@@ -59,9 +59,11 @@ fn digest(rules: &[Json]) -> u64 {
 
 /// Returns the local rules without the shadow rules, which Java would enforce. A kind that has only
 /// shadow rules counts as absent.
-fn enforced(rules: &BTreeMap<Kind, Vec<RuleText>>) -> Lists {
-    let local = rules.get(&Kind::Local).and_then(|local| local.first());
-    let mut lists = RuleLists::stored(&local.map(RuleText::to_json).unwrap_or_default()).lists;
+fn enforced_rules(rules: &BTreeMap<StoredRuleKind, Vec<RuleText>>) -> RulesByKind {
+    let local = rules
+        .get(&StoredRuleKind::Local)
+        .and_then(|local| local.first());
+    let mut lists = RuleLists::from_stored(&local.map(RuleText::to_json).unwrap_or_default()).lists;
     lists.retain(|_, list| {
         let was_empty = list.is_empty();
         list.retain(|rule| !is_shadow(rule));
@@ -82,34 +84,34 @@ impl Delivery {
     /// Returns the rules before the last change, if another leader may have pushed them to this
     /// instance and failed before it removed them. In any other case, equal rules are the
     /// application's own: a team may have moved them to another data source.
-    fn inherited(&self, namespace: &Namespace) -> Lists {
+    fn inherited_rules(&self, namespace: &Namespace) -> RulesByKind {
         let is_recent = self.registered_ms <= namespace.changed_ms
             && unix_ms() < namespace.changed_ms + HANDOVER_MS;
         match namespace.earlier.first() {
             Some((revision, rules)) if is_recent && self.status.revision < Some(*revision) => {
-                enforced(rules)
+                enforced_rules(rules)
             }
-            _ => Lists::new(),
+            _ => RulesByKind::new(),
         }
     }
 
-    /// Makes the instance at `at` enforce the current rules of `namespace`. A kind that it rejects
+    /// Makes the instance at `address` enforce the current rules of `namespace`. A kind that it rejects
     /// does not keep the other kinds from being delivered.
-    pub(super) async fn run(&mut self, at: SocketAddr, namespace: &Namespace) {
-        let (centre, revision) = (CommandCentre::at(at), namespace.revision);
-        let wanted = enforced(&namespace.rules);
-        let earlier = self.inherited(namespace);
-        let kinds = wanted
+    pub(super) async fn run(&mut self, address: SocketAddr, namespace: &Namespace) {
+        let (centre, revision) = (CommandCentre::new(address), namespace.revision);
+        let current_rules = enforced_rules(&namespace.rules);
+        let earlier = self.inherited_rules(namespace);
+        let kinds = current_rules
             .keys()
             .chain(earlier.keys())
             .chain(self.pushed.keys());
         let (mut errors, mut changed) = (Vec::new(), Vec::new());
         for kind in BTreeSet::from_iter(kinds.copied()) {
-            let result = match wanted.get(&kind) {
-                Some(rules) => self.push(&centre, kind, rules).await,
+            let result = match current_rules.get(&kind) {
+                Some(rules) => self.push_rules(&centre, kind, rules).await,
                 None => {
                     let earlier = earlier.get(&kind).map_or(&[][..], Vec::as_slice);
-                    self.clear(&centre, kind, earlier).await
+                    self.clear_stale_rules(&centre, kind, earlier).await
                 }
             };
             match result {
@@ -123,13 +125,13 @@ impl Delivery {
         }
         if !changed.is_empty() {
             let kinds = changed.join(", ");
-            tracing::info!(application = %at, revision, kinds, "pushed rules to a Sentinel application");
+            tracing::info!(application = %address, revision, kinds, "pushed rules to a Sentinel application");
         }
         let error = (!errors.is_empty()).then(|| errors.join("; "));
         match &error {
             None => self.status.revision = Some(revision),
             Some(error) if self.status.error.as_ref() != Some(error) => {
-                tracing::warn!(application = %at, revision, error, "failed to push rules to a Sentinel application");
+                tracing::warn!(application = %address, revision, error, "failed to push rules to a Sentinel application");
             }
             Some(_) => {}
         }
@@ -137,16 +139,16 @@ impl Delivery {
     }
 
     /// Sends a list unless the application still has it. Returns whether it was sent.
-    async fn push(
+    async fn push_rules(
         &mut self,
         centre: &CommandCentre,
         kind: RuleKind,
         rules: &[Json],
     ) -> Result<bool, CommandError> {
-        let sent = digest(rules);
+        let sent = hash_rules(rules);
         if let Some(pushed) = self.pushed.get(&kind)
             && pushed.sent == sent
-            && pushed.reported == digest(&centre.rules(kind).await?)
+            && pushed.reported == hash_rules(&centre.fetch_rules(kind).await?)
         {
             return Ok(false);
         }
@@ -155,26 +157,26 @@ impl Delivery {
             Err(CommandError::Unsupported) if rules.is_empty() => return Ok(false),
             result => result?,
         }
-        let reported = digest(&centre.rules(kind).await?);
-        self.pushed.insert(kind, Pushed { sent, reported });
+        let reported = hash_rules(&centre.fetch_rules(kind).await?);
+        self.pushed.insert(kind, PushedDigests { sent, reported });
         Ok(true)
     }
 
     /// Removes a kind from the application if this node pushed its rules, or if they are among the
     /// `earlier` ones. Returns whether rules were removed.
-    async fn clear(
+    async fn clear_stale_rules(
         &mut self,
         centre: &CommandCentre,
         kind: RuleKind,
         earlier: &[Json],
     ) -> Result<bool, CommandError> {
-        let reported = match centre.rules(kind).await {
+        let reported = match centre.fetch_rules(kind).await {
             Err(CommandError::Unsupported) => Vec::new(),
             result => result?,
         };
         let pushed = self.pushed.get(&kind);
-        let was_pushed = pushed.is_some_and(|pushed| pushed.reported == digest(&reported));
-        let is_stale = !reported.is_empty() && (was_pushed || is_among(&reported, earlier));
+        let was_pushed = pushed.is_some_and(|pushed| pushed.reported == hash_rules(&reported));
+        let is_stale = !reported.is_empty() && (was_pushed || is_rule_subset(&reported, earlier));
         if is_stale {
             centre.set_rules(kind, &[]).await?;
         }

@@ -14,11 +14,11 @@ use diwan_clock::unix_ms;
 use serde_json::{Map, Value as Json, json};
 
 use super::Quota;
-use super::commands::{Failure, data, number};
-use crate::state::{Command, Kind};
+use super::commands::{CommandFailure, parse_json_data, parse_optional_number};
+use crate::state::{Command, StoredRuleKind};
 
 /// Application name that the node reports for itself.
-pub(super) const OWN: &str = "diwan";
+pub(super) const OWN_APP_NAME: &str = "diwan";
 /// Sentinel version whose responses these commands reproduce.
 const VERSION: &str = "1.8.9";
 /// Maximum number of the node's own rules of one type. Defaults expand `{}` to a kilobyte.
@@ -83,38 +83,38 @@ pub(super) const COMMANDS: [(&str, &str); 19] = [
 ];
 
 /// State of the general Sentinel commands.
-pub(super) struct General {
+pub(super) struct GeneralCommandState {
     /// Sentinel's global switch. It has no effect, because the node guards no resources.
     is_on: AtomicBool,
     /// CPU time at node startup, the baseline for the reported CPU usage.
-    processors: Option<ProcessorTime>,
+    cpu_time: Option<ProcessorTime>,
     /// Serialises rule changes. Each change replaces one rule type, but all types are stored in one
     /// document.
-    changing: tokio::sync::Mutex<()>,
+    change_lock: tokio::sync::Mutex<()>,
 }
 
-impl Default for General {
+impl Default for GeneralCommandState {
     fn default() -> Self {
         Self {
             is_on: true.into(),
-            processors: ProcessorTime::now(),
-            changing: Default::default(),
+            cpu_time: ProcessorTime::now(),
+            change_lock: Default::default(),
         }
     }
 }
 
-fn failed<T>(why: &str) -> Result<T, Failure> {
-    Err(Failure(why.into()))
+fn command_failure<T>(message: &str) -> Result<T, CommandFailure> {
+    Err(CommandFailure(message.into()))
 }
 
 impl Quota {
-    pub(super) async fn general(
+    pub(super) async fn execute_general_command(
         &self,
         path: &str,
         parameters: &HashMap<String, String>,
-    ) -> Option<Result<String, Failure>> {
-        let get = |name: &str| parameters.get(name).map_or("", |value| value.trim());
-        let kind = get("type").to_lowercase();
+    ) -> Option<Result<String, CommandFailure>> {
+        let parameter = |name: &str| parameters.get(name).map_or("", |value| value.trim());
+        let kind = parameter("type").to_lowercase();
         let has_kind = matches!(&*kind, "flow" | "degrade" | "system" | "authority");
         let is_on = &self.inner.general.is_on;
         Some(match path {
@@ -128,16 +128,16 @@ impl Quota {
                     json!(ip)
                 ))
             }
-            "getRules" | "setRules" if !has_kind => failed("invalid type"),
+            "getRules" | "setRules" if !has_kind => command_failure("invalid type"),
             "getRules" => Ok(self.own_rules(&kind).to_string()),
             "setRules" => self.set_own_rules(&kind, parameters).await,
             "getParamFlowRules" => Ok(self.own_rules("param").to_string()),
-            "setParamFlowRules" if get("data").is_empty() => failed("Bad data"),
+            "setParamFlowRules" if parameter("data").is_empty() => command_failure("Bad data"),
             "setParamFlowRules" => self.set_own_rules("param", parameters).await,
-            "metric" => self.machine_metric(parameters),
+            "metric" => self.host_metric_lines(parameters),
             "clusterNode" => Ok("[]".into()),
-            "clusterNodeById" | "cnode" if get("id").is_empty() => {
-                failed("Invalid parameter: empty clusterNode name")
+            "clusterNodeById" | "cnode" if parameter("id").is_empty() => {
+                command_failure("Invalid parameter: empty clusterNode name")
             }
             "clusterNodeById" => Ok("{}".into()),
             "cnode" => Ok(CNODE_HEADING.into()),
@@ -145,7 +145,7 @@ impl Quota {
                 let id = parameters.get("id").map_or("null", String::as_str);
                 Ok(format!("Not find cNode with id {id}"))
             }
-            "jsonTree" => Ok(json!([root()]).to_string()),
+            "jsonTree" => Ok(json!([call_tree_root()]).to_string()),
             "tree" if parameters.contains_key("id") => Ok(LEGEND.into()),
             "tree" => Ok(format!(
                 "EntranceNode: machine-root(t:0 pq:0.0 bq:0.0 tq:0.0 rt:0.0 prq:0.0 1mp:0 1mb:0 1mt:0)\n{LEGEND}"
@@ -164,10 +164,10 @@ impl Quota {
                 Ok(mode.to_string())
             }
             // The node is always a token server and cannot become a client of another one.
-            "setClusterMode" => match get("mode") {
+            "setClusterMode" => match parameter("mode") {
                 "1" => Ok("success".into()),
-                "0" => failed("token client mode not available: no SPI found"),
-                _ => failed("invalid parameter"),
+                "0" => command_failure("token client mode not available: no SPI found"),
+                _ => command_failure("invalid parameter"),
             },
             _ => return None,
         })
@@ -175,78 +175,89 @@ impl Quota {
 
     /// Returns the node's own rules of one type, with defaults filled in.
     fn own_rules(&self, kind: &str) -> Json {
-        let known = self.look(|quotas| {
+        let stored = self.with_rules(|quotas| {
             quotas
-                .local(OWN)
+                .local_rules(OWN_APP_NAME)
                 .map(|(_, rules)| rules.to_json()[kind].clone())
         });
-        let known = known.and_then(|rules| rules.as_array().cloned());
-        let rules = known.unwrap_or_default().into_iter();
-        rules.filter_map(|rule| complete(kind, &rule)).collect()
+        let stored = stored.and_then(|rules| rules.as_array().cloned());
+        let rules = stored.unwrap_or_default().into_iter();
+        rules
+            .filter_map(|rule| complete_rule(kind, &rule))
+            .collect()
     }
 
     async fn set_own_rules(
         &self,
         kind: &str,
         parameters: &HashMap<String, String>,
-    ) -> Result<String, Failure> {
+    ) -> Result<String, CommandFailure> {
         let is_empty = parameters
             .get("data")
             .is_none_or(|data| data.trim().is_empty());
         let list = if is_empty {
             json!([])
         } else {
-            data(parameters)?
+            parse_json_data(parameters)?
         };
         let Json::Array(list) = list else {
-            return failed("the rules must be a JSON array");
+            return command_failure("the rules must be a JSON array");
         };
         if list.len() > OWN_RULES_MAX {
-            return failed(&format!("too many rules: the limit is {OWN_RULES_MAX}"));
+            return command_failure(&format!("too many rules: the limit is {OWN_RULES_MAX}"));
         }
         let rules: Json = list
             .iter()
-            .filter_map(|rule| complete(kind, rule))
+            .filter_map(|rule| complete_rule(kind, rule))
             .collect();
-        let _one_at_a_time = self.inner.general.changing.lock().await;
-        let all = self.look(|quotas| quotas.local(OWN).map(|(_, rules)| rules.to_json()));
-        let mut all = all.filter(Json::is_object).unwrap_or_else(|| json!({}));
-        all[kind] = rules;
-        self.command(Command::Rules {
-            namespace: OWN.into(),
-            kind: Kind::Local,
-            rules: vec![(&all).into()],
+        let _change_guard = self.inner.general.change_lock.lock().await;
+        let rules_by_kind = self.with_rules(|quotas| {
+            quotas
+                .local_rules(OWN_APP_NAME)
+                .map(|(_, rules)| rules.to_json())
+        });
+        let mut rules_by_kind = rules_by_kind
+            .filter(Json::is_object)
+            .unwrap_or_else(|| json!({}));
+        rules_by_kind[kind] = rules;
+        self.submit_command(Command::Rules {
+            namespace: OWN_APP_NAME.into(),
+            kind: StoredRuleKind::Local,
+            rules: vec![(&rules_by_kind).into()],
         })
         .await
     }
 
     /// Returns metric lines in the format of `MetricNode.toThinString`. The node reports only
     /// system load and CPU usage.
-    fn machine_metric(&self, parameters: &HashMap<String, String>) -> Result<String, Failure> {
-        let get = |name: &str| parameters.get(name).map_or("", |value| value.trim());
-        if get("startTime").is_empty() {
+    fn host_metric_lines(
+        &self,
+        parameters: &HashMap<String, String>,
+    ) -> Result<String, CommandFailure> {
+        let parameter = |name: &str| parameters.get(name).map_or("", |value| value.trim());
+        if parameter("startTime").is_empty() {
             return Ok(String::new());
         }
         for name in ["startTime", "endTime", "maxLines"] {
-            number(name, get(name))?;
+            parse_optional_number(name, parameter(name))?;
         }
-        if !get("identity").is_empty() {
+        if !parameter("identity").is_empty() {
             return Ok(String::new());
         }
         let second = unix_ms() / 1_000 * 1_000;
-        let processors = self.inner.general.processors.zip(ProcessorTime::now());
-        let cpu = processors.and_then(|(before, now)| now.busy_since(&before));
-        let known = [("__system_load__", machine_load()), ("__cpu_usage__", cpu)];
-        let known = known.into_iter().filter_map(|(name, value)| {
+        let cpu_time = self.inner.general.cpu_time.zip(ProcessorTime::now());
+        let cpu = cpu_time.and_then(|(before, now)| now.busy_since(&before));
+        let metrics = [("__system_load__", machine_load()), ("__cpu_usage__", cpu)];
+        let metrics = metrics.into_iter().filter_map(|(name, value)| {
             let value = value.filter(|value| *value > 0.0)? * 10_000.0;
             Some(format!("{second}|{name}|{}|0|0|0|0|0|0|0\n", value as u64))
         });
-        Ok(known.collect())
+        Ok(metrics.collect())
     }
 }
 
 /// Returns the root node of Sentinel's call tree (`NodeVo.java`).
-fn root() -> Json {
+fn call_tree_root() -> Json {
     json!({
         "id": "00000000-0000-4000-8000-000000000000",
         "resource": "machine-root",
@@ -258,7 +269,7 @@ fn root() -> Json {
 
 /// Fills in a rule's missing fields with Sentinel's defaults. Returns `None` if Sentinel would
 /// discard the rule as invalid (`*Rule.java`, `*RuleUtil.java`).
-fn complete(kind: &str, rule: &Json) -> Option<Json> {
+fn complete_rule(kind: &str, rule: &Json) -> Option<Json> {
     let given = rule.as_object()?;
     let (defaults, optional): (Json, &[&str]) = match kind {
         "flow" => (
@@ -286,7 +297,7 @@ fn complete(kind: &str, rule: &Json) -> Option<Json> {
         ),
     };
     let defaults = defaults.as_object()?;
-    let mut all = Map::new();
+    let mut fields = Map::new();
     for (field, default) in defaults {
         let value = given.get(field).filter(|value| !value.is_null());
         let value = match (value, default) {
@@ -294,20 +305,20 @@ fn complete(kind: &str, rule: &Json) -> Option<Json> {
             (Some(value), Json::Number(default)) if default.is_f64() => json!(value.as_f64()?),
             (Some(value), _) => value.clone(),
         };
-        all.insert(field.clone(), value);
+        fields.insert(field.clone(), value);
     }
     for field in optional {
         let value = given.get(*field).filter(|value| !value.is_null());
-        all.extend(value.map(|value| ((*field).to_owned(), value.clone())));
+        fields.extend(value.map(|value| ((*field).to_owned(), value.clone())));
     }
     let is_text = |field: &str| {
-        all[field]
+        fields[field]
             .as_str()
             .is_some_and(|text| !text.trim().is_empty())
     };
-    let is_positive = |field: &str| all[field].as_i64().is_some_and(|number| number > 0);
+    let is_positive = |field: &str| fields[field].as_i64().is_some_and(|number| number > 0);
     let has_negative = || {
-        let numbers = all.iter().filter(|(field, _)| *field != "paramIdx");
+        let numbers = fields.iter().filter(|(field, _)| *field != "paramIdx");
         numbers
             .filter_map(|(_, value)| value.as_f64())
             .any(|number| number < 0.0)
@@ -318,11 +329,11 @@ fn complete(kind: &str, rule: &Json) -> Option<Json> {
         "degrade" => ["timeWindow", "minRequestAmount", "statIntervalMs"]
             .into_iter()
             .all(is_positive),
-        "param" => all.contains_key("paramIdx") && is_positive("durationInSec"),
+        "param" => fields.contains_key("paramIdx") && is_positive("durationInSec"),
         "authority" => is_text("limitApp"),
         _ => true,
     };
-    is_valid.then_some(Json::Object(all))
+    is_valid.then_some(Json::Object(fields))
 }
 
 #[cfg(test)]
@@ -332,8 +343,8 @@ mod tests {
     /// Each rule is paired with the response of Sentinel 1.8.9 to `getRules` after the rule was
     /// set.
     #[test]
-    fn rules_are_completed_as_the_original_does() {
-        for (kind, rule, wanted) in [
+    fn rule_defaults_and_validation_match_sentinel() {
+        for (kind, rule, expected) in [
             (
                 "flow",
                 r#"{"resource":"pay","count":5}"#,
@@ -363,9 +374,9 @@ mod tests {
             ),
             ("param", r#"{"resource":"pay","count":5}"#, "null"),
         ] {
-            let complete = complete(kind, &serde_json::from_str(rule).unwrap());
-            let wanted: Json = serde_json::from_str(wanted).unwrap();
-            assert_eq!(complete.unwrap_or_default(), wanted, "{kind} {rule}");
+            let completed = complete_rule(kind, &serde_json::from_str(rule).unwrap());
+            let expected: Json = serde_json::from_str(expected).unwrap();
+            assert_eq!(completed.unwrap_or_default(), expected, "{kind} {rule}");
         }
     }
 }

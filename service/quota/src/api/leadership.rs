@@ -7,73 +7,79 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::nodes::{Message, Peer, Reply};
-use super::{Leads, Quota, lock, now_ms};
+use super::nodes::{NodeRequest, NodeResponse, Peer};
+use super::{Leadership, Quota, lock_ignoring_poison, now_ms};
 
 /// Interval between confirmation rounds while there are clients.
-const ROUND: Duration = Duration::from_millis(50);
-const IDLE_ROUND: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_millis(50);
+const IDLE_ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum wait for a majority to confirm the leadership.
 const MAJORITY_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Quota {
-    pub(super) async fn lead(self) {
-        let mut leads = self.inner.leads.clone();
+    pub(super) async fn run_confirmation_rounds(self) {
+        let mut leadership = self.inner.leadership.clone();
         loop {
-            let now = leads.borrow_and_update().clone();
-            let Leads::Here(epoch) = now else {
-                if leads.changed().await.is_err() {
+            let current = leadership.borrow_and_update().clone();
+            let Leadership::Here(epoch) = current else {
+                if leadership.changed().await.is_err() {
                     return;
                 }
                 continue;
             };
-            if self.ask_all(epoch).await {
-                self.inner.permitted.notify_waiters();
-                self.look_after_applications();
+            if self.confirm_with_majority(epoch).await {
+                self.inner.permit_renewed.notify_waiters();
+                self.manage_applications();
             }
-            let is_idle = lock(&self.inner.clients).is_empty()
-                && lock(&self.inner.peers)
+            let is_idle = lock_ignoring_poison(&self.inner.clients).is_empty()
+                && lock_ignoring_poison(&self.inner.peers)
                     .values()
                     .all(|peer| peer.clients.is_empty())
                 && self.inner.applications.is_empty();
-            let pause = if is_idle { IDLE_ROUND } else { ROUND };
+            let pause = if is_idle {
+                IDLE_ROUND_INTERVAL
+            } else {
+                ROUND_INTERVAL
+            };
             tokio::select! {
                 () = sleep(pause) => {}
-                () = self.inner.wanted.notified() => {}
-                changed = leads.changed() => if changed.is_err() { return },
+                () = self.inner.confirmation_requested.notified() => {}
+                changed = leadership.changed() => if changed.is_err() { return },
             }
         }
     }
 
     /// Asks all nodes to confirm that `epoch` is the newest leader epoch. Returns whether a
     /// majority did.
-    async fn ask_all(&self, epoch: u64) -> bool {
-        let asked_ms = now_ms();
-        let own = lock(&self.inner.desk)
-            .witness
-            .confirm(epoch, Some(epoch), asked_ms);
-        let Some(age) = own else {
+    async fn confirm_with_majority(&self, epoch: u64) -> bool {
+        let started_ms = now_ms();
+        let own_age = lock_ignoring_poison(&self.inner.decider).witness.confirm(
+            epoch,
+            Some(epoch),
+            started_ms,
+        );
+        let Some(age) = own_age else {
             return false;
         };
-        let all = self.inner.all.borrow().clone();
-        let others = all.into_iter().filter(|node| *node != self.inner.node);
+        let members = self.inner.members.borrow().clone();
+        let others = members.into_iter().filter(|node| *node != self.inner.node);
         let others: Vec<String> = others.collect();
         // Number of other nodes that form a majority together with this one.
         let needed = others.len().div_ceil(2);
-        let mut other_ms = asked_ms.saturating_sub(age);
-        let (tell, mut told) = mpsc::channel(others.len().max(1));
+        let mut other_epoch_ms = started_ms.saturating_sub(age);
+        let (sender, mut confirmations) = mpsc::channel(others.len().max(1));
         for node in others {
-            let (quota, tell) = (self.clone(), tell.clone());
+            let (quota, sender) = (self.clone(), sender.clone());
             tokio::spawn(async move {
-                if let Some(other_ms) = quota.ask_one(&node, epoch).await {
-                    let _ = tell.send(other_ms).await;
+                if let Some(other_epoch_ms) = quota.confirm_with_node(&node, epoch).await {
+                    let _ = sender.send(other_epoch_ms).await;
                 }
             });
         }
-        drop(tell);
+        drop(sender);
         let majority = async {
             for _ in 0..needed {
-                other_ms = other_ms.max(told.recv().await?);
+                other_epoch_ms = other_epoch_ms.max(confirmations.recv().await?);
             }
             Some(())
         };
@@ -85,24 +91,24 @@ impl Quota {
         {
             return false;
         }
-        let mut desk = lock(&self.inner.desk);
-        desk.permit.confirmed(epoch, asked_ms, other_ms);
+        let mut decider = lock_ignoring_poison(&self.inner.decider);
+        decider.permit.renew(epoch, started_ms, other_epoch_ms);
         true
     }
 
     /// Asks one node to confirm `epoch`. On success, returns the time at which that node last
     /// confirmed a different epoch.
-    async fn ask_one(&self, node: &str, epoch: u64) -> Option<u64> {
-        let question = Message::Confirm {
+    async fn confirm_with_node(&self, node: &str, epoch: u64) -> Option<u64> {
+        let request = NodeRequest::Confirm {
             epoch,
-            clients: self.clients_beside(node),
-            nodes: self.addresses(),
+            clients: self.client_counts_excluding(node),
+            nodes: self.token_addresses(),
         };
-        let Some(Reply::Confirmed {
+        let Some(NodeResponse::Confirmed {
             age_ms,
             clients,
             tokens_at,
-        }) = self.send(node, &question).await
+        }) = self.send_to_node(node, &request).await
         else {
             return None;
         };
@@ -110,19 +116,19 @@ impl Quota {
         let peer = Peer {
             seen_ms: now_ms,
             clients,
-            tokens_at,
+            token_address: tokens_at,
         };
-        lock(&self.inner.peers).insert(node.to_owned(), peer);
+        lock_ignoring_poison(&self.inner.peers).insert(node.to_owned(), peer);
         age_ms.map(|age_ms| now_ms.saturating_sub(age_ms))
     }
 
     /// Returns the client count per namespace on all live nodes except `node`.
-    fn clients_beside(&self, node: &str) -> HashMap<String, u32> {
-        let mut clients = lock(&self.inner.clients).clone();
-        let peers = lock(&self.inner.peers);
+    fn client_counts_excluding(&self, node: &str) -> HashMap<String, u32> {
+        let mut clients = lock_ignoring_poison(&self.inner.clients).clone();
+        let peers = lock_ignoring_poison(&self.inner.peers);
         let others = peers
             .iter()
-            .filter(|(name, peer)| *name != node && peer.lives(now_ms()));
+            .filter(|(name, peer)| *name != node && peer.is_alive(now_ms()));
         for (_, peer) in others {
             for (namespace, count) in &peer.clients {
                 *clients.entry(namespace.clone()).or_default() += count;
@@ -132,14 +138,14 @@ impl Quota {
     }
 
     /// Returns the number of a namespace's clients on the other nodes.
-    pub(super) fn clients_elsewhere(&self, namespace: &str) -> u32 {
-        if let Leads::Here(_) = &*self.inner.leads.borrow() {
-            let (peers, now_ms) = (lock(&self.inner.peers), now_ms());
-            let living = peers.values().filter(|peer| peer.lives(now_ms));
-            let counts = living.filter_map(|peer| peer.clients.get(namespace));
+    pub(super) fn remote_client_count(&self, namespace: &str) -> u32 {
+        if let Leadership::Here(_) = &*self.inner.leadership.borrow() {
+            let (peers, now_ms) = (lock_ignoring_poison(&self.inner.peers), now_ms());
+            let live_peers = peers.values().filter(|peer| peer.is_alive(now_ms));
+            let counts = live_peers.filter_map(|peer| peer.clients.get(namespace));
             return counts.sum();
         }
-        lock(&self.inner.elsewhere)
+        lock_ignoring_poison(&self.inner.remote_clients)
             .get(namespace)
             .copied()
             .unwrap_or(0)

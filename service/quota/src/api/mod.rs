@@ -22,7 +22,7 @@ mod try_rules;
 pub use commands::COMMAND_BYTES_MAX;
 pub use try_rules::RuleEngine;
 
-pub(crate) use commands::fuzz;
+pub(crate) use commands::fuzz_parsers;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,12 +34,12 @@ use diwan_service_host::{Host, Signal, SubmitError};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
-use crate::share::{Grant, Ledger, Moment, Permit, TokenDemand, Witness};
+use crate::share::{DecisionContext, Grant, LeaderPermit, LeaderWitness, Ledger, TokenDemand};
 use crate::state::{Command, Quotas, Rejection, Ruleset};
 use applications::Applications;
-use general::General;
+use general::GeneralCommandState;
 use nodes::{Lease, Peer};
-use programs::Programs;
+use programs::ReportingProcesses;
 use recordings::Recordings;
 use rule_sources::RuleSources;
 
@@ -50,13 +50,13 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);
 const PERMIT_TIMEOUT: Duration = Duration::from_millis(15);
 
 /// Options for starting the token server.
-pub struct Options {
+pub struct QuotaOptions {
     /// The replicated log that stores the rules.
     pub host: diwan_service_host::Options<Quotas>,
     /// Name of this node in the Raft group.
     pub node: String,
     /// Names of all members of the Raft group.
-    pub all: watch::Receiver<Vec<String>>,
+    pub members: watch::Receiver<Vec<String>>,
     /// Sends requests to the other nodes.
     pub caller: Arc<dyn Caller>,
     /// Address of this node's token port, as advertised to clients.
@@ -67,13 +67,13 @@ pub struct Options {
 
 /// The current leader, which is the node that grants tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Leads {
+enum Leadership {
     Nobody,
     Here(u64),
     There(String, u64),
 }
 
-impl Leads {
+impl Leadership {
     fn epoch(&self) -> Option<u64> {
         match self {
             Self::Nobody => None,
@@ -87,13 +87,13 @@ struct Decider {
     ledger: Ledger,
     /// The rules for which the ledger has counters.
     rules: Arc<Ruleset>,
-    permit: Permit,
-    witness: Witness,
+    permit: LeaderPermit,
+    witness: LeaderWitness,
 }
 
 /// Counters of this node's token server.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Totals {
+pub struct TokenCounters {
     /// Number of tokens granted to this node's clients.
     pub granted: u64,
     /// Number of tokens denied to this node's clients.
@@ -101,52 +101,52 @@ pub struct Totals {
     /// Number of token requests that got no decision. Clients then fall back to their local rules.
     pub undecided: u64,
     /// Number of connections closed because of malformed frames.
-    pub garbled: u64,
+    pub malformed: u64,
     /// Number of applications redirected to a live node.
-    pub moved: u64,
+    pub redirected: u64,
 }
 
-struct Inner {
+struct QuotaState {
     node: String,
     advertise: String,
     trusts_addresses: bool,
-    all: watch::Receiver<Vec<String>>,
+    members: watch::Receiver<Vec<String>>,
     caller: Arc<dyn Caller>,
     runtime: tokio::runtime::Handle,
     rules: Arc<RuleSources>,
-    leads: watch::Receiver<Leads>,
-    desk: Mutex<Decider>,
+    leadership: watch::Receiver<Leadership>,
+    decider: Mutex<Decider>,
     /// Notified to request an immediate leadership confirmation, such as when the permit has
     /// expired.
-    wanted: Notify,
+    confirmation_requested: Notify,
     /// Notified when the permit has been renewed.
-    permitted: Notify,
+    permit_renewed: Notify,
     peers: Mutex<HashMap<String, Peer>>,
     /// Client count per namespace on the other nodes, as reported by the leader.
-    elsewhere: Mutex<HashMap<String, u32>>,
+    remote_clients: Mutex<HashMap<String, u32>>,
     clients: Mutex<HashMap<String, u32>>,
     leases: Mutex<HashMap<i64, Lease>>,
     applications: Applications,
-    programs: Programs,
+    programs: ReportingProcesses,
     recordings: Recordings,
-    general: General,
-    totals: Mutex<Totals>,
+    general: GeneralCommandState,
+    totals: Mutex<TokenCounters>,
 }
 
 /// Handle to the token server on this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Quota {
-    inner: Arc<Inner>,
+    inner: Arc<QuotaState>,
     host: Host<Quotas>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns a `Fail` status for each request, which makes clients fall back to their local rules.
-fn undecided(asks: &[TokenDemand]) -> Vec<Grant> {
-    vec![Grant::none(Status::Fail); asks.len()]
+fn undecided_grants(demands: &[TokenDemand]) -> Vec<Grant> {
+    vec![Grant::without_tokens(Status::Fail); demands.len()]
 }
 
 /// Returns this node's monotonic time, in milliseconds.
@@ -167,7 +167,7 @@ pub enum ChangeError {
 
 impl Quota {
     /// Starts the service on this thread's runtime.
-    pub fn start(options: Options) -> Self {
+    pub fn start(options: QuotaOptions) -> Self {
         let diwan_service_host::Options {
             state,
             mut signals,
@@ -175,17 +175,21 @@ impl Quota {
             barrier,
         } = options.host;
         let rules = Arc::new(RuleSources::new(state.clone()));
-        let (tell, leads) = watch::channel(Leads::Nobody);
+        let (leadership_sender, leadership) = watch::channel(Leadership::Nobody);
         let (forward, forwarded) = mpsc::unbounded_channel();
         tokio::spawn(async move {
             while let Some(signal) = signals.recv().await {
                 match &signal {
-                    Signal::Leads { epoch } => drop(tell.send_replace(Leads::Here(*epoch))),
-                    Signal::Follows(Some(leader)) => {
-                        let leader = Leads::There(leader.node.clone(), leader.epoch);
-                        tell.send_replace(leader);
+                    Signal::Leads { epoch } => {
+                        drop(leadership_sender.send_replace(Leadership::Here(*epoch)))
                     }
-                    Signal::Follows(None) => drop(tell.send_replace(Leads::Nobody)),
+                    Signal::Follows(Some(leader)) => {
+                        let leader = Leadership::There(leader.node.clone(), leader.epoch);
+                        leadership_sender.send_replace(leader);
+                    }
+                    Signal::Follows(None) => {
+                        drop(leadership_sender.send_replace(Leadership::Nobody))
+                    }
                     Signal::Effects(_) | Signal::Events(_) => {}
                 }
                 if forward.send(signal).is_err() {
@@ -200,44 +204,48 @@ impl Quota {
             barrier,
         };
         let sources = rules.clone();
-        let host = diwan_service_host::start(host, |_, ()| {}, move |()| sources.log_changed());
+        let host = diwan_service_host::start(
+            host,
+            |_, ()| {},
+            move |()| sources.rebuild_after_log_change(),
+        );
         let quota = Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(QuotaState {
                 node: options.node,
                 advertise: options.advertise,
                 trusts_addresses: options.trusts_addresses,
-                all: options.all,
+                members: options.members,
                 caller: options.caller,
                 runtime: tokio::runtime::Handle::current(),
                 rules,
-                leads,
-                desk: Mutex::new(Decider {
+                leadership,
+                decider: Mutex::new(Decider {
                     ledger: Ledger::default(),
                     rules: Arc::default(),
-                    permit: Permit::default(),
-                    witness: Witness::new(now_ms()),
+                    permit: LeaderPermit::default(),
+                    witness: LeaderWitness::new(now_ms()),
                 }),
-                wanted: Notify::new(),
-                permitted: Notify::new(),
+                confirmation_requested: Notify::new(),
+                permit_renewed: Notify::new(),
                 peers: Mutex::default(),
-                elsewhere: Mutex::default(),
+                remote_clients: Mutex::default(),
                 clients: Mutex::default(),
                 leases: Mutex::default(),
                 applications: Applications::default(),
-                programs: Programs::default(),
+                programs: ReportingProcesses::default(),
                 recordings: Recordings::default(),
-                general: General::default(),
+                general: GeneralCommandState::default(),
                 totals: Mutex::default(),
             }),
             host,
         };
-        tokio::spawn(quota.clone().lead());
+        tokio::spawn(quota.clone().run_confirmation_rounds());
         quota
     }
 
     /// Starts serving token requests on `listener`.
     pub fn serve_tokens(&self, listener: impl Into<diwan_net::Listener>) {
-        tokio::spawn(tokens::serve(self.clone(), listener.into()));
+        tokio::spawn(tokens::accept_token_clients(self.clone(), listener.into()));
     }
 
     /// Submits a change to the leader and returns its revision.
@@ -245,14 +253,14 @@ impl Quota {
     /// # Errors
     ///
     /// See [`ChangeError`].
-    pub async fn change(&self, command: Command) -> Result<u64, ChangeError> {
+    pub async fn submit_change(&self, command: Command) -> Result<u64, ChangeError> {
         Ok(self.host.submit_once(command, SUBMIT_TIMEOUT).await??)
     }
 
     /// Reads a frozen copy of the rules, without holding the state lock.
-    pub fn look<T>(&self, look: impl FnOnce(&Quotas) -> T) -> T {
+    pub fn with_rules<T>(&self, inspect: impl FnOnce(&Quotas) -> T) -> T {
         let frozen = self.host.state().lock().clone();
-        look(&frozen)
+        inspect(&frozen)
     }
 
     /// Returns the archive of old rule revisions.
@@ -261,36 +269,39 @@ impl Quota {
     }
 
     /// Returns this node's counters.
-    pub fn totals(&self) -> Totals {
-        *lock(&self.inner.totals)
+    pub fn totals(&self) -> TokenCounters {
+        *lock_ignoring_poison(&self.inner.totals)
     }
 
     /// Returns the client count per namespace on this node.
-    pub fn clients(&self) -> Vec<(String, u32)> {
-        let clients = lock(&self.inner.clients);
-        let mut clients: Vec<_> = clients.iter().map(|(name, n)| (name.clone(), *n)).collect();
+    pub fn client_counts(&self) -> Vec<(String, u32)> {
+        let clients = lock_ignoring_poison(&self.inner.clients);
+        let mut clients: Vec<_> = clients
+            .iter()
+            .map(|(name, count)| (name.clone(), *count))
+            .collect();
         clients.sort_unstable();
         clients
     }
 
-    fn rules(&self) -> Arc<Ruleset> {
+    fn current_ruleset(&self) -> Arc<Ruleset> {
         self.inner.rules.current()
     }
 
     /// Decides token requests from this node's clients, locally or through the leader.
-    async fn decide(&self, asks: Vec<TokenDemand>) -> Vec<Grant> {
-        let leads = self.inner.leads.borrow().clone();
-        let grants = match leads {
-            Leads::Nobody => undecided(&asks),
-            Leads::Here(epoch) => self
-                .decide_here(epoch, &asks)
+    async fn decide(&self, demands: Vec<TokenDemand>) -> Vec<Grant> {
+        let leadership = self.inner.leadership.borrow().clone();
+        let grants = match leadership {
+            Leadership::Nobody => undecided_grants(&demands),
+            Leadership::Here(epoch) => self
+                .decide_as_leader(epoch, &demands)
                 .await
-                .unwrap_or_else(|| undecided(&asks)),
-            Leads::There(node, epoch) => self.decide_there(&node, epoch, &asks).await,
+                .unwrap_or_else(|| undecided_grants(&demands)),
+            Leadership::There(node, epoch) => self.decide_via_leader(&node, epoch, &demands).await,
         };
-        let mut totals = lock(&self.inner.totals);
-        for (ask, grant) in asks.iter().zip(&grants) {
-            let count = ask.count.max(0) as u64;
+        let mut totals = lock_ignoring_poison(&self.inner.totals);
+        for (demand, grant) in demands.iter().zip(&grants) {
+            let count = demand.count.max(0) as u64;
             match grant.status {
                 Status::Ok | Status::Wait => totals.granted += count,
                 Status::Blocked => totals.blocked += count,
@@ -302,40 +313,44 @@ impl Quota {
 
     /// Decides token requests as the leader. If the permit has expired, waits briefly for a
     /// majority to renew it.
-    async fn decide_here(&self, epoch: u64, asks: &[TokenDemand]) -> Option<Vec<Grant>> {
-        if let Some(grants) = self.decide_now(epoch, asks) {
+    async fn decide_as_leader(&self, epoch: u64, demands: &[TokenDemand]) -> Option<Vec<Grant>> {
+        if let Some(grants) = self.decide_if_permitted(epoch, demands) {
             return Some(grants);
         }
-        let permitted = self.inner.permitted.notified();
-        self.inner.wanted.notify_one();
-        let _ = timeout(PERMIT_TIMEOUT, permitted).await;
-        self.decide_now(epoch, asks)
+        let permit_renewed = self.inner.permit_renewed.notified();
+        self.inner.confirmation_requested.notify_one();
+        let _ = timeout(PERMIT_TIMEOUT, permit_renewed).await;
+        self.decide_if_permitted(epoch, demands)
     }
 
-    fn decide_now(&self, epoch: u64, asks: &[TokenDemand]) -> Option<Vec<Grant>> {
-        let rules = self.rules();
-        let mut desk = lock(&self.inner.desk);
-        if !Arc::ptr_eq(&desk.rules, &rules) {
-            desk.ledger.keep(&rules);
-            desk.rules = rules.clone();
+    fn decide_if_permitted(&self, epoch: u64, demands: &[TokenDemand]) -> Option<Vec<Grant>> {
+        let rules = self.current_ruleset();
+        let mut decider = lock_ignoring_poison(&self.inner.decider);
+        if !Arc::ptr_eq(&decider.rules, &rules) {
+            decider.ledger.retain_rules(&rules);
+            decider.rules = rules.clone();
         }
         // Read the clock after taking the lock, so that a caller that waited for it does not decide
         // with a stale time.
         let now_ms = now_ms();
-        let foreign_ms = desk.permit.foreign_until(epoch, now_ms)?;
-        let clients = |namespace: &str| self.clients_of(namespace);
-        let at = Moment {
+        let foreign_ms = decider.permit.predecessor_tokens_until(epoch, now_ms)?;
+        let clients = |namespace: &str| self.cluster_client_count(namespace);
+        let context = DecisionContext {
             now_ms,
             foreign_ms,
             clients: &clients,
         };
-        let grants = asks.iter().map(|ask| desk.ledger.decide(&rules, &at, ask));
+        let grants = demands
+            .iter()
+            .map(|demand| decider.ledger.decide(&rules, &context, demand));
         Some(grants.collect())
     }
 
     /// Returns the number of a namespace's clients in the whole cluster.
-    fn clients_of(&self, namespace: &str) -> u32 {
-        let here = lock(&self.inner.clients).get(namespace).copied();
-        here.unwrap_or(0) + self.clients_elsewhere(namespace)
+    fn cluster_client_count(&self, namespace: &str) -> u32 {
+        let local_count = lock_ignoring_poison(&self.inner.clients)
+            .get(namespace)
+            .copied();
+        local_count.unwrap_or(0) + self.remote_client_count(namespace)
     }
 }

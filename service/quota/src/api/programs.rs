@@ -12,19 +12,19 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::java;
-use super::nodes::Message as NodeMessage;
-use super::recordings::Recorded;
+use super::nodes::NodeRequest as NodeMessage;
+use super::recordings::ReportedCalls;
 use super::report_totals::ReportTotals;
-use super::{Quota, lock, now_ms};
-use crate::state::{Kind, RuleText};
+use super::{Quota, lock_ignoring_poison, now_ms};
+use crate::state::{RuleText, StoredRuleKind};
 
-const PROGRAMS_MAX: usize = 10_000;
+const PROCESSES_MAX: usize = 10_000;
 /// Time without a report after which a process is removed, in milliseconds.
-const SILENT_MS: u64 = 10_000;
+const REPORT_TIMEOUT_MS: u64 = 10_000;
 
 /// A periodic report from a process.
 #[derive(Deserialize)]
-pub(super) struct Message {
+pub(super) struct ProcessReport {
     app: String,
     #[serde(default)]
     process: u32,
@@ -33,46 +33,47 @@ pub(super) struct Message {
     #[serde(default)]
     resources: Vec<Json>,
     #[serde(default)]
-    recorded: Vec<Recorded>,
+    recorded: Vec<ReportedCalls>,
 }
 
 /// Fuzzes the parser of process reports.
-pub(super) fn fuzz(bytes: &[u8]) {
-    let _ = serde_json::from_slice::<Message>(bytes).is_ok();
+pub(super) fn fuzz_process_report(bytes: &[u8]) {
+    let _ = serde_json::from_slice::<ProcessReport>(bytes).is_ok();
 }
 
-struct Program {
+struct ReportingProcess {
     seen_ms: u64,
     resources: Vec<Json>,
     totals: ReportTotals,
 }
 
 #[derive(Default)]
-pub(super) struct Programs {
-    all: Mutex<HashMap<(String, IpAddr, u32), Program>>,
+pub(super) struct ReportingProcesses {
+    by_process: Mutex<HashMap<(String, IpAddr, u32), ReportingProcess>>,
     /// The store that receives the statistics of the reports.
     pub(super) metrics: OnceLock<Arc<LocalMetrics>>,
 }
 
 impl Quota {
     /// Stores a process's report. The response includes its rules if they have changed.
-    pub(super) fn reported(&self, message: Message, from: IpAddr) -> Json {
-        let (now_ms, known) = (now_ms(), message.revision);
+    pub(super) fn handle_process_report(&self, message: ProcessReport, from: IpAddr) -> Json {
+        let (now_ms, client_revision) = (now_ms(), message.revision);
         let name: String = message.app.chars().take(200).collect();
         let program = format!("{from} {}", message.process);
         self.inner.recordings.add(&name, &program, message.recorded);
-        let record = self.inner.recordings.wanted();
-        let mut programs = lock(&self.inner.programs.all);
-        programs.retain(|_, program| now_ms < program.seen_ms + SILENT_MS);
+        let recorded_resources = self.inner.recordings.active_resources();
+        let mut programs = lock_ignoring_poison(&self.inner.programs.by_process);
+        programs.retain(|_, program| now_ms < program.seen_ms + REPORT_TIMEOUT_MS);
         let key = (name.clone(), from, message.process);
-        if programs.len() < PROGRAMS_MAX || programs.contains_key(&key) {
+        if programs.len() < PROCESSES_MAX || programs.contains_key(&key) {
             let mut totals = programs
                 .remove(&key)
-                .map(|it| it.totals)
+                .map(|entry| entry.totals)
                 .unwrap_or_default();
             let store = self.inner.programs.metrics.get().cloned();
             if let Some(store) = store.filter(|_| !message.resources.is_empty()) {
-                let batch = totals.add(&name, &program, &message.resources, unix_ms() as i64);
+                let batch =
+                    totals.add_report(&name, &program, &message.resources, unix_ms() as i64);
                 // The store counts what it rejects, and the next samples include these calls.
                 self.inner.runtime.spawn(async move {
                     if let Ok(Some(store)) = store.get() {
@@ -80,7 +81,7 @@ impl Quota {
                     }
                 });
             }
-            let program = Program {
+            let program = ReportingProcess {
                 seen_ms: now_ms,
                 resources: message.resources,
                 totals,
@@ -88,51 +89,60 @@ impl Quota {
             programs.insert(key, program);
         }
         drop(programs);
-        let namespace = self.look(|quotas| quotas.namespaces().get(&name).cloned());
-        let changed = namespace.filter(|it| it.revision != known && it.has_had_local_rules());
-        let revision = changed.as_ref().map_or(known, |it| it.revision);
+        let namespace = self.with_rules(|quotas| quotas.namespaces().get(&name).cloned());
+        let changed = namespace
+            .filter(|entry| entry.revision != client_revision && entry.has_had_local_rules());
+        let revision = changed
+            .as_ref()
+            .map_or(client_revision, |entry| entry.revision);
         let rules = changed.map(|namespace| {
-            let local = namespace.rules.get(&Kind::Local).and_then(|it| it.first());
-            let mut rules = RuleLists::stored(&local.map(RuleText::to_json).unwrap_or_default());
+            let local = namespace
+                .rules
+                .get(&StoredRuleKind::Local)
+                .and_then(|entry| entry.first());
+            let mut rules =
+                RuleLists::from_stored(&local.map(RuleText::to_json).unwrap_or_default());
             // Libraries of earlier releases reject all rules if they do not know one kind.
             rules.lists.retain(|kind, _| !kind.is_for_gateways());
             rules.into_json()
         });
-        json!({ "revision": revision, "rules": rules, "record": record, "tokens": self.inner.advertise })
+        json!({ "revision": revision, "rules": rules, "record": recorded_resources, "tokens": self.inner.advertise })
     }
 
     /// Returns the last second's resource metrics of all processes in the cluster. Java
     /// applications that use Sentinel are queried directly.
-    pub(super) async fn guarded(&self, app: Option<&str>) -> Vec<Json> {
-        let own = self.programs_here();
-        let mut all = self.gather(own, &NodeMessage::Programs).await;
-        all.retain(|one| app.is_none_or(|app| one["app"] == app));
+    pub(super) async fn guarded_resources(&self, app: Option<&str>) -> Vec<Json> {
+        let local = self.local_resource_metrics();
+        let mut reports = self.gather_from_nodes(local, &NodeMessage::Programs).await;
+        reports.retain(|report| app.is_none_or(|app| report["app"] == app));
         // Every node has all registered applications, so query them from this node only.
-        let mut asked = tokio::task::JoinSet::new();
-        for (application, _) in self.inner.applications.all() {
+        let mut requests = tokio::task::JoinSet::new();
+        for (application, _) in self.inner.applications.list_live() {
             if app.is_none_or(|app| app == application.app) {
-                asked.spawn(java::figures(application));
+                requests.spawn(java::fetch_resource_metrics(application));
             }
         }
-        while let Some(figures) = asked.join_next().await {
-            all.extend(figures.into_iter().flatten());
+        while let Some(metrics) = requests.join_next().await {
+            reports.extend(metrics.into_iter().flatten());
         }
-        all
+        reports
     }
 
     /// Returns the resource metrics of the processes that report to this node.
-    pub(super) fn programs_here(&self) -> Vec<Json> {
-        let mut all = Vec::new();
-        for ((app, ip, process), program) in lock(&self.inner.programs.all).iter() {
-            if now_ms() < program.seen_ms + SILENT_MS {
-                let own = program.resources.iter().cloned().map(|mut resource| {
+    pub(super) fn local_resource_metrics(&self) -> Vec<Json> {
+        let mut reports = Vec::new();
+        for ((app, ip, process), program) in
+            lock_ignoring_poison(&self.inner.programs.by_process).iter()
+        {
+            if now_ms() < program.seen_ms + REPORT_TIMEOUT_MS {
+                let local = program.resources.iter().cloned().map(|mut resource| {
                     resource["app"] = app.as_str().into();
                     resource["program"] = format!("{ip} {process}").into();
                     resource
                 });
-                all.extend(own);
+                reports.extend(local);
             }
         }
-        all
+        reports
     }
 }

@@ -11,19 +11,19 @@ use super::statistics::{COUNTERS, RESOURCE_BYTES_MAX, RESOURCES_MAX};
 
 const REPORT_INTERVAL_MS: i64 = 1_000;
 /// The key of each counter in a report, and its index in [`COUNTERS`].
-const KEYS: [(&str, usize); 3] = [("pass", 0), ("refused", 1), ("errors", 3)];
-const P99: (&str, &str) = (
+const REPORT_KEYS: [(&str, usize); 3] = [("pass", 0), ("refused", 1), ("errors", 3)];
+const P99_METRIC: (&str, &str) = (
     "sentinel_response_p99_seconds",
     "99th percentile of the duration of the calls in one second",
 );
 
 /// The totals of one process by resource, each with the time of its last sample.
 #[derive(Default)]
-pub(super) struct ReportTotals(HashMap<String, (i64, [u64; KEYS.len()])>);
+pub(super) struct ReportTotals(HashMap<String, (i64, [u64; REPORT_KEYS.len()])>);
 
 impl ReportTotals {
     /// Adds a report, and returns the new samples.
-    pub(super) fn add(
+    pub(super) fn add_report(
         &mut self,
         app: &str,
         instance: &str,
@@ -31,14 +31,14 @@ impl ReportTotals {
         now_ms: i64,
     ) -> Batch {
         let mut batch = Batch::default();
-        for (name, help) in KEYS.map(|(_, index)| COUNTERS[index]) {
+        for (name, help) in REPORT_KEYS.map(|(_, index)| COUNTERS[index]) {
             batch.describe(name, "counter", help, "");
         }
-        batch.describe(P99.0, "gauge", P99.1, "");
+        batch.describe(P99_METRIC.0, "gauge", P99_METRIC.1, "");
         for report in resources {
             let resource = report["resource"].as_str().unwrap_or_default();
-            let has_room = self.0.len() < RESOURCES_MAX || self.0.contains_key(resource);
-            if resource.is_empty() || resource.len() > RESOURCE_BYTES_MAX || !has_room {
+            let has_capacity = self.0.len() < RESOURCES_MAX || self.0.contains_key(resource);
+            if resource.is_empty() || resource.len() > RESOURCE_BYTES_MAX || !has_capacity {
                 continue;
             }
             let (sampled_ms, totals) = self.0.entry(resource.to_owned()).or_default();
@@ -52,7 +52,7 @@ impl ReportTotals {
                     ("resource", resource),
                 ]
             };
-            for ((key, index), total) in KEYS.into_iter().zip(totals) {
+            for ((key, index), total) in REPORT_KEYS.into_iter().zip(totals) {
                 batch.start(&mut labels(COUNTERS[index].0));
                 // Without the previous total, `rate` would miss the first calls after a pause.
                 if was_idle {
@@ -68,7 +68,7 @@ impl ReportTotals {
                 });
             }
             if let Some(p99_us) = report["p99_us"].as_u64() {
-                batch.start(&mut labels(P99.0));
+                batch.start(&mut labels(P99_METRIC.0));
                 batch.push(Sample {
                     time_ms: now_ms,
                     value: p99_us as f64 / 1e6,

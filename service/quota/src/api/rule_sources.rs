@@ -6,12 +6,12 @@ use std::time::Duration;
 use diwan_role::LocalConfig;
 use diwan_service_host::State;
 
-use super::{Quota, lock};
+use super::{Quota, lock_ignoring_poison};
 use crate::state::{Quotas, Ruleset, StoreRules};
 
 /// Minimum interval between reads of the store, whose revision increases with every change of any
 /// configuration.
-const STORE_INTERVAL: Duration = Duration::from_millis(100);
+const STORE_READ_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 pub(super) struct RuleSources {
     log: State<Quotas>,
@@ -27,7 +27,7 @@ impl RuleSources {
             store: Mutex::default(),
             current: RwLock::default(),
         };
-        sources.log_changed();
+        sources.rebuild_after_log_change();
         sources
     }
 
@@ -36,23 +36,23 @@ impl RuleSources {
         current.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(super) fn store(&self) -> StoreRules {
-        lock(&self.store).clone()
+    pub(super) fn store_rules(&self) -> StoreRules {
+        lock_ignoring_poison(&self.store).clone()
     }
 
-    pub(super) fn log_changed(&self) {
-        self.rebuild(&lock(&self.store));
+    pub(super) fn rebuild_after_log_change(&self) {
+        self.rebuild(&lock_ignoring_poison(&self.store));
     }
 
     fn rebuild(&self, store: &StoreRules) {
         let frozen = self.log.lock().clone();
-        let (older, newer) = (self.current(), Ruleset::new(&frozen, store));
-        for problem in &newer.problems {
-            if !older.problems.contains(problem) {
+        let (previous, rebuilt) = (self.current(), Ruleset::new(&frozen, store));
+        for problem in &rebuilt.problems {
+            if !previous.problems.contains(problem) {
                 tracing::warn!("cluster rules: {problem}");
             }
         }
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(newer);
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(rebuilt);
     }
 }
 
@@ -65,12 +65,12 @@ impl Quota {
             loop {
                 let revision = service.revision();
                 {
-                    let mut store = lock(&sources.store);
+                    let mut store = lock_ignoring_poison(&sources.store);
                     if store.update(service.group(&namespace, &group)) {
                         sources.rebuild(&store);
                     }
                 }
-                tokio::time::sleep(STORE_INTERVAL).await;
+                tokio::time::sleep(STORE_READ_INTERVAL_MIN).await;
                 service.changed_after(revision).await;
             }
         });

@@ -14,13 +14,13 @@ use diwan_samples::{Batch, METRIC_NAME, Sample};
 use tokio::task::JoinSet;
 
 use super::applications::Application;
-use super::java::metric_lines;
-use super::{Leads, Quota};
+use super::java::parse_metric_lines;
+use super::{Leadership, Quota};
 use crate::command_centre::CommandCentre;
 
-const INTERVAL: Duration = Duration::from_secs(5);
+const COLLECTION_INTERVAL: Duration = Duration::from_secs(5);
 /// Age at which Sentinel has written the statistics of a second, in milliseconds.
-const DELAY_MS: u64 = 3_000;
+const WRITE_DELAY_MS: u64 = 3_000;
 /// Longest period that one request covers after an application was unreachable, in milliseconds.
 const PERIOD_MS_MAX: u64 = 60_000;
 /// Maximum number of resources of an instance, as in Sentinel.
@@ -42,43 +42,43 @@ pub(super) const COUNTERS: [(&str, &str); 5] = [
 ];
 
 /// The totals of one instance.
-struct Totals {
+struct InstanceTotals {
     /// The end of the period that has been added, in milliseconds since the Unix epoch.
     until_ms: u64,
     /// The values of [`COUNTERS`] by resource, with the duration in milliseconds.
     resources: BTreeMap<String, [u64; COUNTERS.len()]>,
 }
 
-impl Totals {
+impl InstanceTotals {
     /// Adds the lines of a `metric` response up to `until_ms`, and returns the new samples.
-    fn add(&mut self, application: &Application, text: &str, until_ms: u64) -> Batch {
+    fn add_metric_lines(&mut self, application: &Application, text: &str, until_ms: u64) -> Batch {
         let since_ms = std::mem::replace(&mut self.until_ms, until_ms);
-        let mut new = std::collections::BTreeSet::new();
-        for (ms, resource, numbers) in metric_lines(text) {
-            let has_room =
+        let mut new_resources = std::collections::BTreeSet::new();
+        for (ms, resource, numbers) in parse_metric_lines(text) {
+            let has_capacity =
                 self.resources.len() < RESOURCES_MAX && resource.len() <= RESOURCE_BYTES_MAX;
             if !(since_ms..until_ms).contains(&ms) {
                 continue;
-            } else if has_room && !self.resources.contains_key(resource) {
+            } else if has_capacity && !self.resources.contains_key(resource) {
                 self.resources
                     .insert(resource.to_owned(), Default::default());
-                new.insert(resource);
+                new_resources.insert(resource);
             }
-            let more = [
+            let increment = [
                 numbers[0],
                 numbers[1],
                 numbers[2],
                 numbers[3],
                 numbers[4].saturating_mul(numbers[2]),
             ];
-            for (total, more) in self
+            for (total, increment) in self
                 .resources
                 .get_mut(resource)
                 .into_iter()
                 .flatten()
-                .zip(more)
+                .zip(increment)
             {
-                *total = total.saturating_add(more);
+                *total = total.saturating_add(increment);
             }
         }
         let (mut batch, instance) = (Batch::default(), application.address().to_string());
@@ -92,7 +92,7 @@ impl Totals {
                     ("resource", resource),
                 ]);
                 // Without a zero, `increase` would miss the first calls of a resource.
-                if new.contains(&**resource) {
+                if new_resources.contains(&**resource) {
                     batch.push(Sample {
                         time_ms: since_ms as i64,
                         value: 0.0,
@@ -108,12 +108,12 @@ impl Totals {
         batch
     }
 
-    async fn collect(
+    async fn fetch_and_store(
         mut self,
         application: Application,
         metrics: Arc<LocalMetrics>,
     ) -> (SocketAddr, Self) {
-        let until_ms = (unix_ms() - DELAY_MS) / 1_000 * 1_000;
+        let until_ms = (unix_ms() - WRITE_DELAY_MS) / 1_000 * 1_000;
         self.until_ms = self
             .until_ms
             .clamp(until_ms - PERIOD_MS_MAX, until_ms - 1_000);
@@ -123,13 +123,16 @@ impl Totals {
             until_ms - 1_000
         );
         if let Ok(Some(store)) = metrics.get()
-            && let Some(text) = CommandCentre::at(application.address())
+            && let Some(text) = CommandCentre::new(application.address())
                 .query(&command)
                 .await
         {
             // The store counts what it rejects, and the next samples include these calls.
             let _ = store
-                .append("sentinel", self.add(&application, &text, until_ms))
+                .append(
+                    "sentinel",
+                    self.add_metric_lines(&application, &text, until_ms),
+                )
                 .await;
         }
         (application.address(), self)
@@ -140,31 +143,32 @@ impl Quota {
     /// Stores the statistics of the registered applications while this node is the leader.
     pub(crate) async fn store_statistics(self, metrics: Arc<LocalMetrics>) {
         let _ = self.inner.programs.metrics.set(metrics.clone());
-        let mut known = HashMap::<SocketAddr, Totals>::new();
+        let mut totals_by_instance = HashMap::<SocketAddr, InstanceTotals>::new();
         loop {
-            tokio::time::sleep(INTERVAL).await;
-            let is_leader = matches!(*self.inner.leads.borrow(), Leads::Here(_));
+            tokio::time::sleep(COLLECTION_INTERVAL).await;
+            let is_leader = matches!(*self.inner.leadership.borrow(), Leadership::Here(_));
             let applications = if is_leader {
-                self.inner.applications.all()
+                self.inner.applications.list_live()
             } else {
                 Vec::new()
             };
-            let (mut previous, mut requests) = (std::mem::take(&mut known), JoinSet::new());
+            let (mut previous, mut requests) =
+                (std::mem::take(&mut totals_by_instance), JoinSet::new());
             for (application, _) in applications {
                 if requests.len() == CONCURRENT_REQUESTS_MAX {
-                    known.extend(requests.join_next().await.and_then(Result::ok));
+                    totals_by_instance.extend(requests.join_next().await.and_then(Result::ok));
                 }
                 // The period before the first request can belong to the previous leader.
-                let first = || Totals {
-                    until_ms: (unix_ms() - DELAY_MS) / 1_000 * 1_000 - 1_000,
+                let initial_totals = || InstanceTotals {
+                    until_ms: (unix_ms() - WRITE_DELAY_MS) / 1_000 * 1_000 - 1_000,
                     resources: BTreeMap::new(),
                 };
                 let totals = previous
                     .remove(&application.address())
-                    .unwrap_or_else(first);
-                requests.spawn(totals.collect(application, metrics.clone()));
+                    .unwrap_or_else(initial_totals);
+                requests.spawn(totals.fetch_and_store(application, metrics.clone()));
             }
-            known.extend(requests.join_all().await);
+            totals_by_instance.extend(requests.join_all().await);
         }
     }
 }
@@ -174,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_second_is_added_once() {
+    fn each_reported_second_is_counted_only_once() {
         let application = Application {
             app: "shop".to_owned(),
             ip: [127, 0, 0, 1].into(),
@@ -182,13 +186,18 @@ mod tests {
             version: String::new(),
         };
         let text = "1000|pay|7|0|7|1|12|0|1|0\n2000|pay|5|2|5|0|10|1|3|0\n2000|__cpu_usage__|1|0|0|0|0|0|0|0\n3000|pay|1|0|1|0|6|0|0|0\n";
-        let mut totals = Totals {
+        let mut totals = InstanceTotals {
             until_ms: 1_000,
             resources: BTreeMap::new(),
         };
         let mut values = |until_ms| {
-            let batch = totals.add(&application, text, until_ms);
-            Vec::from_iter(batch.series().flat_map(|it| it.samples).map(|it| it.value))
+            let batch = totals.add_metric_lines(&application, text, until_ms);
+            Vec::from_iter(
+                batch
+                    .series()
+                    .flat_map(|item| item.samples)
+                    .map(|item| item.value),
+            )
         };
         assert_eq!(
             values(3_000),

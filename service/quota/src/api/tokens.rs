@@ -5,26 +5,28 @@ use std::time::Duration;
 
 use diwan_net::admission::CLIENT_CONNECTIONS;
 use diwan_net::{ClientStream, Listener};
-use diwan_sentinel::{Body, FRAME_MAX, Status, read, write_answer, write_pong};
+use diwan_sentinel::{
+    Body, FRAME_BYTES_MAX, Status, read_request, write_pong, write_token_response,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::{Quota, lock};
-use crate::share::{TokenDemand, Tokens};
+use super::{Quota, lock_ignoring_poison};
+use crate::share::{TokenDemand, TokenKind};
 
 const CONNECTIONS_MAX: usize = 20_000;
 /// Maximum number of bytes per socket read.
-const BUFFER: usize = 32 << 10;
+const READ_BYTES_MAX: usize = 32 << 10;
 /// Idle timeout of a client connection. Sentinel has the same default.
-const IDLE: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for writing responses to a client.
-const WRITE: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) async fn serve(quota: Quota, listener: Listener) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+pub(super) async fn accept_token_clients(quota: Quota, listener: Listener) {
+    let connection_slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let Ok(place) = places.clone().acquire_owned().await else {
+        let Ok(slot) = connection_slots.clone().acquire_owned().await else {
             return;
         };
         let incoming = listener.accept(&CLIENT_CONNECTIONS).await;
@@ -33,14 +35,14 @@ pub(super) async fn serve(quota: Quota, listener: Listener) {
             let Some((stream, _)) = incoming.negotiate().await else {
                 return;
             };
-            let mut client = Client {
+            let mut client = TokenClient {
                 quota,
                 namespace: None,
             };
             if let Err(error) = client.run(stream).await {
                 tracing::debug!(%error, "token client connection failed");
             }
-            drop(place);
+            drop(slot);
         });
     }
 }
@@ -53,50 +55,50 @@ enum PendingResponse {
     BadRequest(i32, u8),
 }
 
-struct Client {
+struct TokenClient {
     quota: Quota,
     /// Namespace that the client announced in its ping.
     namespace: Option<String>,
 }
 
-impl Client {
+impl TokenClient {
     async fn run(&mut self, mut stream: ClientStream) -> std::io::Result<()> {
         let mut buffer = Vec::new();
         let mut out = Vec::new();
         loop {
-            buffer.reserve(BUFFER);
-            let mut room = (&mut stream).take(BUFFER as u64);
-            let read = timeout(IDLE, room.read_buf(&mut buffer)).await??;
-            if read == 0 {
+            buffer.reserve(READ_BYTES_MAX);
+            let mut limited_stream = (&mut stream).take(READ_BYTES_MAX as u64);
+            let read_bytes = timeout(IDLE_TIMEOUT, limited_stream.read_buf(&mut buffer)).await??;
+            if read_bytes == 0 {
                 return Ok(());
             }
-            let used = self.answer(&buffer, &mut out).await?;
-            buffer.drain(..used);
-            if buffer.is_empty() && buffer.capacity() > 2 * BUFFER {
+            let consumed = self.handle_requests(&buffer, &mut out).await?;
+            buffer.drain(..consumed);
+            if buffer.is_empty() && buffer.capacity() > 2 * READ_BYTES_MAX {
                 buffer = Vec::new();
             }
-            timeout(WRITE, stream.write_all(&out)).await??;
+            timeout(WRITE_TIMEOUT, stream.write_all(&out)).await??;
             out.clear();
         }
     }
 
     /// Handles all complete requests in `bytes` and appends the responses to `out`. Returns the
     /// number of bytes consumed.
-    async fn answer(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> std::io::Result<usize> {
-        let (mut used, mut asks, mut answers) = (0, Vec::new(), Vec::new());
+    async fn handle_requests(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> std::io::Result<usize> {
+        let (mut consumed, mut demands, mut responses) = (0, Vec::new(), Vec::new());
         loop {
-            let (request, length) = match read(&bytes[used..]) {
+            let (request, length) = match read_request(&bytes[consumed..]) {
                 Ok(Some(request)) => request,
                 Ok(None) => break,
                 Err(error) => {
-                    lock(&self.quota.inner.totals).garbled += 1;
+                    lock_ignoring_poison(&self.quota.inner.totals).malformed += 1;
                     return Err(std::io::Error::other(error));
                 }
             };
-            used += length;
+            consumed += length;
             let (id, kind) = (request.id, request.kind);
-            let mut ask = |flow_id, count, tokens| {
-                asks.push(TokenDemand {
+            let mut add_demand = |flow_id, count, tokens| {
+                demands.push(TokenDemand {
                     flow_id,
                     count,
                     tokens,
@@ -104,68 +106,70 @@ impl Client {
                 });
                 PendingResponse::Grant(id, kind)
             };
-            answers.push(match request.body {
-                Body::Ping { namespace } => PendingResponse::Pong(id, self.joins(namespace)),
+            responses.push(match request.body {
+                Body::Ping { namespace } => {
+                    PendingResponse::Pong(id, self.join_namespace(namespace))
+                }
                 Body::Flow {
                     flow_id,
                     count,
                     has_priority,
-                } => ask(flow_id, count, Tokens::Flow { has_priority }),
+                } => add_demand(flow_id, count, TokenKind::Flow { has_priority }),
                 Body::Param {
                     flow_id,
                     count,
                     values,
                 } => {
                     let values = values.into_iter().map(<[u8]>::to_vec).collect();
-                    ask(flow_id, count, Tokens::Param(values))
+                    add_demand(flow_id, count, TokenKind::Param(values))
                 }
                 // Sentinel also sends no response to an unknown request type. The client times out.
                 Body::Unknown => continue,
                 Body::Malformed => PendingResponse::BadRequest(id, kind),
             });
         }
-        debug_assert!(bytes.len() - used <= FRAME_MAX + 2);
-        let grants = if asks.is_empty() {
+        debug_assert!(bytes.len() - consumed <= FRAME_BYTES_MAX + 2);
+        let grants = if demands.is_empty() {
             Vec::new()
         } else {
-            self.quota.decide(asks).await
+            self.quota.decide(demands).await
         };
         let mut grants = grants.into_iter();
-        for answer in answers {
-            match answer {
+        for response in responses {
+            match response {
                 PendingResponse::Pong(id, clients) => write_pong(out, id, clients),
                 PendingResponse::BadRequest(id, kind) => {
-                    write_answer(out, (id, kind), Status::BadRequest, 0, 0);
+                    write_token_response(out, (id, kind), Status::BadRequest, 0, 0);
                 }
                 PendingResponse::Grant(id, kind) => {
                     if let Some(grant) = grants.next() {
                         let (remaining, wait_ms) = (grant.remaining, grant.wait_ms);
-                        write_answer(out, (id, kind), grant.status, remaining, wait_ms);
+                        write_token_response(out, (id, kind), grant.status, remaining, wait_ms);
                     }
                 }
             }
         }
-        Ok(used)
+        Ok(consumed)
     }
 
     /// Registers the client in a namespace and returns that namespace's client count.
-    fn joins(&mut self, namespace: &str) -> i32 {
+    fn join_namespace(&mut self, namespace: &str) -> i32 {
         if self.namespace.as_deref() != Some(namespace) {
-            self.leaves();
-            let mut clients = lock(&self.quota.inner.clients);
+            self.leave_namespace();
+            let mut clients = lock_ignoring_poison(&self.quota.inner.clients);
             *clients.entry(namespace.to_owned()).or_default() += 1;
             drop(clients);
             self.namespace = Some(namespace.to_owned());
-            self.quota.inner.wanted.notify_one();
+            self.quota.inner.confirmation_requested.notify_one();
         }
-        i32::try_from(self.quota.clients_of(namespace)).unwrap_or(i32::MAX)
+        i32::try_from(self.quota.cluster_client_count(namespace)).unwrap_or(i32::MAX)
     }
 
-    fn leaves(&mut self) {
+    fn leave_namespace(&mut self) {
         let Some(namespace) = self.namespace.take() else {
             return;
         };
-        let mut clients = lock(&self.quota.inner.clients);
+        let mut clients = lock_ignoring_poison(&self.quota.inner.clients);
         if let Some(count) = clients.get_mut(&namespace) {
             *count -= 1;
             if *count == 0 {
@@ -175,8 +179,8 @@ impl Client {
     }
 }
 
-impl Drop for Client {
+impl Drop for TokenClient {
     fn drop(&mut self) {
-        self.leaves();
+        self.leave_namespace();
     }
 }

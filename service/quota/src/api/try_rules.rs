@@ -2,7 +2,7 @@
 
 use axum::Json;
 use diwan_admin::quota::{Replay, ReplayResult, RuleCheck, RuleProblem};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::{ApiError, Reason};
 use diwan_sentinel::rules::RuleError;
 use serde_json::Value;
@@ -20,8 +20,8 @@ pub struct RuleEngine {
 }
 
 /// Adds the position of an invalid rule to an error with the text `message`.
-pub(super) fn invalid_rule(error: &RuleError, message: impl std::fmt::Display) -> ApiError {
-    ApiError::invalid(message).because(
+pub(super) fn invalid_rule_error(error: &RuleError, message: impl std::fmt::Display) -> ApiError {
+    ApiError::invalid(message).with_reason(
         Reason::InvalidRule,
         &[
             ("kind", &error.kind),
@@ -33,16 +33,16 @@ pub(super) fn invalid_rule(error: &RuleError, message: impl std::fmt::Display) -
 }
 
 /// Fails at the first local rule that an application would skip.
-pub(super) fn validate(call: &Call, rules: &Value) -> Result<(), ApiError> {
+pub(super) fn validate_local_rules(call: &ApiRequest, rules: &Value) -> Result<(), ApiError> {
     (call.extension::<RuleEngine>()?.problems)(rules)
         .0
         .first()
-        .map_or(Ok(()), |error| Err(invalid_rule(error, error)))
+        .map_or(Ok(()), |error| Err(invalid_rule_error(error, error)))
 }
 
-pub(super) async fn check(_: Quota, call: Call) -> Reply<RuleCheck> {
-    let describe = |all: Vec<RuleError>| {
-        let described = all.into_iter().map(|error| RuleProblem {
+pub(super) async fn check_rules(_: Quota, call: ApiRequest) -> Reply<RuleCheck> {
+    let describe = |problems: Vec<RuleError>| {
+        let described = problems.into_iter().map(|error| RuleProblem {
             kind: error.kind.to_owned(),
             index: error.index,
             field: error.field.to_owned(),
@@ -57,9 +57,9 @@ pub(super) async fn check(_: Quota, call: Call) -> Reply<RuleCheck> {
     }))
 }
 
-pub(super) async fn replay(_: Quota, call: Call) -> Reply<ReplayResult> {
+pub(super) async fn replay_calls(_: Quota, call: ApiRequest) -> Reply<ReplayResult> {
     let request: Replay = call.json()?;
-    validate(&call, &request.rules)?;
+    validate_local_rules(&call, &request.rules)?;
     let replay = call.extension::<RuleEngine>()?.replay;
     tokio::task::spawn_blocking(move || replay(request))
         .await

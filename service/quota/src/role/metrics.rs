@@ -4,14 +4,14 @@ use diwan_metrics::Readings;
 
 use crate::api::Quota;
 
-pub(crate) fn read(quota: &Quota, readings: &Readings) {
+pub(crate) fn collect_readings(quota: &Quota, readings: &Readings) {
     let totals = quota.totals();
     let clients = quota
-        .clients()
+        .client_counts()
         .iter()
         .map(|(_, count)| u64::from(*count))
         .sum();
-    let figures = [
+    let values = [
         (
             "clients",
             "Token clients on this node that have announced their namespace",
@@ -35,13 +35,13 @@ pub(crate) fn read(quota: &Quota, readings: &Readings) {
         (
             "garbled_total",
             "Token client connections closed because of malformed frames",
-            totals.garbled,
+            totals.malformed,
         ),
         (
             "moved_total",
             "Applications redirected from a failed node to a live one",
-            totals.moved,
+            totals.redirected,
         ),
     ];
-    readings.add_all("diwan_quota_", figures);
+    readings.add_all("diwan_quota_", values);
 }

@@ -27,12 +27,12 @@ use crate::state::Quotas;
 /// Name of the Raft group that stores the rules.
 const GROUP: &str = "quota";
 /// Class name of the token server's inter-node requests.
-const CLASS: &str = "diwan.quota";
+const NODE_REQUEST_CLASS: &str = "diwan.quota";
 /// Timeout for a request to another node.
 const CALL_TIMEOUT: Duration = Duration::from_millis(200);
 /// Default token listen address, on Sentinel's default port.
-const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 18730);
-const COMMANDS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8719);
+const DEFAULT_TOKEN_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 18730);
+const DEFAULT_COMMAND_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8719);
 
 const ROUTES: &str = "\
 GET  /quota/v1/status             show the cluster flow limits, if this node is a token server; also applications, guarded
@@ -53,7 +53,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     admin_body_bytes_max: api::COMMAND_BYTES_MAX,
     routes: ROUTES,
     shared: &["rules_namespace", "rules_group"],
-    ..RoleDescriptor::new("quota", Config::KEYS, read)
+    ..RoleDescriptor::new("quota", Config::KEYS, read_role)
 };
 
 /// Returns the body limit of the routes that do not use the default.
@@ -82,9 +82,9 @@ role_section! { quota: Config {
     /// enable the Sentinel token server for cluster flow control
     enabled: bool = true,
     /// Sentinel token server
-    listen: SocketAddr = LISTEN,
+    listen: SocketAddr = DEFAULT_TOKEN_ADDRESS,
     /// Sentinel command and heartbeat API
-    commands: SocketAddr = COMMANDS,
+    commands: SocketAddr = DEFAULT_COMMAND_ADDRESS,
     /// token address that is advertised to clients when they are redirected to this node
     advertise: Option<String> = None,
     /// networks that may connect to this role's ports; overrides security.allow
@@ -99,16 +99,16 @@ role_section! { quota: Config {
     rules_group: String = "SENTINEL_GROUP".to_owned(),
 } }
 
-fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
-    let table = Config::read(text)?;
-    if !table.commands.ip().is_loopback() && !table.open {
+fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
+    let config = Config::read(text)?;
+    if !config.commands.ip().is_loopback() && !config.open {
         return Err(ConfigError(format!(
             "quota.commands = {}: any client that reaches this address could change every \
              flow rule; set quota.open = true to allow this",
-            table.commands
+            config.commands
         )));
     }
-    Ok(Box::new(table))
+    Ok(Box::new(config))
 }
 
 impl Role for Config {
@@ -125,12 +125,12 @@ impl Role for Config {
 
 impl Config {
     async fn start(self, node: Node, options: Options<Quotas>) -> Result<Quota, RoleError> {
-        let all = node.watch_members(GROUP).await;
-        let quota = Quota::start(api::Options {
+        let members = node.watch_members(GROUP).await;
+        let quota = Quota::start(api::QuotaOptions {
             host: options,
             node: node.name.clone(),
-            all,
-            caller: node.cluster.caller(CLASS, CALL_TIMEOUT),
+            members,
+            caller: node.cluster.caller(NODE_REQUEST_CLASS, CALL_TIMEOUT),
             advertise: node.advertised("quota", self.listen, self.advertise.as_deref()),
             trusts_addresses: self.trust_addresses,
         });
@@ -138,25 +138,25 @@ impl Config {
             quota.follow_store(node.config.clone(), self.rules_namespace, self.rules_group);
         }
         tokio::spawn(quota.clone().store_statistics(node.metrics.clone()));
-        let received = quota.clone();
+        let request_handler = quota.clone();
         node.cluster.serve(
-            CLASS,
+            NODE_REQUEST_CLASS,
             Box::new(move |content, reply| {
-                received.received(content, reply);
+                request_handler.handle_node_request(content, reply);
             }),
         );
         let tokens = node.ports.listen("quota.listen", self.listen);
         let tokens = tokens.map(|listener| quota.serve_tokens(listener));
         let commands = quota
             .clone()
-            .commands()
+            .command_routes()
             .layer(from_fn_with_state(self.open, reject_web_pages));
         let commands = node.serve_http("quota.commands", self.commands, commands);
-        for (key, addr, listens) in [
+        for (key, addr, result) in [
             ("quota.listen", self.listen, tokens),
             ("quota.commands", self.commands, commands.await),
         ] {
-            node.ports.served("token server", (key, addr), listens)?;
+            node.ports.served("token server", (key, addr), result)?;
         }
         tracing::info!(tokens = %self.listen, commands = %self.commands, "token server listening");
         Ok(quota)
@@ -181,15 +181,15 @@ async fn reject_web_pages(State(is_open): State<bool>, request: Request, next: N
 
 impl Running for Quota {
     fn routes(&self) -> Router {
-        self.clone().operator()
+        self.clone().admin_routes()
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
-        Box::pin(async { metrics::read(self, readings) })
+        Box::pin(async { metrics::collect_readings(self, readings) })
     }
 
     fn archives(&self) -> Vec<(&'static str, Status)> {
-        let archive = self.archive().map(|one| (GROUP, one.status()));
+        let archive = self.archive().map(|archive| (GROUP, archive.status()));
         archive.into_iter().collect()
     }
 }

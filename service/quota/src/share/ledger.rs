@@ -8,14 +8,14 @@ use std::collections::HashMap;
 use diwan_sentinel::Status;
 use serde::{Deserialize, Serialize};
 
-use super::window::{Part, Window};
-use crate::state::{Kind, Rule, Ruleset};
+use super::window::{Bucket, SlidingWindow};
+use crate::state::{ClusterRule, Ruleset, StoredRuleKind};
 
 /// Maximum number of distinct parameter values per window bucket. Further requests get the status
 /// `TooMany`.
-const ARGUMENTS_MAX: usize = 50_000;
+const PARAMETER_VALUES_MAX: usize = 50_000;
 /// Minimum limit, in tokens per second, at which followers receive extra tokens as a lease.
-const EXTRA_FROM: f64 = 1_000.0;
+const LEASE_LIMIT_MIN: f64 = 1_000.0;
 
 /// A client's request for tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct TokenDemand {
     /// Number of tokens requested.
     pub count: i32,
     /// Type of the request: flow or parameter flow.
-    pub tokens: Tokens,
+    pub tokens: TokenKind,
     /// Number of extra tokens that the forwarding node would like as a lease.
     #[serde(default)]
     pub wish: u32,
@@ -33,7 +33,7 @@ pub struct TokenDemand {
 
 /// The type of a token request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Tokens {
+pub enum TokenKind {
     /// Tokens of a flow rule.
     Flow {
         /// Whether the call is prioritised, which lets it wait for tokens of the next bucket.
@@ -60,7 +60,7 @@ pub struct Grant {
 
 impl Grant {
     /// Returns a decision with `status` that grants no tokens.
-    pub fn none(status: Status) -> Self {
+    pub fn without_tokens(status: Status) -> Self {
         Self {
             status,
             remaining: 0,
@@ -71,7 +71,7 @@ impl Grant {
 }
 
 /// The time and cluster context of a token decision.
-pub struct Moment<'a> {
+pub struct DecisionContext<'a> {
     /// Current time, in milliseconds.
     pub now_ms: u64,
     /// Latest time at which a token granted by an earlier leader may have been used, in
@@ -83,7 +83,7 @@ pub struct Moment<'a> {
 
 /// Metrics of a rule over its last window, as rates per second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Figures {
+pub struct RuleRates {
     /// Tokens granted per second.
     pub pass: f64,
     /// Tokens denied per second.
@@ -93,139 +93,155 @@ pub struct Figures {
 }
 
 /// Granted tokens per parameter value in one window bucket.
-type Arguments = HashMap<Vec<u8>, u64>;
+type ParameterCounts = HashMap<Vec<u8>, u64>;
 
-struct Counter {
+struct RuleCounter {
     shape: (u64, u64),
-    window: Window,
+    window: SlidingWindow,
     /// Per-parameter counts of each bucket, with the bucket's number.
-    arguments: Vec<(u64, Arguments)>,
+    arguments: Vec<(u64, ParameterCounts)>,
 }
 
 /// Sliding-window counts of the tokens granted for all rules.
 #[derive(Default)]
 pub struct Ledger {
-    counters: HashMap<(Kind, i64), Counter>,
-    questions: HashMap<String, Window>,
+    counters: HashMap<(StoredRuleKind, i64), RuleCounter>,
+    request_windows: HashMap<String, SlidingWindow>,
 }
 
 impl Ledger {
     /// Drops the counters of rules and namespaces that no longer exist.
-    pub fn keep(&mut self, rules: &Ruleset) {
+    pub fn retain_rules(&mut self, rules: &Ruleset) {
         self.counters.retain(|key, _| rules.rules.contains_key(key));
-        let is_known = |name: &str| rules.namespaces.iter().any(|(known, _)| known == name);
-        self.questions.retain(|name, _| is_known(name));
+        let exists = |name: &str| {
+            rules
+                .namespaces
+                .iter()
+                .any(|(existing, _)| existing == name)
+        };
+        self.request_windows.retain(|name, _| exists(name));
     }
 
     /// Decides one token request and records the result.
-    pub fn decide(&mut self, rules: &Ruleset, at: &Moment<'_>, ask: &TokenDemand) -> Grant {
-        let kind = match &ask.tokens {
-            Tokens::Flow { .. } => Kind::Flow,
-            Tokens::Param(_) => Kind::Param,
+    pub fn decide(
+        &mut self,
+        rules: &Ruleset,
+        context: &DecisionContext<'_>,
+        demand: &TokenDemand,
+    ) -> Grant {
+        let kind = match &demand.tokens {
+            TokenKind::Flow { .. } => StoredRuleKind::Flow,
+            TokenKind::Param(_) => StoredRuleKind::Param,
         };
-        let is_empty = matches!(&ask.tokens, Tokens::Param(values) if values.is_empty());
-        if ask.flow_id <= 0 || ask.count <= 0 || is_empty {
-            return Grant::none(Status::BadRequest);
+        let is_empty = matches!(&demand.tokens, TokenKind::Param(values) if values.is_empty());
+        if demand.flow_id <= 0 || demand.count <= 0 || is_empty {
+            return Grant::without_tokens(Status::BadRequest);
         }
-        let Some((rule, namespace)) = rules.rules.get(&(kind, ask.flow_id)) else {
-            return Grant::none(Status::NoRule);
+        let Some((rule, namespace)) = rules.rules.get(&(kind, demand.flow_id)) else {
+            return Grant::without_tokens(Status::NoRule);
         };
         let (namespace, config) = &rules.namespaces[*namespace];
-        let part_ms = rule.window_ms / rule.samples;
-        if at.now_ms < at.foreign_ms + rule.window_ms - part_ms {
-            return Grant::none(Status::Fail);
+        let bucket_ms = rule.window_ms / rule.samples;
+        if context.now_ms < context.foreign_ms + rule.window_ms - bucket_ms {
+            return Grant::without_tokens(Status::Fail);
         }
-        if !self.questions.contains_key(namespace) {
-            self.questions
-                .insert(namespace.clone(), Window::new(1_000, 10));
+        if !self.request_windows.contains_key(namespace) {
+            self.request_windows
+                .insert(namespace.clone(), SlidingWindow::new(1_000, 10));
         }
         let mut extra_max = 0;
-        if let Some(questions) = self.questions.get_mut(namespace) {
-            questions.turn(at.now_ms);
-            if (questions.sum().pass + 1) as f64 > config.max_allowed_qps {
-                return Grant::none(Status::TooMany);
+        if let Some(requests) = self.request_windows.get_mut(namespace) {
+            requests.advance_to(context.now_ms);
+            if (requests.sum().pass + 1) as f64 > config.max_allowed_qps {
+                return Grant::without_tokens(Status::TooMany);
             }
-            questions.add(Part {
+            requests.add(Bucket {
                 pass: 1,
-                ..Part::default()
+                ..Bucket::default()
             });
             // Leased tokens also count against the namespace's request limit.
-            let left = config.max_allowed_qps - questions.sum().pass as f64;
-            extra_max = if config.max_allowed_qps >= EXTRA_FROM {
-                (left / 4.0) as u32
+            let remaining_requests = config.max_allowed_qps - requests.sum().pass as f64;
+            extra_max = if config.max_allowed_qps >= LEASE_LIMIT_MIN {
+                (remaining_requests / 4.0) as u32
             } else {
                 0
             };
         }
         let clients = if rule.is_per_client {
-            (at.clients)(namespace) as f64
+            (context.clients)(namespace) as f64
         } else {
             1.0
         };
-        let counter = self.counter(rule);
-        counter.window.turn(at.now_ms);
-        let grant = match &ask.tokens {
-            Tokens::Flow { has_priority } => {
+        let counter = self.counter_for(rule);
+        counter.window.advance_to(context.now_ms);
+        let grant = match &demand.tokens {
+            TokenKind::Flow { has_priority } => {
                 let limit = rule.count * clients * config.exceed_count;
-                let may_borrow = has_priority.then_some(config.max_occupy_ratio * limit);
-                counter.flow(rule, limit, may_borrow, ask, extra_max)
+                let borrow_limit = has_priority.then_some(config.max_occupy_ratio * limit);
+                counter.decide_flow(rule, limit, borrow_limit, demand, extra_max)
             }
-            Tokens::Param(values) => {
-                let part = at.now_ms / part_ms;
-                counter.param(rule, clients, part, values, ask.count as u64)
+            TokenKind::Param(values) => {
+                let bucket = context.now_ms / bucket_ms;
+                counter.decide_param(rule, clients, bucket, values, demand.count as u64)
             }
         };
         if grant.extra > 0
-            && let Some(questions) = self.questions.get_mut(namespace)
+            && let Some(requests) = self.request_windows.get_mut(namespace)
         {
-            questions.add(Part {
+            requests.add(Bucket {
                 pass: grant.extra.into(),
-                ..Part::default()
+                ..Bucket::default()
             });
         }
         grant
     }
 
     /// Returns the number of token requests decided for a namespace in the last second.
-    pub fn questions(&mut self, namespace: &str, now_ms: u64) -> u64 {
-        self.questions.get_mut(namespace).map_or(0, |questions| {
-            questions.turn(now_ms);
-            questions.sum().pass
-        })
+    pub fn recent_request_count(&mut self, namespace: &str, now_ms: u64) -> u64 {
+        self.request_windows
+            .get_mut(namespace)
+            .map_or(0, |requests| {
+                requests.advance_to(now_ms);
+                requests.sum().pass
+            })
     }
 
-    fn counter(&mut self, rule: &Rule) -> &mut Counter {
+    fn counter_for(&mut self, rule: &ClusterRule) -> &mut RuleCounter {
         let shape = (rule.window_ms, rule.samples);
-        let new = || Counter {
+        let new_counter = || RuleCounter {
             shape,
-            window: Window::new(rule.window_ms, rule.samples),
+            window: SlidingWindow::new(rule.window_ms, rule.samples),
             arguments: Vec::new(),
         };
         let counter = self.counters.entry((rule.kind, rule.flow_id));
-        let counter = counter.or_insert_with(new);
+        let counter = counter.or_insert_with(new_counter);
         if counter.shape != shape {
-            *counter = new();
+            *counter = new_counter();
         }
         counter
     }
 
     /// Returns a rule's metrics over its last window.
-    pub fn figures(&mut self, rule: &Rule, now_ms: u64) -> Figures {
-        let counter = self.counter(rule);
-        counter.window.turn(now_ms);
+    pub fn rule_rates(&mut self, rule: &ClusterRule, now_ms: u64) -> RuleRates {
+        let counter = self.counter_for(rule);
+        counter.window.advance_to(now_ms);
         let seconds = rule.window_ms as f64 / 1_000.0;
         let sum = *counter.window.sum();
         let mut arguments: HashMap<&Vec<u8>, u64> = HashMap::new();
         let oldest = (now_ms * rule.samples / rule.window_ms).saturating_sub(rule.samples - 1);
-        for (_, part) in counter.arguments.iter().filter(|(at, _)| *at >= oldest) {
-            for (argument, count) in part {
+        for (_, bucket) in counter
+            .arguments
+            .iter()
+            .filter(|(bucket_number, _)| *bucket_number >= oldest)
+        {
+            for (argument, count) in bucket {
                 *arguments.entry(argument).or_default() += count;
             }
         }
         let mut arguments: Vec<_> = arguments.into_iter().collect();
         arguments.sort_unstable_by(|a, b| b.1.cmp(&a.1).then(a.0.cmp(b.0)));
         let arguments = arguments.into_iter().take(5);
-        Figures {
+        RuleRates {
             pass: sum.pass as f64 / seconds,
             blocked: sum.blocked as f64 / seconds,
             arguments: arguments
@@ -235,27 +251,27 @@ impl Ledger {
     }
 }
 
-impl Counter {
-    fn flow(
+impl RuleCounter {
+    fn decide_flow(
         &mut self,
-        rule: &Rule,
+        rule: &ClusterRule,
         limit: f64,
-        may_borrow: Option<f64>,
-        ask: &TokenDemand,
+        borrow_limit: Option<f64>,
+        demand: &TokenDemand,
         extra_max: u32,
     ) -> Grant {
-        let (count, window) = (ask.count as u64, &mut self.window);
+        let (count, window) = (demand.count as u64, &mut self.window);
         let seconds = rule.window_ms as f64 / 1_000.0;
         let remaining = limit - window.sum().pass as f64 / seconds - count as f64;
         if remaining >= 0.0 {
-            let extra = if limit >= EXTRA_FROM && may_borrow.is_none() {
-                ask.wish.min((remaining / 4.0) as u32).min(extra_max)
+            let extra = if limit >= LEASE_LIMIT_MIN && borrow_limit.is_none() {
+                demand.wish.min((remaining / 4.0) as u32).min(extra_max)
             } else {
                 0
             };
-            window.add(Part {
+            window.add(Bucket {
                 pass: count + u64::from(extra),
-                ..Part::default()
+                ..Bucket::default()
             });
             return Grant {
                 status: Status::Ok,
@@ -264,9 +280,9 @@ impl Counter {
                 extra,
             };
         }
-        if let Some(most) = may_borrow
-            && window.sum().borrowed as f64 / seconds <= most
-            && let Some(wait) = window.lend(count, limit)
+        if let Some(borrowed_max) = borrow_limit
+            && window.sum().borrowed as f64 / seconds <= borrowed_max
+            && let Some(wait) = window.borrow_from_next_bucket(count, limit)
         {
             return Grant {
                 status: Status::Wait,
@@ -275,54 +291,59 @@ impl Counter {
                 extra: 0,
             };
         }
-        self.blocked(count)
+        self.record_blocked(count)
     }
 
-    fn blocked(&mut self, count: u64) -> Grant {
-        self.window.add(Part {
+    fn record_blocked(&mut self, count: u64) -> Grant {
+        self.window.add(Bucket {
             blocked: count,
-            ..Part::default()
+            ..Bucket::default()
         });
-        Grant::none(Status::Blocked)
+        Grant::without_tokens(Status::Blocked)
     }
 
-    fn param(
+    fn decide_param(
         &mut self,
-        rule: &Rule,
+        rule: &ClusterRule,
         clients: f64,
-        part: u64,
+        bucket: u64,
         values: &[Vec<u8>],
         count: u64,
     ) -> Grant {
-        self.arguments.retain(|(at, _)| *at + rule.samples > part);
+        self.arguments
+            .retain(|(number, _)| *number + rule.samples > bucket);
         let seconds = rule.window_ms as f64 / 1_000.0;
         let mut remaining = -1.0;
         for value in values {
             let passed = self
                 .arguments
                 .iter()
-                .filter_map(|(_, part)| part.get(value));
+                .filter_map(|(_, bucket)| bucket.get(value));
             let passed: u64 = passed.sum();
             let limit = rule.items.get(value).copied().unwrap_or(rule.count) * clients;
             remaining = limit - passed as f64 / seconds - count as f64;
             if remaining < 0.0 {
-                return self.blocked(count);
+                return self.record_blocked(count);
             }
         }
-        if self.arguments.last().is_none_or(|(at, _)| *at != part) {
-            self.arguments.push((part, Arguments::new()));
+        if self
+            .arguments
+            .last()
+            .is_none_or(|(number, _)| *number != bucket)
+        {
+            self.arguments.push((bucket, ParameterCounts::new()));
         }
-        if let Some((_, part)) = self.arguments.last_mut() {
-            if part.len() + values.len() > ARGUMENTS_MAX {
-                return Grant::none(Status::TooMany);
+        if let Some((_, bucket)) = self.arguments.last_mut() {
+            if bucket.len() + values.len() > PARAMETER_VALUES_MAX {
+                return Grant::without_tokens(Status::TooMany);
             }
             for value in values {
-                *part.entry(value.clone()).or_default() += count;
+                *bucket.entry(value.clone()).or_default() += count;
             }
         }
-        self.window.add(Part {
+        self.window.add(Bucket {
             pass: count,
-            ..Part::default()
+            ..Bucket::default()
         });
         Grant {
             status: Status::Ok,
@@ -342,12 +363,17 @@ mod status {
     use diwan_sentinel::Status;
     use serde::{Deserialize as _, Deserializer, Serializer};
 
-    pub(super) fn serialize<S: Serializer>(status: &Status, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_i8(*status as i8)
+    pub(super) fn serialize<S: Serializer>(
+        status: &Status,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.serialize_i8(*status as i8)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Status, D::Error> {
-        Ok(match i8::deserialize(from)? {
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Status, D::Error> {
+        Ok(match i8::deserialize(deserializer)? {
             0 => Status::Ok,
             1 => Status::Blocked,
             2 => Status::Wait,

@@ -5,5 +5,5 @@ mod ledger;
 mod permit;
 mod window;
 
-pub use ledger::{Figures, Grant, Ledger, Moment, TokenDemand, Tokens};
-pub use permit::{Permit, USE_MS, Witness};
+pub use ledger::{DecisionContext, Grant, Ledger, RuleRates, TokenDemand, TokenKind};
+pub use permit::{LeaderPermit, LeaderWitness, TOKEN_LIFETIME_MS};

@@ -7,7 +7,7 @@ mod store_rules;
 mod text;
 
 pub use quotas::{Command, CommandResult, FlowConfig, Namespace, Quotas, Rejection};
-pub use rule::{Kind, Rule};
+pub use rule::{ClusterRule, StoredRuleKind};
 pub use ruleset::Ruleset;
 pub use store_rules::{StoreEntry, StoreRules};
 pub use text::RuleText;

@@ -9,12 +9,12 @@ use diwan_log::{LogTime, SnapshotWriter};
 use diwan_service_host::{Context, Ended, Output, Service, State, json};
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, RuleText};
+use super::{RuleText, StoredRuleKind};
 
 /// Maximum number of namespaces with rules.
 const NAMESPACES_MAX: usize = 10_000;
 /// Number of earlier rule revisions kept per namespace for rollback.
-const EARLIER_MAX: usize = 10;
+const EARLIER_REVISIONS_MAX: usize = 10;
 
 /// Settings that apply to all cluster rules of a namespace, as in Sentinel's
 /// `ServerFlowConfig.java`.
@@ -49,7 +49,7 @@ impl Default for FlowConfig {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Namespace {
     /// Rules by type, as they were submitted.
-    pub rules: BTreeMap<Kind, Vec<RuleText>>,
+    pub rules: BTreeMap<StoredRuleKind, Vec<RuleText>>,
     /// Settings that apply to all of the namespace's cluster rules.
     pub config: FlowConfig,
     /// Global revision of the last change to this namespace.
@@ -57,7 +57,7 @@ pub struct Namespace {
     /// Time of the last change, in milliseconds since the Unix epoch.
     pub changed_ms: u64,
     /// Earlier rule sets with their revisions, newest first.
-    pub earlier: Vec<(u64, BTreeMap<Kind, Vec<RuleText>>)>,
+    pub earlier: Vec<(u64, BTreeMap<StoredRuleKind, Vec<RuleText>>)>,
     /// The time of each revision in `earlier` that was replaced under log version 2 or later.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub earlier_ms: BTreeMap<u64, u64>,
@@ -68,8 +68,8 @@ impl Namespace {
     /// completely, and applications must then drop them too.
     pub fn has_had_local_rules(&self) -> bool {
         let earlier = self.earlier.iter().map(|(_, rules)| rules);
-        let mut all = earlier.chain([&self.rules]);
-        all.any(|rules| rules.contains_key(&Kind::Local))
+        let mut revisions = earlier.chain([&self.rules]);
+        revisions.any(|rules| rules.contains_key(&StoredRuleKind::Local))
     }
 }
 
@@ -79,7 +79,7 @@ pub enum Command {
     /// Replaces a namespace's rules of one type.
     Rules {
         namespace: String,
-        kind: Kind,
+        kind: StoredRuleKind,
         /// The complete new list of rules.
         rules: Vec<RuleText>,
     },
@@ -89,7 +89,7 @@ pub enum Command {
         namespace: String,
         /// The revision that the namespace must have, or 0 if it must not exist.
         revision: u64,
-        rules: BTreeMap<Kind, Vec<RuleText>>,
+        rules: BTreeMap<StoredRuleKind, Vec<RuleText>>,
     },
     /// Replaces the flow settings of a namespace.
     Config {
@@ -151,9 +151,9 @@ impl Quotas {
 
     /// Returns the local rules, which each process of the namespace enforces itself, with their
     /// revision.
-    pub fn local(&self, namespace: &str) -> Option<(u64, &RuleText)> {
+    pub fn local_rules(&self, namespace: &str) -> Option<(u64, &RuleText)> {
         let namespace = self.namespaces.get(namespace)?;
-        let rules = namespace.rules.get(&Kind::Local)?.first()?;
+        let rules = namespace.rules.get(&StoredRuleKind::Local)?.first()?;
         Some((namespace.revision, rules))
     }
 
@@ -167,30 +167,32 @@ impl Quotas {
         &self.namespaces
     }
 
-    fn change(
+    fn update_namespace(
         &mut self,
-        at: Context,
+        context: Context,
         name: &str,
         change: impl FnOnce(&mut Namespace) -> Result<(), Rejection>,
     ) -> CommandResult {
-        let new = Namespace {
+        let empty_namespace = Namespace {
             config: self.global_config(),
             ..Namespace::default()
         };
-        let all = Arc::make_mut(&mut self.namespaces);
-        if !all.contains_key(name) && all.len() >= NAMESPACES_MAX {
+        let namespaces = Arc::make_mut(&mut self.namespaces);
+        if !namespaces.contains_key(name) && namespaces.len() >= NAMESPACES_MAX {
             return Err(Rejection::TooMany(NAMESPACES_MAX));
         }
-        let mut namespace = all.get(name).map_or(new, |known| Namespace::clone(known));
+        let mut namespace = namespaces
+            .get(name)
+            .map_or(empty_namespace, |existing| Namespace::clone(existing));
         let before = (namespace.revision, namespace.rules.clone());
         change(&mut namespace)?;
         self.revision += 1;
         if namespace.rules != before.1 && before.0 > 0 {
-            if at.version >= DATED_SINCE {
+            if context.version >= WALL_CLOCK_LOG_VERSION {
                 namespace.earlier_ms.insert(before.0, namespace.changed_ms);
             }
             namespace.earlier.insert(0, before);
-            namespace.earlier.truncate(EARLIER_MAX);
+            namespace.earlier.truncate(EARLIER_REVISIONS_MAX);
             let oldest = namespace
                 .earlier
                 .last()
@@ -200,20 +202,20 @@ impl Quotas {
                 .retain(|revision, _| *revision >= oldest);
         }
         namespace.revision = self.revision;
-        namespace.changed_ms = at.date_ms();
-        all.insert(name.to_owned(), Arc::new(namespace));
+        namespace.changed_ms = context.date_ms();
+        namespaces.insert(name.to_owned(), Arc::new(namespace));
         Ok(self.revision)
     }
 
     /// Replaces rules, and passes the namespace's new state to the archive.
-    fn replace(
+    fn replace_rules(
         &mut self,
-        at: Context,
+        context: Context,
         name: String,
-        rules: BTreeMap<Kind, Vec<RuleText>>,
+        rules: BTreeMap<StoredRuleKind, Vec<RuleText>>,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let revision = self.change(at, &name, |namespace| {
+        let revision = self.update_namespace(context, &name, |namespace| {
             namespace.rules.extend(rules);
             Ok(())
         })?;
@@ -229,7 +231,7 @@ impl Quotas {
 /// From this version of the log on, changes are dated by the wall clock, and a configuration without
 /// a namespace also applies to applications that are added later. It also adds
 /// [`Command::RulesIf`].
-const DATED_SINCE: u32 = 2;
+const WALL_CLOCK_LOG_VERSION: u32 = 2;
 
 impl Service for Quotas {
     type Command = Command;
@@ -239,10 +241,10 @@ impl Service for Quotas {
     type Event = ();
 
     const BATCH_MAX: usize = 1;
-    const WALL_TIME_VERSION: Option<u32> = Some(DATED_SINCE);
+    const WALL_TIME_VERSION: Option<u32> = Some(WALL_CLOCK_LOG_VERSION);
 
     fn version() -> u32 {
-        DATED_SINCE
+        WALL_CLOCK_LOG_VERSION
     }
 
     fn encode(commands: &[Command]) -> Bytes {
@@ -253,36 +255,44 @@ impl Service for Quotas {
         json::decode(entry)
     }
 
-    fn encode_answers(answers: &[CommandResult]) -> Bytes {
-        json::encode(answers)
+    fn encode_answers(results: &[CommandResult]) -> Bytes {
+        json::encode(results)
     }
 
     fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
         json::decode(content)
     }
 
-    fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> CommandResult {
+    fn apply(
+        &mut self,
+        context: Context,
+        command: Command,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
         output.event(());
-        self.is_upgraded = at.version >= DATED_SINCE;
+        self.is_upgraded = context.version >= WALL_CLOCK_LOG_VERSION;
         match command {
             Command::Rules {
                 namespace,
                 kind,
                 rules,
-            } => self.replace(at, namespace, [(kind, rules)].into(), output),
+            } => self.replace_rules(context, namespace, [(kind, rules)].into(), output),
             Command::RulesIf {
                 namespace,
                 revision,
                 rules,
             } => {
-                let current = self.namespaces.get(&namespace).map_or(0, |it| it.revision);
+                let current = self
+                    .namespaces
+                    .get(&namespace)
+                    .map_or(0, |existing| existing.revision);
                 if current != revision {
                     return Err(Rejection::Changed(current));
                 }
-                self.replace(at, namespace, rules, output)
+                self.replace_rules(context, namespace, rules, output)
             }
             Command::Config { namespace, config } if namespace.is_empty() => {
-                if at.version >= DATED_SINCE {
+                if context.version >= WALL_CLOCK_LOG_VERSION {
                     self.global_config = Some(config);
                 }
                 for namespace in Arc::make_mut(&mut self.namespaces).values_mut() {
@@ -290,17 +300,20 @@ impl Service for Quotas {
                 }
                 Ok(self.revision)
             }
-            Command::Config { namespace, config } => self.change(at, &namespace, |namespace| {
-                namespace.config = config;
-                Ok(())
-            }),
+            Command::Config { namespace, config } => {
+                self.update_namespace(context, &namespace, |namespace| {
+                    namespace.config = config;
+                    Ok(())
+                })
+            }
             Command::Rollback {
                 namespace,
                 revision,
-            } => self.change(at, &namespace, |namespace| {
-                let wanted = |known: &&(u64, _)| revision.is_none_or(|wanted| wanted == known.0);
-                let known = namespace.earlier.iter().find(wanted);
-                namespace.rules = known.ok_or(Rejection::NotFound)?.1.clone();
+            } => self.update_namespace(context, &namespace, |namespace| {
+                let requested =
+                    |existing: &&(u64, _)| revision.is_none_or(|requested| requested == existing.0);
+                let existing = namespace.earlier.iter().find(requested);
+                namespace.rules = existing.ok_or(Rejection::NotFound)?.1.clone();
                 Ok(())
             }),
             Command::Tick => Ok(self.revision),

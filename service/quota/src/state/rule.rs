@@ -14,7 +14,7 @@ use super::RuleText;
 /// The type of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum StoredRuleKind {
     /// A cluster flow rule, which limits the calls to a resource.
     Flow,
     /// A cluster parameter flow rule, which limits the calls per parameter value.
@@ -24,7 +24,7 @@ pub enum Kind {
     Local,
 }
 
-impl Kind {
+impl StoredRuleKind {
     /// Returns the key of this type in the admin API.
     pub fn name(self) -> &'static str {
         match self {
@@ -35,7 +35,7 @@ impl Kind {
     }
 
     /// Returns the kind of the rules in a list of cluster rules.
-    pub(crate) fn of_rules(self) -> RuleKind {
+    pub(crate) fn sentinel_kind(self) -> RuleKind {
         if self == Self::Param {
             RuleKind::Param
         } else {
@@ -46,10 +46,10 @@ impl Kind {
 
 /// A parsed cluster rule.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Rule {
+pub struct ClusterRule {
     /// ID by which clients request this rule's tokens.
     pub flow_id: i64,
-    pub kind: Kind,
+    pub kind: StoredRuleKind,
     /// Name of the resource, used only for display.
     pub resource: String,
     /// Threshold, in tokens per second.
@@ -64,12 +64,12 @@ pub struct Rule {
     pub items: HashMap<Vec<u8>, f64>,
 }
 
-impl Rule {
+impl ClusterRule {
     /// Parses a list of rules. Returns the valid rules, and an error for each invalid one.
-    pub fn read_all(kind: Kind, list: &[RuleText]) -> (Vec<Self>, Vec<RuleError>) {
+    pub fn parse_list(kind: StoredRuleKind, list: &[RuleText]) -> (Vec<Self>, Vec<RuleError>) {
         let (mut rules, mut errors) = (Vec::new(), Vec::new());
         for (index, rule) in list.iter().enumerate() {
-            match Self::read(kind, index, &rule.to_json()) {
+            match Self::parse(kind, index, &rule.to_json()) {
                 Ok(rule) => rules.push(rule),
                 Err(error) => errors.push(error),
             }
@@ -79,21 +79,25 @@ impl Rule {
 
     /// Reads the rule at `index` of a list. This also loads stored rules, so it must accept every
     /// rule that an earlier release accepted.
-    pub(crate) fn read(kind: Kind, index: usize, json: &Json) -> Result<Self, RuleError> {
-        let rule = Fields::new(kind.of_rules(), index, json)?;
-        let resource = rule.needed("resource")?;
+    pub(crate) fn parse(
+        kind: StoredRuleKind,
+        index: usize,
+        json: &Json,
+    ) -> Result<Self, RuleError> {
+        let rule = Fields::new(kind.sentinel_kind(), index, json)?;
+        let resource = rule.required_text("resource")?;
         if !rule.flag("clusterMode", false)? {
             return Err(rule.error("clusterMode", "must be true for a cluster rule"));
         }
         rule.get("count").ok_or_else(|| rule.missing("count"))?;
-        let count = rule.limit("count", 0.0, 0.0)?;
+        let count = rule.number_at_least("count", 0.0, 0.0)?;
         if matches!(rule.long("grade"), Ok(Some(grade)) if grade != 1) {
-            let why = "must be 1 (QPS): cluster rules cannot limit concurrent calls";
-            return Err(rule.error("grade", why));
+            let reason = "must be 1 (QPS): cluster rules cannot limit concurrent calls";
+            return Err(rule.error("grade", reason));
         }
         let config = ClusterConfig::read(&rule)?;
         let items = ParamItem::read_all(&rule).flatten().filter_map(|item| {
-            let value = diwan_sentinel::argument(&item.object, &item.class)?;
+            let value = diwan_sentinel::encode_argument(&item.object, &item.class)?;
             Some((value, item.count))
         });
         Ok(Self {

@@ -13,23 +13,23 @@ use diwan_sentinel::rules::{
 };
 use serde_json::Value as Json;
 
-use super::{Kind, Rule, RuleText};
+use super::{ClusterRule, RuleText, StoredRuleKind};
 
 /// The endings of data IDs. The text before the ending is the application's name. The first ending
 /// is not in Sentinel's examples, but is common, and would otherwise be read as flow rules.
-const ENDINGS: [(&str, Kind); 3] = [
-    ("-param-flow-rules", Kind::Param),
-    ("-param-rules", Kind::Param),
-    ("-flow-rules", Kind::Flow),
+const DATA_ID_SUFFIXES: [(&str, StoredRuleKind); 3] = [
+    ("-param-flow-rules", StoredRuleKind::Param),
+    ("-param-rules", StoredRuleKind::Param),
+    ("-flow-rules", StoredRuleKind::Flow),
 ];
 
 /// The cluster rules of one configuration.
 #[derive(Clone, Debug)]
 pub struct StoreEntry {
     pub application: String,
-    pub kind: Kind,
+    pub kind: StoredRuleKind,
     /// The valid cluster rules of the last value that was a list.
-    pub rules: Vec<(Rule, RuleText)>,
+    pub rules: Vec<(ClusterRule, RuleText)>,
     /// Everything that is wrong with the current value.
     pub problems: Vec<RuleError>,
     content: Arc<str>,
@@ -42,20 +42,24 @@ pub struct StoreRules(pub BTreeMap<String, Arc<StoreEntry>>);
 impl StoreRules {
     /// Replaces the entries with the current `values` of the group. Returns whether any changed.
     pub fn update(&mut self, values: Vec<ConfigValue>) -> bool {
-        let mut before = std::mem::take(&mut self.0);
+        let mut old_entries = std::mem::take(&mut self.0);
         let mut has_changed = false;
         for ConfigValue { data_id, content } in values {
             let Some((application, kind)) = split_data_id(&data_id) else {
                 continue;
             };
-            let entry = match before.remove(&data_id) {
+            let entry = match old_entries.remove(&data_id) {
                 Some(entry) if entry.content == content => entry,
                 previous => {
                     has_changed = true;
                     // Like Sentinel's data sources, keep the rules if the new value is unreadable.
-                    let kept = || previous.map(|it| it.rules.clone()).unwrap_or_default();
-                    let (rules, problems) =
-                        read(kind, &content).unwrap_or_else(|error| (kept(), vec![error]));
+                    let previous_rules = || {
+                        previous
+                            .map(|entry| entry.rules.clone())
+                            .unwrap_or_default()
+                    };
+                    let (rules, problems) = parse_rule_list(kind, &content)
+                        .unwrap_or_else(|error| (previous_rules(), vec![error]));
                     Arc::new(StoreEntry {
                         application: application.to_owned(),
                         kind,
@@ -67,20 +71,20 @@ impl StoreRules {
             };
             self.0.insert(data_id, entry);
         }
-        has_changed || !before.is_empty()
+        has_changed || !old_entries.is_empty()
     }
 }
 
-fn split_data_id(data_id: &str) -> Option<(&str, Kind)> {
+fn split_data_id(data_id: &str) -> Option<(&str, StoredRuleKind)> {
     let name = data_id.strip_suffix(".json").unwrap_or(data_id);
-    let split = |(ending, kind)| Some((name.strip_suffix(ending)?, kind));
-    let found = ENDINGS.into_iter().find_map(split);
-    found.filter(|(application, _)| !application.is_empty())
+    let split = |(suffix, kind)| Some((name.strip_suffix(suffix)?, kind));
+    let parts = DATA_ID_SUFFIXES.into_iter().find_map(split);
+    parts.filter(|(application, _)| !application.is_empty())
 }
 
-type RulesAndProblems = (Vec<(Rule, RuleText)>, Vec<RuleError>);
+type RulesAndProblems = (Vec<(ClusterRule, RuleText)>, Vec<RuleError>);
 
-fn read(kind: Kind, content: &str) -> Result<RulesAndProblems, RuleError> {
+fn parse_rule_list(kind: StoredRuleKind, content: &str) -> Result<RulesAndProblems, RuleError> {
     if content.trim().is_empty() {
         return Ok(Default::default());
     }
@@ -90,13 +94,13 @@ fn read(kind: Kind, content: &str) -> Result<RulesAndProblems, RuleError> {
     let list: Vec<Json> = list.iter().map(without_dashboard_fields).collect();
     let (mut rules, mut problems) = (Vec::new(), Vec::new());
     // The list also has the rules that the application enforces by itself.
-    for (index, json) in list.iter().enumerate().filter(|(_, it)| is_cluster(it)) {
-        match Rule::read(kind, index, json) {
+    for (index, json) in list.iter().enumerate().filter(|(_, rule)| is_cluster(rule)) {
+        match ClusterRule::parse(kind, index, json) {
             Ok(rule) => rules.push((rule, json.into())),
             Err(error) => problems.push(error),
         }
     }
-    let unknown = unknown_fields(kind.of_rules(), &list).into_iter();
+    let unknown = unknown_fields(kind.sentinel_kind(), &list).into_iter();
     problems.extend(unknown.filter(|warning| is_cluster(&list[warning.index])));
     Ok((rules, problems))
 }

@@ -24,7 +24,7 @@ const KEYS_MAX: usize = 10_000;
 
 /// Returns the name of the setting that stores the cluster-wide access keys. Its value is never
 /// pushed to clients.
-pub(super) fn setting() -> ServiceName {
+pub(super) fn access_keys_setting() -> ServiceName {
     ServiceName::new("registry.access.keys", Some("9600"), Some("CONFIG"))
 }
 
@@ -32,7 +32,11 @@ pub(super) fn setting() -> ServiceName {
 pub(super) type Secrets = BTreeMap<String, String>;
 
 /// Adds an access key or replaces its secret.
-pub(super) fn add(secrets: &mut Secrets, key: &str, secret: &str) -> Result<(), AccessKeysError> {
+pub(super) fn add_access_key(
+    secrets: &mut Secrets,
+    key: &str,
+    secret: &str,
+) -> Result<(), AccessKeysError> {
     let is_word = |text: &str| !text.is_empty() && !text.contains(char::is_whitespace);
     if !is_word(key) || !is_word(secret) {
         return Err(AccessKeysError::Word);
@@ -63,7 +67,7 @@ pub(super) enum AccessKeysError {
 
 /// Reason why a registration failed authentication. The client does not retry it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Denied {
+pub(super) enum AuthenticationError {
     #[error("this registry requires signed registrations: attribute {0} is missing")]
     Missing(&'static str),
     #[error("unsupported signature algorithm {0:?}: use {ALGORITHM}")]
@@ -80,14 +84,14 @@ pub(super) enum Denied {
 }
 
 /// The access keys that this node accepts for registrations.
-pub(super) struct Access {
+pub(super) struct AccessControl {
     /// Keys from this node's `registry.access_keys_file`.
     file: RegistryKeys,
     /// Cluster-wide keys from the replicated log.
     shared: RegistryKeys,
 }
 
-impl Access {
+impl AccessControl {
     pub(super) fn new(file: Option<RegistryKeys>) -> Self {
         Self {
             file: file.unwrap_or_default(),
@@ -101,55 +105,64 @@ impl Access {
 
     /// Replaces the cluster-wide keys. Returns whether existing registrations must be repeated,
     /// because a key was removed or authentication was turned on or off.
-    pub(super) fn told(&mut self, setting: &Setting) -> Result<bool, serde_json::Error> {
+    pub(super) fn update_shared_keys(
+        &mut self,
+        setting: &Setting,
+    ) -> Result<bool, serde_json::Error> {
         let was_open = self.is_open();
-        let new = RegistryKeys::new(setting.json()?);
-        let old = std::mem::replace(&mut self.shared, new);
+        let new_keys = RegistryKeys::new(setting.json()?);
+        let old_keys = std::mem::replace(&mut self.shared, new_keys);
         let is_kept = |key: &str| self.shared.contains(key);
-        Ok(was_open != self.is_open() || !old.names().all(is_kept))
+        Ok(was_open != self.is_open() || !old_keys.names().all(is_kept))
     }
 
     /// Verifies a registration's signature. Every registration is accepted if there are no keys.
-    pub(super) fn check(
+    pub(super) fn verify_registration(
         &self,
         base: &BaseRegister,
         service: &ServiceName,
         unix_ms: u64,
-    ) -> Result<(), Denied> {
+    ) -> Result<(), AuthenticationError> {
         if self.is_open() {
             return Ok(());
         }
         let attribute = |name: &'static str| {
             let attributes = base.attributes.as_ref();
             let value = attributes.and_then(|attributes| attributes.get(name));
-            value.map(String::as_str).ok_or(Denied::Missing(name))
+            value
+                .map(String::as_str)
+                .ok_or(AuthenticationError::Missing(name))
         };
         let key = attribute("!AccessKey")?;
         let algorithm = attribute("!Algorithm")?;
         let timestamp = attribute("!Timestamp")?;
         let signature = attribute("!Signature")?;
         if algorithm != ALGORITHM {
-            return Err(Denied::Algorithm(algorithm.chars().take(40).collect()));
+            return Err(AuthenticationError::Algorithm(
+                algorithm.chars().take(40).collect(),
+            ));
         }
         let signed_at = timestamp.parse::<u64>().ok();
-        if signed_at.is_none_or(|at| at.abs_diff(unix_ms) > SKEW_MS_MAX) {
-            return Err(Denied::Timestamp(timestamp.chars().take(40).collect()));
+        if signed_at.is_none_or(|signed_ms| signed_ms.abs_diff(unix_ms) > SKEW_MS_MAX) {
+            return Err(AuthenticationError::Timestamp(
+                timestamp.chars().take(40).collect(),
+            ));
         }
         let regist_id = base.regist_id.as_deref().unwrap_or_default();
         let signed = format!("{service}\n{regist_id}\n{timestamp}");
-        let signature = hexadecimal(signature).ok_or(Denied::Signature)?;
+        let signature = decode_signature(signature).ok_or(AuthenticationError::Signature)?;
         let keys = if self.shared.contains(key) {
             &self.shared
         } else {
             &self.file
         };
-        let is_valid = keys.has_signed(key, signed.as_bytes(), &signature);
-        is_valid.then_some(()).ok_or(Denied::Signature)
+        let is_valid = keys.verify_signature(key, signed.as_bytes(), &signature);
+        is_valid.then_some(()).ok_or(AuthenticationError::Signature)
     }
 }
 
 /// Decodes a signature of at most 32 bytes.
-fn hexadecimal(text: &str) -> Option<Vec<u8>> {
+fn decode_signature(text: &str) -> Option<Vec<u8>> {
     (text.len() <= 64).then(|| hex::decode(text).ok())?
 }
 
@@ -162,23 +175,23 @@ mod tests {
 
     const NOW: u64 = 1_800_000_000_000;
 
-    fn name() -> ServiceName {
+    fn service_name() -> ServiceName {
         ServiceName::new("com.x.S:1.0@DEFAULT", None, Some("SOFA"))
     }
 
-    fn keys() -> RegistryKeys {
+    fn file_keys() -> RegistryKeys {
         RegistryKeys::parse("# two\nak-one 0123456789abcdef\n\nak-two fedcba9876543210\n").unwrap()
     }
 
-    fn access() -> Access {
-        Access::new(Some(keys()))
+    fn access_with_file_keys() -> AccessControl {
+        AccessControl::new(Some(file_keys()))
     }
 
     /// Returns a signed registration. The signature was computed in Python:
     /// `hmac.new(b'0123456789abcdef',
     /// b'com.x.S:1.0@DEFAULT#@#DEFAULT_INSTANCE_ID#@#SOFA\nid-7\n1800000000000',
     /// 'sha256').hexdigest()`
-    fn signed(changes: &[(&str, Option<&str>)]) -> BaseRegister {
+    fn signed_registration(changes: &[(&str, Option<&str>)]) -> BaseRegister {
         let mut attributes: BTreeMap<String, String> = [
             ("!AccessKey", "ak-one"),
             ("!Algorithm", "HmacSHA256"),
@@ -203,18 +216,26 @@ mod tests {
     const SIGNATURE: &str = "7a2551b1cb4617ee4d30591464be696cf976cab49adb9dd18edf4eaa79b8c40f";
 
     #[test]
-    fn only_what_is_signed_well_and_lately_is_taken() {
-        let check =
-            |changes: &[(&str, Option<&str>)], now| access().check(&signed(changes), &name(), now);
+    fn only_recent_and_correctly_signed_registrations_are_accepted() {
+        let check = |changes: &[(&str, Option<&str>)], now| {
+            access_with_file_keys().verify_registration(
+                &signed_registration(changes),
+                &service_name(),
+                now,
+            )
+        };
         assert_eq!(check(&[], NOW), Ok(()));
         assert_eq!(check(&[], NOW + SKEW_MS_MAX), Ok(()));
         assert_eq!(check(&[], NOW - SKEW_MS_MAX), Ok(()));
-        let late = Err(Denied::Timestamp("1800000000000".into()));
-        assert_eq!(check(&[], NOW + SKEW_MS_MAX + 1), late);
+        let expired = Err(AuthenticationError::Timestamp("1800000000000".into()));
+        assert_eq!(check(&[], NOW + SKEW_MS_MAX + 1), expired);
         let upper = SIGNATURE.to_uppercase();
         assert_eq!(check(&[("!Signature", Some(&upper))], NOW), Ok(()));
         for name in ["!AccessKey", "!Algorithm", "!Timestamp", "!Signature"] {
-            assert_eq!(check(&[(name, None)], NOW), Err(Denied::Missing(name)));
+            assert_eq!(
+                check(&[(name, None)], NOW),
+                Err(AuthenticationError::Missing(name))
+            );
         }
         for (name, value) in [
             ("!AccessKey", "ak-two"),
@@ -224,47 +245,70 @@ mod tests {
             ("!Signature", &SIGNATURE[2..]),
             ("!Timestamp", "1800000000001"),
         ] {
-            let denied = check(&[(name, Some(value))], NOW);
-            assert_eq!(denied, Err(Denied::Signature), "{name} {value}");
+            let result = check(&[(name, Some(value))], NOW);
+            assert_eq!(
+                result,
+                Err(AuthenticationError::Signature),
+                "{name} {value}"
+            );
         }
         let algorithm = check(&[("!Algorithm", Some("MD5"))], NOW);
-        assert_eq!(algorithm, Err(Denied::Algorithm("MD5".into())));
+        assert_eq!(algorithm, Err(AuthenticationError::Algorithm("MD5".into())));
         let timestamp = check(&[("!Timestamp", Some("soon"))], NOW);
-        assert_eq!(timestamp, Err(Denied::Timestamp("soon".into())));
-        let other = ServiceName::new("com.x.T:1.0@DEFAULT", None, Some("SOFA"));
-        let denied = access().check(&signed(&[]), &other, NOW);
-        assert_eq!(denied, Err(Denied::Signature));
+        assert_eq!(
+            timestamp,
+            Err(AuthenticationError::Timestamp("soon".into()))
+        );
+        let other_service = ServiceName::new("com.x.T:1.0@DEFAULT", None, Some("SOFA"));
+        let result = access_with_file_keys().verify_registration(
+            &signed_registration(&[]),
+            &other_service,
+            NOW,
+        );
+        assert_eq!(result, Err(AuthenticationError::Signature));
     }
 
     #[test]
-    fn keys_of_the_log_count_beside_those_of_the_file_and_whoever_used_one_that_goes_signs_again() {
+    fn log_keys_add_to_file_keys_and_removal_forces_reregistration() {
         let setting = |text: &str| Setting {
             version: diwan_registry_wire::Version(1),
             value: Some(text.into()),
         };
-        let mut access = Access::new(None);
-        let checked = |access: &Access| access.check(&signed(&[]), &name(), NOW);
-        assert_eq!(access.check(&BaseRegister::default(), &name(), NOW), Ok(()));
-        let one = r#"{"ak-one":"0123456789abcdef"}"#;
-        let both = r#"{"ak-one":"0123456789abcdef","ak-two":"0123456789abcdef"}"#;
-        let two = r#"{"ak-two":"0123456789abcdef"}"#;
-        for (text, all_again, allowed) in [
-            (one, true, Ok(())),
-            (both, false, Ok(())),
-            (two, true, Err(Denied::Signature)),
+        let mut access = AccessControl::new(None);
+        let verify = |access: &AccessControl| {
+            access.verify_registration(&signed_registration(&[]), &service_name(), NOW)
+        };
+        assert_eq!(
+            access.verify_registration(&BaseRegister::default(), &service_name(), NOW),
+            Ok(())
+        );
+        let first_key = r#"{"ak-one":"0123456789abcdef"}"#;
+        let both_keys = r#"{"ak-one":"0123456789abcdef","ak-two":"0123456789abcdef"}"#;
+        let second_key = r#"{"ak-two":"0123456789abcdef"}"#;
+        for (text, must_reregister, expected) in [
+            (first_key, true, Ok(())),
+            (both_keys, false, Ok(())),
+            (second_key, true, Err(AuthenticationError::Signature)),
             ("", true, Ok(())),
         ] {
-            assert_eq!(access.told(&setting(text)).ok(), Some(all_again), "{text}");
-            assert_eq!(checked(&access), allowed, "{text}");
+            assert_eq!(
+                access.update_shared_keys(&setting(text)).ok(),
+                Some(must_reregister),
+                "{text}"
+            );
+            assert_eq!(verify(&access), expected, "{text}");
         }
-        let mut access = Access::new(Some(keys()));
-        assert_eq!(access.told(&setting(two)).ok(), Some(false));
-        assert!(access.told(&setting("{")).is_err());
-        assert_eq!(checked(&access), Ok(()));
+        let mut access = AccessControl::new(Some(file_keys()));
+        assert_eq!(
+            access.update_shared_keys(&setting(second_key)).ok(),
+            Some(false)
+        );
+        assert!(access.update_shared_keys(&setting("{")).is_err());
+        assert_eq!(verify(&access), Ok(()));
     }
 
     #[test]
-    fn a_key_is_a_word_with_a_long_secret() {
+    fn access_key_needs_no_whitespace_and_a_long_enough_secret() {
         let mut secrets = Secrets::new();
         for (key, secret, error) in [
             ("", "0123456789abcdef", Some(AccessKeysError::Word)),
@@ -274,7 +318,7 @@ mod tests {
             ("a", "0123456789abcdef", None),
         ] {
             assert_eq!(
-                add(&mut secrets, key, secret).err(),
+                add_access_key(&mut secrets, key, secret).err(),
                 error,
                 "{key:?} {secret:?}"
             );
@@ -285,8 +329,8 @@ mod tests {
     proptest! {
         #[test]
         fn any_signature_is_read(text in ".{0,80}") {
-            let denied = access().check(&signed(&[("!Signature", Some(&text))]), &name(), NOW);
-            prop_assert_eq!(denied, Err(Denied::Signature));
+            let denied = access_with_file_keys().verify_registration(&signed_registration(&[("!Signature", Some(&text))]), &service_name(), NOW);
+            prop_assert_eq!(denied, Err(AuthenticationError::Signature));
         }
     }
 }

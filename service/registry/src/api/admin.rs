@@ -9,76 +9,87 @@ use diwan_admin::registry::{
     RegistryKeyList, RegistryNodes, ServiceList, ServiceQuery, ServiceView, ServicesQuery,
     SubscriberView, SwitchPosition, SwitchQuery,
 };
-use diwan_admin::server::{Call, Handlers, Reply};
+use diwan_admin::server::{ApiRequest, Handlers, Reply};
 use diwan_admin::{ApiError, ErrorCode, ListQuery};
 use diwan_auth::Principal;
 use serde::de::DeserializeOwned;
 
 use super::access::{self, Secrets};
-use super::http::Http;
-use super::nacos::{Name, catalog, method_call, proxies};
-use super::operate::{AdminRequest, NodeAnswers};
-use super::switches::Unchanged;
+use super::http::RegistryHttp;
+use super::nacos::{NacosName, catalog, method_call, proxies};
+use super::operate::{AdminRequest, NodeResponses};
+use super::switches::SettingChangeError;
 use crate::state::{InstanceSum, ServiceName};
 
 /// Default page size for lists of services and differences.
 const DEFAULT_LIMIT: usize = 1_000;
 
-impl Http {
+impl RegistryHttp {
     /// Returns the admin API. Each request needs its caller's [`Principal`] as an extension.
-    pub fn operator(self) -> Router {
+    pub fn admin_routes(self) -> Router {
         let api = Handlers(self);
         let keys = api
-            .get(keys)
-            .merge(api.post(add_key))
-            .merge(api.delete(remove_key));
+            .get(list_access_keys)
+            .merge(api.post(add_access_key))
+            .merge(api.delete(remove_access_key));
         Router::new()
-            .route("/registry/v1/nodes", api.get(nodes))
-            .route("/registry/v1/services", api.get(services))
-            .route("/registry/v1/catalog", api.get(catalog::services))
+            .route("/registry/v1/nodes", api.get(list_nodes))
+            .route("/registry/v1/services", api.get(list_services))
+            .route(
+                "/registry/v1/catalog",
+                api.get(catalog::list_catalog_services),
+            )
             .route(
                 "/registry/v1/endpoints",
-                api.get(catalog::endpoints).merge(api.put(catalog::edit)),
+                api.get(catalog::list_endpoints)
+                    .merge(api.put(catalog::edit_endpoint)),
             )
             .route("/registry/v1/proxies", api.get(proxies::list_proxies))
-            .route("/registry/v1/call", api.post(method_call::call))
-            .route("/registry/v1/instances", api.get(instances))
-            .route("/registry/v1/subscribers", api.get(subscribers))
-            .route("/registry/v1/push-history", api.get(push_history))
-            .route("/registry/v1/diff", api.get(diff))
+            .route(
+                "/registry/v1/call",
+                api.post(method_call::call_service_method),
+            )
+            .route("/registry/v1/instances", api.get(list_instances))
+            .route("/registry/v1/subscribers", api.get(list_subscribers))
+            .route("/registry/v1/push-history", api.get(list_push_history))
+            .route("/registry/v1/diff", api.get(diff_nodes))
             .route(
                 "/registry/v1/switch",
-                api.get(switch).merge(api.post(set_switch)),
+                api.get(get_push_switch).merge(api.post(set_push_switch)),
             )
             .route(
                 "/registry/v1/offline",
-                api.get(offline).merge(api.post(set_offline)),
+                api.get(list_offline_clients)
+                    .merge(api.post(set_client_offline)),
             )
-            .route("/registry/v1/online", api.post(set_online))
+            .route("/registry/v1/online", api.post(set_client_online))
             .route("/registry/v1/keys", keys)
-            .route("/registry/v1/guard", api.get(guarded))
-            .route("/registry/v1/guard/release", api.post(release))
+            .route("/registry/v1/guard", api.get(list_guarded_services))
+            .route(
+                "/registry/v1/guard/release",
+                api.post(release_guarded_instances),
+            )
     }
 
     /// Resolves the parameter `service` to the one matching service that the caller may read.
-    pub(super) async fn resolve(&self, call: &Call) -> Result<ServiceName, ApiError> {
+    pub(super) async fn resolve_service(&self, call: &ApiRequest) -> Result<ServiceName, ApiError> {
         let (caller, ServiceQuery { service }) = (call.extension::<Principal>()?, call.query()?);
-        let found = self
+        let matches = self
             .registry
-            .here(AdminRequest::Meant(service.clone()))
+            .run_locally(AdminRequest::Meant(service.clone()))
             .await;
-        let mut found: Vec<ServiceName> = serde_json::from_value(found).unwrap_or_default();
+        let mut matches: Vec<ServiceName> = serde_json::from_value(matches).unwrap_or_default();
         // Other nodes may have a service that this one lacks.
-        if found.is_empty() && service.contains("#@#") {
-            found.push(ServiceName::parse(&service));
+        if matches.is_empty() && service.contains("#@#") {
+            matches.push(ServiceName::parse(&service));
         }
-        found.retain(|service| caller.may_read(&Name::of(service)));
-        match found.as_slice() {
-            [one] => Ok(one.clone()),
+        matches.retain(|service| caller.may_read(&NacosName::from_service(service)));
+        match matches.as_slice() {
+            [only_match] => Ok(only_match.clone()),
             [] => Err(ApiError::not_found(format!(
                 "service {service} does not exist: list the services with `diwan registry list`"
             ))
-            .about_missing("service", &service)),
+            .with_missing_object("service", &service)),
             several => {
                 let names: Vec<String> = several.iter().map(ServiceName::to_string).collect();
                 let message = format!(
@@ -91,29 +102,29 @@ impl Http {
     }
 }
 
-impl From<Unchanged> for ApiError {
-    fn from(unchanged: Unchanged) -> Self {
-        let (status, message) = unchanged.into_parts();
+impl From<SettingChangeError> for ApiError {
+    fn from(error: SettingChangeError) -> Self {
+        let (status, message) = error.into_parts();
         Self::with_status(status, message)
     }
 }
 
 /// Decodes the response of each node.
-pub(super) fn by_node<T: DeserializeOwned>(responses: NodeAnswers) -> ByNode<T> {
-    let mut all = ByNode::new();
+pub(super) fn decode_by_node<T: DeserializeOwned>(responses: NodeResponses) -> ByNode<T> {
+    let mut results = ByNode::new();
     for (node, response) in responses {
         let decode = |value| serde_json::from_value(value).map_err(|error| error.to_string());
         let result = match response.and_then(decode) {
             Ok(value) => NodeResult::Ok(value),
             Err(error) => NodeResult::Failed { error },
         };
-        all.insert(node, result);
+        results.insert(node, result);
     }
-    all
+    results
 }
 
 /// Filters the lists of all nodes, and pages them as if they were one list.
-fn node_lists<T>(
+fn page_node_lists<T>(
     service: Option<String>,
     mut nodes: ByNode<Vec<T>>,
     query: &ListQuery,
@@ -137,49 +148,57 @@ fn node_lists<T>(
     }
 }
 
-async fn nodes(http: Http, _: Call) -> Reply<RegistryNodes> {
+async fn list_nodes(http: RegistryHttp, _: ApiRequest) -> Reply<RegistryNodes> {
     Ok(Json(RegistryNodes {
         node: http.own_name(),
-        nodes: by_node(http.everywhere(AdminRequest::Status).await),
+        nodes: decode_by_node(http.run_on_all_nodes(AdminRequest::Status).await),
     }))
 }
 
 /// The first services of one node, and whether it has more.
 type NodeServices = (Vec<ServiceView>, bool);
 
-async fn services(http: Http, call: Call) -> Reply<ServiceList> {
+async fn list_services(http: RegistryHttp, call: ApiRequest) -> Reply<ServiceList> {
     let (caller, ServicesQuery { everywhere }) = (call.extension::<Principal>()?, call.query()?);
-    let query = call.list()?.limited(DEFAULT_LIMIT, usize::MAX);
+    let query = call
+        .list_query()?
+        .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
     // A viewer that is limited to namespaces needs the full list, because the limit applies after
     // filtering.
     let needs_all = query.count || caller.namespaces().next().is_some();
     let limit = if needs_all { usize::MAX } else { query.end() };
     let request = AdminRequest::Services(query.contains.clone(), limit);
     let responses = if everywhere {
-        let responses = http.everywhere(request).await.into_iter();
+        let responses = http.run_on_all_nodes(request).await.into_iter();
         responses.flat_map(|(_, response)| response).collect()
     } else {
-        vec![http.registry.here(request).await]
+        vec![http.registry.run_locally(request).await]
     };
     let lists = responses.into_iter().flat_map(serde_json::from_value);
-    Ok(Json(merge(lists.collect(), caller, &query)))
+    Ok(Json(merge_service_lists(lists.collect(), caller, &query)))
 }
 
 /// Merges the service lists of several nodes, starting with this node's. Each node has all
 /// instances but counts only its own clients.
-fn merge(lists: Vec<NodeServices>, caller: &Principal, query: &ListQuery) -> ServiceList {
+fn merge_service_lists(
+    lists: Vec<NodeServices>,
+    caller: &Principal,
+    query: &ListQuery,
+) -> ServiceList {
     let is_truncated = lists.iter().any(|(_, more)| *more);
-    let mut all = BTreeMap::<String, ServiceView>::new();
+    let mut by_name = BTreeMap::<String, ServiceView>::new();
     for service in lists.into_iter().flat_map(|(services, _)| services) {
-        if let Some(sum) = all.get_mut(&service.service) {
+        if let Some(sum) = by_name.get_mut(&service.service) {
             sum.publishers += service.publishers;
             sum.subscribers += service.subscribers;
             sum.watchers += service.watchers;
-        } else if caller.may_read(&Name::of(&ServiceName::parse(&service.service))) {
-            all.insert(service.service.clone(), service);
+        } else if caller.may_read(&NacosName::from_service(&ServiceName::parse(
+            &service.service,
+        ))) {
+            by_name.insert(service.service.clone(), service);
         }
     }
-    let page = query.page_of_prefix(all.into_values().collect(), is_truncated);
+    let page = query.page_of_prefix(by_name.into_values().collect(), is_truncated);
     ServiceList {
         services: page.items,
         more: page.more,
@@ -187,18 +206,18 @@ fn merge(lists: Vec<NodeServices>, caller: &Principal, query: &ListQuery) -> Ser
     }
 }
 
-async fn instances(http: Http, call: Call) -> Reply<InstanceList> {
-    let (query, name) = (call.list()?, http.resolve(&call).await?);
+async fn list_instances(http: RegistryHttp, call: ApiRequest) -> Reply<InstanceList> {
+    let (query, name) = (call.list_query()?, http.resolve_service(&call).await?);
     let service = name.to_string();
-    let all = http
+    let instances = http
         .registry
-        .ask(move |shared| shared.registry.borrow().instances(&name));
-    let mut all = all.await.unwrap_or_default();
-    all.retain(|one| {
-        let mut data = one.data.iter().flatten();
-        query.matches(&one.regist_id) || data.any(|data| query.matches(data))
+        .run_on_registry_thread(move |shared| shared.registry.borrow().instances(&name));
+    let mut instances = instances.await.unwrap_or_default();
+    instances.retain(|instance| {
+        let mut data = instance.data.iter().flatten();
+        query.matches(&instance.regist_id) || data.any(|data| query.matches(data))
     });
-    let page = query.page(all);
+    let page = query.page(instances);
     Ok(Json(InstanceList {
         instances: page.items,
         more: page.more,
@@ -207,28 +226,38 @@ async fn instances(http: Http, call: Call) -> Reply<InstanceList> {
     }))
 }
 
-async fn subscribers(http: Http, call: Call) -> Reply<NodeLists<SubscriberView>> {
-    let (query, name) = (call.list()?, http.resolve(&call).await?);
+async fn list_subscribers(
+    http: RegistryHttp,
+    call: ApiRequest,
+) -> Reply<NodeLists<SubscriberView>> {
+    let (query, name) = (call.list_query()?, http.resolve_service(&call).await?);
     let service = Some(name.to_string());
-    let nodes = by_node(http.everywhere(AdminRequest::Subscribers(name)).await);
-    let address = |one: &SubscriberView| one.address.map(|it| it.to_string()).unwrap_or_default();
-    Ok(Json(node_lists(service, nodes, &query, address)))
+    let nodes = decode_by_node(http.run_on_all_nodes(AdminRequest::Subscribers(name)).await);
+    let address = |subscriber: &SubscriberView| {
+        subscriber
+            .address
+            .map(|socket| socket.to_string())
+            .unwrap_or_default()
+    };
+    Ok(Json(page_node_lists(service, nodes, &query, address)))
 }
 
-async fn push_history(http: Http, call: Call) -> Reply<NodeLists<PushView>> {
-    let (query, name) = (call.list()?, http.resolve(&call).await?);
+async fn list_push_history(http: RegistryHttp, call: ApiRequest) -> Reply<NodeLists<PushView>> {
+    let (query, name) = (call.list_query()?, http.resolve_service(&call).await?);
     let service = Some(name.to_string());
-    let nodes = by_node(http.everywhere(AdminRequest::PushHistory(name)).await);
+    let nodes = decode_by_node(http.run_on_all_nodes(AdminRequest::PushHistory(name)).await);
     let version = |push: &PushView| push.version.to_string();
-    Ok(Json(node_lists(service, nodes, &query, version)))
+    Ok(Json(page_node_lists(service, nodes, &query, version)))
 }
 
 /// Compares two nodes. A change that is still being replicated also appears as a difference.
-async fn diff(http: Http, call: Call) -> Reply<DifferenceList> {
+async fn diff_nodes(http: RegistryHttp, call: ApiRequest) -> Reply<DifferenceList> {
     let DiffQuery { one, other } = call.query()?;
-    let query = call.list()?.limited(DEFAULT_LIMIT, DEFAULT_LIMIT);
+    let query = call
+        .list_query()?
+        .with_limit_bounds(DEFAULT_LIMIT, DEFAULT_LIMIT);
     let request = async |node: &str, request: AdminRequest| {
-        let response = http.at(node, &request).await;
+        let response = http.run_on_node(node, &request).await;
         response.map_err(|error| {
             ApiError::new(
                 ErrorCode::UpstreamFailed,
@@ -238,10 +267,12 @@ async fn diff(http: Http, call: Call) -> Reply<DifferenceList> {
     };
     let checksums = async |node: &str, slot: u8| {
         let response = request(node, AdminRequest::Slot(slot)).await?;
-        let all: Vec<InstanceSum> = serde_json::from_value(response).unwrap_or_default();
-        let all = all.into_iter().filter(|it| query.matches(&it.service));
-        let all = all.map(|it| ((it.service, it.regist_id), it.sum));
-        Ok::<BTreeMap<_, _>, ApiError>(all.collect())
+        let sums: Vec<InstanceSum> = serde_json::from_value(response).unwrap_or_default();
+        let sums = sums
+            .into_iter()
+            .filter(|instance| query.matches(&instance.service));
+        let sums = sums.map(|instance| ((instance.service, instance.regist_id), instance.sum));
+        Ok::<BTreeMap<_, _>, ApiError>(sums.collect())
     };
     let first = request(&one, AdminRequest::SlotSums).await?;
     let second = request(&other, AdminRequest::SlotSums).await?;
@@ -253,13 +284,17 @@ async fn diff(http: Http, call: Call) -> Reply<DifferenceList> {
             is_truncated = true;
             break;
         }
-        let (here, there) = (
+        let (on_first, on_second) = (
             checksums(&one, *slot).await?,
             checksums(&other, *slot).await?,
         );
-        for name in here.keys().chain(there.keys()).collect::<BTreeSet<_>>() {
-            let difference = match (here.get(name), there.get(name)) {
-                (Some(here), Some(there)) if here == there => continue,
+        for name in on_first
+            .keys()
+            .chain(on_second.keys())
+            .collect::<BTreeSet<_>>()
+        {
+            let difference = match (on_first.get(name), on_second.get(name)) {
+                (Some(on_first), Some(on_second)) if on_first == on_second => continue,
                 (Some(_), Some(_)) => "differs".to_owned(),
                 (Some(_), None) => format!("only at {one}"),
                 (None, _) => format!("only at {other}"),
@@ -285,10 +320,10 @@ fn switch_name(is_closed: bool) -> String {
     if is_closed { "closed" } else { "open" }.to_owned()
 }
 
-async fn switch(http: Http, _: Call) -> Reply<PushSwitch> {
+async fn get_push_switch(http: RegistryHttp, _: ApiRequest) -> Reply<PushSwitch> {
     let stopped = http
         .registry
-        .ask(|shared| shared.registry.borrow().stopped_pushes().cloned());
+        .run_on_registry_thread(|shared| shared.registry.borrow().stopped_pushes().cloned());
     let stopped = stopped.await.flatten();
     Ok(Json(PushSwitch {
         push: switch_name(stopped.is_some()),
@@ -296,7 +331,7 @@ async fn switch(http: Http, _: Call) -> Reply<PushSwitch> {
     }))
 }
 
-async fn set_switch(http: Http, call: Call) -> Reply<PushSwitch> {
+async fn set_push_switch(http: RegistryHttp, call: ApiRequest) -> Reply<PushSwitch> {
     let is_closed = call.query::<SwitchQuery>()?.push == SwitchPosition::Close;
     http.switch_pushes(is_closed).await?;
     Ok(Json(PushSwitch {
@@ -305,11 +340,11 @@ async fn set_switch(http: Http, call: Call) -> Reply<PushSwitch> {
     }))
 }
 
-async fn offline(http: Http, call: Call) -> Reply<OfflineList> {
-    let query = call.list()?;
-    let all = http.clients_that_are_off().client_off_address;
-    let all = all.into_iter().map(|ip| ip.to_string());
-    let page = query.page(all.filter(|ip| query.matches(ip)).collect());
+async fn list_offline_clients(http: RegistryHttp, call: ApiRequest) -> Reply<OfflineList> {
+    let query = call.list_query()?;
+    let addresses = http.disabled_clients().client_off_address;
+    let addresses = addresses.into_iter().map(|ip| ip.to_string());
+    let page = query.page(addresses.filter(|ip| query.matches(ip)).collect());
     Ok(Json(OfflineList {
         offline: page.items,
         more: page.more,
@@ -317,22 +352,22 @@ async fn offline(http: Http, call: Call) -> Reply<OfflineList> {
     }))
 }
 
-async fn set_offline(http: Http, call: Call) -> Reply<OfflineList> {
+async fn set_client_offline(http: RegistryHttp, call: ApiRequest) -> Reply<OfflineList> {
     let ClientQuery { ip } = call.query()?;
-    http.turn_off(&BTreeSet::from([ip])).await?;
-    offline(http, call).await
+    http.disable_clients(&BTreeSet::from([ip])).await?;
+    list_offline_clients(http, call).await
 }
 
-async fn set_online(http: Http, call: Call) -> Reply<OfflineList> {
+async fn set_client_online(http: RegistryHttp, call: ApiRequest) -> Reply<OfflineList> {
     let ClientQuery { ip } = call.query()?;
-    http.turn_on(&BTreeSet::from([ip])).await?;
-    offline(http, call).await
+    http.enable_clients(&BTreeSet::from([ip])).await?;
+    list_offline_clients(http, call).await
 }
 
 /// Lists the access keys in the log, without their secrets.
-async fn keys(http: Http, call: Call) -> Reply<RegistryKeyList> {
-    let query = call.list()?;
-    let setting = http.registry.settings().get(&access::setting());
+async fn list_access_keys(http: RegistryHttp, call: ApiRequest) -> Reply<RegistryKeyList> {
+    let query = call.list_query()?;
+    let setting = http.registry.settings().get(&access::access_keys_setting());
     let secrets = setting.map_or_else(|| Ok(Secrets::new()), |setting| setting.json());
     let keys = secrets.map_err(ApiError::internal)?.into_keys();
     let page = query.page(keys.filter(|key| query.matches(key)).collect());
@@ -343,39 +378,44 @@ async fn keys(http: Http, call: Call) -> Reply<RegistryKeyList> {
     }))
 }
 
-async fn add_key(http: Http, call: Call) -> Reply<KeyAdded> {
+async fn add_access_key(http: RegistryHttp, call: ApiRequest) -> Reply<KeyAdded> {
     let AddKey { key, secret } = call.json()?;
     let add = |secrets: &mut Secrets| {
-        access::add(secrets, &key, &secret).map_err(|error| error.to_string())
+        access::add_access_key(secrets, &key, &secret).map_err(|error| error.to_string())
     };
-    http.change(access::setting(), add).await?;
+    http.change_json_setting(access::access_keys_setting(), add)
+        .await?;
     Ok(Json(KeyAdded { added: key }))
 }
 
-async fn remove_key(http: Http, call: Call) -> Reply<KeyRemoved> {
+async fn remove_access_key(http: RegistryHttp, call: ApiRequest) -> Reply<KeyRemoved> {
     let KeyQuery { key } = call.query()?;
     let remove = |secrets: &mut Secrets| match secrets.remove(&key) {
         Some(_) => Ok(()),
         None => Err(format!("access key {key} does not exist")),
     };
-    http.change(access::setting(), remove).await?;
+    http.change_json_setting(access::access_keys_setting(), remove)
+        .await?;
     Ok(Json(KeyRemoved { removed: key }))
 }
 
-async fn guarded(http: Http, call: Call) -> Reply<NodeLists<ServiceView>> {
-    let query = call.list()?;
-    let nodes = by_node(http.everywhere(AdminRequest::Guarded).await);
+async fn list_guarded_services(
+    http: RegistryHttp,
+    call: ApiRequest,
+) -> Reply<NodeLists<ServiceView>> {
+    let query = call.list_query()?;
+    let nodes = decode_by_node(http.run_on_all_nodes(AdminRequest::Guarded).await);
     let name = |view: &ServiceView| view.service.clone();
-    Ok(Json(node_lists(None, nodes, &query, name)))
+    Ok(Json(page_node_lists(None, nodes, &query, name)))
 }
 
 /// Releases the instances that the shrink guard retains. This runs on all nodes, because each has
 /// its own guard.
-async fn release(http: Http, call: Call) -> Reply<GuardRelease> {
-    let name = http.resolve(&call).await?;
+async fn release_guarded_instances(http: RegistryHttp, call: ApiRequest) -> Reply<GuardRelease> {
+    let name = http.resolve_service(&call).await?;
     Ok(Json(GuardRelease {
         service: name.to_string(),
-        released: by_node(http.everywhere(AdminRequest::Release(name)).await),
+        released: decode_by_node(http.run_on_all_nodes(AdminRequest::Release(name)).await),
     }))
 }
 
@@ -384,7 +424,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_with_subscribers_at_another_node_is_listed() {
+    fn merged_list_includes_services_subscribed_on_other_nodes() {
         let service = |name: &str, instances, subscribers| ServiceView {
             service: name.to_owned(),
             instances,
@@ -396,7 +436,7 @@ mod tests {
                 (vec![service("b", 1, 1)], false),
                 (vec![service("a", 0, 1), service("b", 1, 2)], false),
             ];
-            merge(
+            merge_service_lists(
                 lists,
                 &Principal::unrestricted(),
                 &ListQuery::new("", Some(limit)),
@@ -422,7 +462,7 @@ mod tests {
             offset: 1,
             ..ListQuery::new("1", Some(2))
         };
-        let page = node_lists(None, nodes, &query, u8::to_string);
+        let page = page_node_lists(None, nodes, &query, u8::to_string);
         assert_eq!(
             serde_json::to_string(&page).unwrap(),
             r#"{"nodes":{"a":[11],"b":{"error":"timeout"},"c":[12]},"more":true,"total":4}"#

@@ -10,8 +10,8 @@ use diwan_registry_wire::{
     SyncConfigResponse, SyncResult,
 };
 
-use super::compress::Accepts;
-use super::{Client, Shared};
+use super::compress::AcceptedFormats;
+use super::{Client, RegistryContext};
 use crate::state::{ConnectionId, Publication, RegistId, ServiceName, Subscription};
 
 /// Interval at which clients refresh the list of available data centres, in milliseconds.
@@ -20,71 +20,73 @@ const SYNC_INTERVAL_MS: i32 = 30_000;
 pub(super) const DEFAULT_CELL: &str = "DEFAULT_ZONE";
 
 /// Bolt handler that creates a separate handler for each connection.
-pub(super) struct Connections {
-    edge: Rc<Shared>,
+pub(super) struct ConnectionFactory {
+    shared: Rc<RegistryContext>,
 }
 
-impl Connections {
-    pub(super) fn new(edge: Rc<Shared>) -> Self {
-        Self { edge }
+impl ConnectionFactory {
+    pub(super) fn new(shared: Rc<RegistryContext>) -> Self {
+        Self { shared }
     }
 }
 
-impl Handler for Connections {
+impl Handler for ConnectionFactory {
     fn request(&self, mut incoming: Incoming<'_>) {
         // Unreachable in practice: each connection has its own handler.
         incoming.responder.send_status(Status::NoProcessor);
     }
 
     fn for_connection(&self) -> Option<Rc<dyn Handler>> {
-        let edge = &self.edge;
-        Some(Rc::new(Connection {
-            edge: edge.clone(),
-            id: edge.new_connection(),
-            known: Cell::new(false),
+        let shared = &self.shared;
+        Some(Rc::new(ClientConnection {
+            shared: shared.clone(),
+            id: shared.allocate_connection_id(),
+            is_registered: Cell::new(false),
         }))
     }
 }
 
 /// Fallback handler that rejects every request. Used if a worker has no registry.
-pub(super) struct Nobody;
+pub(super) struct RejectingHandler;
 
-impl Handler for Nobody {
+impl Handler for RejectingHandler {
     fn request(&self, mut incoming: Incoming<'_>) {
         incoming.responder.send_status(Status::NoProcessor);
     }
 }
 
 /// Handler for one client connection. Dropping it disconnects the client in the registry.
-struct Connection {
-    edge: Rc<Shared>,
+struct ClientConnection {
+    shared: Rc<RegistryContext>,
     id: ConnectionId,
     /// Whether the client has sent a valid request and is therefore known to the registry.
-    known: Cell<bool>,
+    is_registered: Cell<bool>,
 }
 
-impl Drop for Connection {
+impl Drop for ClientConnection {
     fn drop(&mut self) {
-        if self.known.get() {
-            self.edge.clients.borrow_mut().remove(&self.id);
-            self.edge
-                .act(|registry, now| registry.disconnected(self.id, now));
+        if self.is_registered.get() {
+            self.shared.clients.borrow_mut().remove(&self.id);
+            self.shared
+                .update_registry(|registry, now| registry.handle_disconnect(self.id, now));
         }
     }
 }
 
-impl Handler for Connection {
+impl Handler for ClientConnection {
     fn response(&self, frame: &Frame<'_>) -> bool {
-        self.edge.answered(self.id, frame);
+        self.shared.handle_push_response(self.id, frame);
         true
     }
 
     fn request(&self, mut incoming: Incoming<'_>) {
         let frame = incoming.frame;
-        let (request, codec) = match decode(&frame) {
+        let (request, codec) = match decode_request(&frame) {
             Ok(decoded) => decoded,
             Err(error) => {
-                self.edge.malformed.set(self.edge.malformed.get() + 1);
+                self.shared
+                    .malformed_requests
+                    .set(self.shared.malformed_requests.get() + 1);
                 tracing::warn!(connection = self.id.0, %error, "rejected a malformed request from a registry client");
                 return incoming.responder.send_status(match error {
                     DecodeError::UnknownClass(_) => Status::NoProcessor,
@@ -94,35 +96,37 @@ impl Handler for Connection {
                 });
             }
         };
-        if !self.known.replace(true) {
+        if !self.is_registered.replace(true) {
             let connection = incoming.responder.connection().clone();
             let address = connection.remote();
-            self.edge.clients.borrow_mut().insert(
+            self.shared.clients.borrow_mut().insert(
                 self.id,
                 Client {
                     connection,
                     codec,
-                    accepts: Accepts::default(),
+                    accepts: AcceptedFormats::default(),
                 },
             );
-            self.edge
-                .act(|registry, _| registry.connected_from(self.id, address));
+            self.shared
+                .update_registry(|registry, _| registry.connected_from(self.id, address));
         }
         if let Request::SubscriberRegister(subscriber) = &request
-            && let Some(client) = self.edge.clients.borrow_mut().get_mut(&self.id)
+            && let Some(client) = self.shared.clients.borrow_mut().get_mut(&self.id)
         {
-            client.accepts = Accepts::of(subscriber, codec);
+            client.accepts = AcceptedFormats::from_subscription(subscriber, codec);
         }
-        let answer = self.carry_out(request);
-        if matches!(&answer, Answer::RegisterResponse(answer) if answer.refused) {
-            self.edge.refused.set(self.edge.refused.get() + 1);
+        let response = self.execute_request(request);
+        if matches!(&response, Answer::RegisterResponse(response) if response.refused) {
+            self.shared
+                .rejected_registrations
+                .set(self.shared.rejected_registrations.get() + 1);
         }
-        respond(&mut incoming.responder, &answer, codec);
+        send_response(&mut incoming.responder, &response, codec);
     }
 }
 
 /// Decodes a request. The Hessian decoder limits the number of elements itself; prost does not.
-fn decode(frame: &Frame<'_>) -> Result<(Request, Codec), DecodeError> {
+fn decode_request(frame: &Frame<'_>) -> Result<(Request, Codec), DecodeError> {
     if frame.head.codec == Codec::Protobuf.byte() {
         diwan_limits::check_protobuf(frame.content, &[]).map_err(|error| DecodeError::Damaged {
             class: "the request",
@@ -132,41 +136,41 @@ fn decode(frame: &Frame<'_>) -> Result<(Request, Codec), DecodeError> {
     Request::decode(frame.class, frame.head.codec, frame.content)
 }
 
-fn respond(responder: &mut Responder, answer: &Answer, codec: Codec) {
-    let class = answer.class(codec).as_bytes();
-    let sent = responder.send(Status::Success, class, |writer| {
-        answer.encode(codec, writer.content());
+fn send_response(responder: &mut Responder, response: &Answer, codec: Codec) {
+    let class = response.class(codec).as_bytes();
+    let result = responder.send(Status::Success, class, |writer| {
+        response.encode(codec, writer.content());
     });
-    if let Err(error) = sent {
+    if let Err(error) = result {
         tracing::warn!(%error, "cannot send a registry response: it exceeds the maximum frame size");
     }
 }
 
-impl Connection {
-    fn carry_out(&self, request: Request) -> Answer {
+impl ClientConnection {
+    fn execute_request(&self, request: Request) -> Answer {
         match request {
             Request::PublisherRegister(publisher) => {
-                self.registered(publisher.base, |base, service, id| match base.event() {
+                self.handle_registration(publisher.base, |base, service, id| match base.event() {
                     EventType::Register => {
                         let publication = Publication {
                             service,
                             id,
                             data: publisher.data_list.unwrap_or_default(),
-                            cell: cell(base),
+                            cell: client_cell(base),
                             version: base.version.unwrap_or_default(),
                             timestamp: base.timestamp.unwrap_or_default(),
                         };
-                        let result = self
-                            .edge
-                            .act(|registry, now| registry.publish(self.id, publication, now));
-                        result.map_err(|refusal| refusal.to_string())
+                        let result = self.shared.update_registry(|registry, now| {
+                            registry.publish(self.id, publication, now)
+                        });
+                        result.map_err(|rejection| rejection.to_string())
                     }
                     EventType::Unregister => {
                         let edition = (
                             base.version.unwrap_or_default(),
                             base.timestamp.unwrap_or_default(),
                         );
-                        self.edge.act(|registry, now| {
+                        self.shared.update_registry(|registry, now| {
                             registry.unpublish(self.id, &service, &id, edition, now);
                         });
                         Ok(())
@@ -174,9 +178,9 @@ impl Connection {
                 })
             }
             Request::SubscriberRegister(subscriber) => {
-                self.registered(subscriber.base, |base, service, id| {
+                self.handle_registration(subscriber.base, |base, service, id| {
                     let scope = subscriber.scope.as_deref();
-                    let scope = scope.and_then(Scope::of).ok_or_else(|| {
+                    let scope = scope.and_then(Scope::from_name).ok_or_else(|| {
                         format!("invalid scope {scope:?}: it must be zone, dataCenter or global")
                     })?;
                     match base.event() {
@@ -185,33 +189,37 @@ impl Connection {
                                 service,
                                 id,
                                 scope,
-                                cell: cell(base),
+                                cell: client_cell(base),
                             };
-                            let result = self.edge.act(|registry, now| {
+                            let result = self.shared.update_registry(|registry, now| {
                                 registry.subscribe(self.id, subscription, now)
                             });
-                            result.map_err(|refusal| refusal.to_string())
+                            result.map_err(|rejection| rejection.to_string())
                         }
                         EventType::Unregister => {
-                            self.edge
-                                .act(|registry, _| registry.unsubscribe(self.id, &service, &id));
+                            self.shared.update_registry(|registry, _| {
+                                registry.unsubscribe(self.id, &service, &id)
+                            });
                             Ok(())
                         }
                     }
                 })
             }
             Request::ConfiguratorRegister(configurator) => {
-                self.registered(configurator.base, |base, service, id| match base.event() {
-                    EventType::Register => {
-                        let result = self
-                            .edge
-                            .act(|registry, now| registry.watch_setting(self.id, service, id, now));
-                        result.map_err(|refusal| refusal.to_string())
-                    }
-                    EventType::Unregister => {
-                        self.edge
-                            .act(|registry, _| registry.unsubscribe(self.id, &service, &id));
-                        Ok(())
+                self.handle_registration(configurator.base, |base, service, id| {
+                    match base.event() {
+                        EventType::Register => {
+                            let result = self.shared.update_registry(|registry, now| {
+                                registry.watch_setting(self.id, service, id, now)
+                            });
+                            result.map_err(|rejection| rejection.to_string())
+                        }
+                        EventType::Unregister => {
+                            self.shared.update_registry(|registry, _| {
+                                registry.unsubscribe(self.id, &service, &id)
+                            });
+                            Ok(())
+                        }
                     }
                 })
             }
@@ -228,22 +236,22 @@ impl Connection {
     }
 }
 
-impl Connection {
+impl ClientConnection {
     /// Validates and applies a registration, and builds the response. Every failure is permanent,
     /// so the response tells the client not to retry.
-    fn registered(
+    fn handle_registration(
         &self,
         base: BaseRegister,
-        take: impl FnOnce(&BaseRegister, ServiceName, RegistId) -> Result<(), String>,
+        apply: impl FnOnce(&BaseRegister, ServiceName, RegistId) -> Result<(), String>,
     ) -> Answer {
-        let taken = match (base.data_id.as_deref(), base.regist_id.as_deref()) {
+        let result = match (base.data_id.as_deref(), base.regist_id.as_deref()) {
             (None | Some(""), _) => Err("dataId is missing".to_owned()),
             (_, None | Some("")) => Err("registId is missing".to_owned()),
             (Some(data_id), Some(id)) => {
                 let service =
                     ServiceName::new(data_id, base.instance_id.as_deref(), base.group.as_deref());
-                self.allowed(&base, &service)
-                    .and_then(|()| take(&base, service, RegistId::new(id)))
+                self.authenticate(&base, &service)
+                    .and_then(|()| apply(&base, service, RegistId::new(id)))
             }
         };
         Answer::RegisterResponse(RegisterResponse {
@@ -253,20 +261,20 @@ impl Connection {
             success: true,
             regist_id: base.regist_id,
             version: base.version.unwrap_or_default(),
-            refused: taken.is_err(),
-            message: taken.err(),
+            refused: result.is_err(),
+            message: result.err(),
         })
     }
 
     /// Verifies the registration's signature if access keys are configured.
-    fn allowed(&self, base: &BaseRegister, service: &ServiceName) -> Result<(), String> {
-        let access = self.edge.access.borrow();
-        let checked = access.check(base, service, super::unix_ms());
-        checked.map_err(|denied| denied.to_string())
+    fn authenticate(&self, base: &BaseRegister, service: &ServiceName) -> Result<(), String> {
+        let access = self.shared.access.borrow();
+        let result = access.verify_registration(base, service, super::unix_ms());
+        result.map_err(|error| error.to_string())
     }
 }
 
-fn cell(base: &BaseRegister) -> String {
+fn client_cell(base: &BaseRegister) -> String {
     match base.zone.as_deref() {
         None | Some("") => DEFAULT_CELL.to_owned(),
         Some(zone) => zone.to_owned(),

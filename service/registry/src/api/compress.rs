@@ -11,10 +11,10 @@ use diwan_registry_wire::{Codec, SubscriberRegister};
 use flate2::write::GzEncoder;
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
-use crate::state::Instances;
+use crate::state::InstanceList;
 
 /// Minimum size of an instance list that is compressed, in bytes.
-const BYTES_MIN: usize = 4 << 10;
+const COMPRESSION_BYTES_MIN: usize = 4 << 10;
 
 /// Compression algorithm for an instance list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,27 +48,27 @@ impl Encoding {
 /// Push formats that a connection supports. SOFARegistry tracks them per subscriber, but all
 /// subscribers of a client use the same ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Accepts {
+pub(super) struct AcceptedFormats {
     /// Whether the client accepts the lists of several data centres in one push.
     pub(super) multi: bool,
     /// The first supported compression algorithm that the client lists.
     pub(super) encoding: Option<Encoding>,
 }
 
-impl Accepts {
+impl AcceptedFormats {
     /// Reads the supported formats from a subscription. Only the protobuf encoding can express
     /// them.
-    pub(super) fn of(subscriber: &SubscriberRegister, codec: Codec) -> Self {
+    pub(super) fn from_subscription(subscriber: &SubscriberRegister, codec: Codec) -> Self {
         if codec != Codec::Protobuf {
             return Self::default();
         }
-        let named = subscriber.accept_encoding.as_deref().unwrap_or_default();
-        let mut named = named.split(',').map(str::trim);
+        let names = subscriber.accept_encoding.as_deref().unwrap_or_default();
+        let mut names = names.split(',').map(str::trim);
         Self {
             multi: subscriber.accept_multi,
-            encoding: named.find_map(|name| {
-                let mut all = Encoding::ALL.into_iter();
-                all.find(|encoding| encoding.name().eq_ignore_ascii_case(name))
+            encoding: names.find_map(|name| {
+                let mut supported = Encoding::ALL.into_iter();
+                supported.find(|encoding| encoding.name().eq_ignore_ascii_case(name))
             }),
         }
     }
@@ -76,7 +76,7 @@ impl Accepts {
 
 /// A compressed instance list.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Compressed<'a> {
+pub(super) struct CompressedList<'a> {
     pub(super) encoding: Encoding,
     pub(super) body: &'a [u8],
     /// Size before compression, in bytes.
@@ -88,21 +88,21 @@ pub(super) struct Compressed<'a> {
 ///
 /// The input is the list as encoded in a push, because it has the same field number in
 /// SOFARegistry's `ReceivedDataBodyPb`.
-pub(super) fn compressed(
-    instances: &Instances,
+pub(super) fn compress_instances(
+    instances: &InstanceList,
     encoding: Option<Encoding>,
-) -> Option<Compressed<'_>> {
+) -> Option<CompressedList<'_>> {
     let encoding = encoding?;
-    let whole = instances.encoded(Codec::Protobuf);
-    if whole.len() < BYTES_MIN {
+    let uncompressed = instances.encoded(Codec::Protobuf);
+    if uncompressed.len() < COMPRESSION_BYTES_MIN {
         return None;
     }
-    let place = usize::from(encoding == Encoding::Gzip);
-    let body = instances.compressed(place, || encoding.compress(whole))?;
-    (body.len() < whole.len()).then_some(Compressed {
+    let cache_index = usize::from(encoding == Encoding::Gzip);
+    let body = instances.compressed(cache_index, || encoding.compress(uncompressed))?;
+    (body.len() < uncompressed.len()).then_some(CompressedList {
         encoding,
         body,
-        bytes: whole.len(),
+        bytes: uncompressed.len(),
     })
 }
 
@@ -115,56 +115,59 @@ mod tests {
 
     use super::*;
 
-    fn list(count: usize) -> Instances {
-        let one = |number: usize| DataBox {
+    fn sample_instances(count: usize) -> InstanceList {
+        let instance = |number: usize| DataBox {
             data: Some(format!(
                 "10.0.{}.{}:12200?_TIMEOUT=3000&p=1&_SERIALIZETYPE=hessian2&_WEIGHT=100&app_name=app",
                 number / 250,
                 number % 250
             )),
         };
-        Instances::new([("cell".to_owned(), (0..count).map(one).collect())].into())
+        InstanceList::new([("cell".to_owned(), (0..count).map(instance).collect())].into())
     }
 
     #[test]
-    fn long_lists_come_out_as_they_were_and_short_ones_are_left_alone() {
+    fn long_lists_round_trip_and_short_ones_are_not_compressed() {
         for encoding in Encoding::ALL {
-            let long = list(1_000);
-            let done = compressed(&long, Some(encoding)).unwrap();
-            assert_eq!(done.bytes, long.encoded(Codec::Protobuf).len());
+            let long_list = sample_instances(1_000);
+            let result = compress_instances(&long_list, Some(encoding)).unwrap();
+            assert_eq!(result.bytes, long_list.encoded(Codec::Protobuf).len());
             assert!(
-                done.body.len() * 4 < done.bytes,
+                result.body.len() * 4 < result.bytes,
                 "{} of {}",
-                done.body.len(),
-                done.bytes
+                result.body.len(),
+                result.bytes
             );
             let mut out = Vec::new();
             match encoding {
                 Encoding::Zstd => {
-                    let mut reader = ruzstd::decoding::StreamingDecoder::new(done.body).unwrap();
+                    let mut reader = ruzstd::decoding::StreamingDecoder::new(result.body).unwrap();
                     reader.read_to_end(&mut out).unwrap();
                 }
                 Encoding::Gzip => {
-                    flate2::read::GzDecoder::new(done.body)
+                    flate2::read::GzDecoder::new(result.body)
                         .read_to_end(&mut out)
                         .unwrap();
                 }
             }
-            assert_eq!(out, long.encoded(Codec::Protobuf));
-            assert_eq!(compressed(&list(10), Some(encoding)), None);
+            assert_eq!(out, long_list.encoded(Codec::Protobuf));
+            assert_eq!(
+                compress_instances(&sample_instances(10), Some(encoding)),
+                None
+            );
         }
-        assert_eq!(compressed(&list(1_000), None), None);
+        assert_eq!(compress_instances(&sample_instances(1_000), None), None);
     }
 
     #[test]
-    fn the_first_encoding_that_there_is_counts() {
+    fn first_supported_encoding_is_selected() {
         let accepts = |text: Option<&str>, codec| {
             let subscriber = SubscriberRegister {
                 accept_encoding: text.map(Into::into),
                 accept_multi: true,
                 ..SubscriberRegister::default()
             };
-            Accepts::of(&subscriber, codec)
+            AcceptedFormats::from_subscription(&subscriber, codec)
         };
         for (text, encoding) in [
             (None, None),
@@ -173,9 +176,12 @@ mod tests {
             (Some("zstd,gzip"), Some(Encoding::Zstd)),
         ] {
             let multi = true;
-            assert_eq!(accepts(text, Codec::Protobuf), Accepts { multi, encoding });
+            assert_eq!(
+                accepts(text, Codec::Protobuf),
+                AcceptedFormats { multi, encoding }
+            );
         }
         let hessian = Codec::Hessian(diwan_hessian::Dialect::Draft);
-        assert_eq!(accepts(Some("zstd"), hessian), Accepts::default());
+        assert_eq!(accepts(Some("zstd"), hessian), AcceptedFormats::default());
     }
 }

@@ -11,24 +11,24 @@ use diwan_service_host::Host;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Handle, Nodes, access, overview, session, switches};
-use crate::settings::Table;
+use super::{Handle, NodeTransport, access, overview, session, switches};
+use crate::settings::SettingsTable;
 use crate::state::ServiceName;
 
 /// Shared state of the registry's HTTP handlers.
 #[derive(Clone)]
-pub struct Http {
+pub struct RegistryHttp {
     pub registry: Handle,
     /// Handle for submitting changes to the replicated settings.
-    pub settings: Host<Table>,
+    pub settings: Host<SettingsTable>,
     /// Transport for admin requests to the other nodes, under [`super::OPERATE_CLASS`]. `None` for
     /// a standalone registry.
-    pub nodes: Option<Nodes>,
+    pub nodes: Option<NodeTransport>,
 }
 
 /// Protects the routes that change the registry.
 #[derive(Clone)]
-pub struct Operators {
+pub struct OperatorAuth {
     /// The registry. Once it has access keys, the routes need a login.
     pub registry: Handle,
     /// The users who can log in.
@@ -37,27 +37,27 @@ pub struct Operators {
     pub always_required: bool,
 }
 
-impl Operators {
-    pub(super) fn guard(&self, changes: Router<Http>) -> Router<Http> {
+impl OperatorAuth {
+    pub(super) fn protect_routes(&self, changes: Router<RegistryHttp>) -> Router<RegistryHttp> {
         changes.route_layer(from_fn_with_state(self.clone(), require_operator))
     }
 }
 
 async fn require_operator(
-    State(operators): State<Operators>,
+    State(operators): State<OperatorAuth>,
     request: Request,
     next: Next,
 ) -> Response {
     let has_no_keys = operators
         .registry
-        .ask(|edge| edge.access.borrow().is_open());
+        .run_on_registry_thread(|shared| shared.access.borrow().is_open());
     if !operators.always_required && has_no_keys.await == Some(true) {
         return next.run(request).await;
     }
-    let reject = |status, why: &str| {
+    let reject = |status, reason: &str| {
         let advice =
             "send the name and password of an operator (diwan user add NAME --role operator)";
-        switches::failed(status, format!("{why}: {advice}"))
+        switches::failure_response(status, format!("{reason}: {advice}"))
     };
     operators
         .login
@@ -74,24 +74,27 @@ pub(super) async fn reject_web_pages(request: Request, next: Next) -> Response {
     };
     match policy.check(&request) {
         Ok(()) => next.run(request).await,
-        Err(error) => switches::failed(StatusCode::FORBIDDEN, error),
+        Err(error) => switches::failure_response(StatusCode::FORBIDDEN, error),
     }
 }
 
-impl Http {
+impl RegistryHttp {
     /// Returns the routes of SOFARegistry's session server (port 9603).
     ///
     /// Source:
     /// sofastack/sofa-registry:server/server/session/.../resource/{SessionOpenResource,HealthResource}.java
-    pub fn session(self, operators: &Operators) -> Router {
+    pub fn session_routes(self, operators: &OperatorAuth) -> Router {
         Router::new()
-            .route("/api/servers/query", get(query))
-            .route("/api/servers/query.json", get(query_json))
-            .route("/api/servers/queryWithWeight", get(query_with_weight))
-            .route("/api/servers/connectionNum", get(connections))
+            .route("/api/servers/query", get(list_servers))
+            .route("/api/servers/query.json", get(list_servers_as_json))
+            .route(
+                "/api/servers/queryWithWeight",
+                get(list_servers_with_weight),
+            )
+            .route("/api/servers/connectionNum", get(get_connection_count))
             .route("/api/servers/alive", get(async || "OK"))
-            .route("/health/check", get(health))
-            .merge(session::routes(operators))
+            .route("/health/check", get(check_health))
+            .merge(session::session_routes(operators))
             .merge(switches::persistence_routes(operators))
             .layer(from_fn(reject_web_pages))
             .with_state(self)
@@ -100,29 +103,29 @@ impl Http {
     /// Returns the routes of SOFARegistry's meta server (port 9615).
     ///
     /// Source: sofastack/sofa-registry:server/server/meta/.../resource/ProvideDataResource.java
-    pub fn meta(self, operators: &Operators) -> Router {
+    pub fn meta_routes(self, operators: &OperatorAuth) -> Router {
         let changes = Router::new()
-            .route("/persistentData/put", post(put))
-            .route("/persistentData/remove", post(remove));
+            .route("/persistentData/put", post(put_persistent_data))
+            .route("/persistentData/remove", post(remove_persistent_data));
         operators
-            .guard(changes)
-            .route("/health/check", get(health))
-            .merge(switches::routes(operators))
-            .merge(overview::routes())
+            .protect_routes(changes)
+            .route("/health/check", get(check_health))
+            .merge(switches::switch_routes(operators))
+            .merge(overview::overview_routes())
             .layer(from_fn(reject_web_pages))
             .with_state(self)
     }
 }
 
-async fn query(State(http): State<Http>) -> String {
+async fn list_servers(State(http): State<RegistryHttp>) -> String {
     http.registry.addresses().join(";")
 }
 
-async fn query_json(State(http): State<Http>) -> Json<Vec<String>> {
+async fn list_servers_as_json(State(http): State<RegistryHttp>) -> Json<Vec<String>> {
     Json(http.registry.addresses().to_vec())
 }
 
-async fn query_with_weight(State(http): State<Http>) -> String {
+async fn list_servers_with_weight(State(http): State<RegistryHttp>) -> String {
     let weighted: Vec<String> = http
         .registry
         .addresses()
@@ -132,11 +135,11 @@ async fn query_with_weight(State(http): State<Http>) -> String {
     weighted.join(";")
 }
 
-async fn connections(State(http): State<Http>) -> String {
+async fn get_connection_count(State(http): State<RegistryHttp>) -> String {
     http.registry.connections().to_string()
 }
 
-async fn health() -> Response {
+async fn check_health() -> Response {
     Json(json!({ "success": true, "message": "Registry is running" })).into_response()
 }
 
@@ -150,27 +153,37 @@ struct PersistentData {
     data: Option<String>,
 }
 
-async fn put(State(http): State<Http>, body: Json<PersistentData>) -> Response {
+async fn put_persistent_data(
+    State(http): State<RegistryHttp>,
+    body: Json<PersistentData>,
+) -> Response {
     let value = body.data.clone();
-    change(&http, &body, Some(value.unwrap_or_default())).await
+    change_persistent_data(&http, &body, Some(value.unwrap_or_default())).await
 }
 
-async fn remove(State(http): State<Http>, body: Json<PersistentData>) -> Response {
-    change(&http, &body, None).await
+async fn remove_persistent_data(
+    State(http): State<RegistryHttp>,
+    body: Json<PersistentData>,
+) -> Response {
+    change_persistent_data(&http, &body, None).await
 }
 
-async fn change(http: &Http, body: &PersistentData, value: Option<String>) -> Response {
+async fn change_persistent_data(
+    http: &RegistryHttp,
+    body: &PersistentData,
+    value: Option<String>,
+) -> Response {
     let name = ServiceName::new(
         &body.data_id,
         body.instance_id.as_deref(),
         body.group.as_deref(),
     );
-    if name == access::setting() {
-        let why = "access keys cannot be changed through this API: use `diwan registry keys`";
-        return switches::failed(StatusCode::FORBIDDEN, why);
+    if name == access::access_keys_setting() {
+        let reason = "access keys cannot be changed through this API: use `diwan registry keys`";
+        return switches::failure_response(StatusCode::FORBIDDEN, reason);
     }
-    match http.set(name, value).await {
+    match http.set_setting(name, value).await {
         Ok(()) => Json(json!({ "success": true, "message": null })).into_response(),
-        Err(unchanged) => unchanged.answer(),
+        Err(error) => error.into_response(),
     }
 }

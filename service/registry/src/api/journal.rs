@@ -24,18 +24,18 @@ use diwan_registry_wire::Version;
 use diwan_registry_wire::nodes::{Instance, Name};
 use prost::Message;
 
-use crate::state::{Publication, RefTimeUnit, RegistId, ServiceName, Written};
+use crate::state::{JournalChange, Publication, RefTimeUnit, RegistId, ServiceName};
 
-const FILE: &str = "instances.journal";
-const NEW_FILE: &str = "instances.journal.new";
-/// Size of a record header, in bytes: a u32 length and a u32 CRC-32 of the [`Record`] that follows.
-const HEAD_BYTES: usize = 8;
+const JOURNAL_FILE: &str = "instances.journal";
+const REPLACEMENT_FILE: &str = "instances.journal.new";
+/// Size of a record header, in bytes: a u32 length and a u32 CRC-32 of the [`JournalRecord`] that follows.
+const HEADER_BYTES: usize = 8;
 const RECORD_BYTES_MAX: usize = 16 << 20;
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A journal record: an instance's current state, a node start, or a version mark.
 #[derive(Clone, PartialEq, Message)]
-struct Record {
+struct JournalRecord {
     #[prost(message, optional, tag = "1")]
     service: Option<Name>,
     #[prost(string, tag = "2")]
@@ -55,47 +55,47 @@ struct Record {
     has_millis_ref_time: bool,
 }
 
-fn append(record: &Record, out: &mut Vec<u8>) {
-    let begin = out.len();
-    out.extend_from_slice(&[0; HEAD_BYTES]);
+fn append_record(record: &JournalRecord, out: &mut Vec<u8>) {
+    let start = out.len();
+    out.extend_from_slice(&[0; HEADER_BYTES]);
     // Encoding into a `Vec` cannot fail.
     let _ = record.encode(out);
-    let content = begin + HEAD_BYTES;
-    let length = u32::try_from(out.len() - content).unwrap_or(u32::MAX);
-    let sum = crc32fast::hash(&out[content..]);
-    out[begin..begin + 4].copy_from_slice(&length.to_le_bytes());
-    out[begin + 4..content].copy_from_slice(&sum.to_le_bytes());
+    let content_start = start + HEADER_BYTES;
+    let length = u32::try_from(out.len() - content_start).unwrap_or(u32::MAX);
+    let checksum = crc32fast::hash(&out[content_start..]);
+    out[start..start + 4].copy_from_slice(&length.to_le_bytes());
+    out[start + 4..content_start].copy_from_slice(&checksum.to_le_bytes());
 }
 
-fn append_written(written: &Written, out: &mut Vec<u8>) {
-    let record = Record {
+fn append_change(written: &JournalChange, out: &mut Vec<u8>) {
+    let record = JournalRecord {
         service: Some((&*written.service).into()),
         id: written.id.to_string(),
         instance: written.instance.clone(),
-        ..Record::default()
+        ..JournalRecord::default()
     };
-    append(&record, out);
+    append_record(&record, out);
 }
 
 /// Decodes the first record in `bytes` and returns it with the remaining bytes. Returns `None` if
 /// it is truncated or corrupt.
-fn first(bytes: &[u8]) -> Option<(Record, &[u8])> {
+fn decode_first_record(bytes: &[u8]) -> Option<(JournalRecord, &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<4>()?;
-    let (sum, rest) = rest.split_first_chunk::<4>()?;
+    let (checksum, rest) = rest.split_first_chunk::<4>()?;
     let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
     if length > RECORD_BYTES_MAX {
         return None;
     }
     let (content, rest) = rest.split_at_checked(length)?;
-    if crc32fast::hash(content) != u32::from_le_bytes(*sum) {
+    if crc32fast::hash(content) != u32::from_le_bytes(*checksum) {
         return None;
     }
-    Some((Record::decode(content).ok()?, rest))
+    Some((JournalRecord::decode(content).ok()?, rest))
 }
 
 /// State recovered from a journal.
 #[derive(Debug, Default)]
-pub(super) struct Recovered {
+pub(super) struct RecoveredState {
     /// Highest epoch of any recorded start.
     pub(super) epoch: u64,
     pub(super) publications: Vec<Publication>,
@@ -104,15 +104,15 @@ pub(super) struct Recovered {
     /// Length of the readable prefix, in bytes.
     bytes: u64,
     /// Length of the unreadable remainder, in bytes.
-    damaged_bytes: u64,
+    corrupt_bytes: u64,
 }
 
-fn replay(bytes: &[u8]) -> Recovered {
-    let mut all: BTreeMap<(ServiceName, RegistId), Instance> = BTreeMap::new();
+fn replay_journal(bytes: &[u8]) -> RecoveredState {
+    let mut instances: BTreeMap<(ServiceName, RegistId), Instance> = BTreeMap::new();
     let mut rest = bytes;
     let (mut epoch, mut version) = (0, Version::default());
     let mut ref_time_unit = RefTimeUnit::Millis;
-    while let Some((record, after)) = first(rest) {
+    while let Some((record, after)) = decode_first_record(rest) {
         rest = after;
         if record.epoch.is_some() && !record.has_millis_ref_time {
             ref_time_unit = RefTimeUnit::Versions;
@@ -124,63 +124,66 @@ fn replay(bytes: &[u8]) -> Recovered {
         };
         let key = (service.into(), RegistId::new(&record.id));
         match record.instance {
-            Some(instance) => drop(all.insert(key, instance)),
-            None => drop(all.remove(&key)),
+            Some(instance) => drop(instances.insert(key, instance)),
+            None => drop(instances.remove(&key)),
         }
     }
-    Recovered {
+    RecoveredState {
         epoch,
-        publications: all
+        publications: instances
             .into_iter()
             .map(|((service, id), instance)| Publication::new(service, id, instance))
             .collect(),
         version,
         ref_time_unit,
         bytes: (bytes.len() - rest.len()) as u64,
-        damaged_bytes: rest.len() as u64,
+        corrupt_bytes: rest.len() as u64,
     }
 }
 
 /// Fuzzes the journal: reads `bytes` as a journal, and then as the content of a record with a valid
 /// checksum.
-pub(crate) fn fuzz(bytes: &[u8]) {
-    let whole = replay(bytes);
-    assert_eq!(whole.bytes + whole.damaged_bytes, bytes.len() as u64);
+pub(crate) fn fuzz_journal(bytes: &[u8]) {
+    let recovered = replay_journal(bytes);
+    assert_eq!(
+        recovered.bytes + recovered.corrupt_bytes,
+        bytes.len() as u64
+    );
     let mut journal = Vec::new();
-    if let Ok(record) = Record::decode(bytes) {
-        append(&record, &mut journal);
-        assert_eq!(replay(&journal).damaged_bytes, 0);
+    if let Ok(record) = JournalRecord::decode(bytes) {
+        append_record(&record, &mut journal);
+        assert_eq!(replay_journal(&journal).corrupt_bytes, 0);
     }
 }
 
 /// Returns fuzz seeds: a journal with a start, an instance and its removal, and the content of each
 /// record.
 pub(crate) fn fuzz_seeds() -> Vec<Vec<u8>> {
-    let started = Record {
+    let started = JournalRecord {
         epoch: Some(7),
         version: Some(1 << 40),
-        ..Record::default()
+        ..JournalRecord::default()
     };
-    let there = Record {
+    let published = JournalRecord {
         service: Some(Name::default()),
         id: "i".into(),
         instance: Some(Instance::default()),
-        ..Record::default()
+        ..JournalRecord::default()
     };
-    let gone = Record {
+    let removed = JournalRecord {
         instance: None,
-        ..there.clone()
+        ..published.clone()
     };
-    let records = [started, there, gone];
+    let records = [started, published, removed];
     let mut journal = Vec::new();
     for record in &records {
-        append(record, &mut journal);
+        append_record(record, &mut journal);
     }
-    let contents = records.iter().map(Record::encode_to_vec);
+    let contents = records.iter().map(JournalRecord::encode_to_vec);
     contents.chain([journal]).collect()
 }
 
-enum Command {
+enum WriterCommand {
     /// Appends to the journal, and also to its replacement if a rewrite is in progress.
     Append(Vec<u8>),
     /// Starts a rewrite by creating the replacement file.
@@ -195,25 +198,25 @@ enum Command {
 /// writes.
 pub(super) struct Journal {
     /// Channel to the writer thread. `None` during shutdown.
-    commands: Option<mpsc::Sender<Command>>,
+    commands: Option<mpsc::Sender<WriterCommand>>,
     thread: Option<JoinHandle<()>>,
     epoch: u64,
     version: Version,
     ref_time_unit: RefTimeUnit,
     bytes: usize,
     /// Size of the journal after its last rewrite, in bytes.
-    picture_bytes: usize,
+    rewritten_bytes: usize,
     /// Whether the journal starts with records from earlier runs, which may be outdated.
     stale: bool,
     /// Index of the next service to write in the current rewrite. `None` if no rewrite is in
     /// progress.
-    next: Option<usize>,
+    next_service: Option<usize>,
 }
 
 /// Minimum number of appended bytes that triggers a rewrite.
-const PICTURE_BYTES_MIN: usize = 16 << 20;
+const REWRITE_BYTES_MIN: usize = 16 << 20;
 /// Approximate number of instances written per step of a rewrite.
-const PART_INSTANCES: usize = 1_000;
+const INSTANCES_PER_STEP: usize = 1_000;
 
 impl Journal {
     /// Recovers the journal of earlier runs in `directory` and opens it for this run.
@@ -221,9 +224,9 @@ impl Journal {
     /// # Errors
     ///
     /// The directory or the journal file cannot be accessed.
-    pub(super) fn open(directory: &Path, unix_ms: u64) -> io::Result<(Self, Recovered)> {
+    pub(super) fn open(directory: &Path, unix_ms: u64) -> io::Result<(Self, RecoveredState)> {
         diwan_directories::create_durably(directory)?;
-        let path = directory.join(FILE);
+        let path = directory.join(JOURNAL_FILE);
         let mut file = OpenOptions::new()
             .create(true)
             .truncate(false)
@@ -234,19 +237,19 @@ impl Journal {
 
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
-        let recovered = replay(&bytes);
-        if recovered.damaged_bytes > 0 {
-            let (lost, at) = (recovered.damaged_bytes, recovered.bytes);
+        let recovered = replay_journal(&bytes);
+        if recovered.corrupt_bytes > 0 {
+            let (lost, at) = (recovered.corrupt_bytes, recovered.bytes);
             tracing::warn!(path = %path.display(), lost, at, "truncating the instance journal: its end is incomplete or corrupt");
             file.set_len(recovered.bytes)?;
         }
         file.seek(io::SeekFrom::End(0))?;
         let epoch = unix_ms.max(recovered.epoch + 1);
-        let (commands, todo) = mpsc::channel();
+        let (commands, receiver) = mpsc::channel();
         let directory = directory.to_owned();
         let thread = std::thread::Builder::new()
             .name("diwan-journal".into())
-            .spawn(move || Writer::new(directory, file).run(&todo))?;
+            .spawn(move || JournalWriter::new(directory, file).run(&receiver))?;
         let journal = Self {
             commands: Some(commands),
             thread: Some(thread),
@@ -254,11 +257,11 @@ impl Journal {
             version: recovered.version,
             ref_time_unit: recovered.ref_time_unit,
             bytes: 0,
-            picture_bytes: bytes.len(),
+            rewritten_bytes: bytes.len(),
             stale: !bytes.is_empty(),
-            next: None,
+            next_service: None,
         };
-        journal.send(Command::Append(journal.beginning()));
+        journal.send(WriterCommand::Append(journal.start_record()));
         Ok((journal, recovered))
     }
 
@@ -266,19 +269,19 @@ impl Journal {
         self.epoch
     }
 
-    fn beginning(&self) -> Vec<u8> {
+    fn start_record(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        let begin = Record {
+        let record = JournalRecord {
             epoch: Some(self.epoch),
             version: Some(self.version.0),
             has_millis_ref_time: self.ref_time_unit == RefTimeUnit::Millis,
-            ..Record::default()
+            ..JournalRecord::default()
         };
-        append(&begin, &mut out);
+        append_record(&record, &mut out);
         out
     }
 
-    fn send(&self, command: Command) {
+    fn send(&self, command: WriterCommand) {
         if let Some(commands) = &self.commands {
             // If the writer thread has failed, it has already reported the reason.
             let _ = commands.send(command);
@@ -288,28 +291,28 @@ impl Journal {
     /// Records the unit of `lastRefTime` if it has changed.
     pub(super) fn set_ref_time_unit(&mut self, unit: RefTimeUnit) {
         if std::mem::replace(&mut self.ref_time_unit, unit) != unit {
-            self.send(Command::Append(self.beginning()));
+            self.send(WriterCommand::Append(self.start_record()));
         }
     }
 
     /// Appends changed instances and the highest version. Without changes, the version is written
     /// at most once per second.
-    pub(super) fn changed(&mut self, changes: &[Written], version: Version) {
+    pub(super) fn append_changes(&mut self, changes: &[JournalChange], version: Version) {
         if changes.is_empty() && version.unix_ms() < self.version.unix_ms() + 1_000 {
             return;
         }
         self.version = version;
         let mut out = Vec::new();
-        let record = Record {
+        let record = JournalRecord {
             version: Some(version.0),
-            ..Record::default()
+            ..JournalRecord::default()
         };
-        append(&record, &mut out);
+        append_record(&record, &mut out);
         for change in changes {
-            append_written(change, &mut out);
+            append_change(change, &mut out);
         }
         self.bytes += out.len();
-        self.send(Command::Append(out));
+        self.send(WriterCommand::Append(out));
     }
 
     /// Starts or continues a rewrite of the journal from the full state, if one is due. Returns
@@ -318,41 +321,41 @@ impl Journal {
     /// `instances` returns the instances of the service at an index, or `None` after the last
     /// service. `settled` must be true only once the recovered instances have been adopted or are
     /// no longer needed.
-    pub(super) fn paint(
+    pub(super) fn continue_rewrite(
         &mut self,
         settled: bool,
-        mut instances: impl FnMut(usize) -> Option<Vec<Written>>,
+        mut instances: impl FnMut(usize) -> Option<Vec<JournalChange>>,
     ) -> bool {
-        if self.next.is_none() {
-            let large = self.bytes >= PICTURE_BYTES_MIN.max(2 * self.picture_bytes);
-            if !settled || !large && !self.stale {
+        if self.next_service.is_none() {
+            let is_large = self.bytes >= REWRITE_BYTES_MIN.max(2 * self.rewritten_bytes);
+            if !settled || !is_large && !self.stale {
                 return false;
             }
             self.stale = false;
-            (self.bytes, self.picture_bytes) = (0, 0);
-            self.next = Some(0);
-            self.send(Command::Begin(self.beginning()));
+            (self.bytes, self.rewritten_bytes) = (0, 0);
+            self.next_service = Some(0);
+            self.send(WriterCommand::Begin(self.start_record()));
         }
-        let mut done = 0;
+        let mut written_count = 0;
         let mut out = Vec::new();
-        while let Some(next) = self.next
-            && done < PART_INSTANCES
+        while let Some(index) = self.next_service
+            && written_count < INSTANCES_PER_STEP
         {
-            let Some(part) = instances(next) else {
-                self.next = None;
+            let Some(part) = instances(index) else {
+                self.next_service = None;
                 break;
             };
             part.iter()
-                .for_each(|written| append_written(written, &mut out));
-            done += part.len() + 1;
-            self.next = Some(next + 1);
+                .for_each(|written| append_change(written, &mut out));
+            written_count += part.len() + 1;
+            self.next_service = Some(index + 1);
         }
-        self.picture_bytes += out.len();
-        self.send(Command::Picture(out));
-        if self.next.is_none() {
-            self.send(Command::Replace);
+        self.rewritten_bytes += out.len();
+        self.send(WriterCommand::Picture(out));
+        if self.next_service.is_none() {
+            self.send(WriterCommand::Replace);
         }
-        self.next.is_some()
+        self.next_service.is_some()
     }
 }
 
@@ -365,37 +368,37 @@ impl Drop for Journal {
     }
 }
 
-struct Writer {
+struct JournalWriter {
     directory: PathBuf,
     file: File,
-    new: Option<File>,
+    replacement: Option<File>,
     /// Time of the oldest write that is not synced.
-    dirty: Option<Instant>,
+    unsynced_since: Option<Instant>,
     /// Whether the last write failed. This avoids logging the error repeatedly.
     failed: bool,
 }
 
-impl Writer {
+impl JournalWriter {
     fn new(directory: PathBuf, file: File) -> Self {
         Self {
             directory,
             file,
-            new: None,
-            dirty: None,
+            replacement: None,
+            unsynced_since: None,
             failed: false,
         }
     }
 
-    fn run(mut self, todo: &mpsc::Receiver<Command>) {
+    fn run(mut self, receiver: &mpsc::Receiver<WriterCommand>) {
         loop {
-            let command = match self.dirty {
-                None => todo
+            let command = match self.unsynced_since {
+                None => receiver
                     .recv()
                     .map_err(|_| mpsc::RecvTimeoutError::Disconnected),
-                Some(since) => todo.recv_timeout(SYNC_INTERVAL.saturating_sub(since.elapsed())),
+                Some(since) => receiver.recv_timeout(SYNC_INTERVAL.saturating_sub(since.elapsed())),
             };
             let result = match command {
-                Ok(command) => self.carry_out(command),
+                Ok(command) => self.execute_command(command),
                 Err(mpsc::RecvTimeoutError::Timeout) => self.sync(),
                 Err(mpsc::RecvTimeoutError::Disconnected) => return drop(self.sync()),
             };
@@ -410,44 +413,47 @@ impl Writer {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.dirty = None;
+        self.unsynced_since = None;
         self.file.sync_data()
     }
 
-    fn carry_out(&mut self, command: Command) -> io::Result<()> {
+    fn execute_command(&mut self, command: WriterCommand) -> io::Result<()> {
         if self
-            .dirty
+            .unsynced_since
             .is_some_and(|since| since.elapsed() >= SYNC_INTERVAL)
         {
             self.sync()?;
         }
         match command {
-            Command::Append(bytes) => {
-                self.dirty.get_or_insert_with(Instant::now);
-                if let Some(new) = &mut self.new {
-                    new.write_all(&bytes)?;
+            WriterCommand::Append(bytes) => {
+                self.unsynced_since.get_or_insert_with(Instant::now);
+                if let Some(replacement) = &mut self.replacement {
+                    replacement.write_all(&bytes)?;
                 }
                 self.file.write_all(&bytes)
             }
-            Command::Begin(bytes) => {
-                let mut new = File::create(self.directory.join(NEW_FILE))?;
-                new.write_all(&bytes)?;
-                self.new = Some(new);
+            WriterCommand::Begin(bytes) => {
+                let mut replacement = File::create(self.directory.join(REPLACEMENT_FILE))?;
+                replacement.write_all(&bytes)?;
+                self.replacement = Some(replacement);
                 Ok(())
             }
-            Command::Picture(bytes) => match &mut self.new {
-                Some(new) => new.write_all(&bytes),
+            WriterCommand::Picture(bytes) => match &mut self.replacement {
+                Some(replacement) => replacement.write_all(&bytes),
                 None => Ok(()),
             },
-            Command::Replace => {
-                let Some(new) = self.new.take() else {
+            WriterCommand::Replace => {
+                let Some(replacement) = self.replacement.take() else {
                     return Ok(());
                 };
-                new.sync_all()?;
-                let (from, to) = (self.directory.join(NEW_FILE), self.directory.join(FILE));
+                replacement.sync_all()?;
+                let (from, to) = (
+                    self.directory.join(REPLACEMENT_FILE),
+                    self.directory.join(JOURNAL_FILE),
+                );
                 std::fs::rename(from, to)?;
                 File::open(&self.directory)?.sync_all()?;
-                self.file = new;
+                self.file = replacement;
                 Ok(())
             }
         }
@@ -463,9 +469,9 @@ mod tests {
 
     use super::*;
 
-    fn written(service: &str, id: &str, data: Option<&str>) -> Written {
+    fn sample_change(service: &str, id: &str, data: Option<&str>) -> JournalChange {
         let instance = data.map(|data| Instance {
-            items: vec![diwan_registry_wire::nodes::Item {
+            items: vec![diwan_registry_wire::nodes::DataItem {
                 data: Some(data.into()),
             }],
             cell: "cell".into(),
@@ -473,97 +479,103 @@ mod tests {
             timestamp: 4,
             provisional: false,
         });
-        Written {
+        JournalChange {
             service: Arc::new(ServiceName::new(service, None, None)),
             id: RegistId::new(id),
             instance,
         }
     }
 
-    fn journal_of(changes: &[Written]) -> Vec<u8> {
+    fn encode_journal(changes: &[JournalChange]) -> Vec<u8> {
         let mut bytes = Vec::new();
         for change in changes {
-            append_written(change, &mut bytes);
+            append_change(change, &mut bytes);
         }
         bytes
     }
 
     #[test]
-    fn what_was_published_last_comes_back_over_restarts_and_pictures() {
+    fn latest_instances_survive_restarts_and_rewrites() {
         let directory = std::env::temp_dir().join(format!("diwan-journal-{}", std::process::id()));
         let _ = std::fs::remove_dir_all(&directory);
         let open = |unix_ms| Journal::open(&directory, unix_ms).unwrap();
         let (mut journal, recovered) = open(5);
         assert_eq!((journal.epoch(), recovered.publications.len()), (5, 0));
-        journal.changed(
-            &[written("s", "a", Some("1")), written("s", "b", Some("2"))],
+        journal.append_changes(
+            &[
+                sample_change("s", "a", Some("1")),
+                sample_change("s", "b", Some("2")),
+            ],
             Version(7),
         );
-        journal.changed(
-            &[written("s", "a", None), written("t", "a", Some("3"))],
+        journal.append_changes(
+            &[
+                sample_change("s", "a", None),
+                sample_change("t", "a", Some("3")),
+            ],
             Version(9),
         );
-        let again = |journal: Journal, unix_ms| {
+        let reopen = |journal: Journal, unix_ms| {
             drop(journal);
             open(unix_ms)
         };
-        let (mut journal, recovered) = again(journal, 4);
+        let (mut journal, recovered) = reopen(journal, 4);
         // The epoch increases even though the clock went back.
         assert_eq!(journal.epoch(), 6);
         assert_eq!(recovered.publications.len(), 2);
-        let parts = [vec![written("u", "x", Some("9"))]];
-        assert!(!journal.paint(false, |_| unreachable!()));
-        assert!(!journal.paint(true, |place| parts.get(place).cloned()));
-        journal.changed(&[written("u", "y", Some("10"))], Version(8));
-        let (_, recovered) = again(journal, 0);
+        let parts = [vec![sample_change("u", "x", Some("9"))]];
+        assert!(!journal.continue_rewrite(false, |_| unreachable!()));
+        assert!(!journal.continue_rewrite(true, |index| parts.get(index).cloned()));
+        journal.append_changes(&[sample_change("u", "y", Some("10"))], Version(8));
+        let (_, recovered) = reopen(journal, 0);
         let names: Vec<_> = recovered
             .publications
             .iter()
-            .map(|one| one.id.to_string())
+            .map(|publication| publication.id.to_string())
             .collect();
         assert_eq!((names, recovered.epoch), (vec!["x".into(), "y".into()], 6));
         std::fs::remove_dir_all(&directory).unwrap();
     }
 
     #[test]
-    fn the_journal_of_an_earlier_release_keeps_its_unit_of_ref_time() {
+    fn journal_of_an_earlier_release_keeps_its_ref_time_unit() {
         let directory = tempfile::tempdir().unwrap();
         let open = || Journal::open(directory.path(), 5).unwrap();
         for _ in 0..2 {
             assert_eq!(open().1.ref_time_unit, RefTimeUnit::Millis);
         }
-        let started = Record {
+        let started = JournalRecord {
             epoch: Some(7),
-            ..Record::default()
+            ..JournalRecord::default()
         };
-        let mut earlier = Vec::new();
-        append(&started, &mut earlier);
-        std::fs::write(directory.path().join(FILE), earlier).unwrap();
+        let mut old_journal = Vec::new();
+        append_record(&started, &mut old_journal);
+        std::fs::write(directory.path().join(JOURNAL_FILE), old_journal).unwrap();
         // The first start rewrites the journal.
         for _ in 0..2 {
             let (mut journal, recovered) = open();
             assert_eq!(recovered.ref_time_unit, RefTimeUnit::Versions);
-            assert!(!journal.paint(true, |_| None));
+            assert!(!journal.continue_rewrite(true, |_| None));
         }
     }
 
     proptest! {
         #[test]
         fn damage_costs_only_what_follows(at in any::<prop::sample::Index>(), flip in 1_u8..) {
-            let changes: Vec<_> = (0..20).map(|n| written("s", &n.to_string(), Some("d"))).collect();
-            let bytes = journal_of(&changes);
+            let changes: Vec<_> = (0..20).map(|n| sample_change("s", &n.to_string(), Some("d"))).collect();
+            let bytes = encode_journal(&changes);
             let mut damaged = bytes.clone();
             let at = at.index(bytes.len());
             damaged[at] ^= flip;
             let whole = at / (bytes.len() / 20);
-            prop_assert!(replay(&damaged).publications.len() >= whole.saturating_sub(1));
-            prop_assert_eq!(replay(&bytes[..at]).damaged_bytes + replay(&bytes[..at]).bytes, at as u64);
+            prop_assert!(replay_journal(&damaged).publications.len() >= whole.saturating_sub(1));
+            prop_assert_eq!(replay_journal(&bytes[..at]).corrupt_bytes + replay_journal(&bytes[..at]).bytes, at as u64);
         }
 
         #[test]
         fn any_bytes_are_read(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let recovered = replay(&bytes);
-            prop_assert_eq!(recovered.bytes + recovered.damaged_bytes, bytes.len() as u64);
+            let recovered = replay_journal(&bytes);
+            prop_assert_eq!(recovered.bytes + recovered.corrupt_bytes, bytes.len() as u64);
         }
     }
 }

@@ -6,6 +6,7 @@
 mod access;
 mod admin;
 mod bolt;
+mod clock_skew;
 mod compress;
 mod http;
 pub(crate) mod journal;
@@ -16,7 +17,6 @@ mod operate;
 mod overview;
 mod session;
 mod switches;
-mod watch;
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -38,19 +38,19 @@ use diwan_registry_wire::{
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
-use self::access::Access;
-pub use http::{Http, Operators};
-pub use mosn::{LocalError, LocalProvider, LocalResult, LocalServices, local_api, mosn};
+use self::access::AccessControl;
+pub use http::{OperatorAuth, RegistryHttp};
+pub use mosn::{LocalError, LocalProvider, LocalResult, LocalServices, local_api, mosn_router};
 pub use nacos::method_call::{MethodCaller, MethodRequest};
-pub use nodes::Nodes;
-pub use operate::{OPERATE_CLASS, Status};
+pub use nodes::NodeTransport;
+pub use operate::{OPERATE_CLASS, RegistryStatus};
 
 use crate::settings::Settings;
 use crate::state::{
-    Config, ConnectionId, Content, Now, Outgoing, PushId, RegistId, Registry, ServiceName, Setting,
-    Start,
+    Config, ConnectionId, Now, OutgoingPush, PushContent, PushId, RegistId, Registry, ServiceName,
+    Setting, StartState,
 };
-use compress::{Accepts, compressed};
+use compress::{AcceptedFormats, compress_instances};
 use journal::Journal;
 
 /// Name of the only data centre.
@@ -69,7 +69,7 @@ pub struct Options {
     /// The replicated settings.
     pub settings: Settings,
     /// Transport to the other nodes. `None` for a standalone registry.
-    pub nodes: Option<Nodes>,
+    pub nodes: Option<NodeTransport>,
     /// Directory of the instance journal, from which the registry recovers after a restart. `None`
     /// disables the journal.
     pub directory: Option<PathBuf>,
@@ -81,7 +81,7 @@ pub struct Options {
 /// Shared list of the addresses at which clients can connect.
 type Addresses = Arc<Mutex<Arc<[String]>>>;
 
-type Task = Box<dyn FnOnce(&Rc<Shared>) + Send>;
+type Task = Box<dyn FnOnce(&Rc<RegistryContext>) + Send>;
 
 /// Thread-safe handle to a running registry.
 #[derive(Clone)]
@@ -117,29 +117,29 @@ impl Handle {
         server.as_ref().map_or(0, Server::connections)
     }
 
-    /// Handles a replication message from another node and passes the response to `answer`. A
+    /// Handles a replication message from another node and passes the response to `respond`. A
     /// malformed message gets no response.
-    pub fn received(
+    pub fn handle_node_message(
         &self,
         content: bytes::Bytes,
-        answer: impl FnOnce(bytes::Bytes) + Send + 'static,
+        respond: impl FnOnce(bytes::Bytes) + Send + 'static,
     ) {
-        let _ = self.tasks.send(Box::new(move |edge| {
-            if let Some(content) = edge.received(content) {
-                answer(content);
+        let _ = self.tasks.send(Box::new(move |context| {
+            if let Some(content) = context.handle_node_message(content) {
+                respond(content);
             }
         }));
     }
 
-    async fn ask<T: Send + 'static>(
+    async fn run_on_registry_thread<T: Send + 'static>(
         &self,
-        ask: impl FnOnce(&Rc<Shared>) -> T + Send + 'static,
+        task: impl FnOnce(&Rc<RegistryContext>) -> T + Send + 'static,
     ) -> Option<T> {
-        let (tell, told) = tokio::sync::oneshot::channel();
-        let _ = self.tasks.send(Box::new(move |edge| {
-            let _ = tell.send(ask(edge));
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let _ = self.tasks.send(Box::new(move |context| {
+            let _ = sender.send(task(context));
         }));
-        told.await.ok()
+        receiver.await.ok()
     }
 
     /// Closes all client connections and stops the listener.
@@ -162,8 +162,8 @@ impl Handle {
 ///
 /// Fails if the address cannot be bound, a thread cannot be started, or the journal directory
 /// cannot be used.
-pub fn start(options: Options) -> io::Result<Handle> {
-    let (tasks, todo) = mpsc::unbounded_channel();
+pub fn start_registry(options: Options) -> io::Result<Handle> {
+    let (tasks, task_receiver) = mpsc::unbounded_channel();
     let mut server_options = options.server;
     server_options.workers = Some(1);
     server_options.admission = Some(Admission::CLIENT);
@@ -176,15 +176,15 @@ pub fn start(options: Options) -> io::Result<Handle> {
     };
     let epoch = journal.as_ref().map_or_else(unix_ms, Journal::epoch);
     let nodes = options.nodes;
-    let (node, all) = match &nodes {
-        Some(nodes) => (nodes.name.clone(), nodes.all.borrow().clone()),
+    let (node, node_names) = match &nodes {
+        Some(nodes) => (nodes.name.clone(), nodes.members.borrow().clone()),
         None => Default::default(),
     };
-    let start = Start {
+    let start = StartState {
         node,
         epoch,
         address: options.advertise.clone(),
-        nodes: all,
+        nodes: node_names,
         recovered: recovered.publications,
         version: recovered.version,
         ref_time_unit: recovered.ref_time_unit,
@@ -196,25 +196,30 @@ pub fn start(options: Options) -> io::Result<Handle> {
         "starting the registry"
     );
     let addresses = Addresses::new(Mutex::new([options.advertise].into()));
-    let make = {
+    let create_context = {
         let (config, nodes, addresses) = (options.config, nodes.clone(), addresses.clone());
-        let mut access = Access::new(options.access_keys);
-        if let Some(setting) = options.settings.get(&access::setting()) {
-            access.told(&setting).map_err(io::Error::other)?;
+        let mut access = AccessControl::new(options.access_keys);
+        if let Some(setting) = options.settings.get(&access::access_keys_setting()) {
+            access
+                .update_shared_keys(&setting)
+                .map_err(io::Error::other)?;
         }
         let settings = options.settings.clone();
-        move || Shared::new(config, start, journal, nodes, addresses, access, settings)
+        move || RegistryContext::new(config, start, journal, nodes, addresses, access, settings)
     };
-    let once = Mutex::new(Some((make, todo)));
+    let startup_parts = Mutex::new(Some((create_context, task_receiver)));
     let factory: HandlerFactory = Arc::new(move || {
-        let once = once.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let startup_parts = startup_parts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
         // There is only one worker, so the factory is called only once.
-        let Some((make, todo)) = once else {
-            return Rc::new(bolt::Nobody) as Rc<dyn Handler>;
+        let Some((create_context, task_receiver)) = startup_parts else {
+            return Rc::new(bolt::RejectingHandler) as Rc<dyn Handler>;
         };
-        let edge = Rc::new(make());
-        tokio::task::spawn_local(edge.clone().run(todo));
-        Rc::new(bolt::Connections::new(edge))
+        let context = Rc::new(create_context());
+        tokio::task::spawn_local(context.clone().run(task_receiver));
+        Rc::new(bolt::ConnectionFactory::new(context))
     });
     let bolt: Arc<dyn Protocol> = Bolt::new(factory, SessionOptions::default());
     let server = Server::start(options.listen, vec![bolt], server_options)?;
@@ -222,17 +227,17 @@ pub fn start(options: Options) -> io::Result<Handle> {
     let settings_tasks = tasks.clone();
     options.settings.watch(move |name, setting| {
         let (name, setting) = (name.clone(), setting.clone());
-        let _ = settings_tasks.send(Box::new(move |edge: &Rc<Shared>| {
-            edge.told(name, setting);
+        let _ = settings_tasks.send(Box::new(move |context: &Rc<RegistryContext>| {
+            context.apply_setting(name, setting);
         }));
     });
     if let Some(nodes) = nodes {
-        let (mut all, tasks) = (nodes.all, tasks.clone());
+        let (mut node_names, tasks) = (nodes.members, tasks.clone());
         tokio::spawn(async move {
-            while all.changed().await.is_ok() {
-                let names = all.borrow_and_update().clone();
-                let _ = tasks.send(Box::new(move |edge: &Rc<Shared>| {
-                    edge.change_members(names);
+            while node_names.changed().await.is_ok() {
+                let names = node_names.borrow_and_update().clone();
+                let _ = tasks.send(Box::new(move |context: &Rc<RegistryContext>| {
+                    context.change_members(names);
                 }));
             }
         });
@@ -252,7 +257,7 @@ struct Client {
     /// Serialisation format that the client uses.
     codec: Codec,
     /// Optional push formats that the client supports.
-    accepts: Accepts,
+    accepts: AcceptedFormats,
 }
 
 #[expect(
@@ -264,44 +269,44 @@ fn unix_ms() -> u64 {
 }
 
 /// The registry state and its clients, shared by the tasks on the registry's thread.
-struct Shared {
+struct RegistryContext {
     registry: RefCell<Registry>,
     journal: RefCell<Option<Journal>>,
-    nodes: Option<Nodes>,
+    nodes: Option<NodeTransport>,
     addresses: Addresses,
     clients: RefCell<HashMap<ConnectionId, Client>>,
     next_connection: Cell<u64>,
     /// Number of rejected registrations.
-    refused: Cell<u64>,
+    rejected_registrations: Cell<u64>,
     /// Number of malformed client requests.
-    malformed: Cell<u64>,
-    clocks: watch::Clocks,
-    local: mosn::Local,
-    nacos: nacos::Naming,
-    access: RefCell<Access>,
-    began: Instant,
+    malformed_requests: Cell<u64>,
+    clocks: clock_skew::ClockSkewMonitor,
+    local: mosn::LocalConnection,
+    nacos: nacos::NamingState,
+    access: RefCell<AccessControl>,
+    started_at: Instant,
     wake: Notify,
 }
 
-impl Shared {
+impl RegistryContext {
     fn new(
         config: Config,
-        start: Start,
+        start: StartState,
         journal: Option<Journal>,
-        nodes: Option<Nodes>,
+        nodes: Option<NodeTransport>,
         addresses: Addresses,
-        access: Access,
+        access: AccessControl,
         settings: Settings,
     ) -> Self {
-        let nacos = nacos::Naming::new(&config, settings);
-        let began = Instant::now();
+        let nacos = nacos::NamingState::new(&config, settings);
+        let started_at = Instant::now();
         let now = Now {
             monotonic: Duration::ZERO,
             unix_ms: unix_ms(),
         };
         let mut registry = Registry::start(config, start, now);
         if journal.is_some() {
-            registry.write_down();
+            registry.enable_journaling();
         }
         Self {
             registry: RefCell::new(registry),
@@ -310,64 +315,64 @@ impl Shared {
             addresses,
             clients: RefCell::default(),
             next_connection: Cell::new(1),
-            refused: Cell::new(0),
-            malformed: Cell::new(0),
-            clocks: watch::Clocks::default(),
-            local: mosn::Local::default(),
+            rejected_registrations: Cell::new(0),
+            malformed_requests: Cell::new(0),
+            clocks: clock_skew::ClockSkewMonitor::default(),
+            local: mosn::LocalConnection::default(),
             nacos,
             access: access.into(),
-            began,
+            started_at,
             wake: Notify::new(),
         }
     }
 
     fn now(&self) -> Now {
         Now {
-            monotonic: self.began.elapsed(),
+            monotonic: self.started_at.elapsed(),
             unix_ms: unix_ms(),
         }
     }
 
     /// Returns an ID for a new connection, which may be a virtual one.
-    fn new_connection(&self) -> ConnectionId {
+    fn allocate_connection_id(&self) -> ConnectionId {
         ConnectionId(self.next_connection.replace(self.next_connection.get() + 1))
     }
 
-    /// Runs `act` on the state and wakes the main loop, which sends the resulting pushes.
-    fn act<T>(&self, act: impl FnOnce(&mut Registry, Now) -> T) -> T {
+    /// Runs `update` on the state and wakes the main loop, which sends the resulting pushes.
+    fn update_registry<T>(&self, update: impl FnOnce(&mut Registry, Now) -> T) -> T {
         self.wake.notify_one();
-        act(&mut self.registry.borrow_mut(), self.now())
+        update(&mut self.registry.borrow_mut(), self.now())
     }
 
     /// Applies a changed setting.
-    fn told(&self, name: ServiceName, setting: Setting) {
+    fn apply_setting(&self, name: ServiceName, setting: Setting) {
         if self.load_nacos_setting(&name) {
             return;
         }
-        if name != access::setting() {
-            return self.act(|registry, _| registry.set(name, setting));
+        if name != access::access_keys_setting() {
+            return self.update_registry(|registry, _| registry.update_setting(name, setting));
         }
-        match self.access.borrow_mut().told(&setting) {
+        match self.access.borrow_mut().update_shared_keys(&setting) {
             Ok(false) => {}
-            Ok(true) => self.act(|registry, _| registry.all_again()),
+            Ok(true) => self.update_registry(|registry, _| registry.close_all_connections()),
             Err(error) => {
                 tracing::error!(%error, "cannot parse the replicated access keys; keeping the previous ones")
             }
         }
     }
 
-    async fn run(self: Rc<Self>, mut todo: mpsc::UnboundedReceiver<Task>) {
+    async fn run(self: Rc<Self>, mut task_receiver: mpsc::UnboundedReceiver<Task>) {
         loop {
-            let deadline = self.turn();
+            let deadline = self.run_iteration();
             let wait = deadline.map_or(Duration::from_secs(3600), |deadline| {
                 deadline.saturating_sub(self.now().monotonic)
             });
             tokio::select! {
                 biased;
-                task = todo.recv() => {
+                task = task_receiver.recv() => {
                     let Some(task) = task else { return };
                     task(&self);
-                    while let Ok(task) = todo.try_recv() {
+                    while let Ok(task) = task_receiver.try_recv() {
                         task(&self);
                     }
                 }
@@ -379,58 +384,64 @@ impl Shared {
 
     /// Advances the state, sends due pushes and node messages, and updates the journal. Returns the
     /// time of the next deadline.
-    fn turn(self: &Rc<Self>) -> Option<Duration> {
+    fn run_iteration(self: &Rc<Self>) -> Option<Duration> {
         let now = self.now();
         self.registry.borrow_mut().advance(now);
         self.update_own_instances();
         let mut registry = self.registry.borrow_mut();
-        let outgoing = registry.outgoing(now);
+        let outgoing = registry.take_outgoing_pushes(now);
         let deadline = registry.next_deadline();
-        let changes = registry.changes();
-        let closing = registry.closing();
-        if let Some(addresses) = registry.new_addresses() {
-            let mut known = self
+        let changes = registry.take_journal_changes();
+        let closing = registry.take_connections_to_close();
+        if let Some(addresses) = registry.take_changed_addresses() {
+            let mut published_addresses = self
                 .addresses
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner);
-            *known = addresses.into();
+            *published_addresses = addresses.into();
         }
-        let mut more = false;
+        let mut has_more_work = false;
         if let Some(journal) = &mut *self.journal.borrow_mut() {
             journal.set_ref_time_unit(registry.ref_time_unit());
-            journal.changed(&changes, registry.version());
-            more = journal.paint(registry.is_serving(), |service| registry.picture(service));
+            journal.append_changes(&changes, registry.version());
+            has_more_work = journal.continue_rewrite(registry.is_serving(), |service| {
+                registry.service_snapshot(service)
+            });
         }
         drop(registry);
         for connection in closing {
             if let Some(client) = self.clients.borrow().get(&connection) {
                 client.connection.close(CloseReason::Requested);
             }
-            self.register_again(connection);
+            self.repeat_registrations(connection);
             if self.is_local(connection) {
                 self.publish_persistent_again();
                 self.list_own_instances_again();
             }
         }
         for push in outgoing {
-            self.push(push);
+            self.outgoing(push);
         }
-        self.tell_nodes();
-        if more { Some(now.monotonic) } else { deadline }
+        self.send_replication_messages();
+        if has_more_work {
+            Some(now.monotonic)
+        } else {
+            deadline
+        }
     }
 
-    fn push(self: &Rc<Self>, push: Outgoing) {
-        if self.is_local(push.connection) {
-            self.act(|registry, now| {
-                registry.acknowledged(push.connection, push.push, true, now);
+    fn outgoing(self: &Rc<Self>, outgoing: OutgoingPush) {
+        if self.is_local(outgoing.connection) {
+            self.update_registry(|registry, now| {
+                registry.acknowledge_push(outgoing.connection, outgoing.push, true, now);
             });
             return;
         }
-        if self.push_over_grpc(&push) || self.push_over_udp(&push) {
+        if self.push_over_grpc(&outgoing) || self.push_over_udp(&outgoing) {
             return;
         }
         let clients = self.clients.borrow();
-        let Some(client) = clients.get(&push.connection) else {
+        let Some(client) = clients.get(&outgoing.connection) else {
             return;
         };
         if client.connection.outbox_bytes() > OUTBOX_BYTES_MAX {
@@ -439,34 +450,36 @@ impl Shared {
             return;
         }
         let (codec, accepts) = (client.codec, client.accepts);
-        let class = match push.content {
-            Content::Instances { .. } if accepts.multi => PUSHED_CENTERS.class(codec),
-            Content::Instances { .. } => PUSHED_INSTANCES.class(codec),
-            Content::Setting(_) => PUSHED_SETTING.class(codec),
+        let class = match outgoing.content {
+            PushContent::Instances { .. } if accepts.multi => PUSHED_CENTERS.class(codec),
+            PushContent::Instances { .. } => PUSHED_INSTANCES.class(codec),
+            PushContent::Setting(_) => PUSHED_SETTING.class(codec),
         };
-        let head = Head::request(push.push.0, codec.byte(), PUSH_TIMEOUT_MS);
+        let head = Head::request(outgoing.push.0, codec.byte(), PUSH_TIMEOUT_MS);
         let written = client.connection.write(|outbox| {
             let mut writer = FrameWriter::begin(outbox.buffer(), head, class.as_bytes());
-            write(&push, codec, accepts, writer.content());
+            encode_push(&outgoing, codec, accepts, writer.content());
             writer.finish()
         });
         if let Err(error) = written {
-            tracing::warn!(connection = push.connection.0, %error, "cannot push to a registry client: the data exceeds the maximum frame size");
+            tracing::warn!(connection = outgoing.connection.0, %error, "cannot push to a registry client: the data exceeds the maximum frame size");
         }
     }
 
     /// Handles a client's response to a push.
-    fn answered(&self, connection: ConnectionId, answer: &Frame<'_>) {
-        let taken = matches!(answer.head.kind, Kind::Response { status } if status == diwan_bolt::Status::Success.code())
-            && acknowledges(answer.class, answer.head.codec, answer.content);
-        if !taken {
+    fn handle_push_response(&self, connection: ConnectionId, response: &Frame<'_>) {
+        let is_accepted = matches!(response.head.kind, Kind::Response { status } if status == diwan_bolt::Status::Success.code())
+            && is_successful_acknowledgement(response.class, response.head.codec, response.content);
+        if !is_accepted {
             tracing::debug!(
                 connection = connection.0,
                 "a registry client rejected a push"
             );
         }
-        let push = PushId(answer.head.id);
-        self.act(|registry, now| registry.acknowledged(connection, push, taken, now));
+        let push = PushId(response.head.id);
+        self.update_registry(|registry, now| {
+            registry.acknowledge_push(connection, push, is_accepted, now)
+        });
     }
 }
 
@@ -484,7 +497,7 @@ static PUSHED_CENTERS: std::sync::LazyLock<Push> =
 static PUSHED_SETTING: std::sync::LazyLock<Push> =
     std::sync::LazyLock::new(|| Push::ReceivedConfigData(ReceivedConfigData::default()));
 
-fn write(push: &Outgoing, codec: Codec, accepts: Accepts, out: &mut Vec<u8>) {
+fn encode_push(push: &OutgoingPush, codec: Codec, accepts: AcceptedFormats, out: &mut Vec<u8>) {
     let text = |text: &str| Some(text.to_owned());
     let ids: Vec<String> = push.registrations.iter().map(RegistId::to_string).collect();
     let ServiceName {
@@ -493,7 +506,7 @@ fn write(push: &Outgoing, codec: Codec, accepts: Accepts, out: &mut Vec<u8>) {
         group,
     } = &*push.service;
     match &push.content {
-        Content::Instances {
+        PushContent::Instances {
             version,
             scope,
             cell,
@@ -502,8 +515,10 @@ fn write(push: &Outgoing, codec: Codec, accepts: Accepts, out: &mut Vec<u8>) {
             // All nodes form a single data centre.
             let zones = instances.zones();
             let count = |boxes: &Vec<DataBox>| i32::try_from(boxes.len()).unwrap_or(i32::MAX);
-            let counts = zones.iter().map(|(zone, all)| (zone.clone(), count(all)));
-            let zipped = compressed(instances, accepts.encoding);
+            let counts = zones
+                .iter()
+                .map(|(zone, boxes)| (zone.clone(), count(boxes)));
+            let zipped = compress_instances(instances, accepts.encoding);
             let segment = MultiSegmentData {
                 segment: text(DATA_CENTER),
                 version: version.0,
@@ -524,7 +539,7 @@ fn write(push: &Outgoing, codec: Codec, accepts: Accepts, out: &mut Vec<u8>) {
             };
             Push::MultiReceivedData(data).encode(codec, out);
         }
-        Content::Instances {
+        PushContent::Instances {
             version,
             scope,
             cell,
@@ -542,7 +557,7 @@ fn write(push: &Outgoing, codec: Codec, accepts: Accepts, out: &mut Vec<u8>) {
                 data_count: Some(Default::default()),
                 data: None,
             };
-            match compressed(instances, accepts.encoding) {
+            match compress_instances(instances, accepts.encoding) {
                 None => head.encode_with(instances.encoded(codec), codec, out),
                 Some(zipped) => {
                     let name = zipped.encoding.name();
@@ -551,7 +566,7 @@ fn write(push: &Outgoing, codec: Codec, accepts: Accepts, out: &mut Vec<u8>) {
                 }
             }
         }
-        Content::Setting(setting) => {
+        PushContent::Setting(setting) => {
             let data = ReceivedConfigData {
                 data_id: text(data_id),
                 group: text(group),
@@ -568,7 +583,7 @@ fn write(push: &Outgoing, codec: Codec, accepts: Accepts, out: &mut Vec<u8>) {
 }
 
 /// Returns whether a client's response acknowledges a push successfully.
-fn acknowledges(class: &[u8], serializer: u8, content: &[u8]) -> bool {
+fn is_successful_acknowledgement(class: &[u8], serializer: u8, content: &[u8]) -> bool {
     match Answer::decode(class, serializer, content) {
         Ok((Answer::Result(result), _)) => result.success,
         _ => false,
@@ -583,43 +598,43 @@ mod tests {
     use diwan_registry_wire::{Scope, Version, Zones};
 
     use super::*;
-    use crate::state::Instances;
+    use crate::state::InstanceList;
     use compress::Encoding;
 
     #[test]
-    fn a_client_that_reads_several_centres_is_told_the_one_there_is() {
+    fn multi_center_push_contains_the_single_data_center() {
         for (count, zipped) in [(3, false), (1_000, true)] {
             let boxes = (0..count).map(|number| DataBox {
                 data: Some(format!("10.0.0.1:{number}")),
             });
             let zones = Zones::from([("cell".to_owned(), boxes.collect())]);
-            let push = Outgoing {
+            let push = OutgoingPush {
                 connection: ConnectionId(1),
                 push: PushId(1),
                 service: Arc::new(ServiceName::new("s", None, None)),
-                content: Content::Instances {
+                content: PushContent::Instances {
                     version: Version(7),
                     scope: Scope::Global,
                     cell: "cell".into(),
-                    instances: Arc::new(Instances::new(zones.clone())),
+                    instances: Arc::new(InstanceList::new(zones.clone())),
                 },
                 registrations: vec![RegistId::new("r")],
             };
-            let accepts = Accepts {
+            let accepts = AcceptedFormats {
                 multi: true,
                 encoding: Some(Encoding::Gzip),
             };
             let mut out = Vec::new();
-            write(&push, Codec::Protobuf, accepts, &mut out);
+            encode_push(&push, Codec::Protobuf, accepts, &mut out);
             let class = PUSHED_CENTERS.class(Codec::Protobuf);
-            let (read, _) = Push::decode(class.as_bytes(), 11, &out).unwrap();
-            let Push::MultiReceivedData(read) = read else {
-                panic!("{read:?}");
+            let (decoded, _) = Push::decode(class.as_bytes(), 11, &out).unwrap();
+            let Push::MultiReceivedData(decoded) = decoded else {
+                panic!("{decoded:?}");
             };
-            let segment = read.multi_data.unwrap().remove(DATA_CENTER).unwrap();
+            let segment = decoded.multi_data.unwrap().remove(DATA_CENTER).unwrap();
             assert_eq!((segment.version, segment.zip_data.is_some()), (7, zipped));
             assert_eq!(segment.data_count.unwrap()["cell"], count);
-            let told = match segment.zip_data {
+            let decoded_zones = match segment.zip_data {
                 None => segment.unzip_data,
                 Some(zip) => {
                     assert_eq!(segment.encoding.as_deref(), Some("gzip"));
@@ -633,7 +648,7 @@ mod tests {
                     }
                 }
             };
-            assert_eq!(told, Some(zones));
+            assert_eq!(decoded_zones, Some(zones));
         }
     }
 }

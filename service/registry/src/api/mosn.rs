@@ -22,26 +22,26 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::bolt::DEFAULT_CELL;
-use super::{Handle, Shared};
+use super::{Handle, RegistryContext};
 use crate::state::edit::is_available;
 use crate::state::{ConnectionId, Publication, RegistId, ServiceName, Subscription};
 
 /// The virtual connection that represents all applications on this host.
 #[derive(Debug, Default)]
-pub(super) struct Local {
+pub(super) struct LocalConnection {
     connection: Cell<Option<ConnectionId>>,
 }
 
-impl Shared {
+impl RegistryContext {
     /// Returns the virtual connection of this host's applications. It is created on first use and
     /// never closes.
-    pub(super) fn local(&self) -> ConnectionId {
-        if let Some(known) = self.local.connection.get() {
-            return known;
+    pub(super) fn local_connection(&self) -> ConnectionId {
+        if let Some(existing) = self.local.connection.get() {
+            return existing;
         }
-        let id = self.new_connection();
+        let id = self.allocate_connection_id();
         self.local.connection.set(Some(id));
-        self.act(|registry, _| registry.connected(id));
+        self.update_registry(|registry, _| registry.add_connection(id));
         id
     }
 
@@ -94,7 +94,7 @@ pub struct LocalProvider {
 
 /// Backend of the local API that uses this node's registry.
 #[derive(Clone)]
-struct OfNode {
+struct NodeBackend {
     registry: Handle,
     /// IP address at which other hosts reach this host's applications.
     ip: IpAddr,
@@ -104,15 +104,15 @@ struct OfNode {
 
 /// Shared state of the local API's handlers.
 #[derive(Clone)]
-struct Api {
+struct LocalApiState {
     services: Arc<dyn LocalServices>,
     application: Arc<std::sync::Mutex<Application>>,
 }
 
 /// Returns the local API backed by this node's registry. `ip` is the address at which other hosts
 /// reach this host's applications, and `node` is this node's name.
-pub fn mosn(registry: Handle, ip: IpAddr, node: &str) -> Router {
-    local_api(Arc::new(OfNode {
+pub fn mosn_router(registry: Handle, ip: IpAddr, node: &str) -> Router {
+    local_api(Arc::new(NodeBackend {
         registry,
         ip,
         node: node.into(),
@@ -121,16 +121,16 @@ pub fn mosn(registry: Handle, ip: IpAddr, node: &str) -> Router {
 
 /// Returns the local API backed by `services`.
 pub fn local_api(services: Arc<dyn LocalServices>) -> Router {
-    let state = Api {
+    let state = LocalApiState {
         services,
         application: Arc::default(),
     };
     Router::new()
-        .route("/configs/application", post(application))
-        .route("/services/subscribe", post(subscribe))
-        .route("/services/unsubscribe", post(unsubscribe))
-        .route("/services/publish", post(publish))
-        .route("/services/unpublish", post(unpublish))
+        .route("/configs/application", post(configure_application))
+        .route("/services/subscribe", post(handle_subscribe))
+        .route("/services/unsubscribe", post(handle_unsubscribe))
+        .route("/services/publish", post(handle_publish))
+        .route("/services/unpublish", post(handle_unpublish))
         .layer(middleware::from_fn(super::http::reject_web_pages))
         .with_state(state)
 }
@@ -145,21 +145,21 @@ struct Application {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Service {
+struct ServiceRequest {
     service_name: String,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Provider {
+struct PublishRequest {
     service_name: String,
-    provider_meta_info: Meta,
+    provider_meta_info: ProviderMetadata,
     port: Port,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Meta {
+struct ProviderMetadata {
     protocol: String,
     version: String,
     serialize_type: String,
@@ -184,7 +184,7 @@ impl Port {
 }
 
 /// Converts `interface:version` to the service name that SOFARPC uses in SOFARegistry.
-fn named(name: &str) -> ServiceName {
+fn to_sofa_service_name(name: &str) -> ServiceName {
     let data_id = if name.contains('@') {
         name.to_owned()
     } else {
@@ -196,7 +196,7 @@ fn named(name: &str) -> ServiceName {
 /// Formats a provider address in the form that SOFARPC consumers parse.
 ///
 /// Source: sofastack/sofa-rpc:registry/registry-sofa/.../SofaRegistryHelper.java
-fn url(ip: IpAddr, provider: &LocalProvider) -> String {
+fn provider_url(ip: IpAddr, provider: &LocalProvider) -> String {
     let host = match ip {
         IpAddr::V4(ip) => ip.to_string(),
         IpAddr::V6(ip) => format!("[{ip}]"),
@@ -219,23 +219,26 @@ fn url(ip: IpAddr, provider: &LocalProvider) -> String {
     url
 }
 
-fn done() -> Response {
+fn success_response() -> Response {
     Json(json!({ "success": true, "errorMessage": "" })).into_response()
 }
 
 /// Builds an error response with status 200. Clients check `success`, and treat any other status as
 /// a missing sidecar.
-fn refused(why: impl ToString) -> Response {
-    let answer = json!({ "success": false, "errorMessage": why.to_string() });
-    (StatusCode::OK, Json(answer)).into_response()
+fn error_response(error: impl ToString) -> Response {
+    let body = json!({ "success": false, "errorMessage": error.to_string() });
+    (StatusCode::OK, Json(body)).into_response()
 }
 
-async fn application(State(api): State<Api>, Json(said): Json<Application>) -> Response {
-    *api.application() = said;
-    done()
+async fn configure_application(
+    State(api): State<LocalApiState>,
+    Json(description): Json<Application>,
+) -> Response {
+    *api.application() = description;
+    success_response()
 }
 
-impl Api {
+impl LocalApiState {
     fn application(&self) -> MutexGuard<'_, Application> {
         let application = self.application.lock();
         application.unwrap_or_else(PoisonError::into_inner)
@@ -247,48 +250,57 @@ impl Api {
     }
 }
 
-const NO_NAME: &str = "serviceName is missing";
+const MISSING_NAME_MESSAGE: &str = "serviceName is missing";
 
-fn answer(result: Result<(), LocalError>) -> Response {
+fn result_response(result: Result<(), LocalError>) -> Response {
     match result {
-        Ok(()) => done(),
-        Err(why) => refused(why),
+        Ok(()) => success_response(),
+        Err(error) => error_response(error),
     }
 }
 
-async fn subscribe(State(api): State<Api>, Json(wanted): Json<Service>) -> Response {
-    if wanted.service_name.is_empty() {
-        return refused(NO_NAME);
+async fn handle_subscribe(
+    State(api): State<LocalApiState>,
+    Json(request): Json<ServiceRequest>,
+) -> Response {
+    if request.service_name.is_empty() {
+        return error_response(MISSING_NAME_MESSAGE);
     }
-    let name = wanted.service_name.clone();
+    let name = request.service_name.clone();
     match api.services.subscribe(name, api.zone()).await {
-        Err(why) => refused(why),
+        Err(error) => error_response(error),
         Ok(datas) => {
-            let answer = json!({
+            let body = json!({
                 "success": true,
                 "errorMessage": "",
-                "serviceName": wanted.service_name,
+                "serviceName": request.service_name,
                 "datas": datas,
             });
-            Json(answer).into_response()
+            Json(body).into_response()
         }
     }
 }
 
-async fn unsubscribe(State(api): State<Api>, Json(wanted): Json<Service>) -> Response {
-    if wanted.service_name.is_empty() {
-        refused(NO_NAME)
+async fn handle_unsubscribe(
+    State(api): State<LocalApiState>,
+    Json(request): Json<ServiceRequest>,
+) -> Response {
+    if request.service_name.is_empty() {
+        error_response(MISSING_NAME_MESSAGE)
     } else {
-        answer(api.services.unsubscribe(wanted.service_name).await)
+        result_response(api.services.unsubscribe(request.service_name).await)
     }
 }
 
-async fn publish(State(api): State<Api>, Json(provider): Json<Provider>) -> Response {
+async fn handle_publish(
+    State(api): State<LocalApiState>,
+    Json(provider): Json<PublishRequest>,
+) -> Response {
     if provider.service_name.is_empty() {
-        return refused(NO_NAME);
+        return error_response(MISSING_NAME_MESSAGE);
     }
     let Some(port) = provider.port.number() else {
-        return refused("port is not a valid port number");
+        return error_response("port is not a valid port number");
     };
     let meta = provider.provider_meta_info;
     let application = if meta.app_name.is_empty() {
@@ -304,107 +316,114 @@ async fn publish(State(api): State<Api>, Json(provider): Json<Provider>) -> Resp
         serialization: meta.serialize_type,
         application,
     };
-    answer(api.services.publish(provider, api.zone()).await)
+    result_response(api.services.publish(provider, api.zone()).await)
 }
 
-async fn unpublish(State(api): State<Api>, Json(wanted): Json<Service>) -> Response {
-    if wanted.service_name.is_empty() {
-        refused(NO_NAME)
+async fn handle_unpublish(
+    State(api): State<LocalApiState>,
+    Json(request): Json<ServiceRequest>,
+) -> Response {
+    if request.service_name.is_empty() {
+        error_response(MISSING_NAME_MESSAGE)
     } else {
-        answer(api.services.unpublish(wanted.service_name).await)
+        result_response(api.services.unpublish(request.service_name).await)
     }
 }
 
-impl OfNode {
-    fn id(&self, what: &str, service: &ServiceName) -> RegistId {
-        RegistId::new(&format!("mosn-{what}-{}-{}", self.node, service.data_id))
+impl NodeBackend {
+    fn registration_id(&self, kind: &str, service: &ServiceName) -> RegistId {
+        RegistId::new(&format!("mosn-{kind}-{}-{}", self.node, service.data_id))
     }
 
-    async fn act(
+    async fn run_with_local_connection(
         &self,
-        act: impl FnOnce(&Rc<Shared>, ConnectionId) -> Result<(), String> + Send + 'static,
+        task: impl FnOnce(&Rc<RegistryContext>, ConnectionId) -> Result<(), String> + Send + 'static,
     ) -> Result<(), LocalError> {
-        let acted = self.registry.ask(move |edge| {
-            let connection = edge.local();
-            act(edge, connection)
+        let outcome = self.registry.run_on_registry_thread(move |context| {
+            let connection = context.local_connection();
+            task(context, connection)
         });
-        acted
+        outcome
             .await
             .ok_or(LocalError::Stopped)?
             .map_err(LocalError::Rejected)
     }
 }
 
-impl LocalServices for OfNode {
+impl LocalServices for NodeBackend {
     fn subscribe(&self, service: String, zone: Option<String>) -> LocalResult<Vec<String>> {
-        let (node, name) = (self.clone(), named(&service));
+        let (node, name) = (self.clone(), to_sofa_service_name(&service));
         Box::pin(async move {
             let subscription = Subscription {
-                id: node.id("sub", &name),
+                id: node.registration_id("sub", &name),
                 service: name.clone(),
                 scope: Scope::Global,
                 cell: zone.unwrap_or_else(|| DEFAULT_CELL.to_owned()),
             };
-            let subscribed = node.act(|edge, connection| {
-                let result =
-                    edge.act(|registry, now| registry.subscribe(connection, subscription, now));
-                result.map_err(|refusal| refusal.to_string())
+            let subscribed = node.run_with_local_connection(|context, connection| {
+                let result = context.update_registry(|registry, now| {
+                    registry.subscribe(connection, subscription, now)
+                });
+                result.map_err(|error| error.to_string())
             });
             subscribed.await?;
             let instances = node
                 .registry
-                .ask(move |edge| edge.registry.borrow().instances(&name))
+                .run_on_registry_thread(move |context| context.registry.borrow().instances(&name))
                 .await;
             let instances = instances.unwrap_or_default().into_iter();
-            let data = instances.flat_map(|one| one.data).flatten();
+            let data = instances.flat_map(|instance| instance.data).flatten();
             Ok(data.filter(|data| is_available(data)).collect())
         })
     }
 
     fn unsubscribe(&self, service: String) -> LocalResult<()> {
-        let (node, name) = (self.clone(), named(&service));
-        let id = node.id("sub", &name);
+        let (node, name) = (self.clone(), to_sofa_service_name(&service));
+        let id = node.registration_id("sub", &name);
         Box::pin(async move {
-            let acted = node.act(move |edge, connection| {
-                edge.act(|registry, _| registry.unsubscribe(connection, &name, &id));
+            let outcome = node.run_with_local_connection(move |context, connection| {
+                context.update_registry(|registry, _| registry.unsubscribe(connection, &name, &id));
                 Ok(())
             });
-            acted.await
+            outcome.await
         })
     }
 
     fn publish(&self, provider: LocalProvider, zone: Option<String>) -> LocalResult<()> {
-        let (node, name) = (self.clone(), named(&provider.service));
+        let (node, name) = (self.clone(), to_sofa_service_name(&provider.service));
         let publication = Publication {
-            id: node.id("pub", &name),
+            id: node.registration_id("pub", &name),
             service: name,
             data: vec![DataBox {
-                data: Some(url(node.ip, &provider)),
+                data: Some(provider_url(node.ip, &provider)),
             }],
             cell: zone.unwrap_or_else(|| DEFAULT_CELL.to_owned()),
             version: 1,
             timestamp: i64::try_from(super::unix_ms()).unwrap_or(i64::MAX),
         };
         Box::pin(async move {
-            let acted = node.act(|edge, connection| {
-                let result =
-                    edge.act(|registry, now| registry.publish(connection, publication, now));
-                result.map_err(|refusal| refusal.to_string())
+            let outcome = node.run_with_local_connection(|context, connection| {
+                let result = context.update_registry(|registry, now| {
+                    registry.publish(connection, publication, now)
+                });
+                result.map_err(|error| error.to_string())
             });
-            acted.await
+            outcome.await
         })
     }
 
     fn unpublish(&self, service: String) -> LocalResult<()> {
-        let (node, name) = (self.clone(), named(&service));
-        let id = node.id("pub", &name);
+        let (node, name) = (self.clone(), to_sofa_service_name(&service));
+        let id = node.registration_id("pub", &name);
         let edition = (1, i64::try_from(super::unix_ms()).unwrap_or(i64::MAX));
         Box::pin(async move {
-            let acted = node.act(move |edge, connection| {
-                edge.act(|registry, now| registry.unpublish(connection, &name, &id, edition, now));
+            let outcome = node.run_with_local_connection(move |context, connection| {
+                context.update_registry(|registry, now| {
+                    registry.unpublish(connection, &name, &id, edition, now)
+                });
                 Ok(())
             });
-            acted.await
+            outcome.await
         })
     }
 }
@@ -416,10 +435,10 @@ mod tests {
 
     /// The request is in the form that anthunder 0.8.1 sends.
     #[test]
-    fn a_publication_is_an_address_of_sofarpc() {
-        let said = r#"{"serviceName":"com.x.S:1.0","providerMetaInfo":{"protocol":"1","version":"4.0","serializeType":"protobuf","appName":"app"},"port":"12200","protocolType":"DEFAULT","onlyPublishInCloud":false}"#;
-        let provider: Provider = serde_json::from_str(said).unwrap();
-        let name = named(&provider.service_name);
+    fn publish_request_becomes_a_sofarpc_provider_url() {
+        let request_json = r#"{"serviceName":"com.x.S:1.0","providerMetaInfo":{"protocol":"1","version":"4.0","serializeType":"protobuf","appName":"app"},"port":"12200","protocolType":"DEFAULT","onlyPublishInCloud":false}"#;
+        let provider: PublishRequest = serde_json::from_str(request_json).unwrap();
+        let name = to_sofa_service_name(&provider.service_name);
         assert_eq!(
             name.to_string(),
             "com.x.S:1.0@DEFAULT#@#DEFAULT_INSTANCE_ID#@#SOFA"
@@ -435,7 +454,7 @@ mod tests {
             application: meta.app_name,
         };
         assert_eq!(
-            url(ip, &provider),
+            provider_url(ip, &provider),
             "10.0.0.1:12200?p=1&v=4.0&_SERIALIZETYPE=protobuf&app_name=app"
         );
     }

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::http::Http;
+use super::http::RegistryHttp;
 use super::nacos::ClientFilter;
-use super::{Handle, Shared};
+use super::{Handle, RegistryContext};
 use crate::state::{Counts, NodeState, ServiceName};
 
 /// Class name of the admin requests between registry nodes.
@@ -54,11 +54,11 @@ pub(super) enum AdminRequest {
 
 /// Summary of a registry node's state.
 #[derive(Clone, Debug, Default)]
-pub struct Status {
+pub struct RegistryStatus {
     /// Counts of connections, registrations and pushes.
     pub counts: Counts,
     /// Number of rejected registrations.
-    pub refused: u64,
+    pub rejected_registrations: u64,
     /// Number of malformed client requests.
     pub malformed_requests: u64,
     /// State of each other node.
@@ -68,24 +68,24 @@ pub struct Status {
 /// Maximum number of guarded services in one response.
 const GUARDED_MAX: usize = 10_000;
 
-impl Shared {
-    fn status(&self) -> Status {
+impl RegistryContext {
+    fn status(&self) -> RegistryStatus {
         let registry = self.registry.borrow();
-        Status {
+        RegistryStatus {
             counts: registry.counts(self.now()),
-            refused: self.refused.get(),
-            malformed_requests: self.malformed.get(),
+            rejected_registrations: self.rejected_registrations.get(),
+            malformed_requests: self.malformed_requests.get(),
             nodes: registry.nodes(),
         }
     }
 
-    fn answer(&self, ask: AdminRequest) -> Value {
-        match ask {
+    fn execute_admin_request(&self, request: AdminRequest) -> Value {
+        match request {
             AdminRequest::Status => {
                 let status = self.status();
                 json!(RegistryNode {
                     counts: status.counts,
-                    refused: status.refused,
+                    refused: status.rejected_registrations,
                     malformed_requests: status.malformed_requests,
                     nodes: status.nodes.iter().map(describe_peer).collect(),
                 })
@@ -93,31 +93,37 @@ impl Shared {
             AdminRequest::Services(text, limit) => {
                 json!(self.registry.borrow().services(&text, limit, self.now()))
             }
-            AdminRequest::Meant(text) => json!(self.registry.borrow().meant(&text)),
+            AdminRequest::Meant(text) => {
+                json!(self.registry.borrow().resolve_abbreviated_name(&text))
+            }
             AdminRequest::Subscribers(name) => json!(self.registry.borrow().subscribers(&name)),
             AdminRequest::PushHistory(name) => json!(self.registry.borrow().push_history(&name)),
             AdminRequest::Publishers(name) => {
-                let all = self.registry.borrow().instances(&name);
-                let own = all.into_iter().filter(|one| one.state != "elsewhere");
-                json!(own.collect::<Vec<_>>())
+                let instances = self.registry.borrow().instances(&name);
+                let local_instances = instances
+                    .into_iter()
+                    .filter(|instance| instance.state != "elsewhere");
+                json!(local_instances.collect::<Vec<_>>())
             }
             AdminRequest::NacosClients(filter) => json!(self.nacos_clients(&filter)),
             AdminRequest::SlotSums => json!(self.registry.borrow().slot_sums()),
             AdminRequest::Slot(slot) => json!(self.registry.borrow().slot_instances(slot)),
             AdminRequest::Guarded => {
                 let now = self.now();
-                let held = self.registry.borrow().guarded(now).into_iter();
+                let held = self.registry.borrow().guarded_services(now).into_iter();
                 json!(held.take(GUARDED_MAX).collect::<Vec<_>>())
             }
             AdminRequest::Release(name) => {
-                json!(self.act(|registry, now| registry.release(&name, now)))
+                json!(self.update_registry(|registry, now| {
+                    registry.release_guarded_instances(&name, now)
+                }))
             }
             AdminRequest::ClientsOff(ips) => {
-                self.act(|registry, now| registry.clients_off(&ips, now));
+                self.update_registry(|registry, now| registry.remove_instances_from(&ips, now));
                 Value::Bool(true)
             }
             AdminRequest::ClientsOpen(ips) => {
-                self.act(|registry, _| registry.clients_open(&ips));
+                self.update_registry(|registry, _| registry.close_connections_from(&ips));
                 Value::Bool(true)
             }
         }
@@ -136,18 +142,26 @@ fn describe_peer(node: &NodeState) -> RegistryPeer {
 
 impl Handle {
     /// Returns a summary of this node's state.
-    pub async fn status(&self) -> Status {
-        self.ask(|edge| edge.status()).await.unwrap_or_default()
+    pub async fn status(&self) -> RegistryStatus {
+        self.run_on_registry_thread(|context| context.status())
+            .await
+            .unwrap_or_default()
     }
 
-    /// Handles an admin request from another node and passes the response to `answer`. A malformed
+    /// Handles an admin request from another node and passes the response to `respond`. A malformed
     /// request gets no response.
-    pub fn asked(&self, content: &Bytes, answer: impl FnOnce(Bytes) + Send + 'static) {
+    pub fn handle_admin_request(
+        &self,
+        content: &Bytes,
+        respond: impl FnOnce(Bytes) + Send + 'static,
+    ) {
         match serde_json::from_slice::<AdminRequest>(content) {
-            Ok(ask) => {
-                let _ = self.tasks.send(Box::new(move |edge: &Rc<Shared>| {
-                    answer(edge.answer(ask).to_string().into());
-                }));
+            Ok(request) => {
+                let _ = self
+                    .tasks
+                    .send(Box::new(move |context: &Rc<RegistryContext>| {
+                        respond(context.execute_admin_request(request).to_string().into());
+                    }));
             }
             Err(error) => {
                 tracing::warn!(%error, "ignored a malformed admin request from another registry node")
@@ -155,16 +169,17 @@ impl Handle {
         }
     }
 
-    pub(super) async fn here(&self, ask: AdminRequest) -> Value {
-        let answer = self.ask(move |edge| edge.answer(ask));
-        answer.await.unwrap_or(Value::Null)
+    pub(super) async fn run_locally(&self, request: AdminRequest) -> Value {
+        let response =
+            self.run_on_registry_thread(move |context| context.execute_admin_request(request));
+        response.await.unwrap_or(Value::Null)
     }
 }
 
 /// Each node's name with its response, or with the error from querying it.
-pub(super) type NodeAnswers = Vec<(String, Result<Value, String>)>;
+pub(super) type NodeResponses = Vec<(String, Result<Value, String>)>;
 
-impl Http {
+impl RegistryHttp {
     /// Returns this node's name.
     pub(super) fn own_name(&self) -> String {
         let nodes = self.nodes.as_ref();
@@ -175,47 +190,52 @@ impl Http {
     }
 
     /// Returns the names of all nodes, starting with this one.
-    pub(super) fn all_names(&self) -> Vec<String> {
-        let own = self.own_name();
-        let mut names = vec![own.clone()];
+    pub(super) fn node_names(&self) -> Vec<String> {
+        let local_name = self.own_name();
+        let mut names = vec![local_name.clone()];
         if let Some(nodes) = &self.nodes {
-            let others = nodes.all.borrow();
-            names.extend(others.iter().filter(|name| **name != own).cloned());
+            let others = nodes.members.borrow();
+            names.extend(others.iter().filter(|name| **name != local_name).cloned());
         }
         names
     }
 
     /// Runs an admin request on one node.
-    pub(super) async fn at(&self, node: &str, ask: &AdminRequest) -> Result<Value, String> {
+    pub(super) async fn run_on_node(
+        &self,
+        node: &str,
+        request: &AdminRequest,
+    ) -> Result<Value, String> {
         if node == self.own_name() {
-            return Ok(self.registry.here(ask.clone()).await);
+            return Ok(self.registry.run_locally(request.clone()).await);
         }
         let Some(nodes) = &self.nodes else {
             return Err(format!("node {node} is not a member of the registry"));
         };
-        if !nodes.all.borrow().iter().any(|name| name == node) {
+        if !nodes.members.borrow().iter().any(|name| name == node) {
             return Err(format!("node {node} is not a member of the registry"));
         }
-        let content = serde_json::to_vec(ask).map_err(|error| error.to_string())?;
-        let answer = nodes.caller.request(node, content.into()).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        serde_json::from_slice(&answer).map_err(|error| error.to_string())
+        let content = serde_json::to_vec(request).map_err(|error| error.to_string())?;
+        let response = nodes.caller.request(node, content.into()).await;
+        let response = response.map_err(|error| error.to_string())?;
+        serde_json::from_slice(&response).map_err(|error| error.to_string())
     }
 
     /// Runs an admin request on all nodes concurrently.
-    pub(super) async fn everywhere(&self, ask: AdminRequest) -> NodeAnswers {
-        let mut asked = JoinSet::new();
-        for (place, node) in self.all_names().into_iter().enumerate() {
-            let (http, ask) = (self.clone(), ask.clone());
-            asked.spawn(async move {
-                let said = http.at(&node, &ask).await;
-                (place, node, said)
+    pub(super) async fn run_on_all_nodes(&self, request: AdminRequest) -> NodeResponses {
+        let mut requests = JoinSet::new();
+        for (index, node) in self.node_names().into_iter().enumerate() {
+            let (http, request) = (self.clone(), request.clone());
+            requests.spawn(async move {
+                let result = http.run_on_node(&node, &request).await;
+                (index, node, result)
             });
         }
-        let mut said = asked.join_all().await;
-        said.sort_by_key(|(place, ..)| *place);
-        said.into_iter()
-            .map(|(_, node, said)| (node, said))
+        let mut result = requests.join_all().await;
+        result.sort_by_key(|(index, ..)| *index);
+        result
+            .into_iter()
+            .map(|(_, node, result)| (node, result))
             .collect()
     }
 }

@@ -11,11 +11,11 @@ use diwan_admin::registry::RegistryNode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::admin::by_node;
-use super::http::Http;
+use super::admin::decode_by_node;
+use super::http::RegistryHttp;
 use super::operate::AdminRequest;
-use super::session::Named;
-use super::switches::found;
+use super::session::DataInfoIdQuery;
+use super::switches::data_response;
 use crate::state::{ServiceName, ServiceView};
 
 /// Maximum number of services in one response.
@@ -28,96 +28,107 @@ const DATA_CENTER: &str = super::DATA_CENTER;
 /// sofastack/sofa-registry:server/server/meta/.../resource/{SlotTableResource,MetaDigestResource}.java
 /// and
 /// sofastack/sofa-registry:server/server/data/.../resource/{DataDigestResource,DatumApiResource}.java
-pub(super) fn routes() -> Router<Http> {
+pub(super) fn overview_routes() -> Router<RegistryHttp> {
     Router::new()
-        .route("/openapi/v1/slot/table", get(slots))
-        .route("/openapi/v1/slot/table/status", get(slot_status))
-        .route("/digest/{type}/node/query", get(nodes))
-        .route("/digest/datum/query", get(datum))
-        .route("/digest/datum/count", get(count))
-        .route("/digest/datum/getDataInfoIdList", get(names))
+        .route("/openapi/v1/slot/table", get(get_slot_table))
+        .route("/openapi/v1/slot/table/status", get(get_slot_table_status))
+        .route("/digest/{type}/node/query", get(query_nodes))
+        .route("/digest/datum/query", get(query_datum))
+        .route("/digest/datum/count", get(count_datums))
+        .route("/digest/datum/getDataInfoIdList", get(list_data_info_ids))
         .route("/datum/api/get", post(get_datum))
-        .route("/datum/api/summary/query", get(summary))
-        .route("/datum/api/getDatumVersions", post(versions))
+        .route("/datum/api/summary/query", get(get_instance_counts))
+        .route("/datum/api/getDatumVersions", post(get_datum_versions))
 }
 
-async fn slots(State(http): State<Http>) -> Response {
-    let nodes = http.all_names();
-    let sums = http.registry.here(AdminRequest::SlotSums).await;
+async fn get_slot_table(State(http): State<RegistryHttp>) -> Response {
+    let nodes = http.node_names();
+    let sums = http.registry.run_locally(AdminRequest::SlotSums).await;
     let sums = sums.as_array().cloned().unwrap_or_default();
     let slot = |(id, sum): (usize, Value)| json!({ "id": id, "nodes": nodes, "sum": sum });
     let slots: Vec<Value> = sums.into_iter().enumerate().map(slot).collect();
-    found(json!({ "slotNum": slots.len(), "slots": slots }))
+    data_response(json!({ "slotNum": slots.len(), "slots": slots }))
 }
 
 /// Reports whether the slot table is stable, which means that all nodes have the same checksum for
 /// every slot.
-async fn slot_status(State(http): State<Http>) -> Response {
-    let said = http.everywhere(AdminRequest::SlotSums).await;
-    let own = said.first().and_then(|(_, said)| said.as_ref().ok());
-    let own = own.cloned().unwrap_or_default();
-    let one = |(node, said): &(String, Result<Value, String>)| {
-        let differ = |said: &Value| -> Vec<usize> {
-            (0..256).filter(|slot| said[*slot] != own[*slot]).collect()
+async fn get_slot_table_status(State(http): State<RegistryHttp>) -> Response {
+    let result = http.run_on_all_nodes(AdminRequest::SlotSums).await;
+    let local_sums = result.first().and_then(|(_, result)| result.as_ref().ok());
+    let local_sums = local_sums.cloned().unwrap_or_default();
+    let describe_node = |(node, result): &(String, Result<Value, String>)| {
+        let differing_slots = |result: &Value| -> Vec<usize> {
+            (0..256)
+                .filter(|slot| result[*slot] != local_sums[*slot])
+                .collect()
         };
-        let view = match said {
-            Ok(said) => json!({ "answers": true, "differingSlots": differ(said) }),
-            Err(why) => json!({ "answers": false, "message": why }),
+        let view = match result {
+            Ok(result) => json!({ "answers": true, "differingSlots": differing_slots(result) }),
+            Err(error) => json!({ "answers": false, "message": error }),
         };
         (node.clone(), view)
     };
-    let nodes: serde_json::Map<String, Value> = said.iter().map(one).collect();
+    let nodes: serde_json::Map<String, Value> = result.iter().map(describe_node).collect();
     let is_stable = |view: &Value| view["differingSlots"].as_array().is_some_and(Vec::is_empty);
     let stable = nodes.values().all(is_stable);
-    found(json!({ "slotNum": 256, "slotTableStable": stable, "nodes": nodes }))
+    data_response(json!({ "slotNum": 256, "slotTableStable": stable, "nodes": nodes }))
 }
 
-async fn nodes(State(http): State<Http>, Path(_): Path<String>) -> Json<Value> {
-    let nodes = by_node::<RegistryNode>(http.everywhere(AdminRequest::Status).await);
+async fn query_nodes(State(http): State<RegistryHttp>, Path(_): Path<String>) -> Json<Value> {
+    let nodes = decode_by_node::<RegistryNode>(http.run_on_all_nodes(AdminRequest::Status).await);
     Json(json!({ DATA_CENTER: nodes }))
 }
 
-impl Http {
+impl RegistryHttp {
     async fn services(&self) -> Vec<ServiceView> {
-        let all = self.registry.ask(|edge| {
-            let now = edge.now();
-            edge.registry.borrow().services("", LIST_MAX, now)
+        let services = self.registry.run_on_registry_thread(|context| {
+            let now = context.now();
+            context.registry.borrow().services("", LIST_MAX, now)
         });
-        all.await.map(|(all, _)| all).unwrap_or_default()
+        services
+            .await
+            .map(|(services, _)| services)
+            .unwrap_or_default()
     }
 
-    async fn datum(&self, name: ServiceName) -> Value {
+    async fn describe_datum(&self, name: ServiceName) -> Value {
         let id = name.to_string();
-        let all = self.registry.ask(move |edge| {
-            let registry = edge.registry.borrow();
+        let lookup = self.registry.run_on_registry_thread(move |context| {
+            let registry = context.registry.borrow();
             let version = registry.version_of(&name);
             (registry.instances(&name), version.map(|version| version.0))
         });
-        let (instances, version) = all.await.unwrap_or_default();
+        let (instances, version) = lookup.await.unwrap_or_default();
         json!({ "dataInfoId": id, "dataCenter": DATA_CENTER, "version": version, "publishers": instances })
     }
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Parts {
+struct DatumQuery {
     data_id: String,
     group: String,
     instance_id: Option<String>,
 }
 
-async fn datum(State(http): State<Http>, Query(parts): Query<Parts>) -> Json<Value> {
+async fn query_datum(
+    State(http): State<RegistryHttp>,
+    Query(parts): Query<DatumQuery>,
+) -> Json<Value> {
     let instance_id = parts.instance_id.as_deref();
     let name = ServiceName::new(&parts.data_id, instance_id, Some(&parts.group));
-    Json(json!({ DATA_CENTER: http.datum(name).await }))
+    Json(json!({ DATA_CENTER: http.describe_datum(name).await }))
 }
 
-async fn get_datum(State(http): State<Http>, Json(named): Json<Named>) -> Json<Value> {
-    let datum = http.datum(named.name()).await;
+async fn get_datum(
+    State(http): State<RegistryHttp>,
+    Json(query): Json<DataInfoIdQuery>,
+) -> Json<Value> {
+    let datum = http.describe_datum(query.name()).await;
     Json(json!({ "success": true, "message": datum }))
 }
 
-async fn count(State(http): State<Http>) -> String {
+async fn count_datums(State(http): State<RegistryHttp>) -> String {
     let counts = http.registry.status().await.counts;
     let (services, instances) = (counts.services, counts.instances);
     format!(
@@ -125,18 +136,27 @@ async fn count(State(http): State<Http>) -> String {
     )
 }
 
-async fn names(State(http): State<Http>) -> Json<Vec<String>> {
-    let all = http.services().await.into_iter();
-    let name = |one: ServiceView| format!("{DATA_CENTER},{},{}", one.service, one.instances);
-    Json(all.map(name).collect())
+async fn list_data_info_ids(State(http): State<RegistryHttp>) -> Json<Vec<String>> {
+    let services = http.services().await.into_iter();
+    let name =
+        |service: ServiceView| format!("{DATA_CENTER},{},{}", service.service, service.instances);
+    Json(services.map(name).collect())
 }
 
-async fn summary(State(http): State<Http>) -> Json<BTreeMap<String, usize>> {
-    let all = http.services().await.into_iter();
-    Json(all.map(|one| (one.service, one.instances)).collect())
+async fn get_instance_counts(State(http): State<RegistryHttp>) -> Json<BTreeMap<String, usize>> {
+    let services = http.services().await.into_iter();
+    Json(
+        services
+            .map(|service| (service.service, service.instances))
+            .collect(),
+    )
 }
 
-async fn versions(State(http): State<Http>) -> Json<BTreeMap<String, i64>> {
-    let all = http.services().await.into_iter();
-    Json(all.map(|one| (one.service, one.version)).collect())
+async fn get_datum_versions(State(http): State<RegistryHttp>) -> Json<BTreeMap<String, i64>> {
+    let services = http.services().await.into_iter();
+    Json(
+        services
+            .map(|service| (service.service, service.version))
+            .collect(),
+    )
 }

@@ -11,9 +11,9 @@ use axum::{Json, Router};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::http::{Http, Operators};
-use super::operate::{AdminRequest, NodeAnswers};
-use super::switches::{Ips, done, failed, found};
+use super::http::{OperatorAuth, RegistryHttp};
+use super::operate::{AdminRequest, NodeResponses};
+use super::switches::{IpList, data_response, failure_response, success_response};
 use crate::state::{InstanceView, ServiceName, SubscriberView};
 
 /// Returns the routes for managing and inspecting this node's clients.
@@ -21,15 +21,15 @@ use crate::state::{InstanceView, ServiceName, SubscriberView};
 /// Source:
 /// sofastack/sofa-registry:server/server/session/.../resource/{ClientManagerResource,ClientsOpenResource,SessionDigestResource,
 /// ConnectionsResource}.java
-pub(super) fn routes(operators: &Operators) -> Router<Http> {
+pub(super) fn session_routes(operators: &OperatorAuth) -> Router<RegistryHttp> {
     let changes = Router::new()
         .route("/api/clientManager/clientOff", post(client_off))
         .route("/api/clientManager/clientOpen", post(client_open))
         .route("/api/clientManager/zone/clientOff", post(zone_client_off))
         .route("/api/clientManager/zone/clientOpen", post(zone_client_open))
-        .route("/api/clients/off", post(clean));
+        .route("/api/clients/off", post(clear_connections));
     operators
-        .guard(changes)
+        .protect_routes(changes)
         .route(
             "/api/clientManager/zone/queryClientOff",
             post(zone_query_client_off),
@@ -38,87 +38,104 @@ pub(super) fn routes(operators: &Operators) -> Router<Http> {
             "/api/clientManager/connectionMapper.json",
             get(connection_mapper),
         )
-        .route("/connections/query", get(connections))
-        .route("/digest/{type}/data/query", get(data))
-        .route("/digest/{type}/connect/query", post(connect))
-        .route("/digest/{type}/serverList/query", get(servers))
-        .route("/digest/data/count", get(count))
-        .route("/digest/data/queryPublisher", get(publishers))
-        .route("/digest/data/zone/queryPublisher", get(zone_publishers))
-        .route("/digest/pushSwitch", get(push_switch))
-        .route("/digest/getDataInfoIdList", get(names))
+        .route("/connections/query", get(list_connections))
+        .route(
+            "/digest/{type}/data/query",
+            get(query_service_registrations),
+        )
+        .route(
+            "/digest/{type}/connect/query",
+            post(query_connection_registrations),
+        )
+        .route("/digest/{type}/serverList/query", get(list_servers))
+        .route("/digest/data/count", get(count_registrations))
+        .route("/digest/data/queryPublisher", get(query_publishers))
+        .route(
+            "/digest/data/zone/queryPublisher",
+            get(query_zone_publishers),
+        )
+        .route("/digest/pushSwitch", get(get_push_switch))
+        .route("/digest/getDataInfoIdList", get(list_data_info_ids))
         .route(
             "/digest/{type}/getDataInfoIdListGroupByCount",
-            get(names_by_count),
+            get(list_data_info_ids_by_count),
         )
 }
 
-async fn client_off(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    http.registry.here(AdminRequest::ClientsOff(ips)).await;
-    done()
+async fn client_off(State(http): State<RegistryHttp>, IpList(ips): IpList) -> Response {
+    http.registry
+        .run_locally(AdminRequest::ClientsOff(ips))
+        .await;
+    success_response()
 }
 
-async fn client_open(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    http.registry.here(AdminRequest::ClientsOpen(ips)).await;
-    done()
+async fn client_open(State(http): State<RegistryHttp>, IpList(ips): IpList) -> Response {
+    http.registry
+        .run_locally(AdminRequest::ClientsOpen(ips))
+        .await;
+    success_response()
 }
 
-async fn zone_client_off(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    done_everywhere(&http.everywhere(AdminRequest::ClientsOff(ips)).await)
+async fn zone_client_off(State(http): State<RegistryHttp>, IpList(ips): IpList) -> Response {
+    combined_response(&http.run_on_all_nodes(AdminRequest::ClientsOff(ips)).await)
 }
 
-async fn zone_client_open(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    done_everywhere(&http.everywhere(AdminRequest::ClientsOpen(ips)).await)
+async fn zone_client_open(State(http): State<RegistryHttp>, IpList(ips): IpList) -> Response {
+    combined_response(&http.run_on_all_nodes(AdminRequest::ClientsOpen(ips)).await)
 }
 
-fn done_everywhere(said: &NodeAnswers) -> Response {
-    let failures = said.iter().filter_map(|(node, said)| {
-        let why = said.as_ref().err()?;
-        Some(format!("{node}: {why}"))
+fn combined_response(result: &NodeResponses) -> Response {
+    let failures = result.iter().filter_map(|(node, result)| {
+        let error = result.as_ref().err()?;
+        Some(format!("{node}: {error}"))
     });
     let failures: Vec<String> = failures.collect();
     if failures.is_empty() {
-        done()
+        success_response()
     } else {
-        failed(StatusCode::BAD_GATEWAY, failures.join("; "))
+        failure_response(StatusCode::BAD_GATEWAY, failures.join("; "))
     }
 }
 
 /// Lists the disabled clients per node. SOFARegistry queries each node, but Diwan reads the
 /// replicated setting, which all nodes share.
-async fn zone_query_client_off(State(http): State<Http>) -> Response {
-    let off = http.clients_that_are_off().client_off_address;
+async fn zone_query_client_off(State(http): State<RegistryHttp>) -> Response {
+    let off = http.disabled_clients().client_off_address;
     let view = json!({ "success": true, "ips": off });
-    let all = http.all_names();
-    let all: Map<String, Value> = all.into_iter().map(|node| (node, view.clone())).collect();
-    found(all)
+    let items = http.node_names();
+    let items: Map<String, Value> = items.into_iter().map(|node| (node, view.clone())).collect();
+    data_response(items)
 }
 
-impl Http {
+impl RegistryHttp {
     async fn addresses(&self) -> Vec<SocketAddr> {
         let addresses = self
             .registry
-            .ask(|edge| edge.registry.borrow().addresses())
+            .run_on_registry_thread(|context| context.registry.borrow().addresses())
             .await;
         addresses.unwrap_or_default()
     }
 
-    async fn registered(&self) -> BTreeMap<String, [usize; 3]> {
+    async fn registration_counts(&self) -> BTreeMap<String, [usize; 3]> {
         let registered = self
             .registry
-            .ask(|edge| edge.registry.borrow().registered())
+            .run_on_registry_thread(|context| context.registry.borrow().registration_counts())
             .await;
         registered.unwrap_or_default()
     }
 }
 
 /// Maps the address of each connection to its client's IP address.
-async fn connection_mapper(State(http): State<Http>) -> Json<BTreeMap<String, IpAddr>> {
+async fn connection_mapper(State(http): State<RegistryHttp>) -> Json<BTreeMap<String, IpAddr>> {
     let addresses = http.addresses().await.into_iter();
-    Json(addresses.map(|at| (at.to_string(), at.ip())).collect())
+    Json(
+        addresses
+            .map(|address| (address.to_string(), address.ip()))
+            .collect(),
+    )
 }
 
-async fn connections(State(http): State<Http>) -> Json<Vec<SocketAddr>> {
+async fn list_connections(State(http): State<RegistryHttp>) -> Json<Vec<SocketAddr>> {
     Json(http.addresses().await)
 }
 
@@ -139,44 +156,47 @@ struct ConnectId {
     client_port: u16,
 }
 
-async fn clean(State(http): State<Http>, body: Json<CancelAddresses>) -> Response {
+async fn clear_connections(
+    State(http): State<RegistryHttp>,
+    body: Json<CancelAddresses>,
+) -> Response {
     let ids = body.0.connect_ids.into_iter();
     let addresses = ids.map(|id| SocketAddr::new(id.client_host_address, id.client_port));
     let addresses: Vec<SocketAddr> = addresses.collect();
     if addresses.is_empty() {
-        return failed(StatusCode::BAD_REQUEST, "ConnectIds can not be null.");
+        return failure_response(StatusCode::BAD_REQUEST, "ConnectIds can not be null.");
     }
-    let clean = http.registry.ask(move |edge| {
-        edge.act(|registry, now| {
+    let cleared = http.registry.run_on_registry_thread(move |context| {
+        context.update_registry(|registry, now| {
             for address in addresses {
-                registry.clean(address, now);
+                registry.clear_registrations_at(address, now);
             }
         });
     });
-    clean.await;
-    done()
+    cleared.await;
+    success_response()
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Named {
+pub(super) struct DataInfoIdQuery {
     data_info_id: String,
 }
 
-impl Named {
+impl DataInfoIdQuery {
     pub(super) fn name(&self) -> ServiceName {
         ServiceName::parse(&self.data_info_id)
     }
 }
 
-fn source(address: Option<SocketAddr>) -> Value {
+fn source_address_json(address: Option<SocketAddr>) -> Value {
     match address {
         Some(address) => json!({ "ipAddress": address.ip(), "port": address.port() }),
         None => Value::Null,
     }
 }
 
-fn head(name: &ServiceName, id: &str) -> Map<String, Value> {
+fn registration_fields(name: &ServiceName, id: &str) -> Map<String, Value> {
     let mut head = Map::new();
     head.insert("dataInfoId".into(), name.to_string().into());
     head.insert("dataId".into(), name.data_id.clone().into());
@@ -186,37 +206,43 @@ fn head(name: &ServiceName, id: &str) -> Map<String, Value> {
     head
 }
 
-fn publisher(name: &ServiceName, one: &InstanceView) -> Value {
-    let mut view = head(name, &one.regist_id);
-    view.insert("sourceAddress".into(), source(one.address));
-    view.insert("cell".into(), one.cell.clone().into());
-    view.insert("version".into(), one.version.into());
-    view.insert("clientRegisterTimestamp".into(), one.timestamp.into());
-    view.insert("dataList".into(), json!(one.data));
+fn publisher_json(name: &ServiceName, instance: &InstanceView) -> Value {
+    let mut view = registration_fields(name, &instance.regist_id);
+    view.insert(
+        "sourceAddress".into(),
+        source_address_json(instance.address),
+    );
+    view.insert("cell".into(), instance.cell.clone().into());
+    view.insert("version".into(), instance.version.into());
+    view.insert("clientRegisterTimestamp".into(), instance.timestamp.into());
+    view.insert("dataList".into(), json!(instance.data));
     Value::Object(view)
 }
 
-fn subscriber(name: &ServiceName, one: &SubscriberView) -> Value {
-    let mut view = head(name, &one.regist_id);
-    view.insert("sourceAddress".into(), source(one.address));
-    view.insert("cell".into(), one.cell.clone().into());
-    view.insert("scope".into(), one.scope.clone().into());
+fn subscriber_json(name: &ServiceName, subscriber: &SubscriberView) -> Value {
+    let mut view = registration_fields(name, &subscriber.regist_id);
+    view.insert(
+        "sourceAddress".into(),
+        source_address_json(subscriber.address),
+    );
+    view.insert("cell".into(), subscriber.cell.clone().into());
+    view.insert("scope".into(), subscriber.scope.clone().into());
     Value::Object(view)
 }
 
 /// Returns the non-empty lists of the requested type (`PUB`, `SUB` or `WAT`). Any other type
 /// selects all three.
-fn lists(asked: &str, lists: [(&str, Vec<Value>); 3]) -> Json<Map<String, Value>> {
-    let asked = asked.to_uppercase();
+fn select_lists(requested: &str, lists: [(&str, Vec<Value>); 3]) -> Json<Map<String, Value>> {
+    let requested = requested.to_uppercase();
     // Also accept `watcher`, which users commonly type.
-    let asked = match asked.as_str() {
+    let requested = match requested.as_str() {
         "WATCHER" => "WAT",
         other => other,
     };
-    let one = lists.iter().any(|(kind, _)| *kind == asked);
+    let is_single_kind = lists.iter().any(|(kind, _)| *kind == requested);
     let wanted = lists
         .into_iter()
-        .filter(|(kind, list)| !list.is_empty() && (!one || *kind == asked));
+        .filter(|(kind, list)| !list.is_empty() && (!is_single_kind || *kind == requested));
     Json(
         wanted
             .map(|(kind, list)| (kind.to_owned(), Value::Array(list)))
@@ -224,26 +250,36 @@ fn lists(asked: &str, lists: [(&str, Vec<Value>); 3]) -> Json<Map<String, Value>
     )
 }
 
-async fn data(
-    State(http): State<Http>,
+async fn query_service_registrations(
+    State(http): State<RegistryHttp>,
     Path(kind): Path<String>,
-    Query(named): Query<Named>,
+    Query(query): Query<DataInfoIdQuery>,
 ) -> Json<Map<String, Value>> {
-    let name = named.name();
-    let asked = name.clone();
-    let known = http.registry.ask(move |edge| {
-        let registry = edge.registry.borrow();
-        (registry.instances(&asked), registry.subscribers(&asked))
+    let name = query.name();
+    let service = name.clone();
+    let lookup = http.registry.run_on_registry_thread(move |context| {
+        let registry = context.registry.borrow();
+        (registry.instances(&service), registry.subscribers(&service))
     });
-    let (instances, subscribers) = known.await.unwrap_or_default();
-    let own = instances.iter().filter(|one| one.state != "elsewhere");
+    let (instances, subscribers) = lookup.await.unwrap_or_default();
+    let local_instances = instances.iter().filter(|view| view.state != "elsewhere");
     let (watchers, subscribers): (Vec<_>, Vec<_>) =
-        subscribers.iter().partition(|one| one.scope == "config");
-    let list = |all: Vec<&SubscriberView>| all.iter().map(|one| subscriber(&name, one)).collect();
-    lists(
+        subscribers.iter().partition(|view| view.scope == "config");
+    let list = |items: Vec<&SubscriberView>| {
+        items
+            .iter()
+            .map(|view| subscriber_json(&name, view))
+            .collect()
+    };
+    select_lists(
         &kind,
         [
-            ("PUB", own.map(|one| publisher(&name, one)).collect()),
+            (
+                "PUB",
+                local_instances
+                    .map(|view| publisher_json(&name, view))
+                    .collect(),
+            ),
             ("SUB", list(subscribers)),
             ("WAT", list(watchers)),
         ],
@@ -252,31 +288,31 @@ async fn data(
 
 /// Lists the registrations of the given connections. A connection is named `ip:port`, or
 /// `ip:port_ip:port` with the server's address appended.
-async fn connect(
-    State(http): State<Http>,
+async fn query_connection_registrations(
+    State(http): State<RegistryHttp>,
     Path(kind): Path<String>,
     ids: Json<Vec<String>>,
 ) -> Json<Map<String, Value>> {
-    let asked = ids.0.iter().filter_map(|id| {
+    let addresses = ids.0.iter().filter_map(|id| {
         let client = id.split('_').next().unwrap_or_default();
         client.parse().ok()
     });
-    let asked: BTreeSet<SocketAddr> = asked.collect();
+    let addresses: BTreeSet<SocketAddr> = addresses.collect();
     let (mut publishers, mut subscribers) = (Vec::new(), Vec::new());
-    let found = http
+    let clients = http
         .registry
-        .ask(move |edge| edge.registry.borrow().clients_at(&asked))
+        .run_on_registry_thread(move |context| context.registry.borrow().clients_at(&addresses))
         .await;
-    for client in found.unwrap_or_default() {
+    for client in clients.unwrap_or_default() {
         let view = |(service, id): &(String, String)| {
-            let mut view = head(&ServiceName::parse(service), id);
-            view.insert("sourceAddress".into(), source(client.address));
+            let mut view = registration_fields(&ServiceName::parse(service), id);
+            view.insert("sourceAddress".into(), source_address_json(client.address));
             Value::Object(view)
         };
         publishers.extend(client.publishers.iter().map(view));
         subscribers.extend(client.subscribers.iter().map(view));
     }
-    lists(
+    select_lists(
         &kind,
         [
             ("PUB", publishers),
@@ -287,11 +323,14 @@ async fn connect(
 }
 
 /// Lists all nodes for any server type, because each node acts as a session, data and meta server.
-async fn servers(State(http): State<Http>, Path(_): Path<String>) -> Json<Vec<String>> {
-    Json(http.all_names())
+async fn list_servers(
+    State(http): State<RegistryHttp>,
+    Path(_): Path<String>,
+) -> Json<Vec<String>> {
+    Json(http.node_names())
 }
 
-async fn count(State(http): State<Http>) -> String {
+async fn count_registrations(State(http): State<RegistryHttp>) -> String {
     let counts = http.registry.status().await.counts;
     format!(
         "Subscriber count: {}, Publisher count: {}, Watcher count: {}",
@@ -299,63 +338,72 @@ async fn count(State(http): State<Http>) -> String {
     )
 }
 
-async fn push_switch(State(http): State<Http>) -> Json<Value> {
+async fn get_push_switch(State(http): State<RegistryHttp>) -> Json<Value> {
     let stopped = http.registry.status().await.counts.pushes_stopped;
     Json(json!({ "pushSwitch": if stopped { "closed" } else { "open" } }))
 }
 
-async fn names(State(http): State<Http>) -> Json<Vec<String>> {
-    let registered = http.registered().await.into_iter();
+async fn list_data_info_ids(State(http): State<RegistryHttp>) -> Json<Vec<String>> {
+    let registered = http.registration_counts().await.into_iter();
     let used = registered.filter(|(_, [publishers, subscribers, _])| publishers + subscribers > 0);
     Json(used.map(|(name, _)| name).collect())
 }
 
-async fn names_by_count(
-    State(http): State<Http>,
+async fn list_data_info_ids_by_count(
+    State(http): State<RegistryHttp>,
     Path(kind): Path<String>,
 ) -> Json<Vec<BTreeMap<String, usize>>> {
-    let place = match kind.to_uppercase().as_str() {
+    let index = match kind.to_uppercase().as_str() {
         "PUB" => 0,
         "WAT" => 2,
         _ => 1,
     };
-    let counts = http.registered().await.into_iter();
-    let counts = counts.map(|(name, counts)| (name, counts[place]));
+    let counts = http.registration_counts().await.into_iter();
+    let counts = counts.map(|(name, counts)| (name, counts[index]));
     let mut sorted: Vec<(String, usize)> = counts.filter(|(_, count)| *count > 0).collect();
     sorted.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    let one = |(name, count)| BTreeMap::from([(name, count)]);
-    Json(sorted.into_iter().map(one).collect())
+    let to_entry = |(name, count)| BTreeMap::from([(name, count)]);
+    Json(sorted.into_iter().map(to_entry).collect())
 }
 
 /// Converts an instance to SOFARegistry's `SimplePublisher`.
 ///
 /// Source: sofastack/sofa-registry:server/common/model/.../sessionserver/SimplePublisher.java
-fn simple(one: &Value) -> Value {
+fn simple_publisher_json(instance: &Value) -> Value {
     json!({
-        "clientId": one["regist_id"],
-        "sourceAddress": one["address"],
+        "clientId": instance["regist_id"],
+        "sourceAddress": instance["address"],
         "appName": "",
     })
 }
 
 /// Lists all instances of a service, whichever node their clients are connected to.
-async fn publishers(State(http): State<Http>, Query(named): Query<Named>) -> Response {
-    let name = named.name();
-    let all = http
+async fn query_publishers(
+    State(http): State<RegistryHttp>,
+    Query(query): Query<DataInfoIdQuery>,
+) -> Response {
+    let name = query.name();
+    let items = http
         .registry
-        .ask(move |edge| edge.registry.borrow().instances(&name))
+        .run_on_registry_thread(move |context| context.registry.borrow().instances(&name))
         .await;
-    let all = all.unwrap_or_default();
-    let all: Vec<Value> = all.iter().map(|one| simple(&json!(one))).collect();
-    found(all)
+    let items = items.unwrap_or_default();
+    let items: Vec<Value> = items
+        .iter()
+        .map(|instance| simple_publisher_json(&json!(instance)))
+        .collect();
+    data_response(items)
 }
 
-async fn zone_publishers(State(http): State<Http>, Query(named): Query<Named>) -> Response {
-    let said = http
-        .everywhere(AdminRequest::Publishers(named.name()))
+async fn query_zone_publishers(
+    State(http): State<RegistryHttp>,
+    Query(query): Query<DataInfoIdQuery>,
+) -> Response {
+    let result = http
+        .run_on_all_nodes(AdminRequest::Publishers(query.name()))
         .await;
-    let said = said.iter().filter_map(|(_, said)| said.as_ref().ok());
-    let all = said.filter_map(Value::as_array).flatten();
-    let all: Vec<Value> = all.map(simple).collect();
-    found(all)
+    let result = result.iter().filter_map(|(_, result)| result.as_ref().ok());
+    let items = result.filter_map(Value::as_array).flatten();
+    let items: Vec<Value> = items.map(simple_publisher_json).collect();
+    data_response(items)
 }

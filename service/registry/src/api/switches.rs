@@ -14,8 +14,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::http::{Http, Operators};
-use crate::settings::{CHANGED, Change, TooLong};
+use super::http::{OperatorAuth, RegistryHttp};
+use crate::settings::{SettingChange, VERSION_CONFLICT, ValueTooLarge};
 use crate::state::{BlackList, ClientsOff, Control, GrayOpen, ServiceName, Setting};
 
 /// Returns the routes of the meta server's switches.
@@ -23,22 +23,25 @@ use crate::state::{BlackList, ClientsOff, Control, GrayOpen, ServiceName, Settin
 /// Source:
 /// sofastack/sofa-registry:server/server/meta/.../resource/{StopPushDataResource,BlacklistDataResource,ClientManagerResource,
 /// DataInfoIDBlacklistResource,MetaDigestResource}.java
-pub(super) fn routes(operators: &Operators) -> Router<Http> {
+pub(super) fn switch_routes(operators: &OperatorAuth) -> Router<RegistryHttp> {
     let changes = Router::new()
         .route("/stopPushDataSwitch/open", get(stop_pushes))
         .route("/stopPushDataSwitch/close", get(open_pushes))
-        .route("/stopPushDataSwitch/grayOpen", post(gray_open))
-        .route("/blacklist/update", post(black_list))
+        .route("/stopPushDataSwitch/grayOpen", post(set_gray_open))
+        .route("/blacklist/update", post(update_blacklist))
         .route("/api/clientManager/clientOff", post(clients_off))
         .route("/api/clientManager/clientOpen", post(clients_open))
-        .route("/api/clientManager/reduce", post(reduce))
-        .route("/datainfoid/blacklist/add", post(silence))
-        .route("/datainfoid/blacklist/delete", post(unsilence));
+        .route("/api/clientManager/reduce", post(reduce_clients_off))
+        .route("/datainfoid/blacklist/add", post(blacklist_service))
+        .route("/datainfoid/blacklist/delete", post(unblacklist_service));
     operators
-        .guard(changes)
-        .route("/digest/pushSwitch", get(push_switch))
+        .protect_routes(changes)
+        .route("/digest/pushSwitch", get(get_push_switch))
         .route("/api/clientManager/query", get(query_clients_off))
-        .route("/datainfoid/blacklist/query", get(silenced))
+        .route(
+            "/datainfoid/blacklist/query",
+            get(list_blacklisted_services),
+        )
 }
 
 /// Returns the session server's routes for disabling clients persistently. Their responses include
@@ -46,7 +49,7 @@ pub(super) fn routes(operators: &Operators) -> Router<Http> {
 ///
 /// Source:
 /// sofastack/sofa-registry:server/server/session/.../resource/PersistenceClientManagerResource.java
-pub(super) fn persistence_routes(operators: &Operators) -> Router<Http> {
+pub(super) fn persistence_routes(operators: &OperatorAuth) -> Router<RegistryHttp> {
     let changes = Router::new()
         .route(
             "/api/clientManager/persistence/clientOff",
@@ -61,7 +64,7 @@ pub(super) fn persistence_routes(operators: &Operators) -> Router<Http> {
             post(persistent_reduce),
         );
     operators
-        .guard(changes)
+        .protect_routes(changes)
         .route(
             "/api/clientManager/persistence/query",
             get(query_clients_off),
@@ -75,97 +78,97 @@ pub(super) fn persistence_routes(operators: &Operators) -> Router<Http> {
 /// Returns a success response without data.
 ///
 /// Source: sofastack/sofa-registry:server/common/model/.../CommonResponse.java
-pub(super) fn done() -> Response {
+pub(super) fn success_response() -> Response {
     Json(json!({ "success": true, "message": "" })).into_response()
 }
 
 /// Returns a success response with `data`.
 ///
 /// Source: sofastack/sofa-registry:server/common/model/.../GenericResponse.java
-pub(super) fn found(data: impl Serialize) -> Response {
+pub(super) fn data_response(data: impl Serialize) -> Response {
     Json(json!({ "success": true, "message": null, "data": data })).into_response()
 }
 
-pub(super) fn failed(code: StatusCode, why: impl ToString) -> Response {
-    let answer = json!({ "success": false, "message": why.to_string() });
-    (code, Json(answer)).into_response()
+pub(super) fn failure_response(code: StatusCode, reason: impl ToString) -> Response {
+    let body = json!({ "success": false, "message": reason.to_string() });
+    (code, Json(body)).into_response()
 }
 
 /// Error from changing a setting, with its HTTP status.
 #[derive(Debug)]
-pub(super) struct Unchanged {
+pub(super) struct SettingChangeError {
     code: StatusCode,
-    why: String,
+    reason: String,
 }
 
-impl Unchanged {
-    fn new(code: StatusCode, why: impl ToString) -> Self {
+impl SettingChangeError {
+    fn new(code: StatusCode, reason: impl ToString) -> Self {
         Self {
             code,
-            why: why.to_string(),
+            reason: reason.to_string(),
         }
     }
 
     pub(super) fn into_parts(self) -> (StatusCode, String) {
-        (self.code, self.why)
+        (self.code, self.reason)
     }
 
-    pub(super) fn answer(self) -> Response {
-        failed(self.code, self.why)
+    pub(super) fn into_response(self) -> Response {
+        failure_response(self.code, self.reason)
     }
 }
 
-impl From<TooLong> for Unchanged {
-    fn from(why: TooLong) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, why)
+impl From<ValueTooLarge> for SettingChangeError {
+    fn from(reason: ValueTooLarge) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, reason)
     }
 }
 
 /// Maximum number of attempts to change a setting that is being changed concurrently.
-const TRIES: usize = 10;
+const ATTEMPTS_MAX: usize = 10;
 
-impl Http {
+impl RegistryHttp {
     /// Sets a setting, or removes it if `value` is `None`.
-    pub(super) async fn set(
+    pub(super) async fn set_setting(
         &self,
         name: ServiceName,
         value: Option<String>,
-    ) -> Result<(), Unchanged> {
-        let answer = self.submit(Change::new(name, value)?).await?;
-        if answer.is_empty() {
+    ) -> Result<(), SettingChangeError> {
+        let rejection = self.submit_change(SettingChange::new(name, value)?).await?;
+        if rejection.is_empty() {
             Ok(())
         } else {
-            Err(Unchanged::new(
+            Err(SettingChangeError::new(
                 StatusCode::INSUFFICIENT_STORAGE,
-                String::from_utf8_lossy(&answer),
+                String::from_utf8_lossy(&rejection),
             ))
         }
     }
 
-    async fn submit(&self, change: Change) -> Result<Bytes, Unchanged> {
-        let answer = self.settings.submit(Some(change)).await;
-        answer.map_err(|why| Unchanged::new(StatusCode::SERVICE_UNAVAILABLE, why))
+    async fn submit_change(&self, change: SettingChange) -> Result<Bytes, SettingChangeError> {
+        let response = self.settings.submit(Some(change)).await;
+        response.map_err(|reason| SettingChangeError::new(StatusCode::SERVICE_UNAVAILABLE, reason))
     }
 
-    /// Replaces a setting with the value that `new` computes from it. It uses compare-and-set, so
+    /// Replaces a setting with the value that `compute_value` computes from it. It uses compare-and-set, so
     /// concurrent changes are not lost.
-    async fn amend(
+    async fn compare_and_set(
         &self,
         name: ServiceName,
-        new: impl Fn(Option<&Setting>) -> Result<String, String>,
-    ) -> Result<(), Unchanged> {
-        let conflict = |why: String| Unchanged::new(StatusCode::CONFLICT, why);
-        for _ in 0..TRIES {
-            let known = self.registry.settings().get(&name);
-            let value = new(known.as_ref()).map_err(conflict)?;
-            let change = Change::new(name.clone(), Some(value))?;
-            let change = change.if_version(known.map(|known| known.version));
-            let answer = self.submit(change).await?;
-            if answer.is_empty() {
+        compute_value: impl Fn(Option<&Setting>) -> Result<String, String>,
+    ) -> Result<(), SettingChangeError> {
+        let conflict = |reason: String| SettingChangeError::new(StatusCode::CONFLICT, reason);
+        for _ in 0..ATTEMPTS_MAX {
+            let current = self.registry.settings().get(&name);
+            let value = compute_value(current.as_ref()).map_err(conflict)?;
+            let change = SettingChange::new(name.clone(), Some(value))?;
+            let change = change.if_version(current.map(|current| current.version));
+            let rejection = self.submit_change(change).await?;
+            if rejection.is_empty() {
                 return Ok(());
             }
-            if answer != CHANGED {
-                return Err(conflict(String::from_utf8_lossy(&answer).into_owned()));
+            if rejection != VERSION_CONFLICT {
+                return Err(conflict(String::from_utf8_lossy(&rejection).into_owned()));
             }
             // Give this node time to apply the conflicting change.
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
@@ -175,27 +178,30 @@ impl Http {
         ))
     }
 
-    fn value(&self, control: Control) -> Option<String> {
+    fn control_value(&self, control: Control) -> Option<String> {
         let setting = self.registry.settings().get(&control.name())?;
         setting.value.map(|value| value.to_string())
     }
 
-    pub(super) async fn switch_pushes(&self, stop: bool) -> Result<(), Unchanged> {
-        self.set(Control::GrayOpen.name(), Some(String::new()))
+    pub(super) async fn switch_pushes(&self, stop: bool) -> Result<(), SettingChangeError> {
+        self.set_setting(Control::GrayOpen.name(), Some(String::new()))
             .await?;
-        self.set(Control::StopPush.name(), Some(stop.to_string()))
+        self.set_setting(Control::StopPush.name(), Some(stop.to_string()))
             .await
     }
 
-    pub(super) fn clients_that_are_off(&self) -> ClientsOff {
-        let value = self.value(Control::ClientsOff);
+    pub(super) fn disabled_clients(&self) -> ClientsOff {
+        let value = self.control_value(Control::ClientsOff);
         value
             .and_then(|value| serde_json::from_str(&value).ok())
             .unwrap_or_default()
     }
 
     /// Disables the clients at these addresses. They publish nothing until they are enabled again.
-    pub(super) async fn turn_off(&self, ips: &BTreeSet<IpAddr>) -> Result<(), Unchanged> {
+    pub(super) async fn disable_clients(
+        &self,
+        ips: &BTreeSet<IpAddr>,
+    ) -> Result<(), SettingChangeError> {
         self.change_clients_off(|off| {
             off.client_off_address.extend(ips);
             off.reduces.retain(|ip| !ips.contains(ip));
@@ -205,7 +211,10 @@ impl Http {
 
     /// Enables the clients at these addresses and closes their connections, so that they publish
     /// again.
-    pub(super) async fn turn_on(&self, ips: &BTreeSet<IpAddr>) -> Result<(), Unchanged> {
+    pub(super) async fn enable_clients(
+        &self,
+        ips: &BTreeSet<IpAddr>,
+    ) -> Result<(), SettingChangeError> {
         self.change_clients_off(|off| {
             off.client_off_address.retain(|ip| !ips.contains(ip));
             off.reduces.retain(|ip| !ips.contains(ip));
@@ -215,7 +224,10 @@ impl Http {
 
     /// Enables the clients at these addresses without closing their connections. They publish again
     /// when they next reconnect.
-    async fn reduce(&self, ips: &BTreeSet<IpAddr>) -> Result<(), Unchanged> {
+    async fn enable_clients_without_closing(
+        &self,
+        ips: &BTreeSet<IpAddr>,
+    ) -> Result<(), SettingChangeError> {
         self.change_clients_off(|off| {
             let listed = off.client_off_address.iter();
             let listed: BTreeSet<IpAddr> = listed.filter(|ip| ips.contains(ip)).copied().collect();
@@ -225,22 +237,26 @@ impl Http {
         .await
     }
 
-    async fn change_clients_off(&self, change: impl Fn(&mut ClientsOff)) -> Result<(), Unchanged> {
+    async fn change_clients_off(
+        &self,
+        change: impl Fn(&mut ClientsOff),
+    ) -> Result<(), SettingChangeError> {
         let change = |off: &mut ClientsOff| {
             change(off);
             Ok(())
         };
-        self.change(Control::ClientsOff.name(), change).await
+        self.change_json_setting(Control::ClientsOff.name(), change)
+            .await
     }
 
     /// Applies `change` to a setting whose value is JSON.
-    pub(super) async fn change<T: Default + Serialize + DeserializeOwned>(
+    pub(super) async fn change_json_setting<T: Default + Serialize + DeserializeOwned>(
         &self,
         name: ServiceName,
         change: impl Fn(&mut T) -> Result<(), String>,
-    ) -> Result<(), Unchanged> {
-        self.amend(name, |known| {
-            let value = known.map_or_else(|| Ok(T::default()), Setting::json);
+    ) -> Result<(), SettingChangeError> {
+        self.compare_and_set(name, |current| {
+            let value = current.map_or_else(|| Ok(T::default()), Setting::json);
             let mut value = value.map_err(|error| error.to_string())?;
             change(&mut value)?;
             serde_json::to_string(&value).map_err(|error| error.to_string())
@@ -255,59 +271,62 @@ impl Http {
     }
 }
 
-fn answer(result: Result<(), Unchanged>) -> Response {
+fn result_response(result: Result<(), SettingChangeError>) -> Response {
     match result {
-        Ok(()) => done(),
-        Err(unchanged) => unchanged.answer(),
+        Ok(()) => success_response(),
+        Err(error) => error.into_response(),
     }
 }
 
-async fn stop_pushes(State(http): State<Http>) -> Response {
-    answer(http.switch_pushes(true).await)
+async fn stop_pushes(State(http): State<RegistryHttp>) -> Response {
+    result_response(http.switch_pushes(true).await)
 }
 
-async fn open_pushes(State(http): State<Http>) -> Response {
-    answer(http.switch_pushes(false).await)
+async fn open_pushes(State(http): State<RegistryHttp>) -> Response {
+    result_response(http.switch_pushes(false).await)
 }
 
-async fn gray_open(State(http): State<Http>, body: String) -> Response {
+async fn set_gray_open(State(http): State<RegistryHttp>, body: String) -> Response {
     let parsed = serde_json::from_str::<GrayOpen>(&body);
     let text = parsed.and_then(|gray| serde_json::to_string(&gray));
     match text {
-        Ok(text) => answer(http.set(Control::GrayOpen.name(), Some(text)).await),
-        Err(error) => failed(StatusCode::BAD_REQUEST, error),
+        Ok(text) => result_response(http.set_setting(Control::GrayOpen.name(), Some(text)).await),
+        Err(error) => failure_response(StatusCode::BAD_REQUEST, error),
     }
 }
 
-async fn black_list(State(http): State<Http>, body: String) -> Response {
+async fn update_blacklist(State(http): State<RegistryHttp>, body: String) -> Response {
     match BlackList::parse(&body) {
-        Ok(_) => answer(http.set(Control::BlackList.name(), Some(body)).await),
-        Err(error) => failed(StatusCode::BAD_REQUEST, error),
+        Ok(_) => result_response(
+            http.set_setting(Control::BlackList.name(), Some(body))
+                .await,
+        ),
+        Err(error) => failure_response(StatusCode::BAD_REQUEST, error),
     }
 }
 
 /// Reports the raw settings of the push switch, as SOFARegistry's meta server does.
-async fn push_switch(State(http): State<Http>) -> Json<Map<String, Value>> {
-    let mut said = Map::new();
-    match http.value(Control::StopPush) {
-        Some(value) => said.insert("stopPush".into(), value.into()),
-        None => said.insert(
+async fn get_push_switch(State(http): State<RegistryHttp>) -> Json<Map<String, Value>> {
+    let mut fields = Map::new();
+    match http.control_value(Control::StopPush) {
+        Some(value) => fields.insert("stopPush".into(), value.into()),
+        None => fields.insert(
             "msg".into(),
             "(global push switch)OperationStatus is NOTFOUND".into(),
         ),
     };
-    match http.value(Control::GrayOpen) {
-        Some(value) => said.insert("grayPushSwitch".into(), value.into()),
-        None => said.insert(
+    match http.control_value(Control::GrayOpen) {
+        Some(value) => fields.insert("grayPushSwitch".into(), value.into()),
+        None => fields.insert(
             "gray push switch msg".into(),
             "OperationStatus is NOTFOUND".into(),
         ),
     };
-    Json(said)
+    Json(fields)
 }
 
 /// IP addresses extracted from a form such as `ips=1.1.1.1;2.2.2.2`.
-pub(super) struct Ips(pub(super) BTreeSet<IpAddr>);
+pub(super) struct IpList(pub(super) BTreeSet<IpAddr>);
 
 #[derive(Deserialize)]
 struct IpsForm {
@@ -315,7 +334,7 @@ struct IpsForm {
     ips: String,
 }
 
-impl<S: Send + Sync> FromRequest<S> for Ips {
+impl<S: Send + Sync> FromRequest<S> for IpList {
     type Rejection = Response;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Response> {
@@ -323,7 +342,7 @@ impl<S: Send + Sync> FromRequest<S> for Ips {
         let Form(form) = form.map_err(IntoResponse::into_response)?;
         let ips = parse_ips(&form.ips);
         ips.map(Self)
-            .map_err(|why| failed(StatusCode::BAD_REQUEST, why))
+            .map_err(|reason| failure_response(StatusCode::BAD_REQUEST, reason))
     }
 }
 
@@ -347,52 +366,55 @@ fn parse_ips(text: &str) -> Result<BTreeSet<IpAddr>, String> {
     }
 }
 
-async fn clients_off(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    answer(http.turn_off(&ips).await)
+async fn clients_off(State(http): State<RegistryHttp>, IpList(ips): IpList) -> Response {
+    result_response(http.disable_clients(&ips).await)
 }
 
-async fn clients_open(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    answer(http.turn_on(&ips).await)
+async fn clients_open(State(http): State<RegistryHttp>, IpList(ips): IpList) -> Response {
+    result_response(http.enable_clients(&ips).await)
 }
 
-async fn reduce(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    answer(http.reduce(&ips).await)
+async fn reduce_clients_off(State(http): State<RegistryHttp>, IpList(ips): IpList) -> Response {
+    result_response(http.enable_clients_without_closing(&ips).await)
 }
 
-async fn query_clients_off(State(http): State<Http>) -> Response {
+async fn query_clients_off(State(http): State<RegistryHttp>) -> Response {
     let Some(setting) = http.registry.settings().get(&Control::ClientsOff.name()) else {
-        return failed(StatusCode::OK, "data not found");
+        return failure_response(StatusCode::OK, "data not found");
     };
-    let off = http.clients_that_are_off();
-    let one = |ip: &IpAddr| {
+    let off = http.disabled_clients();
+    let describe = |ip: &IpAddr| {
         let address = json!({ "version": setting.version.unix_ms(), "address": ip, "pub": true, "sub": true });
         (ip.to_string(), address)
     };
-    let addresses: Map<String, Value> = off.client_off_address.iter().map(one).collect();
-    found(json!({
+    let addresses: Map<String, Value> = off.client_off_address.iter().map(describe).collect();
+    data_response(json!({
         "version": setting.version.unix_ms(),
         "clientOffAddress": addresses,
         "reduces": off.reduces,
     }))
 }
 
-fn answer_with_version(http: &Http, result: Result<(), Unchanged>) -> Response {
+fn response_with_version(http: &RegistryHttp, result: Result<(), SettingChangeError>) -> Response {
     match result {
-        Ok(()) => found(http.version_of_clients_off()),
-        Err(unchanged) => unchanged.answer(),
+        Ok(()) => data_response(http.version_of_clients_off()),
+        Err(error) => error.into_response(),
     }
 }
 
-async fn persistent_clients_off(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    answer_with_version(&http, http.turn_off(&ips).await)
+async fn persistent_clients_off(State(http): State<RegistryHttp>, IpList(ips): IpList) -> Response {
+    response_with_version(&http, http.disable_clients(&ips).await)
 }
 
-async fn persistent_clients_open(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    answer_with_version(&http, http.turn_on(&ips).await)
+async fn persistent_clients_open(
+    State(http): State<RegistryHttp>,
+    IpList(ips): IpList,
+) -> Response {
+    response_with_version(&http, http.enable_clients(&ips).await)
 }
 
-async fn persistent_reduce(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    answer_with_version(&http, http.reduce(&ips).await)
+async fn persistent_reduce(State(http): State<RegistryHttp>, IpList(ips): IpList) -> Response {
+    response_with_version(&http, http.enable_clients_without_closing(&ips).await)
 }
 
 #[derive(Deserialize)]
@@ -402,11 +424,14 @@ struct CheckVersion {
 
 /// Reports whether this node has applied the list of disabled clients at the given version or
 /// later.
-async fn check_version(State(http): State<Http>, Query(asked): Query<CheckVersion>) -> Response {
-    if http.version_of_clients_off() >= asked.version {
-        done()
+async fn check_version(
+    State(http): State<RegistryHttp>,
+    Query(query): Query<CheckVersion>,
+) -> Response {
+    if http.version_of_clients_off() >= query.version {
+        success_response()
     } else {
-        failed(StatusCode::OK, "")
+        failure_response(StatusCode::OK, "")
     }
 }
 
@@ -425,28 +450,40 @@ impl ServiceForm {
     }
 }
 
-type Names = BTreeSet<String>;
+type ServiceNames = BTreeSet<String>;
 
 /// Blacklists a service. Its instances are removed, and new registrations are acknowledged but
 /// ignored.
-async fn silence(State(http): State<Http>, Form(service): Form<ServiceForm>) -> Response {
-    let add = |names: &mut Names| {
+async fn blacklist_service(
+    State(http): State<RegistryHttp>,
+    Form(service): Form<ServiceForm>,
+) -> Response {
+    let add = |names: &mut ServiceNames| {
         names.insert(service.name());
         Ok(())
     };
-    answer(http.change(Control::Services.name(), add).await)
+    result_response(
+        http.change_json_setting(Control::Services.name(), add)
+            .await,
+    )
 }
 
-async fn unsilence(State(http): State<Http>, Form(service): Form<ServiceForm>) -> Response {
-    let remove = |names: &mut Names| {
+async fn unblacklist_service(
+    State(http): State<RegistryHttp>,
+    Form(service): Form<ServiceForm>,
+) -> Response {
+    let remove = |names: &mut ServiceNames| {
         names.remove(&service.name());
         Ok(())
     };
-    answer(http.change(Control::Services.name(), remove).await)
+    result_response(
+        http.change_json_setting(Control::Services.name(), remove)
+            .await,
+    )
 }
 
-async fn silenced(State(http): State<Http>) -> Response {
-    let names = http.value(Control::Services);
-    let names = names.and_then(|names| serde_json::from_str::<Names>(&names).ok());
-    found(names)
+async fn list_blacklisted_services(State(http): State<RegistryHttp>) -> Response {
+    let names = http.control_value(Control::Services);
+    let names = names.and_then(|names| serde_json::from_str::<ServiceNames>(&names).ok());
+    data_response(names)
 }

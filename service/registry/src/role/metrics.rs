@@ -2,9 +2,9 @@
 
 use diwan_metrics::Readings;
 
-use crate::api::Status;
+use crate::api::RegistryStatus;
 
-pub(crate) fn read(status: &Status, readings: &Readings) {
+pub(crate) fn record_metrics(status: &RegistryStatus, readings: &Readings) {
     let counts = &status.counts;
     let figures = [
         (
@@ -66,7 +66,7 @@ pub(crate) fn read(status: &Status, readings: &Readings) {
         (
             "refused_total",
             "Client registrations that were rejected",
-            status.refused,
+            status.rejected_registrations,
         ),
         (
             "malformed_requests_total",

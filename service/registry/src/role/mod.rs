@@ -14,7 +14,7 @@ use diwan_metrics::Readings;
 use diwan_nacos::{Failure, Payload, Request};
 use diwan_net::ServerOptions;
 use diwan_registry_wire::nodes::NODES_CLASS as CLASS;
-use diwan_role::settings::{ConfigError, within};
+use diwan_role::settings::{ConfigError, check_in_range};
 use diwan_role::{
     Availability, ClusterView, LogSpec, NacosPeer, Node, OwnInstance, PortKind, Prepared,
     RegisteredInstance, RegistryService, Role, RoleDescriptor, RoleError, Running, Storage, Task,
@@ -22,8 +22,8 @@ use diwan_role::{
 };
 use diwan_service_host::{CallError, Caller, PendingCall, Signals};
 
-use crate::api::{self, Http, Nodes, OPERATE_CLASS, Operators};
-use crate::settings::{Settings, Table};
+use crate::api::{self, NodeTransport, OPERATE_CLASS, OperatorAuth, RegistryHttp};
+use crate::settings::{Settings, SettingsTable};
 use crate::state;
 
 /// Name of the Raft group that stores the settings. Its members are the registry's nodes.
@@ -55,7 +55,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     is_audited,
     routes: ROUTES,
     shared: &["access_keys_file"],
-    ..RoleDescriptor::new("registry", Registry::KEYS, read)
+    ..RoleDescriptor::new("registry", Registry::KEYS, parse_role_config)
 };
 
 fn is_audited(method: &axum::http::Method, path: &str) -> bool {
@@ -99,19 +99,19 @@ role_section! { registry: Registry {
 } }
 
 #[derive(Debug)]
-struct Config {
+struct RegistryRole {
     table: Registry,
     access_keys: Option<RegistryKeys>,
 }
 
 /// Reads the keys with which clients sign their registrations.
-fn access_keys(path: &Path) -> Result<RegistryKeys, ConfigError> {
+fn read_access_keys(path: &Path) -> Result<RegistryKeys, ConfigError> {
     let name = "registry.access_keys_file";
-    let keys = RegistryKeys::parse(&secrets::text(name, path)?);
+    let keys = RegistryKeys::parse(&secrets::read_secret_text(name, path)?);
     keys.map_err(|error| ConfigError(format!("{name} = {path:?}: {error}")))
 }
 
-fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
+fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Registry::read(text)?;
     if let Some(mosn) = table.mosn
         && !mosn.ip().is_loopback()
@@ -122,17 +122,17 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
             mosn.port()
         )));
     }
-    within("registry.grace_ms", table.grace_ms, 0, 600_000)?;
-    within("registry.lease_ms", table.lease_ms, 5000, 86_400_000)?;
-    within("registry.guard_ms", table.guard_ms, 0, 86_400_000)?;
-    let access_keys = table.access_keys_file.as_deref().map(access_keys);
-    Ok(Box::new(Config {
+    check_in_range("registry.grace_ms", table.grace_ms, 0, 600_000)?;
+    check_in_range("registry.lease_ms", table.lease_ms, 5000, 86_400_000)?;
+    check_in_range("registry.guard_ms", table.guard_ms, 0, 86_400_000)?;
+    let access_keys = table.access_keys_file.as_deref().map(read_access_keys);
+    Ok(Box::new(RegistryRole {
         access_keys: access_keys.transpose()?,
         table,
     }))
 }
 
-impl Role for Config {
+impl Role for RegistryRole {
     fn is_enabled(&self) -> bool {
         self.table.enabled
     }
@@ -162,29 +162,29 @@ impl Role for Config {
     }
 }
 
-impl Config {
+impl RegistryRole {
     async fn start(
         self,
         node: &Node,
         settings: Settings,
-        signals: Signals<Table>,
-    ) -> Result<Http, RoleError> {
+        signals: Signals<SettingsTable>,
+    ) -> Result<RegistryHttp, RoleError> {
         let Self { table, access_keys } = self;
         let listen = table.listen;
         let advertise = node.advertised("registry", listen, table.advertise.as_deref());
         node.until_member(GROUP).await;
-        let all = node.watch_members(GROUP).await;
+        let members = node.watch_members(GROUP).await;
         let propose = node.cluster.proposer(GROUP);
         let barrier = node.cluster.barrier(GROUP);
         let host = settings.start(signals, propose, barrier);
         // Load the settings first, so that the registry does not push while an operator has stopped
         // pushes.
-        if !host.read(SETTINGS_TIMEOUT).await {
+        if !host.read_barrier(SETTINGS_TIMEOUT).await {
             tracing::warn!(
                 "starting the registry without up-to-date settings: Raft group `{GROUP}` has no leader"
             );
         }
-        let registry = api::start(api::Options {
+        let registry = api::start_registry(api::Options {
             listen,
             advertise: advertise.clone(),
             config: state::Config {
@@ -199,10 +199,10 @@ impl Config {
                 ..ServerOptions::default()
             },
             settings,
-            nodes: Some(Nodes {
+            nodes: Some(NodeTransport {
                 name: node.name.clone(),
-                all: all.clone(),
-                caller: Arc::new(UnlessFenced {
+                members: members.clone(),
+                caller: Arc::new(FenceAwareCaller {
                     caller: node.cluster.caller(CLASS, CALL_TIMEOUT),
                     view: node.view.clone(),
                 }),
@@ -214,45 +214,45 @@ impl Config {
             "cannot start the registry at {listen} (change registry.listen, or pass \
              --no-registry to disable it)"
         )))?;
-        let received = registry.clone();
+        let replication_handle = registry.clone();
         node.cluster.serve(
             CLASS,
             Box::new(move |content, reply| {
-                received.received(content, reply);
+                replication_handle.handle_node_message(content, reply);
             }),
         );
-        let asked = registry.clone();
+        let admin_handle = registry.clone();
         node.cluster.serve(
             OPERATE_CLASS,
             Box::new(move |content, reply| {
-                asked.asked(&content, reply);
+                admin_handle.handle_admin_request(&content, reply);
             }),
         );
-        let http = Http {
+        let http = RegistryHttp {
             registry: registry.clone(),
             settings: host,
-            nodes: Some(Nodes {
+            nodes: Some(NodeTransport {
                 name: node.name.clone(),
-                all,
+                members,
                 caller: node.cluster.caller(OPERATE_CLASS, CALL_TIMEOUT),
             }),
         };
         http.start_nacos();
-        let operators = Operators {
+        let operators = OperatorAuth {
             registry: registry.clone(),
-            login: Login::shared(&node.users, true),
+            login: Login::for_cluster_users(&node.users, true),
             always_required: node.has_login,
         };
         let mut ports = vec![
             (
                 "registry.session_http",
                 table.session_http,
-                http.clone().session(&operators),
+                http.clone().session_routes(&operators),
             ),
             (
                 "registry.meta_http",
                 table.meta_http,
-                http.clone().meta(&operators),
+                http.clone().meta_routes(&operators),
             ),
         ];
         if let Some(addr) = table.mosn {
@@ -261,7 +261,7 @@ impl Config {
             ports.push((
                 "registry.mosn",
                 addr,
-                api::mosn(registry.clone(), ip, &node.name),
+                api::mosn_router(registry.clone(), ip, &node.name),
             ));
         }
         for (key, addr, router) in ports {
@@ -274,12 +274,12 @@ impl Config {
 }
 
 /// Keeps a fenced node from replicating its outdated instances to the members.
-struct UnlessFenced {
+struct FenceAwareCaller {
     caller: Arc<dyn Caller>,
     view: Arc<ClusterView>,
 }
 
-impl Caller for UnlessFenced {
+impl Caller for FenceAwareCaller {
     fn request(&self, to: &str, request: bytes::Bytes) -> PendingCall {
         if self.view.availability(&[GROUP]) == Availability::Fenced {
             return Box::pin(async { Err(CallError::NotSent("this node is fenced".to_owned())) });
@@ -288,13 +288,13 @@ impl Caller for UnlessFenced {
     }
 }
 
-impl RegistryService for Http {
+impl RegistryService for RegistryHttp {
     fn admin_routes(&self) -> Router {
         self.routes()
     }
 
     fn nacos_routes(&self) -> Router {
-        self.clone().nacos()
+        self.clone().nacos_router()
     }
 
     fn nacos_request(
@@ -319,13 +319,13 @@ impl RegistryService for Http {
     }
 }
 
-impl Running for Http {
+impl Running for RegistryHttp {
     fn routes(&self) -> Router {
-        self.clone().operator()
+        self.clone().admin_routes()
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
-        Box::pin(async { metrics::read(&self.registry.status().await, readings) })
+        Box::pin(async { metrics::record_metrics(&self.registry.status().await, readings) })
     }
 
     fn stop(&self) -> Task<'_, ()> {

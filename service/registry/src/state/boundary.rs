@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use super::connection::{ConnectionId, PushId};
 use super::ids::{RegistId, ServiceName};
 use super::ref_time::RefTimeUnit;
-use super::service::Instances;
+use super::service::InstanceList;
 
 /// Limits and timeouts of a registry.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ pub struct Config {
     /// Time without contact after which another node's instances are removed.
     pub lease: Duration,
     /// Maximum interval between heartbeats to the other nodes.
-    pub beat: Duration,
+    pub heartbeat_interval: Duration,
     /// Interval at which two nodes compare their digests.
     pub digest_interval: Duration,
     /// Time for which a starting node waits to find other nodes.
@@ -50,7 +50,7 @@ pub struct Config {
     /// Maximum startup time, after which the node serves clients in any case.
     pub start_max: Duration,
     /// Time after which earlier incarnations of other nodes are forgotten.
-    pub forget: Duration,
+    pub forget_after: Duration,
     /// Maximum size of the cache of instance lists built for pushes, in bytes.
     pub list_bytes: usize,
     /// Maximum number of changes kept for replication. A node that lags further gets a full
@@ -81,11 +81,11 @@ impl Default for Config {
             guard_instances_min: 10,
             guard_max: Duration::from_secs(300),
             lease: Duration::from_secs(30),
-            beat: Duration::from_millis(250),
+            heartbeat_interval: Duration::from_millis(250),
             digest_interval: Duration::from_secs(3),
             start_wait: Duration::from_secs(3),
             start_max: Duration::from_secs(30),
-            forget: Duration::from_secs(600),
+            forget_after: Duration::from_secs(600),
             list_bytes: 32 << 20,
             changes_max: 100_000,
             message_bytes: 256 << 10,
@@ -169,19 +169,19 @@ pub enum Rejection {
 
 /// A push that must be sent to a client and acknowledged.
 #[derive(Clone, Debug)]
-pub struct Outgoing {
+pub struct OutgoingPush {
     pub connection: ConnectionId,
     /// ID by which the acknowledgement refers to this push.
     pub push: PushId,
     pub service: Arc<ServiceName>,
-    pub content: Content,
+    pub content: PushContent,
     /// IDs of the connection's registrations that the push is for.
     pub registrations: Vec<RegistId>,
 }
 
 /// The payload of a push.
 #[derive(Clone, Debug)]
-pub enum Content {
+pub enum PushContent {
     /// The instances of a service.
     Instances {
         /// Version of the instance list.
@@ -190,15 +190,15 @@ pub enum Content {
         scope: Scope,
         /// Cell (zone) of the subscribers.
         cell: Arc<str>,
-        instances: Arc<Instances>,
+        instances: Arc<InstanceList>,
     },
     /// The value of a watched setting.
     Setting(Setting),
 }
 
-impl Content {
+impl PushContent {
     /// Returns the approximate size of the push, in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn size_bytes(&self) -> usize {
         match self {
             Self::Instances { instances, .. } => instances.bytes,
             Self::Setting(setting) => 256 + setting.value.as_ref().map_or(0, |value| value.len()),
@@ -239,7 +239,7 @@ impl Setting {
 
 /// An instance change to record in the journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct JournalChange {
     pub service: Arc<ServiceName>,
     pub id: RegistId,
     /// The instance, or `None` if it was removed.
@@ -248,7 +248,7 @@ pub struct Written {
 
 /// The identity and recovered state with which a node starts.
 #[derive(Clone, Debug)]
-pub struct Start {
+pub struct StartState {
     /// Name of this node.
     pub node: String,
     /// Incarnation number, higher than that of every earlier start.

@@ -32,15 +32,15 @@ pub(super) struct Connection {
     pub(super) waiting: VecDeque<ServiceId>,
     /// The services in `waiting`, as a set for fast lookup.
     pub(super) queued: BTreeSet<ServiceId>,
-    pub(super) inflight: BTreeMap<PushId, Inflight>,
+    pub(super) inflight: BTreeMap<PushId, InflightPush>,
     /// Reduction of this client's in-flight limit because it missed acknowledgements.
-    pub(super) distrust: usize,
+    pub(super) inflight_penalty: usize,
     /// Time since which the client has acknowledged none of its pushes.
-    pub(super) silent_since: Option<Duration>,
+    pub(super) unacknowledged_since: Option<Duration>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Inflight {
+pub(super) struct InflightPush {
     pub(super) service: ServiceId,
     /// Approximate size of the push, in bytes.
     pub(super) bytes: usize,
@@ -55,7 +55,7 @@ impl Connection {
         self.address.map(|address| address.ip().to_canonical())
     }
 
-    pub(super) fn registrations(&self) -> usize {
+    pub(super) fn registration_count(&self) -> usize {
         self.publishers.len() + self.subscribers.len()
     }
 

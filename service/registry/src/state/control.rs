@@ -55,8 +55,10 @@ impl Control {
         ServiceName::new(data_id, Some("9600"), Some("CONFIG"))
     }
 
-    fn of(name: &ServiceName) -> Option<Self> {
-        Self::ALL.into_iter().find(|one| one.name() == *name)
+    fn from_setting_name(name: &ServiceName) -> Option<Self> {
+        Self::ALL
+            .into_iter()
+            .find(|control| control.name() == *name)
     }
 }
 
@@ -95,9 +97,9 @@ impl BlackList {
     pub fn parse(text: &str) -> Result<Self, ControlError> {
         let list: Self = serde_json::from_str(text)
             .map_err(|error| ControlError::Malformed(error.to_string()))?;
-        let mut ways = list.publish.keys().chain(list.subscribe.keys());
-        match ways.find(|way| *way != IP_FULL) {
-            Some(way) => Err(ControlError::Way(way.clone())),
+        let mut match_types = list.publish.keys().chain(list.subscribe.keys());
+        match match_types.find(|match_type| *match_type != IP_FULL) {
+            Some(match_type) => Err(ControlError::Way(match_type.clone())),
             None => Ok(list),
         }
     }
@@ -137,16 +139,16 @@ pub(super) struct Controls {
     off: ClientsOff,
     services: BTreeSet<ServiceName>,
     /// Changed settings that have not been applied yet.
-    news: Vec<(Control, Setting)>,
+    pending: Vec<(Control, Setting)>,
     /// Connections that the API layer must close.
     closing: BTreeSet<ConnectionId>,
 }
 
 impl Controls {
     /// Queues a changed setting if it is a control.
-    pub(super) fn told(&mut self, name: &ServiceName, setting: &Setting) {
-        if let Some(control) = Control::of(name) {
-            self.news.push((control, setting.clone()));
+    pub(super) fn queue_setting(&mut self, name: &ServiceName, setting: &Setting) {
+        if let Some(control) = Control::from_setting_name(name) {
+            self.pending.push((control, setting.clone()));
         }
     }
 
@@ -159,14 +161,16 @@ impl Controls {
         patterns.get(IP_FULL).is_some_and(|ips| ips.contains(&ip))
     }
 
-    fn takes_from(&self, ip: IpAddr) -> bool {
+    fn accepts_publications_from(&self, ip: IpAddr) -> bool {
         !self.off.client_off_address.contains(&ip) && !Self::is_listed(&self.forbidden.publish, ip)
     }
 }
 
-fn read<T: Default + for<'a> Deserialize<'a>>(setting: &Setting) -> Result<T, ControlError> {
-    let read = setting.json();
-    read.map_err(|error| ControlError::Malformed(error.to_string()))
+fn parse_control<T: Default + for<'a> Deserialize<'a>>(
+    setting: &Setting,
+) -> Result<T, ControlError> {
+    let parsed = setting.json();
+    parsed.map_err(|error| ControlError::Malformed(error.to_string()))
 }
 
 impl Registry {
@@ -176,7 +180,7 @@ impl Registry {
     }
 
     /// Takes the connections that must be closed. Their clients reconnect and register again.
-    pub fn closing(&mut self) -> Vec<ConnectionId> {
+    pub fn take_connections_to_close(&mut self) -> Vec<ConnectionId> {
         std::mem::take(&mut self.controls.closing)
             .into_iter()
             .collect()
@@ -194,21 +198,21 @@ impl Registry {
     ///
     /// Source:
     /// sofastack/sofa-registry:server/server/session/.../resource/ClientManagerResource.java
-    pub fn clients_off(&mut self, ips: &BTreeSet<IpAddr>, now: Now) {
-        for connection in self.at(|ip| ips.contains(&ip)) {
-            self.end_publishers(connection, now);
+    pub fn remove_instances_from(&mut self, ips: &BTreeSet<IpAddr>, now: Now) {
+        for connection in self.connections_matching(|ip| ips.contains(&ip)) {
+            self.remove_publishers(connection, now);
         }
     }
 
     /// Closes the connections from these addresses, so that their clients register their removed
     /// instances again.
-    pub fn clients_open(&mut self, ips: &BTreeSet<IpAddr>) {
-        let connections = self.at(|ip| ips.contains(&ip));
+    pub fn close_connections_from(&mut self, ips: &BTreeSet<IpAddr>) {
+        let connections = self.connections_matching(|ip| ips.contains(&ip));
         self.controls.closing.extend(connections);
     }
 
     /// Closes all connections, so that all clients register again.
-    pub fn all_again(&mut self) {
+    pub fn close_all_connections(&mut self) {
         let connections = self.connections.keys().copied();
         self.controls.closing.extend(connections);
     }
@@ -217,14 +221,14 @@ impl Registry {
     /// if there is no such connection.
     ///
     /// Source: sofastack/sofa-registry:server/server/session/.../resource/ClientsOpenResource.java
-    pub fn clean(&mut self, address: SocketAddr, now: Now) -> bool {
+    pub fn clear_registrations_at(&mut self, address: SocketAddr, now: Now) -> bool {
         let mut connections = self.connections.iter();
-        let found = connections.find(|(_, one)| one.address == Some(address));
+        let found = connections.find(|(_, candidate)| candidate.address == Some(address));
         let Some((&connection, _)) = found else {
             return false;
         };
-        self.end_publishers(connection, now);
-        self.end_subscribers(connection);
+        self.remove_publishers(connection, now);
+        self.remove_subscribers(connection);
         true
     }
 
@@ -233,19 +237,19 @@ impl Registry {
         self.controls.offline().contains(&ip.to_canonical())
     }
 
-    pub(super) fn pushes_to(&self, connection: ConnectionId) -> bool {
+    pub(super) fn may_push_to(&self, connection: ConnectionId) -> bool {
         let controls = &self.controls;
         let is_open = |ip: IpAddr| controls.open_to.contains(&ip);
         !controls.stopped || self.ip(connection).is_some_and(is_open)
     }
 
-    pub(super) fn takes_from(&self, connection: ConnectionId) -> bool {
+    pub(super) fn accepts_publications_from(&self, connection: ConnectionId) -> bool {
         let controls = &self.controls;
         if controls.off.client_off_address.is_empty() && controls.forbidden.publish.is_empty() {
             return true;
         }
         let ip = self.ip(connection);
-        ip.is_none_or(|ip| controls.takes_from(ip))
+        ip.is_none_or(|ip| controls.accepts_publications_from(ip))
     }
 
     /// Returns whether a service is blacklisted. If so, marks the connection so that it is closed
@@ -262,23 +266,24 @@ impl Registry {
         self.connections.get(&connection)?.ip()
     }
 
-    fn at(&self, is: impl Fn(IpAddr) -> bool) -> Vec<ConnectionId> {
-        let all = self.connections.iter();
-        let there = all.filter(|(_, connection)| connection.ip().is_some_and(&is));
-        there.map(|(id, _)| *id).collect()
+    fn connections_matching(&self, predicate: impl Fn(IpAddr) -> bool) -> Vec<ConnectionId> {
+        let connections = self.connections.iter();
+        let matching =
+            connections.filter(|(_, connection)| connection.ip().is_some_and(&predicate));
+        matching.map(|(id, _)| *id).collect()
     }
 
     /// Applies the control settings that have changed.
-    pub(super) fn obey(&mut self, now: Now) {
-        for (control, setting) in std::mem::take(&mut self.controls.news) {
-            if self.obey_one(control, &setting, now).is_err() {
+    pub(super) fn apply_pending_controls(&mut self, now: Now) {
+        for (control, setting) in std::mem::take(&mut self.controls.pending) {
+            if self.apply_control(control, &setting, now).is_err() {
                 // The previous valid value stays in effect.
                 self.malformed += 1;
             }
         }
     }
 
-    fn obey_one(
+    fn apply_control(
         &mut self,
         control: Control,
         setting: &Setting,
@@ -287,11 +292,11 @@ impl Registry {
         match control {
             Control::StopPush => {
                 self.controls.stopped = setting.value.as_deref() == Some("true");
-                self.pump_all(now);
+                self.send_all_pending_pushes(now);
             }
             Control::GrayOpen => {
-                self.controls.open_to = read::<GrayOpen>(setting)?.ips;
-                self.pump_all(now);
+                self.controls.open_to = parse_control::<GrayOpen>(setting)?.ips;
+                self.send_all_pending_pushes(now);
             }
             Control::BlackList => {
                 let new = match setting.value.as_deref() {
@@ -306,50 +311,61 @@ impl Registry {
                 let new = &self.controls.forbidden;
                 // As in SOFARegistry, a client that is added to either list loses all of its
                 // registrations.
-                let listed = self.at(|ip| is_in(new, ip) && !is_in(&old, ip));
-                let open = self.at(|ip| is_in(&old, ip) && !is_in(new, ip));
-                let silenced = self.at(|ip| {
+                let listed = self.connections_matching(|ip| is_in(new, ip) && !is_in(&old, ip));
+                let reopened = self.connections_matching(|ip| is_in(&old, ip) && !is_in(new, ip));
+                let silenced = self.connections_matching(|ip| {
                     Controls::is_listed(&new.publish, ip) && !Controls::is_listed(&old.publish, ip)
                 });
                 for connection in listed {
-                    self.end_subscribers(connection);
-                    self.end_publishers(connection, now);
+                    self.remove_subscribers(connection);
+                    self.remove_publishers(connection, now);
                 }
                 for connection in silenced {
-                    self.end_publishers(connection, now);
+                    self.remove_publishers(connection, now);
                 }
-                self.controls.closing.extend(open);
+                self.controls.closing.extend(reopened);
             }
             Control::ClientsOff => {
-                let new = read::<ClientsOff>(setting)?;
+                let new = parse_control::<ClientsOff>(setting)?;
                 let old = std::mem::replace(&mut self.controls.off, new);
                 let (old, new) = (&old.client_off_address, &self.controls.off);
                 let off = &new.client_off_address;
-                let begin = self.at(|ip| off.contains(&ip) && !old.contains(&ip));
-                let open = self
-                    .at(|ip| old.contains(&ip) && !off.contains(&ip) && !new.reduces.contains(&ip));
+                let newly_listed =
+                    self.connections_matching(|ip| off.contains(&ip) && !old.contains(&ip));
+                let reopened = self.connections_matching(|ip| {
+                    old.contains(&ip) && !off.contains(&ip) && !new.reduces.contains(&ip)
+                });
                 let changed = old.symmetric_difference(off).copied().collect();
-                for connection in begin {
-                    self.end_publishers(connection, now);
+                for connection in newly_listed {
+                    self.remove_publishers(connection, now);
                 }
                 // An instance on an offline host is also hidden if it was registered from another
                 // host or without a connection.
                 self.refresh_hosts(&changed, now);
-                self.controls.closing.extend(open);
+                self.controls.closing.extend(reopened);
             }
             Control::Services => {
-                let names: Vec<String> = read(setting)?;
+                let names: Vec<String> = parse_control(setting)?;
                 let new = names.iter().map(|name| ServiceName::parse(name)).collect();
                 let old = std::mem::replace(&mut self.controls.services, new);
-                let begin = self.controls.services.difference(&old);
-                let begin: Vec<ServiceName> = begin.cloned().collect();
-                let begin: BTreeSet<ServiceId> =
-                    begin.iter().map(|name| self.service(name)).collect();
+                let newly_listed = self.controls.services.difference(&old);
+                let newly_listed: Vec<ServiceName> = newly_listed.cloned().collect();
+                let newly_listed: BTreeSet<ServiceId> = newly_listed
+                    .iter()
+                    .map(|name| self.find_or_add_service(name))
+                    .collect();
                 for connection in self.connections.keys().copied().collect::<Vec<_>>() {
-                    self.end_publishers_of(connection, |service| begin.contains(&service), now);
+                    self.remove_publishers_matching(
+                        connection,
+                        |service| newly_listed.contains(&service),
+                        now,
+                    );
                 }
                 if !old.is_subset(&self.controls.services) {
-                    let silenced = self.connections.iter().filter(|(_, own)| own.silenced);
+                    let silenced = self
+                        .connections
+                        .iter()
+                        .filter(|(_, client)| client.silenced);
                     self.controls.closing.extend(silenced.map(|(id, _)| *id));
                 }
             }
@@ -357,40 +373,40 @@ impl Registry {
         Ok(())
     }
 
-    fn end_publishers(&mut self, connection: ConnectionId, now: Now) {
-        self.end_publishers_of(connection, |_| true, now);
+    fn remove_publishers(&mut self, connection: ConnectionId, now: Now) {
+        self.remove_publishers_matching(connection, |_| true, now);
     }
 
-    fn end_publishers_of(
+    fn remove_publishers_matching(
         &mut self,
         connection: ConnectionId,
-        is: impl Fn(ServiceId) -> bool,
+        predicate: impl Fn(ServiceId) -> bool,
         now: Now,
     ) {
-        let Some(own) = self.connections.get_mut(&connection) else {
+        let Some(client) = self.connections.get_mut(&connection) else {
             return;
         };
-        let ending = |one: &(ServiceId, RegistId)| is(one.0);
-        let (ended, left): (BTreeSet<_>, _) = std::mem::take(&mut own.publishers)
+        let is_removed = |publisher: &(ServiceId, RegistId)| predicate(publisher.0);
+        let (removed, kept): (BTreeSet<_>, _) = std::mem::take(&mut client.publishers)
             .into_iter()
-            .partition(ending);
-        own.publishers = left;
-        own.silenced |= !ended.is_empty();
-        for (service, id) in ended {
+            .partition(is_removed);
+        client.publishers = kept;
+        client.silenced |= !removed.is_empty();
+        for (service, id) in removed {
             let copy = self.services[service].copy(&id, OWN);
             // The instance may have been registered again over another connection.
             if copy.is_some_and(|copy| copy.owner == Owner::Connection(connection)) {
-                self.take(service, &id, OWN, None, now);
+                self.remove_copy(service, &id, OWN, None, now);
             }
         }
     }
 
-    fn end_subscribers(&mut self, connection: ConnectionId) {
-        let Some(own) = self.connections.get_mut(&connection) else {
+    fn remove_subscribers(&mut self, connection: ConnectionId) {
+        let Some(client) = self.connections.get_mut(&connection) else {
             return;
         };
-        for (service, id) in std::mem::take(&mut own.subscribers) {
-            self.services[service].forget(connection, id);
+        for (service, id) in std::mem::take(&mut client.subscribers) {
+            self.services[service].remove_subscriber(connection, id);
         }
     }
 }

@@ -20,7 +20,7 @@ pub const UNHEALTHY: &str = "nacos.unhealthy";
 
 /// The instances of a service to which an edit applies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Target {
+pub struct EditTarget {
     /// Address of the instances, as `host:port`.
     pub address: String,
     /// Value of the parameter [`CLUSTER`], or empty if the instances do not have it.
@@ -40,7 +40,9 @@ pub enum Parameter {
 pub type Edit = BTreeMap<String, Parameter>;
 
 /// Splits an instance's data into its address and its parameters.
-pub fn split(data: &str) -> (&str, impl Iterator<Item = (&str, Option<&str>)> + Clone) {
+pub fn split_instance_data(
+    data: &str,
+) -> (&str, impl Iterator<Item = (&str, Option<&str>)> + Clone) {
     let (head, query) = data.split_once('?').unwrap_or((data, ""));
     let address = head.split_once("://").map_or(head, |(_, rest)| rest);
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
@@ -52,8 +54,10 @@ pub fn split(data: &str) -> (&str, impl Iterator<Item = (&str, Option<&str>)> + 
 }
 
 /// Returns `data` with the parameters of `edit`.
-pub fn edited(data: &str, edit: &Edit) -> String {
-    let kept = split(data).1.filter(|(name, _)| !edit.contains_key(*name));
+pub fn with_edit(data: &str, edit: &Edit) -> String {
+    let kept = split_instance_data(data)
+        .1
+        .filter(|(name, _)| !edit.contains_key(*name));
     let added = edit.iter().filter_map(|(name, new)| match new {
         Parameter::Absent => None,
         Parameter::Flag => Some((name.as_str(), None)),
@@ -78,13 +82,13 @@ pub fn is_available(data: &str) -> bool {
     let is_flag = |(name, value): (&str, Option<&str>)| {
         value.is_none() && (name == DISABLED || name == UNHEALTHY)
     };
-    !data.contains("nacos.") || !split(data).1.any(is_flag)
+    !data.contains("nacos.") || !split_instance_data(data).1.any(is_flag)
 }
 
 /// Returns whether the host in an instance's data is one of `ips`.
-pub(super) fn is_at(data: &str, ips: &BTreeSet<IpAddr>) -> bool {
+pub(super) fn is_on_any_host(data: &str, ips: &BTreeSet<IpAddr>) -> bool {
     let ip = || {
-        let (host, _) = split(data).0.rsplit_once(':')?;
+        let (host, _) = split_instance_data(data).0.rsplit_once(':')?;
         host.trim_matches(['[', ']']).parse::<IpAddr>().ok()
     };
     !ips.is_empty() && ip().is_some_and(|ip| ips.contains(&ip.to_canonical()))
@@ -92,18 +96,18 @@ pub(super) fn is_at(data: &str, ips: &BTreeSet<IpAddr>) -> bool {
 
 /// The edits of one service.
 #[derive(Debug, Default)]
-pub(super) struct Edits(BTreeMap<Target, Edit>);
+pub(super) struct Edits(BTreeMap<EditTarget, Edit>);
 
 impl Edits {
     /// Returns an instance's data with its edit. An instance on an `offline` host is disabled.
     pub(super) fn apply(&self, data: String, offline: &BTreeSet<IpAddr>) -> String {
         let mut edit = self.find(&data).map(Cow::Borrowed);
-        if is_at(&data, offline) {
+        if is_on_any_host(&data, offline) {
             let edit = edit.get_or_insert_default().to_mut();
             edit.insert(DISABLED.to_owned(), Parameter::Flag);
         }
         match edit {
-            Some(edit) => edited(&data, &edit),
+            Some(edit) => with_edit(&data, &edit),
             None => data,
         }
     }
@@ -112,9 +116,9 @@ impl Edits {
         if self.0.is_empty() {
             return None;
         }
-        let (address, mut parameters) = split(data);
+        let (address, mut parameters) = split_instance_data(data);
         let cluster = parameters.find_map(|(name, value)| value.filter(|_| name == CLUSTER));
-        self.0.get(&Target {
+        self.0.get(&EditTarget {
             address: address.to_owned(),
             cluster: cluster.unwrap_or_default().to_owned(),
         })
@@ -124,8 +128,8 @@ impl Edits {
 impl Registry {
     /// Replaces the edit of a service's instances at `target`, and notifies the subscribers. An
     /// empty edit removes it. Edits are not replicated between nodes.
-    pub fn edit(&mut self, name: &ServiceName, target: Target, edit: Edit, now: Now) {
-        let service = self.service(name);
+    pub fn set_edit(&mut self, name: &ServiceName, target: EditTarget, edit: Edit, now: Now) {
+        let service = self.find_or_add_service(name);
         let edits = &mut self.services[service].edits.0;
         let is_changed = if edit.is_empty() {
             edits.remove(&target).is_some()
@@ -133,26 +137,26 @@ impl Registry {
             edits.insert(target, edit.clone()) != Some(edit)
         };
         if is_changed {
-            self.changed(service, now);
+            self.notify_service_changed(service, now);
         }
     }
 
     /// Notifies the subscribers of a service after a change that the API layer applies to its list.
     pub fn refresh(&mut self, name: &ServiceName, now: Now) {
         if let Some(&service) = self.names.get(name) {
-            self.changed(service, now);
+            self.notify_service_changed(service, now);
         }
     }
 
     /// Notifies the subscribers of all services that have an instance on one of these hosts.
     pub(super) fn refresh_hosts(&mut self, ips: &BTreeSet<IpAddr>, now: Now) {
-        for service in self.services.all() {
-            let copies = self.services[service].all_shown();
+        for service in self.services.ids() {
+            let copies = self.services[service].visible_instances();
             let mut data = copies.flat_map(|(_, copy)| copy.data.items().flatten());
-            let is_affected = data.any(|data| is_at(&data, ips));
+            let is_affected = data.any(|data| is_on_any_host(&data, ips));
             drop(data);
             if is_affected {
-                self.changed(service, now);
+                self.notify_service_changed(service, now);
             }
         }
     }

@@ -21,14 +21,14 @@ impl ServiceName {
     /// Source: sofastack/sofa-registry:core/.../constants/ValueConstants (`DEFAULT_INSTANCE_ID`,
     /// `DEFAULT_GROUP`).
     pub fn new(data_id: &str, instance_id: Option<&str>, group: Option<&str>) -> Self {
-        let or = |value: Option<&str>, default: &str| match value.map(str::trim) {
+        let or_default = |value: Option<&str>, default: &str| match value.map(str::trim) {
             None | Some("") => default.to_owned(),
             Some(value) => value.to_owned(),
         };
         Self {
             data_id: data_id.to_owned(),
-            instance_id: or(instance_id, "DEFAULT_INSTANCE_ID"),
-            group: or(group, "DEFAULT_GROUP"),
+            instance_id: or_default(instance_id, "DEFAULT_INSTANCE_ID"),
+            group: or_default(group, "DEFAULT_GROUP"),
         }
     }
 }
@@ -90,7 +90,7 @@ impl RegistId {
 
     /// Parses a registration ID as sent by a client.
     pub fn new(text: &str) -> Self {
-        match uuid(text) {
+        match parse_canonical_uuid(text) {
             Some(uuid) => Self::Uuid(uuid.to_be_bytes()),
             None => Self::Text(text.into()),
         }
@@ -98,13 +98,13 @@ impl RegistId {
 }
 
 /// Parses a UUID only if [`RegistId`] would format it identically.
-fn uuid(text: &str) -> Option<u128> {
+fn parse_canonical_uuid(text: &str) -> Option<u128> {
     let bytes: &[u8; 36] = text.as_bytes().try_into().ok()?;
     let mut uuid = 0;
-    for (at, byte) in bytes.iter().enumerate() {
+    for (index, byte) in bytes.iter().enumerate() {
         let digit = match byte {
-            b'-' if matches!(at, 8 | 13 | 18 | 23) => continue,
-            _ if matches!(at, 8 | 13 | 18 | 23) => return None,
+            b'-' if matches!(index, 8 | 13 | 18 | 23) => continue,
+            _ if matches!(index, 8 | 13 | 18 | 23) => return None,
             b'0'..=b'9' => byte - b'0',
             b'a'..=b'f' => byte - b'a' + 10,
             _ => return None,
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn uuids_are_small() {
+    fn lowercase_uuids_are_stored_in_16_bytes() {
         let id = RegistId::new("f49df89f-7c91-4cb4-953c-34dac25eaa95");
         let number: u128 = 0xf49df89f_7c91_4cb4_953c_34dac25eaa95;
         assert_eq!(id, RegistId::Uuid(number.to_be_bytes()));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn names_have_the_originals_defaults() {
+    fn service_names_use_sofaregistry_defaults() {
         let name = ServiceName::new("com.x.Svc:1.0@DEFAULT", None, Some("SOFA"));
         assert_eq!(
             name.to_string(),

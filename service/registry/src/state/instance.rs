@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::connection::ConnectionId;
 use super::ids::RegistId;
-use super::origin::{OriginId, Sum};
+use super::origin::{OriginId, StableHasher};
 
 /// The reason why a copy of an instance is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,18 +30,18 @@ pub(super) type Edition = (i64, i64);
 /// An instance's published data in one allocation. Each item is a u32 (its length plus one, or 0
 /// for null) followed by its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Data(Arc<[u8]>);
+pub(super) struct InstanceData(Arc<[u8]>);
 
-impl Data {
+impl InstanceData {
     pub(super) fn new<'a>(items: impl Iterator<Item = Option<&'a str>> + Clone) -> Self {
         let bytes = items.clone().map(|item| 4 + item.map_or(0, str::len));
-        let mut all = Vec::with_capacity(bytes.sum());
+        let mut encoded = Vec::with_capacity(bytes.sum());
         for item in items {
             let length = item.map_or(0, |item| item.len() + 1);
-            all.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes());
-            all.extend_from_slice(item.unwrap_or_default().as_bytes());
+            encoded.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes());
+            encoded.extend_from_slice(item.unwrap_or_default().as_bytes());
         }
-        Self(all.into())
+        Self(encoded.into())
     }
 
     pub(super) fn bytes(&self) -> &[u8] {
@@ -63,11 +63,11 @@ impl Data {
 /// One node's record of an instance. Each node has its own copy, so that a late disconnect on one
 /// node cannot remove an instance that has moved to another.
 #[derive(Clone, Debug)]
-pub(super) struct Copy {
+pub(super) struct InstanceCopy {
     pub(super) origin: OriginId,
     /// Sequence number of this copy among its origin's changes.
     pub(super) number: u64,
-    pub(super) data: Data,
+    pub(super) data: InstanceData,
     /// Cell (zone) in which the instance runs.
     pub(super) cell: Arc<str>,
     pub(super) edition: Edition,
@@ -75,19 +75,19 @@ pub(super) struct Copy {
     /// Whether the instance was recovered from the journal and its client has not registered it
     /// again yet.
     pub(super) provisional: bool,
-    /// Cached result of [`Copy::sum`], set when the copy is stored.
+    /// Cached result of [`InstanceCopy::checksum`], set when the copy is stored.
     pub(super) sum: u64,
 }
 
-impl Copy {
-    pub(super) fn publishes_the_same(&self, other: &Self) -> bool {
+impl InstanceCopy {
+    pub(super) fn has_same_content(&self, other: &Self) -> bool {
         self.data == other.data && self.cell == other.cell
     }
 
     /// Computes the checksum for digests over everything that clients see of the instance. `seed`
     /// is the checksum of the service's name.
-    pub(super) fn sum(&self, seed: u64, id: &RegistId) -> u64 {
-        let sum = Sum::new(seed).with(&[u8::from(self.provisional)]);
+    pub(super) fn checksum(&self, seed: u64, id: &RegistId) -> u64 {
+        let sum = StableHasher::new(seed).with(&[u8::from(self.provisional)]);
         let sum = match id {
             RegistId::Uuid(uuid) => sum.with(uuid),
             RegistId::Text(text) => sum.with(text.as_bytes()),
@@ -101,7 +101,7 @@ impl Copy {
     }
 
     pub(super) fn to_wire(&self) -> nodes::Instance {
-        let items = self.data.items().map(|data| nodes::Item { data });
+        let items = self.data.items().map(|data| nodes::DataItem { data });
         nodes::Instance {
             items: items.collect(),
             cell: self.cell.to_string(),
@@ -113,15 +113,15 @@ impl Copy {
 }
 
 /// All copies of one instance. There is almost always exactly one.
-pub(super) type Copies = SmallVec<[Copy; 1]>;
+pub(super) type Copies = SmallVec<[InstanceCopy; 1]>;
 
-pub(super) fn of_origin(copies: &Copies, origin: OriginId) -> Option<&Copy> {
+pub(super) fn copy_of_origin(copies: &Copies, origin: OriginId) -> Option<&InstanceCopy> {
     copies.iter().find(|copy| copy.origin == origin)
 }
 
 /// Returns the copy that subscribers see: the newest one that was not unregistered. All nodes
 /// choose the same copy.
-pub(super) fn shown(copies: &Copies, withdrawn: Option<Edition>) -> Option<&Copy> {
+pub(super) fn visible_copy(copies: &Copies, withdrawn: Option<Edition>) -> Option<&InstanceCopy> {
     let current = copies
         .iter()
         .filter(|copy| withdrawn.is_none_or(|withdrawn| copy.edition > withdrawn));

@@ -28,39 +28,41 @@ pub enum Holder {
 }
 
 impl Registry {
-    fn find(&self, name: &ServiceName) -> Option<&Service> {
+    fn find_service(&self, name: &ServiceName) -> Option<&Service> {
         Some(&self.services[*self.names.get(name)?])
     }
 
     /// Returns the names of the services that have instances, in no particular order.
-    pub fn published(&self) -> impl Iterator<Item = &ServiceName> {
-        let all = self.services.iter();
-        let used = all.filter(|service| service.all_shown().next().is_some());
+    pub fn published_services(&self) -> impl Iterator<Item = &ServiceName> {
+        let services = self.services.iter();
+        let used = services.filter(|service| service.visible_instances().next().is_some());
         used.map(|service| &*service.name)
     }
 
     /// Returns the ID and the edited data of a service's instances, including those that are
     /// disabled or unhealthy.
-    pub fn presented(&self, name: &ServiceName) -> Vec<(&RegistId, String)> {
-        let Some(service) = self.find(name) else {
+    pub fn edited_instances(&self, name: &ServiceName) -> Vec<(&RegistId, String)> {
+        let Some(service) = self.find_service(name) else {
             return Vec::new();
         };
-        let mut all = Vec::new();
-        for (id, copy) in service.all_shown() {
+        let mut instances = Vec::new();
+        for (id, copy) in service.visible_instances() {
             let items = copy.data.items().flatten();
-            all.extend(items.map(|data| (id, service.edits.apply(data, self.controls.offline()))));
+            instances
+                .extend(items.map(|data| (id, service.edits.apply(data, self.controls.offline()))));
         }
-        all
+        instances
     }
 
-    /// Returns a number that changes whenever the result of [`Registry::presented`] does.
+    /// Returns a number that changes whenever the result of [`Registry::edited_instances`] does.
     pub fn revision(&self, name: &ServiceName) -> u64 {
-        self.find(name).map_or(0, |service| service.revision)
+        self.find_service(name)
+            .map_or(0, |service| service.revision)
     }
 
     /// Returns the newest registration of an instance.
     pub fn registration(&self, name: &ServiceName, id: &RegistId) -> Option<Registration> {
-        let copy = self.find(name)?.shown(id)?;
+        let copy = self.find_service(name)?.visible_copy(id)?;
         Some(Registration {
             data: copy.data.items().flatten().next()?,
             timestamp: copy.edition.1,
@@ -75,7 +77,7 @@ impl Registry {
     /// Returns a timestamp that is newer than every known registration and removal of an instance,
     /// for clients that send no timestamp of their own.
     pub fn next_timestamp(&self, name: &ServiceName, id: &RegistId, now: Now) -> i64 {
-        let newest = self.find(name).and_then(|service| {
+        let newest = self.find_service(name).and_then(|service| {
             let copies = service.publishers.get(id).into_iter().flatten();
             let removed = service.withdrawn.get(id).map(|(edition, _)| *edition);
             copies.map(|copy| copy.edition).chain(removed).max()

@@ -12,7 +12,7 @@ mod instance;
 mod lookup;
 mod nodes;
 mod origin;
-mod own;
+mod own_changes;
 mod peer_clock;
 mod push;
 mod ref_time;
@@ -23,7 +23,8 @@ mod vanish;
 mod view;
 
 pub use boundary::{
-    Config, Content, Now, Outgoing, Publication, Rejection, Setting, Start, Subscription, Written,
+    Config, JournalChange, Now, OutgoingPush, Publication, PushContent, Rejection, Setting,
+    StartState, Subscription,
 };
 pub use connection::{ConnectionId, PushId};
 pub use control::{BlackList, ClientsOff, Control, ControlError, GrayOpen, Patterns};
@@ -33,5 +34,5 @@ pub use lookup::{Holder, Registration};
 pub use nodes::NodeState;
 pub use ref_time::RefTimeUnit;
 pub use registry::Registry;
-pub use service::Instances;
+pub use service::InstanceList;
 pub use view::{ConnectionView, Counts, InstanceSum, InstanceView, ServiceView, SubscriberView};

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_registry_wire::nodes::Life;
+use diwan_registry_wire::nodes::Incarnation;
 
 /// Number of slots into which services are hashed by name. Nodes compare and repair their state
 /// slot by slot.
@@ -23,15 +23,15 @@ pub(super) struct Origin {
     pub(super) epoch: u64,
     /// Last known time at which any node had contact with the origin. Its instances are removed
     /// when this is older than the lease.
-    pub(super) heard: Duration,
+    pub(super) last_contact: Duration,
     /// Time at which the origin wrote the latest message that this node received directly.
-    pub(super) met: Option<Duration>,
+    pub(super) last_direct_contact: Option<Duration>,
     /// Whether the origin's lease has expired. It stays expired until it contacts this node
     /// directly.
     pub(super) expired: bool,
     /// Sequence number up to which all of the origin's changes have been received.
-    pub(super) stream: u64,
-    /// Sequence number up to which each slot is complete. It can exceed `stream` after a slot
+    pub(super) stream_number: u64,
+    /// Sequence number up to which each slot is complete. It can exceed `stream_number` after a slot
     /// repair.
     numbers: Box<[u64; SLOTS]>,
     /// Sum of the checksums of the origin's instances, per slot.
@@ -39,21 +39,21 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    fn new(node: Arc<str>, epoch: u64, heard: Duration) -> Self {
+    fn new(node: Arc<str>, epoch: u64, last_contact: Duration) -> Self {
         Self {
             node,
             epoch,
-            heard,
-            met: None,
+            last_contact,
+            last_direct_contact: None,
             expired: false,
-            stream: 0,
+            stream_number: 0,
             numbers: Box::new([0; SLOTS]),
             sums: Box::new([0; SLOTS]),
         }
     }
 
-    pub(super) fn life(&self) -> Life {
-        Life {
+    pub(super) fn incarnation(&self) -> Incarnation {
+        Incarnation {
             node: self.node.to_string(),
             epoch: self.epoch,
         }
@@ -61,31 +61,31 @@ impl Origin {
 
     /// Returns the sequence number up to which all of the origin's changes in a slot have been
     /// received.
-    pub(super) fn known(&self, slot: u8) -> u64 {
-        self.stream.max(self.numbers[usize::from(slot)])
+    pub(super) fn complete_up_to(&self, slot: u8) -> u64 {
+        self.stream_number.max(self.numbers[usize::from(slot)])
     }
 
-    pub(super) fn know(&mut self, slot: u8, number: u64) {
-        let known = &mut self.numbers[usize::from(slot)];
-        *known = number.max(*known);
-        let all = self.numbers.iter().min();
-        self.stream = self.stream.max(all.copied().unwrap_or(0));
+    pub(super) fn mark_slot_complete(&mut self, slot: u8, number: u64) {
+        let slot_number = &mut self.numbers[usize::from(slot)];
+        *slot_number = number.max(*slot_number);
+        let lowest = self.numbers.iter().min();
+        self.stream_number = self.stream_number.max(lowest.copied().unwrap_or(0));
     }
 
     /// Resets the replication progress, so that the origin sends everything again.
-    pub(super) fn forget(&mut self) {
-        self.stream = 0;
+    pub(super) fn reset_progress(&mut self) {
+        self.stream_number = 0;
         self.numbers.fill(0);
     }
 
-    pub(super) fn add(&mut self, slot: u8, sum: u64) {
-        let all = &mut self.sums[usize::from(slot)];
-        *all = all.wrapping_add(sum);
+    pub(super) fn add_checksum(&mut self, slot: u8, sum: u64) {
+        let slot_sum = &mut self.sums[usize::from(slot)];
+        *slot_sum = slot_sum.wrapping_add(sum);
     }
 
-    pub(super) fn subtract(&mut self, slot: u8, sum: u64) {
-        let all = &mut self.sums[usize::from(slot)];
-        *all = all.wrapping_sub(sum);
+    pub(super) fn subtract_checksum(&mut self, slot: u8, sum: u64) {
+        let slot_sum = &mut self.sums[usize::from(slot)];
+        *slot_sum = slot_sum.wrapping_sub(sum);
     }
 }
 
@@ -106,30 +106,43 @@ impl Origins {
         &mut self.0[id.0 as usize]
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = (OriginId, &Origin)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (OriginId, &Origin)> {
         (0..).map(OriginId).zip(&self.0)
     }
 
-    pub(super) fn find(&self, life: &Life) -> Option<OriginId> {
-        let is = |origin: &Origin| origin.epoch == life.epoch && *origin.node == *life.node;
-        self.all().find(|(_, one)| is(one)).map(|(id, _)| id)
+    pub(super) fn find(&self, incarnation: &Incarnation) -> Option<OriginId> {
+        let is_match = |origin: &Origin| {
+            origin.epoch == incarnation.epoch && *origin.node == *incarnation.node
+        };
+        self.iter()
+            .find(|(_, candidate)| is_match(candidate))
+            .map(|(id, _)| id)
     }
 
     /// Returns the ID of an origin, adding it if it is new. The index of a long-expired origin is
     /// reused.
     pub(super) fn find_or_add(
         &mut self,
-        life: &Life,
-        heard: Duration,
+        incarnation: &Incarnation,
+        last_contact: Duration,
         forget_before: Duration,
     ) -> OriginId {
-        if let Some(id) = self.find(life) {
+        if let Some(id) = self.find(incarnation) {
             return id;
         }
-        let new = Origin::new(life.node.as_str().into(), life.epoch, heard);
-        let empty = |one: &Origin| one.sums.iter().all(|sum| *sum == 0);
-        let forgotten = |one: &Origin| one.expired && one.heard < forget_before && empty(one);
-        let free = self.all().find(|(_, one)| forgotten(one)).map(|(id, _)| id);
+        let new = Origin::new(
+            incarnation.node.as_str().into(),
+            incarnation.epoch,
+            last_contact,
+        );
+        let empty = |candidate: &Origin| candidate.sums.iter().all(|sum| *sum == 0);
+        let forgotten = |candidate: &Origin| {
+            candidate.expired && candidate.last_contact < forget_before && empty(candidate)
+        };
+        let free = self
+            .iter()
+            .find(|(_, candidate)| forgotten(candidate))
+            .map(|(id, _)| id);
         match free {
             Some(id) => {
                 *self.get_mut(id) = new;
@@ -143,18 +156,20 @@ impl Origins {
     }
 
     /// Returns whether a later incarnation of the same node is known.
-    pub(super) fn is_outlived(&self, life: &Life) -> bool {
-        let mut all = self.0.iter();
-        all.any(|one| *one.node == *life.node && one.epoch > life.epoch)
+    pub(super) fn is_superseded(&self, incarnation: &Incarnation) -> bool {
+        let mut origins = self.0.iter();
+        origins.any(|candidate| {
+            *candidate.node == *incarnation.node && candidate.epoch > incarnation.epoch
+        })
     }
 }
 
 /// FNV-1a hash with a final mix, so that sums of hashes distinguish sets. Nodes of all releases
 /// compare these values, so the algorithm must never change.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sum(u64);
+pub(super) struct StableHasher(u64);
 
-impl Sum {
+impl StableHasher {
     pub(super) fn new(seed: u64) -> Self {
         Self(0xcbf2_9ce4_8422_2325 ^ seed)
     }

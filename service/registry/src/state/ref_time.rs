@@ -48,7 +48,7 @@ impl Registry {
         match self.ref_time_unit {
             RefTimeUnit::Millis => unix_ms,
             // The next millisecond is beyond every version that was issued in this one.
-            RefTimeUnit::Versions => Version::at(unix_ms + 1).0.unsigned_abs(),
+            RefTimeUnit::Versions => Version::from_unix_ms(unix_ms + 1).0.unsigned_abs(),
         }
     }
 }

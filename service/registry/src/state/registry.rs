@@ -10,19 +10,20 @@ use foldhash::quality::FixedState;
 use hashbrown::HashMap;
 
 use super::boundary::{
-    Config, Now, Outgoing, Publication, Rejection, Setting, Start, Subscription, Written,
+    Config, JournalChange, Now, OutgoingPush, Publication, Rejection, Setting, StartState,
+    Subscription,
 };
 use super::connection::{Connection, ConnectionId, PushId};
 use super::control::Controls;
-use super::history::History;
+use super::history::PushHistory;
 use super::ids::{RegistId, ServiceName};
-use super::instance::{Copy, Data, Edition, Owner};
-use super::nodes::Node;
+use super::instance::{Edition, InstanceCopy, InstanceData, Owner};
+use super::nodes::PeerState;
 use super::origin::{OWN, OriginId, Origins, SLOTS};
-use super::own::OwnChanges;
+use super::own_changes::OwnChanges;
 use super::ref_time::RefTimeUnit;
 use super::service::{Service, ServiceId, Services, Subscriber};
-use super::start::Starting;
+use super::start::StartupState;
 use super::view::Counters;
 
 /// A scheduled check. It may be obsolete by the time it fires.
@@ -57,11 +58,11 @@ pub struct Registry {
     pub(super) timers: BinaryHeap<Reverse<(Duration, Timer)>>,
     /// Services that changed in this turn and can be pushed immediately.
     pub(super) changed: BTreeSet<ServiceId>,
-    pub(super) outgoing: Vec<Outgoing>,
+    pub(super) outgoing: Vec<OutgoingPush>,
     /// Services with cached instance lists, oldest first, each with the approximate size of its
     /// lists in bytes.
-    pub(super) listed: VecDeque<(ServiceId, usize)>,
-    pub(super) listed_bytes: usize,
+    pub(super) cached_lists: VecDeque<(ServiceId, usize)>,
+    pub(super) cached_list_bytes: usize,
     /// Total size of the pushes in flight, in bytes.
     pub(super) inflight_bytes: usize,
     pub(super) stalled: BTreeSet<ConnectionId>,
@@ -70,10 +71,10 @@ pub struct Registry {
     pub(super) ref_time_unit: RefTimeUnit,
     pub(super) next_push: u32,
     pub(super) origins: Origins,
-    pub(super) own: OwnChanges,
-    pub(super) nodes: BTreeMap<Arc<str>, Node>,
+    pub(super) own_changes: OwnChanges,
+    pub(super) nodes: BTreeMap<Arc<str>, PeerState>,
     /// Startup state. `None` once the node pushes instance lists.
-    pub(super) starting: Option<Starting>,
+    pub(super) starting: Option<StartupState>,
     pub(super) serving_since: Duration,
     pub(super) ticking: bool,
     /// Address at which clients connect to this node.
@@ -84,7 +85,7 @@ pub struct Registry {
     pub(super) malformed: u64,
     pub(super) controls: Controls,
     pub(super) counters: Counters,
-    pub(super) history: History,
+    pub(super) history: PushHistory,
     /// Instances that changed since they were last journaled. `None` if journaling is off.
     unwritten: Option<BTreeSet<(ServiceId, RegistId)>>,
 }
@@ -94,7 +95,7 @@ impl Registry {
     pub fn new(config: Config) -> Self {
         Self {
             names: HashMap::with_hasher(FixedState::with_seed(config.seed)),
-            own: OwnChanges::new(config.changes_max),
+            own_changes: OwnChanges::new(config.changes_max),
             config,
             services: Services::default(),
             slots: vec![Vec::new(); SLOTS],
@@ -103,8 +104,8 @@ impl Registry {
             timers: BinaryHeap::new(),
             changed: BTreeSet::new(),
             outgoing: Vec::new(),
-            listed: VecDeque::new(),
-            listed_bytes: 0,
+            cached_lists: VecDeque::new(),
+            cached_list_bytes: 0,
             inflight_bytes: 0,
             stalled: BTreeSet::new(),
             version: Version::NO_DATUM,
@@ -120,23 +121,23 @@ impl Registry {
             malformed: 0,
             controls: Controls::default(),
             counters: Counters::default(),
-            history: History::default(),
+            history: PushHistory::default(),
             unwritten: None,
         }
     }
 
     /// Creates a registry that joins other nodes or recovers from a journal. It pushes nothing
     /// until it has synchronised with the other nodes.
-    pub fn start(config: Config, start: Start, now: Now) -> Self {
+    pub fn start(config: Config, start: StartState, now: Now) -> Self {
         let mut registry = Self::new(config);
         registry.origins = Origins::new(&start.node, start.epoch);
         registry.address = start.address;
         registry.ref_time_unit = start.ref_time_unit;
         // Skip one second of versions, because the journal records the version at most once per
         // second.
-        let given = u64::try_from(start.version.unix_ms()).unwrap_or(0);
-        registry.version = Version::at(given + 1_000).max(Version::NO_DATUM);
-        registry.starting = Some(Starting {
+        let issued_ms = u64::try_from(start.version.unix_ms()).unwrap_or(0);
+        registry.version = Version::from_unix_ms(issued_ms + 1_000).max(Version::NO_DATUM);
+        registry.starting = Some(StartupState {
             since: now.monotonic,
             recovered: start.recovered,
         });
@@ -150,50 +151,54 @@ impl Registry {
         self.version
     }
 
-    /// Enables change tracking for [`Registry::changes`].
-    pub fn write_down(&mut self) {
+    /// Enables change tracking for [`Registry::take_journal_changes`].
+    pub fn enable_journaling(&mut self) {
         self.unwritten.get_or_insert_default();
     }
 
     /// Takes the instances that changed since the last call, each with its current state.
-    pub fn changes(&mut self) -> Vec<Written> {
+    pub fn take_journal_changes(&mut self) -> Vec<JournalChange> {
         let Some(unwritten) = &mut self.unwritten else {
             return Vec::new();
         };
         let changes = std::mem::take(unwritten).into_iter();
         changes
-            .map(|(service, id)| self.written(service, &id))
+            .map(|(service, id)| self.journal_change(service, &id))
             .collect()
     }
 
-    fn written(&self, service: ServiceId, id: &RegistId) -> Written {
+    fn journal_change(&self, service: ServiceId, id: &RegistId) -> JournalChange {
         let service = &self.services[service];
-        Written {
+        JournalChange {
             service: service.name.clone(),
             id: id.clone(),
-            instance: service.shown(id).map(Copy::to_wire),
+            instance: service.visible_copy(id).map(InstanceCopy::to_wire),
         }
     }
 
-    /// Returns all instances of the service at index `first`, or `None` if there is no such
+    /// Returns all instances of the service at index `index`, or `None` if there is no such
     /// service. This lets a caller build a full snapshot one service at a time.
-    pub fn picture(&self, first: usize) -> Option<Vec<Written>> {
-        let service = self.services.at(first)?;
-        let all = self.services[service].all_shown();
-        Some(all.map(|(id, _)| self.written(service, id)).collect())
+    pub fn service_snapshot(&self, index: usize) -> Option<Vec<JournalChange>> {
+        let service = self.services.id_at(index)?;
+        let instances = self.services[service].visible_instances();
+        Some(
+            instances
+                .map(|(id, _)| self.journal_change(service, id))
+                .collect(),
+        )
     }
 
     /// Registers a new client connection.
-    pub fn connected(&mut self, connection: ConnectionId) {
+    pub fn add_connection(&mut self, connection: ConnectionId) {
         self.connections.entry(connection).or_default();
     }
 
     /// Handles a closed connection. Its instances are kept for the grace period.
-    pub fn disconnected(&mut self, connection: ConnectionId, now: Now) {
-        let Some(ended) = self.connections.remove(&connection) else {
+    pub fn handle_disconnect(&mut self, connection: ConnectionId, now: Now) {
+        let Some(client) = self.connections.remove(&connection) else {
             return;
         };
-        self.inflight_bytes -= ended
+        self.inflight_bytes -= client
             .inflight
             .values()
             .map(|push| push.bytes)
@@ -201,22 +206,22 @@ impl Registry {
         self.stalled.remove(&connection);
         let until = now.monotonic + self.config.grace;
         let mut services = BTreeSet::new();
-        for (service, id) in ended.publishers {
+        for (service, id) in client.publishers {
             // The instance may have been registered again over another connection.
-            if let Some(own) = self.services[service].copy_mut(&id, OWN)
-                && own.owner == Owner::Connection(connection)
+            if let Some(own_copy) = self.services[service].copy_mut(&id, OWN)
+                && own_copy.owner == Owner::Connection(connection)
             {
-                own.owner = Owner::Grace(until);
+                own_copy.owner = Owner::Grace(until);
                 services.insert(service);
             }
         }
-        for (service, id) in ended.subscribers {
-            self.services[service].forget(connection, id);
+        for (service, id) in client.subscribers {
+            self.services[service].remove_subscriber(connection, id);
         }
         for service in services {
             self.set_timer(until, Timer::Grace(service));
         }
-        self.pump_stalled(now);
+        self.resume_stalled_connections(now);
     }
 
     /// Registers or updates an instance. Repeating a registration is harmless.
@@ -234,36 +239,42 @@ impl Registry {
         let bytes: usize = publication
             .data
             .iter()
-            .flat_map(|one| &one.data)
+            .flat_map(|item| &item.data)
             .map(String::len)
             .sum();
         let limit = self.config.data_bytes_max;
         if bytes > limit {
             return Err(Rejection::TooLarge { bytes, limit });
         }
-        if !self.takes_from(connection) || self.is_silenced(&publication.service, connection) {
+        if !self.accepts_publications_from(connection)
+            || self.is_silenced(&publication.service, connection)
+        {
             return Ok(());
         }
-        let service = self.service(&publication.service);
+        let service = self.find_or_add_service(&publication.service);
         let id = publication.id.clone();
-        self.register(connection, (service, id.clone()), |own| &mut own.publishers)?;
-        let copy = self.own_copy(&publication, Owner::Connection(connection));
-        let known = &mut self.services[service];
-        let taken_back = known.withdrawn.get(&id);
-        if taken_back.is_some_and(|(taken_back, _)| *taken_back >= copy.edition) {
+        self.add_registration(connection, (service, id.clone()), |local| {
+            &mut local.publishers
+        })?;
+        let copy = self.build_own_copy(&publication, Owner::Connection(connection));
+        let service_state = &mut self.services[service];
+        let tombstone = service_state.withdrawn.get(&id);
+        if tombstone.is_some_and(|(tombstone, _)| *tombstone >= copy.edition) {
             // The client has restarted its version counter, so the tombstone no longer applies.
-            known.withdrawn.remove(&id);
+            service_state.withdrawn.remove(&id);
         }
-        if let Some(own) = known.copy_mut(&id, OWN)
-            && (own.edition > copy.edition
-                || own.edition == copy.edition && !own.provisional && own.publishes_the_same(&copy))
+        if let Some(local) = service_state.copy_mut(&id, OWN)
+            && (local.edition > copy.edition
+                || local.edition == copy.edition
+                    && !local.provisional
+                    && local.has_same_content(&copy))
         {
             // The registration is late or a duplicate. Keep the stored data and update only the
             // owner.
-            own.owner = copy.owner;
+            local.owner = copy.owner;
             return Ok(());
         }
-        self.put(service, &id, copy, now);
+        self.put_copy(service, &id, copy, now);
         Ok(())
     }
 
@@ -280,12 +291,12 @@ impl Registry {
         let Some(&service) = self.names.get(service) else {
             return;
         };
-        if let Some(own) = self.connections.get_mut(&connection) {
-            own.publishers.remove(&(service, id.clone()));
+        if let Some(local) = self.connections.get_mut(&connection) {
+            local.publishers.remove(&(service, id.clone()));
         }
-        let own = self.services[service].copy(id, OWN);
-        let edition = own.map_or(edition, |own| own.edition.max(edition));
-        self.withdraw(OWN, service, id, edition, now);
+        let local = self.services[service].copy(id, OWN);
+        let edition = local.map_or(edition, |local| local.edition.max(edition));
+        self.withdraw_with_tombstone(OWN, service, id, edition, now);
     }
 
     /// Subscribes to a service and pushes its current instances.
@@ -299,22 +310,22 @@ impl Registry {
         subscription: Subscription,
         now: Now,
     ) -> Result<(), Rejection> {
-        let service = self.service(&subscription.service);
+        let service = self.find_or_add_service(&subscription.service);
         let entry = (service, subscription.id.clone());
-        self.register(connection, entry, |own| &mut own.subscribers)?;
+        self.add_registration(connection, entry, |client| &mut client.subscribers)?;
         let subscriber = Subscriber {
             scope: subscription.scope,
-            cell: self.cell(&subscription.cell),
+            cell: self.intern_cell(&subscription.cell),
         };
         let version = self.next_version(now);
-        let known = &mut self.services[service];
+        let service_state = &mut self.services[service];
         // Issue a new version. A client accepts only a newer version than it has, and it may have
         // come from another node.
-        known.version = version;
+        service_state.version = version;
         let entry = (connection, subscription.id);
-        known.subscribers.insert(entry, subscriber);
-        self.tell(connection, service);
-        self.pump(connection, now);
+        service_state.subscribers.insert(entry, subscriber);
+        self.queue_push(connection, service);
+        self.send_pending_pushes(connection, now);
         Ok(())
     }
 
@@ -330,19 +341,19 @@ impl Registry {
         id: RegistId,
         now: Now,
     ) -> Result<(), Rejection> {
-        let service = self.service(&name);
+        let service = self.find_or_add_service(&name);
         let entry = (service, id.clone());
-        self.register(connection, entry, |own| &mut own.subscribers)?;
+        self.add_registration(connection, entry, |client| &mut client.subscribers)?;
         self.services[service].watchers.insert((connection, id));
-        self.tell(connection, service);
-        self.pump(connection, now);
+        self.queue_push(connection, service);
+        self.send_pending_pushes(connection, now);
         Ok(())
     }
 
     /// Updates a setting and schedules a push to its watchers.
-    pub fn set(&mut self, name: ServiceName, setting: Setting) {
-        self.controls.told(&name, &setting);
-        let service = self.service(&name);
+    pub fn update_setting(&mut self, name: ServiceName, setting: Setting) {
+        self.controls.queue_setting(&name, &setting);
+        let service = self.find_or_add_service(&name);
         self.services[service].setting = setting;
         self.changed.insert(service);
     }
@@ -352,17 +363,17 @@ impl Registry {
         let Some(&service) = self.names.get(service) else {
             return;
         };
-        if let Some(own) = self.connections.get_mut(&connection) {
-            own.subscribers.remove(&(service, id.clone()));
+        if let Some(client) = self.connections.get_mut(&connection) {
+            client.subscribers.remove(&(service, id.clone()));
         }
-        self.services[service].forget(connection, id.clone());
+        self.services[service].remove_subscriber(connection, id.clone());
     }
 
     /// Applies changed controls and fires the timers that are due.
     pub fn advance(&mut self, now: Now) {
-        self.obey(now);
-        while let Some(Reverse((at, timer))) = self.timers.peek() {
-            if *at > now.monotonic {
+        self.apply_pending_controls(now);
+        while let Some(Reverse((deadline, timer))) = self.timers.peek() {
+            if *deadline > now.monotonic {
                 break;
             }
             let timer = timer.clone();
@@ -370,20 +381,22 @@ impl Registry {
             match timer {
                 Timer::Window(service) => {
                     let config = &self.config;
-                    self.services[service].window.ended(now.monotonic, config);
+                    self.services[service]
+                        .window
+                        .end_and_widen(now.monotonic, config);
                     self.changed.insert(service);
                 }
-                Timer::Grace(service) => self.grace_ended(service, now),
+                Timer::Grace(service) => self.handle_grace_end(service, now),
                 Timer::Guard(service) => {
                     let guard = &self.services[service].guard;
                     if guard.until.is_some_and(|until| until <= now.monotonic) {
-                        self.let_go(service, now);
+                        self.end_guard(service, now);
                     }
                 }
-                Timer::Ack(connection, push) => self.ack_missing(connection, push, now),
+                Timer::Ack(connection, push) => self.handle_ack_timeout(connection, push, now),
                 Timer::Withdrawn(service) => {
-                    let known = &mut self.services[service];
-                    known
+                    let service_state = &mut self.services[service];
+                    service_state
                         .withdrawn
                         .retain(|_, (_, until)| *until > now.monotonic);
                 }
@@ -397,10 +410,10 @@ impl Registry {
 
     /// Returns the time at which [`Registry::advance`] must next be called.
     pub fn next_deadline(&self) -> Option<Duration> {
-        self.timers.peek().map(|Reverse((at, _))| *at)
+        self.timers.peek().map(|Reverse((deadline, _))| *deadline)
     }
 
-    pub(super) fn service(&mut self, name: &ServiceName) -> ServiceId {
+    pub(super) fn find_or_add_service(&mut self, name: &ServiceName) -> ServiceId {
         if let Some(&id) = self.names.get(name) {
             return id;
         }
@@ -414,38 +427,41 @@ impl Registry {
 
     /// Adds a registration to its connection, enforcing the per-connection limit. A repeated
     /// registration counts only once.
-    fn register(
+    fn add_registration(
         &mut self,
         connection: ConnectionId,
         entry: (ServiceId, RegistId),
-        kind: fn(&mut Connection) -> &mut BTreeSet<(ServiceId, RegistId)>,
+        select_set: fn(&mut Connection) -> &mut BTreeSet<(ServiceId, RegistId)>,
     ) -> Result<(), Rejection> {
-        let own = self.connections.get_mut(&connection);
-        let own = own.ok_or(Rejection::NoConnection)?;
+        let client = self.connections.get_mut(&connection);
+        let client = client.ok_or(Rejection::NoConnection)?;
         let limit = self.config.registrations_max;
-        if own.registrations() >= limit && !kind(own).contains(&entry) {
+        if client.registration_count() >= limit && !select_set(client).contains(&entry) {
             return Err(Rejection::TooMany { limit });
         }
-        kind(own).insert(entry);
+        select_set(client).insert(entry);
         Ok(())
     }
 
     /// Issues a version that is higher than all earlier ones and at least the current wall time.
     pub(super) fn next_version(&mut self, now: Now) -> Version {
-        self.version = self.version.next().max(Version::at(self.version_ms(now)));
+        self.version = self
+            .version
+            .next()
+            .max(Version::from_unix_ms(self.version_ms(now)));
         self.version
     }
 
     /// Gives a service a new version after its visible instances changed, and schedules a push.
-    pub(super) fn changed(&mut self, service: ServiceId, now: Now) {
+    pub(super) fn notify_service_changed(&mut self, service: ServiceId, now: Now) {
         let version = self.next_version(now);
         let changed = &mut self.services[service];
-        changed.changed(version);
+        changed.record_change(version);
         if self.changed.contains(&service) {
             // A push is already scheduled for the end of this turn.
             return;
         }
-        match changed.window.changed(now.monotonic, &self.config) {
+        match changed.window.record_change(now.monotonic, &self.config) {
             Some(until) => self.timers.push(Reverse((until, Timer::Window(service)))),
             None if changed.window.waiting => {}
             None => drop(self.changed.insert(service)),
@@ -453,7 +469,7 @@ impl Registry {
     }
 
     /// Interns a cell name. There are few cells, so their instances share one allocation.
-    pub(super) fn cell(&mut self, name: &str) -> Arc<str> {
+    pub(super) fn intern_cell(&mut self, name: &str) -> Arc<str> {
         if let Some(cell) = self.cells.get(name) {
             return cell.clone();
         }
@@ -464,19 +480,23 @@ impl Registry {
         cell
     }
 
-    pub(super) fn set_timer(&mut self, at: Duration, timer: Timer) {
-        self.timers.push(Reverse((at, timer)));
+    pub(super) fn set_timer(&mut self, deadline: Duration, timer: Timer) {
+        self.timers.push(Reverse((deadline, timer)));
     }
 
-    /// Builds the local copy of a publication. [`Registry::put`] assigns its sequence number.
-    pub(super) fn own_copy(&mut self, publication: &Publication, owner: Owner) -> Copy {
+    /// Builds the local copy of a publication. [`Registry::put_copy`] assigns its sequence number.
+    pub(super) fn build_own_copy(
+        &mut self,
+        publication: &Publication,
+        owner: Owner,
+    ) -> InstanceCopy {
         let data = publication.data.iter().map(|item| item.data.as_deref());
-        Copy {
+        InstanceCopy {
             origin: OWN,
             number: 0,
             sum: 0,
-            data: Data::new(data),
-            cell: self.cell(&publication.cell),
+            data: InstanceData::new(data),
+            cell: self.intern_cell(&publication.cell),
             edition: (publication.version, publication.timestamp),
             owner,
             provisional: false,
@@ -484,25 +504,31 @@ impl Registry {
     }
 
     /// Stores an origin's copy of an instance and updates the slot's checksum.
-    pub(super) fn put(&mut self, service: ServiceId, id: &RegistId, mut copy: Copy, now: Now) {
-        copy.sum = copy.sum(self.services[service].sum, id);
+    pub(super) fn put_copy(
+        &mut self,
+        service: ServiceId,
+        id: &RegistId,
+        mut copy: InstanceCopy,
+        now: Now,
+    ) {
+        copy.sum = copy.checksum(self.services[service].sum, id);
         if copy.origin == OWN {
-            copy.number = self.own.add(service, id, None);
+            copy.number = self.own_changes.record(service, id, None);
         }
         let (origin, sum) = (copy.origin, copy.sum);
-        self.show(service, id, now, |registry| {
-            let known = &mut registry.services[service];
-            let before = known.put(id, copy);
-            let from = registry.origins.get_mut(origin);
-            from.add(known.slot, sum);
+        self.update_instance(service, id, now, |registry| {
+            let service_state = &mut registry.services[service];
+            let before = service_state.put_copy(id, copy);
+            let origin_state = registry.origins.get_mut(origin);
+            origin_state.add_checksum(service_state.slot, sum);
             if let Some(before) = &before {
-                from.subtract(known.slot, before.sum);
+                origin_state.subtract_checksum(service_state.slot, before.sum);
             }
         });
     }
 
     /// Removes an origin's copy of an instance. Returns whether the copy existed.
-    pub(super) fn take(
+    pub(super) fn remove_copy(
         &mut self,
         service: ServiceId,
         id: &RegistId,
@@ -510,27 +536,27 @@ impl Registry {
         withdrawn: Option<Edition>,
         now: Now,
     ) -> bool {
-        let mut there = false;
-        self.show(service, id, now, |registry| {
-            let known = &mut registry.services[service];
-            let taken = known.take(id, origin);
-            there = taken.is_some();
-            if let Some(taken) = &taken {
+        let mut existed = false;
+        self.update_instance(service, id, now, |registry| {
+            let service_state = &mut registry.services[service];
+            let removed = service_state.remove_copy(id, origin);
+            existed = removed.is_some();
+            if let Some(removed) = &removed {
                 registry
                     .origins
                     .get_mut(origin)
-                    .subtract(known.slot, taken.sum);
+                    .subtract_checksum(service_state.slot, removed.sum);
             }
-            if origin == OWN && (there || withdrawn.is_some()) {
-                registry.own.add(service, id, withdrawn);
+            if origin == OWN && (existed || withdrawn.is_some()) {
+                registry.own_changes.record(service, id, withdrawn);
             }
         });
-        there
+        existed
     }
 
     /// Unregisters an instance and leaves a tombstone, so that older copies that are still being
     /// replicated stay hidden.
-    pub(super) fn withdraw(
+    pub(super) fn withdraw_with_tombstone(
         &mut self,
         origin: OriginId,
         service: ServiceId,
@@ -539,42 +565,48 @@ impl Registry {
         now: Now,
     ) {
         if self.nodes.is_empty() {
-            self.take(service, id, origin, None, now);
+            self.remove_copy(service, id, origin, None, now);
             return;
         }
-        self.show(service, id, now, |registry| {
+        self.update_instance(service, id, now, |registry| {
             let until = now.monotonic + 2 * registry.config.lease;
             let withdrawn = &mut registry.services[service].withdrawn;
             withdrawn.insert(id.clone(), (edition, until));
             registry.set_timer(until, Timer::Withdrawn(service));
-            registry.take(service, id, origin, Some(edition), now);
+            registry.remove_copy(service, id, origin, Some(edition), now);
             // Also remove the copies of dead origins. No other node would, and a restarting node
             // would receive them again.
-            for ended in registry.ended_with(service, id, edition, now) {
-                registry.take(service, id, ended, None, now);
+            for stale_origin in registry.stale_origins_with_copy(service, id, edition, now) {
+                registry.remove_copy(service, id, stale_origin, None, now);
             }
         });
     }
 
-    /// Runs `act` on an instance. If its visible state changes, journals it and notifies the
+    /// Runs `update` on an instance. If its visible state changes, journals it and notifies the
     /// subscribers.
-    fn show(&mut self, service: ServiceId, id: &RegistId, now: Now, act: impl FnOnce(&mut Self)) {
-        let shown = |registry: &Self| registry.services[service].shown(id).cloned();
-        let before = shown(self);
-        act(self);
-        let after = shown(self);
-        let same = |same: fn(&Copy, &Copy) -> bool| match (&before, &after) {
+    fn update_instance(
+        &mut self,
+        service: ServiceId,
+        id: &RegistId,
+        now: Now,
+        update: impl FnOnce(&mut Self),
+    ) {
+        let visible = |registry: &Self| registry.services[service].visible_copy(id).cloned();
+        let before = visible(self);
+        update(self);
+        let after = visible(self);
+        let is_same = |is_same: fn(&InstanceCopy, &InstanceCopy) -> bool| match (&before, &after) {
             (None, None) => true,
-            (Some(before), Some(after)) => same(before, after),
+            (Some(before), Some(after)) => is_same(before, after),
             _ => false,
         };
         if let Some(unwritten) = &mut self.unwritten
-            && !same(|before, after| before.sum == after.sum)
+            && !is_same(|before, after| before.sum == after.sum)
         {
             unwritten.insert((service, id.clone()));
         }
-        if !same(|before, after| before.publishes_the_same(after)) {
-            self.changed(service, now);
+        if !is_same(|before, after| before.has_same_content(after)) {
+            self.notify_service_changed(service, now);
         }
     }
 }

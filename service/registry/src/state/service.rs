@@ -13,8 +13,8 @@ use super::boundary::{Config, Setting};
 use super::connection::ConnectionId;
 use super::edit::{self, Edits};
 use super::ids::{RegistId, ServiceName};
-use super::instance::{self, Copies, Copy, Edition};
-use super::origin::{OriginId, Sum};
+use super::instance::{self, Copies, Edition, InstanceCopy};
+use super::origin::{OriginId, StableHasher};
 use super::ref_time::RefTime;
 
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub(super) struct Subscriber {
 /// An instance list as pushed to subscribers, for one cell or for all. Each encoding is computed
 /// once and cached.
 #[derive(Debug, Default)]
-pub struct Instances {
+pub struct InstanceList {
     /// Approximate size of a push of this list, in bytes.
     pub(super) bytes: usize,
     zones: Zones,
@@ -35,7 +35,7 @@ pub struct Instances {
     compressed: [OnceLock<Option<Vec<u8>>>; 2],
 }
 
-impl Instances {
+impl InstanceList {
     /// Creates a list from instances grouped by cell.
     pub fn new(zones: Zones) -> Self {
         Self {
@@ -44,10 +44,10 @@ impl Instances {
         }
     }
 
-    /// Returns the cached compressed form number `way` (0 or 1), computing it with `make` on first
+    /// Returns the cached compressed form number `form` (0 or 1), computing it with `make` on first
     /// use. Returns `None` if compression fails.
-    pub fn compressed(&self, way: usize, make: impl FnOnce() -> Option<Vec<u8>>) -> Option<&[u8]> {
-        self.compressed.get(way)?.get_or_init(make).as_deref()
+    pub fn compressed(&self, form: usize, make: impl FnOnce() -> Option<Vec<u8>>) -> Option<&[u8]> {
+        self.compressed.get(form)?.get_or_init(make).as_deref()
     }
 
     /// Returns the instances grouped by cell.
@@ -57,12 +57,12 @@ impl Instances {
 
     /// Returns the list encoded for [`ReceivedData::encode_with`].
     pub fn encoded(&self, codec: Codec) -> &[u8] {
-        let place = match codec {
+        let index = match codec {
             Codec::Hessian(Dialect::Draft) => 0,
             Codec::Hessian(Dialect::Final) => 1,
             Codec::Protobuf => 2,
         };
-        self.encoded[place]
+        self.encoded[index]
             .get_or_init(|| ReceivedData::encode_instances(self.zones.clone(), codec))
     }
 }
@@ -87,9 +87,9 @@ pub(super) struct Service {
     pub(super) ref_time: RefTime,
     pub(super) edits: Edits,
     /// Cached instance lists, by cell. The key `None` holds the list of all cells.
-    lists: BTreeMap<Option<Arc<str>>, Arc<Instances>>,
-    pub(super) window: Window,
-    pub(super) guard: Guard,
+    lists: BTreeMap<Option<Arc<str>>, Arc<InstanceList>>,
+    pub(super) window: CoalescingWindow,
+    pub(super) guard: ShrinkGuard,
 }
 
 impl Service {
@@ -97,7 +97,7 @@ impl Service {
         let parts = [&name.data_id, &name.instance_id, &name.group];
         let sum = parts
             .iter()
-            .fold(Sum::new(0), |sum, part| sum.with(part.as_bytes()));
+            .fold(StableHasher::new(0), |sum, part| sum.with(part.as_bytes()));
         let sum = sum.finish();
         Self {
             name: Arc::new(name),
@@ -116,58 +116,62 @@ impl Service {
             ref_time: RefTime::default(),
             edits: Edits::default(),
             lists: BTreeMap::new(),
-            window: Window::default(),
-            guard: Guard::default(),
+            window: CoalescingWindow::default(),
+            guard: ShrinkGuard::default(),
         }
     }
 
     /// Sets the new version and drops the cached lists after the instances changed.
-    pub(super) fn changed(&mut self, version: Version) {
+    pub(super) fn record_change(&mut self, version: Version) {
         self.version = version;
         self.revision += 1;
         self.lists.clear();
     }
 
     /// Returns the copy of an instance that subscribers see.
-    pub(super) fn shown(&self, id: &RegistId) -> Option<&Copy> {
+    pub(super) fn visible_copy(&self, id: &RegistId) -> Option<&InstanceCopy> {
         let withdrawn = self.withdrawn.get(id).map(|(edition, _)| *edition);
-        instance::shown(self.publishers.get(id)?, withdrawn)
+        instance::visible_copy(self.publishers.get(id)?, withdrawn)
     }
 
     /// Returns all instances that subscribers see.
-    pub(super) fn all_shown(&self) -> impl Iterator<Item = (&RegistId, &Copy)> {
+    pub(super) fn visible_instances(&self) -> impl Iterator<Item = (&RegistId, &InstanceCopy)> {
         self.publishers.iter().filter_map(|(id, copies)| {
             let withdrawn = self.withdrawn.get(id).map(|(edition, _)| *edition);
-            Some((id, instance::shown(copies, withdrawn)?))
+            Some((id, instance::visible_copy(copies, withdrawn)?))
         })
     }
 
-    pub(super) fn copy(&self, id: &RegistId, origin: OriginId) -> Option<&Copy> {
-        instance::of_origin(self.publishers.get(id)?, origin)
+    pub(super) fn copy(&self, id: &RegistId, origin: OriginId) -> Option<&InstanceCopy> {
+        instance::copy_of_origin(self.publishers.get(id)?, origin)
     }
 
-    pub(super) fn copy_mut(&mut self, id: &RegistId, origin: OriginId) -> Option<&mut Copy> {
+    pub(super) fn copy_mut(
+        &mut self,
+        id: &RegistId,
+        origin: OriginId,
+    ) -> Option<&mut InstanceCopy> {
         let copies = self.publishers.get_mut(id)?;
         copies.iter_mut().find(|copy| copy.origin == origin)
     }
 
     /// Stores a copy and returns the previous copy from the same origin.
-    pub(super) fn put(&mut self, id: &RegistId, copy: Copy) -> Option<Copy> {
-        if let Some(known) = self.copy_mut(id, copy.origin) {
-            return Some(std::mem::replace(known, copy));
+    pub(super) fn put_copy(&mut self, id: &RegistId, copy: InstanceCopy) -> Option<InstanceCopy> {
+        if let Some(existing) = self.copy_mut(id, copy.origin) {
+            return Some(std::mem::replace(existing, copy));
         }
         self.publishers.entry(id.clone()).or_default().push(copy);
         None
     }
 
-    pub(super) fn take(&mut self, id: &RegistId, origin: OriginId) -> Option<Copy> {
+    pub(super) fn remove_copy(&mut self, id: &RegistId, origin: OriginId) -> Option<InstanceCopy> {
         let copies = self.publishers.get_mut(id)?;
-        let place = copies.iter().position(|copy| copy.origin == origin)?;
-        let taken = copies.remove(place);
+        let index = copies.iter().position(|copy| copy.origin == origin)?;
+        let removed = copies.remove(index);
         if copies.is_empty() {
             self.publishers.remove(id);
         }
-        Some(taken)
+        Some(removed)
     }
 
     /// Returns a connection's subscribers of this service.
@@ -175,15 +179,17 @@ impl Service {
         &self,
         connection: ConnectionId,
     ) -> impl Iterator<Item = (&RegistId, &Subscriber)> {
-        let from = self.subscribers.range((connection, RegistId::FIRST)..);
-        from.take_while(move |((other, _), _)| *other == connection)
+        let entries = self.subscribers.range((connection, RegistId::FIRST)..);
+        entries
+            .take_while(move |((owner, _), _)| *owner == connection)
             .map(|((_, id), subscriber)| (id, subscriber))
     }
 
     /// Returns a connection's watchers of this service's setting.
     pub(super) fn watchers_of(&self, connection: ConnectionId) -> impl Iterator<Item = &RegistId> {
-        let from = self.watchers.range((connection, RegistId::FIRST)..);
-        from.take_while(move |(other, _)| *other == connection)
+        let entries = self.watchers.range((connection, RegistId::FIRST)..);
+        entries
+            .take_while(move |(owner, _)| *owner == connection)
             .map(|(_, id)| id)
     }
 
@@ -194,8 +200,11 @@ impl Service {
     /// Estimates the memory of the cached lists, counting each instance once decoded and once
     /// encoded.
     pub(super) fn list_bytes(&self) -> usize {
-        let bytes = |copy: &Copy| 2 * copy.data.bytes().len() + 64;
-        256 + self.all_shown().map(|(_, copy)| bytes(copy)).sum::<usize>()
+        let bytes = |copy: &InstanceCopy| 2 * copy.data.bytes().len() + 64;
+        256 + self
+            .visible_instances()
+            .map(|(_, copy)| bytes(copy))
+            .sum::<usize>()
     }
 
     /// Returns whether the service has no publishers, subscribers or watchers.
@@ -204,33 +213,36 @@ impl Service {
     }
 
     /// Removes a connection's subscriber or watcher.
-    pub(super) fn forget(&mut self, connection: ConnectionId, id: RegistId) {
+    pub(super) fn remove_subscriber(&mut self, connection: ConnectionId, id: RegistId) {
         let entry = (connection, id);
         self.subscribers.remove(&entry);
         self.watchers.remove(&entry);
     }
 
     /// Drops the cached lists. They are rebuilt on demand.
-    pub(super) fn forget_lists(&mut self) {
+    pub(super) fn clear_cached_lists(&mut self) {
         self.lists.clear();
     }
 
     /// Returns the instance list for a subscriber with this scope and cell. It omits the instances
     /// that must not receive traffic.
-    pub(super) fn list(
+    pub(super) fn instance_list(
         &mut self,
         scope: Scope,
         cell: &Arc<str>,
         offline: &BTreeSet<IpAddr>,
-    ) -> Arc<Instances> {
-        let only = (scope == Scope::Zone).then(|| cell.clone());
-        if let Some(made) = self.lists.get(&only) {
-            return made.clone();
+    ) -> Arc<InstanceList> {
+        let cell_filter = (scope == Scope::Zone).then(|| cell.clone());
+        if let Some(list) = self.lists.get(&cell_filter) {
+            return list.clone();
         }
         let mut zones = Zones::new();
         let mut bytes = 256;
-        for (_, copy) in self.all_shown() {
-            if only.as_ref().is_none_or(|only| copy.cell == *only) {
+        for (_, copy) in self.visible_instances() {
+            if cell_filter
+                .as_ref()
+                .is_none_or(|cell_filter| copy.cell == *cell_filter)
+            {
                 bytes += copy.data.bytes().len() + 16;
                 let zone = zones.entry(copy.cell.to_string()).or_default();
                 let items = copy.data.items();
@@ -239,11 +251,11 @@ impl Service {
                 zone.extend(available.map(|data| DataBox { data }));
             }
         }
-        let mut made = Instances::new(zones);
-        made.bytes = bytes;
-        let made = Arc::new(made);
-        self.lists.insert(only, made.clone());
-        made
+        let mut list = InstanceList::new(zones);
+        list.bytes = bytes;
+        let list = Arc::new(list);
+        self.lists.insert(cell_filter, list.clone());
+        list
     }
 }
 
@@ -255,7 +267,7 @@ pub(super) struct ServiceId(pub(super) u32);
 pub(super) struct Services(Vec<Service>);
 
 impl Services {
-    pub(super) fn all(&self) -> impl Iterator<Item = ServiceId> + use<> {
+    pub(super) fn ids(&self) -> impl Iterator<Item = ServiceId> + use<> {
         (0..u32::try_from(self.0.len()).unwrap_or(u32::MAX)).map(ServiceId)
     }
 
@@ -263,9 +275,9 @@ impl Services {
         self.0.iter()
     }
 
-    pub(super) fn at(&self, place: usize) -> Option<ServiceId> {
-        let id = u32::try_from(place).ok()?;
-        (place < self.0.len()).then_some(ServiceId(id))
+    pub(super) fn id_at(&self, index: usize) -> Option<ServiceId> {
+        let id = u32::try_from(index).ok()?;
+        (index < self.0.len()).then_some(ServiceId(id))
     }
 
     pub(super) fn add(&mut self, service: Service) -> ServiceId {
@@ -291,7 +303,7 @@ impl IndexMut<ServiceId> for Services {
 /// Coalescing window for pushes. The first change is pushed immediately, and changes that follow
 /// closely are combined.
 #[derive(Debug, Default)]
-pub(super) struct Window {
+pub(super) struct CoalescingWindow {
     /// End of the current window. Earlier changes wait until then.
     until: Duration,
     width: Duration,
@@ -299,14 +311,14 @@ pub(super) struct Window {
     pub(super) waiting: bool,
 }
 
-impl Window {
+impl CoalescingWindow {
     /// Records a change. Returns the time of the delayed push if this is the first change to wait
     /// in the window.
-    pub(super) fn changed(&mut self, now: Duration, config: &Config) -> Option<Duration> {
+    pub(super) fn record_change(&mut self, now: Duration, config: &Config) -> Option<Duration> {
         if now >= self.until {
             let quiet = now - self.until > config.window_max;
             self.width = if quiet { config.window_min } else { self.width };
-            self.begin(now, config);
+            self.restart(now, config);
             return None;
         }
         (!std::mem::replace(&mut self.waiting, true)).then_some(self.until)
@@ -314,13 +326,13 @@ impl Window {
 
     /// Ends a window that had waiting changes and doubles its width, so that a frequently changing
     /// service is pushed less often.
-    pub(super) fn ended(&mut self, now: Duration, config: &Config) {
+    pub(super) fn end_and_widen(&mut self, now: Duration, config: &Config) {
         self.waiting = false;
         self.width = (self.width * 2).min(config.window_max);
-        self.begin(now, config);
+        self.restart(now, config);
     }
 
-    fn begin(&mut self, now: Duration, config: &Config) {
+    fn restart(&mut self, now: Duration, config: &Config) {
         self.width = self.width.max(config.window_min);
         self.until = now + self.width;
     }
@@ -329,17 +341,17 @@ impl Window {
 /// The shrink guard. It retains instances that vanish in large numbers without unregistering,
 /// because a dead instance in a list is less harmful than a list without the live ones.
 #[derive(Debug, Default)]
-pub(super) struct Guard {
+pub(super) struct ShrinkGuard {
     /// Time and count of each recent loss of instances.
     vanished: VecDeque<(Duration, usize)>,
     /// Time until which the guard retains instances. `None` if it is inactive.
     pub(super) until: Option<Duration>,
 }
 
-impl Guard {
+impl ShrinkGuard {
     /// Records that `vanishing` of `listed` instances are lost. Returns whether they must be
     /// retained, and activates the guard if so.
-    pub(super) fn holds(
+    pub(super) fn record_loss(
         &mut self,
         vanishing: usize,
         listed: usize,
@@ -349,11 +361,12 @@ impl Guard {
         if self.until.is_some() {
             return true;
         }
-        let begin = now.saturating_sub(config.guard_window);
-        self.vanished.retain(|(at, _)| *at >= begin);
+        let window_start = now.saturating_sub(config.guard_window);
+        self.vanished
+            .retain(|(vanished_at, _)| *vanished_at >= window_start);
         let earlier: usize = self.vanished.iter().map(|(_, count)| count).sum();
-        let (all, before) = (earlier + vanishing, earlier + listed);
-        if all >= config.guard_instances_min && all * 2 > before {
+        let (lost_total, listed_before) = (earlier + vanishing, earlier + listed);
+        if lost_total >= config.guard_instances_min && lost_total * 2 > listed_before {
             self.until = Some(now + config.guard_max);
             return true;
         }

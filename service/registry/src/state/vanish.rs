@@ -13,11 +13,11 @@ use super::service::ServiceId;
 impl Registry {
     /// Removes the instances of a service that the shrink guard retains. Returns whether there were
     /// any.
-    pub fn release(&mut self, service: &ServiceName, now: Now) -> bool {
+    pub fn release_guarded_instances(&mut self, service: &ServiceName, now: Now) -> bool {
         let Some(&id) = self.names.get(service) else {
             return false;
         };
-        self.let_go(id, now)
+        self.end_guard(id, now)
     }
 
     /// Removes the matching instances of a service that one of `nodes` owns, without waiting for a
@@ -50,52 +50,61 @@ impl Registry {
         }
 
         for (instance, origin) in owned {
-            self.take(id, &instance, origin, None, now);
+            self.remove_copy(id, &instance, origin, None, now);
         }
     }
 
     /// Removes the instances whose grace period has ended, unless the shrink guard retains them.
-    pub(super) fn grace_ended(&mut self, service: ServiceId, now: Now) {
+    pub(super) fn handle_grace_end(&mut self, service: ServiceId, now: Now) {
         // The client may have reconnected to another node, so wait until all nodes have exchanged
         // their changes up to the end of the grace period.
         let publishers = self.services[service].publishers.values();
-        let owners = publishers.filter_map(|copies| instance::of_origin(copies, OWN));
-        let over = |owner: Owner| match owner {
+        let owners = publishers.filter_map(|copies| instance::copy_of_origin(copies, OWN));
+        let expired = |owner: Owner| match owner {
             Owner::Grace(until) if until <= now.monotonic => Some(until),
             _ => None,
         };
-        let over: BTreeSet<Duration> = owners.filter_map(|copy| over(copy.owner)).collect();
-        let (known, unknown): (BTreeSet<Duration>, BTreeSet<Duration>) = over
+        let expired: BTreeSet<Duration> = owners.filter_map(|copy| expired(copy.owner)).collect();
+        let (confirmed, unconfirmed): (BTreeSet<Duration>, BTreeSet<Duration>) = expired
             .into_iter()
             .partition(|until| self.is_known_to_all(*until, now));
-        if !unknown.is_empty() {
-            self.set_timer(now.monotonic + self.config.beat / 2, Timer::Grace(service));
+        if !unconfirmed.is_empty() {
+            self.set_timer(
+                now.monotonic + self.config.heartbeat_interval / 2,
+                Timer::Grace(service),
+            );
         }
-        if !known.is_empty() {
+        if !confirmed.is_empty() {
             let gone =
-                |owner: Owner| matches!(owner, Owner::Grace(until) if known.contains(&until));
-            self.vanish(service, OWN, gone, now);
+                |owner: Owner| matches!(owner, Owner::Grace(until) if confirmed.contains(&until));
+            self.remove_vanished(service, OWN, gone, now);
         }
     }
 
     /// Removes the instances of an origin whose lease has expired, unless the shrink guard retains
     /// them.
-    pub(super) fn expire(&mut self, origin: OriginId, now: Now) {
-        for service in self.services.all() {
-            let here = |owner: Owner| owner != Owner::Held;
-            self.vanish(service, origin, here, now);
+    pub(super) fn expire_origin(&mut self, origin: OriginId, now: Now) {
+        for service in self.services.ids() {
+            let is_unguarded = |owner: Owner| owner != Owner::Held;
+            self.remove_vanished(service, origin, is_unguarded, now);
         }
     }
 
     /// Removes an origin's copies of a service's instances whose owner matches `gone`. The shrink
     /// guard may retain the instances that have no other copy.
-    fn vanish(&mut self, id: ServiceId, origin: OriginId, gone: impl Fn(Owner) -> bool, now: Now) {
+    fn remove_vanished(
+        &mut self,
+        id: ServiceId,
+        origin: OriginId,
+        gone: impl Fn(Owner) -> bool,
+        now: Now,
+    ) {
         let service = &mut self.services[id];
         let is_gone = |copies: &Copies| {
-            instance::of_origin(copies, origin).is_some_and(|copy| gone(copy.owner))
+            instance::copy_of_origin(copies, origin).is_some_and(|copy| gone(copy.owner))
         };
-        let all = service.publishers.iter();
-        let vanishing: Vec<(RegistId, bool)> = all
+        let publishers = service.publishers.iter();
+        let vanishing: Vec<(RegistId, bool)> = publishers
             .filter(|(_, copies)| is_gone(copies))
             .map(|(id, copies)| (id.clone(), copies.len() == 1))
             .collect();
@@ -104,14 +113,14 @@ impl Registry {
         let held = lost > 0
             && service
                 .guard
-                .holds(lost, listed, now.monotonic, &self.config);
+                .record_loss(lost, listed, now.monotonic, &self.config);
         if held {
             let until = service.guard.until.unwrap_or(now.monotonic);
             self.set_timer(until, Timer::Guard(id));
         }
         for (instance, lost) in vanishing {
             if !(held && lost) {
-                self.take(id, &instance, origin, None, now);
+                self.remove_copy(id, &instance, origin, None, now);
             } else if let Some(copy) = self.services[id].copy_mut(&instance, origin) {
                 copy.owner = Owner::Held;
             }
@@ -119,7 +128,7 @@ impl Registry {
     }
 
     /// Ends a service's shrink guard and removes the instances that it retained.
-    pub(super) fn let_go(&mut self, id: ServiceId, now: Now) -> bool {
+    pub(super) fn end_guard(&mut self, id: ServiceId, now: Now) -> bool {
         let service = &mut self.services[id];
         service.guard.release();
         let mut held: Vec<(RegistId, OriginId)> = Vec::new();
@@ -128,7 +137,7 @@ impl Registry {
             held.extend(copies.map(|copy| (instance.clone(), copy.origin)));
         }
         for (instance, origin) in &held {
-            self.take(id, instance, *origin, None, now);
+            self.remove_copy(id, instance, *origin, None, now);
         }
         !held.is_empty()
     }

@@ -14,7 +14,7 @@ use super::boundary::Now;
 use super::connection::{Connection, ConnectionId};
 use super::history::PushView;
 use super::ids::{RegistId, ServiceName};
-use super::instance::{Copy, Owner};
+use super::instance::{InstanceCopy, Owner};
 use super::origin::{OWN, SLOTS};
 use super::registry::Registry;
 use super::service::ServiceId;
@@ -54,39 +54,39 @@ impl Registry {
     /// Returns the counts of connections, registrations, instances and pushes.
     pub fn counts(&self, now: Now) -> Counts {
         let connections = self.connections.values();
-        let slow = connections.clone().filter(|one| one.is_slow(now));
+        let slow = connections.clone().filter(|item| item.is_slow(now));
         let services = self.services.iter();
-        let used = services.clone().filter(|one| !one.is_unused());
-        let watchers: usize = services.clone().map(|one| one.watchers.len()).sum();
-        let registered: usize = connections.clone().map(|one| one.subscribers.len()).sum();
-        let guarded = self.services.all();
+        let used = services.clone().filter(|item| !item.is_unused());
+        let watchers: usize = services.clone().map(|item| item.watchers.len()).sum();
+        let registered: usize = connections.clone().map(|item| item.subscribers.len()).sum();
+        let guarded = self.services.ids();
         Counts {
             connections: self.connections.len() as u64,
-            publishers: connections.map(|one| one.publishers.len() as u64).sum(),
+            publishers: connections.map(|item| item.publishers.len() as u64).sum(),
             subscribers: registered.saturating_sub(watchers) as u64,
             watchers: watchers as u64,
             services: used.count() as u64,
             instances: services
                 .clone()
-                .map(|one| one.publishers.len() as u64)
+                .map(|item| item.publishers.len() as u64)
                 .sum(),
             copies: services
                 .clone()
-                .flat_map(|one| one.publishers.values())
+                .flat_map(|item| item.publishers.values())
                 .map(|copies| copies.len() as u64)
                 .sum(),
-            withdrawn: services.map(|one| one.withdrawn.len() as u64).sum(),
+            withdrawn: services.map(|item| item.withdrawn.len() as u64).sum(),
             pushes: self.counters.pushes,
             retries: self.counters.retries,
             slow_clients: slow.count() as u64,
-            held: guarded.map(|service| self.held(service) as u64).sum(),
+            held: guarded.map(|service| self.held_count(service) as u64).sum(),
             malformed: self.malformed,
             pushes_stopped: self.stopped_pushes().is_some(),
             serving: self.is_serving(),
         }
     }
 
-    fn held(&self, service: ServiceId) -> usize {
+    fn held_count(&self, service: ServiceId) -> usize {
         let service = &self.services[service];
         match service.guard.until {
             None => 0,
@@ -102,27 +102,28 @@ impl Registry {
     /// Returns up to `limit` services whose names contain `text` and that have instances,
     /// subscribers or watchers. Also returns whether there are more.
     pub fn services(&self, text: &str, limit: usize, now: Now) -> (Vec<ServiceView>, bool) {
-        let mut found: Vec<(String, ServiceId)> = Vec::new();
-        for id in self.services.all() {
+        let mut matching: Vec<(String, ServiceId)> = Vec::new();
+        for id in self.services.ids() {
             let service = &self.services[id];
             let name = service.name.to_string();
             if !service.is_unused() && name.contains(text) {
-                found.push((name, id));
+                matching.push((name, id));
             }
         }
-        found.sort_unstable();
-        let more = found.len() > limit;
-        found.truncate(limit);
-        let views = found.into_iter();
+        matching.sort_unstable();
+        let more = matching.len() > limit;
+        matching.truncate(limit);
+        let views = matching.into_iter();
         let views = views.map(|(name, id)| self.service_view(name, id, now));
         (views.collect(), more)
     }
 
     /// Returns the services that have instances or subscribers.
-    pub fn in_use(&self) -> impl Iterator<Item = &ServiceName> {
+    pub fn services_in_use(&self) -> impl Iterator<Item = &ServiceName> {
         let services = self.services.iter();
-        let used =
-            services.filter(|it| !it.subscribers.is_empty() || it.all_shown().next().is_some());
+        let used = services.filter(|service| {
+            !service.subscribers.is_empty() || service.visible_instances().next().is_some()
+        });
         used.map(|service| &*service.name)
     }
 
@@ -141,25 +142,25 @@ impl Registry {
 
     fn service_view(&self, name: String, id: ServiceId, now: Now) -> ServiceView {
         let service = &self.services[id];
-        let own = |copy: &&Copy| copy.origin == OWN;
+        let is_own = |copy: &&InstanceCopy| copy.origin == OWN;
         let guard = service.guard.until;
         ServiceView {
             service: name,
             slot: service.slot,
             version: service.version.0,
-            instances: service.all_shown().count(),
-            publishers: service.publishers.values().flatten().filter(own).count(),
+            instances: service.visible_instances().count(),
+            publishers: service.publishers.values().flatten().filter(is_own).count(),
             subscribers: service.subscribers.len(),
             watchers: service.watchers.len(),
-            held: self.held(id),
-            guard_ms: guard.map(|until| millis(until.saturating_sub(now.monotonic))),
+            held: self.held_count(id),
+            guard_ms: guard.map(|until| saturating_millis(until.saturating_sub(now.monotonic))),
         }
     }
 
     /// Returns the services that match a name typed by a user: the full name, or the data ID alone,
     /// with or without SOFARPC's `@DEFAULT`.
-    pub fn meant(&self, text: &str) -> Vec<ServiceName> {
-        let is = |name: &ServiceName| {
+    pub fn resolve_abbreviated_name(&self, text: &str) -> Vec<ServiceName> {
+        let is_match = |name: &ServiceName| {
             if text.contains("#@#") {
                 name.to_string() == text
             } else {
@@ -167,18 +168,18 @@ impl Registry {
                 data_id == text || data_id.strip_suffix("@DEFAULT") == Some(text)
             }
         };
-        let mut meant: Vec<ServiceName> = self
+        let mut matching: Vec<ServiceName> = self
             .names
             .keys()
-            .filter(|name| is(name))
+            .filter(|name| is_match(name))
             .map(|name| (**name).clone())
             .collect();
         // SOFARPC also subscribes to each service's name in this group, for settings.
-        if meant.iter().any(|name| name.group != "SOFA.CONFIG") {
-            meant.retain(|name| name.group != "SOFA.CONFIG");
+        if matching.iter().any(|name| name.group != "SOFA.CONFIG") {
+            matching.retain(|name| name.group != "SOFA.CONFIG");
         }
-        meant.sort_unstable();
-        meant
+        matching.sort_unstable();
+        matching
     }
 
     /// Returns the instances of a service with their edits, including those that are disabled.
@@ -187,8 +188,8 @@ impl Registry {
             return Vec::new();
         };
         let edits = &self.services[id].edits;
-        let present = |data| edits.apply(data, self.controls.offline());
-        let view = |(id, copy): (&RegistId, &Copy)| {
+        let apply_edits = |data| edits.apply(data, self.controls.offline());
+        let view = |(id, copy): (&RegistId, &InstanceCopy)| {
             let address = match copy.owner {
                 Owner::Connection(connection) => self.address(connection),
                 _ => None,
@@ -198,7 +199,11 @@ impl Registry {
                 node: self.origins.get(copy.origin).node.to_string(),
                 address,
                 cell: copy.cell.to_string(),
-                data: copy.data.items().map(|item| item.map(present)).collect(),
+                data: copy
+                    .data
+                    .items()
+                    .map(|item| item.map(apply_edits))
+                    .collect(),
                 version: copy.edition.0,
                 timestamp: copy.edition.1,
                 state: match copy.owner {
@@ -211,7 +216,7 @@ impl Registry {
                 provisional: copy.provisional,
             }
         };
-        self.services[id].all_shown().map(view).collect()
+        self.services[id].visible_instances().map(view).collect()
     }
 
     /// Returns this node's subscribers of a service, and the watchers of the setting with that
@@ -227,23 +232,27 @@ impl Registry {
                 address: self.address(connection),
                 scope: scope.into(),
                 cell: cell.to_owned(),
-                state: self.stands(connection, name).into(),
+                state: self.push_state(connection, name).into(),
             }
         };
         let subscribers = service.subscribers.iter();
-        let subscribers = subscribers
-            .map(|((connection, id), one)| view(*connection, id, one.scope.name(), &one.cell));
+        let subscribers = subscribers.map(|((connection, id), subscriber)| {
+            view(*connection, id, subscriber.scope.name(), &subscriber.cell)
+        });
         let watchers = service.watchers.iter();
         let watchers = watchers.map(|(connection, id)| view(*connection, id, "config", ""));
         subscribers.chain(watchers).collect()
     }
 
-    fn stands(&self, connection: ConnectionId, name: &ServiceName) -> &'static str {
-        let known = self.connections.get(&connection);
-        let (Some(known), Some(service)) = (known, self.names.get(name).copied()) else {
+    fn push_state(&self, connection: ConnectionId, name: &ServiceName) -> &'static str {
+        let client = self.connections.get(&connection);
+        let (Some(client), Some(service)) = (client, self.names.get(name).copied()) else {
             return "waiting";
         };
-        match (known.queued.contains(&service), known.is_inflight(service)) {
+        match (
+            client.queued.contains(&service),
+            client.is_inflight(service),
+        ) {
             (true, _) => "waiting",
             (false, true) => "sent",
             (false, false) => "acknowledged",
@@ -257,49 +266,53 @@ impl Registry {
     /// Returns the recent pushes of a service, oldest first.
     pub fn push_history(&self, name: &ServiceName) -> Vec<PushView> {
         let id = self.names.get(name).copied();
-        id.map(|id| self.history.of(id)).unwrap_or_default()
+        id.map(|id| self.history.pushes_of(id)).unwrap_or_default()
     }
 
     /// Returns this node's client connections from these addresses.
     pub fn clients_at(&self, addresses: &BTreeSet<SocketAddr>) -> Vec<ConnectionView> {
-        let named = |(service, id): &(ServiceId, RegistId)| {
+        let describe = |(service, id): &(ServiceId, RegistId)| {
             (self.services[*service].name.to_string(), id.to_string())
         };
-        let view = |one: &Connection| ConnectionView {
-            address: one.address,
-            publishers: one.publishers.iter().map(named).collect(),
-            subscribers: one.subscribers.iter().map(named).collect(),
+        let view = |client: &Connection| ConnectionView {
+            address: client.address,
+            publishers: client.publishers.iter().map(describe).collect(),
+            subscribers: client.subscribers.iter().map(describe).collect(),
         };
-        let there = self.connections.values();
-        let there = there.filter(|one| one.address.is_some_and(|at| addresses.contains(&at)));
-        there.map(view).collect()
+        let matching = self.connections.values();
+        let matching = matching.filter(|client| {
+            client
+                .address
+                .is_some_and(|address| addresses.contains(&address))
+        });
+        matching.map(view).collect()
     }
 
     /// Returns the remote addresses of this node's clients.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let connections = self.connections.values();
-        connections.filter_map(|one| one.address).collect()
+        connections.filter_map(|client| client.address).collect()
     }
 
     /// Returns the numbers of publishers, subscribers and watchers among this node's clients, by
     /// service.
-    pub fn registered(&self) -> BTreeMap<String, [usize; 3]> {
-        let all = self.services.iter().map(|service| {
-            let own = |copy: &&Copy| copy.origin == OWN;
-            let publishers = service.publishers.values().flatten().filter(own).count();
+    pub fn registration_counts(&self) -> BTreeMap<String, [usize; 3]> {
+        let services = self.services.iter().map(|service| {
+            let is_own = |copy: &&InstanceCopy| copy.origin == OWN;
+            let publishers = service.publishers.values().flatten().filter(is_own).count();
             let subscribers = service.subscribers.len();
             let watchers = service.watchers.len();
             (service, [publishers, subscribers, watchers])
         });
-        let used = all.filter(|(_, counts)| *counts != [0; 3]);
+        let used = services.filter(|(_, counts)| *counts != [0; 3]);
         used.map(|(service, counts)| (service.name.to_string(), counts))
             .collect()
     }
 
     /// Returns the services whose instances the shrink guard retains.
-    pub fn guarded(&self, now: Now) -> Vec<ServiceView> {
-        let all = self.services.all();
-        let guarded = all.filter(|id| self.held(*id) > 0);
+    pub fn guarded_services(&self, now: Now) -> Vec<ServiceView> {
+        let services = self.services.ids();
+        let guarded = services.filter(|id| self.held_count(*id) > 0);
         let view = |id: ServiceId| self.service_view(self.services[id].name.to_string(), id, now);
         guarded.map(view).collect()
     }
@@ -308,9 +321,9 @@ impl Registry {
     /// checksums.
     pub fn slot_sums(&self) -> Vec<u64> {
         let mut sums = vec![0_u64; SLOTS];
-        for (_, origin) in self.origins.all() {
-            for (sum, one) in sums.iter_mut().zip(origin.sums.iter()) {
-                *sum = sum.wrapping_add(*one);
+        for (_, origin) in self.origins.iter() {
+            for (sum, origin_sum) in sums.iter_mut().zip(origin.sums.iter()) {
+                *sum = sum.wrapping_add(*origin_sum);
             }
         }
         sums
@@ -319,29 +332,29 @@ impl Registry {
     /// Returns the visible instances in a slot with their checksums.
     pub fn slot_instances(&self, slot: u8) -> Vec<InstanceSum> {
         let services = self.slots[usize::from(slot)].iter();
-        let mut all: Vec<InstanceSum> = services
+        let mut instances: Vec<InstanceSum> = services
             .flat_map(|id| {
                 let service = &self.services[*id];
-                service.all_shown().map(|(id, copy)| InstanceSum {
+                service.visible_instances().map(|(id, copy)| InstanceSum {
                     service: service.name.to_string(),
                     regist_id: id.to_string(),
                     sum: copy.sum,
                 })
             })
             .collect();
-        all.sort_unstable();
-        all
+        instances.sort_unstable();
+        instances
     }
 }
 
 impl Connection {
     fn is_slow(&self, now: Now) -> bool {
-        let silent = self.silent_since;
+        let silent = self.unacknowledged_since;
         // Require a push in flight. While pushes are stopped, timed-out ones are not sent again.
         !self.inflight.is_empty() && silent.is_some_and(|since| since + SLOW_AFTER < now.monotonic)
     }
 }
 
-fn millis(time: Duration) -> u64 {
+fn saturating_millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

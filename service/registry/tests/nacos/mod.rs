@@ -21,8 +21,8 @@ use bytes::Bytes;
 use diwan_auth::Principal;
 use diwan_log::{Command, LogTime, StateMachine};
 use diwan_nacos::{Failure, Payload, Request};
-use diwan_registry::api::{self, Handle, Http, Nodes, Options};
-use diwan_registry::settings::{Change, Settings};
+use diwan_registry::api::{self, Handle, NodeTransport, Options, RegistryHttp};
+use diwan_registry::settings::{SettingChange, Settings};
 use diwan_registry::state::{Config, ServiceName};
 use diwan_role::NacosPeer;
 use diwan_service_host::{CallError, barrier_fn, caller_fn, proposer_fn};
@@ -35,7 +35,7 @@ use tower::ServiceExt as _;
 const INSTANCE: &str = "/nacos/v1/ns/instance?serviceName=orders&ip=127.0.0.5&port=80";
 const BEAT: &str = "/nacos/v1/ns/instance/beat?serviceName=orders&ip=127.0.0.5&port=80";
 
-fn encoded(value: &Value) -> String {
+fn url_encoded_json(value: &Value) -> String {
     percent_encoding::utf8_percent_encode(&value.to_string(), percent_encoding::NON_ALPHANUMERIC)
         .to_string()
 }
@@ -43,17 +43,17 @@ fn encoded(value: &Value) -> String {
 /// Polls until `read` returns `expected`.
 #[track_caller]
 fn wait_for_json(expected: Value, read: impl AsyncFn() -> Value) -> impl Future<Output = Value> {
-    eventually_value_async(read, move |found| *found == expected)
+    eventually_value_async(read, move |actual| *actual == expected)
 }
 
 /// A log that commits immediately. A replica that joins later receives all earlier entries.
 #[derive(Default)]
-struct Log {
+struct InstantLog {
     entries: Vec<Bytes>,
     replicas: Vec<Box<dyn StateMachine>>,
 }
 
-fn apply(replica: &mut dyn StateMachine, index: usize, data: &Bytes) -> Bytes {
+fn apply_entry(replica: &mut dyn StateMachine, index: usize, data: &Bytes) -> Bytes {
     replica.apply(Command {
         index: index as u64 + 1,
         epoch: 1,
@@ -65,14 +65,14 @@ fn apply(replica: &mut dyn StateMachine, index: usize, data: &Bytes) -> Bytes {
 
 /// Registries that share a log and can reach each other.
 #[derive(Clone)]
-struct Cluster {
+struct TestCluster {
     config: Config,
     names: watch::Sender<Vec<String>>,
-    log: Arc<Mutex<Log>>,
+    log: Arc<Mutex<InstantLog>>,
     handles: Arc<Mutex<BTreeMap<String, Handle>>>,
 }
 
-impl Cluster {
+impl TestCluster {
     fn new(names: &[&str]) -> Self {
         Self {
             config: Config {
@@ -87,36 +87,36 @@ impl Cluster {
         }
     }
 
-    fn nodes(&self, name: &str, is_admin: bool) -> Nodes {
+    fn transport(&self, name: &str, is_admin: bool) -> NodeTransport {
         let handles = self.handles.clone();
         let caller = caller_fn(move |node, request| {
             let (sender, response) = oneshot::channel();
             let respond = |content| drop(sender.send(content));
             match handles.lock().unwrap().get(node) {
-                Some(handle) if is_admin => handle.asked(&request, respond),
-                Some(handle) => handle.received(request, respond),
+                Some(handle) if is_admin => handle.handle_admin_request(&request, respond),
+                Some(handle) => handle.handle_node_message(request, respond),
                 None => drop(respond),
             }
             async {
                 response
                     .await
-                    .map_err(|it| CallError::NoResponse(it.to_string()))
+                    .map_err(|error| CallError::NoResponse(error.to_string()))
             }
         });
-        Nodes {
+        NodeTransport {
             name: name.to_owned(),
-            all: self.names.subscribe(),
+            members: self.names.subscribe(),
             caller,
         }
     }
 
     /// Starts a node with everything that the log holds.
-    fn start(&self, name: &str) -> Node {
+    fn start(&self, name: &str) -> TestNode {
         let (settings, signals) = Settings::new();
         let mut replica = settings.machine();
         let mut log = self.log.lock().unwrap();
         for (index, entry) in log.entries.iter().enumerate() {
-            apply(&mut *replica, index, entry);
+            apply_entry(&mut *replica, index, entry);
         }
         log.replicas.push(replica);
         let log = self.log.clone();
@@ -124,50 +124,50 @@ impl Cluster {
             let log = &mut *log.lock().unwrap();
             let mut response = Bytes::new();
             for replica in &mut log.replicas {
-                response = apply(&mut **replica, log.entries.len(), &data);
+                response = apply_entry(&mut **replica, log.entries.len(), &data);
             }
             log.entries.push(data);
             async { Ok(response) }
         });
         let host = settings.start(signals, propose, barrier_fn(|| true));
-        let registry = api::start(Options {
+        let registry = api::start_registry(Options {
             listen: "127.0.0.1:0".parse().unwrap(),
             advertise: name.to_owned(),
             config: self.config.clone(),
             server: Default::default(),
             settings,
-            nodes: Some(self.nodes(name, false)),
+            nodes: Some(self.transport(name, false)),
             directory: None,
             access_keys: None,
         });
-        let http = Http {
+        let http = RegistryHttp {
             registry: registry.unwrap(),
             settings: host,
-            nodes: Some(self.nodes(name, true)),
+            nodes: Some(self.transport(name, true)),
         };
         http.start_nacos();
         let handle = http.registry.clone();
         self.handles.lock().unwrap().insert(name.to_owned(), handle);
-        Node(http)
+        TestNode(http)
     }
 
     /// Starts all nodes and waits until they serve.
-    async fn start_all(&self) -> Vec<Node> {
+    async fn start_all(&self) -> Vec<TestNode> {
         let names = self.names.borrow().clone();
-        let nodes: Vec<Node> = names.iter().map(|name| self.start(name)).collect();
+        let nodes: Vec<TestNode> = names.iter().map(|name| self.start(name)).collect();
         for node in &nodes {
-            let status = async || node.ok("GET /nacos/v1/ns/operator/metrics").await;
+            let status = async || node.send_ok("GET /nacos/v1/ns/operator/metrics").await;
             wait_for_json(json!({ "status": "UP" }), status).await;
         }
         nodes
     }
 }
 
-struct Node(Http);
+struct TestNode(RegistryHttp);
 
-impl Node {
+impl TestNode {
     fn standalone() -> Self {
-        Cluster::new(&["a"]).start("a")
+        TestCluster::new(&["a"]).start("a")
     }
 
     /// Sends `METHOD PATH` as Nacos' Java client, and returns the status and body.
@@ -179,7 +179,11 @@ impl Node {
             .extension(ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 1))))
             .extension(Principal::unrestricted());
         let request = request.body(Body::empty()).unwrap();
-        let routes = self.0.clone().nacos().merge(self.0.clone().operator());
+        let routes = self
+            .0
+            .clone()
+            .nacos_router()
+            .merge(self.0.clone().admin_routes());
         let response = routes.oneshot(request).await.unwrap();
         let status = response.status().as_u16();
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
@@ -187,28 +191,28 @@ impl Node {
         (status, serde_json::from_str(&text).unwrap_or(text.into()))
     }
 
-    async fn ok(&self, request: &str) -> Value {
+    async fn send_ok(&self, request: &str) -> Value {
         let (status, body) = self.send(request).await;
         assert_eq!(status, 200, "{request}: {body}");
         body
     }
 
     /// Returns the values of `field` in the instance list of `orders`.
-    async fn listed(&self, field: &str) -> Value {
+    async fn listed_values(&self, field: &str) -> Value {
         let list = self
-            .ok("GET /nacos/v1/ns/instance/list?serviceName=orders")
+            .send_ok("GET /nacos/v1/ns/instance/list?serviceName=orders")
             .await;
-        fields(&list["hosts"], field)
+        field_values(&list["hosts"], field)
     }
 
     /// Writes a setting directly, as an earlier release did.
-    async fn store(&self, [data_id, instance_id, group]: [&str; 3], value: &str) {
+    async fn store_setting(&self, [data_id, instance_id, group]: [&str; 3], value: &str) {
         let name = ServiceName::new(data_id, Some(instance_id), Some(group));
-        let change = Change::new(name, Some(value.to_owned())).unwrap();
+        let change = SettingChange::new(name, Some(value.to_owned())).unwrap();
         self.0.settings.submit(Some(change)).await.unwrap();
     }
 
-    fn connect(&self) -> Client {
+    fn connect(&self) -> TestGrpcClient {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let (sender, pushes) = mpsc::unbounded_channel();
         let peer = NacosPeer {
@@ -219,23 +223,23 @@ impl Node {
             push: Arc::new(move |payload| sender.send(payload).is_ok()),
         };
         let http = self.0.clone();
-        Client { http, peer, pushes }
+        TestGrpcClient { http, peer, pushes }
     }
 }
 
-fn fields(list: &Value, field: &str) -> Value {
+fn field_values(list: &Value, field: &str) -> Value {
     let items = list.as_array().unwrap().iter();
     items.map(|item| item[field].clone()).collect()
 }
 
 /// A gRPC client of the service `orders`.
-struct Client {
-    http: Http,
+struct TestGrpcClient {
+    http: RegistryHttp,
     peer: NacosPeer,
     pushes: mpsc::UnboundedReceiver<Payload>,
 }
 
-impl Client {
+impl TestGrpcClient {
     async fn send(&self, class: &str, mut content: Value) -> Result<Value, Failure> {
         content["serviceName"] = "orders".into();
         let request = Request::read(&Payload::new(class, content.to_string().into())).unwrap();
@@ -247,7 +251,7 @@ impl Client {
         Ok(serde_json::from_slice(response.json()).unwrap())
     }
 
-    async fn change(&self, kind: &str, instance: Value) -> Result<Value, Failure> {
+    async fn send_instance_request(&self, kind: &str, instance: Value) -> Result<Value, Failure> {
         self.send(
             "InstanceRequest",
             json!({ "type": kind, "instance": instance }),
@@ -258,7 +262,9 @@ impl Client {
     /// Registers `127.0.0.5:80` with further fields.
     async fn register(&self, mut instance: Value) {
         (instance["ip"], instance["port"]) = ("127.0.0.5".into(), 80.into());
-        self.change("registerInstance", instance).await.unwrap();
+        self.send_instance_request("registerInstance", instance)
+            .await
+            .unwrap();
     }
 
     async fn subscribe(&self, clusters: &str) -> Value {
@@ -267,11 +273,11 @@ impl Client {
     }
 
     /// Returns the first pushed list in which `field` has the `expected` values.
-    async fn pushed(&mut self, field: &str, expected: Value) -> Value {
+    async fn wait_for_push(&mut self, field: &str, expected: Value) -> Value {
         loop {
             let push = tokio::time::timeout(wait_timeout(), self.pushes.recv()).await;
             let mut push: Value = serde_json::from_slice(push.unwrap().unwrap().json()).unwrap();
-            if fields(&push["serviceInfo"]["hosts"], field) == expected {
+            if field_values(&push["serviceInfo"]["hosts"], field) == expected {
                 return push["serviceInfo"].take();
             }
         }

@@ -6,78 +6,78 @@ use diwan_testkit::wait_timeout;
 use super::*;
 
 #[tokio::test]
-async fn heartbeats_and_the_deregistration_may_go_to_any_node() {
-    let nodes = Cluster::new(&["a", "b", "c"]).start_all().await;
+async fn any_node_accepts_heartbeats_and_deregistrations() {
+    let nodes = TestCluster::new(&["a", "b", "c"]).start_all().await;
     let [a, b, c] = &nodes[..] else { panic!() };
-    a.ok(&format!(
+    a.send_ok(&format!(
         "POST {INSTANCE}&weight=4&{}",
-        instances::timeouts(100, 600_000)
+        instances::timeout_metadata(100, 600_000)
     ))
     .await;
-    wait_for_json(json!([false]), async || b.listed("healthy").await).await;
+    wait_for_json(json!([false]), async || b.listed_values("healthy").await).await;
 
     // The edit lengthens the timeout of the next lease, which is held by another node.
-    b.ok(&format!(
+    b.send_ok(&format!(
         "PATCH {INSTANCE}&{}",
-        instances::timeouts(600_000, 600_000)
+        instances::timeout_metadata(600_000, 600_000)
     ))
     .await;
-    assert_eq!(b.ok(&format!("PUT {BEAT}")).await["code"], 10200);
+    assert_eq!(b.send_ok(&format!("PUT {BEAT}")).await["code"], 10200);
     for node in &nodes {
-        wait_for_json(json!([true]), async || node.listed("healthy").await).await;
-        assert_eq!(node.listed("weight").await, json!([4.0]));
+        wait_for_json(json!([true]), async || node.listed_values("healthy").await).await;
+        assert_eq!(node.listed_values("weight").await, json!([4.0]));
     }
-    let clients = c.ok("GET /nacos/v2/ns/client/list").await;
+    let clients = c.send_ok("GET /nacos/v2/ns/client/list").await;
     assert_eq!(clients["data"], json!(["127.0.0.5:80#true"]));
 
-    c.ok(&format!("DELETE {INSTANCE}")).await;
+    c.send_ok(&format!("DELETE {INSTANCE}")).await;
     for node in &nodes {
-        wait_for_json(json!([]), async || node.listed("ip").await).await;
+        wait_for_json(json!([]), async || node.listed_values("ip").await).await;
     }
 }
 
 #[tokio::test]
-async fn a_node_does_not_declare_an_instance_unhealthy_that_has_moved_to_another() {
-    let nodes = Cluster::new(&["a", "b"]).start_all().await;
+async fn instance_that_moved_to_another_node_stays_healthy() {
+    let nodes = TestCluster::new(&["a", "b"]).start_all().await;
     let [a, b] = &nodes[..] else { panic!() };
     let mut subscriber = b.connect();
     subscriber.subscribe("").await;
-    a.ok(&format!(
+    a.send_ok(&format!(
         "POST {INSTANCE}&{}",
-        instances::timeouts(1_000, 3_000)
+        instances::timeout_metadata(1_000, 3_000)
     ))
     .await;
     // The second registration must have a later timestamp.
     tokio::time::sleep(Duration::from_millis(5)).await;
-    b.ok(&format!(
+    b.send_ok(&format!(
         "POST {INSTANCE}&weight=2&{}",
-        instances::timeouts(600_000, 600_000)
+        instances::timeout_metadata(600_000, 600_000)
     ))
     .await;
     let leases = async || a.0.registry.status().await.counts.publishers.into();
     wait_for_json(0.into(), leases).await;
-    subscriber.pushed("weight", json!([2.0])).await;
+    subscriber.wait_for_push("weight", json!([2.0])).await;
     while let Ok(push) = subscriber.pushes.try_recv() {
         let push: Value = serde_json::from_slice(push.json()).unwrap();
         assert_eq!(
-            fields(&push["serviceInfo"]["hosts"], "healthy"),
+            field_values(&push["serviceInfo"]["hosts"], "healthy"),
             json!([true])
         );
     }
-    wait_for_json(json!([true]), async || a.listed("healthy").await).await;
+    wait_for_json(json!([true]), async || a.listed_values("healthy").await).await;
 }
 
 #[tokio::test]
-async fn a_starting_node_lists_nothing_instead_of_too_little() {
-    let mut cluster = Cluster::new(&["a", "b"]);
+async fn starting_node_returns_503_instead_of_an_incomplete_list() {
+    let mut cluster = TestCluster::new(&["a", "b"]);
     (cluster.config.start_wait, cluster.config.start_max) = (wait_timeout(), wait_timeout());
     let list = "GET /nacos/v1/ns/instance/list?serviceName=orders";
     assert_eq!(cluster.start("a").send(list).await.0, 503);
 }
 
 #[tokio::test]
-async fn nodes_list_themselves_only_while_no_foreign_server_has_their_name() {
-    let nodes = Cluster::new(&["a", "b"]).start_all().await;
+async fn nodes_list_themselves_only_while_the_service_has_no_other_instances() {
+    let nodes = TestCluster::new(&["a", "b"]).start_all().await;
     for (port, node) in (1..).zip(&nodes) {
         node.0.registry.register_exclusively(OwnInstance {
             availability: tokio::sync::watch::channel(Default::default()).1,
@@ -90,25 +90,25 @@ async fn nodes_list_themselves_only_while_no_foreign_server_has_their_name() {
             conflict: "conflict",
         });
     }
-    let all_list = async |ports: Value| {
+    let wait_for_ports = async |ports: Value| {
         for node in &nodes {
-            wait_for_json(ports.clone(), async || node.listed("port").await).await;
+            wait_for_json(ports.clone(), async || node.listed_values("port").await).await;
         }
     };
-    all_list(json!([1, 2])).await;
+    wait_for_ports(json!([1, 2])).await;
     let foreign = nodes[0].connect();
     foreign.register(json!({})).await;
-    all_list(json!([80])).await;
+    wait_for_ports(json!([80])).await;
     foreign
-        .change("deregisterInstance", json!({}))
+        .send_instance_request("deregisterInstance", json!({}))
         .await
         .unwrap();
-    all_list(json!([1, 2])).await;
+    wait_for_ports(json!([1, 2])).await;
 
     // An entry that an operator has made for one of the nodes is not foreign.
     let manual = "/nacos/v1/ns/instance?serviceName=orders&ip=127.0.0.1&port=1&cluster=default";
-    nodes[0].ok(&format!("POST {manual}")).await;
-    all_list(json!([1, 2])).await;
+    nodes[0].send_ok(&format!("POST {manual}")).await;
+    wait_for_ports(json!([1, 2])).await;
     nodes[1].0.registry.stop().await;
-    wait_for_json(json!([1]), async || nodes[0].listed("port").await).await;
+    wait_for_json(json!([1]), async || nodes[0].listed_values("port").await).await;
 }

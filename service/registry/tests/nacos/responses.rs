@@ -42,41 +42,43 @@ prometheus/namespaceId/public/service/orders /0/labels/_1_a_b "c"
 "#;
 
 #[tokio::test]
-async fn responses_have_the_shapes_of_nacos() {
-    let node = Node::standalone();
+async fn read_routes_return_the_same_json_shapes_as_nacos() {
+    let node = TestNode::standalone();
     let client = node.connect();
     client
         .register(json!({ "metadata": { "1.a-b": "c", "none": null } }))
         .await;
     client.subscribe("").await;
-    let timeouts = instances::timeouts(600_000, 600_000);
-    node.ok(&format!(
+    let timeouts = instances::timeout_metadata(600_000, 600_000);
+    node.send_ok(&format!(
         "POST {INSTANCE}1&clusterName=east&enabled=false&{timeouts}"
     ))
     .await;
-    node.ok("POST /nacos/v1/ns/service?serviceName=empty").await;
+    node.send_ok("POST /nacos/v1/ns/service?serviceName=empty")
+        .await;
     let id = format!("{}_127.0.0.7:1", client.peer.connection);
-    let ids = node.ok("GET /nacos/v2/ns/client/list").await;
+    let ids = node.send_ok("GET /nacos/v2/ns/client/list").await;
     assert!(
         ids["data"].as_array().unwrap().contains(&json!(id)),
         "{ids}"
     );
     for line in EXPECTED.trim().replace("CLIENT", &id).lines() {
         let [route, pointer, expected] = line.split(' ').collect::<Vec<_>>().try_into().unwrap();
-        let response = node.ok(&format!("GET /nacos/{route}")).await;
-        let found = response.pointer(pointer).expect(line);
-        assert_eq!(found.to_string(), expected, "{route}: {response}");
+        let response = node.send_ok(&format!("GET /nacos/{route}")).await;
+        let actual = response.pointer(pointer).expect(line);
+        assert_eq!(actual.to_string(), expected, "{route}: {response}");
     }
     assert_eq!(
-        node.ok("GET /nacos/prometheus/namespaceId/other").await,
+        node.send_ok("GET /nacos/prometheus/namespaceId/other")
+            .await,
         json!([])
     );
 }
 
 #[tokio::test]
-async fn missing_objects_are_not_found() {
-    let node = Node::standalone();
-    node.ok(&format!("POST {INSTANCE}")).await;
+async fn missing_objects_return_404() {
+    let node = TestNode::standalone();
+    node.send_ok(&format!("POST {INSTANCE}")).await;
     for request in [
         format!("GET {INSTANCE}1"),
         format!("GET {INSTANCE}&clusterName=east"),
@@ -91,7 +93,7 @@ async fn missing_objects_are_not_found() {
 
 #[tokio::test]
 async fn switches_take_effect_and_unknown_ones_are_rejected() {
-    let node = Node::standalone();
+    let node = TestNode::standalone();
     let switches = "/nacos/v1/ns/operator/switches";
     for (entry, value, status) in [
         ("clientBeatInterval", "2000", 200),
@@ -103,11 +105,11 @@ async fn switches_take_effect_and_unknown_ones_are_rejected() {
         assert_eq!(node.send(&request).await.0, status, "{request}");
     }
     assert_eq!(
-        node.ok(&format!("PUT {BEAT}")).await["clientBeatInterval"],
+        node.send_ok(&format!("PUT {BEAT}")).await["clientBeatInterval"],
         2000
     );
     assert_eq!(
-        node.ok(&format!("GET {switches}")).await["pushEnabled"],
+        node.send_ok(&format!("GET {switches}")).await["pushEnabled"],
         false
     );
 }

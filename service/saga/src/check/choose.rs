@@ -8,79 +8,96 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::explore::Explorer;
-use super::outcome::Facts;
+use super::outcome::KnownValue;
 use super::program::Node;
-use super::world::{At, Scenario};
+use super::scenario::{Position, Scenario};
 use crate::expr::{Expr, Template};
 use crate::lang::{Choice, StateId, Task};
 
 impl Explorer<'_, '_> {
-    pub fn question(&mut self, expression: &Expr) -> usize {
-        let next = self.about.len();
-        let question = *self
-            .questions
+    pub fn condition_index(&mut self, expression: &Expr) -> usize {
+        let next = self.condition_variables.len();
+        let condition = *self
+            .condition_indexes
             .entry(format!("{expression:?}"))
             .or_insert(next);
-        if question == next {
-            self.about.push(expression.reads());
+        if condition == next {
+            self.condition_variables.push(expression.reads());
         }
-        question
+        condition
     }
 
-    pub fn assign(&self, world: &mut Scenario, copy: usize, task: &Task, result: &Facts) {
+    pub fn assign_outputs(
+        &self,
+        scenario: &mut Scenario,
+        copy: usize,
+        task: &Task,
+        result: &KnownValue,
+    ) {
         for (name, template) in &task.output {
             let value = match template {
                 Template::Literal(value) => Some(value.clone()),
                 Template::Expr(expression) => result.eval(expression).flatten(),
                 _ => None,
             };
-            self.set(world, copy, name, value.as_ref());
+            self.set_variable(scenario, copy, name, value.as_ref());
         }
     }
 
-    pub fn set(&self, world: &mut Scenario, copy: usize, name: &Arc<str>, value: Option<&Value>) {
-        world.set(copy, name, value);
-        let is_about = |question: usize| {
-            self.about[question]
+    pub fn set_variable(
+        &self,
+        scenario: &mut Scenario,
+        copy: usize,
+        name: &Arc<str>,
+        value: Option<&Value>,
+    ) {
+        scenario.set_variable(copy, name, value);
+        let reads_variable = |condition: usize| {
+            self.condition_variables[condition]
                 .as_ref()
-                .is_none_or(|about| about.contains(name))
+                .is_none_or(|variables| variables.contains(name))
         };
-        world.forget(copy, is_about);
+        scenario.discard_assumptions(copy, reads_variable);
     }
 
-    pub fn choose(&mut self, world: Scenario, node: Node, choice: &Choice) {
+    pub fn explore_choice(&mut self, scenario: Scenario, node: Node, choice: &Choice) {
         let copy = self.program.copy_of(node);
-        let name = self.program.name(node);
-        let to = |target: StateId| self.program.node(copy, target);
-        let go = |explorer: &mut Self, mut world: Scenario, target: StateId| {
+        let name = self.program.qualified_name(node);
+        let node_of = |target: StateId| self.program.node(copy, target);
+        let follow = |explorer: &mut Self, mut scenario: Scenario, target: StateId| {
             // The `Next` of a `Choice` state takes precedence over the chosen branch.
-            let target = explorer.program.next(node).unwrap_or(to(target));
-            world.at = At::Enter(target, false);
-            let by = format!("{name} chooses {}", explorer.program.state(target).name);
-            explorer.add(world, by);
+            let target = explorer.program.next(node).unwrap_or(node_of(target));
+            scenario.at = Position::Enter(target, false);
+            let step = format!("{name} chooses {}", explorer.program.state(target).name);
+            explorer.add_scenario(scenario, step);
         };
-        let mut world = world;
+        let mut scenario = scenario;
         for (expression, target) in &choice.choices {
-            let question = self.question(expression);
-            let holds = match world.facts(copy).eval(expression) {
+            let condition = self.condition_index(expression);
+            let holds = match scenario.facts(copy).eval(expression) {
                 Some(Some(value)) => Some(value == Value::Bool(true)),
-                Some(None) => return self.fail(world, copy, true, name),
-                None => world.asked(copy, question),
+                Some(None) => return self.fail_instance(scenario, copy, true, name),
+                None => scenario.assumed_result(copy, condition),
             };
             match holds {
-                Some(true) => return go(self, world, *target),
+                Some(true) => return follow(self, scenario, *target),
                 Some(false) => {}
                 None => {
-                    let mut held = world.clone();
-                    held.answer(copy, question, true);
-                    go(self, held, *target);
-                    world.answer(copy, question, false);
+                    let mut assumed_true = scenario.clone();
+                    assumed_true.assume_result(copy, condition, true);
+                    follow(self, assumed_true, *target);
+                    scenario.assume_result(copy, condition, false);
                 }
             }
         }
         match choice.default {
-            Some(target) => go(self, world, target),
-            None => self.fail(world, copy, true, format!("{name} has no matching choice")),
+            Some(target) => follow(self, scenario, target),
+            None => self.fail_instance(
+                scenario,
+                copy,
+                true,
+                format!("{name} has no matching choice"),
+            ),
         }
     }
 }

@@ -7,38 +7,45 @@ use crate::failure::{Binding, Effect, Failure, Superclasses, is_application_clas
 use crate::lang::{StatusWhen, Task, Work};
 
 /// Placeholder for an application's exception that the definition does not name.
-const UNNAMED: &str = "com.example.UnnamedException";
+const UNNAMED_CLASS: &str = "com.example.UnnamedException";
 /// Other exceptions that any Java method can throw.
-const UNEXPECTED: [&str; 2] = ["java.io.IOException", "java.lang.OutOfMemoryError"];
+const UNEXPECTED_CLASSES: [&str; 2] = ["java.io.IOException", "java.lang.OutOfMemoryError"];
 
-pub(super) const REFUSES: &str = "rejects the call";
+pub(super) const REJECTS_CALL: &str = "rejects the call";
 pub(super) const NO_RESPONSE: &str = "does not respond";
 
 /// An exception that a task can receive.
-pub(super) struct Raised {
+pub(super) struct PossibleException {
     pub exception: Exception,
     pub effect: Effect,
     /// The participant's behaviour, for the path of a finding.
-    pub how: String,
+    pub description: String,
 }
 
-fn raised(exception: Exception, effect: Effect, how: impl Into<String>) -> Raised {
-    Raised {
+fn possible_exception(
+    exception: Exception,
+    effect: Effect,
+    description: impl Into<String>,
+) -> PossibleException {
+    PossibleException {
         exception,
         effect,
-        how: how.into(),
+        description: description.into(),
     }
 }
 
 /// Returns the exceptions that a task's rules can distinguish.
-pub(super) fn possible_exceptions(task: &Task, superclasses: &Superclasses) -> Vec<Raised> {
+pub(super) fn possible_exceptions(
+    task: &Task,
+    superclasses: &Superclasses,
+) -> Vec<PossibleException> {
     let named = named_classes(task);
     let Work::Service(service) = &task.work else {
-        let classes = named.into_iter().filter(|it| is_application_class(it));
-        let thrown = [UNNAMED].into_iter().chain(classes);
+        let classes = named.into_iter().filter(|item| is_application_class(item));
+        let thrown = [UNNAMED_CLASS].into_iter().chain(classes);
         let thrown = thrown.map(|class| Exception::business(class, ""));
         return thrown
-            .map(|it| raised(it, Effect::Rejected, REFUSES))
+            .map(|item| possible_exception(item, Effect::Rejected, REJECTS_CALL))
             .collect();
     };
 
@@ -46,44 +53,55 @@ pub(super) fn possible_exceptions(task: &Task, superclasses: &Superclasses) -> V
     let is_java = bindings.iter().any(|binding| *binding != Binding::Http);
     let mut classes = Vec::new();
     if is_java {
-        classes.push(UNNAMED);
+        classes.push(UNNAMED_CLASS);
         classes.extend(&named);
         classes.extend(superclasses.subclasses(&named));
-        classes.extend(UNEXPECTED);
+        classes.extend(UNEXPECTED_CLASSES);
     }
     let thrown: Vec<_> = classes
         .iter()
-        .map(|it| superclasses.exception(it, ""))
+        .map(|item| superclasses.exception(item, ""))
         .collect();
 
     // The most ordinary outcomes come first, because a finding shows the first one that applies.
     let rejections = thrown.iter().cloned();
-    let mut all: Vec<_> = rejections
-        .map(|it| raised(it, Effect::Rejected, REFUSES))
+    let mut possible: Vec<_> = rejections
+        .map(|item| possible_exception(item, Effect::Rejected, REJECTS_CALL))
         .collect();
-    all.push(raised(Exception::no_answer(), Effect::Unknown, NO_RESPONSE));
+    possible.push(possible_exception(
+        Exception::no_answer(),
+        Effect::Unknown,
+        NO_RESPONSE,
+    ));
     for &binding in bindings {
-        all.extend(Failure::all_of(binding).flat_map(|failure| of_failure(task, failure, binding)));
+        possible.extend(
+            Failure::all_for_binding(binding)
+                .flat_map(|failure| exceptions_of_failure(task, failure, binding)),
+        );
     }
 
     let too_large = Exception::result_too_large();
-    all.push(raised(
+    possible.push(possible_exception(
         too_large,
         Effect::Unknown,
         "returns too large a result",
     ));
     for exception in thrown
         .into_iter()
-        .filter(|it| !is_declared_rejection(task, it))
+        .filter(|item| !is_declared_rejection(task, item))
     {
-        let how = format!("throws {}", exception.class);
-        all.push(raised(exception, Effect::Unknown, how));
+        let description = format!("throws {}", exception.class);
+        possible.push(possible_exception(exception, Effect::Unknown, description));
     }
-    all
+    possible
 }
 
-fn of_failure(task: &Task, failure: Failure, binding: Binding) -> Vec<Raised> {
-    let how = match failure {
+fn exceptions_of_failure(
+    task: &Task,
+    failure: Failure,
+    binding: Binding,
+) -> Vec<PossibleException> {
+    let description = match failure {
         Failure::NoProvider => "is unreachable".to_owned(),
         Failure::NotCalled => "cannot be called".to_owned(),
         Failure::NotAccepted => "does not accept the request".to_owned(),
@@ -91,24 +109,31 @@ fn of_failure(task: &Task, failure: Failure, binding: Binding) -> Vec<Raised> {
         Failure::Broken => "closes the connection".to_owned(),
         Failure::Status(status) => format!("responds with status {status}"),
     };
-    let exception = failure.exception_in(task, binding, String::new());
+    let exception = failure.exception_for_task(task, binding, String::new());
 
-    let mut all = vec![raised(exception.clone(), failure.effect(), how.clone())];
+    let mut possible = vec![possible_exception(
+        exception.clone(),
+        failure.effect(),
+        description.clone(),
+    )];
     if matches!(failure, Failure::Status(409 | 500)) {
         // Business exceptions also have these statuses. Spring's default is 500.
-        all.push(raised(exception, Effect::Rejected, how));
+        possible.push(possible_exception(exception, Effect::Rejected, description));
     }
-    all
+    possible
 }
 
 fn named_classes(task: &Task) -> Vec<&str> {
-    let of_status = task.status.iter().filter_map(|rule| match &rule.when {
+    let status_classes = task.status.iter().filter_map(|rule| match &rule.when {
         StatusWhen::Exception(class) => Some(class),
         StatusWhen::Expr(_) => None,
     });
-    let of_catch = task.catch.iter().flat_map(|catch| &catch.exceptions);
+    let catch_classes = task.catch.iter().flat_map(|catch| &catch.exceptions);
 
-    let classes: BTreeSet<&str> = of_status.chain(of_catch).map(|class| &**class).collect();
+    let classes: BTreeSet<&str> = status_classes
+        .chain(catch_classes)
+        .map(|class| &**class)
+        .collect();
     classes.into_iter().collect()
 }
 

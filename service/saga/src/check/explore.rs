@@ -1,5 +1,5 @@
 //! Explores all execution paths of a saga breadth first, so that each finding has a shortest path.
-//! Paths are distinguished by the scenarios defined in `world.rs`, of which there are finitely
+//! Paths are distinguished by the scenarios defined in `scenario.rs`, of which there are finitely
 //! many.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -7,23 +7,23 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::Rule;
-use super::outcome::{self, Done, Outcome};
+use super::outcome::{self, ActualEffect, Outcome};
 use super::program::{Node, Program};
-use super::world::{At, Scenario};
+use super::scenario::{Position, Scenario};
 use crate::engine::{Exception, Status};
 use crate::failure::Superclasses;
 use crate::lang::{Money, StateKind, Task, Work};
 
 /// Maximum number of scenarios to explore.
-const WORLDS_MAX: usize = 200_000;
+const SCENARIOS_MAX: usize = 200_000;
 /// Maximum number of per-state marks in all scenarios together. This bounds memory use.
 const MARKS_MAX: usize = 8_000_000;
 
 /// Map keyed by a set of states.
-pub(super) type Sets<T> = BTreeMap<Vec<Node>, T>;
+pub(super) type ByStateSet<T> = BTreeMap<Vec<Node>, T>;
 
 /// A rule violation, with the path that leads to it.
-pub(super) struct Wrong {
+pub(super) struct Violation {
     pub rule: Rule,
     pub node: Node,
     pub message: String,
@@ -33,103 +33,115 @@ pub(super) struct Wrong {
 pub(super) struct Explorer<'p, 'a> {
     pub program: &'p Program<'a>,
     superclasses: &'p Superclasses,
-    pub worlds: Vec<Rc<Scenario>>,
+    pub scenarios: Vec<Rc<Scenario>>,
     /// For each scenario, its predecessor and a description of the step from there.
-    pub from: Vec<(usize, String)>,
-    pub known: HashMap<Rc<Scenario>, usize>,
+    pub reached_from: Vec<(usize, String)>,
+    pub scenario_indexes: HashMap<Rc<Scenario>, usize>,
     /// For each scenario, all predecessors that reach it without relying on a chance event.
-    pub before_it: Vec<Vec<usize>>,
+    pub predecessors: Vec<Vec<usize>>,
     /// Scenarios in which the saga has finished or waits for an operator.
     pub resting: Vec<usize>,
     /// For each credit, the sets of debits that were complete when it was called.
-    pub before: BTreeMap<Node, Sets<usize>>,
+    pub debits_before_credit: BTreeMap<Node, ByStateSet<usize>>,
     /// For each set of debits, the sets of credits with which the saga ended.
-    pub ends: Sets<Sets<(usize, String)>>,
+    pub credits_by_debits: ByStateSet<ByStateSet<(usize, String)>>,
     pub outcomes: HashMap<Node, Vec<Outcome>>,
-    /// Index of each distinct choice condition. `about` holds the variables that it reads.
-    pub questions: HashMap<String, usize>,
-    pub about: Vec<Option<BTreeSet<Arc<str>>>>,
-    pub at: usize,
+    /// Index of each distinct choice condition. `condition_variables` holds the variables that it reads.
+    pub condition_indexes: HashMap<String, usize>,
+    pub condition_variables: Vec<Option<BTreeSet<Arc<str>>>>,
+    pub current_scenario: usize,
     /// Whether the current step is a chance event that progress cannot rely on: a timeout, or a
     /// failure of a call that does not always fail.
     pub by_chance: bool,
-    pub wrong: BTreeMap<(Rule, Node), Wrong>,
+    pub violations: BTreeMap<(Rule, Node), Violation>,
 }
 
 /// Returns the rule violations on all execution paths of a saga.
-pub(super) fn explore(program: &Program<'_>, superclasses: &Superclasses) -> Vec<Wrong> {
+pub(super) fn explore_all_paths(
+    program: &Program<'_>,
+    superclasses: &Superclasses,
+) -> Vec<Violation> {
     let mut explorer = Explorer {
         program,
         superclasses,
-        worlds: Vec::new(),
-        from: Vec::new(),
-        known: HashMap::new(),
-        before_it: Vec::new(),
+        scenarios: Vec::new(),
+        reached_from: Vec::new(),
+        scenario_indexes: HashMap::new(),
+        predecessors: Vec::new(),
         resting: Vec::new(),
-        before: BTreeMap::new(),
-        ends: BTreeMap::new(),
+        debits_before_credit: BTreeMap::new(),
+        credits_by_debits: BTreeMap::new(),
         outcomes: HashMap::new(),
-        questions: HashMap::new(),
-        about: Vec::new(),
-        at: 0,
+        condition_indexes: HashMap::new(),
+        condition_variables: Vec::new(),
+        current_scenario: 0,
         by_chance: false,
-        wrong: BTreeMap::new(),
+        violations: BTreeMap::new(),
     };
-    explorer.add(Scenario::new(program), String::new());
-    while explorer.at < explorer.worlds.len() {
-        let count = explorer.worlds.len();
-        if count > WORLDS_MAX || count * program.len() > MARKS_MAX {
-            let start = program.start(0);
-            let why = format!(
+    explorer.add_scenario(Scenario::new(program), String::new());
+    while explorer.current_scenario < explorer.scenarios.len() {
+        let count = explorer.scenarios.len();
+        if count > SCENARIOS_MAX || count * program.len() > MARKS_MAX {
+            let start = program.start_node(0);
+            let message = format!(
                 "the check is incomplete: the definition has more than {count} scenarios to explore"
             );
-            explorer.note(Rule::TooLarge, start, why);
+            explorer.report_violation(Rule::TooLarge, start, message);
             break;
         }
-        let world = Rc::clone(&explorer.worlds[explorer.at]);
-        explorer.visit(Scenario::clone(&world));
-        explorer.at += 1;
+        let scenario = Rc::clone(&explorer.scenarios[explorer.current_scenario]);
+        explorer.visit(Scenario::clone(&scenario));
+        explorer.current_scenario += 1;
     }
-    explorer.compare();
-    explorer.endless();
-    explorer.wrong.into_values().collect()
+    explorer.report_conflicting_paths();
+    explorer.report_livelock();
+    explorer.violations.into_values().collect()
 }
 
 impl Explorer<'_, '_> {
-    pub fn add(&mut self, world: Scenario, by: String) {
-        let next = self.worlds.len();
-        let world = Rc::new(world);
-        let index = *self.known.entry(Rc::clone(&world)).or_insert(next);
+    pub fn add_scenario(&mut self, scenario: Scenario, step: String) {
+        let next = self.scenarios.len();
+        let scenario = Rc::new(scenario);
+        let index = *self
+            .scenario_indexes
+            .entry(Rc::clone(&scenario))
+            .or_insert(next);
         if index == next {
-            self.worlds.push(world);
-            self.from.push((self.at, by));
-            self.before_it.push(Vec::new());
+            self.scenarios.push(scenario);
+            self.reached_from.push((self.current_scenario, step));
+            self.predecessors.push(Vec::new());
         }
         if !self.by_chance {
-            self.before_it[index].push(self.at);
+            self.predecessors[index].push(self.current_scenario);
         }
     }
 
-    pub fn path(&self, mut at: usize) -> Vec<String> {
+    pub fn path_to(&self, mut index: usize) -> Vec<String> {
         let mut path = Vec::new();
-        while at != 0 {
-            let (from, by) = &self.from[at];
-            if !by.is_empty() {
-                path.push(by.clone());
+        while index != 0 {
+            let (predecessor, step) = &self.reached_from[index];
+            if !step.is_empty() {
+                path.push(step.clone());
             }
-            at = *from;
+            index = *predecessor;
         }
         path.reverse();
         path
     }
 
-    pub fn note(&mut self, rule: Rule, node: Node, message: String) {
-        let path = self.path(self.at);
-        self.note_at(rule, node, message, path);
+    pub fn report_violation(&mut self, rule: Rule, node: Node, message: String) {
+        let path = self.path_to(self.current_scenario);
+        self.report_violation_with_path(rule, node, message, path);
     }
 
-    pub fn note_at(&mut self, rule: Rule, node: Node, message: String, path: Vec<String>) {
-        self.wrong.entry((rule, node)).or_insert(Wrong {
+    pub fn report_violation_with_path(
+        &mut self,
+        rule: Rule,
+        node: Node,
+        message: String,
+        path: Vec<String>,
+    ) {
+        self.violations.entry((rule, node)).or_insert(Violation {
             rule,
             node,
             message,
@@ -137,8 +149,11 @@ impl Explorer<'_, '_> {
         });
     }
 
-    pub fn names(&self, nodes: &[Node]) -> String {
-        let names: Vec<String> = nodes.iter().map(|node| self.program.name(*node)).collect();
+    pub fn format_state_names(&self, nodes: &[Node]) -> String {
+        let names: Vec<String> = nodes
+            .iter()
+            .map(|node| self.program.qualified_name(*node))
+            .collect();
         if names.is_empty() {
             "nothing".into()
         } else {
@@ -146,181 +161,194 @@ impl Explorer<'_, '_> {
         }
     }
 
-    pub fn visit(&mut self, world: Scenario) {
-        let (_, compensates) = world.ways(self.program);
-        if compensates && !matches!(world.at, At::Over) && !world.runs[0].is_compensated {
+    pub fn visit(&mut self, scenario: Scenario) {
+        let (_, compensates) = scenario.recovery_directions(self.program);
+        if compensates && !matches!(scenario.at, Position::Over) && !scenario.runs[0].is_compensated
+        {
             // The saga can time out at any point.
-            self.by_chance = world.at != At::Stopped;
-            self.undo_all(world.clone(), "the saga times out and is compensated");
+            self.by_chance = scenario.at != Position::Stopped;
+            self.compensate_saga(scenario.clone(), "the saga times out and is compensated");
             self.by_chance = false;
         }
-        match world.at {
-            At::Enter(node, again) => self.enter(world, node, again),
-            At::Branches => self.branches(world),
-            At::Stopped => self.recover(world),
-            At::Over => self.over(&world),
+        match scenario.at {
+            Position::Enter(node, is_retry) => self.enter_state(scenario, node, is_retry),
+            Position::Branches => self.explore_branches(scenario),
+            Position::Stopped => self.explore_recovery(scenario),
+            Position::Over => self.on_saga_finished(&scenario),
         }
     }
 
-    pub fn enter(&mut self, mut world: Scenario, node: Node, again: bool) {
+    pub fn enter_state(&mut self, mut scenario: Scenario, node: Node, is_retry: bool) {
         let state = self.program.state(node);
         let copy = self.program.copy_of(node);
-        let name = self.program.name(node);
-        let in_branch = world.branch(self.program, copy).is_some();
+        let name = self.program.qualified_name(node);
+        let in_branch = scenario.innermost_fork(self.program, copy).is_some();
         match &state.kind {
-            StateKind::Task(task) => self.task(world, node, task, again),
-            StateKind::Choice(choice) => self.choose(world, node, choice),
+            StateKind::Task(task) => self.explore_task(scenario, node, task, is_retry),
+            StateKind::Choice(choice) => self.explore_choice(scenario, node, choice),
             StateKind::CompensationTrigger | StateKind::Succeed | StateKind::Fail { .. }
                 if in_branch =>
             {
                 let is_trigger = matches!(state.kind, StateKind::CompensationTrigger);
-                world.leave_branch(false, Some(node), is_trigger);
-                self.add(world, name);
+                scenario.leave_branch(false, Some(node), is_trigger);
+                self.add_scenario(scenario, name);
             }
-            StateKind::CompensationTrigger => self.trigger(world, node),
-            StateKind::Succeed => self.end(world, copy, name),
+            StateKind::CompensationTrigger => self.trigger_compensation(scenario, node),
+            StateKind::Succeed => self.end_instance(scenario, copy, name),
             StateKind::Fail { .. } => {
-                world.runs[copy].has_failed = true;
-                self.end(world, copy, name);
+                scenario.runs[copy].has_failed = true;
+                self.end_instance(scenario, copy, name);
             }
             StateKind::Fork(_) => {
-                world.open_fork(self.program, node, again);
-                self.add(world, name);
+                scenario.open_fork(self.program, node, is_retry);
+                self.add_scenario(scenario, name);
             }
             StateKind::Join if in_branch => {
-                world.leave_branch(false, None, false);
-                self.add(world, name);
+                scenario.leave_branch(false, None, false);
+                self.add_scenario(scenario, name);
             }
-            StateKind::Join => self.go_on(world, node, name),
+            StateKind::Join => self.continue_to_next(scenario, node, name),
         }
     }
 
     /// Continues with the `Next` of a state, or ends the saga if there is none.
-    pub fn go_on(&mut self, mut world: Scenario, node: Node, by: String) {
+    pub fn continue_to_next(&mut self, mut scenario: Scenario, node: Node, step: String) {
         match self.program.next(node) {
             Some(next) => {
-                world.at = At::Enter(next, false);
-                self.add(world, by);
+                scenario.at = Position::Enter(next, false);
+                self.add_scenario(scenario, step);
             }
-            None => self.end(world, self.program.copy_of(node), by),
+            None => self.end_instance(scenario, self.program.copy_of(node), step),
         }
     }
 
-    pub fn branches(&mut self, mut world: Scenario) {
-        let Some(open) = world.forks.last().cloned() else {
+    pub fn explore_branches(&mut self, mut scenario: Scenario) {
+        let Some(open_fork) = scenario.forks.last().cloned() else {
             return;
         };
         // The order of branches matters only if they contain both debits and credits.
-        let orders = if self.program.mixes_money(open.node) {
-            open.left.len()
+        let orders = if self.program.has_debit_and_credit(open_fork.node) {
+            open_fork.queued_branches.len()
         } else {
             1
         };
-        for (index, branch) in open.left.iter().enumerate().take(orders) {
-            let StateKind::Fork(fork) = &self.program.state(open.node).kind else {
+        for (index, branch) in open_fork.queued_branches.iter().enumerate().take(orders) {
+            let StateKind::Fork(fork) = &self.program.state(open_fork.node).kind else {
                 return;
             };
-            let mut started = world.clone();
-            if let Some(open) = started.forks.last_mut() {
-                open.left.remove(index);
+            let mut started = scenario.clone();
+            if let Some(open_fork) = started.forks.last_mut() {
+                open_fork.queued_branches.remove(index);
             }
-            let copy = self.program.copy_of(open.node);
+            let copy = self.program.copy_of(open_fork.node);
             let start = self.program.node(copy, fork.branches[*branch]);
-            started.at = At::Enter(start, open.resumes);
-            self.add(started, String::new());
+            started.at = Position::Enter(start, open_fork.resumes);
+            self.add_scenario(started, String::new());
         }
-        if !open.left.is_empty() && !open.has_thrown && open.route.is_none() {
+        if !open_fork.queued_branches.is_empty()
+            && !open_fork.has_thrown
+            && open_fork.route.is_none()
+        {
             return;
         }
-        world.forks.pop();
-        let name = format!("{} ends", self.program.name(open.node));
-        match (open.route, open.has_thrown) {
+        scenario.forks.pop();
+        let name = format!("{} ends", self.program.qualified_name(open_fork.node));
+        match (open_fork.route, open_fork.has_thrown) {
             (Some(route), _) => {
-                world.at = At::Enter(route, false);
-                self.add(world, name);
+                scenario.at = Position::Enter(route, false);
+                self.add_scenario(scenario, name);
             }
-            (None, true) => self.fail(world, self.program.copy_of(open.node), true, name),
+            (None, true) => {
+                self.fail_instance(scenario, self.program.copy_of(open_fork.node), true, name)
+            }
             (None, false) => {
-                let StateKind::Fork(fork) = &self.program.state(open.node).kind else {
+                let StateKind::Fork(fork) = &self.program.state(open_fork.node).kind else {
                     return;
                 };
-                let copy = self.program.copy_of(open.node);
+                let copy = self.program.copy_of(open_fork.node);
                 for (variable, _) in &fork.output {
                     // The combined result of the branches is treated as unknown.
-                    self.set(&mut world, copy, variable, None);
+                    self.set_variable(&mut scenario, copy, variable, None);
                 }
                 let join = self.program.node(copy, fork.join);
-                self.go_on(world, join, name);
+                self.continue_to_next(scenario, join, name);
             }
         }
     }
 
-    pub fn task(&mut self, world: Scenario, node: Node, task: &Task, again: bool) {
-        let name = self.program.name(node);
+    pub fn explore_task(&mut self, scenario: Scenario, node: Node, task: &Task, is_retry: bool) {
+        let name = self.program.qualified_name(node);
         let copy = self.program.copy_of(node);
-        let resumes = world
-            .branch(self.program, copy)
+        let resumes = scenario
+            .innermost_fork(self.program, copy)
             .is_some_and(|fork| fork.resumes);
-        if resumes && world.marks[node].record == Some(Status::Succeeded) {
-            return self.go_on(world, node, name);
+        if resumes && scenario.marks[node].record == Some(Status::Succeeded) {
+            return self.continue_to_next(scenario, node, name);
         }
-        match (&task.work, self.program.starts[node]) {
-            (Work::SubMachine(_), Some(inner)) => self.start(world, node, inner, again, name),
+        match (&task.work, self.program.child_copies[node]) {
+            (Work::SubMachine(_), Some(child)) => {
+                self.start_child(scenario, node, child, is_retry, name)
+            }
             (Work::SubMachine(_) | Work::CompensateSubMachine, _) => {
-                self.go_on(world, node, name);
+                self.continue_to_next(scenario, node, name);
             }
             (Work::Service(_) | Work::Script(_), _) => {
-                self.calls_money(&world, node);
+                self.check_transfer_order(&scenario, node);
                 let machine = self.program.machine_of(node);
                 let outcomes = self.outcomes.entry(node);
                 let outcomes = outcomes
-                    .or_insert_with(|| outcome::of_task(task, machine, self.superclasses))
+                    .or_insert_with(|| outcome::outcomes_of_task(task, machine, self.superclasses))
                     .clone();
                 for (number, outcome) in outcomes.iter().enumerate() {
-                    let is_same = world.marks[node].refused.map(usize::from) == Some(number);
+                    let is_same =
+                        scenario.marks[node].rejection_outcome.map(usize::from) == Some(number);
                     self.by_chance = outcome.status != Status::Succeeded && !is_same;
-                    self.settle(world.clone(), node, task, (number, outcome), again);
+                    self.apply_outcome(scenario.clone(), node, task, (number, outcome), is_retry);
                     self.by_chance = false;
                 }
             }
         }
     }
 
-    pub fn settle(
+    pub fn apply_outcome(
         &mut self,
-        mut world: Scenario,
+        mut scenario: Scenario,
         node: Node,
         task: &Task,
         (number, outcome): (usize, &Outcome),
-        again: bool,
+        is_retry: bool,
     ) {
         let copy = self.program.copy_of(node);
-        let by = if outcome.status == Status::Succeeded
+        let step = if outcome.status == Status::Succeeded
             && outcome.exception.is_none()
-            && outcome.how == "succeeds"
+            && outcome.description == "succeeds"
         {
-            self.program.name(node)
+            self.program.qualified_name(node)
         } else {
-            format!("{} {}", self.program.name(node), outcome.how)
+            format!(
+                "{} {}",
+                self.program.qualified_name(node),
+                outcome.description
+            )
         };
-        let money = self.program.money(node);
+        let money = self.program.money_direction(node);
         // A participant may reject a call permanently only before the first credit. After that,
         // every call is assumed to succeed eventually.
-        let may_refuse = money != Some(Money::Credit) && !world.is_past_pivot(self.program, 0);
-        let run = &mut world.runs[copy];
-        let mark = &mut world.marks[node];
-        let again = again || run.is_forward;
-        if !again {
+        let may_reject = money != Some(Money::Credit) && !scenario.is_past_pivot(self.program, 0);
+        let run = &mut scenario.runs[copy];
+        let mark = &mut scenario.marks[node];
+        let is_retry = is_retry || run.is_forward;
+        if !is_retry {
             run.kept_failed |= mark.record == Some(Status::Failed);
             run.kept_unknown |= mark.record == Some(Status::Unknown);
         }
-        let is_of_network = outcome
+        let is_network_failure = outcome
             .exception
             .as_ref()
             .is_some_and(Exception::is_of_network);
         let mut status = outcome.status;
-        if again
-            && is_of_network
+        if is_retry
+            && is_network_failure
             && status == Status::Failed
             && task.is_for_update
             && mark.record == Some(Status::Unknown)
@@ -329,145 +357,169 @@ impl Explorer<'_, '_> {
             // status unknown.
             status = Status::Unknown;
         }
-        if outcome.refuses && mark.done == Done::Yes {
+        if outcome.is_rejection && mark.done == ActualEffect::Yes {
             // Participants are idempotent, so they do not reject a call that they have already
             // executed.
             return;
         }
-        let is_silent = is_of_network && outcome.done == Done::No;
+        let is_undelivered = is_network_failure && outcome.done == ActualEffect::No;
         if mark
-            .refused
-            .is_some_and(|refused| usize::from(refused) != number)
-            && !is_silent
+            .rejection_outcome
+            .is_some_and(|rejected| usize::from(rejected) != number)
+            && !is_undelivered
         {
             return;
         }
-        if outcome.refuses && may_refuse {
-            mark.refused = u16::try_from(number).ok();
+        if outcome.is_rejection && may_reject {
+            mark.rejection_outcome = u16::try_from(number).ok();
         }
         mark.record = Some(status);
         if money.is_some() {
             // An executed call takes effect only once, and a later failed attempt does not undo it.
             mark.done = mark.done.max(outcome.done);
         }
-        world.runs[copy].last = Some(node);
-        if outcome.is_engines {
-            return self.fail(world, copy, true, by);
+        scenario.runs[copy].last = Some(node);
+        if outcome.is_engine_error {
+            return self.fail_instance(scenario, copy, true, step);
         }
         if outcome.exception.is_none() {
-            self.assign(&mut world, copy, task, &outcome.result);
+            self.assign_outputs(&mut scenario, copy, task, &outcome.result);
         }
         // A loop ignores exceptions that a status rule maps to success.
-        let is_fine = task.repeat.is_some() && status == Status::Succeeded;
-        let exception = outcome.exception.as_ref().filter(|_| !is_fine);
-        self.route(world, node, task, exception, by);
+        let is_ignored = task.repeat.is_some() && status == Status::Succeeded;
+        let exception = outcome.exception.as_ref().filter(|_| !is_ignored);
+        self.follow_transition(scenario, node, task, exception, step);
     }
 
     /// Follows the transition out of a finished task, including its `Catch` rules.
-    pub fn route(
+    pub fn follow_transition(
         &mut self,
-        mut world: Scenario,
+        mut scenario: Scenario,
         node: Node,
         task: &Task,
         exception: Option<&Exception>,
-        by: String,
+        step: String,
     ) {
         let copy = self.program.copy_of(node);
-        match exception.map(|exception| outcome::caught(task, exception)) {
-            Some(None) => self.fail(world, copy, false, by),
+        match exception.map(|exception| outcome::catch_target(task, exception)) {
+            Some(None) => self.fail_instance(scenario, copy, false, step),
             Some(Some(Some(target))) => {
                 let target = self.program.node(copy, target);
-                let fork = world.branch(self.program, copy).map(|fork| fork.node);
+                let fork = scenario
+                    .innermost_fork(self.program, copy)
+                    .map(|fork| fork.node);
                 match fork {
                     Some(fork) if self.program.is_parallel(fork) => {
                         let kind = &self.program.state(target).kind;
                         let is_trigger = matches!(kind, StateKind::CompensationTrigger);
-                        world.leave_branch(false, Some(target), is_trigger);
+                        scenario.leave_branch(false, Some(target), is_trigger);
                     }
-                    _ => world.at = At::Enter(target, false),
+                    _ => scenario.at = Position::Enter(target, false),
                 }
-                self.add(world, by);
+                self.add_scenario(scenario, step);
             }
-            _ => self.go_on(world, node, by),
+            _ => self.continue_to_next(scenario, node, step),
         }
     }
 
-    pub fn start(
+    pub fn start_child(
         &mut self,
-        mut world: Scenario,
+        mut scenario: Scenario,
         node: Node,
-        inner: usize,
-        again: bool,
+        child: usize,
+        is_retry: bool,
         name: String,
     ) {
         let copy = self.program.copy_of(node);
-        world.runs[copy].last = Some(node);
-        let run = &world.runs[inner];
-        if again && world.marks[node].record.is_some() && !run.is_compensated {
+        scenario.runs[copy].last = Some(node);
+        let run = &scenario.runs[child];
+        if is_retry && scenario.marks[node].record.is_some() && !run.is_compensated {
             if run.status == Some(Status::Succeeded) {
-                return self.on_child_end(world, inner, false, name);
+                return self.on_child_end(scenario, child, false, name);
             }
-            return self.forward(world, inner, format!("{name} is retried forward"));
+            return self.recover_forward(scenario, child, format!("{name} is retried forward"));
         }
-        world.start(inner);
+        scenario.restart_copy(child);
         // The effect of a child saga is unknown until it ends.
-        world.marks[node].record = Some(Status::Unknown);
-        world.at = At::Enter(self.program.start(inner), false);
-        self.add(world, name);
+        scenario.marks[node].record = Some(Status::Unknown);
+        scenario.at = Position::Enter(self.program.start_node(child), false);
+        self.add_scenario(scenario, name);
     }
 
     /// Handles a saga instance that reaches the end of its definition.
-    pub fn end(&mut self, mut world: Scenario, copy: usize, by: String) {
-        if world.branch(self.program, copy).is_some() {
-            world.leave_branch(false, None, false);
-            return self.add(world, by);
+    pub fn end_instance(&mut self, mut scenario: Scenario, copy: usize, step: String) {
+        if scenario.innermost_fork(self.program, copy).is_some() {
+            scenario.leave_branch(false, None, false);
+            return self.add_scenario(scenario, step);
         }
-        let status = if world.runs[copy].is_compensated {
+        let status = if scenario.runs[copy].is_compensated {
             Status::Unknown
         } else {
-            world.status(self.program, copy, false)
+            scenario.status(self.program, copy, false)
         };
-        world.runs[copy].status = Some(status);
+        scenario.runs[copy].status = Some(status);
         if copy == 0 {
-            self.at_rest(&world, &by, "the saga reaches its last state");
-            self.comes_to(&world, &by);
+            self.check_balance_at_rest(&scenario, &step, "the saga reaches its last state");
+            self.record_final_transfers(&scenario, &step);
         }
-        self.stopped(world, copy, false, by);
+        self.on_instance_stopped(scenario, copy, false, step);
     }
 
     /// Handles a saga instance that stops because of an error.
-    pub fn fail(&mut self, mut world: Scenario, copy: usize, is_engines: bool, by: String) {
-        if world.branch(self.program, copy).is_some() {
-            world.leave_branch(true, None, false);
-            return self.add(world, by);
+    pub fn fail_instance(
+        &mut self,
+        mut scenario: Scenario,
+        copy: usize,
+        is_engine_error: bool,
+        step: String,
+    ) {
+        if scenario.innermost_fork(self.program, copy).is_some() {
+            scenario.leave_branch(true, None, false);
+            return self.add_scenario(scenario, step);
         }
-        world.runs[copy].status = Some(world.status(self.program, copy, true));
-        self.stopped(world, copy, is_engines, by);
+        scenario.runs[copy].status = Some(scenario.status(self.program, copy, true));
+        self.on_instance_stopped(scenario, copy, is_engine_error, step);
     }
 
-    pub fn stopped(&mut self, mut world: Scenario, copy: usize, threw: bool, by: String) {
+    pub fn on_instance_stopped(
+        &mut self,
+        mut scenario: Scenario,
+        copy: usize,
+        threw: bool,
+        step: String,
+    ) {
         if copy != 0 {
-            return self.on_child_end(world, copy, threw, by);
+            return self.on_child_end(scenario, copy, threw, step);
         }
-        let is_over = world.runs[0].is_compensated
+        let is_finished = scenario.runs[0].is_compensated
             || matches!(
-                world.runs[0].status,
+                scenario.runs[0].status,
                 Some(Status::Succeeded | Status::Failed)
             );
-        world.at = if is_over { At::Over } else { At::Stopped };
-        self.add(world, by);
+        scenario.at = if is_finished {
+            Position::Over
+        } else {
+            Position::Stopped
+        };
+        self.add_scenario(scenario, step);
     }
 
     /// Passes the result of a child saga to the state that started it.
-    pub fn on_child_end(&mut self, mut world: Scenario, inner: usize, threw: bool, by: String) {
-        let Some(node) = self.program.copies[inner].caller else {
+    pub fn on_child_end(
+        &mut self,
+        mut scenario: Scenario,
+        child: usize,
+        threw: bool,
+        step: String,
+    ) {
+        let Some(node) = self.program.copies[child].caller else {
             return;
         };
         let Some(task) = self.program.task(node) else {
             return;
         };
         let copy = self.program.copy_of(node);
-        world.runs[copy].last = Some(node);
+        scenario.runs[copy].last = Some(node);
         if threw {
             let exception = Exception::business("com.example.EngineFailed", "");
             let status = if task.is_for_update {
@@ -475,18 +527,21 @@ impl Explorer<'_, '_> {
             } else {
                 Status::Failed
             };
-            world.marks[node].record = Some(status);
-            return self.route(world, node, task, Some(&exception), by);
+            scenario.marks[node].record = Some(status);
+            return self.follow_transition(scenario, node, task, Some(&exception), step);
         }
-        let status = match (&world.runs[inner].status, world.runs[inner].is_compensated) {
+        let status = match (
+            &scenario.runs[child].status,
+            scenario.runs[child].is_compensated,
+        ) {
             (_, true) => Status::Failed,
             (status, false) => status.unwrap_or(Status::Unknown),
         };
-        for (status, facts) in outcome::of_child(task, status) {
-            let mut world = world.clone();
-            world.marks[node].record = Some(status);
-            self.assign(&mut world, copy, task, &facts);
-            self.route(world, node, task, None, by.clone());
+        for (status, facts) in outcome::statuses_of_child(task, status) {
+            let mut scenario = scenario.clone();
+            scenario.marks[node].record = Some(status);
+            self.assign_outputs(&mut scenario, copy, task, &facts);
+            self.follow_transition(scenario, node, task, None, step.clone());
         }
     }
 }

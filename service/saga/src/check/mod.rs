@@ -8,22 +8,24 @@
 //! it would, unless a choice depends on facts that the checker does not have.
 
 mod choose;
+mod compensation;
 mod exceptions;
 mod explore;
 mod money;
 mod outcome;
 mod program;
 mod request;
+mod scenario;
 mod structure;
-mod undo;
-mod world;
 
 use std::fmt;
 
 use serde::Serialize;
 
 use crate::failure::Superclasses;
-use crate::lang::{Fault, Location, Machine, Path, WarningKind, as_plain, load_named};
+use crate::lang::{
+    Fault, Location, Machine, Path, WarningKind, load_named, parse_as_plain_definition,
+};
 pub(crate) use program::moves_money;
 
 /// The source of a saga definition.
@@ -131,7 +133,7 @@ impl Rule {
 
     /// Returns whether a violation is an error only in strict mode or in a definition that moves
     /// money.
-    fn is_of_money_or_strict(self) -> bool {
+    fn is_error_only_for_money_or_strict(self) -> bool {
         matches!(
             self,
             Self::Uncompensated | Self::Status | Self::Retry | Self::UnknownKey
@@ -177,7 +179,7 @@ impl fmt::Display for Finding {
 }
 
 /// A loaded saga definition and its file name.
-struct Loaded {
+struct LoadedDefinition {
     file: String,
     machine: Machine,
     /// Whether this definition, or one related to it as parent or child, moves money.
@@ -186,8 +188,8 @@ struct Loaded {
     is_drawn: bool,
 }
 
-impl Loaded {
-    fn place(&self, path: Path) -> Location {
+impl LoadedDefinition {
+    fn location(&self, path: Path) -> Location {
         // Lines in a designer file belong to its diagram, so no line number is reported.
         Location {
             file: Some(self.file.clone()),
@@ -207,7 +209,7 @@ impl Loaded {
             severity: Severity::Error,
             rule,
             machine: self.machine.name.to_string(),
-            place: self.place(path),
+            place: self.location(path),
             message,
             path: Vec::new(),
         }
@@ -234,11 +236,12 @@ pub fn check_with(
     let mut loaded = Vec::new();
     for source in sources {
         match load_named(Some(source.file), source.text) {
-            Ok(machine) => loaded.push(Loaded {
+            Ok(machine) => loaded.push(LoadedDefinition {
                 file: source.file.into(),
                 moves_money: program::moves_money(&machine),
                 is_started: false,
-                is_drawn: as_plain(source.text).is_some_and(|(_, is_drawn)| is_drawn),
+                is_drawn: parse_as_plain_definition(source.text)
+                    .is_some_and(|(_, is_drawn)| is_drawn),
                 machine,
             }),
             Err(error) => findings.push(Finding {
@@ -259,35 +262,38 @@ pub fn check_with(
             }),
         }
     }
-    structure::relate(&mut loaded, &mut findings);
+    structure::link_child_definitions(&mut loaded, &mut findings);
     // Paths can be explored only if all definitions loaded and none is recursive.
-    let is_whole = loaded.len() == sources.len()
+    let can_explore = loaded.len() == sources.len()
         && findings
             .iter()
             .all(|finding| finding.rule != Rule::Recursion);
-    for one in &loaded {
-        let mut found = warnings(one);
-        structure::check(one, &mut found);
-        request::check(one, superclasses, &mut found);
-        if !one.is_started && is_whole {
-            found.extend(ways(one, &loaded, superclasses));
+    for definition in &loaded {
+        let mut definition_findings = warning_findings(definition);
+        structure::check_structure(definition, &mut definition_findings);
+        request::check_service_tasks(definition, superclasses, &mut definition_findings);
+        if !definition.is_started && can_explore {
+            definition_findings.extend(path_findings(definition, &loaded, superclasses));
         }
-        for mut finding in found {
-            let is_lenient = finding.rule.is_of_money_or_strict() && !one.moves_money && !strict;
+        for mut finding in definition_findings {
+            let is_lenient = finding.rule.is_error_only_for_money_or_strict()
+                && !definition.moves_money
+                && !strict;
             if is_lenient {
                 finding.severity = Severity::Warning;
             }
             findings.push(finding);
         }
     }
-    findings.sort_by(|one, other| {
-        (one.severity, &one.place.file).cmp(&(other.severity, &other.place.file))
+    findings.sort_by(|definition, candidate| {
+        (definition.severity, &definition.place.file)
+            .cmp(&(candidate.severity, &candidate.place.file))
     });
     findings
 }
 
 /// Converts the loader's warnings to findings.
-fn warnings(one: &Loaded) -> Vec<Finding> {
+fn warning_findings(definition: &LoadedDefinition) -> Vec<Finding> {
     let finding = |warning: &crate::lang::Warning| {
         let (rule, severity) = match &warning.what {
             WarningKind::UnknownKey { .. } => (Rule::UnknownKey, Severity::Error),
@@ -299,40 +305,47 @@ fn warnings(one: &Loaded) -> Vec<Finding> {
         Finding {
             severity,
             rule,
-            machine: one.machine.name.to_string(),
+            machine: definition.machine.name.to_string(),
             place: warning.place.clone(),
             message: warning.what.to_string(),
             path: Vec::new(),
         }
     };
-    one.machine.warnings.iter().map(finding).collect()
+    definition.machine.warnings.iter().map(finding).collect()
 }
 
-fn ways(one: &Loaded, loaded: &[Loaded], superclasses: &Superclasses) -> Vec<Finding> {
+fn path_findings(
+    definition: &LoadedDefinition,
+    loaded: &[LoadedDefinition],
+    superclasses: &Superclasses,
+) -> Vec<Finding> {
     let find = |name: &str| {
-        let found = loaded.iter().find(|other| *other.machine.name == *name);
-        found.map(|found| &found.machine)
+        let matching = loaded
+            .iter()
+            .find(|candidate| *candidate.machine.name == *name);
+        matching.map(|matching| &matching.machine)
     };
-    let Some(program) = program::Program::new(&one.machine, find) else {
+    let Some(program) = program::Program::new(&definition.machine, find) else {
         let message = "the definition has too many states to be checked".into();
-        return vec![one.finding(Rule::TooLarge, None, message)];
+        return vec![definition.finding(Rule::TooLarge, None, message)];
     };
     let moves_money = program.moves_money();
-    let found = explore::explore(&program, superclasses).into_iter();
-    let finding = |wrong: explore::Wrong| {
-        let machine = program.machine_of(wrong.node);
+    let matching = explore::explore_all_paths(&program, superclasses).into_iter();
+    let finding = |violation: explore::Violation| {
+        let machine = program.machine_of(violation.node);
         let owner = loaded
             .iter()
-            .find(|other| std::ptr::eq(&other.machine, machine));
-        let state = &program.state(wrong.node).name;
-        let mut finding = owner
-            .unwrap_or(one)
-            .finding(wrong.rule, Some(state), wrong.message);
-        finding.path = wrong.path;
-        if wrong.rule == Rule::TooLarge && !moves_money {
+            .find(|candidate| std::ptr::eq(&candidate.machine, machine));
+        let state = &program.state(violation.node).name;
+        let mut finding =
+            owner
+                .unwrap_or(definition)
+                .finding(violation.rule, Some(state), violation.message);
+        finding.path = violation.path;
+        if violation.rule == Rule::TooLarge && !moves_money {
             finding.severity = Severity::Warning;
         }
         finding
     };
-    found.map(finding).collect()
+    matching.map(finding).collect()
 }

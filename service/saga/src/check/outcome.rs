@@ -3,7 +3,7 @@
 
 use serde_json::{Map, Value};
 
-use super::exceptions::{REFUSES, Raised, possible_exceptions};
+use super::exceptions::{PossibleException, REJECTS_CALL, possible_exceptions};
 use crate::engine::{Exception, Kind, Status};
 use crate::expr::{Expr, Root, Vars};
 use crate::failure::{Effect, Superclasses};
@@ -11,7 +11,7 @@ use crate::lang::{Choice, StateKind, StatusWhen, Task, Work};
 
 /// The checker's knowledge of a value.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Facts {
+pub(super) enum KnownValue {
     /// The whole value is known.
     Whole(Value),
     /// Some entries of an object are known.
@@ -20,7 +20,7 @@ pub(super) enum Facts {
     Vars(Map<String, Value>),
 }
 
-impl Facts {
+impl KnownValue {
     pub fn nothing() -> Self {
         Self::Part(Map::new())
     }
@@ -28,20 +28,20 @@ impl Facts {
     /// Evaluates an expression. Returns `None` if the result is unknown, and `Some(None)` if
     /// evaluation fails.
     pub fn eval(&self, expression: &Expr) -> Option<Option<Value>> {
-        let of = |value: &Value| {
+        let evaluate = |value: &Value| {
             expression
                 .eval(Root::Value(value))
                 .ok()
                 .map(|v| v.into_owned())
         };
         match self {
-            Self::Whole(value) => Some(of(value)),
+            Self::Whole(value) => Some(evaluate(value)),
             Self::Part(map) => {
-                knows(map, expression)?;
-                Some(of(&Value::Object(map.clone())))
+                require_known_reads(map, expression)?;
+                Some(evaluate(&Value::Object(map.clone())))
             }
             Self::Vars(map) => {
-                knows(map, expression)?;
+                require_known_reads(map, expression)?;
                 let vars = Vars::from(map.clone());
                 let value = expression.eval(Root::vars(&vars)).ok();
                 Some(value.map(|value| value.into_owned()))
@@ -51,7 +51,7 @@ impl Facts {
 }
 
 /// Returns `Some` if all entries that the expression reads are known.
-fn knows(map: &Map<String, Value>, expression: &Expr) -> Option<()> {
+fn require_known_reads(map: &Map<String, Value>, expression: &Expr) -> Option<()> {
     let reads = expression.reads()?;
     reads
         .iter()
@@ -61,7 +61,7 @@ fn knows(map: &Map<String, Value>, expression: &Expr) -> Option<()> {
 
 /// Whether a call actually took effect, regardless of its recorded status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) enum Done {
+pub(super) enum ActualEffect {
     No,
     /// The call took effect for some elements of a loop.
     Partly,
@@ -72,25 +72,25 @@ pub(super) enum Done {
 #[derive(Clone, Debug)]
 pub(super) struct Outcome {
     pub status: Status,
-    pub done: Done,
+    pub done: ActualEffect,
     pub exception: Option<Exception>,
     /// Whether the error comes from the engine, in which case `Catch` rules do not apply.
-    pub is_engines: bool,
-    pub result: Facts,
+    pub is_engine_error: bool,
+    pub result: KnownValue,
     /// Whether the participant rejected the call.
-    pub refuses: bool,
+    pub is_rejection: bool,
     /// Description of the outcome, shown in the path of a finding.
-    pub how: String,
+    pub description: String,
 }
 
-const FALSE: &str = "returns false";
-const FAILED: &str = "returns a failure";
+const RETURNS_FALSE: &str = "returns false";
+const RETURNS_FAILURE: &str = "returns a failure";
 
 /// Returns the status that the task's rules assign to an exception, and whether evaluating them is
 /// an engine error.
-pub(super) fn of_exception(task: &Task, exception: &Exception) -> (Status, bool) {
-    let changes = task.is_for_update || task.is_for_compensation;
-    let unclear = if task.is_for_update {
+pub(super) fn status_of_exception(task: &Task, exception: &Exception) -> (Status, bool) {
+    let changes_data = task.is_for_update || task.is_for_compensation;
+    let fallback = if task.is_for_update {
         Status::Unknown
     } else {
         Status::Failed
@@ -102,7 +102,7 @@ pub(super) fn of_exception(task: &Task, exception: &Exception) -> (Status, bool)
                 StatusWhen::Exception(class) => exception.is_a(class),
                 StatusWhen::Expr(expression) => match expression.holds(Root::Value(&Value::Null)) {
                     Ok(holds) => holds,
-                    Err(_) => return (unclear, true),
+                    Err(_) => return (fallback, true),
                 },
             };
             if holds && rule.status != Status::Running {
@@ -110,7 +110,7 @@ pub(super) fn of_exception(task: &Task, exception: &Exception) -> (Status, bool)
             }
         }
     }
-    if changes && exception.kind != Kind::Connect {
+    if changes_data && exception.kind != Kind::Connect {
         (Status::Unknown, false)
     } else {
         (Status::Failed, false)
@@ -119,8 +119,12 @@ pub(super) fn of_exception(task: &Task, exception: &Exception) -> (Status, bool)
 
 /// Returns the status that the task's rules assign to a result, and whether that is an engine
 /// error.
-pub(super) fn of_result(task: &Task, value: &Value, preset: Option<Status>) -> (Status, bool) {
-    let unclear = if task.is_for_update {
+pub(super) fn status_of_result(
+    task: &Task,
+    value: &Value,
+    preset: Option<Status>,
+) -> (Status, bool) {
+    let fallback = if task.is_for_update {
         Status::Unknown
     } else {
         Status::Failed
@@ -131,94 +135,94 @@ pub(super) fn of_result(task: &Task, value: &Value, preset: Option<Status>) -> (
         };
         match expression.holds(Root::Value(value)) {
             Ok(true) if rule.status != Status::Running => return (rule.status, false),
-            Ok(true) => return (unclear, true),
+            Ok(true) => return (fallback, true),
             Ok(false) => {}
-            Err(_) => return (unclear, true),
+            Err(_) => return (fallback, true),
         }
     }
     match (task.status.is_empty(), preset) {
         (_, Some(preset)) => (preset, false),
         (true, None) => (Status::Succeeded, false),
-        (false, None) => (unclear, true),
+        (false, None) => (fallback, true),
     }
 }
 
 /// Returns the possible statuses of the parent's state when its child saga ends with `status`.
-pub(super) fn of_child(task: &Task, status: Status) -> Vec<(Status, Facts)> {
+pub(super) fn statuses_of_child(task: &Task, status: Status) -> Vec<(Status, KnownValue)> {
     let mut map = Map::new();
     let name = "_sub_statemachine_execution_status_";
     map.insert(name.into(), status.name().into());
-    let facts = Facts::Part(map);
-    let mut found = Vec::new();
+    let facts = KnownValue::Part(map);
+    let mut statuses = Vec::new();
     for rule in &task.status {
         let StatusWhen::Expr(expression) = &rule.when else {
             continue;
         };
         match facts.eval(expression) {
             Some(Some(Value::Bool(true))) => {
-                found.push((rule.status, facts));
-                return found;
+                statuses.push((rule.status, facts));
+                return statuses;
             }
             Some(_) => {}
-            None => found.push((rule.status, facts.clone())),
+            None => statuses.push((rule.status, facts.clone())),
         }
     }
-    found.push((status, facts));
-    found
+    statuses.push((status, facts));
+    statuses
 }
 
 /// Returns the literals in status rules and choices, which serve as the possible results of the
 /// service.
-fn answers(task: &Task, choices: &[&Choice]) -> Vec<Value> {
+fn possible_results(task: &Task, choices: &[&Choice]) -> Vec<Value> {
     let rules = task.status.iter().filter_map(|rule| match &rule.when {
         StatusWhen::Expr(expression) => Some(expression),
         StatusWhen::Exception(_) => None,
     });
     let chosen = choices.iter().flat_map(|choice| &choice.choices);
-    let mut found: Vec<Value> = Vec::new();
-    let speaks = task
+    let mut values: Vec<Value> = Vec::new();
+    let has_result_rule = task
         .status
         .iter()
         .any(|rule| matches!(rule.when, StatusWhen::Expr(_)));
-    if speaks || !task.output.is_empty() {
+    if has_result_rule || !task.output.is_empty() {
         let literals = rules
             .chain(chosen.map(|(expression, _)| expression))
             .flat_map(Expr::literals);
         for value in literals {
-            if !found.contains(&value) && found.len() < 12 {
-                found.push(value);
+            if !values.contains(&value) && values.len() < 12 {
+                values.push(value);
             }
         }
         // If one boolean is mentioned, the other is also a possible result.
-        for (one, other) in [(true, false), (false, true)] {
-            if found.contains(&one.into()) && !found.contains(&other.into()) {
-                found.push(other.into());
+        for (mentioned, opposite) in [(true, false), (false, true)] {
+            if values.contains(&mentioned.into()) && !values.contains(&opposite.into()) {
+                values.push(opposite.into());
             }
         }
     }
-    found
+    values
 }
 
 /// Returns all possible outcomes of a service call or a script.
-pub(super) fn of_task(
+pub(super) fn outcomes_of_task(
     task: &Task,
     machine: &crate::lang::Machine,
     superclasses: &Superclasses,
 ) -> Vec<Outcome> {
-    let mut all = Vec::new();
+    let mut outcomes = Vec::new();
     if let Work::Service(service) = &task.work
         && service.is_async
     {
         // The saga does not wait for an asynchronous call.
-        for done in [Done::Yes, Done::No] {
-            all.push(value(
+        for done in [ActualEffect::Yes, ActualEffect::No] {
+            outcomes.push(result_outcome(
                 Status::Succeeded,
                 done,
-                Facts::nothing(),
+                KnownValue::nothing(),
                 "is called asynchronously",
             ));
         }
-        return all;
+        return outcomes;
     }
     let choices: Vec<&Choice> = machine
         .states
@@ -228,103 +232,130 @@ pub(super) fn of_task(
             _ => None,
         })
         .collect();
-    results(task, &answers(task, &choices), &mut all);
-    all.extend(exceptions(task, superclasses));
+    add_result_outcomes(task, &possible_results(task, &choices), &mut outcomes);
+    outcomes.extend(exception_outcomes(task, superclasses));
     if let Some(repeat) = &task.repeat {
-        let whole = Expr::parse("[nrOfInstances] == [nrOfCompletedInstances]");
-        let ends_early =
-            whole.is_ok_and(|whole| format!("{whole:?}") != format!("{:?}", repeat.completion));
-        let some: Vec<Outcome> = all
+        let all_completed = Expr::parse("[nrOfInstances] == [nrOfCompletedInstances]");
+        let ends_early = all_completed.is_ok_and(|all_completed| {
+            format!("{all_completed:?}") != format!("{:?}", repeat.completion)
+        });
+        let partial: Vec<Outcome> = outcomes
             .iter()
-            .filter(|one| ends_early || one.status != Status::Succeeded || one.done == Done::No)
+            .filter(|outcome| {
+                ends_early
+                    || outcome.status != Status::Succeeded
+                    || outcome.done == ActualEffect::No
+            })
             .map(|outcome| Outcome {
-                done: Done::Partly,
+                done: ActualEffect::Partly,
                 status: match outcome.status {
                     Status::Failed => Status::Unknown,
                     status => status,
                 },
-                how: "is executed for only some elements".into(),
+                description: "is executed for only some elements".into(),
                 ..outcome.clone()
             })
             .collect();
-        all.extend(some);
+        outcomes.extend(partial);
     }
-    all
+    outcomes
 }
 
-fn value(status: Status, done: Done, result: Facts, how: &str) -> Outcome {
+fn result_outcome(
+    status: Status,
+    done: ActualEffect,
+    result: KnownValue,
+    description: &str,
+) -> Outcome {
     Outcome {
         status,
         done,
         exception: None,
-        is_engines: false,
+        is_engine_error: false,
         result,
-        refuses: how == REFUSES || how == FALSE || how == FAILED,
-        how: how.to_owned(),
+        is_rejection: description == REJECTS_CALL
+            || description == RETURNS_FALSE
+            || description == RETURNS_FAILURE,
+        description: description.to_owned(),
     }
 }
 
-fn results(task: &Task, answers: &[Value], all: &mut Vec<Outcome>) {
-    let mut hit = Vec::new();
-    for answer in answers {
-        let (status, is_engines) = of_result(task, answer, None);
-        hit.push(status);
-        let (dones, how): (&[Done], _) = match status {
-            _ if is_engines => (
-                &[Done::Yes, Done::No],
+fn add_result_outcomes(task: &Task, results: &[Value], outcomes: &mut Vec<Outcome>) {
+    let mut matched = Vec::new();
+    for returned in results {
+        let (status, is_engine_error) = status_of_result(task, returned, None);
+        matched.push(status);
+        let (effects, description): (&[ActualEffect], _) = match status {
+            _ if is_engine_error => (
+                &[ActualEffect::Yes, ActualEffect::No],
                 "returns a result that matches no Status rule",
             ),
-            _ if *answer == Value::Bool(false) => (&[Done::No], FALSE),
-            Status::Failed => (&[Done::No], FAILED),
+            _ if *returned == Value::Bool(false) => (&[ActualEffect::No], RETURNS_FALSE),
+            Status::Failed => (&[ActualEffect::No], RETURNS_FAILURE),
             Status::Unknown => (
-                &[Done::Yes, Done::No],
+                &[ActualEffect::Yes, ActualEffect::No],
                 "returns a result with status unknown",
             ),
-            _ => (&[Done::Yes], "succeeds"),
+            _ => (&[ActualEffect::Yes], "succeeds"),
         };
-        for done in dones {
-            let result = Facts::Whole(answer.clone());
-            all.push(Outcome {
-                is_engines,
-                ..value(status, *done, result, how)
+        for done in effects {
+            let result = KnownValue::Whole(returned.clone());
+            outcomes.push(Outcome {
+                is_engine_error,
+                ..result_outcome(status, *done, result, description)
             });
         }
     }
     let mut unseen: Vec<Status> = task
         .status
         .iter()
-        .filter(|rule| matches!(rule.when, StatusWhen::Expr(_)) && !hit.contains(&rule.status))
+        .filter(|rule| matches!(rule.when, StatusWhen::Expr(_)) && !matched.contains(&rule.status))
         .map(|rule| rule.status)
         .collect();
     if task.status.is_empty() {
         unseen.push(Status::Succeeded);
-    } else if answers.is_empty() && unseen.is_empty() {
+    } else if results.is_empty() && unseen.is_empty() {
         // All rules are for exceptions, so no rule matches a result.
-        let (status, is_engines) = of_result(task, &Value::Bool(true), None);
-        for done in [Done::Yes, Done::No] {
-            let how = "returns a result that matches no Status rule";
-            all.push(Outcome {
-                is_engines,
-                ..value(status, done, Facts::nothing(), how)
+        let (status, is_engine_error) = status_of_result(task, &Value::Bool(true), None);
+        for done in [ActualEffect::Yes, ActualEffect::No] {
+            let description = "returns a result that matches no Status rule";
+            outcomes.push(Outcome {
+                is_engine_error,
+                ..result_outcome(status, done, KnownValue::nothing(), description)
             });
         }
     }
     for status in unseen {
         match status {
-            Status::Failed => all.push(value(status, Done::No, Facts::nothing(), FAILED)),
+            Status::Failed => outcomes.push(result_outcome(
+                status,
+                ActualEffect::No,
+                KnownValue::nothing(),
+                RETURNS_FAILURE,
+            )),
             Status::Unknown | Status::Running => {
-                for done in [Done::Yes, Done::No] {
-                    let how = "returns a result with status unknown";
-                    all.push(value(Status::Unknown, done, Facts::nothing(), how));
+                for done in [ActualEffect::Yes, ActualEffect::No] {
+                    let description = "returns a result with status unknown";
+                    outcomes.push(result_outcome(
+                        Status::Unknown,
+                        done,
+                        KnownValue::nothing(),
+                        description,
+                    ));
                 }
             }
-            _ => all.push(value(status, Done::Yes, Facts::nothing(), "succeeds")),
+            _ => outcomes.push(result_outcome(
+                status,
+                ActualEffect::Yes,
+                KnownValue::nothing(),
+                "succeeds",
+            )),
         }
     }
 }
 
 /// Returns the outcomes with an exception, without those that the saga cannot tell apart.
-fn exceptions(task: &Task, superclasses: &Superclasses) -> Vec<Outcome> {
+fn exception_outcomes(task: &Task, superclasses: &Superclasses) -> Vec<Outcome> {
     let mut seen = Vec::new();
     let is_new = |outcome: &Outcome| {
         let exception = outcome.exception.as_ref();
@@ -332,10 +363,10 @@ fn exceptions(task: &Task, superclasses: &Superclasses) -> Vec<Outcome> {
             (
                 outcome.status,
                 outcome.done,
-                outcome.is_engines,
-                outcome.refuses,
+                outcome.is_engine_error,
+                outcome.is_rejection,
             ),
-            exception.map(|it| (it.is_of_network(), caught(task, it))),
+            exception.map(|thrown| (thrown.is_of_network(), catch_target(task, thrown))),
         );
 
         let is_new = !seen.contains(&key);
@@ -346,32 +377,37 @@ fn exceptions(task: &Task, superclasses: &Superclasses) -> Vec<Outcome> {
     };
 
     let raised = possible_exceptions(task, superclasses).into_iter();
-    let outcomes = raised.flat_map(|raised| of_raised(task, &raised));
+    let outcomes = raised.flat_map(|raised| outcomes_of_exception(task, &raised));
     outcomes.filter(is_new).collect()
 }
 
-fn of_raised(task: &Task, raised: &Raised) -> Vec<Outcome> {
-    let (status, is_engines) = of_exception(task, &raised.exception);
+fn outcomes_of_exception(task: &Task, raised: &PossibleException) -> Vec<Outcome> {
+    let (status, is_engine_error) = status_of_exception(task, &raised.exception);
     let without_effect = Outcome {
         exception: Some(raised.exception.clone()),
-        is_engines,
-        refuses: raised.effect == Effect::Rejected,
-        ..value(status, Done::No, Facts::nothing(), &raised.how)
+        is_engine_error,
+        is_rejection: raised.effect == Effect::Rejected,
+        ..result_outcome(
+            status,
+            ActualEffect::No,
+            KnownValue::nothing(),
+            &raised.description,
+        )
     };
 
-    let (status, how) = match (raised.effect, status) {
-        (Effect::Unknown, _) => (status, format!("is executed but {}", raised.how)),
+    let (status, description) = match (raised.effect, status) {
+        (Effect::Unknown, _) => (status, format!("is executed but {}", raised.description)),
         // A retry or a new leader has repeated the call. The engine remembers the doubt.
         (Effect::NoneInThisAttempt, Status::Failed | Status::Unknown) if task.is_for_update => (
             Status::Unknown,
-            format!("is executed but {} when it is repeated", raised.how),
+            format!("is executed but {} when it is repeated", raised.description),
         ),
         _ => return vec![without_effect],
     };
     let with_effect = Outcome {
         status,
-        done: Done::Yes,
-        how,
+        done: ActualEffect::Yes,
+        description,
         ..without_effect.clone()
     };
 
@@ -384,8 +420,14 @@ fn of_raised(task: &Task, raised: &Raised) -> Vec<Outcome> {
 
 /// Returns the `Catch` target for an exception. `None` means uncaught, and `Some(None)` means that
 /// the saga continues with its normal next state.
-pub(super) fn caught(task: &Task, exception: &Exception) -> Option<Option<crate::lang::StateId>> {
-    let takes =
+pub(super) fn catch_target(
+    task: &Task,
+    exception: &Exception,
+) -> Option<Option<crate::lang::StateId>> {
+    let matches_exception =
         |catch: &&crate::lang::Catch| catch.exceptions.iter().any(|class| exception.is_a(class));
-    task.catch.iter().find(takes).map(|catch| catch.next)
+    task.catch
+        .iter()
+        .find(matches_exception)
+        .map(|catch| catch.next)
 }

@@ -12,7 +12,7 @@ const NODES_MAX: usize = 4_096;
 pub(super) type Node = usize;
 
 /// One inlined copy of a saga definition.
-pub(super) struct Copy<'a> {
+pub(super) struct InlinedDefinition<'a> {
     pub machine: &'a Machine,
     /// State that starts this copy, or `None` for the root definition.
     pub caller: Option<Node>,
@@ -21,11 +21,11 @@ pub(super) struct Copy<'a> {
 }
 
 pub(super) struct Program<'a> {
-    pub copies: Vec<Copy<'a>>,
+    pub copies: Vec<InlinedDefinition<'a>>,
     /// For each node, the copy that it belongs to.
-    of: Vec<usize>,
+    copy_by_node: Vec<usize>,
     /// For each node, the copy that it starts, if any.
-    pub starts: Vec<Option<usize>>,
+    pub child_copies: Vec<Option<usize>>,
 }
 
 impl<'a> Program<'a> {
@@ -34,62 +34,62 @@ impl<'a> Program<'a> {
     pub fn new(root: &'a Machine, find: impl Fn(&str) -> Option<&'a Machine>) -> Option<Self> {
         let mut program = Self {
             copies: Vec::new(),
-            of: Vec::new(),
-            starts: Vec::new(),
+            copy_by_node: Vec::new(),
+            child_copies: Vec::new(),
         };
-        program.add(root, None, 0, &find)?;
+        program.inline(root, None, 0, &find)?;
         Some(program)
     }
 
-    fn add(
+    fn inline(
         &mut self,
         machine: &'a Machine,
         caller: Option<Node>,
         depth: usize,
         find: &impl Fn(&str) -> Option<&'a Machine>,
     ) -> Option<usize> {
-        let first = self.of.len();
+        let first = self.copy_by_node.len();
         let copy = self.copies.len();
         if depth > DEPTH_MAX || first + machine.states.len() > NODES_MAX {
             return None;
         }
-        self.copies.push(Copy {
+        self.copies.push(InlinedDefinition {
             machine,
             caller,
             first,
         });
-        self.of.resize(first + machine.states.len(), copy);
-        self.starts.resize(first + machine.states.len(), None);
+        self.copy_by_node.resize(first + machine.states.len(), copy);
+        self.child_copies.resize(first + machine.states.len(), None);
         for (index, state) in machine.states.iter().enumerate() {
             if let Some(Work::SubMachine(name)) = state.task().map(|task| &task.work)
-                && let Some(inner) = find(name)
+                && let Some(child) = find(name)
             {
                 let node = first + index;
-                self.starts[node] = Some(self.add(inner, Some(node), depth + 1, find)?);
+                self.child_copies[node] = Some(self.inline(child, Some(node), depth + 1, find)?);
             }
         }
         Some(copy)
     }
 
     pub fn len(&self) -> usize {
-        self.of.len()
+        self.copy_by_node.len()
     }
 
     pub fn copy_of(&self, node: Node) -> usize {
-        self.of[node]
+        self.copy_by_node[node]
     }
 
     pub fn machine_of(&self, node: Node) -> &'a Machine {
-        self.copies[self.of[node]].machine
+        self.copies[self.copy_by_node[node]].machine
     }
 
-    pub fn id(&self, node: Node) -> StateId {
-        let id = node - self.copies[self.of[node]].first;
+    pub fn state_id(&self, node: Node) -> StateId {
+        let id = node - self.copies[self.copy_by_node[node]].first;
         StateId(u16::try_from(id).unwrap_or(u16::MAX))
     }
 
     pub fn state(&self, node: Node) -> &'a State {
-        self.machine_of(node).state(self.id(node))
+        self.machine_of(node).state(self.state_id(node))
     }
 
     pub fn task(&self, node: Node) -> Option<&'a Task> {
@@ -100,13 +100,13 @@ impl<'a> Program<'a> {
         self.copies[copy].first + usize::from(id.0)
     }
 
-    pub fn start(&self, copy: usize) -> Node {
+    pub fn start_node(&self, copy: usize) -> Node {
         self.node(copy, self.copies[copy].machine.start)
     }
 
     pub fn next(&self, node: Node) -> Option<Node> {
         let next = self.state(node).next?;
-        Some(self.node(self.of[node], next))
+        Some(self.node(self.copy_by_node[node], next))
     }
 
     pub fn nodes(&self, copy: usize) -> std::ops::Range<Node> {
@@ -116,10 +116,10 @@ impl<'a> Program<'a> {
 
     /// Returns whether a state debits or credits. Returns `None` for compensation states, which are
     /// checked separately.
-    pub fn money(&self, node: Node) -> Option<Money> {
+    pub fn money_direction(&self, node: Node) -> Option<Money> {
         let state = self.state(node);
-        let undoes = state.task().is_some_and(|task| task.is_for_compensation);
-        state.money.filter(|_| !undoes)
+        let is_compensation = state.task().is_some_and(|task| task.is_for_compensation);
+        state.money.filter(|_| !is_compensation)
     }
 
     pub fn moves_money(&self) -> bool {
@@ -128,38 +128,38 @@ impl<'a> Program<'a> {
 
     /// Returns whether a fork was written as a `Parallel` state.
     pub fn is_parallel(&self, fork: Node) -> bool {
-        matches!(&self.state(fork).kind, StateKind::Fork(of) if of.is_parallel)
+        matches!(&self.state(fork).kind, StateKind::Fork(state) if state.is_parallel)
     }
 
     /// Returns whether the branches of a fork contain both a debit and a credit.
-    pub fn mixes_money(&self, fork: Node) -> bool {
-        let StateKind::Fork(of) = &self.state(fork).kind else {
+    pub fn has_debit_and_credit(&self, fork: Node) -> bool {
+        let StateKind::Fork(fork_state) = &self.state(fork).kind else {
             return false;
         };
-        let copy = self.of[fork];
-        let states = of.states.iter().flatten();
-        let mut open: Vec<Node> = states.map(|id| self.node(copy, *id)).collect();
+        let copy = self.copy_by_node[fork];
+        let states = fork_state.states.iter().flatten();
+        let mut pending: Vec<Node> = states.map(|id| self.node(copy, *id)).collect();
         let mut found = [false; 2];
-        while let Some(node) = open.pop() {
-            match self.money(node) {
+        while let Some(node) = pending.pop() {
+            match self.money_direction(node) {
                 Some(Money::Debit) => found[0] = true,
                 Some(Money::Credit) => found[1] = true,
                 None => {}
             }
-            open.extend(
-                self.starts[node]
+            pending.extend(
+                self.child_copies[node]
                     .into_iter()
-                    .flat_map(|inner| self.nodes(inner)),
+                    .flat_map(|child| self.nodes(child)),
             );
         }
         found == [true; 2]
     }
 
     /// Returns the name of a state, prefixed with its callers, such as `Sub/Debit`.
-    pub fn name(&self, node: Node) -> String {
+    pub fn qualified_name(&self, node: Node) -> String {
         let name = self.state(node).name.to_string();
-        match self.copies[self.of[node]].caller {
-            Some(caller) => format!("{}/{name}", self.name(caller)),
+        match self.copies[self.copy_by_node[node]].caller {
+            Some(caller) => format!("{}/{name}", self.qualified_name(caller)),
             None => name,
         }
     }

@@ -4,32 +4,36 @@
 use serde_json::Value;
 
 use super::exceptions::{NO_RESPONSE, possible_exceptions};
-use super::outcome::{of_exception, of_result};
-use super::{Finding, Loaded, Rule, Severity};
+use super::outcome::{status_of_exception, status_of_result};
+use super::{Finding, LoadedDefinition, Rule, Severity};
 use crate::engine::Status;
 use crate::failure::{Effect, Superclasses, is_application_class};
 use crate::lang::{Money, State, Task, Work};
 
-pub(super) fn check(loaded: &Loaded, superclasses: &Superclasses, findings: &mut Vec<Finding>) {
+pub(super) fn check_service_tasks(
+    loaded: &LoadedDefinition,
+    superclasses: &Superclasses,
+    findings: &mut Vec<Finding>,
+) {
     for state in &loaded.machine.states {
         let Some(task) = state
             .task()
-            .filter(|it| matches!(it.work, Work::Service(_)))
+            .filter(|task| matches!(task.work, Work::Service(_)))
         else {
             continue;
         };
         let name = &state.name;
 
-        if let Some(message) = misclassified_failure(state, task, superclasses) {
+        if let Some(message) = describe_misclassified_failure(state, task, superclasses) {
             findings.push(loaded.finding(Rule::Status, Some(name), message));
         }
-        if let Some(message) = unnoticed_refusal(loaded, state, task) {
+        if let Some(message) = unnoticed_refund_failure(loaded, state, task) {
             findings.push(Finding {
                 severity: Severity::Warning,
                 ..loaded.finding(Rule::Doubtful, Some(name), message)
             });
         }
-        if let Some(problem) = task.call.error.clone().or_else(|| invalid_request(task)) {
+        if let Some(problem) = task.call.error.clone().or_else(|| request_error(task)) {
             let message = format!("`{name}` cannot be called: {problem}");
             findings.push(loaded.finding(Rule::Call, Some(name), message));
         }
@@ -48,9 +52,13 @@ pub(super) fn check(loaded: &Loaded, superclasses: &Superclasses, findings: &mut
 }
 
 /// Describes a refund whose result `false` counts as success, although its debit fails with it.
-fn unnoticed_refusal(loaded: &Loaded, state: &State, task: &Task) -> Option<String> {
+fn unnoticed_refund_failure(
+    loaded: &LoadedDefinition,
+    state: &State,
+    task: &Task,
+) -> Option<String> {
     let refund = loaded.machine.state(task.compensate?);
-    let status_of_false = |task: &Task| of_result(task, &Value::Bool(false), None);
+    let status_of_false = |task: &Task| status_of_result(task, &Value::Bool(false), None);
 
     let is_unnoticed = state.money == Some(Money::Debit)
         && status_of_false(task) == (Status::Failed, false)
@@ -65,7 +73,7 @@ fn unnoticed_refusal(loaded: &Loaded, state: &State, task: &Task) -> Option<Stri
 }
 
 /// Describes a failure with an unknown effect that the task's rules treat as certain.
-fn misclassified_failure(
+fn describe_misclassified_failure(
     state: &State,
     task: &Task,
     superclasses: &Superclasses,
@@ -76,12 +84,12 @@ fn misclassified_failure(
 
     let mut failures = possible_exceptions(task, superclasses).into_iter();
     failures.find_map(|raised| {
-        let status = of_exception(task, &raised.exception).0;
+        let status = status_of_exception(task, &raised.exception).0;
         let is_done = matches!(status, Status::Succeeded | Status::Skipped);
         if is_compensation && is_done && raised.effect == Effect::NoneInThisAttempt {
             return Some(format!(
                 "`{name}` has undone nothing if it {}, but that is treated as successful: map {} to UN (unknown)",
-                raised.how, raised.exception.class
+                raised.description, raised.exception.class
             ));
         }
 
@@ -96,21 +104,21 @@ fn misclassified_failure(
             return None;
         }
 
-        Some(if raised.how == NO_RESPONSE {
+        Some(if raised.description == NO_RESPONSE {
             format!("a call of `{name}` without a response is treated as {treatment}: map it to UN (unknown)")
         } else {
             let class = &raised.exception.class;
             format!(
                 "`{name}` may or may not have been executed if it {}, but that is treated as {treatment}: \
                  map {class} to UN (unknown)",
-                raised.how
+                raised.description
             )
         })
     })
 }
 
 #[cfg(feature = "role")]
-fn invalid_request(task: &Task) -> Option<String> {
+fn request_error(task: &Task) -> Option<String> {
     use crate::failure::Binding;
 
     let Work::Service(service) = &task.work else {
@@ -125,7 +133,7 @@ fn invalid_request(task: &Task) -> Option<String> {
         .map(|(name, _)| (name.clone(), String::new()))
         .collect();
     let call = diwan_rpc::HttpCall {
-        route: &crate::role::route_of(&service.method, ""),
+        route: &crate::role::http_route(&service.method, ""),
         arguments: &vec![Value::from("argument"); task.input.len()],
         headers: &headers,
     };
@@ -134,7 +142,7 @@ fn invalid_request(task: &Task) -> Option<String> {
 
 /// Returns `None`, because only a node makes HTTP calls.
 #[cfg(not(feature = "role"))]
-fn invalid_request(_: &Task) -> Option<String> {
+fn request_error(_: &Task) -> Option<String> {
     None
 }
 

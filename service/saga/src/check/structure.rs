@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Finding, Loaded, Rule, Severity};
+use super::{Finding, LoadedDefinition, Rule, Severity};
 use crate::engine::Status;
 use crate::lang::{Machine, Money, State, StateId, StateKind, StatusRule, Task, Work, successors};
 
@@ -10,40 +10,40 @@ use crate::lang::{Machine, Money, State, StateId, StateKind, StatusRule, Task, W
 const ATTEMPTS_MAX: u32 = 100;
 
 /// Resolves which definitions start which, and reports missing definitions and recursion.
-pub(super) fn relate(loaded: &mut [Loaded], findings: &mut Vec<Finding>) {
+pub(super) fn link_child_definitions(loaded: &mut [LoadedDefinition], findings: &mut Vec<Finding>) {
     let by_name: BTreeMap<String, usize> = (0..loaded.len())
         .rev()
         .map(|index| (loaded[index].machine.name.to_string(), index))
         .collect();
     let mut starts = vec![Vec::new(); loaded.len()];
-    for (index, one) in loaded.iter().enumerate() {
-        for state in &one.machine.states {
+    for (index, definition) in loaded.iter().enumerate() {
+        for state in &definition.machine.states {
             let Some(Work::SubMachine(name)) = state.task().map(|task| &task.work) else {
                 continue;
             };
             match by_name.get(&**name) {
-                Some(inner) => {
-                    starts[index].push(*inner);
+                Some(child) => {
+                    starts[index].push(*child);
                     let is_empty = state.task().is_some_and(|task| task.input.is_empty());
-                    if is_empty && loaded[*inner].moves_money {
+                    if is_empty && loaded[*child].moves_money {
                         let message =
                             format!("`{name}` moves money but is started without an Input");
-                        findings.push(one.finding(Rule::Call, Some(&state.name), message));
+                        findings.push(definition.finding(Rule::Call, Some(&state.name), message));
                     }
                 }
                 None => {
                     let message =
                         format!("saga definition `{name}` is not in any of the checked files");
-                    findings.push(one.finding(Rule::Name, Some(&state.name), message));
+                    findings.push(definition.finding(Rule::Name, Some(&state.name), message));
                 }
             }
         }
     }
     for index in 0..loaded.len() {
-        if let Some(circle) = circle(&starts, index) {
-            let names: Vec<String> = circle
+        if let Some(recursion) = find_recursion(&starts, index) {
+            let names: Vec<String> = recursion
                 .iter()
-                .map(|at| loaded[*at].machine.name.to_string())
+                .map(|current| loaded[*current].machine.name.to_string())
                 .collect();
             let mut finding = loaded[index].finding(
                 Rule::Recursion,
@@ -57,43 +57,43 @@ pub(super) fn relate(loaded: &mut [Loaded], findings: &mut Vec<Finding>) {
     // Propagate `moves_money` in both directions: a parent moves the money of its children, and a
     // child is checked as strictly as its parent.
     for _ in 0..loaded.len() {
-        for (index, inner) in starts.iter().enumerate() {
-            for inner in inner {
-                let moves = loaded[index].moves_money || loaded[*inner].moves_money;
+        for (index, child) in starts.iter().enumerate() {
+            for child in child {
+                let moves = loaded[index].moves_money || loaded[*child].moves_money;
                 loaded[index].moves_money = moves;
-                loaded[*inner].moves_money = moves;
-                loaded[*inner].is_started = true;
+                loaded[*child].moves_money = moves;
+                loaded[*child].is_started = true;
             }
         }
     }
 }
 
-fn circle(starts: &[Vec<usize>], start: usize) -> Option<Vec<usize>> {
+fn find_recursion(starts: &[Vec<usize>], start: usize) -> Option<Vec<usize>> {
     let mut seen = vec![false; starts.len()];
-    let mut open = vec![vec![start]];
-    while let Some(path) = open.pop() {
-        let at = path[path.len() - 1];
-        for next in &starts[at] {
+    let mut pending = vec![vec![start]];
+    while let Some(path) = pending.pop() {
+        let current = path[path.len() - 1];
+        for next in &starts[current] {
             let mut path = path.clone();
             path.push(*next);
             if *next == start {
                 return Some(path);
             }
             if !std::mem::replace(&mut seen[*next], true) {
-                open.push(path);
+                pending.push(path);
             }
         }
     }
     None
 }
 
-pub(super) fn check(one: &Loaded, findings: &mut Vec<Finding>) {
-    let machine = &one.machine;
-    for (index, is_reached) in reached(machine).into_iter().enumerate() {
+pub(super) fn check_structure(definition: &LoadedDefinition, findings: &mut Vec<Finding>) {
+    let machine = &definition.machine;
+    for (index, is_reached) in reachable_states(machine).into_iter().enumerate() {
         let state = &machine.states[index];
         if !is_reached {
             let message = format!("state `{}` is unreachable", state.name);
-            let mut finding = one.finding(Rule::Unreachable, Some(&state.name), message);
+            let mut finding = definition.finding(Rule::Unreachable, Some(&state.name), message);
             // An unused end state is common and harmless.
             if matches!(state.kind, StateKind::Succeed | StateKind::Fail { .. }) {
                 finding.severity = Severity::Warning;
@@ -101,13 +101,13 @@ pub(super) fn check(one: &Loaded, findings: &mut Vec<Finding>) {
             findings.push(finding);
         }
         if let Some(task) = state.task() {
-            calls(one, state, task, findings);
+            check_task_call(definition, state, task, findings);
         }
         if state.money.is_some() {
-            money(one, state, findings);
+            check_money_state(definition, state, findings);
         }
         for next in successors(state) {
-            forward(one, &format!("`{}`", state.name), next, findings);
+            check_transition_target(definition, &format!("`{}`", state.name), next, findings);
         }
     }
     if !can_succeed(machine) {
@@ -115,21 +115,21 @@ pub(super) fn check(one: &Loaded, findings: &mut Vec<Finding>) {
         let message = format!(
             "the saga can never succeed: every path from `{start}` leads to a Fail state or to compensation"
         );
-        findings.push(one.finding(Rule::Unreachable, Some(start), message));
+        findings.push(definition.finding(Rule::Unreachable, Some(start), message));
     }
-    forward(one, "StartState", machine.start, findings);
-    twice(one, findings);
-    cycles(one, findings);
+    check_transition_target(definition, "StartState", machine.start, findings);
+    check_duplicate_money_calls(definition, findings);
+    check_compensated_cycles(definition, findings);
 }
 
-fn reached(machine: &Machine) -> Vec<bool> {
+fn reachable_states(machine: &Machine) -> Vec<bool> {
     let mut reached = vec![false; machine.states.len()];
-    let mut open = vec![machine.start];
-    while let Some(at) = open.pop() {
-        if !std::mem::replace(&mut reached[usize::from(at.0)], true) {
-            let state = machine.state(at);
-            open.extend(successors(state));
-            open.extend(state.task().and_then(|task| task.compensate));
+    let mut pending = vec![machine.start];
+    while let Some(current) = pending.pop() {
+        if !std::mem::replace(&mut reached[usize::from(current.0)], true) {
+            let state = machine.state(current);
+            pending.extend(successors(state));
+            pending.extend(state.task().and_then(|task| task.compensate));
         }
     }
     reached
@@ -139,36 +139,46 @@ fn reached(machine: &Machine) -> Vec<bool> {
 /// end is a `Succeed` state, or a task or join that has no next state.
 fn can_succeed(machine: &Machine) -> bool {
     let mut visited = vec![false; machine.states.len()];
-    let mut open = vec![machine.start];
-    while let Some(at) = open.pop() {
-        if std::mem::replace(&mut visited[usize::from(at.0)], true) {
+    let mut pending = vec![machine.start];
+    while let Some(current) = pending.pop() {
+        if std::mem::replace(&mut visited[usize::from(current.0)], true) {
             continue;
         }
-        let state = machine.state(at);
+        let state = machine.state(current);
         match state.kind {
             StateKind::Succeed => return true,
             StateKind::Task(_) | StateKind::Join if state.next.is_none() => return true,
             StateKind::Fail { .. } | StateKind::CompensationTrigger => {}
-            _ => open.extend(successors(state)),
+            _ => pending.extend(successors(state)),
         }
     }
     false
 }
 
 /// Reports a regular transition to a compensation state in a definition that moves money.
-fn forward(one: &Loaded, from: &str, to: StateId, findings: &mut Vec<Finding>) {
-    let state = one.machine.state(to);
-    let undoes = state.task().is_some_and(|task| task.is_for_compensation);
-    if undoes && one.moves_money {
+fn check_transition_target(
+    definition: &LoadedDefinition,
+    from: &str,
+    to: StateId,
+    findings: &mut Vec<Finding>,
+) {
+    let state = definition.machine.state(to);
+    let is_compensation = state.task().is_some_and(|task| task.is_for_compensation);
+    if is_compensation && definition.moves_money {
         let message = format!(
             "{from} leads to `{}`, which is a compensation state",
             state.name
         );
-        findings.push(one.finding(Rule::Call, Some(&state.name), message));
+        findings.push(definition.finding(Rule::Call, Some(&state.name), message));
     }
 }
 
-fn calls(one: &Loaded, state: &State, task: &Task, findings: &mut Vec<Finding>) {
+fn check_task_call(
+    definition: &LoadedDefinition,
+    state: &State,
+    task: &Task,
+    findings: &mut Vec<Finding>,
+) {
     let name = &state.name;
     for retry in &task.retry {
         if retry.attempts_max > ATTEMPTS_MAX {
@@ -177,49 +187,52 @@ fn calls(one: &Loaded, state: &State, task: &Task, findings: &mut Vec<Finding>) 
                  recovery continues after the retries",
                 retry.attempts_max
             );
-            findings.push(one.finding(Rule::Retry, Some(name), message));
+            findings.push(definition.finding(Rule::Retry, Some(name), message));
         }
     }
     let Work::Service(service) = &task.work else {
         return;
     };
-    let undoes = task.is_for_compensation;
-    let changes = (task.is_for_update || state.money.is_some()) && !undoes;
-    if state.money.is_some() && !undoes && !task.is_for_update {
+    let is_compensation = task.is_for_compensation;
+    let changes_data = (task.is_for_update || state.money.is_some()) && !is_compensation;
+    if state.money.is_some() && !is_compensation && !task.is_for_update {
         let message = format!(
             "`{name}` moves money but does not set `IsForUpdate`, so an unknown outcome is treated as failed"
         );
-        findings.push(one.finding(Rule::Status, Some(name), message));
+        findings.push(definition.finding(Rule::Status, Some(name), message));
     }
     let succeeds = |rule: &StatusRule| matches!(rule.status, Status::Succeeded | Status::Skipped);
-    if (changes || undoes) && !task.status.is_empty() && !task.status.iter().any(succeeds) {
+    if (changes_data || is_compensation)
+        && !task.status.is_empty()
+        && !task.status.iter().any(succeeds)
+    {
         let message = format!("no Status rule of `{name}` maps a result to success");
-        findings.push(one.finding(Rule::Status, Some(name), message));
+        findings.push(definition.finding(Rule::Status, Some(name), message));
     }
-    if !one.moves_money || !(changes || undoes) {
+    if !definition.moves_money || !(changes_data || is_compensation) {
         return;
     }
     if service.name.is_empty() || service.method.is_empty() {
         let message = format!("`{name}` has an empty ServiceName or ServiceMethod");
-        findings.push(one.finding(Rule::Call, Some(name), message));
+        findings.push(definition.finding(Rule::Call, Some(name), message));
     }
     if service.is_async {
         let message = format!(
             "`{name}` is asynchronous, so the saga never learns whether the call succeeded"
         );
-        findings.push(one.finding(Rule::Call, Some(name), message));
+        findings.push(definition.finding(Rule::Call, Some(name), message));
     }
 }
 
 /// Checks a state that moves money. Its compensation must refund the same amount to the same
 /// account, where these are declared.
-fn money(one: &Loaded, state: &State, findings: &mut Vec<Finding>) {
+fn check_money_state(definition: &LoadedDefinition, state: &State, findings: &mut Vec<Finding>) {
     let Some(task) = state.task() else {
         let message = format!(
             "`{}` is declared to move money but is not a task",
             state.name
         );
-        findings.push(one.finding(Rule::Call, Some(&state.name), message));
+        findings.push(definition.finding(Rule::Call, Some(&state.name), message));
         return;
     };
     if !matches!(task.work, Work::Service(_)) {
@@ -227,21 +240,22 @@ fn money(one: &Loaded, state: &State, findings: &mut Vec<Finding>) {
             "`{}` is declared to move money but calls no service",
             state.name
         );
-        findings.push(one.finding(Rule::Call, Some(&state.name), message));
+        findings.push(definition.finding(Rule::Call, Some(&state.name), message));
     }
-    let says = |of: &State| {
-        of.extensions
+    let declares_amount = |declaring: &State| {
+        declaring
+            .extensions
             .as_ref()
-            .is_some_and(|all| all.contains_key("amount"))
+            .is_some_and(|extensions| extensions.contains_key("amount"))
     };
-    if task.input.is_empty() && says(state) {
+    if task.input.is_empty() && declares_amount(state) {
         let message = format!(
             "`{}` has no Input, so the participant does not receive the amount",
             state.name
         );
-        findings.push(one.finding(Rule::Call, Some(&state.name), message));
+        findings.push(definition.finding(Rule::Call, Some(&state.name), message));
     }
-    let Some(undo) = task.compensate.map(|undo| one.machine.state(undo)) else {
+    let Some(undo) = task.compensate.map(|undo| definition.machine.state(undo)) else {
         return;
     };
     if state.money == Some(Money::Debit)
@@ -252,14 +266,15 @@ fn money(one: &Loaded, state: &State, findings: &mut Vec<Finding>) {
             "`{}` has no Input, so the participant does not know what to refund",
             undo.name
         );
-        findings.push(one.finding(Rule::Call, Some(&undo.name), message));
+        findings.push(definition.finding(Rule::Call, Some(&undo.name), message));
     }
     let is_service = undo
         .task()
         .is_some_and(|undo| matches!(undo.work, Work::Service(_)));
-    let said = |of: &State, key: &str| of.extensions.as_ref()?.get(key).cloned();
+    let declared = |declaring: &State, key: &str| declaring.extensions.as_ref()?.get(key).cloned();
     let differs = |key: &str| {
-        said(undo, key).is_some_and(|theirs| said(state, key).is_some_and(|ours| ours != theirs))
+        declared(undo, key)
+            .is_some_and(|refunded| declared(state, key).is_some_and(|debited| debited != refunded))
     };
     let message = if !is_service {
         format!(
@@ -277,7 +292,7 @@ fn money(one: &Loaded, state: &State, findings: &mut Vec<Finding>) {
             undo.name, state.name
         )
     } else {
-        let others = one
+        let others = definition
             .machine
             .states
             .iter()
@@ -298,30 +313,30 @@ fn money(one: &Loaded, state: &State, findings: &mut Vec<Finding>) {
             _ => return,
         }
     };
-    findings.push(one.finding(Rule::Call, Some(&state.name), message));
+    findings.push(definition.finding(Rule::Call, Some(&state.name), message));
 }
 
 /// Reports a state that a `Parallel` lists twice. Both calls have the same input, so an idempotent
 /// participant executes only one.
-fn twice(one: &Loaded, findings: &mut Vec<Finding>) {
+fn check_duplicate_money_calls(definition: &LoadedDefinition, findings: &mut Vec<Finding>) {
     let mut seen = BTreeSet::new();
-    let moving = one.machine.states.iter();
+    let moving = definition.machine.states.iter();
     for state in moving.filter(|state| state.money.is_some()) {
-        let name = one.machine.written_as(&state.name);
+        let name = definition.machine.written_as(&state.name);
         if !seen.insert(name) {
             let message = format!(
                 "`{name}` moves money and is called more than once with the same input: an \
                  idempotent participant executes only one of the calls"
             );
-            findings.push(one.finding(Rule::Call, Some(&state.name), message));
+            findings.push(definition.finding(Rule::Call, Some(&state.name), message));
         }
     }
 }
 
 /// Warns about compensated states in a cycle. Every iteration is compensated, but only the
 /// variables of the last one remain.
-fn cycles(one: &Loaded, findings: &mut Vec<Finding>) {
-    let machine = &one.machine;
+fn check_compensated_cycles(definition: &LoadedDefinition, findings: &mut Vec<Finding>) {
+    let machine = &definition.machine;
     for (index, state) in machine.states.iter().enumerate() {
         let Some(undo) = state.task().and_then(|task| task.compensate) else {
             continue;
@@ -331,40 +346,40 @@ fn cycles(one: &Loaded, findings: &mut Vec<Finding>) {
                 .iter()
                 .any(|input| !matches!(input, crate::expr::Template::Literal(_)))
         });
-        if let (Some(path), true) = (cycle(machine, index), has_input) {
+        if let (Some(path), true) = (find_cycle(machine, index), has_input) {
             let message = format!(
                 "`{}` can run more than once: `{}` compensates every run with the variables of the last run",
                 state.name,
                 machine.state(undo).name
             );
-            let mut finding = one.finding(Rule::CycleVariables, Some(&state.name), message);
+            let mut finding = definition.finding(Rule::CycleVariables, Some(&state.name), message);
             finding.severity = Severity::Warning;
             finding.path = path
                 .iter()
-                .map(|at| machine.state(*at).name.to_string())
+                .map(|current| machine.state(*current).name.to_string())
                 .collect();
             findings.push(finding);
         }
     }
 }
 
-fn cycle(machine: &Machine, start: usize) -> Option<Vec<StateId>> {
+fn find_cycle(machine: &Machine, start: usize) -> Option<Vec<StateId>> {
     let start = StateId(u16::try_from(start).ok()?);
-    let mut from = vec![None; machine.states.len()];
-    let mut open = std::collections::VecDeque::from([start]);
-    while let Some(at) = open.pop_front() {
-        for next in successors(machine.state(at)) {
+    let mut predecessors = vec![None; machine.states.len()];
+    let mut pending = std::collections::VecDeque::from([start]);
+    while let Some(current) = pending.pop_front() {
+        for next in successors(machine.state(current)) {
             if next == start {
-                let mut path = vec![start, at];
-                while let Some(before) = from[usize::from(path[path.len() - 1].0)] {
-                    path.push(before);
+                let mut path = vec![start, current];
+                while let Some(predecessor) = predecessors[usize::from(path[path.len() - 1].0)] {
+                    path.push(predecessor);
                 }
                 path.reverse();
                 return Some(path);
             }
-            if from[usize::from(next.0)].is_none() {
-                from[usize::from(next.0)] = Some(at);
-                open.push_back(next);
+            if predecessors[usize::from(next.0)].is_none() {
+                predecessors[usize::from(next.0)] = Some(current);
+                pending.push_back(next);
             }
         }
     }

@@ -9,28 +9,28 @@ use crate::lang::Machine;
 /// Returns the states of a saga definition in execution order, each with its transitions.
 #[must_use]
 pub fn json(machine: &Machine) -> Value {
-    serde_json::to_value(layout(machine)).unwrap_or_default()
+    serde_json::to_value(layout_drawing(machine)).unwrap_or_default()
 }
 
 /// Like [`json`], but returns the type of the admin API.
-pub(crate) fn layout(machine: &Machine) -> SagaDrawing {
-    let drawing = Drawing::of(machine);
-    let led_to = |lane: usize| {
+pub(crate) fn layout_drawing(machine: &Machine) -> SagaDrawing {
+    let drawing = Drawing::lay_out(machine);
+    let lane_target = |lane: usize| {
         let row = drawing.rows.iter().find(|row| row.lane == Some(lane));
         row.map(|row| row.name.clone())
     };
     let state = |row: &Row| {
-        let ways = row.ways.iter().map(|(when, lane)| DrawnTransition {
+        let transitions = row.transitions.iter().map(|(when, lane)| DrawnTransition {
             when: when.clone(),
-            to: led_to(*lane),
+            to: lane_target(*lane),
         });
         DrawnState {
             name: row.name.clone(),
-            kind: kind(row.shape).to_owned(),
+            kind: shape_name(row.shape).to_owned(),
             note: row.note.clone(),
             undo: row.undo.clone(),
             goes_on: row.goes_down,
-            ways: ways.collect(),
+            ways: transitions.collect(),
         }
     };
     SagaDrawing {
@@ -39,7 +39,7 @@ pub(crate) fn layout(machine: &Machine) -> SagaDrawing {
     }
 }
 
-fn kind(shape: Shape) -> &'static str {
+fn shape_name(shape: Shape) -> &'static str {
     match shape {
         Shape::Task => "task",
         Shape::Machine => "machine",

@@ -11,10 +11,12 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::lang::{Machine, Money, Recover, State, StateId, StateKind, Task, Work, as_plain};
+use crate::lang::{
+    Machine, Money, Recover, State, StateId, StateKind, Task, Work, parse_as_plain_definition,
+};
 
 pub use json::json;
-pub(crate) use json::layout;
+pub(crate) use json::layout_drawing;
 pub use svg::svg;
 pub use terminal::text;
 
@@ -42,7 +44,7 @@ struct Row {
     /// Whether the state has a transition to the next row.
     goes_down: bool,
     /// Other transitions, as label and lane.
-    ways: Vec<(String, usize)>,
+    transitions: Vec<(String, usize)>,
     /// Lane that leads to this row.
     lane: Option<usize>,
 }
@@ -51,18 +53,18 @@ struct Drawing {
     title: String,
     rows: Vec<Row>,
     /// Column of each lane.
-    places: Vec<usize>,
+    lane_columns: Vec<usize>,
 }
 
 impl Drawing {
-    fn of(machine: &Machine) -> Self {
-        let order = order(machine);
-        let at: BTreeMap<StateId, usize> = order
+    fn lay_out(machine: &Machine) -> Self {
+        let order = execution_order(machine);
+        let row_of_state: BTreeMap<StateId, usize> = order
             .iter()
             .enumerate()
             .map(|(row, id)| (*id, row))
             .collect();
-        let texts = as_plain(&machine.text)
+        let definition = parse_as_plain_definition(&machine.text)
             .map(|(plain, _)| plain)
             .unwrap_or_default();
         let mut lanes: BTreeMap<usize, usize> = BTreeMap::new();
@@ -70,12 +72,12 @@ impl Drawing {
         let mut rows: Vec<Row> = Vec::new();
         for (row, id) in order.iter().enumerate() {
             let mut goes_down = false;
-            let mut ways = Vec::new();
-            for (what, target) in ways_of(machine, *id, &texts) {
-                let Some(target) = at.get(&target).copied() else {
+            let mut transitions = Vec::new();
+            for (label, target) in transitions_of(machine, *id, &definition) {
+                let Some(target) = row_of_state.get(&target).copied() else {
                     continue;
                 };
-                if target == row + 1 && what.is_empty() {
+                if target == row + 1 && label.is_empty() {
                     goes_down = true;
                     continue;
                 }
@@ -85,46 +87,46 @@ impl Drawing {
                 });
                 let span = &mut spans[lane];
                 *span = (span.0.min(row), span.1.max(row));
-                ways.push((what, lane));
+                transitions.push((label, lane));
             }
-            rows.push(row_of(machine, *id, goes_down, ways));
+            rows.push(build_row(machine, *id, goes_down, transitions));
         }
         for (target, lane) in &lanes {
             rows[*target].lane = Some(*lane);
         }
         Self {
-            title: title(machine),
+            title: drawing_title(machine),
             rows,
-            places: places(&spans),
+            lane_columns: assign_lane_columns(&spans),
         }
     }
 }
 
 /// Assigns a column to each lane. Lanes that do not overlap share a column, and short lanes are
 /// closest to the states.
-fn places(spans: &[(usize, usize)]) -> Vec<usize> {
+fn assign_lane_columns(spans: &[(usize, usize)]) -> Vec<usize> {
     let mut by_length: Vec<usize> = (0..spans.len()).collect();
     by_length.sort_by_key(|lane| (spans[*lane].1 - spans[*lane].0, *lane));
-    let mut places = vec![0; spans.len()];
-    let mut taken: Vec<Vec<(usize, usize)>> = Vec::new();
+    let mut columns = vec![0; spans.len()];
+    let mut occupied: Vec<Vec<(usize, usize)>> = Vec::new();
     for lane in by_length {
         let span = spans[lane];
-        let is_free = |place: &Vec<(usize, usize)>| {
-            place
+        let is_free = |column: &Vec<(usize, usize)>| {
+            column
                 .iter()
                 .all(|other| other.1 < span.0 || other.0 > span.1)
         };
-        let place = taken.iter().position(is_free).unwrap_or_else(|| {
-            taken.push(Vec::new());
-            taken.len() - 1
+        let column = occupied.iter().position(is_free).unwrap_or_else(|| {
+            occupied.push(Vec::new());
+            occupied.len() - 1
         });
-        taken[place].push(span);
-        places[lane] = place;
+        occupied[column].push(span);
+        columns[lane] = column;
     }
-    places
+    columns
 }
 
-fn title(machine: &Machine) -> String {
+fn drawing_title(machine: &Machine) -> String {
     let recovers = match machine.recover {
         None | Some(Recover::Compensate) => "recovery compensates after the timeout",
         Some(Recover::Forward) => "recovery retries forward",
@@ -137,68 +139,74 @@ fn title(machine: &Machine) -> String {
 
 /// Returns the states in execution order, main path first. Unreachable states come last. States
 /// used only for compensation are omitted.
-fn order(machine: &Machine) -> Vec<StateId> {
+fn execution_order(machine: &Machine) -> Vec<StateId> {
     let count = machine.states.len();
     let mut seen = vec![false; count];
-    let mut done = Vec::new();
+    let mut finished = Vec::new();
     // Iterative depth-first search: a state is finished after all its successors.
-    let mut open = vec![(machine.start, false)];
-    while let Some((id, is_done)) = open.pop() {
+    let mut pending = vec![(machine.start, false)];
+    while let Some((id, is_done)) = pending.pop() {
         if is_done {
-            done.push(id);
+            finished.push(id);
         } else if !std::mem::replace(&mut seen[usize::from(id.0)], true) {
-            open.push((id, true));
-            let ways = ways_of(machine, id, &Value::Null);
-            open.extend(ways.into_iter().map(|(_, target)| (target, false)));
+            pending.push((id, true));
+            let transitions = transitions_of(machine, id, &Value::Null);
+            pending.extend(transitions.into_iter().map(|(_, target)| (target, false)));
         }
     }
-    done.reverse();
-    let undoes = |state: &State| state.task().is_some_and(|task| task.is_for_compensation);
+    finished.reverse();
+    let is_compensation = |state: &State| state.task().is_some_and(|task| task.is_for_compensation);
     for (index, state) in machine.states.iter().enumerate() {
-        if let (false, false, Ok(id)) = (seen[index], undoes(state), u16::try_from(index)) {
-            done.push(StateId(id));
+        if let (false, false, Ok(id)) = (seen[index], is_compensation(state), u16::try_from(index))
+        {
+            finished.push(StateId(id));
         }
     }
-    done
+    finished
 }
 
 /// Returns the transitions of a state as label and target.
-fn ways_of(machine: &Machine, id: StateId, texts: &Value) -> Vec<(String, StateId)> {
+fn transitions_of(machine: &Machine, id: StateId, definition: &Value) -> Vec<(String, StateId)> {
     let state = machine.state(id);
-    let text = &texts["States"][&*state.name];
-    let mut ways = Vec::new();
+    let text = &definition["States"][&*state.name];
+    let mut transitions = Vec::new();
     match &state.kind {
         StateKind::Choice(choice) => {
             for (index, (_, target)) in choice.choices.iter().enumerate() {
                 let condition = text["Choices"][index]["Expression"]
                     .as_str()
                     .unwrap_or("...");
-                ways.push((format!("if {condition}"), *target));
+                transitions.push((format!("if {condition}"), *target));
             }
-            ways.extend(choice.default.map(|target| ("else".to_owned(), target)));
+            transitions.extend(choice.default.map(|target| ("else".to_owned(), target)));
         }
         StateKind::Fork(fork) => {
             for (index, target) in fork.branches.iter().enumerate() {
-                ways.push((format!("branch {}", index + 1), *target));
+                transitions.push((format!("branch {}", index + 1), *target));
             }
         }
-        StateKind::Succeed | StateKind::Fail { .. } => return ways,
+        StateKind::Succeed | StateKind::Fail { .. } => return transitions,
         _ => {}
     }
-    ways.extend(state.next.map(|target| (String::new(), target)));
+    transitions.extend(state.next.map(|target| (String::new(), target)));
     for catch in state.task().into_iter().flat_map(|task| &task.catch) {
         let short = |class: &std::sync::Arc<str>| class.rsplit('.').next().unwrap_or("").to_owned();
         let classes: Vec<String> = catch.exceptions.iter().map(short).collect();
-        ways.extend(
+        transitions.extend(
             catch
                 .next
                 .map(|target| (format!("catch {}", classes.join(", ")), target)),
         );
     }
-    ways
+    transitions
 }
 
-fn row_of(machine: &Machine, id: StateId, goes_down: bool, ways: Vec<(String, usize)>) -> Row {
+fn build_row(
+    machine: &Machine,
+    id: StateId,
+    goes_down: bool,
+    transitions: Vec<(String, usize)>,
+) -> Row {
     let state = machine.state(id);
     let shape = match &state.kind {
         StateKind::Task(task) => match task.work {
@@ -218,22 +226,25 @@ fn row_of(machine: &Machine, id: StateId, goes_down: bool, ways: Vec<(String, us
     Row {
         shape,
         name: state.name.to_string(),
-        note: note(state),
+        note: describe_state(state),
         money: state.money,
         undo: undo
             .filter(|undo| !undo.name.starts_with("_compensate_"))
             .map(|undo| undo.name.to_string()),
         goes_down,
-        ways,
+        transitions,
         lane: None,
     }
 }
 
-fn note(state: &State) -> String {
+fn describe_state(state: &State) -> String {
     let mut parts = Vec::new();
     if let Some(money) = state.money {
-        let said = |key: &str| {
-            let value = state.extensions.as_ref().and_then(|all| all.get(key));
+        let declared = |key: &str| {
+            let value = state
+                .extensions
+                .as_ref()
+                .and_then(|extensions| extensions.get(key));
             value.map(|value| {
                 value
                     .as_str()
@@ -244,16 +255,16 @@ fn note(state: &State) -> String {
             Money::Debit => ("debit", "from"),
             Money::Credit => ("credit", "to"),
         };
-        let amount = said("amount")
+        let amount = declared("amount")
             .map(|amount| format!(" {amount}"))
             .unwrap_or_default();
-        let account = said("account")
+        let account = declared("account")
             .map(|account| format!(" {word} {account}"))
             .unwrap_or_default();
         parts.push(format!("{effect}{amount}{account}"));
     }
     match &state.kind {
-        StateKind::Task(task) => parts.extend(of_task(task)),
+        StateKind::Task(task) => parts.extend(describe_task(task)),
         StateKind::CompensationTrigger => parts.push("compensates".into()),
         StateKind::Fail {
             code: Some(code), ..
@@ -263,7 +274,7 @@ fn note(state: &State) -> String {
     parts.join(", ")
 }
 
-fn of_task(task: &Task) -> Vec<String> {
+fn describe_task(task: &Task) -> Vec<String> {
     let mut parts = vec![match &task.work {
         Work::Service(service) => format!("{}.{}", service.name, service.method),
         Work::Script(script) => script.language.clone(),

@@ -10,22 +10,22 @@ const BOX_HEIGHT: usize = 44;
 const LEFT: usize = 24;
 const TOP: usize = 64;
 /// Height of the line for one outgoing transition, in pixels.
-const WAY_HEIGHT: usize = 18;
+const TRANSITION_HEIGHT: usize = 18;
 const GAP: usize = 34;
 const LANE_WIDTH: usize = 16;
 
 /// Renders a saga definition as an SVG image.
 #[must_use]
 pub fn svg(machine: &Machine) -> String {
-    let drawing = Drawing::of(machine);
+    let drawing = Drawing::lay_out(machine);
     let mut tops = Vec::new();
     let mut y = TOP;
     for row in &drawing.rows {
         tops.push(y);
-        y += BOX_HEIGHT + row.ways.len() * WAY_HEIGHT + GAP;
+        y += BOX_HEIGHT + row.transitions.len() * TRANSITION_HEIGHT + GAP;
     }
     let right = LEFT + BOX_WIDTH;
-    let lanes = drawing.places.iter().max().map_or(0, |most| most + 1);
+    let lanes = drawing.lane_columns.iter().max().map_or(0, |last| last + 1);
     let width = right + 24 + (lanes + 1) * LANE_WIDTH;
     let mut out = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{y}\" viewBox=\"0 0 {width} {y}\" \
@@ -34,31 +34,31 @@ pub fn svg(machine: &Machine) -> String {
          orient=\"auto\"><path d=\"M0 0L8 4L0 8z\" fill=\"#555\"/></marker></defs>\n\
          <rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>\n\
          <text x=\"{LEFT}\" y=\"32\" font-weight=\"bold\">{}</text>\n",
-        escaped(&drawing.title)
+        escape_xml(&drawing.title)
     );
     let target = |lane: usize| drawing.rows.iter().position(|row| row.lane == Some(lane));
     for (row, top) in drawing.rows.iter().zip(&tops) {
-        state(&mut out, row, *top);
+        write_state_box(&mut out, row, *top);
         let bottom = top + BOX_HEIGHT;
-        let end = bottom + row.ways.len() * WAY_HEIGHT + GAP;
+        let end = bottom + row.transitions.len() * TRANSITION_HEIGHT + GAP;
         let middle = LEFT + 20;
         if row.goes_down {
-            line(&mut out, &format!("M{middle} {bottom}V{}", end - 2));
+            write_arrow(&mut out, &format!("M{middle} {bottom}V{}", end - 2));
         }
-        for (index, (what, lane)) in row.ways.iter().enumerate() {
-            let y = bottom + (index + 1) * WAY_HEIGHT;
-            let what = if what.is_empty() { "next" } else { what };
+        for (index, (label, lane)) in row.transitions.iter().enumerate() {
+            let y = bottom + (index + 1) * TRANSITION_HEIGHT;
+            let label = if label.is_empty() { "next" } else { label };
             let _ = writeln!(
                 out,
                 "<text x=\"{}\" y=\"{}\" fill=\"#555\" font-size=\"12\">{}</text>",
                 middle + 26,
                 y - 4,
-                escaped(&short(what, 58))
+                escape_xml(&truncate(label, 58))
             );
-            let x = right + 24 + drawing.places[*lane] * LANE_WIDTH;
+            let x = right + 24 + drawing.lane_columns[*lane] * LANE_WIDTH;
             if let Some(target) = target(*lane) {
                 let to = tops[target] + BOX_HEIGHT / 2;
-                line(
+                write_arrow(
                     &mut out,
                     &format!("M{middle} {bottom}V{y}H{x}V{to}H{}", right + 2),
                 );
@@ -69,14 +69,14 @@ pub fn svg(machine: &Machine) -> String {
     out
 }
 
-fn line(out: &mut String, path: &str) {
+fn write_arrow(out: &mut String, path: &str) {
     let _ = writeln!(
         out,
         "<path d=\"{path}\" fill=\"none\" stroke=\"#555\" stroke-linejoin=\"round\" marker-end=\"url(#to)\"/>"
     );
 }
 
-fn state(out: &mut String, row: &Row, top: usize) {
+fn write_state_box(out: &mut String, row: &Row, top: usize) {
     let fill = match (row.shape, row.money) {
         (_, Some(Money::Debit)) => "#fde2c8",
         (_, Some(Money::Credit)) => "#d3ecd3",
@@ -85,7 +85,7 @@ fn state(out: &mut String, row: &Row, top: usize) {
         (Shape::Choice | Shape::Fork, _) => "#e8e8f6",
         _ => "#f2f2f2",
     };
-    let round = match row.shape {
+    let radius = match row.shape {
         Shape::Succeed | Shape::Fail => BOX_HEIGHT / 2,
         Shape::Task | Shape::Machine => 4,
         Shape::Choice | Shape::Trigger | Shape::Fork => 14,
@@ -93,7 +93,7 @@ fn state(out: &mut String, row: &Row, top: usize) {
     let stroke = if row.shape == Shape::Machine { 3 } else { 1 };
     let _ = writeln!(
         out,
-        "<rect x=\"{LEFT}\" y=\"{top}\" width=\"{BOX_WIDTH}\" height=\"{BOX_HEIGHT}\" rx=\"{round}\" fill=\"{fill}\" \
+        "<rect x=\"{LEFT}\" y=\"{top}\" width=\"{BOX_WIDTH}\" height=\"{BOX_HEIGHT}\" rx=\"{radius}\" fill=\"{fill}\" \
          stroke=\"#555\" stroke-width=\"{stroke}\"/>"
     );
     let undo = row
@@ -106,36 +106,36 @@ fn state(out: &mut String, row: &Row, top: usize) {
         out,
         "<text x=\"{x}\" y=\"{}\"><tspan font-weight=\"bold\">{}</tspan><tspan fill=\"#a33\">{}</tspan></text>",
         top + 18,
-        escaped(&short(&row.name, 40)),
-        escaped(&short(&undo, 24))
+        escape_xml(&truncate(&row.name, 40)),
+        escape_xml(&truncate(&undo, 24))
     );
     let _ = writeln!(
         out,
         "<text x=\"{x}\" y=\"{}\" font-size=\"12\" fill=\"#333\">{}</text>",
         top + 36,
-        escaped(&short(&row.note, 62))
+        escape_xml(&truncate(&row.note, 62))
     );
 }
 
-fn short(text: &str, most: usize) -> String {
-    if text.chars().count() > most {
-        text.chars().take(most - 1).chain(['…']).collect()
+fn truncate(text: &str, chars_max: usize) -> String {
+    if text.chars().count() > chars_max {
+        text.chars().take(chars_max - 1).chain(['…']).collect()
     } else {
         text.to_owned()
     }
 }
 
-fn escaped(text: &str) -> String {
+fn escape_xml(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    for sign in text.chars() {
-        match sign {
+    for character in text.chars() {
+        match character {
             '<' => out.push_str("&lt;"),
             '>' => out.push_str("&gt;"),
             '&' => out.push_str("&amp;"),
             '"' => out.push_str("&quot;"),
             // Replace control characters, most of which are invalid in XML.
-            sign if sign.is_control() => out.push(' '),
-            sign => out.push(sign),
+            character if character.is_control() => out.push(' '),
+            character => out.push(character),
         }
     }
     out

@@ -9,17 +9,17 @@ use crate::lang::Machine;
 struct Line {
     text: String,
     lane: Option<usize>,
-    is_reached: bool,
+    is_target: bool,
 }
 
 /// Renders a saga definition as text.
 #[must_use]
 pub fn text(machine: &Machine) -> String {
-    let drawing = Drawing::of(machine);
+    let drawing = Drawing::lay_out(machine);
     let mut lines: Vec<Line> = Vec::new();
-    let mut spans: Vec<Option<(usize, usize)>> = vec![None; drawing.places.len()];
+    let mut spans: Vec<Option<(usize, usize)>> = vec![None; drawing.lane_columns.len()];
     for row in &drawing.rows {
-        add(&mut lines, row);
+        push_row_lines(&mut lines, row);
     }
     for (number, line) in lines.iter().enumerate() {
         if let Some(lane) = line.lane {
@@ -33,22 +33,22 @@ pub fn text(machine: &Machine) -> String {
         .max()
         .unwrap_or(0)
         + 2;
-    let places = drawing.places.iter().max().map_or(0, |most| most + 1);
+    let columns = drawing.lane_columns.iter().max().map_or(0, |last| last + 1);
     let mut out = format!("{}\n\n", drawing.title);
     for (number, line) in lines.iter().enumerate() {
-        let mut side = vec![' '; places * 2];
+        let mut side = vec![' '; columns * 2];
         for (lane, span) in spans.iter().enumerate() {
             if span.is_some_and(|(from, to)| from < number && number < to) {
-                side[drawing.places[lane] * 2] = '│';
+                side[drawing.lane_columns[lane] * 2] = '│';
             }
         }
         let filler = if line.lane.is_some() { '─' } else { ' ' };
         if let Some(lane) = line.lane {
-            let place = drawing.places[lane] * 2;
-            for at in &mut side[..place] {
-                *at = if *at == '│' { '┼' } else { '─' };
+            let column = drawing.lane_columns[lane] * 2;
+            for cell in &mut side[..column] {
+                *cell = if *cell == '│' { '┼' } else { '─' };
             }
-            side[place] = match spans[lane] {
+            side[column] = match spans[lane] {
                 Some((from, to)) if from == number && to == number => '─',
                 Some((from, _)) if from == number => '┐',
                 Some((_, to)) if to == number => '┘',
@@ -57,7 +57,7 @@ pub fn text(machine: &Machine) -> String {
         }
         let mut text = line.text.clone();
         let missing = width - text.chars().count();
-        let head = match (line.lane.is_some(), line.is_reached) {
+        let head = match (line.lane.is_some(), line.is_target) {
             (true, true) => " ◄",
             (true, false) => " ─",
             _ => "  ",
@@ -70,7 +70,7 @@ pub fn text(machine: &Machine) -> String {
     out
 }
 
-fn add(lines: &mut Vec<Line>, row: &Row) {
+fn push_row_lines(lines: &mut Vec<Line>, row: &Row) {
     let (open, close) = match row.shape {
         Shape::Task => ("[", "]"),
         Shape::Machine => ("[[", "]]"),
@@ -89,22 +89,22 @@ fn add(lines: &mut Vec<Line>, row: &Row) {
     lines.push(Line {
         text,
         lane: row.lane,
-        is_reached: true,
+        is_target: true,
     });
-    for (index, (what, lane)) in row.ways.iter().enumerate() {
-        let is_last = index + 1 == row.ways.len() && !row.goes_down;
+    for (index, (label, lane)) in row.transitions.iter().enumerate() {
+        let is_last = index + 1 == row.transitions.len() && !row.goes_down;
         let corner = if is_last { '└' } else { '├' };
-        let what = if what.is_empty() { "next" } else { what };
+        let label = if label.is_empty() { "next" } else { label };
         lines.push(Line {
-            text: format!("  {corner} {what}"),
+            text: format!("  {corner} {label}"),
             lane: Some(*lane),
-            is_reached: false,
+            is_target: false,
         });
     }
     let down = if row.goes_down { "  ▼" } else { "" };
     lines.push(Line {
         text: down.into(),
         lane: None,
-        is_reached: false,
+        is_target: false,
     });
 }

@@ -9,7 +9,7 @@ use super::command::Call;
 use super::saga::{Record, Saga};
 use super::sagas::Sagas;
 use super::status::Status;
-use super::task::variables_over;
+use super::task::loop_variable_overrides;
 use crate::expr::{EvalError, Sequence};
 use crate::lang::{Machine, Task};
 
@@ -30,8 +30,13 @@ impl Sagas {
     /// Returns the context of a call, or `None` if no saga waits for it.
     #[must_use]
     pub fn call_context(&self, call: &Call) -> Option<CallContext<'_>> {
-        let saga = self.by_key(call.id.saga).filter(|it| it.id == call.saga)?;
-        let pending = saga.pending.iter().find(|it| it.number == call.id.number)?;
+        let saga = self
+            .by_key(call.id.saga)
+            .filter(|candidate| candidate.id == call.saga)?;
+        let pending = saga
+            .pending
+            .iter()
+            .find(|candidate| candidate.number == call.id.number)?;
         let number = pending.record as usize;
         let machine = self.machine(saga.machine)?;
         let task = machine.state(saga.records.get(number)?.state).task()?;
@@ -72,7 +77,8 @@ impl CallContext<'_> {
         let Self { saga, machine, .. } = self;
         let record = &saga.records[self.number];
         let element = record.element.as_ref();
-        let over = variables_over(saga, machine, record.state, element, record.compensates);
+        let overrides =
+            loop_variable_overrides(saga, machine, record.state, element, record.compensates);
 
         let headers = self.task.call.headers.iter().map(|(name, template)| {
             let mut sequence = Sequence {
@@ -80,7 +86,7 @@ impl CallContext<'_> {
                 next: &mut 0,
                 first: None,
             };
-            match template.of_vars(&saga.vars, &over, &mut sequence) {
+            match template.of_vars(&saga.vars, &overrides, &mut sequence) {
                 Ok(value) => Ok((name.as_str(), value)),
                 Err(error) => Err((name.as_str(), error)),
             }
@@ -94,16 +100,18 @@ impl CallContext<'_> {
 
         // An execution with an unknown outcome is continued by the next one, unless it was undone.
         let is_finished = |earlier: &Record| {
-            let compensation = earlier.compensation.map(|it| it as usize);
+            let compensation = earlier.compensation.map(|other| other as usize);
             let is_undone = compensation
-                .is_some_and(|it| it < number && records[it].status == Status::Succeeded);
+                .is_some_and(|other| other < number && records[other].status == Status::Succeeded);
             let is_decided = !matches!(earlier.status, Status::Unknown | Status::Running);
             is_undone || is_decided && !earlier.is_ignored
         };
         let finished_count = records[..number]
             .iter()
-            .filter(|it| it.state == record.state && it.index() == record.index())
-            .filter(|it| it.compensates.is_none() && is_finished(it))
+            .filter(|other| {
+                other.state == record.state && other.element_index() == record.element_index()
+            })
+            .filter(|other| other.compensates.is_none() && is_finished(other))
             .count();
 
         // The start time distinguishes a saga from an earlier one with the same ID.

@@ -3,14 +3,14 @@
 //! `CompensationHolder.java`, `TaskStateRouter.compensateRoute`).
 
 use super::exception::Code;
-use super::saga::{Operation, Record, Undoing};
+use super::saga::{ActiveCompensation, Operation, Record};
 use super::status::Status;
 use super::step::{Flow, Step};
 use crate::lang::{Recover, StateId, Work};
 
 impl Step<'_> {
     /// Starts compensation. The saga continues at `next` afterwards.
-    pub fn trigger(&mut self, next: Option<StateId>) -> Flow {
+    pub fn trigger_compensation(&mut self, next: Option<StateId>) -> Flow {
         if self.machine.recover == Some(Recover::Pivot)
             && self.saga.run.operation != Operation::Compensate
             && self.is_past_pivot()
@@ -23,7 +23,7 @@ impl Step<'_> {
             }
             return self.stop();
         }
-        let stack = match self.to_compensate() {
+        let stack = match self.records_to_compensate() {
             Ok(stack) => stack,
             Err(message) => return self.throw(Code::CompensationNotFound, message),
         };
@@ -46,7 +46,7 @@ impl Step<'_> {
             self.saga.status = Status::Unknown;
         }
         self.saga.compensation = Some(Status::Running);
-        self.saga.run.undoing = Some(Undoing {
+        self.saga.run.undoing = Some(ActiveCompensation {
             next,
             stack,
             done: Vec::new(),
@@ -56,8 +56,8 @@ impl Step<'_> {
     }
 
     /// Returns the records that need compensation, in execution order.
-    fn to_compensate(&self) -> Result<Vec<u32>, String> {
-        let mut found = Vec::new();
+    fn records_to_compensate(&self) -> Result<Vec<u32>, String> {
+        let mut records = Vec::new();
         for (number, record) in (0_u32..).zip(&self.saga.records) {
             if !self.needs_compensation(record) {
                 continue;
@@ -66,7 +66,7 @@ impl Step<'_> {
                 continue;
             };
             match task.compensate {
-                Some(_) => found.push(number),
+                Some(_) => records.push(number),
                 None if task.is_for_update => {
                     return Err(format!(
                         "StateMachineInstance[{}:{}] have a state [{}] is a service for update data, but no \
@@ -79,7 +79,7 @@ impl Step<'_> {
                 None => {}
             }
         }
-        Ok(found)
+        Ok(records)
     }
 
     /// Returns whether a record may have taken effect and is not yet compensated. This includes
@@ -98,7 +98,7 @@ impl Step<'_> {
     }
 
     /// Starts the next compensation step, unless the previous one failed.
-    pub fn undo_next(&mut self) -> Flow {
+    pub fn compensate_next(&mut self) -> Flow {
         let last = self
             .saga
             .run
@@ -129,7 +129,7 @@ impl Step<'_> {
             .task()
             .and_then(|task| task.compensate)
         {
-            Some(compensation) => self.begin(compensation, None, Some(record)),
+            Some(compensation) => self.start_task(compensation, None, Some(record)),
             None => self.end(),
         }
     }

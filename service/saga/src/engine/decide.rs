@@ -8,11 +8,15 @@ use super::status::Status;
 use crate::lang::{Machine, Work};
 
 /// Sets the final statuses when a saga reaches the end of its path.
-pub(super) fn on_end(saga: &mut Saga, machine: &Machine, exception: Option<&Exception>) {
+pub(super) fn set_statuses_on_end(
+    saga: &mut Saga,
+    machine: &Machine,
+    exception: Option<&Exception>,
+) {
     if saga.compensation == Some(Status::Running) {
-        compensation(saga);
+        set_compensation_status(saga);
     } else {
-        forward(saga, machine, exception, saga.run.has_failed);
+        set_execution_status(saga, machine, exception, saga.run.has_failed);
     }
     if saga.compensation.is_some()
         && saga.run.operation == Operation::Forward
@@ -23,13 +27,13 @@ pub(super) fn on_end(saga: &mut Saga, machine: &Machine, exception: Option<&Exce
 }
 
 /// Sets the final statuses when an error aborts a saga.
-pub(super) fn on_fail(saga: &mut Saga, machine: &Machine, exception: &Exception) {
-    if !forward(saga, machine, Some(exception), true) {
+pub(super) fn set_statuses_on_failure(saga: &mut Saga, machine: &Machine, exception: &Exception) {
+    if !set_execution_status(saga, machine, Some(exception), true) {
         saga.compensation = Some(Status::Unknown);
     }
 }
 
-fn compensation(saga: &mut Saga) {
+fn set_compensation_status(saga: &mut Saga) {
     if saga.status == Status::Running {
         saga.status = Status::Unknown;
     }
@@ -38,18 +42,18 @@ fn compensation(saga: &mut Saga) {
         saga.compensation = Some(Status::Succeeded);
         return;
     };
-    let mut done = undoing
+    let mut statuses = undoing
         .done
         .iter()
         .filter_map(|(_, record)| saga.records.get(*record as usize))
         .map(|record| record.status);
     let status = if undoing.stack.is_empty() {
-        if done.all(|status| status == Status::Succeeded) {
+        if statuses.all(|status| status == Status::Succeeded) {
             Status::Succeeded
         } else {
             Status::Unknown
         }
-    } else if done.any(|status| matches!(status, Status::Unknown | Status::Succeeded)) {
+    } else if statuses.any(|status| matches!(status, Status::Unknown | Status::Succeeded)) {
         Status::Unknown
     } else {
         Status::Failed
@@ -58,7 +62,7 @@ fn compensation(saga: &mut Saga) {
 }
 
 /// Sets the execution status if it is still `Running`. Returns whether it did.
-fn forward(
+fn set_execution_status(
     saga: &mut Saga,
     machine: &Machine,
     exception: Option<&Exception>,
@@ -67,7 +71,7 @@ fn forward(
     if saga.status != Status::Running {
         return false;
     }
-    saga.status = by_records(saga, machine, exception);
+    saga.status = status_from_records(saga, machine, exception);
     if has_failed && saga.status == Status::Succeeded {
         let changed = saga.records.iter().any(|record| {
             !record.is_ignored
@@ -86,7 +90,7 @@ fn forward(
     true
 }
 
-fn by_records(saga: &Saga, machine: &Machine, exception: Option<&Exception>) -> Status {
+fn status_from_records(saga: &Saga, machine: &Machine, exception: Option<&Exception>) -> Status {
     let mut has_changed = false;
     let mut has_failed = false;
     for record in &saga.records {
@@ -121,8 +125,8 @@ fn by_records(saga: &Saga, machine: &Machine, exception: Option<&Exception>) -> 
 }
 
 /// Returns the status of a state after an exception that no status rule matches.
-pub(super) fn by_exception(changes: bool, exception: &Exception) -> Status {
-    if changes && exception.kind != Kind::Connect {
+pub(super) fn status_from_exception(changes_data: bool, exception: &Exception) -> Status {
+    if changes_data && exception.kind != Kind::Connect {
         Status::Unknown
     } else {
         Status::Failed

@@ -57,16 +57,17 @@ pub enum Code {
     TooLarge,
 }
 
-const ENGINE: &str = "org.apache.seata.saga.engine.exception.EngineExecutionException";
+const ENGINE_EXCEPTION_CLASS: &str =
+    "org.apache.seata.saga.engine.exception.EngineExecutionException";
 
 /// Superclass of each well-known Java and Seata exception class.
-const PARENTS: &[(&str, &str)] = &[
+const SUPERCLASSES: &[(&str, &str)] = &[
     (
         "org.apache.seata.saga.engine.exception.ForwardInvalidException",
-        ENGINE,
+        ENGINE_EXCEPTION_CLASS,
     ),
     (
-        ENGINE,
+        ENGINE_EXCEPTION_CLASS,
         "org.apache.seata.common.exception.FrameworkException",
     ),
     (
@@ -145,14 +146,14 @@ impl Exception {
         let message = "the result of the call exceeds the size limit";
         Self {
             kind: Kind::ReadTimeout,
-            ..Self::engine(Code::TooLarge, message)
+            ..Self::from_engine(Code::TooLarge, message)
         }
     }
 
-    pub(super) fn engine(code: Code, message: impl Into<String>) -> Self {
+    pub(super) fn from_engine(code: Code, message: impl Into<String>) -> Self {
         Self {
             code: Some(code),
-            ..Self::business(ENGINE, message)
+            ..Self::business(ENGINE_EXCEPTION_CLASS, message)
         }
     }
 
@@ -163,19 +164,19 @@ impl Exception {
         if class == "java.lang.Throwable" || *self.class == *class {
             return true;
         }
-        let known = std::iter::once(&self.class).chain(&self.ancestors);
+        let classes = std::iter::once(&self.class).chain(&self.ancestors);
         let mut is_error = false;
-        for start in known {
-            let mut at: &str = start;
-            while at != class {
-                is_error |= at == "java.lang.Error"
-                    || at.starts_with("java.lang.") && at.ends_with("Error");
-                match PARENTS.iter().find(|(child, _)| *child == at) {
-                    Some((_, parent)) => at = parent,
+        for start in classes {
+            let mut current: &str = start;
+            while current != class {
+                is_error |= current == "java.lang.Error"
+                    || current.starts_with("java.lang.") && current.ends_with("Error");
+                match SUPERCLASSES.iter().find(|(child, _)| *child == current) {
+                    Some((_, parent)) => current = parent,
                     None => break,
                 }
             }
-            if at == class {
+            if current == class {
                 return true;
             }
         }

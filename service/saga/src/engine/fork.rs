@@ -10,25 +10,25 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::exception::{Code, Exception};
-use super::saga::{Forked, Operation, Record, bytes};
+use super::saga::{ActiveFork, Operation, Record, approximate_json_size};
 use super::status::Status;
 use super::step::{Flow, Step};
-use super::task::outputs;
+use super::task::evaluate_outputs;
 use crate::lang::{Fork, StateId, StateKind};
 
 impl Step<'_> {
     /// Returns the open fork whose branch contains the current state.
-    pub fn branch(&self) -> Option<StateId> {
+    pub fn enclosing_fork(&self) -> Option<StateId> {
         if self.saga.run.forks.is_empty() {
             return None;
         }
-        let fork = self.machine.fork_of(self.at?)?;
+        let fork = self.machine.fork_of(self.current_state?)?;
         let is_open = self.saga.run.forks.iter().any(|forked| forked.fork == fork);
         is_open.then_some(fork)
     }
 
     /// Starts the branches of a fork, up to its concurrency limit.
-    pub fn fork(&mut self, id: StateId, fork: &Fork) -> Flow {
+    pub fn start_fork(&mut self, id: StateId, fork: &Fork) -> Flow {
         let mut waiting: Vec<StateId> = (0..fork.branches.len())
             .map(|branch| self.branch_start(id, fork, branch))
             .filter(|start| *start != fork.join)
@@ -39,15 +39,16 @@ impl Step<'_> {
             .min(fork.parallel);
         for _ in 0..count {
             // Queue the branches so that the first one runs first.
-            self.ready.insert(0, waiting.pop().unwrap_or(fork.join));
+            self.ready_branches
+                .insert(0, waiting.pop().unwrap_or(fork.join));
         }
         let deadline_ms = fork
             .await_timeout_ms
-            .map(|timeout_ms| self.world.now_ms.saturating_add(timeout_ms));
+            .map(|timeout_ms| self.shared.now_ms.saturating_add(timeout_ms));
         if let Some(deadline_ms) = deadline_ms {
-            self.world.arm(self.saga, deadline_ms);
+            self.shared.arm_timer(self.saga, deadline_ms);
         }
-        self.saga.run.forks.push(Forked {
+        self.saga.run.forks.push(ActiveFork {
             fork: id,
             waiting,
             active: count,
@@ -79,24 +80,28 @@ impl Step<'_> {
             return start;
         };
         // If the branch stopped inside a nested fork, restart that fork.
-        let mut at = last.state;
-        while let Some(inner) = self.machine.fork_of(at).filter(|inner| *inner != id) {
-            at = inner;
+        let mut resume_state = last.state;
+        while let Some(inner) = self
+            .machine
+            .fork_of(resume_state)
+            .filter(|inner| *inner != id)
+        {
+            resume_state = inner;
         }
         // A loop is complete only if all its elements are.
         let is_done = self
-            .latest(last.state)
+            .latest_records(last.state)
             .values()
             .all(|record| matches!(record.status, Status::Succeeded | Status::Skipped));
-        if at == last.state && is_done {
-            return self.machine.state(at).next.unwrap_or(fork.join);
+        if resume_state == last.state && is_done {
+            return self.machine.state(resume_state).next.unwrap_or(fork.join);
         }
-        at
+        resume_state
     }
 
     /// Resumes a saga that stopped inside a fork. It restarts the outermost fork, and each branch
     /// resumes where it stopped.
-    pub fn fork_again(&mut self, fork: StateId, skip: bool) -> Flow {
+    pub fn resume_fork(&mut self, fork: StateId, skip: bool) -> Flow {
         let mut outermost = fork;
         while let Some(outer) = self.machine.fork_of(outermost) {
             outermost = outer;
@@ -104,11 +109,11 @@ impl Step<'_> {
         if let (true, StateKind::Fork(fork)) = (skip, &self.machine.state(outermost).kind) {
             for record in &mut self.saga.records {
                 let is_open = !matches!(record.status, Status::Succeeded | Status::Skipped);
-                let is_in = fork
+                let is_in_fork = fork
                     .states
                     .iter()
                     .any(|states| states.binary_search(&record.state).is_ok());
-                if is_open && is_in && !record.is_ignored && record.compensates.is_none() {
+                if is_open && is_in_fork && !record.is_ignored && record.compensates.is_none() {
                     record.is_ignored = record.status == Status::Failed;
                     record.status = Status::Skipped;
                 }
@@ -118,7 +123,7 @@ impl Step<'_> {
     }
 
     /// Handles a branch that reaches a `Join` state.
-    pub fn join(&mut self, id: StateId) -> Flow {
+    pub fn enter_join(&mut self, id: StateId) -> Flow {
         let forked = self.saga.run.forks.iter().rev().find(|forked| {
             matches!(&self.machine.state(forked.fork).kind, StateKind::Fork(fork) if fork.join == id)
         });
@@ -166,7 +171,7 @@ impl Step<'_> {
         }
         if let Some(start) = forked.waiting.pop() {
             forked.active += 1;
-            self.at = Some(start);
+            self.current_state = Some(start);
             return Flow::Next(start);
         }
         if forked.active > 0 {
@@ -177,8 +182,11 @@ impl Step<'_> {
 
     /// Follows a `Catch` transition. In a `Fork` it stays within the branch, and in a `Parallel` it
     /// leaves the whole state.
-    pub fn caught(&mut self, route: StateId) -> Flow {
-        match self.branch().map(|fork| (fork, self.machine.state(fork))) {
+    pub fn follow_catch(&mut self, route: StateId) -> Flow {
+        match self
+            .enclosing_fork()
+            .map(|fork| (fork, self.machine.state(fork)))
+        {
             Some((id, state)) if matches!(&state.kind, StateKind::Fork(fork) if fork.is_parallel) =>
             {
                 let exception = self.saga.run.exception.take();
@@ -189,29 +197,31 @@ impl Step<'_> {
     }
 
     /// Returns the latest effective record of a state, or of each element if the state is a loop.
-    fn latest(&self, state: StateId) -> BTreeMap<Option<u32>, &Record> {
-        let all = self.saga.records.iter().filter(|record| {
+    fn latest_records(&self, state: StateId) -> BTreeMap<Option<u32>, &Record> {
+        let records = self.saga.records.iter().filter(|record| {
             record.state == state
                 && !record.is_ignored
                 && record.compensates.is_none()
                 && self.saga.compensation_of(record) != Some(Status::Succeeded)
         });
-        all.map(|record| (record.index(), record)).collect()
+        records
+            .map(|record| (record.element_index(), record))
+            .collect()
     }
 
     /// Returns the results of the branches of a `Parallel`, in branch order. The result of a loop
     /// is a list in element order.
-    fn results(&self, fork: &Fork) -> Value {
-        let of = |branch: &StateId| {
+    fn branch_results(&self, fork: &Fork) -> Value {
+        let result_of = |branch: &StateId| {
             let output = |record: &Record| record.output.as_deref().cloned().unwrap_or_default();
-            let latest = self.latest(*branch);
+            let latest = self.latest_records(*branch);
             match latest.get(&None) {
-                Some(alone) => output(alone),
+                Some(record) => output(record),
                 None if latest.is_empty() => Value::Null,
                 None => latest.values().map(|record| output(record)).collect(),
             }
         };
-        Value::Array(fork.branches.iter().map(of).collect())
+        Value::Array(fork.branches.iter().map(result_of).collect())
     }
 
     /// Assigns the branch results of a `Parallel` to its output variables.
@@ -219,30 +229,31 @@ impl Step<'_> {
         if fork.output.is_empty() {
             return Ok(());
         }
-        let results = self.results(fork);
-        if bytes(&results) > self.world.config.value_bytes_max {
+        let results = self.branch_results(fork);
+        if approximate_json_size(&results) > self.shared.config.value_bytes_max {
             return Err("the branch results exceed the size or nesting limit".into());
         }
         let saga = &mut *self.saga;
-        let named = outputs(&fork.output, &results.into(), &saga.id, &mut saga.sequence);
-        for (name, value) in named.map_err(|error| error.to_string())? {
+        let assignments =
+            evaluate_outputs(&fork.output, &results.into(), &saga.id, &mut saga.sequence);
+        for (name, value) in assignments.map_err(|error| error.to_string())? {
             saga.vars.set(&name, value);
         }
         Ok(())
     }
 
     fn end_fork(&mut self, id: StateId) -> Flow {
-        let found = self
+        let index = self
             .saga
             .run
             .forks
             .iter()
             .position(|forked| forked.fork == id);
-        let Some(forked) = found.map(|found| self.saga.run.forks.remove(found)) else {
+        let Some(forked) = index.map(|index| self.saga.run.forks.remove(index)) else {
             return Flow::Wait;
         };
         // Continue in the branch that contains the fork itself.
-        self.at = Some(id);
+        self.current_state = Some(id);
         match (forked.route, forked.exception) {
             (Some(route), exception) => {
                 self.saga.run.exception = exception;
@@ -257,8 +268,8 @@ impl Step<'_> {
                 let StateKind::Fork(fork) = &machine.state(id).kind else {
                     return Flow::Wait;
                 };
-                if let Err(why) = self.assign_results(fork) {
-                    let message = format!("Parallel [{}]: {why}", self.machine.state(id).name);
+                if let Err(error) = self.assign_results(fork) {
+                    let message = format!("Parallel [{}]: {error}", self.machine.state(id).name);
                     return self.throw(Code::VariablesAssign, message);
                 }
                 match self.machine.state(fork.join).next {
@@ -270,33 +281,36 @@ impl Step<'_> {
     }
 
     /// Handles a join timeout. The pending calls of its branches may or may not have been executed.
-    pub fn fork_due(&mut self) -> Flow {
-        let now_ms = self.world.now_ms;
-        let is_due = |forked: &Forked| {
+    pub fn on_join_timeout(&mut self) -> Flow {
+        let now_ms = self.shared.now_ms;
+        let is_due = |forked: &ActiveFork| {
             forked
                 .deadline_ms
                 .is_some_and(|deadline_ms| deadline_ms <= now_ms)
         };
-        let Some(found) = self.saga.run.forks.iter().position(is_due) else {
+        let Some(index) = self.saga.run.forks.iter().position(is_due) else {
             return Flow::Wait;
         };
         let machine = self.machine;
-        let id = self.saga.run.forks[found].fork;
+        let id = self.saga.run.forks[index].fork;
         let StateKind::Fork(fork) = &machine.state(id).kind else {
             return Flow::Wait;
         };
-        let is_in = |state: StateId| {
+        let is_in_fork = |state: StateId| {
             fork.states
                 .iter()
                 .any(|states| states.binary_search(&state).is_ok())
         };
-        self.abandon_of(is_in);
-        self.saga.run.repeats.retain(|repeat| !is_in(repeat.state));
+        self.abandon_calls_where(is_in_fork);
+        self.saga
+            .run
+            .repeats
+            .retain(|repeat| !is_in_fork(repeat.state));
         self.saga
             .run
             .forks
-            .retain(|forked| forked.fork != id && !is_in(forked.fork));
-        self.at = Some(id);
+            .retain(|forked| forked.fork != id && !is_in_fork(forked.fork));
+        self.current_state = Some(id);
         let message = format!(
             "Executing fork state [{}]: execution timeout",
             machine.state(id).name

@@ -11,7 +11,7 @@ use crate::lang::{StateId, Task};
 impl Step<'_> {
     /// Appends a record to the history, or overwrites the earlier record of a retried state
     /// (`DbAndReportTcStateLogStore.java`). Returns its index.
-    pub fn record(
+    pub fn write_history_record(
         &mut self,
         state: StateId,
         element: Option<Element>,
@@ -21,20 +21,20 @@ impl Step<'_> {
     ) -> u32 {
         let retries = match compensates {
             Some(_) => None,
-            None => self.tried_before(state, element.as_ref().map(|(index, _)| *index)),
+            None => self.take_retried_record(state, element.as_ref().map(|(index, _)| *index)),
         };
-        let over = if let Some(retried) = retries {
-            self.updates(
+        let overwritten = if let Some(retried) = retries {
+            self.overwrites_record(
                 state,
                 |task| task.retry_updates,
                 self.machine.retry_updates,
                 false,
             )
             .then_some(retried)
-        } else if let Some(of) = compensates {
-            let before = self.saga.records[of as usize].compensation;
-            before.filter(|_| {
-                self.updates(
+        } else if let Some(compensated) = compensates {
+            let previous = self.saga.records[compensated as usize].compensation;
+            previous.filter(|_| {
+                self.overwrites_record(
                     state,
                     |task| task.compensation_updates,
                     self.machine.compensation_updates,
@@ -44,10 +44,10 @@ impl Step<'_> {
         } else {
             None
         };
-        let date_ms = self.world.date_ms();
+        let date_ms = self.shared.date_ms();
         let records = &mut self.saga.records;
-        let tried = retries.map(|number| &records[number as usize]);
-        let old = over.map(|number| &records[number as usize]);
+        let retried_record = retries.map(|number| &records[number as usize]);
+        let old = overwritten.map(|number| &records[number as usize]);
         let record = Record {
             state,
             element,
@@ -62,12 +62,13 @@ impl Step<'_> {
             input,
             output: None,
             exception: None,
-            child: old.or(tried).and_then(|before| before.child),
-            is_doubtful: tried.is_some_and(|tried| {
-                tried.is_doubtful || matches!(tried.status, Status::Unknown | Status::Running)
+            child: old.or(retried_record).and_then(|previous| previous.child),
+            is_doubtful: retried_record.is_some_and(|retried_record| {
+                retried_record.is_doubtful
+                    || matches!(retried_record.status, Status::Unknown | Status::Running)
             }),
         };
-        let number = match over {
+        let number = match overwritten {
             Some(number) => {
                 records[number as usize] = record;
                 number
@@ -77,38 +78,38 @@ impl Step<'_> {
                 u32::try_from(records.len() - 1).unwrap_or(u32::MAX)
             }
         };
-        if let Some(of) = compensates {
-            self.saga.records[of as usize].compensation = Some(number);
+        if let Some(compensated) = compensates {
+            self.saga.records[compensated as usize].compensation = Some(number);
             if let Some(undoing) = &mut self.saga.run.undoing {
-                undoing.done.retain(|(known, _)| *known != state);
+                undoing.done.retain(|(done_state, _)| *done_state != state);
                 undoing.done.push((state, number));
             }
         }
         number
     }
 
-    fn updates(
+    fn overwrites_record(
         &self,
         state: StateId,
-        of_task: impl Fn(&Task) -> Option<bool>,
-        of_machine: Option<bool>,
+        task_setting: impl Fn(&Task) -> Option<bool>,
+        machine_setting: Option<bool>,
         compensates: bool,
     ) -> bool {
-        let config = &self.world.config;
+        let config = &self.shared.config;
         let default = if compensates {
             config.compensation_updates
         } else {
             config.retry_updates
         };
-        let said = self
+        let configured = self
             .machine
             .state(state)
             .task()
-            .and_then(of_task)
-            .or(of_machine);
+            .and_then(task_setting)
+            .or(machine_setting);
         let is_long =
             self.saga.run.is_automatic && self.saga.records.len() >= config.recovery_records;
-        is_long || said.unwrap_or(default)
+        is_long || configured.unwrap_or(default)
     }
 
     /// Returns the earlier record that a new execution of `state` retries, and marks it as ignored.
@@ -116,22 +117,22 @@ impl Step<'_> {
     /// The record is marked only now, because it must be compensated if the retry never starts.
     /// Seata also ignores an earlier successful record, which is then never compensated. This
     /// engine keeps it.
-    fn tried_before(&mut self, state: StateId, index: Option<u32>) -> Option<u32> {
+    fn take_retried_record(&mut self, state: StateId, index: Option<u32>) -> Option<u32> {
         if self.saga.run.operation != Operation::Forward {
             return None;
         }
-        let same = |record: &Record| {
-            record.state == state && record.index() == index && record.compensates.is_none()
+        let is_same_execution = |record: &Record| {
+            record.state == state && record.element_index() == index && record.compensates.is_none()
         };
-        let named = self.saga.run.retried;
-        if let Some(named) = named
-            && same(&self.saga.records[named as usize])
+        let requested = self.saga.run.retried;
+        if let Some(requested) = requested
+            && is_same_execution(&self.saga.records[requested as usize])
         {
             self.saga.run.retried = None;
-            self.saga.records[named as usize].is_ignored = true;
-            return Some(named);
+            self.saga.records[requested as usize].is_ignored = true;
+            return Some(requested);
         }
-        let number = self.saga.records.iter().rposition(same)?;
+        let number = self.saga.records.iter().rposition(is_same_execution)?;
         let record = &mut self.saga.records[number];
         if record.status == Status::Succeeded {
             return None;

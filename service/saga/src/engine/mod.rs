@@ -8,18 +8,18 @@
 
 mod call_context;
 mod calls;
+mod child_sagas;
 mod command;
 mod compensate;
 mod config;
 mod decide;
 mod exception;
-mod family;
 mod fork;
 mod history;
-mod leave;
+mod loops;
 mod operate;
 mod recover;
-mod repeat;
+mod retire;
 mod saga;
 mod sagas;
 mod script;

@@ -16,11 +16,11 @@ pub(super) type ChildCompensation<'a> = &'a dyn Fn(&Record) -> Option<Status>;
 impl Step<'_> {
     /// Resumes the saga at the state where it stopped, or after that state if it succeeded or
     /// `skip` is set.
-    pub fn forward(
+    pub fn resume_forward(
         &mut self,
         params: Map<String, Value>,
         skip: bool,
-        child: ChildCompensation<'_>,
+        child_compensation: ChildCompensation<'_>,
     ) -> Result<Flow, Refused> {
         if self.saga.status == Status::Succeeded && self.saga.compensation.is_none() {
             return Ok(Flow::Wait);
@@ -32,51 +32,53 @@ impl Step<'_> {
             self.saga.status,
             Status::Failed | Status::Unknown | Status::Running
         ) {
-            return Err(self.cannot("its status allows only compensation"));
+            return Err(self.cannot_forward("its status allows only compensation"));
         }
         if self.saga.records.is_empty() {
-            return Err(self.cannot("it has not executed any state"));
+            return Err(self.cannot_forward("it has not executed any state"));
         }
-        let mut last = self.last_forward(child)?;
+        let mut last = self.last_forward_record(child_compensation)?;
         let machine = self.machine;
         let state = self.saga.records[last as usize].state;
         if let Some(fork) = machine.fork_of(state) {
-            self.restart(params, Operation::Forward);
+            self.start_new_run(params, Operation::Forward);
             self.saga.status = Status::Running;
-            return Ok(self.fork_again(fork, skip));
+            return Ok(self.resume_fork(fork, skip));
         }
         let task = machine.state(state).task();
         if task.is_some_and(|task| task.repeat.is_some())
             && self.saga.records[last as usize].status == Status::Succeeded
         {
-            let open =
+            let unfinished =
                 self.saga.records.iter().rposition(|record| {
                     record.state == state && record.status != Status::Succeeded
                 });
-            if let Some(open) = open.and_then(|open| u32::try_from(open).ok()) {
-                last = open;
+            if let Some(unfinished) =
+                unfinished.and_then(|unfinished| u32::try_from(unfinished).ok())
+            {
+                last = unfinished;
             }
         }
         let record = &mut self.saga.records[last as usize];
-        let was = record.status;
+        let last_status = record.status;
         let next = machine.state(state).next;
-        let goes_after = skip || matches!(was, Status::Succeeded | Status::Skipped);
-        if goes_after && next.is_none() && !skip {
+        let continues_after = skip || matches!(last_status, Status::Succeeded | Status::Skipped);
+        if continues_after && next.is_none() && !skip {
             // The last state is complete and has no successor, so leave the saga unchanged.
             return Ok(Flow::Wait);
         }
-        if skip && was != Status::Succeeded {
+        if skip && last_status != Status::Succeeded {
             // A state that definitely failed needs no compensation. Any other may have taken
             // effect.
-            record.is_ignored = was == Status::Failed;
+            record.is_ignored = last_status == Status::Failed;
             record.status = Status::Skipped;
         }
-        self.restart(params, Operation::Forward);
-        self.saga.run.retried = (!goes_after).then_some(last);
+        self.start_new_run(params, Operation::Forward);
+        self.saga.run.retried = (!continues_after).then_some(last);
         self.saga.status = Status::Running;
         Ok(match next {
-            Some(next) if goes_after => Flow::Next(next),
-            None if goes_after => self.end(),
+            Some(next) if continues_after => Flow::Next(next),
+            None if continues_after => self.end(),
             _ => Flow::Next(state),
         })
     }
@@ -90,13 +92,13 @@ impl Step<'_> {
             if self.saga.compensation.is_some() {
                 return Err(Refused::Running(self.saga.id.to_string()));
             }
-            self.abandon();
+            self.abandon_calls();
         }
-        self.restart(params, Operation::Compensate);
-        Ok(self.trigger(None))
+        self.start_new_run(params, Operation::Compensate);
+        Ok(self.trigger_compensation(None))
     }
 
-    fn restart(&mut self, params: Map<String, Value>, operation: Operation) {
+    fn start_new_run(&mut self, params: Map<String, Value>, operation: Operation) {
         let saga = &mut *self.saga;
         saga.vars.extend(params);
         saga.run = Run {
@@ -110,12 +112,15 @@ impl Step<'_> {
         saga.leaves_ms = None;
     }
 
-    fn cannot(&self, why: &'static str) -> Refused {
-        Refused::CannotForward(self.saga.id.to_string(), why)
+    fn cannot_forward(&self, reason: &'static str) -> Refused {
+        Refused::CannotForward(self.saga.id.to_string(), reason)
     }
 
     /// Returns the last record that is neither compensated nor itself a compensation.
-    fn last_forward(&self, child: ChildCompensation<'_>) -> Result<u32, Refused> {
+    fn last_forward_record(
+        &self,
+        child_compensation: ChildCompensation<'_>,
+    ) -> Result<u32, Refused> {
         for (number, record) in self.saga.records.iter().enumerate().rev() {
             // Skip retried records. Seata selects such a record if its retry was compensated.
             if record.compensates.is_some() || record.is_ignored {
@@ -126,30 +131,29 @@ impl Step<'_> {
                 continue;
             }
             let task = self.machine.state(record.state).task();
-            let is_machine = task.is_some_and(|task| matches!(task.work, Work::SubMachine(_)));
-            match if is_machine {
-                child(record)
+            let is_child_saga = task.is_some_and(|task| matches!(task.work, Work::SubMachine(_)));
+            match if is_child_saga {
+                child_compensation(record)
             } else {
                 compensation
             } {
-                Some(Status::Succeeded) if is_machine => {}
+                Some(Status::Succeeded) if is_child_saga => {}
                 Some(Status::Unknown) => {
-                    return Err(
-                        self.cannot("the outcome of compensating its last state is unknown")
-                    );
+                    return Err(self
+                        .cannot_forward("the outcome of compensating its last state is unknown"));
                 }
                 _ => return Ok(u32::try_from(number).unwrap_or(u32::MAX)),
             }
         }
-        Err(self.cannot("all its states are compensated"))
+        Err(self.cannot_forward("all its states are compensated"))
     }
 }
 
 /// Converts a rejected operation on a child saga to the exception that its parent sees.
-pub(super) fn refused(refused: &Refused) -> Exception {
+pub(super) fn rejection_exception(rejection: &Refused) -> Exception {
     let class = "org.apache.seata.saga.engine.exception.ForwardInvalidException";
     Exception {
         class: class.into(),
-        ..Exception::engine(Code::SubMachine, refused.to_string())
+        ..Exception::from_engine(Code::SubMachine, rejection.to_string())
     }
 }

@@ -35,7 +35,7 @@ impl Step<'_> {
 
     /// Returns `Some(true)` to retry a stopped saga forward, `Some(false)` to compensate it, or
     /// `None` if it needs no recovery.
-    fn goal(&self) -> Option<bool> {
+    fn should_recover_forward(&self) -> Option<bool> {
         let saga = &*self.saga;
         match (saga.status, saga.compensation) {
             (_, Some(Status::Succeeded)) | (Status::Succeeded | Status::Failed, None) => None,
@@ -52,55 +52,60 @@ impl Step<'_> {
     }
 
     /// Schedules the recovery of a stopped saga and returns its time, if recovery is needed.
-    pub fn plan(&mut self) -> Option<u64> {
-        let tries = self.drop_plan().map_or(0, |recovery| recovery.tries);
-        if !self.world.config.recovers {
+    pub fn schedule_recovery(&mut self) -> Option<u64> {
+        let tries = self.cancel_recovery().map_or(0, |recovery| recovery.tries);
+        if !self.shared.config.recovers {
             return None;
         }
-        let is_forward = self.goal()?;
-        self.plan_at(tries, is_forward, None)
+        let is_forward = self.should_recover_forward()?;
+        self.schedule_recovery_attempt(tries, is_forward, None)
     }
 
-    fn plan_at(&mut self, tries: u32, is_forward: bool, refused: Option<String>) -> Option<u64> {
-        let config = &self.world.config;
+    fn schedule_recovery_attempt(
+        &mut self,
+        tries: u32,
+        is_forward: bool,
+        rejection: Option<String>,
+    ) -> Option<u64> {
+        let config = &self.shared.config;
         let pause_ms = config
             .recovery_first_ms
             .saturating_mul(1_u64.checked_shl(tries).unwrap_or(u64::MAX))
             .min(config.recovery_most_ms);
-        let due_ms = self.world.now_ms.saturating_add(pause_ms);
+        let due_ms = self.shared.now_ms.saturating_add(pause_ms);
         self.saga.recovery = Some(Recovery {
             due_ms,
             tries,
             is_forward,
-            refused,
+            refused: rejection,
         });
-        self.world.arm(self.saga, due_ms);
+        self.shared.arm_timer(self.saga, due_ms);
         Some(due_ms)
     }
 
     /// Cancels the scheduled recovery and returns it.
-    pub fn drop_plan(&mut self) -> Option<Recovery> {
+    pub fn cancel_recovery(&mut self) -> Option<Recovery> {
         self.saga.recovery.take()
     }
 
     /// Runs a recovery attempt that is due.
-    pub fn recover(&mut self, child: ChildCompensation<'_>) {
+    pub fn recover(&mut self, child_compensation: ChildCompensation<'_>) {
         let Some(mut recovery) = self.saga.recovery.take() else {
             return;
         };
-        let Some(is_forward) = self.goal() else {
+        let Some(is_forward) = self.should_recover_forward() else {
             return;
         };
         recovery.tries = recovery.tries.saturating_add(1);
-        let tried = if is_forward {
-            self.forward(Map::new(), false, child)
+        let attempt = if is_forward {
+            self.resume_forward(Map::new(), false, child_compensation)
         } else {
             self.compensate(Map::new())
         };
-        match tried {
+        match attempt {
             Ok(Flow::Wait) if !self.saga.is_running => {
-                let refused = "the saga has no state to resume from".into();
-                self.plan_at(recovery.tries, is_forward, Some(refused));
+                let rejection = "the saga has no state to resume from".into();
+                self.schedule_recovery_attempt(recovery.tries, is_forward, Some(rejection));
             }
             Ok(flow) => {
                 // Keep the attempt count, so that the backoff continues if the saga stops again.
@@ -108,16 +113,20 @@ impl Step<'_> {
                 self.saga.recovery = Some(recovery);
                 self.proceed(flow);
             }
-            Err(refused) => {
-                self.plan_at(recovery.tries, is_forward, Some(refused.to_string()));
+            Err(rejection) => {
+                self.schedule_recovery_attempt(
+                    recovery.tries,
+                    is_forward,
+                    Some(rejection.to_string()),
+                );
             }
         }
     }
 
     /// Handles the expiry of the saga's timeout.
-    pub fn deadline(&mut self) -> Flow {
+    pub fn on_saga_timeout(&mut self) -> Flow {
         self.saga.is_timed_out = true;
-        if !self.world.config.recovers {
+        if !self.shared.config.recovers {
             // Without automatic recovery, the saga stops before its next call.
             return Flow::Wait;
         }
@@ -126,14 +135,14 @@ impl Step<'_> {
             Some(Recover::Pivot) => !self.is_past_pivot(),
             Some(Recover::Compensate) | None => true,
         };
-        let is_open = self.saga.is_running || self.goal().is_some();
+        let is_open = self.saga.is_running || self.should_recover_forward().is_some();
         if !compensates || !is_open || self.saga.compensation.is_some() {
             return Flow::Wait;
         }
-        self.drop_plan();
+        self.cancel_recovery();
         if self.saga.is_running {
             let message = format!("saga [{}] has timed out", self.saga.id);
-            self.saga.exception = Some(Exception::engine(Code::Timeout, message).into());
+            self.saga.exception = Some(Exception::from_engine(Code::Timeout, message).into());
         }
         self.compensate(Map::new()).unwrap_or(Flow::Wait)
     }

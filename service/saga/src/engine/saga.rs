@@ -79,7 +79,7 @@ pub struct Saga {
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) run: Run,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) pending: SmallVec<[Pending; 1]>,
+    pub(super) pending: SmallVec<[PendingCall; 1]>,
 }
 
 /// Scheduled automatic recovery of an unsuccessful saga.
@@ -154,7 +154,7 @@ impl Record {
         }
     }
 
-    pub(super) fn index(&self) -> Option<u32> {
+    pub(super) fn element_index(&self) -> Option<u32> {
         self.element.as_ref().map(|(index, _)| *index)
     }
 }
@@ -174,38 +174,44 @@ impl Saga {
         let Some(record) = self.records.get(number as usize) else {
             return String::new();
         };
-        let nth = |of: &dyn Fn(&Record) -> bool| {
+        let count_matching = |origin: &dyn Fn(&Record) -> bool| {
             self.records[..=number as usize]
                 .iter()
-                .filter(|other| of(other))
+                .filter(|other| origin(other))
                 .count()
         };
-        if let Some(of) = record.compensates {
-            let count = nth(&|other| other.compensates == Some(of));
-            return format!("{}-{count}", self.record_id(of));
+        if let Some(origin) = record.compensates {
+            let count = count_matching(&|other| other.compensates == Some(origin));
+            return format!("{}-{count}", self.record_id(origin));
         }
         match record.retries {
             Some(_) => {
-                let mut of = number;
+                let mut origin = number;
                 let mut count = 0_usize;
-                while let Some(before) = self.records.get(of as usize).and_then(|one| one.retries)
-                    && before < of
+                while let Some(previous) = self
+                    .records
+                    .get(origin as usize)
+                    .and_then(|entry| entry.retries)
+                    && previous < origin
                 {
-                    of = before;
+                    origin = previous;
                     count += 1;
                 }
-                format!("{of}.{count}")
+                format!("{origin}.{count}")
             }
             None => number.to_string(),
         }
     }
 
-    /// Removes and returns the first pending entry that `which` selects. The last entry takes its
+    /// Removes and returns the first pending entry that `is_selected` selects. The last entry takes its
     /// position.
-    pub(super) fn take_pending(&mut self, which: impl Fn(&Pending) -> bool) -> Option<Pending> {
-        let found = self.pending.iter().position(which)?;
+    pub(super) fn take_pending(
+        &mut self,
+        is_selected: impl Fn(&PendingCall) -> bool,
+    ) -> Option<PendingCall> {
+        let position = self.pending.iter().position(is_selected)?;
         let last = self.pending.pop()?;
-        Some(match self.pending.get_mut(found) {
+        Some(match self.pending.get_mut(position) {
             Some(pending) => std::mem::replace(pending, last),
             None => last,
         })
@@ -224,8 +230,8 @@ impl Saga {
                 record: pending.record,
                 failures: pending.retries.iter().sum(),
                 due_ms: match pending.waits {
-                    Waits::Pause(due_ms) => Some(due_ms),
-                    Waits::Answer(_) | Waits::Child => None,
+                    WaitState::Pause(due_ms) => Some(due_ms),
+                    WaitState::Answer(_) | WaitState::Child => None,
                 },
                 thrown: pending.thrown.as_deref()?,
             })
@@ -235,7 +241,7 @@ impl Saga {
     /// Returns the number of participant calls in flight.
     #[must_use]
     pub fn open_calls(&self) -> usize {
-        let is_open = |one: &&Pending| matches!(one.waits, Waits::Answer(_));
+        let is_open = |entry: &&PendingCall| matches!(entry.waits, WaitState::Answer(_));
         self.pending.iter().filter(is_open).count()
     }
 }
@@ -275,7 +281,7 @@ pub(super) struct Run {
     pub has_failed: bool,
     /// Compensation in progress, if any.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub undoing: Option<Undoing>,
+    pub undoing: Option<ActiveCompensation>,
     /// Index of the most recent record.
     #[serde(default, skip_serializing_if = "is_default")]
     pub last: Option<u32>,
@@ -284,15 +290,15 @@ pub(super) struct Run {
     pub retried: Option<u32>,
     /// Loops in progress. There can be one for each branch of a fork.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub repeats: Vec<Repeat>,
+    pub repeats: Vec<ActiveLoop>,
     /// Forks in progress, outermost first.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub forks: Vec<Forked>,
+    pub forks: Vec<ActiveFork>,
 }
 
 /// A fork in progress.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Forked {
+pub(super) struct ActiveFork {
     pub fork: StateId,
     /// Start states of the queued branches. The next one is last.
     pub waiting: Vec<StateId>,
@@ -306,7 +312,7 @@ pub(super) struct Forked {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Undoing {
+pub(super) struct ActiveCompensation {
     /// State at which the saga continues after compensation.
     pub next: Option<StateId>,
     /// Records that remain to be compensated. The next one is last.
@@ -318,7 +324,7 @@ pub(super) struct Undoing {
 
 /// A loop in progress (`LoopContextHolder.java`).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Repeat {
+pub(super) struct ActiveLoop {
     pub state: StateId,
     pub collection: Vec<Arc<Value>>,
     /// Elements that have not started. The next one is last.
@@ -331,13 +337,13 @@ pub(super) struct Repeat {
     pub completed: u32,
     pub has_failed: bool,
     pub is_satisfied: bool,
-    pub members: Vec<Member>,
+    pub members: Vec<LoopMember>,
     /// Error that fails the saga when the loop ends.
     pub error: Option<Box<Exception>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Member {
+pub(super) struct LoopMember {
     pub record: u32,
     pub exception: Option<Box<Exception>>,
     pub route: Option<StateId>,
@@ -345,7 +351,7 @@ pub(super) struct Member {
 
 /// A call, delayed retry or child saga that a saga is waiting for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Pending {
+pub(super) struct PendingCall {
     pub record: u32,
     /// Sequence number of the call attempt, or of the wait for a child saga.
     pub number: u32,
@@ -359,7 +365,7 @@ pub(super) struct Pending {
     /// Leader epoch in which the call was sent.
     #[serde(default, skip_serializing_if = "is_default")]
     pub epoch: u64,
-    pub waits: Waits,
+    pub waits: WaitState,
     /// Whether the call is asynchronous, so that the saga continues without its result.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_detached: bool,
@@ -369,7 +375,7 @@ pub(super) struct Pending {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Waits {
+pub(super) enum WaitState {
     /// Waits for a response until the given deadline.
     Answer(u64),
     /// Waits until the given time to retry the call.
@@ -384,33 +390,33 @@ const VALUE_DEPTH_MAX: usize = 100;
 
 /// Returns the approximate size of a value as JSON, or `usize::MAX` if it is nested too deeply.
 #[inline]
-pub(super) fn bytes(value: &Value) -> usize {
-    bytes_within(value, VALUE_DEPTH_MAX)
+pub(super) fn approximate_json_size(value: &Value) -> usize {
+    size_within_depth(value, VALUE_DEPTH_MAX)
 }
 
 #[inline]
-fn bytes_within(value: &Value, depth: usize) -> usize {
+fn size_within_depth(value: &Value, depth: usize) -> usize {
     match value {
         _ if depth == 0 => usize::MAX,
         Value::Null | Value::Bool(_) => 4,
         Value::Number(_) => 8,
         Value::String(text) => text.len() + 2,
-        Value::Array(_) | Value::Object(_) => bytes_of_parts(value, depth - 1),
+        Value::Array(_) | Value::Object(_) => size_of_container(value, depth - 1),
     }
 }
 
-fn bytes_of_parts(value: &Value, depth: usize) -> usize {
+fn size_of_container(value: &Value, depth: usize) -> usize {
     let mut sum = 2_usize;
     match value {
         Value::Array(list) => {
             for value in list {
-                let part = bytes_within(value, depth);
+                let part = size_within_depth(value, depth);
                 sum = sum.saturating_add(1).saturating_add(part);
             }
         }
         Value::Object(map) => {
             for (key, value) in map {
-                let part = bytes_within(value, depth);
+                let part = size_within_depth(value, depth);
                 sum = sum.saturating_add(key.len() + 4).saturating_add(part);
             }
         }

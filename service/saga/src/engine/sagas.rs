@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use foldhash::quality::RandomState;
 
-use super::calls::call_of;
+use super::calls::build_pending_call;
+use super::child_sagas::children_past_pivot;
 use super::command::{Call, CallId, Command, Effect, MachineId, Outcome, Refused, Reply, SagaKey};
 use super::config::Config;
-use super::family::children_past_pivot;
 use super::operate;
 use super::saga::{Record, Saga};
 use super::slots::Slots;
-use super::step::{Flow, Shared, Step};
+use super::step::{EngineContext, Flow, Step};
 use super::timers::Timers;
 use crate::expr;
 use crate::lang::{self, Machine, Recover};
@@ -22,8 +22,8 @@ use crate::lang::{self, Machine, Recover};
 /// The saga engine: all live sagas and their definitions.
 #[derive(Debug)]
 pub struct Sagas {
-    pub(super) world: Shared,
-    pub(super) machines: Vec<Defined>,
+    pub(super) shared: EngineContext,
+    pub(super) machines: Vec<RegisteredDefinition>,
     /// Latest definition, by tenant and name.
     pub(super) latest: BTreeMap<Arc<str>, BTreeMap<Arc<str>, MachineId>>,
     pub(super) slots: Slots,
@@ -37,7 +37,7 @@ pub struct Sagas {
 }
 
 #[derive(Debug)]
-pub(super) struct Defined {
+pub(super) struct RegisteredDefinition {
     pub tenant: Arc<str>,
     pub machine: Arc<Machine>,
 }
@@ -47,7 +47,7 @@ impl Sagas {
     #[must_use]
     pub fn new(config: Config) -> Self {
         Self {
-            world: Shared {
+            shared: EngineContext {
                 config,
                 now_ms: 0,
                 wall_offset_ms: 0,
@@ -78,32 +78,32 @@ impl Sagas {
         command: Command,
         effects: &mut Vec<Effect>,
     ) -> Result<Reply, Refused> {
-        self.world.now_ms = self.world.now_ms.max(now_ms);
-        std::mem::swap(&mut self.world.effects, effects);
-        let reply = self.carry_out(command);
-        if !self.world.work.is_empty() {
-            self.work();
+        self.shared.now_ms = self.shared.now_ms.max(now_ms);
+        std::mem::swap(&mut self.shared.effects, effects);
+        let reply = self.execute_command(command);
+        if !self.shared.work.is_empty() {
+            self.process_queued_work();
         }
-        std::mem::swap(&mut self.world.effects, effects);
+        std::mem::swap(&mut self.shared.effects, effects);
         reply
     }
 
     /// Sets the leader epoch of subsequent commands. Each new leader resends the calls that have no
     /// outcome, so a call from an earlier epoch may have been sent more than once.
     pub fn in_leadership(&mut self, epoch: u64) {
-        self.world.epoch = epoch;
+        self.shared.epoch = epoch;
     }
 
     /// Sets the difference between the wall clock and the times that are passed to [`Sagas::apply`].
     /// It is added to the start and end dates of sagas, and does not affect timeouts.
     pub fn set_wall_offset(&mut self, offset_ms: i64) {
-        self.world.wall_offset_ms = offset_ms;
+        self.shared.wall_offset_ms = offset_ms;
     }
 
     /// Converts a time of the kind that is passed to [`Sagas::apply`] to a date.
     #[must_use]
     pub fn date_ms(&self, time_ms: u64) -> u64 {
-        time_ms.saturating_add_signed(self.world.wall_offset_ms)
+        time_ms.saturating_add_signed(self.shared.wall_offset_ms)
     }
 
     /// Sets the log's feature version for subsequent commands. The initial value is the newest
@@ -117,7 +117,7 @@ impl Sagas {
         self.version = version;
         for defined in &mut self.machines {
             // A newer version accepts every definition that an older one accepts.
-            if let Ok(machine) = lang::load_as_of(version, None, &defined.machine.text) {
+            if let Ok(machine) = lang::load_at_version(version, None, &defined.machine.text) {
                 defined.machine = Arc::new(machine);
             }
         }
@@ -129,62 +129,68 @@ impl Sagas {
         self.version
     }
 
-    fn carry_out(&mut self, command: Command) -> Result<Reply, Refused> {
+    fn execute_command(&mut self, command: Command) -> Result<Reply, Refused> {
         match command {
-            Command::Define { tenant, text } => self.define(&tenant, &text).map(Reply::Defined),
+            Command::Define { tenant, text } => {
+                self.register_definition(&tenant, &text).map(Reply::Defined)
+            }
             Command::Start {
                 id,
                 machine,
                 tenant,
                 business_key,
                 params,
-            } => self.start(id, &machine, &tenant, business_key, params),
-            Command::Returned { call, outcome } => Ok(self.returned(call, outcome)),
+            } => self.start_saga(id, &machine, &tenant, business_key, params),
+            Command::Returned { call, outcome } => Ok(self.apply_call_outcome(call, outcome)),
             Command::Tick => {
                 self.tick();
                 Ok(Reply::Done)
             }
             Command::Forward { saga, params, skip } => {
-                let key = self.root(&saga)?;
-                self.check_size(params.iter())?;
-                self.operate(key, |step, child| step.forward(params, skip, child))
+                let key = self.root_saga_key(&saga)?;
+                self.check_params_size(params.iter())?;
+                self.apply_manual_operation(key, |step, child| {
+                    step.resume_forward(params, skip, child)
+                })
             }
             Command::Compensate { saga, params } => {
-                let key = self.root(&saga)?;
-                self.check_size(params.iter())?;
-                self.operate(key, |step, _| step.compensate(params))
+                let key = self.root_saga_key(&saga)?;
+                self.check_params_size(params.iter())?;
+                self.apply_manual_operation(key, |step, _| step.compensate(params))
             }
-            Command::Spread { logs } => self.spread(logs),
-            Command::Reload(ended) => self.reload(*ended),
+            Command::Spread { logs } => self.record_log_count(logs),
+            Command::Reload(ended) => self.restore_archived(*ended),
             Command::Forget { saga } => {
-                let key = self.root(&saga)?;
+                let key = self.root_saga_key(&saga)?;
                 if self
                     .saga(key)
                     .is_some_and(|saga| saga.is_running || saga.waiting() > 0)
                 {
                     return Err(Refused::Running(saga));
                 }
-                self.with(key, |step| step.drop_plan());
-                self.leave(key);
+                self.with_step(key, |step| step.cancel_recovery());
+                self.retire_saga(key);
                 Ok(Reply::Done)
             }
         }
     }
 
-    fn spread(&mut self, logs: u32) -> Result<Reply, Refused> {
+    fn record_log_count(&mut self, logs: u32) -> Result<Reply, Refused> {
         // A log that is in use but has no recorded count was the only log.
         let is_used = !self.machines.is_empty() || !self.is_empty();
-        let known = self.logs.or(is_used.then_some(1)).unwrap_or(logs);
-        self.logs = Some(known);
-        if known == logs {
+        let recorded = self.logs.or(is_used.then_some(1)).unwrap_or(logs);
+        self.logs = Some(recorded);
+        if recorded == logs {
             Ok(Reply::Done)
         } else {
-            Err(Refused::Spread(known))
+            Err(Refused::Spread(recorded))
         }
     }
 
-    fn returned(&mut self, call: CallId, outcome: Outcome) -> Reply {
-        match self.with(call.saga, |step| step.returned(call.number, outcome)) {
+    fn apply_call_outcome(&mut self, call: CallId, outcome: Outcome) -> Reply {
+        match self.with_step(call.saga, |step| {
+            step.apply_call_outcome(call.number, outcome)
+        }) {
             Some(true) => Reply::Done,
             _ => Reply::Late,
         }
@@ -192,23 +198,23 @@ impl Sagas {
 
     /// Applies a manual operation to a saga. If the saga runs again, its scheduled recovery is
     /// canceled.
-    fn operate(
+    fn apply_manual_operation(
         &mut self,
         key: SagaKey,
         operation: impl FnOnce(&mut Step<'_>, operate::ChildCompensation<'_>) -> Result<Flow, Refused>,
     ) -> Result<Reply, Refused> {
-        let done = self.with_children(key, false, |step, child| {
+        let result = self.with_step_and_children(key, false, |step, child| {
             let flow = operation(step, child)?;
             if step.saga.is_running {
-                step.drop_plan();
+                step.cancel_recovery();
             }
             step.proceed(flow);
             Ok(())
         });
-        done.unwrap_or(Ok(())).map(|()| Reply::Done)
+        result.unwrap_or(Ok(())).map(|()| Reply::Done)
     }
 
-    fn root(&self, id: &str) -> Result<SagaKey, Refused> {
+    fn root_saga_key(&self, id: &str) -> Result<SagaKey, Refused> {
         let key = self.by_id.get(id).copied();
         let key = key.ok_or_else(|| Refused::NoSuchSaga(id.into()))?;
         match self.saga(key).and_then(|saga| saga.parent) {
@@ -228,15 +234,15 @@ impl Sagas {
         self.slots.get_mut(key)
     }
 
-    pub(super) fn with<T>(
+    pub(super) fn with_step<T>(
         &mut self,
         key: SagaKey,
         run: impl FnOnce(&mut Step<'_>) -> T,
     ) -> Option<T> {
-        self.with_children(key, false, |step, _| run(step))
+        self.with_step_and_children(key, false, |step, _| run(step))
     }
 
-    pub(super) fn with_children<T>(
+    pub(super) fn with_step_and_children<T>(
         &mut self,
         key: SagaKey,
         is_automatic: bool,
@@ -252,15 +258,15 @@ impl Sagas {
         let mut step = Step {
             saga: &mut saga,
             machine,
-            world: &mut self.world,
+            shared: &mut self.shared,
             is_automatic,
             is_child_past_pivot,
-            at: None,
-            ready: Vec::new(),
+            current_state: None,
+            ready_branches: Vec::new(),
         };
-        let done = run(&mut step, &child);
+        let result = run(&mut step, &child);
         self.slots.put(saga);
-        Some(done)
+        Some(result)
     }
 
     /// Returns the number of live sagas.
@@ -272,7 +278,7 @@ impl Sagas {
     /// Returns the time of the last command, in milliseconds.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
-        self.world.now_ms
+        self.shared.now_ms
     }
 
     /// Returns whether there are no live sagas.
@@ -301,7 +307,7 @@ impl Sagas {
     /// Iterates over the sagas in a range of slots. Returns `None` beyond the last slot.
     #[must_use]
     pub fn in_slots(&self, slots: Range<usize>) -> Option<impl Iterator<Item = &Saga>> {
-        self.slots.some(slots)
+        self.slots.iter_range(slots)
     }
 
     /// Iterates over the unsuccessful sagas that are scheduled for automatic recovery.
@@ -339,15 +345,15 @@ impl Sagas {
 
     /// Returns all stored definitions with a tenant and name. The latest is the last.
     pub(crate) fn versions(&self, tenant: &str, name: &str) -> Vec<Arc<Machine>> {
-        let own = self
+        let matching = self
             .machines
             .iter()
-            .filter(|it| *it.machine.name == *name && *it.tenant == *tenant);
-        let mut all: Vec<_> = own.map(|it| it.machine.clone()).collect();
+            .filter(|defined| *defined.machine.name == *name && *defined.tenant == *tenant);
+        let mut versions: Vec<_> = matching.map(|defined| defined.machine.clone()).collect();
         // Storing an earlier definition again makes it the latest, but does not move it.
         let latest = self.latest_machine(tenant, name);
-        all.sort_by_key(|machine| latest.is_some_and(|latest| Arc::ptr_eq(machine, latest)));
-        all
+        versions.sort_by_key(|machine| latest.is_some_and(|latest| Arc::ptr_eq(machine, latest)));
+        versions
     }
 
     /// Iterates over the calls that have no outcome yet.
@@ -358,20 +364,25 @@ impl Sagas {
     /// Returns the outstanding calls from before `epoch` in a range of slots, which the new leader
     /// must resend. Returns `None` beyond the last slot.
     pub fn left_over(&self, epoch: u64, slots: Range<usize>) -> Option<Vec<Call>> {
-        let sagas = self.slots.some(slots)?;
+        let sagas = self.slots.iter_range(slots)?;
         Some(sagas.flat_map(|saga| self.calls_of(saga, epoch)).collect())
     }
 
-    fn calls_of(&self, saga: &Saga, before: u64) -> impl Iterator<Item = Call> {
+    fn calls_of(&self, saga: &Saga, before_epoch: u64) -> impl Iterator<Item = Call> {
         let machine = &self.machines[saga.machine.0 as usize].machine;
-        let calls = saga.pending.iter().filter(move |one| one.epoch < before);
-        calls.filter_map(move |pending| call_of(saga, machine, pending, self.world.now_ms))
+        let calls = saga
+            .pending
+            .iter()
+            .filter(move |pending| pending.epoch < before_epoch);
+        calls.filter_map(move |pending| {
+            build_pending_call(saga, machine, pending, self.shared.now_ms)
+        })
     }
 
     /// Returns the time at which the next [`Command::Tick`] is due. The time may be early, because
     /// timers are not canceled when their work completes.
     #[must_use]
     pub fn due_ms(&self) -> Option<u64> {
-        self.world.timers.first().map(|timer| timer.at_ms)
+        self.shared.timers.first().map(|timer| timer.at_ms)
     }
 }

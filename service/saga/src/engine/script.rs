@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::exception::Exception;
-use super::settle::{assign, catch};
+use super::settle::{assign_outputs, catch_target};
 use super::step::{Flow, Step};
 use super::task::{Element, first_object};
 use crate::expr::{Template, Vars};
@@ -23,15 +23,15 @@ impl Step<'_> {
         input: &[Arc<Value>],
         element: Option<Element>,
     ) -> Flow {
-        let mut given = Vars::default();
-        given.extend(first_object(input));
+        let mut bindings = Vars::default();
+        bindings.extend(first_object(input));
         // Also bind the names whose value is null.
         if let Some(Template::Map(parts)) = task.input.first() {
             for name in parts.names() {
-                given.bind(name);
+                bindings.define_if_absent(name);
             }
         }
-        let result = match script.program.run(&given) {
+        let result = match script.program.run(&bindings) {
             Ok(Ok(output)) => Ok(output),
             Ok(Err(thrown)) => Err(Exception::business(&thrown.class, thrown.message)),
             Err(error) => Err(Exception::business(
@@ -46,9 +46,11 @@ impl Step<'_> {
             }
             Err(exception) => (None, Some(Box::new(exception))),
         };
-        let caught = exception.as_ref().map(|exception| catch(task, exception));
+        let caught = exception
+            .as_ref()
+            .map(|exception| catch_target(task, exception));
         if element.is_some() {
-            if let Some(repeat) = self.repeat(id) {
+            if let Some(repeat) = self.running_loop(id) {
                 repeat.active -= 1;
                 if let Some(exception) = exception {
                     repeat.has_failed = true;
@@ -61,9 +63,10 @@ impl Step<'_> {
         }
         let saga = &mut *self.saga;
         if let Some(output) = &output
-            && let Err(error) = assign(task, output, &saga.id, &mut saga.sequence, &mut saga.vars)
+            && let Err(error) =
+                assign_outputs(task, output, &saga.id, &mut saga.sequence, &mut saga.vars)
         {
-            return self.assign_failed(id, &error);
+            return self.on_assignment_error(id, &error);
         }
         match (exception, caught) {
             (Some(exception), Some(None)) => self.fail(exception),
@@ -71,7 +74,7 @@ impl Step<'_> {
                 if exception.is_some() {
                     self.saga.run.exception = exception;
                 }
-                self.route(id, caught.flatten().flatten())
+                self.follow_transition(id, caught.flatten().flatten())
             }
         }
     }

@@ -9,23 +9,23 @@ use super::decide;
 use super::exception::{Code, Exception};
 use super::status::Status;
 use super::step::{Flow, Step};
-use super::task::outputs;
+use super::task::evaluate_outputs;
 use crate::expr::{EvalError, Root, Sequence, Vars};
 use crate::lang::{Catch, StateId, StatusWhen, Task, Work};
 
 /// Result of a task.
 #[derive(Debug, Default)]
-pub(super) struct Result {
+pub(super) struct TaskResult {
     pub output: Option<Arc<Value>>,
     pub exception: Option<Box<Exception>>,
     /// Status to use if no status rule matches.
     pub status: Option<Status>,
     /// Whether an earlier attempt may have been executed.
-    pub is_doubtful: bool,
+    pub may_have_executed: bool,
 }
 
-impl Result {
-    pub fn threw(exception: impl Into<Box<Exception>>) -> Self {
+impl TaskResult {
+    pub fn from_exception(exception: impl Into<Box<Exception>>) -> Self {
         Self {
             exception: Some(exception.into()),
             ..Self::default()
@@ -36,23 +36,24 @@ impl Result {
 impl Step<'_> {
     /// Applies a task's result: decides its status, records it, assigns the outputs and selects the
     /// next state.
-    pub fn settle(&mut self, number: u32, result: Result) -> Flow {
+    pub fn apply_task_result(&mut self, number: u32, result: TaskResult) -> Flow {
         let machine = self.machine;
         let id = self.saga.records[number as usize].state;
-        self.at = Some(id);
+        self.current_state = Some(id);
         let Some(task) = machine.state(id).task() else {
             return Flow::Wait;
         };
         let in_loop = self.loop_member(number);
         let mut exception = result.exception;
-        let is_doubtful = result.is_doubtful || self.saga.records[number as usize].is_doubtful;
-        let decided = self.decide(
+        let is_doubtful =
+            result.may_have_executed || self.saga.records[number as usize].is_doubtful;
+        let decided = self.decide_status(
             task,
             result.output.as_deref(),
             exception.as_deref(),
             result.status,
         );
-        let (status, unclear) = match decided {
+        let (status, status_error) = match decided {
             // This attempt reached no participant, but an earlier one may have been executed. Seata
             // ignores the earlier attempt.
             Ok(Status::Failed)
@@ -63,22 +64,24 @@ impl Step<'_> {
                 (Status::Unknown, None)
             }
             Ok(status) => (status, None),
-            Err((status, unclear)) => (status, Some(unclear)),
+            Err((status, status_error)) => (status, Some(status_error)),
         };
         let record = &mut self.saga.records[number as usize];
         record.status = status;
-        record.ended_ms = Some(self.world.date_ms());
+        record.ended_ms = Some(self.shared.date_ms());
         record.exception = exception.clone();
         record.output = result.output;
         self.saga.run.last = Some(number);
-        if let Some(unclear) = unclear {
+        if let Some(status_error) = status_error {
             if let Some(member) = in_loop {
-                return self.leave_loop(member, Some(unclear), None);
+                return self.leave_loop(member, Some(status_error), None);
             }
             self.saga.thrown = true;
-            return self.fail(unclear);
+            return self.fail(status_error);
         }
-        let caught = exception.as_ref().map(|exception| catch(task, exception));
+        let caught = exception
+            .as_ref()
+            .map(|exception| catch_target(task, exception));
         if let Some(member) = in_loop {
             let exception = exception.filter(|_| status != Status::Succeeded);
             return self.leave_loop(member, exception, caught.flatten().flatten());
@@ -90,29 +93,30 @@ impl Step<'_> {
         }
         let saga = &mut *self.saga;
         if let Some(output) = &saga.records[number as usize].output
-            && let Err(error) = assign(task, output, &saga.id, &mut saga.sequence, &mut saga.vars)
+            && let Err(error) =
+                assign_outputs(task, output, &saga.id, &mut saga.sequence, &mut saga.vars)
         {
-            return self.assign_failed(id, &error);
+            return self.on_assignment_error(id, &error);
         }
         if let (Some(exception), Some(None)) = (exception.take(), caught) {
             return self.fail(exception);
         }
-        self.route(id, caught.flatten().flatten())
+        self.follow_transition(id, caught.flatten().flatten())
     }
 
-    pub fn route(&mut self, id: StateId, caught: Option<StateId>) -> Flow {
+    pub fn follow_transition(&mut self, id: StateId, caught: Option<StateId>) -> Flow {
         if self.saga.run.undoing.is_some() {
             return Flow::Undo;
         }
         match (caught, self.machine.state(id).next) {
-            (Some(caught), _) => self.caught(caught),
+            (Some(caught), _) => self.follow_catch(caught),
             (None, Some(next)) => Flow::Next(next),
             (None, None) => self.end(),
         }
     }
 
     #[cold]
-    pub fn assign_failed(&mut self, id: StateId, error: &EvalError) -> Flow {
+    pub fn on_assignment_error(&mut self, id: StateId, error: &EvalError) -> Flow {
         let message = format!(
             "Task [{}] output parameters assign failed, please check 'Output' expression:{error}",
             self.machine.state(id).name
@@ -121,9 +125,9 @@ impl Step<'_> {
     }
 
     /// Returns whether, by the state's own rules, a call that threw may have been executed.
-    pub fn may_be_done(&self, task: &Task, exception: &Exception) -> bool {
+    pub fn may_have_been_executed(&self, task: &Task, exception: &Exception) -> bool {
         !matches!(
-            self.decide(task, None, Some(exception), None),
+            self.decide_status(task, None, Some(exception), None),
             Ok(Status::Failed)
         )
     }
@@ -131,7 +135,7 @@ impl Step<'_> {
     /// Decides the status of a task, like Seata's
     /// `ServiceTaskHandlerInterceptor.decideExecutionStatus`. An error includes the status to
     /// record.
-    fn decide(
+    fn decide_status(
         &self,
         task: &Task,
         output: Option<&Value>,
@@ -140,7 +144,7 @@ impl Step<'_> {
     ) -> std::result::Result<Status, (Status, Box<Exception>)> {
         let mut status = preset;
         let is_async = matches!(&task.work, Work::Service(service) if service.is_async);
-        let unclear = if task.is_for_update {
+        let fallback = if task.is_for_update {
             Status::Unknown
         } else {
             Status::Failed
@@ -162,32 +166,32 @@ impl Step<'_> {
                     Ok(false) => {}
                     Err(error) => {
                         let message = format!("a 'Status' expression cannot be evaluated: {error}");
-                        let error = Exception::engine(Code::VariablesAssign, message);
+                        let error = Exception::from_engine(Code::VariablesAssign, message);
                         // The call may have been executed.
-                        return Err((unclear, error.into()));
+                        return Err((fallback, error.into()));
                     }
                 }
             }
             if exception.is_none() && matches!(status, None | Some(Status::Running)) {
                 let message =
                     "execute finished, but cannot matching status, pls check its status manually";
-                let error = Exception::engine(Code::NoMatchedStatus, message);
-                return Err((unclear, error.into()));
+                let error = Exception::from_engine(Code::NoMatchedStatus, message);
+                return Err((fallback, error.into()));
             }
         }
         Ok(match (status, exception) {
             (Some(status), _) if status != Status::Running => status,
             (_, None) => Status::Succeeded,
             (_, Some(exception)) => {
-                let changes = task.is_for_update || task.is_for_compensation;
-                decide::by_exception(changes, exception)
+                let changes_data = task.is_for_update || task.is_for_compensation;
+                decide::status_from_exception(changes_data, exception)
             }
         })
     }
 }
 
 /// Assigns a task's result to the variables in its `Output`.
-pub(super) fn assign(
+pub(super) fn assign_outputs(
     task: &Task,
     output: &Arc<Value>,
     saga: &str,
@@ -205,7 +209,7 @@ pub(super) fn assign(
         vars.set(name, value);
         return Ok(());
     }
-    for (name, value) in outputs(&task.output, output, saga, sequence)? {
+    for (name, value) in evaluate_outputs(&task.output, output, saga, sequence)? {
         vars.set(&name, value);
     }
     Ok(())
@@ -213,7 +217,11 @@ pub(super) fn assign(
 
 /// Returns the target of the first `Catch` rule that matches. `None` means that no rule matches,
 /// and `Some(None)` that the rule has no target.
-pub(super) fn catch(task: &Task, exception: &Exception) -> Option<Option<StateId>> {
-    let takes = |catch: &&Catch| catch.exceptions.iter().any(|class| exception.is_a(class));
-    task.catch.iter().find(takes).map(|catch| catch.next)
+pub(super) fn catch_target(task: &Task, exception: &Exception) -> Option<Option<StateId>> {
+    let matches_exception =
+        |catch: &&Catch| catch.exceptions.iter().any(|class| exception.is_a(class));
+    task.catch
+        .iter()
+        .find(matches_exception)
+        .map(|catch| catch.next)
 }

@@ -18,12 +18,12 @@ pub(super) struct Slots {
     all: Vec<Slot>,
     /// Free slots. The next one to use is last.
     free: Vec<u32>,
-    frozen: Option<Frozen>,
+    frozen: Option<FrozenSlots>,
 }
 
 /// Copy-on-write snapshot of all slots, kept as long as its `view` is alive.
 #[derive(Debug)]
-struct Frozen {
+struct FrozenSlots {
     view: Weak<()>,
     /// Index of the next slot to read.
     next: usize,
@@ -58,12 +58,12 @@ impl Slots {
     }
 
     pub fn get_mut(&mut self, key: SagaKey) -> Option<&mut Saga> {
-        self.held(key)?.as_deref_mut()
+        self.slot_for_update(key)?.as_deref_mut()
     }
 
     /// Takes a saga out of its slot temporarily. The caller must put it back.
     pub fn take(&mut self, key: SagaKey) -> Option<Box<Saga>> {
-        self.held(key)?.take()
+        self.slot_for_update(key)?.take()
     }
 
     /// Puts a saga into the slot given by its key.
@@ -82,10 +82,10 @@ impl Slots {
     }
 
     /// Allocates a slot for a new saga. Returns `None` if slot numbers are exhausted.
-    pub fn place(&mut self) -> Option<SagaKey> {
+    pub fn allocate(&mut self) -> Option<SagaKey> {
         let slot = match self.free.pop() {
             Some(slot) => {
-                self.keep(slot as usize);
+                self.preserve_for_snapshot(slot as usize);
                 slot
             }
             None => {
@@ -103,7 +103,7 @@ impl Slots {
     }
 
     /// Iterates over the sagas in a range of slots. Returns `None` beyond the last slot.
-    pub fn some(&self, slots: Range<usize>) -> Option<impl Iterator<Item = &Saga>> {
+    pub fn iter_range(&self, slots: Range<usize>) -> Option<impl Iterator<Item = &Saga>> {
         let slots = self.all.get(slots.start..slots.end.min(self.all.len()))?;
         let sagas = slots.iter().filter_map(|(_, saga)| saga.as_deref());
         (!slots.is_empty()).then_some(sagas)
@@ -113,14 +113,14 @@ impl Slots {
         &self.all
     }
 
-    pub fn free(&self) -> &[u32] {
+    pub fn free_slots(&self) -> &[u32] {
         &self.free
     }
 
     /// Freezes the current contents of all slots. This invalidates any earlier view.
     pub fn freeze(&mut self) -> View {
         let view = View(Arc::new(()));
-        self.frozen = Some(Frozen {
+        self.frozen = Some(FrozenSlots {
             view: Arc::downgrade(&view.0),
             next: 0,
             end: self.all.len(),
@@ -131,7 +131,7 @@ impl Slots {
 
     /// Returns up to `count` more slots of the frozen snapshot, or an empty list at the end.
     /// Returns `None` if `view` is not the latest view.
-    pub fn frozen(&mut self, view: &View, count: usize) -> Option<Vec<Slot>> {
+    pub fn next_frozen_slots(&mut self, view: &View, count: usize) -> Option<Vec<Slot>> {
         let frozen = self.frozen.as_mut()?;
         if frozen.view.as_ptr() != Arc::as_ptr(&view.0) {
             return None;
@@ -148,25 +148,25 @@ impl Slots {
     }
 
     /// Returns a slot for modification, after saving a copy if a snapshot still needs it.
-    fn held(&mut self, key: SagaKey) -> Option<&mut Option<Box<Saga>>> {
+    fn slot_for_update(&mut self, key: SagaKey) -> Option<&mut Option<Box<Saga>>> {
         let slot = key.slot as usize;
         if self.frozen.is_some() {
-            self.keep(slot);
+            self.preserve_for_snapshot(slot);
         }
         let (generation, saga) = self.all.get_mut(slot)?;
         (*generation == key.generation).then_some(saga)
     }
 
     #[cold]
-    fn keep(&mut self, slot: usize) {
+    fn preserve_for_snapshot(&mut self, slot: usize) {
         let Some(frozen) = &mut self.frozen else {
             return;
         };
         if frozen.view.strong_count() == 0 {
             self.frozen = None;
         } else if (frozen.next..frozen.end).contains(&slot) {
-            let now = || self.all[slot].clone();
-            frozen.changed.entry(slot).or_insert_with(now);
+            let current = || self.all[slot].clone();
+            frozen.changed.entry(slot).or_insert_with(current);
         }
     }
 }

@@ -27,7 +27,7 @@ pub struct Snapshot<S = Vec<Slot>> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     logs: Option<u32>,
     /// Feature version of the log. Omitted for version 1.
-    #[serde(default = "first", skip_serializing_if = "is_first")]
+    #[serde(default = "first_version", skip_serializing_if = "is_first_version")]
     version: u32,
 }
 
@@ -35,12 +35,12 @@ fn is_zero(offset_ms: &i64) -> bool {
     *offset_ms == 0
 }
 
-fn first() -> u32 {
+fn first_version() -> u32 {
     1
 }
 
-fn is_first(version: &u32) -> bool {
-    *version == first()
+fn is_first_version(version: &u32) -> bool {
+    *version == first_version()
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -82,12 +82,12 @@ impl Sagas {
     /// Returns the next `count` slots as they were when frozen, or an empty list at the end.
     /// Returns `None` if the sagas were frozen again or replaced since.
     pub fn frozen(&mut self, view: &View, count: usize) -> Option<Vec<Slot>> {
-        self.slots.frozen(view, count)
+        self.slots.next_frozen_slots(view, count)
     }
 
     /// Returns a snapshot with `slots` in place of the sagas.
     pub fn with_slots<S>(&self, slots: S) -> Snapshot<S> {
-        let definition = |defined: &super::sagas::Defined| Definition {
+        let definition = |defined: &super::sagas::RegisteredDefinition| Definition {
             tenant: Arc::clone(&defined.tenant),
             name: Arc::clone(&defined.machine.name),
             version: defined.machine.version.clone(),
@@ -95,12 +95,12 @@ impl Sagas {
             text: Arc::clone(&defined.machine.text),
         };
         Snapshot {
-            config: self.world.config.clone(),
-            now_ms: self.world.now_ms,
-            wall_offset_ms: self.world.wall_offset_ms,
+            config: self.shared.config.clone(),
+            now_ms: self.shared.now_ms,
+            wall_offset_ms: self.shared.wall_offset_ms,
             machines: self.machines.iter().map(definition).collect(),
             slots,
-            free: self.slots.free().to_vec(),
+            free: self.slots.free_slots().to_vec(),
             logs: self.logs,
             version: self.version,
         }
@@ -114,26 +114,26 @@ impl Sagas {
     /// inconsistent.
     pub fn restore(snapshot: Snapshot) -> Result<Self, RestoreError> {
         let mut sagas = Self::new(snapshot.config);
-        sagas.world.now_ms = snapshot.now_ms;
-        sagas.world.wall_offset_ms = snapshot.wall_offset_ms;
+        sagas.shared.now_ms = snapshot.now_ms;
+        sagas.shared.wall_offset_ms = snapshot.wall_offset_ms;
         sagas.version = snapshot.version;
         for (id, definition) in (0_u32..).zip(snapshot.machines) {
             let name = || definition.name.to_string();
-            let machine = lang::load_as_of(snapshot.version, None, &definition.text)
+            let machine = lang::load_at_version(snapshot.version, None, &definition.text)
                 .map_err(|error| RestoreError::Machine(name(), error))?;
             if machine.digest != definition.digest {
                 return Err(RestoreError::Digest(name()));
             }
             sagas.add_machine(definition.tenant, machine, MachineId(id));
         }
-        let mut places = BTreeSet::new();
+        let mut empty_slots = BTreeSet::new();
         for (slot, (generation, saga)) in (0_u32..).zip(&snapshot.slots) {
             if let Some(saga) = saga {
                 let generation = *generation;
                 if saga.key != (SagaKey { slot, generation }) {
                     return Err(RestoreError::Broken("a saga's key does not match its slot"));
                 }
-                sagas.check(saga)?;
+                sagas.validate_references(saga)?;
                 sagas.by_id.insert(Arc::clone(&saga.id), saga.key);
                 if let (Some(business_key), None) = (&saga.business_key, saga.parent) {
                     let key = (Arc::clone(&saga.tenant), Arc::clone(business_key));
@@ -141,13 +141,14 @@ impl Sagas {
                 }
                 if let Some(at_ms) = saga.armed_ms {
                     let saga = saga.key;
-                    sagas.world.timers.insert(Timer { at_ms, saga });
+                    sagas.shared.timers.insert(Timer { at_ms, saga });
                 }
             } else {
-                places.insert(slot);
+                empty_slots.insert(slot);
             }
         }
-        if places != snapshot.free.iter().copied().collect() || places.len() != snapshot.free.len()
+        if empty_slots != snapshot.free.iter().copied().collect()
+            || empty_slots.len() != snapshot.free.len()
         {
             return Err(RestoreError::Broken(
                 "the free list does not match the empty slots",
@@ -159,7 +160,7 @@ impl Sagas {
     }
 
     /// Checks that a saga refers only to states and records that exist.
-    pub(super) fn check(&self, saga: &Saga) -> Result<(), RestoreError> {
+    pub(super) fn validate_references(&self, saga: &Saga) -> Result<(), RestoreError> {
         let machine = self.machine(saga.machine).ok_or(RestoreError::Broken(
             "a saga refers to a missing definition",
         ))?;

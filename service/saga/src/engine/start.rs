@@ -6,30 +6,34 @@ use serde_json::Value;
 use smallvec::SmallVec;
 
 use super::command::{MachineId, Refused, Reply, SagaKey};
-use super::saga::{Run, Saga, bytes};
-use super::sagas::{Defined, Sagas};
+use super::saga::{Run, Saga, approximate_json_size};
+use super::sagas::{RegisteredDefinition, Sagas};
 use super::status::Status;
 use super::step::Flow;
 use crate::expr::Vars;
 use crate::lang::{self, Machine};
 
 impl Sagas {
-    pub(super) fn define(&mut self, tenant: &str, text: &str) -> Result<MachineId, Refused> {
-        let most = self.world.config.machines_max;
-        let machine = lang::load_as_of(self.version, None, text)
+    pub(super) fn register_definition(
+        &mut self,
+        tenant: &str,
+        text: &str,
+    ) -> Result<MachineId, Refused> {
+        let limit = self.shared.config.machines_max;
+        let machine = lang::load_at_version(self.version, None, text)
             .map_err(|error| Refused::Machine(Box::new(error)))?;
-        let known = self
+        let existing = self
             .latest
             .get(tenant)
             .and_then(|names| names.get(&machine.name));
-        if let Some(known) = known
-            && self.machines[known.0 as usize].machine.digest == machine.digest
+        if let Some(existing) = existing
+            && self.machines[existing.0 as usize].machine.digest == machine.digest
         {
-            return Ok(*known);
+            return Ok(*existing);
         }
         let id = match u32::try_from(self.machines.len()) {
-            Ok(id) if self.machines.len() < most => MachineId(id),
-            _ => return Err(Refused::TooMuch("saga definitions", most)),
+            Ok(id) if self.machines.len() < limit => MachineId(id),
+            _ => return Err(Refused::TooMuch("saga definitions", limit)),
         };
         self.add_machine(tenant.into(), machine, id);
         Ok(id)
@@ -39,14 +43,14 @@ impl Sagas {
         let names = self.latest.entry(Arc::clone(&tenant)).or_default();
         names.insert(Arc::clone(&machine.name), id);
         let machine = Arc::new(machine);
-        self.machines.push(Defined { tenant, machine });
+        self.machines.push(RegisteredDefinition { tenant, machine });
     }
 
     pub(super) fn find_machine(&self, tenant: &str, name: &str) -> Option<MachineId> {
         self.latest.get(tenant)?.get(name).copied()
     }
 
-    pub(super) fn start(
+    pub(super) fn start_saga(
         &mut self,
         id: Arc<str>,
         machine: &str,
@@ -71,26 +75,26 @@ impl Sagas {
         {
             return Err(Refused::BusinessKeyInUse(key.to_string()));
         }
-        self.check_size(params.iter())?;
-        let key = self.create(id, machine, tenant, business_key, None, 0, params)?;
+        self.check_params_size(params.iter())?;
+        let key = self.create_saga(id, machine, tenant, business_key, None, 0, params)?;
         Ok(Reply::Started(key))
     }
 
-    pub(super) fn check_size<'a, K: AsRef<str>>(
+    pub(super) fn check_params_size<'a, K: AsRef<str>>(
         &self,
         params: impl ExactSizeIterator<Item = (K, &'a Value)>,
     ) -> Result<(), Refused> {
-        let most = self.world.config.variables_max;
-        if params.len() > most {
-            return Err(Refused::TooMuch("variables", most));
+        let limit = self.shared.config.variables_max;
+        if params.len() > limit {
+            return Err(Refused::TooMuch("variables", limit));
         }
-        let most = self.world.config.value_bytes_max;
+        let limit = self.shared.config.value_bytes_max;
         let size = params.fold(0_usize, |sum, (key, value)| {
             sum.saturating_add(key.as_ref().len() + 4)
-                .saturating_add(bytes(value))
+                .saturating_add(approximate_json_size(value))
         });
-        if size > most {
-            return Err(Refused::TooMuch("size of the parameters in bytes", most));
+        if size > limit {
+            return Err(Refused::TooMuch("size of the parameters in bytes", limit));
         }
         Ok(())
     }
@@ -99,7 +103,7 @@ impl Sagas {
         clippy::too_many_arguments,
         reason = "a new saga needs all these values"
     )]
-    pub(super) fn create(
+    pub(super) fn create_saga(
         &mut self,
         id: Arc<str>,
         machine: MachineId,
@@ -109,17 +113,17 @@ impl Sagas {
         depth: u32,
         mut vars: Vars,
     ) -> Result<SagaKey, Refused> {
-        let key = self.place()?;
+        let key = self.allocate_slot()?;
         if let Some(business_key) = &business_key {
             vars.set(&"_business_key_".into(), Value::from(&**business_key));
             if parent.is_none() {
-                let named = (Arc::clone(&tenant), Arc::clone(business_key));
-                self.by_business_key.insert(named, key);
+                let index_key = (Arc::clone(&tenant), Arc::clone(business_key));
+                self.by_business_key.insert(index_key, key);
             }
         }
         self.by_id.insert(Arc::clone(&id), key);
-        let now_ms = self.world.now_ms;
-        let deadline_ms = now_ms.saturating_add(self.world.config.transaction_timeout_ms);
+        let now_ms = self.shared.now_ms;
+        let deadline_ms = now_ms.saturating_add(self.shared.config.transaction_timeout_ms);
         let saga = Saga {
             id,
             key,
@@ -128,7 +132,7 @@ impl Sagas {
             business_key,
             parent,
             depth,
-            started_ms: self.world.date_ms(),
+            started_ms: self.shared.date_ms(),
             ended_ms: None,
             status: Status::Running,
             compensation: None,
@@ -149,24 +153,24 @@ impl Sagas {
         };
         self.slots.put(Box::new(saga));
         let start = self.machines[machine.0 as usize].machine.start;
-        self.with(key, |step| {
+        self.with_step(key, |step| {
             step.proceed(Flow::Next(start));
             // The first call usually has an earlier timer already, so this rarely adds one.
             if parent.is_none() {
-                step.world.arm(step.saga, deadline_ms);
+                step.shared.arm_timer(step.saga, deadline_ms);
             }
         });
         Ok(key)
     }
 
     /// Allocates a slot for a new saga.
-    pub(super) fn place(&mut self) -> Result<SagaKey, Refused> {
-        let most = self.world.config.sagas_max;
-        if self.len() >= most {
-            return Err(Refused::TooMuch("live sagas", most));
+    pub(super) fn allocate_slot(&mut self) -> Result<SagaKey, Refused> {
+        let limit = self.shared.config.sagas_max;
+        if self.len() >= limit {
+            return Err(Refused::TooMuch("live sagas", limit));
         }
         self.slots
-            .place()
-            .ok_or(Refused::TooMuch("live sagas", most))
+            .allocate()
+            .ok_or(Refused::TooMuch("live sagas", limit))
     }
 }

@@ -17,7 +17,7 @@ use crate::lang::{Choice, Machine, StateId, StateKind};
 
 /// Engine state shared by all sagas.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct EngineContext {
     pub config: Config,
     pub now_ms: u64,
     /// Wall time minus `now_ms`.
@@ -26,10 +26,10 @@ pub(super) struct Shared {
     pub epoch: u64,
     pub effects: Vec<Effect>,
     pub timers: Timers,
-    pub work: VecDeque<Work>,
+    pub work: VecDeque<QueuedWork>,
 }
 
-impl Shared {
+impl EngineContext {
     /// Returns the current date. Timeouts use `now_ms` instead.
     pub fn date_ms(&self) -> u64 {
         self.now_ms.saturating_add_signed(self.wall_offset_ms)
@@ -38,7 +38,7 @@ impl Shared {
 
 /// Queued work between a parent saga and a child saga.
 #[derive(Debug)]
-pub(super) enum Work {
+pub(super) enum QueuedWork {
     /// Starts a child saga.
     Start {
         parent: SagaKey,
@@ -85,27 +85,27 @@ pub(super) enum Flow {
 pub(super) struct Step<'a> {
     pub saga: &'a mut Saga,
     pub machine: &'a Machine,
-    pub world: &'a mut Shared,
+    pub shared: &'a mut EngineContext,
     /// Whether automatic recovery triggered this step.
     pub is_automatic: bool,
     /// Whether a child saga has called a credit. See [`super::recover`].
     pub is_child_past_pivot: bool,
     /// Current state.
-    pub at: Option<StateId>,
+    pub current_state: Option<StateId>,
     /// Branches to run when the current one waits. The next one is last.
-    pub ready: Vec<StateId>,
+    pub ready_branches: Vec<StateId>,
 }
 
 impl Step<'_> {
     pub fn proceed(&mut self, mut flow: Flow) {
-        for _ in 0..self.world.config.steps_max {
+        for _ in 0..self.shared.config.steps_max {
             flow = match flow {
-                Flow::Next(state) => self.enter(state),
-                Flow::Undo => self.undo_next(),
-                Flow::Repeat(state) => self.repeat_next(state),
-                Flow::Wait => match self.ready.pop() {
+                Flow::Next(state) => self.enter_state(state),
+                Flow::Undo => self.compensate_next(),
+                Flow::Repeat(state) => self.advance_loop(state),
+                Flow::Wait => match self.ready_branches.pop() {
                     Some(state) => {
-                        self.at = Some(state);
+                        self.current_state = Some(state);
                         Flow::Next(state)
                     }
                     None => return,
@@ -114,16 +114,16 @@ impl Step<'_> {
             };
         }
         self.saga.run.forks.clear();
-        self.ready.clear();
+        self.ready_branches.clear();
         self.throw(
             Code::TooLarge,
             "the saga exceeded the maximum number of consecutive states without waiting",
         );
     }
 
-    pub fn enter(&mut self, id: StateId) -> Flow {
+    pub fn enter_state(&mut self, id: StateId) -> Flow {
         let state = self.machine.state(id);
-        if let Some(fork) = self.branch()
+        if let Some(fork) = self.enclosing_fork()
             && matches!(
                 state.kind,
                 StateKind::CompensationTrigger | StateKind::Succeed | StateKind::Fail { .. }
@@ -132,14 +132,14 @@ impl Step<'_> {
             let exception = self.saga.run.exception.take();
             return self.leave_branch(fork, exception, Some(id));
         }
-        self.at = Some(id);
+        self.current_state = Some(id);
         match &state.kind {
             StateKind::Task(task) => match &task.repeat {
-                Some(repeat) => self.begin_repeat(id, repeat),
-                None => self.begin(id, None, None),
+                Some(repeat) => self.start_loop(id, repeat),
+                None => self.start_task(id, None, None),
             },
-            StateKind::Choice(choice) => self.choose(id, choice),
-            StateKind::CompensationTrigger => self.trigger(state.next),
+            StateKind::Choice(choice) => self.evaluate_choice(id, choice),
+            StateKind::CompensationTrigger => self.trigger_compensation(state.next),
             StateKind::Succeed => self.end(),
             StateKind::Fail { code, message } => {
                 self.saga.run.has_failed = true;
@@ -154,14 +154,14 @@ impl Step<'_> {
                 );
                 self.end()
             }
-            StateKind::Fork(fork) => self.fork(id, fork),
-            StateKind::Join => self.join(id),
+            StateKind::Fork(fork) => self.start_fork(id, fork),
+            StateKind::Join => self.enter_join(id),
         }
     }
 
     /// Evaluates a `Choice` state (`ChoiceStateHandler.java`). The state's own `Next` takes
     /// precedence over the choice (`TaskStateRouter.java`).
-    fn choose(&mut self, id: StateId, choice: &Choice) -> Flow {
+    fn evaluate_choice(&mut self, id: StateId, choice: &Choice) -> Flow {
         let state = self.machine.state(id);
         let root = Root::vars(&self.saga.vars);
         let mut chosen = choice.default;
@@ -191,11 +191,11 @@ impl Step<'_> {
 
     /// Ends the saga or the current branch, like Seata's `EngineUtils.endStateMachine`.
     pub fn end(&mut self) -> Flow {
-        if let Some(fork) = self.branch() {
+        if let Some(fork) = self.enclosing_fork() {
             return self.leave_branch(fork, None, None);
         }
         let exception = self.saga.run.exception.take();
-        decide::on_end(self.saga, self.machine, exception.as_deref());
+        decide::set_statuses_on_end(self.saga, self.machine, exception.as_deref());
         if exception.is_some() {
             self.saga.exception = exception;
         }
@@ -204,10 +204,10 @@ impl Step<'_> {
 
     /// Fails the saga or the current branch, like Seata's `EngineUtils.failStateMachine`.
     pub fn fail(&mut self, exception: Box<Exception>) -> Flow {
-        if let Some(fork) = self.branch() {
+        if let Some(fork) = self.enclosing_fork() {
             return self.leave_branch(fork, Some(exception), None);
         }
-        decide::on_fail(self.saga, self.machine, &exception);
+        decide::set_statuses_on_failure(self.saga, self.machine, &exception);
         self.saga.exception = Some(exception);
         self.stop()
     }
@@ -216,20 +216,20 @@ impl Step<'_> {
     #[cold]
     pub fn throw(&mut self, code: Code, message: impl Into<String>) -> Flow {
         self.saga.thrown = true;
-        self.fail(Exception::engine(code, message).into())
+        self.fail(Exception::from_engine(code, message).into())
     }
 
     pub fn stop(&mut self) -> Flow {
-        self.abandon();
+        self.abandon_calls();
         let saga = &mut *self.saga;
         if saga.status == Status::Succeeded {
             saga.exception = None;
         }
         saga.is_running = false;
-        saga.ended_ms = Some(self.world.date_ms());
+        saga.ended_ms = Some(self.shared.date_ms());
         saga.run.undoing = None;
-        self.ready.clear();
-        self.world.work.push_back(Work::Stopped(saga.key));
+        self.ready_branches.clear();
+        self.shared.work.push_back(QueuedWork::Stopped(saga.key));
         Flow::Stop
     }
 }

@@ -8,9 +8,9 @@ use serde_json::{Map, Value};
 
 use super::command::Args;
 use super::exception::{Code, Exception};
-use super::saga::{Operation, Pending, Saga, Waits, bytes};
-use super::settle::Result;
-use super::step::{Flow, Step, Work as Errand};
+use super::saga::{Operation, PendingCall, Saga, WaitState, approximate_json_size};
+use super::settle::TaskResult;
+use super::step::{Flow, QueuedWork as Errand, Step};
 use crate::expr::{EvalError, Sequence, Template, Variable};
 use crate::lang::{Machine, StateId, Task, Work};
 
@@ -19,7 +19,7 @@ pub(super) type Element = (u32, Arc<Value>);
 
 impl Step<'_> {
     /// Starts a task, optionally for a loop element or as the compensation of a record.
-    pub fn begin(
+    pub fn start_task(
         &mut self,
         id: StateId,
         element: Option<Element>,
@@ -31,7 +31,7 @@ impl Step<'_> {
             return self.throw(Code::VariablesAssign, "the state to execute is not a task");
         };
         if self.saga.is_timed_out
-            && !self.world.config.recovers
+            && !self.shared.config.recovers
             && self.saga.run.operation == Operation::Start
             && !matches!(task.work, Work::Script(_))
         {
@@ -39,19 +39,21 @@ impl Step<'_> {
                 "Saga Transaction [stateMachineInstanceId:{}] has timed out, stop execution now.",
                 self.saga.id
             );
-            return self.begin_failed(id, element, Code::Timeout, message);
+            return self.fail_before_call(id, element, Code::Timeout, message);
         }
         // Compensation must not fail because forward states have filled the history.
-        let records_max = self.world.config.records_max * if compensates.is_some() { 2 } else { 1 };
+        let records_max =
+            self.shared.config.records_max * if compensates.is_some() { 2 } else { 1 };
         if self.saga.records.len() >= records_max {
-            return self.begin_failed(
+            return self.fail_before_call(
                 id,
                 element,
                 Code::TooLarge,
                 "the saga's history has reached the maximum number of records".into(),
             );
         }
-        let over = variables_over(self.saga, machine, id, element.as_ref(), compensates);
+        let overrides =
+            loop_variable_overrides(self.saga, machine, id, element.as_ref(), compensates);
         let mut sequence = Sequence {
             saga: &self.saga.id,
             next: &mut self.saga.sequence,
@@ -60,9 +62,9 @@ impl Step<'_> {
         let mut input = Args::new();
         let mut size = 0_usize;
         for template in &task.input {
-            match template.of_vars(&self.saga.vars, &over, &mut sequence) {
+            match template.of_vars(&self.saga.vars, &overrides, &mut sequence) {
                 Ok(value) => {
-                    size = size.saturating_add(bytes(&value));
+                    size = size.saturating_add(approximate_json_size(&value));
                     input.push(value);
                 }
                 Err(error) => {
@@ -70,17 +72,17 @@ impl Step<'_> {
                         "Task [{}] input parameters assign failed, please check 'Input' expression:{error}",
                         state.name
                     );
-                    return self.begin_failed(id, element, Code::VariablesAssign, message);
+                    return self.fail_before_call(id, element, Code::VariablesAssign, message);
                 }
             }
         }
         let business_key = sequence.first;
-        if size > self.world.config.value_bytes_max {
+        if size > self.shared.config.value_bytes_max {
             let message = format!(
                 "Task [{}]: the input exceeds the size or nesting limit",
                 state.name
             );
-            return self.begin_failed(id, element, Code::TooLarge, message);
+            return self.fail_before_call(id, element, Code::TooLarge, message);
         }
         if let Work::Script(script) = &task.work {
             return self.run_script(id, task, script, &input, element);
@@ -89,30 +91,30 @@ impl Step<'_> {
             let name = format!("{}_business_key_", state.name);
             self.saga.vars.set(&name.into(), Value::from(key.as_str()));
         }
-        let number = self.record(id, element, compensates, input, business_key);
+        let number = self.write_history_record(id, element, compensates, input, business_key);
         if self.saga.records[number as usize].element.is_some() && compensates.is_none() {
             self.join_loop(id, number);
         }
-        self.work(number, task)
+        self.dispatch_work(number, task)
     }
 
     /// Handles an error before a task's call. In a loop, the saga fails when the loop ends, whereas
     /// Seata ignores the error.
     #[cold]
-    fn begin_failed(
+    fn fail_before_call(
         &mut self,
         id: StateId,
         element: Option<Element>,
         code: Code,
         message: String,
     ) -> Flow {
-        match (self.repeat(id), element) {
+        match (self.running_loop(id), element) {
             (Some(repeat), Some(_)) => {
                 repeat.has_failed = true;
                 repeat.active -= 1;
                 repeat
                     .error
-                    .get_or_insert_with(|| Exception::engine(code, message).into());
+                    .get_or_insert_with(|| Exception::from_engine(code, message).into());
                 Flow::Repeat(id)
             }
             _ => self.throw(code, message),
@@ -120,13 +122,13 @@ impl Step<'_> {
     }
 
     /// Dispatches a task's work: a service call or an operation on a child saga.
-    fn work(&mut self, number: u32, task: &Task) -> Flow {
+    fn dispatch_work(&mut self, number: u32, task: &Task) -> Flow {
         self.saga.run.last = Some(number);
         match &task.work {
             Work::Service(service) => {
-                self.call_first(number, task, service.is_async);
+                self.start_first_attempt(number, task, service.is_async);
                 if service.is_async {
-                    return self.settle(number, Result::default());
+                    return self.apply_task_result(number, TaskResult::default());
                 }
                 Flow::Wait
             }
@@ -134,7 +136,7 @@ impl Step<'_> {
                 let record = &self.saga.records[number as usize];
                 let params = first_object(&record.input);
                 let parent = self.saga.key;
-                let errand = match record.child {
+                let queued = match record.child {
                     Some(child) => Errand::Forward {
                         parent,
                         record: number,
@@ -148,47 +150,47 @@ impl Step<'_> {
                         params,
                     },
                 };
-                self.wait_for_child(number, errand)
+                self.wait_for_child(number, queued)
             }
             Work::CompensateSubMachine => {
                 let record = &self.saga.records[number as usize];
                 let child = record
                     .compensates
-                    .and_then(|of| self.saga.records[of as usize].child);
+                    .and_then(|compensated| self.saga.records[compensated as usize].child);
                 match child {
                     Some(child) => {
-                        let errand = Errand::Compensate {
+                        let queued = Errand::Compensate {
                             parent: self.saga.key,
                             record: number,
                             child,
                             params: first_object(&record.input),
                         };
-                        self.wait_for_child(number, errand)
+                        self.wait_for_child(number, queued)
                     }
                     // A child that never started needs no compensation. Seata fails permanently
                     // here (apache/incubator-seata#3324).
-                    None => self.settle(number, Result::default()),
+                    None => self.apply_task_result(number, TaskResult::default()),
                 }
             }
             Work::Script(_) => Flow::Wait,
         }
     }
 
-    fn wait_for_child(&mut self, record: u32, errand: Errand) -> Flow {
+    fn wait_for_child(&mut self, record: u32, queued: Errand) -> Flow {
         let number = self.saga.calls;
         self.saga.calls += 1;
-        self.saga.pending.push(Pending {
+        self.saga.pending.push(PendingCall {
             record,
             number,
             attempt: 1,
             retries: Vec::new(),
             is_doubtful: false,
             epoch: 0,
-            waits: Waits::Child,
+            waits: WaitState::Child,
             is_detached: false,
             thrown: None,
         });
-        self.world.work.push_back(errand);
+        self.shared.work.push_back(queued);
         Flow::Wait
     }
 }
@@ -197,14 +199,14 @@ impl Step<'_> {
 ///
 /// A compensation sees the element and the output of the record that it compensates. Seata
 /// loses both, so its compensation cannot tell what to undo.
-pub(super) fn variables_over(
+pub(super) fn loop_variable_overrides(
     saga: &Saga,
     machine: &Machine,
     id: StateId,
     element: Option<&Element>,
     compensates: Option<u32>,
 ) -> Vec<Variable> {
-    let of_loop = |state: StateId, (index, value): &Element| {
+    let loop_variables = |state: StateId, (index, value): &Element| {
         let repeat = machine.state(state).task()?.repeat.as_ref()?;
         Some(vec![
             (Arc::clone(&repeat.index), Value::from(*index).into()),
@@ -212,26 +214,27 @@ pub(super) fn variables_over(
         ])
     };
     if let Some(element) = element {
-        return of_loop(id, element).unwrap_or_default();
+        return loop_variables(id, element).unwrap_or_default();
     }
     let Some(record) = compensates.map(|number| &saga.records[number as usize]) else {
         return Vec::new();
     };
-    let Some(mut over) = record
+    let Some(mut overrides) = record
         .element
         .as_ref()
-        .and_then(|element| of_loop(record.state, element))
+        .and_then(|element| loop_variables(record.state, element))
     else {
         return Vec::new();
     };
     if let (Some(task), Some(output)) = (machine.state(record.state).task(), &record.output) {
-        over.extend(outputs(&task.output, output, &saga.id, &mut 0).unwrap_or_default());
+        overrides
+            .extend(evaluate_outputs(&task.output, output, &saga.id, &mut 0).unwrap_or_default());
     }
-    over
+    overrides
 }
 
-pub(super) fn outputs(
-    to: &[(Arc<str>, Template)],
+pub(super) fn evaluate_outputs(
+    templates: &[(Arc<str>, Template)],
     output: &Arc<Value>,
     saga: &str,
     next: &mut u32,
@@ -241,7 +244,8 @@ pub(super) fn outputs(
         next,
         first: None,
     };
-    to.iter()
+    templates
+        .iter()
         .map(|(name, template)| {
             let value = template.of_value(output, &mut sequence)?;
             Ok((Arc::clone(name), value))

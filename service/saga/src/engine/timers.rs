@@ -7,13 +7,13 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::command::SagaKey;
-use super::saga::{Saga, Waits};
+use super::saga::{Saga, WaitState};
 use super::sagas::Sagas;
-use super::step::Shared;
+use super::step::EngineContext;
 
 /// Maximum number of timers that one [`super::Command::Tick`] fires. [`Sagas::due_ms`] shows
 /// whether more are due.
-const TIMERS_AT_ONCE: usize = 10_000;
+const TIMERS_PER_TICK_MAX: usize = 10_000;
 
 /// Time at which a saga must be checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,7 @@ pub(super) struct Timers {
 type Armed = (Timer, u64);
 
 /// Number of canceled timers that the heap may always hold without being compacted.
-const IDLE_TIMERS: usize = 64;
+const CANCELED_TIMERS_MAX: usize = 64;
 
 impl Timers {
     /// Returns the earliest timer.
@@ -48,21 +48,21 @@ impl Timers {
 
     /// Adds the timer of a saga that has none.
     pub fn insert(&mut self, timer: Timer) {
-        let place = timer.saga.slot as usize;
-        if self.armed.len() <= place {
-            self.armed.resize(place + 1, None);
+        let slot = timer.saga.slot as usize;
+        if self.armed.len() <= slot {
+            self.armed.resize(slot + 1, None);
         }
         self.serial += 1;
         let armed = (timer, self.serial);
-        if self.armed[place].replace(armed).is_none() {
+        if self.armed[slot].replace(armed).is_none() {
             self.count += 1;
         }
         self.heap.push(Reverse(armed));
     }
 
     fn remove(&mut self, timer: Timer) {
-        let place = timer.saga.slot as usize;
-        let Some(armed) = self.armed.get_mut(place) else {
+        let slot = timer.saga.slot as usize;
+        let Some(armed) = self.armed.get_mut(slot) else {
             return;
         };
         if armed.take_if(|(armed, _)| *armed == timer).is_none() {
@@ -70,16 +70,16 @@ impl Timers {
         }
         self.count -= 1;
         let armed = &self.armed;
-        let counts = |timer: &Reverse<Armed>| {
-            let place = timer.0.0.saga.slot as usize;
-            armed[place] == Some(timer.0)
+        let is_active = |timer: &Reverse<Armed>| {
+            let slot = timer.0.0.saga.slot as usize;
+            armed[slot] == Some(timer.0)
         };
         // Compact only when canceled timers outnumber active ones, so the amortized cost is
         // constant.
-        if self.heap.len() > 2 * self.count + IDLE_TIMERS {
-            self.heap.retain(counts);
+        if self.heap.len() > 2 * self.count + CANCELED_TIMERS_MAX {
+            self.heap.retain(is_active);
         }
-        while self.heap.peek().is_some_and(|first| !counts(first)) {
+        while self.heap.peek().is_some_and(|first| !is_active(first)) {
             self.heap.pop();
         }
     }
@@ -91,19 +91,19 @@ impl Timers {
     }
 }
 
-impl Shared {
+impl EngineContext {
     /// Ensures that the saga is checked at `at_ms` or earlier.
-    pub fn arm(&mut self, saga: &mut Saga, at_ms: u64) {
+    pub fn arm_timer(&mut self, saga: &mut Saga, at_ms: u64) {
         if saga.armed_ms.is_some_and(|armed_ms| armed_ms <= at_ms) {
             return;
         }
-        self.disarm(saga);
+        self.disarm_timer(saga);
         saga.armed_ms = Some(at_ms);
         let saga = saga.key;
         self.timers.insert(Timer { at_ms, saga });
     }
 
-    pub fn disarm(&mut self, saga: &mut Saga) {
+    pub fn disarm_timer(&mut self, saga: &mut Saga) {
         if let Some(at_ms) = saga.armed_ms.take() {
             let saga = saga.key;
             self.timers.remove(Timer { at_ms, saga });
@@ -118,8 +118,8 @@ impl Saga {
             .pending
             .iter()
             .filter_map(|pending| match pending.waits {
-                Waits::Answer(at_ms) | Waits::Pause(at_ms) => Some(at_ms),
-                Waits::Child => None,
+                WaitState::Answer(at_ms) | WaitState::Pause(at_ms) => Some(at_ms),
+                WaitState::Child => None,
             });
         let deadline = (self.parent.is_none() && !self.is_timed_out).then_some(self.deadline_ms);
         let recovery = self.recovery.as_ref().map(|recovery| recovery.due_ms);
@@ -139,20 +139,20 @@ impl Saga {
 
 impl Sagas {
     pub(super) fn tick(&mut self) {
-        for _ in 0..TIMERS_AT_ONCE {
-            match self.world.timers.first() {
-                Some(timer) if timer.at_ms <= self.world.now_ms => {}
+        for _ in 0..TIMERS_PER_TICK_MAX {
+            match self.shared.timers.first() {
+                Some(timer) if timer.at_ms <= self.shared.now_ms => {}
                 _ => return,
             }
-            if let Some(timer) = self.world.timers.pop_first() {
-                self.look_at(timer.saga);
+            if let Some(timer) = self.shared.timers.pop_first() {
+                self.handle_due_work(timer.saga);
             }
         }
     }
 
     /// Handles everything that is due for a saga and sets its next timer.
-    fn look_at(&mut self, key: SagaKey) {
-        let now_ms = self.world.now_ms;
+    fn handle_due_work(&mut self, key: SagaKey) {
+        let now_ms = self.shared.now_ms;
         let Some(saga) = self.saga_mut(key) else {
             return;
         };
@@ -161,41 +161,41 @@ impl Sagas {
             .pending
             .iter()
             .filter(|pending| {
-                matches!(pending.waits, Waits::Answer(at_ms) | Waits::Pause(at_ms) if at_ms <= now_ms)
+                matches!(pending.waits, WaitState::Answer(at_ms) | WaitState::Pause(at_ms) if at_ms <= now_ms)
             })
             .map(|pending| pending.number)
             .collect();
         for number in calls {
-            self.with(key, |step| step.call_due(number));
-            self.work();
+            self.with_step(key, |step| step.on_call_timer(number));
+            self.process_queued_work();
         }
-        self.with(key, |step| {
-            let flow = step.fork_due();
+        self.with_step(key, |step| {
+            let flow = step.on_join_timeout();
             step.proceed(flow);
         });
-        self.work();
-        self.with(key, |step| {
+        self.process_queued_work();
+        self.with_step(key, |step| {
             let saga = &*step.saga;
             if saga.parent.is_none() && !saga.is_timed_out && saga.deadline_ms <= now_ms {
-                let flow = step.deadline();
+                let flow = step.on_saga_timeout();
                 step.proceed(flow);
             }
         });
-        self.work();
-        self.with_children(key, true, |step, child| {
+        self.process_queued_work();
+        self.with_step_and_children(key, true, |step, child| {
             let recovery = step.saga.recovery.as_ref();
             if !step.saga.is_running && recovery.is_some_and(|recovery| recovery.due_ms <= now_ms) {
                 step.recover(child);
             }
         });
-        self.work();
+        self.process_queued_work();
         let leaves_ms = self.saga(key).and_then(|saga| saga.leaves_ms);
         if leaves_ms.is_some_and(|leaves_ms| leaves_ms <= now_ms) {
-            self.leave(key);
+            self.retire_saga(key);
         }
-        self.with(key, |step| {
+        self.with_step(key, |step| {
             if let Some(due_ms) = step.saga.due_ms() {
-                step.world.arm(step.saga, due_ms);
+                step.shared.arm_timer(step.saga, due_ms);
             }
         });
     }
@@ -210,45 +210,45 @@ mod tests {
 
     /// A test operation: set a timer, cancel a timer, or fire the earliest timer.
     #[derive(Clone, Debug)]
-    enum Act {
+    enum TimerAction {
         Arm(u32, u64),
         Disarm(u32),
         Pop,
     }
 
-    fn act() -> impl Strategy<Value = Act> {
+    fn arbitrary_action() -> impl Strategy<Value = TimerAction> {
         prop_oneof![
-            4 => (0..100_u32, 0..20_u64).prop_map(|(slot, at_ms)| Act::Arm(slot, at_ms)),
-            3 => (0..100_u32).prop_map(Act::Disarm),
-            1 => Just(Act::Pop),
+            4 => (0..100_u32, 0..20_u64).prop_map(|(slot, at_ms)| TimerAction::Arm(slot, at_ms)),
+            3 => (0..100_u32).prop_map(TimerAction::Disarm),
+            1 => Just(TimerAction::Pop),
         ]
     }
 
     proptest! {
         #[test]
-        fn they_come_up_as_those_of_a_sorted_set(acts in prop::collection::vec(act(), 0..2_000)) {
+        fn they_come_up_as_those_of_a_sorted_set(acts in prop::collection::vec(arbitrary_action(), 0..2_000)) {
             let mut timers = Timers::default();
             let mut sorted = BTreeSet::new();
             for act in acts {
                 let of = |slot: u32| sorted.iter().copied().find(|timer: &Timer| timer.saga.slot == slot);
                 match act {
-                    Act::Arm(slot, at_ms) => {
+                    TimerAction::Arm(slot, at_ms) => {
                         if of(slot).is_none() {
                             let saga = SagaKey { slot, generation: 0 };
                             timers.insert(Timer { at_ms, saga });
                             sorted.insert(Timer { at_ms, saga });
                         }
                     }
-                    Act::Disarm(slot) => {
+                    TimerAction::Disarm(slot) => {
                         if let Some(timer) = of(slot) {
                             timers.remove(timer);
                             sorted.remove(&timer);
                         }
                     }
-                    Act::Pop => prop_assert_eq!(timers.pop_first(), sorted.pop_first()),
+                    TimerAction::Pop => prop_assert_eq!(timers.pop_first(), sorted.pop_first()),
                 }
                 prop_assert_eq!(timers.first(), sorted.first().copied());
-                prop_assert!(timers.heap.len() <= 2 * sorted.len() + IDLE_TIMERS + 1);
+                prop_assert!(timers.heap.len() <= 2 * sorted.len() + CANCELED_TIMERS_MAX + 1);
             }
             let armed = timers.armed.iter().flatten();
             prop_assert_eq!(armed.map(|(timer, _)| *timer).collect::<BTreeSet<_>>(), sorted);

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use serde_json::{Number, Value};
 
 use super::RESULT_BYTES_MAX;
-use super::eval::{EvalError, Result2, kind};
+use super::eval::{EvalError, EvalResult, type_name};
 use super::java::{self, Decimal, JavaNumber};
 use super::node::{Method, Operator};
 
@@ -19,37 +19,37 @@ pub(super) enum Num {
 }
 
 impl Num {
-    fn real(self) -> f64 {
+    fn to_f64(self) -> f64 {
         match self {
             Self::Whole(number) => number as f64,
             Self::Real(number) => number,
-            Self::Decimal(number) => number.real(),
+            Self::Decimal(number) => number.to_f64(),
         }
     }
 
-    fn decimal(self) -> Option<Decimal> {
+    fn to_decimal(self) -> Option<Decimal> {
         match self {
-            Self::Whole(number) => Some(Decimal::whole(number)),
-            Self::Real(number) => Decimal::of_real(number),
+            Self::Whole(number) => Some(Decimal::from_integer(number)),
+            Self::Real(number) => Decimal::from_f64(number),
             Self::Decimal(number) => Some(number),
         }
     }
 
     /// Converts both operands to decimals if either is a decimal.
-    fn decimals(self, other: Self) -> Option<Result<(Decimal, Decimal), EvalError>> {
+    fn to_decimal_pair(self, other: Self) -> Option<Result<(Decimal, Decimal), EvalError>> {
         if !matches!(self, Self::Decimal(_)) && !matches!(other, Self::Decimal(_)) {
             return None;
         }
-        let both = self.decimal().zip(other.decimal());
+        let both = self.to_decimal().zip(other.to_decimal());
         Some(both.ok_or(EvalError::TooLarge))
     }
 }
 
 /// Reads a JSON number, or a Java numeric value if `has_java` is set.
-pub(super) fn number(value: &Value, has_java: bool) -> Option<Num> {
+pub(super) fn read_number(value: &Value, has_java: bool) -> Option<Num> {
     let Value::Number(number) = value else {
-        return match java::number(value).filter(|_| has_java)? {
-            JavaNumber::Number(number) => self::number(number, false),
+        return match java::tagged_number(value).filter(|_| has_java)? {
+            JavaNumber::Number(number) => self::read_number(number, false),
             JavaNumber::Decimal(number) => Some(Num::Decimal(number)),
             JavaNumber::Whole(number) => Some(Num::Whole(number)),
         };
@@ -64,7 +64,7 @@ pub(super) fn number(value: &Value, has_java: bool) -> Option<Num> {
     }
 }
 
-pub(super) fn whole<'a>(number: i128) -> Result2<'a> {
+pub(super) fn integer_value<'a>(number: i128) -> EvalResult<'a> {
     let number = i64::try_from(number)
         .map(Number::from)
         .or_else(|_| u64::try_from(number).map(Number::from))
@@ -72,126 +72,134 @@ pub(super) fn whole<'a>(number: i128) -> Result2<'a> {
     Ok(Cow::Owned(number.into()))
 }
 
-pub(super) fn real<'a>(number: f64) -> Result2<'a> {
+pub(super) fn float_value<'a>(number: f64) -> EvalResult<'a> {
     let number = Number::from_f64(number).ok_or(EvalError::TooLarge)?;
     Ok(Cow::Owned(number.into()))
 }
 
-pub(super) fn equal(left: &Value, right: &Value, has_java: bool) -> bool {
-    match (number(left, has_java), number(right, has_java)) {
+pub(super) fn values_equal(left: &Value, right: &Value, has_java: bool) -> bool {
+    match (read_number(left, has_java), read_number(right, has_java)) {
         (Some(Num::Whole(left)), Some(Num::Whole(right))) => left == right,
-        (Some(left), Some(right)) => match left.decimals(right) {
+        (Some(left), Some(right)) => match left.to_decimal_pair(right) {
             Some(Ok((left, right))) => left.compare(right).is_some_and(Ordering::is_eq),
-            _ => left.real() == right.real(),
+            _ => left.to_f64() == right.to_f64(),
         },
-        _ if has_java && java::compare(left, right).is_some_and(Ordering::is_eq) => true,
+        _ if has_java && java::compare_tagged(left, right).is_some_and(Ordering::is_eq) => true,
         _ => left == right,
     }
 }
 
 /// Compares two values. Null is less than any other value.
-pub(super) fn order(left: &Value, right: &Value, has_java: bool) -> Result<Ordering, EvalError> {
+pub(super) fn compare_values(
+    left: &Value,
+    right: &Value,
+    has_java: bool,
+) -> Result<Ordering, EvalError> {
     match (left, right) {
         (Value::Null, Value::Null) => Ok(Ordering::Equal),
         (Value::Null, _) => Ok(Ordering::Less),
         (_, Value::Null) => Ok(Ordering::Greater),
         (Value::String(left), Value::String(right)) => Ok(left.cmp(right)),
         (Value::Bool(left), Value::Bool(right)) if has_java => Ok(left.cmp(right)),
-        _ => match (number(left, has_java), number(right, has_java)) {
+        _ => match (read_number(left, has_java), read_number(right, has_java)) {
             (Some(Num::Whole(left)), Some(Num::Whole(right))) => Ok(left.cmp(&right)),
-            (Some(left), Some(right)) => match left.decimals(right) {
+            (Some(left), Some(right)) => match left.to_decimal_pair(right) {
                 Some(both) => {
                     let (left, right) = both?;
                     left.compare(right).ok_or(EvalError::TooLarge)
                 }
                 None => left
-                    .real()
-                    .partial_cmp(&right.real())
+                    .to_f64()
+                    .partial_cmp(&right.to_f64())
                     .ok_or(EvalError::TooLarge),
             },
-            (None, None) if has_java => {
-                java::compare(left, right).ok_or(EvalError::Type("a comparison", kind(left)))
-            }
-            (None, _) => Err(EvalError::Type("a comparison", kind(left))),
-            (_, None) => Err(EvalError::Type("a comparison", kind(right))),
+            (None, None) if has_java => java::compare_tagged(left, right)
+                .ok_or(EvalError::Type("a comparison", type_name(left))),
+            (None, _) => Err(EvalError::Type("a comparison", type_name(left))),
+            (_, None) => Err(EvalError::Type("a comparison", type_name(right))),
         },
     }
 }
 
-pub(super) fn calculate<'a>(
+pub(super) fn apply_arithmetic<'a>(
     operator: Operator,
     left: &Value,
     right: &Value,
     has_java: bool,
-) -> Result2<'a> {
+) -> EvalResult<'a> {
     if operator == Operator::Plus && (left.is_string() || right.is_string()) {
-        let text = plain(left, has_java) + &plain(right, has_java);
+        let text = to_concat_string(left, has_java) + &to_concat_string(right, has_java);
         if text.len() > RESULT_BYTES_MAX {
             return Err(EvalError::TooLong);
         }
         return Ok(Cow::Owned(text.into()));
     }
-    let (Some(one), Some(other)) = (number(left, has_java), number(right, has_java)) else {
-        let is_left = number(left, has_java).is_none();
-        let wrong = if is_left { left } else { right };
-        return Err(EvalError::Type("arithmetic", kind(wrong)));
+    let (Some(left_number), Some(right_number)) =
+        (read_number(left, has_java), read_number(right, has_java))
+    else {
+        let is_left = read_number(left, has_java).is_none();
+        let non_numeric = if is_left { left } else { right };
+        return Err(EvalError::Type("arithmetic", type_name(non_numeric)));
     };
-    if let Some(both) = one.decimals(other) {
-        let (one, other) = both?;
-        let answer = match operator {
-            Operator::Plus => one.plus(other),
-            Operator::Minus => one.minus(other),
-            Operator::Times => one.times(other),
-            _ if other.is_zero() => return Err(EvalError::DivisionByZero),
-            Operator::Divided => one.divided(other),
-            _ => one.rest(other),
+    if let Some(both) = left_number.to_decimal_pair(right_number) {
+        let (left_number, right_number) = both?;
+        let result = match operator {
+            Operator::Plus => left_number.plus(right_number),
+            Operator::Minus => left_number.minus(right_number),
+            Operator::Times => left_number.times(right_number),
+            _ if right_number.is_zero() => return Err(EvalError::DivisionByZero),
+            Operator::Divided => left_number.divided(right_number),
+            _ => left_number.remainder(right_number),
         };
-        return Ok(Cow::Owned(answer.ok_or(EvalError::TooLarge)?.value()));
+        return Ok(Cow::Owned(result.ok_or(EvalError::TooLarge)?.to_value()));
     }
-    if let (Num::Whole(one), Num::Whole(other)) = (one, other) {
-        let answer = match operator {
-            Operator::Plus => one.checked_add(other),
-            Operator::Minus => one.checked_sub(other),
-            Operator::Times => one.checked_mul(other),
-            _ if other == 0 => return Err(EvalError::DivisionByZero),
-            Operator::Divided => one.checked_div(other),
-            _ => one.checked_rem(other),
+    if let (Num::Whole(left_number), Num::Whole(right_number)) = (left_number, right_number) {
+        let result = match operator {
+            Operator::Plus => left_number.checked_add(right_number),
+            Operator::Minus => left_number.checked_sub(right_number),
+            Operator::Times => left_number.checked_mul(right_number),
+            _ if right_number == 0 => return Err(EvalError::DivisionByZero),
+            Operator::Divided => left_number.checked_div(right_number),
+            _ => left_number.checked_rem(right_number),
         };
-        let answer = answer.ok_or(EvalError::TooLarge)?;
+        let result = result.ok_or(EvalError::TooLarge)?;
         let is_big = left.is_object() || right.is_object();
-        if is_big && i64::try_from(answer).is_err() {
+        if is_big && i64::try_from(result).is_err() {
             return Ok(Cow::Owned(
-                serde_json::json!({ "$integer": answer.to_string() }),
+                serde_json::json!({ "$integer": result.to_string() }),
             ));
         }
-        return whole(answer);
+        return integer_value(result);
     }
     // Use exact decimal arithmetic for JSON amounts, so that 0.1 + 0.2 is 0.3.
-    if has_java && let Some((one, other)) = one.decimal().zip(other.decimal()) {
+    if has_java
+        && let Some((left_number, right_number)) =
+            left_number.to_decimal().zip(right_number.to_decimal())
+    {
         let exact = match operator {
-            Operator::Plus => one.plus(other),
-            Operator::Minus => one.minus(other),
-            Operator::Times => one.times(other),
+            Operator::Plus => left_number.plus(right_number),
+            Operator::Minus => left_number.minus(right_number),
+            Operator::Times => left_number.times(right_number),
             _ => None,
         };
         if let Some(exact) = exact {
-            return real(exact.real());
+            return float_value(exact.to_f64());
         }
     }
-    let (one, other) = (one.real(), other.real());
-    real(match operator {
-        Operator::Plus => one + other,
-        Operator::Minus => one - other,
-        Operator::Times => one * other,
-        _ if other == 0.0 => return Err(EvalError::DivisionByZero),
-        Operator::Divided => one / other,
-        _ => one % other,
+    let (left_number, right_number) = (left_number.to_f64(), right_number.to_f64());
+    float_value(match operator {
+        Operator::Plus => left_number + right_number,
+        Operator::Minus => left_number - right_number,
+        Operator::Times => left_number * right_number,
+        _ if right_number == 0.0 => return Err(EvalError::DivisionByZero),
+        Operator::Divided => left_number / right_number,
+        _ => left_number % right_number,
     })
 }
 
 /// Converts a value to a string for concatenation.
-pub(super) fn plain(value: &Value, has_java: bool) -> String {
-    if has_java && let Some(text) = java::text(value) {
+pub(super) fn to_concat_string(value: &Value, has_java: bool) -> String {
+    if has_java && let Some(text) = java::to_java_string(value) {
         return text.into_owned();
     }
     match value {
@@ -201,8 +209,9 @@ pub(super) fn plain(value: &Value, has_java: bool) -> String {
 }
 
 /// Implements the conversion methods of `java.lang.Number`.
-pub(super) fn converted<'a>(value: &Value, to: Method) -> Result2<'a> {
-    let number = number(value, true).ok_or(EvalError::Type("this method", kind(value)))?;
+pub(super) fn convert_number<'a>(value: &Value, to: Method) -> EvalResult<'a> {
+    let number =
+        read_number(value, true).ok_or(EvalError::Type("this method", type_name(value)))?;
     let truncated = match number {
         Num::Whole(number) => number,
         // The cast saturates.
@@ -210,11 +219,11 @@ pub(super) fn converted<'a>(value: &Value, to: Method) -> Result2<'a> {
         Num::Decimal(number) => number.truncated(),
     };
     match (to, number) {
-        (Method::DoubleValue, number) => real(number.real()),
-        (Method::Signum, Num::Decimal(number)) => whole(number.signum().into()),
-        (Method::Signum, _) => whole(truncated.signum()),
+        (Method::DoubleValue, number) => float_value(number.to_f64()),
+        (Method::Signum, Num::Decimal(number)) => integer_value(number.signum().into()),
+        (Method::Signum, _) => integer_value(truncated.signum()),
         (Method::IntValue, _) if i32::try_from(truncated).is_err() => Err(EvalError::TooLarge),
         _ if i64::try_from(truncated).is_err() => Err(EvalError::TooLarge),
-        _ => whole(truncated),
+        _ => integer_value(truncated),
     }
 }

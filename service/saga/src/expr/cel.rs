@@ -13,21 +13,24 @@ use std::borrow::Cow;
 
 use serde_json::Value;
 
-use super::arithmetic::equal;
-use super::eval::{EvalError, Result2, Scope, kind, weight};
+use super::arithmetic::values_equal;
+use super::eval::{EvalError, EvalResult, Scope, traversal_cost, type_name};
 use super::lex::{ParseError, Token};
 use super::node::{Method, Node, Operator};
-use super::parse::{Deep, Parser};
+use super::parse::{NodeWithDepth, Parser};
 
 impl Parser {
     /// Parses a primary expression that exists only in CEL. Returns `None` if there is none at this
     /// position.
-    pub(super) fn cel_primary(&mut self, outer: usize) -> Result<Option<Deep>, ParseError> {
-        if self.take("[") {
-            let (parts, depth) = self.arguments(outer + 1, "]")?;
-            return Ok(Some((Node::List(parts), self.check(depth + 1)?)));
+    pub(super) fn parse_cel_primary(
+        &mut self,
+        outer_depth: usize,
+    ) -> Result<Option<NodeWithDepth>, ParseError> {
+        if self.take_symbol("[") {
+            let (parts, depth) = self.parse_arguments(outer_depth + 1, "]")?;
+            return Ok(Some((Node::List(parts), self.check_depth(depth + 1)?)));
         }
-        if self.take("#") {
+        if self.take_symbol("#") {
             return if self.take_word("root") {
                 Ok(Some((Node::Root, 1)))
             } else {
@@ -45,14 +48,14 @@ impl Parser {
         if !matches!(word.as_str(), "size" | "has") {
             return Ok(None);
         }
-        let before = self.at();
+        let start = self.position();
         self.take_word(&word);
-        if !self.take("(") {
-            self.back_to(before);
+        if !self.take_symbol("(") {
+            self.rewind_to(start);
             return Ok(None);
         }
-        let (mut arguments, depth) = self.arguments(outer + 1, ")")?;
-        let depth = self.check(depth + 1)?;
+        let (mut arguments, depth) = self.parse_arguments(outer_depth + 1, ")")?;
+        let depth = self.check_depth(depth + 1)?;
         match (word.as_str(), arguments.pop(), arguments.is_empty()) {
             ("has", Some(Node::Property { of, name, .. }), true) => {
                 Ok(Some((Node::Has { of, name }, depth)))
@@ -73,39 +76,42 @@ impl Parser {
 }
 
 impl<'a> Scope<'a, '_> {
-    pub(super) fn list(self, parts: &'a [Node]) -> Result2<'a> {
+    pub(super) fn eval_list(self, parts: &'a [Node]) -> EvalResult<'a> {
         let mut list = Vec::with_capacity(parts.len());
         for part in parts {
             let value = self.eval(part)?;
-            self.spend(weight(&value))?;
+            self.charge_steps(traversal_cost(&value))?;
             list.push(value.into_owned());
         }
         Ok(Cow::Owned(Value::Array(list)))
     }
 
-    pub(super) fn has(self, of: &'a Node, name: &str) -> Result2<'a> {
-        let has = if self.is_root(of) {
-            self.entry(name)?.is_some()
+    pub(super) fn eval_has(self, of: &'a Node, name: &str) -> EvalResult<'a> {
+        let is_present = if self.is_root(of) {
+            self.root_entry(name)?.is_some()
         } else {
             match &*self.eval(of)? {
                 Value::Object(map) => map.contains_key(name),
-                other => return Err(EvalError::Type("has", kind(other))),
+                other => return Err(EvalError::Type("has", type_name(other))),
             }
         };
-        Ok(Cow::Owned(has.into()))
+        Ok(Cow::Owned(is_present.into()))
     }
 
     /// Evaluates `&&` or `||`. If one operand decides the result, an error in the other is ignored.
-    pub(super) fn either_side(
+    pub(super) fn eval_cel_logic(
         self,
         operator: Operator,
         left: &'a Node,
         right: &'a Node,
-    ) -> Result2<'a> {
+    ) -> EvalResult<'a> {
         let deciding = operator == Operator::Or;
-        let truth = |node| self.eval(node).and_then(|value| self.truth(&value));
+        let truth = |node| {
+            self.eval(node)
+                .and_then(|value| self.to_condition_result(&value))
+        };
         let left = truth(left);
-        let answer = match left {
+        let result = match left {
             Ok(left) if left == deciding => deciding,
             left => match (left, truth(right)) {
                 (_, Ok(right)) if right == deciding => deciding,
@@ -113,31 +119,37 @@ impl<'a> Scope<'a, '_> {
                 (Ok(_), Ok(right)) => right,
             },
         };
-        Ok(Cow::Owned(answer.into()))
+        Ok(Cow::Owned(result.into()))
     }
 }
 
 /// Evaluates the `in` operator.
-pub(super) fn is_in(one: &Value, of: &Value, has_java: bool) -> Result<bool, EvalError> {
-    match (one, of) {
-        (one, Value::Array(list)) => Ok(list.iter().any(|other| equal(other, one, has_java))),
+pub(super) fn is_in(needle: &Value, collection: &Value, has_java: bool) -> Result<bool, EvalError> {
+    match (needle, collection) {
+        (needle, Value::Array(list)) => Ok(list
+            .iter()
+            .any(|other| values_equal(other, needle, has_java))),
         (Value::String(key), Value::Object(map)) => Ok(map.contains_key(key)),
-        (_, other) => Err(EvalError::Type("in", kind(other))),
+        (_, other) => Err(EvalError::Type("in", type_name(other))),
     }
 }
 
 /// Rejects operand types that SpEL accepts but CEL does not.
-pub(super) fn check(operator: Operator, left: &Value, right: &Value) -> Result<(), EvalError> {
-    let wrong = |what, value| Err(EvalError::Type(what, kind(value)));
+pub(super) fn check_operand_types(
+    operator: Operator,
+    left: &Value,
+    right: &Value,
+) -> Result<(), EvalError> {
+    let type_error = |operation, value| Err(EvalError::Type(operation, type_name(value)));
     match operator {
-        Operator::Plus if left.is_string() != right.is_string() => wrong(
+        Operator::Plus if left.is_string() != right.is_string() => type_error(
             "string concatenation",
             if left.is_string() { right } else { left },
         ),
         Operator::Less | Operator::LessOrEqual | Operator::Greater | Operator::GreaterOrEqual
             if left.is_null() || right.is_null() =>
         {
-            wrong("a comparison", &Value::Null)
+            type_error("a comparison", &Value::Null)
         }
         _ => Ok(()),
     }

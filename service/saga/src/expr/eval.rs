@@ -8,9 +8,11 @@ use regex_lite::Regex;
 use serde_json::{Number, Value};
 use smallvec::SmallVec;
 
-use super::arithmetic::{Num, calculate, equal, number, order, real, whole};
+use super::arithmetic::{
+    Num, apply_arithmetic, compare_values, float_value, integer_value, read_number, values_equal,
+};
 use super::java;
-use super::node::{Method, Node, Operator, Which};
+use super::node::{Method, Node, Operator, SelectionKind};
 use super::vars::Root;
 use super::{Dialect, Language, RESULT_BYTES_MAX, STEPS_MAX, cel};
 
@@ -49,14 +51,18 @@ pub enum EvalError {
     TooLong,
 }
 
-pub(super) fn eval<'a>(node: &'a Node, root: Root<'a>, language: Language) -> Result2<'a> {
+pub(super) fn evaluate_expression<'a>(
+    node: &'a Node,
+    root: Root<'a>,
+    language: Language,
+) -> EvalResult<'a> {
     let steps = Cell::new(0);
     Scope {
         root,
         this: None,
         names: match language.dialect {
-            Dialect::Spring => Names::Properties,
-            Dialect::Cel => Names::Members,
+            Dialect::Spring => NameResolution::Properties,
+            Dialect::Cel => NameResolution::Members,
         },
         has_java: language.has_java,
         steps: &steps,
@@ -66,7 +72,7 @@ pub(super) fn eval<'a>(node: &'a Node, root: Root<'a>, language: Language) -> Re
 
 /// Rule for resolving a bare name.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Names {
+pub(super) enum NameResolution {
     /// Names are properties of `#this`.
     Properties,
     /// Names are entries of the root.
@@ -79,68 +85,80 @@ pub(super) enum Names {
 pub(super) struct Scope<'a, 's> {
     pub root: Root<'a>,
     pub this: Option<&'a Value>,
-    pub names: Names,
+    pub names: NameResolution,
     /// Whether tagged Java values are interpreted. See [`super::Language`].
     pub has_java: bool,
     pub steps: &'s Cell<u32>,
 }
 
-pub(super) type Result2<'a> = Result<Cow<'a, Value>, EvalError>;
+pub(super) type EvalResult<'a> = Result<Cow<'a, Value>, EvalError>;
 
 const NULL: &Value = &Value::Null;
 
 impl<'a> Scope<'a, '_> {
-    pub fn eval(self, node: &'a Node) -> Result2<'a> {
-        self.spend(1)?;
+    pub fn eval(self, node: &'a Node) -> EvalResult<'a> {
+        self.charge_steps(1)?;
         match node {
             Node::Literal(value) => Ok(Cow::Borrowed(value)),
             Node::Root => self.whole_root(),
             Node::This => self
                 .this
                 .map_or_else(|| self.whole_root(), |this| Ok(Cow::Borrowed(this))),
-            Node::Name(name) => self.name(name),
-            Node::Property { of, name, safe } => {
-                if self.is_root(of) && self.names == Names::Members {
-                    let found = self.entry(name)?.map(Cow::Borrowed);
+            Node::Name(name) => self.eval_name(name),
+            Node::Property {
+                of: target,
+                name,
+                safe,
+            } => {
+                if self.is_root(target) && self.names == NameResolution::Members {
+                    let found = self.root_entry(name)?.map(Cow::Borrowed);
                     return found.ok_or_else(|| EvalError::NoProperty(name.to_string()));
                 }
                 // Saga variables are map entries, not properties, however the root is written.
-                if self.is_root(of) && matches!(self.root, Root::Vars { .. }) {
+                if self.is_root(target) && matches!(self.root, Root::Vars { .. }) {
                     return Err(EvalError::NoProperty(name.to_string()));
                 }
-                match self.eval(of)? {
-                    of if of.is_null() && *safe => Ok(Cow::Borrowed(NULL)),
-                    of => self.property(of, name),
+                match self.eval(target)? {
+                    target if target.is_null() && *safe => Ok(Cow::Borrowed(NULL)),
+                    target => self.eval_property(target, name),
                 }
             }
-            Node::Index { of, index } => self.index(of, index),
+            Node::Index { of: target, index } => self.eval_index(target, index),
             Node::Call {
-                of,
+                of: target,
                 method,
                 arguments,
                 safe,
-            } => self.called(of, *method, arguments, *safe),
+            } => self.eval_method_call(target, *method, arguments, *safe),
             Node::Select {
-                of,
+                of: target,
                 predicate,
                 which,
-            } => self.select(&*self.eval(of)?, predicate, *which),
-            Node::Project { of, expression } => self.project(&*self.eval(of)?, expression),
-            Node::Matches { of, pattern } => self.matches(of, pattern),
-            Node::Elvis(parts) => self.elvis(parts),
-            Node::List(parts) => self.list(parts),
-            Node::Has { of, name } => self.has(of, name),
-            Node::Not(node) => Ok(Cow::Owned((!self.truth(&*self.eval(node)?)?).into())),
-            Node::Minus(node) => match number(&*self.eval(node)?, self.has_java) {
-                Some(Num::Whole(number)) => whole(-number),
-                Some(Num::Real(number)) => real(-number),
+            } => self.eval_selection(&*self.eval(target)?, predicate, *which),
+            Node::Project {
+                of: target,
+                expression,
+            } => self.eval_projection(&*self.eval(target)?, expression),
+            Node::Matches {
+                of: target,
+                pattern,
+            } => self.eval_matches(target, pattern),
+            Node::Elvis(parts) => self.eval_elvis(parts),
+            Node::List(parts) => self.eval_list(parts),
+            Node::Has { of: target, name } => self.eval_has(target, name),
+            Node::Not(node) => Ok(Cow::Owned(
+                (!self.to_condition_result(&*self.eval(node)?)?).into(),
+            )),
+            Node::Minus(node) => match read_number(&*self.eval(node)?, self.has_java) {
+                Some(Num::Whole(number)) => integer_value(-number),
+                Some(Num::Real(number)) => float_value(-number),
                 Some(Num::Decimal(number)) => number.negated(),
                 None => Err(EvalError::Type("-", "a non-numeric value")),
             },
-            Node::Binary(operator, left, right) => self.binary(*operator, left, right),
+            Node::Binary(operator, left, right) => self.eval_binary(*operator, left, right),
             Node::Either(parts) => {
                 let [condition, then, otherwise] = &**parts;
-                self.eval(if self.truth(&*self.eval(condition)?)? {
+                self.eval(if self.to_condition_result(&*self.eval(condition)?)? {
                     then
                 } else {
                     otherwise
@@ -149,56 +167,63 @@ impl<'a> Scope<'a, '_> {
         }
     }
 
-    fn called(
+    fn eval_method_call(
         self,
-        of: &'a Node,
+        target: &'a Node,
         method: Method,
         arguments: &'a [Node],
         safe: bool,
-    ) -> Result2<'a> {
-        let of = self.eval(of)?;
-        if of.is_null() {
+    ) -> EvalResult<'a> {
+        let target = self.eval(target)?;
+        if target.is_null() {
             return if safe {
                 Ok(Cow::Borrowed(NULL))
             } else {
                 Err(EvalError::OfNull("a method call"))
             };
         }
-        if let (Names::Members, Method::Size, Value::String(text)) = (self.names, method, &*of) {
-            self.spend(weight(&of))?;
+        if let (NameResolution::Members, Method::Size, Value::String(text)) =
+            (self.names, method, &*target)
+        {
+            self.charge_steps(traversal_cost(&target))?;
             return Ok(Cow::Owned(text.chars().count().into()));
         }
-        let arguments: Result<SmallVec<[_; 1]>, _> =
-            arguments.iter().map(|one| self.eval(one)).collect();
+        let arguments: Result<SmallVec<[_; 1]>, _> = arguments
+            .iter()
+            .map(|argument| self.eval(argument))
+            .collect();
         let arguments = arguments?;
-        self.spend(match method {
-            Method::Contains | Method::Equals | Method::ToString | Method::CompareTo => weight(&of),
-            _ if self.has_java => java::cost(&of),
+        self.charge_steps(match method {
+            Method::Contains | Method::Equals | Method::ToString | Method::CompareTo => {
+                traversal_cost(&target)
+            }
+            _ if self.has_java => java::lookup_cost(&target),
             _ => 1,
         })?;
         if self.has_java
-            && let Some(answer) = java::call(&of, method, &arguments)
+            && let Some(result) = java::call_java_method(&target, method, &arguments)
         {
-            return answer;
+            return result;
         }
         let argument = arguments.first().map_or(NULL, |argument| &**argument);
-        call(of, method, argument, self.has_java)
+        call_json_method(target, method, argument, self.has_java)
     }
 
-    fn matches(self, of: &'a Node, pattern: &Regex) -> Result2<'a> {
-        match &*self.eval(of)? {
+    fn eval_matches(self, target: &'a Node, pattern: &Regex) -> EvalResult<'a> {
+        match &*self.eval(target)? {
             Value::Null => Err(EvalError::OfNull("a pattern")),
             value => {
-                let text = java::text(value).ok_or(EvalError::Type("matches", kind(value)))?;
+                let text = java::to_java_string(value)
+                    .ok_or(EvalError::Type("matches", type_name(value)))?;
                 // The cost is higher than one pass, because each character may be tested by several
                 // parts of the pattern.
-                self.spend(text.len().saturating_mul(4))?;
+                self.charge_steps(text.len().saturating_mul(4))?;
                 Ok(Cow::Owned(pattern.is_match(&text).into()))
             }
         }
     }
 
-    fn elvis(self, parts: &'a [Node; 2]) -> Result2<'a> {
+    fn eval_elvis(self, parts: &'a [Node; 2]) -> EvalResult<'a> {
         match self.eval(&parts[0])? {
             value if value.is_null() || value.as_str() == Some("") => self.eval(&parts[1]),
             value => Ok(value),
@@ -206,7 +231,7 @@ impl<'a> Scope<'a, '_> {
     }
 
     /// Charges `steps` to the evaluation budget, which bounds the run time for any input.
-    pub fn spend(self, steps: usize) -> Result<(), EvalError> {
+    pub fn charge_steps(self, steps: usize) -> Result<(), EvalError> {
         let spent = usize::try_from(self.steps.get())
             .unwrap_or(usize::MAX)
             .saturating_add(steps);
@@ -220,13 +245,13 @@ impl<'a> Scope<'a, '_> {
     }
 
     /// Converts a value to the boolean result of a condition.
-    pub fn truth(self, value: &Value) -> Result<bool, EvalError> {
+    pub fn to_condition_result(self, value: &Value) -> Result<bool, EvalError> {
         match value {
-            Value::Bool(_) => truth(value),
-            other if self.names == Names::Members => {
-                Err(EvalError::Type("a condition", kind(other)))
+            Value::Bool(_) => to_boolean(value),
+            other if self.names == NameResolution::Members => {
+                Err(EvalError::Type("a condition", type_name(other)))
             }
-            other => truth(other),
+            other => to_boolean(other),
         }
     }
 
@@ -234,12 +259,12 @@ impl<'a> Scope<'a, '_> {
         matches!(node, Node::Root) || matches!(node, Node::This) && self.this.is_none()
     }
 
-    fn whole_root(self) -> Result2<'a> {
+    fn whole_root(self) -> EvalResult<'a> {
         match self.root {
             Root::Value(value) => Ok(Cow::Borrowed(value)),
             Root::Vars { vars, over } => {
                 for (_, value) in vars.iter() {
-                    self.spend(weight(value))?;
+                    self.charge_steps(traversal_cost(value))?;
                 }
                 let mut map = vars.to_map();
                 map.extend(
@@ -252,7 +277,7 @@ impl<'a> Scope<'a, '_> {
     }
 
     /// Returns an entry of the root.
-    pub fn entry(self, key: &str) -> Result<Option<&'a Value>, EvalError> {
+    pub fn root_entry(self, key: &str) -> Result<Option<&'a Value>, EvalError> {
         match self.root {
             Root::Vars { vars, over } => Ok(over
                 .iter()
@@ -261,107 +286,115 @@ impl<'a> Scope<'a, '_> {
                 .or_else(|| vars.get(key))),
             Root::Value(Value::Object(map)) => Ok(map.get(key)),
             Root::Value(Value::Null) => Err(EvalError::OfNull("an index")),
-            Root::Value(other) => Err(EvalError::Type("an index", kind(other))),
+            Root::Value(other) => Err(EvalError::Type("an index", type_name(other))),
         }
     }
 
-    fn name(self, name: &str) -> Result2<'a> {
+    fn eval_name(self, name: &str) -> EvalResult<'a> {
         match (self.names, self.this, self.root) {
-            (Names::Variables | Names::Members, ..) => self
-                .entry(name)?
+            (NameResolution::Variables | NameResolution::Members, ..) => self
+                .root_entry(name)?
                 .map(Cow::Borrowed)
                 .ok_or_else(|| EvalError::NoVariable(name.into())),
-            (_, Some(this), _) => self.property(Cow::Borrowed(this), name),
-            (_, None, Root::Value(value)) => self.property(Cow::Borrowed(value), name),
+            (_, Some(this), _) => self.eval_property(Cow::Borrowed(this), name),
+            (_, None, Root::Value(value)) => self.eval_property(Cow::Borrowed(value), name),
             (_, None, Root::Vars { .. }) => Err(EvalError::NoProperty(name.into())),
         }
     }
 
-    fn property(self, of: Cow<'a, Value>, name: &str) -> Result2<'a> {
+    fn eval_property(self, target: Cow<'a, Value>, name: &str) -> EvalResult<'a> {
         if !self.has_java {
-            return property(of, name);
+            return json_property(target, name);
         }
-        self.spend(java::cost(&of))?;
-        java::property(of, name)
+        self.charge_steps(java::lookup_cost(&target))?;
+        java::read_property(target, name)
     }
 
-    fn index(self, of: &'a Node, index: &'a Node) -> Result2<'a> {
+    fn eval_index(self, target: &'a Node, index: &'a Node) -> EvalResult<'a> {
         let is_map = match self.root {
             Root::Vars { .. } => true,
             // Tagged Java maps and objects are handled below.
             Root::Value(value @ Value::Object(_)) => !self.has_java || java::is_plain_map(value),
             Root::Value(_) => false,
         };
-        if self.is_root(of) && is_map {
+        if self.is_root(target) && is_map {
             // Look up the entry directly, without building an object of all variables.
             let found = match index {
-                Node::Name(key) if self.names == Names::Properties => self.entry(key)?,
+                Node::Name(key) if self.names == NameResolution::Properties => {
+                    self.root_entry(key)?
+                }
                 index => match &*self.eval(index)? {
-                    Value::String(key) => self.entry(key)?,
-                    Value::Number(key) => self.entry(&key.to_string())?,
-                    other => return Err(EvalError::Type("a map index", kind(other))),
+                    Value::String(key) => self.root_entry(key)?,
+                    Value::Number(key) => self.root_entry(&key.to_string())?,
+                    other => return Err(EvalError::Type("a map index", type_name(other))),
                 },
             };
-            if found.is_none() && self.names == Names::Members {
+            if found.is_none() && self.names == NameResolution::Members {
                 return Err(EvalError::NoEntry);
             }
             return Ok(Cow::Borrowed(found.unwrap_or(NULL)));
         }
-        let of = self.eval(of)?;
+        let target = self.eval(target)?;
         if self.has_java {
-            if of.is_null() {
+            if target.is_null() {
                 return Err(EvalError::OfNull("an index"));
             }
             let name;
             let index = match index {
-                Node::Name(key) if self.names == Names::Properties && of.is_object() => {
+                Node::Name(key)
+                    if self.names == NameResolution::Properties && target.is_object() =>
+                {
                     name = Value::from(&**key);
                     Cow::Borrowed(&name)
                 }
                 index => self.eval(index)?,
             };
-            if let (Value::Object(map), Value::String(key), Names::Members) =
-                (&*of, &*index, self.names)
+            if let (Value::Object(map), Value::String(key), NameResolution::Members) =
+                (&*target, &*index, self.names)
                 && !map.contains_key(key)
-                && java::pairs(&of).is_none()
+                && java::tagged_map_entries(&target).is_none()
             {
                 return Err(EvalError::NoEntry);
             }
-            self.spend(java::cost(&of))?;
-            return java::at(of, &index);
+            self.charge_steps(java::lookup_cost(&target))?;
+            return java::index_value(target, &index);
         }
-        if let (Value::Object(_), Node::Name(key), Names::Properties) = (&*of, index, self.names) {
-            return Ok(take(of, |of| of.get(&**key)));
+        if let (Value::Object(_), Node::Name(key), NameResolution::Properties) =
+            (&*target, index, self.names)
+        {
+            return Ok(take_part(target, |target| target.get(&**key)));
         }
-        if of.is_null() {
+        if target.is_null() {
             return Err(EvalError::OfNull("an index"));
         }
         let index = self.eval(index)?;
-        match (&*of, &*index) {
+        match (&*target, &*index) {
             (Value::Object(map), Value::String(key))
-                if self.names == Names::Members && !map.contains_key(key) =>
+                if self.names == NameResolution::Members && !map.contains_key(key) =>
             {
                 Err(EvalError::NoEntry)
             }
-            (Value::Object(_), Value::String(key)) => Ok(take(of, |of| of.get(key))),
+            (Value::Object(_), Value::String(key)) => {
+                Ok(take_part(target, |target| target.get(key)))
+            }
             (Value::Object(_), Value::Number(key)) => {
                 let key = key.to_string();
-                Ok(take(of, |of| of.get(&key)))
+                Ok(take_part(target, |target| target.get(&key)))
             }
-            (Value::Array(list), Value::Number(at)) => {
-                let at = place(list, at)?;
-                Ok(take(of, |of| of.get(at)))
+            (Value::Array(list), Value::Number(position)) => {
+                let position = list_index(list, position)?;
+                Ok(take_part(target, |target| target.get(position)))
             }
-            (other, _) => Err(EvalError::Type("this index", kind(other))),
+            (other, _) => Err(EvalError::Type("this index", type_name(other))),
         }
     }
 
-    /// Evaluates `node` with `#this` bound to `value`, and passes the result to `then`.
-    fn about<T>(
+    /// Evaluates `node` with `#this` bound to `value`, and passes the result to `map_result`.
+    fn eval_with_this<T>(
         self,
         value: &Value,
         node: &Node,
-        then: impl FnOnce(&Value) -> Result<T, EvalError>,
+        map_result: impl FnOnce(&Value) -> Result<T, EvalError>,
     ) -> Result<T, EvalError> {
         let scope = Scope {
             root: self.root,
@@ -370,73 +403,82 @@ impl<'a> Scope<'a, '_> {
             has_java: self.has_java,
             steps: self.steps,
         };
-        then(&*scope.eval(node)?)
+        map_result(&*scope.eval(node)?)
     }
 
-    fn project(self, of: &Value, expression: &Node) -> Result2<'a> {
-        let made = |value: &Value| {
-            self.about(value, expression, |made| {
-                self.spend(weight(made))?;
-                Ok(made.clone())
+    fn eval_projection(self, target: &Value, expression: &Node) -> EvalResult<'a> {
+        let projected = |value: &Value| {
+            self.eval_with_this(value, expression, |projected| {
+                self.charge_steps(traversal_cost(projected))?;
+                Ok(projected.clone())
             })
         };
-        let entry =
-            |key: &Value, value: &Value| made(&serde_json::json!({"key": key, "value": value}));
-        let made: Result<Vec<Value>, EvalError> = match of {
+        let entry = |key: &Value, value: &Value| {
+            projected(&serde_json::json!({"key": key, "value": value}))
+        };
+        let projected: Result<Vec<Value>, EvalError> = match target {
             Value::Null => return Err(EvalError::OfNull("a projection")),
-            Value::Array(list) => list.iter().map(made).collect(),
-            of if java::pairs(of).is_some() => {
-                let pairs = java::pairs(of).into_iter().flatten();
+            Value::Array(list) => list.iter().map(projected).collect(),
+            target if java::tagged_map_entries(target).is_some() => {
+                let pairs = java::tagged_map_entries(target).into_iter().flatten();
                 pairs.map(|pair| entry(&pair[0], &pair[1])).collect()
             }
-            Value::Object(map) if !java::is_object(of) => map
+            Value::Object(map) if !java::is_object(target) => map
                 .iter()
                 .map(|(key, value)| entry(&key.as_str().into(), value))
                 .collect(),
-            other => return Err(EvalError::Type("a projection", kind(other))),
+            other => return Err(EvalError::Type("a projection", type_name(other))),
         };
-        Ok(Cow::Owned(made?.into()))
+        Ok(Cow::Owned(projected?.into()))
     }
 
-    fn select(self, of: &Value, predicate: &Node, which: Which) -> Result2<'a> {
-        if which != Which::All {
+    fn eval_selection(
+        self,
+        target: &Value,
+        predicate: &Node,
+        which: SelectionKind,
+    ) -> EvalResult<'a> {
+        if which != SelectionKind::All {
             // As in SpEL, the result is null if no element matches.
-            let mut kept = match self.select(of, predicate, Which::All)?.into_owned() {
+            let mut kept = match self
+                .eval_selection(target, predicate, SelectionKind::All)?
+                .into_owned()
+            {
                 Value::Array(kept) => kept,
                 other => {
                     return Err(EvalError::Type(
                         "selection of the first or last element",
-                        kind(&other),
+                        type_name(&other),
                     ));
                 }
             };
-            let one = match which {
-                Which::First => (!kept.is_empty()).then(|| kept.swap_remove(0)),
+            let selected = match which {
+                SelectionKind::First => (!kept.is_empty()).then(|| kept.swap_remove(0)),
                 _ => kept.pop(),
             };
-            return Ok(Cow::Owned(one.unwrap_or_default()));
+            return Ok(Cow::Owned(selected.unwrap_or_default()));
         }
         let keep = |value: &Value| {
-            self.about(value, predicate, |kept| match kept {
+            self.eval_with_this(value, predicate, |kept| match kept {
                 Value::Bool(keep) => Ok(*keep),
-                other => Err(EvalError::Type("a selection", kind(other))),
+                other => Err(EvalError::Type("a selection", type_name(other))),
             })
         };
-        match of {
+        match target {
             Value::Array(list) => {
                 let mut kept = Vec::new();
                 for value in list {
                     if keep(value)? {
-                        self.spend(weight(value))?;
+                        self.charge_steps(traversal_cost(value))?;
                         kept.push(value.clone());
                     }
                 }
                 Ok(Cow::Owned(kept.into()))
             }
-            of if self.has_java && java::pairs(of).is_some() => {
+            target if self.has_java && java::tagged_map_entries(target).is_some() => {
                 let mut kept = Vec::new();
-                for pair in java::pairs(of).into_iter().flatten() {
-                    self.spend(weight(pair))?;
+                for pair in java::tagged_map_entries(target).into_iter().flatten() {
+                    self.charge_steps(traversal_cost(pair))?;
                     if keep(&serde_json::json!({"key": pair[0], "value": pair[1]}))? {
                         kept.push(pair.clone());
                     }
@@ -448,7 +490,7 @@ impl<'a> Scope<'a, '_> {
                 for (key, value) in map {
                     // The predicate sees a `key` and a `value`, as with Java's `Map.Entry`.
                     let entry = serde_json::json!({"key": key, "value": value});
-                    self.spend(weight(value))?;
+                    self.charge_steps(traversal_cost(value))?;
                     if keep(&entry)? {
                         kept.insert(key.clone(), value.clone());
                     }
@@ -456,73 +498,83 @@ impl<'a> Scope<'a, '_> {
                 Ok(Cow::Owned(kept.into()))
             }
             Value::Null => Err(EvalError::OfNull("a selection")),
-            other => Err(EvalError::Type("a selection", kind(other))),
+            other => Err(EvalError::Type("a selection", type_name(other))),
         }
     }
 
-    fn binary(self, operator: Operator, left: &'a Node, right: &'a Node) -> Result2<'a> {
-        if self.names == Names::Members && matches!(operator, Operator::Or | Operator::And) {
-            return self.either_side(operator, left, right);
+    fn eval_binary(self, operator: Operator, left: &'a Node, right: &'a Node) -> EvalResult<'a> {
+        if self.names == NameResolution::Members && matches!(operator, Operator::Or | Operator::And)
+        {
+            return self.eval_cel_logic(operator, left, right);
         }
         let left = self.eval(left)?;
         match operator {
-            Operator::Or if truth(&left)? => return Ok(Cow::Owned(true.into())),
-            Operator::And if !truth(&left)? => return Ok(Cow::Owned(false.into())),
+            Operator::Or if to_boolean(&left)? => return Ok(Cow::Owned(true.into())),
+            Operator::And if !to_boolean(&left)? => return Ok(Cow::Owned(false.into())),
             Operator::Or | Operator::And => {
-                return Ok(Cow::Owned(truth(&*self.eval(right)?)?.into()));
+                return Ok(Cow::Owned(to_boolean(&*self.eval(right)?)?.into()));
             }
             _ => {}
         }
         let right = self.eval(right)?;
         // Comparison and concatenation traverse the whole value, so charge for its size.
-        self.spend(weight(&left).saturating_add(weight(&right)))?;
-        if self.names == Names::Members {
-            cel::check(operator, &left, &right)?;
+        self.charge_steps(traversal_cost(&left).saturating_add(traversal_cost(&right)))?;
+        if self.names == NameResolution::Members {
+            cel::check_operand_types(operator, &left, &right)?;
         }
-        let answer = match operator {
-            Operator::Equal => equal(&left, &right, self.has_java),
-            Operator::Unequal => !equal(&left, &right, self.has_java),
-            Operator::Less => order(&left, &right, self.has_java)?.is_lt(),
-            Operator::LessOrEqual => order(&left, &right, self.has_java)?.is_le(),
-            Operator::Greater => order(&left, &right, self.has_java)?.is_gt(),
-            Operator::GreaterOrEqual => order(&left, &right, self.has_java)?.is_ge(),
+        let result = match operator {
+            Operator::Equal => values_equal(&left, &right, self.has_java),
+            Operator::Unequal => !values_equal(&left, &right, self.has_java),
+            Operator::Less => compare_values(&left, &right, self.has_java)?.is_lt(),
+            Operator::LessOrEqual => compare_values(&left, &right, self.has_java)?.is_le(),
+            Operator::Greater => compare_values(&left, &right, self.has_java)?.is_gt(),
+            Operator::GreaterOrEqual => compare_values(&left, &right, self.has_java)?.is_ge(),
             Operator::In => cel::is_in(&left, &right, self.has_java)?,
-            arithmetic => return calculate(arithmetic, &left, &right, self.has_java),
+            arithmetic => return apply_arithmetic(arithmetic, &left, &right, self.has_java),
         };
-        Ok(Cow::Owned(answer.into()))
+        Ok(Cow::Owned(result.into()))
     }
 }
 
 /// Converts a number to a list index and checks its bounds.
-pub(super) fn place(list: &[Value], index: &Number) -> Result<usize, EvalError> {
-    let at = index
+pub(super) fn list_index(list: &[Value], index: &Number) -> Result<usize, EvalError> {
+    let position = index
         .as_i64()
         .ok_or(EvalError::Type("an index", "a floating-point number"))?;
-    let place = usize::try_from(at).ok().filter(|at| *at < list.len());
-    place.ok_or(EvalError::Beyond(at, list.len()))
+    let checked = usize::try_from(position)
+        .ok()
+        .filter(|position| *position < list.len());
+    checked.ok_or(EvalError::Beyond(position, list.len()))
 }
 
 /// Returns a part of a value. A borrowed value is not copied.
-pub(super) fn take<'a>(
-    of: Cow<'a, Value>,
+pub(super) fn take_part<'a>(
+    target: Cow<'a, Value>,
     part: impl Fn(&Value) -> Option<&Value>,
 ) -> Cow<'a, Value> {
-    match of {
-        Cow::Borrowed(of) => Cow::Borrowed(part(of).unwrap_or(NULL)),
-        Cow::Owned(of) => Cow::Owned(part(&of).cloned().unwrap_or(Value::Null)),
+    match target {
+        Cow::Borrowed(target) => Cow::Borrowed(part(target).unwrap_or(NULL)),
+        Cow::Owned(target) => Cow::Owned(part(&target).cloned().unwrap_or(Value::Null)),
     }
 }
 
-fn property<'a>(of: Cow<'a, Value>, name: &str) -> Result2<'a> {
-    match &*of {
-        Value::Object(map) if map.contains_key(name) => Ok(take(of, |of| of.get(name))),
+fn json_property<'a>(target: Cow<'a, Value>, name: &str) -> EvalResult<'a> {
+    match &*target {
+        Value::Object(map) if map.contains_key(name) => {
+            Ok(take_part(target, |target| target.get(name)))
+        }
         Value::Null => Err(EvalError::OfNull("a property access")),
         _ => Err(EvalError::NoProperty(name.into())),
     }
 }
 
-fn call<'a>(of: Cow<'a, Value>, method: Method, argument: &Value, has_java: bool) -> Result2<'a> {
-    let answer = match (method, &*of, argument) {
+fn call_json_method<'a>(
+    target: Cow<'a, Value>,
+    method: Method,
+    argument: &Value,
+    has_java: bool,
+) -> EvalResult<'a> {
+    let result = match (method, &*target, argument) {
         (Method::Size, Value::Array(list), _) => list.len().into(),
         (Method::Size, Value::Object(map), _) => map.len().into(),
         (Method::EndsWith, Value::String(text), Value::String(end)) => {
@@ -532,9 +584,10 @@ fn call<'a>(of: Cow<'a, Value>, method: Method, argument: &Value, has_java: bool
         (Method::IsEmpty, Value::Array(list), _) => list.is_empty().into(),
         (Method::IsEmpty, Value::Object(map), _) => map.is_empty().into(),
         (Method::IsEmpty, Value::String(text), _) => text.is_empty().into(),
-        (Method::Contains, Value::Array(list), one) => {
-            list.iter().any(|other| equal(other, one, has_java)).into()
-        }
+        (Method::Contains, Value::Array(list), item) => list
+            .iter()
+            .any(|other| values_equal(other, item, has_java))
+            .into(),
         (Method::Contains, Value::String(text), Value::String(part)) => {
             text.contains(part.as_str()).into()
         }
@@ -544,37 +597,40 @@ fn call<'a>(of: Cow<'a, Value>, method: Method, argument: &Value, has_java: bool
         (Method::StartsWith, Value::String(text), Value::String(start)) => {
             text.starts_with(start.as_str()).into()
         }
-        (Method::Equals, one, other) => equal(one, other, has_java).into(),
+        (Method::Equals, item, other) => values_equal(item, other, has_java).into(),
         (Method::Get, Value::Object(_), Value::String(key)) => {
             let key = key.clone();
-            return Ok(take(of, |of| of.get(&key)));
+            return Ok(take_part(target, |target| target.get(&key)));
         }
-        (Method::Get, Value::Array(list), Value::Number(at)) => {
-            let at = at.as_i64().unwrap_or(-1);
-            return match usize::try_from(at).ok().filter(|at| *at < list.len()) {
-                Some(at) => Ok(take(of, |of| of.get(at))),
-                None => Err(EvalError::Beyond(at, list.len())),
+        (Method::Get, Value::Array(list), Value::Number(position)) => {
+            let position = position.as_i64().unwrap_or(-1);
+            return match usize::try_from(position)
+                .ok()
+                .filter(|position| *position < list.len())
+            {
+                Some(position) => Ok(take_part(target, |target| target.get(position))),
+                None => Err(EvalError::Beyond(position, list.len())),
             };
         }
-        (_, other, _) => return Err(EvalError::Type("this method", kind(other))),
+        (_, other, _) => return Err(EvalError::Type("this method", type_name(other))),
     };
-    Ok(Cow::Owned(answer))
+    Ok(Cow::Owned(result))
 }
 
 /// Returns the cost of traversing a value, in evaluation steps.
-pub(super) fn weight(value: &Value) -> usize {
+pub(super) fn traversal_cost(value: &Value) -> usize {
     match value {
         Value::String(text) => 1 + text.len() / 64,
-        Value::Array(list) => 1 + list.iter().map(weight).sum::<usize>(),
+        Value::Array(list) => 1 + list.iter().map(traversal_cost).sum::<usize>(),
         Value::Object(map) => {
             let keys = map.keys().map(|key| key.len() / 64).sum::<usize>();
-            1 + keys + map.values().map(weight).sum::<usize>()
+            1 + keys + map.values().map(traversal_cost).sum::<usize>()
         }
         _ => 1,
     }
 }
 
-pub(super) fn kind(value: &Value) -> &'static str {
+pub(super) fn type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "a boolean",
@@ -586,11 +642,11 @@ pub(super) fn kind(value: &Value) -> &'static str {
 }
 
 /// Converts a value to a boolean. Like Spring, it also accepts strings such as `yes` and `off`.
-fn truth(value: &Value) -> Result<bool, EvalError> {
+fn to_boolean(value: &Value) -> Result<bool, EvalError> {
     match value {
         Value::Bool(truth) => Ok(*truth),
         Value::String(text) if matches!(text.as_str(), "true" | "on" | "yes" | "1") => Ok(true),
         Value::String(text) if matches!(text.as_str(), "false" | "off" | "no" | "0") => Ok(false),
-        other => Err(EvalError::Type("a condition", kind(other))),
+        other => Err(EvalError::Type("a condition", type_name(other))),
     }
 }

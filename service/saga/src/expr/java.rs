@@ -10,12 +10,12 @@ use std::fmt;
 
 use serde_json::Value;
 
-use super::arithmetic::{equal, order};
-use super::eval::{EvalError, Result2, kind, place, take};
+use super::arithmetic::{compare_values, values_equal};
+use super::eval::{EvalError, EvalResult, list_index, take_part, type_name};
 use super::node::Method;
 
 /// Returns the tag of a tagged value, without the `$`, and its content.
-fn marked(value: &Value) -> Option<(&str, &Value)> {
+fn split_tag(value: &Value) -> Option<(&str, &Value)> {
     let Value::Object(map) = value else {
         return None;
     };
@@ -28,25 +28,25 @@ fn marked(value: &Value) -> Option<(&str, &Value)> {
 
 /// Returns whether a value is an instance of a Java class, which has fields instead of map entries.
 pub(super) fn is_object(value: &Value) -> bool {
-    value.get("$class").is_some_and(Value::is_string) && marked(value).is_none()
+    value.get("$class").is_some_and(Value::is_string) && split_tag(value).is_none()
 }
 
 /// Returns whether a JSON object has neither a tag nor a class, and is therefore a plain map.
 pub(super) fn is_plain_map(value: &Value) -> bool {
-    value.get("$class").is_none() && marked(value).is_none()
+    value.get("$class").is_none() && split_tag(value).is_none()
 }
 
 /// Returns the cost of a lookup in a value. Tagged maps and strings are scanned linearly.
-pub(super) fn cost(value: &Value) -> usize {
+pub(super) fn lookup_cost(value: &Value) -> usize {
     match value {
         Value::String(text) => 1 + text.len() / 64,
-        value => 1 + pairs(value).map_or(0, Vec::len),
+        value => 1 + tagged_map_entries(value).map_or(0, Vec::len),
     }
 }
 
 /// Returns the entries of a tagged `$map`.
-pub(super) fn pairs(value: &Value) -> Option<&Vec<Value>> {
-    match marked(value)? {
+pub(super) fn tagged_map_entries(value: &Value) -> Option<&Vec<Value>> {
+    match split_tag(value)? {
         ("map", Value::Array(pairs)) => Some(pairs),
         _ => None,
     }
@@ -59,14 +59,14 @@ pub(super) enum JavaNumber<'a> {
     Whole(i128),
 }
 
-pub(super) fn number(value: &Value) -> Option<JavaNumber<'_>> {
-    match marked(value)? {
+pub(super) fn tagged_number(value: &Value) -> Option<JavaNumber<'_>> {
+    match split_tag(value)? {
         ("long" | "int" | "short" | "byte" | "double" | "float", inner) => {
             inner.is_number().then_some(JavaNumber::Number(inner))
         }
-        ("decimal", Value::String(text)) => Decimal::read(text).map(JavaNumber::Decimal),
+        ("decimal", Value::String(text)) => Decimal::parse(text).map(JavaNumber::Decimal),
         ("decimal", Value::Number(number)) => {
-            Decimal::read(&number.to_string()).map(JavaNumber::Decimal)
+            Decimal::parse(&number.to_string()).map(JavaNumber::Decimal)
         }
         ("integer", Value::String(text)) => text.parse().ok().map(JavaNumber::Whole),
         _ => None,
@@ -74,7 +74,7 @@ pub(super) fn number(value: &Value) -> Option<JavaNumber<'_>> {
 }
 
 fn date_ms(value: &Value) -> Option<i64> {
-    match marked(value)? {
+    match split_tag(value)? {
         ("date", inner) => inner.as_i64(),
         _ => None,
     }
@@ -82,7 +82,7 @@ fn date_ms(value: &Value) -> Option<i64> {
 
 /// Returns the name of an enum constant, which is encoded as an object with only a class and a
 /// `name`.
-fn constant(value: &Value) -> Option<&str> {
+fn enum_constant_name(value: &Value) -> Option<&str> {
     match value {
         Value::Object(map) if map.len() == 2 && map.contains_key("$class") => {
             map.get("name")?.as_str()
@@ -92,16 +92,16 @@ fn constant(value: &Value) -> Option<&str> {
 }
 
 /// Returns the equivalent of Java's `toString` for values that have a string form.
-pub(super) fn text(value: &Value) -> Option<Cow<'_, str>> {
+pub(super) fn to_java_string(value: &Value) -> Option<Cow<'_, str>> {
     if let Value::String(text) = value {
         return Some(Cow::Borrowed(text));
     }
-    if let Some(name) = constant(value) {
+    if let Some(name) = enum_constant_name(value) {
         return Some(Cow::Borrowed(name));
     }
-    match marked(value)? {
+    match split_tag(value)? {
         ("map" | "bytes" | "cycle", _) => None,
-        ("date", inner) => Some(Cow::Owned(instant(inner.as_i64()?))),
+        ("date", inner) => Some(Cow::Owned(format_instant(inner.as_i64()?))),
         ("enum", Value::String(text)) => {
             Some(Cow::Borrowed(text.rsplit('.').next().unwrap_or_default()))
         }
@@ -112,13 +112,13 @@ pub(super) fn text(value: &Value) -> Option<Cow<'_, str>> {
 }
 
 /// Formats Unix milliseconds as `2020-09-13T12:26:40.123Z`. It uses UTC, so all nodes agree.
-fn instant(ms: i64) -> String {
-    let at = diwan_calendar::DateTime::from_unix_ms(ms);
-    format!("{}T{}Z", at.date, at.time())
+fn format_instant(ms: i64) -> String {
+    let date_time = diwan_calendar::DateTime::from_unix_ms(ms);
+    format!("{}T{}Z", date_time.date, date_time.time())
 }
 
 /// Tags whose string form sorts in chronological order.
-const ORDERED: &[&str] = &[
+const CHRONOLOGICAL_TAGS: &[&str] = &[
     "localDate",
     "localDateTime",
     "localTime",
@@ -128,13 +128,14 @@ const ORDERED: &[&str] = &[
 ];
 
 /// Compares two non-numeric values. Returns `None` if they have no order.
-pub(super) fn compare(left: &Value, right: &Value) -> Option<std::cmp::Ordering> {
+pub(super) fn compare_tagged(left: &Value, right: &Value) -> Option<std::cmp::Ordering> {
     if let (Some(left), Some(right)) = (date_ms(left), date_ms(right)) {
         return Some(left.cmp(&right));
     }
-    match (marked(left)?, marked(right)?) {
-        ((of, Value::String(left)), (other, Value::String(right)))
-            if of == other && (ORDERED.contains(&of) || left == right) =>
+    match (split_tag(left)?, split_tag(right)?) {
+        ((left_tag, Value::String(left)), (right_tag, Value::String(right)))
+            if left_tag == right_tag
+                && (CHRONOLOGICAL_TAGS.contains(&left_tag) || left == right) =>
         {
             // Strip the trailing `Z`, so that a time with fractional seconds sorts after one
             // without.
@@ -145,26 +146,29 @@ pub(super) fn compare(left: &Value, right: &Value) -> Option<std::cmp::Ordering>
 }
 
 /// Reads a property or getter of a value.
-pub(super) fn property<'a>(of: Cow<'a, Value>, name: &str) -> Result2<'a> {
-    if of.is_null() {
+pub(super) fn read_property<'a>(target: Cow<'a, Value>, name: &str) -> EvalResult<'a> {
+    if target.is_null() {
         return Err(EvalError::OfNull("a property access"));
     }
-    if let Some(ms) = date_ms(&of)
+    if let Some(ms) = date_ms(&target)
         && name == "time"
     {
         return Ok(Cow::Owned(ms.into()));
     }
     let missing = || EvalError::NoProperty(name.into());
-    if pairs(&of).is_some() {
+    if tagged_map_entries(&target).is_some() {
         let key = Value::from(name);
-        let has = pairs(&of).is_some_and(|pairs| entry(pairs, &key).is_some());
+        let has =
+            tagged_map_entries(&target).is_some_and(|pairs| find_map_entry(pairs, &key).is_some());
         return if has {
-            Ok(take(of, |of| entry(pairs(of)?, &key)))
+            Ok(take_part(target, |target| {
+                find_map_entry(tagged_map_entries(target)?, &key)
+            }))
         } else {
             Err(missing())
         };
     }
-    let size = match &*of {
+    let size = match &*target {
         Value::Array(list) => Some(list.len()),
         _ => None,
     };
@@ -173,121 +177,138 @@ pub(super) fn property<'a>(of: Cow<'a, Value>, name: &str) -> Result2<'a> {
         (Some(size), "length") => return Ok(Cow::Owned(size.into())),
         _ => {}
     }
-    let is_it = |name: &str| matches!(&*of, Value::Object(map) if map.contains_key(name));
-    if is_it(name) && marked(&of).is_none() {
-        return Ok(take(of, |of| of.get(name)));
+    let has_field = |name: &str| matches!(&*target, Value::Object(map) if map.contains_key(name));
+    if has_field(name) && split_tag(&target).is_none() {
+        return Ok(take_part(target, |target| target.get(name)));
     }
     // The field behind `isPaid()` may itself be named `isPaid`.
     let mut letters = name.chars();
     let first = letters.next().map(|first| first.to_ascii_uppercase());
     let flag = format!("is{}{}", first.unwrap_or_default(), letters.as_str());
-    if is_object(&of) && is_it(&flag) {
-        Ok(take(of, |of| of.get(&flag)))
+    if is_object(&target) && has_field(&flag) {
+        Ok(take_part(target, |target| target.get(&flag)))
     } else {
         Err(missing())
     }
 }
 
-fn entry<'a>(pairs: &'a [Value], key: &Value) -> Option<&'a Value> {
-    let is = |pair: &&Value| pair.get(0).is_some_and(|known| equal(known, key, true));
-    pairs.iter().find(is)?.get(1)
+fn find_map_entry<'a>(pairs: &'a [Value], key: &Value) -> Option<&'a Value> {
+    let has_key = |pair: &&Value| {
+        pair.get(0)
+            .is_some_and(|candidate| values_equal(candidate, key, true))
+    };
+    pairs.iter().find(has_key)?.get(1)
 }
 
 /// Evaluates an index operation. A missing map key yields null, and a missing object field is an
 /// error.
-pub(super) fn at<'a>(of: Cow<'a, Value>, index: &Value) -> Result2<'a> {
-    if pairs(&of).is_some() {
-        return Ok(take(of, |of| entry(pairs(of)?, index)));
+pub(super) fn index_value<'a>(target: Cow<'a, Value>, index: &Value) -> EvalResult<'a> {
+    if tagged_map_entries(&target).is_some() {
+        return Ok(take_part(target, |target| {
+            find_map_entry(tagged_map_entries(target)?, index)
+        }));
     }
-    match (&*of, index) {
+    match (&*target, index) {
         (Value::Null, _) => Err(EvalError::OfNull("an index")),
-        (Value::Object(_), Value::String(name)) if is_object(&of) => property(of, name),
-        (Value::Object(_), _) if is_object(&of) || marked(&of).is_some() => {
+        (Value::Object(_), Value::String(name)) if is_object(&target) => {
+            read_property(target, name)
+        }
+        (Value::Object(_), _) if is_object(&target) || split_tag(&target).is_some() => {
             Err(EvalError::Type("this index", "an object"))
         }
-        (Value::Object(_), Value::String(key)) => Ok(take(of, |of| of.get(key))),
+        (Value::Object(_), Value::String(key)) => Ok(take_part(target, |target| target.get(key))),
         (Value::Object(_), Value::Null) => Ok(Cow::Owned(Value::Null)),
         (Value::Object(_), key) => {
-            let key = text(key).ok_or(EvalError::Type("a map index", kind(key)))?;
-            Ok(take(of, |of| of.get(&*key)))
+            let key = to_java_string(key).ok_or(EvalError::Type("a map index", type_name(key)))?;
+            Ok(take_part(target, |target| target.get(&*key)))
         }
-        (Value::Array(list), Value::Number(at)) => {
-            let at = place(list, at)?;
-            Ok(take(of, |of| of.get(at)))
+        (Value::Array(list), Value::Number(position)) => {
+            let position = list_index(list, position)?;
+            Ok(take_part(target, |target| target.get(position)))
         }
-        (other, _) => Err(EvalError::Type("this index", kind(other))),
+        (other, _) => Err(EvalError::Type("this index", type_name(other))),
     }
 }
 
 /// Calls a method on a Java value. Returns `None` if the plain JSON implementation applies.
-pub(super) fn call<'a>(
-    of: &Cow<'a, Value>,
+pub(super) fn call_java_method<'a>(
+    target: &Cow<'a, Value>,
     method: Method,
     arguments: &[Cow<'_, Value>],
-) -> Option<Result2<'a>> {
+) -> Option<EvalResult<'a>> {
     let null = Cow::Borrowed(&Value::Null);
     let argument = arguments.first().unwrap_or(&null);
-    let answer = |value: Value| Some(Ok(Cow::Owned(value)));
-    let wrong = || Some(Err(EvalError::Type("this method", kind(of))));
-    if let Some(pairs) = pairs(of) {
+    let return_value = |value: Value| Some(Ok(Cow::Owned(value)));
+    let type_error = || Some(Err(EvalError::Type("this method", type_name(target))));
+    if let Some(pairs) = tagged_map_entries(target) {
         return match method {
-            Method::Size => answer(pairs.len().into()),
-            Method::IsEmpty => answer(pairs.is_empty().into()),
-            Method::ContainsKey => answer(entry(pairs, argument).is_some().into()),
-            Method::Get => Some(at(of.clone(), argument)),
+            Method::Size => return_value(pairs.len().into()),
+            Method::IsEmpty => return_value(pairs.is_empty().into()),
+            Method::ContainsKey => return_value(find_map_entry(pairs, argument).is_some().into()),
+            Method::Get => Some(index_value(target.clone(), argument)),
             Method::Equals => None,
-            _ => wrong(),
+            _ => type_error(),
         };
     }
     let compared = |holds: fn(std::cmp::Ordering) -> bool| {
         if argument.is_null() {
             return Some(Err(EvalError::OfNull("a comparison")));
         }
-        Some(order(of, argument, true).map(|found| Cow::Owned(holds(found).into())))
+        Some(
+            compare_values(target, argument, true)
+                .map(|ordering| Cow::Owned(holds(ordering).into())),
+        )
     };
     match method {
         Method::CompareTo if argument.is_null() => Some(Err(EvalError::OfNull("a comparison"))),
-        Method::CompareTo => {
-            Some(order(of, argument, true).map(|found| Cow::Owned((found as i8).into())))
-        }
+        Method::CompareTo => Some(
+            compare_values(target, argument, true)
+                .map(|ordering| Cow::Owned((ordering as i8).into())),
+        ),
         Method::Before => compared(std::cmp::Ordering::is_lt),
         Method::After => compared(std::cmp::Ordering::is_gt),
-        Method::ToString => answer(super::arithmetic::plain(of, true).into()),
-        Method::Name => match constant(of) {
-            Some(name) => answer(name.into()),
-            None => wrong(),
+        Method::ToString => return_value(super::arithmetic::to_concat_string(target, true).into()),
+        Method::Name => match enum_constant_name(target) {
+            Some(name) => return_value(name.into()),
+            None => type_error(),
         },
         Method::IntValue | Method::LongValue | Method::DoubleValue | Method::Signum => {
-            Some(super::arithmetic::converted(of, method))
+            Some(super::arithmetic::convert_number(target, method))
         }
         // On an object these are getters or record accessors.
-        Method::Size | Method::IsEmpty | Method::Length if is_object(of) => {
+        Method::Size | Method::IsEmpty | Method::Length if is_object(target) => {
             let name = match method {
                 Method::Size => "size",
                 Method::IsEmpty => "empty",
                 _ => "length",
             };
-            Some(property(of.clone(), name))
+            Some(read_property(target.clone(), name))
         }
-        Method::Get | Method::ContainsKey if is_object(of) => wrong(),
-        Method::Get => Some(at(of.clone(), argument)),
+        Method::Get | Method::ContainsKey if is_object(target) => type_error(),
+        Method::Get => Some(index_value(target.clone(), argument)),
         Method::Trim
         | Method::ToUpperCase
         | Method::ToLowerCase
         | Method::Substring
         | Method::IndexOf
-        | Method::EqualsIgnoreCase => match &**of {
-            Value::String(text) => Some(of_text(text, method, arguments)),
-            _ => wrong(),
+        | Method::EqualsIgnoreCase => match &**target {
+            Value::String(text) => Some(call_string_method(text, method, arguments)),
+            _ => type_error(),
         },
         _ => None,
     }
 }
 
 /// Calls a string method. As in Java, indexes count UTF-16 code units.
-fn of_text<'a>(text: &str, method: Method, arguments: &[Cow<'_, Value>]) -> Result2<'a> {
-    let argument = arguments.first().map_or(&Value::Null, |one| &**one);
-    let answer: Value = match (method, argument) {
+fn call_string_method<'a>(
+    text: &str,
+    method: Method,
+    arguments: &[Cow<'_, Value>],
+) -> EvalResult<'a> {
+    let argument = arguments
+        .first()
+        .map_or(&Value::Null, |argument| &**argument);
+    let result: Value = match (method, argument) {
         (Method::Trim, _) => text.trim_matches(|c: char| c <= ' ').into(),
         (Method::ToUpperCase, _) => text.to_uppercase().into(),
         (Method::ToLowerCase, _) => text.to_lowercase().into(),
@@ -296,43 +317,47 @@ fn of_text<'a>(text: &str, method: Method, arguments: &[Cow<'_, Value>]) -> Resu
         }
         (Method::EqualsIgnoreCase, _) => false.into(),
         (Method::IndexOf, Value::String(part)) => match text.find(part.as_str()) {
-            Some(at) => text[..at].encode_utf16().count().into(),
+            Some(position) => text[..position].encode_utf16().count().into(),
             None => (-1).into(),
         },
         (Method::Substring, from) => {
             let units: Vec<u16> = text.encode_utf16().collect();
-            let place = |value: &Value| {
-                let at = value
+            let checked_index = |value: &Value| {
+                let position = value
                     .as_i64()
-                    .ok_or(EvalError::Type("this method", kind(value)))?;
-                let fits = usize::try_from(at).ok().filter(|at| *at <= units.len());
-                fits.ok_or(EvalError::Beyond(at, units.len()))
+                    .ok_or(EvalError::Type("this method", type_name(value)))?;
+                let fits = usize::try_from(position)
+                    .ok()
+                    .filter(|position| *position <= units.len());
+                fits.ok_or(EvalError::Beyond(position, units.len()))
             };
-            let from = place(from)?;
-            let to = arguments.get(1).map_or(Ok(units.len()), |to| place(to))?;
+            let from = checked_index(from)?;
+            let to = arguments
+                .get(1)
+                .map_or(Ok(units.len()), |to| checked_index(to))?;
             let part = units
                 .get(from..to)
                 .ok_or(EvalError::Beyond(to as i64, units.len()))?;
             String::from_utf16_lossy(part).into()
         }
-        (_, other) => return Err(EvalError::Type("this method", kind(other))),
+        (_, other) => return Err(EvalError::Type("this method", type_name(other))),
     };
-    Ok(Cow::Owned(answer))
+    Ok(Cow::Owned(result))
 }
 
 /// A decimal number with a scale, like Java's `BigDecimal`, for exact arithmetic on money.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Decimal {
     digits: i128,
-    places: u32,
+    scale: u32,
 }
 
 /// Maximum scale. An `i128` holds only 38 full decimal digits.
-const PLACES_MAX: u32 = 38;
+const SCALE_MAX: u32 = 38;
 
 impl Decimal {
     /// Parses a decimal such as `-12.50` or `1E+3`.
-    pub fn read(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let (number, exponent) = match text.split_once(['e', 'E']) {
             Some((number, exponent)) => (number, exponent.parse::<i32>().ok()?),
             None => (text, 0),
@@ -343,66 +368,66 @@ impl Decimal {
             return None;
         }
         let digits: i128 = format!("{whole}{part}").parse().ok()?;
-        let places = i32::try_from(part.len()).ok()?.checked_sub(exponent)?;
-        if digits == 0 && places < 0 {
-            return Some(Self { digits, places: 0 });
+        let scale = i32::try_from(part.len()).ok()?.checked_sub(exponent)?;
+        if digits == 0 && scale < 0 {
+            return Some(Self { digits, scale: 0 });
         }
-        match u32::try_from(places) {
-            Ok(places) => (places <= PLACES_MAX).then_some(Self { digits, places }),
+        match u32::try_from(scale) {
+            Ok(scale) => (scale <= SCALE_MAX).then_some(Self { digits, scale }),
             Err(_) => {
-                let factor = 10_i128.checked_pow(places.unsigned_abs())?;
+                let factor = 10_i128.checked_pow(scale.unsigned_abs())?;
                 let digits = digits.checked_mul(factor)?;
-                Some(Self { digits, places: 0 })
+                Some(Self { digits, scale: 0 })
             }
         }
     }
 
-    pub fn whole(digits: i128) -> Self {
-        Self { digits, places: 0 }
+    pub fn from_integer(digits: i128) -> Self {
+        Self { digits, scale: 0 }
     }
 
     /// Converts a double through its decimal string, as Java does.
-    pub fn of_real(number: f64) -> Option<Self> {
-        Self::read(&format!("{number}"))
+    pub fn from_f64(number: f64) -> Option<Self> {
+        Self::parse(&format!("{number}"))
     }
 
-    pub fn real(self) -> f64 {
+    pub fn to_f64(self) -> f64 {
         self.to_string().parse().unwrap_or(f64::NAN)
     }
 
     /// Returns the integer part.
     pub fn truncated(self) -> i128 {
-        self.digits / 10_i128.pow(self.places)
+        self.digits / 10_i128.pow(self.scale)
     }
 
     pub fn signum(self) -> i64 {
         self.digits.signum() as i64
     }
 
-    fn with_places(self, places: u32) -> Option<i128> {
+    fn digits_at_scale(self, scale: u32) -> Option<i128> {
         self.digits
-            .checked_mul(10_i128.checked_pow(places.checked_sub(self.places)?)?)
+            .checked_mul(10_i128.checked_pow(scale.checked_sub(self.scale)?)?)
     }
 
     /// Returns the unscaled digits of both numbers at a common scale, and that scale.
-    fn aligned(self, other: Self) -> Option<(i128, i128, u32)> {
-        let places = self.places.max(other.places);
+    fn align_scales(self, other: Self) -> Option<(i128, i128, u32)> {
+        let scale = self.scale.max(other.scale);
         Some((
-            self.with_places(places)?,
-            other.with_places(places)?,
-            places,
+            self.digits_at_scale(scale)?,
+            other.digits_at_scale(scale)?,
+            scale,
         ))
     }
 
     pub fn compare(self, other: Self) -> Option<std::cmp::Ordering> {
-        let (one, other, _) = self.aligned(other)?;
-        Some(one.cmp(&other))
+        let (left, other, _) = self.align_scales(other)?;
+        Some(left.cmp(&other))
     }
 
     pub fn plus(self, other: Self) -> Option<Self> {
-        let (one, other, places) = self.aligned(other)?;
-        let digits = one.checked_add(other)?;
-        Some(Self { digits, places })
+        let (left, other, scale) = self.align_scales(other)?;
+        let digits = left.checked_add(other)?;
+        Some(Self { digits, scale })
     }
 
     pub fn minus(self, other: Self) -> Option<Self> {
@@ -410,60 +435,62 @@ impl Decimal {
         self.plus(Self { digits, ..other })
     }
 
-    pub fn negated<'a>(self) -> Result2<'a> {
-        let negated = Self::whole(0).minus(self).ok_or(EvalError::TooLarge)?;
-        Ok(Cow::Owned(negated.value()))
+    pub fn negated<'a>(self) -> EvalResult<'a> {
+        let negated = Self::from_integer(0)
+            .minus(self)
+            .ok_or(EvalError::TooLarge)?;
+        Ok(Cow::Owned(negated.to_value()))
     }
 
     pub fn times(self, other: Self) -> Option<Self> {
         let digits = self.digits.checked_mul(other.digits)?;
-        let places = self.places + other.places;
-        (places <= PLACES_MAX).then_some(Self { digits, places })
+        let scale = self.scale + other.scale;
+        (scale <= SCALE_MAX).then_some(Self { digits, scale })
     }
 
     /// Divides as Spring does (`OpDivide.java`): the result has the larger scale of the operands
     /// and is rounded half to even.
     pub fn divided(self, by: Self) -> Option<Self> {
-        let places = self.places.max(by.places);
-        let one = self.with_places(places)?;
-        let one = one.checked_mul(10_i128.checked_pow(places)?)?;
-        let by = by.with_places(places)?;
-        let (quotient, rest) = (one.checked_div(by)?, one.checked_rem(by)?);
+        let scale = self.scale.max(by.scale);
+        let left = self.digits_at_scale(scale)?;
+        let left = left.checked_mul(10_i128.checked_pow(scale)?)?;
+        let by = by.digits_at_scale(scale)?;
+        let (quotient, rest) = (left.checked_div(by)?, left.checked_rem(by)?);
         let twice = rest.unsigned_abs().checked_mul(2)?;
         let is_up = match twice.cmp(&by.unsigned_abs()) {
             std::cmp::Ordering::Less => false,
             std::cmp::Ordering::Equal => quotient % 2 != 0,
             std::cmp::Ordering::Greater => true,
         };
-        let sign = if (one < 0) == (by < 0) { 1 } else { -1 };
+        let sign = if (left < 0) == (by < 0) { 1 } else { -1 };
         let digits = quotient + if is_up { sign } else { 0 };
-        Some(Self { digits, places })
+        Some(Self { digits, scale })
     }
 
-    pub fn rest(self, by: Self) -> Option<Self> {
-        let (one, by, places) = self.aligned(by)?;
-        let digits = one.checked_rem(by)?;
-        Some(Self { digits, places })
+    pub fn remainder(self, by: Self) -> Option<Self> {
+        let (left, by, scale) = self.align_scales(by)?;
+        let digits = left.checked_rem(by)?;
+        Some(Self { digits, scale })
     }
 
     pub fn is_zero(self) -> bool {
         self.digits == 0
     }
 
-    pub fn value(self) -> Value {
+    pub fn to_value(self) -> Value {
         serde_json::json!({ "$decimal": self.to_string() })
     }
 }
 
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.places == 0 {
+        if self.scale == 0 {
             return write!(f, "{}", self.digits);
         }
         let sign = if self.digits < 0 { "-" } else { "" };
-        let places = self.places as usize;
-        let digits = format!("{:0>1$}", self.digits.unsigned_abs(), places + 1);
-        let (whole, part) = digits.split_at(digits.len() - places);
+        let scale = self.scale as usize;
+        let digits = format!("{:0>1$}", self.digits.unsigned_abs(), scale + 1);
+        let (whole, part) = digits.split_at(digits.len() - scale);
         write!(f, "{sign}{whole}.{part}")
     }
 }
@@ -473,28 +500,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decimals_lose_no_cent() {
-        let of = |text: &str| Decimal::read(text).unwrap();
-        for (text, shown) in [
+    fn decimal_arithmetic_is_exact() {
+        let decimal = |text: &str| Decimal::parse(text).unwrap();
+        for (text, expected) in [
             ("199.90", "199.90"),
             ("-0.05", "-0.05"),
             ("1E+3", "1000"),
             ("1.5e-3", "0.0015"),
             ("0E+9", "0"),
         ] {
-            assert_eq!(of(text).to_string(), shown);
+            assert_eq!(decimal(text).to_string(), expected);
         }
-        assert_eq!(of("0.10").plus(of("0.2")), Some(of("0.30")));
-        assert_eq!(of("10.00").divided(of("3")), Some(of("3.33")));
-        assert_eq!(of("-0.05").divided(of("2")), Some(of("-0.02")));
-        assert_eq!(of("1.00").compare(of("1")), Some(std::cmp::Ordering::Equal));
+        assert_eq!(decimal("0.10").plus(decimal("0.2")), Some(decimal("0.30")));
+        assert_eq!(
+            decimal("10.00").divided(decimal("3")),
+            Some(decimal("3.33"))
+        );
+        assert_eq!(
+            decimal("-0.05").divided(decimal("2")),
+            Some(decimal("-0.02"))
+        );
+        assert_eq!(
+            decimal("1.00").compare(decimal("1")),
+            Some(std::cmp::Ordering::Equal)
+        );
         for text in ["", "1.", "x", "1e99999999", "1.-5", "--1"] {
             assert!(
-                Decimal::read(text).is_none_or(|found| text == "1." && found == of("1")),
+                Decimal::parse(text).is_none_or(|parsed| text == "1." && parsed == decimal("1")),
                 "{text}"
             );
         }
-        assert_eq!(instant(1_600_000_000_123), "2020-09-13T12:26:40.123Z");
-        assert_eq!(instant(-1), "1969-12-31T23:59:59.999Z");
+        assert_eq!(
+            format_instant(1_600_000_000_123),
+            "2020-09-13T12:26:40.123Z"
+        );
+        assert_eq!(format_instant(-1), "1969-12-31T23:59:59.999Z");
     }
 }

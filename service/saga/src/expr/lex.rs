@@ -13,14 +13,14 @@ pub struct ParseError {
 }
 
 impl ParseError {
-    pub(super) fn new(at: usize, why: impl Into<String>) -> Self {
+    pub(super) fn new(offset: usize, message: impl Into<String>) -> Self {
         Self {
-            at,
-            why: why.into(),
+            at: offset,
+            why: message.into(),
         }
     }
 
-    pub(super) fn kind(kind: &str) -> Self {
+    pub(super) fn unsupported_kind(kind: &str) -> Self {
         let kind: String = kind.chars().take(40).collect();
         Self::new(0, format!("unsupported expression type `${kind}`"))
     }
@@ -43,20 +43,20 @@ const SYMBOLS: &[&str] = &[
 ];
 
 /// Splits an expression into tokens, each with its byte offset.
-pub(super) fn tokens(text: &str, is_cel: bool) -> Result<Vec<(usize, Token)>, ParseError> {
+pub(super) fn tokenize(text: &str, is_cel: bool) -> Result<Vec<(usize, Token)>, ParseError> {
     if text.len() > TEXT_BYTES_MAX {
-        let why = format!(
+        let message = format!(
             "the expression has {} bytes, but the maximum is {TEXT_BYTES_MAX}",
             text.len()
         );
-        return Err(ParseError::new(0, why));
+        return Err(ParseError::new(0, message));
     }
     let mut tokens = Vec::new();
-    let mut at = 0;
-    while let Some(first) = text[at..].chars().next() {
-        let rest = &text[at..];
+    let mut offset = 0;
+    while let Some(first) = text[offset..].chars().next() {
+        let rest = &text[offset..];
         let (token, length) = if first.is_whitespace() {
-            at += first.len_utf8();
+            offset += first.len_utf8();
             continue;
         } else if first.is_alphabetic() || first == '_' || first == '$' {
             let length = rest
@@ -64,11 +64,12 @@ pub(super) fn tokens(text: &str, is_cel: bool) -> Result<Vec<(usize, Token)>, Pa
                 .unwrap_or(rest.len());
             (Token::Word(rest[..length].into()), length)
         } else if first.is_ascii_digit() {
-            number(rest, is_cel).map_err(|why| ParseError::new(at, why))?
+            read_number(rest, is_cel).map_err(|message| ParseError::new(offset, message))?
         } else if is_cel && matches!(first, '\'' | '"') {
-            escaped(rest, first).map_err(|why| ParseError::new(at, why))?
+            read_cel_string(rest, first).map_err(|message| ParseError::new(offset, message))?
         } else if first == '\'' || first == '"' {
-            quoted(rest, first).ok_or_else(|| ParseError::new(at, "unterminated string"))?
+            read_quoted_string(rest, first)
+                .ok_or_else(|| ParseError::new(offset, "unterminated string"))?
         } else if let Some(symbol) = SYMBOLS.iter().find(|symbol| rest.starts_with(**symbol)) {
             (Token::Symbol(symbol), symbol.len())
         } else {
@@ -76,35 +77,38 @@ pub(super) fn tokens(text: &str, is_cel: bool) -> Result<Vec<(usize, Token)>, Pa
                 '@' => ": bean references are not supported, use a ServiceTask to call a bean",
                 _ => "",
             };
-            return Err(ParseError::new(at, format!("unexpected `{first}`{hint}")));
+            return Err(ParseError::new(
+                offset,
+                format!("unexpected `{first}`{hint}"),
+            ));
         };
-        tokens.push((at, token));
-        at += length;
+        tokens.push((offset, token));
+        offset += length;
     }
     Ok(tokens)
 }
 
-fn number(rest: &str, is_cel: bool) -> Result<(Token, usize), &'static str> {
+fn read_number(rest: &str, is_cel: bool) -> Result<(Token, usize), &'static str> {
     let digits = |from: usize| {
         rest[from..]
             .find(|c: char| !c.is_ascii_digit())
             .map_or(rest.len(), |end| from + end)
     };
     let mut end = digits(0);
-    let mut real = false;
+    let mut is_real = false;
     if rest[end..].starts_with('.') && rest[end + 1..].starts_with(|c: char| c.is_ascii_digit()) {
-        real = true;
+        is_real = true;
         end = digits(end + 1);
     }
     if rest[end..].starts_with(['e', 'E']) {
         let sign = usize::from(rest[end + 1..].starts_with(['+', '-']));
         if rest[end + 1 + sign..].starts_with(|c: char| c.is_ascii_digit()) {
-            real = true;
+            is_real = true;
             end = digits(end + 1 + sign);
         }
     }
     let text = &rest[..end];
-    let token = if real {
+    let token = if is_real {
         let number: f64 = text.parse().map_err(|_| "invalid number")?;
         if !number.is_finite() {
             return Err("the number is too large");
@@ -129,20 +133,20 @@ fn number(rest: &str, is_cel: bool) -> Result<(Token, usize), &'static str> {
 }
 
 /// Reads a quoted string. A quote is escaped by doubling it or, as in scripts, with a backslash.
-fn quoted(rest: &str, mark: char) -> Option<(Token, usize)> {
+fn read_quoted_string(rest: &str, quote: char) -> Option<(Token, usize)> {
     let mut text = String::new();
     let mut chars = rest.char_indices().skip(1).peekable();
-    while let Some((at, c)) = chars.next() {
-        if c == mark {
-            if chars.peek().is_some_and(|(_, next)| *next == mark) {
-                text.push(mark);
+    while let Some((offset, c)) = chars.next() {
+        if c == quote {
+            if chars.peek().is_some_and(|(_, next)| *next == quote) {
+                text.push(quote);
                 chars.next();
                 continue;
             }
-            return Some((Token::Text(text), at + 1));
+            return Some((Token::Text(text), offset + 1));
         }
         match (c, chars.peek()) {
-            ('\\', Some((_, next))) if *next == mark || *next == '\\' => {
+            ('\\', Some((_, next))) if *next == quote || *next == '\\' => {
                 text.push(*next);
                 chars.next();
             }
@@ -153,15 +157,15 @@ fn quoted(rest: &str, mark: char) -> Option<(Token, usize)> {
 }
 
 /// Reads a CEL string with backslash escapes.
-fn escaped(rest: &str, mark: char) -> Result<(Token, usize), &'static str> {
+fn read_cel_string(rest: &str, quote: char) -> Result<(Token, usize), &'static str> {
     let mut text = String::new();
     let mut chars = rest.char_indices().skip(1);
-    while let Some((at, c)) = chars.next() {
+    while let Some((offset, c)) = chars.next() {
         match c {
-            _ if c == mark && at == 1 && rest[2..].starts_with(mark) => {
+            _ if c == quote && offset == 1 && rest[2..].starts_with(quote) => {
                 return Err("triple-quoted strings are not supported");
             }
-            _ if c == mark => return Ok((Token::Text(text), at + 1)),
+            _ if c == quote => return Ok((Token::Text(text), offset + 1)),
             '\n' | '\r' => break,
             '\\' => text.push(match chars.next().map(|(_, c)| c) {
                 Some('n') => '\n',

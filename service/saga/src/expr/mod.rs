@@ -98,22 +98,25 @@ impl Expr {
     ///
     /// See [`Expr::parse`].
     pub fn parse_in(dialect: Dialect, text: &str) -> Result<Self, ParseError> {
-        Self::read(dialect.into(), text)
+        Self::parse_in_language(dialect.into(), text)
     }
 
     /// Parses an expression in a specific version of a dialect.
-    pub(crate) fn read(mut language: Language, text: &str) -> Result<Self, ParseError> {
-        let body = match template::split(text)? {
+    pub(crate) fn parse_in_language(
+        mut language: Language,
+        text: &str,
+    ) -> Result<Self, ParseError> {
+        let body = match template::split_type_prefix(text)? {
             Some(("", body)) => body,
             Some(("CEL" | "el", body)) => {
                 language.dialect = Dialect::Cel;
                 body
             }
-            Some((kind, _)) => return Err(ParseError::kind(kind)),
+            Some((kind, _)) => return Err(ParseError::unsupported_kind(kind)),
             None => text,
         };
         let dialect = language.dialect;
-        let node = parse::expression(body, language)?;
+        let node = parse::parse_expression(body, language)?;
         let variable = match &node {
             node::Node::Name(name) if dialect == Dialect::Cel => Some(Arc::clone(name)),
             node::Node::Index { of, index } if dialect == Dialect::Spring => {
@@ -139,7 +142,7 @@ impl Expr {
     ///
     /// Returns an error on a type mismatch, a missing value or an exceeded limit.
     pub fn eval<'a>(&'a self, root: Root<'a>) -> Result<Cow<'a, Value>, EvalError> {
-        eval::eval(&self.node, root, self.language)
+        eval::evaluate_expression(&self.node, root, self.language)
     }
 
     /// Returns whether the expression is just the root object.

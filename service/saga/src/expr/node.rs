@@ -38,7 +38,7 @@ pub(super) enum Node {
     Select {
         of: Box<Node>,
         predicate: Box<Node>,
-        which: Which,
+        which: SelectionKind,
     },
     /// `.![expression]`
     Project {
@@ -68,7 +68,7 @@ pub(super) enum Node {
 
 /// Matching elements that a selection keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Which {
+pub(super) enum SelectionKind {
     All,
     First,
     Last,
@@ -124,8 +124,8 @@ pub(super) enum Method {
 
 impl Method {
     /// Returns the method with this name and number of arguments.
-    pub fn named(name: &str, arguments: usize) -> Option<Self> {
-        let (method, wanted) = match name {
+    pub fn lookup(name: &str, arguments: usize) -> Option<Self> {
+        let (method, expected) = match name {
             "size" => (Self::Size, 0),
             "length" => (Self::Length, 0),
             "isEmpty" => (Self::IsEmpty, 0),
@@ -137,11 +137,11 @@ impl Method {
             "endsWith" => (Self::EndsWith, 1),
             _ => return None,
         };
-        (wanted == arguments).then_some(method)
+        (expected == arguments).then_some(method)
     }
 
     /// Looks up a method of the extended language. See [`super::Language`].
-    pub fn of_values(name: &str, arguments: usize) -> Option<Self> {
+    pub fn lookup_extended(name: &str, arguments: usize) -> Option<Self> {
         Some(match (name, arguments) {
             ("compareTo", 1) => Self::CompareTo,
             ("equalsIgnoreCase", 1) => Self::EqualsIgnoreCase,
@@ -163,8 +163,8 @@ impl Method {
     }
 
     /// Looks up a method that is available in CEL.
-    pub fn named_in_cel(name: &str, arguments: usize) -> Option<Self> {
+    pub fn lookup_cel(name: &str, arguments: usize) -> Option<Self> {
         let is_known = matches!(name, "size" | "contains" | "startsWith" | "endsWith");
-        Self::named(name, arguments).filter(|_| is_known)
+        Self::lookup(name, arguments).filter(|_| is_known)
     }
 }

@@ -3,20 +3,20 @@
 //! Every recursion counts toward the depth limit. So do operator chains, because `a + a + ...`
 //! builds a left-deep tree.
 
-use super::lex::{ParseError, Token, tokens};
-use super::node::{Method, Node, Operator, Which};
+use super::lex::{ParseError, Token, tokenize};
+use super::node::{Method, Node, Operator, SelectionKind};
 use super::{DEPTH_MAX, Dialect, Language};
 use regex_lite::RegexBuilder;
 use serde_json::Value;
 
-pub(super) fn expression(text: &str, language: Language) -> Result<Node, ParseError> {
+pub(super) fn parse_expression(text: &str, language: Language) -> Result<Node, ParseError> {
     let mode = match language.dialect {
         Dialect::Spring => Mode::Spring,
         Dialect::Cel => Mode::Cel,
     };
     let mut parser = Parser::new(text, mode, language.has_java)?;
-    let node = parser.either(0)?.0;
-    parser.end()?;
+    let node = parser.parse_conditional(0)?.0;
+    parser.expect_end()?;
     Ok(node)
 }
 
@@ -38,12 +38,12 @@ pub(super) struct Parser {
 }
 
 /// A node and the depth of its subtree.
-pub(super) type Deep = (Node, usize);
+pub(super) type NodeWithDepth = (Node, usize);
 
 impl Parser {
     pub fn new(text: &str, mode: Mode, has_java: bool) -> Result<Self, ParseError> {
         Ok(Self {
-            tokens: tokens(text, mode == Mode::Cel)?,
+            tokens: tokenize(text, mode == Mode::Cel)?,
             next: 0,
             end: text.len(),
             mode,
@@ -51,42 +51,45 @@ impl Parser {
         })
     }
 
-    pub fn at(&self) -> usize {
+    pub fn position(&self) -> usize {
         self.next
     }
 
-    pub fn back_to(&mut self, at: usize) {
-        self.next = at;
+    pub fn rewind_to(&mut self, position: usize) {
+        self.next = position;
     }
 
     pub fn is_at_end(&self) -> bool {
         self.next == self.tokens.len()
     }
 
-    pub fn end(&self) -> Result<(), ParseError> {
+    pub fn expect_end(&self) -> Result<(), ParseError> {
         if self.is_at_end() {
             return Ok(());
         }
         Err(self.error("expected the end of the expression"))
     }
 
-    pub fn error(&self, why: impl Into<String>) -> ParseError {
-        let at = self.tokens.get(self.next).map_or(self.end, |(at, _)| *at);
-        ParseError::new(at, why)
+    pub fn error(&self, message: impl Into<String>) -> ParseError {
+        let position = self
+            .tokens
+            .get(self.next)
+            .map_or(self.end, |(position, _)| *position);
+        ParseError::new(position, message)
     }
 
     pub fn peek(&self) -> Option<&Token> {
         self.tokens.get(self.next).map(|(_, token)| token)
     }
 
-    pub fn take(&mut self, symbol: &str) -> bool {
+    pub fn take_symbol(&mut self, symbol: &str) -> bool {
         let found = matches!(self.peek(), Some(Token::Symbol(next)) if *next == symbol);
         self.next += usize::from(found);
         found
     }
 
     pub fn expect(&mut self, symbol: &str) -> Result<(), ParseError> {
-        if self.take(symbol) {
+        if self.take_symbol(symbol) {
             return Ok(());
         }
         Err(self.error(format!("expected `{symbol}`")))
@@ -98,7 +101,7 @@ impl Parser {
         found
     }
 
-    pub fn word(&mut self) -> Result<String, ParseError> {
+    pub fn expect_word(&mut self) -> Result<String, ParseError> {
         let Some(Token::Word(word)) = self.peek() else {
             return Err(self.error("expected a name"));
         };
@@ -107,58 +110,62 @@ impl Parser {
         Ok(word)
     }
 
-    pub(super) fn check(&self, depth: usize) -> Result<usize, ParseError> {
+    pub(super) fn check_depth(&self, depth: usize) -> Result<usize, ParseError> {
         if depth > DEPTH_MAX {
-            let why = format!("the expression is nested more than {DEPTH_MAX} levels deep");
-            return Err(self.error(why));
+            let message = format!("the expression is nested more than {DEPTH_MAX} levels deep");
+            return Err(self.error(message));
         }
         Ok(depth)
     }
 
-    /// Parses a conditional expression. `outer` is the current nesting depth.
-    pub fn either(&mut self, outer: usize) -> Result<Deep, ParseError> {
-        self.check(outer)?;
-        let (condition, depth) = self.binary(outer + 1, 0)?;
-        if self.has_java && self.mode != Mode::Cel && self.take("?:") {
-            let (otherwise, depth_otherwise) = self.either(outer + 1)?;
-            let depth = self.check(depth.max(depth_otherwise) + 1)?;
+    /// Parses a conditional expression. `outer_depth` is the current nesting depth.
+    pub fn parse_conditional(&mut self, outer_depth: usize) -> Result<NodeWithDepth, ParseError> {
+        self.check_depth(outer_depth)?;
+        let (condition, depth) = self.parse_binary(outer_depth + 1, 0)?;
+        if self.has_java && self.mode != Mode::Cel && self.take_symbol("?:") {
+            let (otherwise, depth_otherwise) = self.parse_conditional(outer_depth + 1)?;
+            let depth = self.check_depth(depth.max(depth_otherwise) + 1)?;
             return Ok((Node::Elvis(Box::new([condition, otherwise])), depth));
         }
-        if !self.take("?") {
+        if !self.take_symbol("?") {
             return Ok((condition, depth));
         }
-        let (then, depth_then) = self.either(outer + 1)?;
+        let (then, depth_then) = self.parse_conditional(outer_depth + 1)?;
         self.expect(":")?;
-        let (otherwise, depth_otherwise) = self.either(outer + 1)?;
-        let depth = self.check(depth.max(depth_then).max(depth_otherwise) + 1)?;
+        let (otherwise, depth_otherwise) = self.parse_conditional(outer_depth + 1)?;
+        let depth = self.check_depth(depth.max(depth_then).max(depth_otherwise) + 1)?;
         Ok((Node::Either(Box::new([condition, then, otherwise])), depth))
     }
 
-    fn binary(&mut self, outer: usize, level: usize) -> Result<Deep, ParseError> {
-        let Some(operators) = LEVELS.get(level) else {
-            return self.unary(outer);
+    fn parse_binary(
+        &mut self,
+        outer_depth: usize,
+        level: usize,
+    ) -> Result<NodeWithDepth, ParseError> {
+        let Some(operators) = PRECEDENCE_LEVELS.get(level) else {
+            return self.parse_unary(outer_depth);
         };
-        let (mut left, mut depth) = self.binary(outer, level + 1)?;
-        while let Some(operator) = self.operator(operators)? {
-            let (right, depth_right) = self.binary(outer + 1, level + 1)?;
-            depth = self.check(depth.max(depth_right) + 1)?;
+        let (mut left, mut depth) = self.parse_binary(outer_depth, level + 1)?;
+        while let Some(operator) = self.take_operator(operators)? {
+            let (right, depth_right) = self.parse_binary(outer_depth + 1, level + 1)?;
+            depth = self.check_depth(depth.max(depth_right) + 1)?;
             left = Node::Binary(operator, Box::new(left), Box::new(right));
         }
         let is_relation =
-            operators.len() == RELATIONS && matches!(self.peek(), Some(Token::Word(_)));
+            operators.len() == RELATION_COUNT && matches!(self.peek(), Some(Token::Word(_)));
         if is_relation && self.has_java && self.mode == Mode::Spring {
-            self.relation(left, depth)
+            self.parse_relation(left, depth)
         } else {
             Ok((left, depth))
         }
     }
 
-    /// Parses a relational keyword, such as `matches`, after an operand.
-    fn relation(&mut self, left: Node, depth: usize) -> Result<Deep, ParseError> {
+    /// Parses a relational keyword, such as `parse_matches`, after an operand.
+    fn parse_relation(&mut self, left: Node, depth: usize) -> Result<NodeWithDepth, ParseError> {
         if self.take_word("matches") {
-            return Ok((self.matches(left)?, self.check(depth + 1)?));
+            return Ok((self.parse_matches(left)?, self.check_depth(depth + 1)?));
         }
-        for (word, instead) in [
+        for (word, hint) in [
             ("between", "write `x >= 1 and x <= 5`"),
             (
                 "instanceof",
@@ -166,15 +173,15 @@ impl Parser {
             ),
         ] {
             if matches!(self.peek(), Some(Token::Word(next)) if next == word) {
-                return Err(self.error(format!("`{word}` is not supported: {instead}")));
+                return Err(self.error(format!("`{word}` is not supported: {hint}")));
             }
         }
         Ok((left, depth))
     }
 
-    /// Parses the pattern of `matches`. It must be a string literal, so that an invalid pattern
+    /// Parses the pattern of `parse_matches`. It must be a string literal, so that an invalid pattern
     /// fails when the definition is loaded. Matching takes time linear in the input.
-    fn matches(&mut self, of: Node) -> Result<Node, ParseError> {
+    fn parse_matches(&mut self, operand: Node) -> Result<Node, ParseError> {
         let Some(Token::Text(pattern)) = self.peek() else {
             return Err(self.error("`matches` requires a quoted pattern"));
         };
@@ -182,30 +189,32 @@ impl Parser {
         let pattern = RegexBuilder::new(&format!("^(?:{pattern})$"))
             .size_limit(PATTERN_BYTES_MAX)
             .build()
-            .map_err(|why| {
+            .map_err(|message| {
                 self.error(format!(
                     "unsupported pattern (lookaround, backreferences and very large patterns \
-                     are not supported): {why}"
+                     are not supported): {message}"
                 ))
             })?;
         self.next += 1;
         Ok(Node::Matches {
-            of: Box::new(of),
+            of: Box::new(operand),
             pattern: Box::new(pattern),
         })
     }
 
-    fn operator(
+    fn take_operator(
         &mut self,
-        among: &[(&str, &str, Operator)],
+        candidates: &[(&str, &str, Operator)],
     ) -> Result<Option<Operator>, ParseError> {
         let found = match self.peek() {
-            Some(Token::Symbol(symbol)) => among.iter().find(|(known, ..)| known == symbol),
-            Some(Token::Word(word)) if self.mode == Mode::Spring => among
+            Some(Token::Symbol(symbol)) => {
+                candidates.iter().find(|(spelling, ..)| spelling == symbol)
+            }
+            Some(Token::Word(word)) if self.mode == Mode::Spring => candidates
                 .iter()
-                .find(|(_, known, _)| known.eq_ignore_ascii_case(word)),
+                .find(|(_, spelling, _)| spelling.eq_ignore_ascii_case(word)),
             Some(Token::Word(word)) if self.mode == Mode::Cel && word == "in" => {
-                IN.iter().find(|_| among.len() == RELATIONS)
+                IN.iter().find(|_| candidates.len() == RELATION_COUNT)
             }
             _ => None,
         };
@@ -221,64 +230,64 @@ impl Parser {
         Ok(Some(*operator))
     }
 
-    fn unary(&mut self, outer: usize) -> Result<Deep, ParseError> {
-        self.check(outer)?;
-        let not = self.take("!")
+    fn parse_unary(&mut self, outer_depth: usize) -> Result<NodeWithDepth, ParseError> {
+        self.check_depth(outer_depth)?;
+        let is_negated = self.take_symbol("!")
             || self.mode == Mode::Spring
                 && matches!(self.peek(), Some(Token::Word(word)) if word.eq_ignore_ascii_case("not"))
-                && self.take_any();
-        if not {
-            let (node, depth) = self.unary(outer + 1)?;
-            return Ok((Node::Not(Box::new(node)), self.check(depth + 1)?));
+                && self.skip_token();
+        if is_negated {
+            let (node, depth) = self.parse_unary(outer_depth + 1)?;
+            return Ok((Node::Not(Box::new(node)), self.check_depth(depth + 1)?));
         }
-        if self.take("-") {
-            let (node, depth) = self.unary(outer + 1)?;
-            return Ok((Node::Minus(Box::new(node)), self.check(depth + 1)?));
+        if self.take_symbol("-") {
+            let (node, depth) = self.parse_unary(outer_depth + 1)?;
+            return Ok((Node::Minus(Box::new(node)), self.check_depth(depth + 1)?));
         }
-        if self.mode != Mode::Cel && self.take("+") {
-            return self.unary(outer + 1);
+        if self.mode != Mode::Cel && self.take_symbol("+") {
+            return self.parse_unary(outer_depth + 1);
         }
-        self.postfix(outer)
+        self.parse_postfix(outer_depth)
     }
 
-    fn take_any(&mut self) -> bool {
+    fn skip_token(&mut self) -> bool {
         self.next += 1;
         true
     }
 
-    fn postfix(&mut self, outer: usize) -> Result<Deep, ParseError> {
-        let mut is_method = self.begins_with_method();
+    fn parse_postfix(&mut self, outer_depth: usize) -> Result<NodeWithDepth, ParseError> {
+        let mut is_method = self.starts_with_method_call();
         let (mut node, mut depth) = if is_method {
             (Node::This, 1)
         } else {
-            self.primary(outer)?
+            self.parse_primary(outer_depth)?
         };
         loop {
-            let of = |node| Box::new(node);
-            let inner;
-            if self.take("[") {
+            let boxed = |node| Box::new(node);
+            let inner_depth;
+            if self.take_symbol("[") {
                 let index;
-                (index, inner) = self.either(outer + 1)?;
+                (index, inner_depth) = self.parse_conditional(outer_depth + 1)?;
                 self.expect("]")?;
                 node = Node::Index {
-                    of: of(node),
+                    of: boxed(node),
                     index: Box::new(index),
                 };
-            } else if let Some(which) = self.selection() {
+            } else if let Some(which) = self.take_selection_start() {
                 let predicate;
-                (predicate, inner) = self.either(outer + 1)?;
+                (predicate, inner_depth) = self.parse_conditional(outer_depth + 1)?;
                 self.expect("]")?;
                 node = Node::Select {
-                    of: of(node),
+                    of: boxed(node),
                     predicate: Box::new(predicate),
                     which,
                 };
-            } else if self.has_java && self.mode == Mode::Spring && self.take(".![") {
+            } else if self.has_java && self.mode == Mode::Spring && self.take_symbol(".![") {
                 let expression;
-                (expression, inner) = self.either(outer + 1)?;
+                (expression, inner_depth) = self.parse_conditional(outer_depth + 1)?;
                 self.expect("]")?;
                 node = Node::Project {
-                    of: of(node),
+                    of: boxed(node),
                     expression: Box::new(expression),
                 };
             } else if is_method || matches!(self.peek(), Some(Token::Symbol("." | "?."))) {
@@ -287,34 +296,34 @@ impl Parser {
                     return Err(self.error("`?.` is not valid in CEL"));
                 }
                 self.next += usize::from(!std::mem::take(&mut is_method));
-                if self.mode == Mode::Spring && self.take("[") {
+                if self.mode == Mode::Spring && self.take_symbol("[") {
                     return Err(self.error("`.[` is not valid here: write `[`"));
                 }
-                let name = self.word()?;
-                if self.take("(") {
+                let name = self.expect_word()?;
+                if self.take_symbol("(") {
                     let arguments;
-                    (arguments, inner) = self.arguments(outer + 1, ")")?;
-                    if let Some(name) = self.getter(&name, arguments.len()) {
+                    (arguments, inner_depth) = self.parse_arguments(outer_depth + 1, ")")?;
+                    if let Some(name) = self.getter_property(&name, arguments.len()) {
                         node = Node::Property {
-                            of: of(node),
+                            of: boxed(node),
                             name: name.into(),
                             safe,
                         };
-                        depth = self.check(depth + 1)?;
+                        depth = self.check_depth(depth + 1)?;
                         continue;
                     }
-                    let method = self.method(&name, arguments.len())?;
+                    let method = self.resolve_method(&name, arguments.len())?;
                     node = Node::Call {
-                        of: of(node),
+                        of: boxed(node),
                         method,
                         arguments,
                         safe,
                     };
                 } else {
-                    inner = 0;
+                    inner_depth = 0;
                     let name = name.into();
                     node = Node::Property {
-                        of: of(node),
+                        of: boxed(node),
                         name,
                         safe,
                     };
@@ -322,12 +331,12 @@ impl Parser {
             } else {
                 return Ok((node, depth));
             }
-            depth = self.check(depth.max(inner) + 1)?;
+            depth = self.check_depth(depth.max(inner_depth) + 1)?;
         }
     }
 
     /// Returns whether a bare call such as `isSuccess()` follows, which is a method of `#this`.
-    fn begins_with_method(&self) -> bool {
+    fn starts_with_method_call(&self) -> bool {
         let name =
             |token: &Token| matches!(token, Token::Word(word) if word != "new" && word != "T");
         let next = self.tokens.get(self.next + 1).map(|(_, token)| token);
@@ -337,43 +346,43 @@ impl Parser {
             && self.peek().is_some_and(name)
     }
 
-    fn method(&self, name: &str, arguments: usize) -> Result<Method, ParseError> {
+    fn resolve_method(&self, name: &str, arguments: usize) -> Result<Method, ParseError> {
         let method = match self.mode {
-            Mode::Cel => Method::named_in_cel(name, arguments),
-            _ => Method::named(name, arguments)
-                .or_else(|| Method::of_values(name, arguments).filter(|_| self.has_java)),
+            Mode::Cel => Method::lookup_cel(name, arguments),
+            _ => Method::lookup(name, arguments)
+                .or_else(|| Method::lookup_extended(name, arguments).filter(|_| self.has_java)),
         };
         method.ok_or_else(|| {
-            let instead = match (arguments, name) {
+            let hint = match (arguments, name) {
                 (0, "getClass") => String::new(),
                 _ if self.mode == Mode::Cel => String::new(),
                 (0, name) => format!("; to read a field, write `.{name}`"),
                 _ => "; call it from a ServiceTask and use the task's Output".to_owned(),
             };
             self.error(format!(
-                "unknown method `{name}` with {arguments} arguments{instead}"
+                "unknown method `{name}` with {arguments} arguments{hint}"
             ))
         })
     }
 
     /// Parses the start of a selection: `.?[`, `.^[` or `.$[`.
-    fn selection(&mut self) -> Option<Which> {
+    fn take_selection_start(&mut self) -> Option<SelectionKind> {
         if self.mode == Mode::Cel {
             return None;
         }
-        if self.take(".?[") {
-            return Some(Which::All);
+        if self.take_symbol(".?[") {
+            return Some(SelectionKind::All);
         }
-        let is_larger = self.has_java && self.mode == Mode::Spring;
-        if is_larger && self.take(".^[") {
-            return Some(Which::First);
+        let is_extended = self.has_java && self.mode == Mode::Spring;
+        if is_extended && self.take_symbol(".^[") {
+            return Some(SelectionKind::First);
         }
-        (is_larger && self.take(".$[")).then_some(Which::Last)
+        (is_extended && self.take_symbol(".$[")).then_some(SelectionKind::Last)
     }
 
     /// Returns the property that a getter such as `getCode()` or `isSuccess()` reads.
-    fn getter(&self, name: &str, arguments: usize) -> Option<String> {
-        let is_known = Method::named(name, arguments).is_some() || name == "getClass";
+    fn getter_property(&self, name: &str, arguments: usize) -> Option<String> {
+        let is_known = Method::lookup(name, arguments).is_some() || name == "getClass";
         if !self.has_java || self.mode == Mode::Cel || arguments > 0 || is_known {
             return None;
         }
@@ -389,44 +398,44 @@ impl Parser {
         Some(first.to_lowercase().chain(letters).collect())
     }
 
-    pub(super) fn arguments(
+    pub(super) fn parse_arguments(
         &mut self,
-        outer: usize,
+        outer_depth: usize,
         end: &str,
     ) -> Result<(Vec<Node>, usize), ParseError> {
         let mut arguments = Vec::new();
         let mut deepest = 0;
-        if self.take(end) {
+        if self.take_symbol(end) {
             return Ok((arguments, deepest));
         }
         loop {
-            let (argument, depth) = self.either(outer)?;
+            let (argument, depth) = self.parse_conditional(outer_depth)?;
             arguments.push(argument);
             deepest = deepest.max(depth);
-            if self.take(end) {
+            if self.take_symbol(end) {
                 return Ok((arguments, deepest));
             }
             self.expect(",")?;
         }
     }
 
-    fn primary(&mut self, outer: usize) -> Result<Deep, ParseError> {
-        if self.take("(") {
-            let inner = self.either(outer + 1)?;
+    fn parse_primary(&mut self, outer_depth: usize) -> Result<NodeWithDepth, ParseError> {
+        if self.take_symbol("(") {
+            let inner = self.parse_conditional(outer_depth + 1)?;
             self.expect(")")?;
             return Ok(inner);
         }
         if self.mode == Mode::Cel
-            && let Some(found) = self.cel_primary(outer)?
+            && let Some(found) = self.parse_cel_primary(outer_depth)?
         {
             return Ok(found);
         }
-        if self.has_java && self.mode == Mode::Spring && self.take("{") {
-            let (parts, depth) = self.arguments(outer + 1, "}")?;
-            return Ok((Node::List(parts), self.check(depth + 1)?));
+        if self.has_java && self.mode == Mode::Spring && self.take_symbol("{") {
+            let (parts, depth) = self.parse_arguments(outer_depth + 1, "}")?;
+            return Ok((Node::List(parts), self.check_depth(depth + 1)?));
         }
-        if self.mode == Mode::Spring && self.take("#") {
-            let node = match self.word()?.as_str() {
+        if self.mode == Mode::Spring && self.take_symbol("#") {
+            let node = match self.expect_word()?.as_str() {
                 "root" => Node::Root,
                 "this" => Node::This,
                 // Seata defines no other variables, and Spring evaluates an undefined one to null.
@@ -446,8 +455,8 @@ impl Parser {
                 "false" => Node::Literal(false.into()),
                 "null" => Node::Literal(Value::Null),
                 "new" | "T" => {
-                    let instead = "write a literal such as `1.50` or `'PAID'`";
-                    return Err(self.error(format!("`{word}` is not supported: {instead}")));
+                    let hint = "write a literal such as `1.50` or `'PAID'`";
+                    return Err(self.error(format!("`{word}` is not supported: {hint}")));
                 }
                 "instanceof" | "matches" | "between" => {
                     return Err(self.error(format!("`{word}` is not supported")));
@@ -474,11 +483,11 @@ impl Parser {
 /// length.
 const PATTERN_BYTES_MAX: usize = 1 << 16;
 /// Number of comparison operators. It identifies their precedence level, which CEL's `in` shares.
-const RELATIONS: usize = 6;
+const RELATION_COUNT: usize = 6;
 const IN: &[(&str, &str, Operator)] = &[("", "in", Operator::In)];
 
 /// Binary operators from lowest to highest precedence, each with its symbol and its SpEL keyword.
-const LEVELS: &[&[(&str, &str, Operator)]] = &[
+const PRECEDENCE_LEVELS: &[&[(&str, &str, Operator)]] = &[
     &[("||", "or", Operator::Or)],
     &[("&&", "and", Operator::And)],
     &[

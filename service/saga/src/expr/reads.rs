@@ -15,15 +15,15 @@ impl Expr {
     #[must_use]
     pub fn reads(&self) -> Option<BTreeSet<Arc<str>>> {
         let mut keys = BTreeSet::new();
-        reads(&self.node, &mut keys).then_some(keys)
+        collect_read_keys(&self.node, &mut keys).then_some(keys)
     }
 
     /// Returns the literals in the expression.
     #[must_use]
     pub fn literals(&self) -> Vec<Value> {
-        let mut found = Vec::new();
-        literals(&self.node, &mut found);
-        found
+        let mut values = Vec::new();
+        collect_literals(&self.node, &mut values);
+        values
     }
 }
 
@@ -32,7 +32,7 @@ fn is_root(node: &Node) -> bool {
 }
 
 /// Collects the root entries that `node` reads. Returns false if it depends on more than those.
-fn reads(node: &Node, keys: &mut BTreeSet<Arc<str>>) -> bool {
+fn collect_read_keys(node: &Node, keys: &mut BTreeSet<Arc<str>>) -> bool {
     match node {
         Node::Literal(_) => true,
         Node::Root | Node::This => false,
@@ -55,38 +55,45 @@ fn reads(node: &Node, keys: &mut BTreeSet<Arc<str>>) -> bool {
             }
             _ => false,
         },
-        Node::Property { of, .. } => reads(of, keys),
+        Node::Property { of, .. } => collect_read_keys(of, keys),
         Node::Index { of, index } => {
             let fixed = matches!(**index, Node::Name(_) | Node::Literal(_));
-            fixed && reads(of, keys)
+            fixed && collect_read_keys(of, keys)
         }
         Node::Call { of, arguments, .. } => {
-            reads(of, keys) && arguments.iter().all(|argument| reads(argument, keys))
+            collect_read_keys(of, keys)
+                && arguments
+                    .iter()
+                    .all(|argument| collect_read_keys(argument, keys))
         }
         Node::Select { .. } | Node::Project { .. } => false,
-        Node::Matches { of, .. } => reads(of, keys),
-        Node::Elvis(parts) => parts.iter().all(|part| reads(part, keys)),
-        Node::List(parts) => parts.iter().all(|part| reads(part, keys)),
+        Node::Matches { of, .. } => collect_read_keys(of, keys),
+        Node::Elvis(parts) => parts.iter().all(|part| collect_read_keys(part, keys)),
+        Node::List(parts) => parts.iter().all(|part| collect_read_keys(part, keys)),
         Node::Has { of, name } if is_root(of) => {
             keys.insert(Arc::clone(name));
             true
         }
-        Node::Has { of, .. } => reads(of, keys),
-        Node::Not(of) | Node::Minus(of) => reads(of, keys),
-        Node::Binary(_, left, right) => reads(left, keys) && reads(right, keys),
-        Node::Either(parts) => parts.iter().all(|part| reads(part, keys)),
+        Node::Has { of, .. } => collect_read_keys(of, keys),
+        Node::Not(of) | Node::Minus(of) => collect_read_keys(of, keys),
+        Node::Binary(_, left, right) => {
+            collect_read_keys(left, keys) && collect_read_keys(right, keys)
+        }
+        Node::Either(parts) => parts.iter().all(|part| collect_read_keys(part, keys)),
     }
 }
 
-fn literals(node: &Node, found: &mut Vec<Value>) {
+fn collect_literals(node: &Node, values: &mut Vec<Value>) {
     match node {
-        Node::Literal(value) => found.push(value.clone()),
+        Node::Literal(value) => values.push(value.clone()),
         Node::Root | Node::This | Node::Name(_) => {}
-        Node::Property { of, .. } | Node::Not(of) | Node::Minus(of) => literals(of, found),
-        Node::Index { of, .. } => literals(of, found),
+        Node::Property { of, .. } | Node::Not(of) | Node::Minus(of) => collect_literals(of, values),
+        Node::Index { of, .. } => collect_literals(of, values),
         Node::Call { of, arguments, .. } => {
-            literals(of, found);
-            arguments.iter().for_each(|one| literals(one, found));
+            collect_literals(of, values);
+            arguments
+                .iter()
+                .for_each(|argument| collect_literals(argument, values));
         }
         Node::Select {
             of,
@@ -97,17 +104,17 @@ fn literals(node: &Node, found: &mut Vec<Value>) {
             of,
             expression: inner,
         } => {
-            literals(of, found);
-            literals(inner, found);
+            collect_literals(of, values);
+            collect_literals(inner, values);
         }
-        Node::Matches { of, .. } => literals(of, found),
-        Node::Elvis(parts) => parts.iter().for_each(|part| literals(part, found)),
+        Node::Matches { of, .. } => collect_literals(of, values),
+        Node::Elvis(parts) => parts.iter().for_each(|part| collect_literals(part, values)),
         Node::Binary(_, left, right) => {
-            literals(left, found);
-            literals(right, found);
+            collect_literals(left, values);
+            collect_literals(right, values);
         }
-        Node::Either(parts) => parts.iter().for_each(|part| literals(part, found)),
-        Node::List(parts) => parts.iter().for_each(|part| literals(part, found)),
-        Node::Has { of, .. } => literals(of, found),
+        Node::Either(parts) => parts.iter().for_each(|part| collect_literals(part, values)),
+        Node::List(parts) => parts.iter().for_each(|part| collect_literals(part, values)),
+        Node::Has { of, .. } => collect_literals(of, values),
     }
 }

@@ -5,9 +5,9 @@ use std::cell::Cell;
 
 use serde_json::Value;
 
-use super::arithmetic::{equal, number, plain};
-use super::eval::{EvalError, Names, Scope};
-use super::java::pairs;
+use super::arithmetic::{read_number, to_concat_string, values_equal};
+use super::eval::{EvalError, NameResolution, Scope};
+use super::java::tagged_map_entries;
 use super::lex::{ParseError, Token};
 use super::node::Node;
 use super::parse::{Mode, Parser};
@@ -38,7 +38,7 @@ pub struct Thrown {
     pub message: String,
 }
 
-enum Flow {
+enum BlockResult {
     On(Value),
     Returned(Value),
     Thrown(Thrown),
@@ -51,18 +51,18 @@ impl Program {
     ///
     /// Returns an error if the script uses invalid or unsupported syntax.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
-        Self::read(Dialect::Spring.into(), text)
+        Self::parse_in_language(Dialect::Spring.into(), text)
     }
 
     /// Parses a script for a specific log version. Scripts are always Groovy, regardless of the
     /// expression dialect.
-    pub(crate) fn read(language: Language, text: &str) -> Result<Self, ParseError> {
+    pub(crate) fn parse_in_language(language: Language, text: &str) -> Result<Self, ParseError> {
         let has_java = language.has_java;
         let mut parser = Parser::new(text, Mode::Groovy, has_java)?;
         let mut statements = Vec::new();
         while !parser.is_at_end() {
-            statements.push(statement(&mut parser, 0)?);
-            while parser.take(";") {}
+            statements.push(parse_statement(&mut parser, 0)?);
+            while parser.take_symbol(";") {}
         }
         Ok(Self {
             statements,
@@ -81,18 +81,18 @@ impl Program {
         let scope = Scope {
             root: Root::vars(vars),
             this: None,
-            names: Names::Variables,
+            names: NameResolution::Variables,
             has_java: self.has_java,
             steps: &steps,
         };
-        Ok(match block(&self.statements, scope)? {
-            Flow::On(value) | Flow::Returned(value) => Ok(value),
-            Flow::Thrown(thrown) => Err(thrown),
+        Ok(match run_block(&self.statements, scope)? {
+            BlockResult::On(value) | BlockResult::Returned(value) => Ok(value),
+            BlockResult::Thrown(thrown) => Err(thrown),
         })
     }
 }
 
-fn statement(parser: &mut Parser, depth: usize) -> Result<Statement, ParseError> {
+fn parse_statement(parser: &mut Parser, depth: usize) -> Result<Statement, ParseError> {
     if depth > DEPTH_MAX {
         return Err(parser.error(format!(
             "the script is nested more than {DEPTH_MAX} levels deep"
@@ -100,12 +100,12 @@ fn statement(parser: &mut Parser, depth: usize) -> Result<Statement, ParseError>
     }
     if parser.take_word("if") {
         parser.expect("(")?;
-        let condition = parser.either(0)?.0;
+        let condition = parser.parse_conditional(0)?.0;
         parser.expect(")")?;
-        let then = branch(parser, depth + 1)?;
-        while parser.take(";") {}
+        let then = parse_branch(parser, depth + 1)?;
+        while parser.take_symbol(";") {}
         let otherwise = if parser.take_word("else") {
-            branch(parser, depth + 1)?
+            parse_branch(parser, depth + 1)?
         } else {
             Vec::new()
         };
@@ -115,14 +115,14 @@ fn statement(parser: &mut Parser, depth: usize) -> Result<Statement, ParseError>
         if !parser.take_word("new") {
             return Err(parser.error("expected `new` after `throw`"));
         }
-        let mut class = parser.word()?;
-        while parser.take(".") {
-            class = class + "." + &parser.word()?;
+        let mut class = parser.expect_word()?;
+        while parser.take_symbol(".") {
+            class = class + "." + &parser.expect_word()?;
         }
         parser.expect("(")?;
         let message = match parser.peek() {
             Some(Token::Symbol(")")) => None,
-            _ => Some(parser.either(0)?.0),
+            _ => Some(parser.parse_conditional(0)?.0),
         };
         parser.expect(")")?;
         if !class.contains('.') {
@@ -131,11 +131,11 @@ fn statement(parser: &mut Parser, depth: usize) -> Result<Statement, ParseError>
         return Ok(Statement::Throw(class, message));
     }
     if parser.take_word("return") {
-        let ends = matches!(parser.peek(), None | Some(Token::Symbol(";" | "}")));
-        let value = if ends {
+        let has_no_value = matches!(parser.peek(), None | Some(Token::Symbol(";" | "}")));
+        let value = if has_no_value {
             None
         } else {
-            Some(parser.either(0)?.0)
+            Some(parser.parse_conditional(0)?.0)
         };
         return Ok(Statement::Return(value));
     }
@@ -154,25 +154,28 @@ fn statement(parser: &mut Parser, depth: usize) -> Result<Statement, ParseError>
                 | "do"
         )
     {
-        let why = format!("`{word}` is not supported in scripts");
-        return Err(parser.error(why));
+        let message = format!("`{word}` is not supported in scripts");
+        return Err(parser.error(message));
     }
-    Ok(Statement::Value(parser.either(0)?.0))
+    Ok(Statement::Value(parser.parse_conditional(0)?.0))
 }
 
-fn branch(parser: &mut Parser, depth: usize) -> Result<Vec<Statement>, ParseError> {
-    if !parser.take("{") {
-        return Ok(vec![statement(parser, depth)?]);
+fn parse_branch(parser: &mut Parser, depth: usize) -> Result<Vec<Statement>, ParseError> {
+    if !parser.take_symbol("{") {
+        return Ok(vec![parse_statement(parser, depth)?]);
     }
     let mut statements = Vec::new();
-    while !parser.take("}") {
-        statements.push(statement(parser, depth)?);
-        while parser.take(";") {}
+    while !parser.take_symbol("}") {
+        statements.push(parse_statement(parser, depth)?);
+        while parser.take_symbol(";") {}
     }
     Ok(statements)
 }
 
-fn block<'a>(statements: &'a [Statement], scope: Scope<'a, '_>) -> Result<Flow, EvalError> {
+fn run_block<'a>(
+    statements: &'a [Statement],
+    scope: Scope<'a, '_>,
+) -> Result<BlockResult, EvalError> {
     let mut last = Value::Null;
     for statement in statements {
         match statement {
@@ -182,15 +185,15 @@ fn block<'a>(statements: &'a [Statement], scope: Scope<'a, '_>) -> Result<Flow, 
                     Some(node) => scope.eval(node)?.into_owned(),
                     None => Value::Null,
                 };
-                return Ok(Flow::Returned(value));
+                return Ok(BlockResult::Returned(value));
             }
             Statement::Throw(class, message) => {
                 let message = match message {
-                    Some(node) => plain(&*scope.eval(node)?, scope.has_java),
+                    Some(node) => to_concat_string(&*scope.eval(node)?, scope.has_java),
                     None => String::new(),
                 };
                 let class = class.clone();
-                return Ok(Flow::Thrown(Thrown { class, message }));
+                return Ok(BlockResult::Thrown(Thrown { class, message }));
             }
             Statement::If(condition, then, otherwise) => {
                 let branch = if groovy_truth(&*scope.eval(condition)?, scope.has_java) {
@@ -198,23 +201,25 @@ fn block<'a>(statements: &'a [Statement], scope: Scope<'a, '_>) -> Result<Flow, 
                 } else {
                     otherwise
                 };
-                match block(branch, scope)? {
-                    Flow::On(value) => last = value,
-                    left => return Ok(left),
+                match run_block(branch, scope)? {
+                    BlockResult::On(value) => last = value,
+                    exit => return Ok(exit),
                 }
             }
         }
     }
-    Ok(Flow::On(last))
+    Ok(BlockResult::On(last))
 }
 
 /// Converts any value to a boolean by Groovy's truth rules.
 fn groovy_truth(value: &Value, has_java: bool) -> bool {
     match value {
-        Value::Object(_) if has_java && number(value, true).is_some() => {
-            !equal(value, &0.into(), true)
+        Value::Object(_) if has_java && read_number(value, true).is_some() => {
+            !values_equal(value, &0.into(), true)
         }
-        Value::Object(_) if has_java && pairs(value).is_some_and(Vec::is_empty) => false,
+        Value::Object(_) if has_java && tagged_map_entries(value).is_some_and(Vec::is_empty) => {
+            false
+        }
         Value::Null => false,
         Value::Bool(truth) => *truth,
         Value::Number(number) => number.as_f64() != Some(0.0),

@@ -52,7 +52,7 @@ impl Parts {
         let mut map = self.blank.clone();
         let mut has_null = false;
         for ((_, part), value) in self.list.iter().zip(map.values_mut()) {
-            *value = match part.variable(root) {
+            *value = match part.variable_value(root) {
                 Some(found) => found.map(|found| Value::clone(found)).unwrap_or_default(),
                 None => part.eval(root, sequence)?,
             };
@@ -77,11 +77,11 @@ pub struct Sequence<'a> {
 }
 
 impl Sequence<'_> {
-    fn make(&mut self) -> String {
-        let made = format!("{}-{}", self.saga, self.next);
+    fn next_value(&mut self) -> String {
+        let value = format!("{}-{}", self.saga, self.next);
         *self.next = self.next.wrapping_add(1);
-        self.first.get_or_insert_with(|| made.clone());
-        made
+        self.first.get_or_insert_with(|| value.clone());
+        value
     }
 }
 
@@ -101,12 +101,12 @@ impl Template {
     ///
     /// See [`Template::parse`].
     pub fn parse_in(dialect: Dialect, text: &str) -> Result<Self, ParseError> {
-        Self::read(dialect.into(), text)
+        Self::parse_in_language(dialect.into(), text)
     }
 
     /// Parses a string in a specific version of a dialect.
-    pub(crate) fn read(language: Language, text: &str) -> Result<Self, ParseError> {
-        match split(text)? {
+    pub(crate) fn parse_in_language(language: Language, text: &str) -> Result<Self, ParseError> {
+        match split_type_prefix(text)? {
             Some(("Sequence" | "SEQUENCE" | "SEQ", body)) => {
                 let (entity, rule) = body.split_once('|').unwrap_or((body, ""));
                 Ok(Self::Sequence {
@@ -114,7 +114,7 @@ impl Template {
                     rule: rule.into(),
                 })
             }
-            Some(_) => Ok(match Expr::read(language, text)? {
+            Some(_) => Ok(match Expr::parse_in_language(language, text)? {
                 Expr {
                     node: super::node::Node::Literal(value),
                     ..
@@ -183,11 +183,14 @@ impl Template {
     pub fn of_vars(
         &self,
         vars: &Vars,
-        over: &[Variable],
+        overrides: &[Variable],
         sequence: &mut Sequence<'_>,
     ) -> Result<Arc<Value>, EvalError> {
-        let root = Root::Vars { vars, over };
-        if let Some(found) = self.variable(root) {
+        let root = Root::Vars {
+            vars,
+            over: overrides,
+        };
+        if let Some(found) = self.variable_value(root) {
             return Ok(found.cloned().unwrap_or_default());
         }
         Ok(Arc::new(match self {
@@ -199,13 +202,23 @@ impl Template {
     /// If the template is just a variable, returns its value, which may be missing. Returns `None`
     /// for other templates.
     #[inline]
-    fn variable<'a>(&self, root: Root<'a>) -> Option<Option<&'a Arc<Value>>> {
+    fn variable_value<'a>(&self, root: Root<'a>) -> Option<Option<&'a Arc<Value>>> {
         match (self, root) {
-            (Self::Expr(expression), Root::Vars { vars, over }) => {
+            (
+                Self::Expr(expression),
+                Root::Vars {
+                    vars,
+                    over: overrides,
+                },
+            ) => {
                 let name = expression.as_variable()?;
-                let mut over = over.iter();
-                let found = over.find(|(known, _)| **known == *name);
-                Some(found.map(|(_, value)| value).or_else(|| vars.shared(name)))
+                let mut overrides = overrides.iter();
+                let found = overrides.find(|(candidate, _)| **candidate == *name);
+                Some(
+                    found
+                        .map(|(_, value)| value)
+                        .or_else(|| vars.get_shared(name)),
+                )
             }
             _ => None,
         }
@@ -219,11 +232,11 @@ impl Template {
     pub fn eval(&self, root: Root<'_>, sequence: &mut Sequence<'_>) -> Result<Value, EvalError> {
         match self {
             Self::Literal(value) => Ok(value.clone()),
-            Self::Expr(expression) => match self.variable(root) {
+            Self::Expr(expression) => match self.variable_value(root) {
                 Some(found) => Ok(found.map(|found| Value::clone(found)).unwrap_or_default()),
                 None => Ok(expression.eval(root)?.into_owned()),
             },
-            Self::Sequence { .. } => Ok(sequence.make().into()),
+            Self::Sequence { .. } => Ok(sequence.next_value().into()),
             Self::Map(parts) => Ok(Value::Object(parts.eval(root, sequence)?)),
             Self::List(parts) => {
                 let list: Result<Vec<_>, _> =
@@ -236,13 +249,13 @@ impl Template {
 
 /// Splits `$type.body` or `$type{body}` into type and body. Returns `None` if the string does not
 /// start with `$`.
-pub(super) fn split(text: &str) -> Result<Option<(&str, &str)>, ParseError> {
+pub(super) fn split_type_prefix(text: &str) -> Result<Option<(&str, &str)>, ParseError> {
     if text.len() > TEXT_BYTES_MAX {
-        let why = format!(
+        let message = format!(
             "the expression has {} bytes, but the maximum is {TEXT_BYTES_MAX}",
             text.len()
         );
-        return Err(ParseError::new(0, why));
+        return Err(ParseError::new(0, message));
     }
     let Some(rest) = text.strip_prefix('$') else {
         return Ok(None);

@@ -14,35 +14,36 @@ pub type Variable = (Arc<str>, Arc<Value>);
 pub struct Vars(Vec<Variable>);
 
 /// Extra capacity reserved beyond a saga's initial variables.
-const ROOM: usize = 4;
+const SPARE_CAPACITY: usize = 4;
 
 impl Vars {
     /// Returns the value of a variable.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Value> {
-        self.shared(name).map(|value| &**value)
+        self.get_shared(name).map(|value| &**value)
     }
 
-    pub(crate) fn shared(&self, name: &str) -> Option<&Arc<Value>> {
-        let mut all = self.0.iter();
-        all.find(|(known, _)| **known == *name)
+    pub(crate) fn get_shared(&self, name: &str) -> Option<&Arc<Value>> {
+        let mut entries = self.0.iter();
+        entries
+            .find(|(existing, _)| **existing == *name)
             .map(|(_, value)| value)
     }
 
     /// Sets a variable. Null removes it, because Seata's maps cannot hold null.
     pub fn set(&mut self, name: &Arc<str>, value: impl Into<Arc<Value>>) {
         let value = value.into();
-        let known = self.0.iter_mut().find(|(known, _)| known == name);
-        match (known, value.is_null()) {
-            (Some(known), false) => known.1 = value,
+        let existing = self.0.iter_mut().find(|(existing, _)| existing == name);
+        match (existing, value.is_null()) {
+            (Some(existing), false) => existing.1 = value,
             (None, false) => self.0.push((Arc::clone(name), value)),
-            (Some(_), true) => self.0.retain(|(known, _)| known != name),
+            (Some(_), true) => self.0.retain(|(existing, _)| existing != name),
             (None, true) => {}
         }
     }
 
     /// Defines a variable as null unless it already exists.
-    pub(crate) fn bind(&mut self, name: &str) {
+    pub(crate) fn define_if_absent(&mut self, name: &str) {
         if self.get(name).is_none() {
             self.0.push((name.into(), Value::Null.into()));
         }
@@ -86,9 +87,9 @@ impl Vars {
 impl From<Map<String, Value>> for Vars {
     fn from(values: Map<String, Value>) -> Self {
         // Most sagas add a few variables while they run.
-        let mut vars = Vec::with_capacity(values.len() + ROOM);
-        let given = values.into_iter().filter(|(_, value)| !value.is_null());
-        vars.extend(given.map(|(name, value)| (name.into(), value.into())));
+        let mut vars = Vec::with_capacity(values.len() + SPARE_CAPACITY);
+        let non_null = values.into_iter().filter(|(_, value)| !value.is_null());
+        vars.extend(non_null.map(|(name, value)| (name.into(), value.into())));
         Self(vars)
     }
 }
@@ -111,12 +112,12 @@ pub(crate) mod as_object {
 
     use super::Vars;
 
-    pub(crate) fn serialize<S: Serializer>(vars: &Vars, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_map(vars.iter())
+    pub(crate) fn serialize<S: Serializer>(vars: &Vars, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(vars.iter())
     }
 
-    pub(crate) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Vars, D::Error> {
-        Map::<String, Value>::deserialize(from).map(Vars::from)
+    pub(crate) fn deserialize<'a, D: Deserializer<'a>>(deserializer: D) -> Result<Vars, D::Error> {
+        Map::<String, Value>::deserialize(deserializer).map(Vars::from)
     }
 }
 
@@ -151,19 +152,19 @@ mod tests {
     struct Holder(#[serde(with = "as_object")] Vars);
 
     #[test]
-    fn parameters_are_one_object_in_which_null_is_nothing() {
+    fn variables_serialize_as_one_object_without_nulls() {
         let read = |text: &str| serde_json::from_str::<Holder>(text).unwrap();
-        let found = read(r#"{"b": 1, "n": null, "a": {"n": null}, "b": 2}"#);
+        let parsed = read(r#"{"b": 1, "n": null, "a": {"n": null}, "b": 2}"#);
         let variables = [("b", 1.into()), ("n", Value::Null), ("b", 2.into())];
-        let mut made: Vars = variables
+        let mut expected: Vars = variables
             .map(|(name, value)| (name.into(), Arc::new(value)))
             .into_iter()
             .collect();
-        assert_eq!(made.len(), 1);
-        made.set(&"a".into(), serde_json::json!({"n": null}));
-        assert_eq!(found, Holder(made));
-        let text = serde_json::to_string(&found).unwrap();
+        assert_eq!(expected.len(), 1);
+        expected.set(&"a".into(), serde_json::json!({"n": null}));
+        assert_eq!(parsed, Holder(expected));
+        let text = serde_json::to_string(&parsed).unwrap();
         assert_eq!(text, r#"{"b":2,"a":{"n":null}}"#);
-        assert_eq!(read(&text), found);
+        assert_eq!(read(&text), parsed);
     }
 }

@@ -93,7 +93,7 @@ const OTHER_STATUSES: [u16; 6] = [303, 402, 408, 425, 499, 524];
 
 impl Failure {
     /// Returns the failures of a binding. Every other HTTP status is equivalent to one of them.
-    pub(crate) fn all_of(binding: Binding) -> impl Iterator<Item = Self> {
+    pub(crate) fn all_for_binding(binding: Binding) -> impl Iterator<Item = Self> {
         let common = [
             Self::NoProvider,
             Self::NotCalled,
@@ -126,7 +126,12 @@ impl Failure {
     /// Release 0.2 raised a class without superclasses, so a rule that maps `RuntimeException` to FA
     /// did not apply to a timeout. Such a task still receives that class, because FA would skip the
     /// compensation of a call that may have taken effect.
-    pub(crate) fn exception_in(self, task: &Task, binding: Binding, message: String) -> Exception {
+    pub(crate) fn exception_for_task(
+        self,
+        task: &Task,
+        binding: Binding,
+        message: String,
+    ) -> Exception {
         let exception = self.exception(binding, message);
         let is_at_risk = task.is_for_update
             && self.effect() == Effect::Unknown
@@ -149,10 +154,11 @@ impl Failure {
 
     /// Returns the exception that the binding's Java client throws.
     pub(crate) fn exception(self, binding: Binding, message: String) -> Exception {
-        let mut exception = Superclasses::default().exception(&self.class(binding), message);
+        let mut exception =
+            Superclasses::default().exception(&self.exception_class(binding), message);
         exception.kind = self.kind();
 
-        if let Some(former) = self.former_class().filter(|it| !exception.is_a(it)) {
+        if let Some(former) = self.former_class().filter(|class| !exception.is_a(class)) {
             exception.ancestors.push(former.into());
         }
         exception
@@ -168,7 +174,7 @@ impl Failure {
         }
     }
 
-    fn class(self, binding: Binding) -> String {
+    fn exception_class(self, binding: Binding) -> String {
         let class = match (self, binding) {
             // Spring reports these timeouts as client errors, but they are not rejections.
             (Self::Status(408 | 499), _) => SPRING_ACCESS,
@@ -208,7 +214,10 @@ fn class_of_status(status: u16) -> String {
         _ => "RestClientResponseException",
     };
 
-    match STATUS_CLASSES.iter().find(|(known, _)| *known == status) {
+    match STATUS_CLASSES
+        .iter()
+        .find(|(candidate, _)| *candidate == status)
+    {
         Some((_, subclass)) => format!("{SPRING_PACKAGE}{class}${subclass}"),
         None => format!("{SPRING_PACKAGE}{class}"),
     }
@@ -224,7 +233,7 @@ mod tests {
             let exception = failure.exception(Binding::Http, String::new());
             (exception, failure.effect())
         };
-        let rows: Vec<_> = Failure::all_of(Binding::Http).map(row).collect();
+        let rows: Vec<_> = Failure::all_for_binding(Binding::Http).map(row).collect();
 
         for status in (100..200).chain(300..1_000) {
             assert!(rows.contains(&row(Failure::Status(status))), "{status}");

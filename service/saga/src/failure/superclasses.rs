@@ -61,7 +61,7 @@ const LIBRARY_PACKAGES: &[&str] = &[
 
 /// Returns whether a class belongs neither to the JDK nor to a common framework.
 pub(crate) fn is_application_class(class: &str) -> bool {
-    !LIBRARY_PACKAGES.iter().any(|it| class.starts_with(it))
+    !LIBRARY_PACKAGES.iter().any(|name| class.starts_with(name))
 }
 
 /// The superclass of each of an application's exception classes.
@@ -92,7 +92,8 @@ impl Superclasses {
     pub(crate) fn subclasses<'a>(&'a self, classes: &'a [&str]) -> impl Iterator<Item = &'a str> {
         self.0.keys().map(String::as_str).filter(|class| {
             let ancestors = self.exception(class, "").ancestors;
-            let is_listed = |it: &Arc<str>| is_application_class(it) && classes.contains(&&**it);
+            let is_listed =
+                |name: &Arc<str>| is_application_class(name) && classes.contains(&&**name);
             ancestors.iter().any(is_listed)
         })
     }
@@ -100,7 +101,7 @@ impl Superclasses {
     /// Returns the superclass, unless that is `Throwable`, which matches every exception anyway.
     fn parent<'a>(&'a self, class: &'a str) -> Option<&'a str> {
         let parent = self.0.get(class).map(String::as_str);
-        Some(parent.unwrap_or_else(|| library_parent(class))).filter(|it| *it != THROWABLE)
+        Some(parent.unwrap_or_else(|| library_parent(class))).filter(|name| *name != THROWABLE)
     }
 }
 
@@ -176,9 +177,9 @@ mod tests {
             ("java.lang.OutOfMemoryError", ERROR, true),
         ];
 
-        for (class, named, is_match) in cases {
+        for (class, ancestor, is_match) in cases {
             let exception = superclasses.exception(class, "");
-            assert_eq!(exception.is_a(named), is_match, "{class} and {named}");
+            assert_eq!(exception.is_a(ancestor), is_match, "{class} and {ancestor}");
         }
     }
 }

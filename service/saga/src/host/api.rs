@@ -10,7 +10,7 @@ use diwan_admin::saga::{
     self as api, SagaDetails, SagaException, SagaId, SagaList, SagaQuery, SagaRetry, SagaStep,
     StartSaga,
 };
-use diwan_admin::server::{Call, Handlers, Reply};
+use diwan_admin::server::{ApiRequest, Handlers, Reply};
 use diwan_admin::{ApiError, ErrorCode, ListQuery, Page, Period};
 use diwan_java::parse_exact_json;
 use serde::de::DeserializeOwned;
@@ -34,16 +34,22 @@ impl Hosts {
         Router::new()
             .route(
                 "/saga/v1/machines",
-                api.get(definitions::machines)
-                    .merge(api.post(definitions::define)),
+                api.get(definitions::list_machines)
+                    .merge(api.post(definitions::define_machine)),
             )
-            .route("/saga/v1/machines/{name}", api.get(definitions::machine))
-            .route("/saga/v1/check", api.post(definitions::check))
-            .route("/saga/v1/sagas", api.get(list).merge(api.post(start)))
-            .route("/saga/v1/sagas/{id}", api.get(show))
+            .route(
+                "/saga/v1/machines/{name}",
+                api.get(definitions::get_machine),
+            )
+            .route("/saga/v1/check", api.post(definitions::check_definition))
+            .route(
+                "/saga/v1/sagas",
+                api.get(list_sagas).merge(api.post(start_saga)),
+            )
+            .route("/saga/v1/sagas/{id}", api.get(get_saga))
             .route(
                 "/saga/v1/sagas/{id}/{operation}",
-                api.post(operate).merge(api.get(drawing)),
+                api.post(operate_on_saga).merge(api.get(get_saga_drawing)),
             )
     }
 }
@@ -59,7 +65,7 @@ impl From<HostError> for ApiError {
     }
 }
 
-fn describe(saga: Summary) -> api::Saga {
+fn to_api_saga(saga: Summary) -> api::Saga {
     api::Saga {
         id: saga.id,
         machine: saga.machine,
@@ -103,7 +109,7 @@ fn trace_id(_: &SagaView) -> Option<String> {
     None
 }
 
-fn details(saga: SagaView) -> Json<SagaDetails> {
+fn details_response(saga: SagaView) -> Json<SagaDetails> {
     let step = |record: RecordView| SagaStep {
         id: record.id,
         state: record.state,
@@ -127,7 +133,7 @@ fn details(saga: SagaView) -> Json<SagaDetails> {
     };
     Json(SagaDetails {
         trace: trace_id(&saga),
-        summary: describe(saga.summary),
+        summary: to_api_saga(saga.summary),
         variables: saga.variables,
         history: saga.history.into_iter().map(step).collect(),
     })
@@ -144,7 +150,7 @@ fn parse_with_variables<T: DeserializeOwned>(hosts: &Hosts, body: &[u8]) -> serd
 }
 
 /// Parses the body like axum's `Json` extractor, whose statuses 415 and 422 are released.
-fn start_request(hosts: &Hosts, call: &Call) -> Result<StartSaga, ApiError> {
+fn parse_start_request(hosts: &Hosts, call: &ApiRequest) -> Result<StartSaga, ApiError> {
     let content_type = call.headers().get(header::CONTENT_TYPE);
     let content_type = content_type.and_then(|value| value.to_str().ok());
     let media_type = content_type.and_then(|value| value.split(';').next());
@@ -166,8 +172,8 @@ fn start_request(hosts: &Hosts, call: &Call) -> Result<StartSaga, ApiError> {
     })
 }
 
-async fn start(hosts: Hosts, call: Call) -> Reply<SagaDetails> {
-    let mut request = start_request(&hosts, &call)?;
+async fn start_saga(hosts: Hosts, call: ApiRequest) -> Reply<SagaDetails> {
+    let mut request = parse_start_request(&hosts, &call)?;
     let trace = call.headers().get(TRACE_HEADER);
     if let Some(trace) = trace.and_then(|trace| trace.to_str().ok()) {
         request.params.insert(TRACE.to_owned(), trace.into());
@@ -183,71 +189,71 @@ async fn start(hosts: Hosts, call: Call) -> Reply<SagaDetails> {
         business_key: request.business_key,
         params: request.params,
     };
-    Ok(details(hosts.start(start, timeout).await?))
+    Ok(details_response(hosts.start(start, timeout).await?))
 }
 
-struct Filter {
-    wanted: SagaQuery,
+struct SagaFilter {
+    criteria: SagaQuery,
     query: ListQuery,
     /// The period in which a saga started.
     period: Period,
 }
 
-impl Filter {
+impl SagaFilter {
     fn matches(&self, saga: &Saga, sagas: &Sagas) -> bool {
-        let has = |text: &str| self.query.matches(text);
-        (!self.wanted.stuck || is_stuck(saga))
-            && (!self.wanted.running || saga.is_running)
+        let matches_text = |text: &str| self.query.matches(text);
+        (!self.criteria.stuck || is_stuck(saga))
+            && (!self.criteria.running || saga.is_running)
             && self.period.includes(saga.started_ms)
             && self
-                .wanted
+                .criteria
                 .machine
                 .as_ref()
-                .is_none_or(|it| it == machine_name(saga, sagas))
+                .is_none_or(|expected| expected == machine_name(saga, sagas))
             && self
-                .wanted
+                .criteria
                 .status
                 .as_ref()
-                .is_none_or(|it| *it == saga.status.to_string())
-            && (!self.wanted.retrying || saga.retried_calls().next().is_some())
-            && (has(&saga.id)
-                || has(machine_name(saga, sagas))
-                || saga.business_key.as_deref().is_some_and(has))
+                .is_none_or(|expected| *expected == saga.status.to_string())
+            && (!self.criteria.retrying || saga.retried_calls().next().is_some())
+            && (matches_text(&saga.id)
+                || matches_text(machine_name(saga, sagas))
+                || saga.business_key.as_deref().is_some_and(matches_text))
     }
 
-    fn living(&self, hosts: &Hosts) -> Page<Summary> {
-        let (mut items, mut found, limit) = (Vec::new(), 0, self.query.scan_limit());
+    fn live_page(&self, hosts: &Hosts) -> Page<Summary> {
+        let (mut items, mut matched, limit) = (Vec::new(), 0, self.query.scan_limit());
         for host in hosts.iter() {
             host.shared().scan(|saga, sagas| {
-                if found == limit {
+                if matched == limit {
                     return ControlFlow::Break(());
                 }
                 if saga.parent.is_none() && self.matches(saga, sagas) {
-                    if self.query.includes(found) {
+                    if self.query.includes(matched) {
                         items.push(Summary::new(saga, sagas));
                     }
-                    found += 1;
+                    matched += 1;
                 }
                 ControlFlow::Continue(())
             });
         }
         Page {
             items,
-            more: found > self.query.end(),
-            total: (found < limit).then_some(found),
+            more: matched > self.query.end(),
+            total: (matched < limit).then_some(matched),
         }
     }
 
-    async fn ended(self: Arc<Self>, hosts: &Hosts) -> Result<Page<Summary>, HostError> {
+    async fn archived_page(self: Arc<Self>, hosts: &Hosts) -> Result<Page<Summary>, HostError> {
         let filter = self.clone();
         let matches = move |saga: &Saga, sagas: &Sagas| filter.matches(saga, sagas);
-        let (found, is_truncated) = hosts.ended(self.query.end().max(1), matches).await?;
-        let mut page = self.query.page_of_prefix(found, is_truncated);
+        let (summaries, is_truncated) = hosts.ended(self.query.end().max(1), matches).await?;
+        let mut page = self.query.page_of_prefix(summaries, is_truncated);
         if self.query.count && page.total.is_none() {
             let mut total = 0;
             for host in hosts.iter() {
                 let (filter, shared) = (self.clone(), host.shared().clone());
-                let count = host.in_archive(move |archive| {
+                let count = host.query_archive(move |archive| {
                     archive.count(&|record| {
                         let ended = serde_json::from_slice::<Ended>(&record.value);
                         ended.is_ok_and(|ended| filter.matches(&ended.saga, &shared.lock()))
@@ -261,19 +267,21 @@ impl Filter {
     }
 }
 
-async fn list(hosts: Hosts, call: Call) -> Reply<SagaList> {
-    let filter = Filter {
-        wanted: call.query()?,
+async fn list_sagas(hosts: Hosts, call: ApiRequest) -> Reply<SagaList> {
+    let filter = SagaFilter {
+        criteria: call.query()?,
         period: call.query()?,
-        query: call.list()?.limited(DEFAULT_LIMIT, usize::MAX),
+        query: call
+            .list_query()?
+            .with_limit_bounds(DEFAULT_LIMIT, usize::MAX),
     };
-    let page = if filter.wanted.ended {
-        Arc::new(filter).ended(&hosts).await?
+    let page = if filter.criteria.ended {
+        Arc::new(filter).archived_page(&hosts).await?
     } else {
-        filter.living(&hosts)
+        filter.live_page(&hosts)
     };
     Ok(Json(SagaList {
-        sagas: page.items.into_iter().map(describe).collect(),
+        sagas: page.items.into_iter().map(to_api_saga).collect(),
         more: page.more,
         total: page.total,
         living: hosts.iter().map(|host| host.shared().lock().len()).sum(),
@@ -281,29 +289,32 @@ async fn list(hosts: Hosts, call: Call) -> Reply<SagaList> {
 }
 
 /// Returns the [`api::SagaDrawing`] of the definition that a saga runs.
-async fn drawing(hosts: Hosts, call: Call) -> Reply<Value> {
-    if call.path("operation") != "drawing" {
+async fn get_saga_drawing(hosts: Hosts, call: ApiRequest) -> Reply<Value> {
+    if call.path_parameter("operation") != "drawing" {
         return Err(ApiError::not_found(
             "not found: only `drawing` can be requested with GET",
         ));
     }
-    let id = call.path("id");
+    let id = call.path_parameter("id");
     let missing = || ApiError::not_found(format!("saga {id} or its definition does not exist"));
     hosts.drawing(id).await?.map(Json).ok_or_else(missing)
 }
 
-async fn show(hosts: Hosts, call: Call) -> Reply<SagaDetails> {
-    let id = call.path("id");
-    hosts.find(id).await?.map(details).ok_or_else(|| {
+async fn get_saga(hosts: Hosts, call: ApiRequest) -> Reply<SagaDetails> {
+    let id = call.path_parameter("id");
+    hosts.find(id).await?.map(details_response).ok_or_else(|| {
         ApiError::not_found(format!(
             "saga {id} is neither live nor in this node's archive"
         ))
-        .about_missing("saga", id)
+        .with_missing_object("saga", id)
     })
 }
 
-async fn operate(hosts: Hosts, call: Call) -> Reply<SagaId> {
-    let (id, operation) = (call.path("id").to_owned(), call.path("operation"));
+async fn operate_on_saga(hosts: Hosts, call: ApiRequest) -> Reply<SagaId> {
+    let (id, operation) = (
+        call.path_parameter("id").to_owned(),
+        call.path_parameter("operation"),
+    );
     let params: Map<String, Value> = if call.body.is_empty() {
         Map::new()
     } else {
@@ -314,7 +325,7 @@ async fn operate(hosts: Hosts, call: Call) -> Reply<SagaId> {
         operation,
         "an operator requested an operation on a saga"
     );
-    let host = hosts.with(&id).await?;
+    let host = hosts.host_holding(&id).await?;
     match operation {
         "forward" => host.forward(id.clone(), params, false).await?,
         "skip" => host.forward(id.clone(), params, true).await?,

@@ -7,19 +7,19 @@ use axum::Json;
 use diwan_admin::saga::{
     DefinitionQuery, MachineList, SagaCheck, SagaDefinition, SagaFinding, SagaMachine, TenantQuery,
 };
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::{ApiError, Empty};
 
 use super::Hosts;
 use super::stored_checks::DefinitionKey;
 use crate::check::{Severity, Source, check_with};
-use crate::draw::layout;
+use crate::draw::layout_drawing;
 use crate::lang::{Machine, load};
 
 /// The number of definitions that are read while the state is locked once.
 const MACHINES_PER_LOCK: usize = 256;
 
-fn describe(tenant: &str, machine: &Machine) -> SagaMachine {
+fn to_api_machine(tenant: &str, machine: &Machine) -> SagaMachine {
     SagaMachine {
         name: machine.name.to_string(),
         tenant: tenant.to_owned(),
@@ -29,7 +29,7 @@ fn describe(tenant: &str, machine: &Machine) -> SagaMachine {
     }
 }
 
-pub(super) async fn define(hosts: Hosts, call: Call) -> Reply<Empty> {
+pub(super) async fn define_machine(hosts: Hosts, call: ApiRequest) -> Reply<Empty> {
     let TenantQuery { tenant } = call.query()?;
     let definition = str::from_utf8(&call.body).map_err(ApiError::invalid)?;
     hosts.define(&tenant, definition).await?;
@@ -64,13 +64,17 @@ impl Hosts {
     /// name.
     pub async fn rejected_definitions(&self) -> BTreeMap<(Arc<str>, Arc<str>), Vec<String>> {
         let hosts = self.clone();
-        let check = move || hosts.checks.errors(&hosts.latest_definitions());
+        let check = move || {
+            hosts
+                .checks
+                .rejected_definitions(&hosts.latest_definitions())
+        };
         tokio::task::spawn_blocking(check).await.unwrap_or_default()
     }
 }
 
-pub(super) async fn machines(hosts: Hosts, call: Call) -> Reply<MachineList> {
-    let query = call.list()?;
+pub(super) async fn list_machines(hosts: Hosts, call: ApiRequest) -> Reply<MachineList> {
+    let query = call.list_query()?;
     let mut rejected = hosts.rejected_definitions().await;
     let mut latest = Vec::from_iter(hosts.latest_definitions());
     latest.retain(|((tenant, name), _)| query.matches(name) || query.matches(tenant));
@@ -78,7 +82,7 @@ pub(super) async fn machines(hosts: Hosts, call: Call) -> Reply<MachineList> {
     let page = query.page(latest);
     let machines = page.items.iter().map(|(key, machine)| SagaMachine {
         errors: rejected.remove(key).unwrap_or_default(),
-        ..describe(&key.0, machine)
+        ..to_api_machine(&key.0, machine)
     });
     Ok(Json(MachineList {
         machines: machines.collect(),
@@ -87,28 +91,31 @@ pub(super) async fn machines(hosts: Hosts, call: Call) -> Reply<MachineList> {
     }))
 }
 
-pub(super) async fn machine(hosts: Hosts, call: Call) -> Reply<SagaDefinition> {
-    let (name, DefinitionQuery { tenant, number }) = (call.path("name"), call.query()?);
+pub(super) async fn get_machine(hosts: Hosts, call: ApiRequest) -> Reply<SagaDefinition> {
+    let (name, DefinitionQuery { tenant, number }) = (call.path_parameter("name"), call.query()?);
     let first = hosts
         .iter()
         .next()
         .map(|host| host.shared().lock().versions(&tenant, name));
-    let all = first.unwrap_or_default();
-    let number = number.unwrap_or(all.len());
+    let versions = first.unwrap_or_default();
+    let number = number.unwrap_or(versions.len());
     let machine = number
         .checked_sub(1)
-        .and_then(|index| all.get(index))
+        .and_then(|index| versions.get(index))
         .ok_or_else(|| ApiError::missing("machine", name))?;
     Ok(Json(SagaDefinition {
-        summary: describe(&tenant, machine),
+        summary: to_api_machine(&tenant, machine),
         text: machine.text.to_string(),
-        drawing: layout(machine),
+        drawing: layout_drawing(machine),
         number,
-        versions: all.iter().map(|it| it.version.clone()).collect(),
+        versions: versions
+            .iter()
+            .map(|stored| stored.version.clone())
+            .collect(),
     }))
 }
 
-pub(super) async fn check(hosts: Hosts, call: Call) -> Reply<SagaCheck> {
+pub(super) async fn check_definition(hosts: Hosts, call: ApiRequest) -> Reply<SagaCheck> {
     let check = move || {
         let text = str::from_utf8(&call.body).map_err(ApiError::invalid)?;
         let findings = check_with(
@@ -131,7 +138,7 @@ pub(super) async fn check(hosts: Hosts, call: Call) -> Reply<SagaCheck> {
         });
         Ok(Json(SagaCheck {
             findings: findings.collect(),
-            drawing: load(text).ok().map(|machine| layout(&machine)),
+            drawing: load(text).ok().map(|machine| layout_drawing(&machine)),
         }))
     };
     tokio::task::spawn_blocking(check)

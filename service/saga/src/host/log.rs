@@ -146,24 +146,24 @@ pub fn batch(commands: &[Command]) -> Bytes {
 }
 
 /// A frozen view of the sagas, serialized in chunks while the engine keeps running.
-struct Frozen {
+struct FrozenSagas {
     view: View,
     state: State<Sagas>,
 }
 
 /// Number of sagas copied per lock acquisition, which holds the lock for about 0.3 ms.
-const COPIED_AT_ONCE: usize = 128;
+const SNAPSHOT_CHUNK: usize = 128;
 /// The number of slots that a scan visits while it holds the state lock.
 const SCAN_CHUNK: usize = 2_048;
 const SCAN_PAUSE: Duration = Duration::from_micros(50);
 /// Number of slots per chunk when a new leader scans for outstanding calls.
-const TAKEN_AT_ONCE: usize = 1_000;
+const RESEND_CHUNK: usize = 1_000;
 
-impl Serialize for Frozen {
+impl Serialize for FrozenSagas {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut slots = serializer.serialize_seq(None)?;
         loop {
-            let next = self.state.lock().frozen(&self.view, COPIED_AT_ONCE);
+            let next = self.state.lock().frozen(&self.view, SNAPSHOT_CHUNK);
             let next = next.ok_or_else(|| {
                 S::Error::custom("the saga snapshot was superseded while it was being written")
             })?;
@@ -197,8 +197,8 @@ impl Service for Sagas {
         json::decode(entry)
     }
 
-    fn encode_answers(answers: &[CommandResult]) -> Bytes {
-        json::encode(answers)
+    fn encode_answers(responses: &[CommandResult]) -> Bytes {
+        json::encode(responses)
     }
 
     fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
@@ -209,12 +209,17 @@ impl Service for Sagas {
         DATED_SINCE
     }
 
-    fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> CommandResult {
-        self.in_version(at.version.min(VERSION));
-        self.in_leadership(at.epoch);
-        self.set_wall_offset(at.date_offset_ms());
+    fn apply(
+        &mut self,
+        context: Context,
+        command: Command,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        self.in_version(context.version.min(VERSION));
+        self.in_leadership(context.epoch);
+        self.set_wall_offset(context.date_offset_ms());
         let mut effects = Vec::new();
-        let reply = self.apply(at.now.0 / 1_000, command, &mut effects);
+        let reply = self.apply(context.now.0 / 1_000, command, &mut effects);
         for effect in effects {
             match effect {
                 Effect::Call(call) => output.effect(call),
@@ -236,9 +241,9 @@ impl Service for Sagas {
         }
         match reply {
             Ok(_) => CommandResult::default(),
-            Err(why) => CommandResult {
-                exists: matches!(why, Refused::SagaExists(_)),
-                refused: Some(why.to_string()),
+            Err(error) => CommandResult {
+                exists: matches!(error, Refused::SagaExists(_)),
+                refused: Some(error.to_string()),
             },
         }
     }
@@ -251,15 +256,15 @@ impl Service for Sagas {
         Command::Tick
     }
 
-    fn outstanding(&self, epoch: u64, piece: usize) -> Option<Vec<Call>> {
-        let first = piece * TAKEN_AT_ONCE;
-        self.left_over(epoch, first..first + TAKEN_AT_ONCE)
+    fn outstanding(&self, epoch: u64, chunk_index: usize) -> Option<Vec<Call>> {
+        let first = chunk_index * RESEND_CHUNK;
+        self.left_over(epoch, first..first + RESEND_CHUNK)
     }
 
     fn snapshot(state: &State<Self>) -> SnapshotWriter {
         let mut sagas = state.lock();
         let (view, state) = (sagas.freeze(), state.clone());
-        let snapshot = sagas.with_slots(Frozen { view, state });
+        let snapshot = sagas.with_slots(FrozenSagas { view, state });
         Box::new(move |out: &mut dyn Write| {
             serde_json::to_writer(out, &snapshot).map_err(io::Error::other)
         })
@@ -270,7 +275,7 @@ impl Service for Sagas {
         snapshot: &mut dyn Read,
         _: &mut Vec<Arc<str>>,
     ) -> io::Result<Self> {
-        let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
+        let invalid = |error: String| io::Error::new(io::ErrorKind::InvalidData, error);
         // Read the whole snapshot first. Parsing from the reader takes three times as long.
         let mut text = Vec::new();
         snapshot.read_to_end(&mut text)?;

@@ -6,7 +6,7 @@
 mod api;
 mod definitions;
 mod log;
-mod spread;
+mod sharding;
 mod stored_checks;
 mod view;
 
@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use crate::engine::{Call, Command, Ended, Outcome, Saga, Sagas};
 pub use api::{TRACE, TRACE_HEADER};
 pub use log::{Shared, Signal, batch};
-pub use spread::Hosts;
+pub use sharding::Hosts;
 pub use view::{Counts, RecordView, RetryView, SagaView, Summary};
 
 /// A boxed future that can be sent between threads.
@@ -70,24 +70,24 @@ pub enum HostError {
 }
 
 /// Maximum time to wait for a follower to apply a command that the leader has acknowledged.
-const LAG_MOST: Duration = Duration::from_secs(2);
+const FOLLOWER_LAG_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time to wait for a new log to reach the newest feature version.
-const RAISED_WITHIN: Duration = Duration::from_secs(3);
+const VERSION_UPGRADE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between checks of the log's feature version.
-const PAUSE: Duration = Duration::from_millis(100);
+const VERSION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for which the outcome of a call is resubmitted while there is no leader or the disk is
 /// full.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Callers that wait for a saga to stop, by saga ID.
-type Waiting = HashMap<Arc<str>, Vec<oneshot::Sender<()>>>;
+type StopWaiters = HashMap<Arc<str>, Vec<oneshot::Sender<()>>>;
 
 /// Handle for starting, inspecting and operating on the sagas of one log. Cheap to clone.
 #[derive(Clone)]
 pub struct Host {
     shared: Shared,
     host: diwan_service_host::Host<Sagas>,
-    waiting: Arc<Mutex<Waiting>>,
+    waiting: Arc<Mutex<StopWaiters>>,
 }
 
 /// Parameters for starting a saga.
@@ -129,7 +129,7 @@ pub fn start_on(
     signals: mpsc::UnboundedReceiver<Signal>,
     invoker: Arc<dyn Invoker>,
 ) -> Host {
-    let waiting: Arc<Mutex<Waiting>> = Arc::default();
+    let waiting: Arc<Mutex<StopWaiters>> = Arc::default();
     let options = diwan_service_host::Options {
         state: shared.state.clone(),
         signals,
@@ -150,8 +150,8 @@ pub fn start_on(
         let waiting = waiting.clone();
         move |id: Arc<str>| {
             let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            for waits in waiting.remove(&id).into_iter().flatten() {
-                let _ = waits.send(());
+            for waiter in waiting.remove(&id).into_iter().flatten() {
+                let _ = waiter.send(());
             }
         }
     };
@@ -175,17 +175,17 @@ impl Host {
         Counts::new(&self.shared)
     }
 
-    async fn command(&self, command: Command) -> Result<log::CommandResult, HostError> {
+    async fn submit_command(&self, command: Command) -> Result<log::CommandResult, HostError> {
         self.host
             .submit(command)
             .await
             .map_err(|error| HostError::Log(error.to_string()))
     }
 
-    async fn carry_out(&self, command: Command) -> Result<(), HostError> {
-        match self.command(command).await?.refused {
+    async fn execute_command(&self, command: Command) -> Result<(), HostError> {
+        match self.submit_command(command).await?.refused {
             None => Ok(()),
-            Some(why) => Err(HostError::Refused(why)),
+            Some(reason) => Err(HostError::Refused(reason)),
         }
     }
 
@@ -197,13 +197,13 @@ impl Host {
     pub async fn define(&self, tenant: String, text: String) -> Result<(), HostError> {
         // A new log soon reaches the newest feature version, which some definitions require. During
         // a rolling upgrade this wait times out.
-        let until = Instant::now() + RAISED_WITHIN;
-        while !self.shared.knows_java() && Instant::now() < until {
-            tokio::time::sleep(PAUSE).await;
+        let deadline = Instant::now() + VERSION_UPGRADE_TIMEOUT;
+        while !self.shared.knows_java() && Instant::now() < deadline {
+            tokio::time::sleep(VERSION_CHECK_INTERVAL).await;
             // The engine learns the log's version only when it applies a command.
-            self.carry_out(Command::Tick).await?;
+            self.execute_command(Command::Tick).await?;
         }
-        self.carry_out(Command::Define { tenant, text }).await
+        self.execute_command(Command::Define { tenant, text }).await
     }
 
     /// Starts a saga unless it already exists, and waits up to `timeout` for it to stop.
@@ -216,14 +216,14 @@ impl Host {
         // Declared before the receiver, so that it is dropped after it.
         let _cleanup = WaiterCleanup(&self.waiting, &id);
         // Register the waiter first, because the saga may stop immediately.
-        let (tell, mut told) = oneshot::channel();
+        let (sender, mut stopped) = oneshot::channel();
         {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            let all = waiting.entry(id.clone()).or_default();
-            all.push(tell);
+            let waiters = waiting.entry(id.clone()).or_default();
+            waiters.push(sender);
         }
-        let answer = self
-            .command(Command::Start {
+        let result = self
+            .submit_command(Command::Start {
                 id: id.clone(),
                 machine: start.machine.into(),
                 tenant: start.tenant.into(),
@@ -231,11 +231,11 @@ impl Host {
                 params: start.params.into(),
             })
             .await?;
-        match answer {
+        match result {
             log::CommandResult {
-                refused: Some(why),
+                refused: Some(reason),
                 exists: false,
-            } => return Err(HostError::Refused(why)),
+            } => return Err(HostError::Refused(reason)),
             log::CommandResult { exists: true, .. } => {
                 // The existing saga may have stopped already.
                 if let Some(view) = self.get(&id)
@@ -246,14 +246,18 @@ impl Host {
             }
             log::CommandResult { refused: None, .. } => {}
         }
-        let seen = match tokio::time::timeout(timeout, &mut told).await {
+        let visible = match tokio::time::timeout(timeout, &mut stopped).await {
             Ok(_) => self.find(&id).await,
             Err(_) => {
-                let seen = tokio::time::timeout(LAG_MOST, self.seen(&id, told)).await;
-                seen.unwrap_or(Ok(None))
+                let visible = tokio::time::timeout(
+                    FOLLOWER_LAG_TIMEOUT,
+                    self.wait_until_visible(&id, stopped),
+                )
+                .await;
+                visible.unwrap_or(Ok(None))
             }
         };
-        seen?.ok_or_else(|| {
+        visible?.ok_or_else(|| {
             HostError::Log(format!(
                 "saga `{id}` was started but is not available on this node"
             ))
@@ -263,7 +267,7 @@ impl Host {
     /// Waits until a started saga is visible on this node, which may lag behind the leader. The
     /// archive is read only after the saga stops, because it may hold an earlier saga with the same
     /// ID.
-    async fn seen(
+    async fn wait_until_visible(
         &self,
         id: &str,
         mut stopped: oneshot::Receiver<()>,
@@ -281,7 +285,7 @@ impl Host {
     }
 
     /// Returns whether the engine holds the saga, either live or recently ended.
-    fn lives(&self, id: &str) -> bool {
+    fn holds_saga(&self, id: &str) -> bool {
         self.shared.lock().get(id).is_some()
     }
 
@@ -302,26 +306,26 @@ impl Host {
         if let Some(view) = self.get(id) {
             return Ok(Some(view));
         }
-        let ended = self.archived(id).await?;
+        let ended = self.read_archived_saga(id).await?;
         let sagas = self.shared.lock();
         let view = ended.map(|ended| SagaView::new(&ended.saga, &sagas));
         Ok(view.map(|view| SagaView {
-            summary: view.summary.archived(),
+            summary: view.summary.mark_archived(),
             ..view
         }))
     }
 
-    async fn archived(&self, id: &str) -> Result<Option<Ended>, HostError> {
+    async fn read_archived_saga(&self, id: &str) -> Result<Option<Ended>, HostError> {
         let id = id.to_owned();
-        self.in_archive(move |archive| {
-            let kept = archive.get(&id)?;
-            Ok(kept.and_then(|kept| serde_json::from_slice(&kept.value).ok()))
+        self.query_archive(move |archive| {
+            let record = archive.get(&id)?;
+            Ok(record.and_then(|record| serde_json::from_slice(&record.value).ok()))
         })
         .await
         .map(Option::flatten)
     }
 
-    /// Returns up to `limit` archived sagas that `is` accepts, newest first, and whether there are
+    /// Returns up to `limit` archived sagas that `filter` accepts, newest first, and whether there are
     /// more. Returns `None` if there is no archive.
     ///
     /// # Errors
@@ -330,14 +334,15 @@ impl Host {
     pub async fn ended(
         &self,
         limit: usize,
-        is: impl Fn(&Saga, &Sagas) -> bool + Send + 'static,
+        filter: impl Fn(&Saga, &Sagas) -> bool + Send + 'static,
     ) -> Result<Option<(Vec<Summary>, bool)>, HostError> {
         let shared = self.shared.clone();
-        self.in_archive(move |archive| {
-            let page = archive.list(None, limit, |kept| {
-                let ended: Ended = serde_json::from_slice(&kept.value).ok()?;
+        self.query_archive(move |archive| {
+            let page = archive.list(None, limit, |record| {
+                let ended: Ended = serde_json::from_slice(&record.value).ok()?;
                 let sagas = shared.lock();
-                is(&ended.saga, &sagas).then(|| Summary::new(&ended.saga, &sagas).archived())
+                filter(&ended.saga, &sagas)
+                    .then(|| Summary::new(&ended.saga, &sagas).mark_archived())
             })?;
             Ok((page.entries, page.more.is_some()))
         })
@@ -345,16 +350,17 @@ impl Host {
     }
 
     /// Runs an archive query on the blocking thread pool. Returns `None` if there is no archive.
-    async fn in_archive<T: Send + 'static>(
+    async fn query_archive<T: Send + 'static>(
         &self,
-        ask: impl FnOnce(&Archive) -> Result<T, ArchiveError> + Send + 'static,
+        query: impl FnOnce(&Archive) -> Result<T, ArchiveError> + Send + 'static,
     ) -> Result<Option<T>, HostError> {
         let Some(archive) = self.shared.archive().cloned() else {
             return Ok(None);
         };
-        let said = tokio::task::spawn_blocking(move || ask(&archive)).await;
-        let said = said.map_err(|error| HostError::Archive(error.to_string()))?;
-        said.map(Some)
+        let result = tokio::task::spawn_blocking(move || query(&archive)).await;
+        let result = result.map_err(|error| HostError::Archive(error.to_string()))?;
+        result
+            .map(Some)
             .map_err(|error| HostError::Archive(error.to_string()))
     }
 
@@ -365,25 +371,29 @@ impl Host {
     /// Returns an error if the saga is not in this node's archive or is still live, or if the log
     /// did not accept the command.
     pub async fn reload(&self, id: &str) -> Result<(), HostError> {
-        let none = || HostError::Refused(format!("saga `{id}` is not in this node's archive"));
-        let ended = self.archived(id).await?.ok_or_else(none)?;
-        self.carry_out(Command::Reload(Box::new(ended))).await
+        let not_archived =
+            || HostError::Refused(format!("saga `{id}` is not in this node's archive"));
+        let ended = self
+            .read_archived_saga(id)
+            .await?
+            .ok_or_else(not_archived)?;
+        self.execute_command(Command::Reload(Box::new(ended))).await
     }
 
-    /// Returns summaries of up to `limit` live root sagas that `is` accepts.
+    /// Returns summaries of up to `limit` live root sagas that `filter` accepts.
     #[must_use]
-    pub fn list(&self, limit: usize, is: impl Fn(&Saga, &Sagas) -> bool) -> Vec<Summary> {
-        let mut found = Vec::new();
+    pub fn list(&self, limit: usize, filter: impl Fn(&Saga, &Sagas) -> bool) -> Vec<Summary> {
+        let mut summaries = Vec::new();
         self.shared.scan(|saga, sagas| {
-            if found.len() == limit {
+            if summaries.len() == limit {
                 return ControlFlow::Break(());
             }
-            if saga.parent.is_none() && is(saga, sagas) {
-                found.push(Summary::new(saga, sagas));
+            if saga.parent.is_none() && filter(saga, sagas) {
+                summaries.push(Summary::new(saga, sagas));
             }
             ControlFlow::Continue(())
         });
-        found
+        summaries
     }
 
     /// Resumes a stopped saga. If `skip` is set, the state at which it stopped is skipped.
@@ -397,7 +407,7 @@ impl Host {
         params: Map<String, Value>,
         skip: bool,
     ) -> Result<(), HostError> {
-        self.carry_out(Command::Forward { saga, params, skip })
+        self.execute_command(Command::Forward { saga, params, skip })
             .await
     }
 
@@ -411,7 +421,8 @@ impl Host {
         saga: String,
         params: Map<String, Value>,
     ) -> Result<(), HostError> {
-        self.carry_out(Command::Compensate { saga, params }).await
+        self.execute_command(Command::Compensate { saga, params })
+            .await
     }
 
     /// Removes a stopped saga that was resolved by other means.
@@ -420,19 +431,19 @@ impl Host {
     ///
     /// Returns an error if the saga is running or the log did not accept the command.
     pub async fn forget(&self, saga: String) -> Result<(), HostError> {
-        self.carry_out(Command::Forget { saga }).await
+        self.execute_command(Command::Forget { saga }).await
     }
 }
 
 /// Removes the closed waiters of a saga when a start request ends, however it ends.
-struct WaiterCleanup<'a>(&'a Mutex<Waiting>, &'a str);
+struct WaiterCleanup<'a>(&'a Mutex<StopWaiters>, &'a str);
 
 impl Drop for WaiterCleanup<'_> {
     fn drop(&mut self) {
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(all) = waiting.get_mut(self.1) {
-            all.retain(|one| !one.is_closed());
-            if all.is_empty() {
+        if let Some(waiters) = waiting.get_mut(self.1) {
+            waiters.retain(|waiter| !waiter.is_closed());
+            if waiters.is_empty() {
                 waiting.remove(self.1);
             }
         }

@@ -14,10 +14,10 @@ pub(super) type DefinitionKey = (Arc<str>, Arc<str>);
 #[derive(Default)]
 pub(super) struct StoredChecks {
     pub(super) superclasses: Superclasses,
-    results: Mutex<BTreeMap<DefinitionKey, Checked>>,
+    results: Mutex<BTreeMap<DefinitionKey, CheckResult>>,
 }
 
-struct Checked {
+struct CheckResult {
     /// The definition and all that it starts. A new version of one of them requires a new check.
     family: Vec<Arc<Machine>>,
     errors: Vec<String>,
@@ -33,7 +33,7 @@ impl StoredChecks {
 
     /// Returns the errors of the rejected definitions among `latest`. A definition that another one
     /// starts is checked as a part of that one. This can take seconds.
-    pub(super) fn errors(
+    pub(super) fn rejected_definitions(
         &self,
         latest: &BTreeMap<DefinitionKey, Arc<Machine>>,
     ) -> BTreeMap<DefinitionKey, Vec<String>> {
@@ -50,36 +50,42 @@ impl StoredChecks {
                 continue;
             }
 
-            let is_current = |checked: &Checked| {
+            let is_current = |checked: &CheckResult| {
                 let addresses = checked.family.iter().map(Arc::as_ptr);
                 addresses.eq(family.iter().map(Arc::as_ptr))
             };
             let checked = earlier.remove(key).filter(is_current);
             results.insert(
                 key.clone(),
-                checked.unwrap_or_else(|| self.check(key, family)),
+                checked.unwrap_or_else(|| self.check_family(key, family)),
             );
         }
 
-        let rejected = results.iter().filter(|(_, it)| !it.errors.is_empty());
+        let rejected = results.iter().filter(|(_, item)| !item.errors.is_empty());
         rejected
-            .map(|(key, it)| (key.clone(), it.errors.clone()))
+            .map(|(key, item)| (key.clone(), item.errors.clone()))
             .collect()
     }
 
-    fn check(&self, (tenant, name): &DefinitionKey, family: Vec<Arc<Machine>>) -> Checked {
+    fn check_family(
+        &self,
+        (tenant, name): &DefinitionKey,
+        family: Vec<Arc<Machine>>,
+    ) -> CheckResult {
         let sources = family.iter().map(|machine| Source {
             file: &machine.name,
             text: &machine.text,
         });
         let findings = check_with(&sources.collect::<Vec<_>>(), false, &self.superclasses);
 
-        let errors = findings.iter().filter(|it| it.severity == Severity::Error);
+        let errors = findings
+            .iter()
+            .filter(|item| item.severity == Severity::Error);
         let errors: Vec<String> = errors.map(ToString::to_string).collect();
         if let Some(error) = errors.first() {
             tracing::warn!(%tenant, definition = %name, error, "a stored saga definition can lose money");
         }
-        Checked { family, errors }
+        CheckResult { family, errors }
     }
 }
 
@@ -99,11 +105,11 @@ fn family_of(
 ) -> Vec<Arc<Machine>> {
     let mut family = Vec::new();
     let mut visited = BTreeSet::new();
-    let mut open = vec![root.clone()];
+    let mut pending = vec![root.clone()];
 
-    while let Some(key) = open.pop() {
+    while let Some(key) = pending.pop() {
         if let Some(machine) = latest.get(&key).filter(|_| visited.insert(key.clone())) {
-            open.extend(sub_machine_keys(&key.0, machine));
+            pending.extend(sub_machine_keys(&key.0, machine));
             family.push(machine.clone());
         }
     }

@@ -146,9 +146,9 @@ impl Summary {
             .rev()
             .find_map(|record| record.exception.as_deref());
         let retried = saga.retried_calls().next();
-        let trouble = retried.as_ref().map(|call| call.thrown);
-        let trouble = trouble.or(saga.exception.as_deref()).or(thrown);
-        let refused = saga
+        let last_error = retried.as_ref().map(|call| call.thrown);
+        let last_error = last_error.or(saga.exception.as_deref()).or(thrown);
+        let rejection = saga
             .recovery
             .as_ref()
             .and_then(|recovery| recovery.refused.clone());
@@ -169,7 +169,7 @@ impl Summary {
                 .map(|recovery| sagas.date_ms(recovery.due_ms)),
             tries: saga.recovery.as_ref().map_or(0, |recovery| recovery.tries),
             stuck: is_stuck(saga),
-            trouble: refused.or_else(|| trouble.map(|exception| exception.message.clone())),
+            trouble: rejection.or_else(|| last_error.map(|exception| exception.message.clone())),
             retry: retried.map(|call| RetryView {
                 failures: call.failures,
                 due_ms: call.due_ms.map(|due_ms| sagas.date_ms(due_ms)),
@@ -178,7 +178,7 @@ impl Summary {
         }
     }
 
-    pub(super) fn archived(self) -> Self {
+    pub(super) fn mark_archived(self) -> Self {
         Self {
             is_archived: true,
             ..self

@@ -16,12 +16,12 @@ pub(super) type Warnings = Vec<(Path, WarningKind)>;
 
 /// A JSON object and its path in the definition.
 #[derive(Clone)]
-pub(super) struct Object<'a> {
+pub(super) struct JsonObject<'a> {
     pub map: &'a Map<String, Value>,
     pub path: Path,
 }
 
-pub(super) fn kind_of(value: &Value) -> &'static str {
+pub(super) fn json_type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "a boolean",
@@ -32,16 +32,16 @@ pub(super) fn kind_of(value: &Value) -> &'static str {
     }
 }
 
-pub(super) fn wrong(path: &Path, expected: &'static str, value: &Value) -> Rejection {
-    let found = kind_of(value);
+pub(super) fn type_error(path: &Path, expected: &'static str, value: &Value) -> Rejection {
+    let found = json_type_name(value);
     (path.clone(), Fault::Type { expected, found })
 }
 
-impl<'a> Object<'a> {
-    pub fn of(value: &'a Value, path: Path) -> Result<Self, Rejection> {
+impl<'a> JsonObject<'a> {
+    pub fn from_value(value: &'a Value, path: Path) -> Result<Self, Rejection> {
         match value {
             Value::Object(map) => Ok(Self { map, path }),
-            other => Err(wrong(&path, "an object", other)),
+            other => Err(type_error(&path, "an object", other)),
         }
     }
 
@@ -54,28 +54,28 @@ impl<'a> Object<'a> {
         match self.get(key) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text)),
-            Some(other) => Err(wrong(&self.path.key(key), "a string", other)),
+            Some(other) => Err(type_error(&self.path.key(key), "a string", other)),
         }
     }
 
     /// Returns a string attribute unless it is blank.
-    pub fn name(&self, key: &str) -> Result<Option<&'a str>, Rejection> {
+    pub fn non_blank_text(&self, key: &str) -> Result<Option<&'a str>, Rejection> {
         Ok(self.text(key)?.filter(|text| !text.trim().is_empty()))
     }
 
-    pub fn must_name(&self, key: &'static str) -> Result<&'a str, Rejection> {
-        self.name(key)?
+    pub fn required_text(&self, key: &'static str) -> Result<&'a str, Rejection> {
+        self.non_blank_text(key)?
             .ok_or_else(|| (self.path.clone(), Fault::Missing(key)))
     }
 
     /// Returns a boolean attribute. As in Seata, any other type is treated as absent
     /// (`AbstractTaskStateParser.java`).
-    pub fn flag(&self, key: &str, doubts: &mut Warnings) -> Option<bool> {
+    pub fn flag(&self, key: &str, warnings: &mut Warnings) -> Option<bool> {
         match self.get(key)? {
             Value::Bool(flag) => Some(*flag),
             _ => {
-                let what = "the value is not a boolean and is ignored";
-                doubts.push((self.path.key(key), WarningKind::Misleading(what)));
+                let message = "the value is not a boolean and is ignored";
+                warnings.push((self.path.key(key), WarningKind::Misleading(message)));
                 None
             }
         }
@@ -85,17 +85,17 @@ impl<'a> Object<'a> {
         match self.get(key) {
             None => Ok(None),
             Some(Value::Array(list)) => Ok(Some((list, self.path.key(key)))),
-            Some(other) => Err(wrong(&self.path.key(key), "a list", other)),
+            Some(other) => Err(type_error(&self.path.key(key), "a list", other)),
         }
     }
 
-    pub fn object(&self, key: &str) -> Result<Option<Object<'a>>, Rejection> {
+    pub fn object(&self, key: &str) -> Result<Option<JsonObject<'a>>, Rejection> {
         self.get(key)
-            .map(|value| Object::of(value, self.path.key(key)))
+            .map(|value| JsonObject::from_value(value, self.path.key(key)))
             .transpose()
     }
 
-    pub fn texts(&self, key: &str) -> Result<Option<Vec<Arc<str>>>, Rejection> {
+    pub fn string_list(&self, key: &str) -> Result<Option<Vec<Arc<str>>>, Rejection> {
         let Some((list, path)) = self.list(key)? else {
             return Ok(None);
         };
@@ -104,7 +104,7 @@ impl<'a> Object<'a> {
             .enumerate()
             .map(|(index, value)| match value {
                 Value::String(text) => Ok(text.as_str().into()),
-                other => Err(wrong(&path.index(index), "a string", other)),
+                other => Err(type_error(&path.index(index), "a string", other)),
             })
             .collect::<Result<_, _>>()?;
         Ok(Some(texts))
@@ -115,7 +115,11 @@ impl<'a> Object<'a> {
             None => Ok(None),
             Some(value) => match value.as_f64().filter(|number| *number >= 0.0) {
                 Some(number) => Ok(Some(number)),
-                None => Err(wrong(&self.path.key(key), "a non-negative number", value)),
+                None => Err(type_error(
+                    &self.path.key(key),
+                    "a non-negative number",
+                    value,
+                )),
             },
         }
     }
@@ -125,45 +129,54 @@ impl<'a> Object<'a> {
             None => Ok(None),
             Some(value) => match value.as_u64().and_then(|count| u32::try_from(count).ok()) {
                 Some(count) => Ok(Some(count)),
-                None => Err(wrong(&self.path.key(key), "a non-negative integer", value)),
+                None => Err(type_error(
+                    &self.path.key(key),
+                    "a non-negative integer",
+                    value,
+                )),
             },
         }
     }
 }
 
 /// Parses an expression of `Choice`, `Status` or `CompletionCondition`.
-pub(super) fn expression(language: Language, text: &str, path: &Path) -> Result<Expr, Rejection> {
-    Expr::read(language, text).map_err(|why| {
+pub(super) fn parse_expression(
+    language: Language,
+    text: &str,
+    path: &Path,
+) -> Result<Expr, Rejection> {
+    Expr::parse_in_language(language, text).map_err(|error| {
         let text = text.chars().take(200).collect();
-        (path.clone(), Fault::Expression { text, why })
+        (path.clone(), Fault::Expression { text, why: error })
     })
 }
 
 /// Parses a value of `Input` or `Output`.
-pub(super) fn template(
+pub(super) fn parse_template(
     language: Language,
     value: &Value,
     path: &Path,
 ) -> Result<Template, Rejection> {
     match value {
-        Value::String(text) if text.starts_with('$') => {
-            Template::read(language, text).map_err(|why| {
+        Value::String(text) if text.starts_with('$') => Template::parse_in_language(language, text)
+            .map_err(|error| {
                 let text = text.chars().take(200).collect();
-                (path.clone(), Fault::Expression { text, why })
-            })
-        }
+                (path.clone(), Fault::Expression { text, why: error })
+            }),
         Value::Array(list) => {
             let parts = list
                 .iter()
                 .enumerate()
-                .map(|(index, part)| template(language, part, &path.index(index)))
+                .map(|(index, part)| parse_template(language, part, &path.index(index)))
                 .collect::<Result<Vec<_>, _>>()?;
             Ok(Template::list(parts))
         }
         Value::Object(map) => {
             let parts = map
                 .iter()
-                .map(|(key, part)| Ok((key.clone(), template(language, part, &path.key(key))?)))
+                .map(|(key, part)| {
+                    Ok((key.clone(), parse_template(language, part, &path.key(key))?))
+                })
                 .collect::<Result<Vec<_>, Rejection>>()?;
             Ok(Template::map(parts))
         }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::attributes::{Object, template};
+use super::attributes::{JsonObject, parse_template};
 use crate::expr::{Language, Template};
 
 /// The longest timeout of a call. It ends before the engine's own timeout of five minutes.
@@ -23,7 +23,7 @@ pub struct CallSettings {
 }
 
 impl CallSettings {
-    pub(super) fn read(state: &Object<'_>, language: Language) -> Self {
+    pub(super) fn read(state: &JsonObject<'_>, language: Language) -> Self {
         let mut settings = Self::default();
         let extension = |key: &str| state.get("Extensions")?.get(key);
 
@@ -55,7 +55,7 @@ impl CallSettings {
 fn read_header(
     name: &str,
     value: &Value,
-    state: &Object<'_>,
+    state: &JsonObject<'_>,
     language: Language,
 ) -> Result<Template, String> {
     if RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str()) {
@@ -65,7 +65,7 @@ fn read_header(
         return Err("expected a string".to_owned());
     }
 
-    match template(language, value, &state.path) {
+    match parse_template(language, value, &state.path) {
         // A header is evaluated for each attempt and is not logged, so it cannot advance a sequence.
         Ok(Template::Sequence { .. }) => {
             Err("`$Sequence` is only supported in `Input` and `Output`".to_owned())

@@ -6,27 +6,27 @@
 
 use serde_json::{Map, Value};
 
-use super::attributes::{Object, Rejection};
+use super::attributes::{JsonObject, Rejection};
 use super::location::Path;
 use super::{Fault, STATES_MAX};
 
-pub(super) fn is_drawn(root: &Value) -> bool {
+pub(super) fn is_designer_format(root: &Value) -> bool {
     root.get("nodes").is_some() && root.get("edges").is_some()
 }
 
 /// Returns a definition as plain JSON, and whether it was in the designer format.
-pub(crate) fn as_plain(text: &str) -> Option<(Value, bool)> {
-    let root = super::parse::json(text).ok()?.0;
-    if is_drawn(&root) {
-        Some((plain(&root).ok()?, true))
+pub(crate) fn parse_as_plain_definition(text: &str) -> Option<(Value, bool)> {
+    let root = super::parse::parse_lenient_json(text).ok()?.0;
+    if is_designer_format(&root) {
+        Some((convert_diagram(&root).ok()?, true))
     } else {
         Some((root, false))
     }
 }
 
-pub(super) fn plain(root: &Value) -> Result<Value, Rejection> {
-    let root = Object::of(root, Path::root())?;
-    let nodes = objects(&root, "nodes")?;
+pub(super) fn convert_diagram(root: &Value) -> Result<Value, Rejection> {
+    let root = JsonObject::from_value(root, Path::root())?;
+    let nodes = object_list(&root, "nodes")?;
     // Allow more nodes than states, because `Catch` and `Start` are also nodes.
     if nodes.len() > 2 * STATES_MAX {
         return Err((root.path, Fault::TooManyStates(nodes.len())));
@@ -36,9 +36,12 @@ pub(super) fn plain(root: &Value) -> Result<Value, Rejection> {
     for node in &nodes {
         add_node(node, &mut machine, &mut states)?;
     }
-    let edges = objects(&root, "edges")?;
+    let edges = object_list(&root, "edges")?;
     if edges.len() > 4 * STATES_MAX {
-        return Err(drawing(&root, format!("too many edges: {}", edges.len())));
+        return Err(diagram_error(
+            &root,
+            format!("too many edges: {}", edges.len()),
+        ));
     }
     for edge in edges {
         add_edge(&edge, &nodes, &mut machine, &mut states)?;
@@ -47,22 +50,22 @@ pub(super) fn plain(root: &Value) -> Result<Value, Rejection> {
     Ok(Value::Object(machine))
 }
 
-fn objects<'a>(root: &Object<'a>, key: &str) -> Result<Vec<Object<'a>>, Rejection> {
+fn object_list<'a>(root: &JsonObject<'a>, key: &str) -> Result<Vec<JsonObject<'a>>, Rejection> {
     let Some((list, path)) = root.list(key)? else {
         return Ok(Vec::new());
     };
     list.iter()
         .enumerate()
-        .map(|(index, value)| Object::of(value, path.index(index)))
+        .map(|(index, value)| JsonObject::from_value(value, path.index(index)))
         .collect()
 }
 
-fn drawing(object: &Object<'_>, why: impl Into<String>) -> Rejection {
-    (object.path.clone(), Fault::Designer(why.into()))
+fn diagram_error(object: &JsonObject<'_>, reason: impl Into<String>) -> Rejection {
+    (object.path.clone(), Fault::Designer(reason.into()))
 }
 
 fn add_node(
-    node: &Object<'_>,
+    node: &JsonObject<'_>,
     machine: &mut Map<String, Value>,
     states: &mut Map<String, Value>,
 ) -> Result<(), Rejection> {
@@ -70,17 +73,17 @@ fn add_node(
     let kind = node.text("stateType")?.unwrap_or_default();
     match kind {
         "Start" => {
-            if let Some(of_machine) = properties
+            if let Some(machine_properties) = properties
                 .map(|properties| properties.object("StateMachine"))
                 .transpose()?
                 .flatten()
             {
-                machine.extend(of_machine.map.clone());
+                machine.extend(machine_properties.map.clone());
             }
         }
         "Catch" => {}
         _ => {
-            let name = node.must_name("stateId")?;
+            let name = node.required_text("stateId")?;
             let mut state = Map::new();
             if let Some(label) = node.text("label")?.filter(|label| !label.is_empty()) {
                 state.insert("Comment".into(), label.into());
@@ -95,7 +98,7 @@ fn add_node(
             };
             state.insert("Type".into(), kind.into());
             if states.insert(name.into(), Value::Object(state)).is_some() {
-                return Err(drawing(
+                return Err(diagram_error(
                     node,
                     format!("two nodes have the stateId `{name}`"),
                 ));
@@ -106,13 +109,13 @@ fn add_node(
 }
 
 fn add_edge(
-    edge: &Object<'_>,
-    nodes: &[Object<'_>],
+    edge: &JsonObject<'_>,
+    nodes: &[JsonObject<'_>],
     machine: &mut Map<String, Value>,
     states: &mut Map<String, Value>,
 ) -> Result<(), Rejection> {
-    let node = |key: &str| -> Result<Option<&Object<'_>>, Rejection> {
-        let Some(id) = edge.name(key)? else {
+    let node = |key: &str| -> Result<Option<&JsonObject<'_>>, Rejection> {
+        let Some(id) = edge.non_blank_text(key)? else {
             return Ok(None);
         };
         // If several nodes have the same ID, the last one wins.
@@ -125,9 +128,9 @@ fn add_edge(
         return Ok(());
     };
     let Some(target) = node("target")? else {
-        return Err(drawing(edge, "the edge has no target node"));
+        return Err(diagram_error(edge, "the edge has no target node"));
     };
-    let next = Value::from(target.must_name("stateId")?);
+    let next = Value::from(target.required_text("stateId")?);
     let properties = edge.object("stateProps")?;
     let kind = source.text("stateType")?.unwrap_or_default();
     if kind == "Start" {
@@ -135,11 +138,11 @@ fn add_edge(
         return Ok(());
     }
     let owner = match kind {
-        "Catch" => touched(source, nodes)?,
+        "Catch" => overlapped_task(source, nodes)?,
         _ => source,
     };
-    let Some(Value::Object(state)) = states.get_mut(owner.must_name("stateId")?) else {
-        return Err(drawing(edge, "the source of the edge is not a state"));
+    let Some(Value::Object(state)) = states.get_mut(owner.required_text("stateId")?) else {
+        return Err(diagram_error(edge, "the source of the edge is not a state"));
     };
     match kind {
         "ServiceTask" | "SubStateMachine"
@@ -148,7 +151,7 @@ fn add_edge(
             state.insert("CompensateState".into(), next);
         }
         "Catch" => {
-            let catches = list_of(state, "Catch");
+            let catches = list_entry(state, "Catch");
             if let (Some(properties), Some(catches)) = (properties, catches) {
                 let mut catch = Map::new();
                 if let Some(exceptions) = properties.get("Exceptions") {
@@ -159,13 +162,13 @@ fn add_edge(
             }
         }
         "Choice" => {
-            list_of(state, "Choices");
+            list_entry(state, "Choices");
             let Some(properties) = properties else {
                 return Ok(());
             };
             if properties.get("Default") == Some(&Value::Bool(true)) {
                 state.insert("Default".into(), next);
-            } else if let Some(choices) = list_of(state, "Choices") {
+            } else if let Some(choices) = list_entry(state, "Choices") {
                 let mut choice = Map::new();
                 if let Some(expression) = properties.get("Expression") {
                     choice.insert("Expression".into(), expression.clone());
@@ -181,7 +184,7 @@ fn add_edge(
     Ok(())
 }
 
-fn list_of<'a>(state: &'a mut Map<String, Value>, key: &str) -> Option<&'a mut Vec<Value>> {
+fn list_entry<'a>(state: &'a mut Map<String, Value>, key: &str) -> Option<&'a mut Vec<Value>> {
     state
         .entry(key)
         .or_insert_with(|| Value::Array(Vec::new()))
@@ -189,36 +192,36 @@ fn list_of<'a>(state: &'a mut Map<String, Value>, key: &str) -> Option<&'a mut V
 }
 
 /// Returns the task node that a `Catch` node overlaps.
-fn touched<'a, 'b>(
-    catch: &Object<'b>,
-    nodes: &'a [Object<'b>],
-) -> Result<&'a Object<'b>, Rejection> {
-    let (x, y, width, height) = extent(catch)?;
+fn overlapped_task<'a, 'b>(
+    catch: &JsonObject<'b>,
+    nodes: &'a [JsonObject<'b>],
+) -> Result<&'a JsonObject<'b>, Rejection> {
+    let (x, y, width, height) = node_bounds(catch)?;
     for node in nodes {
         if !matches!(node.text("stateType")?, Some("ServiceTask" | "ScriptTask")) {
             continue;
         }
-        let (other_x, other_y, other_width, other_height) = extent(node)?;
+        let (other_x, other_y, other_width, other_height) = node_bounds(node)?;
         if (x - other_x).abs() < (width + other_width) / 2.0
             && (y - other_y).abs() < (height + other_height) / 2.0
         {
             return Ok(node);
         }
     }
-    Err(drawing(
+    Err(diagram_error(
         catch,
         "the Catch node does not overlap a ServiceTask or ScriptTask",
     ))
 }
 
 /// Returns the center, width and height of a node. The size is written as `110*48`.
-fn extent(node: &Object<'_>) -> Result<(f64, f64, f64, f64), Rejection> {
-    let place = |key: &'static str| {
+fn node_bounds(node: &JsonObject<'_>) -> Result<(f64, f64, f64, f64), Rejection> {
+    let coordinate = |key: &'static str| {
         node.get(key)
             .and_then(Value::as_f64)
             .ok_or_else(|| (node.path.clone(), Fault::Missing(key)))
     };
-    let size = node.must_name("size")?;
+    let size = node.required_text("size")?;
     let (width, height) = size
         .split_once('*')
         .and_then(|(width, height)| Some((width.trim().parse().ok()?, height.trim().parse().ok()?)))
@@ -227,5 +230,5 @@ fn extent(node: &Object<'_>) -> Result<(f64, f64, f64, f64), Rejection> {
             let expected = "a size such as `110*48`";
             (node.path.key("size"), Fault::Value { value, expected })
         })?;
-    Ok((place("x")?, place("y")?, width, height))
+    Ok((coordinate("x")?, coordinate("y")?, width, height))
 }

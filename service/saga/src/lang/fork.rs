@@ -9,24 +9,24 @@ use super::machine::{Machine, StateId, StateKind};
 use super::rules::successors;
 
 /// Pairs every fork with its join, and records the innermost fork of each state.
-pub(super) fn pair(machine: &mut Machine) -> Result<(), Rejection> {
+pub(super) fn pair_forks_with_joins(machine: &mut Machine) -> Result<(), Rejection> {
     let mut forks = vec![None; machine.states.len()];
     let ids = (0_u16..).zip(&machine.states);
-    let all: Vec<StateId> = ids
+    let fork_ids: Vec<StateId> = ids
         .filter(|(_, state)| matches!(state.kind, StateKind::Fork(_)))
         .map(|(id, _)| StateId(id))
         .collect();
-    let mut found = Vec::new();
-    for fork in &all {
-        found.push((*fork, branches(machine, *fork, &mut Vec::new())?));
+    let mut analyses = Vec::new();
+    for fork in &fork_ids {
+        analyses.push((*fork, analyze_branches(machine, *fork, &mut Vec::new())?));
     }
-    for (fork, (join, states)) in found {
+    for (fork, (join, states)) in analyses {
         // A state belongs to the innermost fork, which is itself in a branch of the outer one.
         for state in states.iter().flatten() {
             let owner: &mut Option<StateId> = &mut forks[usize::from(state.0)];
             let is_inner = match owner {
                 None => true,
-                Some(outer) => in_branches(machine, *outer, fork),
+                Some(outer) => is_in_branches(machine, *outer, fork),
             };
             if is_inner {
                 *owner = Some(fork);
@@ -41,7 +41,7 @@ pub(super) fn pair(machine: &mut Machine) -> Result<(), Rejection> {
     Ok(())
 }
 
-fn in_branches(machine: &Machine, outer: StateId, state: StateId) -> bool {
+fn is_in_branches(machine: &Machine, outer: StateId, state: StateId) -> bool {
     match &machine.state(outer).kind {
         StateKind::Fork(fork) => fork
             .states
@@ -51,35 +51,35 @@ fn in_branches(machine: &Machine, outer: StateId, state: StateId) -> bool {
     }
 }
 
-/// Returns the join of a fork and the states of each branch. `open` holds the enclosing forks.
-fn branches(
+/// Returns the join of a fork and the states of each branch. `enclosing` holds the enclosing forks.
+fn analyze_branches(
     machine: &Machine,
     id: StateId,
-    open: &mut Vec<StateId>,
+    enclosing: &mut Vec<StateId>,
 ) -> Result<(StateId, Vec<Vec<StateId>>), Rejection> {
-    let refuse = |why: String| {
+    let reject = |reason: String| {
         let path = Path::root().key("States").key(&machine.state(id).name);
-        Err((path, Fault::Fork(why)))
+        Err((path, Fault::Fork(reason)))
     };
     let StateKind::Fork(fork) = &machine.state(id).kind else {
-        return refuse("the state is not a fork".into());
+        return reject("the state is not a fork".into());
     };
-    if open.contains(&id) || open.len() > 64 {
-        return refuse("the fork contains itself or is nested too deeply".into());
+    if enclosing.contains(&id) || enclosing.len() > 64 {
+        return reject("the fork contains itself or is nested too deeply".into());
     }
-    open.push(id);
+    enclosing.push(id);
     let mut join = None;
-    let mut all = Vec::new();
+    let mut branch_states = Vec::new();
     let mut seen_before: BTreeSet<StateId> = BTreeSet::new();
     for start in &fork.branches {
         let mut seen = BTreeSet::new();
         let mut next = vec![*start];
-        while let Some(at) = next.pop() {
-            let state = machine.state(at);
+        while let Some(current) = next.pop() {
+            let state = machine.state(current);
             match &state.kind {
                 StateKind::Join => {
-                    if *join.get_or_insert(at) != at {
-                        return refuse("the branches lead to more than one Join".into());
+                    if *join.get_or_insert(current) != current {
+                        return reject("the branches lead to more than one Join".into());
                     }
                     continue;
                 }
@@ -89,16 +89,16 @@ fn branches(
                 }
                 _ => {}
             }
-            if !seen.insert(at) {
+            if !seen.insert(current) {
                 continue;
             }
-            if seen_before.contains(&at) {
-                return refuse(format!("state `{}` is in more than one branch", state.name));
+            if seen_before.contains(&current) {
+                return reject(format!("state `{}` is in more than one branch", state.name));
             }
             if fork.is_parallel {
                 next.extend(state.next);
             } else if matches!(state.kind, StateKind::Fork(_)) {
-                let (inner_join, states) = branches(machine, at, open)?;
+                let (inner_join, states) = analyze_branches(machine, current, enclosing)?;
                 seen.extend(states.into_iter().flatten());
                 seen.insert(inner_join);
                 next.extend(machine.state(inner_join).next);
@@ -107,11 +107,11 @@ fn branches(
             }
         }
         seen_before.extend(&seen);
-        all.push(seen.into_iter().collect());
+        branch_states.push(seen.into_iter().collect());
     }
-    open.pop();
+    enclosing.pop();
     match join {
-        Some(join) => Ok((join, all)),
-        None => refuse("no branch leads to a Join".into()),
+        Some(join) => Ok((join, branch_states)),
+        None => reject("no branch leads to a Join".into()),
     }
 }

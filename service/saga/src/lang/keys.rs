@@ -56,7 +56,7 @@ pub(super) const LOOP: &[&str] = &[
 ];
 
 /// Returns the lists of valid keys for a state type.
-pub(super) fn of_state(kind: &str) -> Vec<&'static [&'static str]> {
+pub(super) fn keys_of_state(kind: &str) -> Vec<&'static [&'static str]> {
     match kind {
         "ServiceTask" => vec![STATE, TASK, SERVICE],
         "ScriptTask" => vec![STATE, TASK, &["ScriptType", "ScriptContent"]],
@@ -70,16 +70,16 @@ pub(super) fn of_state(kind: &str) -> Vec<&'static [&'static str]> {
 }
 
 /// Returns the unknown keys of an object, each with the most similar known key.
-pub(super) fn unknown(
+pub(super) fn unknown_keys(
     object: &Map<String, Value>,
-    known: &[&'static [&'static str]],
+    valid: &[&'static [&'static str]],
     path: &Path,
 ) -> Vec<(Path, String, Option<&'static str>)> {
     object
         .keys()
-        .filter(|key| !known.iter().any(|list| list.contains(&key.as_str())))
+        .filter(|key| !valid.iter().any(|list| list.contains(&key.as_str())))
         .map(|key| {
-            let nearest = known
+            let nearest = valid
                 .iter()
                 .copied()
                 .flatten()

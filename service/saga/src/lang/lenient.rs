@@ -7,133 +7,133 @@
 use std::fmt::Write as _;
 
 /// Lenient input converted to strict JSON.
-pub(super) struct Strict {
+pub(super) struct StrictJson {
     pub json: String,
     /// Pairs of corresponding offsets in the JSON and in the source, recorded wherever their
     /// lengths diverge.
-    moved: Vec<(usize, usize)>,
+    offsets: Vec<(usize, usize)>,
 }
 
 /// A syntax error, as byte offset and message.
-pub(super) type Broken = (usize, &'static str);
+pub(super) type SyntaxError = (usize, &'static str);
 
-impl Strict {
+impl StrictJson {
     /// Converts `text`. Valid JSON is left unchanged.
-    pub fn of(text: &str) -> Result<Self, Broken> {
+    pub fn from_lenient(text: &str) -> Result<Self, SyntaxError> {
         let start = if text.starts_with('\u{feff}') { 3 } else { 0 };
-        let mut reader = Reader {
+        let mut reader = LenientReader {
             text,
-            at: start,
+            offset: start,
             out: Self {
                 json: String::with_capacity(text.len()),
-                moved: vec![(0, start)],
+                offsets: vec![(0, start)],
             },
             last: None,
             objects: Vec::new(),
         };
-        while reader.at < text.len() {
-            reader.next()?;
+        while reader.offset < text.len() {
+            reader.convert_token()?;
         }
         Ok(reader.out)
     }
 
     /// Maps a byte offset in the JSON to the offset in the source.
-    pub fn place(&self, at: usize) -> usize {
-        let next = self.moved.partition_point(|(json, _)| *json <= at);
-        let (json, text) = self.moved[next.saturating_sub(1)];
-        text + at - json
+    pub fn source_offset(&self, offset: usize) -> usize {
+        let next = self.offsets.partition_point(|(json, _)| *json <= offset);
+        let (json, text) = self.offsets[next.saturating_sub(1)];
+        text + offset - json
     }
 }
 
 /// Returns the 1-based line and column of a byte offset.
-pub(super) fn line_and_column(text: &str, at: usize) -> (usize, usize) {
-    let before = &text.as_bytes()[..at.min(text.len())];
+pub(super) fn line_and_column(text: &str, offset: usize) -> (usize, usize) {
+    let before = &text.as_bytes()[..offset.min(text.len())];
     let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
     let column = before.iter().rev().take_while(|b| **b != b'\n').count() + 1;
     (line, column)
 }
 
-struct Reader<'a> {
+struct LenientReader<'a> {
     text: &'a str,
-    at: usize,
-    out: Strict,
+    offset: usize,
+    out: StrictJson,
     /// First byte and output offset of the last token, ignoring whitespace and comments.
     last: Option<(u8, usize)>,
     /// Stack of open containers: true for an object, false for a list.
     objects: Vec<bool>,
 }
 
-impl Reader<'_> {
+impl LenientReader<'_> {
     fn rest(&self) -> &str {
-        &self.text[self.at..]
+        &self.text[self.offset..]
     }
 
     /// Copies `bytes` bytes of the source unchanged.
-    fn copy(&mut self, bytes: usize) {
-        let part = &self.text[self.at..self.at + bytes];
+    fn copy_bytes(&mut self, bytes: usize) {
+        let part = &self.text[self.offset..self.offset + bytes];
         self.out.json.push_str(part);
-        self.at += bytes;
+        self.offset += bytes;
     }
 
     /// Records the current pair of output and source offsets.
-    fn mark(&mut self) {
-        self.out.moved.push((self.out.json.len(), self.at));
+    fn record_offsets(&mut self) {
+        self.out.offsets.push((self.out.json.len(), self.offset));
     }
 
-    fn next(&mut self) -> Result<(), Broken> {
-        let first = self.text.as_bytes()[self.at];
+    fn convert_token(&mut self) -> Result<(), SyntaxError> {
+        let first = self.text.as_bytes()[self.offset];
         match first {
-            b'/' => return self.comment(),
+            b'/' => return self.skip_comment(),
             b'"' | b'\'' => {
                 self.last = Some((b'"', self.out.json.len()));
-                return self.quoted(first);
+                return self.convert_string(first);
             }
             b'{' | b'[' => self.objects.push(first == b'{'),
             b'}' | b']' => {
                 self.objects.pop();
-                if let Some((b',', at)) = self.last {
-                    self.out.json.replace_range(at..=at, " ");
+                if let Some((b',', offset)) = self.last {
+                    self.out.json.replace_range(offset..=offset, " ");
                 }
             }
             b',' if matches!(self.last, Some((b',' | b'{' | b'[', _))) => {
                 self.out.json.push(' ');
-                self.at += 1;
+                self.offset += 1;
                 return Ok(());
             }
             b',' | b':' => {}
             _ if first.is_ascii_whitespace() => {
-                self.copy(1);
+                self.copy_bytes(1);
                 return Ok(());
             }
             _ => {
-                self.word();
+                self.convert_word();
                 return Ok(());
             }
         }
         self.last = Some((first, self.out.json.len()));
-        self.copy(1);
+        self.copy_bytes(1);
         Ok(())
     }
 
-    fn comment(&mut self) -> Result<(), Broken> {
+    fn skip_comment(&mut self) -> Result<(), SyntaxError> {
         let rest = self.rest();
         let length = if rest.starts_with("//") {
             rest.find('\n').unwrap_or(rest.len())
         } else if let Some(comment) = rest.strip_prefix("/*") {
             let end = comment.find("*/");
-            4 + end.ok_or((self.at, "unterminated comment"))?
+            4 + end.ok_or((self.offset, "unterminated comment"))?
         } else {
-            return Err((self.at, "unexpected `/` that does not start a comment"));
+            return Err((self.offset, "unexpected `/` that does not start a comment"));
         };
-        self.at += length;
+        self.offset += length;
         // Emit a space to keep the surrounding tokens apart.
         self.out.json.push(' ');
-        self.mark();
+        self.record_offsets();
         Ok(())
     }
 
     /// Reads a number, a keyword such as `true` or `null`, or an unquoted key.
-    fn word(&mut self) {
+    fn convert_word(&mut self) {
         let ends = |c: char| c.is_whitespace() || ",:{}[]\"'/".contains(c);
         let first = self.rest().chars().next().map_or(1, char::len_utf8);
         let length = self.rest().find(ends).unwrap_or(self.rest().len());
@@ -143,44 +143,44 @@ impl Reader<'_> {
             && !self.rest().starts_with('\\');
         self.last = Some((b'a', self.out.json.len()));
         if !is_key {
-            self.copy(length);
+            self.copy_bytes(length);
             return;
         }
         self.out.json.push('"');
-        self.mark();
-        self.copy(length);
+        self.record_offsets();
+        self.copy_bytes(length);
         self.out.json.push('"');
-        self.mark();
+        self.record_offsets();
     }
 
-    fn quoted(&mut self, mark: u8) -> Result<(), Broken> {
-        let start = self.at;
+    fn convert_string(&mut self, quote: u8) -> Result<(), SyntaxError> {
+        let start = self.offset;
         self.out.json.push('"');
-        self.at += 1;
-        while let Some(first) = self.text.as_bytes().get(self.at).copied() {
+        self.offset += 1;
+        while let Some(first) = self.text.as_bytes().get(self.offset).copied() {
             match first {
-                _ if first == mark => {
+                _ if first == quote => {
                     self.out.json.push('"');
-                    self.at += 1;
+                    self.offset += 1;
                     return Ok(());
                 }
-                b'\\' => self.escape(),
+                b'\\' => self.convert_escape(),
                 b'"' => {
                     self.out.json.push('\\');
-                    self.mark();
-                    self.copy(1);
+                    self.record_offsets();
+                    self.copy_bytes(1);
                 }
                 0..=0x1f => {
                     let _ = write!(self.out.json, "\\u{first:04x}");
-                    self.at += 1;
-                    self.mark();
+                    self.offset += 1;
+                    self.record_offsets();
                 }
                 _ => {
                     let rest = self.rest().as_bytes();
                     let plain =
-                        |byte: &u8| *byte != mark && !matches!(*byte, 0..=0x1f | b'\\' | b'"');
+                        |byte: &u8| *byte != quote && !matches!(*byte, 0..=0x1f | b'\\' | b'"');
                     let length = rest.iter().take_while(|byte| plain(byte)).count();
-                    self.copy(length);
+                    self.copy_bytes(length);
                 }
             }
         }
@@ -188,7 +188,7 @@ impl Reader<'_> {
     }
 
     /// Reads an escape sequence and converts those that JSON lacks: `\'`, `\v`, `\x41` and `\0`.
-    fn escape(&mut self) {
+    fn convert_escape(&mut self) {
         let rest = self.rest();
         let hex = rest
             .get(2..4)
@@ -198,12 +198,12 @@ impl Reader<'_> {
             (Some(b'v'), _) => (0x0b, 2),
             (Some(digit @ b'0'..=b'7'), _) => (digit - b'0', 2),
             (Some(b'x'), Some(hex)) => (hex, 4),
-            (Some(next), _) if next.is_ascii() => return self.copy(2),
-            _ => return self.copy(1),
+            (Some(next), _) if next.is_ascii() => return self.copy_bytes(2),
+            _ => return self.copy_bytes(1),
         };
         let _ = write!(self.out.json, "\\u{character:04x}");
-        self.at += length;
-        self.mark();
+        self.offset += length;
+        self.record_offsets();
     }
 }
 
@@ -211,61 +211,62 @@ impl Reader<'_> {
 mod tests {
     use super::*;
 
-    fn json(text: &str) -> Result<serde_json::Value, String> {
-        let strict = Strict::of(text).map_err(|(at, why)| format!("{at}: {why}"))?;
+    fn parse_lenient(text: &str) -> Result<serde_json::Value, String> {
+        let strict = StrictJson::from_lenient(text)
+            .map_err(|(offset, message)| format!("{offset}: {message}"))?;
         serde_json::from_str(&strict.json).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn what_fastjson_reads_is_read() {
+    fn lenient_fastjson_syntax_is_accepted() {
         let text = "\u{feff}{// a\n name: 'it\\'s \"it\"', /* b */ 'list': [1,, 2, ], \"deep\":{a-b:true,1:null,},\n\"text\":\"a\nb\\x41\"}";
-        let found = json(text).unwrap();
-        let wanted = serde_json::json!({
+        let parsed = parse_lenient(text).unwrap();
+        let expected = serde_json::json!({
             "name": "it's \"it\"", "list": [1, 2], "deep": {"a-b": true, "1": null}, "text": "a\nbA",
         });
-        assert_eq!(found, wanted);
-        let strict = Strict::of(text).unwrap();
-        let at = |what: &str, of: &str| of.find(what).unwrap();
-        for what in ["list", "deep", "true", "null", "text"] {
+        assert_eq!(parsed, expected);
+        let strict = StrictJson::from_lenient(text).unwrap();
+        let offset_of = |needle: &str, haystack: &str| haystack.find(needle).unwrap();
+        for needle in ["list", "deep", "true", "null", "text"] {
             assert_eq!(
-                strict.place(at(what, &strict.json)),
-                at(what, text),
-                "{what}"
+                strict.source_offset(offset_of(needle, &strict.json)),
+                offset_of(needle, text),
+                "{needle}"
             );
         }
     }
 
     #[test]
-    fn what_is_json_stays_as_it_is() {
+    fn strict_json_is_left_unchanged() {
         for text in [
             r#"{"a": [1, -2.5e3, true, null, "x\"\\y\u00e9\/"], "b//c": {"/*": "*/"}}"#,
             "[]",
             "\"\"",
             " { } ",
         ] {
-            let strict = Strict::of(text).unwrap();
+            let strict = StrictJson::from_lenient(text).unwrap();
             assert_eq!(strict.json, text);
         }
     }
 
     #[test]
-    fn what_does_not_end_says_where_it_began() {
-        for (text, why) in [
+    fn unterminated_tokens_report_their_start_offset() {
+        for (text, message) in [
             ("{ /* a", "2: unterminated comment"),
             ("{'a", "1: unterminated string"),
             ("{ / }", "2: unexpected `/` that does not start a comment"),
             ("{\"a\\", "1: unterminated string"),
         ] {
-            assert_eq!(json(text).unwrap_err(), why);
+            assert_eq!(parse_lenient(text).unwrap_err(), message);
         }
     }
 
     proptest::proptest! {
         #[test]
         fn nothing_panics_and_places_stay_within(text in "[{}\\[\\]:,/*'\"\\\\ a1\n\u{e9}\u{2000}x]{0,60}") {
-            if let Ok(strict) = Strict::of(&text) {
+            if let Ok(strict) = StrictJson::from_lenient(&text) {
                 for at in 0..strict.json.len() {
-                    assert!(strict.place(at) <= text.len() + 8);
+                    assert!(strict.source_offset(at) <= text.len() + 8);
                 }
             }
         }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::lenient::{Strict, line_and_column};
+use super::lenient::{StrictJson, line_and_column};
 
 /// One step of a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,15 +60,17 @@ impl Path {
     /// not exist, returns those of its nearest existing ancestor.
     #[must_use]
     pub fn find(&self, text: &str) -> (usize, usize) {
-        let strict = Strict::of(text).ok();
+        let strict = StrictJson::from_lenient(text).ok();
         let json = strict.as_ref().map_or(text, |strict| &strict.json);
-        let mut walk = Walk {
+        let mut cursor = JsonCursor {
             bytes: json.as_bytes(),
-            at: 0,
+            offset: 0,
         };
-        walk.to(&self.0);
-        let at = strict.as_ref().map_or(walk.at, |it| it.place(walk.at));
-        line_and_column(text, at)
+        cursor.move_to(&self.0);
+        let offset = strict.as_ref().map_or(cursor.offset, |converted| {
+            converted.source_offset(cursor.offset)
+        });
+        line_and_column(text, offset)
     }
 }
 
@@ -113,111 +115,111 @@ impl fmt::Display for Location {
 }
 
 /// Cursor over JSON that `serde_json` has accepted, so its nesting depth is already bounded.
-struct Walk<'a> {
+struct JsonCursor<'a> {
     bytes: &'a [u8],
-    at: usize,
+    offset: usize,
 }
 
-impl<'a> Walk<'a> {
-    fn to(&mut self, path: &[Step]) {
-        self.space();
+impl<'a> JsonCursor<'a> {
+    fn move_to(&mut self, path: &[Step]) {
+        self.skip_whitespace();
         let Some((step, rest)) = path.split_first() else {
             return;
         };
-        let start = self.at;
+        let start = self.offset;
         let mut found = None;
         match (self.peek(), step) {
-            (b'{', Step::Key(wanted)) => {
-                self.at += 1;
-                while self.entry(b'}') {
-                    let key = self.string();
-                    self.space();
-                    self.at += 1;
-                    self.space();
-                    if serde_json::from_slice::<String>(key).is_ok_and(|key| key == *wanted) {
+            (b'{', Step::Key(target)) => {
+                self.offset += 1;
+                while self.next_entry(b'}') {
+                    let key = self.read_string();
+                    self.skip_whitespace();
+                    self.offset += 1;
+                    self.skip_whitespace();
+                    if serde_json::from_slice::<String>(key).is_ok_and(|key| key == *target) {
                         // If a key is duplicated, the last one wins.
-                        found = Some(self.at);
+                        found = Some(self.offset);
                     }
-                    self.skip();
+                    self.skip_value();
                 }
             }
-            (b'[', Step::Index(wanted)) => {
-                self.at += 1;
+            (b'[', Step::Index(target)) => {
+                self.offset += 1;
                 let mut index = 0;
-                while self.entry(b']') {
-                    if index == *wanted {
-                        found = Some(self.at);
+                while self.next_entry(b']') {
+                    if index == *target {
+                        found = Some(self.offset);
                         break;
                     }
-                    self.skip();
+                    self.skip_value();
                     index += 1;
                 }
             }
             _ => {}
         }
-        self.at = found.unwrap_or(start);
+        self.offset = found.unwrap_or(start);
         if found.is_some() {
-            self.to(rest);
+            self.move_to(rest);
         }
     }
 
     fn peek(&self) -> u8 {
-        self.bytes.get(self.at).copied().unwrap_or(0)
+        self.bytes.get(self.offset).copied().unwrap_or(0)
     }
 
-    fn space(&mut self) {
+    fn skip_whitespace(&mut self) {
         while self.peek().is_ascii_whitespace() {
-            self.at += 1;
+            self.offset += 1;
         }
     }
 
     /// Advances to the next entry of an object or list. Returns false at the end.
-    fn entry(&mut self, end: u8) -> bool {
-        self.space();
+    fn next_entry(&mut self, end: u8) -> bool {
+        self.skip_whitespace();
         if self.peek() == b',' {
-            self.at += 1;
-            self.space();
+            self.offset += 1;
+            self.skip_whitespace();
         }
-        self.at < self.bytes.len() && self.peek() != end
+        self.offset < self.bytes.len() && self.peek() != end
     }
 
-    fn string(&mut self) -> &'a [u8] {
-        let start = self.at;
-        self.at += 1;
-        while self.at < self.bytes.len() && self.peek() != b'"' {
-            self.at += if self.peek() == b'\\' { 2 } else { 1 };
+    fn read_string(&mut self) -> &'a [u8] {
+        let start = self.offset;
+        self.offset += 1;
+        while self.offset < self.bytes.len() && self.peek() != b'"' {
+            self.offset += if self.peek() == b'\\' { 2 } else { 1 };
         }
-        self.at = (self.at + 1).min(self.bytes.len());
-        &self.bytes[start..self.at]
+        self.offset = (self.offset + 1).min(self.bytes.len());
+        &self.bytes[start..self.offset]
     }
 
-    fn skip(&mut self) {
+    fn skip_value(&mut self) {
         let mut depth = 0_usize;
         loop {
-            self.space();
+            self.skip_whitespace();
             match self.peek() {
                 b'"' => {
-                    self.string();
+                    self.read_string();
                 }
                 b'{' | b'[' => {
                     depth += 1;
-                    self.at += 1;
+                    self.offset += 1;
                 }
                 b'}' | b']' => {
                     depth = depth.saturating_sub(1);
-                    self.at += 1;
+                    self.offset += 1;
                 }
-                b',' | b':' => self.at += 1,
+                b',' | b':' => self.offset += 1,
                 _ => {
                     while !matches!(
                         self.peek(),
                         b',' | b'}' | b']' | b' ' | b'\n' | b'\r' | b'\t' | 0
                     ) {
-                        self.at += 1;
+                        self.offset += 1;
                     }
                 }
             }
-            if depth == 0 || self.at >= self.bytes.len() {
+            if depth == 0 || self.offset >= self.bytes.len() {
                 return;
             }
         }
@@ -227,61 +229,63 @@ impl<'a> Walk<'a> {
 /// Returns the duplicate keys in the objects of a valid JSON document.
 pub(super) fn duplicate_keys(text: &str) -> Vec<(Path, String)> {
     use std::collections::BTreeSet;
-    enum Open {
+    enum OpenContainer {
         Object(BTreeSet<String>, Path, Option<String>),
         List(usize, Path),
     }
-    fn child(open: &[Open]) -> Path {
-        match open.last() {
+    fn child_path(stack: &[OpenContainer]) -> Path {
+        match stack.last() {
             None => Path::root(),
-            Some(Open::Object(_, path, key)) => path.key(key.as_deref().unwrap_or_default()),
-            Some(Open::List(index, path)) => path.index(*index),
+            Some(OpenContainer::Object(_, path, key)) => {
+                path.key(key.as_deref().unwrap_or_default())
+            }
+            Some(OpenContainer::List(index, path)) => path.index(*index),
         }
     }
-    let mut walk = Walk {
+    let mut cursor = JsonCursor {
         bytes: text.as_bytes(),
-        at: 0,
+        offset: 0,
     };
-    let mut open: Vec<Open> = Vec::new();
-    let mut found = Vec::new();
-    while walk.at < walk.bytes.len() {
-        walk.space();
-        match walk.peek() {
+    let mut stack: Vec<OpenContainer> = Vec::new();
+    let mut duplicates = Vec::new();
+    while cursor.offset < cursor.bytes.len() {
+        cursor.skip_whitespace();
+        match cursor.peek() {
             b'{' => {
-                let path = child(&open);
-                open.push(Open::Object(BTreeSet::new(), path, None));
-                walk.at += 1;
+                let path = child_path(&stack);
+                stack.push(OpenContainer::Object(BTreeSet::new(), path, None));
+                cursor.offset += 1;
             }
             b'[' => {
-                let path = child(&open);
-                open.push(Open::List(0, path));
-                walk.at += 1;
+                let path = child_path(&stack);
+                stack.push(OpenContainer::List(0, path));
+                cursor.offset += 1;
             }
             b'}' | b']' => {
-                open.pop();
-                walk.at += 1;
+                stack.pop();
+                cursor.offset += 1;
             }
             b',' => {
-                match open.last_mut() {
-                    Some(Open::List(index, _)) => *index += 1,
-                    Some(Open::Object(_, _, key)) => *key = None,
+                match stack.last_mut() {
+                    Some(OpenContainer::List(index, _)) => *index += 1,
+                    Some(OpenContainer::Object(_, _, key)) => *key = None,
                     None => {}
                 }
-                walk.at += 1;
+                cursor.offset += 1;
             }
             b'"' => {
-                let text = walk.string();
-                if let Some(Open::Object(seen, path, key @ None)) = open.last_mut()
+                let text = cursor.read_string();
+                if let Some(OpenContainer::Object(seen, path, key @ None)) = stack.last_mut()
                     && let Ok(name) = serde_json::from_slice::<String>(text)
                 {
                     if !seen.insert(name.clone()) {
-                        found.push((path.clone(), name.clone()));
+                        duplicates.push((path.clone(), name.clone()));
                     }
                     *key = Some(name);
                 }
             }
-            _ => walk.at += 1,
+            _ => cursor.offset += 1,
         }
     }
-    found
+    duplicates
 }

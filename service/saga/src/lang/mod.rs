@@ -16,13 +16,13 @@ mod state;
 mod task;
 
 pub use call_settings::CallSettings;
-pub(crate) use designer::as_plain;
+pub(crate) use designer::parse_as_plain_definition;
 pub use location::{Location, Path};
 pub use machine::{
     Catch, Choice, Digest, Fork, Loop, Machine, Money, Recover, Retry, Script, Service, State,
     StateId, StateKind, StatusRule, StatusWhen, Task, Work,
 };
-pub(crate) use parse::load_as_of;
+pub(crate) use parse::load_at_version;
 pub use parse::{load, load_named};
 pub(crate) use rules::successors;
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
-use super::attributes::{Object, Rejection};
+use super::attributes::{JsonObject, Rejection};
 use super::location::Path;
 use super::machine::Machine;
 use super::{Fault, STATES_MAX};
@@ -21,7 +21,7 @@ pub(super) type Copies = BTreeMap<String, String>;
 
 /// Expands all `Parallel` states. Returns the expanded definition and the map of copies, or `None`
 /// if there is no such state.
-pub(super) fn expand(root: &Value) -> Result<Option<(Value, Copies)>, Rejection> {
+pub(super) fn expand_parallel_states(root: &Value) -> Result<Option<(Value, Copies)>, Rejection> {
     let Some(Value::Object(states)) = root.get("States") else {
         return Ok(None);
     };
@@ -30,17 +30,17 @@ pub(super) fn expand(root: &Value) -> Result<Option<(Value, Copies)>, Rejection>
         return Ok(None);
     }
     let mut copies = Copies::new();
-    let mut copied = 0_usize;
+    let mut copied_bytes = 0_usize;
     let mut originals = BTreeSet::new();
     let mut expanded = Map::new();
-    let mut made = Map::new();
+    let mut generated = Map::new();
     for (name, state) in states {
         let path = Path::root().key("States").key(name);
         let Some(parallel) = state.as_object().filter(|_| is_parallel(state)) else {
             expanded.insert(name.clone(), state.clone());
             continue;
         };
-        let branches = Object::of(state, path.clone())?.texts("Branches")?;
+        let branches = JsonObject::from_value(state, path.clone())?.string_list("Branches")?;
         let branches = branches.unwrap_or_default();
         let join = format!("_join_of_{name}");
         let mut names = Vec::new();
@@ -56,62 +56,64 @@ pub(super) fn expand(root: &Value) -> Result<Option<(Value, Copies)>, Rejection>
                 task.get("Type").and_then(Value::as_str),
                 Some("ServiceTask" | "ScriptTask" | "SubStateMachine")
             ) {
-                let why =
+                let reason =
                     format!("`{branch}` is not a task, but every branch of a Parallel must be one");
-                return Err((path, Fault::Fork(why)));
+                return Err((path, Fault::Fork(reason)));
             }
             let text = serde_json::to_string(task).unwrap_or_default();
             // The generated name is stored several times.
-            copied = copied.saturating_add(text.len() + 4 * (name.len() + branch.len()));
-            if copies.len() >= STATES_MAX || copied > COPIES_BYTES_MAX {
-                let why = "the Parallel states have too many or too large branches";
-                return Err((path, Fault::Fork(why.into())));
+            copied_bytes =
+                copied_bytes.saturating_add(text.len() + 4 * (name.len() + branch.len()));
+            if copies.len() >= STATES_MAX || copied_bytes > COPIES_BYTES_MAX {
+                let reason = "the Parallel states have too many or too large branches";
+                return Err((path, Fault::Fork(reason.into())));
             }
             originals.insert(original);
             let mut task = task.clone();
             task.insert("Next".into(), join.as_str().into());
             let copy = format!("{name}-parallel-{index}-{branch}");
-            if made.insert(copy.clone(), task.into()).is_some() {
-                let why = format!("two Parallel branches have the same generated name `{copy}`");
-                return Err((path, Fault::Fork(why)));
+            if generated.insert(copy.clone(), task.into()).is_some() {
+                let reason = format!("two Parallel branches have the same generated name `{copy}`");
+                return Err((path, Fault::Fork(reason)));
             }
             copies.insert(copy.clone(), branch.to_string());
             names.push(copy);
         }
         let mut parallel = parallel.clone();
-        let mut met = Map::new();
-        met.insert("Type".into(), "Join".into());
+        let mut join_state = Map::new();
+        join_state.insert("Type".into(), "Join".into());
         if let Some(next) = parallel.remove("Next") {
-            met.insert("Next".into(), next);
+            join_state.insert("Next".into(), next);
         }
         if !names.is_empty() {
             parallel.insert("Branches".into(), json!(names));
         }
-        made.insert(join.clone(), met.into());
+        generated.insert(join.clone(), join_state.into());
         copies.insert(join, name.clone());
         expanded.insert(name.clone(), parallel.into());
     }
-    if let Some(name) = made.keys().find(|name| states.contains_key(*name)) {
+    if let Some(name) = generated.keys().find(|name| states.contains_key(*name)) {
         let path = Path::root().key("States").key(name);
-        let why = format!("state `{name}` conflicts with the generated name of a Parallel branch");
-        return Err((path, Fault::Fork(why)));
+        let reason =
+            format!("state `{name}` conflicts with the generated name of a Parallel branch");
+        return Err((path, Fault::Fork(reason)));
     }
-    expanded.extend(made);
+    expanded.extend(generated);
     // Remove the source tasks that are used only as branches, including those that only such a task
     // refers to.
     let mut kept: BTreeSet<String> = BTreeSet::new();
-    let mut open: Vec<&Value> = expanded
+    let mut pending: Vec<&Value> = expanded
         .iter()
         .filter(|(name, _)| !originals.contains(name))
         .map(|(_, state)| state)
         .collect();
     let start = root.get("StartState").cloned().unwrap_or_default();
     let start = json!({ "Next": start });
-    open.push(&start);
-    while let Some(state) = open.pop() {
-        for name in named(state) {
+    pending.push(&start);
+    while let Some(state) = pending.pop() {
+        for name in referenced_states(state) {
             if originals.contains(&name) && !kept.contains(&name) {
-                open.extend(expanded.get(&name));
+                pending.extend(expanded.get(&name));
                 kept.insert(name);
             }
         }
@@ -123,7 +125,7 @@ pub(super) fn expand(root: &Value) -> Result<Option<(Value, Copies)>, Rejection>
 }
 
 /// Returns the names of all states that `state` refers to.
-fn named(state: &Value) -> Vec<String> {
+fn referenced_states(state: &Value) -> Vec<String> {
     let list = |key: &str| {
         state
             .get(key)
@@ -131,7 +133,7 @@ fn named(state: &Value) -> Vec<String> {
             .into_iter()
             .flatten()
     };
-    let next = |one| Value::get(one, "Next");
+    let next = |rule| Value::get(rule, "Next");
     ["Next", "Default", "CompensateState"]
         .iter()
         .filter_map(|key| state.get(key))
@@ -143,7 +145,7 @@ fn named(state: &Value) -> Vec<String> {
 }
 
 /// Maps a path in the expanded definition to the path in the source.
-pub(super) fn written(path: Path, copies: &Copies) -> Path {
+pub(super) fn source_path(path: Path, copies: &Copies) -> Path {
     match path.key_at(1).and_then(|name| copies.get(name)) {
         Some(original) => path.with_key_at(1, original),
         None => path,

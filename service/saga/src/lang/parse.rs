@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use super::attributes::{Object, Rejection, Warnings, wrong};
-use super::lenient::{Strict, line_and_column};
+use super::attributes::{JsonObject, Rejection, Warnings, type_error};
+use super::lenient::{StrictJson, line_and_column};
 use super::location::{Location, Path, duplicate_keys};
 use super::machine::{Digest, Machine, Recover, State, StateId, StateKind, Task, Work};
-use super::state::Names;
+use super::state::ParseContext;
 use super::{
     Fault, LoadError, MACHINE_BYTES_MAX, STATES_MAX, Warning, WarningKind, designer, fork, keys,
     parallel, rules, state,
@@ -19,7 +19,7 @@ use super::{
 use crate::expr::{Dialect, Language, VERSION};
 
 /// Maximum number of warnings for which a line number is computed.
-const LINES_MAX: usize = 100;
+const LOCATED_WARNINGS_MAX: usize = 100;
 
 /// Loads a saga definition in the plain format or the designer format.
 ///
@@ -36,93 +36,105 @@ pub fn load(text: &str) -> Result<Machine, LoadError> {
 ///
 /// See [`load`].
 pub fn load_named(file: Option<&str>, text: &str) -> Result<Machine, LoadError> {
-    load_as_of(u32::MAX, file, text)
+    load_at_version(u32::MAX, file, text)
 }
 
 /// Parses strict or lenient JSON. For lenient input, also returns its strict form.
-pub(super) fn json(text: &str) -> Result<(Value, Option<String>), (usize, String)> {
+pub(super) fn parse_lenient_json(text: &str) -> Result<(Value, Option<String>), (usize, String)> {
     if let Ok(root) = serde_json::from_str(text) {
         return Ok((root, None));
     }
-    let strict = Strict::of(text).map_err(|(at, why)| (at, why.to_owned()))?;
+    let strict =
+        StrictJson::from_lenient(text).map_err(|(offset, message)| (offset, message.to_owned()))?;
     match serde_json::from_str(&strict.json) {
         Ok(root) => Ok((root, Some(strict.json))),
         Err(error) => {
             let line = strict.json.split_inclusive('\n').take(error.line() - 1);
-            let at = line.map(str::len).sum::<usize>() + error.column();
-            let why = error.to_string();
-            let why = why.rsplit_once(" at line ").map_or(&*why, |(why, _)| why);
-            Err((strict.place(at.saturating_sub(1)), why.to_owned()))
+            let offset = line.map(str::len).sum::<usize>() + error.column();
+            let message = error.to_string();
+            let message = message
+                .rsplit_once(" at line ")
+                .map_or(&*message, |(message, _)| message);
+            Err((
+                strict.source_offset(offset.saturating_sub(1)),
+                message.to_owned(),
+            ))
         }
     }
 }
 
 /// Loads a definition at a given feature version of the log (see [`Language`]). While the log has
 /// an older version, everything that the older release rejects is rejected.
-pub(crate) fn load_as_of(
+pub(crate) fn load_at_version(
     log_version: u32,
     file: Option<&str>,
     text: &str,
 ) -> Result<Machine, LoadError> {
     let has_java = log_version >= VERSION;
-    let place = |line, path| Location {
+    let location = |line, path| Location {
         file: file.map(Into::into),
         line,
         path,
     };
     if text.len() > MACHINE_BYTES_MAX {
-        let what = Box::new(Fault::TooLarge(text.len()));
-        let place = place(None, Path::root());
-        return Err(LoadError { place, what });
+        let cause = Box::new(Fault::TooLarge(text.len()));
+        let location = location(None, Path::root());
+        return Err(LoadError {
+            place: location,
+            what: cause,
+        });
     }
     let (root, strict) = if has_java {
-        json(text).map_err(|(at, why)| {
-            let (line, column) = line_and_column(text, at);
+        parse_lenient_json(text).map_err(|(offset, message)| {
+            let (line, column) = line_and_column(text, offset);
             LoadError {
-                place: place(Some((line, column)), Path::root()),
-                what: Box::new(Fault::Json(format!("{why} at line {line} column {column}"))),
+                place: location(Some((line, column)), Path::root()),
+                what: Box::new(Fault::Json(format!(
+                    "{message} at line {line} column {column}"
+                ))),
             }
         })?
     } else {
         let root = serde_json::from_str(text).map_err(|error| LoadError {
-            place: place(Some((error.line(), error.column())), Path::root()),
+            place: location(Some((error.line(), error.column())), Path::root()),
             what: Box::new(Fault::Json(error.to_string())),
         })?;
         (root, None)
     };
     // A designer file gets no line numbers, because paths refer to the converted definition.
-    let drawn = designer::is_drawn(&root);
+    let is_drawn = designer::is_designer_format(&root);
     let mut copies = parallel::Copies::new();
     let locate = |path: Path, copies: &parallel::Copies| {
-        let path = parallel::written(path, copies);
-        let line = (!drawn).then(|| path.find(text));
-        place(line, path)
+        let path = parallel::source_path(path, copies);
+        let line = (!is_drawn).then(|| path.find(text));
+        location(line, path)
     };
-    let mut doubts = Warnings::new();
-    let machine =
-        read(&root, text, has_java, &mut doubts, &mut copies).map_err(|(path, what)| {
-            LoadError {
-                place: locate(path, &copies),
-                what: Box::new(what),
-            }
-        })?;
+    let mut load_warnings = Warnings::new();
+    let machine = read_machine(&root, text, has_java, &mut load_warnings, &mut copies).map_err(
+        |(path, cause)| LoadError {
+            place: locate(path, &copies),
+            what: Box::new(cause),
+        },
+    )?;
     // Limit the line lookups, because each one scans the source.
-    let line = |number: usize, path: &Path| (number < LINES_MAX && !drawn).then(|| path.find(text));
+    let line = |number: usize, path: &Path| {
+        (number < LOCATED_WARNINGS_MAX && !is_drawn).then(|| path.find(text))
+    };
     // Report a warning only once if several copies of a state have it.
     let mut seen = BTreeSet::new();
-    let warnings = doubts
+    let warnings = load_warnings
         .into_iter()
-        .map(|(path, what)| (parallel::written(path, &copies), what))
-        .filter(|(path, what)| seen.insert(format!("{path} {what}")))
+        .map(|(path, cause)| (parallel::source_path(path, &copies), cause))
+        .filter(|(path, cause)| seen.insert(format!("{path} {cause}")))
         .chain(
             duplicate_keys(strict.as_deref().unwrap_or(text))
                 .into_iter()
                 .map(|(path, key)| (path, WarningKind::DuplicateKey(key))),
         )
         .enumerate()
-        .map(|(number, (path, what))| Warning {
-            place: place(line(number, &path), path),
-            what,
+        .map(|(number, (path, cause))| Warning {
+            place: location(line(number, &path), path),
+            what: cause,
         })
         .collect();
     Ok(Machine {
@@ -131,28 +143,28 @@ pub(crate) fn load_as_of(
     })
 }
 
-fn read(
+fn read_machine(
     root: &Value,
     text: &str,
     has_java: bool,
-    doubts: &mut Warnings,
+    load_warnings: &mut Warnings,
     copies: &mut parallel::Copies,
 ) -> Result<Machine, Rejection> {
-    let root = if designer::is_drawn(root) {
-        Cow::Owned(designer::plain(root)?)
+    let root = if designer::is_designer_format(root) {
+        Cow::Owned(designer::convert_diagram(root)?)
     } else {
         Cow::Borrowed(root)
     };
-    let root = match parallel::expand(&root)? {
-        Some((expanded, made)) => {
-            *copies = made;
+    let root = match parallel::expand_parallel_states(&root)? {
+        Some((expanded, generated)) => {
+            *copies = generated;
             Cow::Owned(expanded)
         }
         None => root,
     };
-    let object = Object::of(&root, Path::root())?;
-    let unknown = keys::unknown(object.map, &[keys::MACHINE], &object.path);
-    note_unknown(unknown, doubts);
+    let object = JsonObject::from_value(&root, Path::root())?;
+    let unknown = keys::unknown_keys(object.map, &[keys::MACHINE], &object.path);
+    warn_about_unknown_keys(unknown, load_warnings);
 
     let states = object
         .object("States")?
@@ -164,94 +176,109 @@ fn read(
         .zip(states.map.keys())
         .map(|(id, name)| (name.as_str().into(), StateId(id)))
         .collect();
-    let names = Names {
+    let names = ParseContext {
         by_name: &by_name,
         language: Language {
-            dialect: dialect(&object)?,
+            dialect: read_dialect(&object)?,
             has_java,
         },
-        services: if has_java { services(&object)? } else { None },
+        services: if has_java {
+            read_service_map(&object)?
+        } else {
+            None
+        },
     };
-    let mut all = Vec::with_capacity(states.map.len());
+    let mut compiled = Vec::with_capacity(states.map.len());
     for (name, value) in states.map {
-        let object = Object::of(value, states.path.key(name))?;
-        all.push(state::read(name, &object, names, doubts)?);
+        let object = JsonObject::from_value(value, states.path.key(name))?;
+        compiled.push(state::read_state(name, &object, names, load_warnings)?);
     }
-    let start = object.must_name("StartState")?;
+    let start = object.required_text("StartState")?;
     let start = names.find(start, &Path::root().key("StartState"))?;
     let mut machine = Machine {
-        name: object.must_name("Name")?.into(),
+        name: object.required_text("Name")?.into(),
         comment: object.text("Comment")?.map(Into::into),
         version: object.text("Version")?.unwrap_or_default().into(),
         text: text.into(),
         digest: Digest::of(text),
         start,
-        recover: recover(&object, doubts)?,
-        is_persist: object.flag("IsPersist", doubts) != Some(false),
-        retry_updates: object.flag("IsRetryPersistModeUpdate", doubts),
-        compensation_updates: object.flag("IsCompensatePersistModeUpdate", doubts),
+        recover: read_recovery_strategy(&object, load_warnings)?,
+        is_persist: object.flag("IsPersist", load_warnings) != Some(false),
+        retry_updates: object.flag("IsRetryPersistModeUpdate", load_warnings),
+        compensation_updates: object.flag("IsCompensatePersistModeUpdate", load_warnings),
         extensions: object.get("Extensions").cloned(),
-        states: all,
+        states: compiled,
         by_name,
         forks: Vec::new(),
         copies: copies.clone(),
         warnings: Vec::new(),
     };
-    compensate_sub_machines(&mut machine)?;
-    mark_compensation(&mut machine)?;
-    fork::pair(&mut machine)?;
-    rules::check(&machine)?;
+    add_sub_machine_compensations(&mut machine)?;
+    mark_compensation_pairs(&mut machine)?;
+    fork::pair_forks_with_joins(&mut machine)?;
+    rules::check_seata_rules(&machine)?;
     Ok(machine)
 }
 
-pub(super) fn note_unknown(
+pub(super) fn warn_about_unknown_keys(
     unknown: Vec<(Path, String, Option<&'static str>)>,
-    doubts: &mut Warnings,
+    load_warnings: &mut Warnings,
 ) {
     for (path, key, nearest) in unknown {
-        doubts.push((path, WarningKind::UnknownKey { key, nearest }));
+        load_warnings.push((path, WarningKind::UnknownKey { key, nearest }));
     }
 }
 
 /// Reads `Extensions.services`, which maps the bean names in a definition to RPC services.
-fn services<'a>(object: &Object<'a>) -> Result<Option<&'a Map<String, Value>>, Rejection> {
+fn read_service_map<'a>(
+    object: &JsonObject<'a>,
+) -> Result<Option<&'a Map<String, Value>>, Rejection> {
     let path = object.path.key("Extensions").key("services");
-    match object.get("Extensions").and_then(|all| all.get("services")) {
+    match object
+        .get("Extensions")
+        .and_then(|entries| entries.get("services"))
+    {
         None | Some(Value::Null) => Ok(None),
-        Some(Value::Object(all)) => match all.iter().find(|(_, service)| !service.is_string()) {
-            Some((name, other)) => Err(wrong(&path.key(name), "`interface:version`", other)),
-            None => Ok(Some(all)),
+        Some(Value::Object(entries)) => match entries
+            .iter()
+            .find(|(_, service)| !service.is_string())
+        {
+            Some((name, other)) => Err(type_error(&path.key(name), "`interface:version`", other)),
+            None => Ok(Some(entries)),
         },
-        Some(other) => Err(wrong(&path, "an object", other)),
+        Some(other) => Err(type_error(&path, "an object", other)),
     }
 }
 
 /// Reads the expression dialect from `Extensions.expression`. seata-go needs no such setting,
 /// because it supports only CEL.
-fn dialect(object: &Object<'_>) -> Result<Dialect, Rejection> {
-    let said = object
+fn read_dialect(object: &JsonObject<'_>) -> Result<Dialect, Rejection> {
+    let configured = object
         .get("Extensions")
-        .and_then(|all| all.get("expression"));
-    match said {
+        .and_then(|extensions| extensions.get("expression"));
+    match configured {
         None => Ok(Dialect::Spring),
         Some(Value::String(text)) if text.eq_ignore_ascii_case("cel") => Ok(Dialect::Cel),
         Some(Value::String(text)) if text.eq_ignore_ascii_case("spring") => Ok(Dialect::Spring),
         Some(other) => {
             let path = object.path.key("Extensions").key("expression");
-            Err(wrong(&path, "`cel` or `spring`", other))
+            Err(type_error(&path, "`cel` or `spring`", other))
         }
     }
 }
 
-fn recover(object: &Object<'_>, doubts: &mut Warnings) -> Result<Option<Recover>, Rejection> {
+fn read_recovery_strategy(
+    object: &JsonObject<'_>,
+    load_warnings: &mut Warnings,
+) -> Result<Option<Recover>, Rejection> {
     let path = object.path.key("RecoverStrategy");
-    let strategy = match object.name("RecoverStrategy")? {
+    let strategy = match object.non_blank_text("RecoverStrategy")? {
         None => None,
         Some("Compensate") => Some(Recover::Compensate),
         Some("Forward") => Some(Recover::Forward),
         Some("Pivot") => {
             let portable = "write `\"RecoverStrategy\": \"Forward\"` and `\"Extensions\": {\"recover\": \"Pivot\"}`";
-            doubts.push((path, WarningKind::NotSeata(portable)));
+            load_warnings.push((path, WarningKind::NotSeata(portable)));
             Some(Recover::Pivot)
         }
         Some(other) => {
@@ -268,15 +295,15 @@ fn recover(object: &Object<'_>, doubts: &mut Warnings) -> Result<Option<Recover>
         Some(Value::String(text)) if text == "Pivot" => Ok(Some(Recover::Pivot)),
         Some(other) => {
             let path = object.path.key("Extensions").key("recover");
-            Err(wrong(&path, "`Pivot`", other))
+            Err(type_error(&path, "`Pivot`", other))
         }
     }
 }
 
 /// Adds a generated compensation to each `SubStateMachine` state that has none. It compensates the
 /// whole child saga (`SubStateMachineParser.java`).
-fn compensate_sub_machines(machine: &mut Machine) -> Result<(), Rejection> {
-    let wanting: Vec<usize> = machine
+fn add_sub_machine_compensations(machine: &mut Machine) -> Result<(), Rejection> {
+    let uncompensated: Vec<usize> = machine
         .states
         .iter()
         .enumerate()
@@ -287,7 +314,7 @@ fn compensate_sub_machines(machine: &mut Machine) -> Result<(), Rejection> {
         })
         .map(|(index, _)| index)
         .collect();
-    for index in wanting {
+    for index in uncompensated {
         let name = format!(
             "_compensate_sub_machine_state_{}",
             machine.states[index].name
@@ -312,7 +339,7 @@ fn compensate_sub_machines(machine: &mut Machine) -> Result<(), Rejection> {
 
 /// Marks tasks that have a compensation as `IsForUpdate`, and their compensations as
 /// `IsForCompensation` (`StateMachineParserImpl.java`).
-fn mark_compensation(machine: &mut Machine) -> Result<(), Rejection> {
+fn mark_compensation_pairs(machine: &mut Machine) -> Result<(), Rejection> {
     let pairs: Vec<(usize, StateId)> = machine
         .states
         .iter()

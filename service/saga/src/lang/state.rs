@@ -6,16 +6,18 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use super::attributes::{Object, Rejection, Warnings, expression, template, wrong};
+use super::attributes::{
+    JsonObject, Rejection, Warnings, parse_expression, parse_template, type_error,
+};
 use super::location::Path;
 use super::machine::{Choice, Fork, Money, Service, State, StateId, StateKind, Work};
-use super::parse::note_unknown;
+use super::parse::warn_about_unknown_keys;
 use super::{Fault, WarningKind, keys, task};
 use crate::expr::Language;
 
 /// Context for parsing a state: the names of all states and the expression language.
 #[derive(Clone, Copy)]
-pub(super) struct Names<'a> {
+pub(super) struct ParseContext<'a> {
     pub by_name: &'a BTreeMap<Arc<str>, StateId>,
     pub language: Language,
     /// Optional map from bean names to RPC services: `"Extensions": {"services": {"bean":
@@ -23,7 +25,7 @@ pub(super) struct Names<'a> {
     pub services: Option<&'a Map<String, Value>>,
 }
 
-impl Names<'_> {
+impl ParseContext<'_> {
     pub fn find(self, name: &str, path: &Path) -> Result<StateId, Rejection> {
         self.by_name
             .get(name)
@@ -32,51 +34,55 @@ impl Names<'_> {
     }
 
     /// Resolves the state that an attribute names. An empty name counts as absent.
-    pub fn of(self, object: &Object<'_>, key: &str) -> Result<Option<StateId>, Rejection> {
+    pub fn resolve_attribute(
+        self,
+        object: &JsonObject<'_>,
+        key: &str,
+    ) -> Result<Option<StateId>, Rejection> {
         object
-            .name(key)?
+            .non_blank_text(key)?
             .map(|name| self.find(name, &object.path.key(key)))
             .transpose()
     }
 }
 
-pub(super) fn read(
+pub(super) fn read_state(
     name: &str,
-    object: &Object<'_>,
-    names: Names<'_>,
-    doubts: &mut Warnings,
+    object: &JsonObject<'_>,
+    names: ParseContext<'_>,
+    warnings: &mut Warnings,
 ) -> Result<State, Rejection> {
-    let kind = object.must_name("Type")?;
-    let unknown = keys::unknown(object.map, &keys::of_state(kind), &object.path);
-    let next = names.of(object, "Next")?;
+    let kind = object.required_text("Type")?;
+    let unknown = keys::unknown_keys(object.map, &keys::keys_of_state(kind), &object.path);
+    let next = names.resolve_attribute(object, "Next")?;
     let state_kind = match kind {
-        "ServiceTask" => StateKind::Task(task::read(
-            service(name, object, names, doubts)?,
+        "ServiceTask" => StateKind::Task(task::read_task(
+            read_service(name, object, names, warnings)?,
             object,
             names,
-            doubts,
+            warnings,
         )?),
         "ScriptTask" => {
-            let work = Work::Script(script(object, names)?);
-            StateKind::Task(task::read(work, object, names, doubts)?)
+            let work = Work::Script(read_script(object, names)?);
+            StateKind::Task(task::read_task(work, object, names, warnings)?)
         }
         "SubStateMachine" => {
-            let work = Work::SubMachine(object.must_name("StateMachineName")?.into());
-            StateKind::Task(task::read(work, object, names, doubts)?)
+            let work = Work::SubMachine(object.required_text("StateMachineName")?.into());
+            StateKind::Task(task::read_task(work, object, names, warnings)?)
         }
-        "CompensateSubMachine" => StateKind::Task(task::read(
+        "CompensateSubMachine" => StateKind::Task(task::read_task(
             Work::CompensateSubMachine,
             object,
             names,
-            doubts,
+            warnings,
         )?),
         "Choice" => {
             if next.is_some() {
-                let what =
+                let message =
                     "a Choice that has `Next` always continues there, regardless of its conditions";
-                doubts.push((object.path.key("Next"), WarningKind::Misleading(what)));
+                warnings.push((object.path.key("Next"), WarningKind::Misleading(message)));
             }
-            StateKind::Choice(choice(object, names, doubts)?)
+            StateKind::Choice(read_choice(object, names, warnings)?)
         }
         "CompensationTrigger" => StateKind::CompensationTrigger,
         "Succeed" => StateKind::Succeed,
@@ -84,12 +90,12 @@ pub(super) fn read(
             code: object.text("ErrorCode")?.map(Into::into),
             message: object.text("Message")?.map(Into::into),
         },
-        "Fork" => StateKind::Fork(fork(object, names, false)?),
-        "Parallel" => StateKind::Fork(fork(object, names, true)?),
+        "Fork" => StateKind::Fork(read_fork(object, names, false)?),
+        "Parallel" => StateKind::Fork(read_fork(object, names, true)?),
         "Join" => StateKind::Join,
         other => return Err((object.path.key("Type"), Fault::StateType(other.into()))),
     };
-    note_unknown(unknown, doubts);
+    warn_about_unknown_keys(unknown, warnings);
     let extensions = object.object("Extensions")?;
     Ok(State {
         name: name.into(),
@@ -97,71 +103,82 @@ pub(super) fn read(
         next,
         money: extensions
             .as_ref()
-            .map_or(Ok(None), |extensions| money(extensions, names))?,
+            .map_or(Ok(None), |extensions| read_money_effect(extensions, names))?,
         extensions: extensions.map(|extensions| Map::clone(extensions.map)),
         kind: state_kind,
     })
 }
 
-fn money(extensions: &Object<'_>, names: Names<'_>) -> Result<Option<Money>, Rejection> {
+fn read_money_effect(
+    extensions: &JsonObject<'_>,
+    names: ParseContext<'_>,
+) -> Result<Option<Money>, Rejection> {
     let path = extensions.path.key("effect");
     let effect = match extensions.get("effect") {
         None => return Ok(None),
         Some(Value::String(text)) if text == "debit" => Money::Debit,
         Some(Value::String(text)) if text == "credit" => Money::Credit,
-        Some(other) => return Err(wrong(&path, "`debit` or `credit`", other)),
+        Some(other) => return Err(type_error(&path, "`debit` or `credit`", other)),
     };
     for key in ["account", "amount"] {
         if let Some(value) = extensions.get(key) {
-            template(names.language, value, &extensions.path.key(key))?;
+            parse_template(names.language, value, &extensions.path.key(key))?;
         }
     }
     Ok(Some(effect))
 }
 
-fn service(
+fn read_service(
     state: &str,
-    object: &Object<'_>,
-    names: Names<'_>,
-    doubts: &mut Warnings,
+    object: &JsonObject<'_>,
+    names: ParseContext<'_>,
+    warnings: &mut Warnings,
 ) -> Result<Work, Rejection> {
     let name = object.text("ServiceName")?.unwrap_or_default();
-    let meant = names
+    let mapped = names
         .services
-        .and_then(|all| all.get(name))
+        .and_then(|services| services.get(name))
         .and_then(Value::as_str);
     // Only warn, because Seata requires these keys only at call time and its own fixtures omit
     // them.
     for key in ["ServiceName", "ServiceMethod"] {
-        if object.name(key)?.is_none() {
-            let what = "a ServiceTask without `ServiceName` and `ServiceMethod` cannot be called";
-            doubts.push((object.path.clone(), WarningKind::Misleading(what)));
+        if object.non_blank_text(key)?.is_none() {
+            let message =
+                "a ServiceTask without `ServiceName` and `ServiceMethod` cannot be called";
+            warnings.push((object.path.clone(), WarningKind::Misleading(message)));
             break;
         }
     }
     Ok(Work::Service(Arc::new(Service {
         state: state.into(),
-        name: meant.unwrap_or(name).into(),
+        name: mapped.unwrap_or(name).into(),
         method: object.text("ServiceMethod")?.unwrap_or_default().into(),
-        kind: object.name("ServiceType")?.unwrap_or("SpringBean").into(),
+        kind: object
+            .non_blank_text("ServiceType")?
+            .unwrap_or("SpringBean")
+            .into(),
         parameter_types: object
-            .texts("ParameterTypes")?
+            .string_list("ParameterTypes")?
             .map(|types| types.iter().map(ToString::to_string).collect()),
-        is_async: object.flag("IsAsync", doubts) == Some(true),
+        is_async: object.flag("IsAsync", warnings) == Some(true),
     })))
 }
 
-fn script(object: &Object<'_>, names: Names<'_>) -> Result<super::Script, Rejection> {
-    let language = object.name("ScriptType")?.unwrap_or("groovy");
+fn read_script(
+    object: &JsonObject<'_>,
+    names: ParseContext<'_>,
+) -> Result<super::Script, Rejection> {
+    let language = object.non_blank_text("ScriptType")?.unwrap_or("groovy");
     if language != "groovy" {
         let path = object.path.key("ScriptType");
         return Err((path, Fault::Unsupported(format!("scripts in {language}"))));
     }
-    let content = object.must_name("ScriptContent")?;
-    let program = crate::expr::Program::read(names.language, content).map_err(|why| {
-        let path = object.path.key("ScriptContent");
-        (path, Fault::Script(why.to_string()))
-    })?;
+    let content = object.required_text("ScriptContent")?;
+    let program =
+        crate::expr::Program::parse_in_language(names.language, content).map_err(|error| {
+            let path = object.path.key("ScriptContent");
+            (path, Fault::Script(error.to_string()))
+        })?;
     Ok(super::Script {
         language: language.into(),
         program,
@@ -169,10 +186,14 @@ fn script(object: &Object<'_>, names: Names<'_>) -> Result<super::Script, Reject
 }
 
 /// Parses a `Fork` or `Parallel` state. Its join is resolved later, when all states are known.
-fn fork(object: &Object<'_>, names: Names<'_>, is_parallel: bool) -> Result<Fork, Rejection> {
+fn read_fork(
+    object: &JsonObject<'_>,
+    names: ParseContext<'_>,
+    is_parallel: bool,
+) -> Result<Fork, Rejection> {
     let path = object.path.key("Branches");
     let branches = object
-        .texts("Branches")?
+        .string_list("Branches")?
         .filter(|branches| !branches.is_empty())
         .ok_or_else(|| (object.path.clone(), Fault::Missing("Branches")))?;
     let branches: Vec<StateId> = branches
@@ -190,34 +211,37 @@ fn fork(object: &Object<'_>, names: Names<'_>, is_parallel: bool) -> Result<Fork
         branches,
         is_parallel,
         output: if is_parallel {
-            task::output(object, names)?
+            task::read_output(object, names)?
         } else {
             Vec::new()
         },
     })
 }
 
-fn choice(
-    object: &Object<'_>,
-    names: Names<'_>,
-    doubts: &mut Warnings,
+fn read_choice(
+    object: &JsonObject<'_>,
+    names: ParseContext<'_>,
+    warnings: &mut Warnings,
 ) -> Result<Choice, Rejection> {
     let (list, path) = object
         .list("Choices")?
         .ok_or_else(|| (object.path.clone(), Fault::Missing("Choices")))?;
     let mut choices = Vec::with_capacity(list.len());
     for (index, value) in list.iter().enumerate() {
-        let one = Object::of(value, path.index(index))?;
-        note_unknown(keys::unknown(one.map, &[keys::CHOICE], &one.path), doubts);
-        let text = one.must_name("Expression")?;
-        let next = one.must_name("Next")?;
+        let entry = JsonObject::from_value(value, path.index(index))?;
+        warn_about_unknown_keys(
+            keys::unknown_keys(entry.map, &[keys::CHOICE], &entry.path),
+            warnings,
+        );
+        let text = entry.required_text("Expression")?;
+        let next = entry.required_text("Next")?;
         choices.push((
-            expression(names.language, text, &one.path.key("Expression"))?,
-            names.find(next, &one.path.key("Next"))?,
+            parse_expression(names.language, text, &entry.path.key("Expression"))?,
+            names.find(next, &entry.path.key("Next"))?,
         ));
     }
     Ok(Choice {
         choices,
-        default: names.of(object, "Default")?,
+        default: names.resolve_attribute(object, "Default")?,
     })
 }

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::attributes::{Object, Rejection, Warnings, expression, template, wrong};
+use super::attributes::{
+    JsonObject, Rejection, Warnings, parse_expression, parse_template, type_error,
+};
 use super::location::Path;
 use super::machine::{Catch, Loop, Retry, StatusRule, StatusWhen, Task, Work};
-use super::parse::note_unknown;
-use super::state::Names;
+use super::parse::warn_about_unknown_keys;
+use super::state::ParseContext;
 use super::{CallSettings, Fault, WarningKind, keys};
 use crate::engine::Status;
 use crate::expr::{Dialect, Language, Template};
@@ -41,51 +43,51 @@ impl Task {
     }
 }
 
-pub(super) fn read(
+pub(super) fn read_task(
     work: Work,
-    object: &Object<'_>,
-    names: Names<'_>,
-    doubts: &mut Warnings,
+    object: &JsonObject<'_>,
+    names: ParseContext<'_>,
+    warnings: &mut Warnings,
 ) -> Result<Box<Task>, Rejection> {
     let mut task = Task::new(work);
-    let compensation = object.name("CompensateState")?;
+    let compensation = object.non_blank_text("CompensateState")?;
     task.compensate = compensation.and_then(|name| names.by_name.get(name).copied());
     let is_missing = compensation.is_some() && task.compensate.is_none();
     if let (Some(name), true) = (compensation, is_missing) {
         // Seata loads such a definition and treats the state as compensated. Here, compensation
         // stops at the state.
         let path = object.path.key("CompensateState");
-        doubts.push((path, WarningKind::NoSuchState(name.into())));
+        warnings.push((path, WarningKind::NoSuchState(name.into())));
     }
     if !matches!(task.work, Work::Script(_)) {
         // These flags are ignored for scripts, which modify nothing (`ScriptTaskStateParser.java`).
         // A `CompensateSubMachine` is always a compensation.
-        task.is_for_compensation = object.flag("IsForCompensation", doubts) == Some(true)
+        task.is_for_compensation = object.flag("IsForCompensation", warnings) == Some(true)
             || matches!(task.work, Work::CompensateSubMachine);
-        task.is_for_update = object.flag("IsForUpdate", doubts) == Some(true);
-        task.is_persist = object.flag("IsPersist", doubts) != Some(false);
+        task.is_for_update = object.flag("IsForUpdate", warnings) == Some(true);
+        task.is_persist = object.flag("IsPersist", warnings) != Some(false);
     }
     task.is_for_update |= is_missing;
-    task.retry_updates = object.flag("IsRetryPersistModeUpdate", doubts);
-    task.compensation_updates = object.flag("IsCompensatePersistModeUpdate", doubts);
-    task.retry = each(object, "Retry", |one| retry(one, doubts))?;
-    task.catch = each(object, "Catch", |one| catch(one, names, doubts))?;
+    task.retry_updates = object.flag("IsRetryPersistModeUpdate", warnings);
+    task.compensation_updates = object.flag("IsCompensatePersistModeUpdate", warnings);
+    task.retry = read_object_list(object, "Retry", |rule| read_retry(rule, warnings))?;
+    task.catch = read_object_list(object, "Catch", |rule| read_catch(rule, names, warnings))?;
     if let Some((list, path)) = object.list("Input")? {
         task.input = list
             .iter()
             .enumerate()
-            .map(|(index, value)| template(names.language, value, &path.index(index)))
+            .map(|(index, value)| parse_template(names.language, value, &path.index(index)))
             .collect::<Result<_, _>>()?;
     }
-    task.output = output(object, names)?;
+    task.output = read_output(object, names)?;
     task.call = CallSettings::read(object, names.language);
     if let Some(rules) = object.object("Status")? {
-        task.status = status(&rules, names, doubts)?;
+        task.status = read_status_rules(&rules, names, warnings)?;
     }
     if let Some(repeat) = object.object("Loop")? {
-        note_unknown(
-            keys::unknown(repeat.map, &[keys::LOOP], &repeat.path),
-            doubts,
+        warn_about_unknown_keys(
+            keys::unknown_keys(repeat.map, &[keys::LOOP], &repeat.path),
+            warnings,
         );
         task.repeat = read_loop(&repeat, names)?;
     }
@@ -93,9 +95,9 @@ pub(super) fn read(
 }
 
 /// Parses `Output`, which maps variable names to templates on the result.
-pub(super) fn output(
-    object: &Object<'_>,
-    names: Names<'_>,
+pub(super) fn read_output(
+    object: &JsonObject<'_>,
+    names: ParseContext<'_>,
 ) -> Result<Vec<(Arc<str>, Template)>, Rejection> {
     let Some(output) = object.object("Output")? else {
         return Ok(Vec::new());
@@ -105,37 +107,37 @@ pub(super) fn output(
         let expected = "an Output of at most 1,024 entries";
         return Err((output.path, Fault::Value { value, expected }));
     }
-    let read = |(name, value): (&String, &Value)| {
+    let read_entry = |(name, value): (&String, &Value)| {
         let path = output.path.key(name);
         Ok((
             name.as_str().into(),
-            template(names.language, value, &path)?,
+            parse_template(names.language, value, &path)?,
         ))
     };
-    output.map.iter().map(read).collect()
+    output.map.iter().map(read_entry).collect()
 }
 
-fn each<T>(
-    object: &Object<'_>,
+fn read_object_list<T>(
+    object: &JsonObject<'_>,
     key: &str,
-    mut read: impl FnMut(&Object<'_>) -> Result<T, Rejection>,
+    mut read: impl FnMut(&JsonObject<'_>) -> Result<T, Rejection>,
 ) -> Result<Vec<T>, Rejection> {
     let Some((list, path)) = object.list(key)? else {
         return Ok(Vec::new());
     };
     list.iter()
         .enumerate()
-        .map(|(index, value)| read(&Object::of(value, path.index(index))?))
+        .map(|(index, value)| read(&JsonObject::from_value(value, path.index(index))?))
         .collect()
 }
 
-fn retry(object: &Object<'_>, doubts: &mut Warnings) -> Result<Retry, Rejection> {
-    note_unknown(
-        keys::unknown(object.map, &[keys::RETRY], &object.path),
-        doubts,
+fn read_retry(object: &JsonObject<'_>, warnings: &mut Warnings) -> Result<Retry, Rejection> {
+    warn_about_unknown_keys(
+        keys::unknown_keys(object.map, &[keys::RETRY], &object.path),
+        warnings,
     );
     Ok(Retry {
-        exceptions: object.texts("Exceptions")?.unwrap_or_default(),
+        exceptions: object.string_list("Exceptions")?.unwrap_or_default(),
         interval_seconds: object.number("IntervalSeconds")?.unwrap_or(0.0),
         attempts_max: object
             .count("MaxAttempts")?
@@ -144,40 +146,44 @@ fn retry(object: &Object<'_>, doubts: &mut Warnings) -> Result<Retry, Rejection>
     })
 }
 
-fn catch(object: &Object<'_>, names: Names<'_>, doubts: &mut Warnings) -> Result<Catch, Rejection> {
-    note_unknown(
-        keys::unknown(object.map, &[keys::CATCH], &object.path),
-        doubts,
+fn read_catch(
+    object: &JsonObject<'_>,
+    names: ParseContext<'_>,
+    warnings: &mut Warnings,
+) -> Result<Catch, Rejection> {
+    warn_about_unknown_keys(
+        keys::unknown_keys(object.map, &[keys::CATCH], &object.path),
+        warnings,
     );
     Ok(Catch {
-        exceptions: object.texts("Exceptions")?.unwrap_or_default(),
-        next: names.of(object, "Next")?,
+        exceptions: object.string_list("Exceptions")?.unwrap_or_default(),
+        next: names.resolve_attribute(object, "Next")?,
     })
 }
 
 /// Parses the `Status` rules in source order. Each key is `$Exception{class}` or an expression on
 /// the result.
-fn status(
-    rules: &Object<'_>,
-    names: Names<'_>,
-    doubts: &mut Warnings,
+fn read_status_rules(
+    rules: &JsonObject<'_>,
+    names: ParseContext<'_>,
+    warnings: &mut Warnings,
 ) -> Result<Vec<StatusRule>, Rejection> {
-    let mut read = Vec::with_capacity(rules.map.len());
+    let mut parsed = Vec::with_capacity(rules.map.len());
     for (when, value) in rules.map {
         let path = rules.path.key(when);
         let Value::String(text) = value else {
-            return Err(wrong(&path, "a status", value));
+            return Err(type_error(&path, "a status", value));
         };
-        match status_named(text, names.language.dialect) {
+        match parse_status(text, names.language.dialect) {
             Some(status) => {
-                let when = status_when(when, &path, names, doubts)?;
-                read.push(StatusRule { when, status });
+                let when = parse_status_condition(when, &path, names, warnings)?;
+                parsed.push(StatusRule { when, status });
             }
             None if names.language.dialect == Dialect::Cel => {
                 // seata-go ignores `Status` in definition files, so existing files contain
                 // arbitrary values.
-                let what = "invalid status (expected SU, FA or UN): all Status rules of this state are ignored";
-                doubts.push((path, WarningKind::Misleading(what)));
+                let message = "invalid status (expected SU, FA or UN): all Status rules of this state are ignored";
+                warnings.push((path, WarningKind::Misleading(message)));
                 return Ok(Vec::new());
             }
             None => {
@@ -187,10 +193,10 @@ fn status(
             }
         }
     }
-    Ok(read)
+    Ok(parsed)
 }
 
-fn status_named(text: &str, dialect: Dialect) -> Option<Status> {
+fn parse_status(text: &str, dialect: Dialect) -> Option<Status> {
     match (dialect, text) {
         (Dialect::Cel, "SUCCEEDED") => Some(Status::Succeeded),
         (Dialect::Cel, "FAILED") => Some(Status::Failed),
@@ -199,14 +205,18 @@ fn status_named(text: &str, dialect: Dialect) -> Option<Status> {
     }
 }
 
-fn status_when(
+fn parse_status_condition(
     when: &str,
     path: &Path,
-    names: Names<'_>,
-    doubts: &mut Warnings,
+    names: ParseContext<'_>,
+    warnings: &mut Warnings,
 ) -> Result<StatusWhen, Rejection> {
     let Some((class, exact)) = exception_class(when) else {
-        return Ok(StatusWhen::Expr(expression(names.language, when, path)?));
+        return Ok(StatusWhen::Expr(parse_expression(
+            names.language,
+            when,
+            path,
+        )?));
     };
     if names.language.dialect == Dialect::Cel {
         let class = match class {
@@ -216,7 +226,7 @@ fn status_when(
         return Ok(StatusWhen::Exception(class.into()));
     }
     if !exact {
-        doubts.push((
+        warnings.push((
             path.clone(),
             WarningKind::NotSeata("write `$Exception{...}`"),
         ));
@@ -240,8 +250,8 @@ fn exception_class(text: &str) -> Option<(&str, bool)> {
 }
 
 /// Parses a `Loop`. A loop without a collection is ignored (`LoopTaskUtils.java`).
-fn read_loop(object: &Object<'_>, names: Names<'_>) -> Result<Option<Loop>, Rejection> {
-    let Some(collection) = object.name("Collection")? else {
+fn read_loop(object: &JsonObject<'_>, names: ParseContext<'_>) -> Result<Option<Loop>, Rejection> {
+    let Some(collection) = object.non_blank_text("Collection")? else {
         return Ok(None);
     };
     let parallel = match object.get("Parallel") {
@@ -250,7 +260,7 @@ fn read_loop(object: &Object<'_>, names: Names<'_>) -> Result<Option<Loop>, Reje
         Some(Value::String(text)) => text.trim().parse().unwrap_or(1),
         Some(_) => object.count("Parallel")?.unwrap_or(1),
     };
-    let (language, completion) = match object.name("CompletionCondition")? {
+    let (language, completion) = match object.non_blank_text("CompletionCondition")? {
         Some(completion) => (names.language, completion),
         None => (
             Language {
@@ -261,7 +271,7 @@ fn read_loop(object: &Object<'_>, names: Names<'_>) -> Result<Option<Loop>, Reje
         ),
     };
     let collection_path = object.path.key("Collection");
-    let collection = match template(
+    let collection = match parse_template(
         names.language,
         &Value::String(collection.into()),
         &collection_path,
@@ -274,14 +284,14 @@ fn read_loop(object: &Object<'_>, names: Names<'_>) -> Result<Option<Loop>, Reje
         parallel: parallel.clamp(1, PARALLEL_MAX),
         collection,
         element: object
-            .name("ElementVariableName")?
+            .non_blank_text("ElementVariableName")?
             .unwrap_or("loopElement")
             .into(),
         index: object
-            .name("ElementIndexName")?
+            .non_blank_text("ElementIndexName")?
             .unwrap_or("loopCounter")
             .into(),
-        completion: expression(
+        completion: parse_expression(
             language,
             completion,
             &object.path.key("CompletionCondition"),

@@ -19,15 +19,15 @@ const LISTED_MAX: usize = 20;
 
 /// Resolver for bean names.
 #[derive(Clone)]
-pub(crate) struct Beans {
+pub(crate) struct BeanResolver {
     /// Explicit mappings from `saga.services`.
     pub(crate) table: Arc<BTreeMap<String, String>>,
     pub(crate) registry: Arc<LocalRegistry>,
 }
 
-impl Beans {
+impl BeanResolver {
     /// Returns the configured service for a name: `interface:version`, optionally with an address.
-    pub(crate) fn configured(&self, name: &str) -> Option<&str> {
+    pub(crate) fn configured_service(&self, name: &str) -> Option<&str> {
         self.table.get(name).map(String::as_str)
     }
 
@@ -37,27 +37,27 @@ impl Beans {
     }
 
     /// Finds the single registered service whose interface name ends with the bean's name.
-    pub(crate) async fn find(&self, name: &str) -> Result<String, String> {
-        let say = "map the bean to a service in saga.services or in the definition's `\"Extensions\": \
+    pub(crate) async fn find_service(&self, name: &str) -> Result<String, String> {
+        let hint = "map the bean to a service in saga.services or in the definition's `\"Extensions\": \
              {\"services\": ..}`";
-        let services = self.services().await;
+        let services = self.registered_services().await;
         let services =
-            services.map_err(|why| format!("cannot resolve bean `{name}`: {why}; {say}"))?;
-        match ending_in(name, &services).as_slice() {
-            [one] => Ok((*one).clone()),
+            services.map_err(|error| format!("cannot resolve bean `{name}`: {error}; {hint}"))?;
+        match services_matching_bean(name, &services).as_slice() {
+            [service] => Ok((*service).clone()),
             [] => Err(format!(
-                "cannot resolve bean `{name}`: no service ends with that name (registered: {}); {say}",
-                listed(&services.iter().collect::<Vec<_>>())
+                "cannot resolve bean `{name}`: no service ends with that name (registered: {}); {hint}",
+                format_service_list(&services.iter().collect::<Vec<_>>())
             )),
             several => Err(format!(
-                "bean `{name}` is ambiguous, matching {}; {say}",
-                listed(several)
+                "bean `{name}` is ambiguous, matching {}; {hint}",
+                format_service_list(several)
             )),
         }
     }
 
     /// Returns `interface:version` of each service that has instances.
-    async fn services(&self) -> Result<Vec<String>, String> {
+    async fn registered_services(&self) -> Result<Vec<String>, String> {
         let http = self
             .registry
             .service
@@ -76,11 +76,11 @@ impl Beans {
             .collect()
             .await;
         let body = body.map_err(|error| error.to_string())?.to_bytes();
-        let said: Value = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
-        let services = said["services"].as_array().into_iter().flatten();
+        let list: Value = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+        let services = list["services"].as_array().into_iter().flatten();
         let mut names: Vec<String> = services
-            .filter(|one| one["instances"].as_u64() > Some(0))
-            .filter_map(|one| Some(one["service"].as_str()?.split('@').next()?.to_owned()))
+            .filter(|service| service["instances"].as_u64() > Some(0))
+            .filter_map(|service| Some(service["service"].as_str()?.split('@').next()?.to_owned()))
             .collect();
         names.sort();
         names.dedup();
@@ -88,14 +88,14 @@ impl Beans {
     }
 }
 
-fn listed(services: &[&String]) -> String {
+fn format_service_list(services: &[&String]) -> String {
     if services.is_empty() {
         return "none".to_owned();
     }
     let shown: Vec<&str> = services
         .iter()
         .take(LISTED_MAX)
-        .map(|it| it.as_str())
+        .map(|candidate| candidate.as_str())
         .collect();
     let more = services.len() - shown.len();
     let more = if more > 0 {
@@ -108,11 +108,11 @@ fn listed(services: &[&String]) -> String {
 
 /// Returns the services that match a bean name. `demoService` matches `com.x.DemoService`, and
 /// matches `com.x.RemoteDemoService` only if there is no exact match.
-fn ending_in<'a>(bean: &str, services: &'a [String]) -> Vec<&'a String> {
+fn services_matching_bean<'a>(bean: &str, services: &'a [String]) -> Vec<&'a String> {
     let mut letters = bean.chars();
     let first = letters.next().map(|first| first.to_ascii_uppercase());
     let class = format!("{}{}", first.unwrap_or_default(), letters.as_str());
-    let simple = |service: &str| {
+    let simple_name = |service: &str| {
         let interface = service.split(':').next().unwrap_or_default();
         interface
             .rsplit(['.', '$'])
@@ -120,12 +120,13 @@ fn ending_in<'a>(bean: &str, services: &'a [String]) -> Vec<&'a String> {
             .unwrap_or_default()
             .to_owned()
     };
-    let is_it = |service: &&String| simple(service) == class || simple(service) == bean;
-    let exact: Vec<&String> = services.iter().filter(is_it).collect();
+    let is_exact =
+        |service: &&String| simple_name(service) == class || simple_name(service) == bean;
+    let exact: Vec<&String> = services.iter().filter(is_exact).collect();
     if exact.is_empty() {
         services
             .iter()
-            .filter(|it| simple(it).ends_with(&class))
+            .filter(|candidate| simple_name(candidate).ends_with(&class))
             .collect()
     } else {
         exact
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bean_is_the_service_that_ends_in_its_name() {
+    fn bean_resolves_to_the_services_whose_name_ends_with_it() {
         let services = [
             "com.x.DemoService:1.0",
             "com.y.OldDemoService:1.0",
@@ -145,20 +146,20 @@ mod tests {
             "com.y.Pay:2.0:a",
         ];
         let services: Vec<String> = services.map(str::to_owned).into();
-        let found = |bean: &str| {
-            ending_in(bean, &services)
+        let matching = |bean: &str| {
+            services_matching_bean(bean, &services)
                 .into_iter()
                 .cloned()
                 .collect::<Vec<_>>()
                 .join(" ")
         };
-        assert_eq!(found("demoService"), "com.x.DemoService:1.0");
-        assert_eq!(found("oldDemoService"), "com.y.OldDemoService:1.0");
+        assert_eq!(matching("demoService"), "com.x.DemoService:1.0");
+        assert_eq!(matching("oldDemoService"), "com.y.OldDemoService:1.0");
         assert_eq!(
-            found("service"),
+            matching("service"),
             "com.x.DemoService:1.0 com.y.OldDemoService:1.0"
         );
-        assert_eq!(found("pay"), "com.x.Pay:1.0 com.y.Pay:2.0:a");
-        assert_eq!(found("order"), "");
+        assert_eq!(matching("pay"), "com.x.Pay:1.0 com.y.Pay:2.0:a");
+        assert_eq!(matching("order"), "");
     }
 }

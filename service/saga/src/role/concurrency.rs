@@ -9,121 +9,121 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// Initial and maximum limit. A Diwan RPC server accepts this many concurrent calls per connection.
-const MOST: usize = 10_000;
+const PERMITS_MAX: usize = 10_000;
 /// Initial and maximum backoff after a "busy" response. The delay doubles with each retry.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 /// Number of responses after which the limit grows by one. A "busy" response lowers it by a
 /// quarter.
-const ANSWERS: usize = 8;
+const RESPONSES_PER_INCREASE: usize = 8;
 
 /// Adaptive concurrency limit for one service.
 pub(crate) struct ConcurrencyLimit {
     free: Semaphore,
-    width: Mutex<Width>,
+    state: Mutex<LimitState>,
 }
 
-struct Width {
+struct LimitState {
     /// Total number of permits, in use or free.
-    places: usize,
+    permits: usize,
     /// Number of calls that the service rejected as busy.
-    refused: u64,
+    busy_count: u64,
     /// Number of permits in use that will be discarded when they are released.
-    too_many: usize,
-    answers: usize,
+    excess_permits: usize,
+    responses: usize,
     /// Number of times that the limit was lowered.
-    narrowed: u64,
+    decrease_count: u64,
 }
 
 impl Default for ConcurrencyLimit {
     fn default() -> Self {
-        let width = Width {
-            places: MOST,
-            refused: 0,
-            too_many: 0,
-            answers: 0,
-            narrowed: 0,
+        let state = LimitState {
+            permits: PERMITS_MAX,
+            busy_count: 0,
+            excess_permits: 0,
+            responses: 0,
+            decrease_count: 0,
         };
         Self {
-            free: Semaphore::new(MOST),
-            width: Mutex::new(width),
+            free: Semaphore::new(PERMITS_MAX),
+            state: Mutex::new(state),
         }
     }
 }
 
 impl ConcurrencyLimit {
     /// Makes a call once a permit is available, and retries while the service is busy. Returns
-    /// `None` if no permit became available before `until`.
+    /// `None` if no permit became available before `deadline`.
     pub(crate) async fn call<T, E, F>(
         &self,
-        until: Instant,
+        deadline: Instant,
         attempt: impl Fn() -> F,
     ) -> Option<Result<T, RpcError<E>>>
     where
         F: Future<Output = Result<T, RpcError<E>>>,
     {
-        let mut pause = PAUSES.0;
+        let mut pause = BACKOFF_RANGE.0;
         loop {
-            let place = timeout_at(until, self.free.acquire()).await.ok()?.ok()?;
-            let narrowed = self.width().narrowed;
-            let answer = attempt().await;
-            let kind = answer.as_ref().err().and_then(RpcError::kind);
+            let permit = timeout_at(deadline, self.free.acquire()).await.ok()?.ok()?;
+            let decrease_count = self.lock_state().decrease_count;
+            let result = attempt().await;
+            let kind = result.as_ref().err().and_then(RpcError::kind);
             let busy = matches!(kind, Some(ErrorKind::Busy | ErrorKind::TooManyCalls));
             if busy {
-                self.narrow(narrowed)
+                self.decrease_limit(decrease_count)
             } else {
-                self.widen()
+                self.increase_limit()
             }
-            self.leave(place);
-            if !busy || Instant::now() + pause >= until {
-                return Some(answer);
+            self.release_permit(permit);
+            if !busy || Instant::now() + pause >= deadline {
+                return Some(result);
             }
             sleep(pause).await;
-            pause = (pause * 2).min(PAUSES.1);
+            pause = (pause * 2).min(BACKOFF_RANGE.1);
         }
     }
 
     /// Returns the current limit and the number of calls rejected as busy.
     pub(crate) fn counts(&self) -> (usize, u64) {
-        let width = self.width();
-        (width.places, width.refused)
+        let state = self.lock_state();
+        (state.permits, state.busy_count)
     }
 
-    fn width(&self) -> MutexGuard<'_, Width> {
-        self.width.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_state(&self) -> MutexGuard<'_, LimitState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lowers the limit after a "busy" response, but only once for calls that were in flight
     /// together.
-    fn narrow(&self, seen: u64) {
-        let mut width = self.width();
-        width.refused += 1;
-        if width.narrowed == seen {
-            width.narrowed += 1;
-            width.places -= self.free.forget_permits(width.places);
-            width.too_many = width.places.div_ceil(4).min(width.places - 1);
+    fn decrease_limit(&self, seen_decreases: u64) {
+        let mut state = self.lock_state();
+        state.busy_count += 1;
+        if state.decrease_count == seen_decreases {
+            state.decrease_count += 1;
+            state.permits -= self.free.forget_permits(state.permits);
+            state.excess_permits = state.permits.div_ceil(4).min(state.permits - 1);
         }
     }
 
-    fn widen(&self) {
-        let mut width = self.width();
-        width.answers += 1;
-        if width.answers.is_multiple_of(ANSWERS) && width.places < MOST {
-            match width.too_many {
+    fn increase_limit(&self) {
+        let mut state = self.lock_state();
+        state.responses += 1;
+        if state.responses.is_multiple_of(RESPONSES_PER_INCREASE) && state.permits < PERMITS_MAX {
+            match state.excess_permits {
                 0 => {
-                    width.places += 1;
+                    state.permits += 1;
                     self.free.add_permits(1);
                 }
-                _ => width.too_many -= 1,
+                _ => state.excess_permits -= 1,
             }
         }
     }
 
-    fn leave(&self, place: SemaphorePermit<'_>) {
-        let mut width = self.width();
-        if width.too_many > 0 {
-            width.too_many -= 1;
-            width.places -= 1;
-            place.forget();
+    fn release_permit(&self, permit: SemaphorePermit<'_>) {
+        let mut state = self.lock_state();
+        if state.excess_permits > 0 {
+            state.excess_permits -= 1;
+            state.permits -= 1;
+            permit.forget();
         }
     }
 }
@@ -139,41 +139,44 @@ mod tests {
     use super::*;
 
     /// A service that accepts a limited number of concurrent calls, each taking 10 ms.
-    struct Service {
+    struct LimitedService {
         limit: ConcurrencyLimit,
-        takes: usize,
-        open: Cell<usize>,
+        capacity: usize,
+        in_flight: Cell<usize>,
     }
 
-    impl Service {
-        fn new(takes: usize) -> Rc<Self> {
+    impl LimitedService {
+        fn new(capacity: usize) -> Rc<Self> {
             Rc::new(Self {
                 limit: ConcurrencyLimit::default(),
-                takes,
-                open: Cell::default(),
+                capacity,
+                in_flight: Cell::default(),
             })
         }
 
         /// Makes `calls` calls. Returns how many succeed within a minute, and the total time.
-        async fn asked(self: &Rc<Self>, calls: usize) -> (usize, Duration) {
-            let begun = Instant::now();
-            let until = begun + Duration::from_secs(60);
-            let (local, mut asked) = (LocalSet::new(), JoinSet::new());
+        async fn call_concurrently(self: &Rc<Self>, calls: usize) -> (usize, Duration) {
+            let started_at = Instant::now();
+            let deadline = started_at + Duration::from_secs(60);
+            let (local, mut tasks) = (LocalSet::new(), JoinSet::new());
             for _ in 0..calls {
                 let service = self.clone();
                 let call = async move {
-                    let answer = service.limit.call(until, || service.answer()).await;
-                    matches!(answer, Some(Ok(())))
+                    let result = service.limit.call(deadline, || service.respond()).await;
+                    matches!(result, Some(Ok(())))
                 };
-                asked.spawn_local_on(call, &local);
+                tasks.spawn_local_on(call, &local);
             }
-            let answered = local.run_until(asked.join_all()).await;
-            let answered = answered.into_iter().filter(|it| *it).count();
-            (answered, begun.elapsed())
+            let succeeded = local.run_until(tasks.join_all()).await;
+            let succeeded = succeeded
+                .into_iter()
+                .filter(|is_success| *is_success)
+                .count();
+            (succeeded, started_at.elapsed())
         }
 
-        async fn answer(&self) -> Result<(), RpcError> {
-            if self.open.get() == self.takes {
+        async fn respond(&self) -> Result<(), RpcError> {
+            if self.in_flight.get() == self.capacity {
                 return Err(RpcError::Failed {
                     kind: ErrorKind::Busy,
                     service: String::new(),
@@ -182,31 +185,31 @@ mod tests {
                     message: String::new(),
                 });
             }
-            self.open.set(self.open.get() + 1);
+            self.in_flight.set(self.in_flight.get() + 1);
             sleep(Duration::from_millis(10)).await;
-            self.open.set(self.open.get() - 1);
+            self.in_flight.set(self.in_flight.get() - 1);
             Ok(())
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_service_is_given_what_it_takes() {
-        let service = Service::new(20);
-        let (answered, took) = service.asked(5_000).await;
+    async fn limit_converges_on_the_capacity_of_the_service() {
+        let service = LimitedService::new(20);
+        let (succeeded, elapsed) = service.call_concurrently(5_000).await;
         // The theoretical minimum is 2.5 s.
-        assert_eq!(answered, 5_000);
-        assert!(took < Duration::from_secs(5), "{took:?}");
-        let (places, refused) = service.limit.counts();
-        assert!(places < 50 && refused < 1_000, "{places} {refused}");
+        assert_eq!(succeeded, 5_000);
+        assert!(elapsed < Duration::from_secs(5), "{elapsed:?}");
+        let (permits, busy_count) = service.limit.counts();
+        assert!(permits < 50 && busy_count < 1_000, "{permits} {busy_count}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_service_that_takes_nothing_is_given_up() {
-        let service = Service::new(0);
-        let (answered, took) = service.asked(100).await;
-        assert_eq!(answered, 0);
-        assert!(took <= Duration::from_secs(60), "{took:?}");
-        let (places, refused) = service.limit.counts();
-        assert!(places == 1 && refused > 60, "{places} {refused}");
+    async fn calls_to_an_always_busy_service_fail_at_the_deadline() {
+        let service = LimitedService::new(0);
+        let (succeeded, elapsed) = service.call_concurrently(100).await;
+        assert_eq!(succeeded, 0);
+        assert!(elapsed <= Duration::from_secs(60), "{elapsed:?}");
+        let (permits, busy_count) = service.limit.counts();
+        assert!(permits == 1 && busy_count > 60, "{permits} {busy_count}");
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use diwan_java::to_plain_json;
 use diwan_net::ClientTls;
-use diwan_role::secrets::optional_text;
+use diwan_role::secrets::read_optional_secret_text;
 use diwan_role::settings::ConfigError;
 use diwan_rpc::HttpCall;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -21,14 +21,14 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 type Headers = Vec<(String, String)>;
 
 /// Returns the route of a `ServiceMethod` below the service's context path.
-pub(crate) fn route_of(method: &str, prefix: &str) -> String {
+pub(crate) fn http_route(method: &str, prefix: &str) -> String {
     let default = ("POST", method.trim_start_matches('/'));
     let (verb, path) = method.split_once(" /").unwrap_or(default);
     format!("{verb} {prefix}/{path}")
 }
 
 /// Returns the headers that identify a call, and those that its state defines.
-pub(super) fn headers_of(call: &Call, context: &CallContext<'_>) -> Result<Headers, String> {
+pub(super) fn call_headers(call: &Call, context: &CallContext<'_>) -> Result<Headers, String> {
     let saga_id = utf8_percent_encode(&call.saga, ESCAPED).to_string();
     let mut headers = vec![
         (IDEMPOTENCY_KEY.to_owned(), context.idempotency_key()),
@@ -57,7 +57,7 @@ pub(super) struct SecretHeaders(Vec<(String, (String, String))>);
 impl SecretHeaders {
     /// Reads lines of the form `SERVICE NAME: VALUE`.
     pub(super) fn read(path: Option<&Path>) -> Result<Self, ConfigError> {
-        let text = optional_text("saga.headers_file", path)?;
+        let text = read_optional_secret_text("saga.headers_file", path)?;
         let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
         let lines = (1..).zip(lines);
         let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
@@ -73,7 +73,7 @@ impl SecretHeaders {
     }
 
     /// Returns the headers for a `ServiceName`.
-    pub(super) fn of(&self, service: &str) -> impl Iterator<Item = (String, String)> {
+    pub(super) fn for_service(&self, service: &str) -> impl Iterator<Item = (String, String)> {
         let headers = self.0.iter().filter(move |(name, _)| name == service);
         headers.map(|(_, header)| header.clone())
     }
@@ -112,7 +112,7 @@ impl ParticipantTls {
         let identity = certificate.zip(key);
         match (ca, certificate.or(key)) {
             (None, None) => Ok(Self(None)),
-            (Some(ca), given) if given.is_some() == identity.is_some() => {
+            (Some(ca), identity_part) if identity_part.is_some() == identity.is_some() => {
                 // Each participant gets a copy with its own name.
                 let tls = ClientTls::from_files(ca, "localhost", identity);
                 let tls = tls.map_err(|error| ConfigError(format!("saga.participant_ca: {error}")))?;

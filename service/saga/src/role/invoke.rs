@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use diwan_generic::{CallError, MethodCall, SignatureCache};
 use diwan_hessian::{Throwable, Value};
-use diwan_java::{Types, from_value, from_value_as_before};
+use diwan_java::{Types, from_value, from_value_legacy};
 use diwan_rpc::client::CallOptions;
 use diwan_rpc::{Binding, ErrorKind, HttpCall, HttpResponse, RpcError};
 use diwan_trace::{SpanContext, Tracer, in_span, traced_at};
 use serde_json::Value as Json;
 use tokio::time::Instant;
 
-use super::beans::Beans;
+use super::beans::BeanResolver;
 use super::concurrency::ConcurrencyLimit;
-use super::http::{SecretHeaders, headers_of, route_of};
-use super::locate::{Located, Locator, binding_of, exceptions_of};
+use super::http::{SecretHeaders, call_headers, http_route};
+use super::locate::{LocatedService, Locator, binding_of, exception_binding};
 use crate::engine::{Call, CallContext, Kind, Outcome};
 use crate::failure::{Failure, Superclasses};
 use crate::host::{Invoker, Promise, Shared, TRACE};
@@ -28,7 +28,7 @@ use crate::host::{Invoker, Promise, Shared, TRACE};
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Error message for a call that timed out in the queue and was never sent.
-const WAITED: &str =
+const QUEUE_TIMEOUT_MESSAGE: &str =
     "the call was not sent: it timed out waiting for the participant's concurrency limit";
 
 /// The services that sagas call. Cheap to clone.
@@ -37,29 +37,29 @@ pub(crate) struct Participants {
     locator: Arc<Locator>,
     /// The participants by name. A name has a scheme unless it is that of a Bolt service.
     services: Arc<Mutex<HashMap<String, Arc<Participant>>>>,
-    beans: Beans,
+    beans: BeanResolver,
     /// Cache of resolved bean names.
-    meant: Arc<Mutex<HashMap<String, String>>>,
+    resolved_beans: Arc<Mutex<HashMap<String, String>>>,
     types: Arc<Types>,
     superclasses: Arc<Superclasses>,
     secret_headers: Arc<SecretHeaders>,
     /// Whether all members of the logs support tagged Java values.
-    knows_java: Arc<AtomicBool>,
+    supports_java_values: Arc<AtomicBool>,
     /// Engine state of all logs, used to look up the context of a call.
     sagas: Arc<[Shared]>,
 }
 
 /// A participant service and its connections.
 struct Participant {
-    service: Located,
+    service: LocatedService,
     limit: ConcurrencyLimit,
-    found: SignatureCache,
+    signatures: SignatureCache,
 }
 
 impl Participants {
     pub(super) fn new(
         locator: Locator,
-        beans: Beans,
+        beans: BeanResolver,
         types: Types,
         secret_headers: SecretHeaders,
         sagas: Vec<Shared>,
@@ -68,18 +68,18 @@ impl Participants {
             locator: Arc::new(locator),
             services: Arc::default(),
             beans,
-            meant: Arc::default(),
+            resolved_beans: Arc::default(),
             superclasses: Arc::new(Superclasses::new(types.superclasses())),
             types: Arc::new(types),
             secret_headers: Arc::new(secret_headers),
-            knows_java: Arc::default(),
+            supports_java_values: Arc::default(),
             sagas: sagas.into(),
         }
     }
 
     /// Returns the trace context for a call. It continues the trace in which the saga was started,
     /// or uses one trace per saga if tracing is enabled.
-    fn trace(&self, call: &Call) -> Option<Arc<SpanContext>> {
+    fn trace_context(&self, call: &Call) -> Option<Arc<SpanContext>> {
         let started = self.sagas.iter().find_map(|sagas| {
             let sagas = sagas.lock();
             let trace = sagas.get(&call.saga)?.vars.get(TRACE)?;
@@ -87,19 +87,19 @@ impl Participants {
         });
         let started = started.as_deref().and_then(parse_trace);
         let is_wanted = Tracer::global().is_on();
-        let own = || is_wanted.then(|| SpanContext::named("saga", &call.saga));
-        let context = started.or_else(own)?;
+        let own_context = || is_wanted.then(|| SpanContext::named("saga", &call.saga));
+        let context = started.or_else(own_context)?;
         Some(Arc::new(context.after_children(call.id.number)))
     }
 
     /// Returns the name of a call's service after its mapping, and its binding. The name has a scheme
     /// unless the binding is Bolt.
-    fn target<'a>(&'a self, call: &'a Call) -> Result<(Cow<'a, str>, Binding), String> {
+    fn resolve_target<'a>(&'a self, call: &'a Call) -> Result<(Cow<'a, str>, Binding), String> {
         let kind = &call.service.kind;
         let binding =
             binding_of(kind).ok_or_else(|| format!("unsupported ServiceType `{kind}`"))?;
         let name = &*call.service.name;
-        let name = self.beans.configured(name).unwrap_or(name);
+        let name = self.beans.configured_service(name).unwrap_or(name);
 
         Ok(match name.split_once("://") {
             Some((scheme, _)) => (name.into(), binding_of(scheme).unwrap_or(binding)),
@@ -112,11 +112,11 @@ impl Participants {
     }
 
     /// Reads from the context of a call, unless its saga no longer waits for it.
-    fn in_context<T>(
+    fn read_call_context<T>(
         &self,
         call: &Call,
         read: impl Fn(&CallContext<'_>) -> Result<T, String>,
-    ) -> Result<T, Failed> {
+    ) -> Result<T, CallFailure> {
         let mut logs = self.sagas.iter();
         let found = logs.find_map(|sagas| sagas.lock().call_context(call).as_ref().map(&read));
         let found = found.unwrap_or_else(|| Err("the saga no longer waits for the call".into()));
@@ -124,32 +124,36 @@ impl Participants {
     }
 
     /// Returns the participant for a service name or bean name.
-    async fn find(&self, name: &str) -> Result<Arc<Participant>, String> {
-        if !Beans::is_bean(name) || self.locator.registry.is_none() {
-            return self.participant(name);
+    async fn find_participant(&self, name: &str) -> Result<Arc<Participant>, String> {
+        if !BeanResolver::is_bean(name) || self.locator.registry.is_none() {
+            return self.get_or_locate(name);
         }
-        let meant = || self.meant.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = meant().get(name).cloned();
-        let service = match known {
-            Some(known) => known,
+        let resolved_beans = || {
+            self.resolved_beans
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        let cached = resolved_beans().get(name).cloned();
+        let service = match cached {
+            Some(cached) => cached,
             None => {
-                let found = self.beans.find(name).await?;
-                meant().insert(name.to_owned(), found.clone());
+                let found = self.beans.find_service(name).await?;
+                resolved_beans().insert(name.to_owned(), found.clone());
                 found
             }
         };
-        self.participant(&service)
+        self.get_or_locate(&service)
     }
 
-    fn participant(&self, name: &str) -> Result<Arc<Participant>, String> {
+    fn get_or_locate(&self, name: &str) -> Result<Arc<Participant>, String> {
         let services = self.services.lock();
         let mut services = services.unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = services.get(name) {
-            return Ok(known.clone());
+        if let Some(cached) = services.get(name) {
+            return Ok(cached.clone());
         }
         let participant = Arc::new(Participant {
             service: self.locator.locate(name)?,
-            found: SignatureCache::default(),
+            signatures: SignatureCache::default(),
             limit: ConcurrencyLimit::default(),
         });
         services.insert(name.to_owned(), participant.clone());
@@ -161,17 +165,17 @@ impl Participants {
     }
 
     /// Enables tagged Java values, which all members of the logs now support.
-    pub(crate) fn know_java(&self) {
-        self.knows_java.store(true, Relaxed);
+    pub(crate) fn enable_java_values(&self) {
+        self.supports_java_values.store(true, Relaxed);
     }
 
     /// Returns each service with its concurrency limit and the number of calls rejected as busy.
-    pub(crate) fn rooms(&self) -> Vec<(String, (usize, u64))> {
+    pub(crate) fn concurrency_counts(&self) -> Vec<(String, (usize, u64))> {
         let services = self.services.lock();
         let services = services.unwrap_or_else(PoisonError::into_inner);
-        let rooms = services.iter();
-        rooms
-            .map(|(name, it)| (name.clone(), it.limit.counts()))
+        let entries = services.iter();
+        entries
+            .map(|(name, participant)| (name.clone(), participant.limit.counts()))
             .collect()
     }
 }
@@ -184,15 +188,15 @@ pub(crate) fn parse_trace(text: &str) -> Option<SpanContext> {
 
 impl Invoker for Participants {
     fn invoke(&self, call: Call) -> Promise<Outcome> {
-        let all = self.clone();
-        let trace = self.trace(&call);
+        let participants = self.clone();
+        let trace = self.trace_context(&call);
         let is_traced = Tracer::global().is_on();
         let name = is_traced.then(|| format!("saga {}.{}", call.service.name, call.service.method));
         let invoked = async move {
             if is_traced {
                 diwan_trace::set("saga.id", call.saga.to_string());
             }
-            all.outcome_of(&call).await
+            participants.call_outcome(&call).await
         };
         let has_failed = |outcome: &Outcome| matches!(outcome, Outcome::Exception(_));
         match (trace, name) {
@@ -206,13 +210,13 @@ impl Invoker for Participants {
 }
 
 /// The reason why a call has no result.
-enum Failed {
+enum CallFailure {
     Call(Failure, String),
     Thrown(Box<Throwable>),
 }
 
-fn not_called(reason: String) -> Failed {
-    Failed::Call(Failure::NotCalled, reason)
+fn not_called(reason: String) -> CallFailure {
+    CallFailure::Call(Failure::NotCalled, reason)
 }
 
 /// The time limits of a call.
@@ -224,24 +228,24 @@ struct Deadline {
 }
 
 impl Participants {
-    async fn outcome_of(&self, call: &Call) -> Outcome {
-        let (result, binding) = match self.target(call) {
-            Ok((name, binding)) => (self.call(call, &name).await, binding),
+    async fn call_outcome(&self, call: &Call) -> Outcome {
+        let (result, binding) = match self.resolve_target(call) {
+            Ok((name, binding)) => (self.call_participant(call, &name).await, binding),
             Err(reason) => (Err(not_called(reason)), Binding::Bolt),
         };
 
         match result {
             Ok(value) => Outcome::Value(value.into()),
-            Err(Failed::Call(failure, message)) => {
-                let binding = exceptions_of(binding);
-                let exception = self.in_context(call, |context| {
-                    Ok(failure.exception_in(context.task, binding, message.clone()))
+            Err(CallFailure::Call(failure, message)) => {
+                let binding = exception_binding(binding);
+                let exception = self.read_call_context(call, |context| {
+                    Ok(failure.exception_for_task(context.task, binding, message.clone()))
                 });
                 Outcome::Exception(
                     exception.unwrap_or_else(|_| failure.exception(binding, message)),
                 )
             }
-            Err(Failed::Thrown(thrown)) => {
+            Err(CallFailure::Thrown(thrown)) => {
                 let message = thrown.message.as_deref().unwrap_or("no message");
                 let mut exception = self.superclasses.exception(&thrown.class, message);
                 if is_caused_by_network(&thrown) {
@@ -252,18 +256,19 @@ impl Participants {
         }
     }
 
-    async fn call(&self, call: &Call, name: &str) -> Result<Json, Failed> {
-        let timeout_ms = self.in_context(call, |context| match &context.task.call.error {
-            Some(error) => Err(error.clone()),
-            None => Ok(context.task.call.timeout_ms),
-        })?;
+    async fn call_participant(&self, call: &Call, name: &str) -> Result<Json, CallFailure> {
+        let timeout_ms =
+            self.read_call_context(call, |context| match &context.task.call.error {
+                Some(error) => Err(error.clone()),
+                None => Ok(context.task.call.timeout_ms),
+            })?;
         let mut deadline = Deadline {
             // Finish early enough for the outcome to reach the engine before its call timeout.
             until: Instant::now() + Duration::from_millis(call.left_ms / 10 * 9),
             attempt_timeout: timeout_ms.map_or(DEFAULT_TIMEOUT, Duration::from_millis),
         };
 
-        let participant = self.find(name).await.map_err(not_called)?;
+        let participant = self.find_participant(name).await.map_err(not_called)?;
         if timeout_ms.is_none() && participant.service.is_dubbo {
             // A shorter timeout is not adopted, because it would only make more outcomes unknown.
             let published = participant
@@ -286,12 +291,16 @@ impl Participants {
         participant: &Participant,
         prefix: &str,
         deadline: Deadline,
-    ) -> Result<Json, Failed> {
-        let mut headers = self.in_context(call, |context| headers_of(call, context))?;
-        headers.extend(self.secret_headers.of(&call.service.name));
-        let arguments: Vec<Json> = call.args.iter().map(|it| Json::clone(it)).collect();
+    ) -> Result<Json, CallFailure> {
+        let mut headers = self.read_call_context(call, |context| call_headers(call, context))?;
+        headers.extend(self.secret_headers.for_service(&call.service.name));
+        let arguments: Vec<Json> = call
+            .args
+            .iter()
+            .map(|argument| Json::clone(argument))
+            .collect();
         let request = HttpCall {
-            route: &route_of(&call.service.method, prefix),
+            route: &http_route(&call.service.method, prefix),
             arguments: &arguments,
             headers: &headers,
         };
@@ -302,9 +311,9 @@ impl Participants {
         match participant.send(call, deadline, send).await {
             Ok(HttpResponse::Success(body)) => Ok(body),
             Ok(HttpResponse::Error { status, message }) => {
-                Err(Failed::Call(Failure::Status(status), message))
+                Err(CallFailure::Call(Failure::Status(status), message))
             }
-            Err(error) => Err(failure_of(&error)),
+            Err(error) => Err(classify_failure(&error)),
         }
     }
 
@@ -313,15 +322,15 @@ impl Participants {
         call: &Call,
         participant: &Participant,
         deadline: Deadline,
-    ) -> Result<Json, Failed> {
+    ) -> Result<Json, CallFailure> {
         let method = &*call.service.method;
         let method_call = MethodCall {
             interface: &participant.service.interface,
             method,
             arguments: &call.args,
-            declared: call.service.parameter_types.as_deref(),
+            declared_types: call.service.parameter_types.as_deref(),
             types: &self.types,
-            fills: true,
+            allows_arity_mismatch: true,
         };
         let consumer = &participant.service.consumer;
         let attempt = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
@@ -334,9 +343,9 @@ impl Participants {
             participant.send(call, deadline, send).await
         };
 
-        match method_call.call(&participant.found, attempt).await {
-            Ok(value) if self.knows_java.load(Relaxed) => Ok(from_value(&value)),
-            Ok(value) => Ok(from_value_as_before(&value)),
+        match method_call.call(&participant.signatures, attempt).await {
+            Ok(value) if self.supports_java_values.load(Relaxed) => Ok(from_value(&value)),
+            Ok(value) => Ok(from_value_legacy(&value)),
             Err(CallError::Argument(reason)) => Err(not_called(reason)),
             Err(CallError::NoMethod(error, first, others)) => {
                 let others = match others {
@@ -349,9 +358,9 @@ impl Participants {
                 )))
             }
             Err(CallError::Call(error)) => Err(match *error {
-                RpcError::Exception(thrown) => Failed::Thrown(thrown.into()),
-                RpcError::Thrown(thrown) => Failed::Thrown(thrown),
-                error => failure_of(&error),
+                RpcError::Exception(thrown) => CallFailure::Thrown(thrown.into()),
+                RpcError::Thrown(thrown) => CallFailure::Thrown(thrown),
+                error => classify_failure(&error),
             }),
         }
     }
@@ -384,24 +393,25 @@ impl Participant {
                 service: call.service.name.to_string(),
                 method: call.service.method.to_string(),
                 addr: None,
-                message: WAITED.to_owned(),
+                message: QUEUE_TIMEOUT_MESSAGE.to_owned(),
             })
         })
     }
 }
 
 /// Classifies a call that has neither a result nor an exception.
-fn failure_of<E: std::fmt::Display>(error: &RpcError<E>) -> Failed {
+fn classify_failure<E: std::fmt::Display>(error: &RpcError<E>) -> CallFailure {
     let failure = match error.kind() {
-        _ if matches!(error, RpcError::Failed { message, .. } if message == WAITED) => {
-            return not_called(WAITED.to_owned());
+        _ if matches!(error, RpcError::Failed { message, .. } if message == QUEUE_TIMEOUT_MESSAGE) =>
+        {
+            return not_called(QUEUE_TIMEOUT_MESSAGE.to_owned());
         }
         Some(ErrorKind::NoProvider | ErrorKind::NoList) => Failure::NoProvider,
         Some(ErrorKind::Busy | ErrorKind::NotFound | ErrorKind::BadRequest) => Failure::NotAccepted,
         Some(ErrorKind::Timeout) => Failure::Timeout,
         _ => Failure::Broken,
     };
-    Failed::Call(failure, error.to_string())
+    CallFailure::Call(failure, error.to_string())
 }
 
 /// Returns whether a participant reports its own network failure. A `Retry` without classes then

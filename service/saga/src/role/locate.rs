@@ -9,7 +9,7 @@ use std::time::Duration;
 use diwan_generic::parse_service;
 use diwan_nacos_client::{NacosClient, NacosOptions};
 use diwan_role::LocalRegistry;
-use diwan_role::secrets::users;
+use diwan_role::secrets::read_password_file;
 use diwan_role::settings::ConfigError;
 use diwan_rpc::registry::{
     DubboOptions, DubboRegistry, RegistryClient, RegistryOptions, Servers, ZooKeeper,
@@ -32,7 +32,7 @@ pub(super) fn binding_of(name: &str) -> Option<Binding> {
 }
 
 /// Returns the binding whose exceptions a call over `binding` raises.
-pub(super) fn exceptions_of(binding: Binding) -> failure::Binding {
+pub(super) fn exception_binding(binding: Binding) -> failure::Binding {
     match binding {
         Binding::Bolt => failure::Binding::Bolt,
         Binding::Rest => failure::Binding::Http,
@@ -66,7 +66,7 @@ impl DiscoverySettings {
         }
         Ok(Self {
             url: url.to_owned(),
-            login: users("saga.discovery_login_file", login_file)?
+            login: read_password_file("saga.discovery_login_file", login_file)?
                 .0
                 .into_iter()
                 .next(),
@@ -81,7 +81,7 @@ impl std::fmt::Debug for DiscoverySettings {
 }
 
 /// A located service.
-pub(super) struct Located {
+pub(super) struct LocatedService {
     pub(super) interface: String,
     pub(super) consumer: Consumer,
     /// Whether the binding is Dubbo2 or Triple.
@@ -100,7 +100,7 @@ pub(super) struct Locator {
     dubbo: Mutex<Option<DubboRegistry>>,
 }
 
-fn started<T: Clone>(
+fn get_or_start_client<T: Clone>(
     slot: &Mutex<Option<T>>,
     start: impl FnOnce() -> Result<T, String>,
 ) -> Result<T, String> {
@@ -138,7 +138,7 @@ impl Locator {
     /// Connects to the service `name`, which is `interface[:version[:group]]` or the name of an HTTP
     /// application. The prefix `scheme://host:port/` gives it a binding and an address, and
     /// `scheme:///` only a binding. The default is Bolt.
-    pub(super) fn locate(&self, name: &str) -> Result<Located, String> {
+    pub(super) fn locate(&self, name: &str) -> Result<LocatedService, String> {
         let (mut binding, mut authority, mut service) = (Binding::Bolt, "", name);
         if let Some((scheme, rest)) = name.split_once("://") {
             binding =
@@ -195,10 +195,10 @@ impl Locator {
                 Consumer::discovered(interface, &registry, options)
             }
         };
-        Ok(Located {
+        Ok(LocatedService {
             interface: interface.to_owned(),
             consumer: consumer.map_err(|error| error.to_string())?,
-            is_dubbo: exceptions_of(binding) == failure::Binding::Dubbo,
+            is_dubbo: exception_binding(binding) == failure::Binding::Dubbo,
             http_prefix,
         })
     }
@@ -210,7 +210,7 @@ impl Locator {
             )
         };
         let registry = self.registry.ok_or_else(missing)?;
-        started(&self.bolt, || {
+        get_or_start_client(&self.bolt, || {
             let options = RegistryOptions {
                 app: Some(APPLICATION.to_owned()),
                 ..RegistryOptions::new(Servers::Fixed(vec![registry.to_string()]))
@@ -235,6 +235,6 @@ impl Locator {
                 (self.discovery.login.clone(), APPLICATION.to_owned());
             Ok(DubboRegistry::nacos(&NacosClient::start(nacos)?, options)?)
         };
-        started(&self.dubbo, || start().map_err(|error| error.to_string()))
+        get_or_start_client(&self.dubbo, || start().map_err(|error| error.to_string()))
     }
 }

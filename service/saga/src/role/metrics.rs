@@ -6,12 +6,12 @@ use crate::host::Counts;
 
 /// A participant's service name, its concurrency limit and the number of calls that it rejected as
 /// busy.
-type Participant = (String, (usize, u64));
+type ParticipantLoad = (String, (usize, u64));
 
-pub(crate) fn read(
+pub(crate) fn record_metrics(
     counts: &Counts,
     rejected_count: usize,
-    rooms: &[Participant],
+    participants: &[ParticipantLoad],
     readings: &Readings,
 ) {
     let figures = [
@@ -38,19 +38,19 @@ pub(crate) fn read(
         ),
     ];
     readings.add_all("diwan_saga_", figures);
-    for (service, (places, refused)) in rooms {
+    for (service, (limit, busy_count)) in participants {
         let labels = [("service", &**service)];
         readings.add(
             "diwan_saga_participant_places",
             "Current limit on concurrent calls to a saga participant",
             &labels,
-            *places as f64,
+            *limit as f64,
         );
         readings.add(
             "diwan_saga_participant_busy_total",
             "Calls that a saga participant rejected as busy; they are retried",
             &labels,
-            *refused as f64,
+            *busy_count as f64,
         );
     }
 }

@@ -20,9 +20,9 @@ use diwan_archive::Status;
 use diwan_auth::{Login, PasswordFile};
 use diwan_java::Types;
 use diwan_metrics::Readings;
-use diwan_role::read_barrier::{Groups, current};
-use diwan_role::secrets::users;
-use diwan_role::settings::{ConfigError, within};
+use diwan_role::read_barrier::{RouteLogs, wait_until_current};
+use diwan_role::secrets::read_password_file;
+use diwan_role::settings::{ConfigError, check_in_range};
 use diwan_role::{
     LogSpec, Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task,
     TlsSupport, WithoutMajority, role_section,
@@ -32,8 +32,8 @@ use tokio::sync::mpsc;
 
 use crate::engine;
 use crate::host::{self, HostError, Hosts, Shared, Signal, TRACE_HEADER};
-use beans::Beans;
-pub(crate) use http::route_of;
+use beans::BeanResolver;
+pub(crate) use http::http_route;
 use http::{ParticipantTls, SecretHeaders};
 use invoke::Participants;
 pub(crate) use invoke::parse_trace;
@@ -41,7 +41,7 @@ use locate::{DiscoverySettings, Locator};
 
 /// Interval between checks at startup, while the first log has no leader or the logs have an older
 /// feature version.
-const PAUSE: Duration = Duration::from_millis(200);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Interval at which new versions of the stored definitions are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -78,7 +78,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     admin_body_bytes_max: crate::lang::MACHINE_BYTES_MAX,
     routes: ROUTES,
     shared: &["logs", "login", "users_file"],
-    ..RoleDescriptor::new("saga", Saga::KEYS, read)
+    ..RoleDescriptor::new("saga", Saga::KEYS, parse_role_config)
 };
 
 fn is_audited(method: &axum::http::Method, path: &str) -> bool {
@@ -119,7 +119,7 @@ role_section! { saga: Saga {
 } }
 
 #[derive(Debug)]
-struct Config {
+struct SagaRole {
     table: Saga,
     users: PasswordFile,
     discovery: DiscoverySettings,
@@ -127,7 +127,7 @@ struct Config {
     tls: ParticipantTls,
 }
 
-fn router(hosts: &Hosts) -> Router {
+fn traced_router(hosts: &Hosts) -> Router {
     hosts
         .clone()
         .router()
@@ -136,17 +136,17 @@ fn router(hosts: &Hosts) -> Router {
 
 /// Translates any supported trace headers to SOFATracer's, so that the log stores a single format.
 async fn translate_trace(mut request: Request) -> Request {
-    let came = SpanContext::from_headers(request.headers());
-    if let Some(trace) = came.and_then(|came| came.to_text().parse().ok()) {
+    let incoming = SpanContext::from_headers(request.headers());
+    if let Some(trace) = incoming.and_then(|incoming| incoming.to_text().parse().ok()) {
         request.headers_mut().insert(TRACE_HEADER, trace);
     }
     request
 }
 
-fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
+fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Saga::read(text)?;
-    within("saga.logs", table.logs as u64, 1, GROUPS.len() as u64)?;
-    let users = users("saga.users_file", table.users_file.as_deref())?;
+    check_in_range("saga.logs", table.logs as u64, 1, GROUPS.len() as u64)?;
+    let users = read_password_file("saga.users_file", table.users_file.as_deref())?;
     let discovery =
         DiscoverySettings::read(&table.discovery, table.discovery_login_file.as_deref())?;
     let headers = SecretHeaders::read(table.headers_file.as_deref())?;
@@ -156,7 +156,7 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
         table.participant_key.as_deref(),
     )?;
 
-    Ok(Box::new(Config {
+    Ok(Box::new(SagaRole {
         table,
         users,
         discovery,
@@ -166,13 +166,13 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
 }
 
 /// One replicated saga log.
-struct Log {
+struct SagaLog {
     group: &'static str,
     shared: Shared,
     signals: mpsc::UnboundedReceiver<Signal>,
 }
 
-impl Role for Config {
+impl Role for SagaRole {
     fn is_enabled(&self) -> bool {
         self.table.enabled
     }
@@ -188,18 +188,18 @@ impl Role for Config {
             .as_deref()
             .map(diwan_generic::read_types);
         let types = types.transpose();
-        let types =
-            types.map_err(|why| RoleError::io("saga.types_file")(std::io::Error::other(why)))?;
-        let bounds = engine::Config {
+        let types = types
+            .map_err(|error| RoleError::io("saga.types_file")(std::io::Error::other(error)))?;
+        let config = engine::Config {
             retention_ms: self.table.keep_ended_ms,
             ..engine::Config::default()
         };
         let (mut logs, mut specs) = (Vec::new(), Vec::new());
         for &group in &GROUPS[..self.table.logs] {
-            let (shared, signals) = Shared::new(bounds.clone(), Some(storage.archive(group)?));
+            let (shared, signals) = Shared::new(config.clone(), Some(storage.archive(group)?));
             let replica = shared.clone();
             specs.push(LogSpec::new(group, move || replica.machine()));
-            logs.push(Log {
+            logs.push(SagaLog {
                 group,
                 shared,
                 signals,
@@ -211,16 +211,16 @@ impl Role for Config {
     }
 }
 
-impl Config {
+impl SagaRole {
     async fn start(
         self,
         node: &Node,
-        logs: Vec<Log>,
+        logs: Vec<SagaLog>,
         types: Types,
     ) -> Result<RunningSagas, RoleError> {
         let names: Vec<&'static str> = logs.iter().map(|log| log.group).collect();
-        let groups = Groups::new(&*node.cluster, &names);
-        let beans = Beans {
+        let groups = RouteLogs::new(&*node.cluster, &names);
+        let beans = BeanResolver {
             table: Arc::new(self.table.services),
             registry: node.registry.clone(),
         };
@@ -247,16 +247,19 @@ impl Config {
         let hosts = Hosts::new(hosts).with_superclasses(participants.superclasses().clone());
         let rejected_count = Arc::<AtomicUsize>::default();
         tokio::spawn(check_definitions(hosts.clone(), rejected_count.clone()));
-        tokio::spawn(agree(hosts.clone(), node.clone()));
-        tokio::spawn(know_java(hosts.clone(), participants.clone()));
-        let questions = middleware::from_fn_with_state(groups, current);
+        tokio::spawn(verify_log_count(hosts.clone(), node.clone()));
+        tokio::spawn(enable_java_values_when_supported(
+            hosts.clone(),
+            participants.clone(),
+        ));
+        let read_barrier = middleware::from_fn_with_state(groups, wait_until_current);
         let addr = self.table.listen;
         let login = Login::new(self.users, self.table.login.then(|| node.users.clone()));
         if !addr.ip().is_loopback() && !login.is_enabled() {
             tracing::warn!(listen = %addr, "the saga port has no authentication, so any client can start and operate on \
                  sagas: set saga.login or saga.users_file");
         }
-        let router = login.require_by_method(router(&hosts).layer(questions));
+        let router = login.require_by_method(traced_router(&hosts).layer(read_barrier));
         let served = node.serve_http("saga.listen", addr, router).await;
         served.map_err(RoleError::io(format!(
             "saga API at {addr} (change saga.listen, or disable sagas with --no-saga)"
@@ -279,29 +282,29 @@ struct RunningSagas {
 
 impl Running for RunningSagas {
     fn routes(&self) -> Router {
-        router(&self.hosts)
+        traced_router(&self.hosts)
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
-        let (counts, rooms) = (self.hosts.counts(), self.participants.rooms());
+        let (counts, loads) = (self.hosts.counts(), self.participants.concurrency_counts());
         let rejected_count = self.rejected_count.load(Relaxed);
-        Box::pin(async move { metrics::read(&counts, rejected_count, &rooms, readings) })
+        Box::pin(async move { metrics::record_metrics(&counts, rejected_count, &loads, readings) })
     }
 
     fn archives(&self) -> Vec<(&'static str, Status)> {
         let hosts = self.hosts.iter().zip(GROUPS);
-        let kept =
+        let archive_status =
             |(host, group): (&host::Host, _)| Some((group, host.shared().archive()?.status()));
-        hosts.filter_map(kept).collect()
+        hosts.filter_map(archive_status).collect()
     }
 }
 
 /// Enables tagged Java values once all members of all logs support them.
-async fn know_java(hosts: Hosts, participants: Arc<Participants>) {
+async fn enable_java_values_when_supported(hosts: Hosts, participants: Arc<Participants>) {
     while !hosts.iter().all(|host| host.shared().knows_java()) {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(STARTUP_POLL_INTERVAL).await;
     }
-    participants.know_java();
+    participants.enable_java_values();
 }
 
 async fn check_definitions(hosts: Hosts, rejected_count: Arc<AtomicUsize>) {
@@ -312,12 +315,14 @@ async fn check_definitions(hosts: Hosts, rejected_count: Arc<AtomicUsize>) {
 }
 
 /// Verifies the number of saga logs, and stops the node if it differs from the cluster's.
-async fn agree(hosts: Hosts, node: Node) {
+async fn verify_log_count(hosts: Hosts, node: Node) {
     loop {
         match hosts.agree().await {
             Ok(()) => return,
-            Err(HostError::Refused(why)) => return node.cluster.fail(why),
-            Err(HostError::Log(_) | HostError::Archive(_)) => tokio::time::sleep(PAUSE).await,
+            Err(HostError::Refused(error)) => return node.cluster.fail(error),
+            Err(HostError::Log(_) | HostError::Archive(_)) => {
+                tokio::time::sleep(STARTUP_POLL_INTERVAL).await
+            }
         }
     }
 }
@@ -327,7 +332,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_saga_is_in_the_trace_of_whatever_headers_came() {
+    async fn trace_headers_of_any_format_are_translated() {
         let (trace, span) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
         for (name, value) in [
             ("traceparent", format!("00-{trace}-{span}-01")),
@@ -337,8 +342,8 @@ mod tests {
             let request = Request::builder().header(name, value).body("".into());
             let translated = translate_trace(request.unwrap()).await;
             let text = translated.headers()[TRACE_HEADER].to_str().unwrap();
-            let read = SpanContext::from_text(text).unwrap();
-            assert_eq!((read.trace(), read.span()), (trace, span), "{name}");
+            let parsed = SpanContext::from_text(text).unwrap();
+            assert_eq!((parsed.trace(), parsed.span()), (trace, span), "{name}");
         }
         let untraced = translate_trace(Request::default()).await;
         assert!(untraced.headers().is_empty());

@@ -10,9 +10,9 @@ use diwan_saga::engine::{Call, Command, Config, Effect, Exception, Kind, Outcome
 use serde_json::{Map, Value, json};
 
 /// Xorshift random number generator.
-pub struct Dice(u64);
+pub struct Random(u64);
 
-impl Dice {
+impl Random {
     pub fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0xA076_1D64_78BD_642F) | 1)
     }
@@ -27,7 +27,7 @@ impl Dice {
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Broken {
+pub enum Violation {
     /// A balance went negative: more was credited than debited, or spent money was taken back.
     Short,
     /// More was debited than credited when the saga ended.
@@ -40,26 +40,26 @@ pub enum Broken {
 struct Bank {
     /// For each operation, true if it was executed and false if it is permanently blocked.
     done: BTreeMap<String, bool>,
-    taken: i64,
-    paid: i64,
+    debited: i64,
+    credited: i64,
     is_short: bool,
 }
 
 impl Bank {
-    fn carry_out(&mut self, call: &Call) -> bool {
+    fn execute(&mut self, call: &Call) -> bool {
         let amount = call
             .args
             .get(1)
             .and_then(|value| value.as_i64())
             .unwrap_or(0);
         let args = json!(call.args);
-        let key = |of: &str| format!("{of} {args}");
+        let key = |operation: &str| format!("{operation} {args}");
         let is_done = match &*call.service.method {
             "debit" | "debitOrFalse" => match self.done.get(&key("debit")) {
                 Some(is_done) => *is_done,
                 None => {
                     self.done.insert(key("debit"), true);
-                    self.taken += amount;
+                    self.debited += amount;
                     true
                 }
             },
@@ -67,41 +67,41 @@ impl Bank {
                 Some(is_done) => *is_done,
                 None => {
                     self.done.insert(key("credit"), true);
-                    self.paid += amount;
+                    self.credited += amount;
                     true
                 }
             },
             "refund" => {
                 if self.done.insert(key("debit"), false) == Some(true) {
-                    self.taken -= amount;
+                    self.debited -= amount;
                 }
                 true
             }
             "takeBack" => {
                 if self.done.insert(key("credit"), false) == Some(true) {
                     self.is_short = true;
-                    self.paid -= amount;
+                    self.credited -= amount;
                 }
                 true
             }
             _ => true,
         };
-        self.is_short |= self.paid > self.taken;
+        self.is_short |= self.credited > self.debited;
         is_done
     }
 
-    fn has(&self, call: &Call) -> bool {
+    fn has_executed(&self, call: &Call) -> bool {
         let args = json!(call.args);
-        let of = match &*call.service.method {
+        let operation = match &*call.service.method {
             "debitOrFalse" => "debit",
             method => method,
         };
-        self.done.get(&format!("{of} {args}")) == Some(&true)
+        self.done.get(&format!("{operation} {args}")) == Some(&true)
     }
 }
 
-fn params(dice: &mut Dice) -> Map<String, Value> {
-    let kind = ["inside", "outside"][dice.below(2)];
+fn random_params(random: &mut Random) -> Map<String, Value> {
+    let kind = ["inside", "outside"][random.below(2)];
     let params = json!({
         "from": "A", "other": "B", "to": "C", "bank": "D", "kind": kind,
         "amount": 10, "half": 5, "net": 9, "fee": 1,
@@ -115,12 +115,12 @@ fn params(dice: &mut Dice) -> Map<String, Value> {
 
 /// Runs one random schedule of a saga of the first definition, and returns the violated invariant,
 /// if any.
-pub fn run(machines: &[Value], seed: u64) -> Result<(), Broken> {
-    let mut dice = Dice::new(seed);
+pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violation> {
+    let mut random = Random::new(seed);
     let mut sagas = Sagas::new(Config {
         retention_ms: 1 << 50,
         records_max: 400,
-        transaction_timeout_ms: [800, 20_000, 310_000, 1_800_000][dice.below(4)],
+        transaction_timeout_ms: [800, 20_000, 310_000, 1_800_000][random.below(4)],
         ..Config::default()
     });
     let mut effects = Vec::new();
@@ -135,14 +135,14 @@ pub fn run(machines: &[Value], seed: u64) -> Result<(), Broken> {
         machine: machines[0]["Name"].as_str().unwrap().into(),
         tenant: "t".into(),
         business_key: None,
-        params: params(&mut dice).into(),
+        params: random_params(&mut random).into(),
     };
     sagas.apply(0, start, &mut effects).unwrap();
     let mut bank = Bank::default();
     let mut late: Vec<Call> = Vec::new();
-    let mut bad = [0, 1, 2, 4, 8, 20][dice.below(6)];
+    let mut faults_left = [0, 1, 2, 4, 8, 20][random.below(6)];
     // Select a permanent rejection: the debit of one account, or the preceding check.
-    let refuses = [None, None, None, Some("A"), Some("B"), Some("check")][dice.below(6)];
+    let rejects = [None, None, None, Some("A"), Some("B"), Some("check")][random.below(6)];
     let mut now_ms = 0;
     let (mut idle, mut ticks) = (0, 0);
     loop {
@@ -153,19 +153,19 @@ pub fn run(machines: &[Value], seed: u64) -> Result<(), Broken> {
                 _ => None,
             })
             .collect();
-        if bad > 0 && dice.below(8) == 0 {
+        if faults_left > 0 && random.below(8) == 0 {
             // A new leader takes over and resends all calls.
             sagas = Sagas::restore(sagas.snapshot()).unwrap();
             calls = sagas.outstanding().collect();
         }
-        while calls.len() > 1 && dice.below(2) == 0 {
+        while calls.len() > 1 && random.below(2) == 0 {
             calls.rotate_left(1);
         }
         for call in calls {
-            let is_bad = bad > 0 && dice.below(2) == 0;
-            bad -= i32::from(is_bad);
-            let fate = if is_bad { 1 + dice.below(5) } else { 0 };
-            let Some(outcome) = answer(&mut bank, &call, fate, refuses, &mut dice) else {
+            let is_faulty = faults_left > 0 && random.below(2) == 0;
+            faults_left -= i32::from(is_faulty);
+            let fault = if is_faulty { 1 + random.below(5) } else { 0 };
+            let Some(outcome) = respond(&mut bank, &call, fault, rejects, &mut random) else {
                 late.push(call);
                 continue;
             };
@@ -180,25 +180,25 @@ pub fn run(machines: &[Value], seed: u64) -> Result<(), Broken> {
                 .apply(now_ms, Command::Returned { call, outcome }, &mut effects)
                 .unwrap();
         }
-        if !late.is_empty() && dice.below(4) == 0 {
+        if !late.is_empty() && random.below(4) == 0 {
             let call = late.remove(0);
-            bank.carry_out(&call);
+            bank.execute(&call);
         }
         if !effects.is_empty() {
             continue;
         }
         let saga = sagas.get("s").unwrap();
-        let is_over = !saga.is_running && saga.recovery.is_none();
-        idle += usize::from(bad == 0);
+        let is_finished = !saga.is_running && saga.recovery.is_none();
+        idle += usize::from(faults_left == 0);
         ticks += 1;
-        if is_over || idle > 40 || ticks > 200 {
+        if is_finished || idle > 40 || ticks > 200 {
             break;
         }
         now_ms = now_ms.max(sagas.due_ms().unwrap());
         sagas.apply(now_ms, Command::Tick, &mut effects).unwrap();
     }
     late.iter().for_each(|call| {
-        bank.carry_out(call);
+        bank.execute(call);
     });
     let saga = sagas.get("s").unwrap();
     if std::env::var("HISTORY").is_ok() {
@@ -217,28 +217,28 @@ pub fn run(machines: &[Value], seed: u64) -> Result<(), Broken> {
         }
     }
     // A saga may wait for an operator if it is rejected permanently or has no state to resume from.
-    let waits = saga
+    let may_wait = saga
         .recovery
         .as_ref()
-        .is_none_or(|recovery| recovery.refused.is_some() || refuses.is_some());
+        .is_none_or(|recovery| recovery.refused.is_some() || rejects.is_some());
     match (
         bank.is_short,
-        waits && !saga.is_running,
-        bank.taken == bank.paid,
+        may_wait && !saga.is_running,
+        bank.debited == bank.credited,
     ) {
-        (true, _, _) => Err(Broken::Short),
-        (_, false, _) => Err(Broken::Endless),
-        (_, _, false) => Err(Broken::Lost),
+        (true, _, _) => Err(Violation::Short),
+        (_, false, _) => Err(Violation::Endless),
+        (_, _, false) => Err(Violation::Lost),
         _ => Ok(()),
     }
 }
 
-fn answer(
+fn respond(
     bank: &mut Bank,
     call: &Call,
-    fate: usize,
-    refuses: Option<&str>,
-    dice: &mut Dice,
+    fault: usize,
+    rejects: Option<&str>,
+    random: &mut Random,
 ) -> Option<Outcome> {
     let exception = |kind, class: &str| {
         Some(Outcome::Exception(Exception {
@@ -249,28 +249,30 @@ fn answer(
     let method = &*call.service.method;
     let account = call.args.first().and_then(|value| value.as_str());
     let is_debit = method.starts_with("debit");
-    let refusal = |bank: &Bank| match method {
-        _ if bank.has(call) => Some(Outcome::Value(json!(true).into())),
+    let rejection = |bank: &Bank| match method {
+        _ if bank.has_executed(call) => Some(Outcome::Value(json!(true).into())),
         "debitOrFalse" => Some(Outcome::Value(json!(false).into())),
         _ => exception(Kind::Business, "com.bank.Refused"),
     };
-    let is_refused = refuses.is_some()
-        && (is_debit && account == refuses || method == "check" && refuses == Some("check"));
-    match fate {
+    let is_rejected = rejects.is_some()
+        && (is_debit && account == rejects || method == "check" && rejects == Some("check"));
+    match fault {
         2 => exception(Kind::ReadTimeout, "java.net.SocketTimeoutException"),
         3 => exception(Kind::Connect, "java.net.ConnectException"),
         4 => None,
-        5 => refusal(bank),
-        _ if is_refused => refusal(bank),
-        _ if !bank.carry_out(call) => refusal(bank),
+        5 => rejection(bank),
+        _ if is_rejected => rejection(bank),
+        _ if !bank.execute(call) => rejection(bank),
         1 => exception(Kind::ReadTimeout, "java.net.SocketTimeoutException"),
         _ if method == "ask" => {
-            let answers = if fate == 0 {
+            let responses = if fault == 0 {
                 ["yes", "no", "wait"]
             } else {
                 ["no"; 3]
             };
-            Some(Outcome::Value(Value::from(answers[dice.below(3)]).into()))
+            Some(Outcome::Value(
+                Value::from(responses[random.below(3)]).into(),
+            ))
         }
         _ => Some(Outcome::Value(json!(true).into())),
     }

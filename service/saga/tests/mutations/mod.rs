@@ -7,47 +7,47 @@ use serde_json::{Map, Value, json};
 
 /// A mutation and the resulting definitions. The first definition is the root.
 pub struct Mutant {
-    pub what: String,
+    pub description: String,
     pub machines: Vec<Value>,
 }
 
 /// Returns all distinct mutants.
-pub fn mutants(machines: &[Value]) -> Vec<Mutant> {
-    let mut seen = BTreeSet::from([text(machines)]);
-    let mut all = Vec::new();
+pub fn single_mistake_mutants(machines: &[Value]) -> Vec<Mutant> {
+    let mut seen = BTreeSet::from([serialize_definitions(machines)]);
+    let mut distinct = Vec::new();
     for index in 0..machines.len() {
         let name = machines[index]["Name"].as_str().unwrap().to_owned();
-        for (what, machine) in of_machine(&machines[index]) {
+        for (description, machine) in mutate_definition(&machines[index]) {
             let mut mutated = machines.to_vec();
             mutated[index] = machine;
-            if seen.insert(text(&mutated)) {
-                all.push(Mutant {
-                    what: format!("{name}: {what}"),
+            if seen.insert(serialize_definitions(&mutated)) {
+                distinct.push(Mutant {
+                    description: format!("{name}: {description}"),
                     machines: mutated,
                 });
             }
         }
     }
-    all
+    distinct
 }
 
-fn text(machines: &[Value]) -> String {
+fn serialize_definitions(machines: &[Value]) -> String {
     machines.iter().map(Value::to_string).collect()
 }
 
-type Made = Vec<(String, Value)>;
+type Mutations = Vec<(String, Value)>;
 
-fn of_machine(machine: &Value) -> Made {
-    let mut made = Made::new();
+fn mutate_definition(machine: &Value) -> Mutations {
+    let mut mutations = Mutations::new();
     let states = machine["States"].as_object().unwrap();
     let names: Vec<&String> = states.keys().collect();
-    let mut with = |what: String, change: &dyn Fn(&mut Value)| {
+    let mut add_mutation = |description: String, change: &dyn Fn(&mut Value)| {
         let mut machine = machine.clone();
         change(&mut machine);
-        made.push((what, machine));
+        mutations.push((description, machine));
     };
     for strategy in ["Compensate", "Forward", ""] {
-        with(format!("recovers by `{strategy}`"), &|machine| {
+        add_mutation(format!("recovers by `{strategy}`"), &|machine| {
             let machine = machine.as_object_mut().unwrap();
             machine.remove("Extensions");
             match strategy {
@@ -57,29 +57,29 @@ fn of_machine(machine: &Value) -> Made {
         });
     }
     for key in ["RecoverStrategy", "StartState"] {
-        with(format!("{key} is misspelt"), &|machine| {
-            misspell(machine, key)
+        add_mutation(format!("{key} is misspelt"), &|machine| {
+            misspell_key(machine, key)
         });
     }
     for name in &names {
-        with(format!("starts at {name}"), &|machine| {
+        add_mutation(format!("starts at {name}"), &|machine| {
             machine["StartState"] = json!(name)
         });
-        with(format!("{name} is not there"), &|machine| {
+        add_mutation(format!("{name} is not there"), &|machine| {
             machine["States"].as_object_mut().unwrap().remove(*name);
         });
         let state = &states[*name];
-        for pointer in references(state) {
+        for pointer in reference_pointers(state) {
             for target in names.iter().map(|name| name.as_str()).chain(["Nowhere"]) {
-                with(format!("{name}{pointer} leads to {target}"), &|machine| {
+                add_mutation(format!("{name}{pointer} leads to {target}"), &|machine| {
                     *machine["States"][name.as_str()]
                         .pointer_mut(&pointer)
                         .unwrap() = json!(target);
                 });
             }
         }
-        let mut of_state = |what: String, change: &dyn Fn(&mut Map<String, Value>)| {
-            with(format!("{name} {what}"), &|machine| {
+        let mut mutate_state = |description: String, change: &dyn Fn(&mut Map<String, Value>)| {
+            add_mutation(format!("{name} {description}"), &|machine| {
                 change(machine["States"][name.as_str()].as_object_mut().unwrap());
             });
         };
@@ -89,28 +89,28 @@ fn of_machine(machine: &Value) -> Made {
             .keys()
             .filter(|key| *key != "Extensions")
         {
-            of_state(format!("is without {key}"), &|state| {
+            mutate_state(format!("is without {key}"), &|state| {
                 state.remove(key);
             });
-            of_state(format!("has a misspelt {key}"), &|state| {
-                misspell_in(state, key)
+            mutate_state(format!("has a misspelt {key}"), &|state| {
+                misspell_key_in(state, key)
             });
         }
         if state["Type"] == "ServiceTask" {
-            of_state("is called on and on".into(), &|state| {
+            mutate_state("is called on and on".into(), &|state| {
                 let retry = json!([{"Exceptions": ["java.lang.Throwable"], "IntervalSeconds": 1, "MaxAttempts": 1_000_000, "BackoffRate": 1}]);
                 state.insert("Retry".into(), retry);
             });
-            of_state("is not waited for".into(), &|state| {
+            mutate_state("is not waited for".into(), &|state| {
                 state.insert("IsAsync".into(), json!(true));
             });
-            of_state("changes nothing".into(), &|state| {
+            mutate_state("changes nothing".into(), &|state| {
                 state.insert("IsForUpdate".into(), json!(false));
                 state.remove("CompensateState");
             });
             for target in &names {
                 for class in ["java.lang.Throwable", "com.bank.Refused"] {
-                    of_state(format!("catches {class} and goes to {target}"), &|state| {
+                    mutate_state(format!("catches {class} and goes to {target}"), &|state| {
                         let catch = json!([{"Exceptions": [class], "Next": target}]);
                         state.insert("Catch".into(), catch);
                     });
@@ -124,51 +124,60 @@ fn of_machine(machine: &Value) -> Made {
             .map(|(rule, _)| rule)
         {
             for status in ["SU", "FA", "UN"] {
-                of_state(format!("takes {rule} for {status}"), &|state| {
+                mutate_state(format!("takes {rule} for {status}"), &|state| {
                     state["Status"][rule] = json!(status)
                 });
             }
-            of_state(format!("does not know {rule}"), &|state| {
+            mutate_state(format!("does not know {rule}"), &|state| {
                 state["Status"].as_object_mut().unwrap().remove(rule);
             });
         }
         if state.get("Loop").is_some() {
-            of_state("loops once".into(), &|state| {
+            mutate_state("loops once".into(), &|state| {
                 state["Loop"]["CompletionCondition"] = json!("[nrOfCompletedInstances] >= 1");
             });
         }
         for list in ["Choices", "Branches", "Catch"] {
             for index in 0..state[list].as_array().map_or(0, Vec::len) {
-                of_state(format!("is without {list}/{index}"), &|state| {
+                mutate_state(format!("is without {list}/{index}"), &|state| {
                     state[list].as_array_mut().unwrap().remove(index);
                 });
             }
         }
     }
-    let works = names
+    let money_states = names
         .iter()
         .filter(|name| states[name.as_str()].get("Extensions").is_some());
-    let works: Vec<&&String> = works.collect();
-    for (index, one) in works.iter().enumerate() {
-        for other in &works[index + 1..] {
-            with(
-                format!("{one} does what {other} should, and {other} what {one} should"),
+    let money_states: Vec<&&String> = money_states.collect();
+    for (index, first_name) in money_states.iter().enumerate() {
+        for second_name in &money_states[index + 1..] {
+            add_mutation(
+                format!(
+                    "{first_name} does what {second_name} should, and {second_name} what {first_name} should"
+                ),
                 &|machine| {
-                    swap(machine, one, other, &["Next", "Catch"]);
+                    swap_states(machine, first_name, second_name, &["Next", "Catch"]);
                 },
             );
-            with(
-                format!("{one} calls what {other} should, and {other} what {one} should"),
+            add_mutation(
+                format!(
+                    "{first_name} calls what {second_name} should, and {second_name} what {first_name} should"
+                ),
                 &|machine| {
-                    swap(machine, one, other, &["Next", "Catch", "CompensateState"]);
+                    swap_states(
+                        machine,
+                        first_name,
+                        second_name,
+                        &["Next", "Catch", "CompensateState"],
+                    );
                 },
             );
         }
     }
     // Give each credit a compensation.
-    for name in &works {
+    for name in &money_states {
         if states[name.as_str()]["ServiceMethod"] == "credit" {
-            with(format!("{name} can be taken back"), &|machine| {
+            add_mutation(format!("{name} can be taken back"), &|machine| {
                 let state = machine["States"][name.as_str()].as_object_mut().unwrap();
                 state.insert("CompensateState".into(), json!("TakeBack"));
                 let undo = json!({"Type": "ServiceTask", "ServiceName": "bank", "ServiceMethod": "takeBack", "Input": state.get("Input"), "IsForCompensation": true});
@@ -179,54 +188,54 @@ fn of_machine(machine: &Value) -> Made {
             });
         }
     }
-    made
+    mutations
 }
 
 /// Returns the JSON pointers at which a state refers to other states or definitions.
-fn references(state: &Value) -> Vec<String> {
-    let mut found = Vec::new();
+fn reference_pointers(state: &Value) -> Vec<String> {
+    let mut pointers = Vec::new();
     for key in ["Next", "Default", "CompensateState", "StateMachineName"] {
         if state.get(key).is_some() {
-            found.push(format!("/{key}"));
+            pointers.push(format!("/{key}"));
         }
     }
     for list in ["Choices", "Catch"] {
         for index in 0..state[list].as_array().map_or(0, Vec::len) {
-            found.push(format!("/{list}/{index}/Next"));
+            pointers.push(format!("/{list}/{index}/Next"));
         }
     }
     for index in 0..state["Branches"].as_array().map_or(0, Vec::len) {
-        found.push(format!("/Branches/{index}"));
+        pointers.push(format!("/Branches/{index}"));
     }
-    found
+    pointers
 }
 
-fn misspell(machine: &mut Value, key: &str) {
-    misspell_in(machine.as_object_mut().unwrap(), key);
+fn misspell_key(machine: &mut Value, key: &str) {
+    misspell_key_in(machine.as_object_mut().unwrap(), key);
 }
 
-fn misspell_in(object: &mut Map<String, Value>, key: &str) {
+fn misspell_key_in(object: &mut Map<String, Value>, key: &str) {
     if let Some(value) = object.remove(key) {
         object.insert(format!("{key}s"), value);
     }
 }
 
-/// Swaps two states, except for the keys in `but`.
-fn swap(machine: &mut Value, one: &str, other: &str, but: &[&str]) {
+/// Swaps two states, except for the keys in `kept_keys`.
+fn swap_states(machine: &mut Value, first_name: &str, second_name: &str, kept_keys: &[&str]) {
     let (first, second) = (
-        machine["States"][one].clone(),
-        machine["States"][other].clone(),
+        machine["States"][first_name].clone(),
+        machine["States"][second_name].clone(),
     );
-    let mixed = |work: &Value, place: &Value| {
+    let mixed = |work: &Value, original: &Value| {
         let mut mixed = work.as_object().unwrap().clone();
-        for key in but {
+        for key in kept_keys {
             mixed.remove(*key);
-            if let Some(value) = place.get(*key) {
+            if let Some(value) = original.get(*key) {
                 mixed.insert((*key).into(), value.clone());
             }
         }
         Value::Object(mixed)
     };
-    machine["States"][one] = mixed(&second, &first);
-    machine["States"][other] = mixed(&first, &second);
+    machine["States"][first_name] = mixed(&second, &first);
+    machine["States"][second_name] = mixed(&first, &second);
 }

@@ -12,11 +12,11 @@ use diwan_auth::{
     json_rejection, reject_foreign_pages,
 };
 
-use super::TOKEN;
+use super::TOKEN_HEADER;
 
 /// The callers that may manage jobs on the executor port.
 #[derive(Clone)]
-pub(crate) struct Access {
+pub(crate) struct JobAccess {
     pub(crate) users: Authenticator,
     pub(crate) login: Login,
     /// The executors' token, or an empty string.
@@ -24,11 +24,11 @@ pub(crate) struct Access {
     pub(crate) token_manages_jobs: bool,
 }
 
-impl Access {
+impl JobAccess {
     /// Protects the routes below `/job/v1`.
-    pub(crate) fn guard(self, routes: Router) -> Router {
+    pub(crate) fn protect_routes(self, routes: Router) -> Router {
         let is_open = self.token.is_empty();
-        let routes = routes.layer(from_fn_with_state(self, check));
+        let routes = routes.layer(from_fn_with_state(self, authorize_request));
         if is_open {
             return routes.layer(from_fn_with_state(LOCAL_ONLY, reject_foreign_pages));
         }
@@ -36,20 +36,26 @@ impl Access {
     }
 
     pub(super) fn has_token(&self, headers: &HeaderMap) -> bool {
-        let own = headers.get(TOKEN).and_then(|value| value.to_str().ok());
-        let mut sent = own.into_iter().chain(bearer_token(headers));
+        let xxl_token = headers
+            .get(TOKEN_HEADER)
+            .and_then(|value| value.to_str().ok());
+        let mut sent = xxl_token.into_iter().chain(bearer_token(headers));
         !self.token.is_empty() && sent.any(|sent| constant_time_eq(sent, &*self.token))
     }
 }
 
-async fn check(State(access): State<Access>, request: Request, next: Next) -> Response {
+async fn authorize_request(
+    State(access): State<JobAccess>,
+    request: Request,
+    next: Next,
+) -> Response {
     if access.has_token(request.headers()) {
         if access.token_manages_jobs {
             return next.run(request).await;
         }
-        let why = "the executors' token may not manage jobs (job.token_manages_jobs = false); \
+        let message = "the executors' token may not manage jobs (job.token_manages_jobs = false); \
                    log in as a user (job.login), or use the admin port";
-        return json_rejection(StatusCode::FORBIDDEN, why);
+        return json_rejection(StatusCode::FORBIDDEN, message);
     }
     if !access.login.is_enabled() && !access.token.is_empty() {
         AuthError::InvalidToken.counted();

@@ -9,20 +9,20 @@ use diwan_service_host::{Host, SubmitError};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::executor::Caller;
-use super::{Mailer, submit};
+use super::executor::ExecutorClient;
+use super::{Mailer, submit_until_applied};
 use crate::state::{Alarm, Command, Scheduler};
 
 /// The value of a job's `alarm` setting that selects no webhook.
 const RECEIVERS_ONLY: &str = "receivers";
 /// Delay before the first retry. It doubles with each attempt.
-pub(super) const PAUSE: Duration = Duration::from_secs(1);
-pub(super) const ATTEMPTS: u32 = 6;
+pub(super) const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
+pub(super) const DELIVERY_ATTEMPTS: u32 = 6;
 
 /// Delivers an alarm with a limited number of retries, and then marks it as handled.
-pub(super) async fn deliver(
+pub(super) async fn deliver_alarm(
     host: Host<Scheduler>,
-    caller: Caller,
+    caller: ExecutorClient,
     metrics: Arc<LocalMetrics>,
     mailer: Mailer,
     alarm: Alarm,
@@ -30,12 +30,12 @@ pub(super) async fn deliver(
     tokio::join!(
         post_to_webhook(&caller, &alarm),
         queue_for_receivers(&metrics, &alarm),
-        mailer.deliver(&alarm)
+        mailer.deliver_alarm(&alarm)
     );
-    let _ = submit(&host, Command::Alarmed(alarm.id)).await;
+    let _ = submit_until_applied(&host, Command::Alarmed(alarm.id)).await;
 }
 
-async fn post_to_webhook(caller: &Caller, alarm: &Alarm) {
+async fn post_to_webhook(caller: &ExecutorClient, alarm: &Alarm) {
     if alarm.url.is_empty() || alarm.url == RECEIVERS_ONLY {
         return;
     }
@@ -47,24 +47,27 @@ async fn post_to_webhook(caller: &Caller, alarm: &Alarm) {
         "run": alarm.run,
         "message": alarm.message,
     });
-    for attempt in 0..ATTEMPTS {
+    for attempt in 0..DELIVERY_ATTEMPTS {
         let Err(error) = caller.post(&alarm.url, &body).await else {
             return;
         };
         tracing::warn!(job = alarm.job, alarm = alarm.what, %error, "cannot deliver a job alarm to its webhook");
-        sleep(PAUSE * 2_u32.pow(attempt)).await;
+        sleep(FIRST_RETRY_DELAY * 2_u32.pow(attempt)).await;
     }
 }
 
 async fn queue_for_receivers(metrics: &LocalMetrics, alarm: &Alarm) {
     let Alarm {
-        job, what, message, ..
+        job,
+        what: kind,
+        message,
+        ..
     } = alarm;
     if alarm.url.is_empty() || !metrics.is_enabled.load(Relaxed) {
         if alarm.url == RECEIVERS_ONLY {
             tracing::warn!(
                 job,
-                alarm = what,
+                alarm = kind,
                 "a job alarm is dropped, because the metrics store is disabled"
             );
         }
@@ -74,11 +77,11 @@ async fn queue_for_receivers(metrics: &LocalMetrics, alarm: &Alarm) {
     let labels = [
         ("alertname", "DiwanJobAlarm"),
         ("job_name", job),
-        ("alarm", what),
+        ("alarm", kind),
         ("severity", "warning"),
     ];
-    let notification = diwan_role::Alarm::new(&labels, &format!("Job {job} {what}: {message}"));
-    for attempt in 0..ATTEMPTS {
+    let notification = diwan_role::Alarm::new(&labels, &format!("Job {job} {kind}: {message}"));
+    for attempt in 0..DELIVERY_ATTEMPTS {
         let result = match metrics.notifier.get() {
             Some(notifier) => notifier.notify(notification.clone()).await,
             None => Err(SubmitError::NotDone(
@@ -88,7 +91,7 @@ async fn queue_for_receivers(metrics: &LocalMetrics, alarm: &Alarm) {
         let Err(error) = result else {
             return;
         };
-        tracing::warn!(job, alarm = what, %error, "cannot queue a job alarm for the receivers");
-        sleep(PAUSE * 2_u32.pow(attempt)).await;
+        tracing::warn!(job, alarm = kind, %error, "cannot queue a job alarm for the receivers");
+        sleep(FIRST_RETRY_DELAY * 2_u32.pow(attempt)).await;
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer as _};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::xxl_admin::text;
+use super::xxl_admin::result_to_string;
 use crate::state::Outcome;
 
 /// The ID of a run and its outcome.
@@ -17,16 +17,16 @@ type RunResult = (u64, Outcome);
 
 /// Newer versions of XXL-JOB wrap the list in an object.
 #[derive(Deserialize)]
-struct Wrapped<'a> {
+struct WrappedResults<'a> {
     #[serde(borrow, rename = "callbackList")]
     list: &'a RawValue,
 }
 
 /// Returns the results in a callback of any version of XXL-JOB.
-pub(super) fn results(body: &[u8]) -> Result<Vec<RunResult>, String> {
+pub(super) fn parse_callback(body: &[u8]) -> Result<Vec<RunResult>, String> {
     let mut list: &RawValue = serde_json::from_slice(body).map_err(|error| error.to_string())?;
     if list.get().starts_with('{')
-        && let Ok(wrapped) = serde_json::from_str::<Wrapped<'_>>(list.get())
+        && let Ok(wrapped) = serde_json::from_str::<WrappedResults<'_>>(list.get())
     {
         list = wrapped.list;
     }
@@ -34,14 +34,14 @@ pub(super) fn results(body: &[u8]) -> Result<Vec<RunResult>, String> {
         return Err("the callback body is not a list of results".to_owned());
     }
     let mut invalid = None;
-    let results = list.deserialize_seq(Results(&mut invalid));
+    let results = list.deserialize_seq(ResultsVisitor(&mut invalid));
     results.map_err(|error| invalid.unwrap_or_else(|| error.to_string()))
 }
 
 /// Stops at the first invalid result, and stores the reason without serde's position.
-struct Results<'a>(&'a mut Option<String>);
+struct ResultsVisitor<'a>(&'a mut Option<String>);
 
-impl<'de> Visitor<'de> for Results<'_> {
+impl<'de> Visitor<'de> for ResultsVisitor<'_> {
     type Value = Vec<RunResult>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -51,9 +51,9 @@ impl<'de> Visitor<'de> for Results<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
         let mut results = Vec::new();
         while let Some(element) = list.next_element::<&RawValue>()? {
-            results.push(result(element.get()).map_err(|why| {
-                let why = self.0.insert(format!("result {}: {why}", results.len()));
-                A::Error::custom(why)
+            results.push(parse_result(element.get()).map_err(|reason| {
+                let reason = self.0.insert(format!("result {}: {reason}", results.len()));
+                A::Error::custom(reason)
             })?);
         }
         Ok(results)
@@ -63,36 +63,38 @@ impl<'de> Visitor<'de> for Results<'_> {
 /// The form of a result that nearly all executors send. It is read without a tree.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Usual {
+struct CommonResult {
     log_id: u64,
     handle_code: i32,
     handle_msg: Option<String>,
     execute_result: Option<IgnoredAny>,
 }
 
-fn result(json: &str) -> Result<RunResult, String> {
-    if let Ok(usual) = serde_json::from_str::<Usual>(json)
+fn parse_result(json: &str) -> Result<RunResult, String> {
+    if let Ok(common) = serde_json::from_str::<CommonResult>(json)
         && json.starts_with('{')
-        && (usual.handle_msg.is_some() || usual.execute_result.is_none())
+        && (common.handle_msg.is_some() || common.execute_result.is_none())
     {
         return Ok((
-            usual.log_id,
-            Outcome::new(usual.handle_code, usual.handle_msg.unwrap_or_default()),
+            common.log_id,
+            Outcome::new(common.handle_code, common.handle_msg.unwrap_or_default()),
         ));
     }
     diwan_limits::check_json(json.as_bytes()).map_err(|error| error.to_string())?;
-    let one: Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
-    let run = one["logId"].as_u64().ok_or("logId is not a number")?;
-    let old = &one["executeResult"];
-    let code = one["handleCode"].as_i64().or_else(|| old["code"].as_i64());
+    let entry: Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
+    let run = entry["logId"].as_u64().ok_or("logId is not a number")?;
+    let legacy = &entry["executeResult"];
+    let code = entry["handleCode"]
+        .as_i64()
+        .or_else(|| legacy["code"].as_i64());
     let code = code.and_then(|code| i32::try_from(code).ok());
-    let message = [&one["handleMsg"], &old["msg"]]
+    let message = [&entry["handleMsg"], &legacy["msg"]]
         .into_iter()
         .find(|text| !text.is_null());
     let code = code.ok_or("handleCode is not a number")?;
     Ok((
         run,
-        Outcome::new(code, message.map_or_else(String::new, text)),
+        Outcome::new(code, message.map_or_else(String::new, result_to_string)),
     ))
 }
 
@@ -101,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_are_read_in_the_forms_of_all_versions() {
+    fn callbacks_of_all_xxl_job_versions_are_parsed() {
         let result = |message: &str| {
             (
                 7,
@@ -123,21 +125,25 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                results(body.as_bytes()),
+                parse_callback(body.as_bytes()),
                 Ok(vec![result(message)]),
                 "{body}"
             );
         }
-        for (body, why) in [
+        for (body, reason) in [
             ("<html>", "expected value at line 1 column 1"),
             ("{}", "the callback body is not a list of results"),
             (r#"[{"logId":"x"}]"#, "result 0: logId is not a number"),
             (r#"[{"logId":7}]"#, "result 0: handleCode is not a number"),
         ] {
-            assert_eq!(results(body.as_bytes()), Err(why.into()));
+            assert_eq!(parse_callback(body.as_bytes()), Err(reason.into()));
         }
         let dense = format!(r#"[{{"handleMsg":[{}]}}]"#, vec!["{}"; 200_000].join(","));
-        assert!(results(dense.as_bytes()).unwrap_err().contains("too many"));
+        assert!(
+            parse_callback(dense.as_bytes())
+                .unwrap_err()
+                .contains("too many")
+        );
         assert_eq!(Outcome::new(200, "é".repeat(2_000)).message.len(), 2_000);
     }
 }

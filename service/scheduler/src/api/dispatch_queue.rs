@@ -7,42 +7,42 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-use crate::state::{Route, RunState, Trigger};
+use crate::state::{Route, RunDispatch, RunState};
 
 /// Sort key of a queued run: its queue, send time and ID. A queue belongs to a job, and also to one
 /// executor if the route spreads runs.
 type QueueKey = ((i32, u64), u64, u64);
 
 #[derive(Default)]
-struct Runs {
+struct QueuedRuns {
     /// IDs of the runs that this node is handling.
-    all: HashSet<u64>,
+    handled: HashSet<u64>,
     /// Runs that no executor has accepted yet. The channel wakes a waiting run and reports whether
     /// its predecessor found no executor.
-    lines: BTreeMap<QueueKey, Option<oneshot::Sender<bool>>>,
+    waiting: BTreeMap<QueueKey, Option<oneshot::Sender<bool>>>,
 }
 
-impl Runs {
-    fn first(
+impl QueuedRuns {
+    fn first_in_queue(
         &mut self,
-        line: (i32, u64),
+        queue: (i32, u64),
     ) -> Option<(&QueueKey, &mut Option<oneshot::Sender<bool>>)> {
-        let first = self.lines.range_mut((line, 0, 0)..).next();
-        first.filter(|(place, _)| place.0 == line)
+        let first = self.waiting.range_mut((queue, 0, 0)..).next();
+        first.filter(|(key, _)| key.0 == queue)
     }
 }
 
 /// The dispatch queues of all jobs. Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct Lines(Arc<Mutex<Runs>>);
+pub(super) struct DispatchQueues(Arc<Mutex<QueuedRuns>>);
 
 /// Guard that marks a run as being handled by this node until it is dropped.
-pub(super) struct Mark {
-    lines: Lines,
-    place: QueueKey,
+pub(super) struct DispatchGuard {
+    queues: DispatchQueues,
+    key: QueueKey,
 }
 
-fn place(trigger: &Trigger) -> QueueKey {
+fn queue_key(trigger: &RunDispatch) -> QueueKey {
     let run = &trigger.run;
     let is_spread = match trigger.spec.route {
         Route::First | Route::Last | Route::ConsistentHash | Route::Failover | Route::Busyover => {
@@ -63,61 +63,61 @@ fn place(trigger: &Trigger) -> QueueKey {
     ((run.job, executor), run.send_at_ms, run.id)
 }
 
-impl Lines {
-    fn lock(&self) -> MutexGuard<'_, Runs> {
+impl DispatchQueues {
+    fn lock(&self) -> MutexGuard<'_, QueuedRuns> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Queues a run. Returns `None` if this node is already handling it.
-    pub(super) fn begin(&self, trigger: &Trigger) -> Option<Mark> {
-        let place = place(trigger);
+    pub(super) fn enqueue(&self, trigger: &RunDispatch) -> Option<DispatchGuard> {
+        let key = queue_key(trigger);
         let mut runs = self.lock();
-        if !runs.all.insert(trigger.run.id) {
+        if !runs.handled.insert(trigger.run.id) {
             return None;
         }
         if trigger.run.state == RunState::Decided {
-            runs.lines.insert(place, None);
+            runs.waiting.insert(key, None);
         }
-        let lines = self.clone();
-        Some(Mark { lines, place })
+        let queues = self.clone();
+        Some(DispatchGuard { queues, key })
     }
 }
 
-impl Mark {
+impl DispatchGuard {
     /// Waits until all earlier runs have left the queue. Returns whether the previous run found no
     /// executor.
-    pub(super) async fn turn(&self) -> bool {
+    pub(super) async fn wait_for_turn(&self) -> bool {
         let woken = {
-            let mut runs = self.lines.lock();
+            let mut runs = self.queues.lock();
             if runs
-                .first(self.place.0)
-                .is_none_or(|(first, _)| *first == self.place)
+                .first_in_queue(self.key.0)
+                .is_none_or(|(first, _)| *first == self.key)
             {
                 return false;
             }
             let (wake, woken) = oneshot::channel();
-            runs.lines.insert(self.place, Some(wake));
+            runs.waiting.insert(self.key, Some(wake));
             woken
         };
         woken.await.unwrap_or_default()
     }
 
     /// Leaves the queue and wakes the next run.
-    pub(super) fn leave(&self, found_nobody: bool) {
-        let mut runs = self.lines.lock();
-        if runs.lines.remove(&self.place).is_some()
-            && let Some((_, next)) = runs.first(self.place.0)
+    pub(super) fn leave_queue(&self, found_no_executor: bool) {
+        let mut runs = self.queues.lock();
+        if runs.waiting.remove(&self.key).is_some()
+            && let Some((_, next)) = runs.first_in_queue(self.key.0)
             && let Some(wake) = next.take()
         {
             // The send fails only if the waiting task has ended.
-            let _ = wake.send(found_nobody);
+            let _ = wake.send(found_no_executor);
         }
     }
 }
 
-impl Drop for Mark {
+impl Drop for DispatchGuard {
     fn drop(&mut self) {
-        self.leave(false);
-        self.lines.lock().all.remove(&self.place.2);
+        self.leave_queue(false);
+        self.queues.lock().handled.remove(&self.key.2);
     }
 }

@@ -12,29 +12,29 @@ use diwan_xxl::rpc;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::http::{CallError, Client, Endpoint};
-use super::xxl_admin::TOKEN;
-use crate::state::{Block, Trigger};
+use super::http::{CallError, Endpoint, HttpClient};
+use super::xxl_admin::TOKEN_HEADER;
+use crate::state::{Block, RunDispatch};
 
 /// XXL-JOB 3.5 rejects a request without the executor's application in this header.
-const APP: HeaderName = HeaderName::from_static("xxl-job-appname");
+const APP_HEADER: HeaderName = HeaderName::from_static("xxl-job-appname");
 /// The number of headers in the request for a run. Reserving them avoids two reallocations.
-const HEADERS: usize = 10;
+const HEADER_CAPACITY: usize = 10;
 /// The cache of executors is emptied at this size.
 const PEERS_MAX: usize = 10_000;
 /// Maximum size of a response with a page of a run's log, which is larger than other responses.
 const LOG_BYTES_MAX: usize = 4 << 20;
-const ANSWER_BYTES_MAX: usize = 256 << 10;
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
 /// Part of a Java executor's response to an unknown path. XXL-JOB 3.5 renamed `/run` to `/trigger`.
 ///
 /// Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/server/EmbedServer.java
-const NO_PATH: &str = "uri-mapping(";
+const UNKNOWN_PATH_MARKER: &str = "uri-mapping(";
 /// Parts of the responses to `/log` for an unknown run: from Java (2.x, 3.x), Python, and Go
 /// without a log handler.
-const NO_LOG: [&str; 4] = ["logFile not", "No such logid", "LogHandler", "not found"];
+const UNKNOWN_LOG_MARKERS: [&str; 4] = ["logFile not", "No such logid", "LogHandler", "not found"];
 
 /// Response from an executor.
-pub(super) struct Reply {
+pub(super) struct ExecutorResponse {
     /// Result code. 200 means success.
     pub(super) code: i64,
     pub(super) message: String,
@@ -43,12 +43,12 @@ pub(super) struct Reply {
 
 /// Client for executors. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Caller(Arc<Shared>);
+pub(super) struct ExecutorClient(Arc<ClientState>);
 
-struct Shared {
+struct ClientState {
     token: String,
-    wrong_answers: AtomicU64,
-    client: Client,
+    invalid_responses: AtomicU64,
+    client: HttpClient,
     /// The executors by address.
     peers: Mutex<HashMap<String, Arc<Peer>>>,
 }
@@ -71,8 +71,8 @@ struct Peer {
 }
 
 /// One executor of an application.
-pub(super) struct Callee<'a> {
-    caller: &'a Shared,
+pub(super) struct ExecutorHandle<'a> {
+    caller: &'a ClientState,
     app: &'a str,
     pub(super) address: &'a str,
     peer: Arc<Peer>,
@@ -96,11 +96,11 @@ pub(super) fn trace_id(job: u64, run: u64) -> String {
     format!("{job:016x}{run:016x}")
 }
 
-impl Caller {
-    pub(super) fn new(token: &str, client: Client) -> Self {
-        Self(Arc::new(Shared {
+impl ExecutorClient {
+    pub(super) fn new(token: &str, client: HttpClient) -> Self {
+        Self(Arc::new(ClientState {
             token: token.to_owned(),
-            wrong_answers: AtomicU64::new(0),
+            invalid_responses: AtomicU64::new(0),
             client,
             peers: Mutex::default(),
         }))
@@ -111,18 +111,18 @@ impl Caller {
         &self.0.token
     }
 
-    pub(super) fn wrong_answers(&self) -> u64 {
-        self.0.wrong_answers.load(Relaxed)
+    pub(super) fn invalid_responses(&self) -> u64 {
+        self.0.invalid_responses.load(Relaxed)
     }
 
-    pub(super) fn distrusted(&self) -> u64 {
-        self.0.client.distrusted.load(Relaxed)
+    pub(super) fn failed_handshakes(&self) -> u64 {
+        self.0.client.failed_handshakes.load(Relaxed)
     }
 
     /// Posts JSON to a URL that is not an executor, such as a webhook.
     pub(super) async fn post(&self, url: &str, body: &Value) -> Result<(), CallError> {
-        let place = Endpoint::new(url).map_err(CallError::NotSent)?;
-        let path = match &*place.path {
+        let endpoint = Endpoint::new(url).map_err(CallError::NotSent)?;
+        let path = match &*endpoint.path {
             "" => "/",
             path => path,
         };
@@ -130,7 +130,7 @@ impl Caller {
         let (status, _) = self
             .0
             .client
-            .exchange(&place, request, body, LOG_BYTES_MAX)
+            .exchange(&endpoint, request, body, LOG_BYTES_MAX)
             .await?;
         if status.is_success() {
             Ok(())
@@ -140,7 +140,7 @@ impl Caller {
         }
     }
 
-    pub(super) fn executor<'a>(&'a self, app: &'a str, address: &'a str) -> Callee<'a> {
+    pub(super) fn executor<'a>(&'a self, app: &'a str, address: &'a str) -> ExecutorHandle<'a> {
         let mut peers = self.0.peers.lock().unwrap_or_else(PoisonError::into_inner);
         let peer = peers.get(address).cloned().unwrap_or_else(|| {
             if peers.len() >= PEERS_MAX {
@@ -153,7 +153,7 @@ impl Caller {
             peers.insert(address.to_owned(), peer.clone());
             peer
         });
-        Callee {
+        ExecutorHandle {
             caller: &self.0,
             app,
             address,
@@ -162,7 +162,7 @@ impl Caller {
     }
 }
 
-impl Callee<'_> {
+impl ExecutorHandle<'_> {
     /// Sends a request in the executor's protocol. `run` is the ID of the job and of the run that
     /// the request starts.
     async fn call(
@@ -170,18 +170,18 @@ impl Callee<'_> {
         method: &str,
         run: Option<(u64, u64)>,
         body: &impl Serialize,
-    ) -> Result<Reply, CallError> {
-        let known = || {
+    ) -> Result<ExecutorResponse, CallError> {
+        let peer_protocol = || {
             self.peer
                 .protocol
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
         };
-        let (mut protocol, mut changes) = (*known(), 0);
+        let (mut protocol, mut changes) = (*peer_protocol(), 0);
         loop {
             let (status, body) = self.exchange(protocol, method, run, body).await?;
             if run.is_some() && protocol != Protocol::Hessian && is_success(&body) {
-                return Ok(Reply {
+                return Ok(ExecutorResponse {
                     code: 200,
                     message: String::new(),
                     content: Value::Null,
@@ -189,11 +189,14 @@ impl Callee<'_> {
             }
             let json = serde_json::from_slice::<Value>(&body).ok();
             let hessian = json.is_none().then(|| rpc::read_response(&body)).flatten();
-            let reply = hessian.as_ref().or(json.as_ref()).and_then(reply);
+            let reply = hessian
+                .as_ref()
+                .or(json.as_ref())
+                .and_then(parse_executor_response);
             let has_no_path = run.is_some()
-                && reply
-                    .as_ref()
-                    .is_some_and(|it| it.code != 200 && it.message.contains(NO_PATH));
+                && reply.as_ref().is_some_and(|response| {
+                    response.code != 200 && response.message.contains(UNKNOWN_PATH_MARKER)
+                });
             let actual = match protocol {
                 _ if hessian.is_some() => Protocol::Hessian,
                 Protocol::Run if has_no_path => Protocol::Trigger,
@@ -202,19 +205,19 @@ impl Callee<'_> {
             };
             if actual != protocol && changes < 2 {
                 (protocol, changes) = (actual, changes + 1);
-                *known() = actual;
+                *peer_protocol() = actual;
                 continue;
             }
             return reply.ok_or_else(|| {
-                self.caller.wrong_answers.fetch_add(1, Relaxed);
-                let why = format!(
+                self.caller.invalid_responses.fetch_add(1, Relaxed);
+                let message = format!(
                     "{}: HTTP {status} with a body that is not an executor response",
                     self.address
                 );
                 if status.is_client_error() {
-                    CallError::NotSent(why)
+                    CallError::NotSent(message)
                 } else {
-                    CallError::NoAnswer(why)
+                    CallError::NoAnswer(message)
                 }
             });
         }
@@ -231,7 +234,7 @@ impl Callee<'_> {
             .peer
             .endpoint
             .as_ref()
-            .map_err(|why| CallError::NotSent(why.clone()))?;
+            .map_err(|message| CallError::NotSent(message.clone()))?;
         let token = &*self.caller.token;
         let (path, body) = match protocol {
             Protocol::Hessian => (
@@ -243,11 +246,11 @@ impl Callee<'_> {
         };
         let mut request = Request::post([&endpoint.path, path].join("/"));
         if let Some(headers) = request.headers_mut() {
-            headers.reserve(HEADERS);
+            headers.reserve(HEADER_CAPACITY);
         }
-        request = request.header(const { HeaderName::from_static(TOKEN) }, token);
+        request = request.header(const { HeaderName::from_static(TOKEN_HEADER) }, token);
         if let Ok(app) = HeaderValue::from_str(self.app) {
-            request = request.header(APP, app);
+            request = request.header(APP_HEADER, app);
         }
         if let Some((job, run)) = run {
             // SOFATracer's HTTP plugins read only Zipkin's B3 headers.
@@ -270,7 +273,7 @@ impl Callee<'_> {
         let bytes_max = if method == "log" {
             LOG_BYTES_MAX
         } else {
-            ANSWER_BYTES_MAX
+            RESPONSE_BYTES_MAX
         };
         let response = self
             .caller
@@ -278,7 +281,7 @@ impl Callee<'_> {
             .exchange(endpoint, request, body, bytes_max)
             .await;
         if let Err(CallError::NoAnswer(_)) = response {
-            self.caller.wrong_answers.fetch_add(1, Relaxed);
+            self.caller.invalid_responses.fetch_add(1, Relaxed);
         }
         response
     }
@@ -299,12 +302,17 @@ impl Callee<'_> {
     }
 
     /// Requests that the executor kill its runs of a job.
-    pub(super) async fn kill(&self, job: i32) -> Result<Reply, CallError> {
+    pub(super) async fn kill(&self, job: i32) -> Result<ExecutorResponse, CallError> {
         self.call("kill", None, &json!({ "jobId": job })).await
     }
 
     /// Fetches a run's log, starting at line `from`. Lines are numbered from 1.
-    pub(super) async fn log(&self, run: u64, due_ms: u64, from: u64) -> Result<Reply, CallError> {
+    pub(super) async fn fetch_log(
+        &self,
+        run: u64,
+        due_ms: u64,
+        from: u64,
+    ) -> Result<ExecutorResponse, CallError> {
         let body = json!({
             "logId": run,
             // Both spellings are in use.
@@ -316,8 +324,8 @@ impl Callee<'_> {
     }
 
     /// Returns whether the executor's log shows that it has started a run.
-    pub(super) async fn has_begun(&self, run: u64, due_ms: u64) -> bool {
-        let Ok(log) = self.log(run, due_ms, 1).await else {
+    pub(super) async fn has_started_run(&self, run: u64, due_ms: u64) -> bool {
+        let Ok(log) = self.fetch_log(run, due_ms, 1).await else {
             return false;
         };
         // The handler's own lines may contain the same words, so only the first line counts.
@@ -327,12 +335,20 @@ impl Callee<'_> {
             .trim_start();
         let text = text.lines().next().unwrap_or_default();
         let first = text.split("<br>").next().unwrap_or_default();
-        log.code == 200 && !text.is_empty() && !NO_LOG.iter().any(|none| first.contains(none))
+        log.code == 200
+            && !text.is_empty()
+            && !UNKNOWN_LOG_MARKERS
+                .iter()
+                .any(|marker| first.contains(marker))
     }
 
     /// Sends a run to the executor. `block` replaces the job's block strategy.
-    pub(super) async fn run(&self, trigger: &Trigger, block: Block) -> Result<Reply, CallError> {
-        let Trigger { run, spec, .. } = trigger;
+    pub(super) async fn send_run(
+        &self,
+        trigger: &RunDispatch,
+        block: Block,
+    ) -> Result<ExecutorResponse, CallError> {
+        let RunDispatch { run, spec, .. } = trigger;
         let (kind, source) = match &spec.script {
             None => ("BEAN", ""),
             Some(script) => (&*script.kind, &*script.source),
@@ -360,7 +376,7 @@ impl Callee<'_> {
     }
 }
 
-/// Returns whether a response has the code 200. Unlike [`reply`], it allocates nothing.
+/// Returns whether a response has the code 200. Unlike [`parse_executor_response`], it allocates nothing.
 fn is_success(body: &[u8]) -> bool {
     #[derive(serde::Deserialize)]
     struct Code {
@@ -395,19 +411,22 @@ struct RunRequest<'a> {
 }
 
 /// Parses an executor's response. The Go executor rejects a run with a body in the callback format.
-fn reply(answer: &Value) -> Option<Reply> {
-    let answer = match answer {
-        Value::Array(answers) => answers.first()?,
-        answer => answer,
+fn parse_executor_response(response: &Value) -> Option<ExecutorResponse> {
+    let response = match response {
+        Value::Array(responses) => responses.first()?,
+        response => response,
     };
-    let either = |names: [&str; 2]| {
-        let values = names.map(|name| &answer[name]);
+    let first_present = |names: [&str; 2]| {
+        let values = names.map(|name| &response[name]);
         values.into_iter().find(|value| !value.is_null())
     };
-    Some(Reply {
-        code: either(["code", "handleCode"])?.as_i64()?,
-        message: either(["msg", "handleMsg"]).map_or_else(String::new, super::xxl_admin::text),
-        content: either(["data", "content"]).cloned().unwrap_or_default(),
+    Some(ExecutorResponse {
+        code: first_present(["code", "handleCode"])?.as_i64()?,
+        message: first_present(["msg", "handleMsg"])
+            .map_or_else(String::new, super::xxl_admin::result_to_string),
+        content: first_present(["data", "content"])
+            .cloned()
+            .unwrap_or_default(),
     })
 }
 
@@ -419,20 +438,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_may_have_several_forms() {
+    fn responses_of_java_and_go_executors_are_parsed() {
         let read = |text: &str| {
-            let answer = reply(&serde_json::from_str(text).unwrap_or_default());
-            answer.map(|answer| (answer.code, answer.message, answer.content))
+            let response = parse_executor_response(&serde_json::from_str(text).unwrap_or_default());
+            response.map(|response| (response.code, response.message, response.content))
         };
-        let of = |code, message: &str, content| Some((code, message.to_owned(), content));
-        assert_eq!(read(r#"{"code":200,"msg":null}"#), of(200, "", Value::Null));
-        assert_eq!(read(r#"{"code":200,"content":7}"#), of(200, "", json!(7)));
+        let expected = |code, message: &str, content| Some((code, message.to_owned(), content));
+        assert_eq!(
+            read(r#"{"code":200,"msg":null}"#),
+            expected(200, "", Value::Null)
+        );
+        assert_eq!(
+            read(r#"{"code":200,"content":7}"#),
+            expected(200, "", json!(7))
+        );
         assert_eq!(
             read(r#"{"code":200,"content":null,"data":7}"#),
-            of(200, "", json!(7))
+            expected(200, "", json!(7))
         );
         let go = r#"[{"logId":1,"handleCode":500,"handleMsg":"busy"}]"#;
-        assert_eq!(read(go), of(500, "busy", Value::Null));
+        assert_eq!(read(go), expected(500, "busy", Value::Null));
         assert_eq!(read("[]"), None);
         assert_eq!(read(r#"{"status":404}"#), None);
     }
@@ -440,7 +465,7 @@ mod tests {
     #[tokio::test]
     async fn a_run_reaches_executors_of_all_versions() {
         for (path, paths) in [("/run", 1), ("/trigger", 2)] {
-            let executor = listener().await;
+            let executor = bind_listener().await;
             let address = format!("http://{}/", executor.local_addr().unwrap());
             let served = tokio::spawn(async move {
                 let mut count = 0;
@@ -451,17 +476,17 @@ mod tests {
                     count += 1;
                     let is_known =
                         request[..length].starts_with(format!("POST {path} ").as_bytes());
-                    let answer = if is_known {
+                    let response = if is_known {
                         r#"{"code":200}"#
                     } else {
                         r#"{"code":500,"msg":"invalid request, uri-mapping(/run) not found."}"#
                     };
                     let head = format!(
                         "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n",
-                        answer.len()
+                        response.len()
                     );
-                    let answer = head + answer;
-                    stream.write_all(answer.as_bytes()).await.unwrap();
+                    let response = head + response;
+                    stream.write_all(response.as_bytes()).await.unwrap();
                     if is_known {
                         return count;
                     }
@@ -471,16 +496,16 @@ mod tests {
                 "id": 7, "job": 1, "name": "x", "due_ms": 1, "shard": 0, "shards": 1, "attempt": 1,
                 "send_at_ms": 1, "executor": null, "state": "DECIDED", "epoch": 1,
             });
-            let trigger = Trigger {
+            let trigger = RunDispatch {
                 run: serde_json::from_value(run).unwrap(),
                 spec: Arc::default(),
                 changed_ms: 1,
                 is_repeated: false,
             };
-            let caller = Caller::new("", Client::new(None));
+            let caller = ExecutorClient::new("", HttpClient::new(None));
             let reply = caller
                 .executor("a", &address)
-                .run(&trigger, Block::default())
+                .send_run(&trigger, Block::default())
                 .await
                 .unwrap();
             assert_eq!((reply.code, served.await.unwrap()), (200, paths));
@@ -488,37 +513,37 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn executors_that_hang_hold_up_no_other_one() {
+    async fn hanging_executors_do_not_block_calls_to_other_executors() {
         const HANGING: usize = 8;
-        let address = |one: &TcpListener| format!("http://{}", one.local_addr().unwrap());
-        let caller = Caller::new("", Client::new(None));
-        let given_up = Arc::new(AtomicU64::new(0));
+        let address = |listener: &TcpListener| format!("http://{}", listener.local_addr().unwrap());
+        let caller = ExecutorClient::new("", HttpClient::new(None));
+        let timed_out = Arc::new(AtomicU64::new(0));
         for _ in 0..HANGING {
-            let hangs = listener().await;
-            let hanging = address(&hangs);
+            let hanging_listener = bind_listener().await;
+            let hanging = address(&hanging_listener);
             tokio::spawn(async move {
-                let mut silent = Vec::new();
-                while let Ok(stream) = hangs.accept().await {
-                    silent.push(stream);
+                let mut streams = Vec::new();
+                while let Ok(stream) = hanging_listener.accept().await {
+                    streams.push(stream);
                 }
             });
             for _ in 0..400 {
-                let (caller, hanging, given_up) =
-                    (caller.clone(), hanging.clone(), given_up.clone());
+                let (caller, hanging, timed_out) =
+                    (caller.clone(), hanging.clone(), timed_out.clone());
                 tokio::spawn(async move {
                     caller.executor("a", &hanging).is_alive().await;
-                    given_up.fetch_add(1, Relaxed);
+                    timed_out.fetch_add(1, Relaxed);
                 });
             }
         }
         tokio::task::yield_now().await;
-        let works = listener().await;
-        let working = address(&works);
+        let working_listener = bind_listener().await;
+        let working = address(&working_listener);
         tokio::spawn(async move {
-            while let Ok((mut stream, _)) = works.accept().await {
+            while let Ok((mut stream, _)) = working_listener.accept().await {
                 let _ = stream.read(&mut [0; 4_096]).await;
-                let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n{\"code\":200}";
-                stream.write_all(answer).await.unwrap();
+                let response = b"HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n{\"code\":200}";
+                stream.write_all(response).await.unwrap();
             }
         });
         for _ in 0..20 {
@@ -526,11 +551,11 @@ mod tests {
         }
         // With one queue for all executors, these calls would have waited for a full batch of
         // timeouts.
-        let given_up = given_up.load(Relaxed);
-        assert!(given_up < 512, "{given_up}");
+        let timed_out = timed_out.load(Relaxed);
+        assert!(timed_out < 512, "{timed_out}");
     }
 
-    async fn listener() -> TcpListener {
+    async fn bind_listener() -> TcpListener {
         TcpListener::bind("127.0.0.1:0").await.unwrap()
     }
 }

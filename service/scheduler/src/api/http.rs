@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_http::client::{self, Error, Limits, Origin, Reuse};
+use diwan_http::client::{self, Error, Limits, Origin, ReusePolicy};
 use diwan_http::{StatusCode, header, request};
 use diwan_net::ClientTls;
 
-use super::shares::Shares;
+use super::call_limiter::CallLimiter;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A TLS handshake needs several round trips.
@@ -17,7 +17,7 @@ const TLS_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Executors close idle connections after a few seconds. If that happened during a request, the
 /// scheduler would not know whether the job runs.
-const REUSE: Reuse = Reuse {
+const REUSE: ReusePolicy = ReusePolicy {
     idle_timeout: Duration::from_secs(1),
     needs_keep_alive_header: true,
 };
@@ -52,14 +52,14 @@ impl Endpoint {
 
 /// Sends JSON requests, with a limit on concurrent requests for each peer. It is cheap to clone.
 #[derive(Clone)]
-pub(super) struct Client {
-    shares: Shares,
+pub(super) struct HttpClient {
+    shares: CallLimiter,
     http: client::Client,
     /// The number of failed TLS handshakes.
-    pub(super) distrusted: Arc<AtomicU64>,
+    pub(super) failed_handshakes: Arc<AtomicU64>,
 }
 
-impl Client {
+impl HttpClient {
     /// Creates a client. Without `trust`, it trusts the system's authorities.
     pub(super) fn new(trust: Option<ClientTls>) -> Self {
         let mut http = client::Client::default().with_reuse(REUSE);
@@ -67,9 +67,9 @@ impl Client {
             http = http.with_trust(trust);
         }
         Self {
-            shares: Shares::default(),
+            shares: CallLimiter::default(),
             http,
-            distrusted: Arc::default(),
+            failed_handshakes: Arc::default(),
         }
     }
 
@@ -82,7 +82,7 @@ impl Client {
         bytes_max: usize,
     ) -> Result<(StatusCode, Bytes), CallError> {
         let (origin, host) = (&endpoint.origin, endpoint.origin.address());
-        let _call = self.shares.begin(host).await;
+        let _permit = self.shares.acquire(host).await;
         let json = const { header::HeaderValue::from_static("application/json;charset=UTF-8") };
         let request = request.header(header::CONTENT_TYPE, json);
         let connect_timeout = if origin.is_tls() {
@@ -96,13 +96,13 @@ impl Client {
             Err(error) => error,
         };
         if let Error::Handshake(_) = error {
-            self.distrusted.fetch_add(1, Relaxed);
+            self.failed_handshakes.fetch_add(1, Relaxed);
         }
-        let why = format!("{host}: {error}");
+        let message = format!("{host}: {error}");
         Err(match error {
-            Error::NoAuthorities(_) => CallError::NotSent(format!("{why}; set job.ca_file")),
-            _ if error.was_not_sent() => CallError::NotSent(why),
-            _ => CallError::NoAnswer(why),
+            Error::NoAuthorities(_) => CallError::NotSent(format!("{message}; set job.ca_file")),
+            _ if error.was_not_sent() => CallError::NotSent(message),
+            _ => CallError::NoAnswer(message),
         })
     }
 }

@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use super::alarm::{ATTEMPTS, PAUSE};
+use super::alarm::{DELIVERY_ATTEMPTS, FIRST_RETRY_DELAY};
 use crate::state::Alarm;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const SMTP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each connection needs a thread, and mail servers limit the connections of a client.
 const CONNECTIONS_MAX: usize = 2;
 
@@ -67,7 +67,7 @@ pub enum MailError {
     Tls(#[from] lettre::transport::smtp::Error),
 }
 
-struct Server {
+struct MailServer {
     transport: SmtpTransport,
     from: Mailbox,
     connections: Semaphore,
@@ -76,7 +76,7 @@ struct Server {
 /// Sends alarms by email. The default has no mail server. It is cheap to clone.
 #[derive(Clone, Default)]
 pub struct Mailer {
-    server: Option<Arc<Server>>,
+    server: Option<Arc<MailServer>>,
     undelivered: Arc<AtomicU64>,
 }
 
@@ -128,7 +128,7 @@ impl Mailer {
         let mut transport = SmtpTransport::builder_dangerous(host)
             .port(port.unwrap_or(default_port))
             .tls(tls)
-            .timeout(Some(TIMEOUT));
+            .timeout(Some(SMTP_TIMEOUT));
         if !settings.user.is_empty() {
             transport =
                 transport.credentials(Credentials::from((settings.user, settings.password)));
@@ -138,7 +138,7 @@ impl Mailer {
         } else {
             settings.from
         };
-        let server = Server {
+        let server = MailServer {
             transport: transport.build(),
             from: from
                 .parse()
@@ -155,16 +155,16 @@ impl Mailer {
         self.server.is_some()
     }
 
-    pub(super) fn undelivered(&self) -> u64 {
+    pub(super) fn undelivered_count(&self) -> u64 {
         self.undelivered.load(Relaxed)
     }
 
     /// Sends each recipient a separate message, so that one rejected address does not affect others.
-    pub(super) async fn deliver(&self, alarm: &Alarm) {
+    pub(super) async fn deliver_alarm(&self, alarm: &Alarm) {
         let mut pending = Vec::from_iter(&alarm.emails);
-        for attempt in 0..ATTEMPTS {
+        for attempt in 0..DELIVERY_ATTEMPTS {
             if attempt > 0 && !pending.is_empty() {
-                sleep(PAUSE * 2_u32.pow(attempt - 1)).await;
+                sleep(FIRST_RETRY_DELAY * 2_u32.pow(attempt - 1)).await;
             }
             for to in std::mem::take(&mut pending) {
                 let Err((error, is_permanent)) = self.send(alarm, to).await else {
@@ -177,7 +177,7 @@ impl Mailer {
                     error,
                     "cannot deliver a job alarm by email"
                 );
-                if is_permanent || attempt + 1 == ATTEMPTS {
+                if is_permanent || attempt + 1 == DELIVERY_ATTEMPTS {
                     self.undelivered.fetch_add(1, Relaxed);
                 } else {
                     pending.push(to);
@@ -188,7 +188,7 @@ impl Mailer {
 
     /// Returns the reason for a failure, and whether a retry is pointless.
     async fn send(&self, alarm: &Alarm, to: &str) -> Result<(), (String, bool)> {
-        let permanent = |why: &dyn ToString| (why.to_string(), true);
+        let permanent = |error: &dyn ToString| (error.to_string(), true);
         let server = self
             .server
             .clone()
@@ -203,7 +203,7 @@ impl Mailer {
                 server.from.email.domain()
             )))
             .header(ContentType::TEXT_PLAIN)
-            .body(body(alarm))
+            .body(alarm_email_body(alarm))
             .map_err(|error| permanent(&error))?;
         let _connection = server.connections.acquire().await;
         let sending = server.clone();
@@ -214,7 +214,7 @@ impl Mailer {
     }
 }
 
-fn body(alarm: &Alarm) -> String {
+fn alarm_email_body(alarm: &Alarm) -> String {
     let due = Timestamp::from_millisecond(alarm.due_ms.cast_signed()).unwrap_or_default();
     let run = alarm
         .run

@@ -4,15 +4,15 @@ mod accepted;
 mod access;
 mod admin;
 mod alarm;
+mod call_limiter;
 mod callback;
 mod dispatch_queue;
 mod executor;
+mod explain;
 mod http;
 mod mail;
 mod send;
-mod shares;
 mod watch;
-mod why;
 mod xxl_admin;
 pub(crate) mod xxl_web;
 
@@ -29,21 +29,21 @@ use tokio::time::sleep;
 
 use crate::schedule::ScheduleError;
 use crate::state::{Command, CommandResult, Effect, Rejection, Scheduler};
-use dispatch_queue::Lines;
-use executor::Caller;
-use http::Client;
-use send::Sender;
+use dispatch_queue::DispatchQueues;
+use executor::ExecutorClient;
+use http::HttpClient;
+use send::RunDispatcher;
 
 pub use self::admin::ADMIN_BODY_BYTES_MAX;
-pub(crate) use access::Access;
+pub(crate) use access::JobAccess;
 pub use executor::traceparent;
 pub use mail::{MailError, MailSettings, Mailer, SmtpTls};
-pub use xxl_admin::{CALLBACK_BYTES_MAX, TOKEN, admin};
+pub use xxl_admin::{CALLBACK_BYTES_MAX, TOKEN_HEADER, executor_api_router};
 pub use xxl_web::XxlRelease;
 
 /// Time for which an operator's change waits for a leader.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);
-const MARK_PAUSE: Duration = Duration::from_millis(20);
+const ENQUEUE_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Time for which the leader resubmits a plan or a dispatch result to the log.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
@@ -68,9 +68,9 @@ pub enum ChangeError {
 #[derive(Clone)]
 pub struct Jobs {
     host: Host<Scheduler>,
-    caller: Caller,
+    caller: ExecutorClient,
     mailer: Mailer,
-    refused: Arc<AtomicU64>,
+    rejected_requests: Arc<AtomicU64>,
     rejected_forms: Arc<AtomicU64>,
 }
 
@@ -91,9 +91,9 @@ impl Jobs {
         metrics: Arc<LocalMetrics>,
         mailer: Mailer,
     ) -> io::Result<Self> {
-        let caller = Caller::new(token, Client::new(trust));
-        let calls = caller.clone();
-        let lines = Lines::default();
+        let caller = ExecutorClient::new(token, HttpClient::new(trust));
+        let executor_client = caller.clone();
+        let queues = DispatchQueues::default();
         let thread = Workers::start("diwan-job", Some(1))?;
         let watcher = thread.clone();
         let (watched, watched_runs) = mpsc::unbounded_channel();
@@ -102,37 +102,39 @@ impl Jobs {
         let effects = move |host: &Host<Scheduler>, effect| match effect {
             Effect::Plan(request) => {
                 let host = host.clone();
-                tokio::spawn(async move { submit(&host, request.answer()).await });
+                tokio::spawn(
+                    async move { submit_until_applied(&host, request.compute_plan()).await },
+                );
             }
             Effect::Send(trigger) => {
                 let sender = sender.get_or_init(|| {
-                    Arc::new(Sender {
+                    Arc::new(RunDispatcher {
                         host: host.clone(),
-                        caller: calls.clone(),
+                        caller: executor_client.clone(),
                         accepted: accepted.clone(),
                         watched: watched.clone(),
                     })
                 });
-                let (sender, lines) = (sender.clone(), lines.clone());
+                let (sender, queues) = (sender.clone(), queues.clone());
                 // Queue the run before spawning its task, while effects are still in log order.
-                let mut begun = lines.begin(&trigger);
+                let mut enqueued = queues.enqueue(&trigger);
                 thread.spawn(0, move || async move {
                     // After a re-election or a job change, an earlier task may still be handling
                     // this run.
-                    let mark = loop {
-                        match begun {
-                            Some(mark) => break mark,
-                            None => sleep(MARK_PAUSE).await,
+                    let guard = loop {
+                        match enqueued {
+                            Some(guard) => break guard,
+                            None => sleep(ENQUEUE_RETRY_INTERVAL).await,
                         }
-                        begun = lines.begin(&trigger);
+                        enqueued = queues.enqueue(&trigger);
                     };
-                    sender.run(trigger, mark).await;
+                    sender.dispatch_when_due(trigger, guard).await;
                 });
             }
             Effect::Alarm(alarm) => {
-                tokio::spawn(alarm::deliver(
+                tokio::spawn(alarm::deliver_alarm(
                     host.clone(),
-                    calls.clone(),
+                    executor_client.clone(),
                     metrics.clone(),
                     mails.clone(),
                     *alarm,
@@ -140,16 +142,18 @@ impl Jobs {
             }
         };
         let host = diwan_service_host::start(options, effects, |()| {});
-        let (watching, recording, calls) = (host.clone(), host.clone(), caller.clone());
-        watcher.spawn(0, move || watch::watch(watching, calls, watched_runs));
+        let (watching, recording, executor_client) = (host.clone(), host.clone(), caller.clone());
         watcher.spawn(0, move || {
-            accepted::record(recording, accepted_runs, recorded)
+            watch::watch_sent_runs(watching, executor_client, watched_runs)
+        });
+        watcher.spawn(0, move || {
+            accepted::record_accepted_runs(recording, accepted_runs, recorded)
         });
         Ok(Self {
             host,
             caller,
             mailer,
-            refused: Arc::default(),
+            rejected_requests: Arc::default(),
             rejected_forms: Arc::default(),
         })
     }
@@ -159,30 +163,30 @@ impl Jobs {
     /// # Errors
     ///
     /// See [`ChangeError`].
-    pub async fn change(&self, command: Command) -> Result<u64, ChangeError> {
+    pub async fn submit_change(&self, command: Command) -> Result<u64, ChangeError> {
         Ok(self.host.submit_once(command, SUBMIT_TIMEOUT).await??)
     }
 
     /// Reads the scheduler's state. The log is blocked while the closure runs.
-    pub fn look<T>(&self, look: impl FnOnce(&Scheduler) -> T) -> T {
-        look(&self.host.state().lock())
+    pub fn with_state<T>(&self, read: impl FnOnce(&Scheduler) -> T) -> T {
+        read(&self.host.state().lock())
     }
 
     /// Returns the number of executor registrations and callbacks that this node has rejected since
     /// startup.
-    pub fn refused(&self) -> u64 {
-        self.refused.load(Relaxed)
+    pub fn rejected_executor_requests(&self) -> u64 {
+        self.rejected_requests.load(Relaxed)
     }
 
     /// Returns the number of calls to executors that timed out or got an invalid response since
     /// startup.
-    pub fn wrong_answers(&self) -> u64 {
-        self.caller.wrong_answers()
+    pub fn invalid_responses(&self) -> u64 {
+        self.caller.invalid_responses()
     }
 
     /// Returns the number of failed TLS handshakes with `https://` addresses since startup.
-    pub fn distrusted(&self) -> u64 {
-        self.caller.distrusted()
+    pub fn failed_handshakes(&self) -> u64 {
+        self.caller.failed_handshakes()
     }
 
     /// Returns the number of requests to XXL-JOB's web API that have failed since startup.
@@ -192,7 +196,7 @@ impl Jobs {
 
     /// Returns the number of alarm emails that were not delivered since startup.
     pub fn undelivered_mails(&self) -> u64 {
-        self.mailer.undelivered()
+        self.mailer.undelivered_count()
     }
 
     /// Returns the archive of old runs.
@@ -210,6 +214,9 @@ fn last_entry_ms(host: &Host<Scheduler>) -> u64 {
 }
 
 /// Submits a command from the leader to the log, retrying until it is applied or times out.
-async fn submit(host: &Host<Scheduler>, command: Command) -> Result<CommandResult, SubmitError> {
+async fn submit_until_applied(
+    host: &Host<Scheduler>,
+    command: Command,
+) -> Result<CommandResult, SubmitError> {
     host.submit_repeatedly(command, OUTCOME_TIMEOUT).await
 }

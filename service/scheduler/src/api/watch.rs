@@ -9,15 +9,15 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::dispatch_queue::Mark;
-use super::executor::{Callee, Caller};
-use super::{last_entry_ms, submit};
-use crate::state::{Command, Outcome, Run, RunState, Scheduler, Trigger};
+use super::dispatch_queue::DispatchGuard;
+use super::executor::{ExecutorClient, ExecutorHandle};
+use super::{last_entry_ms, submit_until_applied};
+use crate::state::{Command, Outcome, Run, RunDispatch, RunState, Scheduler};
 
 /// Delay before an executor is first polled about a run. It doubles, up to the maximum, while the
 /// run is still active.
-const PAUSE: Duration = Duration::from_secs(5);
-const PAUSE_MAX: Duration = Duration::from_secs(40);
+const FIRST_POLL_DELAY: Duration = Duration::from_secs(5);
+const POLL_DELAY_MAX: Duration = Duration::from_secs(40);
 /// Interval at which due polls are started.
 const TICK: Duration = Duration::from_millis(250);
 
@@ -27,74 +27,79 @@ pub(super) struct SentRun {
     job: i32,
     is_repeated: bool,
     /// The wall time at which the log recorded that an executor has accepted the run.
-    taken_ms: u64,
+    accepted_ms: u64,
     /// Delay until the executor is polled next.
-    pause: Duration,
-    times_over: u8,
-    times_silent: u8,
+    poll_delay: Duration,
+    idle_polls: u8,
+    failed_polls: u8,
     /// Guard that prevents this node from dispatching the run again.
-    _mark: Mark,
+    _guard: DispatchGuard,
 }
 
 impl SentRun {
-    pub(super) fn new(trigger: &Trigger, mark: Mark) -> Self {
+    pub(super) fn new(trigger: &RunDispatch, guard: DispatchGuard) -> Self {
         let mut sent = Self {
             run: trigger.run.id,
             job: trigger.run.job,
             is_repeated: trigger.is_repeated,
-            taken_ms: u64::MAX,
-            pause: PAUSE,
-            times_over: 0,
-            times_silent: 0,
-            _mark: mark,
+            accepted_ms: u64::MAX,
+            poll_delay: FIRST_POLL_DELAY,
+            idle_polls: 0,
+            failed_polls: 0,
+            _guard: guard,
         };
-        sent.pause = sent.first_pause();
+        sent.poll_delay = sent.first_poll_delay();
         sent
     }
 
     /// Returns the initial polling delay. It is longer after a leader change, because the Java
     /// executor resends an undelivered result only after 30 s.
-    fn first_pause(&self) -> Duration {
-        if self.is_repeated { PAUSE_MAX } else { PAUSE }
+    fn first_poll_delay(&self) -> Duration {
+        if self.is_repeated {
+            POLL_DELAY_MAX
+        } else {
+            FIRST_POLL_DELAY
+        }
     }
 }
 
 /// Watches dispatched runs until the channel is closed.
-pub(super) async fn watch(
+pub(super) async fn watch_sent_runs(
     host: Host<Scheduler>,
-    caller: Caller,
+    caller: ExecutorClient,
     mut sent: mpsc::UnboundedReceiver<SentRun>,
 ) {
-    let began = Instant::now();
-    let tick = |after: Duration| ((began.elapsed() + after).as_millis() / TICK.as_millis()) as u64;
-    let (mut waiting, mut asked) = (Wheel::new(0), JoinSet::<Option<SentRun>>::new());
+    let started_at = Instant::now();
+    let tick =
+        |after: Duration| ((started_at.elapsed() + after).as_millis() / TICK.as_millis()) as u64;
+    let (mut waiting, mut polls) = (Wheel::new(0), JoinSet::<Option<SentRun>>::new());
     let mut timer = interval(TICK);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             run = sent.recv() => match run {
                 Some(run) => {
-                    let run = SentRun { taken_ms: last_entry_ms(&host), ..run };
-                    waiting.insert(tick(run.pause), run);
+                    let run = SentRun { accepted_ms: last_entry_ms(&host), ..run };
+                    waiting.insert(tick(run.poll_delay), run);
                 }
                 None => return,
             },
-            Some(run) = asked.join_next() => if let Ok(Some(run)) = run {
-                waiting.insert(tick(run.pause), run);
+            Some(run) = polls.join_next() => if let Ok(Some(run)) = run {
+                waiting.insert(tick(run.poll_delay), run);
             },
             _ = timer.tick() => {
                 let mut due: Vec<SentRun> = Vec::new();
                 waiting.advance(tick(Duration::ZERO), |run| due.push(run));
-                let is_running = |sent: &SentRun, all: &Scheduler| {
-                    all.run(sent.run).is_some_and(|run| run.state == RunState::Running)
+                let is_running = |sent: &SentRun, scheduler: &Scheduler| {
+                    scheduler.run(sent.run).is_some_and(|run| run.state == RunState::Running)
                 };
                 let (running, ended): (Vec<_>, Vec<_>) = {
-                    let all = host.state().lock();
-                    due.into_iter().partition(|sent| is_running(sent, &all))
+                    let scheduler = host.state().lock();
+                    due.into_iter().partition(|sent| is_running(sent, &scheduler))
                 };
                 drop(ended);
                 for run in running {
-                    asked.spawn(ask(host.clone(), caller.clone(), run));
+                    polls.spawn(poll_executor(host.clone(), caller.clone(), run));
                 }
             }
         }
@@ -106,34 +111,38 @@ pub(super) async fn watch(
 /// An executor may forget a run or lose its result. The run is marked as lost if the executor is
 /// twice found idle or on later runs, or fails to respond three times. A result that arrives later
 /// is still applied.
-async fn ask(host: Host<Scheduler>, caller: Caller, mut sent: SentRun) -> Option<SentRun> {
+async fn poll_executor(
+    host: Host<Scheduler>,
+    caller: ExecutorClient,
+    mut sent: SentRun,
+) -> Option<SentRun> {
     let (app, address) = {
-        let all = host.state().lock();
-        let run = all.run(sent.run)?;
-        (all.app_of(run).to_owned(), run.executor.clone()?)
+        let scheduler = host.state().lock();
+        let run = scheduler.run(sent.run)?;
+        (scheduler.app_of(run).to_owned(), run.executor.clone()?)
     };
     let executor = caller.executor(&app, &address);
     let message = match executor.is_busy(sent.job).await {
         Ok(false) => {
-            sent.times_over += 1;
+            sent.idle_polls += 1;
             "the executor is idle but reported no result"
         }
-        Ok(true) if is_past(&host, &executor, &sent).await => {
-            sent.times_over += 1;
+        Ok(true) if has_moved_on(&host, &executor, &sent).await => {
+            sent.idle_polls += 1;
             "the executor has started later runs but reported no result for this one"
         }
         Ok(true) => {
-            (sent.times_over, sent.times_silent) = (0, 0);
-            sent.pause = (sent.pause * 2).min(PAUSE_MAX);
+            (sent.idle_polls, sent.failed_polls) = (0, 0);
+            sent.poll_delay = (sent.poll_delay * 2).min(POLL_DELAY_MAX);
             return Some(sent);
         }
         Err(_) => {
-            sent.times_silent += 1;
+            sent.failed_polls += 1;
             "the executor is not responding and reported no result"
         }
     };
-    if sent.times_over < 2 && sent.times_silent < 3 {
-        sent.pause = sent.first_pause();
+    if sent.idle_polls < 2 && sent.failed_polls < 3 {
+        sent.poll_delay = sent.first_poll_delay();
         return Some(sent);
     }
     let run = sent.run;
@@ -142,15 +151,22 @@ async fn ask(host: Host<Scheduler>, caller: Caller, mut sent: SentRun) -> Option
         message: message.to_owned(),
     };
     // The command is rejected if the run has ended in the meantime.
-    let _ = submit(&host, Command::Lost { run, outcome }).await;
+    let _ = submit_until_applied(&host, Command::Lost { run, outcome }).await;
     None
 }
 
 /// Returns whether a busy executor has moved on to a later run of the job. It executes runs one at
 /// a time, in order of arrival. The log's end marker cannot be used, because some executors set it
 /// whenever they reach the end of the file.
-async fn is_past(host: &Host<Scheduler>, executor: &Callee<'_>, sent: &SentRun) -> bool {
-    let later = host.state().lock().later(sent.run, sent.taken_ms);
+async fn has_moved_on(
+    host: &Host<Scheduler>,
+    executor: &ExecutorHandle<'_>,
+    sent: &SentRun,
+) -> bool {
+    let later = host
+        .state()
+        .lock()
+        .find_later_run(sent.run, sent.accepted_ms);
     match later.as_deref() {
         None => false,
         Some(Run {
@@ -158,7 +174,7 @@ async fn is_past(host: &Host<Scheduler>, executor: &Callee<'_>, sent: &SentRun) 
             id,
             due_ms,
             ..
-        }) => executor.has_begun(*id, *due_ms).await,
+        }) => executor.has_started_run(*id, *due_ms).await,
         Some(_) => true,
     }
 }

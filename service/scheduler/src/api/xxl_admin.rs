@@ -22,7 +22,7 @@ use super::{Jobs, XxlRelease, callback};
 use crate::state::{Command, Scheduler};
 
 /// Header that carries the access token, in both directions.
-pub const TOKEN: &str = "xxl-job-access-token";
+pub const TOKEN_HEADER: &str = "xxl-job-access-token";
 /// Name of the token header in XXL-JOB 2.1.1 and 2.1.2.
 const TOKEN_OF_2_1: &str = "xxl-rpc-access-token";
 /// Timeout for committing an executor's request. The Python executor waits 10 s and reports a
@@ -37,48 +37,50 @@ const NAME_BYTES_MAX: usize = 255;
 pub(crate) const CONTEXT_PATH: &str = "/xxl-job-admin";
 
 /// The reason why an executor's request has failed.
-enum Failure {
+enum RequestError {
     Invalid(String),
     /// The log is unavailable, so the executor should retry.
     Log(SubmitError),
 }
 
 /// Returns the routes for executors, with and without XXL-JOB's context path.
-pub fn admin(jobs: Jobs, release: XxlRelease) -> Router {
+pub fn executor_api_router(jobs: Jobs, release: XxlRelease) -> Router {
     Router::new()
-        .route("/xxl-job-admin/api/{what}", post(respond))
-        .route("/api/{what}", post(respond))
-        .route("/xxl-job-admin/api", post(respond_in_hessian))
+        .route("/xxl-job-admin/api/{what}", post(handle_executor_request))
+        .route("/api/{what}", post(handle_executor_request))
+        .route("/xxl-job-admin/api", post(handle_hessian_request))
         .layer(DefaultBodyLimit::max(CALLBACK_BYTES_MAX))
         .layer(Extension(release))
         .with_state(jobs)
 }
 
-async fn respond(
+async fn handle_executor_request(
     State(jobs): State<Jobs>,
     Extension(release): Extension<XxlRelease>,
-    Path(what): Path<String>,
+    Path(method): Path<String>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let token = headers.get(TOKEN).or_else(|| headers.get(TOKEN_OF_2_1));
+    let token = headers
+        .get(TOKEN_HEADER)
+        .or_else(|| headers.get(TOKEN_OF_2_1));
     let token = token.map_or(&b""[..], |token| token.as_bytes());
-    let (code, message) = match execute(&jobs, &what, token, &body).await {
+    let (code, message) = match execute_executor_request(&jobs, &method, token, &body).await {
         Ok(()) => (200, None),
-        Err(Failure::Invalid(why)) => (500, Some(why)),
-        Err(Failure::Log(why)) => {
-            return (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response();
+        Err(RequestError::Invalid(reason)) => (500, Some(reason)),
+        Err(RequestError::Log(reason)) => {
+            return (StatusCode::SERVICE_UNAVAILABLE, reason.to_string()).into_response();
         }
     };
     // Some executors require the HTTP status 200, and read the result from `code`.
     let envelope = json!({ "code": code, "msg": message, "content": null, "data": null });
-    Json(release.configured().trim_envelope(envelope)).into_response()
+    Json(release.configured_range().trim_envelope(envelope)).into_response()
 }
 
 /// Serves the executors of XXL-JOB 2.1.0.
-async fn respond_in_hessian(State(jobs): State<Jobs>, body: Bytes) -> Response {
+async fn handle_hessian_request(State(jobs): State<Jobs>, body: Bytes) -> Response {
     let Some(request) = rpc::read_request(&body) else {
-        jobs.refused.fetch_add(1, Relaxed);
+        jobs.rejected_requests.fetch_add(1, Relaxed);
         return (
             StatusCode::BAD_REQUEST,
             "the body is not a request of xxl-rpc",
@@ -86,7 +88,7 @@ async fn respond_in_hessian(State(jobs): State<Jobs>, body: Bytes) -> Response {
             .into_response();
     };
     let argument = request.argument.to_string();
-    let (code, message) = match execute(
+    let (code, message) = match execute_executor_request(
         &jobs,
         &request.method,
         request.token.as_bytes(),
@@ -95,45 +97,50 @@ async fn respond_in_hessian(State(jobs): State<Jobs>, body: Bytes) -> Response {
     .await
     {
         Ok(()) => (200, None),
-        Err(Failure::Invalid(why)) => (500, Some(why)),
-        Err(Failure::Log(why)) => (500, Some(why.to_string())),
+        Err(RequestError::Invalid(reason)) => (500, Some(reason)),
+        Err(RequestError::Log(reason)) => (500, Some(reason.to_string())),
     };
     rpc::write_response(&request.id, code, message.as_deref()).into_response()
 }
 
-async fn execute(jobs: &Jobs, what: &str, token: &[u8], body: &[u8]) -> Result<(), Failure> {
+async fn execute_executor_request(
+    jobs: &Jobs,
+    method: &str,
+    token: &[u8],
+    body: &[u8],
+) -> Result<(), RequestError> {
     let expected = jobs.caller.token();
     if !expected.is_empty() && !constant_time_eq(token, expected) {
-        jobs.refused.fetch_add(1, Relaxed);
-        return Err(Failure::Invalid("The access token is wrong.".into()));
+        jobs.rejected_requests.fetch_add(1, Relaxed);
+        return Err(RequestError::Invalid("The access token is wrong.".into()));
     }
-    let submitted = match what {
-        "registry" | "registryRemove" => match registration(body, what == "registry") {
-            Ok(command) => Ok(submit(jobs, [command].into_iter()).await),
-            Err(why) => Err(why),
+    let submitted = match method {
+        "registry" | "registryRemove" => match parse_registration(body, method == "registry") {
+            Ok(command) => Ok(submit_in_batches(jobs, [command].into_iter()).await),
+            Err(reason) => Err(reason),
         },
-        "callback" => match callback::results(body) {
+        "callback" => match callback::parse_callback(body) {
             Ok(results) => {
                 let commands = results
                     .into_iter()
                     .map(|(run, outcome)| Command::Result { run, outcome });
-                Ok(submit(jobs, commands).await)
+                Ok(submit_in_batches(jobs, commands).await)
             }
-            Err(why) => Err(why),
+            Err(reason) => Err(reason),
         },
-        _ => Err(format!("unknown API method {what:?}")),
+        _ => Err(format!("unknown API method {method:?}")),
     };
-    let submitted = submitted.map_err(|why| {
-        tracing::warn!(%what, %why, "rejected a request from an executor");
-        jobs.refused.fetch_add(1, Relaxed);
-        Failure::Invalid(why)
+    let submitted = submitted.map_err(|reason| {
+        tracing::warn!(%method, %reason, "rejected a request from an executor");
+        jobs.rejected_requests.fetch_add(1, Relaxed);
+        RequestError::Invalid(reason)
     });
-    submitted?.map_err(Failure::Log)
+    submitted?.map_err(RequestError::Log)
 }
 
 /// Commits the commands. A stale or duplicate result is acknowledged too, or the executor would
 /// resend it forever.
-async fn submit(
+async fn submit_in_batches(
     jobs: &Jobs,
     mut commands: impl Iterator<Item = Command>,
 ) -> Result<(), SubmitError> {
@@ -157,20 +164,20 @@ struct Registration {
     registry_value: String,
 }
 
-fn registration(body: &[u8], is_there: bool) -> Result<Command, String> {
-    let one: Registration = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-    let (app, address) = (one.registry_key, one.registry_value);
-    if one.registry_group != "EXECUTOR" {
+fn parse_registration(body: &[u8], is_registering: bool) -> Result<Command, String> {
+    let request: Registration = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+    let (app, address) = (request.registry_key, request.registry_value);
+    if request.registry_group != "EXECUTOR" {
         return Err(format!(
             "registryGroup: {:?} is not EXECUTOR",
-            one.registry_group
+            request.registry_group
         ));
     }
     if app.is_empty() || app.len().max(address.len()) > NAME_BYTES_MAX {
         return Err("registryKey and registryValue must have 1 to 255 bytes".into());
     }
-    Endpoint::new(&address).map_err(|why| format!("registryValue: {why}"))?;
-    Ok(if is_there {
+    Endpoint::new(&address).map_err(|reason| format!("registryValue: {reason}"))?;
+    Ok(if is_registering {
         Command::Register { app, address }
     } else {
         Command::Deregister { app, address }
@@ -178,7 +185,7 @@ fn registration(body: &[u8], is_there: bool) -> Result<Command, String> {
 }
 
 /// Converts a handler's result, which may be any JSON value, to a string.
-pub(super) fn text(value: &Value) -> String {
+pub(super) fn result_to_string(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         other => other.to_string(),

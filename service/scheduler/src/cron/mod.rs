@@ -46,7 +46,7 @@ pub enum CronError {
 }
 
 /// A bit set of numbers below 64.
-type Set = u64;
+type BitSet = u64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Day {
@@ -62,7 +62,7 @@ enum Day {
 enum Days {
     OfMonth(Vec<Day>),
     /// A set of days of the week, where Sunday is 1.
-    OfWeek(Set),
+    OfWeek(BitSet),
     LastOfWeek(u8),
     NthOfWeek(u8, u8),
 }
@@ -70,28 +70,28 @@ enum Days {
 /// A parsed cron expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cron {
-    seconds: Set,
-    minutes: Set,
-    hours: Set,
+    seconds: BitSet,
+    minutes: BitSet,
+    hours: BitSet,
     days: Days,
-    months: Set,
+    months: BitSet,
     /// Matching years, or `None` for all years.
     years: Option<BTreeSet<i16>>,
     follows_clock: bool,
 }
 
-fn has(set: Set, value: i8) -> bool {
+fn contains_bit(set: BitSet, value: i8) -> bool {
     set >> value & 1 == 1
 }
 
 /// Returns the smallest member of `set` that is at least `from`.
-fn at_least(set: Set, from: i8) -> Option<i8> {
+fn first_at_least(set: BitSet, from: i8) -> Option<i8> {
     let rest = set.checked_shr(from.unsigned_abs().into()).unwrap_or(0);
     (rest != 0).then(|| from + rest.trailing_zeros() as i8)
 }
 
 impl Day {
-    fn of(self, month: Date) -> Option<i8> {
+    fn day_in_month(self, month: Date) -> Option<i8> {
         let last = month.days_in_month();
         match self {
             Self::Is(day) => Some(day as i8),
@@ -118,48 +118,48 @@ impl Cron {
     /// hundred years.
     pub fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         if self.follows_clock {
-            self.next_on_clock(after, zone)
+            self.next_following_clock(after, zone)
         } else {
-            self.next_of_day(after, zone)
+            self.next_time_of_day(after, zone)
         }
     }
 
     /// Searches one period between zone transitions at a time, because the UTC offset is constant
     /// within it.
-    fn next_on_clock(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
+    fn next_following_clock(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let second = SignedDuration::from_secs(1);
         let mut from = Timestamp::from_second(after.as_second()).ok()? + second;
         loop {
             let offset = zone.to_offset(from);
             let until = zone.following(from).next().map(|change| change.timestamp());
             let local = self.next_local(offset.to_datetime(from))?;
-            let found = offset.to_timestamp(local).ok()?;
+            let candidate = offset.to_timestamp(local).ok()?;
             match until {
-                Some(until) if found >= until => {
+                Some(until) if candidate >= until => {
                     // Skip ahead: no offset can move the match earlier by more than this.
-                    let near = found.checked_sub(GAP_MAX * 2).ok()?;
+                    let near = candidate.checked_sub(GAP_MAX * 2).ok()?;
                     from = until.max(near);
                 }
-                _ => return Some(found),
+                _ => return Some(candidate),
             }
         }
     }
 
-    fn next_of_day(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
+    fn next_time_of_day(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let mut local = zone.to_datetime(after).checked_sub(GAP_MAX).ok()?;
         loop {
             local = self.next_local(local)?;
-            let at = |offset: Offset| offset.to_timestamp(local).ok();
-            let found = match zone.to_ambiguous_timestamp(local).offset() {
-                AmbiguousOffset::Unambiguous { offset } => at(offset)?,
-                AmbiguousOffset::Fold { after, .. } => at(after)?,
+            let with_offset = |offset: Offset| offset.to_timestamp(local).ok();
+            let candidate = match zone.to_ambiguous_timestamp(local).offset() {
+                AmbiguousOffset::Unambiguous { offset } => with_offset(offset)?,
+                AmbiguousOffset::Fold { after, .. } => with_offset(after)?,
                 AmbiguousOffset::Gap { before, .. } => {
-                    let beyond = at(before)? + SignedDuration::from_secs(1);
+                    let beyond = with_offset(before)? + SignedDuration::from_secs(1);
                     zone.preceding(beyond).next()?.timestamp()
                 }
             };
-            if found > after {
-                return Some(found);
+            if candidate > after {
+                return Some(candidate);
             }
             local = local.checked_add(1.second()).ok()?;
         }
@@ -178,7 +178,7 @@ impl Cron {
                 .ok()?,
         };
         let mut date = from.date();
-        if self.has_day(date)
+        if self.matches_day(date)
             && let Some((hour, minute, second)) =
                 self.next_time(from.hour(), from.minute(), from.second())
         {
@@ -188,7 +188,7 @@ impl Cron {
         let (hour, minute, second) = self.next_time(0, 0, 0)?;
         loop {
             date = date.tomorrow().ok()?;
-            while !self.has_month(date) {
+            while !self.matches_month(date) {
                 date = date.first_of_month().checked_add(1.month()).ok()?;
                 if date.year() > last_year {
                     return None;
@@ -197,43 +197,50 @@ impl Cron {
             if date.year() > last_year {
                 return None;
             }
-            if self.has_day(date) {
+            if self.matches_day(date) {
                 return Some(date.at(hour, minute, second, 0));
             }
         }
     }
 
-    fn has_month(&self, date: Date) -> bool {
+    fn matches_month(&self, date: Date) -> bool {
         let years = self.years.as_ref();
-        has(self.months, date.month()) && years.is_none_or(|years| years.contains(&date.year()))
+        contains_bit(self.months, date.month())
+            && years.is_none_or(|years| years.contains(&date.year()))
     }
 
-    fn has_day(&self, date: Date) -> bool {
+    fn matches_day(&self, date: Date) -> bool {
         let weekday = date.weekday().to_sunday_one_offset();
         let day = date.day();
-        self.has_month(date)
+        self.matches_month(date)
             && match &self.days {
-                Days::OfMonth(days) => days.iter().any(|one| one.of(date) == Some(day)),
-                Days::OfWeek(set) => has(*set, weekday),
-                Days::LastOfWeek(one) => weekday == *one as i8 && day + 7 > date.days_in_month(),
-                Days::NthOfWeek(one, nth) => weekday == *one as i8 && (day + 6) / 7 == *nth as i8,
+                Days::OfMonth(days) => days
+                    .iter()
+                    .any(|wanted| wanted.day_in_month(date) == Some(day)),
+                Days::OfWeek(set) => contains_bit(*set, weekday),
+                Days::LastOfWeek(wanted) => {
+                    weekday == *wanted as i8 && day + 7 > date.days_in_month()
+                }
+                Days::NthOfWeek(wanted, nth) => {
+                    weekday == *wanted as i8 && (day + 6) / 7 == *nth as i8
+                }
             }
     }
 
     /// Returns the first matching time of day at or after the given one.
     fn next_time(&self, hour: i8, minute: i8, second: i8) -> Option<(i8, i8, i8)> {
-        let first = |set: Set| set.trailing_zeros() as i8;
-        if has(self.hours, hour) {
-            if has(self.minutes, minute)
-                && let Some(second) = at_least(self.seconds, second)
+        let first = |set: BitSet| set.trailing_zeros() as i8;
+        if contains_bit(self.hours, hour) {
+            if contains_bit(self.minutes, minute)
+                && let Some(second) = first_at_least(self.seconds, second)
             {
                 return Some((hour, minute, second));
             }
-            if let Some(minute) = at_least(self.minutes, minute + 1) {
+            if let Some(minute) = first_at_least(self.minutes, minute + 1) {
                 return Some((hour, minute, first(self.seconds)));
             }
         }
-        let hour = at_least(self.hours, hour + 1)?;
+        let hour = first_at_least(self.hours, hour + 1)?;
         Some((hour, first(self.minutes), first(self.seconds)))
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Cron, CronError, Day, Days, Set, YEAR_MAX};
+use super::{BitSet, Cron, CronError, Day, Days, YEAR_MAX};
 
 /// XXL-JOB represents `*` and `?` by these numbers, and therefore also accepts the numbers.
 const ALL: u32 = 99;
@@ -33,7 +33,7 @@ const INVALID_STEP: &str = "has an invalid step";
 
 impl Field {
     /// Returns the field's name, and its smallest and largest value.
-    fn describe(self) -> (&'static str, u32, u32) {
+    fn name_and_range(self) -> (&'static str, u32, u32) {
         match self {
             Self::Second => ("second", 0, 59),
             Self::Minute => ("minute", 0, 59),
@@ -45,16 +45,16 @@ impl Field {
         }
     }
 
-    fn error(self, text: &str, why: &'static str) -> CronError {
+    fn error(self, text: &str, reason: &'static str) -> CronError {
         CronError::Field {
-            field: self.describe().0,
+            field: self.name_and_range().0,
             text: text.to_owned(),
-            why,
+            why: reason,
         }
     }
 
     /// Reads the three letters of a name. Returns its value and the remaining text.
-    fn name(self, text: &str) -> Result<(u32, &str), &'static str> {
+    fn parse_name(self, text: &str) -> Result<(u32, &str), &'static str> {
         let names: &[&str] = match self {
             Self::Month => &MONTHS,
             Self::Weekday => &WEEKDAYS,
@@ -67,14 +67,14 @@ impl Field {
 }
 
 /// Reads a number. Returns it and the remaining text.
-fn number(text: &str) -> Option<(u32, &str)> {
-    let rest = text.trim_start_matches(|it: char| it.is_ascii_digit());
+fn parse_leading_number(text: &str) -> Option<(u32, &str)> {
+    let rest = text.trim_start_matches(|character: char| character.is_ascii_digit());
     let number = text[..text.len() - rest.len()].parse::<i32>().ok()?;
     Some((number.unsigned_abs(), rest))
 }
 
 /// The contents of one field.
-struct Values {
+struct FieldValues {
     field: Field,
     numbers: BTreeSet<u32>,
     /// The days of the month with `L` or `W`.
@@ -84,7 +84,7 @@ struct Values {
     nth_weekday: Option<u8>,
 }
 
-impl Values {
+impl FieldValues {
     fn parse(field: Field, text: &str) -> Result<Self, CronError> {
         let mut values = Self {
             field,
@@ -101,7 +101,7 @@ impl Values {
         for item in text.split(',').filter(|item| !item.is_empty()) {
             values
                 .add_item(item)
-                .map_err(|why| field.error(item, why))?;
+                .map_err(|reason| field.error(item, reason))?;
         }
         // Without days or years, the expression is valid but never due.
         let may_be_empty = matches!(field, Field::Day | Field::Year) || values.is_unspecified;
@@ -124,14 +124,14 @@ impl Values {
             self.add_range(ALL, None, step)
         } else if item.starts_with('*') {
             self.add_range(ALL, None, 1)
-        } else if let Some((value, rest)) = number(item) {
+        } else if let Some((value, rest)) = parse_leading_number(item) {
             self.add_number(value, rest)
         } else if let Some(rest) = item.strip_prefix('L') {
             self.add_last(rest)
         } else {
-            let (value, rest) = self.field.name(item)?;
+            let (value, rest) = self.field.parse_name(item)?;
             match rest.strip_prefix('-') {
-                Some(end) => self.add_range(value, Some(self.field.name(end)?.0), 1),
+                Some(end) => self.add_range(value, Some(self.field.parse_name(end)?.0), 1),
                 None if self.field == Field::Weekday => self.add_weekday(value, rest),
                 None => self.add_range(value, None, 0),
             }
@@ -145,7 +145,7 @@ impl Values {
         let days = match offset.strip_prefix('-') {
             None if offset.is_empty() => Some(0),
             Some("") if is_nearest || self.field != Field::Day => Some(0),
-            Some(digits) if digits.bytes().all(|it| it.is_ascii_digit()) => {
+            Some(digits) if digits.bytes().all(|character| character.is_ascii_digit()) => {
                 digits.parse::<u8>().ok()
             }
             _ => return Err(NOT_A_VALUE),
@@ -191,15 +191,15 @@ impl Values {
             }
             (Some('L' | '#' | 'W'), _) => Err(NOT_A_VALUE),
             (Some('-'), rest) => {
-                let (end, rest) = number(rest).ok_or(NOT_A_VALUE)?;
+                let (end, rest) = parse_leading_number(rest).ok_or(NOT_A_VALUE)?;
                 let step = match rest.strip_prefix('/') {
-                    Some(step) => number(step).ok_or(INVALID_STEP)?.0,
+                    Some(step) => parse_leading_number(step).ok_or(INVALID_STEP)?.0,
                     None => 1,
                 };
                 self.add_range(value, Some(end), step)
             }
             (Some('/'), text) => {
-                let (step, rest) = number(text).ok_or(INVALID_STEP)?;
+                let (step, rest) = parse_leading_number(text).ok_or(INVALID_STEP)?;
                 // Further text is ignored only after a step of two or more digits.
                 if !rest.is_empty() && text.len() - rest.len() == 1 {
                     return Err(INVALID_STEP);
@@ -211,13 +211,13 @@ impl Values {
     }
 
     fn checked_step(&self, step: u32) -> Result<u32, &'static str> {
-        let is_valid = self.field == Field::Year || step <= self.field.describe().2;
+        let is_valid = self.field == Field::Year || step <= self.field.name_and_range().2;
         is_valid.then_some(step).ok_or(INVALID_STEP)
     }
 
     /// Adds the values from `start` to `end` or to the field's maximum. The step 0 adds only `start`.
     fn add_range(&mut self, start: u32, end: Option<u32>, step: u32) -> Result<(), &'static str> {
-        let (_, min, max) = self.field.describe();
+        let (_, min, max) = self.field.name_and_range();
         if start == UNSPECIFIED && matches!(self.field, Field::Day | Field::Weekday) {
             self.is_unspecified |= step == 0;
             return Ok(());
@@ -247,7 +247,7 @@ impl Values {
         Ok(())
     }
 
-    fn set(&self) -> Set {
+    fn to_bit_set(&self) -> BitSet {
         self.numbers.iter().fold(0, |set, value| set | 1 << value)
     }
 
@@ -262,7 +262,7 @@ impl Values {
         match self.nth_weekday {
             _ if self.is_last_weekday => Days::LastOfWeek(first),
             Some(nth) => Days::NthOfWeek(first, nth),
-            None => Days::OfWeek(self.set()),
+            None => Days::OfWeek(self.to_bit_set()),
         }
     }
 }
@@ -277,27 +277,27 @@ impl std::str::FromStr for Cron {
             .split_first_chunk::<6>()
             .filter(|(_, rest)| rest.len() <= 1)
             .ok_or(CronError::Fields(fields.len()))?;
-        let of_month = Values::parse(Field::Day, day)?;
-        let of_week = Values::parse(Field::Weekday, weekday)?;
+        let of_month = FieldValues::parse(Field::Day, day)?;
+        let of_week = FieldValues::parse(Field::Weekday, weekday)?;
         let days = match (of_month.is_unspecified, of_week.is_unspecified) {
             (false, true) => of_month.days_of_month(),
             (true, false) => of_week.days_of_week(),
             _ => {
-                let why = "exactly one of day and weekday must be `?`";
-                return Err(Field::Weekday.error(weekday, why));
+                let reason = "exactly one of day and weekday must be `?`";
+                return Err(Field::Weekday.error(weekday, reason));
             }
         };
         let years = rest.first().filter(|years| **years != "*");
         let years = years
-            .map(|years| Values::parse(Field::Year, years))
+            .map(|years| FieldValues::parse(Field::Year, years))
             .transpose()?;
         let times = [second, minute, hour];
         Ok(Self {
-            seconds: Values::parse(Field::Second, second)?.set(),
-            minutes: Values::parse(Field::Minute, minute)?.set(),
-            hours: Values::parse(Field::Hour, hour)?.set(),
+            seconds: FieldValues::parse(Field::Second, second)?.to_bit_set(),
+            minutes: FieldValues::parse(Field::Minute, minute)?.to_bit_set(),
+            hours: FieldValues::parse(Field::Hour, hour)?.to_bit_set(),
             days,
-            months: Values::parse(Field::Month, month)?.set(),
+            months: FieldValues::parse(Field::Month, month)?.to_bit_set(),
             years: years.map(|years| years.numbers.iter().map(|year| *year as i16).collect()),
             follows_clock: times.iter().any(|field| field.contains(['*', '/', '-'])),
         })
@@ -311,8 +311,8 @@ impl std::str::FromStr for Cron {
 pub(crate) fn shorten_names(text: &str) -> Option<String> {
     let upper = text.to_ascii_uppercase();
     let mut short = String::new();
-    for word in upper.split_inclusive(|it: char| !it.is_ascii_alphabetic()) {
-        let rest = word.trim_start_matches(|it: char| it.is_ascii_alphabetic());
+    for word in upper.split_inclusive(|character: char| !character.is_ascii_alphabetic()) {
+        let rest = word.trim_start_matches(|character: char| character.is_ascii_alphabetic());
         let letters = &word[..word.len() - rest.len()];
         let name = letters.get(..3).unwrap_or(letters);
         let is_last = letters.len() > 3 && letters.ends_with('L') && WEEKDAYS.contains(&name);

@@ -4,9 +4,14 @@ use diwan_metrics::Readings;
 
 use crate::api::Jobs;
 
-pub(crate) fn read(jobs: &Jobs, readings: &Readings) {
-    let (counts, executors, totals) =
-        jobs.look(|all| ([all.job_count(), all.open()], all.executors(), all.totals()));
+pub(crate) fn record_metrics(jobs: &Jobs, readings: &Readings) {
+    let (counts, executors, totals) = jobs.with_state(|scheduler| {
+        (
+            [scheduler.job_count(), scheduler.open_run_count()],
+            scheduler.executors(),
+            scheduler.totals(),
+        )
+    });
     let [count, open] = counts.map(|count| count as u64);
     let executors = executors.count() as u64;
     let figures = [
@@ -52,17 +57,17 @@ pub(crate) fn read(jobs: &Jobs, readings: &Readings) {
         (
             "requests_refused_total",
             "Executor registrations and callbacks that this node rejected",
-            jobs.refused(),
+            jobs.rejected_executor_requests(),
         ),
         (
             "wrong_answers_total",
             "Calls from this node to executors that got no response or an invalid one",
-            jobs.wrong_answers(),
+            jobs.invalid_responses(),
         ),
         (
             "distrusted_total",
             "Failed TLS handshakes with executors or alarm webhooks, such as for an untrusted certificate",
-            jobs.distrusted(),
+            jobs.failed_handshakes(),
         ),
         (
             "xxl_requests_failed_total",

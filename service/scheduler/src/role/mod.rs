@@ -21,7 +21,7 @@ use diwan_role::{
 use diwan_service_host::{Options, Service as _};
 use jiff::tz::TimeZone;
 
-use crate::api::{self, Access, Jobs, MailSettings, Mailer, SmtpTls, XxlRelease, xxl_web};
+use crate::api::{self, JobAccess, Jobs, MailSettings, Mailer, SmtpTls, XxlRelease, xxl_web};
 use crate::state::{Command, Scheduler};
 
 /// Name of the replicated log that holds jobs and runs.
@@ -73,7 +73,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     admin_body_bytes_max: api::ADMIN_BODY_BYTES_MAX,
     routes: ROUTES,
     shared: &["login", "access_token", "token_manages_jobs"],
-    ..RoleDescriptor::new("job", Config::KEYS, read)
+    ..RoleDescriptor::new("job", Config::KEYS, parse_role_config)
 };
 
 /// Returns the body limit of the routes that do not use the default.
@@ -128,7 +128,7 @@ role_section! { job: Config {
     smtp_from: String = String::new(),
 } }
 
-fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
+fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Config::read(text)?;
     let listen = table.listen;
     if !listen.ip().is_loopback() && table.access_token.is_empty() {
@@ -167,10 +167,10 @@ impl Config {
     fn time_zone(&self) -> Result<TimeZone, ConfigError> {
         if self.zone.is_empty() {
             // A job stores the name of its zone, so the binary's database must have that name.
-            let of_host = TimeZone::system()
+            let host_zone = TimeZone::system()
                 .iana_name()
                 .and_then(|name| TimeZone::get(name).ok());
-            return Ok(of_host.unwrap_or(TimeZone::UTC));
+            return Ok(host_zone.unwrap_or(TimeZone::UTC));
         }
         TimeZone::get(&self.zone)
             .map_err(|_| ConfigError(format!("job.zone: unknown time zone {:?}", self.zone)))
@@ -202,35 +202,35 @@ impl Config {
         let trust = self.ca_file.as_deref();
         let trust = trust.map(|file| ClientTls::from_files(file, "localhost", None));
         let trust = trust.transpose();
-        let trust =
-            trust.map_err(|why| RoleError::Config(ConfigError(format!("job.ca_file: {why}"))))?;
+        let trust = trust
+            .map_err(|error| RoleError::Config(ConfigError(format!("job.ca_file: {error}"))))?;
         let jobs = Jobs::start(
-            spans::traced(options, node.traces.clone()),
+            spans::with_run_tracing(options, node.traces.clone()),
             &self.access_token,
             trust,
             node.metrics.clone(),
             self.mailer().map_err(RoleError::Config)?,
         );
         let jobs = jobs.map_err(RoleError::io("the scheduler's thread"))?;
-        let access = Access {
+        let access = JobAccess {
             users: node.users.clone(),
-            login: Login::shared(&node.users, self.login),
+            login: Login::for_cluster_users(&node.users, self.login),
             token: self.access_token.as_str().into(),
             token_manages_jobs: self.token_manages_jobs,
         };
         let zone = self.time_zone().map_err(RoleError::Config)?;
         let release = self.release().map_err(RoleError::Config)?;
-        let web = xxl_web::routes(jobs.clone(), access.clone(), zone, release);
-        let router = api::admin(jobs.clone(), release)
+        let web = xxl_web::web_api_router(jobs.clone(), access.clone(), zone, release);
+        let router = api::executor_api_router(jobs.clone(), release)
             .merge(web)
-            .merge(access.guard(jobs.clone().operator()));
-        let listens = node
+            .merge(access.protect_routes(jobs.clone().admin_router()));
+        let served = node
             .ports
             .serve_under("job.listen", addr, &PATHS, router)
             .await;
-        let listens = listens.map(drop);
+        let served = served.map(drop);
         node.ports
-            .served("job scheduler", ("job.listen", addr), listens)?;
+            .served("job scheduler", ("job.listen", addr), served)?;
         tracing::info!(%addr, "job scheduler listening");
         Ok(jobs)
     }
@@ -238,15 +238,15 @@ impl Config {
 
 impl Running for Jobs {
     fn routes(&self) -> Router {
-        self.clone().operator()
+        self.clone().admin_router()
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
-        Box::pin(async { metrics::read(self, readings) })
+        Box::pin(async { metrics::record_metrics(self, readings) })
     }
 
     fn archives(&self) -> Vec<(&'static str, Status)> {
-        let archive = self.archive().map(|one| (GROUP, one.status()));
+        let archive = self.archive().map(|archive| (GROUP, archive.status()));
         archive.into_iter().collect()
     }
 }

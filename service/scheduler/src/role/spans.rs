@@ -12,14 +12,14 @@ use crate::api::traceparent;
 use crate::state::{Effect, Run, RunState, Scheduler};
 
 /// Interval between checks for finished runs.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Unfinished runs dispatched by this node or by a previous leader.
 #[derive(Default)]
 struct OpenRuns(BTreeMap<u64, Arc<Run>>);
 
 /// Wraps the host options to observe the log's signals and record a span for each finished run.
-pub(crate) fn traced(
+pub(crate) fn with_run_tracing(
     options: Options<Scheduler>,
     traces: Arc<dyn OwnTraces>,
 ) -> Options<Scheduler> {
@@ -29,25 +29,25 @@ pub(crate) fn traced(
         propose,
         barrier,
     } = options;
-    let (pass_on, passed) = mpsc::unbounded_channel();
-    let known = state.clone();
+    let (forward, forwarded) = mpsc::unbounded_channel();
+    let scheduler = state.clone();
     tokio::spawn(async move {
         let mut sent = OpenRuns::default();
-        let mut timer = tokio::time::interval(LOOK_EVERY);
+        let mut timer = tokio::time::interval(CHECK_INTERVAL);
         loop {
             tokio::select! {
                 signal = signals.recv() => {
                     let Some(signal) = signal else { return };
                     if traces.is_on() {
-                        sent.hear(&signal, || open(&known.lock()));
+                        sent.track_signal(&signal, || open_runs(&scheduler.lock()));
                     }
-                    if pass_on.send(signal).is_err() {
+                    if forward.send(signal).is_err() {
                         return;
                     }
                 }
                 _ = timer.tick() => {
-                    for run in sent.ended(&known.lock()) {
-                        traces.record(span(&run));
+                    for run in sent.take_finished(&scheduler.lock()) {
+                        traces.record(run_span(&run));
                     }
                 }
             }
@@ -55,19 +55,19 @@ pub(crate) fn traced(
     });
     Options {
         state,
-        signals: passed,
+        signals: forwarded,
         propose,
         barrier,
     }
 }
 
-fn open(state: &Scheduler) -> Vec<Arc<Run>> {
+fn open_runs(state: &Scheduler) -> Vec<Arc<Run>> {
     let open = state.runs(0).filter(|run| run.state.is_open());
     open.cloned().collect()
 }
 
 impl OpenRuns {
-    fn hear(&mut self, signal: &Signal<Scheduler>, open: impl FnOnce() -> Vec<Arc<Run>>) {
+    fn track_signal(&mut self, signal: &Signal<Scheduler>, open: impl FnOnce() -> Vec<Arc<Run>>) {
         let runs = match signal {
             Signal::Leads { .. } => open(),
             Signal::Effects(effects) => {
@@ -84,7 +84,7 @@ impl OpenRuns {
     }
 
     /// Removes and returns the runs that have finished.
-    fn ended(&mut self, state: &Scheduler) -> Vec<Arc<Run>> {
+    fn take_finished(&mut self, state: &Scheduler) -> Vec<Arc<Run>> {
         let mut ended = Vec::new();
         self.0.retain(|id, _| match state.run(*id) {
             Some(run) if run.state.is_open() => true,
@@ -99,7 +99,7 @@ impl OpenRuns {
     }
 }
 
-fn span(run: &Run) -> FinishedSpan {
+fn run_span(run: &Run) -> FinishedSpan {
     let integer = |key, value| (key, AttributeValue::Integer(value));
     let mut attributes = vec![
         integer("job.run", run.id as i64),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Effect, Scheduler};
 
 /// Maximum number of undelivered alarms. Further alarms are dropped and counted.
-const WAITING_MAX: usize = 1_000;
+const PENDING_ALARMS_MAX: usize = 1_000;
 
 /// A notification for a job's webhook and email addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,10 +34,10 @@ pub struct Alarm {
 
 impl Scheduler {
     /// Raises an alarm if the job has a webhook or an email address.
-    pub(super) fn alarm(
+    pub(super) fn raise_alarm(
         &mut self,
         job: i32,
-        (what, due_ms, run): (&str, u64, Option<u64>),
+        (kind, due_ms, run): (&str, u64, Option<u64>),
         message: &str,
         output: &mut Output<Self>,
     ) {
@@ -49,7 +49,7 @@ impl Scheduler {
             return;
         }
         let head = &mut self.head;
-        if head.alarms.len() >= WAITING_MAX {
+        if head.alarms.len() >= PENDING_ALARMS_MAX {
             head.totals.alarms_lost += 1;
             return;
         }
@@ -59,7 +59,7 @@ impl Scheduler {
             url: spec.alarm.clone().unwrap_or_default(),
             emails: spec.alarm_emails.clone(),
             job: job.name().to_owned(),
-            what: what.to_owned(),
+            what: kind.to_owned(),
             due_ms,
             run,
             message: message.to_owned(),

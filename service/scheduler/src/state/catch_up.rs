@@ -5,7 +5,7 @@
 
 use diwan_service_host::Output;
 
-use super::scheduler::send;
+use super::scheduler::send_effect;
 use super::{Block, Route, Run, RunState, Scheduler};
 
 impl Scheduler {
@@ -46,7 +46,7 @@ impl Scheduler {
         let waiting = self.runs_of(job, 0).find(|run| {
             run.state == RunState::Decided && run.has_steps() && !self.waits_for_resume(run)
         });
-        if let Some(effect) = waiting.and_then(|run| send(run, false)) {
+        if let Some(effect) = waiting.and_then(|run| send_effect(run, false)) {
             output.effect(effect);
         }
     }

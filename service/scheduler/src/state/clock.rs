@@ -14,7 +14,7 @@ use diwan_service_host::{Context, Output};
 use serde::{Deserialize, Serialize};
 
 use super::scheduler::VERSION_3;
-use super::{Command, Job, LATE_MS, Misfire, Reason, RunState, Scheduler};
+use super::{Command, GapReason, Job, LATE_MS, Misfire, RunState, Scheduler};
 
 /// A larger step forward means that there was no leader for a while, or that the clock was set.
 const JUMP_MS: i64 = 1_000;
@@ -36,31 +36,31 @@ pub(super) struct Correction {
 
 impl Scheduler {
     /// Takes the time from an entry. `reported_ms` is the time in a `Time` command.
-    pub(super) fn update_clock(&mut self, at: Context, reported_ms: Option<u64>) {
-        if self.head.version < VERSION_3 && at.version >= VERSION_3 {
-            self.adopt_firings();
+    pub(super) fn update_clock(&mut self, context: Context, reported_ms: Option<u64>) {
+        if self.head.version < VERSION_3 && context.version >= VERSION_3 {
+            self.track_existing_firings();
             self.adopt_cron_expressions();
         }
-        if self.head.version == VERSION_3 && at.version > VERSION_3 {
+        if self.head.version == VERSION_3 && context.version > VERSION_3 {
             self.head.had_jobs_in_version_3 = self.head.last_job > 0;
         }
 
         let head = &mut self.head;
-        let is_new_leader = head.epoch != at.epoch;
-        (head.epoch, head.version) = (at.epoch, at.version);
+        let is_new_leader = head.epoch != context.epoch;
+        (head.epoch, head.version) = (context.epoch, context.version);
         let offset_before = head.ahead_ms;
-        head.ahead_ms.update(at, reported_ms);
-        let now_ms = head.ahead_ms.wall_ms(at.now);
+        head.ahead_ms.update(context, reported_ms);
+        let now_ms = head.ahead_ms.wall_ms(context.now);
         let has_jumped = head.ahead_ms.0.saturating_sub(offset_before.0) > JUMP_MS;
-        if at.wall.is_some() && now_ms + LATE_MS < head.now_ms {
-            self.set_back(now_ms);
+        if context.wall.is_some() && now_ms + LATE_MS < head.now_ms {
+            self.handle_clock_set_back(now_ms);
         }
         self.head.now_ms = self.head.now_ms.max(now_ms);
         if is_new_leader || has_jumped {
             // Executors had no chance to register during the time that was skipped.
             self.head.leads_since_ms = self.head.now_ms;
         }
-        if at.wall.is_some_and(|wall| wall.is_repair) {
+        if context.wall.is_some_and(|wall| wall.is_repair) {
             self.start_correction(None);
         }
     }
@@ -98,7 +98,7 @@ impl Scheduler {
             }
         }
         for index in 0..self.head.corrections.len() {
-            let Some(id) = self.job_of(command) else {
+            let Some(id) = self.job_affected_by(command) else {
                 return;
             };
             let correction = &mut self.head.corrections[index];
@@ -110,7 +110,7 @@ impl Scheduler {
     }
 
     /// Returns the job whose schedule or progress a command can change.
-    fn job_of(&self, command: &Command) -> Option<i32> {
+    fn job_affected_by(&self, command: &Command) -> Option<i32> {
         match command {
             Command::Put { name, .. }
             | Command::PutIf { name, .. }
@@ -132,8 +132,10 @@ impl Scheduler {
             | Command::Result { run, .. }
             | Command::Begin(run)
             | Command::ResumeRun(run)
-            | Command::Lost { run, .. } => self.any_run(*run).map(|run| run.job),
-            Command::ChangeStep(change) => self.any_run(change.run).map(|run| run.job),
+            | Command::Lost { run, .. } => self.run_including_withdrawn(*run).map(|run| run.job),
+            Command::ChangeStep(change) => {
+                self.run_including_withdrawn(change.run).map(|run| run.job)
+            }
             Command::Alarmed(_)
             | Command::Create { .. }
             | Command::Import(_)
@@ -153,23 +155,23 @@ impl Scheduler {
         // Borrowing a job mutably copies its page while a snapshot is being written.
         let is_affected = self.jobs.get(id).is_some_and(|job| match set_back_to_ms {
             Some(now_ms) => job.has_time_after(now_ms),
-            None => job.rare().ran_early_until_ms > 0,
+            None => job.rare_state().ran_early_until_ms > 0,
         });
         let Some(job) = is_affected.then(|| self.jobs.get_mut(id)).flatten() else {
             return;
         };
         if let Some(now_ms) = set_back_to_ms {
             job.set_back(now_ms);
-            self.plan(id, output);
+            self.request_plan_if_needed(id, output);
         } else {
-            job.change_rare(|rare| {
+            job.update_rare_state(|rare| {
                 rare.ran_early.clear();
                 rare.ran_early_until_ms = 0;
             });
         }
     }
 
-    fn set_back(&mut self, now_ms: u64) {
+    fn handle_clock_set_back(&mut self, now_ms: u64) {
         let step_ms = self.head.now_ms - now_ms;
         self.head.now_ms = now_ms;
         self.head.leads_since_ms = now_ms;
@@ -193,18 +195,18 @@ impl Scheduler {
 
 impl Job {
     /// Returns the period in which `due_ms` already ran under a clock that was ahead, if it did.
-    pub(super) fn ran_early(&self, due_ms: u64) -> Option<(u64, u64)> {
-        let mut periods = self.rare().ran_early.iter().copied();
+    pub(super) fn early_period_containing(&self, due_ms: u64) -> Option<(u64, u64)> {
+        let mut periods = self.rare_state().ran_early.iter().copied();
         periods.find(|(from_ms, until_ms)| (*from_ms..=*until_ms).contains(&due_ms))
     }
 
     /// Whether the job's progress or plan depends on a time after `now_ms`.
     fn has_time_after(&self, now_ms: u64) -> bool {
-        if self.rare().start.at_ms > self.last_due_ms.max(now_ms) {
+        if self.rare_state().start.at_ms > self.last_due_ms.max(now_ms) {
             // The job waits for the start that an operator has chosen, and has not run since.
             return false;
         }
-        let last_gap = self.rare().gaps.back();
+        let last_gap = self.rare_state().gaps.back();
         let delay = self.template.schedule.delay_ms.zip(self.planned.first());
         self.decided_until_ms.max(self.last_due_ms) > now_ms
             || last_gap.is_some_and(|gap| gap.until_ms.unwrap_or(gap.from_ms) > now_ms)
@@ -215,9 +217,9 @@ impl Job {
     fn periods_run_after(&self, now_ms: u64) -> Vec<(u64, u64)> {
         let mut from_ms = now_ms.max(self.since_ms) + 1;
         let mut periods = Vec::new();
-        for gap in &self.rare().gaps {
+        for gap in &self.rare_state().gaps {
             let ran_first_time =
-                gap.reason == Reason::Missed && self.template.misfire == Misfire::FireOnceNow;
+                gap.reason == GapReason::Missed && self.template.misfire == Misfire::FireOnceNow;
             let until_ms = gap.from_ms - u64::from(!ran_first_time);
             periods.push((from_ms, until_ms.min(self.last_due_ms)));
             from_ms = from_ms.max(gap.until_ms.map_or(u64::MAX, |until_ms| until_ms + 1));
@@ -238,12 +240,12 @@ impl Job {
         let phase_ms = schedule.every_ms.map_or(0, |period_ms| {
             (now_ms % period_ms + period_ms - self.decided_until_ms % period_ms) % period_ms
         });
-        self.plan_anew();
+        self.discard_plan();
         self.decided_until_ms = now_ms.saturating_sub(phase_ms);
         self.since_ms = self.since_ms.min(now_ms);
         let last_due_ms = self.last_due_ms;
         self.last_due_ms = last_due_ms.min(now_ms);
-        self.change_rare(|rare| {
+        self.update_rare_state(|rare| {
             rare.ran_early_until_ms = rare.ran_early_until_ms.max(last_due_ms);
             (rare.start.at_ms, rare.start.catch_up_until_ms) = (0, 0);
             rare.ran_early.extend(periods);

@@ -257,17 +257,17 @@ pub enum Rejection {
 /// An action that the leader must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Compute a job's next due times. See [`PlanRequest::answer`].
+    /// Compute a job's next due times. See [`PlanRequest::compute_plan`].
     Plan(PlanRequest),
     /// Send a run to an executor unless one already has it, and watch for its result.
-    Send(Box<Trigger>),
+    Send(Box<RunDispatch>),
     /// Deliver an alarm to its webhook.
     Alarm(Box<Alarm>),
 }
 
 /// A run to dispatch to an executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trigger {
+pub struct RunDispatch {
     /// The run to dispatch.
     pub run: Arc<Run>,
     /// Definition of the job for this run.

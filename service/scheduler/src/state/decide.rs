@@ -6,18 +6,18 @@ use std::sync::Arc;
 use diwan_log::LogTime;
 use diwan_service_host::Output;
 
-use super::requests::Request;
-use super::scheduler::{CLOCK_SINCE, Head, VERSION_3, send};
+use super::requests::TriggerRequest;
+use super::scheduler::{CLOCK_MIN_VERSION, GlobalState, VERSION_3, send_effect};
 use super::{
-    AHEAD_MS, CommandResult, DueTimes, Effect, Job, LATE_MS, Misfire, OPEN_MAX, Reason, Rejection,
-    Route, Run, RunState, Scheduler, StepOfRun,
+    AHEAD_MS, CommandResult, DueTimes, Effect, GapReason, Job, LATE_MS, Misfire, OPEN_MAX,
+    Rejection, Route, Run, RunState, Scheduler, StepOfRun,
 };
 use crate::schedule::PlanRequest;
 
 /// Number of planned due times below which more are requested.
 const PLANNED_MIN: usize = 16;
 /// Time for which a withdrawn run is remembered, in milliseconds. It may have been sent anyway.
-const TAKEN_BACK_MS: u64 = 600_000;
+const WITHDRAWN_RETENTION_MS: u64 = 600_000;
 
 /// Parameters of a run that has no ID yet.
 pub(super) struct NewRun {
@@ -38,7 +38,7 @@ pub(super) struct NewRun {
 }
 
 impl NewRun {
-    pub(super) fn due(due_ms: u64) -> Self {
+    pub(super) fn due_at(due_ms: u64) -> Self {
         Self {
             due_ms,
             send_at_ms: due_ms,
@@ -55,7 +55,7 @@ impl NewRun {
     }
 }
 
-pub(super) fn request(job: &Job, now_ms: u64) -> PlanRequest {
+pub(super) fn plan_request(job: &Job, now_ms: u64) -> PlanRequest {
     PlanRequest {
         job: job.id,
         version: job.version,
@@ -68,8 +68,8 @@ pub(super) fn request(job: &Job, now_ms: u64) -> PlanRequest {
 
 impl Scheduler {
     /// Requests more due times for a job if few are planned.
-    pub(super) fn plan(&mut self, id: i32, output: &mut Output<Self>) {
-        let Head { now_ms, epoch, .. } = self.head;
+    pub(super) fn request_plan_if_needed(&mut self, id: i32, output: &mut Output<Self>) {
+        let GlobalState { now_ms, epoch, .. } = self.head;
         let Some(job) = self.jobs.get(id) else {
             return;
         };
@@ -83,19 +83,19 @@ impl Scheduler {
             }
         } else if !job.is_on_demand()
             && !job.is_over
-            && job.rare().planning.is_none()
+            && job.rare_state().planning.is_none()
             && job.planned.len() < PLANNED_MIN
         {
-            output.effect(Effect::Plan(request(job, now_ms)));
+            output.effect(Effect::Plan(plan_request(job, now_ms)));
             if let Some(job) = self.jobs.get_mut(id) {
-                job.change_rare(|rare| rare.planning = Some(epoch));
+                job.update_rare_state(|rare| rare.planning = Some(epoch));
             }
         }
-        self.jobs.arm(id);
+        self.jobs.update_due_index(id);
     }
 
     /// Creates the runs for a job's due times that have arrived.
-    pub(super) fn decide(&mut self, id: i32, output: &mut Output<Self>) {
+    pub(super) fn decide_due_runs(&mut self, id: i32, output: &mut Output<Self>) {
         let now_ms = self.head.now_ms;
         let mut late = None;
         while !self.is_full()
@@ -110,8 +110,8 @@ impl Scheduler {
                 && job.template.schedule.delay_ms.is_none()
             {
                 // Request a new plan, which reports the missed due times.
-                job.plan_anew();
-                job.change_rare(|rare| rare.start.catch_up_until_ms = 0);
+                job.discard_plan();
+                job.update_rare_state(|rare| rare.start.catch_up_until_ms = 0);
                 break;
             }
             job.planned.pop_first();
@@ -123,25 +123,25 @@ impl Scheduler {
             );
             job.decided_until_ms = due_ms;
             late = late.or(is_late.then_some(due_ms));
-            let is_catch_up = due_ms <= job.rare().start.catch_up_until_ms
+            let is_catch_up = due_ms <= job.rare_state().start.catch_up_until_ms
                 || late.is_some() && job.template.misfire == Misfire::FireAll;
             if !self.is_decided(id, due_ms, output) {
-                let new = NewRun {
+                let new_run = NewRun {
                     is_catch_up: is_catch_up && self.has_version_4(),
-                    ..NewRun::due(due_ms)
+                    ..NewRun::due_at(due_ms)
                 };
-                self.fire(id, &new, output);
+                self.create_runs(id, &new_run, output);
             }
         }
         if let Some(due_ms) = late {
-            self.alarm(
+            self.raise_alarm(
                 id,
                 ("LATE", due_ms, None),
                 "the job's runs are late",
                 output,
             );
         }
-        self.plan(id, output);
+        self.request_plan_if_needed(id, output);
     }
 
     /// Returns whether a due time already has runs from before a change of the job. Runs that were
@@ -151,41 +151,41 @@ impl Scheduler {
         let Some(job) = self.jobs.get_mut(id) else {
             return true;
         };
-        if job.ran_early(due_ms).is_some() {
+        if job.early_period_containing(due_ms).is_some() {
             return true;
         }
-        let is_new = due_ms > job.last_due_ms.max(job.rare().ran_early_until_ms);
+        let is_new = due_ms > job.last_due_ms.max(job.rare_state().ran_early_until_ms);
         job.last_due_ms = job.last_due_ms.max(due_ms);
         if is_new {
             return false;
         }
         let (spec, changed_ms) = (job.spec(), job.script_ms());
-        let taken_back = self.head.taken_back.values();
-        let taken_back =
-            taken_back.filter(|run| run.job == id && !run.is_orphan && run.due_ms == due_ms);
-        let taken_back: Vec<u64> = taken_back.map(|run| run.id).collect();
-        for &run_id in &taken_back {
-            self.reinstate(run_id);
+        let withdrawn = self.head.taken_back.values();
+        let withdrawn =
+            withdrawn.filter(|run| run.job == id && !run.is_orphan && run.due_ms == due_ms);
+        let withdrawn: Vec<u64> = withdrawn.map(|run| run.id).collect();
+        for &run_id in &withdrawn {
+            self.reinstate_run(run_id);
             if let Some(run) = self.run_mut(run_id) {
                 run.spec = Some(spec.clone());
                 run.changed_ms = changed_ms;
-                let was_another = run.epoch != epoch;
+                let has_new_leader = run.epoch != epoch;
                 run.epoch = epoch;
-                let again = self
+                let resend = self
                     .runs
                     .get(&run_id)
-                    .and_then(|run| send(run, was_another));
-                again.into_iter().for_each(|effect| output.effect(effect));
+                    .and_then(|run| send_effect(run, has_new_leader));
+                resend.into_iter().for_each(|effect| output.effect(effect));
             }
         }
         let is_same =
             |run: &Arc<Run>| !run.is_orphan && run.due_ms == due_ms && run.request_id.is_none();
-        !taken_back.is_empty() || self.runs_of(id, 0).rev().any(is_same)
+        !withdrawn.is_empty() || self.runs_of(id, 0).rev().any(is_same)
     }
 
     /// Withdraws runs that are decided but not yet due. One that was sent anyway is restored by
-    /// [`Self::reinstate`].
-    pub(super) fn take_back(&mut self, id: i32) {
+    /// [`Self::reinstate_run`].
+    pub(super) fn withdraw_early_runs(&mut self, id: i32) {
         let now_ms = self.head.now_ms;
         let has_version_4 = self.has_version_4();
         self.head.taken_back.retain(|_, run| {
@@ -194,7 +194,7 @@ impl Scheduler {
             } else {
                 run.due_ms
             };
-            since_ms + TAKEN_BACK_MS > now_ms
+            since_ms + WITHDRAWN_RETENTION_MS > now_ms
         });
 
         if self
@@ -222,7 +222,7 @@ impl Scheduler {
     }
 
     /// Restores a withdrawn run.
-    pub(super) fn reinstate(&mut self, run: u64) {
+    pub(super) fn reinstate_run(&mut self, run: u64) {
         if let Some(run) = self.head.taken_back.remove(&run) {
             self.head.totals.decided += 1;
             if let Some(job) = self.jobs.get_mut(run.job) {
@@ -234,27 +234,32 @@ impl Scheduler {
     }
 
     /// Creates a run, or one per executor for a sharding broadcast. Returns the ID of the first.
-    pub(super) fn fire(&mut self, id: i32, new: &NewRun, output: &mut Output<Self>) -> Option<u64> {
-        let Head { now_ms, epoch, .. } = self.head;
+    pub(super) fn create_runs(
+        &mut self,
+        id: i32,
+        new_run: &NewRun,
+        output: &mut Output<Self>,
+    ) -> Option<u64> {
+        let GlobalState { now_ms, epoch, .. } = self.head;
         // A run must not be sent before it is due, or be decided far ahead while it can still be
         // withdrawn.
-        let is_early = new.due_ms > new.send_at_ms || new.due_ms > now_ms + AHEAD_MS;
+        let is_early = new_run.due_ms > new_run.send_at_ms || new_run.due_ms > now_ms + AHEAD_MS;
         assert!(
             !is_early,
             "a run of job {id} was created too early for its due time {}",
-            new.due_ms
+            new_run.due_ms
         );
         let job = self.jobs.get(id)?;
         let (spec, app) = (job.spec(), &job.template.app);
-        let addresses = self.candidates(app, &new.addresses);
+        let addresses = self.candidates(app, &new_run.addresses);
         let count = u32::try_from(addresses.len()).unwrap_or(1).max(1);
-        let shards: Vec<(u32, u32)> = match (new.shard, spec.route) {
+        let shards: Vec<(u32, u32)> = match (new_run.shard, spec.route) {
             (Some(shard), _) => vec![shard],
             (None, Route::ShardingBroadcast) => (0..count).map(|shard| (shard, count)).collect(),
             _ => vec![(0, 1)],
         };
         let starts_firing =
-            new.attempt == 1 && !spec.children.is_empty() && self.head.version >= VERSION_3;
+            new_run.attempt == 1 && !spec.children.is_empty() && self.head.version >= VERSION_3;
         let mut first = None;
         for (shard, shards) in shards {
             let head = &mut self.head;
@@ -265,11 +270,11 @@ impl Scheduler {
                 last => last + 1,
             };
             head.totals.decided += 1;
-            let number = head.last_run;
+            let run_id = head.last_run;
             let position = if self.has_version_3() {
                 // The retries of a shard whose executor is unreachable try the other executors.
-                shard.wrapping_add(if new.was_undelivered {
-                    new.attempt - 1
+                shard.wrapping_add(if new_run.was_undelivered {
+                    new_run.attempt - 1
                 } else {
                     0
                 }) % count
@@ -277,35 +282,35 @@ impl Scheduler {
                 shard
             };
             let job = self.jobs.get_mut(id)?;
-            let place = job.choose(&addresses, number, position);
+            let executor_index = job.choose_executor(&addresses, run_id, position);
             job.open += 1;
             job.runs += 1;
             let run = Run {
-                id: number,
+                id: run_id,
                 job: id,
                 name: job.name().to_owned(),
                 spec: Some(spec.clone()),
                 changed_ms: job.script_ms(),
-                due_ms: new.due_ms,
-                params: new.params.clone(),
-                request_id: new.request_id.clone(),
-                firing: new
+                due_ms: new_run.due_ms,
+                params: new_run.params.clone(),
+                request_id: new_run.request_id.clone(),
+                firing: new_run
                     .firing
-                    .or(starts_firing.then(|| first.unwrap_or(number))),
+                    .or(starts_firing.then(|| first.unwrap_or(run_id))),
                 shard,
                 shards,
-                attempt: new.attempt,
-                send_at_ms: new.send_at_ms,
-                executor: addresses.get(place).cloned(),
+                attempt: new_run.attempt,
+                send_at_ms: new_run.send_at_ms,
+                executor: addresses.get(executor_index).cloned(),
                 state: RunState::Decided,
                 outcome: None,
                 epoch,
                 ended_ms: None,
-                addresses: new.addresses.clone(),
-                step: new.step.clone(),
+                addresses: new_run.addresses.clone(),
+                step: new_run.step.clone(),
                 progress: None,
                 retry: None,
-                is_catch_up: new.is_catch_up,
+                is_catch_up: new_run.is_catch_up,
                 was_rejected: false,
                 invocation: None,
                 is_orphan: false,
@@ -313,7 +318,7 @@ impl Scheduler {
             };
             let run = Arc::new(run);
             first = first.or(Some(run.id));
-            send(&run, false)
+            send_effect(&run, false)
                 .into_iter()
                 .for_each(|effect| output.effect(effect));
             self.add_run(run);
@@ -321,16 +326,19 @@ impl Scheduler {
         first
     }
 
-    pub(super) fn trigger(
+    pub(super) fn trigger_run(
         &mut self,
         name: &str,
-        new: NewRun,
-        at: LogTime,
+        new_run: NewRun,
+        time: LogTime,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let (request_id, job) = (&new.request_id, self.named(name)?);
+        let (request_id, job) = (&new_run.request_id, self.job_by_name_mut(name)?);
         let (id, open) = (job.id, job.open);
-        if let Some(run) = request_id.as_ref().and_then(|it| self.requests.run(id, it)) {
+        if let Some(run) = request_id
+            .as_ref()
+            .and_then(|key| self.requests.find_run(id, key))
+        {
             return Ok(run);
         }
         // Triggers from before version 3 are only in the history of runs.
@@ -343,17 +351,21 @@ impl Scheduler {
         if open >= OPEN_MAX || self.is_full() {
             return Err(Rejection::TooManyRuns(open));
         }
-        let run = self.fire(id, &new, output);
+        let run = self.create_runs(id, &new_run, output);
         let run = run.ok_or_else(|| Rejection::NoJob(name.to_owned()))?;
-        if let Some(request_id) = new.request_id.filter(|_| self.head.version >= VERSION_3) {
-            self.requests.add(Request::new(id, &request_id, run, at));
+        if let Some(request_id) = new_run
+            .request_id
+            .filter(|_| self.head.version >= VERSION_3)
+        {
+            self.requests
+                .add(TriggerRequest::new(id, &request_id, run, time));
         }
         Ok(run)
     }
 
     /// Applies a plan of due times. The due times from `missed_ms` until the first planned one were
     /// missed.
-    pub(super) fn planned(
+    pub(super) fn apply_plan(
         &mut self,
         id: i32,
         (missed_ms, times, is_over): (Option<u64>, Vec<u64>, bool),
@@ -363,13 +375,13 @@ impl Scheduler {
         let fires_once = |job: &Job| job.template.misfire == Misfire::FireOnceNow;
         // The missed time may already have a run if the clock jumped just as a job with a run
         // decided ahead was changed.
-        let has_run = self.head.version >= CLOCK_SINCE
+        let has_run = self.head.version >= CLOCK_MIN_VERSION
             && self.jobs.get(id).is_some_and(fires_once)
             && missed_ms.is_some_and(|due_ms| self.is_decided(id, due_ms, output));
         let Some(job) = self.jobs.get_mut(id) else {
             return;
         };
-        job.change_rare(|rare| rare.planning = None);
+        job.update_rare_state(|rare| rare.planning = None);
         job.is_over = is_over;
         if let Some(due_ms) = missed_ms {
             // Planned times that were waiting for other runs to end are even earlier, so they are
@@ -378,28 +390,28 @@ impl Scheduler {
             job.decided_until_ms = due_ms;
             job.last_due_ms = job.last_due_ms.max(due_ms);
             let next_ms = times.first().copied().unwrap_or(now_ms).min(now_ms);
-            job.begin_gap(due_ms, Some(next_ms.saturating_sub(1)), Reason::Missed);
+            job.begin_gap(due_ms, Some(next_ms.saturating_sub(1)), GapReason::Missed);
         }
         let misfire = job.template.misfire;
         job.planned.extend(times);
         if let Some(due_ms) = missed_ms {
             if misfire == Misfire::FireOnceNow {
                 if !has_run {
-                    self.fire(id, &NewRun::due(due_ms), output);
+                    self.create_runs(id, &NewRun::due_at(due_ms), output);
                 }
             } else {
                 if let Some(job) = self.jobs.get_mut(id) {
-                    job.change_rare(|rare| rare.missed += 1);
+                    job.update_rare_state(|rare| rare.missed += 1);
                 }
                 self.head.totals.missed += 1;
             }
-            self.alarm(
+            self.raise_alarm(
                 id,
                 ("MISSED", due_ms, None),
                 "the job missed its due time",
                 output,
             );
         }
-        self.decide(id, output);
+        self.decide_due_runs(id, output);
     }
 }

@@ -5,27 +5,27 @@ use std::sync::Arc;
 
 use diwan_service_host::Output;
 
-use super::links::successors;
-use super::start::Start;
-use super::{CommandResult, Job, Reason, Rejection, Run, RunState, Scheduler, Spec};
+use super::links::linked_job_names;
+use super::start::ScheduleStart;
+use super::{CommandResult, GapReason, Job, Rejection, Run, RunState, Scheduler, Spec};
 use crate::cron::shorten_names;
 
 impl Scheduler {
     /// Returns whether a job with this definition would start itself, directly or indirectly.
     fn is_cycle(&self, name: &str, spec: &Spec) -> bool {
-        let (mut open, mut seen) = (Vec::from_iter(successors(spec)), BTreeSet::new());
-        while let Some(next) = open.pop() {
+        let (mut pending, mut seen) = (Vec::from_iter(linked_job_names(spec)), BTreeSet::new());
+        while let Some(next) = pending.pop() {
             if next == name {
                 return true;
             }
             if let Some(job) = self.job(next).filter(|_| seen.insert(next)) {
-                open.extend(successors(&job.template));
+                pending.extend(linked_job_names(&job.template));
             }
         }
         false
     }
 
-    pub(super) fn put(
+    pub(super) fn put_job(
         &mut self,
         name: String,
         spec: Spec,
@@ -44,7 +44,7 @@ impl Scheduler {
                 return Err(Rejection::InvalidStepJob(step.name.clone(), job.clone()));
             }
         }
-        let id = match self.jobs.named(&name) {
+        let id = match self.jobs.find_by_name(&name) {
             Some(job) => job.id,
             None => {
                 self.head.last_job += 1;
@@ -54,10 +54,10 @@ impl Scheduler {
             }
         };
         if let Some(is_paused) = paused {
-            self.pause(id, is_paused);
+            self.set_paused(id, is_paused);
         }
-        self.define(id, spec);
-        self.plan(id, output);
+        self.replace_definition(id, spec);
+        self.request_plan_if_needed(id, output);
         if paused == Some(false) {
             self.wake_waiting_workflow(id, output);
         }
@@ -84,14 +84,14 @@ impl Scheduler {
             self.check_job_version(name, version)?;
         }
 
-        let id = self.put(name.to_owned(), spec, paused, output)?;
-        self.named(name)?
-            .change_rare(|rare| rare.has_xxl_rules = true);
+        let id = self.put_job(name.to_owned(), spec, paused, output)?;
+        self.job_by_name_mut(name)?
+            .update_rare_state(|rare| rare.has_xxl_rules = true);
         Ok(id)
     }
 
     /// Replaces the definition of a job. The caller must then plan the job.
-    pub(super) fn define(&mut self, id: i32, spec: Spec) {
+    pub(super) fn replace_definition(&mut self, id: i32, spec: Spec) {
         let (now_ms, has_version_3) = (self.head.now_ms, self.has_version_3());
         let is_changed = |job: &&Job| job.version == 0 || *job.spec() != spec;
         let Some(job) = self.jobs.get(id).filter(is_changed) else {
@@ -99,7 +99,7 @@ impl Scheduler {
         };
         let is_same_schedule = job.schedule() == spec.schedule;
         if !is_same_schedule {
-            self.take_back(id);
+            self.withdraw_early_runs(id);
         }
         let Some(job) = self.jobs.get_mut(id) else {
             return;
@@ -108,13 +108,13 @@ impl Scheduler {
         let keeps_script =
             has_version_3 && spec.script.is_some() && job.template.script == spec.script;
         let script_ms = if keeps_script { job.script_ms() } else { 0 };
-        job.change_rare(|rare| (rare.planning, rare.script_ms) = (None, script_ms));
+        job.update_rare_state(|rare| (rare.planning, rare.script_ms) = (None, script_ms));
         if !is_same_schedule {
-            job.count_from(now_ms);
-            job.change_rare(|rare| rare.ran_early.clear());
+            job.restart_schedule_at(now_ms);
+            job.update_rare_state(|rare| rare.ran_early.clear());
         }
-        job.change_script(spec.script.as_ref(), now_ms);
-        job.change_graph(&spec.steps, now_ms);
+        job.record_script_version(spec.script.as_ref(), now_ms);
+        job.record_graph_version(&spec.steps, now_ms);
         job.changed_ms = now_ms;
         self.links.remove(job);
         job.set_spec(spec, &mut self.templates);
@@ -131,7 +131,7 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn create(
+    pub(super) fn create_stopped_job(
         &mut self,
         mut name: String,
         mut spec: Spec,
@@ -143,53 +143,53 @@ impl Scheduler {
         if spec.description == name {
             spec.description.clear();
         }
-        let id = self.put(name.clone(), spec, Some(true), output)?;
+        let id = self.put_job(name.clone(), spec, Some(true), output)?;
         let now_ms = self.head.now_ms;
-        self.named(&name)?
-            .change_rare(|rare| (rare.created_ms, rare.start.is_stopped) = (now_ms, true));
+        self.job_by_name_mut(&name)?
+            .update_rare_state(|rare| (rare.created_ms, rare.start.is_stopped) = (now_ms, true));
         Ok(id)
     }
 
-    pub(super) fn pause(&mut self, id: i32, is_paused: bool) {
+    pub(super) fn set_paused(&mut self, id: i32, is_paused: bool) {
         let job = self.jobs.get(id);
         if job.is_none_or(|job| job.is_paused == is_paused) {
             return;
         }
         let now_ms = self.head.now_ms;
-        self.take_back(id);
+        self.withdraw_early_runs(id);
         if let Some(job) = self.jobs.get_mut(id) {
             job.is_paused = is_paused;
             if is_paused {
-                job.begin_gap(now_ms, None, Reason::Paused)
+                job.begin_gap(now_ms, None, GapReason::Paused)
             } else {
                 job.end_pause(now_ms)
             }
-            job.change_rare(|rare| rare.start = Start::NONE);
+            job.update_rare_state(|rare| rare.start = ScheduleStart::NONE);
             // Due times during a pause do not count as missed.
-            job.count_from(now_ms);
+            job.restart_schedule_at(now_ms);
         }
     }
 
-    pub(super) fn rest(
+    pub(super) fn pause_or_resume(
         &mut self,
         name: &str,
         is_paused: bool,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let id = self.named(name)?.id;
-        self.pause(id, is_paused);
-        self.plan(id, output);
+        let id = self.job_by_name_mut(name)?.id;
+        self.set_paused(id, is_paused);
+        self.request_plan_if_needed(id, output);
         if !is_paused {
             self.wake_waiting_workflow(id, output);
         }
         Ok(0)
     }
 
-    pub(super) fn remove(&mut self, name: &str, output: &mut Output<Self>) -> CommandResult {
-        let job = self.named(name)?.clone();
+    pub(super) fn remove_job(&mut self, name: &str, output: &mut Output<Self>) -> CommandResult {
+        let job = self.job_by_name_mut(name)?.clone();
         let id = job.id;
 
-        self.take_back(id);
+        self.withdraw_early_runs(id);
         self.jobs.remove(id);
         self.requests.remove_job(id);
         self.past.set(id, Default::default());
@@ -208,9 +208,9 @@ impl Scheduler {
     /// Rewrites the cron expressions that earlier releases read differently, when the log reaches
     /// version 3. The jobs keep their due times.
     pub(super) fn adopt_cron_expressions(&mut self) {
-        let short =
+        let shortened =
             |job: &Job| Some((job.id, shorten_names(job.template.schedule.cron.as_ref()?)?));
-        for (id, cron) in Vec::from_iter(self.jobs.pages().iter().filter_map(short)) {
+        for (id, cron) in Vec::from_iter(self.jobs.pages().iter().filter_map(shortened)) {
             if let Some(job) = self.jobs.get_mut(id) {
                 let mut spec = Arc::unwrap_or_clone(job.spec());
                 spec.schedule.cron = Some(cron);

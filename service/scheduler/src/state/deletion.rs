@@ -22,7 +22,7 @@ impl Scheduler {
             if self.run(id).is_some_and(|run| run.step.is_some()) {
                 // The workflow needs a result for its step.
                 let outcome = Outcome::new(500, "the job was deleted".to_owned());
-                let _ = self.end(id, RunState::Killed, outcome, output);
+                let _ = self.end_run(id, RunState::Killed, outcome, output);
             } else if let Some(run) = self.remove_run(id) {
                 // The leader may be sending the run now. It is then reinstated and keeps its result.
                 let withdrawn = Run {

@@ -47,14 +47,14 @@ impl DueTimes {
 
     /// Returns the latest time.
     pub fn last(&self) -> Option<u64> {
-        let ahead: u64 = self.steps().map(|(step_ms, count)| step_ms * count).sum();
-        self.first().map(|first_ms| first_ms + ahead)
+        let span_ms: u64 = self.steps().map(|(step_ms, count)| step_ms * count).sum();
+        self.first().map(|first_ms| first_ms + span_ms)
     }
 
     /// Returns the number of times.
     pub fn len(&self) -> usize {
-        let more: u64 = self.steps().map(|(_, count)| count).sum();
-        usize::from(self.first_ms.is_some()) + more as usize
+        let later_count: u64 = self.steps().map(|(_, count)| count).sum();
+        usize::from(self.first_ms.is_some()) + later_count as usize
     }
 
     /// Returns whether there are no times.
@@ -109,7 +109,7 @@ impl FromIterator<u64> for DueTimes {
             last_ms = at_ms;
             match steps.last_mut() {
                 _ if first_ms.is_none() => first_ms = NonZeroU64::new(at_ms),
-                Some((same_ms, count)) if *same_ms == step_ms => *count += 1,
+                Some((last_step_ms, count)) if *last_step_ms == step_ms => *count += 1,
                 _ => steps.push((step_ms, 1)),
             }
         }
@@ -162,7 +162,7 @@ mod tests {
     const DAY_MS: u64 = 86_400_000;
 
     #[test]
-    fn they_are_what_was_put_in_whatever_lies_between_them() {
+    fn times_round_trip_for_even_and_uneven_intervals() {
         let now_ms = 1_800_000_000_000;
         let daily: Vec<u64> = (0..32).map(|day| now_ms + day * DAY_MS).collect();
         let weekdays: Vec<u64> = { daily.iter().copied() }
@@ -178,18 +178,21 @@ mod tests {
             assert_eq!(extended, due);
             let numbers = Vec::from(due.clone());
             assert_eq!(DueTimes::try_from(numbers), Ok(due.clone()));
-            for left in (0..=times.len()).map(|from| &times[from..]) {
-                assert_eq!(due.iter().collect::<Vec<_>>(), left);
-                assert_eq!((due.len(), due.is_empty()), (left.len(), left.is_empty()));
-                assert_eq!(due.first(), left.first().copied());
-                assert_eq!(due.last(), left.last().copied());
+            for remaining in (0..=times.len()).map(|from| &times[from..]) {
+                assert_eq!(due.iter().collect::<Vec<_>>(), remaining);
+                assert_eq!(
+                    (due.len(), due.is_empty()),
+                    (remaining.len(), remaining.is_empty())
+                );
+                assert_eq!(due.first(), remaining.first().copied());
+                assert_eq!(due.last(), remaining.last().copied());
                 due.pop_first();
             }
         }
     }
 
     #[test]
-    fn damaged_ones_are_refused() {
+    fn invalid_encodings_are_rejected() {
         let steps = [
             vec![0],
             vec![5, 1],

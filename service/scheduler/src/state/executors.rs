@@ -11,7 +11,7 @@ use super::{AHEAD_MS, Block, Job, Outcome, Route, Run, RunState, Scheduler};
 /// every 30 s.
 ///
 /// Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/constant/Const.java
-const SILENCE_MS_MAX: u64 = 90_000;
+const HEARTBEAT_TIMEOUT_MS: u64 = 90_000;
 
 /// A registered XXL-JOB executor.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -50,33 +50,36 @@ impl Scheduler {
             let present = executors.iter().filter(|(executor, presence)| {
                 !presence.has_left && groups.addresses(&executor.app).is_empty()
             });
-            let mut all = Vec::from_iter(present.map(|(executor, _)| executor.clone()));
+            let mut sorted = Vec::from_iter(present.map(|(executor, _)| executor.clone()));
             for group in groups.iter() {
                 let executor = |address: &String| Executor {
                     app: group.app.clone(),
                     address: address.clone(),
                 };
-                all.extend(group.addresses.iter().map(executor));
+                sorted.extend(group.addresses.iter().map(executor));
             }
-            all.sort();
-            all
+            sorted.sort();
+            sorted
         })
     }
 
     /// Returns the static addresses of an application, or else its registered ones in sorted order.
     pub fn addresses<'a>(&'a self, app: &'a str) -> impl Iterator<Item = &'a str> {
-        let listed = self.head.groups.addresses(app);
+        let static_addresses = self.head.groups.addresses(app);
         let app = self.head.groups.appname(app);
         let first = Executor {
             app: app.to_owned(),
             address: String::new(),
         };
         let executors = self.executors.range(first..);
-        let executors =
-            executors.take_while(move |(executor, _)| executor.app == app && listed.is_empty());
+        let executors = executors
+            .take_while(move |(executor, _)| executor.app == app && static_addresses.is_empty());
         let present = executors.filter(|(_, presence)| !presence.has_left);
         let registered = present.map(|(executor, _)| &*executor.address);
-        listed.iter().map(String::as_str).chain(registered)
+        static_addresses
+            .iter()
+            .map(String::as_str)
+            .chain(registered)
     }
 
     /// Returns the addresses that a trigger has chosen, or else those of the application.
@@ -88,8 +91,8 @@ impl Scheduler {
     }
 
     /// Returns the harm that sending `run` to an executor could do to the job's other runs there.
-    pub fn overlap(&self, run: &Run, address: &str) -> Option<Overlap> {
-        fn code(run: &Run) -> Option<(&str, u64)> {
+    pub fn find_overlap(&self, run: &Run, address: &str) -> Option<Overlap> {
+        fn code_identity(run: &Run) -> Option<(&str, u64)> {
             let spec = run.spec.as_ref()?;
             Some(
                 spec.script
@@ -110,7 +113,10 @@ impl Scheduler {
             .take(count as usize)
             .filter(|other| other.executor.as_deref() == Some(address));
         let overlaps = others.filter_map(|other| {
-            if other.id < run.id && other.send_at_ms <= run.send_at_ms && code(other) != code(run) {
+            if other.id < run.id
+                && other.send_at_ms <= run.send_at_ms
+                && code_identity(other) != code_identity(run)
+            {
                 Some(Overlap::OtherCode)
             } else {
                 (other.shards == run.shards && other.shard != run.shard)
@@ -120,44 +126,44 @@ impl Scheduler {
         overlaps.max()
     }
 
-    /// Returns the run of the same job that an executor is busy with, after it rejected `refused`.
-    pub fn running(&self, refused: &Run, address: &str) -> Option<u64> {
+    /// Returns the run of the same job that an executor is busy with, after it rejected `rejected`.
+    pub fn blocking_run(&self, rejected: &Run, address: &str) -> Option<u64> {
         let is_on = |run: &&Arc<Run>| {
-            run.id != refused.id && run.state.is_open() && run.executor.as_deref() == Some(address)
+            run.id != rejected.id && run.state.is_open() && run.executor.as_deref() == Some(address)
         };
-        self.runs_of(refused.job, 0).find(is_on).map(|run| run.id)
+        self.runs_of(rejected.job, 0).find(is_on).map(|run| run.id)
     }
 
     /// Returns a run that the executor of `run` certainly received after it, preferring one that
     /// has succeeded.
     ///
-    /// `run` was accepted at `taken_ms`, and no run is decided more than [`AHEAD_MS`] before it is
+    /// `run` was accepted at `accepted_ms`, and no run is decided more than [`AHEAD_MS`] before it is
     /// due. Any run due after the sum of both was therefore sent later. Returns `None` if the job's
     /// runs do not wait for each other.
-    pub fn later(&self, run: u64, taken_ms: u64) -> Option<Arc<Run>> {
+    pub fn find_later_run(&self, run: u64, accepted_ms: u64) -> Option<Arc<Run>> {
         let run = self.runs.get(&run)?;
         if run.spec.as_ref()?.block == Block::CoverEarly {
             return None;
         }
-        let due_after_ms = taken_ms.saturating_add(AHEAD_MS);
-        let mut first = None;
-        for later in self.runs_of(run.job, run.id) {
-            if later.due_ms > due_after_ms && later.executor == run.executor {
-                match later.state {
-                    RunState::Succeeded => return Some(later.clone()),
-                    RunState::Running => first = first.or(Some(later)),
+        let due_after_ms = accepted_ms.saturating_add(AHEAD_MS);
+        let mut first_running = None;
+        for candidate in self.runs_of(run.job, run.id) {
+            if candidate.due_ms > due_after_ms && candidate.executor == run.executor {
+                match candidate.state {
+                    RunState::Succeeded => return Some(candidate.clone()),
+                    RunState::Running => first_running = first_running.or(Some(candidate)),
                     _ => {}
                 }
             }
         }
-        first.cloned()
+        first_running.cloned()
     }
 
     /// Applies an executor's heartbeat or deregistration.
-    pub(super) fn register(&mut self, executor: Executor, is_there: bool) {
+    pub(super) fn update_registration(&mut self, executor: Executor, is_registered: bool) {
         let seen_ms = self.head.now_ms;
         let executors = Arc::make_mut(&mut self.executors);
-        if is_there {
+        if is_registered {
             let has_left = false;
             executors.insert(executor, Presence { seen_ms, has_left });
         } else if let Some(presence) = executors.get_mut(&executor) {
@@ -167,21 +173,21 @@ impl Scheduler {
 
     /// Returns the time at which an executor expires. After a leader change it gets a full timeout
     /// to send a heartbeat.
-    pub(super) fn silent_at_ms(&self, presence: &Presence) -> u64 {
-        presence.seen_ms.max(self.head.leads_since_ms) + SILENCE_MS_MAX
+    pub(super) fn expiry_ms(&self, presence: &Presence) -> u64 {
+        presence.seen_ms.max(self.head.leads_since_ms) + HEARTBEAT_TIMEOUT_MS
     }
 
-    pub(super) fn forget_silent(&mut self, output: &mut Output<Self>) {
+    pub(super) fn expire_silent_executors(&mut self, output: &mut Output<Self>) {
         let now_ms = self.head.now_ms;
-        let silent = self.executors.iter();
-        let silent = silent.filter(|(_, presence)| self.silent_at_ms(presence) <= now_ms);
-        let silent: Vec<Executor> = silent.map(|(executor, _)| executor.clone()).collect();
-        for executor in silent {
+        let expired = self.executors.iter();
+        let expired = expired.filter(|(_, presence)| self.expiry_ms(presence) <= now_ms);
+        let expired: Vec<Executor> = expired.map(|(executor, _)| executor.clone()).collect();
+        for executor in expired {
             Arc::make_mut(&mut self.executors).remove(&executor);
             let address = Some(&executor.address);
-            let is_there =
+            let runs_on_executor =
                 |run: &Run| run.state == RunState::Running && run.executor.as_ref() == address;
-            let lost = self.runs.values().filter(|run| is_there(run));
+            let lost = self.runs.values().filter(|run| runs_on_executor(run));
             let lost: Vec<u64> = lost.map(|run| run.id).collect();
             for run in lost {
                 let outcome = Outcome {
@@ -191,7 +197,7 @@ impl Scheduler {
                         executor.address
                     ),
                 };
-                let _ = self.end(run, RunState::Unknown, outcome, output);
+                let _ = self.end_run(run, RunState::Unknown, outcome, output);
             }
         }
     }
@@ -199,7 +205,7 @@ impl Scheduler {
 
 /// Returns an FNV-1a hash with a final mixing step. It must be identical on all nodes and in all
 /// releases.
-pub(super) fn hash(parts: &[&[u8]]) -> u64 {
+pub(super) fn stable_hash(parts: &[&[u8]]) -> u64 {
     let bytes = parts.iter().flat_map(|part| part.iter());
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
@@ -210,42 +216,43 @@ pub(super) fn hash(parts: &[&[u8]]) -> u64 {
 
 impl Job {
     /// Returns the index in `addresses` of the executor to try first, according to the job's route.
-    pub(super) fn choose(&mut self, addresses: &[String], run: u64, shard: u32) -> usize {
+    pub(super) fn choose_executor(&mut self, addresses: &[String], run: u64, shard: u32) -> usize {
         let count = addresses.len().max(1);
-        let known = &self.rare().usage;
-        let usage = |address: &String| known.get(address).copied().unwrap_or_default();
-        let best = |key: &dyn Fn(&String) -> u64| {
-            let places = addresses.iter().enumerate();
-            places
+        let usage_by_address = &self.rare_state().usage;
+        let usage = |address: &String| usage_by_address.get(address).copied().unwrap_or_default();
+        let index_of_min = |key: &dyn Fn(&String) -> u64| {
+            let indexed = addresses.iter().enumerate();
+            indexed
                 .min_by_key(|(_, address)| key(address))
-                .map_or(0, |(place, _)| place)
+                .map_or(0, |(index, _)| index)
         };
         let route = self.template.route;
-        let place = match route {
+        let index = match route {
             Route::First | Route::Failover | Route::Busyover => 0,
             Route::Last => count - 1,
             Route::Round => usize::try_from(self.runs).unwrap_or_default() % count,
             Route::ShardingBroadcast => shard as usize,
             Route::Random => {
-                usize::try_from(hash(&[&run.to_le_bytes()]) >> 33).unwrap_or_default() % count
+                usize::try_from(stable_hash(&[&run.to_le_bytes()]) >> 33).unwrap_or_default()
+                    % count
             }
             // Rendezvous hashing: choose the executor with the highest hash, so that few jobs move
             // when executors join or leave.
             Route::ConsistentHash => {
-                best(&|address| !hash(&[address.as_bytes(), &self.id.to_le_bytes()]))
+                index_of_min(&|address| !stable_hash(&[address.as_bytes(), &self.id.to_le_bytes()]))
             }
-            Route::LeastFrequentlyUsed => best(&|address| usage(address).runs),
-            Route::LeastRecentlyUsed => best(&|address| usage(address).last),
+            Route::LeastFrequentlyUsed => index_of_min(&|address| usage(address).runs),
+            Route::LeastRecentlyUsed => index_of_min(&|address| usage(address).last),
         };
         let is_counted = matches!(route, Route::LeastFrequentlyUsed | Route::LeastRecentlyUsed);
-        if is_counted && let Some(address) = addresses.get(place) {
-            self.change_rare(|rare| {
+        if is_counted && let Some(address) = addresses.get(index) {
+            self.update_rare_state(|rare| {
                 rare.usage.retain(|address, _| addresses.contains(address));
                 let usage = rare.usage.entry(address.clone()).or_default();
                 usage.runs += 1;
                 usage.last = run;
             });
         }
-        place
+        index
     }
 }

@@ -42,7 +42,7 @@ impl Firings {
     }
 
     /// Records that `run` succeeded. Returns true exactly once, when the last shard has succeeded.
-    pub(super) fn succeed(&mut self, id: u64, run: &Run) -> bool {
+    pub(super) fn record_success(&mut self, id: u64, run: &Run) -> bool {
         let firing = Arc::make_mut(&mut self.0).get_mut(&id);
         firing.is_some_and(|firing| {
             firing.succeeded_shards.insert(run.shard)
@@ -54,11 +54,15 @@ impl Firings {
 impl Scheduler {
     /// Starts to track the unfinished firings from before version 3, when the log reaches it. Even a
     /// new log has such firings, because it starts at version 1.
-    pub(super) fn adopt_firings(&mut self) {
+    pub(super) fn track_existing_firings(&mut self) {
         let mut ids = BTreeMap::new();
         for run in self.runs.values() {
             // Only a run that can still succeed has a `spec`.
-            if run.spec.as_ref().is_some_and(|it| !it.children.is_empty()) {
+            if run
+                .spec
+                .as_ref()
+                .is_some_and(|spec| !spec.children.is_empty())
+            {
                 ids.entry((run.job, run.due_ms)).or_insert(run.id);
             }
         }
@@ -70,7 +74,7 @@ impl Scheduler {
                 Arc::make_mut(run).firing = Some(id);
                 self.head.firings.add(run);
                 if run.state == RunState::Succeeded {
-                    self.head.firings.succeed(id, run);
+                    self.head.firings.record_success(id, run);
                 }
             }
         }

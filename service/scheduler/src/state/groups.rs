@@ -7,13 +7,13 @@ use diwan_admin::job::ExecutorGroup;
 use diwan_service_host::Output;
 use serde::{Deserialize, Serialize};
 
-use super::executors::hash;
+use super::executors::stable_hash;
 use super::job::is_default;
 use super::{CommandResult, Rejection, Scheduler, Spec};
 
 const GROUPS_MAX: usize = 10_000;
 /// An application without a stored group has an ID from this number on, derived from its name.
-const DERIVED_IDS: i32 = 1_000_000_000;
+const FIRST_DERIVED_ID: i32 = 1_000_000_000;
 
 /// The stored groups. It is cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +38,8 @@ impl Groups {
 
     /// Returns the ID of an application's group, whether that is stored or not.
     pub fn id(&self, app: &str) -> i32 {
-        let derived = || DERIVED_IDS + (hash(&[app.as_bytes()]) % DERIVED_IDS as u64) as i32;
+        let derived =
+            || FIRST_DERIVED_ID + (stable_hash(&[app.as_bytes()]) % FIRST_DERIVED_ID as u64) as i32;
         self.get(app).map_or_else(derived, |group| group.id)
     }
 
@@ -53,11 +54,11 @@ impl Groups {
     }
 
     /// Returns the other application whose group has the ID of `group`.
-    pub(super) fn rival(&self, group: &ExecutorGroup) -> Option<&str> {
-        let rival = self
+    pub(super) fn app_with_same_id(&self, group: &ExecutorGroup) -> Option<&str> {
+        let conflicting = self
             .iter()
             .find(|other| other.id == group.id && other.app != group.app);
-        rival.map(|rival| &*rival.app)
+        conflicting.map(|conflicting| &*conflicting.app)
     }
 
     pub(super) fn put(&mut self, mut group: ExecutorGroup) -> CommandResult {
@@ -71,7 +72,7 @@ impl Groups {
             group.id = current.unwrap_or(self.last_id + 1);
         }
         let id = group.id;
-        if id < DERIVED_IDS {
+        if id < FIRST_DERIVED_ID {
             self.last_id = self.last_id.max(id);
         }
         Arc::make_mut(&mut self.by_app).insert(group.app.clone(), group);
@@ -112,28 +113,31 @@ impl Scheduler {
         renames: Option<String>,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let (new, old) = (group.app.clone(), renames.filter(|old| *old != group.app));
+        let (new_app, old_app) = (
+            group.app.clone(),
+            renames.filter(|old_app| *old_app != group.app),
+        );
         let mut groups = self.head.groups.clone();
-        if let Some(old) = &old {
-            if groups.get(&new).is_some() {
+        if let Some(old_app) = &old_app {
+            if groups.get(&new_app).is_some() {
                 return Err(Rejection::Conflict(format!(
-                    "the group {new:?} already exists"
+                    "the group {new_app:?} already exists"
                 )));
             }
-            groups.remove(old);
+            groups.remove(old_app);
         }
         let id = groups.put(group)?;
         self.head.groups = groups;
-        if let Some(old) = old {
-            for job in self.jobs().iter().filter(|job| job.app() == old) {
-                self.define(
+        if let Some(old_app) = old_app {
+            for job in self.jobs().iter().filter(|job| job.app() == old_app) {
+                self.replace_definition(
                     job.id,
                     Spec {
-                        app: new.clone(),
+                        app: new_app.clone(),
                         ..Arc::unwrap_or_clone(job.spec())
                     },
                 );
-                self.plan(job.id, output);
+                self.request_plan_if_needed(job.id, output);
             }
         }
         Ok(id)

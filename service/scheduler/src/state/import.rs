@@ -48,17 +48,21 @@ impl Scheduler {
     ///
     /// Returns the reason why the import would be rejected.
     pub fn preview(mut self, import: &Import) -> Result<Self, Rejection> {
-        self.store(import, &mut Output::default())?;
+        self.store_import(import, &mut Output::default())?;
         Ok(self)
     }
 
-    pub(super) fn import(&mut self, import: &Import, output: &mut Output<Self>) -> CommandResult {
+    pub(super) fn apply_import(
+        &mut self,
+        import: &Import,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
         self.clone().preview(import)?;
-        self.store(import, output)
+        self.store_import(import, output)
     }
 
     /// Stores an import. An error leaves a part of it in the state.
-    fn store(&mut self, import: &Import, output: &mut Output<Self>) -> CommandResult {
+    fn store_import(&mut self, import: &Import, output: &mut Output<Self>) -> CommandResult {
         let mut import = import.clone();
         if self.has_version_4() {
             self.assign_names(&mut import);
@@ -68,13 +72,20 @@ impl Scheduler {
 
         let mut renumbered = Vec::new();
         for group in &import.groups {
-            match self.head.groups.rival(group) {
+            match self.head.groups.app_with_same_id(group) {
                 None => _ = self.head.groups.put(group.clone())?,
                 Some(_) if import.renumber => renumbered.push(ExecutorGroup {
                     id: 0,
                     ..group.clone()
                 }),
-                Some(rival) => return Err(in_use("group", &group.app, group.id, rival)),
+                Some(current_owner) => {
+                    return Err(id_conflict_error(
+                        "group",
+                        &group.app,
+                        group.id,
+                        current_owner,
+                    ));
+                }
             }
         }
         for group in renumbered {
@@ -133,80 +144,86 @@ impl Scheduler {
 
     /// Removes the links that an import no longer has, which could form a cycle with its new ones.
     fn remove_outdated_links(&mut self, import: &Import) {
-        for new in &import.jobs {
-            if let Some(job) = self.job(&new.name) {
+        for imported in &import.jobs {
+            if let Some(job) = self.job(&imported.name) {
                 let mut spec = Arc::unwrap_or_clone(job.spec());
                 spec.children
-                    .retain(|child| new.spec.children.contains(child));
-                self.define(job.id, spec);
+                    .retain(|child| imported.spec.children.contains(child));
+                self.replace_definition(job.id, spec);
             }
         }
     }
 
     fn store_job(
         &mut self,
-        new: &ImportedJob,
+        imported: &ImportedJob,
         renumber: bool,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let (name, now_ms) = (&*new.name, self.head.now_ms);
+        let (name, now_ms) = (&*imported.name, self.head.now_ms);
         let current = self.job(name);
-        let keeps_running = !new.is_paused && current.is_some_and(|job| !job.is_paused);
+        let keeps_running = !imported.is_paused && current.is_some_and(|job| !job.is_paused);
 
-        let mut spec = new.spec.clone();
+        let mut spec = imported.spec.clone();
         if self.has_version_4() && spec.alarm.is_none() {
             // XXL-JOB has no webhooks, so this one was set in Diwan.
             spec.alarm = current.and_then(|job| job.template.alarm.clone());
         }
 
-        match (current, self.jobs.get(new.id)) {
-            (Some(current), _) if current.rare().source_id == Some(new.id) => {}
-            (Some(current), _) if current.id != new.id && !renumber => {
+        match (current, self.jobs.get(imported.id)) {
+            (Some(current), _) if current.rare_state().source_id == Some(imported.id) => {}
+            (Some(current), _) if current.id != imported.id && !renumber => {
                 return Err(Rejection::Conflict(format!(
                     "job {name:?} has the ID {} in XXL-JOB, but {} here; delete it, or import with --renumber",
-                    new.id, current.id
+                    imported.id, current.id
                 )));
             }
-            (None, Some(rival)) if !renumber => {
-                return Err(in_use("job", name, new.id, rival.name()));
+            (None, Some(current_owner)) if !renumber => {
+                return Err(id_conflict_error(
+                    "job",
+                    name,
+                    imported.id,
+                    current_owner.name(),
+                ));
             }
             (None, None) => {
                 if self.has_version_4() {
-                    self.orphan_runs(new.id);
+                    self.orphan_runs(imported.id);
                 }
 
                 // A deleted job with this ID may have left unfinished runs.
-                let open = self.open_runs_of(new.id, |_| true).len() as u32;
+                let open = self.open_runs_of(imported.id, |_| true).len() as u32;
                 self.jobs.insert(Job {
                     open,
-                    ..Job::new(new.id, name, now_ms)
+                    ..Job::new(imported.id, name, now_ms)
                 });
             }
             _ => {}
         }
-        self.put(name.to_owned(), spec, Some(!keeps_running), output)?;
-        let source_id = self.has_version_4().then_some(new.id);
-        let job = self.named(name)?;
+        self.put_job(name.to_owned(), spec, Some(!keeps_running), output)?;
+        let source_id = self.has_version_4().then_some(imported.id);
+        let job = self.job_by_name_mut(name)?;
         let is_new = job.version == 1 && job.runs == 0;
-        job.change_rare(|rare| {
-            rare.created_ms = new.created_ms;
+        job.update_rare_state(|rare| {
+            rare.created_ms = imported.created_ms;
             rare.source_id = source_id;
             if is_new {
-                rare.script_ms = new.script_ms;
+                rare.script_ms = imported.script_ms;
             }
             if !keeps_running {
-                (rare.start.is_stopped, rare.start.phase_ms) = (new.is_stopped, new.phase_ms);
+                (rare.start.is_stopped, rare.start.phase_ms) =
+                    (imported.is_stopped, imported.phase_ms);
             }
         });
-        if new.is_paused || keeps_running {
+        if imported.is_paused || keeps_running {
             return Ok(0);
         }
         self.resume_from(name, now_ms + 1, output)
     }
 }
 
-fn in_use(kind: &str, name: &str, id: i32, rival: &str) -> Rejection {
+fn id_conflict_error(kind: &str, name: &str, id: i32, current_owner: &str) -> Rejection {
     Rejection::Conflict(format!(
-        "{kind} {name:?} has the ID {id}, which belongs to {rival:?} here; delete that {kind}, or import with --renumber"
+        "{kind} {name:?} has the ID {id}, which belongs to {current_owner:?} here; delete that {kind}, or import with --renumber"
     ))
 }

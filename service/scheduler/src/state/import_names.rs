@@ -69,28 +69,37 @@ impl Scheduler {
     fn replaced_jobs(&self, imported: &[ImportedJob]) -> Vec<Option<&Job>> {
         let mut by_source_id = BTreeMap::<i32, Vec<&Job>>::new();
         for job in self.jobs.pages().iter() {
-            if let Some(source_id) = job.rare().source_id {
+            if let Some(source_id) = job.rare_state().source_id {
                 by_source_id.entry(source_id).or_default().push(job);
             }
         }
 
         // Before log version 4, an import did not record the source's ID. Such a job is recognised
         // by its own ID and creation time, or else by its name.
-        let lacks_source_id = |job: &&Job| job.rare().source_id.is_none();
+        let lacks_source_id = |job: &&Job| job.rare_state().source_id.is_none();
         let mut replaced = Vec::new();
-        for new in imported {
-            let recorded = by_source_id.get(&new.id).into_iter().flatten().copied();
-            let unrecorded = self.jobs.get(new.id).filter(lacks_source_id);
-            let unrecorded = unrecorded.filter(|job| new.created_ms > 0 && job.is_from_xxl_job());
-            replaced.push(recorded.chain(unrecorded).find(|job| new.may_replace(job)));
+        for candidate in imported {
+            let recorded = by_source_id
+                .get(&candidate.id)
+                .into_iter()
+                .flatten()
+                .copied();
+            let unrecorded = self.jobs.get(candidate.id).filter(lacks_source_id);
+            let unrecorded =
+                unrecorded.filter(|job| candidate.created_ms > 0 && job.is_from_xxl_job());
+            replaced.push(
+                recorded
+                    .chain(unrecorded)
+                    .find(|job| candidate.may_replace(job)),
+            );
         }
 
         let matched_ids = BTreeSet::from_iter(replaced.iter().flatten().map(|job| job.id));
-        for (new, replaced) in imported.iter().zip(&mut replaced) {
+        for (candidate, replaced) in imported.iter().zip(&mut replaced) {
             if replaced.is_none() {
-                let namesake = self.job(&new.name).filter(lacks_source_id);
-                *replaced =
-                    namesake.filter(|job| new.may_replace(job) && !matched_ids.contains(&job.id));
+                let namesake = self.job(&candidate.name).filter(lacks_source_id);
+                *replaced = namesake
+                    .filter(|job| candidate.may_replace(job) && !matched_ids.contains(&job.id));
             }
         }
         replaced

@@ -8,7 +8,7 @@ use diwan_admin::job::WorkflowStep;
 pub use diwan_admin::job::{Block, Misfire, OnUnknown, Route};
 use serde::{Deserialize, Serialize};
 
-use super::start::Start;
+use super::start::ScheduleStart;
 use super::templates::Templates;
 use super::{DueTimes, Gap, GraphVersion, OPEN_MAX};
 use crate::schedule::Schedule;
@@ -96,7 +96,7 @@ impl Spec {
     }
 
     /// Returns the approximate size of the definition in a log entry.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn encoded_size(&self) -> usize {
         serde_json::to_vec(self).map_or(0, |json| json.len())
     }
 }
@@ -111,7 +111,7 @@ pub struct Usage {
 /// Job state that is empty for most jobs and is therefore stored separately.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Rare {
+pub(super) struct RareState {
     /// Periods in which the job did not run.
     #[serde(skip_serializing_if = "VecDeque::is_empty")]
     pub(super) gaps: VecDeque<Gap>,
@@ -149,13 +149,13 @@ pub(super) struct Rare {
     #[serde(skip_serializing_if = "is_default")]
     pub(super) has_xxl_rules: bool,
     #[serde(skip_serializing_if = "is_default")]
-    pub(super) start: Start,
+    pub(super) start: ScheduleStart,
     /// Recent versions of a workflow's steps, oldest first.
     #[serde(skip_serializing_if = "VecDeque::is_empty")]
     pub(super) graphs: VecDeque<GraphVersion>,
 }
 
-static NOTHING_RARE: Rare = Rare {
+static EMPTY_RARE_STATE: RareState = RareState {
     gaps: VecDeque::new(),
     usage: BTreeMap::new(),
     scripts: VecDeque::new(),
@@ -167,7 +167,7 @@ static NOTHING_RARE: Rare = Rare {
     created_ms: 0,
     source_id: None,
     has_xxl_rules: false,
-    start: Start::NONE,
+    start: ScheduleStart::NONE,
     graphs: VecDeque::new(),
 };
 
@@ -177,7 +177,7 @@ const _: () = assert!(
 );
 
 /// Returns the placeholder template for a job whose definition is not set yet.
-fn no_template() -> Arc<Spec> {
+fn placeholder_template() -> Arc<Spec> {
     static NONE: LazyLock<Arc<Spec>> = LazyLock::new(Arc::default);
     NONE.clone()
 }
@@ -197,7 +197,7 @@ pub struct Job {
     /// saves an allocation.
     pub(super) text: Box<str>,
     /// Shared definition, without `schedule.at` and `params`. Snapshots store it separately.
-    #[serde(skip, default = "no_template")]
+    #[serde(skip, default = "placeholder_template")]
     pub(super) template: Arc<Spec>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) at_ms: Option<NonZeroU64>,
@@ -230,7 +230,7 @@ pub struct Job {
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_over: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) rare: Option<Box<Rare>>,
+    pub(super) rare: Option<Box<RareState>>,
 }
 
 impl Job {
@@ -239,7 +239,7 @@ impl Job {
             id,
             version: 0,
             text: name.into(),
-            template: no_template(),
+            template: placeholder_template(),
             at_ms: None,
             changed_ms: now_ms,
             planned: DueTimes::default(),
@@ -305,18 +305,18 @@ impl Job {
 
     /// Returns the creation time of a job that comes from XXL-JOB or its API.
     pub fn created_ms(&self) -> Option<u64> {
-        Some(self.rare().created_ms).filter(|ms| *ms > 0)
+        Some(self.rare_state().created_ms).filter(|ms| *ms > 0)
     }
 
     /// Returns whether the job was imported from XXL-JOB or created through its API.
     pub fn is_from_xxl_job(&self) -> bool {
-        self.created_ms().is_some() || self.rare().source_id.is_some()
+        self.created_ms().is_some() || self.rare_state().source_id.is_some()
     }
 
     /// Returns whether the job follows XXL-JOB's rules for retries and child links. A copy of an
     /// imported job has these rules, but not the identity by which an import finds that job.
     pub fn has_xxl_rules(&self) -> bool {
-        self.is_from_xxl_job() || self.rare().has_xxl_rules
+        self.is_from_xxl_job() || self.rare_state().has_xxl_rules
     }
 
     /// Returns the latest due time that has a run, or zero.
@@ -326,7 +326,7 @@ impl Job {
 
     /// Returns XXL-JOB's `glueUpdatetime`. An executor kills a running script when it changes.
     pub fn script_ms(&self) -> u64 {
-        match self.rare().script_ms {
+        match self.rare_state().script_ms {
             0 => self.changed_ms,
             script_ms => script_ms,
         }
@@ -364,22 +364,22 @@ impl Job {
             "" => self.name().into(),
             params => format!("{}\n{params}", self.name()).into(),
         };
-        self.template = templates.share(spec);
+        self.template = templates.intern(spec);
     }
 
-    pub(super) fn rare(&self) -> &Rare {
-        self.rare.as_deref().unwrap_or(&NOTHING_RARE)
+    pub(super) fn rare_state(&self) -> &RareState {
+        self.rare.as_deref().unwrap_or(&EMPTY_RARE_STATE)
     }
 
-    pub(super) fn change_rare(&mut self, change: impl FnOnce(&mut Rare)) {
+    pub(super) fn update_rare_state(&mut self, change: impl FnOnce(&mut RareState)) {
         let mut rare = self.rare.take().unwrap_or_default();
         change(&mut rare);
-        self.rare = Some(rare).filter(|rare| **rare != NOTHING_RARE);
+        self.rare = Some(rare).filter(|rare| **rare != EMPTY_RARE_STATE);
     }
 
     /// Returns the number of misfires in which due times were skipped.
     pub fn missed(&self) -> u64 {
-        self.rare().missed
+        self.rare_state().missed
     }
 
     /// Returns the next planned due time, unless the job is paused or has too many unfinished runs.
@@ -390,7 +390,7 @@ impl Job {
 
     /// Returns the recent versions of the job's script, oldest first.
     pub fn scripts(&self) -> VecDeque<Arc<ScriptVersion>> {
-        let mut scripts = self.rare().scripts.clone();
+        let mut scripts = self.rare_state().scripts.clone();
         // The current script may predate the version history.
         let script = self.template.script.as_ref();
         if let Some(script) = script.filter(|_| scripts.is_empty()) {
@@ -403,7 +403,7 @@ impl Job {
     }
 
     /// Adds a changed script to the version history. Call this before updating the definition.
-    pub(super) fn change_script(&mut self, script: Option<&Script>, now_ms: u64) {
+    pub(super) fn record_script_version(&mut self, script: Option<&Script>, now_ms: u64) {
         if let Some(script) = script.filter(|_| self.template.script.as_ref() != script) {
             let mut scripts = self.scripts();
             scripts.push_back(Arc::new(ScriptVersion {
@@ -413,7 +413,7 @@ impl Job {
             while scripts.len() > SCRIPTS_MAX {
                 scripts.pop_front();
             }
-            self.change_rare(|rare| rare.scripts = scripts);
+            self.update_rare_state(|rare| rare.scripts = scripts);
         }
     }
 
@@ -423,16 +423,16 @@ impl Job {
     }
 
     /// Restarts the schedule at `now_ms`. Runs that were decided ahead must already be withdrawn.
-    pub(super) fn count_from(&mut self, now_ms: u64) {
-        self.plan_anew();
-        self.since_ms = now_ms.max(self.rare().start.at_ms.saturating_sub(1));
+    pub(super) fn restart_schedule_at(&mut self, now_ms: u64) {
+        self.discard_plan();
+        self.since_ms = now_ms.max(self.rare_state().start.at_ms.saturating_sub(1));
         self.decided_until_ms = self.since_ms;
     }
 
     /// Discards the planned due times. Decided runs are unaffected.
-    pub(super) fn plan_anew(&mut self) {
+    pub(super) fn discard_plan(&mut self) {
         self.planned = DueTimes::default();
-        self.change_rare(|rare| rare.planning = None);
+        self.update_rare_state(|rare| rare.planning = None);
         self.is_over = false;
     }
 }

@@ -36,8 +36,8 @@ impl JobPages {
     /// Returns the job with this ID.
     pub fn get(&self, id: i32) -> Option<&Job> {
         let page = self.0.get(&(id >> PAGE_BITS))?;
-        let place = page.binary_search_by_key(&id, |job| job.id).ok()?;
-        page.get(place)
+        let position = page.binary_search_by_key(&id, |job| job.id).ok()?;
+        page.get(position)
     }
 }
 
@@ -72,7 +72,7 @@ impl Default for Jobs {
 
 /// Selects a name table by the middle bits of a hash, because each table uses the low bits and the
 /// top seven itself.
-fn table(hash: u64) -> usize {
+fn name_table_index(hash: u64) -> usize {
     (hash >> 32) as usize % NAME_TABLES
 }
 
@@ -89,36 +89,36 @@ impl Jobs {
         self.pages.get(id)
     }
 
-    /// Returns a job for modification. The caller must call [`Self::arm`] if it changes the next
+    /// Returns a job for modification. The caller must call [`Self::update_due_index`] if it changes the next
     /// due time.
     pub(super) fn get_mut(&mut self, id: i32) -> Option<&mut Job> {
         let page = self.pages.0.get_mut(&(id >> PAGE_BITS))?;
-        let place = page.binary_search_by_key(&id, |job| job.id).ok()?;
-        Arc::make_mut(page).get_mut(place)
+        let position = page.binary_search_by_key(&id, |job| job.id).ok()?;
+        Arc::make_mut(page).get_mut(position)
     }
 
-    pub(super) fn named(&self, name: &str) -> Option<&Job> {
+    pub(super) fn find_by_name(&self, name: &str) -> Option<&Job> {
         let hash = self.hash.hash_one(name);
-        let is_it = |id: &i32| self.get(*id).is_some_and(|job| job.name() == name);
-        self.get(*self.names[table(hash)].find(hash, is_it)?)
+        let has_name = |id: &i32| self.get(*id).is_some_and(|job| job.name() == name);
+        self.get(*self.names[name_table_index(hash)].find(hash, has_name)?)
     }
 
-    /// Adds a job without indexing it, for bulk loading. Call [`Self::index`] afterwards.
-    pub(super) fn load(&mut self, job: Job) {
+    /// Adds a job without indexing it, for bulk loading. Call [`Self::rebuild_indexes`] afterwards.
+    pub(super) fn insert_unindexed(&mut self, job: Job) {
         let page = self.pages.0.entry(job.id >> PAGE_BITS).or_default();
         let page = Arc::make_mut(page);
-        let place = page.partition_point(|one| one.id < job.id);
-        page.insert(place, job);
+        let position = page.partition_point(|existing| existing.id < job.id);
+        page.insert(position, job);
         self.len += 1;
     }
 
     /// Adds a job with a new ID and a new name.
     pub(super) fn insert(&mut self, job: Job) {
         let (id, hash) = (job.id, self.hash.hash_one(job.name()));
-        self.load(job);
+        self.insert_unindexed(job);
         let name = |id: &i32| self.pages.get(*id).map_or("", Job::name);
         let hash_of = |id: &i32| self.hash.hash_one(name(id));
-        self.names[table(hash)].insert_unique(hash, id, hash_of);
+        self.names[name_table_index(hash)].insert_unique(hash, id, hash_of);
     }
 
     pub(super) fn remove(&mut self, id: i32) {
@@ -129,48 +129,50 @@ impl Jobs {
             self.armed.remove(&(due_ms, id));
         }
         let hash = self.hash.hash_one(job.name());
-        if let Ok(entry) = self.names[table(hash)].find_entry(hash, |one| *one == id) {
+        if let Ok(entry) =
+            self.names[name_table_index(hash)].find_entry(hash, |entry_id| *entry_id == id)
+        {
             entry.remove();
         }
-        let number = id >> PAGE_BITS;
-        if let Some(page) = self.pages.0.get_mut(&number) {
+        let page_number = id >> PAGE_BITS;
+        if let Some(page) = self.pages.0.get_mut(&page_number) {
             let page = Arc::make_mut(page);
             page.retain(|job| job.id != id);
             page.shrink_to_fit();
             if page.is_empty() {
-                self.pages.0.remove(&number);
+                self.pages.0.remove(&page_number);
             }
         }
         self.len -= 1;
     }
 
     /// Updates a job's entry in the due time index.
-    pub(super) fn arm(&mut self, id: i32) {
+    pub(super) fn update_due_index(&mut self, id: i32) {
         let Some(job) = self.get(id) else {
             return;
         };
-        let (was, is) = (job.armed_ms, job.next_due());
-        if was == is {
+        let (indexed_due, current_due) = (job.armed_ms, job.next_due());
+        if indexed_due == current_due {
             return;
         }
-        if let Some(due_ms) = was {
+        if let Some(due_ms) = indexed_due {
             self.armed.remove(&(due_ms, id));
         }
-        if let Some(due_ms) = is {
+        if let Some(due_ms) = current_due {
             self.armed.insert((due_ms, id));
         }
         if let Some(job) = self.get_mut(id) {
-            job.armed_ms = is;
+            job.armed_ms = current_due;
         }
     }
 
     /// Builds the name and due time indexes in bulk, which is faster than inserting a million jobs
     /// one by one.
-    pub(super) fn index(&mut self) {
+    pub(super) fn rebuild_indexes(&mut self) {
         let mut armed = Vec::with_capacity(self.len);
         // Reserve slightly more than the average table size.
-        let names_max = self.len / NAME_TABLES * 9 / 8;
-        self.names = vec![HashTable::with_capacity(names_max); NAME_TABLES];
+        let table_capacity = self.len / NAME_TABLES * 9 / 8;
+        self.names = vec![HashTable::with_capacity(table_capacity); NAME_TABLES];
         for page in self.pages.0.values_mut() {
             for job in Arc::make_mut(page) {
                 job.armed_ms = job.next_due();
@@ -181,7 +183,7 @@ impl Jobs {
             let hash = self.hash.hash_one(job.name());
             let name = |id: &i32| self.pages.get(*id).map_or("", Job::name);
             let hash_of = |id: &i32| self.hash.hash_one(name(id));
-            self.names[table(hash)].insert_unique(hash, job.id, hash_of);
+            self.names[name_table_index(hash)].insert_unique(hash, job.id, hash_of);
         }
         self.armed = armed.into_iter().collect();
     }

@@ -11,7 +11,7 @@ use diwan_service_host::Output;
 use super::{Job, Scheduler, Spec};
 
 /// Returns the names of the jobs that a job starts.
-pub(super) fn successors(spec: &Spec) -> impl Iterator<Item = &String> {
+pub(super) fn linked_job_names(spec: &Spec) -> impl Iterator<Item = &String> {
     let steps = spec.steps.iter().filter_map(|step| step.job.as_ref());
     spec.children.iter().chain(steps)
 }
@@ -22,13 +22,13 @@ pub(super) struct Links(BTreeSet<(String, i32)>);
 
 impl Links {
     pub(super) fn add(&mut self, parent: &Job) {
-        for name in successors(&parent.template) {
+        for name in linked_job_names(&parent.template) {
             self.0.insert((name.clone(), parent.id));
         }
     }
 
     pub(super) fn remove(&mut self, parent: &Job) {
-        for name in successors(&parent.template) {
+        for name in linked_job_names(&parent.template) {
             self.0.remove(&(name.clone(), parent.id));
         }
     }
@@ -55,8 +55,8 @@ impl Scheduler {
             {
                 let mut spec = Arc::unwrap_or_clone(parent.spec());
                 spec.children.retain(|name| name != child.name());
-                self.define(id, spec);
-                self.plan(id, output);
+                self.replace_definition(id, spec);
+                self.request_plan_if_needed(id, output);
             }
         }
     }

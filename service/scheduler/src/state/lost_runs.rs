@@ -51,7 +51,7 @@ impl Scheduler {
                 None => {
                     self.head.ended.push_back(id);
                     let message = "the executor is offline and reported no result".to_owned();
-                    let _ = self.end(id, RunState::Failed, Outcome::new(500, message), output);
+                    let _ = self.end_run(id, RunState::Failed, Outcome::new(500, message), output);
                 }
             }
         }

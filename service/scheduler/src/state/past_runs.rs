@@ -11,7 +11,7 @@ use super::{Run, RunState};
 /// The number of run states that are kept per job.
 pub const STATES_KEPT: usize = 20;
 /// The number of jobs per page. A page is shared with snapshots until one of its jobs changes.
-const PAGE: i32 = 64;
+const JOBS_PER_PAGE: i32 = 64;
 const STATE_BITS: usize = 3;
 const STATE_MASK: u64 = (1 << STATE_BITS) - 1;
 const STATES_MASK: u64 = (1 << (STATE_BITS * STATES_KEPT)) - 1;
@@ -26,7 +26,7 @@ const STATES: [RunState; 5] = [
 
 /// The archived runs of one job, in 24 bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Past {
+pub struct ArchivedRunSummary {
     /// The codes of the newest states from the lowest bits on, followed by the code of `last_run`.
     codes: u64,
     /// The ID of the newest run that was not skipped.
@@ -45,32 +45,32 @@ pub struct LastResult {
     pub ended_ms: u64,
 }
 
-impl Past {
-    fn state(self, position: usize) -> Option<RunState> {
+impl ArchivedRunSummary {
+    fn state_at(self, position: usize) -> Option<RunState> {
         let code = self.codes >> (STATE_BITS * position) & STATE_MASK;
         STATES.get(code.checked_sub(1)? as usize).copied()
     }
 
     /// Returns the states of the newest archived runs, the newest first.
     pub fn states(self) -> impl Iterator<Item = RunState> {
-        (0..STATES_KEPT).map_while(move |position| self.state(position))
+        (0..STATES_KEPT).map_while(move |position| self.state_at(position))
     }
 
     /// Returns the newest archived run that was not skipped.
     pub fn last_result(self) -> Option<LastResult> {
         Some(LastResult {
             run: self.last_run,
-            state: self.state(STATES_KEPT)?,
+            state: self.state_at(STATES_KEPT)?,
             ended_ms: self.ended_ms,
         })
     }
 
-    pub(super) fn with(mut self, run: &Run) -> Self {
+    pub(super) fn with_run(mut self, run: &Run) -> Self {
         let Some(index) = STATES.iter().position(|state| *state == run.state) else {
             return self;
         };
         let (code, mut last) = (index as u64 + 1, self.codes & !STATES_MASK);
-        if run.state.is_result() && run.id > self.last_run {
+        if run.state.has_result() && run.id > self.last_run {
             (self.last_run, self.ended_ms) = (run.id, run.ended_ms.unwrap_or(0));
             last = code << (STATE_BITS * STATES_KEPT);
         }
@@ -81,33 +81,40 @@ impl Past {
 
 /// The summaries of all jobs by job ID, in copy-on-write pages. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct PastRuns(BTreeMap<i32, Arc<[Past; PAGE as usize]>>);
+pub struct PastRuns(BTreeMap<i32, Arc<[ArchivedRunSummary; JOBS_PER_PAGE as usize]>>);
 
 impl PastRuns {
     /// Returns the summary of a job. It is empty if none of the job's runs was archived.
-    pub fn of(&self, job: i32) -> Past {
-        let page = self.0.get(&job.div_euclid(PAGE));
-        page.map_or_else(Past::default, |page| page[job.rem_euclid(PAGE) as usize])
+    pub fn summary(&self, job: i32) -> ArchivedRunSummary {
+        let page = self.0.get(&job.div_euclid(JOBS_PER_PAGE));
+        page.map_or_else(ArchivedRunSummary::default, |page| {
+            page[job.rem_euclid(JOBS_PER_PAGE) as usize]
+        })
     }
 
-    pub(super) fn set(&mut self, job: i32, past: Past) {
-        if self.of(job) == past {
+    pub(super) fn set(&mut self, job: i32, past: ArchivedRunSummary) {
+        if self.summary(job) == past {
             return;
         }
-        let (number, empty) = (job.div_euclid(PAGE), || [Past::default(); PAGE as usize]);
-        let page = Arc::make_mut(self.0.entry(number).or_insert_with(|| Arc::new(empty())));
-        page[job.rem_euclid(PAGE) as usize] = past;
-        if past == Past::default() && *page == empty() {
-            self.0.remove(&number);
+        let (page_number, empty) = (job.div_euclid(JOBS_PER_PAGE), || {
+            [ArchivedRunSummary::default(); JOBS_PER_PAGE as usize]
+        });
+        let page = Arc::make_mut(
+            self.0
+                .entry(page_number)
+                .or_insert_with(|| Arc::new(empty())),
+        );
+        page[job.rem_euclid(JOBS_PER_PAGE) as usize] = past;
+        if past == ArchivedRunSummary::default() && *page == empty() {
+            self.0.remove(&page_number);
         }
     }
 
     /// Iterates over the summaries that are not empty, in the order of job IDs.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (i32, Past)> {
-        let all = self
-            .0
-            .iter()
-            .flat_map(|(number, page)| (number * PAGE..).zip(page.iter().copied()));
-        all.filter(|(_, past)| *past != Past::default())
+    pub(super) fn iter(&self) -> impl Iterator<Item = (i32, ArchivedRunSummary)> {
+        let summaries = self.0.iter().flat_map(|(page_number, page)| {
+            (page_number * JOBS_PER_PAGE..).zip(page.iter().copied())
+        });
+        summaries.filter(|(_, past)| *past != ArchivedRunSummary::default())
     }
 }

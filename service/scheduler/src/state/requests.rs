@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 /// The number of request IDs that are kept per job.
 pub const REQUESTS_KEPT: usize = 10_000;
 /// A request ID may be dropped after seven days of the log's time.
-const KEEP_US: u64 = 7 * 86_400 * 1_000_000;
+const RETENTION_US: u64 = 7 * 86_400 * 1_000_000;
 
 /// A trigger with a request ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Request {
+pub(super) struct TriggerRequest {
     job: i32,
     id: Arc<str>,
     run: u64,
@@ -22,35 +22,35 @@ pub(super) struct Request {
 
 /// Request IDs by job. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Requests(Arc<BTreeMap<i32, Arc<History>>>);
+pub(super) struct TriggerRequests(Arc<BTreeMap<i32, Arc<RequestHistory>>>);
 
 #[derive(Clone, Debug, Default)]
-struct History {
+struct RequestHistory {
     runs: BTreeMap<Arc<str>, u64>,
-    oldest_first: VecDeque<Request>,
+    oldest_first: VecDeque<TriggerRequest>,
 }
 
-impl Request {
-    pub(super) fn new(job: i32, id: &str, run: u64, at: LogTime) -> Self {
+impl TriggerRequest {
+    pub(super) fn new(job: i32, id: &str, run: u64, time: LogTime) -> Self {
         Self {
             job,
             id: id.into(),
             run,
-            at_us: at.0,
+            at_us: time.0,
         }
     }
 }
 
-impl Requests {
+impl TriggerRequests {
     /// Returns the run that an earlier trigger with this ID started.
-    pub(super) fn run(&self, job: i32, id: &str) -> Option<u64> {
+    pub(super) fn find_run(&self, job: i32, id: &str) -> Option<u64> {
         self.0.get(&job)?.runs.get(id).copied()
     }
 
-    pub(super) fn add(&mut self, request: Request) {
+    pub(super) fn add(&mut self, request: TriggerRequest) {
         let history = Arc::make_mut(Arc::make_mut(&mut self.0).entry(request.job).or_default());
         while let Some(oldest) = history.oldest_first.pop_front_if(|oldest| {
-            history.runs.len() >= REQUESTS_KEPT || oldest.at_us + KEEP_US < request.at_us
+            history.runs.len() >= REQUESTS_KEPT || oldest.at_us + RETENTION_US < request.at_us
         }) {
             history.runs.remove(&oldest.id);
         }
@@ -64,8 +64,8 @@ impl Requests {
         }
     }
 
-    /// Returns all requests in the order in which [`Requests::add`] restores them.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Request> {
+    /// Returns all requests in the order in which [`TriggerRequests::add`] restores them.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &TriggerRequest> {
         self.0.values().flat_map(|history| &history.oldest_first)
     }
 }

@@ -21,8 +21,10 @@ impl Scheduler {
         let now_ms = self.head.now_ms;
         let has_version_4 = self.has_version_4();
         let run = self.run_mut(id).ok_or(Rejection::NoRun(id))?;
-        let was = run.state;
-        if !was.is_open() && (was != RunState::Unknown || state == RunState::Unknown) {
+        let previous_state = run.state;
+        if !previous_state.is_open()
+            && (previous_state != RunState::Unknown || state == RunState::Unknown)
+        {
             return Err(Rejection::NoRun(id));
         }
         run.state = state;
@@ -48,7 +50,7 @@ impl Scheduler {
             RunState::Unknown => &mut totals.unknown,
             _ => &mut totals.failed,
         } += 1;
-        if was == RunState::Unknown {
+        if previous_state == RunState::Unknown {
             totals.unknown -= 1;
         } else {
             if is_resumable {
@@ -66,7 +68,7 @@ impl Scheduler {
     }
 
     /// Ends a run, and starts its retry, its child jobs or an alarm as needed.
-    pub(super) fn end(
+    pub(super) fn end_run(
         &mut self,
         id: u64,
         state: RunState,
@@ -81,8 +83,8 @@ impl Scheduler {
         let was_retried = is_late && self.is_retried(&run, &spec, RunState::Unknown);
         let may_retry =
             !is_late || self.has_version_4() && !was_retried && self.accepts_late_retry(&run);
-        let has_next = may_retry && self.is_retried(&run, &spec, state);
-        let retry = if has_next {
+        let needs_retry = may_retry && self.is_retried(&run, &spec, state);
+        let retry = if needs_retry {
             self.start_retry(&run, &spec, output)
         } else {
             None
@@ -92,34 +94,34 @@ impl Scheduler {
         let message = run.outcome.as_ref().map_or("", |outcome| &outcome.message);
         match state {
             _ if run.is_orphan => {}
-            RunState::Succeeded => self.follow(&run, &spec.children, output),
+            RunState::Succeeded => self.trigger_children(&run, &spec.children, output),
             RunState::Unknown => {
-                self.alarm(run.job, ("UNKNOWN", run.due_ms, Some(id)), message, output);
+                self.raise_alarm(run.job, ("UNKNOWN", run.due_ms, Some(id)), message, output);
             }
-            RunState::Failed if !has_next && run.retry.is_none() => {
-                self.alarm(run.job, ("FAILED", run.due_ms, Some(id)), message, output);
+            RunState::Failed if !needs_retry && run.retry.is_none() => {
+                self.raise_alarm(run.job, ("FAILED", run.due_ms, Some(id)), message, output);
             }
             _ => {}
         }
 
         if !is_late || replaces_retry {
-            self.step_run_ended(&run, retry, output);
+            self.handle_step_run_end(&run, retry, output);
         } else if state == RunState::Succeeded || !was_retried {
-            self.step_run_ended_late(&run, retry, output);
+            self.handle_late_step_result(&run, retry, output);
         }
 
         if !spec.steps.is_empty() {
             self.wake_waiting_workflow(run.job, output);
         }
-        self.decide(run.job, output);
-        self.forget(output);
+        self.decide_due_runs(run.job, output);
+        self.archive_old_runs(output);
         Ok(id)
     }
 
     /// Triggers the child jobs once all shards of a run have succeeded.
-    fn follow(&mut self, run: &Run, children: &[String], output: &mut Output<Self>) {
+    fn trigger_children(&mut self, run: &Run, children: &[String], output: &mut Output<Self>) {
         let is_complete = match run.firing {
-            Some(firing) => self.head.firings.succeed(firing, run),
+            Some(firing) => self.head.firings.record_success(firing, run),
             None => !children.is_empty() && self.all_shards_in_history(run),
         };
         if !is_complete {
@@ -132,19 +134,19 @@ impl Scheduler {
             let Some(job) = self.job(child).filter(|job| job.open < OPEN_MAX) else {
                 let message =
                     format!("child job {child:?} does not exist or has too many unfinished runs");
-                self.alarm(run.job, ("FAILED", run.due_ms, None), &message, output);
+                self.raise_alarm(run.job, ("FAILED", run.due_ms, None), &message, output);
                 continue;
             };
             let id = job.id;
             // The request ID prevents a duplicate result from triggering the child twice.
-            let new = NewRun {
+            let new_run = NewRun {
                 request_id: Some(format!("after {} at {}", run.name, run.due_ms)),
                 is_catch_up: run.is_catch_up,
-                ..NewRun::due(self.head.now_ms)
+                ..NewRun::due_at(self.head.now_ms)
             };
-            let is_same = |run: &Arc<Run>| run.request_id == new.request_id;
+            let is_same = |run: &Arc<Run>| run.request_id == new_run.request_id;
             if run.firing.is_some() || !self.runs_of(id, 0).any(is_same) {
-                self.fire(id, &new, output);
+                self.create_runs(id, &new_run, output);
             }
         }
     }
@@ -159,13 +161,14 @@ impl Scheduler {
     }
 
     /// Moves the oldest finished runs to the archive when too many are in memory.
-    fn forget(&mut self, output: &mut Output<Self>) {
+    fn archive_old_runs(&mut self, output: &mut Output<Self>) {
         while self.head.ended.len() > ENDED_KEPT
             && let Some(id) = self.head.ended.pop_front()
         {
             if let Some(run) = self.remove_run(id) {
                 if self.has_version_3() && self.job_of_run(&run).is_some() {
-                    self.past.set(run.job, self.past.of(run.job).with(&run));
+                    self.past
+                        .set(run.job, self.past.summary(run.job).with_run(&run));
                 }
                 output.ended(Ended {
                     id: id.to_string(),
@@ -175,20 +178,20 @@ impl Scheduler {
         }
     }
 
-    /// Returns the IDs of a job's unfinished runs that `wanted` accepts.
-    pub(super) fn open_runs_of(&self, job: i32, wanted: impl Fn(&Run) -> bool) -> Vec<u64> {
+    /// Returns the IDs of a job's unfinished runs that `predicate` accepts.
+    pub(super) fn open_runs_of(&self, job: i32, predicate: impl Fn(&Run) -> bool) -> Vec<u64> {
         let runs = self.runs_of(job, 0);
-        let runs = runs.filter(|run| run.state.is_open() && wanted(run));
+        let runs = runs.filter(|run| run.state.is_open() && predicate(run));
         runs.map(|run| run.id).collect()
     }
 
-    pub(super) fn kill(&mut self, name: &str, output: &mut Output<Self>) -> CommandResult {
-        let id = self.named(name)?.id;
-        self.kill_all(&self.open_runs_of(id, |_| true), output)
+    pub(super) fn kill_job_runs(&mut self, name: &str, output: &mut Output<Self>) -> CommandResult {
+        let id = self.job_by_name_mut(name)?.id;
+        self.kill_runs(&self.open_runs_of(id, |_| true), output)
     }
 
     pub(super) fn kill_run(&mut self, id: u64, output: &mut Output<Self>) -> CommandResult {
-        self.kill_all(&self.runs_killed_with(id)?, output)
+        self.kill_runs(&self.runs_killed_with(id)?, output)
     }
 
     pub(super) fn kill_attempt(&mut self, id: u64, output: &mut Output<Self>) -> CommandResult {
@@ -196,7 +199,7 @@ impl Scheduler {
         for run in &runs {
             self.retry_killed_run(*run, output);
         }
-        self.kill_all(&runs, output)
+        self.kill_runs(&runs, output)
     }
 
     /// Returns an unfinished run, and the other runs that its executor would stop with it.
@@ -211,14 +214,14 @@ impl Scheduler {
         Ok(runs)
     }
 
-    fn kill_all(&mut self, runs: &[u64], output: &mut Output<Self>) -> CommandResult {
+    fn kill_runs(&mut self, runs: &[u64], output: &mut Output<Self>) -> CommandResult {
         for run in runs {
             let outcome = Outcome {
                 code: 500,
                 message: "killed by an operator".into(),
             };
             let steps = self.open_step_runs(*run);
-            let _ = self.end(*run, RunState::Killed, outcome, output);
+            let _ = self.end_run(*run, RunState::Killed, outcome, output);
             for step in steps {
                 let _ = self.kill_run(step.id, output);
             }

@@ -65,7 +65,7 @@ impl Scheduler {
             was_undelivered: run.executor.is_none(),
             is_catch_up: run.is_catch_up,
         };
-        let retry = self.fire(run.job, &attempt, output);
+        let retry = self.create_runs(run.job, &attempt, output);
 
         if run.state == RunState::Unknown && self.has_version_4() {
             self.run_mut(run.id)?.retry = retry;

@@ -10,21 +10,21 @@ use diwan_service_host::{Context, Output, Service, State, WallOffset, json};
 use serde::{Deserialize, Serialize};
 
 use super::clock::Correction;
-use super::decide::{NewRun, request};
+use super::decide::{NewRun, plan_request};
 use super::executors::Presence;
 use super::firings::Firings;
 use super::job::is_default;
 use super::jobs::Jobs;
 use super::links::Links;
-use super::requests::Requests;
+use super::requests::TriggerRequests;
 use super::templates::Templates;
 use super::{
     Alarm, Command, CommandResult, Effect, Executor, Groups, HiddenRuns, Job, JobPages, PastRuns,
-    Rejection, Run, RunState, Trigger, snapshot,
+    Rejection, Run, RunDispatch, RunState, snapshot,
 };
 
 /// Log version from which the leader reports its wall clock and snapshots use the compact format.
-pub(super) const CLOCK_SINCE: u32 = 2;
+pub(super) const CLOCK_MIN_VERSION: u32 = 2;
 /// From this version on, entries carry a wall time, the clock can be set back, and child jobs and
 /// request IDs do not depend on the shared history of runs. Each job also keeps a summary of its
 /// archived runs.
@@ -73,7 +73,7 @@ pub struct Totals {
 
 /// Global state of the scheduler, stored as the first line of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Head {
+pub(super) struct GlobalState {
     /// The wall time of the last entry. It stands still while the clock is set back by a few seconds.
     pub(super) now_ms: u64,
     /// Offset of the wall time from the log's time, which is monotonic and pauses while there is no
@@ -117,17 +117,17 @@ pub(super) struct Head {
 /// All jobs, runs and executors.
 #[derive(Clone, Debug, Default)]
 pub struct Scheduler {
-    pub(super) head: Head,
+    pub(super) head: GlobalState,
     pub(super) jobs: Jobs,
     pub(super) templates: Templates,
     pub(super) links: Links,
     // Shared with snapshots that are being written.
     pub(super) runs: Arc<BTreeMap<u64, Arc<Run>>>,
     pub(super) executors: Arc<BTreeMap<Executor, Presence>>,
-    pub(super) requests: Requests,
+    pub(super) requests: TriggerRequests,
     pub(super) past: PastRuns,
     /// Index of runs by job, as pairs of job ID and run ID.
-    pub(super) of_jobs: BTreeSet<(i32, u64)>,
+    pub(super) runs_by_job: BTreeSet<(i32, u64)>,
 }
 
 impl Scheduler {
@@ -154,7 +154,7 @@ impl Scheduler {
     }
 
     /// Returns the summaries of the jobs' archived runs.
-    pub fn past(&self) -> &PastRuns {
+    pub fn archived_summaries(&self) -> &PastRuns {
         &self.past
     }
 
@@ -165,7 +165,7 @@ impl Scheduler {
 
     /// Returns the job with this name.
     pub fn job(&self, name: &str) -> Option<&Job> {
-        self.jobs.named(name)
+        self.jobs.find_by_name(name)
     }
 
     /// Returns the job with this ID.
@@ -209,20 +209,20 @@ impl Scheduler {
     /// Iterates over the runs of a job with IDs greater than `after`.
     pub fn runs_of(&self, job: i32, after: u64) -> impl DoubleEndedIterator<Item = &Arc<Run>> {
         let runs = self
-            .of_jobs
+            .runs_by_job
             .range((job, after.saturating_add(1))..=(job, u64::MAX));
         runs.filter_map(|(_, run)| self.runs.get(run))
     }
 
     pub(super) fn add_run(&mut self, run: Arc<Run>) {
-        self.of_jobs.insert((run.job, run.id));
+        self.runs_by_job.insert((run.job, run.id));
         self.head.firings.add(&run);
         Arc::make_mut(&mut self.runs).insert(run.id, run);
     }
 
     pub(super) fn remove_run(&mut self, id: u64) -> Option<Arc<Run>> {
         let run = Arc::make_mut(&mut self.runs).remove(&id)?;
-        self.of_jobs.remove(&(run.job, id));
+        self.runs_by_job.remove(&(run.job, id));
         self.head.firings.remove(&run);
         Some(run)
     }
@@ -233,7 +233,7 @@ impl Scheduler {
     }
 
     /// Returns a run that is in memory or was withdrawn.
-    pub(super) fn any_run(&self, id: u64) -> Option<&Run> {
+    pub(super) fn run_including_withdrawn(&self, id: u64) -> Option<&Run> {
         self.run(id)
             .map(|run| &**run)
             .or_else(|| self.head.taken_back.get(&id))
@@ -241,10 +241,10 @@ impl Scheduler {
 
     /// Returns the current dispatch data of a run, or `None` if it was already sent, has ended or
     /// was withdrawn.
-    pub fn to_send(&self, run: u64) -> Option<Trigger> {
+    pub fn pending_dispatch(&self, run: u64) -> Option<RunDispatch> {
         let run = self.runs.get(&run);
         let run = run.filter(|run| run.state == RunState::Decided)?;
-        trigger_of(run, false)
+        build_dispatch(run, false)
     }
 
     /// Returns the cumulative counters.
@@ -253,16 +253,16 @@ impl Scheduler {
     }
 
     /// Returns the number of unfinished runs.
-    pub fn open(&self) -> usize {
+    pub fn open_run_count(&self) -> usize {
         self.runs.len() - self.head.ended.len() - self.head.resumable.len() - self.head.lost.len()
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.open() >= OPEN_ALL_MAX
+        self.open_run_count() >= OPEN_ALL_MAX
     }
 
-    pub(super) fn named(&mut self, name: &str) -> Result<&mut Job, Rejection> {
-        let id = self.jobs.named(name).map(|job| job.id);
+    pub(super) fn job_by_name_mut(&mut self, name: &str) -> Result<&mut Job, Rejection> {
+        let id = self.jobs.find_by_name(name).map(|job| job.id);
         let job = id.and_then(|id| self.jobs.get_mut(id));
         job.ok_or_else(|| Rejection::NoJob(name.to_owned()))
     }
@@ -274,8 +274,8 @@ impl Scheduler {
     }
 }
 
-fn trigger_of(run: &Arc<Run>, is_repeated: bool) -> Option<Trigger> {
-    Some(Trigger {
+fn build_dispatch(run: &Arc<Run>, is_repeated: bool) -> Option<RunDispatch> {
+    Some(RunDispatch {
         spec: run.spec.clone()?,
         run: run.clone(),
         changed_ms: run.changed_ms,
@@ -284,8 +284,8 @@ fn trigger_of(run: &Arc<Run>, is_repeated: bool) -> Option<Trigger> {
 }
 
 /// Returns the effect of an unfinished run. A workflow that has started continues without one.
-pub(super) fn send(run: &Arc<Run>, is_repeated: bool) -> Option<Effect> {
-    let trigger = trigger_of(run, is_repeated).filter(|_| run.progress.is_none())?;
+pub(super) fn send_effect(run: &Arc<Run>, is_repeated: bool) -> Option<Effect> {
+    let trigger = build_dispatch(run, is_repeated).filter(|_| run.progress.is_none())?;
     Some(Effect::Send(Box::new(trigger)))
 }
 
@@ -313,7 +313,7 @@ impl Service for Scheduler {
             Command::Put { spec, .. }
             | Command::PutIf { spec, .. }
             | Command::PutWithXxlRules { spec, .. }
-            | Command::Create { spec, .. } => spec.bytes(),
+            | Command::Create { spec, .. } => spec.encoded_size(),
             // These can be large, so each gets an entry of its own.
             Command::Import(_)
             | Command::AddGroup(_)
@@ -333,30 +333,37 @@ impl Service for Scheduler {
         json::decode(content)
     }
 
-    fn encode_answers(answers: &[CommandResult]) -> Bytes {
-        json::encode(answers)
+    fn encode_answers(responses: &[CommandResult]) -> Bytes {
+        json::encode(responses)
     }
 
     fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
         json::decode(content)
     }
 
-    fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> CommandResult {
+    fn apply(
+        &mut self,
+        context: Context,
+        command: Command,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
         let wall_ms = match command {
-            Command::Time { epoch, wall_ms } if epoch == at.epoch => Some(wall_ms),
+            Command::Time { epoch, wall_ms } if epoch == context.epoch => Some(wall_ms),
             _ => None,
         };
-        self.update_clock(at, wall_ms);
+        self.update_clock(context, wall_ms);
         self.correct_jobs(&command, output);
         let now_ms = self.head.now_ms;
-        let answer = match command {
+        let response = match command {
             // An executor can report any ID, but none has received the run of a workflow.
             _ if let Some(run) = command.executed_run()
-                && self.any_run(run).is_some_and(Run::has_steps) =>
+                && self
+                    .run_including_withdrawn(run)
+                    .is_some_and(Run::has_steps) =>
             {
                 Err(Rejection::NoRun(run))
             }
-            Command::Put { name, spec, paused } => self.put(name, *spec, paused, output),
+            Command::Put { name, spec, paused } => self.put_job(name, *spec, paused, output),
             Command::PutIf {
                 name,
                 spec,
@@ -364,16 +371,16 @@ impl Service for Scheduler {
                 version,
             } => self
                 .check_job_version(&name, version)
-                .and_then(|()| self.put(name, *spec, paused, output)),
+                .and_then(|()| self.put_job(name, *spec, paused, output)),
             Command::PutWithXxlRules {
                 name,
                 spec,
                 paused,
                 version,
             } => self.put_with_xxl_rules(&name, *spec, paused, version, output),
-            Command::Create { name, spec } => self.create(name, *spec, output),
-            Command::Import(import) => self.import(&import, output),
-            Command::Stop(name) => self.stop(&name, output),
+            Command::Create { name, spec } => self.create_stopped_job(name, *spec, output),
+            Command::Import(import) => self.apply_import(&import, output),
+            Command::Stop(name) => self.stop_job(&name, output),
             Command::ResumeFrom { name, from_ms } => self.resume_from(&name, from_ms, output),
             Command::PutGroup { group, renames } => self.put_group(*group, renames, output),
             Command::AddGroup(group) => self.add_group(*group),
@@ -386,24 +393,24 @@ impl Service for Scheduler {
                 self.head.hidden.hide(job, app, before_ms);
                 Ok(0)
             }
-            Command::Begin(run) => self.begin(run, output),
+            Command::Begin(run) => self.begin_workflow(run, output),
             Command::ChangeStep(change) => self.change_step(*change, output),
             Command::ResumeRun(run) => self.resume_run(run, output),
-            Command::Remove(name) => self.remove(&name, output),
-            Command::Pause(name) => self.rest(&name, true, output),
-            Command::Resume(name) => self.rest(&name, false, output),
+            Command::Remove(name) => self.remove_job(&name, output),
+            Command::Pause(name) => self.pause_or_resume(&name, true, output),
+            Command::Resume(name) => self.pause_or_resume(&name, false, output),
             Command::Trigger {
                 name,
                 params,
                 request_id,
-            } => self.trigger(
+            } => self.trigger_run(
                 &name,
                 NewRun {
                     params,
                     request_id,
-                    ..NewRun::due(now_ms)
+                    ..NewRun::due_at(now_ms)
                 },
-                at.now,
+                context.now,
                 output,
             ),
             Command::TriggerAt {
@@ -411,18 +418,18 @@ impl Service for Scheduler {
                 params,
                 request_id,
                 addresses,
-            } => self.trigger(
+            } => self.trigger_run(
                 &name,
                 NewRun {
                     params,
                     request_id,
                     addresses,
-                    ..NewRun::due(now_ms)
+                    ..NewRun::due_at(now_ms)
                 },
-                at.now,
+                context.now,
                 output,
             ),
-            Command::Kill(name) => self.kill(&name, output),
+            Command::Kill(name) => self.kill_job_runs(&name, output),
             Command::KillRun(run) => self.kill_run(run, output),
             Command::KillAttempt(run) => self.kill_attempt(run, output),
             Command::Planned {
@@ -435,21 +442,21 @@ impl Service for Scheduler {
                 now_ms: planned_at_ms,
             } => {
                 let is_wanted = self.jobs.get(id).is_some_and(|job| {
-                    job.rare().planning.is_some()
+                    job.rare_state().planning.is_some()
                         && (job.version, job.planned_until_ms()) == (version, after_ms)
                 });
                 if is_wanted && planned_at_ms > now_ms {
                     if let Some(job) = self.jobs.get_mut(id) {
-                        job.change_rare(|rare| rare.planning = None);
+                        job.update_rare_state(|rare| rare.planning = None);
                     }
-                    self.plan(id, output);
+                    self.request_plan_if_needed(id, output);
                 } else if is_wanted {
-                    self.planned(id, (missed_ms, times, is_over), output);
+                    self.apply_plan(id, (missed_ms, times, is_over), output);
                 }
                 Ok(0)
             }
             Command::Sent { run, executor } => {
-                self.reinstate(run);
+                self.reinstate_run(run);
                 match self.run_mut(run) {
                     Some(run) if run.state == RunState::Decided => {
                         run.state = RunState::Running;
@@ -469,10 +476,10 @@ impl Service for Scheduler {
                 executor,
                 outcome,
             } => match self.run_mut(run) {
-                Some(one) if one.state == RunState::Decided => {
-                    one.executor = executor;
-                    one.was_rejected = at.version >= VERSION_4;
-                    self.end(run, RunState::Failed, outcome, output)
+                Some(decided) if decided.state == RunState::Decided => {
+                    decided.executor = executor;
+                    decided.was_rejected = context.version >= VERSION_4;
+                    self.end_run(run, RunState::Failed, outcome, output)
                 }
                 _ => Err(Rejection::NoRun(run)),
             },
@@ -481,44 +488,44 @@ impl Service for Scheduler {
                 executor,
                 outcome,
             } => match self.run_mut(run) {
-                Some(one) if one.state == RunState::Decided => {
-                    one.executor = Some(executor);
-                    self.end(run, RunState::Skipped, outcome, output)
+                Some(decided) if decided.state == RunState::Decided => {
+                    decided.executor = Some(executor);
+                    self.end_run(run, RunState::Skipped, outcome, output)
                 }
                 _ => Err(Rejection::NoRun(run)),
             },
             Command::Result { run, outcome } => {
-                self.reinstate(run);
+                self.reinstate_run(run);
                 let state = match outcome.code {
                     200 => RunState::Succeeded,
                     _ => RunState::Failed,
                 };
-                self.end(run, state, outcome, output)
+                self.end_run(run, state, outcome, output)
             }
-            Command::Lost { run, outcome } => self.end(run, RunState::Unknown, outcome, output),
+            Command::Lost { run, outcome } => self.end_run(run, RunState::Unknown, outcome, output),
             Command::Alarmed(alarm) => {
                 self.head.alarms.remove(&alarm);
                 Ok(0)
             }
             Command::Register { app, address } => {
-                self.register(Executor { app, address }, true);
+                self.update_registration(Executor { app, address }, true);
                 Ok(0)
             }
             Command::Deregister { app, address } => {
-                self.register(Executor { app, address }, false);
+                self.update_registration(Executor { app, address }, false);
                 Ok(0)
             }
             Command::Tick => {
-                self.forget_silent(output);
+                self.expire_silent_executors(output);
                 self.expire_lost_runs(output);
                 Ok(0)
             }
             Command::Time { .. } => Ok(0),
             Command::Restored { wall_ms } => {
-                let lost = wall_ms
+                let lost_run_ids = wall_ms
                     .saturating_sub(now_ms)
                     .saturating_mul(RUNS_PER_MS_MAX);
-                self.head.last_run = self.head.last_run.saturating_add(lost).max(wall_ms);
+                self.head.last_run = self.head.last_run.saturating_add(lost_run_ids).max(wall_ms);
                 Ok(0)
             }
         };
@@ -527,9 +534,9 @@ impl Service for Scheduler {
             && let Some((due_ms, id)) = self.jobs.next_due()
             && due_ms <= now_ms + AHEAD_MS
         {
-            self.decide(id, output);
+            self.decide_due_runs(id, output);
         }
-        answer
+        response
     }
 
     fn due(&self) -> Option<LogTime> {
@@ -539,7 +546,7 @@ impl Service for Scheduler {
         let next_due = self.jobs.next_due();
         let decide_ms = next_due.map(|(due_ms, _)| due_ms.saturating_sub(AHEAD_MS));
         let executors = self.executors.values();
-        let silent_ms = executors.map(|presence| self.silent_at_ms(presence));
+        let silent_ms = executors.map(|presence| self.expiry_ms(presence));
         let lost_ms = self.head.lost.first().map(|(deadline_ms, _)| *deadline_ms);
         let due_ms = decide_ms.into_iter().chain(silent_ms).chain(lost_ms).min();
         due_ms.map(|due_ms| self.head.ahead_ms.log_time(due_ms))
@@ -553,18 +560,19 @@ impl Service for Scheduler {
         Command::Tick
     }
 
-    fn outstanding(&self, epoch: u64, piece: usize) -> Option<Vec<Effect>> {
+    fn outstanding(&self, epoch: u64, chunk_index: usize) -> Option<Vec<Effect>> {
         // The state is locked for one chunk of job IDs at a time.
         const CHUNK: usize = 10_000;
-        let start = i32::try_from(piece * CHUNK)
+        let start = i32::try_from(chunk_index * CHUNK)
             .ok()
             .filter(|id| *id <= self.head.last_job)?;
-        let is_earlier = |planning: Option<u64>| planning.is_some_and(|it| it < epoch);
+        let is_earlier =
+            |planning: Option<u64>| planning.is_some_and(|planning_epoch| planning_epoch < epoch);
         let jobs = self.jobs.pages().starting_at(start);
         let jobs = jobs.take_while(|job| job.id.abs_diff(start) < CHUNK as u32);
-        let plans = jobs.filter(|job| is_earlier(job.rare().planning));
-        let plans = plans.map(|job| Effect::Plan(request(job, self.head.now_ms)));
-        if piece > 0 {
+        let plans = jobs.filter(|job| is_earlier(job.rare_state().planning));
+        let plans = plans.map(|job| Effect::Plan(plan_request(job, self.head.now_ms)));
+        if chunk_index > 0 {
             return Some(plans.collect());
         }
         let runs = self.runs.values();
@@ -572,16 +580,16 @@ impl Service for Scheduler {
         let alarms = self.head.alarms.values();
         let alarms = alarms.filter(|alarm| alarm.epoch < epoch);
         let alarms = alarms.map(|alarm| Effect::Alarm(Box::new(alarm.clone())));
-        let runs = runs.filter_map(|run| send(run, true));
+        let runs = runs.filter_map(|run| send_effect(run, true));
         Some(plans.chain(runs).chain(alarms).collect())
     }
 
     fn snapshot(state: &State<Self>) -> SnapshotWriter {
-        let frozen = snapshot::Frozen::new(&state.lock());
+        let frozen = snapshot::FrozenState::new(&state.lock());
         Box::new(move |out: &mut dyn io::Write| frozen.write(out))
     }
 
     fn restore(_: &State<Self>, input: &mut dyn io::Read, _: &mut Vec<()>) -> io::Result<Self> {
-        snapshot::read(input)
+        snapshot::read_snapshot(input)
     }
 }

@@ -8,42 +8,44 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::executors::Presence;
-use super::job::{Rare, Usage};
-use super::requests::{Request, Requests};
-use super::scheduler::{CLOCK_SINCE, Head};
+use super::job::{RareState, Usage};
+use super::requests::{TriggerRequest, TriggerRequests};
+use super::scheduler::{CLOCK_MIN_VERSION, GlobalState};
 use super::templates::Templates;
-use super::{Executor, Gap, Job, JobPages, Past, PastRuns, Run, Scheduler, ScriptVersion, Spec};
+use super::{
+    ArchivedRunSummary, Executor, Gap, Job, JobPages, PastRuns, Run, Scheduler, ScriptVersion, Spec,
+};
 
 const BUFFER_BYTES: usize = 1 << 18;
 
 #[derive(Serialize)]
 enum LineRef<'a> {
     Executor(&'a Executor, &'a Presence),
-    Job(Box<WholeJob>),
+    Job(Box<LegacyJob>),
     /// A definition that later jobs share. Templates are numbered from 0.
     Template(&'a Spec),
     /// The number of a template, and a job that uses it.
     Timer(usize, &'a Job),
     Run(&'a Run),
-    Request(&'a Request),
+    Request(&'a TriggerRequest),
     /// The ID of a job and the summary of its archived runs. It exists from log version 3 on.
-    Past(i32, Past),
+    Past(i32, ArchivedRunSummary),
 }
 
 #[derive(Deserialize)]
 enum Line {
     Executor(Executor, Presence),
-    Job(Box<WholeJob>),
+    Job(Box<LegacyJob>),
     Template(Box<Spec>),
     Timer(usize, Job),
     Run(Box<Run>),
-    Request(Request),
-    Past(i32, Past),
+    Request(TriggerRequest),
+    Past(i32, ArchivedRunSummary),
 }
 
-/// Snapshot format of a job in log versions before [`CLOCK_SINCE`].
+/// Snapshot format of a job in log versions before [`CLOCK_MIN_VERSION`].
 #[derive(Serialize, Deserialize)]
-struct WholeJob {
+struct LegacyJob {
     id: i32,
     name: Box<str>,
     version: u32,
@@ -66,9 +68,9 @@ struct WholeJob {
     missed: u64,
 }
 
-impl WholeJob {
+impl LegacyJob {
     fn new(job: &Job) -> Self {
-        let rare = job.rare().clone();
+        let rare = job.rare_state().clone();
         Self {
             id: job.id,
             name: job.name().into(),
@@ -91,7 +93,7 @@ impl WholeJob {
         }
     }
 
-    fn job(self, templates: &mut Templates) -> Job {
+    fn into_job(self, templates: &mut Templates) -> Job {
         let mut job = Job {
             version: self.version,
             planned: self.planned.into_iter().collect(),
@@ -105,14 +107,14 @@ impl WholeJob {
             ..Job::new(self.id, &self.name, self.changed_ms)
         };
         job.set_spec(Arc::unwrap_or_clone(self.spec), templates);
-        job.change_rare(|rare| {
-            *rare = Rare {
+        job.update_rare_state(|rare| {
+            *rare = RareState {
                 gaps: self.gaps,
                 usage: self.usage,
                 scripts: self.scripts,
                 planning: self.planning,
                 missed: self.missed,
-                ..Rare::default()
+                ..RareState::default()
             }
         });
         job
@@ -120,16 +122,16 @@ impl WholeJob {
 }
 
 /// A frozen copy of the state, which is written while the log keeps applying commands.
-pub(super) struct Frozen {
-    head: Head,
+pub(super) struct FrozenState {
+    head: GlobalState,
     executors: Arc<BTreeMap<Executor, Presence>>,
     jobs: JobPages,
     runs: Arc<BTreeMap<u64, Arc<Run>>>,
-    requests: Requests,
+    requests: TriggerRequests,
     past: PastRuns,
 }
 
-impl Frozen {
+impl FrozenState {
     pub(super) fn new(state: &Scheduler) -> Self {
         Self {
             head: state.head.clone(),
@@ -144,42 +146,44 @@ impl Frozen {
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
         serde_json::to_writer(&mut out, &self.head)?;
-        let mut line = |line: LineRef<'_>| {
+        let mut write_line = |write_line: LineRef<'_>| {
             out.write_all(b"\n")?;
-            serde_json::to_writer(&mut out, &line).map_err(io::Error::from)
+            serde_json::to_writer(&mut out, &write_line).map_err(io::Error::from)
         };
         for (executor, presence) in self.executors.iter() {
-            line(LineRef::Executor(executor, presence))?;
+            write_line(LineRef::Executor(executor, presence))?;
         }
         let mut templates = HashMap::new();
         for job in self.jobs.iter() {
             // A member may still run a release that reads only the old format.
-            if self.head.version < CLOCK_SINCE {
-                line(LineRef::Job(Box::new(WholeJob::new(job))))?;
+            if self.head.version < CLOCK_MIN_VERSION {
+                write_line(LineRef::Job(Box::new(LegacyJob::new(job))))?;
                 continue;
             }
-            let next = templates.len();
-            let number = *templates.entry(Arc::as_ptr(&job.template)).or_insert(next);
-            if number == next {
-                line(LineRef::Template(&job.template))?;
+            let next_index = templates.len();
+            let template_index = *templates
+                .entry(Arc::as_ptr(&job.template))
+                .or_insert(next_index);
+            if template_index == next_index {
+                write_line(LineRef::Template(&job.template))?;
             }
-            line(LineRef::Timer(number, job))?;
+            write_line(LineRef::Timer(template_index, job))?;
         }
         for run in self.runs.values() {
-            line(LineRef::Run(run))?;
+            write_line(LineRef::Run(run))?;
         }
         for (job, past) in self.past.iter() {
-            line(LineRef::Past(job, past))?;
+            write_line(LineRef::Past(job, past))?;
         }
         for request in self.requests.iter() {
-            line(LineRef::Request(request))?;
+            write_line(LineRef::Request(request))?;
         }
         out.write_all(b"\n")?;
         out.flush()
     }
 }
 
-pub(super) fn read(input: &mut dyn Read) -> io::Result<Scheduler> {
+pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Scheduler> {
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
     let mut line = Vec::new();
     input.read_until(b'\n', &mut line)?;
@@ -197,27 +201,29 @@ pub(super) fn read(input: &mut dyn Read) -> io::Result<Scheduler> {
             Line::Executor(executor, presence) => {
                 Arc::make_mut(&mut state.executors).insert(executor, presence);
             }
-            Line::Job(job) => state.jobs.load(job.job(&mut state.templates)),
-            Line::Template(spec) => templates.push(state.templates.share(*spec)),
-            Line::Timer(number, mut job) => {
-                let template = templates.get(number);
+            Line::Job(job) => state
+                .jobs
+                .insert_unindexed(job.into_job(&mut state.templates)),
+            Line::Template(spec) => templates.push(state.templates.intern(*spec)),
+            Line::Timer(template_index, mut job) => {
+                let template = templates.get(template_index);
                 let missing = || {
                     io::Error::other(
                         "corrupt scheduler snapshot: a job refers to a missing template",
                     )
                 };
                 job.template = template.ok_or_else(missing)?.clone();
-                state.jobs.load(job);
+                state.jobs.insert_unindexed(job);
             }
             Line::Past(job, past) => state.past.set(job, past),
             Line::Request(request) => state.requests.add(request),
             Line::Run(run) => {
-                state.of_jobs.insert((run.job, run.id));
+                state.runs_by_job.insert((run.job, run.id));
                 Arc::make_mut(&mut state.runs).insert(run.id, Arc::from(run));
             }
         }
     }
-    state.jobs.index();
+    state.jobs.rebuild_indexes();
     for job in state.jobs.pages().iter() {
         state.links.add(job);
     }

@@ -3,12 +3,12 @@
 use diwan_service_host::Output;
 use serde::{Deserialize, Serialize};
 
-use super::{CommandResult, Job, Misfire, Reason, Scheduler};
+use super::{CommandResult, GapReason, Job, Misfire, Scheduler};
 
 /// The conditions under which a job's schedule starts. A pause or a plain resume clears them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Start {
+pub(super) struct ScheduleStart {
     /// Whether a resume of all jobs skips this paused job.
     pub(super) is_stopped: bool,
     /// One due time that the job's fixed rate had in XXL-JOB, or zero.
@@ -19,7 +19,7 @@ pub(super) struct Start {
     pub(super) catch_up_until_ms: u64,
 }
 
-impl Start {
+impl ScheduleStart {
     pub(super) const NONE: Self = Self {
         is_stopped: false,
         phase_ms: 0,
@@ -31,37 +31,37 @@ impl Start {
 impl Job {
     /// Returns whether the job was stopped in XXL-JOB or through its API.
     pub fn is_stopped(&self) -> bool {
-        self.rare().start.is_stopped
+        self.rare_state().start.is_stopped
     }
 
     /// Returns whether the job is paused, or was resumed from an instant after `now_ms`.
     pub fn is_dormant(&self, now_ms: u64) -> bool {
-        self.is_paused || self.rare().start.at_ms > now_ms
+        self.is_paused || self.rare_state().start.at_ms > now_ms
     }
 
     /// Returns the misfire strategy of a due time.
     pub(super) fn misfire_at(&self, due_ms: u64) -> Misfire {
-        if due_ms <= self.rare().start.catch_up_until_ms {
+        if due_ms <= self.rare_state().start.catch_up_until_ms {
             Misfire::FireAll
         } else {
             self.template.misfire
         }
     }
 
-    fn start(&mut self, from_ms: u64, now_ms: u64) {
+    fn start_schedule(&mut self, from_ms: u64, now_ms: u64) {
         // The due times that ran before the pause do not run again.
         let from_ms = from_ms.max(self.last_due_ms.min(self.since_ms).min(now_ms) + 1);
-        let phase_ms = self.rare().start.phase_ms;
-        self.change_rare(|rare| {
+        let phase_ms = self.rare_state().start.phase_ms;
+        self.update_rare_state(|rare| {
             let pause = rare.gaps.pop_back_if(|gap| {
-                gap.reason == Reason::Paused
+                gap.reason == GapReason::Paused
                     && gap.until_ms.is_none_or(|until_ms| until_ms >= now_ms)
             });
             if let Some(mut pause) = pause.filter(|pause| pause.from_ms < from_ms) {
                 pause.until_ms = Some(from_ms - 1);
                 rare.gaps.push_back(pause);
             }
-            rare.start = Start {
+            rare.start = ScheduleStart {
                 is_stopped: false,
                 phase_ms,
                 at_ms: if from_ms > now_ms { from_ms } else { 0 },
@@ -69,7 +69,7 @@ impl Job {
             };
         });
         self.is_paused = false;
-        self.count_from(from_ms - 1);
+        self.restart_schedule_at(from_ms - 1);
         if let Some(period_ms) = self.template.schedule.every_ms {
             let phase_ms = if phase_ms == 0 { from_ms } else { phase_ms };
             let first_ms =
@@ -80,10 +80,10 @@ impl Job {
 }
 
 impl Scheduler {
-    pub(super) fn stop(&mut self, name: &str, output: &mut Output<Self>) -> CommandResult {
-        self.rest(name, true, output)?;
-        self.named(name)?
-            .change_rare(|rare| rare.start.is_stopped = true);
+    pub(super) fn stop_job(&mut self, name: &str, output: &mut Output<Self>) -> CommandResult {
+        self.pause_or_resume(name, true, output)?;
+        self.job_by_name_mut(name)?
+            .update_rare_state(|rare| rare.start.is_stopped = true);
         Ok(0)
     }
 
@@ -95,14 +95,14 @@ impl Scheduler {
         output: &mut Output<Self>,
     ) -> CommandResult {
         let now_ms = self.head.now_ms;
-        let job = self.named(name)?;
+        let job = self.job_by_name_mut(name)?;
         if !job.is_dormant(now_ms) {
             return Ok(0);
         }
         let id = job.id;
-        self.take_back(id);
-        self.named(name)?.start(from_ms, now_ms);
-        self.plan(id, output);
+        self.withdraw_early_runs(id);
+        self.job_by_name_mut(name)?.start_schedule(from_ms, now_ms);
+        self.request_plan_if_needed(id, output);
         self.wake_waiting_workflow(id, output);
         Ok(1)
     }

@@ -11,26 +11,27 @@ const TEMPLATES_MAX: usize = 1 << 16;
 /// Interned job definitions, without the per-job fields. Even a million jobs typically share a few.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Templates {
-    all: HashSet<Arc<Spec>>,
+    interned: HashSet<Arc<Spec>>,
     /// Size at which unused definitions are next removed.
-    clean_at: usize,
+    cleanup_threshold: usize,
 }
 
 impl Templates {
     /// Returns a shared copy of `spec`.
-    pub(super) fn share(&mut self, spec: Spec) -> Arc<Spec> {
-        if let Some(known) = self.all.get(&spec) {
-            return known.clone();
+    pub(super) fn intern(&mut self, spec: Spec) -> Arc<Spec> {
+        if let Some(existing) = self.interned.get(&spec) {
+            return existing.clone();
         }
-        if self.all.len() >= self.clean_at {
-            self.all.retain(|one| Arc::strong_count(one) > 1);
-            if self.all.len() >= TEMPLATES_MAX {
-                self.all = HashSet::new();
+        if self.interned.len() >= self.cleanup_threshold {
+            self.interned
+                .retain(|template| Arc::strong_count(template) > 1);
+            if self.interned.len() >= TEMPLATES_MAX {
+                self.interned = HashSet::new();
             }
-            self.clean_at = (self.all.len() * 2).clamp(16, TEMPLATES_MAX);
+            self.cleanup_threshold = (self.interned.len() * 2).clamp(16, TEMPLATES_MAX);
         }
         let spec = Arc::new(spec);
-        self.all.insert(spec.clone());
+        self.interned.insert(spec.clone());
         spec
     }
 }
@@ -40,22 +41,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_share_what_is_the_same_and_what_nobody_has_is_dropped() {
+    fn equal_specs_are_shared_and_unused_ones_are_dropped() {
         let mut templates = Templates::default();
         let spec = |handler: u32| Spec {
             handler: handler.to_string(),
             ..Spec::default()
         };
-        let first = templates.share(spec(0));
+        let first = templates.intern(spec(0));
         for handler in 1..1_000 {
-            templates.share(spec(handler));
+            templates.intern(spec(handler));
         }
-        assert!(templates.all.len() <= 16, "{}", templates.all.len());
-        assert!(Arc::ptr_eq(&first, &templates.share(spec(0))));
-        let all: Vec<_> = (0..3 * TEMPLATES_MAX as u32)
-            .map(|handler| templates.share(spec(handler)))
+        assert!(
+            templates.interned.len() <= 16,
+            "{}",
+            templates.interned.len()
+        );
+        assert!(Arc::ptr_eq(&first, &templates.intern(spec(0))));
+        let retained: Vec<_> = (0..3 * TEMPLATES_MAX as u32)
+            .map(|handler| templates.intern(spec(handler)))
             .collect();
-        assert!(templates.all.len() <= TEMPLATES_MAX);
-        assert_eq!(all[7].handler, "7");
+        assert!(templates.interned.len() <= TEMPLATES_MAX);
+        assert_eq!(retained[7].handler, "7");
     }
 }

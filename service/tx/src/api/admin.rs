@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use axum::{Json, Router};
-use diwan_admin::server::{Call, Handlers, Reply};
+use diwan_admin::server::{ApiRequest, Handlers, Reply};
 use diwan_admin::tx::{
     self as api, Branches, DecisionQuery, DecisionResult, LockList, LockQuery, RowLock,
     Transaction, TransactionList, TransactionQuery,
@@ -24,16 +24,16 @@ const STUCK_TRIES: u32 = 3;
 const DEFAULT_LIMIT: usize = 100;
 
 pub(super) fn is_stuck(global: &Global) -> bool {
-    global.is_stuck() || global.tries >= STUCK_TRIES
+    global.is_stuck() || global.failed_rounds >= STUCK_TRIES
 }
 
 /// Parses a transaction's ID or XID.
-pub(super) fn number(text: &str) -> Option<i64> {
+pub(super) fn parse_transaction_id(text: &str) -> Option<i64> {
     text.rsplit(':').next()?.parse().ok()
 }
 
-fn id(call: &Call) -> Result<i64, ApiError> {
-    number(call.path("id")).ok_or_else(|| ApiError::invalid("invalid XID"))
+fn transaction_id_from_path(call: &ApiRequest) -> Result<i64, ApiError> {
+    parse_transaction_id(call.path_parameter("id")).ok_or_else(|| ApiError::invalid("invalid XID"))
 }
 
 /// Returns the log time. Directly after a snapshot is restored, only the state has it.
@@ -42,7 +42,7 @@ fn now_us(handle: &Handle, state: &Coordinator) -> u64 {
 }
 
 /// Describes a transaction as of the log time `now_us`, which is the date `date_ms`.
-fn describe(global: &Global, now_us: u64, date_ms: u64) -> Transaction {
+fn describe_transaction(global: &Global, now_us: u64, date_ms: u64) -> Transaction {
     let next_try_ms = (date_ms + global.due_us / 1_000).saturating_sub(now_us / 1_000);
     Transaction {
         xid: global.xid(),
@@ -55,11 +55,11 @@ fn describe(global: &Global, now_us: u64, date_ms: u64) -> Transaction {
         begun_ms: global.begun_ms,
         age_ms: now_us.saturating_sub(global.begun_us) / 1_000,
         timeout_ms: global.timeout_ms,
-        branches: Branches::Count(global.told.len() + global.branches.len()),
-        tries: global.tries,
+        branches: Branches::Count(global.finished_branches.len() + global.branches.len()),
+        tries: global.failed_rounds,
         next_try_ms: (global.due_us > 0).then_some(next_try_ms),
         stuck: is_stuck(global),
-        trouble: global.trouble.to_string(),
+        trouble: global.last_error.to_string(),
         ended_ms: None,
     }
 }
@@ -71,7 +71,7 @@ fn describe_ended(global: &Global, log_ms: u64, date_ms: Option<u64>) -> Transac
         ended_ms: Some(ended_ms),
         stuck: false,
         next_try_ms: None,
-        ..describe(global, log_ms * 1_000, ended_ms)
+        ..describe_transaction(global, log_ms * 1_000, ended_ms)
     };
     // The last failure matters only if an operator has abandoned the transaction.
     if global.status != GlobalStatus::Finished {
@@ -82,7 +82,7 @@ fn describe_ended(global: &Global, log_ms: u64, date_ms: Option<u64>) -> Transac
 
 /// Adds the branches, the finished ones first.
 fn with_branches(global: &Global, transaction: Transaction) -> Transaction {
-    let describe = |branch: &Branch| api::Branch {
+    let describe_branch = |branch: &Branch| api::Branch {
         id: branch.id,
         id_text: branch.id.to_string(),
         kind: branch.branch_type.name().to_owned(),
@@ -92,7 +92,11 @@ fn with_branches(global: &Global, transaction: Transaction) -> Transaction {
         lock_key: branch.lock_key.to_string(),
         data: branch.application_data.to_string(),
     };
-    let branches = global.told.iter().chain(&global.branches).map(describe);
+    let branches = global
+        .finished_branches
+        .iter()
+        .chain(&global.branches)
+        .map(describe_branch);
     Transaction {
         branches: Branches::List(branches.collect()),
         ..transaction
@@ -100,7 +104,7 @@ fn with_branches(global: &Global, transaction: Transaction) -> Transaction {
 }
 
 /// Reads the archive on a thread that may block. Returns `None` if the node has no archive.
-async fn in_archive<T: Send + 'static>(
+async fn read_archive<T: Send + 'static>(
     handle: &Handle,
     read: impl FnOnce(&Archive) -> Result<T, ArchiveError> + Send + 'static,
 ) -> Result<Option<T>, ApiError> {
@@ -114,7 +118,7 @@ async fn in_archive<T: Send + 'static>(
         .map_err(ApiError::internal)
 }
 
-struct Filter {
+struct TransactionFilter {
     query: ListQuery,
     status: Option<GlobalStatus>,
     application: Option<String>,
@@ -122,39 +126,39 @@ struct Filter {
     period: Period,
 }
 
-impl Filter {
+impl TransactionFilter {
     fn matches(&self, global: &Global) -> bool {
         self.status.is_none_or(|status| global.status == status)
             && self
                 .application
                 .as_ref()
-                .is_none_or(|it| **it == *global.origin.application)
+                .is_none_or(|application| **application == *global.origin.application)
             && self.period.includes(global.begun_ms)
             && (self.query.matches(&global.origin.name) || self.query.matches(&global.xid()))
     }
 
     /// Returns archived transactions, the newest first.
-    fn ended(&self, archive: &Archive) -> Result<Page<Transaction>, ArchiveError> {
-        let pick = |record: Record| {
+    fn list_ended(&self, archive: &Archive) -> Result<Page<Transaction>, ArchiveError> {
+        let describe_if_matching = |record: Record| {
             let (global, ended_ms) = Global::from_bytes(&record.value)?;
             self.matches(&global)
                 .then(|| describe_ended(&global, record.ended_ms, ended_ms))
         };
-        let found = archive.list(None, self.query.end().max(1), pick)?;
+        let listing = archive.list(None, self.query.end().max(1), describe_if_matching)?;
         let mut page = self
             .query
-            .page_of_prefix(found.entries, found.more.is_some());
+            .page_of_prefix(listing.entries, listing.more.is_some());
         if self.query.count && page.total.is_none() {
-            page.total = Some(archive.count(&|record| pick(record).is_some())?);
+            page.total = Some(archive.count(&|record| describe_if_matching(record).is_some())?);
         }
         Ok(page)
     }
 
     /// Returns open transactions, the oldest first.
-    fn open(&self, handle: &Handle, only_stuck: bool) -> Page<Transaction> {
+    fn list_open(&self, handle: &Handle, only_stuck: bool) -> Page<Transaction> {
         let (state, now_us) = {
             let state = handle.state().lock();
-            (state.frozen(), now_us(handle, &state))
+            (state.freeze(), now_us(handle, &state))
         };
         // The heap holds only the IDs up to the end of the page.
         let (mut oldest, mut total) = (BinaryHeap::new(), 0);
@@ -172,7 +176,7 @@ impl Filter {
         let globals = ids.filter_map(|id| state.global(id));
         Page {
             items: globals
-                .map(|global| describe(global, now_us, date_ms))
+                .map(|global| describe_transaction(global, now_us, date_ms))
                 .collect(),
             more: total > self.query.end(),
             total: Some(total),
@@ -180,23 +184,25 @@ impl Filter {
     }
 }
 
-async fn transactions(handle: Handle, call: Call) -> Reply<TransactionList> {
-    let wanted: TransactionQuery = call.query()?;
-    let status = (!wanted.status.is_empty()).then(|| wanted.status.parse());
-    let filter = Filter {
-        application: wanted.application,
+async fn list_transactions(handle: Handle, call: ApiRequest) -> Reply<TransactionList> {
+    let params: TransactionQuery = call.query()?;
+    let status = (!params.status.is_empty()).then(|| params.status.parse());
+    let filter = TransactionFilter {
+        application: params.application,
         period: call.query()?,
-        query: call.list()?.limited(DEFAULT_LIMIT, usize::MAX),
+        query: call
+            .list_query()?
+            .with_limit_bounds(DEFAULT_LIMIT, usize::MAX),
         status: status
             .transpose()
             .map_err(|()| ApiError::invalid("unknown transaction status"))?,
     };
     let open = handle.state().lock().len();
-    let page = if wanted.ended {
-        let page = in_archive(&handle, move |archive| filter.ended(archive)).await?;
+    let page = if params.ended {
+        let page = read_archive(&handle, move |archive| filter.list_ended(archive)).await?;
         page.unwrap_or_else(|| ListQuery::default().page(Vec::new()))
     } else {
-        filter.open(&handle, wanted.stuck)
+        filter.list_open(&handle, params.stuck)
     };
     Ok(Json(TransactionList {
         transactions: page.items,
@@ -206,18 +212,18 @@ async fn transactions(handle: Handle, call: Call) -> Reply<TransactionList> {
     }))
 }
 
-async fn transaction(handle: Handle, call: Call) -> Reply<Transaction> {
-    let id = id(&call)?;
+async fn get_transaction(handle: Handle, call: ApiRequest) -> Reply<Transaction> {
+    let id = transaction_id_from_path(&call)?;
     let open = {
         let state = handle.state().lock();
         let (now_us, date_ms) = (now_us(&handle, &state), handle.state().wall_ms());
         let global = state.global(id);
-        global.map(|global| with_branches(global, describe(global, now_us, date_ms)))
+        global.map(|global| with_branches(global, describe_transaction(global, now_us, date_ms)))
     };
     if let Some(transaction) = open {
         return Ok(Json(transaction));
     }
-    let record = in_archive(&handle, move |archive| archive.get(&id.to_string())).await?;
+    let record = read_archive(&handle, move |archive| archive.get(&id.to_string())).await?;
     let ended = record.flatten().and_then(|record| {
         let (global, ended_ms) = Global::from_bytes(&record.value)?;
         let transaction = describe_ended(&global, record.ended_ms, ended_ms);
@@ -227,20 +233,20 @@ async fn transaction(handle: Handle, call: Call) -> Reply<Transaction> {
         ApiError::not_found(format!(
             "transaction {id} does not exist, or has ended and is not in this node's archive"
         ))
-        .about_missing("transaction", id)
+        .with_missing_object("transaction", id)
     })
 }
 
-async fn decide(handle: Handle, call: Call) -> Reply<DecisionResult> {
-    let part: DecisionQuery = call.query()?;
-    let decision = match call.path("decision") {
-        "retry" if part.branch.is_some() => Decision::StartBranch,
+async fn apply_decision(handle: Handle, call: ApiRequest) -> Reply<DecisionResult> {
+    let target: DecisionQuery = call.query()?;
+    let decision = match call.path_parameter("decision") {
+        "retry" if target.branch.is_some() => Decision::StartBranch,
         "retry" => Decision::Retry,
         "commit" => Decision::Commit,
         "rollback" => Decision::Rollback,
-        "forget" if part.branch.is_some() => Decision::ForgetBranch,
+        "forget" if target.branch.is_some() => Decision::ForgetBranch,
         "forget" => Decision::Forget,
-        "stop" if part.branch.is_some() => Decision::StopBranch,
+        "stop" if target.branch.is_some() => Decision::StopBranch,
         "stop" => Decision::Stop,
         "unlock" => Decision::FreeRow,
         _ => {
@@ -249,40 +255,44 @@ async fn decide(handle: Handle, call: Call) -> Reply<DecisionResult> {
         }
     };
     let operate = Operate {
-        transaction: id(&call)?,
+        transaction: transaction_id_from_path(&call)?,
         decision: decision as u32,
-        branch: part.branch.unwrap_or_default(),
-        resource: part.resource,
-        row: part.row,
+        branch: target.branch.unwrap_or_default(),
+        resource: target.resource,
+        row: target.row,
     };
-    let status = handle.operate(operate).await?.map(str::to_owned);
+    let status = handle.submit_decision(operate).await?.map(str::to_owned);
     Ok(Json(DecisionResult { status }))
 }
 
-async fn locks(handle: Handle, call: Call) -> Reply<LockList> {
-    let query = call.list()?.limited(DEFAULT_LIMIT, usize::MAX);
-    let wanted: LockQuery = call.query()?;
-    let holder = wanted
+async fn list_locks(handle: Handle, call: ApiRequest) -> Reply<LockList> {
+    let query = call
+        .list_query()?
+        .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
+    let params: LockQuery = call.query()?;
+    let holder = params
         .xid
         .as_deref()
-        .map(|xid| number(xid).ok_or_else(|| ApiError::invalid_field("xid", "invalid XID")))
+        .map(|xid| {
+            parse_transaction_id(xid).ok_or_else(|| ApiError::invalid_field("xid", "invalid XID"))
+        })
         .transpose()?;
     let (state, locked, now_us) = {
         let state = handle.state().lock();
-        (state.frozen(), state.locked_rows(), now_us(&handle, &state))
+        (state.freeze(), state.locked_rows(), now_us(&handle, &state))
     };
     let mut matches = state.locks().filter(|lock| {
         let (table, key) = lock.row.split_once(':').unwrap_or((&lock.row, ""));
         holder.is_none_or(|id| id == lock.transaction)
-            && wanted
+            && params
                 .resource
                 .as_ref()
-                .is_none_or(|it| lock.resource.contains(it))
-            && wanted
+                .is_none_or(|expected| lock.resource.contains(expected))
+            && params
                 .table
                 .as_ref()
-                .is_none_or(|it| it.eq_ignore_ascii_case(table))
-            && wanted.key.as_ref().is_none_or(|it| it == key)
+                .is_none_or(|expected| expected.eq_ignore_ascii_case(table))
+            && params.key.as_ref().is_none_or(|expected| expected == key)
             && (query.matches(&lock.row) || query.matches(&lock.resource))
     });
     let mut page = query.scan(&mut matches);
@@ -310,18 +320,24 @@ async fn locks(handle: Handle, call: Call) -> Reply<LockList> {
 
 impl Handle {
     /// Returns the admin API.
-    pub fn operator(self) -> Router {
+    pub fn admin_router(self) -> Router {
         let api = Handlers(self);
         Router::new()
-            .route("/tx/v1/transactions", api.get(transactions))
-            .route("/tx/v1/transactions/{id}", api.get(transaction))
-            .route("/tx/v1/transactions/{id}/{decision}", api.post(decide))
-            .route("/tx/v1/locks", api.get(locks))
+            .route("/tx/v1/transactions", api.get(list_transactions))
+            .route("/tx/v1/transactions/{id}", api.get(get_transaction))
+            .route(
+                "/tx/v1/transactions/{id}/{decision}",
+                api.post(apply_decision),
+            )
+            .route("/tx/v1/locks", api.get(list_locks))
     }
 
     /// Applies an operator's decision, and returns the name of the resulting status.
-    pub(super) async fn operate(&self, operate: Operate) -> Result<Option<&'static str>, ApiError> {
-        let result = self.carry_out(Kind::Operate(operate.clone())).await;
+    pub(super) async fn submit_decision(
+        &self,
+        operate: Operate,
+    ) -> Result<Option<&'static str>, ApiError> {
+        let result = self.submit_to_leader(Kind::Operate(operate.clone())).await;
         let result = result.map_err(ApiError::unavailable)?;
         if let Some(reason) = result.refused {
             return Err(ApiError::new(ErrorCode::Conflict, reason));
@@ -334,15 +350,15 @@ impl Handle {
     }
 
     /// Submits an operation to the leader and returns its result.
-    async fn carry_out(&self, kind: Kind) -> Result<CommandResult, String> {
-        let (tell, told) = tokio::sync::oneshot::channel();
+    async fn submit_to_leader(&self, kind: Kind) -> Result<CommandResult, String> {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         let _ = self.tasks.send(Box::new(move |queue| {
-            let reply = Box::new(move |content| drop(tell.send(content)));
+            let reply = Box::new(move |content| drop(sender.send(content)));
             queue.submit(kind.into(), ReplyTo::Here(reply));
         }));
-        let content = told.await.map_err(|_| "the coordinator has stopped")?;
-        let answered = PeerResponse::decode(&content[..]).map_err(|error| error.to_string())?;
-        let why = || answered.why.unwrap_or_default();
-        answered.answer.ok_or_else(why)
+        let content = receiver.await.map_err(|_| "the coordinator has stopped")?;
+        let response = PeerResponse::decode(&content[..]).map_err(|error| error.to_string())?;
+        let reason = || response.why.unwrap_or_default();
+        response.answer.ok_or_else(reason)
     }
 }

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use diwan_net::admission::Reservation;
 use diwan_net::{CloseReason, Connection};
-use diwan_seata::body::{self, Speech};
+use diwan_seata::body::{self, BodyEncoding};
 use diwan_seata::frame::Kind;
-use diwan_seata::{BranchEnd, BranchEnded, BranchStatus, BranchType, Identify, Message};
+use diwan_seata::{
+    BranchEndRequest, BranchEndResponse, BranchStatus, BranchType, IdentifyRequest, Message,
+};
 use tokio::time::Instant;
 
 use super::queue::RequestQueue;
@@ -22,44 +24,46 @@ use super::queue::RequestQueue;
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Delay before a connection is closed in place of a response.
-const END_PAUSE: Duration = Duration::from_secs(1);
+const CLOSE_DELAY: Duration = Duration::from_secs(1);
 
 /// Result of a phase-two call: the branch status, or the reason why there is none.
 pub(super) type CallResult = Result<BranchStatus, String>;
-type Done = Box<dyn FnOnce(CallResult)>;
+type CallCallback = Box<dyn FnOnce(CallResult)>;
 
-struct Pending {
+struct PendingCall {
     branch: i64,
     deadline: Instant,
-    done: Done,
+    done: CallCallback,
 }
 
 /// A client connection and its registration.
 pub(super) struct Channel {
     pub(super) connection: Rc<Connection>,
     /// Encoding of the client's last message, which is also used for calls to the client.
-    pub(super) speech: Cell<Speech>,
+    pub(super) encoding: Cell<BodyEncoding>,
     client: RefCell<Rc<Client>>,
     pub(super) resources: RefCell<Vec<Rc<str>>>,
     next_id: Cell<i32>,
-    pending: RefCell<BTreeMap<i32, Pending>>,
-    ends: Cell<bool>,
+    pending: RefCell<BTreeMap<i32, PendingCall>>,
+    is_closing: Cell<bool>,
     /// Number of the client's requests that await a response.
-    asked: Cell<usize>,
+    pending_requests: Cell<usize>,
     /// Whether the last call on this connection timed out. Other connections of the same resource
     /// are then preferred.
     is_silent: Cell<bool>,
 }
 
 /// Guard that counts a pending request of a connection and holds its memory reservation.
-pub(super) struct Asking {
+pub(super) struct PendingRequestGuard {
     channel: Rc<Channel>,
     _reservation: Option<Reservation>,
 }
 
-impl Asking {
+impl PendingRequestGuard {
     pub(super) fn new(channel: &Rc<Channel>, reservation: Option<Reservation>) -> Self {
-        channel.asked.set(channel.asked.get() + 1);
+        channel
+            .pending_requests
+            .set(channel.pending_requests.get() + 1);
         Self {
             channel: channel.clone(),
             _reservation: reservation,
@@ -67,7 +71,7 @@ impl Asking {
     }
 }
 
-impl std::ops::Deref for Asking {
+impl std::ops::Deref for PendingRequestGuard {
     type Target = Rc<Channel>;
 
     fn deref(&self) -> &Rc<Channel> {
@@ -75,9 +79,9 @@ impl std::ops::Deref for Asking {
     }
 }
 
-impl Drop for Asking {
+impl Drop for PendingRequestGuard {
     fn drop(&mut self) {
-        self.asked.set(self.asked.get() - 1);
+        self.pending_requests.set(self.pending_requests.get() - 1);
     }
 }
 
@@ -94,30 +98,30 @@ impl Channel {
     pub(super) fn new(connection: Rc<Connection>) -> Rc<Self> {
         Rc::new(Self {
             connection,
-            speech: Cell::new(Speech::USUAL),
+            encoding: Cell::new(BodyEncoding::DEFAULT),
             client: RefCell::default(),
             resources: RefCell::default(),
             next_id: Cell::new(1),
             pending: RefCell::default(),
-            ends: Cell::new(false),
-            asked: Cell::new(0),
+            is_closing: Cell::new(false),
+            pending_requests: Cell::new(0),
             is_silent: Cell::new(false),
         })
     }
 
-    /// Closes the connection after [`END_PAUSE`]. The delay lets the client's other requests finish
+    /// Closes the connection after [`CLOSE_DELAY`]. The delay lets the client's other requests finish
     /// and keeps it from retrying too soon.
-    pub(super) fn end_soon(self: &Rc<Self>) {
-        if !self.ends.replace(true) {
+    pub(super) fn close_after_delay(self: &Rc<Self>) {
+        if !self.is_closing.replace(true) {
             let channel = self.clone();
             tokio::task::spawn_local(async move {
-                tokio::time::sleep(END_PAUSE).await;
+                tokio::time::sleep(CLOSE_DELAY).await;
                 channel.connection.close(CloseReason::Requested);
             });
         }
     }
 
-    pub(super) fn identify(&self, identity: Identify) {
+    pub(super) fn identify(&self, identity: IdentifyRequest) {
         let id = format!("{}:{}", identity.application_id, self.connection.remote());
         *self.client.borrow_mut() = Rc::new(Client {
             application: identity.application_id,
@@ -130,33 +134,39 @@ impl Channel {
         self.client.borrow().clone()
     }
 
-    pub(super) fn write(&self, kind: Kind, speech: Speech, id: i32, message: &Message) {
-        self.connection
-            .write(|outbox| body::write(outbox.buffer(), kind, speech, id, message));
+    pub(super) fn write(&self, kind: Kind, encoding: BodyEncoding, id: i32, message: &Message) {
+        self.connection.write(|outbox| {
+            body::write_message_frame(outbox.buffer(), kind, encoding, id, message)
+        });
     }
 
-    fn id(&self) -> i32 {
+    fn next_message_id(&self) -> i32 {
         let id = self.next_id.get();
         self.next_id.set(id.checked_add(1).unwrap_or(1));
         id
     }
 
     /// Sends a one-way message.
-    pub(super) fn tell(&self, message: &Message) {
-        self.write(Kind::Oneway, self.speech.get(), self.id(), message);
+    pub(super) fn send_oneway(&self, message: &Message) {
+        self.write(
+            Kind::Oneway,
+            self.encoding.get(),
+            self.next_message_id(),
+            message,
+        );
     }
 
     /// Sends a commit or rollback request for a branch. `done` is called exactly once.
-    pub(super) fn call(&self, commit: bool, end: BranchEnd, done: Done) {
-        let id = self.id();
+    pub(super) fn call_branch(&self, commit: bool, end: BranchEndRequest, done: CallCallback) {
+        let id = self.next_message_id();
         let branch = end.branch_id;
         let message = if commit {
             Message::BranchCommit(end)
         } else {
             Message::BranchRollback(end)
         };
-        self.write(Kind::Request, self.speech.get(), id, &message);
-        let pending = Pending {
+        self.write(Kind::Request, self.encoding.get(), id, &message);
+        let pending = PendingCall {
             branch,
             deadline: Instant::now() + CALL_TIMEOUT,
             done,
@@ -164,7 +174,12 @@ impl Channel {
         self.pending.borrow_mut().insert(id, pending);
     }
 
-    pub(super) fn answered(&self, id: i32, ended: &BranchEnded, queue: &RequestQueue) {
+    pub(super) fn on_call_response(
+        &self,
+        id: i32,
+        ended: &BranchEndResponse,
+        queue: &RequestQueue,
+    ) {
         let pending = self.pending.borrow_mut().remove(&id);
         let Some(pending) = pending.filter(|pending| pending.branch == ended.branch_id) else {
             // The response is late or matches no call.
@@ -173,12 +188,12 @@ impl Channel {
         self.is_silent.set(false);
         (pending.done)(match &ended.outcome.failure {
             None => Ok(ended.status),
-            Some(why) => Err(format!("the resource manager returned an error: {why}")),
+            Some(reason) => Err(format!("the resource manager returned an error: {reason}")),
         });
     }
 
     /// Fails the calls that have timed out, and returns the next deadline.
-    pub(super) fn expire(&self, now: Instant) -> Option<Instant> {
+    pub(super) fn expire_calls(&self, now: Instant) -> Option<Instant> {
         loop {
             let mut pending = self.pending.borrow_mut();
             // Deadlines increase with IDs, so the first entry expires first.
@@ -196,8 +211,8 @@ impl Channel {
     }
 
     /// Returns whether the client is waiting for a response.
-    pub(super) fn is_at_work(&self) -> bool {
-        self.asked.get() > 0
+    pub(super) fn has_pending_requests(&self) -> bool {
+        self.pending_requests.get() > 0
     }
 
     /// Returns whether the last call on this connection timed out.
@@ -205,7 +220,7 @@ impl Channel {
         self.is_silent.get()
     }
 
-    pub(super) fn closed(self: &Rc<Self>, queue: &RequestQueue) {
+    pub(super) fn on_closed(self: &Rc<Self>, queue: &RequestQueue) {
         queue.remove_resources(self);
         for (_, pending) in std::mem::take(&mut *self.pending.borrow_mut()) {
             (pending.done)(Err(
@@ -217,44 +232,45 @@ impl Channel {
 
 /// Connections of resource managers, by resource ID.
 #[derive(Default)]
-pub(super) struct Resources {
-    all: RefCell<BTreeMap<Rc<str>, Vec<Rc<Channel>>>>,
+pub(super) struct ResourceChannels {
+    by_resource: RefCell<BTreeMap<Rc<str>, Vec<Rc<Channel>>>>,
 }
 
-impl Resources {
-    pub(super) fn register(&self, channel: &Rc<Channel>, new: &[Rc<str>]) {
-        for resource in new {
-            let mut known = channel.resources.borrow_mut();
-            if !known.contains(resource) {
-                known.push(resource.clone());
-                let mut all = self.all.borrow_mut();
-                all.entry(resource.clone())
+impl ResourceChannels {
+    pub(super) fn register(&self, channel: &Rc<Channel>, resources: &[Rc<str>]) {
+        for resource in resources {
+            let mut registered = channel.resources.borrow_mut();
+            if !registered.contains(resource) {
+                registered.push(resource.clone());
+                let mut by_resource = self.by_resource.borrow_mut();
+                by_resource
+                    .entry(resource.clone())
                     .or_default()
                     .push(channel.clone());
             }
         }
     }
 
-    pub(super) fn went(&self, channel: &Rc<Channel>) {
+    pub(super) fn unregister(&self, channel: &Rc<Channel>) {
         for resource in std::mem::take(&mut *channel.resources.borrow_mut()) {
-            let mut all = self.all.borrow_mut();
-            let Some(channels) = all.get_mut(&resource) else {
+            let mut by_resource = self.by_resource.borrow_mut();
+            let Some(channels) = by_resource.get_mut(&resource) else {
                 continue;
             };
-            channels.retain(|one| !Rc::ptr_eq(one, channel));
+            channels.retain(|existing| !Rc::ptr_eq(existing, channel));
             if channels.is_empty() {
-                all.remove(&resource);
+                by_resource.remove(&resource);
             }
         }
     }
 
     /// Returns one connection for each resource.
-    pub(super) fn each(&self) -> Vec<(Rc<str>, Rc<Channel>)> {
-        let all = self.all.borrow();
-        let each = all
+    pub(super) fn one_channel_per_resource(&self) -> Vec<(Rc<str>, Rc<Channel>)> {
+        let by_resource = self.by_resource.borrow();
+        let pairs = by_resource
             .iter()
             .filter_map(|(resource, channels)| Some((resource.clone(), channels.last()?.clone())));
-        each.collect()
+        pairs.collect()
     }
 
     /// Selects the connection for a branch's phase-two call.
@@ -266,41 +282,53 @@ impl Resources {
     /// Source:
     /// apache/incubator-seata:core/src/main/java/org/apache/seata/core/rpc/netty/ChannelManager.java
     /// (`getChannel`).
-    pub(super) fn of(&self, end: &BranchEnd, client: &str) -> Option<Rc<Channel>> {
-        let all = self.all.borrow();
+    pub(super) fn select_channel(
+        &self,
+        end: &BranchEndRequest,
+        client: &str,
+    ) -> Option<Rc<Channel>> {
+        let by_resource = self.by_resource.borrow();
         // Clients register resources as a comma-separated list, so an ID that contains commas was
         // registered as several parts.
-        let (first, more) = if all.contains_key(&*end.resource_id) {
+        let (first, other_parts) = if by_resource.contains_key(&*end.resource_id) {
             (&*end.resource_id, None)
         } else {
             match end.resource_id.split_once(',') {
-                Some((first, more)) => (first, Some(more)),
+                Some((first, other_parts)) => (first, Some(other_parts)),
                 None => return None,
             }
         };
-        let has_all = |channel: &Rc<Channel>| {
-            let known = channel.resources.borrow();
-            let mut parts = more.into_iter().flat_map(|more| more.split(','));
-            parts.all(|part| part.is_empty() || known.iter().any(|one| **one == *part))
+        let has_all_parts = |channel: &Rc<Channel>| {
+            let registered = channel.resources.borrow();
+            let mut parts = other_parts
+                .into_iter()
+                .flat_map(|other_parts| other_parts.split(','));
+            parts.all(|part| {
+                part.is_empty() || registered.iter().any(|candidate| **candidate == *part)
+            })
         };
-        let channels = all.get(first)?.iter().filter(|one| has_all(one));
+        let channels = by_resource
+            .get(first)?
+            .iter()
+            .filter(|candidate| has_all_parts(candidate));
         let channels: Vec<&Rc<Channel>> = channels.collect();
         if end.branch_type == BranchType::Saga {
-            let answers = channels.iter().rfind(|channel| !channel.is_silent());
-            return answers.or(channels.last()).copied().cloned();
+            let responsive = channels.iter().rfind(|channel| !channel.is_silent());
+            return responsive.or(channels.last()).copied().cloned();
         }
         let mut parts = client.splitn(2, ':');
         let application = parts.next().unwrap_or_default();
         let address = parts.next().unwrap_or_default();
         let ip = address.rsplit_once(':').map_or("", |(ip, _)| ip);
         let rank = |channel: &Rc<Channel>| {
-            let of_application = channel.client.borrow().application == application;
+            let is_same_application = channel.client.borrow().application == application;
             let remote = channel.connection.remote();
-            if of_application && remote.to_string() == address {
+            if is_same_application && remote.to_string() == address {
                 Some(3)
-            } else if of_application && remote.ip().to_string() == ip.trim_matches(['[', ']']) {
+            } else if is_same_application && remote.ip().to_string() == ip.trim_matches(['[', ']'])
+            {
                 Some(2)
-            } else if of_application {
+            } else if is_same_application {
                 Some(1)
             } else {
                 (end.branch_type == BranchType::At).then_some(0)

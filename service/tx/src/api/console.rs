@@ -20,12 +20,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Handle;
-use super::admin::number;
+use super::admin::parse_transaction_id;
 use super::peers::Ports;
 use crate::state::{Branch, Decision, Global, Operate, has_failed, is_stopped};
 
 /// Default and maximum time for which a watch request waits for a leader change.
-const WATCH: Duration = Duration::from_secs(28);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(28);
 
 #[derive(Clone)]
 struct Console {
@@ -35,36 +35,39 @@ struct Console {
 
 impl Handle {
     /// Returns the routes of Seata's HTTP port.
-    pub fn console(self, login: Login) -> Router {
+    pub fn console_router(self, login: Login) -> Router {
         let decisions = Router::new()
             .route(
                 "/api/v1/console/globalSession/sendCommitOrRollback",
-                put(retry),
+                put(retry_transaction),
             )
             .route(
                 "/api/v1/console/globalSession/changeGlobalStatus",
-                put(retry_failed),
+                put(retry_failed_transaction),
             )
             .route(
                 "/api/v1/console/globalSession/startGlobalSession",
-                put(start),
+                put(start_transaction),
             )
-            .route("/api/v1/console/globalSession/stopGlobalSession", put(stop))
+            .route(
+                "/api/v1/console/globalSession/stopGlobalSession",
+                put(stop_transaction),
+            )
             .route(
                 "/api/v1/console/globalSession/deleteGlobalSession",
-                delete(forget_decided),
+                delete(delete_transaction),
             )
             .route(
                 "/api/v1/console/globalSession/forceDeleteGlobalSession",
-                delete(forget),
+                delete(force_delete_transaction),
             )
             .route(
                 "/api/v1/console/branchSession/deleteBranchSession",
-                delete(forget_decided_branch),
+                delete(delete_branch),
             )
             .route(
                 "/api/v1/console/branchSession/forceDeleteBranchSession",
-                delete(forget_branch),
+                delete(force_delete_branch),
             )
             .route(
                 "/api/v1/console/branchSession/stopBranchSession",
@@ -74,18 +77,21 @@ impl Handle {
                 "/api/v1/console/branchSession/startBranchSession",
                 put(start_branch),
             )
-            .route("/api/v1/console/globalLock/delete", delete(free_row));
+            .route(
+                "/api/v1/console/globalLock/delete",
+                delete(release_row_lock),
+            );
         let queries = Router::new()
-            .route("/metadata/v1/cluster", get(cluster))
-            .route("/metadata/v1/watch", post(watch))
-            .route("/api/v1/console/globalSession/query", get(sessions_query))
-            .route("/api/v1/console/globalLock/query", get(locks_query))
-            .route("/api/v1/console/globalLock/check", get(branch_check));
+            .route("/metadata/v1/cluster", get(get_cluster))
+            .route("/metadata/v1/watch", post(watch_leader))
+            .route("/api/v1/console/globalSession/query", get(query_sessions))
+            .route("/api/v1/console/globalLock/query", get(query_locks))
+            .route("/api/v1/console/globalLock/check", get(check_branch_exists));
         Router::new()
             .route("/api/v1/auth/login", post(log_in))
             .route("/health", get(async || "ok\n"))
-            .merge(login.require(Role::Viewer, rejected, queries))
-            .merge(login.require(Role::Operator, rejected, decisions))
+            .merge(login.require_role(Role::Viewer, rejection_response, queries))
+            .merge(login.require_role(Role::Operator, rejection_response, decisions))
             .with_state(Console {
                 handle: self,
                 login,
@@ -93,16 +99,16 @@ impl Handle {
     }
 }
 
-fn rejected(status: StatusCode, why: &str) -> Response {
-    failed(status, status.as_str(), why)
+fn rejection_response(status: StatusCode, reason: &str) -> Response {
+    error_response(status, status.as_str(), reason)
 }
 
-fn failed(code: StatusCode, text: &str, why: impl ToString) -> Response {
-    let said = json!({ "code": text, "message": why.to_string(), "success": false });
-    (code, Json(said)).into_response()
+fn error_response(code: StatusCode, text: &str, reason: impl ToString) -> Response {
+    let body = json!({ "code": text, "message": reason.to_string(), "success": false });
+    (code, Json(body)).into_response()
 }
 
-fn succeeded(data: impl Into<Value>) -> Response {
+fn success_response(data: impl Into<Value>) -> Response {
     let data = data.into();
     Json(json!({ "code": "200", "message": "success", "success": true, "data": data }))
         .into_response()
@@ -116,41 +122,44 @@ struct Credentials {
 
 async fn log_in(State(console): State<Console>, Json(user): Json<Credentials>) -> Response {
     match console.login.log_in(&user.username, &user.password).await {
-        Ok(token) => succeeded(format!("Bearer {token}")),
+        Ok(token) => success_response(format!("Bearer {token}")),
         Err(error @ AuthError::Unavailable) => {
-            rejected(StatusCode::SERVICE_UNAVAILABLE, &error.to_string())
+            rejection_response(StatusCode::SERVICE_UNAVAILABLE, &error.to_string())
         }
-        Err(_) => rejected(StatusCode::UNAUTHORIZED, "login failed"),
+        Err(_) => rejection_response(StatusCode::UNAUTHORIZED, "login failed"),
     }
 }
 
-fn endpoint(address: &str) -> Value {
+fn endpoint_json(address: &str) -> Value {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, "0"));
     json!({ "host": host.trim_matches(['[', ']']), "port": port.parse::<u16>().unwrap_or(0) })
 }
 
 #[derive(Deserialize, Default)]
 #[serde(default)]
-struct Of {
+struct ClusterQuery {
     group: String,
 }
 
-async fn cluster(State(console): State<Console>, Query(of): Query<Of>) -> Response {
-    let group = if of.group.is_empty() {
+async fn get_cluster(
+    State(console): State<Console>,
+    Query(query): Query<ClusterQuery>,
+) -> Response {
+    let group = if query.group.is_empty() {
         "default"
     } else {
-        &of.group
+        &query.group
     };
-    let (nodes, leadership) = console.handle.nodes().await;
-    let node = |one: &(String, Ports)| {
-        let (name, at) = one;
-        let leads = leadership.leader.as_deref() == Some(name.as_str());
+    let (nodes, leadership) = console.handle.cluster_nodes().await;
+    let node = |member: &(String, Ports)| {
+        let (name, ports) = member;
+        let is_leader = leadership.leader.as_deref() == Some(name.as_str());
         json!({
-            "control": endpoint(&at.control),
-            "transaction": endpoint(&at.transaction),
-            "internal": endpoint(name),
+            "control": endpoint_json(&ports.control),
+            "transaction": endpoint_json(&ports.transaction),
+            "internal": endpoint_json(name),
             "group": group,
-            "role": if leads { "LEADER" } else { "FOLLOWER" },
+            "role": if is_leader { "LEADER" } else { "FOLLOWER" },
             "version": "2.0.0",
             "metadata": {},
         })
@@ -161,20 +170,23 @@ async fn cluster(State(console): State<Console>, Query(of): Query<Of>) -> Respon
 
 /// Responds when there is a leader in a term that differs from the client's, or when the watch
 /// times out.
-async fn watch(
+async fn watch_leader(
     State(console): State<Console>,
     Form(terms): Form<HashMap<String, String>>,
 ) -> StatusCode {
     let timeout = terms.get("timeout").and_then(|ms| ms.parse().ok());
-    let timeout = timeout.map_or(WATCH, Duration::from_millis).min(WATCH);
-    let known: Vec<u64> = terms
+    let timeout = timeout
+        .map_or(WATCH_TIMEOUT, Duration::from_millis)
+        .min(WATCH_TIMEOUT);
+    let client_terms: Vec<u64> = terms
         .iter()
         .filter(|(name, _)| *name != "timeout")
         .filter_map(|(_, term)| term.parse().ok())
         .collect();
     let mut leadership = console.handle.leadership();
-    let changed = leadership
-        .wait_for(|now| now.leader.is_some() && known.iter().any(|term| *term != now.epoch));
+    let changed = leadership.wait_for(|current| {
+        current.leader.is_some() && client_terms.iter().any(|term| *term != current.epoch)
+    });
     match tokio::time::timeout(timeout, changed).await {
         Ok(_) => StatusCode::OK,
         Err(_) => StatusCode::NOT_MODIFIED,
@@ -183,7 +195,7 @@ async fn watch(
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Sessions {
+struct SessionsQuery {
     xid: String,
     application_id: String,
     transaction_name: String,
@@ -195,7 +207,7 @@ struct Sessions {
     time_end: Option<u64>,
 }
 
-impl Default for Sessions {
+impl Default for SessionsQuery {
     fn default() -> Self {
         Self {
             xid: String::new(),
@@ -212,54 +224,57 @@ impl Default for Sessions {
 }
 
 /// Builds a paginated response in the console's format.
-fn page(all: Vec<Value>, total: usize, number: usize, size: usize) -> Response {
+fn page_response(items: Vec<Value>, total: usize, page_number: usize, size: usize) -> Response {
     Json(json!({
         "code": "200", "message": "success", "success": true,
-        "pageNum": number, "pageSize": size, "total": total, "pages": total.div_ceil(size.max(1)),
-        "data": all,
+        "pageNum": page_number, "pageSize": size, "total": total, "pages": total.div_ceil(size.max(1)),
+        "data": items,
     }))
     .into_response()
 }
 
-async fn sessions_query(State(console): State<Console>, Query(asked): Query<Sessions>) -> Response {
-    let state = console.handle.state().lock().frozen();
+async fn query_sessions(
+    State(console): State<Console>,
+    Query(query): Query<SessionsQuery>,
+) -> Response {
+    let state = console.handle.state().lock().freeze();
     let mut ids: Vec<i64> = state
         .globals()
         .filter(|global| {
             let begun_ms = global.begun_ms;
-            (asked.xid.is_empty() || global.xid() == asked.xid)
-                && global.origin.application.contains(&asked.application_id)
-                && global.origin.name.contains(&asked.transaction_name)
-                && asked
+            (query.xid.is_empty() || global.xid() == query.xid)
+                && global.origin.application.contains(&query.application_id)
+                && global.origin.name.contains(&query.transaction_name)
+                && query
                     .status
                     .is_none_or(|status| global.status.byte() == status)
-                && asked.time_start.is_none_or(|start| begun_ms >= start)
-                && asked.time_end.is_none_or(|end| begun_ms <= end)
+                && query.time_start.is_none_or(|start| begun_ms >= start)
+                && query.time_end.is_none_or(|end| begun_ms <= end)
         })
         .map(|global| global.id)
         .collect();
     ids.sort_unstable();
-    let size = asked.page_size.clamp(1, 1_000);
-    let from = asked.page_num.saturating_sub(1).saturating_mul(size);
-    let here = ids.iter().skip(from).take(size);
-    let here = here.filter_map(|id| state.global(*id));
-    let here = here
-        .map(|global| session(global, asked.with_branch))
+    let size = query.page_size.clamp(1, 1_000);
+    let from = query.page_num.saturating_sub(1).saturating_mul(size);
+    let items = ids.iter().skip(from).take(size);
+    let items = items.filter_map(|id| state.global(*id));
+    let items = items
+        .map(|global| session_json(global, query.with_branch))
         .collect();
-    page(here, ids.len(), asked.page_num, size)
+    page_response(items, ids.len(), query.page_num, size)
 }
 
-fn session(global: &Global, with_branches: bool) -> Value {
-    let branch = |one: &Branch| {
+fn session_json(global: &Global, with_branches: bool) -> Value {
+    let branch = |entry: &Branch| {
         json!({
             "xid": global.xid(),
             "transactionId": global.id.to_string(),
-            "branchId": one.id.to_string(),
-            "resourceId": &*one.resource,
-            "branchType": one.branch_type.name(),
-            "status": one.status.byte(),
-            "clientId": &*one.client,
-            "applicationData": one.application_data,
+            "branchId": entry.id.to_string(),
+            "resourceId": &*entry.resource,
+            "branchType": entry.branch_type.name(),
+            "status": entry.status.byte(),
+            "clientId": &*entry.client,
+            "applicationData": entry.application_data,
         })
     };
     let branches: Vec<Value> = if with_branches {
@@ -282,7 +297,7 @@ fn session(global: &Global, with_branches: bool) -> Value {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct LocksAsked {
+struct LocksQuery {
     xid: String,
     table_name: String,
     resource_id: String,
@@ -290,7 +305,7 @@ struct LocksAsked {
     page_size: usize,
 }
 
-impl Default for LocksAsked {
+impl Default for LocksQuery {
     fn default() -> Self {
         Self {
             xid: String::new(),
@@ -302,23 +317,23 @@ impl Default for LocksAsked {
     }
 }
 
-async fn locks_query(State(console): State<Console>, Query(asked): Query<LocksAsked>) -> Response {
-    let state = console.handle.state().lock().frozen();
-    let size = asked.page_size.clamp(1, 1_000);
-    let from = asked.page_num.saturating_sub(1).saturating_mul(size);
-    let (mut total, mut here) = (0, Vec::new());
+async fn query_locks(State(console): State<Console>, Query(query): Query<LocksQuery>) -> Response {
+    let state = console.handle.state().lock().freeze();
+    let size = query.page_size.clamp(1, 1_000);
+    let from = query.page_num.saturating_sub(1).saturating_mul(size);
+    let (mut total, mut items) = (0, Vec::new());
     for lock in state.locks() {
         let (table, key) = lock.row.split_once(':').unwrap_or((&lock.row, ""));
         let xid = state.global(lock.transaction).map(Global::xid);
         let xid = xid.unwrap_or_default();
-        let wanted = (asked.xid.is_empty() || asked.xid == xid)
-            && (asked.table_name.is_empty() || asked.table_name == table)
-            && lock.resource.contains(&asked.resource_id);
-        if !wanted {
+        let is_match = (query.xid.is_empty() || query.xid == xid)
+            && (query.table_name.is_empty() || query.table_name == table)
+            && lock.resource.contains(&query.resource_id);
+        if !is_match {
             continue;
         }
         if (from..from + size).contains(&total) {
-            here.push(json!({
+            items.push(json!({
                 "xid": xid,
                 "transactionId": lock.transaction.to_string(),
                 "branchId": lock.branch.to_string(),
@@ -330,12 +345,12 @@ async fn locks_query(State(console): State<Console>, Query(asked): Query<LocksAs
         }
         total += 1;
     }
-    page(here, total, asked.page_num, size)
+    page_response(items, total, query.page_num, size)
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct OneXid {
+struct XidQuery {
     xid: String,
     #[serde(default)]
     branch_id: i64,
@@ -347,20 +362,32 @@ struct OneXid {
     pk: String,
 }
 
-async fn retry(State(console): State<Console>, Query(of): Query<OneXid>) -> Response {
-    decide(&console, &of, Decision::Retry, |_| true).await
+async fn retry_transaction(
+    State(console): State<Console>,
+    Query(query): Query<XidQuery>,
+) -> Response {
+    apply_decision(&console, &query, Decision::Retry, |_| true).await
 }
 
-async fn retry_failed(State(console): State<Console>, Query(of): Query<OneXid>) -> Response {
-    decide(&console, &of, Decision::Retry, has_failed).await
+async fn retry_failed_transaction(
+    State(console): State<Console>,
+    Query(query): Query<XidQuery>,
+) -> Response {
+    apply_decision(&console, &query, Decision::Retry, has_failed).await
 }
 
-async fn start(State(console): State<Console>, Query(of): Query<OneXid>) -> Response {
-    decide(&console, &of, Decision::Retry, is_stopped).await
+async fn start_transaction(
+    State(console): State<Console>,
+    Query(query): Query<XidQuery>,
+) -> Response {
+    apply_decision(&console, &query, Decision::Retry, is_stopped).await
 }
 
-async fn stop(State(console): State<Console>, Query(of): Query<OneXid>) -> Response {
-    decide(&console, &of, Decision::Stop, |_| true).await
+async fn stop_transaction(
+    State(console): State<Console>,
+    Query(query): Query<XidQuery>,
+) -> Response {
+    apply_decision(&console, &query, Decision::Stop, |_| true).await
 }
 
 /// Returns whether a transaction or its branches may be deleted without force: it has failed, was
@@ -376,59 +403,71 @@ fn is_deletable(status: GlobalStatus) -> bool {
         )
 }
 
-async fn forget_decided(State(console): State<Console>, Query(of): Query<OneXid>) -> Response {
-    decide(&console, &of, Decision::Forget, is_deletable).await
-}
-
-async fn forget_decided_branch(
+async fn delete_transaction(
     State(console): State<Console>,
-    Query(of): Query<OneXid>,
+    Query(query): Query<XidQuery>,
 ) -> Response {
-    decide(&console, &of, Decision::ForgetBranch, is_deletable).await
+    apply_decision(&console, &query, Decision::Forget, is_deletable).await
 }
 
-async fn forget(State(console): State<Console>, Query(of): Query<OneXid>) -> Response {
-    decide(&console, &of, Decision::Forget, |_| true).await
+async fn delete_branch(State(console): State<Console>, Query(query): Query<XidQuery>) -> Response {
+    apply_decision(&console, &query, Decision::ForgetBranch, is_deletable).await
 }
 
-async fn forget_branch(State(console): State<Console>, Query(of): Query<OneXid>) -> Response {
-    decide(&console, &of, Decision::ForgetBranch, |_| true).await
+async fn force_delete_transaction(
+    State(console): State<Console>,
+    Query(query): Query<XidQuery>,
+) -> Response {
+    apply_decision(&console, &query, Decision::Forget, |_| true).await
 }
 
-async fn stop_branch(State(console): State<Console>, Query(of): Query<OneXid>) -> Response {
-    decide(&console, &of, Decision::StopBranch, |_| true).await
+async fn force_delete_branch(
+    State(console): State<Console>,
+    Query(query): Query<XidQuery>,
+) -> Response {
+    apply_decision(&console, &query, Decision::ForgetBranch, |_| true).await
 }
 
-async fn start_branch(State(console): State<Console>, Query(of): Query<OneXid>) -> Response {
-    decide(&console, &of, Decision::StartBranch, |_| true).await
+async fn stop_branch(State(console): State<Console>, Query(query): Query<XidQuery>) -> Response {
+    apply_decision(&console, &query, Decision::StopBranch, |_| true).await
 }
 
-async fn free_row(State(console): State<Console>, Query(of): Query<OneXid>) -> Response {
-    decide(&console, &of, Decision::FreeRow, |_| true).await
+async fn start_branch(State(console): State<Console>, Query(query): Query<XidQuery>) -> Response {
+    apply_decision(&console, &query, Decision::StartBranch, |_| true).await
 }
 
-async fn branch_check(State(console): State<Console>, Query(of): Query<OneXid>) -> Response {
+async fn release_row_lock(
+    State(console): State<Console>,
+    Query(query): Query<XidQuery>,
+) -> Response {
+    apply_decision(&console, &query, Decision::FreeRow, |_| true).await
+}
+
+async fn check_branch_exists(
+    State(console): State<Console>,
+    Query(query): Query<XidQuery>,
+) -> Response {
     let state = console.handle.state().lock();
-    let global = number(&of.xid).and_then(|id| state.global(id));
-    let is_there = global.is_some_and(|global| {
+    let global = parse_transaction_id(&query.xid).and_then(|id| state.global(id));
+    let exists = global.is_some_and(|global| {
         let mut branches = global.branches.iter();
-        branches.any(|branch| branch.id == of.branch_id)
+        branches.any(|branch| branch.id == query.branch_id)
     });
-    succeeded(is_there)
+    success_response(exists)
 }
 
 /// Applies a console operation if `allowed` accepts the transaction's status.
 ///
 /// Source:
 /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/console/impl/AbstractGlobalService.java.
-async fn decide(
+async fn apply_decision(
     console: &Console,
-    of: &OneXid,
+    query: &XidQuery,
     decision: Decision,
     allowed: impl Fn(GlobalStatus) -> bool,
 ) -> Response {
-    let Some(id) = number(&of.xid) else {
-        return failed(StatusCode::BAD_REQUEST, "400", "invalid XID");
+    let Some(id) = parse_transaction_id(&query.xid) else {
+        return error_response(StatusCode::BAD_REQUEST, "400", "invalid XID");
     };
     let status = console
         .handle
@@ -437,28 +476,28 @@ async fn decide(
         .global(id)
         .map(|global| global.status);
     if let Some(status) = status.filter(|status| !allowed(*status)) {
-        let why = format!(
+        let reason = format!(
             "this operation is not allowed for a transaction with status {}",
             status.name()
         );
-        return failed(StatusCode::BAD_REQUEST, "400", why);
+        return error_response(StatusCode::BAD_REQUEST, "400", reason);
     }
     let mut operate = Operate {
         transaction: id,
         decision: decision as u32,
-        branch: of.branch_id,
+        branch: query.branch_id,
         ..Operate::default()
     };
     if decision == Decision::FreeRow {
-        operate.resource.clone_from(&of.resource_id);
-        operate.row = format!("{}:{}", of.table_name, of.pk);
+        operate.resource.clone_from(&query.resource_id);
+        operate.row = format!("{}:{}", query.table_name, query.pk);
     }
-    match console.handle.operate(operate).await {
-        Ok(status) => succeeded(status),
+    match console.handle.submit_decision(operate).await {
+        Ok(status) => success_response(status),
         Err(error) => {
             let status = StatusCode::from_u16(error.status);
             let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-            failed(status, status.as_str(), error.message)
+            error_response(status, status.as_str(), error.message)
         }
     }
 }

@@ -27,7 +27,7 @@ use diwan_service_host::{Barrier, Proposer};
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
-use crate::state::{Shared, Signal};
+use crate::state::{SharedCoordinator, Signal};
 use peers::{PeerOperation, PeerRequest, PeerResponse, Ports};
 use queue::RequestQueue;
 
@@ -46,7 +46,7 @@ pub struct Options {
     /// Connection limits. The server always uses one worker thread.
     pub server: ServerOptions,
     /// Replicated state of the coordinator.
-    pub shared: Shared,
+    pub shared: SharedCoordinator,
     /// Notifications from the log.
     pub signals: mpsc::UnboundedReceiver<Signal>,
     /// Proposer that appends entries to the log.
@@ -54,7 +54,7 @@ pub struct Options {
     /// Read barrier that confirms leadership before the state is read.
     pub barrier: Arc<dyn Barrier>,
     /// The other nodes of the cluster, or `None` for a standalone node.
-    pub nodes: Option<peers::Nodes>,
+    pub nodes: Option<peers::ClusterNodes>,
     /// Timeout for requests that have no safe error response, such as a commit. See
     /// [`DECISION_TIMEOUT`].
     pub decision_timeout: Duration,
@@ -77,7 +77,7 @@ pub fn server_options() -> ServerOptions {
 /// timeout of Seata clients.
 pub const DECISION_TIMEOUT: Duration = Duration::from_secs(25);
 
-pub use peers::{Nodes, TX_CLASS};
+pub use peers::{ClusterNodes, TX_CLASS};
 
 /// The current leader and its epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -111,9 +111,9 @@ pub struct Handle {
     addr: SocketAddr,
     tasks: mpsc::UnboundedSender<Task>,
     server: Arc<Mutex<Option<Server>>>,
-    shared: Shared,
+    shared: SharedCoordinator,
     ports: Ports,
-    nodes: Option<Nodes>,
+    nodes: Option<ClusterNodes>,
     leadership: watch::Receiver<Leadership>,
 }
 
@@ -123,23 +123,23 @@ impl Handle {
     }
 
     /// Returns the responsive nodes with their addresses, and the current leader.
-    async fn nodes(&self) -> (Vec<(String, Ports)>, Leadership) {
-        let own = self.nodes.as_ref().map_or("", |nodes| &*nodes.name);
-        let mut all = vec![(own.to_owned(), self.ports.clone())];
+    async fn cluster_nodes(&self) -> (Vec<(String, Ports)>, Leadership) {
+        let own_name = self.nodes.as_ref().map_or("", |nodes| &*nodes.name);
+        let mut members = vec![(own_name.to_owned(), self.ports.clone())];
         if let Some(nodes) = &self.nodes {
-            let others = nodes.all.borrow().clone();
-            for other in others.into_iter().filter(|other| *other != nodes.name) {
-                let said = PeerRequest {
+            let peer_names = nodes.members.borrow().clone();
+            for peer in peer_names.into_iter().filter(|peer| *peer != nodes.name) {
+                let request = PeerRequest {
                     kind: Some(PeerOperation::Ports(true)),
                 };
-                let called = nodes.caller.request(&other, said.encode_to_vec().into());
-                let answered = tokio::time::timeout(PORTS_TIMEOUT, called).await;
-                let answered = answered.ok().and_then(Result::ok);
-                let answered = answered.and_then(|content| PeerResponse::decode(&content[..]).ok());
-                all.extend(answered.and_then(|answered| Some((other, answered.ports?))));
+                let response_future = nodes.caller.request(&peer, request.encode_to_vec().into());
+                let response = tokio::time::timeout(PORTS_TIMEOUT, response_future).await;
+                let response = response.ok().and_then(Result::ok);
+                let response = response.and_then(|content| PeerResponse::decode(&content[..]).ok());
+                members.extend(response.and_then(|response| Some((peer, response.ports?))));
             }
         }
-        (all, self.leadership.borrow().clone())
+        (members, self.leadership.borrow().clone())
     }
 
     /// Returns the address on which clients connect.
@@ -148,7 +148,7 @@ impl Handle {
     }
 
     /// Returns this node's replica of the state.
-    pub fn state(&self) -> &Shared {
+    pub fn state(&self) -> &SharedCoordinator {
         &self.shared
     }
 
@@ -163,12 +163,15 @@ impl Handle {
         let state = self.shared.lock();
         let mut status = Status {
             connections: self.connections() as u64,
-            begun: state.begun(),
-            ended: state.ended().filter(|(_, count)| *count > 0).collect(),
+            begun: state.begun_count(),
+            ended: state
+                .ended_counts()
+                .filter(|(_, count)| *count > 0)
+                .collect(),
             locked_rows: state.locked_rows() as u64,
             ..Status::default()
         };
-        let frozen = state.frozen();
+        let frozen = state.freeze();
         drop(state);
         for global in frozen.globals() {
             *status.open.entry(global.status).or_default() += 1;
@@ -177,11 +180,15 @@ impl Handle {
         status
     }
 
-    /// Handles a request from another node. `answer` is called with the response, unless the
+    /// Handles a request from another node. `respond` is called with the response, unless the
     /// request is malformed.
-    pub fn received(&self, content: Bytes, answer: impl FnOnce(Bytes) + Send + 'static) {
+    pub fn handle_peer_request(
+        &self,
+        content: Bytes,
+        respond: impl FnOnce(Bytes) + Send + 'static,
+    ) {
         let _ = self.tasks.send(Box::new(move |queue| {
-            peers::received(queue, &content, Box::new(answer));
+            peers::handle_request(queue, &content, Box::new(respond));
         }));
     }
 
@@ -200,8 +207,8 @@ impl Handle {
 /// # Errors
 ///
 /// Returns an error if the address cannot be bound or the thread cannot be spawned.
-pub fn start(options: Options) -> io::Result<Handle> {
-    let (tasks, todo) = mpsc::unbounded_channel();
+pub fn start_coordinator(options: Options) -> io::Result<Handle> {
+    let (tasks, task_receiver) = mpsc::unbounded_channel();
     let mut server = options.server.clone();
     server.workers = Some(1);
     let (listen, shared) = (options.listen, options.shared.clone());
@@ -212,9 +219,9 @@ pub fn start(options: Options) -> io::Result<Handle> {
             control: options.control.clone(),
         },
     );
-    let (leadership, leadership_seen) = watch::channel(Leadership::default());
-    let protocol: Arc<dyn Protocol> = Arc::new(Seata {
-        once: Mutex::new(Some((options, todo, leadership))),
+    let (leadership, leadership_receiver) = watch::channel(Leadership::default());
+    let protocol: Arc<dyn Protocol> = Arc::new(SeataProtocol {
+        startup: Mutex::new(Some((options, task_receiver, leadership))),
         tasks: tasks.clone(),
     });
     let server = Server::start(listen, vec![protocol], server)?;
@@ -225,27 +232,27 @@ pub fn start(options: Options) -> io::Result<Handle> {
         shared,
         ports,
         nodes,
-        leadership: leadership_seen,
+        leadership: leadership_receiver,
     })
 }
 
-type Beginning = (
+type WorkerStartup = (
     Options,
     mpsc::UnboundedReceiver<Task>,
     watch::Sender<Leadership>,
 );
 
-struct Seata {
-    once: Mutex<Option<Beginning>>,
+struct SeataProtocol {
+    startup: Mutex<Option<WorkerStartup>>,
     tasks: mpsc::UnboundedSender<Task>,
 }
 
-impl Protocol for Seata {
+impl Protocol for SeataProtocol {
     fn recognize(&self, first: &[u8]) -> Recognition {
-        let known = first.len().min(MAGIC.len());
-        if first[..known] != MAGIC[..known] {
+        let prefix_len = first.len().min(MAGIC.len());
+        if first[..prefix_len] != MAGIC[..prefix_len] {
             Recognition::No
-        } else if known < MAGIC.len() {
+        } else if prefix_len < MAGIC.len() {
             Recognition::More
         } else {
             Recognition::Yes
@@ -253,15 +260,15 @@ impl Protocol for Seata {
     }
 
     fn worker(&self) -> Box<dyn ProtocolWorker> {
-        let once = self
-            .once
+        let startup = self
+            .startup
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         // There is only one worker, so this runs once.
-        let queue = once.map(|(options, todo, leadership)| {
+        let queue = startup.map(|(options, task_receiver, leadership)| {
             let (queue, signals) = RequestQueue::new(options, self.tasks.clone(), leadership);
-            tokio::task::spawn_local(queue.clone().run(todo, signals));
+            tokio::task::spawn_local(queue.clone().run(task_receiver, signals));
             queue
         });
         Box::new(Worker { queue })

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_seata::{BranchEnd, BranchStatus, BranchType};
+use diwan_seata::{BranchEndRequest, BranchStatus, BranchType};
 use diwan_service_host::Caller;
 use prost::{Message, Oneof};
 use tokio::sync::watch;
@@ -19,11 +19,11 @@ pub const TX_CLASS: &str = "diwan.tx";
 
 /// Connection to the other coordinator nodes.
 #[derive(Clone)]
-pub struct Nodes {
+pub struct ClusterNodes {
     /// Name of this node.
     pub name: String,
     /// Current names of all nodes.
-    pub all: watch::Receiver<Vec<String>>,
+    pub members: watch::Receiver<Vec<String>>,
     /// Sends requests to the other nodes.
     pub caller: Arc<dyn Caller>,
 }
@@ -42,10 +42,10 @@ pub(super) enum PeerOperation {
     Operation(Operation),
     /// A read forwarded to the leader.
     #[prost(message, tag = "2")]
-    Read(Read),
+    Read(ReadQuery),
     /// A phase-two call that the leader delegates to this node.
     #[prost(message, tag = "3")]
-    Call(Call),
+    Call(BranchCall),
     /// A request for the node's advertised addresses.
     #[prost(bool, tag = "4")]
     Ports(bool),
@@ -64,16 +64,16 @@ pub(super) struct Ports {
 
 /// A query for the status of a transaction or for the availability of row locks.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Read {
+pub(super) struct ReadQuery {
     #[prost(sint64, tag = "1")]
     pub(super) transaction: i64,
     /// Rows to check for lock conflicts. If absent, the transaction's status is queried.
     #[prost(message, optional, tag = "2")]
-    pub(super) rows: Option<Rows>,
+    pub(super) rows: Option<LockRows>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Rows {
+pub(super) struct LockRows {
     #[prost(string, tag = "1")]
     pub(super) resource: String,
     #[prost(string, tag = "2")]
@@ -81,7 +81,7 @@ pub(super) struct Rows {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Call {
+pub(super) struct BranchCall {
     #[prost(bool, tag = "1")]
     commit: bool,
     #[prost(string, tag = "2")]
@@ -98,8 +98,8 @@ pub(super) struct Call {
     client: String,
 }
 
-impl Call {
-    pub(super) fn new(commit: bool, end: &BranchEnd, client: &str) -> Self {
+impl BranchCall {
+    pub(super) fn new(commit: bool, end: &BranchEndRequest, client: &str) -> Self {
         Self {
             commit,
             xid: end.xid.clone(),
@@ -136,47 +136,49 @@ pub(super) struct PeerResponse {
 }
 
 impl PeerResponse {
-    fn call(result: CallResult) -> Self {
+    fn from_call_result(result: CallResult) -> Self {
         match result {
             Ok(status) => Self {
                 status: Some(status.byte().into()),
                 ..Self::default()
             },
-            Err(why) => Self {
-                why: Some(why),
+            Err(reason) => Self {
+                why: Some(reason),
                 ..Self::default()
             },
         }
     }
 
     /// Returns the result of a call, or `None` if the node has no resource manager for the branch.
-    pub(super) fn into_call(self) -> Option<CallResult> {
+    pub(super) fn into_call_result(self) -> Option<CallResult> {
         if self.nobody {
             return None;
         }
         let status = self.status.and_then(|status| u8::try_from(status).ok());
-        let why = self.why.unwrap_or_default();
-        Some(status.and_then(BranchStatus::from_byte).ok_or(why))
+        let reason = self.why.unwrap_or_default();
+        Some(status.and_then(BranchStatus::from_byte).ok_or(reason))
     }
 }
 
 pub(super) type Reply = Box<dyn FnOnce(Bytes) + Send>;
 
-pub(super) fn reply(reply: Reply, answered: &PeerResponse) {
-    reply(answered.encode_to_vec().into());
+pub(super) fn send_reply(reply: Reply, response: &PeerResponse) {
+    reply(response.encode_to_vec().into());
 }
 
 /// Handles a request from another node.
-pub(super) fn received(queue: &Rc<RequestQueue>, content: &Bytes, to: Reply) {
-    let said = PeerRequest::decode(&content[..])
+pub(super) fn handle_request(queue: &Rc<RequestQueue>, content: &Bytes, reply_to: Reply) {
+    let request = PeerRequest::decode(&content[..])
         .ok()
-        .and_then(|said| said.kind);
-    match said {
-        Some(PeerOperation::Operation(operation)) => queue.submit(operation, ReplyTo::Peer(to)),
-        Some(PeerOperation::Read(read)) => queue.read(read, ReplyTo::Peer(to)),
+        .and_then(|request| request.kind);
+    match request {
+        Some(PeerOperation::Operation(operation)) => {
+            queue.submit(operation, ReplyTo::Peer(reply_to))
+        }
+        Some(PeerOperation::Read(read)) => queue.submit_read(read, ReplyTo::Peer(reply_to)),
         Some(PeerOperation::Call(call)) => {
             let branch_type = u8::try_from(call.branch_type).ok();
-            let end = BranchEnd {
+            let end = BranchEndRequest {
                 xid: call.xid,
                 branch_id: call.branch,
                 branch_type: branch_type
@@ -185,14 +187,16 @@ pub(super) fn received(queue: &Rc<RequestQueue>, content: &Bytes, to: Reply) {
                 resource_id: call.resource,
                 application_data: call.application_data,
             };
-            match queue.channel_of(&end, &call.client) {
-                Some(channel) => channel.call(
+            match queue.select_channel(&end, &call.client) {
+                Some(channel) => channel.call_branch(
                     call.commit,
                     end,
-                    Box::new(|result| reply(to, &PeerResponse::call(result))),
+                    Box::new(|result| {
+                        send_reply(reply_to, &PeerResponse::from_call_result(result))
+                    }),
                 ),
-                None => reply(
-                    to,
+                None => send_reply(
+                    reply_to,
                     &PeerResponse {
                         nobody: true,
                         ..PeerResponse::default()
@@ -200,8 +204,8 @@ pub(super) fn received(queue: &Rc<RequestQueue>, content: &Bytes, to: Reply) {
                 ),
             }
         }
-        Some(PeerOperation::Ports(_)) => reply(
-            to,
+        Some(PeerOperation::Ports(_)) => send_reply(
+            reply_to,
             &PeerResponse {
                 ports: Some(queue.ports.clone()),
                 ..PeerResponse::default()

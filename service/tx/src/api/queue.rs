@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_seata::{BranchEnd, BranchType, ExceptionCode, GlobalStatus, Message as Spoken};
+use diwan_seata::{BranchEndRequest, BranchType, ExceptionCode, GlobalStatus, Message as Spoken};
 use diwan_service_host::{
     AttemptError, Barrier, Batch, Batcher, CallError, Leader, Proposer, Service as _,
 };
@@ -16,35 +16,37 @@ use prost::Message;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
-use super::call::{CallResult, Channel, Resources};
-use super::peers::{self, Call, PeerOperation, PeerRequest, PeerResponse, Ports, Read, Reply};
-use super::request::{Rejection, Responder, Shape, message};
+use super::call::{CallResult, Channel, ResourceChannels};
+use super::peers::{
+    self, BranchCall, PeerOperation, PeerRequest, PeerResponse, Ports, ReadQuery, Reply,
+};
+use super::request::{Rejection, Responder, ResponseKind, to_seata_response};
 use super::{Leadership, Options, Task};
 use crate::state::{
-    CommandResult, Coordinator, Effect, Ended, Global, Kind, Operation, Shared, Signal,
+    CommandResult, Coordinator, Effect, Ended, Global, Kind, Operation, SharedCoordinator, Signal,
 };
 
 /// How long to retry while there is no leader. Clients give up after 30 s.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between retries.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Interval between checks for due timeouts and retries.
-const TICK: Duration = Duration::from_millis(50);
+const TICK_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before resource managers are first told to delete old undo logs. The request is then
 /// repeated daily, for logs older than `UNDO_LOG_DAYS`.
 ///
 /// Source:
 /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/coordinator/DefaultCoordinator.java
 /// (`undoLogDelete`).
-const FIRST_UNDO_LOG_DELETE: Duration = Duration::from_secs(3 * 60);
-const UNDO_LOG_DELETE: Duration = Duration::from_secs(24 * 60 * 60);
+const FIRST_UNDO_LOG_DELETE_DELAY: Duration = Duration::from_secs(3 * 60);
+const UNDO_LOG_DELETE_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 const UNDO_LOG_DAYS: i16 = 7;
 /// Maximum number of pending requests. Further requests are rejected.
 const REQUESTS_MAX: usize = 100_000;
 
 /// Recipient of a response.
 pub(super) enum ReplyTo {
-    Client(Responder, Shape),
+    Client(Responder, ResponseKind),
     /// Another node, which forwarded the request to this node as the leader.
     Peer(Reply),
     /// A caller on this node, such as the admin API.
@@ -66,25 +68,25 @@ enum LogReply {
 }
 
 pub(super) struct RequestQueue {
-    shared: Shared,
+    shared: SharedCoordinator,
     propose: Arc<dyn Proposer>,
     barrier: Arc<dyn Barrier>,
     decision_timeout: Duration,
-    nodes: Option<peers::Nodes>,
+    nodes: Option<peers::ClusterNodes>,
     tasks: mpsc::UnboundedSender<Task>,
     /// Prefix of the XIDs that this node creates.
     pub(super) label: String,
-    resources: Resources,
-    leads: Cell<bool>,
+    resources: ResourceChannels,
+    is_leader: Cell<bool>,
     leadership: watch::Sender<Leadership>,
     /// Advertised addresses of this node.
     pub(super) ports: Ports,
-    waking: Notify,
+    flush_needed: Notify,
     batcher: RefCell<Batcher<Coordinator, PendingRequest>>,
-    reads: RefCell<Vec<(Read, PendingRequest)>>,
-    next: Cell<u64>,
+    reads: RefCell<Vec<(ReadQuery, PendingRequest)>>,
+    next_batch_id: Cell<u64>,
     proposed: RefCell<HashMap<u64, Batch<Coordinator, PendingRequest>>>,
-    reading: RefCell<HashMap<u64, Vec<(Read, PendingRequest)>>>,
+    reads_at_barrier: RefCell<HashMap<u64, Vec<(ReadQuery, PendingRequest)>>>,
     /// Commit and rollback requests that wait for the first round of phase two, by transaction.
     waiting: RefCell<HashMap<i64, Vec<(Operation, PendingRequest)>>>,
     /// Transactions whose commit or rollback is being written to the log.
@@ -92,8 +94,8 @@ pub(super) struct RequestQueue {
     /// Transactions in `deciding` that settled before the result of their proposal arrived.
     settled: RefCell<HashMap<i64, GlobalStatus>>,
     /// Number of pending requests.
-    unanswered: Cell<usize>,
-    ticking: Cell<bool>,
+    pending_count: Cell<usize>,
+    is_tick_pending: Cell<bool>,
     malformed: Cell<u64>,
 }
 
@@ -111,24 +113,24 @@ impl RequestQueue {
             nodes: options.nodes,
             tasks,
             label: format!("{}:", options.advertise),
-            resources: Resources::default(),
-            leads: Cell::new(false),
+            resources: ResourceChannels::default(),
+            is_leader: Cell::new(false),
             leadership,
             ports: Ports {
                 transaction: options.advertise.clone(),
                 control: options.control,
             },
-            waking: Notify::new(),
+            flush_needed: Notify::new(),
             batcher: RefCell::default(),
             reads: RefCell::default(),
-            next: Cell::new(0),
+            next_batch_id: Cell::new(0),
             proposed: RefCell::default(),
-            reading: RefCell::default(),
+            reads_at_barrier: RefCell::default(),
             waiting: RefCell::default(),
             deciding: RefCell::default(),
             settled: RefCell::default(),
-            unanswered: Cell::new(0),
-            ticking: Cell::new(false),
+            pending_count: Cell::new(0),
+            is_tick_pending: Cell::new(false),
             malformed: Cell::new(0),
         });
         (queue, options.signals)
@@ -136,13 +138,15 @@ impl RequestQueue {
 
     pub(super) async fn run(
         self: Rc<Self>,
-        mut todo: mpsc::UnboundedReceiver<Task>,
+        mut task_receiver: mpsc::UnboundedReceiver<Task>,
         mut signals: mpsc::UnboundedReceiver<Signal>,
     ) {
-        let mut tick = tokio::time::interval(TICK);
+        let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut delete =
-            tokio::time::interval_at(Instant::now() + FIRST_UNDO_LOG_DELETE, UNDO_LOG_DELETE);
+        let mut undo_log_interval = tokio::time::interval_at(
+            Instant::now() + FIRST_UNDO_LOG_DELETE_DELAY,
+            UNDO_LOG_DELETE_INTERVAL,
+        );
         loop {
             tokio::select! {
                 biased;
@@ -154,16 +158,16 @@ impl RequestQueue {
                         self.on_signal(signal);
                     }
                 }
-                task = todo.recv() => {
+                task = task_receiver.recv() => {
                     let Some(task) = task else { return };
                     task(&self);
-                    while let Ok(task) = todo.try_recv() {
+                    while let Ok(task) = task_receiver.try_recv() {
                         task(&self);
                     }
                 }
-                () = self.waking.notified() => self.flush(),
-                _ = tick.tick() => self.tick(),
-                _ = delete.tick() => self.delete_undo_logs(),
+                () = self.flush_needed.notified() => self.flush(),
+                _ = tick.tick() => self.propose_tick_if_due(),
+                _ = undo_log_interval.tick() => self.delete_undo_logs(),
             }
         }
     }
@@ -171,13 +175,13 @@ impl RequestQueue {
     /// Tells the resource managers on this node to delete old undo logs. Those that are not
     /// databases ignore the message.
     fn delete_undo_logs(&self) {
-        for (resource, channel) in self.resources.each() {
+        for (resource, channel) in self.resources.one_channel_per_resource() {
             let message = Spoken::UndoLogDelete {
                 branch_type: BranchType::At,
                 resource_id: resource.to_string(),
                 save_days: UNDO_LOG_DAYS,
             };
-            channel.tell(&message);
+            channel.send_oneway(&message);
         }
     }
 
@@ -187,16 +191,16 @@ impl RequestQueue {
 
     /// Submits an operation, forwarding it if this node is not the leader.
     pub(super) fn submit(self: &Rc<Self>, operation: Operation, reply_to: ReplyTo) {
-        if let Some(request) = self.accept(reply_to) {
+        if let Some(request) = self.admit(reply_to) {
             self.dispatch(operation, request);
         }
     }
 
     /// Admits a request, or rejects it if too many are pending.
-    fn accept(&self, reply_to: ReplyTo) -> Option<PendingRequest> {
-        self.unanswered.set(self.unanswered.get() + 1);
-        if self.unanswered.get() > REQUESTS_MAX && !matches!(reply_to, ReplyTo::Own) {
-            self.refuse(
+    fn admit(&self, reply_to: ReplyTo) -> Option<PendingRequest> {
+        self.pending_count.set(self.pending_count.get() + 1);
+        if self.pending_count.get() > REQUESTS_MAX && !matches!(reply_to, ReplyTo::Own) {
+            self.reject(
                 reply_to,
                 "the coordinator has too many pending requests",
                 false,
@@ -204,7 +208,7 @@ impl RequestQueue {
             return None;
         }
         let timeout = match &reply_to {
-            ReplyTo::Client(_, shape) if shape.refusal() == Rejection::Silence => {
+            ReplyTo::Client(_, shape) if shape.rejection() == Rejection::Silence => {
                 self.decision_timeout
             }
             _ => SUBMIT_TIMEOUT,
@@ -214,28 +218,28 @@ impl RequestQueue {
     }
 
     fn dispatch(self: &Rc<Self>, operation: Operation, request: PendingRequest) {
-        if self.leads.get() {
+        if self.is_leader.get() {
             if let Some(Kind::Commit(id) | Kind::Rollback(id)) = &operation.kind {
                 self.deciding.borrow_mut().insert(*id);
             }
             self.batcher.borrow_mut().push([operation], request);
-            self.waking.notify_one();
+            self.flush_needed.notify_one();
         } else {
             self.forward(PeerOperation::Operation(operation), request);
         }
     }
 
     /// Submits a read, forwarding it if this node is not the leader.
-    pub(super) fn read(self: &Rc<Self>, read: Read, reply_to: ReplyTo) {
-        if let Some(request) = self.accept(reply_to) {
+    pub(super) fn submit_read(self: &Rc<Self>, read: ReadQuery, reply_to: ReplyTo) {
+        if let Some(request) = self.admit(reply_to) {
             self.dispatch_read(read, request);
         }
     }
 
-    fn dispatch_read(self: &Rc<Self>, read: Read, request: PendingRequest) {
-        if self.leads.get() {
+    fn dispatch_read(self: &Rc<Self>, read: ReadQuery, request: PendingRequest) {
+        if self.is_leader.get() {
             self.reads.borrow_mut().push((read, request));
-            self.waking.notify_one();
+            self.flush_needed.notify_one();
         } else {
             self.forward(PeerOperation::Read(read), request);
         }
@@ -243,10 +247,10 @@ impl RequestQueue {
 
     /// Forwards a request to the leader. Requests that were already forwarded once, and the
     /// coordinator's own operations, are rejected instead.
-    fn forward(self: &Rc<Self>, question: PeerOperation, request: PendingRequest) {
+    fn forward(self: &Rc<Self>, peer_operation: PeerOperation, request: PendingRequest) {
         match request.reply_to {
             ReplyTo::Own | ReplyTo::Peer(_) => {
-                return self.refuse(
+                return self.reject(
                     request.reply_to,
                     "this node is not the leader of the coordinator",
                     false,
@@ -256,69 +260,80 @@ impl RequestQueue {
         }
         let leader = self.leadership.borrow().leader.clone();
         let (Some(nodes), Some(leader)) = (&self.nodes, leader) else {
-            return self.later(question, request, "the coordinator has no leader");
+            return self.retry_later(peer_operation, request, "the coordinator has no leader");
         };
         let message = PeerRequest {
-            kind: Some(question.clone()),
+            kind: Some(peer_operation.clone()),
         };
-        let called = nodes
+        let response_future = nodes
             .caller
             .request(&leader, message.encode_to_vec().into());
         let queue = self.clone();
         tokio::task::spawn_local(async move {
-            let answered = match called.await {
+            let response = match response_future.await {
                 Ok(content) => {
                     PeerResponse::decode(&content[..]).map_err(|error| error.to_string())
                 }
                 // The leader has not received the request, so even a begin can be retried.
-                Err(CallError::NotSent(why)) => return queue.later(question, request, &why),
+                Err(CallError::NotSent(reason)) => {
+                    return queue.retry_later(peer_operation, request, &reason);
+                }
                 Err(error) => Err(error.to_string()),
             };
-            match answered {
+            match response {
                 Ok(PeerResponse {
-                    answer: Some(answer),
+                    answer: Some(result),
                     ..
-                }) => queue.finish(request.reply_to, answer),
-                Ok(PeerResponse { why, unknown, .. }) => {
-                    let why = why.unwrap_or_default();
-                    queue.not_done(question, request, &why, unknown);
+                }) => queue.respond(request.reply_to, result),
+                Ok(PeerResponse {
+                    why: reason,
+                    unknown: may_be_applied,
+                    ..
+                }) => {
+                    let reason = reason.unwrap_or_default();
+                    queue.retry_or_reject(peer_operation, request, &reason, may_be_applied);
                 }
-                Err(why) => queue.not_done(question, request, &why, true),
+                Err(reason) => queue.retry_or_reject(peer_operation, request, &reason, true),
             }
         });
     }
 
     /// Handles a request that failed or has an unknown outcome. It is retried unless that could
     /// apply a begin or a branch registration twice.
-    fn not_done(
+    fn retry_or_reject(
         self: &Rc<Self>,
-        question: PeerOperation,
+        peer_operation: PeerOperation,
         request: PendingRequest,
-        why: &str,
-        unknown: bool,
+        reason: &str,
+        may_be_applied: bool,
     ) {
-        let harmless = match &question {
+        let is_idempotent = match &peer_operation {
             PeerOperation::Operation(operation) => !matches!(
                 operation.kind,
                 Some(Kind::Begin(_) | Kind::Register(_)) | None
             ),
             PeerOperation::Read(_) | PeerOperation::Call(_) | PeerOperation::Ports(_) => true,
         };
-        if unknown && !harmless {
-            self.refuse(request.reply_to, why, true)
+        if may_be_applied && !is_idempotent {
+            self.reject(request.reply_to, reason, true)
         } else {
-            self.later(question, request, why)
+            self.retry_later(peer_operation, request, reason)
         }
     }
 
-    fn later(self: &Rc<Self>, question: PeerOperation, request: PendingRequest, why: &str) {
+    fn retry_later(
+        self: &Rc<Self>,
+        peer_operation: PeerOperation,
+        request: PendingRequest,
+        reason: &str,
+    ) {
         if Instant::now() > request.deadline {
-            return self.refuse(request.reply_to, why, false);
+            return self.reject(request.reply_to, reason, false);
         }
         let queue = self.clone();
         tokio::task::spawn_local(async move {
-            tokio::time::sleep(PAUSE).await;
-            match question {
+            tokio::time::sleep(RETRY_DELAY).await;
+            match peer_operation {
                 PeerOperation::Operation(operation) => queue.dispatch(operation, request),
                 PeerOperation::Read(read) => queue.dispatch_read(read, request),
                 PeerOperation::Call(_) | PeerOperation::Ports(_) => {}
@@ -326,48 +341,48 @@ impl RequestQueue {
         });
     }
 
-    fn refuse(&self, reply_to: ReplyTo, why: &str, unknown: bool) {
-        self.unanswered.set(self.unanswered.get() - 1);
+    fn reject(&self, reply_to: ReplyTo, reason: &str, may_be_applied: bool) {
+        self.pending_count.set(self.pending_count.get() - 1);
         match reply_to {
             ReplyTo::Own => {}
-            ReplyTo::Peer(to) | ReplyTo::Here(to) => peers::reply(
-                to,
+            ReplyTo::Peer(reply) | ReplyTo::Here(reply) => peers::send_reply(
+                reply,
                 &PeerResponse {
-                    why: Some(why.to_owned()),
-                    unknown,
+                    why: Some(reason.to_owned()),
+                    unknown: may_be_applied,
                     ..PeerResponse::default()
                 },
             ),
             ReplyTo::Client(responder, shape) => {
-                tracing::warn!(why, unknown, "a coordinator request failed");
-                let status = match shape.refusal() {
+                tracing::warn!(reason, may_be_applied, "a coordinator request failed");
+                let status = match shape.rejection() {
                     Rejection::Silence => return responder.end_connection(),
                     Rejection::Status(status) => status.byte().into(),
                 };
-                let answer = CommandResult {
-                    refused: Some(why.to_owned()),
+                let result = CommandResult {
+                    refused: Some(reason.to_owned()),
                     code: ExceptionCode::FailedStore.byte().into(),
                     status,
                     ..CommandResult::default()
                 };
-                responder.send(message(&shape, &answer, &self.label));
+                responder.send(to_seata_response(&shape, &result, &self.label));
             }
         }
     }
 
-    fn finish(&self, reply_to: ReplyTo, answer: CommandResult) {
-        self.unanswered.set(self.unanswered.get() - 1);
+    fn respond(&self, reply_to: ReplyTo, result: CommandResult) {
+        self.pending_count.set(self.pending_count.get() - 1);
         match reply_to {
             ReplyTo::Own => {}
-            ReplyTo::Peer(to) | ReplyTo::Here(to) => peers::reply(
-                to,
+            ReplyTo::Peer(reply) | ReplyTo::Here(reply) => peers::send_reply(
+                reply,
                 &PeerResponse {
-                    answer: Some(answer),
+                    answer: Some(result),
                     ..PeerResponse::default()
                 },
             ),
             ReplyTo::Client(responder, shape) => {
-                responder.send(message(&shape, &answer, &self.label));
+                responder.send(to_seata_response(&shape, &result, &self.label));
             }
         }
     }
@@ -375,28 +390,32 @@ impl RequestQueue {
     /// Proposes the queued operations and starts a read barrier for the queued reads.
     fn flush(self: &Rc<Self>) {
         while let Some(batch) = self.batcher.borrow_mut().pop() {
-            let (number, entry) = (self.number(), Coordinator::encode(&batch.commands));
-            self.proposed.borrow_mut().insert(number, batch);
-            let done = self.on_reply(move |result| LogReply::Batch(number, result));
+            let (batch_id, entry) = (
+                self.allocate_batch_id(),
+                Coordinator::encode(&batch.commands),
+            );
+            self.proposed.borrow_mut().insert(batch_id, batch);
+            let done = self.log_reply_callback(move |result| LogReply::Batch(batch_id, result));
             self.propose.propose_locally(entry, done);
         }
         let reads = std::mem::take(&mut *self.reads.borrow_mut());
         if !reads.is_empty() {
-            let number = self.number();
-            self.reading.borrow_mut().insert(number, reads);
-            let done = self.on_reply(move |sure| LogReply::Read(number, sure));
+            let batch_id = self.allocate_batch_id();
+            self.reads_at_barrier.borrow_mut().insert(batch_id, reads);
+            let done =
+                self.log_reply_callback(move |is_confirmed| LogReply::Read(batch_id, is_confirmed));
             self.barrier.confirm(done);
         }
     }
 
-    fn number(&self) -> u64 {
-        let number = self.next.get();
-        self.next.set(number + 1);
-        number
+    fn allocate_batch_id(&self) -> u64 {
+        let batch_id = self.next_batch_id.get();
+        self.next_batch_id.set(batch_id + 1);
+        batch_id
     }
 
     /// Returns a callback that passes a result from the log's thread to the coordinator's thread.
-    fn on_reply<T: Send + 'static>(
+    fn log_reply_callback<T: Send + 'static>(
         &self,
         reply: impl FnOnce(T) -> LogReply + Send + 'static,
     ) -> Box<dyn FnOnce(T) + Send> {
@@ -410,9 +429,9 @@ impl RequestQueue {
     /// Removes a proposed batch and returns its requests, each of which has one operation.
     fn take_proposed(
         &self,
-        number: u64,
+        batch_id: u64,
     ) -> impl Iterator<Item = (Operation, PendingRequest)> + use<> {
-        let batch = self.proposed.borrow_mut().remove(&number);
+        let batch = self.proposed.borrow_mut().remove(&batch_id);
         batch.into_iter().flat_map(|batch| {
             let requests = batch.waiters.into_iter().map(|(request, _)| request);
             batch.commands.into_iter().zip(requests)
@@ -421,36 +440,41 @@ impl RequestQueue {
 
     fn on_log_reply(self: &Rc<Self>, reply: LogReply) {
         match reply {
-            LogReply::Batch(number, Ok(content)) => {
-                let mut answers = Coordinator::decode_answers(&content).into_iter();
-                for (operation, request) in self.take_proposed(number) {
-                    match answers.next() {
-                        Some(answer) => self.answered(operation, request, answer),
-                        None => self.refuse(
+            LogReply::Batch(batch_id, Ok(content)) => {
+                let mut results = Coordinator::decode_answers(&content).into_iter();
+                for (operation, request) in self.take_proposed(batch_id) {
+                    match results.next() {
+                        Some(result) => self.on_operation_result(operation, request, result),
+                        None => self.reject(
                             request.reply_to,
                             "the log returned no result for the operation",
                             false,
                         ),
                     }
                 }
-                self.ticking.set(false);
+                self.is_tick_pending.set(false);
             }
-            LogReply::Batch(number, Err(error)) => {
-                let unknown = matches!(error, AttemptError::Unknown(_));
-                let why = error.to_string();
-                for (operation, request) in self.take_proposed(number) {
-                    self.not_done(PeerOperation::Operation(operation), request, &why, unknown);
+            LogReply::Batch(batch_id, Err(error)) => {
+                let may_be_applied = matches!(error, AttemptError::Unknown(_));
+                let reason = error.to_string();
+                for (operation, request) in self.take_proposed(batch_id) {
+                    self.retry_or_reject(
+                        PeerOperation::Operation(operation),
+                        request,
+                        &reason,
+                        may_be_applied,
+                    );
                 }
-                self.ticking.set(false);
+                self.is_tick_pending.set(false);
             }
-            LogReply::Read(number, sure) => {
-                let reads = self.reading.borrow_mut().remove(&number);
+            LogReply::Read(batch_id, is_confirmed) => {
+                let reads = self.reads_at_barrier.borrow_mut().remove(&batch_id);
                 for (read, request) in reads.unwrap_or_default() {
-                    if sure {
-                        let answer = self.answer_read(&read);
-                        self.finish(request.reply_to, answer);
+                    if is_confirmed {
+                        let result = self.execute_read(&read);
+                        self.respond(request.reply_to, result);
                     } else {
-                        self.later(
+                        self.retry_later(
                             PeerOperation::Read(read),
                             request,
                             "the coordinator has no leader",
@@ -461,7 +485,7 @@ impl RequestQueue {
         }
     }
 
-    fn answer_read(&self, read: &Read) -> CommandResult {
+    fn execute_read(&self, read: &ReadQuery) -> CommandResult {
         let state = self.shared.lock();
         match &read.rows {
             None => CommandResult {
@@ -477,26 +501,26 @@ impl RequestQueue {
         }
     }
 
-    fn answered(
+    fn on_operation_result(
         self: &Rc<Self>,
         operation: Operation,
         request: PendingRequest,
-        answer: CommandResult,
+        result: CommandResult,
     ) {
         let Some(Kind::Commit(transaction) | Kind::Rollback(transaction)) = operation.kind else {
-            return self.finish(request.reply_to, answer);
+            return self.respond(request.reply_to, result);
         };
         self.deciding.borrow_mut().remove(&transaction);
         let settled = self.settled.borrow_mut().remove(&transaction);
-        let is_over = answer.status == u32::from(GlobalStatus::Finished.byte());
-        if is_over && matches!(operation.kind, Some(Kind::Commit(_))) {
-            return self.answer_from_archive(transaction, request, answer);
+        let has_ended = result.status == u32::from(GlobalStatus::Finished.byte());
+        if has_ended && matches!(operation.kind, Some(Kind::Commit(_))) {
+            return self.respond_from_archive(transaction, request, result);
         }
-        if !answer.waiting {
-            return self.finish(request.reply_to, answer);
+        if !result.waiting {
+            return self.respond(request.reply_to, result);
         }
         match settled {
-            Some(status) => self.finish(request.reply_to, decided(status)),
+            Some(status) => self.respond(request.reply_to, status_result(status)),
             None => {
                 let mut waiting = self.waiting.borrow_mut();
                 waiting
@@ -509,25 +533,25 @@ impl RequestQueue {
 
     /// Responds to a repeated commit of an ended transaction. If the archive shows that it was
     /// committed, reports `Committed`, because clients treat `Finished` as a rollback.
-    fn answer_from_archive(
+    fn respond_from_archive(
         self: &Rc<Self>,
         transaction: i64,
         request: PendingRequest,
-        mut answer: CommandResult,
+        mut result: CommandResult,
     ) {
         let Some(archive) = self.shared.archive().cloned() else {
-            return self.finish(request.reply_to, answer);
+            return self.respond(request.reply_to, result);
         };
         let queue = self.clone();
         tokio::task::spawn_local(async move {
             let id = transaction.to_string();
-            let kept = tokio::task::spawn_blocking(move || archive.get(&id)).await;
-            let kept = kept.ok().and_then(Result::ok).flatten();
-            let ended = kept.and_then(|kept| Some(Global::from_bytes(&kept.value)?.0));
+            let record = tokio::task::spawn_blocking(move || archive.get(&id)).await;
+            let record = record.ok().and_then(Result::ok).flatten();
+            let ended = record.and_then(|record| Some(Global::from_bytes(&record.value)?.0));
             if ended.is_some_and(|ended| ended.status == GlobalStatus::Committed) {
-                answer = decided(GlobalStatus::Committed);
+                result = status_result(GlobalStatus::Committed);
             }
-            queue.finish(request.reply_to, answer);
+            queue.respond(request.reply_to, result);
         });
     }
 
@@ -536,46 +560,46 @@ impl RequestQueue {
         self.shared.clock();
         match signal {
             Signal::Leads { epoch } => {
-                self.leads.set(true);
+                self.is_leader.set(true);
                 let leader = self.nodes.as_ref().map(|nodes| nodes.name.clone());
                 self.leadership.send_replace(Leadership { leader, epoch });
-                let frozen = self.shared.lock().frozen();
-                let outstanding = frozen.outstanding();
+                let frozen = self.shared.lock().freeze();
+                let outstanding = frozen.outstanding_calls();
                 tracing::info!(
                     calls = outstanding.len(),
                     "this node is now the leader of the transaction coordinator"
                 );
-                self.perform(outstanding);
+                self.perform_effects(outstanding);
             }
             Signal::Follows(leader) => {
-                self.leads.set(false);
-                self.leadership.send_modify(|known| match leader {
+                self.is_leader.set(false);
+                self.leadership.send_modify(|leadership| match leader {
                     Some(Leader { node, epoch }) => {
-                        *known = Leadership {
+                        *leadership = Leadership {
                             leader: Some(node),
                             epoch,
                         };
                     }
-                    None => known.leader = None,
+                    None => leadership.leader = None,
                 });
                 self.deciding.borrow_mut().clear();
                 self.settled.borrow_mut().clear();
                 // Retry the waiting requests at the new leader.
                 let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
                 for (operation, request) in waiting.into_values().flatten() {
-                    self.later(
+                    self.retry_later(
                         PeerOperation::Operation(operation),
                         request,
                         "the coordinator has no leader",
                     );
                 }
             }
-            Signal::Effects(effects) => self.perform(effects),
+            Signal::Effects(effects) => self.perform_effects(effects),
             Signal::Events(_) => {}
         }
     }
 
-    fn perform(self: &Rc<Self>, effects: Vec<Effect>) {
+    fn perform_effects(self: &Rc<Self>, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
                 Effect::Call {
@@ -583,14 +607,14 @@ impl RequestQueue {
                     commit,
                     end,
                     client,
-                } => self.call(transaction, commit, end, client),
+                } => self.call_branch(transaction, commit, end, client),
                 Effect::Settled {
                     transaction,
                     status,
                 } => match self.waiting.borrow_mut().remove(&transaction) {
                     Some(requests) => {
                         for (_, request) in requests {
-                            self.finish(request.reply_to, decided(status));
+                            self.respond(request.reply_to, status_result(status));
                         }
                     }
                     None if self.deciding.borrow().contains(&transaction) => {
@@ -605,73 +629,86 @@ impl RequestQueue {
         }
     }
 
-    pub(super) fn channel_of(&self, end: &BranchEnd, client: &str) -> Option<Rc<Channel>> {
-        self.resources.of(end, client)
+    pub(super) fn select_channel(
+        &self,
+        end: &BranchEndRequest,
+        client: &str,
+    ) -> Option<Rc<Channel>> {
+        self.resources.select_channel(end, client)
     }
 
-    fn call(self: &Rc<Self>, transaction: i64, commit: bool, end: BranchEnd, client: String) {
+    fn call_branch(
+        self: &Rc<Self>,
+        transaction: i64,
+        commit: bool,
+        end: BranchEndRequest,
+        client: String,
+    ) {
         let branch = end.branch_id;
         let queue = self.clone();
-        let ended = move |result: CallResult| {
-            queue.call_ended(transaction, branch, commit, result);
+        let on_ended = move |result: CallResult| {
+            queue.submit_call_result(transaction, branch, commit, result);
         };
-        let own = self.channel_of(&end, &client);
-        if let Some(channel) = own.as_ref().filter(|channel| !channel.is_silent()) {
-            return channel.call(commit, end, Box::new(ended));
+        let local_channel = self.select_channel(&end, &client);
+        if let Some(channel) = local_channel
+            .as_ref()
+            .filter(|channel| !channel.is_silent())
+        {
+            return channel.call_branch(commit, end, Box::new(on_ended));
         }
         let queue = self.clone();
         tokio::task::spawn_local(async move {
             let mut result = None;
             if let Some(nodes) = &queue.nodes {
-                let others = nodes.all.borrow().clone();
-                for other in others.iter().filter(|other| **other != nodes.name) {
+                let peer_names = nodes.members.borrow().clone();
+                for peer in peer_names.iter().filter(|peer| **peer != nodes.name) {
                     let message = PeerRequest {
-                        kind: Some(PeerOperation::Call(Call::new(commit, &end, &client))),
+                        kind: Some(PeerOperation::Call(BranchCall::new(commit, &end, &client))),
                     };
-                    let called = nodes
+                    let response_future = nodes
                         .caller
-                        .request(other, message.encode_to_vec().into())
+                        .request(peer, message.encode_to_vec().into())
                         .await;
-                    let answered = called
+                    let response = response_future
                         .ok()
                         .and_then(|content| PeerResponse::decode(&content[..]).ok());
-                    result = answered.and_then(PeerResponse::into_call);
+                    result = response.and_then(PeerResponse::into_call_result);
                     if result.is_some() {
                         break;
                     }
                 }
             }
-            if let (None, Some(own)) = (&result, own) {
-                return own.call(commit, end, Box::new(ended));
+            if let (None, Some(local_channel)) = (&result, local_channel) {
+                return local_channel.call_branch(commit, end, Box::new(on_ended));
             }
-            let nobody = || {
+            let no_resource_manager = || {
                 Err(format!(
                     "no resource manager for {} is connected",
                     end.resource_id
                 ))
             };
-            ended(result.unwrap_or_else(nobody));
+            on_ended(result.unwrap_or_else(no_resource_manager));
         });
     }
 
-    fn call_ended(
+    fn submit_call_result(
         self: &Rc<Self>,
         transaction: i64,
         branch: i64,
         commit: bool,
         result: CallResult,
     ) {
-        let (status, why) = match result {
+        let (status, reason) = match result {
             Ok(status) => (Some(status.byte().into()), String::new()),
-            Err(why) => {
+            Err(reason) => {
                 tracing::warn!(
                     transaction,
                     branch,
                     commit,
-                    why,
+                    reason,
                     "a phase-two call to a branch failed"
                 );
-                (None, why)
+                (None, reason)
             }
         };
         let ended = Kind::Ended(Ended {
@@ -679,41 +716,41 @@ impl RequestQueue {
             branch,
             commit,
             status,
-            why,
+            why: reason,
         });
         self.submit(ended.into(), ReplyTo::Own);
     }
 
-    pub(super) fn add_resources(self: &Rc<Self>, channel: &Rc<Channel>, new: Vec<Rc<str>>) {
-        self.resources.register(channel, &new);
-        if self.leads.get() {
-            let is_new = |resource: &str| new.iter().any(|one| **one == *resource);
-            let frozen = self.shared.lock().frozen();
-            for id in frozen.waiting_for(is_new) {
+    pub(super) fn add_resources(self: &Rc<Self>, channel: &Rc<Channel>, resources: Vec<Rc<str>>) {
+        self.resources.register(channel, &resources);
+        if self.is_leader.get() {
+            let is_new = |resource: &str| resources.iter().any(|added| **added == *resource);
+            let frozen = self.shared.lock().freeze();
+            for id in frozen.waiting_for_resource(is_new) {
                 self.submit(Kind::TryNow(id).into(), ReplyTo::Own);
             }
         }
     }
 
     pub(super) fn remove_resources(&self, channel: &Rc<Channel>) {
-        self.resources.went(channel);
+        self.resources.unregister(channel);
     }
 
     /// Proposes a tick if a timeout or a retry is due.
-    fn tick(self: &Rc<Self>) {
+    fn propose_tick_if_due(self: &Rc<Self>) {
         let clock = self.shared.clock();
-        if !self.leads.get() || self.ticking.get() {
+        if !self.is_leader.get() || self.is_tick_pending.get() {
             return;
         }
         let due = self.shared.lock().due();
         if due.is_some_and(|due| clock.is_due(due)) {
-            self.ticking.set(true);
+            self.is_tick_pending.set(true);
             self.submit(Coordinator::tick(), ReplyTo::Own);
         }
     }
 }
 
-fn decided(status: GlobalStatus) -> CommandResult {
+fn status_result(status: GlobalStatus) -> CommandResult {
     CommandResult {
         status: status.byte().into(),
         ..CommandResult::default()

@@ -3,44 +3,49 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use diwan_seata::body::Speech;
+use diwan_seata::body::BodyEncoding;
 use diwan_seata::frame::Kind as FrameKind;
 use diwan_seata::{
     BranchRegister, BranchType, ExceptionCode, GlobalStatus, Message as Spoken, Outcome,
 };
 
-use super::call::{Asking, Client};
-use super::peers::{Read, Rows};
+use super::call::{Client, PendingRequestGuard};
+use super::peers::{LockRows, ReadQuery};
 use super::queue::{ReplyTo, RequestQueue};
-use crate::state::{Begin, CommandResult, GlobalReport, Kind, Register, Report, whole_lock_key};
+use crate::state::{
+    Begin, CommandResult, GlobalReport, Kind, Register, Report, normalize_lock_key,
+};
 
 /// Destination of the response to a client's request.
 pub(super) enum Responder {
     /// A single request on a connection.
     Here {
-        channel: Asking,
-        speech: Speech,
+        channel: PendingRequestGuard,
+        encoding: BodyEncoding,
         id: i32,
     },
     /// One request within a merged message.
-    Part { merged: Rc<Merged>, place: usize },
+    Part {
+        merged: Rc<MergedResponses>,
+        index: usize,
+    },
 }
 
 /// Requests that arrived in one merged frame. Their responses are also sent in one frame.
-pub(super) struct Merged {
-    answers: RefCell<Vec<Option<Spoken>>>,
-    left: Cell<usize>,
-    to: RefCell<Option<Responder>>,
+pub(super) struct MergedResponses {
+    responses: RefCell<Vec<Option<Spoken>>>,
+    remaining: Cell<usize>,
+    parent: RefCell<Option<Responder>>,
 }
 
 impl Responder {
     /// Closes the connection instead of responding, so that the client retries.
     pub(super) fn end_connection(self) {
         match self {
-            Self::Here { channel, .. } => channel.end_soon(),
+            Self::Here { channel, .. } => channel.close_after_delay(),
             Self::Part { merged, .. } => {
-                if let Some(to) = merged.to.take() {
-                    to.end_connection();
+                if let Some(parent) = merged.parent.take() {
+                    parent.end_connection();
                 }
             }
         }
@@ -50,19 +55,19 @@ impl Responder {
         match self {
             Self::Here {
                 channel,
-                speech,
+                encoding,
                 id,
             } => {
-                channel.write(FrameKind::Response, speech, id, &message);
+                channel.write(FrameKind::Response, encoding, id, &message);
             }
-            Self::Part { merged, place } => {
-                merged.answers.borrow_mut()[place] = Some(message);
-                merged.left.set(merged.left.get() - 1);
-                if merged.left.get() == 0
-                    && let Some(to) = merged.to.take()
+            Self::Part { merged, index } => {
+                merged.responses.borrow_mut()[index] = Some(message);
+                merged.remaining.set(merged.remaining.get() - 1);
+                if merged.remaining.get() == 0
+                    && let Some(parent) = merged.parent.take()
                 {
-                    let answers = merged.answers.take().into_iter().flatten().collect();
-                    to.send(Spoken::MergeResult(answers));
+                    let responses = merged.responses.take().into_iter().flatten().collect();
+                    parent.send(Spoken::MergeResult(responses));
                 }
             }
         }
@@ -80,7 +85,7 @@ pub(super) enum Rejection {
 
 /// Type of response that a request expects.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Shape {
+pub(super) enum ResponseKind {
     Begin,
     Commit,
     Rollback,
@@ -91,7 +96,7 @@ pub(super) enum Shape {
     LockQuery,
 }
 
-impl Shape {
+impl ResponseKind {
     /// Returns how to reject a request. This depends on how Seata's client handles a failure.
     ///
     /// Sources, all of apache/incubator-seata:
@@ -99,7 +104,7 @@ impl Shape {
     /// tm/.../tm/api/TransactionalTemplate.java,
     /// rm/src/main/java/org/apache/seata/rm/AbstractResourceManager.java,
     /// rm-datasource/.../DataSourceManager.java.
-    pub(super) fn refusal(self) -> Rejection {
+    pub(super) fn rejection(self) -> Rejection {
         match self {
             // The client checks only the status, and treats anything except `TimeoutRollback...` or
             // `Finished` as a success.
@@ -122,9 +127,14 @@ impl Shape {
 
 impl RequestQueue {
     /// Handles a request from a client.
-    pub(super) fn request(self: &Rc<Self>, client: &Client, message: Spoken, responder: Responder) {
-        let xid = |xid: &str| transaction(xid);
-        let (operation, shape): (Kind, Shape) = match message {
+    pub(super) fn handle_client_request(
+        self: &Rc<Self>,
+        client: &Client,
+        message: Spoken,
+        responder: Responder,
+    ) {
+        let xid = |xid: &str| transaction_id_from_xid(xid);
+        let (operation, response_kind): (Kind, ResponseKind) = match message {
             Spoken::GlobalBegin { timeout_ms, name } => (
                 Kind::Begin(Begin {
                     label: self.label.clone(),
@@ -133,68 +143,92 @@ impl RequestQueue {
                     name,
                     timeout_ms: u32::try_from(timeout_ms).unwrap_or(0),
                 }),
-                Shape::Begin,
+                ResponseKind::Begin,
             ),
-            Spoken::GlobalCommit(one) => (Kind::Commit(xid(&one.xid)), Shape::Commit),
-            Spoken::GlobalRollback(one) => (Kind::Rollback(xid(&one.xid)), Shape::Rollback),
-            Spoken::GlobalStatus(one) => {
-                let read = Read {
-                    transaction: xid(&one.xid),
+            Spoken::GlobalCommit(request) => {
+                (Kind::Commit(xid(&request.xid)), ResponseKind::Commit)
+            }
+            Spoken::GlobalRollback(request) => {
+                (Kind::Rollback(xid(&request.xid)), ResponseKind::Rollback)
+            }
+            Spoken::GlobalStatus(request) => {
+                let read = ReadQuery {
+                    transaction: xid(&request.xid),
                     rows: None,
                 };
-                return self.read(read, ReplyTo::Client(responder, Shape::Status));
+                return self.submit_read(read, ReplyTo::Client(responder, ResponseKind::Status));
             }
-            Spoken::GlobalLockQuery(one) => {
-                let lock_key = match whole_lock_key(&one.lock_key) {
+            Spoken::GlobalLockQuery(request) => {
+                let lock_key = match normalize_lock_key(&request.lock_key) {
                     Ok(lock_key) => lock_key,
-                    Err(why) => return refuse(responder, Shape::LockQuery, why, &self.label),
+                    Err(reason) => {
+                        return reject_invalid_request(
+                            responder,
+                            ResponseKind::LockQuery,
+                            reason,
+                            &self.label,
+                        );
+                    }
                 };
-                let read = Read {
-                    transaction: xid(&one.xid),
-                    rows: Some(Rows {
-                        resource: one.resource_id,
+                let read = ReadQuery {
+                    transaction: xid(&request.xid),
+                    rows: Some(LockRows {
+                        resource: request.resource_id,
                         lock_key,
                     }),
                 };
-                return self.read(read, ReplyTo::Client(responder, Shape::LockQuery));
+                return self.submit_read(read, ReplyTo::Client(responder, ResponseKind::LockQuery));
             }
-            Spoken::GlobalReport { xid: one, status } => (
+            Spoken::GlobalReport {
+                xid: request,
+                status,
+            } => (
                 Kind::GlobalReport(GlobalReport {
-                    transaction: xid(&one.xid),
+                    transaction: xid(&request.xid),
                     status: status.unwrap_or(GlobalStatus::UnKnown).byte().into(),
                 }),
-                Shape::GlobalReport,
+                ResponseKind::GlobalReport,
             ),
-            Spoken::BranchRegister(mut one) => {
-                if one.branch_type == BranchType::At {
-                    one.lock_key = match whole_lock_key(&one.lock_key) {
+            Spoken::BranchRegister(mut request) => {
+                if request.branch_type == BranchType::At {
+                    request.lock_key = match normalize_lock_key(&request.lock_key) {
                         Ok(lock_key) => lock_key,
-                        Err(why) => return refuse(responder, Shape::Register, why, &self.label),
+                        Err(reason) => {
+                            return reject_invalid_request(
+                                responder,
+                                ResponseKind::Register,
+                                reason,
+                                &self.label,
+                            );
+                        }
                     };
                 }
-                (register(one, &client.id), Shape::Register)
+                (
+                    register_operation(request, &client.id),
+                    ResponseKind::Register,
+                )
             }
-            Spoken::BranchReport(one) => (
+            Spoken::BranchReport(request) => (
                 Kind::Report(Report {
-                    transaction: xid(&one.xid),
-                    branch: one.branch_id,
-                    status: one.status.byte().into(),
-                    application_data: one.application_data,
+                    transaction: xid(&request.xid),
+                    branch: request.branch_id,
+                    status: request.status.byte().into(),
+                    application_data: request.application_data,
                 }),
-                Shape::Report,
+                ResponseKind::Report,
             ),
             Spoken::Merge { messages, .. } if messages.is_empty() => {
                 return responder.send(Spoken::MergeResult(messages));
             }
             Spoken::Merge { messages, .. } => {
-                let merged = Rc::new(Merged {
-                    answers: RefCell::new(messages.iter().map(|_| None).collect()),
-                    left: Cell::new(messages.len()),
-                    to: RefCell::new(Some(responder)),
+                let merged = Rc::new(MergedResponses {
+                    responses: RefCell::new(messages.iter().map(|_| None).collect()),
+                    remaining: Cell::new(messages.len()),
+                    parent: RefCell::new(Some(responder)),
                 });
-                for (place, message) in messages.into_iter().enumerate() {
+                for (index, message) in messages.into_iter().enumerate() {
                     let merged = merged.clone();
-                    self.request(client, message, Responder::Part { merged, place });
+                    self.handle_client_request(client, message, Responder::Part { merged, index });
                 }
                 return;
             }
@@ -204,36 +238,41 @@ impl RequestQueue {
                 return;
             }
         };
-        self.submit(operation.into(), ReplyTo::Client(responder, shape));
+        self.submit(operation.into(), ReplyTo::Client(responder, response_kind));
     }
 }
 
 /// Returns the transaction ID at the end of an XID, or -1, which matches no transaction, if the XID
 /// is invalid.
-fn transaction(xid: &str) -> i64 {
+fn transaction_id_from_xid(xid: &str) -> i64 {
     let number = xid.rsplit(':').next().unwrap_or_default();
     number.parse().unwrap_or(-1)
 }
 
 /// Rejects an invalid request without submitting it to the log.
-fn refuse(responder: Responder, shape: Shape, why: String, label: &str) {
-    tracing::warn!(why, "rejected a request with an invalid lock key");
-    let answer = CommandResult {
-        refused: Some(why),
+fn reject_invalid_request(
+    responder: Responder,
+    response_kind: ResponseKind,
+    reason: String,
+    label: &str,
+) {
+    tracing::warn!(reason, "rejected a request with an invalid lock key");
+    let result = CommandResult {
+        refused: Some(reason),
         code: ExceptionCode::FailedToAddBranch.byte().into(),
         ..CommandResult::default()
     };
-    responder.send(message(&shape, &answer, label));
+    responder.send(to_seata_response(&response_kind, &result, label));
 }
 
-fn register(one: BranchRegister, client: &str) -> Kind {
+fn register_operation(request: BranchRegister, client: &str) -> Kind {
     Kind::Register(Register {
-        transaction: transaction(&one.xid),
-        branch_type: one.branch_type.byte().into(),
-        resource: one.resource_id,
+        transaction: transaction_id_from_xid(&request.xid),
+        branch_type: request.branch_type.byte().into(),
+        resource: request.resource_id,
         client: client.to_owned(),
-        lock_key: one.lock_key,
-        application_data: one.application_data,
+        lock_key: request.lock_key,
+        application_data: request.application_data,
     })
 }
 
@@ -242,7 +281,7 @@ fn register(one: BranchRegister, client: &str) -> Kind {
 ///
 /// Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/model/GlobalStatus.java
 /// (`isOnePhaseTimeout`).
-fn not_committed(status: GlobalStatus) -> GlobalStatus {
+fn commit_response_status(status: GlobalStatus) -> GlobalStatus {
     match status {
         GlobalStatus::Rollbacking => GlobalStatus::TimeoutRollbacking,
         GlobalStatus::RollbackRetrying | GlobalStatus::StopRollbackOrRollbackRetry => {
@@ -257,37 +296,41 @@ fn not_committed(status: GlobalStatus) -> GlobalStatus {
 }
 
 /// Converts the result of an operation to a Seata response.
-pub(super) fn message(shape: &Shape, answer: &CommandResult, label: &str) -> Spoken {
-    let code = u8::try_from(answer.code).ok();
+pub(super) fn to_seata_response(
+    response_kind: &ResponseKind,
+    result: &CommandResult,
+    label: &str,
+) -> Spoken {
+    let code = u8::try_from(result.code).ok();
     let outcome = Outcome {
-        failure: answer.refused.clone(),
+        failure: result.refused.clone(),
         code: code.and_then(ExceptionCode::from_byte).unwrap_or_default(),
     };
-    let status = u8::try_from(answer.status).ok();
+    let status = u8::try_from(result.status).ok();
     let status = status.and_then(GlobalStatus::from_byte);
     let status = status.unwrap_or(GlobalStatus::UnKnown);
     let succeeded = outcome.failure.is_none();
-    match shape {
-        Shape::Begin => Spoken::GlobalBeginResult {
+    match response_kind {
+        ResponseKind::Begin => Spoken::GlobalBeginResult {
             xid: if succeeded {
-                format!("{label}{}", answer.id)
+                format!("{label}{}", result.id)
             } else {
                 String::new()
             },
             outcome,
             extra_data: String::new(),
         },
-        Shape::Commit => Spoken::GlobalCommitResult(outcome, not_committed(status)),
-        Shape::Rollback => Spoken::GlobalRollbackResult(outcome, status),
-        Shape::Status => Spoken::GlobalStatusResult(outcome, status),
-        Shape::GlobalReport => Spoken::GlobalReportResult(outcome, status),
-        Shape::Register => Spoken::BranchRegisterResult {
-            branch_id: answer.id,
+        ResponseKind::Commit => Spoken::GlobalCommitResult(outcome, commit_response_status(status)),
+        ResponseKind::Rollback => Spoken::GlobalRollbackResult(outcome, status),
+        ResponseKind::Status => Spoken::GlobalStatusResult(outcome, status),
+        ResponseKind::GlobalReport => Spoken::GlobalReportResult(outcome, status),
+        ResponseKind::Register => Spoken::BranchRegisterResult {
+            branch_id: result.id,
             outcome,
         },
-        Shape::Report => Spoken::BranchReportResult(outcome),
-        Shape::LockQuery => Spoken::GlobalLockQueryResult {
-            lockable: answer.id == 1,
+        ResponseKind::Report => Spoken::BranchReportResult(outcome),
+        ResponseKind::LockQuery => Spoken::GlobalLockQueryResult {
+            lockable: result.id == 1,
             outcome,
         },
     }

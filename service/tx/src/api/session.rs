@@ -4,12 +4,12 @@ use std::rc::Rc;
 use std::task::Context;
 
 use diwan_net::{CloseReason, Connection, Received, Session, Stats};
-use diwan_seata::body::{self, Speech};
+use diwan_seata::body::{self, BodyEncoding};
 use diwan_seata::frame::{self, Decoded, FRAME_BYTES_MAX, Frame, Kind};
-use diwan_seata::{Identified, Identify, Message};
+use diwan_seata::{IdentifyRequest, IdentifyResponse, Message};
 use tokio::time::Instant;
 
-use super::call::{Asking, Channel};
+use super::call::{Channel, PendingRequestGuard};
 use super::queue::RequestQueue;
 use super::request::Responder;
 
@@ -36,63 +36,77 @@ impl SeataSession {
         }
     }
 
-    fn answer(&self, id: i32, speech: Speech, message: &Message) {
-        self.channel.write(Kind::Response, speech, id, message);
+    fn respond(&self, id: i32, encoding: BodyEncoding, message: &Message) {
+        self.channel.write(Kind::Response, encoding, id, message);
     }
 
-    fn take(&self, frame: &Frame<'_>) {
-        let read = match frame.kind {
+    fn handle_frame(&self, frame: &Frame<'_>) {
+        let decoded = match frame.kind {
             Kind::Ping => {
                 return self.channel.connection.write(|outbox| {
-                    frame::write(outbox.buffer(), Kind::Pong, frame.form, frame.id, |_| {});
+                    frame::write(
+                        outbox.buffer(),
+                        Kind::Pong,
+                        frame.encoding,
+                        frame.id,
+                        |_| {},
+                    );
                 });
             }
             Kind::Pong => return,
             Kind::Request | Kind::Oneway | Kind::Response => {
-                body::decode_with_size(frame.form, frame.body)
+                body::decode_with_size(frame.encoding, frame.body)
             }
         };
-        let (message, speech, decoded_bytes) = match read {
-            Ok(read) => read,
+        let (message, encoding, decoded_bytes) = match decoded {
+            Ok(decoded) => decoded,
             Err(error) => {
                 self.queue.count_malformed();
                 tracing::warn!(peer = %self.channel.connection.remote(), %error, "rejected a malformed Seata message");
                 return;
             }
         };
-        self.channel.speech.set(speech);
+        self.channel.encoding.set(encoding);
         match message {
             Message::RegisterTm(identify) if !is_within_limits(&identify, "") => {
-                self.answer(
+                self.respond(
                     frame.id,
-                    speech,
-                    &Message::RegisterTmResult(self.rejected()),
+                    encoding,
+                    &Message::RegisterTmResult(self.reject_registration()),
                 );
             }
             Message::RegisterRm {
                 identify,
                 resource_ids,
             } if !is_within_limits(&identify, &resource_ids) => {
-                self.answer(
+                self.respond(
                     frame.id,
-                    speech,
-                    &Message::RegisterRmResult(self.rejected()),
+                    encoding,
+                    &Message::RegisterRmResult(self.reject_registration()),
                 );
             }
             Message::RegisterTm(identify) => {
                 tracing::info!(peer = %self.channel.connection.remote(), application = identify.application_id, "a transaction manager registered");
                 self.channel.identify(identify);
-                self.answer(frame.id, speech, &Message::RegisterTmResult(accepted()));
+                self.respond(
+                    frame.id,
+                    encoding,
+                    &Message::RegisterTmResult(accepted_registration()),
+                );
             }
             Message::RegisterRm {
                 identify,
                 resource_ids,
             } => {
-                self.register(identify, &resource_ids);
-                self.answer(frame.id, speech, &Message::RegisterRmResult(accepted()));
+                self.register_resource_manager(identify, &resource_ids);
+                self.respond(
+                    frame.id,
+                    encoding,
+                    &Message::RegisterRmResult(accepted_registration()),
+                );
             }
             Message::BranchCommitResult(ended) | Message::BranchRollbackResult(ended) => {
-                self.channel.answered(frame.id, &ended, &self.queue);
+                self.channel.on_call_response(frame.id, &ended, &self.queue);
             }
             message => {
                 let connection = &self.channel.connection;
@@ -100,52 +114,52 @@ impl SeataSession {
                     // Clients treat a failed commit as a success, so there is no safe error
                     // response. They reconnect and send the request again.
                     Stats::add(&connection.stats().requests_busy, 1);
-                    return self.channel.end_soon();
+                    return self.channel.close_after_delay();
                 };
                 let responder = Responder::Here {
-                    channel: Asking::new(&self.channel, reservation),
-                    speech,
+                    channel: PendingRequestGuard::new(&self.channel, reservation),
+                    encoding,
                     id: frame.id,
                 };
                 self.queue
-                    .request(&self.channel.client(), message, responder);
+                    .handle_client_request(&self.channel.client(), message, responder);
             }
         }
     }
 
-    fn rejected(&self) -> Identified {
+    fn reject_registration(&self) -> IdentifyResponse {
         self.queue.count_malformed();
         tracing::warn!(
             peer = %self.channel.connection.remote(),
             "registration rejected: the limits are {NAME_BYTES_MAX} bytes for the application ID \
              and the group, and {RESOURCES_MAX} resources"
         );
-        Identified {
+        IdentifyResponse {
             accepted: false,
-            ..accepted()
+            ..accepted_registration()
         }
     }
 
-    fn register(&self, identify: Identify, resource_ids: &str) {
+    fn register_resource_manager(&self, identify: IdentifyRequest, resource_ids: &str) {
         self.channel.identify(identify);
-        let new: Vec<Rc<str>> = resource_ids
+        let resources: Vec<Rc<str>> = resource_ids
             .split(',')
             .filter(|resource| !resource.is_empty())
             .map(Rc::from)
             .collect();
         tracing::info!(peer = %self.channel.connection.remote(), resources = resource_ids, "a resource manager registered");
-        self.queue.add_resources(&self.channel, new);
+        self.queue.add_resources(&self.channel, resources);
     }
 }
 
-fn accepted() -> Identified {
-    Identified {
+fn accepted_registration() -> IdentifyResponse {
+    IdentifyResponse {
         accepted: true,
         version: VERSION.to_owned(),
     }
 }
 
-fn is_within_limits(identify: &Identify, resource_ids: &str) -> bool {
+fn is_within_limits(identify: &IdentifyRequest, resource_ids: &str) -> bool {
     identify.application_id.len() <= NAME_BYTES_MAX
         && identify.transaction_group.len() <= NAME_BYTES_MAX
         && resource_ids.split(',').nth(RESOURCES_MAX).is_none()
@@ -157,7 +171,7 @@ impl Session for SeataSession {
         let outcome = loop {
             match frame::decode(&input[consumed..], FRAME_BYTES_MAX) {
                 Ok(Decoded::Frame { frame, bytes }) => {
-                    self.take(&frame);
+                    self.handle_frame(&frame);
                     consumed += bytes;
                     frames += 1;
                 }
@@ -179,15 +193,15 @@ impl Session for SeataSession {
     }
 
     fn poll(&mut self, _: &mut Context<'_>, now: Instant) -> Result<Option<Instant>, CloseReason> {
-        Ok(self.channel.expire(now))
+        Ok(self.channel.expire_calls(now))
     }
 
     fn is_at_work(&self) -> bool {
-        self.channel.is_at_work()
+        self.channel.has_pending_requests()
     }
 
     fn closed(&mut self, reason: &CloseReason) {
         tracing::debug!(peer = %self.channel.connection.remote(), %reason, "a Seata client disconnected");
-        self.channel.closed(&self.queue);
+        self.channel.on_closed(&self.queue);
     }
 }

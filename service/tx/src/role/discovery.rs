@@ -10,21 +10,22 @@ use diwan_role::{Node, OwnInstance};
 
 use super::Tx;
 
-const CONFLICT: &str = "the transaction coordinator is not listed in the registry, because another \
+const CONFLICT_MESSAGE: &str = "the transaction coordinator is not listed in the registry, because another \
     coordinator is registered under its name and the two would have separate lock tables; stop the \
     other one, change tx.registry_service, or set tx.register = false";
 /// Interval at which the coordinator checks whether the registry has started.
 const START_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Rejects names that Nacos clients cannot look up.
-pub(super) fn validate(table: &Tx) -> Result<(), ConfigError> {
+pub(super) fn validate_registry_names(table: &Tx) -> Result<(), ConfigError> {
     for (key, name, punctuation) in [
         ("registry_service", &table.registry_service, "-_.:"),
         ("registry_group", &table.registry_group, "-_.:"),
         ("registry_namespace", &table.registry_namespace, "-_"),
         ("registry_cluster", &table.registry_cluster, "-_"),
     ] {
-        let is_allowed = |it: char| it.is_ascii_alphanumeric() || punctuation.contains(it);
+        let is_allowed =
+            |character: char| character.is_ascii_alphanumeric() || punctuation.contains(character);
         // Seata's configurations leave the namespace empty for `public`.
         let is_missing = name.is_empty() && key != "registry_namespace";
         if is_missing || !name.chars().all(is_allowed) {
@@ -37,7 +38,7 @@ pub(super) fn validate(table: &Tx) -> Result<(), ConfigError> {
 }
 
 /// Lists the address `advertise` as soon as this node's registry runs.
-pub(super) fn register(node: &Node, table: &Tx, advertise: &str) {
+pub(super) fn register_coordinator(node: &Node, table: &Tx, advertise: &str) {
     if table.register == Some(false) || node.registry.address.get().is_none() {
         return;
     }
@@ -65,7 +66,7 @@ pub(super) fn register(node: &Node, table: &Tx, advertise: &str) {
         cluster: table.registry_cluster.clone(),
         host: host.trim_matches(['[', ']']).to_owned(),
         port,
-        conflict: CONFLICT,
+        conflict: CONFLICT_MESSAGE,
         availability: node.view.watch_availability(super::GROUP),
     };
     let registry = node.registry.clone();

@@ -5,7 +5,7 @@ use diwan_seata::GlobalStatus;
 
 use crate::api::Status;
 
-pub(crate) fn read(status: &Status, readings: &Readings) {
+pub(crate) fn record_metrics(status: &Status, readings: &Readings) {
     let figures = [
         (
             "connections",
@@ -29,12 +29,12 @@ pub(crate) fn read(status: &Status, readings: &Readings) {
         ),
     ];
     readings.add_all("diwan_tx_", figures);
-    let seata = |status: &str, count: u64| {
+    let add_seata_metric = |status: &str, count: u64| {
         let labels = [("role", "tc"), ("meter", "counter"), ("status", status)];
         let help = "Open and ended global transactions, under Seata's metric name";
         readings.add("seata_transaction", help, &labels, count as f64);
     };
-    seata("active", status.open.values().sum());
+    add_seata_metric("active", status.open.values().sum());
     for (status, count) in &status.open {
         let (labels, help) = (
             [("status", status.name())],
@@ -46,8 +46,8 @@ pub(crate) fn read(status: &Status, readings: &Readings) {
         let labels = [("status", status.name())];
         let help = "Global transactions ended since this process loaded its state, by final status";
         readings.add("diwan_tx_ended_total", help, &labels, *count as f64);
-        if let Some(name) = seata_name(*status) {
-            seata(name, *count);
+        if let Some(name) = seata_status_label(*status) {
+            add_seata_metric(name, *count);
         }
     }
 }
@@ -56,7 +56,7 @@ pub(crate) fn read(status: &Status, readings: &Readings) {
 ///
 /// Source:
 /// apache/incubator-seata:metrics/seata-metrics-api/src/main/java/org/apache/seata/metrics/IdConstants.java.
-fn seata_name(status: GlobalStatus) -> Option<&'static str> {
+fn seata_status_label(status: GlobalStatus) -> Option<&'static str> {
     Some(match status {
         GlobalStatus::Committed => "committed",
         GlobalStatus::Rollbacked => "rollbacked",

@@ -15,8 +15,8 @@ use diwan_archive::Status;
 use diwan_auth::{Login, PasswordFile};
 use diwan_metrics::Readings;
 use diwan_net::ServerOptions;
-use diwan_role::read_barrier::{Groups, current};
-use diwan_role::secrets::users;
+use diwan_role::read_barrier::{RouteLogs, wait_until_current};
+use diwan_role::secrets::read_password_file;
 use diwan_role::settings::ConfigError;
 use diwan_role::{
     LogSpec, Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task,
@@ -25,8 +25,8 @@ use diwan_role::{
 use diwan_service_host::Service as _;
 use tokio::sync::mpsc;
 
-use crate::api::{self, Handle, Nodes, TX_CLASS};
-use crate::state::{self, Coordinator, Shared, Signal};
+use crate::api::{self, ClusterNodes, Handle, TX_CLASS};
+use crate::state::{self, Coordinator, SharedCoordinator, Signal};
 
 /// Name of the replicated log that holds the transactions. Its members are the coordinator nodes.
 const GROUP: &str = "tx";
@@ -68,7 +68,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
         "registry_namespace",
         "registry_cluster",
     ],
-    ..RoleDescriptor::new("tx", Tx::KEYS, read)
+    ..RoleDescriptor::new("tx", Tx::KEYS, parse_role_config)
 };
 
 fn is_audited(method: &axum::http::Method, path: &str) -> bool {
@@ -108,9 +108,9 @@ struct Config {
     users: PasswordFile,
 }
 
-fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
+fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Tx::read(text)?;
-    let users = users("tx.users_file", table.users_file.as_deref())?;
+    let users = read_password_file("tx.users_file", table.users_file.as_deref())?;
     if users.0.is_empty() && !table.login && !table.http.ip().is_loopback() {
         return Err(ConfigError(format!(
             "tx.http = {}: without a login, any client that can connect could commit or roll \
@@ -118,7 +118,7 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
             table.http
         )));
     }
-    discovery::validate(&table)?;
+    discovery::validate_registry_names(&table)?;
     Ok(Box::new(Config { table, users }))
 }
 
@@ -136,7 +136,7 @@ impl Role for Config {
             state::Config::default(),
             u64::from_ne_bytes(diwan_auth::random_bytes()),
         );
-        let (shared, signals) = Shared::new(state, Some(storage.archive(GROUP)?));
+        let (shared, signals) = SharedCoordinator::new(state, Some(storage.archive(GROUP)?));
         let replica = shared.clone();
         let log = LogSpec::new(GROUP, move || replica.machine());
         Ok(Prepared::new(vec![log], async |node| {
@@ -149,17 +149,17 @@ impl Config {
     async fn start(
         self,
         node: &Node,
-        shared: Shared,
+        shared: SharedCoordinator,
         signals: mpsc::UnboundedReceiver<Signal>,
     ) -> Result<Handle, RoleError> {
         let Self { table, users } = self;
         let Tx { listen, http, .. } = table;
         let advertise = node.advertised("tx", listen, table.advertise.as_deref());
         node.open_archive(shared.archive())?;
-        let all = node.watch_members(GROUP).await;
-        let coordinator = api::start(api::Options {
+        let members = node.watch_members(GROUP).await;
+        let coordinator = api::start_coordinator(api::Options {
             listen,
-            control: control(&advertise, http),
+            control: advertised_http_address(&advertise, http),
             advertise: advertise.clone(),
             server: ServerOptions {
                 policy: node.ports.policy("tx.listen"),
@@ -169,9 +169,9 @@ impl Config {
             signals,
             propose: node.cluster.proposer(GROUP),
             barrier: node.cluster.barrier(GROUP),
-            nodes: Some(Nodes {
+            nodes: Some(ClusterNodes {
                 name: node.name.clone(),
-                all,
+                members,
                 caller: node.cluster.caller(TX_CLASS, CALL_TIMEOUT),
             }),
             decision_timeout: api::DECISION_TIMEOUT,
@@ -179,21 +179,26 @@ impl Config {
         .map_err(RoleError::io(format!(
             "transaction coordinator at {listen} (change tx.listen, or disable it with --no-tx)"
         )))?;
-        let received = coordinator.clone();
+        let peer_handler = coordinator.clone();
         node.cluster.serve(
             TX_CLASS,
             Box::new(move |content, reply| {
-                received.received(content, reply);
+                peer_handler.handle_peer_request(content, reply);
             }),
         );
-        let questions =
-            middleware::from_fn_with_state(Groups::new(&*node.cluster, &[GROUP]), ask_console);
+        let wait_for_current_state = middleware::from_fn_with_state(
+            RouteLogs::new(&*node.cluster, &[GROUP]),
+            await_current_state_for_console,
+        );
         let login = Login::new(users, table.login.then(|| node.users.clone()));
-        let console = coordinator.clone().console(login).layer(questions);
+        let console = coordinator
+            .clone()
+            .console_router(login)
+            .layer(wait_for_current_state);
         let served = node.serve_http("tx.http", http, console).await;
         node.ports
             .served("transaction coordinator", ("tx.http", http), served)?;
-        discovery::register(node, &table, &advertise);
+        discovery::register_coordinator(node, &table, &advertise);
         tracing::info!(%listen, %http, "transaction coordinator listening");
         Ok(coordinator)
     }
@@ -201,17 +206,17 @@ impl Config {
 
 impl Running for Handle {
     fn routes(&self) -> Router {
-        self.clone().operator()
+        self.clone().admin_router()
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
-        Box::pin(async { metrics::read(&self.status(), readings) })
+        Box::pin(async { metrics::record_metrics(&self.status(), readings) })
     }
 
     fn archives(&self) -> Vec<(&'static str, Status)> {
         let archive = self.state().archive();
         archive
-            .map(|one| (GROUP, one.status()))
+            .map(|archive| (GROUP, archive.status()))
             .into_iter()
             .collect()
     }
@@ -223,16 +228,20 @@ impl Running for Handle {
 
 /// Makes console requests wait until this node's state is current. Leader discovery requests do not
 /// wait.
-async fn ask_console(State(groups): State<Groups>, request: Request, next: Next) -> Response {
+async fn await_current_state_for_console(
+    State(groups): State<RouteLogs>,
+    request: Request,
+    next: Next,
+) -> Response {
     if request.uri().path().starts_with("/api/v1/console/") {
-        current(State(groups), request, next).await
+        wait_until_current(State(groups), request, next).await
     } else {
         next.run(request).await
     }
 }
 
 /// Returns the advertised HTTP address: the advertised host with the HTTP port.
-fn control(advertise: &str, http: SocketAddr) -> String {
+fn advertised_http_address(advertise: &str, http: SocketAddr) -> String {
     let host = advertise
         .rsplit_once(':')
         .map_or(advertise, |(host, _)| host);

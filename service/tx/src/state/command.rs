@@ -204,7 +204,7 @@ pub enum Decision {
 
 impl Decision {
     pub(super) fn from_number(number: u32) -> Option<Self> {
-        let all = [
+        let decisions = [
             Self::Retry,
             Self::Commit,
             Self::Rollback,
@@ -215,7 +215,9 @@ impl Decision {
             Self::StartBranch,
             Self::FreeRow,
         ];
-        all.into_iter().find(|one| *one as u32 == number)
+        decisions
+            .into_iter()
+            .find(|decision| *decision as u32 == number)
     }
 }
 
@@ -249,14 +251,14 @@ pub struct CommandResult {
 }
 
 impl CommandResult {
-    pub(super) fn id(id: i64) -> Self {
+    pub(super) fn with_id(id: i64) -> Self {
         Self {
             id,
             ..Self::default()
         }
     }
 
-    pub(super) fn status(status: GlobalStatus) -> Self {
+    pub(super) fn with_status(status: GlobalStatus) -> Self {
         Self {
             status: status.byte().into(),
             ..Self::default()
@@ -266,13 +268,13 @@ impl CommandResult {
     pub(super) fn waiting(status: GlobalStatus) -> Self {
         Self {
             waiting: true,
-            ..Self::status(status)
+            ..Self::with_status(status)
         }
     }
 
-    pub(super) fn refusal(code: ExceptionCode, why: String) -> Self {
+    pub(super) fn rejected(code: ExceptionCode, reason: String) -> Self {
         Self {
-            refused: Some(why),
+            refused: Some(reason),
             code: code.byte().into(),
             ..Self::default()
         }

@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use diwan_log::Table;
-use diwan_seata::{BranchEnd, BranchStatus, BranchType, ExceptionCode, GlobalStatus};
+use diwan_seata::{BranchEndRequest, BranchStatus, BranchType, ExceptionCode, GlobalStatus};
 use serde_json::Value;
 
 use super::command::{
     Begin, CommandResult, Decision, GlobalReport, Kind, Operate, Operation, Register, Report,
 };
-use super::global::{Branch, Global, Origin, TO_BE_CALLED};
-use super::locks::{Locks, Owner};
+use super::global::{Branch, CALL_NOT_SENT, Global, Origin};
+use super::locks::{LockOwner, Locks};
 use super::record::Pools;
 
 /// Limits and retry delays of the coordinator.
@@ -58,7 +58,7 @@ pub enum Effect {
         /// Whether to commit rather than roll back.
         commit: bool,
         /// Request to send to the branch.
-        end: BranchEnd,
+        end: BranchEndRequest,
         /// Client that registered the branch, as `application:ip:port`. Empty for a saga.
         client: String,
     },
@@ -116,7 +116,7 @@ pub struct Coordinator {
 }
 
 /// Maximum number of transactions that one [`Kind::Tick`] processes.
-const TICK_MAX: usize = 1_000;
+const TRANSACTIONS_PER_TICK_MAX: usize = 1_000;
 
 /// Epoch of IDs (2020-01-01). The upper bits of an ID are milliseconds since then, so a coordinator
 /// that has lost its data never reuses an ID that is still in undo logs or TCC fences.
@@ -153,22 +153,22 @@ impl Coordinator {
         match operation.kind {
             Some(Kind::Begin(begin)) => self.begin(begin),
             Some(Kind::Register(register)) => self.register(register),
-            Some(Kind::Report(report)) => self.report(report),
+            Some(Kind::Report(report)) => self.report_branch(report),
             Some(Kind::Commit(id)) => self.commit(id),
             Some(Kind::Rollback(id)) => self.rollback(id),
-            Some(Kind::GlobalReport(report)) => self.global_report(&report),
+            Some(Kind::GlobalReport(report)) => self.report_global(&report),
             Some(Kind::Ended(ended)) => {
-                self.call_ended(&ended);
+                self.on_call_ended(&ended);
                 CommandResult::default()
             }
             Some(Kind::Tick(_)) => {
                 self.tick();
                 CommandResult::default()
             }
-            Some(Kind::Operate(operate)) => self.operate(&operate),
+            Some(Kind::Operate(operate)) => self.apply_operator_decision(&operate),
             Some(Kind::TryNow(id)) => {
-                if self.waits(id) {
-                    self.try_again(id);
+                if self.is_waiting_to_retry(id) {
+                    self.retry_phase_two(id);
                 }
                 CommandResult::default()
             }
@@ -176,7 +176,7 @@ impl Coordinator {
                 self.last_id = self.last_id.max(first_id(wall_ms));
                 CommandResult::default()
             }
-            None => CommandResult::refusal(
+            None => CommandResult::rejected(
                 ExceptionCode::Unknown,
                 "unknown operation, probably from a newer version of Diwan".to_owned(),
             ),
@@ -184,7 +184,7 @@ impl Coordinator {
     }
 
     /// Takes the effects produced since the last call.
-    pub fn effects(&mut self) -> Vec<Effect> {
+    pub fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }
 
@@ -226,12 +226,12 @@ impl Coordinator {
     }
 
     /// Returns the number of transactions begun since this state was loaded.
-    pub fn begun(&self) -> u64 {
+    pub fn begun_count(&self) -> u64 {
         self.begun
     }
 
     /// Returns the number of transactions ended since this state was loaded, by final status.
-    pub fn ended(&self) -> impl Iterator<Item = (GlobalStatus, u64)> {
+    pub fn ended_counts(&self) -> impl Iterator<Item = (GlobalStatus, u64)> {
         GlobalStatus::ALL.iter().copied().zip(self.ended)
     }
 
@@ -253,19 +253,19 @@ impl Coordinator {
     /// Returns whether `transaction` could lock the rows in `lock_key` without a conflict.
     pub fn is_lockable(&self, resource: &str, lock_key: &str, transaction: i64) -> bool {
         self.locks
-            .conflict(resource, lock_key, transaction)
+            .find_conflict(resource, lock_key, transaction)
             .is_none()
     }
 
     /// Returns whether a transaction is waiting to retry phase two.
-    fn waits(&self, id: i64) -> bool {
+    fn is_waiting_to_retry(&self, id: i64) -> bool {
         let global = self.globals.get(&id);
         global.is_some_and(|global| global.due_us > 0 && global.status != GlobalStatus::Begin)
     }
 
     /// Returns the calls that are in flight. A new leader resends them.
-    pub fn outstanding(&self) -> Vec<Effect> {
-        self.frozen().outstanding()
+    pub fn outstanding_calls(&self) -> Vec<Effect> {
+        self.freeze().outstanding_calls()
     }
 
     fn next_id(&mut self) -> i64 {
@@ -276,14 +276,14 @@ impl Coordinator {
     fn begin(&mut self, begin: Begin) -> CommandResult {
         let limit = self.config.transactions_max;
         if self.globals.len() >= limit {
-            let why = format!(
+            let reason = format!(
                 "cannot begin a transaction: the limit of {limit} open transactions is reached"
             );
-            return CommandResult::refusal(ExceptionCode::BeginFailed, why);
+            return CommandResult::rejected(ExceptionCode::BeginFailed, reason);
         }
         self.begun += 1;
         let id = self.next_id();
-        let origin = self.pools.origins.share(Origin {
+        let origin = self.pools.origins.intern(Origin {
             label: begin.label,
             application: begin.application,
             group: begin.group,
@@ -293,26 +293,26 @@ impl Coordinator {
         let global = Global::begin(id, origin, begin.timeout_ms, self.now_us, date_ms);
         self.due.insert((global.due_us, id));
         self.globals.insert(id, Arc::new(global));
-        CommandResult::id(id)
+        CommandResult::with_id(id)
     }
 
     fn register(&mut self, register: Register) -> CommandResult {
         let id = register.transaction;
         let Some(global) = self.globals.get(&id) else {
-            return not_there(id);
+            return transaction_not_found(id);
         };
         let branch_type = u8::try_from(register.branch_type).ok();
         let Some(branch_type) = branch_type.and_then(BranchType::from_byte) else {
-            return refuse_branch("unknown branch type");
+            return reject_branch("unknown branch type");
         };
         // A saga registers branches even during compensation.
         if branch_type != BranchType::Saga && global.status != GlobalStatus::Begin {
-            let why = format!(
+            let reason = format!(
                 "transaction {} is no longer active: its status is {}",
                 global.xid(),
                 global.status
             );
-            return CommandResult::refusal(ExceptionCode::GlobalTransactionNotActive, why);
+            return CommandResult::rejected(ExceptionCode::GlobalTransactionNotActive, reason);
         }
         let Config {
             branches_max,
@@ -321,12 +321,12 @@ impl Coordinator {
             ..
         } = self.config;
         if global.branches.len() >= branches_max {
-            return refuse_branch(&format!(
+            return reject_branch(&format!(
                 "the transaction already has the maximum of {branches_max} branches"
             ));
         }
         if register.application_data.len() > data_bytes_max {
-            return refuse_branch(&format!(
+            return reject_branch(&format!(
                 "its application data exceeds {data_bytes_max} bytes"
             ));
         }
@@ -335,13 +335,13 @@ impl Coordinator {
             BranchType::Tcc | BranchType::Saga | BranchType::SagaAnnotation | BranchType::Xa => "",
         };
         if Locks::has_more_rows(locks, rows_max) {
-            return refuse_branch(&format!("it locks more than {rows_max} rows"));
+            return reject_branch(&format!("it locks more than {rows_max} rows"));
         }
-        if let Some(owner) = self.locks.conflict(&register.resource, locks, id) {
-            return self.refuse_locks(owner, &register.application_data);
+        if let Some(owner) = self.locks.find_conflict(&register.resource, locks, id) {
+            return self.reject_lock_conflict(owner, &register.application_data);
         }
         let branch_id = self.next_id();
-        let owner = Owner {
+        let owner = LockOwner {
             transaction: id,
             branch: branch_id,
         };
@@ -350,67 +350,67 @@ impl Coordinator {
             id: branch_id,
             branch_type,
             lock_key: locks.into(),
-            resource: self.pools.names.share(register.resource),
-            client: self.pools.names.share(register.client),
+            resource: self.pools.names.intern(register.resource),
+            client: self.pools.names.intern(register.client),
             application_data: register.application_data.into(),
             status: BranchStatus::Registered,
-            call: TO_BE_CALLED,
+            call: CALL_NOT_SENT,
         };
         if let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) {
             global.branches.push(branch);
         }
-        CommandResult::id(branch_id)
+        CommandResult::with_id(branch_id)
     }
 
     /// Rejects a branch because of a lock conflict. The client normally retries.
     ///
     /// It must fail fast if the owner is rolling back and the client is not in auto-commit mode.
     /// The client then holds the database's row lock, which the rollback is waiting for.
-    fn refuse_locks(&self, owner: Owner, application_data: &str) -> CommandResult {
+    fn reject_lock_conflict(&self, owner: LockOwner, application_data: &str) -> CommandResult {
         let xid = self
             .globals
             .get(&owner.transaction)
             .map(|global| global.xid());
-        let why = format!(
+        let reason = format!(
             "a row is locked by transaction {}, branch {}",
             xid.as_deref().unwrap_or("?"),
             owner.branch
         );
-        let rolls_back = matches!(
+        let is_rolling_back = matches!(
             self.status(owner.transaction),
             GlobalStatus::Rollbacking
                 | GlobalStatus::RollbackRetrying
                 | GlobalStatus::TimeoutRollbacking
                 | GlobalStatus::TimeoutRollbackRetrying
         );
-        let code = if rolls_back && !commits_by_itself(application_data) {
+        let code = if is_rolling_back && !is_auto_commit(application_data) {
             ExceptionCode::LockKeyConflictFailFast
         } else {
             ExceptionCode::LockKeyConflict
         };
-        CommandResult::refusal(code, why)
+        CommandResult::rejected(code, reason)
     }
 
-    fn report(&mut self, report: Report) -> CommandResult {
+    fn report_branch(&mut self, report: Report) -> CommandResult {
         let id = report.transaction;
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
-            return not_there(id);
+            return transaction_not_found(id);
         };
-        let Some(branch) = global.branch(report.branch) else {
-            let why = format!("transaction {id} has no branch {}", report.branch);
-            return CommandResult::refusal(ExceptionCode::BranchTransactionNotExist, why);
+        let Some(branch) = global.branch_mut(report.branch) else {
+            let reason = format!("transaction {id} has no branch {}", report.branch);
+            return CommandResult::rejected(ExceptionCode::BranchTransactionNotExist, reason);
         };
         let status = u8::try_from(report.status).ok();
         let Some(status) = status.and_then(BranchStatus::from_byte) else {
-            let why = format!("invalid branch status {}", report.status);
-            return CommandResult::refusal(ExceptionCode::BranchReportFailed, why);
+            let reason = format!("invalid branch status {}", report.status);
+            return CommandResult::rejected(ExceptionCode::BranchReportFailed, reason);
         };
         if !report.application_data.is_empty() {
             branch.application_data = report.application_data.into();
         }
         // Ignore the reported status once the branch has been called, because the call's result
         // takes precedence.
-        if branch.call == TO_BE_CALLED {
+        if branch.call == CALL_NOT_SENT {
             branch.status = status;
         }
         CommandResult::default()
@@ -418,28 +418,28 @@ impl Coordinator {
 
     fn commit(&mut self, id: i64) -> CommandResult {
         let Some(global) = self.globals.get(&id) else {
-            return CommandResult::status(GlobalStatus::Finished);
+            return CommandResult::with_status(GlobalStatus::Finished);
         };
         match global.status {
             GlobalStatus::Begin if global.deadline_us() < self.now_us => {
                 self.decide(id, GlobalStatus::TimeoutRollbacking);
-                CommandResult::status(GlobalStatus::TimeoutRollbacking)
+                CommandResult::with_status(GlobalStatus::TimeoutRollbacking)
             }
-            GlobalStatus::Begin if global.is_at() => {
+            GlobalStatus::Begin if global.has_only_at_branches() => {
                 self.decide(id, GlobalStatus::AsyncCommitting);
-                CommandResult::status(GlobalStatus::Committed)
+                CommandResult::with_status(GlobalStatus::Committed)
             }
             GlobalStatus::Begin => self.decide_and_wait(id, GlobalStatus::Committing),
-            GlobalStatus::AsyncCommitting => CommandResult::status(GlobalStatus::Committed),
-            status => CommandResult::status(status),
+            GlobalStatus::AsyncCommitting => CommandResult::with_status(GlobalStatus::Committed),
+            status => CommandResult::with_status(status),
         }
     }
 
     fn rollback(&mut self, id: i64) -> CommandResult {
         match self.globals.get(&id).map(|global| global.status) {
-            None => CommandResult::status(GlobalStatus::Finished),
+            None => CommandResult::with_status(GlobalStatus::Finished),
             Some(GlobalStatus::Begin) => self.decide_and_wait(id, GlobalStatus::Rollbacking),
-            Some(status) => CommandResult::status(status),
+            Some(status) => CommandResult::with_status(status),
         }
     }
 
@@ -449,99 +449,113 @@ impl Coordinator {
             CommandResult::waiting(status)
         } else if status == GlobalStatus::Committing {
             // No branch needed a call, so the transaction has already ended.
-            CommandResult::status(GlobalStatus::Committed)
+            CommandResult::with_status(GlobalStatus::Committed)
         } else {
-            CommandResult::status(GlobalStatus::Rollbacked)
+            CommandResult::with_status(GlobalStatus::Rollbacked)
         }
     }
 
-    fn global_report(&mut self, report: &GlobalReport) -> CommandResult {
+    fn report_global(&mut self, report: &GlobalReport) -> CommandResult {
         let id = report.transaction;
         let status = u8::try_from(report.status).ok();
         let Some(status) = status.and_then(GlobalStatus::from_byte) else {
-            let why = format!("invalid transaction status {}", report.status);
-            return CommandResult::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
+            let reason = format!("invalid transaction status {}", report.status);
+            return CommandResult::rejected(ExceptionCode::GlobalTransactionStatusInvalid, reason);
         };
         let Some(global) = self.globals.get(&id) else {
-            return CommandResult::status(status);
+            return CommandResult::with_status(status);
         };
         if !global.is_saga() {
-            return CommandResult::status(global.status);
+            return CommandResult::with_status(global.status);
         }
         match status {
-            GlobalStatus::Committed => self.end(id, GlobalStatus::Committed),
-            GlobalStatus::Rollbacked => self.end(id, GlobalStatus::Rollbacked),
-            GlobalStatus::Finished => self.end(id, GlobalStatus::Finished),
+            GlobalStatus::Committed => self.end_transaction(id, GlobalStatus::Committed),
+            GlobalStatus::Rollbacked => self.end_transaction(id, GlobalStatus::Rollbacked),
+            GlobalStatus::Finished => self.end_transaction(id, GlobalStatus::Finished),
             GlobalStatus::RollbackRetrying
             | GlobalStatus::TimeoutRollbackRetrying
-            | GlobalStatus::UnKnown => self.saga_waits(id, GlobalStatus::RollbackRetrying),
-            GlobalStatus::CommitRetrying => self.saga_waits(id, GlobalStatus::CommitRetrying),
+            | GlobalStatus::UnKnown => self.schedule_saga_retry(id, GlobalStatus::RollbackRetrying),
+            GlobalStatus::CommitRetrying => {
+                self.schedule_saga_retry(id, GlobalStatus::CommitRetrying)
+            }
             _ => {
                 if let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) {
                     global.status = status;
                 }
             }
         }
-        CommandResult::status(status)
+        CommandResult::with_status(status)
     }
 
     fn tick(&mut self) {
         let due = self.due.iter();
         let due = due.take_while(|(due_us, _)| *due_us <= self.now_us);
-        let due: Vec<i64> = due.take(TICK_MAX).map(|(_, id)| *id).collect();
+        let due: Vec<i64> = due
+            .take(TRANSACTIONS_PER_TICK_MAX)
+            .map(|(_, id)| *id)
+            .collect();
         for id in due {
             match self.status(id) {
                 GlobalStatus::Begin => self.decide(id, GlobalStatus::TimeoutRollbacking),
-                _ => self.try_again(id),
+                _ => self.retry_phase_two(id),
             }
         }
     }
 
-    fn operate(&mut self, operate: &Operate) -> CommandResult {
+    fn apply_operator_decision(&mut self, operate: &Operate) -> CommandResult {
         let id = operate.transaction;
         let Some(global) = self.globals.get(&id) else {
-            return not_there(id);
+            return transaction_not_found(id);
         };
         let status = global.status;
         let commits = is_committing(status);
         match Decision::from_number(operate.decision) {
             Some(Decision::Retry) if status == GlobalStatus::Begin => {
-                let why = format!("transaction {id} has not been committed or rolled back yet");
-                return CommandResult::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
+                let reason = format!("transaction {id} has not been committed or rolled back yet");
+                return CommandResult::rejected(
+                    ExceptionCode::GlobalTransactionStatusInvalid,
+                    reason,
+                );
             }
-            Some(Decision::Retry) => self.decide_again(id, commits),
+            Some(Decision::Retry) => self.restart_phase_two(id, commits),
             Some(Decision::Commit) if status == GlobalStatus::Begin => {
                 return self.commit(id);
             }
             Some(Decision::Rollback) if status == GlobalStatus::Begin => {
                 return self.rollback(id);
             }
-            Some(Decision::Commit) => self.decide_again(id, true),
-            Some(Decision::Rollback) => self.decide_again(id, false),
-            Some(Decision::Forget) => self.end(id, GlobalStatus::Finished),
+            Some(Decision::Commit) => self.restart_phase_two(id, true),
+            Some(Decision::Rollback) => self.restart_phase_two(id, false),
+            Some(Decision::Forget) => self.end_transaction(id, GlobalStatus::Finished),
             Some(
                 Decision::Stop
                 | Decision::ForgetBranch
                 | Decision::StopBranch
                 | Decision::StartBranch,
             ) if status == GlobalStatus::Begin => {
-                let why = format!("transaction {id} has not been committed or rolled back yet");
-                return CommandResult::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
+                let reason = format!("transaction {id} has not been committed or rolled back yet");
+                return CommandResult::rejected(
+                    ExceptionCode::GlobalTransactionStatusInvalid,
+                    reason,
+                );
             }
             Some(Decision::Stop) if global.is_stuck() => {
-                let why = format!(
+                let reason = format!(
                     "cannot stop transaction {id}: it is not being retried (status {})",
                     status.name()
                 );
-                return CommandResult::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
+                return CommandResult::rejected(
+                    ExceptionCode::GlobalTransactionStatusInvalid,
+                    reason,
+                );
             }
-            Some(Decision::Stop) => self.stop(id, commits),
+            Some(Decision::Stop) => self.stop_phase_two(id, commits),
             Some(
                 decision @ (Decision::ForgetBranch | Decision::StopBranch | Decision::StartBranch),
             ) => {
                 let branch = operate.branch;
-                if let Err(refusal) = may_operate(global, branch, decision) {
-                    return refusal;
+                if let Err(rejection) = check_branch_operation(global, branch, decision) {
+                    return rejection;
                 }
                 match decision {
                     Decision::StopBranch => self.stop_branch(id, branch),
@@ -551,24 +565,24 @@ impl Coordinator {
             }
             Some(Decision::FreeRow) => {
                 let (resource, row) = (&operate.resource, &operate.row);
-                if !self.locks.has(resource, row, id) {
-                    let why = format!("transaction {id} has not locked row {row} of {resource}");
-                    return CommandResult::refusal(ExceptionCode::Unknown, why);
+                if !self.locks.is_held_by(resource, row, id) {
+                    let reason = format!("transaction {id} has not locked row {row} of {resource}");
+                    return CommandResult::rejected(ExceptionCode::Unknown, reason);
                 }
-                self.free_row(id, resource, row);
+                self.release_row(id, resource, row);
             }
             None => {
-                let why = "unknown decision, probably from a newer version of Diwan".to_owned();
-                return CommandResult::refusal(ExceptionCode::Unknown, why);
+                let reason = "unknown decision, probably from a newer version of Diwan".to_owned();
+                return CommandResult::rejected(ExceptionCode::Unknown, reason);
             }
         }
-        CommandResult::status(self.status(id))
+        CommandResult::with_status(self.status(id))
     }
 
     /// Restores a transaction from a snapshot, with its locks and its timer.
-    pub(super) fn put_back(&mut self, global: Global) {
+    pub(super) fn restore_transaction(&mut self, global: Global) {
         for branch in &global.branches {
-            let owner = Owner {
+            let owner = LockOwner {
                 transaction: global.id,
                 branch: branch.id,
             };
@@ -598,7 +612,7 @@ pub(super) fn branch_call(global: &Global, branch: &Branch, commit: bool) -> Eff
     Effect::Call {
         transaction: global.id,
         commit,
-        end: BranchEnd {
+        end: BranchEndRequest {
             xid: global.xid(),
             branch_id: branch.id,
             branch_type: branch.branch_type,
@@ -615,7 +629,7 @@ pub(super) fn saga_call(global: &Global, commit: bool) -> Effect {
     Effect::Call {
         transaction: global.id,
         commit,
-        end: BranchEnd {
+        end: BranchEndRequest {
             xid: global.xid(),
             branch_id: super::SAGA,
             branch_type: BranchType::Saga,
@@ -630,7 +644,7 @@ pub(super) fn saga_call(global: &Global, commit: bool) -> Effect {
 ///
 /// Source:
 /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/transaction/at/ATCore.java.
-fn commits_by_itself(application_data: &str) -> bool {
+fn is_auto_commit(application_data: &str) -> bool {
     if !application_data.contains("autoCommit") {
         return true;
     }
@@ -639,41 +653,49 @@ fn commits_by_itself(application_data: &str) -> bool {
 }
 
 /// Checks whether an operator may apply `decision` to a single branch.
-fn may_operate(global: &Global, branch: i64, decision: Decision) -> Result<(), CommandResult> {
+fn check_branch_operation(
+    global: &Global,
+    branch: i64,
+    decision: Decision,
+) -> Result<(), CommandResult> {
     let id = global.id;
     if global.is_saga() {
-        let why =
+        let reason =
             "cannot operate on a single branch of a saga: its saga engine manages the branches"
                 .to_owned();
-        return Err(CommandResult::refusal(ExceptionCode::Unknown, why));
+        return Err(CommandResult::rejected(ExceptionCode::Unknown, reason));
     }
-    let Some(found) = global.branches.iter().find(|one| one.id == branch) else {
-        let why = format!("transaction {id} has no unfinished branch {branch}");
-        return Err(CommandResult::refusal(
+    let Some(target) = global
+        .branches
+        .iter()
+        .find(|candidate| candidate.id == branch)
+    else {
+        let reason = format!("transaction {id} has no unfinished branch {branch}");
+        return Err(CommandResult::rejected(
             ExceptionCode::BranchTransactionNotExist,
-            why,
+            reason,
         ));
     };
-    let is_stopped = found.status == BranchStatus::StopRetry;
-    let why = match decision {
+    let is_stopped = target.status == BranchStatus::StopRetry;
+    let reason = match decision {
         Decision::StopBranch if is_stopped => "is already stopped",
         Decision::StartBranch if !is_stopped => "is not stopped",
         _ => return Ok(()),
     };
-    let why = format!("branch {branch} of transaction {id} {why}");
-    Err(CommandResult::refusal(ExceptionCode::Unknown, why))
+    let reason = format!("branch {branch} of transaction {id} {reason}");
+    Err(CommandResult::rejected(ExceptionCode::Unknown, reason))
 }
 
-fn not_there(id: i64) -> CommandResult {
-    CommandResult::refusal(
+fn transaction_not_found(id: i64) -> CommandResult {
+    CommandResult::rejected(
         ExceptionCode::GlobalTransactionNotExist,
         format!("transaction {id} does not exist or has finished"),
     )
 }
 
-fn refuse_branch(why: &str) -> CommandResult {
-    CommandResult::refusal(
+fn reject_branch(reason: &str) -> CommandResult {
+    CommandResult::rejected(
         ExceptionCode::FailedToAddBranch,
-        format!("cannot register the branch: {why}"),
+        format!("cannot register the branch: {reason}"),
     )
 }

@@ -7,25 +7,25 @@ use diwan_log::Table;
 use diwan_seata::GlobalStatus;
 
 use super::coordinator::{Coordinator, Effect, LockView, branch_call, is_committing, saga_call};
-use super::global::{CALLED, Global};
-use super::locks::rows;
+use super::global::{CALL_IN_FLIGHT, Global};
+use super::locks::parse_rows;
 
 /// The open transactions at one point in time.
 #[derive(Clone, Debug)]
-pub struct Frozen {
+pub struct FrozenTransactions {
     globals: Table<i64, Arc<Global>>,
 }
 
 impl Coordinator {
     /// Copies the open transactions at the cost of one pointer per 128 of them.
-    pub fn frozen(&self) -> Frozen {
-        Frozen {
+    pub fn freeze(&self) -> FrozenTransactions {
+        FrozenTransactions {
             globals: self.globals.clone(),
         }
     }
 }
 
-impl Frozen {
+impl FrozenTransactions {
     /// Returns the transaction with this ID.
     pub fn global(&self, id: i64) -> Option<&Global> {
         self.globals.get(&id).map(Arc::as_ref)
@@ -41,11 +41,12 @@ impl Frozen {
     pub fn locks(&self) -> impl Iterator<Item = LockView> {
         self.globals().flat_map(|global| {
             let mut seen = HashSet::new();
-            let named = global.branches.iter();
-            let named =
-                named.flat_map(|branch| rows(&branch.lock_key).map(move |row| (branch, row)));
-            let first = named.filter(move |&(branch, row)| seen.insert((&*branch.resource, row)));
-            first.map(|(branch, (table, key))| LockView {
+            let branch_rows = global.branches.iter();
+            let branch_rows = branch_rows
+                .flat_map(|branch| parse_rows(&branch.lock_key).map(move |row| (branch, row)));
+            let first_owners =
+                branch_rows.filter(move |&(branch, row)| seen.insert((&*branch.resource, row)));
+            first_owners.map(|(branch, (table, key))| LockView {
                 resource: branch.resource.to_string(),
                 row: format!("{table}:{key}"),
                 transaction: global.id,
@@ -56,7 +57,7 @@ impl Frozen {
 
     /// Returns the transactions that wait to retry a branch of a matching resource, in the order
     /// in which they are due.
-    pub fn waiting_for(&self, matches: impl Fn(&str) -> bool) -> Vec<i64> {
+    pub fn waiting_for_resource(&self, matches: impl Fn(&str) -> bool) -> Vec<i64> {
         let waiting = self.globals().filter(|global| {
             let mut branches = global.branches.iter();
             global.due_us > 0
@@ -70,15 +71,15 @@ impl Frozen {
     }
 
     /// Returns the calls that are in flight. A new leader repeats them.
-    pub fn outstanding(&self) -> Vec<Effect> {
+    pub fn outstanding_calls(&self) -> Vec<Effect> {
         let mut calls = Vec::new();
         for global in self.globals() {
             let commit = is_committing(global.status);
-            if global.saga_call == CALLED {
+            if global.saga_call == CALL_IN_FLIGHT {
                 calls.push(saga_call(global, commit));
             }
             let called = global.branches.iter();
-            let called = called.filter(|branch| branch.call == CALLED);
+            let called = called.filter(|branch| branch.call == CALL_IN_FLIGHT);
             calls.extend(called.map(|branch| branch_call(global, branch, commit)));
         }
         calls

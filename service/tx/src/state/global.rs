@@ -22,15 +22,15 @@ pub struct Global {
     /// Unfinished branches, in registration order.
     pub branches: Vec<Branch>,
     /// Branches that need no further call, in the order in which they finished.
-    pub told: Vec<Branch>,
+    pub finished_branches: Vec<Branch>,
     /// Number of failed rounds of phase two.
-    pub tries: u32,
+    pub failed_rounds: u32,
     /// Log time of the timeout or of the next retry, in microseconds. 0 if neither is scheduled.
     pub due_us: u64,
     /// State of the phase-two call for a saga as a whole, in the current round.
     pub saga_call: u8,
     /// Error message of the last failed call.
-    pub trouble: Box<str>,
+    pub last_error: Box<str>,
     /// Whether the client that requested the decision has been sent its response.
     pub settled: bool,
 }
@@ -70,11 +70,11 @@ pub struct Branch {
 }
 
 /// The call has not been sent in this round.
-pub(super) const TO_BE_CALLED: u8 = 0;
+pub(super) const CALL_NOT_SENT: u8 = 0;
 /// The call is in flight.
-pub(super) const CALLED: u8 = 1;
+pub(super) const CALL_IN_FLIGHT: u8 = 1;
 /// The call failed in this round.
-pub(super) const IN_VAIN: u8 = 2;
+pub(super) const CALL_FAILED: u8 = 2;
 
 impl Global {
     pub(super) fn begin(
@@ -92,11 +92,11 @@ impl Global {
             begun_ms: date_ms,
             status: GlobalStatus::Begin,
             branches: Vec::new(),
-            told: Vec::new(),
-            tries: 0,
+            finished_branches: Vec::new(),
+            failed_rounds: 0,
             due_us: 0,
-            saga_call: TO_BE_CALLED,
-            trouble: Box::default(),
+            saga_call: CALL_NOT_SENT,
+            last_error: Box::default(),
             settled: false,
         };
         global.due_us = global.deadline_us();
@@ -127,7 +127,7 @@ impl Global {
     }
 
     /// Returns whether all branches are AT branches, which can be committed asynchronously.
-    pub(super) fn is_at(&self) -> bool {
+    pub(super) fn has_only_at_branches(&self) -> bool {
         let mut branches = self.branches.iter();
         !self.is_saga() && branches.all(|branch| branch.branch_type == BranchType::At)
     }
@@ -138,12 +138,12 @@ impl Global {
     }
 
     /// Moves the selected branches to the list of finished branches.
-    pub(super) fn tell_no_more(&mut self, is: impl Fn(&Branch) -> bool) {
-        let done = self.branches.extract_if(.., |branch| is(branch));
-        self.told.extend(done);
+    pub(super) fn finish_branches(&mut self, is_selected: impl Fn(&Branch) -> bool) {
+        let done = self.branches.extract_if(.., |branch| is_selected(branch));
+        self.finished_branches.extend(done);
     }
 
-    pub(super) fn branch(&mut self, id: i64) -> Option<&mut Branch> {
+    pub(super) fn branch_mut(&mut self, id: i64) -> Option<&mut Branch> {
         self.branches.iter_mut().find(|branch| branch.id == id)
     }
 
@@ -173,7 +173,7 @@ pub(crate) fn is_stopped(status: GlobalStatus) -> bool {
 
 impl Branch {
     /// Returns whether the branch needs no second phase.
-    pub(super) fn is_done(&self, commit: bool) -> bool {
+    pub(super) fn needs_no_phase_two(&self, commit: bool) -> bool {
         match self.status {
             BranchStatus::PhaseOneFailed => true,
             BranchStatus::PhaseOneReadOnly => commit && self.branch_type == BranchType::Xa,

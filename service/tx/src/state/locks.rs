@@ -6,7 +6,7 @@ use hashbrown::{HashMap, HashSet};
 
 /// Owner of a row lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Owner {
+pub(super) struct LockOwner {
     pub(super) transaction: i64,
     /// First branch of the transaction that locked the row.
     pub(super) branch: i64,
@@ -17,13 +17,13 @@ pub(super) struct Owner {
 #[derive(Debug, Default)]
 pub(super) struct Locks {
     /// Lock owners by resource ID and row (`table:key`).
-    resources: HashMap<Box<str>, HashMap<Box<str>, Owner, RandomState>, RandomState>,
+    resources: HashMap<Box<str>, HashMap<Box<str>, LockOwner, RandomState>, RandomState>,
     count: usize,
 }
 
 /// Iterates over the rows of a lock key, `table:key,key;table:key`. It stops at the first malformed
-/// part, which [`whole_lock_key`] prevents.
-pub(super) fn rows(lock_key: &str) -> impl Iterator<Item = (&str, &str)> {
+/// part, which [`normalize_lock_key`] prevents.
+pub(super) fn parse_rows(lock_key: &str) -> impl Iterator<Item = (&str, &str)> {
     let tables = lock_key.split(';');
     let tables = tables.map_while(|table| table.split_once(':'));
     tables.flat_map(|(table, keys)| {
@@ -32,7 +32,7 @@ pub(super) fn rows(lock_key: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// Normalizes a lock key so that [`rows`] reads all of it.
+/// Normalizes a lock key so that [`parse_rows`] reads all of it.
 ///
 /// Clients do not escape separators in primary keys. A part after `;` that names no table is
 /// therefore treated as more keys of the previous table. This may lock an extra row but never
@@ -47,15 +47,15 @@ pub(super) fn rows(lock_key: &str) -> impl Iterator<Item = (&str, &str)> {
 /// # Errors
 ///
 /// Returns an error if the first part names no table.
-pub(crate) fn whole_lock_key(lock_key: &str) -> Result<String, String> {
-    let mut whole = String::with_capacity(lock_key.len());
+pub(crate) fn normalize_lock_key(lock_key: &str) -> Result<String, String> {
+    let mut normalized = String::with_capacity(lock_key.len());
     for part in lock_key.split(';').filter(|part| !part.trim().is_empty()) {
         let table = part.split_once(':').map(|(table, _)| table);
-        let is_table = table.is_some_and(|it| !it.trim().is_empty() && !it.contains(','));
-        match (is_table, whole.is_empty()) {
+        let is_table = table.is_some_and(|name| !name.trim().is_empty() && !name.contains(','));
+        match (is_table, normalized.is_empty()) {
             (true, true) => {}
-            (true, false) => whole.push(';'),
-            (false, false) => whole.push(','),
+            (true, false) => normalized.push(';'),
+            (false, false) => normalized.push(','),
             (false, true) => {
                 let part: String = part.chars().take(100).collect();
                 return Err(format!(
@@ -63,20 +63,20 @@ pub(crate) fn whole_lock_key(lock_key: &str) -> Result<String, String> {
                 ));
             }
         }
-        whole.push_str(part);
+        normalized.push_str(part);
     }
-    Ok(whole)
+    Ok(normalized)
 }
 
 /// Returns `lock_key` without the given row (`table:key`).
-pub(super) fn without(lock_key: &str, row: &str) -> String {
-    let kept = rows(lock_key).map(|(table, key)| format!("{table}:{key}"));
-    let kept: Vec<String> = kept.filter(|one| one != row).collect();
+pub(super) fn without_row(lock_key: &str, row: &str) -> String {
+    let kept = parse_rows(lock_key).map(|(table, key)| format!("{table}:{key}"));
+    let kept: Vec<String> = kept.filter(|locked_row| locked_row != row).collect();
     kept.join(";")
 }
 
 /// Writes the lookup key of a row, `table:key`, into `buffer`.
-fn row((table, key): (&str, &str), buffer: &mut String) {
+fn write_row_key((table, key): (&str, &str), buffer: &mut String) {
     buffer.clear();
     buffer.push_str(table);
     buffer.push(':');
@@ -90,30 +90,30 @@ impl Locks {
     }
 
     /// Returns the owner of the first of these rows that another transaction has locked.
-    pub(super) fn conflict(
+    pub(super) fn find_conflict(
         &self,
         resource: &str,
         lock_key: &str,
         transaction: i64,
-    ) -> Option<Owner> {
+    ) -> Option<LockOwner> {
         let locked = self.resources.get(resource)?;
         let mut buffer = String::new();
-        rows(lock_key).find_map(|one| {
-            row(one, &mut buffer);
+        parse_rows(lock_key).find_map(|locked_row| {
+            write_row_key(locked_row, &mut buffer);
             let owner = locked.get(buffer.as_str())?;
             (owner.transaction != transaction).then_some(*owner)
         })
     }
 
     /// Returns whether `transaction` holds the lock on `row` (`table:key`).
-    pub(super) fn has(&self, resource: &str, row: &str, transaction: i64) -> bool {
+    pub(super) fn is_held_by(&self, resource: &str, row: &str, transaction: i64) -> bool {
         let owner = self.resources.get(resource).and_then(|rows| rows.get(row));
         owner.is_some_and(|owner| owner.transaction == transaction)
     }
 
     /// Locks the rows in `lock_key` that are not locked yet.
-    pub(super) fn lock(&mut self, resource: &str, lock_key: &str, owner: Owner) {
-        let mut rows = rows(lock_key).peekable();
+    pub(super) fn lock(&mut self, resource: &str, lock_key: &str, owner: LockOwner) {
+        let mut rows = parse_rows(lock_key).peekable();
         if rows.peek().is_none() {
             return;
         }
@@ -124,8 +124,8 @@ impl Locks {
             return;
         };
         let mut buffer = String::new();
-        for one in rows {
-            row(one, &mut buffer);
+        for locked_row in rows {
+            write_row_key(locked_row, &mut buffer);
             if !locked.contains_key(buffer.as_str()) {
                 locked.insert(buffer.as_str().into(), owner);
                 self.count += 1;
@@ -134,13 +134,13 @@ impl Locks {
     }
 
     /// Releases the rows in `lock_key` that `owner` holds.
-    pub(super) fn free(&mut self, resource: &str, lock_key: &str, owner: Owner) {
+    pub(super) fn release(&mut self, resource: &str, lock_key: &str, owner: LockOwner) {
         let Some(locked) = self.resources.get_mut(resource) else {
             return;
         };
         let mut buffer = String::new();
-        for one in rows(lock_key) {
-            row(one, &mut buffer);
+        for locked_row in parse_rows(lock_key) {
+            write_row_key(locked_row, &mut buffer);
             if locked.get(buffer.as_str()) == Some(&owner) {
                 locked.remove(buffer.as_str());
                 self.count -= 1;
@@ -152,7 +152,7 @@ impl Locks {
     }
 
     /// Iterates over the locks as resource ID, row (`table:key`) and owner.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str, Owner)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str, LockOwner)> {
         self.resources.iter().flat_map(|(resource, rows)| {
             let rows = rows.iter();
             rows.map(move |(row, owner)| (&**resource, &**row, *owner))
@@ -162,7 +162,7 @@ impl Locks {
     /// Returns whether a lock key has more than `limit` different rows. It stops counting there.
     pub(super) fn has_more_rows(lock_key: &str, limit: usize) -> bool {
         let mut seen = HashSet::<_, RandomState>::default();
-        rows(lock_key).any(|row| seen.insert(row) && seen.len() > limit)
+        parse_rows(lock_key).any(|row| seen.insert(row) && seen.len() > limit)
     }
 }
 
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_of_a_lock_key_is_read_whatever_its_keys_are() {
+    fn normalized_lock_key_keeps_rows_with_unescaped_separators() {
         let table = [
             ("", ""),
             ("t:1", "t:1"),
@@ -189,14 +189,14 @@ mod tests {
             ("t:a_1,b_2", "t:a_1 t:b_2"),
         ];
         for (lock_key, expected) in table {
-            let whole = whole_lock_key(lock_key).unwrap();
-            let read: Vec<String> = rows(&whole)
+            let normalized = normalize_lock_key(lock_key).unwrap();
+            let parsed: Vec<String> = parse_rows(&normalized)
                 .map(|(table, key)| format!("{table}:{key}"))
                 .collect();
-            assert_eq!(read.join(" "), expected, "{lock_key}");
+            assert_eq!(parsed.join(" "), expected, "{lock_key}");
         }
         for lock_key in ["5", "a,b:c", ":5", ";5;t:1"] {
-            assert!(whole_lock_key(lock_key).is_err(), "{lock_key}");
+            assert!(normalize_lock_key(lock_key).is_err(), "{lock_key}");
         }
     }
 }

@@ -14,7 +14,7 @@ use super::global::Global;
 
 /// Coordinator state shared between the log, which modifies it, and the network layer, which reads
 /// it.
-pub type Shared = State<Coordinator>;
+pub type SharedCoordinator = State<Coordinator>;
 /// Notification from the log's thread to the network layer.
 pub type Signal = diwan_service_host::Signal<Coordinator>;
 
@@ -38,11 +38,11 @@ fn encode_field(messages: &[impl Message]) -> Bytes {
 
 /// Returns whether a transaction was committed without any branch, in which case it is not
 /// archived.
-fn is_empty(global: &Global, status: GlobalStatus) -> bool {
+fn is_empty_commit(global: &Global, status: GlobalStatus) -> bool {
     status == GlobalStatus::Committed
         && !global.is_saga()
         && global.branches.is_empty()
-        && global.told.is_empty()
+        && global.finished_branches.is_empty()
 }
 
 /// From this version of the log on, transactions are dated by the wall clock.
@@ -70,8 +70,8 @@ impl Service for Coordinator {
         Batch::decode(entry).unwrap_or_default().operations
     }
 
-    fn encode_answers(answers: &[CommandResult]) -> Bytes {
-        encode_field(answers)
+    fn encode_answers(results: &[CommandResult]) -> Bytes {
+        encode_field(results)
     }
 
     fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
@@ -80,25 +80,25 @@ impl Service for Coordinator {
 
     fn apply(
         &mut self,
-        at: Context,
+        context: Context,
         operation: Operation,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        self.date_offset_ms = at.date_offset_ms();
-        let answer = self.apply(operation, at.now.0);
+        self.date_offset_ms = context.date_offset_ms();
+        let result = self.apply(operation, context.now.0);
         for effect in self.effects.drain(..) {
             if let Effect::Ended { global, status } = &effect
-                && !is_empty(global, *status)
+                && !is_empty_commit(global, *status)
             {
-                let kept = global.clone();
+                let archived = global.clone();
                 output.ended(Ended {
-                    id: kept.id.to_string(),
-                    value: Box::new(move || kept.to_bytes(at.date_ms())),
+                    id: archived.id.to_string(),
+                    value: Box::new(move || archived.to_bytes(context.date_ms())),
                 });
             }
             output.effect(effect);
         }
-        answer
+        result
     }
 
     fn due(&self) -> Option<LogTime> {
@@ -111,8 +111,8 @@ impl Service for Coordinator {
 
     /// Returns all calls without a result. The epoch is irrelevant, because a node sends no calls
     /// before it becomes the leader.
-    fn outstanding(&self, _: u64, piece: usize) -> Option<Vec<Effect>> {
-        (piece == 0).then(|| self.outstanding())
+    fn outstanding(&self, _: u64, chunk: usize) -> Option<Vec<Effect>> {
+        (chunk == 0).then(|| self.outstanding_calls())
     }
 
     fn snapshot(state: &State<Self>) -> SnapshotWriter {
@@ -124,6 +124,6 @@ impl Service for Coordinator {
             let state = state.lock();
             (state.config, state.seed)
         };
-        Self::restored(config, seed, snapshot)
+        Self::from_snapshot(config, seed, snapshot)
     }
 }

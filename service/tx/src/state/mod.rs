@@ -14,11 +14,11 @@ mod snapshot;
 
 pub use command::*;
 pub use coordinator::{Config, Coordinator, Effect, LockView};
-pub use frozen::Frozen;
+pub use frozen::FrozenTransactions;
 pub use global::{Branch, Global, Origin};
 pub(crate) use global::{has_failed, is_stopped};
-pub(crate) use locks::whole_lock_key;
-pub use machine::{Shared, Signal};
+pub(crate) use locks::normalize_lock_key;
+pub use machine::{SharedCoordinator, Signal};
 
 /// Branch ID that represents a saga as a whole.
 pub const SAGA: i64 = -1;

@@ -7,8 +7,8 @@ use diwan_seata::{BranchStatus, GlobalStatus};
 use super::SAGA;
 use super::command::Ended;
 use super::coordinator::{Coordinator, Effect, branch_call, is_committing, saga_call};
-use super::global::{Branch, CALLED, Global, IN_VAIN, TO_BE_CALLED};
-use super::locks::{Locks, Owner, without};
+use super::global::{Branch, CALL_FAILED, CALL_IN_FLIGHT, CALL_NOT_SENT, Global};
+use super::locks::{LockOwner, Locks, without_row};
 
 /// Minimum time after the transaction's deadline for which `XAER_NOTA` is retried, in microseconds.
 /// The XA branch may not exist in its database yet. The transaction's timeout applies instead if it
@@ -17,10 +17,10 @@ use super::locks::{Locks, Owner, without};
 /// Source:
 /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/coordinator/DefaultCore.java
 /// (`isXaerNotaTimeout`).
-const XAER_NOTA_US: u64 = 60_000_000;
+const XAER_NOTA_RETRY_US: u64 = 60_000_000;
 
 /// Next step in a round of phase two.
-enum Next {
+enum RoundStep {
     /// Wait for the calls in flight.
     Wait,
     /// Call the next branch.
@@ -41,17 +41,17 @@ impl Coordinator {
         global.due_us = 0;
         // A commit is final, so it releases all locks. A branch that needs no second phase also
         // releases its locks.
-        unlock(&mut self.locks, global, |branch| {
-            commit || branch.is_done(commit)
+        release_branch_locks(&mut self.locks, global, |branch| {
+            commit || branch.needs_no_phase_two(commit)
         });
         if !global.is_saga() {
-            global.tell_no_more(|branch| branch.is_done(commit));
+            global.finish_branches(|branch| branch.needs_no_phase_two(commit));
         }
-        self.go_on(id);
+        self.advance_phase_two(id);
     }
 
     /// Restarts phase two on an operator's request, which may reverse the earlier decision.
-    pub(super) fn decide_again(&mut self, id: i64, commit: bool) {
+    pub(super) fn restart_phase_two(&mut self, id: i64, commit: bool) {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
@@ -63,90 +63,90 @@ impl Coordinator {
             GlobalStatus::RollbackRetrying
         };
         begin_round(global);
-        self.go_on(id);
+        self.advance_phase_two(id);
     }
 
     /// Starts a new round of phase two after a failed one.
-    pub(super) fn try_again(&mut self, id: i64) {
+    pub(super) fn retry_phase_two(&mut self, id: i64) {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
         self.due.remove(&(global.due_us, id));
         global.due_us = 0;
         begin_round(global);
-        self.go_on(id);
+        self.advance_phase_two(id);
     }
 
     /// Schedules a retry for a saga whose engine reported that it has not finished.
-    pub(super) fn saga_waits(&mut self, id: i64, status: GlobalStatus) {
+    pub(super) fn schedule_saga_retry(&mut self, id: i64, status: GlobalStatus) {
         if let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) {
             global.status = status;
-            global.saga_call = IN_VAIN;
+            global.saga_call = CALL_FAILED;
         }
-        self.wait(id);
+        self.schedule_retry(id);
     }
 
     /// Advances phase two: calls the next branches, ends the transaction or schedules a retry.
-    fn go_on(&mut self, id: i64) {
+    fn advance_phase_two(&mut self, id: i64) {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
         let status = global.status;
         let commit = is_committing(status);
         if global.is_saga() {
-            if global.saga_call == TO_BE_CALLED {
-                global.saga_call = CALLED;
+            if global.saga_call == CALL_NOT_SENT {
+                global.saga_call = CALL_IN_FLIGHT;
                 self.effects.push(saga_call(global, commit));
             }
             return;
         }
         if global.branches.is_empty() {
-            return self.end(id, ended(status));
+            return self.end_transaction(id, final_status(status));
         }
-        match next(global, commit) {
-            Next::Wait => {}
-            Next::Call => {
-                let all_at_once = status == GlobalStatus::AsyncCommitting;
-                let places: Vec<usize> = if commit {
+        match next_round_step(global, commit) {
+            RoundStep::Wait => {}
+            RoundStep::Call => {
+                let is_concurrent = status == GlobalStatus::AsyncCommitting;
+                let call_order: Vec<usize> = if commit {
                     (0..global.branches.len()).collect()
                 } else {
                     (0..global.branches.len()).rev().collect()
                 };
-                for place in places {
-                    if global.branches[place].call == TO_BE_CALLED {
-                        global.branches[place].call = CALLED;
-                        let call = branch_call(global, &global.branches[place], commit);
+                for index in call_order {
+                    if global.branches[index].call == CALL_NOT_SENT {
+                        global.branches[index].call = CALL_IN_FLIGHT;
+                        let call = branch_call(global, &global.branches[index], commit);
                         self.effects.push(call);
-                        if !all_at_once {
+                        if !is_concurrent {
                             break;
                         }
                     }
                 }
             }
-            Next::RoundOver => {
-                if let Some(retrying) = retrying(status) {
+            RoundStep::RoundOver => {
+                if let Some(retrying) = status_after_failed_round(status) {
                     global.status = retrying;
                 }
-                self.wait(id);
+                self.schedule_retry(id);
             }
         }
     }
 
     /// Ends the current round and schedules the next one with exponential backoff.
-    fn wait(&mut self, id: i64) {
+    fn schedule_retry(&mut self, id: i64) {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
-        let doublings = global.tries.min(20);
-        global.tries = global.tries.saturating_add(1);
-        let pause = self.config.first_retry_us << doublings;
+        let doublings = global.failed_rounds.min(20);
+        global.failed_rounds = global.failed_rounds.saturating_add(1);
+        let backoff_us = self.config.first_retry_us << doublings;
         self.due.remove(&(global.due_us, id));
-        global.due_us = self.now_us + pause.min(self.config.longest_retry_us);
+        global.due_us = self.now_us + backoff_us.min(self.config.longest_retry_us);
         self.due.insert((global.due_us, id));
-        self.settled(id);
+        self.settle_once(id);
     }
 
-    fn settled(&mut self, id: i64) {
+    fn settle_once(&mut self, id: i64) {
         if let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut)
             && !global.settled
         {
@@ -160,12 +160,12 @@ impl Coordinator {
     }
 
     /// Ends a transaction, releases its locks and removes it from the state.
-    pub(super) fn end(&mut self, id: i64, status: GlobalStatus) {
-        let Some(mut kept) = self.globals.remove(&id) else {
+    pub(super) fn end_transaction(&mut self, id: i64, status: GlobalStatus) {
+        let Some(mut removed) = self.globals.remove(&id) else {
             return;
         };
-        let global = Arc::make_mut(&mut kept);
-        unlock(&mut self.locks, global, |_| true);
+        let global = Arc::make_mut(&mut removed);
+        release_branch_locks(&mut self.locks, global, |_| true);
         self.due.remove(&(global.due_us, id));
         self.ended[usize::from(status.byte())] += 1;
         global.status = status;
@@ -176,7 +176,7 @@ impl Coordinator {
             });
         }
         self.effects.push(Effect::Ended {
-            global: kept,
+            global: removed,
             status,
         });
     }
@@ -186,13 +186,13 @@ impl Coordinator {
     /// Source:
     /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/console/impl/AbstractGlobalService.java
     /// (`stopGlobalRetry`).
-    pub(super) fn stop(&mut self, id: i64, commits: bool) {
+    pub(super) fn stop_phase_two(&mut self, id: i64, commits: bool) {
         let stopped = if commits {
             GlobalStatus::StopCommitOrCommitRetry
         } else {
             GlobalStatus::StopRollbackOrRollbackRetry
         };
-        self.fail(id, stopped);
+        self.suspend_phase_two(id, stopped);
     }
 
     /// Marks a branch as finished because an operator has resolved it. Phase two continues for the
@@ -201,8 +201,8 @@ impl Coordinator {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
-        unlock(&mut self.locks, global, |one| one.id == branch);
-        global.tell_no_more(|one| one.id == branch);
+        release_branch_locks(&mut self.locks, global, |candidate| candidate.id == branch);
+        global.finish_branches(|candidate| candidate.id == branch);
         self.on_branch_done(id);
     }
 
@@ -214,9 +214,9 @@ impl Coordinator {
     /// (`stopBranchRetry`), server/coordinator/DefaultCore.java.
     pub(super) fn stop_branch(&mut self, id: i64, branch: i64) {
         let global = self.globals.get_mut(&id).map(Arc::make_mut);
-        if let Some(branch) = global.and_then(|global| global.branch(branch)) {
+        if let Some(branch) = global.and_then(|global| global.branch_mut(branch)) {
             branch.status = BranchStatus::StopRetry;
-            branch.call = IN_VAIN;
+            branch.call = CALL_FAILED;
         }
         self.on_branch_done(id);
     }
@@ -227,30 +227,30 @@ impl Coordinator {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
-        if let Some(branch) = global.branch(branch) {
+        if let Some(branch) = global.branch_mut(branch) {
             branch.status = BranchStatus::Registered;
-            branch.call = TO_BE_CALLED;
+            branch.call = CALL_NOT_SENT;
         }
         if global.due_us > 0 {
-            self.try_again(id)
+            self.retry_phase_two(id)
         } else {
             self.on_branch_done(id)
         }
     }
 
     /// Releases a row lock on an operator's request, whichever branch of the transaction holds it.
-    pub(super) fn free_row(&mut self, id: i64, resource: &str, row: &str) {
+    pub(super) fn release_row(&mut self, id: i64, resource: &str, row: &str) {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
         for branch in &mut global.branches {
             if *branch.resource == *resource {
-                let owner = Owner {
+                let owner = LockOwner {
                     transaction: id,
                     branch: branch.id,
                 };
-                self.locks.free(resource, row, owner);
-                branch.lock_key = without(&branch.lock_key, row).into();
+                self.locks.release(resource, row, owner);
+                branch.lock_key = without_row(&branch.lock_key, row).into();
             }
         }
     }
@@ -261,25 +261,25 @@ impl Coordinator {
             return;
         };
         if !global.is_stuck() && global.due_us == 0 {
-            self.go_on(id);
+            self.advance_phase_two(id);
         } else if global.branches.is_empty() {
-            let ended = self::ended(global.status);
-            self.end(id, ended);
+            let end_status = self::final_status(global.status);
+            self.end_transaction(id, end_status);
         }
     }
 
     /// Suspends phase two with `status` until an operator intervenes.
-    fn fail(&mut self, id: i64, status: GlobalStatus) {
+    fn suspend_phase_two(&mut self, id: i64, status: GlobalStatus) {
         if let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) {
             self.due.remove(&(global.due_us, id));
             global.due_us = 0;
             global.status = status;
         }
-        self.settled(id);
+        self.settle_once(id);
     }
 
     /// Applies the result of a phase-two call.
-    pub(super) fn call_ended(&mut self, ended: &Ended) {
+    pub(super) fn on_call_ended(&mut self, ended: &Ended) {
         let id = ended.transaction;
         let status = ended.status.and_then(|status| u8::try_from(status).ok());
         let status = status.and_then(BranchStatus::from_byte);
@@ -292,17 +292,17 @@ impl Coordinator {
             return;
         }
         if !ended.why.is_empty() {
-            global.trouble = ended.why.as_str().into();
+            global.last_error = ended.why.as_str().into();
         }
         if ended.branch == SAGA {
-            return self.saga_call_ended(id, ended.commit, status);
+            return self.on_saga_call_ended(id, ended.commit, status);
         }
         let nota_us = u64::from(global.timeout_ms) * 1_000;
-        let nota_over = now_us
+        let is_nota_expired = now_us
             > global
                 .deadline_us()
-                .saturating_add(nota_us.max(XAER_NOTA_US));
-        let Some(branch) = global.branch(ended.branch) else {
+                .saturating_add(nota_us.max(XAER_NOTA_RETRY_US));
+        let Some(branch) = global.branch_mut(ended.branch) else {
             return;
         };
         let done = match status {
@@ -311,19 +311,19 @@ impl Coordinator {
             Some(
                 BranchStatus::PhaseTwoCommitFailedXaerNotaRetryable
                 | BranchStatus::PhaseTwoRollbackFailedXaerNotaRetryable,
-            ) => nota_over,
+            ) => is_nota_expired,
             Some(BranchStatus::PhaseTwoCommitFailedUnretryable) if ended.commit => {
-                branch.call = IN_VAIN;
-                return self.fail(id, GlobalStatus::CommitFailed);
+                branch.call = CALL_FAILED;
+                return self.suspend_phase_two(id, GlobalStatus::CommitFailed);
             }
             Some(BranchStatus::PhaseTwoRollbackFailedUnretryable) if !ended.commit => {
-                branch.call = IN_VAIN;
+                branch.call = CALL_FAILED;
                 let failed = if is_timeout(global.status) {
                     GlobalStatus::TimeoutRollbackFailed
                 } else {
                     GlobalStatus::RollbackFailed
                 };
-                return self.fail(id, failed);
+                return self.suspend_phase_two(id, failed);
             }
             _ => false,
         };
@@ -333,10 +333,10 @@ impl Coordinator {
             } else {
                 BranchStatus::PhaseTwoRollbacked
             };
-            unlock(&mut self.locks, global, |branch| branch.id == ended.branch);
-            global.tell_no_more(|branch| branch.id == ended.branch);
-        } else if branch.call == CALLED {
-            branch.call = IN_VAIN;
+            release_branch_locks(&mut self.locks, global, |branch| branch.id == ended.branch);
+            global.finish_branches(|branch| branch.id == ended.branch);
+        } else if branch.call == CALL_IN_FLIGHT {
+            branch.call = CALL_FAILED;
         } else {
             // This is a late response to an earlier call.
             return;
@@ -348,27 +348,33 @@ impl Coordinator {
     ///
     /// Source:
     /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/transaction/saga/SagaCore.java.
-    fn saga_call_ended(&mut self, id: i64, commit: bool, status: Option<BranchStatus>) {
+    fn on_saga_call_ended(&mut self, id: i64, commit: bool, status: Option<BranchStatus>) {
         let Some(global) = self
             .globals
             .get(&id)
-            .filter(|global| global.saga_call == CALLED)
+            .filter(|global| global.saga_call == CALL_IN_FLIGHT)
         else {
             return;
         };
         let timed_out = is_timeout(global.status);
         match (status, commit) {
-            (Some(BranchStatus::PhaseTwoCommitted), true) => self.end(id, GlobalStatus::Committed),
-            (Some(BranchStatus::PhaseTwoRollbacked), true) => {
-                self.end(id, GlobalStatus::Rollbacked)
+            (Some(BranchStatus::PhaseTwoCommitted), true) => {
+                self.end_transaction(id, GlobalStatus::Committed)
             }
-            (Some(BranchStatus::PhaseTwoRollbacked), false) => self.end(id, ended(global.status)),
-            (Some(BranchStatus::PhaseOneFailed), true) => self.end(id, GlobalStatus::Finished),
+            (Some(BranchStatus::PhaseTwoRollbacked), true) => {
+                self.end_transaction(id, GlobalStatus::Rollbacked)
+            }
+            (Some(BranchStatus::PhaseTwoRollbacked), false) => {
+                self.end_transaction(id, final_status(global.status))
+            }
+            (Some(BranchStatus::PhaseOneFailed), true) => {
+                self.end_transaction(id, GlobalStatus::Finished)
+            }
             (Some(BranchStatus::PhaseTwoCommitFailedUnretryable), true) => {
-                self.fail(id, GlobalStatus::CommitFailed);
+                self.suspend_phase_two(id, GlobalStatus::CommitFailed);
             }
             (Some(BranchStatus::PhaseTwoRollbackFailedUnretryable), false) => {
-                self.fail(
+                self.suspend_phase_two(
                     id,
                     if timed_out {
                         GlobalStatus::TimeoutRollbackFailed
@@ -379,13 +385,13 @@ impl Coordinator {
             }
             // The saga has changed direction.
             (Some(BranchStatus::PhaseTwoRollbackFailedRetryable), true) => {
-                self.saga_waits(id, GlobalStatus::RollbackRetrying);
+                self.schedule_saga_retry(id, GlobalStatus::RollbackRetrying);
             }
             (Some(BranchStatus::PhaseTwoCommitFailedRetryable), false) => {
-                self.saga_waits(id, GlobalStatus::CommitRetrying);
+                self.schedule_saga_retry(id, GlobalStatus::CommitRetrying);
             }
-            (_, true) => self.saga_waits(id, GlobalStatus::CommitRetrying),
-            (_, false) => self.saga_waits(
+            (_, true) => self.schedule_saga_retry(id, GlobalStatus::CommitRetrying),
+            (_, false) => self.schedule_saga_retry(
                 id,
                 if timed_out {
                     GlobalStatus::TimeoutRollbackRetrying
@@ -399,22 +405,26 @@ impl Coordinator {
 
 /// Releases the locks of the selected branches. A row that a later branch has also locked passes to
 /// that branch, which may still need to roll back.
-fn unlock(locks: &mut Locks, global: &mut Global, these: impl Fn(&Branch) -> bool) {
+fn release_branch_locks(
+    locks: &mut Locks,
+    global: &mut Global,
+    is_selected: impl Fn(&Branch) -> bool,
+) {
     let transaction = global.id;
     // Iterate from last to first, so that a later branch that is also released cannot inherit a
     // row.
-    for place in (0..global.branches.len()).rev() {
-        let (before, heirs) = global.branches.split_at_mut(place + 1);
-        let branch = &mut before[place];
-        if branch.lock_key.is_empty() || !these(branch) {
+    for index in (0..global.branches.len()).rev() {
+        let (before, heirs) = global.branches.split_at_mut(index + 1);
+        let branch = &mut before[index];
+        if branch.lock_key.is_empty() || !is_selected(branch) {
             continue;
         }
         let lock_key = std::mem::take(&mut branch.lock_key);
-        let owner = |branch: &Branch| Owner {
+        let owner = |branch: &Branch| LockOwner {
             transaction,
             branch: branch.id,
         };
-        locks.free(&branch.resource, &lock_key, owner(branch));
+        locks.release(&branch.resource, &lock_key, owner(branch));
         for heir in heirs {
             if !heir.lock_key.is_empty() && heir.resource == branch.resource {
                 locks.lock(&heir.resource, &heir.lock_key, owner(heir));
@@ -424,28 +434,28 @@ fn unlock(locks: &mut Locks, global: &mut Global, these: impl Fn(&Branch) -> boo
 }
 
 fn begin_round(global: &mut Global) {
-    global.saga_call = TO_BE_CALLED;
+    global.saga_call = CALL_NOT_SENT;
     for branch in &mut global.branches {
         if branch.status != BranchStatus::StopRetry {
-            branch.call = TO_BE_CALLED;
+            branch.call = CALL_NOT_SENT;
         }
     }
 }
 
-fn next(global: &Global, commit: bool) -> Next {
+fn next_round_step(global: &Global, commit: bool) -> RoundStep {
     // A branch that an operator has stopped does not block the others.
-    let told = global.branches.iter();
-    let told = told.filter(|branch| branch.status != BranchStatus::StopRetry);
-    let any = |call| told.clone().any(|branch| branch.call == call);
-    if any(CALLED) {
-        Next::Wait
-    } else if !commit && any(IN_VAIN) {
+    let active_branches = global.branches.iter();
+    let active_branches = active_branches.filter(|branch| branch.status != BranchStatus::StopRetry);
+    let has_call_state = |call| active_branches.clone().any(|branch| branch.call == call);
+    if has_call_state(CALL_IN_FLIGHT) {
+        RoundStep::Wait
+    } else if !commit && has_call_state(CALL_FAILED) {
         // Branches roll back in reverse order, so a failed one blocks all earlier ones.
-        Next::RoundOver
-    } else if any(TO_BE_CALLED) {
-        Next::Call
+        RoundStep::RoundOver
+    } else if has_call_state(CALL_NOT_SENT) {
+        RoundStep::Call
     } else {
-        Next::RoundOver
+        RoundStep::RoundOver
     }
 }
 
@@ -459,7 +469,7 @@ fn is_timeout(status: GlobalStatus) -> bool {
 }
 
 /// Returns the final status of a transaction once all its branches have finished.
-fn ended(status: GlobalStatus) -> GlobalStatus {
+fn final_status(status: GlobalStatus) -> GlobalStatus {
     match status {
         _ if is_committing(status) => GlobalStatus::Committed,
         _ if is_timeout(status) => GlobalStatus::TimeoutRollbacked,
@@ -468,7 +478,7 @@ fn ended(status: GlobalStatus) -> GlobalStatus {
 }
 
 /// Returns the status of a transaction after a failed round, if it changes.
-fn retrying(status: GlobalStatus) -> Option<GlobalStatus> {
+fn status_after_failed_round(status: GlobalStatus) -> Option<GlobalStatus> {
     match status {
         GlobalStatus::Committing => Some(GlobalStatus::CommitRetrying),
         GlobalStatus::Rollbacking => Some(GlobalStatus::RollbackRetrying),

@@ -8,34 +8,35 @@ use foldhash::quality::RandomState;
 use hashbrown::HashSet;
 
 /// Minimum pool size at which unused values are removed.
-const SWEPT_MIN: usize = 1_024;
+const SWEEP_SIZE_MIN: usize = 1_024;
 
 /// A set of interned values. Unused ones are removed when the set grows.
 #[derive(Debug)]
-pub(super) struct Pool<T: ?Sized> {
+pub(super) struct InternPool<T: ?Sized> {
     values: HashSet<Arc<T>, RandomState>,
     /// Size at which unused values are next removed.
-    swept_at: usize,
+    next_sweep_size: usize,
 }
 
-impl<T: ?Sized> Default for Pool<T> {
+impl<T: ?Sized> Default for InternPool<T> {
     fn default() -> Self {
         Self {
             values: HashSet::default(),
-            swept_at: SWEPT_MIN,
+            next_sweep_size: SWEEP_SIZE_MIN,
         }
     }
 }
 
-impl<T: Hash + Eq + ?Sized> Pool<T> {
+impl<T: Hash + Eq + ?Sized> InternPool<T> {
     /// Returns a shared copy of `value`.
-    pub(super) fn share(&mut self, value: impl Borrow<T> + Into<Arc<T>>) -> Arc<T> {
-        if let Some(known) = self.values.get(value.borrow()) {
-            return known.clone();
+    pub(super) fn intern(&mut self, value: impl Borrow<T> + Into<Arc<T>>) -> Arc<T> {
+        if let Some(existing) = self.values.get(value.borrow()) {
+            return existing.clone();
         }
-        if self.values.len() >= self.swept_at {
-            self.values.retain(|known| Arc::strong_count(known) > 1);
-            self.swept_at = SWEPT_MIN.max(2 * self.values.len());
+        if self.values.len() >= self.next_sweep_size {
+            self.values
+                .retain(|existing| Arc::strong_count(existing) > 1);
+            self.next_sweep_size = SWEEP_SIZE_MIN.max(2 * self.values.len());
         }
         let value = value.into();
         self.values.insert(value.clone());
@@ -48,13 +49,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_nobody_uses_goes() {
-        let mut pool = Pool::<str>::default();
-        let kept = pool.share("kept");
-        for number in 0..10 * SWEPT_MIN {
-            pool.share(number.to_string());
+    fn unused_values_are_removed_as_the_pool_grows() {
+        let mut pool = InternPool::<str>::default();
+        let kept = pool.intern("kept");
+        for number in 0..10 * SWEEP_SIZE_MIN {
+            pool.intern(number.to_string());
         }
-        assert!(pool.values.len() <= SWEPT_MIN);
-        assert!(Arc::ptr_eq(&kept, &pool.share("kept")));
+        assert!(pool.values.len() <= SWEEP_SIZE_MIN);
+        assert!(Arc::ptr_eq(&kept, &pool.intern("kept")));
     }
 }

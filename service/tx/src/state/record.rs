@@ -4,7 +4,7 @@ use diwan_seata::{BranchStatus, BranchType, GlobalStatus};
 use prost::Message;
 
 use super::global::{Branch, Global, Origin};
-use super::pool::Pool;
+use super::pool::InternPool;
 
 /// Serialized form of a global transaction.
 #[derive(Clone, PartialEq, Message)]
@@ -38,7 +38,7 @@ pub(super) struct GlobalRecord {
     #[prost(bool, tag = "14")]
     settled: bool,
     #[prost(message, optional, tag = "15")]
-    told: Option<ReportedBranches>,
+    told: Option<FinishedBranches>,
     /// Absent if it equals `begun_us`, as it does in all records of earlier releases.
     #[prost(uint64, optional, tag = "16")]
     begun_ms: Option<u64>,
@@ -48,7 +48,7 @@ pub(super) struct GlobalRecord {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ReportedBranches {
+struct FinishedBranches {
     #[prost(message, repeated, tag = "1")]
     branches: Vec<BranchRecord>,
 }
@@ -76,9 +76,9 @@ struct BranchRecord {
 /// Interned values that transactions share.
 #[derive(Debug, Default)]
 pub(super) struct Pools {
-    pub(super) origins: Pool<Origin>,
+    pub(super) origins: InternPool<Origin>,
     /// Resource IDs and client IDs.
-    pub(super) names: Pool<str>,
+    pub(super) names: InternPool<str>,
 }
 
 impl Global {
@@ -93,13 +93,13 @@ impl Global {
     pub fn from_bytes(bytes: &[u8]) -> Option<(Self, Option<u64>)> {
         let record = GlobalRecord::decode(bytes).ok()?;
         let ended_ms = record.ended_ms;
-        Some((record.read(&mut Pools::default())?, ended_ms))
+        Some((record.into_state(&mut Pools::default())?, ended_ms))
     }
 }
 
 impl From<&Global> for GlobalRecord {
     fn from(global: &Global) -> Self {
-        let told = &global.told;
+        let finished = &global.finished_branches;
         Self {
             id: global.id,
             xid: global.xid(),
@@ -112,13 +112,13 @@ impl From<&Global> for GlobalRecord {
             ended_ms: None,
             status: global.status.byte().into(),
             branches: global.branches.iter().map(BranchRecord::from).collect(),
-            tries: global.tries,
+            tries: global.failed_rounds,
             due_us: global.due_us,
             saga_call: global.saga_call.into(),
-            trouble: global.trouble.to_string(),
+            trouble: global.last_error.to_string(),
             settled: global.settled,
-            told: (!told.is_empty()).then(|| ReportedBranches {
-                branches: told.iter().map(BranchRecord::from).collect(),
+            told: (!finished.is_empty()).then(|| FinishedBranches {
+                branches: finished.iter().map(BranchRecord::from).collect(),
             }),
         }
     }
@@ -141,7 +141,7 @@ impl From<&Branch> for BranchRecord {
 
 impl GlobalRecord {
     /// Converts the record to a transaction. Returns `None` if its XID does not end with its ID.
-    pub(super) fn read(self, pools: &mut Pools) -> Option<Global> {
+    pub(super) fn into_state(self, pools: &mut Pools) -> Option<Global> {
         let status = u8::try_from(self.status).ok();
         let origin = Origin {
             label: self.xid.strip_suffix(&self.id.to_string())?.to_owned(),
@@ -149,10 +149,10 @@ impl GlobalRecord {
             group: self.group,
             name: self.name,
         };
-        let mut read = |branches: Vec<BranchRecord>| -> Vec<Branch> {
+        let mut convert_branches = |branches: Vec<BranchRecord>| -> Vec<Branch> {
             let branches = branches.into_iter();
             branches
-                .map(|branch| branch.read(&mut pools.names))
+                .map(|branch| branch.into_state(&mut pools.names))
                 .collect()
         };
         Some(Global {
@@ -163,20 +163,20 @@ impl GlobalRecord {
             status: status
                 .and_then(GlobalStatus::from_byte)
                 .unwrap_or(GlobalStatus::UnKnown),
-            branches: read(self.branches),
-            told: read(self.told.unwrap_or_default().branches),
-            tries: self.tries,
+            branches: convert_branches(self.branches),
+            finished_branches: convert_branches(self.told.unwrap_or_default().branches),
+            failed_rounds: self.tries,
             due_us: self.due_us,
             saga_call: u8::try_from(self.saga_call).unwrap_or_default(),
-            trouble: self.trouble.into(),
+            last_error: self.trouble.into(),
             settled: self.settled,
-            origin: pools.origins.share(origin),
+            origin: pools.origins.intern(origin),
         })
     }
 }
 
 impl BranchRecord {
-    fn read(self, names: &mut Pool<str>) -> Branch {
+    fn into_state(self, names: &mut InternPool<str>) -> Branch {
         let branch_type = u8::try_from(self.branch_type).ok();
         let status = u8::try_from(self.status).ok();
         Branch {
@@ -184,8 +184,8 @@ impl BranchRecord {
             branch_type: branch_type
                 .and_then(BranchType::from_byte)
                 .unwrap_or(BranchType::At),
-            resource: names.share(self.resource),
-            client: names.share(self.client),
+            resource: names.intern(self.resource),
+            client: names.intern(self.client),
             lock_key: self.lock_key.into(),
             application_data: self.application_data.into(),
             status: status

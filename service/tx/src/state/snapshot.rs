@@ -14,7 +14,7 @@ const GLOBAL_BYTES_MAX: usize = 1 << 30;
 
 /// Header of a snapshot.
 #[derive(Clone, PartialEq, Message)]
-struct Head {
+struct SnapshotHeader {
     #[prost(uint32, tag = "1")]
     version: u32,
     #[prost(sint64, tag = "2")]
@@ -28,7 +28,7 @@ struct Head {
 impl Coordinator {
     /// Freezes the state and returns a function that writes it as a snapshot.
     pub fn snapshot(&self) -> SnapshotWriter {
-        let head = Head {
+        let header = SnapshotHeader {
             version: SNAPSHOT_VERSION,
             last_id: self.last_id,
             now_us: self.now_us,
@@ -36,7 +36,7 @@ impl Coordinator {
         };
         let globals = self.globals.clone();
         Box::new(move |out: &mut dyn Write| {
-            write_framed(out, &head)?;
+            write_framed(out, &header)?;
             for (_, global) in globals.iter() {
                 write_framed(out, &GlobalRecord::from(&**global))?;
             }
@@ -49,21 +49,26 @@ impl Coordinator {
     /// # Errors
     ///
     /// Returns an error if the snapshot has an unsupported version or is corrupt.
-    pub fn restored(config: Config, seed: u64, snapshot: &mut dyn Read) -> io::Result<Self> {
-        let head: Head = read_framed(snapshot)?;
-        if head.version != SNAPSHOT_VERSION {
-            let why = format!("unsupported coordinator snapshot version {}", head.version);
-            return Err(invalid(&why));
+    pub fn from_snapshot(config: Config, seed: u64, snapshot: &mut dyn Read) -> io::Result<Self> {
+        let header: SnapshotHeader = read_framed(snapshot)?;
+        if header.version != SNAPSHOT_VERSION {
+            let reason = format!(
+                "unsupported coordinator snapshot version {}",
+                header.version
+            );
+            return Err(invalid_data(&reason));
         }
         let mut state = Self::new(config, seed);
-        state.last_id = head.last_id;
-        state.now_us = head.now_us;
-        for _ in 0..head.globals {
+        state.last_id = header.last_id;
+        state.now_us = header.now_us;
+        for _ in 0..header.globals {
             let record: GlobalRecord = read_framed(snapshot)?;
-            let global = record.read(&mut state.pools).ok_or_else(|| {
-                invalid("corrupt coordinator snapshot: an XID does not end with its transaction ID")
+            let global = record.into_state(&mut state.pools).ok_or_else(|| {
+                invalid_data(
+                    "corrupt coordinator snapshot: an XID does not end with its transaction ID",
+                )
             })?;
-            state.put_back(global);
+            state.restore_transaction(global);
         }
         Ok(state)
     }
@@ -74,8 +79,8 @@ fn write_framed(out: &mut dyn Write, message: &impl Message) -> io::Result<()> {
     out.write_all(&bytes)
 }
 
-fn invalid(why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why.to_owned())
+fn invalid_data(reason: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason.to_owned())
 }
 
 fn read_framed<M: Message + Default>(input: &mut dyn Read) -> io::Result<M> {
@@ -88,15 +93,15 @@ fn read_framed<M: Message + Default>(input: &mut dyn Read) -> io::Result<M> {
             break;
         }
         if prefix.len() == 10 {
-            return Err(invalid(
+            return Err(invalid_data(
                 "corrupt coordinator snapshot: a length prefix is longer than ten bytes",
             ));
         }
     }
     let length = prost::decode_length_delimiter(&prefix[..]);
-    let length = length.map_err(|error| invalid(&error.to_string()))?;
+    let length = length.map_err(|error| invalid_data(&error.to_string()))?;
     if length > GLOBAL_BYTES_MAX {
-        return Err(invalid(
+        return Err(invalid_data(
             "corrupt coordinator snapshot: a transaction is larger than 1 GiB",
         ));
     }
@@ -105,5 +110,5 @@ fn read_framed<M: Message + Default>(input: &mut dyn Read) -> io::Result<M> {
     if bytes.len() != length {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    M::decode(&bytes[..]).map_err(|error| invalid(&error.to_string()))
+    M::decode(&bytes[..]).map_err(|error| invalid_data(&error.to_string()))
 }

@@ -7,13 +7,15 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use diwan_log::{Command, Event, LogTime, StateMachine};
-use diwan_seata::frame::{Decoded, FRAME_BYTES_MAX, Form, Kind as FrameKind, decode, write};
+use diwan_seata::frame::{
+    Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind as FrameKind, decode, write,
+};
 use diwan_seata::{
-    BranchRegister, BranchType, GlobalStatus, Identify, Message as Spoken, Xid, binary,
+    BranchRegister, BranchType, GlobalStatus, IdentifyRequest, Message as Spoken, Xid, binary,
 };
 use diwan_service_host::{AttemptError, Proposer, barrier_fn, proposer_fn};
 use diwan_tx::api::{self, Handle, Options};
-use diwan_tx::state::{Config, Coordinator, Shared};
+use diwan_tx::state::{Config, Coordinator, SharedCoordinator};
 
 struct Client(TcpStream);
 
@@ -27,15 +29,27 @@ impl Client {
 
     fn send(&mut self, message: &Spoken) {
         let mut frame = Vec::new();
-        write(&mut frame, FrameKind::Request, Form::USUAL, 1, |out| {
-            binary::encode(message, out);
-        });
+        write(
+            &mut frame,
+            FrameKind::Request,
+            EncodingCodes::DEFAULT,
+            1,
+            |out| {
+                binary::encode(message, out);
+            },
+        );
         self.0.write_all(&frame).unwrap();
     }
 
     fn ping(&mut self) {
         let mut frame = Vec::new();
-        write(&mut frame, FrameKind::Ping, Form::USUAL, 2, |_| {});
+        write(
+            &mut frame,
+            FrameKind::Ping,
+            EncodingCodes::DEFAULT,
+            2,
+            |_| {},
+        );
         self.0.write_all(&frame).unwrap();
     }
 
@@ -55,7 +69,7 @@ impl Client {
     }
 
     /// Sends a request and returns the response, or `None` if the connection is closed instead.
-    fn ask(&mut self, message: &Spoken) -> Option<Spoken> {
+    fn request(&mut self, message: &Spoken) -> Option<Spoken> {
         self.send(message);
         let mut input = Vec::new();
         loop {
@@ -72,32 +86,32 @@ impl Client {
 }
 
 #[test]
-fn what_a_silent_resource_manager_left_is_done_by_another() {
-    let coordinator = start_alone();
-    let join = || {
+fn call_to_a_hanging_resource_manager_moves_to_another() {
+    let coordinator = start_with_local_log();
+    let register_rm = || {
         let mut client = Client::connect(&coordinator);
-        let identify = Identify {
+        let identify = IdentifyRequest {
             version: "2.6.0".into(),
             application_id: "app".into(),
             transaction_group: "group".into(),
             extra_data: String::new(),
         };
-        let accepted = client.ask(&Spoken::RegisterRm {
+        let accepted = client.request(&Spoken::RegisterRm {
             identify,
             resource_ids: "stock".into(),
         });
         assert!(matches!(accepted, Some(Spoken::RegisterRmResult(_))));
         client
     };
-    let mut silent = join();
-    let begun = silent.ask(&Spoken::GlobalBegin {
+    let mut hanging_rm = register_rm();
+    let begin_response = hanging_rm.request(&Spoken::GlobalBegin {
         timeout_ms: 60_000,
         name: "t".into(),
     });
-    let Some(Spoken::GlobalBeginResult { xid, .. }) = begun else {
-        panic!("{begun:?}");
+    let Some(Spoken::GlobalBeginResult { xid, .. }) = begin_response else {
+        panic!("{begin_response:?}");
     };
-    silent.ask(&Spoken::BranchRegister(BranchRegister {
+    hanging_rm.request(&Spoken::BranchRegister(BranchRegister {
         xid: xid.clone(),
         branch_type: BranchType::Tcc,
         resource_id: "stock".into(),
@@ -106,22 +120,22 @@ fn what_a_silent_resource_manager_left_is_done_by_another() {
     }));
     // The first resource manager receives the commit and then hangs, with its connection still
     // open.
-    let mut other = join();
+    let mut second_rm = register_rm();
     let mut tm = Client::connect(&coordinator);
     tm.send(&Spoken::GlobalCommit(Xid {
         xid,
         extra_data: String::new(),
     }));
-    let told = loop {
-        other.ping();
-        if let Some(told) = other.receive_within(Duration::from_millis(100)) {
-            break told;
+    let received = loop {
+        second_rm.ping();
+        if let Some(received) = second_rm.receive_within(Duration::from_millis(100)) {
+            break received;
         }
     };
-    assert!(matches!(told, Spoken::BranchCommit(end) if end.resource_id == "stock"));
+    assert!(matches!(received, Spoken::BranchCommit(end) if end.resource_id == "stock"));
 }
 
-fn xid() -> Xid {
+fn sample_xid() -> Xid {
     Xid {
         xid: "127.0.0.1:8091:7".into(),
         extra_data: String::new(),
@@ -129,39 +143,39 @@ fn xid() -> Xid {
 }
 
 /// Starts a leader whose log rejects all proposals.
-fn start() -> Handle {
-    start_beside(|_| {
+fn start_with_rejecting_log() -> Handle {
+    start_with_log(|_| {
         proposer_fn(|_, _| async { Err(AttemptError::Rejected("the disk is full".into())) })
     })
 }
 
 /// Starts a leader with a single-replica log.
-fn start_alone() -> Handle {
-    start_beside(|machine| {
+fn start_with_local_log() -> Handle {
+    start_with_log(|machine| {
         let log = Mutex::new((0, machine));
         proposer_fn(move |data, _| {
             let (index, machine) = &mut *log.lock().unwrap();
             *index += 1;
-            let since = SystemTime::UNIX_EPOCH.elapsed().unwrap();
-            let answer = machine.apply(Command {
+            let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap();
+            let response = machine.apply(Command {
                 index: *index,
                 epoch: 1,
-                time: LogTime(u64::try_from(since.as_micros()).unwrap()),
+                time: LogTime(u64::try_from(since_epoch.as_micros()).unwrap()),
                 version: 1,
                 data: &data,
             });
-            async { Ok(answer) }
+            async { Ok(response) }
         })
     })
 }
 
-fn start_beside(log: impl FnOnce(Box<dyn StateMachine>) -> Arc<dyn Proposer>) -> Handle {
-    let (shared, signals) = Shared::new(Coordinator::new(Config::default(), 1), None);
+fn start_with_log(log: impl FnOnce(Box<dyn StateMachine>) -> Arc<dyn Proposer>) -> Handle {
+    let (shared, signals) = SharedCoordinator::new(Coordinator::new(Config::default(), 1), None);
     let mut machine = shared.machine();
     machine.event(&Event::StartLeading { epoch: 1 });
     let mut server = api::server_options();
     server.limits.idle_timeout = Duration::from_millis(500);
-    api::start(Options {
+    api::start_coordinator(Options {
         listen: "127.0.0.1:0".parse().unwrap(),
         advertise: "127.0.0.1:8091".into(),
         control: "127.0.0.1:7091".into(),
@@ -177,38 +191,41 @@ fn start_beside(log: impl FnOnce(Box<dyn StateMachine>) -> Arc<dyn Proposer>) ->
 }
 
 #[test]
-fn a_commit_that_is_not_decided_is_not_answered() {
-    let coordinator = start();
+fn commit_rejected_by_the_log_gets_no_response() {
+    let coordinator = start_with_rejecting_log();
     for request in [
-        Spoken::GlobalCommit(xid()),
+        Spoken::GlobalCommit(sample_xid()),
         Spoken::GlobalReport {
-            xid: xid(),
+            xid: sample_xid(),
             status: Some(GlobalStatus::Committed),
         },
         // The same applies within a merged request.
         Spoken::Merge {
-            messages: vec![Spoken::GlobalStatus(xid()), Spoken::GlobalCommit(xid())],
+            messages: vec![
+                Spoken::GlobalStatus(sample_xid()),
+                Spoken::GlobalCommit(sample_xid()),
+            ],
             ids: vec![8, 9],
         },
     ] {
-        let answer = Client::connect(&coordinator).ask(&request);
-        assert_eq!(answer, None, "{request:?}");
+        let response = Client::connect(&coordinator).request(&request);
+        assert_eq!(response, None, "{request:?}");
     }
 }
 
 /// Clients treat any status except `TimeoutRollback...` or `Finished` as a successful commit.
 #[test]
-fn who_commits_what_is_rolled_back_is_told_so_that_it_is_believed() {
-    let coordinator = start_alone();
+fn commit_after_rollback_returns_a_status_clients_treat_as_failure() {
+    let coordinator = start_with_local_log();
     let mut client = Client::connect(&coordinator);
-    let begun = client.ask(&Spoken::GlobalBegin {
+    let begin_response = client.request(&Spoken::GlobalBegin {
         timeout_ms: 60_000,
         name: "t".into(),
     });
-    let Some(Spoken::GlobalBeginResult { xid, .. }) = begun else {
-        panic!("{begun:?}");
+    let Some(Spoken::GlobalBeginResult { xid, .. }) = begin_response else {
+        panic!("{begin_response:?}");
     };
-    client.ask(&Spoken::BranchRegister(BranchRegister {
+    client.request(&Spoken::BranchRegister(BranchRegister {
         xid: xid.clone(),
         branch_type: BranchType::Tcc,
         resource_id: "nobody's".into(),
@@ -219,7 +236,7 @@ fn who_commits_what_is_rolled_back_is_told_so_that_it_is_believed() {
         xid,
         extra_data: String::new(),
     };
-    let rolled_back = client.ask(&Spoken::GlobalRollback(xid.clone()));
+    let rolled_back = client.request(&Spoken::GlobalRollback(xid.clone()));
     assert!(matches!(
         rolled_back,
         Some(Spoken::GlobalRollbackResult(
@@ -227,7 +244,7 @@ fn who_commits_what_is_rolled_back_is_told_so_that_it_is_believed() {
             GlobalStatus::RollbackRetrying
         ))
     ));
-    let committed = client.ask(&Spoken::GlobalCommit(xid));
+    let committed = client.request(&Spoken::GlobalCommit(xid));
     assert!(matches!(
         committed,
         Some(Spoken::GlobalCommitResult(
@@ -238,21 +255,21 @@ fn who_commits_what_is_rolled_back_is_told_so_that_it_is_believed() {
 }
 
 #[test]
-fn a_lock_key_that_names_no_table_is_refused() {
-    let coordinator = start();
+fn lock_key_without_a_table_is_rejected() {
+    let coordinator = start_with_rejecting_log();
     let register = |branch_type, lock_key: &str| {
         Spoken::BranchRegister(BranchRegister {
-            xid: xid().xid,
+            xid: sample_xid().xid,
             branch_type,
             resource_id: "jdbc:mysql://db/erp".into(),
             lock_key: lock_key.into(),
             application_data: String::new(),
         })
     };
-    let answer = Client::connect(&coordinator).ask(&register(BranchType::At, "5;t:6"));
-    let Some(Spoken::BranchRegisterResult { outcome, .. }) = answer else {
-        panic!("{answer:?}");
+    let response = Client::connect(&coordinator).request(&register(BranchType::At, "5;t:6"));
+    let Some(Spoken::BranchRegisterResult { outcome, .. }) = response else {
+        panic!("{response:?}");
     };
-    let why = outcome.failure.unwrap();
-    assert!(why.contains("names no table"), "{why}");
+    let reason = outcome.failure.unwrap();
+    assert!(reason.contains("names no table"), "{reason}");
 }

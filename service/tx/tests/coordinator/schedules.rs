@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use diwan_seata::{BranchStatus, BranchType, GlobalStatus};
 use diwan_tx::state::{Config, Coordinator, Decision, Kind};
 
-use crate::world::{COMMITTED, Call, ROLLBACKED, SECOND, World, status};
+use crate::harness::{COMMITTED, Call, Harness, ROLLBACKED, SECOND, global_status};
 
 /// One step of a schedule.
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ enum Step {
     Snapshot,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn arbitrary_step() -> impl Strategy<Value = Step> {
     let kinds = prop::sample::select(vec![BranchType::At, BranchType::Tcc, BranchType::Xa]);
     prop_oneof![
         2 => Just(Step::Begin),
@@ -56,8 +56,8 @@ proptest! {
     /// In every schedule, all branches of a transaction end the same way, as acknowledged to the
     /// client. Once all resource managers respond, no lock or transaction remains.
     #[test]
-    fn nothing_is_left_half_done(steps in prop::collection::vec(step(), 1..120)) {
-        let mut world = World::new();
+    fn nothing_is_left_half_done(steps in prop::collection::vec(arbitrary_step(), 1..120)) {
+        let mut world = Harness::new();
         let mut begun: Vec<i64> = Vec::new();
         let mut promised: BTreeMap<i64, bool> = BTreeMap::new();
         let mut done: BTreeMap<i64, BTreeMap<i64, bool>> = BTreeMap::new();
@@ -83,7 +83,7 @@ proptest! {
                     if let Some((id, branch)) = global.and_then(|it| Some((it.id, it.branches.last()?.id))) {
                         match step {
                             Step::Fail(_) => {
-                                world.fail(id, branch);
+                                world.fail_phase_one(id, branch);
                                 register.remove(&branch);
                             }
                             Step::Stop(_) => drop(world.operate(id, Decision::StopBranch, branch)),
@@ -95,7 +95,7 @@ proptest! {
                     let commits = matches!(step, Step::Commit(_));
                     if let Some(id) = pick(&begun, at) {
                         let answer = world.apply(if commits { Kind::Commit(id) } else { Kind::Rollback(id) });
-                        let says = match status(&answer) {
+                        let says = match global_status(&answer) {
                             GlobalStatus::Committed | GlobalStatus::Committing | GlobalStatus::CommitRetrying => Some(true),
                             GlobalStatus::Finished | GlobalStatus::AsyncCommitting => None,
                             _ => Some(false),
@@ -129,28 +129,28 @@ BranchStatus::PhaseTwoRollbackFailedRetryable
                                 did
                             }
                         };
-                        world.end(&call, result);
+                        world.finish_call(&call, result);
                         last = Some((call, result));
                     }
                 }
                 Step::Again => {
                     if let Some((call, result)) = &last {
-                        world.end(call, *result);
+                        world.finish_call(call, *result);
                     }
                 }
-                Step::Pass(us) => world.pass(us),
+                Step::Pass(us) => world.advance_time(us),
                 Step::Leader => {
                     world.calls.clear();
-                    let outstanding = world.state.outstanding();
-                    world.perform(outstanding);
+                    let outstanding = world.state.outstanding_calls();
+                    world.record_effects(outstanding);
                 }
                 Step::Snapshot => {
-                    let before = (world.state.len(), world.locked());
-                    world.state = through_a_snapshot(&world.state);
-                    prop_assert_eq!((world.state.len(), world.locked()), before);
+                    let before = (world.state.len(), world.locked_rows());
+                    world.state = restore_from_snapshot(&world.state);
+                    prop_assert_eq!((world.state.len(), world.locked_rows()), before);
                     world.calls.clear();
-                    let outstanding = world.state.outstanding();
-                    world.perform(outstanding);
+                    let outstanding = world.state.outstanding_calls();
+                    world.record_effects(outstanding);
                 }
             }
         }
@@ -162,19 +162,19 @@ BranchStatus::PhaseTwoRollbackFailedRetryable
         for (id, branch) in stopped {
             world.operate(id, Decision::StartBranch, branch);
         }
-        let outstanding = world.state.outstanding();
+        let outstanding = world.state.outstanding_calls();
         world.calls.clear();
-        world.perform(outstanding);
+        world.record_effects(outstanding);
         for _ in 0..2_000 {
             if world.state.is_empty() {
                 break;
             }
-            for call in world.take() {
+            for call in world.take_calls() {
                 let before = done.entry(call.transaction).or_default().insert(call.branch, call.commit);
                 prop_assert!(before.is_none_or(|before| before == call.commit));
-                world.end(&call, if call.commit { COMMITTED } else { ROLLBACKED });
+                world.finish_call(&call, if call.commit { COMMITTED } else { ROLLBACKED });
             }
-            world.pass(SECOND);
+            world.advance_time(SECOND);
         }
         prop_assert_eq!(world.state.len(), 0);
         prop_assert_eq!(world.state.locked_rows(), 0);
@@ -194,35 +194,35 @@ BranchStatus::PhaseTwoRollbackFailedRetryable
 /// The snapshot format is stable. The fixture has row locks, a finished branch and a failed call,
 /// and was written before transactions shared their names.
 #[test]
-fn a_snapshot_stays_as_it_is_written() {
-    let mut world = World::new();
+fn snapshot_format_matches_the_golden_bytes() {
+    let mut world = Harness::new();
     let id = world.begin("transfer");
-    world.tcc(id, "debit");
+    world.register_tcc(id, "debit");
     world.register(id, BranchType::At, "jdbc:bank", "account:1,2;log:3");
-    world.tcc(id, "credit");
+    world.register_tcc(id, "credit");
     world.apply(Kind::Rollback(id));
-    let call = world.take().remove(0);
-    world.end(&call, ROLLBACKED);
-    let call = world.take().remove(0);
-    world.end(&call, None);
+    let call = world.take_calls().remove(0);
+    world.finish_call(&call, ROLLBACKED);
+    let call = world.take_calls().remove(0);
+    world.finish_call(&call, None);
     let mut bytes = Vec::new();
     world.state.snapshot()(&mut bytes).unwrap();
     let written: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(written, include_str!("snapshot.hex").trim_end());
-    through_a_snapshot(&world.state).snapshot()(&mut bytes).unwrap();
+    restore_from_snapshot(&world.state).snapshot()(&mut bytes).unwrap();
     assert_eq!(bytes[..bytes.len() / 2], bytes[bytes.len() / 2..]);
 }
 
 /// Returns the state that another node would restore from this one's snapshot.
-fn through_a_snapshot(state: &Coordinator) -> Coordinator {
+fn restore_from_snapshot(state: &Coordinator) -> Coordinator {
     let mut bytes = Vec::new();
     state.snapshot()(&mut bytes).unwrap();
-    let again = Coordinator::restored(Config::default(), 7, &mut &bytes[..]).unwrap();
+    let restored = Coordinator::from_snapshot(Config::default(), 7, &mut &bytes[..]).unwrap();
     for cut in [0, bytes.len() / 2, bytes.len().saturating_sub(1)] {
         assert!(
-            Coordinator::restored(Config::default(), 7, &mut &bytes[..cut]).is_err()
+            Coordinator::from_snapshot(Config::default(), 7, &mut &bytes[..cut]).is_err()
                 || cut == bytes.len()
         );
     }
-    again
+    restored
 }

@@ -6,12 +6,12 @@
 mod model;
 mod simulation;
 
-pub use model::Model;
-pub use simulation::run;
+pub use model::LogStoreModel;
+pub use simulation::run_simulation;
 
 /// A seeded bug that the simulation must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flaw {
+pub enum SeededBug {
     /// The store accepts appends from a former owner.
     AppendsOfFormerOwners,
     /// The store accepts appends with any block number.
@@ -38,5 +38,5 @@ pub struct Options {
     /// Seed that determines the whole run.
     pub seed: u64,
     /// Bug to inject. `None` for a run that is expected to pass.
-    pub flaw: Option<Flaw>,
+    pub seeded_bug: Option<SeededBug>,
 }

@@ -6,35 +6,35 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
 
-use super::Flaw;
+use super::SeededBug;
 
 /// Maximum number of blocks, and of snapshot chunks, that one request deletes.
 const CLEAN_MAX: usize = 16;
 
 /// In-memory model of one log in an external log store.
 #[derive(Clone, Debug, Default)]
-pub struct Model {
+pub struct LogStoreModel {
     term: u64,
     beat: u64,
     next: u64,
     owner: Option<String>,
     snapshot: Option<String>,
     blocks: BTreeMap<u64, Bytes>,
-    pieces: BTreeMap<(u64, u32), Bytes>,
+    chunks: BTreeMap<(u64, u32), Bytes>,
     /// Whether writes fail because the store is full.
-    pub(super) no_space: bool,
-    room_for_one: bool,
-    pub(super) flaw: Option<Flaw>,
+    pub(super) is_full: bool,
+    applies_next_write: bool,
+    pub(super) seeded_bug: Option<SeededBug>,
 }
 
-impl Model {
+impl LogStoreModel {
     /// Executes a request.
     ///
     /// # Errors
     ///
     /// Fails if the request is a write and the store is full.
-    pub fn carry_out(&mut self, request: Request) -> Result<Reply, Failure> {
-        let writes = matches!(
+    pub fn execute(&mut self, request: Request) -> Result<Reply, Failure> {
+        let is_write = matches!(
             request,
             Request::Take { .. }
                 | Request::Beat { .. }
@@ -42,26 +42,26 @@ impl Model {
                 | Request::PutPiece { .. }
                 | Request::Seal { .. }
         );
-        if writes && self.no_space {
+        if is_write && self.is_full {
             // As in etcd, the first write over the quota is applied but reported as failed.
-            if std::mem::take(&mut self.room_for_one) {
+            if std::mem::take(&mut self.applies_next_write) {
                 let _applied = self.apply(request);
             }
             return Err(Failure::NoSpace("simulated quota exceeded".into()));
         }
-        self.room_for_one = true;
+        self.applies_next_write = true;
         Ok(self.apply(request))
     }
 
     fn apply(&mut self, request: Request) -> Reply {
         match request {
             Request::Look => Reply::Head(Head {
-                seen: self.seen(),
+                seen: self.current_version(),
                 owner: self.owner.clone(),
                 snapshot: self.snapshot.clone(),
             }),
             Request::Take { seen, owner } => {
-                if seen == self.seen() {
+                if seen == self.current_version() {
                     self.term += 1;
                     self.beat += 1;
                     self.owner = Some(owner);
@@ -70,11 +70,11 @@ impl Model {
                     Reply::Refused
                 }
             }
-            Request::Beat { term } => self.owned(term, |model| {
+            Request::Beat { term } => self.apply_if_owner(term, |model| {
                 model.beat += 1;
                 Reply::Done
             }),
-            Request::Resign { term } => self.owned(term, |model| {
+            Request::Resign { term } => self.apply_if_owner(term, |model| {
                 model.beat += 1;
                 model.owner = None;
                 Reply::Done
@@ -84,9 +84,11 @@ impl Model {
                 number,
                 block,
             } => {
-                let owns = self.owns(term) || self.flaw == Some(Flaw::AppendsOfFormerOwners);
-                let follows = number == self.next || self.flaw == Some(Flaw::AppendsAnywhere);
-                if owns && follows {
+                let owns = self.is_owner_term(term)
+                    || self.seeded_bug == Some(SeededBug::AppendsOfFormerOwners);
+                let is_next_block =
+                    number == self.next || self.seeded_bug == Some(SeededBug::AppendsAnywhere);
+                if owns && is_next_block {
                     self.blocks.insert(number, block);
                     self.next = number + 1;
                     Reply::Done
@@ -109,8 +111,8 @@ impl Model {
                 snapshot,
                 piece,
                 data,
-            } => self.owned(term, |model| {
-                model.pieces.insert((snapshot, piece), data);
+            } => self.apply_if_owner(term, |model| {
+                model.chunks.insert((snapshot, piece), data);
                 Reply::Done
             }),
             Request::Seal {
@@ -118,9 +120,10 @@ impl Model {
                 over,
                 snapshot,
             } => {
-                let stands = over == self.snapshot || self.flaw == Some(Flaw::SealsOverAny);
-                self.owned(term, |model| {
-                    if stands {
+                let base_matches =
+                    over == self.snapshot || self.seeded_bug == Some(SeededBug::SealsOverAny);
+                self.apply_if_owner(term, |model| {
+                    if base_matches {
                         model.snapshot = Some(snapshot);
                         Reply::Done
                     } else {
@@ -129,15 +132,15 @@ impl Model {
                 })
             }
             Request::GetPiece { snapshot, piece } => {
-                Reply::Piece(self.pieces.get(&(snapshot, piece)).cloned())
+                Reply::Piece(self.chunks.get(&(snapshot, piece)).cloned())
             }
             Request::Clean { term, keep, below } => {
-                self.owned(term, |model| model.clean(keep, below))
+                self.apply_if_owner(term, |model| model.delete_obsolete(keep, below))
             }
         }
     }
 
-    fn seen(&self) -> Seen {
+    fn current_version(&self) -> Seen {
         Seen {
             term: self.term,
             beat: self.beat,
@@ -145,42 +148,42 @@ impl Model {
         }
     }
 
-    fn owns(&self, term: u64) -> bool {
+    fn is_owner_term(&self, term: u64) -> bool {
         self.owner.is_some() && self.term == term
     }
 
-    fn owned(&mut self, term: u64, change: impl FnOnce(&mut Self) -> Reply) -> Reply {
-        if self.owns(term) {
+    fn apply_if_owner(&mut self, term: u64, change: impl FnOnce(&mut Self) -> Reply) -> Reply {
+        if self.is_owner_term(term) {
             change(self)
         } else {
             Reply::Refused
         }
     }
 
-    fn clean(&mut self, keep: u64, below: u64) -> Reply {
-        let old: Vec<u64> = self.blocks.range(..below).map(|it| *it.0).collect();
-        let others = self.pieces.keys().copied();
-        let wrong = self.flaw == Some(Flaw::CleansOtherSnapshots);
-        let others: Vec<(u64, u32)> = others
-            .filter(|it| it.0 < keep || wrong && it.0 != keep)
+    fn delete_obsolete(&mut self, keep: u64, below: u64) -> Reply {
+        let old_blocks: Vec<u64> = self.blocks.range(..below).map(|entry| *entry.0).collect();
+        let old_chunks = self.chunks.keys().copied();
+        let deletes_newer_snapshots = self.seeded_bug == Some(SeededBug::CleansOtherSnapshots);
+        let old_chunks: Vec<(u64, u32)> = old_chunks
+            .filter(|entry| entry.0 < keep || deletes_newer_snapshots && entry.0 != keep)
             .collect();
-        let more = old.len() > CLEAN_MAX || others.len() > CLEAN_MAX;
-        for number in old.iter().take(CLEAN_MAX) {
+        let more = old_blocks.len() > CLEAN_MAX || old_chunks.len() > CLEAN_MAX;
+        for number in old_blocks.iter().take(CLEAN_MAX) {
             self.blocks.remove(number);
         }
-        for piece in others.iter().take(CLEAN_MAX) {
-            self.pieces.remove(piece);
+        for piece in old_chunks.iter().take(CLEAN_MAX) {
+            self.chunks.remove(piece);
         }
         Reply::Cleaned { more }
     }
 
     /// Returns the number of stored blocks and snapshot chunks.
-    pub(super) fn held(&self) -> (usize, usize) {
-        (self.blocks.len(), self.pieces.len())
+    pub(super) fn stored_counts(&self) -> (usize, usize) {
+        (self.blocks.len(), self.chunks.len())
     }
 
     /// Replaces or deletes a block, simulating an operator mistake or a faulty disk.
-    pub fn damage(&mut self, number: u64, block: Option<Bytes>) {
+    pub fn corrupt_block(&mut self, number: u64, block: Option<Bytes>) {
         match block {
             Some(block) => drop(self.blocks.insert(number, block)),
             None => drop(self.blocks.remove(&number)),
@@ -193,8 +196,8 @@ impl Model {
     }
 
     /// Replaces the content of the first snapshot chunk.
-    pub fn damage_piece(&mut self, data: Bytes) {
-        if let Some(piece) = self.pieces.values_mut().next() {
+    pub fn corrupt_first_chunk(&mut self, data: Bytes) {
+        if let Some(piece) = self.chunks.values_mut().next() {
             *piece = data;
         }
     }

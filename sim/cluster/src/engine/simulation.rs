@@ -11,61 +11,61 @@ use diwan_external_protocol::{
     Config, Failure, Leadership, Log, Outcome, Position, Reply, Request, Step,
 };
 
-use super::{Flaw, Model, Options};
+use super::{LogStoreModel, Options, SeededBug};
 use crate::client::{History, PendingOperation};
-use crate::machine::{self, Machine};
+use crate::machine::{self, RegisterMachine};
 use crate::random::Random;
 use crate::report::{Counts, Report, Violation};
 
 const NODES: usize = 3;
 const CLIENTS: u64 = 5;
 const FAULTS_MICROS: u64 = 60_000_000;
-const CALM_MICROS: u64 = 20_000_000;
+const FAULT_FREE_MICROS: u64 = 20_000_000;
 const LEASE: Duration = Duration::from_secs(1);
 /// Timeout of a request to the store.
 const TIMEOUT_MICROS: u64 = 500_000;
 /// Timeout of a client operation.
 const CLIENT_TIMEOUT_MICROS: u64 = 4_000_000;
 const SNAPSHOT_LOG_BYTES: u64 = 2_500;
-const PIECE_BYTES: usize = 200;
+const CHUNK_BYTES: usize = 200;
 const KEEP_BLOCKS: u64 = 4;
-const LOG: &str = "sim";
+const LOG_NAME: &str = "sim";
 
 enum Event {
     Arrive {
         node: usize,
-        life: u64,
+        incarnation: u64,
         id: u64,
         request: Request,
         /// Whether the network duplicated this request.
-        doubled: bool,
+        is_duplicated: bool,
     },
     Reply {
         node: usize,
-        life: u64,
+        incarnation: u64,
         id: u64,
         reply: Result<Reply, Failure>,
     },
     Wake {
         node: usize,
-        life: u64,
+        incarnation: u64,
     },
     Hint {
         node: usize,
     },
     Frozen {
         node: usize,
-        life: u64,
+        incarnation: u64,
         position: Position,
         pieces: Vec<Bytes>,
     },
     Client,
     Put {
-        ask: u64,
+        operation_id: u64,
         node: usize,
     },
     GiveUp {
-        ask: u64,
+        operation_id: u64,
     },
     Fault,
     Start {
@@ -74,20 +74,20 @@ enum Event {
 }
 
 struct Node {
-    life: u64,
-    alive: Option<Alive>,
+    incarnation: u64,
+    process: Option<RunningProcess>,
     paused_until: u64,
     /// Time until which the node cannot reach the store.
     cut_until: u64,
     /// Rate of the node's clock relative to simulated time, in millionths.
-    rate: u64,
+    clock_rate_ppm: u64,
 }
 
-struct Alive {
+struct RunningProcess {
     log: Log,
-    machine: Machine,
-    wakes: u64,
-    ends: bool,
+    machine: RegisterMachine,
+    pending_wakes: u64,
+    is_stopping: bool,
 }
 
 struct Simulation {
@@ -95,25 +95,25 @@ struct Simulation {
     random: Random,
     now: u64,
     queue: BTreeMap<(u64, u64), Event>,
-    queued: u64,
-    model: Model,
+    event_sequence: u64,
+    model: LogStoreModel,
     /// Earlier copy of the store, used to return stale log heads.
-    old: Model,
-    old_at: u64,
-    away_until: u64,
+    stale_model: LogStoreModel,
+    stale_model_at: u64,
+    unavailable_until: u64,
     full_until: u64,
     disturbed_until: u64,
     nodes: Vec<Node>,
     last_leader: usize,
-    asks: BTreeMap<u64, PendingOperation>,
-    next_ask: u64,
+    pending_operations: BTreeMap<u64, PendingOperation>,
+    next_operation_id: u64,
     history: History,
     leaders: BTreeMap<u64, usize>,
-    /// All applied commands, by index. `places` maps each written value back to its index.
+    /// All applied commands, by index. `index_by_value` maps each written value back to its index.
     applied: BTreeMap<u64, Bytes>,
-    places: BTreeMap<u64, u64>,
+    index_by_value: BTreeMap<u64, u64>,
     acknowledged: BTreeMap<u64, u64>,
-    refused: BTreeSet<u64>,
+    rejected: BTreeSet<u64>,
     acknowledged_in_calm: u64,
     counts: Counts,
     violation: Option<Violation>,
@@ -121,34 +121,34 @@ struct Simulation {
 }
 
 /// Executes one simulation run.
-pub fn run(options: &Options) -> Report {
-    let mut world = Simulation::new(*options);
-    world.live();
+pub fn run_simulation(options: &Options) -> Report {
+    let mut simulation = Simulation::new(*options);
+    simulation.run_to_end();
     Report {
         seed: options.seed,
-        digest: world.digest,
-        lived_micros: world.now,
-        counts: world.counts,
-        violation: world.violation,
+        digest: simulation.digest,
+        duration_micros: simulation.now,
+        counts: simulation.counts,
+        violation: simulation.violation,
     }
 }
 
 impl Simulation {
     fn new(options: Options) -> Self {
         let mut random = Random::new(options.seed);
-        let drift = if options.flaw == Some(Flaw::ShortLeases) {
+        let drift = if options.seeded_bug == Some(SeededBug::ShortLeases) {
             600_000
         } else {
             20_000
         };
-        let mut model = Model::default();
-        model.flaw = options.flaw;
+        let mut model = LogStoreModel::default();
+        model.seeded_bug = options.seeded_bug;
         let nodes = (0..NODES).map(|_| Node {
-            life: 0,
-            alive: None,
+            incarnation: 0,
+            process: None,
             paused_until: 0,
             cut_until: 0,
-            rate: random.between(1_000_000 - drift, 1_000_000 + drift),
+            clock_rate_ppm: random.between(1_000_000 - drift, 1_000_000 + drift),
         });
         let nodes = nodes.collect();
         Self {
@@ -156,23 +156,23 @@ impl Simulation {
             random,
             now: 0,
             queue: BTreeMap::new(),
-            queued: 0,
-            old: model.clone(),
+            event_sequence: 0,
+            stale_model: model.clone(),
             model,
-            old_at: 0,
-            away_until: 0,
+            stale_model_at: 0,
+            unavailable_until: 0,
             full_until: 0,
             disturbed_until: 0,
             nodes,
             last_leader: 0,
-            asks: BTreeMap::new(),
-            next_ask: 1,
+            pending_operations: BTreeMap::new(),
+            next_operation_id: 1,
             history: History::default(),
             leaders: BTreeMap::new(),
             applied: BTreeMap::new(),
-            places: BTreeMap::new(),
+            index_by_value: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
-            refused: BTreeSet::new(),
+            rejected: BTreeSet::new(),
             acknowledged_in_calm: 0,
             counts: Counts::default(),
             violation: None,
@@ -180,55 +180,56 @@ impl Simulation {
         }
     }
 
-    fn live(&mut self) {
+    fn run_to_end(&mut self) {
         for node in 0..NODES {
-            self.after(1, Event::Start { node });
+            self.schedule_after(1, Event::Start { node });
         }
         for client in 0..CLIENTS {
-            self.after(1_000 * client, Event::Client);
+            self.schedule_after(1_000 * client, Event::Client);
         }
-        self.after(2_000_000, Event::Fault);
+        self.schedule_after(2_000_000, Event::Fault);
         while self.violation.is_none()
-            && let Some(((at, _), event)) = self.queue.pop_first()
+            && let Some(((time_micros, _), event)) = self.queue.pop_first()
         {
-            if at > FAULTS_MICROS + CALM_MICROS {
+            if time_micros > FAULTS_MICROS + FAULT_FREE_MICROS {
                 break;
             }
-            self.now = at;
-            self.happen(event);
+            self.now = time_micros;
+            self.handle_event(event);
         }
-        self.check_end();
+        self.check_final_invariants();
     }
 
-    fn after(&mut self, micros: u64, event: Event) {
-        self.queued += 1;
-        self.queue.insert((self.now + micros, self.queued), event);
+    fn schedule_after(&mut self, micros: u64, event: Event) {
+        self.event_sequence += 1;
+        self.queue
+            .insert((self.now + micros, self.event_sequence), event);
     }
 
-    fn in_calm(&self) -> bool {
+    fn is_fault_free_phase(&self) -> bool {
         self.now >= FAULTS_MICROS
     }
 
-    fn violated(&mut self, what: String) {
+    fn record_violation(&mut self, description: String) {
         self.violation.get_or_insert(Violation {
             seconds: self.now / 1_000_000,
             micros: self.now % 1_000_000,
-            what,
+            what: description,
         });
     }
 
-    fn remember(&mut self, what: u64) {
-        self.digest = (self.digest ^ what).wrapping_mul(0x0100_0000_01b3);
+    fn mix_into_digest(&mut self, value: u64) {
+        self.digest = (self.digest ^ value).wrapping_mul(0x0100_0000_01b3);
     }
 
-    fn local(&self, node: usize) -> Duration {
-        let micros = u128::from(self.now) * u128::from(self.nodes[node].rate) / 1_000_000;
+    fn local_time(&self, node: usize) -> Duration {
+        let micros = u128::from(self.now) * u128::from(self.nodes[node].clock_rate_ppm) / 1_000_000;
         Duration::from_micros(micros as u64)
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         // A paused node receives its events after the pause.
-        let postponed = match &event {
+        let paused_until = match &event {
             Event::Reply { node, .. }
             | Event::Wake { node, .. }
             | Event::Hint { node }
@@ -236,160 +237,171 @@ impl Simulation {
             | Event::Put { node, .. } => self.nodes[*node].paused_until,
             _ => 0,
         };
-        if postponed > self.now {
-            return self.after(postponed - self.now, event);
+        if paused_until > self.now {
+            return self.schedule_after(paused_until - self.now, event);
         }
         match event {
             Event::Arrive {
                 node,
-                life,
+                incarnation,
                 id,
                 request,
-                doubled,
-            } => self.arrive(node, life, id, request, doubled),
+                is_duplicated,
+            } => self.on_request_arrival(node, incarnation, id, request, is_duplicated),
             Event::Reply {
                 node,
-                life,
+                incarnation,
                 id,
                 reply,
             } => {
-                let now = self.local(node);
-                self.with(node, life, |alive| alive.log.reply(id, reply, now));
+                let now = self.local_time(node);
+                self.drive_node(node, incarnation, |process| {
+                    process.log.reply(id, reply, now)
+                });
             }
-            Event::Wake { node, life } => {
-                let now = self.local(node);
-                self.with(node, life, |alive| {
-                    alive.wakes -= 1;
-                    alive.log.advance(now);
+            Event::Wake { node, incarnation } => {
+                let now = self.local_time(node);
+                self.drive_node(node, incarnation, |process| {
+                    process.pending_wakes -= 1;
+                    process.log.advance(now);
                 });
             }
             Event::Hint { node } => {
-                let (life, now) = (self.nodes[node].life, self.local(node));
-                self.with(node, life, |alive| alive.log.hint(now));
+                let (incarnation, now) = (self.nodes[node].incarnation, self.local_time(node));
+                self.drive_node(node, incarnation, |process| process.log.on_change_hint(now));
             }
             Event::Frozen {
                 node,
-                life,
+                incarnation,
                 position,
                 pieces,
             } => {
-                let now = self.local(node);
-                self.with(node, life, |alive| {
-                    alive.log.snapshot_written(position, Ok(pieces));
-                    alive.log.advance(now);
+                let now = self.local_time(node);
+                self.drive_node(node, incarnation, |process| {
+                    process.log.snapshot_written(position, Ok(pieces));
+                    process.log.advance(now);
                 });
             }
-            Event::Client => self.client(),
-            Event::Put { ask, node } => self.put(ask, node),
-            Event::GiveUp { ask } => self.finish_unknown(ask),
-            Event::Fault => self.fault(),
-            Event::Start { node } => self.start(node),
+            Event::Client => self.start_client_operation(),
+            Event::Put { operation_id, node } => self.on_operation_arrival(operation_id, node),
+            Event::GiveUp { operation_id } => self.finish_unknown(operation_id),
+            Event::Fault => self.inject_fault(),
+            Event::Start { node } => self.start_node(node),
         }
     }
 
-    fn start(&mut self, node: usize) {
-        if self.nodes[node].alive.is_some() {
+    fn start_node(&mut self, node: usize) {
+        if self.nodes[node].process.is_some() {
             return;
         }
-        let now = self.local(node);
+        let now = self.local_time(node);
         let seed = self.random.bits();
-        let mut config = Config::new(LOG, &format!("node {node}"), seed);
+        let mut config = Config::new(LOG_NAME, &format!("node {node}"), seed);
         config.lease = LEASE;
         config.poll = Duration::from_millis(100);
         config.wait_max = Duration::from_millis(30 * node as u64);
-        config.lease_reads =
-            self.options.seed.is_multiple_of(3) || self.options.flaw == Some(Flaw::ShortLeases);
+        config.lease_reads = self.options.seed.is_multiple_of(3)
+            || self.options.seeded_bug == Some(SeededBug::ShortLeases);
         config.snapshot_log_bytes = SNAPSHOT_LOG_BYTES;
         config.keep_blocks = KEEP_BLOCKS;
         config.block_bytes_max = 600;
-        let it = &mut self.nodes[node];
-        it.life += 1;
-        it.alive = Some(Alive {
+        let host = &mut self.nodes[node];
+        host.incarnation += 1;
+        host.process = Some(RunningProcess {
             log: Log::new(config, now),
-            machine: Machine::default(),
-            wakes: 0,
-            ends: false,
+            machine: RegisterMachine::default(),
+            pending_wakes: 0,
+            is_stopping: false,
         });
-        let life = it.life;
-        self.with(node, life, |alive| alive.log.advance(now));
+        let incarnation = host.incarnation;
+        self.drive_node(node, incarnation, |process| process.log.advance(now));
     }
 
-    fn kill(&mut self, node: usize) {
-        self.nodes[node].alive = None;
+    fn kill_node(&mut self, node: usize) {
+        self.nodes[node].process = None;
         self.nodes[node].paused_until = 0;
-        let back = self.random.between(1_000, 4_000_000);
-        self.after(back, Event::Start { node });
+        let downtime_micros = self.random.between(1_000, 4_000_000);
+        self.schedule_after(downtime_micros, Event::Start { node });
     }
 
-    /// Calls `something` on a running node, then processes the requests and steps that its log
+    /// Calls `action` on a running node, then processes the requests and steps that its log
     /// produces.
-    fn with(&mut self, node: usize, life: u64, something: impl FnOnce(&mut Alive)) {
-        let it = &mut self.nodes[node];
-        let Some(alive) = it.alive.as_mut().filter(|_| it.life == life) else {
+    fn drive_node(
+        &mut self,
+        node: usize,
+        incarnation: u64,
+        action: impl FnOnce(&mut RunningProcess),
+    ) {
+        let host = &mut self.nodes[node];
+        let Some(process) = host
+            .process
+            .as_mut()
+            .filter(|_| host.incarnation == incarnation)
+        else {
             return;
         };
-        something(alive);
+        action(process);
         loop {
-            let Some(alive) = &mut self.nodes[node].alive else {
+            let Some(process) = &mut self.nodes[node].process else {
                 return;
             };
-            let (requests, steps) = (alive.log.requests(), alive.log.steps());
+            let (requests, steps) = (process.log.take_requests(), process.log.take_steps());
             if requests.is_empty() && steps.is_empty() {
                 break;
             }
             for (id, request) in requests {
-                self.send(node, life, id, request);
+                self.send_request(node, incarnation, id, request);
             }
             for step in steps {
-                self.step(node, step);
+                self.handle_step(node, step);
             }
         }
-        let Some(alive) = &mut self.nodes[node].alive else {
+        let Some(process) = &mut self.nodes[node].process else {
             return;
         };
-        if alive.ends && alive.log.is_free() {
+        if process.is_stopping && process.log.has_no_ownership() {
             self.counts.add("graceful shutdowns");
-            return self.kill(node);
+            return self.kill_node(node);
         }
-        if alive.wakes == 0 {
-            alive.wakes += 1;
-            let deadline = alive.log.next_deadline();
-            let local = self.local(node);
+        if process.pending_wakes == 0 {
+            process.pending_wakes += 1;
+            let deadline = process.log.next_deadline();
+            let local = self.local_time(node);
             let wait = deadline.saturating_sub(local).as_micros() as u64;
-            let wait = wait * 1_000_000 / self.nodes[node].rate;
-            self.after(wait.min(1_000_000) + 1, Event::Wake { node, life });
+            let wait = wait * 1_000_000 / self.nodes[node].clock_rate_ppm;
+            self.schedule_after(wait.min(1_000_000) + 1, Event::Wake { node, incarnation });
         }
     }
 
-    fn step(&mut self, node: usize, step: Step) {
+    fn handle_step(&mut self, node: usize, step: Step) {
         match step {
             Step::Apply { block, tickets } => {
-                for (place, command) in block.commands.iter().enumerate() {
-                    let index = block.first + place as u64;
-                    self.apply(node, index, command);
-                    if let Some(ticket) = tickets.get(place) {
+                for (offset, command) in block.commands.iter().enumerate() {
+                    let index = block.first + offset as u64;
+                    self.apply_command(node, index, command);
+                    if let Some(ticket) = tickets.get(offset) {
                         self.finish_put(*ticket, index);
                     }
                 }
-                self.remember(block.number);
+                self.mix_into_digest(block.number);
             }
             Step::Restore { pieces, .. } => {
                 self.counts.add("snapshots restored");
                 let bytes: Vec<u8> = pieces.concat();
-                let Some(alive) = &mut self.nodes[node].alive else {
+                let Some(process) = &mut self.nodes[node].process else {
                     return;
                 };
-                alive.machine = Machine::default();
+                process.machine = RegisterMachine::default();
                 for pair in bytes.chunks(16) {
-                    alive.machine.apply(pair);
+                    process.machine.apply(pair);
                 }
             }
             Step::Ended { ticket, outcome } => match outcome {
                 Outcome::Unknown => self.finish_unknown(ticket),
-                Outcome::NotCarriedOut => self.finish_refused(ticket),
+                Outcome::NotCarriedOut => self.finish_rejected(ticket),
                 Outcome::NoSpace => {
                     self.counts.add("puts rejected by a full store");
-                    self.finish_refused(ticket);
+                    self.finish_rejected(ticket);
                 }
             },
             Step::Read {
@@ -399,112 +411,112 @@ impl Simulation {
             Step::Read { ticket, .. } => self.finish_failed(ticket),
             Step::Leadership(Leadership::Start { epoch }) => {
                 self.counts.add("leaderships");
-                self.remember(epoch);
-                let first = *self.leaders.entry(epoch).or_insert(node);
+                self.mix_into_digest(epoch);
+                let first_leader = *self.leaders.entry(epoch).or_insert(node);
                 if self.leaders.keys().next_back() == Some(&epoch) {
                     self.last_leader = node;
                 }
-                if first != node {
-                    self.violated(format!(
-                        "node {node} leads term {epoch}, as node {first} did"
+                if first_leader != node {
+                    self.record_violation(format!(
+                        "node {node} leads term {epoch}, as node {first_leader} did"
                     ));
                 }
             }
             Step::Leadership(_) => {}
             Step::Snapshot(position) => {
                 self.counts.add("snapshots frozen");
-                let Some(alive) = &self.nodes[node].alive else {
+                let Some(process) = &self.nodes[node].process else {
                     return;
                 };
                 let mut pairs = BytesMut::new();
-                for (key, value) in &alive.machine.registers {
-                    pairs.extend_from_slice(&machine::put(*key, *value, 0));
+                for (key, value) in &process.machine.registers {
+                    pairs.extend_from_slice(&machine::encode_put(*key, *value, 0));
                 }
                 let pairs = pairs.freeze();
-                let pieces = pairs.chunks(PIECE_BYTES / 16 * 16);
+                let pieces = pairs.chunks(CHUNK_BYTES / 16 * 16);
                 let pieces = pieces.map(Bytes::copy_from_slice).collect();
-                let life = self.nodes[node].life;
+                let incarnation = self.nodes[node].incarnation;
                 let micros = self.random.between(1_000, 200_000);
-                self.after(
+                self.schedule_after(
                     micros,
                     Event::Frozen {
                         node,
-                        life,
+                        incarnation,
                         position,
                         pieces,
                     },
                 );
             }
-            Step::Failed(error) => self.violated(format!("node {node} failed: {error}")),
+            Step::Failed(error) => self.record_violation(format!("node {node} failed: {error}")),
         }
     }
 
-    fn apply(&mut self, node: usize, index: u64, command: &Bytes) {
-        let known = self.applied.entry(index).or_insert_with(|| command.clone());
-        if known != command {
-            self.violated(format!(
+    fn apply_command(&mut self, node: usize, index: u64, command: &Bytes) {
+        let existing = self.applied.entry(index).or_insert_with(|| command.clone());
+        if existing != command {
+            self.record_violation(format!(
                 "node {node} applied a different command at index {index} than another node"
             ));
         }
         if let Some(value) = command.last_chunk().map(|last| u64::from_be_bytes(*last)) {
-            let place = *self.places.entry(value).or_insert(index);
-            if place != index {
-                self.violated(format!(
-                    "put {value} was applied twice, at indexes {place} and {index}"
+            let first_index = *self.index_by_value.entry(value).or_insert(index);
+            if first_index != index {
+                self.record_violation(format!(
+                    "put {value} was applied twice, at indexes {first_index} and {index}"
                 ));
             }
-            if self.refused.contains(&value) {
-                self.violated(format!(
+            if self.rejected.contains(&value) {
+                self.record_violation(format!(
                     "put {value} was applied after it had been rejected"
                 ));
             }
         }
-        if let Some(alive) = &mut self.nodes[node].alive {
-            alive.machine.apply(command);
+        if let Some(process) = &mut self.nodes[node].process {
+            process.machine.apply(command);
         }
     }
 
     // Network between the nodes and the store.
 
-    fn send(&mut self, node: usize, life: u64, id: u64, request: Request) {
-        let lost = Err(Failure::Unknown("request timed out".into()));
-        self.after(
+    fn send_request(&mut self, node: usize, incarnation: u64, id: u64, request: Request) {
+        let timeout_error = Err(Failure::Unknown("request timed out".into()));
+        self.schedule_after(
             TIMEOUT_MICROS,
             Event::Reply {
                 node,
-                life,
+                incarnation,
                 id,
-                reply: lost,
+                reply: timeout_error,
             },
         );
-        let trouble = self.trouble();
-        if self.nodes[node].cut_until > self.now || self.faulty(trouble) {
+        let fault_permille = self.message_fault_permille();
+        if self.nodes[node].cut_until > self.now || self.roll_fault(fault_permille) {
             self.counts.add("requests lost");
             return;
         }
         let mut delay = self.random.between(100, 3_000);
-        if self.faulty(trouble) {
+        if self.roll_fault(fault_permille) {
             self.counts.add("requests delayed");
             delay = self.random.between(100_000, 8_000_000);
         }
-        let doubled = self.faulty(trouble);
-        let arrive = |request| Event::Arrive {
+        let is_duplicated = self.roll_fault(fault_permille);
+        let arrival_event = |request| Event::Arrive {
             node,
-            life,
+            incarnation,
             id,
             request,
-            doubled,
+            is_duplicated,
         };
-        if doubled {
+        if is_duplicated {
             self.counts.add("requests duplicated");
-            let later = self.random.between(100, 4_000_000);
-            self.after(later, arrive(request.clone()));
+            let duplicate_delay = self.random.between(100, 4_000_000);
+            self.schedule_after(duplicate_delay, arrival_event(request.clone()));
         }
-        self.after(delay, arrive(request));
+        self.schedule_after(delay, arrival_event(request));
     }
 
     /// Returns the probability of each message fault, in permille.
-    fn trouble(&self) -> u64 {
+    fn message_fault_permille(&self) -> u64 {
         if self.disturbed_until > self.now {
             150
         } else {
@@ -512,66 +524,74 @@ impl Simulation {
         }
     }
 
-    fn faulty(&mut self, permille: u64) -> bool {
-        !self.in_calm() && self.random.permille(permille)
+    fn roll_fault(&mut self, permille: u64) -> bool {
+        !self.is_fault_free_phase() && self.random.permille(permille)
     }
 
-    fn arrive(&mut self, node: usize, life: u64, id: u64, request: Request, doubled: bool) {
-        if self.away_until > self.now {
+    fn on_request_arrival(
+        &mut self,
+        node: usize,
+        incarnation: u64,
+        id: u64,
+        request: Request,
+        is_duplicated: bool,
+    ) {
+        if self.unavailable_until > self.now {
             self.counts.add("requests to an unavailable store");
             return;
         }
-        if self.now >= self.old_at + 400_000 {
-            (self.old, self.old_at) = (self.model.clone(), self.now);
+        if self.now >= self.stale_model_at + 400_000 {
+            (self.stale_model, self.stale_model_at) = (self.model.clone(), self.now);
         }
-        self.model.no_space = self.full_until > self.now;
-        let look = request == Request::Look;
-        let appends = matches!(request, Request::Append { .. });
-        let hints = appends || matches!(request, Request::Take { .. } | Request::Resign { .. });
-        let sealed = matches!(request, Request::Seal { .. });
-        let mut reply = if look && self.options.flaw == Some(Flaw::OldLooks) {
-            self.old.carry_out(request)
+        self.model.is_full = self.full_until > self.now;
+        let is_look = request == Request::Look;
+        let is_append = matches!(request, Request::Append { .. });
+        let notifies_nodes =
+            is_append || matches!(request, Request::Take { .. } | Request::Resign { .. });
+        let is_seal = matches!(request, Request::Seal { .. });
+        let mut reply = if is_look && self.options.seeded_bug == Some(SeededBug::OldLooks) {
+            self.stale_model.execute(request)
         } else {
-            self.model.carry_out(request)
+            self.model.execute(request)
         };
         match &reply {
-            Ok(Reply::Refused) if appends => self.counts.add("appends rejected"),
-            Ok(Reply::Refused) if sealed => self.counts.add("seals rejected"),
-            Ok(Reply::Done) if sealed => self.counts.add("snapshots sealed"),
+            Ok(Reply::Refused) if is_append => self.counts.add("appends rejected"),
+            Ok(Reply::Refused) if is_seal => self.counts.add("seals rejected"),
+            Ok(Reply::Done) if is_seal => self.counts.add("snapshots sealed"),
             Ok(Reply::Taken { .. }) => self.counts.add("logs taken"),
             _ => {}
         }
-        if hints && reply == Ok(Reply::Done) {
+        if notifies_nodes && reply == Ok(Reply::Done) {
             for node in 0..NODES {
                 if self.random.permille(800) {
                     let delay = self.random.between(100, 2_000);
-                    self.after(delay, Event::Hint { node });
+                    self.schedule_after(delay, Event::Hint { node });
                 }
             }
         }
-        if self.options.flaw == Some(Flaw::ReadsWithoutBarrier)
+        if self.options.seeded_bug == Some(SeededBug::ReadsWithoutBarrier)
             && let Ok(Reply::Head(head)) = &mut reply
-            && let Some(alive) = &self.nodes[node].alive
-            && alive.log.status().leads
+            && let Some(process) = &self.nodes[node].process
+            && process.log.status().leads
         {
-            head.seen.next = head.seen.next.min(alive.log.status().position.next);
+            head.seen.next = head.seen.next.min(process.log.status().position.next);
         }
-        if doubled && reply.is_err() {
+        if is_duplicated && reply.is_err() {
             // An error would describe only one of the two copies of the request, so send none.
             return;
         }
-        let trouble = self.trouble();
-        if self.faulty(trouble) || self.nodes[node].cut_until > self.now {
+        let fault_permille = self.message_fault_permille();
+        if self.roll_fault(fault_permille) || self.nodes[node].cut_until > self.now {
             self.counts.add("replies lost");
-            if appends && self.options.flaw == Some(Flaw::UnknownIsNo) {
+            if is_append && self.options.seeded_bug == Some(SeededBug::UnknownIsNo) {
                 let reply = Err(Failure::ReadOnly(
                     "lost response reported as a rejection".into(),
                 ));
-                self.after(
+                self.schedule_after(
                     1_000,
                     Event::Reply {
                         node,
-                        life,
+                        incarnation,
                         id,
                         reply,
                     },
@@ -580,11 +600,11 @@ impl Simulation {
             return;
         }
         let delay = self.random.between(100, 3_000);
-        self.after(
+        self.schedule_after(
             delay,
             Event::Reply {
                 node,
-                life,
+                incarnation,
                 id,
                 reply,
             },
@@ -593,8 +613,8 @@ impl Simulation {
 
     // Fault injection.
 
-    fn fault(&mut self) {
-        if self.in_calm() {
+    fn inject_fault(&mut self) {
+        if self.is_fault_free_phase() {
             return;
         }
         let node = self.random.below(NODES as u64) as usize;
@@ -604,49 +624,51 @@ impl Simulation {
         } else {
             node
         };
-        let short = self.now + self.random.between(50_000, 1_500_000);
-        let long = self.now + self.random.between(500_000, 5_000_000);
+        let short_end = self.now + self.random.between(50_000, 1_500_000);
+        let long_end = self.now + self.random.between(500_000, 5_000_000);
         match self.random.below(11) {
             0 | 1 => {
                 self.counts.add("nodes killed");
-                self.kill(node);
+                self.kill_node(node);
             }
             2 | 3 => {
                 self.counts.add("nodes paused");
-                self.nodes[node].paused_until = long;
+                self.nodes[node].paused_until = long_end;
             }
             4 => {
                 self.counts.add("nodes cut off");
-                self.nodes[node].cut_until = long;
+                self.nodes[node].cut_until = long_end;
             }
             5 => {
                 self.counts.add("times the store was unavailable");
-                self.away_until = long.min(self.now + 3_000_000);
+                self.unavailable_until = long_end.min(self.now + 3_000_000);
             }
             6 => {
                 self.counts.add("times the store was full");
-                self.full_until = short;
+                self.full_until = short_end;
             }
             7 | 8 => {
                 self.counts.add("disturbed networks");
-                self.disturbed_until = long;
+                self.disturbed_until = long_end;
             }
             9 => {
                 self.counts.add("nodes asked to release the log");
-                let (life, now) = (self.nodes[node].life, self.local(node));
+                let (incarnation, now) = (self.nodes[node].incarnation, self.local_time(node));
                 let pause = Duration::from_micros(self.random.between(0, 2_000_000));
-                self.with(node, life, |alive| alive.log.rest(pause, now));
+                self.drive_node(node, incarnation, |process| {
+                    process.log.resign_for(pause, now)
+                });
             }
             _ => {
                 self.counts.add("nodes that were asked to stop");
-                let (life, now) = (self.nodes[node].life, self.local(node));
-                self.with(node, life, |alive| {
-                    alive.ends = true;
-                    alive.log.retire(now);
+                let (incarnation, now) = (self.nodes[node].incarnation, self.local_time(node));
+                self.drive_node(node, incarnation, |process| {
+                    process.is_stopping = true;
+                    process.log.retire(now);
                 });
             }
         }
-        let next = self.random.between(200_000, 3_000_000);
-        self.after(next, Event::Fault);
+        let next_fault_micros = self.random.between(200_000, 3_000_000);
+        self.schedule_after(next_fault_micros, Event::Fault);
     }
 }

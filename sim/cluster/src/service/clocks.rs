@@ -31,7 +31,7 @@ impl WallClocks {
     }
 
     /// Returns the time that `node` trusts after it has polled the `reachable` nodes.
-    pub(super) fn read(
+    pub(super) fn trusted_wall_us(
         &mut self,
         node: usize,
         reachable: impl Iterator<Item = usize>,

@@ -19,9 +19,9 @@ pub trait Replicated {
     type Signal;
 
     /// Creates an empty replica.
-    fn replica(&self) -> (Self::Shared, UnboundedReceiver<Self::Signal>);
+    fn new_replica(&self) -> (Self::Shared, UnboundedReceiver<Self::Signal>);
     /// Returns the state machine to which log entries are applied.
-    fn machine(shared: &Self::Shared) -> Box<dyn StateMachine>;
+    fn state_machine(shared: &Self::Shared) -> Box<dyn StateMachine>;
 }
 
 struct Node<S: Replicated> {
@@ -63,7 +63,7 @@ pub struct Group<S: Replicated> {
     leader: Option<usize>,
     epoch: u64,
     /// Whether replicas receive the leader epoch of each entry.
-    tells_epochs: bool,
+    passes_epochs: bool,
     /// Simulated wall clocks. Until a clock is set, log time and wall time both equal simulated
     /// time.
     clocks: Option<WallClocks>,
@@ -74,29 +74,29 @@ pub struct Group<S: Replicated> {
 }
 
 impl<S: Replicated> Group<S> {
-    /// Creates a group without a leader. Setting `tells_epochs` to false injects a bug: replicas do
+    /// Creates a group without a leader. Setting `passes_epochs` to false injects a bug: replicas do
     /// not receive the leader epoch of entries.
-    pub fn new(service: S, tells_epochs: bool) -> Self {
+    pub fn new(service: S, passes_epochs: bool) -> Self {
         let mut group = Self {
             service,
             nodes: Vec::new(),
             log: Vec::new(),
             leader: None,
             epoch: 0,
-            tells_epochs,
+            passes_epochs,
             clocks: None,
             timeline: WallTimeline::default(),
             clock: None,
             version: 1,
         };
-        group.nodes = (0..NODES).map(|_| group.empty()).collect();
+        group.nodes = (0..NODES).map(|_| group.new_empty_node()).collect();
         group
     }
 
-    fn empty(&self) -> Node<S> {
-        let (shared, signals) = self.service.replica();
+    fn new_empty_node(&self) -> Node<S> {
+        let (shared, signals) = self.service.new_replica();
         Node {
-            machine: S::machine(&shared),
+            machine: S::state_machine(&shared),
             shared,
             signals,
             applied: 0,
@@ -112,8 +112,8 @@ impl<S: Replicated> Group<S> {
 
     /// Sets the error of a node's wall clock, in microseconds. From then on, leaders derive the log
     /// time from their own clocks.
-    pub fn set_clock(&mut self, node: usize, off_us: i64) {
-        self.clocks.get_or_insert_with(WallClocks::new).errors_us[node] = off_us;
+    pub fn set_clock(&mut self, node: usize, error_us: i64) {
+        self.clocks.get_or_insert_with(WallClocks::new).errors_us[node] = error_us;
     }
 
     /// Returns the wall time that the leader trusts, in microseconds.
@@ -122,20 +122,21 @@ impl<S: Replicated> Group<S> {
             return now_us;
         };
         let reachable = (0..NODES).filter(|node| self.nodes[*node].alive);
-        clocks.read(leader, reachable, now_us)
+        clocks.trusted_wall_us(leader, reachable, now_us)
     }
 
     fn append(&mut self, leader: usize, now_us: u64, data: Bytes) {
-        let (last, wall_us) = (self.now(), self.wall_us(now_us));
+        let (last, wall_us) = (self.last_log_time(), self.wall_us(now_us));
         let time = if self.clocks.is_some() {
-            let begin = || LeaderClock::begin(last, now_us);
-            let clock = self.clock.get_or_insert_with(begin);
+            let new_clock = || LeaderClock::begin(last, now_us);
+            let clock = self.clock.get_or_insert_with(new_clock);
             clock.stamp(now_us, wall_us).time
         } else {
             LogTime(now_us).max(last)
         };
-        let since = self.nodes[leader].machine.wall_time_version();
-        let is_dated = since.is_some_and(|since| self.version >= since);
+        let minimum_version = self.nodes[leader].machine.wall_time_version();
+        let is_dated =
+            minimum_version.is_some_and(|minimum_version| self.version >= minimum_version);
         self.log.push(Entry {
             time,
             wall: is_dated.then(|| self.timeline.advance(time, wall_us / 1_000, false)),
@@ -145,7 +146,7 @@ impl<S: Replicated> Group<S> {
     }
 
     /// Returns the log time of the last entry.
-    pub fn now(&self) -> LogTime {
+    pub fn last_log_time(&self) -> LogTime {
         self.log.last().map_or(LogTime(0), |entry| entry.time)
     }
 
@@ -154,7 +155,7 @@ impl<S: Replicated> Group<S> {
     pub(super) fn leader_time(&mut self, now_us: u64) -> LogTime {
         match self.clock.clone() {
             Some(mut clock) => clock.stamp(now_us, self.wall_us(now_us)).time,
-            None => self.now(),
+            None => self.last_log_time(),
         }
     }
 
@@ -174,65 +175,68 @@ impl<S: Replicated> Group<S> {
     }
 
     /// Returns the leader's service state.
-    pub fn shared(&self) -> Option<&S::Shared> {
+    pub fn leader_state(&self) -> Option<&S::Shared> {
         Some(&self.nodes[self.leader?].shared)
     }
 
     /// Drains the signals of all nodes and returns those of the leader.
-    pub fn signals(&mut self) -> Vec<S::Signal> {
-        let mut heard = Vec::new();
-        for (number, node) in self.nodes.iter_mut().enumerate() {
+    pub fn drain_leader_signals(&mut self) -> Vec<S::Signal> {
+        let mut leader_signals = Vec::new();
+        for (index, node) in self.nodes.iter_mut().enumerate() {
             while let Ok(signal) = node.signals.try_recv() {
-                if self.leader == Some(number) {
-                    heard.push(signal);
+                if self.leader == Some(index) {
+                    leader_signals.push(signal);
                 }
             }
         }
-        heard
+        leader_signals
     }
 
     /// Applies the whole log on every node and returns each node's state.
-    pub fn all(&mut self) -> impl Iterator<Item = &S::Shared> {
+    pub fn catch_up_all(&mut self) -> impl Iterator<Item = &S::Shared> {
         for node in 0..NODES {
-            self.apply(node, self.log.len());
+            self.apply_up_to(node, self.log.len());
         }
         self.nodes.iter().map(|node| &node.shared)
     }
 
-    fn apply(&mut self, node: usize, upto: usize) -> Bytes {
+    fn apply_up_to(&mut self, node: usize, end: usize) -> Bytes {
         let node = &mut self.nodes[node];
-        let mut answers = Vec::new();
-        while node.applied < upto {
+        let mut responses = Vec::new();
+        while node.applied < end {
             let entry = &self.log[node.applied];
             node.applied += 1;
             let command = Command {
                 index: node.applied as u64,
-                epoch: if self.tells_epochs { entry.epoch } else { 0 },
+                epoch: if self.passes_epochs { entry.epoch } else { 0 },
                 time: entry.time,
                 version: self.version,
                 data: &entry.data,
             };
-            answers.clear();
+            responses.clear();
             node.machine
-                .apply_dated(&[command], &[entry.wall], &mut answers);
+                .apply_dated(&[command], &[entry.wall], &mut responses);
         }
-        answers.pop().unwrap_or_default()
+        responses.pop().unwrap_or_default()
     }
 
     /// Submits a proposal to the leader. Returns the response, if the client receives one.
-    pub fn propose(&mut self, now_us: u64, data: Bytes, fate: ProposalOutcome) -> Option<Bytes> {
+    pub fn propose(&mut self, now_us: u64, data: Bytes, outcome: ProposalOutcome) -> Option<Bytes> {
         let leader = self.leader?;
-        if matches!(fate, ProposalOutcome::Answered | ProposalOutcome::Unknown) {
+        if matches!(
+            outcome,
+            ProposalOutcome::Answered | ProposalOutcome::Unknown
+        ) {
             self.append(leader, now_us, data.clone());
         }
-        match fate {
-            ProposalOutcome::Answered => Some(self.apply(leader, self.log.len())),
+        match outcome {
+            ProposalOutcome::Answered => Some(self.apply_up_to(leader, self.log.len())),
             ProposalOutcome::Lost | ProposalOutcome::Unknown => {
                 self.crash(leader);
                 None
             }
             ProposalOutcome::Early => {
-                let answer = self.nodes[leader].machine.apply(Command {
+                let response = self.nodes[leader].machine.apply(Command {
                     index: self.log.len() as u64 + 1,
                     epoch: self.epoch,
                     time: LogTime(now_us),
@@ -240,28 +244,28 @@ impl<S: Replicated> Group<S> {
                     data: &data,
                 });
                 self.crash(leader);
-                Some(answer)
+                Some(response)
             }
         }
     }
 
     /// Applies up to `entries` more entries on a follower.
-    pub fn follow(&mut self, node: usize, entries: usize) {
+    pub fn advance_follower(&mut self, node: usize, entries: usize) {
         if self.nodes[node].alive {
-            let upto = (self.nodes[node].applied + entries).min(self.log.len());
-            self.apply(node, upto);
+            let end = (self.nodes[node].applied + entries).min(self.log.len());
+            self.apply_up_to(node, end);
         }
     }
 
     /// Makes `node` the leader and notifies the previous leader.
     pub fn elect(&mut self, node: usize) {
-        if let Some(old) = self.leader.take() {
+        if let Some(previous_leader) = self.leader.take() {
             let stop = Event::StopLeading { epoch: self.epoch };
-            self.nodes[old].machine.event(&stop);
+            self.nodes[previous_leader].machine.event(&stop);
         }
         self.epoch += 1;
         self.clock = None;
-        self.apply(node, self.log.len());
+        self.apply_up_to(node, self.log.len());
         let start = Event::StartLeading { epoch: self.epoch };
         self.nodes[node].machine.event(&start);
         self.leader = Some(node);
@@ -294,22 +298,22 @@ impl<S: Replicated> Group<S> {
             return Ok(());
         }
         let snapshot = self.nodes[node].snapshot.take();
-        let mut again = self.empty();
+        let mut restarted = self.new_empty_node();
         if let Some((applied, bytes)) = &snapshot {
-            let restored = again.machine.restore(&mut bytes.as_slice());
+            let restored = restarted.machine.restore(&mut bytes.as_slice());
             restored.map_err(|error| format!("cannot restore the snapshot: {error}"))?;
-            again.applied = *applied;
+            restarted.applied = *applied;
         }
-        again.snapshot = snapshot;
+        restarted.snapshot = snapshot;
         if let Some(clocks) = &mut self.clocks {
             clocks.restart(node);
         }
-        self.nodes[node] = again;
+        self.nodes[node] = restarted;
         Ok(())
     }
 
     /// Writes a snapshot to a node's simulated disk.
-    pub fn snapshot(&mut self, node: usize) {
+    pub fn take_snapshot(&mut self, node: usize) {
         let node = &mut self.nodes[node];
         let mut bytes = Vec::new();
         if node.alive && node.machine.snapshot()(&mut bytes).is_ok() {

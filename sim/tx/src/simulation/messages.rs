@@ -4,97 +4,97 @@ use diwan_saga::engine::Command;
 use diwan_saga::host;
 use diwan_tx::state::{Ended, Kind};
 
-use super::{ACCOUNTS_OF_A_BANK, CALL_US, Event, SECOND_US, Simulation, Which};
-use crate::bank::{Banks, Order, Reply};
-use crate::requests::{Silence, Waiter, branch_status, outcome};
+use super::{ACCOUNTS_PER_BANK, CALL_TIMEOUT_US, Event, SECOND_US, ServiceKind, Simulation};
+use crate::bank::{BankOrder, BankReply, Banks};
+use crate::requests::{CallFailure, Waiter, branch_status, saga_outcome};
 
 impl Simulation {
     /// Sends an order to its bank.
-    pub(crate) fn send(&mut self, order: Order, waiter: Waiter) {
-        self.number += 1;
-        let token = self.number;
+    pub(crate) fn send_order(&mut self, order: BankOrder, waiter: Waiter) {
+        self.event_sequence += 1;
+        let token = self.event_sequence;
         if self.is_down(order.account) && self.random.chance(1, 2) {
             self.counts.add("calls that failed to connect");
-            return self.on_reply(waiter, Err(Silence::Connect));
+            return self.on_reply(waiter, Err(CallFailure::Connect));
         }
         self.waiting.insert(token, waiter);
-        self.after(CALL_US, Event::Timeout(token));
-        let faulty = self.is_faulty();
-        if faulty && self.random.permille(60) {
+        self.schedule_after(CALL_TIMEOUT_US, Event::Timeout(token));
+        let is_fault_phase = self.is_fault_phase();
+        if is_fault_phase && self.random.permille(60) {
             return self.counts.add("orders lost");
         }
-        if faulty && self.random.permille(60) {
+        if is_fault_phase && self.random.permille(60) {
             self.counts.add("orders duplicated");
-            let later_us = self.random.below(20 * SECOND_US);
-            self.after(later_us, Event::Request(token, order.clone()));
+            let duplicate_delay_us = self.random.below(20 * SECOND_US);
+            self.schedule_after(duplicate_delay_us, Event::Request(token, order.clone()));
         }
-        let delay_us = if faulty && self.random.permille(60) {
+        let delay_us = if is_fault_phase && self.random.permille(60) {
             self.counts.add("orders delayed");
             self.random.below(30 * SECOND_US)
         } else {
             self.random.between(500, 50_000)
         };
-        self.after(delay_us, Event::Request(token, order));
+        self.schedule_after(delay_us, Event::Request(token, order));
     }
 
     fn is_down(&self, account: usize) -> bool {
-        self.down_us[account / ACCOUNTS_OF_A_BANK] > self.now_us
+        self.down_until_us[account / ACCOUNTS_PER_BANK] > self.now_us
     }
 
-    pub(super) fn bank_dies(&mut self, account: usize) {
-        let down_us = self.random.between(SECOND_US / 10, 10 * SECOND_US);
-        self.down_us[account / ACCOUNTS_OF_A_BANK] = self.now_us + down_us;
+    pub(super) fn crash_bank(&mut self, account: usize) {
+        let downtime_us = self.random.between(SECOND_US / 10, 10 * SECOND_US);
+        self.down_until_us[account / ACCOUNTS_PER_BANK] = self.now_us + downtime_us;
     }
 
-    pub(super) fn arrive(&mut self, token: u64, order: &Order) {
+    pub(super) fn on_order_arrival(&mut self, token: u64, order: &BankOrder) {
         if self.is_down(order.account) {
             return self.counts.add("orders to a bank that is down");
         }
-        if self.is_faulty() && self.random.permille(30) {
+        if self.is_fault_phase() && self.random.permille(30) {
             self.counts.add("banks crashed before a write");
-            return self.bank_dies(order.account);
+            return self.crash_bank(order.account);
         }
-        let flaw = self.options.flaw;
-        let said = self.banks.carry_out(order, flaw);
-        self.counts.add(match said {
-            Reply::Done(diwan_tx_client::fence::Entered::Do) => "orders executed",
-            Reply::Done(_) => "orders with nothing to do",
-            Reply::Refused => "orders rejected",
-            Reply::Fenced(_) => "orders rejected by the fence",
+        let seeded_bug = self.options.seeded_bug;
+        let response = self.banks.execute(order, seeded_bug);
+        self.counts.add(match response {
+            BankReply::Done(diwan_tx_client::fence::Entered::Do) => "orders executed",
+            BankReply::Done(_) => "orders with nothing to do",
+            BankReply::Refused => "orders rejected",
+            BankReply::Fenced(_) => "orders rejected by the fence",
         });
-        self.mark(format!("{order:?} {said:?}").as_bytes());
-        if Banks::has_paid(order, said) && self.random.chance(1, 2) {
+        self.mix_into_digest(format!("{order:?} {response:?}").as_bytes());
+        if Banks::has_credited(order, response) && self.random.chance(1, 2) {
             self.counts.add("credits spent immediately");
             self.banks.accounts[order.account].balance -= order.cents;
             self.spent += order.cents;
         }
-        if let Some(account) = self.banks.short() {
-            self.broken = Some(format!(
+        if let Some(account) = self.banks.overdrawn_account() {
+            self.violation = Some(format!(
                 "account {account} is overdrawn: {:?} after {order:?}",
                 self.banks.accounts[account]
             ));
         }
-        if self.is_faulty() && self.random.permille(30) {
+        if self.is_fault_phase() && self.random.permille(30) {
             self.counts.add("banks crashed after a write");
-            return self.bank_dies(order.account);
+            return self.crash_bank(order.account);
         }
-        if self.is_faulty() && self.random.permille(60) {
+        if self.is_fault_phase() && self.random.permille(60) {
             return self.counts.add("responses lost");
         }
         let delay_us = self.random.between(500, 50_000);
-        self.after(delay_us, Event::Answer(token, said));
+        self.schedule_after(delay_us, Event::Answer(token, response));
     }
 
-    pub(super) fn on_reply(&mut self, waiter: Waiter, said: Result<Reply, Silence>) {
+    pub(super) fn on_reply(&mut self, waiter: Waiter, response: Result<BankReply, CallFailure>) {
         match waiter {
-            Waiter::Try { transfer, side } => self.tried(transfer, side, said),
+            Waiter::Try { transfer, side } => self.on_try_response(transfer, side, response),
             Waiter::Call { epoch, call } => {
                 if epoch != self.sagas.epoch() {
                     self.counts.add("outcomes for a former leader");
                 }
                 // Any node may propose the outcome, even if the leader has changed.
-                let outcome = outcome(said);
-                self.returned(Command::Returned { call, outcome });
+                let outcome = saga_outcome(response);
+                self.propose_call_outcome(Command::Returned { call, outcome });
             }
             Waiter::Branch {
                 epoch,
@@ -105,8 +105,8 @@ impl Simulation {
                 if epoch != self.coordinator.epoch() {
                     return self.counts.add("outcomes for a former leader");
                 }
-                let status = branch_status(said, commit);
-                self.ask_coordinator(Kind::Ended(Ended {
+                let status = branch_status(response, commit);
+                self.propose_to_coordinator(Kind::Ended(Ended {
                     transaction,
                     branch,
                     commit,
@@ -120,10 +120,10 @@ impl Simulation {
         }
     }
 
-    pub(super) fn returned(&mut self, command: Command) {
+    pub(super) fn propose_call_outcome(&mut self, command: Command) {
         let data = host::batch(std::slice::from_ref(&command));
-        if self.propose(Which::Sagas, data).is_none() && self.random.chance(1, 2) {
-            self.after(100_000, Event::Returned(command));
+        if self.propose(ServiceKind::Sagas, data).is_none() && self.random.chance(1, 2) {
+            self.schedule_after(100_000, Event::Returned(command));
         }
     }
 }

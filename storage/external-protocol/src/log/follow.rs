@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::lead::Lead;
+use super::lead::LeaderState;
 use super::{Leadership, Log, LogError, RequestKind, Role, Step};
 use crate::block::Block;
 use crate::record::{Owner, Position, RecordError, Snapshot};
@@ -15,91 +15,99 @@ use crate::{Head, Request};
 const READ_BYTES: usize = 4 << 20;
 
 #[derive(Debug)]
-pub(super) struct Follow {
+pub(super) struct FollowerState {
     /// Whether the log head must be polled immediately.
-    pub(super) look: bool,
-    looked: Duration,
+    pub(super) must_poll: bool,
+    last_poll_at: Duration,
     /// Number of the next block to apply at the time of the last poll.
-    looked_from: u64,
+    next_block_at_last_poll: u64,
     /// Set when a block before the end of the log was missing. A poll with at least this request ID
     /// must show a snapshot that covers the block.
-    gap: Option<u64>,
+    gap_poll_id: Option<u64>,
     /// First block number of the last read request.
-    tail_from: u64,
-    restore: Option<Restore>,
+    read_from: u64,
+    restore: Option<SnapshotDownload>,
 }
 
 #[derive(Debug)]
-struct Restore {
+struct SnapshotDownload {
     snapshot: Snapshot,
-    pieces: Vec<Bytes>,
+    chunks: Vec<Bytes>,
     bytes: u64,
 }
 
-impl Follow {
+impl FollowerState {
     pub(super) fn new(now: Duration) -> Self {
         Self {
-            look: true,
-            looked: now,
-            looked_from: 0,
-            gap: None,
-            tail_from: 0,
+            must_poll: true,
+            last_poll_at: now,
+            next_block_at_last_poll: 0,
+            gap_poll_id: None,
+            read_from: 0,
             restore: None,
         }
     }
 
-    pub(super) fn next_look(&self, poll: Duration) -> Duration {
-        self.looked + poll
+    pub(super) fn next_poll_at(&self, poll: Duration) -> Duration {
+        self.last_poll_at + poll
     }
 }
 
 impl Log {
     pub(super) fn drive_following(&mut self) {
-        let due = self.follow.look || self.now >= self.follow.next_look(self.config.poll);
-        let uncertain = matches!(
+        let is_poll_due =
+            self.follower.must_poll || self.now >= self.follower.next_poll_at(self.config.poll);
+        let is_takeover_unresolved = matches!(
             &self.role,
             Role::Taking {
-                looking: Some(_),
+                resolve_after_request: Some(_),
                 ..
             }
         );
-        if (due || uncertain || self.arriving() || self.reads.are_waiting())
-            && self.ask(RequestKind::Look, |_| Request::Look).is_some()
+        if (is_poll_due
+            || is_takeover_unresolved
+            || self.needs_log_end()
+            || self.reads.has_waiting_reads())
+            && self
+                .send_request(RequestKind::Look, |_| Request::Look)
+                .is_some()
         {
-            self.follow.look = false;
-            self.follow.looked = self.now;
-            self.follow.looked_from = self.position.next;
-            self.reads.sent();
+            self.follower.must_poll = false;
+            self.follower.last_poll_at = self.now;
+            self.follower.next_block_at_last_poll = self.position.next;
+            self.reads.mark_poll_sent();
         }
-        if self.reads_tail() {
-            match &self.follow.restore {
+        if self.has_unread_blocks() {
+            match &self.follower.restore {
                 Some(restore) => {
-                    let (snapshot, piece) = (restore.snapshot.id, restore.pieces.len());
+                    let (snapshot, piece) = (restore.snapshot.id, restore.chunks.len());
                     let piece = u32::try_from(piece).unwrap_or(u32::MAX);
-                    self.ask(RequestKind::GetPiece, |_| Request::GetPiece {
+                    self.send_request(RequestKind::GetPiece, |_| Request::GetPiece {
                         snapshot,
                         piece,
                     });
                 }
-                None if self.follow.gap.is_none() => {
+                None if self.follower.gap_poll_id.is_none() => {
                     let (from, bytes_max) = (self.position.next, READ_BYTES);
                     if self
-                        .ask(RequestKind::Tail, |_| Request::Read { from, bytes_max })
+                        .send_request(RequestKind::Tail, |_| Request::Read { from, bytes_max })
                         .is_some()
                     {
-                        self.follow.tail_from = from;
+                        self.follower.read_from = from;
                     }
                 }
                 None => {}
             }
         }
-        if self.take_at().is_some_and(|at| self.now >= at)
-            && self.may_ask(RequestKind::Take)
+        if self
+            .takeover_time()
+            .is_some_and(|takeover_at| self.now >= takeover_at)
+            && self.can_send(RequestKind::Take)
             && let Some(head) = &self.head
         {
             let seen = head.seen;
-            self.resting = None;
-            let nonce = self.draw().max(Owner::COPYING + 1);
+            self.takeover_paused_until = None;
+            let nonce = self.random_nonce().max(Owner::COPYING_NONCE + 1);
             let owner = Owner {
                 nonce,
                 lease: self.config.lease,
@@ -108,86 +116,86 @@ impl Log {
             let owner = owner.to_string();
             self.role = Role::Taking {
                 nonce,
-                asked: self.now,
-                looking: None,
+                requested_at: self.now,
+                resolve_after_request: None,
             };
-            self.ask(RequestKind::Take, |_| Request::Take { seen, owner });
+            self.send_request(RequestKind::Take, |_| Request::Take { seen, owner });
         }
     }
 
     /// Returns whether the store has blocks from other nodes that this node has not read.
-    fn reads_tail(&self) -> bool {
-        let behind = self
+    fn has_unread_blocks(&self) -> bool {
+        let is_behind = self
             .head
             .as_ref()
             .is_some_and(|head| head.seen.next > self.position.next);
-        behind && !matches!(&self.role, Role::Leading(lead) if lead.knows_the_end())
+        is_behind && !matches!(&self.role, Role::Leading(lead) if lead.is_caught_up())
     }
 
     /// Returns the earliest time at which this node may take over the log, or `None` if it will not
     /// try.
-    pub(super) fn take_at(&self) -> Option<Duration> {
+    pub(super) fn takeover_time(&self) -> Option<Duration> {
         let Role::Following = self.role else {
             return None;
         };
         if self.head.is_none() || self.retired {
             return None;
         }
-        let wait = match &self.owner {
+        let delay = match &self.owner {
             None => self.config.wait_max,
             // This node was the owner before it restarted or lost contact with the store.
             Some(owner) if owner.name == self.config.node => Duration::ZERO,
             Some(owner) => owner.lease.max(self.config.lease) + self.config.wait_max,
         };
-        Some((self.changed + wait).max(self.resting.unwrap_or_default()))
+        Some((self.head_changed_at + delay).max(self.takeover_paused_until.unwrap_or_default()))
     }
 
-    pub(super) fn looked(&mut self, id: u64, head: Head) {
+    pub(super) fn handle_head(&mut self, request_id: u64, head: Head) {
         if self.head.as_ref().map(|head| head.seen) != Some(head.seen) {
-            self.changed = self.now;
+            self.head_changed_at = self.now;
         }
         let seen = head.seen;
-        if let Err(error) = self.read_records(&head) {
+        if let Err(error) = self.parse_head_records(&head) {
             return self.fail(error.into());
         }
         if self
             .owner
             .as_ref()
-            .is_some_and(|owner| owner.nonce == Owner::COPYING)
+            .is_some_and(|owner| owner.nonce == Owner::COPYING_NONCE)
         {
             return self.fail(LogError::HalfCopied);
         }
         self.head = Some(head);
-        let (next, applied) = (seen.next, self.follow.looked_from);
+        let (next, applied) = (seen.next, self.follower.next_block_at_last_poll);
         if next < applied {
             return self.fail(LogError::Rewound { next, applied });
         }
         match &self.role {
             Role::Taking {
                 nonce,
-                looking: Some(after),
+                resolve_after_request: Some(after),
                 ..
-            } if id > *after => match self.owner.as_ref().map(|owner| owner.nonce) {
-                Some(owner) if owner == *nonce => self.taken(seen.term),
+            } if request_id > *after => match self.owner.as_ref().map(|owner| owner.nonce) {
+                Some(owner) if owner == *nonce => self.handle_takeover(seen.term),
                 _ => self.role = Role::Following,
             },
-            Role::Leading(_) => self.looked_leading(id, seen),
+            Role::Leading(_) => self.handle_head_as_leader(request_id, seen),
             Role::Taking { .. } | Role::Following => {}
         }
-        self.tell_leader();
-        self.look_for_snapshot(id, next);
+        self.report_leader_change();
+        self.start_restore_if_needed(request_id, next);
         self.confirm_reads(next);
     }
 
-    fn read_records(&mut self, head: &Head) -> Result<(), RecordError> {
-        self.newest = head.snapshot.as_deref().map(str::parse).transpose()?;
+    fn parse_head_records(&mut self, head: &Head) -> Result<(), RecordError> {
+        self.latest_snapshot = head.snapshot.as_deref().map(str::parse).transpose()?;
         self.owner = head.owner.as_deref().map(str::parse).transpose()?;
         Ok(())
     }
 
     /// Reports the current leader to the state machine if it has changed.
-    pub(super) fn tell_leader(&mut self) {
-        let Some(head) = self.head.as_ref().filter(|_| self.term() == 0) else {
+    pub(super) fn report_leader_change(&mut self) {
+        let Some(head) = self.head.as_ref().filter(|_| self.owned_term() == 0) else {
             return;
         };
         let leadership = match &self.owner {
@@ -199,60 +207,72 @@ impl Log {
             },
             None => Leadership::Nobody,
         };
-        if self.told.as_ref() != Some(&leadership) {
-            self.told = Some(leadership.clone());
+        if self.reported_leadership.as_ref() != Some(&leadership) {
+            self.reported_leadership = Some(leadership.clone());
             self.steps.push(Step::Leadership(leadership));
         }
     }
 
-    pub(super) fn taken(&mut self, term: u64) {
-        if let Role::Taking { nonce, asked, .. } = self.role {
-            self.role = Role::Leading(Box::new(Lead::new(nonce, term, asked, self.next_ask)));
-            self.follow.look = true;
+    pub(super) fn handle_takeover(&mut self, term: u64) {
+        if let Role::Taking {
+            nonce,
+            requested_at,
+            ..
+        } = self.role
+        {
+            self.role = Role::Leading(Box::new(LeaderState::new(
+                nonce,
+                term,
+                requested_at,
+                self.next_request_id,
+            )));
+            self.follower.must_poll = true;
         }
     }
 
     /// Starts restoring a snapshot if this node is empty or needs blocks that have been deleted.
-    fn look_for_snapshot(&mut self, id: u64, next: u64) {
+    fn start_restore_if_needed(&mut self, id: u64, next: u64) {
         let applied = self.position.next;
-        let newer = self.newest.filter(|it| it.position.next > applied);
-        let wanted = applied == 0 || self.follow.gap.is_some_and(|gap| id >= gap);
-        if !wanted || next <= applied || self.follow.restore.is_some() {
+        let newer_snapshot = self
+            .latest_snapshot
+            .filter(|snapshot| snapshot.position.next > applied);
+        let needs_snapshot = applied == 0 || self.follower.gap_poll_id.is_some_and(|gap| id >= gap);
+        if !needs_snapshot || next <= applied || self.follower.restore.is_some() {
             return;
         }
-        let missing = self.follow.gap.take().is_some();
-        match newer {
+        let is_block_missing = self.follower.gap_poll_id.take().is_some();
+        match newer_snapshot {
             Some(snapshot) if snapshot.bytes > self.config.snapshot_bytes_max => {
-                let what = format!(
+                let reason = format!(
                     "its size of {} bytes exceeds this node's limit of {} bytes",
                     snapshot.bytes, self.config.snapshot_bytes_max
                 );
                 self.fail(LogError::Snapshot {
                     id: snapshot.id,
-                    what,
+                    what: reason,
                 });
             }
             Some(Snapshot { id, position, .. })
                 if position.next > next || position.index >= u64::MAX / 2 =>
             {
-                let what = format!(
+                let reason = format!(
                     "it extends to block {} and command {}, but the log ends at block {next}",
                     position.next, position.index
                 );
-                self.fail(LogError::Snapshot { id, what });
+                self.fail(LogError::Snapshot { id, what: reason });
             }
             Some(snapshot) if snapshot.pieces == 0 => self.fail(LogError::Snapshot {
                 id: snapshot.id,
                 what: "it has no chunks".to_owned(),
             }),
             Some(snapshot) => {
-                self.follow.restore = Some(Restore {
+                self.follower.restore = Some(SnapshotDownload {
                     snapshot,
-                    pieces: Vec::new(),
+                    chunks: Vec::new(),
                     bytes: 0,
                 });
             }
-            None if missing => self.fail(LogError::Missing {
+            None if is_block_missing => self.fail(LogError::Missing {
                 number: applied,
                 next,
             }),
@@ -260,19 +280,19 @@ impl Log {
         }
     }
 
-    pub(super) fn piece(&mut self, piece: Option<Bytes>) {
-        let Some(restore) = &mut self.follow.restore else {
+    pub(super) fn chunk(&mut self, chunk: Option<Bytes>) {
+        let Some(restore) = &mut self.follower.restore else {
             return;
         };
-        let Some(piece) = piece else {
+        let Some(chunk) = chunk else {
             // A newer snapshot has replaced this one. The next poll will show it.
-            self.follow.restore = None;
-            self.follow.gap = Some(self.next_ask);
-            self.follow.look = true;
+            self.follower.restore = None;
+            self.follower.gap_poll_id = Some(self.next_request_id);
+            self.follower.must_poll = true;
             return;
         };
-        restore.bytes += piece.len() as u64;
-        restore.pieces.push(piece);
+        restore.bytes += chunk.len() as u64;
+        restore.chunks.push(chunk);
         let Snapshot {
             id,
             pieces,
@@ -280,45 +300,47 @@ impl Log {
             checksum,
             position,
         } = restore.snapshot;
-        let wrong = |what: String| LogError::Snapshot { id, what };
+        let snapshot_error = |reason: String| LogError::Snapshot { id, what: reason };
         if restore.bytes > bytes {
-            let what = format!("its chunks exceed the recorded size of {bytes} bytes");
-            return self.fail(wrong(what));
+            let reason = format!("its chunks exceed the recorded size of {bytes} bytes");
+            return self.fail(snapshot_error(reason));
         }
-        if restore.pieces.len() as u64 != u64::from(pieces) {
+        if restore.chunks.len() as u64 != u64::from(pieces) {
             return;
         }
-        let Some(Restore {
-            snapshot, pieces, ..
-        }) = self.follow.restore.take()
+        let Some(SnapshotDownload {
+            snapshot,
+            chunks: pieces,
+            ..
+        }) = self.follower.restore.take()
         else {
             return;
         };
-        let computed = checksum_of(&pieces);
+        let computed = checksum_of_chunks(&pieces);
         if computed != checksum {
-            let what = format!("stored checksum {checksum:08x}, computed {computed:08x}");
-            return self.fail(wrong(what));
+            let reason = format!("stored checksum {checksum:08x}, computed {computed:08x}");
+            return self.fail(snapshot_error(reason));
         }
         self.position = position;
-        self.since_snapshot = 0;
-        self.follow.gap = None;
+        self.bytes_since_snapshot = 0;
+        self.follower.gap_poll_id = None;
         self.steps.push(Step::Restore { snapshot, pieces });
         self.release_reads();
     }
 
-    pub(super) fn tail(&mut self, blocks: &[Bytes]) {
+    pub(super) fn handle_blocks(&mut self, blocks: &[Bytes]) {
         if blocks.is_empty() {
-            if self.follow.tail_from != self.position.next {
+            if self.follower.read_from != self.position.next {
                 // A snapshot was restored after this read was sent.
                 return;
             }
-            self.follow.gap = Some(self.next_ask);
-            self.follow.look = true;
+            self.follower.gap_poll_id = Some(self.next_request_id);
+            self.follower.must_poll = true;
             return;
         }
-        self.follow.gap = None;
+        self.follower.gap_poll_id = None;
         // This node has become the leader since the request and has already applied these blocks.
-        if matches!(&self.role, Role::Leading(lead) if lead.knows_the_end()) {
+        if matches!(&self.role, Role::Leading(lead) if lead.is_caught_up()) {
             return;
         }
         for bytes in blocks {
@@ -331,25 +353,34 @@ impl Log {
                 continue;
             }
             if let Err(error) = self.position.check(&block) {
-                let what = error.to_string();
-                return self.fail(LogError::Chain { number, what });
+                let reason = error.to_string();
+                return self.fail(LogError::Chain {
+                    number,
+                    what: reason,
+                });
             }
-            self.apply(block, checksum, bytes.len(), Vec::new());
+            self.apply_block(block, checksum, bytes.len(), Vec::new());
         }
         self.release_reads();
     }
 
-    pub(super) fn apply(&mut self, block: Block, checksum: u32, bytes: usize, tickets: Vec<u64>) {
+    pub(super) fn apply_block(
+        &mut self,
+        block: Block,
+        checksum: u32,
+        bytes: usize,
+        tickets: Vec<u64>,
+    ) {
         self.position = Position::after(&block, checksum);
-        self.since_snapshot += bytes as u64;
+        self.bytes_since_snapshot += bytes as u64;
         self.steps.push(Step::Apply { block, tickets });
     }
 }
 
 /// Returns the CRC-32C of the concatenated chunks.
-pub(super) fn checksum_of(pieces: &[Bytes]) -> u32 {
-    let begin = crc32c::crc32c(&[]);
-    pieces
+pub(super) fn checksum_of_chunks(chunks: &[Bytes]) -> u32 {
+    let initial_crc = crc32c::crc32c(&[]);
+    chunks
         .iter()
-        .fold(begin, |crc, piece| crc32c::crc32c_append(crc, piece))
+        .fold(initial_crc, |crc, chunk| crc32c::crc32c_append(crc, chunk))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Leadership, Log, Outcome, Rejection, RequestKind, Role, Step};
-use crate::block::{BLOCK_BYTES, Block, COMMAND_BYTES};
+use crate::block::{Block, COMMAND_PREFIX_BYTES, EMPTY_BLOCK_BYTES};
 use crate::{Failure, Request, Seen};
 
 /// Delay before writes are retried after the store reported that it is full.
@@ -15,25 +15,25 @@ const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 
 /// State of a node that owns the log.
 #[derive(Debug)]
-pub(super) struct Lead {
+pub(super) struct LeaderState {
     nonce: u64,
     pub(super) term: u64,
-    stage: Stage,
+    stage: LeaderStage,
     /// ID of the first request sent after taking ownership.
-    after: u64,
+    first_request_id: u64,
     /// Send time of the last successful request that renews the lease: a take, a beat or an append.
-    signed: Duration,
+    lease_renewed_at: Duration,
     /// Time at which a beat last failed because the store was full. No other node can take over a
     /// full store either.
-    no_space: Duration,
+    store_full_at: Duration,
     queue: VecDeque<(u64, Bytes)>,
     queue_bytes: usize,
-    flight: Option<Flight>,
-    snapshots: u64,
+    in_flight: Option<InFlightBlock>,
+    snapshot_count: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum LeaderStage {
     /// The owner is catching up on earlier blocks. The value is the end of the log, once known.
     Arriving(Option<u64>),
     Serving,
@@ -43,20 +43,20 @@ enum Stage {
 
 /// A block whose append is in flight.
 #[derive(Debug)]
-struct Flight {
+struct InFlightBlock {
     block: Block,
     bytes: Bytes,
     checksum: u32,
     tickets: Vec<u64>,
-    want: Want,
+    next_action: AppendAction,
     /// Whether an earlier attempt may have appended the block or may still do so.
-    doubt: bool,
+    may_be_appended: bool,
     /// Whether the store reported that it has no space for the block.
     no_space: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Want {
+enum AppendAction {
     Append,
     /// Check who owns the log, using a poll whose request ID is at least `after`.
     Look {
@@ -70,60 +70,67 @@ enum Want {
     },
 }
 
-impl Lead {
-    pub(super) fn new(nonce: u64, term: u64, signed: Duration, after: u64) -> Self {
+impl LeaderState {
+    pub(super) fn new(
+        nonce: u64,
+        term: u64,
+        lease_renewed_at: Duration,
+        first_request_id: u64,
+    ) -> Self {
         Self {
             nonce,
             term,
-            stage: Stage::Arriving(None),
-            after,
-            signed,
-            no_space: Duration::ZERO,
+            stage: LeaderStage::Arriving(None),
+            first_request_id,
+            lease_renewed_at,
+            store_full_at: Duration::ZERO,
             queue: VecDeque::new(),
             queue_bytes: 0,
-            flight: None,
-            snapshots: 0,
+            in_flight: None,
+            snapshot_count: 0,
         }
     }
 
     /// Returns a snapshot ID higher than all earlier ones. The ID of a failed attempt is never
     /// reused, because its chunks may still arrive.
-    pub(super) fn next_snapshot(&mut self) -> u64 {
-        self.snapshots += 1;
-        (self.term << 20) + self.snapshots
+    pub(super) fn next_snapshot_id(&mut self) -> u64 {
+        self.snapshot_count += 1;
+        (self.term << 20) + self.snapshot_count
     }
 
-    pub(super) fn serves(&self) -> bool {
-        self.stage == Stage::Serving
+    pub(super) fn is_serving(&self) -> bool {
+        self.stage == LeaderStage::Serving
     }
 
     /// Returns whether this node has read everything that earlier owners appended.
-    pub(super) fn knows_the_end(&self) -> bool {
-        !matches!(self.stage, Stage::Arriving(_))
+    pub(super) fn is_caught_up(&self) -> bool {
+        !matches!(self.stage, LeaderStage::Arriving(_))
     }
 
-    pub(super) fn beat_at(&self, lease: Duration) -> Duration {
-        self.signed + lease / 3
+    pub(super) fn next_beat_at(&self, lease: Duration) -> Duration {
+        self.lease_renewed_at + lease / 3
     }
 
     /// Returns the time after which this node assumes that it has lost ownership.
-    pub(super) fn hopeless_at(&self, lease: Duration) -> Duration {
-        self.signed.max(self.no_space) + lease * 2
+    pub(super) fn step_down_at(&self, lease: Duration) -> Duration {
+        self.lease_renewed_at.max(self.store_full_at) + lease * 2
     }
 
-    pub(super) fn waiting(&self) -> (usize, usize) {
+    pub(super) fn queue_size(&self) -> (usize, usize) {
         (self.queue.len(), self.queue_bytes)
     }
 
     /// Returns the number after the in-flight block, which may already be stored.
-    pub(super) fn end(&self) -> Option<u64> {
-        self.flight.as_ref().map(|flight| flight.block.number + 1)
+    pub(super) fn next_block_after_in_flight(&self) -> Option<u64> {
+        self.in_flight
+            .as_ref()
+            .map(|in_flight| in_flight.block.number + 1)
     }
 
     /// Returns whether this node's lease is still valid. A tenth of the lease is subtracted to
     /// allow for clock drift.
-    pub(super) fn holds(&self, lease: Duration, now: Duration) -> bool {
-        self.serves() && now < self.signed + lease * 9 / 10
+    pub(super) fn holds_lease(&self, lease: Duration, now: Duration) -> bool {
+        self.is_serving() && now < self.lease_renewed_at + lease * 9 / 10
     }
 }
 
@@ -138,12 +145,12 @@ impl Log {
         let bytes = data.len();
         let no_space = self.no_space_until.is_some_and(|until| self.now < until);
         let queue_bytes_max = self.config.queue_bytes_max;
-        let leaves = self.leaves();
+        let is_resigning = self.is_resigning();
         let Role::Leading(lead) = &mut self.role else {
-            return Err(self.not_leader());
+            return Err(self.not_leader_rejection());
         };
         match () {
-            () if !lead.serves() || leaves => Err(self.not_leader()),
+            () if !lead.is_serving() || is_resigning => Err(self.not_leader_rejection()),
             () if bytes > limit => Err(Rejection::TooLarge { bytes, limit }),
             () if no_space => Err(Rejection::NoSpace),
             () if lead.queue_bytes + bytes > queue_bytes_max => Err(Rejection::Busy),
@@ -155,10 +162,13 @@ impl Log {
         }
     }
 
-    fn not_leader(&self) -> Rejection {
-        let other = self.owner.as_ref().filter(|it| it.name != self.config.node);
+    fn not_leader_rejection(&self) -> Rejection {
+        let other_owner = self
+            .owner
+            .as_ref()
+            .filter(|owner| owner.name != self.config.node);
         Rejection::NotLeader {
-            leader: other.map(|owner| owner.name.clone()),
+            leader: other_owner.map(|owner| owner.name.clone()),
         }
     }
 
@@ -171,23 +181,23 @@ impl Log {
 
     /// Gives up the log if this node owns it. Commands already proposed are appended, and the node
     /// does not take the log again for `pause`.
-    pub fn rest(&mut self, pause: Duration, now: Duration) {
+    pub fn resign_for(&mut self, pause: Duration, now: Duration) {
         if let Role::Leading(_) = self.role {
-            self.resting = Some(now + pause);
+            self.takeover_paused_until = Some(now + pause);
         }
         self.advance(now);
     }
 
     /// Returns whether this node is resigning. The decision is final, because the store may already
     /// have executed the resignation.
-    pub(super) fn leaves(&self) -> bool {
-        let leads = matches!(self.role, Role::Leading(_));
-        self.retired || leads && self.resting.is_some()
+    pub(super) fn is_resigning(&self) -> bool {
+        let is_leader = matches!(self.role, Role::Leading(_));
+        self.retired || is_leader && self.takeover_paused_until.is_some()
     }
 
     /// Returns whether this node has no ownership of the log, as far as it knows.
-    pub fn is_free(&self) -> bool {
-        self.term() == 0
+    pub fn has_no_ownership(&self) -> bool {
+        self.owned_term() == 0
     }
 
     pub(super) fn drive_leading(&mut self) {
@@ -197,136 +207,149 @@ impl Log {
             self.no_space_until = None;
         }
         let no_space = self.no_space_until.is_some();
-        let leaves = self.leaves();
+        let is_resigning = self.is_resigning();
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
         match lead.stage {
-            Stage::Arriving(Some(end)) if applied >= end => {
-                lead.stage = Stage::Serving;
+            LeaderStage::Arriving(Some(end)) if applied >= end => {
+                lead.stage = LeaderStage::Serving;
                 let epoch = lead.term;
                 self.steps
                     .push(Step::Leadership(Leadership::Start { epoch }));
-                self.clean();
+                self.start_cleanup();
             }
-            Stage::Deposed if lead.flight.is_none() => return self.go(Outcome::NotCarriedOut),
+            LeaderStage::Deposed if lead.in_flight.is_none() => {
+                return self.step_down(Outcome::NotCarriedOut);
+            }
             _ => {}
         }
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
-        if lead.stage == Stage::Serving && lead.flight.is_none() && !no_space {
-            lead.flight = next_flight(lead, &self.position, self.config.block_bytes_max);
+        if lead.stage == LeaderStage::Serving && lead.in_flight.is_none() && !no_space {
+            lead.in_flight = build_next_block(lead, &self.position, self.config.block_bytes_max);
         }
-        let idle = lead.flight.is_none() && lead.queue.is_empty();
-        let beats = now >= lead.beat_at(lease) && lead.stage != Stage::Deposed;
-        if let Some(flight) = &lead.flight {
-            let (number, block) = (flight.block.number, flight.bytes.clone());
-            match flight.want {
-                Want::Append => self.ask(RequestKind::Append, |term| Request::Append {
-                    term,
-                    number,
-                    block,
-                }),
-                Want::Verify { .. } => self.ask(RequestKind::Verify, |_| Request::Read {
-                    from: number,
-                    bytes_max: 1,
-                }),
-                Want::Look { .. } => {
-                    self.follow.look = true;
+        let is_idle = lead.in_flight.is_none() && lead.queue.is_empty();
+        let is_beat_due = now >= lead.next_beat_at(lease) && lead.stage != LeaderStage::Deposed;
+        if let Some(in_flight) = &lead.in_flight {
+            let (number, block) = (in_flight.block.number, in_flight.bytes.clone());
+            match in_flight.next_action {
+                AppendAction::Append => {
+                    self.send_request(RequestKind::Append, |term| Request::Append {
+                        term,
+                        number,
+                        block,
+                    })
+                }
+                AppendAction::Verify { .. } => {
+                    self.send_request(RequestKind::Verify, |_| Request::Read {
+                        from: number,
+                        bytes_max: 1,
+                    })
+                }
+                AppendAction::Look { .. } => {
+                    self.follower.must_poll = true;
                     None
                 }
             };
         }
-        if leaves && idle {
-            self.ask(RequestKind::Resign, |term| Request::Resign { term });
-        } else if beats {
-            self.ask(RequestKind::Beat, |term| Request::Beat { term });
+        if is_resigning && is_idle {
+            self.send_request(RequestKind::Resign, |term| Request::Resign { term });
+        } else if is_beat_due {
+            self.send_request(RequestKind::Beat, |term| Request::Beat { term });
         }
     }
 
-    pub(super) fn arriving(&self) -> bool {
-        matches!(&self.role, Role::Leading(lead) if lead.stage == Stage::Arriving(None))
+    pub(super) fn needs_log_end(&self) -> bool {
+        matches!(&self.role, Role::Leading(lead) if lead.stage == LeaderStage::Arriving(None))
     }
 
-    pub(super) fn looked_leading(&mut self, id: u64, seen: Seen) {
+    pub(super) fn handle_head_as_leader(&mut self, request_id: u64, seen: Seen) {
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
-        if id < lead.after {
+        if request_id < lead.first_request_id {
             return;
         }
-        let owned = seen.term == lead.term;
-        if let Some(flight) = &mut lead.flight {
-            let number = flight.block.number;
-            match flight.want {
-                Want::Look { after } if id >= after && owned => {
-                    flight.want = Want::Verify { lost: false };
+        let is_owner = seen.term == lead.term;
+        if let Some(in_flight) = &mut lead.in_flight {
+            let number = in_flight.block.number;
+            match in_flight.next_action {
+                AppendAction::Look { after } if request_id >= after && is_owner => {
+                    in_flight.next_action = AppendAction::Verify { lost: false };
                 }
                 // The term is over and the block was not appended, so it never will be.
-                Want::Look { .. } if !owned && seen.next <= number => {
-                    return self.go(Outcome::NotCarriedOut);
+                AppendAction::Look { .. } if !is_owner && seen.next <= number => {
+                    return self.step_down(Outcome::NotCarriedOut);
                 }
-                Want::Look { .. } if !owned => flight.want = Want::Verify { lost: true },
+                AppendAction::Look { .. } if !is_owner => {
+                    in_flight.next_action = AppendAction::Verify { lost: true }
+                }
                 _ => {}
             }
         }
-        if !owned {
-            return self.deposed();
+        if !is_owner {
+            return self.handle_lost_ownership();
         }
-        if lead.stage == Stage::Arriving(None) {
-            lead.stage = Stage::Arriving(Some(seen.next));
+        if lead.stage == LeaderStage::Arriving(None) {
+            lead.stage = LeaderStage::Arriving(Some(seen.next));
         }
-        self.look_for_seal(id);
+        self.resolve_uncertain_seal(request_id);
     }
 
-    pub(super) fn signed(&mut self, at: Duration) {
+    pub(super) fn renew_lease(&mut self, sent_at: Duration) {
         if let Role::Leading(lead) = &mut self.role {
-            lead.signed = lead.signed.max(at);
+            lead.lease_renewed_at = lead.lease_renewed_at.max(sent_at);
         }
     }
 
     /// Handles a beat that failed because the store is full.
-    pub(super) fn not_signed(&mut self) {
+    pub(super) fn handle_beat_no_space(&mut self) {
         self.no_space_until = Some(self.now + NO_SPACE_PAUSE);
         if let Role::Leading(lead) = &mut self.role {
-            lead.no_space = self.now;
+            lead.store_full_at = self.now;
         }
     }
 
-    pub(super) fn appended(&mut self, at: Duration) {
-        self.signed(at);
+    pub(super) fn handle_append_done(&mut self, sent_at: Duration) {
+        self.renew_lease(sent_at);
         self.no_space_until = None;
-        self.carried_out();
+        self.apply_in_flight_block();
     }
 
-    fn carried_out(&mut self) {
+    fn apply_in_flight_block(&mut self) {
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
-        if let Some(flight) = lead.flight.take() {
-            let bytes = flight.bytes.len();
-            self.apply(flight.block, flight.checksum, bytes, flight.tickets);
+        if let Some(in_flight) = lead.in_flight.take() {
+            let bytes = in_flight.bytes.len();
+            self.apply_block(
+                in_flight.block,
+                in_flight.checksum,
+                bytes,
+                in_flight.tickets,
+            );
             self.release_reads();
         }
     }
 
-    fn want(&mut self, want: Want) {
+    fn mark_append_uncertain(&mut self, next_action: AppendAction) {
         if let Role::Leading(lead) = &mut self.role
-            && let Some(flight) = &mut lead.flight
+            && let Some(in_flight) = &mut lead.in_flight
         {
-            flight.doubt = true;
-            flight.want = want;
+            in_flight.may_be_appended = true;
+            in_flight.next_action = next_action;
         }
     }
 
     /// Handles a rejected append. Either the block is already stored or another node owns the log.
-    pub(super) fn append_refused(&mut self) {
-        let after = self.next_ask;
-        self.want(Want::Look { after });
+    pub(super) fn handle_append_rejected(&mut self) {
+        let after = self.next_request_id;
+        self.mark_append_uncertain(AppendAction::Look { after });
     }
 
-    pub(super) fn not_appended(&mut self, failure: Failure) {
+    pub(super) fn handle_append_failure(&mut self, failure: Failure) {
         let no_space = matches!(failure, Failure::NoSpace(_));
         if no_space {
             self.no_space_until = Some(self.now + NO_SPACE_PAUSE);
@@ -334,120 +357,128 @@ impl Log {
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
-        let doubt = lead.flight.as_ref().is_none_or(|flight| flight.doubt);
-        if failure.is_unknown() || doubt {
-            return self.want(Want::Verify { lost: false });
+        let may_be_appended = lead
+            .in_flight
+            .as_ref()
+            .is_none_or(|in_flight| in_flight.may_be_appended);
+        if failure.is_unknown() || may_be_appended {
+            return self.mark_append_uncertain(AppendAction::Verify { lost: false });
         }
-        match (&mut lead.flight, no_space) {
+        match (&mut lead.in_flight, no_space) {
             // The store may report "no space" although it appended the block, so verify. It will
             // not append the block later.
-            (Some(flight), true) => {
-                flight.no_space = true;
-                flight.want = Want::Verify { lost: false };
+            (Some(in_flight), true) => {
+                in_flight.no_space = true;
+                in_flight.next_action = AppendAction::Verify { lost: false };
             }
-            _ => self.go(Outcome::NotCarriedOut),
+            _ => self.step_down(Outcome::NotCarriedOut),
         }
     }
 
-    fn refuse_for_space(&mut self) {
+    fn reject_proposals_for_no_space(&mut self) {
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
-        let flight = lead.flight.take();
-        let refused = flight.into_iter().flat_map(|flight| flight.tickets);
-        let waiting = std::mem::take(&mut lead.queue);
+        let in_flight = lead.in_flight.take();
+        let rejected_tickets = in_flight
+            .into_iter()
+            .flat_map(|in_flight| in_flight.tickets);
+        let queued = std::mem::take(&mut lead.queue);
         lead.queue_bytes = 0;
-        for ticket in refused.chain(waiting.into_iter().map(|(ticket, _)| ticket)) {
+        for ticket in rejected_tickets.chain(queued.into_iter().map(|(ticket, _)| ticket)) {
             let outcome = Outcome::NoSpace;
             self.steps.push(Step::Ended { ticket, outcome });
         }
     }
 
     /// Resolves the in-flight block, given what the store holds under its number.
-    pub(super) fn verified(&mut self, found: Option<&Bytes>) {
+    pub(super) fn resolve_in_flight_block(&mut self, stored_block: Option<&Bytes>) {
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
-        let Some(flight) = &mut lead.flight else {
+        let Some(in_flight) = &mut lead.in_flight else {
             return;
         };
-        let deposed = lead.stage == Stage::Deposed;
-        match (found, flight.want) {
-            (Some(found), _) if *found == flight.bytes => self.carried_out(),
-            (Some(_), _) => self.go(Outcome::NotCarriedOut),
-            (None, Want::Verify { lost: true }) => self.go(Outcome::Unknown),
-            (None, _) if deposed => self.append_refused(),
-            (None, _) if flight.no_space && !flight.doubt => self.refuse_for_space(),
+        let is_deposed = lead.stage == LeaderStage::Deposed;
+        match (stored_block, in_flight.next_action) {
+            (Some(stored_block), _) if *stored_block == in_flight.bytes => {
+                self.apply_in_flight_block()
+            }
+            (Some(_), _) => self.step_down(Outcome::NotCarriedOut),
+            (None, AppendAction::Verify { lost: true }) => self.step_down(Outcome::Unknown),
+            (None, _) if is_deposed => self.handle_append_rejected(),
+            (None, _) if in_flight.no_space && !in_flight.may_be_appended => {
+                self.reject_proposals_for_no_space()
+            }
             // Resend the same bytes. Whichever attempt arrives first, only one block is stored.
-            (None, _) => flight.want = Want::Append,
+            (None, _) => in_flight.next_action = AppendAction::Append,
         }
     }
 
     /// Handles the discovery that another node owns the log.
-    pub(super) fn deposed(&mut self) {
+    pub(super) fn handle_lost_ownership(&mut self) {
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
-        if !lead.knows_the_end() {
+        if !lead.is_caught_up() {
             // This node never started to serve, so it has appended nothing.
-            return self.go(Outcome::NotCarriedOut);
+            return self.step_down(Outcome::NotCarriedOut);
         }
-        lead.stage = Stage::Deposed;
-        let waits = matches!(&lead.flight, Some(flight) if flight.want == Want::Append);
-        if waits && !self.is_asked(RequestKind::Append) {
-            self.append_refused();
+        lead.stage = LeaderStage::Deposed;
+        let awaits_append = matches!(&lead.in_flight, Some(in_flight) if in_flight.next_action == AppendAction::Append);
+        if awaits_append && !self.is_in_flight(RequestKind::Append) {
+            self.handle_append_rejected();
         }
     }
 
-    pub(super) fn resigned(&mut self) {
-        self.go(Outcome::NotCarriedOut);
+    pub(super) fn handle_resignation(&mut self) {
+        self.step_down(Outcome::NotCarriedOut);
     }
 
     /// Steps down without knowing whether this node still owns the log.
-    pub(super) fn give_up(&mut self) {
-        self.go(Outcome::Unknown);
+    pub(super) fn step_down_with_unknown_outcome(&mut self) {
+        self.step_down(Outcome::Unknown);
     }
 
-    fn go(&mut self, flying: Outcome) {
+    fn step_down(&mut self, in_flight_outcome: Outcome) {
         if let Role::Leading(lead) = std::mem::replace(&mut self.role, Role::Following) {
-            self.leave(*lead, flying);
+            self.end_leadership(*lead, in_flight_outcome);
         }
     }
 
-    /// Ends this node's leadership. `flying` is the outcome reported for the in-flight block.
-    pub(super) fn leave(&mut self, lead: Lead, flying: Outcome) {
-        let flight = lead.flight.into_iter();
-        let flight = flight
-            .flat_map(|flight| flight.tickets)
-            .map(|it| (it, flying));
-        let waiting = lead.queue.into_iter();
-        let waiting = waiting.map(|(ticket, _)| (ticket, Outcome::NotCarriedOut));
-        for (ticket, outcome) in flight.chain(waiting) {
+    /// Ends this node's leadership. `in_flight_outcome` is the outcome reported for the in-flight block.
+    pub(super) fn end_leadership(&mut self, lead: LeaderState, in_flight_outcome: Outcome) {
+        let in_flight = lead.in_flight.into_iter();
+        let in_flight = in_flight
+            .flat_map(|in_flight| in_flight.tickets)
+            .map(|ticket| (ticket, in_flight_outcome));
+        let queued = lead.queue.into_iter();
+        let queued = queued.map(|(ticket, _)| (ticket, Outcome::NotCarriedOut));
+        for (ticket, outcome) in in_flight.chain(queued) {
             self.steps.push(Step::Ended { ticket, outcome });
         }
-        if !matches!(lead.stage, Stage::Arriving(_)) {
+        if !matches!(lead.stage, LeaderStage::Arriving(_)) {
             let epoch = lead.term;
             self.steps
                 .push(Step::Leadership(Leadership::Stop { epoch }));
         }
         self.upload = None;
-        self.told = None;
-        self.follow.look = true;
+        self.reported_leadership = None;
+        self.follower.must_poll = true;
     }
 }
 
-fn next_flight(
-    lead: &mut Lead,
+fn build_next_block(
+    lead: &mut LeaderState,
     position: &crate::record::Position,
     block_bytes_max: usize,
-) -> Option<Flight> {
-    let mut bytes = BLOCK_BYTES;
+) -> Option<InFlightBlock> {
+    let mut bytes = EMPTY_BLOCK_BYTES;
     let (mut tickets, mut commands) = (Vec::new(), Vec::new());
-    while let Some((ticket, command)) = lead
-        .queue
-        .pop_front_if(|(_, command)| bytes + COMMAND_BYTES + command.len() <= block_bytes_max)
-    {
-        bytes += COMMAND_BYTES + command.len();
+    while let Some((ticket, command)) = lead.queue.pop_front_if(|(_, command)| {
+        bytes + COMMAND_PREFIX_BYTES + command.len() <= block_bytes_max
+    }) {
+        bytes += COMMAND_PREFIX_BYTES + command.len();
         lead.queue_bytes -= command.len();
         tickets.push(ticket);
         commands.push(command);
@@ -464,13 +495,13 @@ fn next_flight(
         commands,
     };
     let (bytes, checksum) = block.write();
-    Some(Flight {
+    Some(InFlightBlock {
         block,
         bytes,
         checksum,
         tickets,
-        want: Want::Append,
-        doubt: false,
+        next_action: AppendAction::Append,
+        may_be_appended: false,
         no_space: false,
     })
 }

@@ -12,13 +12,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use diwan_random::SplitMix64;
 
-use crate::block::{BLOCK_BYTES, Block, BlockError};
+use crate::block::{Block, BlockError, EMPTY_BLOCK_BYTES};
 use crate::record::{Owner, Position, RecordError, Snapshot};
 use crate::{Failure, Head, Reply, Request};
-use follow::Follow;
-use lead::Lead;
-use read::Reads;
-use snapshot::Upload;
+use follow::FollowerState;
+use lead::LeaderState;
+use read::PendingReads;
+use snapshot::UploadStage;
 
 /// Settings of one node for one log.
 #[derive(Clone, Debug)]
@@ -281,19 +281,19 @@ enum RequestKind {
 
 #[derive(Clone, Copy, Debug)]
 struct PendingRequest {
-    ask: RequestKind,
+    kind: RequestKind,
     /// Term in which this node sent the request, or 0 if it was not the owner.
     term: u64,
-    at: Duration,
+    sent_at: Duration,
 }
 
 /// Initial backoff after a failed request. It doubles with each further failure of the same request
 /// kind.
-const PAUSE: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Pause {
+struct Backoff {
     until: Duration,
     failures: u32,
 }
@@ -305,10 +305,10 @@ enum Role {
     /// unknown; a poll sent after that request ID resolves it.
     Taking {
         nonce: u64,
-        asked: Duration,
-        looking: Option<u64>,
+        requested_at: Duration,
+        resolve_after_request: Option<u64>,
     },
-    Leading(Box<Lead>),
+    Leading(Box<LeaderState>),
 }
 
 /// Protocol state of one node for one external log. It receives events and a monotonic time, and
@@ -319,27 +319,27 @@ pub struct Log {
     now: Duration,
     role: Role,
     position: Position,
-    /// Log head from the last poll. `changed` is the time at which this node first saw that state.
+    /// Log head from the last poll. `head_changed_at` is the time at which this node first saw that state.
     head: Option<Head>,
-    changed: Duration,
+    head_changed_at: Duration,
     owner: Option<Owner>,
     /// Last leadership of another node that was reported to the host.
-    told: Option<Leadership>,
-    newest: Option<Snapshot>,
-    follow: Follow,
-    reads: Reads,
-    upload: Option<Upload>,
-    since_snapshot: u64,
+    reported_leadership: Option<Leadership>,
+    latest_snapshot: Option<Snapshot>,
+    follower: FollowerState,
+    reads: PendingReads,
+    upload: Option<UploadStage>,
+    bytes_since_snapshot: u64,
     /// Whether this node has permanently stopped taking over the log.
     retired: bool,
     /// Time before which this node does not take the log again after giving it up.
-    resting: Option<Duration>,
+    takeover_paused_until: Option<Duration>,
     failed: bool,
     no_space_until: Option<Duration>,
-    trouble: Option<String>,
-    next_ask: u64,
-    asked: BTreeMap<u64, PendingRequest>,
-    pauses: BTreeMap<RequestKind, Pause>,
+    last_error: Option<String>,
+    next_request_id: u64,
+    pending_requests: BTreeMap<u64, PendingRequest>,
+    backoffs: BTreeMap<RequestKind, Backoff>,
     random: SplitMix64,
     requests: Vec<(u64, Request)>,
     steps: Vec<Step>,
@@ -355,22 +355,22 @@ impl Log {
             now,
             role: Role::Following,
             head: None,
-            changed: now,
+            head_changed_at: now,
             owner: None,
-            told: None,
-            newest: None,
-            follow: Follow::new(now),
-            reads: Reads::default(),
+            reported_leadership: None,
+            latest_snapshot: None,
+            follower: FollowerState::new(now),
+            reads: PendingReads::default(),
             upload: None,
-            since_snapshot: 0,
+            bytes_since_snapshot: 0,
             retired: false,
-            resting: None,
+            takeover_paused_until: None,
             failed: false,
             no_space_until: None,
-            trouble: None,
-            next_ask: 1,
-            asked: BTreeMap::new(),
-            pauses: BTreeMap::new(),
+            last_error: None,
+            next_request_id: 1,
+            pending_requests: BTreeMap::new(),
+            backoffs: BTreeMap::new(),
             requests: Vec::new(),
             steps: Vec::new(),
         }
@@ -378,25 +378,25 @@ impl Log {
 
     /// Takes the requests to send to the store. The host must call [`Log::reply`] for each, at the
     /// latest when it times out.
-    pub fn requests(&mut self) -> Vec<(u64, Request)> {
+    pub fn take_requests(&mut self) -> Vec<(u64, Request)> {
         std::mem::take(&mut self.requests)
     }
 
     /// Takes the steps that the host must perform, in order.
-    pub fn steps(&mut self) -> Vec<Step> {
+    pub fn take_steps(&mut self) -> Vec<Step> {
         std::mem::take(&mut self.steps)
     }
 
     /// Advances the clock and runs any work that is due.
     pub fn advance(&mut self, now: Duration) {
         self.now = self.now.max(now);
-        self.drive();
+        self.issue_due_requests();
     }
 
     /// Reports that the log may have changed in the store. The owner ignores the hint, because it
     /// most likely made the change itself.
-    pub fn hint(&mut self, now: Duration) {
-        self.follow.look |= self.term() == 0;
+    pub fn on_change_hint(&mut self, now: Duration) {
+        self.follower.must_poll |= self.owned_term() == 0;
         self.advance(now);
     }
 
@@ -404,84 +404,94 @@ impl Log {
     /// ignored.
     pub fn reply(&mut self, id: u64, reply: Result<Reply, Failure>, now: Duration) {
         self.now = self.now.max(now);
-        let Some(asked) = self.asked.remove(&id).filter(|_| !self.failed) else {
+        let Some(pending) = self.pending_requests.remove(&id).filter(|_| !self.failed) else {
             return;
         };
         match reply {
             Ok(reply) => {
-                self.pauses.remove(&asked.ask);
-                self.replied(id, asked, reply);
+                self.backoffs.remove(&pending.kind);
+                self.handle_reply(id, pending, reply);
             }
             Err(failure) => {
-                let pause = self.pauses.entry(asked.ask).or_default();
-                let rest = PAUSE.saturating_mul(1 << pause.failures.min(10));
-                pause.until = self.now + rest.min(PAUSE_MAX);
-                pause.failures += 1;
-                self.trouble = Some(failure.to_string());
-                self.failed_request(id, asked, failure);
+                let backoff = self.backoffs.entry(pending.kind).or_default();
+                let delay = BACKOFF_MIN.saturating_mul(1 << backoff.failures.min(10));
+                backoff.until = self.now + delay.min(BACKOFF_MAX);
+                backoff.failures += 1;
+                self.last_error = Some(failure.to_string());
+                self.handle_request_failure(id, pending, failure);
             }
         }
-        self.drive();
+        self.issue_due_requests();
     }
 
-    fn replied(&mut self, id: u64, asked: PendingRequest, reply: Reply) {
-        let leads = self.term() == asked.term && asked.term != 0;
-        match (asked.ask, reply) {
-            (RequestKind::Look, Reply::Head(head)) => self.looked(id, head),
-            (RequestKind::Take, Reply::Taken { term }) => self.taken(term),
+    fn handle_reply(&mut self, id: u64, pending: PendingRequest, reply: Reply) {
+        let is_same_term = self.owned_term() == pending.term && pending.term != 0;
+        match (pending.kind, reply) {
+            (RequestKind::Look, Reply::Head(head)) => self.handle_head(id, head),
+            (RequestKind::Take, Reply::Taken { term }) => self.handle_takeover(term),
             (RequestKind::Take, Reply::Refused) => {
                 self.role = Role::Following;
-                self.follow.look = true;
+                self.follower.must_poll = true;
             }
-            (RequestKind::Tail, Reply::Blocks(blocks)) => self.tail(&blocks),
-            (RequestKind::GetPiece, Reply::Piece(piece)) => self.piece(piece),
-            (RequestKind::Resign, Reply::Done | Reply::Refused) if leads => self.resigned(),
+            (RequestKind::Tail, Reply::Blocks(blocks)) => self.handle_blocks(&blocks),
+            (RequestKind::GetPiece, Reply::Piece(piece)) => self.chunk(piece),
+            (RequestKind::Resign, Reply::Done | Reply::Refused) if is_same_term => {
+                self.handle_resignation()
+            }
             // Ignore responses to requests from an earlier term.
-            _ if !leads => {}
-            (RequestKind::Append, Reply::Done) => self.appended(asked.at),
-            (RequestKind::Append, Reply::Refused) => self.append_refused(),
-            (RequestKind::Verify, Reply::Blocks(blocks)) => self.verified(blocks.first()),
-            (RequestKind::PutPiece, Reply::Done) => self.piece_put(),
-            (RequestKind::Seal, Reply::Done) => self.sealed(),
-            (RequestKind::Seal, Reply::Refused) => self.seal_unknown(),
-            (RequestKind::Clean, Reply::Cleaned { more }) => self.cleaned(more),
+            _ if !is_same_term => {}
+            (RequestKind::Append, Reply::Done) => self.handle_append_done(pending.sent_at),
+            (RequestKind::Append, Reply::Refused) => self.handle_append_rejected(),
+            (RequestKind::Verify, Reply::Blocks(blocks)) => {
+                self.resolve_in_flight_block(blocks.first())
+            }
+            (RequestKind::PutPiece, Reply::Done) => self.handle_chunk_stored(),
+            (RequestKind::Seal, Reply::Done) => self.handle_seal_done(),
+            (RequestKind::Seal, Reply::Refused) => self.mark_seal_uncertain(),
+            (RequestKind::Clean, Reply::Cleaned { more }) => self.handle_clean_done(more),
             (RequestKind::Clean, Reply::Refused) => self.upload = None,
-            (RequestKind::Beat, Reply::Done) => self.signed(asked.at),
-            (_, Reply::Refused) => self.deposed(),
-            (ask, reply) => {
-                let what = format!(
-                    "unexpected response {reply:?} from the external log store to request {ask:?}"
+            (RequestKind::Beat, Reply::Done) => self.renew_lease(pending.sent_at),
+            (_, Reply::Refused) => self.handle_lost_ownership(),
+            (kind, reply) => {
+                let reason = format!(
+                    "unexpected response {reply:?} from the external log store to request {kind:?}"
                 );
-                self.fail(LogError::Foreign(what));
+                self.fail(LogError::Foreign(reason));
             }
         }
     }
 
-    fn failed_request(&mut self, id: u64, asked: PendingRequest, failure: Failure) {
-        if let Failure::Foreign(what) = failure {
-            return self.fail(LogError::Foreign(what));
+    fn handle_request_failure(&mut self, id: u64, pending: PendingRequest, failure: Failure) {
+        if let Failure::Foreign(reason) = failure {
+            return self.fail(LogError::Foreign(reason));
         }
-        let leads = self.term() == asked.term && asked.term != 0;
-        match asked.ask {
-            RequestKind::Look => self.reads_not_confirmed(),
+        let is_same_term = self.owned_term() == pending.term && pending.term != 0;
+        match pending.kind {
+            RequestKind::Look => self.fail_in_flight_reads(),
             RequestKind::Take => match (&mut self.role, &failure) {
-                (Role::Taking { looking, .. }, Failure::Unknown(_) | Failure::NoSpace(_)) => {
-                    *looking = Some(id);
+                (
+                    Role::Taking {
+                        resolve_after_request,
+                        ..
+                    },
+                    Failure::Unknown(_) | Failure::NoSpace(_),
+                ) => {
+                    *resolve_after_request = Some(id);
                 }
                 (role, _) => *role = Role::Following,
             },
-            RequestKind::Append if leads => self.not_appended(failure),
-            RequestKind::Beat if leads && matches!(failure, Failure::NoSpace(_)) => {
-                self.not_signed()
+            RequestKind::Append if is_same_term => self.handle_append_failure(failure),
+            RequestKind::Beat if is_same_term && matches!(failure, Failure::NoSpace(_)) => {
+                self.handle_beat_no_space()
             }
-            RequestKind::Seal if leads => self.seal_unknown(),
-            RequestKind::Resign if leads => self.resigned(),
+            RequestKind::Seal if is_same_term => self.mark_seal_uncertain(),
+            RequestKind::Resign if is_same_term => self.handle_resignation(),
             _ => {}
         }
     }
 
     /// Returns the term in which this node owns the log, or 0 if it is not the owner.
-    fn term(&self) -> u64 {
+    fn owned_term(&self) -> u64 {
         match &self.role {
             Role::Leading(lead) => lead.term,
             Role::Following | Role::Taking { .. } => 0,
@@ -493,27 +503,27 @@ impl Log {
         if self.failed {
             return Duration::MAX;
         }
-        let pauses = self.pauses.values().map(|pause| pause.until);
-        let mut next = pauses
+        let backoffs = self.backoffs.values().map(|backoff| backoff.until);
+        let mut deadline = backoffs
             .filter(|until| *until > self.now)
             .min()
             .unwrap_or(Duration::MAX)
-            .min(self.follow.next_look(self.config.poll))
+            .min(self.follower.next_poll_at(self.config.poll))
             .min(self.reads.next_deadline());
         match &self.role {
             Role::Leading(lead) => {
-                next = next.min(lead.beat_at(self.config.lease));
-                next = next.min(lead.hopeless_at(self.config.lease));
-                next = next.min(self.no_space_until.unwrap_or(Duration::MAX));
+                deadline = deadline.min(lead.next_beat_at(self.config.lease));
+                deadline = deadline.min(lead.step_down_at(self.config.lease));
+                deadline = deadline.min(self.no_space_until.unwrap_or(Duration::MAX));
             }
             Role::Following | Role::Taking { .. } => {
-                next = next.min(self.take_at().unwrap_or(Duration::MAX));
+                deadline = deadline.min(self.takeover_time().unwrap_or(Duration::MAX));
             }
         }
         // All due requests have been sent, so a deadline in the past means that a response is
         // pending.
-        if next > self.now {
-            next
+        if deadline > self.now {
+            deadline
         } else {
             self.now + self.config.poll
         }
@@ -527,31 +537,31 @@ impl Log {
         };
         let seen = self.head.as_ref().map(|head| head.seen).unwrap_or_default();
         Status {
-            leads: lead.is_some_and(|lead| lead.serves()),
+            leads: lead.is_some_and(|lead| lead.is_serving()),
             term: lead.map_or(seen.term, |lead| lead.term),
             owner: self.owner.as_ref().map(|owner| owner.name.clone()),
             next: seen.next.max(self.position.next),
             position: self.position,
-            snapshot: self.newest,
-            since_snapshot: self.since_snapshot,
-            waiting: lead.map_or((0, 0), |lead| lead.waiting()),
+            snapshot: self.latest_snapshot,
+            since_snapshot: self.bytes_since_snapshot,
+            waiting: lead.map_or((0, 0), |lead| lead.queue_size()),
             no_space: self.no_space_until.is_some(),
             is_refused: [RequestKind::Append, RequestKind::Beat]
                 .iter()
-                .any(|ask| self.pauses.contains_key(ask)),
-            trouble: self.trouble.clone(),
+                .any(|kind| self.backoffs.contains_key(kind)),
+            trouble: self.last_error.clone(),
         }
     }
 
     /// Issues all requests that are due.
-    fn drive(&mut self) {
+    fn issue_due_requests(&mut self) {
         if self.failed {
             return;
         }
         if let Role::Leading(lead) = &self.role
-            && self.now >= lead.hopeless_at(self.config.lease)
+            && self.now >= lead.step_down_at(self.config.lease)
         {
-            self.give_up();
+            self.step_down_with_unknown_outcome();
         }
         self.drive_leading();
         if self.failed {
@@ -564,39 +574,48 @@ impl Log {
 
     /// Issues a request unless one of the same kind is in flight or in backoff. Returns the request
     /// ID.
-    fn ask(&mut self, ask: RequestKind, request: impl FnOnce(u64) -> Request) -> Option<u64> {
-        if !self.may_ask(ask) {
+    fn send_request(
+        &mut self,
+        kind: RequestKind,
+        request: impl FnOnce(u64) -> Request,
+    ) -> Option<u64> {
+        if !self.can_send(kind) {
             return None;
         }
-        let id = self.next_ask;
-        self.next_ask += 1;
-        let term = self.term();
-        self.asked.insert(
+        let id = self.next_request_id;
+        self.next_request_id += 1;
+        let term = self.owned_term();
+        self.pending_requests.insert(
             id,
             PendingRequest {
-                ask,
+                kind,
                 term,
-                at: self.now,
+                sent_at: self.now,
             },
         );
         self.requests.push((id, request(term)));
         Some(id)
     }
 
-    fn may_ask(&self, ask: RequestKind) -> bool {
-        let rests = self.pauses.get(&ask).is_some_and(|it| it.until > self.now);
-        !rests && !self.is_asked(ask)
+    fn can_send(&self, kind: RequestKind) -> bool {
+        let is_in_backoff = self
+            .backoffs
+            .get(&kind)
+            .is_some_and(|backoff| backoff.until > self.now);
+        !is_in_backoff && !self.is_in_flight(kind)
     }
 
-    fn is_asked(&self, ask: RequestKind) -> bool {
-        self.asked.values().any(|asked| asked.ask == ask)
+    fn is_in_flight(&self, kind: RequestKind) -> bool {
+        self.pending_requests
+            .values()
+            .any(|pending| pending.kind == kind)
     }
 
     fn fail(&mut self, error: LogError) {
         if let Role::Leading(lead) = std::mem::replace(&mut self.role, Role::Following) {
-            self.leave(*lead, Outcome::Unknown);
+            self.end_leadership(*lead, Outcome::Unknown);
         }
-        for ticket in self.reads.all() {
+        for ticket in self.reads.take_all_tickets() {
             self.steps.push(Step::Read {
                 ticket,
                 confirmed: false,
@@ -607,12 +626,12 @@ impl Log {
     }
 
     /// Returns a nonce that differs from those of other nodes.
-    fn draw(&mut self) -> u64 {
+    fn random_nonce(&mut self) -> u64 {
         self.random.next_u64()
     }
 
     /// Returns the maximum size of a command.
     pub fn command_bytes_max(&self) -> usize {
-        self.config.block_bytes_max - BLOCK_BYTES - crate::block::COMMAND_BYTES
+        self.config.block_bytes_max - EMPTY_BLOCK_BYTES - crate::block::COMMAND_PREFIX_BYTES
     }
 }

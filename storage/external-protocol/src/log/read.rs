@@ -10,46 +10,48 @@ use std::time::Duration;
 use super::{Log, Role, Step};
 
 #[derive(Debug, Default)]
-pub(super) struct Reads {
+pub(super) struct PendingReads {
     /// Reads waiting for the next poll.
     waiting: Vec<u64>,
     /// Reads covered by the poll in flight.
-    flying: Vec<u64>,
+    in_flight: Vec<u64>,
     /// Reads waiting for blocks to be applied: the required next block number, the deadline and the
     /// ticket.
     barriers: VecDeque<(u64, Duration, u64)>,
 }
 
-impl Reads {
+impl PendingReads {
     fn len(&self) -> usize {
-        self.waiting.len() + self.flying.len() + self.barriers.len()
+        self.waiting.len() + self.in_flight.len() + self.barriers.len()
     }
 
-    pub(super) fn are_waiting(&self) -> bool {
+    pub(super) fn has_waiting_reads(&self) -> bool {
         !self.waiting.is_empty()
     }
 
     /// Records that a poll was sent for the waiting reads.
-    pub(super) fn sent(&mut self) {
-        self.flying.append(&mut self.waiting);
+    pub(super) fn mark_poll_sent(&mut self) {
+        self.in_flight.append(&mut self.waiting);
     }
 
     pub(super) fn next_deadline(&self) -> Duration {
-        self.barriers.front().map_or(Duration::MAX, |it| it.1)
+        self.barriers
+            .front()
+            .map_or(Duration::MAX, |barrier| barrier.1)
     }
 
-    pub(super) fn all(&mut self) -> Vec<u64> {
-        let mut all = std::mem::take(&mut self.waiting);
-        all.append(&mut self.flying);
-        all.extend(self.barriers.drain(..).map(|(.., ticket)| ticket));
-        all
+    pub(super) fn take_all_tickets(&mut self) -> Vec<u64> {
+        let mut tickets = std::mem::take(&mut self.waiting);
+        tickets.append(&mut self.in_flight);
+        tickets.extend(self.barriers.drain(..).map(|(.., ticket)| ticket));
+        tickets
     }
 }
 
 impl Log {
     /// Starts a read. A [`Step::Read`] with the same `ticket` reports when the state is recent
     /// enough.
-    pub fn read(&mut self, ticket: u64) {
+    pub fn start_read(&mut self, ticket: u64) {
         if self.failed || self.reads.len() >= self.config.reads_max {
             self.steps.push(Step::Read {
                 ticket,
@@ -64,15 +66,17 @@ impl Log {
         if let Role::Leading(lead) = &self.role
             && self.config.lease_reads
             // Other nodes take over a resigned log without waiting for the lease.
-            && !self.leaves()
-            && lead.holds(self.config.lease, self.now)
+            && !self.is_resigning()
+            && lead.holds_lease(self.config.lease, self.now)
         {
-            let next = lead.end().unwrap_or(self.position.next);
+            let next = lead
+                .next_block_after_in_flight()
+                .unwrap_or(self.position.next);
             let waiting = std::mem::take(&mut self.reads.waiting);
-            self.wait_for(next, waiting);
+            self.add_barriers(next, waiting);
         }
-        while let Some((_, until, ticket)) = self.reads.barriers.front()
-            && *until <= self.now
+        while let Some((_, deadline, ticket)) = self.reads.barriers.front()
+            && *deadline <= self.now
         {
             let ticket = *ticket;
             self.reads.barriers.pop_front();
@@ -84,13 +88,13 @@ impl Log {
     }
 
     pub(super) fn confirm_reads(&mut self, next: u64) {
-        let flying = std::mem::take(&mut self.reads.flying);
-        self.wait_for(next, flying);
+        let in_flight = std::mem::take(&mut self.reads.in_flight);
+        self.add_barriers(next, in_flight);
     }
 
-    fn wait_for(&mut self, next: u64, tickets: Vec<u64>) {
-        let until = self.now + self.config.lease * 2;
-        let barriers = tickets.into_iter().map(|ticket| (next, until, ticket));
+    fn add_barriers(&mut self, next: u64, tickets: Vec<u64>) {
+        let deadline = self.now + self.config.lease * 2;
+        let barriers = tickets.into_iter().map(|ticket| (next, deadline, ticket));
         self.reads.barriers.extend(barriers);
         self.release_reads();
     }
@@ -109,8 +113,8 @@ impl Log {
         }
     }
 
-    pub(super) fn reads_not_confirmed(&mut self) {
-        for ticket in std::mem::take(&mut self.reads.flying) {
+    pub(super) fn fail_in_flight_reads(&mut self) {
+        for ticket in std::mem::take(&mut self.reads.in_flight) {
             self.steps.push(Step::Read {
                 ticket,
                 confirmed: false,

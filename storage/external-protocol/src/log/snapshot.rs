@@ -3,20 +3,20 @@
 
 use bytes::Bytes;
 
-use super::follow::checksum_of;
+use super::follow::checksum_of_chunks;
 use super::{Log, RequestKind, Role, Step};
 use crate::Request;
 use crate::record::{Position, Snapshot};
 
 /// Stage of a snapshot upload.
 #[derive(Debug)]
-pub(super) enum Upload {
+pub(super) enum UploadStage {
     /// The state machine is serializing its state.
     Writing(Position),
     Putting {
         snapshot: Snapshot,
         pieces: Vec<Bytes>,
-        done: u32,
+        stored_chunks: u32,
     },
     /// The snapshot is being sealed. `after` is set if the outcome is unknown; a poll with at least
     /// that request ID resolves it.
@@ -32,20 +32,20 @@ impl Log {
     /// Requests a snapshot as soon as possible. It is taken only if this node is the leader and has
     /// applied blocks since the last snapshot.
     pub fn take_snapshot(&mut self) {
-        self.since_snapshot = self
-            .since_snapshot
-            .max(u64::from(self.since_snapshot > 0) << 62);
+        self.bytes_since_snapshot = self
+            .bytes_since_snapshot
+            .max(u64::from(self.bytes_since_snapshot > 0) << 62);
     }
 
     /// Delivers the serialized state at `position` as chunks of at most [`crate::VALUE_BYTES_MAX`]
     /// bytes, or the error that prevented it.
     pub fn snapshot_written(&mut self, position: Position, pieces: Result<Vec<Bytes>, String>) {
-        if !matches!(self.upload, Some(Upload::Writing(writing)) if writing == position) {
+        if !matches!(self.upload, Some(UploadStage::Writing(writing)) if writing == position) {
             return;
         }
         self.upload = None;
         // Whether or not this snapshot succeeds, the next one waits for another full interval.
-        self.since_snapshot = 0;
+        self.bytes_since_snapshot = 0;
         match pieces {
             Ok(mut pieces) => {
                 if pieces.is_empty() {
@@ -55,19 +55,19 @@ impl Log {
                     return;
                 };
                 let snapshot = Snapshot {
-                    id: lead.next_snapshot(),
+                    id: lead.next_snapshot_id(),
                     position,
                     pieces: u32::try_from(pieces.len()).unwrap_or(u32::MAX),
                     bytes: pieces.iter().map(|piece| piece.len() as u64).sum(),
-                    checksum: checksum_of(&pieces),
+                    checksum: checksum_of_chunks(&pieces),
                 };
-                self.upload = Some(Upload::Putting {
+                self.upload = Some(UploadStage::Putting {
                     snapshot,
                     pieces,
-                    done: 0,
+                    stored_chunks: 0,
                 });
             }
-            Err(why) => self.trouble = Some(format!("snapshot failed: {why}")),
+            Err(error) => self.last_error = Some(format!("snapshot failed: {error}")),
         }
     }
 
@@ -75,25 +75,29 @@ impl Log {
         let Role::Leading(lead) = &self.role else {
             return;
         };
-        if !lead.serves() {
+        if !lead.is_serving() {
             return;
         }
         match &mut self.upload {
             None => {
-                let newest = self.newest.map_or(0, |newest| newest.bytes);
-                if self.since_snapshot >= self.config.snapshot_log_bytes.max(newest) {
-                    self.upload = Some(Upload::Writing(self.position));
+                let latest_snapshot_bytes = self
+                    .latest_snapshot
+                    .map_or(0, |latest_snapshot_bytes| latest_snapshot_bytes.bytes);
+                if self.bytes_since_snapshot
+                    >= self.config.snapshot_log_bytes.max(latest_snapshot_bytes)
+                {
+                    self.upload = Some(UploadStage::Writing(self.position));
                     self.steps.push(Step::Snapshot(self.position));
                 }
             }
-            Some(Upload::Putting {
+            Some(UploadStage::Putting {
                 snapshot,
                 pieces,
-                done,
-            }) => match pieces.get(*done as usize).cloned() {
+                stored_chunks,
+            }) => match pieces.get(*stored_chunks as usize).cloned() {
                 Some(data) => {
-                    let (snapshot, piece) = (snapshot.id, *done);
-                    self.ask(RequestKind::PutPiece, |term| Request::PutPiece {
+                    let (snapshot, piece) = (snapshot.id, *stored_chunks);
+                    self.send_request(RequestKind::PutPiece, |term| Request::PutPiece {
                         term,
                         snapshot,
                         piece,
@@ -102,7 +106,7 @@ impl Log {
                 }
                 None => {
                     let head = self.head.as_ref();
-                    self.upload = Some(Upload::Sealing {
+                    self.upload = Some(UploadStage::Sealing {
                         snapshot: *snapshot,
                         over: head.and_then(|head| head.snapshot.clone()),
                         after: None,
@@ -110,64 +114,64 @@ impl Log {
                     self.drive_snapshot();
                 }
             },
-            Some(Upload::Sealing {
+            Some(UploadStage::Sealing {
                 snapshot,
                 over,
                 after,
             }) => match after {
-                Some(_) => self.follow.look = true,
+                Some(_) => self.follower.must_poll = true,
                 None => {
                     let (snapshot, over) = (snapshot.to_string(), over.clone());
-                    self.ask(RequestKind::Seal, |term| Request::Seal {
+                    self.send_request(RequestKind::Seal, |term| Request::Seal {
                         term,
                         over,
                         snapshot,
                     });
                 }
             },
-            Some(Upload::Cleaning(snapshot)) => {
+            Some(UploadStage::Cleaning(snapshot)) => {
                 let (keep, next) = (snapshot.id, snapshot.position.next);
                 let below = next.saturating_sub(self.config.keep_blocks);
-                self.ask(RequestKind::Clean, |term| Request::Clean {
+                self.send_request(RequestKind::Clean, |term| Request::Clean {
                     term,
                     keep,
                     below,
                 });
             }
-            Some(Upload::Writing(_)) => {}
+            Some(UploadStage::Writing(_)) => {}
         }
     }
 
     /// Starts deleting the blocks and chunks that the latest snapshot makes obsolete. This also
     /// finishes the cleanup of an earlier owner.
-    pub(super) fn clean(&mut self) {
-        self.upload = self.newest.map(Upload::Cleaning);
+    pub(super) fn start_cleanup(&mut self) {
+        self.upload = self.latest_snapshot.map(UploadStage::Cleaning);
     }
 
-    pub(super) fn piece_put(&mut self) {
-        if let Some(Upload::Putting { done, .. }) = &mut self.upload {
-            *done += 1;
+    pub(super) fn handle_chunk_stored(&mut self) {
+        if let Some(UploadStage::Putting { stored_chunks, .. }) = &mut self.upload {
+            *stored_chunks += 1;
         }
     }
 
-    pub(super) fn sealed(&mut self) {
-        if let Some(Upload::Sealing { snapshot, .. }) = self.upload {
-            self.newest = Some(snapshot);
+    pub(super) fn handle_seal_done(&mut self) {
+        if let Some(UploadStage::Sealing { snapshot, .. }) = self.upload {
+            self.latest_snapshot = Some(snapshot);
             if let Some(head) = &mut self.head {
                 head.snapshot = Some(snapshot.to_string());
             }
-            self.clean();
+            self.start_cleanup();
         }
     }
 
-    pub(super) fn seal_unknown(&mut self) {
-        if let Some(Upload::Sealing { after, .. }) = &mut self.upload {
-            *after = Some(self.next_ask);
+    pub(super) fn mark_seal_uncertain(&mut self) {
+        if let Some(UploadStage::Sealing { after, .. }) = &mut self.upload {
+            *after = Some(self.next_request_id);
         }
     }
 
-    pub(super) fn look_for_seal(&mut self, id: u64) {
-        let Some(Upload::Sealing {
+    pub(super) fn resolve_uncertain_seal(&mut self, request_id: u64) {
+        let Some(UploadStage::Sealing {
             snapshot,
             over,
             after: Some(after),
@@ -175,15 +179,15 @@ impl Log {
         else {
             return;
         };
-        if id < *after {
+        if request_id < *after {
             return;
         }
-        let found = self.head.as_ref().and_then(|head| head.snapshot.clone());
-        match found {
-            Some(found) if found == snapshot.to_string() => self.clean(),
-            found if found == *over => {
+        let stored_record = self.head.as_ref().and_then(|head| head.snapshot.clone());
+        match stored_record {
+            Some(stored_record) if stored_record == snapshot.to_string() => self.start_cleanup(),
+            stored_record if stored_record == *over => {
                 // The seal has not been executed so far, so send it again.
-                if let Some(Upload::Sealing { after, .. }) = &mut self.upload {
+                if let Some(UploadStage::Sealing { after, .. }) = &mut self.upload {
                     *after = None;
                 }
             }
@@ -191,7 +195,7 @@ impl Log {
         }
     }
 
-    pub(super) fn cleaned(&mut self, more: bool) {
+    pub(super) fn handle_clean_done(&mut self, more: bool) {
         if !more {
             self.upload = None;
         }

@@ -2,7 +2,7 @@ use super::*;
 
 use proptest::prelude::*;
 
-fn shown(text: &str) -> String {
+fn parse_and_display(text: &str) -> String {
     match text.parse::<Address>() {
         Ok(address) => address.to_string(),
         Err(error) => format!("error: {error}"),
@@ -10,7 +10,7 @@ fn shown(text: &str) -> String {
 }
 
 #[test]
-fn what_is_left_out_is_filled_in_and_passwords_are_not_shown() {
+fn defaults_are_filled_in_and_passwords_are_hidden() {
     let cases = [
         ("etcd://a", "etcd://a:2379/diwan"),
         ("etcd://a/", "etcd://a:2379/diwan"),
@@ -36,7 +36,7 @@ fn what_is_left_out_is_filled_in_and_passwords_are_not_shown() {
         ),
     ];
     for (text, expected) in cases {
-        assert_eq!(shown(text), expected, "{text}");
+        assert_eq!(parse_and_display(text), expected, "{text}");
         let debug = format!("{:?}", text.parse::<Address>());
         assert!(
             !debug.contains("secret") && !debug.contains("p@ss"),
@@ -46,7 +46,7 @@ fn what_is_left_out_is_filled_in_and_passwords_are_not_shown() {
 }
 
 #[test]
-fn a_wrong_address_says_what_is_wrong() {
+fn invalid_address_error_names_the_problem() {
     let cases = [
         ("", "must start with"),
         ("me:secret@etcd", "must start with"),
@@ -90,17 +90,17 @@ fn a_wrong_address_says_what_is_wrong() {
         ("postgres://a:x", "port"),
     ];
     for (text, expected) in cases {
-        let shown = shown(text);
+        let output = parse_and_display(text);
         assert!(
-            shown.starts_with("error: ") && shown.contains(expected),
-            "{text}: {shown}"
+            output.starts_with("error: ") && output.contains(expected),
+            "{text}: {output}"
         );
-        assert!(!shown.contains("secret"), "{shown}");
+        assert!(!output.contains("secret"), "{output}");
     }
 }
 
 #[test]
-fn what_is_verified_follows_libpq() {
+fn certificate_verification_follows_libpq_sslmode() {
     let cases = [
         ("", SslMode::Prefer, SslCheck::Nothing),
         (
@@ -139,7 +139,7 @@ fn what_is_verified_follows_libpq() {
 
 proptest! {
     #[test]
-    fn no_text_is_too_odd(text in ".*") {
+    fn parsing_arbitrary_text_does_not_panic(text in ".*") {
         let _ = text.parse::<Address>();
         for scheme in ["etcd", "etcds", "postgres"] {
             let _ = format!("{scheme}://{text}").parse::<Address>();
@@ -147,12 +147,12 @@ proptest! {
     }
 
     #[test]
-    fn what_is_shown_is_an_address_again(
+    fn etcd_address_round_trips_through_display(
         hosts in prop::collection::vec(("[a-z][a-z0-9.-]{0,8}", any::<u16>()), 1..4),
         prefix in "[a-z]{1,5}(/[a-z0-9]{1,5}){0,2}",
     ) {
         let hosts: Vec<String> = hosts.iter().map(|(host, port)| format!("{host}:{port}")).collect();
         let text = format!("etcd://{}/{prefix}", hosts.join(","));
-        prop_assert_eq!(shown(&text), text);
+        prop_assert_eq!(parse_and_display(&text), text);
     }
 }

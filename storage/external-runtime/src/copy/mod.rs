@@ -1,6 +1,6 @@
 //! Copies a log between external log stores, or between nodes' local disks and a store.
 
-mod own;
+mod local;
 
 use std::io;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use diwan_external_protocol::{
 };
 use diwan_runtime::StartError;
 
-use crate::client::{Client, Origin};
+use crate::client::{Client, LogOrigin};
 
 /// Maximum number of bytes read per request.
 const READ_BYTES: usize = 8 << 20;
 
-pub use own::{copy_to_engine, copy_to_node};
+pub use local::{copy_to_engine, copy_to_node};
 
 /// Summary of a copied log, computed by reading the copy back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,102 +88,107 @@ pub enum CopyError {
 /// # Errors
 ///
 /// After an error, the destination is either untouched or must not be used.
-pub async fn copy(from: &Client, to: &Client, log: &str) -> Result<Copied, CopyError> {
-    let head = fenced(from, log).await?;
-    let snapshot = snapshot_in(&head)?;
-    let first = snapshot.map_or(0, |snapshot| snapshot.position.next);
-    let origin = Origin {
+pub async fn copy(source: &Client, destination: &Client, log: &str) -> Result<Copied, CopyError> {
+    let head = fence_log(source, log).await?;
+    let snapshot = parse_snapshot_record(&head)?;
+    let first_block = snapshot.map_or(0, |snapshot| snapshot.position.next);
+    let origin = LogOrigin {
         term: head.seen.term,
-        next: first,
+        next: first_block,
     };
-    if !to.open_at(log, origin).await? {
+    if !destination.open_at(log, origin).await? {
         return Err(CopyError::Exists);
     }
-    let begun = look(to, log).await?;
-    let term = take(to, log, &begun, Owner::COPYING).await?;
+    let destination_head = read_head(destination, log).await?;
+    let term = take_ownership(destination, log, &destination_head, Owner::COPYING_NONCE).await?;
     if let Some(snapshot) = snapshot {
         for piece in 0..snapshot.pieces {
-            let data = piece_of(from, log, &snapshot, piece).await?;
+            let data = read_snapshot_chunk(source, log, &snapshot, piece).await?;
             let put = Request::PutPiece {
                 term,
                 snapshot: snapshot.id,
                 piece,
                 data,
             };
-            change(to, log, put).await?;
+            execute_write(destination, log, put).await?;
         }
         let seal = Request::Seal {
             term,
             over: None,
             snapshot: snapshot.to_string(),
         };
-        change(to, log, seal).await?;
+        execute_write(destination, log, seal).await?;
     }
-    let mut number = first;
+    let mut number = first_block;
     while number < head.seen.next {
-        for block in blocks(from, log, number).await? {
+        for block in read_blocks(source, log, number).await? {
             let append = Request::Append {
                 term,
                 number,
                 block,
             };
-            change(to, log, append).await?;
+            execute_write(destination, log, append).await?;
             number += 1;
         }
     }
-    let wanted = digest(from, log).await?;
-    let found = digest(to, log).await?;
-    if wanted.digest != found.digest {
+    let source_summary = compute_digest(source, log).await?;
+    let copy_summary = compute_digest(destination, log).await?;
+    if source_summary.digest != copy_summary.digest {
         return Err(CopyError::Digest {
-            wanted: wanted.digest,
-            found: found.digest,
+            wanted: source_summary.digest,
+            found: copy_summary.digest,
         });
     }
-    resign(to, log, term).await?;
-    resign(from, log, head.seen.term).await?;
-    Ok(found)
+    resign_ownership(destination, log, term).await?;
+    resign_ownership(source, log, head.seen.term).await?;
+    Ok(copy_summary)
 }
 
-fn snapshot_in(head: &Head) -> Result<Option<Snapshot>, CopyError> {
+fn parse_snapshot_record(head: &Head) -> Result<Option<Snapshot>, CopyError> {
     let snapshot = head.snapshot.as_deref().map(str::parse);
     let snapshot = snapshot.transpose();
     snapshot.map_err(|error: RecordError| CopyError::Log(error.to_string()))
 }
 
-async fn resign(client: &Client, log: &str, term: u64) -> Result<(), CopyError> {
-    change(client, log, Request::Resign { term }).await
+async fn resign_ownership(client: &Client, log: &str, term: u64) -> Result<(), CopyError> {
+    execute_write(client, log, Request::Resign { term }).await
 }
 
-async fn look(client: &Client, log: &str) -> Result<Head, CopyError> {
+async fn read_head(client: &Client, log: &str) -> Result<Head, CopyError> {
     match client.call(log, Request::Look).await? {
         Reply::Head(head) => Ok(head),
-        other => Err(unexpected(&other)),
+        other => Err(unexpected_reply_error(&other)),
     }
 }
 
 /// Takes ownership of the log so that no running node can append to it. Waits for the lease of a
 /// crashed owner to expire first.
-async fn fenced(client: &Client, log: &str) -> Result<Head, CopyError> {
+async fn fence_log(client: &Client, log: &str) -> Result<Head, CopyError> {
     if !client.has(log).await? {
         return Err(CopyError::Log(
             "the log does not exist in the source store".to_owned(),
         ));
     }
     client.open(log).await?;
-    let head = look(client, log).await?;
+    let head = read_head(client, log).await?;
     let owner: Option<Result<Owner, _>> = head.owner.as_deref().map(str::parse);
     let owner = owner.transpose();
     if let Some(owner) = owner.map_err(|error| CopyError::Log(error.to_string()))? {
         tokio::time::sleep(owner.lease).await;
-        if look(client, log).await?.seen != head.seen {
+        if read_head(client, log).await?.seen != head.seen {
             return Err(CopyError::Owned { owner: owner.name });
         }
     }
-    take(client, log, &head, Owner::COPYING + 1).await?;
-    look(client, log).await
+    take_ownership(client, log, &head, Owner::COPYING_NONCE + 1).await?;
+    read_head(client, log).await
 }
 
-async fn take(client: &Client, log: &str, head: &Head, nonce: u64) -> Result<u64, CopyError> {
+async fn take_ownership(
+    client: &Client,
+    log: &str,
+    head: &Head,
+    nonce: u64,
+) -> Result<u64, CopyError> {
     let owner = Owner {
         nonce,
         lease: Duration::from_secs(60),
@@ -195,18 +200,18 @@ async fn take(client: &Client, log: &str, head: &Head, nonce: u64) -> Result<u64
     };
     match client.call(log, take).await? {
         Reply::Taken { term } => Ok(term),
-        other => Err(unexpected(&other)),
+        other => Err(unexpected_reply_error(&other)),
     }
 }
 
-async fn change(client: &Client, log: &str, request: Request) -> Result<(), CopyError> {
+async fn execute_write(client: &Client, log: &str, request: Request) -> Result<(), CopyError> {
     match client.call(log, request).await? {
         Reply::Done => Ok(()),
-        other => Err(unexpected(&other)),
+        other => Err(unexpected_reply_error(&other)),
     }
 }
 
-async fn piece_of(
+async fn read_snapshot_chunk(
     client: &Client,
     log: &str,
     snapshot: &Snapshot,
@@ -224,7 +229,7 @@ async fn piece_of(
     }
 }
 
-async fn blocks(client: &Client, log: &str, from: u64) -> Result<Vec<Bytes>, CopyError> {
+async fn read_blocks(client: &Client, log: &str, from: u64) -> Result<Vec<Bytes>, CopyError> {
     let bytes_max = READ_BYTES;
     match client.call(log, Request::Read { from, bytes_max }).await? {
         Reply::Blocks(blocks) if !blocks.is_empty() => Ok(blocks),
@@ -232,14 +237,14 @@ async fn blocks(client: &Client, log: &str, from: u64) -> Result<Vec<Bytes>, Cop
     }
 }
 
-fn unexpected(reply: &Reply) -> CopyError {
+fn unexpected_reply_error(reply: &Reply) -> CopyError {
     CopyError::Log(format!(
         "the log changed during the copy ({reply:?}); check that all nodes are stopped"
     ))
 }
 
 /// An item produced while reading a whole log.
-enum Part<'a> {
+enum LogPart<'a> {
     /// A snapshot chunk.
     State(&'a Bytes),
     /// A decoded block and its stored bytes.
@@ -247,19 +252,19 @@ enum Part<'a> {
 }
 
 /// Reads the whole log and checks that every block is valid and continues the previous one.
-async fn walk(
+async fn read_and_verify_log(
     client: &Client,
     log: &str,
     head: &Head,
-    mut on: impl FnMut(Part<'_>) -> Result<(), CopyError>,
+    mut on_part: impl FnMut(LogPart<'_>) -> Result<(), CopyError>,
 ) -> Result<Position, CopyError> {
     let mut position = Position::beginning(log);
-    if let Some(snapshot) = snapshot_in(head)? {
+    if let Some(snapshot) = parse_snapshot_record(head)? {
         let mut checksum = 0;
         for piece in 0..snapshot.pieces {
-            let data = piece_of(client, log, &snapshot, piece).await?;
+            let data = read_snapshot_chunk(client, log, &snapshot, piece).await?;
             checksum = crc32c::crc32c_append(checksum, &data);
-            on(Part::State(&data))?;
+            on_part(LogPart::State(&data))?;
         }
         if checksum != snapshot.checksum {
             return Err(CopyError::Log(
@@ -269,28 +274,28 @@ async fn walk(
         position = snapshot.position;
     }
     while position.next < head.seen.next {
-        for bytes in blocks(client, log, position.next).await? {
+        for bytes in read_blocks(client, log, position.next).await? {
             let number = position.next;
-            let wrong = |what| CopyError::Log(format!("block {number}: {what}"));
+            let block_error = |reason| CopyError::Log(format!("block {number}: {reason}"));
             let (block, checksum) =
-                Block::read(&bytes).map_err(|error| wrong(error.to_string()))?;
+                Block::read(&bytes).map_err(|error| block_error(error.to_string()))?;
             position
                 .check(&block)
-                .map_err(|error| wrong(error.to_string()))?;
+                .map_err(|error| block_error(error.to_string()))?;
             position = Position::after(&block, checksum);
-            on(Part::Block(&block, &bytes))?;
+            on_part(LogPart::Block(&block, &bytes))?;
         }
     }
     Ok(position)
 }
 
-async fn digest(client: &Client, log: &str) -> Result<Copied, CopyError> {
+async fn compute_digest(client: &Client, log: &str) -> Result<Copied, CopyError> {
     let mut copied = Copied::default();
-    let head = look(client, log).await?;
-    let end = walk(client, log, &head, |part| {
+    let head = read_head(client, log).await?;
+    let end = read_and_verify_log(client, log, &head, |part| {
         let data = match part {
-            Part::State(data) => data,
-            Part::Block(_, data) => {
+            LogPart::State(data) => data,
+            LogPart::Block(_, data) => {
                 copied.blocks += 1;
                 data
             }

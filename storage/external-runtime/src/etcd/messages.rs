@@ -55,7 +55,7 @@ pub(super) struct DeleteRangeRequest {
 
 /// Response to a put or delete. Its fields are not needed.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Ignored {}
+pub(super) struct IgnoredResponse {}
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct RequestOp {
@@ -84,9 +84,9 @@ pub(super) enum Done {
     #[prost(message, tag = "1")]
     Range(RangeResponse),
     #[prost(message, tag = "2")]
-    Put(Ignored),
+    Put(IgnoredResponse),
     #[prost(message, tag = "3")]
-    DeleteRange(Ignored),
+    DeleteRange(IgnoredResponse),
 }
 
 /// A transaction precondition. The `result` field is omitted, so it is always 0 (equal).
@@ -164,14 +164,14 @@ pub(super) struct AuthenticateResponse {
 
 impl RequestOp {
     pub(super) fn range(key: Vec<u8>) -> Self {
-        Self::of(Op::Range(RangeRequest {
+        Self::from_op(Op::Range(RangeRequest {
             key,
             ..RangeRequest::default()
         }))
     }
 
     pub(super) fn put(key: Vec<u8>, value: impl Into<bytes::Bytes>) -> Self {
-        Self::of(Op::Put(PutRequest {
+        Self::from_op(Op::Put(PutRequest {
             key,
             value: value.into(),
             ignore_value: false,
@@ -180,7 +180,7 @@ impl RequestOp {
 
     /// Rewrites a key with its current value, which updates its modification revision.
     pub(super) fn touch(key: Vec<u8>) -> Self {
-        Self::of(Op::Put(PutRequest {
+        Self::from_op(Op::Put(PutRequest {
             key,
             value: bytes::Bytes::new(),
             ignore_value: true,
@@ -189,10 +189,10 @@ impl RequestOp {
 
     /// Deletes the keys in `key..range_end`, or only `key` if `range_end` is empty.
     pub(super) fn delete(key: Vec<u8>, range_end: Vec<u8>) -> Self {
-        Self::of(Op::DeleteRange(DeleteRangeRequest { key, range_end }))
+        Self::from_op(Op::DeleteRange(DeleteRangeRequest { key, range_end }))
     }
 
-    pub(super) fn of(op: Op) -> Self {
+    pub(super) fn from_op(op: Op) -> Self {
         Self { request: Some(op) }
     }
 }
@@ -200,7 +200,7 @@ impl RequestOp {
 impl Compare {
     /// Requires that the key was created at `revision`. A revision of 0 requires that the key does
     /// not exist.
-    pub(super) fn created(key: Vec<u8>, revision: i64) -> Self {
+    pub(super) fn created_at(key: Vec<u8>, revision: i64) -> Self {
         Self {
             target: 1,
             key,
@@ -209,7 +209,7 @@ impl Compare {
     }
 
     /// Requires that the key was last modified at `revision`.
-    pub(super) fn written(key: Vec<u8>, revision: i64) -> Self {
+    pub(super) fn modified_at(key: Vec<u8>, revision: i64) -> Self {
         Self {
             target: 2,
             key,
@@ -218,7 +218,7 @@ impl Compare {
     }
 
     /// Requires that the key exists and has this value.
-    pub(super) fn value(key: Vec<u8>, value: impl Into<Vec<u8>>) -> Self {
+    pub(super) fn has_value(key: Vec<u8>, value: impl Into<Vec<u8>>) -> Self {
         Self {
             target: 3,
             key,

@@ -7,7 +7,7 @@
 //! Diwan does not use etcd leases and leaves compaction to the operator.
 
 mod messages;
-mod wire;
+mod transport;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,36 +18,36 @@ use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
 use tokio::sync::watch;
 
 use crate::address::EtcdAddress;
-use crate::client::Origin;
+use crate::client::LogOrigin;
 use messages::{
     Compare, Done, KeyValue, Op, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
 };
-use wire::Wire;
+use transport::EtcdTransport;
 
 /// Value of the `format` key. In a copied log it is followed by ` base=TERM`, the offset added to
 /// all terms.
 const FORMAT: &str = "diwan-log 1";
 /// Maximum number of blocks deleted per request. etcd executes a range deletion as a single log
 /// entry.
-const CLEAN_BLOCKS: u64 = 1000;
-const CLEAN_PIECES: i64 = 64;
+const CLEAN_BLOCKS_MAX: u64 = 1000;
+const CLEAN_CHUNKS_MAX: i64 = 64;
 /// Initial number of blocks per range request. It grows up to `READ_BLOCKS_MAX`.
-const READ_BLOCKS: i64 = 4;
+const READ_BLOCKS_INITIAL: i64 = 4;
 const READ_BLOCKS_MAX: i64 = 64;
 
 /// Client for logs in etcd.
 #[derive(Clone)]
 pub(crate) struct Etcd {
     prefix: Arc<str>,
-    wire: Arc<Wire>,
+    transport: Arc<EtcdTransport>,
     /// Offset from create revisions to terms, by log name.
-    bases: Arc<Mutex<HashMap<String, u64>>>,
+    term_offsets: Arc<Mutex<HashMap<String, u64>>>,
 }
 
 /// Key prefix of one log, and its offset from create revisions to terms.
-struct Keys(String, u64);
+struct LogKeys(String, u64);
 
-impl Keys {
+impl LogKeys {
     fn key(&self, name: &str) -> Vec<u8> {
         format!("{}{name}", self.0).into_bytes()
     }
@@ -61,21 +61,21 @@ impl Keys {
     }
 
     /// Converts a term to the create revision of the `owner` key.
-    fn created(&self, term: u64) -> Option<i64> {
-        revision(term.checked_sub(self.1)?)
+    fn term_to_revision(&self, term: u64) -> Option<i64> {
+        to_revision(term.checked_sub(self.1)?)
     }
 
     /// Converts the create revision of the `owner` key to a term.
-    fn term(&self, created: i64) -> Option<u64> {
+    fn revision_to_term(&self, created: i64) -> Option<u64> {
         u64::try_from(created).ok()?.checked_add(self.1)
     }
 
-    fn owned(&self, term: i64) -> Compare {
-        Compare::created(self.key("owner"), term)
+    fn require_owner(&self, term: i64) -> Compare {
+        Compare::created_at(self.key("owner"), term)
     }
 
-    fn ends(&self, next: u64) -> Compare {
-        Compare::value(self.key("head"), next.to_string())
+    fn require_next_block(&self, next: u64) -> Compare {
+        Compare::has_value(self.key("head"), next.to_string())
     }
 }
 
@@ -83,20 +83,23 @@ impl Etcd {
     pub(crate) async fn connect(address: &EtcdAddress, timeout: Duration) -> Result<Self, Failure> {
         Ok(Self {
             prefix: address.prefix.as_str().into(),
-            wire: Arc::new(Wire::connect(address, timeout).await?),
-            bases: Arc::default(),
+            transport: Arc::new(EtcdTransport::connect(address, timeout).await?),
+            term_offsets: Arc::default(),
         })
     }
 
-    fn keys(&self, log: &str) -> Keys {
-        let bases = self.bases.lock().unwrap_or_else(PoisonError::into_inner);
-        let base = bases.get(log).copied().unwrap_or(0);
-        Keys(format!("{}/{log}/", self.prefix), base)
+    fn keys(&self, log: &str) -> LogKeys {
+        let term_offsets = self
+            .term_offsets
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let base = term_offsets.get(log).copied().unwrap_or(0);
+        LogKeys(format!("{}/{log}/", self.prefix), base)
     }
 
     /// Creates the log at `origin` if it does not exist, and checks its format. Returns whether the
     /// log was created.
-    pub(crate) async fn open(&self, log: &str, origin: Origin) -> Result<bool, Failure> {
+    pub(crate) async fn open(&self, log: &str, origin: LogOrigin) -> Result<bool, Failure> {
         let keys = self.keys(log);
         let format = keys.key("format");
         let text = match origin.term {
@@ -104,22 +107,22 @@ impl Etcd {
             term => format!("{FORMAT} base={term}"),
         };
         let txn = TxnRequest {
-            compare: vec![Compare::created(format.clone(), 0)],
+            compare: vec![Compare::created_at(format.clone(), 0)],
             success: vec![
                 RequestOp::put(format.clone(), text.clone()),
                 RequestOp::put(keys.key("head"), origin.next.to_string()),
             ],
         };
-        let new = self.wire.txn(txn).await?.succeeded;
-        let found = if new {
+        let is_new = self.transport.txn(txn).await?.succeeded;
+        let stored_format = if is_new {
             text
         } else {
-            let found = self.get(format).await?;
-            found.map_or(String::new(), |found| {
-                String::from_utf8_lossy(&found.value).into_owned()
+            let stored_format = self.get_key(format).await?;
+            stored_format.map_or(String::new(), |stored_format| {
+                String::from_utf8_lossy(&stored_format.value).into_owned()
             })
         };
-        let base = match found.strip_prefix(FORMAT) {
+        let base = match stored_format.strip_prefix(FORMAT) {
             Some("") => Some(0),
             Some(base) => base
                 .strip_prefix(" base=")
@@ -128,36 +131,40 @@ impl Etcd {
         };
         let base = base.ok_or_else(|| {
             Failure::Foreign(format!(
-                "etcd key {}format is {found:?}, expected {FORMAT:?}; use another prefix or \
+                "etcd key {}format is {stored_format:?}, expected {FORMAT:?}; use another prefix or \
                  the Diwan release that wrote it",
                 keys.0,
             ))
         })?;
-        let mut bases = self.bases.lock().unwrap_or_else(PoisonError::into_inner);
-        bases.insert(log.to_owned(), base);
-        Ok(new)
+        let mut term_offsets = self
+            .term_offsets
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        term_offsets.insert(log.to_owned(), base);
+        Ok(is_new)
     }
 
-    pub(crate) async fn has(&self, log: &str) -> Result<bool, Failure> {
-        let format = self.get(self.keys(log).key("format")).await?;
+    pub(crate) async fn has_log(&self, log: &str) -> Result<bool, Failure> {
+        let format = self.get_key(self.keys(log).key("format")).await?;
         Ok(format.is_some())
     }
 
     pub(crate) async fn call(&self, log: &str, request: Request) -> Result<Reply, Failure> {
         let keys = self.keys(log);
         match request {
-            Request::Look => self.look(&keys).await,
-            Request::Take { seen, owner } => self.take(&keys, seen, owner).await,
+            Request::Look => self.read_head(&keys).await,
+            Request::Take { seen, owner } => self.take_over(&keys, seen, owner).await,
             Request::Beat { term } => {
                 let touch = RequestOp::touch(keys.key("owner"));
-                self.change(&keys, term, vec![], vec![touch]).await
+                self.write_as_owner(&keys, term, vec![], vec![touch]).await
             }
             Request::Resign { term } => {
                 // Touch `head` so that a delayed takeover, based on an earlier state without an
                 // owner, fails.
                 let owner = RequestOp::delete(keys.key("owner"), vec![]);
                 let head = RequestOp::touch(keys.key("head"));
-                self.change(&keys, term, vec![], vec![owner, head]).await
+                self.write_as_owner(&keys, term, vec![], vec![owner, head])
+                    .await
             }
             Request::Append {
                 term,
@@ -167,14 +174,18 @@ impl Etcd {
                 let Some(next) = number.checked_add(1) else {
                     return Ok(Reply::Refused);
                 };
-                let stands = vec![Compare::created(keys.block(number), 0), keys.ends(number)];
+                let preconditions = vec![
+                    Compare::created_at(keys.block(number), 0),
+                    keys.require_next_block(number),
+                ];
                 let changes = vec![
                     RequestOp::put(keys.block(number), block),
                     RequestOp::put(keys.key("head"), next.to_string()),
                 ];
-                self.change(&keys, term, stands, changes).await
+                self.write_as_owner(&keys, term, preconditions, changes)
+                    .await
             }
-            Request::Read { from, bytes_max } => self.read(&keys, from, bytes_max).await,
+            Request::Read { from, bytes_max } => self.read_blocks(&keys, from, bytes_max).await,
             Request::PutPiece {
                 term,
                 snapshot,
@@ -182,7 +193,7 @@ impl Etcd {
                 data,
             } => {
                 let put = RequestOp::put(keys.piece(snapshot, piece), data);
-                self.change(&keys, term, vec![], vec![put]).await
+                self.write_as_owner(&keys, term, vec![], vec![put]).await
             }
             Request::Seal {
                 term,
@@ -190,113 +201,123 @@ impl Etcd {
                 snapshot,
             } => {
                 let key = keys.key("snapshot");
-                let stands = match over {
-                    None => Compare::created(key.clone(), 0),
-                    Some(over) => Compare::value(key.clone(), over),
+                let preconditions = match over {
+                    None => Compare::created_at(key.clone(), 0),
+                    Some(over) => Compare::has_value(key.clone(), over),
                 };
                 let put = RequestOp::put(key, snapshot);
-                self.change(&keys, term, vec![stands], vec![put]).await
+                self.write_as_owner(&keys, term, vec![preconditions], vec![put])
+                    .await
             }
             Request::GetPiece { snapshot, piece } => {
-                let found = self.get(keys.piece(snapshot, piece)).await?;
-                Ok(Reply::Piece(found.map(|found| found.value)))
+                let entry = self.get_key(keys.piece(snapshot, piece)).await?;
+                Ok(Reply::Piece(entry.map(|entry| entry.value)))
             }
-            Request::Clean { term, keep, below } => self.clean(&keys, term, keep, below).await,
+            Request::Clean { term, keep, below } => {
+                self.delete_obsolete_keys(&keys, term, keep, below).await
+            }
         }
     }
 
     /// Returns a receiver that is notified when the log changes. Notifications may be spurious.
-    pub(crate) fn changes(&self, log: &str) -> watch::Receiver<()> {
+    pub(crate) fn watch_changes(&self, log: &str) -> watch::Receiver<()> {
         let keys = self.keys(log);
         // `head` and `owner` are adjacent keys, so one range covers both.
         let (from, end) = (keys.key("head"), keys.key("owner\0"));
-        let (tell, told) = watch::channel(());
-        let wire = self.wire.clone();
+        let (sender, receiver) = watch::channel(());
+        let transport = self.transport.clone();
         tokio::spawn(async move {
-            while !tell.is_closed() {
-                if let Err(failure) = wire.watch(from.clone(), end.clone(), &tell).await {
+            while !sender.is_closed() {
+                if let Err(failure) = transport.watch(from.clone(), end.clone(), &sender).await {
                     tracing::debug!(%failure, "etcd watch failed; retrying");
                 }
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
         });
-        told
+        receiver
     }
 
     /// Applies `changes` in a transaction if `term` is the owner's term and the preconditions in
-    /// `stands` hold.
-    async fn change(
+    /// `preconditions` hold.
+    async fn write_as_owner(
         &self,
-        keys: &Keys,
+        keys: &LogKeys,
         term: u64,
-        mut stands: Vec<Compare>,
+        mut preconditions: Vec<Compare>,
         changes: Vec<RequestOp>,
     ) -> Result<Reply, Failure> {
         // Reject revision 0, which etcd would match against a missing `owner` key.
-        let Some(term) = keys.created(term).filter(|term| *term > 0) else {
+        let Some(term) = keys.term_to_revision(term).filter(|term| *term > 0) else {
             return Ok(Reply::Refused);
         };
-        stands.push(keys.owned(term));
+        preconditions.push(keys.require_owner(term));
         let txn = TxnRequest {
-            compare: stands,
+            compare: preconditions,
             success: changes,
         };
-        Ok(if self.wire.txn(txn).await?.succeeded {
+        Ok(if self.transport.txn(txn).await?.succeeded {
             Reply::Done
         } else {
             Reply::Refused
         })
     }
 
-    async fn get(&self, key: Vec<u8>) -> Result<Option<KeyValue>, Failure> {
+    async fn get_key(&self, key: Vec<u8>) -> Result<Option<KeyValue>, Failure> {
         let range = RangeRequest {
             key,
             ..RangeRequest::default()
         };
-        Ok(self.wire.range(range).await?.kvs.pop())
+        Ok(self.transport.range(range).await?.kvs.pop())
     }
 
     /// Reads keys in one transaction. Without `serializable`, etcd confirms the read with a quorum
     /// (`etcd-io/etcd:server/etcdserver/v3_server.go`, `Txn`).
-    async fn get_all(&self, ranges: Vec<RequestOp>) -> Result<Vec<RangeResponse>, Failure> {
+    async fn get_ranges(&self, ranges: Vec<RequestOp>) -> Result<Vec<RangeResponse>, Failure> {
         let txn = TxnRequest {
             compare: vec![],
             success: ranges,
         };
-        let response = self.wire.txn(txn).await?;
-        Ok(ranges_of(response))
+        let response = self.transport.txn(txn).await?;
+        Ok(range_responses(response))
     }
 
-    async fn look(&self, keys: &Keys) -> Result<Reply, Failure> {
+    async fn read_head(&self, keys: &LogKeys) -> Result<Reply, Failure> {
         let names = ["owner", "head", "snapshot"];
         let ranges = names.map(|name| RequestOp::range(keys.key(name)));
-        let found = self.get_all(ranges.into()).await?;
-        let mut found = found.into_iter().map(|mut range| range.kvs.pop());
+        let entries = self.get_ranges(ranges.into()).await?;
+        let mut entries = entries.into_iter().map(|mut range| range.kvs.pop());
         let (owner, head, snapshot) = (
-            found.next().flatten(),
-            found.next().flatten(),
-            found.next().flatten(),
+            entries.next().flatten(),
+            entries.next().flatten(),
+            entries.next().flatten(),
         );
-        let wrong = |what: &str| Failure::Foreign(format!("{}{what} in etcd", keys.0));
-        let head = head.ok_or_else(|| wrong("head is missing"))?;
-        let next = text(&head.value).and_then(|text| text.parse().ok());
-        let next = next.ok_or_else(|| wrong("head is not a number"))?;
-        let owner_text = |it: KeyValue| text(&it.value).map(str::to_owned);
+        let foreign_data = |problem: &str| Failure::Foreign(format!("{}{problem} in etcd", keys.0));
+        let head = head.ok_or_else(|| foreign_data("head is missing"))?;
+        let next = as_utf8(&head.value).and_then(|text| text.parse().ok());
+        let next = next.ok_or_else(|| foreign_data("head is not a number"))?;
+        let value_text = |entry: KeyValue| as_utf8(&entry.value).map(str::to_owned);
         let (term, beat) = match &owner {
-            Some(owner) => (keys.term(owner.create_revision), owner.mod_revision),
+            Some(owner) => (
+                keys.revision_to_term(owner.create_revision),
+                owner.mod_revision,
+            ),
             None => (Some(0), head.mod_revision),
         };
         Ok(Reply::Head(Head {
             seen: Seen {
-                term: term.ok_or_else(|| wrong("owner has an invalid term"))?,
+                term: term.ok_or_else(|| foreign_data("owner has an invalid term"))?,
                 beat: u64::try_from(beat).unwrap_or(0),
                 next,
             },
             owner: owner
-                .map(|owner| owner_text(owner).ok_or_else(|| wrong("owner is not valid UTF-8")))
+                .map(|owner| {
+                    value_text(owner).ok_or_else(|| foreign_data("owner is not valid UTF-8"))
+                })
                 .transpose()?,
             snapshot: snapshot
-                .map(|it| owner_text(it).ok_or_else(|| wrong("snapshot is not valid UTF-8")))
+                .map(|entry| {
+                    value_text(entry).ok_or_else(|| foreign_data("snapshot is not valid UTF-8"))
+                })
                 .transpose()?,
         }))
     }
@@ -306,35 +327,47 @@ impl Etcd {
     /// The term is the create revision of the `owner` key, and one transaction cannot both delete
     /// and create a key. Between the two, the log has no owner and the former owner's requests are
     /// already rejected. The first node to create the key wins.
-    async fn take(&self, keys: &Keys, seen: Seen, owner: String) -> Result<Reply, Failure> {
-        let Some(beat) = revision(seen.beat) else {
+    async fn take_over(&self, keys: &LogKeys, seen: Seen, owner: String) -> Result<Reply, Failure> {
+        let Some(beat) = to_revision(seen.beat) else {
             return Ok(Reply::Refused);
         };
         let key = keys.key("owner");
-        let mut stands = vec![Compare::created(key.clone(), 0), keys.ends(seen.next)];
+        let mut preconditions = vec![
+            Compare::created_at(key.clone(), 0),
+            keys.require_next_block(seen.next),
+        ];
         match seen.term {
-            0 => stands.push(Compare::written(keys.key("head"), beat)),
+            0 => preconditions.push(Compare::modified_at(keys.key("head"), beat)),
             term => {
-                let stands = vec![Compare::written(key.clone(), beat), keys.ends(seen.next)];
+                let preconditions = vec![
+                    Compare::modified_at(key.clone(), beat),
+                    keys.require_next_block(seen.next),
+                ];
                 // Include a write so that a full etcd rejects the transaction and keeps the old
                 // owner. etcd would allow the deletion alone, but not the creation of a new owner.
                 let head = RequestOp::touch(keys.key("head"));
-                let free = vec![RequestOp::delete(key.clone(), vec![]), head];
-                if self.change(keys, term, stands, free).await? == Reply::Refused {
+                let release_ops = vec![RequestOp::delete(key.clone(), vec![]), head];
+                if self
+                    .write_as_owner(keys, term, preconditions, release_ops)
+                    .await?
+                    == Reply::Refused
+                {
                     return Ok(Reply::Refused);
                 }
             }
         }
         let txn = TxnRequest {
-            compare: stands,
+            compare: preconditions,
             success: vec![RequestOp::put(key.clone(), owner), RequestOp::range(key)],
         };
-        let response = self.wire.txn(txn).await?;
+        let response = self.transport.txn(txn).await?;
         if !response.succeeded {
             return Ok(Reply::Refused);
         }
-        let created = ranges_of(response).pop().and_then(|mut it| it.kvs.pop());
-        let created = created.and_then(|it| keys.term(it.create_revision));
+        let created = range_responses(response)
+            .pop()
+            .and_then(|mut entry| entry.kvs.pop());
+        let created = created.and_then(|entry| keys.revision_to_term(entry.create_revision));
         match created {
             Some(term) => Ok(Reply::Taken { term }),
             None => Err(Failure::Unknown(
@@ -343,9 +376,14 @@ impl Etcd {
         }
     }
 
-    async fn read(&self, keys: &Keys, from: u64, bytes_max: usize) -> Result<Reply, Failure> {
+    async fn read_blocks(
+        &self,
+        keys: &LogKeys,
+        from: u64,
+        bytes_max: usize,
+    ) -> Result<Reply, Failure> {
         let mut blocks: Vec<Bytes> = Vec::new();
-        let (mut next, mut limit) = (from, READ_BLOCKS);
+        let (mut next, mut limit) = (from, READ_BLOCKS_INITIAL);
         let (mut bytes, mut largest) = (0, 1);
         loop {
             let range = RangeRequest {
@@ -354,7 +392,7 @@ impl Etcd {
                 limit,
                 ..RangeRequest::default()
             };
-            let found = self.wire.range(range).await?;
+            let found = self.transport.range(range).await?;
             for found in found.kvs {
                 bytes += found.value.len();
                 largest = largest.max(found.value.len());
@@ -370,34 +408,41 @@ impl Etcd {
             }
             // etcd cannot limit a response by size. Estimate the next limit from the largest block
             // so far.
-            let room = i64::try_from((bytes_max - bytes) / largest).unwrap_or(i64::MAX);
-            limit = room.clamp(1, READ_BLOCKS_MAX.min(4 * limit));
+            let blocks_that_fit = i64::try_from((bytes_max - bytes) / largest).unwrap_or(i64::MAX);
+            limit = blocks_that_fit.clamp(1, READ_BLOCKS_MAX.min(4 * limit));
         }
     }
 
-    async fn clean(&self, keys: &Keys, term: u64, keep: u64, below: u64) -> Result<Reply, Failure> {
+    async fn delete_obsolete_keys(
+        &self,
+        keys: &LogKeys,
+        term: u64,
+        keep: u64,
+        below: u64,
+    ) -> Result<Reply, Failure> {
         let list = |key: Vec<u8>, range_end: Vec<u8>, limit: i64| {
-            RequestOp::of(Op::Range(RangeRequest {
+            RequestOp::from_op(Op::Range(RangeRequest {
                 key,
                 range_end,
                 limit,
                 keys_only: true,
             }))
         };
-        let (first, first_piece) = (keys.block(0), keys.piece(0, 0));
-        let (end, end_pieces) = (keys.block(below), keys.piece(keep, 0));
-        let found = self.get_all(vec![
+        let (first, first_chunk_key) = (keys.block(0), keys.piece(0, 0));
+        let (end, chunks_end_key) = (keys.block(below), keys.piece(keep, 0));
+        let listings = self.get_ranges(vec![
             list(first.clone(), end.clone(), 1),
-            list(first_piece.clone(), end_pieces, CLEAN_PIECES),
+            list(first_chunk_key.clone(), chunks_end_key, CLEAN_CHUNKS_MAX),
         ]);
-        let mut found = found.await?.into_iter();
-        let (blocks, pieces) = (found.next(), found.next());
+        let mut listings = listings.await?.into_iter();
+        let (blocks, pieces) = (listings.next(), listings.next());
         let mut more = false;
         let mut changes = Vec::new();
         let oldest = blocks.and_then(|mut blocks| blocks.kvs.pop());
-        let oldest = oldest.and_then(|it| text(&it.key)?.rsplit('/').next()?.parse::<u64>().ok());
+        let oldest =
+            oldest.and_then(|entry| as_utf8(&entry.key)?.rsplit('/').next()?.parse::<u64>().ok());
         if let Some(oldest) = oldest {
-            let until = below.min(oldest.saturating_add(CLEAN_BLOCKS));
+            let until = below.min(oldest.saturating_add(CLEAN_BLOCKS_MAX));
             more |= until < below;
             changes.push(RequestOp::delete(first, keys.block(until)));
         }
@@ -406,33 +451,36 @@ impl Etcd {
         {
             more |= pieces.more;
             let end = [&last.key[..], b"\0"].concat();
-            changes.push(RequestOp::delete(first_piece, end));
+            changes.push(RequestOp::delete(first_chunk_key, end));
         }
         if changes.is_empty() {
             // An empty transaction does not consult the quorum. Add a read so that the ownership
             // check is linearizable.
             changes.push(RequestOp::range(keys.key("owner")));
         }
-        Ok(match self.change(keys, term, vec![], changes).await? {
-            Reply::Done => Reply::Cleaned { more },
-            other => other,
-        })
+        Ok(
+            match self.write_as_owner(keys, term, vec![], changes).await? {
+                Reply::Done => Reply::Cleaned { more },
+                other => other,
+            },
+        )
     }
 }
 
-fn ranges_of(response: TxnResponse) -> Vec<RangeResponse> {
-    let done = response.responses.into_iter();
-    done.filter_map(|done| match done.response {
-        Some(Done::Range(range)) => Some(range),
-        _ => None,
-    })
-    .collect()
+fn range_responses(response: TxnResponse) -> Vec<RangeResponse> {
+    let operation = response.responses.into_iter();
+    operation
+        .filter_map(|operation| match operation.response {
+            Some(Done::Range(range)) => Some(range),
+            _ => None,
+        })
+        .collect()
 }
 
-fn revision(number: u64) -> Option<i64> {
+fn to_revision(number: u64) -> Option<i64> {
     i64::try_from(number).ok()
 }
 
-fn text(bytes: &[u8]) -> Option<&str> {
+fn as_utf8(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok()
 }

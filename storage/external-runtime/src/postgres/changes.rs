@@ -11,85 +11,85 @@ use tokio_postgres::AsyncMessage;
 use super::session::Dialer;
 
 /// Delay before the listening connection is reestablished.
-const PAUSE: Duration = Duration::from_millis(500);
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// Notification state of all logs of a node.
 #[derive(Default)]
-pub(super) struct Changes {
+pub(super) struct ChangeNotifier {
     listening: AtomicBool,
-    told: Mutex<HashMap<String, watch::Sender<()>>>,
+    subscribers: Mutex<HashMap<String, watch::Sender<()>>>,
     /// Logs with a NOTIFY in flight, and whether another one must follow it.
-    telling: Mutex<HashMap<String, bool>>,
+    pending_notifies: Mutex<HashMap<String, bool>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Changes {
+impl ChangeNotifier {
     /// Subscribes to the changes of a log.
-    pub(super) fn of(&self, log: &str) -> watch::Receiver<()> {
-        let mut told = lock(&self.told);
-        let tell = told.entry(log.to_owned()).or_default();
-        tell.subscribe()
+    pub(super) fn subscribe(&self, log: &str) -> watch::Receiver<()> {
+        let mut subscribers = lock_ignoring_poison(&self.subscribers);
+        let sender = subscribers.entry(log.to_owned()).or_default();
+        sender.subscribe()
     }
 
     /// Returns true for the first caller, which must then start the listener task.
-    pub(super) fn begins_to_listen(&self) -> bool {
+    pub(super) fn claim_listener(&self) -> bool {
         !self.listening.swap(true, Relaxed)
     }
 
-    fn notify(&self, log: &str) {
-        if let Some(tell) = lock(&self.told).get(log) {
-            tell.send_replace(());
+    fn wake_subscribers(&self, log: &str) {
+        if let Some(sender) = lock_ignoring_poison(&self.subscribers).get(log) {
+            sender.send_replace(());
         }
     }
 
     /// Returns true if the caller must send a NOTIFY for this log. If one is already in flight,
     /// records that another is needed.
-    pub(super) fn begins_to_notify(&self, log: &str) -> bool {
-        let mut telling = lock(&self.telling);
-        match telling.get_mut(log) {
-            Some(again) => {
-                *again = true;
+    pub(super) fn claim_notify(&self, log: &str) -> bool {
+        let mut pending_notifies = lock_ignoring_poison(&self.pending_notifies);
+        match pending_notifies.get_mut(log) {
+            Some(changed_again) => {
+                *changed_again = true;
                 false
             }
-            None => telling.insert(log.to_owned(), false).is_none(),
+            None => pending_notifies.insert(log.to_owned(), false).is_none(),
         }
     }
 
     /// Returns whether the log changed again while the last NOTIFY was in flight.
     pub(super) fn has_changed_again(&self, log: &str) -> bool {
-        let mut telling = lock(&self.telling);
-        let again = telling.get_mut(log).is_some_and(std::mem::take);
-        if !again {
-            telling.remove(log);
+        let mut pending_notifies = lock_ignoring_poison(&self.pending_notifies);
+        let changed_again = pending_notifies.get_mut(log).is_some_and(std::mem::take);
+        if !changed_again {
+            pending_notifies.remove(log);
         }
-        again
+        changed_again
     }
 }
 
 /// Listens for changes of all logs until the client is dropped. If the database does not support
 /// notifications, nodes rely on polling.
-pub(super) async fn listen(dialer: Arc<Dialer>, changes: Weak<Changes>) {
-    while changes.strong_count() > 0 && dialer.notifies() {
-        let listens = dialer.listen(|message| {
+pub(super) async fn listen_for_changes(dialer: Arc<Dialer>, changes: Weak<ChangeNotifier>) {
+    while changes.strong_count() > 0 && dialer.supports_notify() {
+        let listening = dialer.listen(|message| {
             if let AsyncMessage::Notification(notification) = message
                 && let Some(changes) = changes.upgrade()
             {
-                changes.notify(notification.payload());
+                changes.wake_subscribers(notification.payload());
             }
         });
-        let gone = async {
+        let client_dropped = async {
             while changes.strong_count() > 0 {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RECONNECT_DELAY).await;
             }
         };
         tokio::select! {
-            Err(failure) = listens => tracing::debug!(%failure, "PostgreSQL LISTEN connection failed; reconnecting"),
-            () = gone => return,
+            Err(failure) = listening => tracing::debug!(%failure, "PostgreSQL LISTEN connection failed; reconnecting"),
+            () = client_dropped => return,
             else => {}
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RECONNECT_DELAY).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Log storage in a PostgreSQL-compatible database, in a schema with the tables `format`, `head`,
+//! Log storage in a PostgreSQL-compatible database, in a schema with the tables `format`, `decode_head`,
 //! `block` and `piece`.
 //!
 //! Each request is one statement. Each log has its own connection for writes, and reads share
@@ -24,31 +24,31 @@ use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 
-use crate::address::{PostgresAddress, causes};
-use crate::client::Origin;
-use changes::Changes;
-use number::Number;
+use crate::address::{PostgresAddress, format_error_chain};
+use crate::client::LogOrigin;
+use changes::ChangeNotifier;
+use number::AnyInteger;
 use session::{Dialer, Session};
 
 /// Version of the table schema.
 const FORMAT: i64 = 1;
 /// Maximum number of blocks deleted per request.
-const CLEAN_BLOCKS: i64 = 1000;
-const CLEAN_PIECES: i64 = 64;
+const CLEAN_BLOCKS_MAX: i64 = 1000;
+const CLEAN_CHUNKS_MAX: i64 = 64;
 /// Maximum number of blocks read per request.
-const READ_BLOCKS: i64 = 256;
+const READ_BLOCKS_MAX: i64 = 256;
 
 /// Error message for a connection pooler in transaction mode.
-pub(super) const SHARED: &str = "a connection pooler such as PgBouncer gives each transaction a different connection; connect \
+pub(super) const POOLER_ERROR: &str = "a connection pooler such as PgBouncer gives each transaction a different connection; connect \
      to the database directly or set pool_mode = session";
 
 /// Client for logs in PostgreSQL.
 #[derive(Clone)]
 pub(crate) struct Postgres {
     dialer: Arc<Dialer>,
-    writes: Arc<Mutex<Option<Arc<Session>>>>,
-    reads: Arc<Mutex<Option<Arc<Session>>>>,
-    changes: Arc<Changes>,
+    write_session: Arc<Mutex<Option<Arc<Session>>>>,
+    read_session: Arc<Mutex<Option<Arc<Session>>>>,
+    changes: Arc<ChangeNotifier>,
 }
 
 /// A SQL statement in which `$SCHEMA` is a placeholder for the schema name.
@@ -58,7 +58,8 @@ pub(crate) struct Postgres {
 /// sum of integers.
 pub(super) struct Sql(pub(super) &'static str);
 
-const LOOK: Sql = Sql("SELECT term, beat, next, owner, snapshot FROM $SCHEMA.head WHERE log = $1");
+const READ_HEAD: Sql =
+    Sql("SELECT term, beat, next, owner, snapshot FROM $SCHEMA.head WHERE log = $1");
 const TAKE: Sql = Sql(
     "WITH taken AS (UPDATE $SCHEMA.head SET term = term + 1, beat = beat + 1, owner = $5 \
      WHERE log = $1 AND term = $2::bigint AND beat = $3::bigint AND next = $4::bigint RETURNING term) \
@@ -74,7 +75,7 @@ const RESIGN: Sql = Sql(
 const APPEND: Sql = Sql("WITH moved AS (UPDATE $SCHEMA.head SET next = next + 1 \
      WHERE log = $1 AND term = $2::bigint AND next = $3::bigint AND owner IS NOT NULL RETURNING term) \
      INSERT INTO $SCHEMA.block (log, number, term, data) SELECT $1, $3::bigint, $2::bigint, $4 FROM moved");
-const TELL: Sql = Sql("SELECT set_config('synchronous_commit', 'off', true), $NOTIFY");
+const NOTIFY_CHANGE: Sql = Sql("SELECT set_config('synchronous_commit', 'off', true), $NOTIFY");
 /// Selects blocks up to a total size of `$3` bytes, but at least one block.
 const READ: Sql = Sql(
     "SELECT number, data FROM (SELECT number, data, sum(octet_length(data)) OVER (ORDER BY number) AS bytes \
@@ -111,69 +112,75 @@ impl Postgres {
     ) -> Result<Self, Failure> {
         let dialer = Arc::new(Dialer::new(address, timeout)?);
         let session = dialer.dial().await?;
-        dialer.refuse_shared(&session).await?;
+        dialer.reject_transaction_pooler(&session).await?;
         session.prepare_schema(&dialer).await?;
         Ok(Self {
             dialer,
-            writes: Arc::new(Mutex::new(Some(Arc::new(session)))),
-            reads: Arc::default(),
+            write_session: Arc::new(Mutex::new(Some(Arc::new(session)))),
+            read_session: Arc::default(),
             changes: Arc::default(),
         })
     }
 
     /// Returns a client with its own write connection, so that one log's writes do not wait for
     /// another's.
-    pub(crate) fn of_log(&self) -> Self {
+    pub(crate) fn with_own_write_session(&self) -> Self {
         Self {
-            writes: Arc::default(),
+            write_session: Arc::default(),
             ..self.clone()
         }
     }
 
     /// Creates the log at `origin` if it does not exist. Returns whether the log was created.
-    pub(crate) async fn open(&self, log: &str, origin: Origin) -> Result<bool, Failure> {
-        let signed = |number| i64::try_from(number).unwrap_or(i64::MAX);
-        let (term, next) = (signed(origin.term), signed(origin.next));
-        let made = self.execute(&OPEN, &[&log, &term, &next]).await?;
-        Ok(made > 0)
+    pub(crate) async fn open(&self, log: &str, origin: LogOrigin) -> Result<bool, Failure> {
+        let to_i64 = |number| i64::try_from(number).unwrap_or(i64::MAX);
+        let (term, next) = (to_i64(origin.term), to_i64(origin.next));
+        let inserted_rows = self.execute(&OPEN, &[&log, &term, &next]).await?;
+        Ok(inserted_rows > 0)
     }
 
-    pub(crate) async fn has(&self, log: &str) -> Result<bool, Failure> {
-        let rows = self.read(&LOOK, &[&log]).await?;
+    pub(crate) async fn has_log(&self, log: &str) -> Result<bool, Failure> {
+        let rows = self.query_on_read_session(&READ_HEAD, &[&log]).await?;
         Ok(!rows.is_empty())
     }
 
     pub(crate) async fn call(&self, log: &str, request: Request) -> Result<Reply, Failure> {
-        let signed = |number: u64| i64::try_from(number).ok();
+        let to_i64 = |number: u64| i64::try_from(number).ok();
         match request {
             Request::Look => {
-                let rows = self.read(&LOOK, &[&log]).await?;
+                let rows = self.query_on_read_session(&READ_HEAD, &[&log]).await?;
                 let row = rows.first().ok_or_else(|| {
                     let schema = &self.dialer.schema;
                     Failure::Foreign(format!("log {log} no longer exists in schema {schema}"))
                 })?;
-                head(row).map(Reply::Head)
+                decode_head(row).map(Reply::Head)
             }
             Request::Take { seen, owner } => {
-                let seen = (signed(seen.term), signed(seen.beat), signed(seen.next));
+                let seen = (to_i64(seen.term), to_i64(seen.beat), to_i64(seen.next));
                 let (Some(term), Some(beat), Some(next)) = seen else {
                     return Ok(Reply::Refused);
                 };
                 let rows = self
-                    .write(&TAKE, &[&log, &term, &beat, &next, &owner])
+                    .query_on_write_session(&TAKE, &[&log, &term, &beat, &next, &owner])
                     .await?;
                 let Some(row) = rows.first() else {
                     return Ok(Reply::Refused);
                 };
-                let term = number(row, 0)?;
+                let term = decode_u64_column(row, 0)?;
                 Ok(Reply::Taken { term })
             }
-            Request::Beat { term } => match signed(term) {
-                Some(term) => self.execute(&BEAT, &[&log, &term]).await.map(done),
+            Request::Beat { term } => match to_i64(term) {
+                Some(term) => self
+                    .execute(&BEAT, &[&log, &term])
+                    .await
+                    .map(reply_for_row_count),
                 None => Ok(Reply::Refused),
             },
-            Request::Resign { term } => match signed(term) {
-                Some(term) => self.write(&RESIGN, &[&log, &term]).await.map(changed),
+            Request::Resign { term } => match to_i64(term) {
+                Some(term) => self
+                    .query_on_write_session(&RESIGN, &[&log, &term])
+                    .await
+                    .map(reply_for_rows),
                 None => Ok(Reply::Refused),
             },
             Request::Append {
@@ -181,7 +188,7 @@ impl Postgres {
                 number,
                 block,
             } => {
-                let (Some(term), Some(number)) = (signed(term), signed(number)) else {
+                let (Some(term), Some(number)) = (to_i64(term), to_i64(number)) else {
                     return Ok(Reply::Refused);
                 };
                 let block: &[u8] = &block;
@@ -189,24 +196,24 @@ impl Postgres {
                     .execute(&APPEND, &[&log, &term, &number, &block])
                     .await?;
                 if appended > 0 {
-                    self.notify(log);
+                    self.notify_change(log);
                 }
-                Ok(done(appended))
+                Ok(reply_for_row_count(appended))
             }
             Request::Read { from, bytes_max } => {
-                let Some(first) = signed(from) else {
+                let Some(first) = to_i64(from) else {
                     return Ok(Reply::Blocks(vec![]));
                 };
                 let bytes = i64::try_from(bytes_max).unwrap_or(i64::MAX);
                 let rows = self
-                    .read(&READ, &[&log, &first, &bytes, &READ_BLOCKS])
+                    .query_on_read_session(&READ, &[&log, &first, &bytes, &READ_BLOCKS_MAX])
                     .await?;
                 let mut blocks = Vec::new();
                 for (expected, row) in (from..).zip(&rows) {
-                    if number(row, 0)? != expected {
+                    if decode_u64_column(row, 0)? != expected {
                         break;
                     }
-                    blocks.push(data(row, 1)?);
+                    blocks.push(decode_bytes_column(row, 1)?);
                 }
                 Ok(Reply::Blocks(blocks))
             }
@@ -216,79 +223,94 @@ impl Postgres {
                 piece,
                 data,
             } => {
-                let (Some(term), Some(snapshot)) = (signed(term), signed(snapshot)) else {
+                let (Some(term), Some(snapshot)) = (to_i64(term), to_i64(snapshot)) else {
                     return Ok(Reply::Refused);
                 };
                 let (piece, data): (i64, &[u8]) = (piece.into(), &data);
                 self.execute(&PUT_PIECE, &[&log, &term, &snapshot, &piece, &data])
                     .await
-                    .map(done)
+                    .map(reply_for_row_count)
             }
             Request::Seal {
                 term,
                 over,
                 snapshot,
-            } => match signed(term) {
+            } => match to_i64(term) {
                 Some(term) => self
                     .execute(&SEAL, &[&log, &term, &snapshot, &over])
                     .await
-                    .map(done),
+                    .map(reply_for_row_count),
                 None => Ok(Reply::Refused),
             },
             Request::GetPiece { snapshot, piece } => {
-                let Some(snapshot) = signed(snapshot) else {
+                let Some(snapshot) = to_i64(snapshot) else {
                     return Ok(Reply::Piece(None));
                 };
                 let piece: i64 = piece.into();
-                let rows = self.read(&GET_PIECE, &[&log, &snapshot, &piece]).await?;
-                let piece = rows.first().map(|row| data(row, 0)).transpose()?;
+                let rows = self
+                    .query_on_read_session(&GET_PIECE, &[&log, &snapshot, &piece])
+                    .await?;
+                let piece = rows
+                    .first()
+                    .map(|row| decode_bytes_column(row, 0))
+                    .transpose()?;
                 Ok(Reply::Piece(piece))
             }
             Request::Clean { term, keep, below } => {
-                let Some(term) = signed(term) else {
+                let Some(term) = to_i64(term) else {
                     return Ok(Reply::Refused);
                 };
-                let keep = signed(keep).unwrap_or(i64::MAX);
-                let below = signed(below).unwrap_or(i64::MAX);
-                let parameters: [&(dyn ToSql + Sync); 6] =
-                    [&log, &term, &keep, &below, &CLEAN_BLOCKS, &CLEAN_PIECES];
-                let rows = self.write(&CLEAN, &parameters).await?;
+                let keep = to_i64(keep).unwrap_or(i64::MAX);
+                let below = to_i64(below).unwrap_or(i64::MAX);
+                let parameters: [&(dyn ToSql + Sync); 6] = [
+                    &log,
+                    &term,
+                    &keep,
+                    &below,
+                    &CLEAN_BLOCKS_MAX,
+                    &CLEAN_CHUNKS_MAX,
+                ];
+                let rows = self.query_on_write_session(&CLEAN, &parameters).await?;
                 let Some(row) = rows
                     .first()
-                    .filter(|row| matches!(row.try_get(0), Ok(Number(1))))
+                    .filter(|row| matches!(row.try_get(0), Ok(AnyInteger(1))))
                 else {
                     return Ok(Reply::Refused);
                 };
-                let most = [CLEAN_BLOCKS.unsigned_abs(), CLEAN_PIECES.unsigned_abs()];
-                let more = number(row, 1)? == most[0] || number(row, 2)? == most[1];
+                let limits = [
+                    CLEAN_BLOCKS_MAX.unsigned_abs(),
+                    CLEAN_CHUNKS_MAX.unsigned_abs(),
+                ];
+                let more = decode_u64_column(row, 1)? == limits[0]
+                    || decode_u64_column(row, 2)? == limits[1];
                 Ok(Reply::Cleaned { more })
             }
         }
     }
 
     /// Returns a receiver that is notified when the log changes. Notifications may be spurious.
-    pub(crate) fn changes(&self, log: &str) -> watch::Receiver<()> {
-        let told = self.changes.of(log);
-        if self.changes.begins_to_listen() {
-            tokio::spawn(changes::listen(
+    pub(crate) fn watch_changes(&self, log: &str) -> watch::Receiver<()> {
+        let receiver = self.changes.subscribe(log);
+        if self.changes.claim_listener() {
+            tokio::spawn(changes::listen_for_changes(
                 self.dialer.clone(),
                 Arc::downgrade(&self.changes),
             ));
         }
-        told
+        receiver
     }
 
     /// Notifies other nodes of a change in the background. Changes made in the meantime share one
     /// further notification.
-    fn notify(&self, log: &str) {
-        if !self.dialer.notifies() || !self.changes.begins_to_notify(log) {
+    fn notify_change(&self, log: &str) {
+        if !self.dialer.supports_notify() || !self.changes.claim_notify(log) {
             return;
         }
         let (client, log) = (self.clone(), log.to_owned());
         tokio::spawn(async move {
             loop {
                 // Ignore errors, because the other nodes also poll.
-                let _ = client.read(&TELL, &[&log]).await;
+                let _ = client.query_on_read_session(&NOTIFY_CHANGE, &[&log]).await;
                 if !client.changes.has_changed_again(&log) {
                     return;
                 }
@@ -301,140 +323,148 @@ impl Postgres {
         sql: &'static Sql,
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<u64, Failure> {
-        self.with(&self.writes, async |session: &Session| {
-            let statement = session.statement(&self.dialer, sql).await?;
+        self.with_session(&self.write_session, async |session: &Session| {
+            let statement = session.prepare_cached(&self.dialer, sql).await?;
             session.client.execute(&statement, parameters).await
         })
         .await
     }
 
-    async fn write(
+    async fn query_on_write_session(
         &self,
         sql: &'static Sql,
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>, Failure> {
-        self.query(&self.writes, sql, parameters).await
+        self.query(&self.write_session, sql, parameters).await
     }
 
-    async fn read(
+    async fn query_on_read_session(
         &self,
         sql: &'static Sql,
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>, Failure> {
-        self.query(&self.reads, sql, parameters).await
+        self.query(&self.read_session, sql, parameters).await
     }
 
     async fn query(
         &self,
-        place: &Mutex<Option<Arc<Session>>>,
+        slot: &Mutex<Option<Arc<Session>>>,
         sql: &'static Sql,
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>, Failure> {
-        self.with(place, async |session: &Session| {
-            let statement = session.statement(&self.dialer, sql).await?;
+        self.with_session(slot, async |session: &Session| {
+            let statement = session.prepare_cached(&self.dialer, sql).await?;
             session.client.query(&statement, parameters).await
         })
         .await
     }
 
-    /// Runs `work` on the session in `place` with a timeout, connecting first if necessary.
-    async fn with<T>(
+    /// Runs `work` on the session in `slot` with a timeout, connecting first if necessary.
+    async fn with_session<T>(
         &self,
-        place: &Mutex<Option<Arc<Session>>>,
+        slot: &Mutex<Option<Arc<Session>>>,
         work: impl AsyncFnOnce(&Session) -> Result<T, tokio_postgres::Error>,
     ) -> Result<T, Failure> {
-        let asked = async {
+        let request = async {
             let session = {
-                let mut place = place.lock().await;
-                match place.as_ref().filter(|it| !it.client.is_closed()) {
+                let mut slot = slot.lock().await;
+                match slot.as_ref().filter(|session| !session.client.is_closed()) {
                     Some(session) => session.clone(),
                     None => {
                         let session = Arc::new(self.dialer.dial().await?);
-                        *place = Some(session.clone());
+                        *slot = Some(session.clone());
                         session
                     }
                 }
             };
-            work(&session).await.map_err(|error| failure(&error))
+            work(&session).await.map_err(|error| classify_error(&error))
         };
-        match tokio::time::timeout(self.dialer.timeout, asked).await {
+        match tokio::time::timeout(self.dialer.timeout, request).await {
             Ok(result) => result,
             Err(_) => {
                 // The statement may still be running. Drop the session so that the next request
                 // reconnects.
-                place.lock().await.take();
+                slot.lock().await.take();
                 Err(Failure::Unknown("request timed out".into()))
             }
         }
     }
 }
 
-fn done(rows: u64) -> Reply {
+fn reply_for_row_count(rows: u64) -> Reply {
     match rows {
         0 => Reply::Refused,
         _ => Reply::Done,
     }
 }
 
-fn changed(rows: Vec<Row>) -> Reply {
-    done(rows.len() as u64)
+fn reply_for_rows(rows: Vec<Row>) -> Reply {
+    reply_for_row_count(rows.len() as u64)
 }
 
-fn head(row: &Row) -> Result<Head, Failure> {
+fn decode_head(row: &Row) -> Result<Head, Failure> {
     Ok(Head {
         seen: Seen {
-            term: number(row, 0)?,
-            beat: number(row, 1)?,
-            next: number(row, 2)?,
+            term: decode_u64_column(row, 0)?,
+            beat: decode_u64_column(row, 1)?,
+            next: decode_u64_column(row, 2)?,
         },
-        owner: row.try_get(3).map_err(|error| foreign(&error))?,
-        snapshot: row.try_get(4).map_err(|error| foreign(&error))?,
+        owner: row
+            .try_get(3)
+            .map_err(|error| unexpected_column_failure(&error))?,
+        snapshot: row
+            .try_get(4)
+            .map_err(|error| unexpected_column_failure(&error))?,
     })
 }
 
-fn number(row: &Row, column: usize) -> Result<u64, Failure> {
-    let Number(number) = row.try_get(column).map_err(|error| foreign(&error))?;
+fn decode_u64_column(row: &Row, column: usize) -> Result<u64, Failure> {
+    let AnyInteger(number) = row
+        .try_get(column)
+        .map_err(|error| unexpected_column_failure(&error))?;
     u64::try_from(number)
         .map_err(|_| Failure::Foreign(format!("unexpected negative value {number} in a log table")))
 }
 
-fn data(row: &Row, column: usize) -> Result<Bytes, Failure> {
-    let data: &[u8] = row.try_get(column).map_err(|error| foreign(&error))?;
+fn decode_bytes_column(row: &Row, column: usize) -> Result<Bytes, Failure> {
+    let data: &[u8] = row
+        .try_get(column)
+        .map_err(|error| unexpected_column_failure(&error))?;
     Ok(Bytes::copy_from_slice(data))
 }
 
-fn foreign(error: &tokio_postgres::Error) -> Failure {
-    let what = causes(error);
+fn unexpected_column_failure(error: &tokio_postgres::Error) -> Failure {
+    let message = format_error_chain(error);
     Failure::Foreign(format!(
-        "a log table has an unexpected column type or value: {what}"
+        "a log table has an unexpected column type or value: {message}"
     ))
 }
 
 /// Classifies a PostgreSQL error by its SQLSTATE code (PostgreSQL manual, appendix A).
-pub(super) fn failure(error: &tokio_postgres::Error) -> Failure {
-    let what = causes(error);
+pub(super) fn classify_error(error: &tokio_postgres::Error) -> Failure {
+    let message = format_error_chain(error);
     let Some(code) = error.code() else {
-        return Failure::Unknown(what);
+        return Failure::Unknown(message);
     };
-    let what = format!("{what} ({})", code.code());
+    let message = format!("{message} ({})", code.code());
     match *code {
-        SqlState::DISK_FULL => Failure::NoSpace(what),
-        SqlState::READ_ONLY_SQL_TRANSACTION => Failure::ReadOnly(what),
+        SqlState::DISK_FULL => Failure::NoSpace(message),
+        SqlState::READ_ONLY_SQL_TRANSACTION => Failure::ReadOnly(message),
         SqlState::INSUFFICIENT_PRIVILEGE
         | SqlState::INVALID_PASSWORD
         | SqlState::INVALID_AUTHORIZATION_SPECIFICATION
-        | SqlState::INVALID_CATALOG_NAME => Failure::Denied(what),
+        | SqlState::INVALID_CATALOG_NAME => Failure::Denied(message),
         SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_COLUMN | SqlState::INVALID_SCHEMA_NAME => {
-            Failure::Foreign(what)
+            Failure::Foreign(message)
         }
         // Prepared statements belong to one connection, so these errors reveal a pooler in
         // transaction mode.
         SqlState::INVALID_SQL_STATEMENT_NAME | SqlState::DUPLICATE_PSTATEMENT => {
-            Failure::Denied(format!("{SHARED} ({what})"))
+            Failure::Denied(format!("{POOLER_ERROR} ({message})"))
         }
-        SqlState::PROGRAM_LIMIT_EXCEEDED => Failure::TooLarge(what),
+        SqlState::PROGRAM_LIMIT_EXCEEDED => Failure::TooLarge(message),
         // This includes 40001. A serializable database reports it for conflicting transactions, and
         // also for some that committed.
-        _ => Failure::Unknown(what),
+        _ => Failure::Unknown(message),
     }
 }

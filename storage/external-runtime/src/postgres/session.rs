@@ -10,18 +10,18 @@ use diwan_external_protocol::Failure;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{AsyncMessage, Client, NoTls, SimpleQueryMessage, Statement};
 
-use super::tls::Tls;
-use super::{FORMAT, Number, SHARED, Sql, failure};
-use crate::address::{PostgresAddress, causes};
+use super::tls::TlsFactory;
+use super::{AnyInteger, FORMAT, POOLER_ERROR, Sql, classify_error};
+use crate::address::{PostgresAddress, format_error_chain};
 
 /// Factory for database connections.
 pub(super) struct Dialer {
     config: tokio_postgres::Config,
     pub(super) schema: String,
-    tls: Option<Tls>,
+    tls: Option<TlsFactory>,
     pub(super) timeout: Duration,
     /// Whether the database supports LISTEN and NOTIFY. Some compatible databases do not.
-    notifies: AtomicBool,
+    supports_notify: AtomicBool,
 }
 
 /// A connection and its prepared statements.
@@ -38,29 +38,29 @@ impl Dialer {
         }
         let tls = match config.get_ssl_mode() {
             SslMode::Disable => None,
-            _ => Some(Tls::new(address).map_err(Failure::Denied)?),
+            _ => Some(TlsFactory::new(address).map_err(Failure::Denied)?),
         };
         Ok(Self {
             config,
             schema: address.schema.clone(),
             tls,
             timeout,
-            notifies: AtomicBool::new(true),
+            supports_notify: AtomicBool::new(true),
         })
     }
 
-    pub(super) fn notifies(&self) -> bool {
-        self.notifies.load(Relaxed)
+    pub(super) fn supports_notify(&self) -> bool {
+        self.supports_notify.load(Relaxed)
     }
 
     /// Returns the name of the notification channel.
-    fn channel(&self) -> String {
+    fn channel_name(&self) -> String {
         format!("{}_log", self.schema)
     }
 
-    fn text(&self, sql: &Sql) -> String {
-        let notify = if self.notifies() {
-            format!("pg_notify('{}', $1)", self.channel())
+    fn expand_sql(&self, sql: &Sql) -> String {
+        let notify = if self.supports_notify() {
+            format!("pg_notify('{}', $1)", self.channel_name())
         } else {
             "NULL".to_owned()
         };
@@ -69,17 +69,17 @@ impl Dialer {
             .replace("$NOTIFY", &notify)
     }
 
-    /// Opens a connection. Asynchronous messages, such as notifications, are passed to `told`.
-    async fn connection(
+    /// Opens a connection. Asynchronous messages, such as notifications, are passed to `on_message`.
+    async fn open_connection(
         &self,
-        mut told: impl FnMut(AsyncMessage) + Send + 'static,
+        mut on_message: impl FnMut(AsyncMessage) + Send + 'static,
     ) -> Result<Client, Failure> {
         macro_rules! drive {
             ($connected:expr) => {{
                 let (client, mut connection) = $connected.map_err(|error| dial_failure(&error))?;
                 tokio::spawn(async move {
                     while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
-                        told(message);
+                        on_message(message);
                     }
                 });
                 client
@@ -93,18 +93,18 @@ impl Dialer {
 
     pub(super) async fn dial(&self) -> Result<Session, Failure> {
         let dialed = async {
-            let client = self.connection(drop).await?;
+            let client = self.open_connection(drop).await?;
             // The default isolation level is sufficient, because each request is a single
             // statement.
             let checks = "SET synchronous_commit = on; SELECT version(), current_setting('fsync', true), \
                           current_setting('transaction_read_only', true)";
             let rows = client.simple_query(checks).await;
-            let rows = rows.map_err(|error| failure(&error))?;
+            let rows = rows.map_err(|error| classify_error(&error))?;
             let row = rows.iter().find_map(|row| match row {
                 SimpleQueryMessage::Row(row) => Some(row),
                 _ => None,
             });
-            let setting = |place| row.and_then(|row| row.get(place)).unwrap_or_default();
+            let setting = |column| row.and_then(|row| row.get(column)).unwrap_or_default();
             if setting(1) == "off" {
                 return Err(Failure::Denied(
                     "PostgreSQL runs with fsync = off, so committed writes are lost if its \
@@ -119,9 +119,9 @@ impl Dialer {
                         .into(),
                 ));
             }
-            let other = ["CockroachDB", "-YB-"];
-            if other.iter().any(|name| setting(0).contains(name)) {
-                self.notifies.store(false, Relaxed);
+            let without_notify = ["CockroachDB", "-YB-"];
+            if without_notify.iter().any(|name| setting(0).contains(name)) {
+                self.supports_notify.store(false, Relaxed);
             }
             Ok(Session {
                 client,
@@ -136,40 +136,46 @@ impl Dialer {
     /// statements and LISTEN, and a node would wait forever.
     ///
     /// The check relies on an open transaction keeping its server connection exclusively.
-    pub(super) async fn refuse_shared(&self, session: &Session) -> Result<(), Failure> {
-        let other = self.connection(drop).await?;
-        let first = process(&session.client).await?;
-        let begun = other.batch_execute("BEGIN").await;
-        begun.map_err(|error| failure(&error))?;
-        let (second, third) = (process(&other).await?, process(&session.client).await?);
+    pub(super) async fn reject_transaction_pooler(&self, session: &Session) -> Result<(), Failure> {
+        let other_client = self.open_connection(drop).await?;
+        let pid_before = backend_pid(&session.client).await?;
+        let begin_result = other_client.batch_execute("BEGIN").await;
+        begin_result.map_err(|error| classify_error(&error))?;
+        let (other_pid, pid_after) = (
+            backend_pid(&other_client).await?,
+            backend_pid(&session.client).await?,
+        );
         // A database without backend processes reports the same ID for all connections.
-        let has_processes = first > 0 && second > 0;
-        if has_processes && (first == second || first != third) {
-            Err(Failure::Denied(SHARED.to_owned()))
+        let has_processes = pid_before > 0 && other_pid > 0;
+        if has_processes && (pid_before == other_pid || pid_before != pid_after) {
+            Err(Failure::Denied(POOLER_ERROR.to_owned()))
         } else {
             Ok(())
         }
     }
 
     /// Listens for notifications until the connection closes.
-    pub(super) async fn listen(&self, mut told: impl FnMut(AsyncMessage)) -> Result<(), Failure> {
-        let (tell, mut messages) = tokio::sync::mpsc::unbounded_channel();
-        let client = self.connection(move |message| drop(tell.send(message)));
+    pub(super) async fn listen(
+        &self,
+        mut on_message: impl FnMut(AsyncMessage),
+    ) -> Result<(), Failure> {
+        let (sender, mut messages) = tokio::sync::mpsc::unbounded_channel();
+        let client = self.open_connection(move |message| drop(sender.send(message)));
         let client = client.await?;
-        let listen = format!("LISTEN {}", self.channel());
-        let listens = client.batch_execute(&listen).await;
-        listens.map_err(|error| failure(&error))?;
+        let listen = format!("LISTEN {}", self.channel_name());
+        let listen_result = client.batch_execute(&listen).await;
+        listen_result.map_err(|error| classify_error(&error))?;
         while let Some(message) = messages.recv().await {
-            told(message);
+            on_message(message);
         }
         Ok(())
     }
 }
 
 /// Returns the ID of the backend process that currently serves the connection, or 0 if unknown.
-async fn process(client: &Client) -> Result<i64, Failure> {
+async fn backend_pid(client: &Client) -> Result<i64, Failure> {
     let rows = client.simple_query("SELECT pg_backend_pid()").await;
-    let rows = rows.map_err(|error| failure(&error))?;
+    let rows = rows.map_err(|error| classify_error(&error))?;
     let number = rows.iter().find_map(|row| match row {
         SimpleQueryMessage::Row(row) => row.get(0)?.parse().ok(),
         _ => None,
@@ -178,22 +184,22 @@ async fn process(client: &Client) -> Result<i64, Failure> {
 }
 
 impl Session {
-    pub(super) async fn statement(
+    pub(super) async fn prepare_cached(
         &self,
         dialer: &Dialer,
         sql: &'static Sql,
     ) -> Result<Statement, tokio_postgres::Error> {
-        let known = || {
+        let cache = || {
             self.statements
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
         };
-        let found = known().get(sql.0).cloned();
-        if let Some(statement) = found {
+        let cached = cache().get(sql.0).cloned();
+        if let Some(statement) = cached {
             return Ok(statement);
         }
-        let statement = self.client.prepare(&dialer.text(sql)).await?;
-        known().insert(sql.0, statement.clone());
+        let statement = self.client.prepare(&dialer.expand_sql(sql)).await?;
+        cache().insert(sql.0, statement.clone());
         Ok(statement)
     }
 
@@ -201,29 +207,29 @@ impl Session {
     pub(super) async fn prepare_schema(&self, dialer: &Dialer) -> Result<(), Failure> {
         let schema = &dialer.schema;
         let version = format!("SELECT version FROM {schema}.format");
-        let found = self.client.query(&version, &[]).await;
-        let rows = match found {
+        let result = self.client.query(&version, &[]).await;
+        let rows = match result {
             Ok(rows) => rows,
-            Err(error) if matches!(failure(&error), Failure::Foreign(_)) => {
-                self.make_schema(schema, dialer.config.get_user()).await?;
-                let found = self.client.query(&version, &[]).await;
-                found.map_err(|error| failure(&error))?
+            Err(error) if matches!(classify_error(&error), Failure::Foreign(_)) => {
+                self.create_schema(schema, dialer.config.get_user()).await?;
+                let result = self.client.query(&version, &[]).await;
+                result.map_err(|error| classify_error(&error))?
             }
-            Err(error) => return Err(failure(&error)),
+            Err(error) => return Err(classify_error(&error)),
         };
         let version = rows.first().and_then(|row| row.try_get(0).ok());
-        let version = version.map(|Number(version)| version);
+        let version = version.map(|AnyInteger(version)| version);
         match version {
             Some(FORMAT) => Ok(()),
-            other => Err(Failure::Foreign(format!(
+            version => Err(Failure::Foreign(format!(
                 "schema {schema} has version {}, but this release supports {FORMAT}; use \
                  another schema or the Diwan release that created it",
-                other.map_or("none".to_owned(), |other| other.to_string())
+                version.map_or("none".to_owned(), |version| version.to_string())
             ))),
         }
     }
 
-    async fn make_schema(&self, schema: &str, user: Option<&str>) -> Result<(), Failure> {
+    async fn create_schema(&self, schema: &str, user: Option<&str>) -> Result<(), Failure> {
         // Nodes that start together may race to create the tables. Compression is disabled for
         // blocks and chunks, because it would cost the database more than it saves.
         let tables = format!(
@@ -237,17 +243,17 @@ impl Session {
              CREATE TABLE IF NOT EXISTS {schema}.format (one boolean PRIMARY KEY, version integer NOT NULL);
              INSERT INTO {schema}.format VALUES (true, {FORMAT}) ON CONFLICT DO NOTHING"
         );
-        let stored = format!(
+        let storage_settings = format!(
             "ALTER TABLE {schema}.block ALTER data SET STORAGE EXTERNAL;
              ALTER TABLE {schema}.piece ALTER data SET STORAGE EXTERNAL;
              ALTER TABLE {schema}.head SET (fillfactor = 50)"
         );
-        let made = self.client.batch_execute(&tables).await;
-        if let Err(error) = made {
+        let create_result = self.client.batch_execute(&tables).await;
+        if let Err(error) = create_result {
             // Either another node created the tables concurrently, or this user lacks the
             // privilege. Retry once to tell the cases apart.
-            let again = self.client.batch_execute(&tables).await;
-            if again.is_err() {
+            let retry_result = self.client.batch_execute(&tables).await;
+            if retry_result.is_err() {
                 let user = user.unwrap_or("PUBLIC").replace('"', "\"\"");
                 let user = if user == "PUBLIC" {
                     user
@@ -256,17 +262,17 @@ impl Session {
                 };
                 return Err(Failure::Denied(format!(
                     "cannot create the tables: {}; ask a database administrator to \
-                     run:\n{tables};\n{stored};\nGRANT USAGE ON SCHEMA {schema} TO \
+                     run:\n{tables};\n{storage_settings};\nGRANT USAGE ON SCHEMA {schema} TO \
                      {user};\nGRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA \
                      {schema} TO {user};",
-                    causes(&error)
+                    format_error_chain(&error)
                 )));
             }
         }
         // The storage parameters are optional, and not every compatible database supports them.
-        if let Err(error) = self.client.batch_execute(&stored).await {
+        if let Err(error) = self.client.batch_execute(&storage_settings).await {
             tracing::debug!(
-                error = causes(&error),
+                error = format_error_chain(&error),
                 "cannot set the tables' storage parameters; using the defaults"
             );
         }
@@ -276,9 +282,9 @@ impl Session {
 
 /// Classifies an error that occurred while connecting, before any request was sent.
 fn dial_failure(error: &tokio_postgres::Error) -> Failure {
-    match failure(error) {
-        Failure::Unknown(what) if error.code().is_some() => Failure::Unknown(what),
-        Failure::Unknown(what) => Failure::Unknown(format!("cannot connect: {what}")),
+    match classify_error(error) {
+        Failure::Unknown(message) if error.code().is_some() => Failure::Unknown(message),
+        Failure::Unknown(message) => Failure::Unknown(format!("cannot connect: {message}")),
         other => other,
     }
 }

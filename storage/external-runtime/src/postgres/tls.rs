@@ -23,40 +23,40 @@ use crate::address::{PostgresAddress, SslCheck};
 
 /// TLS connector factory based on rustls.
 #[derive(Clone)]
-pub(super) struct Tls(Arc<ClientConfig>);
+pub(super) struct TlsFactory(Arc<ClientConfig>);
 
-fn read(path: &std::path::Path) -> Result<Vec<u8>, String> {
+fn read_pem_file(path: &std::path::Path) -> Result<Vec<u8>, String> {
     diwan_net::read_pem(path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-impl Tls {
+impl TlsFactory {
     pub(super) fn new(address: &PostgresAddress) -> Result<Self, String> {
         let files = &address.tls;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let check: Arc<dyn ServerCertVerifier> = match (address.check, &files.ca) {
-            (SslCheck::Nothing, _) | (_, None) => Arc::new(Lenient {
+            (SslCheck::Nothing, _) | (_, None) => Arc::new(AnyHostVerifier {
                 authority: None,
-                known: provider.signature_verification_algorithms,
+                algorithms: provider.signature_verification_algorithms,
             }),
             (check, Some(ca)) => {
-                let shown = ca.display();
+                let ca_path = ca.display();
                 let mut roots = RootCertStore::empty();
-                for certificate in CertificateDer::pem_slice_iter(&read(ca)?) {
-                    let certificate = certificate.map_err(|error| format!("{shown}: {error}"))?;
+                for certificate in CertificateDer::pem_slice_iter(&read_pem_file(ca)?) {
+                    let certificate = certificate.map_err(|error| format!("{ca_path}: {error}"))?;
                     roots
                         .add(certificate)
-                        .map_err(|error| format!("{shown}: {error}"))?;
+                        .map_err(|error| format!("{ca_path}: {error}"))?;
                 }
                 let verifier =
                     WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
                 let verifier = verifier
                     .build()
-                    .map_err(|error| format!("{shown}: {error}"))?;
+                    .map_err(|error| format!("{ca_path}: {error}"))?;
                 match check {
                     SslCheck::Host => verifier,
-                    _ => Arc::new(Lenient {
+                    _ => Arc::new(AnyHostVerifier {
                         authority: Some(verifier),
-                        known: provider.signature_verification_algorithms,
+                        algorithms: provider.signature_verification_algorithms,
                     }),
                 }
             }
@@ -69,10 +69,10 @@ impl Tls {
         let config = match &files.identity {
             None => config.with_no_client_auth(),
             Some((certificate, key)) => {
-                let chain = CertificateDer::pem_slice_iter(&read(certificate)?)
+                let chain = CertificateDer::pem_slice_iter(&read_pem_file(certificate)?)
                     .collect::<Result<_, _>>()
                     .map_err(|error| format!("{}: {error}", certificate.display()))?;
-                let key = PrivateKeyDer::from_pem_slice(&read(key)?)
+                let key = PrivateKeyDer::from_pem_slice(&read_pem_file(key)?)
                     .map_err(|error| format!("{}: {error}", key.display()))?;
                 config
                     .with_client_auth_cert(chain, key)
@@ -83,43 +83,43 @@ impl Tls {
     }
 }
 
-impl MakeTlsConnect<Socket> for Tls {
-    type Stream = Stream;
-    type TlsConnect = Connect;
+impl MakeTlsConnect<Socket> for TlsFactory {
+    type Stream = EncryptedStream;
+    type TlsConnect = PendingHandshake;
     type Error = rustls::pki_types::InvalidDnsNameError;
 
-    fn make_tls_connect(&mut self, host: &str) -> Result<Connect, Self::Error> {
+    fn make_tls_connect(&mut self, host: &str) -> Result<PendingHandshake, Self::Error> {
         let name = ServerName::try_from(host.to_owned())?;
-        Ok(Connect(self.0.clone(), name))
+        Ok(PendingHandshake(self.0.clone(), name))
     }
 }
 
 /// A pending TLS handshake.
-pub(super) struct Connect(Arc<ClientConfig>, ServerName<'static>);
+pub(super) struct PendingHandshake(Arc<ClientConfig>, ServerName<'static>);
 
-impl TlsConnect<Socket> for Connect {
-    type Stream = Stream;
+impl TlsConnect<Socket> for PendingHandshake {
+    type Stream = EncryptedStream;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = io::Result<EncryptedStream>> + Send>>;
 
     fn connect(self, stream: Socket) -> Self::Future {
         Box::pin(async move {
             let stream = TlsConnector::from(self.0).connect(self.1, stream).await?;
-            Ok(Stream(Box::new(stream)))
+            Ok(EncryptedStream(Box::new(stream)))
         })
     }
 }
 
 /// An encrypted connection.
-pub(super) struct Stream(Box<TlsStream<Socket>>);
+pub(super) struct EncryptedStream(Box<TlsStream<Socket>>);
 
-impl tokio_postgres::tls::TlsStream for Stream {
+impl tokio_postgres::tls::TlsStream for EncryptedStream {
     fn channel_binding(&self) -> ChannelBinding {
         ChannelBinding::none()
     }
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for EncryptedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -129,7 +129,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for EncryptedStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -149,14 +149,14 @@ impl AsyncWrite for Stream {
 
 /// Certificate verifier that does not check the host name.
 #[derive(Debug)]
-struct Lenient {
+struct AnyHostVerifier {
     /// Verifier for the CA's signature, as in libpq's `verify-ca`. With `None`, any certificate is
     /// accepted, as in libpq's `prefer` and `require`.
     authority: Option<Arc<WebPkiServerVerifier>>,
-    known: WebPkiSupportedAlgorithms,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for Lenient {
+impl ServerCertVerifier for AnyHostVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -183,7 +183,7 @@ impl ServerCertVerifier for Lenient {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.known)
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -192,10 +192,10 @@ impl ServerCertVerifier for Lenient {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.known)
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.known.supported_schemes()
+        self.algorithms.supported_schemes()
     }
 }

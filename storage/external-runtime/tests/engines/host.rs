@@ -12,14 +12,14 @@ use diwan_testkit::{Etcd, Postgres, eventually_async};
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
-use super::connect;
+use super::connect_client;
 
 const LEASE: Duration = Duration::from_millis(600);
 
-/// Starts a node with the logs `slow` and `other`. Also returns the events of `slow` and a sender
+/// Starts a node with the logs `slow` and `other_log`. Also returns the events of `slow` and a sender
 /// that lets it finish loading a snapshot.
-async fn start(url: &str, node: &str) -> (Host, mpsc::Receiver<Event>, mpsc::Sender<()>) {
-    let client = connect(url).await.unwrap();
+async fn start_host(url: &str, node: &str) -> (Host, mpsc::Receiver<Event>, mpsc::Sender<()>) {
+    let client = connect_client(url).await.unwrap();
     let options = Options {
         node: node.into(),
         members: vec![node.into()],
@@ -30,29 +30,29 @@ async fn start(url: &str, node: &str) -> (Host, mpsc::Receiver<Event>, mpsc::Sen
         seed: 1,
     };
     let slow = |name: &str| {
-        let (slow, told, load) = diwan_testkit::SlowMachine::new();
+        let (slow, events, finish_load) = diwan_testkit::SlowMachine::new();
         let log = LogOptions {
             name: name.into(),
             plain: false,
             machine: Box::new(|| Box::new(slow)),
         };
-        (log, told, load)
+        (log, events, finish_load)
     };
-    let ((log, told, load), (other, ..)) = (slow("slow"), slow("other"));
-    let failed = |why| panic!("{why}");
-    let host = Host::start(client, options, vec![log, other], failed).await;
-    (host.unwrap(), told, load)
+    let ((log, events, finish_load), (other_log, ..)) = (slow("slow"), slow("other"));
+    let failed = |reason| panic!("{reason}");
+    let host = Host::start(client, options, vec![log, other_log], failed).await;
+    (host.unwrap(), events, finish_load)
 }
 
 /// Retries a proposal until it is applied, and returns the response.
-async fn commit(host: &Host, name: &str) -> Bytes {
-    let log = log(host, name);
+async fn commit_with_retries(host: &Host, name: &str) -> Bytes {
+    let log = log_by_name(host, name);
     eventually_async(&format!("a commit in {name}"), async || {
-        let (tell, told) = oneshot::channel();
-        let done = Box::new(|result| drop(tell.send(result)));
+        let (sender, receiver) = oneshot::channel();
+        let done = Box::new(|result| drop(sender.send(result)));
         log.propose(Kind::Command, Bytes::new(), done);
 
-        match told.await.unwrap() {
+        match receiver.await.unwrap() {
             Ok(committed) => Ok(committed.answer),
             Err(error) => Err((error, host.status())),
         }
@@ -60,8 +60,11 @@ async fn commit(host: &Host, name: &str) -> Bytes {
     .await
 }
 
-fn log(host: &Host, name: &str) -> Rc<dyn ExternalLog> {
-    host.logs().find(|(it, _)| *it == name).unwrap().1
+fn log_by_name(host: &Host, name: &str) -> Rc<dyn ExternalLog> {
+    host.logs()
+        .find(|(log_name, _)| *log_name == name)
+        .unwrap()
+        .1
 }
 
 #[track_caller]
@@ -76,10 +79,10 @@ fn wait_for_logs(
     })
 }
 
-async fn a_node_goes_on_while_a_state_machine_loads(url: String) {
-    let (first, ..) = start(&url, "first").await;
+async fn check_node_serves_during_snapshot_load(url: String) {
+    let (first, ..) = start_host(&url, "first").await;
     for _ in 0..10 {
-        commit(&first, "slow").await;
+        commit_with_retries(&first, "slow").await;
     }
     first.snapshot("slow");
     wait_for_logs(&first, "a snapshot", |logs| {
@@ -88,11 +91,11 @@ async fn a_node_goes_on_while_a_state_machine_loads(url: String) {
     .await;
     first.stop(LEASE).await;
 
-    let (second, told, load) = start(&url, "second").await;
+    let (second, event_receiver, finish_load) = start_host(&url, "second").await;
     wait_for_logs(&second, "the other log", |logs| logs[1].leading).await;
     // Keep writing for longer than the lease.
     for _ in 0..20 {
-        commit(&second, "other").await;
+        commit_with_retries(&second, "other").await;
         tokio::time::sleep(LEASE / 10).await;
     }
     let logs = second.status();
@@ -101,27 +104,30 @@ async fn a_node_goes_on_while_a_state_machine_loads(url: String) {
         (1, 0)
     );
 
-    load.send(()).unwrap();
-    assert_eq!(commit(&second, "slow").await, "11");
-    let events: Vec<Event> = told.try_iter().collect();
-    let place = |is: fn(&Event) -> bool| events.iter().position(is);
-    let restored = place(|event| matches!(event, Event::Restored { .. }));
-    let leads = place(|event| matches!(event, Event::StartLeading { .. }));
-    assert!(restored.is_some() && restored < leads, "{events:?}");
+    finish_load.send(()).unwrap();
+    assert_eq!(commit_with_retries(&second, "slow").await, "11");
+    let events: Vec<Event> = event_receiver.try_iter().collect();
+    let position_of = |is_match: fn(&Event) -> bool| events.iter().position(is_match);
+    let restored = position_of(|event| matches!(event, Event::Restored { .. }));
+    let started_leading = position_of(|event| matches!(event, Event::StartLeading { .. }));
+    assert!(
+        restored.is_some() && restored < started_leading,
+        "{events:?}"
+    );
 }
 
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn a_node_on_etcd_goes_on_while_a_state_machine_loads() {
+async fn etcd_node_serves_other_logs_while_a_snapshot_loads() {
     let etcd = Etcd::start(&[]);
-    let test = a_node_goes_on_while_a_state_machine_loads(etcd.url());
+    let test = check_node_serves_during_snapshot_load(etcd.url());
     LocalSet::new().run_until(test).await;
 }
 
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn a_node_on_postgres_goes_on_while_a_state_machine_loads() {
+async fn postgres_node_serves_other_logs_while_a_snapshot_loads() {
     let postgres = Postgres::start("");
-    let test = a_node_goes_on_while_a_state_machine_loads(postgres.url());
+    let test = check_node_serves_during_snapshot_load(postgres.url());
     LocalSet::new().run_until(test).await;
 }

@@ -18,20 +18,20 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-async fn connect(url: &str) -> Result<Client, Failure> {
+async fn connect_client(url: &str) -> Result<Client, Failure> {
     let address: Address = url.parse().unwrap();
     Client::connect(&address, TIMEOUT).await
 }
 
-async fn opened(url: &str, log: &str) -> Client {
-    let client = connect(url).await.unwrap();
+async fn connect_and_open(url: &str, log: &str) -> Client {
+    let client = connect_client(url).await.unwrap();
     client.open(log).await.unwrap();
     client
 }
 
-async fn keeps_the_contract(url: &str) {
-    let client = connect(url).await.unwrap();
-    contract::check("contract", |log, request| {
+async fn check_contract(url: &str) {
+    let client = connect_client(url).await.unwrap();
+    contract::check_conformance("contract", |log, request| {
         let client = client.clone();
         async move {
             client.open(&log).await?;
@@ -41,7 +41,7 @@ async fn keeps_the_contract(url: &str) {
     .await;
 }
 
-fn append(term: u64, number: u64) -> Request {
+fn append_request(term: u64, number: u64) -> Request {
     let block = Bytes::from(format!("block {number} of {term}"));
     Request::Append {
         term,
@@ -50,8 +50,8 @@ fn append(term: u64, number: u64) -> Request {
     }
 }
 
-async fn take(client: &Client, log: &str) -> u64 {
-    let seen = look(client, log).await;
+async fn take_ownership(client: &Client, log: &str) -> u64 {
+    let seen = read_log_version(client, log).await;
     let owner = "v1 0 1000 test".to_owned();
     match client.call(log, Request::Take { seen, owner }).await {
         Ok(Reply::Taken { term }) => term,
@@ -59,14 +59,14 @@ async fn take(client: &Client, log: &str) -> u64 {
     }
 }
 
-async fn look(client: &Client, log: &str) -> Seen {
+async fn read_log_version(client: &Client, log: &str) -> Seen {
     match client.call(log, Request::Look).await {
         Ok(Reply::Head(head)) => head.seen,
         other => panic!("{other:?}"),
     }
 }
 
-async fn blocks(client: &Client, log: &str) -> Vec<Bytes> {
+async fn read_all_blocks(client: &Client, log: &str) -> Vec<Bytes> {
     let read = Request::Read {
         from: 0,
         bytes_max: 1 << 20,
@@ -88,27 +88,33 @@ fn wait_for_reply(client: &Client, log: &str, request: Request) -> impl Future<O
 
 /// If the connection breaks between request and response, the outcome is unknown although the
 /// request was executed.
-async fn a_lost_reply_is_unknown(url: &str, port: u16) {
-    let (proxy, witness) = (Proxy::start(port).await, opened(url, "lost").await);
+async fn check_lost_reply_has_unknown_outcome(url: &str, port: u16) {
+    let (proxy, witness) = (
+        Proxy::start(port).await,
+        connect_and_open(url, "lost").await,
+    );
     let url = url.replace(&format!(":{port}/"), &format!(":{}/", proxy.port));
-    let client = opened(&url, "lost").await;
-    let term = take(&client, "lost").await;
-    assert_eq!(client.call("lost", append(term, 0)).await, Ok(Reply::Done));
-    proxy.swallows.store(true, SeqCst);
+    let client = connect_and_open(&url, "lost").await;
+    let term = take_ownership(&client, "lost").await;
+    assert_eq!(
+        client.call("lost", append_request(term, 0)).await,
+        Ok(Reply::Done)
+    );
+    proxy.drops_responses.store(true, SeqCst);
     // Do not cut at the first returned bytes. They may be HTTP/2 control frames sent before the
     // request has arrived.
     let cut = async {
         eventually_value_async(
-            async || look(&witness, "lost").await.next,
+            async || read_log_version(&witness, "lost").await.next,
             |next| *next >= 2,
         )
         .await;
-        proxy.cut();
+        proxy.close_connections();
     };
     let cut = tokio::time::timeout(wait_timeout(), cut);
-    let (lost, cut) = tokio::join!(client.call("lost", append(term, 1)), cut);
+    let (lost_reply, cut) = tokio::join!(client.call("lost", append_request(term, 1)), cut);
     cut.expect("the append must be executed");
-    assert!(lost.unwrap_err().is_unknown());
+    assert!(lost_reply.unwrap_err().is_unknown());
     let read = Request::Read {
         from: 1,
         bytes_max: 1,
@@ -118,27 +124,27 @@ async fn a_lost_reply_is_unknown(url: &str, port: u16) {
     };
     assert_eq!(read, [format!("block 1 of {term}")]);
     assert_eq!(
-        wait_for_reply(&client, "lost", append(term, 1)).await,
+        wait_for_reply(&client, "lost", append_request(term, 1)).await,
         Reply::Refused
     );
     assert_eq!(
-        wait_for_reply(&client, "lost", append(term, 2)).await,
+        wait_for_reply(&client, "lost", append_request(term, 2)).await,
         Reply::Done
     );
 }
 
-async fn changes_are_told(url: &str) {
-    let client = opened(url, "told").await;
-    let mut told = client.changes("told");
-    let term = take(&client, "told").await;
+async fn check_change_notifications(url: &str) {
+    let client = connect_and_open(url, "told").await;
+    let mut changes = client.changes("told");
+    let term = take_ownership(&client, "told").await;
     let mut number = 0;
     // The subscription takes a moment to become active.
-    let first = async {
+    let first_notification = async {
         loop {
-            let done = client.call("told", append(term, number)).await;
-            assert_eq!(done, Ok(Reply::Done));
+            let reply = client.call("told", append_request(term, number)).await;
+            assert_eq!(reply, Ok(Reply::Done));
             number += 1;
-            if tokio::time::timeout(Duration::from_millis(200), told.changed())
+            if tokio::time::timeout(Duration::from_millis(200), changes.changed())
                 .await
                 .is_ok()
             {
@@ -146,21 +152,28 @@ async fn changes_are_told(url: &str) {
             }
         }
     };
-    tokio::time::timeout(wait_timeout(), first).await.unwrap();
+    tokio::time::timeout(wait_timeout(), first_notification)
+        .await
+        .unwrap();
     tokio::time::sleep(Duration::from_millis(300)).await;
-    told.borrow_and_update();
-    let seen = look(&client, "told").await;
+    changes.borrow_and_update();
+    let seen = read_log_version(&client, "told").await;
     assert_eq!(
         client
             .call("told", Request::Resign { term: seen.term })
             .await,
         Ok(Reply::Done)
     );
-    let changed = tokio::time::timeout(wait_timeout(), told.changed()).await;
+    let changed = tokio::time::timeout(wait_timeout(), changes.changed()).await;
     changed.expect("told of it").unwrap();
 }
 
-async fn what_was_acknowledged_outlives(client: &Client, log: &str, term: u64, before: u64) {
+async fn assert_acknowledged_blocks_survive(
+    client: &Client,
+    log: &str,
+    term: u64,
+    acknowledged: u64,
+) {
     let Reply::Blocks(blocks) = wait_for_reply(
         client,
         log,
@@ -173,80 +186,86 @@ async fn what_was_acknowledged_outlives(client: &Client, log: &str, term: u64, b
     else {
         panic!("no blocks");
     };
-    assert!(blocks.len() as u64 >= before);
+    assert!(blocks.len() as u64 >= acknowledged);
     assert_eq!(
-        blocks[before as usize - 1],
-        format!("block {} of {term}", before - 1)
+        blocks[acknowledged as usize - 1],
+        format!("block {} of {term}", acknowledged - 1)
     );
     let next = blocks.len() as u64;
     assert_eq!(
-        wait_for_reply(client, log, append(term, next)).await,
+        wait_for_reply(client, log, append_request(term, next)).await,
         Reply::Done
     );
 }
 
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn etcd_keeps_the_contract() {
+async fn etcd_conforms_to_the_store_contract() {
     let etcd = Etcd::start(&[]);
-    keeps_the_contract(&etcd.url()).await;
-    changes_are_told(&etcd.url()).await;
-    a_lost_reply_is_unknown(&etcd.url(), etcd.port).await;
+    check_contract(&etcd.url()).await;
+    check_change_notifications(&etcd.url()).await;
+    check_lost_reply_has_unknown_outcome(&etcd.url(), etcd.port).await;
 }
 
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn postgres_keeps_the_contract() {
+async fn postgres_conforms_to_the_store_contract() {
     let postgres = Postgres::start("");
-    keeps_the_contract(&postgres.url()).await;
-    changes_are_told(&postgres.url()).await;
-    a_lost_reply_is_unknown(&postgres.url(), postgres.port).await;
+    check_contract(&postgres.url()).await;
+    check_change_notifications(&postgres.url()).await;
+    check_lost_reply_has_unknown_outcome(&postgres.url(), postgres.port).await;
 }
 
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn etcd_is_killed() {
+async fn acknowledged_blocks_survive_an_etcd_crash() {
     let mut etcd = Etcd::start(&[]);
-    let client = opened(&etcd.url(), "killed").await;
-    let term = take(&client, "killed").await;
+    let client = connect_and_open(&etcd.url(), "killed").await;
+    let term = take_ownership(&client, "killed").await;
     for number in 0..20 {
         assert_eq!(
-            client.call("killed", append(term, number)).await,
+            client.call("killed", append_request(term, number)).await,
             Ok(Reply::Done)
         );
     }
     etcd.kill();
-    let gone = client.call("killed", append(term, 20)).await.unwrap_err();
-    assert!(gone.is_unknown(), "{gone}");
-    etcd.run();
-    what_was_acknowledged_outlives(&client, "killed", term, 20).await;
+    let failure = client
+        .call("killed", append_request(term, 20))
+        .await
+        .unwrap_err();
+    assert!(failure.is_unknown(), "{failure}");
+    etcd.launch();
+    assert_acknowledged_blocks_survive(&client, "killed", term, 20).await;
 }
 
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn postgres_is_killed() {
+async fn acknowledged_blocks_survive_a_postgres_crash() {
     let postgres = Postgres::start("");
-    let client = opened(&postgres.url(), "killed").await;
-    let term = take(&client, "killed").await;
+    let client = connect_and_open(&postgres.url(), "killed").await;
+    let term = take_ownership(&client, "killed").await;
     for number in 0..20 {
         assert_eq!(
-            client.call("killed", append(term, number)).await,
+            client.call("killed", append_request(term, number)).await,
             Ok(Reply::Done)
         );
     }
     postgres.kill();
-    let gone = client.call("killed", append(term, 20)).await.unwrap_err();
-    assert!(gone.is_unknown(), "{gone}");
-    postgres.run();
-    what_was_acknowledged_outlives(&client, "killed", term, 20).await;
+    let failure = client
+        .call("killed", append_request(term, 20))
+        .await
+        .unwrap_err();
+    assert!(failure.is_unknown(), "{failure}");
+    postgres.launch();
+    assert_acknowledged_blocks_survive(&client, "killed", term, 20).await;
 }
 
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn etcd_without_space_says_so_and_is_read() {
+async fn full_etcd_reports_no_space_and_still_serves_reads() {
     let etcd = Etcd::start(&["--quota-backend-bytes", "4000000"]);
-    let client = opened(&etcd.url(), "full").await;
-    let term = take(&client, "full").await;
+    let client = connect_and_open(&etcd.url(), "full").await;
+    let term = take_ownership(&client, "full").await;
     let mut number = 0;
     let failure = loop {
         let block = Bytes::from(vec![7; 500_000]);
@@ -268,8 +287,8 @@ async fn etcd_without_space_says_so_and_is_read() {
         assert!(number < 100);
     };
     assert!(matches!(failure, Failure::NoSpace(_)), "{failure}");
-    assert_eq!(look(&client, "full").await.next, number);
-    assert!(!blocks(&client, "full").await.is_empty());
+    assert_eq!(read_log_version(&client, "full").await.next, number);
+    assert!(!read_all_blocks(&client, "full").await.is_empty());
     let beat = client
         .call("full", Request::Beat { term })
         .await
@@ -279,10 +298,10 @@ async fn etcd_without_space_says_so_and_is_read() {
 
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn etcd_refuses_what_is_too_large_and_who_may_not() {
+async fn etcd_rejects_large_requests_foreign_logs_and_bad_credentials() {
     let etcd = Etcd::start(&["--max-request-bytes", "100000"]);
-    let client = opened(&etcd.url(), "large").await;
-    let term = take(&client, "large").await;
+    let client = connect_and_open(&etcd.url(), "large").await;
+    let term = take_ownership(&client, "large").await;
     let block = Bytes::from(vec![7; 200_000]);
     let failure = client
         .call(
@@ -297,34 +316,39 @@ async fn etcd_refuses_what_is_too_large_and_who_may_not() {
     let failure = failure.unwrap_err();
     assert!(matches!(failure, Failure::TooLarge(_)), "{failure}");
 
-    etcd.ctl(&["put", "test/other/format", "diwan-log 2"]);
+    etcd.etcdctl(&["put", "test/other/format", "diwan-log 2"]);
     let failure = client.open("other").await.unwrap_err();
     assert!(
-        matches!(&failure, Failure::Foreign(what) if what.contains("diwan-log 2")),
+        matches!(&failure, Failure::Foreign(message) if message.contains("diwan-log 2")),
         "{failure}"
     );
 
-    etcd.ctl(&["user", "add", "root:secret"]);
-    etcd.ctl(&["user", "grant-role", "root", "root"]);
-    etcd.ctl(&["auth", "enable"]);
+    etcd.etcdctl(&["user", "add", "root:secret"]);
+    etcd.etcdctl(&["user", "grant-role", "root", "root"]);
+    etcd.etcdctl(&["auth", "enable"]);
     let failure = client.call("large", Request::Look).await.unwrap_err();
     assert!(matches!(failure, Failure::Denied(_)), "{failure}");
-    let wrong = format!("etcd://root:wrong@127.0.0.1:{}/test", etcd.port);
-    let failure = connect(&wrong)
+    let wrong_password_url = format!("etcd://root:wrong@127.0.0.1:{}/test", etcd.port);
+    let failure = connect_client(&wrong_password_url)
         .await
         .unwrap()
         .open("large")
         .await
         .unwrap_err();
     assert!(matches!(failure, Failure::Denied(_)), "{failure}");
-    let right = format!("etcd://root:secret@127.0.0.1:{}/test", etcd.port);
-    assert_eq!(look(&opened(&right, "large").await, "large").await.next, 0);
+    let valid_url = format!("etcd://root:secret@127.0.0.1:{}/test", etcd.port);
+    assert_eq!(
+        read_log_version(&connect_and_open(&valid_url, "large").await, "large")
+            .await
+            .next,
+        0
+    );
 }
 
 /// When its token expires, the client logs in again and the request succeeds.
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn etcd_with_tokens_that_end_is_logged_in_to_again() {
+async fn client_logs_in_again_when_its_etcd_token_expires() {
     let directory = tempfile::tempdir().unwrap();
     let (private, public) = (
         directory.path().join("private.pem"),
@@ -336,35 +360,35 @@ async fn etcd_with_tokens_that_end_is_logged_in_to_again() {
         &["rsa", "-in", private, "-pubout", "-out", public],
     ] {
         let mut openssl = std::process::Command::new("openssl");
-        let done = openssl.args(arguments).output().unwrap();
-        assert!(done.status.success(), "{done:?}");
+        let output = openssl.args(arguments).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
     }
     let token = format!("jwt,pub-key={public},priv-key={private},sign-method=RS256,ttl=2s");
     let etcd = Etcd::start(&["--auth-token", &token]);
-    etcd.ctl(&["user", "add", "root:secret"]);
-    etcd.ctl(&["user", "grant-role", "root", "root"]);
-    etcd.ctl(&["auth", "enable"]);
+    etcd.etcdctl(&["user", "add", "root:secret"]);
+    etcd.etcdctl(&["user", "grant-role", "root", "root"]);
+    etcd.etcdctl(&["auth", "enable"]);
     let url = format!("etcd://root:secret@127.0.0.1:{}/test", etcd.port);
-    let client = opened(&url, "log").await;
-    let term = take(&client, "log").await;
+    let client = connect_and_open(&url, "log").await;
+    let term = take_ownership(&client, "log").await;
     for number in 0..3 {
         tokio::time::sleep(Duration::from_millis(2100)).await;
-        let appended = client.call("log", append(term, number)).await;
+        let appended = client.call("log", append_request(term, number)).await;
         assert_eq!(appended, Ok(Reply::Done));
     }
     // A change to any user also invalidates the token.
-    etcd.ctl(&["--user", "root:secret", "user", "add", "other:one"]);
-    let appended = client.call("log", append(term, 3)).await;
+    etcd.etcdctl(&["--user", "root:secret", "user", "add", "other:one"]);
+    let appended = client.call("log", append_request(term, 3)).await;
     assert_eq!(appended, Ok(Reply::Done));
 }
 
 /// CockroachDB uses 64 bits for `integer` and a decimal for a sum of integers.
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn postgres_may_have_other_types_of_numbers() {
+async fn postgres_tables_may_use_bigint_or_numeric_columns() {
     let postgres = Postgres::start("");
     for (schema, number) in [("wide", "bigint"), ("decimal", "numeric")] {
-        postgres.sql(&format!(
+        postgres.run_sql(&format!(
             "CREATE SCHEMA {schema};
              CREATE TABLE {schema}.head (log text PRIMARY KEY, term {number} NOT NULL, beat {number} NOT NULL,
                next {number} NOT NULL, owner text, snapshot text);
@@ -375,105 +399,124 @@ async fn postgres_may_have_other_types_of_numbers() {
              CREATE TABLE {schema}.format (one boolean PRIMARY KEY, version {number} NOT NULL);
              INSERT INTO {schema}.format VALUES (true, 1)"
         ));
-        keeps_the_contract(&format!("{}&schema={schema}", postgres.url())).await;
+        check_contract(&format!("{}&schema={schema}", postgres.url())).await;
     }
 }
 
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn what_an_administrator_is_asked_to_run_is_enough() {
+async fn sql_suggested_in_the_privilege_error_sets_up_the_schema() {
     let postgres = Postgres::start("");
-    postgres.sql("CREATE ROLE \"node-1\" LOGIN");
+    postgres.run_sql("CREATE ROLE \"node-1\" LOGIN");
     let url = postgres.url().replace("postgres@", "node-1@");
-    let failure = connect(&url).await.map(drop).unwrap_err().to_string();
+    let failure = connect_client(&url)
+        .await
+        .map(drop)
+        .unwrap_err()
+        .to_string();
     let (_, sql) = failure
         .split_once("ask a database administrator to run:\n")
         .unwrap();
-    postgres.sql(sql);
-    keeps_the_contract(&url).await;
+    postgres.run_sql(sql);
+    check_contract(&url).await;
 }
 
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn a_pooler_that_shares_connections_is_refused() {
+async fn transaction_pooler_is_rejected_and_session_pooler_works() {
     let postgres = Postgres::start("");
     let transaction = PgBouncer::start(&postgres, "transaction");
-    let failure = connect(&transaction.url()).await.map(drop).unwrap_err();
+    let failure = connect_client(&transaction.url())
+        .await
+        .map(drop)
+        .unwrap_err();
     assert!(
         failure.to_string().contains("pool_mode = session"),
         "{failure}"
     );
     let session = PgBouncer::start(&postgres, "session");
-    keeps_the_contract(&session.url()).await;
+    check_contract(&session.url()).await;
 }
 
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn postgres_that_would_lose_writes_is_refused() {
-    let unsafe_one = Postgres::start("fsync = off\n");
-    let failure = connect(&unsafe_one.url()).await.map(drop).unwrap_err();
+async fn unsafe_or_inaccessible_postgres_is_rejected() {
+    let without_fsync = Postgres::start("fsync = off\n");
+    let failure = connect_client(&without_fsync.url())
+        .await
+        .map(drop)
+        .unwrap_err();
     assert!(failure.to_string().contains("fsync = off"), "{failure}");
-    drop(unsafe_one);
+    drop(without_fsync);
 
     let postgres = Postgres::start("password_encryption = 'scram-sha-256'\n");
-    let client = opened(&postgres.url(), "log").await;
-    let term = take(&client, "log").await;
-    postgres.sql("CREATE ROLE guest LOGIN PASSWORD 'right'");
+    let client = connect_and_open(&postgres.url(), "log").await;
+    let term = take_ownership(&client, "log").await;
+    postgres.run_sql("CREATE ROLE guest LOGIN PASSWORD 'right'");
     let guest = postgres.url().replace("postgres@", "guest:right@");
-    let failure = connect(&guest).await.map(drop).unwrap_err();
+    let failure = connect_client(&guest).await.map(drop).unwrap_err();
     assert!(matches!(failure, Failure::Denied(_)), "{failure}");
-    let other = format!("{guest}&schema=other");
-    let failure = connect(&other).await.map(drop).unwrap_err();
+    let other_schema_url = format!("{guest}&schema=other");
+    let failure = connect_client(&other_schema_url)
+        .await
+        .map(drop)
+        .unwrap_err();
     assert!(
         failure
             .to_string()
             .contains("CREATE SCHEMA IF NOT EXISTS other"),
         "{failure}"
     );
-    let nowhere = postgres.url().replace("/postgres?", "/nowhere?");
-    let failure = connect(&nowhere).await.map(drop).unwrap_err();
+    let missing_database_url = postgres.url().replace("/postgres?", "/nowhere?");
+    let failure = connect_client(&missing_database_url)
+        .await
+        .map(drop)
+        .unwrap_err();
     assert!(matches!(failure, Failure::Denied(_)), "{failure}");
 
-    postgres.sql("ALTER DATABASE postgres SET default_transaction_read_only = on");
-    postgres.sql(
+    postgres.run_sql("ALTER DATABASE postgres SET default_transaction_read_only = on");
+    postgres.run_sql(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'diwan'",
     );
     // Retry until the client has noticed that its connections are closed.
     let failure = eventually_value_async(
-        async || client.call("log", append(term, 0)).await,
+        async || client.call("log", append_request(term, 0)).await,
         |reply| !matches!(reply, Err(Failure::Unknown(_))),
     )
     .await
     .unwrap_err();
     assert!(matches!(failure, Failure::ReadOnly(_)), "{failure}");
-    let failure = connect(&postgres.url()).await.map(drop).unwrap_err();
+    let failure = connect_client(&postgres.url()).await.map(drop).unwrap_err();
     assert!(matches!(failure, Failure::ReadOnly(_)), "{failure}");
-    postgres.sql("ALTER DATABASE postgres RESET default_transaction_read_only");
+    postgres.run_sql("ALTER DATABASE postgres RESET default_transaction_read_only");
     assert_eq!(
-        wait_for_reply(&client, "log", append(term, 0)).await,
+        wait_for_reply(&client, "log", append_request(term, 0)).await,
         Reply::Done
     );
 
-    let hba = postgres.data().join("pg_hba.conf");
+    let hba = postgres.data_directory().join("pg_hba.conf");
     std::fs::write(
         &hba,
         "host all guest 127.0.0.1/32 scram-sha-256\nhost all all 127.0.0.1/32 trust\n",
     )
     .unwrap();
-    postgres.sql("SELECT pg_reload_conf()");
-    let wrong = postgres.url().replace("postgres@", "guest:wrong@");
+    postgres.run_sql("SELECT pg_reload_conf()");
+    let wrong_password_url = postgres.url().replace("postgres@", "guest:wrong@");
     // The server reloads its configuration asynchronously.
-    let failure = eventually_async("a rejected login", async || connect(&wrong).await.err()).await;
+    let failure = eventually_async("a rejected login", async || {
+        connect_client(&wrong_password_url).await.err()
+    })
+    .await;
     assert!(matches!(failure, Failure::Denied(_)), "{failure}");
 
-    postgres.sql("UPDATE diwan.format SET version = 2");
-    let failure = connect(&postgres.url()).await.map(drop).unwrap_err();
+    postgres.run_sql("UPDATE diwan.format SET version = 2");
+    let failure = connect_client(&postgres.url()).await.map(drop).unwrap_err();
     assert!(matches!(failure, Failure::Foreign(_)), "{failure}");
 }
 
 /// Writes a CA to `ca.pem`, an unrelated CA to `other.pem`, and a certificate for 127.0.0.1 signed
 /// by the first.
-fn certificates(directory: &std::path::Path) {
+fn write_certificates(directory: &std::path::Path) {
     let write = |name: &str, text: String| std::fs::write(directory.join(name), text).unwrap();
     let authority = |name: &str| {
         let key = KeyPair::generate().unwrap();
@@ -495,35 +538,45 @@ fn certificates(directory: &std::path::Path) {
 
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn etcd_over_tls() {
+async fn etcd_tls_connection_verifies_the_server_certificate() {
     let files = tempfile::tempdir().unwrap();
-    certificates(files.path());
+    write_certificates(files.path());
     let file = |name: &str| files.path().join(name).to_string_lossy().into_owned();
     let certificate = format!("--cert-file={}", file("node.pem"));
     let key = format!("--key-file={}", file("node.key"));
     let etcd = Etcd::start(&[&certificate, &key]);
     let url = |ca: &str| format!("etcds://127.0.0.1:{}/test?ca={}", etcd.port, file(ca));
-    let client = opened(&url("ca.pem"), "tls").await;
-    let term = take(&client, "tls").await;
-    assert_eq!(client.call("tls", append(term, 0)).await, Ok(Reply::Done));
-    let failure = connect(&url("other.pem")).await.unwrap().open("tls").await;
+    let client = connect_and_open(&url("ca.pem"), "tls").await;
+    let term = take_ownership(&client, "tls").await;
+    assert_eq!(
+        client.call("tls", append_request(term, 0)).await,
+        Ok(Reply::Done)
+    );
+    let failure = connect_client(&url("other.pem"))
+        .await
+        .unwrap()
+        .open("tls")
+        .await;
     let failure = failure.unwrap_err().to_string();
     assert!(failure.contains("certificate"), "{failure}");
-    let failure = connect(&url("missing.pem")).await.map(drop).unwrap_err();
+    let failure = connect_client(&url("missing.pem"))
+        .await
+        .map(drop)
+        .unwrap_err();
     assert!(failure.to_string().contains("missing.pem"), "{failure}");
 }
 
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn postgres_over_tls() {
+async fn postgres_tls_verification_follows_sslmode() {
     let postgres = Postgres::start("");
-    let files = postgres.data();
-    certificates(&files);
-    postgres.own("node.key");
-    postgres.sql("ALTER SYSTEM SET ssl_cert_file = 'node.pem'");
-    postgres.sql("ALTER SYSTEM SET ssl_key_file = 'node.key'");
-    postgres.sql("ALTER SYSTEM SET ssl = on");
-    postgres.sql("SELECT pg_reload_conf()");
+    let files = postgres.data_directory();
+    write_certificates(&files);
+    postgres.restrict_to_server_user("node.key");
+    postgres.run_sql("ALTER SYSTEM SET ssl_cert_file = 'node.pem'");
+    postgres.run_sql("ALTER SYSTEM SET ssl_key_file = 'node.key'");
+    postgres.run_sql("ALTER SYSTEM SET ssl = on");
+    postgres.run_sql("SELECT pg_reload_conf()");
     let base = postgres.url();
     let base = base.split('?').next().unwrap().to_owned();
     let url = |mode: &str, ca: &str| {
@@ -532,17 +585,20 @@ async fn postgres_over_tls() {
     };
     // The server reloads its configuration asynchronously.
     let client = eventually_async("a TLS connection", async || {
-        connect(&url("verify-full", "ca.pem")).await
+        connect_client(&url("verify-full", "ca.pem")).await
     })
     .await;
     client.open("tls").await.unwrap();
-    let term = take(&client, "tls").await;
-    assert_eq!(client.call("tls", append(term, 0)).await, Ok(Reply::Done));
+    let term = take_ownership(&client, "tls").await;
+    assert_eq!(
+        client.call("tls", append_request(term, 0)).await,
+        Ok(Reply::Done)
+    );
     let encrypted = "SELECT count(*) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) \
                      WHERE application_name = 'diwan' AND ssl";
-    assert_ne!(postgres.sql(encrypted).trim(), "0");
+    assert_ne!(postgres.run_sql(encrypted).trim(), "0");
     for mode in ["verify-full", "verify-ca", "require"] {
-        let failure = connect(&url(mode, "other.pem"))
+        let failure = connect_client(&url(mode, "other.pem"))
             .await
             .map(drop)
             .unwrap_err();
@@ -552,16 +608,23 @@ async fn postgres_over_tls() {
         );
     }
     // The certificate contains only the IP address, not `localhost`.
-    let named = base.replace("127.0.0.1", "localhost");
-    let named = |mode: &str| {
+    let url_by_host_name = base.replace("127.0.0.1", "localhost");
+    let url_by_host_name = |mode: &str| {
         format!(
-            "{named}?sslmode={mode}&sslrootcert={}",
+            "{url_by_host_name}?sslmode={mode}&sslrootcert={}",
             files.join("ca.pem").display()
         )
     };
-    connect(&named("verify-ca")).await.map(drop).unwrap();
-    assert!(connect(&named("verify-full")).await.is_err());
-    connect(&format!("{base}?sslmode=require"))
+    connect_client(&url_by_host_name("verify-ca"))
+        .await
+        .map(drop)
+        .unwrap();
+    assert!(
+        connect_client(&url_by_host_name("verify-full"))
+            .await
+            .is_err()
+    );
+    connect_client(&format!("{base}?sslmode=require"))
         .await
         .map(drop)
         .unwrap();
@@ -570,17 +633,19 @@ async fn postgres_over_tls() {
 /// A log that is copied to the other store and back is unchanged and continues with higher terms.
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
-async fn a_log_is_copied_there_and_back() {
+async fn log_copied_between_stores_and_back_is_unchanged() {
     let (etcd, postgres) = (Etcd::start(&[]), Postgres::start(""));
-    let (one, other) = (
-        connect(&etcd.url()).await.unwrap(),
-        connect(&postgres.url()).await.unwrap(),
+    let (etcd_client, postgres_client) = (
+        connect_client(&etcd.url()).await.unwrap(),
+        connect_client(&postgres.url()).await.unwrap(),
     );
-    let back = connect(&format!("{}-back", etcd.url())).await.unwrap();
+    let return_client = connect_client(&format!("{}-back", etcd.url()))
+        .await
+        .unwrap();
     for with_snapshot in [false, true] {
         let log = if with_snapshot { "with" } else { "without" };
-        one.open(log).await.unwrap();
-        let term = take(&one, log).await;
+        etcd_client.open(log).await.unwrap();
+        let term = take_ownership(&etcd_client, log).await;
         let mut position = Position::beginning(log);
         for number in 0..20 {
             let block = Block {
@@ -597,7 +662,7 @@ async fn a_log_is_copied_there_and_back() {
                 number,
                 block: bytes,
             };
-            assert_eq!(one.call(log, append).await, Ok(Reply::Done));
+            assert_eq!(etcd_client.call(log, append).await, Ok(Reply::Done));
             position = Position::after(&block, checksum);
             if number == 9 && with_snapshot {
                 let id = (term << 20) + 1;
@@ -615,45 +680,53 @@ async fn a_log_is_copied_there_and_back() {
                     piece: 0,
                     data,
                 };
-                assert_eq!(one.call(log, put).await, Ok(Reply::Done));
+                assert_eq!(etcd_client.call(log, put).await, Ok(Reply::Done));
                 let seal = Request::Seal {
                     term,
                     over: None,
                     snapshot: snapshot.to_string(),
                 };
-                assert_eq!(one.call(log, seal).await, Ok(Reply::Done));
+                assert_eq!(etcd_client.call(log, seal).await, Ok(Reply::Done));
             }
         }
         // The owner crashed without resigning.
-        let there = copy(&one, &other, log).await.unwrap();
+        let first_copy = copy(&etcd_client, &postgres_client, log).await.unwrap();
         assert_eq!(
-            (there.index, there.blocks),
+            (first_copy.index, first_copy.blocks),
             (60, if with_snapshot { 10 } else { 20 })
         );
         assert!(matches!(
-            copy(&one, &other, log).await,
+            copy(&etcd_client, &postgres_client, log).await,
             Err(CopyError::Exists)
         ));
-        let again = copy(&other, &back, log).await.unwrap();
-        assert_eq!(again, there);
-        let seen = look(&back, log).await;
+        let second_copy = copy(&postgres_client, &return_client, log).await.unwrap();
+        assert_eq!(second_copy, first_copy);
+        let seen = read_log_version(&return_client, log).await;
         assert_eq!(seen.next, 20);
-        let later = take(&back, log).await;
-        assert!(later > take(&other, log).await && later > term);
-        assert_eq!(back.call(log, append(later, 20)).await, Ok(Reply::Done));
-        assert_eq!(back.call(log, append(term, 21)).await, Ok(Reply::Refused));
+        let later_term = take_ownership(&return_client, log).await;
+        assert!(later_term > take_ownership(&postgres_client, log).await && later_term > term);
+        assert_eq!(
+            return_client
+                .call(log, append_request(later_term, 20))
+                .await,
+            Ok(Reply::Done)
+        );
+        assert_eq!(
+            return_client.call(log, append_request(term, 21)).await,
+            Ok(Reply::Refused)
+        );
     }
     // A log with a live owner must not be copied.
-    one.open("live").await.unwrap();
-    let term = take(&one, "live").await;
+    etcd_client.open("live").await.unwrap();
+    let term = take_ownership(&etcd_client, "live").await;
     let beats = async {
         loop {
-            let _ = one.call("live", Request::Beat { term }).await;
+            let _ = etcd_client.call("live", Request::Beat { term }).await;
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
     let copied = tokio::select! {
-        copied = copy(&one, &other, "live") => copied,
+        copied = copy(&etcd_client, &postgres_client, "live") => copied,
         () = beats => unreachable!(),
     };
     assert!(matches!(copied, Err(CopyError::Owned { .. })), "{copied:?}");

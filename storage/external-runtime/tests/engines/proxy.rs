@@ -10,12 +10,12 @@ use tokio::task::JoinSet;
 #[derive(Clone, Default)]
 pub(crate) struct Proxy {
     pub(crate) port: u16,
-    pub(crate) swallows: Arc<AtomicBool>,
+    pub(crate) drops_responses: Arc<AtomicBool>,
     connections: Arc<Mutex<JoinSet<()>>>,
 }
 
 impl Proxy {
-    pub(crate) async fn start(to: u16) -> Self {
+    pub(crate) async fn start(store_port: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy = Self {
             port: listener.local_addr().unwrap().port(),
@@ -24,34 +24,41 @@ impl Proxy {
         let serving = proxy.clone();
         tokio::spawn(async move {
             loop {
-                let (near, _) = listener.accept().await.unwrap();
-                let far = TcpStream::connect(("127.0.0.1", to)).await.unwrap();
-                let handing = hand_on(near, far, serving.swallows.clone());
-                serving.connections.lock().unwrap().spawn(handing);
+                let (client, _) = listener.accept().await.unwrap();
+                let store = TcpStream::connect(("127.0.0.1", store_port)).await.unwrap();
+                let forwarding = forward_connection(client, store, serving.drops_responses.clone());
+                serving.connections.lock().unwrap().spawn(forwarding);
             }
         });
         proxy
     }
 
     /// Closes all connections. New connections work normally.
-    pub(crate) fn cut(&self) {
+    pub(crate) fn close_connections(&self) {
         self.connections.lock().unwrap().abort_all();
-        self.swallows.store(false, SeqCst);
+        self.drops_responses.store(false, SeqCst);
     }
 }
 
-async fn hand_on(mut near: TcpStream, mut far: TcpStream, swallows: Arc<AtomicBool>) {
-    let ((mut near_in, mut near_out), (mut far_in, mut far_out)) = (near.split(), far.split());
-    let back = async {
+async fn forward_connection(
+    mut client: TcpStream,
+    mut store: TcpStream,
+    drops_responses: Arc<AtomicBool>,
+) {
+    let ((mut client_in, mut client_out), (mut store_in, mut store_out)) =
+        (client.split(), store.split());
+    let forward_responses = async {
         let mut buffer = [0; 4096];
-        while let Ok(bytes @ 1..) = far_in.read(&mut buffer).await {
-            if !swallows.load(SeqCst) && near_out.write_all(&buffer[..bytes]).await.is_err() {
+        while let Ok(bytes @ 1..) = store_in.read(&mut buffer).await {
+            if !drops_responses.load(SeqCst)
+                && client_out.write_all(&buffer[..bytes]).await.is_err()
+            {
                 break;
             }
         }
     };
     tokio::select! {
-        _ = tokio::io::copy(&mut near_in, &mut far_out) => {}
-        () = back => {}
+        _ = tokio::io::copy(&mut client_in, &mut store_out) => {}
+        () = forward_responses => {}
     }
 }

@@ -13,7 +13,7 @@ use diwan_raft::{
 struct Member {
     id: PeerId,
     raft: Option<Raft>,
-    lives: u64,
+    incarnation: u64,
     initial: Configuration,
     /// Settings that differ from the defaults, as `name=value`.
     options: Vec<String>,
@@ -28,42 +28,42 @@ struct Member {
     holds_writes: bool,
     /// Whether the disk is full. Entries are then held, but terms and votes are written.
     is_full: bool,
-    held: Vec<diwan_raft::Write>,
-    /// Whether snapshot fetches are held until the `fetched` command.
+    held_writes: Vec<diwan_raft::Write>,
+    /// Whether snapshot fetches are held until the `finish_fetch` command.
     holds_fetch: bool,
     fetch: Option<Fetch>,
 }
 
 #[derive(Default)]
-pub(crate) struct World {
+pub(crate) struct TestCluster {
     /// Enabled seeded bugs.
     #[cfg(feature = "seeded-bugs")]
     pub(crate) bugs: diwan_raft::seeded_bugs::Bugs,
     /// First invariant violation found by the external checks.
-    pub(crate) wrong: Option<String>,
+    pub(crate) violation: Option<String>,
     /// Each applied entry by index, with the member that applied it first.
     applied: BTreeMap<u64, (u16, Entry)>,
     /// Members of other groups, which are exempt from the checks.
-    others: BTreeSet<u16>,
+    foreign_members: BTreeSet<u16>,
     /// Leader of each term.
     leaders: BTreeMap<u64, u16>,
     now_ms: u64,
     members: BTreeMap<u16, Member>,
     /// Messages in flight, each with its sender.
-    way: Vec<(u16, Outgoing)>,
-    cut: BTreeSet<(u16, u16)>,
+    in_flight: Vec<(u16, Outgoing)>,
+    cut_links: BTreeSet<(u16, u16)>,
     /// Number of messages sent since the last `traffic` command.
-    sent: usize,
+    messages_sent: usize,
     quiet: bool,
     /// Whether messages are printed as they arrive.
-    shows: bool,
+    prints_messages: bool,
 }
 
-fn peer(name: u16) -> PeerId {
+fn peer_id(name: u16) -> PeerId {
     PeerId::new("m", name)
 }
 
-fn numbers(words: &str) -> Vec<u16> {
+fn parse_member_names(words: &str) -> Vec<u16> {
     words
         .split(',')
         .filter(|word| !word.is_empty())
@@ -71,70 +71,74 @@ fn numbers(words: &str) -> Vec<u16> {
         .collect()
 }
 
-fn configuration(voters: &str, learners: &str) -> Configuration {
-    let peers = |words: &str| numbers(words).into_iter().map(peer).collect();
+fn parse_configuration(voters: &str, learners: &str) -> Configuration {
+    let peers = |words: &str| parse_member_names(words).into_iter().map(peer_id).collect();
     Configuration {
         learners: peers(learners),
         ..Configuration::of(peers(voters))
     }
 }
 
-impl World {
+impl TestCluster {
     /// Executes a command and returns its output.
-    pub(crate) fn run(&mut self, command: &str) -> String {
+    pub(crate) fn run_command(&mut self, command: &str) -> String {
         let words: Vec<&str> = command.split_whitespace().collect();
         let mut out = String::new();
-        let number = |at: usize| words.get(at).map_or(0, |word| word.parse::<u16>().unwrap());
+        let number = |index: usize| {
+            words
+                .get(index)
+                .map_or(0, |word| word.parse::<u16>().unwrap())
+        };
         match words[0] {
             "group" => {
-                for name in numbers(words[1]) {
-                    self.add(name, configuration(words[1], ""), &words[2..]);
+                for name in parse_member_names(words[1]) {
+                    self.add_member(name, parse_configuration(words[1], ""), &words[2..]);
                 }
             }
             "learner" => {
                 let name = number(1);
                 let voters: Vec<_> = self.members.keys().map(u16::to_string).collect();
-                let initial = configuration(&voters.join(","), words[1]);
+                let initial = parse_configuration(&voters.join(","), words[1]);
                 for member in self.members.values_mut() {
                     member.initial = initial.clone();
                 }
-                self.add(name, initial, &words[2..]);
+                self.add_member(name, initial, &words[2..]);
                 for name in self.members.keys().copied().collect::<Vec<_>>() {
-                    self.start(name);
+                    self.start_member(name);
                 }
             }
             "other" => {
-                self.others.insert(number(1));
-                self.add(number(1), configuration(words[1], ""), &words[2..]);
+                self.foreign_members.insert(number(1));
+                self.add_member(number(1), parse_configuration(words[1], ""), &words[2..]);
             }
-            "spare" => self.add(number(1), Configuration::default(), &words[2..]),
-            "priority" => self.give_priority(number(1), words[2]),
+            "spare" => self.add_member(number(1), Configuration::default(), &words[2..]),
+            "priority" => self.set_priority(number(1), words[2]),
             "clock" => self.member(number(1)).clock_permille = words[2].parse().unwrap(),
             "campaign" => {
                 // Advance the member's clock so that its election timer expires.
                 self.member(number(1)).ahead_ms += 2500;
                 let now_ms = self.now_ms;
-                let now = self.member(number(1)).clock(now_ms);
+                let now = self.member(number(1)).local_time(now_ms);
                 self.raft(number(1)).advance(now);
             }
-            "run" => self.settle(words[1].parse().unwrap(), &mut out),
+            "run" => self.advance_time(words[1].parse().unwrap(), &mut out),
             "propose" => match self.raft(number(1)).propose(words[2].to_owned().into()) {
-                Ok(id) => writeln!(out, "{} proposed as {}", words[2], at(id)).unwrap(),
+                Ok(id) => writeln!(out, "{} proposed as {}", words[2], format_log_id(id)).unwrap(),
                 Err(error) => writeln!(out, "{error}").unwrap(),
             },
             "read" => self.raft(number(1)).read_index(words[2].parse().unwrap()),
             "cut" => {
-                for a in numbers(words[1]) {
-                    for b in numbers(words[2]) {
-                        self.cut.insert((a, b));
+                for a in parse_member_names(words[1]) {
+                    for b in parse_member_names(words[2]) {
+                        self.cut_links.insert((a, b));
                         if words.get(3) != Some(&"oneway") {
-                            self.cut.insert((b, a));
+                            self.cut_links.insert((b, a));
                         }
                     }
                 }
             }
-            "heal" => self.cut.clear(),
-            "lose" => self.way.clear(),
+            "heal" => self.cut_links.clear(),
+            "lose" => self.in_flight.clear(),
             "handover" => self.raft(number(1)).hand_over(),
             "hold" => self.member(number(1)).holds_writes = true,
             "full" => self.member(number(1)).is_full = true,
@@ -142,7 +146,7 @@ impl World {
                 self.member(number(1)).is_full = false;
                 self.raft(number(1)).disk_full(false);
                 let member = self.member(number(1));
-                for write in std::mem::take(&mut member.held) {
+                for write in std::mem::take(&mut member.held_writes) {
                     member.persist(write);
                 }
             }
@@ -161,8 +165,8 @@ impl World {
                 let member = self.member(number(1));
                 let count = words.get(2).map(|count| count.parse().unwrap());
                 member.holds_writes = count.is_some();
-                let count = count.unwrap_or(member.held.len());
-                for write in member.held.drain(..count).collect::<Vec<_>>() {
+                let count = count.unwrap_or(member.held_writes.len());
+                for write in member.held_writes.drain(..count).collect::<Vec<_>>() {
                     member.persist(write);
                 }
             }
@@ -171,19 +175,19 @@ impl World {
                 let member = self.member(number(1));
                 member.holds_fetch = false;
                 if let Some(fetch) = member.fetch.take() {
-                    member.fetched(&fetch, words.get(2).copied(), &mut out);
+                    member.finish_fetch(&fetch, words.get(2).copied(), &mut out);
                 }
             }
             "crash" => {
                 let member = self.member(number(1));
                 member.raft = None;
                 member.fetch = None;
-                member.held.clear();
-                self.way.retain(|(from, _)| *from != number(1));
+                member.held_writes.clear();
+                self.in_flight.retain(|(from, _)| *from != number(1));
             }
-            "start" => self.start(number(1)),
+            "start" => self.start_member(number(1)),
             "change" => {
-                let mut target = configuration(words[2], words.get(3).copied().unwrap_or(""));
+                let mut target = parse_configuration(words[2], words.get(3).copied().unwrap_or(""));
                 // Use the members' full IDs, which include their priorities.
                 for peer in &mut target.peers {
                     if let Some(member) = self.members.get(&peer.port()) {
@@ -196,11 +200,11 @@ impl World {
             }
             "reset" => {
                 self.raft(number(1))
-                    .reset_peers(configuration(words[2], ""))
+                    .reset_peers(parse_configuration(words[2], ""))
                     .unwrap();
             }
             "transfer" => {
-                if let Err(error) = self.raft(number(1)).transfer_leader(&peer(number(2))) {
+                if let Err(error) = self.raft(number(1)).transfer_leader(&peer_id(number(2))) {
                     writeln!(out, "{error}").unwrap();
                 }
             }
@@ -214,31 +218,31 @@ impl World {
             }
             // Check that the group has a leader by now.
             "led" => {
-                let leads = |member: &Member| {
+                let is_leader = |member: &Member| {
                     let raft = member.raft.as_ref();
                     raft.is_some_and(|raft| raft.role() == Role::Leader)
                 };
-                if !self.members.values().any(leads) {
-                    self.is_wrong("no leader was elected".into());
+                if !self.members.values().any(is_leader) {
+                    self.record_violation("no leader was elected".into());
                 }
             }
             "quiet" => self.quiet = true,
             "loud" => self.quiet = false,
-            "show" => self.shows = true,
-            "hide" => self.shows = false,
-            "status" => self.status(&mut out),
+            "show" => self.prints_messages = true,
+            "hide" => self.prints_messages = false,
+            "status" => self.print_status(&mut out),
             "traffic" => {
                 writeln!(
                     out,
                     "{} messages since the last look",
-                    std::mem::take(&mut self.sent)
+                    std::mem::take(&mut self.messages_sent)
                 )
                 .unwrap();
             }
-            "progress" => self.progress(number(1), &mut out),
+            "progress" => self.print_progress(number(1), &mut out),
             other => panic!("no command {other}"),
         }
-        self.turns(&mut out);
+        self.process_all_members(&mut out);
         if self.quiet && !matches!(words[0], "status" | "progress") {
             String::new()
         } else {
@@ -246,13 +250,13 @@ impl World {
         }
     }
 
-    fn is_wrong(&mut self, what: String) {
-        self.wrong.get_or_insert(what);
+    fn record_violation(&mut self, description: String) {
+        self.violation.get_or_insert(description);
     }
 
     /// Checks election safety and state machine safety.
-    fn check(&mut self, name: u16, events: &[Event], apply: &[Entry]) {
-        if self.others.contains(&name) {
+    fn check_safety(&mut self, name: u16, events: &[Event], apply: &[Entry]) {
+        if self.foreign_members.contains(&name) {
             return;
         }
         for event in events {
@@ -262,30 +266,34 @@ impl World {
                 ..
             } = event
             {
-                let first = *self.leaders.entry(*term).or_insert(name);
-                if first != name {
-                    self.is_wrong(format!("{first} and {name} both lead term {term}"));
+                let first_member = *self.leaders.entry(*term).or_insert(name);
+                if first_member != name {
+                    self.record_violation(format!(
+                        "{first_member} and {name} both lead term {term}"
+                    ));
                 }
             }
         }
         for entry in apply {
-            let found = (name, entry.clone());
-            let (first, known) = self.applied.entry(entry.id.index).or_insert(found);
-            if known != entry {
-                let (first, known) = (*first, at(known.id));
-                let found = at(entry.id);
-                self.is_wrong(format!(
-                    "{name} applies {found} where {first} applied {known}"
+            let applied_entry = (name, entry.clone());
+            let (first_member, earlier_entry) =
+                self.applied.entry(entry.id.index).or_insert(applied_entry);
+            if earlier_entry != entry {
+                let (first_member, earlier_entry) =
+                    (*first_member, format_log_id(earlier_entry.id));
+                let applied_entry = format_log_id(entry.id);
+                self.record_violation(format!(
+                    "{name} applies {applied_entry} where {first_member} applied {earlier_entry}"
                 ));
             }
         }
     }
 
-    fn add(&mut self, name: u16, initial: Configuration, options: &[&str]) {
+    fn add_member(&mut self, name: u16, initial: Configuration, options: &[&str]) {
         let member = Member {
-            id: peer(name),
+            id: peer_id(name),
             raft: None,
-            lives: 0,
+            incarnation: 0,
             initial,
             options: options.iter().map(|word| (*word).to_owned()).collect(),
             clock_permille: 1000,
@@ -296,29 +304,29 @@ impl World {
             snapshot: None,
             holds_writes: false,
             is_full: false,
-            held: Vec::new(),
+            held_writes: Vec::new(),
             holds_fetch: false,
             fetch: None,
         };
         self.members.insert(name, member);
-        self.start(name);
+        self.start_member(name);
     }
 
-    fn give_priority(&mut self, name: u16, level: &str) {
-        let own: PeerId = format!("m:{name}::{level}").parse().unwrap();
+    fn set_priority(&mut self, name: u16, level: &str) {
+        let prioritized_id: PeerId = format!("m:{name}::{level}").parse().unwrap();
         for member in self.members.values_mut() {
-            for known in member
+            for voter in member
                 .initial
                 .peers
                 .iter_mut()
-                .filter(|known| **known == own)
+                .filter(|voter| **voter == prioritized_id)
             {
-                *known = own.clone();
+                *voter = prioritized_id.clone();
             }
         }
-        self.member(name).id = own;
+        self.member(name).id = prioritized_id;
         for name in self.members.keys().copied().collect::<Vec<_>>() {
-            self.start(name);
+            self.start_member(name);
         }
     }
 
@@ -330,21 +338,21 @@ impl World {
         self.member(name).raft.as_mut().expect("it is up")
     }
 
-    fn start(&mut self, name: u16) {
+    fn start_member(&mut self, name: u16) {
         let now_ms = self.now_ms;
         #[cfg(feature = "seeded-bugs")]
         let bugs = self.bugs;
         let member = self.member(name);
-        member.lives += 1;
+        member.incarnation += 1;
         let mut config = Config::new(member.id.clone(), member.initial.clone());
-        config.seed = u64::from(name) * 1000 + member.lives;
+        config.seed = u64::from(name) * 1000 + member.incarnation;
         config.clock_drift_permille = 10;
         #[cfg(feature = "seeded-bugs")]
         {
             config.bugs = bugs;
         }
         for option in &member.options {
-            configure(&mut config, option);
+            apply_option(&mut config, option);
         }
         let mut log = LogState {
             compacted: member.compacted,
@@ -376,17 +384,17 @@ impl World {
             log,
             snapshot: member.snapshot.clone(),
         };
-        let now = member.clock(now_ms);
+        let now = member.local_time(now_ms);
         member.raft = Some(Raft::new(config, start, now));
     }
 
     /// Advances time in steps of 10 ms. Each message takes one step to arrive.
-    fn settle(&mut self, ms: u64, out: &mut String) {
+    fn advance_time(&mut self, ms: u64, out: &mut String) {
         for _ in 0..ms / 10 {
             self.now_ms += 10;
-            for (from, message) in std::mem::take(&mut self.way) {
+            for (from, message) in std::mem::take(&mut self.in_flight) {
                 let to = message.to.port();
-                if self.cut.contains(&(from, to)) {
+                if self.cut_links.contains(&(from, to)) {
                     continue;
                 }
                 if let Some(raft) = self
@@ -394,12 +402,12 @@ impl World {
                     .get_mut(&to)
                     .and_then(|member| member.raft.as_mut())
                 {
-                    if self.shows {
-                        let (now_ms, said) = (self.now_ms, said(&message.body));
-                        writeln!(out, "{now_ms:>6} {from}->{to} {said}").unwrap();
+                    if self.prints_messages {
+                        let (now_ms, text) = (self.now_ms, describe_message(&message.body));
+                        writeln!(out, "{now_ms:>6} {from}->{to} {text}").unwrap();
                     }
-                    if let Err(error) = raft.step(&peer(from), message.token, message.body)
-                        && self.shows
+                    if let Err(error) = raft.step(&peer_id(from), message.token, message.body)
+                        && self.prints_messages
                     {
                         writeln!(out, "       {to} refuses: {error}").unwrap();
                     }
@@ -407,22 +415,22 @@ impl World {
             }
             let now_ms = self.now_ms;
             for member in self.members.values_mut() {
-                let now = member.clock(now_ms);
+                let now = member.local_time(now_ms);
                 if let Some(raft) = &mut member.raft {
                     raft.advance(now);
                 }
             }
-            self.turns(out);
+            self.process_all_members(out);
         }
     }
 
-    fn turns(&mut self, out: &mut String) {
+    fn process_all_members(&mut self, out: &mut String) {
         for name in self.members.keys().copied().collect::<Vec<_>>() {
-            self.turn(name, out);
+            self.process_ready(name, out);
         }
     }
 
-    fn turn(&mut self, name: u16, out: &mut String) {
+    fn process_ready(&mut self, name: u16, out: &mut String) {
         let now_ms = self.now_ms;
         loop {
             let member = self.members.get_mut(&name).unwrap();
@@ -432,7 +440,7 @@ impl World {
                 return;
             }
             for event in &ready.events {
-                if let Some(line) = describe(event) {
+                if let Some(line) = describe_event(event) {
                     writeln!(out, "{now_ms:>6} {name} {line}").unwrap();
                 }
             }
@@ -441,7 +449,7 @@ impl World {
                     writeln!(
                         out,
                         "{now_ms:>6} {name} applies {} {}",
-                        at(entry.id),
+                        format_log_id(entry.id),
                         String::from_utf8_lossy(data)
                     )
                     .unwrap();
@@ -501,38 +509,38 @@ impl World {
                 if member.holds_fetch {
                     member.fetch = Some(fetch)
                 } else {
-                    let mut said = String::new();
-                    member.fetched(&fetch, None, &mut said);
-                    for line in said.lines() {
+                    let mut text = String::new();
+                    member.finish_fetch(&fetch, None, &mut text);
+                    for line in text.lines() {
                         writeln!(out, "{now_ms:>6} {line}").unwrap();
                     }
                 }
             }
             if let Some(write) = ready.write {
-                member.write(write);
+                member.submit_write(write);
             }
-            self.check(name, &ready.events, &ready.apply);
-            self.sent += ready.messages.len();
-            self.way
+            self.check_safety(name, &ready.events, &ready.apply);
+            self.messages_sent += ready.messages.len();
+            self.in_flight
                 .extend(ready.messages.into_iter().map(|message| (name, message)));
         }
     }
 
     /// Prints a leader's replication progress for each follower.
-    fn progress(&self, name: u16, out: &mut String) {
+    fn print_progress(&self, name: u16, out: &mut String) {
         let raft = self.members[&name].raft.as_ref().unwrap();
         for peer in raft.status().peers {
-            let (port, matched, on_way) = (peer.peer.port(), peer.matched, peer.inflight);
+            let (port, matched, inflight) = (peer.peer.port(), peer.matched, peer.inflight);
             writeln!(
                 out,
-                "{port} {} holds {matched}, {on_way} on the way",
+                "{port} {} holds {matched}, {inflight} on the way",
                 peer.state
             )
             .unwrap();
         }
     }
 
-    fn status(&self, out: &mut String) {
+    fn print_status(&self, out: &mut String) {
         for (name, member) in &self.members {
             let Some(raft) = &member.raft else {
                 writeln!(out, "{name} is down").unwrap();
@@ -548,7 +556,7 @@ impl World {
                 "{name} {:?} term {} leader {leader} last {} stable {} committed {} of [{configuration}]{}",
                 status.role,
                 status.term,
-                at(status.last),
+                format_log_id(status.last),
                 status.stable,
                 status.committed,
                 if status.quiesced { " silent" } else { "" }
@@ -559,7 +567,7 @@ impl World {
 }
 
 /// Applies an option, which is either `lease` or a limit written as `name=value`.
-fn configure(config: &mut Config, option: &str) {
+fn apply_option(config: &mut Config, option: &str) {
     let Some((name, value)) = option.split_once('=') else {
         assert_eq!(option, "lease");
         config.lease_reads = true;
@@ -578,18 +586,18 @@ fn configure(config: &mut Config, option: &str) {
     }
 }
 
-fn said(body: &Body) -> String {
-    let yes = |yes: bool| if yes { "yes" } else { "no" };
+fn describe_message(body: &Body) -> String {
+    let yes_or_no = |yes_or_no: bool| if yes_or_no { "yes" } else { "no" };
     match body {
         Body::VoteRequest(vote) => {
             let kind = if vote.pre_vote { "pre-vote" } else { "vote" };
             format!(
                 "asks for a {kind} in term {}, log ends at {}",
                 vote.term,
-                at(vote.last)
+                format_log_id(vote.last)
             )
         }
-        Body::VoteResponse { term, granted } => format!("{}, term {term}", yes(*granted)),
+        Body::VoteResponse { term, granted } => format!("{}, term {term}", yes_or_no(*granted)),
         Body::AppendRequest(append) => {
             let kind = match (append.heartbeat, append.entries.len()) {
                 (true, _) => "heartbeat".to_owned(),
@@ -599,32 +607,38 @@ fn said(body: &Body) -> String {
             };
             format!(
                 "{kind} after {}, committed {}",
-                at(append.prev),
+                format_log_id(append.prev),
                 append.committed
             )
         }
         Body::AppendResponse(response) => {
             let last = response.last_index.map(|last| format!(", last {last}"));
             let last = last.unwrap_or_default();
-            format!("{}, term {}{last}", yes(response.success), response.term)
+            format!(
+                "{}, term {}{last}",
+                yes_or_no(response.success),
+                response.term
+            )
         }
-        Body::InstallRequest(install) => format!("snapshot at {}", at(install.meta.last)),
-        Body::InstallResponse { success, .. } => format!("snapshot: {}", yes(*success)),
+        Body::InstallRequest(install) => {
+            format!("snapshot at {}", format_log_id(install.meta.last))
+        }
+        Body::InstallResponse { success, .. } => format!("snapshot: {}", yes_or_no(*success)),
         Body::TimeoutNowRequest { term } => format!("TimeoutNow, term {term}"),
-        Body::TimeoutNowResponse { success, .. } => format!("stands: {}", yes(*success)),
+        Body::TimeoutNowResponse { success, .. } => format!("stands: {}", yes_or_no(*success)),
         Body::ReadIndexRequest { .. } => "up to where may be read?".to_owned(),
         Body::ReadIndexResponse { index, success } => {
-            format!("read at {index}: {}", yes(*success))
+            format!("read at {index}: {}", yes_or_no(*success))
         }
         Body::Error { message, .. } => format!("error: {message}"),
     }
 }
 
 impl Member {
-    fn fetched(&mut self, fetch: &Fetch, failed: Option<&str>, out: &mut String) {
+    fn finish_fetch(&mut self, fetch: &Fetch, failure: Option<&str>, out: &mut String) {
         let (name, meta) = (self.id.port(), fetch.request.meta.clone());
         let raft = self.raft.as_mut().unwrap();
-        if failed.is_some() {
+        if failure.is_some() {
             writeln!(out, "{name} gets no snapshot at {}", meta.last.index).unwrap();
             raft.snapshot_failed(fetch.token, "it broke");
         } else if raft.begin_install(fetch.token) {
@@ -637,22 +651,22 @@ impl Member {
         }
     }
 
-    fn clock(&self, now_ms: u64) -> Time {
+    fn local_time(&self, now_ms: u64) -> Time {
         Time(now_ms * self.clock_permille + self.ahead_ms * 1000)
     }
 
-    fn write(&mut self, mut write: diwan_raft::Write) {
-        if self.is_full && !(write.append.is_empty() && self.held.is_empty()) {
+    fn submit_write(&mut self, mut write: diwan_raft::Write) {
+        if self.is_full && !(write.append.is_empty() && self.held_writes.is_empty()) {
             if let Some(hard_state) = write.hard_state.take() {
                 self.hard_state = hard_state;
             }
             let sequence = write.sequence;
-            self.held.push(write);
+            self.held_writes.push(write);
             let raft = self.raft.as_mut().unwrap();
             raft.hard_state_persisted(sequence);
             raft.disk_full(true);
         } else if self.holds_writes {
-            self.held.push(write);
+            self.held_writes.push(write);
         } else {
             self.persist(write);
         }
@@ -667,8 +681,8 @@ impl Member {
             self.compacted = reset;
             self.entries.clear();
         }
-        if let Some(first) = write.append.first() {
-            self.entries.split_off(&first.id.index);
+        if let Some(first_member) = write.append.first() {
+            self.entries.split_off(&first_member.id.index);
         }
         self.entries.extend(
             write
@@ -684,11 +698,11 @@ impl Member {
     }
 }
 
-fn at(id: LogId) -> String {
+fn format_log_id(id: LogId) -> String {
     format!("{}.{}", id.term, id.index)
 }
 
-fn describe(event: &Event) -> Option<String> {
+fn describe_event(event: &Event) -> Option<String> {
     Some(match event {
         Event::Role { role, term, leader } => match leader {
             Some(leader) => format!("is {role:?} in term {term} under {}", leader.port()),

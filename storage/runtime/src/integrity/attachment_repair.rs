@@ -12,13 +12,13 @@ use prost::Message as _;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 
-use super::checksum::{in_background, problem_of, verify_attachment};
+use super::checksum::{describe_damage, run_in_background, verify_attachment};
 use super::damage::{Damage, DamageKind};
-use super::protocol::{CopyRequest, CopyResponse, OPEN_COPY, OPEN_TIMEOUT};
-use crate::address_filter::MEMBERS;
-use crate::attachments::{self, Transfer};
+use super::protocol::{CopyRequest, CopyResponse, OPEN_COPY_CLASS, OPEN_TIMEOUT};
+use crate::address_filter::MEMBERS_CLASS;
+use crate::attachments::{self, AttachmentTransfer};
 use crate::error::FetchError;
-use crate::group::Hosted;
+use crate::group::HostedGroup;
 use crate::handle::NodeHandle;
 use crate::node::Node;
 use crate::peers::node_of;
@@ -26,14 +26,14 @@ use crate::peers::node_of;
 /// Minimum time between two attempts to repair a file, which clients may read continuously.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Directory for a download in a group's directory. The next start deletes it.
-const TEMPORARY: &str = "repair.tmp";
+const TEMPORARY_DIRECTORY: &str = "repair.tmp";
 
 /// The time of the last failed repair of each file. The lock allows one repair at a time.
 pub(crate) type FailedRepairs = Mutex<HashMap<PathBuf, Instant>>;
 
 /// Result of requesting a file from several members.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Download {
+pub(crate) enum DownloadOutcome {
     Complete,
     /// Every member has responded that it has no good copy.
     NoCopy,
@@ -41,7 +41,7 @@ pub(crate) enum Download {
     Failed,
 }
 
-impl Hosted {
+impl HostedGroup {
     /// Returns the names of the attachments that the state needs now.
     pub(crate) fn required_files(&self) -> Vec<String> {
         if !self.snapshots.keeps_entries {
@@ -54,43 +54,52 @@ impl Hosted {
 }
 
 impl Node {
-    pub(crate) fn group_directory(&self, place: usize) -> PathBuf {
-        self.with_group(place, |hosted| hosted.snapshots.directory.clone())
+    pub(crate) fn group_directory(&self, group_index: usize) -> PathBuf {
+        self.with_group(group_index, |hosted| hosted.snapshots.directory.clone())
     }
 
     /// Verifies an attachment that the state needs, and downloads it if it is damaged. Returns
     /// whether the file is needed and intact afterwards.
-    pub(crate) async fn repair_attachment(self: Rc<Self>, place: usize, name: String) -> bool {
-        let path = attachments::path_of(&self.group_directory(place), &name);
+    pub(crate) async fn repair_attachment(
+        self: Rc<Self>,
+        group_index: usize,
+        name: String,
+    ) -> bool {
+        let path = attachments::attachment_path(&self.group_directory(group_index), &name);
         let mut failures = self.failed_repairs.lock().await;
         failures.retain(|_, failed_at| failed_at.elapsed() < RETRY_INTERVAL);
         if failures.contains_key(&path) {
             return false;
         }
 
-        let is_intact = self.verify_or_download(place, &name, &path).await;
+        let is_intact = self.verify_or_download(group_index, &name, &path).await;
         if !is_intact {
             failures.insert(path, Instant::now());
         }
         is_intact
     }
 
-    async fn verify_or_download(self: &Rc<Self>, place: usize, name: &str, path: &Path) -> bool {
+    async fn verify_or_download(
+        self: &Rc<Self>,
+        group_index: usize,
+        name: &str,
+        path: &Path,
+    ) -> bool {
         let damage = &self.shared.damage;
-        let group = self.with_group(place, |hosted| hosted.name.clone());
+        let group = self.with_group(group_index, |hosted| hosted.name.clone());
 
         // A state that lags refers to files that later entries have deleted.
         let is_current = self.catch_up(&group).await;
         let verified_path = path.to_owned();
-        let verified = in_background(move || verify_attachment(&verified_path, drop)).await;
+        let verified = run_in_background(move || verify_attachment(&verified_path, drop)).await;
 
-        let required = self.with_group(place, |hosted| hosted.required_files());
+        let required = self.with_group(group_index, |hosted| hosted.required_files());
         let is_required = required.iter().any(|file| file == name);
         let Some(error) = verified.err().filter(|_| is_required) else {
             damage.dismiss(path);
             return is_required;
         };
-        let Some(problem) = problem_of(&error) else {
+        let Some(problem) = describe_damage(&error) else {
             return false;
         };
 
@@ -102,7 +111,7 @@ impl Node {
                 problem,
             });
         }
-        self.replace_attachment(place, name).await
+        self.replace_attachment(group_index, name).await
     }
 
     /// Waits until this node has applied all committed entries. Returns false without a leader.
@@ -117,33 +126,37 @@ impl Node {
     }
 
     /// Downloads an attachment from any member. The caller holds the lock of [`FailedRepairs`].
-    async fn replace_attachment(self: &Rc<Self>, place: usize, name: &str) -> bool {
-        let directory = self.group_directory(place);
-        let temporary = directory.join(TEMPORARY);
+    async fn replace_attachment(self: &Rc<Self>, group_index: usize, name: &str) -> bool {
+        let directory = self.group_directory(group_index);
+        let temporary = directory.join(TEMPORARY_DIRECTORY);
         let download = self
-            .download_from_any(place, name, self.group_members(), &temporary)
+            .download_from_any(group_index, name, self.group_members(), &temporary)
             .await;
 
-        self.with_group(place, |hosted| hosted.snapshots.fetched_bytes = 0);
+        self.with_group(group_index, |hosted| hosted.snapshots.fetched_bytes = 0);
         // The directory exists only if a member has offered the file.
-        let _ = self.files(move || fs::remove_dir_all(temporary)).await;
+        let _ = self
+            .run_file_io(move || fs::remove_dir_all(temporary))
+            .await;
 
-        if download == Download::Complete {
+        if download == DownloadOutcome::Complete {
             self.shared
                 .damage
-                .mark_repaired(&attachments::path_of(&directory, name));
+                .mark_repaired(&attachments::attachment_path(&directory, name));
         }
-        download == Download::Complete
+        download == DownloadOutcome::Complete
     }
 
     /// Downloads an attachment that the sender of a snapshot has failed to supply.
-    pub(crate) async fn download_elsewhere(
+    pub(crate) async fn download_from_other_members(
         self: &Rc<Self>,
-        transfer: &Transfer<'_>,
+        transfer: &AttachmentTransfer<'_>,
         name: &str,
-    ) -> Result<Download, FetchError> {
+    ) -> Result<DownloadOutcome, FetchError> {
         // A new member has no configuration yet, and that of the snapshot may be outdated.
-        let names = self.call(transfer.from, MEMBERS, &[], OPEN_TIMEOUT).await?;
+        let names = self
+            .call(transfer.from, MEMBERS_CLASS, &[], OPEN_TIMEOUT)
+            .await?;
         let members = String::from_utf8_lossy(&names)
             .lines()
             .filter_map(|member| member.parse().ok())
@@ -151,18 +164,18 @@ impl Node {
             .collect();
 
         Ok(self
-            .download_from_any(transfer.place, name, members, &transfer.temporary)
+            .download_from_any(transfer.group_index, name, members, &transfer.temporary)
             .await)
     }
 
     async fn download_from_any(
         self: &Rc<Self>,
-        place: usize,
+        group_index: usize,
         name: &str,
         mut members: BTreeSet<PeerId>,
         temporary: &Path,
-    ) -> Download {
-        let group = self.with_group(place, |hosted| hosted.name.clone());
+    ) -> DownloadOutcome {
+        let group = self.with_group(group_index, |hosted| hosted.name.clone());
         let request = CopyRequest {
             cluster_id: self.cluster_id_of(&group),
             cluster_suffix: self.cluster_suffix(),
@@ -175,40 +188,46 @@ impl Node {
         members.remove(&node_of(&self.id));
         let mut responses = JoinSet::new();
         for member in members {
-            let response = self.call(&member, OPEN_COPY, &request.encode_to_vec(), OPEN_TIMEOUT);
+            let response = self.call(
+                &member,
+                OPEN_COPY_CLASS,
+                &request.encode_to_vec(),
+                OPEN_TIMEOUT,
+            );
             responses.spawn_local(async move {
                 Some((member, CopyResponse::decode(response.await.ok()?).ok()?))
             });
         }
 
-        let mut outcome = Download::NoCopy;
+        let mut outcome = DownloadOutcome::NoCopy;
         while let Some(response) = responses.join_next().await {
             let Ok(Some((member, response))) = response else {
-                outcome = Download::Failed;
+                outcome = DownloadOutcome::Failed;
                 continue;
             };
             let Some(reader) = response.reader else {
                 continue;
             };
 
-            let transfer = Transfer {
-                place,
+            let transfer = AttachmentTransfer {
+                group_index,
                 from: &member,
                 reader,
-                group: self.group_directory(place),
+                directory: self.group_directory(group_index),
                 temporary: temporary.to_owned(),
             };
             let download = async {
                 let temporary = temporary.to_owned();
-                self.files(move || create_durably(&temporary)).await??;
-                self.pull_attachment(&transfer, name, response.bytes, 0)
+                self.run_file_io(move || create_durably(&temporary))
+                    .await??;
+                self.download_attachment_file(&transfer, name, response.bytes, 0)
                     .await
             };
             match download.await {
-                Ok(()) => return Download::Complete,
+                Ok(()) => return DownloadOutcome::Complete,
                 Err(error) => {
                     tracing::warn!(%member, name, %error, "cannot download a file from a member");
-                    outcome = Download::Failed;
+                    outcome = DownloadOutcome::Failed;
                 }
             }
         }
@@ -218,7 +237,7 @@ impl Node {
 
 impl NodeHandle {
     /// Starts a task on the thread of a group. The task continues if the receiver is dropped.
-    pub(crate) fn spawn_for<F: Future<Output: Send> + 'static>(
+    pub(crate) fn spawn_on_group_thread<F: Future<Output: Send> + 'static>(
         &self,
         group: &str,
         task: impl FnOnce(Rc<Node>, usize) -> F + Send + 'static,
@@ -226,8 +245,8 @@ impl NodeHandle {
         let (sender, receiver) = oneshot::channel();
         let name = group.to_owned();
         self.of(group).run(move |node| {
-            if let Some(place) = node.place_of(&name) {
-                let task = task(node.clone(), place);
+            if let Some(group_index) = node.group_index_of(&name) {
+                let task = task(node.clone(), group_index);
                 tokio::task::spawn_local(async { drop(sender.send(task.await)) });
             }
         });
@@ -237,16 +256,18 @@ impl NodeHandle {
     /// Verifies a [required file](diwan_log::StateMachine::required_files), and downloads it from
     /// another member if it is damaged. Returns whether it is required and intact afterwards.
     pub async fn repair_attachment(&self, group: &str, name: String) -> bool {
-        let repair = self.spawn_for(group, |node, place| node.repair_attachment(place, name));
+        let repair = self.spawn_on_group_thread(group, |node, group_index| {
+            node.repair_attachment(group_index, name)
+        });
         repair.await.unwrap_or(false)
     }
 
     /// Downloads an attachment that this node cannot create from its own log. Returns whether a
     /// member has supplied it.
     pub async fn download_attachment(&self, group: &str, name: String) -> bool {
-        let download = self.spawn_for(group, |node, place| async move {
+        let download = self.spawn_on_group_thread(group, |node, group_index| async move {
             let _exclusive = node.failed_repairs.lock().await;
-            node.replace_attachment(place, &name).await
+            node.replace_attachment(group_index, &name).await
         });
         download.await.unwrap_or(false)
     }

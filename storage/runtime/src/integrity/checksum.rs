@@ -58,7 +58,7 @@ pub(crate) fn verify_attachment(path: &Path, mut on_read: impl FnMut(u64)) -> io
 
 /// Describes the damage that a failed read shows. Returns `None` if the file may be intact, for
 /// example because the process has run out of file descriptors.
-pub(super) fn problem_of(error: &io::Error) -> Option<String> {
+pub(super) fn describe_damage(error: &io::Error) -> Option<String> {
     let is_disk_error = matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG));
     match error.kind() {
         ErrorKind::NotFound => Some("it is missing".to_owned()),
@@ -70,7 +70,7 @@ pub(super) fn problem_of(error: &io::Error) -> Option<String> {
 }
 
 /// Runs a long read on its own thread, because the file I/O thread also serves the log's reads.
-pub(super) async fn in_background<T: Send + 'static>(
+pub(super) async fn run_in_background<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(work)

@@ -101,17 +101,17 @@ pub struct IntegrityMetrics {
 }
 
 #[derive(Default)]
-struct Findings {
+struct DamageState {
     files: BTreeMap<PathBuf, Damage>,
     metrics: IntegrityMetrics,
 }
 
 /// The damaged files of a node. Clones share the list.
 #[derive(Clone, Default)]
-pub struct DamageList(Arc<Mutex<Findings>>);
+pub struct DamageList(Arc<Mutex<DamageState>>);
 
 impl DamageList {
-    fn lock(&self) -> MutexGuard<'_, Findings> {
+    fn lock(&self) -> MutexGuard<'_, DamageState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

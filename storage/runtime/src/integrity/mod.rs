@@ -17,11 +17,11 @@ mod snapshot_repair;
 mod startup;
 mod wal_check;
 
-pub(crate) use attachment_repair::{Download, FailedRepairs};
+pub(crate) use attachment_repair::{DownloadOutcome, FailedRepairs};
 pub use checksum::AttachmentChecksum;
 pub(crate) use checksum::verify_attachment;
 pub use damage::{Damage, DamageKind, DamageList, IntegrityMetrics};
-pub(crate) use protocol::OPEN_COPY;
+pub(crate) use protocol::OPEN_COPY_CLASS;
 pub use scrub::ScrubOptions;
 pub(crate) use startup::{StoredGroup, add_missing_base, repair_snapshots};
 pub(crate) use wal_check::{TailMarker, wal_damage};

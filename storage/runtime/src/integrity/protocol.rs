@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 
-use super::checksum::{in_background, problem_of, verify_attachment};
-use crate::node::{Node, Pulled};
+use super::checksum::{describe_damage, run_in_background, verify_attachment};
+use crate::node::{Node, SnapshotReader};
 use crate::service::ServiceReply;
 use crate::{attachments, snapshot};
 
 /// Frame class of a [`CopyRequest`].
-pub(crate) const OPEN_COPY: &str = "diwan.OpenCopy";
+pub(crate) const OPEN_COPY_CLASS: &str = "diwan.OpenCopy";
 /// Timeout of a [`CopyRequest`]. The member verifies its copy before it responds.
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -55,13 +55,13 @@ impl Node {
     /// Handles a [`CopyRequest`]. The requester receives an error if it should try again.
     pub(crate) fn serve_copy(self: &Rc<Self>, content: &[u8], reply: ServiceReply) {
         let Ok(request) = CopyRequest::decode(content) else {
-            return self.malformed("invalid request for a copy of a file");
+            return self.count_malformed_message("invalid request for a copy of a file");
         };
 
         self.on_thread_of(&request.group.clone(), move |node| {
             let node = node.clone();
             tokio::task::spawn_local(async move {
-                let response = match (node.place_of(&request.group), &request.attachment) {
+                let response = match (node.group_index_of(&request.group), &request.attachment) {
                     (Some(_), _) if !node.shares_history_with(&request) => {
                         tracing::debug!(
                             request.group,
@@ -70,8 +70,10 @@ impl Node {
                         Some(CopyResponse::default())
                     }
                     (None, _) => Some(CopyResponse::default()),
-                    (Some(place), Some(name)) => node.open_attachment(place, name).await,
-                    (Some(place), None) => node.open_snapshot(place, &request).await,
+                    (Some(group_index), Some(name)) => {
+                        node.open_attachment(group_index, name).await
+                    }
+                    (Some(group_index), None) => node.open_snapshot(group_index, &request).await,
                 };
                 if let Some(response) = response {
                     reply.send(response.encode_to_vec().into());
@@ -92,21 +94,27 @@ impl Node {
             && request.cluster_id.is_none_or(|id| Some(id) == own_id)
     }
 
-    async fn open_attachment(self: &Rc<Self>, place: usize, name: &str) -> Option<CopyResponse> {
-        let path = attachments::path_of(&self.group_directory(place), name);
-        if !attachments::is_valid(name) || self.shared.damage.get(&path).is_some() {
+    async fn open_attachment(
+        self: &Rc<Self>,
+        group_index: usize,
+        name: &str,
+    ) -> Option<CopyResponse> {
+        let path = attachments::attachment_path(&self.group_directory(group_index), name);
+        if !attachments::is_valid_name(name) || self.shared.damage.get(&path).is_some() {
             return Some(CopyResponse::default());
         }
 
-        match in_background(move || verify_attachment(&path, drop)).await {
+        match run_in_background(move || verify_attachment(&path, drop)).await {
             Ok(bytes) => Some(CopyResponse {
-                reader: Some(self.add_reader(place, 0)),
+                reader: Some(self.add_reader(group_index, 0)),
                 bytes,
                 needs_entries: false,
             }),
             Err(error) => {
-                problem_of(&error)?;
-                tokio::task::spawn_local(self.clone().repair_attachment(place, name.to_owned()));
+                describe_damage(&error)?;
+                tokio::task::spawn_local(
+                    self.clone().repair_attachment(group_index, name.to_owned()),
+                );
                 Some(CopyResponse::default())
             }
         }
@@ -114,11 +122,11 @@ impl Node {
 
     async fn open_snapshot(
         self: &Rc<Self>,
-        place: usize,
+        group_index: usize,
         request: &CopyRequest,
     ) -> Option<CopyResponse> {
         let status = self.status(&request.group)?;
-        let (index, needs_entries) = self.with_group(place, |hosted| {
+        let (index, needs_entries) = self.with_group(group_index, |hosted| {
             let snapshots = &hosted.snapshots;
             let oldest = snapshots
                 .indexes()
@@ -126,15 +134,15 @@ impl Node {
             let needs_entries = snapshots.keeps_entries && oldest > Some(status.compacted.index);
             if oldest.is_none() || needs_entries {
                 // A later request then finds a snapshot that is complete without the log.
-                self.request_truncation(place, hosted, request.compacted.min(status.applied));
+                self.request_truncation(group_index, hosted, request.compacted.min(status.applied));
             }
 
             let usable = oldest.filter(|index| !needs_entries || *index <= request.last);
             usable.map(|index| (index, needs_entries))
         })?;
 
-        let reader = self.add_reader(place, index);
-        let is_intact = self.clone().verify_snapshot(place, index).await;
+        let reader = self.add_reader(group_index, index);
+        let is_intact = self.clone().verify_snapshot(group_index, index).await;
         is_intact.then_some(CopyResponse {
             reader: Some(reader),
             bytes: 0,
@@ -143,16 +151,18 @@ impl Node {
     }
 
     /// Lets other members download a group's attachments and its snapshot at `index`.
-    pub(crate) fn add_reader(&self, place: usize, index: u64) -> i64 {
+    pub(crate) fn add_reader(&self, group_index: usize, index: u64) -> i64 {
         let reader = self.next_reader.replace(self.next_reader.get() + 1);
-        let pulled = Pulled {
-            group: place,
-            path: snapshot::path_of(&self.group_directory(place), index),
+        let snapshot_reader = SnapshotReader {
+            group: group_index,
+            path: snapshot::snapshot_path(&self.group_directory(group_index), index),
             index,
-            used: Instant::now(),
+            last_used_at: Instant::now(),
         };
 
-        self.readers.borrow_mut().insert(reader, pulled);
+        self.snapshot_readers
+            .borrow_mut()
+            .insert(reader, snapshot_reader);
         reader
     }
 }

@@ -15,7 +15,7 @@ use diwan_wal::{OsFile, Reader};
 use rustix::fs::{Advice, fadvise};
 use tokio::sync::oneshot;
 
-use super::checksum::{problem_of, read_chunks, verify_attachment};
+use super::checksum::{describe_damage, read_chunks, verify_attachment};
 use super::damage::{Damage, DamageKind, DamageList};
 use super::wal_check::wal_damage;
 use crate::handle::NodeHandle;
@@ -47,16 +47,16 @@ struct GroupFiles {
 }
 
 /// The files that one thread of a node needs.
-struct Inventory {
+struct FileInventory {
     groups: Vec<GroupFiles>,
     wals: Vec<Reader<OsFile>>,
     has_other_members: bool,
 }
 
 impl Node {
-    fn inventory(&self) -> Inventory {
+    fn file_inventory(&self) -> FileInventory {
         let mut groups = Vec::new();
-        self.each_group(|hosted| {
+        self.for_each_group(|hosted| {
             groups.push(GroupFiles {
                 name: hosted.name.clone(),
                 directory: hosted.snapshots.directory.clone(),
@@ -65,7 +65,7 @@ impl Node {
             });
         });
 
-        Inventory {
+        FileInventory {
             groups,
             wals: self.wal_readers(),
             has_other_members: self.member_nodes().len() > 1,
@@ -96,17 +96,17 @@ impl NodeHandle {
     }
 
     /// Runs `task` on the node's thread and waits for it. Returns `None` if the node has stopped.
-    fn ask_blocking<T: Send + 'static>(&self, task: fn(&Node) -> T) -> Option<T> {
+    fn run_and_wait<T: Send + 'static>(&self, task: fn(&Node) -> T) -> Option<T> {
         let (sender, receiver) = oneshot::channel();
         self.run(move |node| drop(sender.send(task(node))));
         receiver.blocking_recv().ok()
     }
 
     /// Returns the files of all threads. The main write-ahead log comes first.
-    fn inventory(&self) -> Option<Inventory> {
-        let mut inventory = self.ask_blocking(Node::inventory)?;
-        for companion in &self.threads()[1..] {
-            let files = companion.ask_blocking(Node::inventory)?;
+    fn file_inventory(&self) -> Option<FileInventory> {
+        let mut inventory = self.run_and_wait(Node::file_inventory)?;
+        for companion in &self.thread_handles()[1..] {
+            let files = companion.run_and_wait(Node::file_inventory)?;
             inventory.groups.extend(files.groups);
             inventory.wals.extend(files.wals);
         }
@@ -115,7 +115,7 @@ impl NodeHandle {
 
     fn run_presence_check(&self) {
         let mut handled_wal_files = BTreeSet::new();
-        while let Some(inventory) = self.inventory() {
+        while let Some(inventory) = self.file_inventory() {
             let started = Instant::now();
             self.check_identity();
             self.check_wal_files(&inventory);
@@ -132,18 +132,18 @@ impl NodeHandle {
 
     /// Writes the `node` file again if it differs from the identity in memory.
     fn check_identity(&self) {
-        let Some(shared) = self.ask_blocking(|node| node.shared.clone()) else {
+        let Some(shared) = self.run_and_wait(|node| node.shared.clone()) else {
             return;
         };
         let path = shared.directory().path().join("node");
-        let expected = shared.directory().identity();
+        let expected = shared.directory().identity_text();
         let stored = match fs::read(&path) {
-            Err(error) if problem_of(&error).is_none() => return,
+            Err(error) if describe_damage(&error).is_none() => return,
             stored => stored.unwrap_or_default(),
         };
 
         let directory = shared.directory();
-        if stored == expected.as_bytes() || directory.identity() != expected {
+        if stored == expected.as_bytes() || directory.identity_text() != expected {
             return;
         }
 
@@ -156,7 +156,7 @@ impl NodeHandle {
         }
     }
 
-    fn check_wal_files(&self, inventory: &Inventory) {
+    fn check_wal_files(&self, inventory: &FileInventory) {
         for (reader, directory) in inventory.wals.iter().zip(self.wal_directories.iter()) {
             let exists = |file: &str| directory.join(file).try_exists().unwrap_or(true);
             let Err(error) = reader.verify_presence(exists) else {
@@ -176,7 +176,7 @@ impl NodeHandle {
 
     /// Moves the data of all groups out of the write-ahead log once for each damaged file, and
     /// dismisses the files that have left the log.
-    fn bypass_damaged_wal_files(&self, inventory: &Inventory, handled: &mut BTreeSet<PathBuf>) {
+    fn bypass_damaged_wal_files(&self, inventory: &FileInventory, handled: &mut BTreeSet<PathBuf>) {
         for damage in self.damage() {
             if damage.kind != DamageKind::WriteAheadLog {
                 continue;
@@ -194,12 +194,14 @@ impl NodeHandle {
                 self.damage.mark_repaired(&damage.file);
             } else if handled.insert(damage.file) {
                 for group in &inventory.groups {
-                    drop(self.spawn_for(&group.name, |node, place| async move {
-                        node.with_group(place, |hosted| {
-                            let applied = hosted.group.raft().applied_index();
-                            node.request_truncation(place, hosted, applied);
-                        });
-                    }));
+                    drop(
+                        self.spawn_on_group_thread(&group.name, |node, group_index| async move {
+                            node.with_group(group_index, |hosted| {
+                                let applied = hosted.group.raft().applied_index();
+                                node.request_truncation(group_index, hosted, applied);
+                            });
+                        }),
+                    );
                 }
             }
         }
@@ -207,13 +209,13 @@ impl NodeHandle {
 
     fn check_presence(&self, group: &GroupFiles) {
         for &index in &group.snapshots {
-            if snapshot::has_missing_files(&snapshot::path_of(&group.directory, index)) {
+            if snapshot::has_missing_files(&snapshot::snapshot_path(&group.directory, index)) {
                 self.inspect_snapshot(&group.name, index);
             }
         }
 
         for name in &group.attachments {
-            let path = attachments::path_of(&group.directory, name);
+            let path = attachments::attachment_path(&group.directory, name);
             if !path.exists() && self.damage.get(&path).is_none() {
                 self.inspect_attachment(&group.name, name);
             }
@@ -228,29 +230,35 @@ impl NodeHandle {
             } else if damage.kind == DamageKind::TieredCopy && !damage.file.exists() {
                 self.damage.mark_repaired(&damage.file);
             } else if damage.kind == DamageKind::Snapshot {
-                drop(self.spawn_for(&damage.owner, |node, place| async move {
-                    node.with_group(place, |hosted| {
-                        node.replace_damaged_snapshots(place, hosted)
-                    });
-                }));
+                drop(
+                    self.spawn_on_group_thread(&damage.owner, |node, group_index| async move {
+                        node.with_group(group_index, |hosted| {
+                            node.replace_damaged_snapshots(group_index, hosted)
+                        });
+                    }),
+                );
             }
         }
     }
 
     fn inspect_snapshot(&self, group: &str, index: u64) {
-        let task = self.spawn_for(group, move |node, place| node.verify_snapshot(place, index));
+        let task = self.spawn_on_group_thread(group, move |node, group_index| {
+            node.verify_snapshot(group_index, index)
+        });
         let _ = task.blocking_recv();
     }
 
     /// Verifies and repairs an attachment, and waits for the outcome.
     pub(crate) fn inspect_attachment(&self, group: &str, name: &str) {
         let name = name.to_owned();
-        let task = self.spawn_for(group, |node, place| node.repair_attachment(place, name));
+        let task = self.spawn_on_group_thread(group, |node, group_index| {
+            node.repair_attachment(group_index, name)
+        });
         let _ = task.blocking_recv();
     }
 
     fn run_scrub(&self, interval: Duration, bytes_per_second: u64) {
-        let mut pacer = Pacer {
+        let mut pacer = ScrubThrottle {
             damage: self.damage.clone(),
             bytes_per_second,
             burst_bytes: 0,
@@ -258,7 +266,7 @@ impl NodeHandle {
 
         // Until the logs are replayed, the states do not list their newest files.
         thread::sleep(CHECK_INTERVAL_MIN);
-        while let Some(inventory) = self.inventory() {
+        while let Some(inventory) = self.file_inventory() {
             let started = Instant::now();
             self.scrub_wals(&inventory, &mut pacer);
             for group in &inventory.groups {
@@ -277,11 +285,11 @@ impl NodeHandle {
         }
     }
 
-    fn scrub_wals(&self, inventory: &Inventory, pacer: &mut Pacer) {
+    fn scrub_wals(&self, inventory: &FileInventory, pacer: &mut ScrubThrottle) {
         for (reader, directory) in inventory.wals.iter().zip(self.wal_directories.iter()) {
             for (sequence, file) in reader.segment_files() {
                 let path = directory.join(file);
-                match reader.verify_segment(sequence, |bytes| pacer.pace(bytes)) {
+                match reader.verify_segment(sequence, |bytes| pacer.throttle_read(bytes)) {
                     // A file that was damaged may have been recycled since.
                     Ok(()) if path.exists() => self.damage.dismiss(&path),
                     Ok(()) => {}
@@ -295,20 +303,21 @@ impl NodeHandle {
         }
     }
 
-    fn scrub_group(&self, group: &GroupFiles, pacer: &mut Pacer) {
+    fn scrub_group(&self, group: &GroupFiles, pacer: &mut ScrubThrottle) {
         for &index in &group.snapshots {
-            let verified = snapshot::open_checked(&group.directory, index).and_then(|mut state| {
-                read_chunks(&mut state, |chunk| pacer.pace(chunk.len() as u64))
-            });
+            let verified =
+                snapshot::open_verified_state(&group.directory, index).and_then(|mut state| {
+                    read_chunks(&mut state, |chunk| pacer.throttle_read(chunk.len() as u64))
+                });
             if verified.is_err() {
                 self.inspect_snapshot(&group.name, index);
             }
         }
 
         // The directory also has the files of entries that are not replayed yet.
-        let stored = attachments::list(&group.directory).unwrap_or_default();
+        let stored = attachments::list_sizes(&group.directory).unwrap_or_default();
         for name in stored.keys().take_while(|_| !self.tasks.is_closed()) {
-            let path = attachments::path_of(&group.directory, name);
+            let path = attachments::attachment_path(&group.directory, name);
             if scrub_file(&path, pacer).is_err() {
                 self.inspect_attachment(&group.name, name);
             }
@@ -316,7 +325,7 @@ impl NodeHandle {
 
         for path in attachments::tiered_copies(&group.directory) {
             if let Err(error) = scrub_file(&path, pacer)
-                && let Some(problem) = problem_of(&error)
+                && let Some(problem) = describe_damage(&error)
                 && path.exists()
             {
                 self.damage.report(&Damage {
@@ -330,8 +339,8 @@ impl NodeHandle {
     }
 }
 
-fn scrub_file(path: &Path, pacer: &mut Pacer) -> io::Result<()> {
-    verify_attachment(path, |bytes| pacer.pace(bytes))?;
+fn scrub_file(path: &Path, pacer: &mut ScrubThrottle) -> io::Result<()> {
+    verify_attachment(path, |bytes| pacer.throttle_read(bytes))?;
 
     // Old files must not displace the page cache, and the next pass must read the disk.
     let _ = fadvise(File::open(path)?, 0, None, Advice::DontNeed);
@@ -339,14 +348,14 @@ fn scrub_file(path: &Path, pacer: &mut Pacer) -> io::Result<()> {
 }
 
 /// Limits the read rate of the scrub, and counts its bytes.
-struct Pacer {
+struct ScrubThrottle {
     damage: DamageList,
     bytes_per_second: u64,
     burst_bytes: u64,
 }
 
-impl Pacer {
-    fn pace(&mut self, bytes: u64) {
+impl ScrubThrottle {
+    fn throttle_read(&mut self, bytes: u64) {
         self.damage.count_scrubbed(bytes);
         self.burst_bytes += bytes;
 

@@ -14,15 +14,15 @@ use diwan_replica::{store, wire};
 use diwan_wal::{OsFile, Reader, Recovery};
 use prost::Message as _;
 
-use super::checksum::problem_of;
+use super::checksum::describe_damage;
 use super::damage::{Damage, DamageKind, DamageList};
-use super::protocol::{CopyRequest, CopyResponse, OPEN_COPY, OPEN_TIMEOUT};
+use super::protocol::{CopyRequest, CopyResponse, OPEN_COPY_CLASS, OPEN_TIMEOUT};
 use crate::cli_client::{CliClient, CliError};
 use crate::error::{FetchError, StartError};
 use crate::group::GroupOptions;
 use crate::peers::node_of;
 use crate::service::ServiceError;
-use crate::snapshot::{self, DATA_FILE, DataFile, Source};
+use crate::snapshot::{self, DATA_FILE, DataFile, SnapshotSource};
 use crate::start::{NodeOptions, group_id};
 
 const CHUNK_BYTES: i64 = 1 << 20;
@@ -65,16 +65,16 @@ pub(crate) fn repair_snapshots(
     };
 
     for group in groups.iter().filter(|group| !group.options.snapshot_files) {
-        let failed = |error| StartError::Io {
+        let start_error = |error| StartError::Io {
             what: format!(
                 "cannot replace the corrupt or missing snapshot in {}",
                 group.directory.display()
             ),
             error,
         };
-        let (newest_intact, mut damaged) = group.inspect(damage).map_err(failed)?;
+        let (newest_intact, mut damaged) = group.verify_snapshots(damage).map_err(start_error)?;
 
-        if newest_intact < group.compacted().index {
+        if newest_intact < group.compacted_id().index {
             let mut members: BTreeSet<_> = groups.iter().flat_map(StoredGroup::members).collect();
             members.remove(&node_of(&options.id));
             if members.is_empty() {
@@ -85,15 +85,17 @@ pub(crate) fn repair_snapshots(
                 group = group.options.name,
                 "the snapshot is corrupt or missing; requesting one from the other members"
             );
-            let index = group.download(options, &members, timeout).map_err(failed)?;
+            let index = group
+                .download(options, &members, timeout)
+                .map_err(start_error)?;
             if damaged.is_empty() || damaged.remove(&index) {
-                damage.mark_repaired(&snapshot::path_of(&group.directory, index));
+                damage.mark_repaired(&snapshot::snapshot_path(&group.directory, index));
             }
         }
 
         for index in damaged {
-            snapshot::remove(&group.directory, index).map_err(failed)?;
-            damage.mark_repaired(&snapshot::path_of(&group.directory, index));
+            snapshot::remove_snapshot(&group.directory, index).map_err(start_error)?;
+            damage.mark_repaired(&snapshot::snapshot_path(&group.directory, index));
         }
     }
     Ok(())
@@ -120,7 +122,7 @@ pub(crate) fn add_missing_base(start: &Start, older: &mut Vec<SnapshotMeta>) {
 }
 
 impl StoredGroup<'_> {
-    fn compacted(&self) -> LogId {
+    fn compacted_id(&self) -> LogId {
         let (compacted, _) = self.reader.bounds(group_id(&self.options.name));
         LogId {
             term: compacted.term,
@@ -129,17 +131,17 @@ impl StoredGroup<'_> {
     }
 
     /// Returns the index of the newest intact snapshot, or 0, and those of the damaged ones.
-    fn inspect(&self, damage: &DamageList) -> io::Result<(u64, BTreeSet<u64>)> {
+    fn verify_snapshots(&self, damage: &DamageList) -> io::Result<(u64, BTreeSet<u64>)> {
         let mut newest_intact = 0;
         let mut damaged = BTreeSet::new();
 
         for index in snapshot::stored_indexes(&self.directory)?.into_iter().rev() {
             // The start reads only the lists of earlier snapshots. The scrub verifies their data.
             // It never sees one with missing files, unless that is the base of the log.
-            let is_unlisted = index != self.compacted().index
-                && snapshot::has_missing_files(&snapshot::path_of(&self.directory, index));
+            let is_unlisted = index != self.compacted_id().index
+                && snapshot::has_missing_files(&snapshot::snapshot_path(&self.directory, index));
             let verified = if newest_intact == 0 || is_unlisted {
-                snapshot::check(&self.directory, index)
+                snapshot::verify_checksum(&self.directory, index)
             } else {
                 snapshot::read_meta(&self.directory, index).map(drop)
             };
@@ -150,9 +152,9 @@ impl StoredGroup<'_> {
 
             damage.report(&Damage {
                 owner: self.options.name.clone(),
-                file: snapshot::path_of(&self.directory, index),
+                file: snapshot::snapshot_path(&self.directory, index),
                 kind: DamageKind::Snapshot,
-                problem: problem_of(&error).ok_or(error)?,
+                problem: describe_damage(&error).ok_or(error)?,
             });
             damaged.insert(index);
         }
@@ -162,17 +164,17 @@ impl StoredGroup<'_> {
     /// Recovers the group's Raft state as far as that is possible without a snapshot's data.
     fn raft_state(&self) -> Result<Start, store::StoreError> {
         let indexes = snapshot::stored_indexes(&self.directory).unwrap_or_default();
-        let listed = indexes
+        let listed_meta = indexes
             .iter()
             .rev()
             .find_map(|index| snapshot::read_meta(&self.directory, *index).ok());
         let substitute = SnapshotMeta {
-            last: self.compacted(),
-            configuration: listed
+            last: self.compacted_id(),
+            configuration: listed_meta
                 .map_or_else(|| self.options.initial.clone(), |meta| meta.configuration),
         };
 
-        store::start(
+        store::build_start_state(
             &self.reader,
             group_id(&self.options.name),
             &self.recovery.groups,
@@ -257,7 +259,7 @@ impl SnapshotDownload {
     async fn try_member(&mut self, member: &PeerId) -> Result<u64, DownloadError> {
         let response = self
             .client
-            .call(member, OPEN_COPY, &self.request.encode_to_vec())
+            .call(member, OPEN_COPY_CLASS, &self.request.encode_to_vec())
             .await?;
         let response = CopyResponse::decode(response.await?)?;
         let reader = response.reader.ok_or(DownloadError::NoCopy)?;
@@ -266,9 +268,9 @@ impl SnapshotDownload {
         self.copy_file(member, reader, SNAPSHOT_META_FILE, &mut list)
             .await?;
         let files = SnapshotFiles::read(list.into()).map_err(FetchError::from)?;
-        let wanted = snapshot::our_checksum(&files).ok_or(DownloadError::NoCopy)?;
-        let meta =
-            wire::snapshot_meta_in(&files.meta.unwrap_or_default()).map_err(FetchError::from)?;
+        let wanted = snapshot::data_file_checksum(&files).ok_or(DownloadError::NoCopy)?;
+        let meta = wire::snapshot_meta_from_jraft(&files.meta.unwrap_or_default())
+            .map_err(FetchError::from)?;
 
         let index = meta.last.index;
         let is_in_log = self.log.term(group_id(&self.request.group), index) == Some(meta.last.term);
@@ -276,19 +278,20 @@ impl SnapshotDownload {
             return Err(DownloadError::NoCopy);
         }
 
-        let temporary = snapshot::begin(&self.directory, index, Source::Fetched)?;
+        let temporary =
+            snapshot::create_temporary_directory(&self.directory, index, SnapshotSource::Fetched)?;
         let mut data = DataFile::create(&temporary)?;
         self.copy_file(member, reader, DATA_FILE, &mut data).await?;
         let checksum = data.sync()?;
-        let found = snapshot::text_of(checksum);
+        let found = snapshot::format_checksum(checksum);
         if found != wanted {
             return Err(FetchError::Checksum { wanted, found }.into());
         }
 
-        if snapshot::path_of(&self.directory, index).exists() {
-            snapshot::remove(&self.directory, index)?;
+        if snapshot::snapshot_path(&self.directory, index).exists() {
+            snapshot::remove_snapshot(&self.directory, index)?;
         }
-        snapshot::finish_data(&self.directory, &meta, checksum, Source::Fetched)?;
+        snapshot::commit_single_file(&self.directory, &meta, checksum, SnapshotSource::Fetched)?;
         Ok(index)
     }
 

@@ -15,7 +15,7 @@ pub(crate) fn wal_damage(directory: &Path, error: &Error) -> Option<Damage> {
         Error::Corrupt {
             file, offset, what, ..
         } => (file, format!("{what} (byte {offset})")),
-        Error::Io { file, source, .. } => (file, super::checksum::problem_of(source)?),
+        Error::Io { file, source, .. } => (file, super::checksum::describe_damage(source)?),
         _ => return None,
     };
 

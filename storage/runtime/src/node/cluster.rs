@@ -11,15 +11,16 @@ use diwan_raft::{Identity, PeerId, Raft};
 
 use super::Node;
 use crate::directory::DirectoryError;
-use crate::group::Hosted;
+use crate::group::HostedGroup;
 use crate::handle::NodeHandle;
 
 /// Separator between a group name and the cluster suffix.
-const MARK: char = '@';
+const SUFFIX_SEPARATOR: char = '@';
 
 /// Returns a group's name without its cluster suffix.
-pub(crate) fn without_cluster(name: &str) -> &str {
-    name.rsplit_once(MARK).map_or(name, |(group, _)| group)
+pub(crate) fn strip_cluster_suffix(name: &str) -> &str {
+    name.rsplit_once(SUFFIX_SEPARATOR)
+        .map_or(name, |(group, _)| group)
 }
 
 impl NodeHandle {
@@ -32,8 +33,8 @@ impl NodeHandle {
     pub fn set_electable(&self, group: &str, is_electable: bool) {
         let name = group.to_owned();
         self.of(group).run(move |node| {
-            if let Some(place) = node.place_of(&name) {
-                node.with_group(place, |hosted| {
+            if let Some(group_index) = node.group_index_of(&name) {
+                node.with_group(group_index, |hosted| {
                     hosted.group.raft_mut().set_electable(is_electable)
                 });
             }
@@ -56,29 +57,31 @@ impl Node {
     }
 
     /// Returns a group's name as used in messages, with the cluster suffix if there is one.
-    pub(crate) fn name_for_members<'a>(&self, group: &'a str) -> Cow<'a, str> {
+    pub(crate) fn wire_group_name<'a>(&self, group: &'a str) -> Cow<'a, str> {
         match self.shared.cluster_suffix() {
-            Some(cluster) => format!("{group}{MARK}{cluster}").into(),
+            Some(cluster) => format!("{group}{SUFFIX_SEPARATOR}{cluster}").into(),
             None => group.into(),
         }
     }
 
     /// Returns the index of the group named in a member's message. A node without any log joins the
     /// first cluster that contacts it.
-    pub(crate) fn place_for_members(&self, said: &str) -> Option<usize> {
-        let own = self.shared.cluster_suffix();
-        let marked = said.rsplit_once(MARK);
-        match (own.as_deref(), marked) {
-            (Some(own), Some((group, cluster))) if own == cluster => self.place_of(group),
-            (None, _) if self.place_of(said).is_some() => self.place_of(said),
+    pub(crate) fn group_index_of_wire_name(&self, wire_name: &str) -> Option<usize> {
+        let own_suffix = self.shared.cluster_suffix();
+        let name_and_suffix = wire_name.rsplit_once(SUFFIX_SEPARATOR);
+        match (own_suffix.as_deref(), name_and_suffix) {
+            (Some(own_suffix), Some((group, cluster))) if own_suffix == cluster => {
+                self.group_index_of(group)
+            }
+            (None, _) if self.group_index_of(wire_name).is_some() => self.group_index_of(wire_name),
             (_, Some((group, cluster))) if !self.shared.has_log.load(Relaxed) => {
-                let place = self.place_of(group)?;
+                let group_index = self.group_index_of(group)?;
                 let joined = self.shared.set_cluster_suffix(cluster);
                 if let Err(error) = joined {
                     self.fail(error.to_string());
                     return None;
                 }
-                Some(place)
+                Some(group_index)
             }
             _ => None,
         }
@@ -92,20 +95,20 @@ impl Node {
         from: &PeerId,
         sender: Option<Identity>,
     ) {
-        if let Some(place) = self.place_of(without_cluster(name)) {
-            self.with_group(place, |hosted| {
-                hosted.watching_identity(|raft| raft.observe_identity(from, sender));
+        if let Some(group_index) = self.group_index_of(strip_cluster_suffix(name)) {
+            self.with_group(group_index, |hosted| {
+                hosted.with_displacement_check(|raft| raft.observe_identity(from, sender));
             });
         }
     }
 
     /// Records whether a group has started a log. The node then no longer joins another cluster.
-    pub(super) fn note_log(&self) {
+    pub(super) fn record_if_log_started(&self) {
         if self.shared.has_log.load(Relaxed) {
             return;
         }
         let mut is_empty = true;
-        self.each_group(|hosted| {
+        self.for_each_group(|hosted| {
             let status = hosted.group.raft().status();
             // A node started with `peers` has a configuration, but it is still new until its first
             // term.
@@ -116,13 +119,13 @@ impl Node {
     }
 }
 
-impl Hosted {
-    /// Calls `act`, and logs an error if that made the member stop for an older cluster.
-    pub(super) fn watching_identity<T>(&mut self, act: impl FnOnce(&mut Raft) -> T) -> T {
+impl HostedGroup {
+    /// Calls `action`, and logs an error if that made the member stop for an older cluster.
+    pub(super) fn with_displacement_check<T>(&mut self, action: impl FnOnce(&mut Raft) -> T) -> T {
         let raft = self.group.raft_mut();
-        let before = raft.displaced_by();
-        let result = act(raft);
-        if let (None, Some(older)) = (before, raft.displaced_by()) {
+        let displaced_before = raft.displaced_by();
+        let result = action(raft);
+        if let (None, Some(older)) = (displaced_before, raft.displaced_by()) {
             tracing::error!(group = self.name, %older, "a member belongs to an older cluster, so this node has stopped accepting writes. Run `diwan cluster status`");
         }
         result

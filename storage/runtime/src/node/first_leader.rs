@@ -12,18 +12,18 @@ use bytes::Bytes;
 use diwan_raft::{Body, ErrorCode, Identity, PeerId, Role, Token};
 use diwan_replica::wire::Request;
 
-use super::{Node, without_cluster};
+use super::{Node, strip_cluster_suffix};
 use crate::peers::PeerError;
 use crate::service::ServiceReply;
 
 /// Class of the request. Its content is a group name. The response is the term that a majority has
 /// just confirmed as a `u64`, or empty.
-pub(crate) const CONFIRM_LEADER: &str = "diwan.ConfirmLeader";
+pub(crate) const CONFIRM_LEADER_CLASS: &str = "diwan.ConfirmLeader";
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Node {
     /// Returns the term of the request's sender if it must be confirmed.
-    pub(super) fn unconfirmed_term(&self, place: usize, request: &Request) -> Option<u64> {
+    pub(super) fn unconfirmed_term(&self, group_index: usize, request: &Request) -> Option<u64> {
         let term = match &request.body {
             Body::AppendRequest(append) => append.term,
             Body::InstallRequest(install) => install.term,
@@ -32,21 +32,21 @@ impl Node {
 
         // A sender without a final ID is bootstrapping the group, or does not support the request.
         let is_established = matches!(request.sender, Some(Identity::Final(_)));
-        let is_blank = self.hosted.borrow()[place].group.raft().is_blank();
+        let is_blank = self.hosted.borrow()[group_index].group.raft().is_blank();
         (is_established && is_blank).then_some(term)
     }
 
     /// Processes a leader's request once its term is confirmed, and rejects it otherwise.
     pub(super) fn step_if_confirmed(
         &self,
-        place: usize,
+        group_index: usize,
         token: Token,
         request: Request,
         term: u64,
     ) {
-        let group = without_cluster(&request.group).as_bytes();
-        let response = self.call(&request.from, CONFIRM_LEADER, group, CONFIRM_TIMEOUT);
-        let tasks = self.tasks();
+        let group = strip_cluster_suffix(&request.group).as_bytes();
+        let response = self.call(&request.from, CONFIRM_LEADER_CLASS, group, CONFIRM_TIMEOUT);
+        let tasks = self.task_sender();
 
         tokio::task::spawn_local(async move {
             let may_follow = match response.await {
@@ -58,7 +58,7 @@ impl Node {
             // Sending fails only if the node has stopped.
             let _ = tasks.send(Box::new(move |node| {
                 if may_follow {
-                    node.step(place, token, request);
+                    node.step_group(group_index, token, request);
                 } else {
                     node.reject_unconfirmed(token);
                 }
@@ -74,10 +74,10 @@ impl Node {
             code: ErrorCode::Busy,
             message: "this member is empty, and no majority has confirmed the leader".to_owned(),
         };
-        self.reply(reply, rejection, None);
+        self.send_reply(reply, rejection, None);
     }
 
-    /// Handles [`CONFIRM_LEADER`].
+    /// Handles [`CONFIRM_LEADER_CLASS`].
     pub(crate) fn confirm_leadership(self: &Rc<Self>, group: String, reply: ServiceReply) {
         let node = Rc::downgrade(self);
         self.read(&group.clone(), move |read| {
@@ -103,8 +103,8 @@ async fn confirmed_term(node: &Weak<Node>, group: &str, has_read: bool) -> Optio
 
     // A leader serves no reads before its first commit, for which it may need the empty member.
     // Responses to its later heartbeats then confirm it instead.
-    let place = node.upgrade()?.place_of(group)?;
-    let election_timeout = node.upgrade()?.hosted.borrow()[place].election_timeout;
+    let group_index = node.upgrade()?.group_index_of(group)?;
+    let election_timeout = node.upgrade()?.hosted.borrow()[group_index].election_timeout;
     tokio::time::sleep(election_timeout).await;
 
     let status = leader_status()?;

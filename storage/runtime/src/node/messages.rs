@@ -13,20 +13,20 @@ use diwan_replica::wire::{self, RequestKind, WireError};
 use diwan_wal::GroupId;
 use tokio::sync::mpsc;
 
-use super::{Node, Task, count};
-use crate::admission::{Caller, UNPROVED, UNPROVED_TEXT};
+use super::{Node, Task, increment};
+use crate::admission::{Caller, UNAUTHENTICATED_CODE, UNPROVED_TEXT};
 use crate::clock;
-use crate::group::Hosted;
-use crate::peers::{self, Peers};
-use crate::traffic::Open;
+use crate::group::HostedGroup;
+use crate::peers::{self, PeerConnections};
+use crate::traffic::OpenRequest;
 
 /// Sends the response to a request in its own frame.
-pub(crate) type Respond = Box<dyn FnOnce(Message)>;
+pub(crate) type ResponseCallback = Box<dyn FnOnce(Message)>;
 
 /// Destination for the response to a request.
-pub(crate) enum Reply {
+pub(crate) enum ReplyTarget {
     /// The response is sent in its own frame.
-    Frame(Respond, RequestKind),
+    Frame(ResponseCallback, RequestKind),
     /// The response is sent in a batch.
     Batch {
         back: Peer,
@@ -36,7 +36,7 @@ pub(crate) enum Reply {
     },
 }
 
-impl Reply {
+impl ReplyTarget {
     fn kind(&self) -> RequestKind {
         match self {
             Self::Frame(_, kind) | Self::Batch { kind, .. } => *kind,
@@ -45,19 +45,24 @@ impl Reply {
 }
 
 impl Node {
-    pub(super) fn send(self: &Rc<Self>, place: usize, hosted: &Hosted, message: Outgoing) {
+    pub(super) fn send_raft_message(
+        self: &Rc<Self>,
+        group_index: usize,
+        hosted: &HostedGroup,
+        message: Outgoing,
+    ) {
         let Outgoing { to, token, body } = message;
-        let own = hosted.group.raft().identity();
-        let Some(kind) = RequestKind::of(&body) else {
+        let own_identity = hosted.group.raft().identity();
+        let Some(kind) = RequestKind::from_body(&body) else {
             if let Some(reply) = self.responders.borrow_mut().remove(&token) {
-                self.reply(reply, body, own);
+                self.send_reply(reply, body, own_identity);
             }
             return;
         };
-        let heartbeat =
+        let is_heartbeat =
             matches!(&body, diwan_raft::Body::AppendRequest(append) if append.heartbeat);
         let timeout = match kind {
-            RequestKind::Append if !heartbeat => Duration::from_secs(5),
+            RequestKind::Append if !is_heartbeat => Duration::from_secs(5),
             RequestKind::Install => Duration::from_secs(300),
             RequestKind::Vote => hosted.election_timeout * diwan_raft::VOTE_TIMEOUTS_MAX,
             RequestKind::Append | RequestKind::TimeoutNow | RequestKind::ReadIndex => {
@@ -65,46 +70,65 @@ impl Node {
             }
         };
         let Some(mut request) =
-            wire::request(&self.name_for_members(&hosted.name), &self.id, &to, body)
+            wire::encode_request(&self.wire_group_name(&hosted.name), &self.id, &to, body)
         else {
             return;
         };
-        identity::attach(&mut request, own);
+        identity::attach(&mut request, own_identity);
         if hosted.entry_checksums {
             wire::add_checksums(&mut request);
         }
         let Some(peers) = self.peers.get() else {
             return;
         };
-        if let Some(peer) = peers.borrow().for_batches(&to) {
+        if let Some(peer) = peers.borrow().batch_connection(&to) {
             let mut outboxes = self.outboxes.borrow_mut();
             outboxes.push(peer, token, hosted.wal_id, &request);
-            let open = Open { place, token, to };
-            self.open.borrow_mut().add(open, timeout, clock::now());
+            let open = OpenRequest {
+                group_index,
+                token,
+                to,
+            };
+            self.open_requests
+                .borrow_mut()
+                .add(open, timeout, clock::now());
             return;
         }
         let call = peers.borrow_mut().call(&to, &request, timeout);
         let node = self.clone();
         tokio::task::spawn_local(async move {
-            let answer = match call {
-                Ok(call) => peers::answer(call).await,
+            let response = match call {
+                Ok(call) => peers::await_response(call).await,
                 Err(error) => Err(error),
             };
-            node.answered(place, &to, token, answer.map_err(|error| error.to_string()));
+            node.handle_response(
+                group_index,
+                &to,
+                token,
+                response.map_err(|error| error.to_string()),
+            );
         });
     }
 
-    pub(super) fn reply(&self, reply: Reply, body: diwan_raft::Body, own: Option<Identity>) {
-        let mut message = wire::answer(body, reply.kind());
-        identity::attach(&mut message, own);
+    pub(super) fn send_reply(
+        &self,
+        reply: ReplyTarget,
+        body: diwan_raft::Body,
+        own_identity: Option<Identity>,
+    ) {
+        let mut message = wire::encode_response(body, reply.kind());
+        identity::attach(&mut message, own_identity);
         match reply {
-            Reply::Frame(respond, _) => respond(message),
-            Reply::Batch {
-                back, group, token, ..
+            ReplyTarget::Frame(respond, _) => respond(message),
+            ReplyTarget::Batch {
+                back: requester,
+                group,
+                token,
+                ..
             } => {
                 self.outboxes
                     .borrow_mut()
-                    .push(&back, token, group, &message);
+                    .push(&requester, token, group, &message);
                 self.wake.notify_one();
             }
         }
@@ -112,92 +136,108 @@ impl Node {
 
     /// Filters a batch down to its requests, or to its responses. All other items are counted as
     /// malformed.
-    fn sort_out(
+    fn filter_batch_items(
         &self,
-        items: impl IntoIterator<Item = Result<batch::Item, BatchError>>,
-        requests: bool,
-    ) -> impl Iterator<Item = batch::Item> {
+        items: impl IntoIterator<Item = Result<batch::BatchItem, BatchError>>,
+        wants_requests: bool,
+    ) -> impl Iterator<Item = batch::BatchItem> {
         items.into_iter().filter_map(move |item| match item {
-            Ok(item) if item.is_request == requests => Some(item),
+            Ok(item) if item.is_request == wants_requests => Some(item),
             Ok(_) => {
-                self.malformed("a batch mixes requests and responses");
+                self.count_malformed_message("a batch mixes requests and responses");
                 None
             }
             Err(error) => {
-                self.malformed(&error.to_string());
+                self.count_malformed_message(&error.to_string());
                 None
             }
         })
     }
 
     /// Handles a batch of requests.
-    pub(crate) fn on_requests(
+    pub(crate) fn handle_request_batch(
         &self,
-        back: &Peer,
+        requester: &Peer,
         caller: Caller,
-        items: impl Iterator<Item = Result<batch::Item, BatchError>>,
+        items: impl Iterator<Item = Result<batch::BatchItem, BatchError>>,
     ) {
-        let mut passed_on = Vec::new();
-        for item in self.sort_out(items, true) {
+        let mut for_companion = Vec::new();
+        for item in self.filter_batch_items(items, true) {
             if self
                 .companion
                 .as_ref()
-                .is_some_and(|it| it.hosts_id(item.group))
+                .is_some_and(|companion| companion.hosts_id(item.group))
             {
-                passed_on.push(Ok(item));
+                for_companion.push(Ok(item));
                 continue;
             }
-            let Some(kind) = RequestKind::of_message(&item.message) else {
+            let Some(kind) = RequestKind::from_message(&item.message) else {
                 continue;
             };
-            let reply = Reply::Batch {
-                back: back.clone(),
+            let reply = ReplyTarget::Batch {
+                back: requester.clone(),
                 group: item.group,
                 token: item.token,
                 kind,
             };
-            match wire::read_request(item.message) {
+            match wire::decode_request(item.message) {
                 Ok(request) => {
-                    let place = self.place_for_members(&request.group);
-                    if self.admission.admits(caller, place) {
-                        self.receive(request, reply);
+                    let group_index = self.group_index_of_wire_name(&request.group);
+                    if self.admission.admits(caller, group_index) {
+                        self.handle_raft_request(request, reply);
                     } else {
-                        self.admission.untokened(back.addr(), false);
-                        let (code, message) = (UNPROVED, UNPROVED_TEXT.to_owned());
-                        self.reply(reply, diwan_raft::Body::Error { code, message }, None);
+                        self.admission
+                            .record_unauthenticated_request(requester.addr(), false);
+                        let (code, message) = (UNAUTHENTICATED_CODE, UNPROVED_TEXT.to_owned());
+                        self.send_reply(reply, diwan_raft::Body::Error { code, message }, None);
                     }
                 }
                 Err(error) => {
-                    self.unreadable(&error);
+                    self.count_unreadable_request(&error);
                     let (code, message) = (ErrorCode::Invalid, error.to_string());
-                    self.reply(reply, diwan_raft::Body::Error { code, message }, None);
+                    self.send_reply(reply, diwan_raft::Body::Error { code, message }, None);
                 }
             }
         }
-        if let Some(companion) = self.companion.as_ref().filter(|_| !passed_on.is_empty()) {
-            let back = back.clone();
-            companion.run(move |node| node.on_requests(&back, caller, passed_on.into_iter()));
+        if let Some(companion) = self
+            .companion
+            .as_ref()
+            .filter(|_| !for_companion.is_empty())
+        {
+            let requester = requester.clone();
+            companion.run(move |node| {
+                node.handle_request_batch(&requester, caller, for_companion.into_iter())
+            });
         }
     }
 
     /// Handles the responses to requests that were sent in batches.
-    pub(crate) fn on_replies(&self, items: Vec<Result<batch::Item, BatchError>>) {
-        for item in self.sort_out(items, false) {
-            let Some(&place) = self.wal_ids.get(&item.group) else {
-                count(&self.counts.unknown_groups);
+    pub(crate) fn handle_response_batch(&self, items: Vec<Result<batch::BatchItem, BatchError>>) {
+        for item in self.filter_batch_items(items, false) {
+            let Some(&group_index) = self.wal_ids.get(&item.group) else {
+                increment(&self.counts.unknown_groups);
                 continue;
             };
-            let Some(to) = self.open.borrow_mut().take(place, item.token) else {
+            let Some(to) = self
+                .open_requests
+                .borrow_mut()
+                .take(group_index, item.token)
+            else {
                 // The request has already timed out.
                 continue;
             };
-            self.answered(place, &to, item.token, Ok(item.message));
+            self.handle_response(group_index, &to, item.token, Ok(item.message));
         }
     }
 
-    pub(super) fn unanswered(&self, requests: Vec<Open>) {
-        for Open { place, token, to } in requests {
-            self.with_group(place, |hosted| {
+    pub(super) fn fail_unanswered_requests(&self, requests: Vec<OpenRequest>) {
+        for OpenRequest {
+            group_index,
+            token,
+            to,
+        } in requests
+        {
+            self.with_group(group_index, |hosted| {
                 hosted.group.raft_mut().unanswered(&to, token)
             });
         }
@@ -205,39 +245,45 @@ impl Node {
 
     /// Fails the requests in flight to a node and stops batching, because a JRaft node may take its
     /// place.
-    pub(crate) fn connection_lost(&self, node: &PeerId) {
-        self.peer_is_ours(node, false);
-        let lost = self.open.borrow_mut().lost(node);
-        self.unanswered(lost);
+    pub(crate) fn handle_connection_loss(&self, node: &PeerId) {
+        self.set_peer_supports_batches(node, false);
+        let lost = self.open_requests.borrow_mut().take_requests_to(node);
+        self.fail_unanswered_requests(lost);
     }
 
-    pub(crate) fn peer_is_ours(&self, node: &PeerId, ours: bool) {
+    pub(crate) fn set_peer_supports_batches(&self, node: &PeerId, supports_batches: bool) {
         if let Some(peers) = self.peers.get() {
-            peers.borrow_mut().set_ours(node, ours);
+            peers.borrow_mut().set_is_diwan(node, supports_batches);
         }
     }
 
     /// Handles a new DNS result for a node's host name.
-    pub(crate) fn peer_found(&self, node: &PeerId, addrs: &[std::net::SocketAddr]) {
+    pub(crate) fn handle_resolved_addresses(&self, node: &PeerId, addrs: &[std::net::SocketAddr]) {
         let peers = self.peers.get();
-        if peers.is_some_and(|peers| peers.borrow_mut().found(node, addrs)) {
-            self.connection_lost(node);
+        if peers.is_some_and(|peers| peers.borrow_mut().update_addresses(node, addrs)) {
+            self.handle_connection_loss(node);
         }
     }
 
-    fn answered(&self, place: usize, to: &PeerId, token: Token, response: Result<Message, String>) {
+    fn handle_response(
+        &self,
+        group_index: usize,
+        to: &PeerId,
+        token: Token,
+        response: Result<Message, String>,
+    ) {
         let body = response.and_then(|mut message| {
             let sender = identity::take(&mut message);
-            let body = wire::read_answer(message).map_err(|error| error.to_string())?;
+            let body = wire::decode_response(message).map_err(|error| error.to_string())?;
             Ok((sender, body))
         });
         let now = clock::now();
-        self.with_group(place, |hosted| match body {
+        self.with_group(group_index, |hosted| match body {
             Ok((sender, body)) => {
                 hosted.group.advance(now);
-                let stepped =
-                    hosted.watching_identity(|raft| raft.step_identified(to, sender, token, body));
-                if let Err(error) = stepped {
+                let result = hosted
+                    .with_displacement_check(|raft| raft.step_identified(to, sender, token, body));
+                if let Err(error) = result {
                     tracing::debug!(group = hosted.name, %error, "rejected a Raft response");
                 }
             }
@@ -249,44 +295,44 @@ impl Node {
     }
 
     /// Handles a Raft request from another member.
-    pub(crate) fn receive(&self, request: wire::Request, reply: Reply) {
-        let place = if request.to == self.id {
-            self.place_for_members(&request.group)
+    pub(crate) fn handle_raft_request(&self, request: wire::Request, reply: ReplyTarget) {
+        let group_index = if request.to == self.id {
+            self.group_index_of_wire_name(&request.group)
         } else {
             None
         };
-        let Some(place) = place else {
-            count(&self.counts.unknown_groups);
+        let Some(group_index) = group_index else {
+            increment(&self.counts.unknown_groups);
             if request.to == self.id {
                 self.observe_other_cluster(&request.group, &request.from, request.sender);
             }
-            let why = format!(
+            let message = format!(
                 "group {} of member {} does not exist on this node",
                 request.group, request.to
             );
             let code = diwan_raft::ErrorCode::Other(1012);
-            return self.reply(reply, diwan_raft::Body::Error { code, message: why }, None);
+            return self.send_reply(reply, diwan_raft::Body::Error { code, message }, None);
         };
         let token = Token(self.next_token.get());
         self.next_token.set(token.0 + 1);
         self.responders.borrow_mut().insert(token, reply);
 
-        match self.unconfirmed_term(place, &request) {
-            Some(term) => self.step_if_confirmed(place, token, request, term),
-            None => self.step(place, token, request),
+        match self.unconfirmed_term(group_index, &request) {
+            Some(term) => self.step_if_confirmed(group_index, token, request, term),
+            None => self.step_group(group_index, token, request),
         }
     }
 
     /// Passes a request to its group. The response is sent to the responder of `token`.
-    pub(super) fn step(&self, place: usize, token: Token, request: wire::Request) {
+    pub(super) fn step_group(&self, group_index: usize, token: Token, request: wire::Request) {
         let now = clock::now();
-        self.with_group(place, |hosted| {
+        self.with_group(group_index, |hosted| {
             hosted.group.advance(now);
-            let stepped = hosted.watching_identity(|raft| {
+            let result = hosted.with_displacement_check(|raft| {
                 raft.step_identified(&request.from, request.sender, token, request.body)
             });
-            if let Err(error) = stepped {
-                count(&self.counts.refused_steps);
+            if let Err(error) = result {
+                increment(&self.counts.refused_steps);
                 let counters = hosted.group.raft().status().counters;
                 match error {
                     StepError::CommittedConflict { .. } if counters.committed_conflicts == 1 => {
@@ -309,66 +355,66 @@ impl Node {
     }
 
     /// Stores a responder while another thread prepares its response. Returns the slot number.
-    pub(crate) fn park(&self, mut responder: Responder) -> u64 {
+    pub(crate) fn park_responder(&self, mut responder: Responder) -> u64 {
         responder.defer();
         let slot = self.next_token.get();
         self.next_token.set(slot + 1);
-        self.parked.borrow_mut().insert(slot, responder);
+        self.parked_responders.borrow_mut().insert(slot, responder);
         slot
     }
 
     /// Removes and returns a parked responder.
-    pub(crate) fn unpark(&self, slot: u64) -> Option<Responder> {
-        self.parked.borrow_mut().remove(&slot)
+    pub(crate) fn unpark_responder(&self, slot: u64) -> Option<Responder> {
+        self.parked_responders.borrow_mut().remove(&slot)
     }
 
     /// Sends a member a request outside the Raft core, such as a ping or a file request.
-    pub(crate) async fn ask_member(
+    pub(crate) async fn call_member(
         &self,
         to: &PeerId,
         message: &Message,
         timeout: Duration,
     ) -> Result<Message, peers::PeerError> {
         let call = self.with_peers(|peers| peers.call(to, message, timeout))?;
-        peers::answer(call).await
+        peers::await_response(call).await
     }
 
-    /// Calls `act` with the peer connections. Fails while the node is still starting.
+    /// Calls `action` with the peer connections. Fails while the node is still starting.
     pub(crate) fn with_peers<T>(
         &self,
-        act: impl FnOnce(&mut Peers) -> Result<T, peers::PeerError>,
+        action: impl FnOnce(&mut PeerConnections) -> Result<T, peers::PeerError>,
     ) -> Result<T, peers::PeerError> {
         let Some(peers) = self.peers.get() else {
             return Err(peers::PeerError::Answer("the node is starting".into()));
         };
-        act(&mut peers.borrow_mut())
+        action(&mut peers.borrow_mut())
     }
 
     /// Returns a sender for running tasks on this node's thread.
-    pub(crate) fn tasks(&self) -> mpsc::UnboundedSender<Task> {
+    pub(crate) fn task_sender(&self) -> mpsc::UnboundedSender<Task> {
         self.tasks.clone()
     }
 
     /// Counts a request that is malformed or has corrupt entries. None of it was accepted, and the
     /// sender will retry.
-    pub(crate) fn unreadable(&self, error: &WireError) {
+    pub(crate) fn count_unreadable_request(&self, error: &WireError) {
         if let WireError::Checksum { .. } = error {
-            count(&self.counts.damaged_entries);
+            increment(&self.counts.damaged_entries);
             tracing::warn!(node = %self.id, %error, "rejected corrupt entries");
         } else {
-            self.malformed(&error.to_string());
+            self.count_malformed_message(&error.to_string());
         }
     }
 
     /// Counts a message that could not be decoded.
-    pub(crate) fn malformed(&self, what: &str) {
-        count(&self.counts.malformed);
+    pub(crate) fn count_malformed_message(&self, what: &str) {
+        increment(&self.counts.malformed);
         tracing::debug!(node = %self.id, what, "rejected a malformed message");
     }
 }
 
 /// Sends `message` as the response to a request.
-pub(crate) fn respond(responder: &mut Responder, message: &Message) {
+pub(crate) fn send_response(responder: &mut Responder, message: &Message) {
     let sent = responder.send(
         diwan_bolt::Status::Success,
         message.class().as_bytes(),

@@ -18,14 +18,14 @@ use diwan_raft::{Configuration, PeerId};
 use diwan_runtime::{ClusterToken, GroupOptions, NodeHandle, NodeMetrics, NodeOptions};
 use diwan_testkit::{eventually_async, free_port, wait_timeout};
 
-pub fn token(secret: &str) -> Option<ClusterToken> {
+pub fn cluster_token(secret: &str) -> Option<ClusterToken> {
     Some(ClusterToken::new(secret.as_bytes()).unwrap())
 }
 
 /// State machine that responds with the number of commands applied so far.
-pub struct Counter(u64);
+pub struct CountingMachine(u64);
 
-impl StateMachine for Counter {
+impl StateMachine for CountingMachine {
     fn apply(&mut self, _: Command<'_>) -> Bytes {
         self.0 += 1;
         self.0.to_string().into()
@@ -45,35 +45,35 @@ impl StateMachine for Counter {
 }
 
 /// Returns `count` peer IDs with free ports on `host`.
-pub fn names(host: &str, count: usize) -> Vec<PeerId> {
+pub fn free_peer_ids(host: &str, count: usize) -> Vec<PeerId> {
     (0..count).map(|_| PeerId::new(host, free_port())).collect()
 }
 
-pub fn group(name: &str, members: &[PeerId]) -> GroupOptions {
+pub fn counter_group(name: &str, members: &[PeerId]) -> GroupOptions {
     let initial = Configuration::of(members.to_vec());
-    let mut group = GroupOptions::new(name, initial, || Box::new(Counter(0)));
+    let mut group = GroupOptions::new(name, initial, || Box::new(CountingMachine(0)));
     group.election_timeout = Duration::from_millis(300);
     group
 }
 
 /// A node with a temporary data directory, which is deleted when the node is dropped.
-pub struct Node {
+pub struct TestNode {
     pub id: PeerId,
     pub handle: NodeHandle,
     _data: tempfile::TempDir,
 }
 
-impl Node {
+impl TestNode {
     pub fn start(
         id: &PeerId,
         groups: Vec<GroupOptions>,
-        set: impl FnOnce(&mut NodeOptions),
+        configure: impl FnOnce(&mut NodeOptions),
     ) -> Self {
         let data = tempfile::tempdir().unwrap();
         let mut options = NodeOptions::new(id.clone(), data.path().join("data"));
         // Filling segments of the default size delays the syncs of concurrent tests.
         options.wal.segment_bytes = 16 << 20;
-        set(&mut options);
+        configure(&mut options);
         Self {
             id: id.clone(),
             handle: diwan_runtime::start(options, groups).unwrap(),
@@ -103,31 +103,31 @@ impl Node {
     }
 
     async fn propose(&self, group: &str) -> Option<Bytes> {
-        let (tell, told) = tokio::sync::oneshot::channel();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         let group = group.to_owned();
         self.handle.run(move |node| {
             node.propose(&group, Bytes::from_static(b"one more"), move |result| {
-                let _ = tell.send(result.ok());
+                let _ = sender.send(result.ok());
             });
         });
-        told.await.unwrap().map(|committed| committed.answer)
+        receiver.await.unwrap().map(|committed| committed.answer)
     }
 }
 
 /// Waits until every node may vote. A node that started without data first has to catch up, so the
 /// group cannot lose a member before then.
-pub async fn all_vote(nodes: &[Node]) {
-    let votes = |it: &NodeMetrics| {
-        let status = &it.groups[0].status;
+pub async fn wait_until_all_can_vote(nodes: &[TestNode]) {
+    let can_vote = |metrics: &NodeMetrics| {
+        let status = &metrics.groups[0].status;
         status.applied > 0 && status.catching_up_to.is_none()
     };
     for node in nodes {
-        node.wait_for_metrics("it has caught up", votes).await;
+        node.wait_for_metrics("it has caught up", can_vote).await;
     }
 }
 
 /// Proposes on each node in turn until one commits. Returns the total number of commands.
-pub async fn commit(nodes: &[Node], group: &str) -> u64 {
+pub async fn commit_on_any(nodes: &[TestNode], group: &str) -> u64 {
     eventually_async("a node to commit the command", async || {
         for node in nodes {
             if let Some(response) = node.propose(group).await {
@@ -145,11 +145,15 @@ pub async fn commit(nodes: &[Node], group: &str) -> u64 {
 }
 
 /// Opens a connection without a handshake.
-pub fn raw(addr: SocketAddr, options: ClientOptions) -> Client {
+pub fn connect_without_handshake(addr: SocketAddr, options: ClientOptions) -> Client {
     Client::connect(addr, options).unwrap()
 }
 
-pub async fn call(client: &Client, class: &str, content: &[u8]) -> Result<OwnedFrame, CallError> {
+pub async fn call_class(
+    client: &Client,
+    class: &str,
+    content: &[u8],
+) -> Result<OwnedFrame, CallError> {
     let peer = client.peer();
     peer.call(wait_timeout(), |frame, id| {
         let mut writer = FrameWriter::begin(frame, Head::request(id, 1, 3000), class.as_bytes());
@@ -161,16 +165,16 @@ pub async fn call(client: &Client, class: &str, content: &[u8]) -> Result<OwnedF
 }
 
 /// Sends a JRaft message with JRaft's framing and returns the response.
-pub async fn ask(client: &Client, message: &Message) -> Message {
+pub async fn send_jraft_request(client: &Client, message: &Message) -> Message {
     let mut content = Vec::new();
     message.encode(&mut content);
-    let answer = call(client, message.class(), &content).await.unwrap();
-    let frame = answer.frame();
+    let response = call_class(client, message.class(), &content).await.unwrap();
+    let frame = response.frame();
     Message::decode(frame.class, Bytes::copy_from_slice(frame.content)).unwrap()
 }
 
 /// Returns the error code of an `ErrorResponse`.
-pub fn code(message: &Message) -> Option<i32> {
+pub fn response_error_code(message: &Message) -> Option<i32> {
     match message {
         Message::ErrorResponse(ErrorResponse { error_code, .. }) => Some(*error_code),
         _ => None,

@@ -13,13 +13,13 @@ pub const OPTIONS: Options = Options {
 };
 
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Group {
+pub struct GroupModel {
     pub hard_state: Option<(u64, Vec<u8>)>,
     pub base: LogPoint,
     pub entries: BTreeMap<u64, Entry>,
 }
 
-impl Group {
+impl GroupModel {
     pub fn last(&self) -> u64 {
         let last = self.entries.last_key_value();
         last.map_or(self.base.index, |(&index, _)| index)
@@ -27,11 +27,11 @@ impl Group {
 }
 
 /// Expected content of the log, by group.
-pub type Model = BTreeMap<u64, Group>;
+pub type Model = BTreeMap<u64, GroupModel>;
 
 /// A change relative to the current state, so that it is always valid.
 #[derive(Clone, Debug)]
-pub enum Op {
+pub enum Operation {
     HardState {
         group: u64,
         term: u64,
@@ -60,20 +60,20 @@ pub enum Op {
 }
 
 #[derive(Clone, Debug)]
-pub enum Step {
-    Write(Vec<Op>),
+pub enum ScriptStep {
+    Write(Vec<Operation>),
     Sync,
     Maintain(u64),
 }
 
-impl Op {
+impl Operation {
     fn group(&self) -> u64 {
         match *self {
-            Op::HardState { group, .. }
-            | Op::Append { group, .. }
-            | Op::Compact { group, .. }
-            | Op::Reset { group, .. }
-            | Op::Remove { group } => group,
+            Operation::HardState { group, .. }
+            | Operation::Append { group, .. }
+            | Operation::Compact { group, .. }
+            | Operation::Reset { group, .. }
+            | Operation::Remove { group } => group,
         }
     }
 
@@ -81,21 +81,21 @@ impl Op {
     /// in a crash is repeated with the same bytes.
     pub fn apply(&self, model: &mut Model, batch: &mut Batch) {
         match *self {
-            Op::HardState { group, term, vote } => {
+            Operation::HardState { group, term, vote } => {
                 let vote = vec![term as u8; vote];
-                batch.hard_state(GroupId(group), term, &vote);
+                batch.set_hard_state(GroupId(group), term, &vote);
                 model.entry(group).or_default().hard_state = Some((term, vote));
             }
-            Op::Append {
+            Operation::Append {
                 group,
                 back,
                 count,
                 bytes,
                 term,
             } => {
-                let known = model.entry(group).or_default();
-                let first = known.last().saturating_sub(back).max(known.base.index) + 1;
-                known.entries.split_off(&first);
+                let state = model.entry(group).or_default();
+                let first = state.last().saturating_sub(back).max(state.base.index) + 1;
+                state.entries.split_off(&first);
                 let entries: Vec<Entry> = (first..first + count)
                     .map(|index| Entry {
                         index,
@@ -106,49 +106,49 @@ impl Op {
                     .collect();
                 batch.append(GroupId(group), first, &entries);
                 let entries = entries.into_iter().map(|entry| (entry.index, entry));
-                known.entries.extend(entries);
+                state.entries.extend(entries);
             }
-            Op::Compact { group, ahead } => {
-                let known = model.entry(group).or_default();
-                let index = (known.base.index + ahead).min(known.last());
-                let term = known
+            Operation::Compact { group, ahead } => {
+                let state = model.entry(group).or_default();
+                let index = (state.base.index + ahead).min(state.last());
+                let term = state
                     .entries
                     .get(&index)
-                    .map_or(known.base.term, |entry| entry.term);
+                    .map_or(state.base.term, |entry| entry.term);
                 batch.compact(GroupId(group), index, term);
-                known.entries = known.entries.split_off(&(index + 1));
-                known.base = LogPoint { index, term };
+                state.entries = state.entries.split_off(&(index + 1));
+                state.base = LogPoint { index, term };
             }
-            Op::Reset { group, index, term } => {
+            Operation::Reset { group, index, term } => {
                 batch.reset(GroupId(group), index, term);
-                let known = model.entry(group).or_default();
-                known.entries.clear();
-                known.base = LogPoint { index, term };
+                let state = model.entry(group).or_default();
+                state.entries.clear();
+                state.base = LogPoint { index, term };
             }
-            Op::Remove { group } => {
+            Operation::Remove { group } => {
                 batch.remove(GroupId(group));
                 model.remove(&group);
             }
         }
         if let Some(group) = model.get(&self.group())
-            && *group == Group::default()
+            && *group == GroupModel::default()
         {
             model.remove(&self.group());
         }
     }
 }
 
-pub fn random_op(random: &mut Random, groups: u64) -> Op {
+pub fn random_op(random: &mut Random, groups: u64) -> Operation {
     let group = random.below(groups);
     // Four operations of four entries each must fit in a segment.
     let bytes_max = if random.chance(1, 6) { 1400 } else { 200 };
     match random.below(20) {
-        0..4 => Op::HardState {
+        0..4 => Operation::HardState {
             group,
             term: 1 + random.below(9),
             vote: random.below(20) as usize,
         },
-        4..15 => Op::Append {
+        4..15 => Operation::Append {
             group,
             back: if random.chance(1, 4) {
                 random.below(6)
@@ -159,50 +159,54 @@ pub fn random_op(random: &mut Random, groups: u64) -> Op {
             bytes: random.below(bytes_max) as usize,
             term: 1 + random.below(4),
         },
-        15..18 => Op::Compact {
+        15..18 => Operation::Compact {
             group,
             ahead: random.below(12),
         },
-        18 => Op::Reset {
+        18 => Operation::Reset {
             group,
             index: 1 + random.below(50),
             term: 1 + random.below(4),
         },
-        _ => Op::Remove { group },
+        _ => Operation::Remove { group },
     }
 }
 
-pub fn random_script(random: &mut Random, steps: u64, groups: u64) -> Vec<Step> {
+pub fn random_script(random: &mut Random, steps: u64, groups: u64) -> Vec<ScriptStep> {
     (0..steps)
         .map(|_| match random.below(10) {
-            0..6 => Step::Write(
+            0..6 => ScriptStep::Write(
                 (0..1 + random.below(4))
                     .map(|_| random_op(random, groups))
                     .collect(),
             ),
-            6..9 => Step::Sync,
-            _ => Step::Maintain(1 + random.below(40_000)),
+            6..9 => ScriptStep::Sync,
+            _ => ScriptStep::Maintain(1 + random.below(40_000)),
         })
         .collect()
 }
 
 /// Builds a model from the recovery result and the entries that the reader returns.
-pub fn observed(wal: &Wal<SimDisk>, recovery: &Recovery) -> Model {
+pub fn recovered_model(wal: &Wal<SimDisk>, recovery: &Recovery) -> Model {
     let reader = wal.reader();
     let mut model = Model::new();
-    for (&id, found) in &recovery.groups {
-        let from = found.compacted.index + 1;
-        let to = found.last.index + 1;
-        let mut group = Group {
-            hard_state: found
+    for (&id, recovered) in &recovery.groups {
+        let from = recovered.compacted.index + 1;
+        let to = recovered.last.index + 1;
+        let mut group = GroupModel {
+            hard_state: recovered
                 .hard_state
                 .clone()
                 .map(|state| (state.term, state.vote.to_vec())),
-            base: found.compacted,
+            base: recovered.compacted,
             entries: BTreeMap::new(),
         };
         for entry in reader.read(id, from..to, u64::MAX).unwrap() {
-            let run = found.terms.iter().rev().find(|run| run.0 <= entry.index);
+            let run = recovered
+                .terms
+                .iter()
+                .rev()
+                .find(|run| run.0 <= entry.index);
             assert_eq!(run.unwrap().1, entry.term, "runs of terms");
             group.entries.insert(entry.index, entry);
         }
@@ -225,12 +229,12 @@ pub fn assert_reads(wal: &Wal<SimDisk>, model: &Model) {
 }
 
 /// Runs maintenance until no work is left.
-pub fn settle(wal: &mut Wal<SimDisk>) {
+pub fn finish_maintenance(wal: &mut Wal<SimDisk>) {
     for _ in 0..1000 {
-        let done = wal.maintain(1 << 20).unwrap();
-        if done.awaits_sync {
+        let maintenance = wal.maintain(1 << 20).unwrap();
+        if maintenance.awaits_sync {
             wal.sync().unwrap();
-        } else if !done.more {
+        } else if !maintenance.has_more_work {
             return;
         }
     }
@@ -238,10 +242,10 @@ pub fn settle(wal: &mut Wal<SimDisk>) {
 }
 
 /// Copies all files to a new simulated disk.
-pub fn copy(disk: &SimDisk) -> SimDisk {
+pub fn copy_disk(disk: &SimDisk) -> SimDisk {
     let copy = SimDisk::new(0);
     for name in disk.names() {
-        copy.put(&name, &disk.content(&name).unwrap());
+        copy.put_file(&name, &disk.content(&name).unwrap());
     }
     copy
 }

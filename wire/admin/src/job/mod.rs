@@ -95,7 +95,7 @@ impl RunState {
     }
 
     /// Returns whether the run has finished and was not skipped.
-    pub fn is_result(self) -> bool {
+    pub fn has_result(self) -> bool {
         !self.is_open() && self != Self::Skipped
     }
 }

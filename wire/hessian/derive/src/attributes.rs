@@ -17,40 +17,42 @@ pub(crate) struct TypeAttributes {
 }
 
 impl TypeAttributes {
-    pub(crate) fn of(input: &DeriveInput) -> Result<Self> {
-        let mut found = TypeAttributes {
+    pub(crate) fn parse(input: &DeriveInput) -> Result<Self> {
+        let mut parsed = TypeAttributes {
             class: None,
             throwable: false,
             default: false,
             krate: quote!(::diwan_hessian),
         };
-        each(&input.attrs, |meta| {
+        for_each_hessian_attribute(&input.attrs, |meta| {
             if meta.path.is_ident("class") {
-                found.class = Some(names::check(&meta.value()?.parse::<LitStr>()?)?);
+                parsed.class = Some(names::validate_java_name(
+                    &meta.value()?.parse::<LitStr>()?,
+                )?);
             } else if meta.path.is_ident("throwable") {
-                found.throwable = true;
+                parsed.throwable = true;
             } else if meta.path.is_ident("default") {
-                found.default = true;
+                parsed.default = true;
             } else if meta.path.is_ident("crate") {
                 let path: Path = meta.value()?.parse::<LitStr>()?.parse()?;
-                found.krate = quote!(#path);
+                parsed.krate = quote!(#path);
             } else {
                 return Err(meta.error("expected class, throwable, default or crate"));
             }
             Ok(())
         })?;
-        Ok(found)
+        Ok(parsed)
     }
 
     /// Returns the Java class name, or an error if the `class` attribute is missing.
     pub(crate) fn required_class(&self, input: &DeriveInput) -> Result<String> {
-        let missing = || {
+        let missing_error = || {
             Error::new_spanned(
                 &input.ident,
                 "missing Java class name; add #[hessian(class = \"com.x.Y\")]",
             )
         };
-        self.class.clone().ok_or_else(missing)
+        self.class.clone().ok_or_else(missing_error)
     }
 }
 
@@ -68,21 +70,23 @@ pub(crate) struct MemberAttributes {
 }
 
 impl MemberAttributes {
-    pub(crate) fn of(attributes: &[Attribute]) -> Result<Self> {
-        let mut found = MemberAttributes::default();
-        each(attributes, |meta| {
+    pub(crate) fn parse(attributes: &[Attribute]) -> Result<Self> {
+        let mut parsed = MemberAttributes::default();
+        for_each_hessian_attribute(attributes, |meta| {
             if meta.path.is_ident("rename") {
-                found.rename = Some(names::check(&meta.value()?.parse::<LitStr>()?)?);
+                parsed.rename = Some(names::validate_java_name(
+                    &meta.value()?.parse::<LitStr>()?,
+                )?);
                 return Ok(());
             }
             let flags = [
-                ("skip", &mut found.skip),
-                ("default", &mut found.default),
-                ("extends", &mut found.extends),
-                ("message", &mut found.message),
-                ("cause", &mut found.cause),
-                ("stack", &mut found.stack),
-                ("other", &mut found.other),
+                ("skip", &mut parsed.skip),
+                ("default", &mut parsed.default),
+                ("extends", &mut parsed.extends),
+                ("message", &mut parsed.message),
+                ("cause", &mut parsed.cause),
+                ("stack", &mut parsed.stack),
+                ("other", &mut parsed.other),
             ];
             for (name, flag) in flags {
                 if meta.path.is_ident(name) {
@@ -93,19 +97,19 @@ impl MemberAttributes {
             Err(meta
                 .error("expected rename, skip, default, extends, message, cause, stack or other"))
         })?;
-        Ok(found)
+        Ok(parsed)
     }
 }
 
-fn each(
+fn for_each_hessian_attribute(
     attributes: &[Attribute],
-    mut take: impl FnMut(syn::meta::ParseNestedMeta<'_>) -> Result<()>,
+    mut visit: impl FnMut(syn::meta::ParseNestedMeta<'_>) -> Result<()>,
 ) -> Result<()> {
     for attribute in attributes
         .iter()
         .filter(|attribute| attribute.path().is_ident("hessian"))
     {
-        attribute.parse_nested_meta(&mut take)?;
+        attribute.parse_nested_meta(&mut visit)?;
     }
     Ok(())
 }

@@ -9,34 +9,34 @@ use syn::{
 
 use crate::attributes::{MemberAttributes, TypeAttributes};
 use crate::names;
-use crate::structs::{bounded, reading};
+use crate::structs::{with_bound, with_decode_bounds};
 
-pub(crate) fn derive(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
+pub(crate) fn derive_enum(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
     if data
         .variants
         .iter()
         .all(|variant| matches!(variant.fields, Fields::Unit))
     {
-        constants(input, data)
+        derive_java_enum(input, data)
     } else {
-        classes(input, data)
+        derive_class_dispatch(input, data)
     }
 }
 
 /// Derives a Java enum from unit variants. Each constant is an object with one field, `name`
 /// (`EnumSerializer`).
-fn constants(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
-    let attributes = TypeAttributes::of(input)?;
+fn derive_java_enum(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
+    let attributes = TypeAttributes::parse(input)?;
     let class = attributes.required_class(input)?;
     let (ident, krate) = (&input.ident, &attributes.krate);
     let variants: Vec<&Ident> = data.variants.iter().map(|variant| &variant.ident).collect();
     let mut constant_names = Vec::new();
     for variant in &data.variants {
-        let attributes = MemberAttributes::of(&variant.attrs)?;
+        let attributes = MemberAttributes::parse(&variant.attrs)?;
         constant_names.push(
             attributes
                 .rename
-                .unwrap_or_else(|| names::constant_case(&variant.ident)),
+                .unwrap_or_else(|| names::to_constant_case(&variant.ident)),
         );
     }
     let numbers = 0..variants.len();
@@ -90,8 +90,8 @@ fn constants(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
 }
 
 /// Derives dispatch over single-field variants. The object's class name selects the variant.
-fn classes(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
-    let attributes = TypeAttributes::of(input)?;
+fn derive_class_dispatch(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
+    let attributes = TypeAttributes::parse(input)?;
     let class = attributes
         .class
         .clone()
@@ -99,11 +99,11 @@ fn classes(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
     let (ident, krate) = (&input.ident, &attributes.krate);
     let mut variants: Vec<&Ident> = Vec::new();
     let mut types: Vec<&Type> = Vec::new();
-    let mut other: Option<(&Ident, &Type)> = None;
+    let mut fallback_variant: Option<(&Ident, &Type)> = None;
     for variant in &data.variants {
-        let ty = only_type(variant)?;
-        if MemberAttributes::of(&variant.attrs)?.other {
-            if other.replace((&variant.ident, ty)).is_some() {
+        let ty = single_field_type(variant)?;
+        if MemberAttributes::parse(&variant.attrs)?.other {
+            if fallback_variant.replace((&variant.ident, ty)).is_some() {
                 return Err(Error::new_spanned(
                     variant,
                     "only one variant can have #[hessian(other)]",
@@ -115,19 +115,19 @@ fn classes(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
         }
     }
     let all = data.variants.iter().map(|variant| &variant.ident);
-    let otherwise = match other {
+    let otherwise = match fallback_variant {
         Some((variant, _)) => quote!(__hessian::Decode::decode(d).map(Self::#variant)),
         None => quote!(::std::result::Result::Err(
             __support::other_class(d, #class, class.map(::std::borrow::Cow::into_owned))
         )),
     };
-    let accepts_other = other.is_some();
-    let writing = bounded(&input.generics, &quote!(__hessian::Encode));
-    let (encode_generics, _, encode_where) = writing.split_for_impl();
-    let reading = accepting(reading(&writing), &types);
-    let (decode_generics, _, decode_where) = reading.split_for_impl();
-    let accepting = accepting(input.generics.clone(), &types);
-    let (accept_generics, _, accept_where) = accepting.split_for_impl();
+    let accepts_other = fallback_variant.is_some();
+    let generics_for_encode = with_bound(&input.generics, &quote!(__hessian::Encode));
+    let (encode_generics, _, encode_where) = generics_for_encode.split_for_impl();
+    let generics_for_decode = with_accepts_bounds(with_decode_bounds(&generics_for_encode), &types);
+    let (decode_generics, _, decode_where) = generics_for_decode.split_for_impl();
+    let generics_for_accepts = with_accepts_bounds(input.generics.clone(), &types);
+    let (accept_generics, _, accept_where) = generics_for_accepts.split_for_impl();
     let (impl_generics, type_generics, where_clause) = input.generics.split_for_impl();
     Ok(quote! {
         #[doc(hidden)]
@@ -168,7 +168,7 @@ fn classes(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
 }
 
 /// Adds the bound `Accepts` to the type parameters that select a variant, such as `T` and `Box<T>`.
-fn accepting(mut generics: Generics, variants: &[&Type]) -> Generics {
+fn with_accepts_bounds(mut generics: Generics, variants: &[&Type]) -> Generics {
     if generics.type_params().next().is_some() {
         let predicates = &mut generics.make_where_clause().predicates;
         for variant in variants {
@@ -178,7 +178,7 @@ fn accepting(mut generics: Generics, variants: &[&Type]) -> Generics {
     generics
 }
 
-fn only_type(variant: &Variant) -> Result<&Type> {
+fn single_field_type(variant: &Variant) -> Result<&Type> {
     match &variant.fields {
         Fields::Unnamed(fields) if fields.unnamed.len() == 1 => Ok(&fields.unnamed[0].ty),
         _ => Err(Error::new_spanned(

@@ -49,7 +49,7 @@ use syn::{Data, DeriveInput, Error, parse_macro_input, parse_quote};
 /// `crate = "path"` sets the path of the runtime crate if it is not `::diwan_hessian`.
 #[proc_macro_derive(Hessian, attributes(hessian))]
 pub fn derive_hessian(input: TokenStream) -> TokenStream {
-    derive(parse_macro_input!(input as DeriveInput))
+    expand_derive(parse_macro_input!(input as DeriveInput))
 }
 
 /// Variant of the `Hessian` derive that refers to the runtime crate as `::diwan::hessian`. The
@@ -61,17 +61,17 @@ pub fn derive_facade_hessian(input: TokenStream) -> TokenStream {
     input
         .attrs
         .insert(0, parse_quote!(#[hessian(crate = "::diwan::hessian")]));
-    derive(input)
+    expand_derive(input)
 }
 
-fn derive(input: DeriveInput) -> TokenStream {
-    let made = match &input.data {
-        Data::Struct(data) => structs::derive(&input, data),
-        Data::Enum(data) => enums::derive(&input, data),
+fn expand_derive(input: DeriveInput) -> TokenStream {
+    let expansion = match &input.data {
+        Data::Struct(data) => structs::derive_struct(&input, data),
+        Data::Enum(data) => enums::derive_enum(&input, data),
         Data::Union(_) => Err(Error::new_spanned(
             &input,
             "Hessian cannot be derived for a union",
         )),
     };
-    made.unwrap_or_else(Error::into_compile_error).into()
+    expansion.unwrap_or_else(Error::into_compile_error).into()
 }

@@ -4,7 +4,7 @@
 use syn::{Error, GenericArgument, Ident, LitStr, PathArguments, Result, Type};
 
 /// Converts `order_id` to `orderId`.
-pub(crate) fn camel_case(ident: &Ident) -> String {
+pub(crate) fn to_camel_case(ident: &Ident) -> String {
     let ident = ident.to_string();
     let mut words = ident
         .trim_start_matches("r#")
@@ -20,7 +20,7 @@ pub(crate) fn camel_case(ident: &Ident) -> String {
 }
 
 /// Converts `DarkRed` to `DARK_RED`.
-pub(crate) fn constant_case(ident: &Ident) -> String {
+pub(crate) fn to_constant_case(ident: &Ident) -> String {
     let ident = ident.to_string();
     let mut name = String::new();
     for c in ident.trim_start_matches("r#").chars() {
@@ -34,7 +34,7 @@ pub(crate) fn constant_case(ident: &Ident) -> String {
 
 /// Validates a Java name. It must be ASCII, because derived code compares and writes names as byte
 /// constants.
-pub(crate) fn check(name: &LitStr) -> Result<String> {
+pub(crate) fn validate_java_name(name: &LitStr) -> Result<String> {
     let text = name.value();
     if text.is_empty() || !text.is_ascii() {
         return Err(Error::new_spanned(
@@ -49,11 +49,11 @@ pub(crate) fn check(name: &LitStr) -> Result<String> {
 /// primitives and `java.lang` types (`sofastack/sofa-hessian@3.x:JavaSerializer.introspect`).
 ///
 /// Only the type's name is inspected, so type aliases are not resolved.
-pub(crate) fn is_simple(ty: &Type) -> bool {
+pub(crate) fn is_simple_java_type(ty: &Type) -> bool {
     match ty {
-        Type::Reference(reference) => is_simple(&reference.elem),
-        Type::Group(group) => is_simple(&group.elem),
-        Type::Paren(paren) => is_simple(&paren.elem),
+        Type::Reference(reference) => is_simple_java_type(&reference.elem),
+        Type::Group(group) => is_simple_java_type(&group.elem),
+        Type::Paren(paren) => is_simple_java_type(&paren.elem),
         Type::Path(path) => {
             let Some(last) = path.path.segments.last() else {
                 return false;
@@ -63,7 +63,7 @@ pub(crate) fn is_simple(ty: &Type) -> bool {
                 | "str" => true,
                 "Throwable" | "JavaClass" | "StackFrame" => true,
                 "Option" | "Box" | "Arc" | "Cow" | "Shared" => {
-                    inner(&last.arguments).is_some_and(is_simple)
+                    first_type_argument(&last.arguments).is_some_and(is_simple_java_type)
                 }
                 _ => false,
             }
@@ -72,7 +72,7 @@ pub(crate) fn is_simple(ty: &Type) -> bool {
     }
 }
 
-fn inner(arguments: &PathArguments) -> Option<&Type> {
+fn first_type_argument(arguments: &PathArguments) -> Option<&Type> {
     let PathArguments::AngleBracketed(arguments) = arguments else {
         return None;
     };

@@ -11,7 +11,7 @@ use crate::attributes::{MemberAttributes, TypeAttributes};
 use crate::names;
 
 /// A serialized field.
-struct Field<'f> {
+struct SerializedField<'f> {
     ident: &'f Ident,
     ty: &'f Type,
     name: String,
@@ -20,9 +20,9 @@ struct Field<'f> {
 }
 
 /// The fields of a struct, grouped by purpose.
-struct Members<'f> {
+struct StructFields<'f> {
     /// Serialized fields in Java's order, with primitive and `java.lang` types first.
-    fields: Vec<Field<'f>>,
+    fields: Vec<SerializedField<'f>>,
     simple: usize,
     skipped: Vec<&'f Ident>,
     parent: Option<(&'f Ident, &'f Type)>,
@@ -31,17 +31,17 @@ struct Members<'f> {
     stack: Option<&'f Ident>,
 }
 
-pub(crate) fn derive(input: &DeriveInput, data: &DataStruct) -> Result<TokenStream> {
-    let attributes = TypeAttributes::of(input)?;
+pub(crate) fn derive_struct(input: &DeriveInput, data: &DataStruct) -> Result<TokenStream> {
+    let attributes = TypeAttributes::parse(input)?;
     let class = attributes.required_class(input)?;
-    let members = members(input, data, attributes.throwable)?;
+    let members = classify_fields(input, data, attributes.throwable)?;
     let krate = &attributes.krate;
     let ident = &input.ident;
 
-    let description = description(&members, &class, attributes.throwable);
-    let slots = slots(input, &members, attributes.throwable);
-    let encode = encode(input, &members, attributes.throwable);
-    let decode = decode(input, &members, &class, &attributes);
+    let description = generate_class_constants(&members, &class, attributes.throwable);
+    let slots = generate_slots_struct(input, &members, attributes.throwable);
+    let encode = generate_encode_impls(input, &members, attributes.throwable);
+    let decode = generate_decode_impls(input, &members, &class, &attributes);
     let (impl_generics, type_generics, where_clause) = input.generics.split_for_impl();
     Ok(quote! {
         #[doc(hidden)]
@@ -67,8 +67,12 @@ pub(crate) fn derive(input: &DeriveInput, data: &DataStruct) -> Result<TokenStre
     })
 }
 
-fn members<'f>(input: &DeriveInput, data: &'f DataStruct, throwable: bool) -> Result<Members<'f>> {
-    let named = match &data.fields {
+fn classify_fields<'f>(
+    input: &DeriveInput,
+    data: &'f DataStruct,
+    throwable: bool,
+) -> Result<StructFields<'f>> {
+    let named_fields = match &data.fields {
         Fields::Named(fields) => Some(&fields.named),
         Fields::Unit => None,
         Fields::Unnamed(_) => {
@@ -78,7 +82,7 @@ fn members<'f>(input: &DeriveInput, data: &'f DataStruct, throwable: bool) -> Re
             ));
         }
     };
-    let mut members = Members {
+    let mut members = StructFields {
         fields: Vec::new(),
         simple: 0,
         skipped: Vec::new(),
@@ -87,11 +91,11 @@ fn members<'f>(input: &DeriveInput, data: &'f DataStruct, throwable: bool) -> Re
         cause: None,
         stack: None,
     };
-    for field in named.into_iter().flatten() {
+    for field in named_fields.into_iter().flatten() {
         let Some(ident) = &field.ident else { continue };
-        let attributes = MemberAttributes::of(&field.attrs)?;
-        let special = attributes.message || attributes.cause || attributes.stack;
-        if special && !throwable {
+        let attributes = MemberAttributes::parse(&field.attrs)?;
+        let is_throwable_field = attributes.message || attributes.cause || attributes.stack;
+        if is_throwable_field && !throwable {
             return Err(Error::new_spanned(
                 ident,
                 "message, cause and stack require #[hessian(class = .., throwable)]",
@@ -115,15 +119,15 @@ fn members<'f>(input: &DeriveInput, data: &'f DataStruct, throwable: bool) -> Re
         } else {
             let name = attributes
                 .rename
-                .unwrap_or_else(|| names::camel_case(ident));
+                .unwrap_or_else(|| names::to_camel_case(ident));
             if !name.is_ascii() {
                 return Err(Error::new_spanned(
                     ident,
                     "a Java field name must be ASCII; use #[hessian(rename = ..)]",
                 ));
             }
-            let simple = names::is_simple(&field.ty);
-            members.fields.push(Field {
+            let simple = names::is_simple_java_type(&field.ty);
+            members.fields.push(SerializedField {
                 ident,
                 ty: &field.ty,
                 name,
@@ -132,7 +136,7 @@ fn members<'f>(input: &DeriveInput, data: &'f DataStruct, throwable: bool) -> Re
             });
         }
     }
-    if throwable && members.parent.is_some() && special_count(&members) > 0 {
+    if throwable && members.parent.is_some() && count_throwable_fields(&members) > 0 {
         return Err(Error::new_spanned(
             &input.ident,
             "message, cause and stack must be declared in the base throwable, not in a subclass",
@@ -143,7 +147,7 @@ fn members<'f>(input: &DeriveInput, data: &'f DataStruct, throwable: bool) -> Re
     Ok(members)
 }
 
-fn special_count(members: &Members<'_>) -> usize {
+fn count_throwable_fields(members: &StructFields<'_>) -> usize {
     usize::from(members.message.is_some())
         + usize::from(members.cause.is_some())
         + usize::from(members.stack.is_some())
@@ -151,13 +155,17 @@ fn special_count(members: &Members<'_>) -> usize {
 
 /// Returns whether the struct holds the fields of `java.lang.Throwable` itself, rather than
 /// inheriting them.
-fn is_top_throwable(members: &Members<'_>, throwable: bool) -> bool {
+fn is_base_throwable(members: &StructFields<'_>, throwable: bool) -> bool {
     throwable && members.parent.is_none()
 }
 
 /// Generates the constants: the field names of each group, and the class with its encoded
 /// definition.
-fn description(members: &Members<'_>, class: &str, throwable: bool) -> TokenStream {
+fn generate_class_constants(
+    members: &StructFields<'_>,
+    class: &str,
+    throwable: bool,
+) -> TokenStream {
     let (simple, compound) = members.fields.split_at(members.simple);
     let mut simple: Vec<&str> = simple.iter().map(|field| field.name.as_str()).collect();
     let mut compound: Vec<&str> = compound.iter().map(|field| field.name.as_str()).collect();
@@ -166,7 +174,7 @@ fn description(members: &Members<'_>, class: &str, throwable: bool) -> TokenStre
         .iter()
         .map(|field| field.name.as_str())
         .collect();
-    if is_top_throwable(members, throwable) {
+    if is_base_throwable(members, throwable) {
         simple.extend(["detailMessage", "cause"]);
         compound.extend(["stackTrace", "suppressedExceptions"]);
     }
@@ -206,7 +214,11 @@ fn description(members: &Members<'_>, class: &str, throwable: bool) -> TokenStre
 }
 
 /// Generates the struct of optional fields that is filled while an object is decoded by field name.
-fn slots(input: &DeriveInput, members: &Members<'_>, throwable: bool) -> TokenStream {
+fn generate_slots_struct(
+    input: &DeriveInput,
+    members: &StructFields<'_>,
+    throwable: bool,
+) -> TokenStream {
     let generics = &input.generics;
     let (impl_generics, type_generics, where_clause) = generics.split_for_impl();
     let idents: Vec<_> = members.fields.iter().map(|field| field.ident).collect();
@@ -218,7 +230,7 @@ fn slots(input: &DeriveInput, members: &Members<'_>, throwable: bool) -> TokenSt
         .parent
         .map(|_| quote!(__parent: ::std::default::Default::default(),));
     let (mut special, mut special_default) = (TokenStream::new(), TokenStream::new());
-    if is_top_throwable(members, throwable) {
+    if is_base_throwable(members, throwable) {
         special = quote! {
             __message: ::std::option::Option<::std::string::String>,
             __cause: ::std::option::Option<::std::boxed::Box<__hessian::Throwable>>,
@@ -230,8 +242,8 @@ fn slots(input: &DeriveInput, members: &Members<'_>, throwable: bool) -> TokenSt
             __stack: ::std::vec::Vec::new(),
         };
     }
-    let phantom = phantom(generics);
-    let prefixed: Vec<_> = idents.iter().map(|ident| slot(ident)).collect();
+    let phantom = phantom_type(generics);
+    let prefixed: Vec<_> = idents.iter().map(|ident| slot_ident(ident)).collect();
     quote! {
         pub struct __Slots #impl_generics #where_clause {
             #(#prefixed: ::std::option::Option<#types>,)*
@@ -252,12 +264,12 @@ fn slots(input: &DeriveInput, members: &Members<'_>, throwable: bool) -> TokenSt
     }
 }
 
-fn slot(ident: &Ident) -> Ident {
+fn slot_ident(ident: &Ident) -> Ident {
     format_ident!("slot_{}", ident)
 }
 
 /// Returns a type that uses every generic parameter, for `PhantomData`.
-fn phantom(generics: &Generics) -> TokenStream {
+fn phantom_type(generics: &Generics) -> TokenStream {
     let parts = generics.params.iter().filter_map(|param| match param {
         GenericParam::Type(param) => {
             let ident = &param.ident;
@@ -273,7 +285,7 @@ fn phantom(generics: &Generics) -> TokenStream {
 }
 
 /// Returns the generics with `bound` added to every type parameter.
-pub(crate) fn bounded(generics: &Generics, bound: &TokenStream) -> Generics {
+pub(crate) fn with_bound(generics: &Generics, bound: &TokenStream) -> Generics {
     let mut generics = generics.clone();
     for param in &mut generics.params {
         if let GenericParam::Type(param) = param {
@@ -285,8 +297,8 @@ pub(crate) fn bounded(generics: &Generics, bound: &TokenStream) -> Generics {
 
 /// Returns the generics of a `Decode` impl: `'de` outlives every lifetime, and every type parameter
 /// implements `Decode`.
-pub(crate) fn reading(generics: &Generics) -> Generics {
-    let mut bounded = bounded(generics, &quote!(__hessian::Decode<'de>));
+pub(crate) fn with_decode_bounds(generics: &Generics) -> Generics {
+    let mut bounded = with_bound(generics, &quote!(__hessian::Decode<'de>));
     let lifetimes: Vec<Lifetime> = generics
         .lifetimes()
         .map(|param| param.lifetime.clone())
@@ -298,9 +310,13 @@ pub(crate) fn reading(generics: &Generics) -> Generics {
     bounded
 }
 
-fn encode(input: &DeriveInput, members: &Members<'_>, throwable: bool) -> TokenStream {
+fn generate_encode_impls(
+    input: &DeriveInput,
+    members: &StructFields<'_>,
+    throwable: bool,
+) -> TokenStream {
     let ident = &input.ident;
-    let generics = bounded(&input.generics, &quote!(__hessian::Encode));
+    let generics = with_bound(&input.generics, &quote!(__hessian::Encode));
     let (impl_generics, _, where_clause) = generics.split_for_impl();
     let (_, type_generics, _) = input.generics.split_for_impl();
     let (simple, compound) = members.fields.split_at(members.simple);
@@ -313,7 +329,7 @@ fn encode(input: &DeriveInput, members: &Members<'_>, throwable: bool) -> TokenS
         ),
         None => (TokenStream::new(), TokenStream::new()),
     };
-    if is_top_throwable(members, throwable) {
+    if is_base_throwable(members, throwable) {
         let message = match members.message {
             Some((message, _)) => {
                 quote!(::std::convert::Into::into(::std::clone::Clone::clone(&self.#message)))
@@ -366,15 +382,15 @@ fn encode(input: &DeriveInput, members: &Members<'_>, throwable: bool) -> TokenS
     }
 }
 
-fn decode(
+fn generate_decode_impls(
     input: &DeriveInput,
-    members: &Members<'_>,
+    members: &StructFields<'_>,
     class: &str,
     attributes: &TypeAttributes,
 ) -> TokenStream {
     let ident = &input.ident;
     let throwable = attributes.throwable;
-    let mut generics = reading(&input.generics);
+    let mut generics = with_decode_bounds(&input.generics);
     // Decoding uses the `Fields` trait, whose impl requires `Encode`.
     for param in &mut generics.params {
         if let GenericParam::Type(param) = param {
@@ -383,9 +399,9 @@ fn decode(
     }
     let (impl_generics, _, where_clause) = generics.split_for_impl();
     let (_, type_generics, _) = input.generics.split_for_impl();
-    let read_field = read_field(members, throwable);
-    let finish = finish(members, class, attributes.default);
-    let exact = exact(members, throwable);
+    let read_field = generate_read_field(members, throwable);
+    let finish = generate_finish(members, class, attributes.default);
+    let exact = generate_exact_match_path(members, throwable);
     quote! {
         impl #impl_generics __support::ReadFields<'de> for #ident #type_generics #where_clause {
             fn read_field(
@@ -425,12 +441,12 @@ fn decode(
 
 /// Generates the fast path for a class definition that matches the struct exactly. It reads the
 /// fields in order, without name lookups.
-fn exact(members: &Members<'_>, throwable: bool) -> TokenStream {
+fn generate_exact_match_path(members: &StructFields<'_>, throwable: bool) -> TokenStream {
     if members.parent.is_some() || throwable {
         return TokenStream::new();
     }
     let idents: Vec<_> = members.fields.iter().map(|field| field.ident).collect();
-    let prefixed: Vec<_> = idents.iter().map(|ident| slot(ident)).collect();
+    let prefixed: Vec<_> = idents.iter().map(|ident| slot_ident(ident)).collect();
     let skipped = &members.skipped;
     quote! {
         if exact {
@@ -444,9 +460,9 @@ fn exact(members: &Members<'_>, throwable: bool) -> TokenStream {
     }
 }
 
-fn read_field(members: &Members<'_>, throwable: bool) -> TokenStream {
+fn generate_read_field(members: &StructFields<'_>, throwable: bool) -> TokenStream {
     let indices = 0..members.fields.len();
-    let prefixed = members.fields.iter().map(|field| slot(field.ident));
+    let prefixed = members.fields.iter().map(|field| slot_ident(field.ident));
     let rest = match members.parent {
         Some((_, parent)) => quote! {
             <#parent as __support::ReadFields<'de>>::read_field(&mut slots.__parent, name, guess, d, number)
@@ -480,9 +496,10 @@ fn read_field(members: &Members<'_>, throwable: bool) -> TokenStream {
     }
 }
 
-fn finish(members: &Members<'_>, class: &str, has_defaults: bool) -> TokenStream {
+fn generate_finish(members: &StructFields<'_>, class: &str, has_defaults: bool) -> TokenStream {
     let fields = members.fields.iter().map(|field| {
-        let (ident, ty, name, prefixed) = (field.ident, field.ty, &field.name, slot(field.ident));
+        let (ident, ty, name, prefixed) =
+            (field.ident, field.ty, &field.name, slot_ident(field.ident));
         let missing = if field.default {
             quote!(::std::default::Default::default())
         } else {
@@ -515,7 +532,7 @@ fn finish(members: &Members<'_>, class: &str, has_defaults: bool) -> TokenStream
         quote!(#ident: <#ty as __support::ReadFields<'de>>::finish(slots.__parent, d)?,)
     });
     let message = members.message.map(|(ident, ty)| {
-        if names::is_simple(ty) && quote!(#ty).to_string().starts_with("Option") {
+        if names::is_simple_java_type(ty) && quote!(#ty).to_string().starts_with("Option") {
             quote!(#ident: slots.__message,)
         } else {
             quote!(#ident: slots.__message.unwrap_or_default().into(),)

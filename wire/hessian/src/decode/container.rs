@@ -3,18 +3,18 @@
 use std::borrow::Cow;
 
 use super::Decoder;
-use super::object::name_text;
-use super::reference::Open;
+use super::object::decode_name;
+use super::reference::OpenContainer;
 use crate::dialect::{Dialect, draft, last, tag};
 use crate::error::{Error, Result};
 
 /// State of a list that is being decoded. Returned by [`Decoder::list_begin`].
 #[derive(Debug)]
 pub struct ListHead<'de> {
-    open: Open,
+    open: OpenContainer,
     class: &'de [u8],
     /// Number of remaining items, if the list declared its length.
-    left: Option<u32>,
+    remaining: Option<u32>,
     /// Tag that terminates the list, if it has one.
     end: Option<u8>,
 }
@@ -22,7 +22,7 @@ pub struct ListHead<'de> {
 /// State of a map that is being decoded. Returned by [`Decoder::map_begin`].
 #[derive(Debug)]
 pub struct MapHead<'de> {
-    open: Open,
+    open: OpenContainer,
     class: &'de [u8],
     end: u8,
 }
@@ -31,31 +31,31 @@ impl<'de> ListHead<'de> {
     /// Returns the number of remaining items, or 0 if the list declared no length. The declared
     /// length was checked against the remaining input.
     pub fn len_hint(&self) -> usize {
-        self.left.unwrap_or(0) as usize
+        self.remaining.unwrap_or(0) as usize
     }
 
     /// Returns the list's Java class, or an empty string if it has none.
     pub fn class_name(&self) -> Cow<'de, str> {
-        name_text(self.class)
+        decode_name(self.class)
     }
 
     pub(crate) fn class_bytes(&self) -> &'de [u8] {
         self.class
     }
 
-    pub(crate) fn number(&self) -> u32 {
+    pub(crate) fn reference_number(&self) -> u32 {
         self.open.number
     }
 
     /// Returns an upper bound on the number of remaining items.
-    pub(super) fn left_max(&self) -> u32 {
-        self.left.unwrap_or(u32::MAX)
+    pub(super) fn remaining_max(&self) -> u32 {
+        self.remaining.unwrap_or(u32::MAX)
     }
 
     /// Records that `count` items were read. `count` must not exceed the number of remaining items.
-    pub(super) fn passed(&mut self, count: u32) {
-        if let Some(left) = &mut self.left {
-            *left -= count;
+    pub(super) fn consume_items(&mut self, count: u32) {
+        if let Some(remaining) = &mut self.remaining {
+            *remaining -= count;
         }
     }
 }
@@ -63,14 +63,14 @@ impl<'de> ListHead<'de> {
 impl<'de> MapHead<'de> {
     /// Returns the map's Java class, or an empty string if it has none.
     pub fn class_name(&self) -> Cow<'de, str> {
-        name_text(self.class)
+        decode_name(self.class)
     }
 
     pub(crate) fn class_bytes(&self) -> &'de [u8] {
         self.class
     }
 
-    pub(crate) fn number(&self) -> u32 {
+    pub(crate) fn reference_number(&self) -> u32 {
         self.open.number
     }
 }
@@ -79,7 +79,7 @@ impl<'de> Decoder<'de> {
     /// Starts decoding a list, or returns `None` for null. A back reference is followed, and its
     /// target is decoded again.
     pub fn list_begin(&mut self) -> Result<Option<ListHead<'de>>> {
-        let byte = self.byte()?;
+        let byte = self.read_byte()?;
         if byte == tag::NULL {
             return Ok(None);
         }
@@ -90,41 +90,42 @@ impl<'de> Decoder<'de> {
         {
             let offset = self.position - 1;
             self.position += 2;
-            let left = self.checked_length(i64::from(length))?;
+            let remaining = self.validate_length(i64::from(length))?;
             return Ok(Some(ListHead {
-                open: self.open(offset, None)?,
+                open: self.enter_container(offset, None)?,
                 class: &[],
-                left: Some(left),
+                remaining: Some(remaining),
                 end: Some(draft::END),
             }));
         }
-        self.head(byte, Self::list_after, "a list").map(Some)
+        self.open_container(byte, Self::try_open_list, "a list")
+            .map(Some)
     }
 
     /// Opens the container that starts with `byte`, following a back reference if necessary.
-    /// `after` parses the container's header.
+    /// `try_open` parses the container's header.
     #[inline]
-    pub(super) fn head<H>(
+    pub(super) fn open_container<H>(
         &mut self,
         byte: u8,
-        after: impl Fn(&mut Self, u8, Option<usize>) -> Result<Option<H>>,
+        try_open: impl Fn(&mut Self, u8, Option<usize>) -> Result<Option<H>>,
         expected: &'static str,
     ) -> Result<H> {
-        if let Some(head) = after(self, byte, None)? {
+        if let Some(head) = try_open(self, byte, None)? {
             return Ok(head);
         }
-        if let Some(number) = self.reference_after(byte)? {
-            let resume = self.follow(number)?;
-            let byte = self.byte()?;
-            if let Some(head) = after(self, byte, Some(resume))? {
+        if let Some(number) = self.try_read_reference(byte)? {
+            let resume = self.follow_reference(number)?;
+            let byte = self.read_byte()?;
+            if let Some(head) = try_open(self, byte, Some(resume))? {
                 return Ok(head);
             }
         }
-        Err(self.unexpected(expected))
+        Err(self.unexpected_tag(expected))
     }
 
     /// Parses a list header if `byte` is a list tag.
-    pub(crate) fn list_after(
+    pub(crate) fn try_open_list(
         &mut self,
         byte: u8,
         resume: Option<usize>,
@@ -135,45 +136,49 @@ impl<'de> Decoder<'de> {
             | last::LIST_VARIABLE
             | last::LIST_VARIABLE_UNTYPED
             | last::LIST_FIXED_UNTYPED
-            | 0x70..=0x7f => self.settle(byte),
+            | 0x70..=0x7f => self.resolve_dialect(byte),
             _ => return Ok(None),
         };
-        let (class, left, end) = match (dialect, byte) {
+        let (class, remaining, end) = match (dialect, byte) {
             (Dialect::Draft, tag::LIST) => {
-                let class = self.draft_type()?;
-                (class, self.draft_length()?, Some(draft::END))
+                let class = self.read_draft_type()?;
+                (class, self.read_draft_length()?, Some(draft::END))
             }
             (Dialect::Draft, draft::LIST_KNOWN) => {
-                let class = self.known_type()?;
-                (class, Some(self.length()?), None)
+                let class = self.read_type_reference()?;
+                (class, Some(self.read_length()?), None)
             }
             (Dialect::Draft, _) => return Ok(None),
-            (Dialect::Final, last::LIST_VARIABLE) => (self.final_type()?, None, Some(last::END)),
+            (Dialect::Final, last::LIST_VARIABLE) => {
+                (self.read_final_type()?, None, Some(last::END))
+            }
             (Dialect::Final, last::LIST_VARIABLE_UNTYPED) => (&[][..], None, Some(last::END)),
             (Dialect::Final, tag::LIST) => {
-                let class = self.final_type()?;
-                (class, Some(self.length()?), None)
+                let class = self.read_final_type()?;
+                (class, Some(self.read_length()?), None)
             }
-            (Dialect::Final, last::LIST_FIXED_UNTYPED) => (&[][..], Some(self.length()?), None),
+            (Dialect::Final, last::LIST_FIXED_UNTYPED) => {
+                (&[][..], Some(self.read_length()?), None)
+            }
             (Dialect::Final, 0x70..=0x77) => {
-                let class = self.final_type()?;
+                let class = self.read_final_type()?;
                 (
                     class,
-                    Some(self.checked_length(i64::from(byte) - 0x70)?),
+                    Some(self.validate_length(i64::from(byte) - 0x70)?),
                     None,
                 )
             }
             (Dialect::Final, _) => (
                 &[][..],
-                Some(self.checked_length(i64::from(byte) - 0x78)?),
+                Some(self.validate_length(i64::from(byte) - 0x78)?),
                 None,
             ),
         };
-        let open = self.open(offset, resume)?;
+        let open = self.enter_container(offset, resume)?;
         Ok(Some(ListHead {
             open,
             class,
-            left,
+            remaining,
             end,
         }))
     }
@@ -181,41 +186,42 @@ impl<'de> Decoder<'de> {
     /// Returns whether another item follows. If not, consumes the end of the list.
     #[inline]
     pub fn list_more(&mut self, head: &mut ListHead<'de>) -> Result<bool> {
-        match &mut head.left {
+        match &mut head.remaining {
             Some(0) => {
                 if let Some(end) = head.end
-                    && self.byte()? != end
+                    && self.read_byte()? != end
                 {
-                    return Err(self.unexpected("the end of a list"));
+                    return Err(self.unexpected_tag("the end of a list"));
                 }
             }
-            Some(left) => {
-                *left -= 1;
-                self.charge(1)?;
+            Some(remaining) => {
+                *remaining -= 1;
+                self.charge_elements(1)?;
                 return Ok(true);
             }
             None if head.end != Some(self.peek()?) => {
-                self.charge(1)?;
+                self.charge_elements(1)?;
                 return Ok(true);
             }
             None => self.position += 1,
         }
-        self.close(head.open);
+        self.leave_container(head.open);
         Ok(false)
     }
 
     /// Starts decoding a map, or returns `None` for null. A back reference is followed, and its
     /// target is decoded again.
     pub fn map_begin(&mut self) -> Result<Option<MapHead<'de>>> {
-        let byte = self.byte()?;
+        let byte = self.read_byte()?;
         if byte == tag::NULL {
             return Ok(None);
         }
-        self.head(byte, Self::map_after, "a map").map(Some)
+        self.open_container(byte, Self::try_open_map, "a map")
+            .map(Some)
     }
 
     /// Parses a map header if `byte` is a map tag.
-    pub(crate) fn map_after(
+    pub(crate) fn try_open_map(
         &mut self,
         byte: u8,
         resume: Option<usize>,
@@ -224,21 +230,21 @@ impl<'de> Decoder<'de> {
         if !matches!(byte, tag::MAP | last::MAP_UNTYPED) {
             return Ok(None);
         }
-        let (class, end) = match (self.settle(byte), byte) {
-            (Dialect::Draft, tag::MAP) => (self.map_class()?, draft::END),
-            (Dialect::Final, tag::MAP) => (self.map_class()?, last::END),
+        let (class, end) = match (self.resolve_dialect(byte), byte) {
+            (Dialect::Draft, tag::MAP) => (self.read_map_class()?, draft::END),
+            (Dialect::Final, tag::MAP) => (self.read_map_class()?, last::END),
             (Dialect::Final, last::MAP_UNTYPED) => (&[][..], last::END),
             _ => return Ok(None),
         };
-        let open = self.open(offset, resume)?;
+        let open = self.enter_container(offset, resume)?;
         Ok(Some(MapHead { open, class, end }))
     }
 
     /// Reads the class name that follows a map's tag.
-    pub(super) fn map_class(&mut self) -> Result<&'de [u8]> {
-        match self.settle(tag::MAP) {
-            Dialect::Draft => self.draft_type(),
-            Dialect::Final => self.final_type(),
+    pub(super) fn read_map_class(&mut self) -> Result<&'de [u8]> {
+        match self.resolve_dialect(tag::MAP) {
+            Dialect::Draft => self.read_draft_type(),
+            Dialect::Final => self.read_final_type(),
         }
     }
 
@@ -246,56 +252,56 @@ impl<'de> Decoder<'de> {
     #[inline]
     pub fn map_more(&mut self, head: &mut MapHead<'de>) -> Result<bool> {
         if self.peek()? != head.end {
-            self.charge(2)?;
+            self.charge_elements(2)?;
             return Ok(true);
         }
         self.position += 1;
-        self.close(head.open);
+        self.leave_container(head.open);
         Ok(false)
     }
 
     /// Reads the draft dialect's optional type: `t` and a name, or a type reference
     /// (`sofa-hessian@3.x:Hessian2Input.readType`).
-    fn draft_type(&mut self) -> Result<&'de [u8]> {
+    fn read_draft_type(&mut self) -> Result<&'de [u8]> {
         match self.peek()? {
             draft::TYPE => {
                 self.position += 1;
-                let units = u16::from_be_bytes(self.array()?);
-                self.new_type(usize::from(units))
+                let units = u16::from_be_bytes(self.read_array()?);
+                self.read_type_name(usize::from(units))
             }
             draft::TYPE_REF => {
                 self.position += 1;
-                self.known_type()
+                self.read_type_reference()
             }
             _ => Ok(&[]),
         }
     }
 
     /// Reads a type in the final dialect: a string on first use, and an index afterwards.
-    fn final_type(&mut self) -> Result<&'de [u8]> {
-        let byte = self.byte()?;
-        match self.string_head(byte)? {
+    fn read_final_type(&mut self) -> Result<&'de [u8]> {
+        let byte = self.read_byte()?;
+        match self.try_read_string_head(byte)? {
             Some((_, true)) => Err(Error::Name {
                 offset: self.position,
             }),
-            Some((units, false)) => self.new_type(units),
+            Some((units, false)) => self.read_type_name(units),
             None => {
                 self.position -= 1;
-                self.known_type()
+                self.read_type_reference()
             }
         }
     }
 
-    fn new_type(&mut self, units: usize) -> Result<&'de [u8]> {
-        let name = self.name(units)?;
+    fn read_type_name(&mut self, units: usize) -> Result<&'de [u8]> {
+        let name = self.read_name(units)?;
         self.check_denied(name)?;
-        if self.replays == 0 {
+        if self.replay_depth == 0 {
             self.types.push(name);
         }
         Ok(name)
     }
 
-    fn known_type(&mut self) -> Result<&'de [u8]> {
+    fn read_type_reference(&mut self) -> Result<&'de [u8]> {
         let offset = self.position;
         let index = self.int()?;
         match usize::try_from(index)
@@ -313,34 +319,34 @@ impl<'de> Decoder<'de> {
 
     /// Reads the draft dialect's optional length: `n` and one byte, or `l` and four bytes
     /// (`Hessian2Input.readLength`).
-    fn draft_length(&mut self) -> Result<Option<u32>> {
+    fn read_draft_length(&mut self) -> Result<Option<u32>> {
         let length = match self.peek()? {
             draft::LENGTH_BYTE => {
                 self.position += 1;
-                i64::from(self.byte()?)
+                i64::from(self.read_byte()?)
             }
             draft::LENGTH_INT => {
                 self.position += 1;
-                i64::from(i32::from_be_bytes(self.array()?))
+                i64::from(i32::from_be_bytes(self.read_array()?))
             }
             _ => return Ok(None),
         };
-        self.checked_length(length).map(Some)
+        self.validate_length(length).map(Some)
     }
 
-    fn length(&mut self) -> Result<u32> {
+    fn read_length(&mut self) -> Result<u32> {
         let length = self.int()?;
-        self.checked_length(i64::from(length))
+        self.validate_length(i64::from(length))
     }
 
     /// Validates a length against the remaining input. Every item takes at least one byte.
-    fn checked_length(&self, length: i64) -> Result<u32> {
+    fn validate_length(&self, length: i64) -> Result<u32> {
         match u32::try_from(length) {
-            Ok(length) if length as usize <= self.left() => Ok(length),
+            Ok(length) if length as usize <= self.remaining_bytes() => Ok(length),
             _ => Err(Error::Length {
                 offset: self.position,
                 length,
-                left: self.left(),
+                left: self.remaining_bytes(),
             }),
         }
     }

@@ -15,17 +15,17 @@ use smallvec::SmallVec;
 
 pub use container::{ListHead, MapHead};
 pub use deny::DenyList;
+pub(crate) use object::{FieldNames, decode_name};
 pub use object::{Found, ObjectHead};
-pub(crate) use object::{Names, name_text};
 pub use plain::{TextConverter, ValueAdapter};
 pub(crate) use scalar::Number;
-pub(crate) use text::Text;
-pub(crate) use walk::Walk;
+pub(crate) use text::DecodedString;
+pub(crate) use walk::Traversal;
 
 use crate::dialect::Dialect;
 use crate::error::{Error, Result};
 use crate::limits::Limits;
-use crate::value::new_id;
+use crate::value::allocate_arena_id;
 use object::ClassSlot;
 use reference::{ContainerSlot, SharedTable};
 
@@ -42,7 +42,7 @@ pub struct Decoder<'de> {
     elements_left: u32,
     /// Number of back references that are currently being followed. While it is nonzero, no
     /// containers, classes or types are registered.
-    replays: u32,
+    replay_depth: u32,
     classes: SmallVec<[ClassSlot<'de>; 8]>,
     /// Field names of all decoded class definitions, concatenated.
     fields: SmallVec<[&'de [u8]; 32]>,
@@ -103,7 +103,7 @@ impl<'de> Decoder<'de> {
             limits,
             depth: 0,
             elements_left: limits.elements_max,
-            replays: 0,
+            replay_depth: 0,
             classes: SmallVec::new(),
             fields: SmallVec::new(),
             types: SmallVec::new(),
@@ -136,7 +136,7 @@ impl<'de> Decoder<'de> {
     /// Returns the arena ID for `Value`s decoded from this body, allocating it on first use.
     pub(crate) fn body_id(&mut self) -> u64 {
         if self.body_id == 0 {
-            self.body_id = new_id();
+            self.body_id = allocate_arena_id();
         }
         self.body_id
     }
@@ -168,9 +168,9 @@ impl<'de> Decoder<'de> {
     /// Consumes the next value if it is null, and returns whether it was.
     #[inline]
     pub fn take_null(&mut self) -> Result<bool> {
-        let null = self.peek()? == crate::dialect::tag::NULL;
-        self.position += usize::from(null);
-        Ok(null)
+        let is_null = self.peek()? == crate::dialect::tag::NULL;
+        self.position += usize::from(is_null);
+        Ok(is_null)
     }
 
     /// Returns the next byte without consuming it.
@@ -178,13 +178,13 @@ impl<'de> Decoder<'de> {
     pub(crate) fn peek(&self) -> Result<u8> {
         match self.input.get(self.position) {
             Some(&byte) => Ok(byte),
-            None => Err(self.eof(1)),
+            None => Err(self.eof_error(1)),
         }
     }
 
     /// Consumes the next byte.
     #[inline]
-    pub(crate) fn byte(&mut self) -> Result<u8> {
+    pub(crate) fn read_byte(&mut self) -> Result<u8> {
         let byte = self.peek()?;
         self.position += 1;
         Ok(byte)
@@ -192,42 +192,42 @@ impl<'de> Decoder<'de> {
 
     /// Consumes the next `len` bytes.
     #[inline]
-    fn take(&mut self, len: usize) -> Result<&'de [u8]> {
+    fn read_slice(&mut self, len: usize) -> Result<&'de [u8]> {
         match self
             .input
             .get(self.position..)
-            .and_then(|left| left.get(..len))
+            .and_then(|remaining| remaining.get(..len))
         {
             Some(bytes) => {
                 self.position += len;
                 Ok(bytes)
             }
-            None => Err(self.eof(len - self.left().min(len))),
+            None => Err(self.eof_error(len - self.remaining_bytes().min(len))),
         }
     }
 
     #[inline]
-    fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N]> {
         match self
             .input
             .get(self.position..)
-            .and_then(|left| left.first_chunk::<N>())
+            .and_then(|remaining| remaining.first_chunk::<N>())
         {
             Some(bytes) => {
                 self.position += N;
                 Ok(*bytes)
             }
-            None => Err(self.eof(N - self.left().min(N))),
+            None => Err(self.eof_error(N - self.remaining_bytes().min(N))),
         }
     }
 
     #[inline]
-    pub(crate) fn left(&self) -> usize {
+    pub(crate) fn remaining_bytes(&self) -> usize {
         self.input.len().saturating_sub(self.position)
     }
 
     #[cold]
-    fn eof(&self, needed: usize) -> Error {
+    fn eof_error(&self, needed: usize) -> Error {
         Error::Eof {
             offset: self.input.len(),
             needed,
@@ -236,7 +236,7 @@ impl<'de> Decoder<'de> {
 
     /// Returns an unexpected-tag error for the byte just consumed.
     #[cold]
-    fn unexpected(&self, expected: &'static str) -> Error {
+    fn unexpected_tag(&self, expected: &'static str) -> Error {
         let offset = self.position - 1;
         Error::Tag {
             offset,
@@ -248,26 +248,26 @@ impl<'de> Decoder<'de> {
     /// Returns the dialect in which to interpret a tag just consumed, and detects the dialect from
     /// the tag if possible. Defaults to the draft.
     #[inline]
-    fn settle(&mut self, tag: u8) -> Dialect {
+    fn resolve_dialect(&mut self, tag: u8) -> Dialect {
         match self.dialect {
             Some(dialect) => dialect,
-            None => self.settle_first(tag),
+            None => self.detect_dialect(tag),
         }
     }
 
     #[cold]
-    fn settle_first(&mut self, tag: u8) -> Dialect {
-        self.dialect = Dialect::of_first_tag(tag, self.input.get(self.position).copied());
+    fn detect_dialect(&mut self, tag: u8) -> Dialect {
+        self.dialect = Dialect::from_first_tag(tag, self.input.get(self.position).copied());
         self.dialect.unwrap_or(Dialect::Draft)
     }
 
     /// Charges the element budget for a large `T`, because one byte of input can expand to a large
     /// struct.
     #[inline]
-    pub(crate) fn charge_size<T>(&mut self) -> Result<()> {
+    pub(crate) fn charge_for_size_of<T>(&mut self) -> Result<()> {
         let extra = const { size_of::<T>() / 32 };
         if extra > 0 {
-            self.charge(extra)
+            self.charge_elements(extra)
         } else {
             Ok(())
         }
@@ -275,13 +275,13 @@ impl<'de> Decoder<'de> {
 
     /// Deducts `count` from the element budget.
     #[inline]
-    pub(crate) fn charge(&mut self, count: usize) -> Result<()> {
+    pub(crate) fn charge_elements(&mut self, count: usize) -> Result<()> {
         match u32::try_from(count)
             .ok()
             .and_then(|count| self.elements_left.checked_sub(count))
         {
-            Some(left) => {
-                self.elements_left = left;
+            Some(remaining) => {
+                self.elements_left = remaining;
                 Ok(())
             }
             None => Err(Error::Elements {
@@ -294,9 +294,9 @@ impl<'de> Decoder<'de> {
     /// Charges for strings and bytes that are decoded again through a back reference, because the
     /// input's length does not bound them.
     #[inline]
-    fn charge_replayed(&mut self, bytes: usize) -> Result<()> {
-        if self.replays > 0 {
-            self.charge(1 + bytes / 8)
+    fn charge_replayed_bytes(&mut self, bytes: usize) -> Result<()> {
+        if self.replay_depth > 0 {
+            self.charge_elements(1 + bytes / 8)
         } else {
             Ok(())
         }

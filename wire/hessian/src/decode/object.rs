@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::Decoder;
 use super::container::MapHead;
-use super::reference::Open;
+use super::reference::OpenContainer;
 use crate::class::Typed;
 use crate::dialect::{Dialect, draft, last, tag};
 use crate::error::{Error, Result};
@@ -18,18 +18,18 @@ const NAME_UNITS_MAX: usize = 0x8000;
 pub(super) struct ClassSlot<'de> {
     name: &'de [u8],
     /// The compile-time class whose definition matches this one byte for byte, if any.
-    known: Option<&'static Typed>,
+    static_class: Option<&'static Typed>,
     /// Index of the first field name in `Decoder::fields`. Unused for a known class.
     first_field: u32,
     field_count: u32,
 }
 
 impl ClassSlot<'_> {
-    fn known(typed: &'static Typed) -> Self {
+    fn from_static_class(typed: &'static Typed) -> Self {
         let field_count = typed.class.fields.len() as u32;
         ClassSlot {
             name: typed.class.name.as_bytes(),
-            known: Some(typed),
+            static_class: Some(typed),
             first_field: 0,
             field_count,
         }
@@ -39,13 +39,13 @@ impl ClassSlot<'_> {
 /// State of an object that is being decoded. Returned by [`Decoder::object_begin`].
 #[derive(Clone, Copy, Debug)]
 pub struct ObjectHead {
-    open: Open,
+    open: OpenContainer,
     class: u32,
     fields: u32,
 }
 
 impl ObjectHead {
-    pub(crate) fn number(&self) -> u32 {
+    pub(crate) fn reference_number(&self) -> u32 {
         self.open.number
     }
 
@@ -66,21 +66,21 @@ pub enum Found<'de> {
 
 /// The field names of a class, from a compile-time constant or from the input.
 #[derive(Clone, Copy)]
-pub(crate) enum Names<'n, 'de> {
+pub(crate) enum FieldNames<'n, 'de> {
     Known(&'static [&'static str]),
     Read(&'n [&'de [u8]]),
 }
 
 /// Converts a name to a string. Names are validated during decoding, so they have no lone
 /// surrogates.
-pub(crate) fn name_text(name: &[u8]) -> Cow<'_, str> {
+pub(crate) fn decode_name(name: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(name) {
         Ok(text) => Cow::Borrowed(text),
         Err(_) => {
             let mut units = Vec::new();
-            let run = super::text::Run::of_name(name);
+            let run = super::text::StringChunk::from_name(name);
             // The name was validated during decoding.
-            let _ = run.push_units(&mut units);
+            let _ = run.append_utf16(&mut units);
             Cow::Owned(String::from_utf16_lossy(&units))
         }
     }
@@ -93,7 +93,7 @@ impl<'de> Decoder<'de> {
     /// and its target is decoded again. The caller then reads the fields in the order of the class
     /// definition.
     pub fn object_begin(&mut self) -> Result<Option<ObjectHead>> {
-        self.object(None)
+        self.begin_object_with_hint(None)
     }
 
     /// Like [`object_begin`](Self::object_begin), for a class known at compile time.
@@ -102,10 +102,10 @@ impl<'de> Decoder<'de> {
     /// declared fields follow in the declared order. An object of another class is an error.
     #[inline]
     pub fn object_of(&mut self, typed: &'static Typed) -> Result<Option<(ObjectHead, bool)>> {
-        self.known_definition(typed);
-        match self.known_object(typed)? {
+        self.try_consume_definition(typed);
+        match self.try_open_known_object(typed)? {
             Some(head) => Ok(Some((head, true))),
-            None => self.object_of_other(typed),
+            None => self.object_of_slow_path(typed),
         }
     }
 
@@ -114,19 +114,19 @@ impl<'de> Decoder<'de> {
     #[doc(hidden)]
     #[inline]
     pub fn object_or_map(&mut self, typed: &'static Typed) -> Result<Option<Found<'de>>> {
-        self.known_definition(typed);
-        match self.known_object(typed)? {
+        self.try_consume_definition(typed);
+        match self.try_open_known_object(typed)? {
             // The exact path does not name the field of an error.
             Some(head) => Ok(Some(Found::Object(head, !self.accepts_plain))),
-            None => self.object_or_map_other(typed),
+            None => self.object_or_map_slow_path(typed),
         }
     }
 
-    fn object_or_map_other(&mut self, typed: &'static Typed) -> Result<Option<Found<'de>>> {
+    fn object_or_map_slow_path(&mut self, typed: &'static Typed) -> Result<Option<Found<'de>>> {
         if !self.is_map_next()? {
-            let found = self.object_of_other(typed)?;
+            let object = self.object_of_slow_path(typed)?;
             let may_be_exact = !self.accepts_plain;
-            return Ok(found.map(|(head, exact)| Found::Object(head, exact && may_be_exact)));
+            return Ok(object.map(|(head, exact)| Found::Object(head, exact && may_be_exact)));
         }
         let Some(head) = self.map_begin()? else {
             return Ok(None);
@@ -138,30 +138,33 @@ impl<'de> Decoder<'de> {
         Err(Error::Class {
             offset: self.position,
             expected: typed.class.name,
-            found: name_text(class).into(),
+            found: decode_name(class).into(),
         })
     }
 
     /// Returns whether the next value is a map or a back reference to one.
     pub(crate) fn is_map_next(&mut self) -> Result<bool> {
         let start = self.position;
-        let byte = self.byte()?;
-        let at = self.reference_after(byte)?;
+        let byte = self.read_byte()?;
+        let target = self.try_read_reference(byte)?;
         self.position = start;
-        let at = at.map_or(start, |number| self.offset_of(number));
-        Ok(match self.input[at] {
+        let target = target.map_or(start, |number| self.container_offset(number));
+        Ok(match self.input[target] {
             tag::MAP => true,
             last::MAP_UNTYPED => self.dialect != Some(Dialect::Draft),
             _ => false,
         })
     }
 
-    fn object_of_other(&mut self, typed: &'static Typed) -> Result<Option<(ObjectHead, bool)>> {
-        let Some(head) = self.object(Some(typed))? else {
+    fn object_of_slow_path(&mut self, typed: &'static Typed) -> Result<Option<(ObjectHead, bool)>> {
+        let Some(head) = self.begin_object_with_hint(Some(typed))? else {
             return Ok(None);
         };
         let slot = &self.classes[head.class as usize];
-        if slot.known.is_some_and(|known| std::ptr::eq(known, typed)) {
+        if slot
+            .static_class
+            .is_some_and(|static_class| std::ptr::eq(static_class, typed))
+        {
             return Ok(Some((head, true)));
         }
         if slot.name == typed.class.name.as_bytes() {
@@ -172,27 +175,27 @@ impl<'de> Decoder<'de> {
 
     /// Consumes the next class definition if it matches `typed` byte for byte.
     #[inline]
-    fn known_definition(&mut self, typed: &'static Typed) {
-        let Some(left) = self.input.get(self.position..) else {
+    fn try_consume_definition(&mut self, typed: &'static Typed) {
+        let Some(remaining) = self.input.get(self.position..) else {
             return;
         };
-        let bytes = match (self.dialect, left.first()) {
+        let bytes = match (self.dialect, remaining.first()) {
             (Some(Dialect::Draft), _) | (None, Some(&draft::CLASS)) => typed.draft,
             (Some(Dialect::Final), _) | (None, Some(&last::CLASS)) => typed.last,
             (None, _) => return,
         };
-        let plain = self.replays == 0 && self.denied.is_none();
-        if plain && left.starts_with(bytes) {
+        let can_use_fast_path = self.replay_depth == 0 && self.denied.is_none();
+        if can_use_fast_path && remaining.starts_with(bytes) {
             self.position += 1;
-            self.settle(bytes[0]);
+            self.resolve_dialect(bytes[0]);
             self.position += bytes.len() - 1;
-            self.classes.push(ClassSlot::known(typed));
+            self.classes.push(ClassSlot::from_static_class(typed));
         }
     }
 
     /// Fast path that opens the next object if its class is `typed` and has a one-byte class index.
     #[inline]
-    fn known_object(&mut self, typed: &'static Typed) -> Result<Option<ObjectHead>> {
+    fn try_open_known_object(&mut self, typed: &'static Typed) -> Result<Option<ObjectHead>> {
         let offset = self.position;
         let (class, len) = match (self.dialect, self.input.get(offset..)) {
             (Some(Dialect::Draft), Some(&[draft::OBJECT, class @ 0x90..=0xbf, ..])) => {
@@ -202,13 +205,16 @@ impl<'de> Decoder<'de> {
             _ => return Ok(None),
         };
         match self.classes.get(usize::from(class)) {
-            Some(slot) if slot.known.is_some_and(|known| std::ptr::eq(known, typed)) => {}
+            Some(slot)
+                if slot
+                    .static_class
+                    .is_some_and(|static_class| std::ptr::eq(static_class, typed)) => {}
             _ => return Ok(None),
         }
         self.position += len;
         let fields = typed.class.fields.len() as u32;
-        self.charge(1 + fields as usize)?;
-        let open = self.open(offset, None)?;
+        self.charge_elements(1 + fields as usize)?;
+        let open = self.enter_container(offset, None)?;
         Ok(Some(ObjectHead {
             open,
             class: u32::from(class),
@@ -217,7 +223,7 @@ impl<'de> Decoder<'de> {
     }
 
     /// Like [`object_of`](Self::object_of), for a class that has a different name in each dialect.
-    pub(crate) fn object_of_any(
+    pub(crate) fn object_of_either_class(
         &mut self,
         draft: &'static Typed,
         last: &'static Typed,
@@ -227,16 +233,16 @@ impl<'de> Decoder<'de> {
         } else {
             draft
         };
-        self.known_definition(typed);
-        if let Some(head) = self.known_object(typed)? {
+        self.try_consume_definition(typed);
+        if let Some(head) = self.try_open_known_object(typed)? {
             return Ok(Some((head, true)));
         }
-        let Some(head) = self.object(Some(typed))? else {
+        let Some(head) = self.begin_object_with_hint(Some(typed))? else {
             return Ok(None);
         };
         let slot = &self.classes[head.class as usize];
-        if let Some(known) = slot.known
-            && (std::ptr::eq(known, draft) || std::ptr::eq(known, last))
+        if let Some(static_class) = slot.static_class
+            && (std::ptr::eq(static_class, draft) || std::ptr::eq(static_class, last))
         {
             return Ok(Some((head, true)));
         }
@@ -258,43 +264,48 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    fn object(&mut self, typed: Option<&'static Typed>) -> Result<Option<ObjectHead>> {
+    fn begin_object_with_hint(
+        &mut self,
+        typed: Option<&'static Typed>,
+    ) -> Result<Option<ObjectHead>> {
         loop {
-            let byte = self.byte()?;
+            let byte = self.read_byte()?;
             if byte == tag::NULL {
                 return Ok(None);
             }
-            if self.is_definition(byte) {
-                self.definition(typed)?;
+            if self.is_definition_tag(byte) {
+                self.read_class_definition(typed)?;
                 continue;
             }
-            return self.head(byte, Self::object_after, "an object").map(Some);
+            return self
+                .open_container(byte, Self::try_open_object, "an object")
+                .map(Some);
         }
     }
 
     /// Returns whether `byte`, which was just consumed, starts a class definition.
     #[inline]
-    pub(crate) fn is_definition(&mut self, byte: u8) -> bool {
+    pub(crate) fn is_definition_tag(&mut self, byte: u8) -> bool {
         matches!(byte, draft::CLASS | last::CLASS)
             && matches!(
-                (self.settle(byte), byte),
+                (self.resolve_dialect(byte), byte),
                 (Dialect::Draft, draft::CLASS) | (Dialect::Final, last::CLASS)
             )
     }
 
     /// Opens an object if `byte` is an object tag.
-    pub(crate) fn object_after(
+    pub(crate) fn try_open_object(
         &mut self,
         byte: u8,
         resume: Option<usize>,
     ) -> Result<Option<ObjectHead>> {
         let offset = self.position - 1;
-        let Some(class) = self.class_after(byte)? else {
+        let Some(class) = self.try_read_class_index(byte)? else {
             return Ok(None);
         };
         let fields = self.classes[class as usize].field_count;
-        self.charge(1 + fields as usize)?;
-        let open = self.open(offset, resume)?;
+        self.charge_elements(1 + fields as usize)?;
+        let open = self.enter_container(offset, resume)?;
         Ok(Some(ObjectHead {
             open,
             class,
@@ -304,12 +315,12 @@ impl<'de> Decoder<'de> {
 
     /// Reads the class index if `byte` is an object tag.
     #[inline]
-    fn class_after(&mut self, byte: u8) -> Result<Option<u32>> {
+    fn try_read_class_index(&mut self, byte: u8) -> Result<Option<u32>> {
         let offset = self.position - 1;
         if !matches!(byte, 0x60..=0x6f | last::OBJECT) {
             return Ok(None);
         }
-        let index = match (self.settle(byte), byte) {
+        let index = match (self.resolve_dialect(byte), byte) {
             (Dialect::Draft, draft::OBJECT) | (Dialect::Final, last::OBJECT) => {
                 i64::from(self.int()?)
             }
@@ -327,19 +338,19 @@ impl<'de> Decoder<'de> {
     }
 
     /// Consumes any class definitions at the current position.
-    pub(crate) fn definitions(&mut self) -> Result<()> {
+    pub(crate) fn read_class_definitions(&mut self) -> Result<()> {
         loop {
-            let byte = self.byte()?;
-            if !self.is_definition(byte) {
+            let byte = self.read_byte()?;
+            if !self.is_definition_tag(byte) {
                 self.position -= 1;
                 return Ok(());
             }
-            self.definition(None)?;
+            self.read_class_definition(None)?;
         }
     }
 
     /// Reads a class definition whose tag was just consumed.
-    pub(crate) fn definition(&mut self, typed: Option<&'static Typed>) -> Result<()> {
+    pub(crate) fn read_class_definition(&mut self, typed: Option<&'static Typed>) -> Result<()> {
         if let Some(typed) = typed {
             let bytes = if self.dialect == Some(Dialect::Draft) {
                 typed.draft
@@ -350,54 +361,54 @@ impl<'de> Decoder<'de> {
             if self.input[start..].starts_with(bytes) {
                 self.position = start + bytes.len();
                 self.check_denied(typed.class.name.as_bytes())?;
-                self.add_class(ClassSlot::known(typed));
+                self.add_class(ClassSlot::from_static_class(typed));
                 return Ok(());
             }
         }
         let name = if self.dialect == Some(Dialect::Draft) {
             let offset = self.position;
             let units = self.int()?;
-            let left = self.left();
+            let remaining = self.remaining_bytes();
             let length = Error::Length {
                 offset,
                 length: i64::from(units),
-                left,
+                left: remaining,
             };
             let units = usize::try_from(units).map_err(|_| length)?;
-            self.name(units)?
+            self.read_name(units)?
         } else {
-            self.name_string()?
+            self.read_name_string()?
         };
         self.check_denied(name)?;
         let offset = self.position;
         let count = self.int()?;
-        let left = self.left();
+        let remaining = self.remaining_bytes();
         let field_count = match u32::try_from(count) {
-            Ok(count) if count as usize <= left => count,
+            Ok(count) if count as usize <= remaining => count,
             _ => {
                 return Err(Error::Length {
                     offset,
                     length: i64::from(count),
-                    left,
+                    left: remaining,
                 });
             }
         };
         let first_field = self.fields.len() as u32;
-        let mut left = field_count;
+        let mut remaining = field_count;
         loop {
-            left -= self.short_names(left);
-            if left == 0 {
+            remaining -= self.read_short_field_names(remaining);
+            if remaining == 0 {
                 break;
             }
-            let field = self.name_string()?;
-            if self.replays == 0 {
+            let field = self.read_name_string()?;
+            if self.replay_depth == 0 {
                 self.fields.push(field);
             }
-            left -= 1;
+            remaining -= 1;
         }
         self.add_class(ClassSlot {
             name,
-            known: None,
+            static_class: None,
             first_field,
             field_count,
         });
@@ -406,57 +417,57 @@ impl<'de> Decoder<'de> {
 
     fn add_class(&mut self, class: ClassSlot<'de>) {
         // When following a back reference, the class is already registered.
-        if self.replays == 0 {
+        if self.replay_depth == 0 {
             self.classes.push(class);
         }
     }
 
     /// Fast path that reads up to `max` field names of at most 31 ASCII characters each. Returns
     /// the number read.
-    fn short_names(&mut self, max: u32) -> u32 {
-        let mut left = self.input.get(self.position..).unwrap_or_default();
-        let before = left.len();
+    fn read_short_field_names(&mut self, max: u32) -> u32 {
+        let mut remaining = self.input.get(self.position..).unwrap_or_default();
+        let remaining_before = remaining.len();
         let mut count = 0;
         let names = std::iter::from_fn(|| {
-            let (&len @ 0..=0x1f, behind) = left.split_first()? else {
+            let (&len @ 0..=0x1f, rest) = remaining.split_first()? else {
                 return None;
             };
-            let (name, behind) = behind.split_at_checked(usize::from(len))?;
+            let (name, rest) = rest.split_at_checked(usize::from(len))?;
             if count == max || !is_ascii(name) {
                 return None;
             }
-            left = behind;
+            remaining = rest;
             count += 1;
             Some(name)
         });
-        if self.replays == 0 {
+        if self.replay_depth == 0 {
             self.fields.extend(names);
         } else {
             names.for_each(drop);
         }
-        self.position += before - left.len();
+        self.position += remaining_before - remaining.len();
         count
     }
 
     /// Reads a name that is encoded as a single-chunk string.
-    fn name_string(&mut self) -> Result<&'de [u8]> {
-        let byte = self.byte()?;
-        match self.string_head(byte)? {
-            Some((units, false)) => self.name(units),
+    fn read_name_string(&mut self) -> Result<&'de [u8]> {
+        let byte = self.read_byte()?;
+        match self.try_read_string_head(byte)? {
+            Some((units, false)) => self.read_name(units),
             Some((_, true)) => Err(Error::Name {
                 offset: self.position - 1,
             }),
-            None => Err(self.unexpected("a name")),
+            None => Err(self.unexpected_tag("a name")),
         }
     }
 
     /// Reads the bytes of a name, which must be UTF-8 or CESU-8 without lone surrogates.
-    pub(super) fn name(&mut self, units: usize) -> Result<&'de [u8]> {
+    pub(super) fn read_name(&mut self, units: usize) -> Result<&'de [u8]> {
         let offset = self.position;
-        if units > NAME_UNITS_MAX && units <= self.left() {
+        if units > NAME_UNITS_MAX && units <= self.remaining_bytes() {
             return Err(Error::Name { offset });
         }
-        let run = self.run(units)?;
+        let run = self.read_string_chunk(units)?;
         if run.bytes.len() != units {
             run.check_name(offset)?;
             self.surrogate_names |= run.surrogates;
@@ -467,14 +478,14 @@ impl<'de> Decoder<'de> {
     /// Rejects a class name that is on the deny list.
     pub(super) fn check_denied(&self, name: &[u8]) -> Result<()> {
         match self.denied {
-            Some(list) => self.check_listed(list, name),
+            Some(list) => self.check_deny_list(list, name),
             None => Ok(()),
         }
     }
 
     #[cold]
-    fn check_listed(&self, list: &super::DenyList, name: &[u8]) -> Result<()> {
-        let class = name_text(name);
+    fn check_deny_list(&self, list: &super::DenyList, name: &[u8]) -> Result<()> {
+        let class = decode_name(name);
         if list.denies(&class) {
             return Err(Error::Denied {
                 offset: self.position,
@@ -486,7 +497,7 @@ impl<'de> Decoder<'de> {
 
     /// Returns the Java class name of an object.
     pub fn class_name(&self, head: ObjectHead) -> Cow<'de, str> {
-        name_text(self.classes[head.class as usize].name)
+        decode_name(self.classes[head.class as usize].name)
     }
 
     /// Returns the number of fields of an object.
@@ -497,27 +508,27 @@ impl<'de> Decoder<'de> {
 
     /// Returns the name of field `index` of an object.
     pub fn field_name(&self, head: ObjectHead, index: usize) -> Cow<'de, str> {
-        name_text(self.field_bytes(head, index))
+        decode_name(self.field_bytes(head, index))
     }
 
     /// Returns the name of field `index` of an object as raw bytes.
     #[inline]
     pub fn field_bytes(&self, head: ObjectHead, index: usize) -> &'de [u8] {
         let slot = &self.classes[head.class as usize];
-        match slot.known {
-            Some(known) => known.class.fields[index].as_bytes(),
+        match slot.static_class {
+            Some(static_class) => static_class.class.fields[index].as_bytes(),
             None => self.fields[slot.first_field as usize + index],
         }
     }
 
     /// Returns the name and the field names of class `index`.
-    pub(crate) fn class(&self, index: usize) -> (&'de [u8], Names<'_, 'de>) {
+    pub(crate) fn class_definition(&self, index: usize) -> (&'de [u8], FieldNames<'_, 'de>) {
         let slot = &self.classes[index];
-        let names = match slot.known {
-            Some(known) => Names::Known(known.class.fields),
+        let names = match slot.static_class {
+            Some(static_class) => FieldNames::Known(static_class.class.fields),
             None => {
                 let first = slot.first_field as usize;
-                Names::Read(&self.fields[first..first + slot.field_count as usize])
+                FieldNames::Read(&self.fields[first..first + slot.field_count as usize])
             }
         };
         (slot.name, names)
@@ -526,7 +537,7 @@ impl<'de> Decoder<'de> {
     /// Finishes an object after all its fields have been read.
     #[inline]
     pub fn object_end(&mut self, head: ObjectHead) -> Result<()> {
-        self.close(head.open);
+        self.leave_container(head.open);
         Ok(())
     }
 
@@ -535,31 +546,31 @@ impl<'de> Decoder<'de> {
     ///
     /// Returns `None` for null, an untyped map or any other kind of value.
     pub fn peek_class(&mut self) -> Result<Option<Cow<'de, str>>> {
-        self.definitions()?;
+        self.read_class_definitions()?;
         let start = self.position;
-        let byte = self.byte()?;
-        let class = match self.reference_after(byte)? {
+        let byte = self.read_byte()?;
+        let class = match self.try_read_reference(byte)? {
             Some(number) => {
-                self.position = self.offset_of(number);
-                let byte = self.byte()?;
-                self.class_name_after(byte)?
+                self.position = self.container_offset(number);
+                let byte = self.read_byte()?;
+                self.try_read_class_name(byte)?
             }
-            None => self.class_name_after(byte)?,
+            None => self.try_read_class_name(byte)?,
         };
         self.position = start;
-        Ok(class.map(name_text))
+        Ok(class.map(decode_name))
     }
 
     /// Returns the class name of the object or map that starts with `byte`, if it has one.
-    fn class_name_after(&mut self, byte: u8) -> Result<Option<&'de [u8]>> {
+    fn try_read_class_name(&mut self, byte: u8) -> Result<Option<&'de [u8]>> {
         if byte == tag::MAP {
             // Do not register the type name yet. That happens when the map is decoded.
             let types = self.types.len();
-            let class = self.map_class()?;
+            let class = self.read_map_class()?;
             self.types.truncate(types);
             return Ok(Some(class).filter(|class| !class.is_empty()));
         }
-        let class = self.class_after(byte)?;
+        let class = self.try_read_class_index(byte)?;
         Ok(class.map(|class| self.classes[class as usize].name))
     }
 }

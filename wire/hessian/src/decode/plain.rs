@@ -46,7 +46,10 @@ impl<'de> Decoder<'de> {
 
     /// Reads a date or time of the Java type `class` from a schemaless body.
     #[cold]
-    pub(crate) fn adapt<T: for<'a> Decode<'a>>(&mut self, class: &'static str) -> Result<T> {
+    pub(crate) fn read_adapted_time<T: for<'a> Decode<'a>>(
+        &mut self,
+        class: &'static str,
+    ) -> Result<T> {
         let offset = self.position;
         let value = self.value()?;
         let adapted = self
@@ -70,21 +73,23 @@ impl<'de> Decoder<'de> {
     ) -> Result<T> {
         let start = self.position;
         match read(self) {
-            Err(error) if self.text_converter.is_some() => self.convert_at(start, class, error),
-            Err(error) if self.is_schemaless() => self.unbox_at(start, error),
+            Err(error) if self.text_converter.is_some() => {
+                self.reread_as_converted_text(start, class, error)
+            }
+            Err(error) if self.is_schemaless() => self.reread_as_boxed(start, error),
             result => result,
         }
     }
 
     /// Reads a scalar that has kept its boxed class. Returns `error` for any other value.
     #[cold]
-    fn unbox_at<T: for<'a> Decode<'a>>(&mut self, start: usize, error: Error) -> Result<T> {
+    fn reread_as_boxed<T: for<'a> Decode<'a>>(&mut self, start: usize, error: Error) -> Result<T> {
         self.rewind(start);
         self.value()?.to_typed().map_err(|_| error)
     }
 
     #[cold]
-    fn convert_at<T: for<'a> Decode<'a>>(
+    fn reread_as_converted_text<T: for<'a> Decode<'a>>(
         &mut self,
         start: usize,
         class: &'static str,
@@ -96,31 +101,34 @@ impl<'de> Decoder<'de> {
 
         self.rewind(start);
         match self.next_as_text()? {
-            Some(text) => self.convert(start, class, &text),
+            Some(text) => self.convert_text(start, class, &text),
             None => Err(error),
         }
     }
 
     /// Converts `text`, which was read at `offset`, to a value of the Java type `class`.
-    pub(crate) fn convert<T: for<'a> Decode<'a>>(
+    pub(crate) fn convert_text<T: for<'a> Decode<'a>>(
         &self,
         offset: usize,
         class: &'static str,
         text: &str,
     ) -> Result<T> {
-        let invalid = || Error::Invalid {
+        let invalid_error = || Error::Invalid {
             offset,
             wanted: class,
             text: text.into(),
         };
         let value = self.text_converter.and_then(|convert| convert(class, text));
-        value.ok_or_else(invalid)?.to_typed().map_err(|_| invalid())
+        value
+            .ok_or_else(invalid_error)?
+            .to_typed()
+            .map_err(|_| invalid_error())
     }
 
     /// Adds the name of a field to an error in its value, if plain values are accepted. Their sender
     /// has not seen the bytes, so an offset does not help it.
     #[cold]
-    pub(crate) fn in_field(&self, name: &[u8], error: Error) -> Error {
+    pub(crate) fn add_field_context(&self, name: &[u8], error: Error) -> Error {
         if !self.accepts_plain {
             return error;
         }
@@ -141,7 +149,7 @@ impl<'de> Decoder<'de> {
     /// Reads the next value as a string, if plain values are accepted and it is a string or a
     /// number.
     #[inline]
-    pub(crate) fn classless_text(&mut self) -> Result<Option<String>> {
+    pub(crate) fn read_plain_text(&mut self) -> Result<Option<String>> {
         if self.accepts_plain {
             self.next_as_text()
         } else {
@@ -179,14 +187,14 @@ impl<'de> Decoder<'de> {
 
     /// Reads a double, which may be a `BigDecimal` if plain values are accepted.
     #[inline]
-    pub(crate) fn plain_double(&mut self) -> Result<f64> {
+    pub(crate) fn read_plain_double(&mut self) -> Result<f64> {
         let start = self.position;
         match self.double() {
             Err(error @ Error::Tag { .. }) if self.accepts_plain => {
                 self.rewind(start);
                 self.next_as_double().ok_or(error)
             }
-            read => read,
+            result => result,
         }
     }
 
@@ -206,9 +214,9 @@ impl<'de> Decoder<'de> {
 
     /// Reads bytes, which may be a Base64 string if plain values are accepted. Null is empty.
     #[inline]
-    pub(crate) fn owned_bytes(&mut self) -> Result<Vec<u8>> {
+    pub(crate) fn read_owned_bytes(&mut self) -> Result<Vec<u8>> {
         let offset = self.position;
-        match self.classless_text()? {
+        match self.read_plain_text()? {
             None => Ok(self.bytes()?.map(Cow::into_owned).unwrap_or_default()),
             Some(text) => STANDARD.decode(&text).map_err(|_| Error::Invalid {
                 offset,

@@ -13,7 +13,7 @@ pub(super) struct ContainerSlot {
     /// Byte offset of the container's tag, after any preceding class definitions.
     offset: usize,
     /// Whether the container is still being decoded. A reference to an open container is a cycle.
-    open: bool,
+    is_open: bool,
 }
 
 /// The `Shared` values decoded so far, by container number, as type-erased `Arc<OnceLock<T>>`.
@@ -24,18 +24,18 @@ pub(super) type SharedTable = Option<BTreeMap<u32, Arc<dyn Any + Send + Sync>>>;
 
 /// State needed to close an open container.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Open {
+pub(super) struct OpenContainer {
     pub(super) number: u32,
-    /// Position at which to resume after following a back reference, or [`STAY`].
+    /// Position at which to resume after following a back reference, or [`NO_RESUME`].
     resume: usize,
 }
 
 /// Value of `resume` for a container that was not reached through a back reference.
-const STAY: usize = usize::MAX;
+const NO_RESUME: usize = usize::MAX;
 
 impl<'de> Decoder<'de> {
     /// Reads the container number if `byte` is a back reference tag.
-    pub(crate) fn reference_after(&mut self, byte: u8) -> Result<Option<u32>> {
+    pub(crate) fn try_read_reference(&mut self, byte: u8) -> Result<Option<u32>> {
         if !matches!(
             byte,
             draft::REF_BYTE | draft::REF_SHORT | draft::REF_INT | last::REF
@@ -43,10 +43,10 @@ impl<'de> Decoder<'de> {
             return Ok(None);
         }
         let offset = self.position - 1;
-        let index = match (self.settle(byte), byte) {
-            (Dialect::Draft, draft::REF_BYTE) => i64::from(self.byte()?),
-            (Dialect::Draft, draft::REF_SHORT) => i64::from(u16::from_be_bytes(self.array()?)),
-            (Dialect::Draft, draft::REF_INT) => i64::from(i32::from_be_bytes(self.array()?)),
+        let index = match (self.resolve_dialect(byte), byte) {
+            (Dialect::Draft, draft::REF_BYTE) => i64::from(self.read_byte()?),
+            (Dialect::Draft, draft::REF_SHORT) => i64::from(u16::from_be_bytes(self.read_array()?)),
+            (Dialect::Draft, draft::REF_INT) => i64::from(i32::from_be_bytes(self.read_array()?)),
             (Dialect::Final, last::REF) => i64::from(self.int()?),
             _ => return Ok(None),
         };
@@ -64,8 +64,8 @@ impl<'de> Decoder<'de> {
     /// Consumes the next value if it is a back reference, and returns its container number.
     pub(crate) fn take_reference(&mut self) -> Result<Option<u32>> {
         let start = self.position;
-        let byte = self.byte()?;
-        let reference = self.reference_after(byte)?;
+        let byte = self.read_byte()?;
+        let reference = self.try_read_reference(byte)?;
         if reference.is_none() {
             self.position = start;
         }
@@ -74,9 +74,9 @@ impl<'de> Decoder<'de> {
 
     /// Jumps to the start of container `number` to decode it again. Returns the position at which
     /// to resume.
-    pub(crate) fn follow(&mut self, number: u32) -> Result<usize> {
+    pub(crate) fn follow_reference(&mut self, number: u32) -> Result<usize> {
         let slot = &self.containers[number as usize];
-        if slot.open {
+        if slot.is_open {
             return Err(Error::Cycle {
                 offset: self.position,
                 target: slot.offset,
@@ -84,14 +84,18 @@ impl<'de> Decoder<'de> {
         }
         let resume = self.position;
         self.position = slot.offset;
-        self.replays += 1;
-        self.charge(1)?;
+        self.replay_depth += 1;
+        self.charge_elements(1)?;
         Ok(resume)
     }
 
     /// Registers the container whose tag is at `offset`, and increases the nesting depth.
     #[inline(always)]
-    pub(super) fn open(&mut self, offset: usize, resume: Option<usize>) -> Result<Open> {
+    pub(super) fn enter_container(
+        &mut self,
+        offset: usize,
+        resume: Option<usize>,
+    ) -> Result<OpenContainer> {
         if self.depth >= self.limits.depth_max {
             return Err(Error::Depth {
                 offset,
@@ -99,22 +103,25 @@ impl<'de> Decoder<'de> {
             });
         }
         self.depth += 1;
-        let number = if self.replays == 0 {
-            self.containers.push(ContainerSlot { offset, open: true });
+        let number = if self.replay_depth == 0 {
+            self.containers.push(ContainerSlot {
+                offset,
+                is_open: true,
+            });
             (self.containers.len() - 1) as u32
         } else {
-            let number = self.number_at(offset)?;
-            self.containers[number as usize].open = true;
+            let number = self.container_number_at(offset)?;
+            self.containers[number as usize].is_open = true;
             number
         };
-        Ok(Open {
+        Ok(OpenContainer {
             number,
-            resume: resume.unwrap_or(STAY),
+            resume: resume.unwrap_or(NO_RESUME),
         })
     }
 
     /// Returns the number of the previously decoded container at `offset`.
-    fn number_at(&self, offset: usize) -> Result<u32> {
+    fn container_number_at(&self, offset: usize) -> Result<u32> {
         match self
             .containers
             .binary_search_by_key(&offset, |slot| slot.offset)
@@ -131,26 +138,26 @@ impl<'de> Decoder<'de> {
 
     /// Closes a container, and jumps back if it was reached through a back reference.
     #[inline]
-    pub(super) fn close(&mut self, open: Open) {
+    pub(super) fn leave_container(&mut self, open: OpenContainer) {
         self.depth -= 1;
-        self.containers[open.number as usize].open = false;
-        if open.resume != STAY {
+        self.containers[open.number as usize].is_open = false;
+        if open.resume != NO_RESUME {
             self.position = open.resume;
-            self.replays -= 1;
+            self.replay_depth -= 1;
         }
     }
 
     /// Returns the number that the next value will have if it is a container.
-    pub(crate) fn next_number(&mut self) -> Result<u32> {
-        if self.replays == 0 {
+    pub(crate) fn next_container_number(&mut self) -> Result<u32> {
+        if self.replay_depth == 0 {
             return Ok(self.containers.len() as u32);
         }
-        self.definitions()?;
-        Ok(self.number_at(self.position).unwrap_or(u32::MAX))
+        self.read_class_definitions()?;
+        Ok(self.container_number_at(self.position).unwrap_or(u32::MAX))
     }
 
     /// Returns whether container `number` has been registered.
-    pub(crate) fn was_begun(&self, number: u32) -> bool {
+    pub(crate) fn is_registered(&self, number: u32) -> bool {
         (number as usize) < self.containers.len()
     }
 
@@ -160,12 +167,12 @@ impl<'de> Decoder<'de> {
     }
 
     /// Returns the `Shared` value that was decoded from container `number`.
-    pub(crate) fn shared(&self, number: u32) -> Option<&Arc<dyn Any + Send + Sync>> {
+    pub(crate) fn shared_value(&self, number: u32) -> Option<&Arc<dyn Any + Send + Sync>> {
         self.shared.as_ref()?.get(&number)
     }
 
     /// Sets or removes the `Shared` value of container `number`, and returns the previous one.
-    pub(crate) fn set_shared(
+    pub(crate) fn set_shared_value(
         &mut self,
         number: u32,
         value: Option<Arc<dyn Any + Send + Sync>>,
@@ -177,7 +184,7 @@ impl<'de> Decoder<'de> {
     }
 
     /// Returns the byte offset of container `number`.
-    pub(crate) fn offset_of(&self, number: u32) -> usize {
+    pub(crate) fn container_offset(&self, number: u32) -> usize {
         self.containers[number as usize].offset
     }
 
@@ -185,7 +192,7 @@ impl<'de> Decoder<'de> {
     pub(crate) fn is_open(&self, number: u32) -> bool {
         self.containers
             .get(number as usize)
-            .is_some_and(|slot| slot.open)
+            .is_some_and(|slot| slot.is_open)
     }
 
     /// Moves back to `position`, so that another decoding function can read the same value.

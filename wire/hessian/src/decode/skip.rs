@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::{Decoder, Walk};
+use super::{Decoder, Traversal};
 use crate::dialect::tag;
 use crate::error::Result;
 use crate::words::is_ascii;
@@ -13,15 +13,15 @@ impl<'de> Decoder<'de> {
     /// Its class definitions, type names and containers are registered, so that later values can
     /// refer to them. Back references inside it are not followed.
     pub fn skip(&mut self) -> Result<()> {
-        if self.skip_leaves(1) == 1 {
+        if self.skip_scalars(1) == 1 {
             return Ok(());
         }
-        let mut open: SmallVec<[Walk<'de>; 8]> = SmallVec::new();
+        let mut open_containers: SmallVec<[Traversal<'de>; 8]> = SmallVec::new();
         loop {
-            if let Some(walk) = self.skip_to_content()? {
-                open.push(walk);
+            if let Some(walk) = self.skip_or_open_value()? {
+                open_containers.push(walk);
             }
-            if !self.skip_to_container(&mut open)? {
+            if !self.skip_to_container(&mut open_containers)? {
                 return Ok(());
             }
         }
@@ -29,37 +29,42 @@ impl<'de> Decoder<'de> {
 
     /// Skips scalars and container ends. Returns `false` once all containers are closed, and `true`
     /// if another value follows.
-    fn skip_to_container(&mut self, open: &mut SmallVec<[Walk<'de>; 8]>) -> Result<bool> {
-        while let Some(walk) = open.last_mut() {
-            self.skip_leaves_of(walk);
-            while self.walk_next(walk)? {
-                if self.skip_leaves(1) == 0 {
+    fn skip_to_container(
+        &mut self,
+        open_containers: &mut SmallVec<[Traversal<'de>; 8]>,
+    ) -> Result<bool> {
+        while let Some(walk) = open_containers.last_mut() {
+            self.skip_scalars_in_container(walk);
+            while self.advance_traversal(walk)? {
+                if self.skip_scalars(1) == 0 {
                     return Ok(true);
                 }
             }
-            open.pop();
+            open_containers.pop();
         }
         Ok(false)
     }
 
     /// Skips consecutive scalars in a container, as far as the element budget allows.
-    fn skip_leaves_of(&mut self, walk: &mut Walk<'de>) {
+    fn skip_scalars_in_container(&mut self, walk: &mut Traversal<'de>) {
         match walk {
-            Walk::Object { left, .. } => *left -= self.skip_leaves(*left),
-            Walk::List(head) => {
-                let max = head.left_max().min(self.elements_left);
-                let count = self.skip_leaves(max);
+            Traversal::Object {
+                left: remaining, ..
+            } => *remaining -= self.skip_scalars(*remaining),
+            Traversal::List(head) => {
+                let max = head.remaining_max().min(self.elements_left);
+                let count = self.skip_scalars(max);
                 self.elements_left -= count;
-                head.passed(count);
+                head.consume_items(count);
             }
-            Walk::Map { value, .. } => {
+            Traversal::Map { value, .. } => {
                 // The budget for a map value was already charged with its key.
-                let paid = u32::from(*value);
-                let count = self.skip_leaves(paid + (self.elements_left & !1));
-                if count >= paid {
-                    let more = count - paid;
-                    self.elements_left -= more.next_multiple_of(2);
-                    *value = !more.is_multiple_of(2);
+                let prepaid = u32::from(*value);
+                let count = self.skip_scalars(prepaid + (self.elements_left & !1));
+                if count >= prepaid {
+                    let uncharged = count - prepaid;
+                    self.elements_left -= uncharged.next_multiple_of(2);
+                    *value = !uncharged.is_multiple_of(2);
                 }
             }
         }
@@ -68,89 +73,89 @@ impl<'de> Decoder<'de> {
     /// Skips up to `max` values whose length follows from their tag, and returns how many were
     /// skipped.
     #[inline]
-    fn skip_leaves(&mut self, max: u32) -> u32 {
-        let mut left = self.input.get(self.position..).unwrap_or_default();
-        let before = left.len();
+    fn skip_scalars(&mut self, max: u32) -> u32 {
+        let mut remaining = self.input.get(self.position..).unwrap_or_default();
+        let remaining_before = remaining.len();
         let mut count = 0;
         while count < max
-            && let Some(&byte) = left.first()
-            && let len @ 1.. = usize::from(LEAF_BYTES[usize::from(byte)])
-            && let Some((leaf, behind)) = left.split_at_checked(len)
-            && (byte > BYTES_SHORT_MAX || self.replays == 0)
-            && (byte > STRING_SHORT_MAX || is_ascii(leaf))
+            && let Some(&byte) = remaining.first()
+            && let len @ 1.. = usize::from(SCALAR_LENGTHS[usize::from(byte)])
+            && let Some((scalar, rest)) = remaining.split_at_checked(len)
+            && (byte > BYTES_SHORT_MAX || self.replay_depth == 0)
+            && (byte > STRING_SHORT_MAX || is_ascii(scalar))
         {
-            left = behind;
+            remaining = rest;
             count += 1;
         }
-        self.position += before - left.len();
+        self.position += remaining_before - remaining.len();
         count
     }
 
     /// Skips a scalar or back reference, or opens a container and returns its traversal state.
-    fn skip_to_content(&mut self) -> Result<Option<Walk<'de>>> {
-        let mut byte = self.byte()?;
-        if self.is_definition(byte) {
+    fn skip_or_open_value(&mut self) -> Result<Option<Traversal<'de>>> {
+        let mut byte = self.read_byte()?;
+        if self.is_definition_tag(byte) {
             self.position -= 1;
-            self.definitions()?;
-            byte = self.byte()?;
+            self.read_class_definitions()?;
+            byte = self.read_byte()?;
         }
         match byte {
             0x60..=0x6f | tag::MAP | tag::LIST => {
-                if let Some(walk) = self.walk_after(byte, None)? {
+                if let Some(walk) = self.try_begin_traversal(byte, None)? {
                     return Ok(Some(walk));
                 }
             }
             _ => {}
         }
-        let leaf = self.number_after(byte)?.is_some()
-            || self.date_after(byte)?.is_some()
-            || self.skip_text(byte)?
-            || self.skip_bytes(byte)?;
-        if leaf {
+        let is_scalar = self.try_read_number(byte)?.is_some()
+            || self.try_read_date(byte)?.is_some()
+            || self.try_skip_string(byte)?
+            || self.try_skip_bytes(byte)?;
+        if is_scalar {
             return Ok(None);
         }
-        if let Some(walk) = self.walk_after(byte, None)? {
+        if let Some(walk) = self.try_begin_traversal(byte, None)? {
             return Ok(Some(walk));
         }
-        match self.reference_after(byte)? {
+        match self.try_read_reference(byte)? {
             Some(_) => Ok(None),
-            None => Err(self.unexpected("a value")),
+            None => Err(self.unexpected_tag("a value")),
         }
     }
 
     /// Skips a string if `byte` is a string tag.
-    fn skip_text(&mut self, byte: u8) -> Result<bool> {
-        let Some((mut units, mut more)) = self.string_head(byte)? else {
+    fn try_skip_string(&mut self, byte: u8) -> Result<bool> {
+        let Some((mut units, mut has_more_chunks)) = self.try_read_string_head(byte)? else {
             return Ok(false);
         };
         loop {
-            self.run(units)?;
-            if !more {
+            self.read_string_chunk(units)?;
+            if !has_more_chunks {
                 return Ok(true);
             }
-            let byte = self.byte()?;
-            let Some(next) = self.string_head(byte)? else {
-                return Err(self.unexpected("a string chunk"));
+            let byte = self.read_byte()?;
+            let Some(next) = self.try_read_string_head(byte)? else {
+                return Err(self.unexpected_tag("a string chunk"));
             };
-            (units, more) = next;
+            (units, has_more_chunks) = next;
         }
     }
 
     /// Skips a byte array if `byte` is a binary tag.
-    fn skip_bytes(&mut self, byte: u8) -> Result<bool> {
-        let Some((mut len, mut more)) = self.bytes_head(byte)? else {
+    fn try_skip_bytes(&mut self, byte: u8) -> Result<bool> {
+        let Some((mut len, mut has_more_chunks)) = self.try_read_bytes_head(byte)? else {
             return Ok(false);
         };
         loop {
-            self.counted(len)?;
-            if !more {
+            self.read_bytes_chunk(len)?;
+            if !has_more_chunks {
                 return Ok(true);
             }
-            let byte = self.byte()?;
-            let Some(next) = self.bytes_head(byte)? else {
-                return Err(self.unexpected("a chunk of bytes"));
+            let byte = self.read_byte()?;
+            let Some(next) = self.try_read_bytes_head(byte)? else {
+                return Err(self.unexpected_tag("a chunk of bytes"));
             };
-            (len, more) = next;
+            (len, has_more_chunks) = next;
         }
     }
 }
@@ -165,7 +170,7 @@ const BYTES_SHORT_MAX: u8 = 0x2f;
 ///
 /// Zero for tags that differ between the dialects or do not determine the length. A string's entry
 /// is valid only if the string is ASCII.
-static LEAF_BYTES: [u8; 256] = {
+static SCALAR_LENGTHS: [u8; 256] = {
     let mut bytes = [0; 256];
     let mut tag = 0;
     while tag < bytes.len() {

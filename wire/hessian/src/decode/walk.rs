@@ -7,7 +7,7 @@ use crate::dialect::{last, tag};
 use crate::error::Result;
 
 /// Traversal state of an open container.
-pub(crate) enum Walk<'de> {
+pub(crate) enum Traversal<'de> {
     /// An object, with the number of remaining fields.
     Object {
         head: ObjectHead,
@@ -21,61 +21,61 @@ pub(crate) enum Walk<'de> {
     },
 }
 
-impl Walk<'_> {
-    pub(crate) fn number(&self) -> u32 {
+impl Traversal<'_> {
+    pub(crate) fn reference_number(&self) -> u32 {
         match self {
-            Walk::Object { head, .. } => head.number(),
-            Walk::List(head) => head.number(),
-            Walk::Map { head, .. } => head.number(),
+            Traversal::Object { head, .. } => head.reference_number(),
+            Traversal::List(head) => head.reference_number(),
+            Traversal::Map { head, .. } => head.reference_number(),
         }
     }
 }
 
 impl<'de> Decoder<'de> {
     /// Opens a container if `byte` is a container tag.
-    pub(crate) fn walk_after(
+    pub(crate) fn try_begin_traversal(
         &mut self,
         byte: u8,
         resume: Option<usize>,
-    ) -> Result<Option<Walk<'de>>> {
+    ) -> Result<Option<Traversal<'de>>> {
         match byte {
             tag::MAP | last::MAP_UNTYPED => {
-                let head = self.map_after(byte, resume)?;
-                Ok(head.map(|head| Walk::Map { head, value: false }))
+                let head = self.try_open_map(byte, resume)?;
+                Ok(head.map(|head| Traversal::Map { head, value: false }))
             }
-            0x60..=0x6f | last::OBJECT => match self.object_after(byte, resume)? {
+            0x60..=0x6f | last::OBJECT => match self.try_open_object(byte, resume)? {
                 Some(head) => {
                     let left = self.field_count(head) as u32;
-                    Ok(Some(Walk::Object { head, left }))
+                    Ok(Some(Traversal::Object { head, left }))
                 }
                 None => Ok(None),
             },
-            _ => Ok(self.list_after(byte, resume)?.map(Walk::List)),
+            _ => Ok(self.try_open_list(byte, resume)?.map(Traversal::List)),
         }
     }
 
     /// Returns whether another value follows in the container. If not, consumes the container's
     /// end.
     #[inline]
-    pub(crate) fn walk_next(&mut self, walk: &mut Walk<'de>) -> Result<bool> {
+    pub(crate) fn advance_traversal(&mut self, walk: &mut Traversal<'de>) -> Result<bool> {
         match walk {
-            Walk::Object { left: 0, head } => {
+            Traversal::Object { left: 0, head } => {
                 self.object_end(*head)?;
                 Ok(false)
             }
-            Walk::Object { left, .. } => {
+            Traversal::Object { left, .. } => {
                 *left -= 1;
                 Ok(true)
             }
-            Walk::List(head) => self.list_more(head),
-            Walk::Map {
+            Traversal::List(head) => self.list_more(head),
+            Traversal::Map {
                 value: value @ true,
                 ..
             } => {
                 *value = false;
                 Ok(true)
             }
-            Walk::Map { head, value } => {
+            Traversal::Map { head, value } => {
                 *value = self.map_more(head)?;
                 Ok(*value)
             }

@@ -1,6 +1,6 @@
 //! Encoding of lists, maps, class definitions, objects and back references.
 
-use super::{ClassSlot, Encoder, SEARCHED_MAX, Span};
+use super::{ClassSlot, Encoder, LINEAR_SEARCH_MAX, OutputRange};
 use crate::class::{Class, Typed};
 use crate::dialect::{draft, last, tag};
 use crate::encode::text::utf16_len;
@@ -15,26 +15,26 @@ impl Encoder<'_> {
         // it.
         let class = class.filter(|name| !name.is_empty());
         let len = i32::try_from(len).expect("a list cannot have more than 2^31 items");
-        let ends = if self.is_draft() {
-            self.draft_list(class, len)
+        let needs_end_tag = if self.is_draft() {
+            self.write_draft_list_head(class, len)
         } else {
-            self.final_list(class, len)
+            self.write_final_list_head(class, len)
         };
-        self.lists.push(ends);
+        self.lists.push(needs_end_tag);
     }
 
     /// Writes a draft list header, and returns whether the list needs the end tag `z`. A list of a
     /// previously written type does not (`sofa-hessian@3.x:Hessian2Output.writeListBegin`).
-    fn draft_list(&mut self, class: Option<&str>, len: i32) -> bool {
+    fn write_draft_list_head(&mut self, class: Option<&str>, len: i32) -> bool {
         if let Some(name) = class {
-            if let Some(index) = self.type_index(name) {
+            if let Some(index) = self.find_type_index(name) {
                 self.out.push(draft::LIST_KNOWN);
                 self.int(index);
                 self.int(len);
                 return false;
             }
             self.out.push(tag::LIST);
-            self.draft_type(name);
+            self.write_draft_type(name);
         } else {
             self.out.push(tag::LIST);
         }
@@ -48,15 +48,15 @@ impl Encoder<'_> {
         true
     }
 
-    fn final_list(&mut self, class: Option<&str>, len: i32) -> bool {
+    fn write_final_list_head(&mut self, class: Option<&str>, len: i32) -> bool {
         match (class, len) {
             (Some(name), 0..=7) => {
                 self.out.push(0x70 + len as u8);
-                self.final_type(name);
+                self.write_final_type(name);
             }
             (Some(name), _) => {
                 self.out.push(tag::LIST);
-                self.final_type(name);
+                self.write_final_type(name);
                 self.int(len);
             }
             (None, 0..=7) => self.out.push(0x78 + len as u8),
@@ -83,11 +83,11 @@ impl Encoder<'_> {
         match class.filter(|name| !name.is_empty()) {
             Some(name) if self.is_draft() => {
                 self.out.push(tag::MAP);
-                self.draft_type(name);
+                self.write_draft_type(name);
             }
             Some(name) => {
                 self.out.push(tag::MAP);
-                self.final_type(name);
+                self.write_final_type(name);
             }
             None if self.is_draft() => self.out.push(tag::MAP),
             None => self.out.push(last::MAP_UNTYPED),
@@ -106,16 +106,16 @@ impl Encoder<'_> {
     /// Starts an object, writing its class definition on first use. The caller then writes the
     /// fields in class order.
     pub fn object(&mut self, class: &'static Class) {
-        let known = self
+        let existing_index = self
             .classes
             .iter()
             .position(|slot| slot.class.is_some_and(|c| std::ptr::eq(c, class)));
-        let index = known.unwrap_or_else(|| {
-            let start = self.definition_head(class.name, class.fields.len());
+        let index = existing_index.unwrap_or_else(|| {
+            let start = self.write_definition_head(class.name, class.fields.len());
             class.fields.iter().for_each(|field| self.str(field));
-            self.class_index(Some(class), start)
+            self.register_definition(Some(class), start)
         });
-        self.object_tag(index);
+        self.write_object_tag(index);
     }
 
     /// Like [`object`](Self::object), for a class with a precomputed definition.
@@ -135,38 +135,38 @@ impl Encoder<'_> {
                 } else {
                     typed.last
                 });
-                self.class_index(Some(class), start)
+                self.register_definition(Some(class), start)
             }
         };
-        self.object_tag(index);
+        self.write_object_tag(index);
     }
 
     /// Like [`object`](Self::object), for a class that is known only at run time.
     pub fn object_dyn(&mut self, name: &str, fields: &[&str]) {
-        let index = self.define(name.as_bytes(), fields.iter().map(|field| field.as_bytes()));
-        self.object_tag(index);
+        let index = self.define_class(name.as_bytes(), fields.iter().map(|field| field.as_bytes()));
+        self.write_object_tag(index);
     }
 
     /// Returns the index of a class, writing its definition on first use. The names must be UTF-8.
-    pub(crate) fn define<'n>(
+    pub(crate) fn define_class<'n>(
         &mut self,
         name: &[u8],
         fields: impl ExactSizeIterator<Item = &'n [u8]>,
     ) -> usize {
-        let start = self.definition_head(text(name), fields.len());
+        let start = self.write_definition_head(name_as_str(name), fields.len());
         for field in fields {
             if field.len() <= 0x1f && field.is_ascii() {
                 self.out.push(field.len() as u8);
                 self.out.extend_from_slice(field);
             } else {
-                self.str(text(field));
+                self.str(name_as_str(field));
             }
         }
-        self.class_index(None, start)
+        self.register_definition(None, start)
     }
 
     /// Writes the tag of an object of the previously defined class `index`.
-    pub(crate) fn object_tag(&mut self, index: usize) {
+    pub(crate) fn write_object_tag(&mut self, index: usize) {
         self.next_reference += 1;
         if self.is_draft() {
             self.out.push(draft::OBJECT);
@@ -178,19 +178,19 @@ impl Encoder<'_> {
         self.int(index as i32);
     }
 
-    fn definition_head(&mut self, name: &str, fields: usize) -> usize {
+    fn write_definition_head(&mut self, name: &str, field_count: usize) -> usize {
         let start = self.out.len();
         if self.is_draft() {
             // The draft writes the class name as an int length followed by a single chunk.
             let units = utf16_len(name);
             self.out.push(draft::CLASS);
             self.int(units as i32);
-            self.cesu8(name, units);
+            self.write_cesu8(name, units);
         } else {
             self.out.push(last::CLASS);
             self.str(name);
         }
-        self.int(fields as i32);
+        self.int(field_count as i32);
         start
     }
 
@@ -199,35 +199,45 @@ impl Encoder<'_> {
     ///
     /// Java looks classes up by name only. Comparing the bytes also distinguishes two classes with
     /// the same name and different fields. That can occur only in re-encoded data.
-    fn class_index(&mut self, class: Option<&'static Class>, start: usize) -> usize {
-        let definition = Span {
+    fn register_definition(&mut self, class: Option<&'static Class>, start: usize) -> usize {
+        let definition = OutputRange {
             start,
             end: self.out.len(),
         };
-        let written = &self.out[start..];
-        let same =
-            |slot: &ClassSlot| self.out[slot.definition.start..slot.definition.end] == *written;
-        let mut known = self.classes.iter().take(SEARCHED_MAX).position(same);
-        if known.is_none()
+        let definition_bytes = &self.out[start..];
+        let is_same = |slot: &ClassSlot| {
+            self.out[slot.definition.start..slot.definition.end] == *definition_bytes
+        };
+        let mut existing_index = self
+            .classes
+            .iter()
+            .take(LINEAR_SEARCH_MAX)
+            .position(is_same);
+        if existing_index.is_none()
             && let Some(rare) = &self.rare
         {
-            known = rare.class_numbers.get(written).map(|&index| index as usize);
+            existing_index = rare
+                .class_numbers
+                .get(definition_bytes)
+                .map(|&index| index as usize);
         }
-        if let Some(index) = known {
+        if let Some(index) = existing_index {
             self.out.truncate(start);
             return index;
         }
         let index = self.classes.len();
-        if index >= SEARCHED_MAX {
-            let written = Box::from(written);
-            self.rare().class_numbers.insert(written, index as u32);
+        if index >= LINEAR_SEARCH_MAX {
+            let definition_bytes = Box::from(definition_bytes);
+            self.rare_state_mut()
+                .class_numbers
+                .insert(definition_bytes, index as u32);
         }
         self.classes.push(ClassSlot { class, definition });
         index
     }
 
     /// Writes a back reference to container `number` of this body.
-    pub(crate) fn reference(&mut self, number: u32) {
+    pub(crate) fn write_reference(&mut self, number: u32) {
         let [b3, b2, b1, b0] = number.to_be_bytes();
         if !self.is_draft() {
             self.out.push(last::REF);
@@ -247,21 +257,23 @@ impl Encoder<'_> {
         self.next_reference
     }
 
-    fn type_index(&self, name: &str) -> Option<i32> {
-        let same = |span: &Span| self.out[span.start..span.end] == *name.as_bytes();
-        let known = self.types.iter().take(SEARCHED_MAX).position(same);
-        let numbered = || {
+    fn find_type_index(&self, name: &str) -> Option<i32> {
+        let is_same = |span: &OutputRange| self.out[span.start..span.end] == *name.as_bytes();
+        let existing_index = self.types.iter().take(LINEAR_SEARCH_MAX).position(is_same);
+        let find_in_map = || {
             self.rare
                 .as_ref()?
                 .type_numbers
                 .get(name.as_bytes())
                 .map(|&index| index as usize)
         };
-        known.or_else(numbered).map(|index| index as i32)
+        existing_index
+            .or_else(find_in_map)
+            .map(|index| index as i32)
     }
 
-    fn draft_type(&mut self, name: &str) {
-        if let Some(index) = self.type_index(name) {
+    fn write_draft_type(&mut self, name: &str) {
+        if let Some(index) = self.find_type_index(name) {
             self.out.push(draft::TYPE_REF);
             return self.int(index);
         }
@@ -270,26 +282,26 @@ impl Encoder<'_> {
             u16::try_from(units).expect("a Java type name cannot exceed 65,535 UTF-16 units");
         self.out.push(draft::TYPE);
         self.out.extend_from_slice(&length.to_be_bytes());
-        self.type_name(name, units);
+        self.write_new_type_name(name, units);
     }
 
-    fn final_type(&mut self, name: &str) {
-        if let Some(index) = self.type_index(name) {
+    fn write_final_type(&mut self, name: &str) {
+        if let Some(index) = self.find_type_index(name) {
             return self.int(index);
         }
         let units = utf16_len(name);
-        self.string_head(units);
-        self.type_name(name, units);
+        self.write_string_head(units);
+        self.write_new_type_name(name, units);
     }
 
-    fn type_name(&mut self, name: &str, units: usize) {
+    fn write_new_type_name(&mut self, name: &str, units: usize) {
         let start = self.out.len();
-        self.cesu8(name, units);
-        if self.types.len() >= SEARCHED_MAX {
+        self.write_cesu8(name, units);
+        if self.types.len() >= LINEAR_SEARCH_MAX {
             let (name, index) = (self.out[start..].into(), self.types.len() as u32);
-            self.rare().type_numbers.insert(name, index);
+            self.rare_state_mut().type_numbers.insert(name, index);
         }
-        self.types.push(Span {
+        self.types.push(OutputRange {
             start,
             end: self.out.len(),
         });
@@ -297,6 +309,6 @@ impl Encoder<'_> {
 }
 
 /// Converts a name to a string. Callers pass only valid UTF-8.
-fn text(name: &[u8]) -> &str {
+fn name_as_str(name: &[u8]) -> &str {
     std::str::from_utf8(name).unwrap_or_default()
 }

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 
 use crate::class::Class;
 use crate::dialect::Dialect;
-use crate::value::Written;
+use crate::value::WrittenNodes;
 
 /// Encodes the values of one body, which share class definitions, type names and reference numbers.
 ///
@@ -25,21 +25,21 @@ pub struct Encoder<'a> {
     next_reference: u32,
     classes: SmallVec<[ClassSlot; 8]>,
     /// Locations in `out` of the type names written so far.
-    types: SmallVec<[Span; 8]>,
+    types: SmallVec<[OutputRange; 8]>,
     /// For each open list, whether it needs an end tag.
     lists: SmallVec<[bool; 16]>,
     /// Rarely needed state, allocated on first use.
-    rare: Option<Box<Rare>>,
+    rare: Option<Box<RareState>>,
 }
 
 #[derive(Default)]
-struct Rare {
+struct RareState {
     /// See [`Encoder::write_constant_names`].
     constant_names: bool,
     /// See [`Encoder::adapt_time_classes`].
     adapts_time_classes: bool,
     marks_exact_types: bool,
-    /// Indexes of class definitions by their bytes, for those beyond `SEARCHED_MAX`. `type_numbers`
+    /// Indexes of class definitions by their bytes, for those beyond `LINEAR_SEARCH_MAX`. `type_numbers`
     /// does the same for type names.
     class_numbers: BTreeMap<Box<[u8]>, u32>,
     type_numbers: BTreeMap<Box<[u8]>, u32>,
@@ -47,7 +47,7 @@ struct Rare {
     /// prevents the address from being reused.
     shared: BTreeMap<usize, (u32, Arc<dyn Any + Send + Sync>)>,
     /// The parts of each `Value` arena that have been written, by arena ID.
-    written: BTreeMap<u64, Written>,
+    written: BTreeMap<u64, WrittenNodes>,
 }
 
 /// A class definition that was written.
@@ -56,19 +56,19 @@ struct ClassSlot {
     /// The static class of this definition, if any. Lookups compare its address first.
     class: Option<&'static Class>,
     /// Location of the definition in `out`. Definitions with equal bytes are the same class.
-    definition: Span,
+    definition: OutputRange,
 }
 
 /// A range of the output.
 #[derive(Clone, Copy)]
-struct Span {
+struct OutputRange {
     start: usize,
     end: usize,
 }
 
 /// Number of classes and types that are searched linearly. Further ones use a map, so that
 /// re-encoding hostile input is not quadratic.
-const SEARCHED_MAX: usize = 16;
+const LINEAR_SEARCH_MAX: usize = 16;
 
 /// The extra field of an enum constant after [`Encoder::mark_exact_types`]. Java ignores it.
 pub const ENUM_MARKER: &str = "$enum";
@@ -119,7 +119,7 @@ impl<'a> Encoder<'a> {
     /// format. A `byte`, `short`, `float` or `char` becomes an object of its boxed class with the
     /// field `value`, and an enum constant gets the field [`ENUM_MARKER`].
     pub fn mark_exact_types(&mut self) {
-        self.rare().marks_exact_types = true;
+        self.rare_state_mut().marks_exact_types = true;
     }
 
     #[inline]
@@ -131,7 +131,7 @@ impl<'a> Encoder<'a> {
 
     /// Starts the object that marks the next scalar as a value of `class`, if that is wanted.
     #[inline]
-    pub(crate) fn marked_as(&mut self, class: &str) -> &mut Self {
+    pub(crate) fn mark_boxed_class(&mut self, class: &str) -> &mut Self {
         if self.marks_exact_types() {
             self.object_dyn(class, &["value"]);
         }
@@ -141,7 +141,8 @@ impl<'a> Encoder<'a> {
     /// Returns the class to write in place of `class`, if it differs.
     pub(crate) fn adapted_class(&self, class: &[u8]) -> Option<Vec<u8>> {
         self.rare.as_ref().filter(|rare| rare.adapts_time_classes)?;
-        crate::types::handle_in(self.dialect, str::from_utf8(class).ok()?).map(String::into_bytes)
+        crate::types::handle_class_in_dialect(self.dialect, str::from_utf8(class).ok()?)
+            .map(String::into_bytes)
     }
 
     /// Returns the encoder's dialect.
@@ -156,7 +157,7 @@ impl<'a> Encoder<'a> {
         value.encode(self);
     }
 
-    fn rare(&mut self) -> &mut Rare {
+    fn rare_state_mut(&mut self) -> &mut RareState {
         self.rare.get_or_insert_default()
     }
 

@@ -32,13 +32,15 @@ impl Encoder<'_> {
     /// Writes a 64-bit integer.
     #[inline]
     pub fn long(&mut self, value: i64) {
-        let b = value.to_be_bytes();
+        let bytes = value.to_be_bytes();
         match value {
-            -0x08..=0x0f => self.out.push(b[7].wrapping_add(0xe0)),
-            -0x800..=0x7ff => self.out.extend_from_slice(&[b[6].wrapping_add(0xf8), b[7]]),
+            -0x08..=0x0f => self.out.push(bytes[7].wrapping_add(0xe0)),
+            -0x800..=0x7ff => self
+                .out
+                .extend_from_slice(&[bytes[6].wrapping_add(0xf8), bytes[7]]),
             -0x40000..=0x3ffff => {
                 self.out
-                    .extend_from_slice(&[b[5].wrapping_add(0x3c), b[6], b[7]])
+                    .extend_from_slice(&[bytes[5].wrapping_add(0x3c), bytes[6], bytes[7]])
             }
             -0x8000_0000..=0x7fff_ffff => {
                 let tag = if self.is_draft() {
@@ -46,9 +48,10 @@ impl Encoder<'_> {
                 } else {
                     last::LONG_INT
                 };
-                self.out.extend_from_slice(&[tag, b[4], b[5], b[6], b[7]]);
+                self.out
+                    .extend_from_slice(&[tag, bytes[4], bytes[5], bytes[6], bytes[7]]);
             }
-            _ => self.tagged(tag::LONG, b),
+            _ => self.write_tagged_8_bytes(tag::LONG, bytes),
         }
     }
 
@@ -72,10 +75,10 @@ impl Encoder<'_> {
                 last::DOUBLE_SHORT,
             ]
         };
-        let whole = value as i32;
-        if f64::from(whole) == value {
-            let [.., b1, b0] = whole.to_be_bytes();
-            match whole {
+        let truncated = value as i32;
+        if f64::from(truncated) == value {
+            let [.., b1, b0] = truncated.to_be_bytes();
+            match truncated {
                 0 => return self.out.push(zero),
                 1 => return self.out.push(one),
                 -0x80..=0x7f => return self.out.extend_from_slice(&[byte, b0]),
@@ -101,14 +104,14 @@ impl Encoder<'_> {
                     .extend_from_slice(&[last::DOUBLE_MILLS, b3, b2, b1, b0]);
             }
         }
-        self.tagged(tag::DOUBLE, value.to_be_bytes());
+        self.write_tagged_8_bytes(tag::DOUBLE, value.to_be_bytes());
     }
 
     /// Writes a date given in milliseconds since the Unix epoch. The final dialect has a shorter
     /// form for whole minutes.
     pub fn date_ms(&mut self, value: i64) {
         if self.is_draft() {
-            return self.tagged(draft::DATE, value.to_be_bytes());
+            return self.write_tagged_8_bytes(draft::DATE, value.to_be_bytes());
         }
         match i32::try_from(value / 60_000) {
             Ok(minutes) if value % 60_000 == 0 => {
@@ -116,13 +119,14 @@ impl Encoder<'_> {
                 self.out
                     .extend_from_slice(&[last::DATE_MINUTES, b3, b2, b1, b0]);
             }
-            _ => self.tagged(last::DATE, value.to_be_bytes()),
+            _ => self.write_tagged_8_bytes(last::DATE, value.to_be_bytes()),
         }
     }
 
     #[inline]
-    fn tagged(&mut self, tag: u8, b: [u8; 8]) {
-        self.out
-            .extend_from_slice(&[tag, b[0], b[1], b[2], b[3], b[4], b[5], b[6], b[7]]);
+    fn write_tagged_8_bytes(&mut self, tag: u8, bytes: [u8; 8]) {
+        self.out.extend_from_slice(&[
+            tag, bytes[0], bytes[1], bytes[2], bytes[3], bytes[4], bytes[5], bytes[6], bytes[7],
+        ]);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Encoder;
 use crate::dialect::{draft, last, tag};
-use crate::words::{beyond_bmp, continuations, is_ascii};
+use crate::words::{count_continuation_bytes, count_four_byte_leads, is_ascii};
 
 /// Maximum UTF-16 units per string chunk in both dialects (`Hessian2Output.writeString`).
 const STRING_CHUNK_UNITS: usize = 0x8000;
@@ -22,39 +22,40 @@ impl Encoder<'_> {
             self.out.push(value.len() as u8);
             self.out.extend_from_slice(value.as_bytes());
         } else {
-            self.str_long(value);
+            self.str_slow_path(value);
         }
     }
 
-    fn str_long(&mut self, mut value: &str) {
-        let (mut units, pairs) = utf16_units(value);
+    fn str_slow_path(&mut self, mut value: &str) {
+        let (mut units, pairs) = count_utf16_units_and_pairs(value);
         if pairs == 0 && units <= STRING_CHUNK_UNITS {
-            self.string_head(units);
+            self.write_string_head(units);
             return self.out.extend_from_slice(value.as_bytes());
         }
         while units > STRING_CHUNK_UNITS {
-            let (at, chunk_units) = chunk_end(value);
-            let (chunk, rest) = value.split_at(at);
-            self.string_chunk(chunk_units);
-            self.cesu8(chunk, chunk_units);
+            let (offset, chunk_units) = first_chunk_len(value);
+            let (chunk, rest) = value.split_at(offset);
+            self.write_string_chunk_head(chunk_units);
+            self.write_cesu8(chunk, chunk_units);
             units -= chunk_units;
             value = rest;
         }
-        self.string_head(units);
-        self.cesu8(value, units);
+        self.write_string_head(units);
+        self.write_cesu8(value, units);
     }
 
     /// Writes a string given as UTF-16 units, which may include lone surrogates.
     pub fn str_utf16(&mut self, mut value: &[u16]) {
         while value.len() > STRING_CHUNK_UNITS {
-            let cut = STRING_CHUNK_UNITS - usize::from(is_high(value[STRING_CHUNK_UNITS - 1]));
-            let (chunk, rest) = value.split_at(cut);
-            self.string_chunk(cut);
-            self.cesu8_units(chunk);
+            let chunk_units =
+                STRING_CHUNK_UNITS - usize::from(is_high_surrogate(value[STRING_CHUNK_UNITS - 1]));
+            let (chunk, rest) = value.split_at(chunk_units);
+            self.write_string_chunk_head(chunk_units);
+            self.write_utf16_as_cesu8(chunk);
             value = rest;
         }
-        self.string_head(value.len());
-        self.cesu8_units(value);
+        self.write_string_head(value.len());
+        self.write_utf16_as_cesu8(value);
     }
 
     /// Writes `byte[]`.
@@ -66,7 +67,7 @@ impl Encoder<'_> {
         };
         while value.len() > chunk_len {
             let (chunk, rest) = value.split_at(chunk_len);
-            self.head16(chunk_tag, chunk_len);
+            self.write_tag_and_u16_length(chunk_tag, chunk_len);
             self.out.extend_from_slice(chunk);
             value = rest;
         }
@@ -76,38 +77,38 @@ impl Encoder<'_> {
                 self.out
                     .extend_from_slice(&[0x34 + (len >> 8) as u8, len as u8]);
             }
-            len => self.head16(tag::BYTES, len),
+            len => self.write_tag_and_u16_length(tag::BYTES, len),
         }
         self.out.extend_from_slice(value);
     }
 
-    pub(super) fn string_head(&mut self, units: usize) {
+    pub(super) fn write_string_head(&mut self, units: usize) {
         match units {
             0..=0x1f => self.out.push(units as u8),
             0x20..=0x3ff if !self.is_draft() => {
                 self.out
                     .extend_from_slice(&[0x30 + (units >> 8) as u8, units as u8]);
             }
-            _ => self.head16(tag::STRING, units),
+            _ => self.write_tag_and_u16_length(tag::STRING, units),
         }
     }
 
-    fn string_chunk(&mut self, units: usize) {
+    fn write_string_chunk_head(&mut self, units: usize) {
         let tag = if self.is_draft() {
             draft::STRING_CHUNK
         } else {
             last::STRING_CHUNK
         };
-        self.head16(tag, units);
+        self.write_tag_and_u16_length(tag, units);
     }
 
-    fn head16(&mut self, tag: u8, len: usize) {
+    fn write_tag_and_u16_length(&mut self, tag: u8, len: usize) {
         self.out
             .extend_from_slice(&[tag, (len >> 8) as u8, len as u8]);
     }
 
     /// Appends `text` as CESU-8, which is identical to UTF-8 unless a character needs four bytes.
-    pub(super) fn cesu8(&mut self, text: &str, units: usize) {
+    pub(super) fn write_cesu8(&mut self, text: &str, units: usize) {
         if units == text.len() || !text.bytes().any(|b| b >= 0xf0) {
             return self.out.extend_from_slice(text.as_bytes());
         }
@@ -118,12 +119,12 @@ impl Encoder<'_> {
                     .extend_from_slice(c.encode_utf8(&mut buffer).as_bytes());
             } else {
                 let mut pair = [0; 2];
-                self.cesu8_units(c.encode_utf16(&mut pair));
+                self.write_utf16_as_cesu8(c.encode_utf16(&mut pair));
             }
         }
     }
 
-    fn cesu8_units(&mut self, units: &[u16]) {
+    fn write_utf16_as_cesu8(&mut self, units: &[u16]) {
         for &unit in units {
             let (high, middle, low) = (
                 (unit >> 12) as u8,
@@ -145,13 +146,13 @@ impl Encoder<'_> {
 
 /// Returns the length of a string in UTF-16 units.
 pub(crate) fn utf16_len(text: &str) -> usize {
-    utf16_units(text).0
+    count_utf16_units_and_pairs(text).0
 }
 
 /// Returns the length of a string in UTF-16 units, and its number of surrogate pairs.
 ///
 /// Each non-continuation byte starts one unit, and a four-byte lead starts two.
-fn utf16_units(text: &str) -> (usize, usize) {
+fn count_utf16_units_and_pairs(text: &str) -> (usize, usize) {
     if text.is_ascii() {
         return (text.len(), 0);
     }
@@ -160,26 +161,26 @@ fn utf16_units(text: &str) -> (usize, usize) {
     let mut units = rest.iter().filter(|&&b| b & 0xc0 != 0x80).count() + pairs;
     for word in words {
         let word = u64::from_le_bytes(*word);
-        let beyond = beyond_bmp(word);
-        pairs += beyond;
-        units += 8 - continuations(word) + beyond;
+        let word_pairs = count_four_byte_leads(word);
+        pairs += word_pairs;
+        units += 8 - count_continuation_bytes(word) + word_pairs;
     }
     (units, pairs)
 }
 
 /// Returns the length of the first chunk in bytes and in UTF-16 units. A surrogate pair is never
 /// split, so the chunk may be one unit short.
-fn chunk_end(text: &str) -> (usize, usize) {
+fn first_chunk_len(text: &str) -> (usize, usize) {
     let mut units = 0;
-    for (at, c) in text.char_indices() {
+    for (offset, c) in text.char_indices() {
         if units + c.len_utf16() > STRING_CHUNK_UNITS {
-            return (at, units);
+            return (offset, units);
         }
         units += c.len_utf16();
     }
     (text.len(), units)
 }
 
-fn is_high(unit: u16) -> bool {
+fn is_high_surrogate(unit: u16) -> bool {
     (0xd800..0xdc00).contains(&unit)
 }

@@ -5,17 +5,17 @@ use crate::{Decode, Decoder, Dialect, Encode, Encoder, Hessian, Limits, Value};
 
 /// Fuzz target for the draft dialect.
 pub fn fuzz_draft(data: &[u8]) {
-    fuzz(Dialect::Draft, data);
+    check_decoder_properties(Dialect::Draft, data);
 }
 
 /// Fuzz target for the final dialect.
 pub fn fuzz_final(data: &[u8]) {
-    fuzz(Dialect::Final, data);
+    check_decoder_properties(Dialect::Final, data);
 }
 
 /// Checks that nothing panics, that skipping a decodable value ends at the same position, and that
 /// the value survives a round trip.
-fn fuzz(dialect: Dialect, data: &[u8]) {
+fn check_decoder_properties(dialect: Dialect, data: &[u8]) {
     let decoder = || Decoder::with(data, Some(dialect), LIMITS);
     let mut d = decoder();
     let value = d.value();
@@ -29,22 +29,22 @@ fn fuzz(dialect: Dialect, data: &[u8]) {
             d.position(),
             "skipping and decoding ended at different positions"
         );
-        again(dialect, &value);
+        check_round_trip(dialect, &value);
     }
     // Also decode the input as several values, with dialect detection.
     let _ = Decoder::with(data, None, LIMITS).values(3);
-    typed::<Vec<Value<'static>>>(dialect, data);
-    typed::<Vec<Vec<String>>>(dialect, data);
-    typed::<Vec<Option<i64>>>(dialect, data);
-    typed::<crate::types::JavaMap<String, f64>>(dialect, data);
-    typed::<Vec<Shared<Vec<Shared<Date>>>>>(dialect, data);
-    typed::<Node>(dialect, data);
-    typed::<Vec<Option<Wide>>>(dialect, data);
-    typed::<Vec<Either>>(dialect, data);
-    typed::<Throwable>(dialect, data);
-    typed::<BigDecimal>(dialect, data);
-    typed::<BigInteger>(dialect, data);
-    typed::<crate::types::ZonedDateTime>(dialect, data);
+    check_typed_decode::<Vec<Value<'static>>>(dialect, data);
+    check_typed_decode::<Vec<Vec<String>>>(dialect, data);
+    check_typed_decode::<Vec<Option<i64>>>(dialect, data);
+    check_typed_decode::<crate::types::JavaMap<String, f64>>(dialect, data);
+    check_typed_decode::<Vec<Shared<Vec<Shared<Date>>>>>(dialect, data);
+    check_typed_decode::<Node>(dialect, data);
+    check_typed_decode::<Vec<Option<Wide>>>(dialect, data);
+    check_typed_decode::<Vec<Either>>(dialect, data);
+    check_typed_decode::<Throwable>(dialect, data);
+    check_typed_decode::<BigDecimal>(dialect, data);
+    check_typed_decode::<BigInteger>(dialect, data);
+    check_typed_decode::<crate::types::ZonedDateTime>(dialect, data);
 }
 
 /// A class that `generate` produces, decoded with object identity.
@@ -81,22 +81,22 @@ const LIMITS: Limits = Limits {
     elements_max: 100_000,
 };
 
-fn typed<T: for<'de> Decode<'de>>(dialect: Dialect, data: &[u8]) {
+fn check_typed_decode<T: for<'de> Decode<'de>>(dialect: Dialect, data: &[u8]) {
     if let Err(error) = T::decode(&mut Decoder::with(data, Some(dialect), LIMITS)) {
         assert!(error.offset() <= data.len(), "{error}");
     }
 }
 
-fn again(dialect: Dialect, value: &Value<'_>) {
+fn check_round_trip(dialect: Dialect, value: &Value<'_>) {
     let mut bytes = Vec::new();
     value.encode(&mut Encoder::new(dialect, &mut bytes));
     let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
-    let second = d.value().expect("an encoded value must be decodable");
+    let redecoded = d.value().expect("an encoded value must be decodable");
     assert!(d.is_empty(), "bytes left after the value that was written");
-    assert_eq!(*value, second);
+    assert_eq!(*value, redecoded);
     assert_eq!(
         value.describe(),
-        second.describe(),
+        redecoded.describe(),
         "the round trip must preserve object identity"
     );
 }

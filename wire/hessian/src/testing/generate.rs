@@ -30,7 +30,7 @@ impl Random {
 /// Generates a random Hessian value. Covers every type, the boundaries of every compact encoding,
 /// classes, shared references and cycles.
 pub fn generate(seed: u64) -> Value<'static> {
-    Generator::new(seed, false).finish()
+    ValueGenerator::new(seed, false).finish()
 }
 
 /// Generates a random value that Java and JavaScript decode without loss.
@@ -38,17 +38,17 @@ pub fn generate(seed: u64) -> Value<'static> {
 /// Array elements match their class, map keys are strings, and dates are recent. There are no lone
 /// surrogates, and no classes that those libraries treat specially.
 pub fn generate_readable(seed: u64) -> Value<'static> {
-    Generator::new(seed, true).finish()
+    ValueGenerator::new(seed, true).finish()
 }
 
-struct Generator {
+struct ValueGenerator {
     random: Random,
-    b: Builder<'static>,
+    builder: Builder<'static>,
     /// All containers generated so far, including open ones. References choose their targets from
     /// this list.
     containers: Vec<NodeId>,
     /// Remaining budget of nodes.
-    left: usize,
+    nodes_left: usize,
     readable: bool,
 }
 
@@ -84,54 +84,54 @@ const MAP_CLASSES: &[&str] = &[
     "java.util.LinkedHashMap",
 ];
 
-impl Generator {
+impl ValueGenerator {
     fn new(seed: u64, readable: bool) -> Self {
-        Generator {
+        ValueGenerator {
             random: Random::new(seed),
-            b: Builder::new(),
+            builder: Builder::new(),
             containers: Vec::new(),
-            left: 60,
+            nodes_left: 60,
             readable,
         }
     }
 
     fn finish(mut self) -> Value<'static> {
-        let root = self.value(0);
-        self.b.finish(root)
+        let root = self.random_value(0);
+        self.builder.finish(root)
     }
 
-    fn value(&mut self, depth: usize) -> NodeId {
-        self.left = self.left.saturating_sub(1);
-        let leaf = depth >= 6 || self.left == 0;
-        match self.random.below(if leaf { 9 } else { 14 }) {
-            0 => self.b.null(),
+    fn random_value(&mut self, depth: usize) -> NodeId {
+        self.nodes_left = self.nodes_left.saturating_sub(1);
+        let must_be_scalar = depth >= 6 || self.nodes_left == 0;
+        match self.random.below(if must_be_scalar { 9 } else { 14 }) {
+            0 => self.builder.null(),
             1 => {
                 let value = self.random.below(2) == 0;
-                self.b.bool(value)
+                self.builder.bool(value)
             }
             2 => {
-                let value = self.edge() as i32;
-                self.b.int(value)
+                let value = self.boundary_number() as i32;
+                self.builder.int(value)
             }
             3 => {
-                let value = self.edge();
-                self.b.long(value)
+                let value = self.boundary_number();
+                self.builder.long(value)
             }
             4 => {
-                let value = self.double();
-                self.b.double(value)
+                let value = self.random_double();
+                self.builder.double(value)
             }
             5 => {
-                let value = self.date();
-                self.b.date_ms(value)
+                let value = self.random_date();
+                self.builder.date_ms(value)
             }
-            6 | 7 => self.string(),
-            8 => self.bytes(),
-            9 | 10 => self.list(depth),
-            11 => self.map(depth),
-            12 => self.object(depth),
+            6 | 7 => self.random_string(),
+            8 => self.random_bytes(),
+            9 | 10 => self.random_list(depth),
+            11 => self.random_map(depth),
+            12 => self.random_object(depth),
             _ => match self.containers.len() {
-                0 => self.b.null(),
+                0 => self.builder.null(),
                 count => self.containers[self.random.below(count)],
             },
         }
@@ -139,8 +139,8 @@ impl Generator {
 
     /// Returns a number at or next to the boundary of a compact encoding, or sometimes an arbitrary
     /// one.
-    fn edge(&mut self) -> i64 {
-        const EDGES: &[i64] = &[
+    fn boundary_number(&mut self) -> i64 {
+        const BOUNDARIES: &[i64] = &[
             0,
             -16,
             47,
@@ -156,18 +156,18 @@ impl Generator {
         match self.random.below(4) {
             0 => self.random.number().cast_signed(),
             1 => i64::from((self.random.number() as i32) >> self.random.below(32)),
-            _ => EDGES[self.random.below(EDGES.len())] + self.random.below(3) as i64 - 1,
+            _ => BOUNDARIES[self.random.below(BOUNDARIES.len())] + self.random.below(3) as i64 - 1,
         }
     }
 
-    fn double(&mut self) -> f64 {
+    fn random_double(&mut self) -> f64 {
         match self.random.below(7) {
             0 => f64::from_bits(self.random.number()),
-            1 => self.edge() as f64,
-            2 => self.edge() as f64 / 1000.0,
+            1 => self.boundary_number() as f64,
+            2 => self.boundary_number() as f64 / 1000.0,
             3 => f64::from(f32::from_bits(self.random.number() as u32)),
             4 => self.random.below(300) as f64 - 150.0,
-            5 => 0.001 * (self.edge() as i32) as f64,
+            5 => 0.001 * (self.boundary_number() as i32) as f64,
             _ => [
                 f64::INFINITY,
                 f64::NEG_INFINITY,
@@ -178,17 +178,17 @@ impl Generator {
         }
     }
 
-    fn date(&mut self) -> i64 {
+    fn random_date(&mut self) -> i64 {
         match self.random.below(3) {
             0 if self.readable => 60_000 * self.random.below(1 << 25) as i64,
             _ if self.readable => 1_585_267_200_000 + self.random.below(1 << 30) as i64,
-            0 => self.edge().wrapping_mul(60_000),
+            0 => self.boundary_number().wrapping_mul(60_000),
             1 => 1_585_267_200_000 + self.random.below(1 << 30) as i64,
-            _ => self.edge(),
+            _ => self.boundary_number(),
         }
     }
 
-    fn length(&mut self) -> usize {
+    fn random_length(&mut self) -> usize {
         const LENGTHS: &[usize] = &[15, 16, 31, 32, 255, 256, 1023, 1024];
         match self.random.below(60) {
             0 => 0x8000 + self.random.below(3) - 1,
@@ -198,28 +198,29 @@ impl Generator {
         }
     }
 
-    fn string(&mut self) -> NodeId {
-        let length = self.length();
+    fn random_string(&mut self) -> NodeId {
+        let length = self.random_length();
         let alphabet = self.random.below(if self.readable { 3 } else { 4 });
         let units: Vec<u16> = (0..length)
-            .flat_map(|_| self.units(alphabet))
+            .flat_map(|_| self.random_char_units(alphabet))
             .take(length)
             .collect();
         // Truncation may have split a surrogate pair.
-        let cut = self.readable
+        let ends_in_high_surrogate = self.readable
             && units
                 .last()
                 .is_some_and(|unit| (0xd800..0xdc00).contains(unit));
-        self.b.str_utf16(&units[..units.len() - usize::from(cut)])
+        self.builder
+            .str_utf16(&units[..units.len() - usize::from(ends_in_high_surrogate)])
     }
 
     /// Returns the UTF-16 units of a random character, or a lone surrogate.
-    fn units(&mut self, alphabet: usize) -> Vec<u16> {
+    fn random_char_units(&mut self, alphabet: usize) -> Vec<u16> {
         match (alphabet, self.random.below(40)) {
             (3, 0) => vec![0xd800 + self.random.below(0x800) as u16],
             (2 | 3, 1..=10) => {
-                let pair = 0x1_f600 + self.random.below(64) as u32;
-                char::from_u32(pair).map_or(vec![], |c| c.encode_utf16(&mut [0; 2]).to_vec())
+                let code_point = 0x1_f600 + self.random.below(64) as u32;
+                char::from_u32(code_point).map_or(vec![], |c| c.encode_utf16(&mut [0; 2]).to_vec())
             }
             (1.., 11..=25) => vec![0x4e00 + self.random.below(0x100) as u16],
             (1.., 26..=30) => vec![0x80 + self.random.below(0x780) as u16],
@@ -228,13 +229,13 @@ impl Generator {
         }
     }
 
-    fn bytes(&mut self) -> NodeId {
-        let length = self.length();
+    fn random_bytes(&mut self) -> NodeId {
+        let length = self.random_length();
         let bytes: Vec<u8> = (0..length).map(|_| self.random.number() as u8).collect();
-        self.b.bytes(bytes)
+        self.builder.bytes(bytes)
     }
 
-    fn children(&mut self) -> usize {
+    fn random_child_count(&mut self) -> usize {
         match self.random.below(20) {
             0 => 7 + self.random.below(3),
             1 => 20,
@@ -243,70 +244,70 @@ impl Generator {
     }
 
     /// Reserves a node for a container, so that its children can refer to it.
-    fn begin(&mut self) -> NodeId {
-        let node = self.b.reserve();
+    fn reserve_container(&mut self) -> NodeId {
+        let node = self.builder.reserve();
         self.containers.push(node);
         node
     }
 
-    fn list(&mut self, depth: usize) -> NodeId {
-        let node = self.begin();
+    fn random_list(&mut self, depth: usize) -> NodeId {
+        let node = self.reserve_container();
         let class = LIST_CLASSES
             .get(self.random.below(2 * LIST_CLASSES.len()))
             .copied();
-        let count = self.children();
+        let count = self.random_child_count();
         let items: Vec<_> = match class {
-            Some(class) if self.readable => {
-                (0..count).map(|_| self.item_of(class, depth)).collect()
-            }
-            _ => (0..count).map(|_| self.value(depth + 1)).collect(),
+            Some(class) if self.readable => (0..count)
+                .map(|_| self.random_list_item(class, depth))
+                .collect(),
+            _ => (0..count).map(|_| self.random_value(depth + 1)).collect(),
         };
-        let list = self.b.list(class, &items);
-        self.b.put(node, list);
+        let list = self.builder.list(class, &items);
+        self.builder.put(node, list);
         node
     }
 
     /// Generates an item that is valid in a Java list of `class`.
-    fn item_of(&mut self, class: &str, depth: usize) -> NodeId {
+    fn random_list_item(&mut self, class: &str, depth: usize) -> NodeId {
         match class {
             "[int" => {
-                let value = self.edge() as i32;
-                self.b.int(value)
+                let value = self.boundary_number() as i32;
+                self.builder.int(value)
             }
             "[string" | "java.util.HashSet" => {
                 let text = format!("item{}", self.random.number());
-                self.b.str(text)
+                self.builder.str(text)
             }
-            "[com.x.Node" => self.b.null(),
-            _ => self.value(depth + 1),
+            "[com.x.Node" => self.builder.null(),
+            _ => self.random_value(depth + 1),
         }
     }
 
-    fn map(&mut self, depth: usize) -> NodeId {
-        let node = self.begin();
-        let entries: Vec<_> = (0..self.children())
-            .map(|index| (self.key(index), self.value(depth + 1)))
+    fn random_map(&mut self, depth: usize) -> NodeId {
+        let node = self.reserve_container();
+        let entries: Vec<_> = (0..self.random_child_count())
+            .map(|index| (self.unique_key(index), self.random_value(depth + 1)))
             .collect();
         // Java's `Hashtable` cannot contain null.
         let class = MAP_CLASSES
             .get(self.random.below(2 * MAP_CLASSES.len()))
             .copied()
             .filter(|class| !self.readable || *class != "java.util.Hashtable");
-        let map = self.b.map(class, &entries);
-        self.b.put(node, map);
+        let map = self.builder.map(class, &entries);
+        self.builder.put(node, map);
         node
     }
 
     /// Generates a key that is unique within its map, so that every language keeps all entries.
-    fn key(&mut self, index: usize) -> NodeId {
+    fn unique_key(&mut self, index: usize) -> NodeId {
         match self.random.below(3) {
-            0 if !self.readable => self.b.int(index as i32),
-            _ => self.b.str(format!("key{index}")),
+            0 if !self.readable => self.builder.int(index as i32),
+            _ => self.builder.str(format!("key{index}")),
         }
     }
 
-    fn object(&mut self, depth: usize) -> NodeId {
-        let node = self.begin();
+    fn random_object(&mut self, depth: usize) -> NodeId {
+        let node = self.reserve_container();
         let index = if self.readable {
             CLASSES_READABLE[self.random.below(CLASSES_READABLE.len())]
         } else {
@@ -315,10 +316,10 @@ impl Generator {
         let (class, names) = CLASSES[index];
         let fields: Vec<_> = names
             .iter()
-            .map(|name| (*name, self.value(depth + 1)))
+            .map(|name| (*name, self.random_value(depth + 1)))
             .collect();
-        let object = self.b.object(class, &fields);
-        self.b.put(node, object);
+        let object = self.builder.object(class, &fields);
+        self.builder.put(node, object);
         node
     }
 }

@@ -10,22 +10,22 @@ pub fn mutate(bytes: &mut Vec<u8>, random: &mut Random) {
             bytes.push(random.number() as u8);
             continue;
         }
-        let at = random.below(bytes.len());
-        let end = (at + 1 + random.below(8)).min(bytes.len());
+        let position = random.below(bytes.len());
+        let end = (position + 1 + random.below(8)).min(bytes.len());
         match random.below(8) {
-            0 => bytes[at] ^= 1 << random.below(8),
-            1 => bytes[at] = random.number() as u8,
-            2 => bytes[at] = TAGS[random.below(TAGS.len())],
-            3 => bytes.truncate(at),
-            4 => drop(bytes.drain(at..end)),
+            0 => bytes[position] ^= 1 << random.below(8),
+            1 => bytes[position] = random.number() as u8,
+            2 => bytes[position] = TAGS[random.below(TAGS.len())],
+            3 => bytes.truncate(position),
+            4 => drop(bytes.drain(position..end)),
             5 => {
-                let piece = bytes[at..end].to_vec();
-                let to = random.below(bytes.len());
-                bytes.splice(to..to, piece);
+                let chunk = bytes[position..end].to_vec();
+                let destination = random.below(bytes.len());
+                bytes.splice(destination..destination, chunk);
             }
-            6 => bytes.insert(at, TAGS[random.below(TAGS.len())]),
+            6 => bytes.insert(position, TAGS[random.below(TAGS.len())]),
             // Produces an extreme value if these bytes are a length field.
-            _ => bytes[at..end].fill(if random.below(2) == 0 { 0xff } else { 0x7f }),
+            _ => bytes[position..end].fill(if random.below(2) == 0 { 0xff } else { 0x7f }),
         }
     }
 }

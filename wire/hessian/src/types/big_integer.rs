@@ -26,8 +26,8 @@ pub struct BigInteger {
 impl BigInteger {
     /// Creates a number from its sign and its magnitude, whose most significant limb is the first.
     pub fn from_magnitude(negative: bool, mut magnitude: Vec<u32>) -> Self {
-        let zeros = magnitude.iter().take_while(|&&limb| limb == 0).count();
-        magnitude.drain(..zeros);
+        let leading_zeros = magnitude.iter().take_while(|&&limb| limb == 0).count();
+        magnitude.drain(..leading_zeros);
         BigInteger {
             negative: negative && !magnitude.is_empty(),
             magnitude,
@@ -48,7 +48,7 @@ impl BigInteger {
         let negative = bytes.first().is_some_and(|first| *first >= 0x80);
         let mut magnitude = bytes.to_vec();
         if negative {
-            negate(&mut magnitude);
+            negate_twos_complement(&mut magnitude);
         }
 
         let limb = |chunk: &[u8]| {
@@ -64,18 +64,18 @@ impl BigInteger {
         let limbs = self.magnitude.iter().flat_map(|limb| limb.to_be_bytes());
         let mut bytes: Vec<u8> = std::iter::once(0).chain(limbs).collect();
         if self.negative {
-            negate(&mut bytes);
+            negate_twos_complement(&mut bytes);
         }
         bytes
     }
 
-    fn typed() -> &'static Typed {
+    fn java_class() -> &'static Typed {
         typed!("java.math.BigInteger", &["signum", "mag"])
     }
 }
 
 /// Negates a big-endian number in two's complement.
-fn negate(bytes: &mut [u8]) {
+fn negate_twos_complement(bytes: &mut [u8]) {
     let mut carry = true;
     for byte in bytes.iter_mut().rev() {
         (*byte, carry) = (!*byte).overflowing_add(carry.into());
@@ -129,15 +129,15 @@ impl fmt::Display for BigInteger {
         let mut limbs = self.magnitude.clone();
         let mut groups: Vec<u32> = Vec::new();
         while !limbs.is_empty() {
-            let mut rest = 0;
+            let mut remainder = 0;
             for limb in &mut limbs {
-                let value = rest << 32 | u64::from(*limb);
+                let value = remainder << 32 | u64::from(*limb);
                 *limb = (value / 1_000_000_000) as u32;
-                rest = value % 1_000_000_000;
+                remainder = value % 1_000_000_000;
             }
-            groups.push(rest as u32);
-            let zeros = limbs.iter().take_while(|&&limb| limb == 0).count();
-            limbs.drain(..zeros);
+            groups.push(remainder as u32);
+            let leading_zeros = limbs.iter().take_while(|&&limb| limb == 0).count();
+            limbs.drain(..leading_zeros);
         }
         let mut text = groups.pop().unwrap_or(0).to_string();
         for group in groups.iter().rev() {
@@ -151,7 +151,7 @@ impl fmt::Display for BigInteger {
 /// writes four deprecated fields.
 impl Encode for BigInteger {
     fn encode(&self, e: &mut Encoder<'_>) {
-        e.object_of(Self::typed());
+        e.object_of(Self::java_class());
         e.int(self.signum());
         e.list_begin(Some("[int"), self.magnitude.len());
         self.magnitude
@@ -167,20 +167,20 @@ impl<'de> Decode<'de> for BigInteger {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
         let offset = d.position();
         let parse = |text: Cow<'de, str>| {
-            let invalid = |text: String| Error::Invalid {
+            let invalid_error = |text: String| Error::Invalid {
                 offset,
                 wanted: "java.math.BigInteger",
                 text: text.into(),
             };
-            text.parse::<BigInteger>().map_err(invalid)
+            text.parse::<BigInteger>().map_err(invalid_error)
         };
-        if let Some(text) = d.classless_text()? {
+        if let Some(text) = d.read_plain_text()? {
             return parse(text.into());
         }
         if d.peek()? <= 0x1f {
             return parse(d.str()?.unwrap_or_default());
         }
-        let Some((head, _)) = d.object_of(Self::typed())? else {
+        let Some((head, _)) = d.object_of(Self::java_class())? else {
             return Ok(BigInteger::default());
         };
         let mut value = BigInteger::default();

@@ -11,8 +11,9 @@ use crate::java_type::JavaType;
 
 /// Returns the capacity to reserve for a list. The declared length is untrusted, so the allocation
 /// is capped at the size of the remaining input.
-fn capacity<T>(d: &Decoder<'_>, head: &ListHead<'_>) -> usize {
-    head.len_hint().min(d.left() / size_of::<T>().max(1))
+fn bounded_capacity<T>(d: &Decoder<'_>, head: &ListHead<'_>) -> usize {
+    head.len_hint()
+        .min(d.remaining_bytes() / size_of::<T>().max(1))
 }
 
 pub(super) fn encode_items<'i, T: Encode + 'i>(
@@ -33,12 +34,12 @@ fn decode_items<'de, T: Decode<'de>>(d: &mut Decoder<'de>, mut push: impl FnMut(
         Ok(None) => return Ok(()),
         Err(error @ Error::Tag { .. }) => {
             d.rewind(start);
-            return decode_proxy(d, error, &mut push);
+            return decode_serialization_proxy(d, error, &mut push);
         }
         Err(error) => return Err(error),
     };
     while d.list_more(&mut head)? {
-        d.charge_size::<T>()?;
+        d.charge_for_size_of::<T>()?;
         push(T::decode(d)?);
     }
     Ok(())
@@ -50,7 +51,7 @@ fn decode_items<'de, T: Decode<'de>>(d: &mut Decoder<'de>, mut push: impl FnMut(
 /// Returns `error` if the value is not an object. `List.of(..)` of Java 9 and later writes a proxy
 /// without its elements, so no decoder can recover them.
 #[cold]
-fn decode_proxy<'de, T: Decode<'de>>(
+fn decode_serialization_proxy<'de, T: Decode<'de>>(
     d: &mut Decoder<'de>,
     error: Error,
     push: &mut dyn FnMut(T),
@@ -59,13 +60,14 @@ fn decode_proxy<'de, T: Decode<'de>>(
     let head = match d.object_begin() {
         Ok(Some(head)) => head,
         Ok(None) | Err(Error::Tag { .. }) => return Err(error),
-        Err(inner) => return Err(inner),
+        Err(object_error) => return Err(object_error),
     };
     let mut is_proxy = false;
     for index in 0..d.field_count(head) {
         let name = d.field_bytes(head, index);
-        let is_of_enum_set = name == b"objects" && d.class_name(head).ends_with(".EnumSetHandler");
-        if (name != b"elements" && !is_of_enum_set) || is_proxy {
+        let is_enum_set_field =
+            name == b"objects" && d.class_name(head).ends_with(".EnumSetHandler");
+        if (name != b"elements" && !is_enum_set_field) || is_proxy {
             d.skip()?;
             continue;
         }
@@ -74,11 +76,11 @@ fn decode_proxy<'de, T: Decode<'de>>(
             continue;
         };
         while d.list_more(&mut items)? {
-            d.charge_size::<T>()?;
+            d.charge_for_size_of::<T>()?;
             push(T::decode(d)?);
         }
     }
-    let found = d.class_name(head);
+    let class_name = d.class_name(head);
     d.object_end(head)?;
     if is_proxy {
         Ok(())
@@ -86,7 +88,7 @@ fn decode_proxy<'de, T: Decode<'de>>(
         Err(Error::Class {
             offset,
             expected: "java.util.Collection",
-            found: found.into(),
+            found: class_name.into(),
         })
     }
 }
@@ -112,7 +114,7 @@ fn decode_entries<'de, K: Decode<'de>, V: Decode<'de>>(
         return Ok(());
     };
     while d.map_more(&mut head)? {
-        d.charge_size::<(K, V)>()?;
+        d.charge_for_size_of::<(K, V)>()?;
         let key = K::decode(d)?;
         insert(key, V::decode(d)?);
     }
@@ -143,14 +145,14 @@ impl<'de, T: Decode<'de>> Decode<'de> for Vec<T> {
             Err(error @ Error::Tag { .. }) => {
                 d.rewind(start);
                 let mut items = Vec::new();
-                decode_proxy(d, error, &mut |item| items.push(item))?;
+                decode_serialization_proxy(d, error, &mut |item| items.push(item))?;
                 return Ok(items);
             }
             Err(error) => return Err(error),
         };
-        let mut items = Vec::with_capacity(capacity::<T>(d, &head));
+        let mut items = Vec::with_capacity(bounded_capacity::<T>(d, &head));
         while d.list_more(&mut head)? {
-            d.charge_size::<T>()?;
+            d.charge_for_size_of::<T>()?;
             items.push(T::decode(d)?);
         }
         Ok(items)

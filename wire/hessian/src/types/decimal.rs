@@ -12,22 +12,22 @@ use crate::java_type::JavaType;
 
 /// Reads an object with one string field, using the class of either dialect, or a plain string.
 /// Null is the empty string.
-fn decode_text<'de>(
+fn decode_string_object<'de>(
     d: &mut Decoder<'de>,
     draft: &'static Typed,
     last: &'static Typed,
 ) -> Result<Cow<'de, str>> {
-    if let Some(text) = d.classless_text()? {
+    if let Some(text) = d.read_plain_text()? {
         return Ok(text.into());
     }
     if d.peek()? <= 0x1f {
         return Ok(d.str()?.unwrap_or_default());
     }
-    let Some((head, is_usual)) = d.object_of_any(draft, last)? else {
+    let Some((head, is_exact_match)) = d.object_of_either_class(draft, last)? else {
         return Ok(Cow::Borrowed(""));
     };
     let mut text = Cow::Borrowed("");
-    if is_usual {
+    if is_exact_match {
         text = d.str()?.unwrap_or_default();
         d.object_end(head)?;
         return Ok(text);
@@ -44,7 +44,7 @@ fn decode_text<'de>(
 }
 
 /// Returns the class to use in `dialect`.
-pub(super) fn handle(
+pub(super) fn class_for_dialect(
     dialect: Dialect,
     draft: &'static Typed,
     last: &'static Typed,
@@ -56,12 +56,12 @@ pub(super) fn handle(
 }
 
 /// Starts decoding an object whose class is `draft` or `last`.
-pub(super) fn begin_handle(
+pub(super) fn begin_handle_object(
     d: &mut Decoder<'_>,
     draft: &'static Typed,
     last: &'static Typed,
 ) -> Result<Option<ObjectHead>> {
-    let Some((head, _)) = d.object_of_any(draft, last)? else {
+    let Some((head, _)) = d.object_of_either_class(draft, last)? else {
         return Ok(None);
     };
     Ok(Some(head))
@@ -102,7 +102,7 @@ macro_rules! text_class {
 
         impl Encode for $rust {
             fn encode(&self, e: &mut Encoder<'_>) {
-                e.object_of(handle(e.dialect(), typed!($draft, &[$field]), typed!($last, &[$field])));
+                e.object_of(class_for_dialect(e.dialect(), typed!($draft, &[$field]), typed!($last, &[$field])));
                 e.str(&self.0);
             }
         }
@@ -110,7 +110,7 @@ macro_rules! text_class {
         impl<'de> Decode<'de> for $rust {
             fn decode(d: &mut Decoder<'de>) -> Result<Self> {
                 let offset = d.position();
-                let text = decode_text(d, typed!($draft, &[$field]), typed!($last, &[$field]))?;
+                let text = decode_string_object(d, typed!($draft, &[$field]), typed!($last, &[$field]))?;
                 if text.is_empty() {
                     return Ok(Self::default());
                 }
@@ -199,30 +199,31 @@ impl BigDecimal {
 /// and an optional exponent.
 fn is_decimal(text: &str) -> bool {
     let bytes = text.as_bytes();
-    let signed = |at: usize| usize::from(matches!(bytes.get(at), Some(b'+' | b'-')));
-    let digits = |at: usize| {
-        bytes[at..]
+    let sign_len_at =
+        |position: usize| usize::from(matches!(bytes.get(position), Some(b'+' | b'-')));
+    let digit_count_at = |position: usize| {
+        bytes[position..]
             .iter()
             .take_while(|byte| byte.is_ascii_digit())
             .count()
     };
-    let start = signed(0);
-    let whole = digits(start);
-    let mut at = start + whole;
-    let mut count = whole;
-    if bytes.get(at) == Some(&b'.') {
-        let fraction = digits(at + 1);
-        at += 1 + fraction;
-        count += fraction;
+    let start = sign_len_at(0);
+    let whole = digit_count_at(start);
+    let mut position = start + whole;
+    let mut mantissa_digits = whole;
+    if bytes.get(position) == Some(&b'.') {
+        let fraction = digit_count_at(position + 1);
+        position += 1 + fraction;
+        mantissa_digits += fraction;
     }
-    if let Some(b'e' | b'E') = bytes.get(at) {
-        at += 1;
-        at += signed(at);
-        let exponent = digits(at);
-        at += exponent;
-        count *= exponent.min(1);
+    if let Some(b'e' | b'E') = bytes.get(position) {
+        position += 1;
+        position += sign_len_at(position);
+        let exponent = digit_count_at(position);
+        position += exponent;
+        mantissa_digits *= exponent.min(1);
     }
-    count > 0 && at == bytes.len()
+    mantissa_digits > 0 && position == bytes.len()
 }
 
 #[cfg(test)]
@@ -230,14 +231,14 @@ mod tests {
     use super::is_decimal;
 
     #[test]
-    fn decimals() {
-        for good in ["0", "-1.50", "+.5", "5.", "1E+30", "1e5", "12345678.90"] {
-            assert!(is_decimal(good), "{good}");
+    fn decimal_syntax_matches_java_big_decimal() {
+        for valid in ["0", "-1.50", "+.5", "5.", "1E+30", "1e5", "12345678.90"] {
+            assert!(is_decimal(valid), "{valid}");
         }
-        for bad in [
+        for invalid in [
             "", "-", ".", "e5", "1e", "1e+", "1.2.3", "0x1", "1 ", "\u{661}",
         ] {
-            assert!(!is_decimal(bad), "{bad}");
+            assert!(!is_decimal(invalid), "{invalid}");
         }
     }
 }

@@ -24,5 +24,5 @@ pub use text::Bytes;
 pub use throwable::{StackFrame, Throwable};
 #[doc(hidden)]
 pub use throwable::{read_cause, write_head, write_tail};
-pub(crate) use time::handle_in;
+pub(crate) use time::handle_class_in_dialect;
 pub use time::*;

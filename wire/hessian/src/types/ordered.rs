@@ -25,7 +25,7 @@ impl<K, V> OrderedMap<K, V> {
         let entry = self
             .entries
             .iter()
-            .rfind(|(known, _)| known.borrow() == key);
+            .rfind(|(existing, _)| existing.borrow() == key);
         entry.map(|(_, value)| value)
     }
 
@@ -34,8 +34,12 @@ impl<K, V> OrderedMap<K, V> {
     where
         K: PartialEq,
     {
-        if let Some((_, known)) = self.entries.iter_mut().rfind(|(known, _)| *known == key) {
-            return Some(std::mem::replace(known, value));
+        if let Some((_, existing)) = self
+            .entries
+            .iter_mut()
+            .rfind(|(existing, _)| *existing == key)
+        {
+            return Some(std::mem::replace(existing, value));
         }
 
         self.entries.push((key, value));
@@ -110,7 +114,7 @@ impl<'de, K: Decode<'de> + Encode, V: Decode<'de>> Decode<'de> for OrderedMap<K,
         map.is_hash_map = matches!(head.class_bytes(), b"" | b"java.util.HashMap");
 
         while decoder.map_more(&mut head)? {
-            decoder.charge_size::<(K, V)>()?;
+            decoder.charge_for_size_of::<(K, V)>()?;
             let offset = decoder.position();
             let is_null = decoder.peek()? == b'N';
             let key = K::decode(decoder)?;

@@ -36,7 +36,7 @@ pointer!(Arc<T>);
 impl<'de, T: Decode<'de>> Decode<'de> for Box<T> {
     #[inline]
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
-        d.charge_size::<T>()?;
+        d.charge_for_size_of::<T>()?;
         T::decode(d).map(Box::new)
     }
 
@@ -48,7 +48,7 @@ impl<'de, T: Decode<'de>> Decode<'de> for Box<T> {
 impl<'de, T: Decode<'de>> Decode<'de> for Arc<T> {
     #[inline]
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
-        d.charge_size::<T>()?;
+        d.charge_for_size_of::<T>()?;
         T::decode(d).map(Arc::new)
     }
 

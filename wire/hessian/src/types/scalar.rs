@@ -53,15 +53,15 @@ primitive!(
     i8,
     "byte",
     "java.lang.Byte",
-    |e, v| e.marked_as("java.lang.Byte").int(i32::from(v)),
-    |d| narrow(d, "byte")
+    |e, v| e.mark_boxed_class("java.lang.Byte").int(i32::from(v)),
+    |d| read_narrow_int(d, "byte")
 );
 primitive!(
     i16,
     "short",
     "java.lang.Short",
-    |e, v| e.marked_as("java.lang.Short").int(i32::from(v)),
-    |d| narrow(d, "short")
+    |e, v| e.mark_boxed_class("java.lang.Short").int(i32::from(v)),
+    |d| read_narrow_int(d, "short")
 );
 primitive!(i32, "int", "java.lang.Integer", |e, v| e.int(v), |d| d
     .int());
@@ -71,35 +71,35 @@ primitive!(
     f32,
     "float",
     "java.lang.Float",
-    |e, v| e.marked_as("java.lang.Float").double(f64::from(v)),
-    |d| float(d)
+    |e, v| e.mark_boxed_class("java.lang.Float").double(f64::from(v)),
+    |d| read_float(d)
 );
 primitive!(f64, "double", "java.lang.Double", |e, v| e.double(v), |d| d
-    .plain_double());
+    .read_plain_double());
 primitive!(
     char,
     "char",
     "java.lang.Character",
     |e, v| e
-        .marked_as("java.lang.Character")
+        .mark_boxed_class("java.lang.Character")
         .str(v.encode_utf8(&mut [0; 4])),
-    |d| character(d)
+    |d| read_char(d)
 );
 
-fn narrow<T: TryFrom<i32>>(d: &mut Decoder<'_>, wanted: &'static str) -> Result<T> {
+fn read_narrow_int<T: TryFrom<i32>>(d: &mut Decoder<'_>, wanted: &'static str) -> Result<T> {
     let offset = d.position();
     T::try_from(d.int()?).map_err(|_| Error::Range { offset, wanted })
 }
 
-/// Reads a `float`. Floats are encoded as doubles, so a round trip is exact. Any other double is
+/// Reads a `read_float`. Floats are encoded as doubles, so a round trip is exact. Any other double is
 /// rounded, as by a Java cast.
-fn float(d: &mut Decoder<'_>) -> Result<f32> {
-    d.plain_double().map(|value| value as f32)
+fn read_float(d: &mut Decoder<'_>) -> Result<f32> {
+    d.read_plain_double().map(|value| value as f32)
 }
 
 /// Reads a `char`, which is encoded as a one-unit string (`BasicSerializer`, code CHARACTER). Null
 /// is NUL.
-fn character(d: &mut Decoder<'_>) -> Result<char> {
+fn read_char(d: &mut Decoder<'_>) -> Result<char> {
     let offset = d.position();
     let Some(text) = d.str()? else {
         return Ok('\0');

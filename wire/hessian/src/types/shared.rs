@@ -17,10 +17,10 @@ use crate::java_type::JavaType;
 /// A reference to a value that is still being decoded, such as a child's `parent`, becomes weak.
 /// All other references are strong. Strong references therefore point only to completed values, so
 /// cycles do not leak memory.
-pub struct Shared<T>(Edge<T>);
+pub struct Shared<T>(SharedPointer<T>);
 
 /// A strong or weak reference. The cell is empty only while its value is being decoded.
-enum Edge<T> {
+enum SharedPointer<T> {
     Strong(Arc<OnceLock<T>>),
     Weak(Weak<OnceLock<T>>),
 }
@@ -31,17 +31,17 @@ pub struct SharedRef<T>(Arc<OnceLock<T>>);
 impl<T> Shared<T> {
     /// Wraps a value, giving it a new identity.
     pub fn new(value: T) -> Self {
-        Shared(Edge::Strong(Arc::new(OnceLock::from(value))))
+        Shared(SharedPointer::Strong(Arc::new(OnceLock::from(value))))
     }
 
     /// Creates a value that can refer to itself. `make` receives a weak reference to the value that
     /// it returns.
     pub fn new_cyclic(make: impl FnOnce(Shared<T>) -> T) -> Self {
         let cell = Arc::new(OnceLock::new());
-        let value = make(Shared(Edge::Weak(Arc::downgrade(&cell))));
+        let value = make(Shared(SharedPointer::Weak(Arc::downgrade(&cell))));
         // The cell is new, so setting it cannot fail.
         let _ = cell.set(value);
-        Shared(Edge::Strong(cell))
+        Shared(SharedPointer::Strong(cell))
     }
 
     /// Returns the value, or `None` if this is a weak reference whose target has been dropped or is
@@ -55,14 +55,14 @@ impl<T> Shared<T> {
     /// Returns a weak reference to the same value.
     pub fn downgrade(&self) -> Self {
         match &self.0 {
-            Edge::Strong(cell) => Shared(Edge::Weak(Arc::downgrade(cell))),
-            Edge::Weak(cell) => Shared(Edge::Weak(cell.clone())),
+            SharedPointer::Strong(cell) => Shared(SharedPointer::Weak(Arc::downgrade(cell))),
+            SharedPointer::Weak(cell) => Shared(SharedPointer::Weak(cell.clone())),
         }
     }
 
     /// Returns whether this is a weak reference, which does not keep the value alive.
     pub fn is_weak(&self) -> bool {
-        matches!(self.0, Edge::Weak(_))
+        matches!(self.0, SharedPointer::Weak(_))
     }
 
     /// Returns whether both references point to the same value.
@@ -75,8 +75,8 @@ impl<T> Shared<T> {
 
     fn cell(&self) -> Option<Arc<OnceLock<T>>> {
         match &self.0 {
-            Edge::Strong(cell) => Some(cell.clone()),
-            Edge::Weak(cell) => cell.upgrade(),
+            SharedPointer::Strong(cell) => Some(cell.clone()),
+            SharedPointer::Weak(cell) => cell.upgrade(),
         }
     }
 }
@@ -84,8 +84,8 @@ impl<T> Shared<T> {
 impl<T> Clone for Shared<T> {
     fn clone(&self) -> Self {
         match &self.0 {
-            Edge::Strong(cell) => Shared(Edge::Strong(cell.clone())),
-            Edge::Weak(cell) => Shared(Edge::Weak(cell.clone())),
+            SharedPointer::Strong(cell) => Shared(SharedPointer::Strong(cell.clone())),
+            SharedPointer::Weak(cell) => Shared(SharedPointer::Weak(cell.clone())),
         }
     }
 }
@@ -94,7 +94,7 @@ impl<T> Clone for Shared<T> {
 impl<T: PartialEq> PartialEq for Shared<T> {
     fn eq(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
-            (Edge::Strong(left), Edge::Strong(right)) => left == right,
+            (SharedPointer::Strong(left), SharedPointer::Strong(right)) => left == right,
             _ => self.is_weak() && other.is_weak(),
         }
     }
@@ -115,8 +115,8 @@ impl<T> Deref for SharedRef<T> {
 impl<T: fmt::Debug> fmt::Debug for Shared<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Edge::Strong(cell) => f.debug_tuple("Shared").field(&cell.get()).finish(),
-            Edge::Weak(_) => f.write_str("Shared(..)"),
+            SharedPointer::Strong(cell) => f.debug_tuple("Shared").field(&cell.get()).finish(),
+            SharedPointer::Weak(_) => f.write_str("Shared(..)"),
         }
     }
 }
@@ -125,7 +125,7 @@ impl<T: fmt::Debug> fmt::Debug for Shared<T> {
 impl<T: Encode + Send + Sync + 'static> Encode for Shared<T> {
     fn encode(&self, e: &mut Encoder<'_>) {
         match self.cell() {
-            Some(cell) if cell.get().is_some() => e.shared(&cell, |e| {
+            Some(cell) if cell.get().is_some() => e.write_shared(&cell, |e| {
                 if let Some(value) = cell.get() {
                     value.encode(e);
                 }
@@ -139,15 +139,15 @@ impl<'de, T: Decode<'de> + Send + Sync + 'static> Decode<'de> for Shared<T> {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
         let start = d.position();
         if let Some(number) = d.take_reference()? {
-            if let Some(edge) = known(d, number) {
-                return Ok(edge);
+            if let Some(shared) = find_decoded_value(d, number) {
+                return Ok(shared);
             }
             // The target was decoded as another type, so decode it again as `T`.
             d.rewind(start);
-            return read(d, number);
+            return decode_and_register(d, number);
         }
-        let number = d.next_number()?;
-        read(d, number)
+        let number = d.next_container_number()?;
+        decode_and_register(d, number)
     }
 
     fn absent() -> Option<Self> {
@@ -156,31 +156,35 @@ impl<'de, T: Decode<'de> + Send + Sync + 'static> Decode<'de> for Shared<T> {
 }
 
 /// Returns the value that was decoded from container `number`, if it has type `T`.
-fn known<T: Send + Sync + 'static>(d: &Decoder<'_>, number: u32) -> Option<Shared<T>> {
-    let cell = d.shared(number)?.clone().downcast::<OnceLock<T>>().ok()?;
+fn find_decoded_value<T: Send + Sync + 'static>(d: &Decoder<'_>, number: u32) -> Option<Shared<T>> {
+    let cell = d
+        .shared_value(number)?
+        .clone()
+        .downcast::<OnceLock<T>>()
+        .ok()?;
     Some(Shared(if d.is_open(number) {
-        Edge::Weak(Arc::downgrade(&cell))
+        SharedPointer::Weak(Arc::downgrade(&cell))
     } else {
-        Edge::Strong(cell)
+        SharedPointer::Strong(cell)
     }))
 }
 
 /// Decodes a value and registers it as container `number`, unless it turns out not to be a
 /// container.
-fn read<'de, T: Decode<'de> + Send + Sync + 'static>(
+fn decode_and_register<'de, T: Decode<'de> + Send + Sync + 'static>(
     d: &mut Decoder<'de>,
     number: u32,
 ) -> Result<Shared<T>> {
     let cell: Arc<OnceLock<T>> = Arc::default();
     let erased: Arc<dyn Any + Send + Sync> = cell.clone();
-    let replaced = d.set_shared(number, Some(erased));
+    let previous = d.set_shared_value(number, Some(erased));
     let offset = d.position();
     let value = T::decode(d)?;
-    if !d.was_begun(number) {
-        d.set_shared(number, replaced);
+    if !d.is_registered(number) {
+        d.set_shared_value(number, previous);
     }
     match cell.set(value) {
-        Ok(()) => Ok(Shared(Edge::Strong(cell))),
+        Ok(()) => Ok(Shared(SharedPointer::Strong(cell))),
         // The cell is new and only this function sets it.
         Err(_) => Err(Error::Cycle {
             offset,

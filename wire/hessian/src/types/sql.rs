@@ -71,7 +71,7 @@ impl Encode for SqlTimestamp {
 impl<'de> Decode<'de> for SqlTimestamp {
     fn decode(decoder: &mut Decoder<'de>) -> Result<Self> {
         if decoder.is_schemaless() {
-            return decoder.adapt(TIMESTAMP);
+            return decoder.read_adapted_time(TIMESTAMP);
         }
         if decoder.peek_class()?.as_deref() != Some(TIMESTAMP) {
             let unix_ms = Date::decode(decoder)?.0;

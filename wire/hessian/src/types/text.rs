@@ -28,7 +28,7 @@ impl Encode for String {
 impl<'de> Decode<'de> for String {
     #[inline]
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
-        d.string()
+        d.read_owned_string()
     }
 
     fn absent() -> Option<Self> {
@@ -86,7 +86,7 @@ impl Encode for Bytes {
 /// Decodes null as an empty array.
 impl<'de> Decode<'de> for Bytes {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
-        d.owned_bytes().map(Bytes)
+        d.read_owned_bytes().map(Bytes)
     }
 
     fn absent() -> Option<Self> {
@@ -138,7 +138,7 @@ impl Encode for [u8] {
 /// Decodes null as an empty array.
 impl<'de> Decode<'de> for Vec<u8> {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
-        d.owned_bytes()
+        d.read_owned_bytes()
     }
 
     fn absent() -> Option<Self> {

@@ -80,20 +80,25 @@ impl Encode for Throwable {
             .chain(compound.iter().map(|(name, _)| name.as_str()))
             .chain(["stackTrace", "suppressedExceptions"])
             .collect();
-        let number = e.next_reference();
+        let reference_number = e.next_reference();
         e.object_dyn(&self.class, &names);
         simple.iter().for_each(|(_, value)| value.encode(e));
-        write_head(e, number, self.message.as_deref(), self.cause.as_deref());
+        write_head(
+            e,
+            reference_number,
+            self.message.as_deref(),
+            self.cause.as_deref(),
+        );
         compound.iter().for_each(|(_, value)| value.encode(e));
         write_tail(e, &self.stack, &self.suppressed);
     }
 }
 
-/// Writes the `detailMessage` and `cause` fields. `number` is the throwable's reference number.
+/// Writes the `detailMessage` and `cause` fields. `reference_number` is the throwable's reference number.
 #[doc(hidden)]
 pub fn write_head(
     e: &mut Encoder<'_>,
-    number: u32,
+    reference_number: u32,
     message: Option<&str>,
     cause: Option<&Throwable>,
 ) {
@@ -105,7 +110,7 @@ pub fn write_head(
         Some(cause) => cause.encode(e),
         // In Java, `Throwable.cause` is `this` until it is set. Null would prevent setting a cause
         // later.
-        None => e.reference(number),
+        None => e.write_reference(reference_number),
     }
 }
 
@@ -118,13 +123,13 @@ pub fn write_tail(e: &mut Encoder<'_>, stack: &[StackFrame], suppressed: &[Throw
     suppressed.encode(e);
 }
 
-/// Reads the `cause` field of the throwable with reference number `number`. A self-reference means
+/// Reads the `cause` field of the throwable with reference number `reference_number`. A self-reference means
 /// no cause.
 #[doc(hidden)]
-pub fn read_cause(d: &mut Decoder<'_>, number: u32) -> Result<Option<Box<Throwable>>> {
+pub fn read_cause(d: &mut Decoder<'_>, reference_number: u32) -> Result<Option<Box<Throwable>>> {
     let start = d.position();
     if let Some(cause) = d.take_reference()? {
-        if cause == number {
+        if cause == reference_number {
             return Ok(None);
         }
         d.rewind(start);
@@ -148,7 +153,7 @@ impl<'de> Decode<'de> for Throwable {
         for index in 0..d.field_count(head) {
             match d.field_bytes(head, index) {
                 b"detailMessage" => throwable.message = Decode::decode(d)?,
-                b"cause" => throwable.cause = read_cause(d, head.number())?,
+                b"cause" => throwable.cause = read_cause(d, head.reference_number())?,
                 b"stackTrace" => throwable.stack = Decode::decode(d)?,
                 b"suppressedExceptions" => throwable.suppressed = Decode::decode(d)?,
                 _ => {
@@ -173,7 +178,7 @@ impl StackFrame {
     ///
     /// Later Java versions have three more fields, which default to null when missing
     /// (`sofa-hessian@3.x:throwable/StackTraceElementDeserializer.java`).
-    fn typed() -> &'static Typed {
+    fn class_definition() -> &'static Typed {
         typed!(
             "java.lang.StackTraceElement",
             &["declaringClass", "methodName", "fileName", "lineNumber"]
@@ -183,7 +188,7 @@ impl StackFrame {
 
 impl Encode for StackFrame {
     fn encode(&self, e: &mut Encoder<'_>) {
-        e.object_of(Self::typed());
+        e.object_of(Self::class_definition());
         e.str(&self.declaring_class);
         e.str(&self.method_name);
         self.file_name.encode(e);
@@ -194,7 +199,7 @@ impl Encode for StackFrame {
 impl<'de> Decode<'de> for StackFrame {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
         let mut frame = StackFrame::default();
-        let Some((head, _)) = d.object_of(Self::typed())? else {
+        let Some((head, _)) = d.object_of(Self::class_definition())? else {
             return Ok(frame);
         };
         for index in 0..d.field_count(head) {

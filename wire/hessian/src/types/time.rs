@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::decimal::{begin_handle, handle};
+use super::decimal::{begin_handle_object, class_for_dialect};
 use crate::class::{Typed, typed};
 use crate::decode::{Decode, Decoder};
 use crate::dialect::Dialect;
@@ -28,16 +28,16 @@ impl<'de> Decode<'de> for Date {
     #[inline]
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
         if d.is_schemaless() {
-            return d.adapt("java.util.Date");
+            return d.read_adapted_time("java.util.Date");
         }
 
         let start = d.position();
         match d.date_ms() {
             Err(error @ Error::Tag { .. }) => {
                 d.rewind(start);
-                sql_date(d, error)
+                decode_sql_date(d, error)
             }
-            read => read.map(Date),
+            result => result.map(Date),
         }
     }
 
@@ -50,16 +50,16 @@ impl<'de> Decode<'de> for Date {
 /// (sofastack/sofa-hessian:src/main/java/com/caucho/hessian/io/SqlDateSerializer.java). Returns
 /// `error` if the value is not an object.
 #[cold]
-fn sql_date(d: &mut Decoder<'_>, error: Error) -> Result<Date> {
+fn decode_sql_date(d: &mut Decoder<'_>, error: Error) -> Result<Date> {
     let offset = d.position();
-    if let Some(text) = d.classless_text()? {
-        let converted = |_| d.convert(offset, "java.util.Date", &text);
-        return text.parse().map(Date).or_else(converted);
+    if let Some(text) = d.read_plain_text()? {
+        let convert_text = |_| d.convert_text(offset, "java.util.Date", &text);
+        return text.parse().map(Date).or_else(convert_text);
     }
     let head = match d.object_begin() {
         Ok(Some(head)) => head,
         Ok(None) | Err(Error::Tag { .. }) => return Err(error),
-        Err(inner) => return Err(inner),
+        Err(inner_error) => return Err(inner_error),
     };
     let mut date = None;
     for index in 0..d.field_count(head) {
@@ -68,12 +68,12 @@ fn sql_date(d: &mut Decoder<'_>, error: Error) -> Result<Date> {
             _ => d.skip()?,
         }
     }
-    let found = d.class_name(head);
+    let found_class = d.class_name(head);
     d.object_end(head)?;
     date.map(Date).ok_or_else(|| Error::Class {
         offset,
         expected: "java.util.Date",
-        found: found.into(),
+        found: found_class.into(),
     })
 }
 
@@ -106,7 +106,7 @@ macro_rules! handles {
 
         impl Encode for $rust {
             fn encode(&self, e: &mut Encoder<'_>) {
-                e.object_of(handle(e.dialect(), Self::draft(), Self::last()));
+                e.object_of(class_for_dialect(e.dialect(), Self::draft(), Self::last()));
                 $(self.$field.encode(e);)*
             }
         }
@@ -114,7 +114,7 @@ macro_rules! handles {
         impl $rust {
             fn decode_handle(d: &mut Decoder<'_>) -> Result<Self> {
                 let mut value = Self::default();
-                let Some(head) = begin_handle(d, Self::draft(), Self::last())? else { return Ok(value) };
+                let Some(head) = begin_handle_object(d, Self::draft(), Self::last())? else { return Ok(value) };
                 for index in 0..d.field_count(head) {
                     match d.field_bytes(head, index) {
                         $(name if name == $name.as_bytes() => value.$field = Decode::decode(d)?,)*
@@ -140,7 +140,7 @@ macro_rules! decoded {
         impl<'de> Decode<'de> for $rust {
             fn decode(d: &mut Decoder<'de>) -> Result<Self> {
                 if d.is_schemaless() {
-                    return d.adapt(Self::CLASS);
+                    return d.read_adapted_time(Self::CLASS);
                 }
                 d.read_or_convert(Self::CLASS, $decode)
             }
@@ -162,8 +162,8 @@ decoded! {
     Year: Self::decode_handle,
     YearMonth: Self::decode_handle,
     MonthDay: Self::decode_handle,
-    ZoneOffset: zone_offset,
-    ZoneId: zone_id,
+    ZoneOffset: decode_zone_offset,
+    ZoneId: decode_zone_id,
     OffsetTime: Self::decode_handle,
     OffsetDateTime: Self::decode_handle,
     ZonedDateTime: Self::decode_handle,
@@ -173,34 +173,34 @@ decoded! {
 ///
 /// `java.time.ZoneOffset` is a subclass of `ZoneId`, so either handle may appear: Hessian's
 /// `SerializerFactory` uses the class of the value, not the declared type of the field.
-fn is_next(d: &mut Decoder<'_>, handle: &str) -> Result<bool> {
+fn is_next_handle(d: &mut Decoder<'_>, handle: &str) -> Result<bool> {
     let class = d.peek_class()?;
     Ok(class.is_some_and(|class| class.rsplit('.').next() == Some(handle)))
 }
 
-fn zone_id(d: &mut Decoder<'_>) -> Result<ZoneId> {
-    if !is_next(d, "ZoneOffsetHandle")? {
+fn decode_zone_id(d: &mut Decoder<'_>) -> Result<ZoneId> {
+    if !is_next_handle(d, "ZoneOffsetHandle")? {
         return ZoneId::decode_handle(d);
     }
     let seconds = ZoneOffset::decode_handle(d)?.seconds;
     let sign = if seconds < 0 { '-' } else { '+' };
-    let (minutes, rest) = (seconds.unsigned_abs() / 60, seconds.unsigned_abs() % 60);
+    let (minutes, extra_seconds) = (seconds.unsigned_abs() / 60, seconds.unsigned_abs() % 60);
     let mut id = format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60);
-    match (seconds, rest) {
+    match (seconds, extra_seconds) {
         (0, _) => id = "Z".to_owned(),
         (_, 0) => {}
-        _ => id.push_str(&format!(":{rest:02}")),
+        _ => id.push_str(&format!(":{extra_seconds:02}")),
     }
     Ok(ZoneId { id })
 }
 
-fn zone_offset(d: &mut Decoder<'_>) -> Result<ZoneOffset> {
-    if !is_next(d, "ZoneIdHandle")? {
+fn decode_zone_offset(d: &mut Decoder<'_>) -> Result<ZoneOffset> {
+    if !is_next_handle(d, "ZoneIdHandle")? {
         return ZoneOffset::decode_handle(d);
     }
     let offset = d.position();
     let id = ZoneId::decode_handle(d)?.id;
-    let seconds = offset_seconds(&id).ok_or_else(|| Error::Invalid {
+    let seconds = parse_offset_seconds(&id).ok_or_else(|| Error::Invalid {
         offset,
         wanted: "java.time.ZoneOffset",
         text: id.into(),
@@ -210,7 +210,7 @@ fn zone_offset(d: &mut Decoder<'_>) -> Result<ZoneOffset> {
 
 /// Parses an offset such as `Z`, `+08:00` or `-03:30:15`, as returned by `ZoneOffset.getId`, into
 /// seconds.
-fn offset_seconds(id: &str) -> Option<i32> {
+fn parse_offset_seconds(id: &str) -> Option<i32> {
     if id == "Z" {
         return Some(0);
     }
@@ -221,7 +221,7 @@ fn offset_seconds(id: &str) -> Option<i32> {
     };
     let parts: Option<Vec<i32>> = parts
         .split(':')
-        .map(|part| part.parse().ok().filter(|it| (0..60).contains(it)))
+        .map(|part| part.parse().ok().filter(|number| (0..60).contains(number)))
         .collect();
     match parts?[..] {
         [hours, minutes] => Some(sign * (hours * 3600 + minutes * 60)),
@@ -231,7 +231,7 @@ fn offset_seconds(id: &str) -> Option<i32> {
 }
 
 /// Returns the name that a `java.time` handle class has in `dialect`, if `class` has the other one.
-pub(crate) fn handle_in(dialect: Dialect, class: &str) -> Option<String> {
+pub(crate) fn handle_class_in_dialect(dialect: Dialect, class: &str) -> Option<String> {
     const DRAFT_PACKAGE: &str = "com.caucho.hessian.io.java8.";
     const FINAL_PACKAGE: &str = "com.alibaba.com.caucho.hessian.io.java8.";
 

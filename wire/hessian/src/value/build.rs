@@ -4,7 +4,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Arena, Children, NO_NAME, Node, Repr, SEARCHED_MAX, Value, ValueRef, new_id};
+use super::{
+    Arena, Children, DUPLICATE_SEARCH_MAX, NO_NAME, Node, Repr, Value, ValueRef, allocate_arena_id,
+};
 use crate::{Decode, Decoder, Dialect, Encode, Encoder, Limits, Result};
 
 /// Builds a value node by node, which allows shared references and cycles. For plain trees, use the
@@ -38,84 +40,84 @@ impl<'a> Builder<'a> {
     /// Creates an empty builder.
     pub fn new() -> Self {
         Builder {
-            arena: Arena::new(new_id()),
+            arena: Arena::new(allocate_arena_id()),
         }
     }
 
     /// Adds null.
     pub fn null(&mut self) -> NodeId {
-        self.node(Node::Null)
+        self.add_node(Node::Null)
     }
 
     /// Adds a boolean.
     pub fn bool(&mut self, value: bool) -> NodeId {
-        self.node(Node::Bool(value))
+        self.add_node(Node::Bool(value))
     }
 
     /// Adds an `int`.
     pub fn int(&mut self, value: i32) -> NodeId {
-        self.node(Node::Int(value))
+        self.add_node(Node::Int(value))
     }
 
     /// Adds a `long`.
     pub fn long(&mut self, value: i64) -> NodeId {
-        self.node(Node::Long(value))
+        self.add_node(Node::Long(value))
     }
 
     /// Adds a `double`.
     pub fn double(&mut self, value: f64) -> NodeId {
-        self.node(Node::Double(value))
+        self.add_node(Node::Double(value))
     }
 
     /// Adds a date given in milliseconds since the Unix epoch.
     pub fn date_ms(&mut self, value: i64) -> NodeId {
-        self.node(Node::Date(value))
+        self.add_node(Node::Date(value))
     }
 
     /// Adds a string.
     pub fn str(&mut self, value: impl Into<Cow<'a, str>>) -> NodeId {
-        self.node(Node::str(value.into()))
+        self.add_node(Node::str(value.into()))
     }
 
     /// Adds a string given as UTF-16 units, which may include lone surrogates.
     pub fn str_utf16(&mut self, units: &[u16]) -> NodeId {
         match String::from_utf16(units) {
             Ok(text) => self.str(text),
-            Err(_) => self.node(Node::Utf16(units.into())),
+            Err(_) => self.add_node(Node::Utf16(units.into())),
         }
     }
 
     /// Adds `byte[]`.
     pub fn bytes(&mut self, value: impl Into<Cow<'a, [u8]>>) -> NodeId {
-        self.node(Node::bytes(value.into()))
+        self.add_node(Node::bytes(value.into()))
     }
 
     /// Adds a list.
     pub fn list(&mut self, class: Option<&str>, items: &[NodeId]) -> NodeId {
-        let class = self.type_name(class);
+        let class = self.intern_type_name(class);
         let children = self
             .arena
-            .push_children(self.next(), items.iter().map(|id| id.0));
-        self.node(Node::List { class, children })
+            .push_children(self.next_node_index(), items.iter().map(|id| id.0));
+        self.add_node(Node::List { class, children })
     }
 
     /// Adds a map.
     pub fn map(&mut self, class: Option<&str>, entries: &[(NodeId, NodeId)]) -> NodeId {
-        let class = self.type_name(class);
+        let class = self.intern_type_name(class);
         let children = self.arena.push_children(
-            self.next(),
+            self.next_node_index(),
             entries.iter().flat_map(|(key, value)| [key.0, value.0]),
         );
-        self.node(Node::Map { class, children })
+        self.add_node(Node::Map { class, children })
     }
 
     /// Adds an object.
     pub fn object(&mut self, class: &str, fields: &[(&str, NodeId)]) -> NodeId {
-        let class = self.class(class, fields.iter().map(|(name, _)| *name));
+        let class = self.intern_class(class, fields.iter().map(|(name, _)| *name));
         let children = self
             .arena
-            .push_children(self.next(), fields.iter().map(|(_, id)| id.0));
-        self.node(Node::Object { class, children })
+            .push_children(self.next_node_index(), fields.iter().map(|(_, id)| id.0));
+        self.add_node(Node::Object { class, children })
     }
 
     /// Adds a placeholder node, which is null until [`put`](Self::put) fills it.
@@ -133,7 +135,7 @@ impl<'a> Builder<'a> {
     /// Adds a copy of a value, preserving its shared references and cycles.
     pub fn copy(&mut self, value: &Value<'a>) -> NodeId {
         let (source, root) = match &value.0 {
-            Repr::Leaf(node) => return self.node(node.clone()),
+            Repr::Leaf(node) => return self.add_node(node.clone()),
             Repr::Tree { arena, root } => (&**arena, *root),
         };
         // Add the nodes first and link their children afterwards, to avoid recursion.
@@ -154,27 +156,27 @@ impl<'a> Builder<'a> {
         }
         let mut classes: BTreeMap<u32, u32> = BTreeMap::new();
         for &copy in copies.values() {
-            let moved = |children: Children, arena: &mut Arena<'a>| {
+            let copy_children = |children: Children, arena: &mut Arena<'a>| {
                 arena.push_children(copy, source.children(children).iter().map(|id| copies[id]))
             };
             let node = match self.arena.nodes[copy as usize] {
                 Node::List { class, children } => Node::List {
                     class: self.copy_name(source, class),
-                    children: moved(children, &mut self.arena),
+                    children: copy_children(children, &mut self.arena),
                 },
                 Node::Map { class, children } => Node::Map {
                     class: self.copy_name(source, class),
-                    children: moved(children, &mut self.arena),
+                    children: copy_children(children, &mut self.arena),
                 },
                 Node::Object { class, children } => {
                     let class = *classes.entry(class).or_insert_with(|| {
                         let name =
                             source.names[source.classes[class as usize].name as usize].clone();
-                        self.add_class(name, source.fields(class).to_vec())
+                        self.find_or_add_class(name, source.field_names(class).to_vec())
                     });
                     Node::Object {
                         class,
-                        children: moved(children, &mut self.arena),
+                        children: copy_children(children, &mut self.arena),
                     }
                 }
                 _ => continue,
@@ -190,17 +192,17 @@ impl<'a> Builder<'a> {
     }
 
     /// Returns the index of the next node. A new container also uses it as its number.
-    fn next(&self) -> u32 {
+    fn next_node_index(&self) -> u32 {
         self.arena.nodes.len() as u32
     }
 
-    fn node(&mut self, node: Node<'a>) -> NodeId {
+    fn add_node(&mut self, node: Node<'a>) -> NodeId {
         NodeId(self.arena.push(node))
     }
 
-    fn type_name(&mut self, class: Option<&str>) -> u32 {
+    fn intern_type_name(&mut self, class: Option<&str>) -> u32 {
         match class {
-            Some(name) if !name.is_empty() => self.arena.name(owned(name)),
+            Some(name) if !name.is_empty() => self.arena.intern_name(owned_name_bytes(name)),
             _ => NO_NAME,
         }
     }
@@ -209,34 +211,37 @@ impl<'a> Builder<'a> {
         if name == NO_NAME {
             NO_NAME
         } else {
-            self.arena.name(source.names[name as usize].clone())
+            self.arena.intern_name(source.names[name as usize].clone())
         }
     }
 
-    fn class<'n>(&mut self, name: &str, fields: impl Iterator<Item = &'n str>) -> u32 {
-        self.add_class(owned(name), fields.map(owned).collect())
+    fn intern_class<'n>(&mut self, name: &str, fields: impl Iterator<Item = &'n str>) -> u32 {
+        self.find_or_add_class(
+            owned_name_bytes(name),
+            fields.map(owned_name_bytes).collect(),
+        )
     }
 
-    fn add_class(&mut self, name: Cow<'a, [u8]>, fields: Vec<Cow<'a, [u8]>>) -> u32 {
+    fn find_or_add_class(&mut self, name: Cow<'a, [u8]>, fields: Vec<Cow<'a, [u8]>>) -> u32 {
         let arena = &mut self.arena;
-        let same = |class: &u32| {
+        let is_same_class = |class: &u32| {
             arena.names[arena.classes[*class as usize].name as usize] == name
-                && *arena.fields(*class) == *fields
+                && *arena.field_names(*class) == *fields
         };
-        let known = (0..arena.classes.len() as u32)
-            .take(SEARCHED_MAX)
-            .find(same);
-        known.unwrap_or_else(|| arena.class(arena.classes.len() as u32, name, fields))
+        let existing = (0..arena.classes.len() as u32)
+            .take(DUPLICATE_SEARCH_MAX)
+            .find(is_same_class);
+        existing.unwrap_or_else(|| arena.push_class(arena.classes.len() as u32, name, fields))
     }
 }
 
-fn encoded(value: &impl Encode) -> Vec<u8> {
+fn encode_to_bytes(value: &impl Encode) -> Vec<u8> {
     let mut bytes = Vec::new();
     value.encode(&mut Encoder::new(Dialect::Final, &mut bytes));
     bytes
 }
 
-fn owned(name: &str) -> Cow<'static, [u8]> {
+fn owned_name_bytes(name: &str) -> Cow<'static, [u8]> {
     Cow::Owned(name.as_bytes().to_vec())
 }
 
@@ -320,7 +325,7 @@ impl<'a> Value<'a> {
     ///
     /// The value exceeds the default [`Limits`].
     pub fn from_typed(typed: &impl Encode) -> Result<Value<'static>> {
-        let bytes = encoded(typed);
+        let bytes = encode_to_bytes(typed);
         let mut decoder = Decoder::with(&bytes, Some(Dialect::Final), Limits::default());
         decoder.value().map(Value::into_owned)
     }
@@ -331,7 +336,12 @@ impl<'a> Value<'a> {
     ///
     /// The value has another type.
     pub fn to_typed<T: for<'de> Decode<'de>>(&self) -> Result<T> {
-        Decoder::with(&encoded(self), Some(Dialect::Final), Limits::default()).get()
+        Decoder::with(
+            &encode_to_bytes(self),
+            Some(Dialect::Final),
+            Limits::default(),
+        )
+        .get()
     }
 
     /// Returns the sub-value rooted at `node`, sharing this value's arena. Returns `None` if `node`
@@ -340,8 +350,8 @@ impl<'a> Value<'a> {
         match &self.0 {
             Repr::Leaf(leaf) => std::ptr::addr_eq(leaf, node.node()).then(|| self.clone()),
             Repr::Tree { arena, .. } => {
-                let same = std::ptr::addr_eq(Arc::as_ptr(arena), node.arena_address());
-                same.then(|| Value::tree(arena, node.index()))
+                let is_same_arena = std::ptr::addr_eq(Arc::as_ptr(arena), node.arena_address());
+                is_same_arena.then(|| Value::tree(arena, node.index()))
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Read access to the contents of a dynamic value.
 
-use super::{Arena, EMPTY, NO_NAME, Node, Repr, Value, is_box_class, text};
+use super::{Arena, EMPTY_ARENA, NO_NAME, Node, Repr, Value, is_box_class, name_as_str};
 
 /// A borrowed reference to a node of a value.
 ///
@@ -69,7 +69,7 @@ impl<'v> ValueRef<'v> {
             Node::Object { class, .. } => self.arena.classes[class as usize].name,
             _ => NO_NAME,
         };
-        (name != NO_NAME).then(|| self.arena.text(name))
+        (name != NO_NAME).then(|| self.arena.name_text(name))
     }
 
     /// Returns the number of list items, map entries or object fields. Returns 0 for a scalar.
@@ -92,7 +92,7 @@ impl<'v> ValueRef<'v> {
         } else {
             &[]
         };
-        items.iter().map(move |&id| self.go(id))
+        items.iter().map(move |&id| self.node_at(id))
     }
 
     /// Returns the entries of a map in order. The iterator is empty for other types.
@@ -104,14 +104,14 @@ impl<'v> ValueRef<'v> {
         };
         entries
             .chunks_exact(2)
-            .map(move |pair| (self.go(pair[0]), self.go(pair[1])))
+            .map(move |pair| (self.node_at(pair[0]), self.node_at(pair[1])))
     }
 
     /// Returns the names and values of an object's fields in class order. The iterator is empty for
     /// other types.
     pub fn fields(self) -> impl ExactSizeIterator<Item = (&'v str, ValueRef<'v>)> + use<'v> {
         let names = match *self.node() {
-            Node::Object { class, .. } => self.arena.fields(class),
+            Node::Object { class, .. } => self.arena.field_names(class),
             _ => &[],
         };
         let values = if names.is_empty() {
@@ -122,7 +122,7 @@ impl<'v> ValueRef<'v> {
         names
             .iter()
             .zip(values)
-            .map(move |(name, &id)| (text(name), self.go(id)))
+            .map(move |(name, &id)| (name_as_str(name), self.node_at(id)))
     }
 
     /// Returns the object field or the map entry with this name.
@@ -193,7 +193,7 @@ impl<'v> ValueRef<'v> {
     /// Returns whether both refer to the same container, like Java's `==`. Works within one value
     /// and across values decoded from the same body.
     pub fn ptr_eq(self, other: ValueRef<'_>) -> bool {
-        match (self.number(), other.number()) {
+        match (self.container_number(), other.container_number()) {
             (Some(number), Some(other_number)) => {
                 number == other_number && self.arena.id == other.arena.id
             }
@@ -201,7 +201,7 @@ impl<'v> ValueRef<'v> {
         }
     }
 
-    fn number(self) -> Option<u32> {
+    fn container_number(self) -> Option<u32> {
         match *self.node() {
             Node::List { children, .. }
             | Node::Map { children, .. }
@@ -232,7 +232,7 @@ impl<'v> ValueRef<'v> {
         }
     }
 
-    pub(super) fn go(self, id: u32) -> Self {
+    pub(super) fn node_at(self, id: u32) -> Self {
         ValueRef {
             arena: self.arena,
             node: &self.arena.nodes[id as usize],
@@ -246,7 +246,7 @@ impl<'a> Value<'a> {
     pub fn root(&self) -> ValueRef<'_> {
         match &self.0 {
             Repr::Leaf(node) => ValueRef {
-                arena: &EMPTY,
+                arena: &EMPTY_ARENA,
                 node,
                 id: 0,
             },

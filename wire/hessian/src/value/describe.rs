@@ -7,7 +7,7 @@ use std::fmt::Write;
 use super::{Kind, Value, ValueRef};
 
 /// A pending output step.
-enum Step<'v> {
+enum OutputStep<'v> {
     Value(ValueRef<'v>),
     Field(&'v str),
     Text(&'static str),
@@ -30,26 +30,26 @@ impl Value<'_> {
     pub fn describe(&self) -> String {
         let mut out = String::new();
         let mut numbers: BTreeMap<u32, usize> = BTreeMap::new();
-        let mut steps = vec![Step::Value(self.root())];
+        let mut steps = vec![OutputStep::Value(self.root())];
         while let Some(step) = steps.pop() {
             match step {
-                Step::Text(text) => out.push_str(text),
-                Step::Field(name) => quote(&mut out, name.encode_utf16()),
-                Step::Value(at) => describe_one(&mut out, at, &mut numbers, &mut steps),
+                OutputStep::Text(text) => out.push_str(text),
+                OutputStep::Field(name) => write_quoted(&mut out, name.encode_utf16()),
+                OutputStep::Value(node) => describe_node(&mut out, node, &mut numbers, &mut steps),
             }
         }
         out
     }
 }
 
-fn describe_one<'v>(
+fn describe_node<'v>(
     out: &mut String,
-    at: ValueRef<'v>,
+    node: ValueRef<'v>,
     numbers: &mut BTreeMap<u32, usize>,
-    steps: &mut Vec<Step<'v>>,
+    steps: &mut Vec<OutputStep<'v>>,
 ) {
     // Writing to a String cannot fail.
-    let _ = match at.kind() {
+    let _ = match node.kind() {
         Kind::Null => write!(out, "N"),
         Kind::Bool(value) => write!(out, "{}", if value { 'T' } else { 'F' }),
         Kind::Int(value) => write!(out, "i{value}"),
@@ -58,65 +58,67 @@ fn describe_one<'v>(
         // Adding 0.0 turns -0.0 into 0.0 and leaves all other values unchanged.
         Kind::Double(value) => write!(out, "d{:016x}", (value + 0.0).to_bits()),
         Kind::Date(value) => write!(out, "t{value}"),
-        Kind::Str(text) => return quote(out, text.encode_utf16()),
-        Kind::Utf16(units) => return quote(out, units.iter().copied()),
+        Kind::Str(text) => return write_quoted(out, text.encode_utf16()),
+        Kind::Utf16(units) => return write_quoted(out, units.iter().copied()),
         Kind::Bytes(bytes) => {
             out.push('b');
             bytes.iter().try_for_each(|byte| write!(out, "{byte:02x}"))
         }
-        Kind::List | Kind::Map | Kind::Object => return container(out, at, numbers, steps),
+        Kind::List | Kind::Map | Kind::Object => {
+            return describe_container(out, node, numbers, steps);
+        }
     };
 }
 
-fn container<'v>(
+fn describe_container<'v>(
     out: &mut String,
-    at: ValueRef<'v>,
+    node: ValueRef<'v>,
     numbers: &mut BTreeMap<u32, usize>,
-    steps: &mut Vec<Step<'v>>,
+    steps: &mut Vec<OutputStep<'v>>,
 ) {
-    let next = numbers.len();
-    let number = *numbers.entry(at.index()).or_insert(next);
-    if number != next {
+    let next_number = numbers.len();
+    let number = *numbers.entry(node.index()).or_insert(next_number);
+    if number != next_number {
         let _ = write!(out, "@{number}");
         return;
     }
-    let (letter, open, close) = match at.kind() {
+    let (letter, open, close) = match node.kind() {
         Kind::List => ('L', '[', "]"),
         Kind::Map => ('M', '{', "}"),
         _ => ('O', '{', "}"),
     };
     out.push(letter);
-    if let Some(class) = at.class_name() {
-        quote(out, class.encode_utf16());
+    if let Some(class) = node.class_name() {
+        write_quoted(out, class.encode_utf16());
     }
     out.push(open);
     // `steps` is a stack, so the new steps are reversed below.
-    let mark = steps.len();
-    let comma = |first: bool| Step::Text(if first { "" } else { "," });
-    for (index, item) in at.items().enumerate() {
-        steps.extend([comma(index == 0), Step::Value(item)]);
+    let first_new_step = steps.len();
+    let comma = |first: bool| OutputStep::Text(if first { "" } else { "," });
+    for (index, item) in node.items().enumerate() {
+        steps.extend([comma(index == 0), OutputStep::Value(item)]);
     }
-    for (index, (key, value)) in at.entries().enumerate() {
+    for (index, (key, value)) in node.entries().enumerate() {
         steps.extend([
             comma(index == 0),
-            Step::Value(key),
-            Step::Text("="),
-            Step::Value(value),
+            OutputStep::Value(key),
+            OutputStep::Text("="),
+            OutputStep::Value(value),
         ]);
     }
-    for (index, (name, value)) in at.fields().enumerate() {
+    for (index, (name, value)) in node.fields().enumerate() {
         steps.extend([
             comma(index == 0),
-            Step::Field(name),
-            Step::Text("="),
-            Step::Value(value),
+            OutputStep::Field(name),
+            OutputStep::Text("="),
+            OutputStep::Value(value),
         ]);
     }
-    steps.push(Step::Text(close));
-    steps[mark..].reverse();
+    steps.push(OutputStep::Text(close));
+    steps[first_new_step..].reverse();
 }
 
-fn quote(out: &mut String, units: impl Iterator<Item = u16>) {
+fn write_quoted(out: &mut String, units: impl Iterator<Item = u16>) {
     out.push('"');
     for unit in units {
         match u8::try_from(unit) {

@@ -15,22 +15,22 @@ use super::{Kind, Value, ValueRef};
 /// cycles.
 impl PartialEq for Value<'_> {
     fn eq(&self, other: &Value<'_>) -> bool {
-        let mut sets = Sets::default();
+        let mut sets = DisjointSets::default();
         let mut pending = vec![(self.root(), other.root())];
         while let Some((a, b)) = pending.pop() {
-            match same_content(a, b) {
+            match compare_shallow(a, b) {
                 None => return false,
                 Some(false) => {}
                 Some(true) => {
                     if sets.merge((0, a.index()), (1, b.index())) {
                         if a.class_name() != b.class_name()
                             || a.len() != b.len()
-                            || !same_fields(a, b)
+                            || !have_same_field_names(a, b)
                         {
                             return false;
                         }
-                        let below = a.children().iter().zip(b.children());
-                        pending.extend(below.map(|(&x, &y)| (a.go(x), b.go(y))));
+                        let child_pairs = a.children().iter().zip(b.children());
+                        pending.extend(child_pairs.map(|(&x, &y)| (a.node_at(x), b.node_at(y))));
                     }
                 }
             }
@@ -41,13 +41,13 @@ impl PartialEq for Value<'_> {
 
 /// Union-find structure over the containers of both values. Maps each member to its parent.
 #[derive(Default)]
-struct Sets(BTreeMap<Member, Member>);
+struct DisjointSets(BTreeMap<Member, Member>);
 
 /// A container, identified by its side (0 or 1) and node index.
 type Member = (u8, u32);
 
-impl Sets {
-    fn find(&mut self, mut member: Member) -> Member {
+impl DisjointSets {
+    fn find_root(&mut self, mut member: Member) -> Member {
         while let Some(&parent) = self.0.get(&member) {
             // Shorten the path, so that long chains are not traversed repeatedly.
             if let Some(&grandparent) = self.0.get(&parent) {
@@ -60,7 +60,7 @@ impl Sets {
 
     /// Merges the sets of `a` and `b`, and returns whether they were distinct.
     fn merge(&mut self, a: Member, b: Member) -> bool {
-        let (a, b) = (self.find(a), self.find(b));
+        let (a, b) = (self.find_root(a), self.find_root(b));
         if a != b {
             self.0.insert(a, b);
         }
@@ -70,7 +70,7 @@ impl Sets {
 
 /// Compares two nodes without their children. Returns `None` if they differ, and otherwise whether
 /// they are containers that need a deeper comparison.
-fn same_content(a: ValueRef<'_>, b: ValueRef<'_>) -> Option<bool> {
+fn compare_shallow(a: ValueRef<'_>, b: ValueRef<'_>) -> Option<bool> {
     match (a.kind(), b.kind()) {
         (Kind::List, Kind::List) | (Kind::Map, Kind::Map) | (Kind::Object, Kind::Object) => {
             Some(true)
@@ -80,7 +80,7 @@ fn same_content(a: ValueRef<'_>, b: ValueRef<'_>) -> Option<bool> {
     }
 }
 
-fn same_fields(a: ValueRef<'_>, b: ValueRef<'_>) -> bool {
+fn have_same_field_names(a: ValueRef<'_>, b: ValueRef<'_>) -> bool {
     a.fields()
         .map(|(name, _)| name)
         .eq(b.fields().map(|(name, _)| name))

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use build::{Builder, NodeId};
 pub use cursor::{Kind, ValueRef};
-pub(crate) use write::Written;
+pub(crate) use write::WrittenNodes;
 
 use crate::java_type::JavaType;
 
@@ -161,7 +161,7 @@ struct ClassInfo {
 const NO_NAME: u32 = u32::MAX;
 
 /// Maximum number of existing names or classes that are searched for a duplicate.
-const SEARCHED_MAX: usize = 256;
+const DUPLICATE_SEARCH_MAX: usize = 256;
 
 impl<'a> Arena<'a> {
     fn new(id: u64) -> Self {
@@ -193,43 +193,43 @@ impl<'a> Arena<'a> {
         &self.children[children.start as usize..children.end as usize]
     }
 
-    fn fields(&self, class: u32) -> &[Cow<'a, [u8]>] {
+    fn field_names(&self, class: u32) -> &[Cow<'a, [u8]>] {
         let class = self.classes[class as usize];
         &self.names[class.first_field as usize..][..class.field_count as usize]
     }
 
-    fn text(&self, name: u32) -> &str {
-        text(&self.names[name as usize])
+    fn name_text(&self, name: u32) -> &str {
+        name_as_str(&self.names[name as usize])
     }
 
     /// Returns the index of a type name, adding the name if it is new.
-    fn name(&mut self, name: Cow<'a, [u8]>) -> u32 {
+    fn intern_name(&mut self, name: Cow<'a, [u8]>) -> u32 {
         // Real values have few names. The limit keeps hostile input from making this quadratic.
-        let known = self
+        let existing = self
             .names
             .iter()
-            .take(SEARCHED_MAX)
-            .position(|known| *known == name);
-        known.unwrap_or_else(|| {
+            .take(DUPLICATE_SEARCH_MAX)
+            .position(|existing| *existing == name);
+        existing.unwrap_or_else(|| {
             self.names.push(name);
             self.names.len() - 1
         }) as u32
     }
 
-    fn class(
+    fn push_class(
         &mut self,
         number: u32,
         name: Cow<'a, [u8]>,
         fields: impl IntoIterator<Item = Cow<'a, [u8]>>,
     ) -> u32 {
-        let first = self.names.len() as u32;
+        let name_index = self.names.len() as u32;
         self.names.push(name);
         self.names.extend(fields);
-        let field_count = self.names.len() as u32 - first - 1;
+        let field_count = self.names.len() as u32 - name_index - 1;
         self.classes.push(ClassInfo {
             number,
-            name: first,
-            first_field: first + 1,
+            name: name_index,
+            first_field: name_index + 1,
             field_count,
         });
         (self.classes.len() - 1) as u32
@@ -251,14 +251,14 @@ impl<'a> Arena<'a> {
 }
 
 /// Allocates an ID for the arenas of one body.
-pub(crate) fn new_id() -> u64 {
+pub(crate) fn allocate_arena_id() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
 /// Converts a name to a string. Arenas contain only valid UTF-8, because builders take strings and
 /// decoders validate.
-fn text(name: &[u8]) -> &str {
+fn name_as_str(name: &[u8]) -> &str {
     std::str::from_utf8(name).unwrap_or_default()
 }
 
@@ -277,7 +277,7 @@ impl Clone for Arena<'_> {
 }
 
 /// Placeholder arena for scalar values.
-static EMPTY: Arena<'static> = Arena {
+static EMPTY_ARENA: Arena<'static> = Arena {
     id: u64::MAX,
     nodes: Vec::new(),
     children: Vec::new(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::{Arena, NO_NAME, Node, Value};
-use crate::decode::{Decode, Decoder, Names, Number, Text, Walk, name_text};
+use crate::decode::{Decode, DecodedString, Decoder, FieldNames, Number, Traversal, decode_name};
 use crate::dialect::{Dialect, draft, last, tag};
 use crate::error::{Error, Result};
 
@@ -16,59 +16,59 @@ use crate::error::{Error, Result};
 const ARENA_COST: usize = 16;
 
 /// Maximum number of nodes to preallocate, enough for an argument with about twenty fields.
-const NODES_USUAL: usize = 40;
+const PREALLOCATED_NODES_MAX: usize = 40;
 
 /// State for decoding values into an arena.
-struct Collector<'a> {
+struct ArenaCollector<'a> {
     arena: Arena<'a>,
     /// First container number that belongs to this arena.
     base: u32,
     /// Node of each container from `base` on.
     containers: SmallVec<[u32; 16]>,
     /// Nodes of the containers before `base` that were decoded again into this arena.
-    earlier: BTreeMap<u32, u32>,
+    earlier_containers: BTreeMap<u32, u32>,
     /// Arena class index for each class index of the input.
     classes: SmallVec<[u32; 8]>,
     /// Children of the containers that are still open.
     pending: SmallVec<[u32; 64]>,
-    open: SmallVec<[Open<'a>; 8]>,
+    open: SmallVec<[OpenContainer<'a>; 8]>,
 }
 
 /// A container that is being decoded.
-struct Open<'a> {
-    walk: Walk<'a>,
+struct OpenContainer<'a> {
+    walk: Traversal<'a>,
     node: u32,
     class: u32,
     /// Index of the container's first child in `pending`.
-    mark: usize,
+    first_child: usize,
 }
 
 impl<'de> Decoder<'de> {
     /// Decodes one value of any type.
     pub fn value(&mut self) -> Result<Value<'de>> {
-        self.definitions()?;
+        self.read_class_definitions()?;
         let start = self.position();
-        if let Some(text) = self.short_text() {
+        if let Some(text) = self.try_read_short_ascii() {
             return Ok(Value::leaf(Node::Str(text)));
         }
-        let byte = self.byte()?;
-        if let Some(leaf) = leaf(self, byte)? {
+        let byte = self.read_byte()?;
+        if let Some(leaf) = decode_leaf(self, byte)? {
             return Ok(Value::leaf(leaf));
         }
         self.rewind(start);
-        self.charge(ARENA_COST)?;
-        let mut collector = Collector::new(self);
-        let root = collector.read(self)?;
+        self.charge_elements(ARENA_COST)?;
+        let mut collector = ArenaCollector::new(self);
+        let root = collector.read_value(self)?;
         Ok(Value::tree(&Arc::new(collector.arena), root))
     }
 
     /// Decodes `count` values into one arena, preserving references between them, including when
     /// they are encoded again.
     pub fn values(&mut self, count: usize) -> Result<Vec<Value<'de>>> {
-        let mut collector = Collector::new(self);
+        let mut collector = ArenaCollector::new(self);
         let mut roots = Vec::new();
         for _ in 0..count {
-            roots.push(collector.read(self)?);
+            roots.push(collector.read_value(self)?);
         }
         let arena = Arc::new(collector.arena);
         Ok(roots
@@ -90,13 +90,13 @@ impl<'de, 'a> Decode<'de> for Value<'a> {
     }
 }
 
-impl<'a> Collector<'a> {
+impl<'a> ArenaCollector<'a> {
     fn new(d: &mut Decoder<'a>) -> Self {
-        Collector {
+        ArenaCollector {
             arena: Arena::new(d.body_id()),
             base: d.container_count(),
             containers: SmallVec::new(),
-            earlier: BTreeMap::new(),
+            earlier_containers: BTreeMap::new(),
             classes: SmallVec::new(),
             pending: SmallVec::new(),
             open: SmallVec::new(),
@@ -105,71 +105,73 @@ impl<'a> Collector<'a> {
 
     /// Preallocates nodes for the outermost container's `count` children, and the same number for
     /// their contents.
-    fn reserve(&mut self, d: &Decoder<'a>, count: usize) {
+    fn reserve_nodes(&mut self, d: &Decoder<'a>, count: usize) {
         if self.arena.nodes.is_empty() {
-            let room = (2 * count + 1).min(NODES_USUAL).min(d.left());
-            self.arena.nodes.reserve(room);
-            self.arena.children.reserve(room);
+            let capacity = (2 * count + 1)
+                .min(PREALLOCATED_NODES_MAX)
+                .min(d.remaining_bytes());
+            self.arena.nodes.reserve(capacity);
+            self.arena.children.reserve(capacity);
         }
     }
 
     /// Decodes one value and returns its node. It does not recurse, so deep nesting cannot overflow
     /// the stack.
-    fn read(&mut self, d: &mut Decoder<'a>) -> Result<u32> {
+    fn read_value(&mut self, d: &mut Decoder<'a>) -> Result<u32> {
         loop {
-            self.start(d)?;
+            self.start_value(d)?;
             loop {
                 let Some(open) = self.open.last_mut() else {
                     return Ok(self.pending.pop().unwrap_or_default());
                 };
-                if d.walk_next(&mut open.walk)? {
+                if d.advance_traversal(&mut open.walk)? {
                     break;
                 }
-                self.close();
+                self.close_container();
             }
         }
     }
 
     /// Decodes a scalar or opens a container, and adds it as a child of the innermost open
     /// container.
-    fn start(&mut self, d: &mut Decoder<'a>) -> Result<()> {
-        if let Some(text) = d.short_text() {
+    fn start_value(&mut self, d: &mut Decoder<'a>) -> Result<()> {
+        if let Some(text) = d.try_read_short_ascii() {
             let node = self.arena.push(Node::Str(text));
             self.pending.push(node);
             return Ok(());
         }
-        let mut byte = d.byte()?;
-        if d.is_definition(byte) {
-            d.definition(None)?;
-            d.definitions()?;
-            byte = d.byte()?;
+        let mut byte = d.read_byte()?;
+        if d.is_definition_tag(byte) {
+            d.read_class_definition(None)?;
+            d.read_class_definitions()?;
+            byte = d.read_byte()?;
         }
         let offset = d.position() - 1;
-        if let Some(leaf) = leaf(d, byte)? {
+        if let Some(leaf) = decode_leaf(d, byte)? {
             let node = self.arena.push(leaf);
             self.pending.push(node);
             return Ok(());
         }
-        if let Some(walk) = d.walk_after(byte, None)? {
-            self.begin(d, walk);
+        if let Some(walk) = d.try_begin_traversal(byte, None)? {
+            self.open_container(d, walk);
             return Ok(());
         }
-        let Some(number) = d.reference_after(byte)? else {
+        let Some(number) = d.try_read_reference(byte)? else {
             return Err(Error::Tag {
                 offset,
                 tag: byte,
                 expected: "a value",
             });
         };
-        if let Some(node) = self.node_of(number) {
+        if let Some(node) = self.container_node(number) {
             self.pending.push(node);
             return Ok(());
         }
         // The target was decoded earlier, outside this arena, so decode it again.
-        let resume = d.follow(number)?;
-        let byte = d.byte()?;
-        match d.walk_after(byte, Some(resume))? {
-            Some(walk) => self.begin(d, walk),
+        let resume = d.follow_reference(number)?;
+        let byte = d.read_byte()?;
+        match d.try_begin_traversal(byte, Some(resume))? {
+            Some(walk) => self.open_container(d, walk),
             None => {
                 return Err(Error::Tag {
                     offset,
@@ -182,91 +184,97 @@ impl<'a> Collector<'a> {
     }
 
     /// Opens a container. Its node is allocated first, because its children may refer to it.
-    fn begin(&mut self, d: &Decoder<'a>, walk: Walk<'a>) {
+    fn open_container(&mut self, d: &Decoder<'a>, walk: Traversal<'a>) {
         let (count, class) = match &walk {
-            Walk::Object { head, left } => (*left as usize, self.class(d, head.class_index())),
-            Walk::List(head) => (head.len_hint(), self.type_name(d, head.class_bytes())),
-            Walk::Map { head, .. } => (0, self.type_name(d, head.class_bytes())),
+            Traversal::Object { head, left } => {
+                (*left as usize, self.intern_class(d, head.class_index()))
+            }
+            Traversal::List(head) => (
+                head.len_hint(),
+                self.intern_type_name(d, head.class_bytes()),
+            ),
+            Traversal::Map { head, .. } => (0, self.intern_type_name(d, head.class_bytes())),
         };
-        self.reserve(d, count);
+        self.reserve_nodes(d, count);
         let node = self.arena.push(Node::Null);
-        self.note(walk.number(), node);
+        self.register_container(walk.reference_number(), node);
         self.pending.push(node);
-        let mark = self.pending.len();
-        self.open.push(Open {
+        let first_child = self.pending.len();
+        self.open.push(OpenContainer {
             walk,
             node,
             class,
-            mark,
+            first_child,
         });
     }
 
     /// Closes the innermost container. The nodes pushed to `pending` since it was opened become its
     /// children.
-    fn close(&mut self) {
-        let Some(Open {
+    fn close_container(&mut self) {
+        let Some(OpenContainer {
             walk,
             node,
             class,
-            mark,
+            first_child,
         }) = self.open.pop()
         else {
             return;
         };
         let children = self
             .arena
-            .push_children(walk.number(), self.pending.drain(mark..));
+            .push_children(walk.reference_number(), self.pending.drain(first_child..));
         self.arena.nodes[node as usize] = match walk {
-            Walk::Object { .. } => Node::Object { class, children },
-            Walk::List(_) => Node::List { class, children },
-            Walk::Map { .. } => Node::Map { class, children },
+            Traversal::Object { .. } => Node::Object { class, children },
+            Traversal::List(_) => Node::List { class, children },
+            Traversal::Map { .. } => Node::Map { class, children },
         };
     }
 
-    fn node_of(&self, number: u32) -> Option<u32> {
+    fn container_node(&self, number: u32) -> Option<u32> {
         match number.checked_sub(self.base) {
             Some(index) => self.containers.get(index as usize).copied(),
-            None => self.earlier.get(&number).copied(),
+            None => self.earlier_containers.get(&number).copied(),
         }
     }
 
     /// Registers the node of container `number`, so that its children can refer to it.
-    fn note(&mut self, number: u32, node: u32) {
+    fn register_container(&mut self, number: u32, node: u32) {
         match number.checked_sub(self.base) {
             Some(index) if index as usize == self.containers.len() => self.containers.push(node),
             Some(_) => {}
             None => {
-                self.earlier.insert(number, node);
+                self.earlier_containers.insert(number, node);
             }
         }
     }
 
-    fn type_name(&mut self, d: &Decoder<'a>, name: &'a [u8]) -> u32 {
+    fn intern_type_name(&mut self, d: &Decoder<'a>, name: &'a [u8]) -> u32 {
         if name.is_empty() {
             NO_NAME
         } else {
-            self.arena.name(name_bytes(name, d.has_surrogate_names()))
+            self.arena
+                .intern_name(name_bytes(name, d.has_surrogate_names()))
         }
     }
 
-    fn class(&mut self, d: &Decoder<'a>, index: usize) -> u32 {
+    fn intern_class(&mut self, d: &Decoder<'a>, index: usize) -> u32 {
         if self.classes.len() <= index {
             self.classes.resize(index + 1, NO_NAME);
         }
         if self.classes[index] == NO_NAME {
             let number = index as u32;
-            let surrogates = d.has_surrogate_names();
-            let (name, fields) = d.class(index);
+            let has_surrogates = d.has_surrogate_names();
+            let (name, fields) = d.class_definition(index);
             self.classes[index] = match fields {
-                Names::Known(fields) => {
+                FieldNames::Known(fields) => {
                     let fields = fields.iter().map(|field| Cow::Borrowed(field.as_bytes()));
                     self.arena
-                        .class(number, name_bytes(name, surrogates), fields)
+                        .push_class(number, name_bytes(name, has_surrogates), fields)
                 }
-                Names::Read(fields) => {
-                    let fields = fields.iter().map(|field| name_bytes(field, surrogates));
+                FieldNames::Read(fields) => {
+                    let fields = fields.iter().map(|field| name_bytes(field, has_surrogates));
                     self.arena
-                        .class(number, name_bytes(name, surrogates), fields)
+                        .push_class(number, name_bytes(name, has_surrogates), fields)
                 }
             };
         }
@@ -276,11 +284,11 @@ impl<'a> Collector<'a> {
 
 /// Returns a name as UTF-8. Conversion is needed only if some name in the input contains
 /// surrogates.
-fn name_bytes(name: &[u8], surrogates: bool) -> Cow<'_, [u8]> {
-    if !surrogates {
+fn name_bytes(name: &[u8], has_surrogates: bool) -> Cow<'_, [u8]> {
+    if !has_surrogates {
         return Cow::Borrowed(name);
     }
-    match name_text(name) {
+    match decode_name(name) {
         Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
         Cow::Owned(text) => Cow::Owned(text.into_bytes()),
     }
@@ -288,7 +296,7 @@ fn name_bytes(name: &[u8], surrogates: bool) -> Cow<'_, [u8]> {
 
 /// Decodes a scalar if `byte` is a scalar tag.
 #[inline]
-fn leaf<'a>(d: &mut Decoder<'a>, byte: u8) -> Result<Option<Node<'a>>> {
+fn decode_leaf<'a>(d: &mut Decoder<'a>, byte: u8) -> Result<Option<Node<'a>>> {
     Ok(Some(match byte {
         0x80..=0xbf => Node::Int(i32::from(byte) - 0x90),
         tag::NULL => Node::Null,
@@ -298,12 +306,12 @@ fn leaf<'a>(d: &mut Decoder<'a>, byte: u8) -> Result<Option<Node<'a>>> {
         // dialect.
         tag::MAP | tag::LIST | draft::OBJECT => return Ok(None),
         0x60..=0x7f | last::MAP_UNTYPED if d.dialect() == Some(Dialect::Final) => return Ok(None),
-        _ => return other_leaf(d, byte),
+        _ => return decode_uncommon_leaf(d, byte),
     }))
 }
 
-fn other_leaf<'a>(d: &mut Decoder<'a>, byte: u8) -> Result<Option<Node<'a>>> {
-    if let Some(number) = d.number_after(byte)? {
+fn decode_uncommon_leaf<'a>(d: &mut Decoder<'a>, byte: u8) -> Result<Option<Node<'a>>> {
+    if let Some(number) = d.try_read_number(byte)? {
         return Ok(Some(match number {
             Number::Null => Node::Null,
             Number::Bool(value) => Node::Bool(value),
@@ -312,14 +320,14 @@ fn other_leaf<'a>(d: &mut Decoder<'a>, byte: u8) -> Result<Option<Node<'a>>> {
             Number::Double(value) => Node::Double(value),
         }));
     }
-    if let Some(date) = d.date_after(byte)? {
+    if let Some(date) = d.try_read_date(byte)? {
         return Ok(Some(Node::Date(date)));
     }
-    if let Some(text) = d.text_after(byte)? {
+    if let Some(text) = d.try_read_string(byte)? {
         return Ok(Some(match text {
-            Text::Utf8(text) => Node::str(text),
-            Text::Lone(units) => Node::Utf16(units.into()),
+            DecodedString::Utf8(text) => Node::str(text),
+            DecodedString::Lone(units) => Node::Utf16(units.into()),
         }));
     }
-    Ok(d.bytes_after(byte)?.map(Node::bytes))
+    Ok(d.try_read_bytes(byte)?.map(Node::bytes))
 }

@@ -5,7 +5,7 @@ use crate::encode::{Encode, Encoder};
 
 /// The containers and classes that an encoder has written from the arenas with one ID.
 #[derive(Default)]
-pub(crate) struct Written {
+pub(crate) struct WrittenNodes {
     /// Output reference number of each container, indexed by its arena number.
     numbers: Vec<u32>,
     /// Output class index of each class, indexed by its arena number.
@@ -15,7 +15,7 @@ pub(crate) struct Written {
 const NOT_WRITTEN: u32 = u32::MAX;
 
 /// A container that is being written.
-struct Open {
+struct OpenContainer {
     node: u32,
     /// Index of the next child in `Arena::children`. The children end at `end`.
     next: u32,
@@ -32,11 +32,11 @@ impl Encode for Value<'_> {
 }
 
 fn write_tree(arena: &Arena<'_>, root: u32, e: &mut Encoder<'_>) {
-    let mut written = e.take_written(arena.id).unwrap_or_default();
-    let mut open: Vec<Open> = Vec::new();
+    let mut written = e.take_arena_state(arena.id).unwrap_or_default();
+    let mut open: Vec<OpenContainer> = Vec::new();
     let mut id = root;
     loop {
-        if let Some(container) = written.write(arena, id, e) {
+        if let Some(container) = written.write_node(arena, id, e) {
             open.push(container);
         }
         // Advance to the next child, closing the containers that are complete.
@@ -54,39 +54,44 @@ fn write_tree(arena: &Arena<'_>, root: u32, e: &mut Encoder<'_>) {
                     }
                     open.pop();
                 }
-                None => return e.put_written(arena.id, written),
+                None => return e.put_arena_state(arena.id, written),
             }
         };
     }
 }
 
-impl Written {
+impl WrittenNodes {
     /// Writes a back reference and returns true if container `number` was already written.
     /// Otherwise marks it as written.
-    fn refers(&mut self, number: u32, e: &mut Encoder<'_>) -> bool {
-        let known = slot(&mut self.numbers, number);
-        if *known != NOT_WRITTEN {
-            e.reference(*known);
+    fn write_reference_if_repeated(&mut self, number: u32, e: &mut Encoder<'_>) -> bool {
+        let reference_number = slot_or_grow(&mut self.numbers, number);
+        if *reference_number != NOT_WRITTEN {
+            e.write_reference(*reference_number);
             return true;
         }
-        *known = e.next_reference();
+        *reference_number = e.next_reference();
         false
     }
 
     /// Writes a scalar, a back reference or a container's header. Returns the container if its
     /// children must follow.
-    fn write(&mut self, arena: &Arena<'_>, id: u32, e: &mut Encoder<'_>) -> Option<Open> {
-        let name = |class: u32| (class != NO_NAME).then(|| arena.text(class));
+    fn write_node(
+        &mut self,
+        arena: &Arena<'_>,
+        id: u32,
+        e: &mut Encoder<'_>,
+    ) -> Option<OpenContainer> {
+        let name = |class: u32| (class != NO_NAME).then(|| arena.name_text(class));
         let children = match &arena.nodes[id as usize] {
             Node::List { class, children } => {
-                if self.refers(children.number, e) {
+                if self.write_reference_if_repeated(children.number, e) {
                     return None;
                 }
                 e.list_begin(name(*class), (children.end - children.start) as usize);
                 children
             }
             Node::Map { class, children } => {
-                if self.refers(children.number, e) {
+                if self.write_reference_if_repeated(children.number, e) {
                     return None;
                 }
                 e.map_begin(name(*class));
@@ -103,16 +108,17 @@ impl Written {
                     return None;
                 }
 
-                if self.refers(children.number, e) {
+                if self.write_reference_if_repeated(children.number, e) {
                     return None;
                 }
-                let index = slot(&mut self.classes, arena.classes[*class as usize].number);
+                let index = slot_or_grow(&mut self.classes, arena.classes[*class as usize].number);
                 if *index == NOT_WRITTEN {
-                    let fields = arena.fields(*class).iter().map(|field| &**field);
-                    let adapted = e.adapted_class(class_name);
-                    *index = e.define(adapted.as_deref().unwrap_or(class_name), fields) as u32;
+                    let fields = arena.field_names(*class).iter().map(|field| &**field);
+                    let adapted_name = e.adapted_class(class_name);
+                    *index = e.define_class(adapted_name.as_deref().unwrap_or(class_name), fields)
+                        as u32;
                 }
-                e.object_tag(*index as usize);
+                e.write_object_tag(*index as usize);
                 children
             }
             leaf => {
@@ -120,7 +126,7 @@ impl Written {
                 return None;
             }
         };
-        Some(Open {
+        Some(OpenContainer {
             node: id,
             next: children.start,
             end: children.end,
@@ -129,7 +135,7 @@ impl Written {
 }
 
 /// Returns the entry at `index`, growing the vector if necessary.
-fn slot(numbers: &mut Vec<u32>, index: u32) -> &mut u32 {
+fn slot_or_grow(numbers: &mut Vec<u32>, index: u32) -> &mut u32 {
     let index = index as usize;
     if numbers.len() <= index {
         numbers.resize(index + 1, NOT_WRITTEN);

@@ -18,7 +18,8 @@ pub(crate) struct SofaRequest {
 /// The 22-byte fixed header holds the lengths of the class name (at offset 14), header (16) and
 /// content (18), which follow in that order.
 pub(crate) fn bolt_content(frame: &[u8]) -> &[u8] {
-    let length = |at: usize| usize::from(u16::from_be_bytes([frame[at], frame[at + 1]]));
-    let content = 22 + length(14) + length(16);
-    &frame[content..]
+    let length_at =
+        |offset: usize| usize::from(u16::from_be_bytes([frame[offset], frame[offset + 1]]));
+    let content_offset = 22 + length_at(14) + length_at(16);
+    &frame[content_offset..]
 }

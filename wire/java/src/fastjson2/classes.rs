@@ -3,11 +3,11 @@
 
 use std::borrow::Cow;
 
-pub(super) const STACK_FRAME: &str = "java.lang.StackTraceElement";
-const LINKED_MAP: &str = "java.util.LinkedHashMap";
+pub(super) const STACK_FRAME_CLASS: &str = "java.lang.StackTraceElement";
+const LINKED_MAP_CLASS: &str = "java.util.LinkedHashMap";
 
 /// The name of an array's element in JSONB and in Hessian.
-const ELEMENTS: [(&str, &str); 21] = [
+const ARRAY_ELEMENT_NAMES: [(&str, &str); 21] = [
     ("Z", "boolean"),
     ("B", "byte"),
     ("C", "char"),
@@ -38,49 +38,63 @@ fn rename_element(array: &str, rename: impl Fn(&str) -> Option<&'static str>) ->
 }
 
 /// The JDK's unmodifiable and synchronized collections have no constructor that Hessian can call.
-fn is_of_jdk(class: &str) -> bool {
+fn is_jdk_class(class: &str) -> bool {
     class.starts_with("java.") || !class.contains('.')
 }
 
 /// Returns the Hessian class of a list, a set or an array.
-pub(super) fn list_to_hessian(class: &str) -> Option<Cow<'_, str>> {
+pub(super) fn hessian_list_class(class: &str) -> Option<Cow<'_, str>> {
     if class.starts_with('[') {
-        let rename = |element: &str| Some(ELEMENTS.iter().find(|it| it.0 == element)?.1);
+        let rename = |element: &str| {
+            Some(
+                ARRAY_ELEMENT_NAMES
+                    .iter()
+                    .find(|names| names.0 == element)?
+                    .1,
+            )
+        };
         return Some(rename_element(class, rename).into());
     }
 
     match class {
-        _ if !is_of_jdk(class) => Some(class.into()),
+        _ if !is_jdk_class(class) => Some(class.into()),
         _ if class.contains("Set") => Some("java.util.LinkedHashSet".into()),
         _ => None,
     }
 }
 
 /// Returns the JSONB class of a list, a set or an array.
-pub(super) fn list_from_hessian(class: &str) -> Cow<'_, str> {
+pub(super) fn jsonb_list_class(class: &str) -> Cow<'_, str> {
     if !class.starts_with('[') {
         return class.into();
     }
-    let rename = |element: &str| Some(ELEMENTS.iter().find(|it| it.1 == element)?.0);
+    let rename = |element: &str| {
+        Some(
+            ARRAY_ELEMENT_NAMES
+                .iter()
+                .find(|names| names.1 == element)?
+                .0,
+        )
+    };
     rename_element(class, rename).into()
 }
 
 /// Returns the Hessian class of a map.
-pub(super) fn map_to_hessian(class: &str) -> Option<&str> {
+pub(super) fn hessian_map_class(class: &str) -> Option<&str> {
     match class {
         "M" | "java.util.HashMap" => None,
-        _ if is_of_jdk(class) => Some(LINKED_MAP),
+        _ if is_jdk_class(class) => Some(LINKED_MAP_CLASS),
         _ => Some(class),
     }
 }
 
 /// Returns whether an empty value of a class is a map, as opposed to an object without fields.
-pub(super) fn is_map(class: &str) -> bool {
-    is_of_jdk(class) && !class.ends_with("Exception") || class.ends_with("Map")
+pub(super) fn is_map_class(class: &str) -> bool {
+    is_jdk_class(class) && !class.ends_with("Exception") || class.ends_with("Map")
 }
 
 /// Returns the full name of an object's class.
-pub(super) fn object_to_hessian(class: &str) -> Cow<'_, str> {
+pub(super) fn hessian_object_class(class: &str) -> Cow<'_, str> {
     match class {
         "IOException" | "UncheckedIOException" => format!("java.io.{class}").into(),
         "TimeUnit" => "java.util.concurrent.TimeUnit".into(),

@@ -6,11 +6,11 @@ use diwan_hessian::{Limits, SqlTimestamp, Throwable, ZonedDateTime};
 use super::{decoder, from_hessian, to_hessian};
 
 /// Values as fastjson2 2.0.52 writes them with Dubbo's features, in hex.
-const RECORDED: &str = include_str!("recorded.txt");
+const RECORDED_VALUES: &str = include_str!("recorded.txt");
 
 /// Returns the name and the body of each recorded value.
-pub(super) fn recorded() -> impl Iterator<Item = (&'static str, Vec<u8>)> {
-    RECORDED.lines().filter_map(|line| {
+pub(super) fn recorded_bodies() -> impl Iterator<Item = (&'static str, Vec<u8>)> {
+    RECORDED_VALUES.lines().filter_map(|line| {
         let (name, value) = line.split_once(' ')?;
         let value = hex::decode(value).ok()?;
         Some((
@@ -21,7 +21,7 @@ pub(super) fn recorded() -> impl Iterator<Item = (&'static str, Vec<u8>)> {
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
-    recorded().map(|(_, body)| body).collect()
+    recorded_bodies().map(|(_, body)| body).collect()
 }
 
 /// Checks that nothing panics, and that a converted body can be converted back and read again.
@@ -38,8 +38,8 @@ pub fn fuzz_body(data: &[u8]) {
     let _ = decoder(&hessian, limits).get::<Vec<SqlTimestamp>>();
     let _ = decoder(&hessian, limits).get::<Vec<ZonedDateTime>>();
 
-    let mut written = Vec::new();
-    if from_hessian(&hessian, &mut written).is_ok() {
-        let _ = to_hessian(&written, limits);
+    let mut jsonb = Vec::new();
+    if from_hessian(&hessian, &mut jsonb).is_ok() {
+        let _ = to_hessian(&jsonb, limits);
     }
 }

@@ -63,7 +63,12 @@ pub fn to_hessian(body: &[u8], limits: Limits) -> Result<Vec<u8>, Error> {
         let input = body.get(..end).ok_or(Error::Truncated(body.len()))?;
 
         let depth_max = limits.depth_max.min(DEPTH_MAX);
-        encoder.value(&read::read(input, start, depth_max, &mut elements_left)?);
+        encoder.value(&read::read_jsonb_value(
+            input,
+            start,
+            depth_max,
+            &mut elements_left,
+        )?);
         position = end;
     }
 
@@ -78,7 +83,7 @@ pub fn from_hessian(hessian: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     while decoder.position() < hessian.len() {
         let start = out.len();
         out.extend([0; LENGTH_BYTES]);
-        write::write(decoder.value()?.root(), out)?;
+        write::write_jsonb_value(decoder.value()?.root(), out)?;
 
         let length =
             u32::try_from(out.len() - start - LENGTH_BYTES).map_err(|_| Error::TooLarge)?;
@@ -90,6 +95,6 @@ pub fn from_hessian(hessian: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
 /// Returns a decoder for the result of [`to_hessian`].
 pub fn decoder(hessian: &[u8], limits: Limits) -> Decoder<'_> {
     let mut decoder = Decoder::with(hessian, Some(Dialect::Final), limits);
-    decoder.accept_schemaless_values(times::adapt);
+    decoder.accept_schemaless_values(times::adapt_to_declared_class);
     decoder
 }

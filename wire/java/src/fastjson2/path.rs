@@ -3,35 +3,35 @@
 
 use std::fmt::Write as _;
 
-const ESCAPED: &str = "/:;`.~!@#%^&*[]<>?()-+=\\\"',";
+const ESCAPED_CHARS: &str = "/:;`.~!@#%^&*[]<>?()-+=\\\"',";
 
 /// One step from a container to a value within it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Segment {
+pub(super) enum PathSegment {
     Index(usize),
     Key(String),
 }
 
 /// Parses a path from the root. Returns `None` if it is invalid or has more than `segments_max`
 /// segments.
-pub(super) fn parse(path: &str, segments_max: usize) -> Option<Vec<Segment>> {
+pub(super) fn parse_path(path: &str, segments_max: usize) -> Option<Vec<PathSegment>> {
     let mut segments = Vec::new();
-    let mut letters = path.strip_prefix('$')?.chars().peekable();
+    let mut chars = path.strip_prefix('$')?.chars().peekable();
 
-    while let Some(start) = letters.next() {
+    while let Some(separator) = chars.next() {
         let mut text = String::new();
-        while let Some(letter) = letters.next_if(|letter| !".[".contains(*letter)) {
-            text.push(if letter == '\\' {
-                letters.next()?
+        while let Some(character) = chars.next_if(|character| !".[".contains(*character)) {
+            text.push(if character == '\\' {
+                chars.next()?
             } else {
-                letter
+                character
             });
         }
 
-        segments.push(match start {
+        segments.push(match separator {
             _ if segments.len() == segments_max => return None,
-            '.' => Segment::Key(text),
-            '[' => Segment::Index(text.strip_suffix(']')?.parse().ok()?),
+            '.' => PathSegment::Key(text),
+            '[' => PathSegment::Index(text.strip_suffix(']')?.parse().ok()?),
             _ => return None,
         });
     }
@@ -41,11 +41,11 @@ pub(super) fn parse(path: &str, segments_max: usize) -> Option<Vec<Segment>> {
 /// Appends a key to a path.
 pub(super) fn push_key(path: &mut String, key: &str) {
     path.push('.');
-    for letter in key.chars() {
-        if ESCAPED.contains(letter) {
+    for character in key.chars() {
+        if ESCAPED_CHARS.contains(character) {
             path.push('\\');
         }
-        path.push(letter);
+        path.push(character);
     }
 }
 

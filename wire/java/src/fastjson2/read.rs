@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use diwan_hessian::{Builder, ENUM_MARKER, Kind, NodeId, Value};
 
-use super::path::{self, Segment};
+use super::path::{self, PathSegment};
 use super::scalars::Cursor;
 use super::{Error, classes, tag};
 
@@ -13,13 +13,13 @@ use super::{Error, classes, tag};
 const NAME_BYTES_PER_ELEMENT: usize = 8;
 
 /// Reads the value that extends from `position` to the end of `input`.
-pub(super) fn read<'a>(
+pub(super) fn read_jsonb_value<'a>(
     input: &'a [u8],
     position: usize,
     depth_max: u32,
     elements_left: &mut usize,
 ) -> Result<Value<'a>, Error> {
-    let mut reader = Reader {
+    let mut reader = JsonbReader {
         cursor: Cursor { input, position },
         builder: Builder::new(),
         symbols: HashMap::new(),
@@ -31,63 +31,65 @@ pub(super) fn read<'a>(
         elements_left,
     };
 
-    let root = reader.value(None)?;
+    let root = reader.read_value(None)?;
     if reader.cursor.position != input.len() {
-        return Err(reader.cursor.invalid("the end of the value"));
+        return Err(reader.cursor.invalid_error("the end of the value"));
     }
     Ok(reader.builder.finish(root))
 }
 
-/// The place of a value: the index of its container in `Reader::targets`, and its key there.
-type Place = (usize, Segment);
+/// The place of a value: the index of its container in `JsonbReader::targets`, and its key there.
+type ChildLocation = (usize, PathSegment);
 
-struct Reader<'a, 'b> {
+struct JsonbReader<'a, 'b> {
     cursor: Cursor<'a>,
     builder: Builder<'a>,
     symbols: HashMap<i64, Rc<str>>,
     /// The values to which a path may refer. The root is the first.
     targets: Vec<NodeId>,
-    children: HashMap<Place, usize>,
+    children: HashMap<ChildLocation, usize>,
     last_reference: Option<NodeId>,
     depth: u32,
     depth_max: u32,
     elements_left: &'b mut usize,
 }
 
-impl<'a> Reader<'a, '_> {
-    fn charge(&mut self, elements: usize) -> Result<(), Error> {
-        let left = self.elements_left.checked_sub(elements);
-        *self.elements_left = left.ok_or(Error::TooLarge)?;
+impl<'a> JsonbReader<'a, '_> {
+    fn charge_elements(&mut self, elements: usize) -> Result<(), Error> {
+        let remaining = self.elements_left.checked_sub(elements);
+        *self.elements_left = remaining.ok_or(Error::TooLarge)?;
         Ok(())
     }
 
-    fn symbol(&mut self) -> Result<Rc<str>, Error> {
+    fn read_symbol(&mut self) -> Result<Rc<str>, Error> {
         if tag::is_string(self.cursor.peek()?) {
-            let name: Rc<str> = self.cursor.string()?.into();
-            self.symbols.insert(self.cursor.integer()?, name.clone());
+            let name: Rc<str> = self.cursor.read_string()?.into();
+            self.symbols
+                .insert(self.cursor.read_integer()?, name.clone());
             return Ok(name);
         }
 
-        let name = self.symbols.get(&self.cursor.integer()?).cloned();
-        let name = name.ok_or_else(|| self.cursor.invalid("a symbol that has been defined"))?;
-        self.charge(name.len() / NAME_BYTES_PER_ELEMENT)?;
+        let name = self.symbols.get(&self.cursor.read_integer()?).cloned();
+        let name =
+            name.ok_or_else(|| self.cursor.invalid_error("a symbol that has been defined"))?;
+        self.charge_elements(name.len() / NAME_BYTES_PER_ELEMENT)?;
         Ok(name)
     }
 
-    fn value(&mut self, place: Option<Place>) -> Result<NodeId, Error> {
-        self.charge(1)?;
-        if self.cursor.accept(tag::REFERENCE)? {
-            return self.reference(place);
+    fn read_value(&mut self, location: Option<ChildLocation>) -> Result<NodeId, Error> {
+        self.charge_elements(1)?;
+        if self.cursor.consume_tag(tag::REFERENCE)? {
+            return self.read_reference(location);
         }
-        let is_typed = self.cursor.accept(tag::TYPED)?;
-        let class = is_typed.then(|| self.symbol()).transpose()?;
+        let is_typed = self.cursor.consume_tag(tag::TYPED)?;
+        let class = is_typed.then(|| self.read_symbol()).transpose()?;
 
         let is_container = matches!(self.cursor.peek()?, tag::SHORT_ARRAY..=tag::OBJECT);
         if !is_container {
             let has_identity = is_typed || self.cursor.peek()? == tag::BINARY;
-            let scalar = self.scalar(class.as_deref())?;
+            let scalar = self.read_scalar(class.as_deref())?;
             if has_identity {
-                self.add_target(scalar, place);
+                self.add_reference_target(scalar, location);
             }
             return Ok(scalar);
         }
@@ -96,13 +98,13 @@ impl<'a> Reader<'a, '_> {
             return Err(Error::TooDeep(self.depth_max));
         }
         let reserved = self.builder.reserve();
-        let target = self.add_target(reserved, place);
+        let target = self.add_reference_target(reserved, location);
 
         self.depth += 1;
-        let container = if self.cursor.accept(tag::OBJECT)? {
-            self.object(class.as_deref(), target)?
+        let container = if self.cursor.consume_tag(tag::OBJECT)? {
+            self.read_object(class.as_deref(), target)?
         } else {
-            self.array(class.as_deref(), target)?
+            self.read_array(class.as_deref(), target)?
         };
         self.depth -= 1;
 
@@ -110,18 +112,19 @@ impl<'a> Reader<'a, '_> {
         Ok(reserved)
     }
 
-    fn add_target(&mut self, node: NodeId, place: Option<Place>) -> usize {
+    fn add_reference_target(&mut self, node: NodeId, location: Option<ChildLocation>) -> usize {
         let target = self.targets.len();
         self.targets.push(node);
-        self.children.extend(place.map(|place| (place, target)));
+        self.children
+            .extend(location.map(|location| (location, target)));
         target
     }
 
-    fn reference(&mut self, place: Option<Place>) -> Result<NodeId, Error> {
-        let path = self.cursor.string()?;
+    fn read_reference(&mut self, location: Option<ChildLocation>) -> Result<NodeId, Error> {
+        let path = self.cursor.read_string()?;
         let resolve = || {
             let mut target = 0;
-            for segment in path::parse(&path, self.depth_max as usize)? {
+            for segment in path::parse_path(&path, self.depth_max as usize)? {
                 target = *self.children.get(&(target, segment))?;
             }
             self.targets.get(target).copied()
@@ -129,21 +132,21 @@ impl<'a> Reader<'a, '_> {
 
         let node = match &*path {
             "#-1" => self.last_reference,
-            ".." => place.map(|(container, _)| self.targets[container]),
+            ".." => location.map(|(container, _)| self.targets[container]),
             _ => resolve(),
         };
         self.last_reference = node;
-        node.ok_or_else(|| self.cursor.invalid("the path of an earlier value"))
+        node.ok_or_else(|| self.cursor.invalid_error("the path of an earlier value"))
     }
 
-    fn scalar(&mut self, class: Option<&str>) -> Result<NodeId, Error> {
-        let scalar = self.cursor.scalar()?;
+    fn read_scalar(&mut self, class: Option<&str>) -> Result<NodeId, Error> {
+        let scalar = self.cursor.read_scalar()?;
         let node = self.builder.copy(&scalar);
 
         let Some(class) = class.filter(|_| scalar.as_str().is_some()) else {
             return Ok(node);
         };
-        Ok(match &*classes::object_to_hessian(class) {
+        Ok(match &*classes::hessian_object_class(class) {
             _ if class.starts_with('[') => node,
             class @ "java.lang.Class" => self.builder.object(class, &[("name", node)]),
             class => {
@@ -154,43 +157,44 @@ impl<'a> Reader<'a, '_> {
         })
     }
 
-    fn array_length(&mut self) -> Result<usize, Error> {
-        match self.cursor.byte()? {
-            tag::ARRAY => self.cursor.length(),
+    fn read_array_length(&mut self) -> Result<usize, Error> {
+        match self.cursor.read_byte()? {
+            tag::ARRAY => self.cursor.read_length(),
             tag @ tag::SHORT_ARRAY..tag::ARRAY => Ok((tag - tag::SHORT_ARRAY).into()),
-            _ => Err(self.cursor.invalid("a value")),
+            _ => Err(self.cursor.invalid_error("a value")),
         }
     }
 
-    fn array(&mut self, class: Option<&str>, target: usize) -> Result<NodeId, Error> {
+    fn read_array(&mut self, class: Option<&str>, target: usize) -> Result<NodeId, Error> {
         let mut items = Vec::new();
-        for index in 0..self.array_length()? {
-            items.push(self.value(Some((target, Segment::Index(index))))?);
+        for index in 0..self.read_array_length()? {
+            items.push(self.read_value(Some((target, PathSegment::Index(index))))?);
         }
 
-        let class = class.and_then(classes::list_to_hessian);
+        let class = class.and_then(classes::hessian_list_class);
         Ok(self.builder.list(class.as_deref(), &items))
     }
 
     /// Reads an object or a map. Only the keys of an object are symbols.
-    fn object(&mut self, class: Option<&str>, target: usize) -> Result<NodeId, Error> {
+    fn read_object(&mut self, class: Option<&str>, target: usize) -> Result<NodeId, Error> {
         let has_fields = match self.cursor.peek()? {
-            tag::OBJECT_END => class.is_some_and(|class| !classes::is_map(class)),
-            first => first == tag::SYMBOL,
+            tag::OBJECT_END => class.is_some_and(|class| !classes::is_map_class(class)),
+            first_tag => first_tag == tag::SYMBOL,
         };
         if !has_fields {
-            let entries = self.entries(target)?;
+            let entries = self.read_entries(target)?;
             return Ok(self
                 .builder
-                .map(class.and_then(classes::map_to_hessian), &entries));
+                .map(class.and_then(classes::hessian_map_class), &entries));
         }
 
-        let fields = self.fields(target)?;
-        let fields: Vec<(&str, NodeId)> = fields.iter().map(|(name, it)| (&**name, *it)).collect();
+        let fields = self.read_fields(target)?;
+        let fields: Vec<(&str, NodeId)> =
+            fields.iter().map(|(name, node)| (&**name, *node)).collect();
         if let Some(class) = class {
             return Ok(self
                 .builder
-                .object(&classes::object_to_hessian(class), &fields));
+                .object(&classes::hessian_object_class(class), &fields));
         }
 
         // The receiver knows the class. Hessian reads such an object from a map of its fields.
@@ -201,63 +205,71 @@ impl<'a> Reader<'a, '_> {
         Ok(self.builder.map(None, &entries))
     }
 
-    fn fields(&mut self, target: usize) -> Result<Vec<(Rc<str>, NodeId)>, Error> {
+    fn read_fields(&mut self, target: usize) -> Result<Vec<(Rc<str>, NodeId)>, Error> {
         let mut fields: Vec<(Rc<str>, NodeId)> = Vec::new();
-        while !self.cursor.accept(tag::OBJECT_END)? {
-            let name = self.field_name()?;
+        while !self.cursor.consume_tag(tag::OBJECT_END)? {
+            let name = self.read_field_name()?;
 
             // After a reference, fastjson2 writes the same field again with the value null.
-            let is_repeated = fields.last().is_some_and(|(last, _)| *last == name);
-            if is_repeated && self.cursor.accept(tag::NULL)? {
+            let is_repeated = fields
+                .last()
+                .is_some_and(|(last_name, _)| *last_name == name);
+            if is_repeated && self.cursor.consume_tag(tag::NULL)? {
                 continue;
             }
 
             let value = if &*name == "stackTrace" && self.has_stack_frames() {
-                self.stack_trace()?
+                self.read_stack_trace()?
             } else {
-                self.value(Some((target, Segment::Key(name.to_string()))))?
+                self.read_value(Some((target, PathSegment::Key(name.to_string()))))?
             };
             fields.push((name, value));
         }
         Ok(fields)
     }
 
-    fn field_name(&mut self) -> Result<Rc<str>, Error> {
-        if self.cursor.accept(tag::SYMBOL)? {
-            self.symbol()
+    fn read_field_name(&mut self) -> Result<Rc<str>, Error> {
+        if self.cursor.consume_tag(tag::SYMBOL)? {
+            self.read_symbol()
         } else {
-            self.cursor.string().map(Rc::from)
+            self.cursor.read_string().map(Rc::from)
         }
     }
 
-    fn entries(&mut self, target: usize) -> Result<Vec<(NodeId, NodeId)>, Error> {
+    fn read_entries(&mut self, target: usize) -> Result<Vec<(NodeId, NodeId)>, Error> {
         let mut entries = Vec::new();
-        while !self.cursor.accept(tag::OBJECT_END)? {
-            let (key, text) = self.key()?;
-            let value = self.value(Some((target, Segment::Key(text))))?;
+        while !self.cursor.consume_tag(tag::OBJECT_END)? {
+            let (key, text) = self.read_key()?;
+            let value = self.read_value(Some((target, PathSegment::Key(text))))?;
             entries.push((key, value));
         }
         Ok(entries)
     }
 
     /// Reads the key of a map, and returns it with the text that a path has for it.
-    fn key(&mut self) -> Result<(NodeId, String), Error> {
+    fn read_key(&mut self) -> Result<(NodeId, String), Error> {
         let start = self.cursor.position;
-        let key = self.value(None)?;
+        let key = self.read_value(None)?;
 
         // An enum constant is a string after its class.
         let mut cursor = Cursor {
             input: self.cursor.input,
             position: start,
         };
-        if cursor.accept(tag::TYPED)? {
+        if cursor.consume_tag(tag::TYPED)? {
             if tag::is_string(cursor.peek()?) {
-                cursor.string()?;
+                cursor.read_string()?;
             }
-            cursor.integer()?;
+            cursor.read_integer()?;
         }
 
-        let text = match cursor.scalar().unwrap_or_default().root().unboxed().kind() {
+        let text = match cursor
+            .read_scalar()
+            .unwrap_or_default()
+            .root()
+            .unboxed()
+            .kind()
+        {
             Kind::Str(text) => text.to_owned(),
             Kind::Int(number) => number.to_string(),
             Kind::Long(number) => number.to_string(),
@@ -271,8 +283,8 @@ impl<'a> Reader<'a, '_> {
         let start = self.cursor.position;
         let mut first_field = || {
             let has_object =
-                self.array_length().ok()? > 0 && self.cursor.accept(tag::OBJECT).ok()?;
-            has_object.then(|| self.field_name().ok())?
+                self.read_array_length().ok()? > 0 && self.cursor.consume_tag(tag::OBJECT).ok()?;
+            has_object.then(|| self.read_field_name().ok())?
         };
 
         let name = first_field();
@@ -281,29 +293,29 @@ impl<'a> Reader<'a, '_> {
     }
 
     /// Reads stack frames, which have other field names than in Hessian, and no class.
-    fn stack_trace(&mut self) -> Result<NodeId, Error> {
+    fn read_stack_trace(&mut self) -> Result<NodeId, Error> {
         let mut frames = Vec::new();
-        for _ in 0..self.array_length()? {
-            self.charge(1)?;
-            if !self.cursor.accept(tag::OBJECT)? {
-                frames.push(self.value(None)?);
+        for _ in 0..self.read_array_length()? {
+            self.charge_elements(1)?;
+            if !self.cursor.consume_tag(tag::OBJECT)? {
+                frames.push(self.read_value(None)?);
                 continue;
             }
 
             let mut fields = Vec::new();
-            while !self.cursor.accept(tag::OBJECT_END)? {
-                self.charge(1)?;
-                fields.push((self.field_name()?, self.scalar(None)?));
+            while !self.cursor.consume_tag(tag::OBJECT_END)? {
+                self.charge_elements(1)?;
+                fields.push((self.read_field_name()?, self.read_scalar(None)?));
             }
             let fields = fields.iter().map(|(name, value)| match &**name {
                 "className" => ("declaringClass", *value),
                 name => (name, *value),
             });
             let fields: Vec<_> = fields.collect();
-            frames.push(self.builder.object(classes::STACK_FRAME, &fields));
+            frames.push(self.builder.object(classes::STACK_FRAME_CLASS, &fields));
         }
 
-        let class = format!("[{}", classes::STACK_FRAME);
+        let class = format!("[{}", classes::STACK_FRAME_CLASS);
         Ok(self.builder.list(Some(&class), &frames))
     }
 }

@@ -16,7 +16,7 @@ pub(super) struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    pub(super) fn invalid(&self, expected: &'static str) -> Error {
+    pub(super) fn invalid_error(&self, expected: &'static str) -> Error {
         let offset = self.position;
         Error::Invalid { offset, expected }
     }
@@ -27,24 +27,24 @@ impl<'a> Cursor<'a> {
     }
 
     /// Consumes the next byte if it is `tag`.
-    pub(super) fn accept(&mut self, tag: u8) -> Result<bool, Error> {
+    pub(super) fn consume_tag(&mut self, tag: u8) -> Result<bool, Error> {
         let is_next = self.peek()? == tag;
         self.position += usize::from(is_next);
         Ok(is_next)
     }
 
-    pub(super) fn byte(&mut self) -> Result<u8, Error> {
-        self.array().map(|[byte]| byte)
+    pub(super) fn read_byte(&mut self) -> Result<u8, Error> {
+        self.read_byte_array().map(|[byte]| byte)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
+    fn read_byte_array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let bytes = self.input[self.position..].first_chunk().copied();
         let bytes = bytes.ok_or(Error::Truncated(self.position))?;
         self.position += N;
         Ok(bytes)
     }
 
-    fn bytes(&mut self, length: usize) -> Result<&'a [u8], Error> {
+    fn read_bytes(&mut self, length: usize) -> Result<&'a [u8], Error> {
         let bytes = self.input[self.position..].get(..length);
         let bytes = bytes.ok_or(Error::Truncated(self.position))?;
         self.position += length;
@@ -52,138 +52,142 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads an integer of any size.
-    pub(super) fn integer(&mut self) -> Result<i64, Error> {
-        let tag = self.byte()?;
-        let above = |zero: i64| i64::from(tag) - zero;
+    pub(super) fn read_integer(&mut self) -> Result<i64, Error> {
+        let tag = self.read_byte()?;
+        let tag_offset = |zero: i64| i64::from(tag) - zero;
 
         Ok(match tag {
             0x00..=0x2f | 0xf0..=0xff => tag.cast_signed().into(),
-            0x30..=0x3f => above(0x38) << 8 | i64::from(self.byte()?),
-            0x40..=0x47 => above(0x44) << 16 | i64::from(u16::from_be_bytes(self.array()?)),
-            0xd8..=0xef => above(0xe0),
-            0xc8..=0xd7 => above(0xd0) << 8 | i64::from(self.byte()?),
-            0xc0..=0xc7 => above(0xc4) << 16 | i64::from(u16::from_be_bytes(self.array()?)),
-            tag::BYTE => self.byte()?.cast_signed().into(),
-            tag::SHORT => i16::from_be_bytes(self.array()?).into(),
-            tag::INT | tag::NARROW_LONG => i32::from_be_bytes(self.array()?).into(),
-            tag::LONG => i64::from_be_bytes(self.array()?),
+            0x30..=0x3f => tag_offset(0x38) << 8 | i64::from(self.read_byte()?),
+            0x40..=0x47 => {
+                tag_offset(0x44) << 16 | i64::from(u16::from_be_bytes(self.read_byte_array()?))
+            }
+            0xd8..=0xef => tag_offset(0xe0),
+            0xc8..=0xd7 => tag_offset(0xd0) << 8 | i64::from(self.read_byte()?),
+            0xc0..=0xc7 => {
+                tag_offset(0xc4) << 16 | i64::from(u16::from_be_bytes(self.read_byte_array()?))
+            }
+            tag::BYTE => self.read_byte()?.cast_signed().into(),
+            tag::SHORT => i16::from_be_bytes(self.read_byte_array()?).into(),
+            tag::INT | tag::NARROW_LONG => i32::from_be_bytes(self.read_byte_array()?).into(),
+            tag::LONG => i64::from_be_bytes(self.read_byte_array()?),
             _ => {
                 self.position -= 1;
-                return Err(self.invalid("a value of a known type"));
+                return Err(self.invalid_error("a value of a known type"));
             }
         })
     }
 
-    fn int(&mut self) -> Result<i32, Error> {
-        i32::try_from(self.integer()?).map_err(|_| self.invalid("an int"))
+    fn read_int(&mut self) -> Result<i32, Error> {
+        i32::try_from(self.read_integer()?).map_err(|_| self.invalid_error("an int"))
     }
 
-    pub(super) fn length(&mut self) -> Result<usize, Error> {
-        usize::try_from(self.integer()?).map_err(|_| self.invalid("a length"))
+    pub(super) fn read_length(&mut self) -> Result<usize, Error> {
+        usize::try_from(self.read_integer()?).map_err(|_| self.invalid_error("a length"))
     }
 
-    fn counted_bytes(&mut self) -> Result<&'a [u8], Error> {
-        let length = self.length()?;
-        self.bytes(length)
+    fn read_length_prefixed_bytes(&mut self) -> Result<&'a [u8], Error> {
+        let length = self.read_length()?;
+        self.read_bytes(length)
     }
 
     /// Reads a string, which may have lone surrogates.
-    fn string_value(&mut self) -> Result<Value<'a>, Error> {
-        let tag = self.byte()?;
+    fn read_string_value(&mut self) -> Result<Value<'a>, Error> {
+        let tag = self.read_byte()?;
         let bytes = match tag {
-            tag::SHORT_LATIN1..tag::LATIN1 => self.bytes((tag - tag::SHORT_LATIN1).into())?,
-            tag::LATIN1..=tag::UTF16_BE => self.counted_bytes()?,
-            _ => return Err(self.invalid("a string")),
+            tag::SHORT_LATIN1..tag::LATIN1 => self.read_bytes((tag - tag::SHORT_LATIN1).into())?,
+            tag::LATIN1..=tag::UTF16_BE => self.read_length_prefixed_bytes()?,
+            _ => return Err(self.invalid_error("a string")),
         };
 
-        let unit = match tag {
+        let decode_unit = match tag {
             tag::UTF16_LE => u16::from_le_bytes,
             tag::UTF16 | tag::UTF16_BE => u16::from_be_bytes,
             _ if tag == tag::UTF8 || bytes.is_ascii() => {
-                let text = str::from_utf8(bytes).map_err(|_| self.invalid("UTF-8"))?;
+                let text = str::from_utf8(bytes).map_err(|_| self.invalid_error("UTF-8"))?;
                 return Ok(Value::str(text));
             }
             _ => {
                 return Ok(Value::str(String::from_iter(
-                    bytes.iter().map(|it| char::from(*it)),
+                    bytes.iter().map(|byte| char::from(*byte)),
                 )));
             }
         };
         let (pairs, []) = bytes.as_chunks() else {
-            return Err(self.invalid("UTF-16"));
+            return Err(self.invalid_error("UTF-16"));
         };
 
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        let has_mark = tag == tag::UTF16 && units.first() == Some(&0xfeff);
-        Ok(utf16_value(&units[usize::from(has_mark)..]))
+        let units: Vec<u16> = pairs.iter().copied().map(decode_unit).collect();
+        let has_byte_order_mark = tag == tag::UTF16 && units.first() == Some(&0xfeff);
+        Ok(utf16_value(&units[usize::from(has_byte_order_mark)..]))
     }
 
-    pub(super) fn string(&mut self) -> Result<String, Error> {
-        let text = self.string_value()?.as_str().map(str::to_owned);
-        text.ok_or_else(|| self.invalid("a name without lone surrogates"))
+    pub(super) fn read_string(&mut self) -> Result<String, Error> {
+        let text = self.read_string_value()?.as_str().map(str::to_owned);
+        text.ok_or_else(|| self.invalid_error("a name without lone surrogates"))
     }
 
-    fn big_integer(&mut self) -> Result<BigInteger, Error> {
-        if !self.accept(tag::BIG_INTEGER)? {
-            self.accept(tag::SMALL_BIG_INTEGER)?;
-            return Ok(i128::from(self.integer()?).into());
+    fn read_big_integer(&mut self) -> Result<BigInteger, Error> {
+        if !self.consume_tag(tag::BIG_INTEGER)? {
+            self.consume_tag(tag::SMALL_BIG_INTEGER)?;
+            return Ok(i128::from(self.read_integer()?).into());
         }
 
-        let bytes = self.counted_bytes()?;
+        let bytes = self.read_length_prefixed_bytes()?;
         if bytes.len() > BIG_INTEGER_BYTES_MAX {
             return Err(Error::TooLarge);
         }
         Ok(BigInteger::from_signed_bytes_be(bytes))
     }
 
-    fn decimal(&mut self, scale: i32) -> Result<BigDecimal, Error> {
-        let decimal = BigDecimal::from_unscaled(&self.big_integer()?.to_string(), scale);
-        decimal.ok_or_else(|| self.invalid("a decimal"))
+    fn read_decimal(&mut self, scale: i32) -> Result<BigDecimal, Error> {
+        let decimal = BigDecimal::from_unscaled(&self.read_big_integer()?.to_string(), scale);
+        decimal.ok_or_else(|| self.invalid_error("a decimal"))
     }
 
-    fn local_date(&mut self) -> Result<LocalDate, Error> {
+    fn read_local_date(&mut self) -> Result<LocalDate, Error> {
         Ok(LocalDate {
-            year: i16::from_be_bytes(self.array()?).into(),
-            month: self.byte()?.into(),
-            day: self.byte()?.into(),
+            year: i16::from_be_bytes(self.read_byte_array()?).into(),
+            month: self.read_byte()?.into(),
+            day: self.read_byte()?.into(),
         })
     }
 
-    fn local_time(&mut self) -> Result<LocalTime, Error> {
+    fn read_local_time(&mut self) -> Result<LocalTime, Error> {
         Ok(LocalTime {
-            hour: self.byte()?.into(),
-            minute: self.byte()?.into(),
-            second: self.byte()?.into(),
-            nano: self.int()?,
+            hour: self.read_byte()?.into(),
+            minute: self.read_byte()?.into(),
+            second: self.read_byte()?.into(),
+            nano: self.read_int()?,
         })
     }
 
-    fn local_date_time(&mut self) -> Result<LocalDateTime, Error> {
+    fn read_local_date_time(&mut self) -> Result<LocalDateTime, Error> {
         Ok(LocalDateTime {
-            date: self.local_date()?,
-            time: self.local_time()?,
+            date: self.read_local_date()?,
+            time: self.read_local_time()?,
         })
     }
 
-    fn date(&mut self, unit_ms: i64) -> Result<Value<'a>, Error> {
-        let count = i32::from_be_bytes(self.array()?);
+    fn read_date(&mut self, unit_ms: i64) -> Result<Value<'a>, Error> {
+        let count = i32::from_be_bytes(self.read_byte_array()?);
         Ok(Value::date_ms(i64::from(count) * unit_ms))
     }
 
     /// Reads a value that is neither a container nor a reference.
-    pub(super) fn scalar(&mut self) -> Result<Value<'a>, Error> {
+    pub(super) fn read_scalar(&mut self) -> Result<Value<'a>, Error> {
         let tag = self.peek()?;
         if tag::is_string(tag) {
-            return self.string_value();
+            return self.read_string_value();
         }
         if matches!(tag, tag::SMALL_BIG_INTEGER | tag::BIG_INTEGER) {
-            return Ok(Value::from_typed(&self.big_integer()?)?);
+            return Ok(Value::from_typed(&self.read_big_integer()?)?);
         }
         if tag::is_long(tag) {
-            return self.integer().map(Value::long);
+            return self.read_integer().map(Value::long);
         }
 
-        let value = self.other_scalar(tag)?;
+        let value = self.read_other_scalar(tag)?;
         let class = match tag {
             tag::BYTE => "java.lang.Byte",
             tag::SHORT => "java.lang.Short",
@@ -195,40 +199,43 @@ impl<'a> Cursor<'a> {
         Ok(Value::object(class, [("value", value)]))
     }
 
-    fn other_scalar(&mut self, tag: u8) -> Result<Value<'a>, Error> {
+    fn read_other_scalar(&mut self, tag: u8) -> Result<Value<'a>, Error> {
         self.position += 1;
         Ok(match tag {
             tag::NULL => Value::null(),
             tag::FALSE | tag::TRUE => Value::bool(tag == tag::TRUE),
-            tag::CHAR => utf16_value(&[self.int()? as u16]),
-            tag::BINARY => Value::bytes(self.counted_bytes()?),
+            tag::CHAR => utf16_value(&[self.read_int()? as u16]),
+            tag::BINARY => Value::bytes(self.read_length_prefixed_bytes()?),
             tag::DOUBLE_ZERO => Value::double(0.0),
             tag::DOUBLE_ONE => Value::double(1.0),
-            tag::WHOLE_DOUBLE | tag::WHOLE_FLOAT => Value::double(self.integer()? as f64),
-            tag::DOUBLE => Value::double(f64::from_be_bytes(self.array()?)),
-            tag::FLOAT => Value::double(f32::from_be_bytes(self.array()?).into()),
-            tag::WHOLE_DECIMAL => Value::from_typed(&self.decimal(0)?)?,
+            tag::WHOLE_DOUBLE | tag::WHOLE_FLOAT => Value::double(self.read_integer()? as f64),
+            tag::DOUBLE => Value::double(f64::from_be_bytes(self.read_byte_array()?)),
+            tag::FLOAT => Value::double(f32::from_be_bytes(self.read_byte_array()?).into()),
+            tag::WHOLE_DECIMAL => Value::from_typed(&self.read_decimal(0)?)?,
             tag::DECIMAL => {
-                let scale = self.int()?;
-                Value::from_typed(&self.decimal(scale)?)?
+                let scale = self.read_int()?;
+                Value::from_typed(&self.read_decimal(scale)?)?
             }
-            tag::DATE_MILLISECONDS => Value::date_ms(i64::from_be_bytes(self.array()?)),
-            tag::DATE_SECONDS => self.date(1_000)?,
-            tag::DATE_MINUTES => self.date(60_000)?,
-            tag::LOCAL_DATE => Value::from_typed(&self.local_date()?)?,
-            tag::LOCAL_TIME => Value::from_typed(&self.local_time()?)?,
-            tag::LOCAL_DATE_TIME => Value::from_typed(&self.local_date_time()?)?,
+            tag::DATE_MILLISECONDS => Value::date_ms(i64::from_be_bytes(self.read_byte_array()?)),
+            tag::DATE_SECONDS => self.read_date(1_000)?,
+            tag::DATE_MINUTES => self.read_date(60_000)?,
+            tag::LOCAL_DATE => Value::from_typed(&self.read_local_date()?)?,
+            tag::LOCAL_TIME => Value::from_typed(&self.read_local_time()?)?,
+            tag::LOCAL_DATE_TIME => Value::from_typed(&self.read_local_date_time()?)?,
             tag::ZONED_DATE_TIME => {
-                let zoned = times::in_zone(self.local_date_time()?, self.string()?);
-                Value::from_typed(&zoned.ok_or_else(|| self.invalid("a time in a known zone"))?)?
+                let zoned =
+                    times::resolve_zone_offset(self.read_local_date_time()?, self.read_string()?);
+                Value::from_typed(
+                    &zoned.ok_or_else(|| self.invalid_error("a time in a known zone"))?,
+                )?
             }
             tag::INSTANT => Value::from_typed(&Instant {
-                seconds: self.integer()?,
-                nanos: self.int()?,
+                seconds: self.read_integer()?,
+                nanos: self.read_int()?,
             })?,
             _ => {
                 self.position -= 1;
-                Value::int(self.int()?)
+                Value::int(self.read_int()?)
             }
         })
     }

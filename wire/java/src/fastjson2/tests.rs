@@ -66,12 +66,12 @@ impl Default for Query {
     }
 }
 
-fn read<T: for<'de> Decode<'de>>(body: &[u8]) -> T {
+fn decode_jsonb<T: for<'de> Decode<'de>>(body: &[u8]) -> T {
     let hessian = to_hessian(body, Limits::default()).unwrap();
     decoder(&hessian, Limits::default()).get().unwrap()
 }
 
-fn written(value: &impl Encode) -> Vec<u8> {
+fn encode_jsonb(value: &impl Encode) -> Vec<u8> {
     let mut hessian = Vec::new();
     let mut encoder = Encoder::new(Dialect::Final, &mut hessian);
     encoder.mark_exact_types();
@@ -84,20 +84,24 @@ fn written(value: &impl Encode) -> Vec<u8> {
 }
 
 /// Reads a value that Java has written, and checks that it survives a round trip.
-fn from_java<T: for<'de> Decode<'de> + Encode + PartialEq + std::fmt::Debug>(name: &str) -> T {
-    let (_, body) = fuzz::recorded().find(|(known, _)| *known == name).unwrap();
-    let value: T = read(&body);
-    assert_eq!(read::<T>(&written(&value)), value);
+fn decode_recorded<T: for<'de> Decode<'de> + Encode + PartialEq + std::fmt::Debug>(
+    name: &str,
+) -> T {
+    let (_, body) = fuzz::recorded_bodies()
+        .find(|(recorded_name, _)| *recorded_name == name)
+        .unwrap();
+    let value: T = decode_jsonb(&body);
+    assert_eq!(decode_jsonb::<T>(&encode_jsonb(&value)), value);
     value
 }
 
-fn framed(value: &[u8]) -> Vec<u8> {
+fn with_length_prefix(value: &[u8]) -> Vec<u8> {
     [&(value.len() as u32).to_be_bytes(), value].concat()
 }
 
 #[test]
 fn objects_without_a_class_and_ordinals_get_their_declared_types() {
-    let orders: Vec<Order> = from_java("same-twice");
+    let orders: Vec<Order> = decode_recorded("same-twice");
 
     assert_eq!(orders[0], orders[1]);
     assert_eq!(
@@ -109,8 +113,8 @@ fn objects_without_a_class_and_ordinals_get_their_declared_types() {
 }
 
 #[test]
-fn a_path_closes_a_cycle() {
-    let root: Shared<Node> = from_java("tree");
+fn reference_path_restores_a_cycle() {
+    let root: Shared<Node> = decode_recorded("tree");
     let node = root.get().unwrap();
     let leaf = node.children.as_ref().unwrap()[0].get().unwrap();
 
@@ -119,7 +123,7 @@ fn a_path_closes_a_cycle() {
 
 #[test]
 fn times_get_their_declared_types() {
-    let times: Times = from_java("times");
+    let times: Times = decode_recorded("times");
 
     assert_eq!(times.instant.to_string(), "2023-11-14T22:13:20.000000007Z");
     assert!(times.zoned.to_string().ends_with("+08:00[Asia/Shanghai]"));
@@ -129,7 +133,7 @@ fn times_get_their_declared_types() {
 
 #[test]
 fn an_exception_keeps_its_cause_and_its_stack() {
-    let exception: Throwable = from_java("ex2");
+    let exception: Throwable = decode_recorded("ex2");
     let cause = exception.cause.unwrap();
 
     assert_eq!(exception.class, "java.lang.IllegalStateException");
@@ -140,7 +144,7 @@ fn an_exception_keeps_its_cause_and_its_stack() {
 
 #[test]
 fn every_recorded_value_converts_in_both_directions() {
-    for (name, body) in fuzz::recorded() {
+    for (name, body) in fuzz::recorded_bodies() {
         let hessian = to_hessian(&body, Limits::default());
         let converted = hessian.and_then(|hessian| from_hessian(&hessian, &mut Vec::new()));
         assert_eq!(converted, Ok(()), "{name}");
@@ -151,7 +155,10 @@ fn every_recorded_value_converts_in_both_directions() {
 fn an_omitted_field_is_zero_and_not_its_initial_value() {
     // fastjson2 2.0.56 omits a zero even if the constructor sets another value.
     let empty = [tag::OBJECT, tag::OBJECT_END];
-    assert_eq!(read::<Query>(&framed(&empty)).page_size, 0);
+    assert_eq!(
+        decode_jsonb::<Query>(&with_length_prefix(&empty)).page_size,
+        0
+    );
 
     let generic = diwan_hessian::Value::map(None, []);
     assert_eq!(generic.to_typed(), Ok(Query::default()));
@@ -159,13 +166,13 @@ fn an_omitted_field_is_zero_and_not_its_initial_value() {
 
 #[test]
 fn a_dynamic_value_keeps_the_class_of_a_small_number() {
-    let sent = written(&vec![3_i16]);
+    let sent = encode_jsonb(&vec![3_i16]);
     let hessian = to_hessian(&sent, Limits::default()).unwrap();
     let value = decoder(&hessian, Limits::default()).value().unwrap();
 
     assert_eq!(value.items().next().unwrap().as_i64(), Some(3));
     assert_eq!(value.to_typed(), Ok(vec![3_i32]));
-    assert_eq!(written(&value), sent);
+    assert_eq!(encode_jsonb(&value), sent);
 }
 
 #[test]
@@ -174,16 +181,16 @@ fn limits_bound_the_depth_and_the_size() {
         depth_max: u32::MAX,
         elements_max: 100_000,
     };
-    let convert = |value: &[u8]| to_hessian(&framed(value), limits).unwrap_err();
+    let convert = |value: &[u8]| to_hessian(&with_length_prefix(value), limits).unwrap_err();
 
     assert_eq!(
         convert(&[tag::SHORT_ARRAY + 1; 50_000]),
         Error::TooDeep(DEPTH_MAX)
     );
-    let huge = [tag::ARRAY, tag::INT, 0x7f, 0xff, 0xff, 0xff];
-    assert_eq!(convert(&huge), Error::Truncated(10));
+    let huge_array = [tag::ARRAY, tag::INT, 0x7f, 0xff, 0xff, 0xff];
+    assert_eq!(convert(&huge_array), Error::Truncated(10));
     assert_eq!(
-        convert(&[&huge[..], &[0; 200_000]].concat()),
+        convert(&[&huge_array[..], &[0; 200_000]].concat()),
         Error::TooLarge
     );
 
@@ -204,7 +211,7 @@ fn corrupt_bodies_do_not_panic() {
     for seed in seeds.iter().cycle().take(10_000) {
         let mut value = seed[LENGTH_BYTES..].to_vec();
         mutate(&mut value, &mut random);
-        fuzz::fuzz_body(&framed(&value));
+        fuzz::fuzz_body(&with_length_prefix(&value));
     }
 }
 
@@ -248,6 +255,6 @@ proptest! {
             time: "13:05:06-03:30".parse().unwrap(),
             map: keys.into_iter().zip([Some(State::Paid), None, Some(State::New)]).collect(),
         };
-        prop_assert_eq!(read::<Scalars>(&written(&sent)), sent);
+        prop_assert_eq!(decode_jsonb::<Scalars>(&encode_jsonb(&sent)), sent);
     }
 }

@@ -9,16 +9,19 @@ use diwan_hessian::{
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, civil};
 
-use crate::json::time::{date_ms, from_handle, to_handle};
+use crate::json::time::{from_handle, parse_date_ms, to_handle};
 
 fn to_civil(local: &LocalDateTime) -> Option<civil::DateTime> {
     local.to_string().parse().ok()
 }
 
 /// Finds the offset of a local time. JSONB has only the zone.
-pub(super) fn in_zone(date_time: LocalDateTime, zone_id: String) -> Option<ZonedDateTime> {
-    let fixed = zone_id.trim_start_matches("GMT").trim_start_matches("UTC");
-    let offset = match fixed.parse() {
+pub(super) fn resolve_zone_offset(
+    date_time: LocalDateTime,
+    zone_id: String,
+) -> Option<ZonedDateTime> {
+    let fixed_offset = zone_id.trim_start_matches("GMT").trim_start_matches("UTC");
+    let offset = match fixed_offset.parse() {
         Ok(offset) => offset,
         Err(_) => {
             let zone = TimeZone::get(&zone_id).ok()?;
@@ -43,7 +46,7 @@ pub(super) fn local_time_at(instant: &Instant) -> Option<LocalDateTime> {
 }
 
 /// Converts a value to the declared class of the field or parameter that receives it.
-pub(super) fn adapt(class: &str, value: ValueRef<'_>) -> Option<Value<'static>> {
+pub(super) fn adapt_to_declared_class(class: &str, value: ValueRef<'_>) -> Option<Value<'static>> {
     let number = |name: &str| value.get(name)?.as_i64();
     let text = || match value.as_str() {
         Some(text) => Some(text.to_owned()),
@@ -59,7 +62,7 @@ pub(super) fn adapt(class: &str, value: ValueRef<'_>) -> Option<Value<'static>> 
             } else {
                 "1970-01-01T"
             };
-            return date_ms(&format!("{date}{text}")).map(Value::date_ms);
+            return parse_date_ms(&format!("{date}{text}")).map(Value::date_ms);
         }
         "java.sql.Timestamp" => {
             let local: civil::DateTime = text()?.parse().ok()?;

@@ -1,13 +1,17 @@
 //! Writes the definitions of the application's classes.
 
-use super::classes::{Shape, is_jdk_map};
-use super::mapping::{Definition, Role, RustTypes, VALUE, is_primitive, simple_name};
-use super::names::{Scope, derived_constant, derived_member, pascal_case, snake_case};
-use crate::types::initialisers::Initial;
-use crate::types::signature::Type;
+use super::classes::{RustShape, is_jdk_map};
+use super::mapping::{
+    DYNAMIC_VALUE_TYPE, Definition, DefinitionRole, RustTypes, is_primitive, simple_name,
+};
+use super::names::{
+    IdentifierScope, derived_constant_name, derived_member_name, pascal_case, snake_case,
+};
+use crate::types::initialisers::InitialValue;
+use crate::types::signature::JavaTypeRef;
 
 /// A type that gives a value another Java class. The upper-case words are placeholders.
-const NEWTYPE: &str = r#"
+const NEWTYPE_TEMPLATE: &str = r#"
 /// ABOUT
 #[derive(Clone, Debug, PartialEq)]
 pub struct NAME(pub INNER);
@@ -32,9 +36,9 @@ impl<'de, DECODING> hessian::Decode<'de> for NAME {
 "#;
 
 /// A field of a generated struct.
-struct Field {
+struct StructField {
     name: String,
-    rust: String,
+    rust_type: String,
     /// The content of its `hessian` attribute.
     attribute: Option<String>,
     /// The expression for the value that Java's constructor sets, if that is not zero or null.
@@ -49,24 +53,26 @@ fn format_generics(parameters: &[String]) -> String {
     }
 }
 
-fn has_word(rust: &str, word: &str) -> bool {
-    rust.split(['<', '>', ',', ' ']).any(|part| part == word)
+fn has_word(rust_type: &str, word: &str) -> bool {
+    rust_type
+        .split(['<', '>', ',', ' '])
+        .any(|part| part == word)
 }
 
 fn format_attributes(class: &str, traits: &str, options: &str) -> String {
     format!("\n#[derive({traits}, diwan::Hessian)]\n#[hessian(class = {class:?}{options})]\n")
 }
 
-/// Fills in [`NEWTYPE`]. A value is never searched for further placeholders.
+/// Fills in [`NEWTYPE_TEMPLATE`]. A value is never searched for further placeholders.
 fn format_newtype(name: &str, parameters: &[String], values: [(&str, String); 4]) -> String {
     let bounded = |bound: &str| {
         let bounded: Vec<String> = parameters
             .iter()
-            .map(|it| format!("{it}: {bound}"))
+            .map(|parameter| format!("{parameter}: {bound}"))
             .collect();
         bounded.join(", ")
     };
-    let own = [
+    let generic_values = [
         ("NAME", format!("{name}{}", format_generics(parameters))),
         ("PLAIN", format_generics(parameters)),
         ("ENCODING", bounded("hessian::Encode")),
@@ -77,27 +83,27 @@ fn format_newtype(name: &str, parameters: &[String], values: [(&str, String); 4]
     ];
 
     let mut text = String::new();
-    let mut rest = NEWTYPE;
+    let mut rest = NEWTYPE_TEMPLATE;
     while let Some(first) = rest.chars().next() {
-        let found = own
+        let matched_placeholder = generic_values
             .iter()
             .chain(&values)
             .find(|(placeholder, _)| rest.starts_with(placeholder));
-        match found {
+        match matched_placeholder {
             Some((_, value)) => text += value,
             None => text.push(first),
         }
-        rest = &rest[found.map_or(1, |(placeholder, _)| placeholder.len())..];
+        rest = &rest[matched_placeholder.map_or(1, |(placeholder, _)| placeholder.len())..];
     }
     text.replace("impl<>", "impl").replace("'de, >", "'de>")
 }
 
 /// Returns the variant of each constant of an enum.
-fn variants_of(constants: &[String]) -> Vec<String> {
-    let mut scope = Scope::new("Self");
+fn variant_names(constants: &[String]) -> Vec<String> {
+    let mut scope = IdentifierScope::new("Self");
     constants
         .iter()
-        .map(|java| scope.claim(pascal_case(java)))
+        .map(|java_name| scope.claim_unique_name(pascal_case(java_name)))
         .collect()
 }
 
@@ -105,63 +111,68 @@ impl RustTypes<'_> {
     /// Returns the definitions of all types that were used and that those use.
     pub(super) fn write_definitions(&mut self) -> String {
         let mut text = String::new();
-        let mut next = 0;
-        while let Some(definition) = self.definitions.get(next).cloned() {
-            text += &self.write(&definition);
-            next += 1;
+        let mut index = 0;
+        while let Some(definition) = self.definitions.get(index).cloned() {
+            text += &self.write_definition(&definition);
+            index += 1;
         }
         text
     }
 
-    fn write(&mut self, Definition { class, role, name }: &Definition) -> String {
+    fn write_definition(&mut self, Definition { class, role, name }: &Definition) -> String {
         match (
             role,
             self.classes.exact_shape(class),
             self.classes.shape(class),
         ) {
-            (Role::Wrapper, ..) => {
-                let about = format!(
+            (DefinitionRole::Wrapper, ..) => {
+                let doc_comment = format!(
                     "A parameter that Java declares as `{}`.",
                     class.escape_debug()
                 );
                 let values = [
-                    ("ABOUT", about),
+                    ("ABOUT", doc_comment),
                     ("INNER", "T".to_owned()),
                     ("CLASS", format!("{class:?}")),
                     ("BODY", "self.0.encode(encoder);".to_owned()),
                 ];
                 format_newtype(name, &["T".to_owned()], values)
             }
-            (Role::Exception, ..) => self.write_exception(class, name),
-            (Role::Choice, _, Shape::Choice(variants)) => self.write_choice(class, name, &variants),
-            (_, Shape::Constants, _) => self.write_constants(class, name),
-            (_, Shape::Collection(parent), _) => self.write_collection(class, name, &parent),
+            (DefinitionRole::Exception, ..) => self.write_exception(class, name),
+            (DefinitionRole::Choice, _, RustShape::Choice(variants)) => {
+                self.write_choice(class, name, &variants)
+            }
+            (_, RustShape::Constants, _) => self.write_constants(class, name),
+            (_, RustShape::Collection(parent), _) => self.write_collection(class, name, &parent),
             _ => {
-                let fields = self.fields(class, Scope::new("unused_types"));
+                let fields = self.struct_fields(class, IdentifierScope::new("unused_types"));
                 self.write_struct(class, name, fields, "")
             }
         }
     }
 
-    fn parameters(&mut self, class: &str) -> Vec<String> {
+    fn type_parameter_names(&mut self, class: &str) -> Vec<String> {
         let parameters = self
             .classes
             .get(class)
             .into_iter()
-            .flat_map(|it| &it.type_parameters);
+            .flat_map(|declaration| &declaration.type_parameters);
         parameters
-            .map(|parameter| self.variable(parameter))
+            .map(|parameter| self.type_variable_name(parameter))
             .collect()
     }
 
     fn write_constants(&self, class: &str, name: &str) -> String {
-        let constants = self.classes.get(class).map_or(&[][..], |it| &it.constants);
+        let constants = self
+            .classes
+            .get(class)
+            .map_or(&[][..], |declaration| &declaration.constants);
         let mut text = format_attributes(class, "Clone, Copy, Debug, PartialEq, Eq, Hash", "");
 
         text += &format!("pub enum {name} {{\n");
-        for (java, variant) in constants.iter().zip(variants_of(constants)) {
-            if derived_constant(&variant) != *java {
-                text += &format!("    #[hessian(rename = {java:?})]\n");
+        for (java_name, variant) in constants.iter().zip(variant_names(constants)) {
+            if derived_constant_name(&variant) != *java_name {
+                text += &format!("    #[hessian(rename = {java_name:?})]\n");
             }
             text += &format!("    {variant},\n");
         }
@@ -170,7 +181,7 @@ impl RustTypes<'_> {
 
     fn write_choice(&mut self, class: &str, name: &str, variants: &[String]) -> String {
         let parameters = self.choice_parameters(class, variants);
-        let parameters: Vec<Type> = parameters
+        let parameters: Vec<JavaTypeRef> = parameters
             .into_iter()
             .map(|(_, parameter)| parameter)
             .collect();
@@ -181,21 +192,24 @@ impl RustTypes<'_> {
             self.with_arguments(name.to_owned(), &parameters)
         );
 
-        let mut scope = Scope::new("Self Other");
+        let mut scope = IdentifierScope::new("Self Other");
         for variant in variants {
-            let rust = self.exact(&self.classes.as_subtype(variant, class));
-            text += &format!("    {}({rust}),\n", scope.claim(simple_name(variant)));
+            let rust_type = self.exact_type(&self.classes.as_subtype(variant, class));
+            text += &format!(
+                "    {}({rust_type}),\n",
+                scope.claim_unique_name(simple_name(variant))
+            );
         }
         text + &format!(
-            "    /// A class that was not in the jars.\n    #[hessian(other)]\n    Other({VALUE}),\n}}\n"
+            "    /// A class that was not in the jars.\n    #[hessian(other)]\n    Other({DYNAMIC_VALUE_TYPE}),\n}}\n"
         )
     }
 
-    fn write_collection(&mut self, class: &str, name: &str, parent: &Type) -> String {
-        let parameters = self.parameters(class);
-        let (inner, body) = if is_jdk_map(&parent.raw()) {
+    fn write_collection(&mut self, class: &str, name: &str, parent: &JavaTypeRef) -> String {
+        let parameters = self.type_parameter_names(class);
+        let (inner, body) = if is_jdk_map(&parent.raw_name()) {
             (
-                self.non_null(parent),
+                self.non_null_type(parent),
                 format!("self.0.encode_as(Some({class:?}), encoder);"),
             )
         } else {
@@ -203,7 +217,10 @@ impl RustTypes<'_> {
                 "encoder.list_begin(Some({class:?}), self.0.len());\n        \
                  self.0.iter().for_each(|item| encoder.value(item));\n        encoder.list_end();"
             );
-            (format!("Vec<{}>", self.item(&parent.argument(0))), body)
+            (
+                format!("Vec<{}>", self.item_type(&parent.argument(0))),
+                body,
+            )
         };
 
         let values = [
@@ -219,14 +236,14 @@ impl RustTypes<'_> {
     }
 
     fn write_exception(&mut self, class: &str, name: &str) -> String {
-        let message = Field {
+        let message = StructField {
             name: "detail_message".to_owned(),
-            rust: "Option<String>".to_owned(),
+            rust_type: "Option<String>".to_owned(),
             attribute: Some("message".to_owned()),
             initial: None,
         };
         let mut fields = vec![message];
-        fields.extend(self.fields(class, Scope::new("detail_message")));
+        fields.extend(self.struct_fields(class, IdentifierScope::new("detail_message")));
 
         self.write_struct(class, name, fields, ", throwable")
             + &format!(
@@ -240,26 +257,26 @@ impl RustTypes<'_> {
         &mut self,
         class: &str,
         name: &str,
-        mut fields: Vec<Field>,
+        mut fields: Vec<StructField>,
         options: &str,
     ) -> String {
-        let parameters = self.parameters(class);
+        let parameters = self.type_parameter_names(class);
         let generics = format_generics(&parameters);
 
         // Rust rejects a type parameter that no field uses, or only a field of the same type.
         let is_used = |parameter: &&String| {
-            fields
-                .iter()
-                .any(|it| has_word(&it.rust, parameter) && !has_word(&it.rust, name))
+            fields.iter().any(|item| {
+                has_word(&item.rust_type, parameter) && !has_word(&item.rust_type, name)
+            })
         };
         let unused: String = parameters
             .iter()
-            .filter(|it| !is_used(it))
-            .map(|it| format!("{it},"))
+            .filter(|item| !is_used(item))
+            .map(|item| format!("{item},"))
             .collect();
-        fields.extend((!unused.is_empty()).then(|| Field {
+        fields.extend((!unused.is_empty()).then(|| StructField {
             name: "unused_types".to_owned(),
-            rust: format!("std::marker::PhantomData<({unused})>"),
+            rust_type: format!("std::marker::PhantomData<({unused})>"),
             attribute: Some("skip".to_owned()),
             initial: None,
         }));
@@ -280,7 +297,7 @@ impl RustTypes<'_> {
             if let Some(attribute) = &field.attribute {
                 text += &format!("    #[hessian({attribute})]\n");
             }
-            text += &format!("    pub {}: {},\n", field.name, field.rust);
+            text += &format!("    pub {}: {},\n", field.name, field.rust_type);
         }
         text += "}\n";
         if derives_default {
@@ -298,37 +315,43 @@ impl RustTypes<'_> {
     }
 
     /// Returns the fields of a class, including those that it inherits.
-    fn fields(&mut self, class: &str, mut scope: Scope) -> Vec<Field> {
+    fn struct_fields(&mut self, class: &str, mut scope: IdentifierScope) -> Vec<StructField> {
         let mut fields = Vec::new();
-        for (java, declared) in self.classes.fields(class) {
-            if !java.is_ascii() {
+        for (java_name, declared) in self.classes.fields(class) {
+            if !java_name.is_ascii() {
                 self.warnings.insert(format!(
-                    "{class}.{java} is left out, because its name is not ASCII"
+                    "{class}.{java_name} is left out, because its name is not ASCII"
                 ));
                 continue;
             }
 
-            let name = scope.claim(snake_case(java));
-            fields.push(Field {
-                attribute: (derived_member(&name) != java).then(|| format!("rename = {java:?}")),
+            let name = scope.claim_unique_name(snake_case(java_name));
+            fields.push(StructField {
+                attribute: (derived_member_name(&name) != java_name)
+                    .then(|| format!("rename = {java_name:?}")),
                 name,
-                rust: self.nullable(&declared),
-                initial: self.initial_value(class, java, &declared),
+                rust_type: self.nullable_type(&declared),
+                initial: self.initial_value(class, java_name, &declared),
             });
         }
         fields
     }
 
-    fn initial_value(&mut self, class: &str, field: &str, declared: &Type) -> Option<String> {
-        let lineage = self.classes.lineage(Type::class(class));
+    fn initial_value(
+        &mut self,
+        class: &str,
+        field: &str,
+        declared: &JavaTypeRef,
+    ) -> Option<String> {
+        let lineage = self.classes.lineage(JavaTypeRef::class(class));
         let initial = lineage
             .iter()
-            .find_map(|it| it.declaration?.initial_values.get(field))?;
-        if *initial == Initial::Null {
+            .find_map(|ancestor| ancestor.declaration?.initial_values.get(field))?;
+        if *initial == InitialValue::Null {
             return None;
         }
 
-        let Some(value) = self.expression(initial, declared) else {
+        let Some(value) = self.initial_value_expression(initial, declared) else {
             let warning = format!(
                 "{class}.{field} is zero or None by default, because Java computes its initial value"
             );
@@ -342,21 +365,29 @@ impl RustTypes<'_> {
         }
     }
 
-    fn expression(&mut self, initial: &Initial, declared: &Type) -> Option<String> {
-        let rust = self.non_null(declared);
+    fn initial_value_expression(
+        &mut self,
+        initial: &InitialValue,
+        declared: &JavaTypeRef,
+    ) -> Option<String> {
+        let rust_type = self.non_null_type(declared);
         let is_collection = ["Vec<", "hessian::Ordered"]
             .iter()
-            .any(|kind| rust.starts_with(kind));
+            .any(|kind| rust_type.starts_with(kind));
 
-        Some(match (initial, &*rust) {
-            (Initial::Integer(number), "bool") => (*number != 0).to_string(),
-            (Initial::Integer(number), "char") => format!("{:?}", char::from_u32(*number as u32)?),
-            (Initial::Integer(number), "i8" | "i16" | "i32" | "i64") => number.to_string(),
-            (Initial::Real(number), "f32") if number.is_finite() => format!("{:?}", *number as f32),
-            (Initial::Real(number), "f64") if number.is_finite() => format!("{number:?}"),
-            (Initial::Text(text), "String") => format!("{text:?}.to_owned()"),
-            (Initial::EmptyCollection, _) if is_collection => "Default::default()".to_owned(),
-            (Initial::Static(class, name), _) if *class == declared.raw() => {
+        Some(match (initial, &*rust_type) {
+            (InitialValue::Integer(number), "bool") => (*number != 0).to_string(),
+            (InitialValue::Integer(number), "char") => {
+                format!("{:?}", char::from_u32(*number as u32)?)
+            }
+            (InitialValue::Integer(number), "i8" | "i16" | "i32" | "i64") => number.to_string(),
+            (InitialValue::Real(number), "f32") if number.is_finite() => {
+                format!("{:?}", *number as f32)
+            }
+            (InitialValue::Real(number), "f64") if number.is_finite() => format!("{number:?}"),
+            (InitialValue::Text(text), "String") => format!("{text:?}.to_owned()"),
+            (InitialValue::EmptyCollection, _) if is_collection => "Default::default()".to_owned(),
+            (InitialValue::Static(class, name), _) if *class == declared.raw_name() => {
                 match (&**class, &**name) {
                     ("java.lang.Boolean", "TRUE" | "FALSE") => name.to_lowercase(),
                     ("java.math.BigDecimal" | "java.math.BigInteger", "ZERO") => {
@@ -365,7 +396,7 @@ impl RustTypes<'_> {
                     _ => {
                         let constants = &self.classes.get(class)?.constants;
                         let index = constants.iter().position(|constant| constant == name)?;
-                        format!("{rust}::{}", variants_of(constants)[index])
+                        format!("{rust_type}::{}", variant_names(constants)[index])
                     }
                 }
             }

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use diwan_hessian::{array_of, element_of};
 
-use super::classes::{Classes, Shape, is_jdk_collection, is_jdk_map};
-use super::names::{Scope, pascal_case};
-use crate::types::signature::{OBJECT, Type};
+use super::classes::{ClassHierarchy, RustShape, is_jdk_collection, is_jdk_map};
+use super::names::{IdentifierScope, pascal_case};
+use crate::types::signature::{JavaTypeRef, OBJECT};
 
 const PRIMITIVES: [(&str, &str, &str); 8] = [
     ("boolean", "java.lang.Boolean", "bool"),
@@ -19,26 +19,26 @@ const PRIMITIVES: [(&str, &str, &str); 8] = [
     ("char", "java.lang.Character", "char"),
 ];
 /// The JDK's classes that `diwan::hessian` has under the same name.
-const SAME_NAME: &str = "java.math.BigDecimal java.math.BigInteger java.util.Date java.util.Locale java.time.Duration \
+const SAME_NAME_CLASSES: &str = "java.math.BigDecimal java.math.BigInteger java.util.Date java.util.Locale java.time.Duration \
     java.time.Instant java.time.LocalDate java.time.LocalDateTime java.time.LocalTime java.time.MonthDay \
     java.time.OffsetDateTime java.time.OffsetTime java.time.Period java.time.Year java.time.YearMonth java.time.ZoneId \
     java.time.ZoneOffset java.time.ZonedDateTime";
 /// Declared types that admit values of any class, so that a dynamic value needs no warning.
-const ANY_CLASS: [&str; 3] = [OBJECT, "java.io.Serializable", "java.lang.Comparable"];
+const UNRESTRICTED_CLASSES: [&str; 3] = [OBJECT, "java.io.Serializable", "java.lang.Comparable"];
 /// Names that the generated code uses for other purposes.
-const RESERVED: &str =
+const RESERVED_NAMES: &str =
     "Box Clone Debug Default Err Hessian None Ok Option Result S Self Send Some String Sync T Vec";
-pub(super) const VALUE: &str = "hessian::Value<'static>";
+pub(super) const DYNAMIC_VALUE_TYPE: &str = "hessian::Value<'static>";
 
 /// A Rust type without `Option`.
-struct Mapped {
+struct MappedType {
     rust: String,
     /// The Java type that the Rust type puts into a signature.
     java: String,
 }
 
-fn mapped(rust: impl Into<String>, java: &str) -> Mapped {
-    Mapped {
+fn mapped_type(rust: impl Into<String>, java: &str) -> MappedType {
+    MappedType {
         rust: rust.into(),
         java: java.to_owned(),
     }
@@ -46,7 +46,7 @@ fn mapped(rust: impl Into<String>, java: &str) -> Mapped {
 
 /// The purpose of a generated type.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum DefinitionRole {
     /// The values of exactly one class.
     Exact,
     /// The values of a class and its subclasses.
@@ -60,13 +60,13 @@ pub(super) enum Role {
 #[derive(Clone)]
 pub(super) struct Definition {
     pub(super) class: String,
-    pub(super) role: Role,
+    pub(super) role: DefinitionRole,
     pub(super) name: String,
 }
 
 pub(super) struct RustTypes<'a> {
-    pub(super) classes: Classes<'a>,
-    scope: Scope,
+    pub(super) classes: ClassHierarchy<'a>,
+    scope: IdentifierScope,
     /// The types to define, in the order of their first use.
     pub(super) definitions: Vec<Definition>,
     /// The Rust name of each type variable.
@@ -76,10 +76,10 @@ pub(super) struct RustTypes<'a> {
 }
 
 impl<'a> RustTypes<'a> {
-    pub(super) fn new(classes: Classes<'a>) -> Self {
+    pub(super) fn new(classes: ClassHierarchy<'a>) -> Self {
         Self {
             classes,
-            scope: Scope::new(RESERVED),
+            scope: IdentifierScope::new(RESERVED_NAMES),
             definitions: Vec::new(),
             variables: BTreeMap::from([("T".to_owned(), "T".to_owned())]),
             linked: BTreeMap::new(),
@@ -89,27 +89,27 @@ impl<'a> RustTypes<'a> {
 
     /// Returns the name of a service's trait, and reserves the names that its macro generates.
     pub(super) fn claim_service(&mut self, interface: &str) -> String {
-        let name = self.scope.claim(simple_name(interface));
+        let name = self.scope.claim_unique_name(simple_name(interface));
         for suffix in ["Server", "Client", "Methods"] {
-            self.scope.claim(format!("{name}{suffix}"));
+            self.scope.claim_unique_name(format!("{name}{suffix}"));
         }
         name
     }
 
-    pub(super) fn define(&mut self, class: &str, role: Role) -> String {
-        let is_same = |known: &&Definition| known.class == class && known.role == role;
-        if let Some(known) = self.definitions.iter().find(is_same) {
-            return known.name.clone();
+    pub(super) fn define_type(&mut self, class: &str, role: DefinitionRole) -> String {
+        let is_same = |existing: &&Definition| existing.class == class && existing.role == role;
+        if let Some(existing) = self.definitions.iter().find(is_same) {
+            return existing.name.clone();
         }
 
         let name = simple_name(class);
         let prefix = match role {
-            Role::Wrapper => "As",
-            Role::Choice => "Any",
-            _ if RESERVED.split(' ').any(|reserved| reserved == name) => "Java",
+            DefinitionRole::Wrapper => "As",
+            DefinitionRole::Choice => "Any",
+            _ if RESERVED_NAMES.split(' ').any(|reserved| reserved == name) => "Java",
             _ => "",
         };
-        let name = self.scope.claim(format!("{prefix}{name}"));
+        let name = self.scope.claim_unique_name(format!("{prefix}{name}"));
         self.definitions.push(Definition {
             class: class.to_owned(),
             role,
@@ -119,8 +119,8 @@ impl<'a> RustTypes<'a> {
     }
 
     /// Returns the name of a type variable, which hides no generated type.
-    pub(super) fn variable(&mut self, java: &str) -> String {
-        let claim = || self.scope.claim(pascal_case(java));
+    pub(super) fn type_variable_name(&mut self, java: &str) -> String {
+        let claim = || self.scope.claim_unique_name(pascal_case(java));
         self.variables
             .entry(java.to_owned())
             .or_insert_with(claim)
@@ -128,41 +128,52 @@ impl<'a> RustTypes<'a> {
     }
 
     /// Returns the type parameters of a class that its choice has, with their positions.
-    pub(super) fn choice_parameters(&self, class: &str, variants: &[String]) -> Vec<(usize, Type)> {
-        let variants: Vec<Type> = variants
+    pub(super) fn choice_parameters(
+        &self,
+        class: &str,
+        variants: &[String],
+    ) -> Vec<(usize, JavaTypeRef)> {
+        let variants: Vec<JavaTypeRef> = variants
             .iter()
-            .map(|it| self.classes.as_subtype(it, class))
+            .map(|candidate| self.classes.as_subtype(candidate, class))
             .collect();
-        let is_used =
-            |parameter: &Type| variants.iter().any(|it| it.arguments().contains(parameter));
+        let is_used = |parameter: &JavaTypeRef| {
+            variants
+                .iter()
+                .any(|candidate| candidate.arguments().contains(parameter))
+        };
 
         let parameters = self.classes.generic_type(class).arguments().to_vec();
         parameters
             .into_iter()
             .enumerate()
-            .filter(|(_, it)| is_used(it))
+            .filter(|(_, candidate)| is_used(candidate))
             .collect()
     }
 
-    pub(super) fn with_arguments(&mut self, name: String, arguments: &[Type]) -> String {
+    pub(super) fn with_arguments(&mut self, name: String, arguments: &[JavaTypeRef]) -> String {
         if arguments.is_empty() {
             return name;
         }
-        let arguments: Vec<String> = arguments.iter().map(|it| self.map(it).rust).collect();
+        let arguments: Vec<String> = arguments
+            .iter()
+            .map(|argument| self.map_type(argument).rust)
+            .collect();
         format!("{name}<{}>", arguments.join(", "))
     }
 
     /// Returns the type of the values whose class is exactly that of `declared`.
-    pub(super) fn exact(&mut self, declared: &Type) -> String {
-        let class = declared.raw();
+    pub(super) fn exact_type(&mut self, declared: &JavaTypeRef) -> String {
+        let class = declared.raw_name();
         let count = self.classes.generic_type(&class).arguments().len();
-        let arguments: Vec<Type> = (0..count).map(|index| declared.argument(index)).collect();
-        let name = self.define(&class, Role::Exact);
+        let arguments: Vec<JavaTypeRef> =
+            (0..count).map(|index| declared.argument(index)).collect();
+        let name = self.define_type(&class, DefinitionRole::Exact);
         let rust = self.with_arguments(name, &arguments);
 
         let is_linked = self.linked.entry(class.clone());
         match (
-            *is_linked.or_insert_with(|| self.classes.is_linked(&class)),
+            *is_linked.or_insert_with(|| self.classes.is_on_direct_cycle(&class)),
             count,
         ) {
             (false, _) => rust,
@@ -173,44 +184,49 @@ impl<'a> RustTypes<'a> {
     }
 
     /// Returns the type of a JDK collection's items or values, which may be null.
-    pub(super) fn item(&mut self, declared: &Type) -> String {
-        match self.nullable(declared) {
-            item if item == format!("Option<{VALUE}>") => VALUE.to_owned(),
+    pub(super) fn item_type(&mut self, declared: &JavaTypeRef) -> String {
+        match self.nullable_type(declared) {
+            item if item == format!("Option<{DYNAMIC_VALUE_TYPE}>") => {
+                DYNAMIC_VALUE_TYPE.to_owned()
+            }
             item => item,
         }
     }
 
-    fn map_jdk(&mut self, declared: &Type, class: &str) -> Option<Mapped> {
-        let is_this =
+    fn map_jdk_type(&mut self, declared: &JavaTypeRef, class: &str) -> Option<MappedType> {
+        let matches_class =
             |(primitive, boxed, _): &&(&str, &str, &str)| [*primitive, *boxed].contains(&class);
-        if let Some((.., rust)) = PRIMITIVES.iter().find(is_this) {
-            return Some(mapped(*rust, class));
+        if let Some((.., rust)) = PRIMITIVES.iter().find(matches_class) {
+            return Some(mapped_type(*rust, class));
         }
 
         Some(match class {
             "java.lang.String" | "java.lang.CharSequence" | "[C" => {
-                mapped("String", "java.lang.String")
+                mapped_type("String", "java.lang.String")
             }
-            "java.lang.Void" => mapped("()", class),
-            "[B" => mapped("hessian::Bytes", class),
+            "java.lang.Void" => mapped_type("()", class),
+            "[B" => mapped_type("hessian::Bytes", class),
             "java.sql.Timestamp" | "java.sql.Date" | "java.sql.Time" => {
-                mapped(format!("hessian::Sql{}", simple_name(class)), class)
+                mapped_type(format!("hessian::Sql{}", simple_name(class)), class)
             }
-            _ if SAME_NAME.split_whitespace().any(|known| known == class) => {
-                mapped(format!("hessian::{}", simple_name(class)), class)
+            _ if SAME_NAME_CLASSES
+                .split_whitespace()
+                .any(|name| name == class) =>
+            {
+                mapped_type(format!("hessian::{}", simple_name(class)), class)
             }
             _ if is_jdk_collection(class) => {
-                let item = self.item(&declared.argument(0));
+                let item = self.item_type(&declared.argument(0));
                 if class.ends_with("Set") {
-                    mapped(format!("hessian::OrderedSet<{item}>"), "java.util.Set")
+                    mapped_type(format!("hessian::OrderedSet<{item}>"), "java.util.Set")
                 } else {
-                    mapped(format!("Vec<{item}>"), "java.util.List")
+                    mapped_type(format!("Vec<{item}>"), "java.util.List")
                 }
             }
             _ if is_jdk_map(class) => {
-                let key = self.map(&declared.argument(0)).rust;
-                let value = self.item(&declared.argument(1));
-                mapped(
+                let key = self.map_type(&declared.argument(0)).rust;
+                let value = self.item_type(&declared.argument(1));
+                mapped_type(
                     format!("hessian::OrderedMap<{key}, {value}>"),
                     "java.util.Map",
                 )
@@ -219,54 +235,56 @@ impl<'a> RustTypes<'a> {
         })
     }
 
-    fn map(&mut self, declared: &Type) -> Mapped {
-        let class = declared.raw();
-        if let Some(mapped) = self.map_jdk(declared, &class) {
+    fn map_type(&mut self, declared: &JavaTypeRef) -> MappedType {
+        let class = declared.raw_name();
+        if let Some(mapped) = self.map_jdk_type(declared, &class) {
             return mapped;
         }
 
         match declared {
-            Type::Variable(name) => return mapped(self.variable(name), OBJECT),
-            Type::Array(element) => {
-                let item = self.item(element);
+            JavaTypeRef::Variable(name) => {
+                return mapped_type(self.type_variable_name(name), OBJECT);
+            }
+            JavaTypeRef::Array(element) => {
+                let item = self.item_type(element);
                 // The class of a generic array is not known, so Java builds it from a list.
                 if has_variable(element) {
-                    return mapped(format!("Vec<{item}>"), "java.util.List");
+                    return mapped_type(format!("Vec<{item}>"), "java.util.List");
                 }
-                let java = array_of(&self.map(element).java);
-                return mapped(format!("hessian::JavaArray<{item}>"), &java);
+                let java = array_of(&self.map_type(element).java);
+                return mapped_type(format!("hessian::JavaArray<{item}>"), &java);
             }
-            Type::Class(..) => {}
+            JavaTypeRef::Class(..) => {}
         }
 
         match self.classes.shape(&class) {
-            Shape::Choice(variants) => {
+            RustShape::Choice(variants) => {
                 let parameters = self.choice_parameters(&class, &variants);
-                let arguments: Vec<Type> = parameters
+                let arguments: Vec<JavaTypeRef> = parameters
                     .iter()
-                    .map(|it| declared.argument(it.0))
+                    .map(|parameter| declared.argument(parameter.0))
                     .collect();
-                let name = self.define(&class, Role::Choice);
-                mapped(self.with_arguments(name, &arguments), &class)
+                let name = self.define_type(&class, DefinitionRole::Choice);
+                mapped_type(self.with_arguments(name, &arguments), &class)
             }
-            Shape::Dynamic(reason) => {
-                if !ANY_CLASS.contains(&&*class) {
+            RustShape::Dynamic(reason) => {
+                if !UNRESTRICTED_CLASSES.contains(&&*class) {
                     self.warnings
                         .insert(format!("{class} is a dynamic Value, because {reason}"));
                 }
-                mapped(VALUE, OBJECT)
+                mapped_type(DYNAMIC_VALUE_TYPE, OBJECT)
             }
-            _ => mapped(self.exact(declared), &class),
+            _ => mapped_type(self.exact_type(declared), &class),
         }
     }
 
-    pub(super) fn non_null(&mut self, declared: &Type) -> String {
-        self.map(declared).rust
+    pub(super) fn non_null_type(&mut self, declared: &JavaTypeRef) -> String {
+        self.map_type(declared).rust
     }
 
     /// Returns the type of a result or a field, in which a reference may be null.
-    pub(super) fn nullable(&mut self, declared: &Type) -> String {
-        let rust = self.map(declared).rust;
+    pub(super) fn nullable_type(&mut self, declared: &JavaTypeRef) -> String {
+        let rust = self.map_type(declared).rust;
         if is_primitive(declared) {
             rust
         } else {
@@ -275,32 +293,40 @@ impl<'a> RustTypes<'a> {
     }
 
     /// Returns the type of a parameter. A Java provider finds the method only by its exact types.
-    pub(super) fn parameter(&mut self, declared: &Type, erased: &str) -> String {
-        let rust = self.nullable(declared);
-        if self.map(declared).java == erased {
+    pub(super) fn parameter_type(&mut self, declared: &JavaTypeRef, erased: &str) -> String {
+        let rust = self.nullable_type(declared);
+        if self.map_type(declared).java == erased {
             rust
         } else {
-            format!("{}<{rust}>", self.define(erased, Role::Wrapper))
+            format!(
+                "{}<{rust}>",
+                self.define_type(erased, DefinitionRole::Wrapper)
+            )
         }
     }
 
-    pub(super) fn stream(&mut self, item: &Type) -> String {
-        format!("diwan::rpc::Streaming<{}>", self.nullable(item))
+    pub(super) fn stream_type(&mut self, item: &JavaTypeRef) -> String {
+        format!("diwan::rpc::Streaming<{}>", self.nullable_type(item))
     }
 
     /// Returns the error type of a method that declares `exceptions`.
-    pub(super) fn exception(&mut self, exceptions: &[String]) -> String {
+    pub(super) fn exception_type(&mut self, exceptions: &[String]) -> String {
         for exception in exceptions {
-            let root = self.classes.lineage(Type::class(exception)).pop();
+            let root = self.classes.lineage(JavaTypeRef::class(exception)).pop();
             self.warn_if_missing(
-                &root.map(|it| it.declared.raw()).unwrap_or_default(),
+                &root
+                    .map(|supertype| supertype.declared.raw_name())
+                    .unwrap_or_default(),
                 "fields",
             );
         }
 
         match exceptions {
-            [only] if self.classes.get(only).is_some() && !self.classes.has_subtypes(only) => {
-                self.define(only, Role::Exception)
+            [only_exception]
+                if self.classes.get(only_exception).is_some()
+                    && !self.classes.has_subtypes(only_exception) =>
+            {
+                self.define_type(only_exception, DefinitionRole::Exception)
             }
             _ => "hessian::Throwable".to_owned(),
         }
@@ -308,7 +334,7 @@ impl<'a> RustTypes<'a> {
 
     /// Reports that the `members` of a class are left out, if it is in neither the jars nor the JDK.
     pub(super) fn warn_if_missing(&mut self, class: &str, members: &str) {
-        if self.classes.get(class).is_none() && !super::classes::is_of_jdk(class) {
+        if self.classes.get(class).is_none() && !super::classes::is_jdk_class(class) {
             let warning =
                 format!("the {members} of {class} are left out, because it is not in the jars");
             self.warnings.insert(warning);
@@ -316,16 +342,16 @@ impl<'a> RustTypes<'a> {
     }
 }
 
-pub(super) fn is_primitive(declared: &Type) -> bool {
+pub(super) fn is_primitive(declared: &JavaTypeRef) -> bool {
     PRIMITIVES
         .iter()
-        .any(|(primitive, ..)| *primitive == declared.raw())
+        .any(|(primitive, ..)| *primitive == declared.raw_name())
 }
 
-fn has_variable(declared: &Type) -> bool {
+fn has_variable(declared: &JavaTypeRef) -> bool {
     match declared {
-        Type::Array(element) => has_variable(element),
-        _ => matches!(declared, Type::Variable(_)),
+        JavaTypeRef::Array(element) => has_variable(element),
+        _ => matches!(declared, JavaTypeRef::Variable(_)),
     }
 }
 

@@ -8,14 +8,14 @@ mod names;
 
 use std::collections::BTreeMap;
 
-use crate::types::class::Declaration;
+use crate::types::class::ClassDeclaration;
 use crate::types::{JarError, jar};
-use classes::Classes;
+use classes::ClassHierarchy;
 use mapping::RustTypes;
 
 /// The result of [`Generator::generate`].
 #[derive(Debug)]
-pub struct Generated {
+pub struct GeneratedCode {
     pub code: String,
     /// The classes, methods and fields that the code lacks or represents only as dynamic values.
     pub warnings: Vec<String>,
@@ -32,40 +32,40 @@ pub struct GenerateError {
 /// The classes of an application's jars.
 #[derive(Debug, Default)]
 pub struct Generator {
-    classes: BTreeMap<String, Declaration>,
+    classes: BTreeMap<String, ClassDeclaration>,
 }
 
 impl Generator {
     /// Adds the classes of a jar and of the jars within it. The first class of a name wins.
     pub fn add_jar(&mut self, jar: &[u8]) -> Result<(), JarError> {
-        jar::classes(jar, &mut |class| {
+        jar::for_each_class(jar, &mut |class| {
             self.classes.entry(class.name.clone()).or_insert(class);
         })
     }
 
     /// Returns the source code for an interface, which is published with `version`.
-    pub fn generate(&self, interface: &str, version: &str) -> Result<Generated, GenerateError> {
+    pub fn generate(&self, interface: &str, version: &str) -> Result<GeneratedCode, GenerateError> {
         if !self
             .classes
             .get(interface)
             .is_some_and(|class| class.is_interface)
         {
-            return Err(self.missing(interface));
+            return Err(self.missing_interface_error(interface));
         }
 
-        let mut types = RustTypes::new(Classes::new(&self.classes));
+        let mut types = RustTypes::new(ClassHierarchy::new(&self.classes));
         let name = types.claim_service(interface);
-        let methods = methods::write_all(interface, &mut types);
+        let methods = methods::write_interface_methods(interface, &mut types);
         let definitions = types.write_definitions();
 
         let warnings = types
             .warnings
             .iter()
-            .map(|it| it.replace(char::is_control, "?"));
+            .map(|warning| warning.replace(char::is_control, "?"));
         let warnings: Vec<String> = warnings.collect();
         let notes: String = warnings
             .iter()
-            .map(|it| format!("// Warning: {it}.\n"))
+            .map(|warning| format!("// Warning: {warning}.\n"))
             .collect();
         let has_hessian = methods.contains("hessian::") || definitions.contains("hessian::");
         let import = if has_hessian {
@@ -80,22 +80,22 @@ impl Generator {
              pub trait {name} {{\n{methods}}}\n{definitions}",
             interface.escape_debug()
         );
-        Ok(Generated { code, warnings })
+        Ok(GeneratedCode { code, warnings })
     }
 
-    fn missing(&self, name: &str) -> GenerateError {
-        let simple = name.rsplit('.').next().unwrap_or_default().to_lowercase();
+    fn missing_interface_error(&self, name: &str) -> GenerateError {
+        let simple_name = name.rsplit('.').next().unwrap_or_default().to_lowercase();
         let interfaces = self
             .classes
             .values()
             .filter(|class| class.is_interface && !class.methods.is_empty());
         let (similar, others): (Vec<&str>, Vec<&str>) = interfaces
             .map(|class| class.name.as_str())
-            .partition(|name| name.to_lowercase().contains(&simple));
-        let shown = if similar.is_empty() { others } else { similar };
-        let hint = match &shown[..shown.len().min(10)] {
+            .partition(|name| name.to_lowercase().contains(&simple_name));
+        let suggestions = if similar.is_empty() { others } else { similar };
+        let hint = match &suggestions[..suggestions.len().min(10)] {
             [] => "it has no interface at all".to_owned(),
-            some => format!("it has {}", some.join(", ")),
+            names => format!("it has {}", names.join(", ")),
         };
         GenerateError {
             name: name.to_owned(),

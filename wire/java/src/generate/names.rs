@@ -7,12 +7,12 @@ const KEYWORDS: &str = "as async await become box crate dyn fn gen impl in let l
     else enum extern false final for if return static true try while";
 
 /// Splits `orderID2Text` or `DARK_RED` into lower-case words.
-fn words(name: &str) -> Vec<String> {
+fn split_words(name: &str) -> Vec<String> {
     let letters: Vec<char> = name.chars().collect();
     let mut words = vec![String::new()];
-    for (at, letter) in letters.iter().enumerate() {
-        let follows_lower = at > 0 && !letters[at - 1].is_ascii_uppercase();
-        let precedes_lower = letters.get(at + 1).is_some_and(char::is_ascii_lowercase);
+    for (index, letter) in letters.iter().enumerate() {
+        let follows_lower = index > 0 && !letters[index - 1].is_ascii_uppercase();
+        let precedes_lower = letters.get(index + 1).is_some_and(char::is_ascii_lowercase);
         if !letter.is_ascii_alphanumeric()
             || letter.is_ascii_uppercase() && (follows_lower || precedes_lower)
         {
@@ -32,7 +32,7 @@ fn words(name: &str) -> Vec<String> {
     words
 }
 
-fn capitalized(word: &str) -> String {
+fn capitalize(word: &str) -> String {
     let mut letters = word.chars();
     letters
         .next()
@@ -43,26 +43,29 @@ fn capitalized(word: &str) -> String {
 }
 
 pub(super) fn snake_case(name: &str) -> String {
-    let name = words(name).join("_");
+    let name = split_words(name).join("_");
     let is_keyword = KEYWORDS.split_whitespace().any(|keyword| keyword == name);
     if is_keyword { name + "_" } else { name }
 }
 
 pub(super) fn pascal_case(name: &str) -> String {
-    words(name).iter().map(|word| capitalized(word)).collect()
+    split_words(name)
+        .iter()
+        .map(|word| capitalize(word))
+        .collect()
 }
 
 /// Returns the Java name that the macros derive from a field or a method.
-pub(super) fn derived_member(snake: &str) -> String {
+pub(super) fn derived_member_name(snake: &str) -> String {
     let (first, rest) = snake.split_once('_').unwrap_or((snake, ""));
-    first.to_owned() + &rest.split('_').map(capitalized).collect::<String>()
+    first.to_owned() + &rest.split('_').map(capitalize).collect::<String>()
 }
 
 /// Returns the Java name that the macro derives from an enum's variant.
-pub(super) fn derived_constant(pascal: &str) -> String {
-    let letters = pascal.char_indices().flat_map(|(at, letter)| {
+pub(super) fn derived_constant_name(pascal: &str) -> String {
+    let letters = pascal.char_indices().flat_map(|(index, letter)| {
         [
-            (at > 0 && letter.is_uppercase()).then_some('_'),
+            (index > 0 && letter.is_uppercase()).then_some('_'),
             Some(letter),
         ]
     });
@@ -70,23 +73,23 @@ pub(super) fn derived_constant(pascal: &str) -> String {
 }
 
 /// The identifiers of one scope.
-pub(super) struct Scope(BTreeSet<String>);
+pub(super) struct IdentifierScope(BTreeSet<String>);
 
-impl Scope {
+impl IdentifierScope {
     /// Creates a scope in which the space-separated names are taken.
     pub(super) fn new(reserved: &str) -> Self {
         Self(reserved.split_whitespace().map(str::to_owned).collect())
     }
 
-    /// Returns `wanted`, with a number if it is taken.
-    pub(super) fn claim(&mut self, wanted: String) -> String {
-        let numbered = (2..).map(|number| format!("{wanted}{number}"));
-        let free = std::iter::once(wanted.clone())
+    /// Returns `preferred`, with a number if it is taken.
+    pub(super) fn claim_unique_name(&mut self, preferred: String) -> String {
+        let numbered = (2..).map(|number| format!("{preferred}{number}"));
+        let unused_name = std::iter::once(preferred.clone())
             .chain(numbered)
             .find(|name| !self.0.contains(name));
-        let free = free.unwrap_or(wanted);
-        self.0.insert(free.clone());
-        free
+        let unused_name = unused_name.unwrap_or(preferred);
+        self.0.insert(unused_name.clone());
+        unused_name
     }
 }
 
@@ -107,7 +110,10 @@ mod tests {
             assert_eq!((&*snake_case(java), &*pascal_case(java)), (snake, pascal));
         }
         assert_eq!(
-            (derived_member("type_"), derived_constant("DarkRed")),
+            (
+                derived_member_name("type_"),
+                derived_constant_name("DarkRed")
+            ),
             ("type".into(), "DARK_RED".into())
         );
     }

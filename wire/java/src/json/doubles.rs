@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
 
-use super::markers::marker_in;
+use super::markers::find_marker;
 
 /// Maximum number of fields that are tried separately. Further fields follow the last one.
 const FIELDS_MAX: usize = 5;
@@ -31,28 +31,36 @@ pub fn alternatives_with_doubles(arguments: Vec<Json>) -> impl Iterator<Item = V
 fn replace_decimals(arguments: &[Json], is_double: &mut dyn FnMut(&str) -> bool) -> Vec<Json> {
     let replace = |argument: &Json| match argument.get("$decimal") {
         Some(_) => argument.clone(),
-        None => with_doubles("", argument, is_double),
+        None => replace_decimals_in_field("", argument, is_double),
     };
     arguments.iter().map(replace).collect()
 }
 
 /// Replaces each `$decimal` by a double if that changes only its notation, as from 19.90 to 19.9.
 /// `is_double` selects the numbers by the name of their field.
-fn with_doubles(name: &str, json: &Json, is_double: &mut dyn FnMut(&str) -> bool) -> Json {
+fn replace_decimals_in_field(
+    name: &str,
+    json: &Json,
+    is_double: &mut dyn FnMut(&str) -> bool,
+) -> Json {
     match json {
         Json::Array(items) => items
             .iter()
-            .map(|item| with_doubles(name, item, is_double))
+            .map(|item| replace_decimals_in_field(name, item, is_double))
             .collect(),
-        Json::Object(fields) => match marker_in(fields) {
+        Json::Object(fields) => match find_marker(fields) {
             Some(("$decimal", Json::String(text))) => {
-                let double = as_double(text).filter(|_| is_double(name));
+                let double = parse_lossless_double(text).filter(|_| is_double(name));
                 double.map_or_else(|| json.clone(), Json::from)
             }
             _ => {
                 let fields = fields.iter();
-                let fields =
-                    fields.map(|(key, value)| (key.clone(), with_doubles(key, value, is_double)));
+                let fields = fields.map(|(key, value)| {
+                    (
+                        key.clone(),
+                        replace_decimals_in_field(key, value, is_double),
+                    )
+                });
                 Json::Object(fields.collect())
             }
         },
@@ -60,7 +68,7 @@ fn with_doubles(name: &str, json: &Json, is_double: &mut dyn FnMut(&str) -> bool
     }
 }
 
-fn as_double(text: &str) -> Option<f64> {
+fn parse_lossless_double(text: &str) -> Option<f64> {
     let significant_digits = |text: &str| {
         let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
         let digits = mantissa.replace(['+', '-', '.'], "");

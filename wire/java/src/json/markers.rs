@@ -5,7 +5,7 @@ use serde_json::{Map, Value as Json};
 use super::time;
 
 /// Returns an object with one key.
-pub(super) fn single(key: &str, value: Json) -> Json {
+pub(super) fn single_key_object(key: &str, value: Json) -> Json {
     Json::Object(Map::from_iter([(key.to_owned(), value)]))
 }
 
@@ -35,7 +35,7 @@ pub(super) fn class_of_marker(key: &str) -> Option<&'static str> {
 
 /// Returns the marker of an object, such as `$long`, and its value. The object must have no other
 /// key except `$class`.
-pub(super) fn marker_in(fields: &Map<String, Json>) -> Option<(&str, &Json)> {
+pub(super) fn find_marker(fields: &Map<String, Json>) -> Option<(&str, &Json)> {
     let (key, inner) = fields.iter().find(|(key, _)| *key != "$class")?;
     let is_alone = fields.len() == 1 || fields.len() == 2 && fields.contains_key("$class");
     let is_marker = class_of_marker(key).is_some() || ["$enum", "$map", "$cycle"].contains(&&**key);
@@ -44,7 +44,7 @@ pub(super) fn marker_in(fields: &Map<String, Json>) -> Option<(&str, &Json)> {
 }
 
 /// Returns the JSON form of a map. It is a list of pairs if a key could be mistaken for a marker.
-pub(super) fn escape(entries: Map<String, Json>) -> Json {
+pub(super) fn escape_map(entries: Map<String, Json>) -> Json {
     // Saga expressions treat every single key with a dollar sign as a marker.
     let is_ambiguous =
         |key: &String| is_class_key(key) || entries.len() == 1 && key.starts_with('$');
@@ -54,5 +54,5 @@ pub(super) fn escape(entries: Map<String, Json>) -> Json {
 
     let pairs = entries.into_iter();
     let pairs = pairs.map(|(key, value)| Json::Array(vec![key.into(), value]));
-    single("$map", pairs.collect())
+    single_key_object("$map", pairs.collect())
 }

@@ -14,44 +14,48 @@ use diwan_hessian::{Kind, Value, ValueRef};
 use serde_json::{Map, Number, Value as Json};
 
 pub use doubles::alternatives_with_doubles;
-use markers::single;
+use markers::single_key_object;
 pub use parse::{parse_exact_json, parse_plain_json};
 pub use plain::{from_plain_json, to_plain_json};
-pub use to_java::{ConversionError, Guess, convert_text, guess, to_value};
+pub use to_java::{ConversionError, InferredType, convert_text, infer_type, to_value};
 
 /// Converts a Hessian value to JSON.
 ///
 /// Objects get a `$class` key. Types that JSON lacks use the same markers as in arguments, such as
 /// `$date`. A cyclic reference becomes `{"$cycle": class}`.
 pub fn from_value(value: &Value<'_>) -> Json {
-    from_node(value.root(), &mut Open::new(true))
+    node_to_json(value.root(), &mut JsonConversion::new(true))
 }
 
-/// Like `from_value`, but uses only the JSON forms that releases without [`known`] can convert
+/// Like `from_value`, but uses only the JSON forms that releases without [`jdk_object_to_json`] can convert
 /// back.
-pub fn from_value_as_before(value: &Value<'_>) -> Json {
-    from_node(value.root(), &mut Open::new(false))
+pub fn from_value_legacy(value: &Value<'_>) -> Json {
+    node_to_json(value.root(), &mut JsonConversion::new(false))
 }
 
 /// State of a conversion, with the containers currently being converted.
-struct Open<'v> {
-    nodes: Vec<ValueRef<'v>>,
+struct JsonConversion<'v> {
+    open_containers: Vec<ValueRef<'v>>,
     /// Whether common JDK classes get their dedicated JSON forms.
-    knows_classes: bool,
+    uses_jdk_forms: bool,
 }
 
-impl Open<'_> {
-    fn new(knows_classes: bool) -> Self {
+impl JsonConversion<'_> {
+    fn new(uses_jdk_forms: bool) -> Self {
         Self {
-            nodes: Vec::new(),
-            knows_classes,
+            open_containers: Vec::new(),
+            uses_jdk_forms,
         }
     }
 }
 
-fn from_node<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
-    if open.nodes.iter().any(|other| other.ptr_eq(node)) {
-        return single("$cycle", Json::from(node.class_name().unwrap_or_default()));
+fn node_to_json<'v>(node: ValueRef<'v>, conversion: &mut JsonConversion<'v>) -> Json {
+    if conversion
+        .open_containers
+        .iter()
+        .any(|other| other.ptr_eq(node))
+    {
+        return single_key_object("$cycle", Json::from(node.class_name().unwrap_or_default()));
     }
     match node.kind() {
         Kind::Null => Json::Null,
@@ -61,24 +65,27 @@ fn from_node<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
         Kind::Double(double) => {
             Number::from_f64(double).map_or_else(|| Json::from(double.to_string()), Json::Number)
         }
-        Kind::Date(ms) => single("$date", Json::from(ms)),
-        Kind::Bytes(bytes) => single("$bytes", Json::from(hex::encode(bytes))),
+        Kind::Date(ms) => single_key_object("$date", Json::from(ms)),
+        Kind::Bytes(bytes) => single_key_object("$bytes", Json::from(hex::encode(bytes))),
         Kind::List => {
-            open.nodes.push(node);
-            let items = node.items().map(|item| from_node(item, open)).collect();
-            open.nodes.pop();
+            conversion.open_containers.push(node);
+            let items = node
+                .items()
+                .map(|item| node_to_json(item, conversion))
+                .collect();
+            conversion.open_containers.pop();
             Json::Array(items)
         }
         Kind::Map => {
-            open.nodes.push(node);
-            let map = from_entries(node, open);
-            open.nodes.pop();
+            conversion.open_containers.push(node);
+            let map = map_to_json(node, conversion);
+            conversion.open_containers.pop();
             map
         }
         Kind::Object => {
-            open.nodes.push(node);
-            let object = from_object(node, open);
-            open.nodes.pop();
+            conversion.open_containers.push(node);
+            let object = object_to_json(node, conversion);
+            conversion.open_containers.pop();
             object
         }
         other => Json::from(
@@ -88,43 +95,46 @@ fn from_node<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
     }
 }
 
-fn from_entries<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
+fn map_to_json<'v>(node: ValueRef<'v>, conversion: &mut JsonConversion<'v>) -> Json {
     let keys: HashSet<&str> = node.entries().filter_map(|(key, _)| key.as_str()).collect();
     if keys.len() == node.len() {
         let entries = node.entries().map(|(key, value)| {
             (
                 key.as_str().unwrap_or_default().to_owned(),
-                from_node(value, open),
+                node_to_json(value, conversion),
             )
         });
-        return markers::escape(entries.collect());
+        return markers::escape_map(entries.collect());
     }
     // A map with non-string or duplicate keys becomes a list of pairs.
-    let pairs = node
-        .entries()
-        .map(|(key, value)| Json::Array(vec![from_node(key, open), from_node(value, open)]));
-    single("$map", Json::Array(pairs.collect()))
+    let pairs = node.entries().map(|(key, value)| {
+        Json::Array(vec![
+            node_to_json(key, conversion),
+            node_to_json(value, conversion),
+        ])
+    });
+    single_key_object("$map", Json::Array(pairs.collect()))
 }
 
-fn from_object<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
+fn object_to_json<'v>(node: ValueRef<'v>, conversion: &mut JsonConversion<'v>) -> Json {
     let class = node.class_name().unwrap_or_default();
-    let only = (node.len() == 1).then(|| node.fields().next()).flatten();
-    if let Some(("value", value)) = only
+    let only_field = (node.len() == 1).then(|| node.fields().next()).flatten();
+    if let Some(("value", value)) = only_field
         && class == "java.math.BigDecimal"
     {
-        return single("$decimal", from_node(value, open));
+        return single_key_object("$decimal", node_to_json(value, conversion));
     }
-    let class = match only {
+    let class = match only_field {
         // An enum constant with a body has its own class, such as `Color$1`. Use the enum's name
         // instead.
-        Some(("name", name)) if open.knows_classes && name.as_str().is_some() => {
+        Some(("name", name)) if conversion.uses_jdk_forms && name.as_str().is_some() => {
             let number = class.rsplit_once('$');
-            number.map_or(class, |(of, number)| {
+            number.map_or(class, |(enum_class, number)| {
                 let is_number = number.bytes().all(|byte| byte.is_ascii_digit());
-                if is_number { of } else { class }
+                if is_number { enum_class } else { class }
             })
         }
-        _ if open.knows_classes => match known(class, node) {
+        _ if conversion.uses_jdk_forms => match jdk_object_to_json(class, node) {
             Some(json) => return json,
             None => class,
         },
@@ -135,14 +145,14 @@ fn from_object<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
         // A field that a subclass redeclares appears twice. The order depends on the sender, and
         // the hidden field is usually null.
         if object.get(name).is_none_or(Json::is_null) {
-            object.insert(name.to_owned(), from_node(value, open));
+            object.insert(name.to_owned(), node_to_json(value, conversion));
         }
     }
     Json::Object(object)
 }
 
 /// Converts a JDK class whose fields are implementation details to a readable JSON form.
-fn known(class: &str, node: ValueRef<'_>) -> Option<Json> {
+fn jdk_object_to_json(class: &str, node: ValueRef<'_>) -> Option<Json> {
     let number = |name: &str| node.get(name)?.as_i64();
     let date = |name: &str, class: &str| match node.get(name)?.kind() {
         Kind::Date(ms) => {
@@ -158,18 +168,22 @@ fn known(class: &str, node: ValueRef<'_>) -> Option<Json> {
             let magnitude: Vec<u32> = magnitude
                 .map(|limb| limb.map(|limb| limb as u32))
                 .collect::<Option<_>>()?;
-            let text = integer(number("signum")? < 0, magnitude)?;
-            Some(single("$integer", text.into()))
+            let text = format_big_integer(number("signum")? < 0, magnitude)?;
+            Some(single_key_object("$integer", text.into()))
         }
         "java.util.UUID" => {
-            let (most, least) = (
+            let (high_bits, low_bits) = (
                 number("mostSigBits")? as u64,
                 number("leastSigBits")? as u64,
             );
-            let (high, middle, low) = (most >> 32, most >> 16 & 0xffff, most & 0xffff);
-            let (clock, node) = (least >> 48, least & 0xffff_ffff_ffff);
+            let (high, middle, low) = (
+                high_bits >> 32,
+                high_bits >> 16 & 0xffff,
+                high_bits & 0xffff,
+            );
+            let (clock, node) = (low_bits >> 48, low_bits & 0xffff_ffff_ffff);
             let text = format!("{high:08x}-{middle:04x}-{low:04x}-{clock:04x}-{node:012x}");
-            Some(single("$uuid", text.into()))
+            Some(single_key_object("$uuid", text.into()))
         }
         "java.lang.StringBuilder" | "java.lang.StringBuffer" => {
             let (count, text) = (usize::try_from(number("count")?).ok()?, node.get("value")?);
@@ -181,8 +195,9 @@ fn known(class: &str, node: ValueRef<'_>) -> Option<Json> {
             let text: String = match number("coder") {
                 Some(1) => {
                     let units = bytes.chunks_exact(2).take(count);
-                    let units: Vec<u16> =
-                        units.map(|it| u16::from_le_bytes([it[0], it[1]])).collect();
+                    let units: Vec<u16> = units
+                        .map(|unit| u16::from_le_bytes([unit[0], unit[1]]))
+                        .collect();
                     String::from_utf16_lossy(&units)
                 }
                 Some(_) => bytes
@@ -198,7 +213,7 @@ fn known(class: &str, node: ValueRef<'_>) -> Option<Json> {
         "com.caucho.hessian.io.CalendarHandle" => date("date", "java.util.Calendar"),
         _ => {
             let (key, text) = time::from_handle(class, node)?;
-            Some(single(key, text.into()))
+            Some(single_key_object(key, text.into()))
         }
     }
 }
@@ -207,23 +222,23 @@ fn known(class: &str, node: ValueRef<'_>) -> Option<Json> {
 /// quadratic time.
 const LIMBS_MAX: usize = 1_000;
 
-fn integer(is_negative: bool, mut magnitude: Vec<u32>) -> Option<String> {
+fn format_big_integer(is_negative: bool, mut magnitude: Vec<u32>) -> Option<String> {
     if magnitude.len() > LIMBS_MAX {
         return None;
     }
-    let mut parts = Vec::new();
+    let mut digit_groups = Vec::new();
     while magnitude.iter().any(|limb| *limb != 0) {
-        let mut rest = 0_u64;
+        let mut remainder = 0_u64;
         for limb in &mut magnitude {
-            let whole = rest << 32 | u64::from(*limb);
-            *limb = (whole / 1_000_000_000) as u32;
-            rest = whole % 1_000_000_000;
+            let dividend = remainder << 32 | u64::from(*limb);
+            *limb = (dividend / 1_000_000_000) as u32;
+            remainder = dividend % 1_000_000_000;
         }
-        parts.push(rest);
+        digit_groups.push(remainder);
     }
-    let first = parts.pop().unwrap_or(0);
-    let mut text = format!("{}{first}", if is_negative { "-" } else { "" });
-    for part in parts.iter().rev() {
+    let leading_group = digit_groups.pop().unwrap_or(0);
+    let mut text = format!("{}{leading_group}", if is_negative { "-" } else { "" });
+    for part in digit_groups.iter().rev() {
         let _ = write!(text, "{part:09}");
     }
     Some(text)
@@ -239,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_come_back_as_they_were_written() {
+    fn json_arguments_round_trip_with_the_inferred_signature() {
         let cases = [
             (r#"null"#, "java.lang.Object"),
             (r#""Ann""#, "java.lang.String"),
@@ -273,8 +288,8 @@ mod tests {
         ];
         for (text, signature) in cases {
             let json: Json = serde_json::from_str(text).unwrap();
-            let (value, guessed) = to_value(&json, None).unwrap();
-            assert_eq!(guessed, signature, "{text}");
+            let (value, guessed_signature) = to_value(&json, None).unwrap();
+            assert_eq!(guessed_signature, signature, "{text}");
             assert_eq!(from_value(&value).to_string(), text);
         }
     }
@@ -290,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_declared_signature_decides() {
+    fn declared_signature_determines_the_java_type() {
         let json = |text: &str| serde_json::from_str::<Json>(text).unwrap();
         let (value, signature) = to_value(&json("1"), Some("long")).unwrap();
         assert_eq!((value, signature.as_str()), (Value::long(1), "long"));
@@ -306,8 +321,8 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_a_value_says_why() {
-        for (text, problem) in [
+    fn invalid_markers_produce_descriptive_errors() {
+        for (text, expected_error) in [
             (r#"{"$class": 5}"#, "must be a string"),
             (r#"{"$bytes": "0g"}"#, "hexadecimal"),
             (r#"{"$enum": "RED"}"#, "com.x.Color.RED"),
@@ -315,13 +330,13 @@ mod tests {
         ] {
             let json: Json = serde_json::from_str(text).unwrap();
             let error = to_value(&json, None).unwrap_err();
-            assert!(error.contains(problem), "{text}: {error}");
+            assert!(error.contains(expected_error), "{text}: {error}");
         }
     }
 
     /// `com.x.User` extends `com.x.Base`, both declare `name`: Hessian sends both, the subclass's first.
     #[test]
-    fn a_field_that_is_declared_again_is_the_subclass_s() {
+    fn redeclared_field_has_the_value_of_the_subclass() {
         let fields = [
             ("name", Value::str("Ann")),
             ("age", Value::int(30)),
@@ -335,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_shown_and_not_java_s_insides() {
+    fn jdk_objects_are_shown_without_implementation_details() {
         let builder = [
             ("coder", Value::int(0)),
             ("count", Value::int(3)),
@@ -346,23 +361,23 @@ mod tests {
         // An enum constant with a body has its own Java class.
         let constant = Value::object("com.x.PayWay$2", [("name", Value::str("ALIPAY"))]);
         assert_eq!(from_value(&constant)["$class"], "com.x.PayWay");
-        assert_eq!(from_value_as_before(&constant)["$class"], "com.x.PayWay$2");
+        assert_eq!(from_value_legacy(&constant)["$class"], "com.x.PayWay$2");
     }
 
     #[test]
-    fn what_does_not_fit_a_class_names_class_and_field() {
+    fn type_mismatch_error_names_the_class_and_field() {
         let mut types = Types::default();
         let jar = include_bytes!("../../../../bin/diwan/tests/data/shop.jar");
         types.add_jar(jar, &[]).unwrap();
         let class = "com.shop.facade.Types$Order";
-        let of = |text: &str| {
+        let convert = |text: &str| {
             let json = serde_json::from_str(text).unwrap();
             super::to_value(&json, Some(class), &types).map(|(value, _)| value)
         };
         let text = r#"{"id": 7, "amount": 9.9, "status": "PAID", "created": 5, "lines": [{"sku": "A", "price": 1}]}"#;
-        let wanted = r#"{"$class":"com.shop.facade.Types$Order","id":7,"amount":{"$decimal":"9.9"},"status":{"$class":"com.shop.facade.Types$Status","name":"PAID"},"created":{"$date":5},"lines":[{"$class":"com.shop.facade.Types$Line","sku":"A","price":{"$decimal":"1"}}],"ext":{}}"#;
-        assert_eq!(from_value(&of(text).unwrap()).to_string(), wanted);
-        for (text, problem) in [
+        let expected = r#"{"$class":"com.shop.facade.Types$Order","id":7,"amount":{"$decimal":"9.9"},"status":{"$class":"com.shop.facade.Types$Status","name":"PAID"},"created":{"$date":5},"lines":[{"$class":"com.shop.facade.Types$Line","sku":"A","price":{"$decimal":"1"}}],"ext":{}}"#;
+        assert_eq!(from_value(&convert(text).unwrap()).to_string(), expected);
+        for (text, expected_error) in [
             (
                 r#"{"amount": "much"}"#,
                 "Types$Order.amount: \"much\" is not a valid java.math.BigDecimal",
@@ -382,8 +397,11 @@ mod tests {
             ),
             ("7", "7 is not a valid com.shop.facade.Types$Order"),
         ] {
-            let error = of(text).unwrap_err();
-            assert!(error.to_string().contains(problem), "{text}: {error}");
+            let error = convert(text).unwrap_err();
+            assert!(
+                error.to_string().contains(expected_error),
+                "{text}: {error}"
+            );
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Number, Value as Json};
 
-use super::markers::escape;
+use super::markers::escape_map;
 
 /// Maximum number of marked numbers in one text. Each needs a few hundred bytes of memory.
 const MARKERS_MAX: usize = 500_000;
@@ -17,26 +17,29 @@ pub fn parse_exact_json(text: &[u8]) -> serde_json::Result<Json> {
 /// Like [`parse_exact_json`], for JSON in which no key is a marker, such as a response.
 pub fn parse_plain_json(text: &[u8]) -> serde_json::Result<Json> {
     let rounded = serde_json::from_slice(text)?;
-    Ok(escape_all(rounded, parse_with_marked_numbers(text)?))
+    Ok(escape_with_exact_numbers(
+        rounded,
+        parse_with_marked_numbers(text)?,
+    ))
 }
 
 /// Escapes the objects of `rounded`, and takes its numbers from `exact`, which has the same shape.
-fn escape_all(rounded: Json, mut exact: Option<Json>) -> Json {
+fn escape_with_exact_numbers(rounded: Json, mut exact: Option<Json>) -> Json {
     match rounded {
         Json::Number(_) => exact.unwrap_or(rounded),
         Json::Array(items) => {
             let items = items.into_iter().enumerate().map(|(index, item)| {
                 let exact = exact.as_mut().map(|list| list[index].take());
-                escape_all(item, exact)
+                escape_with_exact_numbers(item, exact)
             });
             items.collect()
         }
         Json::Object(entries) => {
             let entries = entries.into_iter().map(|(key, value)| {
                 let exact = exact.as_mut().map(|object| object[&key].take());
-                (key, escape_all(value, exact))
+                (key, escape_with_exact_numbers(value, exact))
             });
-            escape(entries.collect())
+            escape_map(entries.collect())
         }
         other => other,
     }
@@ -44,9 +47,9 @@ fn escape_all(rounded: Json, mut exact: Option<Json>) -> Json {
 
 /// Parses `text`, which must be valid JSON. Returns `None` if no number needs a marker.
 fn parse_with_marked_numbers(text: &[u8]) -> serde_json::Result<Option<Json>> {
-    let mut marked = Vec::new();
+    let mut marked_text = Vec::new();
     let mut marker_count = 0;
-    let mut copied = 0;
+    let mut copied_end = 0;
     let mut position = 0;
 
     while let Some(&byte) = text.get(position) {
@@ -58,10 +61,10 @@ fn parse_with_marked_numbers(text: &[u8]) -> serde_json::Result<Option<Json>> {
             }
             position += 1;
         } else if byte == b'-' || byte.is_ascii_digit() {
-            let is_part = |byte: &&u8| byte.is_ascii_digit() || b"+-.eE".contains(byte);
-            position += text[position..].iter().take_while(is_part).count();
+            let is_number_byte = |byte: &&u8| byte.is_ascii_digit() || b"+-.eE".contains(byte);
+            position += text[position..].iter().take_while(is_number_byte).count();
             let number = String::from_utf8_lossy(&text[start..position]);
-            let Some(marker) = marker_of(&number) else {
+            let Some(marker) = marker_for_number(&number) else {
                 continue;
             };
 
@@ -69,21 +72,21 @@ fn parse_with_marked_numbers(text: &[u8]) -> serde_json::Result<Option<Json>> {
             if marker_count > MARKERS_MAX {
                 return Err(serde::de::Error::custom("too many decimal numbers"));
             }
-            marked.extend_from_slice(&text[copied..start]);
-            marked.extend_from_slice(format!(r#"{{"{marker}":"{number}"}}"#).as_bytes());
-            copied = position;
+            marked_text.extend_from_slice(&text[copied_end..start]);
+            marked_text.extend_from_slice(format!(r#"{{"{marker}":"{number}"}}"#).as_bytes());
+            copied_end = position;
         }
     }
 
     if marker_count == 0 {
         return Ok(None);
     }
-    marked.extend_from_slice(&text[copied..]);
-    serde_json::from_slice(&marked).map(Some)
+    marked_text.extend_from_slice(&text[copied_end..]);
+    serde_json::from_slice(&marked_text).map(Some)
 }
 
 /// Returns the marker that preserves a number, or `None` if it needs none.
-fn marker_of(number: &str) -> Option<&'static str> {
+fn marker_for_number(number: &str) -> Option<&'static str> {
     if !number.contains(['.', 'e', 'E']) {
         return number.parse::<i64>().is_err().then_some("$integer");
     }
@@ -116,7 +119,7 @@ mod tests {
     }
 
     /// Generates compact JSON with awkward numbers, and with keys that look like markers.
-    fn json_text() -> impl Strategy<Value = String> {
+    fn any_json_text() -> impl Strategy<Value = String> {
         let number = r"(0|-?[1-9][0-9]{0,24})(\.[0-9]{1,24})?([eE][+-]?[0-9]{1,2})?";
         let string = r#""(java\.util\.HashMap|com\.x\.Order|\[x\]|2024-02-29|[a-z0-9. ]{0,6})""#;
         let key =
@@ -139,7 +142,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn json_survives_the_log_and_java(text in json_text(), is_draft: bool) {
+        fn json_survives_the_log_and_java(text in any_json_text(), is_draft: bool) {
             let parsed = parse_plain_json(text.as_bytes()).unwrap();
             let logged: Json = serde_json::from_str(&parsed.to_string()).unwrap();
 

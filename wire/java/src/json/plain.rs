@@ -14,22 +14,22 @@ use crate::Types;
 /// milliseconds, a decimal becomes a number with all its digits, and bytes become Base64.
 pub fn to_plain_json(json: &Json) -> String {
     let mut out = String::new();
-    write(json, &mut out);
+    write_json(json, &mut out);
     out
 }
 
-fn write(json: &Json, out: &mut String) {
+fn write_json(json: &Json, out: &mut String) {
     match json {
-        Json::Array(items) => write_all(items, ['[', ']'], out, write),
+        Json::Array(items) => write_delimited(items, ['[', ']'], out, write_json),
         Json::Object(fields) => {
             let fields = fields.iter().filter(|(key, _)| *key != "$class");
             let fields: Vec<(&String, &Json)> = fields.collect();
             if let [(marker, inner)] = fields[..]
-                && write_marked(marker, inner, out).is_some()
+                && write_marker_value(marker, inner, out).is_some()
             {
                 return;
             }
-            write_all(fields, ['{', '}'], out, |(key, value), out| {
+            write_delimited(fields, ['{', '}'], out, |(key, value), out| {
                 write_entry(key, value, out);
             });
         }
@@ -39,19 +39,19 @@ fn write(json: &Json, out: &mut String) {
 }
 
 /// Writes the value of a marker. Returns `None`, and writes nothing, if the key is not a marker.
-fn write_marked(marker: &str, inner: &Json, out: &mut String) -> Option<()> {
+fn write_marker_value(marker: &str, inner: &Json, out: &mut String) -> Option<()> {
     match marker.strip_prefix('$')? {
         "decimal" | "integer" => match inner.as_str() {
             Some(text) if text.parse::<serde_json::Number>().is_ok() => out.push_str(text),
-            _ => write(inner, out),
+            _ => write_json(inner, out),
         },
         "bytes" => {
             let bytes = hex::decode(inner.as_str()?).ok()?;
-            write(&STANDARD.encode(bytes).into(), out);
+            write_json(&STANDARD.encode(bytes).into(), out);
         }
-        "enum" => write(&inner.as_str()?.rsplit('.').next()?.into(), out),
+        "enum" => write_json(&inner.as_str()?.rsplit('.').next()?.into(), out),
         "cycle" => out.push_str("null"),
-        "map" => write_all(inner.as_array()?, ['{', '}'], out, |pair, out| {
+        "map" => write_delimited(inner.as_array()?, ['{', '}'], out, |pair, out| {
             let key = pair[0].as_str().map(str::to_owned);
             write_entry(
                 &key.unwrap_or_else(|| to_plain_json(&pair[0])),
@@ -60,34 +60,34 @@ fn write_marked(marker: &str, inner: &Json, out: &mut String) -> Option<()> {
             );
         }),
         "int" | "long" | "double" | "float" | "short" | "byte" | "date" | "uuid" => {
-            write(inner, out);
+            write_json(inner, out);
         }
         _ => {
             super::time::class_of(marker)?;
-            write(inner, out);
+            write_json(inner, out);
         }
     }
     Some(())
 }
 
 fn write_entry(key: &str, value: &Json, out: &mut String) {
-    write(&key.into(), out);
+    write_json(&key.into(), out);
     out.push(':');
-    write(value, out);
+    write_json(value, out);
 }
 
-fn write_all<T>(
+fn write_delimited<T>(
     items: impl IntoIterator<Item = T>,
     [open, close]: [char; 2],
     out: &mut String,
-    mut write_one: impl FnMut(T, &mut String),
+    mut write_item: impl FnMut(T, &mut String),
 ) {
     out.push(open);
     for (index, item) in items.into_iter().enumerate() {
         if index > 0 {
             out.push(',');
         }
-        write_one(item, out);
+        write_item(item, out);
     }
     out.push(close);
 }

@@ -15,7 +15,7 @@ const SUMMER: Timestamp = Timestamp::constant(1_752_537_600, 0);
 /// Parses a `java.util.Date` into milliseconds since the Unix epoch. A time without an offset is in
 /// this process's time zone, as it is for Dubbo
 /// (`apache/dubbo:dubbo-common/src/main/java/org/apache/dubbo/common/utils/CompatibleTypeUtils.java`).
-pub(crate) fn date_ms(text: &str) -> Option<i64> {
+pub(crate) fn parse_date_ms(text: &str) -> Option<i64> {
     if has_offset(text) {
         return instant_ms(text);
     }
@@ -37,8 +37,8 @@ pub(crate) fn date_ms(text: &str) -> Option<i64> {
 /// Julian calendar before 15 October 1582.
 fn historic_date_ms(local: DateTime, zone: &TimeZone) -> Option<i64> {
     let offsets = [WINTER, SUMMER].map(|instant| zone.to_offset(instant));
-    let standard = offsets.into_iter().min()?;
-    let gregorian_ms = standard.to_timestamp(local).ok()?.as_millisecond();
+    let standard_offset = offsets.into_iter().min()?;
+    let gregorian_ms = standard_offset.to_timestamp(local).ok()?.as_millisecond();
     if local.date() >= date(1582, 10, 15) {
         return Some(gregorian_ms);
     }
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn historic_dates_are_those_of_java() {
+    fn dates_before_1900_match_java() {
         let shanghai = TimeZone::fixed(jiff::tz::offset(8));
         for (text, expected) in [
             ("1900-01-01 00:00:00", -2_209_017_600_000),

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::constants::{Constants, Reader};
-use super::initialisers::{self, Initial};
-use super::signature::{Signature, Type};
+use super::constants::{ByteReader, ConstantPool};
+use super::initialisers::{self, InitialValue};
+use super::signature::{JavaTypeRef, SignatureParser};
 
 /// Maximum size of a class file.
 pub(super) const CLASS_BYTES_MAX: usize = 8 << 20;
@@ -19,17 +19,17 @@ const ENUM: u16 = 0x4000;
 
 /// A class as its class file declares it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Declaration {
+pub(crate) struct ClassDeclaration {
     pub(crate) name: String,
     pub(crate) is_interface: bool,
     pub(crate) is_abstract: bool,
     pub(crate) type_parameters: Vec<String>,
-    pub(crate) extends: Option<Type>,
-    pub(crate) interfaces: Vec<Type>,
+    pub(crate) extends: Option<JavaTypeRef>,
+    pub(crate) interfaces: Vec<JavaTypeRef>,
     /// The serialized fields, in the order of their declaration.
-    pub(crate) fields: Vec<(String, Type)>,
+    pub(crate) fields: Vec<(String, JavaTypeRef)>,
     /// The values that the constructor without parameters gives to fields.
-    pub(crate) initial_values: BTreeMap<String, Initial>,
+    pub(crate) initial_values: BTreeMap<String, InitialValue>,
     /// Constant names, if the class is an enum.
     pub(crate) constants: Vec<String>,
     /// The methods, if the class is an interface.
@@ -40,14 +40,14 @@ pub(crate) struct Declaration {
 pub(crate) struct Method {
     pub(crate) name: String,
     /// The method's own type parameters, each with its bound.
-    pub(crate) type_parameters: Vec<(String, Type)>,
-    pub(crate) parameters: Vec<Type>,
+    pub(crate) type_parameters: Vec<(String, JavaTypeRef)>,
+    pub(crate) parameters: Vec<JavaTypeRef>,
     /// The parameter types without generics, which requests name.
     pub(crate) erased: Vec<String>,
     /// The parameter names. They are only present if the class was compiled with `-parameters`.
     pub(crate) names: Vec<String>,
     /// The return type, or `None` for `void`.
-    pub(crate) result: Option<Type>,
+    pub(crate) result: Option<JavaTypeRef>,
     pub(crate) exceptions: Vec<String>,
 }
 
@@ -57,7 +57,7 @@ struct Attributes<'a> {
     signature: Option<&'a str>,
     names: Vec<String>,
     exceptions: Vec<String>,
-    code: Option<Reader<'a>>,
+    code: Option<ByteReader<'a>>,
 }
 
 /// A field or a method.
@@ -69,21 +69,25 @@ struct Member<'a> {
 }
 
 impl<'a> Attributes<'a> {
-    fn read(reader: &mut Reader<'a>, constants: &Constants<'a>) -> Option<Self> {
+    fn read(reader: &mut ByteReader<'a>, constants: &ConstantPool<'a>) -> Option<Self> {
         let mut attributes = Self::default();
-        for _ in 0..reader.u16()? {
-            let name = constants.text(reader.u16()?);
-            let mut content = reader.counted()?;
+        for _ in 0..reader.read_u16()? {
+            let name = constants.text_at(reader.read_u16()?);
+            let mut content = reader.read_length_prefixed()?;
 
             match name {
-                Some("Signature") => attributes.signature = constants.text(content.u16()?),
-                Some("Exceptions") => attributes.exceptions = classes(&mut content, constants)?,
-                Some("Code") => attributes.code = content.take(4).and_then(|_| content.counted()),
+                Some("Signature") => attributes.signature = constants.text_at(content.read_u16()?),
+                Some("Exceptions") => {
+                    attributes.exceptions = read_class_list(&mut content, constants)?
+                }
+                Some("Code") => {
+                    attributes.code = content.take(4).and_then(|_| content.read_length_prefixed())
+                }
                 Some("MethodParameters") => {
-                    for _ in 0..content.u8()? {
-                        let name = constants.text(content.u16()?).unwrap_or_default();
+                    for _ in 0..content.read_u8()? {
+                        let name = constants.text_at(content.read_u16()?).unwrap_or_default();
                         attributes.names.push(name.to_owned());
-                        content.u16()?;
+                        content.read_u16()?;
                     }
                 }
                 _ => {}
@@ -94,32 +98,32 @@ impl<'a> Attributes<'a> {
 }
 
 impl<'a> Member<'a> {
-    fn read(reader: &mut Reader<'a>, constants: &Constants<'a>) -> Option<Self> {
+    fn read(reader: &mut ByteReader<'a>, constants: &ConstantPool<'a>) -> Option<Self> {
         Some(Self {
-            flags: reader.u16()?,
-            name: constants.text(reader.u16()?)?,
-            descriptor: constants.text(reader.u16()?)?,
+            flags: reader.read_u16()?,
+            name: constants.text_at(reader.read_u16()?)?,
+            descriptor: constants.text_at(reader.read_u16()?)?,
             attributes: Attributes::read(reader, constants)?,
         })
     }
 
-    fn signature(&self) -> Signature<'a> {
-        Signature(self.attributes.signature.unwrap_or(self.descriptor))
+    fn signature(&self) -> SignatureParser<'a> {
+        SignatureParser(self.attributes.signature.unwrap_or(self.descriptor))
     }
 
     fn into_method(self) -> Option<Method> {
         let mut signature = self.signature();
-        let type_parameters = signature.parameters()?;
-        signature.accept('(').then_some(())?;
+        let type_parameters = signature.read_type_parameters()?;
+        signature.consume_char('(').then_some(())?;
         let parameters = signature.by_ref().collect();
-        signature.accept(')').then_some(())?;
+        signature.consume_char(')').then_some(())?;
 
-        let erased = Signature(self.descriptor.strip_prefix('(')?);
+        let erased = SignatureParser(self.descriptor.strip_prefix('(')?);
         Some(Method {
             name: self.name.to_owned(),
             type_parameters,
             parameters,
-            erased: erased.map(|parameter| parameter.raw()).collect(),
+            erased: erased.map(|parameter| parameter.raw_name()).collect(),
             names: self.attributes.names,
             result: signature.next(),
             exceptions: self.attributes.exceptions,
@@ -128,33 +132,39 @@ impl<'a> Member<'a> {
 }
 
 /// Reads a counted list of classes.
-fn classes(reader: &mut Reader<'_>, constants: &Constants<'_>) -> Option<Vec<String>> {
+fn read_class_list(
+    reader: &mut ByteReader<'_>,
+    constants: &ConstantPool<'_>,
+) -> Option<Vec<String>> {
     let mut names = Vec::new();
-    for _ in 0..reader.u16()? {
-        names.extend(constants.class(reader.u16()?));
+    for _ in 0..reader.read_u16()? {
+        names.extend(constants.class_at(reader.read_u16()?));
     }
     Some(names)
 }
 
 /// Parses a class file. Returns `None` if it is invalid.
-pub(crate) fn read(bytes: &[u8]) -> Option<Declaration> {
-    let mut reader = Reader(bytes.strip_prefix(b"\xca\xfe\xba\xbe")?);
+pub(crate) fn parse_class_file(bytes: &[u8]) -> Option<ClassDeclaration> {
+    let mut reader = ByteReader(bytes.strip_prefix(b"\xca\xfe\xba\xbe")?);
     reader.take(4)?;
-    let constants = Constants::read(&mut reader)?;
-    let flags = reader.u16()?;
-    let mut class = Declaration {
+    let constants = ConstantPool::read(&mut reader)?;
+    let flags = reader.read_u16()?;
+    let mut class = ClassDeclaration {
         is_interface: flags & INTERFACE != 0,
         is_abstract: flags & ABSTRACT != 0,
-        name: constants.class(reader.u16()?)?,
-        extends: constants.class(reader.u16()?).as_deref().map(Type::class),
-        interfaces: classes(&mut reader, &constants)?
+        name: constants.class_at(reader.read_u16()?)?,
+        extends: constants
+            .class_at(reader.read_u16()?)
+            .as_deref()
+            .map(JavaTypeRef::class),
+        interfaces: read_class_list(&mut reader, &constants)?
             .iter()
-            .map(|it| Type::class(it))
+            .map(|item| JavaTypeRef::class(item))
             .collect(),
-        ..Declaration::default()
+        ..ClassDeclaration::default()
     };
 
-    for _ in 0..reader.u16()? {
+    for _ in 0..reader.read_u16()? {
         let field = Member::read(&mut reader, &constants)?;
         if field.flags & ENUM != 0 {
             class.constants.push(field.name.to_owned());
@@ -162,25 +172,25 @@ pub(crate) fn read(bytes: &[u8]) -> Option<Declaration> {
             let declared = field
                 .signature()
                 .next()
-                .or_else(|| Signature(field.descriptor).next());
+                .or_else(|| SignatureParser(field.descriptor).next());
             class.fields.push((field.name.to_owned(), declared?));
         }
     }
 
-    for _ in 0..reader.u16()? {
+    for _ in 0..reader.read_u16()? {
         let method = Member::read(&mut reader, &constants)?;
         if class.is_interface && method.flags & (STATIC | SYNTHETIC) == 0 {
             class.methods.extend(method.into_method());
         } else if let ("<init>", "()V") = (method.name, method.descriptor)
             && let Some(code) = method.attributes.code
         {
-            class.initial_values = initialisers::read(code, &constants);
+            class.initial_values = initialisers::read_initial_values(code, &constants);
         }
     }
 
-    let signature = Attributes::read(&mut reader, &constants).and_then(|it| it.signature);
-    if let Some(mut signature) = signature.map(Signature)
-        && let Some(parameters) = signature.parameters()
+    let signature = Attributes::read(&mut reader, &constants).and_then(|item| item.signature);
+    if let Some(mut signature) = signature.map(SignatureParser)
+        && let Some(parameters) = signature.read_type_parameters()
     {
         class.type_parameters = parameters.into_iter().map(|(name, _)| name).collect();
         class.extends = signature.next().or(class.extends);

@@ -1,29 +1,29 @@
 //! The constant pool of a class file, and the cursor that reads such a file.
 
 /// The bytes that have not been read yet.
-pub(super) struct Reader<'a>(pub(super) &'a [u8]);
+pub(super) struct ByteReader<'a>(pub(super) &'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> ByteReader<'a> {
     pub(super) fn take(&mut self, count: usize) -> Option<&'a [u8]> {
         self.0.split_off(..count)
     }
 
-    pub(super) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+    pub(super) fn read_array<const N: usize>(&mut self) -> Option<[u8; N]> {
         self.take(N)?.try_into().ok()
     }
 
-    pub(super) fn u8(&mut self) -> Option<u8> {
-        self.array().map(u8::from_be_bytes)
+    pub(super) fn read_u8(&mut self) -> Option<u8> {
+        self.read_array().map(u8::from_be_bytes)
     }
 
-    pub(super) fn u16(&mut self) -> Option<u16> {
-        self.array().map(u16::from_be_bytes)
+    pub(super) fn read_u16(&mut self) -> Option<u16> {
+        self.read_array().map(u16::from_be_bytes)
     }
 
     /// Reads a four-byte length and as many bytes.
-    pub(super) fn counted(&mut self) -> Option<Reader<'a>> {
-        let length = u32::from_be_bytes(self.array()?);
-        self.take(length.try_into().ok()?).map(Reader)
+    pub(super) fn read_length_prefixed(&mut self) -> Option<ByteReader<'a>> {
+        let length = u32::from_be_bytes(self.read_array()?);
+        self.take(length.try_into().ok()?).map(ByteReader)
     }
 }
 
@@ -39,66 +39,66 @@ pub(super) enum Constant<'a> {
     Other,
 }
 
-pub(super) struct Constants<'a>(Vec<Constant<'a>>);
+pub(super) struct ConstantPool<'a>(Vec<Constant<'a>>);
 
-impl<'a> Constants<'a> {
-    pub(super) fn read(reader: &mut Reader<'a>) -> Option<Self> {
-        let count = reader.u16()?;
-        let mut all = vec![Constant::Other];
+impl<'a> ConstantPool<'a> {
+    pub(super) fn read(reader: &mut ByteReader<'a>) -> Option<Self> {
+        let count = reader.read_u16()?;
+        let mut constants = vec![Constant::Other];
 
-        while all.len() < usize::from(count) {
-            let tag = reader.u8()?;
-            all.push(match tag {
+        while constants.len() < usize::from(count) {
+            let tag = reader.read_u8()?;
+            constants.push(match tag {
                 1 => {
-                    let length = reader.u16()?;
+                    let length = reader.read_u16()?;
                     // Names that are not valid UTF-8 are never looked up, so they are dropped.
                     str::from_utf8(reader.take(length.into())?)
                         .map_or(Constant::Other, Constant::Text)
                 }
-                3 => Constant::Integer(i32::from_be_bytes(reader.array()?).into()),
-                4 => Constant::Real(f32::from_be_bytes(reader.array()?).into()),
-                5 => Constant::Integer(i64::from_be_bytes(reader.array()?)),
-                6 => Constant::Real(f64::from_be_bytes(reader.array()?)),
-                7 | 8 | 16 | 19 | 20 => Constant::Named(reader.u16()?),
-                9..=12 | 17 | 18 => Constant::Pair(reader.u16()?, reader.u16()?),
+                3 => Constant::Integer(i32::from_be_bytes(reader.read_array()?).into()),
+                4 => Constant::Real(f32::from_be_bytes(reader.read_array()?).into()),
+                5 => Constant::Integer(i64::from_be_bytes(reader.read_array()?)),
+                6 => Constant::Real(f64::from_be_bytes(reader.read_array()?)),
+                7 | 8 | 16 | 19 | 20 => Constant::Named(reader.read_u16()?),
+                9..=12 | 17 | 18 => Constant::Pair(reader.read_u16()?, reader.read_u16()?),
                 15 => reader.take(3).map(|_| Constant::Other)?,
                 _ => return None,
             });
 
             // A long or a double has two indexes.
             if matches!(tag, 5 | 6) {
-                all.push(Constant::Other);
+                constants.push(Constant::Other);
             }
         }
-        Some(Self(all))
+        Some(Self(constants))
     }
 
     pub(super) fn get(&self, index: u16) -> Option<Constant<'a>> {
         self.0.get(usize::from(index)).copied()
     }
 
-    pub(super) fn text(&self, index: u16) -> Option<&'a str> {
+    pub(super) fn text_at(&self, index: u16) -> Option<&'a str> {
         match self.get(index)? {
             Constant::Text(text) => Some(text),
             _ => None,
         }
     }
 
-    pub(super) fn class(&self, index: u16) -> Option<String> {
+    pub(super) fn class_at(&self, index: u16) -> Option<String> {
         let Constant::Named(name) = self.get(index)? else {
             return None;
         };
-        Some(self.text(name)?.replace('/', "."))
+        Some(self.text_at(name)?.replace('/', "."))
     }
 
     /// Returns the class and the name of a field or a method.
-    pub(super) fn member(&self, index: u16) -> Option<(String, &'a str)> {
+    pub(super) fn member_at(&self, index: u16) -> Option<(String, &'a str)> {
         let Constant::Pair(class, name) = self.get(index)? else {
             return None;
         };
         let Constant::Pair(name, _) = self.get(name)? else {
             return None;
         };
-        Some((self.class(class)?, self.text(name)?))
+        Some((self.class_at(class)?, self.text_at(name)?))
     }
 }

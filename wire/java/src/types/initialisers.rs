@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
 
-use super::constants::{Constant, Constants, Reader};
+use super::constants::{ByteReader, Constant, ConstantPool};
 
 const LOAD_THIS: u8 = 0x2a;
 const DUPLICATE: u8 = 0x59;
@@ -18,7 +18,7 @@ const NEW: u8 = 0xbb;
 
 /// The initial value of a field.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Initial {
+pub(crate) enum InitialValue {
     Null,
     /// An integer, a boolean or a character.
     Integer(i64),
@@ -31,7 +31,7 @@ pub(crate) enum Initial {
     Computed,
 }
 
-impl Initial {
+impl InitialValue {
     /// Returns the value for a field of the class `declared`, if it is a constant.
     pub(super) fn to_json(&self, declared: &str) -> Option<Json> {
         Some(match (self, declared) {
@@ -63,7 +63,7 @@ impl Initial {
 type Instruction = (u8, u16);
 
 /// Returns the length of an instruction's operands, or `None` for one that ends the search.
-fn operand_bytes(opcode: u8) -> Option<usize> {
+fn operand_length(opcode: u8) -> Option<usize> {
     Some(match opcode {
         0x10 | 0x12 | 0x15..=0x19 | 0x36..=0x3a | 0xa9 | 0xbc => 1,
         0x11 | 0x13 | 0x14 | 0x84 | 0x99..=0xa8 | 0xb2..=0xb8 => 2,
@@ -76,12 +76,15 @@ fn operand_bytes(opcode: u8) -> Option<usize> {
 }
 
 /// Returns the initial value of each field that the code assigns.
-pub(super) fn read(mut code: Reader<'_>, constants: &Constants<'_>) -> BTreeMap<String, Initial> {
+pub(super) fn read_initial_values(
+    mut code: ByteReader<'_>,
+    constants: &ConstantPool<'_>,
+) -> BTreeMap<String, InitialValue> {
     let mut fields = BTreeMap::new();
     let mut statement: Vec<Instruction> = Vec::new();
 
-    while let Some(opcode) = code.u8()
-        && let Some(operands) = operand_bytes(opcode).and_then(|count| code.take(count))
+    while let Some(opcode) = code.read_u8()
+        && let Some(operands) = operand_length(opcode).and_then(|count| code.take(count))
     {
         let operand = operands
             .iter()
@@ -89,10 +92,10 @@ pub(super) fn read(mut code: Reader<'_>, constants: &Constants<'_>) -> BTreeMap<
             .fold(0, |sum, byte| sum << 8 | u16::from(*byte));
         if opcode == INVOKE_VIRTUAL
             && let Some(field) = constants
-                .member(operand)
+                .member_at(operand)
                 .and_then(|(_, method)| field_of_setter(method))
         {
-            fields.insert(field, Initial::Computed);
+            fields.insert(field, InitialValue::Computed);
         }
         if opcode != PUT_FIELD {
             statement.push((opcode, operand));
@@ -102,9 +105,9 @@ pub(super) fn read(mut code: Reader<'_>, constants: &Constants<'_>) -> BTreeMap<
         let start = statement
             .iter()
             .rposition(|(opcode, _)| *opcode == LOAD_THIS);
-        let value = start.and_then(|start| evaluate(&statement[start + 1..], constants));
-        if let Some((_, name)) = constants.member(operand) {
-            fields.insert(name.to_owned(), value.unwrap_or(Initial::Computed));
+        let value = start.and_then(|start| evaluate_expression(&statement[start + 1..], constants));
+        if let Some((_, name)) = constants.member_at(operand) {
+            fields.insert(name.to_owned(), value.unwrap_or(InitialValue::Computed));
         }
         statement.clear();
     }
@@ -112,52 +115,59 @@ pub(super) fn read(mut code: Reader<'_>, constants: &Constants<'_>) -> BTreeMap<
 }
 
 fn field_of_setter(method: &str) -> Option<String> {
-    let (initial, rest) = method.strip_prefix("set")?.split_at_checked(1)?;
-    Some(initial.to_lowercase() + rest)
+    let (first_letter, rest) = method.strip_prefix("set")?.split_at_checked(1)?;
+    Some(first_letter.to_lowercase() + rest)
 }
 
-fn evaluate(expression: &[Instruction], constants: &Constants<'_>) -> Option<Initial> {
+fn evaluate_expression(
+    expression: &[Instruction],
+    constants: &ConstantPool<'_>,
+) -> Option<InitialValue> {
     match *expression {
         [(GET_STATIC, field)] => {
-            let (class, name) = constants.member(field)?;
-            Some(Initial::Static(class, name.to_owned()))
+            let (class, name) = constants.member_at(field)?;
+            Some(InitialValue::Static(class, name.to_owned()))
         }
         [(INVOKE_STATIC, method)] => {
-            let (class, name) = constants.member(method)?;
+            let (class, name) = constants.member_at(method)?;
             let is_empty =
                 class.starts_with("java.util.") && (name == "of" || name.starts_with("empty"));
-            is_empty.then_some(Initial::EmptyCollection)
+            is_empty.then_some(InitialValue::EmptyCollection)
         }
         [(NEW, class), (DUPLICATE, _), (INVOKE_SPECIAL, _)] => {
-            let class = constants.class(class)?;
+            let class = constants.class_at(class)?;
             let is_collection = ["List", "Set", "Map"]
                 .iter()
                 .any(|kind| class.ends_with(kind));
-            (class.starts_with("java.util.") && is_collection).then_some(Initial::EmptyCollection)
+            (class.starts_with("java.util.") && is_collection)
+                .then_some(InitialValue::EmptyCollection)
         }
         [push, (INVOKE_STATIC, method)] => {
-            let (class, name) = constants.member(method)?;
+            let (class, name) = constants.member_at(method)?;
             let is_boxing = class.starts_with("java.lang.") && name == "valueOf";
-            literal(push, constants).filter(|_| is_boxing)
+            evaluate_literal(push, constants).filter(|_| is_boxing)
         }
-        [push] => literal(push, constants),
+        [push] => evaluate_literal(push, constants),
         _ => None,
     }
 }
 
-fn literal((opcode, operand): Instruction, constants: &Constants<'_>) -> Option<Initial> {
+fn evaluate_literal(
+    (opcode, operand): Instruction,
+    constants: &ConstantPool<'_>,
+) -> Option<InitialValue> {
     Some(match opcode {
-        0x01 => Initial::Null,
-        0x02..=0x08 => Initial::Integer(i64::from(opcode) - 0x03),
-        0x09..=0x0a => Initial::Integer(i64::from(opcode) - 0x09),
-        0x0b..=0x0d => Initial::Real(f64::from(opcode - 0x0b)),
-        0x0e..=0x0f => Initial::Real(f64::from(opcode - 0x0e)),
-        0x10 => Initial::Integer((operand as i8).into()),
-        0x11 => Initial::Integer(operand.cast_signed().into()),
+        0x01 => InitialValue::Null,
+        0x02..=0x08 => InitialValue::Integer(i64::from(opcode) - 0x03),
+        0x09..=0x0a => InitialValue::Integer(i64::from(opcode) - 0x09),
+        0x0b..=0x0d => InitialValue::Real(f64::from(opcode - 0x0b)),
+        0x0e..=0x0f => InitialValue::Real(f64::from(opcode - 0x0e)),
+        0x10 => InitialValue::Integer((operand as i8).into()),
+        0x11 => InitialValue::Integer(operand.cast_signed().into()),
         0x12..=0x14 => match constants.get(operand)? {
-            Constant::Integer(number) => Initial::Integer(number),
-            Constant::Real(number) => Initial::Real(number),
-            Constant::Named(text) => Initial::Text(constants.text(text)?.to_owned()),
+            Constant::Integer(number) => InitialValue::Integer(number),
+            Constant::Real(number) => InitialValue::Real(number),
+            Constant::Named(text) => InitialValue::Text(constants.text_at(text)?.to_owned()),
             _ => return None,
         },
         _ => return None,

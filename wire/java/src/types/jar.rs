@@ -1,7 +1,7 @@
 //! Iteration over the classes of a jar, including the nested jars that Spring Boot packages.
 
-use super::class::{CLASS_BYTES_MAX, Declaration, read};
-use diwan_zip::{ZipError, entries};
+use super::class::{CLASS_BYTES_MAX, ClassDeclaration, parse_class_file};
+use diwan_zip::{ZipError, list_entries};
 
 /// Maximum size of a nested jar.
 const JAR_BYTES_MAX: usize = 256 << 20;
@@ -17,29 +17,33 @@ pub enum JarError {
     Nested(String, Box<JarError>),
 }
 
-type Found<'a> = dyn FnMut(Declaration) + 'a;
+type ClassVisitor<'a> = dyn FnMut(ClassDeclaration) + 'a;
 
-/// Calls `found` for each class file.
+/// Calls `visit` for each class file.
 ///
 /// # Errors
 ///
 /// Returns an error if the input is not a jar or an entry cannot be read.
-pub(crate) fn classes(jar: &[u8], found: &mut Found<'_>) -> Result<(), JarError> {
-    each(jar, true, found)
+pub(crate) fn for_each_class(jar: &[u8], visit: &mut ClassVisitor<'_>) -> Result<(), JarError> {
+    visit_jar_entries(jar, true, visit)
 }
 
-fn each(jar: &[u8], is_outer: bool, found: &mut Found<'_>) -> Result<(), JarError> {
-    for entry in entries(jar)? {
+fn visit_jar_entries(
+    jar: &[u8],
+    is_outer: bool,
+    visit: &mut ClassVisitor<'_>,
+) -> Result<(), JarError> {
+    for entry in list_entries(jar)? {
         if entry.name.ends_with(".jar") && is_outer {
             let content = entry.content(JAR_BYTES_MAX)?;
-            each(&content, false, found)
+            visit_jar_entries(&content, false, visit)
                 .map_err(|error| JarError::Nested(entry.name.clone(), error.into()))?;
         }
         // Skip the copies for other Java versions, which multi-release jars keep in `META-INF/`.
         let is_class = entry.name.ends_with(".class") && !entry.name.starts_with("META-INF/");
         if is_class && !entry.name.ends_with("-info.class") {
-            let class = read(&entry.content(CLASS_BYTES_MAX)?);
-            found(class.ok_or_else(|| JarError::NotAClass(entry.name.clone()))?);
+            let class = parse_class_file(&entry.content(CLASS_BYTES_MAX)?);
+            visit(class.ok_or_else(|| JarError::NotAClass(entry.name.clone()))?);
         }
     }
     Ok(())

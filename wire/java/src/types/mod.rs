@@ -13,7 +13,7 @@ use std::sync::{Mutex, PoisonError};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use class::Declaration;
+use class::ClassDeclaration;
 pub use jar::JarError;
 
 /// An application's classes, by name.
@@ -27,10 +27,10 @@ pub struct Types {
 }
 
 /// Maximum number of learned field types.
-const LEARNT_MAX: usize = 10_000;
+const LEARNED_TYPES_MAX: usize = 10_000;
 /// Fragments of Java Hessian's type mismatch errors, each with the type that the field needs
 /// (`sofastack/sofa-hessian:src/main/java/com/caucho/hessian/io`).
-const WANTED: [(&str, &str); 7] = [
+const TYPES_BY_ERROR_FRAGMENT: [(&str, &str); 7] = [
     ("StringValueDeserializer", "java.math.BigDecimal"),
     ("EnumDeserializer", "java.lang.Enum"),
     ("expected date", "java.util.Date"),
@@ -59,8 +59,8 @@ pub struct Class {
     methods: BTreeMap<String, Vec<Vec<String>>>,
 }
 
-impl From<Declaration> for Class {
-    fn from(declaration: Declaration) -> Self {
+impl From<ClassDeclaration> for Class {
+    fn from(declaration: ClassDeclaration) -> Self {
         let mut methods: BTreeMap<String, Vec<Vec<String>>> = BTreeMap::new();
         for method in declaration.methods {
             methods
@@ -71,7 +71,7 @@ impl From<Declaration> for Class {
 
         let initial_values = declaration.initial_values.iter().map(|(name, initial)| {
             let field = declaration.fields.iter().find(|(field, _)| field == name);
-            let constant = field.and_then(|(_, declared)| initial.to_json(&declared.raw()));
+            let constant = field.and_then(|(_, declared)| initial.to_json(&declared.raw_name()));
             (name.clone(), constant.unwrap_or_default())
         });
 
@@ -79,8 +79,8 @@ impl From<Declaration> for Class {
             initial_values: initial_values.collect(),
             extends: declaration
                 .extends
-                .map(|parent| parent.raw())
-                .filter(|parent| is_relevant(parent)),
+                .map(|parent| parent.raw_name())
+                .filter(|parent| is_relevant_superclass(parent)),
             fields: declaration
                 .fields
                 .into_iter()
@@ -93,26 +93,31 @@ impl From<Declaration> for Class {
 }
 
 /// Returns whether a superclass can add fields, or can decide which rules match an exception.
-fn is_relevant(parent: &str) -> bool {
+fn is_relevant_superclass(parent: &str) -> bool {
     let suffixes = ["Exception", "Error", "Throwable"];
     !parent.starts_with("java.") || suffixes.iter().any(|suffix| parent.ends_with(suffix))
 }
 
 /// Returns a type's name without its type arguments.
-pub fn raw(of: &str) -> &str {
-    of.split_once('<').map_or(of, |(raw, _)| raw).trim()
+pub fn raw_type_name(type_name: &str) -> &str {
+    type_name
+        .split_once('<')
+        .map_or(type_name, |(raw, _)| raw)
+        .trim()
 }
 
 /// Returns the type argument at `index`, such as `V` in `Map<K,V>` for index 1.
-pub fn of_type(of: &str, index: usize) -> Option<&str> {
-    let inner = of.split_once('<')?.1.strip_suffix('>')?;
-    let (mut depth, mut start, mut place) = (0_usize, 0, 0);
-    for (at, c) in inner.char_indices().chain([(inner.len(), ',')]) {
-        match c {
+pub fn type_argument(type_name: &str, index: usize) -> Option<&str> {
+    let inner = type_name.split_once('<')?.1.strip_suffix('>')?;
+    let (mut depth, mut start, mut argument_index) = (0_usize, 0, 0);
+    for (offset, character) in inner.char_indices().chain([(inner.len(), ',')]) {
+        match character {
             '<' => depth += 1,
             '>' => depth = depth.saturating_sub(1),
-            ',' if depth == 0 && place == index => return Some(inner[start..at].trim()),
-            ',' if depth == 0 => (place, start) = (place + 1, at + 1),
+            ',' if depth == 0 && argument_index == index => {
+                return Some(inner[start..offset].trim());
+            }
+            ',' if depth == 0 => (argument_index, start) = (argument_index + 1, offset + 1),
             _ => {}
         }
     }
@@ -125,16 +130,18 @@ const PARENTS_MAX: usize = 64;
 impl Types {
     /// Adds the classes of a jar that are in one of `packages`, or all classes if it is empty.
     pub fn add_jar(&mut self, jar: &[u8], packages: &[String]) -> Result<(), JarError> {
-        let add = &mut |declaration: Declaration| {
+        let add = &mut |declaration: ClassDeclaration| {
             let (name, class) = (declaration.name.clone(), Class::from(declaration));
-            let is_wanted =
-                packages.is_empty() || packages.iter().any(|of| name.starts_with(of.as_str()));
+            let is_wanted = packages.is_empty()
+                || packages
+                    .iter()
+                    .any(|package| name.starts_with(package.as_str()));
             if is_wanted && class != Class::default() {
                 // If a class occurs several times, the first one wins, as in a class loader.
                 self.classes.entry(name).or_insert(class);
             }
         };
-        jar::classes(jar, add)
+        jar::for_each_class(jar, add)
     }
 
     pub fn class_count(&self) -> usize {
@@ -161,13 +168,13 @@ impl Types {
     }
 
     /// Returns the type of a field, if it is known.
-    pub fn field(&self, class: &str, name: &str) -> Option<&str> {
-        let of = self.lineage(class).find_map(|class| class.fields.get(name));
+    pub fn field_type(&self, class: &str, name: &str) -> Option<&str> {
+        let declared = self.lineage(class).find_map(|class| class.fields.get(name));
         let learnt = || {
             let learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
             learnt.get(&format!("{class}.{name}")).copied()
         };
-        of.map(String::as_str).or_else(learnt)
+        declared.map(String::as_str).or_else(learnt)
     }
 
     /// Returns the constants with which Java initialises the fields of a class.
@@ -181,8 +188,8 @@ impl Types {
         // Every static field is stored as `$enum`, because only its own class shows whether it is one.
         let is_constant = |name: &str| {
             let (class, name) = name.rsplit_once('.').unwrap_or_default();
-            self.constants(class)
-                .is_some_and(|all| all.iter().any(|it| it == name))
+            self.enum_constants(class)
+                .is_some_and(|constants| constants.iter().any(|constant| constant == name))
         };
         values
             .retain(|_, value| !value.is_null() && value["$enum"].as_str().is_none_or(is_constant));
@@ -193,10 +200,10 @@ impl Types {
     /// unknown.
     ///
     /// The server accepts the maps, but the application fails later when it uses them.
-    pub fn warn_of_maps(&self, class: &str, field: &str) {
+    pub fn warn_about_untyped_list(&self, class: &str, field: &str) {
         let mut learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
         let name = format!("{class}.{field}");
-        if learnt.len() < LEARNT_MAX && !learnt.contains_key(&name) {
+        if learnt.len() < LEARNED_TYPES_MAX && !learnt.contains_key(&name) {
             tracing::warn!(
                 field = name,
                 "sending the objects in this list as maps because their class is unknown; add \
@@ -210,23 +217,26 @@ impl Types {
     /// information is new.
     ///
     /// After such an error the server has not executed the call.
-    pub fn learn(&self, refusal: &str) -> bool {
-        let Some((_, said)) = refusal.split_once("DeserializationException: ") else {
+    pub fn learn_from_error(&self, server_error: &str) -> bool {
+        let Some((_, details)) = server_error.split_once("DeserializationException: ") else {
             return false;
         };
-        let Some((field, why)) = said.split_once(": ") else {
+        let Some((field, reason)) = details.split_once(": ") else {
             return false;
         };
-        let wanted = WANTED.iter().find(|(what, _)| why.contains(what));
-        let Some((_, of)) = wanted.filter(|_| !field.contains(' ')) else {
+        let matching_rule = TYPES_BY_ERROR_FRAGMENT
+            .iter()
+            .find(|(fragment, _)| reason.contains(fragment));
+        let Some((_, field_type)) = matching_rule.filter(|_| !field.contains(' ')) else {
             return false;
         };
         let mut learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
-        learnt.len() < LEARNT_MAX && learnt.insert(field.to_owned(), of) != Some(*of)
+        learnt.len() < LEARNED_TYPES_MAX
+            && learnt.insert(field.to_owned(), field_type) != Some(*field_type)
     }
 
     /// Returns the constants of an enum.
-    pub fn constants(&self, class: &str) -> Option<&[String]> {
+    pub fn enum_constants(&self, class: &str) -> Option<&[String]> {
         let class = self.classes.get(class)?;
         (!class.constants.is_empty()).then_some(&class.constants)
     }
@@ -238,14 +248,14 @@ impl Types {
     }
 
     /// Returns the parameter types of each overload of a method.
-    pub fn methods(&self, interface: &str, name: &str) -> Vec<&[String]> {
+    pub fn overloads(&self, interface: &str, name: &str) -> Vec<&[String]> {
         let methods = self
             .classes
             .get(interface)
-            .and_then(|of| of.methods.get(name));
-        let all = methods.into_iter().flatten().map(Vec::as_slice);
+            .and_then(|class| class.methods.get(name));
+        let overloads = methods.into_iter().flatten().map(Vec::as_slice);
         let mut seen = HashSet::new();
-        all.filter(|types| seen.insert(*types)).collect()
+        overloads.filter(|types| seen.insert(*types)).collect()
     }
 }
 
@@ -273,11 +283,14 @@ mod tests {
     }
 
     #[test]
-    fn types_within_types() {
+    fn nested_type_arguments_are_extracted() {
         let map = "java.util.Map<java.lang.String,java.util.List<com.x.Line>>";
-        assert_eq!(raw(map), "java.util.Map");
-        assert_eq!(of_type(map, 0), Some("java.lang.String"));
-        assert_eq!(of_type(map, 1), Some("java.util.List<com.x.Line>"));
-        assert_eq!((of_type(map, 2), of_type("int", 0)), (None, None));
+        assert_eq!(raw_type_name(map), "java.util.Map");
+        assert_eq!(type_argument(map, 0), Some("java.lang.String"));
+        assert_eq!(type_argument(map, 1), Some("java.util.List<com.x.Line>"));
+        assert_eq!(
+            (type_argument(map, 2), type_argument("int", 0)),
+            (None, None)
+        );
     }
 }

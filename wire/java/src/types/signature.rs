@@ -10,31 +10,31 @@ const DEPTH_MAX: usize = 32;
 
 /// A Java type. A wildcard is its bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Type {
+pub(crate) enum JavaTypeRef {
     /// A class with its type arguments, or a primitive.
-    Class(String, Vec<Type>),
+    Class(String, Vec<JavaTypeRef>),
     Variable(String),
-    Array(Box<Type>),
+    Array(Box<JavaTypeRef>),
 }
 
 /// The value of each type variable.
-pub(crate) type Bindings = BTreeMap<String, Type>;
+pub(crate) type Bindings = BTreeMap<String, JavaTypeRef>;
 
-impl Type {
+impl JavaTypeRef {
     pub(crate) fn class(name: &str) -> Self {
         Self::Class(name.to_owned(), Vec::new())
     }
 
     /// Returns the name without type arguments, as `Class.getName` does. A variable is `Object`.
-    pub(crate) fn raw(&self) -> String {
+    pub(crate) fn raw_name(&self) -> String {
         match self {
             Self::Class(name, _) => name.clone(),
             Self::Variable(_) => OBJECT.to_owned(),
-            Self::Array(element) => diwan_hessian::array_of(&element.raw()),
+            Self::Array(element) => diwan_hessian::array_of(&element.raw_name()),
         }
     }
 
-    pub(crate) fn arguments(&self) -> &[Type] {
+    pub(crate) fn arguments(&self) -> &[JavaTypeRef] {
         match self {
             Self::Class(_, arguments) => arguments,
             _ => &[],
@@ -42,19 +42,21 @@ impl Type {
     }
 
     /// Returns a type argument, which is `Object` in a raw type.
-    pub(crate) fn argument(&self, index: usize) -> Type {
+    pub(crate) fn argument(&self, index: usize) -> JavaTypeRef {
         let argument = self.arguments().get(index).cloned();
         argument.unwrap_or_else(|| Self::class(OBJECT))
     }
 
     /// Replaces each variable with its value, or with `Object` if it has none.
-    pub(crate) fn substitute(&self, bindings: &Bindings) -> Type {
+    pub(crate) fn substitute(&self, bindings: &Bindings) -> JavaTypeRef {
         /// Inheritance can double the size of a type at each level.
         const SIZE_MAX: usize = 256;
 
         match self {
             Self::Class(name, arguments) => {
-                let arguments = arguments.iter().map(|it| it.substitute(bindings));
+                let arguments = arguments
+                    .iter()
+                    .map(|argument| argument.substitute(bindings));
                 Self::Class(name.clone(), arguments.collect())
             }
             Self::Variable(name) => {
@@ -74,9 +76,9 @@ impl Type {
 }
 
 /// Formats the type as in a types file: `java.util.List<com.x.Line>` or `[I`.
-impl fmt::Display for Type {
+impl fmt::Display for JavaTypeRef {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.raw())?;
+        formatter.write_str(&self.raw_name())?;
         if self.arguments().is_empty() {
             return Ok(());
         }
@@ -87,32 +89,32 @@ impl fmt::Display for Type {
 }
 
 /// Reads the parts of a signature in order.
-pub(crate) struct Signature<'a>(pub(crate) &'a str);
+pub(crate) struct SignatureParser<'a>(pub(crate) &'a str);
 
-impl<'a> Signature<'a> {
+impl<'a> SignatureParser<'a> {
     /// Consumes the next character if it is `expected`.
-    pub(crate) fn accept(&mut self, expected: char) -> bool {
+    pub(crate) fn consume_char(&mut self, expected: char) -> bool {
         let rest = self.0.strip_prefix(expected);
         rest.map(|rest| self.0 = rest).is_some()
     }
 
-    fn name(&mut self, ends: &[char]) -> Option<&'a str> {
-        let (name, rest) = self.0.split_at(self.0.find(ends)?);
+    fn read_name(&mut self, terminators: &[char]) -> Option<&'a str> {
+        let (name, rest) = self.0.split_at(self.0.find(terminators)?);
         self.0 = rest;
         Some(name)
     }
 
     /// Reads the type parameters of a class or a method, each with its first bound.
-    pub(crate) fn parameters(&mut self) -> Option<Vec<(String, Type)>> {
+    pub(crate) fn read_type_parameters(&mut self) -> Option<Vec<(String, JavaTypeRef)>> {
         let mut parameters = Vec::new();
-        if !self.accept('<') {
+        if !self.consume_char('<') {
             return Some(parameters);
         }
 
-        while !self.accept('>') {
-            let name = self.name(&[':'])?.to_owned();
+        while !self.consume_char('>') {
+            let name = self.read_name(&[':'])?.to_owned();
             let mut bounds = Vec::new();
-            while self.accept(':') {
+            while self.consume_char(':') {
                 // The class bound is empty if the first bound is an interface.
                 if !self.0.starts_with(':') {
                     bounds.push(self.next()?);
@@ -123,14 +125,14 @@ impl<'a> Signature<'a> {
         Some(parameters)
     }
 
-    fn read(&mut self, depth: usize) -> Option<Type> {
+    fn read_type(&mut self, depth: usize) -> Option<JavaTypeRef> {
         let kind = self.0.chars().next().filter(|_| depth < DEPTH_MAX)?;
         if !"ZBCSIJFD*+-T[L".contains(kind) {
             return None;
         }
-        self.accept(kind);
+        self.consume_char(kind);
 
-        Some(Type::class(match kind {
+        Some(JavaTypeRef::class(match kind {
             'Z' => "boolean",
             'B' => "byte",
             'C' => "char",
@@ -140,30 +142,34 @@ impl<'a> Signature<'a> {
             'F' => "float",
             'D' => "double",
             '*' => OBJECT,
-            '+' | '-' => return self.read(depth + 1),
-            '[' => return Some(Type::Array(Box::new(self.read(depth + 1)?))),
+            '+' | '-' => return self.read_type(depth + 1),
+            '[' => return Some(JavaTypeRef::Array(Box::new(self.read_type(depth + 1)?))),
             'T' => {
-                let name = self.name(&[';'])?;
-                return self.accept(';').then(|| Type::Variable(name.to_owned()));
+                let name = self.read_name(&[';'])?;
+                return self
+                    .consume_char(';')
+                    .then(|| JavaTypeRef::Variable(name.to_owned()));
             }
-            _ => return self.class(depth),
+            _ => return self.read_class_type(depth),
         }))
     }
 
-    fn class(&mut self, depth: usize) -> Option<Type> {
+    fn read_class_type(&mut self, depth: usize) -> Option<JavaTypeRef> {
         let mut name = String::new();
         loop {
-            name += &self.name(&[';', '<', '.'])?.replace('/', ".");
+            name += &self.read_name(&[';', '<', '.'])?.replace('/', ".");
             let mut arguments = Vec::new();
-            if self.accept('<') {
-                while !self.accept('>') {
-                    arguments.push(self.read(depth + 1)?);
+            if self.consume_char('<') {
+                while !self.consume_char('>') {
+                    arguments.push(self.read_type(depth + 1)?);
                 }
             }
 
             // A dot starts an inner class of a generic class.
-            if !self.accept('.') {
-                return self.accept(';').then_some(Type::Class(name, arguments));
+            if !self.consume_char('.') {
+                return self
+                    .consume_char(';')
+                    .then_some(JavaTypeRef::Class(name, arguments));
             }
             name.push('$');
         }
@@ -171,11 +177,11 @@ impl<'a> Signature<'a> {
 }
 
 /// Yields types until something else follows, such as `)` or the result `V`.
-impl Iterator for Signature<'_> {
-    type Item = Type;
+impl Iterator for SignatureParser<'_> {
+    type Item = JavaTypeRef;
 
-    fn next(&mut self) -> Option<Type> {
-        self.read(0)
+    fn next(&mut self) -> Option<JavaTypeRef> {
+        self.read_type(0)
     }
 }
 
@@ -184,8 +190,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn types_are_written_as_people_write_them() {
-        for (signature, wanted) in [
+    fn signatures_are_formatted_as_readable_type_names() {
+        for (signature, expected) in [
             ("ILjava/lang/String;[J", "int java.lang.String [J"),
             (
                 "Ljava/util/List<Lcom/x/Line;>;Z",
@@ -199,20 +205,23 @@ mod tests {
             ("Lcom/x/A<TT;>.B;", "com.x.A$B"),
             ("Lcom/x/A", ""),
         ] {
-            let found: Vec<String> = Signature(signature).map(|it| it.to_string()).collect();
-            assert_eq!(found.join(" "), wanted, "{signature}");
+            let types: Vec<String> = SignatureParser(signature)
+                .map(|parsed| parsed.to_string())
+                .collect();
+            assert_eq!(types.join(" "), expected, "{signature}");
         }
-        assert!(Signature(&"[".repeat(100_000)).next().is_none());
+        assert!(SignatureParser(&"[".repeat(100_000)).next().is_none());
     }
 
     #[test]
     fn type_parameters_have_their_first_bound() {
-        let mut signature = Signature("<T:Ljava/lang/Object;K::Lx/Id;:Lx/Key;>Lx/Base<TK;>;");
+        let mut signature = SignatureParser("<T:Ljava/lang/Object;K::Lx/Id;:Lx/Key;>Lx/Base<TK;>;");
         let parameters = [("T", OBJECT), ("K", "x.Id")];
-        let parameters = parameters.map(|(name, bound)| (name.to_owned(), Type::class(bound)));
+        let parameters =
+            parameters.map(|(name, bound)| (name.to_owned(), JavaTypeRef::class(bound)));
 
-        assert_eq!(signature.parameters(), Some(parameters.to_vec()));
-        let superclass = signature.next().map(|it| it.argument(0));
-        assert_eq!(superclass, Some(Type::Variable("K".to_owned())));
+        assert_eq!(signature.read_type_parameters(), Some(parameters.to_vec()));
+        let superclass = signature.next().map(|parsed| parsed.argument(0));
+        assert_eq!(superclass, Some(JavaTypeRef::Variable("K".to_owned())));
     }
 }

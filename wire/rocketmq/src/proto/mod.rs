@@ -35,35 +35,35 @@ pub struct Timestamp {
 }
 
 impl Duration {
-    pub fn of_ms(ms: u64) -> Self {
-        let (seconds, nanos) = parts(ms);
+    pub fn from_ms(ms: u64) -> Self {
+        let (seconds, nanos) = split_ms(ms);
         Self { seconds, nanos }
     }
 
     /// Returns the duration in milliseconds. A negative duration is 0.
-    pub fn ms(&self) -> u64 {
-        ms(self.seconds, self.nanos)
+    pub fn as_ms(&self) -> u64 {
+        to_ms(self.seconds, self.nanos)
     }
 }
 
 impl Timestamp {
-    pub fn of_ms(ms: u64) -> Self {
-        let (seconds, nanos) = parts(ms);
+    pub fn from_unix_ms(ms: u64) -> Self {
+        let (seconds, nanos) = split_ms(ms);
         Self { seconds, nanos }
     }
 
     /// Returns the time in milliseconds since the Unix epoch.
-    pub fn ms(&self) -> u64 {
-        ms(self.seconds, self.nanos)
+    pub fn unix_ms(&self) -> u64 {
+        to_ms(self.seconds, self.nanos)
     }
 }
 
-fn parts(ms: u64) -> (i64, i32) {
+fn split_ms(ms: u64) -> (i64, i32) {
     let seconds = i64::try_from(ms / 1_000).unwrap_or(i64::MAX);
     (seconds, (ms % 1_000) as i32 * 1_000_000)
 }
 
-fn ms(seconds: i64, nanos: i32) -> u64 {
+fn to_ms(seconds: i64, nanos: i32) -> u64 {
     let seconds = u64::try_from(seconds).unwrap_or_default();
     let nanos = u64::try_from(nanos).unwrap_or_default();
     seconds

@@ -20,7 +20,7 @@ use twox_hash::XxHash32;
 use super::{BODY_BYTES_MAX, CompressionError};
 
 const MAGIC: [u8; 8] = *b"LZ4Block";
-const HEAD_BYTES: usize = MAGIC.len() + 13;
+const HEADER_BYTES: usize = MAGIC.len() + 13;
 const RAW: u8 = 0x10;
 const LZ4: u8 = 0x20;
 /// Base-2 logarithm of the maximum block size at level 0.
@@ -38,12 +38,12 @@ pub struct Lz4Error {
     /// Byte offset of the block.
     pub offset: usize,
     /// Cause of the error.
-    pub problem: Lz4Problem,
+    pub problem: Lz4ErrorKind,
 }
 
 /// Cause of an error in an lz4-java block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum Lz4Problem {
+pub enum Lz4ErrorKind {
     /// The block is truncated, or the final empty block is missing.
     #[error("truncated block")]
     Short,
@@ -89,30 +89,37 @@ pub(super) fn compress_frame(bytes: &[u8], out: &mut Vec<u8>) {
     let _ = writer.finish();
 }
 
-pub(super) fn decompress(bytes: &[u8]) -> Result<Vec<u8>, CompressionError> {
+pub(super) fn decompress_blocks(bytes: &[u8]) -> Result<Vec<u8>, CompressionError> {
     let mut plain = Vec::new();
     let mut offset = 0;
     loop {
         let error = |problem| Lz4Error { offset, problem };
         let rest = &bytes[offset..];
-        let Some(head) = rest.first_chunk::<HEAD_BYTES>() else {
-            return Err(error(Lz4Problem::Short).into());
+        let Some(header) = rest.first_chunk::<HEADER_BYTES>() else {
+            return Err(error(Lz4ErrorKind::Short).into());
         };
-        if !head.starts_with(&MAGIC) {
-            return Err(error(Lz4Problem::Magic).into());
+        if !header.starts_with(&MAGIC) {
+            return Err(error(Lz4ErrorKind::Magic).into());
         }
-        let number =
-            |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-        let (token, compressed, length, checksum) = (head[8], number(9), number(13), number(17));
+        let read_u32 = |index: usize| {
+            u32::from_le_bytes([
+                header[index],
+                header[index + 1],
+                header[index + 2],
+                header[index + 3],
+            ])
+        };
+        let (token, compressed, length, checksum) =
+            (header[8], read_u32(9), read_u32(13), read_u32(17));
         let block_max = 1_u32 << (LEVEL_ZERO_BITS + (token & 0x0f));
         let method = token & 0xf0;
-        let sound = match method {
+        let is_consistent = match method {
             RAW => compressed == length,
             LZ4 => (compressed == 0) == (length == 0),
             _ => false,
         };
-        if !sound || length > block_max {
-            return Err(error(Lz4Problem::Head {
+        if !is_consistent || length > block_max {
+            return Err(error(Lz4ErrorKind::Head {
                 token,
                 compressed,
                 plain: length,
@@ -122,31 +129,31 @@ pub(super) fn decompress(bytes: &[u8]) -> Result<Vec<u8>, CompressionError> {
         if length == 0 {
             return Ok(plain);
         }
-        let begin = plain.len();
-        let end = begin + length as usize;
+        let start = plain.len();
+        let end = start + length as usize;
         if end > BODY_BYTES_MAX {
             return Err(CompressionError::TooLarge);
         }
-        let Some(content) = rest[HEAD_BYTES..].get(..compressed as usize) else {
-            return Err(error(Lz4Problem::Short).into());
+        let Some(content) = rest[HEADER_BYTES..].get(..compressed as usize) else {
+            return Err(error(Lz4ErrorKind::Short).into());
         };
         if method == RAW {
             plain.extend(content);
         } else {
             plain.resize(end, 0);
-            let done = lz4_flex::block::decompress_into(content, &mut plain[begin..]);
-            if !matches!(done, Ok(bytes) if bytes == length as usize) {
-                return Err(error(Lz4Problem::Broken).into());
+            let result = lz4_flex::block::decompress_into(content, &mut plain[start..]);
+            if !matches!(result, Ok(bytes) if bytes == length as usize) {
+                return Err(error(Lz4ErrorKind::Broken).into());
             }
         }
-        if XxHash32::oneshot(SEED, &plain[begin..]) & CHECKSUM_BITS != checksum & CHECKSUM_BITS {
-            return Err(error(Lz4Problem::Checksum).into());
+        if XxHash32::oneshot(SEED, &plain[start..]) & CHECKSUM_BITS != checksum & CHECKSUM_BITS {
+            return Err(error(Lz4ErrorKind::Checksum).into());
         }
-        offset += HEAD_BYTES + compressed as usize;
+        offset += HEADER_BYTES + compressed as usize;
     }
 }
 
-pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
+pub(super) fn compress_blocks(bytes: &[u8], out: &mut Vec<u8>) {
     for block in bytes.chunks(1 << (LEVEL_ZERO_BITS + LEVEL)) {
         let compressed = lz4_flex::block::compress(block);
         let (method, content) = if compressed.len() < block.len() {
@@ -155,13 +162,19 @@ pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
             (RAW, block)
         };
         let checksum = XxHash32::oneshot(SEED, block) & CHECKSUM_BITS;
-        head(out, method, content.len(), block.len(), checksum);
+        write_block_header(out, method, content.len(), block.len(), checksum);
         out.extend(content);
     }
-    head(out, RAW, 0, 0, 0);
+    write_block_header(out, RAW, 0, 0, 0);
 }
 
-fn head(out: &mut Vec<u8>, method: u8, compressed: usize, plain: usize, checksum: u32) {
+fn write_block_header(
+    out: &mut Vec<u8>,
+    method: u8,
+    compressed: usize,
+    plain: usize,
+    checksum: u32,
+) {
     out.extend(MAGIC);
     out.push(method | LEVEL);
     // Blocks are at most 64 KiB, so the lengths fit.
@@ -177,36 +190,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_that_lie_are_told_from_those_that_do_not() {
+    fn valid_blocks_round_trip_and_corrupt_blocks_are_rejected() {
         let plain = b"the same the same the same the same the same the same".repeat(4_000);
-        let mut good = Vec::new();
-        compress(&plain, &mut good);
-        assert!(good.len() * 10 < plain.len());
-        assert_eq!(decompress(&good).unwrap(), plain);
-        let problem = |change: &dyn Fn(&mut Vec<u8>)| {
-            let mut bytes = good.clone();
-            change(&mut bytes);
-            match decompress(&bytes) {
+        let mut valid = Vec::new();
+        compress_blocks(&plain, &mut valid);
+        assert!(valid.len() * 10 < plain.len());
+        assert_eq!(decompress_blocks(&valid).unwrap(), plain);
+        let problem = |corrupt: &dyn Fn(&mut Vec<u8>)| {
+            let mut bytes = valid.clone();
+            corrupt(&mut bytes);
+            match decompress_blocks(&bytes) {
                 Err(CompressionError::Lz4(error)) => (error.offset, error.problem),
                 other => panic!("{other:?}"),
             }
         };
-        assert_eq!(problem(&|bytes| bytes[0] = 0), (0, Lz4Problem::Magic));
-        assert_eq!(problem(&|bytes| bytes.truncate(9)), (0, Lz4Problem::Short));
-        let last = good.len() - HEAD_BYTES;
+        assert_eq!(problem(&|bytes| bytes[0] = 0), (0, Lz4ErrorKind::Magic));
         assert_eq!(
-            problem(&|bytes| bytes.truncate(last)),
-            (last, Lz4Problem::Short)
+            problem(&|bytes| bytes.truncate(9)),
+            (0, Lz4ErrorKind::Short)
         );
-        assert_eq!(problem(&|bytes| bytes[17] ^= 1), (0, Lz4Problem::Checksum));
+        let last_block_offset = valid.len() - HEADER_BYTES;
+        assert_eq!(
+            problem(&|bytes| bytes.truncate(last_block_offset)),
+            (last_block_offset, Lz4ErrorKind::Short)
+        );
+        assert_eq!(
+            problem(&|bytes| bytes[17] ^= 1),
+            (0, Lz4ErrorKind::Checksum)
+        );
         assert!(matches!(
             problem(&|bytes| bytes[8] = 0x36).1,
-            Lz4Problem::Head { token: 0x36, .. }
+            Lz4ErrorKind::Head { token: 0x36, .. }
         ));
         assert!(matches!(
             problem(&|bytes| bytes[16] = 1).1,
-            Lz4Problem::Head { .. }
+            Lz4ErrorKind::Head { .. }
         ));
-        assert_eq!(problem(&|bytes| bytes[HEAD_BYTES + 1] ^= 0xff).0, 0);
+        assert_eq!(problem(&|bytes| bytes[HEADER_BYTES + 1] ^= 0xff).0, 0);
     }
 }

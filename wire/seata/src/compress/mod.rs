@@ -11,12 +11,12 @@ use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use flate2::write::{GzEncoder, ZlibEncoder};
 use thiserror::Error;
 
-pub use lz4::{Lz4Error, Lz4Problem};
+pub use lz4::{Lz4Error, Lz4ErrorKind};
 
 /// Maximum size of a body after decompression.
 pub const BODY_BYTES_MAX: usize = 32 << 20;
 /// The output buffer grows in steps up to this size.
-const GROWN_BYTES_MAX: usize = 1 << 20;
+const INCREMENTAL_GROWTH_BYTES_MAX: usize = 1 << 20;
 
 /// A compressor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl Compressor {
     }
 
     /// Returns the supported compressor for a code. `bytes` distinguishes the two LZ4 formats.
-    pub(crate) fn of(byte: u8, bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn from_code(byte: u8, bytes: &[u8]) -> Option<Self> {
         match byte {
             0 => Some(Self::None),
             1 => Some(Self::Gzip),
@@ -90,19 +90,22 @@ pub enum CompressionError {
     Lz4(#[from] Lz4Error),
 }
 
-pub(crate) fn decompress(
+pub(crate) fn decompress_body(
     compressor: Compressor,
     bytes: &[u8],
 ) -> Result<Cow<'_, [u8]>, CompressionError> {
-    let read = match compressor {
+    let result = match compressor {
         Compressor::None => return Ok(Cow::Borrowed(bytes)),
-        Compressor::Gzip => read(MultiGzDecoder::new(bytes)),
-        Compressor::Deflater => read(ZlibDecoder::new(bytes)),
-        Compressor::Zstd => zstd::reader(bytes).and_then(read),
-        Compressor::Lz4 => read(lz4::frame_reader(bytes)),
-        Compressor::Lz4Blocks => return lz4::decompress(bytes).map(Cow::Owned),
+        Compressor::Gzip => read_limited(MultiGzDecoder::new(bytes)),
+        Compressor::Deflater => read_limited(ZlibDecoder::new(bytes)),
+        Compressor::Zstd => zstd::limited_decoder(bytes).and_then(read_limited),
+        Compressor::Lz4 => read_limited(lz4::frame_reader(bytes)),
+        Compressor::Lz4Blocks => return lz4::decompress_blocks(bytes).map(Cow::Owned),
     };
-    let plain = read.map_err(|why| CompressionError::Broken { compressor, why })?;
+    let plain = result.map_err(|message| CompressionError::Broken {
+        compressor,
+        why: message,
+    })?;
     if plain.len() > BODY_BYTES_MAX {
         Err(CompressionError::TooLarge)
     } else {
@@ -111,26 +114,26 @@ pub(crate) fn decompress(
 }
 
 /// Reads at most one byte more than the limit, so that the caller can detect an oversized body.
-fn read(reader: impl Read) -> Result<Vec<u8>, String> {
+fn read_limited(reader: impl Read) -> Result<Vec<u8>, String> {
     let mut plain = Vec::new();
     let mut reader = reader.take(BODY_BYTES_MAX as u64 + 1);
-    let mut read = reader
+    let mut result = reader
         .by_ref()
-        .take(GROWN_BYTES_MAX as u64)
+        .take(INCREMENTAL_GROWTH_BYTES_MAX as u64)
         .read_to_end(&mut plain);
-    if matches!(read, Ok(GROWN_BYTES_MAX)) {
+    if matches!(result, Ok(INCREMENTAL_GROWTH_BYTES_MAX)) {
         // Doubling the buffer would end at twice the limit. Unused pages take no memory.
-        plain.reserve_exact(BODY_BYTES_MAX + 2 - GROWN_BYTES_MAX);
-        read = reader.read_to_end(&mut plain);
+        plain.reserve_exact(BODY_BYTES_MAX + 2 - INCREMENTAL_GROWTH_BYTES_MAX);
+        result = reader.read_to_end(&mut plain);
     }
-    match read {
+    match result {
         Ok(_) => Ok(plain),
         Err(error) => Err(error.to_string()),
     }
 }
 
 /// Appends `bytes` in compressed form.
-pub(crate) fn compress(compressor: Compressor, bytes: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn compress_body(compressor: Compressor, bytes: &[u8], out: &mut Vec<u8>) {
     match compressor {
         Compressor::None => out.extend(bytes),
         Compressor::Gzip => {
@@ -145,7 +148,7 @@ pub(crate) fn compress(compressor: Compressor, bytes: &[u8], out: &mut Vec<u8>) 
             let _ = writer.finish();
         }
         Compressor::Lz4 => lz4::compress_frame(bytes, out),
-        Compressor::Lz4Blocks => lz4::compress(bytes, out),
-        Compressor::Zstd => zstd::compress(bytes, out),
+        Compressor::Lz4Blocks => lz4::compress_blocks(bytes, out),
+        Compressor::Zstd => zstd::compress_with_content_size(bytes, out),
     }
 }

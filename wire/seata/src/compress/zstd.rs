@@ -13,29 +13,29 @@ use super::BODY_BYTES_MAX;
 
 /// Offset of the frame header descriptor. It follows four magic bytes and precedes the window
 /// descriptor.
-const DESCRIPTOR: usize = 4;
-const HEAD_BYTES: usize = 6;
+const DESCRIPTOR_OFFSET: usize = 4;
+const HEADER_BYTES: usize = 6;
 /// Descriptor bits that announce a four-byte content size.
 const SIZE_IN_FOUR_BYTES: u8 = 0b1000_0000;
 /// Mask of the descriptor's content size, single segment and dictionary ID flags.
-const SIZE_WINDOW_DICTIONARY: u8 = 0b1110_0011;
+const DESCRIPTOR_FLAGS_MASK: u8 = 0b1110_0011;
 
-pub(super) fn reader(bytes: &[u8]) -> Result<impl Read, String> {
+pub(super) fn limited_decoder(bytes: &[u8]) -> Result<impl Read, String> {
     StreamingDecoder::new_with_max_window_size(bytes, BODY_BYTES_MAX as u64)
         .map_err(|error| error.to_string())
 }
 
-pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
+pub(super) fn compress_with_content_size(bytes: &[u8], out: &mut Vec<u8>) {
     let mut frame = compress_to_vec(bytes, CompressionLevel::Fastest);
     let size = u32::try_from(bytes.len());
     // The encoder omits the content size, so insert it (RFC 8878, 3.1.1.1).
-    if let (Ok(size), Some(descriptor)) = (size, frame.get_mut(DESCRIPTOR))
-        && *descriptor & SIZE_WINDOW_DICTIONARY == 0
+    if let (Ok(size), Some(descriptor)) = (size, frame.get_mut(DESCRIPTOR_OFFSET))
+        && *descriptor & DESCRIPTOR_FLAGS_MASK == 0
     {
         *descriptor |= SIZE_IN_FOUR_BYTES;
-        out.extend(&frame[..HEAD_BYTES]);
+        out.extend(&frame[..HEADER_BYTES]);
         out.extend(size.to_le_bytes());
-        out.extend(&frame[HEAD_BYTES..]);
+        out.extend(&frame[HEADER_BYTES..]);
     } else {
         out.extend(frame);
     }

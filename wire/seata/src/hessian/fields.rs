@@ -5,15 +5,15 @@ use std::str::FromStr;
 use diwan_hessian::Decoder;
 
 use super::HessianError;
-use super::read::{Inner, messages};
+use super::read::{IsNested, read_messages};
 use crate::{
-    BranchEnd, BranchEnded, BranchRegister, BranchStatus, BranchType, ExceptionCode, GlobalStatus,
-    Identified, Identify, Message, Outcome, Xid,
+    BranchEndRequest, BranchEndResponse, BranchRegister, BranchStatus, BranchType, ExceptionCode,
+    GlobalStatus, IdentifyRequest, IdentifyResponse, Message, Outcome, Xid,
 };
 
 /// The fields decoded from one message.
 #[derive(Default)]
-pub(super) struct Fields {
+pub(super) struct MessageFields {
     pub(super) class: String,
     pub(super) xid: String,
     pub(super) extra_data: String,
@@ -40,25 +40,25 @@ pub(super) struct Fields {
     pub(super) ids: Vec<i32>,
 }
 
-impl Fields {
-    pub(super) fn read(
+impl MessageFields {
+    pub(super) fn read_field(
         &mut self,
         d: &mut Decoder<'_>,
         field: &str,
-        inner: Inner,
+        nesting: IsNested,
     ) -> Result<(), HessianError> {
         match field {
-            "xid" => self.xid = text(d)?,
-            "extraData" => self.extra_data = text(d)?,
-            "resourceId" => self.resource_id = text(d)?,
-            "resourceIds" => self.resource_ids = text(d)?,
-            "lockKey" => self.lock_key = text(d)?,
-            "applicationData" => self.application_data = text(d)?,
-            "applicationId" => self.application_id = text(d)?,
-            "transactionServiceGroup" => self.group = text(d)?,
-            "version" => self.version = text(d)?,
-            "transactionName" => self.name = text(d)?,
-            "msg" => self.text = text(d)?,
+            "xid" => self.xid = read_text(d)?,
+            "extraData" => self.extra_data = read_text(d)?,
+            "resourceId" => self.resource_id = read_text(d)?,
+            "resourceIds" => self.resource_ids = read_text(d)?,
+            "lockKey" => self.lock_key = read_text(d)?,
+            "applicationData" => self.application_data = read_text(d)?,
+            "applicationId" => self.application_id = read_text(d)?,
+            "transactionServiceGroup" => self.group = read_text(d)?,
+            "version" => self.version = read_text(d)?,
+            "transactionName" => self.name = read_text(d)?,
+            "msg" => self.text = read_text(d)?,
             "branchId" => self.branch_id = d.long()?,
             "timeout" => self.timeout_ms = d.int()?,
             "saveDays" => {
@@ -69,31 +69,37 @@ impl Fields {
             }
             "identified" => self.identified = d.bool()?,
             "lockable" => self.lockable = d.bool()?,
-            "branchType" => self.branch_type = constant(d, "branchType")?,
-            "branchStatus" | "status" => self.branch_status = constant(d, "branchStatus")?,
-            "globalStatus" => self.global_status = constant(d, "globalStatus")?,
-            "transactionExceptionCode" => self.code = constant(d, "transactionExceptionCode")?,
+            "branchType" => self.branch_type = read_enum_constant(d, "branchType")?,
+            "branchStatus" | "status" => {
+                self.branch_status = read_enum_constant(d, "branchStatus")?
+            }
+            "globalStatus" => self.global_status = read_enum_constant(d, "globalStatus")?,
+            "transactionExceptionCode" => {
+                self.code = read_enum_constant(d, "transactionExceptionCode")?
+            }
             "resultCode" => {
-                let code: Option<ResultCode> = constant(d, "resultCode")?;
+                let code: Option<ResultCode> = read_enum_constant(d, "resultCode")?;
                 self.success = code.map(|code| code == ResultCode::Success);
             }
-            "msgs" | "resultMessages" => self.messages = messages(d, inner)?,
-            "msgIds" => self.ids = ids(d)?,
+            "msgs" | "resultMessages" => self.messages = read_messages(d, nesting)?,
+            "msgIds" => self.ids = read_ids(d)?,
             // Skip other fields, such as Java's channel and handler, which are null.
             _ => d.skip()?,
         }
         Ok(())
     }
 
-    fn missing(&self, field: &'static str) -> HessianError {
+    fn missing_field_error(&self, field: &'static str) -> HessianError {
         HessianError::Missing {
             class: self.class.clone(),
             field,
         }
     }
 
-    pub(super) fn outcome(&mut self) -> Result<Outcome, HessianError> {
-        let success = self.success.ok_or_else(|| self.missing("resultCode"))?;
+    pub(super) fn take_outcome(&mut self) -> Result<Outcome, HessianError> {
+        let success = self
+            .success
+            .ok_or_else(|| self.missing_field_error("resultCode"))?;
         Ok(Outcome {
             failure: (!success).then(|| std::mem::take(&mut self.text)),
             code: self.code.unwrap_or_default(),
@@ -106,11 +112,12 @@ impl Fields {
     }
 
     pub(super) fn branch_type(&self) -> Result<BranchType, HessianError> {
-        self.branch_type.ok_or_else(|| self.missing("branchType"))
+        self.branch_type
+            .ok_or_else(|| self.missing_field_error("branchType"))
     }
 
-    pub(super) fn identify(self) -> (Identify, String) {
-        let identify = Identify {
+    pub(super) fn into_identify(self) -> (IdentifyRequest, String) {
+        let identify = IdentifyRequest {
             version: self.version,
             application_id: self.application_id,
             transaction_group: self.group,
@@ -119,21 +126,21 @@ impl Fields {
         (identify, self.resource_ids)
     }
 
-    pub(super) fn identified(self) -> Identified {
-        Identified {
+    pub(super) fn into_identified(self) -> IdentifyResponse {
+        IdentifyResponse {
             accepted: self.identified,
             version: self.version,
         }
     }
 
-    pub(super) fn of_transaction(self) -> Xid {
+    pub(super) fn into_xid(self) -> Xid {
         Xid {
             xid: self.xid,
             extra_data: self.extra_data,
         }
     }
 
-    pub(super) fn branch_register(self) -> Result<BranchRegister, HessianError> {
+    pub(super) fn into_branch_register(self) -> Result<BranchRegister, HessianError> {
         Ok(BranchRegister {
             branch_type: self.branch_type()?,
             xid: self.xid,
@@ -143,8 +150,8 @@ impl Fields {
         })
     }
 
-    pub(super) fn branch_end(self) -> Result<BranchEnd, HessianError> {
-        Ok(BranchEnd {
+    pub(super) fn into_branch_end(self) -> Result<BranchEndRequest, HessianError> {
+        Ok(BranchEndRequest {
             branch_type: self.branch_type()?,
             xid: self.xid,
             branch_id: self.branch_id,
@@ -153,9 +160,9 @@ impl Fields {
         })
     }
 
-    pub(super) fn branch_ended(mut self) -> Result<BranchEnded, HessianError> {
-        Ok(BranchEnded {
-            outcome: self.outcome()?,
+    pub(super) fn into_branch_ended(mut self) -> Result<BranchEndResponse, HessianError> {
+        Ok(BranchEndResponse {
+            outcome: self.take_outcome()?,
             xid: self.xid,
             branch_id: self.branch_id,
             // Seata omits the status in a failure response.
@@ -182,12 +189,12 @@ impl FromStr for ResultCode {
     }
 }
 
-fn text(d: &mut Decoder<'_>) -> Result<String, HessianError> {
+fn read_text(d: &mut Decoder<'_>) -> Result<String, HessianError> {
     Ok(d.str()?.unwrap_or_default().into_owned())
 }
 
 /// Reads an enum constant, or returns `None` for null.
-fn constant<T: FromStr>(
+fn read_enum_constant<T: FromStr>(
     d: &mut Decoder<'_>,
     field: &'static str,
 ) -> Result<Option<T>, HessianError> {
@@ -197,7 +204,7 @@ fn constant<T: FromStr>(
     let mut constant = String::new();
     for index in 0..d.field_count(head) {
         if d.field_bytes(head, index) == b"name" {
-            constant = text(d)?
+            constant = read_text(d)?
         } else {
             d.skip()?
         }
@@ -213,7 +220,7 @@ fn constant<T: FromStr>(
     }
 }
 
-fn ids(d: &mut Decoder<'_>) -> Result<Vec<i32>, HessianError> {
+fn read_ids(d: &mut Decoder<'_>) -> Result<Vec<i32>, HessianError> {
     let mut ids = Vec::new();
     if let Some(mut head) = d.list_begin()? {
         while d.list_more(&mut head)? {

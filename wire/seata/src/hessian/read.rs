@@ -2,33 +2,36 @@
 
 use diwan_hessian::{Decoder, Dialect, Limits};
 
-use super::fields::Fields;
-use super::{HessianError, PROTOCOL, TRANSACTION};
+use super::fields::MessageFields;
+use super::{HessianError, PROTOCOL_PACKAGE, TRANSACTION_PACKAGE};
 use crate::binary::MERGED_MAX;
-use crate::body::Names;
+use crate::body::JavaPackage;
 use crate::{BranchReport, BranchStatus, Message};
 
 /// Decoding limits, far above the needs of any valid message.
-const LIMITS: Limits = Limits {
+const DECODE_LIMITS: Limits = Limits {
     depth_max: 16,
     elements_max: 4_000_000,
 };
 
 /// Whether a message is inside a merged message, where it must not be a merged message itself.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Inner {
+pub(super) enum IsNested {
     No,
     Yes,
 }
 
 /// Decodes a body, ignoring trailing bytes.
-pub(crate) fn decode(body: &[u8]) -> Result<(Message, Names), HessianError> {
-    let mut decoder = Decoder::with(body, Some(Dialect::Final), LIMITS);
-    message(&mut decoder, Inner::No)
+pub(crate) fn decode_body(body: &[u8]) -> Result<(Message, JavaPackage), HessianError> {
+    let mut decoder = Decoder::with(body, Some(Dialect::Final), DECODE_LIMITS);
+    read_message(&mut decoder, IsNested::No)
 }
 
-pub(super) fn messages(d: &mut Decoder<'_>, inner: Inner) -> Result<Vec<Message>, HessianError> {
-    if inner == Inner::Yes {
+pub(super) fn read_messages(
+    d: &mut Decoder<'_>,
+    nesting: IsNested,
+) -> Result<Vec<Message>, HessianError> {
+    if nesting == IsNested::Yes {
         return Err(HessianError::Class {
             offset: d.position(),
             class: "nested merged message".into(),
@@ -41,74 +44,82 @@ pub(super) fn messages(d: &mut Decoder<'_>, inner: Inner) -> Result<Vec<Message>
                 let offset = d.position();
                 return Err(HessianError::TooMany { offset });
             }
-            messages.push(message(d, Inner::Yes)?.0);
+            messages.push(read_message(d, IsNested::Yes)?.0);
         }
     }
     Ok(messages)
 }
 
-fn message(d: &mut Decoder<'_>, inner: Inner) -> Result<(Message, Names), HessianError> {
+fn read_message(
+    d: &mut Decoder<'_>,
+    nesting: IsNested,
+) -> Result<(Message, JavaPackage), HessianError> {
     let offset = d.position();
-    let class = |class: &str| HessianError::Class {
+    let class_error = |class_error: &str| HessianError::Class {
         offset,
-        class: class.to_owned(),
+        class: class_error.to_owned(),
     };
     let Some(head) = d.object_begin()? else {
-        return Err(class(""));
+        return Err(class_error(""));
     };
-    let full = d.class_name(head).into_owned();
-    let (names, rest) = Names::strip(&full).ok_or_else(|| class(&full))?;
-    let short = rest
-        .strip_prefix(TRANSACTION)
-        .or(rest.strip_prefix(PROTOCOL));
-    let short = short.ok_or_else(|| class(&full))?;
-    let mut fields = Fields {
-        class: short.to_owned(),
-        ..Fields::default()
+    let full_name = d.class_name(head).into_owned();
+    let (names, rest) =
+        JavaPackage::split_package(&full_name).ok_or_else(|| class_error(&full_name))?;
+    let simple_name = rest
+        .strip_prefix(TRANSACTION_PACKAGE)
+        .or(rest.strip_prefix(PROTOCOL_PACKAGE));
+    let simple_name = simple_name.ok_or_else(|| class_error(&full_name))?;
+    let mut fields = MessageFields {
+        class: simple_name.to_owned(),
+        ..MessageFields::default()
     };
     for index in 0..d.field_count(head) {
         let field = d.field_name(head, index);
-        fields.read(d, &field, inner)?;
+        fields.read_field(d, &field, nesting)?;
     }
     d.object_end(head)?;
-    let message = of_class(short, fields)?.ok_or_else(|| class(&full))?;
+    let message =
+        message_from_fields(simple_name, fields)?.ok_or_else(|| class_error(&full_name))?;
     let is_merged = matches!(
         message,
         Message::Merge { .. } | Message::MergeResult(_) | Message::BatchResult { .. }
     );
-    if is_merged && inner == Inner::Yes {
-        Err(class(&full))
+    if is_merged && nesting == IsNested::Yes {
+        Err(class_error(&full_name))
     } else {
         Ok((message, names))
     }
 }
 
-fn of_class(class: &str, mut fields: Fields) -> Result<Option<Message>, HessianError> {
+fn message_from_fields(
+    class: &str,
+    mut fields: MessageFields,
+) -> Result<Option<Message>, HessianError> {
     Ok(Some(match class {
         "GlobalBeginRequest" => Message::GlobalBegin {
             timeout_ms: fields.timeout_ms,
             name: fields.name,
         },
         "GlobalBeginResponse" => Message::GlobalBeginResult {
-            outcome: fields.outcome()?,
+            outcome: fields.take_outcome()?,
             xid: fields.xid,
             extra_data: fields.extra_data,
         },
-        "BranchCommitRequest" => Message::BranchCommit(fields.branch_end()?),
-        "BranchCommitResponse" => Message::BranchCommitResult(fields.branch_ended()?),
-        "BranchRollbackRequest" => Message::BranchRollback(fields.branch_end()?),
-        "BranchRollbackResponse" => Message::BranchRollbackResult(fields.branch_ended()?),
-        "GlobalCommitRequest" => Message::GlobalCommit(fields.of_transaction()),
+        "BranchCommitRequest" => Message::BranchCommit(fields.into_branch_end()?),
+        "BranchCommitResponse" => Message::BranchCommitResult(fields.into_branch_ended()?),
+        "BranchRollbackRequest" => Message::BranchRollback(fields.into_branch_end()?),
+        "BranchRollbackResponse" => Message::BranchRollbackResult(fields.into_branch_ended()?),
+        "GlobalCommitRequest" => Message::GlobalCommit(fields.into_xid()),
         "GlobalCommitResponse" => {
-            Message::GlobalCommitResult(fields.outcome()?, fields.global_status())
+            Message::GlobalCommitResult(fields.take_outcome()?, fields.global_status())
         }
-        "GlobalRollbackRequest" => Message::GlobalRollback(fields.of_transaction()),
+        "GlobalRollbackRequest" => Message::GlobalRollback(fields.into_xid()),
         "GlobalRollbackResponse" => {
-            Message::GlobalRollbackResult(fields.outcome()?, fields.global_status())
+            Message::GlobalRollbackResult(fields.take_outcome()?, fields.global_status())
         }
-        "BranchRegisterRequest" => Message::BranchRegister(fields.branch_register()?),
+        "BranchRegisterRequest" => Message::BranchRegister(fields.into_branch_register()?),
         "BranchRegisterResponse" => Message::BranchRegisterResult {
-            outcome: fields.outcome()?,
+            outcome: fields.take_outcome()?,
             branch_id: fields.branch_id,
         },
         "BranchReportRequest" => Message::BranchReport(BranchReport {
@@ -119,21 +130,21 @@ fn of_class(class: &str, mut fields: Fields) -> Result<Option<Message>, HessianE
             resource_id: fields.resource_id,
             application_data: fields.application_data,
         }),
-        "BranchReportResponse" => Message::BranchReportResult(fields.outcome()?),
-        "GlobalStatusRequest" => Message::GlobalStatus(fields.of_transaction()),
+        "BranchReportResponse" => Message::BranchReportResult(fields.take_outcome()?),
+        "GlobalStatusRequest" => Message::GlobalStatus(fields.into_xid()),
         "GlobalStatusResponse" => {
-            Message::GlobalStatusResult(fields.outcome()?, fields.global_status())
+            Message::GlobalStatusResult(fields.take_outcome()?, fields.global_status())
         }
         "GlobalReportRequest" => Message::GlobalReport {
             status: fields.global_status,
-            xid: fields.of_transaction(),
+            xid: fields.into_xid(),
         },
         "GlobalReportResponse" => {
-            Message::GlobalReportResult(fields.outcome()?, fields.global_status())
+            Message::GlobalReportResult(fields.take_outcome()?, fields.global_status())
         }
-        "GlobalLockQueryRequest" => Message::GlobalLockQuery(fields.branch_register()?),
+        "GlobalLockQueryRequest" => Message::GlobalLockQuery(fields.into_branch_register()?),
         "GlobalLockQueryResponse" => Message::GlobalLockQueryResult {
-            outcome: fields.outcome()?,
+            outcome: fields.take_outcome()?,
             lockable: fields.lockable,
         },
         "MergedWarpMessage" => Message::Merge {
@@ -145,16 +156,16 @@ fn of_class(class: &str, mut fields: Fields) -> Result<Option<Message>, HessianE
             messages: fields.messages,
             ids: fields.ids,
         },
-        "RegisterTMRequest" => Message::RegisterTm(fields.identify().0),
-        "RegisterTMResponse" => Message::RegisterTmResult(fields.identified()),
+        "RegisterTMRequest" => Message::RegisterTm(fields.into_identify().0),
+        "RegisterTMResponse" => Message::RegisterTmResult(fields.into_identified()),
         "RegisterRMRequest" => {
-            let (identify, resource_ids) = fields.identify();
+            let (identify, resource_ids) = fields.into_identify();
             Message::RegisterRm {
                 identify,
                 resource_ids,
             }
         }
-        "RegisterRMResponse" => Message::RegisterRmResult(fields.identified()),
+        "RegisterRMResponse" => Message::RegisterRmResult(fields.into_identified()),
         "UndoLogDeleteRequest" => Message::UndoLogDelete {
             branch_type: fields.branch_type()?,
             resource_id: fields.resource_id,

@@ -2,15 +2,15 @@
 
 use diwan_hessian::{Dialect, Encoder};
 
-use super::{PROTOCOL, TRANSACTION};
-use crate::body::Names;
+use super::{PROTOCOL_PACKAGE, TRANSACTION_PACKAGE};
+use crate::body::JavaPackage;
 use crate::{
-    BranchEnd, BranchEnded, BranchRegister, BranchStatus, BranchType, GlobalStatus, Identified,
-    Identify, Message, Outcome, Xid,
+    BranchEndRequest, BranchEndResponse, BranchRegister, BranchStatus, BranchType, GlobalStatus,
+    IdentifyRequest, IdentifyResponse, Message, Outcome, Xid,
 };
 
 /// The value of a field.
-enum Field<'a> {
+enum FieldValue<'a> {
     /// A string. An empty string is written as null.
     Text(&'a str),
     Int(i32),
@@ -25,52 +25,52 @@ enum Field<'a> {
     Ids(&'a [i32]),
 }
 
-type Fields<'a> = Vec<(&'static str, Field<'a>)>;
+type NamedFields<'a> = Vec<(&'static str, FieldValue<'a>)>;
 
 /// Appends a message.
-pub(crate) fn encode(names: Names, message: &Message, out: &mut Vec<u8>) {
+pub(crate) fn encode_body(names: JavaPackage, message: &Message, out: &mut Vec<u8>) {
     let encoder = Encoder::new(Dialect::Final, out);
-    Writer { encoder, names }.message(message);
+    MessageWriter { encoder, names }.write_message(message);
 }
 
-struct Writer<'a> {
+struct MessageWriter<'a> {
     encoder: Encoder<'a>,
-    names: Names,
+    names: JavaPackage,
 }
 
-impl Writer<'_> {
-    fn class(&self, package: &str, class: &str) -> String {
-        [self.names.root(), package, class].concat()
+impl MessageWriter<'_> {
+    fn full_class_name(&self, package: &str, class: &str) -> String {
+        [self.names.root_package(), package, class].concat()
     }
 
-    fn message(&mut self, message: &Message) {
-        let (package, class, fields) = object(message);
-        let class = self.class(package, class);
+    fn write_message(&mut self, message: &Message) {
+        let (package, class, fields) = class_and_fields(message);
+        let class = self.full_class_name(package, class);
         let field_names: Vec<&str> = fields.iter().map(|(name, _)| *name).collect();
         self.encoder.object_dyn(&class, &field_names);
         for (_, field) in fields {
-            self.field(field);
+            self.write_field(field);
         }
     }
 
-    fn field(&mut self, field: Field<'_>) {
+    fn write_field(&mut self, field: FieldValue<'_>) {
         match field {
-            Field::Text("") | Field::Null => self.encoder.null(),
-            Field::Text(text) => self.encoder.str(text),
-            Field::Int(number) => self.encoder.int(number),
-            Field::Long(number) => self.encoder.long(number),
-            Field::Bool(value) => self.encoder.bool(value),
-            Field::Constant(class, constant) => {
-                let class = self.class("core.", class);
+            FieldValue::Text("") | FieldValue::Null => self.encoder.null(),
+            FieldValue::Text(text) => self.encoder.str(text),
+            FieldValue::Int(number) => self.encoder.int(number),
+            FieldValue::Long(number) => self.encoder.long(number),
+            FieldValue::Bool(value) => self.encoder.bool(value),
+            FieldValue::Constant(class, constant) => {
+                let class = self.full_class_name("core.", class);
                 self.encoder.object_dyn(&class, &["name"]);
                 self.encoder.str(constant);
             }
-            Field::List(messages) => self.messages(None, messages),
-            Field::Array(messages) => {
-                let class = self.class(PROTOCOL, "AbstractResultMessage");
-                self.messages(Some(&format!("[{class}")), messages);
+            FieldValue::List(messages) => self.write_messages(None, messages),
+            FieldValue::Array(messages) => {
+                let class = self.full_class_name(PROTOCOL_PACKAGE, "AbstractResultMessage");
+                self.write_messages(Some(&format!("[{class}")), messages);
             }
-            Field::Ids(ids) => {
+            FieldValue::Ids(ids) => {
                 self.encoder.list_begin(None, ids.len());
                 for id in ids {
                     self.encoder.int(*id);
@@ -80,176 +80,188 @@ impl Writer<'_> {
         }
     }
 
-    fn messages(&mut self, class: Option<&str>, messages: &[Message]) {
+    fn write_messages(&mut self, class: Option<&str>, messages: &[Message]) {
         self.encoder.list_begin(class, messages.len());
         for message in messages {
-            self.message(message);
+            self.write_message(message);
         }
         self.encoder.list_end();
     }
 }
 
-fn branch_type(of: BranchType) -> (&'static str, Field<'static>) {
-    let constant = Field::Constant("model.BranchType", of.name());
+fn branch_type_field(value: BranchType) -> (&'static str, FieldValue<'static>) {
+    let constant = FieldValue::Constant("model.BranchType", value.name());
     ("branchType", constant)
 }
 
-fn branch_status(of: BranchStatus) -> Field<'static> {
-    Field::Constant("model.BranchStatus", of.name())
+fn branch_status_value(value: BranchStatus) -> FieldValue<'static> {
+    FieldValue::Constant("model.BranchStatus", value.name())
 }
 
-fn global_status(of: GlobalStatus) -> Field<'static> {
-    Field::Constant("model.GlobalStatus", of.name())
+fn global_status_value(value: GlobalStatus) -> FieldValue<'static> {
+    FieldValue::Constant("model.GlobalStatus", value.name())
 }
 
-fn result_code(success: bool) -> (&'static str, Field<'static>) {
+fn result_code_field(success: bool) -> (&'static str, FieldValue<'static>) {
     let name = if success { "Success" } else { "Failed" };
-    ("resultCode", Field::Constant("protocol.ResultCode", name))
+    (
+        "resultCode",
+        FieldValue::Constant("protocol.ResultCode", name),
+    )
 }
 
-fn outcome(of: &Outcome) -> Fields<'_> {
-    let code = Field::Constant("exception.TransactionExceptionCode", of.code.name());
-    let text = of.failure.as_deref().unwrap_or_default();
+fn outcome_fields(value: &Outcome) -> NamedFields<'_> {
+    let code = FieldValue::Constant("exception.TransactionExceptionCode", value.code.name());
+    let text = value.failure.as_deref().unwrap_or_default();
     vec![
-        result_code(of.failure.is_none()),
-        ("msg", Field::Text(text)),
+        result_code_field(value.failure.is_none()),
+        ("msg", FieldValue::Text(text)),
         ("transactionExceptionCode", code),
     ]
 }
 
-fn with_status(of: &Outcome, status: GlobalStatus) -> Fields<'_> {
-    let mut fields = outcome(of);
-    fields.push(("globalStatus", global_status(status)));
+fn outcome_and_status_fields(value: &Outcome, status: GlobalStatus) -> NamedFields<'_> {
+    let mut fields = outcome_fields(value);
+    fields.push(("globalStatus", global_status_value(status)));
     fields
 }
 
-fn xid(of: &Xid) -> Fields<'_> {
+fn xid_fields(value: &Xid) -> NamedFields<'_> {
     vec![
-        ("xid", Field::Text(&of.xid)),
-        ("extraData", Field::Text(&of.extra_data)),
+        ("xid", FieldValue::Text(&value.xid)),
+        ("extraData", FieldValue::Text(&value.extra_data)),
     ]
 }
 
-fn identify(of: &Identify) -> Fields<'_> {
+fn identify_fields(value: &IdentifyRequest) -> NamedFields<'_> {
     vec![
-        ("version", Field::Text(&of.version)),
-        ("applicationId", Field::Text(&of.application_id)),
+        ("version", FieldValue::Text(&value.version)),
+        ("applicationId", FieldValue::Text(&value.application_id)),
         (
             "transactionServiceGroup",
-            Field::Text(&of.transaction_group),
+            FieldValue::Text(&value.transaction_group),
         ),
-        ("extraData", Field::Text(&of.extra_data)),
+        ("extraData", FieldValue::Text(&value.extra_data)),
     ]
 }
 
-fn identified(of: &Identified) -> Fields<'_> {
+fn identified_fields(value: &IdentifyResponse) -> NamedFields<'_> {
     vec![
-        ("identified", Field::Bool(of.accepted)),
-        ("version", Field::Text(&of.version)),
-        result_code(of.accepted),
+        ("identified", FieldValue::Bool(value.accepted)),
+        ("version", FieldValue::Text(&value.version)),
+        result_code_field(value.accepted),
     ]
 }
 
-fn branch_register(of: &BranchRegister) -> Fields<'_> {
+fn branch_register_fields(value: &BranchRegister) -> NamedFields<'_> {
     vec![
-        ("xid", Field::Text(&of.xid)),
-        branch_type(of.branch_type),
-        ("resourceId", Field::Text(&of.resource_id)),
-        ("lockKey", Field::Text(&of.lock_key)),
-        ("applicationData", Field::Text(&of.application_data)),
+        ("xid", FieldValue::Text(&value.xid)),
+        branch_type_field(value.branch_type),
+        ("resourceId", FieldValue::Text(&value.resource_id)),
+        ("lockKey", FieldValue::Text(&value.lock_key)),
+        ("applicationData", FieldValue::Text(&value.application_data)),
     ]
 }
 
-fn branch_end(of: &BranchEnd) -> Fields<'_> {
+fn branch_end_fields(value: &BranchEndRequest) -> NamedFields<'_> {
     vec![
-        ("xid", Field::Text(&of.xid)),
-        ("branchId", Field::Long(of.branch_id)),
-        branch_type(of.branch_type),
-        ("resourceId", Field::Text(&of.resource_id)),
-        ("applicationData", Field::Text(&of.application_data)),
+        ("xid", FieldValue::Text(&value.xid)),
+        ("branchId", FieldValue::Long(value.branch_id)),
+        branch_type_field(value.branch_type),
+        ("resourceId", FieldValue::Text(&value.resource_id)),
+        ("applicationData", FieldValue::Text(&value.application_data)),
     ]
 }
 
-fn branch_ended(of: &BranchEnded) -> Fields<'_> {
-    let mut fields = outcome(&of.outcome);
-    fields.push(("xid", Field::Text(&of.xid)));
-    fields.push(("branchId", Field::Long(of.branch_id)));
-    fields.push(("branchStatus", branch_status(of.status)));
+fn branch_ended_fields(value: &BranchEndResponse) -> NamedFields<'_> {
+    let mut fields = outcome_fields(&value.outcome);
+    fields.push(("xid", FieldValue::Text(&value.xid)));
+    fields.push(("branchId", FieldValue::Long(value.branch_id)));
+    fields.push(("branchStatus", branch_status_value(value.status)));
     fields
 }
 
 /// Returns a message's relative package, class name and fields.
-fn object(message: &Message) -> (&'static str, &'static str, Fields<'_>) {
+fn class_and_fields(message: &Message) -> (&'static str, &'static str, NamedFields<'_>) {
     let (class, fields) = match message {
         Message::GlobalBegin { timeout_ms, name } => (
             "GlobalBeginRequest",
             vec![
-                ("timeout", Field::Int(*timeout_ms)),
-                ("transactionName", Field::Text(name)),
+                ("timeout", FieldValue::Int(*timeout_ms)),
+                ("transactionName", FieldValue::Text(name)),
             ],
         ),
         Message::GlobalBeginResult {
-            outcome: how,
+            outcome: result,
             xid,
             extra_data,
         } => {
-            let mut fields = outcome(how);
-            fields.push(("xid", Field::Text(xid)));
-            fields.push(("extraData", Field::Text(extra_data)));
+            let mut fields = outcome_fields(result);
+            fields.push(("xid", FieldValue::Text(xid)));
+            fields.push(("extraData", FieldValue::Text(extra_data)));
             ("GlobalBeginResponse", fields)
         }
-        Message::BranchCommit(end) => ("BranchCommitRequest", branch_end(end)),
-        Message::BranchCommitResult(ended) => ("BranchCommitResponse", branch_ended(ended)),
-        Message::BranchRollback(end) => ("BranchRollbackRequest", branch_end(end)),
-        Message::BranchRollbackResult(ended) => ("BranchRollbackResponse", branch_ended(ended)),
-        Message::GlobalCommit(one) => ("GlobalCommitRequest", xid(one)),
-        Message::GlobalCommitResult(how, status) => {
-            ("GlobalCommitResponse", with_status(how, *status))
+        Message::BranchCommit(end) => ("BranchCommitRequest", branch_end_fields(end)),
+        Message::BranchCommitResult(ended) => ("BranchCommitResponse", branch_ended_fields(ended)),
+        Message::BranchRollback(end) => ("BranchRollbackRequest", branch_end_fields(end)),
+        Message::BranchRollbackResult(ended) => {
+            ("BranchRollbackResponse", branch_ended_fields(ended))
         }
-        Message::GlobalRollback(one) => ("GlobalRollbackRequest", xid(one)),
-        Message::GlobalRollbackResult(how, status) => {
-            ("GlobalRollbackResponse", with_status(how, *status))
-        }
-        Message::BranchRegister(one) => ("BranchRegisterRequest", branch_register(one)),
+        Message::GlobalCommit(body) => ("GlobalCommitRequest", xid_fields(body)),
+        Message::GlobalCommitResult(result, status) => (
+            "GlobalCommitResponse",
+            outcome_and_status_fields(result, *status),
+        ),
+        Message::GlobalRollback(body) => ("GlobalRollbackRequest", xid_fields(body)),
+        Message::GlobalRollbackResult(result, status) => (
+            "GlobalRollbackResponse",
+            outcome_and_status_fields(result, *status),
+        ),
+        Message::BranchRegister(body) => ("BranchRegisterRequest", branch_register_fields(body)),
         Message::BranchRegisterResult {
-            outcome: how,
+            outcome: result,
             branch_id,
         } => {
-            let mut fields = outcome(how);
-            fields.push(("branchId", Field::Long(*branch_id)));
+            let mut fields = outcome_fields(result);
+            fields.push(("branchId", FieldValue::Long(*branch_id)));
             ("BranchRegisterResponse", fields)
         }
-        Message::BranchReport(one) => (
+        Message::BranchReport(body) => (
             "BranchReportRequest",
             vec![
-                ("xid", Field::Text(&one.xid)),
-                ("branchId", Field::Long(one.branch_id)),
-                ("resourceId", Field::Text(&one.resource_id)),
-                ("status", branch_status(one.status)),
-                ("applicationData", Field::Text(&one.application_data)),
-                branch_type(one.branch_type),
+                ("xid", FieldValue::Text(&body.xid)),
+                ("branchId", FieldValue::Long(body.branch_id)),
+                ("resourceId", FieldValue::Text(&body.resource_id)),
+                ("status", branch_status_value(body.status)),
+                ("applicationData", FieldValue::Text(&body.application_data)),
+                branch_type_field(body.branch_type),
             ],
         ),
-        Message::BranchReportResult(how) => ("BranchReportResponse", outcome(how)),
-        Message::GlobalStatus(one) => ("GlobalStatusRequest", xid(one)),
-        Message::GlobalStatusResult(how, status) => {
-            ("GlobalStatusResponse", with_status(how, *status))
-        }
-        Message::GlobalReport { xid: one, status } => {
-            let mut fields = xid(one);
-            fields.push(("globalStatus", status.map_or(Field::Null, global_status)));
+        Message::BranchReportResult(result) => ("BranchReportResponse", outcome_fields(result)),
+        Message::GlobalStatus(body) => ("GlobalStatusRequest", xid_fields(body)),
+        Message::GlobalStatusResult(result, status) => (
+            "GlobalStatusResponse",
+            outcome_and_status_fields(result, *status),
+        ),
+        Message::GlobalReport { xid: body, status } => {
+            let mut fields = xid_fields(body);
+            fields.push((
+                "globalStatus",
+                status.map_or(FieldValue::Null, global_status_value),
+            ));
             ("GlobalReportRequest", fields)
         }
-        Message::GlobalReportResult(how, status) => {
-            ("GlobalReportResponse", with_status(how, *status))
-        }
-        Message::GlobalLockQuery(one) => ("GlobalLockQueryRequest", branch_register(one)),
+        Message::GlobalReportResult(result, status) => (
+            "GlobalReportResponse",
+            outcome_and_status_fields(result, *status),
+        ),
+        Message::GlobalLockQuery(body) => ("GlobalLockQueryRequest", branch_register_fields(body)),
         Message::GlobalLockQueryResult {
-            outcome: how,
+            outcome: result,
             lockable,
         } => {
-            let mut fields = outcome(how);
-            fields.push(("lockable", Field::Bool(*lockable)));
+            let mut fields = outcome_fields(result);
+            fields.push(("lockable", FieldValue::Bool(*lockable)));
             ("GlobalLockQueryResponse", fields)
         }
         Message::UndoLogDelete {
@@ -259,47 +271,51 @@ fn object(message: &Message) -> (&'static str, &'static str, Fields<'_>) {
         } => (
             "UndoLogDeleteRequest",
             vec![
-                ("resourceId", Field::Text(resource_id)),
-                ("saveDays", Field::Int((*save_days).into())),
-                branch_type(*kind),
+                ("resourceId", FieldValue::Text(resource_id)),
+                ("saveDays", FieldValue::Int((*save_days).into())),
+                branch_type_field(*kind),
             ],
         ),
         other => {
-            let (class, fields) = of_connections(other);
-            return (PROTOCOL, class, fields);
+            let (class, fields) = connection_class_and_fields(other);
+            return (PROTOCOL_PACKAGE, class, fields);
         }
     };
-    (TRANSACTION, class, fields)
+    (TRANSACTION_PACKAGE, class, fields)
 }
 
 /// Returns the class and fields of a registration or merged message.
-fn of_connections(message: &Message) -> (&'static str, Fields<'_>) {
+fn connection_class_and_fields(message: &Message) -> (&'static str, NamedFields<'_>) {
     match message {
         Message::Merge { messages, ids } => (
             "MergedWarpMessage",
-            vec![("msgs", Field::List(messages)), ("msgIds", Field::Ids(ids))],
+            vec![
+                ("msgs", FieldValue::List(messages)),
+                ("msgIds", FieldValue::Ids(ids)),
+            ],
         ),
-        Message::MergeResult(messages) => {
-            ("MergeResultMessage", vec![("msgs", Field::Array(messages))])
-        }
+        Message::MergeResult(messages) => (
+            "MergeResultMessage",
+            vec![("msgs", FieldValue::Array(messages))],
+        ),
         Message::BatchResult { messages, ids } => (
             "BatchResultMessage",
             vec![
-                ("resultMessages", Field::List(messages)),
-                ("msgIds", Field::Ids(ids)),
+                ("resultMessages", FieldValue::List(messages)),
+                ("msgIds", FieldValue::Ids(ids)),
             ],
         ),
-        Message::RegisterTm(one) => ("RegisterTMRequest", identify(one)),
-        Message::RegisterTmResult(one) => ("RegisterTMResponse", identified(one)),
+        Message::RegisterTm(body) => ("RegisterTMRequest", identify_fields(body)),
+        Message::RegisterTmResult(body) => ("RegisterTMResponse", identified_fields(body)),
         Message::RegisterRm {
-            identify: one,
+            identify: body,
             resource_ids,
         } => {
-            let mut fields = identify(one);
-            fields.push(("resourceIds", Field::Text(resource_ids)));
+            let mut fields = identify_fields(body);
+            fields.push(("resourceIds", FieldValue::Text(resource_ids)));
             ("RegisterRMRequest", fields)
         }
-        Message::RegisterRmResult(one) => ("RegisterRMResponse", identified(one)),
+        Message::RegisterRmResult(body) => ("RegisterRMResponse", identified_fields(body)),
         _ => unreachable!("the caller handles all transaction messages"),
     }
 }

@@ -14,8 +14,8 @@ use thiserror::Error;
 use crate::ExceptionCode;
 use crate::binary::MERGED_MAX;
 
-pub(crate) use read::decode;
-pub(crate) use write::encode;
+pub(crate) use read::decode_body;
+pub(crate) use write::encode_body;
 
 /// Error from decoding a protobuf body.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -55,11 +55,11 @@ pub enum ProtobufError {
 /// Package of the message names, relative to Seata's root package.
 const PACKAGE: &str = "protocol.protobuf.";
 /// Prefix of the type URLs inside merged messages.
-const TYPE_URL: &str = "type.googleapis.com/";
+const TYPE_URL_PREFIX: &str = "type.googleapis.com/";
 
 /// Exception codes, indexed by protobuf number. The protobuf enum has fewer values than the default
 /// codec's, and numbers them differently.
-const CODES: [ExceptionCode; 18] = [
+const EXCEPTION_CODES: [ExceptionCode; 18] = [
     ExceptionCode::Unknown,
     ExceptionCode::LockKeyConflict,
     ExceptionCode::Io,
@@ -81,13 +81,15 @@ const CODES: [ExceptionCode; 18] = [
 ];
 
 /// Returns the protobuf number of the closest available exception code.
-fn code_number(code: ExceptionCode) -> i32 {
+fn exception_code_number(code: ExceptionCode) -> i32 {
     let code = match code {
         ExceptionCode::LockKeyConflictFailFast => ExceptionCode::LockKeyConflict,
         code => code,
     };
-    let place = CODES.iter().position(|one| *one == code);
-    place
-        .and_then(|place| i32::try_from(place).ok())
+    let index = EXCEPTION_CODES
+        .iter()
+        .position(|candidate| *candidate == code);
+    index
+        .and_then(|index| i32::try_from(index).ok())
         .unwrap_or(0)
 }

@@ -8,7 +8,7 @@ use prost::Message;
 
 /// `AbstractMessageProto`: the type of the message.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Base {
+pub(super) struct AbstractMessage {
     #[prost(int32, tag = "1")]
     pub(super) kind: i32,
 }
@@ -17,14 +17,14 @@ pub(super) struct Base {
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Request {
     #[prost(message, optional, tag = "1")]
-    pub(super) base: Option<Base>,
+    pub(super) base: Option<AbstractMessage>,
 }
 
 /// `AbstractResultMessageProto`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Result {
     #[prost(message, optional, tag = "1")]
-    pub(super) base: Option<Base>,
+    pub(super) base: Option<AbstractMessage>,
     #[prost(int32, tag = "2")]
     pub(super) success: i32,
     #[prost(string, tag = "3")]
@@ -43,7 +43,7 @@ pub(super) struct Response {
 /// A message that has no fields other than its superclass.
 #[derive(Message)]
 #[prost(skip_debug)]
-pub(super) struct Only<T: Message + Default> {
+pub(super) struct SuperclassOnly<T: Message + Default> {
     #[prost(message, optional, tag = "1")]
     pub(super) inner: Option<T>,
 }
@@ -52,7 +52,7 @@ pub(super) struct Only<T: Message + Default> {
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Identify {
     #[prost(message, optional, tag = "1")]
-    pub(super) base: Option<Base>,
+    pub(super) base: Option<AbstractMessage>,
     #[prost(string, tag = "2")]
     pub(super) version: String,
     #[prost(string, tag = "3")]
@@ -237,7 +237,7 @@ pub(super) struct UndoLogDelete {
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Merged {
     #[prost(message, optional, tag = "1")]
-    pub(super) base: Option<Base>,
+    pub(super) base: Option<AbstractMessage>,
     #[prost(message, repeated, tag = "2")]
     pub(super) messages: Vec<Any>,
     #[prost(int32, repeated, tag = "3")]

@@ -1,17 +1,19 @@
 //! Encoding of protobuf messages.
 
-use super::shapes::{self, Any, Base, Merged, Only, Request, Response, Result};
-use super::{PACKAGE, TYPE_URL, code_number};
-use crate::binary::kind;
-use crate::body::Names;
+use super::shapes::{
+    self, AbstractMessage, Any, Merged, Request, Response, Result, SuperclassOnly,
+};
+use super::{PACKAGE, TYPE_URL_PREFIX, exception_code_number};
+use crate::binary::type_code;
+use crate::body::JavaPackage;
 use crate::{
-    BranchEnd, BranchEnded, BranchRegister, GlobalStatus, Identified, Identify, Message, Outcome,
-    Xid,
+    BranchEndRequest, BranchEndResponse, BranchRegister, GlobalStatus, IdentifyRequest,
+    IdentifyResponse, Message, Outcome, Xid,
 };
 
 /// Appends a message.
-pub(crate) fn encode(names: Names, message: &Message, out: &mut Vec<u8>) {
-    let (name, content) = shape(names, message);
+pub(crate) fn encode_body(names: JavaPackage, message: &Message, out: &mut Vec<u8>) {
+    let (name, content) = encode_message(names, message);
     let name = full_name(names, name);
     // Names are short, so the length fits.
     out.extend((name.len() as u32).to_be_bytes());
@@ -19,18 +21,18 @@ pub(crate) fn encode(names: Names, message: &Message, out: &mut Vec<u8>) {
     out.extend(content);
 }
 
-fn full_name(names: Names, name: &str) -> String {
-    [names.root(), PACKAGE, name, "Proto"].concat()
+fn full_name(names: JavaPackage, name: &str) -> String {
+    [names.root_package(), PACKAGE, name, "Proto"].concat()
 }
 
 /// Returns a message's name and its protobuf encoding.
-fn shape(names: Names, message: &Message) -> (&'static str, Vec<u8>) {
-    let base = Base {
-        kind: kind(message).into(),
+fn encode_message(names: JavaPackage, message: &Message) -> (&'static str, Vec<u8>) {
+    let base = AbstractMessage {
+        kind: type_code(message).into(),
     };
     let request = Request { base: Some(base) };
     match message {
-        Message::GlobalBegin { timeout_ms, name } => written(
+        Message::GlobalBegin { timeout_ms, name } => encode_named(
             "GlobalBeginRequest",
             &shapes::GlobalBegin {
                 request: Some(request),
@@ -42,75 +44,87 @@ fn shape(names: Names, message: &Message) -> (&'static str, Vec<u8>) {
             outcome,
             xid,
             extra_data,
-        } => written(
+        } => encode_named(
             "GlobalBeginResponse",
             &shapes::GlobalBeginResult {
-                response: response(base, outcome),
+                response: response_proto(base, outcome),
                 xid: xid.clone(),
                 extra_data: extra_data.clone(),
             },
         ),
-        Message::BranchCommit(end) => branch_end("BranchCommitRequest", request, end),
-        Message::BranchRollback(end) => branch_end("BranchRollbackRequest", request, end),
-        Message::BranchCommitResult(ended) => branch_ended("BranchCommitResponse", base, ended),
-        Message::BranchRollbackResult(ended) => branch_ended("BranchRollbackResponse", base, ended),
-        Message::GlobalCommit(xid) => only("GlobalCommitRequest", global_end(request, xid)),
-        Message::GlobalRollback(xid) => only("GlobalRollbackRequest", global_end(request, xid)),
-        Message::GlobalStatus(xid) => only("GlobalStatusRequest", global_end(request, xid)),
-        Message::GlobalReport { xid, status } => written(
+        Message::BranchCommit(end) => encode_branch_end("BranchCommitRequest", request, end),
+        Message::BranchRollback(end) => encode_branch_end("BranchRollbackRequest", request, end),
+        Message::BranchCommitResult(ended) => {
+            encode_branch_ended("BranchCommitResponse", base, ended)
+        }
+        Message::BranchRollbackResult(ended) => {
+            encode_branch_ended("BranchRollbackResponse", base, ended)
+        }
+        Message::GlobalCommit(xid) => {
+            encode_superclass("GlobalCommitRequest", global_end_proto(request, xid))
+        }
+        Message::GlobalRollback(xid) => {
+            encode_superclass("GlobalRollbackRequest", global_end_proto(request, xid))
+        }
+        Message::GlobalStatus(xid) => {
+            encode_superclass("GlobalStatusRequest", global_end_proto(request, xid))
+        }
+        Message::GlobalReport { xid, status } => encode_named(
             "GlobalReportRequest",
             &shapes::GlobalReport {
-                end: Some(global_end(request, xid)),
+                end: Some(global_end_proto(request, xid)),
                 status: status.map_or(-1, |status| status.byte().into()),
             },
         ),
         Message::GlobalCommitResult(outcome, status) => {
-            global_ended("GlobalCommitResponse", base, outcome, *status)
+            encode_global_ended("GlobalCommitResponse", base, outcome, *status)
         }
         Message::GlobalRollbackResult(outcome, status) => {
-            global_ended("GlobalRollbackResponse", base, outcome, *status)
+            encode_global_ended("GlobalRollbackResponse", base, outcome, *status)
         }
         Message::GlobalStatusResult(outcome, status) => {
-            global_ended("GlobalStatusResponse", base, outcome, *status)
+            encode_global_ended("GlobalStatusResponse", base, outcome, *status)
         }
         Message::GlobalReportResult(outcome, status) => {
-            global_ended("GlobalReportResponse", base, outcome, *status)
+            encode_global_ended("GlobalReportResponse", base, outcome, *status)
         }
-        Message::BranchRegister(one) => {
-            written("BranchRegisterRequest", &branch_register(request, one))
-        }
-        Message::GlobalLockQuery(one) => {
-            only("GlobalLockQueryRequest", branch_register(request, one))
-        }
-        Message::BranchRegisterResult { outcome, branch_id } => written(
+        Message::BranchRegister(body) => encode_named(
+            "BranchRegisterRequest",
+            &branch_register_proto(request, body),
+        ),
+        Message::GlobalLockQuery(body) => encode_superclass(
+            "GlobalLockQueryRequest",
+            branch_register_proto(request, body),
+        ),
+        Message::BranchRegisterResult { outcome, branch_id } => encode_named(
             "BranchRegisterResponse",
             &shapes::BranchRegisterResult {
-                response: response(base, outcome),
+                response: response_proto(base, outcome),
                 branch_id: *branch_id,
             },
         ),
-        Message::BranchReport(one) => written(
+        Message::BranchReport(body) => encode_named(
             "BranchReportRequest",
             &shapes::BranchReport {
                 request: Some(request),
-                xid: one.xid.clone(),
-                branch_id: one.branch_id,
-                resource_id: one.resource_id.clone(),
-                status: one.status.byte().into(),
-                application_data: one.application_data.clone(),
-                branch_type: one.branch_type.byte().into(),
+                xid: body.xid.clone(),
+                branch_id: body.branch_id,
+                resource_id: body.resource_id.clone(),
+                status: body.status.byte().into(),
+                application_data: body.application_data.clone(),
+                branch_type: body.branch_type.byte().into(),
             },
         ),
-        Message::BranchReportResult(outcome) => written(
+        Message::BranchReportResult(outcome) => encode_named(
             "BranchReportResponse",
-            &Only {
-                inner: response(base, outcome),
+            &SuperclassOnly {
+                inner: response_proto(base, outcome),
             },
         ),
-        Message::GlobalLockQueryResult { outcome, lockable } => written(
+        Message::GlobalLockQueryResult { outcome, lockable } => encode_named(
             "GlobalLockQueryResponse",
             &shapes::GlobalLockQueryResult {
-                response: response(base, outcome),
+                response: response_proto(base, outcome),
                 lockable: *lockable,
             },
         ),
@@ -118,7 +132,7 @@ fn shape(names: Names, message: &Message) -> (&'static str, Vec<u8>) {
             branch_type,
             resource_id,
             save_days,
-        } => written(
+        } => encode_named(
             "UndoLogDeleteRequest",
             &shapes::UndoLogDelete {
                 request: Some(request),
@@ -127,77 +141,94 @@ fn shape(names: Names, message: &Message) -> (&'static str, Vec<u8>) {
                 branch_type: branch_type.byte().into(),
             },
         ),
-        Message::RegisterTm(one) => only("RegisterTMRequest", identify(base, one)),
-        Message::RegisterTmResult(one) => only("RegisterTMResponse", identified(base, one)),
+        Message::RegisterTm(body) => {
+            encode_superclass("RegisterTMRequest", identify_proto(base, body))
+        }
+        Message::RegisterTmResult(body) => {
+            encode_superclass("RegisterTMResponse", identified_proto(base, body))
+        }
         Message::RegisterRm {
-            identify: one,
+            identify: body,
             resource_ids,
-        } => written(
+        } => encode_named(
             "RegisterRMRequest",
             &shapes::RegisterRm {
-                identify: Some(identify(base, one)),
+                identify: Some(identify_proto(base, body)),
                 resource_ids: resource_ids.clone(),
             },
         ),
-        Message::RegisterRmResult(one) => only("RegisterRMResponse", identified(base, one)),
-        Message::Merge { messages, ids } => {
-            written("MergedWarpMessage", &merged(names, base, messages, ids))
+        Message::RegisterRmResult(body) => {
+            encode_superclass("RegisterRMResponse", identified_proto(base, body))
         }
-        Message::MergeResult(messages) => {
-            written("MergedResultMessage", &merged(names, base, messages, &[]))
-        }
-        Message::BatchResult { messages, ids } => {
-            written("BatchResultMessage", &merged(names, base, messages, ids))
-        }
+        Message::Merge { messages, ids } => encode_named(
+            "MergedWarpMessage",
+            &merged_proto(names, base, messages, ids),
+        ),
+        Message::MergeResult(messages) => encode_named(
+            "MergedResultMessage",
+            &merged_proto(names, base, messages, &[]),
+        ),
+        Message::BatchResult { messages, ids } => encode_named(
+            "BatchResultMessage",
+            &merged_proto(names, base, messages, ids),
+        ),
     }
 }
 
-fn written(name: &'static str, shape: &impl prost::Message) -> (&'static str, Vec<u8>) {
-    (name, shape.encode_to_vec())
+fn encode_named(name: &'static str, proto: &impl prost::Message) -> (&'static str, Vec<u8>) {
+    (name, proto.encode_to_vec())
 }
 
-fn only<T: prost::Message + Default>(name: &'static str, inner: T) -> (&'static str, Vec<u8>) {
-    written(name, &Only { inner: Some(inner) })
+fn encode_superclass<T: prost::Message + Default>(
+    name: &'static str,
+    inner: T,
+) -> (&'static str, Vec<u8>) {
+    encode_named(name, &SuperclassOnly { inner: Some(inner) })
 }
 
-fn merged(names: Names, base: Base, messages: &[Message], ids: &[i32]) -> Merged {
-    let any = |message| {
-        let (name, value) = shape(names, message);
-        let type_url = format!("{TYPE_URL}{}", full_name(names, name));
+fn merged_proto(
+    names: JavaPackage,
+    base: AbstractMessage,
+    messages: &[Message],
+    ids: &[i32],
+) -> Merged {
+    let to_any = |message| {
+        let (name, value) = encode_message(names, message);
+        let type_url = format!("{TYPE_URL_PREFIX}{}", full_name(names, name));
         Any { type_url, value }
     };
     Merged {
         base: Some(base),
-        messages: messages.iter().map(any).collect(),
+        messages: messages.iter().map(to_any).collect(),
         ids: ids.to_vec(),
     }
 }
 
-fn response(base: Base, outcome: &Outcome) -> Option<Response> {
+fn response_proto(base: AbstractMessage, outcome: &Outcome) -> Option<Response> {
     Some(Response {
         result: Some(Result {
             base: Some(base),
             success: outcome.failure.is_none().into(),
             text: outcome.failure.clone().unwrap_or_default(),
         }),
-        code: code_number(outcome.code),
+        code: exception_code_number(outcome.code),
     })
 }
 
-fn global_ended(
+fn encode_global_ended(
     name: &'static str,
-    base: Base,
+    base: AbstractMessage,
     outcome: &Outcome,
     status: GlobalStatus,
 ) -> (&'static str, Vec<u8>) {
     let inner = shapes::GlobalEnded {
-        response: response(base, outcome),
+        response: response_proto(base, outcome),
         status: status.byte().into(),
     };
-    only(name, inner)
+    encode_superclass(name, inner)
 }
 
-fn global_end(request: Request, xid: &Xid) -> shapes::GlobalEnd {
+fn global_end_proto(request: Request, xid: &Xid) -> shapes::GlobalEnd {
     shapes::GlobalEnd {
         request: Some(request),
         xid: xid.xid.clone(),
@@ -205,7 +236,11 @@ fn global_end(request: Request, xid: &Xid) -> shapes::GlobalEnd {
     }
 }
 
-fn branch_end(name: &'static str, request: Request, end: &BranchEnd) -> (&'static str, Vec<u8>) {
+fn encode_branch_end(
+    name: &'static str,
+    request: Request,
+    end: &BranchEndRequest,
+) -> (&'static str, Vec<u8>) {
     let inner = shapes::BranchEnd {
         request: Some(request),
         xid: end.xid.clone(),
@@ -214,49 +249,53 @@ fn branch_end(name: &'static str, request: Request, end: &BranchEnd) -> (&'stati
         resource_id: end.resource_id.clone(),
         application_data: end.application_data.clone(),
     };
-    only(name, inner)
+    encode_superclass(name, inner)
 }
 
-fn branch_ended(name: &'static str, base: Base, ended: &BranchEnded) -> (&'static str, Vec<u8>) {
+fn encode_branch_ended(
+    name: &'static str,
+    base: AbstractMessage,
+    ended: &BranchEndResponse,
+) -> (&'static str, Vec<u8>) {
     let inner = shapes::BranchEnded {
-        response: response(base, &ended.outcome),
+        response: response_proto(base, &ended.outcome),
         xid: ended.xid.clone(),
         branch_id: ended.branch_id,
         status: ended.status.byte().into(),
     };
-    only(name, inner)
+    encode_superclass(name, inner)
 }
 
-fn branch_register(request: Request, one: &BranchRegister) -> shapes::BranchRegister {
+fn branch_register_proto(request: Request, body: &BranchRegister) -> shapes::BranchRegister {
     shapes::BranchRegister {
         request: Some(request),
-        xid: one.xid.clone(),
-        branch_type: one.branch_type.byte().into(),
-        resource_id: one.resource_id.clone(),
-        lock_key: one.lock_key.clone(),
-        application_data: one.application_data.clone(),
+        xid: body.xid.clone(),
+        branch_type: body.branch_type.byte().into(),
+        resource_id: body.resource_id.clone(),
+        lock_key: body.lock_key.clone(),
+        application_data: body.application_data.clone(),
     }
 }
 
-fn identify(base: Base, one: &Identify) -> shapes::Identify {
+fn identify_proto(base: AbstractMessage, body: &IdentifyRequest) -> shapes::Identify {
     shapes::Identify {
         base: Some(base),
-        version: one.version.clone(),
-        application_id: one.application_id.clone(),
-        group: one.transaction_group.clone(),
-        extra_data: one.extra_data.clone(),
+        version: body.version.clone(),
+        application_id: body.application_id.clone(),
+        group: body.transaction_group.clone(),
+        extra_data: body.extra_data.clone(),
     }
 }
 
-fn identified(base: Base, one: &Identified) -> shapes::Identified {
+fn identified_proto(base: AbstractMessage, body: &IdentifyResponse) -> shapes::Identified {
     shapes::Identified {
         result: Some(Result {
             base: Some(base),
-            success: one.accepted.into(),
+            success: body.accepted.into(),
             text: String::new(),
         }),
-        version: one.version.clone(),
+        version: body.version.clone(),
         extra_data: String::new(),
-        identified: one.accepted,
+        identified: body.accepted,
     }
 }

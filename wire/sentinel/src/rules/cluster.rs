@@ -41,12 +41,12 @@ impl ClusterConfig {
         let config = config.ok_or_else(|| rule.missing(FLOW_ID))?;
         let flow_id = config.long(FLOW_ID)?.filter(|id| *id > 0);
         let flow_id = flow_id.ok_or_else(|| rule.error(FLOW_ID, "must be a positive integer"))?;
-        let at_most = |field, default, max| match config.positive(field, default)? {
+        let bounded_field = |field, default, max| match config.positive_integer(field, default)? {
             number if number <= max => Ok(number),
             _ => Err(rule.error(field, format!("must be between 1 and {max}"))),
         };
-        let window_ms = at_most(WINDOW, 1_000, WINDOW_MS_MAX)?;
-        let samples = at_most(SAMPLES, 10, SAMPLES_MAX)?;
+        let window_ms = bounded_field(WINDOW, 1_000, WINDOW_MS_MAX)?;
+        let samples = bounded_field(SAMPLES, 10, SAMPLES_MAX)?;
         if !window_ms.is_multiple_of(samples) {
             return Err(rule.error(SAMPLES, "must divide windowIntervalMs evenly"));
         }
@@ -69,7 +69,7 @@ impl ClusterConfig {
     pub(super) fn validate(rule: &Fields<'_>) -> Result<(), RuleError> {
         Self::read(rule)?;
         if let Some(config) = rule.object("clusterConfig")? {
-            config.choice(THRESHOLD_TYPE, 0, 1)?;
+            config.enum_constant(THRESHOLD_TYPE, 0, 1)?;
             config.flag(FALLBACK, true)?;
         }
         Ok(())
@@ -93,11 +93,11 @@ impl ParamItem {
         let items = rule.get(ITEMS).and_then(Json::as_array);
         items.into_iter().flatten().map(|item| {
             Self::read(item).ok_or_else(|| {
-                let why = format!(
+                let reason = format!(
                     "invalid item {item}: expected an object that matches its classType, and a \
                      non-negative count"
                 );
-                rule.error(ITEMS, why)
+                rule.error(ITEMS, reason)
             })
         })
     }
@@ -109,7 +109,7 @@ impl ParamItem {
         };
         let class = item["classType"].as_str().unwrap_or("");
         let count = super::fields::as_number(&item["count"]).filter(|count| *count >= 0.0)?;
-        crate::argument(&object, class)?;
+        crate::encode_argument(&object, class)?;
         (class != "char" || !object.is_empty()).then(|| Self {
             object,
             class: class.to_owned(),

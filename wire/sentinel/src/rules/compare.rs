@@ -10,37 +10,41 @@ use serde_json::Value as Json;
 use super::fields::{as_flag, as_number};
 
 /// Returns whether each reported rule is one of the written rules.
-pub fn is_among(reported: &[Json], written: &[Json]) -> bool {
+pub fn is_rule_subset(reported: &[Json], written: &[Json]) -> bool {
     each_has_match(reported, written, |reported, written| {
-        matches(written, reported)
+        common_fields_match(written, reported)
     })
 }
 
 /// Returns whether an application reports exactly the written rules.
-pub fn are_same(reported: &[Json], written: &[Json]) -> bool {
-    is_among(reported, written) && each_has_match(written, reported, matches)
+pub fn are_same_rules(reported: &[Json], written: &[Json]) -> bool {
+    is_rule_subset(reported, written) && each_has_match(written, reported, common_fields_match)
 }
 
-fn each_has_match(rules: &[Json], others: &[Json], is_match: fn(&Json, &Json) -> bool) -> bool {
+fn each_has_match(rules: &[Json], candidates: &[Json], is_match: fn(&Json, &Json) -> bool) -> bool {
     // The index avoids comparing every pair of a long list.
     let mut by_resource: HashMap<_, Vec<&Json>> = HashMap::new();
-    for other in others {
-        let resource = other["resource"].as_str();
-        by_resource.entry(resource).or_default().push(other);
+    for candidate in candidates {
+        let resource = candidate["resource"].as_str();
+        by_resource.entry(resource).or_default().push(candidate);
     }
     rules.iter().all(|rule| {
-        let others = by_resource.get(&rule["resource"].as_str());
-        others.is_some_and(|others| others.iter().any(|other| is_match(rule, other)))
+        let candidates = by_resource.get(&rule["resource"].as_str());
+        candidates
+            .is_some_and(|candidates| candidates.iter().any(|candidate| is_match(rule, candidate)))
     })
 }
 
 /// Compares the fields that both sides have.
-fn matches(written: &Json, reported: &Json) -> bool {
+fn common_fields_match(written: &Json, reported: &Json) -> bool {
     match (written, reported) {
         (Json::Object(written), Json::Object(reported)) => written.iter().all(|(name, value)| {
-            value.is_null() || reported.get(name).is_none_or(|other| matches(value, other))
+            value.is_null()
+                || reported
+                    .get(name)
+                    .is_none_or(|candidate| common_fields_match(value, candidate))
         }),
-        (Json::Array(written), Json::Array(reported)) => are_same(reported, written),
+        (Json::Array(written), Json::Array(reported)) => are_same_rules(reported, written),
         (_, Json::Number(number)) => as_number(written) == number.as_f64(),
         (_, Json::Bool(flag)) => as_flag(written) == Some(*flag),
         (Json::Number(_) | Json::Bool(_), Json::String(text)) => {

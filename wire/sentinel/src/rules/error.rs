@@ -17,12 +17,12 @@ pub struct RuleError {
 
 impl RuleError {
     /// Creates an error about the rule set as a whole.
-    pub fn whole(why: impl ToString) -> Self {
+    pub fn whole(reason: impl ToString) -> Self {
         Self {
             kind: "",
             index: 0,
             field: "",
-            why: why.to_string(),
+            why: reason.to_string(),
         }
     }
 }

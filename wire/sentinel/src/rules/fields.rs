@@ -64,12 +64,12 @@ impl<'a> Fields<'a> {
     }
 
     /// Creates an error about a field of this rule.
-    pub fn error(&self, field: &'static str, why: impl ToString) -> RuleError {
+    pub fn error(&self, field: &'static str, reason: impl ToString) -> RuleError {
         RuleError {
             kind: self.kind.name(),
             index: self.index,
             field,
-            why: why.to_string(),
+            why: reason.to_string(),
         }
     }
 
@@ -84,7 +84,7 @@ impl<'a> Fields<'a> {
         self.object.get(name).filter(|value| !value.is_null())
     }
 
-    fn typed<T>(
+    fn convert_field<T>(
         &self,
         field: &'static str,
         expected: &str,
@@ -98,13 +98,13 @@ impl<'a> Fields<'a> {
 
     /// Reads a nested object.
     pub fn object(&self, field: &'static str) -> Result<Option<Self>, RuleError> {
-        let object = self.typed(field, "an object", Json::as_object)?;
+        let object = self.convert_field(field, "an object", Json::as_object)?;
         Ok(object.map(|object| Self { object, ..*self }))
     }
 
     /// Reads a list of nested objects. An absent list is empty.
     pub fn objects(&self, field: &'static str) -> Result<Vec<Self>, RuleError> {
-        let objects = self.typed(field, "a list of objects", |list| {
+        let objects = self.convert_field(field, "a list of objects", |list| {
             let nested = |item: &'a Json| item.as_object().map(|object| Self { object, ..*self });
             list.as_array()?.iter().map(nested).collect()
         });
@@ -113,16 +113,21 @@ impl<'a> Fields<'a> {
 
     /// Reads a finite number.
     pub fn number(&self, field: &'static str) -> Result<Option<f64>, RuleError> {
-        self.typed(field, "a number", as_number)
+        self.convert_field(field, "a number", as_number)
     }
 
     /// Reads a 64-bit integer.
     pub fn long(&self, field: &'static str) -> Result<Option<i64>, RuleError> {
-        self.typed(field, "an integer", as_long)
+        self.convert_field(field, "an integer", as_long)
     }
 
     /// Reads a number that must be at least `min`.
-    pub fn limit(&self, field: &'static str, default: f64, min: f64) -> Result<f64, RuleError> {
+    pub fn number_at_least(
+        &self,
+        field: &'static str,
+        default: f64,
+        min: f64,
+    ) -> Result<f64, RuleError> {
         let number = self.number(field)?.unwrap_or(default);
         if number >= min {
             Ok(number)
@@ -133,7 +138,7 @@ impl<'a> Fields<'a> {
 
     /// Reads a 32-bit integer that must be at least `min`.
     pub fn integer(&self, field: &'static str, default: i32, min: i32) -> Result<i32, RuleError> {
-        let number = self.limit(field, f64::from(default), f64::from(min))?;
+        let number = self.number_at_least(field, f64::from(default), f64::from(min))?;
         if number.fract() == 0.0 && number <= f64::from(i32::MAX) {
             Ok(number as i32)
         } else {
@@ -142,7 +147,12 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads a constant of an enumeration, which must be between 0 and `max`.
-    pub fn choice(&self, field: &'static str, default: i32, max: i32) -> Result<i32, RuleError> {
+    pub fn enum_constant(
+        &self,
+        field: &'static str,
+        default: i32,
+        max: i32,
+    ) -> Result<i32, RuleError> {
         match self.integer(field, default, 0)? {
             choice if choice <= max => Ok(choice),
             other => Err(self.error(field, format!("expected 0 to {max}, found {other}"))),
@@ -150,25 +160,25 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads a 32-bit integer that must be at least 1.
-    pub fn positive(&self, field: &'static str, default: u32) -> Result<u32, RuleError> {
+    pub fn positive_integer(&self, field: &'static str, default: u32) -> Result<u32, RuleError> {
         let default = i32::try_from(default).unwrap_or(i32::MAX);
         Ok(self.integer(field, default, 1)?.unsigned_abs())
     }
 
     /// Reads a boolean.
     pub fn flag(&self, field: &'static str, default: bool) -> Result<bool, RuleError> {
-        let flag = self.typed(field, "true or false", as_flag)?;
+        let flag = self.convert_field(field, "true or false", as_flag)?;
         Ok(flag.unwrap_or(default))
     }
 
     /// Reads a string. A blank string counts as absent.
     pub fn text(&self, field: &'static str) -> Result<Option<&'a str>, RuleError> {
-        let text = self.typed(field, "a string", Json::as_str)?;
+        let text = self.convert_field(field, "a string", Json::as_str)?;
         Ok(text.filter(|text| !text.trim().is_empty()))
     }
 
     /// Reads a string that must be present.
-    pub fn needed(&self, field: &'static str) -> Result<String, RuleError> {
+    pub fn required_text(&self, field: &'static str) -> Result<String, RuleError> {
         let text = self.text(field)?;
         text.map(str::to_owned).ok_or_else(|| self.missing(field))
     }

@@ -53,8 +53,8 @@ impl RuleLists {
             let list =
                 list.ok_or_else(|| RuleError::whole(format!("{name} rules must be a list")))?;
             if lists.insert(kind, convert(list)).is_some() {
-                let why = format!("{} rules are listed twice", kind.name());
-                return Err(RuleError::whole(why));
+                let reason = format!("{} rules are listed twice", kind.name());
+                return Err(RuleError::whole(reason));
             }
         }
         Ok(Self {
@@ -65,7 +65,7 @@ impl RuleLists {
 
     /// Reads stored rules. Earlier releases stored any JSON, so this skips the parts that
     /// [`Self::read`] would reject.
-    pub fn stored(json: &Json) -> Self {
+    pub fn from_stored(json: &Json) -> Self {
         let kinds = json.as_object().into_iter().flatten();
         let lists = kinds.filter_map(|(name, list)| {
             let list = plain_list(list).or(list.is_null().then_some(&[]))?;
@@ -122,7 +122,7 @@ fn infer_kind(list: &[Json]) -> Result<RuleKind, RuleError> {
             "an empty list has no kind: rules must be a JSON object, such as {\"flow\": []}",
         ));
     }
-    let mut kinds = list.iter().filter_map(RuleKind::of);
+    let mut kinds = list.iter().filter_map(RuleKind::infer_from_fields);
     let first = kinds.next().unwrap_or(RuleKind::Flow);
     match kinds.find(|kind| *kind != first) {
         None => Ok(first),

@@ -62,7 +62,7 @@ impl RuleKind {
 
     /// Returns whether a rule of this kind has the field. `shadow` is Diwan's own field.
     pub(super) fn has_field(self, field: &str) -> bool {
-        let own = match self {
+        let kind_fields = match self {
             Self::Flow => {
                 "grade count strategy refResource controlBehavior warmUpPeriodSec \
                  maxQueueingTimeMs clusterMode clusterConfig"
@@ -83,13 +83,16 @@ impl RuleKind {
             }
         };
         let is_common = matches!(field, "id" | "resource" | "limitApp" | "regex" | "shadow");
-        is_common && !self.is_for_gateways() || own.split(' ').any(|own| own == field)
+        is_common && !self.is_for_gateways()
+            || kind_fields
+                .split(' ')
+                .any(|kind_fields| kind_fields == field)
     }
 
     /// Infers the kind of a rule from its fields. Returns `None` if it has no distinctive field.
-    pub(super) fn of(rule: &Json) -> Option<Self> {
+    pub(super) fn infer_from_fields(rule: &Json) -> Option<Self> {
         let rule = rule.as_object()?;
-        let has = |field: &str| rule.get(field).is_some_and(|value| !value.is_null());
+        let has_value = |field: &str| rule.get(field).is_some_and(|value| !value.is_null());
         let distinctive = [
             (Self::ApiGroup, "apiName"),
             (Self::Param, "paramIdx"),
@@ -105,12 +108,12 @@ impl RuleKind {
             (Self::Flow, "warmUpPeriodSec refResource"),
         ];
         let mut distinctive = distinctive.into_iter();
-        if let Some((kind, _)) = distinctive.find(|(_, fields)| fields.split(' ').any(has)) {
+        if let Some((kind, _)) = distinctive.find(|(_, fields)| fields.split(' ').any(has_value)) {
             // A system rule has no resource, so this is another kind with a wrong field.
-            return (kind != Self::System || !has("resource")).then_some(kind);
+            return (kind != Self::System || !has_value("resource")).then_some(kind);
         }
         // A flow rule with a misspelt `count` must not become an allow list.
-        let is_authority = has("limitApp")
+        let is_authority = has_value("limitApp")
             && rule["limitApp"] != "default"
             && rule.keys().all(|field| Self::Authority.has_field(field));
         is_authority.then_some(Self::Authority)

@@ -14,12 +14,12 @@ mod lint;
 mod syntax;
 
 pub use cluster::{ClusterConfig, ParamItem};
-pub use compare::{are_same, is_among};
+pub use compare::{are_same_rules, is_rule_subset};
 pub use error::RuleError;
 pub use fields::{Fields, is_cluster, is_shadow};
 pub use file::{RuleLists, cluster_request, plain_list, without_dashboard_fields};
 pub use kind::RuleKind;
-pub use lint::{duplicate_flow_ids, mistakes, unknown_fields};
+pub use lint::{duplicate_flow_ids, find_rule_errors, unknown_fields};
 pub use syntax::parse_json;
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use super::RuleError;
 pub fn parse_json(text: &str) -> Result<Json, RuleError> {
     let text = text.trim_start_matches('\u{feff}');
     serde_json::from_str(text)
-        .or_else(|_| serde_json::from_slice(&to_strict(text)))
+        .or_else(|_| serde_json::from_slice(&to_strict_json(text)))
         .map_err(|error| {
             let (line, column, message) = (error.line(), error.column(), error.to_string());
             let reason = message.trim_end_matches(&format!(" at line {line} column {column}"));
@@ -24,33 +24,37 @@ pub fn parse_json(text: &str) -> Result<Json, RuleError> {
 }
 
 /// Replaces comments and trailing commas with spaces, so that positions do not change.
-fn to_strict(text: &str) -> Vec<u8> {
+fn to_strict_json(text: &str) -> Vec<u8> {
     let mut bytes = text.as_bytes().to_vec();
     // The position of a comma that only white space and comments have followed.
-    let mut comma = None;
-    let mut at = 0;
-    while let Some(&byte) = bytes.get(at) {
-        let comment_bytes = match (byte, bytes.get(at + 1)) {
-            (b'/', Some(b'/')) => Some(text[at..].find('\n').unwrap_or(text.len() - at)),
-            (b'/', Some(b'*')) => text[at + 2..].find("*/").map(|length| length + 4),
+    let mut pending_comma = None;
+    let mut position = 0;
+    while let Some(&byte) = bytes.get(position) {
+        let comment_bytes = match (byte, bytes.get(position + 1)) {
+            (b'/', Some(b'/')) => {
+                Some(text[position..].find('\n').unwrap_or(text.len() - position))
+            }
+            (b'/', Some(b'*')) => text[position + 2..].find("*/").map(|length| length + 4),
             _ => None,
         };
         if let Some(length) = comment_bytes {
-            let comment = bytes[at..at + length].iter_mut();
-            comment.filter(|it| **it != b'\n').for_each(|it| *it = b' ');
-            at += length;
+            let comment = bytes[position..position + length].iter_mut();
+            comment
+                .filter(|comment_byte| **comment_byte != b'\n')
+                .for_each(|comment_byte| *comment_byte = b' ');
+            position += length;
             continue;
         }
-        if let (b']' | b'}', Some(comma)) = (byte, comma) {
-            bytes[comma] = b' ';
+        if let (b']' | b'}', Some(pending_comma)) = (byte, pending_comma) {
+            bytes[pending_comma] = b' ';
         }
         if !byte.is_ascii_whitespace() {
-            comma = (byte == b',').then_some(at);
+            pending_comma = (byte == b',').then_some(position);
         }
-        at += 1;
+        position += 1;
         if byte == b'"' {
-            while let Some(&byte) = bytes.get(at) {
-                at += if byte == b'\\' { 2 } else { 1 };
+            while let Some(&byte) = bytes.get(position) {
+                position += if byte == b'\\' { 2 } else { 1 };
                 if byte == b'"' {
                     break;
                 }

@@ -5,12 +5,14 @@ use serde_json::{Value as Json, json};
 use super::RuleKind::*;
 use super::*;
 
-fn read(text: &str) -> Result<Json, String> {
+fn read_rule_file(text: &str) -> Result<Json, String> {
     let lists = parse_json(text).and_then(|json| RuleLists::read(&json, None));
-    lists.map(RuleLists::into_json).map_err(|it| it.to_string())
+    lists
+        .map(RuleLists::into_json)
+        .map_err(|error| error.to_string())
 }
 
-fn texts(errors: Vec<RuleError>) -> Vec<String> {
+fn error_messages(errors: Vec<RuleError>) -> Vec<String> {
     errors.iter().map(ToString::to_string).collect()
 }
 
@@ -29,12 +31,15 @@ fn the_kind_of_a_plain_list_is_inferred() {
         (json!({"apiName": "a"}), ApiGroup),
     ] {
         let list = json!([rule]);
-        assert_eq!(read(&list.to_string()), Ok(json!({ kind.name(): list })));
+        assert_eq!(
+            read_rule_file(&list.to_string()),
+            Ok(json!({ kind.name(): list }))
+        );
     }
 }
 
 #[test]
-fn a_file_of_no_known_form_is_rejected() {
+fn file_in_an_unknown_format_is_rejected() {
     for (text, expected) in [
         ("[]", "an empty list has no kind"),
         ("7", "rules must be a JSON object"),
@@ -46,7 +51,7 @@ fn a_file_of_no_known_form_is_rejected() {
         ("/* one\ntwo */ [1 2]", "line 2, column 11"),
         ("[] /* open", "invalid JSON"),
     ] {
-        let error = read(text).unwrap_err();
+        let error = read_rule_file(text).unwrap_err();
         assert!(error.contains(expected), "{text}: {error}");
     }
 }
@@ -55,7 +60,7 @@ fn a_file_of_no_known_form_is_rejected() {
 fn a_byte_order_mark_comments_and_trailing_commas_are_accepted() {
     let text = "\u{feff}// 限流\n[{\"resource\": \"a//b,]\\\"/*\", /* é */ \"count\": 1,}, // x\n]";
     let expected = json!({"flow": [{"resource": "a//b,]\"/*", "count": 1}]});
-    assert_eq!(read(text), Ok(expected));
+    assert_eq!(read_rule_file(text), Ok(expected));
 }
 
 /// The inputs have the fields of the dashboard's entity classes.
@@ -90,10 +95,13 @@ fn the_export_of_the_dashboard_is_converted() {
         }
         let response = json!({"success": true, "code": 0, "msg": "success", "data": [entity]});
         let expected = json!({ kind.name(): [expected] });
-        assert_eq!(read(&response.to_string()), Ok(expected.clone()));
-        assert_eq!(read(&response["data"].to_string()), Ok(expected.clone()));
+        assert_eq!(read_rule_file(&response.to_string()), Ok(expected.clone()));
+        assert_eq!(
+            read_rule_file(&response["data"].to_string()),
+            Ok(expected.clone())
+        );
         let by_kind = json!({ kind.name(): response });
-        assert_eq!(read(&by_kind.to_string()), Ok(expected));
+        assert_eq!(read_rule_file(&by_kind.to_string()), Ok(expected));
     }
 }
 
@@ -105,20 +113,20 @@ fn unknown_fields_and_duplicate_flow_ids_are_named() {
         json!({"x": 1, "clusterMode": "true", "clusterConfig": {"flowId": "7", "flowID": 8}}),
     ];
     assert_eq!(
-        texts(unknown_fields(Flow, &rules)),
+        error_messages(unknown_fields(Flow, &rules)),
         [
             r#"flow rule 0: the unknown field "cuont" has no effect"#,
             r#"flow rule 2: the unknown fields "x", "clusterConfig.flowID" have no effect"#
         ]
     );
     assert_eq!(
-        texts(duplicate_flow_ids(Flow, &rules)),
+        error_messages(duplicate_flow_ids(Flow, &rules)),
         ["flow rule 2, clusterConfig.flowId: 7 is also the flowId of rule 0"]
     );
 }
 
 #[test]
-fn mistakes_name_their_field() {
+fn validation_errors_name_the_invalid_field() {
     let cluster = |config| json!({"count": 1, "clusterMode": true, "clusterConfig": config});
     let route = |item| json!({"resource": "r", "count": 1, "paramItem": item});
     let item = json!({"object": "x", "classType": "int", "count": 1});
@@ -162,11 +170,14 @@ fn mistakes_name_their_field() {
             "predicateItems.pattern",
         ),
     ] {
-        let errors = mistakes(kind, std::slice::from_ref(&rule));
+        let errors = find_rule_errors(kind, std::slice::from_ref(&rule));
         let fields = Vec::from_iter(errors.iter().map(|error| error.field));
         assert_eq!(fields, [field], "{rule}");
     }
-    assert_eq!(mistakes(Gateway, &[route(json!({"parseStrategy": 0}))]), []);
+    assert_eq!(
+        find_rule_errors(Gateway, &[route(json!({"parseStrategy": 0}))]),
+        []
+    );
 }
 
 #[test]
@@ -191,11 +202,14 @@ fn reported_rules_match_the_rules_from_which_they_were_loaded() {
         json!({"resource": "b", "count": 1}),
     ];
     let reported = |resource, count| json!({"resource": resource, "count": count, "grade": 1});
-    let both = [reported("b", 1.0), reported("a", 5.0)];
-    assert!(are_same(&both, &written));
-    assert!(is_among(&both[..1], &written) && !are_same(&both[..1], &written));
-    assert!(!is_among(&[reported("a", 1.0)], &written));
-    assert!(!is_among(&[reported("c", 1.0)], &written));
+    let all_reported = [reported("b", 1.0), reported("a", 5.0)];
+    assert!(are_same_rules(&all_reported, &written));
+    assert!(
+        is_rule_subset(&all_reported[..1], &written)
+            && !are_same_rules(&all_reported[..1], &written)
+    );
+    assert!(!is_rule_subset(&[reported("a", 1.0)], &written));
+    assert!(!is_rule_subset(&[reported("c", 1.0)], &written));
 }
 
 fn any_json() -> impl Strategy<Value = Json> {
@@ -239,7 +253,7 @@ proptest! {
         crate::fuzz::fuzz_rule_files(text.as_bytes());
         crate::fuzz::fuzz_rule_files(&text.as_bytes()[..cut.min(text.len())]);
         let stored = json!({"flow": [{"app": "shop", "resource": "r", "count": json}]});
-        let once = RuleLists::stored(&stored).into_json();
+        let once = RuleLists::from_stored(&stored).into_json();
         prop_assert_eq!(RuleLists::read(&once, None).map(RuleLists::into_json), Ok(once));
     }
 }

@@ -18,7 +18,7 @@ use super::broker::Broker;
 use super::metadata::Metadata;
 use crate::Error;
 use crate::report::{Finding, Report, State};
-use rules::{Account, Names};
+use rules::{Account, ExistingNames};
 
 pub(crate) use version_1::AclFileError;
 
@@ -26,7 +26,7 @@ const KIND: &str = "access key";
 
 /// The changes to the users file.
 #[derive(Default)]
-pub(super) struct Plan {
+pub(super) struct AccessKeyPlan {
     path: Option<PathBuf>,
     /// The new content of the file: each key's secret and permissions.
     lines: BTreeMap<String, String>,
@@ -36,45 +36,45 @@ pub(super) struct Plan {
 }
 
 /// Reads the accounts of the ACL files and of the brokers, and compares them with the users file.
-pub(super) async fn plan(
+pub(super) async fn plan_access_keys(
     arguments: &RocketMqArguments,
     brokers: &[Broker],
     source: &Metadata,
-) -> Result<Plan, Error> {
-    let mut plan = Plan {
+) -> Result<AccessKeyPlan, Error> {
+    let mut plan = AccessKeyPlan {
         path: arguments.users_file.clone(),
-        ..Plan::default()
+        ..AccessKeyPlan::default()
     };
     let mut accounts = Vec::new();
     for path in &arguments.acl_files {
-        let file = version_1::read(&read_text(path)?);
+        let file = version_1::parse_acl_file(&read_text(path)?);
         let file = file.map_err(|error| Error::AclFile(path.clone(), error))?;
         if file.has_global_addresses {
-            let what = "globalWhiteRemoteAddresses; those clients need an access key";
-            plan.report("file", &path.display(), State::Omitted(what.to_owned()));
+            let omission = "globalWhiteRemoteAddresses; those clients need an access key";
+            plan.add_remaining("file", &path.display(), State::Omitted(omission.to_owned()));
         }
         accounts.extend(file.accounts);
     }
     for broker in brokers {
         if source.is_enabled(broker, "aclEnable") && arguments.acl_files.is_empty() {
-            let why = "the broker uses ACL 1.0; pass its plain_acl.yml with --acl-file";
-            plan.report("ACL of", &broker.name, State::Failed(why.to_owned()));
+            let reason = "the broker uses ACL 1.0; pass its plain_acl.yml with --acl-file";
+            plan.add_remaining("ACL of", &broker.name, State::Failed(reason.to_owned()));
         }
         if !source.is_enabled(broker, "authenticationEnabled") {
             continue;
         }
         if broker.is_diwan() {
-            let what = "the access keys, because Diwan does not return their secrets";
-            plan.report("ACL of", &broker.name, State::Omitted(what.to_owned()));
+            let omission = "the access keys, because Diwan does not return their secrets";
+            plan.add_remaining("ACL of", &broker.name, State::Omitted(omission.to_owned()));
         } else {
             let is_authorized = source.is_enabled(broker, "authorizationEnabled");
-            accounts.extend(version_2::read(broker, is_authorized).await?);
+            accounts.extend(version_2::read_accounts(broker, is_authorized).await?);
         }
     }
     if let Some(path) = &plan.path {
         plan.lines = read_users(path).map_err(|error| Error::File(path.clone(), error))?;
     }
-    let names = Names {
+    let names = ExistingNames {
         topics: source.topics.keys().map(String::as_str).collect(),
         groups: source.groups.keys().map(String::as_str).collect(),
     };
@@ -82,17 +82,17 @@ pub(super) async fn plan(
     Ok(plan)
 }
 
-impl Plan {
-    fn report(&mut self, kind: &'static str, name: &impl ToString, state: State) {
+impl AccessKeyPlan {
+    fn add_remaining(&mut self, kind: &'static str, name: &impl ToString, state: State) {
         self.remaining.push(Finding::new(kind, name, state));
     }
 
-    fn compare(&mut self, accounts: Vec<Account>, names: &Names<'_>, overwrite: bool) {
+    fn compare(&mut self, accounts: Vec<Account>, names: &ExistingNames<'_>, overwrite: bool) {
         let mut wanted = BTreeMap::new();
         for mut account in accounts {
-            let definition = account.definition(names);
-            for what in account.omissions {
-                self.report(KIND, &account.name, State::Omitted(what));
+            let definition = account.users_file_definition(names);
+            for omission in account.omissions {
+                self.add_remaining(KIND, &account.name, State::Omitted(omission));
             }
             match wanted.entry(account.name) {
                 Entry::Vacant(entry) => drop(entry.insert(definition)),
@@ -117,12 +117,12 @@ impl Plan {
                     self.changes.push(Finding::new(KIND, &name, state));
                     self.lines.insert(name, definition);
                 }
-                None => self.report(KIND, &name, state),
+                None => self.add_remaining(KIND, &name, state),
             }
         }
     }
 
-    pub(super) fn writes(&self) -> usize {
+    pub(super) fn write_count(&self) -> usize {
         self.changes.len()
     }
 
@@ -136,7 +136,7 @@ impl Plan {
             write_users(&path, &self.lines).map_err(|error| Error::File(path, error))?;
         }
         for finding in self.changes {
-            report.print(finding.after(Ok(()))?);
+            report.print(finding.with_write_result(Ok(()))?);
         }
         for finding in &self.remaining {
             report.print(finding.clone());
@@ -177,15 +177,15 @@ fn write_users(path: &Path, lines: &BTreeMap<String, String>) -> io::Result<()> 
 }
 
 /// Converts `data` as an ACL file and as a broker's list of ACLs. A definition must be one line.
-pub(crate) fn fuzz(data: &[u8]) {
-    let names = Names {
+pub(crate) fn fuzz_acl_conversion(data: &[u8]) {
+    let names = ExistingNames {
         topics: vec!["orders"],
         groups: vec!["billing"],
     };
-    let file = version_1::read(&String::from_utf8_lossy(data)).ok();
+    let file = version_1::parse_acl_file(&String::from_utf8_lossy(data)).ok();
     let accounts = file.into_iter().flat_map(|file| file.accounts);
-    for mut account in accounts.chain(version_2::fuzz(data)) {
-        let definition = account.definition(&names).unwrap_or_default();
+    for mut account in accounts.chain(version_2::fuzz_account(data)) {
+        let definition = account.users_file_definition(&names).unwrap_or_default();
         assert!(!definition.contains('\n'));
     }
 }

@@ -15,7 +15,7 @@ pub(super) enum Right {
 }
 
 impl Right {
-    fn word(self) -> &'static str {
+    fn keyword(self) -> &'static str {
         match self {
             Self::Send => "send",
             Self::Consume => "consume",
@@ -33,13 +33,13 @@ pub(super) struct Rule {
 }
 
 /// Returns whether `pattern` matches a name, or every name of another pattern.
-pub(super) fn covers(pattern: &str, other: &str) -> bool {
+pub(super) fn pattern_covers(pattern: &str, other: &str) -> bool {
     let prefix = pattern.strip_suffix('*');
     pattern == other || prefix.is_some_and(|prefix| other.starts_with(prefix))
 }
 
 /// The topics and groups that exist.
-pub(super) struct Names<'a> {
+pub(super) struct ExistingNames<'a> {
     pub(super) topics: Vec<&'a str>,
     pub(super) groups: Vec<&'a str>,
 }
@@ -57,47 +57,54 @@ pub(super) struct Account {
 }
 
 fn is_word(text: &str) -> bool {
-    !text.is_empty() && !text.contains(|it: char| it.is_whitespace() || it.is_control())
+    !text.is_empty()
+        && !text.contains(|character: char| character.is_whitespace() || character.is_control())
 }
 
 impl Account {
     /// Returns the secret and the permissions as a line of the users file has them, or the reason
     /// why the account has no line.
-    pub(super) fn definition(&mut self, names: &Names<'_>) -> Result<String, State> {
+    pub(super) fn users_file_definition(
+        &mut self,
+        names: &ExistingNames<'_>,
+    ) -> Result<String, State> {
         if self.is_disabled {
             return Err(State::Omitted("the account, which is disabled".to_owned()));
         }
         if !is_word(&self.name) || !is_word(&self.secret) {
-            let why = "the name or the secret is empty or contains white space";
-            return Err(State::Failed(why.to_owned()));
+            let reason = "the name or the secret is empty or contains white space";
+            return Err(State::Failed(reason.to_owned()));
         }
         let permissions = Vec::from_iter(self.permissions(names)).join(" ");
         if permissions.is_empty() {
-            let what = "the account, which may neither send nor consume";
-            return Err(State::Omitted(what.to_owned()));
+            let omission = "the account, which may neither send nor consume";
+            return Err(State::Omitted(omission.to_owned()));
         }
         Ok(format!("{} {permissions}", self.secret))
     }
 
-    pub(super) fn permissions(&mut self, names: &Names<'_>) -> BTreeSet<String> {
+    pub(super) fn permissions(&mut self, names: &ExistingNames<'_>) -> BTreeSet<String> {
         if self.is_admin {
             return ["admin".to_owned()].into();
         }
         let mut permissions = BTreeSet::new();
         for (index, rule) in self.rules.iter().enumerate() {
-            let (word, pattern) = (rule.right.word(), &*rule.pattern);
+            let (keyword, pattern) = (rule.right.keyword(), &*rule.pattern);
             let earlier = self.rules[..index].iter();
-            let denied = earlier.filter(|it| it.right == rule.right && !it.allows);
-            let mut denied = denied.map(|it| &*it.pattern);
-            if !rule.allows || !is_word(pattern) || denied.clone().any(|it| covers(it, pattern)) {
+            let denied = earlier.filter(|denial| denial.right == rule.right && !denial.allows);
+            let mut denied = denied.map(|denial| &*denial.pattern);
+            if !rule.allows
+                || !is_word(pattern)
+                || denied.clone().any(|denial| pattern_covers(denial, pattern))
+            {
                 continue;
             }
             let is_denied = {
                 let denied = denied.clone();
-                move |name: &str| denied.clone().any(|it| covers(it, name))
+                move |name: &str| denied.clone().any(|denial| pattern_covers(denial, name))
             };
-            if !denied.any(|it| covers(pattern, it)) {
-                permissions.insert(format!("{word}:{pattern}"));
+            if !denied.any(|denial| pattern_covers(pattern, denial)) {
+                permissions.insert(format!("{keyword}:{pattern}"));
                 continue;
             }
             let existing = match rule.right {
@@ -107,10 +114,10 @@ impl Account {
             let allowed = existing
                 .iter()
                 .filter(|name| is_word(name) && !name.contains('*'));
-            let allowed = allowed.filter(|name| covers(pattern, name) && !is_denied(name));
-            permissions.extend(allowed.map(|name| format!("{word}:{name}")));
+            let allowed = allowed.filter(|name| pattern_covers(pattern, name) && !is_denied(name));
+            permissions.extend(allowed.map(|name| format!("{keyword}:{name}")));
             self.omissions.push(format!(
-                "{word}:{pattern} for names that do not exist yet, because it has exceptions"
+                "{keyword}:{pattern} for names that do not exist yet, because it has exceptions"
             ));
         }
         permissions

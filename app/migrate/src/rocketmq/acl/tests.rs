@@ -1,11 +1,11 @@
 use proptest::prelude::*;
 use serde_json::json;
 
-use super::rules::{Right, Rule, covers};
+use super::rules::{Right, Rule, pattern_covers};
 use super::*;
 
-fn names() -> Names<'static> {
-    Names {
+fn existing_names() -> ExistingNames<'static> {
+    ExistingNames {
         topics: vec!["orders", "orders-eu", "salaries"],
         groups: vec!["audit", "billing"],
     }
@@ -28,14 +28,14 @@ accounts:
 
 #[test]
 fn a_plain_acl_file_becomes_lines_of_the_users_file() {
-    let file = version_1::read(FILE).unwrap();
+    let file = version_1::parse_acl_file(FILE).unwrap();
     assert!(file.has_global_addresses);
-    let mut plan = Plan {
+    let mut plan = AccessKeyPlan {
         path: Some(PathBuf::new()),
         lines: [("root".to_owned(), "other admin".to_owned())].into(),
-        ..Plan::default()
+        ..AccessKeyPlan::default()
     };
-    plan.compare(file.accounts, &names(), false);
+    plan.compare(file.accounts, &existing_names(), false);
     assert_eq!(
         Vec::from_iter(plan.lines.values()),
         [
@@ -44,7 +44,11 @@ fn a_plain_acl_file_becomes_lines_of_the_users_file() {
              send:orders send:orders-eu"
         ]
     );
-    let remaining = Vec::from_iter(plan.remaining.iter().map(|it| (&*it.name, &it.state)));
+    let remaining = Vec::from_iter(
+        plan.remaining
+            .iter()
+            .map(|finding| (&*finding.name, &finding.state)),
+    );
     assert!(matches!(
         remaining[..],
         [
@@ -68,7 +72,7 @@ fn an_invalid_acl_file_is_rejected_with_its_line() {
             "NAME=PERMISSION",
         ),
     ] {
-        let error = version_1::read(text).err();
+        let error = version_1::parse_acl_file(text).err();
         assert_eq!(error, Some(AclFileError::Content(line, expected)));
     }
 }
@@ -92,9 +96,9 @@ fn policies_keep_their_precedence() {
             ]},
         ]},
     ]);
-    let mut account = version_2::fuzz(acls.to_string().as_bytes()).unwrap();
+    let mut account = version_2::fuzz_account(acls.to_string().as_bytes()).unwrap();
     assert_eq!(
-        account.definition(&names()).unwrap(),
+        account.users_file_definition(&existing_names()).unwrap(),
         "secret consume:orders-eu consume:salaries group:billing send:ord*"
     );
     assert_eq!(account.omissions.len(), 3, "{:?}", account.omissions);
@@ -107,13 +111,13 @@ proptest! {
         existing in prop::collection::vec("[ab]{1,3}", 0..5),
         name in "[ab]{1,3}",
     ) {
-        let first = rules.iter().find(|(pattern, _)| covers(pattern, &name));
+        let first = rules.iter().find(|(pattern, _)| pattern_covers(pattern, &name));
         let is_allowed = first.is_some_and(|(_, allows)| *allows);
         let rules = rules.into_iter().map(|(pattern, allows)| Rule { right: Right::Send, pattern, allows });
         let mut account = Account { rules: rules.collect(), ..Account::default() };
-        let names = Names { topics: existing.iter().map(String::as_str).collect(), groups: vec![] };
+        let names = ExistingNames { topics: existing.iter().map(String::as_str).collect(), groups: vec![] };
         let permissions = account.permissions(&names);
-        let is_granted = permissions.iter().any(|it| covers(it, &format!("send:{name}")));
+        let is_granted = permissions.iter().any(|it| pattern_covers(it, &format!("send:{name}")));
         prop_assert!(is_allowed || !is_granted);
         if existing.contains(&name) || account.omissions.is_empty() {
             prop_assert_eq!(is_granted, is_allowed);
@@ -124,6 +128,6 @@ proptest! {
     fn a_changed_acl_file_causes_no_panic(at: prop::sample::Index, byte: u8) {
         let mut data = FILE.as_bytes().to_vec();
         data[at.index(FILE.len())] = byte;
-        fuzz(&data);
+        fuzz_acl_conversion(&data);
     }
 }

@@ -24,21 +24,21 @@ pub(super) struct AclFile {
     pub(super) has_global_addresses: bool,
 }
 
-pub(super) fn read(text: &str) -> Result<AclFile, AclFileError> {
+pub(super) fn parse_acl_file(text: &str) -> Result<AclFile, AclFileError> {
     let root = diwan_document::parse(text, true);
     let root = root.map_err(|error| AclFileError::Syntax(error.line, error.problem))?;
     let addresses = root.get("globalWhiteRemoteAddresses");
     if addresses.is_none() && root.get("accounts").is_none() {
         return Err(AclFileError::Content(root.line, "the key accounts"));
     }
-    let accounts = list(&root, "accounts")?.iter().map(account);
+    let accounts = list_field(&root, "accounts")?.iter().map(parse_account);
     Ok(AclFile {
         accounts: accounts.collect::<Result<_, _>>()?,
-        has_global_addresses: addresses.is_some_and(|it| !it.is_empty()),
+        has_global_addresses: addresses.is_some_and(|value| !value.is_empty()),
     })
 }
 
-fn list<'a>(node: &'a Node, key: &str) -> Result<&'a [Node], AclFileError> {
+fn list_field<'a>(node: &'a Node, key: &str) -> Result<&'a [Node], AclFileError> {
     match node.get(key).map(|list| (&list.value, list.line)) {
         None | Some((Value::Null, _)) => Ok(&[]),
         Some((Value::List(items), _)) => Ok(items),
@@ -46,19 +46,19 @@ fn list<'a>(node: &'a Node, key: &str) -> Result<&'a [Node], AclFileError> {
     }
 }
 
-fn text(node: &Node) -> Option<&str> {
+fn scalar_text(node: &Node) -> Option<&str> {
     match &node.value {
         Value::Text(text) | Value::Number(text) => Some(text),
         _ => None,
     }
 }
 
-fn account(node: &Node) -> Result<Account, AclFileError> {
-    let field = |key: &str| node.get(key).and_then(text);
+fn parse_account(node: &Node) -> Result<Account, AclFileError> {
+    let field = |key: &str| node.get(key).and_then(scalar_text);
     let required = |key| field(key).ok_or(AclFileError::Content(node.line, key));
     let is_admin = node
         .get("admin")
-        .is_some_and(|it| it.value == Value::Bool(true));
+        .is_some_and(|value| value.value == Value::Bool(true));
     let mut account = Account {
         name: required("accessKey")?.to_owned(),
         secret: required("secretKey")?.to_owned(),
@@ -66,8 +66,8 @@ fn account(node: &Node) -> Result<Account, AclFileError> {
         ..Account::default()
     };
     if field("whiteRemoteAddress").is_some_and(|address| !address.is_empty()) {
-        let what = "whiteRemoteAddress; those clients need the correct secret";
-        account.omissions.push(what.to_owned());
+        let omission = "whiteRemoteAddress; those clients need the correct secret";
+        account.omissions.push(omission.to_owned());
     }
     let topic_rights = [(Right::Send, "PUB"), (Right::Consume, "SUB")];
     for (key, default, rights) in [
@@ -75,8 +75,8 @@ fn account(node: &Node) -> Result<Account, AclFileError> {
         ("groupPerms", "defaultGroupPerm", &[(Right::Group, "SUB")]),
     ] {
         let mut entries = vec![("*", field(default).unwrap_or("DENY"))];
-        for item in list(node, key)? {
-            let entry = text(item).and_then(|entry| entry.split_once('='));
+        for item in list_field(node, key)? {
+            let entry = scalar_text(item).and_then(|entry| entry.split_once('='));
             let (name, permission) =
                 entry.ok_or(AclFileError::Content(item.line, "NAME=PERMISSION"))?;
             // ACL 1.0 has no wildcards, so such an entry matches nothing.
@@ -96,9 +96,9 @@ fn account(node: &Node) -> Result<Account, AclFileError> {
                 }));
         }
     }
-    if account.is_admin && !list(node, "topicPerms")?.is_empty() {
-        let what = "topicPerms, because an admin key may use every topic";
-        account.omissions.push(what.to_owned());
+    if account.is_admin && !list_field(node, "topicPerms")?.is_empty() {
+        let omission = "topicPerms, because an admin key may use every topic";
+        account.omissions.push(omission.to_owned());
     }
     if account.rules.iter().any(|rule| rule.allows) {
         let traces = Rule {

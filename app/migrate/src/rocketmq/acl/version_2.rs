@@ -47,7 +47,10 @@ struct Entry {
 }
 
 /// Reads a broker's accounts. Without `is_authorized`, the broker lets every user do everything.
-pub(super) async fn read(broker: &Broker, is_authorized: bool) -> Result<Vec<Account>, Error> {
+pub(super) async fn read_accounts(
+    broker: &Broker,
+    is_authorized: bool,
+) -> Result<Vec<Account>, Error> {
     let users: Vec<User> = broker.get(AUTH_LIST_USER, &[]).await?;
     let acls: Vec<Acl> = if is_authorized {
         broker.get(AUTH_LIST_ACL, &[]).await?
@@ -59,7 +62,7 @@ pub(super) async fn read(broker: &Broker, is_authorized: bool) -> Result<Vec<Acc
         // Some versions omit the passwords from the list.
         let fields = [("username", &listed.username as _)];
         let user = broker.get(AUTH_GET_USER, &fields).await?;
-        let mut account = account(user, &acls);
+        let mut account = build_account(user, &acls);
         account.name = listed.username;
         if !is_authorized {
             let rules = [Right::Send, Right::Consume, Right::Group].map(|right| Rule {
@@ -74,7 +77,7 @@ pub(super) async fn read(broker: &Broker, is_authorized: bool) -> Result<Vec<Acc
     Ok(accounts)
 }
 
-pub(super) fn account(user: User, acls: &[Acl]) -> Account {
+pub(super) fn build_account(user: User, acls: &[Acl]) -> Account {
     let mut account = Account {
         is_admin: user.user_type.eq_ignore_ascii_case("Super"),
         is_disabled: user.user_status.eq_ignore_ascii_case("disable"),
@@ -97,7 +100,7 @@ pub(super) fn account(user: User, acls: &[Acl]) -> Account {
         (is_default, precision, entry.allows())
     });
     for (_, entry) in entries {
-        entry.convert(&mut account);
+        entry.add_rules_to(&mut account);
     }
     account
 }
@@ -109,27 +112,30 @@ impl Entry {
 
     fn has_action(&self, wanted: &str) -> bool {
         let mut actions = self.actions.iter();
-        actions.any(|it| it.eq_ignore_ascii_case(wanted) || it.eq_ignore_ascii_case("All"))
+        actions.any(|name| name.eq_ignore_ascii_case(wanted) || name.eq_ignore_ascii_case("All"))
     }
 
-    fn convert(&self, account: &mut Account) {
+    fn add_rules_to(&self, account: &mut Account) {
         let resource = &self.resource;
         if !self.source_ips.is_empty() {
             // A permission cannot depend on the client's address, so choose the stricter result.
             if self.allows() {
-                let what = format!("the permission for {resource}, which has source IPs");
-                return account.omissions.push(what);
+                let omission = format!("the permission for {resource}, which has source IPs");
+                return account.omissions.push(omission);
             }
-            let what = format!("the source IPs of the denial of {resource}; it applies everywhere");
-            account.omissions.push(what);
+            let omission =
+                format!("the source IPs of the denial of {resource}; it applies everywhere");
+            account.omissions.push(omission);
         }
         let (kind, pattern) = resource.split_once(':').unwrap_or(("", resource));
-        for (right, of_kind, action) in [
+        for (right, resource_kind, action) in [
             (Right::Send, "Topic", "Pub"),
             (Right::Consume, "Topic", "Sub"),
             (Right::Group, "Group", "Sub"),
         ] {
-            if (resource == "*" || kind.eq_ignore_ascii_case(of_kind)) && self.has_action(action) {
+            if (resource == "*" || kind.eq_ignore_ascii_case(resource_kind))
+                && self.has_action(action)
+            {
                 account.rules.push(Rule {
                     right,
                     pattern: pattern.to_owned(),
@@ -138,20 +144,22 @@ impl Entry {
             }
         }
         let admin_actions = ["Create", "Update", "Delete", "Get", "List"];
-        if self.allows() && !account.is_admin && admin_actions.iter().any(|it| self.has_action(it))
+        if self.allows()
+            && !account.is_admin
+            && admin_actions.iter().any(|name| self.has_action(name))
         {
-            let what = format!("the admin actions on {resource}, which need an admin key");
-            account.omissions.push(what);
+            let omission = format!("the admin actions on {resource}, which need an admin key");
+            account.omissions.push(omission);
         }
     }
 }
 
 /// Converts `data` as a list of ACLs for the user `a`.
-pub(super) fn fuzz(data: &[u8]) -> Option<Account> {
+pub(super) fn fuzz_account(data: &[u8]) -> Option<Account> {
     let user = User {
         username: "a".to_owned(),
         password: "secret".to_owned(),
         ..User::default()
     };
-    Some(account(user, &read_body::<Vec<Acl>>(data).ok()?))
+    Some(build_account(user, &read_body::<Vec<Acl>>(data).ok()?))
 }

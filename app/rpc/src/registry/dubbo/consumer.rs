@@ -10,8 +10,8 @@ use tokio::time::timeout;
 
 use super::governance::{Governance, RuleFeeds, consumer_parameters};
 use super::metadata::{self, ENDPOINTS, MetadataInfo, REVISION, ServiceInfo};
-use super::store::{Feed, Record, Task, any_of, applications};
-use super::{Levels, Shared, Subject, is_of_dubbo};
+use super::store::{Feed, Record, Task, any_of, mapped_applications};
+use super::{Levels, RegistryState, Subject, is_dubbo_binding};
 use crate::Binding;
 use crate::binding::ServiceKey;
 use crate::client::Provider;
@@ -22,8 +22,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 const FETCHES_MAX: usize = 2;
 
 /// Keeps a provider list up to date until it has no consumer.
-pub(super) async fn follow(
-    shared: Arc<Shared>,
+pub(super) async fn maintain_provider_list(
+    shared: Arc<RegistryState>,
     subject: Subject,
     list: watch::Sender<Arc<[Provider]>>,
 ) {
@@ -32,7 +32,7 @@ pub(super) async fn follow(
         // A provider that has registered at both levels appears once.
         let mut providers = BTreeMap::new();
         for record in records {
-            if let Some(provider) = provider(record).await {
+            if let Some(provider) = resolve_provider(record).await {
                 providers
                     .entry((provider.addr, provider.binding()))
                     .or_insert(provider);
@@ -44,7 +44,7 @@ pub(super) async fn follow(
         }
 
         if let Some(list) = lists().get_mut(&subject)
-            && (!std::mem::replace(&mut list.is_known, true) || *list.sender.borrow() != providers)
+            && (!std::mem::replace(&mut list.has_list, true) || *list.sender.borrow() != providers)
         {
             list.sender.send_replace(providers);
         }
@@ -90,7 +90,7 @@ pub(super) async fn follow(
 }
 
 /// Converts an entry to a provider. Returns `None` if it cannot be called.
-pub(super) async fn provider(record: Record) -> Option<Provider> {
+pub(super) async fn resolve_provider(record: Record) -> Option<Provider> {
     Binding::from_scheme(record.get("protocol"))?;
     let addr = tokio::net::lookup_host((&*record.host, record.port))
         .await
@@ -106,23 +106,23 @@ pub(super) async fn provider(record: Record) -> Option<Provider> {
 
     let warmup = provider
         .dubbo_warmup()
-        .filter(|_| is_of_dubbo(provider.binding()));
+        .filter(|_| is_dubbo_binding(provider.binding()));
     provider.warmup_until = warmup.and_then(|(start, length)| start.checked_add(length));
     Some(provider)
 }
 
-fn offers(record: &Record, service: ServiceKey<'_>) -> bool {
+fn offers_service(record: &Record, service: ServiceKey<'_>) -> bool {
     ServiceKey::new(
         service.interface,
         record.get("version"),
         record.get("group"),
     ) == service
-        && Binding::from_scheme(record.get("protocol")).is_some_and(is_of_dubbo)
+        && Binding::from_scheme(record.get("protocol")).is_some_and(is_dubbo_binding)
         && record.get("enabled") != "false"
 }
 
 async fn follow_service(
-    shared: &Shared,
+    shared: &RegistryState,
     service: ServiceKey<'_>,
     governance: &watch::Sender<Governance>,
     publish: impl AsyncFn(Vec<Record>),
@@ -143,23 +143,29 @@ async fn follow_service(
         let names = mapping
             .as_mut()
             .map_or(Some(String::new()), |mapping| mapping.current());
-        let mut round = Round {
+        let mut round = DiscoveryRound {
             is_complete: listed.is_some() && names.is_some(),
             records: listed.unwrap_or_default(),
-            ..Round::default()
+            ..DiscoveryRound::default()
         };
         let names = names.unwrap_or_default();
-        instances.retain(|known, _| applications(&names).any(|name| name == known));
-        for name in applications(&names) {
+        instances.retain(|followed, _| mapped_applications(&names).any(|name| name == followed));
+        for name in mapped_applications(&names) {
             let feed = instances
                 .entry(name.to_owned())
                 .or_insert_with(|| shared.store.instances(name));
             match feed.current() {
-                Some(instances) => round.add(shared, service.interface, name, &instances).await,
+                Some(instances) => {
+                    round
+                        .add_instances(shared, service.interface, name, &instances)
+                        .await
+                }
                 None => round.is_complete = false,
             }
         }
-        round.records.retain(|record| offers(record, service));
+        round
+            .records
+            .retain(|record| offers_service(record, service));
         // The first list must not be empty only because a part of the registry has not responded.
         has_published |= !round.records.is_empty() || round.is_complete && !round.has_failed;
 
@@ -201,7 +207,7 @@ async fn follow_service(
 
 /// One pass over the entries of a service.
 #[derive(Default)]
-struct Round {
+struct DiscoveryRound {
     records: Vec<Record>,
     metadata: Vec<Arc<MetadataInfo>>,
     /// Whether the registry has sent every list.
@@ -210,11 +216,11 @@ struct Round {
     has_failed: bool,
 }
 
-impl Round {
+impl DiscoveryRound {
     /// Adds the providers of an interface among the instances of an application.
-    async fn add(
+    async fn add_instances(
         &mut self,
-        shared: &Shared,
+        shared: &RegistryState,
         interface: &str,
         application: &str,
         instances: &[Record],
@@ -231,7 +237,7 @@ impl Round {
                 .push(instance);
         }
         for (revision, instances) in revisions {
-            let Some(metadata) = metadata_of(shared, application, revision, &instances).await
+            let Some(metadata) = load_metadata(shared, application, revision, &instances).await
             else {
                 self.has_failed = true;
                 continue;
@@ -244,7 +250,7 @@ impl Round {
                 self.records.extend(
                     instances
                         .iter()
-                        .map(|instance| record(application, instance, service)),
+                        .map(|instance| interface_level_record(application, instance, service)),
                 );
             }
             self.metadata.push(metadata);
@@ -252,14 +258,14 @@ impl Round {
     }
 }
 
-async fn metadata_of(
-    shared: &Shared,
+async fn load_metadata(
+    shared: &RegistryState,
     application: &str,
     revision: &str,
     instances: &[&Record],
 ) -> Option<Arc<MetadataInfo>> {
-    if let Some(known) = shared.metadata.get(application, revision) {
-        return Some(known);
+    if let Some(cached) = shared.metadata.get(application, revision) {
+        return Some(cached);
     }
     let first = diwan_random::random() as usize % instances.len();
     for instance in instances
@@ -268,7 +274,7 @@ async fn metadata_of(
         .skip(first)
         .take(FETCHES_MAX.min(instances.len()))
     {
-        match metadata::fetch(&*shared.store, application, instance).await {
+        match metadata::fetch_metadata(&*shared.store, application, instance).await {
             Ok(metadata) => return Some(shared.metadata.insert(application, revision, metadata)),
             Err(error) => tracing::warn!(
                 application,
@@ -282,7 +288,7 @@ async fn metadata_of(
 }
 
 /// Returns the entry that a service of an instance would have at the interface level.
-fn record(application: &str, instance: &Record, service: &ServiceInfo) -> Record {
+fn interface_level_record(application: &str, instance: &Record, service: &ServiceInfo) -> Record {
     let endpoint = || {
         let endpoints: Vec<Json> = serde_json::from_str(instance.get(ENDPOINTS)).ok()?;
         let endpoint = endpoints
@@ -290,19 +296,19 @@ fn record(application: &str, instance: &Record, service: &ServiceInfo) -> Record
             .find(|endpoint| endpoint["protocol"] == *service.protocol)?;
         endpoint["port"].as_u64()?.try_into().ok()
     };
-    let own = [
+    let service_parameters = [
         ("protocol", Some(&service.protocol)),
         ("version", service.version.as_ref()),
         ("group", service.group.as_ref()),
     ];
-    let own = own
+    let service_parameters = service_parameters
         .into_iter()
         .filter_map(|(key, value)| Some((key.to_owned(), value?.clone())));
     // Some parameters, such as the start time, belong to the instance. Its weight is Nacos' own.
     let mut parameters = instance.parameters.clone();
     parameters.retain(|key, _| ![REVISION, "weight"].contains(&&**key));
     parameters.insert("application".to_owned(), application.to_owned());
-    parameters.extend(service.params.clone().into_iter().chain(own));
+    parameters.extend(service.params.clone().into_iter().chain(service_parameters));
 
     Record {
         host: instance.host.clone(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::Shared;
+use super::RegistryState;
 use super::rules::{CONDITIONS, OVERRIDES, Rule, Rules, TAGS};
 use super::store::{Feed, Parameters, Record, Task};
 use crate::binding::ServiceKey;
@@ -20,17 +20,17 @@ const RULE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the parameters that rules see for a consumer of `service`.
 pub(super) fn consumer_parameters(
-    shared: &Shared,
+    shared: &RegistryState,
     service: ServiceKey<'_>,
     providers: &[Record],
 ) -> Parameters {
     // Rules name a host by its network address, even if its registry is on loopback.
     let providers = providers
         .iter()
-        .filter_map(|it| Some(SocketAddr::new(it.host.parse().ok()?, it.port)));
+        .filter_map(|provider| Some(SocketAddr::new(provider.host.parse().ok()?, provider.port)));
     let peers = [shared.store.address()]
         .into_iter()
-        .chain(providers.map(|it| it.to_string()));
+        .chain(providers.map(|provider| provider.to_string()));
     let mut own_addresses = peers.filter_map(|peer| local_ip_towards(&peer).ok());
     let host = own_addresses.find(|address| !address.is_loopback());
     let host = host.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string();
@@ -128,11 +128,11 @@ impl RuleFeeds {
     /// Returns the rules of a service that has these providers.
     pub(super) async fn current(
         &mut self,
-        shared: &Shared,
+        shared: &RegistryState,
         service: ServiceKey<'_>,
         providers: &[Record],
     ) -> Rules {
-        let keys = keys_of(&shared.options.application, service, providers);
+        let keys = rule_keys(&shared.options.application, service, providers);
         // The rules of an application stay while it has no provider, as during its restart.
         for key in &keys {
             self.0.entry(key.clone()).or_insert_with(|| RuleFeed {
@@ -159,12 +159,12 @@ impl RuleFeeds {
 }
 
 /// Returns the keys of the rules in the order in which Dubbo applies them.
-fn keys_of(consumer: &str, service: ServiceKey<'_>, providers: &[Record]) -> Vec<String> {
+fn rule_keys(consumer: &str, service: ServiceKey<'_>, providers: &[Record]) -> Vec<String> {
     let version = service.version.unwrap_or_default();
     let service = format!("{}:{version}:{}", service.interface, service.group);
     let applications = providers.iter().map(|provider| provider.get("application"));
     let applications: BTreeSet<&str> = applications.filter(|name| !name.is_empty()).collect();
-    let others = || {
+    let provider_applications = || {
         applications
             .iter()
             .copied()
@@ -172,8 +172,11 @@ fn keys_of(consumer: &str, service: ServiceKey<'_>, providers: &[Record]) -> Vec
     };
 
     let tags = applications.iter().map(|name| format!("{name}{TAGS}"));
-    let conditions = [&*service].into_iter().chain(others()).chain([consumer]);
-    let overrides = others().chain([consumer, &service]);
+    let conditions = [&*service]
+        .into_iter()
+        .chain(provider_applications())
+        .chain([consumer]);
+    let overrides = provider_applications().chain([consumer, &service]);
     tags.chain(conditions.map(|owner| format!("{owner}{CONDITIONS}")))
         .chain(overrides.map(|owner| format!("{owner}{OVERRIDES}")))
         .collect()

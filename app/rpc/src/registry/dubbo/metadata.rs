@@ -53,21 +53,21 @@ pub(super) struct ServiceInfo {
 
 /// Metadata that is in use, by application and revision.
 #[derive(Default)]
-pub(super) struct Cache(Mutex<BTreeMap<(String, String), Weak<MetadataInfo>>>);
+pub(super) struct MetadataCache(Mutex<BTreeMap<(String, String), Weak<MetadataInfo>>>);
 
 /// The metadata of this process's servers.
-pub(super) static OWN: Cache = Cache(Mutex::new(BTreeMap::new()));
+pub(super) static LOCAL_METADATA: MetadataCache = MetadataCache(Mutex::new(BTreeMap::new()));
 
-impl Cache {
+impl MetadataCache {
     pub(super) fn insert(
         &self,
         application: &str,
         revision: &str,
         metadata: MetadataInfo,
     ) -> Arc<MetadataInfo> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, metadata| metadata.strong_count() > 0);
-        let entry = all
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        entries.retain(|_, metadata| metadata.strong_count() > 0);
+        let entry = entries
             .entry((application.to_owned(), revision.to_owned()))
             .or_default();
         let metadata = entry.upgrade().unwrap_or_else(|| Arc::new(metadata));
@@ -76,17 +76,18 @@ impl Cache {
     }
 
     pub(super) fn get(&self, application: &str, revision: &str) -> Option<Arc<MetadataInfo>> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.get(&(application.to_owned(), revision.to_owned()))?
+        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        entries
+            .get(&(application.to_owned(), revision.to_owned()))?
             .upgrade()
     }
 }
 
-fn codecs() -> Codecs<(String,), Option<MetadataInfo>, NoException> {
+fn metadata_codecs() -> Codecs<(String,), Option<MetadataInfo>, NoException> {
     Codecs::new().hessian()
 }
 
-/// Serves [`OWN`]. Its group is the name of the application.
+/// Serves [`LOCAL_METADATA`]. Its group is the name of the application.
 pub(super) struct MetadataService(pub(super) String);
 
 impl Service for MetadataService {
@@ -103,14 +104,17 @@ impl Service for MetadataService {
 
     fn worker(&self) -> Vec<Rc<dyn MethodWorker>> {
         let application = self.0.clone();
-        vec![method(codecs(), move |(revision,): (String,)| {
-            std::future::ready(Ok(OWN.get(&application, &revision).as_deref().cloned()))
+        vec![method(metadata_codecs(), move |(revision,): (String,)| {
+            std::future::ready(Ok(LOCAL_METADATA
+                .get(&application, &revision)
+                .as_deref()
+                .cloned()))
         })]
     }
 }
 
 /// Reads the metadata of an instance, from the instance itself or from the registry.
-pub(super) async fn fetch(
+pub(super) async fn fetch_metadata(
     store: &dyn Store,
     application: &str,
     instance: &Record,
@@ -134,7 +138,7 @@ pub(super) async fn fetch(
         )]
         .into(),
     };
-    let provider: Provider = super::consumer::provider(service)
+    let provider: Provider = super::consumer::resolve_provider(service)
         .await
         .ok_or("the protocol of its metadata service is not supported")?;
     let options = ConsumerOptions {
@@ -150,7 +154,7 @@ pub(super) async fn fetch(
     );
     let consumer =
         Consumer::discovered(INTERFACE, &discovery, options).map_err(|error| error.to_string())?;
-    let method = ClientMethod::new(METHOD, vec!["java.lang.String".into()], codecs());
+    let method = ClientMethod::new(METHOD, vec!["java.lang.String".into()], metadata_codecs());
     let metadata = consumer
         .call(&method, (revision.to_owned(),))
         .await

@@ -81,19 +81,19 @@ impl DubboOptions {
 /// It is cheap to clone, and keeps running as long as a consumer or a server needs it.
 #[derive(Clone)]
 pub struct DubboRegistry {
-    shared: Arc<Shared>,
+    shared: Arc<RegistryState>,
     /// The parameters of the consumers that use this handle.
     parameters: Arc<Parameters>,
 }
 
-struct Shared {
+struct RegistryState {
     store: Box<dyn Store>,
     options: DubboOptions,
     workers: &'static Workers,
     /// The provider lists that have consumers, by what they list.
-    lists: Mutex<HashMap<Subject, List>>,
+    lists: Mutex<HashMap<Subject, ProviderList>>,
     exported: provider::Exports,
-    metadata: metadata::Cache,
+    metadata: metadata::MetadataCache,
     /// Whether a provider that this process calls has asked for fastjson2.
     has_seen_fastjson2: watch::Sender<bool>,
 }
@@ -107,10 +107,10 @@ enum Subject {
     Application(String),
 }
 
-struct List {
+struct ProviderList {
     sender: watch::Sender<Arc<[Provider]>>,
     governance: watch::Sender<Governance>,
-    is_known: bool,
+    has_list: bool,
 }
 
 impl DubboRegistry {
@@ -145,10 +145,10 @@ impl DubboRegistry {
         options: DubboOptions,
     ) -> Result<Self, SetupError> {
         let url = options.application.clone();
-        let invalid = |problem: &str| {
+        let invalid = |reason: &str| {
             Err(SetupError::Address {
                 url: url.clone(),
-                problem: problem.to_owned(),
+                problem: reason.to_owned(),
             })
         };
         if url.is_empty()
@@ -160,20 +160,20 @@ impl DubboRegistry {
                 "the name of an application consists of letters, digits, `-`, `_` and `.`",
             );
         }
-        if !is_of_dubbo(options.binding) {
+        if !is_dubbo_binding(options.binding) {
             return invalid("Dubbo's discovery needs the binding Dubbo2 or Triple");
         }
         let workers = Workers::shared().map_err(|error| SetupError::Io {
             addr: url.clone(),
             error,
         })?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(RegistryState {
             store: store(workers),
             options,
             workers,
             lists: Mutex::default(),
             exported: provider::Exports::default(),
-            metadata: metadata::Cache::default(),
+            metadata: metadata::MetadataCache::default(),
             has_seen_fastjson2: watch::Sender::default(),
         });
         Ok(Self {
@@ -198,7 +198,7 @@ impl DubboRegistry {
         HttpApplications(self.clone())
     }
 
-    fn follow(&self, subject: Subject) -> watch::Receiver<Arc<[Provider]>> {
+    fn subscribe_list(&self, subject: Subject) -> watch::Receiver<Arc<[Provider]>> {
         let mut lists = self
             .shared
             .lists
@@ -208,30 +208,30 @@ impl DubboRegistry {
             let shared = self.shared.clone();
             let sender = watch::Sender::default();
             let unused = sender.clone();
-            self.shared
-                .workers
-                .spawn(0, move || consumer::follow(shared, subject, unused));
-            List {
+            self.shared.workers.spawn(0, move || {
+                consumer::maintain_provider_list(shared, subject, unused)
+            });
+            ProviderList {
                 sender,
                 governance: watch::Sender::default(),
-                is_known: false,
+                has_list: false,
             }
         });
         let mut receiver = list.sender.subscribe();
-        if list.is_known {
+        if list.has_list {
             receiver.mark_changed();
         }
         receiver
     }
 }
 
-fn is_of_dubbo(binding: Binding) -> bool {
+fn is_dubbo_binding(binding: Binding) -> bool {
     matches!(binding.scheme(), "dubbo" | "tri")
 }
 
 impl Discovery for DubboRegistry {
     fn subscribe(&self, service: &str) -> watch::Receiver<Arc<[Provider]>> {
-        self.follow(Subject::Service(service.to_owned()))
+        self.subscribe_list(Subject::Service(service.to_owned()))
     }
 
     fn first_list_timeout(&self) -> Option<Duration> {
@@ -259,7 +259,8 @@ struct HttpApplications(DubboRegistry);
 impl Discovery for HttpApplications {
     fn subscribe(&self, service: &str) -> watch::Receiver<Arc<[Provider]>> {
         let application = crate::binding::ServiceKey::parse(service).interface;
-        self.0.follow(Subject::Application(application.to_owned()))
+        self.0
+            .subscribe_list(Subject::Application(application.to_owned()))
     }
 
     fn first_list_timeout(&self) -> Option<Duration> {

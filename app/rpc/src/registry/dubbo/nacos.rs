@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use diwan_nacos_client::{Instance, Key, NacosClient};
 
-use super::store::{Feed, Guard, Record, Store, Task, extended, feed};
+use super::store::{
+    Feed, Record, RegistrationGuard, Store, Task, converted_feed, mapping_with_application,
+};
 use crate::binding::ServiceKey;
 
 const MAPPING_GROUP: &str = "mapping";
@@ -17,7 +19,7 @@ pub(super) struct NacosStore {
 }
 
 impl NacosStore {
-    fn key(&self, service: ServiceKey<'_>) -> Key {
+    fn providers_key(&self, service: ServiceKey<'_>) -> Key {
         let (interface, version, group) = (
             service.interface,
             service.version.unwrap_or_default(),
@@ -29,25 +31,25 @@ impl NacosStore {
         )
     }
 
-    fn follow(&self, key: Key) -> Box<dyn Feed<Vec<Record>>> {
-        feed(
+    fn follow_instances(&self, key: Key) -> Box<dyn Feed<Vec<Record>>> {
+        converted_feed(
             self.client.subscribe_service(key),
             |instances: &Arc<[Instance]>| {
                 let usable = instances.iter().filter(|instance| {
                     instance.healthy && instance.enabled && instance.weight > 0.0
                 });
-                usable.map(record).collect()
+                usable.map(instance_record).collect()
             },
         )
     }
 
     fn follow_text(&self, key: Key) -> Box<dyn Feed<String>> {
-        feed(self.client.subscribe_config(key), |content| {
+        converted_feed(self.client.subscribe_config(key), |content| {
             content.as_deref().unwrap_or_default().to_owned()
         })
     }
 
-    fn register(&self, key: Key, record: Record) -> Guard {
+    fn register(&self, key: Key, record: Record) -> RegistrationGuard {
         let instance = Instance {
             ip: record.host,
             port: record.port,
@@ -63,7 +65,7 @@ impl NacosStore {
     }
 }
 
-fn record(instance: &Instance) -> Record {
+fn instance_record(instance: &Instance) -> Record {
     let metadata = instance
         .metadata
         .iter()
@@ -89,11 +91,11 @@ impl Store for NacosStore {
     }
 
     fn providers(&self, service: ServiceKey<'_>) -> Box<dyn Feed<Vec<Record>>> {
-        self.follow(self.key(service))
+        self.follow_instances(self.providers_key(service))
     }
 
     fn instances(&self, application: &str) -> Box<dyn Feed<Vec<Record>>> {
-        self.follow(Key::new(&self.group, application))
+        self.follow_instances(Key::new(&self.group, application))
     }
 
     fn mapping(&self, interface: &str) -> Box<dyn Feed<String>> {
@@ -104,11 +106,11 @@ impl Store for NacosStore {
         self.follow_text(Key::new(RULE_GROUP, key))
     }
 
-    fn register_provider(&self, service: ServiceKey<'_>, provider: Record) -> Guard {
-        self.register(self.key(service), provider)
+    fn register_provider(&self, service: ServiceKey<'_>, provider: Record) -> RegistrationGuard {
+        self.register(self.providers_key(service), provider)
     }
 
-    fn register_instance(&self, application: &str, instance: Record) -> Guard {
+    fn register_instance(&self, application: &str, instance: Record) -> RegistrationGuard {
         self.register(Key::new(&self.group, application), instance)
     }
 
@@ -124,7 +126,8 @@ impl Store for NacosStore {
                 .get(key.clone())
                 .await
                 .map_err(|error| error.to_string())?;
-            let Some(content) = extended(current.as_deref().unwrap_or_default(), application)
+            let Some(content) =
+                mapping_with_application(current.as_deref().unwrap_or_default(), application)
             else {
                 return Ok(());
             };

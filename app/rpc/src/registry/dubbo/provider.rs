@@ -13,15 +13,15 @@ use tokio::sync::oneshot;
 
 use super::governance::RuleFeeds;
 use super::metadata::{
-    ENDPOINTS, MetadataInfo, OWN, REVISION, SERVICE_URL, STORAGE, ServiceInfo, VERSION,
+    ENDPOINTS, LOCAL_METADATA, MetadataInfo, REVISION, SERVICE_URL, STORAGE, ServiceInfo, VERSION,
 };
-use super::store::{Guard, Parameters, Record, any_of};
-use super::{DubboRegistry, Levels, Shared};
+use super::store::{Parameters, Record, RegistrationGuard, any_of};
+use super::{DubboRegistry, Levels, RegistryState};
 use crate::SetupError;
 use crate::binding::ServiceKey;
-use crate::client::on_worker;
+use crate::client::run_on_worker;
 use crate::registry::Announcement;
-use crate::server::{Listed, Registrar};
+use crate::server::{ListedPublication, Registrar};
 
 const MAPPING_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
 /// Interval at which a mapping is checked. It is lost if the registry loses its data.
@@ -41,12 +41,16 @@ struct Export {
     /// The time of the first registration, at which the warm-up starts.
     start_ms: Option<u64>,
     /// Keeps the instance registered and its metadata available.
-    current: Option<(Guard, Arc<MetadataInfo>)>,
+    current: Option<(RegistrationGuard, Arc<MetadataInfo>)>,
 }
 
-impl Shared {
+impl RegistryState {
     /// Changes the services of an instance, and registers it with its new revision.
-    fn export(&self, address: &Address, change: impl FnOnce(&mut BTreeMap<String, ServiceInfo>)) {
+    fn update_instance(
+        &self,
+        address: &Address,
+        change: impl FnOnce(&mut BTreeMap<String, ServiceInfo>),
+    ) {
         let mut exports = self
             .exported
             .0
@@ -72,7 +76,7 @@ impl Shared {
             revision: revision.clone(),
             services: export.services.clone(),
         };
-        let metadata = OWN.insert(application, &revision, metadata);
+        let metadata = LOCAL_METADATA.insert(application, &revision, metadata);
         let url = json!({"protocol": protocol, "port": port.to_string(), "version": VERSION, "dubbo": "2.0.2", "prefer.serialization": "hessian2"});
         let parameters = [
             (REVISION, revision),
@@ -101,7 +105,11 @@ impl Shared {
         ));
     }
 
-    fn parameters(&self, service: ServiceKey<'_>, announcement: &Announcement) -> Parameters {
+    fn service_parameters(
+        &self,
+        service: ServiceKey<'_>,
+        announcement: &Announcement,
+    ) -> Parameters {
         let ms = |time: Duration| time.as_millis().to_string();
         let texts = [
             ("application", &*self.options.application),
@@ -122,13 +130,13 @@ impl Shared {
                     .unwrap_or_default()),
             ),
         ];
-        let own = texts.into_iter().filter(|(_, value)| !value.is_empty());
-        let own = own.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let standard = texts.into_iter().filter(|(_, value)| !value.is_empty());
+        let standard = standard.map(|(key, value)| (key.to_owned(), value.to_owned()));
         announcement
             .attributes
             .clone()
             .into_iter()
-            .chain(own)
+            .chain(standard)
             .collect()
     }
 
@@ -161,15 +169,15 @@ impl Shared {
 }
 
 impl Registrar for DubboRegistry {
-    fn list(
+    fn publish_listing(
         &self,
         service: &str,
         has_fastjson2: bool,
         announcement: &Announcement,
         addr: SocketAddr,
-    ) -> Result<Box<dyn Listed>, SetupError> {
+    ) -> Result<Box<dyn ListedPublication>, SetupError> {
         let shared = &self.shared;
-        let mut parameters = shared.parameters(ServiceKey::parse(service), announcement);
+        let mut parameters = shared.service_parameters(ServiceKey::parse(service), announcement);
         let follows_peers = has_fastjson2 && !parameters.contains_key(PREFERENCE);
         let accepted = if has_fastjson2 {
             "hessian2,fastjson2"
@@ -183,7 +191,7 @@ impl Registrar for DubboRegistry {
         let entry = Arc::new(ServiceEntry {
             shared: shared.clone(),
             service: service.to_owned(),
-            address: announcement.place(addr, &shared.store.address())?,
+            address: announcement.advertised_address(addr, &shared.store.address())?,
             start_ms: unix_ms(),
             registration: Mutex::new(Some(None)),
         });
@@ -207,13 +215,13 @@ impl Registrar for DubboRegistry {
 
 /// The entries of one service at both levels.
 struct ServiceEntry {
-    shared: Arc<Shared>,
+    shared: Arc<RegistryState>,
     service: String,
     address: Address,
     start_ms: u64,
     /// The interface-level entry, if there is one. The outer `None` means that the service has been
     /// deregistered.
-    registration: Mutex<Option<Option<Guard>>>,
+    registration: Mutex<Option<Option<RegistrationGuard>>>,
 }
 
 impl ServiceEntry {
@@ -252,17 +260,17 @@ impl ServiceEntry {
         let options = &self.shared.options;
 
         if options.levels != Levels::Application {
-            let more = [
+            let extra = [
                 ("protocol", options.binding.scheme()),
                 ("path", key.interface),
                 ("category", "providers"),
                 ("timestamp", &self.start_ms.to_string()),
             ];
-            let more = more.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            let extra = extra.map(|(key, value)| (key.to_owned(), value.to_owned()));
             let record = Record {
                 host: self.address.0.clone(),
                 port: self.address.1,
-                parameters: parameters.clone().into_iter().chain(more).collect(),
+                parameters: parameters.clone().into_iter().chain(extra).collect(),
             };
             *guard = Some(self.shared.store.register_provider(key, record));
         }
@@ -279,7 +287,7 @@ impl ServiceEntry {
             };
             let insert =
                 |services: &mut BTreeMap<_, _>| drop(services.insert(self.metadata_name(), info));
-            self.shared.export(&self.address, insert);
+            self.shared.update_instance(&self.address, insert);
         }
     }
 
@@ -289,7 +297,7 @@ impl ServiceEntry {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         *registration = None;
-        self.shared.export(&self.address, |services| {
+        self.shared.update_instance(&self.address, |services| {
             drop(services.remove(&self.metadata_name()))
         });
     }
@@ -298,16 +306,16 @@ impl ServiceEntry {
     ///
     /// With `follows_peers`, it also asks consumers for fastjson2 once a Java provider that this process
     /// calls does so. Hessian is more exact, but that of Dubbo 3.2 fails on ordinary values of the JDK.
-    async fn keep_parameters(&self, own: Parameters, follows_peers: bool) {
+    async fn keep_parameters(&self, configured: Parameters, follows_peers: bool) {
         let mut has_seen_fastjson2 = self.shared.has_seen_fastjson2.subscribe();
         let mut rule_feeds = RuleFeeds::default();
-        let mut registered = own.clone();
+        let mut registered = configured.clone();
 
         loop {
             let mut record = Record {
                 host: self.address.0.clone(),
                 port: self.address.1,
-                parameters: own.clone(),
+                parameters: configured.clone(),
             };
             if *has_seen_fastjson2.borrow_and_update() && follows_peers {
                 record
@@ -315,7 +323,7 @@ impl ServiceEntry {
                     .insert(PREFERENCE.to_owned(), "fastjson2,hessian2".to_owned());
             }
             let rules = rule_feeds.current(&self.shared, self.key(), &[]).await;
-            rules.apply_overrides(&own, &mut record);
+            rules.apply_overrides(&configured, &mut record);
 
             if record.parameters != registered {
                 tracing::info!(
@@ -346,8 +354,8 @@ struct ListedService {
     _running: oneshot::Sender<()>,
 }
 
-impl Listed for ListedService {
-    fn place(&self) -> Address {
+impl ListedPublication for ListedService {
+    fn published_address(&self) -> Address {
         self.entry.address.clone()
     }
 
@@ -355,7 +363,7 @@ impl Listed for ListedService {
         let shared = self.entry.shared.clone();
         drop(self);
         Box::pin(async move {
-            on_worker(move || async move { shared.store.flush().await })
+            run_on_worker(move || async move { shared.store.flush().await })
                 .await
                 .unwrap_or(false)
         })

@@ -7,14 +7,14 @@ use std::time::Duration;
 use diwan_net::Workers;
 use diwan_zookeeper::{
     Acl, Buffer, ConnectRequest, ConnectResponse, CreateRequest, DeleteRequest, ErrorCode,
-    Incoming, PathRequest, Record as _, Request, Response, SetDataRequest, write_packet,
+    PathRequest, Record as _, Request, Response, ServerPacket, SetDataRequest, write_packet,
 };
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::registry::ZooKeeper;
-use crate::registry::zookeeper::{Connection, above};
+use crate::registry::zookeeper::{Connection, ancestor_paths};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
@@ -25,7 +25,7 @@ type Outcome = Result<Response, ErrorCode>;
 
 /// The part of a node that is watched.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum View {
+pub(super) enum WatchKind {
     /// The data of the node itself, under an empty name.
     Data,
     /// The names of its children.
@@ -38,31 +38,31 @@ pub(super) enum View {
 enum Work {
     /// Creates, updates or deletes an ephemeral node.
     Write(String),
-    Read(String, View),
+    Read(String, WatchKind),
 }
 
 #[derive(Default)]
-struct State {
+struct SessionState {
     /// The ephemeral nodes that should exist, each with the ID of its guard.
     nodes: BTreeMap<String, (u64, Vec<u8>)>,
-    watches: BTreeMap<(String, View), watch::Sender<Option<Nodes>>>,
+    watches: BTreeMap<(String, WatchKind), watch::Sender<Option<Nodes>>>,
     agenda: BTreeSet<Work>,
     requests: VecDeque<(Request, oneshot::Sender<Outcome>)>,
     is_stopping: bool,
 }
 
 #[derive(Default)]
-struct Shared {
-    state: Mutex<State>,
+struct SharedSession {
+    state: Mutex<SessionState>,
     has_work: Notify,
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl SharedSession {
+    fn lock(&self) -> MutexGuard<'_, SessionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+    fn update_state<R>(&self, change: impl FnOnce(&mut SessionState) -> R) -> R {
         let result = change(&mut self.lock());
         self.has_work.notify_one();
         result
@@ -70,31 +70,34 @@ impl Shared {
 }
 
 /// The handle of a session. Dropping it closes the session.
-pub(super) struct Session(Arc<Shared>);
+pub(super) struct Session(Arc<SharedSession>);
 
 /// An ephemeral node, which is deleted when this value is dropped.
-pub(super) struct EphemeralNode(Arc<Shared>, String, u64);
+pub(super) struct EphemeralNode(Arc<SharedSession>, String, u64);
 
 impl Session {
     pub(super) fn start(ensemble: ZooKeeper, workers: &Workers) -> Self {
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(SharedSession::default());
         let driven = shared.clone();
-        workers.spawn(0, move || async move { run(&ensemble, &driven).await });
+        workers.spawn(
+            0,
+            move || async move { run_session(&ensemble, &driven).await },
+        );
         Self(shared)
     }
 
     /// Follows a node for as long as the session lasts. A missing node is empty.
-    pub(super) fn watch(&self, path: String, view: View) -> watch::Receiver<Option<Nodes>> {
-        self.0.change(|state| {
+    pub(super) fn watch(&self, path: String, view: WatchKind) -> watch::Receiver<Option<Nodes>> {
+        self.0.update_state(|state| {
             state.agenda.insert(Work::Read(path.clone(), view));
             state.watches.entry((path, view)).or_default().subscribe()
         })
     }
 
     /// Keeps an ephemeral node, replacing an earlier one with the same path.
-    pub(super) fn keep(&self, path: String, data: Vec<u8>) -> EphemeralNode {
+    pub(super) fn keep_ephemeral_node(&self, path: String, data: Vec<u8>) -> EphemeralNode {
         let id = diwan_random::random();
-        self.0.change(|state| {
+        self.0.update_state(|state| {
             state.agenda.insert(Work::Write(path.clone()));
             state.nodes.insert(path.clone(), (id, data));
         });
@@ -104,7 +107,7 @@ impl Session {
     /// Sends a request, after all pending changes of ephemeral nodes. It needs a runtime.
     pub(super) async fn request(&self, request: Request) -> Result<Outcome, String> {
         let (sender, outcome) = oneshot::channel();
-        self.0.change(|state| {
+        self.0.update_state(|state| {
             state.requests.retain(|(_, sender)| !sender.is_closed());
             state.requests.push_back((request, sender));
         });
@@ -118,13 +121,13 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.0.change(|state| state.is_stopping = true);
+        self.0.update_state(|state| state.is_stopping = true);
     }
 }
 
 impl Drop for EphemeralNode {
     fn drop(&mut self) {
-        self.0.change(|state| {
+        self.0.update_state(|state| {
             if state
                 .nodes
                 .get(&self.1)
@@ -137,16 +140,16 @@ impl Drop for EphemeralNode {
     }
 }
 
-pub(super) fn create(path: &str, data: Vec<u8>, flags: i32) -> Request {
+pub(super) fn create_request(path: &str, data: Vec<u8>, flags: i32) -> Request {
     Request::Create(CreateRequest {
         path: path.to_owned(),
         data: Buffer(data),
-        acl: vec![Acl::open()],
+        acl: vec![Acl::open_to_anyone()],
         flags,
     })
 }
 
-async fn run(ensemble: &ZooKeeper, shared: &Shared) {
+async fn run_session(ensemble: &ZooKeeper, shared: &SharedSession) {
     let fresh = ConnectRequest {
         timeout_ms: ensemble
             .session_timeout
@@ -159,7 +162,7 @@ async fn run(ensemble: &ZooKeeper, shared: &Shared) {
     let (mut session, mut last_error) = (fresh.clone(), String::new());
     let first = diwan_random::random() as usize % ensemble.servers.len().max(1);
     for server in ensemble.servers.iter().cycle().skip(first) {
-        let connected = timeout(REQUEST_TIMEOUT, Link::open(server, &session, shared)).await;
+        let connected = timeout(REQUEST_TIMEOUT, SessionLink::open(server, &session, shared)).await;
         let error = match connected.unwrap_or_else(|_| Err("no connection in time".to_owned())) {
             Ok((_, granted)) if granted.timeout_ms <= 0 => {
                 session = fresh.clone();
@@ -187,8 +190,8 @@ async fn run(ensemble: &ZooKeeper, shared: &Shared) {
 }
 
 /// One connection of the session. It has one request in flight at a time.
-struct Link<'s> {
-    shared: &'s Shared,
+struct SessionLink<'s> {
+    shared: &'s SharedSession,
     connection: Connection,
     session_id: i64,
     /// A third of the session timeout.
@@ -198,25 +201,25 @@ struct Link<'s> {
     cached: BTreeMap<String, Arc<[u8]>>,
 }
 
-impl<'s> Link<'s> {
+impl<'s> SessionLink<'s> {
     async fn open(
         server: &str,
         session: &ConnectRequest,
-        shared: &'s Shared,
+        shared: &'s SharedSession,
     ) -> Result<(Self, ConnectResponse), String> {
         let stream = TcpStream::connect(server).await.and_then(|stream| {
             stream.set_nodelay(true)?;
             Ok(Connection::new(stream.peer_addr()?, stream))
         });
         let mut connection = stream.map_err(|error| error.to_string())?;
-        write_packet(connection.unsent(), |out| session.write(out));
+        write_packet(connection.write_buffer(), |out| session.write(out));
         let mut granted = None;
         let granted = loop {
             connection
-                .moved()
+                .flush_and_read()
                 .await
                 .map_err(|error| error.to_string())?;
-            connection.packets(|packet| {
+            connection.drain_packets(|packet| {
                 granted = Some(ConnectResponse::decode(packet).map_err(|error| error.to_string())?);
                 Ok(())
             })?;
@@ -238,7 +241,7 @@ impl<'s> Link<'s> {
     /// Works until the connection fails or the session is closed.
     async fn serve(&mut self) -> Result<(), String> {
         // Watches belong to a connection, and the nodes may belong to an expired session.
-        self.shared.change(|state| {
+        self.shared.update_state(|state| {
             state
                 .agenda
                 .extend(state.nodes.keys().cloned().map(Work::Write));
@@ -260,18 +263,18 @@ impl<'s> Link<'s> {
                 return self.call(&Request::Close).await.map(drop);
             }
             if let Some(work) = work {
-                let done = match &work {
-                    Work::Write(path) => self.write(path).await,
-                    Work::Read(path, view) => self.read(path, *view).await,
+                let result = match &work {
+                    Work::Write(path) => self.sync_ephemeral_node(path).await,
+                    Work::Read(path, view) => self.read_and_watch(path, *view).await,
                 };
                 // A deletion must not be lost with the connection.
-                let done = done.inspect_err(|_| {
+                let result = result.inspect_err(|_| {
                     self.shared
                         .lock()
                         .agenda
                         .extend(rejected.drain(..).chain([work.clone()]))
                 })?;
-                if let Err(code) = done {
+                if let Err(code) = result {
                     let (Work::Write(path) | Work::Read(path, _)) = &work;
                     tracing::warn!(path, %code, "ZooKeeper has rejected a request, which will be retried");
                     rejected.push(work);
@@ -300,37 +303,39 @@ impl<'s> Link<'s> {
     /// Waits for data, handles its events, and returns the response to `request` if it has arrived.
     async fn receive(&mut self, request: Option<&Request>) -> Result<Option<Outcome>, String> {
         self.connection
-            .moved()
+            .flush_and_read()
             .await
             .map_err(|error| error.to_string())?;
         let mut outcome = None;
-        self.connection.packets(|packet| {
+        self.connection.drain_packets(|packet| {
             match (
-                Incoming::decode(packet).map_err(|error| error.to_string())?,
+                ServerPacket::decode(packet).map_err(|error| error.to_string())?,
                 request,
             ) {
-                (Incoming::Event(event), _) => {
+                (ServerPacket::Event(event), _) => {
                     self.cached.remove(&event.path);
                     let parent = event.path.rsplit_once('/').map_or("", |(parent, _)| parent);
-                    let views = [View::Data, View::Names, View::Children]
+                    let views = [WatchKind::Data, WatchKind::Names, WatchKind::Children]
                         .map(|view| (event.path.clone(), view));
                     let state = &mut *self.shared.lock();
                     let watched = views
                         .into_iter()
-                        .chain([(parent.to_owned(), View::Children)]);
+                        .chain([(parent.to_owned(), WatchKind::Children)]);
                     let watched = watched.filter(|key| state.watches.contains_key(key));
                     state
                         .agenda
                         .extend(watched.map(|(path, view)| Work::Read(path, view)));
                 }
-                (Incoming::Reply(header), Some(request)) => {
+                (ServerPacket::Reply(header), Some(request)) => {
                     outcome = Some(match header.code() {
                         ErrorCode::OK => Ok(Response::decode(request.op(), packet)
                             .map_err(|error| error.to_string())?),
                         code => Err(code),
                     });
                 }
-                (Incoming::Reply(_), None) => return Err("a response without a request".to_owned()),
+                (ServerPacket::Reply(_), None) => {
+                    return Err("a response without a request".to_owned());
+                }
             }
             Ok(())
         })?;
@@ -344,7 +349,9 @@ impl<'s> Link<'s> {
         } else {
             self.last_xid
         };
-        write_packet(self.connection.unsent(), |out| request.write(xid, out));
+        write_packet(self.connection.write_buffer(), |out| {
+            request.write(xid, out)
+        });
         let limit = self.ping_interval * 2;
         let response = async {
             loop {
@@ -359,7 +366,7 @@ impl<'s> Link<'s> {
     }
 
     /// Makes an ephemeral node agree with the state. The outer error is that of the connection.
-    async fn write(&mut self, path: &str) -> Result<Result<(), ErrorCode>, String> {
+    async fn sync_ephemeral_node(&mut self, path: &str) -> Result<Result<(), ErrorCode>, String> {
         let wanted = self
             .shared
             .lock()
@@ -367,7 +374,7 @@ impl<'s> Link<'s> {
             .get(path)
             .map(|(_, data)| data.clone());
         let (owned, version) = (path.to_owned(), -1);
-        let is_own = match self
+        let is_owned_by_session = match self
             .call(&Request::Exists(PathRequest {
                 path: owned.clone(),
                 watch: false,
@@ -381,7 +388,7 @@ impl<'s> Link<'s> {
             path: owned.clone(),
             version,
         });
-        let last = match (wanted, is_own) {
+        let final_request = match (wanted, is_owned_by_session) {
             (None, Some(true)) => delete,
             (None, _) => return Ok(Ok(())),
             (Some(data), Some(true)) => Request::SetData(SetDataRequest {
@@ -391,27 +398,31 @@ impl<'s> Link<'s> {
             }),
             (Some(data), _) => {
                 // The node of an earlier session would disappear when that session expires.
-                let stale = is_own.map(|_| delete);
-                for request in above(path)
-                    .map(|parent| create(parent, Vec::new(), 0))
+                let stale = is_owned_by_session.map(|_| delete);
+                for request in ancestor_paths(path)
+                    .map(|parent| create_request(parent, Vec::new(), 0))
                     .chain(stale)
                 {
                     // If this has failed for a reason that matters, so does the last step.
                     let _ = self.call(&request).await?;
                 }
-                create(path, data, CreateRequest::EPHEMERAL)
+                create_request(path, data, CreateRequest::EPHEMERAL)
             }
         };
-        Ok(self.call(&last).await?.map(drop))
+        Ok(self.call(&final_request).await?.map(drop))
     }
 
     /// Reads a node and renews its watches. The outer error is that of the connection.
-    async fn read(&mut self, path: &str, view: View) -> Result<Result<(), ErrorCode>, String> {
+    async fn read_and_watch(
+        &mut self,
+        path: &str,
+        view: WatchKind,
+    ) -> Result<Result<(), ErrorCode>, String> {
         let watching = |path: &str| PathRequest {
             path: path.to_owned(),
             watch: true,
         };
-        let request = if view == View::Data {
+        let request = if view == WatchKind::Data {
             Request::GetData
         } else {
             Request::Children
@@ -419,7 +430,7 @@ impl<'s> Link<'s> {
         let mut nodes = Nodes::new();
         match self.call(&request(watching(path))).await? {
             Ok(Response::Data(data, _)) => drop(nodes.insert(String::new(), data.0.into())),
-            Ok(Response::Children(names, _)) if view == View::Names => {
+            Ok(Response::Children(names, _)) if view == WatchKind::Names => {
                 nodes.extend(names.into_iter().map(|name| (name, Arc::default())))
             }
             Ok(Response::Children(names, _)) => {

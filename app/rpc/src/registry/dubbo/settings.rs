@@ -39,15 +39,14 @@ impl DubboSettings {
     ///
     /// A setting is invalid, or needs a Cargo feature that is not enabled.
     pub fn connect(&self, application: &str) -> Result<DubboRegistry, SetupError> {
-        let invalid = |value: &str, problem: String| SetupError::Address {
+        let invalid = |value: &str, reason: String| SetupError::Address {
             url: value.to_owned(),
-            problem,
+            problem: reason,
         };
 
         if self.provider.contains_key(TOKEN) {
-            let problem =
-                "a Rust provider does not check tokens; use a server filter or mutual TLS";
-            return Err(invalid("dubbo.provider.token", problem.into()));
+            let reason = "a Rust provider does not check tokens; use a server filter or mutual TLS";
+            return Err(invalid("dubbo.provider.token", reason.into()));
         }
 
         let protocol = self.protocol.as_deref().unwrap_or("dubbo");
@@ -82,8 +81,8 @@ impl DubboSettings {
                 )?
             }
             _ => {
-                let problem = "dubbo.registry must start with zookeeper://, or with nacos:// and the feature `nacos`";
-                return Err(invalid(&self.registry, problem.into()));
+                let reason = "dubbo.registry must start with zookeeper://, or with nacos:// and the feature `nacos`";
+                return Err(invalid(&self.registry, reason.into()));
             }
         };
         Ok(registry.with_parameters(self.consumer.clone()))

@@ -11,7 +11,7 @@ use crate::binding::ServiceKey;
 pub(super) type Parameters = BTreeMap<String, String>;
 pub(super) type Task<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 /// Keeps an entry registered until it is dropped.
-pub(super) type Guard = Box<dyn Send>;
+pub(super) type RegistrationGuard = Box<dyn Send>;
 
 /// Waits until one of the tasks has finished.
 pub(super) async fn any_of(mut tasks: Vec<Task<'_, ()>>) {
@@ -51,16 +51,16 @@ pub(super) trait Feed<T> {
     fn changed(&mut self) -> Task<'_, ()>;
 }
 
-struct Converted<S, T>(watch::Receiver<Option<S>>, fn(&S) -> T);
+struct ConvertedFeed<S, T>(watch::Receiver<Option<S>>, fn(&S) -> T);
 
-pub(super) fn feed<S: 'static, T: 'static>(
+pub(super) fn converted_feed<S: 'static, T: 'static>(
     source: watch::Receiver<Option<S>>,
     convert: fn(&S) -> T,
 ) -> Box<dyn Feed<T>> {
-    Box::new(Converted(source, convert))
+    Box::new(ConvertedFeed(source, convert))
 }
 
-impl<S, T> Feed<T> for Converted<S, T> {
+impl<S, T> Feed<T> for ConvertedFeed<S, T> {
     fn current(&mut self) -> Option<T> {
         self.0.borrow_and_update().as_ref().map(self.1)
     }
@@ -85,9 +85,9 @@ pub(super) trait Store: Send + Sync {
     fn mapping(&self, interface: &str) -> Box<dyn Feed<String>>;
     /// Follows the text of a traffic rule, which is empty if there is none.
     fn rule(&self, key: &str) -> Box<dyn Feed<String>>;
-    fn register_provider(&self, service: ServiceKey<'_>, provider: Record) -> Guard;
+    fn register_provider(&self, service: ServiceKey<'_>, provider: Record) -> RegistrationGuard;
     /// Registers an instance, replacing an earlier one with the same address.
-    fn register_instance(&self, application: &str, instance: Record) -> Guard;
+    fn register_instance(&self, application: &str, instance: Record) -> RegistrationGuard;
     /// Adds an application to the mapping of an interface. It fails if the mapping changes meanwhile.
     fn add_mapping<'a>(
         &'a self,
@@ -104,7 +104,7 @@ pub(super) trait Store: Send + Sync {
     fn flush(&self) -> Task<'_, bool>;
 }
 
-pub(super) fn applications(mapping: &str) -> impl Iterator<Item = &str> {
+pub(super) fn mapped_applications(mapping: &str) -> impl Iterator<Item = &str> {
     mapping
         .split(',')
         .map(str::trim)
@@ -112,8 +112,8 @@ pub(super) fn applications(mapping: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the mapping with `application` added, or `None` if it is there already.
-pub(super) fn extended(mapping: &str, application: &str) -> Option<String> {
-    let mut names: Vec<&str> = applications(mapping).collect();
+pub(super) fn mapping_with_application(mapping: &str, application: &str) -> Option<String> {
+    let mut names: Vec<&str> = mapped_applications(mapping).collect();
     (!names.contains(&application)).then(|| {
         names.push(application);
         names.join(",")

@@ -7,11 +7,13 @@ use diwan_zookeeper::{Buffer, ErrorCode, PathRequest, Request, Response, SetData
 use percent_encoding::percent_decode_str;
 use serde_json::{Value as Json, json};
 
-use super::session::{Nodes, Session, View, create};
-use super::store::{Feed, Guard, Record, Store, Task, extended, feed};
+use super::session::{Nodes, Session, WatchKind, create_request};
+use super::store::{
+    Feed, Record, RegistrationGuard, Store, Task, converted_feed, mapping_with_application,
+};
 use crate::binding::ServiceKey;
 use crate::registry::ZooKeeper;
-use crate::registry::zookeeper::{above, node_name};
+use crate::registry::zookeeper::{ancestor_paths, node_name};
 
 pub(super) struct ZooKeeperStore {
     session: Session,
@@ -45,16 +47,19 @@ impl ZooKeeperStore {
     }
 
     fn follow_text(&self, path: String) -> Box<dyn Feed<String>> {
-        feed(self.session.watch(path, View::Data), |nodes: &Nodes| {
-            nodes
-                .values()
-                .map(|data| String::from_utf8_lossy(data))
-                .collect()
-        })
+        converted_feed(
+            self.session.watch(path, WatchKind::Data),
+            |nodes: &Nodes| {
+                nodes
+                    .values()
+                    .map(|data| String::from_utf8_lossy(data))
+                    .collect()
+            },
+        )
     }
 
     /// Returns the data and the version of a node, or `None` if it does not exist.
-    async fn read(&self, path: String) -> Result<Option<(String, i32)>, String> {
+    async fn read_node(&self, path: String) -> Result<Option<(String, i32)>, String> {
         match self
             .session
             .request(Request::GetData(PathRequest { path, watch: false }))
@@ -71,7 +76,7 @@ impl ZooKeeperStore {
 }
 
 /// Parses the name of a provider's node, which is its URL.
-fn provider(name: &str) -> Option<Record> {
+fn parse_provider_node(name: &str) -> Option<Record> {
     let spaced = name.replace('+', " ");
     let url = percent_decode_str(&spaced).decode_utf8().ok()?;
     let (protocol, rest) = url.split_once("://")?;
@@ -91,7 +96,7 @@ fn provider(name: &str) -> Option<Record> {
 }
 
 /// Parses the data of an instance's node, which is in the format of Curator's service discovery.
-fn instance(data: &[u8]) -> Option<Record> {
+fn parse_instance_node(data: &[u8]) -> Option<Record> {
     let json: Json = serde_json::from_slice(data).ok()?;
     let metadata = json["payload"]["metadata"]
         .as_object()
@@ -114,18 +119,24 @@ impl Store for ZooKeeperStore {
     fn providers(&self, service: ServiceKey<'_>) -> Box<dyn Feed<Vec<Record>>> {
         let children = self
             .session
-            .watch(self.providers_path(service), View::Names);
-        feed(children, |nodes: &Nodes| {
-            nodes.keys().filter_map(|name| provider(name)).collect()
+            .watch(self.providers_path(service), WatchKind::Names);
+        converted_feed(children, |nodes: &Nodes| {
+            nodes
+                .keys()
+                .filter_map(|name| parse_provider_node(name))
+                .collect()
         })
     }
 
     fn instances(&self, application: &str) -> Box<dyn Feed<Vec<Record>>> {
         let children = self
             .session
-            .watch(self.instances_path(application), View::Children);
-        feed(children, |nodes: &Nodes| {
-            nodes.values().filter_map(|data| instance(data)).collect()
+            .watch(self.instances_path(application), WatchKind::Children);
+        converted_feed(children, |nodes: &Nodes| {
+            nodes
+                .values()
+                .filter_map(|data| parse_instance_node(data))
+                .collect()
         })
     }
 
@@ -137,7 +148,7 @@ impl Store for ZooKeeperStore {
         self.follow_text(format!("{}/dubbo/config/dubbo/{key}", self.root))
     }
 
-    fn register_provider(&self, service: ServiceKey<'_>, provider: Record) -> Guard {
+    fn register_provider(&self, service: ServiceKey<'_>, provider: Record) -> RegistrationGuard {
         let pairs: Vec<String> = provider
             .parameters
             .iter()
@@ -149,13 +160,13 @@ impl Store for ZooKeeperStore {
             service.interface,
             pairs.join("&")
         );
-        Box::new(self.session.keep(
+        Box::new(self.session.keep_ephemeral_node(
             format!("{}/{}", self.providers_path(service), node_name(&url)),
             Vec::new(),
         ))
     }
 
-    fn register_instance(&self, application: &str, instance: Record) -> Guard {
+    fn register_instance(&self, application: &str, instance: Record) -> RegistrationGuard {
         let id = format!("{}:{}", instance.host, instance.port);
         let class = "org.apache.dubbo.registry.zookeeper.ZookeeperInstance";
         let data = json!({
@@ -167,7 +178,7 @@ impl Store for ZooKeeperStore {
             "registrationTimeUTC": unix_ms(),
             "serviceType": "DYNAMIC",
         });
-        Box::new(self.session.keep(
+        Box::new(self.session.keep_ephemeral_node(
             format!("{}/{id}", self.instances_path(application)),
             data.to_string().into(),
         ))
@@ -180,8 +191,8 @@ impl Store for ZooKeeperStore {
     ) -> Task<'a, Result<(), String>> {
         Box::pin(async move {
             let path = self.mapping_path(interface);
-            let request = match self.read(path.clone()).await? {
-                Some((current, version)) => match extended(&current, application) {
+            let request = match self.read_node(path.clone()).await? {
+                Some((current, version)) => match mapping_with_application(&current, application) {
                     Some(content) => Request::SetData(SetDataRequest {
                         path,
                         data: Buffer(content.into()),
@@ -190,11 +201,14 @@ impl Store for ZooKeeperStore {
                     None => return Ok(()),
                 },
                 None => {
-                    for parent in above(&path) {
+                    for parent in ancestor_paths(&path) {
                         // If this fails for a reason other than its existence, so does the next step.
-                        let _ = self.session.request(create(parent, Vec::new(), 0)).await?;
+                        let _ = self
+                            .session
+                            .request(create_request(parent, Vec::new(), 0))
+                            .await?;
                     }
-                    create(&path, application.into(), 0)
+                    create_request(&path, application.into(), 0)
                 }
             };
             self.session
@@ -212,7 +226,7 @@ impl Store for ZooKeeperStore {
     ) -> Task<'a, Result<String, String>> {
         Box::pin(async move {
             let node = self
-                .read(format!(
+                .read_node(format!(
                     "{}/dubbo/metadata/{application}/{revision}",
                     self.root
                 ))
@@ -223,7 +237,7 @@ impl Store for ZooKeeperStore {
 
     fn flush(&self) -> Task<'_, bool> {
         // The session writes its nodes before it sends other requests.
-        Box::pin(async { self.read("/".to_owned()).await.is_ok() })
+        Box::pin(async { self.read_node("/".to_owned()).await.is_ok() })
     }
 }
 
@@ -238,11 +252,11 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(50), ..ProptestConfig::default() })]
 
         #[test]
-        fn any_node_is_read_or_ignored(value in "[^&]{0,20}", other: String) {
-            let read = provider(&node_name(&format!("tri://10.0.0.1:50051/com.x.A?group={value}"))).unwrap();
+        fn arbitrary_nodes_are_parsed_or_ignored(value in "[^&]{0,20}", other: String) {
+            let read = parse_provider_node(&node_name(&format!("tri://10.0.0.1:50051/com.x.A?group={value}"))).unwrap();
             prop_assert_eq!((read.port, read.get("protocol"), read.get("group")), (50051, "tri", &*value));
-            prop_assert_eq!(instance(other.as_bytes()), None);
-            let _ = provider(&other);
+            prop_assert_eq!(parse_instance_node(other.as_bytes()), None);
+            let _ = parse_provider_node(&other);
         }
     }
 }

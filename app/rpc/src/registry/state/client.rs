@@ -8,7 +8,7 @@ use diwan_registry_wire::{ReceivedData, RegisterResponse, Request};
 
 use super::super::event::RegistryEvent;
 use super::list::{GuardRule, Instances};
-use super::lists::{ListUpdate, ServiceLists, Shown};
+use super::lists::{DeliverableList, ListUpdate, ServiceLists};
 use super::registration::{Identity, Progress, Purpose, RegistId, Registration};
 
 /// Limits and timeouts of a registry client.
@@ -70,7 +70,7 @@ pub(in super::super) enum PushError {
     },
 }
 
-pub(in super::super) struct State {
+pub(in super::super) struct RegistryStateMachine {
     config: Config,
     registrations: BTreeMap<RegistId, Registration>,
     /// Registrations that are waiting to be sent, ordered by due time.
@@ -84,7 +84,7 @@ pub(in super::super) struct State {
     ended: Vec<(RegistId, bool)>,
 }
 
-impl State {
+impl RegistryStateMachine {
     pub(in super::super) fn new(config: Config, snapshot: BTreeMap<String, Instances>) -> Self {
         let lists = ServiceLists::new(config.guard, config.snapshot_after, snapshot);
         Self {
@@ -113,8 +113,8 @@ impl State {
         }
         let registration = Registration {
             service: service.to_owned(),
-            wanted,
-            ends: false,
+            purpose: wanted,
+            is_ending: false,
             version: 1,
             timestamp_ms: now.unix_ms,
             progress: Progress::Done,
@@ -129,7 +129,7 @@ impl State {
         let Some(registration) = self.registrations.get_mut(id) else {
             return self.ended.push((id.clone(), false));
         };
-        if std::mem::replace(&mut registration.ends, true) {
+        if std::mem::replace(&mut registration.is_ending, true) {
             return;
         }
         registration.version += 1;
@@ -142,11 +142,11 @@ impl State {
     }
 
     /// Handles a new connection by scheduling all registrations to be sent again.
-    pub(in super::super) fn connected(&mut self, now: Now) {
+    pub(in super::super) fn on_connected(&mut self, now: Now) {
         self.connection += 1;
         self.connected = true;
         self.in_flight = 0;
-        self.lists.connected();
+        self.lists.on_connected();
         let ids: Vec<RegistId> = self.registrations.keys().cloned().collect();
         for id in ids {
             if let Some(registration) = self.registrations.get_mut(&id) {
@@ -157,11 +157,13 @@ impl State {
     }
 
     /// Handles a lost connection. The provider lists are kept.
-    pub(in super::super) fn disconnected(&mut self) {
+    pub(in super::super) fn on_disconnected(&mut self) {
         self.connected = false;
         self.in_flight = 0;
-        self.lists.disconnected();
-        let ends = |(id, one): (&RegistId, &Registration)| one.ends.then(|| id.clone());
+        self.lists.on_disconnected();
+        let ends = |(id, registration): (&RegistId, &Registration)| {
+            registration.is_ending.then(|| id.clone())
+        };
         let ended: Vec<RegistId> = self.registrations.iter().filter_map(ends).collect();
         for id in ended {
             self.remove(&id, false);
@@ -169,10 +171,10 @@ impl State {
     }
 
     /// Handles the response to a registration, or its failure.
-    pub(in super::super) fn answered(
+    pub(in super::super) fn on_response(
         &mut self,
         ticket: &Ticket,
-        answer: Result<RegisterResponse, String>,
+        response: Result<RegisterResponse, String>,
         now: Now,
     ) {
         if !self.connected || ticket.connection != self.connection {
@@ -189,23 +191,23 @@ impl State {
         }
         let service = registration.service.clone();
         let regist_id = id.0.clone();
-        let reason = match answer {
-            Ok(answer) if answer.refused => {
+        let reason = match response {
+            Ok(response) if response.refused => {
                 registration.progress = Progress::Refused;
-                let reason = answer.message.unwrap_or_default();
+                let reason = response.message.unwrap_or_default();
                 self.events.push(RegistryEvent::Refused {
                     service,
                     regist_id,
                     reason,
                 });
-                if registration.ends {
+                if registration.is_ending {
                     self.remove(id, false);
                 }
                 return;
             }
-            Ok(answer) if answer.success && answer.version == ticket.version => {
+            Ok(response) if response.success && response.version == ticket.version => {
                 registration.progress = Progress::Done;
-                if registration.ends {
+                if registration.is_ending {
                     self.remove(id, true);
                 } else {
                     self.events
@@ -213,11 +215,11 @@ impl State {
                 }
                 return;
             }
-            Ok(answer) if answer.success => format!(
+            Ok(response) if response.success => format!(
                 "version {} was acknowledged, {} was sent",
-                answer.version, ticket.version
+                response.version, ticket.version
             ),
-            Ok(answer) => answer
+            Ok(response) => response
                 .message
                 .unwrap_or_else(|| "the registry did not accept the registration".to_owned()),
             Err(reason) => reason,
@@ -235,7 +237,7 @@ impl State {
     /// # Errors
     ///
     /// Fails, without changing any state, if the push is invalid.
-    pub(in super::super) fn pushed(
+    pub(in super::super) fn on_push(
         &mut self,
         push: ReceivedData,
         now: Now,
@@ -272,22 +274,25 @@ impl State {
                 .map(|(_, boxes)| boxes.clone())
         });
         let boxes = local.unwrap_or_else(|| zones.into_values().flatten().collect());
-        let all: BTreeSet<String> = boxes.into_iter().filter_map(|one| one.data).collect();
-        let instances: Instances = all.into_iter().collect();
+        let unique: BTreeSet<String> = boxes
+            .into_iter()
+            .filter_map(|data_box| data_box.data)
+            .collect();
+        let instances: Instances = unique.into_iter().collect();
         let segment = push.segment.unwrap_or_default();
-        let mut any = false;
+        let mut has_subscriber = false;
         for id in subscribers {
             let id = RegistId(id);
-            let told = ListUpdate {
+            let update = ListUpdate {
                 segment: segment.clone(),
                 version,
                 instances: instances.clone(),
             };
-            any |= self
+            has_subscriber |= self
                 .lists
-                .on_list(&id, told, now.monotonic, &mut self.events);
+                .on_list(&id, update, now.monotonic, &mut self.events);
         }
-        if any {
+        if has_subscriber {
             Ok(())
         } else {
             Err(PushError::NoSubscriber { data_id })
@@ -300,11 +305,11 @@ impl State {
     }
 
     /// Returns the requests that are due, and marks them as sent.
-    pub(in super::super) fn requests(&mut self, now: Now) -> Vec<(Ticket, Request)> {
+    pub(in super::super) fn take_due_requests(&mut self, now: Now) -> Vec<(Ticket, Request)> {
         let mut requests = Vec::new();
         while self.connected && self.in_flight < self.config.in_flight_max {
             match self.due.first() {
-                Some((at, _)) if *at <= now.monotonic => {}
+                Some((due_at, _)) if *due_at <= now.monotonic => {}
                 _ => break,
             }
             let Some((_, id)) = self.due.pop_first() else {
@@ -315,7 +320,7 @@ impl State {
             };
             registration.progress = Progress::Sent;
             self.in_flight += 1;
-            let request = registration.request(&id, &self.config.identity);
+            let request = registration.build_request(&id, &self.config.identity);
             let ticket = Ticket {
                 connection: self.connection,
                 version: registration.version,
@@ -327,18 +332,18 @@ impl State {
     }
 
     /// Drains the provider lists that must be delivered to consumers.
-    pub(in super::super) fn shown(&mut self) -> Vec<Shown> {
-        self.lists.shown(&mut self.events)
+    pub(in super::super) fn take_changed_lists(&mut self) -> Vec<DeliverableList> {
+        self.lists.take_changed_lists(&mut self.events)
     }
 
     /// Drains the pending events.
-    pub(in super::super) fn events(&mut self) -> Vec<RegistryEvent> {
+    pub(in super::super) fn take_events(&mut self) -> Vec<RegistryEvent> {
         std::mem::take(&mut self.events)
     }
 
     /// Drains the ended registrations, each with a flag for whether the registry confirmed the
     /// removal.
-    pub(in super::super) fn ended(&mut self) -> Vec<(RegistId, bool)> {
+    pub(in super::super) fn take_ended(&mut self) -> Vec<(RegistId, bool)> {
         std::mem::take(&mut self.ended)
     }
 
@@ -348,8 +353,8 @@ impl State {
     }
 
     /// Returns the number of registered publishers.
-    pub(in super::super) fn publishers(&self) -> usize {
-        let publishes = |one: &&Registration| one.wanted != Purpose::Subscribe;
+    pub(in super::super) fn publisher_count(&self) -> usize {
+        let publishes = |registration: &&Registration| registration.purpose != Purpose::Subscribe;
         self.registrations.values().filter(publishes).count()
     }
 
@@ -360,30 +365,30 @@ impl State {
             .due
             .first()
             .filter(|_| may_send)
-            .map(|(at, _)| *at)
+            .map(|(due_at, _)| *due_at)
             .into_iter();
         due.chain(self.lists.next_deadline()).min()
     }
 
-    fn schedule(&mut self, id: &RegistId, at: Duration) {
+    fn schedule(&mut self, id: &RegistId, due_at: Duration) {
         let Some(registration) = self.registrations.get_mut(id) else {
             return;
         };
         if let Progress::Due(before) = registration.progress {
             self.due.remove(&(before, id.clone()));
         }
-        registration.progress = Progress::Due(at);
-        self.due.insert((at, id.clone()));
+        registration.progress = Progress::Due(due_at);
+        self.due.insert((due_at, id.clone()));
     }
 
-    fn remove(&mut self, id: &RegistId, told: bool) {
+    fn remove(&mut self, id: &RegistId, is_confirmed: bool) {
         if let Some(registration) = self.registrations.remove(id)
-            && let Progress::Due(at) = registration.progress
+            && let Progress::Due(due_at) = registration.progress
         {
-            self.due.remove(&(at, id.clone()));
+            self.due.remove(&(due_at, id.clone()));
         }
         self.lists.remove(id);
-        self.ended.push((id.clone(), told));
+        self.ended.push((id.clone(), is_confirmed));
     }
 }
 

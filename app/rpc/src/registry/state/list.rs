@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::super::announcement::authority;
+use super::super::announcement::entry_authority;
 
 /// Protection against provider lists that shrink sharply right after connecting.
 ///
@@ -40,7 +40,7 @@ impl Default for GuardRule {
 impl GuardRule {
     /// Returns how long to hold back a list that changes from `before` to `after` instances. Zero
     /// means that it applies immediately.
-    fn doubts(&self, before: Option<usize>, after: usize) -> Duration {
+    fn hold_duration(&self, before: Option<usize>, after: usize) -> Duration {
         let Some(before) = before else {
             return if after == 0 {
                 self.first_empty
@@ -48,9 +48,13 @@ impl GuardRule {
                 Duration::ZERO
             };
         };
-        let stands = after >= before
+        let is_plausible = after >= before
             || (after > 0 && (after * 2 >= before || before - after < self.lost_min));
-        if stands { Duration::ZERO } else { self.hold }
+        if is_plausible {
+            Duration::ZERO
+        } else {
+            self.hold
+        }
     }
 }
 
@@ -73,7 +77,7 @@ pub(super) enum PushOutcome {
 
 /// Effect of an expired deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Passed {
+pub(super) enum DeadlineEffect {
     Released(usize),
     Snapshot(usize),
     /// An empty list was applied, and there was no previous list.
@@ -85,13 +89,13 @@ pub(super) struct ServiceList {
     /// Version and instances received on this connection, per data center.
     segments: BTreeMap<String, (i64, Instances)>,
     /// The accepted list. Initially the list from the snapshot.
-    believed: Option<Instances>,
+    accepted: Option<Instances>,
     held: Option<(Instances, Duration)>,
     /// Whether a list from the current connection has been accepted.
     settled: bool,
     /// Time before which the snapshot's list is not delivered to consumers.
     hidden_until: Option<Duration>,
-    shown: Option<Instances>,
+    delivered: Option<Instances>,
 }
 
 impl ServiceList {
@@ -101,25 +105,25 @@ impl ServiceList {
         Self {
             segments: BTreeMap::new(),
             hidden_until: snapshot.is_some().then_some(show_at),
-            believed: snapshot,
+            accepted: snapshot,
             held: None,
             settled: false,
-            shown: None,
+            delivered: None,
         }
     }
 
     /// Resets the versions for a new connection, because the server may be a different or restarted
     /// one.
-    pub(super) fn connected(&mut self) {
+    pub(super) fn on_connected(&mut self) {
         self.segments.clear();
         self.settled = false;
     }
 
     /// Merges a held-back list into the accepted list, because no further push can arrive to settle
     /// it.
-    pub(super) fn disconnected(&mut self) {
+    pub(super) fn on_disconnected(&mut self) {
         if self.held.is_some() {
-            self.believed = self.current();
+            self.accepted = self.merged_instances();
             self.held = None;
         }
     }
@@ -133,43 +137,48 @@ impl ServiceList {
         now: Duration,
     ) -> PushOutcome {
         match self.segments.get(segment) {
-            Some((known, _)) if *known >= version => return PushOutcome::Outdated,
+            Some((known_version, _)) if *known_version >= version => return PushOutcome::Outdated,
             _ => self
                 .segments
                 .insert(segment.to_owned(), (version, instances)),
         };
-        let all: BTreeSet<&String> = self.segments.values().flat_map(|(_, list)| list).collect();
-        let list: Instances = all.into_iter().cloned().collect();
+        let unique: BTreeSet<&String> = self.segments.values().flat_map(|(_, list)| list).collect();
+        let list: Instances = unique.into_iter().cloned().collect();
         self.hidden_until = None;
-        let kept = self.believed.as_deref().map(addresses);
-        let came = addresses(&list);
-        let doubts = rule.doubts(kept, came);
-        if self.settled || doubts.is_zero() {
+        let kept = self.accepted.as_deref().map(count_addresses);
+        let came = count_addresses(&list);
+        let hold_time = rule.hold_duration(kept, came);
+        if self.settled || hold_time.is_zero() {
             self.settled = true;
             self.held = None;
-            self.believed = Some(list);
+            self.accepted = Some(list);
             return PushOutcome::Taken;
         }
-        let until = self.held.as_ref().map_or(now + doubts, |(_, until)| *until);
-        let told = self.held.is_some();
+        let until = self
+            .held
+            .as_ref()
+            .map_or(now + hold_time, |(_, until)| *until);
+        let was_held = self.held.is_some();
         self.held = Some((list, until));
         match kept {
-            Some(kept) if !told => PushOutcome::HeldBack { kept, came },
+            Some(kept) if !was_held => PushOutcome::HeldBack { kept, came },
             _ => PushOutcome::Waits,
         }
     }
 
-    pub(super) fn advance(&mut self, now: Duration) -> Option<Passed> {
+    pub(super) fn advance(&mut self, now: Duration) -> Option<DeadlineEffect> {
         if let Some((list, _)) = self.held.take_if(|(_, until)| *until <= now) {
             let instances = list.len();
             self.settled = true;
-            return Some(match self.believed.replace(list) {
-                Some(_) => Passed::Released(instances),
-                None => Passed::Empty,
+            return Some(match self.accepted.replace(list) {
+                Some(_) => DeadlineEffect::Released(instances),
+                None => DeadlineEffect::Empty,
             });
         }
         self.hidden_until.take_if(|until| *until <= now)?;
-        Some(Passed::Snapshot(self.believed.as_ref().map_or(0, Vec::len)))
+        Some(DeadlineEffect::Snapshot(
+            self.accepted.as_ref().map_or(0, Vec::len),
+        ))
     }
 
     /// Returns the next time at which [`advance`](Self::advance) has work to do.
@@ -179,40 +188,41 @@ impl ServiceList {
     }
 
     /// Returns the list to deliver, if it differs from the last one delivered.
-    pub(super) fn changed(&mut self) -> Option<Instances> {
+    pub(super) fn take_if_changed(&mut self) -> Option<Instances> {
         if self.hidden_until.is_some() {
             return None;
         }
-        let current = self.current();
-        if current == self.shown {
+        let current = self.merged_instances();
+        if current == self.delivered {
             return None;
         }
-        self.shown.clone_from(&current);
+        self.delivered.clone_from(&current);
         current
     }
 
     /// Returns the accepted list, if the current registry connection has confirmed it.
-    pub(super) fn believed(&self) -> Option<&Instances> {
-        self.believed.as_ref().filter(|_| self.settled)
+    pub(super) fn accepted(&self) -> Option<&Instances> {
+        self.accepted.as_ref().filter(|_| self.settled)
     }
 
     /// Returns the accepted instances merged with any held-back instances.
-    fn current(&self) -> Option<Instances> {
-        let believed = self.believed.as_ref()?;
+    fn merged_instances(&self) -> Option<Instances> {
+        let accepted = self.accepted.as_ref()?;
         let Some((held, _)) = &self.held else {
-            return Some(believed.clone());
+            return Some(accepted.clone());
         };
         // Merge by address, because a restarted instance publishes a different entry.
-        let news: BTreeSet<&str> = held.iter().map(|data| authority(data)).collect();
-        let old = believed
+        let held_addresses: BTreeSet<&str> =
+            held.iter().map(|data| entry_authority(data)).collect();
+        let old = accepted
             .iter()
-            .filter(|data| !news.contains(authority(data)));
+            .filter(|data| !held_addresses.contains(entry_authority(data)));
         let both: BTreeSet<&String> = old.chain(held).collect();
         Some(both.into_iter().cloned().collect())
     }
 }
 
-fn addresses(list: &[String]) -> usize {
-    let all: BTreeSet<&str> = list.iter().map(|data| authority(data)).collect();
-    all.len()
+fn count_addresses(list: &[String]) -> usize {
+    let unique: BTreeSet<&str> = list.iter().map(|data| entry_authority(data)).collect();
+    unique.len()
 }

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::super::event::RegistryEvent;
-use super::list::{GuardRule, Instances, Passed, PushOutcome, ServiceList};
+use super::list::{DeadlineEffect, GuardRule, Instances, PushOutcome, ServiceList};
 use super::registration::RegistId;
 
 /// A provider list that is ready for delivery to consumers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in super::super) struct Shown {
+pub(in super::super) struct DeliverableList {
     pub(in super::super) service: String,
     pub(in super::super) instances: Instances,
 }
@@ -70,15 +70,15 @@ impl ServiceLists {
         self.lists.remove(id);
     }
 
-    pub(in super::super) fn connected(&mut self) {
+    pub(in super::super) fn on_connected(&mut self) {
         for (_, list) in self.lists.values_mut() {
-            list.connected();
+            list.on_connected();
         }
     }
 
-    pub(in super::super) fn disconnected(&mut self) {
+    pub(in super::super) fn on_disconnected(&mut self) {
         for (_, list) in self.lists.values_mut() {
-            list.disconnected();
+            list.on_disconnected();
         }
     }
 
@@ -86,7 +86,7 @@ impl ServiceLists {
     pub(in super::super) fn on_list(
         &mut self,
         id: &RegistId,
-        told: ListUpdate,
+        update: ListUpdate,
         now: Duration,
         events: &mut Vec<RegistryEvent>,
     ) -> bool {
@@ -94,8 +94,8 @@ impl ServiceLists {
             return false;
         };
         let service = service.clone();
-        let version = told.version;
-        match list.push(&told.segment, version, told.instances, &self.guard, now) {
+        let version = update.version;
+        match list.push(&update.segment, version, update.instances, &self.guard, now) {
             PushOutcome::Outdated => events.push(RegistryEvent::PushOutdated { service, version }),
             PushOutcome::HeldBack { kept, came } => events.push(RegistryEvent::ListHeldBack {
                 service,
@@ -103,7 +103,7 @@ impl ServiceLists {
                 came,
             }),
             PushOutcome::Waits => {}
-            PushOutcome::Taken => self.keep(id),
+            PushOutcome::Taken => self.store_in_snapshot(id),
         }
         self.touch(id);
         true
@@ -111,8 +111,8 @@ impl ServiceLists {
 
     /// Processes expired deadlines.
     pub(in super::super) fn advance(&mut self, now: Duration, events: &mut Vec<RegistryEvent>) {
-        while let Some((at, _)) = self.timers.first() {
-            if *at > now {
+        while let Some((due_at, _)) = self.timers.first() {
+            if *due_at > now {
                 break;
             }
             let Some((_, id)) = self.timers.pop_first() else {
@@ -124,12 +124,12 @@ impl ServiceLists {
             let service = service.clone();
             match list.advance(now) {
                 None => {}
-                Some(Passed::Empty) => self.keep(&id),
-                Some(Passed::Released(instances)) => {
+                Some(DeadlineEffect::Empty) => self.store_in_snapshot(&id),
+                Some(DeadlineEffect::Released(instances)) => {
                     events.push(RegistryEvent::ListReleased { service, instances });
-                    self.keep(&id);
+                    self.store_in_snapshot(&id);
                 }
-                Some(Passed::Snapshot(instances)) => {
+                Some(DeadlineEffect::Snapshot(instances)) => {
                     events.push(RegistryEvent::SnapshotUsed { service, instances });
                 }
             }
@@ -138,21 +138,24 @@ impl ServiceLists {
     }
 
     /// Drains the provider lists that must be delivered to consumers.
-    pub(in super::super) fn shown(&mut self, events: &mut Vec<RegistryEvent>) -> Vec<Shown> {
-        let mut all = Vec::new();
+    pub(in super::super) fn take_changed_lists(
+        &mut self,
+        events: &mut Vec<RegistryEvent>,
+    ) -> Vec<DeliverableList> {
+        let mut changed = Vec::new();
         for id in std::mem::take(&mut self.touched) {
             if let Some((service, list)) = self.lists.get_mut(&id)
-                && let Some(instances) = list.changed()
+                && let Some(instances) = list.take_if_changed()
             {
                 let service = service.clone();
                 events.push(RegistryEvent::ListChanged {
                     service: service.clone(),
                     instances: instances.len(),
                 });
-                all.push(Shown { service, instances });
+                changed.push(DeliverableList { service, instances });
             }
         }
-        all
+        changed
     }
 
     /// Returns true if [`changed_snapshot`](Self::changed_snapshot) would return lists.
@@ -167,27 +170,27 @@ impl ServiceLists {
 
     /// Returns the next time at which [`advance`](Self::advance) has work to do.
     pub(in super::super) fn next_deadline(&self) -> Option<Duration> {
-        self.timers.first().map(|(at, _)| *at)
+        self.timers.first().map(|(due_at, _)| *due_at)
     }
 
     /// Marks a list as possibly changed and schedules its next deadline.
     fn touch(&mut self, id: &RegistId) {
         self.touched.insert(id.clone());
-        if let Some(at) = self.lists.get(id).and_then(|(_, list)| list.deadline()) {
-            self.timers.insert((at, id.clone()));
+        if let Some(due_at) = self.lists.get(id).and_then(|(_, list)| list.deadline()) {
+            self.timers.insert((due_at, id.clone()));
         }
     }
 
     /// Copies an accepted list into the snapshot.
-    fn keep(&mut self, id: &RegistId) {
+    fn store_in_snapshot(&mut self, id: &RegistId) {
         let Some((service, list)) = self.lists.get(id) else {
             return;
         };
-        let Some(believed) = list.believed() else {
+        let Some(accepted) = list.accepted() else {
             return;
         };
-        if self.snapshot.get(service) != Some(believed) {
-            self.snapshot.insert(service.clone(), believed.clone());
+        if self.snapshot.get(service) != Some(accepted) {
+            self.snapshot.insert(service.clone(), accepted.clone());
             self.snapshot_changed = true;
         }
     }

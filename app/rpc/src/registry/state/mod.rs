@@ -8,8 +8,8 @@ mod registration;
 #[cfg(test)]
 mod tests;
 
-pub(super) use client::{Config, Now, State, Ticket};
+pub(super) use client::{Config, Now, RegistryStateMachine, Ticket};
 pub use list::GuardRule;
 pub(super) use list::Instances;
-pub(super) use lists::{ListUpdate, ServiceLists, Shown};
+pub(super) use lists::{DeliverableList, ListUpdate, ServiceLists};
 pub(super) use registration::{Identity, Purpose, RegistId};

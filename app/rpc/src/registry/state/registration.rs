@@ -42,9 +42,9 @@ pub(super) enum Progress {
 #[derive(Debug)]
 pub(super) struct Registration {
     pub(super) service: String,
-    pub(super) wanted: Purpose,
+    pub(super) purpose: Purpose,
     /// Whether the registration is being removed.
-    pub(super) ends: bool,
+    pub(super) is_ending: bool,
     /// Incremented on every change, as in SOFARegistry's client.
     pub(super) version: i64,
     pub(super) timestamp_ms: i64,
@@ -52,7 +52,7 @@ pub(super) struct Registration {
 }
 
 impl Registration {
-    pub(super) fn request(&self, id: &RegistId, identity: &Identity) -> Request {
+    pub(super) fn build_request(&self, id: &RegistId, identity: &Identity) -> Request {
         let base = BaseRegister {
             instance_id: identity.instance_id.clone(),
             zone: Some(identity.zone.clone()),
@@ -60,16 +60,23 @@ impl Registration {
             data_id: Some(data_id(&self.service)),
             group: Some(GROUP.to_owned()),
             regist_id: Some(id.0.clone()),
-            event_type: Some(if self.ends { "UNREGISTER" } else { "REGISTER" }.to_owned()),
+            event_type: Some(
+                if self.is_ending {
+                    "UNREGISTER"
+                } else {
+                    "REGISTER"
+                }
+                .to_owned(),
+            ),
             version: Some(self.version),
             timestamp: Some(self.timestamp_ms),
             attributes: Some(BTreeMap::new()),
             ..BaseRegister::default()
         };
-        match &self.wanted {
+        match &self.purpose {
             Purpose::Publish(data) => {
                 let data = Some(data.clone());
-                let data_list = (!self.ends).then(|| vec![DataBox { data }]);
+                let data_list = (!self.is_ending).then(|| vec![DataBox { data }]);
                 Request::PublisherRegister(PublisherRegister { data_list, base })
             }
             Purpose::Subscribe => Request::SubscriberRegister(SubscriberRegister {

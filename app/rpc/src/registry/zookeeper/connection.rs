@@ -30,12 +30,12 @@ impl Connection {
     }
 
     /// Returns the write buffer, to which outgoing packets are appended.
-    pub(crate) fn unsent(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn write_buffer(&mut self) -> &mut Vec<u8> {
         &mut self.unsent
     }
 
     /// Writes pending data and waits until some data has been read. Cancel safe.
-    pub(crate) async fn moved(&mut self) -> io::Result<()> {
+    pub(crate) async fn flush_and_read(&mut self) -> io::Result<()> {
         loop {
             let interest = if self.unsent.is_empty() {
                 Interest::READABLE
@@ -62,20 +62,20 @@ impl Connection {
         }
     }
 
-    /// Passes each complete received packet to `take` and removes it from the buffer.
-    pub(crate) fn packets(
+    /// Passes each complete received packet to `handle` and removes it from the buffer.
+    pub(crate) fn drain_packets(
         &mut self,
-        mut take: impl FnMut(&[u8]) -> Result<(), String>,
+        mut handle: impl FnMut(&[u8]) -> Result<(), String>,
     ) -> Result<(), String> {
-        let mut at = 0;
-        let in_words = |error: DecodeError| error.to_string();
+        let mut offset = 0;
+        let error_text = |error: DecodeError| error.to_string();
         while let Some((packet, size)) =
-            next_packet(&self.received[at..], PACKET_BYTES_MAX).map_err(in_words)?
+            next_packet(&self.received[offset..], PACKET_BYTES_MAX).map_err(error_text)?
         {
-            take(packet)?;
-            at += size;
+            handle(packet)?;
+            offset += size;
         }
-        self.received.drain(..at);
+        self.received.drain(..offset);
         if self.received.is_empty() {
             // An idle connection holds no buffer.
             self.received = Vec::new();

@@ -11,26 +11,26 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::super::client::{Lists, RegistryOptions};
-use super::super::dial::{Dial, Step};
-use super::super::driver::{ABANDONED_CHECK, Input};
+use super::super::client::{ProviderLists, RegistryOptions};
+use super::super::dial::{ConnectStep, ServerRotation};
+use super::super::driver::{ABANDONED_CHECK_INTERVAL, Input};
 use super::super::event::{RegistryEvent, RegistryStats};
-use super::super::provider_lists::Display;
-use super::super::servers::resolve;
+use super::super::provider_lists::ListPublisher;
+use super::super::servers::resolve_servers;
 use super::super::state::RegistId;
 use super::ZooKeeper;
 use super::connection::Connection;
-use super::state::{Config, State};
+use super::state::{Config, SessionStateMachine};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Minimum session timeout that the client requests.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Timeout for closing the session. After that, the server expires the session by itself.
-const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const IN_FLIGHT_MAX: usize = 64;
 
-enum Link {
+enum LinkState {
     /// Waiting until this time before the next attempt.
     Waiting(Duration),
     /// Resolving the server addresses.
@@ -39,11 +39,11 @@ enum Link {
     Connected(Connection),
 }
 
-impl Link {
+impl LinkState {
     /// Waits until data arrives. Never completes while there is no connection.
-    async fn moved(&mut self) -> std::io::Result<()> {
+    async fn flush_and_read(&mut self) -> std::io::Result<()> {
         match self {
-            Self::Connected(connection) => connection.moved().await,
+            Self::Connected(connection) => connection.flush_and_read().await,
             _ => std::future::pending().await,
         }
     }
@@ -52,13 +52,13 @@ impl Link {
 pub(in super::super) struct Driver {
     servers: Vec<String>,
     inputs: mpsc::UnboundedSender<Input>,
-    display: Display,
-    state: State,
-    began: Instant,
-    dial: Dial,
-    link: Link,
+    display: ListPublisher,
+    state: SessionStateMachine,
+    started_at: Instant,
+    dial: ServerRotation,
+    link: LinkState,
     /// Callers that are waiting for a deregistration to complete.
-    ends: BTreeMap<RegistId, oneshot::Sender<bool>>,
+    deregistration_waiters: BTreeMap<RegistId, oneshot::Sender<bool>>,
     abandoned: bool,
 }
 
@@ -67,7 +67,7 @@ impl Driver {
         zookeeper: ZooKeeper,
         options: &RegistryOptions,
         inputs: mpsc::UnboundedSender<Input>,
-        lists: Lists,
+        lists: ProviderLists,
         stats: Arc<RegistryStats>,
     ) -> Self {
         let config = Config {
@@ -78,52 +78,55 @@ impl Driver {
             retry_after: RETRY_AFTER,
             in_flight_max: IN_FLIGHT_MAX,
         };
-        let (display, saved) = Display::new(options, inputs.clone(), lists, stats);
+        let (display, saved) = ListPublisher::new(options, inputs.clone(), lists, stats);
         Self {
             servers: zookeeper.servers,
             inputs,
             display,
-            state: State::new(config, saved),
-            began: Instant::now(),
-            dial: Dial::default(),
-            link: Link::Waiting(Duration::ZERO),
-            ends: BTreeMap::new(),
+            state: SessionStateMachine::new(config, saved),
+            started_at: Instant::now(),
+            dial: ServerRotation::default(),
+            link: LinkState::Waiting(Duration::ZERO),
+            deregistration_waiters: BTreeMap::new(),
             abandoned: false,
         }
     }
 
     pub(in super::super) async fn run(mut self, mut inputs: mpsc::UnboundedReceiver<Input>) {
         loop {
-            self.turn();
-            if self.abandoned && !self.display.is_followed() && self.state.publishers() == 0 {
-                return self.leave().await;
+            self.advance();
+            if self.abandoned
+                && !self.display.has_subscribers()
+                && self.state.publisher_count() == 0
+            {
+                return self.close_session().await;
             }
-            let wait = self.wait();
+            let wait = self.time_until_next_deadline();
             tokio::select! {
                 input = inputs.recv() => {
                     let mut next = input;
                     while let Some(input) = next {
-                        self.take(input);
+                        self.handle_input(input);
                         next = inputs.try_recv().ok();
                     }
                 }
-                moved = self.link.moved() => self.moved(moved.map_err(|error| error.to_string())),
+                moved = self.link.flush_and_read() => self.on_io(moved.map_err(|error| error.to_string())),
                 () = sleep(wait) => {}
             }
         }
     }
 
     fn now(&self) -> Duration {
-        self.began.elapsed()
+        self.started_at.elapsed()
     }
 
-    fn wait(&self) -> Duration {
+    fn time_until_next_deadline(&self) -> Duration {
         let link = match self.link {
-            Link::Waiting(until) => Some(until),
+            LinkState::Waiting(until) => Some(until),
             _ => None,
         };
         let now = self.now();
-        let check = self.abandoned.then_some(now + ABANDONED_CHECK);
+        let check = self.abandoned.then_some(now + ABANDONED_CHECK_INTERVAL);
         let deadlines = [
             link,
             check,
@@ -131,10 +134,12 @@ impl Driver {
             self.state.next_deadline(),
         ];
         let next = deadlines.into_iter().flatten().min();
-        next.map_or(Duration::from_secs(3600), |at| at.saturating_sub(now))
+        next.map_or(Duration::from_secs(3600), |deadline| {
+            deadline.saturating_sub(now)
+        })
     }
 
-    fn take(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         let now = self.now();
         match input {
             Input::Register {
@@ -142,22 +147,26 @@ impl Driver {
                 service,
                 wanted,
             } => self.state.register(id, &service, wanted, now),
-            Input::Unregister { id, tell } => {
-                if let Some(tell) = tell {
-                    self.ends.insert(id.clone(), tell);
+            Input::Unregister {
+                id,
+                tell: done_sender,
+            } => {
+                if let Some(done_sender) = done_sender {
+                    self.deregistration_waiters.insert(id.clone(), done_sender);
                 }
                 self.state.unregister(&id, now);
             }
             Input::Servers(servers) => self.on_servers(servers),
             Input::Dialed(addr, Ok(stream)) => {
-                self.link = Link::Connected(Connection::new(addr, stream));
-                self.state.opened(now);
+                self.link = LinkState::Connected(Connection::new(addr, stream));
+                self.state.on_opened(now);
             }
-            Input::Dialed(addr, Err(reason)) => self.not_reached(addr, reason),
+            Input::Dialed(addr, Err(reason)) => self.on_connect_failed(addr, reason),
             Input::Read(service, number, providers, unreadable) => {
-                self.display.read(&service, number, providers, unreadable);
+                self.display
+                    .on_list_resolved(&service, number, providers, unreadable);
             }
-            Input::SnapshotWritten(result) => self.display.saved(result),
+            Input::SnapshotWritten(result) => self.display.on_snapshot_written(result),
             Input::Abandoned => self.abandoned = true,
             // Only the SOFARegistry driver uses these inputs.
             Input::Connection(..)
@@ -168,50 +177,50 @@ impl Driver {
     }
 
     /// Advances the state machine and performs its pending actions.
-    fn turn(&mut self) {
+    fn advance(&mut self) {
         let now = self.now();
         if let Err(error) = self.state.advance(now) {
-            self.lost(error.to_string());
+            self.on_connection_lost(error.to_string());
         }
-        if let Link::Waiting(until) = self.link
+        if let LinkState::Waiting(until) = self.link
             && until <= now
         {
-            self.step();
+            self.take_connect_step();
         }
-        for packet in self.state.packets() {
-            if let Link::Connected(connection) = &mut self.link {
-                packet.write(connection.unsent());
+        for packet in self.state.take_packets() {
+            if let LinkState::Connected(connection) = &mut self.link {
+                packet.write(connection.write_buffer());
             }
         }
-        for shown in self.state.shown() {
-            self.display.show(shown);
+        for shown in self.state.take_changed_lists() {
+            self.display.deliver_list(shown);
         }
-        for event in self.state.events() {
-            self.display.happened(&event);
+        for event in self.state.take_events() {
+            self.display.emit_event(&event);
         }
-        for (id, told) in self.state.ended() {
-            if let Some(tell) = self.ends.remove(&id) {
-                let _ = tell.send(told);
+        for (id, is_confirmed) in self.state.take_ended() {
+            if let Some(done_sender) = self.deregistration_waiters.remove(&id) {
+                let _ = done_sender.send(is_confirmed);
             }
         }
-        self.display.save(self.state.lists(), now);
+        self.display.write_snapshot_if_due(self.state.lists(), now);
     }
 
-    fn step(&mut self) {
+    fn take_connect_step(&mut self) {
         let inputs = self.inputs.clone();
-        match self.dial.step() {
-            Step::Ask => {
+        match self.dial.next_step() {
+            ConnectStep::Ask => {
                 let servers = self.servers.clone();
                 tokio::task::spawn_local(async move {
                     let names = servers.iter().map(String::as_str).collect();
-                    let _ = inputs.send(Input::Servers(resolve(names).await));
+                    let _ = inputs.send(Input::Servers(resolve_servers(names).await));
                 });
-                self.link = Link::Asking;
+                self.link = LinkState::Asking;
             }
-            Step::Connect(addr) => {
+            ConnectStep::Connect(addr) => {
                 tokio::task::spawn_local(async move {
                     let dialed = timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)).await;
-                    let dialed = dialed.unwrap_or_else(|late| Err(late.into()));
+                    let dialed = dialed.unwrap_or_else(|elapsed| Err(elapsed.into()));
                     let dialed = dialed.and_then(|stream| {
                         stream.set_nodelay(true)?;
                         Ok(stream)
@@ -219,78 +228,81 @@ impl Driver {
                     let dialed = dialed.map_err(|error| error.to_string());
                     let _ = inputs.send(Input::Dialed(addr, dialed));
                 });
-                self.link = Link::Dialing;
+                self.link = LinkState::Dialing;
             }
         }
     }
 
     fn on_servers(&mut self, servers: Result<Vec<SocketAddr>, String>) {
         let servers = servers.unwrap_or_else(|reason| {
-            self.display.happened(&RegistryEvent::NoServers { reason });
+            self.display
+                .emit_event(&RegistryEvent::NoServers { reason });
             Vec::new()
         });
         let wait = if servers.is_empty() {
-            self.dial.failed(random())
+            self.dial.on_attempt_failed(random())
         } else {
             Duration::ZERO
         };
         self.dial.set_servers(servers, random());
-        self.link = Link::Waiting(self.now() + wait);
+        self.link = LinkState::Waiting(self.now() + wait);
     }
 
-    fn not_reached(&mut self, addr: SocketAddr, reason: String) {
+    fn on_connect_failed(&mut self, addr: SocketAddr, reason: String) {
         self.display
-            .happened(&RegistryEvent::ConnectFailed { addr, reason });
-        let wait = self.dial.failed(random());
-        self.link = Link::Waiting(self.now() + wait);
+            .emit_event(&RegistryEvent::ConnectFailed { addr, reason });
+        let wait = self.dial.on_attempt_failed(random());
+        self.link = LinkState::Waiting(self.now() + wait);
     }
 
     /// Handles received data or the loss of the connection.
-    fn moved(&mut self, moved: Result<(), String>) {
+    fn on_io(&mut self, on_io: Result<(), String>) {
         let now = self.now();
-        let Link::Connected(connection) = &mut self.link else {
+        let LinkState::Connected(connection) = &mut self.link else {
             return;
         };
         let was_open = self.state.is_open();
         let state = &mut self.state;
-        let read = moved.and_then(|()| {
-            connection.packets(|packet| {
+        let read = on_io.and_then(|()| {
+            connection.drain_packets(|packet| {
                 state
-                    .received(packet, now)
+                    .on_packet(packet, now)
                     .map_err(|error| error.to_string())
             })
         });
         if !was_open && self.state.is_open() {
             let addr = connection.addr;
-            self.dial.connected();
-            self.display.happened(&RegistryEvent::Connected { addr });
+            self.dial.on_connected();
+            self.display.emit_event(&RegistryEvent::Connected { addr });
         }
         if let Err(reason) = read {
-            self.lost(reason);
+            self.on_connection_lost(reason);
         }
     }
 
-    fn lost(&mut self, reason: String) {
-        let Link::Connected(connection) = &self.link else {
+    fn on_connection_lost(&mut self, reason: String) {
+        let LinkState::Connected(connection) = &self.link else {
             return;
         };
         let (addr, was_open) = (connection.addr, self.state.is_open());
-        self.state.closed();
+        self.state.on_closed();
         if !was_open {
-            return self.not_reached(addr, format!("failed to establish a session: {reason}"));
+            return self
+                .on_connect_failed(addr, format!("failed to establish a session: {reason}"));
         }
-        self.display.happened(&RegistryEvent::Lost { addr, reason });
-        let wait = self.dial.lost(addr, random());
-        self.link = Link::Waiting(self.now() + wait);
+        self.display
+            .emit_event(&RegistryEvent::Lost { addr, reason });
+        let wait = self.dial.on_connection_lost(addr, random());
+        self.link = LinkState::Waiting(self.now() + wait);
     }
 
     /// Closes the session, so that its nodes are removed without waiting for the session timeout.
-    async fn leave(mut self) {
+    async fn close_session(mut self) {
         self.state.close();
-        self.turn();
-        let ended = async { while self.link.moved().await.is_ok() {} };
+        self.advance();
+        let ended = async { while self.link.flush_and_read().await.is_ok() {} };
         if self.state.is_open() {
-            let _ = timeout(LEAVE_TIMEOUT, ended).await;
+            let _ = timeout(CLOSE_TIMEOUT, ended).await;
         }
     }
 }

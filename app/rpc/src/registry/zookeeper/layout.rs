@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-use super::super::announcement::{Announcement, RPC_VERSION, authority};
+use super::super::announcement::{Announcement, RPC_VERSION, entry_authority};
 use super::super::state::Instances;
 use crate::SetupError;
 
@@ -46,13 +46,14 @@ impl FromStr for ZooKeeper {
             return Err(problem("the scheme must be zookeeper://"));
         }
         let (hosts, root) = match rest.find('/') {
-            Some(at) => rest.split_at(at),
+            Some(index) => rest.split_at(index),
             None => (rest, ""),
         };
         let root = root.trim_end_matches('/');
         // zookeeper-server/src/main/java/org/apache/zookeeper/common/PathUtils.java
         let is_name = |name: &str| {
-            !matches!(name, "" | "." | "..") && !name.chars().any(|one| one.is_control())
+            !matches!(name, "" | "." | "..")
+                && !name.chars().any(|character| character.is_control())
         };
         if !root.split('/').skip(1).all(is_name) {
             return Err(problem("invalid ZooKeeper path"));
@@ -85,19 +86,19 @@ fn interface_and_unique_id(service: &str) -> (&str, &str) {
 }
 
 /// Returns the path of the node whose children are the service's providers.
-pub(super) fn providers(root: &str, service: &str) -> String {
+pub(super) fn providers_path(root: &str, service: &str) -> String {
     let (interface, _) = interface_and_unique_id(service);
     format!("{root}/sofa-rpc/{interface}/providers")
 }
 
 /// Returns the ancestors of a path, starting at the top.
-pub(crate) fn above(path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn ancestor_paths(path: &str) -> impl Iterator<Item = &str> {
     let slashes = path.match_indices('/').skip(1);
-    slashes.map(|(at, _)| &path[..at])
+    slashes.map(|(index, _)| &path[..index])
 }
 
 /// Formats the URL that describes a provider.
-pub(in super::super) fn instance(
+pub(in super::super) fn provider_url(
     announcement: &Announcement,
     service: &str,
     (host, port): (&str, u16),
@@ -137,11 +138,11 @@ pub(in super::super) fn instance(
     let texts = texts
         .into_iter()
         .filter_map(|(key, text)| Some((key, text?.to_owned())));
-    let more = announcement.attributes.iter();
-    let more = more.map(|(key, value)| (key.as_str(), value.clone()));
+    let attributes = announcement.attributes.iter();
+    let attributes = attributes.map(|(key, value)| (key.as_str(), value.clone()));
     let pairs: Vec<String> = texts
         .chain(numbers)
-        .chain(more)
+        .chain(attributes)
         .map(|(key, value)| format!("{key}={value}"))
         .collect();
     format!("bolt://{host}:{port}?{}", pairs.join("&"))
@@ -149,7 +150,7 @@ pub(in super::super) fn instance(
 
 /// Characters that Java's `URLEncoder` escapes. A space is percent-encoded here, although Java
 /// writes it as `+`.
-const MEANING: AsciiSet = NON_ALPHANUMERIC
+const NODE_NAME_ENCODE_SET: AsciiSet = NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
@@ -157,15 +158,15 @@ const MEANING: AsciiSet = NON_ALPHANUMERIC
 
 /// Encodes a provider URL as a node name.
 pub(crate) fn node_name(instance: &str) -> String {
-    utf8_percent_encode(instance, &MEANING).to_string()
+    utf8_percent_encode(instance, &NODE_NAME_ENCODE_SET).to_string()
 }
 
 /// Selects a service's providers from the child nodes of its interface.
 ///
 /// As in SOFARPC, providers with another uniqueId or protocol are skipped. A provider that was
 /// killed and restarted has two nodes for a while, and the newer one is used.
-pub(super) fn instances(names: &[String], service: &str) -> Instances {
-    let (_, wanted) = interface_and_unique_id(service);
+pub(super) fn select_instances(names: &[String], service: &str) -> Instances {
+    let (_, wanted_unique_id) = interface_and_unique_id(service);
     let mut newest: BTreeMap<String, (u64, String)> = BTreeMap::new();
     for name in names {
         let spaced = name.replace('+', " ");
@@ -177,16 +178,18 @@ pub(super) fn instances(names: &[String], service: &str) -> Instances {
         let (_, query) = text.split_once('?').unwrap_or_default();
         let value = |key: &str| {
             let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-            pairs.find(|(one, _)| *one == key).map(|(_, value)| value)
+            pairs
+                .find(|(pair_key, _)| *pair_key == key)
+                .map(|(_, value)| value)
         };
-        if value("uniqueId").unwrap_or_default() != wanted {
+        if value("uniqueId").unwrap_or_default() != wanted_unique_id {
             continue;
         }
         let start_ms = value("startTime").and_then(|time| time.parse().ok());
-        let this = (start_ms.unwrap_or_default(), text.clone());
-        let place = newest.entry(authority(&text).to_owned()).or_default();
-        if *place < this {
-            *place = this;
+        let candidate = (start_ms.unwrap_or_default(), text.clone());
+        let newest_entry = newest.entry(entry_authority(&text).to_owned()).or_default();
+        if *newest_entry < candidate {
+            *newest_entry = candidate;
         }
     }
     let mut list: Instances = newest.into_values().map(|(_, text)| text).collect();
@@ -198,7 +201,7 @@ pub(super) fn instances(names: &[String], service: &str) -> Instances {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::super::announcement::provider;
+    use super::super::super::announcement::parse_provider_entry;
     use super::*;
 
     const SERVICE: &str = "com.x.Shop:1.0:blue";
@@ -209,7 +212,7 @@ mod tests {
          %26delay%3D-1%26dynamic%3Dtrue%26startTime%3D1796000000000%26id%3Drpc-cfg-0%26uniqueId%3Dblue%26rpcVer%3D51302";
 
     #[test]
-    fn addresses_are_read() {
+    fn ensemble_addresses_are_parsed() {
         let read = |text: &str| {
             let zookeeper: ZooKeeper = text.parse().unwrap();
             (zookeeper.servers.join(" "), zookeeper.root)
@@ -235,20 +238,23 @@ mod tests {
     }
 
     #[test]
-    fn a_provider_of_the_original_is_read() {
-        let list = instances(&[JAVA.to_owned()], SERVICE);
-        let provider = provider(&list[0]).unwrap();
+    fn sofarpc_provider_node_is_parsed() {
+        let list = select_instances(&[JAVA.to_owned()], SERVICE);
+        let provider = parse_provider_entry(&list[0]).unwrap();
         assert_eq!(provider.addr, "10.0.0.7:12200".parse().unwrap());
         assert_eq!(provider.weight, 70);
         assert_eq!(provider.attributes["timeout"], "2000");
         assert_eq!(provider.attributes["appName"], "a b");
         for other in ["com.x.Shop:1.0", "com.x.Shop:1.0:red"] {
-            assert_eq!(instances(&[JAVA.to_owned()], other), Instances::new());
+            assert_eq!(
+                select_instances(&[JAVA.to_owned()], other),
+                Instances::new()
+            );
         }
     }
 
     #[test]
-    fn what_the_original_would_not_call_is_left_out_and_the_older_of_two_at_one_address() {
+    fn other_protocols_and_older_duplicates_are_skipped() {
         let names = [
             "rest%3A%2F%2F10.0.0.1%3A1%3FuniqueId%3Dblue",
             "bolt://10.0.0.1:1?uniqueId=blue&startTime=9",
@@ -258,7 +264,7 @@ mod tests {
             "",
         ];
         assert_eq!(
-            instances(&names.map(str::to_owned), SERVICE),
+            select_instances(&names.map(str::to_owned), SERVICE),
             [
                 "bolt://10.0.0.1:1?uniqueId=blue&startTime=10",
                 "bolt://10.0.0.1:2?uniqueId=blue"
@@ -267,11 +273,11 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_the_originals() {
-        let path = providers("/r", SERVICE);
+    fn paths_match_sofarpc() {
+        let path = providers_path("/r", SERVICE);
         assert_eq!(path, "/r/sofa-rpc/com.x.Shop/providers");
-        let above: Vec<&str> = above(&path).collect();
-        assert_eq!(above, ["/r", "/r/sofa-rpc", "/r/sofa-rpc/com.x.Shop"]);
+        let ancestors: Vec<&str> = ancestor_paths(&path).collect();
+        assert_eq!(ancestors, ["/r", "/r/sofa-rpc", "/r/sofa-rpc/com.x.Shop"]);
         assert_eq!(
             node_name("bolt://a:1?b=c d*"),
             "bolt%3A%2F%2Fa%3A1%3Fb%3Dc%20d*"
@@ -280,7 +286,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_found(
+        fn provider_node_names_round_trip(
             weight: u32,
             app in "[^&]{0,9}",
             unique_id in "[a-z:+ %]{0,9}",
@@ -288,11 +294,11 @@ mod tests {
         ) {
             let announcement = Announcement { weight, ..Announcement::default() };
             let service = format!("com.x.Shop:1.0:{unique_id}");
-            let text = instance(&announcement, &service, ("10.0.0.1", 9), Some(&app), 7);
+            let text = provider_url(&announcement, &service, ("10.0.0.1", 9), Some(&app), 7);
             let names = [other, node_name(&text)];
-            let list = instances(&names, &service);
+            let list = select_instances(&names, &service);
             prop_assert!(list.contains(&text));
-            prop_assert_eq!(provider(&text).unwrap().weight, weight);
+            prop_assert_eq!(parse_provider_entry(&text).unwrap().weight, weight);
         }
     }
 }

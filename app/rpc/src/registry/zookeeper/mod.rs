@@ -10,9 +10,9 @@ mod tests;
 
 pub(super) use driver::Driver;
 pub use layout::ZooKeeper;
-pub(super) use layout::instance;
+pub(super) use layout::provider_url;
 #[cfg(feature = "dubbo")]
 pub(super) use {
     connection::Connection,
-    layout::{above, node_name},
+    layout::{ancestor_paths, node_name},
 };

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use diwan_zookeeper::{
     Acl, Buffer, ConnectRequest, ConnectResponse, CreateRequest, DeleteRequest, ErrorCode,
-    Incoming, PathRequest, Record, ReplyHeader, Request, Response, WatcherEvent, write_packet,
+    PathRequest, Record, ReplyHeader, Request, Response, ServerPacket, WatcherEvent, write_packet,
 };
 
 use super::super::event::RegistryEvent;
 use super::super::state::{
-    GuardRule, Instances, ListUpdate, Purpose, RegistId, ServiceLists, Shown,
+    DeliverableList, GuardRule, Instances, ListUpdate, Purpose, RegistId, ServiceLists,
 };
 use super::layout;
 
@@ -52,7 +52,7 @@ impl Packet {
 
 /// Reason why a connection must be closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Broken {
+pub(super) enum ConnectionError {
     #[error("{0}")]
     Undecodable(#[from] diwan_zookeeper::DecodeError),
     #[error("received a response to request {came}, expected {awaited:?}")]
@@ -72,7 +72,7 @@ struct Session {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Link {
+enum LinkState {
     Away,
     /// The handshake is in progress.
     Greeting,
@@ -81,18 +81,18 @@ enum Link {
 
 struct Registration {
     service: String,
-    wanted: Purpose,
+    purpose: Purpose,
     /// Path of the provider's node or, for a subscriber, of the node whose children are watched.
     path: String,
     /// Whether the registration is being removed.
-    ends: bool,
+    is_ending: bool,
     /// Time at which its next request is due.
     due: Option<Duration>,
 }
 
 /// Purpose of a request, which determines how its response is handled.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Aim {
+enum RequestPurpose {
     /// A preparatory request whose response is ignored. The following request reveals any failure.
     Prepare,
     /// Creates a provider's node. Holds the number of consecutive attempts.
@@ -108,7 +108,7 @@ enum Aim {
 /// Maximum number of consecutive attempts to create a node before a failure is reported.
 const TRIES_MAX: u32 = 3;
 
-pub(super) struct State {
+pub(super) struct SessionStateMachine {
     config: Config,
     registrations: BTreeMap<RegistId, Registration>,
     /// Registrations that are waiting to be sent, ordered by due time.
@@ -120,20 +120,20 @@ pub(super) struct State {
     /// Highest zxid seen. A server that is behind it rejects the connection, which prevents stale
     /// lists.
     zxid: i64,
-    link: Link,
+    link: LinkState,
     /// Time at which the last packet was received.
-    heard: Duration,
+    last_received: Duration,
     /// Time at which the last handshake or ping was sent.
-    greeted: Duration,
+    last_pinged: Duration,
     xid: i32,
     /// Requests in flight, in the order in which the server will respond.
-    asked: VecDeque<(i32, Request, Aim)>,
+    in_flight: VecDeque<(i32, Request, RequestPurpose)>,
     packets: Vec<Packet>,
     events: Vec<RegistryEvent>,
     ended: Vec<(RegistId, bool)>,
 }
 
-impl State {
+impl SessionStateMachine {
     pub(super) fn new(config: Config, snapshot: BTreeMap<String, Instances>) -> Self {
         let lists = ServiceLists::new(config.guard, config.snapshot_after, snapshot);
         Self {
@@ -144,11 +144,11 @@ impl State {
             lists_read: 0,
             session: None,
             zxid: 0,
-            link: Link::Away,
-            heard: Duration::ZERO,
-            greeted: Duration::ZERO,
+            link: LinkState::Away,
+            last_received: Duration::ZERO,
+            last_pinged: Duration::ZERO,
             xid: 0,
-            asked: VecDeque::new(),
+            in_flight: VecDeque::new(),
             packets: Vec::new(),
             events: Vec::new(),
             ended: Vec::new(),
@@ -156,9 +156,15 @@ impl State {
     }
 
     /// Adds a publisher or subscriber. `id` must be new.
-    pub(super) fn register(&mut self, id: RegistId, service: &str, wanted: Purpose, now: Duration) {
-        let mut path = layout::providers(&self.config.root, service);
-        match &wanted {
+    pub(super) fn register(
+        &mut self,
+        id: RegistId,
+        service: &str,
+        purpose: Purpose,
+        now: Duration,
+    ) {
+        let mut path = layout::providers_path(&self.config.root, service);
+        match &purpose {
             Purpose::Publish(data) => {
                 path.push('/');
                 path.push_str(&layout::node_name(data));
@@ -167,9 +173,9 @@ impl State {
         }
         let registration = Registration {
             service: service.to_owned(),
-            wanted,
+            purpose,
             path,
-            ends: false,
+            is_ending: false,
             due: None,
         };
         self.registrations.insert(id.clone(), registration);
@@ -182,25 +188,25 @@ impl State {
         let Some(registration) = self.registrations.get_mut(id) else {
             return self.ended.push((id.clone(), false));
         };
-        if std::mem::replace(&mut registration.ends, true) {
+        if std::mem::replace(&mut registration.is_ending, true) {
             return;
         }
-        if self.link != Link::Open {
+        if self.link != LinkState::Open {
             self.ended.push((id.clone(), false));
         }
         self.schedule(id, now);
     }
 
     /// Handles a new TCP connection by starting the session handshake.
-    pub(super) fn opened(&mut self, now: Duration) {
-        self.link = Link::Greeting;
-        self.heard_or_expired(now);
+    pub(super) fn on_opened(&mut self, now: Duration) {
+        self.link = LinkState::Greeting;
+        self.expire_if_overdue(now);
         let (session_id, password) = match &self.session {
             Some(session) => (session.id, session.password.clone()),
             None => (0, Buffer(vec![0; 16])),
         };
         let timeout_ms = self.config.session_timeout.as_millis();
-        self.greeted = now;
+        self.last_pinged = now;
         self.packets.push(Packet::Connect(ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: self.zxid,
@@ -212,12 +218,14 @@ impl State {
     }
 
     /// Handles a lost connection. The provider lists are kept.
-    pub(super) fn closed(&mut self) {
-        self.link = Link::Away;
-        self.asked.clear();
+    pub(super) fn on_closed(&mut self) {
+        self.link = LinkState::Away;
+        self.in_flight.clear();
         self.packets.clear();
-        self.lists.disconnected();
-        let ends = |(id, one): (&RegistId, &Registration)| one.ends.then(|| (id.clone(), false));
+        self.lists.on_disconnected();
+        let ends = |(id, candidate): (&RegistId, &Registration)| {
+            candidate.is_ending.then(|| (id.clone(), false))
+        };
         self.ended
             .extend(self.registrations.iter().filter_map(ends));
     }
@@ -227,38 +235,46 @@ impl State {
     /// # Errors
     ///
     /// An error means that the connection must be closed.
-    pub(super) fn received(&mut self, packet: &[u8], now: Duration) -> Result<(), Broken> {
-        if self.link != Link::Open {
-            let greeting = ConnectResponse::decode(packet)?;
-            return self.greeted(greeting, now);
+    pub(super) fn on_packet(
+        &mut self,
+        packet: &[u8],
+        now: Duration,
+    ) -> Result<(), ConnectionError> {
+        if self.link != LinkState::Open {
+            let handshake = ConnectResponse::decode(packet)?;
+            return self.on_handshake_response(handshake, now);
         }
-        self.heard = now;
-        match Incoming::decode(packet)? {
-            Incoming::Event(event) => self.changed(&event, now),
-            Incoming::Reply(header) => {
+        self.last_received = now;
+        match ServerPacket::decode(packet)? {
+            ServerPacket::Event(event) => self.on_watch_event(&event, now),
+            ServerPacket::Reply(header) => {
                 self.zxid = self.zxid.max(header.zxid);
                 if header.xid != Request::PING_XID {
-                    return self.answered(&header, packet, now);
+                    return self.on_response(&header, packet, now);
                 }
             }
         }
         Ok(())
     }
 
-    fn greeted(&mut self, greeting: ConnectResponse, now: Duration) -> Result<(), Broken> {
-        let timeout = u64::try_from(greeting.timeout_ms).unwrap_or_default();
-        if timeout == 0 || greeting.session_id == 0 {
-            self.expired();
-            return Err(Broken::Expired);
+    fn on_handshake_response(
+        &mut self,
+        handshake: ConnectResponse,
+        now: Duration,
+    ) -> Result<(), ConnectionError> {
+        let timeout = u64::try_from(handshake.timeout_ms).unwrap_or_default();
+        if timeout == 0 || handshake.session_id == 0 {
+            self.expire_session();
+            return Err(ConnectionError::Expired);
         }
-        self.heard = now;
-        self.link = Link::Open;
+        self.last_received = now;
+        self.link = LinkState::Open;
         self.session = Some(Session {
-            id: greeting.session_id,
-            password: greeting.password,
+            id: handshake.session_id,
+            password: handshake.password,
             timeout: Duration::from_millis(timeout),
         });
-        self.lists.connected();
+        self.lists.on_connected();
         let ids: Vec<RegistId> = self.registrations.keys().cloned().collect();
         for id in ids {
             self.schedule(&id, now);
@@ -267,12 +283,13 @@ impl State {
     }
 
     /// Handles a watch event by reading the list again, which also sets a new watch.
-    fn changed(&mut self, event: &WatcherEvent, now: Duration) {
-        let watches =
-            |one: &Registration| one.wanted == Purpose::Subscribe && one.path == event.path;
-        let all = self.registrations.iter();
-        let ids: Vec<RegistId> = all
-            .filter(|(_, one)| watches(one))
+    fn on_watch_event(&mut self, event: &WatcherEvent, now: Duration) {
+        let watches = |candidate: &Registration| {
+            candidate.purpose == Purpose::Subscribe && candidate.path == event.path
+        };
+        let entries = self.registrations.iter();
+        let ids: Vec<RegistId> = entries
+            .filter(|(_, candidate)| watches(candidate))
             .map(|(id, _)| id.clone())
             .collect();
         for id in ids {
@@ -280,74 +297,81 @@ impl State {
         }
     }
 
-    fn answered(
+    fn on_response(
         &mut self,
         header: &ReplyHeader,
         packet: &[u8],
         now: Duration,
-    ) -> Result<(), Broken> {
-        let awaited = self.asked.front().map(|(xid, ..)| *xid);
+    ) -> Result<(), ConnectionError> {
+        let awaited = self.in_flight.front().map(|(xid, ..)| *xid);
         let came = header.xid;
-        let next = self.asked.pop_front().filter(|(xid, ..)| *xid == came);
-        let Some((_, request, aim)) = next else {
-            return Err(Broken::OutOfOrder { came, awaited });
+        let next = self.in_flight.pop_front().filter(|(xid, ..)| *xid == came);
+        let Some((_, request, request_purpose)) = next else {
+            return Err(ConnectionError::OutOfOrder { came, awaited });
         };
-        let answer = match header.code() {
+        let result = match header.code() {
             ErrorCode::OK => Ok(Response::decode(request.op(), packet)?),
             ErrorCode::SESSION_EXPIRED => {
-                self.expired();
-                return Err(Broken::Expired);
+                self.expire_session();
+                return Err(ConnectionError::Expired);
             }
-            code @ ErrorCode::SESSION_MOVED => return Err(Broken::Refused(code)),
+            code @ ErrorCode::SESSION_MOVED => return Err(ConnectionError::Refused(code)),
             code => Err(code),
         };
-        match aim {
-            Aim::Prepare => {}
-            Aim::Publish(id, tries) => self.published(&id, tries, answer, now),
-            Aim::Whose(id, tries) => self.on_owner(&id, tries, answer, now),
-            Aim::Withdraw(id) => match answer {
+        match request_purpose {
+            RequestPurpose::Prepare => {}
+            RequestPurpose::Publish(id, tries) => self.on_create_response(&id, tries, result, now),
+            RequestPurpose::Whose(id, tries) => self.on_owner(&id, tries, result, now),
+            RequestPurpose::Withdraw(id) => match result {
                 Ok(_) | Err(ErrorCode::NO_NODE) => self.remove(&id, true),
-                Err(code) => self.failed(&id, code, now),
+                Err(code) => self.retry_after_failure(&id, code, now),
             },
-            Aim::List(id) => match answer {
-                Ok(Response::Children(names, _)) => self.listed(&id, &names, now),
+            RequestPurpose::List(id) => match result {
+                Ok(Response::Children(names, _)) => self.on_children(&id, &names, now),
                 Ok(_) => {}
-                Err(ErrorCode::NO_NODE) => self.ask_about(id, Aim::Appears),
-                Err(code) => self.failed(&id, code, now),
+                Err(ErrorCode::NO_NODE) => self.send_exists(id, RequestPurpose::Appears),
+                Err(code) => self.retry_after_failure(&id, code, now),
             },
-            Aim::Appears(id) => match answer {
+            RequestPurpose::Appears(id) => match result {
                 // The node was created in the meantime.
                 Ok(_) => self.schedule(&id, now),
-                Err(ErrorCode::NO_NODE) => self.listed(&id, &[], now),
-                Err(code) => self.failed(&id, code, now),
+                Err(ErrorCode::NO_NODE) => self.on_children(&id, &[], now),
+                Err(code) => self.retry_after_failure(&id, code, now),
             },
         }
         Ok(())
     }
 
-    fn published(
+    fn on_create_response(
         &mut self,
         id: &RegistId,
         tries: u32,
-        answer: Result<Response, ErrorCode>,
+        result: Result<Response, ErrorCode>,
         now: Duration,
     ) {
-        let Some(registration) = self.registrations.get(id).filter(|one| !one.ends) else {
+        let Some(registration) = self
+            .registrations
+            .get(id)
+            .filter(|candidate| !candidate.is_ending)
+        else {
             return;
         };
-        match answer {
-            Ok(_) => self.registered(id),
+        match result {
+            Ok(_) => self.report_registered(id),
             Err(ErrorCode::NO_NODE) if tries < TRIES_MAX => {
                 let path = registration.path.clone();
-                for above in layout::above(&path) {
-                    self.ask(create(above, false), Aim::Prepare);
+                for ancestor in layout::ancestor_paths(&path) {
+                    self.send_request(create_request(ancestor, false), RequestPurpose::Prepare);
                 }
-                self.ask(create(&path, true), Aim::Publish(id.clone(), tries + 1));
+                self.send_request(
+                    create_request(&path, true),
+                    RequestPurpose::Publish(id.clone(), tries + 1),
+                );
             }
             Err(ErrorCode::NODE_EXISTS) if tries < TRIES_MAX => {
-                self.ask_about(id.clone(), |id| Aim::Whose(id, tries));
+                self.send_exists(id.clone(), |id| RequestPurpose::Whose(id, tries));
             }
-            Err(code) => self.failed(id, code, now),
+            Err(code) => self.retry_after_failure(id, code, now),
         }
     }
 
@@ -357,25 +381,34 @@ impl State {
         &mut self,
         id: &RegistId,
         tries: u32,
-        answer: Result<Response, ErrorCode>,
+        result: Result<Response, ErrorCode>,
         now: Duration,
     ) {
-        let Some(registration) = self.registrations.get(id).filter(|one| !one.ends) else {
+        let Some(registration) = self
+            .registrations
+            .get(id)
+            .filter(|candidate| !candidate.is_ending)
+        else {
             return;
         };
-        let ours = self.session.as_ref().map(|session| session.id);
-        match answer {
-            Ok(Response::Stat(stat)) if Some(stat.ephemeral_owner) == ours => self.registered(id),
+        let own_session_id = self.session.as_ref().map(|session| session.id);
+        match result {
+            Ok(Response::Stat(stat)) if Some(stat.ephemeral_owner) == own_session_id => {
+                self.report_registered(id)
+            }
             Ok(_) | Err(ErrorCode::NO_NODE) => {
                 let path = registration.path.clone();
-                self.ask(delete(&path), Aim::Prepare);
-                self.ask(create(&path, true), Aim::Publish(id.clone(), tries + 1));
+                self.send_request(delete_request(&path), RequestPurpose::Prepare);
+                self.send_request(
+                    create_request(&path, true),
+                    RequestPurpose::Publish(id.clone(), tries + 1),
+                );
             }
-            Err(code) => self.failed(id, code, now),
+            Err(code) => self.retry_after_failure(id, code, now),
         }
     }
 
-    fn registered(&mut self, id: &RegistId) {
+    fn report_registered(&mut self, id: &RegistId) {
         if let Some(registration) = self.registrations.get(id) {
             let (service, regist_id) = (registration.service.clone(), id.0.clone());
             self.events
@@ -383,21 +416,21 @@ impl State {
         }
     }
 
-    fn listed(&mut self, id: &RegistId, names: &[String], now: Duration) {
+    fn on_children(&mut self, id: &RegistId, names: &[String], now: Duration) {
         let Some(registration) = self.registrations.get(id) else {
             return;
         };
         self.lists_read += 1;
-        let told = ListUpdate {
+        let update = ListUpdate {
             segment: String::new(),
             version: self.lists_read,
-            instances: layout::instances(names, &registration.service),
+            instances: layout::select_instances(names, &registration.service),
         };
-        self.lists.on_list(id, told, now, &mut self.events);
+        self.lists.on_list(id, update, now, &mut self.events);
     }
 
     /// Reports a failed request and schedules a retry.
-    fn failed(&mut self, id: &RegistId, code: ErrorCode, now: Duration) {
+    fn retry_after_failure(&mut self, id: &RegistId, code: ErrorCode, now: Duration) {
         if let Some(registration) = self.registrations.get(id) {
             self.events.push(RegistryEvent::NotRegistered {
                 service: registration.service.clone(),
@@ -413,19 +446,19 @@ impl State {
     /// # Errors
     ///
     /// An error means that the connection must be closed.
-    pub(super) fn advance(&mut self, now: Duration) -> Result<(), Broken> {
+    pub(super) fn advance(&mut self, now: Duration) -> Result<(), ConnectionError> {
         self.lists.advance(now, &mut self.events);
         match self.link {
-            Link::Away => self.heard_or_expired(now),
-            Link::Greeting | Link::Open if self.silence_ends() <= now => {
-                return Err(Broken::Silent(self.wait_max()));
+            LinkState::Away => self.expire_if_overdue(now),
+            LinkState::Greeting | LinkState::Open if self.read_deadline() <= now => {
+                return Err(ConnectionError::Silent(self.read_timeout()));
             }
-            Link::Open if self.ping_at() <= now => {
-                self.greeted = now;
+            LinkState::Open if self.ping_at() <= now => {
+                self.last_pinged = now;
                 self.packets
                     .push(Packet::Request(Request::PING_XID, Request::Ping));
             }
-            Link::Greeting | Link::Open => {}
+            LinkState::Greeting | LinkState::Open => {}
         }
         self.send_due(now);
         Ok(())
@@ -434,7 +467,7 @@ impl State {
     fn send_due(&mut self, now: Duration) {
         while self.may_send() {
             match self.due.first() {
-                Some((at, _)) if *at <= now => {}
+                Some((due_at, _)) if *due_at <= now => {}
                 _ => break,
             }
             let Some((_, id)) = self.due.pop_first() else {
@@ -445,38 +478,42 @@ impl State {
             };
             registration.due = None;
             let path = registration.path.clone();
-            let (request, aim) = match (&registration.wanted, registration.ends) {
-                (Purpose::Publish(_), true) => (delete(&path), Aim::Withdraw(id)),
-                (Purpose::Publish(_), false) => (create(&path, true), Aim::Publish(id, 1)),
+            let (request, request_purpose) = match (&registration.purpose, registration.is_ending) {
+                (Purpose::Publish(_), true) => {
+                    (delete_request(&path), RequestPurpose::Withdraw(id))
+                }
+                (Purpose::Publish(_), false) => {
+                    (create_request(&path, true), RequestPurpose::Publish(id, 1))
+                }
                 (Purpose::Subscribe, _) => {
                     let watched = PathRequest { path, watch: true };
-                    (Request::Children(watched), Aim::List(id))
+                    (Request::Children(watched), RequestPurpose::List(id))
                 }
             };
-            self.ask(request, aim);
+            self.send_request(request, request_purpose);
         }
     }
 
     /// Drains the outgoing packets, in order.
-    pub(super) fn packets(&mut self) -> Vec<Packet> {
+    pub(super) fn take_packets(&mut self) -> Vec<Packet> {
         std::mem::take(&mut self.packets)
     }
 
     /// Returns true if a session is established on the current connection.
     pub(super) fn is_open(&self) -> bool {
-        self.link == Link::Open
+        self.link == LinkState::Open
     }
 
     /// Closes the session, which deletes all of its provider nodes.
     pub(super) fn close(&mut self) {
         if self.is_open() {
-            self.ask(Request::Close, Aim::Prepare);
+            self.send_request(Request::Close, RequestPurpose::Prepare);
         }
     }
 
     /// Drains the provider lists that must be delivered to consumers.
-    pub(super) fn shown(&mut self) -> Vec<Shown> {
-        self.lists.shown(&mut self.events)
+    pub(super) fn take_changed_lists(&mut self) -> Vec<DeliverableList> {
+        self.lists.take_changed_lists(&mut self.events)
     }
 
     /// Returns the provider lists of the subscribed services.
@@ -485,19 +522,21 @@ impl State {
     }
 
     /// Drains the pending events.
-    pub(super) fn events(&mut self) -> Vec<RegistryEvent> {
+    pub(super) fn take_events(&mut self) -> Vec<RegistryEvent> {
         std::mem::take(&mut self.events)
     }
 
     /// Drains the ended registrations, each with a flag for whether the server confirmed the
     /// removal.
-    pub(super) fn ended(&mut self) -> Vec<(RegistId, bool)> {
+    pub(super) fn take_ended(&mut self) -> Vec<(RegistId, bool)> {
         std::mem::take(&mut self.ended)
     }
 
     /// Returns the number of active publishers.
-    pub(super) fn publishers(&self) -> usize {
-        let publishes = |one: &&Registration| one.wanted != Purpose::Subscribe && !one.ends;
+    pub(super) fn publisher_count(&self) -> usize {
+        let publishes = |candidate: &&Registration| {
+            candidate.purpose != Purpose::Subscribe && !candidate.is_ending
+        };
         self.registrations.values().filter(publishes).count()
     }
 
@@ -505,17 +544,17 @@ impl State {
     pub(super) fn next_deadline(&self) -> Option<Duration> {
         let due = self.due.first().filter(|_| self.may_send());
         let link = match self.link {
-            Link::Away => self.life_ends(),
-            Link::Greeting => Some(self.silence_ends()),
-            Link::Open => Some(self.silence_ends().min(self.ping_at())),
+            LinkState::Away => self.session_deadline(),
+            LinkState::Greeting => Some(self.read_deadline()),
+            LinkState::Open => Some(self.read_deadline().min(self.ping_at())),
         };
-        let due = due.map(|(at, _)| *at);
-        let all = [due, link, self.lists.next_deadline()];
-        all.into_iter().flatten().min()
+        let due = due.map(|(due_at, _)| *due_at);
+        let deadlines = [due, link, self.lists.next_deadline()];
+        deadlines.into_iter().flatten().min()
     }
 
     fn may_send(&self) -> bool {
-        self.link == Link::Open && self.asked.len() < self.config.in_flight_max
+        self.link == LinkState::Open && self.in_flight.len() < self.config.in_flight_max
     }
 
     /// Returns the negotiated session timeout, or the requested one before the handshake.
@@ -526,89 +565,97 @@ impl State {
 
     /// Returns the read timeout. It leaves time to reach another server before the session expires
     /// (`ClientCnxn.readTimeout`).
-    fn wait_max(&self) -> Duration {
+    fn read_timeout(&self) -> Duration {
         self.timeout() * 2 / 3
     }
 
-    fn silence_ends(&self) -> Duration {
+    fn read_deadline(&self) -> Duration {
         // During the handshake, the timeout starts when the request is sent.
-        let since = if self.link == Link::Greeting {
-            self.greeted
+        let since = if self.link == LinkState::Greeting {
+            self.last_pinged
         } else {
-            self.heard
+            self.last_received
         };
-        since + self.wait_max()
+        since + self.read_timeout()
     }
 
     fn ping_at(&self) -> Duration {
-        self.greeted + self.timeout() / 3
+        self.last_pinged + self.timeout() / 3
     }
 
     /// Expires the session locally if no server has responded within its lifetime, and resets the
     /// zxid. Otherwise a server that has lost its data would reject this client forever for having
     /// seen a newer zxid.
-    fn heard_or_expired(&mut self, now: Duration) {
-        if self.life_ends().is_some_and(|end| end <= now) {
-            self.expired();
+    fn expire_if_overdue(&mut self, now: Duration) {
+        if self.session_deadline().is_some_and(|end| end <= now) {
+            self.expire_session();
             self.zxid = 0;
         }
     }
 
     /// Returns the time at which a disconnected session is considered expired. As in ZooKeeper's
     /// Java client, this is 4/3 of the session timeout.
-    fn life_ends(&self) -> Option<Duration> {
-        let any = self.session.is_some() || self.zxid != 0;
-        any.then(|| self.heard + self.timeout() * 4 / 3)
+    fn session_deadline(&self) -> Option<Duration> {
+        let has_history = self.session.is_some() || self.zxid != 0;
+        has_history.then(|| self.last_received + self.timeout() * 4 / 3)
     }
 
-    fn expired(&mut self) {
+    fn expire_session(&mut self) {
         if self.session.take().is_some() {
             self.events.push(RegistryEvent::SessionExpired);
         }
     }
 
-    fn schedule(&mut self, id: &RegistId, at: Duration) {
+    fn schedule(&mut self, id: &RegistId, due_at: Duration) {
         let Some(registration) = self.registrations.get_mut(id) else {
             return;
         };
-        if let Some(before) = registration.due.replace(at) {
+        if let Some(before) = registration.due.replace(due_at) {
             self.due.remove(&(before, id.clone()));
         }
-        self.due.insert((at, id.clone()));
+        self.due.insert((due_at, id.clone()));
     }
 
-    fn remove(&mut self, id: &RegistId, told: bool) {
+    fn remove(&mut self, id: &RegistId, is_confirmed: bool) {
         if let Some(registration) = self.registrations.remove(id)
-            && let Some(at) = registration.due
+            && let Some(due_at) = registration.due
         {
-            self.due.remove(&(at, id.clone()));
+            self.due.remove(&(due_at, id.clone()));
         }
         self.lists.remove(id);
-        self.ended.push((id.clone(), told));
+        self.ended.push((id.clone(), is_confirmed));
     }
 
-    fn ask_about(&mut self, id: RegistId, aim: impl FnOnce(RegistId) -> Aim) {
+    fn send_exists(
+        &mut self,
+        id: RegistId,
+        request_purpose: impl FnOnce(RegistId) -> RequestPurpose,
+    ) {
         if let Some(registration) = self.registrations.get(&id) {
             let path = registration.path.clone();
-            let watch = registration.wanted == Purpose::Subscribe;
-            self.ask(Request::Exists(PathRequest { path, watch }), aim(id));
+            let watch = registration.purpose == Purpose::Subscribe;
+            self.send_request(
+                Request::Exists(PathRequest { path, watch }),
+                request_purpose(id),
+            );
         }
     }
 
-    fn ask(&mut self, request: Request, aim: Aim) {
+    fn send_request(&mut self, request: Request, request_purpose: RequestPurpose) {
         self.xid = self.xid.checked_add(1).unwrap_or(1);
-        self.asked.push_back((self.xid, request.clone(), aim));
+        self.in_flight
+            .push_back((self.xid, request.clone(), request_purpose));
         self.packets.push(Packet::Request(self.xid, request));
     }
 }
 
-fn create(path: &str, provider: bool) -> Request {
+fn create_request(path: &str, provider: bool) -> Request {
     // sofastack/sofa-rpc:.../zk/ZookeeperRegistry.java: PROVIDER_ONLINE.
     let data = if provider { vec![1] } else { Vec::new() };
     Request::Create(CreateRequest {
         path: path.to_owned(),
         data: Buffer(data),
-        acl: vec![Acl::open()],
+        acl: vec![Acl::open_to_anyone()],
         flags: if provider {
             CreateRequest::EPHEMERAL
         } else {
@@ -617,7 +664,7 @@ fn create(path: &str, provider: bool) -> Request {
     })
 }
 
-fn delete(path: &str) -> Request {
+fn delete_request(path: &str) -> Request {
     Request::Delete(DeleteRequest {
         path: path.to_owned(),
         version: -1,

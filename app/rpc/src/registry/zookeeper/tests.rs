@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_zookeeper::{
-    Buffer, ConnectRequest, ConnectResponse, CreateRequest, ErrorCode, Incoming, Record,
-    ReplyHeader, Request, Response, Stat, WatcherEvent, write_packet,
+    Buffer, ConnectRequest, ConnectResponse, CreateRequest, ErrorCode, Record, ReplyHeader,
+    Request, Response, ServerPacket, Stat, WatcherEvent, write_packet,
 };
 use proptest::prelude::*;
 use tokio::net::{TcpListener, TcpStream};
@@ -19,8 +19,8 @@ use super::super::event::RegistryEvent;
 use super::super::state::{GuardRule, Purpose, RegistId};
 use super::ZooKeeper;
 use super::connection::Connection;
-use super::layout::{node_name, providers};
-use super::state::{Broken, Config, Packet, State};
+use super::layout::{node_name, providers_path};
+use super::state::{Config, ConnectionError, Packet, SessionStateMachine};
 use crate::client::{Discovery, Provider};
 
 const SERVICE: &str = "com.x.Shop:1.0";
@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A model of a ZooKeeper server, with the watches of a single connection.
 #[derive(Default)]
-struct Server {
+struct ModelServer {
     /// Each node's owning session, or 0 for a persistent node.
     nodes: BTreeMap<String, i64>,
     zxid: i64,
@@ -43,15 +43,15 @@ struct Server {
     sent: Vec<Vec<u8>>,
 }
 
-fn parent(path: &str) -> &str {
+fn parent_path(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
 
-impl Server {
-    fn fire(&mut self, path: &str) {
+impl ModelServer {
+    fn fire_watches(&mut self, path: &str) {
         for (kind, path, set) in [
             (1, path, &mut self.watched),
-            (4, parent(path), &mut self.watched_children),
+            (4, parent_path(path), &mut self.watched_children),
         ] {
             if set.remove(path) {
                 let mut packet = Vec::new();
@@ -61,7 +61,7 @@ impl Server {
                     state: 3,
                     path,
                 };
-                Incoming::write_event(&event, &mut packet);
+                ServerPacket::write_event(&event, &mut packet);
                 self.sent.push(packet);
             }
         }
@@ -71,26 +71,28 @@ impl Server {
         if self.nodes.contains_key(path) {
             return Err(ErrorCode::NODE_EXISTS);
         }
-        if !parent(path).is_empty() && !self.nodes.contains_key(parent(path)) {
+        if !parent_path(path).is_empty() && !self.nodes.contains_key(parent_path(path)) {
             return Err(ErrorCode::NO_NODE);
         }
         self.zxid += 1;
         self.nodes.insert(path.to_owned(), owner);
-        self.fire(path);
+        self.fire_watches(path);
         Ok(Response::Created(path.to_owned()))
     }
 
     fn delete(&mut self, path: &str) -> Result<Response, ErrorCode> {
         self.nodes.remove(path).ok_or(ErrorCode::NO_NODE)?;
         self.zxid += 1;
-        self.fire(path);
+        self.fire_watches(path);
         Ok(Response::Done)
     }
 
     /// Registers a provider from another client.
-    fn provider(&mut self, port: u16) {
-        let path = format!("{PATH}/{}", node_name(&data(port)));
-        let above: Vec<String> = super::layout::above(&path).map(str::to_owned).collect();
+    fn add_provider(&mut self, port: u16) {
+        let path = format!("{PATH}/{}", node_name(&provider_entry(port)));
+        let above: Vec<String> = super::layout::ancestor_paths(&path)
+            .map(str::to_owned)
+            .collect();
         for above in above {
             let _ = self.create(&above, 0);
         }
@@ -100,8 +102,8 @@ impl Server {
     fn expire(&mut self) {
         let (session, nodes) = (self.session, self.nodes.clone());
         self.sessions.clear();
-        let lives = |owner: i64| owner != 0 && owner == session;
-        for (path, _) in nodes.iter().filter(|(_, owner)| lives(**owner)) {
+        let is_of_session = |owner: i64| owner != 0 && owner == session;
+        for (path, _) in nodes.iter().filter(|(_, owner)| is_of_session(**owner)) {
             let _ = self.delete(path);
         }
     }
@@ -115,19 +117,19 @@ impl Server {
         };
     }
 
-    fn cut(&mut self) {
+    fn drop_connection(&mut self) {
         self.sent.clear();
         self.watched.clear();
         self.watched_children.clear();
     }
 
     /// Handles a handshake. Returns false if the server closes the connection.
-    fn greet(&mut self, request: &ConnectRequest) -> bool {
+    fn handle_handshake(&mut self, request: &ConnectRequest) -> bool {
         if request.last_zxid_seen > self.zxid {
             return false;
         }
         let is_new = request.session_id == 0;
-        let known = self.sessions.contains(&request.session_id);
+        let is_known = self.sessions.contains(&request.session_id);
         if is_new {
             self.last_session += 1;
             self.sessions.insert(self.last_session);
@@ -138,7 +140,7 @@ impl Server {
             request.session_id
         };
         let mut response = ConnectResponse::default();
-        if is_new || known {
+        if is_new || is_known {
             response.timeout_ms = TIMEOUT.as_millis() as i32;
             response.session_id = self.session;
             response.password = Buffer(vec![7; 16]);
@@ -149,8 +151,8 @@ impl Server {
         true
     }
 
-    fn answer(&mut self, xid: i32, request: &Request) {
-        let answer = match request {
+    fn handle_request(&mut self, xid: i32, request: &Request) {
+        let result = match request {
             Request::Create(request) => {
                 let ephemeral = request.flags == CreateRequest::EPHEMERAL;
                 let owner = if ephemeral { self.session } else { 0 };
@@ -176,11 +178,11 @@ impl Server {
                 if request.watch {
                     self.watched_children.insert(request.path.clone());
                 }
-                let below = self
+                let children = self
                     .nodes
                     .keys()
-                    .filter(|node| parent(node) == request.path);
-                let names = below.map(|node| node[request.path.len() + 1..].to_owned());
+                    .filter(|node| parent_path(node) == request.path);
+                let names = children.map(|node| node[request.path.len() + 1..].to_owned());
                 Ok(Response::Children(names.collect(), Stat::default()))
             }
             Request::Ping | Request::Close => Ok(Response::Done),
@@ -189,17 +191,17 @@ impl Server {
         let header = ReplyHeader {
             xid,
             zxid: self.zxid,
-            error: answer.as_ref().err().map_or(0, |code| code.0),
+            error: result.as_ref().err().map_or(0, |code| code.0),
         };
         let mut packet = Vec::new();
-        answer.unwrap_or(Response::Done).write(&header, &mut packet);
+        result.unwrap_or(Response::Done).write(&header, &mut packet);
         self.sent.push(packet);
     }
 }
 
-struct World {
-    state: State,
-    server: Server,
+struct Harness {
+    state: SessionStateMachine,
+    server: ModelServer,
     now: Duration,
     connected: bool,
     requests: Vec<Packet>,
@@ -208,15 +210,15 @@ struct World {
     ended: Vec<(RegistId, bool)>,
 }
 
-fn data(port: u16) -> String {
+fn provider_entry(port: u16) -> String {
     format!("bolt://127.0.0.1:{port}?version=1.0&uniqueId=")
 }
 
-fn id(name: &str) -> RegistId {
+fn regist_id(name: &str) -> RegistId {
     RegistId(name.to_owned())
 }
 
-impl World {
+impl Harness {
     fn new() -> Self {
         let config = Config {
             root: "/r".to_owned(),
@@ -227,8 +229,8 @@ impl World {
             in_flight_max: 2,
         };
         Self {
-            state: State::new(config, BTreeMap::new()),
-            server: Server::default(),
+            state: SessionStateMachine::new(config, BTreeMap::new()),
+            server: ModelServer::default(),
             now: Duration::from_secs(1000),
             connected: false,
             requests: Vec::new(),
@@ -239,26 +241,26 @@ impl World {
     }
 
     fn publish(&mut self, port: u16) {
-        let wanted = Purpose::Publish(data(port));
+        let wanted = Purpose::Publish(provider_entry(port));
         self.state
-            .register(id(&port.to_string()), SERVICE, wanted, self.now);
+            .register(regist_id(&port.to_string()), SERVICE, wanted, self.now);
     }
 
     fn subscribe(&mut self) {
         self.state
-            .register(id("list"), SERVICE, Purpose::Subscribe, self.now);
+            .register(regist_id("list"), SERVICE, Purpose::Subscribe, self.now);
     }
 
     fn connect(&mut self) {
         self.connected = true;
-        self.state.opened(self.now);
+        self.state.on_opened(self.now);
         self.pump();
     }
 
-    fn cut(&mut self) {
+    fn drop_connection(&mut self) {
         self.connected = false;
-        self.state.closed();
-        self.server.cut();
+        self.state.on_closed();
+        self.server.drop_connection();
         self.pump();
     }
 
@@ -267,46 +269,46 @@ impl World {
         self.pump_some(usize::MAX);
     }
 
-    fn pump_some(&mut self, most: usize) {
-        for _ in 0..most {
+    fn pump_some(&mut self, steps_max: usize) {
+        for _ in 0..steps_max {
             if self.state.advance(self.now).is_err() {
-                return self.cut();
+                return self.drop_connection();
             }
-            for packet in self.state.packets() {
+            for packet in self.state.take_packets() {
                 assert!(self.connected, "{packet:?}");
                 match &packet {
                     Packet::Connect(request) => {
-                        if !self.server.greet(request) {
+                        if !self.server.handle_handshake(request) {
                             self.requests.push(packet);
-                            return self.cut();
+                            return self.drop_connection();
                         }
                     }
-                    Packet::Request(xid, request) => self.server.answer(*xid, request),
+                    Packet::Request(xid, request) => self.server.handle_request(*xid, request),
                 }
                 self.requests.push(packet);
             }
-            self.note();
+            self.collect_output();
             if !self.connected || self.server.sent.is_empty() {
                 break;
             }
             let packet = self.server.sent.remove(0);
-            if self.state.received(&packet, self.now).is_err() {
-                return self.cut();
+            if self.state.on_packet(&packet, self.now).is_err() {
+                return self.drop_connection();
             }
         }
-        self.note();
+        self.collect_output();
     }
 
-    fn note(&mut self) {
-        for shown in self.state.shown() {
+    fn collect_output(&mut self) {
+        for shown in self.state.take_changed_lists() {
             self.shown = shown.instances;
         }
-        self.events.extend(self.state.events());
-        self.ended.extend(self.state.ended());
+        self.events.extend(self.state.take_events());
+        self.ended.extend(self.state.take_ended());
     }
 
     /// Advances time and processes deadlines. A disconnected client reconnects every second.
-    fn pass(&mut self, time: Duration) {
+    fn advance_time(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
             let next = self.state.next_deadline().unwrap_or(end);
@@ -322,185 +324,197 @@ impl World {
     }
 
     fn owner(&self, port: u16) -> Option<i64> {
-        let path = format!("{PATH}/{}", node_name(&data(port)));
+        let path = format!("{PATH}/{}", node_name(&provider_entry(port)));
         self.server.nodes.get(&path).copied()
     }
 
     fn listed(&self) -> Vec<String> {
-        let below = self.server.nodes.keys().filter(|node| parent(node) == PATH);
-        let names: Vec<String> = below
+        let children = self
+            .server
+            .nodes
+            .keys()
+            .filter(|node| parent_path(node) == PATH);
+        let names: Vec<String> = children
             .map(|node| node[PATH.len() + 1..].to_owned())
             .collect();
-        super::layout::instances(&names, SERVICE)
+        super::layout::select_instances(&names, SERVICE)
     }
 
-    fn count(&self, wanted: impl Fn(&RegistryEvent) -> bool) -> usize {
+    fn count_events(&self, wanted: impl Fn(&RegistryEvent) -> bool) -> usize {
         self.events.iter().filter(|event| wanted(event)).count()
     }
 }
 
 #[test]
-fn what_is_published_is_listed() {
-    let mut world = World::new();
-    assert_eq!(providers("/r", SERVICE), PATH);
-    world.subscribe();
-    world.publish(1);
-    world.connect();
+fn published_provider_is_listed_until_it_is_unregistered() {
+    let mut harness = Harness::new();
+    assert_eq!(providers_path("/r", SERVICE), PATH);
+    harness.subscribe();
+    harness.publish(1);
+    harness.connect();
     // The first list was empty, but it was not applied immediately.
-    assert_eq!(world.shown, [data(1)]);
-    assert_eq!(world.owner(1), Some(world.server.session));
-    assert_eq!(world.server.nodes["/r/sofa-rpc"], 0);
-    world.server.provider(2);
-    world.pump();
-    assert_eq!(world.shown, [data(1), data(2)]);
+    assert_eq!(harness.shown, [provider_entry(1)]);
+    assert_eq!(harness.owner(1), Some(harness.server.session));
+    assert_eq!(harness.server.nodes["/r/sofa-rpc"], 0);
+    harness.server.add_provider(2);
+    harness.pump();
+    assert_eq!(harness.shown, [provider_entry(1), provider_entry(2)]);
 
-    let id = id("1");
-    world.state.unregister(&id, world.now);
-    world.pump();
-    assert_eq!(world.ended, [(id, true)]);
-    assert_eq!(world.shown, [data(2)]);
-    assert_eq!(world.state.publishers(), 0);
+    let id = regist_id("1");
+    harness.state.unregister(&id, harness.now);
+    harness.pump();
+    assert_eq!(harness.ended, [(id, true)]);
+    assert_eq!(harness.shown, [provider_entry(2)]);
+    assert_eq!(harness.state.publisher_count(), 0);
 }
 
 #[test]
-fn the_last_provider_may_go_and_the_first_may_come() {
-    let mut world = World::new();
-    world.subscribe();
-    world.connect();
-    world.pass(Duration::from_secs(2));
+fn list_follows_the_first_and_the_last_provider() {
+    let mut harness = Harness::new();
+    harness.subscribe();
+    harness.connect();
+    harness.advance_time(Duration::from_secs(2));
     let emptied =
         |event: &RegistryEvent| matches!(event, RegistryEvent::ListChanged { instances: 0, .. });
-    assert_eq!(world.count(emptied), 1, "consumers receive the empty list");
-    world.server.provider(1);
-    world.pump();
-    assert_eq!(world.shown, [data(1)]);
-    let _ = world
+    assert_eq!(
+        harness.count_events(emptied),
+        1,
+        "consumers receive the empty list"
+    );
+    harness.server.add_provider(1);
+    harness.pump();
+    assert_eq!(harness.shown, [provider_entry(1)]);
+    let _ = harness
         .server
-        .delete(&format!("{PATH}/{}", node_name(&data(1))));
-    world.pump();
-    assert_eq!(world.count(emptied), 2);
+        .delete(&format!("{PATH}/{}", node_name(&provider_entry(1))));
+    harness.pump();
+    assert_eq!(harness.count_events(emptied), 2);
 }
 
 #[test]
-fn a_session_goes_on_and_what_happened_meanwhile_is_seen() {
-    let mut world = World::new();
-    world.subscribe();
-    world.publish(1);
-    world.connect();
-    let session = world.server.session;
-    world.cut();
-    world.server.provider(2);
-    assert_eq!(world.shown, [data(1)], "the list stays");
-    world.now += Duration::from_secs(3);
-    world.connect();
-    assert_eq!(world.shown, [data(1), data(2)]);
+fn resumed_session_sees_missed_changes() {
+    let mut harness = Harness::new();
+    harness.subscribe();
+    harness.publish(1);
+    harness.connect();
+    let session = harness.server.session;
+    harness.drop_connection();
+    harness.server.add_provider(2);
+    assert_eq!(harness.shown, [provider_entry(1)], "the list stays");
+    harness.now += Duration::from_secs(3);
+    harness.connect();
+    assert_eq!(harness.shown, [provider_entry(1), provider_entry(2)]);
     assert_eq!(
-        (world.server.session, world.owner(1)),
+        (harness.server.session, harness.owner(1)),
         (session, Some(session))
     );
     // The watch has also been restored.
-    world.server.provider(3);
-    world.pump();
-    assert_eq!(world.shown.len(), 3);
+    harness.server.add_provider(3);
+    harness.pump();
+    assert_eq!(harness.shown.len(), 3);
 }
 
 #[test]
-fn a_session_that_expired_is_followed_by_another() {
-    let mut world = World::new();
-    world.subscribe();
-    world.publish(1);
-    world.connect();
-    let before = world.server.session;
-    world.server.expire();
-    world.cut();
-    assert_eq!(world.owner(1), None);
-    world.pass(Duration::from_secs(2));
-    assert_ne!(world.server.session, before);
-    assert_eq!(world.owner(1), Some(world.server.session));
+fn expired_session_is_replaced_and_nodes_are_recreated() {
+    let mut harness = Harness::new();
+    harness.subscribe();
+    harness.publish(1);
+    harness.connect();
+    let before = harness.server.session;
+    harness.server.expire();
+    harness.drop_connection();
+    assert_eq!(harness.owner(1), None);
+    harness.advance_time(Duration::from_secs(2));
+    assert_ne!(harness.server.session, before);
+    assert_eq!(harness.owner(1), Some(harness.server.session));
     assert_eq!(
-        world.count(|event| *event == RegistryEvent::SessionExpired),
+        harness.count_events(|event| *event == RegistryEvent::SessionExpired),
         1
     );
-    assert_eq!(world.shown, [data(1)]);
+    assert_eq!(harness.shown, [provider_entry(1)]);
 }
 
 #[test]
-fn a_node_of_an_earlier_session_is_made_anew() {
-    let mut world = World::new();
-    world.server.provider(1);
-    assert_eq!(world.owner(1), Some(-1));
-    world.publish(1);
-    world.connect();
-    assert_eq!(world.owner(1), Some(world.server.session));
+fn node_of_an_earlier_session_is_recreated() {
+    let mut harness = Harness::new();
+    harness.server.add_provider(1);
+    assert_eq!(harness.owner(1), Some(-1));
+    harness.publish(1);
+    harness.connect();
+    assert_eq!(harness.owner(1), Some(harness.server.session));
 }
 
 #[test]
-fn a_server_that_lost_everything_is_believed_once_the_session_is_over() {
-    let mut world = World::new();
+fn wiped_server_is_accepted_after_the_session_expires() {
+    let mut harness = Harness::new();
     for port in 2..9 {
-        world.server.provider(port);
+        harness.server.add_provider(port);
     }
-    world.subscribe();
-    world.publish(1);
-    world.connect();
-    assert_eq!(world.shown.len(), 8);
-    world.server.wipe();
-    world.cut();
-    world.pass(TIMEOUT);
+    harness.subscribe();
+    harness.publish(1);
+    harness.connect();
+    assert_eq!(harness.shown.len(), 8);
+    harness.server.wipe();
+    harness.drop_connection();
+    harness.advance_time(TIMEOUT);
     assert!(
-        !world.state.is_open(),
+        !harness.state.is_open(),
         "it refuses who has seen more than it has"
     );
-    world.pass(TIMEOUT);
-    assert_eq!(world.owner(1), Some(world.server.session));
+    harness.advance_time(TIMEOUT);
+    assert_eq!(harness.owner(1), Some(harness.server.session));
     assert_eq!(
-        world.shown.len(),
+        harness.shown.len(),
         8,
         "the other providers may still be registering"
     );
-    world.pass(GuardRule::default().hold);
-    assert_eq!(world.shown, [data(1)]);
+    harness.advance_time(GuardRule::default().hold);
+    assert_eq!(harness.shown, [provider_entry(1)]);
 }
 
 #[test]
-fn pings_keep_a_session_and_silence_ends_a_connection() {
-    let mut world = World::new();
-    world.connect();
-    world.requests.clear();
-    world.pass(Duration::from_secs(60));
-    let pings = world.requests.iter();
-    let pings = pings.filter(|one| **one == Packet::Request(Request::PING_XID, Request::Ping));
-    assert_eq!((pings.count(), world.connected), (30, true));
+fn pings_keep_the_session_and_an_unresponsive_server_times_out() {
+    let mut harness = Harness::new();
+    harness.connect();
+    harness.requests.clear();
+    harness.advance_time(Duration::from_secs(60));
+    let pings = harness.requests.iter();
+    let pings =
+        pings.filter(|packet| **packet == Packet::Request(Request::PING_XID, Request::Ping));
+    assert_eq!((pings.count(), harness.connected), (30, true));
     let silence = TIMEOUT * 2 / 3;
-    world.now += silence;
-    assert_eq!(world.state.advance(world.now), Err(Broken::Silent(silence)));
+    harness.now += silence;
+    assert_eq!(
+        harness.state.advance(harness.now),
+        Err(ConnectionError::Silent(silence))
+    );
     // The handshake also has a timeout.
-    let mut world = World::new();
-    world.state.opened(world.now);
-    world.state.packets();
-    let wait_max = world.state.next_deadline().unwrap();
-    assert_eq!(wait_max - world.now, Duration::from_secs(6));
-    assert!(world.state.advance(wait_max).is_err());
+    let mut harness = Harness::new();
+    harness.state.on_opened(harness.now);
+    harness.state.take_packets();
+    let wait_max = harness.state.next_deadline().unwrap();
+    assert_eq!(wait_max - harness.now, Duration::from_secs(6));
+    assert!(harness.state.advance(wait_max).is_err());
 }
 
 #[test]
-fn what_ends_without_a_connection_is_taken_back_later() {
-    let mut world = World::new();
-    world.publish(1);
-    world.connect();
-    world.cut();
-    world.state.unregister(&id("1"), world.now);
-    world.pump();
-    assert_eq!(world.ended, [(id("1"), false)]);
-    world.connect();
-    assert_eq!(world.owner(1), None);
-    assert_eq!(world.ended.last(), Some(&(id("1"), true)));
+fn deregistration_while_disconnected_completes_after_reconnect() {
+    let mut harness = Harness::new();
+    harness.publish(1);
+    harness.connect();
+    harness.drop_connection();
+    harness.state.unregister(&regist_id("1"), harness.now);
+    harness.pump();
+    assert_eq!(harness.ended, [(regist_id("1"), false)]);
+    harness.connect();
+    assert_eq!(harness.owner(1), None);
+    assert_eq!(harness.ended.last(), Some(&(regist_id("1"), true)));
 }
 
 #[test]
-fn answers_that_belong_to_nothing_end_the_connection() {
-    let mut world = World::new();
-    world.connect();
+fn unexpected_responses_close_the_connection() {
+    let mut harness = Harness::new();
+    harness.connect();
     let mut packet = Vec::new();
     let header = ReplyHeader {
         xid: 99,
@@ -508,18 +522,21 @@ fn answers_that_belong_to_nothing_end_the_connection() {
     };
     Response::Done.write(&header, &mut packet);
     assert_eq!(
-        world.state.received(&packet, world.now),
-        Err(Broken::OutOfOrder {
+        harness.state.on_packet(&packet, harness.now),
+        Err(ConnectionError::OutOfOrder {
             came: 99,
             awaited: None
         })
     );
-    let error = world.state.received(&[1, 2, 3], world.now).unwrap_err();
+    let error = harness
+        .state
+        .on_packet(&[1, 2, 3], harness.now)
+        .unwrap_err();
     assert!(error.to_string().contains("at byte 0"), "{error}");
 }
 
 #[derive(Clone, Debug)]
-enum Happening {
+enum Fault {
     /// Closes the connection after this many packets.
     Cut(usize),
     Expire,
@@ -531,16 +548,16 @@ enum Happening {
     Passes(u64),
 }
 
-fn happening() -> impl Strategy<Value = Happening> {
+fn any_fault() -> impl Strategy<Value = Fault> {
     prop_oneof![
-        4 => (0..9_usize).prop_map(Happening::Cut),
-        1 => Just(Happening::Expire),
-        1 => Just(Happening::Wipe),
-        2 => (50..60_u16).prop_map(Happening::Comes),
-        2 => (50..60_u16).prop_map(Happening::Goes),
-        2 => Just(Happening::Publish),
-        1 => (1..9_u16).prop_map(Happening::Unpublish),
-        4 => (0..9_000_u64).prop_map(Happening::Passes),
+        4 => (0..9_usize).prop_map(Fault::Cut),
+        1 => Just(Fault::Expire),
+        1 => Just(Fault::Wipe),
+        2 => (50..60_u16).prop_map(Fault::Comes),
+        2 => (50..60_u16).prop_map(Fault::Goes),
+        2 => Just(Fault::Publish),
+        1 => (1..9_u16).prop_map(Fault::Unpublish),
+        4 => (0..9_000_u64).prop_map(Fault::Passes),
     ]
 }
 
@@ -548,123 +565,130 @@ proptest! {
     /// After any sequence of faults has settled, the live session holds exactly the active
     /// publications, and the provider list matches the server.
     #[test]
-    fn in_the_end_all_is_there(happenings in proptest::collection::vec(happening(), 0..40)) {
-        let mut world = World::new();
+    fn state_converges_after_any_fault_sequence(happenings in proptest::collection::vec(any_fault(), 0..40)) {
+        let mut world = Harness::new();
         world.subscribe();
         let mut published = BTreeSet::new();
         let mut next = 1;
         for happening in happenings {
             match happening {
-                Happening::Cut(after) => {
+                Fault::Cut(after) => {
                     world.pump_some(after);
-                    world.cut();
+                    world.drop_connection();
                 }
-                Happening::Expire => {
+                Fault::Expire => {
                     world.server.expire();
-                    world.cut();
+                    world.drop_connection();
                 }
-                Happening::Wipe => {
+                Fault::Wipe => {
                     world.server.wipe();
-                    world.cut();
+                    world.drop_connection();
                 }
-                Happening::Comes(port) => world.server.provider(port),
-                Happening::Goes(port) => {
-                    let _ = world.server.delete(&format!("{PATH}/{}", node_name(&data(port))));
+                Fault::Comes(port) => world.server.add_provider(port),
+                Fault::Goes(port) => {
+                    let _ = world.server.delete(&format!("{PATH}/{}", node_name(&provider_entry(port))));
                 }
-                Happening::Publish => {
+                Fault::Publish => {
                     world.publish(next);
                     published.insert(next);
                     next += 1;
                 }
-                Happening::Unpublish(port) => {
+                Fault::Unpublish(port) => {
                     if published.remove(&port) {
-                        world.state.unregister(&id(&port.to_string()), world.now);
+                        world.state.unregister(&regist_id(&port.to_string()), world.now);
                     }
                 }
-                Happening::Passes(ms) => world.pass(Duration::from_millis(ms)),
+                Fault::Passes(ms) => world.advance_time(Duration::from_millis(ms)),
             }
         }
         // The client learns of an expired session when it reconnects.
-        world.cut();
-        world.pass(Duration::from_secs(90));
+        world.drop_connection();
+        world.advance_time(Duration::from_secs(90));
         for port in 1..next {
             let owner = published.contains(&port).then_some(world.server.session);
             prop_assert_eq!(world.owner(port), owner, "{}", port);
         }
         prop_assert_eq!(&world.shown, &world.listed());
-        prop_assert_eq!(world.state.publishers(), published.len());
+        prop_assert_eq!(world.state.publisher_count(), published.len());
     }
 
     #[test]
-    fn any_packet_is_taken_or_refused(packets: Vec<Vec<u8>>, greeted: bool) {
-        let mut world = World::new();
+    fn arbitrary_packets_cause_no_panic(packets: Vec<Vec<u8>>, greeted: bool) {
+        let mut world = Harness::new();
         world.subscribe();
         world.publish(1);
-        world.state.opened(world.now);
+        world.state.on_opened(world.now);
         if greeted {
             world.connect();
         }
         for packet in packets {
-            let _ = world.state.received(&packet, world.now);
+            let _ = world.state.on_packet(&packet, world.now);
             let _ = world.state.advance(world.now);
         }
     }
 }
 
 /// Serves one connection until `cut` changes.
-async fn serve(server: &mut Server, stream: TcpStream, mut cut: watch::Receiver<u32>) {
-    server.cut();
+async fn serve_connection(
+    server: &mut ModelServer,
+    stream: TcpStream,
+    mut cut: watch::Receiver<u32>,
+) {
+    server.drop_connection();
     let mut connection = Connection::new(stream.peer_addr().unwrap(), stream);
     cut.mark_unchanged();
     let mut greeted = false;
     loop {
         let moved = tokio::select! {
-            moved = connection.moved() => moved,
+            moved = connection.flush_and_read() => moved,
             _ = cut.changed() => return,
         };
         if moved.is_err() {
             return;
         }
-        let taken = connection.packets(|packet| {
+        let handled = connection.drain_packets(|packet| {
             if std::mem::replace(&mut greeted, true) {
                 let (xid, request) = Request::decode(packet).unwrap();
-                server.answer(xid, &request);
+                server.handle_request(xid, &request);
             } else {
-                assert!(server.greet(&ConnectRequest::decode(packet).unwrap()));
+                assert!(server.handle_handshake(&ConnectRequest::decode(packet).unwrap()));
             }
             Ok(())
         });
-        taken.unwrap();
+        handled.unwrap();
         for packet in server.sent.drain(..) {
-            write_packet(connection.unsent(), |out| out.extend(&packet));
+            write_packet(connection.write_buffer(), |out| out.extend(&packet));
         }
     }
 }
 
 #[tokio::test]
-async fn over_sockets_a_list_is_told_and_outlives_connections() {
+async fn list_is_delivered_over_sockets_and_survives_reconnects() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let place: ZooKeeper = format!("zookeeper://{}/r", listener.local_addr().unwrap())
+    let ensemble: ZooKeeper = format!("zookeeper://{}/r", listener.local_addr().unwrap())
         .parse()
         .unwrap();
     let (cut, cuts) = watch::channel(0);
     tokio::spawn(async move {
-        let mut server = Server::default();
-        server.provider(2);
+        let mut server = ModelServer::default();
+        server.add_provider(2);
         while let Ok((stream, _)) = listener.accept().await {
-            serve(&mut server, stream, cuts.clone()).await;
-            server.provider(3);
+            serve_connection(&mut server, stream, cuts.clone()).await;
+            server.add_provider(3);
         }
     });
-    let client = RegistryClient::start(RegistryOptions::new(Servers::ZooKeeper(place))).unwrap();
+    let client = RegistryClient::start(RegistryOptions::new(Servers::ZooKeeper(ensemble))).unwrap();
     let listed = async |wanted: &[u16]| {
         let mut list = client.subscribe(SERVICE);
-        let has = |providers: &Arc<[Provider]>| {
-            let mut ports: Vec<u16> = providers.iter().map(|one| one.addr.port()).collect();
+        let has_wanted_ports = |providers: &Arc<[Provider]>| {
+            let mut ports: Vec<u16> = providers
+                .iter()
+                .map(|provider| provider.addr.port())
+                .collect();
             ports.sort_unstable();
             ports == wanted
         };
-        let wait = timeout(Duration::from_secs(20), list.wait_for(has)).await;
+        let wait = timeout(Duration::from_secs(20), list.wait_for(has_wanted_ports)).await;
         drop(wait.unwrap().unwrap());
     };
     let addr = "127.0.0.1:1".parse().unwrap();

@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
 use diwan_admin::config::ConfigItem;
-use diwan_terminal::{Cell as _, line_diff, print_text, read_text};
+use diwan_terminal::{TableCell as _, line_diff, print_text, read_text};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{namespace_items, path, qualify};
+use super::{namespace_items, path, qualify_name};
 use crate::Result;
 use crate::api::Api;
 
@@ -40,7 +40,7 @@ pub(super) struct Diff {
 
 /// Two versions of a configuration, one of which may be missing.
 #[derive(Serialize)]
-struct Pair {
+struct ContentPair {
     name: String,
     old: Option<String>,
     new: Option<String>,
@@ -52,19 +52,20 @@ impl Diff {
         let pairs = match (&self.name, &*self.namespaces, &*self.files) {
             (Some(name), ..) => {
                 let item = api
-                    .get(&path(&qualify(name, self.namespace.as_deref())?))
+                    .get(&path(&qualify_name(name, self.namespace.as_deref())?))
                     .fetch()?;
-                vec![self.two_releases(name, &item)?]
+                vec![self.compare_releases(name, &item)?]
             }
-            (_, [one, other], _) => two_namespaces(api, one, other)?,
-            (.., [one, other]) => vec![Pair {
-                name: format!("{} {}", one.display(), other.display()),
-                old: Some(read_text(one)?),
-                new: Some(read_text(other)?),
+            (_, [first, second], _) => compare_namespaces(api, first, second)?,
+            (.., [first, second]) => vec![ContentPair {
+                name: format!("{} {}", first.display(), second.display()),
+                old: Some(read_text(first)?),
+                new: Some(read_text(second)?),
             }],
             _ => return Err("give a configuration, --namespaces or --files".into()),
         };
-        let differing: Vec<&Pair> = pairs.iter().filter(|pair| pair.old != pair.new).collect();
+        let differing: Vec<&ContentPair> =
+            pairs.iter().filter(|pair| pair.old != pair.new).collect();
         if api.node.json {
             println!("{:#}", json!({ "differences": differing }));
         } else {
@@ -79,7 +80,7 @@ impl Diff {
         Ok(crate::exit_code(differing.is_empty()))
     }
 
-    fn two_releases(&self, name: &str, item: &ConfigItem) -> Result<Pair> {
+    fn compare_releases(&self, name: &str, item: &ConfigItem) -> Result<ContentPair> {
         let content = |number: u64| match item.releases().get(&number) {
             Some(release) => Ok(release.content.cell()),
             None => Err(format!(
@@ -87,7 +88,7 @@ impl Diff {
             )),
         };
         let to = self.to.or(item.live.as_ref().map(|live| live.number));
-        Ok(Pair {
+        Ok(ContentPair {
             name: name.to_owned(),
             old: self.from.map(content).transpose()?,
             new: to.map(content).transpose()?,
@@ -96,27 +97,28 @@ impl Diff {
 }
 
 /// Returns the items whose live content differs between two namespaces.
-fn two_namespaces(api: Api<'_>, one: &str, other: &str) -> Result<Vec<Pair>> {
+fn compare_namespaces(api: Api<'_>, first: &str, second: &str) -> Result<Vec<ContentPair>> {
     let md5s = |namespace| -> Result<BTreeMap<String, String>> {
         let items = namespace_items(api, namespace)?
             .into_iter()
-            .filter(|it| it.group != diwan_config::api::NAMESPACES_GROUP);
-        let md5 = |it: ConfigItem| Some((format!("{}/{}", it.group, it.data_id), it.live?.md5));
+            .filter(|item| item.group != diwan_config::api::NAMESPACES_GROUP);
+        let md5 =
+            |item: ConfigItem| Some((format!("{}/{}", item.group, item.data_id), item.live?.md5));
         Ok(items.filter_map(md5).collect())
     };
-    let (old, new, mut pairs) = (md5s(one)?, md5s(other)?, Vec::new());
+    let (old, new, mut pairs) = (md5s(first)?, md5s(second)?, Vec::new());
     for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
         let content = |namespace| {
             let request = api.get(&path(&format!("{namespace}/{name}")));
             request
                 .fetch()
-                .map(|it: ConfigItem| it.into_content().cell())
+                .map(|item: ConfigItem| item.into_content().cell())
         };
         if old.get(name) != new.get(name) {
-            pairs.push(Pair {
+            pairs.push(ContentPair {
                 name: name.clone(),
-                old: old.get(name).map(|_| content(one)).transpose()?,
-                new: new.get(name).map(|_| content(other)).transpose()?,
+                old: old.get(name).map(|_| content(first)).transpose()?,
+                new: new.get(name).map(|_| content(second)).transpose()?,
             });
         }
     }

@@ -14,14 +14,14 @@ use diwan_admin::config::{
     ReleaseMetadata, WatcherList, WatcherQuery,
 };
 use diwan_admin::{ListQuery, Revision};
-use diwan_admin_client::config::{action_path, item_path as path, qualify};
+use diwan_admin_client::config::{action_path, item_path as path, qualify_name};
 use diwan_terminal::time::format_age;
-use diwan_terminal::{Cell as _, columns, read_exact_text};
+use diwan_terminal::{TableCell as _, columns, read_exact_text};
 use serde_json::json;
 
-use super::{Result, Run};
+use super::{Result, RunCommand};
 use crate::api::{Api, Request};
-use crate::options::{Filter, Node, default, help};
+use crate::options::{Filter, Node, with_default, with_help};
 
 #[derive(Args)]
 pub(super) struct Config {
@@ -61,7 +61,7 @@ enum Command {
     Rollback {
         #[command(flatten)]
         name: Name,
-        /// Release number, as `history` lists it; the default is the previous release
+        /// Release number, as `format_history` lists it; the default is the previous release
         #[arg(long, value_name = "RELEASE")]
         to: Option<u64>,
     },
@@ -81,7 +81,7 @@ enum Command {
     #[command(alias = "watchers")]
     #[command(mut_arg(
         "filter",
-        help("List only clients whose IP or application contains this")
+        with_help("List only clients whose IP or application contains this")
     ))]
     Listeners {
         #[command(flatten)]
@@ -188,23 +188,23 @@ impl Audience {
 }
 
 impl Name {
-    fn full(&self) -> Result<String> {
-        Ok(qualify(&self.name, self.namespace.as_deref())?)
+    fn qualified(&self) -> Result<String> {
+        Ok(qualify_name(&self.name, self.namespace.as_deref())?)
     }
 }
 
-impl Run for Config {
+impl RunCommand for Config {
     const ABOUT: &'static str =
         "Publish configurations, roll them out gradually, and roll them back";
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/config/v1");
-        let act = |name: &Name, action, body: ReleaseAction, done: &str| {
-            let name = name.full()?;
+        let run_action = |name: &Name, action, body: ReleaseAction, verb: &str| {
+            let name = name.qualified()?;
             let request = api.post(&action_path(&name, action)).json(&body);
-            request.print(|change| written(api, done, &name, change))
+            request.print(|change| describe_change(api, verb, &name, change))
         };
-        let of_gray = |gray: &Gray| ReleaseAction {
+        let gray_action = |gray: &Gray| ReleaseAction {
             gray: gray.gray.clone(),
             ..Default::default()
         };
@@ -215,26 +215,26 @@ impl Run for Config {
                 mut filter,
             } => {
                 filter.filter = text.or(filter.filter);
-                list(api, namespace.as_deref(), &filter).print(items)
+                list_request(api, namespace.as_deref(), &filter).print(format_items)
             }
             Command::Get(name) => api
-                .get(&path(&name.full()?))
+                .get(&path(&name.qualified()?))
                 .print(|item: ConfigItem| item.into_content().cell()),
             Command::Put(put) => put.run(api),
             Command::Delete(name) => {
-                let name = name.full()?;
+                let name = name.qualified()?;
                 api.delete(&path(&name))
-                    .print(|change| written(api, "Deleted", &name, change))
+                    .print(|change| describe_change(api, "Deleted", &name, change))
             }
-            Command::History(name) => api.get(&path(&name.full()?)).print(history),
+            Command::History(name) => api.get(&path(&name.qualified()?)).print(format_history),
             Command::Diff(arguments) => return arguments.run(api),
             Command::Rollback { name, to } => {
                 let body = ReleaseAction {
                     number: to,
-                    author: author(),
+                    author: current_author(),
                     ..Default::default()
                 };
-                act(&name, "rollback", body, "Rolled back")
+                run_action(&name, "rollback", body, "Rolled back")
             }
             Command::Rollout {
                 gray,
@@ -243,30 +243,30 @@ impl Run for Config {
             } => {
                 let body = ReleaseAction {
                     audience: audience.parse()?,
-                    ..of_gray(&gray)
+                    ..gray_action(&gray)
                 };
                 if body.audience.is_some() == all {
                     return Err("give exactly one of --percent, --ips, --label and --all".into());
                 } else if all {
-                    act(&gray.name, "promote", body, "Promoted the gray release of")
+                    run_action(&gray.name, "promote", body, "Promoted the gray release of")
                 } else {
-                    act(&gray.name, "rollout", body, "Changed the audience of")
+                    run_action(&gray.name, "rollout", body, "Changed the audience of")
                 }
             }
-            Command::Halt(gray) => act(
+            Command::Halt(gray) => run_action(
                 &gray.name,
                 "halt",
-                of_gray(&gray),
+                gray_action(&gray),
                 "Stopped the gray release of",
             ),
             Command::Listeners { name, filter } => api
-                .get(&action_path(&name.full()?, "watchers"))
+                .get(&action_path(&name.qualified()?, "watchers"))
                 .query(&filter.query())
-                .print(listeners),
+                .print(format_listeners),
             Command::Watched { ip } => api
                 .get(&["listeners"])
                 .query(&ListenerQuery { ip })
-                .print(watched),
+                .print(format_watched_items),
             Command::Clone(arguments) => arguments.run(api),
             Command::Namespace(command) => command.run(api),
             Command::Import { archive, existing } => archive.import(api, existing),
@@ -280,15 +280,17 @@ impl Run for Config {
 
 impl Put {
     fn run(self, api: Api<'_>) -> Result {
-        let (name, audience) = (self.name.full()?, self.audience.parse()?);
+        let (name, audience) = (self.name.qualified()?, self.audience.parse()?);
         if self.dry_run {
             let audience = json!(audience.unwrap_or(config::Audience::Percent(100))).to_string();
             let request = api.get(&action_path(&name, "watchers"));
-            return request.query(&WatcherQuery { audience }).print(listeners);
+            return request
+                .query(&WatcherQuery { audience })
+                .print(format_listeners);
         }
         let [_, namespace, _, data_id] = path(&name);
         let extension = data_id.rsplit_once('.').map_or("text", |(_, last)| last);
-        let done = if audience.is_some() {
+        let verb = if audience.is_some() {
             "Published a gray release of"
         } else {
             "Published"
@@ -302,7 +304,7 @@ impl Put {
                     .r#type
                     .unwrap_or_else(|| extension.to_ascii_lowercase()),
                 description: self.description.unwrap_or_default(),
-                author: author(),
+                author: current_author(),
                 ..ReleaseMetadata::default()
             },
             expected_md5: self.expect,
@@ -316,7 +318,7 @@ impl Put {
         let is_new = namespace != "public" && others.fetch::<ConfigItemList>()?.items.is_empty();
         api.put(&path(&name))
             .json(&release)
-            .print(|change| written(api, done, &name, change))
+            .print(|change| describe_change(api, verb, &name, change))
             .map_err(|error| format!("publishing {}: {error}", self.file.display()))?;
         if is_new {
             eprintln!("note: this is the first configuration in namespace {namespace}");
@@ -325,13 +327,18 @@ impl Put {
     }
 }
 
-fn author() -> String {
+fn current_author() -> String {
     let name = std::env::var("USER").or_else(|_| std::env::var("LOGNAME"));
     name.unwrap_or_else(|_| format!("uid {}", rustix::process::getuid().as_raw()))
 }
 
 /// Describes a change, with the number of the release that it created.
-fn written(api: Api<'_>, done: &str, name: &str, Revision { revision }: Revision) -> String {
+fn describe_change(
+    api: Api<'_>,
+    verb: &str,
+    name: &str,
+    Revision { revision }: Revision,
+) -> String {
     // The change has succeeded, so a failed lookup only shortens the message.
     let item: ConfigItem = api.get(&path(name)).fetch().unwrap_or_default();
     match item
@@ -339,12 +346,12 @@ fn written(api: Api<'_>, done: &str, name: &str, Revision { revision }: Revision
         .values()
         .find(|release| release.revision == revision)
     {
-        Some(release) => format!("{done} {name}: release {}.\n", release.number),
-        None => format!("{done} {name}.\n"),
+        Some(release) => format!("{verb} {name}: release {}.\n", release.number),
+        None => format!("{verb} {name}.\n"),
     }
 }
 
-fn list<'a>(api: Api<'a>, namespace: Option<&str>, filter: &Filter) -> Request<'a> {
+fn list_request<'a>(api: Api<'a>, namespace: Option<&str>, filter: &Filter) -> Request<'a> {
     let Some(prefix) = namespace.map(|namespace| format!("{namespace}/")) else {
         return api.get(&["items"]).query(&filter.query());
     };
@@ -360,46 +367,50 @@ fn list<'a>(api: Api<'a>, namespace: Option<&str>, filter: &Filter) -> Request<'
 
 /// Lists all items of a namespace, without their content.
 fn namespace_items(api: Api<'_>, namespace: &str) -> Result<Vec<ConfigItem>> {
-    let all = Filter {
+    let no_filter = Filter {
         filter: None,
         limit: None,
     };
-    Ok(list(api, Some(namespace), &all)
+    Ok(list_request(api, Some(namespace), &no_filter)
         .fetch::<ConfigItemList>()?
         .items)
 }
 
-fn items(list: ConfigItemList) -> String {
+fn format_items(list: ConfigItemList) -> String {
     columns!(for (item, live) in list.items.iter().map(|item| (item, item.live.as_ref()));
-        "NAME" => item.name, "RELEASE" => live.map(|it| it.number),
-        "TYPE" => live.map(|it| &it.about.kind), "BYTES" => live.map(|it| it.bytes),
-        "MD5" => live.map(|it| &it.md5),
+        "NAME" => item.name, "RELEASE" => live.map(|release| release.number),
+        "TYPE" => live.map(|release| &release.about.kind), "BYTES" => live.map(|release| release.bytes),
+        "MD5" => live.map(|release| &release.md5),
         "GRAY" => Vec::from_iter(item.grays.keys().cloned()).join(" "))
 }
 
-fn history(item: ConfigItem) -> String {
+fn format_history(item: ConfigItem) -> String {
     let now_ms = diwan_clock::unix_ms();
-    columns!(for one in item.releases().into_values().rev();
-        "RELEASE" => one.number, "AGE" => format_age(now_ms.saturating_sub(one.at_ms)),
-        "TYPE" => one.about.kind, "BYTES" => one.bytes, "MD5" => one.md5,
-        "AUTHOR" => one.about.author, "DESCRIPTION" => one.about.description)
+    columns!(for release in item.releases().into_values().rev();
+        "RELEASE" => release.number, "AGE" => format_age(now_ms.saturating_sub(release.at_ms)),
+        "TYPE" => release.about.kind, "BYTES" => release.bytes, "MD5" => release.md5,
+        "AUTHOR" => release.about.author, "DESCRIPTION" => release.about.description)
 }
 
-fn watched(list: ListenedList) -> String {
-    columns!(for one in list.items;
-        "NAME" => one.name, "RELEASE" => one.release, "UP TO DATE" => one.is_current)
+fn format_watched_items(list: ListenedList) -> String {
+    columns!(for item in list.items;
+        "NAME" => item.name, "RELEASE" => item.release, "UP TO DATE" => item.is_current)
 }
 
 /// Formats the listeners, except those outside the audience of the query.
-fn listeners(list: WatcherList) -> String {
-    let mut text = columns!(for one in list.watchers.iter().filter(|it| it.gets_it != Some(false));
-        "NODE" => one.node, "CLIENT" => one.ip, "APPLICATION" => one.application,
-        "RELEASE" => one.release, "UP TO DATE" => one.is_current);
-    if list.watchers.iter().any(|it| it.application == "unknown") {
+fn format_listeners(list: WatcherList) -> String {
+    let mut text = columns!(for entry in list.watchers.iter().filter(|watcher| watcher.gets_it != Some(false));
+        "NODE" => entry.node, "CLIENT" => entry.ip, "APPLICATION" => entry.application,
+        "RELEASE" => entry.release, "UP TO DATE" => entry.is_current);
+    if list
+        .watchers
+        .iter()
+        .any(|watcher| watcher.application == "unknown")
+    {
         text += "A Java client reports its application only if it runs with -Dproject.name=NAME.\n";
     }
-    for one in list.silent {
-        let (node, error) = (one.node, one.error);
+    for entry in list.silent {
+        let (node, error) = (entry.node, entry.error);
         text += &format!("{node} did not respond, so its clients are not listed: {error}\n");
     }
     text

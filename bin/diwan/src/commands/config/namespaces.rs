@@ -5,8 +5,8 @@ use diwan_admin::namespaces::{
     CloneItem, CloneItems, ConflictPolicy, NamespaceList, PutNamespace, TransferQuery,
     TransferReport, TransferStatus,
 };
-use diwan_admin_client::config::{item_path, qualify};
-use diwan_terminal::{columns, plural};
+use diwan_admin_client::config::{item_path, qualify_name};
+use diwan_terminal::{columns, format_count};
 
 use super::transfer::Existing;
 use crate::Result;
@@ -42,9 +42,9 @@ impl NamespaceCommand {
                 api.get(&["namespaces"])
                     .query(&filter.query())
                     .print(|list: NamespaceList| {
-                        columns!(for one in list.namespaces;
-                    "ID" => one.id, "NAME" => one.name, "CONFIGURATIONS" => one.configs,
-                    "DESCRIPTION" => one.description)
+                        columns!(for entry in list.namespaces;
+                    "ID" => entry.id, "NAME" => entry.name, "CONFIGURATIONS" => entry.configs,
+                    "DESCRIPTION" => entry.description)
                     })
             }
             Self::Put {
@@ -59,11 +59,11 @@ impl NamespaceCommand {
                 };
                 api.put(&["namespaces", &id])
                     .json(&body)
-                    .confirm(format!("Saved namespace {id}."))
+                    .print_confirmation(format!("Saved namespace {id}."))
             }
             Self::Delete { id } => api
                 .delete(&["namespaces", &id])
-                .confirm(format!("Deleted namespace {id}.")),
+                .print_confirmation(format!("Deleted namespace {id}.")),
         }
     }
 }
@@ -89,7 +89,7 @@ impl CloneArguments {
         let mut items = Vec::new();
         for name in &self.names {
             let [_, namespace, group, data_id] =
-                item_path(&qualify(name, None)?).map(str::to_owned);
+                item_path(&qualify_name(name, None)?).map(str::to_owned);
             items.push(CloneItem {
                 namespace,
                 group,
@@ -111,7 +111,7 @@ impl CloneArguments {
             });
         let report = request
             .json(&CloneItems { items })
-            .print_and_return(|report| text(report, &self.to))?;
+            .print_and_return(|report| format_clone_report(report, &self.to))?;
         if report.aborted {
             return Err(
                 "the copy was aborted; for conflicts, use --existing skip or --existing overwrite"
@@ -122,18 +122,18 @@ impl CloneArguments {
     }
 }
 
-fn text(report: &TransferReport, namespace: &str) -> String {
+fn format_clone_report(report: &TransferReport, namespace: &str) -> String {
     let status = |status| match status {
         TransferStatus::New => "new",
         TransferStatus::Same => "same content",
         TransferStatus::Conflict => "conflict",
         TransferStatus::Invalid => "invalid",
     };
-    let table = columns!(for one in &report.entries;
-        "GROUP" => one.group, "DATA ID" => one.data_id, "STATUS" => status(one.status),
-        "COPIED" => one.written, "ERROR" => one.error);
+    let table = columns!(for entry in &report.entries;
+        "GROUP" => entry.group, "DATA ID" => entry.data_id, "STATUS" => status(entry.status),
+        "COPIED" => entry.written, "ERROR" => entry.error);
     format!(
         "{table}Copied {} to namespace {namespace}.\n",
-        plural(report.written, "configuration")
+        format_count(report.written, "configuration")
     )
 }

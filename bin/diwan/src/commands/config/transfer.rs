@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use diwan_admin::Revision;
 use diwan_config::api::{NAMESPACES_GROUP, export_format};
-use diwan_terminal::{plural, progress};
+use diwan_terminal::{format_count, progress};
 use serde_json::json;
 
 use super::{namespace_items, path};
@@ -34,18 +34,18 @@ pub(super) enum Existing {
 
 impl Archive {
     pub(super) fn import(&self, api: Api<'_>, policy: Existing) -> Result {
-        let (file, into) = (self.file.display(), &self.namespace);
+        let (file, namespace) = (self.file.display(), &self.namespace);
         let bytes = std::fs::read(&self.file).map_err(|error| format!("{file}: {error}"))?;
-        let export = export_format::read(&bytes, export_format::BYTES_MAX);
+        let export = export_format::read_export(&bytes, export_format::BYTES_MAX);
         let export = export.map_err(|error| format!("{file}: {error}"))?;
         for name in &export.skipped {
             eprintln!("note: skipped {name}, which is not a configuration");
         }
         // The node decides whether formats are checked. It validates the content before it compares
         // the MD5, and no content has this one, so nothing is published.
-        let rejected = export.rejected(into, |entry| {
-            let name = format!("{into}/{}/{}", entry.group, entry.data_id);
-            let probe = entry.request(Some("none"));
+        let rejected = export.describe_rejected_entries(namespace, |entry| {
+            let name = format!("{namespace}/{}/{}", entry.group, entry.data_id);
+            let probe = entry.publish_request(Some("none"));
             let result = api.put(&path(&name)).json(&probe).fetch::<Revision>();
             result.is_err_and(|error| error.to_string().contains("compare-and-set failed"))
         });
@@ -57,9 +57,20 @@ impl Archive {
             .into());
         }
         let mut entries = export.entries;
-        let name = |it: &export_format::Entry| format!("{into}/{}/{}", it.group, it.data_id);
-        let stored = BTreeSet::from_iter(namespace_items(api, into)?.into_iter().map(|it| it.name));
-        let existing = Vec::from_iter(entries.iter().map(name).filter(|it| stored.contains(it)));
+        let name = |item: &export_format::ExportEntry| {
+            format!("{namespace}/{}/{}", item.group, item.data_id)
+        };
+        let stored = BTreeSet::from_iter(
+            namespace_items(api, namespace)?
+                .into_iter()
+                .map(|item| item.name),
+        );
+        let existing = Vec::from_iter(
+            entries
+                .iter()
+                .map(name)
+                .filter(|item| stored.contains(item)),
+        );
         if policy == Existing::Abort && !existing.is_empty() {
             return Err(format!(
                 "nothing was imported, because these configurations already exist: {}; use \
@@ -70,19 +81,22 @@ impl Archive {
         }
         entries.retain(|entry| policy != Existing::Skip || !stored.contains(&name(entry)));
         let published = entries.len();
-        let bar = progress::items("Importing", published);
+        let bar = progress::start_item_bar("Importing", published);
         for (done, entry) in entries.into_iter().enumerate() {
-            let (name, release) = (name(&entry), entry.request(None));
+            let (name, release) = (name(&entry), entry.publish_request(None));
             let result = api.put(&path(&name)).json(&release).fetch::<Revision>();
-            result.map_err(|why| format!("{name}: {why} (imported {done} of {published})"))?;
+            result.map_err(|error| format!("{name}: {error} (imported {done} of {published})"))?;
             bar.inc(1);
         }
         drop(bar);
         api.node.print(
             &json!({ "published": published, "existing": existing }),
             || {
-                let (published, existing) = (plural(published, "configuration"), existing.len());
-                format!("Imported {published} into namespace {into}; {existing} already existed.\n")
+                let (published, existing) =
+                    (format_count(published, "configuration"), existing.len());
+                format!(
+                    "Imported {published} into namespace {namespace}; {existing} already existed.\n"
+                )
             },
         );
         Ok(())
@@ -93,13 +107,13 @@ impl Archive {
         let mut items = namespace_items(api, namespace)?;
         items.retain(|item| item.live.is_some() && item.group != NAMESPACES_GROUP);
         let written = items.len();
-        for item in progress::items("Exporting", written).wrap_iter(items.iter_mut()) {
+        for item in progress::start_item_bar("Exporting", written).wrap_iter(items.iter_mut()) {
             *item = api.get(&path(&item.name)).fetch()?;
         }
-        std::fs::write(&self.file, export_format::write(items)?)
+        std::fs::write(&self.file, export_format::write_export(items)?)
             .map_err(|error| format!("{file}: {error}"))?;
         api.node.print(&json!({ "written": written }), || {
-            let written = plural(written, "configuration");
+            let written = format_count(written, "configuration");
             format!("Exported {written} of namespace {namespace} to {file}.\n")
         });
         Ok(())

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use diwan_admin::users::{NewSecret, PutGrant, PutUser, UserList};
 use diwan_admin_client::config::{describe_grants as rights, grant_path as grant};
-use diwan_terminal::{columns, password};
+use diwan_terminal::{columns, read_password};
 
 use crate::Result;
 use crate::api::Api;
@@ -75,21 +75,21 @@ impl UserCommand {
                 columns!(for user in list.users; "USER" => user.name, "PERMISSIONS" => rights(&user))
             }),
             &Self::Put { ref name, superuser, allow_short_password } => {
-                let (password, admin) = (Some(password("password")?), superuser);
+                let (password, admin) = (Some(read_password("password")?), superuser);
                 let user = PutUser { password, admin, allow_short_password, ..PutUser::default() };
-                api.put(&["users", name]).json(&user).confirm(format!("Saved user {name}."))
+                api.put(&["users", name]).json(&user).print_confirmation(format!("Saved user {name}."))
             }
             Self::Delete { name } => {
-                api.delete(&["users", name]).confirm(format!("Deleted user {name}."))
+                api.delete(&["users", name]).print_confirmation(format!("Deleted user {name}."))
             }
             Self::Grant { name, resource, write } => {
                 let request = api.put(&grant(name, resource)?).json(&PutGrant { write: *write });
                 let access = if *write { "read and write" } else { "read" };
-                request.confirm(format!("Granted {name} {access} access to {resource}."))
+                request.print_confirmation(format!("Granted {name} {access} access to {resource}."))
             }
             Self::Revoke { name, resource } => {
                 let request = api.delete(&grant(name, resource)?);
-                request.confirm(format!("Revoked the access of {name} to {resource}."))
+                request.print_confirmation(format!("Revoked the access of {name} to {resource}."))
             }
         }
     }
@@ -107,7 +107,7 @@ impl KeyCommand {
             }
             Self::Delete { application } => {
                 let request = api.delete(&["access-keys", application]);
-                request.confirm(format!("Deleted the access key of {application}."))
+                request.print_confirmation(format!("Deleted the access key of {application}."))
             }
         }
     }

@@ -72,17 +72,27 @@ enum Action {
 
 type Error = Box<dyn std::error::Error>;
 
-impl super::Run for Db {
+impl super::RunCommand for Db {
     const ABOUT: &'static str = "Run the MySQL proxy with a ShardingSphere configuration";
 
     fn run(self) -> Result<ExitCode, Error> {
-        run(&self)
+        run_command(&self)
     }
 }
 
-fn load(path: &Path, pools: bool) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>> {
-    let (settings, problems) = diwan_db::load(path)?;
-    Ok((if pools { settings.pooled() } else { settings }, problems))
+fn load_settings(
+    path: &Path,
+    is_pooled: bool,
+) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>> {
+    let (settings, problems) = diwan_db::load_settings(path)?;
+    Ok((
+        if is_pooled {
+            settings.pooled()
+        } else {
+            settings
+        },
+        problems,
+    ))
 }
 
 /// Prints the logical databases that each user may use.
@@ -99,13 +109,13 @@ fn print_users(settings: &Settings) {
     }
 }
 
-fn run(arguments: &Db) -> Result<ExitCode, Error> {
+fn run_command(arguments: &Db) -> Result<ExitCode, Error> {
     let path = match (&arguments.action, &arguments.config) {
-        (Some(Action::Tx(arguments)), _) => return tx::run(arguments),
+        (Some(Action::Tx(arguments)), _) => return tx::run_tx_command(arguments),
         (Some(Action::Check { config }), _) | (None, Some(config)) => config,
         (None, None) => return Err("--config FILE is required".into()),
     };
-    let (settings, problems) = match load(path, arguments.pool) {
+    let (settings, problems) = match load_settings(path, arguments.pool) {
         Ok(loaded) => loaded,
         Err(problems) => {
             problems.iter().for_each(|problem| eprintln!("{problem}"));
@@ -126,7 +136,7 @@ fn run(arguments: &Db) -> Result<ExitCode, Error> {
         return Ok(ExitCode::from(u8::from(has_warnings)));
     }
     let runtime = tokio::runtime::Runtime::new()?;
-    let served = runtime.block_on(serve(arguments, settings));
+    let served = runtime.block_on(serve_proxy(arguments, settings));
     // The drain timeout has passed, so the remaining clients are disconnected.
     runtime.shutdown_background();
     served?;
@@ -134,9 +144,9 @@ fn run(arguments: &Db) -> Result<ExitCode, Error> {
 }
 
 /// Reloads the configuration on SIGHUP.
-async fn reload(proxy: Proxy, config: PathBuf, pools: bool, mut hangup: Signal) {
+async fn reload_on_hangup(proxy: Proxy, config: PathBuf, is_pooled: bool, mut hangup: Signal) {
     while hangup.recv().await.is_some() {
-        let loaded = load(&config, pools);
+        let loaded = load_settings(&config, is_pooled);
         let (Ok((_, problems)) | Err(problems)) = &loaded;
         problems.iter().for_each(|problem| eprintln!("{problem}"));
         let Ok((settings, _)) = loaded else {
@@ -152,14 +162,14 @@ async fn reload(proxy: Proxy, config: PathBuf, pools: bool, mut hangup: Signal) 
     }
 }
 
-async fn serve(arguments: &Db, settings: Settings) -> Result<(), Error> {
-    let named = |addr: SocketAddr| move |error: std::io::Error| format!("{addr}: {error}");
+async fn serve_proxy(arguments: &Db, settings: Settings) -> Result<(), Error> {
+    let with_address = |addr: SocketAddr| move |error: std::io::Error| format!("{addr}: {error}");
     let listener = diwan_net::listen(arguments.listen, false).and_then(TcpListener::from_std);
-    let listener = listener.map_err(named(arguments.listen))?;
+    let listener = listener.map_err(with_address(arguments.listen))?;
     let databases: Vec<String> = settings
         .sources
         .iter()
-        .map(|it| it.address.clone())
+        .map(|source| source.address.clone())
         .collect();
     let tls = match (&arguments.tls_cert, &arguments.tls_key) {
         (Some(certificate), Some(key)) => Some(ServerTls::from_files(certificate, key, None)?),
@@ -168,9 +178,9 @@ async fn serve(arguments: &Db, settings: Settings) -> Result<(), Error> {
     let mut terminate = signal(SignalKind::terminate())?;
     let logs = async {
         Ok::<_, Error>(match (&arguments.log, &arguments.cluster[..]) {
-            (Some(address), _) => Some(shared_logs::engine(address).await?),
+            (Some(address), _) => Some(shared_logs::connect_external_store(address).await?),
             (None, []) => None,
-            (None, nodes) => Some(shared_logs::nodes(
+            (None, nodes) => Some(shared_logs::connect_cluster(
                 nodes,
                 arguments.cluster_config.as_deref(),
             )?),
@@ -194,12 +204,14 @@ async fn serve(arguments: &Db, settings: Settings) -> Result<(), Error> {
         _ = tokio::signal::ctrl_c() => return Ok(()),
     };
     if let Some(admin) = arguments.admin {
-        let listener = TcpListener::bind(admin).await.map_err(named(admin))?;
+        let listener = TcpListener::bind(admin)
+            .await
+            .map_err(with_address(admin))?;
         let router = diwan_db::admin::router(proxy.clone());
         tokio::spawn(diwan_http::server::serve(listener, router));
     }
     if let Some(config) = arguments.config.clone() {
-        tokio::spawn(reload(
+        tokio::spawn(reload_on_hangup(
             proxy.clone(),
             config,
             arguments.pool,
@@ -213,16 +225,19 @@ async fn serve(arguments: &Db, settings: Settings) -> Result<(), Error> {
     );
     tokio::select! {
         () = proxy.serve(&listener) => {}
-        why = proxy.failed() => {
-            return Err(format!("the decision log has failed: {why}; restart the proxy to recover its transactions").into());
+        reason = proxy.wait_for_log_failure() => {
+            return Err(format!("the decision log has failed: {reason}; restart the proxy to recover its transactions").into());
         }
         _ = terminate.recv() => {}
         _ = tokio::signal::ctrl_c() => {}
     }
     drop(listener);
-    let left = proxy.drain(Duration::from_secs(10)).await;
-    if left > 0 {
-        tracing::warn!(clients = left, "stopped while clients were still connected");
+    let remaining_clients = proxy.drain(Duration::from_secs(10)).await;
+    if remaining_clients > 0 {
+        tracing::warn!(
+            clients = remaining_clients,
+            "stopped while clients were still connected"
+        );
     }
     Ok(())
 }

@@ -26,31 +26,31 @@ pub(super) enum ConnectError {
 }
 
 /// Timeout of a request to the store, after which the request is retried.
-const TIMEOUT: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Connects to etcd or PostgreSQL, and retries until it responds.
-pub(super) async fn engine(address: &Address) -> Result<SharedLogs, ConnectError> {
+pub(super) async fn connect_external_store(address: &Address) -> Result<SharedLogs, ConnectError> {
     loop {
-        match Client::connect(address, TIMEOUT).await {
-            Ok(client) => return Ok(SharedLogs::new(Engine(client))),
+        match Client::connect(address, REQUEST_TIMEOUT).await {
+            Ok(client) => return Ok(SharedLogs::new(ExternalLogStore(client))),
             Err(Failure::Unknown(why)) => {
                 tracing::warn!(engine = %address, why, "the external log store is not responding; retrying");
-                sleep(PAUSE).await;
+                sleep(RETRY_INTERVAL).await;
             }
             Err(failure) => return Err(ConnectError::Store(address.to_string(), failure)),
         }
     }
 }
 
-struct Engine(Client);
+struct ExternalLogStore(Client);
 
-impl LogStore for Engine {
+impl LogStore for ExternalLogStore {
     fn open<'a>(&'a self, log: &'a str) -> LogFuture<'a, ()> {
         Box::pin(self.0.open(log))
     }
 
-    fn has<'a>(&'a self, log: &'a str) -> LogFuture<'a, bool> {
+    fn exists<'a>(&'a self, log: &'a str) -> LogFuture<'a, bool> {
         Box::pin(self.0.has(log))
     }
 
@@ -63,43 +63,43 @@ impl LogStore for Engine {
 ///
 /// `configuration` is a node's settings file, which supplies the cluster token and the TLS
 /// settings.
-pub(super) fn nodes(
+pub(super) fn connect_cluster(
     nodes: &[PeerId],
     configuration: Option<&Path>,
 ) -> Result<SharedLogs, ConnectError> {
     let security = configuration.map(diwan_node::security).transpose();
     let security = security?.unwrap_or_default();
-    let client = CliClient::new(TIMEOUT, security.token, security.tls.as_ref())?;
-    Ok(SharedLogs::new(Nodes {
+    let client = CliClient::new(REQUEST_TIMEOUT, security.token, security.tls.as_ref())?;
+    Ok(SharedLogs::new(ClusterLogStore {
         nodes: nodes.to_vec(),
         current: AtomicUsize::new(0),
         client: Mutex::new(client),
     }))
 }
 
-struct Nodes {
+struct ClusterLogStore {
     nodes: Vec<PeerId>,
     /// Index of the node that receives requests. It advances after a failure.
     current: AtomicUsize,
     client: Mutex<CliClient>,
 }
 
-impl Nodes {
-    async fn ask(&self, log: &str, request: &LogRequest) -> Result<LogReply, Failure> {
+impl ClusterLogStore {
+    async fn send_request(&self, log: &str, request: &LogRequest) -> Result<LogReply, Failure> {
         let current = self.current.load(Relaxed);
         let node = &self.nodes[current % self.nodes.len()];
         let content = write_request(log, request);
-        let answer = {
+        let response = {
             let mut client = self.client.lock().await;
             client.call(node, NODE_CLASS, &content).await
         };
-        let answer = match answer {
-            Ok(answer) => answer.await,
+        let response = match response {
+            Ok(response) => response.await,
             Err(error) => Err(error),
         };
-        match answer {
+        match response {
             // A node rejects an unauthenticated client with a response in another format.
-            Ok(answer) => read_reply(answer).map_err(|failure| match failure {
+            Ok(response) => read_reply(response).map_err(|failure| match failure {
                 Failure::Foreign(_) => Failure::Foreign(format!(
                     "{node} requires the cluster token (--cluster-config FILE), or runs a \
                      different version of Diwan"
@@ -120,20 +120,20 @@ impl Nodes {
     }
 }
 
-impl LogStore for Nodes {
+impl LogStore for ClusterLogStore {
     fn open<'a>(&'a self, _: &'a str) -> LogFuture<'a, ()> {
         // Nothing to do: the log is created when its first owner claims it.
         Box::pin(async { Ok(()) })
     }
 
-    fn has<'a>(&'a self, log: &'a str) -> LogFuture<'a, bool> {
+    fn exists<'a>(&'a self, log: &'a str) -> LogFuture<'a, bool> {
         Box::pin(async move {
-            let head = self.ask(log, &LogRequest::Look).await?;
+            let head = self.send_request(log, &LogRequest::Look).await?;
             Ok(!matches!(head, LogReply::Head(head) if head.seen == Default::default()))
         })
     }
 
     fn call<'a>(&'a self, log: &'a str, request: LogRequest) -> LogFuture<'a, LogReply> {
-        Box::pin(async move { self.ask(log, &request).await })
+        Box::pin(async move { self.send_request(log, &request).await })
     }
 }

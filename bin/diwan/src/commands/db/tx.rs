@@ -7,7 +7,7 @@ use diwan_admin::db::{OpenTransaction, Resolved};
 use diwan_admin_client::Address;
 use diwan_terminal::columns;
 
-use crate::options::{Node, default};
+use crate::options::{Node, with_default};
 
 #[derive(Args)]
 #[command(mut_arg("admin", |admin| admin
@@ -41,29 +41,31 @@ enum TxAction {
     Rollback(Id),
 }
 
-pub(super) fn run(arguments: &Tx) -> Result<ExitCode, super::Error> {
+pub(super) fn run_tx_command(arguments: &Tx) -> Result<ExitCode, super::Error> {
     let api = arguments.proxy.api("/tx");
     let resolve = |id: &str, verb: &str| {
-        api.post(&[id, verb])
-            .print(|done: Resolved| format!("{id}: {verb} on {} databases\n", done.branches))
+        api.post(&[id, verb]).print(|resolved: Resolved| {
+            format!("{id}: {verb} on {} databases\n", resolved.branches)
+        })
     };
     match &arguments.action {
         TxAction::Commit(Id { id }) => resolve(id, "commit")?,
         TxAction::Rollback(Id { id }) => resolve(id, "rollback")?,
-        TxAction::List => api.get(&[]).print(rows)?,
+        TxAction::List => api.get(&[]).print(format_transactions)?,
         TxAction::Get(Id { id }) => {
             let mut open: Vec<OpenTransaction> = api.get(&[]).fetch()?;
             open.retain(|transaction| transaction.id == *id);
             if open.is_empty() {
                 return Err(format!("{id}: the transaction has finished or never existed").into());
             }
-            api.node.print(&serde_json::json!(open[0]), || rows(open));
+            api.node
+                .print(&serde_json::json!(open[0]), || format_transactions(open));
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn rows(open: Vec<OpenTransaction>) -> String {
-    columns!(for it in open;
-        "TRANSACTION" => it.id, "STATE" => it.state, "DATABASES" => it.databases.join(", "))
+fn format_transactions(open: Vec<OpenTransaction>) -> String {
+    columns!(for transaction in open;
+        "TRANSACTION" => transaction.id, "STATE" => transaction.state, "DATABASES" => transaction.databases.join(", "))
 }

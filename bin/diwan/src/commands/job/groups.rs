@@ -54,11 +54,11 @@ impl Command {
                 };
                 api.put(&["groups", &app])
                     .json(&group)
-                    .confirm(format!("Saved group {app}."))
+                    .print_confirmation(format!("Saved group {app}."))
             }
             Self::Delete { app } => api
                 .delete(&["groups", &app])
-                .confirm(format!("Deleted group {app}.")),
+                .print_confirmation(format!("Deleted group {app}.")),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use diwan_admin::job::JobImportQuery;
-use diwan_terminal::printable;
+use diwan_terminal::replace_control_chars;
 use serde_json::json;
 
 use crate::Result;
@@ -30,7 +30,7 @@ impl Import {
             import
                 .notes
                 .iter()
-                .for_each(|note| eprintln!("note: {}", printable(note)));
+                .for_each(|note| eprintln!("note: {}", replace_control_chars(note)));
             println!("{:#}", json!(import.jobs));
             return Ok(());
         }

@@ -17,13 +17,13 @@ use diwan_admin::job::{
 };
 use diwan_scheduler::{Cron, Schedule};
 use diwan_terminal::time::{format_duration, format_time, parse_time};
-use diwan_terminal::{Cell as _, columns, plural};
+use diwan_terminal::{TableCell as _, columns, format_count};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{Result, Run};
+use super::{Result, RunCommand};
 use crate::api::Api;
-use crate::options::{Filter, List, Node, default};
+use crate::options::{Filter, List, Node, with_default};
 
 #[derive(Args)]
 pub(super) struct Job {
@@ -68,14 +68,14 @@ enum Command {
     )]
     #[command(mut_arg("retries", default("0")), mut_arg("retry_after", default("0")))]
     #[command(mut_arg("on_unknown", default("DO_NOTHING")))]
-    Add(Box<spec::Fields>),
+    Add(Box<spec::JobFields>),
     /// Change some fields of an existing job and keep the others
     Set {
         #[command(flatten)]
-        fields: Box<spec::Fields>,
+        fields: Box<spec::JobFields>,
         /// Remove these fields
         #[arg(long, value_name = "FIELD,..", value_delimiter = ',')]
-        unset: Vec<spec::Optional>,
+        unset: Vec<spec::OptionalField>,
     },
     /// Create or replace the jobs and workflows in a JSON file
     Put {
@@ -143,27 +143,29 @@ enum Command {
     #[command(hide = true)]
     Executors(Filter),
     /// Print the next due times of a cron expression; this needs no node
-    Next(Next),
+    Next(NextDueTimes),
 }
 
-impl Run for Job {
+impl RunCommand for Job {
     const ABOUT: &'static str =
         "Schedule jobs for XXL-JOB executors, trigger them, and inspect runs";
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/job/v1");
-        let store = |base: JobSpec, fields: spec::Fields, unset: &[spec::Optional]| -> Result {
-            let name = fields.name.clone();
-            let (response, text) = spec::put(api, &name, &json!(fields.apply(base, unset)?))?;
-            api.node.print(&response, || text);
-            Ok(())
-        };
+        let store =
+            |base: JobSpec, fields: spec::JobFields, unset: &[spec::OptionalField]| -> Result {
+                let name = fields.name.clone();
+                let (response, text) =
+                    spec::put_job(api, &name, &json!(fields.apply(base, unset)?))?;
+                api.node.print(&response, || text);
+                Ok(())
+            };
         match self.command {
-            Command::List(filter) => api.get(&["jobs"]).query(&filter.query()).print(jobs),
+            Command::List(filter) => api.get(&["jobs"]).query(&filter.query()).print(format_jobs),
             Command::Get { name, versions: true, .. } => {
                 api.get(&["jobs", &name, "versions"]).print(|list: Value| format!("{list:#}\n"))
             }
-            Command::Get { name, scripts: true, .. } => api.get(&["jobs", &name, "scripts"]).print(scripts),
+            Command::Get { name, scripts: true, .. } => api.get(&["jobs", &name, "scripts"]).print(format_scripts),
             Command::Get { name, .. } => {
                 api.get(&["jobs", &name]).print(|job: Value| format!("{job:#}\n"))
             }
@@ -172,9 +174,9 @@ impl Run for Job {
                 let job: job::Job = api.get(&["jobs", &fields.name]).fetch()?;
                 store(job.spec, *fields, &unset)
             }
-            Command::Put { file } => spec::put_all(api, &spec::read(&file)?),
+            Command::Put { file } => spec::put_jobs(api, &spec::read_jobs(&file)?),
             Command::Delete(Name { name }) => {
-                api.delete(&["jobs", &name]).confirm(format!("Deleted job {name}."))
+                api.delete(&["jobs", &name]).print_confirmation(format!("Deleted job {name}."))
             }
             #[cfg(feature = "migrate")]
 Command::Import(import) => import.run(api.node),
@@ -182,24 +184,24 @@ Command::Import(import) => import.run(api.node),
             Command::Resume { jobs, from } => jobs.apply(api, ("resume", "Resumed"), from),
             Command::Trigger(trigger) => return trigger.run(api),
             Command::Kill(Name { name }) => api.post(&["jobs", &name, "kill"]).print(|result: Killed| {
-                format!("Killed {} of job {name}.\n", plural(result.killed, "run"))
+                format!("Killed {} of job {name}.\n", format_count(result.killed, "run"))
             }),
             Command::KillRun { run } => {
                 let request = api.post(&["runs", &run.to_string(), "kill"]);
-                request.print(|it: Killed| format!("Killed {}.\n", plural(it.killed, "run")))
+                request.print(|result: Killed| format!("Killed {}.\n", format_count(result.killed, "run")))
             }
             Command::Step(command) => command.run(api),
             Command::Group(command) => command.run(api),
             Command::History(history) => history.run(api, true),
             Command::Runs(history) => history.run(api, false),
-            Command::Log { run, follow } => runs::log(api, &run.to_string(), follow),
+            Command::Log { run, follow } => runs::print_run_log(api, &run.to_string(), follow),
             Command::Why { name, time } => {
                 let request = api.get(&["jobs", &name, "why"]).query(&WhyQuery { time });
-                request.print(|why: Explanation| format!("{}: {}\n", why.verdict, why.text))
+                request.print(|explanation: Explanation| format!("{}: {}\n", explanation.verdict, explanation.text))
             }
             Command::Executor(List::List(filter)) | Command::Executors(filter) => {
                 api.get(&["executors"]).query(&filter.query()).print(|list: ExecutorList| {
-                    columns!(for one in list.executors; "APP" => one.app, "ADDRESS" => one.address)
+                    columns!(for executor in list.executors; "APP" => executor.app, "ADDRESS" => executor.address)
                 })
             }
             Command::Next(next) => next.run(api.node),
@@ -209,7 +211,7 @@ Command::Import(import) => import.run(api.node),
 }
 
 #[derive(Args)]
-struct Next {
+struct NextDueTimes {
     /// Cron expression: SECOND MINUTE HOUR DAY MONTH WEEKDAY [YEAR]
     expression: String,
     /// Time zone of the expression
@@ -223,7 +225,7 @@ struct Next {
     limit: usize,
 }
 
-impl Next {
+impl NextDueTimes {
     fn run(self, node: &Node) -> Result {
         // This reports errors in the same way as the schedule of a job.
         let (cron, zone) = (Some(self.expression.clone()), Some(self.zone.clone()));
@@ -276,12 +278,12 @@ impl Selection {
                 |result: AllJobsChanged| {
                     let skipped = match result.stopped {
                         0 => String::new(),
-                        count => format!(" Skipped {}.", plural(count, "stopped job")),
+                        count => format!(" Skipped {}.", format_count(count, "stopped job")),
                     };
                     format!(
                         "{verb} {}{since}.{skipped}\n{}",
-                        plural(result.changed, "job"),
-                        name_lines(&names, result.changed)
+                        format_count(result.changed, "job"),
+                        format_name_lines(&names, result.changed)
                     )
                 },
             );
@@ -309,7 +311,7 @@ fn paused_names(api: Api<'_>) -> Result<Vec<String>> {
 }
 
 /// Formats one line per name, and the number of the other jobs among `total`.
-fn name_lines(names: &[String], total: usize) -> String {
+fn format_name_lines(names: &[String], total: usize) -> String {
     let mut lines = String::from_iter(names.iter().map(|name| format!("  {}\n", name.cell())));
     if !names.is_empty() && total > names.len() {
         lines += &format!("  and {} more\n", total - names.len());
@@ -317,7 +319,7 @@ fn name_lines(names: &[String], total: usize) -> String {
     lines
 }
 
-fn scripts(list: ScriptList) -> String {
+fn format_scripts(list: ScriptList) -> String {
     let scripts = list.scripts.iter().map(|script| {
         let (changed, source) = (format_time(script.changed), script.source.cell());
         format!("# {changed} {}\n{}\n", script.kind, source.trim_end())
@@ -325,7 +327,7 @@ fn scripts(list: ScriptList) -> String {
     scripts.collect()
 }
 
-fn schedule(schedule: &JobSchedule) -> Option<String> {
+fn format_schedule(schedule: &JobSchedule) -> Option<String> {
     match (
         &schedule.cron,
         schedule.every_ms,
@@ -343,11 +345,11 @@ fn schedule(schedule: &JobSchedule) -> Option<String> {
     }
 }
 
-fn jobs(list: JobList) -> String {
+fn format_jobs(list: JobList) -> String {
     columns!(for job in list.jobs;
         "NAME" => job.name, "ID" => job.id, "APP" => job.spec.app, 
-        "HANDLER" => if job.spec.steps.is_empty() { job.spec.handler.clone() } else { plural(job.spec.steps.len(), "step") },
-        "SCHEDULE" => schedule(&job.spec.schedule),
+        "HANDLER" => if job.spec.steps.is_empty() { job.spec.handler.clone() } else { format_count(job.spec.steps.len(), "step") },
+        "SCHEDULE" => format_schedule(&job.spec.schedule),
         "NEXT" => if job.paused { Some(if job.stopped { "stopped" } else { "paused" }.into()) } else { job.next.first().copied().map(format_time) },
         "RUNS" => job.runs, "UNFINISHED" => job.open, "MISSED" => job.missed)
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::Result;
 use crate::api::Api;
-use crate::options::{Filter, default};
+use crate::options::{Filter, with_default};
 
 #[derive(Args)]
 pub(super) struct Trigger {
@@ -57,7 +57,10 @@ impl Trigger {
             return Ok(ExitCode::SUCCESS);
         }
         let id = id(request.fetch()?);
-        let (started, waiting) = (Instant::now(), progress::waiting(&format!("Run {id}:")));
+        let (started, spinner) = (
+            Instant::now(),
+            progress::start_elapsed_timer(&format!("Run {id}:")),
+        );
         let runs = loop {
             let runs = last_attempts(api, &name, id)?;
             let is_open = runs.is_empty() || runs.iter().any(|run| run.state.is_open());
@@ -66,12 +69,12 @@ impl Trigger {
             }
             std::thread::sleep((started.elapsed() / 10).min(Duration::from_millis(500)));
         };
-        drop(waiting);
+        drop(spinner);
         let failed = runs.iter().find(|run| run.state != RunState::Succeeded);
         let shown = failed
             .or(runs.first())
             .map_or(json!({ "id": id }), |run| json!(run));
-        api.node.print(&shown, || table(&runs));
+        api.node.print(&shown, || format_runs(&runs));
         match failed {
             None if !runs.is_empty() => Ok(ExitCode::SUCCESS),
             Some(run) if !run.state.is_open() => {
@@ -141,7 +144,7 @@ impl History {
     pub(super) fn run(self, api: Api<'_>, newest: bool) -> Result {
         let state = self
             .state
-            .map(|name| super::spec::keyword("state", &name))
+            .map(|name| super::spec::parse_keyword("state", &name))
             .transpose()?;
         let query = RunQuery {
             job: self.name,
@@ -150,11 +153,11 @@ impl History {
             newest,
         };
         let request = api.get(&["runs"]).query(&query).query(&self.filter.query());
-        request.print(|list: RunList| table(&list.runs))
+        request.print(|list: RunList| format_runs(&list.runs))
     }
 }
 
-pub(super) fn log(api: Api<'_>, run: &str, follow: bool) -> Result {
+pub(super) fn print_run_log(api: Api<'_>, run: &str, follow: bool) -> Result {
     let mut from = 1;
     loop {
         let query = RunLogQuery { from: Some(from) };
@@ -169,7 +172,7 @@ pub(super) fn log(api: Api<'_>, run: &str, follow: bool) -> Result {
     }
 }
 
-fn table(runs: &[Run]) -> String {
+fn format_runs(runs: &[Run]) -> String {
     columns!(for run in runs;
         "ID" => run.id, "JOB" => run.job, "DUE" => format_time(run.due), "ATTEMPT" => run.attempt,
         "EXECUTOR" => run.executor, "STATE" => json!(run.state),

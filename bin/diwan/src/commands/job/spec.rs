@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args, ValueEnum};
 use diwan_admin::job::{Job, JobSchedule, JobScript, JobSpec, JobTime};
 use diwan_terminal::time::{format_time, parse_millis, parse_time};
-use diwan_terminal::{plural, progress, read_json, read_text};
+use diwan_terminal::{format_count, progress, read_json, read_text};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::Result;
-use crate::api::{Api, decode};
+use crate::api::{Api, decode_response};
 
 /// The fields of a job. `job add` gives them defaults, and `job set` keeps those that are absent.
 #[derive(Args)]
 #[command(group(ArgGroup::new("schedule").args(["cron", "every", "delay", "at"])))]
-pub(super) struct Fields {
+pub(super) struct JobFields {
     /// Job name
     pub(super) name: String,
     /// Application whose executors run the job (the `appname` of the XXL-JOB executor)
@@ -92,7 +92,7 @@ pub(super) struct Fields {
 
 /// A field that `job set` can remove.
 #[derive(Clone, Copy, ValueEnum)]
-pub(super) enum Optional {
+pub(super) enum OptionalField {
     Schedule,
     Zone,
     Children,
@@ -102,22 +102,22 @@ pub(super) enum Optional {
 }
 
 /// Parses the name of an enum's variant, such as `FIRE_ALL`, in any letter case.
-pub(super) fn keyword<T: DeserializeOwned>(option: &str, name: &str) -> Result<T> {
+pub(super) fn parse_keyword<T: DeserializeOwned>(option: &str, name: &str) -> Result<T> {
     let parsed = serde_json::from_value(name.to_ascii_uppercase().replace('-', "_").into());
     Ok(parsed.map_err(|error| format!("invalid --{option}: {error}"))?)
 }
 
-impl Fields {
+impl JobFields {
     /// Returns `spec` without the fields in `unset` and with the fields that were given.
-    pub(super) fn apply(self, mut spec: JobSpec, unset: &[Optional]) -> Result<JobSpec> {
+    pub(super) fn apply(self, mut spec: JobSpec, unset: &[OptionalField]) -> Result<JobSpec> {
         for field in unset {
             match field {
-                Optional::Schedule => spec.schedule = JobSchedule::default(),
-                Optional::Zone => spec.schedule.zone = None,
-                Optional::Children => spec.children.clear(),
-                Optional::Alarm => spec.alarm = None,
-                Optional::AlarmEmails => spec.alarm_emails.clear(),
-                Optional::Script => spec.script = None,
+                OptionalField::Schedule => spec.schedule = JobSchedule::default(),
+                OptionalField::Zone => spec.schedule.zone = None,
+                OptionalField::Children => spec.children.clear(),
+                OptionalField::Alarm => spec.alarm = None,
+                OptionalField::AlarmEmails => spec.alarm_emails.clear(),
+                OptionalField::Script => spec.script = None,
             }
         }
         let zone = self.zone.or(spec.schedule.zone.take());
@@ -148,19 +148,19 @@ impl Fields {
             schedule: spec.schedule,
             misfire: self
                 .misfire
-                .map_or(Ok(spec.misfire), |it| keyword("misfire", &it))?,
+                .map_or(Ok(spec.misfire), |name| parse_keyword("misfire", &name))?,
             route: self
                 .route
-                .map_or(Ok(spec.route), |it| keyword("route", &it))?,
+                .map_or(Ok(spec.route), |name| parse_keyword("route", &name))?,
             block: self
                 .block
-                .map_or(Ok(spec.block), |it| keyword("block", &it))?,
+                .map_or(Ok(spec.block), |name| parse_keyword("block", &name))?,
             timeout_ms: self.timeout.unwrap_or(spec.timeout_ms),
             retries: self.retries.unwrap_or(spec.retries),
             retry_ms: self.retry_after.unwrap_or(spec.retry_ms),
-            on_unknown: self
-                .on_unknown
-                .map_or(Ok(spec.on_unknown), |it| keyword("on-unknown", &it))?,
+            on_unknown: self.on_unknown.map_or(Ok(spec.on_unknown), |name| {
+                parse_keyword("on-unknown", &name)
+            })?,
             children: if self.children.is_empty() {
                 spec.children
             } else {
@@ -183,10 +183,10 @@ impl Fields {
 }
 
 /// Stores a job. Returns the response, and a description that names each changed field.
-pub(super) fn put(api: Api<'_>, name: &str, spec: &Value) -> Result<(Value, String)> {
+pub(super) fn put_job(api: Api<'_>, name: &str, spec: &Value) -> Result<(Value, String)> {
     let old: Option<Job> = api.get(&["jobs", name]).fetch_if_exists()?;
     let response: Value = api.put(&["jobs", name]).json(spec).fetch()?;
-    let job: Job = decode(response.clone())?;
+    let job: Job = decode_response(response.clone())?;
     let verb = if old.is_some() { "Updated" } else { "Created" };
     let mut text = match job.next.first() {
         Some(next) => format!(
@@ -195,14 +195,14 @@ pub(super) fn put(api: Api<'_>, name: &str, spec: &Value) -> Result<(Value, Stri
         ),
         None => format!("{verb} job {name}.\n"),
     };
-    text.extend(old.map(|old| changes(&old.spec, &job.spec)));
+    text.extend(old.map(|old| describe_changes(&old.spec, &job.spec)));
     Ok((response, text))
 }
 
 /// Lists the fields that differ, and marks those that have returned to their default.
-fn changes(old: &JobSpec, new: &JobSpec) -> String {
+fn describe_changes(old: &JobSpec, new: &JobSpec) -> String {
     let fields = |spec: &JobSpec| {
-        let mut fields: BTreeMap<String, Value> = decode(json!(spec)).unwrap_or_default();
+        let mut fields: BTreeMap<String, Value> = decode_response(json!(spec)).unwrap_or_default();
         let schedule = fields.remove("schedule").unwrap_or_default();
         fields.extend(schedule.as_object().cloned().unwrap_or_default());
         fields
@@ -212,7 +212,7 @@ fn changes(old: &JobSpec, new: &JobSpec) -> String {
         None => "none".to_owned(),
         Some(Value::Object(script)) => format!("{} script", script["type"]),
         Some(Value::Array(steps)) if steps.iter().any(Value::is_object) => {
-            plural(steps.len(), "step")
+            format_count(steps.len(), "step")
         }
         Some(value) => value.to_string(),
     };
@@ -235,13 +235,14 @@ fn changes(old: &JobSpec, new: &JobSpec) -> String {
 }
 
 /// Stores the jobs of a file. They are sent unchanged, so that the node reports unknown keys.
-pub(super) fn put_all(api: Api<'_>, jobs: &[Value]) -> Result {
-    let bar = progress::items("Storing jobs", jobs.len());
+pub(super) fn put_jobs(api: Api<'_>, jobs: &[Value]) -> Result {
+    let bar = progress::start_item_bar("Storing jobs", jobs.len());
     for (number, job) in (1..).zip(jobs) {
         let name = job["name"]
             .as_str()
             .ok_or(format!("job {number} of the file has no name"))?;
-        let (response, text) = put(api, name, job).map_err(|why| format!("job {name}: {why}"))?;
+        let (response, text) =
+            put_job(api, name, job).map_err(|error| format!("job {name}: {error}"))?;
         bar.suspend(|| api.node.print(&response, || text));
         bar.inc(1);
     }
@@ -249,7 +250,7 @@ pub(super) fn put_all(api: Api<'_>, jobs: &[Value]) -> Result {
 }
 
 /// Reads one job, an array of jobs, or the output of `diwan job list --json`.
-pub(super) fn read(file: &Path) -> Result<Vec<Value>> {
+pub(super) fn read_jobs(file: &Path) -> Result<Vec<Value>> {
     let mut jobs = read_json(file)?;
     if let Some(list) = jobs.get_mut("jobs").filter(|list| list.is_array()) {
         jobs = list.take();

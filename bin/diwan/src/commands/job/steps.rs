@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use diwan_admin::job::{StepRequest, WorkflowRun};
-use diwan_terminal::{Cell as _, columns};
+use diwan_terminal::{TableCell as _, columns};
 use serde_json::json;
 
 use crate::Result;
@@ -49,7 +49,7 @@ pub(super) enum Command {
 
 impl Command {
     pub(super) fn run(self, api: Api<'_>) -> Result {
-        let act = |Step { run, step, comment }, action, result: Option<String>| {
+        let step_request = |Step { run, step, comment }, action, result: Option<String>| {
             let body = StepRequest {
                 comment: comment.unwrap_or_default(),
                 result: result.unwrap_or_default(),
@@ -59,17 +59,17 @@ impl Command {
         };
         let request = match self {
             Self::List { run } => api.get(&["runs", &run.to_string(), "steps"]),
-            Self::Approve(step) => act(step, "approve", None),
-            Self::Reject(step) => act(step, "reject", None),
-            Self::Retry(step) => act(step, "retry", None),
-            Self::Skip { step, result } => act(step, "skip", result),
+            Self::Approve(step) => step_request(step, "approve", None),
+            Self::Reject(step) => step_request(step, "reject", None),
+            Self::Retry(step) => step_request(step, "retry", None),
+            Self::Skip { step, result } => step_request(step, "skip", result),
             Self::Resume { run } => api.post(&["runs", &run.to_string(), "resume"]),
         };
-        request.print(describe)
+        request.print(format_workflow_run)
     }
 }
 
-fn describe(
+fn format_workflow_run(
     WorkflowRun {
         run,
         version,
@@ -77,9 +77,9 @@ fn describe(
         ..
     }: WorkflowRun,
 ) -> String {
-    let table = columns!(for one in steps;
-        "STEP" => one.step.name, "JOB" => one.step.job, "STATE" => json!(one.state), "RUN" => one.run,
-        "RESULT" => one.result.split('\n').next(), "NOTE" => one.note);
+    let table = columns!(for status in steps;
+        "STEP" => status.step.name, "JOB" => status.step.job, "STATE" => json!(status.state), "RUN" => status.run,
+        "RESULT" => status.result.split('\n').next(), "NOTE" => status.note);
     format!(
         "Run {} of {}, version {version}: {}\n{table}",
         run.id,

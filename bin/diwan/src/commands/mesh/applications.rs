@@ -17,10 +17,10 @@ use diwan_rpc::registry::{Announcement, Publication, RegistryClient};
 use tokio::time::timeout;
 
 /// Maximum time that an application waits for the first provider list of a service.
-const FIRST_LIST: Duration = Duration::from_secs(3);
+const FIRST_LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Publishes and subscribes at a remote registry for the applications on this host.
-struct Services {
+struct LocalServiceRegistry {
     registry: RegistryClient,
     published: Mutex<HashMap<String, (LocalProvider, Publication)>>,
     /// File that stores the published services.
@@ -31,14 +31,14 @@ struct Services {
 }
 
 /// Strips the `@DEFAULT` suffix that SOFARPC uses at the registry, leaving `interface:version`.
-fn name(service: String) -> String {
+fn strip_default_suffix(service: String) -> String {
     match service.strip_suffix("@DEFAULT") {
         Some(name) => name.to_owned(),
         None => service,
     }
 }
 
-impl Services {
+impl LocalServiceRegistry {
     fn published(&self) -> MutexGuard<'_, HashMap<String, (LocalProvider, Publication)>> {
         self.published
             .lock()
@@ -46,7 +46,7 @@ impl Services {
     }
 
     fn announce(&self, provider: LocalProvider) -> Result<(), String> {
-        let kept = provider.clone();
+        let saved = provider.clone();
         let mut attributes = std::collections::BTreeMap::new();
         for (key, value) in [
             ("p", provider.protocol),
@@ -65,33 +65,34 @@ impl Services {
         };
         // The unspecified address stands for the local address of the registry connection, which
         // other hosts can reach.
-        let listens = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), provider.port);
-        let name = name(provider.service);
-        let published = self.registry.publish(&name, &announcement, listens);
+        let listen_address = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), provider.port);
+        let name = strip_default_suffix(provider.service);
+        let published = self.registry.publish(&name, &announcement, listen_address);
         let published = published.map_err(|error| error.to_string())?;
-        self.published().insert(name, (kept, published));
-        self.keep();
+        self.published().insert(name, (saved, published));
+        self.save_published();
         Ok(())
     }
 
-    fn keep(&self) {
+    fn save_published(&self) {
         let Some(file) = &self.file else { return };
-        let all: Vec<_> = self
+        let providers: Vec<_> = self
             .published()
             .values()
             .map(|(provider, _)| provider.clone())
             .collect();
-        let written = serde_json::to_vec(&all).map_err(std::io::Error::other);
+        let written = serde_json::to_vec(&providers).map_err(std::io::Error::other);
         if let Err(error) = written.and_then(|bytes| std::fs::write(file, bytes)) {
             tracing::warn!(file = %file.display(), %error, "failed to save the published services; a replacement process cannot republish them");
         }
     }
 
     /// Republishes the services that the previous process saved.
-    fn publish_again(&self) {
-        let kept = self.file.as_ref().and_then(|file| std::fs::read(file).ok());
-        let kept = kept.and_then(|bytes| serde_json::from_slice::<Vec<LocalProvider>>(&bytes).ok());
-        for provider in kept.unwrap_or_default() {
+    fn republish_saved(&self) {
+        let saved = self.file.as_ref().and_then(|file| std::fs::read(file).ok());
+        let saved =
+            saved.and_then(|bytes| serde_json::from_slice::<Vec<LocalProvider>>(&bytes).ok());
+        for provider in saved.unwrap_or_default() {
             let service = provider.service.clone();
             if let Err(error) = self.announce(provider) {
                 tracing::warn!(service, error, "failed to republish the service");
@@ -100,18 +101,18 @@ impl Services {
     }
 }
 
-impl LocalServices for Services {
+impl LocalServices for LocalServiceRegistry {
     fn subscribe(&self, service: String, _: Option<String>) -> LocalResult<Vec<String>> {
-        let mut list = self.registry.subscribe(&name(service));
+        let mut list = self.registry.subscribe(&strip_default_suffix(service));
         Box::pin(async move {
             // On timeout, return an empty provider list.
-            let _ = timeout(FIRST_LIST, list.changed()).await;
+            let _ = timeout(FIRST_LIST_TIMEOUT, list.changed()).await;
             let providers = list.borrow_and_update().clone();
-            let urls = providers.iter().map(|one| {
-                let attributes = one.attributes.iter();
+            let urls = providers.iter().map(|provider| {
+                let attributes = provider.attributes.iter();
                 let attributes = attributes.map(|(key, value)| format!("{key}={value}"));
                 let attributes = attributes.collect::<Vec<_>>().join("&");
-                format!("{}:{}?{attributes}", one.host, one.addr.port())
+                format!("{}:{}?{attributes}", provider.host, provider.addr.port())
             });
             Ok(urls.collect())
         })
@@ -128,8 +129,8 @@ impl LocalServices for Services {
     }
 
     fn unpublish(&self, service: String) -> LocalResult<()> {
-        let published = self.published().remove(&name(service));
-        self.keep();
+        let published = self.published().remove(&strip_default_suffix(service));
+        self.save_published();
         Box::pin(async move {
             if let Some((_, published)) = published {
                 published.end().await;
@@ -140,11 +141,11 @@ impl LocalServices for Services {
 }
 
 /// Serves the local API until the process exits.
-pub(super) async fn serve(applications: Applications) {
+pub(super) async fn serve_local_api(applications: Applications) {
     let Applications {
         address,
         registry,
-        folder,
+        directory,
         took_over,
     } = applications;
     // Share the port, so that a replacement process can bind it during a handover.
@@ -158,13 +159,13 @@ pub(super) async fn serve(applications: Applications) {
             return tracing::error!(%address, %error, "failed to bind the local API's port; applications cannot publish or subscribe");
         }
     };
-    let services = Services {
+    let services = LocalServiceRegistry {
         registry,
         published: Mutex::default(),
-        file: folder.map(|folder| folder.join("diwan-mesh.applications")),
+        file: directory.map(|directory| directory.join("diwan-mesh.applications")),
     };
     if took_over {
-        services.publish_again();
+        services.republish_saved();
     }
     diwan_http::server::serve(listener, local_api(Arc::new(services))).await;
 }

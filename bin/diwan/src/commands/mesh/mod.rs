@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use diwan::config::NacosOptions;
-use diwan_mesh::{Diagnostic, Manager, Origin, RouteQuery, check_with_notes, why};
+use diwan_mesh::{Diagnostic, Manager, Origin, RouteQuery, check_config_with_notes, why};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -66,7 +66,7 @@ impl File {
     }
 }
 
-impl super::Run for Mesh {
+impl super::RunCommand for Mesh {
     const ABOUT: &'static str = "Run the network proxy with a MOSN configuration";
 
     fn run(self) -> crate::Result<ExitCode> {
@@ -81,8 +81,8 @@ impl super::Run for Mesh {
             Some(Action::Proxies(proxies)) => proxies.run().map(|()| ExitCode::SUCCESS),
             None => {
                 let source = match (self.config, self.managed.connect()?) {
-                    (Some(file), _) => Source::File(file),
-                    (None, Some(manager)) => Source::Nodes(Box::new(manager)),
+                    (Some(file), _) => ConfigSource::File(file),
+                    (None, Some(manager)) => ConfigSource::Nodes(Box::new(manager)),
                     (None, None) => {
                         return Err(
                             "--config FILE is required, or --node ADDRESS with --group NAME".into(),
@@ -90,7 +90,7 @@ impl super::Run for Mesh {
                     }
                 };
 
-                let code = crate::block_on(serve(source, self.lifeline))?;
+                let code = crate::block_on(serve_proxy(source, self.lifeline))?;
                 diwan::trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
                 Ok(code)
             }
@@ -99,7 +99,7 @@ impl super::Run for Mesh {
 }
 
 fn check_file(file: &File) -> ExitCode {
-    let (problems, code, verdict) = match check_with_notes(file.origin()) {
+    let (problems, code, verdict) = match check_config_with_notes(file.origin()) {
         Ok((warnings, notes)) => {
             notes.iter().for_each(|note| eprintln!("note: {note}"));
             if warnings.is_empty() {
@@ -140,27 +140,27 @@ fn explain_route(file: &File, protocol: String, target: String, words: &[String]
 }
 
 /// The source of a running proxy's configuration.
-enum Source {
+enum ConfigSource {
     File(PathBuf),
     Nodes(Box<Manager>),
 }
 
-impl Source {
+impl ConfigSource {
     async fn start(&mut self) -> Result<diwan_mesh::Mesh, Vec<Diagnostic>> {
         match self {
             Self::File(file) => {
                 let (mesh, warnings) = diwan_mesh::Mesh::start(&file.to_string_lossy())?;
-                warn(&warnings);
+                log_diagnostics(&warnings);
                 Ok(mesh)
             }
             Self::Nodes(manager) => Ok(manager.start().await),
         }
     }
 
-    async fn follow(&mut self, mesh: &diwan_mesh::Mesh) {
+    async fn follow_changes(&mut self, mesh: &diwan_mesh::Mesh) {
         match self {
             Self::File(_) => std::future::pending().await,
-            Self::Nodes(manager) => manager.follow(mesh).await,
+            Self::Nodes(manager) => manager.follow_published_config(mesh).await,
         }
     }
 }
@@ -168,18 +168,18 @@ impl Source {
 /// Maximum time to export the remaining spans at shutdown.
 const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn warn(problems: &[Diagnostic]) {
+fn log_diagnostics(problems: &[Diagnostic]) {
     problems.iter().for_each(Diagnostic::log);
 }
 
-async fn ended(lifeline: &mut Option<oneshot::Receiver<()>>) {
+async fn lifeline_closed(lifeline: &mut Option<oneshot::Receiver<()>>) {
     match lifeline {
         Some(end) => drop(end.await),
         None => std::future::pending().await,
     }
 }
 
-async fn serve(mut source: Source, lifeline: bool) -> ExitCode {
+async fn serve_proxy(mut source: ConfigSource, lifeline: bool) -> ExitCode {
     if let Err(error) = diwan::trace::Tracer::global().connect_by_environment("mesh") {
         tracing::error!(%error, "cannot set up the export of traces");
         return ExitCode::from(2);
@@ -199,20 +199,20 @@ async fn serve(mut source: Source, lifeline: bool) -> ExitCode {
     // A managed proxy waits until it has a valid file.
     let started = tokio::select! {
         started = source.start() => started,
-        () = ended(&mut lifeline) => return ExitCode::SUCCESS,
+        () = lifeline_closed(&mut lifeline) => return ExitCode::SUCCESS,
         _ = terminate.recv() => return ExitCode::SUCCESS,
         _ = interrupt.recv() => return ExitCode::SUCCESS,
     };
     let mesh = match started {
         Ok(started) => started,
         Err(problems) => {
-            warn(&problems);
+            log_diagnostics(&problems);
             return ExitCode::from(2);
         }
     };
 
     if let Some(applications) = mesh.applications() {
-        tokio::spawn(applications::serve(applications));
+        tokio::spawn(applications::serve_local_api(applications));
     }
     let mut level = mesh.log_level();
     tokio::spawn(async move {
@@ -228,19 +228,19 @@ async fn serve(mut source: Source, lifeline: bool) -> ExitCode {
 
     loop {
         tokio::select! {
-            () = source.follow(&mesh) => {}
-            () = ended(&mut lifeline) => break,
+            () = source.follow_changes(&mesh) => {}
+            () = lifeline_closed(&mut lifeline) => break,
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
-            () = mesh.replaced() => {
+            () = mesh.wait_until_replaced() => {
                 // One-way requests may still be in flight to an upstream host.
                 tokio::time::sleep(Duration::from_millis(200)).await;
                 return ExitCode::SUCCESS;
             }
             _ = hangup.recv() => match mesh.reload() {
-                Ok(problems) => warn(&problems),
+                Ok(problems) => log_diagnostics(&problems),
                 Err(problems) => {
-                    warn(&problems);
+                    log_diagnostics(&problems);
                     tracing::error!("the configuration is invalid; keeping the previous one");
                 }
             },

@@ -9,8 +9,8 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use super::{Result, Run};
-use crate::options::{Node, default};
+use super::{Result, RunCommand};
+use crate::options::{Node, with_default};
 
 #[derive(Args)]
 #[command(mut_arg("request_timeout", default("1m")))]
@@ -37,16 +37,16 @@ enum Command {
     Receivers(receivers::Command),
 }
 
-impl Run for Metrics {
+impl RunCommand for Metrics {
     const ABOUT: &'static str = "Query metrics with PromQL, and manage alerts and their receivers";
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/metrics/v1");
         match self.command {
             Command::Query(query) => query.run(api)?,
-            Command::Status => api.get(&["status"]).print(status::text)?,
+            Command::Status => api.get(&["status"]).print(status::format_status)?,
             Command::Rules(command) => command.run(api)?,
-            Command::Alerts => api.get(&["alerts"]).print(rules::alerts)?,
+            Command::Alerts => api.get(&["alerts"]).print(rules::format_alerts)?,
             Command::Receivers(command) => command.run(api)?,
         }
         Ok(ExitCode::SUCCESS)

@@ -3,7 +3,7 @@
 use clap::Args;
 use diwan_admin::metrics::{MetricsQuery, QueryResult, ResultSeries};
 use diwan_terminal::time::{parse_millis, parse_time};
-use diwan_terminal::{CHART_COLUMNS, chart, columns, printable};
+use diwan_terminal::{CHART_COLUMNS, columns, render_chart, replace_control_chars};
 
 use crate::api::Api;
 use crate::commands::Result;
@@ -28,30 +28,30 @@ pub(super) struct Query {
 }
 
 /// Formats a series as a selector.
-fn name(series: &ResultSeries) -> String {
-    let others = series.labels.iter().filter(|(name, _)| *name != "__name__");
-    let others = Vec::from_iter(others.map(|(name, value)| format!("{name}={value:?}")));
+fn format_selector(series: &ResultSeries) -> String {
+    let labels = series.labels.iter().filter(|(name, _)| *name != "__name__");
+    let labels = Vec::from_iter(labels.map(|(name, value)| format!("{name}={value:?}")));
     let metric = series.labels.get("__name__").map_or("", |name| name);
-    format!("{metric}{{{}}}", others.join(", "))
+    format!("{metric}{{{}}}", labels.join(", "))
 }
 
-fn text(result: QueryResult, since_ms: Option<u64>) -> String {
+fn format_result(result: QueryResult, since_ms: Option<u64>) -> String {
     for warning in &result.warnings {
-        eprintln!("warning: {}", printable(warning));
+        eprintln!("warning: {}", replace_control_chars(warning));
     }
     let times = result.series.iter().flat_map(|series| &series.times_ms);
     let Some((first_ms, last_ms)) = times.clone().min().zip(times.max()) else {
         return "No series match.\n".to_owned();
     };
     if since_ms.is_none() && first_ms == last_ms {
-        return columns!(for series in &result.series; "SERIES" => name(series), "VALUE" => series.values.concat());
+        return columns!(for series in &result.series; "SERIES" => format_selector(series), "VALUE" => series.values.concat());
     }
     let lines = result.series.iter().map(|series| {
         let points = series.times_ms.iter().zip(&series.values);
         let points = points.map(|(ms, value)| (*ms as u64, value.parse().unwrap_or(f64::NAN)));
-        (name(series), points.collect())
+        (format_selector(series), points.collect())
     });
-    chart(&Vec::from_iter(lines), (*first_ms as u64, *last_ms as u64))
+    render_chart(&Vec::from_iter(lines), (*first_ms as u64, *last_ms as u64))
 }
 
 impl Query {
@@ -60,7 +60,7 @@ impl Query {
             .step
             .or(self.since.map(|ms| (ms / CHART_COLUMNS as u64).max(1_000)));
         let [time_ms, since_ms, step_ms] =
-            [self.at, self.since, step].map(|it| it.map(|ms| ms as i64));
+            [self.at, self.since, step].map(|millis| millis.map(|ms| ms as i64));
         let query = MetricsQuery {
             query: self.expression,
             time_ms,
@@ -70,6 +70,6 @@ impl Query {
         };
         api.get(&["query"])
             .query(&query)
-            .print(|result| text(result, self.since))
+            .print(|result| format_result(result, self.since))
     }
 }

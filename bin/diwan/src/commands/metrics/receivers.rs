@@ -35,7 +35,7 @@ pub(super) struct Put {
     /// Name of the receiver
     name: String,
     /// Kind of the receiver
-    #[arg(long, value_parser = kinds())]
+    #[arg(long, value_parser = receiver_kind_parser())]
     kind: ReceiverKind,
     /// File with the URL, or - for standard input
     #[arg(long, value_name = "FILE")]
@@ -57,11 +57,11 @@ pub(super) struct Put {
     skip_resolved: bool,
 }
 
-fn kinds() -> impl TypedValueParser<Value = ReceiverKind> {
+fn receiver_kind_parser() -> impl TypedValueParser<Value = ReceiverKind> {
     let find = |name: String| {
         ReceiverKind::ALL
             .into_iter()
-            .find(|it| it.name() == name)
+            .find(|kind| kind.name() == name)
             .unwrap_or_default()
     };
     PossibleValuesParser::new(ReceiverKind::ALL.map(ReceiverKind::name)).map(find)
@@ -74,7 +74,7 @@ fn read_trimmed(file: &Path) -> Result<String> {
 impl Command {
     pub(super) fn run(self, api: Api<'_>) -> Result {
         match self {
-            Self::List => api.get(&["receivers"]).print(list),
+            Self::List => api.get(&["receivers"]).print(format_receivers),
             Self::Put(put) => {
                 let settings = ReceiverSettings {
                     kind: put.kind,
@@ -86,11 +86,11 @@ impl Command {
                     skip_resolved: put.skip_resolved,
                 };
                 let request = api.put(&["receivers", &put.name]).json(&settings);
-                request.confirm(format!("Stored the receiver {}", put.name))
+                request.print_confirmation(format!("Stored the receiver {}", put.name))
             }
             Self::Delete { name } => api
                 .delete(&["receivers", &name])
-                .confirm(format!("Deleted the receiver {name}")),
+                .print_confirmation(format!("Deleted the receiver {name}")),
             Self::Test { name } => {
                 let result: TestResult = api.post(&["receivers", &name, "test"]).fetch()?;
                 if let Some(error) = result.error {
@@ -107,14 +107,14 @@ impl Command {
     }
 }
 
-fn list(
+fn format_receivers(
     ReceiverList {
         receivers,
         warnings,
     }: ReceiverList,
 ) -> String {
-    super::rules::warn(&warnings);
-    columns!(for one in receivers;
-        "RECEIVER" => one.name, "KIND" => one.kind.name(), "MATCH" => one.selector, "QUEUED" => one.queued,
-        "LAST DELIVERY" => one.delivery.delivered_ms.map(|ms| format_time(ms as u64)), "ERROR" => one.delivery.error)
+    super::rules::print_warnings(&warnings);
+    columns!(for receiver in receivers;
+        "RECEIVER" => receiver.name, "KIND" => receiver.kind.name(), "MATCH" => receiver.selector, "QUEUED" => receiver.queued,
+        "LAST DELIVERY" => receiver.delivery.delivered_ms.map(|ms| format_time(ms as u64)), "ERROR" => receiver.delivery.error)
 }

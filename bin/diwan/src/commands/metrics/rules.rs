@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use diwan_admin::alerts::{AlertList, RuleFile, RuleKind, RuleList, RuleStatus};
 use diwan_terminal::time::format_time;
-use diwan_terminal::{columns, plural, read_text};
+use diwan_terminal::{columns, format_count, read_text};
 use serde_json::json;
 
 use crate::api::Api;
@@ -52,64 +52,66 @@ pub(super) enum Command {
 }
 
 /// Reads and validates a rule file. Returns its text and the number of its rules.
-fn read(file: &Path) -> Result<(String, usize)> {
+fn read_rule_file(file: &Path) -> Result<(String, usize)> {
     let text = read_text(file)?;
-    let count = diwan_metrics_service::rules::check(&text)
-        .map_err(|why| format!("{}: {why}", file.display()))?;
+    let count = diwan_metrics_service::rules::check_rule_file(&text)
+        .map_err(|error| format!("{}: {error}", file.display()))?;
     Ok((text, count))
 }
 
 impl Command {
     pub(super) fn run(self, api: Api<'_>) -> Result {
         match self {
-            Self::List => api.get(&["rules"]).print(list),
+            Self::List => api.get(&["rules"]).print(format_rules),
             Self::Get { name } => api
                 .get(&["rules", &name])
                 .print(|file: RuleFile| file.text.replace("\r\n", "\n")),
             Self::Put { file, name } => {
                 let stem = file
                     .file_stem()
-                    .and_then(|it| it.to_str())
-                    .filter(|it| *it != "-");
+                    .and_then(|stem_text| stem_text.to_str())
+                    .filter(|stem_text| *stem_text != "-");
                 let name = name
                     .as_deref()
                     .or(stem)
                     .ok_or("specify the name of the rule file with --name")?;
-                let (text, count) = read(&file)?;
+                let (text, count) = read_rule_file(&file)?;
                 let request = api.put(&["rules", name]).json(&RuleFile { text });
-                request.confirm(format!(
+                request.print_confirmation(format!(
                     "Stored the rule file {name} with {}",
-                    plural(count, "rule")
+                    format_count(count, "rule")
                 ))
             }
             Self::Delete { name } => api
                 .delete(&["rules", &name])
-                .confirm(format!("Deleted the rule file {name}")),
+                .print_confirmation(format!("Deleted the rule file {name}")),
             Self::Check { files } => {
                 let counts = files
                     .iter()
-                    .map(|file| Ok((file.display().to_string(), read(file)?.1)));
+                    .map(|file| Ok((file.display().to_string(), read_rule_file(file)?.1)));
                 let counts: std::collections::BTreeMap<_, _> = counts.collect::<Result<_>>()?;
-                let line = |(file, count)| format!("{file}: {}\n", plural(count, "rule"));
+                let line = |(file, count)| format!("{file}: {}\n", format_count(count, "rule"));
                 api.node
                     .print(&json!(counts), || counts.iter().map(line).collect());
                 Ok(())
             }
             Self::Disable { alert } => api
                 .put(&["disabled-alerts", &alert])
-                .confirm(format!("Disabled the built-in alert {alert}")),
+                .print_confirmation(format!("Disabled the built-in alert {alert}")),
             Self::Enable { alert } => api
                 .delete(&["disabled-alerts", &alert])
-                .confirm(format!("Enabled the built-in alert {alert}")),
+                .print_confirmation(format!("Enabled the built-in alert {alert}")),
         }
     }
 }
 
-pub(super) fn warn(warnings: &[String]) {
-    warnings.iter().for_each(|it| eprintln!("warning: {it}"));
+pub(super) fn print_warnings(warnings: &[String]) {
+    warnings
+        .iter()
+        .for_each(|warning| eprintln!("warning: {warning}"));
 }
 
-fn list(
+fn format_rules(
     RuleList {
         groups,
         disabled,
@@ -117,7 +119,7 @@ fn list(
         ..
     }: RuleList,
 ) -> String {
-    warn(&warnings);
+    print_warnings(&warnings);
     let state = |rule: &RuleStatus| {
         if rule.kind == RuleKind::Recording {
             "recording"
@@ -130,19 +132,19 @@ fn list(
         .flat_map(|group| group.rules.iter().map(move |rule| (group, rule)));
     let mut text = columns!(for (group, rule) in rows;
         "FILE" => group.file, "GROUP" => group.name, "RULE" => rule.name, "STATE" => state(rule),
-        "ALERTS" => rule.alerts.len(), "ERROR" => rule.evaluation.as_ref().and_then(|it| it.error.clone()));
+        "ALERTS" => rule.alerts.len(), "ERROR" => rule.evaluation.as_ref().and_then(|evaluation| evaluation.error.clone()));
     if !disabled.is_empty() {
         text += &format!("\nDisabled: {}\n", disabled.join(", "));
     }
     text
 }
 
-pub(super) fn alerts(
+pub(super) fn format_alerts(
     AlertList {
         alerts, warnings, ..
     }: AlertList,
 ) -> String {
-    warn(&warnings);
+    print_warnings(&warnings);
     if alerts.is_empty() {
         return "No alert is pending or firing\n".to_owned();
     }

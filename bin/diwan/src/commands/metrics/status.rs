@@ -3,15 +3,19 @@
 use std::collections::BTreeMap;
 
 use diwan_admin::metrics::{MetricsStatus, NodeMetricsStatus};
-use diwan_terminal::{columns, printable};
+use diwan_terminal::{columns, replace_control_chars};
 
 /// Adds up a table of counts over all nodes, and returns those above zero, the largest first.
-fn total(
+fn sum_counts(
     nodes: &[NodeMetricsStatus],
-    of: fn(&NodeMetricsStatus) -> &BTreeMap<String, u64>,
+    counts_of: fn(&NodeMetricsStatus) -> &BTreeMap<String, u64>,
 ) -> Vec<(&str, u64)> {
     let mut sums = BTreeMap::<&str, u64>::new();
-    for (name, count) in nodes.iter().flat_map(of).filter(|(_, count)| **count > 0) {
+    for (name, count) in nodes
+        .iter()
+        .flat_map(counts_of)
+        .filter(|(_, count)| **count > 0)
+    {
         *sums.entry(name).or_default() += count;
     }
     let mut sums = Vec::from_iter(sums);
@@ -19,21 +23,21 @@ fn total(
     sums
 }
 
-pub(super) fn text(MetricsStatus { nodes, warnings }: MetricsStatus) -> String {
-    let mut parts = vec![columns!(for it in &nodes;
-        "NODE" => &it.node, "SERIES" => it.series, "SAMPLES" => it.samples, "BYTES" => it.bytes,
-        "CORRUPT" => it.corrupt, "TARGETS" => it.targets, "FAILING" => it.failing_targets)];
+pub(super) fn format_status(MetricsStatus { nodes, warnings }: MetricsStatus) -> String {
+    let mut parts = vec![columns!(for entry in &nodes;
+        "NODE" => &entry.node, "SERIES" => entry.series, "SAMPLES" => entry.samples, "BYTES" => entry.bytes,
+        "CORRUPT" => entry.corrupt, "TARGETS" => entry.targets, "FAILING" => entry.failing_targets)];
     parts.push(
-        columns!(for (name, series) in total(&nodes, |it| &it.largest).into_iter().take(10);
+        columns!(for (name, series) in sum_counts(&nodes, |entry| &entry.largest).into_iter().take(10);
         "LARGEST METRICS" => name, "SERIES" => series),
     );
     let sources = nodes
         .iter()
-        .flat_map(|it| it.sources.iter().map(|source| (&it.node, source)));
-    parts.push(columns!(for (node, (name, it)) in sources;
-        "NODE" => node, "SOURCE" => name, "REQUESTS" => it.requests, "REJECTED" => it.malformed + it.unavailable,
-        "SAMPLES" => it.samples, "LAST ERROR" => &it.last_error));
-    let dropped = total(&nodes, |it| &it.dropped);
+        .flat_map(|entry| entry.sources.iter().map(|source| (&entry.node, source)));
+    parts.push(columns!(for (node, (name, entry)) in sources;
+        "NODE" => node, "SOURCE" => name, "REQUESTS" => entry.requests, "REJECTED" => entry.malformed + entry.unavailable,
+        "SAMPLES" => entry.samples, "LAST ERROR" => &entry.last_error));
+    let dropped = sum_counts(&nodes, |entry| &entry.dropped);
     parts.push(if dropped.is_empty() {
         "No sample has been dropped since the start.\n".to_owned()
     } else {
@@ -42,17 +46,17 @@ pub(super) fn text(MetricsStatus { nodes, warnings }: MetricsStatus) -> String {
     let buffers = Vec::from_iter(
         nodes
             .iter()
-            .filter_map(|it| Some((&it.node, it.remote_write.as_ref()?))),
+            .filter_map(|entry| Some((&entry.node, entry.remote_write.as_ref()?))),
     );
     if !buffers.is_empty() {
-        parts.push(columns!(for (node, it) in buffers;
-            "REMOTE WRITE OF" => node, "QUEUED BYTES" => it.queued_bytes, "DROPPED BYTES" => it.dropped_bytes,
-            "REJECTED REQUESTS" => it.rejected_requests, "ERROR" => &it.error));
+        parts.push(columns!(for (node, entry) in buffers;
+            "REMOTE WRITE OF" => node, "QUEUED BYTES" => entry.queued_bytes, "DROPPED BYTES" => entry.dropped_bytes,
+            "REJECTED REQUESTS" => entry.rejected_requests, "ERROR" => &entry.error));
     }
     parts.extend(
         warnings
             .iter()
-            .map(|it| format!("warning: {}\n", printable(it))),
+            .map(|entry| format!("warning: {}\n", replace_control_chars(entry))),
     );
     parts.join("\n")
 }

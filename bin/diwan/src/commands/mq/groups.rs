@@ -7,12 +7,12 @@ use diwan_admin::mq::{
     DeadLettersRemoved, DelayedList, NewOffsets, PutGroup, ResetOffsets,
 };
 use diwan_terminal::time::parse_time;
-use diwan_terminal::{columns, confirm, plural};
+use diwan_terminal::{ask_confirmation, columns, format_count};
 
-use super::messages::line;
+use super::messages::format_message;
 use crate::Result;
 use crate::api::Api;
-use crate::options::{Filter, help};
+use crate::options::{Filter, with_help};
 
 #[derive(Args)]
 pub(super) struct GroupName {
@@ -51,10 +51,10 @@ impl Group {
                 api.get(&["groups"])
                     .query(&filter.query())
                     .print(|list: ConsumerGroupList| {
-                        columns!(for one in list.groups;
-                    "NAME" => one.name, "MEMBERS" => one.members, "LAG" => one.lag,
-                    "UNACKNOWLEDGED" => one.unacknowledged, "ORDERED" => one.ordered,
-                    "DEAD LETTERS" => one.dead)
+                        columns!(for row in list.groups;
+                    "NAME" => row.name, "MEMBERS" => row.members, "LAG" => row.lag,
+                    "UNACKNOWLEDGED" => row.unacknowledged, "ORDERED" => row.ordered,
+                    "DEAD LETTERS" => row.dead)
                     })
             }
             Self::Put {
@@ -69,18 +69,18 @@ impl Group {
                     retries_max,
                 };
                 let request = api.put(&["groups", &group]).json(&body);
-                request.confirm(format!("Saved group {group}."))
+                request.print_confirmation(format!("Saved group {group}."))
             }
             Self::Delete(GroupName { group }) => api
                 .delete(&["groups", &group])
-                .confirm(format!("Deleted group {group}.")),
+                .print_confirmation(format!("Deleted group {group}.")),
             Self::Get(name) => {
                 api.get(&["groups", &name.group])
-                    .print(|it: ConsumerGroupDetails| {
-                        columns!(for one in it.queues;
-                    "TOPIC" => one.topic, "BROKER" => one.broker, "QUEUE" => one.queue,
-                    "OFFSET" => one.offset, "MAX OFFSET" => one.next, "LAG" => one.lag,
-                    "UNACKNOWLEDGED" => one.unacknowledged, "OWNER" => one.owner)
+                    .print(|details: ConsumerGroupDetails| {
+                        columns!(for row in details.queues;
+                    "TOPIC" => row.topic, "BROKER" => row.broker, "QUEUE" => row.queue,
+                    "OFFSET" => row.offset, "MAX OFFSET" => row.next, "LAG" => row.lag,
+                    "UNACKNOWLEDGED" => row.unacknowledged, "OWNER" => row.owner)
                     })
             }
         }
@@ -122,15 +122,18 @@ impl Reset {
         );
         let summary = |verb: &str, list: &NewOffsets| {
             let (topic, (skipped, repeated)) = (&reset.topic, list.skipped_and_repeated());
-            let (skipped, repeated) = (plural(skipped, "message"), plural(repeated, "message"));
+            let (skipped, repeated) = (
+                format_count(skipped, "message"),
+                format_count(repeated, "message"),
+            );
             format!(
                 "{verb} group {group} in topic {topic}: {skipped} skipped, {repeated} to consume again."
             )
         };
         let text = |verb: &str, list: NewOffsets| {
-            let table = columns!(for one in &list.offsets;
-                "BROKER" => one.broker, "QUEUE" => one.queue,
-                "OLD OFFSET" => one.previous, "NEW OFFSET" => one.offset);
+            let table = columns!(for row in &list.offsets;
+                "BROKER" => row.broker, "QUEUE" => row.queue,
+                "OLD OFFSET" => row.previous, "NEW OFFSET" => row.offset);
             format!("{table}{}\n", summary(verb, &list))
         };
         let preview = api.get(&path).query(&reset);
@@ -140,7 +143,7 @@ impl Reset {
         if !yes && std::io::IsTerminal::is_terminal(&std::io::stdin()) {
             let list: NewOffsets = preview.fetch()?;
             let question = summary("About to reset", &list) + " Continue?";
-            if list.skipped_and_repeated().0 > 0 && !confirm(&question)? {
+            if list.skipped_and_repeated().0 > 0 && !ask_confirmation(&question)? {
                 return Err("cancelled; no offset was changed".into());
             }
         }
@@ -153,7 +156,10 @@ impl Reset {
 #[derive(Subcommand)]
 pub(super) enum DeadLetters {
     /// List the dead letters, the oldest first
-    #[command(mut_arg("filter", help("List only messages whose body contains this string")))]
+    #[command(mut_arg(
+        "filter",
+        with_help("List only messages whose body contains this string")
+    ))]
     List {
         /// Consumer group
         group: String,
@@ -191,10 +197,10 @@ impl DeadLetters {
                     ids: Some(ids.clone()),
                 });
             }
-            request.print(|it: DeadLettersRemoved| {
+            request.print(|removed: DeadLettersRemoved| {
                 format!(
                     "{verb} {} of group {group}.\n",
-                    plural(it.messages, "dead letter")
+                    format_count(removed.messages, "dead letter")
                 )
             })
         };
@@ -210,7 +216,9 @@ impl DeadLetters {
         match &self {
             Self::List { filter, .. } => {
                 let request = api.get(&["groups", group, "dead"]).query(&filter.query());
-                request.print(|list: DeadLetterList| list.messages.iter().map(line).collect())
+                request.print(|list: DeadLetterList| {
+                    list.messages.iter().map(format_message).collect()
+                })
             }
             Self::Resend(selection) => remove(selection, "resend", "Resent"),
             Self::Delete(selection) => remove(selection, "drop", "Deleted"),

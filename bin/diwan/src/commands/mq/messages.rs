@@ -8,11 +8,11 @@ use diwan_admin::mq::{
     self, HalfMessageList, HalfMessageQuery, Message, SendMessage, SentMessage, TailQuery,
 };
 use diwan_terminal::time::{format_time, parse_millis, parse_time};
-use diwan_terminal::{Cell as _, columns, read_exact_text};
+use diwan_terminal::{TableCell as _, columns, read_exact_text};
 
 use crate::Result;
 use crate::api::Api;
-use crate::options::{Filter, help};
+use crate::options::{Filter, with_help};
 
 #[derive(Args)]
 pub(super) struct Send {
@@ -96,8 +96,9 @@ impl Tail {
         };
         loop {
             let request = api.get(&["topics", &self.topic, "messages"]).query(&query);
-            let page =
-                request.print_and_return(|it: &mq::Tail| it.messages.iter().map(line).collect())?;
+            let page = request.print_and_return(|page: &mq::Tail| {
+                page.messages.iter().map(format_message).collect()
+            })?;
             if page.messages.is_empty() {
                 if self.once {
                     return Ok(());
@@ -116,7 +117,10 @@ pub(super) enum Transaction {
 }
 
 #[derive(Args)]
-#[command(mut_arg("filter", help("List only messages whose topic contains this string")))]
+#[command(mut_arg(
+    "filter",
+    with_help("List only messages whose topic contains this string")
+))]
 pub(super) struct HalfMessages {
     /// List only messages whose producer was checked more than once without a result
     #[arg(long)]
@@ -133,23 +137,26 @@ impl HalfMessages {
         request
             .query(&self.filter.query())
             .print(|list: HalfMessageList| {
-                columns!(for one in list.transactions;
-                "ID" => one.id, "TOPIC" => one.topic, "SINCE" => format_time(one.since_ms),
-                "CHECKS" => one.asked)
+                columns!(for row in list.transactions;
+                "ID" => row.id, "TOPIC" => row.topic, "SINCE" => format_time(row.since_ms),
+                "CHECKS" => row.asked)
             })
     }
 }
 
-pub(super) fn line(message: &Message) -> String {
+pub(super) fn format_message(message: &Message) -> String {
     let (id, topic, queue, body) = (&message.id, &message.topic, message.queue, &message.body);
     let [tag, keys] = ["TAGS", "KEYS"].map(|name| message.properties.get(name).cell());
-    let (at, offset) = (format_time(message.stored_ms), message.offset.cell());
-    format!("{at} {id} {topic}/{queue}:{offset} tag {tag} keys {keys}: {body}\n")
+    let (stored_at, offset) = (format_time(message.stored_ms), message.offset.cell());
+    format!("{stored_at} {id} {topic}/{queue}:{offset} tag {tag} keys {keys}: {body}\n")
 }
 
-pub(super) fn details(message: Message) -> String {
+pub(super) fn format_message_details(message: Message) -> String {
     if let Some(reason) = &message.waits_for {
-        return format!("{}The message is waiting for {reason}.\n", line(&message));
+        return format!(
+            "{}The message is waiting for {reason}.\n",
+            format_message(&message)
+        );
     }
     // The API keeps its released names for the states.
     let state = |name: &str| match name {
@@ -157,8 +164,8 @@ pub(super) fn details(message: Message) -> String {
         "again" => "retrying".to_owned(),
         other => other.to_owned(),
     };
-    let groups = columns!(for one in message.groups.iter().flatten();
-        "GROUP" => one.group, "STATE" => state(&one.state), "ATTEMPTS" => one.attempts,
-        "RECONSUMED" => one.reconsumed);
-    line(&message) + &groups
+    let groups = columns!(for row in message.groups.iter().flatten();
+        "GROUP" => row.group, "STATE" => state(&row.state), "ATTEMPTS" => row.attempts,
+        "RECONSUMED" => row.reconsumed);
+    format_message(&message) + &groups
 }

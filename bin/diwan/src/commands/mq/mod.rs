@@ -14,7 +14,7 @@ use diwan_terminal::columns;
 use self::groups::{DeadLetters, Group, GroupName};
 use self::messages::Transaction;
 use self::topics::Topic;
-use super::{Result, Run};
+use super::{Result, RunCommand};
 use crate::options::{Filter, Node};
 
 #[derive(Args)]
@@ -68,7 +68,7 @@ enum Command {
     Transactions(messages::HalfMessages),
 }
 
-impl Run for Mq {
+impl RunCommand for Mq {
     const ABOUT: &'static str = "Manage topics, consumer groups, messages and dead letters";
 
     fn run(self) -> Result<ExitCode> {
@@ -83,7 +83,9 @@ impl Run for Mq {
             Command::Dlq(command) => command.run(api),
             Command::Send(send) => send.run(api),
             Command::Tail(tail) => tail.run(api),
-            Command::Get { id } => api.get(&["messages", &id]).print(messages::details),
+            Command::Get { id } => api
+                .get(&["messages", &id])
+                .print(messages::format_message_details),
             Command::Transaction(Transaction::List(list)) | Command::Transactions(list) => {
                 list.run(api)
             }
@@ -121,7 +123,7 @@ impl Key {
         // The keys are stored with the users, in the configuration log.
         let api = node.api("/config/v1");
         match self {
-            Self::List => api.get(&["users"]).print(keys),
+            Self::List => api.get(&["users"]).print(format_message_keys),
             Self::Put {
                 name,
                 permissions,
@@ -133,18 +135,20 @@ impl Key {
                 };
                 let request = api.put(&["message-keys", &name]).json(&key);
                 if keep_secret {
-                    request.confirm(format!("Changed the permissions of access key {name}."))
+                    request.print_confirmation(format!(
+                        "Changed the permissions of access key {name}."
+                    ))
                 } else {
                     request.print(|key: NewSecret| key.secret + "\n")
                 }
             }
             Self::Delete { name } => api
                 .delete(&["message-keys", &name])
-                .confirm(format!("Deleted access key {name}.")),
+                .print_confirmation(format!("Deleted access key {name}.")),
         }
     }
 }
 
-pub(super) fn keys(list: UserList) -> String {
+pub(super) fn format_message_keys(list: UserList) -> String {
     columns!(for key in list.message_keys; "ACCESS KEY" => key.name, "PERMISSIONS" => key.may)
 }

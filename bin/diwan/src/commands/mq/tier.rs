@@ -26,7 +26,7 @@ impl Tier {
         } else {
             "If the original cluster still runs, it can lose its tiered messages. Continue?"
         };
-        if !diwan_terminal::confirm(question)? {
+        if !diwan_terminal::ask_confirmation(question)? {
             return Err("nothing was adopted".into());
         }
 

@@ -59,16 +59,16 @@ impl Topic {
                 api.get(&["topics"])
                     .query(&filter.query())
                     .print(|list: TopicList| {
-                        columns!(for one in list.topics;
-                    "NAME" => one.name, "QUEUES" => one.queues, "TYPE" => one.kind,
-                    "PERM" => one.perm, "MESSAGES" => one.messages)
+                        columns!(for row in list.topics;
+                    "NAME" => row.name, "QUEUES" => row.queues, "TYPE" => row.kind,
+                    "PERM" => row.perm, "MESSAGES" => row.messages)
                     })
             }
             Self::Get { topic } => api.get(&["topics", &topic]).print(|it: TopicDetails| {
-                format!("{topic}: {}\n\n", describe(&it.config))
-                    + &columns!(for one in it.queues;
-                        "BROKER" => one.broker, "QUEUE" => one.queue,
-                        "MIN OFFSET" => one.first, "MAX OFFSET" => one.next)
+                format!("{topic}: {}\n\n", describe_topic(&it.config))
+                    + &columns!(for row in it.queues;
+                        "BROKER" => row.broker, "QUEUE" => row.queue,
+                        "MIN OFFSET" => row.first, "MAX OFFSET" => row.next)
             }),
             Self::Put(Put {
                 topic,
@@ -89,9 +89,10 @@ impl Topic {
                 });
                 request.print(|_: Value| {
                     let new = api.get(&path).fetch::<TopicDetails>();
-                    let new =
-                        new.map_or(String::new(), |new| format!(": {}", describe(&new.config)));
-                    match old.map(|old| describe(&old.config)) {
+                    let new = new.map_or(String::new(), |new| {
+                        format!(": {}", describe_topic(&new.config))
+                    });
+                    match old.map(|old| describe_topic(&old.config)) {
                         None => format!("Created topic {topic}{new}.\n"),
                         Some(old) => format!("Updated topic {topic}{new}.\nBefore: {old}.\n"),
                     }
@@ -99,12 +100,12 @@ impl Topic {
             }
             Self::Delete { topic } => api
                 .delete(&["topics", &topic])
-                .confirm(format!("Deleted topic {topic}.")),
+                .print_confirmation(format!("Deleted topic {topic}.")),
         }
     }
 }
 
-fn describe(topic: &TopicSettings) -> String {
+fn describe_topic(topic: &TopicSettings) -> String {
     let attribute = |name, default| topic.attributes.get(name).map_or(default, String::as_str);
     let (kind, durability) = (
         attribute("message.type", "any"),

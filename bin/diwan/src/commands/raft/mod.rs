@@ -15,12 +15,12 @@ use diwan_node::raft_operation::{MemberResponse, Operation, RESET_WARNING};
 use diwan_raft::PeerId;
 use diwan_runtime::CliClient;
 use diwan_terminal::time::parse_millis;
-use diwan_terminal::{columns, table};
+use diwan_terminal::{columns, format_table};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::{Result, Run};
-use crate::options::{Node, admin_address};
+use super::{Result, RunCommand};
+use crate::options::{Node, parse_admin_address};
 
 #[derive(Args)]
 pub(super) struct Raft {
@@ -39,7 +39,7 @@ struct Target {
     members: Vec<PeerId>,
     /// Admin APIs of one or more nodes: HOST, HOST:PORT or a URL
     #[arg(long, value_name = "ADDRESS,..", value_delimiter = ',', global = true)]
-    #[arg(default_value = "127.0.0.1:8790", value_parser = admin_address)]
+    #[arg(default_value = "127.0.0.1:8790", value_parser = parse_admin_address)]
     admin: Vec<Address>,
     /// Name of the Raft group
     #[arg(long, default_value = "system", global = true)]
@@ -136,12 +136,12 @@ struct Learners {
 }
 
 /// The result of a command in both output formats.
-struct Outcome {
+struct CommandOutput {
     json: Value,
     text: String,
 }
 
-impl Outcome {
+impl CommandOutput {
     fn done(text: String) -> Self {
         Self {
             json: json!({ "done": text.trim_end() }),
@@ -150,7 +150,7 @@ impl Outcome {
     }
 }
 
-impl Run for Raft {
+impl RunCommand for Raft {
     const ABOUT: &'static str =
         "Operate a single Raft group of Diwan or JRaft: members, leader, snapshots";
 
@@ -158,7 +158,7 @@ impl Run for Raft {
         let is_json = self.target.json;
         let outcome = match self.command {
             RaftCommand::Status if self.target.members.is_empty() => local_status(&self.target)?,
-            _ => crate::block_on(execute(self))??,
+            _ => crate::block_on(execute_command(self))??,
         };
         if is_json {
             println!("{:#}", outcome.json)
@@ -169,7 +169,7 @@ impl Run for Raft {
     }
 }
 
-async fn execute(arguments: Raft) -> Result<Outcome> {
+async fn execute_command(arguments: Raft) -> Result<CommandOutput> {
     let Raft { target, command } = arguments;
     let security = target.config.as_deref().map(diwan_node::security);
     let security = security.transpose()?.unwrap_or_default();
@@ -183,8 +183,8 @@ async fn execute(arguments: Raft) -> Result<Outcome> {
         timeout,
     );
     let change = match command {
-        RaftCommand::Status => return members(&mut client, &group, false).await,
-        RaftCommand::Peers { alive } => return members(&mut client, &group, alive).await,
+        RaftCommand::Status => return list_members(&mut client, &group, false).await,
+        RaftCommand::Peers { alive } => return list_members(&mut client, &group, alive).await,
         RaftCommand::AddPeer { peer } => Operation::AddPeer(peer),
         RaftCommand::RemovePeer { peer } => Operation::RemovePeer(peer),
         RaftCommand::ChangePeers { voters } => Operation::ChangePeers(voters),
@@ -198,16 +198,16 @@ async fn execute(arguments: Raft) -> Result<Outcome> {
             }
             let names = Vec::from_iter(voters.iter().map(PeerId::to_string)).join(",");
             client.at(&at, &Operation::ResetPeers(voters)).await?;
-            return Ok(Outcome::done(format!(
+            return Ok(CommandOutput::done(format!(
                 "{at} now uses these voters for group {group}: {names}\n"
             )));
         }
         RaftCommand::TransferLeader { peer } => {
-            let (before, now) = client.transfer(peer).await?;
-            return Ok(Outcome::done(if before == now {
-                format!("{now} is already the leader\n")
+            let (old_leader, new_leader) = client.transfer(peer).await?;
+            return Ok(CommandOutput::done(if old_leader == new_leader {
+                format!("{new_leader} is already the leader\n")
             } else {
-                format!("leader: {before} -> {now}\n")
+                format!("leader: {old_leader} -> {new_leader}\n")
             }));
         }
         RaftCommand::Snapshot { at } => {
@@ -216,15 +216,17 @@ async fn execute(arguments: Raft) -> Result<Outcome> {
                 None => client.leader().await?,
             };
             client.at(&at, &Operation::Snapshot).await?;
-            return Ok(Outcome::done(format!(
+            return Ok(CommandOutput::done(format!(
                 "{at} took a snapshot of group {group}\n"
             )));
         }
         RaftCommand::Learners(command) => match command {
-            LearnersCommand::Add(these) => Operation::AddLearners(these.learners),
-            LearnersCommand::Remove(these) => Operation::RemoveLearners(these.learners),
-            LearnersCommand::Reset(these) => Operation::ResetLearners(these.learners),
-            LearnersCommand::Promote { peer } => return Ok(changed(client.promote(peer).await?)),
+            LearnersCommand::Add(arguments) => Operation::AddLearners(arguments.learners),
+            LearnersCommand::Remove(arguments) => Operation::RemoveLearners(arguments.learners),
+            LearnersCommand::Reset(arguments) => Operation::ResetLearners(arguments.learners),
+            LearnersCommand::Promote { peer } => {
+                return Ok(change_outcome(client.promote(peer).await?));
+            }
             LearnersCommand::List => {
                 let learners = client.members(false).await?.learners;
                 let text = if learners.is_empty() {
@@ -233,15 +235,15 @@ async fn execute(arguments: Raft) -> Result<Outcome> {
                     columns!(for learner in &learners; "LEARNER" => learner)
                 };
                 let json = json!({ "learners": learners });
-                return Ok(Outcome { json, text });
+                return Ok(CommandOutput { json, text });
             }
         },
     };
-    Ok(changed(client.at_leader(&change).await?.1))
+    Ok(change_outcome(client.at_leader(&change).await?.1))
 }
 
 /// Shows the group as the local nodes see it.
-fn local_status(target: &Target) -> Result<Outcome> {
+fn local_status(target: &Target) -> Result<CommandOutput> {
     let (mut responses, mut views) = (Vec::new(), Vec::new());
     for admin in target.admin.iter().cloned() {
         let node = Node {
@@ -253,13 +255,17 @@ fn local_status(target: &Target) -> Result<Outcome> {
         views.push(RaftGroup::deserialize(&response)?);
         responses.push(response);
     }
-    Ok(Outcome {
-        text: status::text(&target.group, &views),
+    Ok(CommandOutput {
+        text: status::format_status(&target.group, &views),
         json: responses.into(),
     })
 }
 
-async fn members(client: &mut RaftClient, group: &str, only_alive: bool) -> Result<Outcome> {
+async fn list_members(
+    client: &mut RaftClient,
+    group: &str,
+    only_alive: bool,
+) -> Result<CommandOutput> {
     let Members {
         leader,
         voters,
@@ -280,35 +286,35 @@ async fn members(client: &mut RaftClient, group: &str, only_alive: bool) -> Resu
         })
         .filter(|&(.., is_alive)| is_alive || !only_alive)
         .collect();
-    let table = columns!(for it in &members; "PEER" => it.0, "ROLE" => it.1, "ALIVE" => it.2);
+    let table = columns!(for member in &members; "PEER" => member.0, "ROLE" => member.1, "ALIVE" => member.2);
     let members = members
         .iter()
         .map(|(peer, role, alive)| json!({ "peer": peer, "as": role, "alive": alive }));
-    Ok(Outcome {
+    Ok(CommandOutput {
         text: format!("group {group}, leader {leader}\n\n{table}"),
         json: json!({ "group": group, "leader": leader, "members": Vec::from_iter(members) }),
     })
 }
 
-fn changed(response: MemberResponse) -> Outcome {
+fn change_outcome(response: MemberResponse) -> CommandOutput {
     let MemberResponse::Changed {
         what,
         before,
         after,
     } = response
     else {
-        return Outcome::done("done\n".to_owned());
+        return CommandOutput::done("done\n".to_owned());
     };
-    Outcome {
+    CommandOutput {
         text: describe_change(what, &before, &after),
         json: json!({ "what": what, "before": before, "after": after }),
     }
 }
 
 fn describe_change(what: &str, before: &[String], after: &[String]) -> String {
-    let mut all: Vec<&String> = before.iter().collect();
-    all.extend(after.iter().filter(|name| !before.contains(name)));
-    let rows: Vec<Vec<String>> = all
+    let mut names: Vec<&String> = before.iter().collect();
+    names.extend(after.iter().filter(|name| !before.contains(name)));
+    let rows: Vec<Vec<String>> = names
         .into_iter()
         .map(|name| {
             let change = match (before.contains(name), after.contains(name)) {
@@ -322,6 +328,6 @@ fn describe_change(what: &str, before: &[String], after: &[String]) -> String {
     if rows.is_empty() {
         format!("{what}: none\n")
     } else {
-        table(&[&what.to_uppercase(), "CHANGE"], &rows)
+        format_table(&[&what.to_uppercase(), "CHANGE"], &rows)
     }
 }

@@ -4,7 +4,7 @@ use diwan_admin::logs::RaftGroup;
 use diwan_terminal::columns;
 
 /// Formats a group as several of its members see it.
-pub(super) fn text(group: &str, views: &[RaftGroup]) -> String {
+pub(super) fn format_status(group: &str, views: &[RaftGroup]) -> String {
     let Some(newest) = views.iter().max_by_key(|view| view.term) else {
         return String::new();
     };
@@ -12,16 +12,16 @@ pub(super) fn text(group: &str, views: &[RaftGroup]) -> String {
     let leader = newest.leader.as_deref().unwrap_or("none");
     let mut out = format!("group {group}, version {version}, term {term}, leader {leader}\n\n");
     out += &columns!(for view in views;
-        "NODE" => view.node, "ROLE" => role(view), "MAX VERSION" => view.program_version,
+        "NODE" => view.node, "ROLE" => role_label(view), "MAX VERSION" => view.program_version,
         "TERM" => view.term, "COMMITTED" => view.committed, "APPLIED" => view.applied,
         "LAST" => view.last, "DURABLE" => view.durable, "SNAPSHOT" => view.snapshot.index);
     let mut leaders = views.iter().filter(|view| view.role == "leader");
     for view in leaders.clone().filter(|view| !view.followers.is_empty()) {
         out.push('\n');
-        out += &columns!(for it in &view.followers;
-            "FOLLOWER" => it.peer, "ROLE" => membership(view, &it.peer), "STATE" => it.state,
-            "MATCHED" => it.matched, "LAG" => it.lag, "IN FLIGHT" => it.inflight,
-            "IDLE MS" => it.silent_ms);
+        out += &columns!(for follower in &view.followers;
+            "FOLLOWER" => follower.peer, "ROLE" => membership_label(view, &follower.peer), "STATE" => follower.state,
+            "MATCHED" => follower.matched, "LAG" => follower.lag, "IN FLIGHT" => follower.inflight,
+            "IDLE MS" => follower.silent_ms);
     }
     if views.iter().any(|view| !view.old_peers.is_empty()) {
         out += "\na membership change is in progress\n";
@@ -32,7 +32,7 @@ pub(super) fn text(group: &str, views: &[RaftGroup]) -> String {
     out
 }
 
-fn membership(view: &RaftGroup, peer: &String) -> &'static str {
+fn membership_label(view: &RaftGroup, peer: &String) -> &'static str {
     if view.peers.contains(peer) {
         "voter"
     } else if view.learners.contains(peer) {
@@ -42,7 +42,7 @@ fn membership(view: &RaftGroup, peer: &String) -> &'static str {
     }
 }
 
-fn role(view: &RaftGroup) -> String {
+fn role_label(view: &RaftGroup) -> String {
     let role = if view.learners.contains(&view.node) {
         "learner"
     } else {

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Args;
 use diwan_saga::check::{Finding, Severity, Source, check_with};
 use diwan_saga::failure::Superclasses;
-use diwan_terminal::plural;
+use diwan_terminal::format_count;
 use serde_json::{Value, json};
 
 #[derive(Args)]
@@ -26,10 +26,10 @@ pub(crate) struct CheckArguments {
     json: bool,
 }
 
-pub(super) fn run(arguments: &CheckArguments) -> crate::Result<ExitCode> {
+pub(super) fn check_definitions(arguments: &CheckArguments) -> crate::Result<ExitCode> {
     let mut contents = Vec::new();
     for file in &arguments.files {
-        match super::read(file) {
+        match super::read_definition(file) {
             Ok(text) => contents.push(text),
             Err(error) => {
                 eprintln!("error: {error}");
@@ -50,25 +50,28 @@ pub(super) fn run(arguments: &CheckArguments) -> crate::Result<ExitCode> {
     let sources: Vec<Source<'_>> = files.map(|(file, text)| Source { file, text }).collect();
     let findings = check_with(&sources, arguments.strict, &superclasses);
     if arguments.json {
-        println!("{}", serde_json::to_string_pretty(&report(&findings))?)
+        println!(
+            "{}",
+            serde_json::to_string_pretty(&findings_to_json(&findings))?
+        )
     } else {
-        print!("{}", text(&findings, sources.len()))
+        print!("{}", format_findings(&findings, sources.len()))
     }
-    Ok(match count(&findings, Severity::Error) {
+    Ok(match count_findings(&findings, Severity::Error) {
         0 => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
     })
 }
 
-fn count(findings: &[Finding], severity: Severity) -> usize {
+fn count_findings(findings: &[Finding], severity: Severity) -> usize {
     findings
         .iter()
         .filter(|finding| finding.severity == severity)
         .count()
 }
 
-fn report(findings: &[Finding]) -> Value {
-    let one = |finding: &Finding| {
+fn findings_to_json(findings: &[Finding]) -> Value {
+    let to_json = |finding: &Finding| {
         json!({
             "severity": finding.severity,
             "rule": finding.rule,
@@ -82,20 +85,20 @@ fn report(findings: &[Finding]) -> Value {
         })
     };
     json!({
-        "errors": count(findings, Severity::Error),
-        "warnings": count(findings, Severity::Warning),
-        "findings": findings.iter().map(one).collect::<Vec<Value>>(),
+        "errors": count_findings(findings, Severity::Error),
+        "warnings": count_findings(findings, Severity::Warning),
+        "findings": findings.iter().map(to_json).collect::<Vec<Value>>(),
     })
 }
 
-fn text(findings: &[Finding], files: usize) -> String {
+fn format_findings(findings: &[Finding], files: usize) -> String {
     let mut out = String::new();
     for finding in findings {
         let _ = writeln!(out, "{finding}");
     }
-    let errors = plural(count(findings, Severity::Error), "error");
-    let warnings = plural(count(findings, Severity::Warning), "warning");
-    let _ = writeln!(out, "{}: {errors}, {warnings}", plural(files, "file"));
+    let errors = format_count(count_findings(findings, Severity::Error), "error");
+    let warnings = format_count(count_findings(findings, Severity::Warning), "warning");
+    let _ = writeln!(out, "{}: {errors}, {warnings}", format_count(files, "file"));
     out
 }
 
@@ -105,7 +108,7 @@ mod tests {
 
     use super::*;
 
-    const LOSES: &str = r#"{"Name": "m", "StartState": "Debit", "RecoverStrategy": "Forward", "States": {
+    const MONEY_LOSING_SAGA: &str = r#"{"Name": "m", "StartState": "Debit", "RecoverStrategy": "Forward", "States": {
         "Debit": {"Type": "ServiceTask", "ServiceName": "bank", "ServiceMethod": "debit", "IsForUpdate": true,
             "Extensions": {"effect": "debit"}, "Next": "Succeed"},
         "Succeed": {"Type": "Succeed"}}}"#;
@@ -115,22 +118,22 @@ mod tests {
         let findings = check(
             &[Source {
                 file: "m.json",
-                text: LOSES,
+                text: MONEY_LOSING_SAGA,
             }],
             false,
         );
         assert_eq!(
-            text(&findings, 1),
+            format_findings(&findings, 1),
             "m.json:2:18: /States/Debit: error[debit-lost]: the saga reaches its last state, and `Debit` may have debited money that is \
              neither credited nor refunded\n    Debit > Succeed\n1 file: 1 error, 0 warnings\n"
         );
-        let report = report(&findings);
+        let report = findings_to_json(&findings);
         assert_eq!(report["errors"], 1);
-        let one = &report["findings"][0];
+        let finding = &report["findings"][0];
         assert_eq!(
-            (&one["rule"], &one["line"]),
+            (&finding["rule"], &finding["line"]),
             (&json!("debit-lost"), &json!(2))
         );
-        assert_eq!(one["path"], json!(["Debit", "Succeed"]));
+        assert_eq!(finding["path"], json!(["Debit", "Succeed"]));
     }
 }

@@ -15,8 +15,8 @@ pub(crate) struct DrawArguments {
     svg: bool,
 }
 
-pub(super) fn run(arguments: &DrawArguments) -> crate::Result<ExitCode> {
-    let text = match super::read(&arguments.file) {
+pub(super) fn draw_definition(arguments: &DrawArguments) -> crate::Result<ExitCode> {
+    let text = match super::read_definition(&arguments.file) {
         Ok(text) => text,
         Err(error) => {
             eprintln!("error: {error}");

@@ -10,8 +10,8 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 use self::operate::Definition;
-use super::{Result, Run};
-use crate::options::{Filter, Node, default};
+use super::{Result, RunCommand};
+use crate::options::{Filter, Node, with_default};
 
 #[derive(Args)]
 #[command(mut_arg("request_timeout", default("30s")))]
@@ -64,24 +64,24 @@ enum Command {
     Machines(Filter),
 }
 
-impl Run for Saga {
+impl RunCommand for Saga {
     const ABOUT: &'static str = "Check saga definitions, and inspect or resume running sagas";
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/saga/v1");
         let decide = |Id { id }, decision| {
             let request = api.post(&["sagas", &id, decision]);
-            request.confirm(format!("Applied {decision} to saga {id}."))
+            request.print_confirmation(format!("Applied {decision} to saga {id}."))
         };
         match self.command {
-            Command::Check(arguments) => return check::run(&arguments),
-            Command::Draw(arguments) => return draw::run(&arguments),
-            Command::Types(arguments) => return types::run(&arguments),
+            Command::Check(arguments) => return check::check_definitions(&arguments),
+            Command::Draw(arguments) => return draw::draw_definition(&arguments),
+            Command::Types(arguments) => return types::extract_types(&arguments),
             Command::Definition(command) => command.run(api),
             Command::Define(put) => Definition::Put(put).run(api),
             Command::Machines(filter) => Definition::List(filter).run(api),
             Command::List(list) => list.run(api),
-            Command::Get(Id { id }) => api.get(&["sagas", &id]).print(operate::show),
+            Command::Get(Id { id }) => api.get(&["sagas", &id]).print(operate::format_saga_details),
             Command::Forward(saga) => decide(saga, "forward"),
             Command::Skip(saga) => decide(saga, "skip"),
             Command::Compensate(saga) => decide(saga, "compensate"),
@@ -93,7 +93,7 @@ impl Run for Saga {
 }
 
 /// Reads a saga definition. It stops after the size limit, because the loader rejects the rest.
-fn read(file: &str) -> Result<String> {
+fn read_definition(file: &str) -> Result<String> {
     use std::io::Read as _;
     let limit = diwan_saga::lang::MACHINE_BYTES_MAX as u64 + 1;
     let opened = std::fs::File::open(file).map(|opened| opened.take(limit));

@@ -2,18 +2,18 @@
 
 use clap::{Args, Subcommand};
 use diwan_admin::saga::{MachineList, SagaDetails, SagaList, SagaQuery, TenantQuery};
-use diwan_terminal::{Cell as _, columns};
+use diwan_terminal::{TableCell as _, columns};
 use serde_json::Value;
 
 use crate::Result;
 use crate::api::Api;
-use crate::options::{Filter, default, help};
+use crate::options::{Filter, with_default, with_help};
 
 #[derive(Args)]
 #[command(mut_arg("limit", default("100")))]
 #[command(mut_arg(
     "filter",
-    help("List only sagas whose ID, definition or business key contains this")
+    with_help("List only sagas whose ID, definition or business key contains this")
 ))]
 pub(super) struct List {
     /// List only sagas that have failed and are being retried or wait for an operator
@@ -48,7 +48,7 @@ impl List {
         api.get(&["sagas"])
             .query(&query)
             .query(&filter.query())
-            .print(sagas)
+            .print(format_sagas)
     }
 }
 
@@ -75,22 +75,22 @@ impl Definition {
             Self::List(filter) => api
                 .get(&["machines"])
                 .query(&filter.query())
-                .print(definitions),
+                .print(format_definitions),
             Self::Put(Put { file, tenant }) => {
-                let text = super::read(&file)?;
+                let text = super::read_definition(&file)?;
                 // Loading it here gives errors the name of the file.
                 let name = diwan_saga::lang::load_named(Some(&file), &text)?.name;
                 let query = TenantQuery {
                     tenant: tenant.unwrap_or_default(),
                 };
                 let request = api.post(&["machines"]).query(&query).body(text);
-                request.confirm(format!("Stored saga definition {name}."))
+                request.print_confirmation(format!("Stored saga definition {name}."))
             }
         }
     }
 }
 
-fn definitions(list: MachineList) -> String {
+fn format_definitions(list: MachineList) -> String {
     if list.machines.is_empty() {
         return "no saga definitions\n".to_owned();
     }
@@ -106,33 +106,33 @@ fn definitions(list: MachineList) -> String {
         )
     };
 
-    let table = columns!(for one in list.machines;
-        "DEFINITION" => one.name, "TENANT" => one.tenant, "VERSION" => one.version,
-        "STATES" => one.states);
+    let table = columns!(for entry in list.machines;
+        "DEFINITION" => entry.name, "TENANT" => entry.tenant, "VERSION" => entry.version,
+        "STATES" => entry.states);
     table + &report
 }
 
 /// Formats a status as `SU`, or as `UN, compensated SU`.
-fn status(status: &str, compensation: Option<&str>) -> String {
+fn format_status(status: &str, compensation: Option<&str>) -> String {
     match compensation {
         Some(compensation) => format!("{status}, compensated {compensation}"),
         None => status.to_owned(),
     }
 }
 
-fn sagas(list: SagaList) -> String {
+fn format_sagas(list: SagaList) -> String {
     if list.sagas.is_empty() {
         return "no sagas\n".into();
     }
-    columns!(for one in list.sagas;
-        "SAGA" => one.id, "DEFINITION" => one.machine,
-        "STATUS" => status(&one.status, one.compensation_status.as_deref()),
-        "STATES" => one.states, "ATTEMPTS" => one.tries, "LAST ERROR" => one.trouble)
+    columns!(for entry in list.sagas;
+        "SAGA" => entry.id, "DEFINITION" => entry.machine,
+        "STATUS" => format_status(&entry.status, entry.compensation_status.as_deref()),
+        "STATES" => entry.states, "ATTEMPTS" => entry.tries, "LAST ERROR" => entry.trouble)
 }
 
-pub(super) fn show(details: SagaDetails) -> String {
+pub(super) fn format_saga_details(details: SagaDetails) -> String {
     let saga = details.summary;
-    let outcome = status(&saga.status, saga.compensation_status.as_deref());
+    let outcome = format_status(&saga.status, saga.compensation_status.as_deref());
     let fields = [
         ("id", saga.id),
         ("definition", saga.machine),
@@ -148,10 +148,10 @@ pub(super) fn show(details: SagaDetails) -> String {
     if !details.history.is_empty() {
         text += &columns!(for step in details.history;
             "STATE" => step.id, "NAME" => step.state,
-            "STATUS" => status(&step.status, step.compensation_status.as_deref()),
+            "STATUS" => format_status(&step.status, step.compensation_status.as_deref()),
             "MS" => step.ended_ms.map(|end| end.saturating_sub(step.started_ms)),
             "INPUT" => Value::from(step.input),
-            "OUTPUT OR EXCEPTION" => step.exception.map_or(step.output.cell(), |it| it.message));
+            "OUTPUT OR EXCEPTION" => step.exception.map_or(step.output.cell(), |exception| exception.message));
     }
     text
 }

@@ -16,7 +16,7 @@ pub(crate) struct TypesArguments {
     package: Vec<String>,
 }
 
-pub(super) fn run(arguments: &TypesArguments) -> crate::Result<ExitCode> {
+pub(super) fn extract_types(arguments: &TypesArguments) -> crate::Result<ExitCode> {
     let mut types = Types::default();
     for path in &arguments.jars {
         let jar = match std::fs::read(path) {

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Addresses, Result, send};
-use crate::http::Http;
+use super::{Addresses, Result, send_with_retries};
+use crate::http::JsonClient;
 
-const OTHERS: [(&str, &str); 4] = [
+const OTHER_CONFIGS: [(&str, &str); 4] = [
     (
         "DEFAULT_GROUP/features.json",
         "{\n  \"newCheckout\": true,\n  \"coupons\": false\n}\n",
@@ -29,14 +29,14 @@ const OTHERS: [(&str, &str); 4] = [
     ),
 ];
 
-fn orders(pool_size: u32) -> String {
+fn order_service_config(pool_size: u32) -> String {
     format!(
         "server:\n  port: 8080\nspring:\n  datasource:\n    url: jdbc:mysql://db.internal/orders\n    pool-size: {pool_size}\n"
     )
 }
 
-async fn publish(
-    at: Addresses,
+async fn publish_config(
+    addresses: Addresses,
     name: &str,
     content: &str,
     author: &str,
@@ -49,22 +49,27 @@ async fn publish(
         "author": author,
         "audience": audience,
     });
-    Ok(send(at.admin, &format!("PUT /config/v1/items/{name}"), body).await?)
+    Ok(send_with_retries(
+        addresses.admin,
+        &format!("PUT /config/v1/items/{name}"),
+        body,
+    )
+    .await?)
 }
 
-pub(super) async fn start(at: Addresses, tasks: &mut JoinSet<()>) -> Result {
+pub(super) async fn create_sample_configs(addresses: Addresses, tasks: &mut JoinSet<()>) -> Result {
     for (id, name) in [("prod", "Production"), ("test", "Testing")] {
-        send(
-            at.admin,
+        send_with_retries(
+            addresses.admin,
             &format!("PUT /config/v1/namespaces/{id}"),
             json!({ "name": name }),
         )
         .await?;
     }
     for namespace in ["public", "prod", "test"] {
-        for (name, content) in OTHERS {
-            publish(
-                at,
+        for (name, content) in OTHER_CONFIGS {
+            publish_config(
+                addresses,
                 &format!("{namespace}/{name}"),
                 content,
                 "ann",
@@ -74,23 +79,37 @@ pub(super) async fn start(at: Addresses, tasks: &mut JoinSet<()>) -> Result {
         }
         let name = format!("{namespace}/DEFAULT_GROUP/order-service.yaml");
         for (pool_size, author) in [(10, "ann"), (20, "li"), (32, "ann")] {
-            publish(at, &name, &orders(pool_size), author, Value::Null).await?;
+            publish_config(
+                addresses,
+                &name,
+                &order_service_config(pool_size),
+                author,
+                Value::Null,
+            )
+            .await?;
         }
     }
     let name = "public/DEFAULT_GROUP/order-service.yaml";
-    publish(at, name, &orders(64), "li", json!({ "percent": 30 })).await?;
-    tasks.spawn(listen(at));
+    publish_config(
+        addresses,
+        name,
+        &order_service_config(64),
+        "li",
+        json!({ "percent": 30 }),
+    )
+    .await?;
+    tasks.spawn(poll_as_apollo_clients(addresses));
     Ok(())
 }
 
 /// Polls one configuration as eight Apollo clients. They share the port of the scheduler.
-async fn listen(at: Addresses) {
-    let mut http = Http::new(at.jobs);
+async fn poll_as_apollo_clients(addresses: Addresses) {
+    let mut http = JsonClient::new(addresses.jobs);
     loop {
         for client in 1..=8 {
             let path =
                 format!("/configs/public/DEFAULT_GROUP/order-service.yaml?ip=127.0.1.{client}");
-            let _ = http.ask(Method::GET, &path, Vec::new()).await;
+            let _ = http.request_raw(Method::GET, &path, Vec::new()).await;
         }
         sleep(Duration::from_secs(3)).await;
     }

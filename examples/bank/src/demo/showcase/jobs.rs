@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{APPLICATION, Addresses, Result, send};
+use super::{APPLICATION, Addresses, Result, send_with_retries};
 
 /// Number of runs whose logs the executor keeps.
 const RUNS_KEPT: usize = 1_000;
@@ -25,7 +25,7 @@ struct Run {
 
 #[derive(Clone)]
 struct Executor {
-    at: Addresses,
+    addresses: Addresses,
     runs: Arc<Mutex<BTreeMap<u64, Run>>>,
 }
 
@@ -35,7 +35,7 @@ impl Executor {
     }
 
     /// Appends a line to the log of a run. Returns false if the run was killed.
-    fn log(&self, id: u64, line: String) -> bool {
+    fn append_log(&self, id: u64, line: String) -> bool {
         let mut runs = self.runs();
         let run = runs.get_mut(&id).filter(|run| run.is_running);
         run.map(|run| run.lines.push(line)).is_some()
@@ -49,7 +49,7 @@ impl Executor {
         };
         for batch in 1..=batches {
             sleep(Duration::from_millis(pause_ms)).await;
-            if !self.log(
+            if !self.append_log(
                 id,
                 format!("{handler}: processed batch {batch} of {batches}"),
             ) {
@@ -60,24 +60,29 @@ impl Executor {
             "syncInventory" => (500, "the warehouse did not respond (a deliberate failure)"),
             _ => (200, "done"),
         };
-        self.log(id, format!("{handler}: {message}"));
+        self.append_log(id, format!("{handler}: {message}"));
         self.runs()
             .entry(id)
             .and_modify(|run| run.is_running = false);
         let result = json!([{ "logId": id, "handleCode": code, "handleMsg": message }]);
-        let _ = send(self.at.jobs, "POST /xxl-job-admin/api/callback", result).await;
+        let _ = send_with_retries(
+            self.addresses.jobs,
+            "POST /xxl-job-admin/api/callback",
+            result,
+        )
+        .await;
     }
 }
 
-async fn respond(
+async fn handle_request(
     State(executor): State<Executor>,
-    Path(what): Path<String>,
+    Path(route): Path<String>,
     Json(request): Json<Value>,
 ) -> Json<Value> {
     let number = |key: &str| request[key].as_u64().unwrap_or(0);
     let (job, id, mut runs) = (number("jobId"), number("logId"), executor.runs());
     let (mut code, mut content) = (200, Value::Null);
-    match &*what {
+    match &*route {
         "run" => {
             let lines = vec![format!(
                 "started with parameters {}",
@@ -115,7 +120,7 @@ async fn respond(
     Json(json!({ "code": code, "content": content }))
 }
 
-pub(super) async fn start(at: Addresses, tasks: &mut JoinSet<()>) -> Result {
+pub(super) async fn start_sample_jobs(addresses: Addresses, tasks: &mut JoinSet<()>) -> Result {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let registration = json!({
         "registryGroup": "EXECUTOR",
@@ -123,16 +128,16 @@ pub(super) async fn start(at: Addresses, tasks: &mut JoinSet<()>) -> Result {
         "registryValue": format!("http://{}/", listener.local_addr()?),
     });
     let executor = Executor {
-        at,
+        addresses,
         runs: Arc::default(),
     };
     let routes = Router::new()
-        .route("/{what}", post(respond))
+        .route("/{what}", post(handle_request))
         .with_state(executor);
     tasks.spawn(async move { drop(axum::serve(listener, routes).await) });
     let register = move || {
-        send(
-            at.jobs,
+        send_with_retries(
+            addresses.jobs,
             "POST /xxl-job-admin/api/registry",
             registration.clone(),
         )
@@ -168,9 +173,9 @@ pub(super) async fn start(at: Addresses, tasks: &mut JoinSet<()>) -> Result {
         ("rebuild-search-index", "rebuildIndex", json!({})),
     ] {
         let job = json!({ "app": APPLICATION, "handler": handler, "schedule": schedule });
-        send(at.admin, &format!("PUT /job/v1/jobs/{name}"), job).await?;
-        send(
-            at.admin,
+        send_with_retries(addresses.admin, &format!("PUT /job/v1/jobs/{name}"), job).await?;
+        send_with_retries(
+            addresses.admin,
             &format!("POST /job/v1/jobs/{name}/trigger"),
             Value::Null,
         )

@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{APPLICATION, Addresses, Result, send};
+use super::{APPLICATION, Addresses, Result, send_with_retries};
 
 const TOPIC: &str = "orders";
 const INITIAL_ORDERS: u64 = 60;
 
-fn order(number: u64) -> Message {
+fn order_message(number: u64) -> Message {
     let body = json!({ "order": number, "customer": format!("C{:03}", number % 97), "cents": 990 + number % 50 * 100 });
     // Only the first orders have refunds, so that the dead letters do not grow without end.
     let tag = if number < INITIAL_ORDERS && number.is_multiple_of(5) {
@@ -33,41 +33,55 @@ fn order(number: u64) -> Message {
     })
 }
 
-async fn bill(message: ReceivedMessage) -> std::result::Result<(), Refused> {
+async fn bill_order(message: ReceivedMessage) -> std::result::Result<(), Refused> {
     match message.tag() {
         Some("refunded") => Err(Refused("refunds are not supported".to_owned())),
         _ => Ok(()),
     }
 }
 
-pub(super) async fn start(at: Addresses, names: SocketAddr, tasks: &mut JoinSet<()>) -> Result {
+pub(super) async fn start_sample_messaging(
+    addresses: Addresses,
+    name_server: SocketAddr,
+    tasks: &mut JoinSet<()>,
+) -> Result {
     let options = || {
-        let mut options = MqOptions::new([names.to_string()]);
+        let mut options = MqOptions::new([name_server.to_string()]);
         options.start_at = StartAt::First;
         options
     };
-    send(at.admin, "PUT /mq/v1/topics/orders", json!({ "queues": 4 })).await?;
-    send(
-        at.admin,
+    send_with_retries(
+        addresses.admin,
+        "PUT /mq/v1/topics/orders",
+        json!({ "queues": 4 }),
+    )
+    .await?;
+    send_with_retries(
+        addresses.admin,
         "PUT /mq/v1/groups/billing",
         json!({ "retries_max": 0 }),
     )
     .await?;
-    send(at.admin, "PUT /mq/v1/groups/analytics", Value::Null).await?;
-    send(
-        at.admin,
+    send_with_retries(addresses.admin, "PUT /mq/v1/groups/analytics", Value::Null).await?;
+    send_with_retries(
+        addresses.admin,
         "POST /mq/v1/groups/analytics/reset",
         json!({ "topic": TOPIC }),
     )
     .await?;
     let reminder = json!({ "body": "rate your order", "delay_ms": 86_400_000 });
-    send(at.admin, "POST /mq/v1/topics/reminders/messages", reminder).await?;
+    send_with_retries(
+        addresses.admin,
+        "POST /mq/v1/topics/reminders/messages",
+        reminder,
+    )
+    .await?;
     let producer = Producer::start(APPLICATION, options()).await?;
     for number in 0..INITIAL_ORDERS {
-        producer.send(order(number)).await?;
+        producer.send(order_message(number)).await?;
     }
     let consumers = (
-        Consumer::start("billing", options(), [(TOPIC, "*")], bill).await?,
+        Consumer::start("billing", options(), [(TOPIC, "*")], bill_order).await?,
         Consumer::start("shipping", options(), [(TOPIC, "paid")], async |_| Ok(())).await?,
     );
     tasks.spawn(async move {
@@ -75,7 +89,7 @@ pub(super) async fn start(at: Addresses, names: SocketAddr, tasks: &mut JoinSet<
         for number in INITIAL_ORDERS.. {
             sleep(Duration::from_millis(500)).await;
             let publish = async {
-                let sent = producer.send(order(number)).await;
+                let sent = producer.send(order_message(number)).await;
                 if let Ok(sent) = &sent {
                     diwan::trace::set("messaging.message.id", sent.id.clone());
                 }

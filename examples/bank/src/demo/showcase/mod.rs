@@ -21,7 +21,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::http::Http;
+use crate::http::JsonClient;
 
 /// The application name under which the demo's process reports.
 const APPLICATION: &str = "shop";
@@ -45,25 +45,25 @@ pub(super) struct Addresses {
 }
 
 /// Creates the sample data. The traffic continues until the returned tasks are dropped.
-pub(super) async fn start(at: Addresses) -> Result<JoinSet<()>> {
+pub(super) async fn start_showcase(addresses: Addresses) -> Result<JoinSet<()>> {
     let mut tasks = JoinSet::new();
     Tracer::global().connect(Options {
         keep_one_in: 1,
-        ..Options::new(at.traces.to_string(), APPLICATION)
+        ..Options::new(addresses.traces.to_string(), APPLICATION)
     })?;
-    configs::start(at, &mut tasks).await?;
-    services::start(at, &mut tasks).await?;
-    jobs::start(at, &mut tasks).await?;
-    if let Some(names) = at.names {
-        messages::start(at, names, &mut tasks).await?;
+    configs::create_sample_configs(addresses, &mut tasks).await?;
+    services::start_sample_services(addresses, &mut tasks).await?;
+    jobs::start_sample_jobs(addresses, &mut tasks).await?;
+    if let Some(names) = addresses.names {
+        messages::start_sample_messaging(addresses, names, &mut tasks).await?;
     }
-    transactions::start(at, &mut tasks).await?;
-    traffic::start(at, &mut tasks).await?;
+    transactions::start_sample_transactions(addresses, &mut tasks).await?;
+    traffic::start_sample_traffic(addresses, &mut tasks).await?;
     Ok(tasks)
 }
 
 /// Sends a request such as `PUT /job/v1/jobs/daily`, and repeats it while the role is starting.
-async fn send(to: SocketAddr, request: &str, body: Value) -> io::Result<()> {
+async fn send_with_retries(address: SocketAddr, request: &str, body: Value) -> io::Result<()> {
     let (method, path) = request.split_once(' ').unwrap_or(("GET", request));
     let method: Method = method.parse().map_err(io::Error::other)?;
     let body = if body.is_null() {
@@ -71,9 +71,9 @@ async fn send(to: SocketAddr, request: &str, body: Value) -> io::Result<()> {
     } else {
         body.to_string().into_bytes()
     };
-    let (mut http, started) = (Http::new(to), Instant::now());
+    let (mut http, started) = (JsonClient::new(address), Instant::now());
     loop {
-        let error = match http.ask(method.clone(), path, body.clone()).await {
+        let error = match http.request_raw(method.clone(), path, body.clone()).await {
             Ok((status, _)) if status.is_success() => return Ok(()),
             Ok((status, body)) => {
                 let error = io::Error::other(format!(

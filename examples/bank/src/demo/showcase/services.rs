@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Addresses, Result, send};
+use super::{Addresses, Result, send_with_retries};
 
 /// Namespace, service, last byte of the address, and further parameters of each instance.
 const INSTANCES: [(&str, &str, u8, &str); 8] = [
@@ -36,23 +36,23 @@ const INSTANCES: [(&str, &str, u8, &str); 8] = [
     ("prod", "payment-service", 8, "groupName=PAYMENTS"),
 ];
 
-async fn register(at: Addresses) -> io::Result<()> {
-    for (namespace, service, host, more) in INSTANCES {
+async fn register_instances(addresses: Addresses) -> io::Result<()> {
+    for (namespace, service, host, parameters) in INSTANCES {
         let request = format!(
-            "POST /nacos/v1/ns/instance?namespaceId={namespace}&serviceName={service}&ip=127.0.1.{host}&port=8080&{more}"
+            "POST /nacos/v1/ns/instance?namespaceId={namespace}&serviceName={service}&ip=127.0.1.{host}&port=8080&{parameters}"
         );
-        send(at.nacos, &request, Value::Null).await?;
+        send_with_retries(addresses.nacos, &request, Value::Null).await?;
     }
     Ok(())
 }
 
-pub(super) async fn start(at: Addresses, tasks: &mut JoinSet<()>) -> Result {
-    register(at).await?;
+pub(super) async fn start_sample_services(addresses: Addresses, tasks: &mut JoinSet<()>) -> Result {
+    register_instances(addresses).await?;
     tasks.spawn(async move {
         // Registering again renews the lease, as a heartbeat does.
         loop {
             sleep(Duration::from_secs(5)).await;
-            let _ = register(at).await;
+            let _ = register_instances(addresses).await;
         }
     });
     Ok(())

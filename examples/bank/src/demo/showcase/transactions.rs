@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{APPLICATION, Addresses, Result, send};
+use super::{APPLICATION, Addresses, Result, send_with_retries};
 
 /// The order whose branch never commits.
 const STUCK_ORDER: u64 = 0;
@@ -50,15 +50,18 @@ struct Order {
 }
 
 /// The order was not placed.
-struct Failed;
+struct OrderFailed;
 
-impl From<TransactionError> for Failed {
+impl From<TransactionError> for OrderFailed {
     fn from(_: TransactionError) -> Self {
         Self
     }
 }
 
-pub(super) async fn start(at: Addresses, tasks: &mut JoinSet<()>) -> Result {
+pub(super) async fn start_sample_transactions(
+    addresses: Addresses,
+    tasks: &mut JoinSet<()>,
+) -> Result {
     let task = |method: &str, next: &str| {
         json!({
             "Type": "ServiceTask",
@@ -77,16 +80,24 @@ pub(super) async fn start(at: Addresses, tasks: &mut JoinSet<()>) -> Result {
         "RecoverStrategy": "Forward",
         "States": { "Refund": task("refund", "Notify"), "Notify": task("notify", "Done"), "Done": { "Type": "Succeed" } },
     });
-    send(at.admin, "POST /saga/v1/machines", machine).await?;
+    send_with_retries(addresses.admin, "POST /saga/v1/machines", machine).await?;
     let saga =
         json!({ "id": "refund-5", "machine": "refund-order", "params": { "order": "order-5" } });
-    send(at.admin, "POST /saga/v1/sagas", saga).await?;
+    send_with_retries(addresses.admin, "POST /saga/v1/sagas", saga).await?;
 
-    let client = TxClient::start(TxOptions::new(APPLICATION, [at.coordinator.to_string()]))?;
+    let client = TxClient::start(TxOptions::new(
+        APPLICATION,
+        [addresses.coordinator.to_string()],
+    ))?;
     let stock = client.tcc(ReserveStock)?;
     tasks.spawn(async move {
         for number in STUCK_ORDER.. {
-            let work = async { stock.prepare(&Order { number }).await.map_err(|_| Failed) };
+            let work = async {
+                stock
+                    .prepare(&Order { number })
+                    .await
+                    .map_err(|_| OrderFailed)
+            };
             let _ = Transactional::new("place-order").run(&client, work).await;
             sleep(Duration::from_secs(if number < 8 { 0 } else { 5 })).await;
         }

@@ -14,7 +14,7 @@ struct Scenario {
     peers: Peers,
 }
 
-fn report(name: &str) -> HealthReport {
+fn healthy_report(name: &str) -> HealthReport {
     let members = BTreeSet::from(["a", "b", "c"].map(str::to_owned));
     let log = LogHealth {
         cluster_id: Some("1".to_owned()),
@@ -35,7 +35,7 @@ fn report(name: &str) -> HealthReport {
     }
 }
 
-fn log(report: &mut HealthReport) -> &mut LogHealth {
+fn log_mut(report: &mut HealthReport) -> &mut LogHealth {
     report.logs.get_mut(LOG).unwrap()
 }
 
@@ -44,8 +44,8 @@ impl Scenario {
         let mut scenario = Self {
             now: Duration::ZERO,
             assessment: Assessment::new(Fences::default()),
-            own: report("a"),
-            reachable: vec![report("b"), report("c")],
+            own: healthy_report("a"),
+            reachable: vec![healthy_report("b"), healthy_report("c")],
             peers: Peers::new(),
         };
         assert_eq!(scenario.availability_after(60), Serving);
@@ -83,7 +83,7 @@ impl Scenario {
         self.now = Duration::ZERO;
         self.reachable.clear();
         self.peers.clear();
-        log(&mut self.own).leader = None;
+        log_mut(&mut self.own).leader = None;
     }
 }
 
@@ -93,12 +93,12 @@ fn a_node_that_cannot_reach_the_leader_is_cut_off_after_ten_seconds() {
     for leader in [None, Some("b".to_owned())] {
         let mut scenario = Scenario::new();
         scenario.reachable.clear();
-        log(&mut scenario.own).leader = leader;
+        log_mut(&mut scenario.own).leader = leader;
         assert_eq!(scenario.availability_after(9), Serving);
         assert_eq!(scenario.availability_after(1), CutOff);
 
-        scenario.own = report("a");
-        scenario.reachable = vec![report("b")];
+        scenario.own = healthy_report("a");
+        scenario.reachable = vec![healthy_report("b")];
         assert_eq!(scenario.availability_after(1), Serving);
     }
 }
@@ -107,7 +107,7 @@ fn a_node_that_cannot_reach_the_leader_is_cut_off_after_ten_seconds() {
 fn no_majority_exists_if_one_of_the_two_others_is_down() {
     let mut scenario = Scenario::new();
     scenario.reachable.clear();
-    log(&mut scenario.own).leader = None;
+    log_mut(&mut scenario.own).leader = None;
     scenario.peers.get_mut("b").unwrap().is_down = true;
 
     assert_eq!(scenario.availability_after(10), NoMajority);
@@ -116,10 +116,10 @@ fn no_majority_exists_if_one_of_the_two_others_is_down() {
 #[test]
 fn a_follower_that_stores_no_new_entries_is_stalled() {
     let mut scenario = Scenario::new();
-    log(&mut scenario.reachable[0]).committed_index = 1_000;
+    log_mut(&mut scenario.reachable[0]).committed_index = 1_000;
     for _ in 0..10 {
-        log(&mut scenario.own).applied_index += 1;
-        log(&mut scenario.own).durable_index += 1;
+        log_mut(&mut scenario.own).applied_index += 1;
+        log_mut(&mut scenario.own).durable_index += 1;
         assert_eq!(scenario.availability_after(5), Serving);
     }
 
@@ -133,7 +133,7 @@ fn a_write_that_never_becomes_durable_is_a_hung_disk_unless_the_disk_is_full() {
     for is_full in [false, true] {
         let mut scenario = Scenario::new();
         scenario.own.is_disk_full = is_full;
-        log(&mut scenario.own).last_index += 1;
+        log_mut(&mut scenario.own).last_index += 1;
 
         assert!(!scenario.report_after(14).is_disk_hung);
         assert_eq!(scenario.report_after(1).is_disk_hung, !is_full);
@@ -144,18 +144,18 @@ fn a_write_that_never_becomes_durable_is_a_hung_disk_unless_the_disk_is_full() {
 #[test]
 fn a_removed_node_stays_fenced_until_it_is_added_again() {
     let mut scenario = Scenario::new();
-    log(&mut scenario.own).leader = None;
-    log(&mut scenario.reachable[0]).members.remove("a");
-    log(&mut scenario.reachable[0]).is_membership_committed = false;
+    log_mut(&mut scenario.own).leader = None;
+    log_mut(&mut scenario.reachable[0]).members.remove("a");
+    log_mut(&mut scenario.reachable[0]).is_membership_committed = false;
     assert!(scenario.is_electable());
 
-    log(&mut scenario.reachable[0]).is_membership_committed = true;
+    log_mut(&mut scenario.reachable[0]).is_membership_committed = true;
     assert_eq!(scenario.availability_after(1), Fenced);
     scenario.restart_alone();
     assert_eq!(scenario.availability_after(1), Fenced);
     assert!(!scenario.is_electable());
 
-    scenario.own = report("a");
+    scenario.own = healthy_report("a");
     assert_eq!(scenario.availability_after(1), Serving);
     assert!(scenario.is_electable());
 }
@@ -163,14 +163,14 @@ fn a_removed_node_stays_fenced_until_it_is_added_again() {
 #[test]
 fn late_entries_do_not_end_the_fence_of_a_removed_node() {
     let mut scenario = Scenario::new();
-    log(&mut scenario.own).leader = None;
-    log(&mut scenario.reachable[0]).members.remove("a");
+    log_mut(&mut scenario.own).leader = None;
+    log_mut(&mut scenario.reachable[0]).members.remove("a");
     assert_eq!(scenario.availability_after(1), Fenced);
 
-    scenario.own = report("a");
+    scenario.own = healthy_report("a");
     assert_eq!(scenario.availability_after(1), Fenced);
 
-    scenario.reachable[0] = report("b");
+    scenario.reachable[0] = healthy_report("b");
     assert_eq!(scenario.availability_after(1), Serving);
 }
 
@@ -190,12 +190,12 @@ fn a_node_that_a_majority_cannot_connect_to_does_not_lead() {
 #[test]
 fn a_report_from_before_a_node_joined_does_not_fence_it() {
     let mut scenario = Scenario::new();
-    log(&mut scenario.own).members.remove("a");
-    log(&mut scenario.reachable[0]).members.remove("a");
+    log_mut(&mut scenario.own).members.remove("a");
+    log_mut(&mut scenario.reachable[0]).members.remove("a");
     scenario.report_after(1);
 
-    scenario.own = report("a");
-    log(&mut scenario.own).leader = None;
+    scenario.own = healthy_report("a");
+    log_mut(&mut scenario.own).leader = None;
     scenario.reachable.clear();
     assert!(scenario.is_electable());
 }
@@ -220,19 +220,19 @@ fn a_restored_copy_or_another_cluster_fences_no_node() {
     let mut scenario = Scenario::new();
     scenario.reachable[0].epoch = Epoch::from_suffix("restored").next(1, 1);
     scenario.reachable[1].epoch = Epoch::default().next(1, 1);
-    log(&mut scenario.reachable[1]).cluster_id = Some("2".to_owned());
+    log_mut(&mut scenario.reachable[1]).cluster_id = Some("2".to_owned());
 
     assert_eq!(scenario.availability_after(60), Serving);
 }
 
 #[test]
 fn a_longer_log_with_other_voters_shows_that_the_members_are_outdated() {
-    let outdated = report("a");
-    let mut newer = report("d");
-    log(&mut newer).last_index += 2;
+    let outdated = healthy_report("a");
+    let mut newer = healthy_report("d");
+    log_mut(&mut newer).last_index += 2;
     assert!(!newer.has_newer_voters_than(&outdated));
 
-    log(&mut newer).voters.insert("d".to_owned());
+    log_mut(&mut newer).voters.insert("d".to_owned());
     assert!(newer.has_newer_voters_than(&outdated));
     assert!(!outdated.has_newer_voters_than(&newer));
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use diwan_mysql::ServerError;
 
-use super::Logical;
+use super::LogicalStatement;
 use super::scratch::RowLiterals;
 use crate::session::{CommandError, Session};
 
@@ -16,7 +16,7 @@ impl Session {
             return Ok(());
         }
 
-        let query = Logical {
+        let query = LogicalStatement {
             sql: b"SELECT @@timestamp".to_vec(),
             parameters: Vec::new(),
         };
@@ -29,15 +29,15 @@ impl Session {
             ServerError::new(1105, b"HY000", "the server did not return its time")
         })?;
         let time = RowLiterals::new(&rows.columns)
-            .of_scalars(&row, false)?
+            .scalar_literals(&row, false)?
             .concat();
-        self.variables = Arc::new(self.variables.with("timestamp", time));
+        self.variables = Arc::new(self.variables.with_system("timestamp", time));
         Ok(())
     }
 
     pub(super) fn unfreeze_clock(&mut self) {
         if self.variables.has_fixed_time() {
-            self.variables = Arc::new(self.variables.without("timestamp"));
+            self.variables = Arc::new(self.variables.without_system("timestamp"));
         }
     }
 }

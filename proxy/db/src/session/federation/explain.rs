@@ -1,10 +1,10 @@
 //! `EXPLAIN` of a federated query, which lists its steps without running them.
 
-use diwan_mysql::Done;
+use diwan_mysql::OkPacket;
 use diwan_sharding::{Action, Format, FragmentRows, Plan};
 
-use super::{Logical, SUBQUERIES_MAX};
-use crate::session::client::Ending;
+use super::{LogicalStatement, SUBQUERIES_MAX};
+use crate::session::client::ResponseEnd;
 use crate::session::{CommandError, Session};
 
 const COLUMNS: [(&str, bool); 5] = [
@@ -17,9 +17,9 @@ const COLUMNS: [(&str, bool); 5] = [
 
 /// The rows of the result.
 #[derive(Default)]
-struct Steps(Vec<Vec<Option<Vec<u8>>>>);
+struct ExplainSteps(Vec<Vec<Option<Vec<u8>>>>);
 
-impl Steps {
+impl ExplainSteps {
     fn add(&mut self, step: &str, target: Option<&str>, mut sources: Vec<String>, sql: &[u8]) {
         sources.sort();
         sources.dedup();
@@ -38,7 +38,7 @@ impl Steps {
 
 impl Session {
     /// Returns the data sources of a statement, or `None` if the planner rejects it.
-    fn source_names(&mut self, statement: &Logical) -> Option<Vec<String>> {
+    fn source_names(&mut self, statement: &LogicalStatement) -> Option<Vec<String>> {
         let Ok(Plan {
             action: Action::Run { parts, .. },
             ..
@@ -49,20 +49,20 @@ impl Session {
         Some(parts.iter().map(|part| part.source.to_string()).collect())
     }
 
-    pub(super) async fn explain(
+    pub(super) async fn explain_federation(
         &mut self,
-        mut statement: Logical,
+        mut statement: LogicalStatement,
         format: Format,
-    ) -> Result<(Ending, Done), CommandError> {
-        let mut steps = Steps::default();
+    ) -> Result<(ResponseEnd, OkPacket), CommandError> {
+        let mut steps = ExplainSteps::default();
         let mut shards = None;
         for number in 1..=SUBQUERIES_MAX {
-            let all = self.database.planner.subqueries(
+            let subqueries = self.database.planner.subqueries(
                 &statement.sql,
                 &statement.values(),
                 &self.context,
             )?;
-            let Some(subquery) = all.first().filter(|_| shards.is_none()) else {
+            let Some(subquery) = subqueries.first().filter(|_| shards.is_none()) else {
                 break;
             };
             let (name, query) = (
@@ -79,12 +79,17 @@ impl Session {
             shards = self.source_names(&statement);
         }
         if let Some(sources) = shards {
-            let word = statement
+            let select_word = statement
                 .sql
                 .windows(6)
-                .position(|word| word.eq_ignore_ascii_case(b"SELECT"));
-            steps.add("merge", None, sources, &statement.sql[word.unwrap_or(0)..]);
-        } else if let Some(federation) = self.federation(&statement, true)? {
+                .position(|select_word| select_word.eq_ignore_ascii_case(b"SELECT"));
+            steps.add(
+                "merge",
+                None,
+                sources,
+                &statement.sql[select_word.unwrap_or(0)..],
+            );
+        } else if let Some(federation) = self.plan_federation(&statement, true)? {
             for fragment in &federation.fragments {
                 let (sources, sql) = match &fragment.rows {
                     FragmentRows::Catalog(read) => {
@@ -130,7 +135,7 @@ impl Session {
                 &federation.query.sql,
             );
         }
-        self.client.table(&COLUMNS, &steps.0, format).await?;
-        Ok((Ending::Rows, Done::default()))
+        self.client.write_table(&COLUMNS, &steps.0, format).await?;
+        Ok((ResponseEnd::Rows, OkPacket::default()))
     }
 }

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use diwan_mysql::ServerError;
 use diwan_sharding::{CatalogRead, CatalogRows, Federation, FragmentRows, JoinKeys, Part};
 
-use super::{Failure, Logical, Scratch};
+use super::{FederationError, LogicalStatement, ScratchConnection};
 use crate::backend::Variables;
 use crate::cluster::Database;
-use crate::session::client::Sink;
+use crate::session::client::RowSink;
 use crate::session::{CommandError, Session};
 
 /// Number of join keys in one query for a fragment.
@@ -32,43 +32,47 @@ impl Session {
     /// the values of every column.
     pub(super) async fn load_fragments(
         &mut self,
-        scratch: Box<Scratch>,
+        scratch: Box<ScratchConnection>,
         federation: &Federation,
-        statement: &Logical,
-    ) -> Result<Box<Scratch>, Failure> {
-        let own = self.use_utf8_results();
-        let outcome = self.load_all(scratch, federation, statement).await;
-        self.variables = own;
+        statement: &LogicalStatement,
+    ) -> Result<Box<ScratchConnection>, FederationError> {
+        let original = self.use_utf8_results();
+        let outcome = self
+            .load_each_fragment(scratch, federation, statement)
+            .await;
+        self.variables = original;
         outcome
     }
 
     /// Makes the servers send text as utf8mb4, and returns the variables to restore afterwards.
     pub(super) fn use_utf8_results(&mut self) -> Arc<Variables> {
         const RESULTS: &str = "character_set_results";
-        let mut own = self.variables.clone();
-        let current = own.system(RESULTS).map(<[u8]>::to_vec);
+        let mut original = self.variables.clone();
+        let current = original.system_literal(RESULTS).map(<[u8]>::to_vec);
         if current
             .as_ref()
             .map_or(!is_utf8mb4(self.kind.charset), |name| name != b"'utf8mb4'")
         {
-            self.variables = Arc::new(own.with(RESULTS, "'utf8mb4'"));
+            self.variables = Arc::new(original.with_system(RESULTS, "'utf8mb4'"));
             // MariaDB accepts the ID of a collation only if it is the default of its character set.
-            let login_value = match own.system("character_set_client") {
+            let login_value = match original.system_literal("character_set_client") {
                 None if self.cluster.dialect.is_mariadb => "@@character_set_client".to_owned(),
                 _ => self.kind.charset.to_string(),
             };
             // With an explicit value, a connection can return to it inside a transaction.
-            own = Arc::new(own.with(RESULTS, current.unwrap_or_else(|| login_value.into_bytes())));
+            original = Arc::new(
+                original.with_system(RESULTS, current.unwrap_or_else(|| login_value.into_bytes())),
+            );
         }
-        own
+        original
     }
 
-    async fn load_all(
+    async fn load_each_fragment(
         &mut self,
-        mut scratch: Box<Scratch>,
+        mut scratch: Box<ScratchConnection>,
         federation: &Federation,
-        statement: &Logical,
-    ) -> Result<Box<Scratch>, Failure> {
+        statement: &LogicalStatement,
+    ) -> Result<Box<ScratchConnection>, FederationError> {
         for fragment in &federation.fragments {
             scratch.begin_table(fragment);
             match &fragment.rows {
@@ -117,23 +121,23 @@ impl Session {
     /// Runs a query and inserts its rows into the current temporary table.
     async fn copy_rows(
         &mut self,
-        scratch: Box<Scratch>,
-        query: &Logical,
-    ) -> Result<Box<Scratch>, Failure> {
+        scratch: Box<ScratchConnection>,
+        query: &LogicalStatement,
+    ) -> Result<Box<ScratchConnection>, FederationError> {
         let plan = self.plan_inner(query)?;
-        let previous = self.client.sink.replace(Sink::Table(scratch));
+        let previous = self.client.sink.replace(RowSink::Table(scratch));
         // The binary protocol has the exact values of FLOAT columns.
         let outcome = self
             .run_plan(plan, &query.sql, Some(&query.parameters))
             .await;
-        let Some(Sink::Table(mut scratch)) = std::mem::replace(&mut self.client.sink, previous)
+        let Some(RowSink::Table(mut scratch)) = std::mem::replace(&mut self.client.sink, previous)
         else {
             return Err(ServerError::new(1105, b"HY000", "the temporary table was lost").into());
         };
         match outcome {
             // The merge was rejected or needed too much memory, or a column no longer exists.
             Err(CommandError::Told(error)) if [1235, 1038, 1054].contains(&error.number) => {
-                return Err(Failure::Plan(error));
+                return Err(FederationError::Plan(error));
             }
             outcome => outcome?,
         };
@@ -141,7 +145,7 @@ impl Session {
         Ok(scratch)
     }
 
-    async fn finish_rows(&self, scratch: &mut Scratch) -> Result<(), Failure> {
+    async fn finish_rows(&self, scratch: &mut ScratchConnection) -> Result<(), FederationError> {
         let (outcome, counters) = (scratch.finish_rows().await, &self.cluster.counters);
         counters
             .copied_rows
@@ -157,45 +161,50 @@ impl Session {
         &self,
         read: &CatalogRead,
     ) -> Result<Vec<CatalogPart>, ServerError> {
-        let mut all = Vec::new();
+        let mut collected = Vec::new();
         for database in self.cluster.databases_of(&self.user) {
-            for (at, part) in database.planner.catalog_parts(read).into_iter().enumerate() {
-                all.push((database.clone(), at, database.primary(&part.source)?, part));
+            for (index, part) in database.planner.catalog_parts(read).into_iter().enumerate() {
+                collected.push((
+                    database.clone(),
+                    index,
+                    database.primary(&part.source)?,
+                    part,
+                ));
             }
         }
-        Ok(all)
+        Ok(collected)
     }
 
     async fn read_catalog(&mut self, read: &CatalogRead) -> Result<CatalogRows, CommandError> {
-        let mut all = CatalogRows::default();
-        for (database, at, source, part) in self.catalog_parts(read)? {
-            let mut held = self.acquire(source).await?;
+        let mut collected = CatalogRows::default();
+        for (database, index, source, part) in self.catalog_parts(read)? {
+            let mut held = self.acquire_connection(source).await?;
             let add = |columns: &[String], row| {
                 database
                     .planner
-                    .add_catalog_row(read, at, columns, row, &mut all)
+                    .add_catalog_row(read, index, columns, row, &mut collected)
             };
-            let outcome = held.backend.each_row(&part.sql, add).await;
-            self.keep_after(held, outcome).await?;
+            let outcome = held.backend.for_each_row(&part.sql, add).await;
+            self.hold_and_check(held, outcome).await?;
         }
-        Ok(all)
+        Ok(collected)
     }
 }
 
 /// Returns the condition to add to each of a fragment's queries. Without usable join keys,
 /// there is one empty condition.
 async fn key_conditions(
-    scratch: &mut Scratch,
+    scratch: &mut ScratchConnection,
     keys: Option<&JoinKeys>,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, FederationError> {
     let Some(keys) = keys else {
         return Ok(vec![String::new()]);
     };
     Ok(
         match scratch
-            .literals(&keys.query)
+            .query_literals(&keys.query)
             .await
-            .map_err(|error| error.to_client())?
+            .map_err(|error| error.to_client_error())?
         {
             Some(values) => values
                 .chunks(BATCH_KEYS)

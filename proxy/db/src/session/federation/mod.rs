@@ -14,20 +14,20 @@ mod writes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_mysql::{Done, Parameter, ServerError};
+use diwan_mysql::{OkPacket, Parameter, ServerError};
 use diwan_sharding::{
     Action, Federation, Format, FragmentRows, Plan, Rejection, Schema, Subquery, Value, Written,
 };
 
-use super::client::Ending;
+use super::client::ResponseEnd;
 use super::cursor::Cursor;
-use super::parameters::{arguments, value_of};
-use super::statement::{Interruption, found_rows, relay, send};
-use super::transaction::Scope;
+use super::parameters::{parameter_to_value, rewritten_parameters};
+use super::statement::{RelayError, found_rows, relay_response, send_part};
+use super::transaction::TransactionScope;
 use super::{CommandError, Session};
 use crate::backend::{Backend, BackendError, ResponseStart};
 use scratch::RowLiterals;
-pub(crate) use scratch::Scratch;
+pub(crate) use scratch::ScratchConnection;
 
 /// Maximum number of subqueries of one statement that are run in advance.
 const SUBQUERIES_MAX: usize = 32;
@@ -36,33 +36,33 @@ const SUBQUERIES_MAX: usize = 32;
 const LITERALS_BYTES_MAX: usize = 4 << 20;
 
 /// A statement with logical names, and its parameters.
-struct Logical {
+struct LogicalStatement {
     sql: Vec<u8>,
     parameters: Vec<Parameter>,
 }
 
-impl Logical {
+impl LogicalStatement {
     /// Returns a statement that the planner has derived from this one.
     fn derived(&self, written: &Written) -> Self {
         Self {
             sql: written.sql.clone(),
-            parameters: arguments(&written.parameters, &self.parameters),
+            parameters: rewritten_parameters(&written.parameters, &self.parameters),
         }
     }
 
     fn values(&self) -> Vec<Value> {
-        self.parameters.iter().map(value_of).collect()
+        self.parameters.iter().map(parameter_to_value).collect()
     }
 }
 
 /// The reason why a federation has not produced a result.
-enum Failure {
+enum FederationError {
     /// A fragment is unsuitable or the schema is out of date, so another plan may succeed.
     Plan(ServerError),
     Final(CommandError),
 }
 
-impl<T: Into<CommandError>> From<T> for Failure {
+impl<T: Into<CommandError>> From<T> for FederationError {
     fn from(error: T) -> Self {
         Self::Final(error.into())
     }
@@ -81,7 +81,7 @@ async fn substitute_rows(
     while rows.len() <= Subquery::ROWS_MAX
         && let Some(row) = cursor.next().await?
     {
-        let values = literals.of_scalars(&row, subquery.accepts_strings)?;
+        let values = literals.scalar_literals(&row, subquery.accepts_strings)?;
         bytes += values.iter().map(String::len).sum::<usize>();
         if bytes > LITERALS_BYTES_MAX {
             let reason =
@@ -101,13 +101,13 @@ impl Session {
         sql: &[u8],
         parameters: Option<&[Parameter]>,
         rejection: ServerError,
-    ) -> Result<(Ending, Done), CommandError> {
+    ) -> Result<(ResponseEnd, OkPacket), CommandError> {
         let format = if parameters.is_some() {
             Format::Binary
         } else {
             Format::Text
         };
-        let statement = Logical {
+        let statement = LogicalStatement {
             sql: sql.to_vec(),
             parameters: parameters.unwrap_or_default().to_vec(),
         };
@@ -130,9 +130,9 @@ impl Session {
         sql: &[u8],
         parameters: &[Parameter],
     ) -> Result<Box<Cursor>, CommandError> {
-        let previous = self.collect();
+        let previous = self.start_collecting();
         let outcome = Box::pin(self.run_plan(plan, sql, Some(parameters))).await;
-        let rows = self.collected(previous).await;
+        let rows = self.finish_collecting(previous).await;
 
         outcome?;
         Ok(rows?)
@@ -140,21 +140,21 @@ impl Session {
 
     async fn federate_query(
         &mut self,
-        mut statement: Logical,
+        mut statement: LogicalStatement,
         format: Format,
         rejection: ServerError,
-    ) -> Result<(Ending, Done), CommandError> {
+    ) -> Result<(ResponseEnd, OkPacket), CommandError> {
         self.read_temporary_tables(&statement.sql).await?;
         let has_snapshot = self.begin_statement_snapshot();
         let outcome = async {
-            let Some(federation) = self.federation(&statement, true)? else {
+            let Some(federation) = self.plan_federation(&statement, true)? else {
                 return Err(rejection.clone().into());
             };
             if federation.explains {
-                return self.explain(statement, format).await;
+                return self.explain_federation(statement, format).await;
             }
-            if !self.commits_itself && self.transaction.is_none() {
-                self.begin(false, false);
+            if !self.is_autocommit && self.transaction.is_none() {
+                self.begin_transaction(false, false);
             }
             self.freeze_clock(&statement.sql).await?;
             if let Some(response) = self.substitute_subqueries(&mut statement, format).await? {
@@ -171,9 +171,9 @@ impl Session {
         outcome
     }
 
-    fn federation(
+    fn plan_federation(
         &self,
-        statement: &Logical,
+        statement: &LogicalStatement,
         uses_subqueries: bool,
     ) -> Result<Option<Federation>, Rejection> {
         self.database.planner.federate(
@@ -185,7 +185,7 @@ impl Session {
     }
 
     /// Plans a part of the client's statement, to which `sql_select_limit` does not apply.
-    fn plan_inner(&mut self, statement: &Logical) -> Result<Plan, Rejection> {
+    fn plan_inner(&mut self, statement: &LogicalStatement) -> Result<Plan, Rejection> {
         let limit = self.context.select_limit.take();
         let plan = self
             .database
@@ -202,11 +202,14 @@ impl Session {
         }
         let mut schema = Schema::default();
         for (part, table) in self.database.planner.unknown_tables(sql, &self.context) {
-            let mut held = self.acquire(self.database.primary(&part.source)?).await?;
-            let rows = held.backend.rows(&part.sql).await;
-            for row in self.keep_after(held, rows).await? {
+            let mut held = self
+                .acquire_connection(self.database.primary(&part.source)?)
+                .await?;
+            let rows = held.backend.query_rows(&part.sql).await;
+            for row in self.hold_and_check(held, rows).await? {
                 // The columns are Field, Type, Collation, Null, Key, Default and Extra.
-                let values = [0, 1, 2, 3, 4, 6].map(|at| row.get(at).and_then(Option::as_deref));
+                let values =
+                    [0, 1, 2, 3, 4, 6].map(|index| row.get(index).and_then(Option::as_deref));
                 schema.add("", &[&[Some(table.as_bytes())], &values[..]].concat());
             }
             self.context.temporary = Some(Arc::new(schema.clone()));
@@ -218,17 +221,20 @@ impl Session {
     /// then answer the statement.
     async fn substitute_subqueries(
         &mut self,
-        statement: &mut Logical,
+        statement: &mut LogicalStatement,
         format: Format,
-    ) -> Result<Option<(Ending, Done)>, CommandError> {
+    ) -> Result<Option<(ResponseEnd, OkPacket)>, CommandError> {
         let mut unsuitable: Vec<Written> = Vec::new();
         for _ in 0..SUBQUERIES_MAX {
-            let all = self.database.planner.subqueries(
+            let subqueries = self.database.planner.subqueries(
                 &statement.sql,
                 &statement.values(),
                 &self.context,
             )?;
-            let Some(subquery) = all.into_iter().find(|it| !unsuitable.contains(&it.query)) else {
+            let Some(subquery) = subqueries
+                .into_iter()
+                .find(|candidate| !unsuitable.contains(&candidate.query))
+            else {
                 break;
             };
             let Some(written) = self.evaluate_subquery(&subquery, statement).await? else {
@@ -241,7 +247,7 @@ impl Session {
                     .planner
                     .plan(&statement.sql, &statement.values(), &self.context);
             let parameters = (format == Format::Binary).then_some(&statement.parameters[..]);
-            if let Ok(response) = self.attempt(plan, &statement.sql, parameters).await? {
+            if let Ok(response) = self.try_plan(plan, &statement.sql, parameters).await? {
                 return Ok(Some(response));
             }
         }
@@ -252,15 +258,15 @@ impl Session {
     async fn evaluate_subquery(
         &mut self,
         subquery: &Subquery,
-        statement: &Logical,
+        statement: &LogicalStatement,
     ) -> Result<Option<Written>, CommandError> {
         let query = statement.derived(&subquery.query);
-        let (plan, previous) = (self.plan_inner(&query), self.collect());
+        let (plan, previous) = (self.plan_inner(&query), self.start_collecting());
         let outcome = self
-            .attempt(plan, &query.sql, Some(&query.parameters))
+            .try_plan(plan, &query.sql, Some(&query.parameters))
             .await;
-        let cursor = self.collected(previous).await;
-        self.forget_notes();
+        let cursor = self.finish_collecting(previous).await;
+        self.clear_diagnostics();
         if outcome?.is_err() {
             return Ok(None);
         }
@@ -271,14 +277,14 @@ impl Session {
     /// subquery fragments and the current schema.
     async fn run_on_copies(
         &mut self,
-        statement: &Logical,
+        statement: &LogicalStatement,
         format: Format,
         rejection: ServerError,
-    ) -> Result<(Ending, Done), CommandError> {
+    ) -> Result<(ResponseEnd, OkPacket), CommandError> {
         let mut failed: Option<(Federation, ServerError)> = None;
         // The separate connection would wait for the session's own table locks.
         for uses_subqueries in [!self.has_table_locks(), false] {
-            let Some(federation) = self.federation(statement, uses_subqueries)? else {
+            let Some(federation) = self.plan_federation(statement, uses_subqueries)? else {
                 break;
             };
             if failed
@@ -289,8 +295,8 @@ impl Session {
             }
             match self.run_federation(&federation, statement, format).await {
                 Ok(response) => return Ok(response),
-                Err(Failure::Final(error)) => return Err(error),
-                Err(Failure::Plan(error)) => failed = Some((federation, error)),
+                Err(FederationError::Final(error)) => return Err(error),
+                Err(FederationError::Plan(error)) => failed = Some((federation, error)),
             }
             self.cluster
                 .read_schemas(&self.database.primaries(), self.core)
@@ -302,9 +308,9 @@ impl Session {
     async fn run_federation(
         &mut self,
         federation: &Federation,
-        statement: &Logical,
+        statement: &LogicalStatement,
         format: Format,
-    ) -> Result<(Ending, Done), Failure> {
+    ) -> Result<(ResponseEnd, OkPacket), FederationError> {
         self.cluster.counters.federations.fetch_add(1, Relaxed);
         self.acquire_fragment_sources(federation, statement).await?;
         let source = self.database.primary(&federation.query.source)?;
@@ -314,25 +320,28 @@ impl Session {
         let backend = self
             .cluster
             .scratch
-            .take(source, self.core, self.kind, &self.variables)
+            .check_out(source, self.core, self.kind, &self.variables)
             .await;
-        let backend = backend.map_err(|error| error.to_client())?;
+        let backend = backend.map_err(|error| error.to_client_error())?;
         // `KILL QUERY` must also reach this connection.
-        let place = (source, backend.id);
-        self.visible.activity().backends.push(place);
+        let connection_key = (source, backend.id);
+        self.handle.activity().backends.push(connection_key);
         let outcome = self
-            .run_with(
-                Box::new(Scratch::new(backend, self.cluster.settings.budget)),
+            .run_on_scratch(
+                Box::new(ScratchConnection::new(
+                    backend,
+                    self.cluster.settings.budget,
+                )),
                 federation,
                 statement,
                 format,
             )
             .await;
-        let mut activity = self.visible.activity();
-        activity.backends.retain(|other| *other != place);
+        let mut activity = self.handle.activity();
+        activity.backends.retain(|other| *other != connection_key);
         let (response, backend) = outcome?;
         if let Some(backend) = backend.filter(|_| !activity.is_interrupted) {
-            self.cluster.scratch.give(backend);
+            self.cluster.scratch.check_in(backend);
         }
         Ok(response)
     }
@@ -342,7 +351,7 @@ impl Session {
         let has_changes = self.held.get(&source).is_some_and(|held| {
             held.branch.is_some() && (held.has_changed || held.backend.has_written())
         });
-        let is_snapshot = self.scope() == Some(Scope::Snapshot);
+        let is_snapshot = self.scope() == Some(TransactionScope::Snapshot);
         if !has_changes && !is_snapshot && !self.has_table_locks() && !self.context.locks_reads {
             return Ok(());
         }
@@ -358,7 +367,7 @@ impl Session {
     async fn acquire_fragment_sources(
         &mut self,
         federation: &Federation,
-        statement: &Logical,
+        statement: &LogicalStatement,
     ) -> Result<(), CommandError> {
         let mut sources = Vec::new();
         for fragment in &federation.fragments {
@@ -371,7 +380,7 @@ impl Session {
                         ..
                     }) = self.plan_inner(&statement.derived(query))
                     {
-                        sources.extend(self.sources(&parts, access)?);
+                        sources.extend(self.sources_for(&parts, access)?);
                     }
                 }
                 FragmentRows::Catalog(read) => sources.extend(
@@ -381,19 +390,19 @@ impl Session {
                 ),
             }
         }
-        let lanes = self.lanes(&sources).await?;
-        self.put_back(lanes);
+        let lanes = self.acquire_lanes(&sources).await?;
+        self.return_lanes(lanes);
         Ok(())
     }
 
     /// Fills the temporary tables and runs the query. Returns the connection if it can be reused.
-    async fn run_with(
+    async fn run_on_scratch(
         &mut self,
-        mut scratch: Box<Scratch>,
+        mut scratch: Box<ScratchConnection>,
         federation: &Federation,
-        statement: &Logical,
+        statement: &LogicalStatement,
         format: Format,
-    ) -> Result<((Ending, Done), Option<Backend>), Failure> {
+    ) -> Result<((ResponseEnd, OkPacket), Option<Backend>), FederationError> {
         let described = federation
             .describe
             .as_ref()
@@ -403,7 +412,7 @@ impl Session {
                 .backend
                 .prepare(sql)
                 .await
-                .map_err(|error| error.to_client())?
+                .map_err(|error| error.to_client_error())?
                 .columns
                 .to_vec(),
             None => Vec::new(),
@@ -411,37 +420,38 @@ impl Session {
         scratch
             .create_tables(federation, &statement.parameters)
             .await
-            .map_err(|error| Failure::Plan(error.to_client()))?;
+            .map_err(|error| FederationError::Plan(error.to_client_error()))?;
         let mut scratch = self.load_fragments(scratch, federation, statement).await?;
-        self.forget_notes();
+        self.clear_diagnostics();
         let parameters = (format == Format::Binary).then_some(&statement.parameters[..]);
         let started = async {
             scratch
                 .restore_settings(self.cluster.dialect.is_mariadb)
                 .await?;
-            send(&mut scratch.backend, &federation.query, parameters).await?;
-            scratch.backend.answer().await
+            send_part(&mut scratch.backend, &federation.query, parameters).await?;
+            scratch.backend.read_response_start().await
         };
-        let first = tokio::select! {
-            first = started => first.map_err(|error| error.to_client())?,
+        let response_start = tokio::select! {
+            response_start = started => response_start.map_err(|error| error.to_client_error())?,
             () = self.client.packets.closed() => {
                 let _ = self.cluster.clone().kill_query(scratch.backend.source, scratch.backend.id).await;
                 return Err(std::io::Error::from(std::io::ErrorKind::ConnectionAborted).into());
             }
         };
-        let first = match first {
+        let response_start = match response_start {
             ResponseStart::Columns(columns) => {
                 ResponseStart::Columns(scratch::with_real_names(columns, &names, federation))
             }
             other => other,
         };
-        let (ending, done) = match relay(&mut self.client, &mut scratch.backend, first).await {
-            Ok(response) => response,
-            Err(Interruption::Client(error)) => return Err(error.into()),
-            Err(Interruption::Backend(error) | Interruption::Silence(error)) => {
-                return Err(error.to_client().into());
-            }
-        };
+        let (ending, done) =
+            match relay_response(&mut self.client, &mut scratch.backend, response_start).await {
+                Ok(response) => response,
+                Err(RelayError::Client(error)) => return Err(error.into()),
+                Err(RelayError::Backend(error) | RelayError::Silence(error)) => {
+                    return Err(error.to_client_error().into());
+                }
+            };
         let finished = async {
             self.context.found_rows = found_rows(
                 federation.found_rows,
@@ -450,17 +460,17 @@ impl Session {
             )
             .await;
             if done.warnings > 0 {
-                let rows = scratch.backend.rows(b"SHOW WARNINGS").await?;
-                self.add_notes(rows);
+                let rows = scratch.backend.query_rows(b"SHOW WARNINGS").await?;
+                self.add_server_warnings(rows);
             }
             if federation.sets_variables {
-                scratch.backend.changed.clear();
-                self.learn_from(&mut scratch.backend, &statement.sql)
+                scratch.backend.changed_variables.clear();
+                self.read_back_from(&mut scratch.backend, &statement.sql)
                     .await?;
             }
             Ok::<_, BackendError>(())
         };
-        finished.await.map_err(|error| error.to_client())?;
+        finished.await.map_err(|error| error.to_client_error())?;
         Ok(((ending, done), scratch.drop_tables(federation).await))
     }
 }

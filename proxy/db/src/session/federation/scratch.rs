@@ -1,17 +1,17 @@
 //! The connection that holds the temporary tables of a federated query.
 
 use bytes::Bytes;
-use diwan_mysql::{Kind, Malformed, Parameter, ServerError, read_binary_row};
+use diwan_mysql::{ColumnType, MalformedPacket, Parameter, ServerError, read_binary_row};
 use diwan_sharding::{
     Column, Federation, Fragment, FragmentRows, Part, Value, is_invalid_date, json_expression,
 };
 
-use super::Failure;
-use crate::Budget;
+use super::FederationError;
+use crate::FederationBudget;
 use crate::backend::{Backend, BackendError, ResponseStart, Row};
-use crate::session::parameters::{UNSIGNED, value_of};
-use crate::session::statement::send;
-use crate::session::transaction::identifier;
+use crate::session::parameters::{UNSIGNED, parameter_to_value};
+use crate::session::statement::send_part;
+use crate::session::transaction::quote_identifier;
 
 /// Size at which an INSERT is sent, in bytes.
 const BATCH_BYTES: usize = 256 << 10;
@@ -41,19 +41,20 @@ const KEY_FLAGS: u16 = 2 | 4 | 8 | 512;
 
 /// Settings for the whole query. Temporary tables need a writable transaction, and `CREATE ..
 /// SELECT` must neither lock rows nor wait indefinitely behind DDL that waits for the session.
-const PREPARE: [&str; 2] = [
+const SETUP_STATEMENTS: [&str; 2] = [
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE",
     "SET lock_wait_timeout = 30, @diwan_mode = @@sql_mode, @diwan_client = @@character_set_client, \
      @diwan_results = @@character_set_results, @diwan_collation = @@collation_connection",
 ];
 
 /// Settings that need a privilege or exist only in MySQL, and whose errors are ignored.
-const OPTIONAL: [&str; 2] = ["SET sql_log_bin = 0", "SET sql_require_primary_key = 0"];
+const OPTIONAL_SETUP_STATEMENTS: [&str; 2] =
+    ["SET sql_log_bin = 0", "SET sql_require_primary_key = 0"];
 
 /// Settings for loading, under which every stored value is valid.
-const LOAD: &str = "SET NAMES utf8mb4, sql_mode = 'ALLOW_INVALID_DATES'";
+const SET_LOAD_MODE: &str = "SET NAMES utf8mb4, sql_mode = 'ALLOW_INVALID_DATES'";
 
-const RESTORE: &str = "SET character_set_client = @diwan_client, character_set_results = @diwan_results, \
+const RESTORE_SETTINGS_PREFIX: &str = "SET character_set_client = @diwan_client, character_set_results = @diwan_results, \
     collation_connection = @diwan_collation, sql_mode = ";
 
 /// Appends a string literal that has the same meaning in every character set and SQL mode.
@@ -84,7 +85,7 @@ impl RowLiterals {
     pub(super) fn new(definitions: &[impl AsRef<[u8]>]) -> Self {
         let columns = definitions
             .iter()
-            .map(|it| Column::read(it.as_ref()).unwrap_or_default());
+            .map(|item| Column::read(item.as_ref()).unwrap_or_default());
         let columns: Vec<Column> = columns.collect();
         let types = columns
             .iter()
@@ -94,13 +95,18 @@ impl RowLiterals {
     }
 
     fn write_value(column: &Column, value: &Parameter, out: &mut Vec<u8>) {
-        match value_of(value) {
+        match parameter_to_value(value) {
             Value::Null => out.extend_from_slice(b"NULL"),
             Value::Integer(number) => out.extend_from_slice(number.to_string().as_bytes()),
             Value::Double(number) => out.extend_from_slice(format!("{number:e}").as_bytes()),
             Value::Text(digits) if column.kind == DECIMAL => out.extend(digits),
             Value::Text(time)
-                if [Kind::DATETIME, Kind::TIMESTAMP, Kind::TIME].contains(&column.kind)
+                if [
+                    ColumnType::DATETIME,
+                    ColumnType::TIMESTAMP,
+                    ColumnType::TIME,
+                ]
+                .contains(&column.kind)
                     && (1..=6).contains(&column.decimals) =>
             {
                 // A literal has as many fractional digits as its column.
@@ -120,7 +126,7 @@ impl RowLiterals {
                     return out.extend(expression.bytes());
                 }
                 let is_binary = column.collation == BINARY_COLLATION
-                    && Kind::is_text(column.kind)
+                    && ColumnType::is_text(column.kind)
                     && column.kind != JSON;
                 write_string(&text, is_binary, out);
             }
@@ -129,35 +135,36 @@ impl RowLiterals {
 
     /// Appends the values of a row, separated by commas. Returns the number of empty ENUM values.
     /// A server stores them unchanged, but with a warning.
-    fn write(&self, row: &[u8], out: &mut Vec<u8>) -> Result<usize, Malformed> {
+    fn write_row(&self, row: &[u8], out: &mut Vec<u8>) -> Result<usize, MalformedPacket> {
         let mut empty_enums = 0;
-        for (at, (column, value)) in self
+        for (index, (column, value)) in self
             .columns
             .iter()
             .zip(read_binary_row(row, &self.types)?)
             .enumerate()
         {
-            if at > 0 {
+            if index > 0 {
                 out.push(b',');
             }
             Self::write_value(column, &value, out);
             empty_enums += usize::from(
-                column.flags & ENUM_FLAG != 0 && value_of(&value) == Value::Text(Vec::new()),
+                column.flags & ENUM_FLAG != 0
+                    && parameter_to_value(&value) == Value::Text(Vec::new()),
             );
         }
         Ok(empty_enums)
     }
 
     /// Returns the literals of a row's values. Strings are left empty unless they are requested.
-    pub(super) fn of_scalars(
+    pub(super) fn scalar_literals(
         &self,
         row: &[u8],
         with_strings: bool,
-    ) -> Result<Vec<String>, Malformed> {
+    ) -> Result<Vec<String>, MalformedPacket> {
         let literal = |(column, value): (&Column, Parameter)| {
             let mut out = Vec::new();
             if with_strings
-                || !Kind::is_text(column.kind)
+                || !ColumnType::is_text(column.kind)
                 || column.kind == DECIMAL
                 || value.value.is_none()
             {
@@ -175,11 +182,11 @@ impl RowLiterals {
 }
 
 /// A connection with temporary tables, and the state of the one that is being filled.
-pub(crate) struct Scratch {
+pub(crate) struct ScratchConnection {
     pub(super) backend: Backend,
-    budget: Budget,
+    budget: FederationBudget,
     /// The rows and bytes of all tables so far.
-    used: Budget,
+    used: FederationBudget,
     /// Number of rows that have not been added to the metrics.
     new_rows: u64,
     /// The start of an INSERT into the current table.
@@ -192,15 +199,15 @@ pub(crate) struct Scratch {
     /// Number of harmless warnings of the previous INSERT, while its response is outstanding.
     pending_warnings: Option<usize>,
     /// The first failure. Later rows are discarded, so that the shards' connections stay usable.
-    failure: Option<Failure>,
+    failure: Option<FederationError>,
 }
 
-impl Scratch {
-    pub(super) fn new(backend: Backend, budget: Budget) -> Self {
+impl ScratchConnection {
+    pub(super) fn new(backend: Backend, budget: FederationBudget) -> Self {
         Self {
             backend,
             budget,
-            used: Budget { rows: 0, bytes: 0 },
+            used: FederationBudget { rows: 0, bytes: 0 },
             new_rows: 0,
             insert: String::new(),
             is_subquery: false,
@@ -218,14 +225,16 @@ impl Scratch {
         federation: &Federation,
         parameters: &[Parameter],
     ) -> Result<(), BackendError> {
-        self.backend.control(&PREPARE).await?;
-        if let Err(error @ BackendError::Lost { .. }) = self.backend.control(&OPTIONAL).await {
+        self.backend.run_control(&SETUP_STATEMENTS).await?;
+        if let Err(error @ BackendError::Lost { .. }) =
+            self.backend.run_control(&OPTIONAL_SETUP_STATEMENTS).await
+        {
             return Err(error);
         }
-        let mut own = vec![LOAD.as_bytes()];
+        let mut statements = vec![SET_LOAD_MODE.as_bytes()];
         for fragment in &federation.fragments {
             let FragmentRows::Subquery(_) = fragment.rows else {
-                own.push(&fragment.create.sql);
+                statements.push(&fragment.create.sql);
                 continue;
             };
             let part = Part {
@@ -233,15 +242,15 @@ impl Scratch {
                 sql: fragment.create.sql.clone(),
                 parameters: fragment.create.parameters.clone(),
             };
-            send(
+            send_part(
                 &mut self.backend,
                 &part,
                 (!part.parameters.is_empty()).then_some(parameters),
             )
             .await?;
-            self.backend.finish().await?;
+            self.backend.discard_response().await?;
         }
-        self.backend.control(&own).await
+        self.backend.run_control(&statements).await
     }
 
     /// Restores the session's settings for the query.
@@ -253,7 +262,9 @@ impl Scratch {
         } else {
             "REPLACE(@diwan_mode, 'ONLY_FULL_GROUP_BY', '')"
         };
-        self.backend.control(&[format!("{RESTORE}{mode}")]).await
+        self.backend
+            .run_control(&[format!("{RESTORE_SETTINGS_PREFIX}{mode}")])
+            .await
     }
 
     /// Drops the tables, and returns the connection if another query may use it.
@@ -265,10 +276,10 @@ impl Scratch {
             .fragments
             .iter()
             .map(|fragment| format!("DROP TEMPORARY TABLE {}", fragment.table));
-        let all: Vec<String> = tables
+        let statements: Vec<String> = tables
             .chain(["SET sql_mode = @diwan_mode".to_owned()])
             .collect();
-        self.backend.control(&all).await.ok()?;
+        self.backend.run_control(&statements).await.ok()?;
         // The next query has other columns under the same table names.
         self.backend.close_statements();
         Some(self.backend)
@@ -288,21 +299,21 @@ impl Scratch {
 
     pub(super) async fn configure(&mut self, sql: &str) -> Result<(), ServerError> {
         self.backend
-            .control(&[sql])
+            .run_control(&[sql])
             .await
-            .map_err(|error| error.to_client())
+            .map_err(|error| error.to_client_error())
     }
 
     /// Verifies that no TIMESTAMP in the result of a subquery has a local time that occurs twice.
     /// Otherwise the tables of the subquery must be copied, which happens in UTC.
-    pub(super) async fn check_local_times(&mut self, table: &str) -> Result<(), Failure> {
+    pub(super) async fn check_local_times(&mut self, table: &str) -> Result<(), FederationError> {
         for column in self
             .literals
             .columns
             .iter()
             .filter(|column| column.kind == TIMESTAMP)
         {
-            let name = String::from_utf8_lossy(&identifier(&column.name)).into_owned();
+            let name = String::from_utf8_lossy(&quote_identifier(&column.name)).into_owned();
             let shifted = CLOCK_CHANGES_SECONDS
                 .map(|shift| format!("CONCAT(FROM_UNIXTIME(UNIX_TIMESTAMP({name}) + {shift}))"));
             let sql = format!(
@@ -312,19 +323,21 @@ impl Scratch {
 
             let rows = self
                 .backend
-                .rows(sql.as_bytes())
+                .query_rows(sql.as_bytes())
                 .await
-                .map_err(|error| Failure::Plan(error.to_client()))?;
+                .map_err(|error| FederationError::Plan(error.to_client_error()))?;
             if !rows.is_empty() {
                 let text = "a subquery returns a TIMESTAMP whose local time is ambiguous";
-                return Err(Failure::Plan(ServerError::new(1235, b"42000", text)));
+                return Err(FederationError::Plan(ServerError::new(
+                    1235, b"42000", text,
+                )));
             }
         }
         Ok(())
     }
 
     /// Sets the column definitions of the following rows.
-    pub(crate) fn expect(&mut self, definitions: &[impl AsRef<[u8]>]) {
+    pub(crate) fn set_columns(&mut self, definitions: &[impl AsRef<[u8]>]) {
         self.literals = RowLiterals::new(definitions);
         // Servers encode the result of an expression on BIT values in different ways.
         if self.is_subquery
@@ -334,7 +347,7 @@ impl Scratch {
                 .iter()
                 .any(|column| column.kind == BIT)
         {
-            self.failure = Some(Failure::Plan(ServerError::new(
+            self.failure = Some(FederationError::Plan(ServerError::new(
                 1235,
                 b"42000",
                 "a subquery returns a BIT value",
@@ -363,14 +376,15 @@ impl Scratch {
         self.used.rows += 1;
         self.used.bytes += row.len() as u64;
         if self.is_over_budget() && self.failure.is_none() {
-            let Budget { rows, bytes } = self.budget;
+            let FederationBudget { rows, bytes } = self.budget;
             let text = format!(
                 "the query needs to copy more than {rows} rows or {bytes} bytes from the shards to one server. \
                  Add conditions, join on the shard keys, or raise federation-max-rows and federation-max-bytes"
             );
             self.failure = Some(ServerError::new(1104, b"42000", text).into());
         }
-        self.add(|literals, out| literals.write(row, out)).await
+        self.append_row(|literals, out| literals.write_row(row, out))
+            .await
     }
 
     /// Inserts a row of UTF-8 text. Such rows describe the schema and do not count for the budget.
@@ -386,12 +400,12 @@ impl Scratch {
             out.pop();
             Ok(0)
         };
-        self.add(write).await;
+        self.append_row(write).await;
     }
 
-    async fn add(
+    async fn append_row(
         &mut self,
-        write: impl FnOnce(&RowLiterals, &mut Vec<u8>) -> Result<usize, Malformed>,
+        write: impl FnOnce(&RowLiterals, &mut Vec<u8>) -> Result<usize, MalformedPacket>,
     ) -> bool {
         if self.failure.is_some() {
             return false;
@@ -418,29 +432,29 @@ impl Scratch {
 
     /// Sends the current batch after the previous one has finished. The server then inserts it
     /// while the proxy reads further rows.
-    async fn flush(&mut self) -> Result<(), Failure> {
+    async fn flush(&mut self) -> Result<(), FederationError> {
         if let Some(harmless) = self.pending_warnings.take() {
-            match self.backend.finish().await {
+            match self.backend.discard_response().await {
                 Ok(done) if usize::from(done.warnings) <= harmless => {}
                 // The columns of the shards differ from those of the temporary table.
                 Ok(_) => {
-                    return Err(Failure::Plan(ServerError::new(
+                    return Err(FederationError::Plan(ServerError::new(
                         1265,
                         b"01000",
                         "a value changed when it was copied into a temporary table; verify that all shards have the same definition",
                     )));
                 }
                 Err(BackendError::Server(error)) if [1048, 1136].contains(&error.number) => {
-                    return Err(Failure::Plan(error));
+                    return Err(FederationError::Plan(error));
                 }
-                Err(error) => return Err(error.to_client().into()),
+                Err(error) => return Err(error.to_client_error().into()),
             }
         }
         if !self.batch.is_empty() {
             self.backend
                 .send_query(&self.batch)
                 .await
-                .map_err(|error| error.to_client())?;
+                .map_err(|error| error.to_client_error())?;
             self.batch.clear();
             self.pending_warnings = Some(std::mem::take(&mut self.batch_warnings));
         }
@@ -448,7 +462,7 @@ impl Scratch {
     }
 
     /// Waits until all rows are in their table.
-    pub(super) async fn finish_rows(&mut self) -> Result<(), Failure> {
+    pub(super) async fn finish_rows(&mut self) -> Result<(), FederationError> {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
@@ -458,27 +472,27 @@ impl Scratch {
 
     /// Returns the values of a query as literals, or `None` if there are too many or if a shard
     /// might not match one of them.
-    pub(super) async fn literals(
+    pub(super) async fn query_literals(
         &mut self,
         query: &str,
     ) -> Result<Option<Vec<String>>, BackendError> {
         let sql = format!("{query} LIMIT {}", KEYS_MAX + 1).into_bytes();
         let statement = self.backend.prepare(&sql).await?;
         self.backend
-            .send(&diwan_mysql::Execute::write(statement.id, &[]))
+            .send(&diwan_mysql::ExecuteRequest::write(statement.id, &[]))
             .await?;
-        let ResponseStart::Columns(definitions) = self.backend.answer().await? else {
+        let ResponseStart::Columns(definitions) = self.backend.read_response_start().await? else {
             return Ok(None);
         };
         let (literals, mut values, mut bytes) =
             (RowLiterals::new(&definitions), Some(Vec::new()), 0);
-        while let Row::Row(row) = self.backend.row().await? {
+        while let Row::Row(row) = self.backend.read_row().await? {
             let mut literal = Vec::new();
             bytes += row.len();
             values.take_if(|values| {
                 values.len() == KEYS_MAX
                     || bytes > KEYS_BYTES_MAX
-                    || literals.write(&row, &mut literal).is_err()
+                    || literals.write_row(&row, &mut literal).is_err()
             });
 
             let literal = String::from_utf8_lossy(&literal).into_owned();
@@ -509,11 +523,11 @@ pub(super) fn with_real_names(
     } else {
         &[]
     };
-    let renamed = |(at, definition): (usize, Bytes)| {
+    let renamed = |(index, definition): (usize, Bytes)| {
         let Some(mut column) = Column::read(&definition) else {
             return definition;
         };
-        if let Some(real) = described.get(at).and_then(|real| Column::read(real)) {
+        if let Some(real) = described.get(index).and_then(|real| Column::read(real)) {
             let flags = column.flags & !KEY_FLAGS | real.flags & KEY_FLAGS;
             column = Column {
                 kind: column.kind,
@@ -526,7 +540,7 @@ pub(super) fn with_real_names(
         } else if let Some(fragment) = federation
             .fragments
             .iter()
-            .find(|it| it.table.as_bytes() == column.original_table)
+            .find(|item| item.table.as_bytes() == column.original_table)
         {
             column.original_table = fragment.origin.clone().into_bytes();
             column.flags &= !KEY_FLAGS;

@@ -1,16 +1,19 @@
 //! Execution of the writes that need a read first: those with a subquery across shards, with LIMIT,
 //! or with a shard key that depends on the current time.
 
-use diwan_mysql::{Done, Parameter, ServerError};
+use diwan_mysql::{OkPacket, Parameter, ServerError};
 use diwan_sharding::{Format, LimitedWrite, Plan, Rejection, Subquery, WriteStep, Written};
 
 use super::scratch::RowLiterals;
-use super::{Logical, SUBQUERIES_MAX, substitute_rows};
-use crate::session::client::Ending;
+use super::{LogicalStatement, SUBQUERIES_MAX, substitute_rows};
+use crate::session::client::ResponseEnd;
 use crate::session::{CommandError, Session};
 
 impl Session {
-    pub(super) fn write_step(&self, statement: &Logical) -> Result<Option<WriteStep>, Rejection> {
+    pub(super) fn write_step(
+        &self,
+        statement: &LogicalStatement,
+    ) -> Result<Option<WriteStep>, Rejection> {
         self.database
             .planner
             .write_step(&statement.sql, &statement.values(), &self.context)
@@ -19,13 +22,13 @@ impl Session {
     /// Runs the reads of a write, starting with `step`, and then the write, in one transaction.
     pub(super) async fn write_in_steps(
         &mut self,
-        mut statement: Logical,
+        mut statement: LogicalStatement,
         step: WriteStep,
         format: Format,
-    ) -> Result<(Ending, Done), CommandError> {
-        let is_implicit = self.transaction.is_none() && self.commits_itself;
+    ) -> Result<(ResponseEnd, OkPacket), CommandError> {
+        let is_implicit = self.transaction.is_none() && self.is_autocommit;
         if self.transaction.is_none() {
-            self.begin(false, false);
+            self.begin_transaction(false, false);
         }
 
         let found_rows = self.context.found_rows;
@@ -33,7 +36,7 @@ impl Session {
             self.freeze_clock(&statement.sql).await?;
             let plan = self.plan_after_reads(&mut statement, step).await?;
             self.context.found_rows = found_rows;
-            self.forget_notes();
+            self.clear_diagnostics();
 
             let parameters = (format == Format::Binary).then_some(&statement.parameters[..]);
             self.run_plan(plan, &statement.sql, parameters).await
@@ -41,7 +44,7 @@ impl Session {
         let outcome = outcome.await;
 
         if is_implicit && outcome.is_ok() {
-            self.commit_or_tell().await?;
+            self.commit_or_report().await?;
         } else if is_implicit {
             self.roll_back().await;
         }
@@ -50,7 +53,7 @@ impl Session {
 
     async fn plan_after_reads(
         &mut self,
-        statement: &mut Logical,
+        statement: &mut LogicalStatement,
         mut step: WriteStep,
     ) -> Result<Plan, CommandError> {
         for _ in 0..SUBQUERIES_MAX {
@@ -87,7 +90,7 @@ impl Session {
         let literals = RowLiterals::new(&rows.columns);
 
         while let Some(row) = rows.next().await? {
-            let shard = literals.of_scalars(&row, false)?.concat();
+            let shard = literals.scalar_literals(&row, false)?.concat();
             write.count_row(&shard).ok_or_else(|| {
                 ServerError::new(1105, b"HY000", "a shard returned an invalid shard number")
             })?;
@@ -100,17 +103,17 @@ impl Session {
     async fn read_locked_value(
         &mut self,
         subquery: &Subquery,
-        statement: &Logical,
+        statement: &LogicalStatement,
     ) -> Result<Written, CommandError> {
         let query = statement.derived(&subquery.query);
         let select_limit = self.context.select_limit.take();
         let variables = self.use_utf8_results();
-        let previous = self.collect();
+        let previous = self.start_collecting();
         self.context.locks_reads = true;
 
         let plan = self.plan_inner(&query);
         let outcome = match self
-            .attempt(plan, &query.sql, Some(&query.parameters))
+            .try_plan(plan, &query.sql, Some(&query.parameters))
             .await
         {
             Ok(Ok(response)) => Ok(response),
@@ -123,7 +126,7 @@ impl Session {
         self.context.locks_reads = false;
         self.context.select_limit = select_limit;
         self.variables = variables;
-        let rows = self.collected(previous).await;
+        let rows = self.finish_collecting(previous).await;
         outcome?;
 
         Ok(substitute_rows(subquery, rows?).await??)

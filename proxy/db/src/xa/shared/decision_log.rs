@@ -35,10 +35,10 @@ pub(super) enum Command {
 /// Error for log contents that this version cannot decode.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot read the decision log: {0}; use the version of Diwan that wrote it")]
-pub(super) struct Unreadable(&'static str);
+pub(super) struct DecodeError(&'static str);
 
 impl Command {
-    pub(super) fn write(&self) -> Bytes {
+    pub(super) fn encode(&self) -> Bytes {
         let (kind, number, rest) = match self {
             Self::Open { name } => (OPEN, *name, &[][..]),
             Self::Decide(id, data) => (DECIDE, id.bits(), &data[..]),
@@ -57,10 +57,10 @@ impl Command {
         out.freeze()
     }
 
-    pub(super) fn read(mut bytes: Bytes) -> Result<Self, Unreadable> {
-        let wrong = |_| Unreadable("truncated command");
-        let kind = bytes.try_get_u8().map_err(wrong)?;
-        let number = bytes.try_get_u64().map_err(wrong)?;
+    pub(super) fn decode(mut bytes: Bytes) -> Result<Self, DecodeError> {
+        let truncated = |_| DecodeError("truncated command");
+        let kind = bytes.try_get_u8().map_err(truncated)?;
+        let number = bytes.try_get_u64().map_err(truncated)?;
         match kind {
             OPEN => Ok(Self::Open { name: number }),
             DECIDE => Ok(Self::Decide(TransactionId::from_bits(number), bytes)),
@@ -70,7 +70,7 @@ impl Command {
                 count: (number >> 32) as u32,
                 epochs: number as u32,
             }),
-            _ => Err(Unreadable("unknown command")),
+            _ => Err(DecodeError("unknown command")),
         }
     }
 }
@@ -83,8 +83,8 @@ pub(super) struct DecisionLog {
     pub(super) epoch: u64,
     pub(super) reserved_until_ms: u64,
     /// Number of restores from a backup. `whole_since` is the first epoch after the latest restore.
-    pub(super) restored: u32,
-    pub(super) whole_since: u64,
+    pub(super) restore_count: u32,
+    pub(super) complete_since: u64,
     pub(super) decisions: BTreeMap<TransactionId, Bytes>,
 }
 
@@ -107,20 +107,20 @@ impl DecisionLog {
             }
             Command::Restored { count, epochs } => {
                 self.epoch += u64::from(epochs);
-                (self.restored, self.whole_since) = (count, self.epoch + 1);
+                (self.restore_count, self.complete_since) = (count, self.epoch + 1);
             }
         }
     }
 
     /// Encodes a snapshot as chunks that fit the store's value size limit.
-    pub(super) fn write(&self) -> Vec<Bytes> {
+    pub(super) fn encode(&self) -> Vec<Bytes> {
         let mut out = BytesMut::new();
-        if self.whole_since == 0 {
+        if self.complete_since == 0 {
             out.put_u8(VERSION);
         } else {
             out.put_u8(VERSION_RESTORED);
-            out.put_u64(self.restored.into());
-            out.put_u64(self.whole_since);
+            out.put_u64(self.restore_count.into());
+            out.put_u64(self.complete_since);
         }
         for number in [self.name, self.epoch, self.reserved_until_ms] {
             out.put_u64(number);
@@ -130,37 +130,37 @@ impl DecisionLog {
             out.put_u32(u32::try_from(data.len()).unwrap_or(u32::MAX));
             out.put_slice(data);
         }
-        let pieces = out.chunks(VALUE_BYTES_MAX);
-        pieces.map(Bytes::copy_from_slice).collect()
+        let chunks = out.chunks(VALUE_BYTES_MAX);
+        chunks.map(Bytes::copy_from_slice).collect()
     }
 
-    pub(super) fn read(pieces: &[Bytes]) -> Result<Self, Unreadable> {
-        let wrong = |_| Unreadable("truncated snapshot");
-        let mut rest = Bytes::from(pieces.concat());
-        let version = rest.try_get_u8().map_err(wrong)?;
-        let mut number = || rest.try_get_u64().map_err(wrong);
-        let (restored, whole_since) = match version {
+    pub(super) fn decode(chunks: &[Bytes]) -> Result<Self, DecodeError> {
+        let truncated = |_| DecodeError("truncated snapshot");
+        let mut rest = Bytes::from(chunks.concat());
+        let version = rest.try_get_u8().map_err(truncated)?;
+        let mut number = || rest.try_get_u64().map_err(truncated);
+        let (restore_count, complete_since) = match version {
             VERSION => (0, 0),
             VERSION_RESTORED => (number()? as u32, number()?),
-            _ => return Err(Unreadable("unsupported snapshot version")),
+            _ => return Err(DecodeError("unsupported snapshot version")),
         };
-        let mut book = Self {
-            restored,
-            whole_since,
+        let mut log = Self {
+            restore_count,
+            complete_since,
             name: number()?,
             epoch: number()?,
             reserved_until_ms: number()?,
             decisions: BTreeMap::new(),
         };
         while !rest.is_empty() {
-            let id = TransactionId::from_bits(rest.try_get_u64().map_err(wrong)?);
-            let length = rest.try_get_u32().map_err(wrong)? as usize;
+            let id = TransactionId::from_bits(rest.try_get_u64().map_err(truncated)?);
+            let length = rest.try_get_u32().map_err(truncated)? as usize;
             if length > rest.len() {
-                return Err(Unreadable("truncated snapshot"));
+                return Err(DecodeError("truncated snapshot"));
             }
-            book.decisions.insert(id, rest.split_to(length));
+            log.decisions.insert(id, rest.split_to(length));
         }
-        Ok(book)
+        Ok(log)
     }
 }
 
@@ -170,7 +170,7 @@ mod tests {
 
     use super::*;
 
-    fn commands() -> impl Strategy<Value = Command> {
+    fn arbitrary_command() -> impl Strategy<Value = Command> {
         let data = proptest::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from);
         prop_oneof![
             any::<u64>().prop_map(|name| Command::Open { name }),
@@ -184,39 +184,39 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read(all in proptest::collection::vec(commands(), 0..30), cut: prop::sample::Index) {
+        fn what_was_written_is_read(all in proptest::collection::vec(arbitrary_command(), 0..30), cut: prop::sample::Index) {
             let mut book = DecisionLog::default();
             for command in all {
-                prop_assert_eq!(Command::read(command.write()), Ok(command.clone()));
+                prop_assert_eq!(Command::decode(command.encode()), Ok(command.clone()));
                 book.apply(command);
             }
-            let pieces = book.write();
-            prop_assert_eq!(DecisionLog::read(&pieces), Ok(book));
+            let pieces = book.encode();
+            prop_assert_eq!(DecisionLog::decode(&pieces), Ok(book));
             // A snapshot truncated between two decisions decodes as a shorter one. The store's
             // chunk checksums must detect that.
             let all = pieces.concat();
-            let _ = DecisionLog::read(&[Bytes::copy_from_slice(&all[..cut.index(all.len())])]);
+            let _ = DecisionLog::decode(&[Bytes::copy_from_slice(&all[..cut.index(all.len())])]);
         }
 
         #[test]
         fn any_bytes_are_read_or_refused(bytes: Vec<u8>) {
             let bytes = Bytes::from(bytes);
-            if let Ok(command) = Command::read(bytes.clone()) {
-                let written = command.write();
+            if let Ok(command) = Command::decode(bytes.clone()) {
+                let written = command.encode();
                 prop_assert_eq!(&written[..], &bytes[..written.len()]);
             }
-            let _ = DecisionLog::read(&[bytes]);
+            let _ = DecisionLog::decode(&[bytes]);
         }
     }
 
     #[test]
-    fn the_first_name_stays_and_openings_are_counted() {
-        let mut book = DecisionLog::default();
+    fn first_open_sets_the_log_id_and_each_open_raises_the_epoch() {
+        let mut log = DecisionLog::default();
         for name in [7, 8, 9] {
-            book.apply(Command::Open { name });
+            log.apply(Command::Open { name });
         }
-        book.apply(Command::Reserve { until_ms: 5 });
-        book.apply(Command::Reserve { until_ms: 3 });
-        assert_eq!((book.name, book.epoch, book.reserved_until_ms), (7, 3, 5));
+        log.apply(Command::Reserve { until_ms: 5 });
+        log.apply(Command::Reserve { until_ms: 3 });
+        assert_eq!((log.name, log.epoch, log.reserved_until_ms), (7, 3, 5));
     }
 }

@@ -13,15 +13,17 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::decision_log::{Command, DecisionLog};
 use super::store::SharedLogs;
-use crate::xa::decisions::{LogError, LogReply, Number, Opened, Request, Writer};
+use crate::xa::decisions::{
+    LogError, LogReply, LogWriter, OpenedLog, WorkerAssignment, WriterRequest,
+};
 
 /// Lease duration. Other proxies do not take over a log whose owner sends a heartbeat within this
 /// time.
 const LEASE: Duration = Duration::from_secs(3);
 /// Interval at which the log's state is polled.
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of a request to the log store.
-const CALL_WITHIN: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of log bytes after which a snapshot is taken.
 const SNAPSHOT_LOG_BYTES: u64 = 4 << 20;
 
@@ -29,32 +31,32 @@ const SNAPSHOT_LOG_BYTES: u64 = 4 << 20;
 const EPOCHS_LOST_MAX: u32 = 4_096;
 
 /// The caller that waits for a command to be applied.
-enum Waiting {
+enum Waiter {
     /// The task that is opening the log.
-    Opening(oneshot::Sender<Opening>),
+    Opening(oneshot::Sender<OpenedState>),
     Reply(LogReply),
     Nobody,
 }
 
 /// State of a log at the time it was opened.
-struct Opening {
-    book: DecisionLog,
+struct OpenedState {
+    state: DecisionLog,
     used_until_ms: u64,
 }
 
-struct Driver {
+struct LogDriver {
     logs: SharedLogs,
     name: String,
     log: Log,
-    began: Instant,
-    book: DecisionLog,
+    started: Instant,
+    state: DecisionLog,
     /// ID to assign to the log if it has none yet.
     first_name: u64,
     /// The failed owner to replace, if this is a takeover.
     former_owner: Option<String>,
-    opening: Option<oneshot::Sender<Opening>>,
+    opening: Option<oneshot::Sender<OpenedState>>,
     leaving: Vec<oneshot::Sender<()>>,
-    waiting: HashMap<u64, Waiting>,
+    waiting: HashMap<u64, Waiter>,
     next_ticket: u64,
     calls: JoinSet<(u64, Result<Reply, Failure>)>,
 }
@@ -66,24 +68,24 @@ pub(in crate::xa) fn log_name(worker: u16) -> String {
 
 /// Acquires and opens a log that is unowned or whose owner `former_owner` has failed. Returns
 /// `None` if another proxy owns it.
-pub(in crate::xa) async fn open(
+pub(in crate::xa) async fn open_shared_log(
     logs: &SharedLogs,
     worker: u16,
     former_owner: Option<String>,
-) -> Option<Opened> {
+) -> Option<OpenedLog> {
     let name = log_name(worker);
     let mut config = Config::new(&name, &format!("proxy-{:016x}", random()), random());
     config.lease = LEASE;
-    config.poll = POLL;
+    config.poll = POLL_INTERVAL;
     config.snapshot_log_bytes = SNAPSHOT_LOG_BYTES;
     config.keep_blocks = 0;
     let (opened, opening) = oneshot::channel();
-    let driver = Driver {
+    let driver = LogDriver {
         logs: logs.clone(),
         name,
         log: Log::new(config, Duration::ZERO),
-        began: Instant::now(),
-        book: DecisionLog::default(),
+        started: Instant::now(),
+        state: DecisionLog::default(),
         // Embed the worker ID in the log ID, so that a branch's XID identifies the log to adopt.
         first_name: random() & !u64::from(WORKER_MASK) | u64::from(worker),
         former_owner,
@@ -97,22 +99,22 @@ pub(in crate::xa) async fn open(
     let failure = watch::Sender::new(None);
     let failed = failure.clone();
     let task = tokio::spawn(async move {
-        let why = driver.run(received).await;
-        tracing::info!(worker, why, "decision log closed");
-        failed.send_replace(Some(why));
+        let reason = driver.run(received).await;
+        tracing::info!(worker, reason, "decision log closed");
+        failed.send_replace(Some(reason));
     });
     // Create the handle first, so that the task is aborted if opening fails or is cancelled.
-    let writer = Writer::Task(requests, task);
-    let Opening {
-        book,
+    let writer = LogWriter::Task(requests, task);
+    let OpenedState {
+        state,
         used_until_ms,
     } = opening.await.ok()?;
-    Some(Opened {
-        name: book.name,
-        epoch: book.epoch,
-        whole_since: book.whole_since,
-        decisions: book.decisions,
-        number: Some(Number {
+    Some(OpenedLog {
+        name: state.name,
+        epoch: state.epoch,
+        complete_since: state.complete_since,
+        decisions: state.decisions,
+        number: Some(WorkerAssignment {
             worker,
             used_until_ms,
         }),
@@ -124,18 +126,18 @@ pub(in crate::xa) async fn open(
 /// Bits of a log ID that hold the proxy's worker ID.
 pub(in crate::xa) const WORKER_MASK: u16 = 1023;
 
-impl Driver {
+impl LogDriver {
     fn now(&self) -> Duration {
-        self.began.elapsed()
+        self.started.elapsed()
     }
 
     /// Serves requests until the log is lost or released, and returns the reason.
-    async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Request>) -> String {
-        let why = loop {
+    async fn run(mut self, mut requests: mpsc::UnboundedReceiver<WriterRequest>) -> String {
+        let reason = loop {
             let now = self.now();
             self.log.advance(now);
-            if let Some(why) = self.turn() {
-                break why;
+            if let Some(reason) = self.process_pending() {
+                break reason;
             }
             let wait = self.log.next_deadline().saturating_sub(self.now());
             tokio::select! {
@@ -148,10 +150,10 @@ impl Driver {
                     }
                 }
                 Some(request) = requests.recv() => {
-                    self.request(request);
+                    self.handle_request(request);
                     // Batch all queued requests into one write.
                     while let Ok(request) = requests.try_recv() {
-                        self.request(request);
+                        self.handle_request(request);
                     }
                 }
                 () = sleep(wait) => {}
@@ -161,38 +163,38 @@ impl Driver {
         // certainty and their transactions rolled back.
         requests.close();
         while let Ok(request) = requests.try_recv() {
-            if let Request::Decide(_, _, reply) | Request::Reserve(_, reply) = request {
-                let _ = reply.send(Err(LogError::Refused(why.clone())));
+            if let WriterRequest::Decide(_, _, reply) | WriterRequest::Reserve(_, reply) = request {
+                let _ = reply.send(Err(LogError::Refused(reason.clone())));
             }
         }
-        why
+        reason
     }
 
-    fn request(&mut self, request: Request) {
+    fn handle_request(&mut self, request: WriterRequest) {
         match request {
-            Request::Decide(id, data, reply) => {
-                self.propose(&Command::Decide(id, data), Waiting::Reply(reply));
+            WriterRequest::Decide(id, data, reply) => {
+                self.propose(&Command::Decide(id, data), Waiter::Reply(reply));
             }
-            Request::Reserve(until_ms, reply) => {
-                self.propose(&Command::Reserve { until_ms }, Waiting::Reply(reply));
+            WriterRequest::Reserve(until_ms, reply) => {
+                self.propose(&Command::Reserve { until_ms }, Waiter::Reply(reply));
             }
-            Request::Forget(id) => self.propose(&Command::Forget(id), Waiting::Nobody),
-            Request::Leave(left) => {
-                self.leaving.push(left);
+            WriterRequest::Forget(id) => self.propose(&Command::Forget(id), Waiter::Nobody),
+            WriterRequest::Leave(on_released) => {
+                self.leaving.push(on_released);
                 let now = self.now();
                 self.log.retire(now);
             }
         }
     }
 
-    fn propose(&mut self, command: &Command, waiting: Waiting) {
+    fn propose(&mut self, command: &Command, waiting: Waiter) {
         self.next_ticket += 1;
         let ticket = self.next_ticket;
-        match self.log.propose(ticket, command.write()) {
+        match self.log.propose(ticket, command.encode()) {
             Ok(()) => drop(self.waiting.insert(ticket, waiting)),
-            Err(refusal) => {
-                if let Waiting::Reply(reply) = waiting {
-                    let why = match refusal {
+            Err(rejection) => {
+                if let Waiter::Reply(reply) = waiting {
+                    let reason = match rejection {
                         Rejection::NotLeader { .. } => "another proxy owns the log".to_owned(),
                         Rejection::Busy => "too many pending writes".to_owned(),
                         Rejection::NoSpace => "the log store is full".to_owned(),
@@ -200,47 +202,48 @@ impl Driver {
                             format!("the decision has {bytes} bytes, the maximum is {limit}")
                         }
                     };
-                    let _ = reply.send(Err(LogError::Refused(why)));
+                    let _ = reply.send(Err(LogError::Refused(reason)));
                 }
             }
         }
     }
 
     /// Processes the log's pending requests and steps. Returns the reason if the log has closed.
-    fn turn(&mut self) -> Option<String> {
+    fn process_pending(&mut self) -> Option<String> {
         loop {
-            let (requests, steps) = (self.log.requests(), self.log.steps());
+            let (requests, steps) = (self.log.take_requests(), self.log.take_steps());
             if requests.is_empty() && steps.is_empty() {
                 return None;
             }
             for (id, request) in requests {
                 let (logs, name) = (self.logs.clone(), self.name.clone());
                 self.calls.spawn(async move {
-                    let reply = timeout(CALL_WITHIN, logs.call(&name, request)).await;
-                    let late = || Failure::Unknown("the request to the log store timed out".into());
-                    (id, reply.unwrap_or_else(|_| Err(late())))
+                    let reply = timeout(CALL_TIMEOUT, logs.call(&name, request)).await;
+                    let timed_out =
+                        || Failure::Unknown("the request to the log store timed out".into());
+                    (id, reply.unwrap_or_else(|_| Err(timed_out())))
                 });
             }
             for step in steps {
-                if let Err(why) = self.step(step) {
-                    return Some(why);
+                if let Err(reason) = self.handle_step(step) {
+                    return Some(reason);
                 }
             }
         }
     }
 
-    fn step(&mut self, step: Step) -> Result<(), String> {
+    fn handle_step(&mut self, step: Step) -> Result<(), String> {
         match step {
             Step::Apply { block, tickets } => {
-                for (place, command) in block.commands.into_iter().enumerate() {
-                    self.apply(command, tickets.get(place).copied())?;
+                for (index, command) in block.commands.into_iter().enumerate() {
+                    self.apply(command, tickets.get(index).copied())?;
                 }
             }
-            Step::Restore { pieces, .. } => {
-                self.book = DecisionLog::read(&pieces).map_err(|error| error.to_string())?;
+            Step::Restore { pieces: chunks, .. } => {
+                self.state = DecisionLog::decode(&chunks).map_err(|error| error.to_string())?;
             }
             Step::Ended { ticket, outcome } => {
-                if let Some(Waiting::Reply(reply)) = self.waiting.remove(&ticket) {
+                if let Some(Waiter::Reply(reply)) = self.waiting.remove(&ticket) {
                     let _ = reply.send(Err(match outcome {
                         Outcome::NotCarriedOut => {
                             LogError::Refused("another proxy owns the log".into())
@@ -252,10 +255,10 @@ impl Driver {
                     }));
                 }
             }
-            Step::Leadership(leadership) => return self.leadership(leadership),
+            Step::Leadership(leadership) => return self.on_leadership_change(leadership),
             Step::Snapshot(position) => {
-                let pieces = self.book.write();
-                self.log.snapshot_written(position, Ok(pieces));
+                let chunks = self.state.encode();
+                self.log.snapshot_written(position, Ok(chunks));
             }
             // The proxy never issues linearizable reads.
             Step::Read { .. } => {}
@@ -266,41 +269,41 @@ impl Driver {
 
     fn apply(&mut self, command: Bytes, ticket: Option<u64>) -> Result<(), String> {
         // When `Open` is applied, this is the limit of all previous owners' key reservations.
-        let used_until_ms = self.book.reserved_until_ms;
-        let command = Command::read(command).map_err(|error| error.to_string())?;
-        self.book.apply(command);
+        let used_until_ms = self.state.reserved_until_ms;
+        let command = Command::decode(command).map_err(|error| error.to_string())?;
+        self.state.apply(command);
         match ticket.and_then(|ticket| self.waiting.remove(&ticket)) {
-            Some(Waiting::Opening(opening)) => {
-                let book = self.book.clone();
+            Some(Waiter::Opening(opening)) => {
+                let state = self.state.clone();
                 // If the receiver is gone, this task is about to be aborted.
-                let _ = opening.send(Opening {
-                    book,
+                let _ = opening.send(OpenedState {
+                    state,
                     used_until_ms,
                 });
             }
-            Some(Waiting::Reply(reply)) => {
+            Some(Waiter::Reply(reply)) => {
                 // If the session is gone, the next owner of the log resolves its transaction.
                 let _ = reply.send(Ok(()));
             }
-            Some(Waiting::Nobody) | None => {}
+            Some(Waiter::Nobody) | None => {}
         }
         Ok(())
     }
 
-    fn leadership(&mut self, leadership: Leadership) -> Result<(), String> {
+    fn on_leadership_change(&mut self, leadership: Leadership) -> Result<(), String> {
         match leadership {
             Leadership::Start { epoch: term } => {
                 if let Some(opening) = self.opening.take() {
                     let count = (term / RESTORED_TERMS) as u32;
-                    if count > self.book.restored {
+                    if count > self.state.restore_count {
                         // Skip a random number of epochs, so that restoring the same backup twice
                         // is unlikely to reuse transaction IDs.
                         let epochs =
                             EPOCHS_LOST_MAX + (random() % (15 * u64::from(EPOCHS_LOST_MAX))) as u32;
-                        self.propose(&Command::Restored { count, epochs }, Waiting::Nobody);
+                        self.propose(&Command::Restored { count, epochs }, Waiter::Nobody);
                     }
                     let name = self.first_name;
-                    self.propose(&Command::Open { name }, Waiting::Opening(opening));
+                    self.propose(&Command::Open { name }, Waiter::Opening(opening));
                 }
                 Ok(())
             }
@@ -328,7 +331,7 @@ mod tests {
     use crate::xa::{Decisions, Participant, Resolution};
     use diwan_db_decisions::{NodeLogs, read_reply, write_request};
 
-    struct Node(NodeLogs);
+    struct NodeStore(NodeLogs);
 
     fn apply(logs: &NodeLogs, data: &Bytes) -> Bytes {
         let (index, epoch, time, version) = (1, 1, LogTime(0), 1);
@@ -341,12 +344,12 @@ mod tests {
         })
     }
 
-    impl LogStore for Node {
+    impl LogStore for NodeStore {
         fn open<'a>(&'a self, _: &'a str) -> LogFuture<'a, ()> {
             Box::pin(async { Ok(()) })
         }
 
-        fn has<'a>(&'a self, _: &'a str) -> LogFuture<'a, bool> {
+        fn exists<'a>(&'a self, _: &'a str) -> LogFuture<'a, bool> {
             Box::pin(async { Ok(true) })
         }
 
@@ -366,7 +369,7 @@ mod tests {
     }
 
     /// Opens the log as the successor of a killed proxy.
-    async fn taken(logs: &NodeLogs) -> std::sync::Arc<Decisions> {
+    async fn take_over_log(logs: &NodeLogs) -> std::sync::Arc<Decisions> {
         let former = logs.status().pop().and_then(|log| log.owner);
         let former = former.map(|owner| {
             owner
@@ -374,13 +377,13 @@ mod tests {
                 .unwrap()
                 .name
         });
-        let opened = open(&SharedLogs::new(Node(logs.clone())), 0, former).await;
+        let opened = open_shared_log(&SharedLogs::new(NodeStore(logs.clone())), 0, former).await;
         Decisions::new(opened.unwrap()).into()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_log_from_a_backup_rolls_nothing_back_that_may_have_been_decided_after_it() {
-        let both = || {
+    async fn restored_log_does_not_roll_back_possibly_decided_transactions() {
+        let participants = || {
             ["a", "b"]
                 .map(|name| Participant {
                     source: name.into(),
@@ -389,20 +392,20 @@ mod tests {
                 .to_vec()
         };
         let (logs, mut backup) = (NodeLogs::default(), Vec::new());
-        let lost = taken(&logs).await;
+        let lost = take_over_log(&logs).await;
         let (mut before, mut after) = (lost.begin(), lost.begin());
-        before.decide(both()).await.unwrap();
+        before.log_commit_decision(participants()).await.unwrap();
         logs.machine().snapshot()(&mut backup).unwrap();
-        after.decide(both()).await.unwrap();
+        after.log_commit_decision(participants()).await.unwrap();
 
         let logs = NodeLogs::default();
         logs.machine().restore(&mut &backup[..]).unwrap();
         apply(&logs, &Bytes::from_static(NodeLogs::RESTORED));
-        let undecided = taken(&logs).await.begin().id;
-        let next = taken(&logs).await;
-        let fates = [before.id, after.id, undecided].map(|id| next.fate(id));
+        let undecided = take_over_log(&logs).await.begin().id;
+        let next = take_over_log(&logs).await;
+        let resolutions = [before.id, after.id, undecided].map(|id| next.resolution_for(id));
         assert_eq!(
-            fates,
+            resolutions,
             [
                 Resolution::Commit,
                 Resolution::Unknown,

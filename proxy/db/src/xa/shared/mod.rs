@@ -11,5 +11,5 @@ mod decision_log;
 mod driver;
 mod store;
 
-pub(super) use driver::{WORKER_MASK, log_name, open};
+pub(super) use driver::{WORKER_MASK, log_name, open_shared_log};
 pub use store::{LogFuture, LogStore, SharedLogs};

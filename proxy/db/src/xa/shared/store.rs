@@ -15,7 +15,7 @@ pub trait LogStore: Send + Sync + 'static {
     fn open<'a>(&'a self, log: &'a str) -> LogFuture<'a, ()>;
 
     /// Returns whether the log exists.
-    fn has<'a>(&'a self, log: &'a str) -> LogFuture<'a, bool>;
+    fn exists<'a>(&'a self, log: &'a str) -> LogFuture<'a, bool>;
 
     /// Executes a request on an open log.
     fn call<'a>(&'a self, log: &'a str, request: Request) -> LogFuture<'a, Reply>;

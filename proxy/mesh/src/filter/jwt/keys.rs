@@ -15,7 +15,7 @@ const DOWNLOAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// The source of a provider's keys.
 #[derive(Debug)]
-pub(super) enum Keys {
+pub(super) enum KeySource {
     Local(Arc<KeySet>),
     Remote(Box<RemoteKeys>),
 }
@@ -30,24 +30,26 @@ pub(super) struct RemoteKeys {
     last_attempt: Mutex<Option<Instant>>,
 }
 
-impl Keys {
+impl KeySource {
     pub(super) fn read(provider: &Section<'_>, clusters: &Clusters) -> Option<Self> {
-        if let Some(local) = provider.section(provider.key("local_jwks")) {
+        if let Some(local) = provider.section(provider.key_spelling("local_jwks")) {
             let json = match local.text("filename") {
                 Some(file) => read_file(file)
                     .map_err(|error| local.error("filename", format!("{file}: {error}")))
                     .ok()?,
-                None => local.required(local.key("inline_string"))?.into(),
+                None => local
+                    .required_text(local.key_spelling("inline_string"))?
+                    .into(),
             };
-            let keys = parse(&json).map_err(|problem| local.error("", problem));
+            let keys = parse_key_set(&json).map_err(|error| local.error("", error));
             return keys.ok().map(|keys| Self::Local(Arc::new(keys)));
         }
-        let Some(remote) = provider.section(provider.key("remote_jwks")) else {
+        let Some(remote) = provider.section(provider.key_spelling("remote_jwks")) else {
             provider.error("", "needs local_jwks or remote_jwks");
             return None;
         };
-        let source = remote.section_or_empty(remote.key("http_uri"))?;
-        let uri = source.required("uri")?;
+        let source = remote.section_or_empty(remote.key_spelling("http_uri"))?;
+        let uri = source.required_text("uri")?;
         let timeout = read_duration(&source, "timeout").unwrap_or(Duration::from_secs(5));
         let mut request = Callout::get(uri, timeout)
             .map_err(|error| source.error("uri", error.to_string()))
@@ -63,7 +65,7 @@ impl Keys {
         }
         Some(Self::Remote(Box::new(RemoteKeys {
             request,
-            cache_duration: read_duration(&remote, remote.key("cache_duration"))
+            cache_duration: read_duration(&remote, remote.key_spelling("cache_duration"))
                 .unwrap_or(Duration::from_secs(600)),
             cache: ArcSwapOption::empty(),
             last_attempt: Mutex::default(),
@@ -92,7 +94,7 @@ impl Keys {
                 Ok(keys) => remote
                     .cache
                     .store(Some(Arc::new((Arc::new(keys), Instant::now())))),
-                Err(problem) => tracing::warn!(%problem, "jwt_authn: failed to download the keys"),
+                Err(error) => tracing::warn!(%error, "jwt_authn: failed to download the keys"),
             }
             *last_attempt = Some(Instant::now());
         }
@@ -111,11 +113,11 @@ impl RemoteKeys {
         if response.status != 200 {
             return Err(format!("status {}", response.status));
         }
-        parse(&response.body).map(KeySet::without_secrets)
+        parse_key_set(&response.body).map(KeySet::without_secrets)
     }
 }
 
-fn parse(json: &[u8]) -> Result<KeySet, String> {
+fn parse_key_set(json: &[u8]) -> Result<KeySet, String> {
     let json = json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json);
     match serde_json::from_slice::<KeySet>(json) {
         Ok(keys) if keys.is_empty() => Err("the JWKS has no supported signature key".to_owned()),

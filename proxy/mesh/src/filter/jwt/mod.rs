@@ -32,7 +32,7 @@ impl JwtAuthn {
         section.mark_as_restriction();
         let providers = section.section("providers");
         let providers = providers
-            .map(|all| all.named_sections())
+            .map(|providers_section| providers_section.named_sections())
             .unwrap_or_default();
         let providers: Arc<[_]> = providers
             .iter()
@@ -56,7 +56,7 @@ impl JwtAuthn {
         Self {
             rules: rules.collect(),
             providers,
-            bypass_cors_preflight: section.flag(section.key("bypass_cors_preflight")),
+            bypass_cors_preflight: section.flag(section.key_spelling("bypass_cors_preflight")),
         }
     }
 
@@ -71,9 +71,11 @@ impl JwtAuthn {
         }
         // An RPC call gets a path, so that it cannot bypass the rules of a listener with several
         // protocols.
-        let of_call = request.is_call().then(|| format!("/{}", request.target()));
-        let path = request.path().or(of_call.as_deref()).unwrap_or_default();
-        let rules = self.rules_for(path).into_iter();
+        let rpc_path = request
+            .is_rpc_call()
+            .then(|| format!("/{}", request.target()));
+        let path = request.path().or(rpc_path.as_deref()).unwrap_or_default();
+        let rules = self.matching_rules(path).into_iter();
         rules
             .filter_map(|index| self.rules[index].1.clone())
             .collect()
@@ -90,10 +92,13 @@ fn reject_unknown_keys(section: &Section<'_>) {
 }
 
 fn read_path(section: &Section<'_>) -> Option<PathMatch> {
-    let path = match section.section(section.key("safe_regex")) {
-        Some(safe) => {
-            safe.not_needed(&[safe.key("google_re2")]);
-            PathMatch::read_pattern(&safe, &format!("^(?:{})$", safe.required("regex")?))?
+    let path = match section.section(section.key_spelling("safe_regex")) {
+        Some(safe_regex) => {
+            safe_regex.accept_unused(&[safe_regex.key_spelling("google_re2")]);
+            PathMatch::read_pattern(
+                &safe_regex,
+                &format!("^(?:{})$", safe_regex.required_text("regex")?),
+            )?
         }
         None => PathMatch::read(section).unwrap_or(PathMatch::Prefix(String::new())),
     };
@@ -108,30 +113,30 @@ impl Filter for JwtAuthn {
 
     /// Returns the first rule that matches, after the earlier ones that match only loosely. Rules
     /// without a requirement are left out.
-    fn rules_for(&self, path: &str) -> Vec<usize> {
-        let mut applying = Vec::new();
-        for (index, (wanted, requirement)) in self.rules.iter().enumerate() {
-            let is_match = wanted.matches(path);
-            if requirement.is_some() && (is_match || wanted.matches_loosely(path)) {
-                applying.push(index);
+    fn matching_rules(&self, path: &str) -> Vec<usize> {
+        let mut indexes = Vec::new();
+        for (index, (path_match, requirement)) in self.rules.iter().enumerate() {
+            let is_match = path_match.matches(path);
+            if requirement.is_some() && (is_match || path_match.matches_loosely(path)) {
+                indexes.push(index);
             }
             if is_match {
                 break;
             }
         }
-        applying
+        indexes
     }
 
-    fn guards(&self, path: &str) -> bool {
-        !self.rules_for(path).is_empty()
+    fn requires_credentials(&self, path: &str) -> bool {
+        !self.matching_rules(path).is_empty()
     }
 
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
         // Hosts trust the headers with claims, so the caller's own copies are always removed.
-        let trusted = self.providers.iter().flat_map(Provider::output_headers);
+        let claim_headers = self.providers.iter().flat_map(Provider::output_headers);
         let mut edits = HeaderOptions {
             add: Vec::new(),
-            remove: trusted.cloned().collect(),
+            remove: claim_headers.cloned().collect(),
         };
         let mut requirements = self.requirements(request);
         let Some(requirement) = requirements.pop() else {
@@ -144,18 +149,18 @@ impl Filter for JwtAuthn {
         let tokens: Vec<_> = self
             .providers
             .iter()
-            .map(|provider| provider.tokens(request))
+            .map(|provider| provider.extract_tokens(request))
             .collect();
         let (providers, target, metrics) = (
             self.providers.clone(),
             request.target(),
-            request.listener().sheet.clone(),
+            request.listener().metrics.clone(),
         );
         Verdict::Wait(Box::pin(async move {
             let mut result = requirement.check(&providers, &tokens, &mut edits).await;
-            for earlier in requirements {
+            for earlier_requirement in requirements {
                 result = result.and(
-                    earlier
+                    earlier_requirement
                         .check(&providers, &tokens, &mut HeaderOptions::default())
                         .await,
                 );
@@ -169,13 +174,13 @@ impl Filter for JwtAuthn {
             metrics.add(Worker::current().index, counter, 1);
             match result {
                 Ok(()) => Verdict::Edit(edits),
-                Err(error) => Verdict::Refuse(rejection(&target, &error)),
+                Err(error) => Verdict::Refuse(token_rejection(&target, &error)),
             }
         }))
     }
 }
 
-fn rejection(target: &str, error: &TokenError) -> Failure {
+fn token_rejection(target: &str, error: &TokenError) -> Failure {
     // RFC 6750, 3.1: a request without a token gets no error code.
     let (status, challenge) = match error {
         TokenError::Missing => (401, "Bearer"),

@@ -4,10 +4,10 @@ use diwan_jwt::VerifyError;
 use jsonwebtoken::errors::ErrorKind;
 use serde_json::Value as Json;
 
-use super::keys::Keys;
+use super::keys::KeySource;
 use crate::cluster::Clusters;
 use crate::config::Section;
-use crate::request::{Request, cookie};
+use crate::request::{Request, cookie_value};
 use crate::route::HeaderOptions;
 
 /// An issuer of tokens, with the locations in a request at which its tokens appear.
@@ -16,8 +16,8 @@ pub(super) struct Provider {
     pub(super) name: String,
     issuer: Option<String>,
     audiences: Vec<String>,
-    keys: Keys,
-    locations: Vec<Location>,
+    keys: KeySource,
+    locations: Vec<TokenLocation>,
     /// Whether the header with the token is forwarded to the host.
     forward: bool,
     payload_header: Option<String>,
@@ -27,7 +27,7 @@ pub(super) struct Provider {
 }
 
 #[derive(Debug)]
-enum Location {
+enum TokenLocation {
     Header { name: String, prefix: String },
     Parameter(String),
     Cookie(String),
@@ -75,35 +75,39 @@ impl Provider {
     pub(super) fn read(name: &str, section: &Section<'_>, clusters: &Clusters) -> Option<Self> {
         let strings = |key| {
             section
-                .strings(section.key(key))
+                .strings(section.key_spelling(key))
                 .into_iter()
                 .map(str::to_owned)
         };
-        let headers = section.sections(section.key("from_headers"));
+        let headers = section.sections(section.key_spelling("from_headers"));
         let headers = headers.iter().filter_map(|header| {
             let prefix = header
-                .text(header.key("value_prefix"))
+                .text(header.key_spelling("value_prefix"))
                 .unwrap_or_default()
                 .to_owned();
-            Some(Location::Header {
-                name: header.required("name")?.to_owned(),
+            Some(TokenLocation::Header {
+                name: header.required_text("name")?.to_owned(),
                 prefix,
             })
         });
-        let others = strings("from_params")
-            .map(Location::Parameter)
-            .chain(strings("from_cookies").map(Location::Cookie));
-        let mut locations: Vec<_> = headers.chain(others).collect();
+        let other_locations = strings("from_params")
+            .map(TokenLocation::Parameter)
+            .chain(strings("from_cookies").map(TokenLocation::Cookie));
+        let mut locations: Vec<_> = headers.chain(other_locations).collect();
         if locations.is_empty() {
-            let header = Location::Header {
+            let header = TokenLocation::Header {
                 name: "authorization".to_owned(),
                 prefix: "Bearer ".to_owned(),
             };
-            locations = vec![header, Location::Parameter("access_token".to_owned())];
+            locations = vec![header, TokenLocation::Parameter("access_token".to_owned())];
         }
-        let claims = section.sections(section.key("claim_to_headers"));
+        let claims = section.sections(section.key_spelling("claim_to_headers"));
         let claims = claims.iter().filter_map(|claim| {
-            let text = |key| claim.required(claim.key(key)).map(str::to_owned);
+            let text = |key| {
+                claim
+                    .required_text(claim.key_spelling(key))
+                    .map(str::to_owned)
+            };
             Some((text("header_name")?, text("claim_name")?))
         });
         Some(Self {
@@ -113,14 +117,14 @@ impl Provider {
             locations,
             forward: section.flag("forward"),
             payload_header: section
-                .text(section.key("forward_payload_header"))
+                .text(section.key_spelling("forward_payload_header"))
                 .map(str::to_owned),
             claim_headers: claims.collect(),
             clock_skew_seconds: section
-                .number::<u32>(section.key("clock_skew_seconds"))
+                .number::<u32>(section.key_spelling("clock_skew_seconds"))
                 .unwrap_or(60)
                 .into(),
-            keys: Keys::read(section, clusters)?,
+            keys: KeySource::read(section, clusters)?,
         })
     }
 
@@ -131,13 +135,14 @@ impl Provider {
             .chain(self.claim_headers.iter().map(|(header, _)| header))
     }
 
-    pub(super) fn tokens(&self, request: &dyn Request) -> Vec<Token> {
+    pub(super) fn extract_tokens(&self, request: &dyn Request) -> Vec<Token> {
         let mut tokens = Vec::new();
         for location in &self.locations {
-            let elsewhere = |text: Option<String>| text.map(|text| Token { text, header: None });
+            let token_without_header =
+                |text: Option<String>| text.map(|text| Token { text, header: None });
             match location {
                 // Every copy of the header is checked, because the host may read any of them.
-                Location::Header { name, prefix } => {
+                TokenLocation::Header { name, prefix } => {
                     tokens.extend(request.header_values(name).iter().filter_map(|value| {
                         let (start, text) = value.split_at_checked(prefix.len())?;
                         start.eq_ignore_ascii_case(prefix).then(|| Token {
@@ -146,12 +151,14 @@ impl Provider {
                         })
                     }))
                 }
-                Location::Parameter(name) => tokens.extend(elsewhere(
+                TokenLocation::Parameter(name) => tokens.extend(token_without_header(
                     request
                         .http()
                         .and_then(|http| Some(http.parameter(name)?.into_owned())),
                 )),
-                Location::Cookie(name) => tokens.extend(elsewhere(cookie(request, name))),
+                TokenLocation::Cookie(name) => {
+                    tokens.extend(token_without_header(cookie_value(request, name)))
+                }
             }
         }
         tokens
@@ -168,7 +175,7 @@ impl Provider {
         for token in tokens {
             verified = Ok((
                 token,
-                self.claims(&token.text, audiences.unwrap_or(&self.audiences))
+                self.verify_claims(&token.text, audiences.unwrap_or(&self.audiences))
                     .await?,
             ));
         }
@@ -178,9 +185,10 @@ impl Provider {
                 .remove
                 .extend(tokens.iter().filter_map(|token| token.header.clone()));
         }
-        let mut set = |name: &String, value: String| edits.add.push((name.clone(), value, false));
+        let mut set_header =
+            |name: &String, value: String| edits.add.push((name.clone(), value, false));
         if let Some(name) = &self.payload_header {
-            set(name, payload(&token.text).to_owned());
+            set_header(name, encoded_payload(&token.text).to_owned());
         }
         for (name, claim) in &self.claim_headers {
             match claims.get(claim).or_else(|| {
@@ -189,17 +197,17 @@ impl Provider {
                     .try_fold(&claims, |value, key| value.get(key))
             }) {
                 None | Some(Json::Null) => {}
-                Some(Json::String(text)) => set(name, text.clone()),
-                Some(other) => set(name, other.to_string()),
+                Some(Json::String(text)) => set_header(name, text.clone()),
+                Some(other) => set_header(name, other.to_string()),
             }
         }
         Ok(())
     }
 
-    async fn claims(&self, token: &str, audiences: &[String]) -> Result<Json, TokenError> {
+    async fn verify_claims(&self, token: &str, audiences: &[String]) -> Result<Json, TokenError> {
         // The issuer is compared first, so that a token of another provider causes no key download.
         let unverified = URL_SAFE_NO_PAD
-            .decode(payload(token))
+            .decode(encoded_payload(token))
             .map_err(|_| TokenError::Malformed)?;
         let unverified: Json =
             serde_json::from_slice(&unverified).map_err(|_| TokenError::Malformed)?;
@@ -217,7 +225,7 @@ impl Provider {
             .filter(|name| unverified.get(name).is_some())
             .collect();
         required.extend((!audiences.is_empty()).then_some("aud"));
-        let rules = |validation: &mut jsonwebtoken::Validation| {
+        let configure_validation = |validation: &mut jsonwebtoken::Validation| {
             validation.set_required_spec_claims(&required);
             validation.set_audience(audiences);
             (validation.validate_aud, validation.validate_nbf) = (!audiences.is_empty(), true);
@@ -228,15 +236,17 @@ impl Provider {
             .get(false)
             .await
             .ok_or(TokenError::NoKeys)?
-            .verify(token, rules);
-        if matches!(result, Err(VerifyError::UnknownKey)) && matches!(self.keys, Keys::Remote(_)) {
+            .verify(token, configure_validation);
+        if matches!(result, Err(VerifyError::UnknownKey))
+            && matches!(self.keys, KeySource::Remote(_))
+        {
             // The issuer may have rotated its keys.
             result = self
                 .keys
                 .get(true)
                 .await
                 .ok_or(TokenError::NoKeys)?
-                .verify(token, rules);
+                .verify(token, configure_validation);
         }
         result.map_err(|error| match &error {
             VerifyError::UnknownKey => TokenError::Invalid,
@@ -252,6 +262,6 @@ impl Provider {
 }
 
 /// Returns the encoded payload of a token.
-fn payload(token: &str) -> &str {
+fn encoded_payload(token: &str) -> &str {
     token.split('.').nth(1).unwrap_or_default()
 }

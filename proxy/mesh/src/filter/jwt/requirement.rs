@@ -20,7 +20,7 @@ impl Requirement {
     /// Parses a requirement. Returns `None` for an empty one, which Envoy treats as always met.
     pub(super) fn read(section: &Section<'_>, providers: &[Provider]) -> Option<Self> {
         let provider = |section: &Section<'_>, audiences| {
-            let key = section.key("provider_name");
+            let key = section.key_spelling("provider_name");
             let name = section.text(key)?;
             let index = providers.iter().position(|provider| provider.name == name);
             if index.is_none() {
@@ -29,20 +29,21 @@ impl Requirement {
             Some(Self::Provider(index?, audiences))
         };
         let list = |key| {
-            let list = section.section(section.key(key))?;
-            let all = list.sections("requirements");
-            if all.is_empty() {
+            let list = section.section(section.key_spelling(key))?;
+            let requirements = list.sections("requirements");
+            if requirements.is_empty() {
                 list.error("requirements", "is missing");
             }
             Some(
-                all.iter()
-                    .map(|one| Self::read(one, providers).unwrap_or(Self::AllowMissingOrFailed))
+                requirements
+                    .iter()
+                    .map(|entry| Self::read(entry, providers).unwrap_or(Self::AllowMissingOrFailed))
                     .collect(),
             )
         };
         let with_audiences = || {
-            let inner = section.section(section.key("provider_and_audiences"))?;
-            inner.required(inner.key("provider_name"))?;
+            let inner = section.section(section.key_spelling("provider_and_audiences"))?;
+            inner.required_text(inner.key_spelling("provider_name"))?;
             provider(
                 &inner,
                 Some(
@@ -54,7 +55,7 @@ impl Requirement {
                 ),
             )
         };
-        let flag = |key, requirement| section.node(section.key(key)).map(|_| requirement);
+        let flag = |key, requirement| section.node(section.key_spelling(key)).map(|_| requirement);
         let requirement = provider(section, None)
             .or_else(with_audiences)
             .or_else(|| list("requires_any").map(Self::Any))
@@ -79,29 +80,29 @@ impl Requirement {
                     .verify(&tokens[*index], audiences.as_deref(), edits)
                     .await
             }
-            Self::All(all) => {
-                for one in all {
-                    Box::pin(one.check(providers, tokens, edits)).await?;
+            Self::All(requirements) => {
+                for entry in requirements {
+                    Box::pin(entry.check(providers, tokens, edits)).await?;
                 }
                 Ok(())
             }
-            Self::Any(any) => {
+            Self::Any(alternatives) => {
                 let mut error = TokenError::Missing;
-                for one in any {
-                    match Box::pin(one.check(providers, tokens, edits)).await {
+                for entry in alternatives {
+                    match Box::pin(entry.check(providers, tokens, edits)).await {
                         Ok(()) => return Ok(()),
-                        Err(next) => error = error.most_specific(next),
+                        Err(next_error) => error = error.most_specific(next_error),
                     }
                 }
                 Err(error)
             }
             Self::AllowMissing | Self::AllowMissingOrFailed => {
-                let any = Self::Any(
+                let alternatives = Self::Any(
                     (0..providers.len())
                         .map(|index| Self::Provider(index, None))
                         .collect(),
                 );
-                match Box::pin(any.check(providers, tokens, edits)).await {
+                match Box::pin(alternatives.check(providers, tokens, edits)).await {
                     Err(error)
                         if matches!(self, Self::AllowMissing)
                             && !matches!(error, TokenError::Missing) =>

@@ -53,7 +53,7 @@ impl Child {
     }
 
     /// Waits for the child to exit.
-    pub(super) fn finish(&mut self) -> Option<ExitStatus> {
+    pub(super) fn wait_for_exit(&mut self) -> Option<ExitStatus> {
         self.process.wait().ok()
     }
 }
@@ -61,6 +61,6 @@ impl Child {
 impl Drop for Child {
     fn drop(&mut self) {
         self.kill();
-        self.finish();
+        self.wait_for_exit();
     }
 }

@@ -28,7 +28,7 @@ struct Response {
 }
 
 /// Encodes a request with its gRPC prefix.
-pub(super) fn request(headers: &[(String, String)]) -> Vec<u8> {
+pub(super) fn encode_request(headers: &[(String, String)]) -> Vec<u8> {
     let header = headers
         .iter()
         .cloned()
@@ -41,7 +41,7 @@ pub(super) fn request(headers: &[(String, String)]) -> Vec<u8> {
 }
 
 /// Returns the status in a response with its gRPC prefix, or `None` if it is malformed.
-pub(super) fn status(message: &[u8]) -> Option<i32> {
+pub(super) fn decode_status(message: &[u8]) -> Option<i32> {
     let ([0, length @ ..], rest) = message.split_first_chunk::<PREFIX_BYTES>()? else {
         return None;
     };
@@ -54,16 +54,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_those_of_protocol_buffers() {
-        let written = request(&[("user".to_owned(), "admin".to_owned())]);
-        assert_eq!(written, b"\0\0\0\0\x0f\x0a\x0d\x0a\x04user\x12\x05admin");
+    fn messages_match_the_protobuf_encoding() {
+        let encoded = encode_request(&[("user".to_owned(), "admin".to_owned())]);
+        assert_eq!(encoded, b"\0\0\0\0\x0f\x0a\x0d\x0a\x04user\x12\x05admin");
         // A header, then -1, which takes ten bytes.
-        let refused =
+        let rejection =
             b"\0\0\0\0\x13\x0a\x06\x0a\x01a\x12\x01b\x20\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
-        assert_eq!(status(refused), Some(-1));
-        assert_eq!(status(b"\0\0\0\0\0"), Some(0));
-        for cut in 0..refused.len() {
-            assert_eq!(status(&refused[..cut]), None, "{cut} bytes");
+        assert_eq!(decode_status(rejection), Some(-1));
+        assert_eq!(decode_status(b"\0\0\0\0\0"), Some(0));
+        for length in 0..rejection.len() {
+            assert_eq!(decode_status(&rejection[..length]), None, "{length} bytes");
         }
     }
 }

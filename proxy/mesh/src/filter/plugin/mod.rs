@@ -4,9 +4,9 @@
 //! written in any language, and its crash does not affect the proxy.
 
 mod child;
+mod client;
 mod message;
 mod process;
-mod question;
 
 use std::fmt;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ impl Plugin {
     }
 
     pub(super) fn read(section: &Section<'_>, log_base: &str) -> Option<Self> {
-        let command = section.required("command")?.to_owned();
+        let command = section.required_text("command")?.to_owned();
         let args = section
             .strings("args")
             .into_iter()
@@ -104,19 +104,19 @@ impl Filter for Plugin {
         let (process, timeout, allow) = (self.process.clone(), self.timeout, self.allow_on_failure);
         let (target, headers) = (request.target(), request.headers());
         Verdict::Wait(Box::pin(async move {
-            match question::ask(&process, &headers, timeout).await {
+            match client::call_plugin(&process, &headers, timeout).await {
                 // MOSN's example plugin returns -1 to reject. Any other status allows the request.
                 Ok(-1) => {
                     let text = format!("{target}: rejected by plugin {}", process.name);
                     Verdict::Refuse(Failure::new(Cause::Denied, text))
                 }
                 Ok(_) => Verdict::Continue,
-                Err(problem) => {
-                    tracing::warn!(plugin = %process.name, %problem, "plugin call failed");
+                Err(error) => {
+                    tracing::warn!(plugin = %process.name, %error, "plugin call failed");
                     if allow {
                         return Verdict::Continue;
                     }
-                    let text = format!("{target}: plugin {} failed: {problem}", process.name);
+                    let text = format!("{target}: plugin {} failed: {error}", process.name);
                     Verdict::Refuse(Failure::new(Cause::Internal, text))
                 }
             }

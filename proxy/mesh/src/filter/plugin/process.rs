@@ -13,7 +13,7 @@ use super::child::Child;
 /// StartTimeout).
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Initial and maximum backoff before a plugin that exited is restarted.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+const RESTART_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
 const LINE_BYTES_MAX: u64 = 4096;
 
 /// A plugin process, started on first use and restarted after it exits.
@@ -21,9 +21,9 @@ pub(crate) struct Process {
     pub(crate) name: String,
     args: Vec<String>,
     log_base: String,
-    state: Mutex<State>,
+    state: Mutex<ProcessState>,
     /// Status of the process, including its listen address.
-    address: watch::Sender<Status>,
+    status_sender: watch::Sender<Status>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -40,13 +40,13 @@ pub(super) enum Status {
 pub(super) struct Address {
     pub(super) is_unix: bool,
     pub(super) address: String,
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
 }
 
-struct State {
+struct ProcessState {
     child: Option<Child>,
-    life: u64,
-    pause: Duration,
+    incarnation: u64,
+    backoff: Duration,
     not_before: Option<Instant>,
     /// Whether the plugin has been disabled through the admin API.
     is_disabled: bool,
@@ -58,32 +58,32 @@ impl Process {
             name,
             args,
             log_base: log_base.to_owned(),
-            state: Mutex::new(State {
+            state: Mutex::new(ProcessState {
                 child: None,
-                life: 0,
-                pause: PAUSE.0,
+                incarnation: 0,
+                backoff: RESTART_BACKOFF.0,
                 not_before: None,
                 is_disabled: false,
             }),
-            address: watch::Sender::new(Status::Stopped),
+            status_sender: watch::Sender::new(Status::Stopped),
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ProcessState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts the plugin if necessary and waits for its listen address.
-    pub(super) async fn address(self: &Arc<Self>) -> Result<Address, String> {
+    pub(super) async fn wait_for_address(self: &Arc<Self>) -> Result<Address, String> {
         if self.lock().is_disabled {
             return Err("the plugin is disabled".into());
         }
         self.start_if_needed();
-        let mut status = self.address.subscribe();
+        let mut status = self.status_sender.subscribe();
         loop {
             match &*status.borrow_and_update() {
                 Status::Running(address) => return Ok(address.clone()),
-                Status::Failed(problem) => return Err(problem.clone()),
+                Status::Failed(error) => return Err(error.clone()),
                 Status::Stopped | Status::Starting => {}
             }
             if status.changed().await.is_err() {
@@ -95,51 +95,51 @@ impl Process {
     fn start_if_needed(self: &Arc<Self>) {
         let mut state = self.lock();
         if matches!(
-            *self.address.borrow(),
+            *self.status_sender.borrow(),
             Status::Starting | Status::Running(_)
         ) {
             return;
         }
         if state
             .not_before
-            .is_some_and(|moment| Instant::now() < moment)
+            .is_some_and(|earliest_start| Instant::now() < earliest_start)
         {
             return;
         }
-        state.life += 1;
-        state.not_before = Some(Instant::now() + state.pause);
-        state.pause = (state.pause * 2).min(PAUSE.1);
-        self.address.send_replace(Status::Starting);
+        state.incarnation += 1;
+        state.not_before = Some(Instant::now() + state.backoff);
+        state.backoff = (state.backoff * 2).min(RESTART_BACKOFF.1);
+        self.status_sender.send_replace(Status::Starting);
         match self.spawn() {
-            Err(problem) => {
-                self.address.send_replace(Status::Failed(problem));
+            Err(error) => {
+                self.status_sender.send_replace(Status::Failed(error));
             }
             Ok(mut child) => {
                 let output = child.take_stdout();
                 state.child = Some(child);
-                let (process, life) = (Arc::downgrade(self), state.life);
+                let (process, incarnation) = (Arc::downgrade(self), state.incarnation);
                 thread::spawn(move || {
                     let Some(output) = output else { return };
                     let mut output = BufReader::new(output);
-                    let first = read_line(&mut output);
+                    let first_line = read_line(&mut output);
                     // If the child prints nothing, the timeout thread below kills it, which ends
                     // the read above.
                     if let Some(process) = process.upgrade() {
-                        process.on_first_line(life, first.as_deref());
+                        process.handle_handshake_line(incarnation, first_line.as_deref());
                     }
                     while let Some(line) = read_line(&mut output) {
                         tracing::info!(target: "plugin", "{line}");
                     }
                     if let Some(process) = process.upgrade() {
-                        process.on_end(life);
+                        process.handle_exit(incarnation);
                     }
                 });
-                let (process, life) = (Arc::downgrade(self), state.life);
+                let (process, incarnation) = (Arc::downgrade(self), state.incarnation);
                 thread::spawn(move || {
                     thread::sleep(START_TIMEOUT);
                     if let Some(process) = process.upgrade()
-                        && *process.address.borrow() == Status::Starting
-                        && process.lock().life == life
+                        && *process.status_sender.borrow() == Status::Starting
+                        && process.lock().incarnation == incarnation
                     {
                         process.kill();
                     }
@@ -150,10 +150,10 @@ impl Process {
 
     fn spawn(&self) -> Result<Child, String> {
         // Like MOSN, prefer a plugin in the directory of the proxy's executable.
-        let beside = env::current_exe()
+        let sibling_path = env::current_exe()
             .ok()
             .and_then(|exe| Some(exe.parent()?.join(&self.name)));
-        let program = beside
+        let program = sibling_path
             .filter(|path| path.is_file())
             .unwrap_or_else(|| PathBuf::from(&self.name));
         let cores = thread::available_parallelism().map_or(1, usize::from);
@@ -173,19 +173,19 @@ impl Process {
 
     /// Parses the handshake line `CORE-VERSION|PLUGIN-VERSION|tcp or unix|ADDRESS|grpc`, which may
     /// be followed by a certificate.
-    fn on_first_line(&self, life: u64, line: Option<&str>) {
+    fn handle_handshake_line(&self, incarnation: u64, line: Option<&str>) {
         let mut state = self.lock();
-        if state.life != life {
+        if state.incarnation != incarnation {
             return;
         }
-        let words: Vec<_> = line.unwrap_or_default().trim().split('|').collect();
-        let status = match words.as_slice() {
+        let fields: Vec<_> = line.unwrap_or_default().trim().split('|').collect();
+        let status = match fields.as_slice() {
             ["1", _, network @ ("tcp" | "unix"), address, "grpc", ..] => {
-                state.pause = PAUSE.0;
+                state.backoff = RESTART_BACKOFF.0;
                 Status::Running(Address {
                     is_unix: *network == "unix",
                     address: (*address).to_owned(),
-                    life,
+                    incarnation,
                 })
             }
             _ => {
@@ -194,23 +194,26 @@ impl Process {
             }
         };
         let failed = matches!(status, Status::Failed(_));
-        self.address.send_replace(status);
+        self.status_sender.send_replace(status);
         drop(state);
         if failed {
             self.kill();
         }
     }
 
-    fn on_end(&self, life: u64) {
+    fn handle_exit(&self, incarnation: u64) {
         let mut state = self.lock();
-        if state.life != life {
+        if state.incarnation != incarnation {
             return;
         }
-        let code = state.child.take().and_then(|mut child| child.finish());
+        let code = state
+            .child
+            .take()
+            .and_then(|mut child| child.wait_for_exit());
         let code = code.map_or_else(|| "?".to_owned(), |code| code.to_string());
         tracing::warn!(plugin = %self.name, %code, "plugin exited; it will be restarted on the next request");
-        if !matches!(*self.address.borrow(), Status::Failed(_)) {
-            self.address
+        if !matches!(*self.status_sender.borrow(), Status::Failed(_)) {
+            self.status_sender
                 .send_replace(Status::Failed(format!("the plugin exited: {code}")));
         }
     }
@@ -218,15 +221,15 @@ impl Process {
     /// Returns whether the plugin is enabled, and whether it is running.
     pub(crate) fn status(&self) -> (bool, bool) {
         let is_enabled = !self.lock().is_disabled;
-        let runs = matches!(*self.address.borrow(), Status::Running(_));
-        (is_enabled, is_enabled && runs)
+        let is_running = matches!(*self.status_sender.borrow(), Status::Running(_));
+        (is_enabled, is_enabled && is_running)
     }
 
     /// Enables and starts the plugin, skipping any restart backoff.
     pub(crate) fn enable(self: &Arc<Self>) {
         {
             let mut state = self.lock();
-            (state.is_disabled, state.not_before, state.pause) = (false, None, PAUSE.0);
+            (state.is_disabled, state.not_before, state.backoff) = (false, None, RESTART_BACKOFF.0);
         }
         self.start_if_needed();
     }

@@ -1,14 +1,14 @@
 //! The columns of a table's fragment, and the expressions that read their values without loss.
 
-use super::Analysis;
-use crate::names::{MemberKind, Role, TableLocation};
-use crate::rewrite::{Bit, Edit, Written, identifier};
-use crate::schema::{Class, Column, Table};
+use super::QueryAnalysis;
+use crate::names::{BlockRole, MemberKind, TableLocation};
+use crate::rewrite::{Edit, EditPart, Written, quote_identifier};
+use crate::schema::{Column, Table, TypeClass};
 use crate::syntax::Expression;
 
 /// Returns the expression that reads a column for an INSERT in the time zone UTC.
-pub(super) fn copied_value(column: &Column) -> String {
-    let name = identifier(&column.name);
+pub(super) fn copy_expression(column: &Column) -> String {
+    let name = quote_identifier(&column.name);
     if column.is_timestamp() {
         // A local time is ambiguous when daylight saving time ends.
         format!(
@@ -21,42 +21,45 @@ pub(super) fn copied_value(column: &Column) -> String {
 
 /// Returns whether `information_schema` may have replaced characters in the labels of a column.
 pub(super) fn has_lossy_type(column: &Column) -> bool {
-    column.class == Class::Listed && column.sql_type.contains('?')
+    column.class == TypeClass::Listed && column.sql_type.contains('?')
 }
 
-pub(super) fn search_column(search: &Expression) -> String {
+pub(super) fn search_column_name(search: &Expression) -> String {
     format!("diwan_match_{}", search.span.from)
 }
 
-impl<'s> Analysis<'_, 's> {
+impl<'s> QueryAnalysis<'_, 's> {
     /// Returns the calls of MATCH on a member. A temporary table has no full-text index, so the
     /// shards evaluate them into additional columns.
-    pub(super) fn searches(&self, member: usize) -> impl Iterator<Item = &'s Expression> {
-        let own = self.names.searches.iter().filter(move |(block, search)| {
+    pub(super) fn member_searches(&self, member: usize) -> impl Iterator<Item = &'s Expression> {
+        let member_searches = self.names.searches.iter().filter(move |(block, search)| {
             self.names.searched_member(*block, search) == Some(member)
         });
-        own.map(|(_, search)| *search)
+        member_searches.map(|(_, search)| *search)
     }
 
     /// Appends the select item that evaluates a search on the shards.
     pub(super) fn push_search(&self, search: &Expression, query: &mut Written) {
         query.push(", ");
-        self.request.copy(search.span, Vec::new(), query);
+        self.request.copy_tokens(search.span, Vec::new(), query);
         if !self.names.uses_relevance(search) {
             query.push(" <> 0");
         }
-        query.push(format!(" AS {}", search_column(search)));
+        query.push(format!(" AS {}", search_column_name(search)));
     }
 
     /// Returns the edit that replaces a search with its column. An unmatched row of an outer join
     /// has the relevance 0.
     pub(super) fn search_edit(&self, member: usize, search: &Expression) -> Option<Edit> {
         Some(Edit {
-            range: self.request.lexed.bytes(search.span.from, search.span.to),
-            with: vec![
-                Bit::Text(" IFNULL(".to_owned()),
-                Bit::Copy(self.alias(member)?),
-                Bit::Text(format!(".{}, 0)", search_column(search))),
+            range: self
+                .request
+                .lexed
+                .byte_range(search.span.from, search.span.to),
+            replacement: vec![
+                EditPart::Text(" IFNULL(".to_owned()),
+                EditPart::Copy(self.alias_range(member)?),
+                EditPart::Text(format!(".{}, 0)", search_column_name(search))),
             ],
         })
     }
@@ -73,7 +76,7 @@ impl<'s> Analysis<'_, 's> {
                         ..
                     },
                 ),
-            place: TableLocation::Single(_),
+            location: TableLocation::Single(_),
             ..
         } = names.members[member].kind
         else {
@@ -84,12 +87,12 @@ impl<'s> Analysis<'_, 's> {
 
         let is_computed = self.trace.columns.iter().any(|&(block, column)| {
             let definition = names
-                .column(block, column)
+                .resolve_column(block, column)
                 .filter(|(owner, _)| *owner == member)
                 .and_then(|(_, name)| view.column(&name));
-            definition.is_some_and(|column| matches!(column.class, Class::Decimal(_)))
+            definition.is_some_and(|column| matches!(column.class, TypeClass::Decimal(_)))
                 && !items.clone().any(|item| item.column() == Some(column))
         });
-        is_computed || block.role != Role::Top
+        is_computed || block.role != BlockRole::Top
     }
 }

@@ -2,48 +2,51 @@
 
 use super::filters::{MemberColumn, conjuncts};
 use super::portable::portable_columns;
-use super::{Analysis, FRAGMENTS_MAX};
-use crate::names::{MemberKind, Role};
-use crate::rewrite::{Bit, Edit, Written};
-use crate::schema::Class;
+use super::{FRAGMENTS_MAX, QueryAnalysis};
+use crate::names::{BlockRole, MemberKind};
+use crate::rewrite::{Edit, EditPart, Written};
+use crate::schema::TypeClass;
 use crate::syntax::{
-    Body, Column, Expression, ExpressionKind, Item, ItemValue, Query, Select, Span,
+    Column, Expression, ExpressionKind, ItemValue, Query, QueryBody, Select, SelectItem, Span,
 };
 
 /// A derived table that is one SELECT without LIMIT and has a single reader.
-struct Derived<'s> {
+struct DerivedTable<'s> {
     member: usize,
     block: usize,
     select: &'s Select,
     query: &'s Query,
 }
 
-impl<'s> Analysis<'_, 's> {
+impl<'s> QueryAnalysis<'_, 's> {
     /// Returns an equivalent statement in which one derived table has fewer rows. Each rewrite
     /// moves something inwards, so repeating it terminates.
-    pub(super) fn pushed_down(&self) -> Option<Written> {
+    pub(super) fn push_down(&self) -> Option<Written> {
         let members = self.names.members.len();
         if members > 2 * FRAGMENTS_MAX {
             return None;
         }
 
-        let mut tables = (0..members).rev().filter_map(|member| self.derived(member));
+        let mut tables = (0..members)
+            .rev()
+            .filter_map(|member| self.derived_table(member));
         let edits = tables.find_map(|table| {
             self.move_conditions(&table)
                 .or_else(|| self.copy_limit(&table))
         })?;
 
-        let mut written = self.request.hinted();
-        let whole = Span {
+        let mut written = self.request.start_with_hints();
+        let whole_statement = Span {
             from: 0,
             to: self.request.lexed.tokens.len(),
         };
-        self.request.copy(whole, edits, &mut written);
+        self.request
+            .copy_tokens(whole_statement, edits, &mut written);
         Some(written)
     }
 
-    fn derived(&self, member: usize) -> Option<Derived<'s>> {
-        if self.request.effects.sets_variables || self.names.repeated.is_some() {
+    fn derived_table(&self, member: usize) -> Option<DerivedTable<'s>> {
+        if self.request.effects.sets_variables || self.names.repeated_common_table.is_some() {
             return None;
         }
 
@@ -55,24 +58,24 @@ impl<'s> Analysis<'_, 's> {
 
         // A column list, before a common table expression or after an alias, renames the columns.
         let start = query.span.from;
-        let has_column_list = if lexed.is(start.saturating_sub(2), "AS") {
-            lexed.is(start.saturating_sub(3), ")")
+        let has_column_list = if lexed.token_is(start.saturating_sub(2), "AS") {
+            lexed.token_is(start.saturating_sub(3), ")")
         } else {
-            lexed.is(
-                query.span.to + 2 + usize::from(lexed.is(query.span.to + 1, "AS")),
+            lexed.token_is(
+                query.span.to + 2 + usize::from(lexed.token_is(query.span.to + 1, "AS")),
                 "(",
             )
         };
         let is_wrapped = self.trace.queries.iter().any(
-            |(outer, _)| matches!(&outer.first, Body::Query(first) if first.span == query.span),
+            |(outer, _)| matches!(&outer.first, QueryBody::Query(first) if first.span == query.span),
         );
 
-        let is_plain = inner.role == Role::Derived
+        let is_plain = inner.role == BlockRole::Derived
             && inner.parent.is_none()
             && select.from.is_some()
             && query.limit.is_none()
             && !select.rollup;
-        (is_plain && !has_column_list && !is_wrapped).then_some(Derived {
+        (is_plain && !has_column_list && !is_wrapped).then_some(DerivedTable {
             member,
             block,
             select,
@@ -81,12 +84,12 @@ impl<'s> Analysis<'_, 's> {
     }
 
     /// Returns the select item of a block that certainly yields the column `name`.
-    pub(super) fn output_item(&self, block: usize, name: &str) -> Option<&'s Item> {
+    pub(super) fn output_item(&self, block: usize, name: &str) -> Option<&'s SelectItem> {
         let lexed = self.request.lexed;
         let providers: Vec<usize> = self
             .names
             .members_of(block)
-            .filter(|&member| self.provides(member, name))
+            .filter(|&member| self.provides_column(member, name))
             .collect();
 
         let mut matching = self.names.blocks[block]
@@ -96,18 +99,19 @@ impl<'s> Analysis<'_, 's> {
             .filter(|item| match item.value {
                 ItemValue::Expression(_) => {
                     let title = item.alias.or(item.column().map(|column| column.name));
-                    title.is_some_and(|at| lexed.name(at).to_lowercase() == name)
+                    title.is_some_and(|index| lexed.unquoted_name(index).to_lowercase() == name)
                 }
                 ItemValue::All(table) => providers.iter().any(|&member| {
                     table.is_none_or(|table| {
-                        lexed.name(table.name).to_lowercase() == self.names.members[member].name
+                        lexed.unquoted_name(table.name).to_lowercase()
+                            == self.names.members[member].name
                     })
                 }),
             });
         matching.next().filter(|_| matching.next().is_none())
     }
 
-    pub(super) fn provides(&self, member: usize, name: &str) -> bool {
+    pub(super) fn provides_column(&self, member: usize, name: &str) -> bool {
         match (
             &self.names.members[member].kind,
             self.names.has_column(member, name),
@@ -117,7 +121,7 @@ impl<'s> Analysis<'_, 's> {
                 .is_some_and(|column| !column.is_invisible),
             (_, Some(is_present)) => is_present,
             // Repeated common table expressions could make this search exponential.
-            (_, None) if self.names.repeated.is_some() => false,
+            (_, None) if self.names.repeated_common_table.is_some() => false,
             (_, None) => self
                 .names
                 .derived_block(member)
@@ -130,11 +134,11 @@ impl<'s> Analysis<'_, 's> {
     pub(super) fn base_column(&self, column: MemberColumn) -> MemberColumn {
         let lexed = self.request.lexed;
         let inner = || {
-            let table = self.derived(column.0)?;
+            let table = self.derived_table(column.0)?;
             let select = table.select;
             if !select.group.is_empty()
                 || select.distinct.is_some()
-                || select.is_one_row(lexed)
+                || select.aggregates_to_one_row(lexed)
                 || select.has_windows(table.query)
             {
                 return None;
@@ -143,7 +147,7 @@ impl<'s> Analysis<'_, 's> {
             let item = self.output_item(table.block, &column.1)?;
             match item.value {
                 ItemValue::All(_) => Some((self.names.only_member(table.block)?, column.1.clone())),
-                ItemValue::Expression(_) => self.resolve(table.block, item.column()?),
+                ItemValue::Expression(_) => self.resolve_unambiguous(table.block, item.column()?),
             }
         };
 
@@ -154,22 +158,23 @@ impl<'s> Analysis<'_, 's> {
     }
 
     /// Returns the select item of a derived table to which a column of its reader refers.
-    fn referenced_item(&self, table: &Derived<'s>, column: &Column) -> Option<&'s Item> {
+    fn referenced_item(&self, table: &DerivedTable<'s>, column: &Column) -> Option<&'s SelectItem> {
         let lexed = self.request.lexed;
-        let own = &self.names.members[table.member];
-        let name = lexed.name(column.name).to_lowercase();
+        let member = &self.names.members[table.member];
+        let name = lexed.unquoted_name(column.name).to_lowercase();
 
-        let is_own = match column.table {
-            Some(qualifier) => lexed.name(qualifier).to_lowercase() == own.name,
-            None => self.names.members_of(own.block).all(|other| {
+        let is_member_column = match column.table {
+            Some(qualifier) => lexed.unquoted_name(qualifier).to_lowercase() == member.name,
+            None => self.names.members_of(member.block).all(|other| {
                 other == table.member || self.names.has_column(other, &name) == Some(false)
             }),
         };
-        self.output_item(table.block, &name).filter(|_| is_own)
+        self.output_item(table.block, &name)
+            .filter(|_| is_member_column)
     }
 
     /// Returns the text that denotes a column of the reader in the derived table's WHERE clause.
-    fn inner_column(&self, table: &Derived<'s>, column: &Column) -> Option<Vec<Bit>> {
+    fn inner_column(&self, table: &DerivedTable<'s>, column: &Column) -> Option<Vec<EditPart>> {
         let lexed = self.request.lexed;
         let item = self.referenced_item(table, column)?;
         let merges_rows = !table.select.group.is_empty() || table.select.distinct.is_some();
@@ -179,67 +184,73 @@ impl<'s> Analysis<'_, 's> {
 
         match &item.value {
             ItemValue::All(_) => Some(vec![
-                Bit::Copy(lexed.bytes(item.span.from, item.span.to - 1)),
-                Bit::Copy(lexed.bytes(column.name, column.name + 1)),
+                EditPart::Copy(lexed.byte_range(item.span.from, item.span.to - 1)),
+                EditPart::Copy(lexed.byte_range(column.name, column.name + 1)),
             ]),
-            ItemValue::Expression(value) => item
-                .column()
-                .map(|_| vec![Bit::Copy(lexed.bytes(value.span.from, value.span.to))]),
+            ItemValue::Expression(value) => item.column().map(|_| {
+                vec![EditPart::Copy(
+                    lexed.byte_range(value.span.from, value.span.to),
+                )]
+            }),
         }
     }
 
     /// Returns whether a column has an identical value in all rows of a group. Strings that are
     /// equal under their collation can still differ.
-    fn identifies_group(&self, table: &Derived<'s>, column: &Column) -> bool {
+    fn identifies_group(&self, table: &DerivedTable<'s>, column: &Column) -> bool {
         let names = &self.names;
         let definition = names.column_definition(table.block, column);
         let is_exact = definition.is_some_and(|column| {
             matches!(
                 column.class,
-                Class::Integer { .. } | Class::Decimal(_) | Class::Time { .. }
+                TypeClass::Integer { .. } | TypeClass::Decimal(_) | TypeClass::Time { .. }
             )
         });
         let is_grouped = table.select.group.iter().any(|group| {
-            matches!(&group.value.kind, ExpressionKind::Column(other) if names.column(table.block, other) == names.column(table.block, column))
+            matches!(&group.value.kind, ExpressionKind::Column(other) if names.resolve_column(table.block, other) == names.resolve_column(table.block, column))
         });
 
         is_exact && (is_grouped || table.select.group.is_empty())
     }
 
     /// Translates a condition of the reader, if it uses only plain columns of the derived table.
-    fn inner_condition(&self, table: &Derived<'s>, condition: &Expression) -> Option<Vec<Bit>> {
+    fn inner_condition(
+        &self,
+        table: &DerivedTable<'s>,
+        condition: &Expression,
+    ) -> Option<Vec<EditPart>> {
         let lexed = self.request.lexed;
         let mut columns =
             portable_columns(lexed, condition, &[]).filter(|columns| !columns.is_empty())?;
         columns.sort_by_key(|column| column.name);
 
-        let mut rest = lexed.bytes(condition.span.from, condition.span.to);
-        let mut bits = vec![Bit::Text(" AND (".to_owned())];
+        let mut rest = lexed.byte_range(condition.span.from, condition.span.to);
+        let mut bits = vec![EditPart::Text(" AND (".to_owned())];
         for column in columns {
-            let range = lexed.bytes(
+            let range = lexed.byte_range(
                 column.database.or(column.table).unwrap_or(column.name),
                 column.name + 1,
             );
             bits.extend([
-                Bit::Copy(rest.start..range.start),
-                Bit::Text(" ".to_owned()),
+                EditPart::Copy(rest.start..range.start),
+                EditPart::Text(" ".to_owned()),
             ]);
             bits.extend(self.inner_column(table, column)?);
-            bits.push(Bit::Text(" ".to_owned()));
+            bits.push(EditPart::Text(" ".to_owned()));
             rest.start = range.end;
         }
-        bits.extend([Bit::Copy(rest), Bit::Text(")".to_owned())]);
+        bits.extend([EditPart::Copy(rest), EditPart::Text(")".to_owned())]);
         Some(bits)
     }
 
     /// Returns the edits that move conditions of the reader's WHERE clause into a derived table.
-    fn move_conditions(&self, table: &Derived<'s>) -> Option<Vec<Edit>> {
+    fn move_conditions(&self, table: &DerivedTable<'s>) -> Option<Vec<Edit>> {
         let lexed = self.request.lexed;
         let reader = &self.names.blocks[self.names.members[table.member].block];
         if self.names.members[table.member].nullable
             || reader.parent.is_some()
             || table.select.has_windows(table.query)
-            || table.select.is_one_row(lexed)
+            || table.select.aggregates_to_one_row(lexed)
         {
             return None;
         }
@@ -249,7 +260,7 @@ impl<'s> Analysis<'_, 's> {
         for condition in conjuncts(reader.select?.condition.as_ref()?) {
             if let Some(bits) = self.inner_condition(table, condition) {
                 edits.push(Edit::replace(
-                    lexed.bytes(condition.span.from, condition.span.to),
+                    lexed.byte_range(condition.span.from, condition.span.to),
                     " TRUE ",
                 ));
                 moved.extend(bits);
@@ -261,23 +272,26 @@ impl<'s> Analysis<'_, 's> {
 
         let (end, opening) = match &table.select.condition {
             Some(existing) => {
-                let range = lexed.bytes(existing.span.from, existing.span.to);
+                let range = lexed.byte_range(existing.span.from, existing.span.to);
                 edits.push(Edit::replace(range.start..range.start, "("));
                 (range.end, ")")
             }
-            None => (lexed.bytes(0, table.select.condition_at).end, " WHERE TRUE"),
+            None => (
+                lexed.byte_range(0, table.select.condition_position).end,
+                " WHERE TRUE",
+            ),
         };
-        moved.insert(0, Bit::Text(opening.to_owned()));
+        moved.insert(0, EditPart::Text(opening.to_owned()));
         edits.push(Edit {
             range: end..end,
-            with: moved,
+            replacement: moved,
         });
         Some(edits)
     }
 
     /// Returns the edit that gives a derived table the order and limit of a reader that only
     /// selects a page of its rows.
-    fn copy_limit(&self, table: &Derived<'s>) -> Option<Vec<Edit>> {
+    fn copy_limit(&self, table: &DerivedTable<'s>) -> Option<Vec<Edit>> {
         let lexed = self.request.lexed;
         let block = self.names.members[table.member].block;
         let reader = &self.names.blocks[block];
@@ -294,25 +308,32 @@ impl<'s> Analysis<'_, 's> {
             return None;
         }
 
-        let mut with = Vec::new();
+        let mut replacement = Vec::new();
         for key in order {
             let column = self.sorted_column(block, &key.value)?;
             self.referenced_item(table, &column)?;
-            with.push(Bit::Text(
-                if with.is_empty() { " ORDER BY " } else { ", " }.to_owned(),
+            replacement.push(EditPart::Text(
+                if replacement.is_empty() {
+                    " ORDER BY "
+                } else {
+                    ", "
+                }
+                .to_owned(),
             ));
-            with.push(Bit::Copy(lexed.bytes(column.name, column.name + 1)));
-            with.extend(key.descending.then(|| Bit::Text(" DESC".to_owned())));
+            replacement.push(EditPart::Copy(
+                lexed.byte_range(column.name, column.name + 1),
+            ));
+            replacement.extend(key.descending.then(|| EditPart::Text(" DESC".to_owned())));
         }
-        with.push(Bit::Text(format!(
+        replacement.push(EditPart::Text(format!(
             " LIMIT {}",
             offset.saturating_add(count)
         )));
 
-        let end = lexed.bytes(0, table.query.limit_at).end;
+        let end = lexed.byte_range(0, table.query.limit_position).end;
         Some(vec![Edit {
             range: end..end,
-            with,
+            replacement,
         }])
     }
 }

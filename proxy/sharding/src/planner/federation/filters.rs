@@ -1,16 +1,16 @@
 //! The conditions and join keys with which the shards can reduce the rows of a table.
 
-use super::Analysis;
+use super::QueryAnalysis;
 use super::portable::portable_columns;
-use crate::names::Scope;
-use crate::schema::{self, Class};
+use crate::names::ConditionScope;
+use crate::schema::{self, TypeClass};
 use crate::syntax::{Column, Comparison, Expression, ExpressionKind};
 
 /// A member and the lower-case name of one of its columns.
 pub(super) type MemberColumn = (usize, String);
 
 /// An equality between columns of two members.
-pub(super) struct Edge {
+pub(super) struct JoinEdge {
     pub own: MemberColumn,
     pub other: MemberColumn,
     /// Whether the query needs only those rows of `own` that have a match in `other`.
@@ -22,7 +22,7 @@ pub(super) struct Edge {
 pub(super) struct Filters<'s> {
     /// Pairs of a member and a condition that its needed rows satisfy.
     pub conditions: Vec<(usize, &'s Expression)>,
-    pub edges: Vec<Edge>,
+    pub edges: Vec<JoinEdge>,
     /// The columns that are compared with values of other members, and so need an index.
     pub compared: Vec<MemberColumn>,
 }
@@ -36,27 +36,31 @@ pub(super) fn conjuncts(condition: &Expression) -> Vec<&Expression> {
 
 /// Returns whether a literal of one column's value compares with the other column as the two
 /// columns compare with each other.
-pub(super) fn are_alike(one: &schema::Column, other: &schema::Column) -> bool {
+pub(super) fn have_compatible_types(first: &schema::Column, second: &schema::Column) -> bool {
     let is_exact_number =
-        |class: &Class| matches!(class, Class::Integer { .. } | Class::Decimal(_));
-    match (&one.class, &other.class) {
-        _ if [one, other]
+        |class: &TypeClass| matches!(class, TypeClass::Integer { .. } | TypeClass::Decimal(_));
+    match (&first.class, &second.class) {
+        _ if [first, second]
             .iter()
             .any(|column| column.sql_type.starts_with("year") || column.sql_type == "json") =>
         {
             false
         }
-        (Class::Text { .. }, Class::Text { .. }) => one.collation == other.collation,
-        (Class::Binary | Class::Time { .. }, _) => one.class == other.class,
-        (one, other) => is_exact_number(one) && is_exact_number(other),
+        (TypeClass::Text { .. }, TypeClass::Text { .. }) => first.collation == second.collation,
+        (TypeClass::Binary | TypeClass::Time { .. }, _) => first.class == second.class,
+        (first, second) => is_exact_number(first) && is_exact_number(second),
     }
 }
 
-impl<'s> Analysis<'_, 's> {
+impl<'s> QueryAnalysis<'_, 's> {
     /// Resolves a column only if no other member could provide it.
-    pub(super) fn resolve(&self, block: usize, column: &Column) -> Option<MemberColumn> {
+    pub(super) fn resolve_unambiguous(
+        &self,
+        block: usize,
+        column: &Column,
+    ) -> Option<MemberColumn> {
         let names = &self.names;
-        let (member, name) = names.column(block, column)?;
+        let (member, name) = names.resolve_column(block, column)?;
         let mut others = names
             .members_of(names.members[member].block)
             .filter(|&other| other != member && names.has_column(other, &name) != Some(false));
@@ -73,13 +77,13 @@ impl<'s> Analysis<'_, 's> {
         let is_unique = column.table.is_some() || others.all(is_merged);
         let exists = names
             .has_column(member, &name)
-            .unwrap_or_else(|| self.provides(member, &name));
+            .unwrap_or_else(|| self.provides_column(member, &name));
         (is_unique && exists).then_some((member, name))
     }
 
     /// Returns whether a shard can evaluate an expression with the columns of `member` alone. Sets
     /// `member` if it is `None`.
-    pub(super) fn is_local(
+    pub(super) fn is_evaluable_on_shard(
         &self,
         value: &Expression,
         block: usize,
@@ -87,8 +91,8 @@ impl<'s> Analysis<'_, 's> {
     ) -> bool {
         portable_columns(self.request.lexed, value, &["MATCH"]).is_some_and(|columns| {
             columns.into_iter().all(|column| {
-                self.resolve(block, column)
-                    .is_some_and(|(found, _)| *member.get_or_insert(found) == found)
+                self.resolve_unambiguous(block, column)
+                    .is_some_and(|(owner, _)| *member.get_or_insert(owner) == owner)
             })
         })
     }
@@ -106,7 +110,7 @@ impl<'s> Analysis<'_, 's> {
             ExpressionKind::And(items) => items.iter().any(|item| self.rejects_null(item)),
             ExpressionKind::Or(items) => items.iter().all(|item| self.rejects_null(item)),
             ExpressionKind::Other(items) => items.first().is_some_and(|first| {
-                is_column(first) && self.request.lexed.is(first.span.to, "LIKE")
+                is_column(first) && self.request.lexed.token_is(first.span.to, "LIKE")
             }),
             _ => false,
         }
@@ -116,27 +120,35 @@ impl<'s> Analysis<'_, 's> {
     ///
     /// On the nullable side of an outer join, removing a row can create a row of NULLs. The
     /// condition must then reject that one too, unless it is the join's own condition.
-    fn may_reduce(&self, member: usize, block: usize, scope: Scope, rejects_null: bool) -> bool {
-        let own = &self.names.members[member];
-        own.block == block
+    fn may_reduce(
+        &self,
+        member: usize,
+        block: usize,
+        scope: ConditionScope,
+        rejects_null: bool,
+    ) -> bool {
+        let from_member = &self.names.members[member];
+        from_member.block == block
             && match scope {
-                Scope::All => rejects_null || !own.nullable,
-                Scope::Matched(from, to) => {
+                ConditionScope::All => rejects_null || !from_member.nullable,
+                ConditionScope::Matched(from, to) => {
                     (from..to).contains(&member) && (rejects_null || to == from + 1)
                 }
             }
     }
 
-    pub(super) fn filters(&self) -> Filters<'s> {
+    pub(super) fn collect_filters(&self) -> Filters<'s> {
         let mut filters = Filters::default();
         for &(block, condition, scope) in &self.trace.conditions {
             for condition in conjuncts(condition) {
                 let mut member = None;
-                if !self.is_local(condition, block, &mut member) {
-                    self.add_compared(condition, block, &mut filters.compared);
-                    filters
-                        .edges
-                        .extend(self.edges(condition, block, scope).into_iter().flatten());
+                if !self.is_evaluable_on_shard(condition, block, &mut member) {
+                    self.add_compared_columns(condition, block, &mut filters.compared);
+                    filters.edges.extend(
+                        self.condition_edges(condition, block, scope)
+                            .into_iter()
+                            .flatten(),
+                    );
                 } else if let Some(member) = member
                     && self.may_reduce(member, block, scope, self.rejects_null(condition))
                 {
@@ -157,21 +169,26 @@ impl<'s> Analysis<'_, 's> {
     }
 
     /// Collects the columns for which a server could use an index to evaluate a join condition.
-    fn add_compared(&self, condition: &Expression, block: usize, all: &mut Vec<MemberColumn>) {
-        if self.is_local(condition, block, &mut None) {
+    fn add_compared_columns(
+        &self,
+        condition: &Expression,
+        block: usize,
+        compared: &mut Vec<MemberColumn>,
+    ) {
+        if self.is_evaluable_on_shard(condition, block, &mut None) {
             return;
         }
         for child in condition.children() {
             match (&condition.kind, &child.kind) {
                 (ExpressionKind::And(_) | ExpressionKind::Or(_), _) => {
-                    self.add_compared(child, block, all)
+                    self.add_compared_columns(child, block, compared)
                 }
                 (
                     ExpressionKind::Compare(..)
                     | ExpressionKind::In(_)
                     | ExpressionKind::Between(_),
                     ExpressionKind::Column(column),
-                ) => all.extend(self.resolve(block, column)),
+                ) => compared.extend(self.resolve_unambiguous(block, column)),
                 _ => {}
             }
         }
@@ -180,43 +197,56 @@ impl<'s> Analysis<'_, 's> {
     /// Returns whether a column has a name that a USING clause lists.
     pub(super) fn is_in_using(&self, name: &str) -> bool {
         let lexed = self.request.lexed;
-        let starts =
-            (0..lexed.tokens.len()).filter(|&at| lexed.is(at, "USING") && lexed.is(at + 1, "("));
-        let mut listed =
-            starts.flat_map(|at| (at + 2..lexed.tokens.len()).take_while(|&at| !lexed.is(at, ")")));
-        listed.any(|at| lexed.is_identifier(at) && lexed.name(at).eq_ignore_ascii_case(name))
+        let starts = (0..lexed.tokens.len())
+            .filter(|&index| lexed.token_is(index, "USING") && lexed.token_is(index + 1, "("));
+        let mut listed = starts.flat_map(|index| {
+            (index + 2..lexed.tokens.len()).take_while(|&index| !lexed.token_is(index, ")"))
+        });
+        listed.any(|index| {
+            lexed.is_identifier(index) && lexed.unquoted_name(index).eq_ignore_ascii_case(name)
+        })
     }
 
     /// Returns both directions of a condition of the form `a.x = b.y`.
-    fn edges(&self, condition: &Expression, block: usize, scope: Scope) -> Option<[Edge; 2]> {
+    fn condition_edges(
+        &self,
+        condition: &Expression,
+        block: usize,
+        scope: ConditionScope,
+    ) -> Option<[JoinEdge; 2]> {
         let ExpressionKind::Compare(Comparison::Equal, sides) = &condition.kind else {
             return None;
         };
-        let [ExpressionKind::Column(one), ExpressionKind::Column(other)] =
-            [&sides[0].kind, &sides[1].kind]
+        let [
+            ExpressionKind::Column(first),
+            ExpressionKind::Column(second),
+        ] = [&sides[0].kind, &sides[1].kind]
         else {
             return None;
         };
-        let columns = [self.resolve(block, one)?, self.resolve(block, other)?];
+        let columns = [
+            self.resolve_unambiguous(block, first)?,
+            self.resolve_unambiguous(block, second)?,
+        ];
         Some(self.equality_edges(columns, block, scope))
     }
 
     fn equality_edges(
         &self,
-        [one, other]: [MemberColumn; 2],
+        [first, second]: [MemberColumn; 2],
         block: usize,
-        scope: Scope,
-    ) -> [Edge; 2] {
-        let definitions = [&one, &other].map(|column| {
+        scope: ConditionScope,
+    ) -> [JoinEdge; 2] {
+        let definitions = [&first, &second].map(|column| {
             let (member, name) = self.base_column(column.clone());
-            self.names.definition(member, &name)
+            self.names.member_column_definition(member, &name)
         });
-        let is_usable = matches!(definitions, [Some(one), Some(other)] if are_alike(one, other));
-        let edge = |own: &MemberColumn, other: &MemberColumn| Edge {
+        let is_usable = matches!(definitions, [Some(first), Some(second)] if have_compatible_types(first, second));
+        let edge = |own: &MemberColumn, second: &MemberColumn| JoinEdge {
             reduces: is_usable && self.may_reduce(own.0, block, scope, true),
             own: self.base_column(own.clone()),
-            other: self.base_column(other.clone()),
+            other: self.base_column(second.clone()),
         };
-        [edge(&one, &other), edge(&other, &one)]
+        [edge(&first, &second), edge(&second, &first)]
     }
 }

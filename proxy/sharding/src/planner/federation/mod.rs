@@ -25,9 +25,9 @@ mod subquery;
 mod tables;
 mod writes;
 
-use super::{Planner, Request};
-use crate::names::{MemberKind, Names, Role, TableLocation, Trace};
-use crate::rewrite::{Bit, Edit, Rewriter, Written};
+use super::{PlanRequest, Planner};
+use crate::names::{AnalysisTrace, BlockRole, MemberKind, NameResolver, TableLocation};
+use crate::rewrite::{Edit, EditPart, Rewriter, Written};
 use crate::schema::FunctionEffect;
 use crate::syntax::{Query, Span, Statement};
 use crate::{Argument, CatalogRead, Context, FoundRows, Part, Rejection, Value};
@@ -108,19 +108,19 @@ pub struct JoinKeys {
 }
 
 /// A query with its resolved names.
-struct Analysis<'r, 's> {
-    request: &'r Request<'s>,
+struct QueryAnalysis<'r, 's> {
+    request: &'r PlanRequest<'s>,
     query: &'s Query,
-    names: Names<'s, 's>,
-    trace: Trace<'s>,
+    names: NameResolver<'s, 's>,
+    trace: AnalysisTrace<'s>,
 }
 
 /// Replaces the arguments that refer to a rewritten statement with those of the original.
-fn rebase(arguments: &mut [Argument], original: &[Argument]) {
+fn rebase_arguments(arguments: &mut [Argument], original: &[Argument]) {
     for argument in arguments {
-        if let Argument::Client(at) = *argument {
+        if let Argument::Client(index) = *argument {
             *argument = original
-                .get(at)
+                .get(index)
                 .cloned()
                 .unwrap_or(Argument::New(Value::Null));
         }
@@ -150,9 +150,12 @@ impl Planner {
             };
             let step = self.with_analysis(sql, &values, context, |analysis| {
                 analysis.request.reject_side_effects()?;
-                match analysis.expansion()?.or_else(|| analysis.pushed_down()) {
+                match analysis
+                    .expand_common_table()?
+                    .or_else(|| analysis.push_down())
+                {
                     Some(expanded) => Ok(Err(expanded)),
-                    None => analysis.federation(uses_subqueries).map(Ok),
+                    None => analysis.build_federation(uses_subqueries).map(Ok),
                 }
             })?;
             match (step, &current) {
@@ -162,51 +165,51 @@ impl Planner {
                     return Ok(Some(federation.rebased(&current.parameters)));
                 }
                 (Some(Err(mut expanded)), _) => {
-                    current
-                        .iter()
-                        .for_each(|current| rebase(&mut expanded.parameters, &current.parameters));
+                    current.iter().for_each(|current| {
+                        rebase_arguments(&mut expanded.parameters, &current.parameters)
+                    });
                     current = Some(expanded);
                 }
             }
         }
     }
 
-    /// Calls `work` if the statement is a read without locks, or an EXPLAIN of one.
+    /// Calls `action` if the statement is a read without locks, or an EXPLAIN of one.
     fn with_analysis<T>(
         &self,
         sql: &[u8],
         parameters: &[Value],
         context: &Context,
-        work: impl FnOnce(&Analysis<'_, '_>) -> Result<T, Rejection>,
+        action: impl FnOnce(&QueryAnalysis<'_, '_>) -> Result<T, Rejection>,
     ) -> Result<Option<T>, Rejection> {
         self.with_request(sql, parameters, context, |request| {
             let Ok(statement) = self.cache.parse(request.lexed) else {
                 return Ok(None);
             };
-            if let Some(other) = request.equivalent(&statement) {
-                return self.with_analysis(&other.sql, parameters, context, work);
+            if let Some(rewritten) = request.equivalent_statement(&statement) {
+                return self.with_analysis(&rewritten.sql, parameters, context, action);
             }
             let (inner, explains) = match &*statement {
                 Statement::Explain(inner) => (&**inner, true),
-                other => (other, false),
+                rewritten => (rewritten, false),
             };
             let Statement::Query(query) = inner else {
                 return Ok(None);
             };
-            let request = &Request {
+            let request = &PlanRequest {
                 explains,
                 ..*request
             };
-            let mut names = request.names();
-            names.trace = Some(Trace::default());
-            names.query(query, None, Role::Top);
+            let mut names = request.name_resolver();
+            names.trace = Some(AnalysisTrace::default());
+            names.analyze_query(query, None, BlockRole::Top);
             let trace = names.trace.take().unwrap_or_default();
             let has_locks = request.effects.uses_named_lock
                 || trace.queries.iter().any(|(query, _)| query.locks);
             if has_locks || request.effects.sets_last_id || request.hinted_source().is_some() {
                 return Ok(None);
             }
-            work(&Analysis {
+            action(&QueryAnalysis {
                 request,
                 query,
                 names,
@@ -218,16 +221,16 @@ impl Planner {
 
     /// Returns the tables of a query that the schema does not list, which may be temporary ones.
     pub fn unknown_tables(&self, sql: &[u8], context: &Context) -> Vec<(Part, String)> {
-        let found = self.with_analysis(sql, &[], context, |analysis| {
+        let tables = self.with_analysis(sql, &[], context, |analysis| {
             let names = &analysis.names;
             let unknown = names.members.iter().filter_map(|member| match member.kind {
                 MemberKind::Table {
                     name,
                     columns: None,
-                    place,
+                    location: place,
                     ..
-                } if !names.is_foreign(name) && !place.is_sharded() => {
-                    Some(names.lexed.name(name.name))
+                } if !names.is_in_other_database(name) && !place.is_sharded() => {
+                    Some(names.lexed.unquoted_name(name.name))
                 }
                 _ => None,
             });
@@ -235,28 +238,30 @@ impl Planner {
                 let mut written = Written::default();
                 written.push(format!(
                     "SHOW FULL COLUMNS FROM {}",
-                    crate::rewrite::identifier(&name)
+                    crate::rewrite::quote_identifier(&name)
                 ));
                 (
-                    analysis.request.part(self.rules.default_source, written),
+                    analysis
+                        .request
+                        .new_part(self.rules.default_source, written),
                     name,
                 )
             };
             Ok(unknown.map(describe).collect())
         });
-        found.ok().flatten().unwrap_or_default()
+        tables.ok().flatten().unwrap_or_default()
     }
 }
 
 impl Federation {
     fn rebased(mut self, original: &[Argument]) -> Self {
-        rebase(&mut self.query.parameters, original);
+        rebase_arguments(&mut self.query.parameters, original);
         for fragment in &mut self.fragments {
-            rebase(&mut fragment.create.parameters, original);
+            rebase_arguments(&mut fragment.create.parameters, original);
             if let FragmentRows::Subquery(query) | FragmentRows::Table { query, .. } =
                 &mut fragment.rows
             {
-                rebase(&mut query.parameters, original);
+                rebase_arguments(&mut query.parameters, original);
             }
         }
         self
@@ -267,16 +272,16 @@ fn fragment_name(index: usize) -> String {
     format!("diwan_fragment_{index}")
 }
 
-fn too_many_tables() -> Rejection {
+fn too_many_tables_error() -> Rejection {
     Rejection::unsupported(
         format!("the query needs more than {FRAGMENTS_MAX} temporary tables"),
         "Split it into smaller queries",
     )
 }
 
-impl Request<'_> {
+impl PlanRequest<'_> {
     /// Returns the start of a statement that has the client's routing hints.
-    fn hinted(&self) -> Written {
+    fn start_with_hints(&self) -> Written {
         let lexed = self.lexed;
         let mut written = Written::default();
         for hint in &lexed.hints {
@@ -286,17 +291,17 @@ impl Request<'_> {
     }
 
     /// Appends the tokens of `span` to `written`, with these edits.
-    fn copy(&self, span: Span, edits: Vec<Edit>, written: &mut Written) {
+    fn copy_tokens(&self, span: Span, edits: Vec<Edit>, written: &mut Written) {
         let lexed = self.lexed;
         let rewriter = Rewriter::new(lexed, Vec::new(), edits);
-        rewriter.write_range(lexed.bytes(span.from, span.to), &|_| None, written);
+        rewriter.write_range(lexed.byte_range(span.from, span.to), &|_| None, written);
     }
 }
 
-impl Analysis<'_, '_> {
+impl QueryAnalysis<'_, '_> {
     /// Gives one reference to a common table expression its own copy of the definition, if it has
     /// several. MySQL cannot open a temporary table twice in one query.
-    fn expansion(&self) -> Result<Option<Written>, Rejection> {
+    fn expand_common_table(&self) -> Result<Option<Written>, Rejection> {
         let lexed = self.request.lexed;
         let reads = self
             .trace
@@ -314,11 +319,11 @@ impl Analysis<'_, '_> {
             return Ok(None);
         };
         if self.trace.common_reads.len() > 2 * FRAGMENTS_MAX || lexed.end > EXPANDED_BYTES_MAX {
-            return Err(too_many_tables());
+            return Err(too_many_tables_error());
         }
-        let name = lexed.bytes(read.at, read.at + 1);
-        let mut with = vec![
-            Bit::Text(
+        let name = lexed.byte_range(read.at, read.at + 1);
+        let mut replacement = vec![
+            EditPart::Text(
                 if read.is_recursive {
                     "(WITH RECURSIVE "
                 } else {
@@ -326,30 +331,36 @@ impl Analysis<'_, '_> {
                 }
                 .to_owned(),
             ),
-            Bit::Copy(lexed.bytes(read.definition.from, read.definition.to)),
-            Bit::Text(" SELECT * FROM ".to_owned()),
-            Bit::Copy(name.clone()),
-            Bit::Text(") ".to_owned()),
+            EditPart::Copy(lexed.byte_range(read.definition.from, read.definition.to)),
+            EditPart::Text(" SELECT * FROM ".to_owned()),
+            EditPart::Copy(name.clone()),
+            EditPart::Text(") ".to_owned()),
         ];
-        with.extend((!read.has_alias).then(|| Bit::Copy(name.clone())));
-        let mut written = self.request.hinted();
-        let whole = Span {
+        replacement.extend((!read.has_alias).then(|| EditPart::Copy(name.clone())));
+        let mut written = self.request.start_with_hints();
+        let whole_statement = Span {
             from: 0,
             to: lexed.tokens.len(),
         };
-        self.request
-            .copy(whole, vec![Edit { range: name, with }], &mut written);
+        self.request.copy_tokens(
+            whole_statement,
+            vec![Edit {
+                range: name,
+                replacement,
+            }],
+            &mut written,
+        );
         Ok(Some(written))
     }
 
     /// Returns the data source of the views that cannot be copied, if the query has any.
     fn required_source(&self) -> Result<Option<usize>, Rejection> {
         let mut required = None;
-        for (member, own) in self.names.members.iter().enumerate() {
+        for (member, from_member) in self.names.members.iter().enumerate() {
             if let MemberKind::Table {
-                place: TableLocation::Single(source),
+                location: TableLocation::Single(source),
                 ..
-            } = own.kind
+            } = from_member.kind
                 && self.uses_quotient(member)
                 && *required.get_or_insert(source) != source
             {
@@ -362,11 +373,11 @@ impl Analysis<'_, '_> {
         Ok(required)
     }
 
-    fn federation(&self, uses_subqueries: bool) -> Result<Federation, Rejection> {
+    fn build_federation(&self, uses_subqueries: bool) -> Result<Federation, Rejection> {
         let (request, lexed) = (self.request, self.request.lexed);
-        let whole = lexed.bytes(self.query.span.from, self.query.span.to);
+        let query_range = lexed.byte_range(self.query.span.from, self.query.span.to);
         let required = self.required_source()?;
-        let described = request.on_any_shard(self.query, whole, required)?;
+        let described = request.rewrite_for_any_shard(self.query, query_range, required)?;
         let source = described
             .as_ref()
             .map(|(source, _)| *source)
@@ -386,7 +397,7 @@ impl Analysis<'_, '_> {
                 && let Some(fragment) = self.subquery_fragment(query, role, source, &table)?
             {
                 edits.push(Edit::replace(
-                    lexed.bytes(query.span.from, query.span.to),
+                    lexed.byte_range(query.span.from, query.span.to),
                     format!("SELECT * FROM {table}"),
                 ));
                 replaced.push((query, table));
@@ -395,18 +406,20 @@ impl Analysis<'_, '_> {
         }
         self.table_fragments(source, &replaced, &mut fragments, &mut edits)?;
         if fragments.len() > FRAGMENTS_MAX {
-            return Err(too_many_tables());
+            return Err(too_many_tables_error());
         }
         let is_rewritten = |span: Span| {
-            let bytes = lexed.bytes(span.from, span.to);
+            let bytes = lexed.byte_range(span.from, span.to);
             edits.iter().any(|edit| bytes.contains(&edit.range.start))
         };
-        let titles = request.titles_where(self.query, &is_rewritten);
+        let titles = request.alias_edits_where(self.query, &is_rewritten);
         // A title inside a replaced branch of a UNION would be appended to its replacement.
         let is_kept = |start: &usize| {
-            !replaced
-                .iter()
-                .any(|(query, _)| lexed.bytes(query.span.from, query.span.to).contains(start))
+            !replaced.iter().any(|(query, _)| {
+                lexed
+                    .byte_range(query.span.from, query.span.to)
+                    .contains(start)
+            })
         };
         edits.extend(
             titles
@@ -415,15 +428,16 @@ impl Analysis<'_, '_> {
                 .map(|(_, edit)| edit),
         );
         let mut written = Written::default();
-        self.request.copy(self.query.span, edits, &mut written);
+        self.request
+            .copy_tokens(self.query.span, edits, &mut written);
         let has_temporary = request.context.temporary.is_some();
         Ok(Federation {
             fragments,
-            query: request.part(source, written),
+            query: request.new_part(source, written),
             describe: described
                 .filter(|_| !has_temporary)
                 .map(|(_, written)| written.sql),
-            found_rows: request.found_rows(self.query),
+            found_rows: request.found_rows_source(self.query),
             sets_variables: request.effects.sets_variables,
             reads_real_tables: required.is_some()
                 || request.effects.function_effect == FunctionEffect::Reads,

@@ -3,14 +3,14 @@
 //! Each row of that table yields at least one result row. If all conditions and the order concern
 //! only that table, its first `offset + count` rows therefore suffice.
 
-use super::Analysis;
+use super::QueryAnalysis;
 use super::filters::{Filters, conjuncts};
 use crate::constant::Literal;
 use crate::names::MemberKind;
 use crate::rewrite::Edit;
-use crate::schema::{Class, Table};
+use crate::schema::{Table, TypeClass};
 use crate::syntax::{
-    Column, Expression, ExpressionKind, ItemValue, JoinKind, Source, has_aggregate,
+    Column, Expression, ExpressionKind, ItemValue, JoinKind, TableSource, has_aggregate,
 };
 
 /// The rows of one table that a query with LIMIT needs.
@@ -21,15 +21,15 @@ pub(super) struct Page {
     pub offset_edit: Option<Edit>,
 }
 
-fn has_only_left_joins(source: &Source) -> bool {
+fn has_only_left_joins(source: &TableSource) -> bool {
     match source {
-        Source::Table { .. } => true,
-        Source::Join(join) => join.kind == JoinKind::Left && has_only_left_joins(&join.left),
+        TableSource::Table { .. } => true,
+        TableSource::Join(join) => join.kind == JoinKind::Left && has_only_left_joins(&join.left),
         _ => false,
     }
 }
 
-impl Analysis<'_, '_> {
+impl QueryAnalysis<'_, '_> {
     /// Returns the offset and count of a block's LIMIT, if it counts the rows of the FROM clause.
     pub(super) fn row_window(&self, block: usize) -> Option<(u64, u64)> {
         let lexed = self.request.lexed;
@@ -37,17 +37,17 @@ impl Analysis<'_, '_> {
         let query = self.names.blocks[block].query?;
 
         // An aggregate in a subquery belongs to this block if it has only this block's columns.
-        let has_nested_aggregate = self.names.blocks.iter().enumerate().any(|(at, inner)| {
+        let has_nested_aggregate = self.names.blocks.iter().enumerate().any(|(index, inner)| {
             inner.parent.is_some()
                 && inner.select.is_some_and(|select| {
                     select
                         .values()
-                        .any(|value| self.has_outer_aggregate(at, value))
+                        .any(|value| self.has_outer_aggregate(index, value))
                 })
         });
         let combines_rows = !select.group.is_empty()
             || select.distinct.is_some()
-            || select.is_one_row(lexed)
+            || select.aggregates_to_one_row(lexed)
             || select.has_windows(query)
             || query
                 .order
@@ -55,13 +55,13 @@ impl Analysis<'_, '_> {
                 .any(|key| has_aggregate(lexed, &key.value));
         if combines_rows
             || has_nested_aggregate
-            || select.counts
+            || select.calc_found_rows
             || self.request.effects.sets_variables
         {
             return None;
         }
 
-        let (offset, count) = self.request.limit(query.limit?).ok()?;
+        let (offset, count) = self.request.evaluate_limit(query.limit?).ok()?;
         Some((offset, count?))
     }
 
@@ -72,7 +72,7 @@ impl Analysis<'_, '_> {
             && self.trace.columns.iter().any(|(_, column)| {
                 value.span.contains(column.name)
                     && names
-                        .column(block, column)
+                        .resolve_column(block, column)
                         .is_some_and(|(member, _)| names.members[member].block != block)
             })
     }
@@ -83,21 +83,21 @@ impl Analysis<'_, '_> {
         let lexed = self.request.lexed;
         let items = &self.names.blocks[block].select?.items;
         // The parser also reports `BINARY x` as a column.
-        let plain = |value: &Expression| match value.kind {
+        let plain_column = |value: &Expression| match value.kind {
             ExpressionKind::Column(column)
-                if !(value.span.from..column.name).any(|at| lexed.is(at, "BINARY")) =>
+                if !(value.span.from..column.name).any(|index| lexed.token_is(index, "BINARY")) =>
             {
                 Some(column)
             }
             _ => None,
         };
 
-        let item = if let ExpressionKind::Constant(at) = value.kind {
+        let item = if let ExpressionKind::Constant(index) = value.kind {
             let Some(Literal::Integer(position)) = self
                 .request
                 .constants()
-                .token(at)
-                .filter(|_| lexed.parameter(at).is_none())
+                .token_value(index)
+                .filter(|_| lexed.parameter_index(index).is_none())
             else {
                 return None;
             };
@@ -106,27 +106,27 @@ impl Analysis<'_, '_> {
                 .take_while(|item| matches!(item.value, ItemValue::Expression(_)));
             leading.nth(usize::try_from(position - 1).ok()?)?
         } else {
-            let column = plain(value)?;
+            let column = plain_column(value)?;
             if column.table.is_some() {
                 return Some(column);
             }
 
-            let name = lexed.name(column.name).to_lowercase();
+            let name = lexed.unquoted_name(column.name).to_lowercase();
             let Some(item) = self.output_item(block, &name) else {
                 let is_alias = items
                     .iter()
                     .filter_map(|item| item.alias)
-                    .any(|at| lexed.name(at).to_lowercase() == name);
+                    .any(|index| lexed.unquoted_name(index).to_lowercase() == name);
                 return (!is_alias).then_some(column);
             };
             item
         };
 
         match &item.value {
-            ItemValue::Expression(selected) => plain(selected),
+            ItemValue::Expression(selected) => plain_column(selected),
             ItemValue::All(table) => Some(Column {
                 table: table.map(|table| table.name),
-                ..plain(value)?
+                ..plain_column(value)?
             }),
         }
     }
@@ -162,7 +162,12 @@ impl Analysis<'_, '_> {
     }
 
     /// Returns the page of a member if it is the first table of a suitable block.
-    pub(super) fn page(&self, member: usize, table: &Table, filters: &Filters<'_>) -> Option<Page> {
+    pub(super) fn page_for_member(
+        &self,
+        member: usize,
+        table: &Table,
+        filters: &Filters<'_>,
+    ) -> Option<Page> {
         let lexed = self.request.lexed;
         let block = self.names.members[member].block;
         let select = self.names.blocks[block].select?;
@@ -172,12 +177,13 @@ impl Analysis<'_, '_> {
         let mut conditions = select.condition.iter().flat_map(conjuncts);
         if members.next() != Some(member)
             || !has_only_left_joins(select.from.as_ref()?)
-            || !conditions.all(|condition| self.is_local(condition, block, &mut Some(member)))
+            || !conditions
+                .all(|condition| self.is_evaluable_on_shard(condition, block, &mut Some(member)))
         {
             return None;
         }
         let (offset, count) = self.row_window(block)?;
-        let mut clauses = self.page_order(member, table)?;
+        let mut clauses = self.page_order_clause(member, table)?;
 
         // If no join multiplies rows, the skipped result rows are the table's first ones.
         let is_to_one = members.all(|joined| {
@@ -193,7 +199,7 @@ impl Analysis<'_, '_> {
         let offset_edit = limit
             .offset
             .filter(|_| is_to_one)
-            .map(|at| Edit::replace(lexed.bytes(at, at + 1), " 0 "));
+            .map(|index| Edit::replace(lexed.byte_range(index, index + 1), " 0 "));
         let rows = if is_to_one {
             format!(" LIMIT {offset}, {count}")
         } else {
@@ -208,7 +214,7 @@ impl Analysis<'_, '_> {
     }
 
     /// Returns the ORDER BY clause for a member whose columns determine the order of its block.
-    fn page_order(&self, member: usize, table: &Table) -> Option<Vec<u8>> {
+    fn page_order_clause(&self, member: usize, table: &Table) -> Option<Vec<u8>> {
         let block = self.names.members[member].block;
         let mut clause = Vec::new();
         let mut sorted: Vec<String> = Vec::new();
@@ -218,8 +224,8 @@ impl Analysis<'_, '_> {
                 break;
             }
             let column = self.sorted_column(block, &key.value)?;
-            let (owner, name) = self.resolve(block, &column)?;
-            if owner != member || table.column(&name)?.class == Class::Other {
+            let (owner, name) = self.resolve_unambiguous(block, &column)?;
+            if owner != member || table.column(&name)?.class == TypeClass::Other {
                 return None;
             }
 
@@ -232,7 +238,7 @@ impl Analysis<'_, '_> {
                 .bytes(),
             );
             // After a qualifier, even a reserved word needs no quotes.
-            clause.extend(&self.request.lexed.sql[self.alias(member)?]);
+            clause.extend(&self.request.lexed.sql[self.alias_range(member)?]);
             clause.push(b'.');
             clause.extend(self.request.lexed.text(column.name));
             clause.extend(if key.descending { " DESC" } else { "" }.bytes());

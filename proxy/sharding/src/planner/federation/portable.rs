@@ -1,7 +1,7 @@
 //! The expressions that have the same value on every server.
 
 use crate::Context;
-use crate::lexer::{Kind, Lexed};
+use crate::lexer::{Lexed, TokenKind};
 use crate::planner::Planner;
 use crate::syntax::{Column, Expression, ExpressionKind};
 
@@ -93,20 +93,20 @@ pub(super) fn portable_columns<'s>(
             ExpressionKind::Call(call) => {
                 let is_known = [PURE_FUNCTIONS, CLOCK_FUNCTIONS, allowed]
                     .iter()
-                    .any(|names| lexed.is_any(call.name, names));
-                if !is_known || lexed.is(call.name.saturating_sub(1), ".") {
+                    .any(|names| lexed.token_is_any(call.name, names));
+                if !is_known || lexed.token_is(call.name.saturating_sub(1), ".") {
                     return None;
                 }
-                units = usize::from(lexed.is_any(call.name, UNIT_FUNCTIONS));
+                units = usize::from(lexed.token_is_any(call.name, UNIT_FUNCTIONS));
             }
             ExpressionKind::Query(_) | ExpressionKind::Exists(_) | ExpressionKind::InQuery(..) => {
                 return None;
             }
             ExpressionKind::Other(items) if items.is_empty() => {
-                let is_variable = |at: usize| {
+                let is_variable = |index: usize| {
                     matches!(
-                        lexed.kind(at),
-                        Some(Kind::UserVariable | Kind::SystemVariable)
+                        lexed.kind(index),
+                        Some(TokenKind::UserVariable | TokenKind::SystemVariable)
                     )
                 };
                 if (value.span.from..value.span.to).any(is_variable) {
@@ -124,7 +124,8 @@ impl Planner {
     /// Returns whether a statement reads the current time. If it runs in several steps, all of them
     /// must have the same value of the variable `timestamp`.
     pub fn reads_clock(&self, sql: &[u8], context: &Context) -> bool {
-        Lexed::read(sql, context)
-            .is_ok_and(|lexed| (0..lexed.tokens.len()).any(|at| lexed.is_any(at, CLOCK_FUNCTIONS)))
+        Lexed::read(sql, context).is_ok_and(|lexed| {
+            (0..lexed.tokens.len()).any(|index| lexed.token_is_any(index, CLOCK_FUNCTIONS))
+        })
     }
 }

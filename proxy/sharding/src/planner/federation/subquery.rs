@@ -1,13 +1,13 @@
 //! Subqueries that the shards can answer apart from the rest of their query.
 
-use super::filters::are_alike;
-use super::{Analysis, Fragment, FragmentRows};
+use super::filters::have_compatible_types;
+use super::{Fragment, FragmentRows, QueryAnalysis};
 use crate::merge::{Column, ENUM, SET, kind};
-use crate::names::{MemberKind, Role};
-use crate::planner::{Planner, Request};
-use crate::rewrite::{Bit, Edit, Written};
+use crate::names::{BlockRole, MemberKind};
+use crate::planner::{PlanRequest, Planner};
+use crate::rewrite::{Edit, EditPart, Written};
 use crate::schema;
-use crate::syntax::{Body, ExpressionKind, Query, Select, Span};
+use crate::syntax::{ExpressionKind, Query, QueryBody, Select, Span};
 use crate::{Context, Rejection, Value};
 
 /// Maximum number of values that replace the subquery of an IN predicate.
@@ -15,7 +15,7 @@ const VALUES_MAX: usize = 10_000;
 
 /// The way in which a subquery's rows are used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Usage {
+enum SubqueryUsage {
     Exists,
     In,
     Scalar,
@@ -29,7 +29,7 @@ enum Usage {
 
 /// The place where a subquery's value is used.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Destination {
+pub(super) enum ValueDestination {
     /// A condition of a query.
     Query,
     /// An expression of a write.
@@ -47,7 +47,7 @@ pub struct Subquery {
     pub accepts_strings: bool,
     /// The text of the statement around each occurrence of the subquery.
     surroundings: Vec<Written>,
-    usage: Usage,
+    usage: SubqueryUsage,
 }
 
 impl Subquery {
@@ -65,7 +65,7 @@ impl Subquery {
         columns: &[Column],
         rows: &[Vec<String>],
     ) -> Result<Written, Rejection> {
-        if self.usage == Usage::Scalar && rows.len() > 1 {
+        if self.usage == SubqueryUsage::Scalar && rows.len() > 1 {
             return Err(Rejection::new(
                 1242,
                 b"21000",
@@ -73,7 +73,7 @@ impl Subquery {
                 "",
             ));
         }
-        if let Some(text) = self.literals(columns, rows) {
+        if let Some(text) = self.result_as_literals(columns, rows) {
             return Ok(self.with_text(&text));
         }
 
@@ -89,10 +89,10 @@ impl Subquery {
         ))
     }
 
-    fn literals(&self, columns: &[Column], rows: &[Vec<String>]) -> Option<String> {
+    fn result_as_literals(&self, columns: &[Column], rows: &[Vec<String>]) -> Option<String> {
         // In general, a string literal would not have the collation and coercibility of the column.
         let prefix = |column: &Column| match column.kind {
-            _ if column.is_number() || self.usage == Usage::Key => Some(""),
+            _ if column.is_number() || self.usage == SubqueryUsage::Key => Some(""),
             kind::DATE => Some("DATE "),
             kind::DATETIME | kind::TIMESTAMP => Some("TIMESTAMP "),
             _ => None,
@@ -113,20 +113,20 @@ impl Subquery {
         };
 
         let text = match (self.usage, rows) {
-            (Usage::Exists, []) => "SELECT 1 FROM DUAL WHERE FALSE".to_owned(),
-            (Usage::Exists, _) => "SELECT 1".to_owned(),
-            (Usage::Average, [row]) => match &row[..] {
+            (SubqueryUsage::Exists, []) => "SELECT 1 FROM DUAL WHERE FALSE".to_owned(),
+            (SubqueryUsage::Exists, _) => "SELECT 1".to_owned(),
+            (SubqueryUsage::Average, [row]) => match &row[..] {
                 [sum, count] if sum != "NULL" => format!("{sum} / {count}"),
                 _ => "NULL".to_owned(),
             },
             _ if columns.len() != 1 || rows.len() > VALUES_MAX => return None,
-            (Usage::In, []) => "SELECT NULL FROM DUAL WHERE FALSE".to_owned(),
-            (Usage::In, _) | (Usage::Scalar | Usage::Key, [_]) => rows
+            (SubqueryUsage::In, []) => "SELECT NULL FROM DUAL WHERE FALSE".to_owned(),
+            (SubqueryUsage::In, _) | (SubqueryUsage::Scalar | SubqueryUsage::Key, [_]) => rows
                 .iter()
                 .map(literal)
                 .collect::<Option<Vec<_>>>()?
                 .join(", "),
-            (Usage::Scalar, []) => "NULL".to_owned(),
+            (SubqueryUsage::Scalar, []) => "NULL".to_owned(),
             _ => return None,
         };
         Some(text)
@@ -135,8 +135,8 @@ impl Subquery {
     /// Returns the whole statement with `text` in the place of the subquery.
     pub fn with_text(&self, text: &str) -> Written {
         let separator = match self.usage {
-            Usage::Exists if !text.starts_with("SELECT") => format!("SELECT {text}"),
-            Usage::Key => format!("({text})"),
+            SubqueryUsage::Exists if !text.starts_with("SELECT") => format!("SELECT {text}"),
+            SubqueryUsage::Key => format!("({text})"),
             _ => text.to_owned(),
         };
 
@@ -164,9 +164,9 @@ pub fn is_invalid_date(column: &Column, literal: &str) -> bool {
     has_date && date.is_some_and(|date| date.parse::<jiff::civil::Date>().is_err())
 }
 
-impl Request<'_> {
+impl PlanRequest<'_> {
     /// Returns the text of the statement before, between and after these spans.
-    fn surroundings(&self, spans: &[Span]) -> Vec<Written> {
+    fn text_around(&self, spans: &[Span]) -> Vec<Written> {
         let starts = [0].into_iter().chain(spans.iter().map(|span| span.to));
         let ends = spans
             .iter()
@@ -175,11 +175,11 @@ impl Request<'_> {
 
         let text = |(from, to)| {
             let mut written = if from == 0 {
-                self.hinted()
+                self.start_with_hints()
             } else {
                 Written::default()
             };
-            self.copy(Span { from, to }, Vec::new(), &mut written);
+            self.copy_tokens(Span { from, to }, Vec::new(), &mut written);
             written
         };
         starts.zip(ends).map(text).collect()
@@ -190,8 +190,8 @@ impl Request<'_> {
         Subquery {
             query,
             accepts_strings: true,
-            surroundings: self.surroundings(spans),
-            usage: Usage::Key,
+            surroundings: self.text_around(spans),
+            usage: SubqueryUsage::Key,
         }
     }
 }
@@ -209,32 +209,34 @@ impl Planner {
         parameters: &[Value],
         context: &Context,
     ) -> Result<Vec<Subquery>, Rejection> {
-        let found = self.with_analysis(sql, parameters, context, |analysis| {
+        let subqueries = self.with_analysis(sql, parameters, context, |analysis| {
             let queries = analysis
                 .trace
                 .queries
                 .iter()
                 .rev()
                 .take(super::FRAGMENTS_MAX);
-            let queries = queries.filter(|(_, role)| *role == Role::Expression);
+            let queries = queries.filter(|(_, role)| *role == BlockRole::Expression);
             Ok(queries
-                .filter_map(|(query, _)| analysis.replaceable(query, Destination::Query))
+                .filter_map(|(query, _)| {
+                    analysis.replaceable_subquery(query, ValueDestination::Query)
+                })
                 .collect())
         })?;
-        Ok(found.unwrap_or_default())
+        Ok(subqueries.unwrap_or_default())
     }
 }
 
 fn only_select(query: &Query) -> Option<&Select> {
     match &query.first {
-        Body::Select(select) if query.others.is_empty() => Some(select),
+        QueryBody::Select(select) if query.further_operands.is_empty() => Some(select),
         _ => None,
     }
 }
 
-impl<'s> Analysis<'_, 's> {
+impl<'s> QueryAnalysis<'_, 's> {
     /// Returns whether a block belongs to the query with these tokens.
-    pub(super) fn is_inside(&self, block: usize, span: Span) -> bool {
+    pub(super) fn is_block_inside(&self, block: usize, span: Span) -> bool {
         self.names.blocks[block]
             .select
             .is_some_and(|select| span.contains(select.end - 1))
@@ -243,16 +245,14 @@ impl<'s> Analysis<'_, 's> {
     /// Returns whether a query reads a sharded or single table and refers to nothing outside itself.
     fn is_independent(&self, query: &Query) -> bool {
         let (names, span) = (&self.names, query.span);
-        let is_own = |&(block, column): &(usize, &crate::syntax::Column)| match names
-            .column(block, column)
+        let is_inner_column = |&(block, column): &(usize, &crate::syntax::Column)| match names
+            .resolve_column(block, column)
         {
-            Some((member, _)) => self.is_inside(names.members[member].block, span),
+            Some((member, _)) => self.is_block_inside(names.members[member].block, span),
             // The name is an alias or a keyword, unless an outer query provides it.
-            None => {
-                self.trace.queries.iter().all(|(outer, role)| {
-                    *role != Role::Expression || !outer.span.contains(span.from)
-                })
-            }
+            None => self.trace.queries.iter().all(|(outer, role)| {
+                *role != BlockRole::Expression || !outer.span.contains(span.from)
+            }),
         };
         let mut columns = self
             .trace
@@ -267,43 +267,51 @@ impl<'s> Analysis<'_, 's> {
         let has_table = names.members.iter().any(|member| matches!(member.kind, MemberKind::Table { name, .. } if span.contains(name.name)));
         has_table
             && !self.request.effects.sets_variables
-            && columns.all(is_own)
+            && columns.all(is_inner_column)
             && reads.all(|read| span.contains(read.definition.from))
     }
 
-    fn usage(&self, query: &Query, role: Role) -> Usage {
+    fn subquery_usage(&self, query: &Query, role: BlockRole) -> SubqueryUsage {
         let (lexed, span) = (self.request.lexed, query.span);
-        let is_operand = role == Role::Expression
+        let is_operand = role == BlockRole::Expression
             && span.from >= 2
-            && lexed.is(span.from - 1, "(")
-            && lexed.is(span.to, ")");
-        if !is_operand || lexed.is_any(span.from - 2, &["ALL", "ANY", "SOME", "LATERAL", "UNION", "INTERSECT", "EXCEPT", "DISTINCT"])
-            || lexed.is_any(span.to + 1, &["UNION", "INTERSECT", "EXCEPT", "ORDER", "LIMIT"]) && lexed.is(span.from - 2, "(")
+            && lexed.token_is(span.from - 1, "(")
+            && lexed.token_is(span.to, ")");
+        if !is_operand || lexed.token_is_any(span.from - 2, &["ALL", "ANY", "SOME", "LATERAL", "UNION", "INTERSECT", "EXCEPT", "DISTINCT"])
+            || lexed.token_is_any(span.to + 1, &["UNION", "INTERSECT", "EXCEPT", "ORDER", "LIMIT"]) && lexed.token_is(span.from - 2, "(")
             // In `IN ((SELECT ..))`, the inner parentheses do not make the query a scalar.
             || self.trace.queries.iter().any(|(outer, _)| outer.span.from + 1 == span.from)
         {
-            Usage::Table
-        } else if lexed.is(span.from - 2, "EXISTS") {
-            Usage::Exists
-        } else if lexed.is(span.from - 2, "IN") {
-            Usage::In
+            SubqueryUsage::Table
+        } else if lexed.token_is(span.from - 2, "EXISTS") {
+            SubqueryUsage::Exists
+        } else if lexed.token_is(span.from - 2, "IN") {
+            SubqueryUsage::In
         } else {
-            Usage::Scalar
+            SubqueryUsage::Scalar
         }
     }
 
     /// Returns whether a query's values may have more digits inside a server than in a result.
     pub(super) fn has_hidden_digits(&self, query: &Query) -> bool {
         let (lexed, mut tokens) = (self.request.lexed, query.span.from..query.span.to);
-        tokens.any(|at| lexed.is(at, "/") || lexed.is(at, "AVG") && lexed.is(at + 1, "("))
+        tokens.any(|index| {
+            lexed.token_is(index, "/")
+                || lexed.token_is(index, "AVG") && lexed.token_is(index + 1, "(")
+        })
     }
 
     /// Returns a subquery as a statement of its own.
-    fn alone(&self, query: &Query, mut edits: Vec<Edit>, limit: Option<usize>) -> Option<Written> {
+    fn standalone_statement(
+        &self,
+        query: &Query,
+        mut edits: Vec<Edit>,
+        limit: Option<usize>,
+    ) -> Option<Written> {
         let request = self.request;
         edits.extend(request.session_edits().ok()?);
-        let mut written = self.request.hinted();
-        self.request.copy(query.span, edits, &mut written);
+        let mut written = self.request.start_with_hints();
+        self.request.copy_tokens(query.span, edits, &mut written);
         if let Some(limit) = limit.filter(|_| query.limit.is_none()) {
             written.push(format!(" LIMIT {limit}"));
         }
@@ -330,13 +338,13 @@ impl<'s> Analysis<'_, 's> {
             return self.result_column(names.derived_block(names.only_member(block)?)?);
         };
         if let ExpressionKind::Call(call) = &value.kind
-            && names.lexed.is_any(call.name, &["MIN", "MAX"])
+            && names.lexed.token_is_any(call.name, &["MIN", "MAX"])
         {
             value = call.arguments.first()?;
         }
 
         match &value.kind {
-            ExpressionKind::Column(column) if !names.lexed.is(value.span.from, "BINARY") => {
+            ExpressionKind::Column(column) if !names.lexed.token_is(value.span.from, "BINARY") => {
                 names.column_definition(block, column)
             }
             _ => None,
@@ -347,10 +355,11 @@ impl<'s> Analysis<'_, 's> {
     /// or `None` if one side is not a known column.
     fn matches_operand(&self, query: &Query) -> Option<bool> {
         let names = &self.names;
-        let own = names
-            .blocks
-            .iter()
-            .position(|block| block.query.is_some_and(|own| own.span == query.span))?;
+        let own_block = names.blocks.iter().position(|block| {
+            block
+                .query
+                .is_some_and(|own_block| own_block.span == query.span)
+        })?;
         let mut pending: Vec<_> = self
             .trace
             .conditions
@@ -369,12 +378,13 @@ impl<'s> Analysis<'_, 's> {
                 _ => None,
             };
             let operand = operand.filter(|operand| {
-                !(operand.span.from..operand.span.to).any(|at| names.lexed.is(at, "BINARY"))
+                !(operand.span.from..operand.span.to)
+                    .any(|index| names.lexed.token_is(index, "BINARY"))
             });
             if let Some(ExpressionKind::Column(column)) = operand.map(|operand| &operand.kind) {
-                return Some(are_alike(
+                return Some(have_compatible_types(
                     names.column_definition(block, column)?,
-                    self.result_column(own)?,
+                    self.result_column(own_block)?,
                 ));
             }
             pending.extend(
@@ -387,10 +397,10 @@ impl<'s> Analysis<'_, 's> {
         None
     }
 
-    pub(super) fn replaceable(
+    pub(super) fn replaceable_subquery(
         &self,
         query: &'s Query,
-        destination: Destination,
+        destination: ValueDestination,
     ) -> Option<Subquery> {
         let (lexed, span) = (self.request.lexed, query.span);
         // Elsewhere, a literal would change the type of a result column or denote a position.
@@ -408,13 +418,13 @@ impl<'s> Analysis<'_, 's> {
                 .flat_map(|query| query.order.iter().map(|order| order.value.span));
             items.chain(order).any(|clause| clause.contains(span.from))
         });
-        let mut usage = self.usage(query, Role::Expression);
-        if is_in_result || usage == Usage::Table || !self.is_independent(query) {
+        let mut usage = self.subquery_usage(query, BlockRole::Expression);
+        if is_in_result || usage == SubqueryUsage::Table || !self.is_independent(query) {
             return None;
         }
         // Between unlike types, a server converts a list of literals in another way than a column.
         let matches_operand = self.matches_operand(query);
-        if usage == Usage::In && matches_operand == Some(false) {
+        if usage == SubqueryUsage::In && matches_operand == Some(false) {
             return None;
         }
 
@@ -425,7 +435,7 @@ impl<'s> Analysis<'_, 's> {
                 && query.limit.is_none()
         });
         let mut edits = Vec::new();
-        if usage != Usage::Exists && self.has_hidden_digits(query) {
+        if usage != SubqueryUsage::Exists && self.has_hidden_digits(query) {
             let [item] = &select?.items[..] else {
                 return None;
             };
@@ -433,47 +443,49 @@ impl<'s> Analysis<'_, 's> {
             let ExpressionKind::Call(call) = &value.kind else {
                 return None;
             };
-            if usage != Usage::Scalar || !lexed.is(call.name, "AVG") || call.window {
+            if usage != SubqueryUsage::Scalar || !lexed.token_is(call.name, "AVG") || call.window {
                 return None;
             }
-            let arguments = Bit::Copy(lexed.bytes(call.name + 1, value.span.to));
-            let with = vec![
-                Bit::Text("SUM".to_owned()),
+            let arguments = EditPart::Copy(lexed.byte_range(call.name + 1, value.span.to));
+            let replacement = vec![
+                EditPart::Text("SUM".to_owned()),
                 arguments.clone(),
-                Bit::Text(", COUNT".to_owned()),
+                EditPart::Text(", COUNT".to_owned()),
                 arguments,
             ];
             edits.push(Edit {
-                range: lexed.bytes(item.span.from, item.span.to),
-                with,
+                range: lexed.byte_range(item.span.from, item.span.to),
+                replacement,
             });
-            usage = Usage::Average;
-        } else if let Some(select) =
-            select.filter(|it| usage == Usage::In && it.distinct.is_none() && !it.is_one_row(lexed))
-        {
+            usage = SubqueryUsage::Average;
+        } else if let Some(select) = select.filter(|select| {
+            usage == SubqueryUsage::In
+                && select.distinct.is_none()
+                && !select.aggregates_to_one_row(lexed)
+        }) {
             let start = lexed
-                .bytes(select.items[0].span.from, select.items[0].span.to)
+                .byte_range(select.items[0].span.from, select.items[0].span.to)
                 .start;
             edits.push(Edit::replace(start..start, " DISTINCT "));
         }
-        let limit = if usage == Usage::Exists {
+        let limit = if usage == SubqueryUsage::Exists {
             1
         } else {
             VALUES_MAX + 1
         };
-        let alone = self.alone(query, edits, Some(limit))?;
+        let standalone = self.standalone_statement(query, edits, Some(limit))?;
 
         // A write has no other plan, so its subquery may also run as a federation.
         let accepts_strings = match destination {
-            Destination::Query if !self.runs_on_shards(&alone) => return None,
-            Destination::Query => false,
-            Destination::Write => matches_operand == Some(true),
-            Destination::Column => true,
+            ValueDestination::Query if !self.runs_on_shards(&standalone) => return None,
+            ValueDestination::Query => false,
+            ValueDestination::Write => matches_operand == Some(true),
+            ValueDestination::Column => true,
         };
         Some(Subquery {
-            query: alone,
+            query: standalone,
             accepts_strings,
-            surroundings: self.request.surroundings(&[span]),
+            surroundings: self.request.text_around(&[span]),
             usage,
         })
     }
@@ -482,36 +494,43 @@ impl<'s> Analysis<'_, 's> {
     pub(super) fn subquery_fragment(
         &self,
         query: &'s Query,
-        role: Role,
+        role: BlockRole,
         source: usize,
         table: &str,
     ) -> Result<Option<Fragment>, Rejection> {
         let (request, lexed) = (self.request, self.request.lexed);
-        let usage = self.usage(query, role);
+        let usage = self.subquery_usage(query, role);
         let is_grouped = |select: &Select| {
-            !select.group.is_empty() || select.distinct.is_some() || select.is_one_row(lexed)
+            !select.group.is_empty()
+                || select.distinct.is_some()
+                || select.aggregates_to_one_row(lexed)
         };
-        let is_smaller = usage == Usage::Exists
+        let is_smaller = usage == SubqueryUsage::Exists
             || query.limit.is_some()
             || only_select(query).is_some_and(is_grouped);
-        let is_whole = role == Role::Top
-            && (self.query.others.is_empty()
+        let is_whole = role == BlockRole::Top
+            && (self.query.further_operands.is_empty()
                 || query.span == self.query.span
                 || request.effects.counts_rows);
-        let loses_digits =
-            role == Role::Expression && usage != Usage::Exists && self.has_hidden_digits(query);
+        let loses_digits = role == BlockRole::Expression
+            && usage != SubqueryUsage::Exists
+            && self.has_hidden_digits(query);
         if !is_smaller || is_whole || loses_digits || !self.is_independent(query) {
             return Ok(None);
         }
         let Some(rows) = self
-            .alone(query, Vec::new(), (usage == Usage::Exists).then_some(1))
+            .standalone_statement(
+                query,
+                Vec::new(),
+                (usage == SubqueryUsage::Exists).then_some(1),
+            )
             .filter(|rows| self.runs_on_shards(rows))
         else {
             return Ok(None);
         };
         // The server derives the column types from the same query on one shard, without running it.
-        let range = lexed.bytes(query.span.from, query.span.to);
-        let Some((_, shard)) = request.on_any_shard(query, range, Some(source))? else {
+        let range = lexed.byte_range(query.span.from, query.span.to);
+        let Some((_, shard)) = request.rewrite_for_any_shard(query, range, Some(source))? else {
             return Ok(None);
         };
         let mut create = Written {

@@ -4,14 +4,14 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
-use super::columns::{copied_value, has_lossy_type, search_column};
+use super::columns::{copy_expression, has_lossy_type, search_column_name};
 use super::filters::Filters;
 use super::pages::Page;
-use super::{Analysis, Fragment, FragmentRows, JoinKeys, fragment_name};
+use super::{Fragment, FragmentRows, JoinKeys, QueryAnalysis, fragment_name};
 use crate::constant::Literal;
-use crate::names::{Limit, MemberKind, TableLocation};
-use crate::rewrite::{Bit, Edit, Written, identifier};
-use crate::schema::{Class, Column, Table};
+use crate::names::{Constraint, MemberKind, TableLocation};
+use crate::rewrite::{Edit, EditPart, Written, quote_identifier};
+use crate::schema::{Column, Table, TypeClass};
 use crate::syntax::{Comparison, Expression, ExpressionKind, ItemValue, Query, TableName};
 use crate::{CatalogRead, Rejection};
 
@@ -19,7 +19,7 @@ use crate::{CatalogRead, Rejection};
 const INDEXES_MAX: usize = 8;
 
 /// Number of leading characters of a string that an index covers.
-const PREFIX_LETTERS: usize = 64;
+const INDEX_PREFIX_CHARS: usize = 64;
 
 /// The estimated share of its table's rows that a fragment has, the smallest last.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,9 +33,11 @@ enum Selectivity {
 }
 
 fn column_definition(column: &Column) -> String {
-    let mut text = format!("{} {}", identifier(&column.name), column.sql_type);
-    if matches!(column.class, Class::Text { .. } | Class::Listed) && !column.collation.is_empty() {
-        text += &format!(" COLLATE {}", identifier(&column.collation));
+    let mut text = format!("{} {}", quote_identifier(&column.name), column.sql_type);
+    if matches!(column.class, TypeClass::Text { .. } | TypeClass::Listed)
+        && !column.collation.is_empty()
+    {
+        text += &format!(" COLLATE {}", quote_identifier(&column.collation));
     }
     // A server may give a TIMESTAMP NOT NULL column automatic values, and an invisible column
     // without a default must be nullable.
@@ -55,25 +57,25 @@ fn index_definition(column: &Column) -> Option<String> {
         .and_then(|length| length.parse().ok());
     let prefix = match column.class {
         _ if column.sql_type == "json"
-            || length == Some(0) && !matches!(column.class, Class::Time { .. }) =>
+            || length == Some(0) && !matches!(column.class, TypeClass::Time { .. }) =>
         {
             return None;
         }
-        Class::Text { .. } | Class::Binary if column.sql_type.starts_with("tiny") => {
+        TypeClass::Text { .. } | TypeClass::Binary if column.sql_type.starts_with("tiny") => {
             "(32)".to_owned()
         }
-        Class::Text { .. } | Class::Binary
-            if length.is_none_or(|length: usize| length > PREFIX_LETTERS) =>
+        TypeClass::Text { .. } | TypeClass::Binary
+            if length.is_none_or(|length: usize| length > INDEX_PREFIX_CHARS) =>
         {
-            format!("({PREFIX_LETTERS})")
+            format!("({INDEX_PREFIX_CHARS})")
         }
-        Class::Other => return None,
+        TypeClass::Other => return None,
         _ => String::new(),
     };
-    Some(format!("KEY ({}{prefix})", identifier(&column.name)))
+    Some(format!("KEY ({}{prefix})", quote_identifier(&column.name)))
 }
 
-impl<'s> Analysis<'_, 's> {
+impl<'s> QueryAnalysis<'_, 's> {
     /// Adds the fragments of all tables outside the `replaced` subqueries, and the edits that make
     /// the query read them.
     pub(super) fn table_fragments(
@@ -84,27 +86,27 @@ impl<'s> Analysis<'_, 's> {
         edits: &mut Vec<Edit>,
     ) -> Result<(), Rejection> {
         let (names, lexed) = (&self.names, self.request.lexed);
-        let filters = self.filters();
+        let filters = self.collect_filters();
         // The temporary table and the selectivity of each member that can supply join keys.
         let mut loaded: HashMap<usize, (String, Selectivity)> = HashMap::new();
-        let mut waiting: Vec<(usize, &Table)> = Vec::new();
-        for (member, own) in names.members.iter().enumerate() {
-            match &own.kind {
+        let mut pending: Vec<(usize, &Table)> = Vec::new();
+        for (member, from_member) in names.members.iter().enumerate() {
+            match &from_member.kind {
                 MemberKind::Derived { blocks, .. } => {
                     let query = blocks
                         .first()
                         .filter(|_| blocks.len() == 1)
                         .and_then(|&block| names.blocks[block].query);
-                    let found = replaced
+                    let replacement = replaced
                         .iter()
                         .find(|(other, _)| query.is_some_and(|query| query.span == other.span));
                     // A column list after the alias renames the columns.
                     let has_own_names = |query: &Query| {
-                        !lexed.is(query.span.from - 2, "AS")
-                            && !(2..4).any(|ahead| lexed.is(query.span.to + ahead, "("))
+                        !lexed.token_is(query.span.from - 2, "AS")
+                            && !(2..4).any(|ahead| lexed.token_is(query.span.to + ahead, "("))
                     };
-                    if let Some((_, table)) =
-                        found.filter(|(query, _)| query.span.from >= 2 && has_own_names(query))
+                    if let Some((_, table)) = replacement
+                        .filter(|(query, _)| query.span.from >= 2 && has_own_names(query))
                     {
                         loaded.insert(member, (table.clone(), Selectivity::Range));
                     }
@@ -124,7 +126,7 @@ impl<'s> Analysis<'_, 's> {
                 }
                 MemberKind::Table {
                     name,
-                    place,
+                    location,
                     columns,
                     ..
                 } => {
@@ -133,8 +135,9 @@ impl<'s> Analysis<'_, 's> {
                         .context
                         .temporary
                         .as_ref()
-                        .filter(|_| !names.is_foreign(*name));
-                    let columns = columns.or_else(|| temporary?.table("", &lexed.name(name.name)));
+                        .filter(|_| !names.is_in_other_database(*name));
+                    let columns =
+                        columns.or_else(|| temporary?.table("", &lexed.unquoted_name(name.name)));
                     if let Some(read) = self.catalog_read(member, *name) {
                         let table = fragment_name(fragments.len());
                         let mut create = Written::default();
@@ -147,12 +150,14 @@ impl<'s> Analysis<'_, 's> {
                             rows: FragmentRows::Catalog(read),
                         });
                     } else if let Some(columns) = columns {
-                        waiting.push((member, columns));
-                    } else if *place != TableLocation::Unknown || !names.is_foreign(*name) {
+                        pending.push((member, columns));
+                    } else if *location != TableLocation::Unknown
+                        || !names.is_in_other_database(*name)
+                    {
                         let text = format!(
                             "Table '{}.{}' doesn't exist",
                             self.request.database,
-                            lexed.name(name.name)
+                            lexed.unquoted_name(name.name)
                         );
                         return Err(Rejection::new(1146, b"42S02", text, ""));
                     }
@@ -160,18 +165,20 @@ impl<'s> Analysis<'_, 's> {
             }
         }
 
-        let mut pages: HashMap<usize, Page> = waiting
+        let mut pages: HashMap<usize, Page> = pending
             .iter()
-            .filter_map(|&(member, table)| Some((member, self.page(member, table, &filters)?)))
+            .filter_map(|&(member, table)| {
+                Some((member, self.page_for_member(member, table, &filters)?))
+            })
             .collect();
-        while let Some((at, selectivity, keys)) =
-            self.next_table(&waiting, &filters, &pages, &loaded)
+        while let Some((index, selectivity, keys)) =
+            self.next_table(&pending, &filters, &pages, &loaded)
         {
-            let (member, columns) = waiting.remove(at);
+            let (member, columns) = pending.remove(index);
             let table = fragment_name(fragments.len());
             edits.extend(self.table_edit(member, &table));
             edits.extend(
-                self.searches(member)
+                self.member_searches(member)
                     .filter_map(|search| self.search_edit(member, search)),
             );
             let page = pages.remove(&member).map(|page| {
@@ -184,7 +191,7 @@ impl<'s> Analysis<'_, 's> {
                 table: table.clone(),
                 origin: self
                     .table_name(member)
-                    .map(|name| lexed.name(name.name))
+                    .map(|name| lexed.unquoted_name(name.name))
                     .unwrap_or_default(),
                 create: self.create_statement(member, &needed, &filters, source, &table),
                 rows: self.table_rows(member, &needed, &filters, keys, page),
@@ -197,7 +204,10 @@ impl<'s> Analysis<'_, 's> {
                 || self.request.catalog_view(mention.name).is_some();
             let is_reference = matches!(names.members[mention.member].kind, MemberKind::Table { name, .. } if name.name != mention.name.name);
             if let Some(database) = mention.name.database.filter(|_| is_copied && is_reference) {
-                edits.push(Edit::replace(lexed.bytes(database, mention.name.name), ""));
+                edits.push(Edit::replace(
+                    lexed.byte_range(database, mention.name.name),
+                    "",
+                ));
             }
         }
         Ok(())
@@ -206,22 +216,25 @@ impl<'s> Analysis<'_, 's> {
     /// Selects the waiting table that probably has the fewest needed rows.
     fn next_table(
         &self,
-        waiting: &[(usize, &Table)],
+        pending: &[(usize, &Table)],
         filters: &Filters<'_>,
         pages: &HashMap<usize, Page>,
         loaded: &HashMap<usize, (String, Selectivity)>,
     ) -> Option<(usize, Selectivity, Option<JoinKeys>)> {
-        let candidate = |(at, &(member, _)): (usize, &(usize, &Table))| {
-            let conditions = filters.conditions.iter().filter(|(own, _)| *own == member);
-            let own = conditions.map(|(_, condition)| match condition.kind {
+        let candidate = |(index, &(member, _)): (usize, &(usize, &Table))| {
+            let conditions = filters
+                .conditions
+                .iter()
+                .filter(|(own_selectivity, _)| *own_selectivity == member);
+            let own_selectivity = conditions.map(|(_, condition)| match condition.kind {
                 ExpressionKind::Compare(Comparison::Equal, _) | ExpressionKind::In(_) => {
                     Selectivity::Equality
                 }
                 _ => Selectivity::Range,
             });
-            let is_sharded = matches!(self.names.members[member].kind, MemberKind::Table { place, .. } if place.is_sharded());
+            let is_sharded = matches!(self.names.members[member].kind, MemberKind::Table { location, .. } if location.is_sharded());
             let page = pages.get(&member).map(|_| Selectivity::Page);
-            let own = own.chain(page).max().unwrap_or(if is_sharded {
+            let own_selectivity = own_selectivity.chain(page).max().unwrap_or(if is_sharded {
                 Selectivity::All
             } else {
                 Selectivity::Unsharded
@@ -233,48 +246,52 @@ impl<'s> Analysis<'_, 's> {
                 .filter_map(|edge| Some((edge, loaded.get(&edge.other.0)?)));
             let joined = joined.max_by_key(|(_, (_, selectivity))| *selectivity);
             let keys = joined.map(|(edge, (table, _))| {
-                let column = identifier(&edge.other.1);
+                let column = quote_identifier(&edge.other.1);
                 JoinKeys {
-                    column: identifier(&edge.own.1),
+                    column: quote_identifier(&edge.own.1),
                     query: format!(
                         "SELECT DISTINCT {column} FROM {table} WHERE {column} IS NOT NULL"
                     ),
                 }
             });
             // The nullable side of an outer join waits for the other side, whose keys reduce it.
-            let is_waiting = |member: usize| waiting.iter().any(|(other, _)| *other == member);
-            let reduces = |own: usize, other: usize| {
+            let is_waiting = |member: usize| pending.iter().any(|(other, _)| *other == member);
+            let reduces = |own_selectivity: usize, other: usize| {
                 edges
                     .clone()
-                    .any(|edge| (edge.own.0, edge.other.0) == (own, other))
+                    .any(|edge| (edge.own.0, edge.other.0) == (own_selectivity, other))
             };
             let is_dependent = edges.clone().any(|edge| {
                 edge.own.0 == member && is_waiting(edge.other.0) && !reduces(edge.other.0, member)
             });
             (
-                at,
-                joined.map_or(own, |(_, (_, other))| own.max(*other)),
+                index,
+                joined.map_or(own_selectivity, |(_, (_, other))| {
+                    own_selectivity.max(*other)
+                }),
                 keys,
                 is_dependent,
             )
         };
-        let all = waiting.iter().enumerate().map(candidate);
-        let best = all.max_by_key(|(at, selectivity, keys, is_dependent)| {
-            (!is_dependent, *selectivity, keys.is_some(), Reverse(*at))
+        let candidates = pending.iter().enumerate().map(candidate);
+        let best = candidates.max_by_key(|(index, selectivity, keys, is_dependent)| {
+            (!is_dependent, *selectivity, keys.is_some(), Reverse(*index))
         });
-        best.map(|(at, selectivity, keys, _)| (at, selectivity, keys))
+        best.map(|(index, selectivity, keys, _)| (index, selectivity, keys))
     }
 
     /// Returns the columns of a member that the query may read.
     fn needed_columns<'t>(&self, member: usize, table: &'t Table) -> Vec<&'t Column> {
-        let (lexed, own) = (self.request.lexed, &self.names.members[member]);
-        let identifiers = (0..lexed.tokens.len()).filter(|&at| lexed.is_identifier(at));
+        let (lexed, from_member) = (self.request.lexed, &self.names.members[member]);
+        let identifiers = (0..lexed.tokens.len()).filter(|&index| lexed.is_identifier(index));
         let words: HashSet<String> = identifiers
-            .map(|at| lexed.name(at).to_lowercase())
+            .map(|index| lexed.unquoted_name(index).to_lowercase())
             .collect();
-        let block = &self.names.blocks[own.block];
-        let is_tested = block.query.is_some_and(|query| {
-            query.span.from >= 2 && lexed.is(query.span.from - 2, "EXISTS") && query.limit.is_none()
+        let block = &self.names.blocks[from_member.block];
+        let is_in_exists = block.query.is_some_and(|query| {
+            query.span.from >= 2
+                && lexed.token_is(query.span.from - 2, "EXISTS")
+                && query.limit.is_none()
         });
         let has_star = block
             .select
@@ -282,18 +299,19 @@ impl<'s> Analysis<'_, 's> {
             .flat_map(|select| &select.items)
             .any(|item| match item.value {
                 ItemValue::All(table) => {
-                    !is_tested
-                        && table
-                            .is_none_or(|table| lexed.name(table.name).to_lowercase() == own.name)
+                    !is_in_exists
+                        && table.is_none_or(|table| {
+                            lexed.unquoted_name(table.name).to_lowercase() == from_member.name
+                        })
                 }
                 ItemValue::Expression(_) => false,
             });
-        let has_all = has_star || words.contains("natural");
+        let needs_all_columns = has_star || words.contains("natural");
         let is_named = |column: &Column| words.contains(&column.name.to_lowercase());
         let mut needed: Vec<_> = table
             .columns
             .iter()
-            .filter(|column| is_named(column) || has_all && !column.is_invisible)
+            .filter(|column| is_named(column) || needs_all_columns && !column.is_invisible)
             .collect();
         // A table needs at least one visible column.
         if needed.iter().all(|column| column.is_invisible) {
@@ -317,7 +335,7 @@ impl<'s> Analysis<'_, 's> {
             .and_then(|name| {
                 self.request
                     .stored_tables(name)
-                    .find(|(own, _)| *own == source)
+                    .find(|(table_source, _)| *table_source == source)
             });
         let defined = needed
             .iter()
@@ -335,8 +353,8 @@ impl<'s> Analysis<'_, 's> {
             .filter_map(|column| index_definition(column))
             .take(INDEXES_MAX);
         let searches = self
-            .searches(member)
-            .map(|search| format!("{} DOUBLE NULL INVISIBLE", search_column(search)));
+            .member_searches(member)
+            .map(|search| format!("{} DOUBLE NULL INVISIBLE", search_column_name(search)));
         let definitions: Vec<String> = defined
             .map(|column| column_definition(column))
             .chain(searches)
@@ -351,12 +369,12 @@ impl<'s> Analysis<'_, 's> {
         if let Some((_, template)) = template {
             let names: Vec<String> = needed
                 .iter()
-                .map(|column| identifier(&column.name))
+                .map(|column| quote_identifier(&column.name))
                 .collect();
             create.push(format!(
                 " SELECT {} FROM {} LIMIT 0",
                 names.join(", "),
-                identifier(&template)
+                quote_identifier(&template)
             ));
         }
         create
@@ -371,17 +389,20 @@ impl<'s> Analysis<'_, 's> {
         page: Option<Vec<u8>>,
     ) -> FragmentRows {
         let lexed = self.request.lexed;
-        let values: Vec<String> = needed.iter().map(|column| copied_value(column)).collect();
+        let values: Vec<String> = needed
+            .iter()
+            .map(|column| copy_expression(column))
+            .collect();
         let mut columns: Vec<String> = needed
             .iter()
-            .map(|column| identifier(&column.name))
+            .map(|column| quote_identifier(&column.name))
             .collect();
 
-        let mut query = self.request.hinted();
+        let mut query = self.request.start_with_hints();
         query.push(format!("SELECT {}", values.join(", ")));
-        for search in self.searches(member) {
+        for search in self.member_searches(member) {
             self.push_search(search, &mut query);
-            columns.push(search_column(search));
+            columns.push(search_column_name(search));
         }
 
         if let MemberKind::Table {
@@ -390,13 +411,18 @@ impl<'s> Analysis<'_, 's> {
         {
             let end = self.alias_end(name, has_alias);
             query.push(" FROM ");
-            query.push(&lexed.sql[lexed.bytes(name.database.unwrap_or(name.name), end)]);
+            query.push(&lexed.sql[lexed.byte_range(name.database.unwrap_or(name.name), end)]);
         }
 
         query.push(" WHERE TRUE");
-        for (_, condition) in filters.conditions.iter().filter(|(own, _)| *own == member) {
+        for (_, condition) in filters
+            .conditions
+            .iter()
+            .filter(|(owner, _)| *owner == member)
+        {
             query.push(" AND (");
-            self.request.copy(condition.span, Vec::new(), &mut query);
+            self.request
+                .copy_tokens(condition.span, Vec::new(), &mut query);
             query.push(")");
         }
 
@@ -417,7 +443,7 @@ impl<'s> Analysis<'_, 's> {
     }
 
     /// Returns the bytes of the name or alias that qualifies the columns of a table.
-    pub(super) fn alias(&self, member: usize) -> Option<Range<usize>> {
+    pub(super) fn alias_range(&self, member: usize) -> Option<Range<usize>> {
         let MemberKind::Table {
             name, has_alias, ..
         } = self.names.members[member].kind
@@ -425,12 +451,12 @@ impl<'s> Analysis<'_, 's> {
             return None;
         };
         let end = self.alias_end(name, has_alias);
-        Some(self.request.lexed.bytes(end - 1, end))
+        Some(self.request.lexed.byte_range(end - 1, end))
     }
 
     /// Returns the index of the token after a table's name and alias.
     fn alias_end(&self, name: TableName, has_alias: bool) -> usize {
-        let has_as = self.request.lexed.is(name.name + 1, "AS");
+        let has_as = self.request.lexed.token_is(name.name + 1, "AS");
         name.name + 1 + usize::from(has_alias) + usize::from(has_as)
     }
 
@@ -445,16 +471,16 @@ impl<'s> Analysis<'_, 's> {
         };
         let alias = self.alias_end(name, has_alias) - 1;
         let mut end = alias + 1;
-        while lexed.is_any(end, &["USE", "FORCE", "IGNORE"]) {
-            end = (end..lexed.tokens.len()).find(|&at| lexed.is(at, ")"))? + 1;
+        while lexed.token_is_any(end, &["USE", "FORCE", "IGNORE"]) {
+            end = (end..lexed.tokens.len()).find(|&index| lexed.token_is(index, ")"))? + 1;
         }
-        let with = vec![
-            Bit::Text(format!(" {table} AS ")),
-            Bit::Copy(lexed.bytes(alias, alias + 1)),
+        let replacement = vec![
+            EditPart::Text(format!(" {table} AS ")),
+            EditPart::Copy(lexed.byte_range(alias, alias + 1)),
         ];
         Some(Edit {
-            range: lexed.bytes(name.database.unwrap_or(name.name), end),
-            with,
+            range: lexed.byte_range(name.database.unwrap_or(name.name), end),
+            replacement,
         })
     }
 
@@ -465,16 +491,18 @@ impl<'s> Analysis<'_, 's> {
         let text = |value: &Expression| match (&value.kind, request.constants().value(value)) {
             (_, Some(Literal::Text(text))) => String::from_utf8(text).ok(),
             (ExpressionKind::Call(call), _)
-                if request.lexed.is_any(call.name, &["DATABASE", "SCHEMA"]) =>
+                if request
+                    .lexed
+                    .token_is_any(call.name, &["DATABASE", "SCHEMA"]) =>
             {
                 Some(request.default_database().to_owned())
             }
             _ => None,
         };
         let values = |column: &str| {
-            let limits = self.names.limits(member, &column.to_lowercase());
+            let limits = self.names.constraints_on(member, &column.to_lowercase());
             limits.into_iter().find_map(|limit| match limit {
-                Limit::Values(values) => values.iter().map(text).collect(),
+                Constraint::Values(values) => values.iter().map(text).collect(),
                 _ => None,
             })
         };

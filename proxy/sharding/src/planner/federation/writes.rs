@@ -1,17 +1,17 @@
 //! The reads that make a rejected write possible. The session runs them in the write's transaction.
 
 use super::portable::{CLOCK_FUNCTIONS, portable_columns};
-use super::subquery::Destination;
-use super::{Analysis, Subquery, rebase};
-use crate::names::{Role, Trace};
-use crate::planner::{Planner, Request};
+use super::subquery::ValueDestination;
+use super::{QueryAnalysis, Subquery, rebase_arguments};
+use crate::names::{AnalysisTrace, BlockRole};
+use crate::planner::{PlanRequest, Planner};
 use crate::rewrite::Written;
-use crate::schema::Class;
-use crate::syntax::{Expression, ExpressionKind, Filter, Insert, Source, Span, Statement};
+use crate::schema::TypeClass;
+use crate::syntax::{Expression, ExpressionKind, Insert, RowFilter, Span, Statement, TableSource};
 use crate::{Action, Context, Part, Plan, Rejection, Value};
 
 /// The number that denotes the first shard. All numbers have the same length and column type.
-const FIRST_SHARD: usize = 1_000_000;
+const FIRST_SHARD_NUMBER: usize = 1_000_000;
 
 /// A read that must precede a write.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,7 +44,10 @@ impl LimitedWrite {
     /// Counts a row of the selection. Returns `None` if its value does not denote a shard.
     #[must_use]
     pub fn count_row(&mut self, value: &str) -> Option<()> {
-        let part = value.parse::<usize>().ok()?.checked_sub(FIRST_SHARD)?;
+        let part = value
+            .parse::<usize>()
+            .ok()?
+            .checked_sub(FIRST_SHARD_NUMBER)?;
         *self.counts.get_mut(part)? += 1;
         Some(())
     }
@@ -90,21 +93,27 @@ impl Planner {
             }
 
             let step = match &*statement {
-                Statement::Insert(insert) => request.clock_key(insert).map(WriteStep::Value),
+                Statement::Insert(insert) => {
+                    request.clock_key_subquery(insert).map(WriteStep::Value)
+                }
                 Statement::Update(update) => {
-                    request.limited_write(&update.source, update.source_span, &update.filter)
+                    request.plan_limited_write(&update.source, update.source_span, &update.filter)
                 }
                 Statement::Delete(delete) if delete.returning.is_none() => {
-                    request.limited_write(&delete.source, delete.source_span, &delete.filter)
+                    request.plan_limited_write(&delete.source, delete.source_span, &delete.filter)
                 }
                 _ => None,
             };
-            Ok(step.or_else(|| request.write_subquery(&statement).map(WriteStep::Value)))
+            Ok(step.or_else(|| {
+                request
+                    .replaceable_write_subquery(&statement)
+                    .map(WriteStep::Value)
+            }))
         })
     }
 }
 
-impl<'s> Request<'s> {
+impl<'s> PlanRequest<'s> {
     /// Plans a statement that was derived from this one, with references to the client's parameters.
     fn plan_derived(&self, written: &Written) -> Option<Plan> {
         let mut plan = self
@@ -112,23 +121,23 @@ impl<'s> Request<'s> {
             .plan(&written.sql, &written.values(self.parameters), self.context)
             .ok()?;
         for part in parts_mut(&mut plan)? {
-            rebase(&mut part.parameters, &written.parameters);
+            rebase_arguments(&mut part.parameters, &written.parameters);
         }
         Some(plan)
     }
 
-    fn limited_write(
+    fn plan_limited_write(
         &self,
-        source: &Source,
+        source: &TableSource,
         source_span: Span,
-        filter: &Filter,
+        filter: &RowFilter,
     ) -> Option<WriteStep> {
-        let limit = filter
-            .limit
-            .filter(|limit| limit.offset.is_none() && matches!(source, Source::Table { .. }))?;
+        let limit = filter.limit.filter(|limit| {
+            limit.offset.is_none() && matches!(source, TableSource::Table { .. })
+        })?;
 
-        let mut unlimited = self.hinted();
-        self.copy(
+        let mut unlimited = self.start_with_hints();
+        self.copy_tokens(
             Span {
                 from: 0,
                 to: limit.count - 1,
@@ -138,19 +147,19 @@ impl<'s> Request<'s> {
         );
         let mut write = self.plan_derived(&unlimited)?;
 
-        let start = format!("SELECT {FIRST_SHARD}");
-        let mut query = self.hinted();
+        let start = format!("SELECT {FIRST_SHARD_NUMBER}");
+        let mut query = self.start_with_hints();
         query.push(format!("{start} AS diwan_shard FROM "));
-        self.copy(source_span, Vec::new(), &mut query);
+        self.copy_tokens(source_span, Vec::new(), &mut query);
         query.push(" ");
-        self.copy(filter.span, Vec::new(), &mut query);
+        self.copy_tokens(filter.span, Vec::new(), &mut query);
         query.push(" FOR UPDATE");
         let mut selection = self.plan_derived(&query)?;
 
         // Both statements have the same table and condition, so their parts correspond.
         let counts = vec![0; parts_mut(&mut write)?.len()];
         let reads = parts_mut(&mut selection).filter(|reads| reads.len() == counts.len())?;
-        for (number, read) in (FIRST_SHARD..).zip(reads) {
+        for (number, read) in (FIRST_SHARD_NUMBER..).zip(reads) {
             let rest = read.sql.strip_prefix(start.as_bytes())?;
             read.sql = [format!("SELECT {number}").as_bytes(), rest].concat();
         }
@@ -162,24 +171,24 @@ impl<'s> Request<'s> {
     }
 
     /// Returns the query for a shard key that an INSERT computes from the current time.
-    fn clock_key(&self, insert: &Insert) -> Option<Subquery> {
+    fn clock_key_subquery(&self, insert: &Insert) -> Option<Subquery> {
         let lexed = self.lexed;
-        let Source::Table { name, .. } = insert.target else {
+        let TableSource::Table { name, .. } = insert.target else {
             return None;
         };
-        let table = self.names().place(name).1?;
+        let table = self.name_resolver().table_location(name).1?;
         let given = self.given_columns(insert, Some(table))?;
         let rows = insert.value_rows()?;
 
         let is_clock = |value: &&&Expression| {
-            (value.span.from..value.span.to)
-                .any(|at| lexed.is_any(at, CLOCK_FUNCTIONS) || lexed.is(at, "SYSDATE"))
-                && portable_columns(lexed, value, &["SYSDATE"])
-                    .is_some_and(|columns| columns.is_empty())
+            (value.span.from..value.span.to).any(|index| {
+                lexed.token_is_any(index, CLOCK_FUNCTIONS) || lexed.token_is(index, "SYSDATE")
+            }) && portable_columns(lexed, value, &["SYSDATE"])
+                .is_some_and(|columns| columns.is_empty())
         };
         let content = |span: Span| {
             let mut written = Written::default();
-            self.copy(span, Vec::new(), &mut written);
+            self.copy_tokens(span, Vec::new(), &mut written);
             (written.values(self.parameters), written.sql)
         };
 
@@ -195,25 +204,25 @@ impl<'s> Request<'s> {
                 spans.retain(|span| content(*span) == first);
 
                 // The cast rounds the value as the column does.
-                let (before, after) = match table.column(key)?.class {
-                    Class::Time {
+                let (prefix, suffix) = match table.column(key)?.class {
+                    TypeClass::Time {
                         has_clock: true,
                         digits,
                     } => ("CAST(", format!(" AS DATETIME({digits}))")),
-                    Class::Time { .. } => ("CAST(", " AS DATE)".to_owned()),
-                    Class::Integer { .. } => ("CAST(", " AS SIGNED)".to_owned()),
+                    TypeClass::Time { .. } => ("CAST(", " AS DATE)".to_owned()),
+                    TypeClass::Integer { .. } => ("CAST(", " AS SIGNED)".to_owned()),
                     _ => ("CONCAT(", ")".to_owned()),
                 };
                 let mut query = Written::default();
-                query.push(format!("SELECT {before}"));
-                self.copy(spans[0], Vec::new(), &mut query);
-                query.push(after);
+                query.push(format!("SELECT {prefix}"));
+                self.copy_tokens(spans[0], Vec::new(), &mut query);
+                query.push(suffix);
                 Some(self.key_subquery(query, &spans))
             })
     }
 
     /// Returns the outermost uncorrelated subquery in the conditions or values of a write.
-    fn write_subquery(&self, statement: &'s Statement) -> Option<Subquery> {
+    fn replaceable_write_subquery(&self, statement: &'s Statement) -> Option<Subquery> {
         let (source, condition, values): (_, _, Vec<&Expression>) = match statement {
             Statement::Insert(insert) => (&insert.target, None, insert.value_rows()?.concat()),
             Statement::Update(update) => (
@@ -227,26 +236,26 @@ impl<'s> Request<'s> {
             _ => return None,
         };
 
-        let mut names = self.names();
-        names.trace = Some(Trace::default());
-        let block = names.block(None, Role::Top);
-        names.source(source, block, false);
-        names.condition(condition, block);
+        let mut names = self.name_resolver();
+        names.trace = Some(AnalysisTrace::default());
+        let block = names.add_block(None, BlockRole::Top);
+        names.analyze_source(source, block, false);
+        names.analyze_where(condition, block);
         for value in &values {
-            names.expression(value, block);
+            names.analyze_expression(value, block);
         }
 
         let trace = names.trace.take()?;
-        let analysis = Analysis {
+        let analysis = QueryAnalysis {
             request: self,
             query: trace.queries.first()?.0,
             names,
             trace,
         };
         let queries = analysis.trace.queries.iter().take(super::FRAGMENTS_MAX);
-        queries.filter(|(_, role)| *role == Role::Expression).find_map(|(query, _)| {
-            let is_stored = values.iter().any(|value| matches!(&value.kind, ExpressionKind::Query(own) if own.span == query.span));
-            analysis.replaceable(query, if is_stored { Destination::Column } else { Destination::Write })
+        queries.filter(|(_, role)| *role == BlockRole::Expression).find_map(|(query, _)| {
+            let is_stored = values.iter().any(|value| matches!(&value.kind, ExpressionKind::Query(subquery) if subquery.span == query.span));
+            analysis.replaceable_subquery(query, if is_stored { ValueDestination::Column } else { ValueDestination::Write })
         })
     }
 }

@@ -1,22 +1,22 @@
 //! Resolution of sort keys to result columns, adding helper columns where needed.
 
-use super::{Builder, refuse};
+use super::{MergeBuilder, reject};
 use crate::Rejection;
 use crate::constant::Literal;
-use crate::lexer::Kind;
+use crate::lexer::TokenKind;
 use crate::merge::{ColumnPosition, Function, Grouping, SortKey, Weight};
 use crate::names::MemberKind;
-use crate::rewrite::{Bit, Edit};
-use crate::schema::Class;
+use crate::rewrite::{Edit, EditPart};
+use crate::schema::TypeClass;
 use crate::syntax::{
-    Column, Expression, ExpressionKind, Item, ItemValue, Order, has_aggregate, has_window,
+    Column, Expression, ExpressionKind, ItemValue, OrderItem, SelectItem, has_aggregate, has_window,
 };
 
-impl<'r> Builder<'r, '_, '_> {
+impl<'r> MergeBuilder<'r, '_, '_> {
     /// Returns the position of a select item, counted from the start, or from the end if a `*`
     /// precedes it.
-    pub(super) fn place(&self, item: usize) -> Option<ColumnPosition> {
-        let is_all = |item: &Item| matches!(item.value, ItemValue::All(_));
+    pub(super) fn item_position(&self, item: usize) -> Option<ColumnPosition> {
+        let is_all = |item: &SelectItem| matches!(item.value, ItemValue::All(_));
         if !self.select.items[..item].iter().any(is_all) {
             return Some(ColumnPosition::Start(item));
         }
@@ -25,29 +25,29 @@ impl<'r> Builder<'r, '_, '_> {
         (!rest.iter().any(is_all)).then(|| ColumnPosition::End(rest.len() - 1))
     }
 
-    /// Appends a helper column and returns its provisional position, which `finish_derived`
+    /// Appends a helper column and returns its provisional position, which `finish_helper_columns`
     /// resolves.
-    pub(super) fn derive(
+    pub(super) fn add_helper_column(
         &mut self,
         name: &str,
         number: usize,
-        mut value: Vec<Bit>,
+        mut value: Vec<EditPart>,
     ) -> ColumnPosition {
-        value.insert(0, Bit::Text(" , ".to_owned()));
-        value.push(Bit::Text(format!(" AS {name}_{number}")));
-        self.derived.push(value);
-        ColumnPosition::End(usize::MAX - self.derived.len() + 1)
+        value.insert(0, EditPart::Text(" , ".to_owned()));
+        value.push(EditPart::Text(format!(" AS {name}_{number}")));
+        self.helper_columns.push(value);
+        ColumnPosition::End(usize::MAX - self.helper_columns.len() + 1)
     }
 
     /// Resolves all provisional positions and adds the helper columns to the statement.
-    pub(super) fn finish_derived(&mut self) {
-        let count = self.derived.len();
-        let fix = |place: &mut ColumnPosition| {
-            if let ColumnPosition::End(at) = place {
-                *at = if *at > usize::MAX / 2 {
-                    count - 1 - (usize::MAX - *at)
+    pub(super) fn finish_helper_columns(&mut self) {
+        let count = self.helper_columns.len();
+        let resolve = |position: &mut ColumnPosition| {
+            if let ColumnPosition::End(index) = position {
+                *index = if *index > usize::MAX / 2 {
+                    count - 1 - (usize::MAX - *index)
                 } else {
-                    *at + count
+                    *index + count
                 };
             }
         };
@@ -60,82 +60,94 @@ impl<'r> Builder<'r, '_, '_> {
                 Grouping::None | Grouping::All => [].iter_mut(),
             });
         for key in keys {
-            fix(&mut key.place);
+            resolve(&mut key.position);
             key.weight
                 .iter_mut()
-                .for_each(|weight| fix(&mut weight.place));
+                .for_each(|weight| resolve(&mut weight.position));
         }
-        for (place, function) in &mut self.merge.functions {
-            fix(place);
+        for (position, function) in &mut self.merge.functions {
+            resolve(position);
             match function {
                 Function::Min(weight) | Function::Max(weight) | Function::CountDistinct(weight) => {
-                    weight.iter_mut().for_each(|weight| fix(&mut weight.place));
+                    weight
+                        .iter_mut()
+                        .for_each(|weight| resolve(&mut weight.position));
                 }
                 Function::Average(sum, count) => {
-                    fix(sum);
-                    fix(count);
+                    resolve(sum);
+                    resolve(count);
                 }
                 _ => {}
             }
         }
-        for (place, formula) in &mut self.merge.formulas {
-            fix(place);
-            formula.places(&fix);
+        for (position, formula) in &mut self.merge.formulas {
+            resolve(position);
+            formula.visit_positions(&resolve);
         }
         if let Some(filter) = &mut self.merge.filter {
-            filter.places(&fix);
+            filter.visit_positions(&resolve);
         }
         self.merge.hidden = count;
         let Some(last) = self.select.items.last() else {
             return;
         };
-        let end = self.bytes(last.span).end;
-        let with: Vec<Bit> = std::mem::take(&mut self.derived)
+        let end = self.byte_range(last.span).end;
+        let replacement: Vec<EditPart> = std::mem::take(&mut self.helper_columns)
             .into_iter()
             .flatten()
             .collect();
-        if !with.is_empty() {
+        if !replacement.is_empty() {
             self.edits.push(Edit {
                 range: end..end,
-                with,
+                replacement,
             });
         }
     }
 
-    pub(super) fn class(&self, value: &Expression) -> Option<Class> {
+    pub(super) fn value_class(&self, value: &Expression) -> Option<TypeClass> {
         match &value.kind {
             ExpressionKind::Column(column) => {
-                let (member, name) = self.names.column(self.block, column)?;
-                Some(self.names.definition(member, &name)?.class.clone())
+                let (member, name) = self.names.resolve_column(self.block, column)?;
+                Some(
+                    self.names
+                        .member_column_definition(member, &name)?
+                        .class
+                        .clone(),
+                )
             }
-            ExpressionKind::Call(call) => match self.aggregate(value)? {
+            ExpressionKind::Call(call) => match self.mergeable_aggregate(value)? {
                 // MIN and MAX compare ENUM and SET values as strings.
                 (_, Function::Min(_) | Function::Max(_)) => self
-                    .class(call.arguments.first()?)
-                    .filter(|class| *class != Class::Listed),
+                    .value_class(call.arguments.first()?)
+                    .filter(|class| *class != TypeClass::Listed),
                 (_, Function::Concat(_)) => None,
-                _ => Some(Class::Double),
+                _ => Some(TypeClass::Double),
             },
-            ExpressionKind::Constant(at) => {
-                let kind = self.names.lexed.kind(*at)?;
-                matches!(kind, Kind::Integer | Kind::Decimal | Kind::Float).then_some(Class::Double)
+            ExpressionKind::Constant(index) => {
+                let kind = self.names.lexed.kind(*index)?;
+                matches!(
+                    kind,
+                    TokenKind::Integer | TokenKind::Decimal | TokenKind::Float
+                )
+                .then_some(TypeClass::Double)
             }
             ExpressionKind::And(_) | ExpressionKind::Or(_) | ExpressionKind::Compare(..) => {
-                Some(Class::Double)
+                Some(TypeClass::Double)
             }
             // Arithmetic yields a number, except for date arithmetic with INTERVAL.
             ExpressionKind::Other(items) => {
                 let lexed = self.names.lexed;
                 let is_calculated = |pair: &[Expression]| {
-                    let at = pair[0].span.to;
+                    let index = pair[0].span.to;
                     let is_sign = ["+", "-", "*", "/", "%", "DIV", "MOD"]
                         .iter()
-                        .any(|sign| lexed.is(at, sign));
+                        .any(|sign| lexed.token_is(index, sign));
                     is_sign
-                        && !lexed.is(pair[0].span.from, "INTERVAL")
-                        && !lexed.is(pair[1].span.from, "INTERVAL")
+                        && !lexed.token_is(pair[0].span.from, "INTERVAL")
+                        && !lexed.token_is(pair[1].span.from, "INTERVAL")
                 };
-                (items.len() > 1 && items.windows(2).all(is_calculated)).then_some(Class::Double)
+                (items.len() > 1 && items.windows(2).all(is_calculated))
+                    .then_some(TypeClass::Double)
             }
             _ => None,
         }
@@ -149,7 +161,7 @@ impl<'r> Builder<'r, '_, '_> {
                 .column_definition(self.block, column)
                 .is_some_and(|column| column.is_timestamp()),
             ExpressionKind::Call(call) => {
-                self.names.lexed.is_any(call.name, &["MIN", "MAX"])
+                self.names.lexed.token_is_any(call.name, &["MIN", "MAX"])
                     && call
                         .arguments
                         .first()
@@ -161,27 +173,30 @@ impl<'r> Builder<'r, '_, '_> {
 
     /// Adds a helper column with the collation sort key of a string, which only a server can
     /// compute.
-    pub(super) fn weight(&mut self, value: &Expression) -> Result<Option<Weight>, Rejection> {
-        let class = self.class(value);
+    pub(super) fn add_weight_column(
+        &mut self,
+        value: &Expression,
+    ) -> Result<Option<Weight>, Rejection> {
+        let class = self.value_class(value);
         let is_instant = self.is_timestamp(value);
         let pattern = match class {
             // Local times repeat when daylight saving time ends. The zero value has no Unix time.
             _ if is_instant => "IFNULL(UNIX_TIMESTAMP(#), # + 0)",
-            Some(Class::Text {
+            Some(TypeClass::Text {
                 is_unpadded: true, ..
             }) => "WEIGHT_STRING(#)",
             // Emulate PAD SPACE: trailing spaces are ignored, and a longer string compares against
             // a space.
-            Some(Class::Text { .. }) => "WEIGHT_STRING(CONCAT(RTRIM(#), ' '))",
+            Some(TypeClass::Text { .. }) => "WEIGHT_STRING(CONCAT(RTRIM(#), ' '))",
             // Only the server can determine an expression's collation, and whether it has PAD SPACE.
             None => {
                 "WEIGHT_STRING(IF(CONCAT(#) = CONCAT(#, ' '), CONCAT(RTRIM(#), ' '), CONCAT(#)))"
             }
             // ENUM and SET values sort by their position in the definition.
-            Some(Class::Listed) => "(# + 0)",
-            Some(Class::Other) => {
-                let text = self.text(value.span);
-                return refuse(
+            Some(TypeClass::Listed) => "(# + 0)",
+            Some(TypeClass::Other) => {
+                let text = self.span_text(value.span);
+                return reject(
                     format!(
                         "cannot order by {text} across shards, because its type has a special order"
                     ),
@@ -202,19 +217,19 @@ impl<'r> Builder<'r, '_, '_> {
         let mut bits = Vec::new();
         for text in pattern.split('#') {
             bits.extend([
-                Bit::Text(text.to_owned()),
-                Bit::Copy(self.bytes(value.span)),
+                EditPart::Text(text.to_owned()),
+                EditPart::Copy(self.byte_range(value.span)),
             ]);
         }
         bits.pop();
         Ok(Some(Weight {
-            place: self.derive("WEIGHT_DERIVED", self.derived.len(), bits),
+            position: self.add_helper_column("WEIGHT_DERIVED", self.helper_columns.len(), bits),
             is_instant,
         }))
     }
 
     /// Returns the select item to which an ORDER BY or GROUP BY expression refers.
-    pub(super) fn item(&self, value: &Expression, is_group: bool) -> Option<usize> {
+    pub(super) fn find_select_item(&self, value: &Expression, is_group: bool) -> Option<usize> {
         let column = match &value.kind {
             ExpressionKind::Column(column) => Some(column),
             _ => None,
@@ -222,56 +237,62 @@ impl<'r> Builder<'r, '_, '_> {
         let alias = column
             .filter(|column| column.table.is_none())
             .and_then(|column| {
-                let name = self.names.lexed.name(column.name);
-                let is_it = |item: &Item| {
-                    item.alias
-                        .is_some_and(|at| self.names.lexed.name(at).eq_ignore_ascii_case(&name))
+                let name = self.names.lexed.unquoted_name(column.name);
+                let has_alias = |item: &SelectItem| {
+                    item.alias.is_some_and(|index| {
+                        self.names
+                            .lexed
+                            .unquoted_name(index)
+                            .eq_ignore_ascii_case(&name)
+                    })
                 };
-                self.select.items.iter().position(is_it)
+                self.select.items.iter().position(has_alias)
             });
-        let own = column.and_then(|column| self.names.column(self.block, column));
-        let by_column = own.as_ref().and_then(|own| {
+        let resolved = column.and_then(|column| self.names.resolve_column(self.block, column));
+        let by_column = resolved.as_ref().and_then(|resolved| {
             self.select.items.iter().position(|item| {
                 let other = item
                     .column()
-                    .and_then(|column| self.names.column(self.block, column));
-                other.as_ref() == Some(own)
+                    .and_then(|column| self.names.resolve_column(self.block, column));
+                other.as_ref() == Some(resolved)
             })
         });
         // ORDER BY prefers aliases, whereas GROUP BY prefers table columns.
-        let is_column = own
-            .as_ref()
-            .is_some_and(|(member, name)| self.names.definition(*member, name).is_some());
+        let is_column = resolved.as_ref().is_some_and(|(member, name)| {
+            self.names.member_column_definition(*member, name).is_some()
+        });
         let named = if is_group && is_column {
             by_column
         } else {
             alias.or(by_column)
         };
         named.or_else(|| {
-            let text = self.text(value.span);
+            let text = self.span_text(value.span);
             self.select.items.iter().position(|item| match &item.value {
-                ItemValue::Expression(other) => self.text(other.span).eq_ignore_ascii_case(&text),
+                ItemValue::Expression(other) => {
+                    self.span_text(other.span).eq_ignore_ascii_case(&text)
+                }
                 ItemValue::All(_) => false,
             })
         })
     }
 
     /// Returns the position of a column that a `*` in the select list includes.
-    pub(super) fn in_star(&self, column: &Column) -> Option<ColumnPosition> {
-        let (member, name) = self.names.column(self.block, column)?;
+    pub(super) fn position_in_star(&self, column: &Column) -> Option<ColumnPosition> {
+        let (member, name) = self.names.resolve_column(self.block, column)?;
         let qualifier = &self.names.members[member].name;
-        let has = |item: &Item| match &item.value {
+        let includes_column = |item: &SelectItem| match &item.value {
             ItemValue::All(None) => true,
             ItemValue::All(Some(table)) => self
                 .names
                 .lexed
-                .name(table.name)
+                .unquoted_name(table.name)
                 .eq_ignore_ascii_case(qualifier),
             ItemValue::Expression(_) => false,
         };
         let is_known = self
             .names
-            .definition(member, &name)
+            .member_column_definition(member, &name)
             .is_none_or(|column| !column.is_invisible);
         // A table without an alias has a different name in each shard, so it cannot identify the
         // column.
@@ -287,19 +308,19 @@ impl<'r> Builder<'r, '_, '_> {
             .names
             .members
             .iter()
-            .filter(|it| it.block == self.block)
+            .filter(|member| member.block == self.block)
             .count()
             == 1;
-        let is_clear = is_only || table.is_some();
-        (is_known && is_clear && self.select.items.iter().any(has))
+        let is_unambiguous = is_only || table.is_some();
+        (is_known && is_unambiguous && self.select.items.iter().any(includes_column))
             .then_some(ColumnPosition::Name(table, name))
     }
 
     /// Returns the sort key for an ORDER BY or GROUP BY item, adding a helper column if it is not
     /// selected.
-    pub(super) fn key(
+    pub(super) fn resolve_sort_key(
         &mut self,
-        order: &'r Order,
+        order: &'r OrderItem,
         name: &str,
         number: &mut usize,
         may_add: bool,
@@ -307,9 +328,9 @@ impl<'r> Builder<'r, '_, '_> {
     ) -> Result<SortKey, Rejection> {
         let value = &order.value;
         let descending = order.descending;
-        if matches!(value.kind, ExpressionKind::Constant(at) if self.names.lexed.parameter(at).is_some())
+        if matches!(value.kind, ExpressionKind::Constant(index) if self.names.lexed.parameter_index(index).is_some())
         {
-            return refuse(
+            return reject(
                 "ORDER BY or GROUP BY a parameter is ambiguous, because some servers treat it \
                  as a column position",
                 "Use the column name",
@@ -320,93 +341,108 @@ impl<'r> Builder<'r, '_, '_> {
                 .ok()
                 .and_then(|position| position.checked_sub(1));
             let Some(position) = position else {
-                return refuse("invalid column position in ORDER BY or GROUP BY", "");
+                return reject("invalid column position in ORDER BY or GROUP BY", "");
             };
-            let item = self
-                .select
-                .items
-                .get(position)
-                .filter(|_| self.place(position) == Some(ColumnPosition::Start(position)));
+            let item =
+                self.select.items.get(position).filter(|_| {
+                    self.item_position(position) == Some(ColumnPosition::Start(position))
+                });
             let weight = match item.map(|item| &item.value) {
-                Some(ItemValue::Expression(value)) => self.weight(value)?,
+                Some(ItemValue::Expression(value)) => self.add_weight_column(value)?,
                 _ => None,
             };
             return Ok(SortKey {
-                place: ColumnPosition::Start(position),
+                position: ColumnPosition::Start(position),
                 weight,
                 descending,
             });
         }
-        self.check_name(value, is_group)?;
-        let item = self.item(value, is_group);
-        if let Some((item, place)) = item.and_then(|item| Some((item, self.place(item)?))) {
+        self.check_unambiguous_name(value, is_group)?;
+        let item = self.find_select_item(value, is_group);
+        if let Some((item, position)) =
+            item.and_then(|item| Some((item, self.item_position(item)?)))
+        {
             let weight = match &self.select.items[item].value {
-                ItemValue::Expression(value) => self.weight(value)?,
+                ItemValue::Expression(value) => self.add_weight_column(value)?,
                 ItemValue::All(_) => None,
             };
             return Ok(SortKey {
-                place,
+                position,
                 weight,
                 descending,
             });
         }
         if let ExpressionKind::Column(column) = &value.kind
-            && let Some(place) = self.in_star(column)
+            && let Some(position) = self.position_in_star(column)
         {
-            let weight = self.weight(value)?;
+            let weight = self.add_weight_column(value)?;
             return Ok(SortKey {
-                place,
+                position,
                 weight,
                 descending,
             });
         }
         if !may_add {
-            return refuse(
+            return reject(
                 format!(
                     "DISTINCT is ordered by {}, which is not selected",
-                    self.text(value.span)
+                    self.span_text(value.span)
                 ),
                 "Add it to the select list",
             );
         }
-        let text = self.text(value.span);
-        if let Some((_, key)) = self.added.iter().find(|(added, _)| *added == text) {
+        let text = self.span_text(value.span);
+        if let Some((_, key)) = self
+            .helper_sort_keys
+            .iter()
+            .find(|(added, _)| *added == text)
+        {
             return Ok(SortKey {
                 descending,
                 ..key.clone()
             });
         }
         self.check_aliases(value)?;
-        let place = self.derive(name, *number, vec![Bit::Copy(self.bytes(value.span))]);
+        let position = self.add_helper_column(
+            name,
+            *number,
+            vec![EditPart::Copy(self.byte_range(value.span))],
+        );
         *number += 1;
         if self.merge.grouping != Grouping::None {
-            self.merge_column(value, place.clone())?;
+            self.plan_column_merge(value, position.clone())?;
         }
         let key = SortKey {
-            place,
-            weight: self.weight(value)?,
+            position,
+            weight: self.add_weight_column(value)?,
             descending,
         };
-        self.added.push((text, key.clone()));
+        self.helper_sort_keys.push((text, key.clone()));
         Ok(key)
     }
 
     /// Rejects a name that matches several columns, because servers resolve it differently.
-    fn check_name(&self, value: &Expression, is_group: bool) -> Result<(), Rejection> {
+    fn check_unambiguous_name(&self, value: &Expression, is_group: bool) -> Result<(), Rejection> {
         let ExpressionKind::Column(column) = &value.kind else {
             return Ok(());
         };
-        let name = self.names.lexed.name(column.name);
-        let is_called = |item: &&Item| {
-            let own = item
+        let name = self.names.lexed.unquoted_name(column.name);
+        let has_name = |item: &&SelectItem| {
+            let resolved = item
                 .alias
                 .or_else(|| item.column().map(|column| column.name));
-            own.is_some_and(|at| self.names.lexed.name(at).eq_ignore_ascii_case(&name))
+            resolved.is_some_and(|index| {
+                self.names
+                    .lexed
+                    .unquoted_name(index)
+                    .eq_ignore_ascii_case(&name)
+            })
         };
-        let called = self.select.items.iter().filter(is_called);
-        let is_unclear = called.count() > 1 || is_group && self.is_two_things(column);
-        if column.table.is_none() && is_unclear {
-            refuse(
+        let matching_items = self.select.items.iter().filter(has_name);
+        let is_ambiguous =
+            matching_items.count() > 1 || is_group && self.is_column_and_alias(column);
+        if column.table.is_none() && is_ambiguous {
+            reject(
                 format!(
                     "several columns are called {name}, so the sort order across shards is ambiguous"
                 ),
@@ -418,35 +454,42 @@ impl<'r> Builder<'r, '_, '_> {
     }
 
     /// Returns whether a name is both a table column and the alias of a different expression.
-    pub(super) fn is_two_things(&self, column: &Column) -> bool {
-        let name = self.names.lexed.name(column.name);
-        let own = self.names.column(self.block, column);
-        let is_column = own
-            .as_ref()
-            .is_some_and(|(member, name)| self.names.definition(*member, name).is_some());
-        let is_other = |item: &Item| {
-            let alias = item.alias.map(|at| self.names.lexed.name(at));
-            let meant = item
+    pub(super) fn is_column_and_alias(&self, column: &Column) -> bool {
+        let name = self.names.lexed.unquoted_name(column.name);
+        let resolved = self.names.resolve_column(self.block, column);
+        let is_column = resolved.as_ref().is_some_and(|(member, name)| {
+            self.names.member_column_definition(*member, name).is_some()
+        });
+        let shadows_column = |item: &SelectItem| {
+            let alias = item
+                .alias
+                .map(|index| self.names.lexed.unquoted_name(index));
+            let aliased = item
                 .column()
-                .and_then(|column| self.names.column(self.block, column));
-            alias.is_some_and(|alias| alias.eq_ignore_ascii_case(&name)) && meant != own
+                .and_then(|column| self.names.resolve_column(self.block, column));
+            alias.is_some_and(|alias| alias.eq_ignore_ascii_case(&name)) && aliased != resolved
         };
-        column.table.is_none() && is_column && self.select.items.iter().any(is_other)
+        column.table.is_none() && is_column && self.select.items.iter().any(shadows_column)
     }
 
     /// Rejects an expression that uses a select alias, because a helper column cannot refer to one.
     pub(super) fn check_aliases(&self, value: &Expression) -> Result<(), Rejection> {
         if let ExpressionKind::Column(column) = &value.kind {
-            let name = self.names.lexed.name(column.name);
-            let is_alias = |item: &Item| {
-                item.alias
-                    .is_some_and(|at| self.names.lexed.name(at).eq_ignore_ascii_case(&name))
+            let name = self.names.lexed.unquoted_name(column.name);
+            let is_alias = |item: &SelectItem| {
+                item.alias.is_some_and(|index| {
+                    self.names
+                        .lexed
+                        .unquoted_name(index)
+                        .eq_ignore_ascii_case(&name)
+                })
             };
-            let own = self.names.column(self.block, column);
-            let is_column =
-                own.is_some_and(|(member, name)| self.names.definition(member, &name).is_some());
+            let resolved = self.names.resolve_column(self.block, column);
+            let is_column = resolved.is_some_and(|(member, name)| {
+                self.names.member_column_definition(member, &name).is_some()
+            });
             if column.table.is_none() && !is_column && self.select.items.iter().any(is_alias) {
-                return refuse(
+                return reject(
                     format!("the sort order uses the alias {name} inside an expression"),
                     "Add that expression to the select list and order by it",
                 );

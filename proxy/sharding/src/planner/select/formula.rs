@@ -1,22 +1,22 @@
 //! Translation of expressions over aggregates into formulas that the merger evaluates.
 
-use super::{Builder, refuse};
+use super::{MergeBuilder, reject};
 use crate::Rejection;
 use crate::constant::Literal;
 use crate::key::Key;
 use crate::merge::{ColumnPosition, Formula, Function, Operation};
-use crate::rewrite::Bit;
-use crate::schema::Class;
+use crate::rewrite::EditPart;
+use crate::schema::TypeClass;
 use crate::syntax::{
-    Call, Column, Comparison, Expression, ExpressionKind, ItemValue, Order, has_aggregate,
+    Call, Column, Comparison, Expression, ExpressionKind, ItemValue, OrderItem, has_aggregate,
 };
 
 /// An operand of a formula that the shards must supply.
-pub(super) struct Leaf<'r> {
+pub(super) struct FormulaOperand<'r> {
     /// The operand's expression in the statement, used to reuse a column that is already selected.
-    whole: Option<&'r Expression>,
+    expression: Option<&'r Expression>,
     /// SQL text to select for the operand.
-    text: Vec<Bit>,
+    text: Vec<EditPart>,
     /// Aggregate function that merges the operand, or `None` if it is constant within a group.
     function: Option<Function>,
     /// The argument of a DISTINCT aggregate.
@@ -24,11 +24,11 @@ pub(super) struct Leaf<'r> {
 }
 
 /// A formula whose operands have not been assigned to columns yet.
-pub(super) type Draft<'r> = Formula<Leaf<'r>>;
+pub(super) type DraftFormula<'r> = Formula<FormulaOperand<'r>>;
 
 /// The scope in which names are resolved.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Names {
+pub(super) enum NameScope {
     /// Names refer to table columns.
     Columns,
     /// Names refer to select items first, as in HAVING.
@@ -38,14 +38,22 @@ pub(super) enum Names {
 /// Maximum number of decimals for ROUND, equal to MySQL's limit.
 const ROUND_DIGITS_MAX: i128 = 30;
 
-fn both<'r>(operation: Operation, one: Draft<'r>, other: Draft<'r>) -> Draft<'r> {
-    Formula::Call(operation, vec![one, other])
+fn binary_formula<'r>(
+    operation: Operation,
+    left: DraftFormula<'r>,
+    right: DraftFormula<'r>,
+) -> DraftFormula<'r> {
+    Formula::Call(operation, vec![left, right])
 }
 
-impl<'r> Builder<'r, '_, '_> {
+impl<'r> MergeBuilder<'r, '_, '_> {
     /// Translates an expression, or returns `None` if only a server can evaluate it, as with
     /// strings.
-    pub(super) fn formula(&self, value: &'r Expression, names: Names) -> Option<Draft<'r>> {
+    pub(super) fn translate_expression(
+        &self,
+        value: &'r Expression,
+        names: NameScope,
+    ) -> Option<DraftFormula<'r>> {
         if let Some(literal) = self.request.constants().value(value) {
             return Some(Formula::Constant(match literal {
                 Literal::Null => None,
@@ -55,28 +63,36 @@ impl<'r> Builder<'r, '_, '_> {
                 Literal::Text(_) => return None,
             }));
         }
-        if let Some((call, function)) = self.aggregate(value) {
-            return self.aggregated(value, call, function);
+        if let Some((call, function)) = self.mergeable_aggregate(value) {
+            return self.translate_aggregate(value, call, function);
         }
-        let all = |items: &'r [Expression]| -> Option<Vec<Draft<'r>>> {
-            items.iter().map(|item| self.formula(item, names)).collect()
+        let translate_all = |items: &'r [Expression]| -> Option<Vec<DraftFormula<'r>>> {
+            items
+                .iter()
+                .map(|item| self.translate_expression(item, names))
+                .collect()
         };
-        let found = match &value.kind {
-            ExpressionKind::Column(column) if names == Names::Answer => {
-                return self.named(value, column);
+        let translated = match &value.kind {
+            ExpressionKind::Column(column) if names == NameScope::Answer => {
+                return self.translate_having_name(value, column);
             }
-            ExpressionKind::And(items) => Some(Formula::Call(Operation::And, all(items)?)),
-            ExpressionKind::Or(items) => Some(Formula::Call(Operation::Or, all(items)?)),
+            ExpressionKind::And(items) => {
+                Some(Formula::Call(Operation::And, translate_all(items)?))
+            }
+            ExpressionKind::Or(items) => Some(Formula::Call(Operation::Or, translate_all(items)?)),
             ExpressionKind::Compare(comparison, sides) => {
                 let operation = Operation::Compare(*comparison);
-                Some(Formula::Call(operation, all(&**sides)?))
+                Some(Formula::Call(operation, translate_all(&**sides)?))
             }
             ExpressionKind::In(items) => {
                 let (first, rest) = items.split_first()?;
                 let equal = |item| {
                     let operation = Operation::Compare(Comparison::Equal);
-                    let sides = (self.formula(first, names)?, self.formula(item, names)?);
-                    Some(both(operation, sides.0, sides.1))
+                    let sides = (
+                        self.translate_expression(first, names)?,
+                        self.translate_expression(item, names)?,
+                    );
+                    Some(binary_formula(operation, sides.0, sides.1))
                 };
                 let items: Option<Vec<_>> = rest.iter().map(equal).collect();
                 Some(Formula::Call(Operation::Or, items?))
@@ -84,44 +100,51 @@ impl<'r> Builder<'r, '_, '_> {
             ExpressionKind::Between(sides) => {
                 let [value, low, high] = &**sides;
                 let end = |comparison, end| {
-                    let sides = (self.formula(value, names)?, self.formula(end, names)?);
-                    Some(both(Operation::Compare(comparison), sides.0, sides.1))
+                    let sides = (
+                        self.translate_expression(value, names)?,
+                        self.translate_expression(end, names)?,
+                    );
+                    Some(binary_formula(
+                        Operation::Compare(comparison),
+                        sides.0,
+                        sides.1,
+                    ))
                 };
                 let low = end(Comparison::GreaterOrEqual, low)?;
-                Some(both(
+                Some(binary_formula(
                     Operation::And,
                     low,
                     end(Comparison::LessOrEqual, high)?,
                 ))
             }
             ExpressionKind::Call(call) if call.is_plain && !call.window && !call.distinct => {
-                self.function(call, names)
+                self.translate_function(call, names)
             }
             ExpressionKind::Other(items) => match &items[..] {
-                [item] => self.prefixed(value, item, names),
+                [item] => self.translate_unary(value, item, names),
                 _ => self
-                    .arithmetic(items, names)
-                    .or_else(|| self.case(items, names)),
+                    .translate_arithmetic(items, names)
+                    .or_else(|| self.translate_case(items, names)),
             },
             _ => None,
         };
-        found.or_else(|| self.of_group(value, names))
+        translated.or_else(|| self.translate_group_constant(value, names))
     }
 
-    fn aggregated(
+    fn translate_aggregate(
         &self,
         value: &'r Expression,
         call: &'r Call,
         function: Function,
-    ) -> Option<Draft<'r>> {
+    ) -> Option<DraftFormula<'r>> {
         if !self.is_number(value) {
             return None;
         }
         let argument = call.arguments.first();
-        let copy = |value: &Expression| Bit::Copy(self.bytes(value.span));
-        let once = |function, whole| {
-            Some(Formula::Value(Leaf {
-                whole,
+        let copy = |value: &Expression| EditPart::Copy(self.byte_range(value.span));
+        let distinct_operand = |function, expression| {
+            Some(Formula::Value(FormulaOperand {
+                expression,
                 text: vec![copy(argument?)],
                 function: Some(function),
                 distinct: argument,
@@ -129,12 +152,12 @@ impl<'r> Builder<'r, '_, '_> {
         };
         let part = |name: &str, function| {
             let text = vec![
-                Bit::Text(format!("{name}(")),
+                EditPart::Text(format!("{name}(")),
                 copy(argument?),
-                Bit::Text(")".to_owned()),
+                EditPart::Text(")".to_owned()),
             ];
-            Some(Formula::Value(Leaf {
-                whole: None,
+            Some(Formula::Value(FormulaOperand {
+                expression: None,
                 text,
                 function: Some(function),
                 distinct: None,
@@ -143,19 +166,21 @@ impl<'r> Builder<'r, '_, '_> {
         match function {
             // Divide SUM by COUNT, because the intermediate quotient has more digits than AVG
             // displays.
-            Function::Average(..) => Some(both(
+            Function::Average(..) => Some(binary_formula(
                 Operation::Divide,
                 part("SUM", Function::Sum)?,
                 part("COUNT", Function::Count)?,
             )),
-            Function::AverageDistinct => Some(both(
+            Function::AverageDistinct => Some(binary_formula(
                 Operation::Divide,
-                once(Function::SumDistinct, None)?,
-                once(Function::CountDistinct(None), None)?,
+                distinct_operand(Function::SumDistinct, None)?,
+                distinct_operand(Function::CountDistinct(None), None)?,
             )),
-            Function::CountDistinct(_) | Function::SumDistinct => once(function, Some(value)),
-            _ => Some(Formula::Value(Leaf {
-                whole: Some(value),
+            Function::CountDistinct(_) | Function::SumDistinct => {
+                distinct_operand(function, Some(value))
+            }
+            _ => Some(Formula::Value(FormulaOperand {
+                expression: Some(value),
                 text: vec![copy(value)],
                 function: Some(function),
                 distinct: None,
@@ -163,28 +188,34 @@ impl<'r> Builder<'r, '_, '_> {
         }
     }
 
-    fn function(&self, call: &'r Call, names: Names) -> Option<Draft<'r>> {
-        let is = |name: &str| self.names.lexed.is(call.name, name);
-        let items = || -> Option<Vec<Draft<'r>>> {
+    fn translate_function(&self, call: &'r Call, names: NameScope) -> Option<DraftFormula<'r>> {
+        let has_name = |name: &str| self.names.lexed.token_is(call.name, name);
+        let items = || -> Option<Vec<DraftFormula<'r>>> {
             let items = call.arguments.iter();
-            items.map(|item| self.formula(item, names)).collect()
+            items
+                .map(|item| self.translate_expression(item, names))
+                .collect()
         };
         match &call.arguments[..] {
-            [_, ..] if is("IFNULL") || is("COALESCE") => {
+            [_, ..] if has_name("IFNULL") || has_name("COALESCE") => {
                 Some(Formula::Call(Operation::First, items()?))
             }
-            [_, _, _] if is("IF") => Some(Formula::Call(Operation::Choose, items()?)),
-            [value, other] if is("NULLIF") => {
-                let sides = (self.formula(value, names)?, self.formula(other, names)?);
-                let is_equal = both(Operation::Compare(Comparison::Equal), sides.0, sides.1);
+            [_, _, _] if has_name("IF") => Some(Formula::Call(Operation::Choose, items()?)),
+            [value, other] if has_name("NULLIF") => {
+                let sides = (
+                    self.translate_expression(value, names)?,
+                    self.translate_expression(other, names)?,
+                );
+                let is_equal =
+                    binary_formula(Operation::Compare(Comparison::Equal), sides.0, sides.1);
                 let items = vec![
                     is_equal,
                     Formula::Constant(None),
-                    self.formula(value, names)?,
+                    self.translate_expression(value, names)?,
                 ];
                 Some(Formula::Call(Operation::Choose, items))
             }
-            [value, rest @ ..] if is("ROUND") => {
+            [value, rest @ ..] if has_name("ROUND") => {
                 let digits = match rest {
                     [] => 0,
                     [digits] => match self.request.constants().value(digits)? {
@@ -193,7 +224,7 @@ impl<'r> Builder<'r, '_, '_> {
                     },
                     _ => return None,
                 };
-                let items = vec![self.formula(value, names)?];
+                let items = vec![self.translate_expression(value, names)?];
                 Some(Formula::Call(Operation::Round(digits as usize), items))
             }
             _ => None,
@@ -201,12 +232,12 @@ impl<'r> Builder<'r, '_, '_> {
     }
 
     /// Translates `NOT x`, `-x`, `x IS NULL` and `x NOT IN (..)`.
-    fn prefixed(
+    fn translate_unary(
         &self,
         value: &'r Expression,
         item: &'r Expression,
-        names: Names,
-    ) -> Option<Draft<'r>> {
+        names: NameScope,
+    ) -> Option<DraftFormula<'r>> {
         let lexed = self.names.lexed;
         let not = |inner| Formula::Call(Operation::Not, vec![inner]);
         let first = match &item.kind {
@@ -215,41 +246,58 @@ impl<'r> Builder<'r, '_, '_> {
             _ => None,
         };
         let end = item.span.to;
-        if lexed.is(end, "IS") && value.span.to > end + 1 {
-            let is_not = lexed.is(end + 1, "NOT");
-            if !lexed.is(end + 1 + usize::from(is_not), "NULL") {
+        if lexed.token_is(end, "IS") && value.span.to > end + 1 {
+            let is_not = lexed.token_is(end + 1, "NOT");
+            if !lexed.token_is(end + 1 + usize::from(is_not), "NULL") {
                 return None;
             }
-            let inner = Formula::Call(Operation::IsNull, vec![self.formula(item, names)?]);
+            let inner = Formula::Call(
+                Operation::IsNull,
+                vec![self.translate_expression(item, names)?],
+            );
             return Some(if is_not { not(inner) } else { inner });
         }
-        if first.is_some_and(|first| lexed.is(first.span.to, "NOT")) {
-            return Some(not(self.formula(item, names)?));
+        if first.is_some_and(|first| lexed.token_is(first.span.to, "NOT")) {
+            return Some(not(self.translate_expression(item, names)?));
         }
-        let before = item.span.from.checked_sub(1)?;
-        let is = |sign: &str| before >= value.span.from && lexed.is(before, sign);
-        if is("NOT") || is("!") {
-            return Some(not(self.formula(item, names)?));
+        let previous_token = item.span.from.checked_sub(1)?;
+        let has_prefix =
+            |sign: &str| previous_token >= value.span.from && lexed.token_is(previous_token, sign);
+        if has_prefix("NOT") || has_prefix("!") {
+            return Some(not(self.translate_expression(item, names)?));
         }
         let zero = Formula::Constant(Some("0".to_owned()));
-        is("-").then(|| Some(both(Operation::Subtract, zero, self.formula(item, names)?)))?
+        has_prefix("-").then(|| {
+            Some(binary_formula(
+                Operation::Subtract,
+                zero,
+                self.translate_expression(item, names)?,
+            ))
+        })?
     }
 
     /// Translates `CASE WHEN a THEN b ELSE c END`.
-    fn case(&self, items: &'r [Expression], names: Names) -> Option<Draft<'r>> {
-        let is_behind = |(at, item): (usize, &Expression)| {
-            let word = match at % 2 {
-                _ if at == items.len() - 1 && at % 2 == 0 => "ELSE",
+    fn translate_case(
+        &self,
+        items: &'r [Expression],
+        names: NameScope,
+    ) -> Option<DraftFormula<'r>> {
+        let follows_keyword = |(index, item): (usize, &Expression)| {
+            let word = match index % 2 {
+                _ if index == items.len() - 1 && index % 2 == 0 => "ELSE",
                 0 => "WHEN",
                 _ => "THEN",
             };
-            let before = item.span.from.checked_sub(1);
-            before.is_some_and(|before| self.names.lexed.is(before, word))
+            let previous_token = item.span.from.checked_sub(1);
+            previous_token
+                .is_some_and(|previous_token| self.names.lexed.token_is(previous_token, word))
         };
-        if !items.iter().enumerate().all(is_behind) {
+        if !items.iter().enumerate().all(follows_keyword) {
             return None;
         }
-        let items = items.iter().map(|item| self.formula(item, names));
+        let items = items
+            .iter()
+            .map(|item| self.translate_expression(item, names));
         Some(Formula::Call(
             Operation::Choose,
             items.collect::<Option<_>>()?,
@@ -258,7 +306,11 @@ impl<'r> Builder<'r, '_, '_> {
 
     /// Translates arithmetic such as `a + b * c`, reading the operators from the tokens between the
     /// items.
-    fn arithmetic(&self, items: &'r [Expression], names: Names) -> Option<Draft<'r>> {
+    fn translate_arithmetic(
+        &self,
+        items: &'r [Expression],
+        names: NameScope,
+    ) -> Option<DraftFormula<'r>> {
         const SIGNS: [(&str, Operation); 4] = [
             ("+", Operation::Add),
             ("-", Operation::Subtract),
@@ -267,70 +319,80 @@ impl<'r> Builder<'r, '_, '_> {
         ];
         let (first, rest) = items.split_first()?;
         // Apply precedence by tracking the sum so far and the product that is added to it next.
-        let mut sum: Option<(Draft<'r>, Operation)> = None;
-        let mut product = self.formula(first, names)?;
+        let mut sum: Option<(DraftFormula<'r>, Operation)> = None;
+        let mut product = self.translate_expression(first, names)?;
         let mut last = first;
         for item in rest {
-            let next = self.formula(item, names)?;
-            let is_sign = |(sign, _): &&(&str, _)| self.names.lexed.is(last.span.to, sign);
+            let next = self.translate_expression(item, names)?;
+            let is_sign = |(sign, _): &&(&str, _)| self.names.lexed.token_is(last.span.to, sign);
             let (_, sign) = SIGNS.iter().find(is_sign)?;
             if last.span.to + 1 != item.span.from {
                 return None;
             }
             last = item;
             if matches!(sign, Operation::Multiply | Operation::Divide) {
-                product = both(*sign, product, next);
+                product = binary_formula(*sign, product, next);
                 continue;
             }
-            let whole = match sum.take() {
-                Some((sum, before)) => both(before, sum, product),
+            let total = match sum.take() {
+                Some((sum, previous_sign)) => binary_formula(previous_sign, sum, product),
                 None => product,
             };
-            (sum, product) = (Some((whole, *sign)), next);
+            (sum, product) = (Some((total, *sign)), next);
         }
         Some(match sum {
-            Some((sum, sign)) => both(sign, sum, product),
+            Some((sum, sign)) => binary_formula(sign, sum, product),
             None => product,
         })
     }
 
     /// Translates a name in HAVING.
-    fn named(&self, value: &'r Expression, column: &Column) -> Option<Draft<'r>> {
-        if self.is_two_things(column) {
+    fn translate_having_name(
+        &self,
+        value: &'r Expression,
+        column: &Column,
+    ) -> Option<DraftFormula<'r>> {
+        if self.is_column_and_alias(column) {
             return None;
         }
-        let item = self.item(value, false);
+        let item = self.find_select_item(value, false);
         let select = self.select;
         match item.map(|item| &select.items[item].value) {
-            Some(ItemValue::Expression(meant)) => match &meant.kind {
-                ExpressionKind::Column(_) => self.of_group(meant, Names::Columns),
-                _ => self.formula(meant, Names::Columns),
+            Some(ItemValue::Expression(target)) => match &target.kind {
+                ExpressionKind::Column(_) => {
+                    self.translate_group_constant(target, NameScope::Columns)
+                }
+                _ => self.translate_expression(target, NameScope::Columns),
             },
-            _ => self.of_group(value, Names::Columns),
+            _ => self.translate_group_constant(value, NameScope::Columns),
         }
     }
 
     /// Translates a numeric expression that is constant within a group.
-    fn of_group(&self, value: &'r Expression, names: Names) -> Option<Draft<'r>> {
-        let is_known = names == Names::Columns || !self.has_names_of_items(value);
-        let is_one = is_known
+    fn translate_group_constant(
+        &self,
+        value: &'r Expression,
+        names: NameScope,
+    ) -> Option<DraftFormula<'r>> {
+        let is_known = names == NameScope::Columns || !self.uses_select_aliases(value);
+        let is_constant_in_group = is_known
             && !self.select.group.is_empty()
             && !has_aggregate(self.names.lexed, value)
             && self.is_number(value)
             && self.is_grouped(value);
-        is_one.then(|| {
-            Formula::Value(Leaf {
-                whole: Some(value),
-                text: vec![Bit::Copy(self.bytes(value.span))],
+        is_constant_in_group.then(|| {
+            Formula::Value(FormulaOperand {
+                expression: Some(value),
+                text: vec![EditPart::Copy(self.byte_range(value.span))],
                 function: None,
                 distinct: None,
             })
         })
     }
 
-    fn has_names_of_items(&self, value: &Expression) -> bool {
+    fn uses_select_aliases(&self, value: &Expression) -> bool {
         let is_item = match &value.kind {
-            ExpressionKind::Column(column) => self.is_two_things(column),
+            ExpressionKind::Column(column) => self.is_column_and_alias(column),
             _ => false,
         };
         is_item || self.check_aliases(value).is_err()
@@ -338,110 +400,128 @@ impl<'r> Builder<'r, '_, '_> {
 
     fn is_number(&self, value: &Expression) -> bool {
         matches!(
-            self.class(value),
-            Some(Class::Integer { .. } | Class::Decimal(_) | Class::Double)
+            self.value_class(value),
+            Some(TypeClass::Integer { .. } | TypeClass::Decimal(_) | TypeClass::Double)
         )
     }
 
     /// Returns whether an expression depends only on the GROUP BY expressions.
     fn is_grouped(&self, value: &Expression) -> bool {
         let column = |value: &Expression| match &value.kind {
-            ExpressionKind::Column(column) => self.names.column(self.block, column),
+            ExpressionKind::Column(column) => self.names.resolve_column(self.block, column),
             _ => None,
         };
-        let is_it = |other: &Expression| {
-            let own = column(value);
-            own.is_some() && own == column(other) || self.text(other.span) == self.text(value.span)
+        let is_same_expression = |other: &Expression| {
+            let resolved = column(value);
+            resolved.is_some() && resolved == column(other)
+                || self.span_text(other.span) == self.span_text(value.span)
         };
-        let is_group = |group: &Order| {
+        let is_group = |group: &OrderItem| {
             let position = self.request.constants().value(&group.value);
             let position = match position {
                 Some(Literal::Integer(position)) => usize::try_from(position - 1).ok(),
-                _ => self.item(&group.value, true),
+                _ => self.find_select_item(&group.value, true),
             };
-            let item = position.and_then(|at| self.select.items.get(at));
-            let meant = match item.map(|item| &item.value) {
-                Some(ItemValue::Expression(meant)) => meant,
+            let item = position.and_then(|index| self.select.items.get(index));
+            let target = match item.map(|item| &item.value) {
+                Some(ItemValue::Expression(target)) => target,
                 _ => &group.value,
             };
-            is_it(meant)
+            is_same_expression(target)
         };
-        let is_part = match &value.kind {
+        let are_children_grouped = match &value.kind {
             ExpressionKind::Column(_) | ExpressionKind::Query(_) | ExpressionKind::Exists(_) => {
                 false
             }
             _ => value.children().all(|child| self.is_grouped(child)),
         };
-        is_part || self.select.group.iter().any(is_group)
+        are_children_grouped || self.select.group.iter().any(is_group)
     }
 
     /// Assigns columns to a formula's operands, adding helper columns where needed.
-    pub(super) fn with_columns(&mut self, draft: Draft<'r>) -> Result<Formula, Rejection> {
-        draft.map(&mut |leaf| self.leaf(leaf))
+    pub(super) fn assign_columns(&mut self, draft: DraftFormula<'r>) -> Result<Formula, Rejection> {
+        draft.map(&mut |leaf| self.operand_column(leaf))
     }
 
-    fn leaf(&mut self, leaf: Leaf<'r>) -> Result<ColumnPosition, Rejection> {
-        if let Some(place) = leaf.whole.and_then(|whole| self.selected(whole)) {
-            return Ok(place);
+    fn operand_column(&mut self, leaf: FormulaOperand<'r>) -> Result<ColumnPosition, Rejection> {
+        if let Some(position) = leaf
+            .expression
+            .and_then(|expression| self.selected_column(expression))
+        {
+            return Ok(position);
         }
-        let is_it = |(text, function, _): &&(Vec<Bit>, Option<Function>, ColumnPosition)| {
-            *text == leaf.text && *function == leaf.function
-        };
-        if let Some((_, _, place)) = self.needed.iter().find(is_it) {
-            return Ok(place.clone());
+        let is_same_operand =
+            |(text, function, _): &&(Vec<EditPart>, Option<Function>, ColumnPosition)| {
+                *text == leaf.text && *function == leaf.function
+            };
+        if let Some((_, _, position)) = self.formula_columns.iter().find(is_same_operand) {
+            return Ok(position.clone());
         }
-        let number = self.derived.len();
-        let place = self.derive("EXPRESSION_DERIVED", number, leaf.text.clone());
-        self.needed
-            .push((leaf.text, leaf.function.clone(), place.clone()));
+        let number = self.helper_columns.len();
+        let position = self.add_helper_column("EXPRESSION_DERIVED", number, leaf.text.clone());
+        self.formula_columns
+            .push((leaf.text, leaf.function.clone(), position.clone()));
         let function = match (leaf.function, leaf.distinct) {
-            (Some(function), Some(argument)) => Some(self.once(function, argument)?),
+            (Some(function), Some(argument)) => {
+                Some(self.register_distinct_argument(function, argument)?)
+            }
             (function, _) => function,
         };
         if let Some(function) = function {
-            self.merge.functions.push((place.clone(), function));
+            self.merge.functions.push((position.clone(), function));
         }
-        Ok(place)
+        Ok(position)
     }
 
     /// Returns the selected column whose merged value equals this expression.
-    fn selected(&self, whole: &Expression) -> Option<ColumnPosition> {
-        let text = self.text(whole.span);
-        let is_it = |value: &ItemValue| match value {
-            ItemValue::Expression(value) if self.text(value.span) == text => {
+    fn selected_column(&self, expression: &Expression) -> Option<ColumnPosition> {
+        let text = self.span_text(expression.span);
+        let is_same_expression = |value: &ItemValue| match value {
+            ItemValue::Expression(value) if self.span_text(value.span) == text => {
                 let is_merged = |(_, function): (&Call, Function)| {
                     !matches!(function, Function::Average(..) | Function::AverageDistinct)
                 };
                 !has_aggregate(self.names.lexed, value)
-                    || self.aggregate(value).is_some_and(is_merged)
+                    || self.mergeable_aggregate(value).is_some_and(is_merged)
             }
             _ => false,
         };
-        let item = self.select.items.iter().position(|item| is_it(&item.value));
-        item.and_then(|item| self.place(item))
+        let item = self
+            .select
+            .items
+            .iter()
+            .position(|item| is_same_expression(&item.value));
+        item.and_then(|item| self.item_position(item))
     }
 
     /// Registers the argument of a DISTINCT aggregate, whose values the shards return individually.
-    pub(super) fn once(
+    pub(super) fn register_distinct_argument(
         &mut self,
         function: Function,
         argument: &Expression,
     ) -> Result<Function, Rejection> {
-        if matches!(&argument.kind, ExpressionKind::Column(column) if self.is_two_things(column)) {
-            return refuse(
+        if matches!(&argument.kind, ExpressionKind::Column(column) if self.is_column_and_alias(column))
+        {
+            return reject(
                 format!(
                     "{} is both a column and the alias of another expression",
-                    self.text(argument.span)
+                    self.span_text(argument.span)
                 ),
                 "Rename the alias",
             );
         }
-        let text = self.text(argument.span);
-        if !self.values.iter().any(|other| self.text(*other) == text) {
-            self.values.push(argument.span);
+        let text = self.span_text(argument.span);
+        if !self
+            .distinct_arguments
+            .iter()
+            .any(|other| self.span_text(*other) == text)
+        {
+            self.distinct_arguments.push(argument.span);
         }
         Ok(match function {
-            Function::CountDistinct(_) => Function::CountDistinct(self.weight(argument)?),
+            Function::CountDistinct(_) => {
+                Function::CountDistinct(self.add_weight_column(argument)?)
+            }
             other => other,
         })
     }

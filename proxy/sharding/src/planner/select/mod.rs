@@ -1,54 +1,55 @@
 //! Rewriting of a SELECT across shards, and planning of its merge. Source for the rewritten form:
 //! apache/shardingsphere:test/it/rewriter (names and positions of the helper columns)
 
-mod closed;
 mod columns;
 mod formula;
 mod groups;
 mod having;
+mod independence;
 
 use std::ops::Range;
 
-use closed::{covers, inherits_order, windows_are_local};
-use formula::Names as Meaning;
+use formula::NameScope as Meaning;
+use independence::{covers_shard_keys, inherits_order, windows_are_local};
 
-use super::Request;
-use super::place::Placement;
+use super::PlanRequest;
+use super::shard_selection::Placement;
 use crate::Rejection;
 use crate::merge::{ColumnPosition, Function, Grouping, RowMerge, SortKey};
-use crate::names::{Member, MemberKind, Names, Role};
-use crate::rewrite::{Bit, Edit};
-use crate::schema::{Class, Column};
+use crate::names::{BlockRole, FromMember, MemberKind, NameResolver};
+use crate::rewrite::{Edit, EditPart};
+use crate::schema::{Column, TypeClass};
 use crate::syntax::{
-    Expression, Item, ItemValue, Limit, Query, Select, Span, has_aggregate, has_distinct_aggregate,
+    Expression, ItemValue, LimitClause, Query, Select, SelectItem, Span, has_aggregate,
+    has_distinct_aggregate,
 };
-use crate::{Value, lexer::Kind};
+use crate::{Value, lexer::TokenKind};
 
 /// LIMIT that ShardingSphere uses to fetch all rows: Integer.MAX_VALUE.
 const ROWS_MAX: i128 = 2_147_483_647;
 
 /// The edits to a statement for its shards, and the merge for their rows.
-pub(super) struct Merging {
+pub(super) struct MergePlan {
     pub edits: Vec<Edit>,
     pub merge: RowMerge,
     /// Whether parts in the same data source may be combined with UNION ALL.
     pub may_unite: bool,
 }
 
-struct Builder<'r, 's, 'l> {
-    request: &'r Request<'s>,
-    names: &'r Names<'s, 'l>,
+struct MergeBuilder<'r, 's, 'l> {
+    request: &'r PlanRequest<'s>,
+    names: &'r NameResolver<'s, 'l>,
     query: &'r Query,
     select: &'r Select,
     block: usize,
     /// SQL fragments of the helper columns appended to the select list.
-    derived: Vec<Vec<Bit>>,
+    helper_columns: Vec<Vec<EditPart>>,
     /// Sort keys that have helper columns, by their expression text.
-    added: Vec<(String, SortKey)>,
+    helper_sort_keys: Vec<(String, SortKey)>,
     /// Helper columns for formulas, with their SQL and merge function.
-    needed: Vec<(Vec<Bit>, Option<Function>, ColumnPosition)>,
+    formula_columns: Vec<(Vec<EditPart>, Option<Function>, ColumnPosition)>,
     /// Arguments of the DISTINCT aggregates.
-    values: Vec<Span>,
+    distinct_arguments: Vec<Span>,
     /// Whether the shards return one row per group and distinct value.
     splits_groups: bool,
     /// Whether GROUP BY is removed, so that the shards return distinct rows instead of groups.
@@ -57,30 +58,32 @@ struct Builder<'r, 's, 'l> {
     edits: Vec<Edit>,
 }
 
-fn refuse<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Rejection> {
+fn reject<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Rejection> {
     Err(Rejection::unsupported(reason, remedy))
 }
 
 /// Plans the merge of a SELECT whose rows come from several shards.
-pub(super) fn merging<'s>(
-    request: &Request<'s>,
-    names: &Names<'s, '_>,
+pub(super) fn plan_merge<'s>(
+    request: &PlanRequest<'s>,
+    names: &NameResolver<'s, '_>,
     query: &Query,
     placement: &Placement,
-) -> Result<Merging, Rejection> {
+) -> Result<MergePlan, Rejection> {
     let root = placement.root.unwrap_or_default();
-    closed(names)?;
-    let tops = (0..names.blocks.len()).filter(|&at| names.blocks[at].role == Role::Top);
-    let tops: Vec<usize> = tops.collect();
-    let ([block], crate::syntax::Body::Select(select)) = (&tops[..], &query.first) else {
-        return refuse(
+    check_derived_tables(names)?;
+    let top_blocks =
+        (0..names.blocks.len()).filter(|&index| names.blocks[index].role == BlockRole::Top);
+    let top_blocks: Vec<usize> = top_blocks.collect();
+    let ([block], crate::syntax::QueryBody::Select(select)) = (&top_blocks[..], &query.first)
+    else {
+        return reject(
             "UNION, INTERSECT or EXCEPT is not supported here across shards",
             "Run the SELECTs separately, or restrict them to the same shard key value",
         );
     };
-    let what = match () {
+    let unsupported = match () {
         () if select.rollup => Some("WITH ROLLUP"),
-        () if select.counts => Some("SQL_CALC_FOUND_ROWS"),
+        () if select.calc_found_rows => Some("SQL_CALC_FOUND_ROWS"),
         () if select.windows => Some("WINDOW"),
         () if !request.planner.is_mariadb && inherits_order(names, *block) => {
             Some("the order of a derived table")
@@ -88,22 +91,22 @@ pub(super) fn merging<'s>(
         () if query.into.is_some() => Some("INTO"),
         () => None,
     };
-    if let Some(what) = what {
-        return refuse(
-            format!("{what} is not supported across shards"),
+    if let Some(unsupported) = unsupported {
+        return reject(
+            format!("{unsupported} is not supported across shards"),
             "Add a condition on the shard key",
         );
     }
-    let builder = Builder {
+    let builder = MergeBuilder {
         request,
         names,
         query,
         select,
         block: *block,
-        derived: Vec::new(),
-        added: Vec::new(),
-        needed: Vec::new(),
-        values: Vec::new(),
+        helper_columns: Vec::new(),
+        helper_sort_keys: Vec::new(),
+        formula_columns: Vec::new(),
+        distinct_arguments: Vec::new(),
         splits_groups: false,
         drops_group: false,
         merge: RowMerge::default(),
@@ -112,29 +115,32 @@ pub(super) fn merging<'s>(
     builder.build(root)
 }
 
-pub(super) use closed::{check_rows, closed};
+pub(super) use independence::{check_derived_tables, check_insert_select};
 
-impl Request<'_> {
+impl PlanRequest<'_> {
     /// Returns the offset and row count of a LIMIT clause.
-    pub(super) fn limit(&self, limit: Limit) -> Result<(u64, Option<u64>), Rejection> {
-        let number = |at: usize| {
+    pub(super) fn evaluate_limit(
+        &self,
+        evaluate_limit: LimitClause,
+    ) -> Result<(u64, Option<u64>), Rejection> {
+        let number = |index: usize| {
             let value = self
                 .constants()
-                .token(at)
-                .and_then(|literal| literal.whole());
+                .token_value(index)
+                .and_then(|literal| literal.as_integer());
             value.filter(|&value| value >= 0).ok_or_else(|| {
                 Rejection::new(1210, b"HY000", "LIMIT must be a non-negative integer", "")
             })
         };
-        let offset = limit.offset.map_or(Ok(0), number)?;
+        let offset = evaluate_limit.offset.map_or(Ok(0), number)?;
         let clamp = |value: i128| u64::try_from(value).unwrap_or(u64::MAX);
-        Ok((clamp(offset), Some(clamp(number(limit.count)?))))
+        Ok((clamp(offset), Some(clamp(number(evaluate_limit.count)?))))
     }
 }
 
 /// Merge strategy for a SELECT across shards.
 #[derive(Clone, Copy, PartialEq)]
-enum Mode {
+enum MergeMode {
     /// Each shard row is a result row.
     Rows,
     /// Duplicate rows are removed.
@@ -145,51 +151,52 @@ enum Mode {
     DistinctValues,
 }
 
-impl Builder<'_, '_, '_> {
-    fn bytes(&self, span: Span) -> Range<usize> {
-        self.request.lexed.bytes(span.from, span.to)
+impl MergeBuilder<'_, '_, '_> {
+    fn byte_range(&self, span: Span) -> Range<usize> {
+        self.request.lexed.byte_range(span.from, span.to)
     }
 
-    fn text(&self, span: Span) -> String {
-        String::from_utf8_lossy(&self.request.lexed.sql[self.bytes(span)]).into_owned()
+    fn span_text(&self, span: Span) -> String {
+        String::from_utf8_lossy(&self.request.lexed.sql[self.byte_range(span)]).into_owned()
     }
 
-    fn build(mut self, root: usize) -> Result<Merging, Rejection> {
-        let mode = self.mode(root)?;
+    fn build(mut self, root: usize) -> Result<MergePlan, Rejection> {
+        let mode = self.choose_mode(root)?;
         let select = self.select;
         let has_group = !select.group.is_empty();
         match mode {
-            Mode::Rows => self.order(false)?,
-            Mode::Distinct => {
-                self.order(true)?;
-                self.distinct()?;
+            MergeMode::Rows => self.plan_order(false)?,
+            MergeMode::Distinct => {
+                self.plan_order(true)?;
+                self.plan_distinct()?;
             }
-            Mode::Grouped | Mode::DistinctValues => {
-                if mode == Mode::DistinctValues {
+            MergeMode::Grouped | MergeMode::DistinctValues => {
+                if mode == MergeMode::DistinctValues {
                     let lexed = self.names.lexed;
-                    let is_other = |value: &Expression| {
-                        let own = self.aggregate(value);
-                        has_aggregate(lexed, value) && !own.is_some_and(|(call, _)| call.distinct)
+                    let is_plain_aggregate = |value: &Expression| {
+                        let aggregate = self.mergeable_aggregate(value);
+                        has_aggregate(lexed, value)
+                            && !aggregate.is_some_and(|(call, _)| call.distinct)
                     };
                     let mut order = self.query.order.iter();
                     self.splits_groups = select.having.is_some()
-                        || select.values().any(is_other)
+                        || select.values().any(is_plain_aggregate)
                         || order.any(|order| has_aggregate(lexed, &order.value));
                     self.drops_group = !self.splits_groups;
-                    self.distinct_values()?;
+                    self.plan_distinct_aggregates()?;
                 } else {
-                    self.aggregates()?;
+                    self.plan_aggregates()?;
                 }
                 self.merge.grouping = Grouping::All;
-                self.having()?;
+                self.plan_having()?;
                 if has_group {
-                    self.group(mode)?;
+                    self.plan_group_by(mode)?;
                 }
                 self.split_groups();
                 if let Some(distinct) = select.distinct {
-                    let word = self.request.lexed.bytes(distinct, distinct + 1);
+                    let word = self.request.lexed.byte_range(distinct, distinct + 1);
                     self.edits.push(Edit::replace(word, ""));
-                    self.merge.distinct_parts = usize::from(!self.has_groups_apart());
+                    self.merge.distinct_parts = usize::from(!self.selects_all_group_keys());
                 }
             }
         }
@@ -200,14 +207,14 @@ impl Builder<'_, '_, '_> {
         if self.request.context.has_unusual_arithmetic
             && (has_formulas || self.merge.functions.iter().any(has_average))
         {
-            return refuse(
+            return reject(
                 "the session's settings change how expressions of aggregates are evaluated",
                 "Select the plain aggregates and compute the expression in the application",
             );
         }
         self.merge.is_uniform = true;
-        self.limit()?;
-        self.finish_derived();
+        self.plan_limit()?;
+        self.finish_helper_columns();
         let is_ordered = !self.query.order.is_empty() || !self.merge.order.is_empty();
         let has_others = self.names.blocks.len() > 1 || self.names.members.len() > 1;
         let may_unite = !is_ordered
@@ -215,17 +222,17 @@ impl Builder<'_, '_, '_> {
             && !has_group
             && self.query.limit.is_none()
             && !self.query.locks
-            && !self.changes_in_union()
+            && !self.union_changes_types()
 // These options are valid only in the first SELECT of a UNION.
-&& !(0..select.items[0].span.from).any(|at| self.names.lexed.is_any(at, &["SQL_NO_CACHE", "SQL_CACHE", "SQL_BUFFER_RESULT", "HIGH_PRIORITY"]));
-        Ok(Merging {
+&& !(0..select.items[0].span.from).any(|index| self.names.lexed.token_is_any(index, &["SQL_NO_CACHE", "SQL_CACHE", "SQL_BUFFER_RESULT", "HIGH_PRIORITY"]));
+        Ok(MergePlan {
             edits: self.edits,
             merge: self.merge,
             may_unite,
         })
     }
 
-    fn mode(&self, root: usize) -> Result<Mode, Rejection> {
+    fn choose_mode(&self, root: usize) -> Result<MergeMode, Rejection> {
         let (select, lexed) = (self.select, self.names.lexed);
 
         let is_grouped = !select.group.is_empty();
@@ -234,7 +241,7 @@ impl Builder<'_, '_, '_> {
         if select.has_windows(self.query) {
             let groups = select.group.iter().map(|group| &group.value);
             let are_groups_local = if is_grouped {
-                covers(self.names, root, self.block, groups)
+                covers_shard_keys(self.names, root, self.block, groups)
             } else {
                 !has_aggregates && select.having.is_none()
             };
@@ -242,99 +249,101 @@ impl Builder<'_, '_, '_> {
                 && select.distinct.is_none()
                 && windows_are_local(self.names, root, self.block)
             {
-                return Ok(Mode::Rows);
+                return Ok(MergeMode::Rows);
             }
-            return refuse(
+            return reject(
                 "a window function is not supported across shards",
                 "Partition the window by the shard key",
             );
         }
         if !is_grouped && !has_aggregates {
             if select.having.is_some() {
-                return refuse(
+                return reject(
                     "HAVING without grouping is not supported across shards",
                     "Use WHERE instead",
                 );
             }
-            let is_all = |item: &Item| matches!(item.value, ItemValue::All(None));
+            let is_all = |item: &SelectItem| matches!(item.value, ItemValue::All(None));
             return match select.distinct {
-                None => Ok(Mode::Rows),
-                Some(_) if self.is_star_free() => Ok(Mode::Distinct),
+                None => Ok(MergeMode::Rows),
+                Some(_) if self.is_star_free() => Ok(MergeMode::Distinct),
                 // Complete rows include the shard key, so duplicates are always in the same shard.
                 Some(_) if select.items.iter().any(is_all) && self.has_exact_key(root) => {
-                    Ok(Mode::Rows)
+                    Ok(MergeMode::Rows)
                 }
-                Some(_) => refuse(
+                Some(_) => reject(
                     "DISTINCT * is not supported across shards",
                     "List the columns explicitly",
                 ),
             };
         }
-        let (mut mixed, mut plain, mut constants) = (0, 0, 0);
+        let (mut unmergeable_count, mut plain_count, mut constants) = (0, 0, 0);
         for value in select.values() {
             let is_aggregate = has_aggregate(lexed, value);
             let is_known = || {
-                self.aggregate(value).is_some() || self.formula(value, Meaning::Columns).is_some()
+                self.mergeable_aggregate(value).is_some()
+                    || self.translate_expression(value, Meaning::Columns).is_some()
             };
             match () {
-                () if is_aggregate && !is_known() => mixed += 1,
+                () if is_aggregate && !is_known() => unmergeable_count += 1,
                 () if is_aggregate => {}
-                () if value.has_column() => plain += 1,
+                () if value.has_column() => plain_count += 1,
                 () => constants += 1,
             }
         }
-        let all = select.values().chain(&select.having);
-        let mut all = all.chain(self.query.order.iter().map(|order| &order.value));
-        let has_distinct = all.any(|value| has_distinct_aggregate(lexed, value));
-        plain += select.items.len() - select.values().count();
+        let all_values = select.values().chain(&select.having);
+        let mut all_values = all_values.chain(self.query.order.iter().map(|order| &order.value));
+        let has_distinct = all_values.any(|value| has_distinct_aggregate(lexed, value));
+        plain_count += select.items.len() - select.values().count();
         // With a DISTINCT aggregate, the shards may return no row to supply a constant's value.
-        plain += if has_distinct { constants } else { 0 };
-        let what = if !self.has_plain_filters() {
+        plain_count += if has_distinct { constants } else { 0 };
+        let unsupported = if !self.can_merge_having() {
             "HAVING"
-        } else if select.distinct.is_some() && (has_distinct || !self.may_leave_groups_out()) {
+        } else if select.distinct.is_some() && (has_distinct || !self.can_drop_duplicate_groups()) {
             "DISTINCT together with aggregates"
-        } else if mixed > 0 {
+        } else if unmergeable_count > 0 {
             "this expression of aggregates"
-        } else if !is_grouped && plain > 0 {
+        } else if !is_grouped && plain_count > 0 {
             // A shard without matching rows returns NULL for such a column.
             "a non-aggregated value without GROUP BY"
         } else if has_distinct {
-            return Ok(Mode::DistinctValues);
+            return Ok(MergeMode::DistinctValues);
         } else {
-            return Ok(Mode::Grouped);
+            return Ok(MergeMode::Grouped);
         };
         // If the groups include the shard key, each shard computes its groups completely.
         let mut groups = select.group.iter().map(|group| &group.value);
         if is_grouped
             && select.distinct.is_none()
-            && covers(self.names, root, self.block, &mut groups)
+            && covers_shard_keys(self.names, root, self.block, &mut groups)
         {
-            return Ok(Mode::Rows);
+            return Ok(MergeMode::Rows);
         }
-        refuse(
-            format!("{what} is not supported across shards"),
+        reject(
+            format!("{unsupported} is not supported across shards"),
             "Group by the shard key, or select plain aggregates and compute the rest in the application",
         )
     }
 
     /// Returns whether all GROUP BY expressions are selected, so that no two groups produce equal
     /// rows.
-    fn has_groups_apart(&self) -> bool {
+    fn selects_all_group_keys(&self) -> bool {
         let mut groups = self.select.group.iter();
-        groups.all(|group| self.item(&group.value, true).is_some())
+        groups.all(|group| self.find_select_item(&group.value, true).is_some())
     }
 
     /// Returns whether DISTINCT can keep any one of several equal groups without affecting the
     /// order.
-    fn may_leave_groups_out(&self) -> bool {
+    fn can_drop_duplicate_groups(&self) -> bool {
         let mut order = self.query.order.iter();
-        let is_selected =
-            |value: &Expression| value.is_constant() || self.item(value, false).is_some();
-        self.has_groups_apart() || order.all(|order| is_selected(&order.value))
+        let is_selected = |value: &Expression| {
+            value.is_constant() || self.find_select_item(value, false).is_some()
+        };
+        self.selects_all_group_keys() || order.all(|order| is_selected(&order.value))
     }
 
     /// Returns whether a UNION would change a column's type, for example from ENUM to a string.
-    fn changes_in_union(&self) -> bool {
+    fn union_changes_types(&self) -> bool {
         let is_concat =
             |(_, function): &(ColumnPosition, Function)| matches!(function, Function::Concat(_));
         self.merge.functions.iter().any(is_concat)
@@ -346,7 +355,7 @@ impl Builder<'_, '_, '_> {
                 } => table
                     .columns
                     .iter()
-                    .any(|column| matches!(column.class, Class::Listed | Class::Other)),
+                    .any(|column| matches!(column.class, TypeClass::Listed | TypeClass::Other)),
                 _ => false,
             })
     }
@@ -354,9 +363,10 @@ impl Builder<'_, '_, '_> {
     /// Returns whether the result has a DATE or DATETIME column. In a UNION, MySQL replaces a stored
     /// date with zero if the session's SQL mode does not allow it.
     fn selects_date(&self) -> bool {
-        let is_date =
-            |column: &Column| matches!(column.class, Class::Time { .. }) && !column.is_timestamp();
-        let has_date = |member: &Member<'_>| matches!(member.kind, MemberKind::Table { columns: Some(table), .. } if table.columns.iter().any(is_date));
+        let is_date = |column: &Column| {
+            matches!(column.class, TypeClass::Time { .. }) && !column.is_timestamp()
+        };
+        let has_date = |member: &FromMember<'_>| matches!(member.kind, MemberKind::Table { columns: Some(table), .. } if table.columns.iter().any(is_date));
 
         self.select.items.iter().any(|item| match item.value {
             ItemValue::All(_) => self.names.members.iter().any(has_date),
@@ -378,17 +388,17 @@ impl Builder<'_, '_, '_> {
         let keys = self.names.key_columns(root);
         let is_exact = |key: &&str| {
             self.names
-                .definition(root, key)
+                .member_column_definition(root, key)
                 .is_some_and(|column| column.class.is_exact())
         };
         !keys.is_empty() && keys.iter().all(is_exact)
     }
 
-    fn limit(&mut self) -> Result<(), Rejection> {
-        let Some(limit) = self.query.limit else {
+    fn plan_limit(&mut self) -> Result<(), Rejection> {
+        let Some(plan_limit) = self.query.limit else {
             return Ok(());
         };
-        (self.merge.offset, self.merge.limit) = self.request.limit(limit)?;
+        (self.merge.offset, self.merge.limit) = self.request.evaluate_limit(plan_limit)?;
         let count = i128::from(self.merge.limit.unwrap_or_default());
         let offset = i128::from(self.merge.offset);
         let rows = match self.merge.grouping {
@@ -406,24 +416,24 @@ impl Builder<'_, '_, '_> {
             }
             _ => (offset + count).min(i128::from(u64::MAX)),
         };
-        let mut write = |at: usize, value: i128| {
-            let range = self.request.lexed.bytes(at, at + 1);
-            let with = match self.names.lexed.kind(at) {
-                Some(Kind::Parameter) => Bit::Value(Value::Integer(value)),
-                _ => Bit::Text(value.to_string()),
+        let mut write = |index: usize, value: i128| {
+            let range = self.request.lexed.byte_range(index, index + 1);
+            let replacement = match self.names.lexed.kind(index) {
+                Some(TokenKind::Parameter) => EditPart::Value(Value::Integer(value)),
+                _ => EditPart::Text(value.to_string()),
             };
             self.edits.push(Edit {
                 range,
-                with: vec![with],
+                replacement: vec![replacement],
             });
         };
         // Any shard may hold all of the skipped rows. Each one therefore returns `offset + count`
         // rows from the start, and the merger applies the offset.
-        if let Some(offset) = limit.offset {
+        if let Some(offset) = plan_limit.offset {
             write(offset, 0);
         }
         if rows != count {
-            write(limit.count, rows);
+            write(plan_limit.count, rows);
         }
         Ok(())
     }

@@ -8,15 +8,15 @@ use diwan_admin::config::{
     GrayProgress, ListenedItem, ListenedList, ListenerQuery, UnreachableNode, Watcher, WatcherList,
     WatcherQuery,
 };
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_auth::Principal;
 
-use super::{key, parse_audience};
+use super::{key_from_path, parse_audience};
 use crate::api::Configuration;
 use crate::state::{Client, Item, Key};
 
 /// Returns the name of the gray release that applies to a client.
-fn gray_of(key: &Key, item: &Item, client: &Client) -> Option<String> {
+fn gray_name_for(key: &Key, item: &Item, client: &Client) -> Option<String> {
     let number = item.release_for(key, client)?.number;
     let mut grays = item.grays.iter();
     Some(
@@ -28,9 +28,12 @@ fn gray_of(key: &Key, item: &Item, client: &Client) -> Option<String> {
 }
 
 /// Lists the clients that watch a configuration on any node, with the release that each client has.
-pub(super) async fn of_item(configuration: Configuration, call: Call) -> Reply<WatcherList> {
-    let key = call.extension::<Principal>()?.read(key(&call)?)?;
-    let (query, WatcherQuery { audience }) = (call.list()?, call.query()?);
+pub(super) async fn list_item_watchers(
+    configuration: Configuration,
+    call: ApiRequest,
+) -> Reply<WatcherList> {
+    let key = call.extension::<Principal>()?.read(key_from_path(&call)?)?;
+    let (query, WatcherQuery { audience }) = (call.list_query()?, call.query()?);
     let audience = if audience.is_empty() {
         None
     } else {
@@ -41,50 +44,53 @@ pub(super) async fn of_item(configuration: Configuration, call: Call) -> Reply<W
     };
     let item = configuration.item(&key);
     let releases = item.iter().flat_map(|item| item.releases());
-    let numbers: BTreeMap<String, u64> =
-        releases.map(|one| (one.md5.clone(), one.number)).collect();
-    let (mut watchers, mut silent) = (Vec::new(), Vec::new());
-    for (node, result) in configuration.watching(&key).await {
+    let release_numbers: BTreeMap<String, u64> = releases
+        .map(|entry| (entry.md5.clone(), entry.number))
+        .collect();
+    let (mut watchers, mut unreachable) = (Vec::new(), Vec::new());
+    for (node, result) in configuration.watchers_on_all_nodes(&key).await {
         let clients = match result {
             Ok(clients) => clients,
             Err(error) => {
-                silent.push(UnreachableNode { node, error });
+                unreachable.push(UnreachableNode { node, error });
                 continue;
             }
         };
-        for one in clients {
-            if !query.matches(&one.ip) && !query.matches(&one.application) {
+        for entry in clients {
+            if !query.matches(&entry.ip) && !query.matches(&entry.application) {
                 continue;
             }
-            let client = one.client();
+            let client = entry.client();
             watchers.push(Watcher {
                 node: node.clone(),
-                release: numbers.get(&one.md5).copied(),
-                is_current: configuration.md5(&key, &client) == one.md5,
+                release: release_numbers.get(&entry.md5).copied(),
+                is_current: configuration.md5(&key, &client) == entry.md5,
                 gets_it: audience
                     .as_ref()
-                    .map(|it| it.has(&client, &key.to_string())),
-                gray: item.as_ref().and_then(|item| gray_of(&key, item, &client)),
-                ip: one.ip,
-                application: one.application,
-                labels: one.labels,
-                md5: one.md5,
+                    .map(|wanted| wanted.includes(&client, &key.to_string())),
+                gray: item
+                    .as_ref()
+                    .and_then(|item| gray_name_for(&key, item, &client)),
+                ip: entry.ip,
+                application: entry.application,
+                labels: entry.labels,
+                md5: entry.md5,
             });
         }
     }
     let names = item.iter().flat_map(|item| item.grays.keys());
     let mut grays = BTreeMap::from_iter(names.map(|name| (name.clone(), GrayProgress::default())));
-    for one in &watchers {
-        if let Some(progress) = one.gray.as_ref().and_then(|name| grays.get_mut(name)) {
+    for entry in &watchers {
+        if let Some(progress) = entry.gray.as_ref().and_then(|name| grays.get_mut(name)) {
             progress.clients += 1;
-            progress.current += usize::from(one.is_current);
+            progress.current += usize::from(entry.is_current);
         }
     }
-    let current = watchers.iter().filter(|one| one.is_current).count();
+    let current = watchers.iter().filter(|entry| entry.is_current).count();
     let selected = audience.map(|_| {
         watchers
             .iter()
-            .filter(|one| one.gets_it == Some(true))
+            .filter(|entry| entry.gets_it == Some(true))
             .count()
     });
     let page = query.page(watchers);
@@ -92,7 +98,7 @@ pub(super) async fn of_item(configuration: Configuration, call: Call) -> Reply<W
         watchers: page.items,
         more: page.more,
         total: page.total,
-        silent,
+        silent: unreachable,
         current,
         selected,
         grays,
@@ -100,28 +106,31 @@ pub(super) async fn of_item(configuration: Configuration, call: Call) -> Reply<W
 }
 
 /// Lists the configurations that the clients at one address watch on any node.
-pub(super) async fn of_client(configuration: Configuration, call: Call) -> Reply<ListenedList> {
-    let (caller, query) = (call.extension::<Principal>()?, call.list()?);
+pub(super) async fn list_client_listeners(
+    configuration: Configuration,
+    call: ApiRequest,
+) -> Reply<ListenedList> {
+    let (caller, query) = (call.extension::<Principal>()?, call.list_query()?);
     let ListenerQuery { ip } = call.query()?;
-    let mut all = configuration.watched_by(caller, &ip).await;
-    all.retain(|(key, _)| query.matches(&key.to_string()));
-    all.sort_unstable();
-    all.dedup();
-    let page = query.page(all);
+    let mut watched = configuration.watched_by(caller, &ip).await;
+    watched.retain(|(key, _)| query.matches(&key.to_string()));
+    watched.sort_unstable();
+    watched.dedup();
+    let page = query.page(watched);
     let mut items = Vec::new();
     for (key, md5) in page.items {
         let item = configuration
             .item(&caller.read(key.clone())?)
             .unwrap_or_default();
-        let held = item.releases().filter(|release| release.md5 == md5).last();
+        let held_release = item.releases().filter(|release| release.md5 == md5).last();
         let live_md5 = item.live.as_ref().map_or("", |live| &live.md5);
         items.push(ListenedItem {
             name: key.to_string(),
             namespace: key.namespace,
             group: key.group,
             data_id: key.data_id,
-            release: held.map(|release| release.number),
-            is_current: md5 == live_md5 || item.grays.values().any(|it| it.release.md5 == md5),
+            release: held_release.map(|release| release.number),
+            is_current: md5 == live_md5 || item.grays.values().any(|gray| gray.release.md5 == md5),
             md5,
         });
     }

@@ -2,11 +2,11 @@
 
 use axum::Json;
 use diwan_admin::namespaces::{Namespace, NamespaceList, PutNamespace};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::{ApiError, ErrorCode, Reason, Revision, SortField};
 use diwan_auth::{ItemKind, Items, Principal};
 
-use crate::api::namespaces::{Description, NAMESPACES_GROUP, publish_json};
+use crate::api::namespaces::{NAMESPACES_GROUP, NamespaceDescription, publish_json_command};
 use crate::api::{ChangeError, Configuration};
 use crate::state::{Command, Key, Rejection};
 
@@ -18,19 +18,21 @@ const SORT_FIELDS: [SortField<Namespace>; 3] = [
     ("configs", |it| (it.configs as u64).into()),
 ];
 
-pub(super) async fn list(configuration: Configuration, call: Call) -> Reply<NamespaceList> {
-    let (caller, query) = (call.extension::<Principal>()?, call.list()?);
-    let mut all = configuration.namespaces(caller);
+pub(super) async fn list_namespaces(
+    configuration: Configuration,
+    call: ApiRequest,
+) -> Reply<NamespaceList> {
+    let (caller, query) = (call.extension::<Principal>()?, call.list_query()?);
+    let mut namespaces = configuration.namespaces(caller);
     // A limited viewer sees exactly its namespaces, whichever descriptions it may read.
-    all.retain(|id, (_, configs)| {
+    namespaces.retain(|id, (_, configs)| {
         *configs > 0 || caller.may_read(&Items::all(ItemKind::Config, id))
     });
     for id in caller.namespaces() {
-        all.entry(id.to_owned()).or_default();
+        namespaces.entry(id.to_owned()).or_default();
     }
-    let all = all
-        .into_iter()
-        .map(|(id, (Description { name, description }, configs))| {
+    let namespaces = namespaces.into_iter().map(
+        |(id, (NamespaceDescription { name, description }, configs))| {
             let id = if id.is_empty() {
                 "public".to_owned()
             } else {
@@ -42,9 +44,10 @@ pub(super) async fn list(configuration: Configuration, call: Call) -> Reply<Name
                 description,
                 configs,
             }
-        });
-    let matches = all.filter(|it| {
-        [&it.id, &it.name, &it.description]
+        },
+    );
+    let matches = namespaces.filter(|namespace| {
+        [&namespace.id, &namespace.name, &namespace.description]
             .iter()
             .any(|text| query.matches(text))
     });
@@ -57,8 +60,8 @@ pub(super) async fn list(configuration: Configuration, call: Call) -> Reply<Name
 }
 
 /// Returns the key that stores the description of the request's namespace.
-fn description_key(call: &Call) -> Result<Key, ApiError> {
-    let id = call.path("namespace");
+fn description_key(call: &ApiRequest) -> Result<Key, ApiError> {
+    let id = call.path_parameter("namespace");
     if id == "public" {
         return Err(ApiError::invalid_name(
             "namespace",
@@ -69,7 +72,10 @@ fn description_key(call: &Call) -> Result<Key, ApiError> {
     Ok(Key::new("", NAMESPACES_GROUP, id)?)
 }
 
-pub(super) async fn put(configuration: Configuration, call: Call) -> Reply<Revision> {
+pub(super) async fn put_namespace(
+    configuration: Configuration,
+    call: ApiRequest,
+) -> Reply<Revision> {
     let (caller, key) = (call.extension::<Principal>()?, description_key(&call)?);
     let PutNamespace {
         name,
@@ -87,22 +93,25 @@ pub(super) async fn put(configuration: Configuration, call: Call) -> Reply<Revis
             ));
         }
     }
-    let exists = ApiError::exists("namespace", &key.data_id);
+    let exists_error = ApiError::already_exists("namespace", &key.data_id);
     if create && configuration.namespaces(caller).contains_key(&key.data_id) {
-        return Err(exists);
+        return Err(exists_error);
     }
-    let publish = publish_json(
+    let publish = publish_json_command(
         key,
-        &Description { name, description },
+        &NamespaceDescription { name, description },
         create.then(String::new),
     );
-    match configuration.change(caller, publish).await {
-        Err(ChangeError::Refused(Rejection::Changed(_))) => Err(exists),
+    match configuration.apply_change(caller, publish).await {
+        Err(ChangeError::Refused(Rejection::Changed(_))) => Err(exists_error),
         result => Ok(Json(Revision { revision: result? })),
     }
 }
 
-pub(super) async fn remove(configuration: Configuration, call: Call) -> Reply<Revision> {
+pub(super) async fn remove_namespace(
+    configuration: Configuration,
+    call: ApiRequest,
+) -> Reply<Revision> {
     let (caller, key) = (call.extension::<Principal>()?, description_key(&call)?);
     let id = &key.data_id;
     let lookup = || Some(configuration.namespaces(caller).remove(id)?.1);
@@ -113,12 +122,12 @@ pub(super) async fn remove(configuration: Configuration, call: Call) -> Reply<Re
     let count = count.ok_or_else(|| ApiError::missing("namespace", id))?;
     if count > 0 {
         let message = format!("namespace {id} has {count} configurations: delete them first");
-        return Err(ApiError::new(ErrorCode::Conflict, message).because(
+        return Err(ApiError::new(ErrorCode::Conflict, message).with_reason(
             Reason::NamespaceNotEmpty,
             &[("name", id), ("count", &count)],
         ));
     }
     configuration
-        .change_for(&call, Command::Remove { key, gray: None })
+        .apply_for_caller(&call, Command::Remove { key, gray: None })
         .await
 }

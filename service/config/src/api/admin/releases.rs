@@ -3,17 +3,17 @@
 use axum::Json;
 use diwan_admin::ApiError;
 use diwan_admin::config::{self as api, ReleaseList};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_auth::{Principal, Readable};
 
-use super::{DEFAULT_LIMIT, describe_release, key};
+use super::{DEFAULT_LIMIT, describe_release, key_from_path};
 use crate::api::Configuration;
 use crate::state::{About, Command, Key, Publish, Release};
 
-async fn history(
+async fn load_history(
     configuration: &Configuration,
     key: &Readable<Key>,
-    with_content: Option<u64>,
+    content_revision: Option<u64>,
 ) -> Result<Vec<Release>, ApiError> {
     let item = configuration
         .find(|| configuration.item(key))
@@ -21,13 +21,13 @@ async fn history(
         .map_err(ApiError::unavailable)?;
     let item = item.ok_or_else(|| ApiError::missing("configuration", &**key))?;
     configuration
-        .history(key, &item, with_content)
+        .history(key, &item, content_revision)
         .await
         .map_err(ApiError::internal)
 }
 
 /// Returns a release with its content. Without a number, it is the release before the live one.
-async fn find(
+async fn find_release(
     configuration: &Configuration,
     key: &Readable<Key>,
     number: Option<u64>,
@@ -42,26 +42,34 @@ async fn find(
     }
     let missing = || ApiError::missing("release", format!("{} of {}", number.unwrap_or(0), **key));
     let is_wanted = |release: &Release| Some(release.number) == number;
-    let listed = history(configuration, key, None)
+    let listed = load_history(configuration, key, None)
         .await?
         .into_iter()
         .find(is_wanted);
-    let all = history(
+    let full_history = load_history(
         configuration,
         key,
         Some(listed.ok_or_else(missing)?.revision),
     )
     .await?;
-    all.into_iter().find(is_wanted).ok_or_else(missing)
+    full_history.into_iter().find(is_wanted).ok_or_else(missing)
 }
 
-pub(super) async fn list(configuration: Configuration, call: Call) -> Reply<ReleaseList> {
-    let key = call.extension::<Principal>()?.read(key(&call)?)?;
-    let query = call.list()?.limited(DEFAULT_LIMIT, usize::MAX);
-    let mut all = history(&configuration, &key, None).await?;
-    all.retain(|release| query.matches(&release.about.author));
-    let page = query.page(all);
-    let releases = page.items.iter().map(|one| describe_release(one, false));
+pub(super) async fn list_releases(
+    configuration: Configuration,
+    call: ApiRequest,
+) -> Reply<ReleaseList> {
+    let key = call.extension::<Principal>()?.read(key_from_path(&call)?)?;
+    let query = call
+        .list_query()?
+        .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
+    let mut full_history = load_history(&configuration, &key, None).await?;
+    full_history.retain(|release| query.matches(&release.about.author));
+    let page = query.page(full_history);
+    let releases = page
+        .items
+        .iter()
+        .map(|release| describe_release(release, false));
     Ok(Json(ReleaseList {
         releases: releases.collect(),
         more: page.more,
@@ -69,12 +77,15 @@ pub(super) async fn list(configuration: Configuration, call: Call) -> Reply<Rele
     }))
 }
 
-pub(super) async fn read(configuration: Configuration, call: Call) -> Reply<api::Release> {
-    let key = call.extension::<Principal>()?.read(key(&call)?)?;
-    let number = call.path("number").parse();
+pub(super) async fn read_release(
+    configuration: Configuration,
+    call: ApiRequest,
+) -> Reply<api::Release> {
+    let key = call.extension::<Principal>()?.read(key_from_path(&call)?)?;
+    let number = call.path_parameter("number").parse();
     let number = number.map_err(|error| ApiError::invalid_field("number", error))?;
     Ok(Json(describe_release(
-        &find(&configuration, &key, Some(number)).await?,
+        &find_release(&configuration, &key, Some(number)).await?,
         true,
     )))
 }
@@ -83,7 +94,7 @@ pub(super) async fn read(configuration: Configuration, call: Call) -> Reply<api:
 ///
 /// [`Command::Rollback`] has no condition and cannot reach the archive, because the archives of
 /// nodes differ. In those cases, the release is published again.
-pub(super) async fn rollback(
+pub(super) async fn rollback_command(
     configuration: &Configuration,
     key: &Readable<Key>,
     number: Option<u64>,
@@ -102,7 +113,7 @@ pub(super) async fn rollback(
             author,
         });
     }
-    let release = find(configuration, key, number).await?;
+    let release = find_release(configuration, key, number).await?;
     Ok(Command::Publish(Publish {
         key: Key::clone(key),
         about: About {

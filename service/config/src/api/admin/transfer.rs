@@ -12,45 +12,45 @@ use diwan_admin::namespaces::{
     CloneItems, ConflictPolicy, ExportQuery, TransferEntry, TransferQuery, TransferReport,
     TransferStatus,
 };
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::{ApiError, ErrorCode};
 use diwan_auth::{ItemKind, Items, Principal};
 use diwan_net::admission::CLIENT_MEMORY;
 
-use super::{author, describe_live};
+use super::{describe_live, resolve_author};
 use crate::api::export_format::{self, NOT_UTF8, UPLOAD_BYTES_MAX};
 use crate::api::namespaces::is_description;
 use crate::api::users::stored_namespace;
 use crate::api::{ChangeError, Configuration};
 use crate::state::{About, Command, Key, Publish, Rejection};
 
-const CLONED_MAX: usize = 10_000;
+const CLONE_ITEMS_MAX: usize = 10_000;
 
 /// A configuration that a transfer is to write.
-struct Candidate {
+struct TransferCandidate {
     group: String,
     data_id: String,
     about: About,
     content: Arc<str>,
 }
 
-fn namespace(call: &Call) -> Result<String, ApiError> {
-    Ok(Key::new(call.path("namespace"), "group", "id")?.namespace)
+fn namespace_from_path(call: &ApiRequest) -> Result<String, ApiError> {
+    Ok(Key::new(call.path_parameter("namespace"), "group", "id")?.namespace)
 }
 
-pub(super) async fn export(
+pub(super) async fn export_items(
     configuration: Configuration,
-    call: Call,
+    call: ApiRequest,
 ) -> Result<impl IntoResponse, ApiError> {
     let (caller, namespace) = (
         call.extension::<Principal>()?.clone(),
-        stored_namespace(call.path("namespace")),
+        stored_namespace(call.path_parameter("namespace")),
     );
     caller.read(Items::all(ItemKind::Config, &namespace))?;
     let ExportQuery { group, items } = call.query()?;
     let write = move || {
-        let names: Option<BTreeSet<_>> = items.as_ref().map(|all| {
-            all.split(',')
+        let names: Option<BTreeSet<_>> = items.as_ref().map(|list| {
+            list.split(',')
                 .filter_map(|name| name.split_once('/'))
                 .collect()
         });
@@ -62,7 +62,7 @@ pub(super) async fn export(
                     .as_ref()
                     .is_none_or(|names| names.contains(&(&*key.group, &*key.data_id)))
         });
-        export_format::write(
+        export_format::write_export(
             items
                 .map(|(key, item)| describe_live(&key, &item, true))
                 .collect(),
@@ -81,14 +81,18 @@ pub(super) async fn export(
     Ok((headers, file.map_err(ApiError::internal)?))
 }
 
-pub(super) async fn import(configuration: Configuration, call: Call) -> Reply<TransferReport> {
+pub(super) async fn import_items(
+    configuration: Configuration,
+    call: ApiRequest,
+) -> Reply<TransferReport> {
     let invalid = |error| ApiError::invalid_field("file", error);
     let size = export_format::unpacked_size(&call.body, UPLOAD_BYTES_MAX).map_err(invalid)?;
     // The entries are in memory once, whereas a reservation is four times the size that is passed.
     let reservation = CLIENT_MEMORY.try_reserve(size.saturating_sub(2 * call.body.len()) / 4);
     let _reservation = reservation.map_err(ApiError::unavailable)?;
     let file = call.body.clone();
-    let export = tokio::task::spawn_blocking(move || export_format::read(&file, UPLOAD_BYTES_MAX));
+    let export =
+        tokio::task::spawn_blocking(move || export_format::read_export(&file, UPLOAD_BYTES_MAX));
     let export = export.await.map_err(ApiError::internal)?.map_err(invalid)?;
     let unreadable = export
         .not_utf8
@@ -105,21 +109,24 @@ pub(super) async fn import(configuration: Configuration, call: Call) -> Reply<Tr
         unrecognized: export.skipped,
         ..TransferReport::default()
     };
-    let candidates = export.entries.into_iter().map(|entry| Candidate {
+    let candidates = export.entries.into_iter().map(|entry| TransferCandidate {
         group: entry.group,
         data_id: entry.data_id,
         about: entry.about.into(),
         content: entry.content.into(),
     });
-    transfer(&configuration, &call, candidates.collect(), report).await
+    publish_candidates(&configuration, &call, candidates.collect(), report).await
 }
 
-pub(super) async fn clone(configuration: Configuration, call: Call) -> Reply<TransferReport> {
+pub(super) async fn clone_items(
+    configuration: Configuration,
+    call: ApiRequest,
+) -> Reply<TransferReport> {
     let (caller, CloneItems { items }) = (call.extension::<Principal>()?, call.json()?);
-    if items.is_empty() || items.len() > CLONED_MAX {
+    if items.is_empty() || items.len() > CLONE_ITEMS_MAX {
         return Err(ApiError::invalid_field(
             "items",
-            format!("select 1 to {CLONED_MAX} configurations"),
+            format!("select 1 to {CLONE_ITEMS_MAX} configurations"),
         ));
     }
     let mut candidates = Vec::new();
@@ -131,21 +138,21 @@ pub(super) async fn clone(configuration: Configuration, call: Call) -> Reply<Tra
         let live = live
             .map_err(ApiError::unavailable)?
             .ok_or_else(|| ApiError::missing("configuration", &*key))?;
-        candidates.push(Candidate {
+        candidates.push(TransferCandidate {
             group: item.to_group.unwrap_or(item.group),
             data_id: item.to_data_id.unwrap_or(item.data_id),
             about: live.about,
             content: live.content,
         });
     }
-    transfer(&configuration, &call, candidates, TransferReport::default()).await
+    publish_candidates(&configuration, &call, candidates, TransferReport::default()).await
 }
 
 /// Validates a candidate. `seen` has the keys of the earlier candidates.
-fn prepare(
+fn validate_candidate(
     configuration: &Configuration,
     namespace: &str,
-    candidate: Candidate,
+    candidate: TransferCandidate,
     seen: &mut BTreeSet<Key>,
 ) -> Result<Publish, Box<dyn std::error::Error>> {
     let key = Key::new(namespace, &candidate.group, &candidate.data_id)?;
@@ -159,17 +166,17 @@ fn prepare(
         gray: None,
         content: candidate.content,
     };
-    configuration.validate(&publish)?;
+    configuration.validate_content(&publish)?;
     Ok(publish)
 }
 
-async fn transfer(
+async fn publish_candidates(
     configuration: &Configuration,
-    call: &Call,
-    candidates: Vec<Candidate>,
+    call: &ApiRequest,
+    candidates: Vec<TransferCandidate>,
     mut report: TransferReport,
 ) -> Reply<TransferReport> {
-    let (caller, namespace) = (call.extension::<Principal>()?, namespace(call)?);
+    let (caller, namespace) = (call.extension::<Principal>()?, namespace_from_path(call)?);
     caller.write(Items::all(ItemKind::Config, &namespace))?;
     let TransferQuery { policy, dry_run } = call.query()?;
     let (mut publishes, mut seen) = (Vec::new(), BTreeSet::new());
@@ -179,8 +186,9 @@ async fn transfer(
             data_id: candidate.data_id.clone(),
             ..TransferEntry::default()
         };
-        candidate.about.author = author(call, String::new())?;
-        match prepare(configuration, &namespace, candidate, &mut seen).map_err(|it| it.to_string())
+        candidate.about.author = resolve_author(call, String::new())?;
+        match validate_candidate(configuration, &namespace, candidate, &mut seen)
+            .map_err(|error| error.to_string())
         {
             Err(error) => (entry.status, entry.error) = (TransferStatus::Invalid, Some(error)),
             Ok(mut publish) => {
@@ -212,7 +220,7 @@ async fn transfer(
             break;
         }
         match configuration
-            .change(caller, Command::Publish(publish))
+            .apply_change(caller, Command::Publish(publish))
             .await
         {
             Ok(_) => (report.entries[index].written, report.written) = (true, report.written + 1),

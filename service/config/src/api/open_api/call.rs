@@ -18,8 +18,8 @@ use diwan_nacos::{Code, Failure, Parameters};
 use serde::Serialize;
 
 use super::FILE_BYTES_MAX;
-use crate::api::nacos::{TAG, labels};
-use crate::api::{ChangeError, Shared, Unconfirmed, forbidden};
+use crate::api::nacos::{TAG_HEADER, tag_labels};
+use crate::api::{ChangeError, SharedConfiguration, Unconfirmed, forbidden_failure};
 use crate::state::{Client, Key, KeyError};
 
 const PAGE_SIZE_DEFAULT: usize = 100;
@@ -27,7 +27,7 @@ const PAGE_SIZE_MAX: usize = 500;
 
 /// Parameters that select another operation on a route of version 1. Ignoring one would execute a
 /// different operation than the client requested.
-const SELECTORS: [(&str, &str); 5] = [
+const OPERATION_SELECTORS: [(&str, &str); 5] = [
     (
         "beta",
         "publish a beta release with the header betaIps, and stop it with DELETE \
@@ -40,14 +40,14 @@ const SELECTORS: [(&str, &str); 5] = [
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Version {
+pub(super) enum ApiVersion {
     V1,
     V2,
     V3,
 }
 
-impl Version {
-    pub(super) fn of(path: &str) -> Self {
+impl ApiVersion {
+    pub(super) fn from_path(path: &str) -> Self {
         match path.split('/').nth(2) {
             Some("v2") => Self::V2,
             Some("v3") => Self::V3,
@@ -59,20 +59,20 @@ impl Version {
     pub(super) fn respond(self, data: impl Serialize) -> Response {
         match self {
             Self::V1 => Json(data).into_response(),
-            _ => envelope(0, Some("success"), data),
+            _ => envelope_response(0, Some("success"), data),
         }
     }
 
     /// Returns an envelope in every version. In version 1 it has the code 200 and `message`.
     pub(super) fn respond_enveloped(self, message: Option<&str>, data: impl Serialize) -> Response {
         match self {
-            Self::V1 => envelope(200, message, data),
+            Self::V1 => envelope_response(200, message, data),
             _ => self.respond(data),
         }
     }
 
     /// Returns a stored namespace as this version spells it.
-    pub(super) fn namespace(self, stored: &str) -> &str {
+    pub(super) fn display_namespace(self, stored: &str) -> &str {
         match (self, stored) {
             (Self::V3, "") => "public",
             _ => stored,
@@ -81,7 +81,11 @@ impl Version {
 }
 
 /// Returns a response with status 200 and the fields `code`, `message` and `data`.
-pub(super) fn envelope(code: u32, message: Option<&str>, data: impl Serialize) -> Response {
+pub(super) fn envelope_response(
+    code: u32,
+    message: Option<&str>,
+    data: impl Serialize,
+) -> Response {
     #[derive(Serialize)]
     struct Envelope<'a, T> {
         code: u32,
@@ -102,7 +106,7 @@ pub(super) type ErrorKind = (u32, &'static str);
 pub(super) const NOT_FOUND: ErrorKind = (20004, "resource not found");
 pub(super) const SERVER_ERROR: ErrorKind = (30000, "server error");
 
-/// A rejected request. It becomes a plain-text response, which [`envelop_errors`] may replace.
+/// A rejected request. It becomes a plain-text response, which [`wrap_errors_in_envelope`] may replace.
 #[derive(Clone, Debug)]
 pub(super) struct Error {
     failure: Failure,
@@ -142,7 +146,7 @@ impl From<Failure> for Error {
 
 impl From<Denied> for Error {
     fn from(denied: Denied) -> Self {
-        forbidden(denied).into()
+        forbidden_failure(denied).into()
     }
 }
 
@@ -161,23 +165,23 @@ impl From<ChangeError> for Error {
 impl From<KeyError> for Error {
     fn from(error: KeyError) -> Self {
         match error {
-            KeyError::Missing(_) => Self::invalid(error).with_kind(MISSING),
+            KeyError::Missing(_) => Self::invalid(error).with_kind(PARAMETER_MISSING),
             _ => Self::invalid(error),
         }
     }
 }
 
-pub(super) const MISSING: ErrorKind = (10000, "parameter missing");
+pub(super) const PARAMETER_MISSING: ErrorKind = (10000, "parameter missing");
 
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
-        (Extension(self.clone()), rejected(self.failure)).into_response()
+        (Extension(self.clone()), rejection_response(self.failure)).into_response()
     }
 }
 
 /// Builds a plain-text error response. The failure code is attached as an extension for the
 /// middleware that counts rejections.
-pub(in crate::api) fn rejected(failure: Failure) -> Response {
+pub(in crate::api) fn rejection_response(failure: Failure) -> Response {
     let status = match failure.code {
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::Forbidden => StatusCode::FORBIDDEN,
@@ -190,12 +194,12 @@ pub(in crate::api) fn rejected(failure: Failure) -> Response {
 }
 
 /// Middleware that puts the errors of versions 2 and 3 into an envelope, with the details as `data`.
-pub(super) async fn envelop_errors(request: Request, next: Next) -> Response {
-    let version = Version::of(request.uri().path());
+pub(super) async fn wrap_errors_in_envelope(request: Request, next: Next) -> Response {
+    let version = ApiVersion::from_path(request.uri().path());
     let mut response = next.run(request).await;
     match response.extensions_mut().remove() {
-        Some(Error { failure, kind }) if version != Version::V1 => {
-            let body = envelope(kind.0, Some(kind.1), failure.message);
+        Some(Error { failure, kind }) if version != ApiVersion::V1 => {
+            let body = envelope_response(kind.0, Some(kind.1), failure.message);
             (response.status(), Extension(failure.code), body).into_response()
         }
         _ => response,
@@ -203,20 +207,23 @@ pub(super) async fn envelop_errors(request: Request, next: Next) -> Response {
 }
 
 /// An authenticated request.
-pub(super) struct Call {
-    pub(super) configuration: Shared,
+pub(super) struct OpenApiCall {
+    pub(super) configuration: SharedConfiguration,
     pub(super) caller: Principal,
-    pub(super) version: Version,
+    pub(super) version: ApiVersion,
     pub(super) parameters: Parameters,
     pub(super) body: Bytes,
     peer: SocketAddr,
     headers: HeaderMap,
 }
 
-impl FromRequest<Shared> for Call {
+impl FromRequest<SharedConfiguration> for OpenApiCall {
     type Rejection = StatusCode;
 
-    async fn from_request(request: Request, configuration: &Shared) -> Result<Self, StatusCode> {
+    async fn from_request(
+        request: Request,
+        configuration: &SharedConfiguration,
+    ) -> Result<Self, StatusCode> {
         let (mut head, body) = request.into_parts();
         let (Some(caller), Some(ConnectInfo(peer))) =
             (head.extensions.remove(), head.extensions.remove())
@@ -229,7 +236,7 @@ impl FromRequest<Shared> for Call {
         Ok(Self {
             configuration: Arc::clone(configuration),
             caller,
-            version: Version::of(head.uri.path()),
+            version: ApiVersion::from_path(head.uri.path()),
             parameters: Parameters::new(head.uri.query(), &body),
             body,
             peer,
@@ -248,21 +255,21 @@ pub(super) struct Page<T> {
     page_items: Vec<T>,
 }
 
-impl Call {
+impl OpenApiCall {
     /// Returns a parameter, or an empty string if it is absent.
-    pub(super) fn get(&self, name: &str) -> &str {
+    pub(super) fn parameter(&self, name: &str) -> &str {
         self.parameters.get(name)
     }
 
-    pub(super) fn is_set(&self, name: &str) -> bool {
-        self.get(name) == "true"
+    pub(super) fn is_flag_set(&self, name: &str) -> bool {
+        self.parameter(name) == "true"
     }
 
-    pub(super) fn required(&self, name: &str) -> Result<&str, Error> {
-        match self.get(name) {
+    pub(super) fn required_parameter(&self, name: &str) -> Result<&str, Error> {
+        match self.parameter(name) {
             "" => {
                 let message = format!("Required parameter '{name}' is not present");
-                Err(Error::invalid(message).with_kind(MISSING))
+                Err(Error::invalid(message).with_kind(PARAMETER_MISSING))
             }
             value => Ok(value),
         }
@@ -276,7 +283,7 @@ impl Call {
 
     /// Returns the stored name of the request's namespace.
     pub(super) fn namespace(&self) -> &str {
-        stored_namespace(self.parameters.any(["tenant", "namespaceId"]))
+        stored_namespace(self.parameters.first_non_empty(["tenant", "namespaceId"]))
     }
 
     pub(super) fn readable_namespace(&self) -> Result<&str, Error> {
@@ -286,11 +293,11 @@ impl Call {
     }
 
     pub(super) fn group(&self) -> &str {
-        self.parameters.any(["group", "groupName"])
+        self.parameters.first_non_empty(["group", "groupName"])
     }
 
     pub(super) fn key(&self) -> Result<Key, KeyError> {
-        Key::new(self.namespace(), self.group(), self.get("dataId"))
+        Key::new(self.namespace(), self.group(), self.parameter("dataId"))
     }
 
     pub(super) fn readable_key(&self) -> Result<Readable<Key>, Error> {
@@ -299,40 +306,58 @@ impl Call {
 
     /// Returns the identity by which gray releases select the client.
     pub(super) fn client(&self) -> Client {
-        let first = |values: [&'_ str; 2]| {
+        let first_non_empty = |values: [&'_ str; 2]| {
             let value = values.into_iter().find(|value| !value.is_empty());
             value.map(str::to_owned)
         };
         Client {
             ip: self.peer.ip().to_string(),
-            application: first([self.get("appName"), self.header("Client-AppName")])
-                .unwrap_or_default(),
-            labels: labels(first([self.header(TAG), self.get("tag")]).as_deref()),
+            application: first_non_empty([
+                self.parameter("appName"),
+                self.header("Client-AppName"),
+            ])
+            .unwrap_or_default(),
+            labels: tag_labels(
+                first_non_empty([self.header(TAG_HEADER), self.parameter("tag")]).as_deref(),
+            ),
         }
     }
 
     /// Rejects a write with a parameter that selects an operation other than `handled`.
     pub(super) fn reject_other_operations(&self, handled: &str) -> Result<(), Error> {
-        for (name, advice) in SELECTORS {
-            let value = self.get(name);
+        for (name, advice) in OPERATION_SELECTORS {
+            let value = self.parameter(name);
             if name != handled && !matches!(value, "" | "false") {
-                let why = format!("{name}={value:.40} is not supported on this route: {advice}");
-                return Err(Error::invalid(why));
+                let message =
+                    format!("{name}={value:.40} is not supported on this route: {advice}");
+                return Err(Error::invalid(message));
             }
         }
         Ok(())
     }
 
-    /// Returns the page of `all` that `pageNo` and `pageSize` select.
-    pub(super) fn page<'a, T, U>(&self, all: &'a [T], describe: impl Fn(&'a T) -> U) -> Page<U> {
-        let number = |name: &str| self.get(name).parse().ok().filter(|it: &usize| *it > 0);
-        let page_number = number("pageNo").unwrap_or(1);
-        let size = number("pageSize").map_or(PAGE_SIZE_DEFAULT, |size| size.min(PAGE_SIZE_MAX));
-        let items = all.iter().skip((page_number - 1).saturating_mul(size));
+    /// Returns the page of `all_items` that `pageNo` and `pageSize` select.
+    pub(super) fn paginate<'a, T, U>(
+        &self,
+        all_items: &'a [T],
+        describe: impl Fn(&'a T) -> U,
+    ) -> Page<U> {
+        let positive_parameter = |name: &str| {
+            self.parameter(name)
+                .parse()
+                .ok()
+                .filter(|value: &usize| *value > 0)
+        };
+        let page_number = positive_parameter("pageNo").unwrap_or(1);
+        let size = positive_parameter("pageSize")
+            .map_or(PAGE_SIZE_DEFAULT, |size| size.min(PAGE_SIZE_MAX));
+        let items = all_items
+            .iter()
+            .skip((page_number - 1).saturating_mul(size));
         Page {
-            total_count: all.len(),
+            total_count: all_items.len(),
             page_number,
-            pages_available: all.len().div_ceil(size),
+            pages_available: all_items.len().div_ceil(size),
             page_items: items.take(size).map(describe).collect(),
         }
     }

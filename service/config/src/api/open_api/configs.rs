@@ -11,24 +11,27 @@ use diwan_auth::Readable;
 use diwan_nacos::Code;
 use serde::Serialize;
 
-use super::call::{Call, Error, NOT_FOUND, Reply, Version, envelope};
-use super::model::{Details, content_type};
-use crate::api::nacos::{BETA, about, gray, publish_or_create, remove_release, remove_tagged};
+use super::call::{ApiVersion, Error, NOT_FOUND, OpenApiCall, Reply, envelope_response};
+use super::model::{ReleaseDetails, content_type};
+use crate::api::nacos::{
+    BETA_GRAY_NAME, parse_gray_release, publish_or_create, release_metadata, remove_release,
+    remove_tagged,
+};
 use crate::state::{Audience, Item, Key, Publish, Release};
 
 /// Returns the release that the client receives.
-async fn release(call: &Call) -> Result<Option<Release>, Error> {
+async fn find_release(call: &OpenApiCall) -> Result<Option<Release>, Error> {
     let (key, client) = (call.readable_key()?, call.client());
     let lookup = || call.configuration.release(&key, &client);
     Ok(call.configuration.find(lookup).await?)
 }
 
-fn missing() -> Error {
+fn config_not_found() -> Error {
     Error::not_found("config data not exist")
 }
 
-pub(super) async fn read_v1(call: Call) -> Reply {
-    let release = release(&call).await?.ok_or_else(missing)?;
+pub(super) async fn read_v1(call: OpenApiCall) -> Reply {
+    let release = find_release(&call).await?.ok_or_else(config_not_found)?;
     let mut response = release.content.to_string().into_response();
     for (name, value) in [
         ("config-type", content_type(&release)),
@@ -44,15 +47,15 @@ pub(super) async fn read_v1(call: Call) -> Reply {
     Ok(response)
 }
 
-pub(super) async fn read_v2(call: Call) -> Reply {
-    let release = release(&call).await?.ok_or_else(missing)?;
+pub(super) async fn read_v2(call: OpenApiCall) -> Reply {
+    let release = find_release(&call).await?.ok_or_else(config_not_found)?;
     Ok(call.version.respond(release.content))
 }
 
-pub(super) async fn read_v3(call: Call) -> Reply {
+pub(super) async fn read_v3(call: OpenApiCall) -> Reply {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Content<'a> {
+    struct ConfigContent<'a> {
         result_code: u32,
         error_code: u32,
         success: bool,
@@ -62,11 +65,11 @@ pub(super) async fn read_v3(call: Call) -> Reply {
         encrypted_data_key: &'a str,
         last_modified: u64,
     }
-    let Some(release) = release(&call).await? else {
+    let Some(release) = find_release(&call).await? else {
         // This route reports a miss with status 200.
-        return Ok(envelope(NOT_FOUND.0, Some(NOT_FOUND.1), ()));
+        return Ok(envelope_response(NOT_FOUND.0, Some(NOT_FOUND.1), ()));
     };
-    Ok(call.version.respond(Content {
+    Ok(call.version.respond(ConfigContent {
         result_code: 200,
         error_code: 0,
         success: true,
@@ -79,26 +82,39 @@ pub(super) async fn read_v3(call: Call) -> Reply {
 }
 
 /// Returns the request's key, and its configuration if `is_wanted` accepts it.
-async fn item(
-    call: &Call,
+async fn find_item(
+    call: &OpenApiCall,
     is_wanted: fn(&Item) -> bool,
 ) -> Result<(Readable<Key>, Option<Arc<Item>>), Error> {
     let key = call.readable_key()?;
-    let lookup = || call.configuration.item(&key).filter(|it| is_wanted(it));
+    let lookup = || {
+        call.configuration
+            .item(&key)
+            .filter(|candidate| is_wanted(candidate))
+    };
     let item = call.configuration.find(lookup).await?;
     Ok((key, item))
 }
 
-fn live<'a>(call: &Call, key: &'a Key, item: Option<&'a Item>) -> Option<Details<'a>> {
-    Some(Details::new(call.version, key, item?, item?.live.as_ref()?))
+fn live_details<'a>(
+    call: &OpenApiCall,
+    key: &'a Key,
+    item: Option<&'a Item>,
+) -> Option<ReleaseDetails<'a>> {
+    Some(ReleaseDetails::new(
+        call.version,
+        key,
+        item?,
+        item?.live.as_ref()?,
+    ))
 }
 
 /// Returns the live release with its metadata.
-pub(super) async fn details(call: Call) -> Reply {
-    let (key, item) = item(&call, |item| item.live.is_some()).await?;
-    match (live(&call, &key, item.as_deref()), call.version) {
+pub(super) async fn read_details(call: OpenApiCall) -> Reply {
+    let (key, item) = find_item(&call, |item| item.live.is_some()).await?;
+    match (live_details(&call, &key, item.as_deref()), call.version) {
         (Some(details), version) => Ok(version.respond(details)),
-        (None, Version::V1) => Ok(().into_response()),
+        (None, ApiVersion::V1) => Ok(().into_response()),
         (None, _) => Err(Error::not_found(
             "Config not exist, please publish Config first.",
         )),
@@ -106,19 +122,20 @@ pub(super) async fn details(call: Call) -> Reply {
 }
 
 /// Returns only the metadata of the live release.
-pub(super) async fn catalog(call: Call) -> Reply {
-    let (key, item) = item(&call, |item| item.live.is_some()).await?;
-    let details = live(&call, &key, item.as_deref()).map(|it| it.with_content(false));
+pub(super) async fn read_metadata(call: OpenApiCall) -> Reply {
+    let (key, item) = find_item(&call, |item| item.live.is_some()).await?;
+    let details = live_details(&call, &key, item.as_deref())
+        .map(|full_details| full_details.with_content(false));
     Ok(call.version.respond_enveloped(None, details))
 }
 
 /// Returns the beta release with its addresses.
-pub(super) async fn beta(call: Call) -> Reply {
+pub(super) async fn read_beta(call: OpenApiCall) -> Reply {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Beta<'a> {
+    struct BetaDetails<'a> {
         #[serde(flatten)]
-        details: Details<'a>,
+        details: ReleaseDetails<'a>,
         beta_ips: String,
         gray_name: &'static str,
         /// A [`GrayRule`] as JSON text.
@@ -131,64 +148,64 @@ pub(super) async fn beta(call: Call) -> Reply {
         expr: &'a str,
         priority: i32,
     }
-    let (key, item) = item(&call, |item| item.grays.contains_key(BETA)).await?;
+    let (key, item) = find_item(&call, |item| item.grays.contains_key(BETA_GRAY_NAME)).await?;
     let beta = item.as_ref().and_then(|item| {
-        let gray = item.grays.get(BETA)?;
+        let gray = item.grays.get(BETA_GRAY_NAME)?;
         let beta_ips = match &gray.audience {
             Audience::Ips(ips) => Vec::from_iter(ips.iter().map(ToString::to_string)).join(","),
             _ => String::new(),
         };
         let rule = GrayRule {
-            r#type: BETA,
+            r#type: BETA_GRAY_NAME,
             version: "1.0.0",
             expr: &beta_ips,
             priority: i32::MAX,
         };
-        Some(Beta {
-            details: Details::new(call.version, &key, item, &gray.release),
-            gray_name: BETA,
+        Some(BetaDetails {
+            details: ReleaseDetails::new(call.version, &key, item, &gray.release),
+            gray_name: BETA_GRAY_NAME,
             gray_rule: serde_json::to_string(&rule).ok()?,
             beta_ips,
         })
     });
-    if beta.is_none() && call.version == Version::V3 {
+    if beta.is_none() && call.version == ApiVersion::V3 {
         return Err(Error::not_found("Config is not in beta."));
     }
     Ok(call.version.respond_enveloped(Some("query beta ok"), beta))
 }
 
-pub(super) async fn stop_beta(call: Call) -> Reply {
+pub(super) async fn stop_beta(call: OpenApiCall) -> Reply {
     call.reject_other_operations("beta")?;
-    let beta = Some(BETA.to_owned());
+    let beta = Some(BETA_GRAY_NAME.to_owned());
     remove_release(&call.configuration, &call.caller, call.key()?, beta).await?;
     Ok(call.version.respond_enveloped(Some("stop beta ok"), true))
 }
 
-pub(super) async fn publish(call: Call) -> Reply {
+pub(super) async fn publish_config(call: OpenApiCall) -> Reply {
     call.reject_other_operations("")?;
-    let expected = [call.header("casMd5"), call.get("casMd5")];
-    let expected = expected.into_iter().find(|md5| !md5.is_empty());
-    let parameter = |name: &str| call.get(name).to_owned();
+    let expected_md5 = [call.header("casMd5"), call.parameter("casMd5")];
+    let expected_md5 = expected_md5.into_iter().find(|md5| !md5.is_empty());
+    let parameter = |name: &str| call.parameter(name).to_owned();
     let publish = Publish {
         key: call.key()?,
-        about: about(parameter, &call.caller, &call.client()),
-        expected_md5: expected.map(str::to_owned),
-        gray: gray(call.header("betaIps"), call.get("tag"))?,
-        content: call.required("content")?.into(),
+        about: release_metadata(parameter, &call.caller, &call.client()),
+        expected_md5: expected_md5.map(str::to_owned),
+        gray: parse_gray_release(call.header("betaIps"), call.parameter("tag"))?,
+        content: call.required_parameter("content")?.into(),
     };
     match publish_or_create(&call.configuration, &call.caller, publish).await {
         Ok(()) => Ok(call.version.respond(true)),
         // Version 1 reports a failed compare-and-set as `false`, not as an HTTP error.
-        Err(failure) if failure.code == Code::Conflict && call.version == Version::V1 => {
+        Err(failure) if failure.code == Code::Conflict && call.version == ApiVersion::V1 => {
             Ok(call.version.respond(false))
         }
         Err(failure) => Err(failure.into()),
     }
 }
 
-pub(super) async fn remove(call: Call) -> Reply {
+pub(super) async fn remove_config(call: OpenApiCall) -> Reply {
     call.reject_other_operations("")?;
-    let (key, tag) = (call.key()?, call.get("tag"));
+    let (key, tag) = (call.key()?, call.parameter("tag"));
     remove_tagged(&call.configuration, &call.caller, key, tag).await?;
     Ok(call.version.respond(true))
 }

@@ -10,30 +10,36 @@ use diwan_calendar::DateTime;
 use diwan_nacos::{Code, Failure};
 use serde::Serialize;
 
-use super::call::{Call, Error, Reply, Version};
-use super::model::{Summary, author_ip};
+use super::call::{ApiVersion, Error, OpenApiCall, Reply};
+use super::model::{ReleaseSummary, author_ip};
 use super::search;
-use crate::api::Shared;
+use crate::api::SharedConfiguration;
 use crate::state::{Deletion, Key, Release};
 
-pub(super) fn routes() -> Router<Shared> {
+pub(super) fn history_routes() -> Router<SharedConfiguration> {
     Router::new()
-        .route("/nacos/v1/cs/history", get(list_or_read))
-        .route("/nacos/v1/cs/history/previous", get(previous))
-        .route("/nacos/v1/cs/history/configs", get(search::all))
-        .route("/nacos/v2/cs/history", get(list_or_read))
-        .route("/nacos/v2/cs/history/list", get(list_or_read))
-        .route("/nacos/v2/cs/history/previous", get(previous))
-        .route("/nacos/v2/cs/history/configs", get(search::all))
-        .route("/nacos/v3/admin/cs/history", get(list_or_read))
-        .route("/nacos/v3/admin/cs/history/list", get(list_or_read))
-        .route("/nacos/v3/admin/cs/history/previous", get(previous))
-        .route("/nacos/v3/admin/cs/history/configs", get(search::all))
+        .route("/nacos/v1/cs/history", get(list_or_read_history))
+        .route("/nacos/v1/cs/history/previous", get(read_previous_release))
+        .route("/nacos/v1/cs/history/configs", get(search::list_configs))
+        .route("/nacos/v2/cs/history", get(list_or_read_history))
+        .route("/nacos/v2/cs/history/list", get(list_or_read_history))
+        .route("/nacos/v2/cs/history/previous", get(read_previous_release))
+        .route("/nacos/v2/cs/history/configs", get(search::list_configs))
+        .route("/nacos/v3/admin/cs/history", get(list_or_read_history))
+        .route("/nacos/v3/admin/cs/history/list", get(list_or_read_history))
+        .route(
+            "/nacos/v3/admin/cs/history/previous",
+            get(read_previous_release),
+        )
+        .route(
+            "/nacos/v3/admin/cs/history/configs",
+            get(search::list_configs),
+        )
 }
 
 #[derive(Serialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
-enum Times {
+enum RecordTimes {
     V1 {
         created_time: String,
         last_modified_time: String,
@@ -47,11 +53,11 @@ enum Times {
 /// The publication or the deletion of a release. Its ID is its revision.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Record<'a> {
+struct HistoryRecord<'a> {
     #[serde(flatten)]
-    summary: Summary<'a>,
+    summary: ReleaseSummary<'a>,
     #[serde(flatten)]
-    times: Times,
+    times: RecordTimes,
     last_id: i64,
     src_ip: Option<&'a str>,
     src_user: &'a str,
@@ -60,7 +66,7 @@ struct Record<'a> {
 }
 
 /// A change of a configuration's live value.
-struct Change<'a> {
+struct ConfigChange<'a> {
     /// The release that was published or deleted.
     release: &'a Release,
     revision: u64,
@@ -70,29 +76,40 @@ struct Change<'a> {
 }
 
 /// Returns the changes that produced `releases`. Both lists start with the newest.
-fn changes(releases: &[Release]) -> Vec<Change<'_>> {
-    let mut all = Vec::new();
-    for (at, release) in releases.iter().enumerate() {
-        all.extend(release.deletion.map(|Deletion { revision, at_ms }| Change {
-            release,
-            revision,
-            at_ms,
-            operation: "D",
-        }));
-        let follows_deletion = releases.get(at + 1).is_some_and(|it| it.deletion.is_some());
+fn changes_from_releases(releases: &[Release]) -> Vec<ConfigChange<'_>> {
+    let mut changes = Vec::new();
+    for (index, release) in releases.iter().enumerate() {
+        changes.extend(
+            release
+                .deletion
+                .map(|Deletion { revision, at_ms }| ConfigChange {
+                    release,
+                    revision,
+                    at_ms,
+                    operation: "D",
+                }),
+        );
+        let follows_deletion = releases
+            .get(index + 1)
+            .is_some_and(|older| older.deletion.is_some());
         let is_creation = release.number == 1 || follows_deletion;
-        all.push(Change {
+        changes.push(ConfigChange {
             release,
             revision: release.revision,
             at_ms: release.at_ms,
             operation: if is_creation { "I" } else { "U" },
         });
     }
-    all
+    changes
 }
 
-fn record<'a>(call: &Call, key: &'a Key, change: &Change<'a>, with_content: bool) -> Record<'a> {
-    let Change {
+fn history_record<'a>(
+    call: &OpenApiCall,
+    key: &'a Key,
+    change: &ConfigChange<'a>,
+    with_content: bool,
+) -> HistoryRecord<'a> {
+    let ConfigChange {
         release,
         revision,
         at_ms,
@@ -100,19 +117,19 @@ fn record<'a>(call: &Call, key: &'a Key, change: &Change<'a>, with_content: bool
     } = *change;
     // The author of a deletion is recorded only in the audit log.
     let has_author = operation != "D";
-    let at = DateTime::from_unix_ms(at_ms.cast_signed());
-    let text = format!("{}T{}+00:00", at.date, at.time());
-    let summary = Summary::new(call.version, key, release);
-    Record {
+    let time = DateTime::from_unix_ms(at_ms.cast_signed());
+    let timestamp = format!("{}T{}+00:00", time.date, time.time());
+    let summary = ReleaseSummary::new(call.version, key, release);
+    HistoryRecord {
         summary: summary.with_id(revision).with_content(with_content),
         times: match call.version {
-            Version::V3 => Times::V3 {
+            ApiVersion::V3 => RecordTimes::V3 {
                 create_time: at_ms,
                 modify_time: at_ms,
             },
-            _ => Times::V1 {
-                created_time: text.clone(),
-                last_modified_time: text,
+            _ => RecordTimes::V1 {
+                created_time: timestamp.clone(),
+                last_modified_time: timestamp,
             },
         },
         last_id: -1,
@@ -129,8 +146,8 @@ fn record<'a>(call: &Call, key: &'a Key, change: &Change<'a>, with_content: bool
 
 /// Returns the releases that all clients have received, newest first. Of the archived ones, only
 /// the release with the revision `with_content` has its content.
-async fn releases(
-    call: &Call,
+async fn load_releases(
+    call: &OpenApiCall,
     key: &Readable<Key>,
     with_content: Option<u64>,
 ) -> Result<Vec<Release>, Error> {
@@ -138,43 +155,51 @@ async fn releases(
     let Some(item) = configuration.find(|| configuration.item(key)).await? else {
         return Ok(Vec::new());
     };
-    let all = configuration.history(key, &item, with_content).await;
-    Ok(all.map_err(|error| Failure::new(Code::ServerError, error))?)
+    let releases = configuration.history(key, &item, with_content).await;
+    Ok(releases.map_err(|error| Failure::new(Code::ServerError, error))?)
 }
 
-async fn read(call: &Call, key: &Readable<Key>, revision: u64) -> Reply {
-    let all = releases(call, key, Some(revision)).await?;
-    let Some(change) = changes(&all).into_iter().find(|it| it.revision == revision) else {
-        let why = format!("certain config history for nid = {revision} not exist");
-        return Err(Error::not_found(why));
+async fn read_history_record(call: &OpenApiCall, key: &Readable<Key>, revision: u64) -> Reply {
+    let releases = load_releases(call, key, Some(revision)).await?;
+    let Some(change) = changes_from_releases(&releases)
+        .into_iter()
+        .find(|candidate| candidate.revision == revision)
+    else {
+        let message = format!("certain config history for nid = {revision} not exist");
+        return Err(Error::not_found(message));
     };
-    Ok(call.version.respond(record(call, key, &change, true)))
+    Ok(call
+        .version
+        .respond(history_record(call, key, &change, true)))
 }
 
 /// Lists the history, or returns the release that the parameter `nid` names.
-async fn list_or_read(call: Call) -> Reply {
+async fn list_or_read_history(call: OpenApiCall) -> Reply {
     let key = call.readable_key()?;
-    if !call.get("nid").is_empty() {
-        let revision = call.get("nid").parse();
+    if !call.parameter("nid").is_empty() {
+        let revision = call.parameter("nid").parse();
         let revision = revision.map_err(|_| Error::invalid("nid must be a number"))?;
-        return read(&call, &key, revision).await;
+        return read_history_record(&call, &key, revision).await;
     }
-    let all = releases(&call, &key, None).await?;
-    let all = changes(&all);
-    let page = call.page(&all, |change| record(&call, &key, change, false));
+    let history = load_releases(&call, &key, None).await?;
+    let history = changes_from_releases(&history);
+    let page = call.paginate(&history, |change| {
+        history_record(&call, &key, change, false)
+    });
     Ok(call.version.respond(page))
 }
 
 /// Returns the release before the live one. If `id` is the ID of a release instead of the
 /// configuration's, returns the release before that one.
-async fn previous(call: Call) -> Reply {
+async fn read_previous_release(call: OpenApiCall) -> Reply {
     let key = call.readable_key()?;
-    let id = call.get("id").parse().unwrap_or(u64::MAX);
-    let all = releases(&call, &key, None).await?;
+    let id = call.parameter("id").parse().unwrap_or(u64::MAX);
+    let releases = load_releases(&call, &key, None).await?;
     let item = call.configuration.item(&key);
-    let live = item.and_then(|item| Some(item.live.as_ref()?.revision));
-    let mut revisions = all.iter().map(|release| release.revision);
-    let found = revisions.find(|revision| *revision < id && Some(*revision) != live);
-    let none = || Error::not_found("the configuration has no earlier release");
-    read(&call, &key, found.ok_or_else(none)?).await
+    let live_revision = item.and_then(|item| Some(item.live.as_ref()?.revision));
+    let mut revisions = releases.iter().map(|release| release.revision);
+    let previous_revision =
+        revisions.find(|revision| *revision < id && Some(*revision) != live_revision);
+    let not_found = || Error::not_found("the configuration has no earlier release");
+    read_history_record(&call, &key, previous_revision.ok_or_else(not_found)?).await
 }

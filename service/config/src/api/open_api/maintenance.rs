@@ -12,67 +12,80 @@ use axum::response::IntoResponse as _;
 use axum::routing::{get, post, put};
 use diwan_auth::Role;
 
-use super::call::{Call, Reply, SERVER_ERROR, Version, envelope};
-use crate::api::Shared;
+use super::call::{ApiVersion, OpenApiCall, Reply, SERVER_ERROR, envelope_response};
+use crate::api::SharedConfiguration;
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) fn routes() -> Router<Shared> {
+pub(super) fn maintenance_routes() -> Router<SharedConfiguration> {
     Router::new()
-        .route("/nacos/v1/cs/ops/localCache", post(catch_up))
-        .route("/nacos/v1/cs/ops/derby", get(derby))
-        .route("/nacos/v1/cs/ops/data/removal", post(derby))
-        .route("/nacos/v1/cs/ops/log", put(log_level))
-        .route("/nacos/v2/core/ops/ids", get(id_generators))
-        .route("/nacos/v2/core/ops/log", put(log_level))
-        .route("/nacos/v2/core/ops/raft", post(raft))
-        .route("/nacos/v3/admin/cs/ops/localCache", post(catch_up))
-        .route("/nacos/v3/admin/cs/ops/derby", get(derby))
-        .route("/nacos/v3/admin/cs/ops/derby/import", post(derby))
-        .route("/nacos/v3/admin/cs/ops/log", put(log_level))
-        .route("/nacos/v3/admin/core/ops/ids", get(id_generators))
-        .route("/nacos/v3/admin/core/ops/log", put(log_level))
-        .route("/nacos/v3/admin/core/ops/raft", post(raft))
+        .route("/nacos/v1/cs/ops/localCache", post(catch_up_with_leader))
+        .route("/nacos/v1/cs/ops/derby", get(reject_derby_operation))
+        .route(
+            "/nacos/v1/cs/ops/data/removal",
+            post(reject_derby_operation),
+        )
+        .route("/nacos/v1/cs/ops/log", put(reject_log_level_change))
+        .route("/nacos/v2/core/ops/ids", get(list_id_generators))
+        .route("/nacos/v2/core/ops/log", put(reject_log_level_change))
+        .route("/nacos/v2/core/ops/raft", post(reject_raft_operation))
+        .route(
+            "/nacos/v3/admin/cs/ops/localCache",
+            post(catch_up_with_leader),
+        )
+        .route("/nacos/v3/admin/cs/ops/derby", get(reject_derby_operation))
+        .route(
+            "/nacos/v3/admin/cs/ops/derby/import",
+            post(reject_derby_operation),
+        )
+        .route("/nacos/v3/admin/cs/ops/log", put(reject_log_level_change))
+        .route("/nacos/v3/admin/core/ops/ids", get(list_id_generators))
+        .route("/nacos/v3/admin/core/ops/log", put(reject_log_level_change))
+        .route("/nacos/v3/admin/core/ops/raft", post(reject_raft_operation))
 }
 
 /// Returns the envelope of a failed operation, which has the status 200.
-fn failed(call: &Call, why: &str) -> Reply {
+fn failure_reply(call: &OpenApiCall, message: &str) -> Reply {
     call.caller.require(Role::Operator)?;
     let code = match call.version {
-        Version::V1 => 500,
+        ApiVersion::V1 => 500,
         _ => SERVER_ERROR.0,
     };
-    Ok(envelope(code, Some(why), ()))
+    Ok(envelope_response(code, Some(message), ()))
 }
 
 /// Waits until this node has every committed change. Nacos reloads its cache from the database.
-async fn catch_up(call: Call) -> Reply {
+async fn catch_up_with_leader(call: OpenApiCall) -> Reply {
     call.caller.require(Role::Operator)?;
-    if !call.configuration.read(CATCH_UP_TIMEOUT).await {
-        return failed(&call, "this node cannot reach the leader");
+    if !call
+        .configuration
+        .wait_until_current(CATCH_UP_TIMEOUT)
+        .await
+    {
+        return failure_reply(&call, "this node cannot reach the leader");
     }
     Ok(match call.version {
-        Version::V1 => "200".into_response(),
+        ApiVersion::V1 => "200".into_response(),
         version => version.respond("Local cache updated from store successfully!"),
     })
 }
 
 /// Nacos responds in the same way if it uses an external database.
-async fn derby(call: Call) -> Reply {
-    failed(&call, "The current storage mode is not Derby")
+async fn reject_derby_operation(call: OpenApiCall) -> Reply {
+    failure_reply(&call, "The current storage mode is not Derby")
 }
 
 /// Nacos has ID generators only for Derby.
-async fn id_generators(call: Call) -> Reply {
+async fn list_id_generators(call: OpenApiCall) -> Reply {
     call.caller.require(Role::Operator)?;
     Ok(call.version.respond([(); 0]))
 }
 
-async fn log_level(call: Call) -> Reply {
-    failed(&call, "Diwan does not have Nacos' loggers; set DIWAN_LOG")
+async fn reject_log_level_change(call: OpenApiCall) -> Reply {
+    failure_reply(&call, "Diwan does not have Nacos' loggers; set DIWAN_LOG")
 }
 
-async fn raft(call: Call) -> Reply {
-    let why = "Diwan does not have Nacos' Raft groups; use `diwan cluster` or `diwan raft`";
-    failed(&call, why)
+async fn reject_raft_operation(call: OpenApiCall) -> Reply {
+    let message = "Diwan does not have Nacos' Raft groups; use `diwan cluster` or `diwan raft`";
+    failure_reply(&call, message)
 }

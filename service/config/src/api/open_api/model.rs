@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use serde::Serialize;
 
-use super::call::Version;
+use super::call::ApiVersion;
 use crate::state::{Item, Key, Release};
 
 /// Returns the numeric ID of a configuration, which batch operations use.
@@ -36,7 +36,7 @@ pub(super) fn author_ip(release: &Release) -> Option<&str> {
 /// The group and namespace of a configuration, which version 3 has renamed.
 #[derive(Serialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
-enum Location<'a> {
+enum ConfigLocation<'a> {
     V1 {
         group: &'a str,
         tenant: &'a str,
@@ -50,11 +50,11 @@ enum Location<'a> {
 /// The fields that all descriptions of a release have.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Summary<'a> {
+pub(super) struct ReleaseSummary<'a> {
     id: String,
     data_id: &'a str,
     #[serde(flatten)]
-    location: Location<'a>,
+    location: ConfigLocation<'a>,
     app_name: &'a str,
     #[serde(rename = "type")]
     kind: &'a str,
@@ -63,18 +63,18 @@ pub(super) struct Summary<'a> {
     encrypted_data_key: &'a str,
 }
 
-impl<'a> Summary<'a> {
-    pub(super) fn new(version: Version, key: &'a Key, release: &'a Release) -> Self {
-        let (group, namespace) = (&*key.group, version.namespace(&key.namespace));
+impl<'a> ReleaseSummary<'a> {
+    pub(super) fn new(version: ApiVersion, key: &'a Key, release: &'a Release) -> Self {
+        let (group, namespace) = (&*key.group, version.display_namespace(&key.namespace));
         Self {
             id: config_id(key).to_string(),
             data_id: &key.data_id,
             location: match version {
-                Version::V3 => Location::V3 {
+                ApiVersion::V3 => ConfigLocation::V3 {
                     group_name: group,
                     namespace_id: namespace,
                 },
-                _ => Location::V1 {
+                _ => ConfigLocation::V1 {
                     group,
                     tenant: namespace,
                 },
@@ -101,9 +101,9 @@ impl<'a> Summary<'a> {
 /// A release with all of its metadata.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Details<'a> {
+pub(super) struct ReleaseDetails<'a> {
     #[serde(flatten)]
-    summary: Summary<'a>,
+    summary: ReleaseSummary<'a>,
     /// Time of the oldest release that is still replicated.
     create_time: u64,
     modify_time: u64,
@@ -113,10 +113,15 @@ pub(super) struct Details<'a> {
     config_tags: &'a str,
 }
 
-impl<'a> Details<'a> {
-    pub(super) fn new(version: Version, key: &'a Key, item: &Item, release: &'a Release) -> Self {
+impl<'a> ReleaseDetails<'a> {
+    pub(super) fn new(
+        version: ApiVersion,
+        key: &'a Key,
+        item: &Item,
+        release: &'a Release,
+    ) -> Self {
         Self {
-            summary: Summary::new(version, key, release),
+            summary: ReleaseSummary::new(version, key, release),
             create_time: item.releases().next().unwrap_or(release).at_ms,
             modify_time: release.at_ms,
             create_user: &release.about.author,

@@ -10,7 +10,7 @@ use diwan_nacos::{Code, Failure, ListeningError, read_listening, write_changed};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::{Instant, timeout_at};
 
-use super::call::{Call, Reply};
+use super::call::{OpenApiCall, Reply};
 use crate::api::ClientValue;
 use crate::api::nacos::listened_key;
 use crate::state::Key;
@@ -19,52 +19,67 @@ use crate::state::Key;
 const HOLD_MAX: Duration = Duration::from_secs(60);
 /// Margin by which a long poll is completed before the client's timeout. Nacos uses the same
 /// margin.
-const BEFORE_TIMEOUT: Duration = Duration::from_millis(500);
+const TIMEOUT_MARGIN: Duration = Duration::from_millis(500);
 /// Characters that Java's `URLEncoder` escapes. Clients compare responses with that encoding.
-const FORM: &AsciiSet = &NON_ALPHANUMERIC
+const FORM_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
     .remove(b'*');
 
 /// Responds as soon as one of the client's configurations is outdated, or on timeout.
-pub(super) async fn poll(call: Call) -> Reply {
-    let listened = read_listening(call.get("Listening-Configs")).map_err(|error| {
-        let code = match error {
-            ListeningError::TooMany => Code::TooMany,
-            ListeningError::Parts { .. } => Code::BadParameter,
-        };
-        Failure::new(code, error)
-    })?;
-    let hold = Duration::from_millis(call.header("Long-Pulling-Timeout").parse().unwrap_or(0));
-    let until = Instant::now() + hold.saturating_sub(BEFORE_TIMEOUT).min(HOLD_MAX);
-    let hangs = call.header("Long-Pulling-Timeout-No-Hangup") != "true" && !hold.is_zero();
+pub(super) async fn long_poll(call: OpenApiCall) -> Reply {
+    let listened_configs =
+        read_listening(call.parameter("Listening-Configs")).map_err(|error| {
+            let code = match error {
+                ListeningError::TooMany => Code::TooMany,
+                ListeningError::Parts { .. } => Code::BadParameter,
+            };
+            Failure::new(code, error)
+        })?;
+    let client_timeout =
+        Duration::from_millis(call.header("Long-Pulling-Timeout").parse().unwrap_or(0));
+    let deadline = Instant::now() + client_timeout.saturating_sub(TIMEOUT_MARGIN).min(HOLD_MAX);
+    let may_wait =
+        call.header("Long-Pulling-Timeout-No-Hangup") != "true" && !client_timeout.is_zero();
     let (configuration, client) = (&call.configuration, call.client());
-    let watcher = configuration.watchers().wait();
+    let watcher = configuration.watchers().register_long_poll();
     let mut keys = Vec::new();
-    for one in &listened {
-        let namespace = one.tenant.clone().unwrap_or_default();
-        if let Some(key) = listened_key(&call.caller, &namespace, &one.group, &one.data_id)? {
-            let md5 = one.md5.clone();
-            watcher.hold(key.clone(), ClientValue { md5, namespace });
-            keys.push((key, one));
+    for config in &listened_configs {
+        let namespace = config.tenant.clone().unwrap_or_default();
+        if let Some(key) = listened_key(&call.caller, &namespace, &config.group, &config.data_id)? {
+            let md5 = config.md5.clone();
+            watcher.watch_key(key.clone(), ClientValue { md5, namespace });
+            keys.push((key, config));
         }
     }
-    let held = keys
+    let client_values = keys
         .iter()
-        .map(|(key, one)| (Key::clone(key), Some(one.md5.clone())));
-    configuration.visitors.heard(&client, held.collect());
-    let held: Vec<_> = keys.iter().map(|(key, one)| (key, &*one.md5)).collect();
+        .map(|(key, config)| (Key::clone(key), Some(config.md5.clone())));
+    configuration
+        .polling_clients
+        .record_request(&client, client_values.collect());
+    let client_values: Vec<_> = keys
+        .iter()
+        .map(|(key, config)| (key, &*config.md5))
+        .collect();
     loop {
-        let outdated = configuration.outdated(&client, &held).await?;
+        let outdated = configuration
+            .check_outdated(&client, &client_values)
+            .await?;
         let changed = keys
             .iter()
             .zip(outdated)
             .filter(|(_, is_outdated)| *is_outdated);
-        let changed: Vec<_> = changed.map(|((_, one), _)| *one).collect();
-        if !changed.is_empty() || !hangs || timeout_at(until, watcher.next()).await.is_err() {
+        let changed: Vec<_> = changed.map(|((_, config), _)| *config).collect();
+        if !changed.is_empty()
+            || !may_wait
+            || timeout_at(deadline, watcher.next_changes()).await.is_err()
+        {
             let text = write_changed(changed);
-            return Ok(utf8_percent_encode(&text, FORM).to_string().into_response());
+            return Ok(utf8_percent_encode(&text, FORM_ESCAPED)
+                .to_string()
+                .into_response());
         }
     }
 }

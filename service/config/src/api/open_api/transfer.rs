@@ -16,11 +16,11 @@ use diwan_nacos::{Code, Failure, uploaded_file};
 use diwan_net::admission::CLIENT_MEMORY;
 use serde::{Deserialize, Serialize};
 
-use super::call::{Call, Error, ErrorKind, Reply, envelope, stored_namespace};
+use super::call::{Error, ErrorKind, OpenApiCall, Reply, envelope_response, stored_namespace};
 use super::model::config_id;
-use super::search::{live_items, matches};
+use super::search::{live_items, matches_filter};
 use crate::api::export_format::{self, ImportError, UPLOAD_BYTES_MAX};
-use crate::api::nacos::{about, remove_release};
+use crate::api::nacos::{release_metadata, remove_release};
 use crate::api::{ChangeError, admin};
 use crate::state::{About, Command, Item, Key, Publish, Rejection};
 
@@ -37,7 +37,7 @@ const NO_SELECTION: ErrorKind = (100_006, "No configuration selected");
 
 /// Specifies what an import or a clone does with configurations that exist.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Policy {
+enum ConflictPolicy {
     Abort,
     Skip,
     Overwrite,
@@ -45,27 +45,27 @@ enum Policy {
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Report {
+struct ImportReport {
     succ_count: usize,
     skip_count: usize,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    skip_data: Vec<Named>,
+    skip_data: Vec<ReportedConfig>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    fail_data: Vec<Named>,
+    fail_data: Vec<ReportedConfig>,
     unrecognized_count: usize,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    unrecognized_data: Vec<Stray>,
+    unrecognized_data: Vec<UnrecognizedItem>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Named {
+struct ReportedConfig {
     data_id: String,
     group: String,
     reason: String,
 }
 
-impl Named {
+impl ReportedConfig {
     fn new(group: &str, data_id: &str, reason: impl ToString) -> Self {
         Self {
             data_id: data_id.to_owned(),
@@ -77,79 +77,84 @@ impl Named {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Stray {
+struct UnrecognizedItem {
     item_name: String,
 }
 
-impl Report {
+impl ImportReport {
     /// Returns Nacos' response to a request that wrote nothing. Its status is 200.
-    fn reject(&self, (code, summary): ErrorKind, details: &str) -> Response {
+    fn rejection_response(&self, (code, summary): ErrorKind, details: &str) -> Response {
         let message = format!("{summary}: {details}");
         let message = message.trim_end_matches([':', ' ']);
-        let body = envelope(code, Some(message), self);
+        let body = envelope_response(code, Some(message), self);
         (Extension(Code::BadParameter), body).into_response()
     }
 }
 
 /// A configuration that an import or a clone is to write.
-struct Candidate {
+struct ImportCandidate {
     group: String,
     data_id: String,
     about: About,
     content: Arc<str>,
 }
 
-fn ids(text: &str) -> Result<BTreeSet<u64>, Error> {
+fn parse_ids(text: &str) -> Result<BTreeSet<u64>, Error> {
     let ids = text.split(',').map(str::trim).filter(|id| !id.is_empty());
     let ids: Result<_, _> = ids.map(str::parse).collect();
     ids.map_err(|_| Error::invalid("ids must be numbers that are separated by commas"))
 }
 
 /// Returns the configurations with these IDs that the caller may read, from any namespace.
-async fn by_id(call: &Call, ids: &BTreeSet<u64>) -> Result<BTreeMap<u64, (Key, Arc<Item>)>, Error> {
+async fn find_items_by_id(
+    call: &OpenApiCall,
+    ids: &BTreeSet<u64>,
+) -> Result<BTreeMap<u64, (Key, Arc<Item>)>, Error> {
     let scan = || {
         let items = call.configuration.scan(&call.caller);
         let items = items.filter(|(_, item)| item.live.is_some());
         let items = items.map(|(key, item)| (config_id(&key), (key, item)));
         BTreeMap::from_iter(items.filter(|(id, _)| ids.contains(id)))
     };
-    let complete = || Some(scan()).filter(|found| found.len() == ids.len());
-    let found = call.configuration.find(complete).await?;
-    Ok(found.unwrap_or_else(scan))
+    let scan_if_complete = || Some(scan()).filter(|items| items.len() == ids.len());
+    let items = call.configuration.find(scan_if_complete).await?;
+    Ok(items.unwrap_or_else(scan))
 }
 
-pub(super) async fn remove_batch(call: Call) -> Reply {
+pub(super) async fn remove_batch(call: OpenApiCall) -> Reply {
     call.reject_other_operations("delType")?;
     call.caller
         .write(Items::all(ItemKind::Config, call.namespace()))?;
-    let found = by_id(&call, &ids(call.required("ids")?)?).await?;
-    for (key, _) in found.values() {
+    let items = find_items_by_id(&call, &parse_ids(call.required_parameter("ids")?)?).await?;
+    for (key, _) in items.values() {
         call.caller.write(key)?;
     }
-    for (key, _) in found.into_values() {
+    for (key, _) in items.into_values() {
         remove_release(&call.configuration, &call.caller, key, None).await?;
     }
     Ok(call.version.respond_enveloped(None, true))
 }
 
-pub(super) async fn export(call: Call) -> Reply {
-    let namespace = call.parameters.any(["tenant", "namespace", "namespaceId"]);
-    let ids = ids(call.get("ids"))?;
+pub(super) async fn export_configs(call: OpenApiCall) -> Reply {
+    let namespace = call
+        .parameters
+        .first_non_empty(["tenant", "namespace", "namespaceId"]);
+    let ids = parse_ids(call.parameter("ids"))?;
     let items = live_items(&call, stored_namespace(namespace), |key, live| {
-        let is_named = matches(true, &key.group, call.group())
-            && matches(true, &live.about.application, call.get("appName"))
-            && matches(
-                !call.get("dataId").contains('*'),
+        let matches_names = matches_filter(true, &key.group, call.group())
+            && matches_filter(true, &live.about.application, call.parameter("appName"))
+            && matches_filter(
+                !call.parameter("dataId").contains('*'),
                 &key.data_id,
-                call.get("dataId"),
+                call.parameter("dataId"),
             );
         // Release 4bc2629 listed a configuration with the revision of its live release as its ID.
         let has_id = || ids.contains(&config_id(key)) || ids.contains(&live.revision);
-        is_named && (ids.is_empty() || has_id())
+        matches_names && (ids.is_empty() || has_id())
     });
     let items = items.await?.into_iter();
     let items = items.map(|(key, item)| admin::describe_live(&key, &item, true));
-    let file = export_format::write(items.collect());
+    let file = export_format::write_export(items.collect());
     let file = file.map_err(|error| Failure::new(Code::ServerError, error))?;
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream"),
@@ -162,55 +167,66 @@ pub(super) async fn export(call: Call) -> Reply {
 }
 
 /// Authorises and returns the namespace that an import or a clone writes, and the policy.
-fn target<'a>(call: &'a Call, operation: &str) -> Result<(&'a str, Policy), Error> {
+fn authorise_target<'a>(
+    call: &'a OpenApiCall,
+    operation: &str,
+) -> Result<(&'a str, ConflictPolicy), Error> {
     call.reject_other_operations(operation)?;
-    let namespace = stored_namespace(call.parameters.any(["namespace", "tenant", "namespaceId"]));
+    let namespace =
+        stored_namespace(
+            call.parameters
+                .first_non_empty(["namespace", "tenant", "namespaceId"]),
+        );
     call.caller.write(Items::all(ItemKind::Config, namespace))?;
-    let policy = match call.get("policy").to_ascii_uppercase().as_str() {
-        "" | "ABORT" => Policy::Abort,
-        "SKIP" => Policy::Skip,
-        "OVERWRITE" => Policy::Overwrite,
+    let policy = match call.parameter("policy").to_ascii_uppercase().as_str() {
+        "" | "ABORT" => ConflictPolicy::Abort,
+        "SKIP" => ConflictPolicy::Skip,
+        "OVERWRITE" => ConflictPolicy::Overwrite,
         _ => return Err(Error::invalid("policy must be ABORT, SKIP or OVERWRITE")),
     };
     Ok((namespace, policy))
 }
 
-pub(super) async fn import(call: Call) -> Reply {
-    let target = target(&call, "import")?;
-    let mut report = Report::default();
+pub(super) async fn import_configs(call: OpenApiCall) -> Reply {
+    let target = authorise_target(&call, "import")?;
+    let mut report = ImportReport::default();
     let Some(file) = uploaded_file(&call.body) else {
-        return Ok(report.reject(DATA_EMPTY, "the request contains no file"));
+        return Ok(report.rejection_response(DATA_EMPTY, "the request contains no file"));
     };
     let size = match export_format::unpacked_size(&file, UPLOAD_BYTES_MAX) {
         Ok(size) => size,
-        Err(error) => return Ok(report.reject(PARSING_FAILED, &error.to_string())),
+        Err(error) => return Ok(report.rejection_response(PARSING_FAILED, &error.to_string())),
     };
     // The body's reservation covers the body, the file's copy, and entries of up to twice its size.
     // Entries are in memory once, whereas a reservation is four times the size that is passed.
     let reservation = CLIENT_MEMORY.try_reserve(size.saturating_sub(2 * call.body.len()) / 4);
     let _reservation = reservation.map_err(|error| Failure::new(Code::Unavailable, error))?;
-    let export = match export_format::read(&file, UPLOAD_BYTES_MAX) {
+    let export = match export_format::read_export(&file, UPLOAD_BYTES_MAX) {
         Ok(export) => export,
-        Err(ImportError::Metadata(why)) => return Ok(report.reject(METADATA_ILLEGAL, &why)),
-        Err(error) => return Ok(report.reject(PARSING_FAILED, &error.to_string())),
+        Err(ImportError::Metadata(message)) => {
+            return Ok(report.rejection_response(METADATA_ILLEGAL, &message));
+        }
+        Err(error) => return Ok(report.rejection_response(PARSING_FAILED, &error.to_string())),
     };
     report.unrecognized_count = export.skipped.len();
-    let strays = export.skipped.into_iter();
-    report.unrecognized_data = strays.map(|item_name| Stray { item_name }).collect();
+    let unrecognized = export.skipped.into_iter();
+    report.unrecognized_data = unrecognized
+        .map(|item_name| UnrecognizedItem { item_name })
+        .collect();
     let unreadable = export.not_utf8.iter();
     report.fail_data = unreadable
-        .map(|(group, data_id)| Named::new(group, data_id, export_format::NOT_UTF8))
+        .map(|(group, data_id)| ReportedConfig::new(group, data_id, export_format::NOT_UTF8))
         .collect();
-    let candidates = export.entries.into_iter().map(|entry| Candidate {
+    let candidates = export.entries.into_iter().map(|entry| ImportCandidate {
         group: entry.group,
         data_id: entry.data_id,
         about: entry.about.into(),
         content: entry.content.into(),
     });
-    write_all(&call, target, candidates.collect(), report).await
+    publish_candidates(&call, target, candidates.collect(), report).await
 }
 
-pub(super) async fn clone(call: Call) -> Reply {
+pub(super) async fn clone_configs(call: OpenApiCall) -> Reply {
     /// Nacos' console sends an ID as a string, and its Java client sends a number.
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -222,10 +238,10 @@ pub(super) async fn clone(call: Call) -> Reply {
         #[serde(alias = "targetDataId")]
         data_id: Option<String>,
     }
-    let target = target(&call, "clone")?;
+    let target = authorise_target(&call, "clone")?;
     if call.body.len() > LIST_BYTES_MAX {
-        let why = format!("the list of configurations exceeds {LIST_BYTES_MAX} bytes");
-        return Err(Failure::new(Code::TooLarge, why).into());
+        let message = format!("the list of configurations exceeds {LIST_BYTES_MAX} bytes");
+        return Err(Failure::new(Code::TooLarge, message).into());
     }
     let selections: Vec<Option<Selection>> = serde_json::from_slice(&call.body)
         .map_err(|error| Error::invalid(format!("invalid list of configurations: {error}")))?;
@@ -237,39 +253,41 @@ pub(super) async fn clone(call: Call) -> Reply {
         selected.entry(id).or_insert(selection);
     }
     if selected.is_empty() {
-        return Ok(Report::default().reject(NO_SELECTION, ""));
+        return Ok(ImportReport::default().rejection_response(NO_SELECTION, ""));
     }
-    let mut found = by_id(&call, &selected.keys().copied().collect()).await?;
+    let mut items = find_items_by_id(&call, &selected.keys().copied().collect()).await?;
     let candidates = selected.into_iter().filter_map(|(id, selection)| {
-        let (key, item) = found.remove(&id)?;
+        let (key, item) = items.remove(&id)?;
         let live = item.live.clone()?;
-        let given = |name: Option<String>| name.filter(|name| !name.trim().is_empty());
-        Some(Candidate {
-            group: given(selection.group).unwrap_or(key.group),
-            data_id: given(selection.data_id).unwrap_or(key.data_id),
+        let non_blank = |name: Option<String>| name.filter(|name| !name.trim().is_empty());
+        Some(ImportCandidate {
+            group: non_blank(selection.group).unwrap_or(key.group),
+            data_id: non_blank(selection.data_id).unwrap_or(key.data_id),
             about: live.about,
             content: live.content,
         })
     });
-    write_all(&call, target, candidates.collect(), Report::default()).await
+    publish_candidates(&call, target, candidates.collect(), ImportReport::default()).await
 }
 
 /// Returns the publish command for each candidate. Invalid ones are added to `report`.
-fn validate(
-    call: &Call,
-    (namespace, policy): (&str, Policy),
-    candidates: Vec<Candidate>,
-    report: &mut Report,
+fn validate_candidates(
+    call: &OpenApiCall,
+    (namespace, policy): (&str, ConflictPolicy),
+    candidates: Vec<ImportCandidate>,
+    report: &mut ImportReport,
 ) -> Vec<Publish> {
-    let parameter = |name: &str| call.get(name).to_owned();
-    let author = about(parameter, &call.caller, &call.client()).author;
+    let parameter = |name: &str| call.parameter(name).to_owned();
+    let author = release_metadata(parameter, &call.caller, &call.client()).author;
     let mut publishes = Vec::new();
     for candidate in candidates {
         let (group, data_id) = (&candidate.group, &candidate.data_id);
         let key = match Key::new(namespace, group, data_id) {
             Ok(key) => key,
             Err(error) => {
-                report.fail_data.push(Named::new(group, data_id, error));
+                report
+                    .fail_data
+                    .push(ReportedConfig::new(group, data_id, error));
                 continue;
             }
         };
@@ -280,35 +298,42 @@ fn validate(
                 ..candidate.about
             },
             // The log decides whether a value exists. This node's copy may be behind.
-            expected_md5: (policy != Policy::Overwrite).then(String::new),
+            expected_md5: (policy != ConflictPolicy::Overwrite).then(String::new),
             gray: None,
             content: candidate.content,
         };
-        match call.configuration.validate(&publish) {
+        match call.configuration.validate_content(&publish) {
             Ok(()) => publishes.push(publish),
-            Err(error) => report.fail_data.push(Named::new(group, data_id, error)),
+            Err(error) => report
+                .fail_data
+                .push(ReportedConfig::new(group, data_id, error)),
         }
     }
     publishes
 }
 
-async fn write_all(
-    call: &Call,
-    target: (&str, Policy),
-    candidates: Vec<Candidate>,
-    mut report: Report,
+async fn publish_candidates(
+    call: &OpenApiCall,
+    target: (&str, ConflictPolicy),
+    candidates: Vec<ImportCandidate>,
+    mut report: ImportReport,
 ) -> Reply {
-    let (publishes, policy) = (validate(call, target, candidates, &mut report), target.1);
+    let (publishes, policy) = (
+        validate_candidates(call, target, candidates, &mut report),
+        target.1,
+    );
     if !report.fail_data.is_empty() {
         let failed = report.fail_data.iter();
-        let names = Vec::from_iter(failed.map(|it| format!("{}/{}", it.group, it.data_id)));
-        return Ok(report.reject(VALIDATION_FAILED, &names.join(", ")));
+        let names =
+            Vec::from_iter(failed.map(|config| format!("{}/{}", config.group, config.data_id)));
+        return Ok(report.rejection_response(VALIDATION_FAILED, &names.join(", ")));
     }
     if publishes.is_empty() {
-        return Ok(report.reject(DATA_EMPTY, "no configuration was found"));
+        return Ok(report.rejection_response(DATA_EMPTY, "no configuration was found"));
     }
-    let existing = |key: &Key| Named::new(&key.group, &key.data_id, "the configuration exists");
-    if policy == Policy::Abort {
+    let existing =
+        |key: &Key| ReportedConfig::new(&key.group, &key.data_id, "the configuration exists");
+    if policy == ConflictPolicy::Abort {
         for publish in &publishes {
             let item = call
                 .configuration
@@ -322,17 +347,18 @@ async fn write_all(
         if !report.fail_data.is_empty() {
             break;
         }
-        let (name, command) = (existing(&publish.key), Command::Publish(publish));
-        match call.configuration.change(&call.caller, command).await {
+        let (conflict, command) = (existing(&publish.key), Command::Publish(publish));
+        match call.configuration.apply_change(&call.caller, command).await {
             Ok(_) => report.succ_count += 1,
             Err(ChangeError::Refused(Rejection::Changed(_))) => match policy {
-                Policy::Skip => report.skip_data.push(name),
-                _ => report.fail_data.push(name),
+                ConflictPolicy::Skip => report.skip_data.push(conflict),
+                _ => report.fail_data.push(conflict),
             },
             Err(error) => {
-                let done = report.succ_count;
-                let why = format!("stopped after publishing {done} configurations: {error}");
-                return Err(Failure::new(Code::ServerError, why).into());
+                let published_count = report.succ_count;
+                let message =
+                    format!("stopped after publishing {published_count} configurations: {error}");
+                return Err(Failure::new(Code::ServerError, message).into());
             }
         }
     }

@@ -19,7 +19,7 @@ use super::leader::{Leader, RETRY_INTERVAL};
 use super::state::{Alert, Command, Notification};
 use super::{RuleError, alerting};
 use crate::Metrics;
-use crate::service::{lock, now_ms};
+use crate::service::{lock_ignoring_poison, now_ms};
 use receiver::{Receiver, SendError};
 
 /// The wait for further notifications, so that alerts that fire together share a message.
@@ -37,15 +37,15 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Leader {
     /// Sends the notifications of one receiver. It runs until the receiver is changed or deleted.
-    pub(super) async fn deliver(self: Arc<Self>, name: String, settings: ReceiverSettings) {
+    pub(super) async fn run_delivery(self: Arc<Self>, name: String, settings: ReceiverSettings) {
         let receiver = match Receiver::new(&name, settings) {
             Ok(receiver) => receiver,
-            Err(error) => return self.note(&name, Some(error.to_string())),
+            Err(error) => return self.record_attempt(&name, Some(error.to_string())),
         };
         let is_alertmanager = receiver.settings.kind == ReceiverKind::Alertmanager;
         let (mut changes, mut resent_ms) = (self.metrics.rules.changes.subscribe(), None);
         loop {
-            let Some((position, repeated_ms, is_queued)) = self.progress(&name) else {
+            let Some((position, repeated_ms, is_queued)) = self.delivery_progress(&name) else {
                 return;
             };
             let (notifications, position, repeated_ms) = if is_queued {
@@ -56,7 +56,7 @@ impl Leader {
                     .receivers
                     .get(&name)
                     .map_or(position, |it| it.position);
-                let queued = Vec::from_iter(ledger.queued(position).cloned());
+                let queued = Vec::from_iter(ledger.queued_from(position).cloned());
                 let end = position + queued.len() as u64;
                 (queued, end, None)
             } else if let Some(firing) = self.due_reminder(
@@ -73,23 +73,28 @@ impl Leader {
                 let _ = timeout(IDLE_INTERVAL, changes.changed()).await;
                 continue;
             };
-            let wanted =
+            let accepted =
                 Vec::from_iter(notifications.into_iter().filter(|it| receiver.accepts(it)));
-            for part in message::split(receiver.settings.kind, &wanted) {
+            for part in message::split_into_messages(receiver.settings.kind, &accepted) {
                 self.send_until_settled(&receiver, &part).await;
             }
             // Resending to Alertmanager is not recorded, because it happens every minute.
-            let delivered = || Command::Delivered {
+            let delivered_command = || Command::Delivered {
                 receiver: name.clone(),
                 position,
                 repeated_ms,
             };
             while (is_queued || repeated_ms.is_some())
-                && self.metrics.rules.submit(delivered()).await.is_err()
+                && self
+                    .metrics
+                    .rules
+                    .submit(delivered_command())
+                    .await
+                    .is_err()
             {
                 sleep(RETRY_INTERVAL).await;
             }
-            if receiver.is_chat() && !wanted.is_empty() {
+            if receiver.is_chat() && !accepted.is_empty() {
                 sleep(CHAT_PAUSE).await;
             }
         }
@@ -97,13 +102,13 @@ impl Leader {
 
     /// Returns a receiver's position, the time of its last reminder, and whether it has queued
     /// notifications.
-    fn progress(&self, name: &str) -> Option<(u64, Option<i64>, bool)> {
+    fn delivery_progress(&self, name: &str) -> Option<(u64, Option<i64>, bool)> {
         let ledger = self.host.state().lock();
         let stored = ledger.receivers.get(name)?;
         Some((
             stored.position,
             stored.repeated_ms,
-            ledger.queued(stored.position).len() > 0,
+            ledger.queued_from(stored.position).len() > 0,
         ))
     }
 
@@ -124,7 +129,7 @@ impl Leader {
             let ledger = self.host.state().lock();
             // An alert that has just fired is also in the queue, and must not be sent twice.
             if ledger
-                .queued(ledger.receivers.get(&receiver.name)?.position)
+                .queued_from(ledger.receivers.get(&receiver.name)?.position)
                 .len()
                 > 0
             {
@@ -132,7 +137,7 @@ impl Leader {
             }
             ledger.alerts.clone()
         };
-        let (rules, mut firing) = (lock(&self.rules), Vec::new());
+        let (rules, mut firing) = (lock_ignoring_poison(&self.rules), Vec::new());
         for (key, alerts) in &logged {
             for (id, alert) in alerts.iter().filter(|(_, it)| it.fired_ms.is_some()) {
                 let latest = rules
@@ -155,7 +160,7 @@ impl Leader {
         let (counters, mut backoff) = (&self.metrics.rules.counters, BACKOFF_MIN);
         loop {
             let result = receiver.send(notifications).await;
-            self.note(
+            self.record_attempt(
                 &receiver.name,
                 result.as_ref().err().map(ToString::to_string),
             );
@@ -174,8 +179,8 @@ impl Leader {
     }
 
     /// Records the result of an attempt, and logs when a receiver starts or stops failing.
-    fn note(&self, receiver: &str, error: Option<String>) {
-        let mut deliveries = lock(&self.deliveries);
+    fn record_attempt(&self, receiver: &str, error: Option<String>) {
+        let mut deliveries = lock_ignoring_poison(&self.deliveries);
         let delivery = deliveries.entry(receiver.to_owned()).or_default();
         match (&delivery.error, &error) {
             (None, Some(error)) => tracing::warn!(receiver, error, "cannot deliver a notification"),
@@ -190,14 +195,14 @@ impl Leader {
 }
 
 /// Returns a firing alert that belongs to no rule.
-pub(super) fn single_alert(
+pub(super) fn standalone_alert(
     Alarm {
         mut labels,
         mut annotations,
     }: Alarm,
 ) -> Arc<Alert> {
-    alerting::shorten(&mut labels);
-    alerting::shorten(&mut annotations);
+    alerting::truncate_values(&mut labels);
+    alerting::truncate_values(&mut annotations);
     let time_ms = now_ms();
     Arc::new(Alert {
         labels,
@@ -211,18 +216,21 @@ pub(super) fn single_alert(
 impl Notifier for Metrics {
     fn notify(&self, alarm: Alarm) -> Task<'_, Result<(), SubmitError>> {
         Box::pin(async {
-            let not_done = |error: RuleError| SubmitError::NotDone(error.to_string());
-            let host = &self.rules.member().map_err(not_done)?.host;
+            let to_submit_error = |error: RuleError| SubmitError::NotDone(error.to_string());
+            let host = &self.rules.member().map_err(to_submit_error)?.host;
             let has_receivers = || !host.state().lock().receivers.is_empty();
             // This node's copy can lag, for example right after a restart.
-            if !has_receivers() && host.read(super::SUBMIT_TIMEOUT).await && !has_receivers() {
+            if !has_receivers()
+                && host.read_barrier(super::SUBMIT_TIMEOUT).await
+                && !has_receivers()
+            {
                 return Ok(());
             }
             self.rules
-                .submit(Command::Notify(single_alert(alarm)))
+                .submit(Command::Notify(standalone_alert(alarm)))
                 .await
                 .map(drop)
-                .map_err(not_done)
+                .map_err(to_submit_error)
         })
     }
 }

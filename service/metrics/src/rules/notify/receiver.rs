@@ -18,7 +18,7 @@ use super::message;
 use crate::rules::state::Notification;
 use crate::service::now_ms;
 
-const LIMITS: Limits = Limits::new(Duration::from_secs(10), 1 << 20);
+const REQUEST_LIMITS: Limits = Limits::new(Duration::from_secs(10), 1 << 20);
 /// Maximum size of the settings of one receiver.
 const SETTINGS_BYTES_MAX: usize = 16 << 10;
 const REPEAT_MS_MIN: u64 = 60_000;
@@ -46,7 +46,7 @@ pub(in crate::rules) struct Receiver {
     client: Client,
 }
 
-fn matchers(selector: &str) -> Result<Vec<Matcher>, SettingsError> {
+fn parse_selector(selector: &str) -> Result<Vec<Matcher>, SettingsError> {
     let inner = selector
         .trim()
         .strip_prefix('{')
@@ -70,7 +70,7 @@ fn matchers(selector: &str) -> Result<Vec<Matcher>, SettingsError> {
     Ok(matchers)
 }
 
-fn sign(key: &str, message: &str) -> String {
+fn hmac_sha256_base64(key: &str, message: &str) -> String {
     STANDARD.encode(hmac::sign(
         &hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()),
         message.as_bytes(),
@@ -82,7 +82,7 @@ impl Receiver {
         name: &str,
         settings: ReceiverSettings,
     ) -> Result<Self, SettingsError> {
-        let invalid = |why: &str| Err(SettingsError(why.to_owned()));
+        let invalid = |reason: &str| Err(SettingsError(reason.to_owned()));
         let ReceiverSettings {
             kind,
             url,
@@ -110,11 +110,11 @@ impl Receiver {
         let mut endpoint =
             Endpoint::parse(url, headers.as_deref().unwrap_or_default()).map_err(SettingsError)?;
         if *kind == ReceiverKind::Alertmanager && !endpoint.path.contains(ALERTMANAGER_PATH) {
-            endpoint = endpoint.below(ALERTMANAGER_PATH);
+            endpoint = endpoint.with_route(ALERTMANAGER_PATH);
         } else if !endpoint.path.starts_with('/') {
             endpoint.path.insert(0, '/');
         }
-        let matchers = matchers(selector.as_deref().unwrap_or_default())?;
+        let matchers = parse_selector(selector.as_deref().unwrap_or_default())?;
         Ok(Self {
             name: name.to_owned(),
             settings,
@@ -135,38 +135,40 @@ impl Receiver {
         &self,
         Notification { alert, resolved_ms }: &Notification,
     ) -> bool {
-        let matches =
-            |it: &Matcher| it.matches(alert.labels.get(it.name()).map_or("", String::as_str));
+        let matches = |matcher: &Matcher| {
+            matcher.matches(alert.labels.get(matcher.name()).map_or("", String::as_str))
+        };
         (resolved_ms.is_none() || !self.settings.skip_resolved) && self.matchers.iter().all(matches)
     }
 
     /// Returns the path and the body of a request. A signature is valid for one hour after `now_ms`.
-    pub(in crate::rules) fn request(
+    pub(in crate::rules) fn build_request(
         &self,
         notifications: &[&Notification],
         now_ms: i64,
     ) -> (String, Value) {
         let (mut path, secret) = (self.endpoint.path.clone(), self.settings.secret.as_deref());
         let body = match self.settings.kind {
-            ReceiverKind::Alertmanager => message::alertmanager(notifications, now_ms),
-            ReceiverKind::Webhook => message::webhook(&self.name, notifications),
+            ReceiverKind::Alertmanager => message::alertmanager_body(notifications, now_ms),
+            ReceiverKind::Webhook => message::webhook_body(&self.name, notifications),
             // DingTalk signs the time and the secret, and expects the signature in the query.
             ReceiverKind::DingTalk | ReceiverKind::WeCom => {
                 if let Some(secret) = secret {
                     let signature = String::from_iter(form_urlencoded::byte_serialize(
-                        sign(secret, &format!("{now_ms}\n{secret}")).as_bytes(),
+                        hmac_sha256_base64(secret, &format!("{now_ms}\n{secret}")).as_bytes(),
                     ));
                     let separator = if path.contains('?') { '&' } else { '?' };
                     path += &format!("{separator}timestamp={now_ms}&sign={signature}");
                 }
-                json!({ "msgtype": "text", "text": { "content": message::text(notifications) } })
+                json!({ "msgtype": "text", "text": { "content": message::chat_text(notifications) } })
             }
             // Feishu uses the time and the secret as the key, and signs an empty message.
             ReceiverKind::Feishu => {
-                let mut body = json!({ "msg_type": "text", "content": { "text": message::text(notifications) } });
+                let mut body = json!({ "msg_type": "text", "content": { "text": message::chat_text(notifications) } });
                 if let Some(secret) = secret {
                     body["timestamp"] = (now_ms / 1_000).to_string().into();
-                    body["sign"] = sign(&format!("{}\n{secret}", now_ms / 1_000), "").into();
+                    body["sign"] =
+                        hmac_sha256_base64(&format!("{}\n{secret}", now_ms / 1_000), "").into();
                 }
                 body
             }
@@ -179,7 +181,7 @@ impl Receiver {
         &self,
         notifications: &[&Notification],
     ) -> Result<(), SendError> {
-        let (path, body) = self.request(notifications, now_ms());
+        let (path, body) = self.build_request(notifications, now_ms());
         let request = self
             .endpoint
             .request(Method::POST)
@@ -191,11 +193,11 @@ impl Receiver {
                 &self.endpoint.origin,
                 request,
                 body.to_string().into(),
-                LIMITS,
+                REQUEST_LIMITS,
             )
             .await
         {
-            Ok(response) => self.interpret(response.status(), response.body()),
+            Ok(response) => self.interpret_response(response.status(), response.body()),
             Err(diwan_http::client::Error::TooLarge(_)) => {
                 Err(SendError::Rejected("the response exceeds 1 MiB".to_owned()))
             }
@@ -204,14 +206,14 @@ impl Receiver {
     }
 
     /// Interprets a response. The chat services report most errors in the body, with status 200.
-    pub(in crate::rules) fn interpret(
+    pub(in crate::rules) fn interpret_response(
         &self,
         status: StatusCode,
         body: &[u8],
     ) -> Result<(), SendError> {
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
         // The codes are those for a busy server and for too many messages.
-        let (code, text, temporary): (_, _, &[i64]) = match self.settings.kind {
+        let (code, text, transient_codes): (_, _, &[i64]) = match self.settings.kind {
             ReceiverKind::DingTalk => (&body["errcode"], &body["errmsg"], &[-1, 130_101, 410_100]),
             ReceiverKind::WeCom => (&body["errcode"], &body["errmsg"], &[-1, 45_009, 45_033]),
             ReceiverKind::Feishu => (
@@ -221,7 +223,7 @@ impl Receiver {
             ),
             ReceiverKind::Alertmanager | ReceiverKind::Webhook => (&Value::Null, &Value::Null, &[]),
         };
-        let why = match code.as_i64() {
+        let reason = match code.as_i64() {
             Some(code) if code != 0 => format!(
                 "error {code}: {}",
                 self.redact(text.as_str().unwrap_or_default())
@@ -231,10 +233,14 @@ impl Receiver {
             _ => return Ok(()),
         };
         let is_busy = status.is_server_error() || matches!(status.as_u16(), 408 | 429);
-        if is_busy || code.as_i64().is_some_and(|it| temporary.contains(&it)) {
-            return Err(SendError::Unavailable(why));
+        if is_busy
+            || code
+                .as_i64()
+                .is_some_and(|code| transient_codes.contains(&code))
+        {
+            return Err(SendError::Unavailable(reason));
         }
-        Err(SendError::Rejected(why))
+        Err(SendError::Rejected(reason))
     }
 
     /// Removes credentials from a message of the peer, which can quote the request.

@@ -1,12 +1,12 @@
-//! Formatting of values in the way of Go's `fmt` package and of Prometheus' `humanize` functions.
+//! Formatting of values in the way of Go's `fmt` package and of Prometheus' `humanize_number` functions.
 
-use super::{TemplateError, Value, check_size, fail};
+use super::{TemplateError, TemplateValue, check_size, template_error};
 
 /// Maximum width and precision in a format.
 const WIDTH_MAX: usize = 1_000;
 
 /// Formats a number like `%e`. Without a precision, it uses the fewest digits that are exact.
-pub(in crate::rules) fn exponential(value: f64, precision: Option<usize>) -> String {
+pub(in crate::rules) fn format_exponential(value: f64, precision: Option<usize>) -> String {
     let text = precision.map_or_else(
         || format!("{value:e}"),
         |digits| format!("{value:.digits$e}"),
@@ -18,9 +18,9 @@ pub(in crate::rules) fn exponential(value: f64, precision: Option<usize>) -> Str
 }
 
 /// Formats a number like `%g`.
-pub(super) fn general(value: f64, precision: Option<usize>) -> String {
-    let digits = precision.map(|it| it.max(1));
-    let rounded = exponential(value, digits.map(|it| it - 1));
+pub(super) fn format_general(value: f64, precision: Option<usize>) -> String {
+    let digits = precision.map(|count| count.max(1));
+    let rounded = format_exponential(value, digits.map(|count| count - 1));
     let Some((mantissa, exponent)) = rounded.split_once('e') else {
         return rounded;
     };
@@ -37,25 +37,25 @@ pub(super) fn general(value: f64, precision: Option<usize>) -> String {
 }
 
 /// Formats a number with four significant digits.
-pub(super) fn short(value: f64) -> String {
-    general(value, Some(4))
+pub(super) fn format_four_digits(value: f64) -> String {
+    format_general(value, Some(4))
 }
 
 /// Divides a large number by `base` until it is below that, and appends the matching prefix.
-pub(super) fn scaled_down(mut value: f64, base: f64, prefixes: [&str; 8]) -> String {
+pub(super) fn format_with_prefix(mut value: f64, base: f64, prefixes: [&str; 8]) -> String {
     let mut prefix = "";
     for next in prefixes {
         if value.is_finite() && value.abs() >= base {
             (value, prefix) = (value / base, next);
         }
     }
-    short(value) + prefix
+    format_four_digits(value) + prefix
 }
 
 /// Formats a number with an SI prefix.
-pub(super) fn humanize(mut value: f64) -> String {
+pub(super) fn humanize_number(mut value: f64) -> String {
     if value.abs() >= 1.0 {
-        return scaled_down(value, 1e3, ["k", "M", "G", "T", "P", "E", "Z", "Y"]);
+        return format_with_prefix(value, 1e3, ["k", "M", "G", "T", "P", "E", "Z", "Y"]);
     }
     let mut prefix = "";
     for next in ["m", "u", "n", "p", "f", "a", "z", "y"] {
@@ -63,14 +63,14 @@ pub(super) fn humanize(mut value: f64) -> String {
             (value, prefix) = (value * 1e3, next);
         }
     }
-    short(value) + prefix
+    format_four_digits(value) + prefix
 }
 
-pub(super) fn duration(seconds: f64) -> String {
+pub(super) fn humanize_duration(seconds: f64) -> String {
     if !seconds.is_finite() {
-        return short(seconds);
+        return format_four_digits(seconds);
     } else if seconds.abs() < 60.0 {
-        return humanize(seconds) + "s";
+        return humanize_number(seconds) + "s";
     }
     let (sign, total) = (if seconds < 0.0 { "-" } else { "" }, seconds.abs() as u64);
     let parts = [
@@ -86,59 +86,69 @@ pub(super) fn duration(seconds: f64) -> String {
     sign.to_owned() + &Vec::from_iter(parts).join(" ")
 }
 
-pub(super) fn timestamp(seconds: f64) -> String {
+pub(super) fn humanize_timestamp(seconds: f64) -> String {
     match jiff::Timestamp::from_millisecond((seconds * 1e9) as i64 / 1_000_000) {
         Ok(time) if seconds.is_finite() => {
             time.strftime("%Y-%m-%d %H:%M:%S%.f +0000 UTC").to_string()
         }
-        _ => short(seconds),
+        _ => format_four_digits(seconds),
     }
 }
 
-fn convert(verb: char, precision: Option<usize>, value: &Value) -> Option<String> {
+fn format_verb(verb: char, precision: Option<usize>, value: &TemplateValue) -> Option<String> {
     Some(match (verb, value) {
-        ('f' | 'F', Value::Float(it)) if it.is_finite() => {
-            format!("{it:.*}", precision.unwrap_or(6))
+        ('f' | 'F', TemplateValue::Float(operand)) if operand.is_finite() => {
+            format!("{operand:.*}", precision.unwrap_or(6))
         }
-        ('e', Value::Float(it)) => exponential(*it, precision.or(Some(6))),
-        ('f' | 'F' | 'g' | 'v', Value::Float(it)) => general(*it, precision),
-        ('d', Value::Integer(it)) => it.to_string(),
-        ('x', Value::Integer(it)) => format!("{it:x}"),
-        ('s' | 'v', Value::Text(it)) => it.chars().take(precision.unwrap_or(usize::MAX)).collect(),
-        ('q', Value::Text(it)) => format!("{it:?}"),
-        ('v', _) | ('t', Value::Bool(_)) | ('s', Value::Labels(_)) => value.to_string(),
+        ('e', TemplateValue::Float(operand)) => format_exponential(*operand, precision.or(Some(6))),
+        ('f' | 'F' | 'g' | 'v', TemplateValue::Float(operand)) => {
+            format_general(*operand, precision)
+        }
+        ('d', TemplateValue::Integer(operand)) => operand.to_string(),
+        ('x', TemplateValue::Integer(operand)) => format!("{operand:x}"),
+        ('s' | 'v', TemplateValue::Text(operand)) => operand
+            .chars()
+            .take(precision.unwrap_or(usize::MAX))
+            .collect(),
+        ('q', TemplateValue::Text(operand)) => format!("{operand:?}"),
+        ('v', _) | ('t', TemplateValue::Bool(_)) | ('s', TemplateValue::Labels(_)) => {
+            value.to_string()
+        }
         _ => return None,
     })
 }
 
 /// Removes the prefix of `text` that consists of `characters`, and returns it.
-fn take<'a>(text: &mut &'a str, characters: &str) -> &'a str {
+fn take_prefix<'a>(text: &mut &'a str, characters: &str) -> &'a str {
     let taken;
     (taken, *text) = text.split_at(
-        text.find(|it| !characters.contains(it))
+        text.find(|character| !characters.contains(character))
             .unwrap_or(text.len()),
     );
     taken
 }
 
 fn take_number(text: &mut &str) -> Result<usize, TemplateError> {
-    match take(text, "0123456789") {
+    match take_prefix(text, "0123456789") {
         "" => Ok(0),
         digits => digits
             .parse()
             .ok()
-            .filter(|it| *it <= WIDTH_MAX)
-            .map_or_else(|| fail("a width or precision is too large"), Ok),
+            .filter(|number| *number <= WIDTH_MAX)
+            .map_or_else(|| template_error("a width or precision is too large"), Ok),
     }
 }
 
-pub(super) fn printf(mut format: &str, arguments: &[Value]) -> Result<String, TemplateError> {
+pub(super) fn format_printf(
+    mut format: &str,
+    arguments: &[TemplateValue],
+) -> Result<String, TemplateError> {
     let (mut output, mut arguments) = (String::new(), arguments.iter());
     while let Some((text, mut rest)) = format.split_once('%') {
         output += text;
         check_size(output.len())?;
-        let (flags, width) = (take(&mut rest, "+-# 0"), take_number(&mut rest)?);
-        let precision = if take(&mut rest, ".").is_empty() {
+        let (flags, width) = (take_prefix(&mut rest, "+-# 0"), take_number(&mut rest)?);
+        let precision = if take_prefix(&mut rest, ".").is_empty() {
             None
         } else {
             Some(take_number(&mut rest)?)
@@ -150,21 +160,21 @@ pub(super) fn printf(mut format: &str, arguments: &[Value]) -> Result<String, Te
             None => "%!(NOVERB)".to_owned(),
             Some((_, None)) => "%".to_owned(),
             Some((verb, Some(None))) => format!("%!{verb}(MISSING)"),
-            Some((verb, Some(Some(value)))) => match convert(verb, precision, value) {
-                Some(text) => pad(
+            Some((verb, Some(Some(value)))) => match format_verb(verb, precision, value) {
+                Some(text) => pad_to_width(
                     text,
                     flags,
                     width,
-                    matches!(value, Value::Float(_) | Value::Integer(_)),
+                    matches!(value, TemplateValue::Float(_) | TemplateValue::Integer(_)),
                 ),
-                None => format!("%!{verb}({}={value})", value.kind()),
+                None => format!("%!{verb}({}={value})", value.go_type_name()),
             },
         };
     }
     Ok(output + format)
 }
 
-fn pad(mut text: String, flags: &str, width: usize, is_number: bool) -> String {
+fn pad_to_width(mut text: String, flags: &str, width: usize, is_number: bool) -> String {
     if is_number && flags.contains('+') && !text.starts_with(['+', '-']) {
         text.insert(0, '+');
     }

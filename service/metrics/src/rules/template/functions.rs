@@ -5,11 +5,13 @@ use std::net::IpAddr;
 
 use regex::{Regex, RegexBuilder};
 
-use super::Value::{Bool, Element, Float, Integer, Labels, Text, Vector};
-use super::{Environment, TemplateError, Value, check_size, fail, format};
+use super::TemplateValue::{Bool, Element, Float, Integer, Labels, Text, Vector};
+use super::{
+    TemplateEnvironment, TemplateError, TemplateValue, check_size, format, template_error,
+};
 
 #[rustfmt::skip]
-pub(super) const NAMES: &[&str] = &[
+pub(super) const FUNCTION_NAMES: &[&str] = &[
     "and", "or", "not", "eq", "ne", "lt", "le", "gt", "ge", "len", "index", "print", "println",
     "printf", "urlquery", "query", "first", "label", "value", "sortByLabel", "match",
     "reReplaceAll", "title", "toUpper", "toLower", "stripPort", "stripDomain", "safeHtml",
@@ -20,39 +22,42 @@ pub(super) const NAMES: &[&str] = &[
 /// Maximum size of a compiled regular expression.
 const REGEX_BYTES_MAX: usize = 1 << 20;
 
-fn number(value: &Value) -> Result<f64, TemplateError> {
+fn to_number(value: &TemplateValue) -> Result<f64, TemplateError> {
     match value {
         Float(number) => Ok(*number),
         Integer(number) => Ok(*number as f64),
         Text(text) => text
             .parse()
-            .or_else(|_| fail(format_args!("`{text:.100}` is not a number"))),
-        other => fail(format_args!("a {} is not a number", other.kind())),
+            .or_else(|_| template_error(format_args!("`{text:.100}` is not a number"))),
+        other => template_error(format_args!("a {} is not a number", other.go_type_name())),
     }
 }
 
 /// Compares two values. Unlike Go, it also compares an integer with a float.
-fn compare(left: &Value, right: &Value) -> Result<Option<Ordering>, TemplateError> {
+fn compare_values(
+    left: &TemplateValue,
+    right: &TemplateValue,
+) -> Result<Option<Ordering>, TemplateError> {
     match (left, right) {
         (Text(left), Text(right)) => Ok(left.partial_cmp(right)),
         (Bool(left), Bool(right)) => Ok(left.partial_cmp(right)),
         (Float(_) | Integer(_), Float(_) | Integer(_)) => {
-            Ok(number(left)?.partial_cmp(&number(right)?))
+            Ok(to_number(left)?.partial_cmp(&to_number(right)?))
         }
-        _ => fail(format_args!(
+        _ => template_error(format_args!(
             "cannot compare a {} with a {}",
-            left.kind(),
-            right.kind()
+            left.go_type_name(),
+            right.go_type_name()
         )),
     }
 }
 
-fn regex(pattern: &str) -> Result<Regex, TemplateError> {
-    let built = RegexBuilder::new(pattern)
+fn compile_regex(pattern: &str) -> Result<Regex, TemplateError> {
+    let result = RegexBuilder::new(pattern)
         .size_limit(REGEX_BYTES_MAX)
         .build();
-    built.or_else(|_| {
-        fail(format_args!(
+    result.or_else(|_| {
+        template_error(format_args!(
             "`{pattern:.100}` is not a valid regular expression"
         ))
     })
@@ -61,22 +66,22 @@ fn regex(pattern: &str) -> Result<Regex, TemplateError> {
 fn replace_all(pattern: &str, replacement: &str, text: &str) -> Result<String, TemplateError> {
     let (mut output, mut end) = (String::new(), 0);
     let references = replacement.matches('$').count();
-    for captures in regex(pattern)?.captures_iter(text) {
-        let Some(found) = captures.get(0) else {
+    for captures in compile_regex(pattern)?.captures_iter(text) {
+        let Some(matched) = captures.get(0) else {
             continue;
         };
         // Each reference can repeat the match, so the size is checked before the expansion.
-        check_size(output.len() + references * found.len())?;
-        output += &text[end..found.start()];
+        check_size(output.len() + references * matched.len())?;
+        output += &text[end..matched.start()];
         captures.expand(replacement, &mut output);
-        end = found.end();
+        end = matched.end();
     }
     Ok(output + &text[end..])
 }
 
-fn print(
-    values: &[Value],
-    needs_space: fn(&Value, &Value) -> bool,
+fn join_values(
+    values: &[TemplateValue],
+    needs_space: fn(&TemplateValue, &TemplateValue) -> bool,
 ) -> Result<String, TemplateError> {
     let mut output = String::new();
     for (index, value) in values.iter().enumerate() {
@@ -89,8 +94,10 @@ fn print(
     Ok(output)
 }
 
-fn title(text: &str) -> String {
-    let words = text.split_inclusive(|it: char| !it.is_alphanumeric() && !"_'.".contains(it));
+fn to_title_case(text: &str) -> String {
+    let words = text.split_inclusive(|character: char| {
+        !character.is_alphanumeric() && !"_'.".contains(character)
+    });
     let capitalize = |word: &str| {
         let mut characters = word.chars();
         String::from_iter(
@@ -107,9 +114,11 @@ fn title(text: &str) -> String {
 /// Splits `HOST:PORT` or `[HOST]:PORT`.
 fn split_port(address: &str) -> Option<(&str, &str)> {
     let (host, port) = address.rsplit_once(':')?;
-    let bracketed = host.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+    let bracketed = host
+        .strip_prefix('[')
+        .and_then(|text| text.strip_suffix(']'));
     Some((
-        bracketed.or(Some(host).filter(|it| !it.contains(':')))?,
+        bracketed.or(Some(host).filter(|text| !text.contains(':')))?,
         port,
     ))
 }
@@ -123,47 +132,49 @@ fn strip_domain(address: &str) -> String {
     }
 }
 
-fn escape(text: &str) -> String {
+fn escape_url_query(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
-pub(super) fn call(
+pub(super) fn call_function(
     name: &str,
-    arguments: &[Value],
-    environment: &Environment<'_>,
-) -> Result<Value, TemplateError> {
+    arguments: &[TemplateValue],
+    environment: &TemplateEnvironment<'_>,
+) -> Result<TemplateValue, TemplateError> {
     Ok(match (name, arguments) {
         // The caller has already checked the other arguments.
         ("and" | "or", [.., last]) => last.clone(),
         ("not", [value]) => Bool(!value.is_true()),
         ("eq", [left, others @ ..]) if !others.is_empty() => {
-            let orders: Result<Vec<_>, _> =
-                others.iter().map(|right| compare(left, right)).collect();
+            let orders: Result<Vec<_>, _> = others
+                .iter()
+                .map(|right| compare_values(left, right))
+                .collect();
             Bool(orders?.contains(&Some(Ordering::Equal)))
         }
-        ("ne", [left, right]) => Bool(compare(left, right)? != Some(Ordering::Equal)),
-        ("lt", [left, right]) => Bool(compare(left, right)?.is_some_and(Ordering::is_lt)),
-        ("le", [left, right]) => Bool(compare(left, right)?.is_some_and(Ordering::is_le)),
-        ("gt", [left, right]) => Bool(compare(left, right)?.is_some_and(Ordering::is_gt)),
-        ("ge", [left, right]) => Bool(compare(left, right)?.is_some_and(Ordering::is_ge)),
+        ("ne", [left, right]) => Bool(compare_values(left, right)? != Some(Ordering::Equal)),
+        ("lt", [left, right]) => Bool(compare_values(left, right)?.is_some_and(Ordering::is_lt)),
+        ("le", [left, right]) => Bool(compare_values(left, right)?.is_some_and(Ordering::is_le)),
+        ("gt", [left, right]) => Bool(compare_values(left, right)?.is_some_and(Ordering::is_gt)),
+        ("ge", [left, right]) => Bool(compare_values(left, right)?.is_some_and(Ordering::is_ge)),
         ("len", [Text(text)]) => Integer(text.len() as i64),
         ("len", [Labels(labels)]) => Integer(labels.iter().count() as i64),
         ("len", [Vector(elements)]) => Integer(elements.len() as i64),
         ("index", [Labels(labels), Text(name)]) => labels.get(name).into(),
         ("index", [Vector(elements), Integer(index)]) => match elements.get(*index as usize) {
             Some(element) => Element(element.clone()),
-            None => return fail("the index is out of range"),
+            None => return template_error("the index is out of range"),
         },
-        ("print", values) => print(values, |left, right| {
+        ("print", values) => join_values(values, |left, right| {
             !matches!(left, Text(_)) && !matches!(right, Text(_))
         })?
         .into(),
-        ("println", values) => (print(values, |_, _| true)? + "\n").into(),
-        ("printf", [Text(format), values @ ..]) => format::printf(format, values)?.into(),
+        ("println", values) => (join_values(values, |_, _| true)? + "\n").into(),
+        ("printf", [Text(format), values @ ..]) => format::format_printf(format, values)?.into(),
         ("query", [Text(expression)]) => Vector((environment.query)(expression)?.into()),
         ("first", [Vector(elements)]) => match elements.first() {
             Some(element) => Element(element.clone()),
-            None => return fail("the vector is empty"),
+            None => return template_error("the vector is empty"),
         },
         ("label", [Text(name), Element(element)]) => element.labels.get(name).into(),
         ("value", [Element(element)]) => Float(element.value),
@@ -172,11 +183,11 @@ pub(super) fn call(
             sorted.sort_by(|left, right| left.labels.get(name).cmp(right.labels.get(name)));
             Vector(sorted.into())
         }
-        ("match", [Text(pattern), Text(text)]) => Bool(regex(pattern)?.is_match(text)),
+        ("match", [Text(pattern), Text(text)]) => Bool(compile_regex(pattern)?.is_match(text)),
         ("reReplaceAll", [Text(pattern), Text(replacement), Text(text)]) => {
             replace_all(pattern, replacement, text)?.into()
         }
-        ("title", [Text(text)]) => title(text).into(),
+        ("title", [Text(text)]) => to_title_case(text).into(),
         ("toUpper", [Text(text)]) => text.to_uppercase().into(),
         ("toLower", [Text(text)]) => text.to_lowercase().into(),
         ("stripPort", [Text(address)]) => split_port(address)
@@ -184,32 +195,34 @@ pub(super) fn call(
             .into(),
         ("stripDomain", [Text(address)]) => strip_domain(address).into(),
         ("safeHtml", [text @ Text(_)]) => text.clone(),
-        ("urlquery" | "urlQueryEscape", [value]) => escape(&value.to_string()).into(),
+        ("urlquery" | "urlQueryEscape", [value]) => escape_url_query(&value.to_string()).into(),
         ("graphLink", [Text(expression)]) => {
-            format!("/graph?g0.expr={}&g0.tab=0", escape(expression)).into()
+            format!("/graph?g0.expr={}&g0.tab=0", escape_url_query(expression)).into()
         }
         ("tableLink", [Text(expression)]) => {
-            format!("/graph?g0.expr={}&g0.tab=1", escape(expression)).into()
+            format!("/graph?g0.expr={}&g0.tab=1", escape_url_query(expression)).into()
         }
         ("externalURL" | "pathPrefix", []) => "".into(),
         ("now", []) => Float(environment.time_ms as f64 / 1e3),
         ("parseDuration", [Text(text)]) => match diwan_promql::parse_duration_ms(text) {
             Some(ms) => Float(ms as f64 / 1e3),
-            None => return fail(format_args!("`{text:.100}` is not a duration")),
+            None => return template_error(format_args!("`{text:.100}` is not a duration")),
         },
-        ("humanize", [value]) => format::humanize(number(value)?).into(),
-        ("humanize1024", [value]) => format::scaled_down(
-            number(value)?,
+        ("humanize", [value]) => format::humanize_number(to_number(value)?).into(),
+        ("humanize1024", [value]) => format::format_with_prefix(
+            to_number(value)?,
             1024.0,
             ["ki", "Mi", "Gi", "Ti", "Pi", "Ei", "Zi", "Yi"],
         )
         .into(),
-        ("humanizeDuration", [value]) => format::duration(number(value)?).into(),
-        ("humanizePercentage", [value]) => (format::short(number(value)? * 100.0) + "%").into(),
-        ("humanizeTimestamp", [value]) => format::timestamp(number(value)?).into(),
+        ("humanizeDuration", [value]) => format::humanize_duration(to_number(value)?).into(),
+        ("humanizePercentage", [value]) => {
+            (format::format_four_digits(to_number(value)? * 100.0) + "%").into()
+        }
+        ("humanizeTimestamp", [value]) => format::humanize_timestamp(to_number(value)?).into(),
         _ => {
-            let kinds = Vec::from_iter(arguments.iter().map(Value::kind).take(8));
-            return fail(format_args!(
+            let kinds = Vec::from_iter(arguments.iter().map(TemplateValue::go_type_name).take(8));
+            return template_error(format_args!(
                 "it does not accept the arguments ({})",
                 kinds.join(", ")
             ));

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use diwan_promql::Labels;
 
-pub(super) use format::exponential;
-use parse::{Block, Node, PREDEFINED, Pipeline, Term};
+pub(super) use format::format_exponential;
+use parse::{BlockKind, PREDEFINED_VARIABLES, Pipeline, TemplateNode, Term};
 
 /// Maximum size of a template's output, and of each string that it computes.
 const TEXT_BYTES_MAX: usize = 16 << 10;
@@ -24,44 +24,44 @@ const STEPS_MAX: usize = 10_000;
 #[error("{0}")]
 pub(super) struct TemplateError(pub(super) String);
 
-fn fail<T>(message: impl Display) -> Result<T, TemplateError> {
+fn template_error<T>(message: impl Display) -> Result<T, TemplateError> {
     Err(TemplateError(message.to_string()))
 }
 
 /// An element of an instant vector.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Element {
+pub(super) struct VectorElement {
     pub(super) labels: Labels,
     pub(super) value: f64,
 }
 
 /// Evaluates the PromQL expression that a template passes to `query`.
-pub(super) type Querier<'a> = dyn Fn(&str) -> Result<Vec<Element>, TemplateError> + 'a;
+pub(super) type Querier<'a> = dyn Fn(&str) -> Result<Vec<VectorElement>, TemplateError> + 'a;
 
 #[derive(Clone, Debug)]
-enum Value {
+enum TemplateValue {
     Bool(bool),
     Integer(i64),
     Float(f64),
     Text(Arc<str>),
     Labels(Labels),
-    Element(Element),
-    Vector(Arc<[Element]>),
+    Element(VectorElement),
+    Vector(Arc<[VectorElement]>),
 }
 
-impl From<&str> for Value {
+impl From<&str> for TemplateValue {
     fn from(text: &str) -> Self {
         Self::Text(text.into())
     }
 }
 
-impl From<String> for Value {
+impl From<String> for TemplateValue {
     fn from(text: String) -> Self {
         Self::Text(text.into())
     }
 }
 
-impl Value {
+impl TemplateValue {
     fn is_true(&self) -> bool {
         match self {
             Self::Bool(value) => *value,
@@ -75,7 +75,7 @@ impl Value {
     }
 
     /// Returns the name of the type in Go, which appears in the output for a wrong `printf` verb.
-    fn kind(&self) -> &'static str {
+    fn go_type_name(&self) -> &'static str {
         match self {
             Self::Bool(_) => "bool",
             Self::Integer(_) => "int",
@@ -87,35 +87,40 @@ impl Value {
         }
     }
 
-    fn field(self, name: &str) -> Result<Self, TemplateError> {
+    fn into_field(self, name: &str) -> Result<Self, TemplateError> {
         Ok(match (self, name) {
             (Self::Labels(labels), _) => labels.get(name).into(),
             (Self::Element(element), "Labels") => Self::Labels(element.labels),
             (Self::Element(element), "Value") => Self::Float(element.value),
             (Self::Element(_), "ExternalLabels") => Self::Labels(Labels::default()),
             (Self::Element(_), "ExternalURL") => "".into(),
-            (other, _) => return fail(format_args!("a {} has no field {name:.100}", other.kind())),
+            (other, _) => {
+                return template_error(format_args!(
+                    "a {} has no field {name:.100}",
+                    other.go_type_name()
+                ));
+            }
         })
     }
 }
 
-impl Display for Value {
+impl Display for TemplateValue {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Bool(value) => value.fmt(out),
             Self::Integer(value) => value.fmt(out),
-            Self::Float(value) => out.write_str(&format::general(*value, None)),
+            Self::Float(value) => out.write_str(&format::format_general(*value, None)),
             Self::Text(text) => out.write_str(text),
             Self::Labels(labels) => {
                 let pairs =
                     Vec::from_iter(labels.iter().map(|(name, value)| format!("{name}:{value}")));
                 write!(out, "map[{}]", pairs.join(" "))
             }
-            Self::Element(it) => write!(
+            Self::Element(element) => write!(
                 out,
                 "{{{} {}}}",
-                Self::Labels(it.labels.clone()),
-                Self::Float(it.value)
+                Self::Labels(element.labels.clone()),
+                Self::Float(element.value)
             ),
             Self::Vector(elements) => write!(out, "[{} samples]", elements.len()),
         }
@@ -126,11 +131,11 @@ impl Display for Value {
 #[derive(Debug)]
 pub(super) struct Template {
     pub(super) source: String,
-    nodes: Vec<Node>,
+    nodes: Vec<TemplateNode>,
 }
 
 /// The surroundings of an expansion.
-pub(super) struct Environment<'a> {
+pub(super) struct TemplateEnvironment<'a> {
     pub(super) time_ms: i64,
     pub(super) query: &'a Querier<'a>,
 }
@@ -139,20 +144,20 @@ impl Template {
     pub(super) fn parse(source: &str) -> Result<Self, TemplateError> {
         Ok(Self {
             source: source.to_owned(),
-            nodes: parse::parse(source)?,
+            nodes: parse::parse_template(source)?,
         })
     }
 
     /// Returns the text for an element of an alerting rule's result.
     pub(super) fn expand(
         &self,
-        element: &Element,
-        environment: &Environment<'_>,
+        element: &VectorElement,
+        environment: &TemplateEnvironment<'_>,
     ) -> Result<String, TemplateError> {
-        let root = Value::Element(element.clone());
+        let root = TemplateValue::Element(element.clone());
         let mut scope = BTreeMap::from([("$", root.clone())]);
-        for (name, field) in PREDEFINED {
-            scope.insert(name, root.clone().field(field)?);
+        for (name, field) in PREDEFINED_VARIABLES {
+            scope.insert(name, root.clone().into_field(field)?);
         }
         let mut expansion = Expansion {
             environment,
@@ -160,60 +165,64 @@ impl Template {
             steps: 0,
             output: String::new(),
         };
-        expansion.nodes(&self.nodes, &root)?;
+        expansion.expand_nodes(&self.nodes, &root)?;
         Ok(expansion.output)
     }
 }
 
 struct Expansion<'a> {
-    environment: &'a Environment<'a>,
+    environment: &'a TemplateEnvironment<'a>,
     /// The variables of each open block, from the outermost to the innermost.
-    scopes: Vec<BTreeMap<&'a str, Value>>,
+    scopes: Vec<BTreeMap<&'a str, TemplateValue>>,
     steps: usize,
     output: String,
 }
 
 fn check_size(bytes: usize) -> Result<(), TemplateError> {
     if bytes > TEXT_BYTES_MAX {
-        fail("a string exceeds 16 KiB")
+        template_error("a string exceeds 16 KiB")
     } else {
         Ok(())
     }
 }
 
 impl<'a> Expansion<'a> {
-    fn step(&mut self) -> Result<(), TemplateError> {
+    fn count_step(&mut self) -> Result<(), TemplateError> {
         self.steps += 1;
         if self.steps > STEPS_MAX {
-            fail(format_args!("it needs more than {STEPS_MAX} steps"))
+            template_error(format_args!("it needs more than {STEPS_MAX} steps"))
         } else {
             Ok(())
         }
     }
 
-    fn nodes(&mut self, nodes: &'a [Node], cursor: &Value) -> Result<(), TemplateError> {
+    fn expand_nodes(
+        &mut self,
+        nodes: &'a [TemplateNode],
+        cursor: &TemplateValue,
+    ) -> Result<(), TemplateError> {
         for node in nodes {
-            self.step()?;
+            self.count_step()?;
             match node {
-                Node::Text(text) => self.output += text,
-                Node::Action(pipeline) => match self.pipeline(pipeline, cursor)? {
+                TemplateNode::Text(text) => self.output += text,
+                TemplateNode::Action(pipeline) => match self.evaluate_pipeline(pipeline, cursor)? {
                     value if pipeline.variables.is_empty() => self.output += &value.to_string(),
-                    value => self.bind(pipeline, [value]),
+                    value => self.bind_variables(pipeline, [value]),
                 },
-                Node::Block {
+                TemplateNode::Block {
                     kind,
                     pipeline,
                     body,
                     otherwise,
                 } => {
-                    let value = self.pipeline(pipeline, cursor)?;
+                    let value = self.evaluate_pipeline(pipeline, cursor)?;
                     self.scopes.push(BTreeMap::new());
-                    self.bind(pipeline, [value.clone(), value.clone()]);
+                    self.bind_variables(pipeline, [value.clone(), value.clone()]);
                     match kind {
-                        _ if !value.is_true() => self.nodes(otherwise, cursor),
-                        Block::If => self.nodes(body, cursor),
-                        Block::With => self.nodes(body, &value),
-                        Block::Range => self.range(pipeline, &value, body),
+                        _ if !value.is_true() => self.expand_nodes(otherwise, cursor),
+                        BlockKind::If => self.expand_nodes(body, cursor),
+                        BlockKind::With => self.expand_nodes(body, &value),
+                        BlockKind::Range => self.expand_range(pipeline, &value, body),
                     }?;
                     self.scopes.pop();
                 }
@@ -223,31 +232,35 @@ impl<'a> Expansion<'a> {
         Ok(())
     }
 
-    fn range(
+    fn expand_range(
         &mut self,
         pipeline: &'a Pipeline,
-        value: &Value,
-        body: &'a [Node],
+        value: &TemplateValue,
+        body: &'a [TemplateNode],
     ) -> Result<(), TemplateError> {
-        let visit = |(key, item): (Value, Value)| {
-            self.bind(pipeline, [key, item.clone()]);
-            self.nodes(body, &item)
+        let visit = |(key, item): (TemplateValue, TemplateValue)| {
+            self.bind_variables(pipeline, [key, item.clone()]);
+            self.expand_nodes(body, &item)
         };
         match value {
-            Value::Labels(labels) => labels
+            TemplateValue::Labels(labels) => labels
                 .iter()
                 .map(|(name, value)| (name.into(), value.into()))
                 .try_for_each(visit),
-            Value::Vector(elements) => (0..)
-                .map(Value::Integer)
-                .zip(elements.iter().cloned().map(Value::Element))
+            TemplateValue::Vector(elements) => (0..)
+                .map(TemplateValue::Integer)
+                .zip(elements.iter().cloned().map(TemplateValue::Element))
                 .try_for_each(visit),
-            other => fail(format_args!("cannot range over a {}", other.kind())),
+            other => template_error(format_args!("cannot range over a {}", other.go_type_name())),
         }
     }
 
     /// Stores the last values in the variables of a pipeline.
-    fn bind<const N: usize>(&mut self, pipeline: &'a Pipeline, values: [Value; N]) {
+    fn bind_variables<const N: usize>(
+        &mut self,
+        pipeline: &'a Pipeline,
+        values: [TemplateValue; N],
+    ) {
         for (name, value) in pipeline
             .variables
             .iter()
@@ -256,35 +269,41 @@ impl<'a> Expansion<'a> {
         {
             let mut scopes = self.scopes.iter_mut().rev();
             if let Some(scope) =
-                scopes.find(|it| !pipeline.is_assignment || it.contains_key(&**name))
+                scopes.find(|scope| !pipeline.is_assignment || scope.contains_key(&**name))
             {
                 scope.insert(name, value);
             }
         }
     }
 
-    fn pipeline(&mut self, pipeline: &'a Pipeline, cursor: &Value) -> Result<Value, TemplateError> {
+    fn evaluate_pipeline(
+        &mut self,
+        pipeline: &'a Pipeline,
+        cursor: &TemplateValue,
+    ) -> Result<TemplateValue, TemplateError> {
         let mut result = None;
         for command in &pipeline.commands {
             result = Some(match &command[..] {
-                [Term::Function(name), terms @ ..] => self.call(name, terms, result, cursor)?,
-                terms => self.term(&terms[0], cursor)?,
+                [Term::Function(name), terms @ ..] => {
+                    self.evaluate_call(name, terms, result, cursor)?
+                }
+                terms => self.evaluate_term(&terms[0], cursor)?,
             });
         }
         Ok(result.unwrap_or_else(|| "".into()))
     }
 
-    fn call(
+    fn evaluate_call(
         &mut self,
         name: &str,
         terms: &'a [Term],
-        piped: Option<Value>,
-        cursor: &Value,
-    ) -> Result<Value, TemplateError> {
-        self.step()?;
+        piped: Option<TemplateValue>,
+        cursor: &TemplateValue,
+    ) -> Result<TemplateValue, TemplateError> {
+        self.count_step()?;
         let mut arguments = Vec::new();
         for term in terms {
-            let value = self.term(term, cursor)?;
+            let value = self.evaluate_term(term, cursor)?;
             // These two functions do not evaluate the arguments after the deciding one.
             if matches!((name, value.is_true()), ("and", false) | ("or", true)) {
                 return Ok(value);
@@ -292,30 +311,43 @@ impl<'a> Expansion<'a> {
             arguments.push(value);
         }
         arguments.extend(piped);
-        let result = functions::call(name, &arguments, self.environment)
-            .or_else(|why| fail(format_args!("{name}: {why}")))?;
-        if let Value::Text(text) = &result {
+        let result = functions::call_function(name, &arguments, self.environment)
+            .or_else(|error| template_error(format_args!("{name}: {error}")))?;
+        if let TemplateValue::Text(text) = &result {
             check_size(text.len())?;
         }
         Ok(result)
     }
 
-    fn term(&mut self, term: &'a Term, cursor: &Value) -> Result<Value, TemplateError> {
-        self.step()?;
+    fn evaluate_term(
+        &mut self,
+        term: &'a Term,
+        cursor: &TemplateValue,
+    ) -> Result<TemplateValue, TemplateError> {
+        self.count_step()?;
         let (value, fields) = match term {
             Term::Constant(value) => return Ok(value.clone()),
-            Term::Function(name) => return self.call(name, &[], None, cursor),
-            Term::Nested(pipeline, fields) => (self.pipeline(pipeline, cursor)?, fields),
+            Term::Function(name) => return self.evaluate_call(name, &[], None, cursor),
+            Term::Nested(pipeline, fields) => (self.evaluate_pipeline(pipeline, cursor)?, fields),
             Term::Variable(name, fields) if name.is_empty() => (cursor.clone(), fields),
             Term::Variable(name, fields) => {
-                match self.scopes.iter().rev().find_map(|it| it.get(&**name)) {
+                match self
+                    .scopes
+                    .iter()
+                    .rev()
+                    .find_map(|scope| scope.get(&**name))
+                {
                     Some(value) => (value.clone(), fields),
-                    None => return fail(format_args!("the variable {name:.100} is not defined")),
+                    None => {
+                        return template_error(format_args!(
+                            "the variable {name:.100} is not defined"
+                        ));
+                    }
                 }
             }
         };
         fields
             .iter()
-            .try_fold(value, |value, name| value.field(name))
+            .try_fold(value, |value, name| value.into_field(name))
     }
 }

@@ -1,33 +1,33 @@
 //! The syntax of templates.
 
-use super::{TemplateError, Value, fail, functions};
+use super::{TemplateError, TemplateValue, functions, template_error};
 
 /// Maximum nesting of blocks and parentheses.
 const DEPTH_MAX: usize = 32;
 /// The variables that Prometheus defines before each template, with the fields that they hold.
-pub(super) const PREDEFINED: [(&str, &str); 4] = [
+pub(super) const PREDEFINED_VARIABLES: [(&str, &str); 4] = [
     ("$labels", "Labels"),
     ("$value", "Value"),
     ("$externalLabels", "ExternalLabels"),
     ("$externalURL", "ExternalURL"),
 ];
 
-type Parsed<T> = Result<T, TemplateError>;
+type ParseResult<T> = Result<T, TemplateError>;
 
 #[derive(Debug)]
-pub(super) enum Node {
+pub(super) enum TemplateNode {
     Text(String),
     Action(Pipeline),
     Block {
-        kind: Block,
+        kind: BlockKind,
         pipeline: Pipeline,
-        body: Vec<Node>,
-        otherwise: Vec<Node>,
+        body: Vec<TemplateNode>,
+        otherwise: Vec<TemplateNode>,
     },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Block {
+pub(super) enum BlockKind {
     If,
     With,
     Range,
@@ -45,7 +45,7 @@ pub(super) struct Pipeline {
 
 #[derive(Debug)]
 pub(super) enum Term {
-    Constant(Value),
+    Constant(TemplateValue),
     Function(String),
     /// A variable, or the cursor if the name is empty, with a chain of fields.
     Variable(String, Vec<String>),
@@ -53,43 +53,43 @@ pub(super) enum Term {
 }
 
 /// The action that ends a list of nodes.
-enum Closer {
+enum BlockTerminator {
     End,
     Else,
     EndOfText,
 }
 
-struct Parser<'a> {
+struct TemplateParser<'a> {
     rest: &'a str,
     /// The variables that are in scope.
     variables: Vec<String>,
     depth: usize,
 }
 
-pub(super) fn parse(text: &str) -> Parsed<Vec<Node>> {
-    let variables = PREDEFINED
+pub(super) fn parse_template(text: &str) -> ParseResult<Vec<TemplateNode>> {
+    let variables = PREDEFINED_VARIABLES
         .iter()
         .map(|(name, _)| *name)
         .chain(["$"])
         .map(str::to_owned)
         .collect();
-    match (Parser {
+    match (TemplateParser {
         rest: text,
         variables,
         depth: 0,
     })
-    .nodes()?
+    .parse_nodes()?
     {
-        (nodes, Closer::EndOfText) => Ok(nodes),
-        _ => fail("`else` or `end` has no `if`, `with` or `range`"),
+        (nodes, BlockTerminator::EndOfText) => Ok(nodes),
+        _ => template_error("`else` or `end` has no `if`, `with` or `range`"),
     }
 }
 
-fn is_word(character: char) -> bool {
+fn is_word_character(character: char) -> bool {
     character.is_alphanumeric() || character == '_'
 }
 
-impl<'a> Parser<'a> {
+impl<'a> TemplateParser<'a> {
     fn eat(&mut self, prefix: &str) -> bool {
         self.rest
             .strip_prefix(prefix)
@@ -98,46 +98,53 @@ impl<'a> Parser<'a> {
     }
 
     fn take_while(&mut self, is_part: impl Fn(char) -> bool) -> &'a str {
-        let (taken, rest) = self
-            .rest
-            .split_at(self.rest.find(|it| !is_part(it)).unwrap_or(self.rest.len()));
+        let (taken, rest) = self.rest.split_at(
+            self.rest
+                .find(|character| !is_part(character))
+                .unwrap_or(self.rest.len()),
+        );
         self.rest = rest;
         taken
     }
 
     fn skip_space(&mut self) -> bool {
-        !self.take_while(|it| it.is_ascii_whitespace()).is_empty()
+        !self
+            .take_while(|character| character.is_ascii_whitespace())
+            .is_empty()
     }
 
     fn eat_keyword(&mut self, keyword: &str) -> bool {
         self.skip_space();
         self.rest
             .strip_prefix(keyword)
-            .is_some_and(|rest| !rest.starts_with(is_word))
+            .is_some_and(|rest| !rest.starts_with(is_word_character))
             && self.eat(keyword)
     }
 
-    fn unexpected<T>(&self) -> Parsed<T> {
+    fn unexpected_text_error<T>(&self) -> ParseResult<T> {
         match self.rest {
-            "" => fail("an action is not closed with `}}`"),
-            rest => fail(format_args!("unexpected text at `{rest:.20}`")),
+            "" => template_error("an action is not closed with `}}`"),
+            rest => template_error(format_args!("unexpected text at `{rest:.20}`")),
         }
     }
 
-    fn close_action(&mut self) -> Parsed<()> {
+    fn close_action(&mut self) -> ParseResult<()> {
         self.skip_space();
         if self.eat("-}}") {
             self.skip_space();
         } else if !self.eat("}}") {
-            return self.unexpected();
+            return self.unexpected_text_error();
         }
         Ok(())
     }
 
-    fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
+    fn parse_nested<T>(
+        &mut self,
+        parse: impl FnOnce(&mut Self) -> ParseResult<T>,
+    ) -> ParseResult<T> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return fail(format_args!(
+            return template_error(format_args!(
                 "it is nested more than {DEPTH_MAX} levels deep"
             ));
         }
@@ -147,7 +154,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Reads nodes up to and including the keyword `end` or `else`.
-    fn nodes(&mut self) -> Parsed<(Vec<Node>, Closer)> {
+    fn parse_nodes(&mut self) -> ParseResult<(Vec<TemplateNode>, BlockTerminator)> {
         let mut nodes = Vec::new();
         while let Some((mut text, rest)) = self.rest.split_once("{{") {
             self.rest = rest;
@@ -158,32 +165,34 @@ impl<'a> Parser<'a> {
             {
                 text = text.trim_ascii_end();
             }
-            nodes.push(Node::Text(text.to_owned()));
+            nodes.push(TemplateNode::Text(text.to_owned()));
             self.skip_space();
             if self.eat("/*") {
                 self.rest = self.rest.split_once("*/").map_or("", |(_, rest)| rest);
                 self.close_action()?;
             } else if self.eat_keyword("end") {
                 self.close_action()?;
-                return Ok((nodes, Closer::End));
+                return Ok((nodes, BlockTerminator::End));
             } else if self.eat_keyword("else") {
-                return Ok((nodes, Closer::Else));
-            } else if let Some(kind) = self.block_keyword() {
-                nodes.push(self.nested(|parser| parser.block(kind))?);
+                return Ok((nodes, BlockTerminator::Else));
+            } else if let Some(kind) = self.eat_block_keyword() {
+                nodes.push(self.parse_nested(|parser| parser.parse_block(kind))?);
             } else {
-                nodes.push(Node::Action(self.pipeline(1)?));
+                nodes.push(TemplateNode::Action(self.parse_pipeline(1)?));
                 self.close_action()?;
             }
         }
-        nodes.push(Node::Text(std::mem::take(&mut self.rest).to_owned()));
-        Ok((nodes, Closer::EndOfText))
+        nodes.push(TemplateNode::Text(
+            std::mem::take(&mut self.rest).to_owned(),
+        ));
+        Ok((nodes, BlockTerminator::EndOfText))
     }
 
-    fn block_keyword(&mut self) -> Option<Block> {
+    fn eat_block_keyword(&mut self) -> Option<BlockKind> {
         let keywords = [
-            ("if", Block::If),
-            ("with", Block::With),
-            ("range", Block::Range),
+            ("if", BlockKind::If),
+            ("with", BlockKind::With),
+            ("range", BlockKind::Range),
         ];
         keywords
             .into_iter()
@@ -191,48 +200,48 @@ impl<'a> Parser<'a> {
             .map(|(_, kind)| kind)
     }
 
-    fn block(&mut self, kind: Block) -> Parsed<Node> {
-        let outer = self.variables.len();
-        let pipeline = self.pipeline(if kind == Block::Range { 2 } else { 1 })?;
+    fn parse_block(&mut self, kind: BlockKind) -> ParseResult<TemplateNode> {
+        let outer_variable_count = self.variables.len();
+        let pipeline = self.parse_pipeline(if kind == BlockKind::Range { 2 } else { 1 })?;
         self.close_action()?;
-        let (body, mut closer) = self.nodes()?;
+        let (body, mut closer) = self.parse_nodes()?;
         let mut otherwise = Vec::new();
-        if let Closer::Else = closer {
+        if let BlockTerminator::Else = closer {
             // `else if` and `else with` share their `end` with the outer block.
-            (otherwise, closer) = match self.block_keyword() {
-                Some(inner) if inner == kind && kind != Block::Range => (
-                    vec![self.nested(|parser| parser.block(inner))?],
-                    Closer::End,
+            (otherwise, closer) = match self.eat_block_keyword() {
+                Some(inner) if inner == kind && kind != BlockKind::Range => (
+                    vec![self.parse_nested(|parser| parser.parse_block(inner))?],
+                    BlockTerminator::End,
                 ),
                 Some(_) => {
-                    return fail(
+                    return template_error(
                         "only `else if` can continue `if`, and only `else with` can continue `with`",
                     );
                 }
-                None => self.close_action().and_then(|()| self.nodes())?,
+                None => self.close_action().and_then(|()| self.parse_nodes())?,
             };
         }
-        self.variables.truncate(outer);
+        self.variables.truncate(outer_variable_count);
         match closer {
-            Closer::End => Ok(Node::Block {
+            BlockTerminator::End => Ok(TemplateNode::Block {
                 kind,
                 pipeline,
                 body,
                 otherwise,
             }),
-            _ => fail("`if`, `with` or `range` is not closed with `{{ end }}`"),
+            _ => template_error("`if`, `with` or `range` is not closed with `{{ end }}`"),
         }
     }
 
     /// Reads `$a :=`, `$a =` or `$a, $b :=`, if the pipeline starts with one of them.
-    fn declaration(&mut self, variables_max: usize) -> Pipeline {
+    fn parse_declaration(&mut self, variables_max: usize) -> Pipeline {
         let (start, mut variables) = (self.rest, Vec::new());
         loop {
             self.skip_space();
             if variables.len() == variables_max || !self.eat("$") {
                 break;
             }
-            variables.push(format!("${}", self.take_while(is_word)));
+            variables.push(format!("${}", self.take_while(is_word_character)));
             self.skip_space();
             let is_assignment = self.eat("=");
             if is_assignment || self.eat(":=") {
@@ -249,8 +258,8 @@ impl<'a> Parser<'a> {
         Pipeline::default()
     }
 
-    fn pipeline(&mut self, variables_max: usize) -> Parsed<Pipeline> {
-        let mut pipeline = self.declaration(variables_max);
+    fn parse_pipeline(&mut self, variables_max: usize) -> ParseResult<Pipeline> {
+        let mut pipeline = self.parse_declaration(variables_max);
         loop {
             let mut terms = Vec::new();
             loop {
@@ -261,15 +270,15 @@ impl<'a> Parser<'a> {
                 {
                     break;
                 } else if !is_separated {
-                    return self.unexpected();
+                    return self.unexpected_text_error();
                 }
-                terms.push(self.term()?);
+                terms.push(self.parse_term()?);
             }
             match terms[..] {
-                [] => return fail("an action or a part of a pipeline is empty"),
+                [] => return template_error("an action or a part of a pipeline is empty"),
                 [Term::Function(_), ..] => {}
                 [_] if pipeline.commands.is_empty() => {}
-                _ => return fail("only a function accepts arguments"),
+                _ => return template_error("only a function accepts arguments"),
             }
             pipeline.commands.push(terms);
             if !self.eat("|") {
@@ -286,64 +295,74 @@ impl<'a> Parser<'a> {
         Ok(pipeline)
     }
 
-    fn check_defined(&self, name: &str) -> Parsed<()> {
-        if !self.variables.iter().any(|known| known == name) {
-            return fail(format_args!("the variable {name:.100} is not defined"));
+    fn check_defined(&self, name: &str) -> ParseResult<()> {
+        if !self.variables.iter().any(|variable| variable == name) {
+            return template_error(format_args!("the variable {name:.100} is not defined"));
         }
         Ok(())
     }
 
-    fn fields(&mut self) -> Vec<String> {
+    fn parse_field_chain(&mut self) -> Vec<String> {
         let mut fields = Vec::new();
-        while self.rest.get(1..).is_some_and(|it| it.starts_with(is_word)) && self.eat(".") {
-            fields.push(self.take_while(is_word).to_owned());
+        while self
+            .rest
+            .get(1..)
+            .is_some_and(|rest| rest.starts_with(is_word_character))
+            && self.eat(".")
+        {
+            fields.push(self.take_while(is_word_character).to_owned());
         }
         fields
     }
 
-    fn term(&mut self) -> Parsed<Term> {
+    fn parse_term(&mut self) -> ParseResult<Term> {
         let digits = self.rest.trim_start_matches(['+', '-']);
         if digits
             .strip_prefix('.')
             .unwrap_or(digits)
-            .starts_with(|it: char| it.is_ascii_digit())
+            .starts_with(|character: char| character.is_ascii_digit())
         {
-            let text = self.take_while(|it| is_word(it) || "+-.".contains(it));
+            let text = self
+                .take_while(|character| is_word_character(character) || "+-.".contains(character));
             let number = text
                 .parse()
-                .map(Value::Integer)
-                .or_else(|_| text.parse().map(Value::Float));
+                .map(TemplateValue::Integer)
+                .or_else(|_| text.parse().map(TemplateValue::Float));
             number
                 .map(Term::Constant)
-                .or_else(|_| fail(format_args!("`{text:.100}` is not a decimal number")))
+                .or_else(|_| template_error(format_args!("`{text:.100}` is not a decimal number")))
         } else if self.rest.starts_with('.') {
-            let fields = self.fields();
+            let fields = self.parse_field_chain();
             if fields.is_empty() {
                 self.eat(".");
             }
             Ok(Term::Variable(String::new(), fields))
         } else if self.eat("$") {
-            let name = format!("${}", self.take_while(is_word));
+            let name = format!("${}", self.take_while(is_word_character));
             self.check_defined(&name)?;
-            Ok(Term::Variable(name, self.fields()))
+            Ok(Term::Variable(name, self.parse_field_chain()))
         } else if self.eat("(") {
-            let pipeline = self.nested(|parser| parser.pipeline(0))?;
+            let pipeline = self.parse_nested(|parser| parser.parse_pipeline(0))?;
             if !self.eat(")") {
-                return self.unexpected();
+                return self.unexpected_text_error();
             }
-            Ok(Term::Nested(pipeline, self.fields()))
+            Ok(Term::Nested(pipeline, self.parse_field_chain()))
         } else if self.eat("\"") {
-            Ok(Term::Constant(self.quoted()?.into()))
+            Ok(Term::Constant(self.parse_quoted_string()?.into()))
         } else if self.eat("`") {
-            let text = self.take_while(|it| it != '`');
+            let text = self.take_while(|character| character != '`');
             self.eat("`");
             Ok(Term::Constant(text.into()))
         } else {
-            match self.take_while(is_word) {
-                "" => self.unexpected(),
-                word @ ("true" | "false") => Ok(Term::Constant(Value::Bool(word == "true"))),
-                name if functions::NAMES.contains(&name) => Ok(Term::Function(name.to_owned())),
-                name => fail(format_args!(
+            match self.take_while(is_word_character) {
+                "" => self.unexpected_text_error(),
+                word @ ("true" | "false") => {
+                    Ok(Term::Constant(TemplateValue::Bool(word == "true")))
+                }
+                name if functions::FUNCTION_NAMES.contains(&name) => {
+                    Ok(Term::Function(name.to_owned()))
+                }
+                name => template_error(format_args!(
                     "the function or keyword `{name:.100}` is not supported"
                 )),
             }
@@ -351,7 +370,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Reads a string after its opening quote.
-    fn quoted(&mut self) -> Parsed<String> {
+    fn parse_quoted_string(&mut self) -> ParseResult<String> {
         let mut text = String::new();
         loop {
             text += self.take_while(|it| !"\"\\\n".contains(it));
@@ -377,7 +396,9 @@ impl<'a> Parser<'a> {
             {
                 text.push(character);
             } else {
-                return fail("a string is not closed or has an unsupported escape sequence");
+                return template_error(
+                    "a string is not closed or has an unsupported escape sequence",
+                );
             }
         }
     }

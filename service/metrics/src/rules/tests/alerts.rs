@@ -9,27 +9,27 @@ use diwan_promql::Labels;
 use diwan_service_host::{Context, Output, Service as _, State};
 
 use crate::rules::RuleError;
-use crate::rules::alerting::{GRACE_MS, PAIRS_BYTES_MAX, Tracked, instantiate};
-use crate::rules::file::Alerting;
-use crate::rules::state::{Alert, Command, Ledger, Outcome, QUEUE_MAX, Rejection, Transition};
-use crate::rules::template::{Element, Environment, Template};
+use crate::rules::alerting::{GRACE_MS, PAIRS_BYTES_MAX, TrackedAlerts, instantiate_alerts};
+use crate::rules::file::AlertingFields;
+use crate::rules::state::{Alert, Command, Outcome, QUEUE_MAX, Rejection, RulesLedger, Transition};
+use crate::rules::template::{Template, TemplateEnvironment, VectorElement};
 
 const GRACE_S: i64 = GRACE_MS / 1_000;
 
-fn found(
-    rule: &Alerting,
+fn instantiate_for_series(
+    rule: &AlertingFields,
     series: &[[(&str, &str); 2]],
     value: f64,
 ) -> Result<BTreeMap<u64, Alert>, RuleError> {
-    let elements = Vec::from_iter(series.iter().map(|it| Element {
-        labels: Labels::from_iter(*it),
+    let elements = Vec::from_iter(series.iter().map(|labels| VectorElement {
+        labels: Labels::from_iter(*labels),
         value,
     }));
-    instantiate(
+    instantiate_alerts(
         "A",
         rule,
         &elements,
-        &Environment {
+        &TemplateEnvironment {
             time_ms: 0,
             query: &|_| Ok(Vec::new()),
         },
@@ -39,9 +39,9 @@ fn found(
 /// A leader with one rule and one receiver.
 #[derive(Default)]
 struct Scenario {
-    rule: Alerting,
-    ledger: Ledger,
-    tracked: Tracked,
+    rule: AlertingFields,
+    ledger: RulesLedger,
+    tracked: TrackedAlerts,
     writes: usize,
 }
 
@@ -52,11 +52,11 @@ impl Scenario {
             Template::parse("{{ $value }}").unwrap(),
         )]
         .into();
-        let rule = Alerting {
+        let rule = AlertingFields {
             for_ms: for_s * 1_000,
             keep_firing_for_ms: keep_firing_for_s * 1_000,
             annotations,
-            ..Alerting::default()
+            ..AlertingFields::default()
         };
         let mut scenario = Self {
             rule,
@@ -82,11 +82,11 @@ impl Scenario {
             epoch: 1,
             version: 1,
         };
-        let command = Ledger::decode(&Ledger::encode(&[command])).remove(0);
+        let command = RulesLedger::decode(&RulesLedger::encode(&[command])).remove(0);
         self.ledger.apply(context, command, &mut Output::default())
     }
 
-    fn transition(&self) -> Transition {
+    fn empty_transition(&self) -> Transition {
         Transition {
             epoch: 1,
             revision: self.ledger.revision,
@@ -95,9 +95,11 @@ impl Scenario {
     }
 
     /// Evaluates the rule, and returns the state of its alert.
-    fn at(&mut self, second: i64, is_true: bool, missing: &[&str]) -> &'static str {
+    fn evaluate_at(&mut self, second: i64, is_true: bool, missing: &[&str]) -> &'static str {
         let series = [[("__name__", "x"), ("job", "web")]];
-        let found = found(&self.rule, &series[..usize::from(is_true)], second as f64).unwrap();
+        let alerts =
+            instantiate_for_series(&self.rule, &series[..usize::from(is_true)], second as f64)
+                .unwrap();
         let (time_ms, missing) = (
             second * 1_000,
             BTreeSet::from_iter(missing.iter().map(ToString::to_string)),
@@ -105,15 +107,15 @@ impl Scenario {
         let logged = self.ledger.alerts.get("").cloned().unwrap_or_default();
         self.tracked = self
             .tracked
-            .advance(&self.rule, &logged, found, (time_ms, &missing));
-        let (changed, ended) = self.tracked.differences(&logged);
+            .advance(&self.rule, &logged, alerts, (time_ms, &missing));
+        let (changed, ended) = self.tracked.differences_from_log(&logged);
         if !changed.is_empty() || !ended.is_empty() {
             self.writes += 1;
             let transition = Transition {
                 time_ms,
                 changed,
                 ended,
-                ..self.transition()
+                ..self.empty_transition()
             };
             // A write whose response was lost is applied twice.
             self.apply(Command::Alerts(transition.clone())).unwrap();
@@ -124,25 +126,25 @@ impl Scenario {
             .values()
             .flatten()
             .next()
-            .map_or("inactive", |(_, it)| it.state())
+            .map_or("inactive", |(_, alert)| alert.state())
     }
 
     /// Replaces the leader with one that has only a snapshot of the log.
     fn fail_over(&mut self) {
         let ((state, _), mut snapshot) = (State::new(self.ledger.clone(), None), Vec::new());
-        Ledger::snapshot(&state)(&mut snapshot).unwrap();
-        self.ledger = Ledger::restore(&state, &mut &snapshot[..], &mut Vec::new()).unwrap();
-        self.tracked = Tracked::default();
+        RulesLedger::snapshot(&state)(&mut snapshot).unwrap();
+        self.ledger = RulesLedger::restore(&state, &mut &snapshot[..], &mut Vec::new()).unwrap();
+        self.tracked = TrackedAlerts::default();
     }
 
     /// Returns the second at which each queued alert fired, and that at which it was resolved.
-    fn queue(&self) -> Vec<(i64, Option<i64>)> {
-        let queued = self.ledger.queued(0);
+    fn queued_seconds(&self) -> Vec<(i64, Option<i64>)> {
+        let queued = self.ledger.queued_from(0);
         queued
-            .map(|it| {
+            .map(|notification| {
                 (
-                    it.alert.fired_ms.unwrap() / 1_000,
-                    it.resolved_ms.map(|ms| ms / 1_000),
+                    notification.alert.fired_ms.unwrap() / 1_000,
+                    notification.resolved_ms.map(|ms| ms / 1_000),
                 )
             })
             .collect()
@@ -150,8 +152,8 @@ impl Scenario {
 }
 
 #[test]
-fn an_alert_fires_after_for_and_only_changes_of_state_are_written() {
-    let mut it = Scenario::new(30, 0);
+fn alert_fires_after_its_for_duration_and_only_state_changes_are_logged() {
+    let mut scenario = Scenario::new(30, 0);
     let steps = [
         (0, false, "inactive"),
         (10, true, "pending"),
@@ -165,95 +167,115 @@ fn an_alert_fires_after_for_and_only_changes_of_state_are_written() {
         (100, false, "inactive"),
     ];
     for (second, is_true, state) in steps {
-        assert_eq!(it.at(second, is_true, &[]), state, "{second}");
+        assert_eq!(
+            scenario.evaluate_at(second, is_true, &[]),
+            state,
+            "{second}"
+        );
     }
     assert_eq!(
-        (it.writes, it.queue()),
+        (scenario.writes, scenario.queued_seconds()),
         (5, vec![(60, None), (60, Some(90))])
     );
 }
 
 #[test]
-fn keep_firing_for_bridges_gaps() {
-    let mut it = Scenario::new(0, 30);
+fn keep_firing_for_holds_an_alert_across_short_gaps() {
+    let mut scenario = Scenario::new(0, 30);
     for (second, is_true) in [(0, true), (10, false), (30, true), (40, false), (69, false)] {
-        assert_eq!(it.at(second, is_true, &[]), "firing", "{second}");
+        assert_eq!(
+            scenario.evaluate_at(second, is_true, &[]),
+            "firing",
+            "{second}"
+        );
     }
-    assert_eq!(it.at(70, false, &[]), "inactive");
-    assert_eq!(it.queue(), [(0, None), (0, Some(70))]);
+    assert_eq!(scenario.evaluate_at(70, false, &[]), "inactive");
+    assert_eq!(scenario.queued_seconds(), [(0, None), (0, Some(70))]);
 }
 
 #[test]
 fn a_new_leader_continues_the_alerts_and_waits_for_samples() {
-    let mut it = Scenario::new(30, 0);
-    it.at(0, true, &[]);
-    it.fail_over();
-    assert_eq!(it.at(30, true, &[]), "firing");
-    it.fail_over();
+    let mut scenario = Scenario::new(30, 0);
+    scenario.evaluate_at(0, true, &[]);
+    scenario.fail_over();
+    assert_eq!(scenario.evaluate_at(30, true, &[]), "firing");
+    scenario.fail_over();
     assert_eq!(
-        [it.at(1_000, false, &[]), it.at(1_100, true, &[])],
+        [
+            scenario.evaluate_at(1_000, false, &[]),
+            scenario.evaluate_at(1_100, true, &[])
+        ],
         ["firing"; 2]
     );
-    it.fail_over();
-    assert_eq!(it.at(2_000, false, &[]), "firing");
-    assert_eq!(it.at(2_000 + GRACE_S, false, &[]), "inactive");
-    assert_eq!(it.queue(), [(30, None), (30, Some(2_000 + GRACE_S))]);
+    scenario.fail_over();
+    assert_eq!(scenario.evaluate_at(2_000, false, &[]), "firing");
+    assert_eq!(
+        scenario.evaluate_at(2_000 + GRACE_S, false, &[]),
+        "inactive"
+    );
+    assert_eq!(
+        scenario.queued_seconds(),
+        [(30, None), (30, Some(2_000 + GRACE_S))]
+    );
 }
 
 #[test]
-fn a_missing_node_resolves_no_alert_that_may_depend_on_it() {
-    let mut it = Scenario::new(0, 0);
-    it.at(0, true, &[]);
+fn alert_is_not_resolved_while_a_node_that_it_may_need_is_missing() {
+    let mut scenario = Scenario::new(0, 0);
+    scenario.evaluate_at(0, true, &[]);
     assert_eq!(
         [
-            it.at(10, false, &["b"]),
-            it.at(9_000, false, &["b"]),
-            it.at(9_010, false, &[])
+            scenario.evaluate_at(10, false, &["b"]),
+            scenario.evaluate_at(9_000, false, &["b"]),
+            scenario.evaluate_at(9_010, false, &[])
         ],
         ["firing"; 3]
     );
-    assert_eq!(it.at(9_000 + GRACE_S, false, &[]), "inactive");
+    assert_eq!(
+        scenario.evaluate_at(9_000 + GRACE_S, false, &[]),
+        "inactive"
+    );
 
     // This alert has fired without the samples of the node, so it can also end without them.
-    it.at(10_000, true, &["b"]);
-    assert_eq!(it.at(10_010, false, &["b"]), "inactive");
+    scenario.evaluate_at(10_000, true, &["b"]);
+    assert_eq!(scenario.evaluate_at(10_010, false, &["b"]), "inactive");
 
     let mut pending = Scenario::new(30, 0);
-    pending.at(0, true, &[]);
-    assert_eq!(pending.at(60, false, &["b"]), "pending");
+    pending.evaluate_at(0, true, &[]);
+    assert_eq!(pending.evaluate_at(60, false, &["b"]), "pending");
 }
 
 #[test]
 fn an_evaluation_of_a_deposed_leader_or_of_old_rules_is_rejected() {
-    let mut it = Scenario::new(0, 0);
+    let mut scenario = Scenario::new(0, 0);
     for transition in [
         Transition {
             epoch: 0,
-            ..it.transition()
+            ..scenario.empty_transition()
         },
         Transition {
             revision: 0,
-            ..it.transition()
+            ..scenario.empty_transition()
         },
     ] {
         assert_eq!(
-            it.apply(Command::Alerts(transition)),
+            scenario.apply(Command::Alerts(transition)),
             Err(Rejection::Outdated)
         );
     }
 }
 
 #[test]
-fn the_queue_keeps_what_the_slowest_receiver_needs_within_its_limit() {
-    let mut it = Scenario::new(0, 0);
-    it.add_receiver("second");
+fn queue_is_bounded_and_trimmed_to_the_slowest_receiver() {
+    let mut scenario = Scenario::new(0, 0);
+    scenario.add_receiver("second");
     for _ in 0..QUEUE_MAX + 5 {
-        it.apply(Command::Notify(Arc::default())).unwrap();
+        scenario.apply(Command::Notify(Arc::default())).unwrap();
     }
     assert_eq!(
         (
-            it.ledger.queued(0).len(),
-            it.ledger.receivers["first"].position
+            scenario.ledger.queued_from(0).len(),
+            scenario.ledger.receivers["first"].position
         ),
         (QUEUE_MAX, 5)
     );
@@ -261,30 +283,32 @@ fn the_queue_keeps_what_the_slowest_receiver_needs_within_its_limit() {
         ("first", u64::MAX, QUEUE_MAX),
         ("second", 105, QUEUE_MAX - 100),
     ] {
-        it.apply(Command::Delivered {
-            receiver: receiver.to_owned(),
-            position,
-            repeated_ms: None,
+        scenario
+            .apply(Command::Delivered {
+                receiver: receiver.to_owned(),
+                position,
+                repeated_ms: None,
+            })
+            .unwrap();
+        assert_eq!(scenario.ledger.queued_from(0).len(), remaining);
+    }
+    scenario
+        .apply(Command::Receiver {
+            name: "second".to_owned(),
+            settings: None,
         })
         .unwrap();
-        assert_eq!(it.ledger.queued(0).len(), remaining);
-    }
-    it.apply(Command::Receiver {
-        name: "second".to_owned(),
-        settings: None,
-    })
-    .unwrap();
-    assert_eq!(it.ledger.queued(0).len(), 0);
+    assert_eq!(scenario.ledger.queued_from(0).len(), 0);
 }
 
 #[test]
 fn the_number_and_size_of_alerts_are_limited() {
-    let mut it = Scenario::new(0, 0);
+    let mut scenario = Scenario::new(0, 0);
     let changed = (0..10_001).map(|id| (id, Arc::default())).collect();
-    let error = it
+    let error = scenario
         .apply(Command::Alerts(Transition {
             changed,
-            ..it.transition()
+            ..scenario.empty_transition()
         }))
         .unwrap_err();
     assert_eq!(
@@ -292,24 +316,25 @@ fn the_number_and_size_of_alerts_are_limited() {
         "the cluster would have more than 10000 active alerts"
     );
 
-    let long = "é".repeat(PAIRS_BYTES_MAX);
+    let long_text = "é".repeat(PAIRS_BYTES_MAX);
     assert!(matches!(
-        found(&it.rule, &[[("a", &long), ("b", "1")]], 1.0),
+        instantiate_for_series(&scenario.rule, &[[("a", &long_text), ("b", "1")]], 1.0),
         Err(RuleError::LabelsTooLarge)
     ));
-    let same = [
+    let duplicate_series = [
         [("__name__", "x"), ("a", "1")],
         [("__name__", "y"), ("a", "1")],
     ];
     assert!(matches!(
-        found(&it.rule, &same, 1.0),
+        instantiate_for_series(&scenario.rule, &duplicate_series, 1.0),
         Err(RuleError::Duplicate)
     ));
 
-    it.rule
-        .annotations
-        .insert("description".to_owned(), Template::parse(&long).unwrap());
-    let (_, alert) = found(&it.rule, &same[..1], 1.0)
+    scenario.rule.annotations.insert(
+        "description".to_owned(),
+        Template::parse(&long_text).unwrap(),
+    );
+    let (_, alert) = instantiate_for_series(&scenario.rule, &duplicate_series[..1], 1.0)
         .unwrap()
         .pop_first()
         .unwrap();

@@ -1,10 +1,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::rules::catalog::{BUILTIN_TEXT, Catalog};
-use crate::rules::file::{check, parse};
+use crate::rules::catalog::{BUILTIN_TEXT, RuleCatalog};
+use crate::rules::file::{check_rule_file, parse_rule_file};
 use crate::rules::state::StoredFile;
 
-const FILE: &str = "\
+const RULE_FILE: &str = "\
 groups:
   - name: shop
     interval: 30s
@@ -30,10 +30,10 @@ groups:
 #[test]
 fn all_fields_are_read_with_any_line_ending() {
     for text in [
-        FILE.to_owned(),
-        format!("\u{feff}{}", FILE.replace('\n', "\r\n")),
+        RULE_FILE.to_owned(),
+        format!("\u{feff}{}", RULE_FILE.replace('\n', "\r\n")),
     ] {
-        let [group] = &parse(&text).unwrap()[..] else {
+        let [group] = &parse_rule_file(&text).unwrap()[..] else {
             panic!()
         };
         assert_eq!(
@@ -60,7 +60,7 @@ fn all_fields_are_read_with_any_line_ending() {
 }
 
 #[test]
-fn errors_name_their_line() {
+fn rule_file_errors_report_the_line_number() {
     for (old, new, expected) in [
         ("groups:", "group:", "line 1: unknown key `group`"),
         ("30s", "30", "line 3: `interval`: expected a duration"),
@@ -106,7 +106,9 @@ fn errors_name_their_line() {
             "line 21: the group name `shop` is repeated",
         ),
     ] {
-        let error = check(&FILE.replacen(old, new, 1)).unwrap_err().to_string();
+        let error = check_rule_file(&RULE_FILE.replacen(old, new, 1))
+            .unwrap_err()
+            .to_string();
         assert!(error.starts_with(expected), "{new}: {error}");
     }
 }
@@ -133,13 +135,16 @@ fn the_size_of_a_file_is_limited_before_and_after_expansion() {
         ),
     ] {
         assert!(
-            check(&text).unwrap_err().message.contains(expected),
+            check_rule_file(&text)
+                .unwrap_err()
+                .message
+                .contains(expected),
             "{expected}"
         );
     }
 }
 
-fn keys(text: &str, disabled: &[&str]) -> BTreeSet<String> {
+fn rule_keys(text: &str, disabled: &[&str]) -> BTreeSet<String> {
     let files = BTreeMap::from([(
         "own".to_owned(),
         StoredFile {
@@ -147,7 +152,7 @@ fn keys(text: &str, disabled: &[&str]) -> BTreeSet<String> {
             rules: 0,
         },
     )]);
-    let catalog = Catalog::new(
+    let catalog = RuleCatalog::new(
         1,
         &files,
         disabled.iter().map(ToString::to_string).collect(),
@@ -156,21 +161,22 @@ fn keys(text: &str, disabled: &[&str]) -> BTreeSet<String> {
     catalog
         .groups
         .iter()
-        .flat_map(|it| it.rules())
+        .flat_map(|group| group.rules())
         .map(|(key, _)| key.to_owned())
         .collect()
 }
 
 #[test]
 fn builtin_alerts_can_be_replaced_and_disabled() {
-    let all = keys("", &[]);
-    assert_eq!(Ok(all.len()), check(BUILTIN_TEXT));
-    let changed = keys(
-        &FILE.replace("alert: Down", "alert: DiwanNodeDown"),
+    let builtin_keys = rule_keys("", &[]);
+    assert_eq!(Ok(builtin_keys.len()), check_rule_file(BUILTIN_TEXT));
+    let changed = rule_keys(
+        &RULE_FILE.replace("alert: Down", "alert: DiwanNodeDown"),
         &["DiwanDiskFull"],
     );
     let removed = Vec::from_iter(
-        all.difference(&changed)
+        builtin_keys
+            .difference(&changed)
             .filter_map(|key| key.lines().nth(2)),
     );
     assert_eq!(removed, ["alert DiwanDiskFull", "alert DiwanNodeDown"]);
@@ -179,19 +185,26 @@ fn builtin_alerts_can_be_replaced_and_disabled() {
 #[test]
 fn a_rule_keeps_its_alerts_unless_its_name_or_labels_change() {
     assert_eq!(
-        keys(FILE, &[]),
-        keys(&FILE.replace("== 0", "< 2").replace("1h30m", "1m"), &[])
+        rule_keys(RULE_FILE, &[]),
+        rule_keys(
+            &RULE_FILE.replace("== 0", "< 2").replace("1h30m", "1m"),
+            &[]
+        )
     );
     assert_ne!(
-        keys(FILE, &[]),
-        keys(&FILE.replace("tier: 1", "tier: 2"), &[])
+        rule_keys(RULE_FILE, &[]),
+        rule_keys(&RULE_FILE.replace("tier: 1", "tier: 2"), &[])
     );
 }
 
 #[test]
 fn builtin_alerts_are_documented() {
     let manual = include_str!("../../../../../docs/troubleshooting.md");
-    for rule in parse(BUILTIN_TEXT).unwrap().iter().flat_map(|it| &it.rules) {
+    for rule in parse_rule_file(BUILTIN_TEXT)
+        .unwrap()
+        .iter()
+        .flat_map(|group| &group.rules)
+    {
         assert!(
             manual.contains(&format!("| {} |", rule.name)),
             "{}",

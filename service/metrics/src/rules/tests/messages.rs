@@ -5,22 +5,23 @@ use diwan_admin::alerts::ReceiverKind::{self, Alertmanager, DingTalk, Feishu, We
 use diwan_admin::alerts::ReceiverSettings;
 use serde_json::json;
 
-use crate::rules::notify::message::{TEXT_BYTES_MAX, split, text};
+use crate::rules::notify::message::{TEXT_BYTES_MAX, chat_text, split_into_messages};
 use crate::rules::notify::receiver::{Receiver, SendError};
-use crate::rules::state::{Alert, Notification, Pairs, fingerprint};
+use crate::rules::state::{Alert, Notification, StringPairs, fingerprint};
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
-fn pairs(all: &[(&str, &str)]) -> Pairs {
-    all.iter()
+fn to_pairs(entries: &[(&str, &str)]) -> StringPairs {
+    entries
+        .iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
         .collect()
 }
 
-fn notification(name: &str, host: &str, summary: &str, is_resolved: bool) -> Notification {
+fn build_notification(name: &str, host: &str, summary: &str, is_resolved: bool) -> Notification {
     let (labels, annotations) = (
-        pairs(&[("alertname", name), ("host", host)]),
-        pairs(&[("summary", summary)]),
+        to_pairs(&[("alertname", name), ("host", host)]),
+        to_pairs(&[("summary", summary)]),
     );
     let alert = Arc::new(Alert {
         labels,
@@ -34,7 +35,7 @@ fn notification(name: &str, host: &str, summary: &str, is_resolved: bool) -> Not
     }
 }
 
-fn settings(kind: ReceiverKind, path: &str) -> ReceiverSettings {
+fn receiver_settings(kind: ReceiverKind, path: &str) -> ReceiverSettings {
     let secret = matches!(kind, DingTalk | Feishu).then(|| "SECsecret".to_owned());
     ReceiverSettings {
         kind,
@@ -44,18 +45,18 @@ fn settings(kind: ReceiverKind, path: &str) -> ReceiverSettings {
     }
 }
 
-fn receiver(kind: ReceiverKind, path: &str) -> Receiver {
-    Receiver::new("ops", settings(kind, path)).unwrap()
+fn build_receiver(kind: ReceiverKind, path: &str) -> Receiver {
+    Receiver::new("ops", receiver_settings(kind, path)).unwrap()
 }
 
 /// The signatures were computed with Python's `hmac` module.
 #[test]
 fn each_chat_service_gets_its_format_and_signature() {
     let (alert, text) = (
-        notification("Down", "a", "a is down", false),
+        build_notification("Down", "a", "a is down", false),
         "Diwan alerts\n[FIRING:1] Down\n- a is down (host=a)",
     );
-    let request = |kind, path| receiver(kind, path).request(&[&alert], NOW_MS);
+    let request = |kind, path| build_receiver(kind, path).build_request(&[&alert], NOW_MS);
     let body = json!({ "msgtype": "text", "text": { "content": text } });
     let signed = "/robot/send?access_token=t&timestamp=1700000000000&sign=0QWYb8Ux63Sm4BhHaJNL3lv5mqW1sLFoks7vu%2BHFFi4%3D";
     assert_eq!(
@@ -74,15 +75,15 @@ fn each_chat_service_gets_its_format_and_signature() {
 #[test]
 fn alertmanager_and_webhooks_get_the_times_of_each_alert() {
     let alerts = [
-        &notification("Down", "a", "s", false),
-        &notification("Down", "b", "s", true),
+        &build_notification("Down", "a", "s", false),
+        &build_notification("Down", "b", "s", true),
     ];
     for (base, expected) in [
         ("", "/api/v2/alerts"),
         ("/am/", "/am/api/v2/alerts"),
         ("/api/v2/alerts", "/api/v2/alerts"),
     ] {
-        let (path, body) = receiver(Alertmanager, base).request(&alerts, NOW_MS);
+        let (path, body) = build_receiver(Alertmanager, base).build_request(&alerts, NOW_MS);
         assert_eq!(path, expected);
         let times = [&body[0]["startsAt"], &body[0]["endsAt"], &body[1]["endsAt"]];
         assert_eq!(
@@ -94,7 +95,7 @@ fn alertmanager_and_webhooks_get_the_times_of_each_alert() {
             ]
         );
     }
-    let (_, body) = receiver(Webhook, "/").request(&alerts, NOW_MS);
+    let (_, body) = build_receiver(Webhook, "/").build_request(&alerts, NOW_MS);
     assert_eq!(
         [
             &body["status"],
@@ -119,16 +120,18 @@ fn alertmanager_and_webhooks_get_the_times_of_each_alert() {
 }
 
 #[test]
-fn many_alerts_are_one_short_chat_message() {
-    let mut all = Vec::from_iter(
-        (0..600).map(|host| notification("Down", &host.to_string(), &"长".repeat(300), false)),
+fn many_alerts_are_summarised_in_one_chat_message() {
+    let mut notifications = Vec::from_iter(
+        (0..600)
+            .map(|host| build_notification("Down", &host.to_string(), &"长".repeat(300), false)),
     );
-    all.push(notification("Slow", "a", "a was slow", true));
+    notifications.push(build_notification("Slow", "a", "a was slow", true));
     assert_eq!(
-        [DingTalk, Webhook, Alertmanager].map(|kind| split(kind, &all).len()),
+        [DingTalk, Webhook, Alertmanager]
+            .map(|kind| split_into_messages(kind, &notifications).len()),
         [1, 3, 2]
     );
-    let text = text(&split(WeCom, &all)[0]);
+    let text = chat_text(&split_into_messages(WeCom, &notifications)[0]);
     assert!(
         text.len() <= TEXT_BYTES_MAX && text.contains("[FIRING:600] Down\n"),
         "{text}"
@@ -144,18 +147,18 @@ fn many_alerts_are_one_short_chat_message() {
 #[test]
 fn a_chat_message_shows_the_last_state_of_a_flapping_alert() {
     let [resolved, firing] =
-        [true, false].map(|is_resolved| notification("A", "a", "s", is_resolved));
-    assert!(!text(&[&resolved, &firing]).contains("RESOLVED"));
-    assert!(text(&[&firing, &resolved]).ends_with("[RESOLVED:1] A\n- s (host=a)"));
+        [true, false].map(|is_resolved| build_notification("A", "a", "s", is_resolved));
+    assert!(!chat_text(&[&resolved, &firing]).contains("RESOLVED"));
+    assert!(chat_text(&[&firing, &resolved]).ends_with("[RESOLVED:1] A\n- s (host=a)"));
 }
 
 #[test]
-fn the_text_of_users_has_no_mentions_links_or_line_breaks() {
+fn chat_text_neutralises_mentions_links_and_line_breaks() {
     let summary = "<at user_id=\"all\">x</at> <@u> [a](http://b)\n[FIRING:1] 1 < 2";
     let expected =
         "- ＜at user_id=\"all\">x＜/at> ＜@u> [a] (http://b) [FIRING:1] 1 < 2 (host=＜b>)";
     assert_eq!(
-        text(&[&notification("A", "<b>", summary, false)])
+        chat_text(&[&build_notification("A", "<b>", summary, false)])
             .lines()
             .last(),
         Some(expected)
@@ -165,8 +168,8 @@ fn the_text_of_users_has_no_mentions_links_or_line_breaks() {
 #[test]
 fn errors_in_a_response_are_classified_and_have_no_credentials() {
     let (rejected, unavailable) = (
-        |why: &str| Err(SendError::Rejected(why.to_owned())),
-        |why: &str| Err(SendError::Unavailable(why.to_owned())),
+        |reason: &str| Err(SendError::Rejected(reason.to_owned())),
+        |reason: &str| Err(SendError::Unavailable(reason.to_owned())),
     );
     for (kind, status, body, expected) in [
         (DingTalk, 200, r#"{"errcode":0,"errmsg":"ok"}"#, Ok(())),
@@ -217,8 +220,8 @@ fn errors_in_a_response_are_classified_and_have_no_credentials() {
         ),
     ] {
         assert_eq!(
-            receiver(kind, "/?key=token-123")
-                .interpret(StatusCode::from_u16(status).unwrap(), body.as_bytes()),
+            build_receiver(kind, "/?key=token-123")
+                .interpret_response(StatusCode::from_u16(status).unwrap(), body.as_bytes()),
             expected
         );
     }
@@ -226,7 +229,7 @@ fn errors_in_a_response_are_classified_and_have_no_credentials() {
 
 #[test]
 fn invalid_settings_are_rejected_without_being_quoted() {
-    let valid = || settings(Webhook, "/");
+    let valid = || receiver_settings(Webhook, "/");
     for invalid in [
         ReceiverSettings {
             url: "ftp://127.0.0.1/token-123".to_owned(),
@@ -276,12 +279,12 @@ fn a_receiver_selects_alerts_by_labels_and_state() {
         let settings = ReceiverSettings {
             selector: Some(selector.to_owned()),
             skip_resolved,
-            ..settings(Webhook, "/")
+            ..receiver_settings(Webhook, "/")
         };
         let receiver = Receiver::new("ops", settings).unwrap();
-        let all = [("a", false), ("a", true), ("b", false)];
+        let cases = [("a", false), ("a", true), ("b", false)];
         assert_eq!(
-            all.map(|(host, is_resolved)| receiver.accepts(&notification(
+            cases.map(|(host, is_resolved)| receiver.accepts(&build_notification(
                 "A",
                 host,
                 "",

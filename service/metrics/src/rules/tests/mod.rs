@@ -24,7 +24,7 @@ proptest! {
         seed in any::<Index>(),
         edits in prop::collection::vec((any::<Index>(), 0..8_usize, INSERTIONS), 1..4),
     ) {
-        let mut text = seed.get(&fuzz::seeds()).clone();
+        let mut text = seed.get(&fuzz::seed_inputs()).clone();
         for (start, length, insertion) in edits {
             let start = start.index(text.len());
             text.splice(start..text.len().min(start + length), insertion.bytes());

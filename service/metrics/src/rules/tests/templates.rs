@@ -1,18 +1,18 @@
 use diwan_promql::Labels;
 
-use crate::rules::template::{Element, Environment, Template, TemplateError};
+use crate::rules::template::{Template, TemplateEnvironment, TemplateError, VectorElement};
 
-fn expand(source: &str, value: f64) -> Result<String, TemplateError> {
+fn expand_template(source: &str, value: f64) -> Result<String, TemplateError> {
     let labels = Labels::from_iter([
         ("__name__", "x"),
         ("instance", "a.example:80"),
         ("job", "web"),
     ]);
-    let element = Element { labels, value };
+    let element = VectorElement { labels, value };
     let query = |text: &str| Ok(vec![element.clone(); if text == "many" { 100 } else { 1 }]);
     Template::parse(source)?.expand(
         &element,
-        &Environment {
+        &TemplateEnvironment {
             time_ms: 0,
             query: &query,
         },
@@ -23,13 +23,13 @@ fn expand(source: &str, value: f64) -> Result<String, TemplateError> {
 fn templates_expand_as_in_prometheus() {
     for line in include_str!("templates.txt")
         .lines()
-        .filter(|it| !it.starts_with('#'))
+        .filter(|line| !line.starts_with('#'))
     {
         let [value, source, expected] = Vec::from_iter(line.split(" => "))[..] else {
             panic!("{line}")
         };
         assert_eq!(
-            expand(source, value.parse().unwrap()).as_deref(),
+            expand_template(source, value.parse().unwrap()).as_deref(),
             Ok(expected),
             "{source}"
         );
@@ -67,7 +67,7 @@ fn unsupported_and_excessive_templates_are_errors() {
         ),
         (&nested, "nested more than 32 levels"),
     ] {
-        let error = expand(source, 1.0).unwrap_err().0;
+        let error = expand_template(source, 1.0).unwrap_err().0;
         assert!(error.contains(expected), "{source:.80}: {error}");
     }
 }

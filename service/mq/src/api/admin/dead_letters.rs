@@ -3,25 +3,27 @@
 use axum::Json;
 use diwan_admin::ApiError;
 use diwan_admin::mq::{DeadLetterList, DeadLetterSelection, DeadLettersRemoved};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_rocketmq::{OffsetId, key};
 use diwan_service_host::Service as _;
 
-use super::messages::{COUNT_MAX, describe, paging, position};
-use crate::api::Messages;
-use crate::state::{Back, Broker, Command, CommandResult, Position, checksum, dead_topic};
+use super::messages::{MESSAGES_PER_LOG_MAX, describe_message, paging_parameters, parse_offset_id};
+use crate::api::MessageLog;
+use crate::state::{
+    Broker, Command, CommandResult, Position, SendBack, checksum, dead_letter_topic,
+};
 
-pub(super) fn count_letters(state: &Broker, group: &str) -> usize {
-    let topic = state.topic(&dead_topic(group)).into_iter();
+pub(super) fn count_dead_letters(state: &Broker, group: &str) -> usize {
+    let topic = state.topic(&dead_letter_topic(group)).into_iter();
     let queues = topic.flat_map(|topic| topic.queues());
     queues
-        .map(|(_, queue)| (queue.next() - queue.first()) as usize)
+        .map(|(_, queue)| (queue.next_offset() - queue.first_offset()) as usize)
         .sum()
 }
 
 /// Returns the queue, offset and position of a group's oldest dead letters.
-fn dead_records(state: &Broker, group: &str, limit: usize) -> Vec<(u32, u64, Position)> {
-    let topic = state.topic(&dead_topic(group)).into_iter();
+fn oldest_dead_letters(state: &Broker, group: &str, limit: usize) -> Vec<(u32, u64, Position)> {
+    let topic = state.topic(&dead_letter_topic(group)).into_iter();
     let records = topic
         .flat_map(|topic| topic.queues())
         .flat_map(|(number, queue)| {
@@ -32,9 +34,12 @@ fn dead_records(state: &Broker, group: &str, limit: usize) -> Vec<(u32, u64, Pos
     records.take(limit).collect()
 }
 
-pub(super) async fn list(messages: Messages, call: Call) -> Reply<DeadLetterList> {
-    let (group, (query, per_log)) = (call.path("group"), paging(&call)?);
-    let (topic, is_filtered) = (dead_topic(group), !query.contains.is_empty());
+pub(super) async fn list_dead_letters(
+    messages: MessageLog,
+    call: ApiRequest,
+) -> Reply<DeadLetterList> {
+    let (group, (query, per_log)) = (call.path_parameter("group"), paging_parameters(&call)?);
+    let (topic, is_filtered) = (dead_letter_topic(group), !query.contains.is_empty());
     // Without a filter, the index gives the total, and only the messages of the page are read.
     let scan_limit = if is_filtered {
         query.scan_limit()
@@ -46,36 +51,43 @@ pub(super) async fn list(messages: Messages, call: Call) -> Reply<DeadLetterList
     } else {
         per_log.min(scan_limit)
     };
-    let (mut page, mut found, mut count, body) = (Vec::new(), 0, 0, call.query()?);
-    for log in messages.all() {
-        count += count_letters(&log.frozen(), group);
+    let (mut page, mut match_count, mut count, body_query) = (Vec::new(), 0, 0, call.query()?);
+    for log in messages.all_logs() {
+        count += count_dead_letters(&log.frozen_state(), group);
         let group = group.to_owned();
         let records = log
-            .scan(move |state| dead_records(state, &group, per_log))
+            .scan_state(move |state| oldest_dead_letters(state, &group, per_log))
             .await;
         for (queue, offset, position) in records.map_err(ApiError::internal)? {
-            if found == scan_limit {
+            if match_count == scan_limit {
                 break;
             }
-            if is_filtered || query.includes(found) {
+            if is_filtered || query.includes(match_count) {
                 let letter = log
-                    .message(&topic, queue, offset, position)
+                    .read_for_delivery(&topic, queue, offset, position)
                     .await
                     .map_err(ApiError::internal)?;
-                let letter =
-                    letter.filter(|it| query.matches(&String::from_utf8_lossy(&it.message.body)));
+                let letter = letter
+                    .filter(|letter| query.matches(&String::from_utf8_lossy(&letter.message.body)));
                 let Some(letter) = letter else {
                     continue;
                 };
-                page.extend(query.includes(found).then(|| describe(&log, &letter, body)));
+                page.extend(
+                    query
+                        .includes(match_count)
+                        .then(|| describe_message(&log, &letter, body_query)),
+                );
             }
-            found += 1;
+            match_count += 1;
         }
     }
     let (more, total) = if is_filtered {
-        (found > query.end(), (found < scan_limit).then_some(found))
+        (
+            match_count > query.end(),
+            (match_count < scan_limit).then_some(match_count),
+        )
     } else {
-        (count > found, Some(count))
+        (count > match_count, Some(count))
     };
     Ok(Json(DeadLetterList {
         messages: page,
@@ -86,8 +98,11 @@ pub(super) async fn list(messages: Messages, call: Call) -> Reply<DeadLetterList
 }
 
 /// Resends the selected dead letters, or all of them, to their group, or drops them.
-pub(super) async fn remove(messages: Messages, call: Call) -> Reply<DeadLettersRemoved> {
-    let (group, action) = (call.path("group"), call.path("action"));
+pub(super) async fn remove_dead_letters(
+    messages: MessageLog,
+    call: ApiRequest,
+) -> Reply<DeadLettersRemoved> {
+    let (group, action) = (call.path_parameter("group"), call.path_parameter("action"));
     if action != "resend" && action != "drop" {
         return Err(ApiError::missing("action", action));
     }
@@ -95,10 +110,10 @@ pub(super) async fn remove(messages: Messages, call: Call) -> Reply<DeadLettersR
         return remove_selected(&messages, group, &ids, action == "resend").await;
     }
     let mut count = 0;
-    for log in messages.all() {
+    for log in messages.all_logs() {
         // Fix the number of batches first, because a resent message may soon become a dead letter
         // again.
-        for _ in 0..count_letters(&log.frozen(), group).div_ceil(COUNT_MAX) {
+        for _ in 0..count_dead_letters(&log.frozen_state(), group).div_ceil(MESSAGES_PER_LOG_MAX) {
             count += remove_batch(&log, group, action == "resend").await?;
         }
     }
@@ -106,28 +121,31 @@ pub(super) async fn remove(messages: Messages, call: Call) -> Reply<DeadLettersR
 }
 
 async fn remove_selected(
-    messages: &Messages,
+    messages: &MessageLog,
     group: &str,
     ids: &[String],
     resends: bool,
 ) -> Reply<DeadLettersRemoved> {
-    if ids.len() > COUNT_MAX || ids.iter().any(|id| id.parse::<OffsetId>().is_err()) {
+    if ids.len() > MESSAGES_PER_LOG_MAX || ids.iter().any(|id| id.parse::<OffsetId>().is_err()) {
         return Err(ApiError::invalid_field(
             "ids",
-            format!("expected up to {COUNT_MAX} IDs from the list of dead letters"),
+            format!("expected up to {MESSAGES_PER_LOG_MAX} IDs from the list of dead letters"),
         ));
     }
     let mut count = 0;
-    for log in messages.all() {
-        let places: Vec<_> = ids.iter().filter_map(|id| position(&log, id)).collect();
-        if places.is_empty() {
+    for log in messages.all_logs() {
+        let positions: Vec<_> = ids
+            .iter()
+            .filter_map(|id| parse_offset_id(&log, id))
+            .collect();
+        if positions.is_empty() {
             continue;
         }
         // Before log version 4, every node applies the command as a tick.
         let CommandResult::Each(removed) = log
-            .change(Command::RemoveDead {
+            .submit(Command::RemoveDead {
                 group: group.into(),
-                places,
+                places: positions,
                 resends,
             })
             .await?
@@ -140,24 +158,28 @@ async fn remove_selected(
 }
 
 /// Removes the oldest dead letters of one log, and returns their number.
-async fn remove_batch(messages: &Messages, group: &str, resends: bool) -> Result<usize, ApiError> {
-    let topic = dead_topic(group);
-    let records = dead_records(&messages.state().lock(), group, COUNT_MAX);
+async fn remove_batch(
+    messages: &MessageLog,
+    group: &str,
+    resends: bool,
+) -> Result<usize, ApiError> {
+    let topic = dead_letter_topic(group);
+    let records = oldest_dead_letters(&messages.state().lock(), group, MESSAGES_PER_LOG_MAX);
     let mut letters = Vec::new();
     for (queue, offset, position) in records {
         letters.extend(
             messages
-                .message(&topic, queue, offset, position)
+                .read_for_delivery(&topic, queue, offset, position)
                 .await
                 .map_err(ApiError::internal)?,
         );
     }
-    let again = letters.iter().filter(|_| resends).map(|letter| {
-        Command::Back(Back {
+    let resend_commands = letters.iter().filter(|_| resends).map(|letter| {
+        Command::Back(SendBack {
             group: group.into(),
             place: messages
-                .origin(letter.place)
-                .map_or(letter.place, |copied| copied.of),
+                .copy_record(letter.position)
+                .map_or(letter.position, |copied| copied.of),
             tag: checksum(letter.tag().unwrap_or_default()),
             id: checksum(letter.properties.get(key::UNIQUE_ID).unwrap_or_default()),
             after_ms: Some(0),
@@ -166,18 +188,21 @@ async fn remove_batch(messages: &Messages, group: &str, resends: bool) -> Result
             from: Some((topic.clone(), letter.queue, letter.offset)),
         })
     });
-    for again in again.collect::<Vec<_>>().chunks(Broker::BATCH_MAX) {
-        messages.change_all(again.to_vec()).await?;
+    for resend_commands in resend_commands
+        .collect::<Vec<_>>()
+        .chunks(Broker::BATCH_MAX)
+    {
+        messages.submit_all(resend_commands.to_vec()).await?;
     }
-    let queues = letters.chunk_by(|one, next| one.queue == next.queue);
+    let queues = letters.chunk_by(|letter, next| letter.queue == next.queue);
     for last in queues.filter_map(<[_]>::last).collect::<Vec<_>>() {
-        let gone = Command::Drop {
+        let drop_command = Command::Drop {
             topic: last.topic.clone(),
             queue: last.queue,
             before: last.offset + 1,
         };
-        messages.change(gone).await?;
+        messages.submit(drop_command).await?;
     }
-    messages.read().await;
+    messages.catch_up().await;
     Ok(letters.len())
 }

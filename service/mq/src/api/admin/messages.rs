@@ -6,24 +6,24 @@ use diwan_admin::mq::{
     BodyQuery, DelayedList, DelayedMessage, Delivery, HalfMessage, HalfMessageList,
     HalfMessageQuery, Message, SendMessage, SentMessage, Tail, TailQuery,
 };
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::{ApiError, ListQuery};
 use diwan_rocketmq::{OffsetId, Properties, check_topic, key};
 
-use crate::api::message::{BODY_BYTES_MAX, Outgoing};
-use crate::api::{Delivered, Messages, offsets, produce};
-use crate::state::{Broker, DeliveryTime, Half, Position, checksum};
+use crate::api::message::{BODY_BYTES_MAX, ProducedMessage};
+use crate::api::{DeliveredMessage, MessageLog, offsets, produce};
+use crate::state::{Broker, DeliveryTime, HalfMessageState, Position, checksum};
 
 /// The maximum number of messages of one log in a response.
-pub(super) const COUNT_MAX: usize = 1_000;
+pub(super) const MESSAGES_PER_LOG_MAX: usize = 1_000;
 /// The maximum number of messages that a search by unique ID compares.
 const SAME_ID_MAX: usize = 256;
 
-pub(super) async fn send(messages: Messages, call: Call) -> Reply<SentMessage> {
-    let topic = call.path("topic");
+pub(super) async fn send_message(messages: MessageLog, call: ApiRequest) -> Reply<SentMessage> {
+    let topic = call.path_parameter("topic");
     check_topic(topic).map_err(ApiError::invalid)?;
-    let new: SendMessage = call.json()?;
-    if new.body.is_empty() || new.body.len() > BODY_BYTES_MAX {
+    let request: SendMessage = call.json()?;
+    if request.body.is_empty() || request.body.len() > BODY_BYTES_MAX {
         return Err(ApiError::invalid(format!(
             "the message body must be between 1 and {BODY_BYTES_MAX} bytes long"
         )));
@@ -32,65 +32,69 @@ pub(super) async fn send(messages: Messages, call: Call) -> Reply<SentMessage> {
         .state()
         .lock()
         .topic(topic)
-        .map(|it| it.config.write_queues);
+        .map(|topic| topic.config.write_queues);
     let queues = queues.unwrap_or(crate::api::route::AUTO_QUEUES);
-    if new.queue > 0 && new.queue >= queues {
-        let why = format!("topic {topic} has {queues} writable queues, numbered from 0");
-        return Err(ApiError::invalid(why));
+    if request.queue > 0 && request.queue >= queues {
+        let reason = format!("topic {topic} has {queues} writable queues, numbered from 0");
+        return Err(ApiError::invalid(reason));
     }
     let mut properties = Properties::default();
-    for (name, value) in [(key::TAGS, new.tag), (key::KEYS, new.key)] {
+    for (name, value) in [(key::TAGS, request.tag), (key::KEYS, request.key)] {
         if let Some(value) = value {
             properties.set(name, value);
         }
     }
-    let sent = messages.send(Outgoing {
+    let sent = messages.send(ProducedMessage {
         topic: topic.into(),
-        queue: Some(new.queue),
+        queue: Some(request.queue),
         flag: 0,
         sys_flag: 0,
         born_ms: messages.now_ms(),
         born_host: messages.store_host(),
         reconsume_times: 0,
         properties,
-        body: new.body.into(),
-        due: new.delay_ms.map_or(DeliveryTime::Now, DeliveryTime::After),
+        body: request.body.into(),
+        due: request
+            .delay_ms
+            .map_or(DeliveryTime::Now, DeliveryTime::After),
         is_half: false,
     });
     let sent = sent.await?;
     Ok(Json(SentMessage {
-        id: sent.stored.map(|stored| id(&messages, stored.place)),
+        id: sent
+            .stored
+            .map(|stored| format_offset_id(&messages, stored.place)),
         queue: sent.queue,
         offset: sent.offset(),
     }))
 }
 
-pub(super) fn id(messages: &Messages, position: Position) -> String {
+pub(super) fn format_offset_id(messages: &MessageLog, position: Position) -> String {
     let host = messages.store_host();
     let offset = position.offset();
     OffsetId { host, offset }.to_string()
 }
 
 /// Parses an offset ID of this log. With several logs, the host in the ID selects the log.
-pub(super) fn position(messages: &Messages, id: &str) -> Option<Position> {
+pub(super) fn parse_offset_id(messages: &MessageLog, id: &str) -> Option<Position> {
     let id = id.parse::<OffsetId>().ok()?;
-    let (host, is_alone) = (id.host.to_string(), messages.all().len() == 1);
+    let (host, is_only_log) = (id.host.to_string(), messages.all_logs().len() == 1);
     let state = messages.state().lock();
-    let is_own = is_alone || state.nodes().values().any(|at| at.broker == host);
-    is_own.then_some(Position(id.offset as u64))
+    let belongs_to_log = is_only_log || state.nodes().values().any(|node| node.broker == host);
+    belongs_to_log.then_some(Position(id.offset as u64))
 }
 
-pub(super) fn describe(
-    messages: &Messages,
-    message: &Delivered,
+pub(super) fn describe_message(
+    messages: &MessageLog,
+    message: &DeliveredMessage,
     BodyQuery { body_bytes_max }: BodyQuery,
 ) -> Message {
-    let whole = &message.message.body;
-    let text = str::from_utf8(whole).ok();
-    let end = body_bytes_max.unwrap_or(usize::MAX).min(whole.len());
+    let full_body = &message.message.body;
+    let text = str::from_utf8(full_body).ok();
+    let end = body_bytes_max.unwrap_or(usize::MAX).min(full_body.len());
     // Do not cut a character in two.
     let end = (0..=end).rfind(|end| text.is_none_or(|text| text.is_char_boundary(*end)));
-    let body = &whole[..end.unwrap_or(0)];
+    let body = &full_body[..end.unwrap_or(0)];
     let trace = message
         .properties
         .get("traceparent")
@@ -98,7 +102,7 @@ pub(super) fn describe(
     let properties = message.properties.iter();
     let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
     Message {
-        id: id(messages, message.place),
+        id: format_offset_id(messages, message.position),
         topic: message.topic.to_string(),
         queue: message.queue,
         offset: Some(message.offset),
@@ -109,7 +113,7 @@ pub(super) fn describe(
         bytes: message.message.body.len(),
         body: String::from_utf8_lossy(body).into_owned(),
         body_base64: text.is_none().then(|| BASE64_STANDARD.encode(body)),
-        truncated: body.len() < whole.len(),
+        truncated: body.len() < full_body.len(),
         origin_topic: message.properties.get(key::RETRY_TOPIC).map(str::to_owned),
         trace: trace
             .filter(|id| id.len() == 32 && id.bytes().all(|it| it.is_ascii_hexdigit()))
@@ -119,66 +123,72 @@ pub(super) fn describe(
     }
 }
 
-pub(super) async fn tail(messages: Messages, call: Call) -> Reply<Tail> {
-    let (name, query) = (call.path("topic"), call.query::<TailQuery>()?);
+pub(super) async fn tail_topic(messages: MessageLog, call: ApiRequest) -> Reply<Tail> {
+    let (name, query) = (call.path_parameter("topic"), call.query::<TailQuery>()?);
     let mut after = query.after.iter().flat_map(|after| after.split(';'));
-    let (mut found, mut cursors) = (Vec::new(), Vec::new());
-    for log in messages.all() {
-        let (own, cursor) = tail_of(&log, name, &query, after.next()).await?;
-        found.extend(
-            own.iter()
-                .map(|message| describe(&log, message, BodyQuery::default())),
+    let (mut tail_messages, mut cursors) = (Vec::new(), Vec::new());
+    for log in messages.all_logs() {
+        let (log_messages, cursor) = tail_log(&log, name, &query, after.next()).await?;
+        tail_messages.extend(
+            log_messages
+                .iter()
+                .map(|message| describe_message(&log, message, BodyQuery::default())),
         );
         cursors.push(cursor);
     }
     if cursors.iter().all(Option::is_none) {
         return Err(ApiError::missing("topic", name));
     }
-    found.sort_by_key(|message| (message.stored_ms, message.queue, message.offset));
+    tail_messages.sort_by_key(|message| (message.stored_ms, message.queue, message.offset));
     let cursors: Vec<String> = cursors.into_iter().map(Option::unwrap_or_default).collect();
     Ok(Json(Tail {
-        messages: found,
+        messages: tail_messages,
         after: cursors.join(";"),
     }))
 }
 
 /// Returns the messages of one log and its cursor, which is `None` if the log lacks the topic.
-async fn tail_of(
-    messages: &Messages,
+async fn tail_log(
+    messages: &MessageLog,
     name: &str,
-    tail: &TailQuery,
+    query: &TailQuery,
     after: Option<&str>,
-) -> Result<(Vec<Delivered>, Option<String>), ApiError> {
-    let limit = tail.limit.unwrap_or(100).min(COUNT_MAX);
-    let ends: Option<Vec<u64>> = {
+) -> Result<(Vec<DeliveredMessage>, Option<String>), ApiError> {
+    let limit = query.limit.unwrap_or(100).min(MESSAGES_PER_LOG_MAX);
+    let end_offsets: Option<Vec<u64>> = {
         let state = messages.state().lock();
         let topic = state.topic(name);
-        topic.map(|topic| topic.queues().map(|(_, queue)| queue.next()).collect())
+        topic.map(|topic| {
+            topic
+                .queues()
+                .map(|(_, queue)| queue.next_offset())
+                .collect()
+        })
     };
-    let Some(ends) = ends else {
+    let Some(end_offsets) = end_offsets else {
         return Ok((Vec::new(), None));
     };
-    let mut next = ends.clone();
+    let mut next_offsets = end_offsets.clone();
     if let Some(after) = after.filter(|after| !after.is_empty()) {
         let after: Result<Vec<u64>, _> = after.split(',').map(str::parse).collect();
-        next = after.map_err(ApiError::invalid)?;
-        next.resize(ends.len(), 0);
-    } else if let Some(from_ms) = tail.from_ms {
-        for (queue, offset) in (0..).zip(&mut next) {
-            *offset = offsets::by_time(messages, name, queue, from_ms as i64)
+        next_offsets = after.map_err(ApiError::invalid)?;
+        next_offsets.resize(end_offsets.len(), 0);
+    } else if let Some(from_ms) = query.from_ms {
+        for (queue, offset) in (0..).zip(&mut next_offsets) {
+            *offset = offsets::offset_at_time(messages, name, queue, from_ms as i64)
                 .await
                 .map_err(ApiError::internal)?;
         }
     }
-    let mut found = Vec::new();
-    for (queue, offset) in (0..).zip(&mut next) {
-        while found.len() < limit {
-            let records = messages.records(name, queue, *offset, 1).await;
-            let Some((at, record)) = records.map_err(ApiError::internal)?.pop() else {
+    let mut matching = Vec::new();
+    for (queue, offset) in (0..).zip(&mut next_offsets) {
+        while matching.len() < limit {
+            let records = messages.read_records(name, queue, *offset, 1).await;
+            let Some((record_offset, record)) = records.map_err(ApiError::internal)?.pop() else {
                 break;
             };
-            *offset = at + 1;
-            if tail
+            *offset = record_offset + 1;
+            if query
                 .tag
                 .as_ref()
                 .is_some_and(|tag| checksum(tag) != record.tag)
@@ -186,53 +196,63 @@ async fn tail_of(
                 continue;
             }
             let message = messages
-                .message(&name.into(), queue, at, record.place)
+                .read_for_delivery(&name.into(), queue, record_offset, record.place)
                 .await
                 .map_err(ApiError::internal)?;
-            let has_key = |message: &Delivered| {
-                let mut keys = produce::keys(&message.properties);
-                tail.key
+            let has_key = |message: &DeliveredMessage| {
+                let mut keys = produce::indexed_keys(&message.properties);
+                query
+                    .key
                     .as_ref()
-                    .is_none_or(|wanted| keys.any(|key| key == wanted))
+                    .is_none_or(|wanted_key| keys.any(|key| key == wanted_key))
             };
-            found.extend(message.filter(has_key));
+            matching.extend(message.filter(has_key));
         }
     }
-    let next: Vec<String> = next.iter().map(ToString::to_string).collect();
-    Ok((found, Some(next.join(","))))
+    let next_offsets: Vec<String> = next_offsets.iter().map(ToString::to_string).collect();
+    Ok((matching, Some(next_offsets.join(","))))
 }
 
 /// Returns the query and the number of entries to read from each log.
 ///
-/// Without parameters, a list has the first `COUNT_MAX` entries of every log.
-pub(super) fn paging(call: &Call) -> Result<(ListQuery, usize), ApiError> {
-    let query = call.list()?;
+/// Without parameters, a list has the first `MESSAGES_PER_LOG_MAX` entries of every log.
+pub(super) fn paging_parameters(call: &ApiRequest) -> Result<(ListQuery, usize), ApiError> {
+    let query = call.list_query()?;
     if query == ListQuery::default() {
-        Ok((query, COUNT_MAX))
+        Ok((query, MESSAGES_PER_LOG_MAX))
     } else {
-        Ok((query.limited(COUNT_MAX, COUNT_MAX), usize::MAX))
+        Ok((
+            query.with_limit_bounds(MESSAGES_PER_LOG_MAX, MESSAGES_PER_LOG_MAX),
+            usize::MAX,
+        ))
     }
 }
 
 /// Finds a message by its unique ID or its offset ID.
-pub(super) async fn show(messages: Messages, call: Call) -> Reply<Message> {
-    let id = call.path("id");
-    for log in messages.all() {
-        if let Some(found) = find(&log, id).await? {
-            return Ok(Json(found));
+pub(super) async fn get_message(messages: MessageLog, call: ApiRequest) -> Reply<Message> {
+    let id = call.path_parameter("id");
+    for log in messages.all_logs() {
+        if let Some(message) = find_message_in_log(&log, id).await? {
+            return Ok(Json(message));
         }
     }
     Err(ApiError::missing("message", id))
 }
 
-async fn find(messages: &Messages, wanted: &str) -> Result<Option<Message>, ApiError> {
-    let sum = checksum(wanted);
+async fn find_message_in_log(
+    messages: &MessageLog,
+    message_id: &str,
+) -> Result<Option<Message>, ApiError> {
+    let id_checksum = checksum(message_id);
     // A retry or a dead letter is shown as its source message, with its state in each group.
-    let offset_id = position(messages, wanted)
-        .map(|place| messages.origin(place).map_or(place, |copy| copy.of));
+    let offset_id = parse_offset_id(messages, message_id).map(|position| {
+        messages
+            .copy_record(position)
+            .map_or(position, |copy| copy.of)
+    });
     let queued = match offset_id {
-        Some(place) => {
-            let find = messages.scan_segments(move |reader| reader.find(None, place));
+        Some(position) => {
+            let find = messages.scan_segments(move |reader| reader.find_message(None, position));
             find.await.map(Vec::from_iter)
         }
         None => Ok(Vec::new()),
@@ -240,43 +260,64 @@ async fn find(messages: &Messages, wanted: &str) -> Result<Option<Message>, ApiE
     let mut queued = queued.map_err(ApiError::internal)?;
     if queued.is_empty() {
         // Some clients' unique IDs also parse as offset IDs.
-        let search = messages.search(None, move |_| [sum].into(), 0..=u64::MAX, SAME_ID_MAX);
+        let search = messages.search_by_key(
+            None,
+            move |_| [id_checksum].into(),
+            0..=u64::MAX,
+            SAME_ID_MAX,
+        );
         queued = search.await.map_err(ApiError::internal)?;
         queued.reverse();
     }
-    let scan = messages.scan(move |state| {
-        let queued = queued.into_iter().filter(|it| !it.topic.starts_with('%'));
-        let mut found =
-            Vec::from_iter(queued.map(|it| (it.topic, it.queue, it.offset, it.place, None)));
+    let scan = messages.scan_state(move |state| {
+        let queued = queued
+            .into_iter()
+            .filter(|candidate| !candidate.topic.starts_with('%'));
+        let mut found = Vec::from_iter(queued.map(|candidate| {
+            (
+                candidate.topic,
+                candidate.queue,
+                candidate.offset,
+                candidate.position,
+                None,
+            )
+        }));
         let timed = state
-            .timed()
-            .map(|(_, place, one)| (place, one, "its time"));
+            .delayed_messages()
+            .map(|(_, position, waiting)| (position, waiting, "its time"));
         let halves = state
-            .halves()
-            .map(|(place, one)| (place, &one.waiter, "its transaction"));
-        for (place, one, what) in timed.chain(halves) {
-            if one.id == sum || Some(place) == offset_id {
-                found.push((one.topic.clone(), one.queue, 0, place, Some(what)));
+            .half_messages()
+            .map(|(position, waiting)| (position, &waiting.waiter, "its transaction"));
+        for (position, waiting, reason) in timed.chain(halves) {
+            if waiting.id == id_checksum || Some(position) == offset_id {
+                found.push((
+                    waiting.topic.clone(),
+                    waiting.queue,
+                    0,
+                    position,
+                    Some(reason),
+                ));
             }
         }
         found
     });
-    for (topic, queue, offset, place, waits_for) in scan.await.map_err(ApiError::internal)? {
+    for (topic, queue, offset, position, waits_for) in scan.await.map_err(ApiError::internal)? {
         let Some(message) = messages
-            .message(&topic, queue, offset, place)
+            .read_for_delivery(&topic, queue, offset, position)
             .await
             .map_err(ApiError::internal)?
         else {
             continue;
         };
-        if Some(place) != offset_id && message.properties.get(key::UNIQUE_ID) != Some(wanted) {
+        if Some(position) != offset_id && message.properties.get(key::UNIQUE_ID) != Some(message_id)
+        {
             continue;
         }
-        let mut found = describe(messages, &message, BodyQuery::default());
+        let mut found = describe_message(messages, &message, BodyQuery::default());
         if let Some(reason) = waits_for {
             (found.offset, found.waits_for) = (None, Some(reason.to_owned()));
         } else {
-            let scan = messages.scan(move |state| deliveries(state, &message));
+            let scan = messages.scan_state(move |state| delivery_states(state, &message));
             found.groups = Some(scan.await.map_err(ApiError::internal)?);
         }
         return Ok(Some(found));
@@ -285,20 +326,20 @@ async fn find(messages: &Messages, wanted: &str) -> Result<Option<Message>, ApiE
 }
 
 /// Returns the state of a message in each consumer group.
-fn deliveries(state: &Broker, message: &Delivered) -> Vec<Delivery> {
+fn delivery_states(state: &Broker, message: &DeliveredMessage) -> Vec<Delivery> {
     let groups = state.groups().filter_map(|(name, group)| {
         let progress = group.progress(&message.topic, message.queue)?;
-        let copies = state.copies_of(message.place, name);
+        let copies = state.copies_of(message.position, name);
         let is_dead = copies.clone().any(|copied| copied.is_dead);
-        let again = copies
+        let retry_count = copies
             .filter(|copied| !copied.is_dead)
             .map(|copied| copied.times)
             .max();
-        let given = progress.attempts(message.offset);
-        let what = match given {
+        let attempts = progress.attempts(message.offset);
+        let delivery_state = match attempts {
             _ if is_dead => "dead",
             Some(_) => "given",
-            None if again.is_some() => "again",
+            None if retry_count.is_some() => "again",
             None if progress
                 .offset
                 .is_some_and(|offset| offset > message.offset) =>
@@ -309,31 +350,34 @@ fn deliveries(state: &Broker, message: &Delivered) -> Vec<Delivery> {
         };
         Some(Delivery {
             group: name.to_string(),
-            state: what.to_owned(),
-            attempts: given,
-            reconsumed: again,
+            state: delivery_state.to_owned(),
+            attempts,
+            reconsumed: retry_count,
         })
     });
     groups.collect()
 }
 
 /// Returns whether more than one check of a half message has been due, even if none was sent.
-fn is_stuck(half: &Half) -> bool {
+fn is_stuck(half: &HalfMessageState) -> bool {
     half.checks.saturating_add(half.unsent_checks) > 1
 }
 
-pub(super) async fn transactions(messages: Messages, call: Call) -> Reply<HalfMessageList> {
-    let (HalfMessageQuery { stuck }, (query, per_log)) = (call.query()?, paging(&call)?);
+pub(super) async fn list_half_messages(
+    messages: MessageLog,
+    call: ApiRequest,
+) -> Reply<HalfMessageList> {
+    let (HalfMessageQuery { stuck }, (query, per_log)) = (call.query()?, paging_parameters(&call)?);
     let (mut transactions, mut total) = (Vec::new(), 0);
-    for log in messages.all() {
-        let state = log.frozen();
+    for log in messages.all_logs() {
+        let state = log.frozen_state();
         let matches = state
-            .halves()
+            .half_messages()
             .filter(|(_, half)| (!stuck || is_stuck(half)) && query.matches(&half.waiter.topic));
         for (index, (position, half)) in matches.enumerate() {
             if index < per_log && query.includes(total) {
                 transactions.push(HalfMessage {
-                    id: id(&log, position),
+                    id: format_offset_id(&log, position),
                     topic: half.waiter.topic.to_string(),
                     since_ms: half.since_ms,
                     asked: half.checks,
@@ -351,19 +395,27 @@ pub(super) async fn transactions(messages: Messages, call: Call) -> Reply<HalfMe
 }
 
 /// Lists the delayed messages of each log in the order of their delivery times.
-pub(super) async fn delayed(messages: Messages, call: Call) -> Reply<DelayedList> {
-    let (query, logs) = (call.list()?.limited(100, COUNT_MAX), messages.all());
-    super::in_all_logs(&messages, move |states| {
-        let all = logs
+pub(super) async fn list_delayed_messages(
+    messages: MessageLog,
+    call: ApiRequest,
+) -> Reply<DelayedList> {
+    let (query, logs) = (
+        call.list_query()?
+            .with_limit_bounds(100, MESSAGES_PER_LOG_MAX),
+        messages.all_logs(),
+    );
+    super::list_from_all_logs(&messages, move |states| {
+        let delayed_entries = logs
             .iter()
             .zip(states)
-            .flat_map(|(log, state)| state.timed().map(move |one| (log, one)));
-        let page = query.scan(&mut all.filter(|(_, (.., waiter))| query.matches(&waiter.topic)));
+            .flat_map(|(log, state)| state.delayed_messages().map(move |entry| (log, entry)));
+        let page = query
+            .scan(&mut delayed_entries.filter(|(_, (.., waiter))| query.matches(&waiter.topic)));
         let messages = page
             .items
             .into_iter()
-            .map(|(log, (due_ms, place, waiter))| DelayedMessage {
-                id: id(log, place),
+            .map(|(log, (due_ms, position, waiter))| DelayedMessage {
+                id: format_offset_id(log, position),
                 topic: waiter.topic.to_string(),
                 due_ms,
             });

@@ -2,19 +2,19 @@
 
 use axum::Json;
 use diwan_admin::mq::{AdoptObjects, AdoptedObjects};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::{ApiError, ErrorCode};
 
-use crate::api::Messages;
+use crate::api::MessageLog;
 
-pub(super) async fn adopt(messages: Messages, call: Call) -> Reply<AdoptedObjects> {
+pub(super) async fn adopt_objects(messages: MessageLog, call: ApiRequest) -> Reply<AdoptedObjects> {
     let request: AdoptObjects = call.json_or_default()?;
     if !messages.0.store.has_tier() {
         return Err(ApiError::new(ErrorCode::Conflict, "mq.tier is not set"));
     }
 
     let mut response = AdoptedObjects::default();
-    for log in messages.all() {
+    for log in messages.all_logs() {
         let adoption = log.adopt_objects(request.all).await;
         let adoption = adoption.map_err(|error| ApiError::new(ErrorCode::Unavailable, error))?;
 

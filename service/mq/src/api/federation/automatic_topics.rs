@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use diwan_rocketmq::name_server::Queues;
 
 use super::MASTER_ID;
-use super::connection::{Connection, NameServerError};
-use crate::api::Messages;
+use super::connection::{NameServerConnection, NameServerError};
+use crate::api::MessageLog;
 use crate::api::route::AUTO_TOPIC;
 
 /// The setting for automatic topic creation that the other groups of one name server use.
@@ -26,10 +26,10 @@ pub(super) struct AutomaticTopics {
 
 impl AutomaticTopics {
     /// Removes `TBW102` from a registration if no other group has it.
-    pub(super) async fn restrict(
+    pub(super) async fn omit_auto_topic_if_off(
         &mut self,
-        messages: &Messages,
-        connection: &mut Connection,
+        messages: &MessageLog,
+        connection: &mut NameServerConnection,
         topics: &mut BTreeMap<String, Queues>,
     ) -> Result<(), NameServerError> {
         if !topics.contains_key(AUTO_TOPIC) {
@@ -37,10 +37,10 @@ impl AutomaticTopics {
         }
 
         // A master registers together with its topics, so the route must be read after the brokers.
-        let has_other_master = connection.brokers().await?.iter().any(|broker| {
+        let has_other_master = connection.query_brokers().await?.iter().any(|broker| {
             broker.addresses.contains_key(&MASTER_ID) && messages.is_other_group(&broker.name)
         });
-        let mut queues = connection.route(AUTO_TOPIC).await?.queues;
+        let mut queues = connection.query_route(AUTO_TOPIC).await?.queues;
         queues.retain(|(_, _, write, _)| *write > 0);
 
         if queues

@@ -16,7 +16,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// as long as the default `registerBrokerTimeoutMills` of a RocketMQ broker.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(24);
 /// The version code of RocketMQ 4.9.8, whose registration format all name servers read.
-const VERSION: i32 = 409;
+const ROCKETMQ_VERSION: i32 = 409;
 
 /// Reason why this node could not register with a name server.
 #[derive(Debug, thiserror::Error)]
@@ -38,14 +38,14 @@ pub(super) enum NameServerError {
     NameInUse { name: String, address: String },
 }
 
-pub(super) struct Connection {
+pub(super) struct NameServerConnection {
     stream: TcpStream,
     access_key: Option<(String, String)>,
     input: Vec<u8>,
     opaque: i32,
 }
 
-impl Connection {
+impl NameServerConnection {
     pub(super) async fn open(
         address: &str,
         access_key: Option<(String, String)>,
@@ -74,13 +74,14 @@ impl Connection {
         body: &[u8],
     ) -> Result<Vec<u8>, NameServerError> {
         self.opaque = self.opaque.wrapping_add(1);
-        (command.opaque, command.version) = (self.opaque, VERSION);
+        (command.opaque, command.version) = (self.opaque, ROCKETMQ_VERSION);
         if let Some((key, secret)) = &self.access_key {
             command.sign(key, secret, body);
         }
         let mut frame = Vec::new();
         command.write(body, &mut frame);
-        let (reply, body) = timeout(REQUEST_TIMEOUT, self.exchange(&frame)).await??;
+        let (reply, body) =
+            timeout(REQUEST_TIMEOUT, self.send_and_await_response(&frame)).await??;
         match reply.code {
             response::SUCCESS => Ok(body),
             code => {
@@ -91,13 +92,13 @@ impl Connection {
     }
 
     /// Returns all brokers that are registered with the name server.
-    pub(super) async fn brokers(&mut self) -> Result<Vec<Broker>, NameServerError> {
+    pub(super) async fn query_brokers(&mut self) -> Result<Vec<Broker>, NameServerError> {
         let query = Command::request(request::GET_BROKER_CLUSTER_INFO, 0);
         Ok(read_brokers(&self.request(query, b"").await?)?)
     }
 
     /// Returns the route of a topic. It is empty if no broker has the topic.
-    pub(super) async fn route(&mut self, topic: &str) -> Result<Route, NameServerError> {
+    pub(super) async fn query_route(&mut self, topic: &str) -> Result<Route, NameServerError> {
         let mut query = Command::request(request::GET_ROUTEINFO_BY_TOPIC, 0);
         query.fields.add("topic", topic);
 
@@ -111,7 +112,10 @@ impl Connection {
         }
     }
 
-    async fn exchange(&mut self, frame: &[u8]) -> Result<(Command, Vec<u8>), NameServerError> {
+    async fn send_and_await_response(
+        &mut self,
+        frame: &[u8],
+    ) -> Result<(Command, Vec<u8>), NameServerError> {
         self.stream.write_all(frame).await?;
         loop {
             if let Decoded::Whole {

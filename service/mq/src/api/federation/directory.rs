@@ -12,7 +12,7 @@ use diwan_rocketmq::name_server::{Queues, TopicTable};
 use diwan_rocketmq::{Broker, Route};
 
 use super::MASTER_ID;
-use crate::api::clients::Link;
+use crate::api::clients::ClientLink;
 
 /// Maximum number of registered broker addresses.
 const MEMBERS_MAX: usize = 1_024;
@@ -40,7 +40,7 @@ pub(in crate::api) enum RegistrationError {
 }
 
 impl RegistrationError {
-    /// Values of the metric label `reason`.
+    /// Values of the metric label `reason_index`.
     pub(super) const REASONS: [&str; 5] = [
         "disabled",
         "unauthorized",
@@ -50,7 +50,7 @@ impl RegistrationError {
     ];
 
     /// Returns the index of the error's label in [`Self::REASONS`].
-    pub(super) fn reason(&self) -> usize {
+    pub(super) fn reason_index(&self) -> usize {
         match self {
             Self::Disabled => 0,
             Self::Unauthorized => 1,
@@ -73,7 +73,7 @@ pub(in crate::api) struct Registration {
     pub(in crate::api) members: Vec<String>,
     /// Time without a registration or heartbeat after which the broker is removed.
     pub(in crate::api) timeout: Duration,
-    pub(in crate::api) link: Arc<Link>,
+    pub(in crate::api) link: Arc<ClientLink>,
 }
 
 impl Registration {
@@ -82,51 +82,67 @@ impl Registration {
     }
 }
 
-struct Member {
+struct RegisteredBroker {
     registration: Registration,
     /// Address for gRPC clients, if the member is a Diwan node.
     grpc_address: Option<String>,
     state_version: i64,
-    seen: Instant,
+    last_seen: Instant,
 }
 
 #[derive(Default)]
-struct Group {
+struct BrokerGroup {
     /// Members by broker ID. There is at least one.
-    members: BTreeMap<u64, Member>,
+    members: BTreeMap<u64, RegisteredBroker>,
     /// Each topic's queues, and the time of the last registration that listed it.
     topics: BTreeMap<String, (Queues, Instant)>,
 }
 
-impl Group {
+impl BrokerGroup {
     fn registrations(&self) -> impl Iterator<Item = &Registration> {
         self.members.values().map(|member| &member.registration)
     }
 
     /// Returns whether a registration comes from this group, and not from another one that has the
     /// same name.
-    fn admits(&self, new: &Registration, state_version: i64) -> bool {
-        if self.registrations().any(|it| it.address == new.address) {
+    fn accepts_registration(&self, incoming: &Registration, state_version: i64) -> bool {
+        if self
+            .registrations()
+            .any(|member| member.address == incoming.address)
+        {
             // A member may change its ID, as in a failover.
             return true;
         }
-        if self.registrations().any(|it| it.cluster != new.cluster) {
+        if self
+            .registrations()
+            .any(|member| member.cluster != incoming.cluster)
+        {
             return false;
         }
-        if !new.members.is_empty() || self.registrations().any(|it| !it.members.is_empty()) {
-            return self
+        if !incoming.members.is_empty()
+            || self
                 .registrations()
-                .any(|it| it.members.contains(&new.address) || new.members.contains(&it.address));
+                .any(|member| !member.members.is_empty())
+        {
+            return self.registrations().any(|member| {
+                member.members.contains(&incoming.address)
+                    || incoming.members.contains(&member.address)
+            });
         }
         // RocketMQ brokers do not list their group. One may take a free ID, or replace a master of
         // an earlier epoch.
-        let holder = self.members.get(&new.id);
+        let holder = self.members.get(&incoming.id);
         holder.is_none_or(|holder| holder.state_version < state_version)
     }
 
-    fn broker(&self, name: &str) -> Broker {
-        let cluster = self.registrations().next().map(|it| it.cluster.clone());
-        let addresses = self.registrations().map(|it| (it.id, it.address.clone()));
+    fn to_broker(&self, name: &str) -> Broker {
+        let cluster = self
+            .registrations()
+            .next()
+            .map(|member| member.cluster.clone());
+        let addresses = self
+            .registrations()
+            .map(|member| (member.id, member.address.clone()));
         Broker {
             name: name.to_owned(),
             cluster: cluster.unwrap_or_default(),
@@ -145,7 +161,7 @@ impl Group {
     }
 
     /// Adds or updates topics. A topic without queues has been deleted.
-    fn merge(&mut self, topics: BTreeMap<String, Queues>, now: Instant) {
+    fn merge_topics(&mut self, topics: BTreeMap<String, Queues>, now: Instant) {
         for (name, queues) in topics {
             if queues == Queues::default() {
                 self.topics.remove(&name);
@@ -158,57 +174,62 @@ impl Group {
 
 /// The registered broker groups, by broker name.
 #[derive(Default)]
-pub(in crate::api) struct Directory(BTreeMap<String, Group>);
+pub(in crate::api) struct BrokerDirectory(BTreeMap<String, BrokerGroup>);
 
-impl Directory {
+impl BrokerDirectory {
     /// Stores a registration. Returns whether the address is new or has changed its ID.
     pub(in crate::api) fn register(
         &mut self,
-        new: Registration,
+        incoming: Registration,
         table: TopicTable,
         now: Instant,
     ) -> Result<bool, RegistrationError> {
         let state_version = table.version.state_version;
-        let known = self.registrations().find(|it| it.address == new.address);
-        let holder = self.0.get(&new.name).and_then(|it| it.members.get(&new.id));
+        let existing = self
+            .registrations()
+            .find(|it| it.address == incoming.address);
+        let holder = self
+            .0
+            .get(&incoming.name)
+            .and_then(|it| it.members.get(&incoming.id));
         // A master that was paused may still register with an earlier epoch.
         let is_superseded = holder.is_some_and(|holder| {
-            holder.registration.address != new.address && holder.state_version > state_version
+            holder.registration.address != incoming.address && holder.state_version > state_version
         });
-        let admits = |group: &Group| group.admits(&new, state_version);
-        if is_superseded || !self.0.get(&new.name).is_none_or(admits) {
-            return Err(RegistrationError::NameInUse(new.name));
+        let admits = |group: &BrokerGroup| group.accepts_registration(&incoming, state_version);
+        if is_superseded || !self.0.get(&incoming.name).is_none_or(admits) {
+            return Err(RegistrationError::NameInUse(incoming.name));
         }
-        match known {
-            Some(known) if known.name != new.name => {
-                return Err(RegistrationError::AddressInUse(new.address));
+        match existing {
+            Some(existing) if existing.name != incoming.name => {
+                return Err(RegistrationError::AddressInUse(incoming.address));
             }
             None if self.member_count() >= MEMBERS_MAX => {
                 return Err(RegistrationError::Full(MEMBERS_MAX, "brokers"));
             }
             _ => {}
         }
-        let is_changed = known.is_none_or(|known| known.id != new.id);
-        self.check_capacity(&new.name, &table.topics)?;
-        let group = self.0.entry(new.name.clone()).or_default();
+        let is_changed = existing.is_none_or(|existing| existing.id != incoming.id);
+        self.check_capacity(&incoming.name, &table.topics)?;
+        let group = self.0.entry(incoming.name.clone()).or_default();
         let members = &mut group.members;
-        members.retain(|_, member| member.registration.address != new.address);
+        members.retain(|_, member| member.registration.address != incoming.address);
         // Without a master, consumers still read from a slave.
-        let sets_topics = new.id == MASTER_ID || !members.contains_key(&MASTER_ID);
-        let is_master = new.id == MASTER_ID;
-        let member = Member {
-            registration: new,
+        let sets_topics = incoming.id == MASTER_ID || !members.contains_key(&MASTER_ID);
+        let is_master = incoming.id == MASTER_ID;
+        let member = RegisteredBroker {
+            registration: incoming,
             grpc_address: table.grpc_address,
             state_version,
-            seen: now,
+            last_seen: now,
         };
         members.insert(member.registration.id, member);
         if sets_topics {
-            group.merge(table.topics, now);
+            group.merge_topics(table.topics, now);
         }
         if is_master {
             let topics = &mut group.topics;
-            topics.retain(|_, (_, seen)| now.duration_since(*seen) < TOPIC_TIMEOUT);
+            topics.retain(|_, (_, last_seen)| now.duration_since(*last_seen) < TOPIC_TIMEOUT);
         }
         Ok(is_changed)
     }
@@ -216,7 +237,7 @@ impl Directory {
     /// Updates topics of a group that has registered over `link`.
     pub(in crate::api) fn register_topics(
         &mut self,
-        (name, link): (&str, &Link),
+        (name, link): (&str, &ClientLink),
         topics: BTreeMap<String, Queues>,
         now: Instant,
     ) -> Result<(), RegistrationError> {
@@ -225,10 +246,13 @@ impl Directory {
         let group = group.ok_or_else(|| {
             RegistrationError::Invalid("the broker must register before its topics".to_owned())
         })?;
-        if !group.registrations().any(|it| it.link.id == link.id) {
+        if !group
+            .registrations()
+            .any(|member| member.link.id == link.id)
+        {
             return Err(RegistrationError::NameInUse(name.to_owned()));
         }
-        group.merge(topics, now);
+        group.merge_topics(topics, now);
         Ok(())
     }
 
@@ -238,9 +262,10 @@ impl Directory {
         topics: &BTreeMap<String, Queues>,
     ) -> Result<(), RegistrationError> {
         let group = self.0.get(name);
-        let is_new = |topic: &&String| group.is_none_or(|it| !it.topics.contains_key(*topic));
-        let stored: usize = self.0.values().map(|group| group.topics.len()).sum();
-        if stored + topics.keys().filter(is_new).count() > TOPICS_MAX {
+        let is_new =
+            |topic: &&String| group.is_none_or(|existing| !existing.topics.contains_key(*topic));
+        let stored_count: usize = self.0.values().map(|group| group.topics.len()).sum();
+        if stored_count + topics.keys().filter(is_new).count() > TOPICS_MAX {
             return Err(RegistrationError::Full(TOPICS_MAX, "topics"));
         }
         Ok(())
@@ -251,42 +276,50 @@ impl Directory {
     pub(in crate::api) fn unregister(
         &mut self,
         address: &str,
-        link: &Link,
+        link: &ClientLink,
     ) -> Result<Option<String>, RegistrationError> {
-        let is_foreign = |it: &Registration| it.address == address && it.link.id != link.id;
-        if self.registrations().any(is_foreign) {
+        let is_on_other_link = |registration: &Registration| {
+            registration.address == address && registration.link.id != link.id
+        };
+        if self.registrations().any(is_on_other_link) {
             return Err(RegistrationError::AddressInUse(address.to_owned()));
         }
-        let mut removed = self.remove(|member| member.registration.address == address);
+        let mut removed = self.remove_brokers(|member| member.registration.address == address);
         Ok(removed.pop().map(|(_, broker)| broker))
     }
 
     /// Postpones the expiry of the brokers that have registered over `link`.
-    pub(in crate::api) fn renew(&mut self, link: &Link, now: Instant) {
-        let members = self.0.values_mut().flat_map(|it| it.members.values_mut());
+    pub(in crate::api) fn renew_registrations(&mut self, link: &ClientLink, now: Instant) {
+        let members = self
+            .0
+            .values_mut()
+            .flat_map(|group| group.members.values_mut());
         for member in members.filter(|member| member.registration.link.id == link.id) {
-            member.seen = now;
+            member.last_seen = now;
         }
     }
 
     /// Removes the brokers whose connection has closed or whose timeout has passed. Returns the
     /// client address and the description of each.
-    pub(super) fn expire(&mut self, now: Instant) -> Vec<(SocketAddr, String)> {
-        self.remove(|member| {
+    pub(super) fn remove_expired(&mut self, now: Instant) -> Vec<(SocketAddr, String)> {
+        self.remove_brokers(|member| {
             member.registration.link.pushes.is_closed()
-                || now.duration_since(member.seen) > member.registration.timeout
+                || now.duration_since(member.last_seen) > member.registration.timeout
         })
     }
 
-    fn remove(&mut self, is_removed: impl Fn(&Member) -> bool) -> Vec<(SocketAddr, String)> {
+    fn remove_brokers(
+        &mut self,
+        is_removed: impl Fn(&RegisteredBroker) -> bool,
+    ) -> Vec<(SocketAddr, String)> {
         let mut removed = Vec::new();
         self.0.retain(|_, group| {
             group.members.retain(|_, member| {
-                let (stays, registration) = (!is_removed(member), &member.registration);
-                if !stays {
+                let (is_kept, registration) = (!is_removed(member), &member.registration);
+                if !is_kept {
                     removed.push((registration.link.peer, registration.describe()));
                 }
-                stays
+                is_kept
             });
             !group.members.is_empty()
         });
@@ -296,14 +329,18 @@ impl Directory {
     /// Removes a topic from the groups of a cluster, or from all groups.
     pub(in crate::api) fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) {
         for group in self.0.values_mut() {
-            if cluster.is_none_or(|cluster| group.registrations().any(|it| it.cluster == cluster)) {
+            if cluster.is_none_or(|cluster| {
+                group
+                    .registrations()
+                    .any(|member| member.cluster == cluster)
+            }) {
                 group.topics.remove(topic);
             }
         }
     }
 
     fn registrations(&self) -> impl Iterator<Item = &Registration> {
-        self.0.values().flat_map(Group::registrations)
+        self.0.values().flat_map(BrokerGroup::registrations)
     }
 
     pub(super) fn member_count(&self) -> usize {
@@ -316,12 +353,16 @@ impl Directory {
     }
 
     pub(in crate::api) fn brokers(&self) -> impl Iterator<Item = Broker> {
-        self.0.iter().map(|(name, group)| group.broker(name))
+        self.0.iter().map(|(name, group)| group.to_broker(name))
     }
 
     /// Returns the names of a broker group's topics.
-    pub(in crate::api) fn topics(&self, name: &str) -> Vec<String> {
-        let topics = self.0.get(name).into_iter().flat_map(|it| it.topics.keys());
+    pub(in crate::api) fn topic_names(&self, name: &str) -> Vec<String> {
+        let topics = self
+            .0
+            .get(name)
+            .into_iter()
+            .flat_map(|group| group.topics.keys());
         topics.cloned().collect()
     }
 
@@ -329,7 +370,7 @@ impl Directory {
         let mut route = Route::default();
         for (name, group) in &self.0 {
             if let Some((queues, _)) = group.topics.get(topic) {
-                route.add(group.broker(name), *queues);
+                route.add(group.to_broker(name), *queues);
                 route.grpc_addresses.extend(group.grpc_addresses());
             }
         }

@@ -11,21 +11,21 @@ use diwan_rocketmq::name_server::Queues;
 use tokio::time::{Instant, sleep};
 
 use super::COMMON_TOPIC;
-use super::connection::{Connection, NameServerError};
+use super::connection::{NameServerConnection, NameServerError};
 use crate::api::route::AUTO_TOPIC;
 use crate::api::system_topics::is_system;
-use crate::api::{ChangeError, Messages};
+use crate::api::{ChangeError, MessageLog};
 use crate::state::{Command, Rejection, WRITABLE};
 
 /// Attribute of [`COMMON_TOPIC`] that lists the joined name servers, separated by spaces. Every
 /// release can apply a change of a topic, so the record needs no new log version.
-const ATTRIBUTE: &str = "diwan.joined";
+const JOINED_ATTRIBUTE: &str = "diwan.joined";
 /// Interval between checks for recorded name servers that are no longer configured.
-const FORGET_EVERY: Duration = Duration::from_secs(1);
+const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The progress of one log's leader in joining one name server.
 #[derive(Default)]
-pub(super) struct Join {
+pub(super) struct JoinProgress {
     /// For each topic that has been examined, whether it is registered as read-only.
     is_read_only: BTreeMap<String, bool>,
     /// Time since which the name server has listed the queues without interruption.
@@ -33,11 +33,14 @@ pub(super) struct Join {
     is_complete: bool,
 }
 
-impl Join {
+impl JoinProgress {
     /// Returns whether the read-only period has ended, and the name server does not know it yet.
-    pub(super) fn is_due(&self, messages: &Messages) -> bool {
+    pub(super) fn is_read_only_period_over(&self, messages: &MessageLog) -> bool {
         let period = messages.federation().join_read_only;
-        !self.is_complete && self.listed_since.is_some_and(|at| at.elapsed() >= period)
+        !self.is_complete
+            && self
+                .listed_since
+                .is_some_and(|since| since.elapsed() >= period)
     }
 
     /// Starts the read-only period after a registration as the master, or cancels it after any
@@ -47,19 +50,21 @@ impl Join {
     }
 
     /// Removes the write permission from the topics of a registration while the group is joining.
-    pub(super) async fn restrict(
+    pub(super) async fn apply_read_only_period(
         &mut self,
-        messages: &Messages,
+        messages: &MessageLog,
         name_server: &str,
-        connection: &mut Connection,
+        connection: &mut NameServerConnection,
         topics: &mut BTreeMap<String, Queues>,
     ) -> Result<(), NameServerError> {
         let is_recorded = messages.joined_name_servers().contains(name_server);
-        let is_over = self.is_due(messages) || messages.federation().join_read_only.is_zero();
+        let is_over = self.is_read_only_period_over(messages)
+            || messages.federation().join_read_only.is_zero();
         self.is_complete |= is_recorded || is_over;
 
         if !self.is_complete {
-            self.examine(messages, connection, topics).await?;
+            self.select_read_only_topics(messages, connection, topics)
+                .await?;
             self.is_complete = !self.is_read_only.values().any(|is_read_only| *is_read_only);
         }
 
@@ -77,13 +82,13 @@ impl Join {
 
     /// Decides which topics need the read-only period. A topic does not need it if producers
     /// already use this group's queues, and must not have it if they have no other queues.
-    async fn examine(
+    async fn select_read_only_topics(
         &mut self,
-        messages: &Messages,
-        connection: &mut Connection,
+        messages: &MessageLog,
+        connection: &mut NameServerConnection,
         topics: &BTreeMap<String, Queues>,
     ) -> Result<(), NameServerError> {
-        let state = messages.frozen();
+        let state = messages.frozen_state();
         let own_name = &messages.settings().broker_name;
 
         for (name, queues) in topics {
@@ -94,7 +99,7 @@ impl Join {
                 continue;
             }
 
-            let route = connection.route(name).await?;
+            let route = connection.query_route(name).await?;
             let writable = route.queues.iter();
             let writable =
                 writable.filter(|(_, _, write, perm)| *write > 0 && perm & WRITABLE != 0);
@@ -108,11 +113,11 @@ impl Join {
     }
 }
 
-impl Messages {
+impl MessageLog {
     fn joined_name_servers(&self) -> BTreeSet<String> {
         let state = self.state().lock();
         let topic = state.topic(COMMON_TOPIC);
-        let list = topic.and_then(|topic| topic.config.attributes.get(ATTRIBUTE));
+        let list = topic.and_then(|topic| topic.config.attributes.get(JOINED_ATTRIBUTE));
 
         let addresses = list.into_iter().flat_map(|list| list.split_whitespace());
         addresses.map(str::to_owned).collect()
@@ -123,7 +128,7 @@ impl Messages {
         let federation = self.federation();
         let _exclusive = federation.shared.join_record.lock().await;
         self.ensure_system_topic(COMMON_TOPIC).await;
-        self.read().await;
+        self.catch_up().await;
 
         let mut joined = self.joined_name_servers();
         joined.extend(added.map(str::to_owned));
@@ -134,26 +139,26 @@ impl Messages {
             .state()
             .lock()
             .topic(COMMON_TOPIC)
-            .map(|it| it.config.clone());
+            .map(|topic| topic.config.clone());
         let mut config = config.ok_or_else(|| Rejection::NoTopic(COMMON_TOPIC.into()))?;
-        config.attributes.insert(ATTRIBUTE.to_owned(), list);
-        self.change(Command::Topic(config)).await?;
+        config.attributes.insert(JOINED_ATTRIBUTE.to_owned(), list);
+        self.submit(Command::Topic(config)).await?;
         Ok(())
     }
 
     /// Removes name servers from the record when they are no longer configured. A group that joins
     /// again, as after a rehearsal, is then read-only again.
-    pub(super) async fn forget_left_name_servers(self) {
+    pub(super) async fn prune_joined_name_servers(self) {
         loop {
-            sleep(FORGET_EVERY).await;
+            sleep(PRUNE_INTERVAL).await;
 
             let configured = &self.federation().register_with;
-            let has_left = self
+            let has_stale_entry = self
                 .joined_name_servers()
                 .iter()
-                .any(|it| !configured.contains(it));
+                .any(|address| !configured.contains(address));
             let is_leader = self.leader().as_ref() == Some(&self.settings().node);
-            if has_left
+            if has_stale_entry
                 && is_leader
                 && let Err(error) = self.record_joined(None).await
             {

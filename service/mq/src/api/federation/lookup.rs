@@ -16,9 +16,9 @@ use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::connection::{Connection, NameServerError};
-use super::{Federation, lock};
-use crate::api::Messages;
+use super::connection::{NameServerConnection, NameServerError};
+use super::{Federation, lock_ignoring_poison};
+use crate::api::MessageLog;
 
 /// Maximum age of a cached route.
 const CACHE_TIME: Duration = Duration::from_secs(5);
@@ -34,17 +34,17 @@ const QUEUES_MAX: u32 = 65_536;
 
 /// The routes that the external name servers have returned recently.
 pub(super) struct RouteCache {
-    generation: Mutex<Generation>,
+    generation: Mutex<CacheGeneration>,
     lookups: Semaphore,
 }
 
 /// Cached routes that expire together.
-struct Generation {
+struct CacheGeneration {
     started: Instant,
     routes: HashMap<String, Arc<OnceCell<Route>>>,
 }
 
-impl Generation {
+impl CacheGeneration {
     fn new() -> Self {
         Self {
             started: Instant::now(),
@@ -56,7 +56,7 @@ impl Generation {
 impl Default for RouteCache {
     fn default() -> Self {
         Self {
-            generation: Mutex::new(Generation::new()),
+            generation: Mutex::new(CacheGeneration::new()),
             lookups: Semaphore::new(LOOKUPS_MAX),
         }
     }
@@ -65,9 +65,9 @@ impl Default for RouteCache {
 impl RouteCache {
     /// Returns the entry of a topic. Concurrent requests share it, so they cause one lookup.
     fn entry(&self, topic: &str) -> Arc<OnceCell<Route>> {
-        let mut generation = lock(&self.generation);
+        let mut generation = lock_ignoring_poison(&self.generation);
         if generation.started.elapsed() >= CACHE_TIME || generation.routes.len() >= ROUTES_MAX {
-            *generation = Generation::new();
+            *generation = CacheGeneration::new();
         }
         generation
             .routes
@@ -79,7 +79,7 @@ impl RouteCache {
 
 impl Federation {
     /// Merges the routes of the external name servers. One that does not respond is left out.
-    async fn look_up(&self, topic: &str) -> Route {
+    async fn query_name_servers(&self, topic: &str) -> Route {
         // The semaphore is never closed.
         let _permit = self.shared.routes.lookups.acquire().await;
 
@@ -114,15 +114,16 @@ async fn query_route(
     access_key: Option<(String, String)>,
     topic: String,
 ) -> Result<Route, NameServerError> {
-    let mut connection = Connection::open(&name_server, access_key).await?;
-    connection.route(&topic).await
+    let mut connection = NameServerConnection::open(&name_server, access_key).await?;
+    connection.query_route(&topic).await
 }
 
-impl Messages {
+impl MessageLog {
     /// Returns the queues of a topic in this cluster and in all other broker groups, ordered by
     /// broker name. The route is empty if no group has the topic.
     pub(in crate::api) async fn route_of_all_groups(&self, topic: &str) -> Route {
-        let (local, mut external) = tokio::join!(self.route(topic), self.external_route(topic));
+        let (local, mut external) =
+            tokio::join!(self.topic_route(topic), self.external_route(topic));
 
         // This node's state is newer than its registrations.
         external
@@ -142,7 +143,7 @@ impl Messages {
 
         let entry = federation.shared.routes.entry(topic);
         entry
-            .get_or_init(|| federation.look_up(topic))
+            .get_or_init(|| federation.query_name_servers(topic))
             .await
             .clone()
     }

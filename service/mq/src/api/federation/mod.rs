@@ -21,16 +21,16 @@ use std::time::{Duration, Instant};
 use diwan_auth::AllowList;
 use tokio::task::JoinHandle;
 
-use super::Messages;
-use directory::{Directory, RegistrationError};
+use super::MessageLog;
+use directory::{BrokerDirectory, RegistrationError};
 
 /// A system topic that every Diwan cluster has, and that no client uses.
 pub(super) const COMMON_TOPIC: &str = "SELF_TEST_TOPIC";
 const MASTER_ID: u64 = 0;
 /// Interval between checks for brokers that have disconnected or expired.
-const EXPIRE_EVERY: Duration = Duration::from_secs(1);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum interval between audit entries for rejected registrations. All of them are counted.
-const AUDIT_REJECTION_EVERY: Duration = Duration::from_secs(1);
+const REJECTION_AUDIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Settings and state for registering with external name servers, and for accepting the
 /// registrations of other brokers. All logs of a node share the state.
@@ -47,12 +47,12 @@ pub struct Federation {
     pub(crate) accept_from: AllowList,
     /// Whether routes omit the write permission of this cluster's queues.
     pub(crate) is_draining: bool,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<FederationState>,
 }
 
 #[derive(Default)]
-pub(crate) struct Shared {
-    directory: Mutex<Directory>,
+pub(crate) struct FederationState {
+    directory: Mutex<BrokerDirectory>,
     routes: lookup::RouteCache,
     /// Held while the record of the joined name servers is read and replaced.
     join_record: tokio::sync::Mutex<()>,
@@ -77,7 +77,7 @@ impl fmt::Debug for Federation {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -88,34 +88,34 @@ impl Federation {
         self.accepts_brokers || !self.register_with.is_empty()
     }
 
-    pub(super) fn directory(&self) -> MutexGuard<'_, Directory> {
-        lock(&self.shared.directory)
+    pub(super) fn directory(&self) -> MutexGuard<'_, BrokerDirectory> {
+        lock_ignoring_poison(&self.shared.directory)
     }
 
     /// Returns the broker names for which this node's routes have no write permission.
-    pub(super) fn read_only(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        lock(&self.shared.read_only)
+    pub(super) fn read_only_brokers(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        lock_ignoring_poison(&self.shared.read_only)
     }
 
     /// Counts a rejected request, and returns whether it should also be audited.
     pub(super) fn count_rejection(&self, error: &RegistrationError) -> bool {
-        self.shared.rejected[error.reason()].fetch_add(1, Relaxed);
-        let mut audited = lock(&self.shared.rejection_audited);
-        let is_due = audited.is_none_or(|at| at.elapsed() >= AUDIT_REJECTION_EVERY);
+        self.shared.rejected[error.reason_index()].fetch_add(1, Relaxed);
+        let mut last_audit = lock_ignoring_poison(&self.shared.rejection_audited);
+        let is_due = last_audit.is_none_or(|time| time.elapsed() >= REJECTION_AUDIT_INTERVAL);
         if is_due {
-            *audited = Some(Instant::now());
+            *last_audit = Some(Instant::now());
         }
         is_due
     }
 
     /// Returns the number of rejected requests of other brokers, by reason.
-    pub(crate) fn rejections(&self) -> impl Iterator<Item = (&'static str, u64)> {
+    pub(crate) fn rejection_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let counts = self.shared.rejected.iter().map(|count| count.load(Relaxed));
         RegistrationError::REASONS.into_iter().zip(counts)
     }
 
     /// Returns the number of this node's failed registrations, by reason.
-    pub(crate) fn failures(&self) -> [(&'static str, u64); 2] {
+    pub(crate) fn failure_counts(&self) -> [(&'static str, u64); 2] {
         [
             ("request", self.shared.failures.load(Relaxed)),
             ("name_conflict", self.shared.name_conflicts.load(Relaxed)),
@@ -129,17 +129,24 @@ impl Federation {
 
     /// Returns the number of external name servers that have accepted all `logs` logs.
     pub(crate) fn joined_count(&self, logs: usize) -> usize {
-        let registered = lock(&self.shared.registered);
-        let count = |address: &String| registered.iter().filter(|(_, at)| at == address).count();
+        let registered = lock_ignoring_poison(&self.shared.registered);
+        let count = |address: &String| {
+            registered
+                .iter()
+                .filter(|(_, name_server)| name_server == address)
+                .count()
+        };
         let name_servers = self.register_with.iter();
-        name_servers.filter(|at| count(at) == logs).count()
+        name_servers
+            .filter(|name_server| count(name_server) == logs)
+            .count()
     }
 
     /// Stops registering. This closes the connections, on which a name server removes this node's
     /// address. An explicit request is not sent, because RocketMQ 4 would apply it to the broker
     /// ID, which another node may have by then.
-    pub(crate) async fn leave(&self) {
-        let tasks = std::mem::take(&mut *lock(&self.shared.tasks));
+    pub(crate) async fn stop_registering(&self) {
+        let tasks = std::mem::take(&mut *lock_ignoring_poison(&self.shared.tasks));
         for task in tasks {
             task.abort();
             // The only possible result is the cancellation.
@@ -148,25 +155,28 @@ impl Federation {
     }
 }
 
-impl Messages {
+impl MessageLog {
     pub(crate) fn federation(&self) -> &Federation {
         &self.settings().federation
     }
 
     /// Starts this log's registration with the external name servers. The first log also removes
     /// expired brokers.
-    pub(crate) fn federate(&self) {
+    pub(crate) fn start_federation_tasks(&self) {
         let federation = self.federation();
-        let mut tasks = lock(&federation.shared.tasks);
+        let mut tasks = lock_ignoring_poison(&federation.shared.tasks);
         for address in &federation.register_with {
-            tasks.push(tokio::spawn(registrar::run(self.clone(), address.clone())));
+            tasks.push(tokio::spawn(registrar::run_registrar(
+                self.clone(),
+                address.clone(),
+            )));
         }
-        tasks.push(tokio::spawn(self.clone().forget_left_name_servers()));
+        tasks.push(tokio::spawn(self.clone().prune_joined_name_servers()));
         if federation.accepts_brokers && self.settings().number == 0 {
             let messages = self.clone();
             tasks.push(tokio::spawn(async move {
                 loop {
-                    tokio::time::sleep(EXPIRE_EVERY).await;
+                    tokio::time::sleep(EXPIRY_CHECK_INTERVAL).await;
                     messages.expire_brokers();
                 }
             }));
@@ -175,16 +185,22 @@ impl Messages {
 
     /// Removes the brokers that have disconnected or have stopped registering.
     pub(super) fn expire_brokers(&self) {
-        let removed = self.federation().directory().expire(Instant::now());
+        let removed = self.federation().directory().remove_expired(Instant::now());
         for (peer, broker) in removed {
             tracing::info!(broker, "removed a broker that disconnected or expired");
-            self.audit(peer, None, &format!("expire broker {broker}"), true);
+            self.record_audit(peer, None, &format!("expire broker {broker}"), true);
         }
     }
 
-    pub(super) fn audit(&self, peer: SocketAddr, key: Option<&str>, what: &str, is_done: bool) {
+    pub(super) fn record_audit(
+        &self,
+        peer: SocketAddr,
+        key: Option<&str>,
+        action: &str,
+        has_succeeded: bool,
+    ) {
         if let Some(record) = self.0.on_change.get() {
-            record(peer, key, what, is_done);
+            record(peer, key, action, has_succeeded);
         }
     }
 }

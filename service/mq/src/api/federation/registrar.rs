@@ -18,90 +18,96 @@ use diwan_role::Availability;
 use tokio::time::{Instant, sleep};
 
 use super::automatic_topics::AutomaticTopics;
-use super::connection::{Connection, NameServerError};
-use super::join::Join;
-use super::{MASTER_ID, lock};
-use crate::api::Messages;
+use super::connection::{NameServerConnection, NameServerError};
+use super::join::JoinProgress;
+use super::{MASTER_ID, lock_ignoring_poison};
+use crate::api::MessageLog;
 
 /// Minimum interval between checks for a change of the leader or the topics.
-const POLL_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// A check reads all topics. With very many, the interval grows to this multiple of its duration.
 const POLL_COST_FACTOR: u32 = 50;
 /// Maximum interval between checks, so that one stalled check does not delay a failover.
-const POLL_EVERY_MAX: Duration = Duration::from_secs(2);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// Interval between registrations while nothing changes. Name servers expire one after 120 s.
-const RENEW_EVERY: Duration = Duration::from_secs(10);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 /// Delay before a failed registration is retried. A changed one is also repeated after this delay,
 /// because a name server may apply the closing of an earlier connection, or a registration of the
 /// previous leader, after it.
-const REPEAT_AFTER: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Time for which a former leader keeps ID 0. Until its successor has replaced it there, giving up
 /// the ID would leave the group without a master in the routes.
-const HANDOVER: Duration = Duration::from_millis(500);
+const HANDOVER_DELAY: Duration = Duration::from_millis(500);
 /// Maximum number of topics in one request, which must fit into a frame.
 const TOPICS_PER_REQUEST: usize = 20_000;
 
 /// The content of a registration, with a hash in place of the topics.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Fingerprint {
+struct RegistrationFingerprint {
     id: u64,
     topics: u64,
 }
 
 struct Registrar {
-    messages: Messages,
+    messages: MessageLog,
     address: String,
-    connection: Option<Connection>,
+    connection: Option<NameServerConnection>,
     version: DataVersion,
     /// Broker ID and topics of the last successful registration.
-    sent: Option<(u64, BTreeMap<String, Queues>)>,
-    join: Join,
+    last_registration: Option<(u64, BTreeMap<String, Queues>)>,
+    join: JoinProgress,
     automatic_topics: AutomaticTopics,
 }
 
 /// Keeps this node registered with the name server at `address`, until the task is aborted.
-pub(super) async fn run(messages: Messages, address: String) {
+pub(super) async fn run_registrar(messages: MessageLog, address: String) {
     let mut registrar = Registrar {
         messages,
         address,
         connection: None,
         version: DataVersion::default(),
-        sent: None,
-        join: Join::default(),
+        last_registration: None,
+        join: JoinProgress::default(),
         automatic_topics: AutomaticTopics::default(),
     };
-    let (mut previous, mut due, mut last_error) = (None, Instant::now(), None);
+    let (mut previous, mut next_registration, mut last_error) = (None, Instant::now(), None);
     loop {
         // A name server removes a broker whose connection closes.
         if *registrar.messages.settings().availability.borrow() != Availability::Serving {
             registrar.connection = None;
             registrar.join.set_listed(false);
             previous = None;
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL_MIN).await;
             continue;
         }
 
-        let began = Instant::now();
+        let started_at = Instant::now();
         let current = registrar.fingerprint();
-        let pause = (began.elapsed() * POLL_COST_FACTOR).clamp(POLL_EVERY, POLL_EVERY_MAX);
-        let is_closed = registrar.connection.take_if(|it| it.is_closed()).is_some();
+        let pause =
+            (started_at.elapsed() * POLL_COST_FACTOR).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
+        let is_closed = registrar
+            .connection
+            .take_if(|connection| connection.is_closed())
+            .is_some();
         if is_closed || current.is_none() {
             registrar.join.set_listed(false);
         }
-        let is_changed =
-            is_closed || current != previous || registrar.join.is_due(&registrar.messages);
-        if let Some(wanted) = current.filter(|_| is_changed || began >= due) {
-            let result = registrar.register(wanted.id).await;
+        let is_changed = is_closed
+            || current != previous
+            || registrar.join.is_read_only_period_over(&registrar.messages);
+        if let Some(fingerprint) = current.filter(|_| is_changed || started_at >= next_registration)
+        {
+            let result = registrar.register(fingerprint.id).await;
             registrar.join.set_listed(matches!(result, Ok(MASTER_ID)));
             let is_settled = !is_changed && last_error.is_none();
-            let is_settled = is_settled && result.as_ref().is_ok_and(|id| *id == wanted.id);
-            due = Instant::now()
+            let is_settled = is_settled && result.as_ref().is_ok_and(|id| *id == fingerprint.id);
+            next_registration = Instant::now()
                 + if is_settled {
-                    RENEW_EVERY
+                    RENEWAL_INTERVAL
                 } else {
-                    REPEAT_AFTER
+                    RETRY_DELAY
                 };
-            registrar.record(result.err(), &mut last_error);
+            registrar.record_result(result.err(), &mut last_error);
         }
         previous = current;
         sleep(pause).await;
@@ -111,7 +117,7 @@ pub(super) async fn run(messages: Messages, address: String) {
 impl Registrar {
     /// Returns `None` until the replicated state has this node's address. Of any two nodes that
     /// register, one therefore lists the other as a member of its group.
-    fn fingerprint(&self) -> Option<Fingerprint> {
+    fn fingerprint(&self) -> Option<RegistrationFingerprint> {
         let settings = self.messages.settings();
         // A frozen copy of the state has no nodes.
         if self.messages.state().lock().nodes().get(&settings.node) != Some(&settings.advertised) {
@@ -119,13 +125,13 @@ impl Registrar {
         }
         if self.messages.leader()? != settings.node {
             let id = self.follower_id();
-            return Some(Fingerprint { id, topics: 0 });
+            return Some(RegistrationFingerprint { id, topics: 0 });
         }
         let mut hasher = DefaultHasher::new();
-        for (name, topic) in self.messages.frozen().topics() {
+        for (name, topic) in self.messages.frozen_state().topics() {
             (name, self.messages.queues_of(&topic.config)).hash(&mut hasher);
         }
-        Some(Fingerprint {
+        Some(RegistrationFingerprint {
             id: MASTER_ID,
             topics: hasher.finish(),
         })
@@ -135,33 +141,40 @@ impl Registrar {
     fn follower_id(&self) -> u64 {
         let settings = self.messages.settings();
         let members = settings.members.borrow();
-        1 + members.iter().filter(|it| **it < settings.node).count() as u64
+        1 + members
+            .iter()
+            .filter(|member| **member < settings.node)
+            .count() as u64
     }
 
     /// Registers this node, and returns the ID that it has used.
     async fn register(&mut self, wanted_id: u64) -> Result<u64, NameServerError> {
-        let was_master = self.sent.as_ref().is_some_and(|(id, _)| *id == MASTER_ID);
+        let was_master = self
+            .last_registration
+            .as_ref()
+            .is_some_and(|(id, _)| *id == MASTER_ID);
         if was_master && wanted_id != MASTER_ID {
-            sleep(HANDOVER).await;
+            sleep(HANDOVER_DELAY).await;
         }
         // A leader that is cut off from the majority must not displace its successor.
-        let is_master = wanted_id == MASTER_ID && self.messages.read().await;
+        let is_master = wanted_id == MASTER_ID && self.messages.catch_up().await;
         // An error drops the connection, so that no response to an earlier request is left on it.
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.connect().await?,
         };
         let (id, topics) = if is_master {
-            (MASTER_ID, self.topics(&mut connection).await?)
+            (MASTER_ID, self.topics_to_register(&mut connection).await?)
         } else {
             (self.follower_id(), BTreeMap::new())
         };
         let mut listed = topics.clone();
         if is_master {
-            self.add_deleted(&mut connection, &mut listed).await?;
+            self.add_deleted_topics(&mut connection, &mut listed)
+                .await?;
         }
         let current = Some((id, topics));
-        let is_new_version = self.sent != current || listed.len() > TOPICS_PER_REQUEST;
+        let is_new_version = self.last_registration != current || listed.len() > TOPICS_PER_REQUEST;
         let mut listed = listed.into_iter().peekable();
         loop {
             // Keep the version while nothing changes, because a new one undoes `wipeWritePerm`.
@@ -175,26 +188,28 @@ impl Registrar {
                 grpc_address: Some(self.messages.settings().advertised.grpc.clone()),
             };
             let body = table.write();
-            connection.request(self.header(id, &body), &body).await?;
+            connection
+                .request(self.registration_command(id, &body), &body)
+                .await?;
             if listed.peek().is_none() {
                 break;
             }
         }
-        (self.connection, self.sent) = (Some(connection), current);
+        (self.connection, self.last_registration) = (Some(connection), current);
         Ok(id)
     }
 
-    async fn topics(
+    async fn topics_to_register(
         &mut self,
-        connection: &mut Connection,
+        connection: &mut NameServerConnection,
     ) -> Result<BTreeMap<String, Queues>, NameServerError> {
         let messages = &self.messages;
         let mut topics = messages.own_topics();
         self.automatic_topics
-            .restrict(messages, connection, &mut topics)
+            .omit_auto_topic_if_off(messages, connection, &mut topics)
             .await?;
         self.join
-            .restrict(messages, &self.address, connection, &mut topics)
+            .apply_read_only_period(messages, &self.address, connection, &mut topics)
             .await?;
 
         // RocketMQ 5 treats a registration with exactly one topic as an update, and rejects it as
@@ -211,19 +226,30 @@ impl Registrar {
     /// Connects, and verifies that no other broker group has this broker name. RocketMQ's name
     /// server would replace that group's master, and its consumers would apply their offsets to
     /// the wrong queues.
-    async fn connect(&self) -> Result<Connection, NameServerError> {
+    async fn connect(&self) -> Result<NameServerConnection, NameServerError> {
         let access_key = self.messages.federation().access_key.clone();
-        let mut connection = Connection::open(&self.address, access_key).await?;
-        let brokers = connection.brokers().await?;
-        let (name, own) = (&self.messages.settings().broker_name, self.members());
-        let Some(known) = brokers.into_iter().find(|broker| broker.name == *name) else {
+        let mut connection = NameServerConnection::open(&self.address, access_key).await?;
+        let brokers = connection.query_brokers().await?;
+        let (name, own_addresses) = (
+            &self.messages.settings().broker_name,
+            self.member_addresses(),
+        );
+        let Some(same_name_broker) = brokers.into_iter().find(|broker| broker.name == *name) else {
             return Ok(connection);
         };
-        let is_own = known.addresses.values().any(|at| own.contains(at));
-        match known.addresses.into_values().next().filter(|_| !is_own) {
+        let is_own = same_name_broker
+            .addresses
+            .values()
+            .any(|address| own_addresses.contains(address));
+        match same_name_broker
+            .addresses
+            .into_values()
+            .next()
+            .filter(|_| !is_own)
+        {
             None => Ok(connection),
             Some(address) => Err(NameServerError::NameInUse {
-                name: known.name,
+                name: same_name_broker.name,
                 address,
             }),
         }
@@ -232,29 +258,37 @@ impl Registrar {
     /// Adds each deleted topic with no queues, if the name server still routes it to this broker.
     /// A registration cannot remove a topic, and `DELETE_TOPIC_IN_NAMESRV` would also remove the
     /// queues of the other brokers.
-    async fn add_deleted(
+    async fn add_deleted_topics(
         &self,
-        connection: &mut Connection,
+        connection: &mut NameServerConnection,
         topics: &mut BTreeMap<String, Queues>,
     ) -> Result<(), NameServerError> {
-        let own = &self.messages.settings().broker_name;
-        for name in self.sent.iter().flat_map(|(_, sent)| sent.keys()) {
+        let own_name = &self.messages.settings().broker_name;
+        for name in self
+            .last_registration
+            .iter()
+            .flat_map(|(_, sent)| sent.keys())
+        {
             if topics.contains_key(name) {
                 continue;
             }
-            let route = connection.route(name).await?;
-            if route.queues.iter().any(|(broker, ..)| broker == own) {
+            let route = connection.query_route(name).await?;
+            if route.queues.iter().any(|(broker, ..)| broker == own_name) {
                 topics.insert(name.clone(), Queues::default());
             }
         }
         Ok(())
     }
 
-    fn members(&self) -> Vec<String> {
-        self.messages.broker().addresses.into_values().collect()
+    fn member_addresses(&self) -> Vec<String> {
+        self.messages
+            .broker_entry()
+            .addresses
+            .into_values()
+            .collect()
     }
 
-    fn header(&self, id: u64, body: &[u8]) -> Command {
+    fn registration_command(&self, id: u64, body: &[u8]) -> Command {
         let settings = self.messages.settings();
         let mut command = Command::request(code::REGISTER_BROKER, 0);
         let fields = &mut command.fields;
@@ -266,23 +300,23 @@ impl Registrar {
         fields.add("haServerAddr", &settings.advertised.broker);
         fields.add("compressed", false);
         fields.add("bodyCrc32", body_crc(body));
-        fields.add(MEMBERS_FIELD, self.members().join(","));
+        fields.add(MEMBERS_FIELD, self.member_addresses().join(","));
         command
     }
 
     /// Updates the metrics with the result of a registration, and logs it if it has changed.
-    fn record(&self, error: Option<NameServerError>, last_error: &mut Option<String>) {
+    fn record_result(&self, error: Option<NameServerError>, last_error: &mut Option<String>) {
         let (shared, settings) = (&self.messages.federation().shared, self.messages.settings());
         let (name_server, broker) = (&self.address, &settings.broker_name);
         let key = (settings.number, name_server.clone());
         let Some(error) = error else {
-            if lock(&shared.registered).insert(key) {
+            if lock_ignoring_poison(&shared.registered).insert(key) {
                 tracing::info!(name_server, broker, "registered with a name server");
             }
             *last_error = None;
             return;
         };
-        lock(&shared.registered).remove(&key);
+        lock_ignoring_poison(&shared.registered).remove(&key);
         let counter = match error {
             NameServerError::NameInUse { .. } => &shared.name_conflicts,
             _ => &shared.failures,

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use diwan_rocketmq::{Properties, key};
 
-use super::Messages;
-use super::deliver::Delivered;
+use super::MessageLog;
+use super::deliver::DeliveredMessage;
 use crate::state::checksum;
 
 /// Expression type of tag lists.
@@ -21,9 +21,9 @@ const WARNING_INTERVAL_MS: u64 = 60_000;
 
 /// The messages of a topic that a consumer subscribes to. The default matches all messages.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Filter {
+pub(super) struct MessageFilter {
     tags: Vec<String>,
-    sums: Vec<u32>,
+    tag_checksums: Vec<u32>,
     sql: Option<Arc<sql::Expression>>,
 }
 
@@ -44,11 +44,11 @@ pub(super) struct FilterCounters {
     warned_ms: AtomicU64,
 }
 
-impl Filter {
+impl MessageFilter {
     /// Parses an expression of the given type. An empty type means tags.
     fn parse(kind: &str, expression: &str) -> Result<Self, FilterError> {
         match kind {
-            "" | TAG => Ok(Self::tags(expression)),
+            "" | TAG => Ok(Self::from_tag_expression(expression)),
             SQL92 => Ok(Self {
                 sql: Some(Arc::new(sql::Expression::parse(expression)?)),
                 ..Self::default()
@@ -58,7 +58,7 @@ impl Filter {
     }
 
     /// Parses a tag expression such as `a || b`. The tag `*` matches all messages.
-    fn tags(expression: &str) -> Self {
+    fn from_tag_expression(expression: &str) -> Self {
         let tags = expression.split("||").map(str::trim);
         let tags: Vec<String> = tags
             .filter(|tag| !tag.is_empty())
@@ -68,7 +68,7 @@ impl Filter {
             return Self::default();
         }
         Self {
-            sums: tags.iter().map(|tag| checksum(tag)).collect(),
+            tag_checksums: tags.iter().map(|tag| checksum(tag)).collect(),
             tags,
             sql: None,
         }
@@ -85,23 +85,24 @@ impl Filter {
     }
 
     /// Returns the checksums of the tags, which is the form that the queue index stores.
-    pub(super) fn sums(&self) -> &[u32] {
-        &self.sums
+    pub(super) fn tag_checksums(&self) -> &[u32] {
+        &self.tag_checksums
     }
 
     /// Returns whether a message with this tag checksum may match. Checksums can collide, so false
     /// positives are possible.
-    pub(super) fn may_match(&self, sum: u32) -> bool {
-        self.sums.is_empty() || self.sums.contains(&sum)
+    pub(super) fn may_match(&self, tag_checksum: u32) -> bool {
+        self.tag_checksums.is_empty() || self.tag_checksums.contains(&tag_checksum)
     }
 
     /// Returns whether the filter accepts messages with this tag.
     pub(super) fn matches_tag(&self, tag: Option<&str>) -> bool {
-        self.tags.is_empty() || tag.is_some_and(|tag| self.tags.iter().any(|one| one == tag))
+        self.tags.is_empty()
+            || tag.is_some_and(|tag| self.tags.iter().any(|subscribed| subscribed == tag))
     }
 
     /// Returns whether a message with these properties matches. Deliveries use
-    /// [`Messages::matches_sql`] instead, which counts failures.
+    /// [`MessageLog::matches_sql`] instead, which counts failures.
     pub(super) fn matches(&self, properties: &Properties) -> bool {
         self.matches_tag(properties.get(key::TAGS))
             && self.matches_properties(properties) == Ok(true)
@@ -117,13 +118,17 @@ impl Filter {
     }
 }
 
-impl Messages {
+impl MessageLog {
     /// Parses a subscription's filter, and counts it if it is invalid.
     ///
     /// Every subscription must be parsed here. An expression of another type that is treated as
     /// tags would match nothing, and the group would then commit past all messages.
-    pub(super) fn parse_filter(&self, kind: &str, expression: &str) -> Result<Filter, FilterError> {
-        Filter::parse(kind, expression).inspect_err(|_| self.count_invalid_filter())
+    pub(super) fn parse_filter(
+        &self,
+        kind: &str,
+        expression: &str,
+    ) -> Result<MessageFilter, FilterError> {
+        MessageFilter::parse(kind, expression).inspect_err(|_| self.count_invalid_filter())
     }
 
     /// Counts a request that is rejected because its filter is invalid.
@@ -135,7 +140,12 @@ impl Messages {
     ///
     /// A message for which the evaluation fails does not match, as in RocketMQ. It is counted and
     /// logged, because the consumer gets no sign of it.
-    pub(super) fn matches_sql(&self, filter: &Filter, group: &str, message: &Delivered) -> bool {
+    pub(super) fn matches_sql(
+        &self,
+        filter: &MessageFilter,
+        group: &str,
+        message: &DeliveredMessage,
+    ) -> bool {
         let error = match filter.matches_properties(&message.properties) {
             Ok(matches) => return matches,
             Err(error) => error,
@@ -158,12 +168,12 @@ impl Messages {
     }
 
     /// Returns the number of invalid filters that clients have sent to this node.
-    pub fn invalid_filters(&self) -> u64 {
+    pub fn invalid_filter_count(&self) -> u64 {
         self.0.filters.invalid.load(Relaxed)
     }
 
     /// Returns the number of times that this node could not evaluate a filter for a message.
-    pub fn filter_errors(&self) -> u64 {
+    pub fn filter_error_count(&self) -> u64 {
         self.0.filters.evaluation_errors.load(Relaxed)
     }
 }
@@ -174,7 +184,7 @@ pub(crate) fn fuzz_filter(text: &str) {
     let (expression, properties) = text.split_once('\0').unwrap_or((text, ""));
     let properties = Properties::read(properties);
     let matches = |expression: &str| {
-        let filter = Filter::parse(SQL92, expression).ok()?;
+        let filter = MessageFilter::parse(SQL92, expression).ok()?;
         Some(filter.matches_properties(&properties))
     };
     if let Some(plain) = matches(expression)
@@ -191,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_tag_filter_matches_the_listed_tags() {
-        for (expression, tag, wanted) in [
+        for (expression, tag, expected) in [
             ("*", None, true),
             ("", Some("a"), true),
             ("a || b", Some("b"), true),
@@ -199,15 +209,15 @@ mod tests {
             ("a || b", Some("c"), false),
             ("a", None, false),
         ] {
-            let filter = Filter::tags(expression);
-            assert_eq!(filter.matches_tag(tag), wanted, "{expression} {tag:?}");
-            assert!(!wanted || filter.may_match(checksum(tag.unwrap_or_default())));
+            let filter = MessageFilter::from_tag_expression(expression);
+            assert_eq!(filter.matches_tag(tag), expected, "{expression} {tag:?}");
+            assert!(!expected || filter.may_match(checksum(tag.unwrap_or_default())));
         }
     }
 
     #[test]
     fn an_empty_property_is_null() {
-        let filter = Filter::parse(SQL92, "a IS NULL").unwrap();
+        let filter = MessageFilter::parse(SQL92, "a IS NULL").unwrap();
         let properties = Properties::read("a\u{1}\u{2}");
         assert_eq!(filter.matches_properties(&properties), Ok(true));
     }

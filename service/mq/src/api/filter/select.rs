@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Filter;
-use crate::api::Messages;
+use super::MessageFilter;
+use crate::api::MessageLog;
 use crate::api::read_ahead::{UnreadableIndexes, rotated_queues};
-use crate::state::{Pop, Selection};
+use crate::state::{FilterSelection, Pop};
 
 /// Maximum number of messages that are read from one queue for one pop.
 const MESSAGES_PER_QUEUE_MAX: u64 = 1_024;
@@ -22,31 +22,31 @@ const QUEUES_MAX: usize = 64;
 const SCAN_TIME_MAX: Duration = Duration::from_millis(200);
 /// Number of batches of matches that are selected. Concurrent consumers select the same messages,
 /// and the surplus lets more than one of them receive a batch.
-const BATCHES: usize = 4;
+const SELECTED_BATCHES: usize = 4;
 
-impl Messages {
+impl MessageLog {
     /// Evaluates a filter for the messages that `pop` would deliver next. A queue whose index is
     /// unreadable is added to `unreadable`.
-    pub(in crate::api) async fn select(
+    pub(in crate::api) async fn select_matching_offsets(
         &self,
         pop: &Pop,
-        filter: &Filter,
+        filter: &MessageFilter,
         unreadable: &mut UnreadableIndexes,
-    ) -> Vec<Selection> {
+    ) -> Vec<FilterSelection> {
         let deadline = Instant::now() + SCAN_TIME_MAX;
-        let mut wanted = BATCHES * pop.count as usize;
+        let mut remaining = SELECTED_BATCHES * pop.count as usize;
         let mut selections = Vec::new();
-        for (queue, from) in self.undelivered(pop) {
-            let selection = self.select_in(pop, filter, (queue, from), wanted, deadline);
+        for (queue, from) in self.undelivered_queues(pop) {
+            let selection = self.select_in_queue(pop, filter, (queue, from), remaining, deadline);
             match selection.await {
                 Ok(Some(selection)) => {
-                    wanted -= selection.matches.len();
+                    remaining -= selection.matches.len();
                     selections.push(selection);
                 }
                 Ok(None) => {}
                 Err(error) => unreadable.add(queue, from, error),
             }
-            if wanted == 0 || Instant::now() >= deadline {
+            if remaining == 0 || Instant::now() >= deadline {
                 break;
             }
         }
@@ -55,7 +55,7 @@ impl Messages {
 
     /// Returns queues from which the group can receive new messages now, each with the offset of
     /// the first such message.
-    fn undelivered(&self, pop: &Pop) -> Vec<(u32, u64)> {
+    fn undelivered_queues(&self, pop: &Pop) -> Vec<(u32, u64)> {
         let state = self.state().lock();
         let now_ms = state.timeout_ms(self.now_ms());
         let Some((topic, group)) = state.topic(&pop.topic).zip(state.group(&pop.group)) else {
@@ -63,31 +63,39 @@ impl Messages {
         };
         let queues = rotated_queues(&state, pop).filter_map(|number| {
             let queue = topic.queue(number)?;
-            group.is_ready(&pop.topic, number, queue, now_ms).ok()?;
+            group
+                .check_deliverable(&pop.topic, number, queue, now_ms)
+                .ok()?;
             let progress = group.progress(&pop.topic, number)?;
-            let from = progress.reset.or(progress.untouched()).or(progress.offset);
-            let from = from?.max(queue.first());
-            (from < queue.next()).then_some((number, from))
+            let from = progress
+                .reset
+                .or(progress.first_undelivered())
+                .or(progress.offset);
+            let from = from?.max(queue.first_offset());
+            (from < queue.next_offset()).then_some((number, from))
         });
         queues.take(QUEUES_MAX).collect()
     }
 
-    async fn select_in(
+    async fn select_in_queue(
         &self,
         pop: &Pop,
-        filter: &Filter,
+        filter: &MessageFilter,
         (queue, from): (u32, u64),
-        wanted: usize,
+        matches_max: usize,
         deadline: Instant,
-    ) -> io::Result<Option<Selection>> {
-        let mut selection = None::<Selection>;
+    ) -> io::Result<Option<FilterSelection>> {
+        let mut selection = None::<FilterSelection>;
         for offset in from..from + MESSAGES_PER_QUEUE_MAX {
-            let place = match self.position_at(&pop.topic, queue, offset).await {
-                Ok(Some(place)) => place,
+            let position = match self.position_at(&pop.topic, queue, offset).await {
+                Ok(Some(position)) => position,
                 Err(error) if selection.is_none() => return Err(error),
                 _ => break,
             };
-            let is_selected = match self.message(&pop.topic, queue, offset, place).await {
+            let is_selected = match self
+                .read_for_delivery(&pop.topic, queue, offset, position)
+                .await
+            {
                 Ok(Some(message)) => self.matches_sql(filter, &pop.group, &message),
                 // The selection ends before a message that this node does not have yet.
                 Ok(None) => break,
@@ -96,17 +104,17 @@ impl Messages {
                 Err(error) => return Err(error),
             };
 
-            let selection = selection.get_or_insert_with(|| Selection {
+            let selection = selection.get_or_insert_with(|| FilterSelection {
                 queue,
                 offsets: from..from,
-                first: place,
+                first: position,
                 matches: Vec::new(),
             });
             selection.offsets.end = offset + 1;
             if is_selected {
                 selection.matches.push(offset);
             }
-            if selection.matches.len() == wanted || Instant::now() >= deadline {
+            if selection.matches.len() == matches_max || Instant::now() >= deadline {
                 break;
             }
             tokio::task::coop::consume_budget().await;

@@ -21,7 +21,7 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const HEAD_BYTES: usize = 5;
 /// Maximum number of response messages queued for a client. The call fails if the client falls
 /// further behind.
-const UNREAD_MAX: usize = 4_096;
+const QUEUED_RESPONSES_MAX: usize = 4_096;
 
 pub(super) const INVALID_ARGUMENT: u8 = 3;
 pub(super) const RESOURCE_EXHAUSTED: u8 = 8;
@@ -30,12 +30,12 @@ pub(super) const UNIMPLEMENTED: u8 = 12;
 /// Sender for the response messages of a gRPC call. The call completes when all clones are dropped.
 #[derive(Clone)]
 pub(super) struct Responder {
-    parts: mpsc::Sender<Bytes>,
+    chunks: mpsc::Sender<Bytes>,
     /// gRPC status code and message of a failed call. It bypasses the queue, so that it can be set
     /// even when the queue is full.
     failure: Arc<OnceLock<(u8, String)>>,
     /// Counter of error responses.
-    refused: Arc<AtomicU64>,
+    error_count: Arc<AtomicU64>,
 }
 
 impl Responder {
@@ -52,56 +52,56 @@ impl Responder {
         }) = StatusResponse::decode(&out[HEAD_BYTES..])
             && !matches!(status.code(), Code::Ok | Code::MessageNotFound)
         {
-            self.refused.fetch_add(1, Relaxed);
+            self.error_count.fetch_add(1, Relaxed);
         }
-        let sent = self.parts.try_send(out.freeze());
-        if let Err(TrySendError::Full(_)) = &sent {
+        let result = self.chunks.try_send(out.freeze());
+        if let Err(TrySendError::Full(_)) = &result {
             self.fail(
                 RESOURCE_EXHAUSTED,
                 "the client is not reading its responses",
             );
         }
-        sent.is_ok()
+        result.is_ok()
     }
 
     /// Fails the call with a gRPC status after the messages that are already queued. Only the first
     /// failure takes effect.
-    pub(super) fn fail(&self, code: u8, why: &str) {
-        if self.failure.set((code, why.to_owned())).is_ok() {
-            self.refused.fetch_add(1, Relaxed);
+    pub(super) fn fail(&self, code: u8, reason: &str) {
+        if self.failure.set((code, reason.to_owned())).is_ok() {
+            self.error_count.fetch_add(1, Relaxed);
         }
         // An empty chunk wakes the response body. If the queue is full, the body sees the failure
         // after draining it.
-        let _ = self.parts.try_send(Bytes::new());
+        let _ = self.chunks.try_send(Bytes::new());
     }
 
     /// Waits until the client has disconnected or cancelled the call.
-    pub(super) async fn given_up(&self) {
-        self.parts.closed().await;
+    pub(super) async fn cancelled(&self) {
+        self.chunks.closed().await;
     }
 }
 
 /// The HTTP/2 body of a gRPC response.
 pub(super) struct ResponseBody {
-    parts: mpsc::Receiver<Bytes>,
+    chunks: mpsc::Receiver<Bytes>,
     failure: Arc<OnceLock<(u8, String)>>,
     ended: bool,
 }
 
-pub(super) fn answers(refused: Arc<AtomicU64>) -> (Responder, ResponseBody) {
-    let (answer, parts) = mpsc::channel(UNREAD_MAX);
+pub(super) fn response_channel(error_count: Arc<AtomicU64>) -> (Responder, ResponseBody) {
+    let (responder, chunks) = mpsc::channel(QUEUED_RESPONSES_MAX);
     let failure = Arc::new(OnceLock::new());
-    let answers = ResponseBody {
-        parts,
+    let body = ResponseBody {
+        chunks,
         failure: failure.clone(),
         ended: false,
     };
-    let answer = Responder {
-        parts: answer,
-        refused,
+    let responder = Responder {
+        chunks: responder,
+        error_count,
         failure,
     };
-    (answer, answers)
+    (responder, body)
 }
 
 impl Body for ResponseBody {
@@ -115,7 +115,7 @@ impl Body for ResponseBody {
         if self.ended {
             return Poll::Ready(None);
         }
-        match self.parts.poll_recv(cx) {
+        match self.chunks.poll_recv(cx) {
             Poll::Ready(Some(message)) if !message.is_empty() => {
                 return Poll::Ready(Some(Ok(Frame::data(message))));
             }
@@ -123,25 +123,26 @@ impl Body for ResponseBody {
             _ => {}
         }
         self.ended = true;
-        let (code, why) = self.failure.get().cloned().unwrap_or_default();
+        let (code, message_text) = self.failure.get().cloned().unwrap_or_default();
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", HeaderValue::from(u16::from(code)));
-        if !why.is_empty()
-            && let Ok(why) = HeaderValue::from_str(&why.escape_default().to_string())
+        if !message_text.is_empty()
+            && let Ok(message_text) =
+                HeaderValue::from_str(&message_text.escape_default().to_string())
         {
-            trailers.insert("grpc-message", why);
+            trailers.insert("grpc-message", message_text);
         }
         Poll::Ready(Some(Ok(Frame::trailers(trailers))))
     }
 }
 
 /// Reader of the messages in a gRPC request.
-pub(super) struct Requests(GrpcReader<Incoming>);
+pub(super) struct RequestReader(GrpcReader<Incoming>);
 
 /// A gRPC status code and its message.
 pub(super) type RequestError = (u8, String);
 
-impl Requests {
+impl RequestReader {
     pub(super) fn new(body: Incoming) -> Self {
         Self(GrpcReader::new(body, MESSAGE_BYTES_MAX, &CLIENT_MEMORY))
     }
@@ -155,8 +156,8 @@ impl Requests {
             return Ok(None);
         };
         if message.is_compressed {
-            let why = "compressed gRPC messages are not supported";
-            return Err((UNIMPLEMENTED, why.to_owned()));
+            let reason = "compressed gRPC messages are not supported";
+            return Err((UNIMPLEMENTED, reason.to_owned()));
         }
         if let Err(error) = diwan_limits::check_protobuf(&message.bytes, &MESSAGE_BODY) {
             CLIENT_MEMORY.count_too_large();

@@ -15,10 +15,10 @@ use http::HeaderMap;
 use jiff::Timestamp;
 
 use super::body::Responder;
-use super::namespace::Names;
-use super::status;
-use crate::api::Messages;
-use crate::api::access::{AccessError, authorize, authorize_metadata};
+use super::build_status;
+use super::namespace::CandidateNames;
+use crate::api::MessageLog;
+use crate::api::access::{AccessError, authorize_metadata, check_permission};
 use crate::api::clients::Subscription;
 use crate::state::Name;
 
@@ -34,13 +34,13 @@ pub(super) struct Lease(Rc<RefCell<RandomState>>);
 impl Lease {
     /// Stops renewing the messages delivered so far, because a response may have been lost. They
     /// are redelivered unless they are acknowledged in time.
-    pub(super) fn lapse(&self) {
+    pub(super) fn abandon_deliveries(&self) {
         self.0.take();
     }
 }
 
 /// The caller of a gRPC method, identified by the call's metadata.
-pub(super) struct Client {
+pub(super) struct GrpcCaller {
     /// Value of the `x-mq-client-id` header, or empty if it is missing.
     pub(super) id: String,
     pub(super) lease: Lease,
@@ -48,11 +48,11 @@ pub(super) struct Client {
     /// Time after which the client cancels the call.
     pub(super) call_timeout: Option<Duration>,
     /// Access key of the authenticated client. `None` if authentication is disabled.
-    pub(super) user: Option<Arc<QueueKey>>,
+    pub(super) access_key: Option<Arc<QueueKey>>,
 }
 
-impl Client {
-    pub(super) fn of(headers: &HeaderMap, peer: SocketAddr, lease: Lease) -> Self {
+impl GrpcCaller {
+    pub(super) fn from_headers(headers: &HeaderMap, peer: SocketAddr, lease: Lease) -> Self {
         let id = headers
             .get("x-mq-client-id")
             .and_then(|id| id.to_str().ok());
@@ -61,62 +61,78 @@ impl Client {
             lease,
             peer,
             call_timeout: call_timeout(headers),
-            user: None,
+            access_key: None,
         }
     }
 
     /// Returns the number that identifies this client in the replicated state. It changes when the
     /// lease lapses.
-    pub(super) fn number(&self) -> u64 {
+    pub(super) fn lease_id(&self) -> u64 {
         self.lease.0.borrow().hash_one(&self.id)
     }
 
     /// Authenticates the client from the call's headers and stores its access key.
-    pub(super) fn prove(&mut self, messages: &Messages, headers: &HeaderMap) -> Result<(), Status> {
+    pub(super) fn authenticate(
+        &mut self,
+        messages: &MessageLog,
+        headers: &HeaderMap,
+    ) -> Result<(), Status> {
         let users = &messages.settings().users;
-        if users.is_open() {
+        if users.is_auth_disabled() {
             return Ok(());
         }
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        let said = header("authorization").unwrap_or_default();
+        let authorization = header("authorization").unwrap_or_default();
         let now = Timestamp::from_millisecond(messages.now_ms().cast_signed()).unwrap_or_default();
-        let user = users.of_call(said, header("x-mq-date-time").unwrap_or_default(), now);
-        if let Err(AccessError::Expired(_)) = user {
+        let access_key = users.authenticate_call(
+            authorization,
+            header("x-mq-date-time").unwrap_or_default(),
+            now,
+        );
+        if let Err(AccessError::Expired(_)) = access_key {
             messages.0.expired_signatures.fetch_add(1, Relaxed);
         }
-        self.user = Some(user.map_err(|error| status(Code::Unauthorized, error))?);
+        self.access_key =
+            Some(access_key.map_err(|error| build_status(Code::Unauthorized, error))?);
         Ok(())
     }
 
     /// Checks that the client has `right` on the topic or consumer group `name`.
-    pub(super) fn may(&self, right: Right, name: &str) -> Result<(), Status> {
-        self.check_key(|key| authorize(key, right, name))
+    pub(super) fn check_permission(&self, right: Right, name: &str) -> Result<(), Status> {
+        self.check_key(|key| check_permission(key, right, name))
     }
 
     /// Checks that the client may send to `topic` or consume it.
-    pub(super) fn may_see(&self, topic: &str) -> Result<(), Status> {
+    pub(super) fn check_metadata_access(&self, topic: &str) -> Result<(), Status> {
         self.check_key(|key| authorize_metadata(key, topic))
     }
 
     /// Checks that the client has `right` under at least one of the names of a topic or group.
-    pub(super) fn may_any(&self, right: Right, names: &Names) -> Result<(), Status> {
-        if names.iter().any(|name| self.may(right, name).is_ok()) {
+    pub(super) fn check_permission_for_any(
+        &self,
+        right: Right,
+        names: &CandidateNames,
+    ) -> Result<(), Status> {
+        if names
+            .iter()
+            .any(|name| self.check_permission(right, name).is_ok())
+        {
             return Ok(());
         }
-        self.may(right, &names.plain)
+        self.check_permission(right, &names.plain)
     }
 
     /// Checks that the client has the permissions for all topics and groups of a session.
-    pub(super) fn may_own(&self, session: &Session) -> Result<(), Status> {
+    pub(super) fn check_session_permissions(&self, session: &GrpcSession) -> Result<(), Status> {
         // A producer receives the half messages of its topics in transaction checks.
         for topic in &session.topics {
-            self.may(Right::Send, topic)?;
+            self.check_permission(Right::Send, topic)?;
         }
 
         for (group, subscriptions) in &session.groups {
-            self.may(Right::Group, group)?;
+            self.check_permission(Right::Group, group)?;
             for topic in subscriptions.keys() {
-                self.may(Right::Consume, topic)?;
+                self.check_permission(Right::Consume, topic)?;
             }
         }
         Ok(())
@@ -126,8 +142,8 @@ impl Client {
         &self,
         check: impl FnOnce(&QueueKey) -> Result<(), AccessError>,
     ) -> Result<(), Status> {
-        let result = self.user.as_deref().map_or(Ok(()), check);
-        result.map_err(|error| status(Code::Forbidden, error))
+        let result = self.access_key.as_deref().map_or(Ok(()), check);
+        result.map_err(|error| build_status(Code::Forbidden, error))
     }
 }
 
@@ -151,7 +167,7 @@ fn call_timeout(headers: &HeaderMap) -> Option<Duration> {
 pub(in crate::api) type Subscriptions = BTreeMap<String, Arc<Subscription>>;
 
 /// A client with an open telemetry stream. Its topics and groups have the broker's names.
-pub(super) struct Session {
+pub(super) struct GrpcSession {
     /// Unique ID of the telemetry stream.
     pub(super) stream: u64,
     pub(super) peer: SocketAddr,
@@ -174,19 +190,19 @@ pub(in crate::api) struct GrpcConsumer {
 
 /// The sessions of gRPC clients, by client ID.
 #[derive(Default)]
-pub(in crate::api) struct Clients(Mutex<HashMap<String, Session>>);
+pub(in crate::api) struct GrpcSessions(Mutex<HashMap<String, GrpcSession>>);
 
-impl Clients {
-    pub(super) fn lock(&self) -> MutexGuard<'_, HashMap<String, Session>> {
+impl GrpcSessions {
+    pub(super) fn lock(&self) -> MutexGuard<'_, HashMap<String, GrpcSession>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Removes the session of a client that has announced its termination. Clients choose their own
     /// IDs, so the caller must have the permissions of that session.
-    pub(super) fn forget(&self, client: &Client) -> Result<(), Status> {
+    pub(super) fn remove_terminated(&self, client: &GrpcCaller) -> Result<(), Status> {
         let mut sessions = self.lock();
         if let Some(session) = sessions.get(&client.id) {
-            client.may_own(session)?;
+            client.check_session_permissions(session)?;
             sessions.remove(&client.id);
         }
         Ok(())
@@ -194,23 +210,28 @@ impl Clients {
 
     /// Removes a client's session when its stream closes, unless the client has already opened a
     /// newer stream.
-    pub(super) fn ended(&self, id: &str, stream: u64) {
-        let mut all = self.lock();
-        if all.get(id).is_some_and(|session| session.stream == stream) {
-            all.remove(id);
+    pub(super) fn remove_if_stream_matches(&self, id: &str, stream: u64) {
+        let mut sessions = self.lock();
+        if sessions
+            .get(id)
+            .is_some_and(|session| session.stream == stream)
+        {
+            sessions.remove(id);
         }
     }
 
     /// Returns whether any connected gRPC client belongs to the consumer group `name`.
     pub(in crate::api) fn has_group(&self, name: &str) -> bool {
-        let all = self.lock();
-        all.values().any(|it| it.groups.contains_key(name))
+        let sessions = self.lock();
+        sessions
+            .values()
+            .any(|session| session.groups.contains_key(name))
     }
 
     /// Returns the connected gRPC clients of the consumer group `name`.
     pub(in crate::api) fn consumers(&self, name: &str) -> Vec<GrpcConsumer> {
-        let all = self.lock();
-        let members = all.iter().filter_map(|(id, session)| {
+        let sessions = self.lock();
+        let members = sessions.iter().filter_map(|(id, session)| {
             Some(GrpcConsumer {
                 id: id.clone(),
                 peer: session.peer,

@@ -15,44 +15,44 @@ use prost::Message as _;
 use tokio::time::Instant;
 
 use super::body::{INVALID_ARGUMENT, Responder};
-use super::clients::Client;
-use super::namespace::{self, Names};
-use super::{RENEWED_MS, convert, ok, receipt, settings, status};
-use crate::api::filter::{Filter, SQL92, TAG};
-use crate::api::{Messages, take};
+use super::clients::GrpcCaller;
+use super::namespace::{self, CandidateNames};
+use super::{RENEWED_INVISIBLE_MS, build_status, convert, ok_status, receipt, settings};
+use crate::api::filter::{MessageFilter, SQL92, TAG};
+use crate::api::{MessageLog, long_poll};
 use crate::state::{self, Command, Pop, Receipt};
 
 /// Maximum number of messages returned by one receive call.
-const COUNT_MAX: u32 = 256;
+const RECEIVE_BATCH_MAX: u32 = 256;
 /// Allowed range of the invisible duration, in milliseconds.
-const HIDDEN_MS: std::ops::RangeInclusive<u64> = 10_000..=43_200_000;
+const INVISIBLE_MS_RANGE: std::ops::RangeInclusive<u64> = 10_000..=43_200_000;
 
-pub(super) async fn receive(
-    messages: &Messages,
-    client: &Client,
+pub(super) async fn receive_messages(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: &[u8],
-    answer: &Responder,
+    responder: &Responder,
 ) {
     let request = match ReceiveMessageRequest::decode(request) {
         Ok(request) => request,
-        Err(error) => return answer.fail(INVALID_ARGUMENT, &error.to_string()),
+        Err(error) => return responder.fail(INVALID_ARGUMENT, &error.to_string()),
     };
     let send = |content| {
-        answer.send(&ReceiveMessageResponse {
+        responder.send(&ReceiveMessageResponse {
             content: Some(content),
         })
     };
-    match pop(messages, client, request).await {
-        Ok(found) => {
-            send(Received::Status(ok()));
-            send(Received::DeliveryTimestamp(Timestamp::of_ms(
+    match pop_messages(messages, client, request).await {
+        Ok(received) => {
+            send(Received::Status(ok_status()));
+            send(Received::DeliveryTimestamp(Timestamp::from_unix_ms(
                 messages.now_ms(),
             )));
-            for message in found {
+            for message in received {
                 send(Received::Message(message));
             }
         }
-        Err(refused) => drop(send(Received::Status(refused))),
+        Err(rejection) => drop(send(Received::Status(rejection))),
     }
 }
 
@@ -66,24 +66,27 @@ pub(super) fn filter_type(filter: &FilterExpression) -> String {
 }
 
 /// Parses the filter of a subscription. A missing filter matches all messages.
-fn parse_filter(messages: &Messages, filter: Option<&FilterExpression>) -> Result<Filter, Status> {
+fn parse_filter(
+    messages: &MessageLog,
+    filter: Option<&FilterExpression>,
+) -> Result<MessageFilter, Status> {
     let Some(filter) = filter else {
-        return Ok(Filter::default());
+        return Ok(MessageFilter::default());
     };
     let parsed = messages.parse_filter(&filter_type(filter), &filter.expression);
-    parsed.map_err(|error| status(Code::IllegalFilterExpression, error))
+    parsed.map_err(|error| build_status(Code::IllegalFilterExpression, error))
 }
 
 /// Checks that an invisible duration is at least `min_ms` and at most the maximum. The messages
 /// start like RocketMQ's, because applications match on them.
-fn check_invisible(ms: u64, min_ms: u64) -> Result<(), Status> {
-    let why = match *HIDDEN_MS.end() {
+fn check_invisible_duration(ms: u64, min_ms: u64) -> Result<(), Status> {
+    let reason = match *INVISIBLE_MS_RANGE.end() {
         _ if ms < min_ms => format!("too small: {ms} ms is below the minimum of {min_ms} ms"),
         max_ms if ms > max_ms => format!("too large: {ms} ms exceeds the maximum of {max_ms} ms"),
         _ => return Ok(()),
     };
-    let why = format!("the invisibleTime is {why}");
-    Err(status(Code::IllegalInvisibleTime, why))
+    let reason = format!("the invisibleTime is {reason}");
+    Err(build_status(Code::IllegalInvisibleTime, reason))
 }
 
 /// Returns the long-polling time for a client that sends none. Such a client sets the deadline of
@@ -91,7 +94,7 @@ fn check_invisible(ms: u64, min_ms: u64) -> Result<(), Status> {
 ///
 /// Source:
 /// apache/rocketmq:proxy/src/main/java/org/apache/rocketmq/proxy/grpc/v2/consumer/ReceiveMessageActivity.java
-fn implied_poll_ms(messages: &Messages, client: &Client) -> u64 {
+fn implied_poll_ms(messages: &MessageLog, client: &GrpcCaller) -> u64 {
     let request_timeout_ms = messages.grpc_clients().request_timeout_ms(&client.id);
     match client.call_timeout.zip(request_timeout_ms) {
         Some((timeout, ms)) => (timeout.as_millis() as u64).saturating_sub(ms / 2),
@@ -99,26 +102,26 @@ fn implied_poll_ms(messages: &Messages, client: &Client) -> u64 {
     }
 }
 
-async fn pop(
-    messages: &Messages,
-    client: &Client,
+async fn pop_messages(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: ReceiveMessageRequest,
 ) -> Result<Vec<diwan_rocketmq::proto::Message>, Status> {
     let queue = request.message_queue.unwrap_or_default();
-    let topic = namespace::topic(messages, queue.topic.as_ref()).await;
+    let topic = namespace::resolve_topic(messages, queue.topic.as_ref()).await;
     let filter = parse_filter(messages, request.filter_expression.as_ref())?;
     let hide_ms = match request.invisible_duration {
-        _ if request.auto_renew => RENEWED_MS,
-        Some(duration) => duration.ms(),
-        None => RENEWED_MS,
+        _ if request.auto_renew => RENEWED_INVISIBLE_MS,
+        Some(duration) => duration.as_ms(),
+        None => RENEWED_INVISIBLE_MS,
     };
-    check_invisible(hide_ms, *HIDDEN_MS.start())?;
-    let group = namespace::group(request.group.as_ref(), &topic);
+    check_invisible_duration(hide_ms, *INVISIBLE_MS_RANGE.start())?;
+    let group = namespace::resolve_group(request.group.as_ref(), &topic);
     if let Err(error) = check_group(&group) {
-        return Err(status(Code::IllegalConsumerGroup, error));
+        return Err(build_status(Code::IllegalConsumerGroup, error));
     }
-    client.may(Right::Group, &group)?;
-    client.may(Right::Consume, &topic)?;
+    client.check_permission(Right::Group, &group)?;
+    client.check_permission(Right::Consume, &topic)?;
     let attempt = request.attempt_id.filter(|attempt| !attempt.is_empty());
     let pop = Pop {
         group,
@@ -127,9 +130,9 @@ async fn pop(
         // the first queue. Source:
         // apache/rocketmq:proxy/src/main/java/org/apache/rocketmq/proxy/grpc/v2/consumer/ReceiveMessageActivity.java
         queue: None,
-        client: client.number(),
-        count: (request.batch_size.max(1) as u32).min(COUNT_MAX),
-        tags: filter.sums().to_vec(),
+        client: client.lease_id(),
+        count: (request.batch_size.max(1) as u32).min(RECEIVE_BATCH_MAX),
+        tags: filter.tag_checksums().to_vec(),
         hide_ms,
         from_first: false,
         renews: request.auto_renew,
@@ -137,51 +140,56 @@ async fn pop(
         is_ordered: false,
         id: 0,
     };
-    let poll = request
-        .long_polling_timeout
-        .map_or_else(|| implied_poll_ms(messages, client), |timeout| timeout.ms());
-    let until = Instant::now() + StdDuration::from_millis(poll.min(take::WAIT_MS_MAX));
-    let lapse = || client.lease.lapse();
-    let found = messages.take(&pop, &filter, until, lapse).await?;
-    if found.is_empty() {
-        return Err(status(Code::MessageNotFound, "no new message"));
+    let poll_ms = request.long_polling_timeout.map_or_else(
+        || implied_poll_ms(messages, client),
+        |timeout| timeout.as_ms(),
+    );
+    let deadline = Instant::now() + StdDuration::from_millis(poll_ms.min(long_poll::WAIT_MS_MAX));
+    let lapse = || client.lease.abandon_deliveries();
+    let received = messages
+        .pop_with_long_poll(&pop, &filter, deadline, lapse)
+        .await?;
+    if received.is_empty() {
+        return Err(build_status(Code::MessageNotFound, "no new message"));
     }
     let namespace = namespace::namespace_of(request.group.as_ref());
-    let found = found.iter().map(|(one, delivered)| {
+    let received = received.iter().map(|(popped, delivered)| {
         let mut message = convert::to_proto(messages, delivered, namespace);
         if let Some(system) = &mut message.system_properties {
-            let before = if one.is_retry {
+            let earlier_attempts = if popped.is_retry {
                 delivered.reconsume_times
             } else {
                 0
             };
-            system.receipt_handle = Some(receipt::write(&take::receipt(&pop, one)));
-            system.delivery_attempt = Some((before + one.attempt) as i32);
-            system.invisible_duration = Some(Duration::of_ms(pop.hide_ms));
+            system.receipt_handle = Some(receipt::encode_handle(&long_poll::receipt_for(
+                &pop, popped,
+            )));
+            system.delivery_attempt = Some((earlier_attempts + popped.attempt) as i32);
+            system.invisible_duration = Some(Duration::from_ms(pop.hide_ms));
         }
         message
     });
-    Ok(found.collect())
+    Ok(received.collect())
 }
 
 /// The group and topic of a request about delivered messages.
-struct Scope {
-    groups: Names,
-    topics: Names,
+struct ReceiptScope {
+    groups: CandidateNames,
+    topics: CandidateNames,
 }
 
-impl Scope {
+impl ReceiptScope {
     /// Checks that the client may consume the topic in the group, under either of their names.
     fn new(
-        client: &Client,
+        client: &GrpcCaller,
         group: Option<&Resource>,
         topic: Option<&Resource>,
     ) -> Result<Self, Status> {
-        let groups = Names::of(group);
-        let topics = Names::of(topic);
+        let groups = CandidateNames::from_resource(group);
+        let topics = CandidateNames::from_resource(topic);
 
-        client.may_any(Right::Group, &groups)?;
-        client.may_any(Right::Consume, &topics)?;
+        client.check_permission_for_any(Right::Group, &groups)?;
+        client.check_permission_for_any(Right::Consume, &topics)?;
         Ok(Self { groups, topics })
     }
 
@@ -190,36 +198,36 @@ impl Scope {
     ///
     /// The handle determines whether the names have the namespace's prefix, because the prefixed
     /// topic may have been created after the message was delivered.
-    fn receipt(&self, client: &Client, handle: &str) -> Result<Receipt, Status> {
+    fn parse_receipt(&self, client: &GrpcCaller, handle: &str) -> Result<Receipt, Status> {
         let is_retry = |receipt: &Receipt| receipt.topic == state::retry_topic(&receipt.group);
-        let own = receipt::read(handle).filter(|receipt| {
+        let matching = receipt::parse_handle(handle).filter(|receipt| {
             self.groups.contains(&receipt.group)
                 && (self.topics.contains(&receipt.topic) || is_retry(receipt))
         });
-        let receipt = own.ok_or_else(|| {
-            status(
+        let receipt = matching.ok_or_else(|| {
+            build_status(
                 Code::InvalidReceiptHandle,
                 "the receipt handle is invalid or belongs to another consumer group or topic",
             )
         })?;
-        client.may(Right::Group, &receipt.group)?;
+        client.check_permission(Right::Group, &receipt.group)?;
         if !is_retry(&receipt) {
-            client.may(Right::Consume, &receipt.topic)?;
+            client.check_permission(Right::Consume, &receipt.topic)?;
         }
         Ok(receipt)
     }
 }
 
-pub(super) async fn ack(
-    messages: &Messages,
-    client: &Client,
+pub(super) async fn acknowledge_messages(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: AckMessageRequest,
 ) -> AckMessageResponse {
-    let scope = match Scope::new(client, request.group.as_ref(), request.topic.as_ref()) {
+    let scope = match ReceiptScope::new(client, request.group.as_ref(), request.topic.as_ref()) {
         Ok(scope) => scope,
-        Err(refused) => {
+        Err(rejection) => {
             return AckMessageResponse {
-                status: Some(refused),
+                status: Some(rejection),
                 entries: Vec::new(),
             };
         }
@@ -227,10 +235,10 @@ pub(super) async fn ack(
     let receipts = request
         .entries
         .iter()
-        .map(|entry| scope.receipt(client, &entry.receipt_handle));
+        .map(|entry| scope.parse_receipt(client, &entry.receipt_handle));
     let receipts: Vec<Result<Receipt, Status>> = receipts.collect();
-    let known: Vec<Receipt> = receipts.iter().flatten().cloned().collect();
-    let mut outcomes = match messages.change(Command::Ack(known)).await {
+    let valid_receipts: Vec<Receipt> = receipts.iter().flatten().cloned().collect();
+    let mut outcomes = match messages.submit(Command::Ack(valid_receipts)).await {
         Ok(state::CommandResult::Each(outcomes)) => outcomes.into_iter(),
         Ok(_) => Vec::new().into_iter(),
         Err(error) => {
@@ -240,83 +248,83 @@ pub(super) async fn ack(
             };
         }
     };
-    let mut outcome = ok();
+    let mut overall_status = ok_status();
     let mut entries = Vec::new();
     for (entry, receipt) in request.entries.into_iter().zip(receipts) {
-        let done = match receipt {
+        let entry_status = match receipt {
             Ok(_) => match outcomes.next() {
-                Some(Ok(())) => ok(),
-                Some(Err(refusal)) => crate::api::ChangeError::from(refusal).into(),
-                None => status(
+                Some(Ok(())) => ok_status(),
+                Some(Err(rejection)) => crate::api::ChangeError::from(rejection).into(),
+                None => build_status(
                     Code::InternalServerError,
                     "the broker returned no result for this acknowledgement",
                 ),
             },
-            Err(refused) => refused,
+            Err(rejection) => rejection,
         };
-        if done.code != i32::from(Code::Ok) {
-            outcome = done.clone();
+        if entry_status.code != i32::from(Code::Ok) {
+            overall_status = entry_status.clone();
         }
         entries.push(AckMessageResultEntry {
             message_id: entry.message_id,
             receipt_handle: entry.receipt_handle,
-            status: Some(done),
+            status: Some(entry_status),
         });
     }
     AckMessageResponse {
-        status: Some(outcome),
+        status: Some(overall_status),
         entries,
     }
 }
 
-pub(super) async fn hide(
-    messages: &Messages,
-    client: &Client,
+pub(super) async fn change_invisible_duration(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: ChangeInvisibleDurationRequest,
 ) -> ChangeInvisibleDurationResponse {
     let ms = request
         .invisible_duration
-        .map_or(0, |duration| duration.ms());
-    let hidden = async {
-        let scope = Scope::new(client, request.group.as_ref(), request.topic.as_ref())?;
-        let receipt = scope.receipt(client, &request.receipt_handle)?;
-        check_invisible(ms, 0)?;
+        .map_or(0, |duration| duration.as_ms());
+    let result = async {
+        let scope = ReceiptScope::new(client, request.group.as_ref(), request.topic.as_ref())?;
+        let receipt = scope.parse_receipt(client, &request.receipt_handle)?;
+        check_invisible_duration(ms, 0)?;
         let hide = Command::Hide {
             receipt: receipt.clone(),
             ms,
         };
-        match messages.change(hide).await? {
+        match messages.submit(hide).await? {
             state::CommandResult::Receipt(number) => Ok(Receipt { number, ..receipt }),
-            _ => Err(status(
+            _ => Err(build_status(
                 Code::InternalServerError,
                 "the broker returned no receipt for the new invisible duration",
             )),
         }
     };
-    match hidden.await {
+    match result.await {
         Ok(receipt) => ChangeInvisibleDurationResponse {
-            status: Some(ok()),
-            receipt_handle: receipt::write(&receipt),
+            status: Some(ok_status()),
+            receipt_handle: receipt::encode_handle(&receipt),
         },
-        Err(refused) => ChangeInvisibleDurationResponse {
-            status: Some(refused),
+        Err(rejection) => ChangeInvisibleDurationResponse {
+            status: Some(rejection),
             receipt_handle: String::new(),
         },
     }
 }
 
-pub(super) async fn bury(
-    messages: &Messages,
-    client: &Client,
+pub(super) async fn forward_to_dead_letters(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: ForwardMessageToDeadLetterQueueRequest,
 ) -> StatusResponse {
-    let buried = async {
-        let scope = Scope::new(client, request.group.as_ref(), request.topic.as_ref())?;
-        let receipt = scope.receipt(client, &request.receipt_handle)?;
-        messages.change(Command::Bury(receipt)).await?;
-        Ok::<_, Status>(ok())
+    let result = async {
+        let scope = ReceiptScope::new(client, request.group.as_ref(), request.topic.as_ref())?;
+        let receipt = scope.parse_receipt(client, &request.receipt_handle)?;
+        messages.submit(Command::Bury(receipt)).await?;
+        Ok::<_, Status>(ok_status())
     };
     StatusResponse {
-        status: Some(buried.await.unwrap_or_else(|refused| refused)),
+        status: Some(result.await.unwrap_or_else(|rejection| rejection)),
     }
 }

@@ -7,10 +7,10 @@ use diwan_rocketmq::proto::{
 };
 use diwan_rocketmq::{Compression, OffsetId, Properties, check_topic, key, sys_flag};
 
-use super::clients::Client;
-use super::{namespace, status};
-use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX};
-use crate::api::{Delivered, Messages};
+use super::clients::GrpcCaller;
+use super::{build_status, namespace};
+use crate::api::message::{BODY_BYTES_MAX, PROPERTIES_BYTES_MAX, ProducedMessage};
+use crate::api::{DeliveredMessage, MessageLog};
 use crate::state::{DeliveryTime, Name, checksum};
 
 /// Property that stores the host name that the producer reports.
@@ -25,7 +25,7 @@ const GROUP_BYTES_MAX: usize = 64;
 /// Source:
 /// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/MessageConst.java
 /// (`STRING_HASH_SET`)
-const RESERVED: [&str; 54] = [
+const RESERVED_PROPERTIES: [&str; 54] = [
     "ARRIVE_TIME",
     "BORN_TIMESTAMP",
     "BUYER_ID",
@@ -83,7 +83,7 @@ const RESERVED: [&str; 54] = [
 ];
 
 fn is_reserved(name: &str) -> bool {
-    RESERVED.contains(&name)
+    RESERVED_PROPERTIES.contains(&name)
         || [
             key::TRANSACTION_ID,
             key::TRACE_CONTEXT,
@@ -94,7 +94,7 @@ fn is_reserved(name: &str) -> bool {
 
 /// Computes a body digest in the format that clients use: upper-case hexadecimal, without leading
 /// zeros for CRC-32.
-fn digest(kind: DigestType, body: &[u8]) -> Option<String> {
+fn compute_digest(kind: DigestType, body: &[u8]) -> Option<String> {
     match kind {
         DigestType::Crc32 => Some(format!("{:X}", crc32fast::hash(body))),
         DigestType::Md5 => Some(format!("{:X}", md5::compute(body))),
@@ -106,50 +106,51 @@ fn digest(kind: DigestType, body: &[u8]) -> Option<String> {
 pub(super) fn from_proto(
     message: Message,
     topic: Name,
-    client: &Client,
+    client: &GrpcCaller,
     now_ms: u64,
-) -> Result<Outgoing, Status> {
-    let refused = |code, why: &dyn ToString| Err(status(code, why.to_string()));
+) -> Result<ProducedMessage, Status> {
+    let reject = |code, reason: &dyn ToString| Err(build_status(code, reason.to_string()));
     if let Err(error) = check_topic(&topic) {
-        return refused(Code::IllegalTopic, &error);
+        return reject(Code::IllegalTopic, &error);
     }
     let system = message.system_properties.unwrap_or_default();
     if system.message_id.is_empty() {
-        return refused(Code::IllegalMessageId, &"the message has no message_id");
+        return reject(Code::IllegalMessageId, &"the message has no message_id");
     }
     if message.body.len() > BODY_BYTES_MAX {
-        let why = format!(
+        let reason = format!(
             "the message body is too large: {} bytes, maximum {BODY_BYTES_MAX}",
             message.body.len()
         );
-        return refused(Code::MessageBodyTooLarge, &why);
+        return reject(Code::MessageBodyTooLarge, &reason);
     }
     if let Some(claimed) = &system.body_digest
-        && let Some(computed) = digest(claimed.r#type(), &message.body)
+        && let Some(computed) = compute_digest(claimed.r#type(), &message.body)
         && !computed.eq_ignore_ascii_case(&claimed.checksum)
     {
-        let why = format!(
+        let reason = format!(
             "body digest mismatch: computed {computed}, but the message declares {}",
             claimed.checksum
         );
-        return refused(Code::MessageCorrupted, &why);
+        return reject(Code::MessageCorrupted, &reason);
     }
     let mut properties = Properties::default();
     for (name, value) in &message.user_properties {
-        let is_none = name.is_empty() || name.contains(char::is_control) || is_reserved(name);
-        if is_none || value.contains(['\u{1}', '\u{2}']) {
-            let why = format!(
+        let is_invalid_name =
+            name.is_empty() || name.contains(char::is_control) || is_reserved(name);
+        if is_invalid_name || value.contains(['\u{1}', '\u{2}']) {
+            let reason = format!(
                 "invalid message property {name:?}: the name is empty or reserved, or the name or \
                  value contains a control character"
             );
-            return refused(Code::IllegalMessagePropertyKey, &why);
+            return reject(Code::IllegalMessagePropertyKey, &reason);
         }
         properties.set(name, &**value);
     }
     properties.set(key::UNIQUE_ID, &*system.message_id);
     if let Some(tag) = &system.tag {
         if tag.trim().is_empty() || tag.contains('|') || tag.contains(char::is_control) {
-            return refused(
+            return reject(
                 Code::IllegalMessageTag,
                 &format!(
                     "invalid message tag {tag:?}: it must not be blank or contain '|' or control characters"
@@ -164,7 +165,7 @@ pub(super) fn from_proto(
             .iter()
             .any(|key| key.trim().is_empty() || key.contains(char::is_control))
         {
-            return refused(
+            return reject(
                 Code::IllegalMessageKey,
                 &"invalid message key: it must not be blank or contain control characters",
             );
@@ -182,7 +183,7 @@ pub(super) fn from_proto(
             || group.len() > GROUP_BYTES_MAX
             || group.contains(char::is_control)
         {
-            return refused(
+            return reject(
                 Code::IllegalMessageGroup,
                 &format!(
                     "invalid message group {group:?}: it is blank, exceeds the maximum length or \
@@ -193,9 +194,9 @@ pub(super) fn from_proto(
         properties.set(key::SHARDING_KEY, &**group);
     }
     let due = match &system.delivery_timestamp {
-        Some(at) => {
-            properties.set(key::TIMER_DELIVER_MS, at.ms().to_string());
-            DeliveryTime::At(at.ms())
+        Some(timestamp) => {
+            properties.set(key::TIMER_DELIVER_MS, timestamp.unix_ms().to_string());
+            DeliveryTime::At(timestamp.unix_ms())
         }
         None => DeliveryTime::Now,
     };
@@ -206,14 +207,14 @@ pub(super) fn from_proto(
         if let Some(immunity) = &system.orphaned_transaction_recovery_duration {
             properties.set(
                 key::CHECK_IMMUNITY_SEC,
-                immunity.ms().div_ceil(1_000).to_string(),
+                immunity.as_ms().div_ceil(1_000).to_string(),
             );
         }
     }
     if properties.write().len() > PROPERTIES_BYTES_MAX {
-        let why =
+        let reason =
             format!("the message properties exceed the limit of {PROPERTIES_BYTES_MAX} bytes");
-        return refused(Code::MessagePropertiesTooLarge, &why);
+        return reject(Code::MessagePropertiesTooLarge, &reason);
     }
     let mut flags = 0;
     if system.body_encoding() == Encoding::Gzip {
@@ -222,13 +223,15 @@ pub(super) fn from_proto(
     if is_half {
         flags |= sys_flag::PREPARED;
     }
-    Ok(Outgoing {
+    Ok(ProducedMessage {
         topic,
         // Ignore the requested queue, because some clients always name the first one.
         queue: None,
         flag: 0,
         sys_flag: flags,
-        born_ms: system.born_timestamp.map_or(now_ms, |at| at.ms()),
+        born_ms: system
+            .born_timestamp
+            .map_or(now_ms, |timestamp| timestamp.unix_ms()),
         born_host: client.peer,
         reconsume_times: 0,
         properties,
@@ -239,7 +242,7 @@ pub(super) fn from_proto(
 }
 
 /// Returns the checksum of the message group, which selects the queue of a FIFO message.
-pub(super) fn group_sum(properties: &Properties) -> Option<u32> {
+pub(super) fn message_group_checksum(properties: &Properties) -> Option<u32> {
     properties.get(key::SHARDING_KEY).map(checksum)
 }
 
@@ -247,13 +250,13 @@ pub(super) fn group_sum(properties: &Properties) -> Option<u32> {
 ///
 /// Clients support only zlib, which they expect to be labelled as gzip. Other formats are
 /// decompressed here. A body that cannot be decompressed is returned unchanged.
-fn body(delivered: &Delivered) -> (Bytes, Encoding) {
+fn client_readable_body(delivered: &DeliveredMessage) -> (Bytes, Encoding) {
     let body = &delivered.message.body;
-    match Compression::of(delivered.sys_flag) {
+    match Compression::from_flags(delivered.sys_flag) {
         None => (body.clone(), Encoding::Identity),
         Some(Compression::Zlib) => (body.clone(), Encoding::Gzip),
         Some(other) => {
-            let unpacked = other.unpack(body, UNPACKED_BYTES_MAX);
+            let unpacked = other.decompress(body, UNPACKED_BYTES_MAX);
             (
                 unpacked.map_or_else(|_| body.clone(), Bytes::from),
                 Encoding::Identity,
@@ -264,13 +267,17 @@ fn body(delivered: &Delivered) -> (Bytes, Encoding) {
 
 /// Converts a message to protobuf for a client in `namespace`. The caller adds the fields of this
 /// delivery, such as the receipt handle.
-pub(super) fn to_proto(messages: &Messages, delivered: &Delivered, namespace: &str) -> Message {
+pub(super) fn to_proto(
+    messages: &MessageLog,
+    delivered: &DeliveredMessage,
+    namespace: &str,
+) -> Message {
     let properties = &delivered.properties;
-    let text = |name| properties.get(name).map(str::to_owned);
+    let property = |name| properties.get(name).map(str::to_owned);
     let offset_id = || {
         OffsetId {
             host: messages.store_host(),
-            offset: delivered.place.offset(),
+            offset: delivered.position.offset(),
         }
         .to_string()
     };
@@ -282,10 +289,10 @@ pub(super) fn to_proto(messages: &Messages, delivered: &Delivered, namespace: &s
         () if message.due != DeliveryTime::Now => MessageType::Delay,
         () => MessageType::Normal,
     };
-    let (body, encoding) = body(delivered);
-    let checksum = digest(DigestType::Crc32, &body).unwrap_or_default();
+    let (body, encoding) = client_readable_body(delivered);
+    let checksum = compute_digest(DigestType::Crc32, &body).unwrap_or_default();
     let keys = properties.get(key::KEYS).unwrap_or_default();
-    let user = properties.iter().filter(|(name, _)| !is_reserved(name));
+    let user_properties = properties.iter().filter(|(name, _)| !is_reserved(name));
     let topic = if delivered.topic.starts_with("%RETRY%") {
         // gRPC clients do not know about retry topics, so report the topic that the message was sent
         // to.
@@ -293,37 +300,38 @@ pub(super) fn to_proto(messages: &Messages, delivered: &Delivered, namespace: &s
     } else {
         &delivered.topic
     };
-    let origin = text(key::DEAD_TOPIC).zip(text(key::UNIQUE_ID).or(text(key::DEAD_MESSAGE_ID)));
+    let origin =
+        property(key::DEAD_TOPIC).zip(property(key::UNIQUE_ID).or(property(key::DEAD_MESSAGE_ID)));
     Message {
-        topic: Some(namespace::resource(namespace, topic)),
-        user_properties: user
+        topic: Some(namespace::to_resource(namespace, topic)),
+        user_properties: user_properties
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect(),
         system_properties: Some(SystemProperties {
-            tag: text(key::TAGS),
+            tag: property(key::TAGS),
             keys: keys
                 .split(' ')
                 .filter(|key| !key.is_empty())
                 .map(str::to_owned)
                 .collect(),
-            message_id: text(key::UNIQUE_ID).unwrap_or_else(offset_id),
+            message_id: property(key::UNIQUE_ID).unwrap_or_else(offset_id),
             body_digest: Some(Digest {
                 r#type: DigestType::Crc32.into(),
                 checksum,
             }),
             body_encoding: encoding.into(),
             message_type: kind.into(),
-            born_timestamp: Some(Timestamp::of_ms(message.born_ms)),
-            born_host: text(BORN_HOST).unwrap_or_else(|| message.born_host.to_string()),
-            store_timestamp: Some(Timestamp::of_ms(delivered.client_stored_ms())),
-            delivery_timestamp: delivered.due_ms.map(Timestamp::of_ms),
+            born_timestamp: Some(Timestamp::from_unix_ms(message.born_ms)),
+            born_host: property(BORN_HOST).unwrap_or_else(|| message.born_host.to_string()),
+            store_timestamp: Some(Timestamp::from_unix_ms(delivered.client_stored_ms())),
+            delivery_timestamp: delivered.due_ms.map(Timestamp::from_unix_ms),
             dead_letter_queue: origin
                 .map(|(topic, message_id)| DeadLetterQueue { topic, message_id }),
             store_host: messages.store_host().to_string(),
             queue_id: delivered.queue as i32,
             queue_offset: Some(delivered.offset as i64),
-            message_group: text(key::SHARDING_KEY),
-            trace_context: text(key::TRACE_CONTEXT),
+            message_group: property(key::SHARDING_KEY),
+            trace_context: property(key::TRACE_CONTEXT),
             ..SystemProperties::default()
         }),
         body,

@@ -22,38 +22,38 @@ use diwan_rocketmq::proto::{
 };
 use prost::Message;
 
-use super::{ChangeError, Messages};
+use super::{ChangeError, MessageLog};
 use crate::state::{Command, Rejection};
 use body::Responder;
-use clients::Client;
-pub(super) use clients::Clients;
-use namespace::Names;
-pub(super) use receipt::{read as read_receipt, write as write_receipt};
-pub(super) use telemetry::{recover, send_elsewhere};
+use clients::GrpcCaller;
+pub(super) use clients::GrpcSessions;
+use namespace::CandidateNames;
+pub(super) use receipt::{encode_handle as write_receipt, parse_handle as read_receipt};
+pub(super) use telemetry::{request_reconnection, send_transaction_check};
 
 /// Time for which a push consumer's messages stay invisible after each heartbeat, in milliseconds.
-const RENEWED_MS: u64 = 60_000;
+const RENEWED_INVISIBLE_MS: u64 = 60_000;
 
 /// Returns the gRPC protocol handler for a listener.
-pub(super) fn protocol(messages: Messages) -> Arc<dyn diwan_net::Protocol> {
-    Arc::new(serve::Grpc(messages))
+pub(super) fn grpc_protocol(messages: MessageLog) -> Arc<dyn diwan_net::Protocol> {
+    Arc::new(serve::GrpcProtocol(messages))
 }
 
-fn status(code: Code, message: impl ToString) -> Status {
+fn build_status(code: Code, message: impl ToString) -> Status {
     Status {
         code: code.into(),
         message: message.to_string(),
     }
 }
 
-fn ok() -> Status {
-    status(Code::Ok, "OK")
+fn ok_status() -> Status {
+    build_status(Code::Ok, "OK")
 }
 
 impl From<ChangeError> for Status {
     fn from(error: ChangeError) -> Self {
         let code = match &error {
-            ChangeError::Refused(refusal) => match refusal {
+            ChangeError::Refused(rejection) => match rejection {
                 Rejection::NoTopic(_) => Code::TopicNotFound,
                 Rejection::NoGroup(_) => Code::ConsumerGroupNotFound,
                 Rejection::NotWritable(_) | Rejection::NotReadable(_) => Code::Forbidden,
@@ -69,119 +69,166 @@ impl From<ChangeError> for Status {
             ChangeError::Log(_) => Code::MasterPersistenceTimeout,
             ChangeError::Read(_) => Code::InternalServerError,
         };
-        status(code, error)
+        build_status(code, error)
     }
 }
 
 /// Dispatches a gRPC call whose single request message has been received.
-async fn call(
-    messages: &Messages,
-    client: &Client,
+async fn dispatch_call(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     method: &str,
     request: &[u8],
-    answer: &Responder,
+    responder: &Responder,
 ) {
     match method {
-        "QueryRoute" => unary(request, answer, |it| routes::route(messages, client, it)).await,
-        "QueryAssignment" => {
-            unary(request, answer, |it| {
-                routes::assignment(messages, client, it)
+        "QueryRoute" => {
+            handle_unary(request, responder, |decoded| {
+                routes::query_route(messages, client, decoded)
             })
             .await
         }
-        "Heartbeat" => unary(request, answer, |it| heartbeat(messages, client, it)).await,
-        "SendMessage" => unary(request, answer, |it| produce::send(messages, client, it)).await,
-        "EndTransaction" => unary(request, answer, |it| produce::end(messages, client, it)).await,
-        "RecallMessage" => unary(request, answer, |it| produce::recall(messages, client, it)).await,
-        "ReceiveMessage" => consume::receive(messages, client, request, answer).await,
-        "AckMessage" => unary(request, answer, |it| consume::ack(messages, client, it)).await,
+        "QueryAssignment" => {
+            handle_unary(request, responder, |decoded| {
+                routes::query_assignment(messages, client, decoded)
+            })
+            .await
+        }
+        "Heartbeat" => {
+            handle_unary(request, responder, |decoded| {
+                handle_heartbeat(messages, client, decoded)
+            })
+            .await
+        }
+        "SendMessage" => {
+            handle_unary(request, responder, |decoded| {
+                produce::send_messages(messages, client, decoded)
+            })
+            .await
+        }
+        "EndTransaction" => {
+            handle_unary(request, responder, |decoded| {
+                produce::end_transaction(messages, client, decoded)
+            })
+            .await
+        }
+        "RecallMessage" => {
+            handle_unary(request, responder, |decoded| {
+                produce::recall_message(messages, client, decoded)
+            })
+            .await
+        }
+        "ReceiveMessage" => consume::receive_messages(messages, client, request, responder).await,
+        "AckMessage" => {
+            handle_unary(request, responder, |decoded| {
+                consume::acknowledge_messages(messages, client, decoded)
+            })
+            .await
+        }
         "ChangeInvisibleDuration" => {
-            unary(request, answer, |it| consume::hide(messages, client, it)).await
+            handle_unary(request, responder, |decoded| {
+                consume::change_invisible_duration(messages, client, decoded)
+            })
+            .await
         }
         "ForwardMessageToDeadLetterQueue" => {
-            unary(request, answer, |it| consume::bury(messages, client, it)).await;
+            handle_unary(request, responder, |decoded| {
+                consume::forward_to_dead_letters(messages, client, decoded)
+            })
+            .await;
         }
         "NotifyClientTermination" => {
-            unary(request, answer, |it| terminate(messages, client, it)).await;
+            handle_unary(request, responder, |decoded| {
+                handle_termination(messages, client, decoded)
+            })
+            .await;
         }
         "SyncLiteSubscription" => {
-            let why = "lite topics are not supported";
-            answer.send(&StatusResponse {
-                status: Some(status(Code::Unsupported, why)),
+            let reason = "lite topics are not supported";
+            responder.send(&StatusResponse {
+                status: Some(build_status(Code::Unsupported, reason)),
             });
         }
-        _ => answer.fail(body::UNIMPLEMENTED, "unknown gRPC method"),
+        _ => responder.fail(body::UNIMPLEMENTED, "unknown gRPC method"),
     }
 }
 
 /// Decodes a unary request, passes it to `handle` and sends the response.
-async fn unary<Q: Message + Default, A: Message, F: Future<Output = A>>(
+async fn handle_unary<Q: Message + Default, A: Message, F: Future<Output = A>>(
     request: &[u8],
-    answer: &Responder,
+    responder: &Responder,
     handle: impl FnOnce(Q) -> F,
 ) {
     match Q::decode(request) {
-        Ok(request) => drop(answer.send(&handle(request).await)),
-        Err(error) => answer.fail(body::INVALID_ARGUMENT, &error.to_string()),
+        Ok(request) => drop(responder.send(&handle(request).await)),
+        Err(error) => responder.fail(body::INVALID_ARGUMENT, &error.to_string()),
     }
 }
 
 /// Handles a heartbeat by extending the invisibility of the client's unacknowledged messages.
-async fn heartbeat(
-    messages: &Messages,
-    client: &Client,
+async fn handle_heartbeat(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: HeartbeatRequest,
 ) -> StatusResponse {
-    let renewed = renew(messages, client, request.group.as_ref(), RENEWED_MS).await;
-    status_response(renewed)
+    let result = renew_invisibility(
+        messages,
+        client,
+        request.group.as_ref(),
+        RENEWED_INVISIBLE_MS,
+    )
+    .await;
+    status_response(result)
 }
 
 /// Ends a client's session, and makes its unacknowledged messages available to other consumers.
-async fn terminate(
-    messages: &Messages,
-    client: &Client,
+async fn handle_termination(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: NotifyClientTerminationRequest,
 ) -> StatusResponse {
-    let forgotten = messages.grpc_clients().forget(client);
-    let released = renew(messages, client, request.group.as_ref(), 0).await;
-    status_response(forgotten.and(released))
+    let removal = messages.grpc_clients().remove_terminated(client);
+    let release = renew_invisibility(messages, client, request.group.as_ref(), 0).await;
+    status_response(removal.and(release))
 }
 
 fn status_response(result: Result<(), Status>) -> StatusResponse {
     StatusResponse {
-        status: Some(result.err().unwrap_or_else(ok)),
+        status: Some(result.err().unwrap_or_else(ok_status)),
     }
 }
 
 /// Keeps the client's auto-renewed messages invisible for `ms` milliseconds from now.
-async fn renew(
-    messages: &Messages,
-    client: &Client,
+async fn renew_invisibility(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     group: Option<&Resource>,
     ms: u64,
 ) -> Result<(), Status> {
-    let names = Names::of(group);
+    let names = CandidateNames::from_resource(group);
     // A producer names no group.
     if names.plain.is_empty() {
         return Ok(());
     }
-    client.may_any(Right::Group, &names)?;
+    client.check_permission_for_any(Right::Group, &names)?;
 
     // A client with a namespace may consume both prefixed and plain topics.
     let mut result = Ok(());
     for group in names.iter() {
-        let has_some = {
+        let has_renewed_messages = {
             let state = messages.state().lock();
-            let known = state.group(group);
+            let stored_group = state.group(group);
             let now_ms = state.timeout_ms(messages.now_ms());
-            known.is_some_and(|known| known.is_renewed(client.number(), now_ms))
+            stored_group.is_some_and(|stored_group| {
+                stored_group.has_renewable_messages(client.lease_id(), now_ms)
+            })
         };
         let renew = Command::Renew {
             group: group.clone(),
-            client: client.number(),
+            client: client.lease_id(),
             ms,
         };
-        if has_some && let Err(error) = messages.change(renew).await {
+        if has_renewed_messages && let Err(error) = messages.submit(renew).await {
             result = Err(error.into());
         }
     }

@@ -7,19 +7,21 @@
 
 use diwan_rocketmq::proto::Resource;
 
-use crate::api::Messages;
+use crate::api::MessageLog;
 use crate::state::Name;
 
 /// The two names that a topic or group of a request may have in the broker.
-pub(super) struct Names {
+pub(super) struct CandidateNames {
     pub(super) plain: Name,
     /// The name with the prefix `NAMESPACE%`, or `None` if the client has no namespace.
     prefixed: Option<Name>,
 }
 
-impl Names {
-    pub(super) fn of(resource: Option<&Resource>) -> Self {
-        let (namespace, name) = resource.map_or(("", ""), |it| (&it.resource_namespace, &it.name));
+impl CandidateNames {
+    pub(super) fn from_resource(resource: Option<&Resource>) -> Self {
+        let (namespace, name) = resource.map_or(("", ""), |resource| {
+            (&resource.resource_namespace, &resource.name)
+        });
         Self {
             plain: name.into(),
             prefixed: (!namespace.is_empty()).then(|| Name::from(&*format!("{namespace}%{name}"))),
@@ -32,7 +34,7 @@ impl Names {
     }
 
     pub(super) fn contains(&self, name: &Name) -> bool {
-        self.iter().any(|it| it == name)
+        self.iter().any(|candidate| candidate == name)
     }
 
     /// Returns the first name that `exists` accepts, or else the plain name.
@@ -41,38 +43,39 @@ impl Names {
     }
 }
 
-fn topic_exists(messages: &Messages, name: &Name) -> bool {
-    let logs = messages.all();
+fn topic_exists(messages: &MessageLog, name: &Name) -> bool {
+    let logs = messages.all_logs();
     logs.iter()
         .any(|log| log.state().lock().topic(name).is_some())
 }
 
 /// Returns the broker's name of a topic according to this node's state.
-pub(super) fn local_topic(messages: &Messages, resource: Option<&Resource>) -> Name {
-    Names::of(resource).resolve(|name| topic_exists(messages, name))
+pub(super) fn resolve_topic_locally(messages: &MessageLog, resource: Option<&Resource>) -> Name {
+    CandidateNames::from_resource(resource).resolve(|name| topic_exists(messages, name))
 }
 
 /// Returns the broker's name of the topic that a request refers to.
-pub(super) async fn topic(messages: &Messages, resource: Option<&Resource>) -> Name {
-    let names = Names::of(resource);
+pub(super) async fn resolve_topic(messages: &MessageLog, resource: Option<&Resource>) -> Name {
+    let names = CandidateNames::from_resource(resource);
     if names.prefixed.is_some() && !names.iter().any(|name| topic_exists(messages, name)) {
         // The topic may have just been created on another node, so catch up with the leader.
-        messages.read().await;
+        messages.catch_up().await;
     }
     names.resolve(|name| topic_exists(messages, name))
 }
 
 /// Returns the broker's name of the group that consumes `topic`, which is already resolved.
-pub(super) fn group(resource: Option<&Resource>, topic: &str) -> Name {
-    Names::of(resource).resolve(|_| without_prefix(namespace_of(resource), topic).is_some())
+pub(super) fn resolve_group(resource: Option<&Resource>, topic: &str) -> Name {
+    CandidateNames::from_resource(resource)
+        .resolve(|_| without_prefix(namespace_of(resource), topic).is_some())
 }
 
 pub(super) fn namespace_of(resource: Option<&Resource>) -> &str {
-    resource.map_or("", |it| &it.resource_namespace)
+    resource.map_or("", |resource| &resource.resource_namespace)
 }
 
 /// Returns a topic as a client in `namespace` knows it.
-pub(super) fn resource(namespace: &str, topic: &str) -> Resource {
+pub(super) fn to_resource(namespace: &str, topic: &str) -> Resource {
     Resource {
         resource_namespace: namespace.to_owned(),
         name: without_prefix(namespace, topic).unwrap_or(topic).to_owned(),

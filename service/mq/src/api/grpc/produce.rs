@@ -8,32 +8,32 @@ use diwan_rocketmq::proto::{
     TransactionResolution,
 };
 
-use super::clients::Client;
-use super::{convert, namespace, ok, status};
-use crate::api::batch::{Batch, BatchError};
-use crate::api::message::Outgoing;
-use crate::api::{ChangeError, Messages, delay, route};
+use super::clients::GrpcCaller;
+use super::{build_status, convert, namespace, ok_status};
+use crate::api::batch::{BatchError, MessageBatch};
+use crate::api::message::ProducedMessage;
+use crate::api::{ChangeError, MessageLog, delay, route};
 use crate::state::{DeliveryTime, Name, Position, Rejection};
 
 /// Stores all messages of a request, or none.
 ///
 /// Source:
 /// apache/rocketmq:proxy/src/main/java/org/apache/rocketmq/proxy/grpc/v2/producer/SendMessageActivity.java
-pub(super) async fn send(
-    messages: &Messages,
-    client: &Client,
+pub(super) async fn send_messages(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: SendMessageRequest,
 ) -> SendMessageResponse {
     let count = request.messages.len();
-    match store(messages, client, request).await {
+    match store_messages(messages, client, request).await {
         Ok(entries) => SendMessageResponse {
-            status: Some(ok()),
+            status: Some(ok_status()),
             entries,
         },
         Err(rejection) => {
             // Only the response has the explanation, so that it is not repeated for each message.
             let entry = SendResultEntry {
-                status: Some(status(rejection.code(), "")),
+                status: Some(build_status(rejection.code(), "")),
                 ..SendResultEntry::default()
             };
             SendMessageResponse {
@@ -51,60 +51,64 @@ impl From<BatchError> for Status {
             BatchError::MixedTopics => Code::MessageCorrupted,
             BatchError::TooLarge { .. } => Code::MessageBodyTooLarge,
         };
-        status(code, error)
+        build_status(code, error)
     }
 }
 
 /// Validates and authorises a message, creates its topic if allowed, and selects its queue.
-async fn check(messages: &Messages, client: &Client, message: Message) -> Result<Outgoing, Status> {
-    let topic = namespace::topic(messages, message.topic.as_ref()).await;
+async fn prepare_message(
+    messages: &MessageLog,
+    client: &GrpcCaller,
+    message: Message,
+) -> Result<ProducedMessage, Status> {
+    let topic = namespace::resolve_topic(messages, message.topic.as_ref()).await;
     let mut message = convert::from_proto(message, topic, client, messages.now_ms())?;
-    client.may(Right::Send, &message.topic)?;
-    let made = messages.topic_to_write(&message.topic, route::AUTO_QUEUES);
-    made.await?;
+    client.check_permission(Right::Send, &message.topic)?;
+    let creation = messages.ensure_topic(&message.topic, route::AUTO_QUEUES);
+    creation.await?;
     let config = {
         let state = messages.state().lock();
         let topic = state.topic(&message.topic);
         topic.map(|topic| topic.config.clone())
     };
-    let missing = || ChangeError::from(Rejection::NoTopic(message.topic.clone()));
-    let config = config.ok_or_else(missing)?;
+    let no_topic = || ChangeError::from(Rejection::NoTopic(message.topic.clone()));
+    let config = config.ok_or_else(no_topic)?;
     let queues = config.write_queues.max(1);
-    let group = convert::group_sum(&message.properties);
+    let group_checksum = convert::message_group_checksum(&message.properties);
     // All messages of a message group go to the same queue, which preserves their order.
-    message.queue = group.map(|number| number % queues);
+    message.queue = group_checksum.map(|number| number % queues);
     let kind = match () {
         () if message.is_half => "TRANSACTION",
-        () if group.is_some() => "FIFO",
+        () if group_checksum.is_some() => "FIFO",
         () if message.due != DeliveryTime::Now => "DELAY",
         () => "NORMAL",
     };
-    let takes = config.message_type();
-    if matches!(takes, "" | "MIXED" | "UNSPECIFIED") || takes == kind {
+    let accepted_type = config.message_type();
+    if matches!(accepted_type, "" | "MIXED" | "UNSPECIFIED") || accepted_type == kind {
         return Ok(message);
     }
-    let why = format!(
-        "message type {kind} does not match topic {}, which accepts {takes} messages",
+    let reason = format!(
+        "message type {kind} does not match topic {}, which accepts {accepted_type} messages",
         message.topic
     );
-    Err(status(Code::MessagePropertyConflictWithType, why))
+    Err(build_status(Code::MessagePropertyConflictWithType, reason))
 }
 
 /// Stores the messages of a request as one batch, and returns a result for each.
-async fn store(
-    messages: &Messages,
-    client: &Client,
+async fn store_messages(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: SendMessageRequest,
 ) -> Result<Vec<SendResultEntry>, Status> {
     let mut accepted = Vec::new();
     for message in request.messages {
-        accepted.push(check(messages, client, message).await?);
+        accepted.push(prepare_message(messages, client, message).await?);
     }
-    let batch = Batch::new(accepted)?;
+    let batch = MessageBatch::new(accepted)?;
 
-    let describe = |message: &Outgoing| (result_entry(messages, message), message.is_half);
+    let describe = |message: &ProducedMessage| (result_entry(messages, message), message.is_half);
     let entries: Vec<_> = batch.messages().iter().map(describe).collect();
-    let results = messages.send_all(batch).await?;
+    let results = messages.send_batch(batch).await?;
 
     let entries = entries
         .into_iter()
@@ -120,7 +124,7 @@ async fn store(
 }
 
 /// Returns the parts of a message's result that do not depend on where it is stored.
-fn result_entry(messages: &Messages, message: &Outgoing) -> SendResultEntry {
+fn result_entry(messages: &MessageLog, message: &ProducedMessage) -> SendResultEntry {
     let id = message.properties.get(key::UNIQUE_ID).unwrap_or_default();
     let broker = &messages.settings().broker_name;
     let recall_handle = match message.due {
@@ -129,58 +133,62 @@ fn result_entry(messages: &Messages, message: &Outgoing) -> SendResultEntry {
     };
 
     SendResultEntry {
-        status: Some(ok()),
+        status: Some(ok_status()),
         message_id: id.to_owned(),
         recall_handle,
         ..SendResultEntry::default()
     }
 }
 
-pub(super) async fn end(
-    messages: &Messages,
-    client: &Client,
+pub(super) async fn end_transaction(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: EndTransactionRequest,
 ) -> StatusResponse {
-    let topic = namespace::topic(messages, request.topic.as_ref()).await;
-    if let Err(refused) = client.may(Right::Send, &topic) {
+    let topic = namespace::resolve_topic(messages, request.topic.as_ref()).await;
+    if let Err(rejection) = client.check_permission(Right::Send, &topic) {
         return StatusResponse {
-            status: Some(refused),
+            status: Some(rejection),
         };
     }
     let commit = match request.resolution() {
         TransactionResolution::Commit => true,
         TransactionResolution::Rollback => false,
         // The producer does not know the outcome yet. A later transaction check asks again.
-        TransactionResolution::Unspecified => return StatusResponse { status: Some(ok()) },
+        TransactionResolution::Unspecified => {
+            return StatusResponse {
+                status: Some(ok_status()),
+            };
+        }
     };
-    let ended = async {
-        let place = request.transaction_id.parse().map(Position);
-        let place = place.map_err(|_| Rejection::NoHalf)?;
-        if messages.half(place).await?.waiter.topic != topic {
+    let result = async {
+        let position = request.transaction_id.parse().map(Position);
+        let position = position.map_err(|_| Rejection::NoHalf)?;
+        if messages.find_half_message(position).await?.waiter.topic != topic {
             return Err(Rejection::NoHalf.into());
         }
-        messages.decide(place, commit).await
+        messages.decide_transaction(position, commit).await
     };
     StatusResponse {
-        status: Some(ended.await.map_or_else(Status::from, |()| ok())),
+        status: Some(result.await.map_or_else(Status::from, |()| ok_status())),
     }
 }
 
-pub(super) async fn recall(
-    messages: &Messages,
-    client: &Client,
+pub(super) async fn recall_message(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: RecallMessageRequest,
 ) -> RecallMessageResponse {
-    let topic = namespace::topic(messages, request.topic.as_ref()).await;
-    if let Err(refused) = client.may(Right::Send, &topic) {
+    let topic = namespace::resolve_topic(messages, request.topic.as_ref()).await;
+    if let Err(rejection) = client.check_permission(Right::Send, &topic) {
         return RecallMessageResponse {
-            status: Some(refused),
+            status: Some(rejection),
             message_id: String::new(),
         };
     }
     match recall_from_any_log(messages, &topic, &request.recall_handle).await {
         Ok(message_id) => RecallMessageResponse {
-            status: Some(ok()),
+            status: Some(ok_status()),
             message_id,
         },
         Err(error) => RecallMessageResponse {
@@ -192,12 +200,12 @@ pub(super) async fn recall(
 
 /// A client sends a recall to its access point, whichever log has the message.
 async fn recall_from_any_log(
-    messages: &Messages,
+    messages: &MessageLog,
     topic: &Name,
     handle: &str,
 ) -> Result<String, ChangeError> {
-    for log in messages.all() {
-        match log.recall(topic, handle).await {
+    for log in messages.all_logs() {
+        match log.recall_delayed(topic, handle).await {
             Err(ChangeError::Refused(Rejection::NotWaiting)) => {}
             result => return result,
         }

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::state::Receipt;
 
-pub(in crate::api) fn write(receipt: &Receipt) -> String {
+pub(in crate::api) fn encode_handle(receipt: &Receipt) -> String {
     let Receipt {
         group,
         topic,
@@ -19,7 +19,7 @@ pub(in crate::api) fn write(receipt: &Receipt) -> String {
 
 /// Parses a receipt handle. Returns `None` if it is malformed. The state machine checks whether the
 /// receipt is still valid.
-pub(in crate::api) fn read(handle: &str) -> Option<Receipt> {
+pub(in crate::api) fn parse_handle(handle: &str) -> Option<Receipt> {
     let text = String::from_utf8(URL_SAFE_NO_PAD.decode(handle).ok()?).ok()?;
     match text.split(' ').collect::<Vec<_>>()[..] {
         ["1", group, topic, queue, offset, number] => Some(Receipt {
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_receipts_are_read() {
+    fn receipt_handles_round_trip_and_truncated_ones_are_rejected() {
         let receipt = Receipt {
             group: "g".into(),
             topic: "%RETRY%g".into(),
@@ -48,11 +48,11 @@ mod tests {
             number: 7,
             until_ms: None,
         };
-        let handle = write(&receipt);
-        assert_eq!(read(&handle), Some(receipt));
+        let handle = encode_handle(&receipt);
+        assert_eq!(parse_handle(&handle), Some(receipt));
         for cut in 0..handle.len() - 1 {
-            assert_eq!(read(&handle[..cut]), None, "{cut}");
+            assert_eq!(parse_handle(&handle[..cut]), None, "{cut}");
         }
-        assert_eq!(read("ä"), None);
+        assert_eq!(parse_handle("ä"), None);
     }
 }

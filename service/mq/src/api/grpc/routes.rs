@@ -15,9 +15,9 @@ use diwan_rocketmq::proto::{
     QueryRouteResponse, Resource, Status,
 };
 
-use super::clients::Client;
-use super::{namespace, ok, status};
-use crate::api::Messages;
+use super::clients::GrpcCaller;
+use super::{build_status, namespace, ok_status};
+use crate::api::MessageLog;
 use crate::api::federation::COMMON_TOPIC;
 use crate::state::{READABLE, TopicConfig, WRITABLE};
 
@@ -47,7 +47,12 @@ impl BrokerQueues {
         }
     }
 
-    fn queue(&self, topic: Option<&Resource>, id: i32, permission: Permission) -> MessageQueue {
+    fn to_message_queue(
+        &self,
+        topic: Option<&Resource>,
+        id: i32,
+        permission: Permission,
+    ) -> MessageQueue {
         MessageQueue {
             topic: topic.cloned(),
             id,
@@ -58,47 +63,52 @@ impl BrokerQueues {
     }
 }
 
-pub(super) async fn route(
-    messages: &Messages,
-    client: &Client,
+pub(super) async fn query_route(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: QueryRouteRequest,
 ) -> QueryRouteResponse {
     let result = route_queues(messages, client, request).await;
     QueryRouteResponse {
-        status: Some(result.as_ref().err().cloned().unwrap_or_else(ok)),
+        status: Some(result.as_ref().err().cloned().unwrap_or_else(ok_status)),
         message_queues: result.unwrap_or_default(),
     }
 }
 
 async fn route_queues(
-    messages: &Messages,
-    client: &Client,
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: QueryRouteRequest,
 ) -> Result<Vec<MessageQueue>, Status> {
     let resource = request.topic.as_ref();
-    let topic = namespace::topic(messages, resource).await;
-    client.may_see(&topic)?;
+    let topic = namespace::resolve_topic(messages, resource).await;
+    client.check_metadata_access(&topic)?;
 
     // A client sends its route queries to its access point, which is therefore this log.
     let distance = -i32::from(messages.settings().number);
-    let first_log = request.endpoints.map(|it| shift_ports(it, distance));
+    let first_log = request
+        .endpoints
+        .map(|endpoints| shift_ports(endpoints, distance));
 
     let mut queues = Vec::new();
     for broker in brokers_of_topic(messages, &topic, first_log).await? {
         let ids = 0..broker.queues.read.max(broker.queues.write);
-        queues
-            .extend(ids.map(|id| broker.queue(resource, id.cast_signed(), broker.permission(id))));
+        queues.extend(
+            ids.map(|id| {
+                broker.to_message_queue(resource, id.cast_signed(), broker.permission(id))
+            }),
+        );
     }
     Ok(queues)
 }
 
-pub(super) async fn assignment(
-    messages: &Messages,
-    client: &Client,
+pub(super) async fn query_assignment(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: QueryAssignmentRequest,
 ) -> QueryAssignmentResponse {
     let result = assigned_queues(messages, client, request).await;
-    let status = result.as_ref().err().cloned().unwrap_or_else(ok);
+    let status = result.as_ref().err().cloned().unwrap_or_else(ok_status);
 
     let assignments = result.into_iter().flatten().map(|queue| Assignment {
         message_queue: Some(queue),
@@ -111,17 +121,17 @@ pub(super) async fn assignment(
 
 /// In an ordered group every consumer polls every queue. Otherwise it polls each broker once.
 async fn assigned_queues(
-    messages: &Messages,
-    client: &Client,
+    messages: &MessageLog,
+    client: &GrpcCaller,
     request: QueryAssignmentRequest,
 ) -> Result<Vec<MessageQueue>, Status> {
     let resource = request.topic.as_ref();
-    let topic = namespace::topic(messages, resource).await;
-    let group = namespace::group(request.group.as_ref(), &topic);
-    client.may(Right::Group, &group)?;
-    client.may(Right::Consume, &topic)?;
+    let topic = namespace::resolve_topic(messages, resource).await;
+    let group = namespace::resolve_group(request.group.as_ref(), &topic);
+    client.check_permission(Right::Group, &group)?;
+    client.check_permission(Right::Consume, &topic)?;
 
-    let is_ordered = messages.all().iter().any(|log| {
+    let is_ordered = messages.all_logs().iter().any(|log| {
         let state = log.state().lock();
         state.group(&group).is_some_and(|it| it.config.is_ordered)
     });
@@ -136,12 +146,12 @@ async fn assigned_queues(
         } else {
             ANY_QUEUE..0
         };
-        queues.extend(ids.map(|id| broker.queue(resource, id, Permission::ReadWrite)));
+        queues.extend(ids.map(|id| broker.to_message_queue(resource, id, Permission::ReadWrite)));
     }
 
     if queues.is_empty() {
         let reason = format!("topic {topic} has no readable queue");
-        return Err(status(Code::Forbidden, reason));
+        return Err(build_status(Code::Forbidden, reason));
     }
     Ok(queues)
 }
@@ -149,24 +159,25 @@ async fn assigned_queues(
 /// Returns the brokers of a topic, starting with this cluster's logs. `first_log` is the address
 /// under which the client reaches the first of them.
 async fn brokers_of_topic(
-    messages: &Messages,
+    messages: &MessageLog,
     topic: &str,
     first_log: Option<Endpoints>,
 ) -> Result<Vec<BrokerQueues>, Status> {
-    let (mut others, shared_route) = if messages.federation().is_enabled() {
+    let (mut other_brokers, shared_route) = if messages.federation().is_enabled() {
         let (route, common_route) = tokio::join!(
             messages.route_of_all_groups(topic),
             messages.route_of_all_groups(COMMON_TOPIC),
         );
-        let others = other_groups(messages, &route);
-        let is_shared = !others.is_empty() || !other_groups(messages, &common_route).is_empty();
-        (others, is_shared.then_some(route))
+        let other_brokers = other_groups(messages, &route);
+        let is_shared =
+            !other_brokers.is_empty() || !other_groups(messages, &common_route).is_empty();
+        (other_brokers, is_shared.then_some(route))
     } else {
         (Vec::new(), None)
     };
 
-    let mut own = Vec::new();
-    for log in messages.all() {
+    let mut own_brokers = Vec::new();
+    for log in messages.all_logs() {
         let Some(config) = topic_config(&log, topic).await else {
             continue;
         };
@@ -181,29 +192,33 @@ async fn brokers_of_topic(
             }
             None => first_log
                 .clone()
-                .map(|it| shift_ports(it, log.settings().number.into())),
+                .map(|endpoints| shift_ports(endpoints, log.settings().number.into())),
         };
-        own.push(own_queues(&log, &config, endpoints));
+        own_brokers.push(own_queues(&log, &config, endpoints));
     }
 
-    select_writable(messages, &mut own, &mut others);
-    own.append(&mut others);
-    if own.is_empty() {
+    select_writable(messages, &mut own_brokers, &mut other_brokers);
+    own_brokers.append(&mut other_brokers);
+    if own_brokers.is_empty() {
         let reason = format!("topic {topic} does not exist");
-        return Err(status(Code::TopicNotFound, reason));
+        return Err(build_status(Code::TopicNotFound, reason));
     }
-    Ok(own)
+    Ok(own_brokers)
 }
 
 /// Keeps producers on the cluster to which they connect, unless it is draining or has no writable
 /// queue. They send each recall to that cluster, so it must have their delayed messages.
-fn select_writable(messages: &Messages, own: &mut [BrokerQueues], others: &mut [BrokerQueues]) {
+fn select_writable(
+    messages: &MessageLog,
+    own_brokers: &mut [BrokerQueues],
+    other_brokers: &mut [BrokerQueues],
+) {
     let is_leaving =
-        messages.federation().is_draining || !own.iter().any(BrokerQueues::is_writable);
-    let read_only = if is_leaving && others.iter().any(BrokerQueues::is_writable) {
-        own
+        messages.federation().is_draining || !own_brokers.iter().any(BrokerQueues::is_writable);
+    let read_only = if is_leaving && other_brokers.iter().any(BrokerQueues::is_writable) {
+        own_brokers
     } else {
-        others
+        other_brokers
     };
 
     for broker in read_only {
@@ -211,17 +226,26 @@ fn select_writable(messages: &Messages, own: &mut [BrokerQueues], others: &mut [
     }
 }
 
-async fn topic_config(log: &Messages, name: &str) -> Option<TopicConfig> {
-    let look = || log.state().lock().topic(name).map(|it| it.config.clone());
-    if look().is_none() {
+async fn topic_config(log: &MessageLog, name: &str) -> Option<TopicConfig> {
+    let local_config = || {
+        log.state()
+            .lock()
+            .topic(name)
+            .map(|topic| topic.config.clone())
+    };
+    if local_config().is_none() {
         log.ensure_system_topic(name).await;
         // The topic may have just been created on another node, so catch up with the leader.
-        log.read().await;
+        log.catch_up().await;
     }
-    look()
+    local_config()
 }
 
-fn own_queues(log: &Messages, config: &TopicConfig, endpoints: Option<Endpoints>) -> BrokerQueues {
+fn own_queues(
+    log: &MessageLog,
+    config: &TopicConfig,
+    endpoints: Option<Endpoints>,
+) -> BrokerQueues {
     BrokerQueues {
         broker: Broker {
             name: log.settings().broker_name.clone(),
@@ -238,12 +262,12 @@ fn own_queues(log: &Messages, config: &TopicConfig, endpoints: Option<Endpoints>
 }
 
 /// Returns the other groups of a route that have a gRPC address.
-fn other_groups(messages: &Messages, route: &Route) -> Vec<BrokerQueues> {
-    let others = route
+fn other_groups(messages: &MessageLog, route: &Route) -> Vec<BrokerQueues> {
+    let other_brokers = route
         .queues
         .iter()
         .filter(|(name, ..)| messages.is_other_group(name));
-    let others = others.filter_map(|&(ref name, read, write, perm)| {
+    let other_brokers = other_brokers.filter_map(|&(ref name, read, write, perm)| {
         Some(BrokerQueues {
             broker: Broker {
                 name: name.clone(),
@@ -255,7 +279,7 @@ fn other_groups(messages: &Messages, route: &Route) -> Vec<BrokerQueues> {
             message_types: message_types(""),
         })
     });
-    others.collect()
+    other_brokers.collect()
 }
 
 /// Returns the message types that a topic accepts. Clients reject other types before sending. A
@@ -280,11 +304,11 @@ fn message_types(declared: &str) -> Vec<i32> {
 ///
 /// A client names its access point whichever log it asks. That is assumed to be the first log,
 /// unless another one listens on its port.
-fn guess_first_log(messages: &Messages, access_point: Endpoints) -> Endpoints {
+fn guess_first_log(messages: &MessageLog, access_point: Endpoints) -> Endpoints {
     let port = access_point.addresses.first().map(|address| address.port);
-    let is_named = |log: &Messages| port == Some(log.settings().grpc.port().into());
+    let is_named = |log: &MessageLog| port == Some(log.settings().grpc.port().into());
 
-    let named = messages.all().into_iter().find(is_named);
+    let named = messages.all_logs().into_iter().find(is_named);
     let number = named.map_or(0, |log| log.settings().number);
     shift_ports(access_point, -i32::from(number))
 }

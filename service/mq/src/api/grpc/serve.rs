@@ -17,26 +17,26 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::time::timeout;
 
-use super::body::{Requests, Responder, ResponseBody, UNIMPLEMENTED, answers};
-use super::clients::{Client, Lease};
-use super::{call, telemetry};
-use crate::api::Messages;
+use super::body::{RequestReader, Responder, ResponseBody, UNIMPLEMENTED, response_channel};
+use super::clients::{GrpcCaller, Lease};
+use super::{dispatch_call, telemetry};
+use crate::api::MessageLog;
 
 /// Grace period for in-flight calls when the node shuts down.
-const FINISH: Duration = Duration::from_secs(1);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// Interval and timeout of HTTP/2 keepalive pings.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-pub(super) struct Grpc(pub(super) Messages);
+pub(super) struct GrpcProtocol(pub(super) MessageLog);
 
-impl Protocol for Grpc {
+impl Protocol for GrpcProtocol {
     /// Recognises HTTP/2 by its connection preface.
-    fn recognize(&self, first: &[u8]) -> Recognition {
+    fn recognize(&self, first_bytes: &[u8]) -> Recognition {
         const PREFACE: &[u8] = b"PRI * HTTP/2.0";
-        let known = first.len().min(PREFACE.len());
-        if first[..known] != PREFACE[..known] {
+        let compared_len = first_bytes.len().min(PREFACE.len());
+        if first_bytes[..compared_len] != PREFACE[..compared_len] {
             Recognition::No
-        } else if known < PREFACE.len() {
+        } else if compared_len < PREFACE.len() {
             Recognition::More
         } else {
             Recognition::Yes
@@ -44,98 +44,100 @@ impl Protocol for Grpc {
     }
 
     fn worker(&self) -> Box<dyn ProtocolWorker> {
-        Box::new(Grpc(self.0.clone()))
+        Box::new(GrpcProtocol(self.0.clone()))
     }
 }
 
-impl ProtocolWorker for Grpc {
+impl ProtocolWorker for GrpcProtocol {
     fn open(&self, _: Rc<Connection>) -> Box<dyn Session> {
         let messages = self.0.clone();
-        Box::new(HandOver::new(move |socket| serve(messages, socket)))
+        Box::new(HandOver::new(move |socket| {
+            serve_connection(messages, socket)
+        }))
     }
 }
 
 /// Executor that runs a connection's tasks on the connection's worker thread.
 #[derive(Clone, Copy)]
-struct OnWorker;
+struct LocalExecutor;
 
-impl<F: Future + 'static> hyper::rt::Executor<F> for OnWorker {
+impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
     fn execute(&self, future: F) {
         tokio::task::spawn_local(async move { drop(future.await) });
     }
 }
 
-fn serve(messages: Messages, socket: Socket) -> Serving {
+fn serve_connection(messages: MessageLog, socket: Socket) -> Serving {
     let connection = socket.connection().clone();
     connection.set_may_end_any_time();
     let peer = connection.remote();
     let lease = Lease::default();
     let service = service_fn(move |request: Request<Incoming>| {
-        let (answer, answers) = answers(messages.0.refused.clone());
-        let mut client = Client::of(request.headers(), peer, lease.clone());
-        if let Err(refused) = client.prove(&messages, request.headers()) {
+        let (responder, body) = response_channel(messages.0.error_responses.clone());
+        let mut client = GrpcCaller::from_headers(request.headers(), peer, lease.clone());
+        if let Err(rejection) = client.authenticate(&messages, request.headers()) {
             // Every response type has its status in the first field, so this response is valid for
             // any method.
-            answer.send(&StatusResponse {
-                status: Some(refused),
+            responder.send(&StatusResponse {
+                status: Some(rejection),
             });
-            return std::future::ready(Ok::<_, Infallible>(response(answers)));
+            return std::future::ready(Ok::<_, Infallible>(grpc_response(body)));
         }
-        tokio::task::spawn_local(respond(messages.clone(), client, request, answer));
-        std::future::ready(Ok::<_, Infallible>(response(answers)))
+        tokio::task::spawn_local(handle_call(messages.clone(), client, request, responder));
+        std::future::ready(Ok::<_, Infallible>(grpc_response(body)))
     });
     Box::pin(async move {
-        let served = http2::Builder::new(OnWorker)
+        let serving = http2::Builder::new(LocalExecutor)
             .timer(TokioTimer::new())
             .max_concurrent_streams(10_000)
             .keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE)
             .serve_connection(TokioIo::new(socket), service);
-        let mut served = pin!(served);
+        let mut serving = pin!(serving);
         tokio::select! {
-            _ = served.as_mut() => return CloseReason::Peer,
+            _ = serving.as_mut() => return CloseReason::Peer,
             () = connection.closing() => {}
         }
-        served.as_mut().graceful_shutdown();
-        let _ = timeout(FINISH, served).await;
+        serving.as_mut().graceful_shutdown();
+        let _ = timeout(SHUTDOWN_GRACE_PERIOD, serving).await;
         CloseReason::Drained
     })
 }
 
-fn response(answers: ResponseBody) -> Response<ResponseBody> {
-    let mut response = Response::new(answers);
-    let kind = HeaderValue::from_static("application/grpc");
-    response.headers_mut().insert("content-type", kind);
+fn grpc_response(body: ResponseBody) -> Response<ResponseBody> {
+    let mut response = Response::new(body);
+    let content_type = HeaderValue::from_static("application/grpc");
+    response.headers_mut().insert("content-type", content_type);
     response
 }
 
-async fn respond(
-    messages: Messages,
-    client: Client,
+async fn handle_call(
+    messages: MessageLog,
+    client: GrpcCaller,
     request: Request<Incoming>,
-    answer: Responder,
+    responder: Responder,
 ) {
     let path = request.uri().path().to_owned();
     let method = path.strip_prefix('/').and_then(|path| path.split_once('/'));
     let Some((SERVICE, method)) = method else {
-        return answer.fail(UNIMPLEMENTED, "unknown gRPC service");
+        return responder.fail(UNIMPLEMENTED, "unknown gRPC service");
     };
-    let mut requests = Requests::new(request.into_body());
+    let mut requests = RequestReader::new(request.into_body());
     if method == "Telemetry" {
-        return telemetry::attend(&messages, &client, requests, answer).await;
+        return telemetry::serve_telemetry_stream(&messages, &client, requests, responder).await;
     }
     match requests.next().await {
         Ok(Some(message)) => {
             tokio::select! {
-                () = call(&messages, &client, method, &message.bytes, &answer) => {}
+                () = dispatch_call(&messages, &client, method, &message.bytes, &responder) => {}
                 // The client cancelled the call. Any message popped for it is released.
-                () = answer.given_up() => {}
+                () = responder.cancelled() => {}
             }
         }
-        Ok(None) => answer.fail(
+        Ok(None) => responder.fail(
             super::body::INVALID_ARGUMENT,
             "the gRPC request contains no message",
         ),
-        Err((code, why)) => answer.fail(code, &why),
+        Err((code, reason)) => responder.fail(code, &reason),
     }
 }

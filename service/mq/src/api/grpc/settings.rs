@@ -4,21 +4,21 @@ use diwan_rocketmq::proto::{
     Backoff, CustomizedBackoff, Duration, ExponentialBackoff, Metric, PubSub, RetryPolicy, Settings,
 };
 
-use crate::api::Messages;
+use crate::api::MessageLog;
 use crate::api::message::BODY_BYTES_MAX;
 use crate::state::GroupConfig;
 
 /// Number of messages that a push consumer requests per call.
-const BATCH: i32 = 32;
+const RECEIVE_BATCH_SIZE: i32 = 32;
 /// Long-polling timeout for receive calls, in milliseconds. It is short because a push consumer
 /// waits for its pending calls when it closes.
 pub(super) const POLL_MS: u64 = 5_000;
 
 /// Returns a consumer group's retry policy: the maximum number of attempts and the backoff before
 /// each retry.
-fn backoff(messages: &Messages, group: &GroupConfig) -> RetryPolicy {
+fn retry_policy(messages: &MessageLog, group: &GroupConfig) -> RetryPolicy {
     let delays = messages.settings().delay_levels.backoffs_ms(group);
-    let next = delays.iter().copied().map(Duration::of_ms).collect();
+    let next = delays.iter().copied().map(Duration::from_ms).collect();
     RetryPolicy {
         max_attempts: group.retries_max.saturating_add(1) as i32,
         strategy: Some(Backoff::CustomizedBackoff(CustomizedBackoff { next })),
@@ -27,12 +27,16 @@ fn backoff(messages: &Messages, group: &GroupConfig) -> RetryPolicy {
 
 /// Completes the settings that a client has sent with the values that the server determines. A
 /// consumer receives the settings of `group`.
-pub(super) fn settle(messages: &Messages, mut settings: Settings, group: &str) -> Settings {
+pub(super) fn complete_settings(
+    messages: &MessageLog,
+    mut settings: Settings,
+    group: &str,
+) -> Settings {
     settings.backoff_policy = Some(RetryPolicy {
         max_attempts: 3,
         strategy: Some(Backoff::ExponentialBackoff(ExponentialBackoff {
-            initial: Some(Duration::of_ms(10)),
-            max: Some(Duration::of_ms(1_000)),
+            initial: Some(Duration::from_ms(10)),
+            max: Some(Duration::from_ms(1_000)),
             multiplier: 2.0,
         })),
     });
@@ -52,9 +56,9 @@ pub(super) fn settle(messages: &Messages, mut settings: Settings, group: &str) -
             };
             let config = config.unwrap_or_else(|| GroupConfig::new(group));
             subscription.fifo = Some(config.is_ordered);
-            subscription.receive_batch_size = Some(BATCH);
-            subscription.long_polling_timeout = Some(Duration::of_ms(POLL_MS));
-            settings.backoff_policy = Some(backoff(messages, &config));
+            subscription.receive_batch_size = Some(RECEIVE_BATCH_SIZE);
+            subscription.long_polling_timeout = Some(Duration::from_ms(POLL_MS));
+            settings.backoff_policy = Some(retry_policy(messages, &config));
         }
         None => {}
     }

@@ -12,33 +12,33 @@ use diwan_rocketmq::proto::{
 use diwan_rocketmq::{check_group, proto, sys_flag};
 use prost::Message as _;
 
-use super::body::{INVALID_ARGUMENT, Requests, Responder};
-use super::clients::{Client, Session, Subscriptions};
-use super::namespace::{self, Names};
-use super::{consume, convert, ok, settings, status};
+use super::body::{INVALID_ARGUMENT, RequestReader, Responder};
+use super::clients::{GrpcCaller, GrpcSession, Subscriptions};
+use super::namespace::{self, CandidateNames};
+use super::{build_status, consume, convert, ok_status, settings};
 use crate::api::clients::Subscription;
-use crate::api::{Delivered, Messages};
+use crate::api::{DeliveredMessage, MessageLog};
 use crate::state::{Command, Name};
 
 static NEXT_STREAM: AtomicU64 = AtomicU64::new(1);
 
 /// Processes a client's telemetry stream until it closes.
-pub(super) async fn attend(
-    messages: &Messages,
-    client: &Client,
-    mut requests: Requests,
-    answer: Responder,
+pub(super) async fn serve_telemetry_stream(
+    messages: &MessageLog,
+    client: &GrpcCaller,
+    mut requests: RequestReader,
+    responder: Responder,
 ) {
     let stream = NEXT_STREAM.fetch_add(1, Relaxed);
     if client.id.is_empty() {
-        return answer.fail(INVALID_ARGUMENT, "the x-mq-client-id header is missing");
+        return responder.fail(INVALID_ARGUMENT, "the x-mq-client-id header is missing");
     }
     loop {
         let command = match requests.next().await {
             Ok(Some(message)) => TelemetryCommand::decode(message.bytes),
             Ok(None) => break,
-            Err((code, why)) => {
-                answer.fail(code, &why);
+            Err((code, reason)) => {
+                responder.fail(code, &reason);
                 break;
             }
         };
@@ -46,23 +46,28 @@ pub(super) async fn attend(
             Ok(TelemetryCommand {
                 command: Some(Telemetry::Settings(settings)),
                 ..
-            }) => settle(messages, client, stream, settings, &answer).await,
+            }) => apply_client_settings(messages, client, stream, settings, &responder).await,
             // Other commands are responses to requests that this server never sends.
             Ok(_) => {}
             Err(error) => {
-                answer.fail(INVALID_ARGUMENT, &error.to_string());
+                responder.fail(INVALID_ARGUMENT, &error.to_string());
                 break;
             }
         }
     }
-    messages.grpc_clients().ended(&client.id, stream);
+    messages
+        .grpc_clients()
+        .remove_if_stream_matches(&client.id, stream);
 }
 
 /// Resolves the names in a consumer's settings, and parses its filters.
-fn groups(messages: &Messages, settings: &proto::Subscription) -> BTreeMap<Name, Subscriptions> {
+fn resolve_subscriptions(
+    messages: &MessageLog,
+    settings: &proto::Subscription,
+) -> BTreeMap<Name, Subscriptions> {
     let mut groups = BTreeMap::<Name, Subscriptions>::new();
     for entry in &settings.subscriptions {
-        let topic = namespace::local_topic(messages, entry.topic.as_ref());
+        let topic = namespace::resolve_topic_locally(messages, entry.topic.as_ref());
         let filter = entry.expression.clone().unwrap_or_default();
         let kind = consume::filter_type(&filter);
         let subscription = Subscription {
@@ -71,88 +76,93 @@ fn groups(messages: &Messages, settings: &proto::Subscription) -> BTreeMap<Name,
             expression: filter.expression,
             version: None,
         };
-        let group = groups.entry(namespace::group(settings.group.as_ref(), &topic));
+        let group = groups.entry(namespace::resolve_group(settings.group.as_ref(), &topic));
         group
             .or_default()
             .insert(topic.to_string(), Arc::new(subscription));
     }
     if groups.is_empty() {
         let exists = |name: &Name| messages.state().lock().group(name).is_some();
-        let group = Names::of(settings.group.as_ref()).resolve(exists);
+        let group = CandidateNames::from_resource(settings.group.as_ref()).resolve(exists);
         groups.insert(group, Subscriptions::new());
     }
     groups
 }
 
 /// Validates a consumer's groups and filters, and creates the groups that do not exist.
-async fn join(messages: &Messages, groups: &BTreeMap<Name, Subscriptions>) -> Result<(), Status> {
+async fn validate_and_create_groups(
+    messages: &MessageLog,
+    groups: &BTreeMap<Name, Subscriptions>,
+) -> Result<(), Status> {
     for (group, subscriptions) in groups {
-        check_group(group).map_err(|error| status(Code::IllegalConsumerGroup, error))?;
+        check_group(group).map_err(|error| build_status(Code::IllegalConsumerGroup, error))?;
         if let Some(error) = subscriptions
             .values()
-            .find_map(|it| it.filter.as_ref().err())
+            .find_map(|subscription| subscription.filter.as_ref().err())
         {
-            return Err(status(Code::IllegalFilterExpression, error));
+            return Err(build_status(Code::IllegalFilterExpression, error));
         }
         if messages.state().lock().group(group).is_none() {
-            messages.change(Command::NewGroup(group.clone())).await?;
+            messages.submit(Command::NewGroup(group.clone())).await?;
         }
     }
     Ok(())
 }
 
-async fn settle(
-    messages: &Messages,
-    client: &Client,
+async fn apply_client_settings(
+    messages: &MessageLog,
+    client: &GrpcCaller,
     stream: u64,
     settings: Settings,
-    answer: &Responder,
+    responder: &Responder,
 ) {
-    let mut session = Session {
+    let mut session = GrpcSession {
         stream,
         peer: client.peer,
         namespace: String::new(),
-        request_timeout_ms: settings.request_timeout.map(|timeout| timeout.ms()),
+        request_timeout_ms: settings.request_timeout.map(|timeout| timeout.as_ms()),
         topics: Vec::new(),
         groups: BTreeMap::new(),
-        telemetry: answer.clone(),
+        telemetry: responder.clone(),
     };
     match &settings.pub_sub {
         Some(PubSub::Subscription(subscription)) => {
-            session.groups = groups(messages, subscription);
+            session.groups = resolve_subscriptions(messages, subscription);
         }
         Some(PubSub::Publishing(publishing)) => {
             session.namespace = namespace::namespace_of(publishing.topics.first()).to_owned();
             for topic in &publishing.topics {
-                let topic = namespace::local_topic(messages, Some(topic));
+                let topic = namespace::resolve_topic_locally(messages, Some(topic));
                 session.topics.push(topic);
             }
         }
         None => {}
     }
     // These settings create the groups and make the client a member.
-    if let Err(denied) = client.may_own(&session) {
-        answer.send(&TelemetryCommand {
-            status: Some(denied),
+    if let Err(rejection) = client.check_session_permissions(&session) {
+        responder.send(&TelemetryCommand {
+            status: Some(rejection),
             command: None,
         });
         return;
     }
-    let outcome = join(messages, &session.groups).await.err();
+    let join_error = validate_and_create_groups(messages, &session.groups)
+        .await
+        .err();
     let group = session.groups.keys().next().map_or("", |name| name);
-    let settings = settings::settle(messages, settings, group);
+    let settings = settings::complete_settings(messages, settings, group);
     messages
         .grpc_clients()
         .lock()
         .insert(client.id.clone(), session);
-    answer.send(&TelemetryCommand {
-        status: Some(outcome.unwrap_or_else(ok)),
+    responder.send(&TelemetryCommand {
+        status: Some(join_error.unwrap_or_else(ok_status)),
         command: Some(Telemetry::Settings(settings)),
     });
 }
 
 /// Tells all gRPC clients to reconnect, because this node is shutting down.
-pub(in crate::api) fn send_elsewhere(messages: &Messages) {
+pub(in crate::api) fn request_reconnection(messages: &MessageLog) {
     for session in messages.grpc_clients().lock().values() {
         let nonce = session.stream.to_string();
         session.telemetry.send(&TelemetryCommand {
@@ -166,13 +176,17 @@ pub(in crate::api) fn send_elsewhere(messages: &Messages) {
 
 /// Sends a transaction check to a gRPC producer of the message's topic. Returns false if no such
 /// producer is reachable.
-pub(in crate::api) fn recover(messages: &Messages, half: &Delivered, checks: u32) -> bool {
+pub(in crate::api) fn send_transaction_check(
+    messages: &MessageLog,
+    half: &DeliveredMessage,
+    checks: u32,
+) -> bool {
     let clients = messages.grpc_clients().lock();
-    let publishes = |session: &&Session| session.topics.contains(&half.topic);
-    let mut producers: Vec<&Session> = clients.values().filter(publishes).collect();
+    let publishes = |session: &&GrpcSession| session.topics.contains(&half.topic);
+    let mut producers: Vec<&GrpcSession> = clients.values().filter(publishes).collect();
     producers.sort_by_key(|session| session.stream);
-    let nth = checks as usize % producers.len().max(1);
-    let Some(producer) = producers.get(nth) else {
+    let producer_index = checks as usize % producers.len().max(1);
+    let Some(producer) = producers.get(producer_index) else {
         return false;
     };
     let mut half = half.clone();
@@ -181,7 +195,7 @@ pub(in crate::api) fn recover(messages: &Messages, half: &Delivered, checks: u32
         status: None,
         command: Some(Telemetry::RecoverOrphanedTransactionCommand(
             RecoverOrphanedTransactionCommand {
-                transaction_id: half.place.0.to_string(),
+                transaction_id: half.position.0.to_string(),
                 message: Some(convert::to_proto(messages, &half, &producer.namespace)),
             },
         )),

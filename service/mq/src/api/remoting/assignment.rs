@@ -6,15 +6,15 @@
 //! apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/body/{QueryAssignmentRequestBody,SetMessageRequestModeRequestBody}.java
 
 use diwan_rocketmq::codes::response;
-use diwan_rocketmq::{Route, check_group, share};
+use diwan_rocketmq::{Route, assigned_queues, check_group};
 use serde_json::{Value, json};
 
-use super::request::{Outcome, Reply, Request, invalid, text_of};
-use crate::api::Messages;
+use super::request::{HandlerResult, Reply, Request, invalid_parameter, json_text};
+use crate::api::MessageLog;
 use crate::state::{Command, GroupConfig, Name, READABLE};
 
 /// Returns the name of the group attribute that stores the request mode (pull or pop) for a topic.
-fn mode_of(topic: &str) -> String {
+fn mode_attribute_name(topic: &str) -> String {
     format!("message.request.mode.{topic}")
 }
 
@@ -28,16 +28,16 @@ type QueueId<'a> = (&'a str, i64);
 
 /// Assigns queues of all broker groups. A client asks any one broker of the route, so each broker
 /// must compute the same result.
-pub(super) async fn query(messages: &Messages, request: &Request) -> Outcome {
-    let body = request.json()?;
-    let topic = text_of(&body, "topic");
-    let group = text_of(&body, "consumerGroup");
-    let is_broadcast = text_of(&body, "messageModel") == "BROADCASTING";
+pub(super) async fn query_assignment(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let body = request.json_body()?;
+    let topic = json_text(&body, "topic");
+    let group = json_text(&body, "consumerGroup");
+    let is_broadcast = json_text(&body, "messageModel") == "BROADCASTING";
 
     let route = messages.route_of_all_groups(topic).await;
     if route.queues.is_empty() {
-        let why = format!("topic {topic} does not exist");
-        return Err(Reply::new(response::TOPIC_NOT_EXIST, why));
+        let reason = format!("topic {topic} does not exist");
+        return Err(Reply::new(response::TOPIC_NOT_EXIST, reason));
     }
 
     let mut queues = readable_queues(&route);
@@ -51,8 +51,8 @@ pub(super) async fn query(messages: &Messages, request: &Request) -> Outcome {
             // The heartbeat has not reached this broker yet. The client keeps its current queues.
             return Reply::json(&json!({}));
         }
-        let strategy = text_of(&body, "strategyName");
-        queues = allocate_queues(&queues, &members, text_of(&body, "clientId"), strategy);
+        let strategy = json_text(&body, "strategyName");
+        queues = allocate_queues(&queues, &members, json_text(&body, "clientId"), strategy);
     }
 
     let mode = if is_popped { POP } else { PULL };
@@ -65,10 +65,10 @@ pub(super) async fn query(messages: &Messages, request: &Request) -> Outcome {
     Reply::json(&json!({ "messageQueueAssignments": assignments.collect::<Vec<_>>() }))
 }
 
-fn is_pop_mode(messages: &Messages, group: &str, topic: &str) -> bool {
+fn is_pop_mode(messages: &MessageLog, group: &str, topic: &str) -> bool {
     let state = messages.state().lock();
     let group = state.group(group);
-    let mode = group.and_then(|group| group.config.attributes.get(&mode_of(topic)));
+    let mode = group.and_then(|group| group.config.attributes.get(&mode_attribute_name(topic)));
     mode.is_some_and(|mode| mode == POP)
 }
 
@@ -99,27 +99,29 @@ fn allocate_queues<'a>(
             .step_by(members.len())
             .collect();
     }
-    queues[share(members, client, queues.len())].to_vec()
+    queues[assigned_queues(members, client, queues.len())].to_vec()
 }
 
-pub(super) async fn set_mode(messages: &Messages, request: &Request) -> Outcome {
-    let body = request.json()?;
-    let (topic, name) = (text_of(&body, "topic"), text_of(&body, "consumerGroup"));
-    let mode = text_of(&body, "mode");
-    check_group(name).map_err(invalid)?;
+pub(super) async fn set_request_mode(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let body = request.json_body()?;
+    let (topic, name) = (json_text(&body, "topic"), json_text(&body, "consumerGroup"));
+    let mode = json_text(&body, "mode");
+    check_group(name).map_err(invalid_parameter)?;
     if topic.starts_with("%RETRY%") || ![POP, PULL].contains(&mode) {
-        return Err(invalid(format!(
+        return Err(invalid_parameter(format!(
             "cannot set request mode {mode:?} for topic {topic}: the mode must be POP or PULL, \
              and the topic must not be a retry topic"
         )));
     }
-    let known = {
+    let existing = {
         let state = messages.state().lock();
         state.group(name).map(|group| group.config.clone())
     };
-    let mut config = known.unwrap_or_else(|| GroupConfig::new(&Name::from(name)));
-    config.attributes.insert(mode_of(topic), mode.to_owned());
-    messages.change(Command::Group(config)).await?;
-    messages.read().await;
+    let mut config = existing.unwrap_or_else(|| GroupConfig::new(&Name::from(name)));
+    config
+        .attributes
+        .insert(mode_attribute_name(topic), mode.to_owned());
+    messages.submit(Command::Group(config)).await?;
+    messages.catch_up().await;
     Ok(Reply::ok())
 }

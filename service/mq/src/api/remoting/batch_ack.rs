@@ -6,12 +6,12 @@
 use diwan_rocketmq::batch_ack::{self, Ack};
 use diwan_rocketmq::codes::response;
 
-use super::request::{Outcome, Reply, Request, invalid};
-use crate::api::Messages;
+use super::request::{HandlerResult, Reply, Request, invalid_parameter};
+use crate::api::MessageLog;
 use crate::state::{Command, Name, Receipt, retry_topic};
 
-pub(super) async fn acknowledge(messages: &Messages, request: &Request) -> Outcome {
-    let acks = batch_ack::read(&request.body).map_err(invalid)?;
+pub(super) async fn acknowledge_batch(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let acks = batch_ack::parse_acks(&request.body).map_err(invalid_parameter)?;
     let receipts: Vec<Receipt> = acks.into_iter().flat_map(receipts_of).collect();
     if receipts.is_empty() {
         let reason = "the request acknowledges no messages";
@@ -19,7 +19,7 @@ pub(super) async fn acknowledge(messages: &Messages, request: &Request) -> Outco
     }
 
     // The response has no result for each message, so outdated receipts are ignored.
-    messages.change(Command::Ack(receipts)).await?;
+    messages.submit(Command::Ack(receipts)).await?;
     Ok(Reply::ok())
 }
 

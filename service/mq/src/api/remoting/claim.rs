@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::session::Peer;
-use crate::api::{ChangeError, Messages};
-use crate::state::{Command, CommandResult, Name, Progress, Rejection};
+use super::session::ClientConnection;
+use crate::api::{ChangeError, MessageLog};
+use crate::state::{Command, CommandResult, ConsumerProgress, Name, Rejection};
 
 /// Duration of a pull consumer's claim on a queue, in milliseconds. The consumer pulls again within
 /// 30 s.
@@ -17,23 +17,23 @@ const CLAIM_MS: u64 = 60_000;
 /// Minimum age of a claim before it is renewed, in milliseconds.
 const RENEW_MS: u64 = 20_000;
 /// Time after its last pop for which a group is assumed to have pop consumers, in milliseconds.
-const LATELY_MS: u64 = 600_000;
+const POP_ACTIVITY_WINDOW_MS: u64 = 600_000;
 /// Interval between attempts to claim a queue that has ordered messages in flight.
-const PAUSE: Duration = Duration::from_millis(50);
+const CLAIM_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Claims a queue for a pull consumer if its group also has pop consumers.
 ///
 /// Returns the minimum offset to pull from, or `None` if a pop consumer still has ordered messages
-/// in flight at `until`.
-pub(super) async fn claim(
-    peer: &Peer,
+/// in flight at `deadline`.
+pub(super) async fn claim_queue(
+    peer: &ClientConnection,
     group: &Name,
     topic: &Name,
     queue: u32,
-    until: Instant,
+    deadline: Instant,
 ) -> Option<u64> {
     let messages = &peer.messages;
-    if !is_wanted(messages, group, topic, queue)
+    if !needs_claim(messages, group, topic, queue)
         || messages.clients().is_broadcasting(group, peer.link.id)
     {
         return Some(0);
@@ -45,10 +45,10 @@ pub(super) async fn claim(
         ms: CLAIM_MS,
     };
     loop {
-        match messages.change(claim.clone()).await {
+        match messages.submit(claim.clone()).await {
             Ok(CommandResult::Claimed(from)) => return Some(from),
-            Err(ChangeError::Refused(Rejection::InUse)) if Instant::now() < until => {
-                sleep(PAUSE).await;
+            Err(ChangeError::Refused(Rejection::InUse)) if Instant::now() < deadline => {
+                sleep(CLAIM_RETRY_INTERVAL).await;
             }
             Err(ChangeError::Refused(Rejection::InUse)) => return None,
             // The claim could not be recorded. Pull anyway, at the risk of duplicate deliveries.
@@ -57,33 +57,36 @@ pub(super) async fn claim(
     }
 }
 
-fn is_wanted(messages: &Messages, group: &Name, topic: &Name, queue: u32) -> bool {
-    let is_given_lately = {
+fn needs_claim(messages: &MessageLog, group: &Name, topic: &Name, queue: u32) -> bool {
+    let has_recent_pops = {
         let state = messages.state().lock();
         let now_ms = state.timeout_ms(messages.now_ms());
-        let Some(known) = state.group(group) else {
+        let Some(stored_group) = state.group(group) else {
             return false;
         };
-        let progress = known.progress(topic, queue);
+        let progress = stored_group.progress(topic, queue);
         let claimed_until_ms = progress.map_or(0, |progress| progress.claimed_until_ms);
         if claimed_until_ms + RENEW_MS > now_ms + CLAIM_MS {
             return false;
         }
-        progress.is_some_and(Progress::is_handed) || known.popped_ms + LATELY_MS > now_ms
+        progress.is_some_and(ConsumerProgress::has_pop_state)
+            || stored_group.popped_ms + POP_ACTIVITY_WINDOW_MS > now_ms
     };
-    is_given_lately || messages.grpc_clients().has_group(group)
+    has_recent_pops || messages.grpc_clients().has_group(group)
 }
 
 /// Releases a group's claims when its last pull consumer on this node has left, so that pop
 /// consumers can take over immediately.
-pub(super) fn left(messages: &Messages, group: &Name) {
+pub(super) fn release_claims_if_last_consumer(messages: &MessageLog, group: &Name) {
     let is_claimed = {
         let state = messages.state().lock();
-        let known = state.group(group);
-        known.is_some_and(|known| known.is_claimed(state.timeout_ms(messages.now_ms())))
+        let stored_group = state.group(group);
+        stored_group.is_some_and(|stored_group| {
+            stored_group.is_claimed(state.timeout_ms(messages.now_ms()))
+        })
     };
     if is_claimed && messages.clients().consumers(group).is_empty() {
         let (messages, unclaim) = (messages.clone(), Command::Unclaim(group.clone()));
-        tokio::task::spawn_local(async move { drop(messages.change(unclaim).await) });
+        tokio::task::spawn_local(async move { drop(messages.submit(unclaim).await) });
     }
 }

@@ -9,10 +9,10 @@ use diwan_rocketmq::{Command as Frame, check_group};
 use serde_json::{Value, json};
 
 use super::claim;
-use super::request::{Outcome, Reply, Request, invalid, text_of};
-use super::session::Peer;
-use crate::api::Messages;
-use crate::api::clients::{Consumer, Member, Subscription};
+use super::request::{HandlerResult, Reply, Request, invalid_parameter, json_text};
+use super::session::ClientConnection;
+use crate::api::MessageLog;
+use crate::api::clients::{ConsumerSettings, GroupMember, Subscription};
 use crate::api::filter::TAG;
 use crate::state::{Command, CommandResult, Name};
 
@@ -24,44 +24,44 @@ pub(super) const LOCK_MS: u64 = 60_000;
 /// Maximum number of producer groups, and of consumer groups, in one heartbeat.
 const GROUPS_MAX: usize = 10_000;
 
-pub(super) async fn heartbeat(peer: &Peer, request: &Request) -> Outcome {
-    let body = request.json()?;
-    let client = text_of(&body, "clientID");
+pub(super) async fn handle_heartbeat(peer: &ClientConnection, request: &Request) -> HandlerResult {
+    let body = request.json_body()?;
+    let client = json_text(&body, "clientID");
     if client.is_empty() {
-        return Err(invalid("the heartbeat has no clientID"));
+        return Err(invalid_parameter("the heartbeat has no clientID"));
     }
-    let access_key = request.optional("AccessKey").map(Name::from);
-    let mut rejected = None;
+    let access_key = request.optional_field("AccessKey").map(Name::from);
+    let mut filter_error = None;
     let sets = [("producerDataSet", false), ("consumerDataSet", true)];
     for (set, is_consumer) in sets {
         let groups = body[set].as_array().map(Vec::as_slice).unwrap_or_default();
         if groups.len() > GROUPS_MAX {
-            return Err(invalid(format!(
+            return Err(invalid_parameter(format!(
                 "the heartbeat lists more than {GROUPS_MAX} groups"
             )));
         }
         for group in groups {
-            let name = text_of(group, "groupName");
-            check_group(name).map_err(invalid)?;
+            let name = json_text(group, "groupName");
+            check_group(name).map_err(invalid_parameter)?;
             let name = Name::from(name);
-            let member = Member {
+            let member = GroupMember {
                 link: peer.link.clone(),
                 language: request.command.language.name(),
                 version: request.command.version,
                 heartbeat_ms: peer.messages.now_ms(),
                 access_key: access_key.clone(),
-                consumer: is_consumer.then(|| consumer(&peer.messages, group)),
+                consumer: is_consumer.then(|| parse_consumer(&peer.messages, group)),
             };
             let subscriptions = member
                 .consumer
                 .iter()
                 .flat_map(|it| it.subscriptions.values());
-            rejected = subscriptions.fold(rejected, |first, it| {
+            filter_error = subscriptions.fold(filter_error, |first, it| {
                 first.or_else(|| it.filter.as_ref().err().cloned())
             });
             if is_consumer && peer.messages.state().lock().group(&name).is_none() {
                 peer.messages
-                    .change(Command::NewGroup(name.clone()))
+                    .submit(Command::NewGroup(name.clone()))
                     .await?;
             }
             if peer.messages.clients().join(&name, client, member) && is_consumer {
@@ -70,11 +70,14 @@ pub(super) async fn heartbeat(peer: &Peer, request: &Request) -> Outcome {
         }
     }
     // The client is registered regardless, so that its other groups and subscriptions work.
-    rejected.map_or(Ok(Reply::ok()), |error| Err(error.into()))
+    filter_error.map_or(Ok(Reply::ok()), |error| Err(error.into()))
 }
 
-fn subscription(messages: &Messages, data: &Value) -> Subscription {
-    let (kind, expression) = (text_of(data, "expressionType"), text_of(data, "subString"));
+fn parse_subscription(messages: &MessageLog, data: &Value) -> Subscription {
+    let (kind, expression) = (
+        json_text(data, "expressionType"),
+        json_text(data, "subString"),
+    );
     Subscription {
         kind: if kind.is_empty() { TAG } else { kind }.to_owned(),
         expression: expression.to_owned(),
@@ -83,26 +86,26 @@ fn subscription(messages: &Messages, data: &Value) -> Subscription {
     }
 }
 
-fn consumer(messages: &Messages, group: &Value) -> Consumer {
+fn parse_consumer(messages: &MessageLog, group: &Value) -> ConsumerSettings {
     let subscriptions = group["subscriptionDataSet"].as_array();
     let subscriptions = subscriptions.into_iter().flatten();
-    let subscriptions = subscriptions.map(|one| {
+    let subscriptions = subscriptions.map(|entry| {
         (
-            text_of(one, "topic").to_owned(),
-            Arc::new(subscription(messages, one)),
+            json_text(entry, "topic").to_owned(),
+            Arc::new(parse_subscription(messages, entry)),
         )
     });
-    Consumer {
+    ConsumerSettings {
         subscriptions: subscriptions.collect::<BTreeMap<_, _>>(),
-        kind: text_of(group, "consumeType").to_owned(),
-        model: text_of(group, "messageModel").to_owned(),
-        from_where: text_of(group, "consumeFromWhere").to_owned(),
+        kind: json_text(group, "consumeType").to_owned(),
+        model: json_text(group, "messageModel").to_owned(),
+        from_where: json_text(group, "consumeFromWhere").to_owned(),
     }
 }
 
 /// Notifies a group's consumers that the membership has changed, so that they rebalance
 /// immediately.
-fn notify_members(messages: &Messages, group: &Name) {
+fn notify_members(messages: &MessageLog, group: &Name) {
     for member in messages.clients().consumers(group).values() {
         let mut command = Frame::request(code::NOTIFY_CONSUMER_IDS_CHANGED, 0).oneway();
         command.fields.add("consumerGroup", group);
@@ -110,70 +113,74 @@ fn notify_members(messages: &Messages, group: &Name) {
     }
 }
 
-pub(super) fn unregister(peer: &Peer, request: &Request) -> Outcome {
-    let client = request.text("clientID")?;
+pub(super) fn unregister_client(peer: &ClientConnection, request: &Request) -> HandlerResult {
+    let client = request.text_field("clientID")?;
     let clients = peer.messages.clients();
 
     // A producer group has no permission, so only the producer's own connection may remove it.
-    if let Some(group) = request.optional("producerGroup")
+    if let Some(group) = request.optional_field("producerGroup")
         && let Some(producer) = clients.producers(group).get(client)
         && producer.link.id == peer.link.id
     {
         clients.leave(group, client, false);
     }
 
-    if let Some(group) = request.optional("consumerGroup")
+    if let Some(group) = request.optional_field("consumerGroup")
         && clients.leave(group, client, true)
     {
         let group = Name::from(group);
-        claim::left(&peer.messages, &group);
+        claim::release_claims_if_last_consumer(&peer.messages, &group);
         notify_members(&peer.messages, &group);
     }
     Ok(Reply::ok())
 }
 
 /// Removes a closed connection's members and notifies their groups.
-pub(super) fn closed(peer: &Peer) {
-    for group in peer.messages.clients().closed(peer.link.id) {
-        claim::left(&peer.messages, &group);
+pub(super) fn on_connection_closed(peer: &ClientConnection) {
+    for group in peer.messages.clients().remove_connection(peer.link.id) {
+        claim::release_claims_if_last_consumer(&peer.messages, &group);
         notify_members(&peer.messages, &group);
     }
 }
 
-pub(super) fn list(messages: &Messages, request: &Request) -> Outcome {
-    let group = request.text("consumerGroup")?;
+pub(super) fn list_consumer_ids(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let group = request.text_field("consumerGroup")?;
     let members = messages.clients().consumers(group);
     if members.is_empty() {
-        let why = format!("no consumer for this group, {group}");
-        return Err(Reply::new(response::SYSTEM_ERROR, why));
+        let reason = format!("no consumer for this group, {group}");
+        return Err(Reply::new(response::SYSTEM_ERROR, reason));
     }
     let ids: Vec<&String> = members.keys().collect();
-    Ok(Reply::ok().body(json!({"consumerIdList": ids}).to_string()))
+    Ok(Reply::ok().with_body(json!({"consumerIdList": ids}).to_string()))
 }
 
 /// Validates a subscription when its consumer starts.
-pub(super) fn check(messages: &Messages, request: &Request) -> Outcome {
-    let body = request.json()?;
-    subscription(messages, &body["subscriptionData"]).filter?;
+pub(super) fn check_client_config(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let body = request.json_body()?;
+    parse_subscription(messages, &body["subscriptionData"]).filter?;
     Ok(Reply::ok())
 }
 
-pub(super) async fn lock(messages: &Messages, request: &Request, ms: u64) -> Outcome {
-    let body = request.json()?;
+pub(super) async fn lock_queues(
+    messages: &MessageLog,
+    request: &Request,
+    ms: u64,
+) -> HandlerResult {
+    let body = request.json_body()?;
     let queues = body["mqSet"].as_array().into_iter().flatten();
     let queues = queues.filter_map(|queue| {
         let number = u32::try_from(queue["queueId"].as_u64()?).ok()?;
-        Some((Name::from(text_of(queue, "topic")), number))
+        Some((Name::from(json_text(queue, "topic")), number))
     });
-    let group = text_of(&body, "consumerGroup");
-    check_group(group).map_err(invalid)?;
+    let group = json_text(&body, "consumerGroup");
+    check_group(group).map_err(invalid_parameter)?;
     let command = Command::Lock {
         group: group.into(),
-        client: text_of(&body, "clientId").to_owned(),
+        client: json_text(&body, "clientId").to_owned(),
         queues: queues.collect(),
         ms,
     };
-    let CommandResult::Locked(locked) = messages.change(command).await? else {
+    let CommandResult::Locked(locked) = messages.submit(command).await? else {
         return Err(Reply::new(
             response::SYSTEM_ERROR,
             "the broker returned no result for the queue lock request",
@@ -184,5 +191,5 @@ pub(super) async fn lock(messages: &Messages, request: &Request, ms: u64) -> Out
         .iter()
         .map(|(topic, queue)| json!({"topic": topic, "brokerName": broker, "queueId": queue}));
     let locked: Vec<Value> = locked.collect();
-    Ok(Reply::ok().body(json!({"lockOKMQSet": locked}).to_string()))
+    Ok(Reply::ok().with_body(json!({"lockOKMQSet": locked}).to_string()))
 }

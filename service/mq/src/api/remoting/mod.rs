@@ -27,24 +27,24 @@ use std::sync::Arc;
 use diwan_net::{Connection, Protocol, ProtocolWorker, Recognition, Session};
 use diwan_rocketmq::codes::request as code;
 
-use super::Messages;
-use super::gather::Gatherer;
-use request::{Outcome, Request};
-use session::Peer;
+use super::MessageLog;
+use super::command_batcher::CommandBatcher;
+use request::{HandlerResult, Request};
+use session::ClientConnection;
 
 /// Returns the remoting protocol handler for a listener.
-pub(super) fn protocol(messages: Messages) -> Arc<dyn Protocol> {
-    Arc::new(Remoting(messages))
+pub(super) fn remoting_protocol(messages: MessageLog) -> Arc<dyn Protocol> {
+    Arc::new(RemotingProtocol(messages))
 }
 
-struct Remoting(Messages);
+struct RemotingProtocol(MessageLog);
 
-struct Worker {
-    messages: Messages,
-    gatherer: Rc<Gatherer>,
+struct RemotingWorker {
+    messages: MessageLog,
+    batcher: Rc<CommandBatcher>,
 }
 
-impl Protocol for Remoting {
+impl Protocol for RemotingProtocol {
     /// Recognises a remoting frame by its first byte. A frame has at most 16 MiB, so its big-endian
     /// length starts with 0 or 1.
     fn recognize(&self, first: &[u8]) -> Recognition {
@@ -56,86 +56,102 @@ impl Protocol for Remoting {
 
     fn worker(&self) -> Box<dyn ProtocolWorker> {
         let messages = self.0.clone();
-        let gatherer = Rc::new(Gatherer::new(messages.clone()));
-        Box::new(Worker { messages, gatherer })
+        let batcher = Rc::new(CommandBatcher::new(messages.clone()));
+        Box::new(RemotingWorker { messages, batcher })
     }
 }
 
-impl ProtocolWorker for Worker {
+impl ProtocolWorker for RemotingWorker {
     fn open(&self, connection: Rc<Connection>) -> Box<dyn Session> {
-        let (messages, gatherer) = (self.messages.clone(), self.gatherer.clone());
-        let session = session::RemotingSession::new(messages, gatherer, connection);
+        let (messages, batcher) = (self.messages.clone(), self.batcher.clone());
+        let session = session::RemotingSession::new(messages, batcher, connection);
         Box::new(session)
     }
 }
 
 /// Authorises and executes a request, and reports admin changes to the audit log.
-async fn answer(peer: &Peer, request: &Request) -> Outcome {
-    rights::check(&peer.messages, request)?;
-    let outcome = carry_out(peer, request).await;
-    if let Some(tell) = peer.messages.0.on_change.get()
-        && let Some(what) = rights::change(request)
+async fn handle_request(peer: &ClientConnection, request: &Request) -> HandlerResult {
+    rights::check_request_permissions(&peer.messages, request)?;
+    let outcome = dispatch_request(peer, request).await;
+    if let Some(on_change) = peer.messages.0.on_change.get()
+        && let Some(description) = rights::describe_change(request)
     {
-        let who = request.command.fields.get("AccessKey");
-        tell(peer.link.peer, who, &what, outcome.is_ok());
+        let access_key = request.command.fields.get("AccessKey");
+        on_change(peer.link.peer, access_key, &description, outcome.is_ok());
     }
     outcome
 }
 
-async fn carry_out(peer: &Peer, request: &Request) -> Outcome {
+async fn dispatch_request(peer: &ClientConnection, request: &Request) -> HandlerResult {
     match request.command.code {
-        code::SEND_MESSAGE | code::SEND_MESSAGE_V2 => send::one(peer, request).await,
+        code::SEND_MESSAGE | code::SEND_MESSAGE_V2 => send::send_message(peer, request).await,
         // Box the larger futures. Otherwise every send would use as much memory as the largest of
         // them.
-        code::PULL_MESSAGE | code::LITE_PULL_MESSAGE => Box::pin(pull::pull(peer, request)).await,
-        _ => Box::pin(carry_out_rare(peer, request)).await,
+        code::PULL_MESSAGE | code::LITE_PULL_MESSAGE => {
+            Box::pin(pull::pull_messages(peer, request)).await
+        }
+        _ => Box::pin(dispatch_infrequent_request(peer, request)).await,
     }
 }
 
-async fn carry_out_rare(peer: &Peer, request: &Request) -> Outcome {
+async fn dispatch_infrequent_request(peer: &ClientConnection, request: &Request) -> HandlerResult {
     let messages = &peer.messages;
     if request.command.code == code::GET_ROUTEINFO_BY_TOPIC {
-        messages.ensure_system_topic(request.text("topic")?).await;
+        messages
+            .ensure_system_topic(request.text_field("topic")?)
+            .await;
     }
-    if let Some(outcome) = name_server::execute(peer, request).await {
+    if let Some(outcome) = name_server::execute_name_server_request(peer, request).await {
         return outcome;
     }
     match request.command.code {
-        code::SEND_BATCH_MESSAGE => send::batch(peer, request).await,
-        code::SEND_REPLY_MESSAGE | code::SEND_REPLY_MESSAGE_V2 => send::reply(peer, request),
-        code::POP_MESSAGE => pop::pop(peer, request).await,
-        code::ACK_MESSAGE => pop::ack(messages, request).await,
-        code::CHANGE_MESSAGE_INVISIBLETIME => pop::hide(messages, request).await,
-        code::BATCH_ACK_MESSAGE => batch_ack::acknowledge(messages, request).await,
-        code::PEEK_MESSAGE => peek::peek(messages, request).await,
-        code::NOTIFICATION => notification::wait(messages, request).await,
-        code::QUERY_ASSIGNMENT => assignment::query(messages, request).await,
-        code::SET_MESSAGE_REQUEST_MODE => assignment::set_mode(messages, request).await,
-        code::HEART_BEAT => members::heartbeat(peer, request).await,
-        code::UNREGISTER_CLIENT => members::unregister(peer, request),
-        code::GET_CONSUMER_LIST_BY_GROUP => members::list(messages, request),
-        code::LOCK_BATCH_MQ => members::lock(messages, request, members::LOCK_MS).await,
-        code::UNLOCK_BATCH_MQ => members::lock(messages, request, 0).await,
-        code::CHECK_CLIENT_CONFIG => members::check(messages, request),
-        code::QUERY_CONSUMER_OFFSET => offsets::query(messages, request),
-        code::UPDATE_CONSUMER_OFFSET => offsets::update(messages, request).await,
-        code::GET_MAX_OFFSET => offsets::bounds(messages, request, |queue| queue.next()),
-        code::GET_MIN_OFFSET => offsets::bounds(messages, request, |queue| queue.first()),
-        code::SEARCH_OFFSET_BY_TIMESTAMP => offsets::search(messages, request).await,
-        code::GET_EARLIEST_MSG_STORETIME => offsets::earliest(messages, request).await,
-        code::INVOKE_BROKER_TO_RESET_OFFSET => offsets::reset(messages, request).await,
-        code::CONSUMER_SEND_MSG_BACK => transaction::back(messages, request).await,
-        code::END_TRANSACTION => transaction::end(messages, request).await,
-        code::RESUME_CHECK_HALF_MESSAGE => transaction::resume(messages, request).await,
-        code::RECALL_MESSAGE => transaction::recall(messages, request).await,
+        code::SEND_BATCH_MESSAGE => send::send_batch(peer, request).await,
+        code::SEND_REPLY_MESSAGE | code::SEND_REPLY_MESSAGE_V2 => {
+            send::forward_reply(peer, request)
+        }
+        code::POP_MESSAGE => pop::pop_messages(peer, request).await,
+        code::ACK_MESSAGE => pop::acknowledge_message(messages, request).await,
+        code::CHANGE_MESSAGE_INVISIBLETIME => pop::change_invisible_time(messages, request).await,
+        code::BATCH_ACK_MESSAGE => batch_ack::acknowledge_batch(messages, request).await,
+        code::PEEK_MESSAGE => peek::peek_messages(messages, request).await,
+        code::NOTIFICATION => notification::poll_for_message(messages, request).await,
+        code::QUERY_ASSIGNMENT => assignment::query_assignment(messages, request).await,
+        code::SET_MESSAGE_REQUEST_MODE => assignment::set_request_mode(messages, request).await,
+        code::HEART_BEAT => members::handle_heartbeat(peer, request).await,
+        code::UNREGISTER_CLIENT => members::unregister_client(peer, request),
+        code::GET_CONSUMER_LIST_BY_GROUP => members::list_consumer_ids(messages, request),
+        code::LOCK_BATCH_MQ => members::lock_queues(messages, request, members::LOCK_MS).await,
+        code::UNLOCK_BATCH_MQ => members::lock_queues(messages, request, 0).await,
+        code::CHECK_CLIENT_CONFIG => members::check_client_config(messages, request),
+        code::QUERY_CONSUMER_OFFSET => offsets::query_consumer_offset(messages, request),
+        code::UPDATE_CONSUMER_OFFSET => offsets::update_consumer_offset(messages, request).await,
+        code::GET_MAX_OFFSET => {
+            offsets::get_queue_bound(messages, request, |queue| queue.next_offset())
+        }
+        code::GET_MIN_OFFSET => {
+            offsets::get_queue_bound(messages, request, |queue| queue.first_offset())
+        }
+        code::SEARCH_OFFSET_BY_TIMESTAMP => offsets::search_offset_by_time(messages, request).await,
+        code::GET_EARLIEST_MSG_STORETIME => {
+            offsets::get_earliest_store_time(messages, request).await
+        }
+        code::INVOKE_BROKER_TO_RESET_OFFSET => {
+            offsets::reset_consumer_offsets(messages, request).await
+        }
+        code::CONSUMER_SEND_MSG_BACK => transaction::send_message_back(messages, request).await,
+        code::END_TRANSACTION => transaction::end_transaction(messages, request).await,
+        code::RESUME_CHECK_HALF_MESSAGE => {
+            transaction::resume_transaction_check(messages, request).await
+        }
+        code::RECALL_MESSAGE => transaction::recall_message(messages, request).await,
         code::GET_CONSUMER_RUNNING_INFO | code::CONSUME_MESSAGE_DIRECTLY => {
-            consumer_requests::forward(messages, request).await
+            consumer_requests::forward_to_consumer(messages, request).await
         }
         code::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => {
-            consumer_requests::status(messages, request).await
+            consumer_requests::query_consumer_offsets(messages, request).await
         }
-        code::VIEW_MESSAGE_BY_ID => query::by_place(messages, request).await,
-        code::QUERY_MESSAGE => query::by_key(messages, request).await,
-        _ => admin::execute(messages, request).await,
+        code::VIEW_MESSAGE_BY_ID => query::view_by_offset_id(messages, request).await,
+        code::QUERY_MESSAGE => query::query_by_key(messages, request).await,
+        _ => admin::execute_admin_request(messages, request).await,
     }
 }

@@ -12,15 +12,15 @@ use diwan_rocketmq::codes::response;
 use diwan_rocketmq::key;
 use tokio::time::Instant;
 
-use super::request::{Outcome, Reply, Request, invalid};
-use super::session::Peer;
-use crate::api::{Delivered, Messages, take};
+use super::request::{HandlerResult, Reply, Request, invalid_parameter};
+use super::session::ClientConnection;
+use crate::api::{DeliveredMessage, MessageLog, long_poll};
 use crate::state::{Command, CommandResult, Pop, Receipt, checksum, retry_topic};
 
 /// Maximum number of messages per pop. RocketMQ has the same limit.
 const COUNT_MAX: u32 = 32;
 /// Maximum invisible time, in milliseconds.
-const HIDDEN_MS_MAX: u64 = 43_200_000;
+const INVISIBLE_MS_MAX: u64 = 43_200_000;
 /// Revive queue IDs reported to clients. Diwan has no revive queues, but clients recognise an
 /// ordered pop by its ID.
 ///
@@ -28,33 +28,34 @@ const HIDDEN_MS_MAX: u64 = 43_200_000;
 const REVIVE_QUEUE: u32 = 0;
 const ORDERED_REVIVE_QUEUE: u32 = 999;
 
-pub(super) async fn pop(peer: &Peer, request: &Request) -> Outcome {
+pub(super) async fn pop_messages(peer: &ClientConnection, request: &Request) -> HandlerResult {
     let messages = &peer.messages;
     let expression = request.command.fields.get("exp").unwrap_or_default();
     let kind = request.command.fields.get("expType").unwrap_or_default();
     let filter = messages.parse_filter(kind, expression)?;
-    let hide_ms: u64 = request.number("invisibleTime")?;
-    if hide_ms == 0 || hide_ms > HIDDEN_MS_MAX {
-        let why =
-            format!("invalid invisibleTime {hide_ms}: it must be between 1 and {HIDDEN_MS_MAX} ms");
-        return Err(invalid(why));
+    let hide_ms: u64 = request.parse_field("invisibleTime")?;
+    if hide_ms == 0 || hide_ms > INVISIBLE_MS_MAX {
+        let reason = format!(
+            "invalid invisibleTime {hide_ms}: it must be between 1 and {INVISIBLE_MS_MAX} ms"
+        );
+        return Err(invalid_parameter(reason));
     }
-    let queue: i64 = request.number("queueId")?;
-    let count: u32 = request.number("maxMsgNums")?;
+    let queue: i64 = request.parse_field("queueId")?;
+    let count: u32 = request.parse_field("maxMsgNums")?;
     let attempt = request.command.fields.get("attemptId").unwrap_or_default();
     let pop = Pop {
-        group: request.group("consumerGroup")?,
-        topic: request.name("topic")?,
+        group: request.group_field("consumerGroup")?,
+        topic: request.name_field("topic")?,
         queue: u32::try_from(queue).ok(),
         client: peer.link.id,
         count: count.clamp(1, COUNT_MAX),
-        tags: filter.sums().to_vec(),
+        tags: filter.tag_checksums().to_vec(),
         hide_ms,
         // Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/constant/ConsumeInitMode.java
         from_first: request.command.fields.get("initMode") == Some("0"),
         renews: false,
         attempt: u64::from(checksum(attempt)),
-        is_ordered: request.number_or("order", false)?,
+        is_ordered: request.parse_field_or("order", false)?,
         id: 0,
     };
     if pop.is_ordered && !messages.wait_for_version_5().await {
@@ -62,55 +63,56 @@ pub(super) async fn pop(peer: &Peer, request: &Request) -> Outcome {
         return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, reason));
     }
 
-    let wait_ms: u64 = request.number_or("pollTime", 0)?;
-    let until = Instant::now() + Duration::from_millis(wait_ms.min(take::WAIT_MS_MAX));
-    let mut found = tokio::select! {
-        found = messages.take(&pop, &filter, until, || ()) => found?,
+    let wait_ms: u64 = request.parse_field_or("pollTime", 0)?;
+    let deadline = Instant::now() + Duration::from_millis(wait_ms.min(long_poll::WAIT_MS_MAX));
+    let mut received = tokio::select! {
+        received = messages.pop_with_long_poll(&pop, &filter, deadline, || ()) => received?,
         // The long poll of a consumer that has stopped must not spend a delivery attempt.
         () = peer.link.pushes.closed() => Vec::new(),
     };
 
-    let deliveries: Vec<_> = found.iter().map(|(delivery, _)| delivery).collect();
+    let deliveries: Vec<_> = received.iter().map(|(delivery, _)| delivery).collect();
     let remaining = messages.undelivered_count(&pop, &deliveries);
     let Some(first) = deliveries.first() else {
         let reply = Reply::new(response::POLLING_TIMEOUT, "no new messages");
-        let reply = header(reply, messages.now_ms(), hide_ms, pop.is_ordered);
-        return Err(reply.field("restNum", remaining));
+        let reply = add_pop_header(reply, messages.now_ms(), hide_ms, pop.is_ordered);
+        return Err(reply.with_field("restNum", remaining));
     };
     let popped_ms = first.until_ms.saturating_sub(hide_ms);
 
     let mut body = Vec::new();
-    for (delivery, message) in &mut found {
+    for (delivery, message) in &mut received {
         // Each earlier delivery that was not acknowledged counts as one reconsumption.
         message.reconsume_times += delivery.attempt.saturating_sub(1);
         // A forwarded message may still have its old receipt, which the client would then use.
         message.properties.remove(key::POP_RECEIPT);
-        message.write(messages.store_host(), &mut body);
+        message.write_remoting(messages.store_host(), &mut body);
     }
 
-    let reply = Reply::new(response::SUCCESS, "FOUND").body(body);
-    let reply = header(reply, popped_ms, hide_ms, pop.is_ordered).field("restNum", remaining);
-    let popped = found.iter().map(|(_, message)| message);
+    let reply = Reply::new(response::SUCCESS, "FOUND").with_body(body);
+    let reply =
+        add_pop_header(reply, popped_ms, hide_ms, pop.is_ordered).with_field("restNum", remaining);
+    let popped = received.iter().map(|(_, message)| message);
     Ok(add_offsets(reply, popped, pop.is_ordered))
 }
 
-fn header(reply: Reply, popped_ms: u64, hide_ms: u64, is_ordered: bool) -> Reply {
+fn add_pop_header(reply: Reply, popped_ms: u64, hide_ms: u64, is_ordered: bool) -> Reply {
     let revive_queue = if is_ordered {
         ORDERED_REVIVE_QUEUE
     } else {
         REVIVE_QUEUE
     };
     reply
-        .field("popTime", popped_ms)
-        .field("invisibleTime", hide_ms)
-        .field("reviveQid", revive_queue)
+        .with_field("popTime", popped_ms)
+        .with_field("invisibleTime", hide_ms)
+        .with_field("reviveQid", revive_queue)
 }
 
 /// Adds the fields from which the client builds each message's receipt. Their entries start with
 /// the topic kind, which is 1 for a retry topic, and the queue.
 fn add_offsets<'a>(
     reply: Reply,
-    messages: impl Iterator<Item = &'a Delivered>,
+    messages: impl Iterator<Item = &'a DeliveredMessage>,
     is_ordered: bool,
 ) -> Reply {
     let mut queues = BTreeMap::<(u8, u32), BTreeMap<u64, u32>>::new();
@@ -139,10 +141,10 @@ fn add_offsets<'a>(
     }
 
     let reply = reply
-        .field("startOffsetInfo", starts.join(";"))
-        .field("msgOffsetInfo", offset_lists.join(";"));
+        .with_field("startOffsetInfo", starts.join(";"))
+        .with_field("msgOffsetInfo", offset_lists.join(";"));
     if is_ordered {
-        reply.field("orderCountInfo", retry_counts.join(";"))
+        reply.with_field("orderCountInfo", retry_counts.join(";"))
     } else {
         reply
     }
@@ -150,33 +152,34 @@ fn add_offsets<'a>(
 
 /// Builds a receipt from a request. Its `extraInfo` field holds, separated by spaces: first offset,
 /// pop time, invisible time, revive queue, topic kind, broker, queue and offset.
-fn receipt(request: &Request) -> Result<Receipt, Reply> {
-    let group = request.group("consumerGroup")?;
-    let said = request.text("extraInfo")?;
-    let wrong = || invalid(format!("invalid extraInfo field {said:?}"));
-    let parts: Vec<&str> = said.split(' ').collect();
-    let number = |place: usize| -> Result<u64, Reply> {
-        let part = parts.get(place).ok_or_else(wrong)?;
-        part.parse().map_err(|_| wrong())
+fn parse_receipt(request: &Request) -> Result<Receipt, Reply> {
+    let group = request.group_field("consumerGroup")?;
+    let extra_info = request.text_field("extraInfo")?;
+    let invalid_extra_info =
+        || invalid_parameter(format!("invalid extraInfo field {extra_info:?}"));
+    let parts: Vec<&str> = extra_info.split(' ').collect();
+    let number = |index: usize| -> Result<u64, Reply> {
+        let part = parts.get(index).ok_or_else(invalid_extra_info)?;
+        part.parse().map_err(|_| invalid_extra_info())
     };
-    let is_retry = *parts.get(4).ok_or_else(wrong)? != "0";
+    let is_retry = *parts.get(4).ok_or_else(invalid_extra_info)? != "0";
     Ok(Receipt {
         topic: if is_retry {
             retry_topic(&group)
         } else {
-            request.name("topic")?
+            request.name_field("topic")?
         },
         group,
-        queue: request.number("queueId")?,
-        offset: request.number("offset")?,
+        queue: request.parse_field("queueId")?,
+        offset: request.parse_field("offset")?,
         number: 0,
         until_ms: Some(number(1)?.saturating_add(number(2)?)),
     })
 }
 
-pub(super) async fn ack(messages: &Messages, request: &Request) -> Outcome {
-    let acked = messages.change(Command::Ack(vec![receipt(request)?]));
-    match acked.await? {
+pub(super) async fn acknowledge_message(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let submission = messages.submit(Command::Ack(vec![parse_receipt(request)?]));
+    match submission.await? {
         CommandResult::Each(outcomes) if outcomes.iter().all(Result::is_ok) => Ok(Reply::ok()),
         _ => Err(Reply::new(
             response::NO_MESSAGE,
@@ -185,14 +188,18 @@ pub(super) async fn ack(messages: &Messages, request: &Request) -> Outcome {
     }
 }
 
-pub(super) async fn hide(messages: &Messages, request: &Request) -> Outcome {
-    let ms: u64 = request.number("invisibleTime")?;
-    if ms > HIDDEN_MS_MAX {
-        let why = format!("invalid invisibleTime {ms}: it must be at most {HIDDEN_MS_MAX} ms");
-        return Err(invalid(why));
+pub(super) async fn change_invisible_time(
+    messages: &MessageLog,
+    request: &Request,
+) -> HandlerResult {
+    let ms: u64 = request.parse_field("invisibleTime")?;
+    if ms > INVISIBLE_MS_MAX {
+        let reason =
+            format!("invalid invisibleTime {ms}: it must be at most {INVISIBLE_MS_MAX} ms");
+        return Err(invalid_parameter(reason));
     }
-    let receipt = receipt(request)?;
-    let CommandResult::Receipt(until_ms) = messages.change(Command::Hide { receipt, ms }).await?
+    let receipt = parse_receipt(request)?;
+    let CommandResult::Receipt(until_ms) = messages.submit(Command::Hide { receipt, ms }).await?
     else {
         return Err(Reply::new(
             response::SYSTEM_ERROR,
@@ -200,7 +207,7 @@ pub(super) async fn hide(messages: &Messages, request: &Request) -> Outcome {
         ));
     };
     let popped_ms = until_ms.saturating_sub(ms);
-    let revive_queue = request.text("extraInfo")?.split(' ').nth(3);
+    let revive_queue = request.text_field("extraInfo")?.split(' ').nth(3);
     let is_ordered = revive_queue.and_then(|id| id.parse().ok()) == Some(ORDERED_REVIVE_QUEUE);
-    Ok(header(Reply::ok(), popped_ms, ms, is_ordered))
+    Ok(add_pop_header(Reply::ok(), popped_ms, ms, is_ordered))
 }

@@ -5,21 +5,21 @@ use std::time::Duration;
 use diwan_rocketmq::codes::response;
 use tokio::time::{Instant, timeout_at};
 
-use super::request::{Outcome, Reply, Request};
-use super::session::Peer;
+use super::request::{HandlerResult, Reply, Request};
+use super::session::ClientConnection;
 use super::{claim, subscription};
-use crate::api::filter::Filter;
-use crate::api::{ChangeError, Messages};
-use crate::state::{Command, Name, Position, READABLE, Record};
+use crate::api::filter::MessageFilter;
+use crate::api::{ChangeError, MessageLog};
+use crate::state::{Command, IndexRecord, Name, Position, READABLE};
 
 /// Bits of the field `sysFlag`.
 /// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/sysflag/PullSysFlag.java
-const COMMITS: i32 = 1;
-const MAY_WAIT: i32 = 2;
+const FLAG_COMMIT_OFFSET: i32 = 1;
+const FLAG_SUSPEND: i32 = 2;
 
 /// Maximum number of messages per pull. RocketMQ has the same limit.
 const COUNT_MAX: u32 = 32;
-const BYTES_MAX: usize = 256 << 10;
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
 /// Maximum time for which a pull is held while waiting for messages.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of index records examined in one scan of a queue.
@@ -35,16 +35,16 @@ const SQL_TIME_MAX: Duration = Duration::from_millis(200);
 /// out during a scan of many segments.
 const SKIP_TIME_MAX: Duration = Duration::from_secs(2);
 
-struct Pull {
+struct PullRequest {
     group: Name,
     topic: Name,
     queue: u32,
     count: usize,
-    filter: Filter,
+    filter: MessageFilter,
 }
 
 /// Result of scanning a queue for a pull.
-enum Look {
+enum ScanResult {
     /// The records at the requested offset are in a sealed segment.
     Sealed,
     /// Messages that may match, and the next offset to pull.
@@ -59,113 +59,121 @@ enum Look {
     Reset(u64),
 }
 
-pub(super) async fn pull(peer: &Peer, request: &Request) -> Outcome {
+pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) -> HandlerResult {
     let messages = &peer.messages;
-    let group = request.group("consumerGroup")?;
-    if let Some(known) = messages.state().lock().group(&group) {
-        known.may_consume().map_err(ChangeError::from)?;
+    let group = request.group_field("consumerGroup")?;
+    if let Some(acknowledgement) = messages.state().lock().group(&group) {
+        acknowledgement.check_enabled().map_err(ChangeError::from)?;
     }
-    let topic = request.name("topic")?;
-    let queue: i64 = request.number("queueId")?;
-    let sys_flag: i32 = request.number_or("sysFlag", 0)?;
-    let count: u32 = request.number_or("maxMsgNums", COUNT_MAX)?;
-    let filter = subscription::filter(peer, request, &group, &topic).await?;
-    let pull = Pull {
-        queue: check(messages, &topic, queue).await?,
+    let topic = request.name_field("topic")?;
+    let queue: i64 = request.parse_field("queueId")?;
+    let sys_flag: i32 = request.parse_field_or("sysFlag", 0)?;
+    let count: u32 = request.parse_field_or("maxMsgNums", COUNT_MAX)?;
+    let filter = subscription::resolve_pull_filter(peer, request, &group, &topic).await?;
+    let pull = PullRequest {
+        queue: check_readable_queue(messages, &topic, queue).await?,
         count: count.clamp(1, COUNT_MAX) as usize,
         filter,
         group,
         topic,
     };
     // A client sends a negative offset to start at the beginning of the queue.
-    let offset: i64 = request.number("queueOffset")?;
+    let offset: i64 = request.parse_field("queueOffset")?;
     let mut offset = u64::try_from(offset).unwrap_or(0);
-    let wait: u64 = request.number_or("suspendTimeoutMillis", 15_000)?;
-    let wait = match sys_flag & MAY_WAIT {
+    let wait: u64 = request.parse_field_or("suspendTimeoutMillis", 15_000)?;
+    let wait = match sys_flag & FLAG_SUSPEND {
         0 => Duration::ZERO,
         _ => Duration::from_millis(wait).min(WAIT_MAX),
     };
     let started = Instant::now();
-    let until = started + wait;
-    match claim::claim(peer, &pull.group, &pull.topic, pull.queue, until).await {
+    let wait_deadline = started + wait;
+    match claim::claim_queue(peer, &pull.group, &pull.topic, pull.queue, wait_deadline).await {
         Some(from) => offset = offset.max(from),
         None => {
             let reply = Reply::new(
                 response::PULL_NOT_FOUND,
                 "another consumer in the group has ordered messages of this queue in flight",
             );
-            return Err(bounds(messages, &pull, offset, reply));
+            return Err(add_offset_fields(messages, &pull, offset, reply));
         }
     }
-    if sys_flag & COMMITS != 0 {
-        let offset: i64 = request.number_or("commitOffset", -1)?;
-        commit(messages, &pull, offset);
+    if sys_flag & FLAG_COMMIT_OFFSET != 0 {
+        let offset: i64 = request.parse_field_or("commitOffset", -1)?;
+        commit_in_background(messages, &pull, offset);
     }
-    let (mut is_current, mut sql_time_left) = (false, SQL_TIME_MAX);
+    let (mut has_caught_up, mut sql_time_left) = (false, SQL_TIME_MAX);
     loop {
-        let arrivals = messages.waiters().of(&pull.topic, Some(pull.queue));
+        let arrivals = messages
+            .waiters()
+            .notifier_for(&pull.topic, Some(pull.queue));
         let arrived = arrivals.notified();
-        let mut found = look(messages, &pull, offset);
-        if matches!(found, Look::Sealed) {
-            found = look_sealed(messages, &pull, offset).await?;
+        let mut found = scan_queue(messages, &pull, offset);
+        if matches!(found, ScanResult::Sealed) {
+            found = scan_sealed_records(messages, &pull, offset).await?;
         }
         match found {
             // The messages expired during the lookup, so check the offset again.
-            Look::Sealed => tokio::task::yield_now().await,
-            Look::Found(found, next) => {
+            ScanResult::Sealed => tokio::task::yield_now().await,
+            ScanResult::Found(found, next) => {
                 let deadline = Instant::now() + sql_time_left;
-                let (body, next) = read(messages, &pull, found, next, deadline).await?;
+                let (body, next) =
+                    read_matching_messages(messages, &pull, found, next, deadline).await?;
                 if !body.is_empty() || !pull.filter.is_sql() {
-                    let reply = Reply::new(response::SUCCESS, "FOUND").body(body);
-                    return Ok(bounds(messages, &pull, next, reply));
+                    let reply = Reply::new(response::SUCCESS, "FOUND").with_body(body);
+                    return Ok(add_offset_fields(messages, &pull, next, reply));
                 }
                 sql_time_left = deadline.saturating_duration_since(Instant::now());
                 if sql_time_left.is_zero() {
-                    let why = "no message has matched the filter yet";
-                    let reply = Reply::new(response::PULL_RETRY_IMMEDIATELY, why);
-                    return Ok(bounds(messages, &pull, next, reply));
+                    let reason = "no message has matched the filter yet";
+                    let reply = Reply::new(response::PULL_RETRY_IMMEDIATELY, reason);
+                    return Ok(add_offset_fields(messages, &pull, next, reply));
                 }
                 offset = next;
             }
-            Look::Skipped(next) => {
+            ScanResult::Skipped(next) => {
                 offset = next;
                 if started.elapsed() >= SKIP_TIME_MAX {
-                    let why = "no message has matched the filter yet";
-                    let reply = Reply::new(response::PULL_RETRY_IMMEDIATELY, why);
-                    return Ok(bounds(messages, &pull, next, reply));
+                    let reason = "no message has matched the filter yet";
+                    let reply = Reply::new(response::PULL_RETRY_IMMEDIATELY, reason);
+                    return Ok(add_offset_fields(messages, &pull, next, reply));
                 }
                 // Yield, so that a long scan does not block other requests on this thread.
                 tokio::task::yield_now().await;
             }
-            Look::Reset(next) => {
-                let known = Command::ResetKnown {
+            ScanResult::Reset(next) => {
+                let acknowledgement = Command::ResetKnown {
                     group: pull.group.clone(),
                     topic: pull.topic.clone(),
                     queue: pull.queue,
                 };
-                messages.change(known).await?;
-                return Err(moved(messages, &pull, next, "the offset was reset"));
+                messages.submit(acknowledgement).await?;
+                return Err(offset_moved_reply(
+                    messages,
+                    &pull,
+                    next,
+                    "the offset was reset",
+                ));
             }
-            Look::Outside(_) if !is_current => {
+            ScanResult::Outside(_) if !has_caught_up => {
                 // The client may have read further on another node, so catch up with the leader
                 // before rejecting the offset.
-                messages.read().await;
-                is_current = true;
+                messages.catch_up().await;
+                has_caught_up = true;
             }
-            Look::Outside(next) => {
-                return Err(moved(
+            ScanResult::Outside(next) => {
+                return Err(offset_moved_reply(
                     messages,
                     &pull,
                     next,
                     "the offset is outside the queue's range",
                 ));
             }
-            Look::Nothing(next) => {
+            ScanResult::Nothing(next) => {
                 offset = next;
-                if timeout_at(until, arrived).await.is_err() {
+                if timeout_at(wait_deadline, arrived).await.is_err() {
                     messages.count_empty_read();
                     let reply = Reply::new(response::PULL_NOT_FOUND, "no new messages");
-                    return Err(bounds(messages, &pull, next, reply));
+                    return Err(add_offset_fields(messages, &pull, next, reply));
                 }
             }
         }
@@ -173,38 +181,42 @@ pub(super) async fn pull(peer: &Peer, request: &Request) -> Outcome {
 }
 
 /// Checks that the topic exists, is readable and has the queue. Returns the queue number.
-async fn check(messages: &Messages, topic: &Name, queue: i64) -> Result<u32, Reply> {
-    let look = || {
+async fn check_readable_queue(
+    messages: &MessageLog,
+    topic: &Name,
+    queue: i64,
+) -> Result<u32, Reply> {
+    let read_topic = || {
         let state = messages.state().lock();
         state
             .topic(topic)
             .map(|topic| (topic.config.perm, topic.queues().count()))
     };
-    let mut found = look();
-    if found.is_none() {
-        messages.read().await;
-        found = look();
+    let mut topic_info = read_topic();
+    if topic_info.is_none() {
+        messages.catch_up().await;
+        topic_info = read_topic();
     }
-    let Some((perm, queues)) = found else {
-        let why = format!("topic[{topic}] not exist, apply first please!");
-        return Err(Reply::new(response::TOPIC_NOT_EXIST, why));
+    let Some((perm, queues)) = topic_info else {
+        let reason = format!("topic[{topic}] not exist, apply first please!");
+        return Err(Reply::new(response::TOPIC_NOT_EXIST, reason));
     };
     if perm & READABLE == 0 {
-        let why = format!("topic {topic} is not readable");
-        return Err(Reply::new(response::NO_PERMISSION, why));
+        let reason = format!("topic {topic} is not readable");
+        return Err(Reply::new(response::NO_PERMISSION, reason));
     }
     let number = u32::try_from(queue)
         .ok()
         .filter(|queue| (*queue as usize) < queues);
     number.ok_or_else(|| {
-        let why = format!("queue {queue} does not exist: topic {topic} has {queues} queues");
-        Reply::new(response::SYSTEM_ERROR, why)
+        let reason = format!("queue {queue} does not exist: topic {topic} has {queues} queues");
+        Reply::new(response::SYSTEM_ERROR, reason)
     })
 }
 
 /// Commits a consumer's offset in the background. A failure is harmless, because the consumer sends
 /// its offset again.
-fn commit(messages: &Messages, pull: &Pull, offset: i64) {
+fn commit_in_background(messages: &MessageLog, pull: &PullRequest, offset: i64) {
     let Ok(offset) = u64::try_from(offset) else {
         return;
     };
@@ -213,7 +225,7 @@ fn commit(messages: &Messages, pull: &Pull, offset: i64) {
         let group = state.group(&pull.group);
         let progress = group.and_then(|group| group.progress(&pull.topic, pull.queue));
         // This pull is about to acknowledge the reset, and the commit could be applied after that.
-        progress.is_some_and(|it| it.offset == Some(offset) || it.reset.is_some())
+        progress.is_some_and(|progress| progress.offset == Some(offset) || progress.reset.is_some())
     };
     if !is_redundant {
         let command = Command::Consumed {
@@ -221,90 +233,98 @@ fn commit(messages: &Messages, pull: &Pull, offset: i64) {
             offsets: vec![(pull.topic.clone(), pull.queue, offset)],
         };
         let messages = messages.clone();
-        tokio::task::spawn_local(async move { drop(messages.change(command).await) });
+        tokio::task::spawn_local(async move { drop(messages.submit(command).await) });
     }
 }
 
-fn look(messages: &Messages, pull: &Pull, offset: u64) -> Look {
+fn scan_queue(messages: &MessageLog, pull: &PullRequest, offset: u64) -> ScanResult {
     let state = messages.state().lock();
     let group = state.group(&pull.group);
     let progress = group.and_then(|group| group.progress(&pull.topic, pull.queue));
     if let Some(reset) = progress.and_then(|progress| progress.reset) {
-        return Look::Reset(reset);
+        return ScanResult::Reset(reset);
     }
     let Some(queue) = state
         .topic(&pull.topic)
         .and_then(|topic| topic.queue(pull.queue))
     else {
-        return Look::Outside(0);
+        return ScanResult::Outside(0);
     };
-    if offset < queue.first() {
-        return Look::Outside(queue.first());
+    if offset < queue.first_offset() {
+        return ScanResult::Outside(queue.first_offset());
     }
-    if offset > queue.next() {
-        return Look::Outside(state.resume_offset(&pull.group, &pull.topic, pull.queue));
+    if offset > queue.next_offset() {
+        return ScanResult::Outside(state.resume_offset(&pull.group, &pull.topic, pull.queue));
     }
     if offset < queue.first_unsealed() {
-        return Look::Sealed;
+        return ScanResult::Sealed;
     }
-    match candidates(pull, offset, queue.unsealed_from(offset).take(SCAN_MAX)) {
-        Look::Skipped(next) if next == queue.next() => Look::Nothing(next),
-        found => found,
+    match select_candidates(pull, offset, queue.unsealed_from(offset).take(SCAN_MAX)) {
+        ScanResult::Skipped(next) if next == queue.next_offset() => ScanResult::Nothing(next),
+        result => result,
     }
 }
 
-async fn look_sealed(messages: &Messages, pull: &Pull, offset: u64) -> std::io::Result<Look> {
+async fn scan_sealed_records(
+    messages: &MessageLog,
+    pull: &PullRequest,
+    offset: u64,
+) -> std::io::Result<ScanResult> {
     let records = messages
-        .records(&pull.topic, pull.queue, offset, SEALED_SCAN_MAX)
+        .read_records(&pull.topic, pull.queue, offset, SEALED_SCAN_MAX)
         .await?;
     if records.first().is_none_or(|(first, _)| *first != offset) {
-        return Ok(Look::Sealed);
+        return Ok(ScanResult::Sealed);
     }
-    Ok(candidates(pull, offset, records.into_iter()))
+    Ok(select_candidates(pull, offset, records.into_iter()))
 }
 
 /// Selects the first records from `offset` on that may match the pull's filter.
-fn candidates(pull: &Pull, offset: u64, records: impl Iterator<Item = (u64, Record)>) -> Look {
+fn select_candidates(
+    pull: &PullRequest,
+    offset: u64,
+    records: impl Iterator<Item = (u64, IndexRecord)>,
+) -> ScanResult {
     let count = if pull.filter.is_sql() {
         SQL_CANDIDATES_MAX
     } else {
         pull.count
     };
-    let (mut found, mut next) = (Vec::new(), offset);
+    let (mut selected, mut next) = (Vec::new(), offset);
     for (offset, record) in records {
-        if found.len() == count {
+        if selected.len() == count {
             break;
         }
         if pull.filter.may_match(record.tag) {
-            found.push((offset, record.place));
+            selected.push((offset, record.place));
         }
         next = offset + 1;
     }
-    if found.is_empty() {
-        Look::Skipped(next)
+    if selected.is_empty() {
+        ScanResult::Skipped(next)
     } else {
-        Look::Found(found, next)
+        ScanResult::Found(selected, next)
     }
 }
 
 /// Reads and encodes the candidates that match. Returns them with the next offset to pull. An SQL92
 /// filter is evaluated for at least one message, and for no further one after `sql_deadline`.
-async fn read(
-    messages: &Messages,
-    pull: &Pull,
+async fn read_matching_messages(
+    messages: &MessageLog,
+    pull: &PullRequest,
     candidates: Vec<(u64, Position)>,
     mut next: u64,
     sql_deadline: Instant,
 ) -> Result<(Vec<u8>, u64), Reply> {
     let (host, started) = (messages.store_host(), Instant::now());
     let (mut body, mut count, mut body_bytes) = (Vec::new(), 0, 0);
-    for (nth, (offset, place)) in candidates.into_iter().enumerate() {
-        let is_late = pull.filter.is_sql() && nth > 0 && Instant::now() >= sql_deadline;
-        if body.len() >= BYTES_MAX || count == pull.count || is_late {
+    for (index, (offset, position)) in candidates.into_iter().enumerate() {
+        let is_late = pull.filter.is_sql() && index > 0 && Instant::now() >= sql_deadline;
+        if body.len() >= RESPONSE_BYTES_MAX || count == pull.count || is_late {
             next = offset;
             break;
         }
-        let message = messages.message(&pull.topic, pull.queue, offset, place);
+        let message = messages.read_for_delivery(&pull.topic, pull.queue, offset, position);
         let message = message.await;
         if message.is_err() && count > 0 {
             // The consumer receives the readable messages now, and the error with its next pull.
@@ -316,46 +336,46 @@ async fn read(
             Some(message) if messages.matches_sql(&pull.filter, &pull.group, &message) => {
                 count += 1;
                 body_bytes += message.message.body.len();
-                message.write(host, &mut body);
+                message.write_remoting(host, &mut body);
             }
             // Cached messages are read without waiting, so let other requests run.
             Some(_) => tokio::task::coop::consume_budget().await,
-            None if messages.is_gone(&pull.topic, pull.queue, offset) => {}
+            None if messages.is_deleted(&pull.topic, pull.queue, offset) => {}
             // This node has the index but not yet the log entry, as a new member may. Fail the
             // pull, because skipping the message would lose it for this consumer.
             None => {
-                let why = "this node has not replicated all messages yet; retry later";
-                return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, why));
+                let reason = "this node has not replicated all messages yet; retry later";
+                return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, reason));
             }
         }
     }
-    messages.count_out(&pull.group, &pull.topic, count, body_bytes, started);
+    messages.count_delivered(&pull.group, &pull.topic, count, body_bytes, started);
     Ok((body, next))
 }
 
-fn moved(messages: &Messages, pull: &Pull, next: u64, why: &str) -> Reply {
-    bounds(
+fn offset_moved_reply(messages: &MessageLog, pull: &PullRequest, next: u64, reason: &str) -> Reply {
+    add_offset_fields(
         messages,
         pull,
         next,
-        Reply::new(response::PULL_OFFSET_MOVED, why),
+        Reply::new(response::PULL_OFFSET_MOVED, reason),
     )
 }
 
 /// Adds the queue's bounds and the next offset, which every pull response must carry.
-fn bounds(messages: &Messages, pull: &Pull, next: u64, reply: Reply) -> Reply {
-    let (first, last) = {
+fn add_offset_fields(messages: &MessageLog, pull: &PullRequest, next: u64, reply: Reply) -> Reply {
+    let (first, end) = {
         let state = messages.state().lock();
         let queue = state
             .topic(&pull.topic)
             .and_then(|topic| topic.queue(pull.queue));
-        queue.map_or((0, 0), |queue| (queue.first(), queue.next()))
+        queue.map_or((0, 0), |queue| (queue.first_offset(), queue.next_offset()))
     };
     reply
-        .field("suggestWhichBrokerId", 0)
-        .field("nextBeginOffset", next)
-        .field("minOffset", first)
-        .field("maxOffset", last)
-        .field("topicSysFlag", 0)
-        .field("groupSysFlag", 0)
+        .with_field("suggestWhichBrokerId", 0)
+        .with_field("nextBeginOffset", next)
+        .with_field("minOffset", first)
+        .with_field("maxOffset", end)
+        .with_field("topicSysFlag", 0)
+        .with_field("groupSysFlag", 0)
 }

@@ -8,11 +8,11 @@ use diwan_auth::Right;
 use diwan_rocketmq::codes::response;
 use diwan_rocketmq::{key, sys_flag};
 
-use super::request::{Outcome, Reply, Request, invalid};
+use super::request::{HandlerResult, Reply, Request, invalid_parameter};
 use super::rights;
-use crate::api::produce::keys;
-use crate::api::{Delivered, Messages};
-use crate::segment::{KeySearch, Queued};
+use crate::api::produce::indexed_keys;
+use crate::api::{DeliveredMessage, MessageLog};
+use crate::segment::{KeySearch, QueuedMessage};
 use crate::state::{Broker, Name, Position, checksum, key_checksum};
 
 /// Maximum number of messages returned by one query.
@@ -22,38 +22,45 @@ const RESPONSE_BYTES: usize = 8 << 20;
 /// Maximum number of retries or dead letters that a query by key reads.
 const UNINDEXED_MESSAGES_MAX: usize = 100_000;
 
-pub(super) async fn by_place(messages: &Messages, request: &Request) -> Outcome {
-    let offset: i64 = request.number("offset")?;
-    let place = u64::try_from(offset).map_err(|_| invalid("the offset must not be negative"))?;
-    let place = Position(place);
-    let queued = messages.at(place, false).await?;
+pub(super) async fn view_by_offset_id(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let offset: i64 = request.parse_field("offset")?;
+    let position =
+        u64::try_from(offset).map_err(|_| invalid_parameter("the offset must not be negative"))?;
+    let position = Position(position);
+    let queued = messages.read_at_position(position, false).await?;
     let is_queued = queued.is_some();
     let found = if is_queued {
         queued
     } else {
-        pending_message(messages, place).await?
+        pending_message(messages, position).await?
     };
     let Some(mut message) = found else {
-        let why = format!("can not find message by the offset, {offset}");
-        return Err(Reply::new(response::SYSTEM_ERROR, why));
+        let reason = format!("can not find message by the offset, {offset}");
+        return Err(Reply::new(response::SYSTEM_ERROR, reason));
     };
-    rights::check_topic(messages, request, Right::Consume, &message.topic)?;
+    rights::check_topic_permission(messages, request, Right::Consume, &message.topic)?;
 
     if !is_queued {
         move_to_system_topic(messages, &mut message);
     }
     let mut body = Vec::new();
-    message.write(messages.store_host(), &mut body);
-    Ok(Reply::ok().body(body))
+    message.write_remoting(messages.store_host(), &mut body);
+    Ok(Reply::ok().with_body(body))
 }
 
-/// Returns the delayed or half message at `place`, which is in no queue yet.
-async fn pending_message(messages: &Messages, place: Position) -> io::Result<Option<Delivered>> {
-    let is_pending = messages.scan(move |state| {
-        state.half(place).is_some() || state.timed().any(|(_, other, _)| other == place)
+/// Returns the delayed or half message at `position`, which is in no queue yet.
+async fn pending_message(
+    messages: &MessageLog,
+    position: Position,
+) -> io::Result<Option<DeliveredMessage>> {
+    let is_pending = messages.scan_state(move |state| {
+        state.half_message(position).is_some()
+            || state
+                .delayed_messages()
+                .any(|(_, timed_position, _)| timed_position == position)
     });
     if is_pending.await? {
-        messages.at(place, true).await
+        messages.read_at_position(position, true).await
     } else {
         Ok(None)
     }
@@ -62,8 +69,13 @@ async fn pending_message(messages: &Messages, place: Position) -> io::Result<Opt
 /// Shows a pending message in the system topic in which RocketMQ would keep it.
 ///
 /// Source: apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/util/HookUtils.java
-fn move_to_system_topic(messages: &Messages, message: &mut Delivered) {
-    let system_topic = if messages.state().lock().half(message.place).is_some() {
+fn move_to_system_topic(messages: &MessageLog, message: &mut DeliveredMessage) {
+    let system_topic = if messages
+        .state()
+        .lock()
+        .half_message(message.position)
+        .is_some()
+    {
         message.sys_flag &= !sys_flag::TRANSACTION;
         "RMQ_SYS_TRANS_HALF_TOPIC"
     } else if message.properties.get(key::TIMER_DELIVER_MS).is_some() {
@@ -81,8 +93,8 @@ fn move_to_system_topic(messages: &Messages, message: &mut Delivered) {
 }
 
 /// Finds messages by one of their keys or by their unique ID.
-pub(super) async fn by_key(messages: &Messages, request: &Request) -> Outcome {
-    if !messages.is_asked_first() {
+pub(super) async fn query_by_key(messages: &MessageLog, request: &Request) -> HandlerResult {
+    if !messages.is_primary_responder() {
         // Clients query every node and would get duplicates, so only one node returns results.
         return Err(Reply::new(
             response::QUERY_NOT_FOUND,
@@ -90,15 +102,15 @@ pub(super) async fn by_key(messages: &Messages, request: &Request) -> Outcome {
         ));
     }
 
-    let mut query = KeyQuery::read(request)?;
-    messages.read().await;
-    let mut found = query.find(messages).await?;
-    if found.is_empty() && query.is_unique_id {
+    let mut query = KeyQuery::from_request(request)?;
+    messages.catch_up().await;
+    let mut matches = query.find_matches(messages).await?;
+    if matches.is_empty() && query.is_unique_id {
         // Clients derive the period from the ID or from their own clock, so it may be wrong.
         query.period_ms = 0..=u64::MAX;
-        found = query.find(messages).await?;
+        matches = query.find_matches(messages).await?;
     }
-    if found.is_empty() {
+    if matches.is_empty() {
         return Err(Reply::new(
             response::QUERY_NOT_FOUND,
             "can not find message, maybe time range not correct",
@@ -106,11 +118,11 @@ pub(super) async fn by_key(messages: &Messages, request: &Request) -> Outcome {
     }
 
     // RocketMQ selects the newest messages, and returns them with the oldest first.
-    found.reverse();
+    matches.reverse();
     Ok(Reply::ok()
-        .field("indexLastUpdateTimestamp", messages.now_ms())
-        .field("indexLastUpdatePhyoffset", 0)
-        .body(found.concat()))
+        .with_field("indexLastUpdateTimestamp", messages.now_ms())
+        .with_field("indexLastUpdatePhyoffset", 0)
+        .with_body(matches.concat()))
 }
 
 struct KeyQuery<'a> {
@@ -122,73 +134,77 @@ struct KeyQuery<'a> {
 }
 
 impl<'a> KeyQuery<'a> {
-    fn read(request: &'a Request) -> Result<Self, Reply> {
+    fn from_request(request: &'a Request) -> Result<Self, Reply> {
         let time_ms = |field, default: i64| {
-            let ms = request.number_or(field, default);
+            let ms = request.parse_field_or(field, default);
             ms.map(|ms| u64::try_from(ms).unwrap_or(0))
         };
-        let is_unique_id = request.optional("_UNIQUE_KEY_QUERY") == Some("true")
-            || request.optional("indexType") == Some("U");
+        let is_unique_id = request.optional_field("_UNIQUE_KEY_QUERY") == Some("true")
+            || request.optional_field("indexType") == Some("U");
 
         Ok(Self {
-            topic: request.name("topic")?,
-            key: request.text("key")?,
+            topic: request.name_field("topic")?,
+            key: request.text_field("key")?,
             is_unique_id,
             period_ms: time_ms("beginTimestamp", 0)?..=time_ms("endTimestamp", i64::MAX)?,
-            count: request.number_or("maxNum", COUNT_MAX)?.clamp(1, COUNT_MAX),
+            count: request
+                .parse_field_or("maxNum", COUNT_MAX)?
+                .clamp(1, COUNT_MAX),
         })
     }
 
     /// Returns the newest matching messages in the encoding of the response, the newest first.
-    async fn find(&self, messages: &Messages) -> io::Result<Vec<Vec<u8>>> {
-        let mut found = Vec::<Vec<u8>>::new();
+    async fn find_matches(&self, messages: &MessageLog) -> io::Result<Vec<Vec<u8>>> {
+        let mut matches = Vec::<Vec<u8>>::new();
         let mut before = None;
         loop {
-            let candidates = self.candidates(messages, before).await?;
+            let candidates = self.next_candidates(messages, before).await?;
             let Some(last) = candidates.last() else {
-                return Ok(found);
+                return Ok(matches);
             };
-            before = Some(last.place);
+            before = Some(last.position);
 
-            for Queued {
+            for QueuedMessage {
                 topic,
                 queue,
                 offset,
-                place,
+                position,
             } in candidates
             {
-                let message = messages.message(&topic, queue, offset, place).await?;
+                let message = messages
+                    .read_for_delivery(&topic, queue, offset, position)
+                    .await?;
                 let Some(message) = message.filter(|message| self.matches(message)) else {
                     tokio::task::coop::consume_budget().await;
                     continue;
                 };
 
                 let mut encoded = Vec::new();
-                message.write(messages.store_host(), &mut encoded);
-                found.push(encoded);
+                message.write_remoting(messages.store_host(), &mut encoded);
+                matches.push(encoded);
 
-                let bytes: usize = found.iter().map(Vec::len).sum();
-                if found.len() == self.count || bytes >= RESPONSE_BYTES {
-                    return Ok(found);
+                let bytes: usize = matches.iter().map(Vec::len).sum();
+                if matches.len() == self.count || bytes >= RESPONSE_BYTES {
+                    return Ok(matches);
                 }
             }
         }
     }
 
-    async fn candidates(
+    async fn next_candidates(
         &self,
-        messages: &Messages,
+        messages: &MessageLog,
         before: Option<Position>,
-    ) -> io::Result<Vec<Queued>> {
+    ) -> io::Result<Vec<QueuedMessage>> {
         let topic = self.topic.clone();
         if !self.is_unique_id && is_indexed_elsewhere(&topic) {
             return messages
-                .scan(move |state| all_messages(state, &topic, before))
+                .scan_state(move |state| unindexed_messages(state, &topic, before))
                 .await?;
         }
 
         let period_ms = self.period_ms.clone();
-        let wanted = if self.is_unique_id {
+        let key_hash = if self.is_unique_id {
             checksum(self.key)
         } else {
             key_checksum(&topic, self.key)
@@ -197,7 +213,7 @@ impl<'a> KeyQuery<'a> {
         let page = messages.scan_keys(move |reader| {
             let search = KeySearch {
                 topic: Some(&topic),
-                checksums: &[wanted].into(),
+                checksums: &[key_hash].into(),
                 period_ms,
             };
             reader.search_page(&search, before)
@@ -205,11 +221,11 @@ impl<'a> KeyQuery<'a> {
         page.await
     }
 
-    fn matches(&self, message: &Delivered) -> bool {
+    fn matches(&self, message: &DeliveredMessage) -> bool {
         let has_key = if self.is_unique_id {
             message.properties.get(key::UNIQUE_ID) == Some(self.key)
         } else {
-            keys(&message.properties).any(|key| key == self.key)
+            indexed_keys(&message.properties).any(|key| key == self.key)
         };
         has_key && self.period_ms.contains(&message.client_stored_ms())
     }
@@ -222,27 +238,33 @@ fn is_indexed_elsewhere(topic: &str) -> bool {
 
 /// Returns the messages of a retry or dead-letter topic that precede `before`, the newest first.
 /// The records of these topics are always in memory.
-fn all_messages(state: &Broker, name: &Name, before: Option<Position>) -> io::Result<Vec<Queued>> {
+fn unindexed_messages(
+    state: &Broker,
+    name: &Name,
+    before: Option<Position>,
+) -> io::Result<Vec<QueuedMessage>> {
     let queues = state
         .topic(name)
         .into_iter()
         .flat_map(|topic| topic.queues());
     let records = queues.flat_map(|(queue, index)| {
-        index.unsealed_from(0).map(move |(offset, record)| Queued {
-            topic: name.clone(),
-            queue,
-            offset,
-            place: record.place,
-        })
+        index
+            .unsealed_from(0)
+            .map(move |(offset, record)| QueuedMessage {
+                topic: name.clone(),
+                queue,
+                offset,
+                position: record.place,
+            })
     });
 
-    let earlier = records.filter(|it| before.is_none_or(|before| it.place < before));
+    let earlier = records.filter(|queued| before.is_none_or(|before| queued.position < before));
     let mut found: Vec<_> = earlier.take(UNINDEXED_MESSAGES_MAX + 1).collect();
     if found.len() > UNINDEXED_MESSAGES_MAX {
         return Err(io::Error::other(format!(
             "{name} has more than {UNINDEXED_MESSAGES_MAX} messages; query it by unique ID instead"
         )));
     }
-    found.sort_unstable_by_key(|it| Reverse(it.place));
+    found.sort_unstable_by_key(|queued| Reverse(queued.position));
     Ok(found)
 }

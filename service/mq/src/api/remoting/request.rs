@@ -15,7 +15,7 @@ use crate::api::filter::FilterError;
 use crate::state::{Name, Rejection};
 
 /// Result of a remoting handler. Both success and failure are sent as a `Reply`.
-pub(super) type Outcome = Result<Reply, Reply>;
+pub(super) type HandlerResult = Result<Reply, Reply>;
 
 #[derive(Debug, Default)]
 pub(super) struct Reply {
@@ -39,20 +39,21 @@ impl Reply {
         }
     }
 
-    pub(super) fn field(mut self, name: &'static str, value: impl ToString) -> Self {
+    pub(super) fn with_field(mut self, name: &'static str, value: impl ToString) -> Self {
         self.fields.add(name, value);
         self
     }
 
-    pub(super) fn body(mut self, body: impl Into<Vec<u8>>) -> Self {
+    pub(super) fn with_body(mut self, body: impl Into<Vec<u8>>) -> Self {
         self.body = body.into();
         self
     }
 
     /// Returns a success response with a JSON body.
-    pub(super) fn json(body: &impl Serialize) -> Outcome {
-        let body = serde_json::to_vec(body).map_err(|it| Self::new(response::SYSTEM_ERROR, it))?;
-        Ok(Self::ok().body(body))
+    pub(super) fn json(body: &impl Serialize) -> HandlerResult {
+        let body =
+            serde_json::to_vec(body).map_err(|error| Self::new(response::SYSTEM_ERROR, error))?;
+        Ok(Self::ok().with_body(body))
     }
 }
 
@@ -65,7 +66,7 @@ impl From<FilterError> for Reply {
 impl From<ChangeError> for Reply {
     fn from(error: ChangeError) -> Self {
         let code = match &error {
-            ChangeError::Refused(refusal) => match refusal {
+            ChangeError::Refused(rejection) => match rejection {
                 Rejection::NoTopic(_) => response::TOPIC_NOT_EXIST,
                 Rejection::NoGroup(_) => response::SUBSCRIPTION_GROUP_NOT_EXIST,
                 Rejection::NotWritable(_) | Rejection::NotReadable(_) => response::NO_PERMISSION,
@@ -100,63 +101,67 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn text(&self, name: &str) -> Result<&str, Reply> {
+    pub(super) fn text_field(&self, name: &str) -> Result<&str, Reply> {
         let value = self.command.fields.get(name);
-        value.ok_or_else(|| invalid(format!("the request field {name} is missing")))
+        value.ok_or_else(|| invalid_parameter(format!("the request field {name} is missing")))
     }
 
-    pub(super) fn name(&self, name: &str) -> Result<Name, Reply> {
-        self.text(name).map(Name::from)
+    pub(super) fn name_field(&self, name: &str) -> Result<Name, Reply> {
+        self.text_field(name).map(Name::from)
     }
 
     /// Returns the field `name` after validating it as a group name.
-    pub(super) fn group(&self, name: &str) -> Result<Name, Reply> {
-        let group = self.text(name)?;
-        check_group(group).map_err(invalid)?;
+    pub(super) fn group_field(&self, name: &str) -> Result<Name, Reply> {
+        let group = self.text_field(name)?;
+        check_group(group).map_err(invalid_parameter)?;
         Ok(Name::from(group))
     }
 
     /// Parses the required field `name` as a number or any other `FromStr` type.
-    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<T, Reply> {
-        let text = self.text(name)?;
+    pub(super) fn parse_field<T: FromStr>(&self, name: &str) -> Result<T, Reply> {
+        let text = self.text_field(name)?;
         text.parse().map_err(|_| {
-            invalid(format!(
+            invalid_parameter(format!(
                 "the request field {name} has the invalid value {text:?}"
             ))
         })
     }
 
-    /// Parses the optional field `name`, or returns `otherwise` if it is missing.
-    pub(super) fn number_or<T: FromStr>(&self, name: &str, otherwise: T) -> Result<T, Reply> {
+    /// Parses the optional field `name`, or returns `fallback` if it is missing.
+    pub(super) fn parse_field_or<T: FromStr>(&self, name: &str, fallback: T) -> Result<T, Reply> {
         match self.command.fields.get(name) {
-            None => Ok(otherwise),
-            Some(_) => self.number(name),
+            None => Ok(fallback),
+            Some(_) => self.parse_field(name),
         }
     }
 
     /// Parses the body as JSON, accepting RocketMQ's non-standard dialect.
-    pub(super) fn json(&self) -> Result<Value, Reply> {
-        json::read(&self.body)
-            .map_err(|error| invalid(format!("the request body is not valid JSON: {error}")))
+    pub(super) fn json_body(&self) -> Result<Value, Reply> {
+        json::parse(&self.body).map_err(|error| {
+            invalid_parameter(format!("the request body is not valid JSON: {error}"))
+        })
     }
 
     /// Parses the JSON body into a typed request.
-    pub(super) fn typed<T: DeserializeOwned>(&self) -> Result<T, Reply> {
-        serde_json::from_value(self.json()?)
-            .map_err(|error| invalid(format!("the request body is invalid: {error}")))
+    pub(super) fn typed_body<T: DeserializeOwned>(&self) -> Result<T, Reply> {
+        serde_json::from_value(self.json_body()?)
+            .map_err(|error| invalid_parameter(format!("the request body is invalid: {error}")))
     }
 
     /// Returns an optional field, or `None` if it is missing or empty.
-    pub(super) fn optional(&self, name: &str) -> Option<&str> {
-        self.command.fields.get(name).filter(|it| !it.is_empty())
+    pub(super) fn optional_field(&self, name: &str) -> Option<&str> {
+        self.command
+            .fields
+            .get(name)
+            .filter(|value| !value.is_empty())
     }
 }
 
-pub(super) fn invalid(why: impl Display) -> Reply {
-    Reply::new(response::INVALID_PARAMETER, why)
+pub(super) fn invalid_parameter(reason: impl Display) -> Reply {
+    Reply::new(response::INVALID_PARAMETER, reason)
 }
 
 /// Returns a string field of a JSON object, or an empty string if it is missing.
-pub(super) fn text_of<'a>(value: &'a Value, name: &str) -> &'a str {
+pub(super) fn json_text<'a>(value: &'a Value, name: &str) -> &'a str {
     value[name].as_str().unwrap_or_default()
 }

@@ -8,12 +8,15 @@ use diwan_rocketmq::batch_ack;
 use diwan_rocketmq::codes::{request as code, response};
 use serde_json::Value;
 
-use super::request::{Reply, Request, text_of};
-use crate::api::Messages;
-use crate::api::access::{AccessError, authorize, authorize_metadata};
+use super::request::{Reply, Request, json_text};
+use crate::api::MessageLog;
+use crate::api::access::{AccessError, authorize_metadata, check_permission};
 
 /// Authenticates a request and checks that its sender has the required permissions.
-pub(super) fn check(messages: &Messages, request: &Request) -> Result<(), Reply> {
+pub(super) fn check_request_permissions(
+    messages: &MessageLog,
+    request: &Request,
+) -> Result<(), Reply> {
     if super::name_server::is_public(request) {
         Ok(())
     } else {
@@ -22,43 +25,43 @@ pub(super) fn check(messages: &Messages, request: &Request) -> Result<(), Reply>
 }
 
 /// Checks a permission on the topic of a message that the request identifies by its position.
-pub(super) fn check_topic(
-    messages: &Messages,
+pub(super) fn check_topic_permission(
+    messages: &MessageLog,
     request: &Request,
     right: Right,
     topic: &str,
 ) -> Result<(), Reply> {
-    check_key(messages, request, |key| authorize(key, right, topic))
+    check_key(messages, request, |key| check_permission(key, right, topic))
 }
 
 fn check_key(
-    messages: &Messages,
+    messages: &MessageLog,
     request: &Request,
     check: impl FnOnce(&QueueKey) -> Result<(), AccessError>,
 ) -> Result<(), Reply> {
     let users = &messages.settings().users;
-    if users.is_open() {
+    if users.is_auth_disabled() {
         return Ok(());
     }
 
-    let key = users.of_command(request.command.fields.iter(), &request.body);
+    let key = users.authenticate_command(request.command.fields.iter(), &request.body);
     key.and_then(|key| check(&key))
         .map_err(|error| Reply::new(response::NO_PERMISSION, error))
 }
 
 fn authorize_request(key: &QueueKey, request: &Request) -> Result<(), AccessError> {
     let field = |name: &str| request.command.fields.get(name).unwrap_or_default();
-    let if_present = |right, name| {
-        let value = request.optional(name);
-        value.map_or(Ok(()), |value| authorize(key, right, value))
+    let authorize_if_present = |right, name| {
+        let value = request.optional_field(name);
+        value.map_or(Ok(()), |value| check_permission(key, right, value))
     };
 
     match request.command.code {
         code::SEND_MESSAGE | code::SEND_REPLY_MESSAGE | code::RECALL_MESSAGE => {
-            authorize(key, Right::Send, field("topic"))
+            check_permission(key, Right::Send, field("topic"))
         }
         code::SEND_MESSAGE_V2 | code::SEND_BATCH_MESSAGE | code::SEND_REPLY_MESSAGE_V2 => {
-            authorize(key, Right::Send, field("b"))
+            check_permission(key, Right::Send, field("b"))
         }
         code::PULL_MESSAGE
         | code::LITE_PULL_MESSAGE
@@ -73,7 +76,7 @@ fn authorize_request(key: &QueueKey, request: &Request) -> Result<(), AccessErro
             authorize_receipt(key, field("consumerGroup"), field("topic"))
         }
         // The handler rejects a malformed body.
-        code::BATCH_ACK_MESSAGE => (batch_ack::read(&request.body).iter().flatten())
+        code::BATCH_ACK_MESSAGE => (batch_ack::parse_acks(&request.body).iter().flatten())
             .try_for_each(|ack| authorize_receipt(key, &ack.group, &ack.topic)),
         code::GET_CONSUME_STATS => {
             let topics = field("topicList").split(';').chain([field("topic")]);
@@ -81,25 +84,25 @@ fn authorize_request(key: &QueueKey, request: &Request) -> Result<(), AccessErro
             authorize_consumer(key, field("consumerGroup"), topics)
         }
         code::GET_CONSUMER_LIST_BY_GROUP | code::GET_CONSUMER_CONNECTION_LIST => {
-            authorize(key, Right::Group, field("consumerGroup"))
+            check_permission(key, Right::Group, field("consumerGroup"))
         }
-        code::UNREGISTER_CLIENT => if_present(Right::Group, "consumerGroup"),
+        code::UNREGISTER_CLIENT => authorize_if_present(Right::Group, "consumerGroup"),
         code::HEART_BEAT
         | code::LOCK_BATCH_MQ
         | code::UNLOCK_BATCH_MQ
         | code::CHECK_CLIENT_CONFIG
         | code::QUERY_ASSIGNMENT => authorize_body(key, request),
-        code::QUERY_MESSAGE => authorize(key, Right::Consume, field("topic")),
+        code::QUERY_MESSAGE => check_permission(key, Right::Consume, field("topic")),
         code::GET_MAX_OFFSET
         | code::GET_MIN_OFFSET
         | code::SEARCH_OFFSET_BY_TIMESTAMP
         | code::GET_EARLIEST_MSG_STORETIME
         | code::GET_TOPIC_STATS_INFO => authorize_metadata(key, field("topic")),
         // These requests identify a message by its position. Their handlers check its topic.
-        code::CONSUMER_SEND_MSG_BACK => authorize(key, Right::Group, field("group")),
-        code::VIEW_MESSAGE_BY_ID => if_present(Right::Consume, "topic"),
+        code::CONSUMER_SEND_MSG_BACK => check_permission(key, Right::Group, field("group")),
+        code::VIEW_MESSAGE_BY_ID => authorize_if_present(Right::Consume, "topic"),
         code::END_TRANSACTION => Ok(()),
-        _ => authorize(key, Right::Admin, ""),
+        _ => check_permission(key, Right::Admin, ""),
     }
 }
 
@@ -108,8 +111,8 @@ fn authorize_consumer<'a>(
     group: &str,
     topics: impl IntoIterator<Item = &'a str>,
 ) -> Result<(), AccessError> {
-    authorize(key, Right::Group, group)?;
-    (topics.into_iter()).try_for_each(|topic| authorize(key, Right::Consume, topic))
+    check_permission(key, Right::Group, group)?;
+    (topics.into_iter()).try_for_each(|topic| check_permission(key, Right::Consume, topic))
 }
 
 /// Authorises a request about a popped message.
@@ -118,7 +121,7 @@ fn authorize_receipt(key: &QueueKey, group: &str, topic: &str) -> Result<(), Acc
     // Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/KeyBuilder.java
     let suffix = topic
         .strip_prefix("%RETRY%")
-        .and_then(|it| it.strip_prefix(group));
+        .and_then(|rest| rest.strip_prefix(group));
     let is_own_retry = suffix.is_some_and(|suffix| suffix.starts_with(['_', '+']));
 
     authorize_consumer(key, group, (!is_own_retry).then_some(topic))
@@ -127,28 +130,28 @@ fn authorize_receipt(key: &QueueKey, group: &str, topic: &str) -> Result<(), Acc
 /// Authorises a request whose JSON body names its groups and topics.
 fn authorize_body(key: &QueueKey, request: &Request) -> Result<(), AccessError> {
     // The handler rejects a malformed body.
-    let Ok(body) = request.json() else {
+    let Ok(body) = request.json_body() else {
         return Ok(());
     };
 
     match request.command.code {
         code::HEART_BEAT => list_elements(&body["consumerDataSet"]).try_for_each(|consumer| {
             let topics = topics_of(&consumer["subscriptionDataSet"]);
-            authorize_consumer(key, text_of(consumer, "groupName"), topics)
+            authorize_consumer(key, json_text(consumer, "groupName"), topics)
         }),
         code::LOCK_BATCH_MQ | code::UNLOCK_BATCH_MQ => authorize_consumer(
             key,
-            text_of(&body, "consumerGroup"),
+            json_text(&body, "consumerGroup"),
             topics_of(&body["mqSet"]),
         ),
         code::CHECK_CLIENT_CONFIG => {
-            let topic = text_of(&body["subscriptionData"], "topic");
-            authorize_consumer(key, text_of(&body, "group"), [topic])
+            let topic = json_text(&body["subscriptionData"], "topic");
+            authorize_consumer(key, json_text(&body, "group"), [topic])
         }
         _ => authorize_consumer(
             key,
-            text_of(&body, "consumerGroup"),
-            [text_of(&body, "topic")],
+            json_text(&body, "consumerGroup"),
+            [json_text(&body, "topic")],
         ),
     }
 }
@@ -158,15 +161,15 @@ fn list_elements(list: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn topics_of(list: &Value) -> impl Iterator<Item = &str> {
-    list_elements(list).map(|element| text_of(element, "topic"))
+    list_elements(list).map(|element| json_text(element, "topic"))
 }
 
 /// Describes an admin change for the audit log. Returns `None` for other requests.
-pub(super) fn change(request: &Request) -> Option<String> {
+pub(super) fn describe_change(request: &Request) -> Option<String> {
     let field = |name: &str| request.command.fields.get(name).unwrap_or_default();
     let in_body = |name: &str| {
-        let body = request.json().unwrap_or_default();
-        text_of(&body, name).to_owned()
+        let body = request.json_body().unwrap_or_default();
+        json_text(&body, name).to_owned()
     };
     Some(match request.command.code {
         code::UPDATE_AND_CREATE_TOPIC => format!("set topic {}", field("topic")),
@@ -179,13 +182,13 @@ pub(super) fn change(request: &Request) -> Option<String> {
         code::UPDATE_AND_CREATE_TOPIC_LIST => {
             format!(
                 "set topics {}",
-                listed(request, "topicConfigList", "topicName")
+                summarize_names(request, "topicConfigList", "topicName")
             )
         }
         code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
             format!(
                 "set groups {}",
-                listed(request, "groupConfigList", "groupName")
+                summarize_names(request, "groupConfigList", "groupName")
             )
         }
         code::CLONE_GROUP_OFFSET => format!(
@@ -203,15 +206,18 @@ pub(super) fn change(request: &Request) -> Option<String> {
 }
 
 /// Returns the first names in a list of a request body, and the number of further ones.
-fn listed(request: &Request, list: &str, name: &str) -> String {
+fn summarize_names(request: &Request, list: &str, name: &str) -> String {
     const NAMES_MAX: usize = 20;
-    let body = request.json().unwrap_or_default();
-    let all = body[list].as_array().map(Vec::as_slice).unwrap_or_default();
-    let names = all.iter().take(NAMES_MAX).map(|it| text_of(it, name));
+    let body = request.json_body().unwrap_or_default();
+    let elements = body[list].as_array().map(Vec::as_slice).unwrap_or_default();
+    let names = elements
+        .iter()
+        .take(NAMES_MAX)
+        .map(|element| json_text(element, name));
     let names = names.collect::<Vec<_>>().join(", ");
-    match all.len().saturating_sub(NAMES_MAX) {
+    match elements.len().saturating_sub(NAMES_MAX) {
         0 => names,
-        more => format!("{names} and {more} more"),
+        omitted => format!("{names} and {omitted} more"),
     }
 }
 

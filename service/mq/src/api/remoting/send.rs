@@ -3,18 +3,18 @@
 use std::fmt::Write as _;
 
 use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::{OffsetId, Properties, batch as read_batch, check_topic, key, sys_flag};
+use diwan_rocketmq::{OffsetId, Properties, check_topic, key, split_batch as read_batch, sys_flag};
 
-use super::request::{Outcome, Reply, Request, invalid};
-use super::session::Peer;
-use crate::api::batch::Batch;
+use super::request::{HandlerResult, Reply, Request, invalid_parameter};
+use super::session::ClientConnection;
+use crate::api::batch::MessageBatch;
 use crate::api::delay;
-use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, REGION};
+use crate::api::message::{BODY_BYTES_MAX, PROPERTIES_BYTES_MAX, ProducedMessage, REGION};
 use crate::api::produce::SendResult;
-use crate::state::{DeliveryTime, Name, dead_topic};
+use crate::state::{DeliveryTime, Name, dead_letter_topic};
 
 /// Header of a send request. Version 1 uses full field names, and version 2 uses single letters.
-struct Header {
+struct SendHeader {
     topic: Name,
     queue: i32,
     sys_flag: i32,
@@ -24,28 +24,28 @@ struct Header {
     reconsume_times_max: i64,
 }
 
-impl Header {
-    fn read(request: &Request) -> Result<Self, Reply> {
-        let short = matches!(
+impl SendHeader {
+    fn from_request(request: &Request) -> Result<Self, Reply> {
+        let is_short_form = matches!(
             request.command.code,
             code::SEND_MESSAGE_V2 | code::SEND_BATCH_MESSAGE | code::SEND_REPLY_MESSAGE_V2
         );
-        let name = |long, letter| if short { letter } else { long };
-        let topic = request.name(name("topic", "b"))?;
-        check_topic(&topic).map_err(invalid)?;
+        let name = |long, letter| if is_short_form { letter } else { long };
+        let topic = request.name_field(name("topic", "b"))?;
+        check_topic(&topic).map_err(invalid_parameter)?;
         Ok(Self {
             topic,
-            queue: request.number(name("queueId", "e"))?,
-            sys_flag: request.number_or(name("sysFlag", "f"), 0)?,
-            born_ms: request.number_or(name("bornTimestamp", "g"), 0)?,
-            flag: request.number_or(name("flag", "h"), 0)?,
-            reconsume_times: request.number_or(name("reconsumeTimes", "j"), 0)?,
-            reconsume_times_max: request.number_or(name("maxReconsumeTimes", "l"), -1)?,
+            queue: request.parse_field(name("queueId", "e"))?,
+            sys_flag: request.parse_field_or(name("sysFlag", "f"), 0)?,
+            born_ms: request.parse_field_or(name("bornTimestamp", "g"), 0)?,
+            flag: request.parse_field_or(name("flag", "h"), 0)?,
+            reconsume_times: request.parse_field_or(name("reconsumeTimes", "j"), 0)?,
+            reconsume_times_max: request.parse_field_or(name("maxReconsumeTimes", "l"), -1)?,
         })
     }
 }
 
-fn properties(request: &Request) -> &str {
+fn encoded_properties(request: &Request) -> &str {
     let name = match request.command.code {
         code::SEND_MESSAGE | code::SEND_REPLY_MESSAGE => "properties",
         _ => "i",
@@ -53,26 +53,26 @@ fn properties(request: &Request) -> &str {
     request.command.fields.get(name).unwrap_or_default()
 }
 
-fn message(
-    peer: &Peer,
-    header: &Header,
+fn build_message(
+    peer: &ClientConnection,
+    header: &SendHeader,
     flag: i32,
     properties: &str,
     body: bytes::Bytes,
-) -> Result<Outgoing, Reply> {
+) -> Result<ProducedMessage, Reply> {
     if body.is_empty() || body.len() > BODY_BYTES_MAX || properties.len() > PROPERTIES_BYTES_MAX {
-        let why = format!(
+        let reason = format!(
             "invalid message size: the body must have 1 to {BODY_BYTES_MAX} bytes and the \
              properties at most {PROPERTIES_BYTES_MAX} bytes, but they have {} and {}",
             body.len(),
             properties.len()
         );
-        return Err(Reply::new(response::MESSAGE_ILLEGAL, why));
+        return Err(Reply::new(response::MESSAGE_ILLEGAL, reason));
     }
     let properties = Properties::read(properties);
     let is_half = properties.get(key::TRANSACTION) == Some("true")
         || header.sys_flag & sys_flag::TRANSACTION == sys_flag::PREPARED;
-    Ok(Outgoing {
+    Ok(ProducedMessage {
         topic: header.topic.clone(),
         queue: u32::try_from(header.queue).ok(),
         flag,
@@ -84,7 +84,11 @@ fn message(
         born_ms: header.born_ms,
         born_host: peer.link.peer,
         reconsume_times: header.reconsume_times,
-        due: peer.messages.settings().delay_levels.due(&properties),
+        due: peer
+            .messages
+            .settings()
+            .delay_levels
+            .delivery_time(&properties),
         is_half,
         properties,
         body,
@@ -92,7 +96,10 @@ fn message(
 }
 
 /// Stores a batch. Returns the results of its messages and their comma-separated unique IDs.
-async fn store(peer: &Peer, batch: Batch) -> Result<(Vec<SendResult>, String), Reply> {
+async fn store_batch(
+    peer: &ClientConnection,
+    batch: MessageBatch,
+) -> Result<(Vec<SendResult>, String), Reply> {
     let mut ids = String::new();
     for message in batch.messages() {
         let id = message.properties.get(key::UNIQUE_ID).unwrap_or_default();
@@ -100,12 +107,15 @@ async fn store(peer: &Peer, batch: Batch) -> Result<(Vec<SendResult>, String), R
     }
     ids.pop();
 
-    let sent = peer.messages.send_all_by(batch, &peer.gatherer).await?;
+    let sent = peer
+        .messages
+        .send_batch_through(batch, &peer.batcher)
+        .await?;
     Ok((sent, ids))
 }
 
 /// Returns the comma-separated offset IDs. The ID is empty for a message that is not committed yet.
-fn offset_ids(peer: &Peer, sent: &[SendResult]) -> String {
+fn offset_ids(peer: &ClientConnection, sent: &[SendResult]) -> String {
     let host = peer.messages.store_host();
     let mut ids = String::with_capacity(33 * sent.len());
     for sent in sent {
@@ -119,17 +129,17 @@ fn offset_ids(peer: &Peer, sent: &[SendResult]) -> String {
     ids
 }
 
-fn reply_to(peer: &Peer, sent: &[SendResult], ids: &str) -> Outcome {
+fn send_response(peer: &ClientConnection, sent: &[SendResult], ids: &str) -> HandlerResult {
     let first = sent
         .first()
-        .ok_or_else(|| invalid("the send request contains no messages"))?;
+        .ok_or_else(|| invalid_parameter("the send request contains no messages"))?;
     Ok(Reply::ok()
-        .field("msgId", offset_ids(peer, sent))
-        .field("queueId", first.queue)
-        .field("queueOffset", first.offset())
-        .field("transactionId", ids)
-        .field(key::REGION, REGION)
-        .field(key::TRACE_ON, "true"))
+        .with_field("msgId", offset_ids(peer, sent))
+        .with_field("queueId", first.queue)
+        .with_field("queueOffset", first.offset())
+        .with_field("transactionId", ids)
+        .with_field(key::REGION, REGION)
+        .with_field(key::TRACE_ON, "true"))
 }
 
 /// Returns the dead-letter topic if a message sent to a retry topic has exhausted its retries.
@@ -138,34 +148,45 @@ fn reply_to(peer: &Peer, sent: &[SendResult], ids: &str) -> Outcome {
 /// Source:
 /// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/SendMessageProcessor.java,
 /// handleRetryAndDLQ
-fn given_up(peer: &Peer, header: &Header) -> Option<Name> {
+fn dead_letter_topic_if_exhausted(peer: &ClientConnection, header: &SendHeader) -> Option<Name> {
     let group = header.topic.strip_prefix("%RETRY%")?;
     let state = peer.messages.state().lock();
-    let known = state.group(group);
-    let usual = known.map(|known| known.config.retries_max);
-    let times_max = u32::try_from(header.reconsume_times_max).ok().or(usual)?;
-    let mut queues = known.into_iter().flat_map(|known| known.all());
+    let stored_group = state.group(group);
+    let group_limit = stored_group.map(|stored_group| stored_group.config.retries_max);
+    let retries_max = u32::try_from(header.reconsume_times_max)
+        .ok()
+        .or(group_limit)?;
+    let mut queues = stored_group
+        .into_iter()
+        .flat_map(|stored_group| stored_group.all_progress());
     let now_ms = state.timeout_ms(peer.messages.now_ms());
-    let has_order = queues.any(|(_, _, queue)| queue.owner(now_ms).is_some());
-    (has_order || header.reconsume_times > times_max).then(|| dead_topic(group))
+    let has_locked_queue = queues.any(|(_, _, queue)| queue.lock_owner(now_ms).is_some());
+    (has_locked_queue || header.reconsume_times > retries_max).then(|| dead_letter_topic(group))
 }
 
-pub(super) async fn one(peer: &Peer, request: &Request) -> Outcome {
-    let header = Header::read(request)?;
+pub(super) async fn send_message(peer: &ClientConnection, request: &Request) -> HandlerResult {
+    let header = SendHeader::from_request(request)?;
     if request.command.fields.get("m") == Some("true") {
-        return Box::pin(batch(peer, request)).await;
+        return Box::pin(send_batch(peer, request)).await;
     }
     let body = request.body.clone();
-    let mut message = message(peer, &header, header.flag, properties(request), body)?;
-    if let Some(dead) = given_up(peer, &header) {
-        (message.topic, message.queue, message.due) = (dead, Some(0), DeliveryTime::Now);
+    let mut message = build_message(
+        peer,
+        &header,
+        header.flag,
+        encoded_properties(request),
+        body,
+    )?;
+    if let Some(dead_letter_topic) = dead_letter_topic_if_exhausted(peer, &header) {
+        (message.topic, message.queue, message.due) =
+            (dead_letter_topic, Some(0), DeliveryTime::Now);
         // Reset the count, so that the message gets all its retries again if an operator resends
         // it.
         message.reconsume_times = 0;
     }
     let due = message.due;
-    let (sent, ids) = store(peer, message.into()).await?;
-    let reply = reply_to(peer, &sent, &ids)?;
+    let (sent, ids) = store_batch(peer, message.into()).await?;
+    let reply = send_response(peer, &sent, &ids)?;
     let due_ms = match due {
         DeliveryTime::Now => return Ok(reply),
         DeliveryTime::At(ms) => ms,
@@ -173,19 +194,19 @@ pub(super) async fn one(peer: &Peer, request: &Request) -> Outcome {
     };
     let broker = &peer.messages.settings().broker_name;
     let handle = delay::recall_handle(&header.topic, broker, due_ms, &ids);
-    Ok(reply.field("recallHandle", handle))
+    Ok(reply.with_field("recallHandle", handle))
 }
 
 /// Stores a batch as individual messages with consecutive offsets in one queue.
-pub(super) async fn batch(peer: &Peer, request: &Request) -> Outcome {
-    let mut header = Header::read(request)?;
-    let parts = read_batch(&request.body).map_err(invalid)?;
+pub(super) async fn send_batch(peer: &ClientConnection, request: &Request) -> HandlerResult {
+    let mut header = SendHeader::from_request(request)?;
+    let parts = read_batch(&request.body).map_err(invalid_parameter)?;
     if header.queue < 0 {
         header.queue = 0;
     }
     let mut messages = Vec::with_capacity(parts.len());
     for (flag, body, properties) in parts {
-        let message = message(
+        let message = build_message(
             peer,
             &header,
             flag,
@@ -201,25 +222,28 @@ pub(super) async fn batch(peer: &Peer, request: &Request) -> Outcome {
         messages.push(message);
     }
 
-    let batch = Batch::new(messages).map_err(|it| Reply::new(response::MESSAGE_ILLEGAL, it))?;
-    let (sent, ids) = store(peer, batch).await?;
-    reply_to(peer, &sent, &ids)
+    let batch = MessageBatch::new(messages)
+        .map_err(|error| Reply::new(response::MESSAGE_ILLEGAL, error))?;
+    let (sent, ids) = store_batch(peer, batch).await?;
+    send_response(peer, &sent, &ids)
 }
 
 /// Forwards a reply message to the producer that is waiting for it (request-reply pattern).
 ///
 /// Source:
 /// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/ReplyMessageProcessor.java
-pub(super) fn reply(peer: &Peer, request: &Request) -> Outcome {
-    let header = Header::read(request)?;
-    let text = properties(request);
+pub(super) fn forward_reply(peer: &ClientConnection, request: &Request) -> HandlerResult {
+    let header = SendHeader::from_request(request)?;
+    let text = encoded_properties(request);
     if text.len() > PROPERTIES_BYTES_MAX {
-        let why = format!("the properties exceed the limit of {PROPERTIES_BYTES_MAX} bytes");
-        return Err(Reply::new(response::MESSAGE_ILLEGAL, why));
+        let reason = format!("the properties exceed the limit of {PROPERTIES_BYTES_MAX} bytes");
+        return Err(Reply::new(response::MESSAGE_ILLEGAL, reason));
     }
     let mut properties = Properties::read(text);
     let Some(client) = properties.get(key::REPLY_TO_CLIENT).map(str::to_owned) else {
-        return Err(invalid("the reply message has no REPLY_TO_CLIENT property"));
+        return Err(invalid_parameter(
+            "the reply message has no REPLY_TO_CLIENT property",
+        ));
     };
     let now = peer.messages.now_ms();
     properties.set("PUSH_REPLY_TIME", now.to_string());
@@ -243,15 +267,15 @@ pub(super) fn reply(peer: &Peer, request: &Request) -> Outcome {
     ] {
         command.fields.add(name, value);
     }
-    let link = peer.messages.clients().find(&client);
-    let sent = link.is_some_and(|link| link.push(command, request.body.clone()));
-    if !sent {
-        let why =
+    let link = peer.messages.clients().find_link(&client);
+    let is_queued = link.is_some_and(|link| link.push(command, request.body.clone()));
+    if !is_queued {
+        let reason =
             format!("cannot deliver the reply: producer {client} is not connected to this node");
-        return Err(Reply::new(response::SYSTEM_ERROR, why));
+        return Err(Reply::new(response::SYSTEM_ERROR, reason));
     }
     Ok(Reply::ok()
-        .field("msgId", "")
-        .field("queueId", header.queue.max(0))
-        .field("queueOffset", 0))
+        .with_field("msgId", "")
+        .with_field("queueId", header.queue.max(0))
+        .with_field("queueOffset", 0))
 }

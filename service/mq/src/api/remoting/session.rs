@@ -17,38 +17,38 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::request::{Reply, Request};
-use super::{answer, members};
-use crate::api::Messages;
-use crate::api::clients::{Link, Push};
-use crate::api::gather::Gatherer;
+use super::{handle_request, members};
+use crate::api::MessageLog;
+use crate::api::clients::{ClientLink, ServerRequest};
+use crate::api::command_batcher::CommandBatcher;
 
 /// Maximum number of server requests queued for a client.
-const PUSHES_MAX: usize = 1_024;
+const QUEUED_REQUESTS_MAX: usize = 1_024;
 /// RocketMQ broker version reported to clients. Clients use it to detect supported features.
 pub(super) const VERSION: i32 = 513;
 
 static NEXT_LINK: AtomicU64 = AtomicU64::new(1);
 
 /// Per-connection state that the request handlers share.
-pub(super) struct Peer {
-    pub(super) messages: Messages,
-    pub(super) gatherer: Rc<Gatherer>,
+pub(super) struct ClientConnection {
+    pub(super) messages: MessageLog,
+    pub(super) batcher: Rc<CommandBatcher>,
     pub(super) connection: Rc<Connection>,
-    pub(super) link: Arc<Link>,
+    pub(super) link: Arc<ClientLink>,
     /// Server requests that await the client's response, by request ID (`opaque`).
     pending: RefCell<HashMap<i32, oneshot::Sender<(Command, Bytes)>>>,
     next_opaque: Cell<i32>,
 }
 
 pub(super) struct RemotingSession {
-    peer: Rc<Peer>,
+    peer: Rc<ClientConnection>,
     pushes: JoinHandle<()>,
 }
 
 impl RemotingSession {
     pub(super) fn new(
-        messages: Messages,
-        gatherer: Rc<Gatherer>,
+        messages: MessageLog,
+        batcher: Rc<CommandBatcher>,
         connection: Rc<Connection>,
     ) -> Self {
         // Clients retry requests that got no response, so the connection may be closed at any time.
@@ -56,39 +56,39 @@ impl RemotingSession {
         // RocketMQ 4 clients retry a pending send immediately after a reset. After an orderly
         // close, they wait until it times out.
         connection.set_reset_on_crash();
-        let (pushes, to_push) = mpsc::channel(PUSHES_MAX);
-        let link = Link {
+        let (pushes, queued_requests) = mpsc::channel(QUEUED_REQUESTS_MAX);
+        let link = ClientLink {
             id: NEXT_LINK.fetch_add(1, Relaxed),
             peer: connection.remote(),
             pushes,
         };
-        let peer = Rc::new(Peer {
+        let peer = Rc::new(ClientConnection {
             messages,
-            gatherer,
+            batcher,
             connection,
             link: Arc::new(link),
             pending: RefCell::default(),
             next_opaque: Cell::new(1),
         });
-        let pushes = tokio::task::spawn_local(push(peer.clone(), to_push));
+        let pushes = tokio::task::spawn_local(write_server_requests(peer.clone(), queued_requests));
         Self { peer, pushes }
     }
 
-    fn take(&self, command: Command, body: &[u8], frame_bytes: usize) {
+    fn handle_frame(&self, command: Command, body: &[u8], frame_bytes: usize) {
         let peer = self.peer.clone();
         let body = Bytes::copy_from_slice(body);
         if command.is_response() {
-            let waits = peer.pending.borrow_mut().remove(&command.opaque);
+            let waiter = peer.pending.borrow_mut().remove(&command.opaque);
             // Most responses belong to server requests that no task is waiting for.
-            if let Some(waits) = waits {
+            if let Some(waiter) = waiter {
                 // The waiting task may have timed out.
-                let _ = waits.send((command, body));
+                let _ = waiter.send((command, body));
             }
             return;
         }
         if !peer.connection.has_room() {
             Stats::add(&peer.connection.stats().requests_busy, 1);
-            return peer.reply(
+            return peer.send_reply(
                 &command,
                 Reply::new(
                     response::SYSTEM_BUSY,
@@ -101,49 +101,52 @@ impl RemotingSession {
             Err(error) => {
                 Stats::add(&peer.connection.stats().requests_busy, 1);
                 let busy = Reply::new(response::SYSTEM_BUSY, error.to_string());
-                return peer.reply(&command, busy);
+                return peer.send_reply(&command, busy);
             }
         };
         peer.connection.request_begins();
         tokio::task::spawn_local(async move {
             let request = Request { command, body };
-            let outcome = answer(&peer, &request).await;
-            let reply = outcome.unwrap_or_else(|refused| {
-                let (code, why) = (request.command.code, &refused.remark);
-                tracing::trace!(peer = %peer.link.peer, request = code, answer = refused.code, why, "refused");
-                let usual = [
+            let outcome = handle_request(&peer, &request).await;
+            let reply = outcome.unwrap_or_else(|rejection| {
+                let (code, why) = (request.command.code, &rejection.remark);
+                tracing::trace!(peer = %peer.link.peer, request = code, answer = rejection.code, why, "refused");
+                let empty_result_codes = [
                     response::PULL_NOT_FOUND,
                     response::QUERY_NOT_FOUND,
                     response::POLLING_TIMEOUT,
                 ];
-                if !usual.contains(&refused.code) {
-                    Stats::add(&peer.messages.0.refused, 1);
+                if !empty_result_codes.contains(&rejection.code) {
+                    Stats::add(&peer.messages.0.error_responses, 1);
                 }
-                refused
+                rejection
             });
-            peer.reply(&request.command, reply);
+            peer.send_reply(&request.command, reply);
             drop(reservation);
             peer.connection.request_ends();
         });
     }
 }
 
-impl Peer {
-    fn reply(&self, request: &Command, reply: Reply) {
+impl ClientConnection {
+    fn send_reply(&self, request: &Command, reply: Reply) {
         if request.is_oneway() {
             return;
         }
-        let mut answer = request.answer(reply.code, reply.remark);
-        answer.version = VERSION;
-        answer.fields = reply.fields;
+        let mut frame = request.answer(reply.code, reply.remark);
+        frame.version = VERSION;
+        frame.fields = reply.fields;
         self.connection
-            .write(|outbox| answer.write(&reply.body, outbox.buffer()));
+            .write(|outbox| frame.write(&reply.body, outbox.buffer()));
     }
 }
 
 /// Writes queued server requests to the client's connection.
-async fn push(peer: Rc<Peer>, mut pushes: mpsc::Receiver<Push>) {
-    while let Some(Push {
+async fn write_server_requests(
+    peer: Rc<ClientConnection>,
+    mut pushes: mpsc::Receiver<ServerRequest>,
+) {
+    while let Some(ServerRequest {
         mut command,
         body,
         reply,
@@ -154,7 +157,7 @@ async fn push(peer: Rc<Peer>, mut pushes: mpsc::Receiver<Push>) {
         peer.next_opaque.set(command.opaque.wrapping_add(1));
         if let Some(reply) = reply {
             let mut pending = peer.pending.borrow_mut();
-            pending.retain(|_, waits| !waits.is_closed());
+            pending.retain(|_, waiter| !waiter.is_closed());
             pending.insert(command.opaque, reply);
         }
         peer.connection
@@ -172,7 +175,7 @@ impl Session for RemotingSession {
                     body,
                     bytes,
                 }) => {
-                    self.take(command, body, bytes);
+                    self.handle_frame(command, body, bytes);
                     consumed += bytes;
                     frames += 1;
                 }
@@ -184,7 +187,7 @@ impl Session for RemotingSession {
                     });
                 }
                 Err(error) => {
-                    Stats::add(&self.peer.messages.0.refused, 1);
+                    Stats::add(&self.peer.messages.0.error_responses, 1);
                     break Err(CloseReason::Framing(error.to_string()));
                 }
             }
@@ -200,6 +203,6 @@ impl Session for RemotingSession {
     fn closed(&mut self, reason: &CloseReason) {
         tracing::debug!(peer = %self.peer.link.peer, %reason, "remoting client disconnected");
         self.pushes.abort();
-        members::closed(&self.peer);
+        members::on_connection_closed(&self.peer);
     }
 }

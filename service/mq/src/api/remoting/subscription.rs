@@ -10,9 +10,9 @@ use diwan_rocketmq::codes::response;
 use tokio::time::{Instant, sleep};
 
 use super::request::{Reply, Request};
-use super::session::Peer;
-use crate::api::PAUSE;
-use crate::api::filter::{Filter, SQL92, TAG};
+use super::session::ClientConnection;
+use crate::api::POLL_INTERVAL;
+use crate::api::filter::{MessageFilter, SQL92, TAG};
 
 /// Time for which a pull waits for the heartbeat that has its SQL92 expression. A client sends that
 /// heartbeat right after it changes a subscription, but it pauses for 3 s after a failed pull.
@@ -22,25 +22,25 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// An outdated filter is never used, because the consumer would commit past messages that its
 /// current filter matches.
-pub(super) async fn filter(
-    peer: &Peer,
+pub(super) async fn resolve_pull_filter(
+    peer: &ClientConnection,
     request: &Request,
     group: &str,
     topic: &str,
-) -> Result<Filter, Reply> {
+) -> Result<MessageFilter, Reply> {
     let messages = &peer.messages;
     let registered = || messages.clients().subscription(group, peer.link.id, topic);
-    let kind = request.optional("expressionType");
-    if let Some(expression) = request.optional("subscription") {
+    let kind = request.optional_field("expressionType");
+    if let Some(expression) = request.optional_field("subscription") {
         // The heartbeat also determines the type of an expression that is sent without one.
         let registered = registered();
         let kind = kind.or(registered.as_ref().map(|it| &*it.kind));
         return Ok(messages.parse_filter(kind.unwrap_or(TAG), expression)?);
     }
-    if let Some(other) = kind.filter(|kind| ![TAG, SQL92].contains(kind)) {
-        return Ok(messages.parse_filter(other, "")?);
+    if let Some(unknown_kind) = kind.filter(|kind| ![TAG, SQL92].contains(kind)) {
+        return Ok(messages.parse_filter(unknown_kind, "")?);
     }
-    let version = request.optional("subVersion");
+    let version = request.optional_field("subVersion");
     let version: i64 = version.and_then(|it| it.parse().ok()).unwrap_or(0);
     let deadline = Instant::now() + HEARTBEAT_TIMEOUT;
     loop {
@@ -59,15 +59,15 @@ pub(super) async fn filter(
         };
         if !is_sql {
             // Clients compare tags themselves, so it is safe to deliver all messages.
-            return Ok(Filter::default());
+            return Ok(MessageFilter::default());
         }
         if Instant::now() >= deadline {
-            let why = format!(
+            let reason = format!(
                 "the current SQL92 filter of group {group} for topic {topic} has not arrived in a \
                  heartbeat yet; retry later"
             );
-            return Err(Reply::new(code, why));
+            return Err(Reply::new(code, reason));
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -5,41 +5,43 @@ use diwan_auth::Right;
 use diwan_rocketmq::codes::response;
 use diwan_rocketmq::{OffsetId, Properties, key, sys_flag};
 
-use super::request::{Outcome, Reply, Request, invalid};
+use super::request::{HandlerResult, Reply, Request, invalid_parameter};
 use super::rights;
-use crate::api::message::{Outgoing, REGION};
-use crate::api::{ChangeError, Messages};
-use crate::state::{Back, Command, Half, Position, Rejection, UNDECIDED_TOPIC, checksum};
+use crate::api::message::{ProducedMessage, REGION};
+use crate::api::{ChangeError, MessageLog};
+use crate::state::{
+    Command, HalfMessageState, Position, Rejection, SendBack, UNDECIDED_TOPIC, checksum,
+};
 
-fn place(request: &Request, name: &str) -> Result<Position, Reply> {
-    let offset: i64 = request.number(name)?;
+fn position_field(request: &Request, name: &str) -> Result<Position, Reply> {
+    let offset: i64 = request.parse_field(name)?;
     let offset = u64::try_from(offset);
     offset
         .map(Position)
-        .map_err(|_| invalid(format!("the request field {name} must not be negative")))
+        .map_err(|_| invalid_parameter(format!("the request field {name} must not be negative")))
 }
 
 /// Commits or rolls back a half message as its producer requests.
-pub(super) async fn end(messages: &Messages, request: &Request) -> Outcome {
-    let commit = match request.number("commitOrRollback")? {
+pub(super) async fn end_transaction(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let commit = match request.parse_field("commitOrRollback")? {
         sys_flag::COMMIT => true,
         sys_flag::ROLLBACK => false,
         // The producer does not know the outcome yet. A later transaction check asks again.
         0 => return Ok(Reply::ok()),
         other => {
-            return Err(invalid(format!(
+            return Err(invalid_parameter(format!(
                 "the request field commitOrRollback has the invalid value {other}"
             )));
         }
     };
-    let place = place(request, "commitLogOffset")?;
-    let half = messages.half(place).await?;
-    if !is_sent_by_its_producer(messages, request, place, &half).await? {
+    let position = position_field(request, "commitLogOffset")?;
+    let half = messages.find_half_message(position).await?;
+    if !is_sent_by_its_producer(messages, request, position, &half).await? {
         return Err(ChangeError::from(Rejection::NoHalf).into());
     }
 
-    rights::check_topic(messages, request, Right::Send, &half.waiter.topic)?;
-    messages.decide(place, commit).await?;
+    rights::check_topic_permission(messages, request, Right::Send, &half.waiter.topic)?;
+    messages.decide_transaction(position, commit).await?;
     Ok(Reply::ok())
 }
 
@@ -48,16 +50,16 @@ pub(super) async fn end(messages: &Messages, request: &Request) -> Outcome {
 /// Source:
 /// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/EndTransactionProcessor.java
 async fn is_sent_by_its_producer(
-    messages: &Messages,
+    messages: &MessageLog,
     request: &Request,
-    place: Position,
-    half: &Half,
+    position: Position,
+    half: &HalfMessageState,
 ) -> std::io::Result<bool> {
-    let checksum_of = |field| checksum(request.optional(field).unwrap_or_default());
+    let checksum_of = |field| checksum(request.optional_field(field).unwrap_or_default());
     let stored_group = match half.producer_group {
         Some(group) => group,
         // The index of older half messages lacks the group, and their bytes may be unavailable.
-        None => match messages.at(place, true).await {
+        None => match messages.read_at_position(position, true).await {
             Ok(Some(message)) => checksum(
                 message
                     .properties
@@ -77,11 +79,14 @@ async fn is_sent_by_its_producer(
 ///
 /// Source:
 /// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/AdminBrokerProcessor.java
-pub(super) async fn resume(messages: &Messages, request: &Request) -> Outcome {
-    let id: OffsetId = request.number("msgId")?;
-    messages.read().await;
+pub(super) async fn resume_transaction_check(
+    messages: &MessageLog,
+    request: &Request,
+) -> HandlerResult {
+    let id: OffsetId = request.parse_field("msgId")?;
+    messages.catch_up().await;
     let found = match u64::try_from(id.offset) {
-        Ok(offset) => messages.at(Position(offset), false).await?,
+        Ok(offset) => messages.read_at_position(Position(offset), false).await?,
         Err(_) => None,
     };
     let Some(undecided) = found.filter(|message| *message.topic == *UNDECIDED_TOPIC) else {
@@ -90,7 +95,7 @@ pub(super) async fn resume(messages: &Messages, request: &Request) -> Outcome {
     };
 
     let stored = undecided.message;
-    let half = Outgoing {
+    let half = ProducedMessage {
         topic: stored.topic,
         queue: Some(stored.queue),
         flag: stored.flag,
@@ -109,34 +114,34 @@ pub(super) async fn resume(messages: &Messages, request: &Request) -> Outcome {
 
 /// Handles a consumer's send-back: schedules the message for a retry, or moves it to the
 /// dead-letter topic.
-pub(super) async fn back(messages: &Messages, request: &Request) -> Outcome {
-    let group = request.group("group")?;
-    let place = place(request, "offset")?;
-    let level: i32 = request.number("delayLevel")?;
-    let Some(message) = messages.at(place, false).await? else {
-        let why = format!("no message exists at offset {}", place.offset());
-        return Err(Reply::new(response::SYSTEM_ERROR, why));
+pub(super) async fn send_message_back(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let group = request.group_field("group")?;
+    let position = position_field(request, "offset")?;
+    let level: i32 = request.parse_field("delayLevel")?;
+    let Some(message) = messages.read_at_position(position, false).await? else {
+        let reason = format!("no message exists at offset {}", position.offset());
+        return Err(Reply::new(response::SYSTEM_ERROR, reason));
     };
-    rights::check_topic(messages, request, Right::Consume, &message.topic)?;
+    rights::check_topic_permission(messages, request, Right::Consume, &message.topic)?;
     let config = {
         let state = messages.state().lock();
         state.group(&group).map(|group| group.config.clone())
     };
     let config = config.ok_or_else(|| {
-        let why = format!("consumer group {group} does not exist");
-        Reply::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, why)
+        let reason = format!("consumer group {group} does not exist");
+        Reply::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, reason)
     })?;
-    let said: i64 = request.number_or("maxReconsumeTimes", -1)?;
+    let requested_retries_max: i64 = request.parse_field_or("maxReconsumeTimes", -1)?;
     let levels = &messages.settings().delay_levels;
     let after_ms = match u32::try_from(level) {
         Err(_) => None,
         Ok(0) => Some(levels.retry_after_ms(&config, message.reconsume_times)),
         Ok(level) => Some(levels.delay_ms(level)),
     };
-    let times_max = u32::try_from(said).unwrap_or(config.retries_max);
-    let back = Back {
+    let times_max = u32::try_from(requested_retries_max).unwrap_or(config.retries_max);
+    let back = SendBack {
         group: group.clone(),
-        place,
+        place: position,
         tag: checksum(message.tag().unwrap_or_default()),
         id: checksum(message.properties.get(key::UNIQUE_ID).unwrap_or_default()),
         after_ms,
@@ -144,15 +149,17 @@ pub(super) async fn back(messages: &Messages, request: &Request) -> Outcome {
         bytes: message.message.bytes,
         from: Some((message.topic, message.queue, message.offset)),
     };
-    messages.change(Command::Back(back)).await?;
+    messages.submit(Command::Back(back)).await?;
     messages.count_sent_back(group, message.message.topic);
     Ok(Reply::ok())
 }
 
 /// Recalls a delayed message, so that it is not delivered.
-pub(super) async fn recall(messages: &Messages, request: &Request) -> Outcome {
-    let topic = request.name("topic")?;
-    let handle = request.text("recallHandle")?;
-    let id = messages.recall(&topic, handle).await?;
-    Ok(Reply::ok().field("msgId", id).field(key::REGION, REGION))
+pub(super) async fn recall_message(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let topic = request.name_field("topic")?;
+    let handle = request.text_field("recallHandle")?;
+    let id = messages.recall_delayed(&topic, handle).await?;
+    Ok(Reply::ok()
+        .with_field("msgId", id)
+        .with_field(key::REGION, REGION))
 }

@@ -21,9 +21,9 @@ const BUCKETS: [(&str, u64); 13] = [
 
 /// Number of sends in each latency bucket.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::api) struct Latencies([u64; BUCKETS.len()]);
+pub(in crate::api) struct LatencyHistogram([u64; BUCKETS.len()]);
 
-impl Latencies {
+impl LatencyHistogram {
     pub(super) fn record(&mut self, ms: u64) {
         let bucket = BUCKETS.iter().position(|(_, bound)| ms < *bound);
         self.0[bucket.unwrap_or(BUCKETS.len() - 1)] += 1;
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn quantiles_are_interpolated() {
-        let mut latencies = Latencies::default();
+        let mut latencies = LatencyHistogram::default();
         assert_eq!(latencies.quantile_ms(0.99), 0.0);
         for ms in [0, 20, 30, 60_000] {
             latencies.record(ms);

@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::Messages;
+use super::MessageLog;
 use crate::state::{Name, Topic};
-use latency::Latencies;
+use latency::LatencyHistogram;
 pub(super) use series::Growth;
-use series::{SAMPLE_INTERVAL, Series};
+use series::{CounterSeries, SAMPLE_INTERVAL};
 
 /// Maximum number of series of topics and groups. A series uses about 1.5 KiB.
 const SERIES_MAX: usize = 20_000;
@@ -26,7 +26,7 @@ const DAY_MS: u64 = 86_400_000;
 
 /// A counter of the whole broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Total {
+pub(super) enum BrokerCounter {
     MessagesIn,
     /// Body bytes received, with one addition per message.
     BytesIn,
@@ -40,8 +40,8 @@ pub(super) enum Total {
 
 /// Identifies a counter. Where there are two names, the group comes before the topic.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Counter {
-    Broker(Total),
+pub(super) enum CounterKey {
+    Broker(BrokerCounter),
     TopicMessages(Name),
     TopicBytes(Name),
     GroupMessages(Name, Name),
@@ -51,13 +51,13 @@ pub(super) enum Counter {
 
 /// Figures of the whole broker that are not rates.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Summary {
+pub(super) struct TrafficSummary {
     /// Number of messages that this node has received from producers.
     pub(super) sends: u64,
     pub(super) send_ms_max: u64,
     pub(super) read_ms_max: u64,
     /// Send latencies of the last complete period.
-    pub(super) latencies: Latencies,
+    pub(super) latencies: LatencyHistogram,
     /// Messages stored and delivered up to the start of yesterday, in UTC.
     pub(super) yesterday: [u64; 2],
     /// Messages stored and delivered up to the start of today, in UTC.
@@ -66,31 +66,31 @@ pub(super) struct Summary {
 
 pub(super) struct Statistics {
     started: Instant,
-    counters: Mutex<Counters>,
+    counters: Mutex<CounterSet>,
 }
 
-struct Counters {
-    /// The series of each [`Total`].
-    totals: [Series; 6],
-    named: HashMap<Counter, Series, foldhash::fast::RandomState>,
+struct CounterSet {
+    /// The series of each [`BrokerCounter`].
+    totals: [CounterSeries; 6],
+    named: HashMap<CounterKey, CounterSeries, foldhash::fast::RandomState>,
     /// Time of the last sample, in milliseconds since the start. A new series begins there.
     sampled_ms: u64,
     /// Time of the last sample, in milliseconds since the Unix epoch, or `None` before the log has
     /// been replayed.
     sampled_wall_ms: Option<u64>,
-    latencies: Latencies,
-    summary: Summary,
+    latencies: LatencyHistogram,
+    summary: TrafficSummary,
 }
 
 impl Default for Statistics {
     fn default() -> Self {
-        let counters = Counters {
-            totals: std::array::from_fn(|_| Series::new(0, 0)),
+        let counters = CounterSet {
+            totals: std::array::from_fn(|_| CounterSeries::new(0, 0)),
             named: HashMap::default(),
             sampled_ms: 0,
             sampled_wall_ms: None,
-            latencies: Latencies::default(),
-            summary: Summary::default(),
+            latencies: LatencyHistogram::default(),
+            summary: TrafficSummary::default(),
         };
         Self {
             started: Instant::now(),
@@ -99,32 +99,38 @@ impl Default for Statistics {
     }
 }
 
-impl Counters {
-    fn total(&mut self, total: Total) -> &mut Series {
+impl CounterSet {
+    fn broker_series(&mut self, total: BrokerCounter) -> &mut CounterSeries {
         &mut self.totals[total as usize]
     }
 
     /// Returns a series of a topic or group. A missing one is created with the value `initial`,
     /// unless the limit is reached.
-    fn named(&mut self, counter: Counter, initial: impl FnOnce() -> u64) -> Option<&mut Series> {
+    fn named_series(
+        &mut self,
+        counter: CounterKey,
+        initial: impl FnOnce() -> u64,
+    ) -> Option<&mut CounterSeries> {
         if self.named.len() >= SERIES_MAX {
             return self.named.get_mut(&counter);
         }
-        let new = || Series::new(self.sampled_ms, initial());
-        Some(self.named.entry(counter).or_insert_with(new))
+        let create = || CounterSeries::new(self.sampled_ms, initial());
+        Some(self.named.entry(counter).or_insert_with(create))
     }
 
-    fn add(&mut self, counter: Counter, amount: usize, additions: usize) {
-        if let Some(series) = self.named(counter, || 0) {
+    fn add(&mut self, counter: CounterKey, amount: usize, additions: usize) {
+        if let Some(series) = self.named_series(counter, || 0) {
             series.add(amount as u64, additions as u64);
         }
     }
 
     /// Updates the number of messages that have entered a topic.
-    fn observe(&mut self, topic: &Topic) {
+    fn observe_topic(&mut self, topic: &Topic) {
         let messages_in_queues_before = |before_ms: u64| -> u64 {
-            let queues = topic.queues().filter(|(_, it)| it.since_ms < before_ms);
-            queues.map(|(_, queue)| queue.next()).sum()
+            let queues = topic
+                .queues()
+                .filter(|(_, queue)| queue.since_ms < before_ms);
+            queues.map(|(_, queue)| queue.next_offset()).sum()
         };
         let (messages, Some(sampled_wall_ms)) =
             (messages_in_queues_before(u64::MAX), self.sampled_wall_ms)
@@ -134,8 +140,10 @@ impl Counters {
         // Only the messages of queues that were empty at the last sample count as new.
         let initial = || messages_in_queues_before(sampled_wall_ms);
         if messages > 0
-            && let Some(series) =
-                self.named(Counter::TopicMessages(topic.config.name.clone()), initial)
+            && let Some(series) = self.named_series(
+                CounterKey::TopicMessages(topic.config.name.clone()),
+                initial,
+            )
         {
             series.set(messages);
         }
@@ -143,10 +151,10 @@ impl Counters {
 
     /// Samples all series. `stored` is the number of messages that the log has ever stored.
     fn sample(&mut self, now_ms: u64, wall_ms: u64, stored: u64) {
-        let totals = [stored, self.total(Total::MessagesOut).sum()];
+        let totals = [stored, self.broker_series(BrokerCounter::MessagesOut).sum()];
         match self.sampled_wall_ms {
             None => {
-                *self.total(Total::MessagesIn) = Series::new(now_ms, stored);
+                *self.broker_series(BrokerCounter::MessagesIn) = CounterSeries::new(now_ms, stored);
                 (self.summary.yesterday, self.summary.today) = (totals, totals);
             }
             Some(last_ms) if last_ms / DAY_MS < wall_ms / DAY_MS => {
@@ -157,17 +165,17 @@ impl Counters {
         if self.sampled_ms / LATENCY_PERIOD_MS < now_ms / LATENCY_PERIOD_MS {
             self.summary.latencies = std::mem::take(&mut self.latencies);
         }
-        self.total(Total::MessagesIn).set(stored);
+        self.broker_series(BrokerCounter::MessagesIn).set(stored);
         for series in self.totals.iter_mut().chain(self.named.values_mut()) {
-            series.sample(now_ms);
+            series.take_sample(now_ms);
         }
         self.named.retain(|_, series| !series.is_idle());
         (self.sampled_ms, self.sampled_wall_ms) = (now_ms, Some(wall_ms));
     }
 }
 
-impl Messages {
-    fn counters(&self) -> MutexGuard<'_, Counters> {
+impl MessageLog {
+    fn counters(&self) -> MutexGuard<'_, CounterSet> {
         let counters = self.0.statistics.counters.lock();
         counters.unwrap_or_else(PoisonError::into_inner)
     }
@@ -178,13 +186,19 @@ impl Messages {
     }
 
     /// Counts a send of `count` messages with `bytes` body bytes, which began at `started`.
-    pub(super) fn count_in(&self, topic: &Name, count: usize, bytes: usize, started: Instant) {
+    pub(super) fn count_received(
+        &self,
+        topic: &Name,
+        count: usize,
+        bytes: usize,
+        started: Instant,
+    ) {
         let ms = started.elapsed().as_millis() as u64;
         let mut counters = self.counters();
         counters
-            .total(Total::BytesIn)
+            .broker_series(BrokerCounter::BytesIn)
             .add(bytes as u64, count as u64);
-        counters.add(Counter::TopicBytes(topic.clone()), bytes, count);
+        counters.add(CounterKey::TopicBytes(topic.clone()), bytes, count);
         counters.latencies.record(ms);
         counters.summary.sends += count as u64;
         counters.summary.send_ms_max = counters.summary.send_ms_max.max(ms);
@@ -192,7 +206,7 @@ impl Messages {
 
     /// Counts a delivery of `count` messages with `bytes` body bytes, whose reading began at
     /// `started`.
-    pub(super) fn count_out(
+    pub(super) fn count_delivered(
         &self,
         group: &Name,
         topic: &Name,
@@ -205,33 +219,45 @@ impl Messages {
         }
         let ms = started.elapsed().as_millis() as u64;
         let mut counters = self.counters();
-        counters.total(Total::MessagesOut).add(count as u64, 1);
-        counters.total(Total::BytesOut).add(bytes as u64, 1);
-        counters.total(Total::ReadsFound).add(1, 1);
+        counters
+            .broker_series(BrokerCounter::MessagesOut)
+            .add(count as u64, 1);
+        counters
+            .broker_series(BrokerCounter::BytesOut)
+            .add(bytes as u64, 1);
+        counters.broker_series(BrokerCounter::ReadsFound).add(1, 1);
         let (group, topic) = (|| group.clone(), || topic.clone());
-        counters.add(Counter::GroupMessages(group(), topic()), count, 1);
-        counters.add(Counter::GroupBytes(group(), topic()), bytes, 1);
+        counters.add(CounterKey::GroupMessages(group(), topic()), count, 1);
+        counters.add(CounterKey::GroupBytes(group(), topic()), bytes, 1);
         counters.summary.read_ms_max = counters.summary.read_ms_max.max(ms);
     }
 
     /// Counts a pull or pop that found no message.
     pub(super) fn count_empty_read(&self) {
-        self.counters().total(Total::ReadsEmpty).add(1, 1);
+        self.counters()
+            .broker_series(BrokerCounter::ReadsEmpty)
+            .add(1, 1);
     }
 
     /// Counts a message that a consumer has sent back for a retry.
     pub(super) fn count_sent_back(&self, group: Name, topic: Name) {
-        self.counters().add(Counter::SentBack(group, topic), 1, 1);
+        self.counters()
+            .add(CounterKey::SentBack(group, topic), 1, 1);
     }
 
     /// Returns the bytes received from producers, the number of messages delivered, and the bytes
     /// delivered.
-    pub fn traffic(&self) -> [u64; 3] {
+    pub fn traffic_totals(&self) -> [u64; 3] {
         let mut counters = self.counters();
-        [Total::BytesIn, Total::MessagesOut, Total::BytesOut].map(|it| counters.total(it).sum())
+        [
+            BrokerCounter::BytesIn,
+            BrokerCounter::MessagesOut,
+            BrokerCounter::BytesOut,
+        ]
+        .map(|total| counters.broker_series(total).sum())
     }
 
-    pub(super) fn summary(&self) -> Summary {
+    pub(super) fn traffic_summary(&self) -> TrafficSummary {
         let counters = self.counters();
         let mut summary = counters.summary;
         if counters.sampled_ms < LATENCY_PERIOD_MS {
@@ -242,24 +268,26 @@ impl Messages {
 
     /// Returns the growth of a counter in the last `period`, or `None` if the counter is not
     /// tracked because of the limit on series.
-    pub(super) fn growth(&self, counter: &Counter, period: Duration) -> Option<Growth> {
+    pub(super) fn counter_growth(&self, counter: &CounterKey, period: Duration) -> Option<Growth> {
         let (stored, topic) = {
             let state = self.state().lock();
             let topic = match counter {
-                Counter::TopicMessages(name) => state.topic(name).cloned(),
+                CounterKey::TopicMessages(name) => state.topic(name).cloned(),
                 _ => None,
             };
             (state.totals().messages, topic)
         };
         let mut counters = self.counters();
         if let Some(topic) = topic {
-            counters.observe(&topic);
+            counters.observe_topic(&topic);
         }
         if counters.sampled_wall_ms.is_some() {
-            counters.total(Total::MessagesIn).set(stored);
+            counters
+                .broker_series(BrokerCounter::MessagesIn)
+                .set(stored);
         }
         let series = match counter {
-            Counter::Broker(total) => Some(&counters.totals[*total as usize]),
+            CounterKey::Broker(total) => Some(&counters.totals[*total as usize]),
             _ => counters.named.get(counter),
         };
         match series {
@@ -271,17 +299,17 @@ impl Messages {
     /// Samples the counters periodically.
     pub(super) async fn sample_statistics(self) {
         // Messages that are replayed at startup are not new traffic.
-        while !self.read().await {
-            sleep(super::PAUSE).await;
+        while !self.catch_up().await {
+            sleep(super::POLL_INTERVAL).await;
         }
         loop {
             let (state, stored) = {
                 let state = self.state().lock();
-                (state.frozen(), state.totals().messages)
+                (state.frozen_view(), state.totals().messages)
             };
-            for (number, (_, topic)) in state.topics().enumerate() {
-                self.counters().observe(topic);
-                if number % 1_024 == 1_023 {
+            for (index, (_, topic)) in state.topics().enumerate() {
+                self.counters().observe_topic(topic);
+                if index % 1_024 == 1_023 {
                     tokio::task::yield_now().await;
                 }
             }
@@ -317,7 +345,7 @@ mod tests {
         let mut counters = Statistics::default().counters.into_inner().unwrap();
         for number in 0..SERIES_MAX + 10 {
             counters.add(
-                Counter::TopicBytes(number.to_string().as_str().into()),
+                CounterKey::TopicBytes(number.to_string().as_str().into()),
                 1,
                 1,
             );

@@ -19,7 +19,7 @@ struct Sample {
 
 /// A counter with samples of its earlier values. Times are on a monotonic clock.
 #[derive(Debug)]
-pub(super) struct Series {
+pub(super) struct CounterSeries {
     /// The current value. Its time is not used.
     current: Sample,
     samples: [VecDeque<Sample>; 3],
@@ -34,7 +34,7 @@ pub(in crate::api) struct Growth {
     pub(in crate::api) average: f64,
 }
 
-impl Series {
+impl CounterSeries {
     /// Returns a counter that had the value `sum` at `time_ms`.
     pub(super) fn new(time_ms: u64, sum: u64) -> Self {
         let current = Sample {
@@ -60,7 +60,7 @@ impl Series {
         (self.current.sum, self.current.additions) = (sum, sum);
     }
 
-    pub(super) fn sample(&mut self, time_ms: u64) {
+    pub(super) fn take_sample(&mut self, time_ms: u64) {
         for (samples, (interval_ms, count)) in self.samples.iter_mut().zip(RESOLUTIONS) {
             let last_ms = samples.back().map_or(0, |last| last.time_ms);
             if time_ms.saturating_sub(last_ms) >= interval_ms {
@@ -104,26 +104,26 @@ mod tests {
 
     #[test]
     fn a_series_reports_each_period_and_becomes_idle_after_a_day() {
-        let mut series = Series::new(0, 0);
+        let mut series = CounterSeries::new(0, 0);
         let mut now_ms = 0;
-        let mut run = |series: &mut Series, seconds: u64, per_second: u64| {
+        let mut advance = |series: &mut CounterSeries, seconds: u64, per_second: u64| {
             for _ in 0..seconds / 10 {
                 now_ms += 10_000;
                 series.add(10 * per_second, 2);
-                series.sample(now_ms);
+                series.take_sample(now_ms);
             }
             [60, 3_600, 86_400].map(|seconds| series.growth(now_ms, Duration::from_secs(seconds)))
         };
-        let periods = run(&mut series, 2 * 86_400, 3);
-        assert_eq!(periods.map(|it| it.sum), [180, 10_800, 259_200]);
+        let periods = advance(&mut series, 2 * 86_400, 3);
+        assert_eq!(periods.map(|growth| growth.sum), [180, 10_800, 259_200]);
         assert_eq!(
-            periods.map(|it| (it.per_second, it.average)),
+            periods.map(|growth| (growth.per_second, growth.average)),
             [(3.0, 15.0); 3]
         );
-        let periods = run(&mut series, 3_600, 0);
-        assert_eq!(periods.map(|it| it.sum), [0, 0, 248_400]);
+        let periods = advance(&mut series, 3_600, 0);
+        assert_eq!(periods.map(|growth| growth.sum), [0, 0, 248_400]);
         assert!(!series.is_idle());
-        run(&mut series, 86_400, 0);
+        advance(&mut series, 86_400, 0);
         assert!(series.is_idle());
     }
 }

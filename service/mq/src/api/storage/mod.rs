@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Messages;
-use crate::segment::{ErrorCounts, Findings};
+use super::MessageLog;
+use crate::segment::{ErrorCounts, ReviewFindings};
 
 pub(crate) use review::TIER_GRACE_HOURS_DEFAULT;
 
@@ -21,7 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The last measurement of one log's storage. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Usage {
+pub struct StorageUsage {
     /// Disk space of the log entries on this node.
     pub log_bytes: u64,
     /// Disk space of the segment files on this node.
@@ -37,22 +37,22 @@ pub struct Usage {
     /// Whether this node's last review of the objects has failed.
     pub is_review_failing: bool,
     /// The result of the last review of the objects. It is empty unless this node is the leader.
-    pub objects: Findings,
+    pub objects: ReviewFindings,
 }
 
-pub(super) type SharedUsage = Mutex<Usage>;
+pub(super) type SharedUsage = Mutex<StorageUsage>;
 
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let task = tokio::task::spawn_blocking(work);
     task.await.map_err(io::Error::other)?
 }
 
-impl Messages {
+impl MessageLog {
     /// Returns the last measurement of this log's storage.
-    pub fn disk_usage(&self) -> Usage {
-        *self.usage()
+    pub fn disk_usage(&self) -> StorageUsage {
+        *self.lock_usage()
     }
 
     /// Returns the counters of failed reads of segments.
@@ -60,7 +60,7 @@ impl Messages {
         self.0.store.errors()
     }
 
-    fn usage(&self) -> MutexGuard<'_, Usage> {
+    fn lock_usage(&self) -> MutexGuard<'_, StorageUsage> {
         self.0.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -74,7 +74,7 @@ impl Messages {
 fn is_due<T: PartialEq>(last: &mut Option<(T, Instant)>, input: T, interval: Duration) -> bool {
     let is_due = last
         .as_ref()
-        .is_none_or(|(old, at)| *old != input || at.elapsed() >= interval);
+        .is_none_or(|(last_input, time)| *last_input != input || time.elapsed() >= interval);
     if is_due {
         *last = Some((input, Instant::now()));
     }

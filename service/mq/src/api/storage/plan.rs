@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 /// The state of this node's log.
-pub(super) struct Log<'a> {
+pub(super) struct LogExtent<'a> {
     /// The last deleted entry, followed by the index of each later snapshot.
     pub(super) points: &'a [u64],
     /// Index of the last sealed entry. All sealed segments are written.
@@ -16,14 +16,14 @@ pub(super) struct Log<'a> {
     pub(super) segment_bytes: u64,
     pub(super) is_leader: bool,
     /// Whether the free disk space is below the reserve, so that sends are rejected.
-    pub(super) is_short: bool,
+    pub(super) is_low_on_disk: bool,
 }
 
-impl Log<'_> {
+impl LogExtent<'_> {
     /// Returns whether a snapshot lets the log be truncated. A log can start only at a snapshot, so
     /// each seal is followed by one, and the next seal releases the entries before it.
     pub(super) fn needs_snapshot(&self) -> bool {
-        let is_released = |point: Option<&u64>| point.is_some_and(|it| *it <= self.sealed);
+        let is_released = |point: Option<&u64>| point.is_some_and(|index| *index <= self.sealed);
         self.sealed > 0 && (is_released(self.points.get(1)) || is_released(self.points.last()))
     }
 
@@ -34,7 +34,7 @@ impl Log<'_> {
         let bytes = |from, through| (self.bytes)(from..through + 1);
         let unsealed = bytes(first, self.newest);
         // When the disk is short of space, a small seal also releases the previous segment's entries.
-        let frees_space = self.is_short
+        let frees_space = self.is_low_on_disk
             && !self.needs_snapshot()
             && bytes(start, self.newest) >= self.segment_bytes / 4;
         if first > self.newest || !(frees_space || self.is_leader && unsealed >= self.segment_bytes)
@@ -59,8 +59,8 @@ impl Log<'_> {
 ///
 /// Tolerating some garbage avoids copying the same messages repeatedly. The new file may use the
 /// reserve, because that is the only way to free it.
-pub(super) fn rewrite_limit(message_bytes: u64, free_bytes: u64, is_short: bool) -> u64 {
-    let garbage_max = message_bytes.div_ceil(if is_short { 16 } else { 4 });
+pub(super) fn rewrite_limit(message_bytes: u64, free_bytes: u64, is_low_on_disk: bool) -> u64 {
+    let garbage_max = message_bytes.div_ceil(if is_low_on_disk { 16 } else { 4 });
     (message_bytes - garbage_max).min(free_bytes / 2)
 }
 
@@ -69,47 +69,47 @@ mod tests {
     use super::*;
 
     /// Each entry has one byte, and a segment has 64.
-    fn log(points: &[u64], sealed: u64, newest: u64) -> Log<'_> {
-        Log {
+    fn leader_log(points: &[u64], sealed: u64, newest: u64) -> LogExtent<'_> {
+        LogExtent {
             points,
             sealed,
             newest,
             bytes: &|range| range.end.saturating_sub(range.start),
             segment_bytes: 64,
             is_leader: true,
-            is_short: false,
+            is_low_on_disk: false,
         }
     }
 
     #[test]
     fn the_leader_seals_a_full_segment_of_bounded_size() {
-        assert_eq!(log(&[0], 0, 63).seal_through(), None);
-        assert_eq!(log(&[0], 0, 70).seal_through(), Some(70));
-        assert_eq!(log(&[500, 900], 0, 1_000).seal_through(), Some(596));
-        let follower = Log {
+        assert_eq!(leader_log(&[0], 0, 63).seal_through(), None);
+        assert_eq!(leader_log(&[0], 0, 70).seal_through(), Some(70));
+        assert_eq!(leader_log(&[500, 900], 0, 1_000).seal_through(), Some(596));
+        let follower = LogExtent {
             is_leader: false,
-            ..log(&[0], 0, 70)
+            ..leader_log(&[0], 0, 70)
         };
         assert_eq!(follower.seal_through(), None);
     }
 
     #[test]
-    fn every_log_comes_to_rest_within_its_bound() {
-        for seed in diwan_sim::seeds(0..200) {
+    fn sealing_converges_and_leaves_less_than_one_segment_unsealed() {
+        for seed in diwan_sim::seed_range(0..200) {
             let mut random = diwan_sim::Random::new(seed);
             let (mut sealed, mut newest) = (0, random.below(2_000));
             let mut points = vec![0];
             points.extend((1..newest).filter(|_| random.chance(1, 300)));
-            let is_short = random.chance(1, 2);
+            let is_low_on_disk = random.chance(1, 2);
             for steps in 0.. {
                 assert!(steps < 100, "seed {seed}");
-                let log = Log {
-                    is_short,
-                    ..log(&points, sealed, newest)
+                let log = LogExtent {
+                    is_low_on_disk,
+                    ..leader_log(&points, sealed, newest)
                 };
                 if log.needs_snapshot() {
                     points.push(newest);
-                    points.drain(..points.partition_point(|it| *it <= sealed) - 1);
+                    points.drain(..points.partition_point(|index| *index <= sealed) - 1);
                 } else if let Some(through) = log.seal_through() {
                     (sealed, newest) = (through, newest + 1);
                 } else {
@@ -117,7 +117,7 @@ mod tests {
                 }
             }
             assert!(newest - sealed < 64, "seed {seed}");
-            assert!(!is_short || newest - points[0] < 16, "seed {seed}");
+            assert!(!is_low_on_disk || newest - points[0] < 16, "seed {seed}");
         }
     }
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use diwan_role::Epoch;
 use tokio::time::{Instant, timeout};
 
-use super::{RETRY_INTERVAL, blocking};
-use crate::api::Messages;
-use crate::segment::{Adoption, AdoptionScope, Findings, Inventory};
+use super::{RETRY_INTERVAL, run_blocking};
+use crate::api::MessageLog;
+use crate::segment::{Adoption, AdoptionScope, ObjectInventory, ReviewFindings};
 use crate::state::Broker;
 
 /// The default of `mq.tier_grace_hours`. It covers a week of backups.
@@ -24,8 +24,8 @@ const FOLLOWER_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which an adoption starts no further write, so that its request does not time out.
 const ADOPTION_TIME_MAX: Duration = Duration::from_secs(3);
 
-impl Messages {
-    pub(in crate::api) async fn keep_reviewing_tier(self) {
+impl MessageLog {
+    pub(in crate::api) async fn run_tier_reviews(self) {
         while self.0.store.has_tier() {
             let pause = self.review_if_leader().await;
             // The timeout is the regular start of the next review.
@@ -35,17 +35,17 @@ impl Messages {
 
     /// Returns the pause before the next review.
     async fn review_if_leader(&self) -> Duration {
-        if !self.is_leader() || !self.read().await {
-            let mut usage = self.usage();
-            usage.objects = Findings::default();
+        if !self.is_leader() || !self.catch_up().await {
+            let mut usage = self.lock_usage();
+            usage.objects = ReviewFindings::default();
             usage.is_review_failing = false;
             return FOLLOWER_INTERVAL;
         }
 
         let started = Instant::now();
-        let reviewed = self.review().await;
-        self.usage().is_review_failing = reviewed.is_err();
-        let findings = match reviewed {
+        let result = self.review_objects().await;
+        self.lock_usage().is_review_failing = result.is_err();
+        let findings = match result {
             Ok(findings) => findings,
             Err(error) => {
                 tracing::warn!(%error, "cannot review the objects in mq.tier");
@@ -53,7 +53,7 @@ impl Messages {
             }
         };
 
-        let previous = std::mem::replace(&mut self.usage().objects, findings);
+        let previous = std::mem::replace(&mut self.lock_usage().objects, findings);
         if findings.inherited > previous.inherited || findings.endangered > previous.endangered {
             tracing::warn!(
                 inherited = findings.inherited,
@@ -64,43 +64,44 @@ impl Messages {
         (started.elapsed() * PAUSE_PER_REVIEW).clamp(INTERVAL_MIN, INTERVAL_MAX)
     }
 
-    async fn review(&self) -> io::Result<Findings> {
-        let inventory = self.inventory().await?;
-        let state = self.frozen();
+    async fn review_objects(&self) -> io::Result<ReviewFindings> {
+        let inventory = self.object_inventory().await?;
+        let state = self.frozen_state();
         let now_ms = self.now_ms();
-        blocking(move || inventory.review(&state, now_ms)).await
+        run_blocking(move || inventory.review(&state, now_ms)).await
     }
 
     /// Takes ownership of the objects that this log needs, or of all objects in its directory.
-    pub(in crate::api) async fn adopt_objects(&self, takes_all: bool) -> io::Result<Adoption> {
+    pub(in crate::api) async fn adopt_objects(&self, adopts_all: bool) -> io::Result<Adoption> {
         let state = self.current_state().await?;
-        let inventory = self.inventory().await?;
-        let scope = if takes_all {
+        let inventory = self.object_inventory().await?;
+        let scope = if adopts_all {
             let due_ms = self.now_ms().saturating_add(self.tier_grace_ms());
             AdoptionScope::All { due_ms }
         } else {
             AdoptionScope::Needed
         };
 
-        let adoption = blocking(move || inventory.adopt(&state, scope, ADOPTION_TIME_MAX)).await?;
+        let adoption =
+            run_blocking(move || inventory.adopt(&state, scope, ADOPTION_TIME_MAX)).await?;
         self.0.review_requested.notify_one();
         Ok(adoption)
     }
 
     async fn current_state(&self) -> io::Result<Broker> {
-        if !self.read().await {
+        if !self.catch_up().await {
             return Err(io::Error::other("the queue's log has no leader"));
         }
-        Ok(self.frozen())
+        Ok(self.frozen_state())
     }
 
-    pub(super) async fn epoch(&self) -> io::Result<Epoch> {
+    pub(super) async fn log_epoch(&self) -> io::Result<Epoch> {
         let epoch = self.0.log.epoch().await;
         epoch.ok_or_else(|| io::Error::other("the node has stopped"))
     }
 
-    pub(super) async fn inventory(&self) -> io::Result<Inventory> {
-        self.0.store.inventory(self.epoch().await?)
+    pub(super) async fn object_inventory(&self) -> io::Result<ObjectInventory> {
+        self.0.store.inventory(self.log_epoch().await?)
     }
 
     /// Returns the longest grace period among the members. The default applies to a member that has

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::plan::Log;
-use super::{RETRY_INTERVAL, blocking, is_due};
-use crate::api::Messages;
+use super::plan::LogExtent;
+use super::{RETRY_INTERVAL, is_due, run_blocking};
+use crate::api::MessageLog;
 use crate::segment::LogEntry;
 use crate::state::{Command, Segment};
 
@@ -19,32 +19,36 @@ const PAUSE_PER_MEASUREMENT: u32 = 100;
 
 /// The input and the time of the last measurement, and of the last request for a snapshot.
 #[derive(Default)]
-struct Steps {
+struct SealingProgress {
     measured: Option<(u64, Instant)>,
     snapshot: Option<(u64, Instant)>,
 }
 
-impl Messages {
-    pub(in crate::api) async fn keep_sealing(self) {
-        let mut steps = Steps::default();
+impl MessageLog {
+    pub(in crate::api) async fn run_sealing(self) {
+        let mut progress = SealingProgress::default();
         loop {
             let unwritten = self.state().lock().first_unwritten().copied();
             let pause = match unwritten {
                 Some(segment) => self.write_when_ready(segment).await,
-                None => self.take_step(&mut steps).await,
+                None => self.seal_or_snapshot_if_due(&mut progress).await,
             };
             sleep(pause).await;
         }
     }
 
     /// Requests the next snapshot or seal if one is due. Returns the pause before the next step.
-    async fn take_step(&self, steps: &mut Steps) -> Duration {
-        self.usage().is_sealing_failing = false;
+    async fn seal_or_snapshot_if_due(&self, progress: &mut SealingProgress) -> Duration {
+        self.lock_usage().is_sealing_failing = false;
         let (is_enabled, sealed, newest) = {
             let state = self.state().lock();
-            (state.has_version_4(), state.sealed(), state.newest())
+            (
+                state.has_version_4(),
+                state.last_sealed_index(),
+                state.last_applied_index(),
+            )
         };
-        if !is_due(&mut steps.measured, newest, REPEAT_INTERVAL) {
+        if !is_due(&mut progress.measured, newest, REPEAT_INTERVAL) {
             return POLL_INTERVAL;
         }
         let repair_target = self.0.log.truncation_target().await;
@@ -53,18 +57,18 @@ impl Messages {
         let repair_seal =
             repair_target.filter(|target| *target > sealed || points.last() >= Some(&newest));
         let (needs_snapshot, through) = {
-            let log = Log {
+            let log = LogExtent {
                 points: &points,
                 sealed,
                 newest,
                 bytes: &|range| self.0.log.disk_bytes(range),
                 // All logs of the queue share the files of the write-ahead log.
-                segment_bytes: self.settings().segment_bytes / self.all().len() as u64,
+                segment_bytes: self.settings().segment_bytes / self.all_logs().len() as u64,
                 is_leader: self.is_leader(),
-                is_short: self.short_of_room().0,
+                is_low_on_disk: self.low_disk_status().0,
             };
             let start = points.first().map_or(newest, |start| *start);
-            self.usage().log_bytes = (log.bytes)(start + 1..newest + 1);
+            self.lock_usage().log_bytes = (log.bytes)(start + 1..newest + 1);
             (
                 log.needs_snapshot(),
                 log.seal_through().or(repair_seal).filter(|_| is_enabled),
@@ -73,12 +77,12 @@ impl Messages {
         let pause =
             (started.elapsed() * PAUSE_PER_MEASUREMENT).clamp(POLL_INTERVAL, REPEAT_INTERVAL);
         // The request is repeated, because a backup prevents the truncation.
-        if needs_snapshot && is_due(&mut steps.snapshot, sealed, REPEAT_INTERVAL) {
+        if needs_snapshot && is_due(&mut progress.snapshot, sealed, REPEAT_INTERVAL) {
             self.0.log.shorten();
         }
         if let Some(through) = through {
-            match self.change(Command::Seal { through }).await {
-                Ok(_) if self.read().await => return Duration::ZERO,
+            match self.submit(Command::Seal { through }).await {
+                Ok(_) if self.catch_up().await => return Duration::ZERO,
                 Ok(_) => {}
                 Err(error) => tracing::debug!(%error, "cannot seal the queue's log"),
             }
@@ -87,19 +91,19 @@ impl Messages {
     }
 
     async fn write_when_ready(&self, segment: Segment) -> Duration {
-        if !self.read().await || self.0.log.durable_index().await < segment.last {
+        if !self.catch_up().await || self.0.log.durable_index().await < segment.last {
             return POLL_INTERVAL;
         }
-        let mut written = self.write_segment(segment).await;
+        let mut result = self.write_segment(segment).await;
         // This node's entries may be corrupt or deleted, while another member has the file.
-        let is_curable = written
+        let is_repairable = result
             .as_ref()
             .is_err_and(|error| error.kind() != io::ErrorKind::StorageFull);
-        if is_curable && self.0.log.download_attachment(segment.file_name()).await {
-            written = self.write_segment(segment).await;
+        if is_repairable && self.0.log.download_attachment(segment.file_name()).await {
+            result = self.write_segment(segment).await;
         }
-        self.usage().is_sealing_failing = written.is_err();
-        if let Err(error) = written {
+        self.lock_usage().is_sealing_failing = result.is_err();
+        if let Err(error) = result {
             let segment = segment.last;
             tracing::warn!(%error, segment, "cannot write a segment of the queue; its messages stay in the log");
             return RETRY_INTERVAL;
@@ -111,15 +115,19 @@ impl Messages {
     /// member lacks the entries of segments that later commands move to the tier or remove.
     async fn write_segment(&self, segment: Segment) -> io::Result<()> {
         let points = self.0.log.truncation_points().await;
-        let (state, store, log) = (self.frozen(), self.0.store.clone(), self.0.log.clone());
-        let Some(runs) = state.unwritten(segment.last).cloned() else {
+        let (state, store, log) = (
+            self.frozen_state(),
+            self.0.store.clone(),
+            self.0.log.clone(),
+        );
+        let Some(runs) = state.unwritten_runs(segment.last).cloned() else {
             return Ok(());
         };
-        blocking(move || {
+        run_blocking(move || {
             let first = segment
                 .first
                 .max(points.first().map_or(0, |start| start + 1));
-            if !store.has(&segment) && state.needs_file(&segment, first) {
+            if !store.has_file(&segment) && state.needs_file(&segment, first) {
                 return Err(io::Error::other(
                     "the file is missing, and the log starts after its first message",
                 ));
@@ -136,10 +144,11 @@ impl Messages {
             // The log is truncated meanwhile if the segment is tiered or a snapshot is installed.
             // The file could then lack messages.
             let is_truncated = || first <= segment.last && log.disk_bytes(first..first + 1) == 0;
-            let truncated = std::iter::once_with(is_truncated).filter(|it| *it);
+            let truncated =
+                std::iter::once_with(is_truncated).filter(|is_truncated_now| *is_truncated_now);
             let entries =
                 entries.chain(truncated.map(|_| Err(io::Error::other("the log was truncated"))));
-            store.write(&segment, (&runs, &state.retained_in(segment.last)), entries)
+            store.write_segment(&segment, (&runs, &state.retained_in(segment.last)), entries)
         })
         .await?;
         self.state().lock().mark_written(segment.last);

@@ -7,15 +7,15 @@ use diwan_admin::catalog::{
     self as api, Catalog, CatalogQuery, CatalogService, EditEndpoint, EndpointList, EndpointQuery,
 };
 use diwan_admin::proxies::STATUS_GROUP;
-use diwan_admin::server::{Call, Reply};
-use diwan_admin::{ApiError, Empty, Order};
+use diwan_admin::server::{ApiRequest, Reply};
+use diwan_admin::{ApiError, Empty, SortOrder};
 use diwan_auth::{Principal, Readable};
 use diwan_nacos::Instance;
 
 use super::edits::InstanceEdit;
 use super::identity::Endpoint;
-use super::names::{Name, namespace};
-use super::{Http, Shared};
+use super::names::{NacosName, normalize_namespace};
+use super::{RegistryContext, RegistryHttp};
 use crate::state::ServiceName;
 
 const DEFAULT_LIMIT: usize = 1_000;
@@ -40,23 +40,23 @@ impl From<super::error::ApiError> for ApiError {
     }
 }
 
-impl Shared {
+impl RegistryContext {
     /// Returns the services that have instances or subscribers or were created explicitly.
     fn catalog_names(&self) -> Vec<ServiceName> {
         let (registry, created) = (self.registry.borrow(), self.nacos.services.borrow());
-        let names = registry.in_use().chain(created.names());
+        let names = registry.services_in_use().chain(created.names());
         names
             .filter(|name| name.group != SETTINGS_GROUP && name.group != STATUS_GROUP)
             .cloned()
             .collect()
     }
 
-    fn summarize(&self, name: &Readable<Name>) -> CatalogService {
+    fn summarize(&self, name: &Readable<NacosName>) -> CatalogService {
         let (service, hosts) = (name.to_service(), self.hosts(name));
         let registry = self.registry.borrow();
         // Data that is not an address has no health, so it counts as healthy.
         let opaque = if hosts.is_empty() {
-            registry.presented(&service).len()
+            registry.edited_instances(&service).len()
         } else {
             0
         };
@@ -66,33 +66,41 @@ impl Shared {
             group: name.group.clone(),
             name: name.service.clone(),
             instances: hosts.len() + opaque,
-            healthy: hosts.iter().filter(|it| it.enabled && it.healthy).count() + opaque,
+            healthy: hosts
+                .iter()
+                .filter(|host| host.enabled && host.healthy)
+                .count()
+                + opaque,
             subscribers: registry.subscriber_count(&service),
         }
     }
 }
 
-impl Http {
-    async fn summarize(&self, names: Vec<Readable<Name>>) -> Result<Vec<CatalogService>, ApiError> {
-        let mut all = Vec::new();
+impl RegistryHttp {
+    async fn summarize(
+        &self,
+        names: Vec<Readable<NacosName>>,
+    ) -> Result<Vec<CatalogService>, ApiError> {
+        let mut summaries = Vec::new();
         for names in names.chunks(SERVICES_PER_TURN).map(<[_]>::to_vec) {
-            let chunk = self.run(move |shared| {
+            let chunk = self.run_on_registry(move |shared| {
                 Ok(Vec::from_iter(
                     names.iter().map(|name| shared.summarize(name)),
                 ))
             });
-            all.extend(chunk.await?);
+            summaries.extend(chunk.await?);
         }
-        Ok(all)
+        Ok(summaries)
     }
 
     /// Returns the service that the request names, and its instances.
-    pub(super) async fn hosts_of(
+    pub(super) async fn requested_service_instances(
         &self,
-        call: &Call,
-    ) -> Result<(Readable<Name>, Vec<Instance>), ApiError> {
-        let name = Name::of(&self.resolve(call).await?).readable(call.extension()?)?;
-        self.run(|shared| {
+        call: &ApiRequest,
+    ) -> Result<(Readable<NacosName>, Vec<Instance>), ApiError> {
+        let name = NacosName::from_service(&self.resolve_service(call).await?)
+            .authorize_read(call.extension()?)?;
+        self.run_on_registry(|shared| {
             let hosts = shared.hosts(&name);
             Ok((name, hosts))
         })
@@ -117,41 +125,51 @@ fn sort_key<'a>(field: &str, service: &'a CatalogService) -> (&'a str, usize, [&
     )
 }
 
-pub(in crate::api) async fn services(http: Http, call: Call) -> Reply<Catalog> {
-    let (caller, wanted) = (
+pub(in crate::api) async fn list_catalog_services(
+    http: RegistryHttp,
+    call: ApiRequest,
+) -> Reply<Catalog> {
+    let (caller, filter) = (
         call.extension::<Principal>()?,
         call.query::<CatalogQuery>()?,
     );
-    let query = call.list()?.limited(DEFAULT_LIMIT, usize::MAX);
-    let order = Order::parse(&wanted.sort, &SORT_FIELDS)?;
-    let names = http.run(|shared| Ok(shared.catalog_names())).await?;
+    let query = call
+        .list_query()?
+        .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
+    let order = SortOrder::parse(&filter.sort, &SORT_FIELDS)?;
+    let names = http
+        .run_on_registry(|shared| Ok(shared.catalog_names()))
+        .await?;
     let mut names: Vec<_> = names
         .iter()
-        .flat_map(|name| caller.read(Name::of(name)))
+        .flat_map(|name| caller.read(NacosName::from_service(name)))
         .collect();
     names.sort_unstable();
     names.dedup();
     let namespaces = BTreeSet::from_iter(names.iter().map(|name| name.namespace_id()));
     let namespaces = namespaces.into_iter().map(str::to_owned).collect();
     names.retain(|name| {
-        wanted
+        filter
             .namespace
             .as_ref()
-            .is_none_or(|it| namespace(it) == name.namespace)
-            && wanted.group.as_ref().is_none_or(|it| *it == name.group)
+            .is_none_or(|value| normalize_namespace(value) == name.namespace)
+            && filter
+                .group
+                .as_ref()
+                .is_none_or(|value| *value == name.group)
             && query.matches(&name.service)
     });
     // Counting instances is the expensive part, so do it only for the page if possible.
-    let (services, more, total) = if order.field == "name" && !wanted.unavailable {
-        let page = order.page(&query, names, |one, other| {
-            (&one.service, one).cmp(&(&other.service, other))
+    let (services, more, total) = if order.field == "name" && !filter.unavailable {
+        let page = order.page(&query, names, |left, right| {
+            (&left.service, left).cmp(&(&right.service, right))
         });
         (http.summarize(page.items).await?, page.more, page.total)
     } else {
-        let mut all = http.summarize(names).await?;
-        all.retain(|service| !wanted.unavailable || service.healthy == 0);
-        let page = order.page(&query, all, |one, other| {
-            sort_key(order.field, one).cmp(&sort_key(order.field, other))
+        let mut summaries = http.summarize(names).await?;
+        summaries.retain(|service| !filter.unavailable || service.healthy == 0);
+        let page = order.page(&query, summaries, |left, right| {
+            sort_key(order.field, left).cmp(&sort_key(order.field, right))
         });
         (page.items, page.more, page.total)
     };
@@ -163,23 +181,29 @@ pub(in crate::api) async fn services(http: Http, call: Call) -> Reply<Catalog> {
     }))
 }
 
-fn plain(metadata: BTreeMap<String, Option<String>>) -> BTreeMap<String, String> {
+fn metadata_without_nulls(metadata: BTreeMap<String, Option<String>>) -> BTreeMap<String, String> {
     let entries = metadata.into_iter();
     entries
         .map(|(key, value)| (key, value.unwrap_or_default()))
         .collect()
 }
 
-pub(in crate::api) async fn endpoints(http: Http, call: Call) -> Reply<EndpointList> {
-    let (query, (name, mut hosts)) = (call.list()?, http.hosts_of(&call).await?);
-    hosts.retain(|it| {
-        query.matches(&format!("{}:{}", it.ip, it.port)) || query.matches(&it.cluster_name)
+pub(in crate::api) async fn list_endpoints(
+    http: RegistryHttp,
+    call: ApiRequest,
+) -> Reply<EndpointList> {
+    let (query, (name, mut hosts)) = (
+        call.list_query()?,
+        http.requested_service_instances(&call).await?,
+    );
+    hosts.retain(|item| {
+        query.matches(&format!("{}:{}", item.ip, item.port)) || query.matches(&item.cluster_name)
     });
     let page = query.page(hosts);
-    let list = http.run(move |shared| {
+    let list = http.run_on_registry(move |shared| {
         let (service, edits) = (name.to_service(), shared.nacos.edits.borrow());
         let endpoints = page.items.into_iter().map(|host| {
-            let edit = edits.get(&service, &Endpoint::of(&name, &host));
+            let edit = edits.get(&service, &Endpoint::from_instance(&name, &host));
             api::Endpoint {
                 ip: host.ip,
                 port: host.port,
@@ -188,9 +212,11 @@ pub(in crate::api) async fn endpoints(http: Http, call: Call) -> Reply<EndpointL
                 enabled: host.enabled,
                 healthy: host.healthy,
                 ephemeral: host.ephemeral,
-                metadata: plain(host.metadata),
+                metadata: metadata_without_nulls(host.metadata),
                 edited: edit.is_some(),
-                edited_metadata: plain(edit.map(|it| it.metadata.clone()).unwrap_or_default()),
+                edited_metadata: metadata_without_nulls(
+                    edit.map(|item| item.metadata.clone()).unwrap_or_default(),
+                ),
             }
         });
         Ok(EndpointList {
@@ -198,7 +224,7 @@ pub(in crate::api) async fn endpoints(http: Http, call: Call) -> Reply<EndpointL
             namespace: name.namespace_id().to_owned(),
             group: name.group.clone(),
             name: name.service.clone(),
-            callable: name.sofa().is_some(),
+            callable: name.sofa_interface().is_some(),
             endpoints: endpoints.collect(),
             more: page.more,
             total: page.total,
@@ -207,7 +233,7 @@ pub(in crate::api) async fn endpoints(http: Http, call: Call) -> Reply<EndpointL
     Ok(Json(list.await?))
 }
 
-pub(in crate::api) async fn edit(http: Http, call: Call) -> Reply<Empty> {
+pub(in crate::api) async fn edit_endpoint(http: RegistryHttp, call: ApiRequest) -> Reply<Empty> {
     let (EndpointQuery { ip, port, cluster }, change) =
         (call.query()?, call.json::<EditEndpoint>()?);
     if change
@@ -222,28 +248,28 @@ pub(in crate::api) async fn edit(http: Http, call: Call) -> Reply<Empty> {
     if change
         .metadata
         .as_ref()
-        .is_some_and(|all| all.contains_key(""))
+        .is_some_and(|entries| entries.contains_key(""))
     {
         return Err(ApiError::invalid_field(
             "metadata",
             "a key must not be empty",
         ));
     }
-    let (name, mut hosts) = http.hosts_of(&call).await?;
-    let name = Name::clone(&name).writable(call.extension()?)?;
-    hosts.retain(|it| {
-        it.ip == ip
-            && it.port == port
+    let (name, mut hosts) = http.requested_service_instances(&call).await?;
+    let name = NacosName::clone(&name).authorize_write(call.extension()?)?;
+    hosts.retain(|host| {
+        host.ip == ip
+            && host.port == port
             && cluster
                 .as_ref()
-                .is_none_or(|cluster| *cluster == it.cluster_name)
+                .is_none_or(|cluster| *cluster == host.cluster_name)
     });
     let endpoint = match &hosts[..] {
-        [host] => Endpoint::of(&name, host),
+        [host] => Endpoint::from_instance(&name, host),
         [] => {
             return Err(ApiError::missing(
                 "instance",
-                super::data::address(&ip, port),
+                super::data::format_address(&ip, port),
             ));
         }
         _ => {

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::identity::Endpoint;
-use super::names::Name;
-use super::{Http, Shared};
+use super::names::NacosName;
+use super::{RegistryContext, RegistryHttp};
 use crate::api::operate::AdminRequest;
 use crate::state::ServiceName;
 
@@ -32,9 +32,9 @@ pub(in crate::api) struct ClientView {
     pub(super) agent: String,
     /// Time of the client's last request, or 0 for a persistent one.
     pub(super) updated_ms: u64,
-    pub(super) published: Vec<(Name, Endpoint)>,
+    pub(super) published: Vec<(NacosName, Endpoint)>,
     /// The subscribed services, each with its selection of clusters.
-    pub(super) subscribed: Vec<(Name, String)>,
+    pub(super) subscribed: Vec<(NacosName, String)>,
 }
 
 /// Selects clients.
@@ -55,7 +55,7 @@ pub(super) fn address_id(ip: &str, port: u16, is_ephemeral: bool) -> String {
 
 impl ClientView {
     /// Describes the client of an instance that has no connection.
-    pub(super) fn publisher(name: Name, endpoint: Endpoint, is_ephemeral: bool) -> Self {
+    pub(super) fn for_publisher(name: NacosName, endpoint: Endpoint, is_ephemeral: bool) -> Self {
         Self {
             id: address_id(&endpoint.ip, endpoint.port, is_ephemeral),
             kind: if is_ephemeral {
@@ -73,7 +73,7 @@ impl ClientView {
         }
     }
 
-    fn filtered(mut self, filter: &ClientFilter) -> Option<Self> {
+    fn apply_filter(mut self, filter: &ClientFilter) -> Option<Self> {
         match filter {
             ClientFilter::All => (self.published, self.subscribed) = Default::default(),
             ClientFilter::Id(id) if *id == self.id => {}
@@ -92,25 +92,33 @@ impl ClientView {
     }
 }
 
-impl Shared {
+impl RegistryContext {
     /// Returns this node's clients. A client without a connection appears once for each instance
     /// and subscription.
     pub(in crate::api) fn nacos_clients(&self, filter: &ClientFilter) -> Vec<ClientView> {
         let nacos = &self.nacos;
         let (grpc, leases) = (nacos.grpc.borrow(), nacos.leases.borrow());
         let (udp, persistent) = (nacos.udp.borrow(), nacos.persistent.borrow());
-        let all = grpc.views().chain(leases.views());
-        let all = all.chain(udp.views()).chain(persistent.views());
-        all.filter_map(|client| client.filtered(filter)).collect()
+        let views = grpc.client_views().chain(leases.client_views());
+        let views = views
+            .chain(udp.client_views())
+            .chain(persistent.client_views());
+        views
+            .filter_map(|client| client.apply_filter(filter))
+            .collect()
     }
 }
 
-impl Http {
+impl RegistryHttp {
     /// Returns the clients of all nodes that respond, in the order of their IDs.
     pub(super) async fn clients(&self, filter: ClientFilter) -> Vec<ClientView> {
         let mut merged: BTreeMap<String, ClientView> = BTreeMap::new();
-        for (node, response) in self.everywhere(AdminRequest::NacosClients(filter)).await {
-            let parse = |clients| serde_json::from_value(clients).map_err(|it| it.to_string());
+        for (node, response) in self
+            .run_on_all_nodes(AdminRequest::NacosClients(filter))
+            .await
+        {
+            let parse =
+                |clients| serde_json::from_value(clients).map_err(|error| error.to_string());
             let clients: Vec<ClientView> = response.and_then(parse).unwrap_or_else(|error| {
                 tracing::warn!(
                     node,
@@ -120,10 +128,10 @@ impl Http {
                 Vec::new()
             });
             for client in clients {
-                if let Some(known) = merged.get_mut(&client.id) {
-                    known.updated_ms = known.updated_ms.max(client.updated_ms);
-                    known.published.extend(client.published);
-                    known.subscribed.extend(client.subscribed);
+                if let Some(existing) = merged.get_mut(&client.id) {
+                    existing.updated_ms = existing.updated_ms.max(client.updated_ms);
+                    existing.published.extend(client.published);
+                    existing.subscribed.extend(client.subscribed);
                 } else {
                     merged.insert(client.id.clone(), client);
                 }

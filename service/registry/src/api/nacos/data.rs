@@ -9,8 +9,8 @@ use diwan_nacos::Instance;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 use super::identity::Endpoint;
-use super::names::Name;
-use crate::state::edit::{self, CLUSTER, DISABLED, Edit, Parameter, Target, UNHEALTHY};
+use super::names::NacosName;
+use crate::state::edit::{self, CLUSTER, DISABLED, Edit, EditTarget, Parameter, UNHEALTHY};
 
 const WEIGHT: &str = "nacos.weight";
 /// Parameter with an instance ID that the client has chosen.
@@ -29,11 +29,11 @@ const RESERVED: &AsciiSet = &CONTROLS
     .add(b'#')
     .add(b'+');
 
-fn encode(text: &str) -> String {
+fn percent_encode_parameter(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
-fn decode(text: &str) -> String {
+fn percent_decode_parameter(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
@@ -41,15 +41,17 @@ fn decode(text: &str) -> String {
 pub(super) fn metadata_parameter(key: &str, value: Option<&str>) -> (String, Parameter) {
     // The escaped dot keeps the key apart from the parameters of this module.
     let name = match key.strip_prefix("nacos.") {
-        Some(rest) => format!("nacos%2E{}", encode(rest)),
-        None => encode(key),
+        Some(rest) => format!("nacos%2E{}", percent_encode_parameter(rest)),
+        None => percent_encode_parameter(key),
     };
-    let value = value.map_or(Parameter::Flag, |value| Parameter::Value(encode(value)));
+    let value = value.map_or(Parameter::Flag, |value| {
+        Parameter::Value(percent_encode_parameter(value))
+    });
     (name, value)
 }
 
 /// Returns the parameter [`DISABLED`] or [`UNHEALTHY`].
-pub(super) fn flag(name: &str, is_set: bool) -> (String, Parameter) {
+pub(super) fn flag_parameter(name: &str, is_set: bool) -> (String, Parameter) {
     let state = if is_set {
         Parameter::Flag
     } else {
@@ -59,7 +61,7 @@ pub(super) fn flag(name: &str, is_set: bool) -> (String, Parameter) {
 }
 
 /// Returns `host:port`, with brackets around an IPv6 address.
-pub(super) fn address(ip: &str, port: u16) -> String {
+pub(super) fn format_address(ip: &str, port: u16) -> String {
     if ip.contains(':') {
         format!("[{}]:{port}", ip.trim_matches(['[', ']']))
     } else {
@@ -69,27 +71,29 @@ pub(super) fn address(ip: &str, port: u16) -> String {
 
 /// Converts the data of a service that an earlier release mistook for a SOFARPC service.
 pub(super) fn without_sofa_weight(data: &str) -> String {
-    let weight = edit::split(data).1.find(|(name, _)| *name == SOFA_WEIGHT);
+    let weight = edit::split_instance_data(data)
+        .1
+        .find(|(name, _)| *name == SOFA_WEIGHT);
     let weight = weight.and_then(|(_, weight)| weight?.parse().ok());
     let weight = weight.unwrap_or(SOFA_DEFAULT_WEIGHT) / SOFA_DEFAULT_WEIGHT;
     let edit = [
         (SOFA_WEIGHT.to_owned(), Parameter::Absent),
         (WEIGHT.to_owned(), Parameter::Value(weight.to_string())),
     ];
-    edit::edited(data, &edit.into())
+    edit::with_edit(data, &edit.into())
 }
 
-impl Name {
+impl NacosName {
     /// Returns the parameter for the weight of an instance with this metadata.
     pub(super) fn weight_parameter(
         &self,
         weight: f64,
         metadata: &BTreeMap<String, Option<String>>,
     ) -> (String, Parameter) {
-        if self.sofa().is_some() {
-            let own = metadata.get(SOFA_WEIGHT);
-            let own = own.and_then(|text| text.as_ref()?.parse().ok());
-            let weight = (own.unwrap_or(SOFA_DEFAULT_WEIGHT) * weight).round();
+        if self.sofa_interface().is_some() {
+            let base_weight = metadata.get(SOFA_WEIGHT);
+            let base_weight = base_weight.and_then(|text| text.as_ref()?.parse().ok());
+            let weight = (base_weight.unwrap_or(SOFA_DEFAULT_WEIGHT) * weight).round();
             (SOFA_WEIGHT.to_owned(), Parameter::Value(weight.to_string()))
         } else if weight == 1.0 {
             (WEIGHT.to_owned(), Parameter::Absent)
@@ -99,67 +103,73 @@ impl Name {
     }
 
     /// Returns the instances at an endpoint in the terms of the registry's edits.
-    pub(super) fn target(&self, endpoint: &Endpoint) -> Target {
+    pub(super) fn edit_target(&self, endpoint: &Endpoint) -> EditTarget {
         let is_default = endpoint.cluster == self.default_cluster();
-        Target {
-            address: address(&endpoint.ip, endpoint.port),
-            cluster: encode(if is_default { "" } else { &endpoint.cluster }),
+        EditTarget {
+            address: format_address(&endpoint.ip, endpoint.port),
+            cluster: percent_encode_parameter(if is_default { "" } else { &endpoint.cluster }),
         }
     }
 
     fn default_id(&self, Endpoint { ip, port, cluster }: &Endpoint) -> String {
-        format!("{ip}#{port}#{cluster}#{}", self.grouped())
+        format!("{ip}#{port}#{cluster}#{}", self.grouped_name())
     }
 
     /// Encodes an instance of this service.
-    pub(super) fn write(&self, instance: &Instance) -> String {
-        let endpoint = Endpoint::of(self, instance);
-        let Target { address, cluster } = self.target(&endpoint);
+    pub(super) fn encode_instance(&self, instance: &Instance) -> String {
+        let endpoint = Endpoint::from_instance(self, instance);
+        let EditTarget { address, cluster } = self.edit_target(&endpoint);
         let metadata = instance.metadata.iter();
         let mut parameters: Edit = metadata
             .map(|(key, value)| metadata_parameter(key, value.as_deref()))
             .collect();
         parameters.extend([
             self.weight_parameter(instance.weight, &instance.metadata),
-            flag(DISABLED, !instance.enabled),
-            flag(UNHEALTHY, !instance.healthy),
+            flag_parameter(DISABLED, !instance.enabled),
+            flag_parameter(UNHEALTHY, !instance.healthy),
         ]);
         let id = instance.instance_id.as_deref().unwrap_or_default();
         let is_default_id = id == self.default_id(&endpoint);
-        let id = encode(if is_default_id { "" } else { id });
+        let id = percent_encode_parameter(if is_default_id { "" } else { id });
         for (name, value) in [(CLUSTER, cluster), (ID, id)] {
             if !value.is_empty() {
                 parameters.insert(name.to_owned(), Parameter::Value(value));
             }
         }
-        edit::edited(&address, &parameters)
+        edit::with_edit(&address, &parameters)
     }
 
-    /// Decodes the output of [`Name::write`] or a SOFARPC provider URL. Returns `None` if `data` is
+    /// Decodes the output of [`NacosName::encode_instance`] or a SOFARPC provider URL. Returns `None` if `data` is
     /// not an address.
-    pub(super) fn read(&self, data: &str) -> Option<Instance> {
-        let (address, parameters) = edit::split(data);
+    pub(super) fn decode_instance(&self, data: &str) -> Option<Instance> {
+        let (address, parameters) = edit::split_instance_data(data);
         let (ip, port) = address.rsplit_once(':')?;
         let mut instance = Instance {
             ip: ip.trim_matches(['[', ']']).to_owned(),
             port: port.parse().ok()?,
             cluster_name: self.default_cluster().to_owned(),
-            service_name: self.grouped(),
+            service_name: self.grouped_name(),
             ..Instance::default()
         };
-        let sofa = self.sofa();
-        let number = |text: &str| text.parse().ok().filter(|it: &f64| it.is_finite());
+        let sofa = self.sofa_interface();
+        let parse_number = |text: &str| text.parse().ok().filter(|weight: &f64| weight.is_finite());
         for (name, value) in parameters {
             match (name, value) {
                 (DISABLED, None) => instance.enabled = false,
                 (UNHEALTHY, None) => instance.healthy = false,
-                (CLUSTER, Some(cluster)) => instance.cluster_name = decode(cluster),
-                (ID, Some(id)) => instance.instance_id = Some(decode(id)),
-                (WEIGHT, Some(weight)) => instance.weight = number(weight).unwrap_or(1.0),
-                (SOFA_WEIGHT, Some(weight)) if sofa.is_some() => {
-                    instance.weight = number(weight).map_or(1.0, |it| it / SOFA_DEFAULT_WEIGHT);
+                (CLUSTER, Some(cluster)) => {
+                    instance.cluster_name = percent_decode_parameter(cluster)
                 }
-                _ => drop(instance.metadata.insert(decode(name), value.map(decode))),
+                (ID, Some(id)) => instance.instance_id = Some(percent_decode_parameter(id)),
+                (WEIGHT, Some(weight)) => instance.weight = parse_number(weight).unwrap_or(1.0),
+                (SOFA_WEIGHT, Some(weight)) if sofa.is_some() => {
+                    instance.weight =
+                        parse_number(weight).map_or(1.0, |weight| weight / SOFA_DEFAULT_WEIGHT);
+                }
+                _ => drop(instance.metadata.insert(
+                    percent_decode_parameter(name),
+                    value.map(percent_decode_parameter),
+                )),
             }
         }
         if let Some((interface, id)) = sofa {
@@ -172,12 +182,12 @@ impl Name {
                 ("uniqueId", id),
                 ("protocol", "bolt"),
             ] {
-                let known = instance.metadata.entry(key.to_owned()).or_default();
-                known.get_or_insert_with(|| value.to_owned());
+                let entry = instance.metadata.entry(key.to_owned()).or_default();
+                entry.get_or_insert_with(|| value.to_owned());
             }
         }
         if instance.instance_id.is_none() {
-            instance.instance_id = Some(self.default_id(&Endpoint::of(self, &instance)));
+            instance.instance_id = Some(self.default_id(&Endpoint::from_instance(self, &instance)));
         }
         Some(instance)
     }
@@ -190,10 +200,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sofarpc_provider_is_an_instance() {
-        let name = Name::new("", "", "com.x.Echo:DEFAULT");
+    fn sofarpc_provider_url_decodes_to_an_instance() {
+        let name = NacosName::new("", "", "com.x.Echo:DEFAULT");
         let instance = name
-            .read("bolt://127.0.0.1:12200?p=1&weight=50&app_name=shop")
+            .decode_instance("bolt://127.0.0.1:12200?p=1&weight=50&app_name=shop")
             .unwrap();
         assert_eq!(
             (&*instance.ip, instance.port, instance.weight),
@@ -201,7 +211,7 @@ mod tests {
         );
         assert_eq!(instance.cluster_name, "default-cluster");
         assert_eq!(instance.metadata["app_name"].as_deref(), Some("shop"));
-        assert_eq!(name.read("nonsense"), None);
+        assert_eq!(name.decode_instance("nonsense"), None);
     }
 
     proptest! {
@@ -217,7 +227,7 @@ mod tests {
             id in ".+",
             enabled: bool,
         ) {
-            let name = Name::new("", "g", "orders");
+            let name = NacosName::new("", "g", "orders");
             let instance = Instance {
                 instance_id: Some(id),
                 ip: "::1".into(),
@@ -229,7 +239,7 @@ mod tests {
                 service_name: "g@@orders".into(),
                 ..Instance::default()
             };
-            prop_assert_eq!(name.read(&name.write(&instance)).unwrap(), instance);
+            prop_assert_eq!(name.decode_instance(&name.encode_instance(&instance)).unwrap(), instance);
         }
     }
 }

@@ -13,14 +13,14 @@ use serde_json::json;
 
 use super::error::ApiError;
 use super::identity::Endpoint;
-use super::names::Name;
-use super::{Http, Shared, data, store};
-use crate::settings::{Change, EDITS_GROUP};
+use super::names::NacosName;
+use super::{RegistryContext, RegistryHttp, data, store};
+use crate::settings::{EDITS_GROUP, SettingChange};
 use crate::state::edit::{self, DISABLED, UNHEALTHY};
 use crate::state::{ServiceName, Setting};
 
 /// Number of times per retention period that a node looks for edits without an instance.
-const SWEEPS: u32 = 12;
+const SWEEPS_PER_RETENTION: u32 = 12;
 
 /// The values that replace those of an instance's registration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -32,20 +32,20 @@ pub(super) struct InstanceEdit {
     pub(super) metadata: BTreeMap<String, Option<String>>,
 }
 
-struct Stored {
+struct StoredEdit {
     edit: InstanceEdit,
     version: Version,
     /// The last time at which this node saw the instance.
-    seen: Duration,
+    last_seen: Duration,
 }
 
 #[derive(Default)]
-pub(super) struct Edits {
-    services: BTreeMap<ServiceName, BTreeMap<Endpoint, Stored>>,
+pub(super) struct InstanceEdits {
+    services: BTreeMap<ServiceName, BTreeMap<Endpoint, StoredEdit>>,
     next_sweep: Duration,
 }
 
-impl Edits {
+impl InstanceEdits {
     pub(super) fn get(&self, service: &ServiceName, endpoint: &Endpoint) -> Option<&InstanceEdit> {
         Some(&self.services.get(service)?.get(endpoint)?.edit)
     }
@@ -64,17 +64,17 @@ fn parse_endpoint(setting: &ServiceName) -> Option<Endpoint> {
     })
 }
 
-impl Http {
+impl RegistryHttp {
     /// Applies `change` to the edit of an instance.
     pub(super) async fn edit_instance(
         &self,
-        name: &Writable<Name>,
+        name: &Writable<NacosName>,
         endpoint: &Endpoint,
         change: impl Fn(&mut InstanceEdit),
     ) -> Result<(), ApiError> {
         let setting = setting_name(&name.to_service(), endpoint);
         self.update_setting(&setting, |stored| {
-            let mut edit = store::parse(&setting, stored).unwrap_or_default();
+            let mut edit = store::parse_setting(&setting, stored).unwrap_or_default();
             change(&mut edit);
             Ok((edit != InstanceEdit::default()).then(|| json!(edit).to_string()))
         })
@@ -84,7 +84,7 @@ impl Http {
     /// Removes expired edits, unless they have been changed since.
     pub(super) async fn remove_edits(self, expired: Vec<(ServiceName, Version)>) {
         for (setting, version) in expired {
-            let removal = Change::new(setting, None).ok();
+            let removal = SettingChange::new(setting, None).ok();
             let removal = removal.map(|removal| removal.if_version(Some(version)));
             // After a failure, the remaining edits expire again.
             if self.settings.submit(removal).await.is_err() {
@@ -94,28 +94,30 @@ impl Http {
     }
 }
 
-impl Shared {
+impl RegistryContext {
     pub(super) fn load_edit(&self, name: &ServiceName, setting: Option<&Setting>) {
         let Some(endpoint) = parse_endpoint(name) else {
             return;
         };
         let service = ServiceName::parse(&name.data_id);
         let mut edits = self.nacos.edits.borrow_mut();
-        let all = edits.services.entry(service.clone()).or_default();
-        if let Some((edit, setting)) = store::parse(name, store::value(setting)).zip(setting) {
-            let (version, seen) = (setting.version, self.now().monotonic);
-            all.insert(
+        let service_edits = edits.services.entry(service.clone()).or_default();
+        if let Some((edit, setting)) =
+            store::parse_setting(name, store::setting_value(setting)).zip(setting)
+        {
+            let (version, last_seen) = (setting.version, self.now().monotonic);
+            service_edits.insert(
                 endpoint.clone(),
-                Stored {
+                StoredEdit {
                     edit,
                     version,
-                    seen,
+                    last_seen,
                 },
             );
         } else {
-            all.remove(&endpoint);
+            service_edits.remove(&endpoint);
         }
-        if all.is_empty() {
+        if service_edits.is_empty() {
             edits.services.remove(&service);
         }
         drop(edits);
@@ -124,7 +126,7 @@ impl Shared {
 
     /// Gives the registry the operator's edit and the checked health of an instance.
     pub(super) fn apply_edit(&self, service: &ServiceName, endpoint: &Endpoint) {
-        let name = Name::of(service);
+        let name = NacosName::from_service(service);
         let mut parameters = edit::Edit::new();
         if let Some(edit) = self.nacos.edits.borrow().get(service, endpoint) {
             let metadata = edit.metadata.iter();
@@ -133,17 +135,22 @@ impl Shared {
             );
             parameters.extend(
                 edit.weight
-                    .map(|it| name.weight_parameter(it, &edit.metadata)),
+                    .map(|value| name.weight_parameter(value, &edit.metadata)),
             );
-            parameters.extend(edit.enabled.map(|enabled| data::flag(DISABLED, !enabled)));
+            parameters.extend(
+                edit.enabled
+                    .map(|enabled| data::flag_parameter(DISABLED, !enabled)),
+            );
         }
         let persistent = self.nacos.persistent.borrow();
-        let here = persistent
-            .of(service)
-            .filter(|(_, it)| it.endpoint == *endpoint);
-        let health = here.filter_map(|(_, it)| it.health.correction());
-        parameters.extend(health.map(|is_healthy| data::flag(UNHEALTHY, !is_healthy)));
-        self.act(|registry, now| registry.edit(service, name.target(endpoint), parameters, now));
+        let at_endpoint = persistent
+            .for_service(service)
+            .filter(|(_, value)| value.endpoint == *endpoint);
+        let health = at_endpoint.filter_map(|(_, value)| value.health.health_override());
+        parameters.extend(health.map(|is_healthy| data::flag_parameter(UNHEALTHY, !is_healthy)));
+        self.update_registry(|registry, now| {
+            registry.set_edit(service, name.edit_target(endpoint), parameters, now)
+        });
     }
 
     /// Returns the settings of the edits whose instance has been gone for the retention period. A
@@ -155,22 +162,26 @@ impl Shared {
         if now < edits.next_sweep {
             return expired;
         }
-        edits.next_sweep = now + retention / SWEEPS;
-        for (service, all) in &mut edits.services {
-            let name = Name::of(service);
-            let hosts = registry.presented(service);
-            let hosts = hosts.iter().filter_map(|(_, data)| name.read(data));
-            let present: BTreeSet<Endpoint> = hosts.map(|it| Endpoint::of(&name, &it)).collect();
-            for (endpoint, stored) in all {
+        edits.next_sweep = now + retention / SWEEPS_PER_RETENTION;
+        for (service, service_edits) in &mut edits.services {
+            let name = NacosName::from_service(service);
+            let hosts = registry.edited_instances(service);
+            let hosts = hosts
+                .iter()
+                .filter_map(|(_, data)| name.decode_instance(data));
+            let present: BTreeSet<Endpoint> = hosts
+                .map(|host| Endpoint::from_instance(&name, &host))
+                .collect();
+            for (endpoint, stored) in service_edits {
                 // The instances of an offline host are only hidden.
                 let is_offline = endpoint.ip.parse().is_ok_and(|ip| registry.is_offline(ip));
                 let is_present = !registry.is_serving() || is_offline || present.contains(endpoint);
-                let is_expired = !is_present && stored.seen + retention < now;
+                let is_expired = !is_present && stored.last_seen + retention < now;
                 if is_expired {
                     expired.push((setting_name(service, endpoint), stored.version));
                 }
                 if is_present || is_expired {
-                    stored.seen = now;
+                    stored.last_seen = now;
                 }
             }
         }

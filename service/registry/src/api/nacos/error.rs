@@ -57,7 +57,7 @@ impl ApiError {
         Self::new(NOT_FOUND, message).with_status(StatusCode::NOT_FOUND)
     }
 
-    pub(super) fn server(message: impl ToString) -> Self {
+    pub(super) fn server_error(message: impl ToString) -> Self {
         Self::new(SERVER_ERROR, message).with_status(StatusCode::INTERNAL_SERVER_ERROR)
     }
 

@@ -7,24 +7,26 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use diwan_auth::{Principal, Readable, Writable};
-use diwan_nacos::{Failure, Instance, InstanceRequest, Payload, Request, push, response};
+use diwan_nacos::{
+    Failure, Instance, InstanceRequest, Payload, Request, push_payload, response_payload,
+};
 use diwan_role::NacosPeer;
 use serde_json::json;
 
 use super::clients::{ClientKind, ClientView};
 use super::error::{ApiError, INVALID_INSTANCE};
-use super::identity::{self, Endpoint, Kind};
-use super::lists::{Selection, page};
-use super::names::Name;
-use super::{Http, Shared, subscription_id};
-use crate::state::{ConnectionId, Holder, Outgoing, RegistId, ServiceName};
+use super::identity::{self, Endpoint, RegistrationKind};
+use super::lists::{Selection, page_slice};
+use super::names::NacosName;
+use super::{RegistryContext, RegistryHttp, subscription_id};
+use crate::state::{ConnectionId, Holder, OutgoingPush, RegistId, ServiceName};
 
 /// Time for which a disconnected client's instances are kept, in addition to the registry's own
 /// grace period.
 ///
 /// A client registers again up to 3 s after it reconnects
 /// (alibaba/nacos:client/src/main/java/com/alibaba/nacos/client/naming/remote/gprc/redo).
-const GRACE: Duration = Duration::from_secs(4);
+const RECONNECT_GRACE: Duration = Duration::from_secs(4);
 /// Maximum number of cluster selections with which one client subscribes to one service.
 const SELECTIONS_MAX: usize = 256;
 
@@ -36,7 +38,7 @@ const FIRST_PUSH_DELAY: Duration = Duration::from_millis(500);
 const REGISTER: &str = "registerInstance";
 const DEREGISTER: &str = "deregisterInstance";
 
-struct Client {
+struct GrpcClient {
     peer: NacosPeer,
     next_push: u64,
     updated_ms: u64,
@@ -44,35 +46,39 @@ struct Client {
     published: BTreeMap<ServiceName, BTreeMap<RegistId, String>>,
     /// The subscribed services, each with the names and clusters that the client has used. The
     /// client discards a push that differs in either.
-    subscribed: BTreeMap<ServiceName, BTreeSet<(Readable<Name>, Selection)>>,
+    subscribed: BTreeMap<ServiceName, BTreeSet<(Readable<NacosName>, Selection)>>,
     /// The revision in the response to each subscription whose first push is not yet due.
-    responded: BTreeMap<ServiceName, u64>,
+    responded_revisions: BTreeMap<ServiceName, u64>,
 }
 
 /// All gRPC naming clients of this node.
 #[derive(Default)]
-pub(super) struct Clients {
+pub(super) struct GrpcClients {
     /// The registry's connection for each gRPC connection.
     connections: HashMap<u64, ConnectionId>,
-    clients: HashMap<ConnectionId, Client>,
+    clients: HashMap<ConnectionId, GrpcClient>,
 }
 
-impl Clients {
-    fn get_mut(&mut self, connection: ConnectionId) -> Result<&mut Client, ApiError> {
+impl GrpcClients {
+    fn get_mut(&mut self, connection: ConnectionId) -> Result<&mut GrpcClient, ApiError> {
         let closed = || ApiError::unavailable("the connection is closed");
         self.clients.get_mut(&connection).ok_or_else(closed)
     }
 
-    pub(super) fn views(&self) -> impl Iterator<Item = ClientView> {
+    pub(super) fn client_views(&self) -> impl Iterator<Item = ClientView> {
         self.clients.values().map(|client| {
             let published = client.published.iter().flat_map(|(service, instances)| {
-                let name = Name::of(service);
+                let name = NacosName::from_service(service);
                 instances.values().filter_map(move |data| {
-                    Some((name.clone(), Endpoint::of(&name, &name.read(data)?)))
+                    Some((
+                        name.clone(),
+                        Endpoint::from_instance(&name, &name.decode_instance(data)?),
+                    ))
                 })
             });
             let subscribed = client.subscribed.values().flatten();
-            let subscribed = subscribed.map(|(name, it)| (Name::clone(name), it.clusters.clone()));
+            let subscribed = subscribed
+                .map(|(name, selection)| (NacosName::clone(name), selection.clusters.clone()));
             let peer = &client.peer;
             ClientView {
                 id: format!("{}_{}", peer.connection, peer.address),
@@ -89,7 +95,7 @@ impl Clients {
     }
 }
 
-impl Http {
+impl RegistryHttp {
     /// Handles a naming request from a Nacos gRPC client.
     ///
     /// # Errors
@@ -103,38 +109,46 @@ impl Http {
     ) -> Result<Payload, Failure> {
         Ok(match request {
             // Clients select a persistent instance by the request's class or by the instance's flag.
-            Request::PersistentInstance(one) => self.change_persistent(&caller, one).await?,
-            Request::Instance(one) if !one.instance.ephemeral => {
-                self.change_persistent(&caller, one).await?
+            Request::PersistentInstance(instance_request) => {
+                self.change_persistent_instance(&caller, instance_request)
+                    .await?
+            }
+            Request::Instance(instance_request) if !instance_request.instance.ephemeral => {
+                self.change_persistent_instance(&caller, instance_request)
+                    .await?
             }
             request @ (Request::Instance(_) | Request::BatchInstance(_)) => {
-                let change = move |shared: &Rc<Shared>| {
+                let change = move |shared: &Rc<RegistryContext>| {
                     shared.change_instances(shared.grpc_client(peer), &caller, request)
                 };
-                self.run(change).await?
+                self.run_on_registry(change).await?
             }
             request => {
                 // The client is added before the request waits for a starting node, so that the
                 // end of its connection cannot arrive first.
-                let connection = self.run(|shared| Ok(shared.grpc_client(peer))).await?;
-                self.query(move |shared| shared.look_up(connection, &caller, request))
-                    .await?
+                let connection = self
+                    .run_on_registry(|shared| Ok(shared.grpc_client(peer)))
+                    .await?;
+                self.query_when_serving(move |shared| {
+                    shared.handle_lookup_request(connection, &caller, request)
+                })
+                .await?
             }
         })
     }
 
-    async fn change_persistent(
+    async fn change_persistent_instance(
         &self,
         caller: &Principal,
         request: InstanceRequest,
     ) -> Result<Payload, ApiError> {
-        let name = instance_name(&request).writable(caller)?;
+        let name = instance_name(&request).authorize_write(caller)?;
         match &*request.r#type {
             REGISTER => self.register_persistent(&name, request.instance).await?,
             DEREGISTER => self.deregister_persistent(&name, request.instance).await?,
-            other => return Err(unsupported(other)),
+            request_type => return Err(unsupported_request_error(request_type)),
         }
-        Ok(done("InstanceResponse", &request.r#type))
+        Ok(instance_response("InstanceResponse", &request.r#type))
     }
 
     /// Handles the end of a Nacos client's connection. Its instances are removed after a grace
@@ -148,14 +162,14 @@ impl Http {
             clients.clients.remove(&id);
             let shared = shared.clone();
             tokio::task::spawn_local(async move {
-                tokio::time::sleep(GRACE).await;
-                shared.act(|registry, now| registry.disconnected(id, now));
+                tokio::time::sleep(RECONNECT_GRACE).await;
+                shared.update_registry(|registry, now| registry.handle_disconnect(id, now));
             });
         }));
     }
 }
 
-impl Shared {
+impl RegistryContext {
     /// Returns the registry's connection for a client, which it adds if necessary.
     fn grpc_client(&self, peer: NacosPeer) -> ConnectionId {
         let clients = &mut *self.nacos.grpc.borrow_mut();
@@ -163,17 +177,17 @@ impl Shared {
             .connections
             .entry(peer.connection)
             .or_insert_with(|| {
-                let id = self.new_connection();
-                self.act(|registry, _| registry.connected_from(id, peer.address));
+                let id = self.allocate_connection_id();
+                self.update_registry(|registry, _| registry.connected_from(id, peer.address));
                 id
             });
-        let client = clients.clients.entry(id).or_insert_with(|| Client {
+        let client = clients.clients.entry(id).or_insert_with(|| GrpcClient {
             peer,
             next_push: 1,
             updated_ms: 0,
             published: BTreeMap::new(),
             subscribed: BTreeMap::new(),
-            responded: BTreeMap::new(),
+            responded_revisions: BTreeMap::new(),
         });
         client.updated_ms = self.now().unix_ms;
         id
@@ -186,97 +200,109 @@ impl Shared {
         request: Request,
     ) -> Result<Payload, ApiError> {
         match request {
-            Request::Instance(one) => {
-                let name = instance_name(&one).writable(caller)?;
-                match &*one.r#type {
-                    REGISTER => self.replace_instances(connection, &name, &[one.instance])?,
-                    DEREGISTER => self.deregister(connection, &name, &one.instance)?,
-                    other => return Err(unsupported(other)),
+            Request::Instance(instance_request) => {
+                let name = instance_name(&instance_request).authorize_write(caller)?;
+                match &*instance_request.r#type {
+                    REGISTER => {
+                        self.replace_instances(connection, &name, &[instance_request.instance])?
+                    }
+                    DEREGISTER => self.deregister(connection, &name, &instance_request.instance)?,
+                    request_type => return Err(unsupported_request_error(request_type)),
                 }
-                Ok(done("InstanceResponse", &one.r#type))
+                Ok(instance_response(
+                    "InstanceResponse",
+                    &instance_request.r#type,
+                ))
             }
-            Request::BatchInstance(all) => {
-                let name = Name::new(&all.namespace, &all.group_name, &all.service_name);
-                let name = name.writable(caller)?;
-                if !["batchRegisterInstance", "batchDeregisterInstance"].contains(&&*all.r#type) {
-                    return Err(unsupported(&all.r#type));
+            Request::BatchInstance(batch) => {
+                let name = NacosName::new(&batch.namespace, &batch.group_name, &batch.service_name);
+                let name = name.authorize_write(caller)?;
+                if !["batchRegisterInstance", "batchDeregisterInstance"].contains(&&*batch.r#type) {
+                    return Err(unsupported_request_error(&batch.r#type));
                 }
-                if all.instances.iter().any(|instance| !instance.ephemeral) {
-                    let why = "Batch registration does not allow persistent instance registration";
-                    return Err(ApiError::new(INVALID_INSTANCE, why));
+                if batch.instances.iter().any(|instance| !instance.ephemeral) {
+                    let message =
+                        "Batch registration does not allow persistent instance registration";
+                    return Err(ApiError::new(INVALID_INSTANCE, message));
                 }
-                self.replace_instances(connection, &name, &all.instances)?;
-                Ok(done("BatchInstanceResponse", &all.r#type))
+                self.replace_instances(connection, &name, &batch.instances)?;
+                Ok(instance_response("BatchInstanceResponse", &batch.r#type))
             }
-            _ => Err(unsupported("of this class")),
+            _ => Err(unsupported_request_error("of this class")),
         }
     }
 
-    fn look_up(
+    fn handle_lookup_request(
         &self,
         connection: ConnectionId,
         caller: &Principal,
         request: Request,
     ) -> Result<Payload, ApiError> {
         let (class, content) = match request {
-            Request::Subscribe(one) => {
-                let name = Name::new(&one.namespace, &one.group_name, &one.service_name);
-                let name = name.readable(caller)?;
+            Request::Subscribe(query) => {
+                let name = NacosName::new(&query.namespace, &query.group_name, &query.service_name);
+                let name = name.authorize_read(caller)?;
                 let selection = Selection {
-                    clusters: one.clusters,
+                    clusters: query.clusters,
                     healthy_only: false,
                 };
                 let info = self.service_info(&name, &selection);
-                self.set_subscribed(connection, (name, selection), one.subscribe)?;
+                self.set_subscribed(connection, (name, selection), query.subscribe)?;
                 ("SubscribeServiceResponse", json!({ "serviceInfo": info }))
             }
-            Request::ServiceQuery(one) => {
-                let name = Name::new(&one.namespace, &one.group_name, &one.service_name);
+            Request::ServiceQuery(query) => {
+                let name = NacosName::new(&query.namespace, &query.group_name, &query.service_name);
                 let selection = Selection {
-                    clusters: one.cluster,
-                    healthy_only: one.healthy_only,
+                    clusters: query.cluster,
+                    healthy_only: query.healthy_only,
                 };
-                let info = self.service_info(&name.readable(caller)?, &selection);
+                let info = self.service_info(&name.authorize_read(caller)?, &selection);
                 ("QueryServiceResponse", json!({ "serviceInfo": info }))
             }
             Request::ServiceList(list) => {
-                let group = Name::new(&list.namespace, &list.group_name, "").readable(caller)?;
-                let names = self.services_in(&group);
-                let shown = page(&names, list.page_no, list.page_size);
-                let content = json!({ "count": names.len(), "serviceNames": shown });
+                let group =
+                    NacosName::new(&list.namespace, &list.group_name, "").authorize_read(caller)?;
+                let names = self.service_names_in_group(&group);
+                let page_names = page_slice(&names, list.page_no, list.page_size);
+                let content = json!({ "count": names.len(), "serviceNames": page_names });
                 ("ServiceListResponse", content)
             }
-            _ => return Err(unsupported("of this class")),
+            _ => return Err(unsupported_request_error("of this class")),
         };
-        Ok(response(class, Ok(content)))
+        Ok(response_payload(class, Ok(content)))
     }
 
     /// Replaces all instances that the connection has registered for a service.
     fn replace_instances(
         &self,
         connection: ConnectionId,
-        name: &Writable<Name>,
+        name: &Writable<NacosName>,
         instances: &[Instance],
     ) -> Result<(), ApiError> {
         for instance in instances {
-            identity::validate(instance)?;
+            identity::validate_instance(instance)?;
             self.check_may_be_ephemeral(name)?;
         }
         let service = name.to_service();
-        let encode = |instance| (Kind::Connection.id(instance), name.write(instance));
-        let new: BTreeMap<RegistId, String> = instances.iter().map(encode).collect();
+        let encode = |instance| {
+            (
+                RegistrationKind::Connection.registration_id(instance),
+                name.encode_instance(instance),
+            )
+        };
+        let new_instances: BTreeMap<RegistId, String> = instances.iter().map(encode).collect();
         let mut clients = self.nacos.grpc.borrow_mut();
-        let all = &mut clients.get_mut(connection)?.published;
-        let published = all.entry(service.clone()).or_default();
-        for (id, data) in &new {
+        let services = &mut clients.get_mut(connection)?.published;
+        let published = services.entry(service.clone()).or_default();
+        for (id, data) in &new_instances {
             self.publish_data(connection, &service, id, data.clone())?;
             published.insert(id.clone(), data.clone());
         }
-        for (id, _) in published.extract_if(.., |id, _| !new.contains_key(id)) {
-            self.withdraw(connection, &service, &id);
+        for (id, _) in published.extract_if(.., |id, _| !new_instances.contains_key(id)) {
+            self.withdraw_instance(connection, &service, &id);
         }
-        if new.is_empty() {
-            all.remove(&service);
+        if new_instances.is_empty() {
+            services.remove(&service);
         }
         Ok(())
     }
@@ -286,16 +312,21 @@ impl Shared {
     fn deregister(
         &self,
         connection: ConnectionId,
-        name: &Writable<Name>,
+        name: &Writable<NacosName>,
         instance: &Instance,
     ) -> Result<(), ApiError> {
         self.replace_instances(connection, name, &[])?;
         // The client may have registered the instance before it reconnected.
-        let (service, id) = (name.to_service(), Kind::Connection.id(instance));
-        let earlier = self.registry.borrow().registration(&service, &id);
+        let (service, id) = (
+            name.to_service(),
+            RegistrationKind::Connection.registration_id(instance),
+        );
+        let previous = self.registry.borrow().registration(&service, &id);
         let is_persistent = self.nacos.persistent.borrow().contains(&service, &id);
-        if !is_persistent && earlier.is_some_and(|it| it.holder == Holder::Disconnected) {
-            self.withdraw(connection, &service, &id);
+        if !is_persistent
+            && previous.is_some_and(|registration| registration.holder == Holder::Disconnected)
+        {
+            self.withdraw_instance(connection, &service, &id);
         }
         Ok(())
     }
@@ -303,31 +334,32 @@ impl Shared {
     fn set_subscribed(
         &self,
         connection: ConnectionId,
-        subscription: (Readable<Name>, Selection),
+        subscription: (Readable<NacosName>, Selection),
         is_subscribed: bool,
     ) -> Result<(), ApiError> {
         let service = subscription.0.to_service();
         let mut clients = self.nacos.grpc.borrow_mut();
         let client = clients.get_mut(connection)?;
-        let all = &mut client.subscribed;
+        let subscribed = &mut client.subscribed;
         if is_subscribed {
-            let is_full =
-                |it: &BTreeSet<_>| it.len() >= SELECTIONS_MAX && !it.contains(&subscription);
-            if all.get(&service).is_some_and(is_full) {
+            let is_full = |existing: &BTreeSet<_>| {
+                existing.len() >= SELECTIONS_MAX && !existing.contains(&subscription)
+            };
+            if subscribed.get(&service).is_some_and(is_full) {
                 return Err(ApiError::invalid(format!(
                     "this connection has {SELECTIONS_MAX} subscriptions to the service already"
                 )));
             }
             self.subscribe(connection, service.clone())?;
             let revision = self.registry.borrow().revision(&service);
-            client.responded.insert(service.clone(), revision);
-            all.entry(service).or_default().insert(subscription);
-        } else if let Some(subscriptions) = all.get_mut(&service) {
+            client.responded_revisions.insert(service.clone(), revision);
+            subscribed.entry(service).or_default().insert(subscription);
+        } else if let Some(subscriptions) = subscribed.get_mut(&service) {
             subscriptions.remove(&subscription);
             if subscriptions.is_empty() {
-                client.responded.remove(&service);
-                all.remove(&service);
-                self.act(|registry, _| {
+                client.responded_revisions.remove(&service);
+                subscribed.remove(&service);
+                self.update_registry(|registry, _| {
                     registry.unsubscribe(connection, &service, &subscription_id())
                 });
             }
@@ -337,7 +369,7 @@ impl Shared {
 
     /// Repeats the registrations of a gRPC client after an operator has lifted a restriction. The
     /// connections of other clients are closed for that purpose.
-    pub(in crate::api) fn register_again(&self, connection: ConnectionId) {
+    pub(in crate::api) fn repeat_registrations(&self, connection: ConnectionId) {
         let clients = self.nacos.grpc.borrow();
         let Some(client) = clients.clients.get(&connection) else {
             return;
@@ -354,7 +386,7 @@ impl Shared {
     }
 
     /// Sends a push if its connection belongs to a gRPC client. Returns false otherwise.
-    pub(in crate::api) fn push_over_grpc(self: &Rc<Self>, outgoing: &Outgoing) -> bool {
+    pub(in crate::api) fn push_over_grpc(self: &Rc<Self>, outgoing: &OutgoingPush) -> bool {
         let mut clients = self.nacos.grpc.borrow_mut();
         let Some(client) = clients.clients.get_mut(&outgoing.connection) else {
             return false;
@@ -362,7 +394,7 @@ impl Shared {
         let (connection, service) = (outgoing.connection, &*outgoing.service);
         let revision = self.registry.borrow().revision(service);
         let mut subscriptions = client.subscribed.get(service);
-        if client.responded.remove(service) == Some(revision) {
+        if client.responded_revisions.remove(service) == Some(revision) {
             subscriptions = None;
             tokio::task::spawn_local(self.clone().push_later(connection, service.clone()));
         }
@@ -375,12 +407,14 @@ impl Shared {
                 "serviceInfo": self.service_info(name, selection),
             });
             client.next_push += 1;
-            let payload = push("NotifySubscriberRequest", client.next_push, content);
+            let payload = push_payload("NotifySubscriberRequest", client.next_push, content);
             is_queued &= (client.peer.push)(payload);
         }
         // If the client could not accept the push, the newest data is sent after the
         // acknowledgement times out.
-        self.act(|registry, now| registry.acknowledged(connection, outgoing.push, is_queued, now));
+        self.update_registry(|registry, now| {
+            registry.acknowledge_push(connection, outgoing.push, is_queued, now)
+        });
         true
     }
 
@@ -395,8 +429,8 @@ impl Shared {
     }
 }
 
-fn instance_name(request: &InstanceRequest) -> Name {
-    Name::new(
+fn instance_name(request: &InstanceRequest) -> NacosName {
+    NacosName::new(
         &request.namespace,
         &request.group_name,
         &request.service_name,
@@ -404,10 +438,10 @@ fn instance_name(request: &InstanceRequest) -> Name {
 }
 
 /// Builds the success response to an instance request.
-fn done(class: &str, kind: &str) -> Payload {
-    response(class, Ok(json!({ "type": kind })))
+fn instance_response(class: &str, kind: &str) -> Payload {
+    response_payload(class, Ok(json!({ "type": kind })))
 }
 
-fn unsupported(kind: &str) -> ApiError {
+fn unsupported_request_error(kind: &str) -> ApiError {
     ApiError::invalid(format!("Unsupported request type {kind:.100}"))
 }

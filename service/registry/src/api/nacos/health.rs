@@ -17,8 +17,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::error::ApiError;
-use super::identity::Kind;
-use super::{Shared, data};
+use super::identity::RegistrationKind;
+use super::{RegistryContext, data};
 use crate::state::{RegistId, ServiceName};
 
 const TCP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,28 +58,32 @@ impl Default for HttpChecker {
 }
 
 impl HttpChecker {
-    fn request(&self) -> Result<axum::http::request::Builder, axum::http::Error> {
+    fn build_request(&self) -> Result<axum::http::request::Builder, axum::http::Error> {
         let path = Uri::try_from(format!("/{}", self.path.trim_start_matches('/')))?;
         let mut request = Request::get(path);
-        for (name, value) in self.headers.split('|').filter_map(|it| it.split_once(':')) {
+        for (name, value) in self
+            .headers
+            .split('|')
+            .filter_map(|header| header.split_once(':'))
+        {
             let name = HeaderName::try_from(name.trim())?;
             request = request.header(name, HeaderValue::try_from(value.trim())?);
         }
         Ok(request)
     }
 
-    async fn check(&self, address: &str) -> Outcome {
-        let Ok(request) = self.request() else {
-            return Outcome::Down;
+    async fn check(&self, address: &str) -> CheckOutcome {
+        let Ok(request) = self.build_request() else {
+            return CheckOutcome::Down;
         };
         let (client, origin) = (Client::default(), Origin::plain(address));
         let response = timeout(HTTP_TIMEOUT, client.stream(&origin, request, Bytes::new())).await;
         match response.map(|response| response.map(|response| response.status())) {
-            Ok(Ok(status)) if status == self.expected_response_code => Outcome::Up,
-            Ok(Ok(StatusCode::SERVICE_UNAVAILABLE | StatusCode::FOUND)) => Outcome::Doubtful,
-            Ok(Ok(_)) => Outcome::Down,
-            Ok(Err(client::Error::Connect(error))) => Outcome::of_connect(&error),
-            Ok(Err(_)) | Err(_) => Outcome::Doubtful,
+            Ok(Ok(status)) if status == self.expected_response_code => CheckOutcome::Up,
+            Ok(Ok(StatusCode::SERVICE_UNAVAILABLE | StatusCode::FOUND)) => CheckOutcome::Doubtful,
+            Ok(Ok(_)) => CheckOutcome::Down,
+            Ok(Err(client::Error::Connect(error))) => CheckOutcome::from_connect_error(&error),
+            Ok(Err(_)) | Err(_) => CheckOutcome::Doubtful,
         }
     }
 }
@@ -93,33 +97,35 @@ impl Checker {
         diwan_limits::check_json(text.as_bytes()).map_err(|error| invalid(&error))?;
         let checker = serde_json::from_str(text).map_err(|error| invalid(&error))?;
         if let Self::Http(http) = &checker {
-            http.request().map_err(|error| invalid(&error)).map(drop)?;
+            http.build_request()
+                .map_err(|error| invalid(&error))
+                .map(drop)?;
         }
         Ok(checker)
     }
 
-    async fn check(&self, address: &str) -> Outcome {
+    async fn check(&self, address: &str) -> CheckOutcome {
         if let Self::Http(http) = self {
             return http.check(address).await;
         }
         match timeout(TCP_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(_)) => Outcome::Up,
-            Ok(Err(error)) => Outcome::of_connect(&error),
-            Err(_) => Outcome::Doubtful,
+            Ok(Ok(_)) => CheckOutcome::Up,
+            Ok(Err(error)) => CheckOutcome::from_connect_error(&error),
+            Err(_) => CheckOutcome::Doubtful,
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
+enum CheckOutcome {
     Up,
     /// The check failed in a way that may be temporary, such as a timeout.
     Doubtful,
     Down,
 }
 
-impl Outcome {
-    fn of_connect(error: &io::Error) -> Self {
+impl CheckOutcome {
+    fn from_connect_error(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::ConnectionRefused => Self::Down,
             _ => Self::Doubtful,
@@ -149,17 +155,17 @@ impl Health {
     }
 
     /// Returns the checked health if it differs from the registered one.
-    pub(super) fn correction(&self) -> Option<bool> {
+    pub(super) fn health_override(&self) -> Option<bool> {
         (self.is_healthy != self.is_registered_healthy).then_some(self.is_healthy)
     }
 
     /// Records an outcome, and returns whether the health has changed. That takes `check_times`
     /// equal outcomes in a row, unless the instance is clearly down.
-    fn record(&mut self, outcome: Outcome, check_times: u32) -> bool {
-        let is_contradicted = (outcome == Outcome::Up) != self.is_healthy;
+    fn record_outcome(&mut self, outcome: CheckOutcome, check_times: u32) -> bool {
+        let is_contradicted = (outcome == CheckOutcome::Up) != self.is_healthy;
         self.streak = if is_contradicted { self.streak + 1 } else { 0 };
         let is_changed =
-            is_contradicted && (outcome == Outcome::Down || self.streak >= check_times);
+            is_contradicted && (outcome == CheckOutcome::Down || self.streak >= check_times);
         if is_changed {
             (self.is_healthy, self.streak) = (!self.is_healthy, 0);
         }
@@ -168,7 +174,7 @@ impl Health {
 }
 
 /// A check that is due.
-struct Check {
+struct DueCheck {
     service: ServiceName,
     id: RegistId,
     version: i64,
@@ -176,10 +182,10 @@ struct Check {
     checker: Checker,
 }
 
-impl Shared {
+impl RegistryContext {
     /// Returns the time of the first check of an instance that is loaded now. A new instance gets
     /// time to open its port. A starting node checks immediately, because it has no results yet.
-    pub(super) fn first_health_check(&self) -> Duration {
+    pub(super) fn first_health_check_time(&self) -> Duration {
         let (now, interval) = (self.now().monotonic, self.nacos.health_interval);
         if now < super::TICK {
             now
@@ -198,22 +204,26 @@ impl Shared {
         for (service, instances) in &mut persistent.0 {
             for (id, instance) in instances {
                 let health = &mut instance.health;
-                let Some(since) = health.due else {
+                let Some(due_at) = health.due else {
                     running += 1;
                     continue;
                 };
-                if since > now {
+                if due_at > now {
                     continue;
                 }
                 // An instance that an earlier release has stored has no check by default.
                 let cluster = services
                     .cluster(service, &instance.endpoint.cluster)
                     .cloned();
-                let cluster = cluster.or_else(|| Kind::Persistent.has(id).then(Default::default));
-                match cluster.filter(|it| is_enabled && it.checker != Checker::None) {
-                    Some(cluster) => due.push((since, service, id, cluster, instance)),
+                let cluster = cluster.or_else(|| {
+                    RegistrationKind::Persistent
+                        .owns_id(id)
+                        .then(Default::default)
+                });
+                match cluster.filter(|settings| is_enabled && settings.checker != Checker::None) {
+                    Some(cluster) => due.push((due_at, service, id, cluster, instance)),
                     None => {
-                        if health.correction().is_some() {
+                        if health.health_override().is_some() {
                             unchecked.push((service.clone(), instance.endpoint.clone()));
                         }
                         *health = Health::new(
@@ -224,16 +234,16 @@ impl Shared {
                 }
             }
         }
-        due.sort_by_key(|(since, ..)| *since);
+        due.sort_by_key(|(due_at, ..)| *due_at);
         due.truncate(CHECKS_MAX.saturating_sub(running));
         for (_, service, id, cluster, instance) in due {
             instance.health.due = None;
             let port = cluster.check_port(instance.endpoint.port);
-            tokio::task::spawn_local(self.clone().run_check(Check {
+            tokio::task::spawn_local(self.clone().run_check(DueCheck {
                 service: service.clone(),
                 id: id.clone(),
                 version: instance.version,
-                address: data::address(&instance.endpoint.ip, port),
+                address: data::format_address(&instance.endpoint.ip, port),
                 checker: cluster.checker,
             }));
         }
@@ -243,8 +253,8 @@ impl Shared {
         }
     }
 
-    async fn run_check(self: Rc<Self>, check: Check) {
-        let Check {
+    async fn run_check(self: Rc<Self>, check: DueCheck) {
+        let DueCheck {
             service, address, ..
         } = &check;
         let outcome = check.checker.check(address).await;
@@ -252,13 +262,13 @@ impl Shared {
         let instance = persistent
             .0
             .get_mut(service)
-            .and_then(|all| all.get_mut(&check.id));
+            .and_then(|instances| instances.get_mut(&check.id));
         let Some(instance) = instance.filter(|instance| instance.version == check.version) else {
             return;
         };
         instance.health.due = Some(self.now().monotonic + self.nacos.health_interval);
         let check_times = self.nacos.switches.borrow().check_times;
-        if instance.health.record(outcome, check_times) {
+        if instance.health.record_outcome(outcome, check_times) {
             let (endpoint, healthy) = (instance.endpoint.clone(), instance.health.is_healthy);
             drop(persistent);
             tracing::info!(%service, address, healthy, "the health of a persistent instance has changed");
@@ -269,7 +279,7 @@ impl Shared {
 
 #[cfg(test)]
 mod tests {
-    use super::Outcome::{Doubtful, Down, Up};
+    use super::CheckOutcome::{Doubtful, Down, Up};
     use super::*;
 
     #[test]
@@ -291,7 +301,7 @@ mod tests {
             (Down, false),
         ] {
             let before = health.is_healthy;
-            assert_eq!(health.record(outcome, 3), before != is_healthy);
+            assert_eq!(health.record_outcome(outcome, 3), before != is_healthy);
             assert_eq!(health.is_healthy, is_healthy);
         }
     }

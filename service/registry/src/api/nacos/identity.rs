@@ -8,7 +8,7 @@ use diwan_nacos::{Instance, Timeouts};
 use serde::{Deserialize, Serialize};
 
 use super::error::{ApiError, INVALID_INSTANCE};
-use super::names::Name;
+use super::names::NacosName;
 use crate::state::RegistId;
 
 const CLUSTER_BYTES_MAX: usize = 64;
@@ -16,7 +16,7 @@ const IP_BYTES_MAX: usize = 128;
 
 /// The way in which an instance was registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum RegistrationKind {
     /// Over gRPC. Earlier releases used this kind's IDs for all Nacos instances.
     Connection,
     Heartbeat,
@@ -25,7 +25,7 @@ pub(super) enum Kind {
     Own,
 }
 
-impl Kind {
+impl RegistrationKind {
     fn prefix(self) -> &'static str {
         match self {
             Self::Connection => "nacos#",
@@ -37,7 +37,7 @@ impl Kind {
 
     /// Returns the registration ID of an instance. It does not depend on a connection or a node, so
     /// it stays the same when the client reconnects.
-    pub(super) fn id(self, instance: &Instance) -> RegistId {
+    pub(super) fn registration_id(self, instance: &Instance) -> RegistId {
         let (prefix, ip, port) = (self.prefix(), &instance.ip, instance.port);
         RegistId::new(&match self {
             Self::Connection => format!("{prefix}{ip}#{port}#{}", instance.cluster_name),
@@ -46,7 +46,7 @@ impl Kind {
     }
 
     /// Returns whether `id` belongs to an instance of this kind.
-    pub(super) fn has(self, id: &RegistId) -> bool {
+    pub(super) fn owns_id(self, id: &RegistId) -> bool {
         matches!(id, RegistId::Text(text) if text.starts_with(self.prefix()))
     }
 }
@@ -60,7 +60,7 @@ pub(in crate::api) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(super) fn of(name: &Name, instance: &Instance) -> Self {
+    pub(super) fn from_instance(name: &NacosName, instance: &Instance) -> Self {
         Self {
             ip: instance.ip.trim_matches(['[', ']']).to_owned(),
             port: instance.port,
@@ -82,32 +82,33 @@ impl Endpoint {
 ///
 /// Source: alibaba/nacos:common/src/main/java/com/alibaba/nacos/common/paramcheck/ParamCheckRule.java
 pub(super) fn validate_cluster(cluster: &str) -> Result<(), ApiError> {
-    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
+    let is_allowed =
+        |character: char| character.is_ascii_alphanumeric() || "-_".contains(character);
     if cluster.len() <= CLUSTER_BYTES_MAX && cluster.chars().all(is_allowed) {
         return Ok(());
     }
-    let why = format!(
+    let message = format!(
         "Instance 'clusterName' should be at most {CLUSTER_BYTES_MAX} characters with only \
          0-9a-zA-Z-_. (current: {cluster:.100})"
     );
-    Err(ApiError::new(INVALID_INSTANCE, why))
+    Err(ApiError::new(INVALID_INSTANCE, message))
 }
 
 /// Checks an instance that is registered or edited.
 ///
 /// Source: alibaba/nacos:api/src/main/java/com/alibaba/nacos/api/naming/utils/NamingUtils.java
-pub(super) fn validate(instance: &Instance) -> Result<(), ApiError> {
+pub(super) fn validate_instance(instance: &Instance) -> Result<(), ApiError> {
     let ip = &instance.ip;
-    let is_allowed = |it: char| it.is_ascii_graphic() && !"/?#@&".contains(it);
+    let is_allowed = |character: char| character.is_ascii_graphic() && !"/?#@&".contains(character);
     if ip.is_empty() || ip.len() > IP_BYTES_MAX || !ip.chars().all(is_allowed) {
-        let why = format!("Param 'ip' is illegal: {ip:.200?} is not an address or a host name");
-        return Err(ApiError::invalid(why));
+        let message = format!("Param 'ip' is illegal: {ip:.200?} is not an address or a host name");
+        return Err(ApiError::invalid(message));
     }
     let timeouts = Timeouts::of(&instance.metadata, Timeouts::INTERVAL_MS);
     if timeouts.unhealthy_ms.min(timeouts.expiry_ms) < timeouts.interval_ms {
-        let why = "Instance 'heart beat interval' must less than 'heart beat timeout' and 'ip \
+        let message = "Instance 'heart beat interval' must less than 'heart beat timeout' and 'ip \
                    delete timeout'.";
-        return Err(ApiError::new(INVALID_INSTANCE, why));
+        return Err(ApiError::new(INVALID_INSTANCE, message));
     }
     validate_cluster(&instance.cluster_name)
 }

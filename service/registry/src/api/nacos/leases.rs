@@ -14,19 +14,19 @@ use diwan_nacos::{Instance, Timeouts};
 
 use super::clients::ClientView;
 use super::error::ApiError;
-use super::identity::{self, Endpoint, Kind};
-use super::names::Name;
-use super::{Shared, data, publication};
-use crate::state::edit::{UNHEALTHY, edited};
+use super::identity::{self, Endpoint, RegistrationKind};
+use super::names::NacosName;
+use super::{RegistryContext, build_publication, data};
+use crate::state::edit::{UNHEALTHY, with_edit};
 use crate::state::{ConnectionId, Holder, RegistId, Registration, ServiceName};
 
-type Key = (ServiceName, RegistId);
+type LeaseKey = (ServiceName, RegistId);
 
 struct Lease {
     /// The virtual connection that owns the instance.
     connection: ConnectionId,
     endpoint: Endpoint,
-    renewed: Duration,
+    renewed_at: Duration,
     renewed_ms: u64,
     timeouts: Timeouts,
     /// Whether the instance was declared unhealthy after its last heartbeat.
@@ -35,48 +35,55 @@ struct Lease {
 
 /// The instances whose most recent heartbeats include one to this node.
 #[derive(Default)]
-pub(super) struct Leases(BTreeMap<Key, Lease>);
+pub(super) struct Leases(BTreeMap<LeaseKey, Lease>);
 
 impl Leases {
-    pub(super) fn views(&self) -> impl Iterator<Item = ClientView> {
+    pub(super) fn client_views(&self) -> impl Iterator<Item = ClientView> {
         self.0.iter().map(|((service, _), lease)| ClientView {
             updated_ms: lease.renewed_ms,
-            ..ClientView::publisher(Name::of(service), lease.endpoint.clone(), true)
+            ..ClientView::for_publisher(
+                NacosName::from_service(service),
+                lease.endpoint.clone(),
+                true,
+            )
         })
     }
 }
 
-fn key(name: &Name, instance: &Instance) -> Key {
-    (name.to_service(), Kind::Heartbeat.id(instance))
+fn lease_key(name: &NacosName, instance: &Instance) -> LeaseKey {
+    (
+        name.to_service(),
+        RegistrationKind::Heartbeat.registration_id(instance),
+    )
 }
 
 fn with_health(data: &str, is_healthy: bool) -> String {
-    edited(data, &[data::flag(UNHEALTHY, !is_healthy)].into())
+    with_edit(data, &[data::flag_parameter(UNHEALTHY, !is_healthy)].into())
 }
 
-impl Shared {
+impl RegistryContext {
     /// Registers an instance, or replaces the one with its address.
     pub(super) fn register_leased(
         &self,
-        name: &Writable<Name>,
+        name: &Writable<NacosName>,
         instance: &Instance,
     ) -> Result<Timeouts, ApiError> {
-        identity::validate(instance)?;
+        identity::validate_instance(instance)?;
         self.check_may_be_ephemeral(name)?;
-        self.hold(name, instance, Some(name.write(instance)))
+        self.hold_lease(name, instance, Some(name.encode_instance(instance)))
     }
 
     /// Handles a heartbeat, which changes nothing but the health of an instance. Returns `None` if
     /// no instance has the address of `instance`.
-    pub(super) fn renew(
+    pub(super) fn renew_lease(
         &self,
-        name: &Writable<Name>,
+        name: &Writable<NacosName>,
         instance: &Instance,
     ) -> Result<Option<Timeouts>, ApiError> {
-        let Some(registration) = self.leased(&key(name, instance)) else {
+        let Some(registration) = self.leased_registration(&lease_key(name, instance)) else {
             return Ok(None);
         };
-        let Some(registered) = name.read(&registration.data) else {
+        let Some(registered) = name.decode_instance(&registration.data) else {
             return Ok(None);
         };
         let is_current = registration.holder == Holder::Connection && registered.healthy;
@@ -86,45 +93,45 @@ impl Shared {
             ip: instance.ip.clone(),
             ..registered
         };
-        self.hold(name, &registered, data).map(Some)
+        self.hold_lease(name, &registered, data).map(Some)
     }
 
     /// Removes the instance with the address of `instance`, on whichever node it is held.
-    pub(super) fn deregister_leased(&self, name: &Writable<Name>, instance: &Instance) {
-        let key = key(name, instance);
-        self.withdraw(self.local(), &key.0, &key.1);
-        self.release(&key);
+    pub(super) fn deregister_leased(&self, name: &Writable<NacosName>, instance: &Instance) {
+        let key = lease_key(name, instance);
+        self.withdraw_instance(self.local_connection(), &key.0, &key.1);
+        self.release_lease(&key);
     }
 
-    fn leased(&self, (service, id): &Key) -> Option<Registration> {
+    fn leased_registration(&self, (service, id): &LeaseKey) -> Option<Registration> {
         self.registry.borrow().registration(service, id)
     }
 
     /// Starts or renews this node's lease of an instance, and publishes `data` if there is any.
-    fn hold(
+    fn hold_lease(
         &self,
-        name: &Name,
+        name: &NacosName,
         instance: &Instance,
         data: Option<String>,
     ) -> Result<Timeouts, ApiError> {
-        let key = key(name, instance);
-        let known = self
+        let key = lease_key(name, instance);
+        let existing_connection = self
             .nacos
             .leases
             .borrow()
             .0
             .get(&key)
-            .map(|it| it.connection);
-        let connection = known.unwrap_or_else(|| self.new_connection());
+            .map(|lease| lease.connection);
+        let connection = existing_connection.unwrap_or_else(|| self.allocate_connection_id());
         if let Some(data) = data {
-            self.act(|registry, _| registry.connected(connection));
+            self.update_registry(|registry, _| registry.add_connection(connection));
             let published = self.publish_data(connection, &key.0, &key.1, data);
-            if published.is_err() && known.is_none() {
-                self.act(|registry, now| registry.disconnected(connection, now));
+            if published.is_err() && existing_connection.is_none() {
+                self.update_registry(|registry, now| registry.handle_disconnect(connection, now));
             }
             published?;
         }
-        let endpoint = Endpoint::of(name, instance);
+        let endpoint = Endpoint::from_instance(name, instance);
         let mut metadata = instance.metadata.clone();
         if let Some(edit) = self.nacos.edits.borrow().get(&key.0, &endpoint) {
             metadata.extend(edit.metadata.clone());
@@ -134,7 +141,7 @@ impl Shared {
         let lease = Lease {
             connection,
             endpoint,
-            renewed: now.monotonic,
+            renewed_at: now.monotonic,
             renewed_ms: now.unix_ms,
             timeouts,
             is_overdue: false,
@@ -144,44 +151,45 @@ impl Shared {
     }
 
     /// Ends a lease. The instance is then removed like that of a broken connection.
-    fn release(&self, key: &Key) {
+    fn release_lease(&self, key: &LeaseKey) {
         if let Some(lease) = self.nacos.leases.borrow_mut().0.remove(key) {
-            self.act(|registry, now| registry.disconnected(lease.connection, now));
+            self.update_registry(|registry, now| registry.handle_disconnect(lease.connection, now));
         }
     }
 
     /// Declares instances without recent heartbeats unhealthy, and later removes them.
     pub(super) fn expire_leases(&self) {
         let now = self.now().monotonic;
-        let mut ended = Vec::new();
+        let mut expired = Vec::new();
         for (key, lease) in &mut self.nacos.leases.borrow_mut().0 {
-            let silence = now.saturating_sub(lease.renewed);
-            if silence > Duration::from_millis(lease.timeouts.expiry_ms) {
-                ended.push(key.clone());
-            } else if silence > Duration::from_millis(lease.timeouts.unhealthy_ms)
+            let since_renewal = now.saturating_sub(lease.renewed_at);
+            if since_renewal > Duration::from_millis(lease.timeouts.expiry_ms) {
+                expired.push(key.clone());
+            } else if since_renewal > Duration::from_millis(lease.timeouts.unhealthy_ms)
                 && !std::mem::replace(&mut lease.is_overdue, true)
             {
                 match self
-                    .leased(key)
-                    .filter(|it| it.holder == Holder::Connection)
+                    .leased_registration(key)
+                    .filter(|registration| registration.holder == Holder::Connection)
                 {
                     Some(registration) => self.set_unhealthy(key, lease, &registration),
-                    None => ended.push(key.clone()),
+                    None => expired.push(key.clone()),
                 }
             }
         }
-        for key in ended {
-            self.release(&key);
+        for key in expired {
+            self.release_lease(&key);
         }
     }
 
-    fn set_unhealthy(&self, (service, id): &Key, lease: &Lease, registration: &Registration) {
+    fn set_unhealthy(&self, (service, id): &LeaseKey, lease: &Lease, registration: &Registration) {
         // The timestamp advances as little as possible, so that a heartbeat that another node is
         // receiving at this moment wins.
         let edition = (0, registration.timestamp.saturating_add(1));
-        let unhealthy = publication(service, id, with_health(&registration.data, false), edition);
-        let published =
-            self.act(|registry, now| registry.publish(lease.connection, unhealthy, now));
+        let unhealthy =
+            build_publication(service, id, with_health(&registration.data, false), edition);
+        let published = self
+            .update_registry(|registry, now| registry.publish(lease.connection, unhealthy, now));
         if let Err(error) = published {
             tracing::warn!(%error, %service, %id, "cannot mark a Nacos instance as unhealthy");
         }

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use diwan_auth::Readable;
 use diwan_nacos::{Instance, ServiceInfo, Timeouts};
 
-use super::Shared;
-use super::identity::{Endpoint, Kind};
-use super::names::Name;
+use super::RegistryContext;
+use super::identity::{Endpoint, RegistrationKind};
+use super::names::NacosName;
 
 /// The part of a service that a client asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,24 +19,32 @@ pub(super) struct Selection {
     pub(super) healthy_only: bool,
 }
 
-impl Shared {
+impl RegistryContext {
     /// Returns all instances of a service with their edits, including the disabled ones.
-    pub(super) fn hosts(&self, name: &Readable<Name>) -> Vec<Instance> {
+    pub(super) fn hosts(&self, name: &Readable<NacosName>) -> Vec<Instance> {
         let service = name.to_service();
         let (registry, persistent) = (self.registry.borrow(), self.nacos.persistent.borrow());
         let interval_ms = self.nacos.switches.borrow().client_beat_interval;
         // An endpoint can be registered twice, for example by its application and by a mirror of
         // another registry. The registration that is most likely to work is listed.
         let mut best: BTreeMap<Endpoint, (_, Instance)> = BTreeMap::new();
-        for (id, data) in registry.presented(&service) {
-            let Some(mut host) = name.read(&data) else {
+        for (id, data) in registry.edited_instances(&service) {
+            let Some(mut host) = name.decode_instance(&data) else {
                 continue;
             };
-            host.ephemeral = !Kind::Persistent.has(id) && !persistent.contains(&service, id);
+            host.ephemeral =
+                !RegistrationKind::Persistent.owns_id(id) && !persistent.contains(&service, id);
             host.timeouts = Some(Timeouts::of(&host.metadata, interval_ms));
-            let rank = (host.enabled, host.healthy, !Kind::Heartbeat.has(id));
-            let endpoint = Endpoint::of(name, &host);
-            if best.get(&endpoint).is_none_or(|(other, _)| *other < rank) {
+            let rank = (
+                host.enabled,
+                host.healthy,
+                !RegistrationKind::Heartbeat.owns_id(id),
+            );
+            let endpoint = Endpoint::from_instance(name, &host);
+            if best
+                .get(&endpoint)
+                .is_none_or(|(best_rank, _)| *best_rank < rank)
+            {
                 best.insert(endpoint, (rank, host));
             }
         }
@@ -44,13 +52,20 @@ impl Shared {
     }
 
     /// Returns the list for a client that looks for instances to call.
-    pub(super) fn service_info(&self, name: &Readable<Name>, selection: &Selection) -> ServiceInfo {
+    pub(super) fn service_info(
+        &self,
+        name: &Readable<NacosName>,
+        selection: &Selection,
+    ) -> ServiceInfo {
         let clusters = selection.clusters.trim();
         let mut hosts = self.hosts(name);
         hosts.retain(|host| {
             host.enabled
                 && (host.healthy || !selection.healthy_only)
-                && (clusters.is_empty() || clusters.split(',').any(|it| it == host.cluster_name))
+                && (clusters.is_empty()
+                    || clusters
+                        .split(',')
+                        .any(|cluster| cluster == host.cluster_name))
         });
         let service = name.to_service();
         // As in Nacos, only a service that was created or changed explicitly has a threshold.
@@ -74,38 +89,42 @@ impl Shared {
 
     /// Returns the list for an HTTP client. Such a client expects the group in the name, and polls
     /// more often because UDP pushes may not reach it.
-    pub(super) fn polled_info(&self, name: &Readable<Name>, selection: &Selection) -> ServiceInfo {
+    pub(super) fn polled_service_info(
+        &self,
+        name: &Readable<NacosName>,
+        selection: &Selection,
+    ) -> ServiceInfo {
         ServiceInfo {
-            name: name.grouped(),
+            name: name.grouped_name(),
             cache_millis: self.nacos.switches.borrow().default_cache_millis,
             ..self.service_info(name, selection)
         }
     }
 
-    /// Returns the services that have instances or were created explicitly, and that are `wanted`.
-    pub(super) fn service_names(&self, wanted: impl Fn(&Name) -> bool) -> BTreeSet<Name> {
+    /// Returns the services that have instances or were created explicitly, and that are `filter`.
+    pub(super) fn service_names(&self, filter: impl Fn(&NacosName) -> bool) -> BTreeSet<NacosName> {
         let (registry, services) = (self.registry.borrow(), self.nacos.services.borrow());
-        let names = registry.published().chain(services.names());
-        names.map(Name::of).filter(wanted).collect()
+        let names = registry.published_services().chain(services.names());
+        names.map(NacosName::from_service).filter(filter).collect()
     }
 
     /// Returns the names of the services in a group.
-    pub(super) fn services_in(&self, group: &Readable<Name>) -> Vec<String> {
+    pub(super) fn service_names_in_group(&self, group: &Readable<NacosName>) -> Vec<String> {
         let names = self
             .service_names(|name| name.namespace == group.namespace && name.group == group.group);
         names.into_iter().map(|name| name.service).collect()
     }
 
     /// Returns whether a service has instances or was created explicitly.
-    pub(super) fn has_service(&self, name: &Readable<Name>) -> bool {
+    pub(super) fn has_service(&self, name: &Readable<NacosName>) -> bool {
         let service = name.to_service();
         self.nacos.services.borrow().get(&service).is_some()
-            || !self.registry.borrow().presented(&service).is_empty()
+            || !self.registry.borrow().edited_instances(&service).is_empty()
     }
 }
 
 /// Returns one page of `items`. The first page has the number 1.
-pub(super) fn page<T>(items: &[T], number: usize, size: usize) -> &[T] {
+pub(super) fn page_slice<T>(items: &[T], number: usize, size: usize) -> &[T] {
     let start = number.saturating_sub(1).saturating_mul(size);
     let rest = items.get(start..).unwrap_or_default();
     &rest[..size.min(rest.len())]

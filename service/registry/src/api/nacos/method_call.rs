@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 use diwan_admin::catalog::{CallQuery, CallResult};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::{ApiError, Reason};
 use diwan_role::Task;
 
-use super::names::Name;
-use super::{Http, data};
+use super::names::NacosName;
+use super::{RegistryHttp, data};
 
 /// A call of a method at a registered instance.
 pub struct MethodRequest {
@@ -29,22 +29,25 @@ pub struct MethodRequest {
 #[derive(Clone, Copy)]
 pub struct MethodCaller(pub fn(MethodRequest) -> Task<'static, Reply<CallResult>>);
 
-pub(in crate::api) async fn call(http: Http, call: Call) -> Reply<CallResult> {
+pub(in crate::api) async fn call_service_method(
+    http: RegistryHttp,
+    call: ApiRequest,
+) -> Reply<CallResult> {
     let CallQuery { method, ip, port } = call.query()?;
-    let (name, hosts) = http.hosts_of(&call).await?;
-    let name = Name::clone(&name).writable(call.extension()?)?;
+    let (name, hosts) = http.requested_service_instances(&call).await?;
+    let name = NacosName::clone(&name).authorize_write(call.extension()?)?;
     let not_sofa = || ApiError::invalid_field("service", "only SOFARPC services can be called");
-    let (interface, unique_id) = name.sofa().ok_or_else(not_sofa)?;
+    let (interface, unique_id) = name.sofa_interface().ok_or_else(not_sofa)?;
     let host = hosts.iter().find(|host| match &ip {
         Some(ip) => host.ip == *ip && port.is_none_or(|port| port == host.port),
         None => host.enabled && host.healthy,
     });
     let host = host.ok_or_else(|| {
         let message = format!("service {} has no such available instance", name.service);
-        ApiError::not_found(message).because(Reason::NoInstance, &[("name", &name.service)])
+        ApiError::not_found(message).with_reason(Reason::NoInstance, &[("name", &name.service)])
     })?;
     let request = MethodRequest {
-        address: data::address(&host.ip, host.port),
+        address: data::format_address(&host.ip, host.port),
         interface: interface.to_owned(),
         unique_id: unique_id.to_owned(),
         method,

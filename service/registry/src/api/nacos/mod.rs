@@ -20,7 +20,7 @@ mod leases;
 mod lists;
 pub(super) mod method_call;
 mod names;
-mod own;
+mod own_instances;
 mod persistent;
 pub(super) mod proxies;
 mod services;
@@ -36,13 +36,13 @@ use diwan_registry_wire::DataBox;
 use tokio::time::Instant;
 
 use super::bolt::DEFAULT_CELL;
-use super::{Http, Shared};
+use super::{RegistryContext, RegistryHttp};
 use crate::settings::Settings;
 use crate::state::{Config, ConnectionId, Publication, RegistId, ServiceName, Subscription};
 
 pub(super) use clients::ClientFilter;
 use error::ApiError;
-pub(super) use names::Name;
+pub(super) use names::NacosName;
 
 /// Interval at which heartbeats, health checks and the expiry of edits are examined.
 const TICK: Duration = Duration::from_millis(500);
@@ -51,21 +51,21 @@ const START_TIMEOUT: Duration = Duration::from_secs(2);
 const START_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The state of the naming service, owned by the registry's thread.
-pub(super) struct Naming {
+pub(super) struct NamingState {
     settings: Settings,
     edit_retention: Duration,
     health_interval: Duration,
-    grpc: RefCell<grpc::Clients>,
+    grpc: RefCell<grpc::GrpcClients>,
     leases: RefCell<leases::Leases>,
-    udp: RefCell<udp::Subscribers>,
-    persistent: RefCell<persistent::Instances>,
-    edits: RefCell<edits::Edits>,
-    services: RefCell<services::Services>,
+    udp: RefCell<udp::UdpSubscribers>,
+    persistent: RefCell<persistent::PersistentInstances>,
+    edits: RefCell<edits::InstanceEdits>,
+    services: RefCell<services::StoredServices>,
     switches: RefCell<switches::Switches>,
-    own: RefCell<Vec<own::Listing>>,
+    own_listings: RefCell<Vec<own_instances::OwnListing>>,
 }
 
-impl Naming {
+impl NamingState {
     pub(super) fn new(config: &Config, settings: Settings) -> Self {
         Self {
             settings,
@@ -78,23 +78,23 @@ impl Naming {
             edits: RefCell::default(),
             services: RefCell::default(),
             switches: RefCell::default(),
-            own: RefCell::default(),
+            own_listings: RefCell::default(),
         }
     }
 }
 
-impl Http {
+impl RegistryHttp {
     /// Starts the periodic work of the naming service on the current runtime.
     pub fn start_nacos(&self) {
         let http = self.clone();
         tokio::spawn(async move {
-            let tick = |shared: &Rc<Shared>| {
+            let tick = |shared: &Rc<RegistryContext>| {
                 shared.expire_leases();
                 shared.expire_udp_subscribers();
                 shared.start_health_checks();
                 shared.expired_edits()
             };
-            while let Some(expired) = http.registry.ask(tick).await {
+            while let Some(expired) = http.registry.run_on_registry_thread(tick).await {
                 if !expired.is_empty() {
                     tokio::spawn(http.clone().remove_edits(expired));
                 }
@@ -104,23 +104,26 @@ impl Http {
     }
 
     /// Runs `task` on the registry's thread.
-    async fn run<T: Send + 'static>(
+    async fn run_on_registry<T: Send + 'static>(
         &self,
-        task: impl FnOnce(&Rc<Shared>) -> Result<T, ApiError> + Send + 'static,
+        task: impl FnOnce(&Rc<RegistryContext>) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
         let stopped = || ApiError::unavailable("the registry has stopped");
-        self.registry.ask(task).await.ok_or_else(stopped)?
+        self.registry
+            .run_on_registry_thread(task)
+            .await
+            .ok_or_else(stopped)?
     }
 
     /// Runs `task` once this node has the instances of the other nodes. Before that, it would find
     /// incomplete lists, and an error at least makes the client try another node.
-    async fn query<T: Send + 'static>(
+    async fn query_when_serving<T: Send + 'static>(
         &self,
-        mut task: impl FnOnce(&Rc<Shared>) -> Result<T, ApiError> + Send + 'static,
+        mut task: impl FnOnce(&Rc<RegistryContext>) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            let attempt = self.run(|shared| {
+            let attempt = self.run_on_registry(|shared| {
                 let is_serving = shared.registry.borrow().is_serving();
                 Ok(if is_serving {
                     Ok(task(shared))
@@ -131,8 +134,8 @@ impl Http {
             match attempt.await? {
                 Ok(result) => return result,
                 Err(_) if Instant::now() >= deadline => {
-                    let why = "this node is still loading the instances of the other nodes";
-                    return Err(ApiError::unavailable(why));
+                    let message = "this node is still loading the instances of the other nodes";
+                    return Err(ApiError::unavailable(message));
                 }
                 Err(unused) => task = unused,
             }
@@ -141,7 +144,7 @@ impl Http {
     }
 }
 
-impl Shared {
+impl RegistryContext {
     /// Publishes an instance. It replaces all earlier registrations with its ID, on every node.
     fn publish_data(
         &self,
@@ -150,16 +153,20 @@ impl Shared {
         id: &RegistId,
         data: String,
     ) -> Result<(), ApiError> {
-        let published = self.act(|registry, now| {
+        let published = self.update_registry(|registry, now| {
             let edition = (0, registry.next_timestamp(service, id, now));
-            registry.publish(connection, publication(service, id, data, edition), now)
+            registry.publish(
+                connection,
+                build_publication(service, id, data, edition),
+                now,
+            )
         });
         published.map_err(ApiError::invalid)
     }
 
     /// Removes an instance from all nodes.
-    fn withdraw(&self, connection: ConnectionId, service: &ServiceName, id: &RegistId) {
-        self.act(|registry, now| {
+    fn withdraw_instance(&self, connection: ConnectionId, service: &ServiceName, id: &RegistId) {
+        self.update_registry(|registry, now| {
             let edition = (0, registry.next_timestamp(service, id, now));
             registry.unpublish(connection, service, id, edition, now);
         });
@@ -173,7 +180,7 @@ impl Shared {
             cell: DEFAULT_CELL.to_owned(),
         };
         let subscribed =
-            self.act(|registry, now| registry.subscribe(connection, subscription, now));
+            self.update_registry(|registry, now| registry.subscribe(connection, subscription, now));
         subscribed.map_err(ApiError::invalid)
     }
 }
@@ -182,7 +189,7 @@ fn subscription_id() -> RegistId {
     RegistId::new("nacos")
 }
 
-fn publication(
+fn build_publication(
     service: &ServiceName,
     id: &RegistId,
     data: String,

@@ -26,7 +26,7 @@ const SOFA_NAMESPACE: &str = "sofa-rpc";
 
 /// A service name in Nacos terms.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(in crate::api) struct Name {
+pub(in crate::api) struct NacosName {
     /// Namespace, or empty for the public namespace.
     pub(super) namespace: String,
     /// Namespace as the client spells it. Pushes must use this spelling, because the client looks
@@ -36,15 +36,15 @@ pub(in crate::api) struct Name {
     pub(super) service: String,
 }
 
-/// Returns a namespace in the form of [`Name::namespace`].
-pub(super) fn namespace(text: &str) -> &str {
+/// Returns a namespace in the form of [`NacosName::namespace`].
+pub(super) fn normalize_namespace(text: &str) -> &str {
     match text.trim() {
         "public" | DEFAULT_TENANT => "",
         namespace => namespace,
     }
 }
 
-impl Resource for Name {
+impl Resource for NacosName {
     fn scope(&self) -> Scope<'_> {
         Scope::Items(Items {
             namespace: &self.namespace,
@@ -58,23 +58,23 @@ impl Resource for Name {
 /// Returns whether `text` has the form of a Java type in a package, such as `com.x.Echo`.
 fn is_java_type(text: &str) -> bool {
     let is_identifier = |word: &str| {
-        word.starts_with(|it: char| !it.is_ascii_digit())
+        word.starts_with(|character: char| !character.is_ascii_digit())
             && word
                 .chars()
-                .all(|it| it.is_alphanumeric() || "_$".contains(it))
+                .all(|character| character.is_alphanumeric() || "_$".contains(character))
     };
     let class = text.rsplit_once('.').map(|(_, class)| class);
     class.is_some_and(|class| class.starts_with(char::is_uppercase))
         && text.split('.').all(is_identifier)
 }
 
-impl Name {
+impl NacosName {
     /// Builds a name from a client's parameters. The service name may include the group, as
     /// `group@@service`.
     pub(super) fn new(client_namespace: &str, group: &str, service: &str) -> Self {
         let (group, service) = service.split_once("@@").unwrap_or((group, service));
         Self {
-            namespace: namespace(client_namespace).to_owned(),
+            namespace: normalize_namespace(client_namespace).to_owned(),
             client_namespace: client_namespace.to_owned(),
             group: if group.is_empty() {
                 DEFAULT_GROUP
@@ -87,28 +87,28 @@ impl Name {
     }
 
     /// Authorises reading this service. Without a service name, it authorises listing the group.
-    pub(super) fn readable(self, caller: &Principal) -> Result<Readable<Self>, ApiError> {
+    pub(super) fn authorize_read(self, caller: &Principal) -> Result<Readable<Self>, ApiError> {
         Ok(caller.read(self)?)
     }
 
     /// Authorises changing this service or its instances.
-    pub(super) fn writable(self, caller: &Principal) -> Result<Writable<Self>, ApiError> {
+    pub(super) fn authorize_write(self, caller: &Principal) -> Result<Writable<Self>, ApiError> {
         let name = caller.write(self)?;
         if name.service.is_empty() {
-            let why = "Param 'serviceName' is illegal, serviceName is blank";
-            return Err(ApiError::invalid(why));
+            let message = "Param 'serviceName' is illegal, serviceName is blank";
+            return Err(ApiError::invalid(message));
         }
         // The log stores the name as one string. It must not be read back as another namespace's.
         let service = name.to_service();
         if ServiceName::parse(&service.to_string()) != service {
-            let why = "a namespace or service name must not contain #@#";
-            return Err(ApiError::invalid(why));
+            let message = "a namespace or service name must not contain #@#";
+            return Err(ApiError::invalid(message));
         }
         Ok(name)
     }
 
     /// Returns `group@@service`.
-    pub(super) fn grouped(&self) -> String {
+    pub(super) fn grouped_name(&self) -> String {
         grouped_name(&self.group, &self.service)
     }
 
@@ -122,7 +122,7 @@ impl Name {
 
     /// Returns the interface and unique ID of a SOFARPC service on Bolt, whose name is
     /// `interface[:id]:DEFAULT`. Returns `None` for other services.
-    pub(super) fn sofa(&self) -> Option<(&str, &str)> {
+    pub(super) fn sofa_interface(&self) -> Option<(&str, &str)> {
         let name = self.service.strip_suffix(":DEFAULT")?;
         let (interface, id) = name.split_once(':').unwrap_or((name, ""));
         let is_shared = self.namespace.is_empty() || self.namespace == SOFA_NAMESPACE;
@@ -132,7 +132,7 @@ impl Name {
 
     /// Returns the cluster of an instance that names none.
     pub(super) fn default_cluster(&self) -> &'static str {
-        match self.sofa() {
+        match self.sofa_interface() {
             Some(_) => SOFA_CLUSTER,
             None => DEFAULT_CLUSTER,
         }
@@ -148,7 +148,7 @@ impl Name {
 
     /// Converts the name to its SOFARegistry form.
     pub(super) fn to_service(&self) -> ServiceName {
-        match self.sofa() {
+        match self.sofa_interface() {
             Some((interface, id)) => {
                 let separator = if id.is_empty() { "" } else { ":" };
                 let data_id = format!("{interface}{SOFA_VERSION}{separator}{id}@DEFAULT");
@@ -159,21 +159,25 @@ impl Name {
     }
 
     /// Converts a SOFARegistry service name to its Nacos form.
-    pub(in crate::api) fn of(service: &ServiceName) -> Self {
-        let sofa = Self::as_sofa(service).filter(|name| name.to_service() == *service);
+    pub(in crate::api) fn from_service(service: &ServiceName) -> Self {
+        let sofa = Self::parse_sofa_service(service).filter(|name| name.to_service() == *service);
         sofa.unwrap_or_else(|| Self {
             service: service.data_id.clone(),
-            ..Self::new(namespace(&service.instance_id), &service.group, "")
+            ..Self::new(
+                normalize_namespace(&service.instance_id),
+                &service.group,
+                "",
+            )
         })
     }
 
     /// Returns the name under which a client created a stored service. Earlier releases stored
     /// every name that ends in capitals or digits, such as `orders:V1`, as a SOFARPC service.
-    pub(super) fn of_stored(service: &ServiceName) -> Self {
-        Self::as_sofa(service).unwrap_or_else(|| Self::of(service))
+    pub(super) fn from_stored_service(service: &ServiceName) -> Self {
+        Self::parse_sofa_service(service).unwrap_or_else(|| Self::from_service(service))
     }
 
-    fn as_sofa(service: &ServiceName) -> Option<Self> {
+    fn parse_sofa_service(service: &ServiceName) -> Option<Self> {
         let (interface, protocol) = service.data_id.rsplit_once('@')?;
         let is_capital = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit();
         let is_sofa = service.group == SOFA
@@ -197,14 +201,14 @@ mod tests {
             ("com.x.Echo:DEFAULT", "com.x.Echo:1.0@DEFAULT"),
             ("com.x.A$Echo:blue:DEFAULT", "com.x.A$Echo:1.0:blue@DEFAULT"),
         ] {
-            let service = Name::new("public", "", nacos).to_service();
+            let service = NacosName::new("public", "", nacos).to_service();
             assert_eq!(service, ServiceName::new(sofa, None, Some("SOFA")));
-            assert_eq!(Name::of(&service).service, nacos);
+            assert_eq!(NacosName::from_service(&service).service, nacos);
         }
     }
 
     #[test]
-    fn other_names_are_kept() {
+    fn non_sofarpc_names_are_not_translated() {
         for (group, service) in [
             ("", "orders:V1"),
             ("", "orders:8080"),
@@ -216,9 +220,9 @@ mod tests {
             ("SOFA", "com.x.Echo:2.0@DEFAULT"),
             ("SOFA", "com.x.Echo:1.0@rest"),
         ] {
-            let name = Name::new("", group, service);
+            let name = NacosName::new("", group, service);
             assert_eq!(name.to_service().data_id, service);
-            assert_eq!(Name::of(&name.to_service()), name);
+            assert_eq!(NacosName::from_service(&name.to_service()), name);
         }
     }
 }

@@ -9,17 +9,17 @@ use diwan_nacos::Instance;
 use super::clients::ClientView;
 use super::error::{ApiError, SERVER_ERROR};
 use super::health::Health;
-use super::identity::{self, Endpoint, Kind};
-use super::names::Name;
-use super::{Http, Shared, data, publication, store};
-use crate::state::edit::{UNHEALTHY, edited};
+use super::identity::{self, Endpoint, RegistrationKind};
+use super::names::NacosName;
+use super::{RegistryContext, RegistryHttp, build_publication, data, store};
+use crate::state::edit::{UNHEALTHY, with_edit};
 use crate::state::{RegistId, ServiceName, Setting};
 
 /// Group of the settings that store persistent instances. The rest of a setting's name identifies
 /// the service and the instance.
 pub(super) const GROUP: &str = "nacos.persistent";
 
-pub(super) struct Persistent {
+pub(super) struct PersistentInstance {
     /// Name of the setting that stores the instance.
     setting: ServiceName,
     /// The setting's version, which identifies this registration.
@@ -30,24 +30,32 @@ pub(super) struct Persistent {
 
 /// All persistent instances, by service and ID.
 #[derive(Default)]
-pub(super) struct Instances(pub(super) BTreeMap<ServiceName, BTreeMap<RegistId, Persistent>>);
+pub(super) struct PersistentInstances(
+    pub(super) BTreeMap<ServiceName, BTreeMap<RegistId, PersistentInstance>>,
+);
 
-impl Instances {
-    pub(super) fn of(
+impl PersistentInstances {
+    pub(super) fn for_service(
         &self,
         service: &ServiceName,
-    ) -> impl Iterator<Item = (&RegistId, &Persistent)> + use<'_> {
+    ) -> impl Iterator<Item = (&RegistId, &PersistentInstance)> + use<'_> {
         self.0.get(service).into_iter().flatten()
     }
 
     pub(super) fn contains(&self, service: &ServiceName, id: &RegistId) -> bool {
-        self.0.get(service).is_some_and(|all| all.contains_key(id))
+        self.0
+            .get(service)
+            .is_some_and(|instances| instances.contains_key(id))
     }
 
-    pub(super) fn views(&self) -> impl Iterator<Item = ClientView> {
+    pub(super) fn client_views(&self) -> impl Iterator<Item = ClientView> {
         self.0.iter().flat_map(|(service, instances)| {
-            let view = |it: &Persistent| {
-                ClientView::publisher(Name::of(service), it.endpoint.clone(), false)
+            let view = |stored: &PersistentInstance| {
+                ClientView::for_publisher(
+                    NacosName::from_service(service),
+                    stored.endpoint.clone(),
+                    false,
+                )
             };
             instances.values().map(view)
         })
@@ -56,32 +64,40 @@ impl Instances {
     /// Returns the settings of the instances that a request for `endpoint` refers to. The cluster
     /// matters only if an earlier release has stored the address in several clusters.
     fn settings_at(&self, service: &ServiceName, endpoint: &Endpoint) -> Vec<ServiceName> {
-        let mut found: Vec<&Persistent> = self.of(service).map(|(_, it)| it).collect();
-        found.retain(|it| it.endpoint.ip == endpoint.ip && it.endpoint.port == endpoint.port);
-        if found.iter().any(|it| it.endpoint == *endpoint) {
-            found.retain(|it| it.endpoint == *endpoint);
+        let mut candidates: Vec<&PersistentInstance> = self
+            .for_service(service)
+            .map(|(_, stored)| stored)
+            .collect();
+        candidates.retain(|stored| {
+            stored.endpoint.ip == endpoint.ip && stored.endpoint.port == endpoint.port
+        });
+        if candidates.iter().any(|stored| stored.endpoint == *endpoint) {
+            candidates.retain(|stored| stored.endpoint == *endpoint);
         }
-        found.into_iter().map(|it| it.setting.clone()).collect()
+        candidates
+            .into_iter()
+            .map(|stored| stored.setting.clone())
+            .collect()
     }
 }
 
-impl Http {
+impl RegistryHttp {
     /// Stores an instance, or replaces the one with its address.
     pub(super) async fn register_persistent(
         &self,
-        name: &Writable<Name>,
+        name: &Writable<NacosName>,
         instance: Instance,
     ) -> Result<(), ApiError> {
-        identity::validate(&instance)?;
-        let checked = name.clone();
-        self.run(move |shared| shared.check_may_be_persistent(&checked))
+        identity::validate_instance(&instance)?;
+        let name_to_check = name.clone();
+        self.run_on_registry(move |shared| shared.check_may_be_persistent(&name_to_check))
             .await?;
-        let earlier = self.stored_at(name, &instance).await?;
+        let previous = self.stored_settings_at(name, &instance).await?;
         let setting = setting_name(name, &instance);
-        let data = name.write(&instance);
+        let data = name.encode_instance(&instance);
         self.update_setting(&setting, |_| Ok(Some(data.clone())))
             .await?;
-        for replaced in earlier.iter().filter(|earlier| **earlier != setting) {
+        for replaced in previous.iter().filter(|previous| **previous != setting) {
             self.update_setting(replaced, |_| Ok(None)).await?;
         }
         Ok(())
@@ -90,10 +106,10 @@ impl Http {
     /// Removes the instance with the address of `instance`.
     pub(super) async fn deregister_persistent(
         &self,
-        name: &Writable<Name>,
+        name: &Writable<NacosName>,
         instance: Instance,
     ) -> Result<(), ApiError> {
-        for setting in self.stored_at(name, &instance).await? {
+        for setting in self.stored_settings_at(name, &instance).await? {
             self.update_setting(&setting, |_| Ok(None)).await?;
         }
         Ok(())
@@ -102,28 +118,28 @@ impl Http {
     /// Stores the health of an instance that has no health check.
     pub(super) async fn set_persistent_health(
         &self,
-        name: &Writable<Name>,
+        name: &Writable<NacosName>,
         instance: Instance,
     ) -> Result<(), ApiError> {
-        let edit = [data::flag(UNHEALTHY, !instance.healthy)].into();
-        for setting in self.stored_at(name, &instance).await? {
-            self.update_setting(&setting, |data| Ok(data.map(|data| edited(data, &edit))))
+        let edit = [data::flag_parameter(UNHEALTHY, !instance.healthy)].into();
+        for setting in self.stored_settings_at(name, &instance).await? {
+            self.update_setting(&setting, |data| Ok(data.map(|data| with_edit(data, &edit))))
                 .await?;
         }
         Ok(())
     }
 
-    async fn stored_at(
+    async fn stored_settings_at(
         &self,
-        name: &Name,
+        name: &NacosName,
         instance: &Instance,
     ) -> Result<Vec<ServiceName>, ApiError> {
         self.catch_up().await?;
-        let (service, endpoint) = (name.to_service(), Endpoint::of(name, instance));
+        let (service, endpoint) = (name.to_service(), Endpoint::from_instance(name, instance));
         // The registry's thread may not have loaded a registration that another node has just
         // acknowledged.
         let newest = setting_name(name, instance);
-        self.run(move |shared| {
+        self.run_on_registry(move |shared| {
             shared.load_nacos_setting(&newest);
             Ok(shared
                 .nacos
@@ -135,44 +151,46 @@ impl Http {
     }
 }
 
-fn setting_name(name: &Name, instance: &Instance) -> ServiceName {
-    let id = Kind::Persistent.id(instance).to_string();
+fn setting_name(name: &NacosName, instance: &Instance) -> ServiceName {
+    let id = RegistrationKind::Persistent
+        .registration_id(instance)
+        .to_string();
     store::setting_name(GROUP, &name.to_service(), &id)
 }
 
-fn mixed(name: &Name, existing: &str, new: &str) -> ApiError {
-    let service = name.grouped();
-    let why =
+fn mixed_lifetime_error(name: &NacosName, existing: &str, new: &str) -> ApiError {
+    let service = name.grouped_name();
+    let message =
         format!("Current service {service} is {existing} service, can't register {new} instance.");
-    ApiError::new(SERVER_ERROR, why)
+    ApiError::new(SERVER_ERROR, message)
 }
 
-impl Shared {
+impl RegistryContext {
     /// Rejects an ephemeral instance in a service with persistent ones. Earlier releases allowed
     /// both, so the instances that they stored do not count.
-    pub(super) fn check_may_be_ephemeral(&self, name: &Name) -> Result<(), ApiError> {
+    pub(super) fn check_may_be_ephemeral(&self, name: &NacosName) -> Result<(), ApiError> {
         let persistent = self.nacos.persistent.borrow();
-        let mut ids = persistent.of(&name.to_service()).map(|(id, _)| id);
-        if ids.any(|id| Kind::Persistent.has(id)) {
-            return Err(mixed(name, "persistent", "ephemeral"));
+        let mut ids = persistent.for_service(&name.to_service()).map(|(id, _)| id);
+        if ids.any(|id| RegistrationKind::Persistent.owns_id(id)) {
+            return Err(mixed_lifetime_error(name, "persistent", "ephemeral"));
         }
         Ok(())
     }
 
-    fn check_may_be_persistent(&self, name: &Name) -> Result<(), ApiError> {
+    fn check_may_be_persistent(&self, name: &NacosName) -> Result<(), ApiError> {
         let (service, persistent) = (name.to_service(), self.nacos.persistent.borrow());
         let is_ephemeral = |(id, _): &(&RegistId, String)| {
-            Kind::Heartbeat.has(id)
-                || Kind::Connection.has(id) && !persistent.contains(&service, id)
+            RegistrationKind::Heartbeat.owns_id(id)
+                || RegistrationKind::Connection.owns_id(id) && !persistent.contains(&service, id)
         };
         if self
             .registry
             .borrow()
-            .presented(&service)
+            .edited_instances(&service)
             .iter()
             .any(is_ephemeral)
         {
-            return Err(mixed(name, "ephemeral", "persistent"));
+            return Err(mixed_lifetime_error(name, "ephemeral", "persistent"));
         }
         Ok(())
     }
@@ -180,8 +198,8 @@ impl Shared {
     /// Publishes all instances again after an operator has lifted a restriction.
     pub(in crate::api) fn publish_persistent_again(&self) {
         let persistent = self.nacos.persistent.borrow();
-        let all = persistent.0.values().flat_map(BTreeMap::values);
-        let settings: Vec<ServiceName> = all.map(|it| it.setting.clone()).collect();
+        let instances = persistent.0.values().flat_map(BTreeMap::values);
+        let settings: Vec<ServiceName> = instances.map(|stored| stored.setting.clone()).collect();
         drop(persistent);
         for setting in settings {
             self.load_nacos_setting(&setting);
@@ -192,9 +210,9 @@ impl Shared {
     pub(super) fn load_persistent(&self, setting_name: &ServiceName, setting: Option<&Setting>) {
         let Some(setting) = setting else { return };
         let stored_as = ServiceName::parse(&setting_name.data_id);
-        let name = Name::of_stored(&stored_as);
+        let name = NacosName::from_stored_service(&stored_as);
         let (service, id) = (name.to_service(), RegistId::new(&setting_name.instance_id));
-        let (connection, version) = (self.local(), setting.version.0);
+        let (connection, version) = (self.local_connection(), setting.version.0);
 
         let mut persistent = self.nacos.persistent.borrow_mut();
         let instances = persistent.0.entry(service.clone()).or_default();
@@ -206,15 +224,17 @@ impl Shared {
                 data::without_sofa_weight(data)
             }
         });
-        if let Some(instance) = data.as_deref().and_then(|data| name.read(data)) {
+        if let Some(instance) = data.as_deref().and_then(|data| name.decode_instance(data)) {
             // Loading the same registration again keeps the results of its checks.
-            let same = replaced.as_ref().filter(|known| known.version == version);
-            let unchecked = || Health::new(instance.healthy, self.first_health_check());
-            let loaded = Persistent {
+            let same_version = replaced
+                .as_ref()
+                .filter(|previous| previous.version == version);
+            let unchecked = || Health::new(instance.healthy, self.first_health_check_time());
+            let loaded = PersistentInstance {
                 setting: setting_name.clone(),
                 version,
-                endpoint: Endpoint::of(&name, &instance),
-                health: same.map_or_else(unchecked, |known| known.health),
+                endpoint: Endpoint::from_instance(&name, &instance),
+                health: same_version.map_or_else(unchecked, |previous| previous.health),
             };
             instances.insert(id.clone(), loaded);
         }
@@ -223,10 +243,10 @@ impl Shared {
         }
         drop(persistent);
 
-        let published = self.act(|registry, now| match data {
+        let published = self.update_registry(|registry, now| match data {
             Some(data) => registry.publish(
                 connection,
-                publication(&service, &id, data, (version, 0)),
+                build_publication(&service, &id, data, (version, 0)),
                 now,
             ),
             None => {

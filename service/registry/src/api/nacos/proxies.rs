@@ -2,27 +2,30 @@
 
 use axum::Json;
 use diwan_admin::proxies::{ProxyQuery, ProxyStatus, ProxyStatusList, STATUS_GROUP, STATUS_KEY};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_auth::Principal;
 use diwan_nacos::Instance;
 
-use super::Http;
-use super::names::{Name, namespace};
+use super::RegistryHttp;
+use super::names::{NacosName, normalize_namespace};
 
 /// Age at which a report is marked as outdated. A proxy reports every 5 s.
 const OUTDATED_SECONDS: u64 = 30;
 
-pub(in crate::api) async fn list_proxies(http: Http, call: Call) -> Reply<ProxyStatusList> {
+pub(in crate::api) async fn list_proxies(
+    http: RegistryHttp,
+    call: ApiRequest,
+) -> Reply<ProxyStatusList> {
     let caller = call.extension::<Principal>()?;
-    let wanted = call.query::<ProxyQuery>()?;
-    let query = call.list()?;
+    let filter = call.query::<ProxyQuery>()?;
+    let query = call.list_query()?;
 
-    let groups = http.run(|shared| {
+    let groups = http.run_on_registry(|shared| {
         let registry = shared.registry.borrow();
         let services = registry
-            .in_use()
+            .services_in_use()
             .filter(|service| service.group == STATUS_GROUP);
-        Ok(Vec::from_iter(services.map(Name::of)))
+        Ok(Vec::from_iter(services.map(NacosName::from_service)))
     });
     let mut groups: Vec<_> = groups
         .await?
@@ -30,16 +33,21 @@ pub(in crate::api) async fn list_proxies(http: Http, call: Call) -> Reply<ProxyS
         .flat_map(|name| caller.read(name))
         .collect();
     groups.retain(|name| {
-        wanted
+        filter
             .namespace
             .as_ref()
-            .is_none_or(|it| namespace(it) == name.namespace)
-            && wanted.group.as_ref().is_none_or(|it| *it == name.service)
+            .is_none_or(|value| normalize_namespace(value) == name.namespace)
+            && filter
+                .group
+                .as_ref()
+                .is_none_or(|value| *value == name.service)
     });
 
     let mut proxies = Vec::new();
     for group in groups {
-        let (instances, group) = http.run(|shared| Ok((shared.hosts(&group), group))).await?;
+        let (instances, group) = http
+            .run_on_registry(|shared| Ok((shared.hosts(&group), group)))
+            .await?;
         proxies.extend(
             instances
                 .iter()
@@ -47,7 +55,7 @@ pub(in crate::api) async fn list_proxies(http: Http, call: Call) -> Reply<ProxyS
         );
     }
 
-    match &wanted.name {
+    match &filter.name {
         Some(name) => proxies.retain(|proxy| proxy.name == *name),
         None => proxies.iter_mut().for_each(|proxy| {
             proxy.routes.clear();
@@ -59,8 +67,9 @@ pub(in crate::api) async fn list_proxies(http: Http, call: Call) -> Reply<ProxyS
             .iter()
             .any(|text| query.matches(text))
     });
-    proxies
-        .sort_by_cached_key(|it| [&it.namespace, &it.group, &it.name, &it.id].map(String::clone));
+    proxies.sort_by_cached_key(|value| {
+        [&value.namespace, &value.group, &value.name, &value.id].map(String::clone)
+    });
 
     let page = query.page(proxies);
     Ok(Json(ProxyStatusList {
@@ -71,7 +80,7 @@ pub(in crate::api) async fn list_proxies(http: Http, call: Call) -> Reply<ProxyS
 }
 
 /// Returns an instance's report. Its identity comes from the registration, which was authorised.
-fn read_status(group: &Name, instance: &Instance) -> Option<ProxyStatus> {
+fn read_status(group: &NacosName, instance: &Instance) -> Option<ProxyStatus> {
     let report = instance.metadata.get(STATUS_KEY)?.as_deref()?;
     let mut status: ProxyStatus = serde_json::from_str(report).ok()?;
 

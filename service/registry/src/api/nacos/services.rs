@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::error::ApiError;
 use super::health::Checker;
-use super::names::Name;
-use super::{Http, Shared, store};
+use super::names::NacosName;
+use super::{RegistryContext, RegistryHttp, store};
 use crate::state::{ServiceName, Setting};
 
 pub(super) const SERVICES_GROUP: &str = "nacos.service";
@@ -65,13 +65,13 @@ impl ClusterSettings {
 }
 
 #[derive(Default)]
-pub(super) struct Services {
+pub(super) struct StoredServices {
     /// The settings of each service, with the name under which they are stored.
     settings: BTreeMap<ServiceName, (ServiceName, ServiceSettings)>,
     clusters: BTreeMap<ServiceName, BTreeMap<String, ClusterSettings>>,
 }
 
-impl Services {
+impl StoredServices {
     pub(super) fn names(&self) -> impl Iterator<Item = &ServiceName> {
         self.settings.keys()
     }
@@ -85,25 +85,28 @@ impl Services {
     }
 }
 
-impl Http {
+impl RegistryHttp {
     /// Stores a service's settings. `None` deletes them together with those of its clusters.
     pub(super) async fn set_service(
         &self,
-        name: &Writable<Name>,
+        name: &Writable<NacosName>,
         settings: Option<ServiceSettings>,
     ) -> Result<(), ApiError> {
         let service = name.to_service();
-        let names = self.run(move |shared| {
+        let names = self.run_on_registry(move |shared| {
             let services = shared.nacos.services.borrow();
             let clusters = services.clusters.get(&service).into_iter().flatten();
             let clusters =
-                clusters.map(|(it, _)| store::setting_name(CLUSTERS_GROUP, &service, it));
+                clusters.map(|(cluster, _)| store::setting_name(CLUSTERS_GROUP, &service, cluster));
             let stored = services
                 .settings
                 .get(&service)
                 .map(|(name, _)| name.clone());
-            let new = || store::setting_name(SERVICES_GROUP, &service, "service");
-            Ok((stored.unwrap_or_else(new), clusters.collect::<Vec<_>>()))
+            let default_name = || store::setting_name(SERVICES_GROUP, &service, "service");
+            Ok((
+                stored.unwrap_or_else(default_name),
+                clusters.collect::<Vec<_>>(),
+            ))
         });
         let (setting, clusters) = names.await?;
         if settings.is_none() {
@@ -117,7 +120,7 @@ impl Http {
 
     pub(super) async fn set_cluster(
         &self,
-        name: &Writable<Name>,
+        name: &Writable<NacosName>,
         cluster: &str,
         settings: &ClusterSettings,
     ) -> Result<(), ApiError> {
@@ -127,23 +130,29 @@ impl Http {
     }
 }
 
-impl Shared {
+impl RegistryContext {
     pub(super) fn load_service(&self, name: &ServiceName, setting: Option<&Setting>) {
-        let service = Name::of_stored(&ServiceName::parse(&name.data_id)).to_service();
-        let all = &mut self.nacos.services.borrow_mut().settings;
-        if let Some(settings) = store::parse(name, store::value(setting)) {
-            all.insert(service.clone(), (name.clone(), settings));
-        } else if all.get(&service).is_some_and(|(stored, _)| stored == name) {
-            all.remove(&service);
+        let service =
+            NacosName::from_stored_service(&ServiceName::parse(&name.data_id)).to_service();
+        let stored_settings = &mut self.nacos.services.borrow_mut().settings;
+        if let Some(settings) = store::parse_setting(name, store::setting_value(setting)) {
+            stored_settings.insert(service.clone(), (name.clone(), settings));
+        } else if stored_settings
+            .get(&service)
+            .is_some_and(|(stored, _)| stored == name)
+        {
+            stored_settings.remove(&service);
         }
         // The protection threshold may have changed.
-        self.act(|registry, now| registry.refresh(&service, now));
+        self.update_registry(|registry, now| registry.refresh(&service, now));
     }
 
     pub(super) fn load_cluster(&self, name: &ServiceName, setting: Option<&Setting>) {
-        let all = &mut self.nacos.services.borrow_mut().clusters;
-        let clusters = all.entry(ServiceName::parse(&name.data_id)).or_default();
-        match store::parse(name, store::value(setting)) {
+        let by_service = &mut self.nacos.services.borrow_mut().clusters;
+        let clusters = by_service
+            .entry(ServiceName::parse(&name.data_id))
+            .or_default();
+        match store::parse_setting(name, store::setting_value(setting)) {
             Some(settings) => clusters.insert(name.instance_id.clone(), settings),
             None => clusters.remove(&name.instance_id),
         };

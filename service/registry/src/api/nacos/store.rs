@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 
 use super::error::ApiError;
-use super::{Http, Shared, persistent, services, switches};
-use crate::settings::{CHANGED, Change, EDITS_GROUP};
+use super::{RegistryContext, RegistryHttp, persistent, services, switches};
+use crate::settings::{EDITS_GROUP, SettingChange, VERSION_CONFLICT};
 use crate::state::{ServiceName, Setting};
 
 /// Timeout of a write to the log, and of the wait until this node has applied it.
@@ -25,13 +25,16 @@ pub(super) fn setting_name(group: &str, service: &ServiceName, part: &str) -> Se
 }
 
 /// Parses a setting's value. A value that is not valid counts as absent.
-pub(super) fn parse<T: DeserializeOwned>(name: &ServiceName, value: Option<&str>) -> Option<T> {
+pub(super) fn parse_setting<T: DeserializeOwned>(
+    name: &ServiceName,
+    value: Option<&str>,
+) -> Option<T> {
     let parsed = serde_json::from_str(value?);
     let warn = |error: &_| tracing::warn!(%error, %name, "ignored an invalid stored Nacos setting");
     parsed.inspect_err(warn).ok()
 }
 
-impl Http {
+impl RegistryHttp {
     /// Replaces a setting's value with the result of `change`, which must be idempotent. When this
     /// returns, the new value is in effect on this node.
     pub(super) async fn update_setting(
@@ -41,46 +44,48 @@ impl Http {
     ) -> Result<(), ApiError> {
         for _ in 0..ATTEMPTS_MAX {
             self.catch_up().await?;
-            let known = self.registry.settings().get(name);
-            let old = known.as_ref().and_then(|known| known.value.as_deref());
+            let current = self.registry.settings().get(name);
+            let old = current
+                .as_ref()
+                .and_then(|current| current.value.as_deref());
             let new = change(old)?;
             if new.as_deref() != old {
-                let write = Change::new(name.clone(), new).map_err(ApiError::invalid)?;
-                let write = write.if_version(known.map(|known| known.version));
+                let write = SettingChange::new(name.clone(), new).map_err(ApiError::invalid)?;
+                let write = write.if_version(current.map(|current| current.version));
                 let response = self.settings.submit_repeatedly(Some(write), LOG_TIMEOUT);
-                let rejection = response.await.map_err(ApiError::server)?;
-                if rejection == CHANGED {
+                let rejection = response.await.map_err(ApiError::server_error)?;
+                if rejection == VERSION_CONFLICT {
                     continue;
                 }
                 if !rejection.is_empty() {
-                    return Err(ApiError::server(String::from_utf8_lossy(&rejection)));
+                    return Err(ApiError::server_error(String::from_utf8_lossy(&rejection)));
                 }
                 // The change is committed even if this node is slow to apply it.
-                self.settings.read(LOG_TIMEOUT).await;
+                self.settings.read_barrier(LOG_TIMEOUT).await;
             }
             let name = name.clone();
             return self
-                .run(move |shared| Ok(shared.load_nacos_setting(&name)))
+                .run_on_registry(move |shared| Ok(shared.load_nacos_setting(&name)))
                 .await
                 .map(drop);
         }
-        Err(ApiError::server(
+        Err(ApiError::server_error(
             "other requests keep changing the same object; try again",
         ))
     }
 
     /// Waits until this node's replica has all committed settings.
     pub(super) async fn catch_up(&self) -> Result<(), ApiError> {
-        if self.settings.read(LOG_TIMEOUT).await {
+        if self.settings.read_barrier(LOG_TIMEOUT).await {
             return Ok(());
         }
-        Err(ApiError::server(
+        Err(ApiError::server_error(
             "the registry's log has no leader, or this node cannot reach it; nothing was changed",
         ))
     }
 }
 
-impl Shared {
+impl RegistryContext {
     /// Applies the current value of a setting. Returns false if it is not naming data.
     pub(in crate::api) fn load_nacos_setting(&self, name: &ServiceName) -> bool {
         let load: fn(&Self, &ServiceName, Option<&Setting>) = match &*name.group {
@@ -97,6 +102,6 @@ impl Shared {
 }
 
 /// Returns the value of a setting that may not exist.
-pub(super) fn value(setting: Option<&Setting>) -> Option<&str> {
+pub(super) fn setting_value(setting: Option<&Setting>) -> Option<&str> {
     setting?.value.as_deref()
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::error::ApiError;
-use super::{Http, Shared, store};
+use super::{RegistryContext, RegistryHttp, store};
 use crate::state::{ServiceName, Setting};
 
 pub(super) const GROUP: &str = "nacos.switches";
@@ -48,24 +48,32 @@ impl Default for Switches {
     }
 }
 
-fn within<T: FromStr + PartialOrd + std::fmt::Debug>(
+fn parse_in_range<T: FromStr + PartialOrd + std::fmt::Debug>(
     value: &str,
     range: RangeInclusive<T>,
 ) -> Result<T, ApiError> {
     let parsed = value.to_ascii_lowercase().parse().ok();
     let invalid = || ApiError::invalid(format!("Param 'value' is illegal: use {range:?}"));
-    parsed.filter(|it| range.contains(it)).ok_or_else(invalid)
+    parsed
+        .filter(|number| range.contains(number))
+        .ok_or_else(invalid)
 }
 
 impl Switches {
     fn set(&mut self, entry: &str, value: &str) -> Result<(), ApiError> {
-        let flag = || within(value, false..=true);
+        let flag = || parse_in_range(value, false..=true);
         match entry {
             "check" | "healthCheckEnabled" => self.health_check_enabled = flag()?,
-            "healthCheckTimes" => self.check_times = within(value, 1..=100)?,
-            "clientBeatInterval" => self.client_beat_interval = within(value, 1_000..=15_000)?,
-            "defaultCacheMillis" => self.default_cache_millis = within(value, 1_000..=60_000)?,
-            "pushCacheMillis" => self.default_push_cache_millis = within(value, 10_000..=600_000)?,
+            "healthCheckTimes" => self.check_times = parse_in_range(value, 1..=100)?,
+            "clientBeatInterval" => {
+                self.client_beat_interval = parse_in_range(value, 1_000..=15_000)?
+            }
+            "defaultCacheMillis" => {
+                self.default_cache_millis = parse_in_range(value, 1_000..=60_000)?
+            }
+            "pushCacheMillis" => {
+                self.default_push_cache_millis = parse_in_range(value, 10_000..=600_000)?
+            }
             "defaultInstanceEphemeral" => self.default_instance_ephemeral = flag()?,
             "lightBeatEnabled" => self.light_beat_enabled = flag()?,
             _ => {
@@ -80,15 +88,17 @@ impl Switches {
     }
 }
 
-impl Http {
+impl RegistryHttp {
     pub(super) async fn set_switch(&self, entry: &str, value: &str) -> Result<(), ApiError> {
         if entry == "pushEnabled" {
-            let stopped = self.switch_pushes(!within(value, false..=true)?).await;
-            return stopped.map_err(|error| ApiError::server(error.into_parts().1));
+            let stopped = self
+                .switch_pushes(!parse_in_range(value, false..=true)?)
+                .await;
+            return stopped.map_err(|error| ApiError::server_error(error.into_parts().1));
         }
         let name = ServiceName::new("switches", None, Some(GROUP));
         self.update_setting(&name, |stored| {
-            let mut switches: Switches = store::parse(&name, stored).unwrap_or_default();
+            let mut switches: Switches = store::parse_setting(&name, stored).unwrap_or_default();
             switches.set(entry, value)?;
             Ok(Some(json!(switches).to_string()))
         })
@@ -96,9 +106,9 @@ impl Http {
     }
 }
 
-impl Shared {
+impl RegistryContext {
     pub(super) fn load_switches(&self, name: &ServiceName, setting: Option<&Setting>) {
-        let switches = store::parse(name, store::value(setting));
+        let switches = store::parse_setting(name, store::setting_value(setting));
         self.nacos.switches.replace(switches.unwrap_or_default());
     }
 }

@@ -16,18 +16,18 @@ use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 use tokio::net::UdpSocket;
 
-use super::Shared;
+use super::RegistryContext;
 use super::clients::{ClientKind, ClientView, address_id};
 use super::lists::Selection;
-use super::names::Name;
-use crate::state::{ConnectionId, Outgoing};
+use super::names::NacosName;
+use crate::state::{ConnectionId, OutgoingPush};
 
 /// Time without a poll after which a subscription ends. The Java client backs off to one poll a
 /// minute while a service is empty.
-const EXPIRY: Duration = Duration::from_secs(90);
+const SUBSCRIPTION_EXPIRY: Duration = Duration::from_secs(90);
 /// Maximum number of subscriptions. Further clients only poll.
 const SUBSCRIBERS_MAX: usize = 100_000;
-const ATTEMPTS: usize = 3;
+const PUSH_ATTEMPTS_MAX: usize = 3;
 const ACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Size from which a push is compressed, in bytes.
 const COMPRESSED_BYTES_MIN: usize = 1024;
@@ -38,17 +38,17 @@ const SEQUENCE_BITS: u32 = 8;
 
 /// The receiver of pushes, with the list that it asks for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Subscription {
+pub(super) struct UdpSubscription {
     pub(super) address: SocketAddr,
-    pub(super) name: Readable<Name>,
+    pub(super) name: Readable<NacosName>,
     pub(super) selection: Selection,
 }
 
-struct Subscriber {
-    subscription: Subscription,
+struct UdpSubscriber {
+    subscription: UdpSubscription,
     application: String,
     agent: String,
-    polled: Duration,
+    polled_at: Duration,
     polled_ms: u64,
     sequence: u8,
     /// ID of the newest push, until it is acknowledged.
@@ -57,17 +57,17 @@ struct Subscriber {
 
 /// The UDP subscribers of this node, each with a virtual connection.
 #[derive(Default)]
-pub(super) struct Subscribers {
-    connections: BTreeMap<Subscription, ConnectionId>,
-    subscribers: HashMap<ConnectionId, Subscriber>,
+pub(super) struct UdpSubscribers {
+    connections: BTreeMap<UdpSubscription, ConnectionId>,
+    subscribers: HashMap<ConnectionId, UdpSubscriber>,
     /// The sockets that have been needed so far, by local address.
     sockets: BTreeMap<IpAddr, Rc<UdpSocket>>,
 }
 
-impl Subscribers {
-    pub(super) fn views(&self) -> impl Iterator<Item = ClientView> {
+impl UdpSubscribers {
+    pub(super) fn client_views(&self) -> impl Iterator<Item = ClientView> {
         self.subscribers.values().map(|subscriber| {
-            let Subscription {
+            let UdpSubscription {
                 address,
                 name,
                 selection,
@@ -82,7 +82,7 @@ impl Subscribers {
                 agent: subscriber.agent.clone(),
                 updated_ms: subscriber.polled_ms,
                 published: Vec::new(),
-                subscribed: vec![(Name::clone(name), selection.clusters.clone())],
+                subscribed: vec![(NacosName::clone(name), selection.clusters.clone())],
             }
         })
     }
@@ -108,7 +108,7 @@ impl Subscribers {
 
 /// Returns the address for a client's pushes, or `None` if it must not receive any. The client
 /// names its IP address, because the request may have passed a load balancer.
-pub(super) fn receiver(peer: SocketAddr, client_ip: &str, port: u16) -> Option<SocketAddr> {
+pub(super) fn push_address(peer: SocketAddr, client_ip: &str, port: u16) -> Option<SocketAddr> {
     let peer = peer.ip().to_canonical();
     let ip = match client_ip.parse().map(|ip: IpAddr| ip.to_canonical()) {
         // A remote client must not direct packets at this host's local services.
@@ -119,7 +119,7 @@ pub(super) fn receiver(peer: SocketAddr, client_ip: &str, port: u16) -> Option<S
     (port != 0 && is_host).then_some(SocketAddr::new(ip, port))
 }
 
-fn packet(id: u64, list: &str) -> io::Result<Vec<u8>> {
+fn encode_push_packet(id: u64, list: &str) -> io::Result<Vec<u8>> {
     let text = json!({ "type": "dom", "data": list, "lastRefTime": id }).to_string();
     if text.len() < COMPRESSED_BYTES_MIN {
         return Ok(text.into_bytes());
@@ -129,29 +129,38 @@ fn packet(id: u64, list: &str) -> io::Result<Vec<u8>> {
     encoder.finish()
 }
 
-impl Shared {
+impl RegistryContext {
     /// Starts or renews a subscription.
-    pub(super) fn subscribe_udp(&self, subscription: Subscription, application: &str, agent: &str) {
+    pub(super) fn subscribe_udp(
+        &self,
+        subscription: UdpSubscription,
+        application: &str,
+        agent: &str,
+    ) {
         let now = self.now();
         let udp = &mut *self.nacos.udp.borrow_mut();
-        let known = udp.connections.get(&subscription);
-        if let Some(subscriber) = known.and_then(|connection| udp.subscribers.get_mut(connection)) {
-            (subscriber.polled, subscriber.polled_ms) = (now.monotonic, now.unix_ms);
+        let existing = udp.connections.get(&subscription);
+        if let Some(subscriber) =
+            existing.and_then(|connection| udp.subscribers.get_mut(connection))
+        {
+            (subscriber.polled_at, subscriber.polled_ms) = (now.monotonic, now.unix_ms);
             return;
         }
         if udp.subscribers.len() >= SUBSCRIBERS_MAX {
             return;
         }
-        let connection = self.new_connection();
-        self.act(|registry, _| registry.connected_from(connection, subscription.address));
+        let connection = self.allocate_connection_id();
+        self.update_registry(|registry, _| {
+            registry.connected_from(connection, subscription.address)
+        });
         // The first subscription of a connection is within all limits.
         let _ = self.subscribe(connection, subscription.name.to_service());
         udp.connections.insert(subscription.clone(), connection);
-        let subscriber = Subscriber {
+        let subscriber = UdpSubscriber {
             subscription,
             application: format!("{application:.128}"),
             agent: format!("{agent:.128}"),
-            polled: now.monotonic,
+            polled_at: now.monotonic,
             polled_ms: now.unix_ms,
             sequence: 0,
             pending: None,
@@ -162,14 +171,17 @@ impl Shared {
     pub(super) fn expire_udp_subscribers(&self) {
         let now = self.now().monotonic;
         let udp = &mut *self.nacos.udp.borrow_mut();
-        for (connection, expired) in udp.subscribers.extract_if(|_, it| it.polled + EXPIRY < now) {
+        for (connection, expired) in udp
+            .subscribers
+            .extract_if(|_, subscriber| subscriber.polled_at + SUBSCRIPTION_EXPIRY < now)
+        {
             udp.connections.remove(&expired.subscription);
-            self.act(|registry, now| registry.disconnected(connection, now));
+            self.update_registry(|registry, now| registry.handle_disconnect(connection, now));
         }
     }
 
     /// Sends a push if its connection belongs to a UDP subscriber. Returns false otherwise.
-    pub(in crate::api) fn push_over_udp(self: &Rc<Self>, outgoing: &Outgoing) -> bool {
+    pub(in crate::api) fn push_over_udp(self: &Rc<Self>, outgoing: &OutgoingPush) -> bool {
         let connection = outgoing.connection;
         let mut udp = self.nacos.udp.borrow_mut();
         let Some(subscriber) = udp.subscribers.get_mut(&connection) else {
@@ -179,31 +191,34 @@ impl Shared {
         let id = connection.0 << SEQUENCE_BITS | u64::from(subscriber.sequence);
         subscriber.pending = Some(id);
         let subscription = &subscriber.subscription;
-        let list = json!(self.polled_info(&subscription.name, &subscription.selection)).to_string();
+        let list = json!(self.polled_service_info(&subscription.name, &subscription.selection))
+            .to_string();
         let (shared, address) = (self.clone(), subscription.address);
         tokio::task::spawn_local(async move {
-            if let Err(error) = shared.deliver(connection, address, id, list).await {
+            if let Err(error) = shared.deliver_list(connection, address, id, list).await {
                 tracing::debug!(%address, %error, "cannot push an instance list over UDP");
             }
         });
         // The client's next poll makes up for a lost push, so the registry need not repeat it.
-        self.act(|registry, now| registry.acknowledged(connection, outgoing.push, true, now));
+        self.update_registry(|registry, now| {
+            registry.acknowledge_push(connection, outgoing.push, true, now)
+        });
         true
     }
 
     /// Sends a list until it is acknowledged or outdated. The Java client would accept an outdated
     /// one.
-    async fn deliver(
+    async fn deliver_list(
         self: &Rc<Self>,
         connection: ConnectionId,
         address: SocketAddr,
         id: u64,
         list: String,
     ) -> io::Result<()> {
-        let packet = packet(id, &list)?;
+        let packet = encode_push_packet(id, &list)?;
         drop(list);
         let socket = self.udp_socket(address.ip())?;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..PUSH_ATTEMPTS_MAX {
             if !self.nacos.udp.borrow().is_pending(connection, id) {
                 break;
             }
@@ -246,8 +261,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pushes_go_to_single_hosts_only() {
-        for (peer, named, expected) in [
+    fn udp_pushes_are_sent_only_to_unicast_addresses() {
+        for (peer, client_ip, expected) in [
             ("192.0.2.1:9", "192.0.2.7", Some("192.0.2.7:5000")),
             ("192.0.2.1:9", "", Some("192.0.2.1:5000")),
             ("192.0.2.1:9", "127.0.0.1", Some("192.0.2.1:5000")),
@@ -255,8 +270,11 @@ mod tests {
             ("192.0.2.1:9", "224.0.0.1", None),
             ("192.0.2.1:9", "0.0.0.0", None),
         ] {
-            let found = receiver(peer.parse().unwrap(), named, 5000);
-            assert_eq!(found.map(|it| it.to_string()).as_deref(), expected);
+            let address = push_address(peer.parse().unwrap(), client_ip, 5000);
+            assert_eq!(
+                address.map(|address| address.to_string()).as_deref(),
+                expected
+            );
         }
     }
 }

@@ -35,10 +35,10 @@ fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
 }
 
 /// Checks a definition. Its schedule need not have a due time in the future.
-pub(in crate::api) fn check(name: &str, spec: &Spec) -> Result<(), ApiError> {
+pub(in crate::api) fn check_job(name: &str, spec: &Spec) -> Result<(), ApiError> {
     let missing = |field: &str, hint: &str| {
         Err(ApiError::invalid(format!("{field}: {hint}"))
-            .because(Reason::MissingField, &[("field", &field)]))
+            .with_reason(Reason::MissingField, &[("field", &field)]))
     };
     check_name("name", name)?;
     if !spec.steps.is_empty() {
@@ -57,8 +57,8 @@ pub(in crate::api) fn check(name: &str, spec: &Spec) -> Result<(), ApiError> {
             "a job can have at most 100 child jobs",
         ));
     }
-    if let Some(Err(why)) = spec.alarm.as_deref().map(Endpoint::new) {
-        return Err(ApiError::invalid_field("alarm", why));
+    if let Some(Err(error)) = spec.alarm.as_deref().map(Endpoint::new) {
+        return Err(ApiError::invalid_field("alarm", error));
     }
     if spec.alarm_emails.len() > EMAILS_MAX {
         return Err(ApiError::invalid_field(
@@ -87,7 +87,7 @@ pub(super) fn check_new_emails(emails: &[String], stored: &[String]) -> Result<(
 
 fn check_workflow(spec: &Spec) -> Result<(), ApiError> {
     let default = Spec::default();
-    let of_executors = [
+    let executor_fields = [
         ("app", !spec.app.is_empty()),
         ("handler", !spec.handler.is_empty()),
         ("script", spec.script.is_some()),
@@ -98,7 +98,7 @@ fn check_workflow(spec: &Spec) -> Result<(), ApiError> {
         ("retry_ms", spec.retry_ms > 0),
         ("on_unknown", spec.on_unknown != default.on_unknown),
     ];
-    if let Some((field, _)) = of_executors.into_iter().find(|(_, is_set)| *is_set) {
+    if let Some((field, _)) = executor_fields.into_iter().find(|(_, is_set)| *is_set) {
         return Err(ApiError::invalid_field(
             field,
             "does not apply to a workflow; set it on the jobs of the steps",
@@ -108,14 +108,18 @@ fn check_workflow(spec: &Spec) -> Result<(), ApiError> {
 }
 
 pub(super) fn check_addresses(field: &str, addresses: &[String]) -> Result<(), ApiError> {
-    if addresses.len() > ADDRESSES_MAX || addresses.iter().any(|one| one.len() > NAME_BYTES_MAX) {
+    if addresses.len() > ADDRESSES_MAX
+        || addresses
+            .iter()
+            .any(|address| address.len() > NAME_BYTES_MAX)
+    {
         return Err(ApiError::invalid_field(
             field,
             "at most 1,000 URLs of up to 255 bytes are allowed",
         ));
     }
     for (index, address) in addresses.iter().enumerate() {
-        Endpoint::new(address).map_err(|why| ApiError::invalid_field(field, why))?;
+        Endpoint::new(address).map_err(|error| ApiError::invalid_field(field, error))?;
         if addresses[..index].contains(address) {
             return Err(ApiError::invalid_field(
                 field,
@@ -138,7 +142,7 @@ pub(in crate::api) fn check_group(group: &ExecutorGroup) -> Result<(), ApiError>
 }
 
 /// Returns up to `count` due times of a schedule. It is an error if the schedule has expired.
-pub(in crate::api) fn next_times(
+pub(in crate::api) fn upcoming_due_times(
     schedule: &Schedule,
     now_ms: u64,
     count: usize,
@@ -148,7 +152,7 @@ pub(in crate::api) fn next_times(
     let times = Vec::from_iter(times.take(count));
     if times.is_empty() && !matches!(timing, Timing::OnDemand | Timing::Delay(_)) {
         return Err(ApiError::invalid("schedule: has no due time in the future")
-            .because(Reason::NeverDue, &[]));
+            .with_reason(Reason::NeverDue, &[]));
     }
     Ok(times)
 }

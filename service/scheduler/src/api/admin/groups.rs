@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use diwan_admin::job::{Executor, ExecutorGroup, ExecutorGroupList, ExecutorList};
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::{ApiError, Empty};
 
 use super::{check_group, require_upgrade};
@@ -13,10 +13,10 @@ use crate::state::{Command, Job};
 
 /// Returns the stored groups, and one for each other application that has jobs.
 pub(in crate::api) async fn all_groups(jobs: &Jobs) -> Result<Vec<ExecutorGroup>, ApiError> {
-    let (stored, all) = jobs.look(|all| (all.groups().clone(), all.jobs()));
+    let (stored, source) = jobs.with_state(|source| (source.groups().clone(), source.jobs()));
     let collect = move || {
         let mut apps = BTreeSet::from_iter(stored.iter().map(|group| &*group.app));
-        apps.extend(all.iter().map(Job::app).filter(|app| !app.is_empty()));
+        apps.extend(source.iter().map(Job::app).filter(|app| !app.is_empty()));
         let group = |app: &str| {
             stored.get(app).cloned().unwrap_or_else(|| ExecutorGroup {
                 id: stored.id(app),
@@ -32,8 +32,8 @@ pub(in crate::api) async fn all_groups(jobs: &Jobs) -> Result<Vec<ExecutorGroup>
         .map_err(ApiError::internal)
 }
 
-pub(super) async fn list(jobs: Jobs, call: Call) -> Reply<ExecutorGroupList> {
-    let (query, mut groups) = (call.list()?, all_groups(&jobs).await?);
+pub(super) async fn list_groups(jobs: Jobs, call: ApiRequest) -> Reply<ExecutorGroupList> {
+    let (query, mut groups) = (call.list_query()?, all_groups(&jobs).await?);
     groups.retain(|group| query.matches(&group.app) || query.matches(&group.title));
     let page = query.page(groups);
     Ok(Json(ExecutorGroupList {
@@ -43,15 +43,16 @@ pub(super) async fn list(jobs: Jobs, call: Call) -> Reply<ExecutorGroupList> {
     }))
 }
 
-pub(super) async fn put(jobs: Jobs, call: Call) -> Reply<ExecutorGroup> {
+pub(super) async fn put_group(jobs: Jobs, call: ApiRequest) -> Reply<ExecutorGroup> {
     let mut group = ExecutorGroup {
         id: 0,
-        app: call.path("app").to_owned(),
+        app: call.path_parameter("app").to_owned(),
         ..call.json_or_default()?
     };
     if group.title.is_empty() {
-        let stored = jobs.look(|all| {
-            all.groups()
+        let stored = jobs.with_state(|scheduler| {
+            scheduler
+                .groups()
                 .get(&group.app)
                 .map(|stored| stored.title.clone())
         });
@@ -60,7 +61,7 @@ pub(super) async fn put(jobs: Jobs, call: Call) -> Reply<ExecutorGroup> {
     check_group(&group)?;
     require_upgrade(&jobs).await?;
     let id = jobs
-        .change(Command::PutGroup {
+        .submit_change(Command::PutGroup {
             group: Box::new(group.clone()),
             renames: None,
         })
@@ -71,25 +72,26 @@ pub(super) async fn put(jobs: Jobs, call: Call) -> Reply<ExecutorGroup> {
     }))
 }
 
-pub(super) async fn remove(jobs: Jobs, call: Call) -> Reply<Empty> {
+pub(super) async fn remove_group(jobs: Jobs, call: ApiRequest) -> Reply<Empty> {
     require_upgrade(&jobs).await?;
     match jobs
-        .change(Command::RemoveGroup(call.path("app").to_owned()))
+        .submit_change(Command::RemoveGroup(call.path_parameter("app").to_owned()))
         .await?
     {
-        0 => Err(ApiError::missing("group", call.path("app"))),
+        0 => Err(ApiError::missing("group", call.path_parameter("app"))),
         _ => Ok(Json(Empty {})),
     }
 }
 
-pub(super) async fn executors(jobs: Jobs, call: Call) -> Reply<ExecutorList> {
-    let query = call.list()?;
-    let (all, groups) = jobs.look(|all| (all.executors(), all.groups().clone()));
-    let matches = all.filter(|one| query.matches(&one.app) || query.matches(&one.address));
-    let matches = matches.map(|one| Executor {
-        is_static: !groups.addresses(&one.app).is_empty(),
-        app: one.app,
-        address: one.address,
+pub(super) async fn list_executors(jobs: Jobs, call: ApiRequest) -> Reply<ExecutorList> {
+    let query = call.list_query()?;
+    let (source, groups) = jobs.with_state(|source| (source.executors(), source.groups().clone()));
+    let matches =
+        source.filter(|executor| query.matches(&executor.app) || query.matches(&executor.address));
+    let matches = matches.map(|executor| Executor {
+        is_static: !groups.addresses(&executor.app).is_empty(),
+        app: executor.app,
+        address: executor.address,
     });
     let page = query.page(matches.collect());
     Ok(Json(ExecutorList {

@@ -8,10 +8,12 @@ use diwan_admin::job::{
     self as api, DumpQuery, DumpedJobs, ImportedJobResult, JobImport, JobImportQuery,
     JobImportResult,
 };
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_xxl::Database;
 
-use super::{ADMIN_BODY_BYTES_MAX, check, check_group, next_times, parse_spec, require_upgrade};
+use super::{
+    ADMIN_BODY_BYTES_MAX, check_group, check_job, parse_spec, require_upgrade, upcoming_due_times,
+};
 use crate::api::{ChangeError, Jobs, SUBMIT_TIMEOUT, mail};
 use crate::schedule::Schedule;
 use crate::state::{Command, Import, ImportedJob, Job, Scheduler, Spec};
@@ -21,17 +23,18 @@ const ID_MAX: i32 = 2_000_000_000;
 /// Maximum number of jobs that one note names.
 const NOTED_JOBS_MAX: usize = 100;
 
-pub(super) async fn dump(jobs: Jobs, call: Call) -> Reply<DumpedJobs> {
+pub(super) async fn read_dump(jobs: Jobs, call: ApiRequest) -> Reply<DumpedJobs> {
     let DumpQuery { zone } = call.query()?;
     let read = move || {
         let database = Database::from_dump(&call.body[..]);
         let import =
             database.and_then(|database| database.import(zone.as_deref().unwrap_or("UTC")));
         let mut import = import.map_err(|error| ApiError::invalid_field("file", error))?;
-        assign_names(&jobs.look(Scheduler::clone), &mut import.jobs);
+        assign_names(&jobs.with_state(Scheduler::clone), &mut import.jobs);
 
         let names = import.jobs.iter().map(|job| &job.name);
-        let existing = names.filter(|name| jobs.look(|all| all.job(name).is_some()));
+        let existing =
+            names.filter(|name| jobs.with_state(|scheduler| scheduler.job(name).is_some()));
         Ok(Json(DumpedJobs {
             existing: existing.cloned().collect(),
             import,
@@ -62,10 +65,10 @@ fn assign_names(state: &Scheduler, dumped: &mut [api::ImportedJob]) {
     }
     state.assign_names(&mut import);
 
-    for (job, named) in dumped.iter_mut().zip(import.jobs) {
-        job.name = named.name;
-        job.spec.description = named.spec.description;
-        job.spec.children = named.spec.children;
+    for (job, renamed) in dumped.iter_mut().zip(import.jobs) {
+        job.name = renamed.name;
+        job.spec.description = renamed.spec.description;
+        job.spec.children = renamed.spec.children;
     }
 }
 
@@ -135,26 +138,29 @@ fn list_names(names: &[&str]) -> String {
     }
 }
 
-pub(super) async fn import(jobs: Jobs, call: Call) -> Reply<JobImportResult> {
+pub(super) async fn import_jobs(jobs: Jobs, call: ApiRequest) -> Reply<JobImportResult> {
     let query: JobImportQuery = call.query()?;
     require_upgrade(&jobs).await?;
-    jobs.host.read(SUBMIT_TIMEOUT).await;
+    jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
     let (dry_run, planning) = (query.dry_run, jobs.clone());
-    let planned = tokio::task::spawn_blocking(move || plan(&planning, call.json()?, &query)).await;
+    let planned =
+        tokio::task::spawn_blocking(move || plan_import(&planning, call.json()?, &query)).await;
     let (import, mut result) = planned.map_err(ApiError::internal)??;
     if !dry_run {
-        jobs.change(Command::Import(Box::new(import))).await?;
-        jobs.host.read(SUBMIT_TIMEOUT).await;
+        jobs.submit_change(Command::Import(Box::new(import)))
+            .await?;
+        jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
         // A job that was created meanwhile can have changed the IDs of renumbered jobs.
         for job in &mut result.jobs {
-            job.id = jobs.look(|all| all.job(&job.name).map_or(job.id, |job| job.id));
+            job.id =
+                jobs.with_state(|scheduler| scheduler.job(&job.name).map_or(job.id, |job| job.id));
         }
     }
     Ok(Json(result))
 }
 
 /// Validates an import, and predicts its result.
-fn plan(
+fn plan_import(
     jobs: &Jobs,
     request: JobImport,
     query: &JobImportQuery,
@@ -164,8 +170,8 @@ fn plan(
         jobs: requested,
         mut notes,
     } = request;
-    let within =
-        |what: String| move |error: ApiError| ApiError::invalid(format!("{what}: {error}"));
+    let prefix_error =
+        |context: String| move |error: ApiError| ApiError::invalid(format!("{context}: {error}"));
     let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
     let mut check_identity = |kind: &'static str, id: i32, name: &str| {
         let is_valid = (1..=ID_MAX).contains(&id)
@@ -180,7 +186,10 @@ fn plan(
     for group in &groups {
         let checked =
             check_identity("group", group.id, &group.app).and_then(|()| check_group(group));
-        checked.map_err(within(format!("group {} ({:.100})", group.id, group.app)))?;
+        checked.map_err(prefix_error(format!(
+            "group {} ({:.100})",
+            group.id, group.app
+        )))?;
     }
     let (mut import, now_ms) = (
         Import {
@@ -191,10 +200,10 @@ fn plan(
         jobs.host.state().wall_ms(),
     );
     for job in requested {
-        let what = format!("job {} ({:.100})", job.id, job.name);
+        let context = format!("job {} ({:.100})", job.id, job.name);
         let job = check_identity("job", job.id, &job.name)
-            .and_then(|()| convert(job, now_ms, &mut notes));
-        let job = job.map_err(within(what))?;
+            .and_then(|()| convert_job(job, now_ms, &mut notes));
+        let job = job.map_err(prefix_error(context))?;
         import.jobs.push(ImportedJob {
             is_paused: job.is_stopped || query.paused,
             ..job
@@ -216,27 +225,27 @@ fn plan(
                 .to_owned(),
         );
     }
-    let before = jobs.look(Scheduler::clone);
-    before.assign_names(&mut import);
-    note_absent_jobs(&before, &import, &mut notes);
-    note_changed_addresses(&before, &import, &mut notes);
+    let current = jobs.with_state(Scheduler::clone);
+    current.assign_names(&mut import);
+    note_absent_jobs(&current, &import, &mut notes);
+    note_changed_addresses(&current, &import, &mut notes);
 
     let replaced = Vec::from_iter(
         import
             .jobs
             .iter()
-            .map(|job| before.job(&job.name).is_some()),
+            .map(|job| current.job(&job.name).is_some()),
     );
-    let after = before.preview(&import).map_err(ChangeError::from)?;
+    let predicted = current.preview(&import).map_err(ChangeError::from)?;
     for group in import
         .groups
         .iter()
-        .filter(|group| after.groups().id(&group.app) != group.id)
+        .filter(|group| predicted.groups().id(&group.app) != group.id)
     {
         notes.push(format!(
             "Group {} has the ID {} instead, because its own is in use.",
             group.id,
-            after.groups().id(&group.app)
+            predicted.groups().id(&group.app)
         ));
     }
     let mut result = JobImportResult {
@@ -245,7 +254,7 @@ fn plan(
         notes,
     };
     for (job, replaced) in import.jobs.iter().zip(replaced) {
-        let id = after.job(&job.name).map_or(job.id, |job| job.id);
+        let id = predicted.job(&job.name).map_or(job.id, |job| job.id);
         if id != job.id {
             result.notes.push(format!(
                 "Job {} has the ID {id} instead, because its ID or name is in use.",
@@ -263,7 +272,7 @@ fn plan(
     Ok((import, result))
 }
 
-fn convert(
+fn convert_job(
     job: api::ImportedJob,
     now_ms: u64,
     notes: &mut Vec<String>,
@@ -284,8 +293,8 @@ fn convert(
         ));
         spec.schedule = Schedule::default();
     }
-    check(&job.name, &spec)?;
-    if !is_stopped && next_times(&spec.schedule, now_ms, 1).is_err() {
+    check_job(&job.name, &spec)?;
+    if !is_stopped && upcoming_due_times(&spec.schedule, now_ms, 1).is_err() {
         notes.push(format!(
             "Job {id} is imported as stopped, because its schedule has expired."
         ));

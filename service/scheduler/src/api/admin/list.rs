@@ -5,11 +5,11 @@ use std::collections::{HashMap, HashSet};
 use axum::Json;
 use axum::response::{IntoResponse as _, Response};
 use diwan_admin::job::{JobList, JobQuery};
-use diwan_admin::server::Call;
-use diwan_admin::{ApiError, Order};
+use diwan_admin::server::ApiRequest;
+use diwan_admin::{ApiError, SortOrder};
 use serde::{Serialize, Serializer};
 
-use super::describe;
+use super::describe_job;
 use super::runs::scan_runs;
 use crate::api::Jobs;
 use crate::state::{Job, RunState, Scheduler};
@@ -27,41 +27,44 @@ impl Serialize for LazyJobs<'_> {
         serializer.collect_seq(
             self.1
                 .iter()
-                .map(|job| describe(self.0, job, reads_archive)),
+                .map(|job| describe_job(self.0, job, reads_archive)),
         )
     }
 }
 
 /// Returns the state and the end of each job's newest finished run in memory, by job ID.
 fn last_results(jobs: &Jobs) -> HashMap<i32, (RunState, u64)> {
-    let finished = scan_runs(jobs, 0, false).filter(|run| run.state.is_result());
+    let finished = scan_runs(jobs, 0, false).filter(|run| run.state.has_result());
     finished
         .map(|run| (run.job, (run.state, run.ended_ms.unwrap_or(0))))
         .collect()
 }
 
-pub(super) async fn list(jobs: Jobs, call: Call) -> Result<Response, ApiError> {
-    let (query, wanted) = (call.list()?, call.query::<JobQuery>()?);
-    let order = Order::parse(&wanted.sort, &SORT_FIELDS)?;
+pub(super) async fn list_jobs(jobs: Jobs, call: ApiRequest) -> Result<Response, ApiError> {
+    let (query, filter) = (call.list_query()?, call.query::<JobQuery>()?);
+    let order = SortOrder::parse(&filter.sort, &SORT_FIELDS)?;
     let respond = move || {
-        let all = jobs.look(Scheduler::jobs);
-        let results = if wanted.failing || order.field == "last_run" {
+        let source = jobs.with_state(Scheduler::jobs);
+        let results = if filter.failing || order.field == "last_run" {
             last_results(&jobs)
         } else {
             HashMap::new()
         };
         // This copy is taken after the scan, so that it has the runs that were archived meanwhile.
-        let past = jobs.look(|all| all.past().clone());
+        let past = jobs.with_state(|source| source.archived_summaries().clone());
         let result = |job: &Job| {
             let archived = || {
-                past.of(job.id)
+                past.summary(job.id)
                     .last_result()
-                    .map(|it| (it.state, it.ended_ms))
+                    .map(|last| (last.state, last.ended_ms))
             };
             results.get(&job.id).copied().or_else(archived)
         };
-        let served: HashSet<String> = jobs.look(Scheduler::executors).map(|one| one.app).collect();
-        let groups = jobs.look(|all| all.groups().clone());
+        let served: HashSet<String> = jobs
+            .with_state(Scheduler::executors)
+            .map(|item| item.app)
+            .collect();
+        let groups = jobs.with_state(|source| source.groups().clone());
         let is_unserved = |job: &Job| {
             !job.planned.is_empty()
                 && !job.is_paused
@@ -71,12 +74,12 @@ pub(super) async fn list(jobs: Jobs, call: Call) -> Result<Response, ApiError> {
         };
         let has_failed =
             |job: &Job| matches!(result(job), Some((RunState::Failed | RunState::Unknown, _)));
-        let matches = all.iter().filter(|job| {
-            (!wanted.failing || has_failed(job))
-                && (!wanted.unserved || is_unserved(job))
-                && wanted.app.as_ref().is_none_or(|app| app == job.app())
-                && wanted.paused.is_none_or(|paused| paused == job.is_paused)
-                && wanted
+        let matches = source.iter().filter(|job| {
+            (!filter.failing || has_failed(job))
+                && (!filter.unserved || is_unserved(job))
+                && filter.app.as_ref().is_none_or(|app| app == job.app())
+                && filter.paused.is_none_or(|paused| paused == job.is_paused)
+                && filter
                     .workflows
                     .is_none_or(|workflows| workflows == job.is_workflow())
                 && query.matches(job.name())
@@ -92,7 +95,9 @@ pub(super) async fn list(jobs: Jobs, call: Call) -> Result<Response, ApiError> {
             };
             ((key, job.name()), job)
         });
-        let page = order.page(&query, keyed.collect(), |one, other| one.0.cmp(&other.0));
+        let page = order.page(&query, keyed.collect(), |item, second| {
+            item.0.cmp(&second.0)
+        });
         let list = JobList {
             jobs: LazyJobs(&jobs, page.items.into_iter().map(|(_, job)| job).collect()),
             more: page.more,

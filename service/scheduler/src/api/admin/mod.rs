@@ -1,6 +1,6 @@
 //! The admin API for jobs, runs and executors.
 
-mod all;
+mod all_jobs;
 mod check;
 mod groups;
 mod import;
@@ -16,7 +16,7 @@ use diwan_admin::job::{
     self as api, DueTimes, Explanation, JobChanged, JobSchedule, JobScript, JobSpec, JobTime,
     PutJobQuery, ScriptList, Trigger, WhyQuery,
 };
-use diwan_admin::server::{Call, Handlers, Reply};
+use diwan_admin::server::{ApiRequest, Handlers, Reply};
 use diwan_admin::{ApiError, Empty, ErrorCode, Reason};
 use serde_json::Value;
 
@@ -24,17 +24,17 @@ use super::{ChangeError, Jobs, SUBMIT_TIMEOUT};
 use crate::schedule::{Schedule, ScheduleError, Timing};
 use crate::state::{Command, Job, Rejection, STATES_KEPT, Scheduler, ScriptVersion, Spec};
 use check::{SPEC_BYTES_MAX, check_addresses, check_new_emails, parse_spec};
-pub(super) use check::{check, check_group, next_times};
+pub(super) use check::{check_group, check_job, upcoming_due_times};
 pub(super) use groups::all_groups;
 pub(super) use runs::{describe_run, find_run, kill_run, read_log, scan_runs};
-use runs::{kill, wait_for};
+use runs::{kill_job, wait_for_result};
 
 /// The number of upcoming due times in a job's description.
-const DUE_TIMES: usize = 5;
+const UPCOMING_DUE_TIMES: usize = 5;
 /// The body limit of the admin routes. It leaves space for a client that escapes every character.
 pub const ADMIN_BODY_BYTES_MAX: usize = 7 * SPEC_BYTES_MAX;
 /// The keys of a job's description that `PUT` ignores.
-const READ_ONLY: [&str; 14] = [
+const READ_ONLY_KEYS: [&str; 14] = [
     "name",
     "id",
     "version",
@@ -53,35 +53,51 @@ const READ_ONLY: [&str; 14] = [
 
 impl Jobs {
     /// Returns the routes below `/job/v1/`.
-    pub fn operator(self) -> Router {
+    pub fn admin_router(self) -> Router {
         let api = Handlers(self);
-        let job = api.get(read).merge(api.put(put)).merge(api.delete(remove));
+        let job = api
+            .get(get_job)
+            .merge(api.put(put_job))
+            .merge(api.delete(remove_job));
         Router::new()
-            .route("/job/v1/jobs", api.get(list::list))
+            .route("/job/v1/jobs", api.get(list::list_jobs))
             .route("/job/v1/jobs/{name}", job)
-            .route("/job/v1/jobs/{name}/why", api.get(why))
-            .route("/job/v1/jobs/{name}/scripts", api.get(scripts))
-            .route("/job/v1/jobs/{name}/versions", api.get(workflows::versions))
-            .route("/job/v1/jobs/{name}/{action}", api.post(act))
-            .route("/job/v1/all/{action}", api.post(all::act))
-            .route("/job/v1/runs", api.get(runs::list))
-            .route("/job/v1/runs/{id}", api.get(runs::read))
-            .route("/job/v1/runs/{id}/log", api.get(runs::log))
-            .route("/job/v1/runs/{id}/kill", api.post(runs::kill_one))
-            .route("/job/v1/schedule", api.get(due_times))
-            .route("/job/v1/runs/{id}/steps", api.get(workflows::read))
+            .route("/job/v1/jobs/{name}/why", api.get(explain_due_time))
+            .route("/job/v1/jobs/{name}/scripts", api.get(list_scripts))
+            .route(
+                "/job/v1/jobs/{name}/versions",
+                api.get(workflows::list_workflow_versions),
+            )
+            .route("/job/v1/jobs/{name}/{action}", api.post(act_on_job))
+            .route(
+                "/job/v1/all/{action}",
+                api.post(all_jobs::pause_or_resume_all),
+            )
+            .route("/job/v1/runs", api.get(runs::list_runs))
+            .route("/job/v1/runs/{id}", api.get(runs::get_run))
+            .route("/job/v1/runs/{id}/log", api.get(runs::get_run_log))
+            .route("/job/v1/runs/{id}/kill", api.post(runs::kill_single_run))
+            .route("/job/v1/schedule", api.get(get_due_times))
+            .route(
+                "/job/v1/runs/{id}/steps",
+                api.get(workflows::get_workflow_run),
+            )
             .route(
                 "/job/v1/runs/{id}/steps/{step}/{action}",
-                api.post(workflows::act),
+                api.post(workflows::act_on_step),
             )
-            .route("/job/v1/runs/{id}/resume", api.post(workflows::resume))
-            .route("/job/v1/dump", api.post(import::dump))
-            .route("/job/v1/import", api.post(import::import))
-            .route("/job/v1/executors", api.get(groups::executors))
-            .route("/job/v1/groups", api.get(groups::list))
+            .route(
+                "/job/v1/runs/{id}/resume",
+                api.post(workflows::resume_workflow_run),
+            )
+            .route("/job/v1/dump", api.post(import::read_dump))
+            .route("/job/v1/import", api.post(import::import_jobs))
+            .route("/job/v1/executors", api.get(groups::list_executors))
+            .route("/job/v1/groups", api.get(groups::list_groups))
             .route(
                 "/job/v1/groups/{app}",
-                api.put(groups::put).merge(api.delete(groups::remove)),
+                api.put(groups::put_group)
+                    .merge(api.delete(groups::remove_group)),
             )
     }
 }
@@ -97,22 +113,24 @@ impl From<ChangeError> for ApiError {
         };
         let response = Self::new(code, &error);
         match error {
-            ChangeError::Refused(Rejection::NoJob(name)) => response.about_missing("job", name),
+            ChangeError::Refused(Rejection::NoJob(name)) => {
+                response.with_missing_object("job", name)
+            }
             ChangeError::Refused(Rejection::Cycle(name)) => {
-                response.because(Reason::JobCycle, &[("name", &name)])
+                response.with_reason(Reason::JobCycle, &[("name", &name)])
             }
             ChangeError::Refused(Rejection::Changed(_)) => {
-                response.because(Reason::EditConflict, &[])
+                response.with_reason(Reason::EditConflict, &[])
             }
-            ChangeError::Schedule(ScheduleError::Cron(why)) => {
-                response.because(Reason::InvalidCron, &[("detail", &why)])
+            ChangeError::Schedule(ScheduleError::Cron(reason)) => {
+                response.with_reason(Reason::InvalidCron, &[("detail", &reason)])
             }
             ChangeError::Schedule(ScheduleError::Zone(zone)) => {
-                response.because(Reason::UnknownTimeZone, &[("zone", &zone)])
+                response.with_reason(Reason::UnknownTimeZone, &[("zone", &zone)])
             }
-            ChangeError::Schedule(why) => response.because(
+            ChangeError::Schedule(reason) => response.with_reason(
                 Reason::InvalidField,
-                &[("field", &"schedule"), ("detail", &why)],
+                &[("field", &"schedule"), ("detail", &reason)],
             ),
             _ => response,
         }
@@ -129,12 +147,12 @@ pub(super) async fn require_version(
     jobs: &Jobs,
     has_version: fn(&Scheduler) -> bool,
 ) -> Result<(), ApiError> {
-    if !jobs.look(has_version) {
+    if !jobs.with_state(has_version) {
         // The state machine learns the log's version only when it applies a command.
-        jobs.change(Command::Tick).await?;
-        jobs.host.read(SUBMIT_TIMEOUT).await;
+        jobs.submit_change(Command::Tick).await?;
+        jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
     }
-    jobs.look(has_version)
+    jobs.with_state(has_version)
         .then_some(())
         .ok_or_else(ApiError::not_upgraded)
 }
@@ -180,19 +198,22 @@ fn describe_script(version: &ScriptVersion, with_source: bool) -> api::ScriptVer
 }
 
 /// Describes a job. With `reads_archive`, it can block on the disk to read the last run.
-fn describe(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
+fn describe_job(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
     let spec = job.spec();
     let timing = spec.schedule.timing().unwrap_or(Timing::OnDemand);
-    let mut next: Vec<u64> = job.planned.iter().take(DUE_TIMES).collect();
+    let mut next: Vec<u64> = job.planned.iter().take(UPCOMING_DUE_TIMES).collect();
     while !job.is_paused
-        && next.len() < DUE_TIMES
+        && next.len() < UPCOMING_DUE_TIMES
         && let Some(due) = timing.next(next.last().copied().unwrap_or(job.decided_until_ms))
     {
         next.push(due);
     }
     let scripts = job.scripts();
-    let (recent, last_run, past) = jobs.look(|all| {
-        let (newest, past) = (|| all.runs_of(job.id, 0).rev(), all.past().of(job.id));
+    let (recent, last_run, past) = jobs.with_state(|scheduler| {
+        let (newest, past) = (
+            || scheduler.runs_of(job.id, 0).rev(),
+            scheduler.archived_summaries().summary(job.id),
+        );
         let states = newest()
             .map(|run| run.state)
             .chain(past.states())
@@ -200,7 +221,7 @@ fn describe(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
             .collect();
         (
             states,
-            newest().find(|run| run.state.is_result()).cloned(),
+            newest().find(|run| run.state.has_result()).cloned(),
             past,
         )
     });
@@ -223,7 +244,7 @@ fn describe(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
         paused: job.is_paused,
         stopped: job.is_stopped(),
         // A node without log version 4 would reject this key in a `PUT`.
-        xxl_rules: job.has_xxl_rules() && jobs.look(Scheduler::has_version_4),
+        xxl_rules: job.has_xxl_rules() && jobs.with_state(Scheduler::has_version_4),
         next,
         open: job.open,
         runs: job.runs,
@@ -231,31 +252,38 @@ fn describe(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
         scripts: scripts
             .iter()
             .rev()
-            .map(|one| describe_script(one, false))
+            .map(|version| describe_script(version, false))
             .collect(),
     }
 }
 
 fn find_job(jobs: &Jobs, name: &str) -> Result<Job, ChangeError> {
-    let job = jobs.look(|all| all.job(name).cloned());
+    let job = jobs.with_state(|scheduler| scheduler.job(name).cloned());
     Ok(job.ok_or_else(|| Rejection::NoJob(name.to_owned()))?)
 }
 
-async fn read(jobs: Jobs, call: Call) -> Reply<api::Job> {
-    let job = find_job(&jobs, call.path("name"))?;
-    let described = tokio::task::spawn_blocking(move || describe(&jobs, &job, true)).await;
+async fn get_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
+    let job = find_job(&jobs, call.path_parameter("name"))?;
+    let described = tokio::task::spawn_blocking(move || describe_job(&jobs, &job, true)).await;
     described.map(Json).map_err(ApiError::internal)
 }
 
 /// Lists the scripts of a job, the newest first.
-async fn scripts(jobs: Jobs, call: Call) -> Reply<ScriptList> {
-    let (query, job) = (call.list()?, find_job(&jobs, call.path("name"))?);
-    let all = job.scripts();
-    let matches = all
+async fn list_scripts(jobs: Jobs, call: ApiRequest) -> Reply<ScriptList> {
+    let (query, job) = (
+        call.list_query()?,
+        find_job(&jobs, call.path_parameter("name"))?,
+    );
+    let versions = job.scripts();
+    let matches = versions
         .iter()
         .rev()
-        .filter(|one| query.matches(&one.script.source));
-    let page = query.page(matches.map(|one| describe_script(one, true)).collect());
+        .filter(|version| query.matches(&version.script.source));
+    let page = query.page(
+        matches
+            .map(|version| describe_script(version, true))
+            .collect(),
+    );
     Ok(Json(ScriptList {
         scripts: page.items,
         more: page.more,
@@ -263,7 +291,7 @@ async fn scripts(jobs: Jobs, call: Call) -> Reply<ScriptList> {
     }))
 }
 
-async fn due_times(jobs: Jobs, call: Call) -> Reply<DueTimes> {
+async fn get_due_times(jobs: Jobs, call: ApiRequest) -> Reply<DueTimes> {
     let JobSchedule {
         cron,
         zone,
@@ -286,7 +314,7 @@ async fn due_times(jobs: Jobs, call: Call) -> Reply<DueTimes> {
         ..once
     };
     Ok(Json(DueTimes {
-        next: next_times(&schedule, jobs.host.state().wall_ms(), DUE_TIMES)?,
+        next: upcoming_due_times(&schedule, jobs.host.state().wall_ms(), UPCOMING_DUE_TIMES)?,
     }))
 }
 
@@ -300,23 +328,23 @@ fn take_flag(job: &mut Value, key: &str) -> Result<Option<bool>, ApiError> {
 }
 
 /// Accepts a [`JobSpec`], or an [`api::Job`] as `GET` returns it.
-async fn put(jobs: Jobs, call: Call) -> Reply<api::Job> {
-    let name = call.path("name");
+async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
+    let name = call.path_parameter("name");
     let mut job: Value = call.json_or_default()?;
     if let Value::Object(job) = &mut job {
-        if job.get("name").is_some_and(|other| other != name) {
+        if job.get("name").is_some_and(|body_name| body_name != name) {
             return Err(ApiError::invalid(format!(
                 "name: must match the name in the path, {name:?}"
             )));
         }
-        job.retain(|key, _| !READ_ONLY.contains(&key.as_str()));
+        job.retain(|key, _| !READ_ONLY_KEYS.contains(&key.as_str()));
     }
     let paused = take_flag(&mut job, "paused")?;
     let xxl_rules = take_flag(&mut job, "xxl_rules")?;
     let spec = parse_spec(job)?;
 
-    check(name, &spec)?;
-    let stored = jobs.look(|all| all.job(name).cloned());
+    check_job(name, &spec)?;
+    let stored = jobs.with_state(|scheduler| scheduler.job(name).cloned());
     match &stored {
         Some(job) if job.has_xxl_rules() && xxl_rules == Some(false) => {
             return Err(ApiError::invalid_field(
@@ -333,7 +361,7 @@ async fn put(jobs: Jobs, call: Call) -> Reply<api::Job> {
     // A job whose schedule has expired can still be edited.
     let is_same_schedule = stored.is_some_and(|job| job.schedule() == spec.schedule);
     if !is_same_schedule {
-        next_times(&spec.schedule, jobs.host.state().wall_ms(), 1)?;
+        upcoming_due_times(&spec.schedule, jobs.host.state().wall_ms(), 1)?;
     }
     if spec.needs_version_3() {
         require_upgrade(&jobs).await?;
@@ -363,40 +391,43 @@ async fn put(jobs: Jobs, call: Call) -> Reply<api::Job> {
             paused,
         }
     };
-    match jobs.change(command).await {
+    match jobs.submit_change(command).await {
         Err(ChangeError::Refused(Rejection::Changed(_))) if expected_version == Some(0) => {
-            return Err(ApiError::exists("job", name));
+            return Err(ApiError::already_exists("job", name));
         }
         result => result?,
     };
-    jobs.host.read(SUBMIT_TIMEOUT).await;
-    read(jobs, call).await
+    jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
+    get_job(jobs, call).await
 }
 
-async fn remove(jobs: Jobs, call: Call) -> Reply<Empty> {
-    jobs.change(Command::Remove(call.path("name").to_owned()))
+async fn remove_job(jobs: Jobs, call: ApiRequest) -> Reply<Empty> {
+    jobs.submit_change(Command::Remove(call.path_parameter("name").to_owned()))
         .await?;
     Ok(Json(Empty {}))
 }
 
-async fn act(jobs: Jobs, call: Call) -> Result<Response, ApiError> {
+async fn act_on_job(jobs: Jobs, call: ApiRequest) -> Result<Response, ApiError> {
     let request: Trigger = call.json_or_default()?;
-    let name = call.path("name").to_owned();
+    let name = call.path_parameter("name").to_owned();
     let changed = |done| Json(JobChanged { done }).into_response();
-    Ok(match (call.path("action"), request.from) {
+    Ok(match (call.path_parameter("action"), request.from) {
         ("resume", Some(from_ms)) => {
-            all::check_start(&jobs, from_ms).await?;
-            changed(jobs.change(Command::ResumeFrom { name, from_ms }).await?)
+            all_jobs::check_resume_time(&jobs, from_ms).await?;
+            changed(
+                jobs.submit_change(Command::ResumeFrom { name, from_ms })
+                    .await?,
+            )
         }
         (_, Some(_)) => return Err(ApiError::invalid_field("from", "applies only to resume")),
-        ("pause", _) => changed(jobs.change(Command::Pause(name)).await?),
-        ("resume", _) => changed(jobs.change(Command::Resume(name)).await?),
+        ("pause", _) => changed(jobs.submit_change(Command::Pause(name)).await?),
+        ("resume", _) => changed(jobs.submit_change(Command::Resume(name)).await?),
         ("trigger", _) => {
             let wait_ms = request.wait_ms;
-            let id = trigger(&jobs, name, request).await?;
-            Json(wait_for(&jobs, id, wait_ms).await).into_response()
+            let id = trigger_run(&jobs, name, request).await?;
+            Json(wait_for_result(&jobs, id, wait_ms).await).into_response()
         }
-        ("kill", _) => Json(kill(&jobs, name).await?).into_response(),
+        ("kill", _) => Json(kill_job(&jobs, name).await?).into_response(),
         (action, _) => {
             let message = format!("unknown action {action:?}: use pause, resume, trigger or kill");
             return Err(ApiError::invalid(message));
@@ -405,7 +436,11 @@ async fn act(jobs: Jobs, call: Call) -> Result<Response, ApiError> {
 }
 
 /// Starts a run, and returns its ID.
-pub(super) async fn trigger(jobs: &Jobs, name: String, request: Trigger) -> Result<u64, ApiError> {
+pub(super) async fn trigger_run(
+    jobs: &Jobs,
+    name: String,
+    request: Trigger,
+) -> Result<u64, ApiError> {
     let Trigger {
         params,
         request_id,
@@ -414,7 +449,7 @@ pub(super) async fn trigger(jobs: &Jobs, name: String, request: Trigger) -> Resu
     } = request;
     if addresses.is_empty() {
         return Ok(jobs
-            .change(Command::Trigger {
+            .submit_change(Command::Trigger {
                 name,
                 params,
                 request_id,
@@ -430,7 +465,7 @@ pub(super) async fn trigger(jobs: &Jobs, name: String, request: Trigger) -> Resu
     }
     require_upgrade(jobs).await?;
     Ok(jobs
-        .change(Command::TriggerAt {
+        .submit_change(Command::TriggerAt {
             name,
             params,
             request_id,
@@ -439,10 +474,12 @@ pub(super) async fn trigger(jobs: &Jobs, name: String, request: Trigger) -> Resu
         .await?)
 }
 
-async fn why(jobs: Jobs, call: Call) -> Reply<Explanation> {
+async fn explain_due_time(jobs: Jobs, call: ApiRequest) -> Reply<Explanation> {
     let WhyQuery { time } = call.query()?;
-    jobs.host.read(SUBMIT_TIMEOUT).await;
-    Ok(Json(super::why::why(&jobs, call.path("name"), time).await?))
+    jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
+    Ok(Json(
+        super::explain::explain_due_time(&jobs, call.path_parameter("name"), time).await?,
+    ))
 }
 
 #[cfg(test)]

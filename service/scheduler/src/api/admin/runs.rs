@@ -9,7 +9,7 @@ use axum::Json;
 use diwan_admin::job::{
     self as api, ExecutorReply, Killed, KilledAt, RunList, RunLog, RunLogQuery, RunQuery, Triggered,
 };
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_admin::{ApiError, ErrorCode, Period, Reason};
 use tokio::time::{Instant, sleep};
 
@@ -46,14 +46,14 @@ pub(in crate::api) fn describe_run(run: &Run) -> api::Run {
 }
 
 /// Returns a run once it has a result, or after `wait_ms`.
-pub(super) async fn wait_for(jobs: &Jobs, id: u64, wait_ms: u64) -> Triggered {
+pub(super) async fn wait_for_result(jobs: &Jobs, id: u64, wait_ms: u64) -> Triggered {
     if wait_ms == 0 {
         return Triggered::Id { id };
     }
     let deadline = Instant::now() + Duration::from_millis(wait_ms.min(WAIT_MS_MAX));
     loop {
         let is_late = Instant::now() > deadline;
-        match jobs.look(|all| all.run(id).cloned()) {
+        match jobs.with_state(|scheduler| scheduler.run(id).cloned()) {
             Some(run) if !run.state.is_open() || is_late => {
                 return Triggered::Run(describe_run(&run));
             }
@@ -64,31 +64,37 @@ pub(super) async fn wait_for(jobs: &Jobs, id: u64, wait_ms: u64) -> Triggered {
 }
 
 /// The application and the address of an executor, and the ID of a job that it runs.
-type Victim = (String, String, i32);
+type KillTarget = (String, String, i32);
 
 /// Returns the executors that have a run, or the unfinished steps of a workflow's run.
-fn victims(all: &Scheduler, run: &Run) -> Vec<Victim> {
-    let steps = all.open_step_runs(run.id);
+fn kill_targets(scheduler: &Scheduler, run: &Run) -> Vec<KillTarget> {
+    let steps = scheduler.open_step_runs(run.id);
     let runs = steps.iter().map(|step| &**step).chain([run]);
-    runs.filter_map(|run| Some((all.app_of(run).to_owned(), run.executor.clone()?, run.job)))
-        .collect()
+    runs.filter_map(|run| {
+        Some((
+            scheduler.app_of(run).to_owned(),
+            run.executor.clone()?,
+            run.job,
+        ))
+    })
+    .collect()
 }
 
-pub(super) async fn kill(jobs: &Jobs, name: String) -> Result<Killed, ChangeError> {
-    jobs.host.read(SUBMIT_TIMEOUT).await;
-    let job = jobs.look(|all| all.job(&name).map(|job| job.id));
+pub(super) async fn kill_job(jobs: &Jobs, name: String) -> Result<Killed, ChangeError> {
+    jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
+    let job = jobs.with_state(|scheduler| scheduler.job(&name).map(|job| job.id));
     let running: BTreeSet<_> = scan_runs(jobs, 0, false)
         .filter(|run| run.state.is_open() && Some(run.job) == job)
-        .flat_map(|run| jobs.look(|all| victims(all, &run)))
+        .flat_map(|run| jobs.with_state(|scheduler| kill_targets(scheduler, &run)))
         .collect();
     // Record the kill in the log first. Otherwise the executors' results would count as failures
     // and be retried.
-    let killed = jobs.change(Command::Kill(name)).await?;
-    Ok(stop(jobs, killed, running).await)
+    let killed = jobs.submit_change(Command::Kill(name)).await?;
+    Ok(stop_on_executors(jobs, killed, running).await)
 }
 
-pub(super) async fn kill_one(jobs: Jobs, call: Call) -> Reply<Killed> {
-    kill_run(&jobs, run_id(&call)?, Command::KillRun)
+pub(super) async fn kill_single_run(jobs: Jobs, call: ApiRequest) -> Reply<Killed> {
+    kill_run(&jobs, parse_run_id(&call)?, Command::KillRun)
         .await
         .map(Json)
 }
@@ -100,40 +106,43 @@ pub(in crate::api) async fn kill_run(
     command: fn(u64) -> Command,
 ) -> Result<Killed, ApiError> {
     require_upgrade(jobs).await?;
-    jobs.host.read(SUBMIT_TIMEOUT).await;
+    jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
     let run = find_run(jobs, id).await?;
-    let steps = jobs.look(|all| victims(all, &run));
-    let killed = match jobs.change(command(id)).await {
+    let steps = jobs.with_state(|scheduler| kill_targets(scheduler, &run));
+    let killed = match jobs.submit_change(command(id)).await {
         Err(ChangeError::Refused(Rejection::NoRun(_))) => {
             let error = ApiError::new(
                 ErrorCode::Conflict,
                 format!("run {id} has already finished"),
             );
-            return Err(error.because(Reason::RunFinished, &[("id", &id)]));
+            return Err(error.with_reason(Reason::RunFinished, &[("id", &id)]));
         }
         result => result?,
     };
     // An executor may have accepted the run since it was read.
-    jobs.host.read(SUBMIT_TIMEOUT).await;
+    jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
     let run = find_run(jobs, id).await?;
     let running = if run.has_steps() {
         steps
     } else {
-        jobs.look(|all| victims(all, &run))
+        jobs.with_state(|scheduler| kill_targets(scheduler, &run))
     };
-    Ok(stop(jobs, killed, running.into_iter().collect()).await)
+    Ok(stop_on_executors(jobs, killed, running.into_iter().collect()).await)
 }
 
 /// Asks each executor to stop its job.
-async fn stop(jobs: &Jobs, killed: u64, running: BTreeSet<Victim>) -> Killed {
+async fn stop_on_executors(jobs: &Jobs, killed: u64, running: BTreeSet<KillTarget>) -> Killed {
     let mut executors = Vec::new();
     for (app, address, job) in running {
         let (code, message) = match jobs.caller.executor(&app, &address).kill(job).await {
             Ok(reply) => (Some(reply.code), reply.message),
             Err(error) => (None, error.to_string()),
         };
-        let answer = ExecutorReply { code, message };
-        executors.push(KilledAt { address, answer });
+        let reply = ExecutorReply { code, message };
+        executors.push(KilledAt {
+            address,
+            answer: reply,
+        });
     }
     Killed { killed, executors }
 }
@@ -146,8 +155,8 @@ pub(in crate::api) fn scan_runs(
 ) -> impl Iterator<Item = Arc<Run>> {
     const CHUNK: usize = 1_024;
     in_chunks(after, newest_first, move |ids| {
-        jobs.look(|all| {
-            let runs = all.runs_in(ids).map(|run| (run.id, run.clone()));
+        jobs.with_state(|scheduler| {
+            let runs = scheduler.runs_in(ids).map(|run| (run.id, run.clone()));
             if newest_first {
                 runs.rev().take(CHUNK).collect()
             } else {
@@ -179,12 +188,12 @@ fn in_chunks<T>(
         .map(|(_, item)| item)
 }
 
-pub(super) async fn list(jobs: Jobs, call: Call) -> Reply<RunList> {
-    let (wanted, period) = (call.query::<RunQuery>()?, call.query::<Period>()?);
-    let query = call.list()?.limited(RUNS_DEFAULT, RUNS_MAX);
-    let mut matches = scan_runs(&jobs, wanted.after, wanted.newest).filter(|run| {
-        wanted.job.as_ref().is_none_or(|job| *job == run.name)
-            && wanted.state.is_none_or(|state| state == run.state)
+pub(super) async fn list_runs(jobs: Jobs, call: ApiRequest) -> Reply<RunList> {
+    let (filter, period) = (call.query::<RunQuery>()?, call.query::<Period>()?);
+    let query = call.list_query()?.with_limit_bounds(RUNS_DEFAULT, RUNS_MAX);
+    let mut matches = scan_runs(&jobs, filter.after, filter.newest).filter(|run| {
+        filter.job.as_ref().is_none_or(|job| *job == run.name)
+            && filter.state.is_none_or(|state| state == run.state)
             && period.includes(run.due_ms)
             && query.matches(&run.name)
     });
@@ -196,14 +205,14 @@ pub(super) async fn list(jobs: Jobs, call: Call) -> Reply<RunList> {
     }))
 }
 
-pub(super) fn run_id(call: &Call) -> Result<u64, ApiError> {
-    let id = call.path("id").parse();
+pub(super) fn parse_run_id(call: &ApiRequest) -> Result<u64, ApiError> {
+    let id = call.path_parameter("id").parse();
     id.map_err(|error| ApiError::invalid(format!("invalid run ID: {error}")))
 }
 
 /// Finds a run in the state or in the archive.
 pub(in crate::api) async fn find_run(jobs: &Jobs, id: u64) -> Result<Run, ApiError> {
-    if let Some(run) = jobs.look(|all| all.run(id).cloned()) {
+    if let Some(run) = jobs.with_state(|scheduler| scheduler.run(id).cloned()) {
         return Ok((*run).clone());
     }
     let missing = || ApiError::missing("run", id);
@@ -215,13 +224,15 @@ pub(in crate::api) async fn find_run(jobs: &Jobs, id: u64) -> Result<Run, ApiErr
     serde_json::from_slice(&record.ok_or_else(missing)?.value).map_err(ApiError::internal)
 }
 
-pub(super) async fn read(jobs: Jobs, call: Call) -> Reply<api::Run> {
-    Ok(Json(describe_run(&find_run(&jobs, run_id(&call)?).await?)))
+pub(super) async fn get_run(jobs: Jobs, call: ApiRequest) -> Reply<api::Run> {
+    Ok(Json(describe_run(
+        &find_run(&jobs, parse_run_id(&call)?).await?,
+    )))
 }
 
-pub(super) async fn log(jobs: Jobs, call: Call) -> Reply<RunLog> {
+pub(super) async fn get_run_log(jobs: Jobs, call: ApiRequest) -> Reply<RunLog> {
     let from = call.query::<RunLogQuery>()?.from.unwrap_or(1);
-    let run = find_run(&jobs, run_id(&call)?).await?;
+    let run = find_run(&jobs, parse_run_id(&call)?).await?;
     read_log(&jobs, &run, from).await.map(Json)
 }
 
@@ -238,11 +249,11 @@ pub(in crate::api) async fn read_log(
         ))
     };
     let executor = run.executor.as_ref().ok_or_else(missing)?;
-    let app = jobs.look(|all| all.app_of(run).to_owned());
+    let app = jobs.with_state(|scheduler| scheduler.app_of(run).to_owned());
     let log = jobs
         .caller
         .executor(&app, executor)
-        .log(run.id, run.due_ms, from)
+        .fetch_log(run.id, run.due_ms, from)
         .await;
     let log = log.map_err(|error| ApiError::new(ErrorCode::UpstreamFailed, error))?;
     Ok(RunLog {
@@ -262,8 +273,8 @@ mod tests {
 
     #[test]
     fn chunks_cover_each_id_once_in_both_directions() {
-        let all = std::collections::BTreeSet::from([1, 2, 3, 5, 8, 9]);
-        let items = |ids: Range<u64>| all.range(ids).map(|id| (*id, *id));
+        let ids_in_store = std::collections::BTreeSet::from([1, 2, 3, 5, 8, 9]);
+        let items = |ids: Range<u64>| ids_in_store.range(ids).map(|id| (*id, *id));
         let ascending = in_chunks(1, false, |ids| items(ids).take(2).collect());
         assert_eq!(ascending.collect::<Vec<_>>(), [2, 3, 5, 8, 9]);
         let descending = in_chunks(1, true, |ids| items(ids).rev().take(2).collect());

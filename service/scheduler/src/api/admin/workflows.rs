@@ -5,16 +5,22 @@ use diwan_admin::ApiError;
 use diwan_admin::job::{
     StepAction, StepRequest, StepStatus, WorkflowRun, WorkflowVersion, WorkflowVersionList,
 };
-use diwan_admin::server::{Call, Reply};
+use diwan_admin::server::{ApiRequest, Reply};
 use diwan_auth::Principal;
 
-use super::runs::run_id;
+use super::runs::parse_run_id;
 use super::{describe_run, find_job, find_run, require_upgrade};
 use crate::api::{Jobs, SUBMIT_TIMEOUT};
 use crate::state::{Command, Outcome, StepChange};
 
-pub(super) async fn versions(jobs: Jobs, call: Call) -> Reply<WorkflowVersionList> {
-    let (query, job) = (call.list()?, find_job(&jobs, call.path("name"))?);
+pub(super) async fn list_workflow_versions(
+    jobs: Jobs,
+    call: ApiRequest,
+) -> Reply<WorkflowVersionList> {
+    let (query, job) = (
+        call.list_query()?,
+        find_job(&jobs, call.path_parameter("name"))?,
+    );
     let graphs = job
         .graphs()
         .rev()
@@ -32,8 +38,8 @@ pub(super) async fn versions(jobs: Jobs, call: Call) -> Reply<WorkflowVersionLis
     }))
 }
 
-pub(super) async fn read(jobs: Jobs, call: Call) -> Reply<WorkflowRun> {
-    let run = find_run(&jobs, run_id(&call)?).await?;
+pub(super) async fn get_workflow_run(jobs: Jobs, call: ApiRequest) -> Reply<WorkflowRun> {
+    let run = find_run(&jobs, parse_run_id(&call)?).await?;
     if !run.has_steps() {
         return Err(ApiError::not_found(format!("run {} has no steps", run.id)));
     }
@@ -53,15 +59,15 @@ pub(super) async fn read(jobs: Jobs, call: Call) -> Reply<WorkflowRun> {
     });
     Ok(Json(WorkflowRun {
         version: run.progress.as_ref().map_or(0, |progress| progress.version),
-        resumable: jobs.look(|all| all.is_resumable(run.job, run.id)),
+        resumable: jobs.with_state(|scheduler| scheduler.is_resumable(run.job, run.id)),
         steps: steps.collect(),
         run: describe_run(&run),
     }))
 }
 
-pub(super) async fn act(jobs: Jobs, call: Call) -> Reply<WorkflowRun> {
+pub(super) async fn act_on_step(jobs: Jobs, call: ApiRequest) -> Reply<WorkflowRun> {
     let StepRequest { comment, result } = call.json_or_default()?;
-    let (action, verb) = match call.path("action") {
+    let (action, verb) = match call.path_parameter("action") {
         "approve" => (StepAction::Approve, "approved"),
         "reject" => (StepAction::Reject, "rejected"),
         "retry" => (StepAction::Retry, "retried"),
@@ -80,8 +86,8 @@ pub(super) async fn act(jobs: Jobs, call: Call) -> Reply<WorkflowRun> {
     let user = call.extension::<Principal>().ok().and_then(Principal::name);
     let separator = if comment.is_empty() { "" } else { ": " };
     let change = StepChange {
-        run: run_id(&call)?,
-        step: call.path("step").to_owned(),
+        run: parse_run_id(&call)?,
+        step: call.path_parameter("step").to_owned(),
         action,
         note: format!(
             "{verb} by {}{separator}{comment}",
@@ -89,17 +95,17 @@ pub(super) async fn act(jobs: Jobs, call: Call) -> Reply<WorkflowRun> {
         ),
         result,
     };
-    apply(jobs, call, Command::ChangeStep(Box::new(change))).await
+    apply_and_describe(jobs, call, Command::ChangeStep(Box::new(change))).await
 }
 
-pub(super) async fn resume(jobs: Jobs, call: Call) -> Reply<WorkflowRun> {
-    let command = Command::ResumeRun(run_id(&call)?);
-    apply(jobs, call, command).await
+pub(super) async fn resume_workflow_run(jobs: Jobs, call: ApiRequest) -> Reply<WorkflowRun> {
+    let command = Command::ResumeRun(parse_run_id(&call)?);
+    apply_and_describe(jobs, call, command).await
 }
 
-async fn apply(jobs: Jobs, call: Call, command: Command) -> Reply<WorkflowRun> {
+async fn apply_and_describe(jobs: Jobs, call: ApiRequest, command: Command) -> Reply<WorkflowRun> {
     require_upgrade(&jobs).await?;
-    jobs.change(command).await?;
-    jobs.host.read(SUBMIT_TIMEOUT).await;
-    read(jobs, call).await
+    jobs.submit_change(command).await?;
+    jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
+    get_workflow_run(jobs, call).await
 }

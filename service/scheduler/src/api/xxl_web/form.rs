@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 const FIELDS_MAX: usize = 1_000;
 /// Prefixes of the fields that XXL-JOB's own pages send and its server ignores. Scripts that were
 /// recorded in a browser send them too.
-const DECORATIONS: [&str; 8] = [
+const IGNORED_FIELD_PREFIXES: [&str; 8] = [
     "_",
     "columns[",
     "cronGen_display",
@@ -45,7 +45,7 @@ impl Form {
                 multer::Multipart::new(stream::iter([Ok::<_, Infallible>(body)]), boundary);
             while let Some(part) = parts.next_field().await.map_err(invalid)? {
                 let name = part.name().unwrap_or_default().to_owned();
-                form.add(name.as_bytes(), part.bytes().await.map_err(invalid)?.into())?;
+                form.add_field(name.as_bytes(), part.bytes().await.map_err(invalid)?.into())?;
             }
         } else if body.starts_with(b"{") && body != "{}" {
             return Err(ApiError::invalid(
@@ -70,7 +70,7 @@ impl Form {
             .filter(|pair| !pair.is_empty())
         {
             let mut parts = pair.splitn(2, |byte| *byte == b'=').map(decode);
-            self.add(
+            self.add_field(
                 &parts.next().unwrap_or_default(),
                 parts.next().unwrap_or_default(),
             )?;
@@ -78,7 +78,7 @@ impl Form {
         Ok(())
     }
 
-    fn add(&mut self, name: &[u8], value: Vec<u8>) -> Result<(), ApiError> {
+    fn add_field(&mut self, name: &[u8], value: Vec<u8>) -> Result<(), ApiError> {
         let name = String::from_utf8_lossy(name).into_owned();
         let value = String::from_utf8(value)
             .map_err(|_| ApiError::invalid(format!("{name:.100}: the value is not UTF-8")))?;
@@ -92,15 +92,17 @@ impl Form {
         Ok(())
     }
 
-    /// Rejects a field that is not in the space-separated list `known`.
-    pub(super) fn allow_only(&self, known: &str) -> Result<(), ApiError> {
+    /// Rejects a field that is not in the space-separated list `allowed`.
+    pub(super) fn allow_only(&self, allowed: &str) -> Result<(), ApiError> {
         let is_known = |name: &&String| {
-            known.split(' ').any(|known| known == *name)
-                || DECORATIONS.iter().any(|prefix| name.starts_with(prefix))
+            allowed.split(' ').any(|allowed| allowed == *name)
+                || IGNORED_FIELD_PREFIXES
+                    .iter()
+                    .any(|prefix| name.starts_with(prefix))
         };
         match self.fields.keys().find(|name| !is_known(name)) {
             Some(name) => Err(ApiError::invalid(format!(
-                "{name:.100}: unknown field; this route accepts: {known}"
+                "{name:.100}: unknown field; this route accepts: {allowed}"
             ))),
             None => Ok(()),
         }
@@ -116,14 +118,14 @@ impl Form {
     }
 
     /// Returns a field that a later release has renamed, or an empty string.
-    pub(super) fn either(&self, old: &str, new: &str) -> &str {
+    pub(super) fn text_or_renamed(&self, old: &str, new: &str) -> &str {
         self.get(old).unwrap_or_else(|| self.text(new))
     }
 
     /// Returns a number, or `None` if the field is missing or empty.
     pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
         let text = Some(self.text(name).trim()).filter(|text| !text.is_empty());
-        text.map(|text| parse(name, text)).transpose()
+        text.map(|text| parse_number(name, text)).transpose()
     }
 
     pub(super) fn required<T: FromStr>(&self, name: &str) -> Result<T, ApiError> {
@@ -132,7 +134,10 @@ impl Form {
     }
 
     /// Returns the variant of an enum that a field names, or `None` if the field is missing.
-    pub(super) fn keyword<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, ApiError> {
+    pub(super) fn parse_enum<T: DeserializeOwned>(
+        &self,
+        name: &str,
+    ) -> Result<Option<T>, ApiError> {
         let parsed = self
             .get(name)
             .map(|text| serde_json::from_value(text.into()))
@@ -144,13 +149,13 @@ impl Form {
     pub(super) fn id(&self) -> Result<i32, ApiError> {
         match self.fields.get("ids[]").map(Vec::as_slice) {
             None => self.required("id"),
-            Some([id]) => parse("ids[]", id.trim()),
+            Some([id]) => parse_number("ids[]", id.trim()),
             Some(_) => Err(ApiError::invalid("ids[]: must have exactly one entry")),
         }
     }
 }
 
-pub(super) fn parse<T: FromStr>(name: &str, text: &str) -> Result<T, ApiError> {
+pub(super) fn parse_number<T: FromStr>(name: &str, text: &str) -> Result<T, ApiError> {
     text.parse()
         .map_err(|_| ApiError::invalid(format!("{name}: {text:.40} is not a valid number")))
 }

@@ -5,16 +5,19 @@ use diwan_admin::job::ExecutorGroup;
 use diwan_xxl::split_list;
 use serde_json::{Value, json};
 
-use super::{Call, success};
+use super::{WebCall, success_envelope};
 use crate::api::admin::{all_groups, check_group, require_version};
 use crate::state::{Command, Scheduler};
 
-fn group_appname(call: &Call, app: &str) -> String {
-    call.jobs().look(|all| all.groups().appname(app).to_owned())
+fn group_appname(call: &WebCall, app: &str) -> String {
+    call.jobs()
+        .with_state(|scheduler| scheduler.groups().appname(app).to_owned())
 }
 
-fn describe(call: &Call, group: &ExecutorGroup) -> Value {
-    let addresses = call.jobs().look(|all| all.candidates(&group.app, &[]));
+fn describe_group(call: &WebCall, group: &ExecutorGroup) -> Value {
+    let addresses = call
+        .jobs()
+        .with_state(|scheduler| scheduler.candidates(&group.app, &[]));
     let addresses = Some(addresses).filter(|addresses| !addresses.is_empty());
     call.releases.trim_group(json!({
         "id": group.id,
@@ -27,27 +30,30 @@ fn describe(call: &Call, group: &ExecutorGroup) -> Value {
     }))
 }
 
-pub(super) async fn list(call: &Call) -> Result<Value, ApiError> {
-    let (mut groups, (offset, length)) = (all_groups(call.jobs()).await?, call.window()?);
+pub(super) async fn list_groups(call: &WebCall) -> Result<Value, ApiError> {
+    let (mut groups, (offset, length)) = (all_groups(call.jobs()).await?, call.page_window()?);
     groups.retain(|group| {
         call.may_read(&group.app)
-            && Call::matches(call.form.text("appname"), &group_appname(call, &group.app))
-            && Call::matches(call.form.either("title", "name"), &group.title)
+            && WebCall::matches(call.form.text("appname"), &group_appname(call, &group.app))
+            && WebCall::matches(call.form.text_or_renamed("title", "name"), &group.title)
     });
     let rows = groups.iter().skip(offset).take(length);
-    Ok(call.page(
-        rows.map(|group| describe(call, group)).collect(),
+    Ok(call.page_response(
+        rows.map(|group| describe_group(call, group)).collect(),
         groups.len(),
     ))
 }
 
-pub(super) async fn read(call: &Call) -> Result<Value, ApiError> {
-    Ok(success(describe(call, &call.group(call.form.id()?).await?)))
+pub(super) async fn get_group(call: &WebCall) -> Result<Value, ApiError> {
+    Ok(success_envelope(describe_group(
+        call,
+        &call.group(call.form.id()?).await?,
+    )))
 }
 
 /// Reads a group from the form. Its addresses receive the access token of all applications, so the
 /// caller must be allowed to change all of them.
-fn read_group(call: &Call, id: i32) -> Result<Box<ExecutorGroup>, ApiError> {
+fn read_group(call: &WebCall, id: i32) -> Result<Box<ExecutorGroup>, ApiError> {
     let form = &call.form;
     call.require_write("*")?;
     let is_static = form
@@ -55,8 +61,8 @@ fn read_group(call: &Call, id: i32) -> Result<Box<ExecutorGroup>, ApiError> {
         .is_some_and(|kind| kind != 0);
     let group = ExecutorGroup {
         id,
-        app: form.either("appName", "appname").trim().to_owned(),
-        title: form.either("title", "name").to_owned(),
+        app: form.text_or_renamed("appName", "appname").trim().to_owned(),
+        title: form.text_or_renamed("title", "name").to_owned(),
         addresses: split_list(if is_static {
             form.text("addressList")
         } else {
@@ -75,25 +81,25 @@ fn read_group(call: &Call, id: i32) -> Result<Box<ExecutorGroup>, ApiError> {
     check_group(&group).map(|()| Box::new(group))
 }
 
-pub(super) async fn add(call: &Call) -> Result<Value, ApiError> {
+pub(super) async fn add_group(call: &WebCall) -> Result<Value, ApiError> {
     let group = read_group(call, 0)?;
     if call
         .jobs()
-        .look(|all| all.groups().get(&group.app).is_some())
+        .with_state(|scheduler| scheduler.groups().get(&group.app).is_some())
     {
         require_version(call.jobs(), Scheduler::has_version_4).await?;
-        call.change(Command::AddGroup(group)).await?;
-        return Ok(success(()));
+        call.submit_change(Command::AddGroup(group)).await?;
+        return Ok(success_envelope(()));
     }
-    call.change(Command::PutGroup {
+    call.submit_change(Command::PutGroup {
         group,
         renames: None,
     })
     .await?;
-    Ok(success(()))
+    Ok(success_envelope(()))
 }
 
-pub(super) async fn update(call: &Call) -> Result<Value, ApiError> {
+pub(super) async fn update_group(call: &WebCall) -> Result<Value, ApiError> {
     let mut group = read_group(call, call.form.id()?)?;
     let current = call.group(group.id).await?.app;
     if group.app == group_appname(call, &current) {
@@ -101,16 +107,17 @@ pub(super) async fn update(call: &Call) -> Result<Value, ApiError> {
     }
 
     let renames = Some(current);
-    call.change(Command::PutGroup { group, renames }).await?;
-    Ok(success(()))
+    call.submit_change(Command::PutGroup { group, renames })
+        .await?;
+    Ok(success_envelope(()))
 }
 
-pub(super) async fn remove(call: &Call) -> Result<Value, ApiError> {
+pub(super) async fn remove_group(call: &WebCall) -> Result<Value, ApiError> {
     call.require_write("*")?;
     let app = call.group(call.form.id()?).await?.app;
     if call
         .jobs()
-        .look(|all| all.jobs())
+        .with_state(|scheduler| scheduler.jobs())
         .iter()
         .any(|job| job.app() == app)
     {
@@ -118,6 +125,6 @@ pub(super) async fn remove(call: &Call) -> Result<Value, ApiError> {
             "the group {app:?} still has jobs"
         )));
     }
-    call.change(Command::RemoveGroup(app)).await?;
-    Ok(success(()))
+    call.submit_change(Command::RemoveGroup(app)).await?;
+    Ok(success_envelope(()))
 }

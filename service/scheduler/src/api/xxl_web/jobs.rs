@@ -7,9 +7,9 @@ use diwan_admin::job::Trigger;
 use diwan_xxl::{RETRY_DELAY_MS, cron_fields, job_name, split_list};
 use serde_json::{Value, json};
 
-use super::form::parse;
-use super::{Call, success};
-use crate::api::admin::{self, check};
+use super::form::parse_number;
+use super::{WebCall, success_envelope};
+use crate::api::admin::{self, check_job};
 use crate::schedule::Schedule;
 use crate::state::{Command, Job, Script, Spec};
 
@@ -38,14 +38,14 @@ fn is_running(job: &Job) -> bool {
     !job.is_paused && !job.has_expired()
 }
 
-fn describe(call: &Call, job: &Job) -> Value {
+fn describe_job(call: &WebCall, job: &Job) -> Value {
     let spec = job.spec();
-    let (group, children) = call.jobs().look(|all| {
+    let (group, children) = call.jobs().with_state(|scheduler| {
         let children = spec
             .children
             .iter()
-            .filter_map(|name| Some(all.job(name)?.id.to_string()));
-        (all.groups().id(&spec.app), Vec::from_iter(children))
+            .filter_map(|name| Some(scheduler.job(name)?.id.to_string()));
+        (scheduler.groups().id(&spec.app), Vec::from_iter(children))
     });
     let (kind, value) = describe_schedule(&spec.schedule);
     let next_ms = job
@@ -57,8 +57,8 @@ fn describe(call: &Call, job: &Job) -> Value {
         "id": job.id,
         "jobGroup": group,
         "jobDesc": job.description(),
-        "addTime": job.created_ms().map(|ms| call.date(ms)),
-        "updateTime": call.date(job.changed_ms),
+        "addTime": job.created_ms().map(|ms| call.format_date(ms)),
+        "updateTime": call.format_date(job.changed_ms),
         "author": spec.author,
         "alarmEmail": spec.alarm_emails.join(","),
         "scheduleType": kind,
@@ -74,7 +74,7 @@ fn describe(call: &Call, job: &Job) -> Value {
         "glueType": spec.script.as_ref().map_or("BEAN", |script| &script.kind),
         "glueSource": spec.script.as_ref().map_or("", |script| &script.source),
         "glueRemark": null,
-        "glueUpdatetime": call.date(job.script_ms()),
+        "glueUpdatetime": call.format_date(job.script_ms()),
         "childJobId": children.join(","),
         "triggerStatus": u8::from(is_running),
         "triggerLastTime": if is_running { job.last_due_ms() } else { 0 },
@@ -82,43 +82,50 @@ fn describe(call: &Call, job: &Job) -> Value {
     }))
 }
 
-pub(super) async fn list(call: Call) -> Result<Value, ApiError> {
-    call.scan(|call| {
-        let (form, (offset, length)) = (&call.form, call.window()?);
+pub(super) async fn list_jobs(call: WebCall) -> Result<Value, ApiError> {
+    call.run_blocking(|call| {
+        let (form, (offset, length)) = (&call.form, call.page_window()?);
         let group = form.number::<i32>("jobGroup")?.filter(|id| *id > 0);
         let status = form
             .number::<i32>("triggerStatus")?
             .filter(|status| *status >= 0);
-        let (all, groups) = call.jobs().look(|all| (all.jobs(), all.groups().clone()));
-        let matches = Vec::from_iter(all.iter().filter(|job| {
+        let (source, groups) = call
+            .jobs()
+            .with_state(|source| (source.jobs(), source.groups().clone()));
+        let matches = Vec::from_iter(source.iter().filter(|job| {
             call.may_read(job.app())
                 && group.is_none_or(|id| id == groups.id(job.app()))
                 && status.is_none_or(|status| status == i32::from(is_running(job)))
-                && Call::matches(form.either("jobDesc", "name"), job.description())
-                && Call::matches(form.text("executorHandler"), job.handler())
-                && Call::matches(form.text("author"), job.author())
+                && WebCall::matches(form.text_or_renamed("jobDesc", "name"), job.description())
+                && WebCall::matches(form.text("executorHandler"), job.handler())
+                && WebCall::matches(form.text("author"), job.author())
         }));
         let rows = matches.iter().rev().skip(offset).take(length);
-        Ok(call.page(rows.map(|job| describe(call, job)).collect(), matches.len()))
+        Ok(call.page_response(
+            rows.map(|job| describe_job(call, job)).collect(),
+            matches.len(),
+        ))
     })
     .await
 }
 
-pub(super) async fn of_group(call: Call) -> Result<Value, ApiError> {
+pub(super) async fn list_jobs_of_group(call: WebCall) -> Result<Value, ApiError> {
     let app = call.group(call.form.required("jobGroup")?).await?.app;
-    call.scan(move |call| {
-        let all = call.jobs().look(|all| all.jobs());
-        let rows = all
+    call.run_blocking(move |call| {
+        let source = call.jobs().with_state(|source| source.jobs());
+        let rows = source
             .iter()
             .filter(|job| job.app() == app)
             .take(super::PAGE_MAX);
-        Ok(success(Vec::from_iter(rows.map(|job| describe(call, job)))))
+        Ok(success_envelope(Vec::from_iter(
+            rows.map(|job| describe_job(call, job)),
+        )))
     })
     .await
 }
 
 /// Returns the schedule that the form specifies. An unchanged one keeps its zone and precision.
-fn schedule(call: &Call, current: &Schedule) -> Result<Schedule, ApiError> {
+fn read_schedule(call: &WebCall, current: &Schedule) -> Result<Schedule, ApiError> {
     // Up to 2.2, every job has a cron expression.
     let (kind, value) = match (
         call.form.get("scheduleType"),
@@ -130,8 +137,9 @@ fn schedule(call: &Call, current: &Schedule) -> Result<Schedule, ApiError> {
             call.form.text("scheduleConf").trim(),
         ),
     };
-    let period_ms =
-        || parse::<u32>("scheduleConf", value).map(|seconds| Some(u64::from(seconds) * 1_000));
+    let period_ms = || {
+        parse_number::<u32>("scheduleConf", value).map(|seconds| Some(u64::from(seconds) * 1_000))
+    };
     let (current_kind, current_value) = describe_schedule(current);
     Ok(match kind {
         _ if kind == current_kind && (kind == "NONE" || value == current_value) => current.clone(),
@@ -162,17 +170,17 @@ fn schedule(call: &Call, current: &Schedule) -> Result<Schedule, ApiError> {
 }
 
 /// Returns `current` with the fields of the form. As in XXL-JOB, a missing text field is cleared.
-async fn read_spec(call: &Call, current: Spec) -> Result<Spec, ApiError> {
+async fn read_spec(call: &WebCall, current: Spec) -> Result<Spec, ApiError> {
     let form = &call.form;
     let app = call.group(form.required("jobGroup")?).await?.app;
     call.require_write(&app)?;
-    let description = form.either("jobDesc", "name");
+    let description = form.text_or_renamed("jobDesc", "name");
     if description.trim().is_empty() {
         return Err(ApiError::invalid("jobDesc: required"));
     }
     let mut children = Vec::new();
     for id in split_list(form.text("childJobId")) {
-        let child = call.writable_job(parse("childJobId", &id)?);
+        let child = call.writable_job(parse_number("childJobId", &id)?);
         children.push(
             child
                 .map_err(|error| ApiError::invalid(format!("childJobId: {error}")))?
@@ -189,13 +197,15 @@ async fn read_spec(call: &Call, current: Spec) -> Result<Spec, ApiError> {
         app,
         handler: form.text("executorHandler").trim().to_owned(),
         params: form.text("executorParam").to_owned(),
-        schedule: schedule(call, &current.schedule)?,
-        misfire: form.keyword("misfireStrategy")?.unwrap_or(current.misfire),
+        schedule: read_schedule(call, &current.schedule)?,
+        misfire: form
+            .parse_enum("misfireStrategy")?
+            .unwrap_or(current.misfire),
         route: form
-            .keyword("executorRouteStrategy")?
+            .parse_enum("executorRouteStrategy")?
             .unwrap_or(current.route),
         block: form
-            .keyword("executorBlockStrategy")?
+            .parse_enum("executorBlockStrategy")?
             .unwrap_or(current.block),
         timeout_ms: if timeout == current.timeout_ms.div_ceil(1_000) {
             current.timeout_ms
@@ -211,7 +221,7 @@ async fn read_spec(call: &Call, current: Spec) -> Result<Spec, ApiError> {
     })
 }
 
-fn script(kind: &str, source: &str) -> Script {
+fn build_script(kind: &str, source: &str) -> Script {
     // A browser sends CRLF, which a shell does not accept.
     let source = if kind == "GLUE_SHELL" {
         source.replace('\r', "")
@@ -224,20 +234,20 @@ fn script(kind: &str, source: &str) -> Script {
     }
 }
 
-fn check_startable(call: &Call, schedule: &Schedule) -> Result<(), ApiError> {
+fn check_startable(call: &WebCall, schedule: &Schedule) -> Result<(), ApiError> {
     if *schedule == Schedule::default() {
         return Err(ApiError::invalid(
             "scheduleType: a job of the type NONE cannot be started",
         ));
     }
-    admin::next_times(schedule, call.now_ms(), 1).map(drop)
+    admin::upcoming_due_times(schedule, call.now_ms(), 1).map(drop)
 }
 
-pub(super) async fn add(call: &Call) -> Result<Value, ApiError> {
+pub(super) async fn add_job(call: &WebCall) -> Result<Value, ApiError> {
     let script = match call.form.get("glueType") {
         None | Some("BEAN") => None,
         Some(kind) if SCRIPT_TYPES.contains(&kind) => {
-            Some(script(kind, call.form.text("glueSource")))
+            Some(build_script(kind, call.form.text("glueSource")))
         }
         Some(_) => {
             return Err(ApiError::invalid(format!(
@@ -258,53 +268,53 @@ pub(super) async fn add(call: &Call) -> Result<Value, ApiError> {
         .await?,
     );
     let name = job_name(&spec.description).unwrap_or_else(|| "job".to_owned());
-    check(&name, &spec)?;
+    check_job(&name, &spec)?;
     let starts = call.form.number::<i32>("triggerStatus")? == Some(1)
         && spec.schedule != Schedule::default();
     if starts {
         check_startable(call, &spec.schedule)?;
     }
-    let id = call.change(Command::Create { name, spec }).await?;
+    let id = call.submit_change(Command::Create { name, spec }).await?;
     if starts {
-        call.jobs().host.read(super::SUBMIT_TIMEOUT).await;
-        call.change(Command::Resume(call.job(id as i32)?.name().to_owned()))
+        call.jobs().host.read_barrier(super::SUBMIT_TIMEOUT).await;
+        call.submit_change(Command::Resume(call.job(id as i32)?.name().to_owned()))
             .await?;
     }
-    Ok(success(id.to_string()))
+    Ok(success_envelope(id.to_string()))
 }
 
 /// Stores a changed definition, unless another request has changed or deleted the job meanwhile.
-async fn replace(call: &Call, job: &Job, mut spec: Spec) -> Result<Value, ApiError> {
+async fn replace_spec(call: &WebCall, job: &Job, mut spec: Spec) -> Result<Value, ApiError> {
     let name = job.name().to_owned();
     if spec.description == name {
         spec.description.clear();
     }
-    check(&name, &spec)?;
+    check_job(&name, &spec)?;
     if is_running(job) && spec.schedule != job.schedule() {
-        admin::next_times(&spec.schedule, call.now_ms(), 1)?;
+        admin::upcoming_due_times(&spec.schedule, call.now_ms(), 1)?;
     }
     if job.has_expired() {
         // The job is reported as stopped, so a new schedule must not start it.
-        call.change(Command::Stop(name.clone())).await?;
+        call.submit_change(Command::Stop(name.clone())).await?;
     }
 
-    call.change(Command::PutIf {
+    call.submit_change(Command::PutIf {
         name,
         spec: Box::new(spec),
         paused: None,
         version: job.version,
     })
     .await?;
-    Ok(success(()))
+    Ok(success_envelope(()))
 }
 
-pub(super) async fn update(call: &Call) -> Result<Value, ApiError> {
+pub(super) async fn update_job(call: &WebCall) -> Result<Value, ApiError> {
     let job = call.writable_job(call.form.id()?)?;
     let spec = read_spec(call, Arc::unwrap_or_clone(job.spec())).await?;
-    replace(call, &job, spec).await
+    replace_spec(call, &job, spec).await
 }
 
-pub(super) async fn save_script(call: &Call) -> Result<Value, ApiError> {
+pub(super) async fn save_script(call: &WebCall) -> Result<Value, ApiError> {
     let job = call.writable_job(call.form.id()?)?;
     let source = call
         .form
@@ -314,46 +324,52 @@ pub(super) async fn save_script(call: &Call) -> Result<Value, ApiError> {
     let old = spec
         .script
         .ok_or_else(|| ApiError::invalid("id: the job has a handler instead of a script"))?;
-    spec.script = Some(script(&old.kind, source));
-    replace(call, &job, spec).await
+    spec.script = Some(build_script(&old.kind, source));
+    replace_spec(call, &job, spec).await
 }
 
 /// Returns the job of a request that has only an ID. Some clients send the whole job instead.
-fn named_job(call: &Call) -> Result<Job, ApiError> {
+fn requested_job(call: &WebCall) -> Result<Job, ApiError> {
     call.writable_job(call.form.id()?)
 }
 
-pub(super) async fn remove(call: &Call) -> Result<Value, ApiError> {
+pub(super) async fn remove_job(call: &WebCall) -> Result<Value, ApiError> {
     let id = call.form.id()?;
-    if call.jobs().look(|all| all.job_by_id(id).is_some()) {
-        call.change(Command::Remove(named_job(call)?.name().to_owned()))
+    if call
+        .jobs()
+        .with_state(|scheduler| scheduler.job_by_id(id).is_some())
+    {
+        call.submit_change(Command::Remove(requested_job(call)?.name().to_owned()))
             .await?;
     }
-    Ok(success(()))
+    Ok(success_envelope(()))
 }
 
-pub(super) async fn start(call: &Call) -> Result<Value, ApiError> {
-    let job = named_job(call)?;
+pub(super) async fn start_job(call: &WebCall) -> Result<Value, ApiError> {
+    let job = requested_job(call)?;
     check_startable(call, &job.schedule())?;
-    call.change(Command::Resume(job.name().to_owned())).await?;
-    Ok(success(()))
-}
-
-pub(super) async fn stop(call: &Call) -> Result<Value, ApiError> {
-    call.change(Command::Stop(named_job(call)?.name().to_owned()))
+    call.submit_change(Command::Resume(job.name().to_owned()))
         .await?;
-    Ok(success(()))
+    Ok(success_envelope(()))
 }
 
-pub(super) async fn trigger(call: &Call) -> Result<Value, ApiError> {
+pub(super) async fn stop_job(call: &WebCall) -> Result<Value, ApiError> {
+    call.submit_change(Command::Stop(requested_job(call)?.name().to_owned()))
+        .await?;
+    Ok(success_envelope(()))
+}
+
+pub(super) async fn trigger_job(call: &WebCall) -> Result<Value, ApiError> {
     let job = call.writable_job(call.form.id()?)?;
     let addresses = split_list(call.form.text("addressList"));
     // The request to an executor carries the access token of all applications.
-    let known = call.jobs().look(|all| all.candidates(job.app(), &[]));
+    let candidates = call
+        .jobs()
+        .with_state(|scheduler| scheduler.candidates(job.app(), &[]));
     let is_known = |address: &String| {
-        known
+        candidates
             .iter()
-            .any(|known| known.trim_end_matches('/') == address.trim_end_matches('/'))
+            .any(|candidates| candidates.trim_end_matches('/') == address.trim_end_matches('/'))
     };
     if !addresses.iter().all(is_known) {
         let denied = |error| {
@@ -366,7 +382,7 @@ pub(super) async fn trigger(call: &Call) -> Result<Value, ApiError> {
     }
     // As in XXL-JOB, a missing field replaces the job's parameters with an empty string.
     let params = Some(call.form.text("executorParam").to_owned());
-    admin::trigger(
+    admin::trigger_run(
         call.jobs(),
         job.name().to_owned(),
         Trigger {
@@ -376,15 +392,15 @@ pub(super) async fn trigger(call: &Call) -> Result<Value, ApiError> {
         },
     )
     .await?;
-    Ok(success(()))
+    Ok(success_envelope(()))
 }
 
-pub(super) fn next_times(call: &Call) -> Result<Value, ApiError> {
-    let timing = schedule(call, &Schedule::default())?
+pub(super) fn get_next_trigger_times(call: &WebCall) -> Result<Value, ApiError> {
+    let timing = read_schedule(call, &Schedule::default())?
         .timing()
         .map_err(ApiError::invalid)?;
     let times = std::iter::successors(timing.next(call.now_ms()), |due_ms| timing.next(*due_ms));
-    Ok(success(Vec::from_iter(
+    Ok(success_envelope(Vec::from_iter(
         times.take(5).map(|ms| call.local_time(ms)),
     )))
 }

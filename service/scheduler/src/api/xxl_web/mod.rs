@@ -27,22 +27,22 @@ use bytes::Bytes;
 use diwan_admin::ApiError;
 use diwan_admin::job::ExecutorGroup;
 use diwan_auth::{AuthError, BrowserPolicy, Principal, Scope, json_rejection};
-use diwan_role::NotDone;
+use diwan_role::ChangeFailed;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use self::form::Form;
-use self::release::Releases;
+use self::release::ReleaseRange;
 pub use self::release::XxlRelease;
 use self::session::{NEW_COOKIE, OLD_COOKIE};
 use super::admin::{all_groups, require_upgrade};
 use super::xxl_admin::CONTEXT_PATH;
-use super::{ADMIN_BODY_BYTES_MAX, Access, Jobs, SUBMIT_TIMEOUT};
+use super::{ADMIN_BODY_BYTES_MAX, JobAccess, Jobs, SUBMIT_TIMEOUT};
 use crate::state::{Command, Job, Scheduler};
 
 /// The routes that change definitions or runs. They belong in the audit log.
-const CHANGES: [&str; 15] = [
+const CHANGE_ROUTES: [&str; 15] = [
     "/jobinfo/add",
     "/jobinfo/insert",
     "/jobinfo/update",
@@ -76,7 +76,7 @@ const OTHER_ROUTES: [&str; 12] = [
 /// Maximum length of a page. Scripts often request more in order to get everything.
 const PAGE_MAX: usize = 100_000;
 /// GET requests change jobs here, so a port without a login must reject every browser's page.
-const NO_PAGES: BrowserPolicy = BrowserPolicy {
+const REJECT_BROWSER_PAGES: BrowserPolicy = BrowserPolicy {
     serves_pages: false,
     loopback_only: true,
 };
@@ -88,49 +88,54 @@ fn without_context(path: &str) -> &str {
 
 /// Returns whether a path is a route of this API that changes something.
 pub(crate) fn is_change(path: &str) -> bool {
-    CHANGES.contains(&without_context(path))
+    CHANGE_ROUTES.contains(&without_context(path))
 }
 
-struct Web {
+struct XxlWebApi {
     jobs: Jobs,
-    access: Access,
+    access: JobAccess,
     /// The zone of new cron schedules and of all dates without an offset.
     zone: TimeZone,
     release: XxlRelease,
 }
 
-impl Web {
+impl XxlWebApi {
     /// Returns the releases whose keys the response to a request has.
-    fn releases(&self, route: &str, headers: &HeaderMap, form: &Form) -> Releases {
+    fn releases(&self, route: &str, headers: &HeaderMap, form: &Form) -> ReleaseRange {
         // Release cb9f411f always sent all keys, so its clients may read any of them.
-        if self.jobs.look(Scheduler::has_served_version_3) {
-            return self.release.configured();
+        if self.jobs.with_state(Scheduler::has_served_version_3) {
+            return self.release.configured_range();
         }
-        self.release.of_request(route, headers, form)
+        self.release.infer_from_request(route, headers, form)
     }
 }
 
 /// An authenticated request.
-struct Call {
-    web: Arc<Web>,
+struct WebCall {
+    web: Arc<XxlWebApi>,
     caller: Principal,
     form: Form,
     /// Whether the caller expects the lists of 3.3 and later.
-    is_new: bool,
-    releases: Releases,
+    expects_new_lists: bool,
+    releases: ReleaseRange,
 }
 
 /// Returns the routes, with and without XXL-JOB's context path.
-pub(crate) fn routes(jobs: Jobs, access: Access, zone: TimeZone, release: XxlRelease) -> Router {
-    let paths = CHANGES.iter().chain(&OTHER_ROUTES);
+pub(crate) fn web_api_router(
+    jobs: Jobs,
+    access: JobAccess,
+    zone: TimeZone,
+    release: XxlRelease,
+) -> Router {
+    let paths = CHANGE_ROUTES.iter().chain(&OTHER_ROUTES);
     let paths = paths.flat_map(|path| [(*path).to_owned(), format!("{CONTEXT_PATH}{path}")]);
-    let handler = get(respond).post(respond);
+    let handler = get(handle_web_request).post(handle_web_request);
     let router = paths.fold(Router::new(), |router, path| {
         router.route(&path, handler.clone())
     });
     router
         .layer(DefaultBodyLimit::max(ADMIN_BODY_BYTES_MAX))
-        .with_state(Arc::new(Web {
+        .with_state(Arc::new(XxlWebApi {
             jobs,
             access,
             zone,
@@ -139,26 +144,34 @@ pub(crate) fn routes(jobs: Jobs, access: Access, zone: TimeZone, release: XxlRel
 }
 
 /// Returns XXL-JOB's envelope. Release 3.3 renamed `content` to `data`.
-fn envelope(code: u16, message: Option<String>, content: &Value) -> Value {
+fn build_envelope(code: u16, message: Option<String>, content: &Value) -> Value {
     json!({ "code": code, "msg": message, "content": content, "data": content, "success": code == 200 })
 }
 
-fn success(content: impl Into<Value>) -> Value {
-    envelope(200, None, &content.into())
+fn success_envelope(content: impl Into<Value>) -> Value {
+    build_envelope(200, None, &content.into())
 }
 
-async fn respond(State(web): State<Arc<Web>>, head: Parts, body: Bytes) -> Response {
+async fn handle_web_request(
+    State(web): State<Arc<XxlWebApi>>,
+    head: Parts,
+    body: Bytes,
+) -> Response {
     if web.access.is_open()
-        && let Err(error) = NO_PAGES.check(&Request::from_parts(head.clone(), ()))
+        && let Err(error) = REJECT_BROWSER_PAGES.check(&Request::from_parts(head.clone(), ()))
     {
         return json_rejection(StatusCode::FORBIDDEN, &error.to_string());
     }
     let (route, jobs) = (without_context(head.uri.path()), web.jobs.clone());
-    let failure = |releases: Releases, error: ApiError| {
+    let failure = |releases: ReleaseRange, error: ApiError| {
         jobs.rejected_forms.fetch_add(1, Relaxed);
         (
-            Extension(NotDone),
-            Json(releases.trim_envelope(envelope(500, Some(error.to_string()), &Value::Null))),
+            Extension(ChangeFailed),
+            Json(releases.trim_envelope(build_envelope(
+                500,
+                Some(error.to_string()),
+                &Value::Null,
+            ))),
         )
             .into_response()
     };
@@ -191,13 +204,13 @@ async fn respond(State(web): State<Arc<Web>>, head: Parts, body: Bytes) -> Respo
             |cookie| {
                 (
                     [(header::SET_COOKIE, cookie)],
-                    Json(releases.trim_envelope(success(()))),
+                    Json(releases.trim_envelope(success_envelope(()))),
                 )
                     .into_response()
             },
         );
     }
-    let caller = match web.access.caller(&head.headers).await {
+    let caller = match web.access.authenticate_caller(&head.headers).await {
         Ok(caller) => caller,
         Err(error @ AuthError::Unavailable) => {
             return json_rejection(StatusCode::SERVICE_UNAVAILABLE, &error.to_string());
@@ -206,19 +219,19 @@ async fn respond(State(web): State<Arc<Web>>, head: Parts, body: Bytes) -> Respo
         Err(error) => {
             let (location, body) = (
                 format!("{CONTEXT_PATH}/toLogin"),
-                envelope(401, Some(error.to_string()), &Value::Null),
+                build_envelope(401, Some(error.to_string()), &Value::Null),
             );
             return (
                 StatusCode::FOUND,
                 [(header::LOCATION, location)],
-                Json(web.release.configured().trim_envelope(body)),
+                Json(web.release.configured_range().trim_envelope(body)),
             )
                 .into_response();
         }
     };
 
     // A script reads what it has just written, possibly through another node.
-    jobs.host.read(SUBMIT_TIMEOUT).await;
+    jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
     let form = form.await;
     let releases = web.releases(
         route,
@@ -227,15 +240,16 @@ async fn respond(State(web): State<Arc<Web>>, head: Parts, body: Bytes) -> Respo
     );
     let result = async {
         let form = form?;
-        let has = |names: [&str; 2]| names.iter().any(|name| form.get(name).is_some());
-        let has_new_cookie = session::cookie(&head.headers, NEW_COOKIE).is_some();
-        let is_new = has(["offset", "pagesize"])
-            || !has(["start", "length"]) && releases.has_new_lists().unwrap_or(has_new_cookie);
-        Call {
+        let has_any_field = |names: [&str; 2]| names.iter().any(|name| form.get(name).is_some());
+        let has_new_cookie = session::find_cookie(&head.headers, NEW_COOKIE).is_some();
+        let expects_new_lists = has_any_field(["offset", "pagesize"])
+            || !has_any_field(["start", "length"])
+                && releases.has_new_lists().unwrap_or(has_new_cookie);
+        WebCall {
             web,
             caller: caller.clone(),
             form,
-            is_new,
+            expects_new_lists,
             releases,
         }
         .execute(route)
@@ -248,28 +262,28 @@ async fn respond(State(web): State<Arc<Web>>, head: Parts, body: Bytes) -> Respo
     (Extension(caller), response).into_response()
 }
 
-impl Call {
+impl WebCall {
     async fn execute(self, route: &str) -> Result<Value, ApiError> {
         match route {
-            "/jobinfo/pageList" => jobs::list(self).await,
-            "/jobinfo/add" | "/jobinfo/insert" => jobs::add(&self).await,
-            "/jobinfo/update" => jobs::update(&self).await,
-            "/jobinfo/remove" | "/jobinfo/delete" => jobs::remove(&self).await,
-            "/jobinfo/start" => jobs::start(&self).await,
-            "/jobinfo/stop" => jobs::stop(&self).await,
-            "/jobinfo/trigger" => jobs::trigger(&self).await,
-            "/jobinfo/nextTriggerTime" => jobs::next_times(&self),
+            "/jobinfo/pageList" => jobs::list_jobs(self).await,
+            "/jobinfo/add" | "/jobinfo/insert" => jobs::add_job(&self).await,
+            "/jobinfo/update" => jobs::update_job(&self).await,
+            "/jobinfo/remove" | "/jobinfo/delete" => jobs::remove_job(&self).await,
+            "/jobinfo/start" => jobs::start_job(&self).await,
+            "/jobinfo/stop" => jobs::stop_job(&self).await,
+            "/jobinfo/trigger" => jobs::trigger_job(&self).await,
+            "/jobinfo/nextTriggerTime" => jobs::get_next_trigger_times(&self),
             "/jobcode/save" => jobs::save_script(&self).await,
-            "/jobgroup/pageList" => groups::list(&self).await,
-            "/jobgroup/loadById" => groups::read(&self).await,
-            "/jobgroup/save" | "/jobgroup/insert" => groups::add(&self).await,
-            "/jobgroup/update" => groups::update(&self).await,
-            "/jobgroup/remove" | "/jobgroup/delete" => groups::remove(&self).await,
-            "/joblog/getJobsByGroup" => jobs::of_group(self).await,
-            "/joblog/pageList" => runs::list(self).await,
-            "/joblog/logDetailCat" => runs::log(&self).await,
-            "/joblog/logKill" => runs::kill(&self).await,
-            "/joblog/clearLog" => runs::clear(self).await,
+            "/jobgroup/pageList" => groups::list_groups(&self).await,
+            "/jobgroup/loadById" => groups::get_group(&self).await,
+            "/jobgroup/save" | "/jobgroup/insert" => groups::add_group(&self).await,
+            "/jobgroup/update" => groups::update_group(&self).await,
+            "/jobgroup/remove" | "/jobgroup/delete" => groups::remove_group(&self).await,
+            "/joblog/getJobsByGroup" => jobs::list_jobs_of_group(self).await,
+            "/joblog/pageList" => runs::list_runs(self).await,
+            "/joblog/logDetailCat" => runs::get_run_log(&self).await,
+            "/joblog/logKill" => runs::kill_requested_run(&self).await,
+            "/joblog/clearLog" => runs::clear_runs(self).await,
             _ => Err(ApiError::not_found("unknown route")),
         }
     }
@@ -282,13 +296,13 @@ impl Call {
         self.jobs().host.state().wall_ms()
     }
 
-    async fn change(&self, command: Command) -> Result<u64, ApiError> {
+    async fn submit_change(&self, command: Command) -> Result<u64, ApiError> {
         require_upgrade(self.jobs()).await?;
-        Ok(self.jobs().change(command).await?)
+        Ok(self.jobs().submit_change(command).await?)
     }
 
     /// Runs a scan over all jobs or runs on a thread for blocking work.
-    async fn scan<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         self,
         scan: impl FnOnce(&Self) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
@@ -309,7 +323,9 @@ impl Call {
 
     /// Returns a job that the caller may read. Any other job appears not to exist.
     fn job(&self, id: i32) -> Result<Job, ApiError> {
-        let job = self.jobs().look(|all| all.job_by_id(id).cloned());
+        let job = self
+            .jobs()
+            .with_state(|scheduler| scheduler.job_by_id(id).cloned());
         job.filter(|job| self.may_read(job.app()))
             .ok_or_else(|| ApiError::missing("job", id))
     }
@@ -322,9 +338,13 @@ impl Call {
 
     /// Returns a group that the caller may read.
     async fn group(&self, id: i32) -> Result<ExecutorGroup, ApiError> {
-        let stored = self
-            .jobs()
-            .look(|all| all.groups().iter().find(|group| group.id == id).cloned());
+        let stored = self.jobs().with_state(|scheduler| {
+            scheduler
+                .groups()
+                .iter()
+                .find(|group| group.id == id)
+                .cloned()
+        });
         let group = match stored {
             None => all_groups(self.jobs())
                 .await?
@@ -338,8 +358,8 @@ impl Call {
     }
 
     /// Returns the offset and the length of the requested page.
-    fn window(&self) -> Result<(usize, usize), ApiError> {
-        let (offset, length) = if self.is_new {
+    fn page_window(&self) -> Result<(usize, usize), ApiError> {
+        let (offset, length) = if self.expects_new_lists {
             ("offset", "pagesize")
         } else {
             ("start", "length")
@@ -348,9 +368,9 @@ impl Call {
         Ok((self.form.number(offset)?.unwrap_or(0), length))
     }
 
-    fn page(&self, rows: Vec<Value>, total: usize) -> Value {
-        if self.is_new {
-            let (offset, length) = self.window().unwrap_or_default();
+    fn page_response(&self, rows: Vec<Value>, total: usize) -> Value {
+        if self.expects_new_lists {
+            let (offset, length) = self.page_window().unwrap_or_default();
             let page =
                 json!({ "data": rows, "total": total, "offset": offset, "pagesize": length });
             json!({ "code": 200, "msg": null, "success": true, "data": page })
@@ -374,8 +394,8 @@ impl Call {
     }
 
     /// Formats a date as the caller's release of XXL-JOB does.
-    fn date(&self, ms: u64) -> String {
-        if self.is_new && self.releases.may_have_local_dates() {
+    fn format_date(&self, ms: u64) -> String {
+        if self.expects_new_lists && self.releases.may_have_local_dates() {
             return self.local_time(ms);
         }
         let time = Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default();

@@ -10,7 +10,7 @@ use axum::http::HeaderMap;
 use serde_json::Value;
 
 use super::form::Form;
-use super::session::{NEW_COOKIE, OLD_COOKIE, cookie};
+use super::session::{NEW_COOKIE, OLD_COOKIE, find_cookie};
 
 /// The major, minor and patch number of a release.
 type Release = (u8, u8, u8);
@@ -58,13 +58,13 @@ impl XxlRelease {
     }
 
     /// Returns the releases of a caller about which nothing is known.
-    pub(in crate::api) fn configured(self) -> Releases {
+    pub(in crate::api) fn configured_range(self) -> ReleaseRange {
         match self {
-            Self::Exactly(release) => Releases {
+            Self::Exactly(release) => ReleaseRange {
                 oldest: release,
                 newest: release,
             },
-            Self::Auto | Self::All => Releases {
+            Self::Auto | Self::All => ReleaseRange {
                 oldest: OLDEST,
                 newest: NEWEST,
             },
@@ -73,7 +73,12 @@ impl XxlRelease {
 
     /// Returns the releases that a request can be meant for. A caller that has no cookie, or mixes
     /// the conventions of several releases, was written for Diwan and gets all keys.
-    pub(super) fn of_request(self, route: &str, headers: &HeaderMap, form: &Form) -> Releases {
+    pub(super) fn infer_from_request(
+        self,
+        route: &str,
+        headers: &HeaderMap,
+        form: &Form,
+    ) -> ReleaseRange {
         let has_field = |names: &[&str]| names.iter().any(|name| form.get(name).is_some());
         let action = route.rsplit('/').next().unwrap_or_default();
         let is_old_style = matches!(action, "add" | "remove" | "getJobsByGroup")
@@ -81,11 +86,11 @@ impl XxlRelease {
             || has_field(&["start", "length"]);
         let is_new_style =
             matches!(action, "insert" | "delete") || has_field(&["offset", "pagesize", "ids[]"]);
-        let has_old_login = route == "/login" || cookie(headers, OLD_COOKIE).is_some();
+        let has_old_login = route == "/login" || find_cookie(headers, OLD_COOKIE).is_some();
         let has_new_login =
-            cookie(headers, NEW_COOKIE).is_some() || headers.contains_key(NEW_COOKIE);
+            find_cookie(headers, NEW_COOKIE).is_some() || headers.contains_key(NEW_COOKIE);
 
-        let mut releases = self.configured();
+        let mut releases = self.configured_range();
         if self != Self::Auto || has_old_login == has_new_login {
             return releases;
         }
@@ -93,7 +98,7 @@ impl XxlRelease {
         if has_old_login && !is_new_style {
             releases.newest = (3, 1, u8::MAX);
         } else if has_new_login && is_old_style && !is_new_style {
-            releases = Self::Exactly(NEW_LOGIN).configured();
+            releases = Self::Exactly(NEW_LOGIN).configured_range();
         } else if has_new_login && is_new_style && !is_old_style {
             releases.oldest = NEW_ENVELOPE;
         }
@@ -103,12 +108,12 @@ impl XxlRelease {
 
 /// An inclusive range of releases.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::api) struct Releases {
+pub(in crate::api) struct ReleaseRange {
     oldest: Release,
     newest: Release,
 }
 
-impl Releases {
+impl ReleaseRange {
     /// Returns whether lists have the shape of 3.3, or `None` if the releases differ in that.
     pub(super) fn has_new_lists(self) -> Option<bool> {
         let is_new = self.oldest >= NEW_ENVELOPE;

@@ -8,14 +8,14 @@ use diwan_admin::ApiError;
 use jiff::civil::DateTime;
 use serde_json::{Value, json};
 
-use super::{Call, TIME_FORMAT, success};
+use super::{TIME_FORMAT, WebCall, success_envelope};
 use crate::api::admin::{find_run, kill_run, read_log, scan_runs};
 use crate::state::{Command, Invocation, Job, Run, RunState, Scheduler};
 
 const DAY_MS: u64 = 86_400_000;
 
 /// Returns `triggerCode` and `handleCode`. Each is 0 until its phase has a result.
-fn codes(run: &Run) -> (i32, i32) {
+fn result_codes(run: &Run) -> (i32, i32) {
     match (run.state, &run.outcome) {
         (RunState::Decided, _) => (0, 0),
         (RunState::Skipped, _) => (500, 0),
@@ -24,8 +24,8 @@ fn codes(run: &Run) -> (i32, i32) {
     }
 }
 
-fn describe(call: &Call, run: &Run, job: &Job, group: i32) -> Value {
-    let (trigger_code, handle_code) = codes(run);
+fn describe_run_row(call: &WebCall, run: &Run, job: &Job, group: i32) -> Value {
+    let (trigger_code, handle_code) = result_codes(run);
     let invocation = run
         .invocation()
         .unwrap_or_else(|| Invocation::new(&job.spec()));
@@ -39,38 +39,42 @@ fn describe(call: &Call, run: &Run, job: &Job, group: i32) -> Value {
         "executorParam": run.params.as_ref().unwrap_or(&invocation.params),
         "executorShardingParam": (run.shards > 1).then(|| format!("{}/{}", run.shard, run.shards)),
         "executorFailRetryCount": invocation.retries.saturating_sub(run.attempt - 1),
-        "triggerTime": call.date(run.started_ms()),
+        "triggerTime": call.format_date(run.started_ms()),
         "triggerCode": trigger_code,
         "triggerMsg": message.filter(|_| trigger_code == 500),
-        "handleTime": run.ended_ms.filter(|_| handle_code != 0).map(|ms| call.date(ms)),
+        "handleTime": run.ended_ms.filter(|_| handle_code != 0).map(|ms| call.format_date(ms)),
         "handleCode": handle_code,
         "handleMsg": message.filter(|_| handle_code != 0),
         "alarmStatus": 0,
     })
 }
 
-/// Calls `each` for the runs that `jobGroup` and `jobId` select, the newest first. It covers the
+/// Calls `callback` for the runs that `jobGroup` and `jobId` select, the newest first. It covers the
 /// runs in memory and one scan of the archive, which reads the newest 100,000.
-fn each_run(call: &Call, each: impl FnMut(&Run, &Job, i32)) -> Result<(), ApiError> {
-    let wanted = |name| {
+fn for_each_run(call: &WebCall, callback: impl FnMut(&Run, &Job, i32)) -> Result<(), ApiError> {
+    let optional_id = |name| {
         call.form
             .number::<i32>(name)
             .map(|id| id.filter(|id| *id > 0))
     };
-    let (wanted_job, wanted_group) = (wanted("jobId")?, wanted("jobGroup")?);
-    let (all, groups, hidden) = call
-        .jobs()
-        .look(|all| (all.jobs(), all.groups().clone(), all.hidden_runs().clone()));
-    let each = RefCell::new(each);
+    let (wanted_job, wanted_group) = (optional_id("jobId")?, optional_id("jobGroup")?);
+    let (source, groups, hidden) = call.jobs().with_state(|source| {
+        (
+            source.jobs(),
+            source.groups().clone(),
+            source.hidden_runs().clone(),
+        )
+    });
+    let callback = RefCell::new(callback);
     let visit = |run: &Run| {
         // XXL-JOB deletes the runs of a deleted job.
-        let job = all
+        let job = source
             .get(run.job)
             .filter(|job| call.may_read(job.app()) && !hidden.contains(run, job.app()))?;
         let group = groups.id(job.app());
         let is_wanted =
             wanted_job.map_or(wanted_group.is_none_or(|id| id == group), |id| id == job.id);
-        is_wanted.then(|| each.borrow_mut()(run, job, group))
+        is_wanted.then(|| callback.borrow_mut()(run, job, group))
     };
     // A run can move to the archive during the scan.
     let seen: HashSet<u64> = scan_runs(call.jobs(), 0, true)
@@ -90,7 +94,7 @@ fn each_run(call: &Call, each: impl FnMut(&Run, &Job, i32)) -> Result<(), ApiErr
 }
 
 /// Parses `filterTime`, such as `2026-12-20 00:00:00 - 2026-12-20 23:59:59`.
-fn period(call: &Call) -> Result<RangeInclusive<u64>, ApiError> {
+fn parse_time_filter(call: &WebCall) -> Result<RangeInclusive<u64>, ApiError> {
     let text = call.form.text("filterTime").trim();
     if text.is_empty() {
         return Ok(0..=u64::MAX);
@@ -112,11 +116,11 @@ fn period(call: &Call) -> Result<RangeInclusive<u64>, ApiError> {
     })
 }
 
-pub(super) async fn list(call: Call) -> Result<Value, ApiError> {
-    call.scan(|call| {
-        let ((offset, length), period) = (call.window()?, period(call)?);
+pub(super) async fn list_runs(call: WebCall) -> Result<Value, ApiError> {
+    call.run_blocking(|call| {
+        let ((offset, length), period) = (call.page_window()?, parse_time_filter(call)?);
         let (status, mut rows, mut total) = (call.form.number::<i32>("logStatus")?, Vec::new(), 0);
-        each_run(call, |run, job, group| {
+        for_each_run(call, |run, job, group| {
             let has_status = match status {
                 Some(1) => run.state == RunState::Succeeded,
                 Some(2) => !run.state.is_open() && run.state != RunState::Succeeded,
@@ -125,17 +129,17 @@ pub(super) async fn list(call: Call) -> Result<Value, ApiError> {
             };
             if has_status && period.contains(&run.started_ms()) {
                 if total >= offset && rows.len() < length {
-                    rows.push(describe(call, run, job, group));
+                    rows.push(describe_run_row(call, run, job, group));
                 }
                 total += 1;
             }
         })?;
-        Ok(call.page(rows, total))
+        Ok(call.page_response(rows, total))
     })
     .await
 }
 
-pub(super) async fn log(call: &Call) -> Result<Value, ApiError> {
+pub(super) async fn get_run_log(call: &WebCall) -> Result<Value, ApiError> {
     // Up to 2.3, the caller also names the executor. Only the run's own executor is called.
     let run = find_run(call.jobs(), call.form.required("logId")?).await?;
     call.job(run.job)?;
@@ -151,37 +155,37 @@ pub(super) async fn log(call: &Call) -> Result<Value, ApiError> {
         .replace('>', "&gt;")
         .replace('"', "&quot;");
     let text = escaped.replace("&lt;br&gt;", "<br>");
-    Ok(success(
+    Ok(success_envelope(
         json!({ "fromLineNum": from, "toLineNum": to, "logContent": text, "end": is_end }),
     ))
 }
 
-pub(super) async fn kill(call: &Call) -> Result<Value, ApiError> {
+pub(super) async fn kill_requested_run(call: &WebCall) -> Result<Value, ApiError> {
     let run = find_run(call.jobs(), call.form.required("id")?).await?;
     call.writable_job(run.job)?;
 
-    let command = if call.jobs().look(Scheduler::has_version_4) {
+    let command = if call.jobs().with_state(Scheduler::has_version_4) {
         Command::KillAttempt
     } else {
         Command::KillRun
     };
     kill_run(call.jobs(), run.id, command).await?;
-    Ok(success(()))
+    Ok(success_envelope(()))
 }
 
-pub(super) async fn clear(call: Call) -> Result<Value, ApiError> {
+pub(super) async fn clear_runs(call: WebCall) -> Result<Value, ApiError> {
     // Ignoring a misspelled filter would hide the runs of other jobs. XXL-JOB requires both.
     if call.form.get("jobGroup").is_none() || call.form.get("jobId").is_none() {
         call.form.allow_only("jobGroup jobId type")?;
     }
 
-    let wanted = |name| {
+    let optional_id = |name| {
         call.form
             .number::<i32>(name)
             .map(|id| id.filter(|id| *id > 0))
     };
-    let (job, mut app) = (wanted("jobId")?, None);
-    match (job, wanted("jobGroup")?) {
+    let (job, mut app) = (optional_id("jobId")?, None);
+    match (job, optional_id("jobGroup")?) {
         (Some(id), _) => _ = call.writable_job(id)?,
         (None, Some(id)) => call.require_write(app.insert(call.group(id).await?.app))?,
         (None, None) => call.require_write("*")?,
@@ -198,25 +202,25 @@ pub(super) async fn clear(call: Call) -> Result<Value, ApiError> {
         9 => (0, 0),
         _ => return Err(ApiError::invalid("type: must be from 1 to 9")),
     };
-    let find_limit = move |call: &Call| {
+    let find_limit = move |call: &WebCall| {
         let mut starts = Vec::new();
         if kept > 0 {
-            each_run(call, |run, _, _| starts.push(run.started_ms()))?;
+            for_each_run(call, |run, _, _| starts.push(run.started_ms()))?;
         }
-        starts.sort_unstable_by(|one, other| other.cmp(one));
+        starts.sort_unstable_by(|left, right| right.cmp(left));
         Ok(match kept {
             0 => call.now_ms().saturating_sub(days * DAY_MS),
             _ => starts.get(kept - 1).copied().unwrap_or(0),
         })
     };
     let jobs = call.jobs().clone();
-    let before_ms = call.scan(find_limit).await?;
+    let before_ms = call.run_blocking(find_limit).await?;
     super::require_upgrade(&jobs).await?;
-    jobs.change(Command::HideRuns {
+    jobs.submit_change(Command::HideRuns {
         job,
         app,
         before_ms,
     })
     .await?;
-    Ok(success(()))
+    Ok(success_envelope(()))
 }

@@ -6,7 +6,7 @@ use diwan_auth::{AuthError, Principal};
 
 use super::form::Form;
 use crate::api::admin::require_version;
-use crate::api::{Access, Jobs};
+use crate::api::{JobAccess, Jobs};
 use crate::state::Scheduler;
 
 /// The cookie of XXL-JOB up to 3.1.
@@ -21,7 +21,7 @@ const TOKEN_SCOPE: &str = "xxl-job";
 /// The largest `Max-Age` that Java clients can parse.
 const REMEMBERED_SECONDS: u64 = i32::MAX as u64;
 
-pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub(super) fn find_cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let lines = headers
         .get_all(header::COOKIE)
         .into_iter()
@@ -34,12 +34,12 @@ pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
         .map(|(_, value)| value.trim_matches('"'))
 }
 
-fn token(headers: &HeaderMap) -> Option<&str> {
+fn session_token(headers: &HeaderMap) -> Option<&str> {
     // Since 3.2, a header can replace the cookie.
-    let of_header = || headers.get(NEW_COOKIE)?.to_str().ok();
-    cookie(headers, OLD_COOKIE)
-        .or_else(|| cookie(headers, NEW_COOKIE))
-        .or_else(of_header)
+    let from_header = || headers.get(NEW_COOKIE)?.to_str().ok();
+    find_cookie(headers, OLD_COOKIE)
+        .or_else(|| find_cookie(headers, NEW_COOKIE))
+        .or_else(from_header)
 }
 
 /// Returns the value of `Set-Cookie`. GET requests change jobs here, so a browser must not send the
@@ -52,17 +52,20 @@ fn set_cookie(name: &str, token: &str, seconds: Option<u64>) -> Result<HeaderVal
     cookie.try_into().map_err(ApiError::internal)
 }
 
-impl Access {
+impl JobAccess {
     /// Returns whether only loopback protects the port.
     pub(super) fn is_open(&self) -> bool {
         self.token.is_empty() && !self.login.is_enabled()
     }
 
-    pub(super) async fn caller(&self, headers: &HeaderMap) -> Result<Principal, AuthError> {
+    pub(super) async fn authenticate_caller(
+        &self,
+        headers: &HeaderMap,
+    ) -> Result<Principal, AuthError> {
         if self.is_open() || self.token_manages_jobs && self.has_token(headers) {
             return Ok(Principal::unrestricted());
         }
-        match token(headers) {
+        match session_token(headers) {
             _ if !self.login.is_enabled() => Err(AuthError::Missing),
             Some(token) => self.users.authenticate_scoped(token, TOKEN_SCOPE),
             None => self.login.authenticate(headers).await,
@@ -114,7 +117,7 @@ impl Access {
         cookie: &str,
         headers: &HeaderMap,
     ) -> Result<HeaderValue, ApiError> {
-        if let Some(token) = token(headers).filter(|_| self.login.is_enabled()) {
+        if let Some(token) = session_token(headers).filter(|_| self.login.is_enabled()) {
             self.users
                 .log_out_scoped(token, TOKEN_SCOPE)
                 .await

@@ -24,12 +24,12 @@ fn entry_context(version: u32) -> Context {
     }
 }
 
-struct Client {
-    web: Arc<Web>,
+struct TestClient {
+    web: Arc<XxlWebApi>,
     cookie: &'static str,
 }
 
-impl Client {
+impl TestClient {
     fn new(release: &str, cookie: &'static str) -> Self {
         let (state, signals) = diwan_service_host::State::new(Scheduler::default(), None);
         let replica = state.clone();
@@ -51,10 +51,10 @@ impl Client {
         };
 
         let users = Authenticator::default();
-        let web = Arc::new(Web {
+        let web = Arc::new(XxlWebApi {
             jobs: Jobs::start(options, "", None, Arc::default(), Mailer::default()).unwrap(),
-            access: Access {
-                login: Login::shared(&users, false),
+            access: JobAccess {
+                login: Login::for_cluster_users(&users, false),
                 users,
                 token: "".into(),
                 token_manages_jobs: true,
@@ -71,7 +71,8 @@ impl Client {
             .header(header::COOKIE, format!("{}=token", self.cookie));
         let (head, ()) = request.body(()).unwrap().into_parts();
 
-        let response = respond(State(self.web.clone()), head, form.to_owned().into()).await;
+        let response =
+            handle_web_request(State(self.web.clone()), head, form.to_owned().into()).await;
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
         serde_json::from_slice(&body.unwrap()).unwrap()
     }
@@ -81,7 +82,7 @@ impl Client {
     }
 
     async fn apply(&self, command: Command) {
-        self.web.jobs.change(command).await.unwrap();
+        self.web.jobs.submit_change(command).await.unwrap();
     }
 }
 
@@ -102,17 +103,17 @@ fn describe_keys(value: &Value) -> String {
 #[tokio::test]
 async fn the_responses_equal_those_of_release_2_5() {
     let table = include_str!("../../../tests/xxl_job/responses-2.5.0.tsv");
-    replay_table(&Client::new("2.5.0", OLD_COOKIE), table).await;
+    replay_table(&TestClient::new("2.5.0", OLD_COOKIE), table).await;
 }
 
 #[tokio::test]
 async fn the_responses_equal_those_of_release_3_3() {
     let table = include_str!("../../../tests/xxl_job/responses-3.3.2.tsv");
-    replay_table(&Client::new("3.3.2", NEW_COOKIE), table).await;
+    replay_table(&TestClient::new("3.3.2", NEW_COOKIE), table).await;
 }
 
 /// Sends the requests of a table, and compares the responses with the recorded ones.
-async fn replay_table(client: &Client, table: &str) {
+async fn replay_table(client: &TestClient, table: &str) {
     for line in table.lines().filter(|line| !line.starts_with('#')) {
         let columns = Vec::from_iter(line.split('\t'));
         let response = client.post(columns[0], columns[1]).await;
@@ -152,7 +153,7 @@ async fn only_a_request_that_reveals_its_release_gets_fewer_keys() {
         ("3.3.2", "other", "/auth/doLogin", "{code,data,msg,success}"),
         ("all", OLD_COOKIE, "/jobinfo/remove", ALL),
     ] {
-        let response = Client::new(release, cookie).post(route, "id=1").await;
+        let response = TestClient::new(release, cookie).post(route, "id=1").await;
         assert_eq!(
             describe_keys(&response),
             expected,
@@ -172,7 +173,7 @@ async fn a_scheduler_that_had_jobs_before_its_upgrade_keeps_all_keys() {
         ("auto", Command::Tick, "{code,content,msg}"),
         ("2.5.0", create, "{code,content,msg}"),
     ] {
-        let client = Client::new(release, OLD_COOKIE);
+        let client = TestClient::new(release, OLD_COOKIE);
         let state = client.web.jobs.host.state();
         state
             .lock()
@@ -192,7 +193,7 @@ async fn a_scheduler_that_had_jobs_before_its_upgrade_keeps_all_keys() {
 
 #[tokio::test]
 async fn a_rejected_run_keeps_its_handler_and_is_retried_after_ten_seconds() {
-    let client = Client::new("auto", OLD_COOKIE);
+    let client = TestClient::new("auto", OLD_COOKIE);
     client.post("/jobgroup/save", GROUP).await;
     client
         .post("/jobinfo/add?executorFailRetryCount=1", JOB)
@@ -221,7 +222,7 @@ async fn a_rejected_run_keeps_its_handler_and_is_retried_after_ten_seconds() {
 
 #[tokio::test]
 async fn a_job_is_stopped_after_its_last_due_time() {
-    let client = Client::new("auto", OLD_COOKIE);
+    let client = TestClient::new("auto", OLD_COOKIE);
     client.post("/jobgroup/save", GROUP).await;
     client
         .post(
@@ -262,7 +263,7 @@ async fn a_job_is_stopped_after_its_last_due_time() {
 
 #[tokio::test]
 async fn a_second_group_has_the_executors_of_its_application() {
-    let client = Client::new("auto", OLD_COOKIE);
+    let client = TestClient::new("auto", OLD_COOKIE);
     client.post("/jobgroup/save", GROUP).await;
     client.post("/jobgroup/save", GROUP).await;
     client
@@ -278,7 +279,7 @@ async fn a_second_group_has_the_executors_of_its_application() {
 
 #[tokio::test]
 async fn a_misspelled_filter_does_not_clear_all_logs() {
-    let client = Client::new("auto", OLD_COOKIE);
+    let client = TestClient::new("auto", OLD_COOKIE);
     for (form, code) in [
         ("jobid=1&type=9", 500),
         ("jobGroup=0&jobId=0&type=9&tenant=a", 200),

@@ -29,22 +29,23 @@ impl Progress {
     /// Returns the branch of a step whose predecessors have finished.
     pub(super) fn branch_of(&self, index: usize) -> Branch {
         let step = &self.steps[index];
-        let is_predecessor = |other: &usize| step.after.contains(&self.steps[*other].name);
+        let is_predecessor =
+            |predecessor: &usize| step.after.contains(&self.steps[*predecessor].name);
         let predecessors = Vec::from_iter((0..self.steps.len()).filter(is_predecessor));
         let all_handle = |failed: &usize| {
             predecessors
                 .iter()
-                .all(|other| self.states[*other].branch.handles.contains(failed))
+                .all(|predecessor| self.states[*predecessor].branch.handles.contains(failed))
         };
 
         let mut branch = Branch::default();
         let mut joined_failures = BTreeSet::new();
-        for &other in &predecessors {
-            let status = &self.states[other];
+        for &predecessor in &predecessors {
+            let status = &self.states[predecessor];
             let condition = step
                 .when
                 .as_ref()
-                .filter(|when| when.step == self.steps[other].name);
+                .filter(|when| when.step == self.steps[predecessor].name);
 
             branch.excluded_by.extend(&status.branch.excluded_by);
             for failed in &status.branch.handles {
@@ -57,8 +58,8 @@ impl Progress {
             }
 
             if status.state == StepState::Failed && condition.is_some_and(|when| when.failed) {
-                branch.handles.insert(other);
-                joined_failures.insert(other);
+                branch.handles.insert(predecessor);
+                joined_failures.insert(predecessor);
             }
         }
         branch
@@ -66,9 +67,11 @@ impl Progress {
             .retain(|failed| !joined_failures.contains(failed));
 
         // A step directly after a failed one needs its own condition, even in a join with a handler.
-        for other in predecessors {
-            if self.states[other].state == StepState::Failed && !branch.handles.contains(&other) {
-                branch.excluded_by.insert(other);
+        for predecessor in predecessors {
+            if self.states[predecessor].state == StepState::Failed
+                && !branch.handles.contains(&predecessor)
+            {
+                branch.excluded_by.insert(predecessor);
             }
         }
         branch

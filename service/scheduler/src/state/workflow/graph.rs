@@ -6,7 +6,7 @@ use std::sync::Arc;
 use diwan_admin::job::WorkflowStep;
 use serde::{Deserialize, Serialize};
 
-use super::template::{self, DUE, INPUT, Part};
+use super::template::{self, DUE, INPUT, TemplatePart};
 use crate::state::Job;
 
 const STEPS_MAX: usize = 500;
@@ -57,16 +57,20 @@ pub struct GraphVersion {
 impl Job {
     /// Returns the recent versions of a workflow's steps, oldest first.
     pub fn graphs(&self) -> impl DoubleEndedIterator<Item = &GraphVersion> {
-        self.rare().graphs.iter()
+        self.rare_state().graphs.iter()
     }
 
     /// Adds changed steps to the version history. Call this before updating the definition.
-    pub(in crate::state) fn change_graph(&mut self, steps: &Arc<[WorkflowStep]>, changed_ms: u64) {
+    pub(in crate::state) fn record_graph_version(
+        &mut self,
+        steps: &Arc<[WorkflowStep]>,
+        changed_ms: u64,
+    ) {
         if steps.is_empty() || *steps == self.template.steps {
             return;
         }
         let (version, steps) = (self.version, steps.clone());
-        self.change_rare(|rare| {
+        self.update_rare_state(|rare| {
             rare.graphs.push_back(GraphVersion {
                 version,
                 changed_ms,
@@ -80,7 +84,7 @@ impl Job {
 }
 
 /// Returns the position of each step by its name.
-pub(super) fn positions(steps: &[WorkflowStep]) -> BTreeMap<&str, usize> {
+pub(super) fn step_positions(steps: &[WorkflowStep]) -> BTreeMap<&str, usize> {
     steps.iter().map(|step| &*step.name).zip(0..).collect()
 }
 
@@ -106,28 +110,28 @@ pub fn check_graph(steps: &[WorkflowStep]) -> Result<(), GraphError> {
     if edges > EDGES_MAX || serde_json::to_vec(steps).map_or(0, |json| json.len()) > BYTES_MAX {
         return Err(GraphError::TooLarge);
     }
-    let positions = positions(steps);
-    let error = |index: usize, why| GraphError::Step {
+    let positions = step_positions(steps);
+    let error = |index: usize, reason| GraphError::Step {
         index,
         name: steps[index].name.clone(),
-        why,
+        why: reason,
     };
     for (index, step) in steps.iter().enumerate() {
-        check_step(step, index, &positions).map_err(|why| error(index, why))?;
+        check_step(step, index, &positions).map_err(|reason| error(index, reason))?;
     }
     let earlier = earlier_steps(steps, &positions)?;
     for (index, step) in steps.iter().enumerate() {
-        for part in template::parts(step.params.as_deref().unwrap_or_default()) {
-            if let Part::Variable(name) = part
+        for part in template::split_parts(step.params.as_deref().unwrap_or_default()) {
+            if let TemplatePart::Variable(name) = part
                 && ![INPUT, DUE].contains(&name)
                 && !positions
                     .get(name)
                     .is_some_and(|other| earlier[index].contains(other))
             {
-                let why = format!(
+                let reason = format!(
                     "params: {name:.64} is not an earlier step, `input` or `due`; write `$${{` for a literal `${{`"
                 );
-                return Err(error(index, why));
+                return Err(error(index, reason));
             }
         }
     }
@@ -141,9 +145,9 @@ fn check_step(
 ) -> Result<(), String> {
     let name = &*step.name;
     let is_reserved = ["", ".", "..", INPUT, DUE].contains(&name);
-    let why = if is_reserved
+    let reason = if is_reserved
         || name.len() > NAME_BYTES_MAX
-        || name.contains(|it: char| it.is_control() || it == '}')
+        || name.contains(|character: char| character.is_control() || character == '}')
     {
         "name: must have 1 to 64 bytes without `}` or control characters, and not be `input` or `due`"
     } else if positions[name] != index {
@@ -169,7 +173,7 @@ fn check_step(
     } else {
         return Ok(());
     };
-    Err(why.to_owned())
+    Err(reason.to_owned())
 }
 
 /// Returns the direct and indirect predecessors of each step.

@@ -26,7 +26,7 @@ impl StepProgress {
 impl Scheduler {
     /// Returns whether a step lacks the result of a lost shard, and was not retried or skipped.
     fn awaits_shard(&self, step: &StepOfRun, shard: u32) -> bool {
-        self.changeable(step.run).is_ok_and(|progress| {
+        self.changeable_progress(step.run).is_ok_and(|progress| {
             let status = &progress.states[step.index];
             status.starts == step.start
                 && matches!(status.state, StepState::Running | StepState::Unknown)
@@ -55,7 +55,7 @@ impl Scheduler {
     }
 
     /// Passes the result of a lost run to its step. `retry` is the run's next attempt.
-    pub(in crate::state) fn step_run_ended_late(
+    pub(in crate::state) fn handle_late_step_result(
         &mut self,
         run: &Run,
         retry: Option<u64>,
@@ -73,8 +73,8 @@ impl Scheduler {
             status.recover_shard(run.shard);
         }
         if self.may_continue(step.run) {
-            let _ = self.reopen(step.run, output);
+            let _ = self.reopen_workflow(step.run, output);
         }
-        self.step_run_ended(run, retry, output);
+        self.handle_step_run_end(run, retry, output);
     }
 }

@@ -62,7 +62,7 @@ impl Scheduler {
         runs.cloned().collect()
     }
 
-    pub(super) fn begin(&mut self, id: u64, output: &mut Output<Self>) -> CommandResult {
+    pub(super) fn begin_workflow(&mut self, id: u64, output: &mut Output<Self>) -> CommandResult {
         let run = self
             .run(id)
             .filter(|run| run.state == RunState::Decided && run.has_steps());
@@ -74,16 +74,16 @@ impl Scheduler {
         }
 
         if spec.block == Block::DiscardLater
-            && let Some(other) = self
-                .open_runs_of(run.job, |other| other.state == RunState::Running)
+            && let Some(running) = self
+                .open_runs_of(run.job, |running| running.state == RunState::Running)
                 .first()
         {
             if self.waits_for_catch_up(run) {
                 return Ok(id);
             }
 
-            let message = format!("run {other} was still running");
-            return self.end(
+            let message = format!("run {running} was still running");
+            return self.end_run(
                 id,
                 RunState::Skipped,
                 Outcome { code: 500, message },
@@ -107,22 +107,22 @@ impl Scheduler {
         if let Some(run) = self.run_mut(id) {
             (run.state, run.progress) = (RunState::Running, Some(Box::new(progress)));
         }
-        self.advance(id, output);
+        self.advance_workflow(id, output);
         Ok(id)
     }
 
     /// Starts all steps that are ready, and ends the run if no step is active.
-    fn advance(&mut self, id: u64, output: &mut Output<Self>) {
+    fn advance_workflow(&mut self, id: u64, output: &mut Output<Self>) {
         loop {
             let run = self.run(id).filter(|run| run.state.is_open());
             let Some(progress) = run.and_then(|run| run.progress.as_ref()) else {
                 return;
             };
-            let ready = progress.ready();
+            let ready = progress.ready_steps();
             if ready.is_empty() {
                 if !progress.is_active() {
-                    let (state, outcome) = conclusion(progress);
-                    let _ = self.end(id, state, outcome, output);
+                    let (state, outcome) = workflow_outcome(progress);
+                    let _ = self.end_run(id, state, outcome, output);
                 }
                 return;
             }
@@ -175,7 +175,7 @@ impl Scheduler {
         let (workflow, progress) = (run.job, run.progress.as_ref()?);
         let (step, params, due_ms) = (
             progress.steps[index].clone(),
-            progress.params(index),
+            progress.step_params(index),
             run.due_ms,
         );
         let mut status = progress.states[index].clone();
@@ -203,7 +203,9 @@ impl Scheduler {
                 let reason = format!("job {name:?} was deleted after this run was created");
                 status.finish(StepState::Failed, reason, now_ms);
             }
-            (Err(why), _) => status.finish(StepState::Failed, why.to_owned(), now_ms),
+            (Err(failure_reason), _) => {
+                status.finish(StepState::Failed, failure_reason.to_owned(), now_ms)
+            }
             (Ok(params), None) => {
                 // An approval passes its parameters on as its result.
                 (status.state, status.result) =
@@ -214,11 +216,11 @@ impl Scheduler {
                     .any(|other| other.is_sharded_result && other.result == status.result);
                 let message = format!("step {:?} is waiting for an approval", step.name);
                 if !run.is_orphan {
-                    self.alarm(workflow, ("APPROVAL", due_ms, Some(id)), &message, output);
+                    self.raise_alarm(workflow, ("APPROVAL", due_ms, Some(id)), &message, output);
                 }
             }
             (Ok(params), Some(Some(job))) if job.open < OPEN_MAX && !self.is_full() => {
-                let new = NewRun {
+                let new_run = NewRun {
                     params,
                     request_id: Some(format!("step {index} of run {id}, start {}", status.starts)),
                     step: Some(Box::new(StepOfRun {
@@ -229,16 +231,16 @@ impl Scheduler {
                         retry_ms: step.retry_ms,
                     })),
                     is_catch_up: run.is_catch_up,
-                    ..NewRun::due(now_ms)
+                    ..NewRun::due_at(now_ms)
                 };
-                self.fire_step(job.id, new, &mut status, output);
+                self.create_step_runs(job.id, new_run, &mut status, output);
             }
             _ => {
                 let job = step.job.unwrap_or_default();
-                let why = format!(
+                let failure_reason = format!(
                     "job {job:?} does not exist, is a workflow, or has too many unfinished runs"
                 );
-                status.finish(StepState::Failed, why, now_ms);
+                status.finish(StepState::Failed, failure_reason, now_ms);
             }
         }
         *self.step_mut(id, index)? = status;
@@ -246,16 +248,16 @@ impl Scheduler {
     }
 
     /// Creates the runs of a step. The shards that have succeeded in an earlier start do not run again.
-    fn fire_step(
+    fn create_step_runs(
         &mut self,
         job: i32,
-        mut new: NewRun,
+        mut new_run: NewRun,
         status: &mut StepProgress,
         output: &mut Output<Self>,
     ) {
         (status.state, status.job) = (StepState::Running, job);
         if status.shard_results.is_empty() {
-            status.run = self.fire(job, &new, output);
+            status.run = self.create_runs(job, &new_run, output);
             status.shards = status
                 .run
                 .and_then(|run| self.run(run))
@@ -264,14 +266,14 @@ impl Scheduler {
             return;
         }
         for shard in (0..status.shards).filter(|shard| !status.shard_results.contains_key(shard)) {
-            new.shard = Some((shard, status.shards));
-            status.run = self.fire(job, &new, output);
+            new_run.shard = Some((shard, status.shards));
+            status.run = self.create_runs(job, &new_run, output);
             status.open += 1;
         }
     }
 
     /// Updates a workflow after one of its runs has ended. `retry` is the run's next attempt.
-    pub(super) fn step_run_ended(
+    pub(super) fn handle_step_run_end(
         &mut self,
         run: &Run,
         retry: Option<u64>,
@@ -293,22 +295,22 @@ impl Scheduler {
             return;
         }
         status.needs_operator |= has_version_4 && is_killed_with_workflow;
-        status.record(run, now_ms, has_version_4);
-        self.advance(step.run, output);
+        status.record_shard_result(run, now_ms, has_version_4);
+        self.advance_workflow(step.run, output);
     }
 }
 
 /// Returns the state and the outcome of a run that has no active step.
-fn conclusion(progress: &Progress) -> (RunState, Outcome) {
+fn workflow_outcome(progress: &Progress) -> (RunState, Outcome) {
     let (state, code, message) =
         match (0..progress.steps.len()).find(|index| progress.is_blocking(*index)) {
             None => (RunState::Succeeded, 200, progress.result()),
             Some(index) => {
-                let (name, why) = (&progress.steps[index].name, &progress.states[index].result);
+                let (name, reason) = (&progress.steps[index].name, &progress.states[index].result);
                 (
                     RunState::Failed,
                     500,
-                    format!("step {name:?} has not succeeded: {why}"),
+                    format!("step {name:?} has not succeeded: {reason}"),
                 )
             }
         };

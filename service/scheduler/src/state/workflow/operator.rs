@@ -56,7 +56,7 @@ impl Scheduler {
     }
 
     /// Returns the progress of a run that operators can change.
-    pub(super) fn changeable(&self, id: u64) -> Result<&Progress, Rejection> {
+    pub(super) fn changeable_progress(&self, id: u64) -> Result<&Progress, Rejection> {
         let run = self
             .run(id)
             .filter(|run| run.state.is_open() || self.is_resumable(run.job, id));
@@ -68,7 +68,7 @@ impl Scheduler {
     }
 
     /// Marks a failed or killed run as running again, and continues it.
-    pub(super) fn reopen(&mut self, id: u64, output: &mut Output<Self>) -> CommandResult {
+    pub(super) fn reopen_workflow(&mut self, id: u64, output: &mut Output<Self>) -> CommandResult {
         if let Some(run) = self.run_mut(id).filter(|run| !run.state.is_open()) {
             (run.state, run.outcome, run.ended_ms) = (RunState::Running, None, None);
             let job = run.job;
@@ -76,9 +76,9 @@ impl Scheduler {
             if let Some(job) = self.jobs.get_mut(job) {
                 job.open += 1;
             }
-            self.jobs.arm(job);
+            self.jobs.update_due_index(job);
         }
-        self.advance(id, output);
+        self.advance_workflow(id, output);
         Ok(id)
     }
 
@@ -94,9 +94,13 @@ impl Scheduler {
             note,
             result,
         } = change;
-        let (progress, now_ms) = (self.changeable(run)?, self.head.now_ms);
-        let conflict = |why: &str| Rejection::Conflict(format!("step {step:?} of run {run} {why}"));
-        let index = progress.steps.iter().position(|one| one.name == step);
+        let (progress, now_ms) = (self.changeable_progress(run)?, self.head.now_ms);
+        let conflict =
+            |reason: &str| Rejection::Conflict(format!("step {step:?} of run {run} {reason}"));
+        let index = progress
+            .steps
+            .iter()
+            .position(|candidate| candidate.name == step);
         let index = index.ok_or_else(|| conflict("does not exist"))?;
         let state = progress.states[index].state;
         match action {
@@ -130,7 +134,7 @@ impl Scheduler {
             }
             status.note = note;
         }
-        self.reopen(run, output)
+        self.reopen_workflow(run, output)
     }
 
     pub(in crate::state) fn resume_run(
@@ -138,7 +142,7 @@ impl Scheduler {
         id: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let progress = self.changeable(id)?;
+        let progress = self.changeable_progress(id)?;
         let failed =
             Vec::from_iter((0..progress.steps.len()).filter(|index| progress.is_blocking(*index)));
         if failed.is_empty() && self.run(id).is_some_and(|run| run.state.is_open()) {
@@ -149,6 +153,6 @@ impl Scheduler {
                 status.state = StepState::Waiting;
             }
         }
-        self.reopen(id, output)
+        self.reopen_workflow(id, output)
     }
 }

@@ -7,8 +7,8 @@ use diwan_admin::job::{StepCondition, StepState, WorkflowStep};
 use serde::{Deserialize, Serialize};
 
 use super::branches::Branch;
-use super::graph::positions;
-use super::template::{self, DUE, INPUT, Part};
+use super::graph::step_positions;
+use super::template::{self, DUE, INPUT, TemplatePart};
 use crate::state::job::is_default;
 use crate::state::{Outcome, Run, RunState};
 
@@ -85,7 +85,7 @@ impl StepProgress {
     }
 
     /// Records the last attempt of a shard, and finishes the step after its last shard.
-    pub(super) fn record(&mut self, run: &Run, now_ms: u64, has_version_4: bool) {
+    pub(super) fn record_shard_result(&mut self, run: &Run, now_ms: u64, has_version_4: bool) {
         let message = run
             .outcome
             .as_ref()
@@ -138,7 +138,7 @@ impl StepProgress {
     }
 
     /// Returns the result of each shard.
-    fn messages(&self) -> Vec<String> {
+    fn shard_messages(&self) -> Vec<String> {
         if self.is_sharded_result {
             serde_json::from_str(&self.result).unwrap_or_default()
         } else {
@@ -148,7 +148,7 @@ impl StepProgress {
 
     /// Returns whether a condition depends on the part of a result that may have been cut off.
     fn leaves_undecided(&self, when: &StepCondition) -> bool {
-        let results = self.messages();
+        let results = self.shard_messages();
         let is_truncated = |result: &String| Outcome::may_be_truncated(result);
         if !self.has_state_for(when) || !results.iter().any(is_truncated) {
             return false;
@@ -179,7 +179,7 @@ impl StepProgress {
     }
 
     fn satisfies(&self, when: &StepCondition) -> bool {
-        let results = self.messages();
+        let results = self.shard_messages();
         let all_equal = |text: &String| results.iter().all(|result| result == text);
         let any_contains = |text: &String| results.iter().any(|result| result.contains(text));
 
@@ -212,9 +212,10 @@ impl Progress {
             return false;
         };
 
-        let mut all = self.steps.iter().zip(&self.states);
+        let mut steps_with_status = self.steps.iter().zip(&self.states);
         !self.states[index].ignores_condition
-            && all.any(|(step, status)| step.name == when.step && status.leaves_undecided(when))
+            && steps_with_status
+                .any(|(step, status)| step.name == when.step && status.leaves_undecided(when))
     }
 
     pub(super) fn is_active(&self) -> bool {
@@ -228,17 +229,17 @@ impl Progress {
     }
 
     /// Returns the waiting steps whose predecessors have finished, and whether each is selected.
-    pub(super) fn ready(&self) -> Vec<(usize, bool)> {
-        let positions = positions(&self.steps);
+    pub(super) fn ready_steps(&self) -> Vec<(usize, bool)> {
+        let positions = step_positions(&self.steps);
         let is_settled = Vec::from_iter(self.states.iter().enumerate().map(|(index, status)| {
             status.has_passed()
                 || status.state == StepState::NotSelected
                 || status.state == StepState::Failed && !self.is_blocking(index)
         }));
-        let decide = |(index, step): (usize, &WorkflowStep)| {
-            let before = || step.after.iter().map(|name| (name, positions[&**name]));
+        let select = |(index, step): (usize, &WorkflowStep)| {
+            let predecessors = || step.after.iter().map(|name| (name, positions[&**name]));
             if self.states[index].state != StepState::Waiting
-                || !before().all(|(_, other)| is_settled[other])
+                || !predecessors().all(|(_, other)| is_settled[other])
             {
                 return None;
             }
@@ -252,23 +253,24 @@ impl Progress {
                 |(_, other): (_, usize)| self.states[other].state != StepState::NotSelected;
             Some((
                 index,
-                before().all(permits) && (step.after.is_empty() || before().any(has_run)),
+                predecessors().all(permits)
+                    && (step.after.is_empty() || predecessors().any(has_run)),
             ))
         };
-        self.steps.iter().enumerate().filter_map(decide).collect()
+        self.steps.iter().enumerate().filter_map(select).collect()
     }
 
     /// Returns the result of one step, or a JSON object with the results of several.
-    fn results(&self, names: &[&str]) -> String {
-        let positions = positions(&self.steps);
+    fn combined_results(&self, names: &[&str]) -> String {
+        let positions = step_positions(&self.steps);
         let status = |name: &str| &self.states[positions[name]];
         if let [only] = names {
             return status(only).result.clone();
         }
-        let ran = names
+        let selected = names
             .iter()
             .filter(|name| status(name).state != StepState::NotSelected);
-        let results = BTreeMap::from_iter(ran.map(|name| (name, &status(name).result)));
+        let results = BTreeMap::from_iter(selected.map(|name| (name, &status(name).result)));
         serde_json::to_string(&results).unwrap_or_default()
     }
 
@@ -280,11 +282,11 @@ impl Progress {
                 .iter()
                 .any(|other| other.after.contains(&step.name))
         };
-        let all = self.steps.iter().zip(&self.states);
-        let last = all.filter(|(step, status)| status.has_passed() && is_last(step));
+        let steps_with_status = self.steps.iter().zip(&self.states);
+        let last = steps_with_status.filter(|(step, status)| status.has_passed() && is_last(step));
         match &last.map(|(step, _)| &*step.name).collect::<Vec<_>>()[..] {
             [] => String::new(),
-            names => self.results(names),
+            names => self.combined_results(names),
         }
     }
 
@@ -292,21 +294,24 @@ impl Progress {
     ///
     /// # Errors
     /// The parameters are too large.
-    pub(super) fn params(&self, index: usize) -> Result<Option<String>, &'static str> {
+    pub(super) fn step_params(&self, index: usize) -> Result<Option<String>, &'static str> {
         let step = &self.steps[index];
         let mut params = String::new();
         match &step.params {
             None if step.after.is_empty() => params.clone_from(&self.input),
-            None => params = self.results(&Vec::from_iter(step.after.iter().map(String::as_str))),
+            None => {
+                params =
+                    self.combined_results(&Vec::from_iter(step.after.iter().map(String::as_str)))
+            }
             Some(text) => {
-                let (positions, due) = (positions(&self.steps), self.due_ms.to_string());
-                for part in template::parts(text) {
+                let (positions, due) = (step_positions(&self.steps), self.due_ms.to_string());
+                for part in template::split_parts(text) {
                     params += match part {
                         _ if params.len() > PARAMS_BYTES_MAX => break,
-                        Part::Text(text) => text,
-                        Part::Variable(INPUT) => &self.input,
-                        Part::Variable(DUE) => &due,
-                        Part::Variable(name) => &self.states[positions[name]].result,
+                        TemplatePart::Text(text) => text,
+                        TemplatePart::Variable(INPUT) => &self.input,
+                        TemplatePart::Variable(DUE) => &due,
+                        TemplatePart::Variable(name) => &self.states[positions[name]].result,
                     };
                 }
             }

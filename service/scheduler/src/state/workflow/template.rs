@@ -6,27 +6,30 @@ pub(super) const INPUT: &str = "input";
 pub(super) const DUE: &str = "due";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part<'a> {
+pub(super) enum TemplatePart<'a> {
     Text(&'a str),
     /// The name in `${name}`.
     Variable(&'a str),
 }
 
 /// Splits parameters into text and variables. `$${` is the text `${`.
-pub(super) fn parts(mut rest: &str) -> impl Iterator<Item = Part<'_>> {
+pub(super) fn split_parts(mut rest: &str) -> impl Iterator<Item = TemplatePart<'_>> {
     std::iter::from_fn(move || {
         let variable = || rest.strip_prefix("${")?.split_once('}');
         let (part, after) = if let Some(after) = rest.strip_prefix("$${") {
-            (Part::Text("${"), after)
+            (TemplatePart::Text("${"), after)
         } else if let Some((name, after)) = variable() {
-            (Part::Variable(name), after)
+            (TemplatePart::Variable(name), after)
         } else if rest.starts_with("${") {
-            (Part::Text(rest), "")
+            (TemplatePart::Text(rest), "")
         } else {
             let first = rest.chars().next()?.len_utf8();
-            let (text, after) =
-                rest.split_at(rest[first..].find('$').map_or(rest.len(), |at| at + first));
-            (Part::Text(text), after)
+            let (text, after) = rest.split_at(
+                rest[first..]
+                    .find('$')
+                    .map_or(rest.len(), |offset| offset + first),
+            );
+            (TemplatePart::Text(text), after)
         };
         rest = after;
         Some(part)
@@ -35,7 +38,7 @@ pub(super) fn parts(mut rest: &str) -> impl Iterator<Item = Part<'_>> {
 
 #[cfg(test)]
 mod tests {
-    use super::Part::{Text, Variable};
+    use super::TemplatePart::{Text, Variable};
     use super::*;
 
     #[test]
@@ -48,6 +51,6 @@ mod tests {
             Text("c}"),
             Text("${d"),
         ];
-        assert_eq!(Vec::from_iter(parts("é$5 ${a b}$${c}${d")), expected);
+        assert_eq!(Vec::from_iter(split_parts("é$5 ${a b}$${c}${d")), expected);
     }
 }

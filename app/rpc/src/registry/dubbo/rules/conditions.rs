@@ -52,7 +52,8 @@ impl Expression {
             let (word, after) = word.split_at(end.unwrap_or(word.len()));
             rest = after.trim_start();
 
-            let invalid = || RuleError::at(node, format!("unexpected `{separator}` in `{text}`"));
+            let invalid =
+                || RuleError::at_node(node, format!("unexpected `{separator}` in `{text}`"));
             match separator {
                 _ if word.is_empty() => return Err(invalid()),
                 "" | "&" => {
@@ -108,7 +109,7 @@ fn matches_pattern(pattern: &str, value: &str, consumer: &Parameters) -> bool {
     match pattern.strip_prefix('$') {
         Some(key) => consumer
             .get(key)
-            .is_some_and(|own| matches_glob(own, value)),
+            .is_some_and(|consumer_value| matches_glob(consumer_value, value)),
         None => matches_glob(pattern, value),
     }
 }
@@ -118,7 +119,7 @@ impl Route {
     fn parse_text(node: &Node, text: &str) -> Result<Self, RuleError> {
         let (when, then) = text.split_once("=>").unwrap_or(("", text));
         if text.trim().is_empty() {
-            return Err(RuleError::at(node, "the condition is empty"));
+            return Err(RuleError::at_node(node, "the condition is empty"));
         }
 
         let is_forbidden = ["", "false"].contains(&then.trim());
@@ -143,7 +144,7 @@ impl Route {
                 text_at(part, "weight").map_or(Ok(WEIGHT_DEFAULT), |weight| weight.parse());
             Ok((
                 expression(part)?,
-                weight.map_err(|_| RuleError::at(part, "invalid weight"))?,
+                weight.map_err(|_| RuleError::at_node(part, "invalid weight"))?,
             ))
         };
 
@@ -166,7 +167,7 @@ impl ConditionRule {
         let route = |node: &Node| match scalar_text(node) {
             Some(text) => Route::parse_text(node, &text),
             None if node.get("from").or(node.get("to")).is_some() => Route::parse_object(node),
-            None => Err(RuleError::at(node, "expected a condition")),
+            None => Err(RuleError::at_node(node, "expected a condition")),
         };
 
         Ok(Self {

@@ -66,14 +66,14 @@ impl StringMatch {
         let found = kinds
             .into_iter()
             .find_map(|kind| Some((kind, text_at(node, kind)?)));
-        let expected = || RuleError::at(node, format!("expected one of {}", kinds.join(", ")));
+        let expected = || RuleError::at_node(node, format!("expected one of {}", kinds.join(", ")));
         let (kind, pattern) = found.ok_or_else(expected)?;
 
         Ok(match kind {
             "prefix" => Self::Prefix(pattern),
             "regex" => {
                 let regex = Regex::new(&format!("^(?:{pattern})$"));
-                Self::Regex(regex.map_err(|error| RuleError::at(node, error.to_string()))?)
+                Self::Regex(regex.map_err(|error| RuleError::at_node(node, error.to_string()))?)
             }
             "wildcard" if pattern == "*" => Self::Any,
             "empty" => Self::Empty,
@@ -104,7 +104,7 @@ impl ParameterMatch {
     pub(super) fn parse(node: &Node, key: &str) -> Result<Self, RuleError> {
         let condition = |item: &Node| match (text_at(item, "key"), item.get("value")) {
             (Some(key), Some(value)) => Ok((key, StringMatch::parse(value)?)),
-            _ => Err(RuleError::at(item, "expected `key` and `value`")),
+            _ => Err(RuleError::at_node(item, "expected `key` and `value`")),
         };
         items_at(node, key)
             .iter()

@@ -36,7 +36,7 @@ pub(super) struct RuleError {
 }
 
 impl RuleError {
-    fn at(node: &Node, problem: impl Into<String>) -> Self {
+    fn at_node(node: &Node, problem: impl Into<String>) -> Self {
         Self {
             line: node.line,
             problem: problem.into(),
@@ -66,7 +66,7 @@ impl Rule {
             problem: malformed.problem,
         })?;
         if !matches!(root.value, Value::Map(_)) {
-            return Err(RuleError::at(&root, "expected a YAML object"));
+            return Err(RuleError::at_node(&root, "expected a YAML object"));
         }
 
         // The items of an override rule have their own switches.
@@ -102,7 +102,7 @@ impl Rules {
             Rule::Tags(rule) => Some(rule),
             _ => None,
         });
-        tags::route(tag_rule, consumer, call, candidates);
+        tags::route_by_tag(tag_rule, consumer, call, candidates);
 
         for rule in &self.0 {
             if let Rule::Conditions(rule) = &**rule {

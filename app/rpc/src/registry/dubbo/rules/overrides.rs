@@ -9,7 +9,7 @@ use super::{Parameters, Record, RuleError, flag_at, items_at, scalar_text, text_
 use crate::client::OVERRIDE_PREFIX;
 
 /// The parameters that identify a provider, which no rule changes.
-const FIXED: [&str; 6] = [
+const IDENTITY_PARAMETERS: [&str; 6] = [
     "application",
     "enabled",
     "group",
@@ -21,10 +21,10 @@ const FIXED: [&str; 6] = [
 pub(in super::super) struct OverrideRule {
     /// The application to whose side the rule applies. It is `None` for the rule of a service.
     application: Option<String>,
-    items: Vec<Item>,
+    items: Vec<OverrideItem>,
 }
 
-struct Item {
+struct OverrideItem {
     is_for_consumer: bool,
     /// The hosts of that side. An empty list admits every value, as do the following ones.
     addresses: Vec<String>,
@@ -35,10 +35,10 @@ struct Item {
     parameters: Parameters,
 }
 
-impl Item {
+impl OverrideItem {
     fn parse(node: &Node) -> Result<Self, RuleError> {
-        let Some(Value::Map(entries)) = node.get("parameters").map(|it| &it.value) else {
-            return Err(RuleError::at(node, "expected `parameters`"));
+        let Some(Value::Map(entries)) = node.get("parameters").map(|child| &child.value) else {
+            return Err(RuleError::at_node(node, "expected `parameters`"));
         };
         let parameters = entries
             .iter()
@@ -47,7 +47,7 @@ impl Item {
         // Version 2.7 has lists in the item, and version 3 has conditions under `match`.
         let condition = node.get("match");
         let addresses = |list: &str, key: &str| {
-            let address = condition.and_then(|it| it.get(key));
+            let address = condition.and_then(|child| child.get(key));
             let pattern = ["cird", "wildcard", "exact"]
                 .iter()
                 .find_map(|kind| text_at(address?, kind));
@@ -63,8 +63,8 @@ impl Item {
                 })
             });
             let alternatives = condition
-                .and_then(|it| it.get(key))
-                .map_or(&[][..], |it| items_at(it, "oneof"));
+                .and_then(|child| child.get(key))
+                .map_or(&[][..], |child| items_at(child, "oneof"));
             exact
                 .chain(alternatives.iter().map(StringMatch::parse))
                 .collect::<Result<Vec<_>, _>>()
@@ -73,31 +73,36 @@ impl Item {
         Ok(Self {
             is_for_consumer: match text_at(node, "side").as_deref() {
                 Some(side @ ("consumer" | "provider")) => side == "consumer",
-                _ => return Err(RuleError::at(node, "`side` must be consumer or provider")),
+                _ => {
+                    return Err(RuleError::at_node(
+                        node,
+                        "`side` must be consumer or provider",
+                    ));
+                }
             },
             addresses: addresses("addresses", "address"),
             provider_addresses: addresses("providerAddresses", "providerAddress"),
             applications: names("applications", "app")?,
             services: names("services", "service")?,
             condition: condition
-                .map(|it| ParameterMatch::parse(it, "param"))
+                .map(|child| ParameterMatch::parse(child, "param"))
                 .transpose()?
                 .unwrap_or_default(),
             parameters: parameters
-                .filter(|(key, _)| !FIXED.contains(&&**key))
+                .filter(|(key, _)| !IDENTITY_PARAMETERS.contains(&&**key))
                 .collect(),
         })
     }
 
     /// Returns whether a parameter of this item is a tag of the calls, and not of the providers.
-    fn tags_calls(&self, key: &str) -> bool {
+    fn is_call_tag(&self, key: &str) -> bool {
         self.is_for_consumer && [TAG, FORCE_TAG].contains(&key)
     }
 
     fn applies(&self, owner: Option<&str>, consumer: &Parameters, provider: &Record) -> bool {
-        let own = |key: &str| consumer.get(key).map_or("", String::as_str);
+        let consumer_value = |key: &str| consumer.get(key).map_or("", String::as_str);
         let (application, host, port) = if self.is_for_consumer {
-            (own("application"), own("host"), 0)
+            (consumer_value("application"), consumer_value("host"), 0)
         } else {
             (provider.get("application"), &*provider.host, provider.port)
         };
@@ -146,10 +151,16 @@ impl OverrideRule {
             flag_at(if has_own_switch { item } else { root }, "enabled").unwrap_or(true)
         };
         let enabled = items_at(root, "configs").iter().filter(is_enabled);
-        let mut items = enabled.map(Item::parse).collect::<Result<Vec<_>, _>>()?;
+        let mut items = enabled
+            .map(OverrideItem::parse)
+            .collect::<Result<Vec<_>, _>>()?;
 
         // An item for particular hosts takes precedence.
-        items.sort_by_key(|item| item.addresses.iter().any(|it| !it.starts_with(ANY_HOST)));
+        items.sort_by_key(|item| {
+            item.addresses
+                .iter()
+                .any(|address| !address.starts_with(ANY_HOST))
+        });
         let application = (!owner.contains(':')).then(|| owner.to_owned());
         Ok(Self { application, items })
     }
@@ -165,26 +176,26 @@ impl OverrideRule {
         for item in &self.items {
             if item.applies(self.application.as_deref(), consumer, &Record::default()) {
                 let parameters = item.parameters.clone().into_iter();
-                consumer.extend(parameters.filter(|(key, _)| item.tags_calls(key)));
+                consumer.extend(parameters.filter(|(key, _)| item.is_call_tag(key)));
             }
         }
     }
 
     /// Changes a provider's parameters. The provider itself ignores the items for consumers.
     pub(super) fn apply(&self, consumer: &Parameters, provider: &mut Record) {
-        let is_own = consumer.get("side").is_some_and(|side| side == "provider");
+        let is_provider_side = consumer.get("side").is_some_and(|side| side == "provider");
 
         for item in self
             .items
             .iter()
-            .filter(|item| !(is_own && item.is_for_consumer))
+            .filter(|item| !(is_provider_side && item.is_for_consumer))
         {
             if !item.applies(self.application.as_deref(), consumer, provider) {
                 continue;
             }
 
             let parameters = item.parameters.iter();
-            for (key, value) in parameters.filter(|(key, _)| !item.tags_calls(key)) {
+            for (key, value) in parameters.filter(|(key, _)| !item.is_call_tag(key)) {
                 provider.parameters.insert(key.clone(), value.clone());
                 if item.is_for_consumer && key.ends_with("timeout") {
                     provider

@@ -12,12 +12,12 @@ pub(super) const TAG: &str = "dubbo.tag";
 pub(super) const FORCE_TAG: &str = "dubbo.force.tag";
 
 pub(in super::super) struct TagRule {
-    groups: Vec<Group>,
+    groups: Vec<TagGroup>,
     is_forced: bool,
 }
 
 /// The providers to which a rule gives one tag.
-struct Group {
+struct TagGroup {
     tag: String,
     addresses: Vec<String>,
     parameters: ParameterMatch,
@@ -26,9 +26,9 @@ struct Group {
 impl TagRule {
     pub(super) fn parse(root: &Node) -> Result<Self, RuleError> {
         let group = |node: &Node| {
-            Ok(Group {
+            Ok(TagGroup {
                 tag: text_at(node, "name")
-                    .ok_or_else(|| RuleError::at(node, "a tag needs a name"))?,
+                    .ok_or_else(|| RuleError::at_node(node, "a tag needs a name"))?,
                 addresses: texts_at(node, "addresses"),
                 parameters: ParameterMatch::parse(node, "match")?,
             })
@@ -44,7 +44,7 @@ impl TagRule {
     }
 }
 
-impl Group {
+impl TagGroup {
     fn contains(&self, provider: &Provider) -> bool {
         if self.addresses.is_empty() {
             return !self.parameters.is_empty()
@@ -56,25 +56,25 @@ impl Group {
     }
 }
 
-fn own_tag(provider: &Provider) -> &str {
+fn static_tag(provider: &Provider) -> &str {
     provider.attributes.get(TAG).map_or("", String::as_str)
 }
 
-pub(super) fn route(
+pub(super) fn route_by_tag(
     rule: Option<&TagRule>,
     consumer: &Parameters,
     call: &RoutedCall<'_>,
     candidates: &mut Candidates<'_>,
 ) {
     let setting = |key: &str| {
-        let of_call = call.attachment(key).filter(|value| !value.is_empty());
-        of_call
+        let call_value = call.attachment(key).filter(|value| !value.is_empty());
+        call_value
             .or(consumer.get(key).map(String::as_str))
             .unwrap_or_default()
     };
     let groups = rule.map_or(&[][..], |rule| &rule.groups);
     let is_untagged = |provider: &Provider| {
-        own_tag(provider).is_empty() && !groups.iter().any(|group| group.contains(provider))
+        static_tag(provider).is_empty() && !groups.iter().any(|group| group.contains(provider))
     };
 
     let tag = setting(TAG);
@@ -86,7 +86,7 @@ pub(super) fn route(
     // The tag `a|b` falls back to the group `a`.
     let parent = |tag: &&'_ str| -> Option<usize> { tag.rfind('|').filter(|_| !is_forced) };
     let levels = std::iter::successors(Some(tag), |level| Some(&level[..parent(level)?]));
-    let is_defined = |group: &&Group| {
+    let is_defined = |group: &&TagGroup| {
         !group.addresses.is_empty()
             || candidates
                 .iter()
@@ -98,7 +98,7 @@ pub(super) fn route(
 
     let is_tagged = |provider: &Provider| match group {
         Some(group) => group.contains(provider),
-        None => own_tag(provider) == tag,
+        None => static_tag(provider) == tag,
     };
     let is_forced_by_rule = group.is_some() && rule.is_some_and(|rule| rule.is_forced);
     let has_fallback = !is_forced && !is_forced_by_rule;

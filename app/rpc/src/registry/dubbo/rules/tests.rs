@@ -13,7 +13,7 @@ const PROVIDERS: [&str; 4] = [
     "10.0.1.4:4?region=east&dubbo.tag=gray",
 ];
 
-fn consumer() -> Parameters {
+fn consumer_parameters() -> Parameters {
     let parameters = [
         ("application", "front"),
         ("host", "10.0.0.9"),
@@ -25,7 +25,7 @@ fn consumer() -> Parameters {
         .into()
 }
 
-fn rules(key: &str, text: &str) -> Rules {
+fn parse_rules(key: &str, text: &str) -> Rules {
     Rules(
         Rule::parse(key, text)
             .unwrap()
@@ -36,7 +36,7 @@ fn rules(key: &str, text: &str) -> Rules {
 }
 
 /// Returns the ports of the providers to which `find("tea", 42)` may go.
-fn routed(rules: &Rules, attachments: &str) -> String {
+fn routed_ports(rules: &Rules, attachments: &str) -> String {
     let entries = attachments
         .split(' ')
         .filter_map(|pair| pair.split_once('='));
@@ -54,7 +54,7 @@ fn routed(rules: &Rules, attachments: &str) -> String {
 
     let providers = PROVIDERS.map(|url| Provider::parse(url).unwrap());
     let mut candidates = providers.iter().enumerate().collect();
-    rules.route(&consumer(), &call, &mut candidates);
+    rules.route(&consumer_parameters(), &call, &mut candidates);
     candidates
         .iter()
         .map(|(_, provider)| provider.addr.port().to_string())
@@ -84,7 +84,7 @@ fn tags_select_providers_as_in_dubbo() {
         (by_match, "dubbo.tag=blue", "2"),
     ] {
         assert_eq!(
-            routed(&rules(TAGS, rule), attachments),
+            routed_ports(&parse_rules(TAGS, rule), attachments),
             ports,
             "{rule} {attachments}"
         );
@@ -117,7 +117,7 @@ fn conditions_select_providers_as_in_dubbo() {
     ] {
         let rule = format!("\u{feff}force: {is_forced}\r\nconditions:\r\n- '{condition}'\r\n");
         assert_eq!(
-            routed(&rules(CONDITIONS, &rule), "tenantId=t1"),
+            routed_ports(&parse_rules(CONDITIONS, &rule), "tenantId=t1"),
             ports,
             "{condition}"
         );
@@ -125,7 +125,7 @@ fn conditions_select_providers_as_in_dubbo() {
 
     let weighted = "configVersion: v3.1\nconditions:\n- from: {match: method=find}\n  to:\n  \
         - {match: region=east, weight: 0}\n  - {match: region=north}\n  - {match: region=west}";
-    assert_eq!(routed(&rules(CONDITIONS, weighted), ""), "23");
+    assert_eq!(routed_ports(&parse_rules(CONDITIONS, weighted), ""), "23");
 }
 
 #[test]
@@ -177,7 +177,8 @@ fn overrides_apply_to_their_side() {
             parameters: [("application".to_owned(), "shop".to_owned())].into(),
         };
 
-        rules(&format!("{owner}{OVERRIDES}"), &rule).apply_overrides(&consumer(), &mut provider);
+        parse_rules(&format!("{owner}{OVERRIDES}"), &rule)
+            .apply_overrides(&consumer_parameters(), &mut provider);
         assert_eq!(provider.get("weight") == "7", applies, "{owner} {item}");
     }
 }
@@ -185,12 +186,12 @@ fn overrides_apply_to_their_side() {
 #[test]
 fn an_override_for_consumers_tags_their_calls() {
     let rule = "configs: [{side: consumer, parameters: {dubbo.tag: gray}}]";
-    let rules = rules(&format!("front{OVERRIDES}"), rule);
+    let rules = parse_rules(&format!("front{OVERRIDES}"), rule);
     let mut provider = Record::default();
-    rules.apply_overrides(&consumer(), &mut provider);
+    rules.apply_overrides(&consumer_parameters(), &mut provider);
 
     assert_eq!(provider.get("dubbo.tag"), "");
-    assert_eq!(rules.tag_calls(consumer())["dubbo.tag"], "gray");
+    assert_eq!(rules.tag_calls(consumer_parameters())["dubbo.tag"], "gray");
 }
 
 #[test]
@@ -229,7 +230,7 @@ proptest! {
     #[test]
     fn any_condition_is_rejected_or_selects_a_subset(condition in r"(host|port|=>|[ &!=,~*$1é\[\]]){0,20}") {
         if let Ok(Some(rule)) = Rule::parse(CONDITIONS, &format!("conditions: ['{condition}']")) {
-            let ports = routed(&Rules(vec![Arc::new(rule)]), "");
+            let ports = routed_ports(&Rules(vec![Arc::new(rule)]), "");
             prop_assert!(ports.chars().all(|port| "123".contains(port)));
         }
     }

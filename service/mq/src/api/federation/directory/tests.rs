@@ -1,7 +1,7 @@
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::api::clients::Push;
+use crate::api::clients::ServerRequest;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const QUEUES: Queues = Queues {
@@ -12,26 +12,26 @@ const QUEUES: Queues = Queues {
 
 /// A directory with a virtual clock and the open connections of its brokers.
 struct Fixture {
-    directory: Directory,
+    directory: BrokerDirectory,
     now: Instant,
-    connections: BTreeMap<String, (Arc<Link>, mpsc::Receiver<Push>)>,
+    connections: BTreeMap<String, (Arc<ClientLink>, mpsc::Receiver<ServerRequest>)>,
 }
 
 impl Fixture {
     fn new() -> Self {
         Self {
-            directory: Directory::default(),
+            directory: BrokerDirectory::default(),
             now: Instant::now(),
             connections: BTreeMap::new(),
         }
     }
 
-    fn link(&mut self, address: &str) -> Arc<Link> {
+    fn link(&mut self, address: &str) -> Arc<ClientLink> {
         let id = self.connections.len() as u64;
         let connection = self.connections.entry(address.into()).or_insert_with(|| {
             let (pushes, receiver) = mpsc::channel(1);
             let peer = ([127, 0, 0, 1], 1).into();
-            (Arc::new(Link { id, peer, pushes }), receiver)
+            (Arc::new(ClientLink { id, peer, pushes }), receiver)
         });
         connection.0.clone()
     }
@@ -51,14 +51,19 @@ impl Fixture {
         };
         let mut table = TopicTable::default();
         table.version.state_version = words[4].parse().unwrap();
-        table.topics = topics.iter().map(|it| (it.to_string(), QUEUES)).collect();
+        table.topics = topics
+            .iter()
+            .map(|name| (name.to_string(), QUEUES))
+            .collect();
         self.directory.register(registration, table, self.now)
     }
 
     fn addresses(&self, topic: &str) -> Vec<String> {
         let brokers = self.directory.route(topic).brokers.into_iter();
         let addresses = brokers.flat_map(|broker| broker.addresses);
-        addresses.map(|(id, at)| format!("{id}={at}")).collect()
+        addresses
+            .map(|(id, address)| format!("{id}={address}"))
+            .collect()
     }
 }
 
@@ -99,41 +104,57 @@ fn a_group_keeps_its_queues_until_its_last_member_is_removed() {
     fixture.register("c b 1 two 0", &["stale"]).unwrap();
     assert!(fixture.addresses("stale").is_empty());
     fixture.connections.get_mut("one").unwrap().1.close();
-    assert_eq!(fixture.directory.expire(fixture.now)[0].1, "b one as ID 0");
+    assert_eq!(
+        fixture.directory.remove_expired(fixture.now)[0].1,
+        "b one as ID 0"
+    );
     assert_eq!(fixture.addresses("t"), ["1=two"]);
     assert_eq!(fixture.register("c b 0 two 0", &[]), Ok(true));
     assert_eq!(fixture.register("c b 0 two 0", &[]), Ok(false));
     assert_eq!(fixture.addresses("t"), ["0=two"]);
 
-    let (own, other) = (fixture.link("two"), fixture.link("other"));
-    fixture.directory.unregister("two", &other).unwrap_err();
-    fixture.directory.renew(&own, fixture.now + TIMEOUT);
-    fixture.directory.renew(&other, fixture.now + TIMEOUT * 2);
+    let (own_link, other_link) = (fixture.link("two"), fixture.link("other"));
+    fixture
+        .directory
+        .unregister("two", &other_link)
+        .unwrap_err();
+    fixture
+        .directory
+        .renew_registrations(&own_link, fixture.now + TIMEOUT);
+    fixture
+        .directory
+        .renew_registrations(&other_link, fixture.now + TIMEOUT * 2);
     assert!(
         fixture
             .directory
-            .expire(fixture.now + TIMEOUT * 2)
+            .remove_expired(fixture.now + TIMEOUT * 2)
             .is_empty()
     );
-    assert_eq!(fixture.directory.expire(fixture.now + TIMEOUT * 3).len(), 1);
+    assert_eq!(
+        fixture
+            .directory
+            .remove_expired(fixture.now + TIMEOUT * 3)
+            .len(),
+        1
+    );
     assert!(fixture.addresses("t").is_empty());
 }
 
 #[test]
-fn a_partial_registration_keeps_the_other_topics_for_a_while() {
+fn partial_registration_keeps_other_topics_until_they_time_out() {
     let mut fixture = Fixture::new();
     fixture.register("c b 0 one 0", &["old", "t"]).unwrap();
     fixture.register("c b 0 one 0", &["new"]).unwrap();
-    assert_eq!(fixture.directory.topics("b"), ["new", "old", "t"]);
+    assert_eq!(fixture.directory.topic_names("b"), ["new", "old", "t"]);
     fixture.now += TOPIC_TIMEOUT;
     fixture.register("c b 0 one 0", &["new", "t"]).unwrap();
-    assert_eq!(fixture.directory.topics("b"), ["new", "t"]);
+    assert_eq!(fixture.directory.topic_names("b"), ["new", "t"]);
 }
 
 #[test]
 fn brokers_and_topics_are_limited() {
     let mut fixture = Fixture::new();
-    let names: Vec<String> = (0..=TOPICS_MAX).map(|it| format!("{it:06}")).collect();
+    let names: Vec<String> = (0..=TOPICS_MAX).map(|name| format!("{name:06}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let full = RegistrationError::Full(TOPICS_MAX, "topics");
     assert_eq!(fixture.register("c b 0 one 0", &names), Err(full));

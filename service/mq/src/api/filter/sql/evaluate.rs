@@ -6,7 +6,7 @@
 
 use std::cmp::Ordering;
 
-use super::{Anchor, Comparison, Kind, Node, Number};
+use super::{Comparison, ExpressionNode, NodeKind, Number, SearchAnchor};
 
 /// Reason why an expression has no result for a message. It applies to the whole expression, even
 /// if a later `OR` operand is true.
@@ -22,61 +22,85 @@ pub(in crate::api) enum EvaluationError {
     BooleanWithString,
 }
 
-type Lookup<'a, 'f> = &'f dyn Fn(&str) -> Option<&'a str>;
+type PropertyLookup<'a, 'f> = &'f dyn Fn(&str) -> Option<&'a str>;
 /// A truth value, in which `None` is unknown.
-type Truth = Result<Option<bool>, EvaluationError>;
+type TruthResult = Result<Option<bool>, EvaluationError>;
 
 #[derive(Clone, Copy)]
-enum Value<'a> {
+enum OperandValue<'a> {
     Null,
     Boolean(bool),
     Number(Number),
     String(&'a str),
 }
 
-impl Node {
-    fn value<'a>(&'a self, property: Lookup<'a, '_>) -> Result<Value<'a>, EvaluationError> {
+impl ExpressionNode {
+    fn evaluate_value<'a>(
+        &'a self,
+        property: PropertyLookup<'a, '_>,
+    ) -> Result<OperandValue<'a>, EvaluationError> {
         Ok(match &self.kind {
-            Kind::Number(number) => Value::Number(*number),
-            Kind::String(text) => Value::String(text),
-            Kind::Property(name) => property(name).map_or(Value::Null, Value::String),
-            Kind::Negate(operand) => match operand.value(property)? {
-                Value::Number(number) => Value::Number(number.negate()),
-                _ => Value::Null,
+            NodeKind::Number(number) => OperandValue::Number(*number),
+            NodeKind::String(text) => OperandValue::String(text),
+            NodeKind::Property(name) => {
+                property(name).map_or(OperandValue::Null, OperandValue::String)
+            }
+            NodeKind::Negate(operand) => match operand.evaluate_value(property)? {
+                OperandValue::Number(number) => OperandValue::Number(number.negate()),
+                _ => OperandValue::Null,
             },
             _ => self
-                .condition(property)?
-                .map_or(Value::Null, Value::Boolean),
+                .evaluate_condition(property)?
+                .map_or(OperandValue::Null, OperandValue::Boolean),
         })
     }
 
-    pub(super) fn condition<'a>(&'a self, property: Lookup<'a, '_>) -> Truth {
+    pub(super) fn evaluate_condition<'a>(
+        &'a self,
+        property: PropertyLookup<'a, '_>,
+    ) -> TruthResult {
         Ok(match &self.kind {
             // The parser accepts only `Null` of these as a condition.
-            Kind::Null | Kind::Number(_) | Kind::String(_) | Kind::Negate(_) => None,
-            Kind::Boolean(value) => Some(*value),
+            NodeKind::Null | NodeKind::Number(_) | NodeKind::String(_) | NodeKind::Negate(_) => {
+                None
+            }
+            NodeKind::Boolean(value) => Some(*value),
             // A property alone is not converted, so even the string "true" is false.
-            Kind::Property(name) => property(name).map(|_| false),
-            Kind::Not(operand) => operand.condition(property)?.map(|value| !value),
-            Kind::And(operands) => {
-                combine(operands.iter().map(|it| it.condition(property)), false)?
-            }
-            Kind::Or(operands) => combine(operands.iter().map(|it| it.condition(property)), true)?,
-            Kind::Equal(operands) => {
+            NodeKind::Property(name) => property(name).map(|_| false),
+            NodeKind::Not(operand) => operand.evaluate_condition(property)?.map(|value| !value),
+            NodeKind::And(operands) => combine_truth_values(
+                operands
+                    .iter()
+                    .map(|operand| operand.evaluate_condition(property)),
+                false,
+            )?,
+            NodeKind::Or(operands) => combine_truth_values(
+                operands
+                    .iter()
+                    .map(|operand| operand.evaluate_condition(property)),
+                true,
+            )?,
+            NodeKind::Equal(operands) => {
                 let [left, right] = &**operands;
-                equal(left.value(property)?, right.value(property)?)?
+                evaluate_equality(
+                    left.evaluate_value(property)?,
+                    right.evaluate_value(property)?,
+                )?
             }
-            Kind::IsNull(operand) => Some(matches!(operand.value(property)?, Value::Null)),
-            Kind::Compare(comparison, operands) => {
+            NodeKind::IsNull(operand) => Some(matches!(
+                operand.evaluate_value(property)?,
+                OperandValue::Null
+            )),
+            NodeKind::Compare(comparison, operands) => {
                 let [left, right] = &**operands;
-                comparison.apply(left.value(property)?, right, property)?
+                comparison.apply(left.evaluate_value(property)?, right, property)?
             }
-            Kind::Between {
+            NodeKind::Between {
                 operands,
                 is_negated,
             } => {
                 let [value, low, high] = &**operands;
-                let value = value.value(property)?;
+                let value = value.evaluate_value(property)?;
                 let bounds = if *is_negated {
                     [(Comparison::Less, low), (Comparison::Greater, high)]
                 } else {
@@ -88,14 +112,14 @@ impl Node {
                 let results = bounds
                     .into_iter()
                     .map(|(comparison, bound)| comparison.apply(value, bound, property));
-                combine(results, *is_negated)?
+                combine_truth_values(results, *is_negated)?
             }
-            Kind::In {
+            NodeKind::In {
                 property: name,
                 values,
                 is_negated,
             } => property(name).map(|value| values.contains(value) != *is_negated),
-            Kind::Search {
+            NodeKind::Search {
                 operand,
                 anchor,
                 pattern,
@@ -104,8 +128,8 @@ impl Node {
                 // An empty pattern or a missing property gives false, with or without `NOT`.
                 Some(
                     !pattern.is_empty()
-                        && matches!(operand.value(property)?, Value::String(text)
-                            if anchor.finds(pattern, text) != *is_negated),
+                        && matches!(operand.evaluate_value(property)?, OperandValue::String(text)
+                            if anchor.matches_pattern(pattern, text) != *is_negated),
                 )
             }
         })
@@ -114,7 +138,10 @@ impl Node {
 
 /// Combines truth values from left to right, and stops at the first `decisive` one. That is true
 /// for `OR` and false for `AND`.
-fn combine(operands: impl Iterator<Item = Truth>, decisive: bool) -> Truth {
+fn combine_truth_values(
+    operands: impl Iterator<Item = TruthResult>,
+    decisive: bool,
+) -> TruthResult {
     let mut result = Some(!decisive);
     for operand in operands {
         match operand? {
@@ -126,33 +153,46 @@ fn combine(operands: impl Iterator<Item = Truth>, decisive: bool) -> Truth {
     Ok(result)
 }
 
-fn equal(left: Value<'_>, right: Value<'_>) -> Truth {
+fn evaluate_equality(left: OperandValue<'_>, right: OperandValue<'_>) -> TruthResult {
     Ok(Some(match (left, right) {
         // RocketMQ departs from SQL for a missing right operand: the result is never unknown.
-        (left, Value::Null) => matches!(left, Value::Null),
-        (Value::Null, _) => return Ok(None),
-        (Value::String(left), Value::String(right)) => left == right,
-        (Value::Boolean(left), Value::Boolean(right)) => left == right,
-        (Value::String(left), Value::Boolean(right)) => left.eq_ignore_ascii_case("true") == right,
-        (Value::Boolean(_), Value::String(_)) => return Err(EvaluationError::BooleanWithString),
+        (left, OperandValue::Null) => matches!(left, OperandValue::Null),
+        (OperandValue::Null, _) => return Ok(None),
+        (OperandValue::String(left), OperandValue::String(right)) => left == right,
+        (OperandValue::Boolean(left), OperandValue::Boolean(right)) => left == right,
+        (OperandValue::String(left), OperandValue::Boolean(right)) => {
+            left.eq_ignore_ascii_case("true") == right
+        }
+        (OperandValue::Boolean(_), OperandValue::String(_)) => {
+            return Err(EvaluationError::BooleanWithString);
+        }
         (left, right) => numeric_order(left, right)?.is_some_and(Ordering::is_eq),
     }))
 }
 
 /// Compares two values as numbers. Returns `None` if one of them is null or a truth value.
-fn numeric_order(left: Value<'_>, right: Value<'_>) -> Result<Option<Ordering>, EvaluationError> {
+fn numeric_order(
+    left: OperandValue<'_>,
+    right: OperandValue<'_>,
+) -> Result<Option<Ordering>, EvaluationError> {
     let (left, right) = match (left, right) {
-        (Value::Number(left), Value::Number(right)) => (left, right),
-        (Value::Number(left), Value::String(right)) => (left, left.parse_like(right)?),
-        (Value::String(left), Value::Number(right)) => (right.parse_like(left)?, right),
-        (Value::String(left), Value::String(right)) => (double(left)?, double(right)?),
+        (OperandValue::Number(left), OperandValue::Number(right)) => (left, right),
+        (OperandValue::Number(left), OperandValue::String(right)) => {
+            (left, left.parse_as_same_type(right)?)
+        }
+        (OperandValue::String(left), OperandValue::Number(right)) => {
+            (right.parse_as_same_type(left)?, right)
+        }
+        (OperandValue::String(left), OperandValue::String(right)) => {
+            (parse_java_double(left)?, parse_java_double(right)?)
+        }
         _ => return Ok(None),
     };
     Ok(Some(left.compare(right)))
 }
 
 /// Parses a decimal floating-point number in Java's syntax.
-fn double(text: &str) -> Result<Number, EvaluationError> {
+fn parse_java_double(text: &str) -> Result<Number, EvaluationError> {
     let text = text.trim_matches(|character| character <= ' ');
     let value = match text.strip_prefix(['+', '-']).unwrap_or(text) {
         "NaN" => Some(f64::NAN.abs()),
@@ -168,11 +208,16 @@ fn double(text: &str) -> Result<Number, EvaluationError> {
 }
 
 impl Comparison {
-    fn apply<'a>(self, left: Value<'a>, right: &'a Node, property: Lookup<'a, '_>) -> Truth {
-        if let Value::Null = left {
+    fn apply<'a>(
+        self,
+        left: OperandValue<'a>,
+        right: &'a ExpressionNode,
+        property: PropertyLookup<'a, '_>,
+    ) -> TruthResult {
+        if let OperandValue::Null = left {
             return Ok(None);
         }
-        let order = numeric_order(left, right.value(property)?)?;
+        let order = numeric_order(left, right.evaluate_value(property)?)?;
         Ok(order.map(match self {
             Self::Less => Ordering::is_lt,
             Self::LessOrEqual => Ordering::is_le,
@@ -182,8 +227,8 @@ impl Comparison {
     }
 }
 
-impl Anchor {
-    fn finds(self, pattern: &str, text: &str) -> bool {
+impl SearchAnchor {
+    fn matches_pattern(self, pattern: &str, text: &str) -> bool {
         match self {
             Self::Anywhere => text.contains(pattern),
             Self::Start => text.starts_with(pattern),
@@ -195,13 +240,13 @@ impl Anchor {
 impl Number {
     /// Orders numbers as Java's `compareTo` does: -0.0 is below 0.0, and NaN is above all others.
     pub(super) fn compare(self, other: Self) -> Ordering {
-        match self.integer().zip(other.integer()) {
+        match self.as_i64().zip(other.as_i64()) {
             Some((left, right)) => left.cmp(&right),
-            None => self.float().total_cmp(&other.float()),
+            None => self.to_f64().total_cmp(&other.to_f64()),
         }
     }
 
-    fn integer(self) -> Option<i64> {
+    fn as_i64(self) -> Option<i64> {
         match self {
             Self::Int(value) => Some(value.into()),
             Self::Long(value) => Some(value),
@@ -209,7 +254,7 @@ impl Number {
         }
     }
 
-    fn float(self) -> f64 {
+    fn to_f64(self) -> f64 {
         match self {
             Self::Int(value) => value.into(),
             Self::Long(value) => value as f64,
@@ -226,14 +271,14 @@ impl Number {
     }
 
     /// Parses `text` as a number of the same type as this one.
-    fn parse_like(self, text: &str) -> Result<Self, EvaluationError> {
+    fn parse_as_same_type(self, text: &str) -> Result<Self, EvaluationError> {
         match self {
             Self::Int(_) => text.parse().map(Self::Int).or(Err(EvaluationError::NotInt)),
             Self::Long(_) => text
                 .parse()
                 .map(Self::Long)
                 .or(Err(EvaluationError::NotLong)),
-            Self::Double(_) => double(text),
+            Self::Double(_) => parse_java_double(text),
         }
     }
 }

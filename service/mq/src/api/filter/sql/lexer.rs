@@ -1,6 +1,6 @@
 //! Splits a filter expression into tokens.
 
-use super::{Anchor, Comparison, Number, SyntaxError};
+use super::{Comparison, Number, SearchAnchor, SyntaxError};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Token<'a> {
@@ -16,7 +16,7 @@ pub(super) enum Token<'a> {
     Between,
     In,
     Is,
-    Search(Anchor),
+    Search(SearchAnchor),
     Equal,
     NotEqual,
     Compare(Comparison),
@@ -38,9 +38,9 @@ const KEYWORDS: [(&str, Token<'_>); 12] = [
     ("BETWEEN", Token::Between),
     ("IN", Token::In),
     ("IS", Token::Is),
-    ("CONTAINS", Token::Search(Anchor::Anywhere)),
-    ("STARTSWITH", Token::Search(Anchor::Start)),
-    ("ENDSWITH", Token::Search(Anchor::End)),
+    ("CONTAINS", Token::Search(SearchAnchor::Anywhere)),
+    ("STARTSWITH", Token::Search(SearchAnchor::Start)),
+    ("ENDSWITH", Token::Search(SearchAnchor::End)),
 ];
 
 /// Operators and punctuation. A symbol comes before any symbol that is its prefix.
@@ -59,18 +59,21 @@ const SYMBOLS: [(&str, Token<'_>); 11] = [
 ];
 
 /// Returns the first token at or after `from`, with its start and end offsets.
-pub(super) fn next(text: &str, from: usize) -> Result<(Token<'_>, usize, usize), SyntaxError> {
-    let offset = skip_blanks(text, from)?;
+pub(super) fn next_token(
+    text: &str,
+    from: usize,
+) -> Result<(Token<'_>, usize, usize), SyntaxError> {
+    let offset = skip_whitespace_and_comments(text, from)?;
     let rest = &text[offset..];
     let Some(character) = rest.chars().next() else {
         return Ok((Token::End, offset, offset));
     };
     let (token, length) = match rest.as_bytes() {
-        [b'\'', ..] => string(rest).ok_or(SyntaxError::Unterminated(offset))?,
+        [b'\'', ..] => lex_string(rest).ok_or(SyntaxError::Unterminated(offset))?,
         [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => {
-            number(rest).ok_or(SyntaxError::Number(offset))?
+            lex_number(rest).ok_or(SyntaxError::Number(offset))?
         }
-        [b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'$', ..] => word(rest),
+        [b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'$', ..] => lex_word(rest),
         _ => {
             let symbol = SYMBOLS.iter().find(|(text, _)| rest.starts_with(text));
             let (text, token) = symbol.ok_or(SyntaxError::Character { offset, character })?;
@@ -81,7 +84,7 @@ pub(super) fn next(text: &str, from: usize) -> Result<(Token<'_>, usize, usize),
 }
 
 /// Returns the offset after the white space and comments that start at `offset`.
-fn skip_blanks(text: &str, mut offset: usize) -> Result<usize, SyntaxError> {
+fn skip_whitespace_and_comments(text: &str, mut offset: usize) -> Result<usize, SyntaxError> {
     loop {
         let rest = text[offset..].trim_ascii_start();
         offset = text.len() - rest.len();
@@ -99,7 +102,7 @@ fn skip_blanks(text: &str, mut offset: usize) -> Result<usize, SyntaxError> {
     }
 }
 
-fn string(text: &str) -> Option<(Token<'_>, usize)> {
+fn lex_string(text: &str) -> Option<(Token<'_>, usize)> {
     let mut end = 1;
     loop {
         end += text[end..].find('\'')? + 1;
@@ -110,7 +113,7 @@ fn string(text: &str) -> Option<(Token<'_>, usize)> {
     }
 }
 
-fn word(text: &str) -> (Token<'_>, usize) {
+fn lex_word(text: &str) -> (Token<'_>, usize) {
     let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || b"_$".contains(byte);
     let word = &text[..text.bytes().take_while(is_part).count()];
     let keyword = KEYWORDS
@@ -120,14 +123,14 @@ fn word(text: &str) -> (Token<'_>, usize) {
     (token, word.len())
 }
 
-fn number(text: &str) -> Option<(Token<'_>, usize)> {
+fn lex_number(text: &str) -> Option<(Token<'_>, usize)> {
     let bytes = text.as_bytes();
     let after_digits = |from: usize| {
         let digits = bytes[from..].iter().take_while(|it| it.is_ascii_digit());
         from + digits.count()
     };
-    let whole = after_digits(0);
-    let mut end = whole;
+    let integer_end = after_digits(0);
+    let mut end = integer_end;
     if bytes.get(end) == Some(&b'.') {
         end = after_digits(end + 1);
     }
@@ -136,16 +139,16 @@ fn number(text: &str) -> Option<(Token<'_>, usize)> {
         [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] => after_digits(end + 2),
         _ => end,
     };
-    if end > whole {
+    if end > integer_end {
         let value = text[..end].parse().ok().filter(|it: &f64| it.is_finite())?;
         return Some((Token::Number(Number::Double(value)), end));
     }
-    if bytes[0] == b'0' && whole > 1 {
+    if bytes[0] == b'0' && integer_end > 1 {
         return None;
     }
     // The value alone determines the type. The suffix `L` has no effect.
-    let value: i64 = text[..whole].parse().ok()?;
+    let value: i64 = text[..integer_end].parse().ok()?;
     let number = i32::try_from(value).map_or(Number::Long(value), Number::Int);
-    let suffix = usize::from(matches!(bytes.get(whole), Some(b'l' | b'L')));
-    Some((Token::Number(number), whole + suffix))
+    let suffix = usize::from(matches!(bytes.get(integer_end), Some(b'l' | b'L')));
+    Some((Token::Number(number), integer_end + suffix))
 }

@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 pub(in crate::api) use evaluate::EvaluationError;
 
 /// Maximum length of an expression, in bytes.
-const BYTES_MAX: usize = 64 << 10;
+const EXPRESSION_BYTES_MAX: usize = 64 << 10;
 /// Maximum nesting depth. It bounds the recursion of the parser and of the evaluator. A sequence
 /// of `AND` or `OR` operands is one level, however long it is.
 const DEPTH_MAX: usize = 64;
@@ -28,7 +28,7 @@ const DEPTH_MAX: usize = 64;
 /// Reason why an expression is invalid. Offsets are in bytes from the start of the expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(in crate::api) enum SyntaxError {
-    #[error("the expression has {0} bytes, which exceeds the maximum of {BYTES_MAX}")]
+    #[error("the expression has {0} bytes, which exceeds the maximum of {EXPRESSION_BYTES_MAX}")]
     TooLong(usize),
     #[error("the expression is nested more than {DEPTH_MAX} levels deep at offset {0}")]
     TooDeep(usize),
@@ -49,14 +49,14 @@ pub(in crate::api) enum SyntaxError {
 
 /// A parsed filter expression.
 #[derive(Debug)]
-pub(in crate::api) struct Expression(Node);
+pub(in crate::api) struct Expression(ExpressionNode);
 
 impl Expression {
     pub(in crate::api) fn parse(text: &str) -> Result<Self, SyntaxError> {
-        if text.len() > BYTES_MAX {
+        if text.len() > EXPRESSION_BYTES_MAX {
             return Err(SyntaxError::TooLong(text.len()));
         }
-        parser::parse(text).map(Self)
+        parser::parse_expression(text).map(Self)
     }
 
     /// Evaluates the expression with the properties that `property` looks up. `None` is SQL's
@@ -65,34 +65,34 @@ impl Expression {
         &'a self,
         property: &dyn Fn(&str) -> Option<&'a str>,
     ) -> Result<Option<bool>, EvaluationError> {
-        self.0.condition(property)
+        self.0.evaluate_condition(property)
     }
 }
 
 #[derive(Debug)]
-struct Node {
-    kind: Kind,
+struct ExpressionNode {
+    kind: NodeKind,
     /// Number of levels of the tree that starts at this node.
     height: usize,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum NodeKind {
     Null,
     Boolean(bool),
     Number(Number),
     String(String),
     Property(String),
-    Negate(Box<Node>),
-    Not(Box<Node>),
-    And(Vec<Node>),
-    Or(Vec<Node>),
-    Equal(Box<[Node; 2]>),
-    IsNull(Box<Node>),
-    Compare(Comparison, Box<[Node; 2]>),
+    Negate(Box<ExpressionNode>),
+    Not(Box<ExpressionNode>),
+    And(Vec<ExpressionNode>),
+    Or(Vec<ExpressionNode>),
+    Equal(Box<[ExpressionNode; 2]>),
+    IsNull(Box<ExpressionNode>),
+    Compare(Comparison, Box<[ExpressionNode; 2]>),
     Between {
         /// The value, the lower bound and the upper bound.
-        operands: Box<[Node; 3]>,
+        operands: Box<[ExpressionNode; 3]>,
         is_negated: bool,
     },
     In {
@@ -101,8 +101,8 @@ enum Kind {
         is_negated: bool,
     },
     Search {
-        operand: Box<Node>,
-        anchor: Anchor,
+        operand: Box<ExpressionNode>,
+        anchor: SearchAnchor,
         pattern: String,
         is_negated: bool,
     },
@@ -126,7 +126,7 @@ enum Comparison {
 
 /// The part of a string in which `CONTAINS`, `STARTSWITH` or `ENDSWITH` searches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Anchor {
+enum SearchAnchor {
     Anywhere,
     Start,
     End,

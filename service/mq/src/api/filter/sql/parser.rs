@@ -10,12 +10,12 @@
 use std::collections::BTreeSet;
 
 use super::lexer::{self, Token};
-use super::{DEPTH_MAX, Kind, Node, SyntaxError};
+use super::{DEPTH_MAX, ExpressionNode, NodeKind, SyntaxError};
 
-type Parsed = Result<Node, SyntaxError>;
+type ParseResult = Result<ExpressionNode, SyntaxError>;
 
-pub(super) fn parse(text: &str) -> Parsed {
-    let mut parser = Parser {
+pub(super) fn parse_expression(text: &str) -> ParseResult {
+    let mut parser = FilterParser {
         text,
         token: Token::End,
         offset: 0,
@@ -23,12 +23,12 @@ pub(super) fn parse(text: &str) -> Parsed {
         depth: 0,
     };
     parser.advance()?;
-    let node = parser.or()?;
+    let node = parser.parse_or()?;
     parser.expect(Token::End, "an operator or the end of the expression")?;
-    condition(node, 0)
+    check_condition(node, 0)
 }
 
-struct Parser<'a> {
+struct FilterParser<'a> {
     text: &'a str,
     /// The next token, which starts at `offset` and ends at `end`.
     token: Token<'a>,
@@ -38,9 +38,9 @@ struct Parser<'a> {
     depth: usize,
 }
 
-impl Parser<'_> {
+impl FilterParser<'_> {
     fn advance(&mut self) -> Result<(), SyntaxError> {
-        (self.token, self.offset, self.end) = lexer::next(self.text, self.end)?;
+        (self.token, self.offset, self.end) = lexer::next_token(self.text, self.end)?;
         Ok(())
     }
 
@@ -57,175 +57,191 @@ impl Parser<'_> {
         if self.accept(token)? {
             Ok(())
         } else {
-            Err(self.expected(expected))
+            Err(self.expected_error(expected))
         }
     }
 
-    fn expected(&self, expected: &'static str) -> SyntaxError {
+    fn expected_error(&self, expected: &'static str) -> SyntaxError {
         let offset = self.offset;
         SyntaxError::Expected { offset, expected }
     }
 
-    fn or(&mut self) -> Parsed {
-        self.sequence(Token::Or, Self::and, Kind::Or)
+    fn parse_or(&mut self) -> ParseResult {
+        self.parse_sequence(Token::Or, Self::parse_and, NodeKind::Or)
     }
 
-    fn and(&mut self) -> Parsed {
-        self.sequence(Token::And, Self::equality, Kind::And)
+    fn parse_and(&mut self) -> ParseResult {
+        self.parse_sequence(Token::And, Self::parse_equality, NodeKind::And)
     }
 
     /// Parses operands that are separated by `operator` into one node.
-    fn sequence(
+    fn parse_sequence(
         &mut self,
         operator: Token<'_>,
-        operand: fn(&mut Self) -> Parsed,
-        kind: fn(Vec<Node>) -> Kind,
-    ) -> Parsed {
+        operand: fn(&mut Self) -> ParseResult,
+        kind: fn(Vec<ExpressionNode>) -> NodeKind,
+    ) -> ParseResult {
         let start = self.offset;
         let first = operand(self)?;
         if self.token != operator {
             return Ok(first);
         }
-        let mut operands = vec![condition(first, start)?];
+        let mut operands = vec![check_condition(first, start)?];
         while self.accept(operator)? {
             let offset = self.offset;
-            operands.push(condition(operand(self)?, offset)?);
+            operands.push(check_condition(operand(self)?, offset)?);
         }
-        node(kind(operands), start)
+        build_node(kind(operands), start)
     }
 
-    fn equality(&mut self) -> Parsed {
-        let mut left = self.comparison()?;
+    fn parse_equality(&mut self) -> ParseResult {
+        let mut left = self.parse_comparison()?;
         loop {
             let (operator, offset) = (self.token, self.offset);
             let (kind, is_negated) = match operator {
                 Token::Equal | Token::NotEqual => {
                     self.advance()?;
-                    let kind = equal(left, self.comparison()?, offset)?;
+                    let kind = build_equality(left, self.parse_comparison()?, offset)?;
                     (kind, operator == Token::NotEqual)
                 }
                 Token::Is => {
                     self.advance()?;
                     let is_negated = self.accept(Token::Not)?;
                     self.expect(Token::Null, "NULL")?;
-                    (Kind::IsNull(Box::new(left)), is_negated)
+                    (NodeKind::IsNull(Box::new(left)), is_negated)
                 }
                 _ => return Ok(left),
             };
-            left = node(kind, offset)?;
+            left = build_node(kind, offset)?;
             if is_negated {
-                left = node(Kind::Not(Box::new(left)), offset)?;
+                left = build_node(NodeKind::Not(Box::new(left)), offset)?;
             }
         }
     }
 
-    fn comparison(&mut self) -> Parsed {
-        let mut left = self.unary()?;
+    fn parse_comparison(&mut self) -> ParseResult {
+        let mut left = self.parse_unary()?;
         loop {
             let offset = self.offset;
             let is_negated = self.accept(Token::Not)?;
             let kind = match self.token {
                 Token::Compare(comparison) if !is_negated => {
                     self.advance()?;
-                    Kind::Compare(comparison, numeric([left, self.unary()?], offset)?)
+                    NodeKind::Compare(
+                        comparison,
+                        check_numeric_operands([left, self.parse_unary()?], offset)?,
+                    )
                 }
-                Token::Between => self.between(left, is_negated)?,
-                Token::In => self.list(left, is_negated)?,
+                Token::Between => self.parse_between(left, is_negated)?,
+                Token::In => self.parse_in_list(left, is_negated)?,
                 Token::Search(anchor) => {
                     self.advance()?;
-                    Kind::Search {
+                    NodeKind::Search {
                         operand: Box::new(left),
                         anchor,
-                        pattern: self.string()?,
+                        pattern: self.parse_string()?,
                         is_negated,
                     }
                 }
                 _ if is_negated => {
-                    return Err(self.expected("BETWEEN, IN, CONTAINS, STARTSWITH or ENDSWITH"));
+                    return Err(
+                        self.expected_error("BETWEEN, IN, CONTAINS, STARTSWITH or ENDSWITH")
+                    );
                 }
                 _ => return Ok(left),
             };
-            left = node(kind, offset)?;
+            left = build_node(kind, offset)?;
         }
     }
 
-    fn between(&mut self, value: Node, is_negated: bool) -> Result<Kind, SyntaxError> {
+    fn parse_between(
+        &mut self,
+        value: ExpressionNode,
+        is_negated: bool,
+    ) -> Result<NodeKind, SyntaxError> {
         let offset = self.offset;
         self.advance()?;
-        let low = self.unary()?;
+        let low = self.parse_unary()?;
         self.expect(Token::And, "AND")?;
-        let high = self.unary()?;
-        if let (Kind::Number(low), Kind::Number(high)) = (&low.kind, &high.kind)
+        let high = self.parse_unary()?;
+        if let (NodeKind::Number(low), NodeKind::Number(high)) = (&low.kind, &high.kind)
             && low.compare(*high).is_gt()
             && !is_negated
         {
             let rule = "the lower bound must not exceed the upper bound";
             return Err(SyntaxError::Operand { offset, rule });
         }
-        Ok(Kind::Between {
-            operands: numeric([value, low, high], offset)?,
+        Ok(NodeKind::Between {
+            operands: check_numeric_operands([value, low, high], offset)?,
             is_negated,
         })
     }
 
-    fn list(&mut self, left: Node, is_negated: bool) -> Result<Kind, SyntaxError> {
-        let Kind::Property(property) = left.kind else {
+    fn parse_in_list(
+        &mut self,
+        left: ExpressionNode,
+        is_negated: bool,
+    ) -> Result<NodeKind, SyntaxError> {
+        let NodeKind::Property(property) = left.kind else {
             let (offset, rule) = (self.offset, "IN must follow a property name");
             return Err(SyntaxError::Operand { offset, rule });
         };
         self.advance()?;
         self.expect(Token::Open, "'('")?;
-        let mut values = BTreeSet::from([self.string()?]);
+        let mut values = BTreeSet::from([self.parse_string()?]);
         while self.accept(Token::Comma)? {
-            values.insert(self.string()?);
+            values.insert(self.parse_string()?);
         }
         self.expect(Token::Close, "',' or ')'")?;
-        Ok(Kind::In {
+        Ok(NodeKind::In {
             property,
             values,
             is_negated,
         })
     }
 
-    fn string(&mut self) -> Result<String, SyntaxError> {
+    fn parse_string(&mut self) -> Result<String, SyntaxError> {
         let Token::String(quoted) = self.token else {
-            return Err(self.expected("a string in single quotes"));
+            return Err(self.expected_error("a string in single quotes"));
         };
         self.advance()?;
         Ok(quoted.replace("''", "'"))
     }
 
-    fn unary(&mut self) -> Parsed {
+    fn parse_unary(&mut self) -> ParseResult {
         let offset = self.offset;
         let kind = match self.token {
-            Token::Plus => return self.nested(Self::unary),
+            Token::Plus => return self.parse_nested(Self::parse_unary),
             Token::Open => {
-                let inner = self.nested(Self::or)?;
+                let inner = self.parse_nested(Self::parse_or)?;
                 self.expect(Token::Close, "an operator or ')'")?;
                 return Ok(inner);
             }
-            Token::Minus => Kind::Negate(Box::new(self.nested(Self::unary)?)),
-            Token::Not => Kind::Not(Box::new(condition(self.nested(Self::unary)?, offset)?)),
-            Token::String(_) => Kind::String(self.string()?),
-            _ => self.atom()?,
+            Token::Minus => NodeKind::Negate(Box::new(self.parse_nested(Self::parse_unary)?)),
+            Token::Not => NodeKind::Not(Box::new(check_condition(
+                self.parse_nested(Self::parse_unary)?,
+                offset,
+            )?)),
+            Token::String(_) => NodeKind::String(self.parse_string()?),
+            _ => self.parse_atom()?,
         };
-        node(kind, offset)
+        build_node(kind, offset)
     }
 
-    fn atom(&mut self) -> Result<Kind, SyntaxError> {
+    fn parse_atom(&mut self) -> Result<NodeKind, SyntaxError> {
         let kind = match self.token {
-            Token::Identifier(name) => Kind::Property(name.to_owned()),
-            Token::Number(number) => Kind::Number(number),
-            Token::Boolean(value) => Kind::Boolean(value),
-            Token::Null => Kind::Null,
-            _ => return Err(self.expected("a property name, a literal or '('")),
+            Token::Identifier(name) => NodeKind::Property(name.to_owned()),
+            Token::Number(number) => NodeKind::Number(number),
+            Token::Boolean(value) => NodeKind::Boolean(value),
+            Token::Null => NodeKind::Null,
+            _ => return Err(self.expected_error("a property name, a literal or '('")),
         };
         self.advance()?;
         Ok(kind)
     }
 
     /// Consumes a prefix operator or an opening parenthesis, and parses what it encloses.
-    fn nested(&mut self, inner: fn(&mut Self) -> Parsed) -> Parsed {
+    fn parse_nested(&mut self, inner: fn(&mut Self) -> ParseResult) -> ParseResult {
         if self.depth == DEPTH_MAX {
             return Err(SyntaxError::TooDeep(self.offset));
         }
@@ -239,49 +255,55 @@ impl Parser<'_> {
 
 /// Builds a node and checks its height. A chain such as `a = b = c` makes the tree deeper without
 /// any recursion in the parser.
-fn node(kind: Kind, offset: usize) -> Parsed {
-    let operands: &[Node] = match &kind {
-        Kind::Null
-        | Kind::Boolean(_)
-        | Kind::Number(_)
-        | Kind::String(_)
-        | Kind::Property(_)
-        | Kind::In { .. } => &[],
-        Kind::Negate(operand)
-        | Kind::Not(operand)
-        | Kind::IsNull(operand)
-        | Kind::Search { operand, .. } => std::slice::from_ref(operand),
-        Kind::And(operands) | Kind::Or(operands) => operands,
-        Kind::Equal(operands) | Kind::Compare(_, operands) => &**operands,
-        Kind::Between { operands, .. } => &**operands,
+fn build_node(kind: NodeKind, offset: usize) -> ParseResult {
+    let operands: &[ExpressionNode] = match &kind {
+        NodeKind::Null
+        | NodeKind::Boolean(_)
+        | NodeKind::Number(_)
+        | NodeKind::String(_)
+        | NodeKind::Property(_)
+        | NodeKind::In { .. } => &[],
+        NodeKind::Negate(operand)
+        | NodeKind::Not(operand)
+        | NodeKind::IsNull(operand)
+        | NodeKind::Search { operand, .. } => std::slice::from_ref(operand),
+        NodeKind::And(operands) | NodeKind::Or(operands) => operands,
+        NodeKind::Equal(operands) | NodeKind::Compare(_, operands) => &**operands,
+        NodeKind::Between { operands, .. } => &**operands,
     };
-    let height = 1 + operands.iter().map(|it| it.height).max().unwrap_or(0);
+    let height = 1 + operands
+        .iter()
+        .map(|operand| operand.height)
+        .max()
+        .unwrap_or(0);
     if height > DEPTH_MAX {
         return Err(SyntaxError::TooDeep(offset));
     }
-    Ok(Node { kind, height })
+    Ok(ExpressionNode { kind, height })
 }
 
 /// Checks that a node can be used as a truth value.
-fn condition(node: Node, offset: usize) -> Parsed {
+fn check_condition(node: ExpressionNode, offset: usize) -> ParseResult {
     match node.kind {
-        Kind::Number(_) | Kind::String(_) | Kind::Negate(_) => Err(SyntaxError::Expected {
-            offset,
-            expected: "a condition",
-        }),
+        NodeKind::Number(_) | NodeKind::String(_) | NodeKind::Negate(_) => {
+            Err(SyntaxError::Expected {
+                offset,
+                expected: "a condition",
+            })
+        }
         _ => Ok(node),
     }
 }
 
 /// Checks the operands of an operator that compares by order.
-fn numeric<const N: usize>(
-    operands: [Node; N],
+fn check_numeric_operands<const N: usize>(
+    operands: [ExpressionNode; N],
     offset: usize,
-) -> Result<Box<[Node; N]>, SyntaxError> {
-    let is_numeric = |it: &Node| {
+) -> Result<Box<[ExpressionNode; N]>, SyntaxError> {
+    let is_numeric = |operand: &ExpressionNode| {
         matches!(
-            it.kind,
-            Kind::Number(_) | Kind::Property(_) | Kind::Negate(_)
+            operand.kind,
+            NodeKind::Number(_) | NodeKind::Property(_) | NodeKind::Negate(_)
         )
     };
     if operands.iter().all(is_numeric) {
@@ -292,13 +314,19 @@ fn numeric<const N: usize>(
     }
 }
 
-fn equal(left: Node, right: Node, offset: usize) -> Result<Kind, SyntaxError> {
+fn build_equality(
+    left: ExpressionNode,
+    right: ExpressionNode,
+    offset: usize,
+) -> Result<NodeKind, SyntaxError> {
     let rule = match (&left.kind, &right.kind) {
-        (Kind::Null, _) | (_, Kind::Null) => "use IS NULL or IS NOT NULL to compare with NULL",
-        (Kind::Boolean(_), Kind::Number(_) | Kind::String(_)) => {
+        (NodeKind::Null, _) | (_, NodeKind::Null) => {
+            "use IS NULL or IS NOT NULL to compare with NULL"
+        }
+        (NodeKind::Boolean(_), NodeKind::Number(_) | NodeKind::String(_)) => {
             "TRUE and FALSE cannot be compared with a number or a string"
         }
-        _ => return Ok(Kind::Equal(Box::new([left, right]))),
+        _ => return Ok(NodeKind::Equal(Box::new([left, right]))),
     };
     Err(SyntaxError::Operand { offset, rule })
 }

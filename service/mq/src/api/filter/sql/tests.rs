@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 
-use super::{BYTES_MAX, DEPTH_MAX, EvaluationError, Expression, SyntaxError};
+use super::{DEPTH_MAX, EXPRESSION_BYTES_MAX, EvaluationError, Expression, SyntaxError};
 
 const PROPERTIES: [(&str, &str); 7] = [
     ("n", "5"),
@@ -13,15 +13,15 @@ const PROPERTIES: [(&str, &str); 7] = [
     ("TAGS", "paid"),
 ];
 
-fn evaluate(text: &str) -> Result<Option<bool>, EvaluationError> {
+fn evaluate_with_sample_properties(text: &str) -> Result<Option<bool>, EvaluationError> {
     let expression = Expression::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
     expression.evaluate(&|name| {
-        let found = PROPERTIES.iter().find(|(key, _)| *key == name);
-        found.map(|(_, value)| *value)
+        let property = PROPERTIES.iter().find(|(key, _)| *key == name);
+        property.map(|(_, value)| *value)
     })
 }
 
-fn error(text: &str) -> SyntaxError {
+fn syntax_error_of(text: &str) -> SyntaxError {
     let error = Expression::parse(text).err();
     error.unwrap_or_else(|| panic!("accepted: {text:.100}"))
 }
@@ -71,7 +71,7 @@ fn expressions_have_the_results_that_rocketmq_gives() {
         ("TRUE OR region > 1.0", yes),
         ("TRUE = flag", Err(EvaluationError::BooleanWithString)),
     ] {
-        assert_eq!(evaluate(text), expected, "{text}");
+        assert_eq!(evaluate_with_sample_properties(text), expected, "{text}");
     }
 }
 
@@ -97,7 +97,7 @@ fn errors_name_the_cause_and_its_offset() {
         ("a BETWEEN 2 AND 1", "the lower bound"),
         ("TRUE = 1", "TRUE and FALSE cannot be compared"),
     ] {
-        let error = error(text).to_string();
+        let error = syntax_error_of(text).to_string();
         assert!(error.contains(message), "{text}: {error}");
     }
 }
@@ -108,25 +108,31 @@ fn depth_and_length_are_bounded() {
         let nested = |depth| format!("{}n{}", prefix.repeat(depth), suffix.repeat(depth));
         Expression::parse(&nested(DEPTH_MAX - 1)).unwrap();
         for depth in [DEPTH_MAX + 1, 10_000] {
-            assert!(matches!(error(&nested(depth)), SyntaxError::TooDeep(_)));
+            assert!(matches!(
+                syntax_error_of(&nested(depth)),
+                SyntaxError::TooDeep(_)
+            ));
         }
     }
     let alternatives = |count| "n = 0 OR ".repeat(count) + "n = 5";
-    assert_eq!(evaluate(&alternatives(7_000)), Ok(Some(true)));
-    let too_long = error(&alternatives(BYTES_MAX / 9 + 1));
+    assert_eq!(
+        evaluate_with_sample_properties(&alternatives(7_000)),
+        Ok(Some(true))
+    );
+    let too_long = syntax_error_of(&alternatives(EXPRESSION_BYTES_MAX / 9 + 1));
     assert!(matches!(too_long, SyntaxError::TooLong(_)));
 }
 
 /// Generates a condition with its expected value in Kleene's logic, where 0 is false, 1 is unknown
 /// and 2 is true.
-fn condition() -> impl Strategy<Value = (String, u8)> {
-    let known = |text: String, value: bool| (text, 2 * u8::from(value));
+fn arbitrary_condition() -> impl Strategy<Value = (String, u8)> {
+    let with_truth = |text: String, value: bool| (text, 2 * u8::from(value));
     let leaf = prop_oneof![
-        (0..10).prop_map(move |bound| known(format!("n > {bound}"), 5 > bound)),
-        (0..10).prop_map(move |bound| known(format!("{bound}.5 >= n"), bound >= 5)),
+        (0..10).prop_map(move |bound| with_truth(format!("n > {bound}"), 5 > bound)),
+        (0..10).prop_map(move |bound| with_truth(format!("{bound}.5 >= n"), bound >= 5)),
         (0..10, 0..5).prop_map(move |(low, width)| {
             let is_inside = (low..=low + width).contains(&5);
-            known(format!("n BETWEEN {low} AND {}", low + width), is_inside)
+            with_truth(format!("n BETWEEN {low} AND {}", low + width), is_inside)
         }),
         (0..10).prop_map(|bound| (format!("absent <> {bound}"), 1)),
     ];
@@ -150,13 +156,13 @@ proptest! {
     })]
 
     #[test]
-    fn conditions_follow_three_valued_logic((text, value) in condition()) {
-        prop_assert_eq!(evaluate(&text), Ok((value != 1).then_some(value == 2)));
+    fn conditions_follow_three_valued_logic((text, value) in arbitrary_condition()) {
+        prop_assert_eq!(evaluate_with_sample_properties(&text), Ok((value != 1).then_some(value == 2)));
     }
 
     #[test]
     fn an_edited_expression_is_rejected_or_has_the_opposite_result_of_its_negation(
-        (text, _) in condition(),
+        (text, _) in arbitrary_condition(),
         position in any::<prop::sample::Index>(),
         insertion in "[ ()'=<>.,+*/0-9eLné-]{0,3}",
     ) {
@@ -164,8 +170,8 @@ proptest! {
         let edited = format!("{start}{insertion}{}", &end[1..]);
         match Expression::parse(&edited) {
             Ok(_) => {
-                let opposite = evaluate(&edited).map(|value| value.map(|value| !value));
-                prop_assert_eq!(evaluate(&format!("NOT ({edited})")), opposite);
+                let opposite = evaluate_with_sample_properties(&edited).map(|value| value.map(|value| !value));
+                prop_assert_eq!(evaluate_with_sample_properties(&format!("NOT ({edited})")), opposite);
             }
             Err(error) => prop_assert!(error.to_string().contains("at offset")),
         }

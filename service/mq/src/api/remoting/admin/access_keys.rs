@@ -7,8 +7,8 @@
 use diwan_rocketmq::codes::request as code;
 use serde::Serialize;
 
-use crate::api::Messages;
-use crate::api::remoting::request::{Outcome, Reply, Request};
+use crate::api::MessageLog;
+use crate::api::remoting::request::{HandlerResult, Reply, Request};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -58,11 +58,11 @@ impl PolicyEntry {
 }
 
 /// Responds with one element, or with an empty body if there is none.
-fn optional(element: Option<impl Serialize>) -> Outcome {
+fn reply_with_optional(element: Option<impl Serialize>) -> HandlerResult {
     element.map_or(Ok(Reply::ok()), |element| Reply::json(&element))
 }
 
-pub(super) fn users(messages: &Messages, request: &Request) -> Outcome {
+pub(super) fn get_or_list_users(messages: &MessageLog, request: &Request) -> HandlerResult {
     let keys = messages.settings().users.permissions().into_iter();
     let mut users = keys.map(|(username, permissions)| User {
         username,
@@ -74,17 +74,17 @@ pub(super) fn users(messages: &Messages, request: &Request) -> Outcome {
         user_status: "enable",
     });
     if request.command.code == code::AUTH_GET_USER {
-        let name = request.text("username")?;
-        return optional(users.find(|user| user.username == name));
+        let name = request.text_field("username")?;
+        return reply_with_optional(users.find(|user| user.username == name));
     }
-    let filter = request.optional("filter").unwrap_or_default();
+    let filter = request.optional_field("filter").unwrap_or_default();
     Reply::json(&Vec::from_iter(
         users.filter(|it| it.username.contains(filter)),
     ))
 }
 
-pub(super) fn acls(messages: &Messages, request: &Request) -> Outcome {
-    let filter = |name| request.optional(name).unwrap_or_default();
+pub(super) fn get_or_list_acls(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let filter = |name| request.optional_field(name).unwrap_or_default();
     let keys = messages.settings().users.permissions().into_iter();
     let mut acls = keys.map(|(name, permissions)| {
         let entries = permissions.iter().map(|it| PolicyEntry::new(it));
@@ -98,8 +98,8 @@ pub(super) fn acls(messages: &Messages, request: &Request) -> Outcome {
         }
     });
     if request.command.code == code::AUTH_GET_ACL {
-        let subject = request.text("subject")?;
-        return optional(acls.find(|acl| acl.subject == subject));
+        let subject = request.text_field("subject")?;
+        return reply_with_optional(acls.find(|acl| acl.subject == subject));
     }
     let is_wanted = |acl: &Acl| {
         acl.subject.contains(filter("subjectFilter")) && !acl.policies[0].entries.is_empty()

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use diwan_rocketmq::codes::response;
 use serde::Serialize;
 
-use super::no_topic;
-use crate::api::Messages;
-use crate::api::clients::{Consumer, Member, Subscription};
-use crate::api::filter::Filter;
-use crate::api::remoting::request::{Outcome, Reply, Request};
+use super::topic_not_found;
+use crate::api::MessageLog;
+use crate::api::clients::{ConsumerSettings, GroupMember, Subscription};
+use crate::api::filter::MessageFilter;
+use crate::api::remoting::request::{HandlerResult, Reply, Request};
 
 /// Version that is reported for gRPC clients, which have none in the remoting protocol: 5.0.0.
 const GRPC_VERSION: i32 = 413;
@@ -27,7 +27,7 @@ struct Connection {
 }
 
 impl Connection {
-    fn of((id, member): (&String, &Member)) -> Self {
+    fn from_member((id, member): (&String, &GroupMember)) -> Self {
         Self {
             client_id: id.clone(),
             client_addr: member.link.peer.to_string(),
@@ -53,18 +53,21 @@ impl<'a> SubscriptionData<'a> {
             topic,
             sub_string: &subscription.expression,
             expression_type: &subscription.kind,
-            tags_set: subscription.filter.as_ref().map_or(&[], Filter::tag_list),
+            tags_set: subscription
+                .filter
+                .as_ref()
+                .map_or(&[], MessageFilter::tag_list),
             sub_version: subscription.version.unwrap_or(0),
         }
     }
 }
 
 /// Returns the consumers of a group on both protocols.
-fn members(messages: &Messages, group: &str) -> Vec<(Connection, Consumer)> {
+fn consumers_of_group(messages: &MessageLog, group: &str) -> Vec<(Connection, ConsumerSettings)> {
     let remoting = messages.clients().consumers(group);
     let remoting = remoting
         .iter()
-        .filter_map(|entry| Some((Connection::of(entry), entry.1.consumer.clone()?)));
+        .filter_map(|entry| Some((Connection::from_member(entry), entry.1.consumer.clone()?)));
     let grpc = messages.grpc_clients().consumers(group).into_iter();
     let grpc = grpc.map(|client| {
         let connection = Connection {
@@ -73,7 +76,7 @@ fn members(messages: &Messages, group: &str) -> Vec<(Connection, Consumer)> {
             language: "OTHER",
             version: GRPC_VERSION,
         };
-        let consumer = Consumer {
+        let consumer = ConsumerSettings {
             subscriptions: client.subscriptions,
             kind: "CONSUME_PASSIVELY".to_owned(),
             model: "CLUSTERING".to_owned(),
@@ -85,13 +88,17 @@ fn members(messages: &Messages, group: &str) -> Vec<(Connection, Consumer)> {
 }
 
 /// Returns a group's newest subscription to a topic.
-fn subscription_to(messages: &Messages, group: &str, topic: &str) -> Option<Arc<Subscription>> {
-    let members = members(messages, group).into_iter();
+fn newest_subscription(
+    messages: &MessageLog,
+    group: &str,
+    topic: &str,
+) -> Option<Arc<Subscription>> {
+    let members = consumers_of_group(messages, group).into_iter();
     let subscriptions = members.filter_map(|(_, mut it)| it.subscriptions.remove(topic));
     subscriptions.max_by_key(|it| it.version)
 }
 
-pub(super) fn consumers(messages: &Messages, request: &Request) -> Outcome {
+pub(super) fn list_consumer_connections(messages: &MessageLog, request: &Request) -> HandlerResult {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Response<'a> {
@@ -101,11 +108,11 @@ pub(super) fn consumers(messages: &Messages, request: &Request) -> Outcome {
         message_model: &'a str,
         consume_from_where: &'a str,
     }
-    let group = request.text("consumerGroup")?;
-    let members = members(messages, group);
+    let group = request.text_field("consumerGroup")?;
+    let members = consumers_of_group(messages, group);
     let Some((_, first)) = members.first() else {
-        let why = format!("the consumer group[{group}] not online");
-        return Err(Reply::new(response::CONSUMER_NOT_ONLINE, why));
+        let reason = format!("the consumer group[{group}] not online");
+        return Err(Reply::new(response::CONSUMER_NOT_ONLINE, reason));
     };
     let subscriptions = members.iter().flat_map(|(_, it)| &it.subscriptions);
     Reply::json(&Response {
@@ -119,7 +126,7 @@ pub(super) fn consumers(messages: &Messages, request: &Request) -> Outcome {
     })
 }
 
-pub(super) fn subscription(messages: &Messages, request: &Request) -> Outcome {
+pub(super) fn query_subscription(messages: &MessageLog, request: &Request) -> HandlerResult {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Response<'a> {
@@ -127,8 +134,8 @@ pub(super) fn subscription(messages: &Messages, request: &Request) -> Outcome {
         topic: &'a str,
         subscription_data: Option<SubscriptionData<'a>>,
     }
-    let (group, topic) = (request.text("group")?, request.text("topic")?);
-    let subscription = subscription_to(messages, group, topic);
+    let (group, topic) = (request.text_field("group")?, request.text_field("topic")?);
+    let subscription = newest_subscription(messages, group, topic);
     Reply::json(&Response {
         group,
         topic,
@@ -138,18 +145,18 @@ pub(super) fn subscription(messages: &Messages, request: &Request) -> Outcome {
     })
 }
 
-pub(super) fn producers(messages: &Messages, request: &Request) -> Outcome {
-    let group = request.text("producerGroup")?;
+pub(super) fn list_producer_connections(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let group = request.text_field("producerGroup")?;
     let members = messages.clients().producers(group);
     if members.is_empty() {
-        let why = format!("the producer group[{group}] not exist");
-        return Err(Reply::new(response::SYSTEM_ERROR, why));
+        let reason = format!("the producer group[{group}] not exist");
+        return Err(Reply::new(response::SYSTEM_ERROR, reason));
     }
-    let connections: Vec<_> = members.iter().map(Connection::of).collect();
+    let connections: Vec<_> = members.iter().map(Connection::from_member).collect();
     Reply::json(&BTreeMap::from([("connectionSet", connections)]))
 }
 
-pub(super) fn all_producers(messages: &Messages) -> Outcome {
+pub(super) fn list_all_producers(messages: &MessageLog) -> HandlerResult {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Producer {
@@ -175,7 +182,7 @@ pub(super) fn all_producers(messages: &Messages) -> Outcome {
 }
 
 /// Lists the index records of a queue, each with the result of a group's filter.
-pub(super) async fn filtered_queue(messages: &Messages, request: &Request) -> Outcome {
+pub(super) async fn query_consume_queue(messages: &MessageLog, request: &Request) -> HandlerResult {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Record {
@@ -192,22 +199,28 @@ pub(super) async fn filtered_queue(messages: &Messages, request: &Request) -> Ou
         subscription_data: Option<SubscriptionData<'a>>,
         queue_data: Vec<Record>,
     }
-    let (topic, number) = (request.name("topic")?, request.number("queueId")?);
-    let (from, count): (u64, u64) = (request.number("index")?, request.number("count")?);
-    let state = messages.frozen();
+    let (topic, number) = (
+        request.name_field("topic")?,
+        request.parse_field("queueId")?,
+    );
+    let (from, count): (u64, u64) = (request.parse_field("index")?, request.parse_field("count")?);
+    let state = messages.frozen_state();
     let queue = state.topic(&topic).and_then(|topic| topic.queue(number));
-    let queue = queue.ok_or_else(|| no_topic(&topic))?;
-    let group = request.optional("consumerGroup");
-    let subscription = group.and_then(|group| subscription_to(messages, group, &topic));
+    let queue = queue.ok_or_else(|| topic_not_found(&topic))?;
+    let group = request.optional_field("consumerGroup");
+    let subscription = group.and_then(|group| newest_subscription(messages, group, &topic));
     let filter = subscription.as_ref().and_then(|it| it.filter.as_ref().ok());
     let mut queue_data = Vec::new();
     for offset in from..from.saturating_add(count.min(RECORDS_MAX)) {
-        let Some(place) = messages.position_at(&topic, number, offset).await? else {
+        let Some(position) = messages.position_at(&topic, number, offset).await? else {
             continue;
         };
-        if let Some(message) = messages.message(&topic, number, offset, place).await? {
+        if let Some(message) = messages
+            .read_for_delivery(&topic, number, offset, position)
+            .await?
+        {
             queue_data.push(Record {
-                physic_offset: place.offset(),
+                physic_offset: position.offset(),
                 physic_size: message.message.bytes,
                 tags_code: java_hash(message.tag().unwrap_or_default()),
                 eval: filter.is_some_and(|filter| filter.matches(&message.properties)),
@@ -215,8 +228,8 @@ pub(super) async fn filtered_queue(messages: &Messages, request: &Request) -> Ou
         }
     }
     Reply::json(&Response {
-        min_queue_index: queue.first(),
-        max_queue_index: queue.next(),
+        min_queue_index: queue.first_offset(),
+        max_queue_index: queue.next_offset(),
         subscription_data: subscription
             .as_ref()
             .map(|it| SubscriptionData::new(&topic, it)),

@@ -7,8 +7,8 @@ use diwan_rocketmq::{check_group, check_topic};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::api::Messages;
-use crate::api::remoting::request::{Outcome, Reply, Request, invalid, text_of};
+use crate::api::MessageLog;
+use crate::api::remoting::request::{HandlerResult, Reply, Request, invalid_parameter, json_text};
 use crate::api::system_topics::SYSTEM_ATTRIBUTE;
 use crate::state::{
     Attributes, Command, GroupConfig, QUEUES_MAX, READABLE, RETENTION_ATTRIBUTE, TopicConfig,
@@ -16,9 +16,9 @@ use crate::state::{
 };
 
 /// Maximum number of topics or groups in one request.
-const LIST_MAX: usize = 10_000;
+const DEFINITIONS_PER_REQUEST_MAX: usize = 10_000;
 /// Number of definitions that are submitted to the log together.
-const BATCH: usize = 100;
+const SUBMIT_BATCH_SIZE: usize = 100;
 
 /// Changes of attributes. The key `+name` sets an attribute, and `-name` removes it.
 ///
@@ -73,94 +73,103 @@ fn change_attributes(attributes: &mut Attributes, changes: Option<AttributeChang
 }
 
 /// Validates all definitions of a request, and only then stores them.
-async fn store<T>(
-    messages: &Messages,
+async fn store_definitions<T>(
+    messages: &MessageLog,
     definitions: Vec<T>,
-    command: fn(&Messages, T) -> Result<Command, Reply>,
-) -> Outcome {
-    if definitions.len() > LIST_MAX {
-        return Err(invalid(format!(
-            "the list has more than {LIST_MAX} elements"
+    command: fn(&MessageLog, T) -> Result<Command, Reply>,
+) -> HandlerResult {
+    if definitions.len() > DEFINITIONS_PER_REQUEST_MAX {
+        return Err(invalid_parameter(format!(
+            "the list has more than {DEFINITIONS_PER_REQUEST_MAX} elements"
         )));
     }
-    let commands = definitions.into_iter().map(|it| command(messages, it));
-    for batch in commands.collect::<Result<Vec<_>, _>>()?.chunks(BATCH) {
-        messages.change_all(batch.to_vec()).await?;
+    let commands = definitions
+        .into_iter()
+        .map(|definition| command(messages, definition));
+    for batch in commands
+        .collect::<Result<Vec<_>, _>>()?
+        .chunks(SUBMIT_BATCH_SIZE)
+    {
+        messages.submit_all(batch.to_vec()).await?;
     }
-    messages.read().await;
+    messages.catch_up().await;
     Ok(Reply::ok())
 }
 
-fn topic_command(messages: &Messages, topic: TopicDefinition) -> Result<Command, Reply> {
+fn topic_command(messages: &MessageLog, topic: TopicDefinition) -> Result<Command, Reply> {
     let name = topic.topic_name;
-    check_topic(&name).map_err(invalid)?;
+    check_topic(&name).map_err(invalid_parameter)?;
     let state = messages.state().lock();
-    let known = state.topic(&name).map(|it| it.config.attributes.clone());
+    let stored_attributes = state
+        .topic(&name)
+        .map(|stored| stored.config.attributes.clone());
     drop(state);
     let mut config = TopicConfig {
         read_queues: topic.read_queue_nums,
         write_queues: topic.write_queue_nums,
         perm: topic.perm.unwrap_or(READABLE | WRITABLE),
         is_ordered: topic.order,
-        attributes: known.unwrap_or_default(),
+        attributes: stored_attributes.unwrap_or_default(),
         ..TopicConfig::new(&name, 1)
     };
-    if config.queues() > QUEUES_MAX {
-        let why = format!("too many queues: topic {name} may have at most {QUEUES_MAX}");
-        return Err(Reply::new(response::SYSTEM_ERROR, why));
+    if config.queue_count() > QUEUES_MAX {
+        let reason = format!("too many queues: topic {name} may have at most {QUEUES_MAX}");
+        return Err(Reply::new(response::SYSTEM_ERROR, reason));
     }
     change_attributes(&mut config.attributes, topic.attributes);
     config.attributes.remove(SYSTEM_ATTRIBUTE);
     if let Some(hours) = config.attributes.get(RETENTION_ATTRIBUTE)
         && !hours.parse().is_ok_and(|hours: i64| hours >= -1)
     {
-        return Err(invalid(format!(
+        return Err(invalid_parameter(format!(
             "invalid {RETENTION_ATTRIBUTE} {hours:?} of topic {name}: use a number of hours, or -1 for the default"
         )));
     }
     Ok(Command::Topic(config))
 }
 
-pub(super) async fn set_topic(messages: &Messages, request: &Request) -> Outcome {
+pub(super) async fn set_topic(messages: &MessageLog, request: &Request) -> HandlerResult {
     // The header has the changes as `+name=value,-name`.
-    let changes = request.optional("attributes").unwrap_or_default();
+    let changes = request.optional_field("attributes").unwrap_or_default();
     let changes = changes.split(',').map(|change| {
         let (key, value) = change.split_once('=').unwrap_or((change, ""));
         (key.to_owned(), Some(value.to_owned()))
     });
     let topic = TopicDefinition {
-        topic_name: request.text("topic")?.to_owned(),
-        read_queue_nums: request.number("readQueueNums")?,
-        write_queue_nums: request.number("writeQueueNums")?,
-        perm: Some(request.number_or("perm", READABLE | WRITABLE)?),
-        order: request.number_or("order", false)?,
+        topic_name: request.text_field("topic")?.to_owned(),
+        read_queue_nums: request.parse_field("readQueueNums")?,
+        write_queue_nums: request.parse_field("writeQueueNums")?,
+        perm: Some(request.parse_field_or("perm", READABLE | WRITABLE)?),
+        order: request.parse_field_or("order", false)?,
         attributes: Some(changes.collect()),
     };
-    store(messages, vec![topic], topic_command).await
+    store_definitions(messages, vec![topic], topic_command).await
 }
 
-pub(super) async fn set_topics(messages: &Messages, request: &Request) -> Outcome {
-    let list: TopicList = request.typed()?;
-    store(messages, list.topic_config_list, topic_command).await
+pub(super) async fn set_topics(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let list: TopicList = request.typed_body()?;
+    store_definitions(messages, list.topic_config_list, topic_command).await
 }
 
-pub(super) async fn delete_topic(messages: &Messages, request: &Request) -> Outcome {
-    let name = request.name("topic")?;
+pub(super) async fn delete_topic(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let name = request.name_field("topic")?;
     // As in RocketMQ, a missing topic is not an error.
-    let gone = messages.change(Command::DeleteTopic(name)).await;
-    match gone {
+    let result = messages.submit(Command::DeleteTopic(name)).await;
+    match result {
         Ok(_) | Err(crate::api::ChangeError::Refused(_)) => Ok(Reply::ok()),
         Err(error) => Err(error.into()),
     }
 }
 
-fn group_command(messages: &Messages, group: GroupDefinition) -> Result<Command, Reply> {
+fn group_command(messages: &MessageLog, group: GroupDefinition) -> Result<Command, Reply> {
     let name = group.group_name;
-    check_group(&name).map_err(invalid)?;
+    check_group(&name).map_err(invalid_parameter)?;
     let state = messages.state().lock();
-    let known = state.group(&name).map(|it| it.config.attributes.clone());
+    let stored_attributes = state
+        .group(&name)
+        .map(|stored| stored.config.attributes.clone());
     drop(state);
-    let mut attributes = known.unwrap_or_default();
+    let mut attributes = stored_attributes.unwrap_or_default();
     change_attributes(&mut attributes, group.attributes);
     let defaults = GroupConfig::new(&name);
     let retries_max = group.retry_max_times.filter(|max| *max >= 0);
@@ -168,49 +177,52 @@ fn group_command(messages: &Messages, group: GroupDefinition) -> Result<Command,
         is_enabled: group.consume_enable.unwrap_or(defaults.is_enabled),
         is_ordered: group.consume_message_orderly.unwrap_or(defaults.is_ordered),
         retries_max: retries_max.map_or(defaults.retries_max, |max| max.min(10_000) as u32),
-        retry_ms: retry_ms(&group.group_retry_policy),
+        retry_ms: retry_backoffs_ms(&group.group_retry_policy),
         attributes,
         ..defaults
     }))
 }
 
-pub(super) async fn set_groups(messages: &Messages, groups: Vec<GroupDefinition>) -> Outcome {
-    store(messages, groups, group_command).await
+pub(super) async fn set_groups(
+    messages: &MessageLog,
+    groups: Vec<GroupDefinition>,
+) -> HandlerResult {
+    store_definitions(messages, groups, group_command).await
 }
 
 /// Converts a RocketMQ group retry policy to a list of backoffs in milliseconds.
 ///
 /// Source:
 /// apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/subscription/GroupRetryPolicy.java
-fn retry_ms(policy: &Value) -> Vec<u64> {
+fn retry_backoffs_ms(policy: &Value) -> Vec<u64> {
     let customized = policy["customizedRetryPolicy"]["next"].as_array();
-    if let ("CUSTOMIZED", Some(next)) = (text_of(policy, "type"), customized) {
+    if let ("CUSTOMIZED", Some(next)) = (json_text(policy, "type"), customized) {
         return next.iter().filter_map(Value::as_u64).take(100).collect();
     }
     let exponential = &policy["exponentialRetryPolicy"];
-    if text_of(policy, "type") != "EXPONENTIAL" || !exponential.is_object() {
+    if json_text(policy, "type") != "EXPONENTIAL" || !exponential.is_object() {
         return Vec::new();
     }
-    let number = |name: &str, otherwise| exponential[name].as_u64().unwrap_or(otherwise);
+    let number = |name: &str, fallback| exponential[name].as_u64().unwrap_or(fallback);
     let (initial, max) = (number("initial", 5_000), number("max", 7_200_000));
     let multiplier = number("multiplier", 2);
     let delays = std::iter::successors(Some(initial), |last| Some(last.saturating_mul(multiplier)));
     delays.take(32).map(|ms| ms.min(max)).collect()
 }
 
-pub(super) async fn delete_group(messages: &Messages, request: &Request) -> Outcome {
-    let name = request.name("groupName")?;
+pub(super) async fn delete_group(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let name = request.name_field("groupName")?;
     // RocketMQ 4 calls the field `removeOffset`.
-    let removes_offsets =
-        request.number_or("cleanOffset", false)? || request.number_or("removeOffset", false)?;
+    let removes_offsets = request.parse_field_or("cleanOffset", false)?
+        || request.parse_field_or("removeOffset", false)?;
     let command = if removes_offsets || !messages.wait_for_version_5().await {
         Command::DeleteGroup(name)
     } else {
         Command::DeleteGroupKeepingOffsets(name)
     };
 
-    messages.change(command).await?;
-    messages.read().await;
+    messages.submit(command).await?;
+    messages.catch_up().await;
     Ok(Reply::ok())
 }
 
@@ -237,50 +249,50 @@ fn data_version() -> Value {
     json!({"counter": 1, "stateVersion": 0, "timestamp": 0})
 }
 
-pub(super) fn groups(messages: &Messages) -> Outcome {
-    let state = messages.frozen();
+pub(super) fn list_group_configs(messages: &MessageLog) -> HandlerResult {
+    let state = messages.frozen_state();
     let groups = state
         .groups()
         .map(|(name, group)| (name.to_string(), group_json(&group.config)));
     let groups: Map<String, Value> = groups.collect();
     let body = json!({"subscriptionGroupTable": groups, "forbiddenTable": {}, "dataVersion": data_version()});
-    Ok(Reply::ok().body(body.to_string()))
+    Ok(Reply::ok().with_body(body.to_string()))
 }
 
-pub(super) fn group(messages: &Messages, request: &Request) -> Outcome {
-    let name = request.text("group")?;
+pub(super) fn get_group_config(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let name = request.text_field("group")?;
     let state = messages.state().lock();
     match state.group(name) {
-        Some(group) => Ok(Reply::ok().body(group_json(&group.config).to_string())),
+        Some(group) => Ok(Reply::ok().with_body(group_json(&group.config).to_string())),
         None => {
-            let why = format!("No group in this broker. group: {name}");
-            Err(Reply::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, why))
+            let reason = format!("No group in this broker. group: {name}");
+            Err(Reply::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, reason))
         }
     }
 }
 
-pub(super) fn topic_configs(messages: &Messages) -> Outcome {
-    let state = messages.frozen();
+pub(super) fn list_topic_configs(messages: &MessageLog) -> HandlerResult {
+    let state = messages.frozen_state();
     let topics = state
         .topics()
         .map(|(name, topic)| (name.to_string(), topic_json(&topic.config)));
     let topics: Map<String, Value> = topics.collect();
     let body = json!({"topicConfigTable": topics, "dataVersion": data_version()});
-    Ok(Reply::ok().body(body.to_string()))
+    Ok(Reply::ok().with_body(body.to_string()))
 }
 
-pub(super) fn topic_config(messages: &Messages, request: &Request) -> Outcome {
-    let name = request.text("topic")?;
+pub(super) fn get_topic_config(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let name = request.text_field("topic")?;
     let state = messages.state().lock();
     match state.topic(name) {
         Some(topic) => {
             let mut body = topic_json(&topic.config);
             body["mappingDetail"] = Value::Null;
-            Ok(Reply::ok().body(body.to_string()))
+            Ok(Reply::ok().with_body(body.to_string()))
         }
         None => {
-            let why = format!("No topic in this broker. topic: {name}");
-            Err(Reply::new(response::TOPIC_NOT_EXIST, why))
+            let reason = format!("No topic in this broker. topic: {name}");
+            Err(Reply::new(response::TOPIC_NOT_EXIST, reason))
         }
     }
 }

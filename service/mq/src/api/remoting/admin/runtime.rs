@@ -6,17 +6,17 @@ use std::time::Duration;
 use diwan_rocketmq::codes::response;
 use serde::Serialize;
 
-use crate::api::Messages;
-use crate::api::disk_retention::room;
-use crate::api::remoting::request::{Outcome, Reply, Request};
+use crate::api::MessageLog;
+use crate::api::disk_retention::free_and_total_bytes;
+use crate::api::remoting::request::{HandlerResult, Reply, Request};
 use crate::api::remoting::session::VERSION;
-use crate::api::statistics::{Counter, Total};
-use crate::segment::{Reader, SegmentError};
+use crate::api::statistics::{BrokerCounter, CounterKey};
+use crate::segment::{IndexReader, SegmentError};
 use crate::state::Position;
 
 /// Figures of RocketMQ's thread pools, page cache lock and asynchronous indexing. Diwan has none of
 /// these, but rocketmq-exporter discards the whole table if a key is missing.
-const ALWAYS_ZERO: [&str; 17] = [
+const ALWAYS_ZERO_KEYS: [&str; 17] = [
     "sendThreadPoolQueueSize",
     "sendThreadPoolQueueCapacity",
     "sendThreadPoolQueueHeadWaitTimeMills",
@@ -37,19 +37,19 @@ const ALWAYS_ZERO: [&str; 17] = [
 ];
 
 #[derive(Default, Serialize)]
-struct Table {
+struct RuntimeTable {
     table: BTreeMap<&'static str, String>,
 }
 
-impl Table {
+impl RuntimeTable {
     fn set(&mut self, key: &'static str, value: impl ToString) {
         self.table.insert(key, value.to_string());
     }
 }
 
-pub(super) async fn table(messages: &Messages) -> Outcome {
-    let mut table = Table::default();
-    for key in ALWAYS_ZERO {
+pub(super) async fn get_runtime_info(messages: &MessageLog) -> HandlerResult {
+    let mut table = RuntimeTable::default();
+    for key in ALWAYS_ZERO_KEYS {
         table.set(key, 0);
     }
     let seconds = messages.uptime().as_secs();
@@ -69,29 +69,35 @@ pub(super) async fn table(messages: &Messages) -> Outcome {
     Reply::json(&table)
 }
 
-fn add_traffic(messages: &Messages, table: &mut Table) {
+fn add_traffic(messages: &MessageLog, table: &mut RuntimeTable) {
     // Each value has the rates over ten seconds, one minute and ten minutes.
     for (key, totals) in [
-        ("putTps", &[Total::MessagesIn][..]),
-        ("getFoundTps", &[Total::ReadsFound]),
-        ("getMissTps", &[Total::ReadsEmpty]),
-        ("getTotalTps", &[Total::ReadsFound, Total::ReadsEmpty]),
-        ("getTransferredTps", &[Total::MessagesOut]),
+        ("putTps", &[BrokerCounter::MessagesIn][..]),
+        ("getFoundTps", &[BrokerCounter::ReadsFound]),
+        ("getMissTps", &[BrokerCounter::ReadsEmpty]),
+        (
+            "getTotalTps",
+            &[BrokerCounter::ReadsFound, BrokerCounter::ReadsEmpty],
+        ),
+        ("getTransferredTps", &[BrokerCounter::MessagesOut]),
         // RocketMQ 4 uses this spelling.
-        ("getTransferedTps", &[Total::MessagesOut]),
+        ("getTransferedTps", &[BrokerCounter::MessagesOut]),
     ] {
         let rates = [10, 60, 600].map(Duration::from_secs).map(|period| {
-            let growth = |total: &Total| messages.growth(&Counter::Broker(*total), period);
+            let growth = |total: &BrokerCounter| {
+                messages.counter_growth(&CounterKey::Broker(*total), period)
+            };
             let rate: f64 = totals
                 .iter()
                 .filter_map(growth)
-                .map(|it| it.per_second)
+                .map(|growth| growth.per_second)
                 .sum();
             format!("{rate:.3}")
         });
         table.set(key, rates.join(" "));
     }
-    let (summary, [bytes_in, messages_out, _]) = (messages.summary(), messages.traffic());
+    let (summary, [bytes_in, messages_out, _]) =
+        (messages.traffic_summary(), messages.traffic_totals());
     let stored = messages.state().lock().totals().messages;
     for (key, value) in [
         ("msgPutTotalYesterdayMorning", summary.yesterday[0]),
@@ -123,18 +129,21 @@ fn add_traffic(messages: &Messages, table: &mut Table) {
 }
 
 /// Returns the oldest message that is the first in its queue. Retries and dead letters are ignored.
-fn oldest_message(reader: Reader<'_>) -> Result<Option<Position>, SegmentError> {
+fn oldest_message(reader: IndexReader<'_>) -> Result<Option<Position>, SegmentError> {
     let queues = reader.state.topics().flat_map(|(name, topic)| {
         topic.queues().filter_map(move |(number, queue)| {
             // A run's oldest entry is close enough, and it avoids reading a segment for each queue.
-            let place = match queue.run_at(queue.first()) {
+            let position = match queue.run_at(queue.first_offset()) {
                 Some(run) => Position::entry(run.oldest, 0),
-                None => queue.unsealed(queue.first())?.place,
+                None => queue.unsealed_record(queue.first_offset())?.place,
             };
-            Some((place, name, number))
+            Some((position, name, number))
         })
     });
-    let Some((_, topic, queue)) = queues.min().filter(|(it, ..)| *it < Position::copy(0)) else {
+    let Some((_, topic, queue)) = queues
+        .min()
+        .filter(|(position, ..)| *position < Position::copy(0))
+    else {
         return Ok(None);
     };
     Ok(reader
@@ -143,8 +152,8 @@ fn oldest_message(reader: Reader<'_>) -> Result<Option<Position>, SegmentError> 
         .map(|(_, record)| record.place))
 }
 
-async fn add_storage(messages: &Messages, table: &mut Table) -> std::io::Result<()> {
-    let (free, total) = room(&messages.settings().data).unwrap_or_default();
+async fn add_storage(messages: &MessageLog, table: &mut RuntimeTable) -> std::io::Result<()> {
+    let (free, total) = free_and_total_bytes(&messages.settings().data).unwrap_or_default();
     let used = total.saturating_sub(free) as f64 / total.max(1) as f64;
     // The index and the messages are on the same disk.
     for key in ["commitLogDiskRatio", "consumeQueueDiskRatio"] {
@@ -158,16 +167,19 @@ async fn add_storage(messages: &Messages, table: &mut Table) -> std::io::Result<
 
     let oldest = messages.scan_segments(oldest_message).await?;
     let oldest_ms = match oldest {
-        Some(place) => messages.stored_ms(place).await?,
+        Some(position) => messages.read_stored_ms(position).await?,
         None => None,
     };
-    let (state, now_ms) = (messages.frozen(), messages.now_ms());
-    let end = Position::entry(state.newest() + 1, 0);
+    let (state, now_ms) = (messages.frozen_state(), messages.now_ms());
+    let end = Position::entry(state.last_applied_index() + 1, 0);
     table.set("earliestMessageTimeStamp", oldest_ms.unwrap_or(now_ms));
     table.set("commitLogMinOffset", oldest.unwrap_or(end).offset());
     table.set("commitLogMaxOffset", end.offset());
-    table.set("timerCongestNum", state.timed_count());
-    let next_due_ms = state.timed().next().map_or(now_ms, |(due_ms, ..)| due_ms);
+    table.set("timerCongestNum", state.delayed_count());
+    let next_due_ms = state
+        .delayed_messages()
+        .next()
+        .map_or(now_ms, |(due_ms, ..)| due_ms);
     table.set(
         "timerReadBehind",
         now_ms.saturating_sub(next_due_ms) / 1_000,
@@ -176,7 +188,7 @@ async fn add_storage(messages: &Messages, table: &mut Table) -> std::io::Result<
 }
 
 #[derive(Serialize)]
-struct Period {
+struct PeriodStatistics {
     sum: u64,
     tps: f64,
     /// Average amount per operation.
@@ -186,23 +198,30 @@ struct Period {
 /// Reports the growth of one counter in the last minute, hour and day.
 ///
 /// Source of the names: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/stats/Stats.java
-pub(super) fn counter(messages: &Messages, request: &Request) -> Outcome {
-    let (name, key) = (request.text("statsName")?, request.text("statsKey")?);
-    let missing = || {
-        let why = format!("The stats <{name}> <{key}> not exist");
-        Reply::new(response::SYSTEM_ERROR, why)
+pub(super) fn get_counter_statistics(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let (name, key) = (
+        request.text_field("statsName")?,
+        request.text_field("statsKey")?,
+    );
+    let not_found = || {
+        let reason = format!("The stats <{name}> <{key}> not exist");
+        Reply::new(response::SYSTEM_ERROR, reason)
     };
     let counter = match (name, key.split_once('@')) {
-        ("BROKER_PUT_NUMS", _) => Counter::Broker(Total::MessagesIn),
-        ("BROKER_GET_NUMS", _) => Counter::Broker(Total::MessagesOut),
-        ("TOPIC_PUT_NUMS", _) => Counter::TopicMessages(key.into()),
-        ("TOPIC_PUT_SIZE", _) => Counter::TopicBytes(key.into()),
+        ("BROKER_PUT_NUMS", _) => CounterKey::Broker(BrokerCounter::MessagesIn),
+        ("BROKER_GET_NUMS", _) => CounterKey::Broker(BrokerCounter::MessagesOut),
+        ("TOPIC_PUT_NUMS", _) => CounterKey::TopicMessages(key.into()),
+        ("TOPIC_PUT_SIZE", _) => CounterKey::TopicBytes(key.into()),
         ("GROUP_GET_NUMS", Some((topic, group))) => {
-            Counter::GroupMessages(group.into(), topic.into())
+            CounterKey::GroupMessages(group.into(), topic.into())
         }
-        ("GROUP_GET_SIZE", Some((topic, group))) => Counter::GroupBytes(group.into(), topic.into()),
-        ("SNDBCK_PUT_NUMS", Some((topic, group))) => Counter::SentBack(group.into(), topic.into()),
-        _ => return Err(missing()),
+        ("GROUP_GET_SIZE", Some((topic, group))) => {
+            CounterKey::GroupBytes(group.into(), topic.into())
+        }
+        ("SNDBCK_PUT_NUMS", Some((topic, group))) => {
+            CounterKey::SentBack(group.into(), topic.into())
+        }
+        _ => return Err(not_found()),
     };
     let mut periods = BTreeMap::new();
     for (period, seconds) in [
@@ -210,10 +229,10 @@ pub(super) fn counter(messages: &Messages, request: &Request) -> Outcome {
         ("statsHour", 3_600),
         ("statsDay", 86_400),
     ] {
-        let growth = messages.growth(&counter, Duration::from_secs(seconds));
-        let growth = growth.ok_or_else(missing)?;
+        let growth = messages.counter_growth(&counter, Duration::from_secs(seconds));
+        let growth = growth.ok_or_else(not_found)?;
         let (sum, tps, avgpt) = (growth.sum, growth.per_second, growth.average);
-        periods.insert(period, Period { sum, tps, avgpt });
+        periods.insert(period, PeriodStatistics { sum, tps, avgpt });
     }
     Reply::json(&periods)
 }

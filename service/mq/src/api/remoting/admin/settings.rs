@@ -2,13 +2,13 @@
 
 use std::fmt::Display;
 
-use crate::api::Messages;
+use crate::api::MessageLog;
 use crate::api::message::{BODY_BYTES_MAX, REGION};
 use crate::api::remoting::request::Reply;
 use crate::api::system_topics::TRACE_TOPIC;
 
 /// Returns a response whose body is a Java properties file.
-fn properties(entries: &[(&str, &dyn Display)]) -> Reply {
+fn properties_reply(entries: &[(&str, &dyn Display)]) -> Reply {
     let mut text = String::new();
     for (key, value) in entries {
         text.extend([key, "="]);
@@ -21,19 +21,21 @@ fn properties(entries: &[(&str, &dyn Display)]) -> Reply {
         }
         text.push('\n');
     }
-    Reply::ok().body(text)
+    Reply::ok().with_body(text)
 }
 
-pub(super) fn broker(messages: &Messages) -> Reply {
+pub(super) fn get_broker_config(messages: &MessageLog) -> Reply {
     let settings = messages.settings();
     let address = &settings.advertised.broker;
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     let is_leader = messages.leader().as_ref() == Some(&settings.node);
     let role = if is_leader { "SYNC_MASTER" } else { "SLAVE" };
     // Routes list the leader as broker 0, and the other nodes after it.
-    let mut addresses = messages.broker().addresses.into_iter();
-    let id = addresses.find(|(_, it)| it == address).map(|(id, _)| id);
-    let reply = properties(&[
+    let mut addresses = messages.broker_entry().addresses.into_iter();
+    let id = addresses
+        .find(|(_, candidate)| candidate == address)
+        .map(|(id, _)| id);
+    let reply = properties_reply(&[
         ("brokerClusterName", &settings.cluster),
         ("brokerName", &settings.broker_name),
         ("brokerId", &id.unwrap_or_default()),
@@ -60,20 +62,20 @@ pub(super) fn broker(messages: &Messages) -> Reply {
         ("transactionTimeOut", &settings.checks.first_ms),
         ("transactionCheckInterval", &settings.checks.every_ms),
         ("transactionCheckMax", &settings.checks.count_max),
-        ("authenticationEnabled", &!settings.users.is_open()),
-        ("authorizationEnabled", &!settings.users.is_open()),
+        ("authenticationEnabled", &!settings.users.is_auth_disabled()),
+        ("authorizationEnabled", &!settings.users.is_auth_disabled()),
     ]);
     // Settings do not change while a node runs, so their version is constant.
-    reply.field("version", r#"{"counter":0,"timestamp":0}"#)
+    reply.with_field("version", r#"{"counter":0,"timestamp":0}"#)
 }
 
-pub(super) fn name_server(messages: &Messages) -> Reply {
+pub(super) fn get_name_server_config(messages: &MessageLog) -> Reply {
     let address = messages
-        .all()
+        .all_logs()
         .iter()
-        .find_map(|it| it.settings().name_server);
+        .find_map(|log| log.settings().name_server);
     let address = address.unwrap_or(messages.settings().broker);
-    properties(&[
+    properties_reply(&[
         ("bindAddress", &address.ip()),
         ("listenPort", &address.port()),
     ])

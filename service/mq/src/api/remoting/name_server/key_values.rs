@@ -10,11 +10,11 @@ use diwan_rocketmq::codes::response;
 use diwan_rocketmq::name_server::ORDER_NAMESPACE;
 use serde_json::json;
 
-use crate::api::Messages;
-use crate::api::remoting::request::{Outcome, Reply, Request, invalid};
+use crate::api::MessageLog;
+use crate::api::remoting::request::{HandlerResult, Reply, Request, invalid_parameter};
 use crate::state::{Command, Topic, TopicConfig};
 
-const ATTRIBUTE: &str = "order.brokers";
+const ORDER_ATTRIBUTE: &str = "order.brokers";
 const VALUE_BYTES_MAX: usize = 8 << 10;
 
 fn not_found() -> Reply {
@@ -22,15 +22,19 @@ fn not_found() -> Reply {
 }
 
 /// Returns the topic that a request names, from the first log that has it.
-async fn find(
-    messages: &Messages,
+async fn find_topic(
+    messages: &MessageLog,
     request: &Request,
-) -> Result<Option<(Messages, TopicConfig)>, Reply> {
-    let (namespace, key) = (request.text("namespace")?, request.text("key")?);
+) -> Result<Option<(MessageLog, TopicConfig)>, Reply> {
+    let (namespace, key) = (request.text_field("namespace")?, request.text_field("key")?);
     if namespace == ORDER_NAMESPACE {
-        for log in messages.all() {
-            log.read().await;
-            let config = log.state().lock().topic(key).map(|it| it.config.clone());
+        for log in messages.all_logs() {
+            log.catch_up().await;
+            let config = log
+                .state()
+                .lock()
+                .topic(key)
+                .map(|topic| topic.config.clone());
             if let Some(config) = config {
                 return Ok(Some((log, config)));
             }
@@ -39,51 +43,60 @@ async fn find(
     Ok(None)
 }
 
-pub(super) async fn get(messages: &Messages, request: &Request) -> Outcome {
-    let (_, config) = find(messages, request).await?.ok_or_else(not_found)?;
-    let value = config.attributes.get(ATTRIBUTE).ok_or_else(not_found)?;
-    Ok(Reply::ok().field("value", value))
+pub(super) async fn get_value(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let (_, config) = find_topic(messages, request).await?.ok_or_else(not_found)?;
+    let value = config
+        .attributes
+        .get(ORDER_ATTRIBUTE)
+        .ok_or_else(not_found)?;
+    Ok(Reply::ok().with_field("value", value))
 }
 
-pub(super) fn list(messages: &Messages, request: &Request) -> Outcome {
-    let value = |topic: &Topic| topic.config.attributes.get(ATTRIBUTE).cloned();
+pub(super) fn list_values(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let value = |topic: &Topic| topic.config.attributes.get(ORDER_ATTRIBUTE).cloned();
     let mut table = BTreeMap::new();
-    if request.text("namespace")? == ORDER_NAMESPACE {
-        for state in messages.all().iter().rev().map(Messages::frozen) {
+    if request.text_field("namespace")? == ORDER_NAMESPACE {
+        for state in messages
+            .all_logs()
+            .iter()
+            .rev()
+            .map(MessageLog::frozen_state)
+        {
             let topics = state.topics();
-            table.extend(topics.filter_map(|(name, it)| Some((name.to_string(), value(it)?))));
+            table
+                .extend(topics.filter_map(|(name, topic)| Some((name.to_string(), value(topic)?))));
         }
     }
     if table.is_empty() {
         return Err(not_found());
     }
-    Ok(Reply::ok().body(json!({ "table": table }).to_string()))
+    Ok(Reply::ok().with_body(json!({ "table": table }).to_string()))
 }
 
-pub(super) async fn put(messages: &Messages, request: &Request) -> Outcome {
-    let value = request.text("value")?;
+pub(super) async fn put_value(messages: &MessageLog, request: &Request) -> HandlerResult {
+    let value = request.text_field("value")?;
     if value.len() > VALUE_BYTES_MAX {
-        return Err(invalid(format!(
+        return Err(invalid_parameter(format!(
             "the value exceeds {VALUE_BYTES_MAX} bytes"
         )));
     }
-    let (log, mut config) = find(messages, request).await?.ok_or_else(|| {
-        invalid(format!(
+    let (log, mut config) = find_topic(messages, request).await?.ok_or_else(|| {
+        invalid_parameter(format!(
             "only the namespace {ORDER_NAMESPACE} is supported, and the key must be a topic of \
              this cluster"
         ))
     })?;
     let attributes = &mut config.attributes;
-    attributes.insert(ATTRIBUTE.to_owned(), value.to_owned());
-    log.change(Command::Topic(config)).await?;
+    attributes.insert(ORDER_ATTRIBUTE.to_owned(), value.to_owned());
+    log.submit(Command::Topic(config)).await?;
     Ok(Reply::ok())
 }
 
-pub(super) async fn delete(messages: &Messages, request: &Request) -> Outcome {
-    if let Some((log, mut config)) = find(messages, request).await?
-        && config.attributes.remove(ATTRIBUTE).is_some()
+pub(super) async fn delete_value(messages: &MessageLog, request: &Request) -> HandlerResult {
+    if let Some((log, mut config)) = find_topic(messages, request).await?
+        && config.attributes.remove(ORDER_ATTRIBUTE).is_some()
     {
-        log.change(Command::Topic(config)).await?;
+        log.submit(Command::Topic(config)).await?;
     }
     Ok(Reply::ok())
 }

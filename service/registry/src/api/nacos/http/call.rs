@@ -15,13 +15,13 @@ use diwan_role::Task;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::api::Http;
+use crate::api::RegistryHttp;
 use crate::api::nacos::error::{ApiError, ErrorCode, INVALID_METADATA, PARAMETER_MISSING};
 use crate::api::nacos::lists;
-use crate::api::nacos::names::Name;
+use crate::api::nacos::names::NacosName;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Api {
+pub(super) enum ApiVersion {
     V1,
     V2,
     V3Client,
@@ -29,10 +29,10 @@ pub(super) enum Api {
 }
 
 /// A request with its parsed parameters.
-pub(super) struct Call {
-    pub(super) http: Http,
+pub(super) struct NamingCall {
+    pub(super) http: RegistryHttp,
     pub(super) caller: Principal,
-    pub(super) api: Api,
+    pub(super) api: ApiVersion,
     pub(super) method: Method,
     pub(super) parameters: Parameters,
     /// The values of the route's placeholders.
@@ -42,29 +42,29 @@ pub(super) struct Call {
 }
 
 /// The content of a successful response.
-pub(super) enum Reply {
+pub(super) enum ReplyBody {
     /// A value that versions 2 and 3 put into their envelope.
     Data(Value),
     /// A value that has no envelope in any version.
     Bare(Value),
 }
 
-pub(super) type Handled = Result<Reply, ApiError>;
+pub(super) type HandlerResult = Result<ReplyBody, ApiError>;
 
-pub(super) fn data(value: impl Serialize) -> Handled {
-    Ok(Reply::Data(json!(value)))
+pub(super) fn data_reply(value: impl Serialize) -> HandlerResult {
+    Ok(ReplyBody::Data(json!(value)))
 }
 
-pub(super) fn envelope(ErrorCode(code, message): ErrorCode, data: Value) -> Value {
+pub(super) fn wrap_in_envelope(ErrorCode(code, message): ErrorCode, data: Value) -> Value {
     json!({ "code": code, "message": message, "data": data })
 }
 
 pub(super) const SUCCESS: ErrorCode = ErrorCode(0, "success");
 
-impl FromRequest<Http> for Call {
+impl FromRequest<RegistryHttp> for NamingCall {
     type Rejection = Response;
 
-    async fn from_request(request: Request, http: &Http) -> Result<Self, Response> {
+    async fn from_request(request: Request, http: &RegistryHttp) -> Result<Self, Response> {
         let (mut head, body) = request.into_parts();
         let caller = Extension::<Principal>::from_request_parts(&mut head, http).await;
         let Extension(caller) = caller.map_err(|error| error.into_response())?;
@@ -73,7 +73,7 @@ impl FromRequest<Http> for Call {
         let peer = head
             .extensions
             .get::<ConnectInfo<SocketAddr>>()
-            .map(|it| it.0);
+            .map(|info| info.0);
         let (uri, method) = (head.uri.clone(), head.method.clone());
         let headers = std::mem::take(&mut head.headers);
         let body = Bytes::from_request(Request::from_parts(head, body), http).await;
@@ -83,10 +83,10 @@ impl FromRequest<Http> for Call {
             http: http.clone(),
             caller,
             api: match (segments.next(), segments.next()) {
-                (Some("v2"), _) => Api::V2,
-                (Some("v3"), Some("client")) => Api::V3Client,
-                (Some("v3"), _) => Api::V3Admin,
-                _ => Api::V1,
+                (Some("v2"), _) => ApiVersion::V2,
+                (Some("v3"), Some("client")) => ApiVersion::V3Client,
+                (Some("v3"), _) => ApiVersion::V3Admin,
+                _ => ApiVersion::V1,
             },
             method,
             parameters: Parameters::new(uri.query(), &body),
@@ -98,24 +98,29 @@ impl FromRequest<Http> for Call {
 }
 
 /// Turns a function into a handler that responds in the form of the request's API version.
-pub(super) fn run<F>(
-    handler: fn(Call) -> F,
-) -> impl Fn(Call) -> Task<'static, Response> + Clone + Send + Sync + 'static
+pub(super) fn versioned_handler<F>(
+    handler: fn(NamingCall) -> F,
+) -> impl Fn(NamingCall) -> Task<'static, Response> + Clone + Send + Sync + 'static
 where
-    F: Future<Output = Handled> + Send + 'static,
+    F: Future<Output = HandlerResult> + Send + 'static,
 {
     move |call| {
         let api = call.api;
-        Box::pin(async move { respond(api, handler(call).await) })
+        Box::pin(async move { build_response(api, handler(call).await) })
     }
 }
 
-fn respond(api: Api, handled: Handled) -> Response {
-    let (status, body) = match (api, handled) {
-        (Api::V1, Ok(Reply::Data(value))) | (_, Ok(Reply::Bare(value))) => (StatusCode::OK, value),
-        (_, Ok(Reply::Data(value))) => (StatusCode::OK, envelope(SUCCESS, value)),
-        (Api::V1, Err(error)) => (error.status, error.message.into()),
-        (_, Err(error)) => (error.status, envelope(error.code, error.message.into())),
+fn build_response(api: ApiVersion, result: HandlerResult) -> Response {
+    let (status, body) = match (api, result) {
+        (ApiVersion::V1, Ok(ReplyBody::Data(value))) | (_, Ok(ReplyBody::Bare(value))) => {
+            (StatusCode::OK, value)
+        }
+        (_, Ok(ReplyBody::Data(value))) => (StatusCode::OK, wrap_in_envelope(SUCCESS, value)),
+        (ApiVersion::V1, Err(error)) => (error.status, error.message.into()),
+        (_, Err(error)) => (
+            error.status,
+            wrap_in_envelope(error.code, error.message.into()),
+        ),
     };
     match body {
         Value::String(text) => (status, text).into_response(),
@@ -123,47 +128,50 @@ fn respond(api: Api, handled: Handled) -> Response {
     }
 }
 
-impl Call {
+impl NamingCall {
     pub(super) fn get(&self, name: &str) -> &str {
         self.parameters.get(name).trim()
     }
 
-    pub(super) fn required(&self, name: &str) -> Result<&str, ApiError> {
+    pub(super) fn required_parameter(&self, name: &str) -> Result<&str, ApiError> {
         match self.get(name) {
-            "" => Err(self.missing(name)),
+            "" => Err(self.missing_parameter_error(name)),
             value => Ok(value),
         }
     }
 
-    pub(super) fn missing(&self, name: &str) -> ApiError {
-        let why = match self.api {
-            Api::V1 => format!("Param '{name}' is required."),
+    pub(super) fn missing_parameter_error(&self, name: &str) -> ApiError {
+        let message = match self.api {
+            ApiVersion::V1 => format!("Param '{name}' is required."),
             _ => format!("Required parameter '{name}' is not present"),
         };
-        ApiError::new(PARAMETER_MISSING, why)
+        ApiError::new(PARAMETER_MISSING, message)
     }
 
-    pub(super) fn illegal(&self, name: &str) -> ApiError {
+    pub(super) fn illegal_parameter_error(&self, name: &str) -> ApiError {
         ApiError::invalid(format!(
             "Param '{name}' is illegal: {:.100}",
             self.get(name)
         ))
     }
 
-    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
+    pub(super) fn parse_number<T: FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
         match self.get(name) {
             "" => Ok(None),
-            text => text.parse().map(Some).map_err(|_| self.illegal(name)),
+            text => text
+                .parse()
+                .map(Some)
+                .map_err(|_| self.illegal_parameter_error(name)),
         }
     }
 
     /// Parses a boolean in the spellings that Nacos and Spring accept.
-    pub(super) fn flag(&self, name: &str) -> Result<Option<bool>, ApiError> {
+    pub(super) fn parse_flag(&self, name: &str) -> Result<Option<bool>, ApiError> {
         match &*self.get(name).to_ascii_lowercase() {
             "" => Ok(None),
             "true" | "t" | "yes" | "y" | "on" | "1" => Ok(Some(true)),
             "false" | "f" | "no" | "n" | "off" | "0" => Ok(Some(false)),
-            _ => Err(self.illegal(name)),
+            _ => Err(self.illegal_parameter_error(name)),
         }
     }
 
@@ -181,26 +189,28 @@ impl Call {
     }
 
     /// Returns the name in the request. Its service is empty if the request names none.
-    pub(super) fn name(&self) -> Name {
+    pub(super) fn name(&self) -> NacosName {
         let get = |name| self.parameters.get(name);
-        Name::new(get("namespaceId"), get("groupName"), get("serviceName"))
+        NacosName::new(get("namespaceId"), get("groupName"), get("serviceName"))
     }
 
-    pub(super) fn readable(&self) -> Result<Readable<Name>, ApiError> {
-        self.required("serviceName")?;
-        self.name().readable(&self.caller)
+    pub(super) fn readable_name(&self) -> Result<Readable<NacosName>, ApiError> {
+        self.required_parameter("serviceName")?;
+        self.name().authorize_read(&self.caller)
     }
 
-    pub(super) fn writable(&self) -> Result<Writable<Name>, ApiError> {
-        self.required("serviceName")?;
-        self.name().writable(&self.caller)
+    pub(super) fn writable_name(&self) -> Result<Writable<NacosName>, ApiError> {
+        self.required_parameter("serviceName")?;
+        self.name().authorize_write(&self.caller)
     }
 
     /// Parses `pageNo` and `pageSize`.
     pub(super) fn page(&self, default_size: usize) -> Result<Page, ApiError> {
-        let number = |name, default| match self.number::<i64>(name)? {
-            Some(..=0) if self.api == Api::V3Admin => Err(self.illegal(name)),
-            number => Ok(number.map_or(default, |it| usize::try_from(it).unwrap_or(0))),
+        let number = |name, default| match self.parse_number::<i64>(name)? {
+            Some(..=0) if self.api == ApiVersion::V3Admin => {
+                Err(self.illegal_parameter_error(name))
+            }
+            number => Ok(number.map_or(default, |value| usize::try_from(value).unwrap_or(0))),
         };
         Ok(Page {
             number: number("pageNo", 1)?,
@@ -216,12 +226,12 @@ pub(super) struct Page {
 }
 
 impl Page {
-    pub(super) fn of<T>(self, all: &[T]) -> &[T] {
-        lists::page(all, self.number, self.size)
+    pub(super) fn slice<T>(self, items: &[T]) -> &[T] {
+        lists::page_slice(items, self.number, self.size)
     }
 
     /// Builds a page of version 3 from its items and the number of all items.
-    pub(super) fn describe(self, total: usize, items: Vec<Value>) -> Value {
+    pub(super) fn to_v3_json(self, total: usize, items: Vec<Value>) -> Value {
         json!({
             "totalCount": total,
             "pageNumber": self.number,

@@ -8,43 +8,49 @@ use diwan_nacos::Instance;
 use diwan_role::RegisteredInstance;
 use serde_json::{Map, Value, json};
 
-use super::call::{Api, Call, Handled, data};
-use super::services::{Service, not_in_catalog};
-use crate::api::Http;
-use crate::api::nacos::data::address;
+use super::call::{ApiVersion, HandlerResult, NamingCall, data_reply};
+use super::services::{ServiceDetails, not_in_catalog_error};
+use crate::api::RegistryHttp;
+use crate::api::nacos::data::format_address;
 use crate::api::nacos::error::{ApiError, SERVER_ERROR};
-use crate::api::nacos::names::{self, Name};
+use crate::api::nacos::names::{self, NacosName};
 
 const PAGE_SIZE: usize = 100;
 
-impl Call {
+impl NamingCall {
     /// Authorises reading a namespace, or all namespaces if there is none. Returns the names of its
-    /// services that are `wanted`.
-    async fn search(
+    /// services that are `filter`.
+    async fn search_services(
         &self,
         namespace: Option<&str>,
-        wanted: impl Fn(&Name) -> bool + Send + 'static,
-    ) -> Result<Vec<Name>, ApiError> {
-        let namespace = namespace.map(|it| names::namespace(it).to_owned());
+        filter: impl Fn(&NacosName) -> bool + Send + 'static,
+    ) -> Result<Vec<NacosName>, ApiError> {
+        let namespace = namespace.map(|value| names::normalize_namespace(value).to_owned());
         if let Some(namespace) = &namespace {
             self.caller.read(Items::all(ItemKind::Service, namespace))?;
         } else {
             self.caller.require(Role::Viewer)?;
         }
-        let is_wanted = move |name: &Name| {
-            namespace.as_ref().is_none_or(|it| *it == name.namespace) && wanted(name)
+        let is_wanted = move |name: &NacosName| {
+            namespace
+                .as_ref()
+                .is_none_or(|value| *value == name.namespace)
+                && filter(name)
         };
         let names = self
             .http
-            .query(|shared| Ok(shared.service_names(is_wanted)));
+            .query_when_serving(|shared| Ok(shared.service_names(is_wanted)));
         Ok(names.await?.into_iter().collect())
     }
 
     /// Loads services one at a time, so that a long list does not delay the registry's pushes.
-    async fn load(&self, names: &[Name]) -> Result<Vec<Service>, ApiError> {
+    async fn load_services(&self, names: &[NacosName]) -> Result<Vec<ServiceDetails>, ApiError> {
         let mut services = Vec::new();
         for name in names {
-            services.extend(self.service(&name.clone().readable(&self.caller)?).await?);
+            services.extend(
+                self.service(&name.clone().authorize_read(&self.caller)?)
+                    .await?,
+            );
         }
         Ok(services)
     }
@@ -58,7 +64,7 @@ fn is_match(pattern: &str, mut text: &str) -> bool {
     })
 }
 
-fn overview(service: &Service) -> Value {
+fn service_overview(service: &ServiceDetails) -> Value {
     json!({
         "name": service.name.service,
         "groupName": service.name.group,
@@ -70,12 +76,12 @@ fn overview(service: &Service) -> Value {
 }
 
 /// Describes a service with its instances. Version 1 calls the health of an instance `valid`.
-fn with_instances(service: &Service, api: Api) -> Value {
+fn describe_with_instances(service: &ServiceDetails, api: ApiVersion) -> Value {
     let mut detail = service.detail(api, true);
-    if api == Api::V1 {
+    if api == ApiVersion::V1 {
         let clusters = detail["clusterMap"].as_object_mut().into_iter().flatten();
         for host in clusters
-            .filter_map(|(_, it)| it["hosts"].as_array_mut())
+            .filter_map(|(_, cluster)| cluster["hosts"].as_array_mut())
             .flatten()
         {
             host["valid"] = host["healthy"].clone();
@@ -85,73 +91,83 @@ fn with_instances(service: &Service, api: Api) -> Value {
 }
 
 /// Lists the services of a namespace whose group and name contain the given text.
-pub(super) async fn services(call: Call) -> Handled {
-    let [group, service] = ["groupNameParam", "serviceNameParam"].map(|it| call.get(it).to_owned());
-    let wanted =
-        move |name: &Name| is_match(&group, &name.group) && is_match(&service, &name.service);
-    let mut names = call.search(Some(call.get("namespaceId")), wanted).await?;
+pub(super) async fn list_catalog_services(call: NamingCall) -> HandlerResult {
+    let [group, service] =
+        ["groupNameParam", "serviceNameParam"].map(|parameter| call.get(parameter).to_owned());
+    let filter =
+        move |name: &NacosName| is_match(&group, &name.group) && is_match(&service, &name.service);
+    let mut names = call
+        .search_services(Some(call.get("namespaceId")), filter)
+        .await?;
     let page = call.page(PAGE_SIZE)?;
-    let has_instances = call.flag("withInstances")? == Some(true);
+    let has_instances = call.parse_flag("withInstances")? == Some(true);
     let omits_empty = call
-        .flag("hasIpCount")?
-        .or(call.flag("ignoreEmptyService")?)
+        .parse_flag("hasIpCount")?
+        .or(call.parse_flag("ignoreEmptyService")?)
         == Some(true);
     if omits_empty && !has_instances {
-        let used = call.http.query(|shared| {
+        let used = call.http.query_when_serving(|shared| {
             let registry = shared.registry.borrow();
-            Ok(registry.published().cloned().collect::<BTreeSet<_>>())
+            Ok(registry
+                .published_services()
+                .cloned()
+                .collect::<BTreeSet<_>>())
         });
         let used = used.await?;
         names.retain(|name| used.contains(&name.to_service()));
     }
     let describe = |service| {
         if has_instances {
-            with_instances(service, call.api)
+            describe_with_instances(service, call.api)
         } else {
-            overview(service)
+            service_overview(service)
         }
     };
-    let services = call.load(page.of(&names)).await?;
+    let services = call.load_services(page.slice(&names)).await?;
     let items: Vec<Value> = services.iter().map(describe).collect();
     match call.api {
-        Api::V1 if has_instances => data(items),
-        Api::V1 => data(json!({ "count": names.len(), "serviceList": items })),
-        _ => data(page.describe(names.len(), items)),
+        ApiVersion::V1 if has_instances => data_reply(items),
+        ApiVersion::V1 => data_reply(json!({ "count": names.len(), "serviceList": items })),
+        _ => data_reply(page.to_v3_json(names.len(), items)),
     }
 }
 
 /// Lists the grouped names that contain `expr`, by namespace.
-pub(super) async fn names(call: Call) -> Handled {
+pub(super) async fn search_service_names(call: NamingCall) -> HandlerResult {
     let pattern = call.get("expr").to_owned();
-    let namespace = Some(call.get("namespaceId")).filter(|it| !it.is_empty());
-    let names = call.search(namespace, move |name| is_match(&pattern, &name.grouped()));
+    let namespace = Some(call.get("namespaceId")).filter(|value| !value.is_empty());
+    let names = call.search_services(namespace, move |name| {
+        is_match(&pattern, &name.grouped_name())
+    });
     let names = names.await?;
-    let mut found: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut names_by_namespace: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for name in &names {
-        found
+        names_by_namespace
             .entry(name.namespace_id())
             .or_default()
-            .push(name.grouped());
+            .push(name.grouped_name());
     }
     // Nacos 1.x uses the first key, and later versions the second.
-    data(json!({ "count": names.len(), "services": found, "META-INF/services": found }))
+    data_reply(
+        json!({ "count": names.len(), "services": names_by_namespace, "META-INF/services": names_by_namespace }),
+    )
 }
 
 /// Lists the instances of one cluster, or of all clusters in version 2.
-pub(super) async fn instances(call: Call) -> Handled {
-    let name = call.readable()?;
+pub(super) async fn list_cluster_instances(call: NamingCall) -> HandlerResult {
+    let name = call.readable_name()?;
     let (page, service) = (call.page(PAGE_SIZE)?, call.service(&name).await?);
-    let healthy = call.flag("healthyOnly")?;
-    if call.api == Api::V2 {
-        let enabled = call.flag("enabledOnly")?;
+    let healthy = call.parse_flag("healthyOnly")?;
+    if call.api == ApiVersion::V2 {
+        let enabled = call.parse_flag("enabledOnly")?;
         let mut hosts = service.map(|service| service.hosts).unwrap_or_default();
         hosts.retain(|host| {
-            healthy.is_none_or(|it| it == host.healthy)
-                && enabled.is_none_or(|it| it == host.enabled)
+            healthy.is_none_or(|required| required == host.healthy)
+                && enabled.is_none_or(|required| required == host.enabled)
         });
-        return data(json!({ "instances": page.of(&hosts), "count": hosts.len() }));
+        return data_reply(json!({ "instances": page.slice(&hosts), "count": hosts.len() }));
     }
-    let mut hosts = service.ok_or_else(|| not_in_catalog(&name))?.hosts;
+    let mut hosts = service.ok_or_else(|| not_in_catalog_error(&name))?.hosts;
     let cluster = name.cluster_or_default(call.get("clusterName"));
     hosts.retain(|host| host.cluster_name == cluster);
     if hosts.is_empty() {
@@ -160,27 +176,27 @@ pub(super) async fn instances(call: Call) -> Handled {
             ..ApiError::not_found(format!("cluster {cluster:.100} is not found!"))
         });
     }
-    if call.api == Api::V1 {
-        return data(json!({ "list": page.of(&hosts), "count": hosts.len() }));
+    if call.api == ApiVersion::V1 {
+        return data_reply(json!({ "list": page.slice(&hosts), "count": hosts.len() }));
     }
     hosts.retain(|host| host.healthy || healthy != Some(true));
-    data(hosts)
+    data_reply(hosts)
 }
 
 /// Converts a metadata key to a label name. Prometheus rejects the whole list if one is invalid.
-fn label(key: &str) -> String {
-    let name = key.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
-    if name.starts_with(|it: char| !it.is_ascii_digit()) {
+fn to_label_name(key: &str) -> String {
+    let name = key.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+    if name.starts_with(|character: char| !character.is_ascii_digit()) {
         name
     } else {
         format!("_{name}")
     }
 }
 
-fn target(name: &Name, host: &Instance) -> Value {
+fn prometheus_target(name: &NacosName, host: &Instance) -> Value {
     let metadata = host.metadata.iter();
     let mut labels: Map<String, Value> = metadata
-        .filter_map(|(key, value)| Some((label(key), value.clone()?.into())))
+        .filter_map(|(key, value)| Some((to_label_name(key), value.clone()?.into())))
         .collect();
     for (label, value) in [
         ("__meta_clusterName", &*host.cluster_name),
@@ -190,23 +206,23 @@ fn target(name: &Name, host: &Instance) -> Value {
     ] {
         labels.insert(label.to_owned(), value.into());
     }
-    json!({ "targets": [address(&host.ip, host.port)], "labels": labels })
+    json!({ "targets": [format_address(&host.ip, host.port)], "labels": labels })
 }
 
-impl Http {
+impl RegistryHttp {
     /// Returns the instances of all services, for the node's own scraper.
     pub(crate) async fn all_instances(&self) -> Option<Vec<RegisteredInstance>> {
         let (names, mut instances) = (
-            self.query(|shared| Ok(shared.service_names(|_| true))),
+            self.query_when_serving(|shared| Ok(shared.service_names(|_| true))),
             Vec::new(),
         );
         for name in names.await.ok()? {
-            let name = name.readable(&Principal::unrestricted()).ok()?;
+            let name = name.authorize_read(&Principal::unrestricted()).ok()?;
             let service = self
-                .query(move |shared| Ok(shared.service(&name)))
+                .query_when_serving(move |shared| Ok(shared.service(&name)))
                 .await
                 .ok()?;
-            for Service { name, hosts, .. } in service.into_iter() {
+            for ServiceDetails { name, hosts, .. } in service.into_iter() {
                 instances.extend(hosts.into_iter().map(|host| {
                     RegisteredInstance {
                         namespace: name.namespace_id().to_owned(),
@@ -229,13 +245,24 @@ impl Http {
 /// Lists instances in the format of Prometheus' HTTP service discovery.
 ///
 /// Source: alibaba/nacos:prometheus/src/main/java/com/alibaba/nacos/prometheus
-pub(super) async fn prometheus(call: Call) -> Handled {
+pub(super) async fn list_prometheus_targets(call: NamingCall) -> HandlerResult {
     let (namespace, service) = (call.path.first(), call.path.get(1).cloned());
-    let wanted = move |name: &Name| service.as_ref().is_none_or(|it| *it == name.service);
-    let names = call.search(namespace.map(String::as_str), wanted).await?;
+    let filter = move |name: &NacosName| {
+        service
+            .as_ref()
+            .is_none_or(|wanted_service| *wanted_service == name.service)
+    };
+    let names = call
+        .search_services(namespace.map(String::as_str), filter)
+        .await?;
     let mut targets = Vec::new();
-    for service in call.load(&names).await? {
-        targets.extend(service.hosts.iter().map(|host| target(&service.name, host)));
+    for service in call.load_services(&names).await? {
+        targets.extend(
+            service
+                .hosts
+                .iter()
+                .map(|host| prometheus_target(&service.name, host)),
+        );
     }
-    data(targets)
+    data_reply(targets)
 }

@@ -3,11 +3,11 @@
 use diwan_auth::Role;
 use serde_json::{Value, json};
 
-use super::call::{Api, Call, Handled, data};
+use super::call::{ApiVersion, HandlerResult, NamingCall, data_reply};
 use crate::api::nacos::clients::{ClientFilter, ClientKind, ClientView};
 use crate::api::nacos::error::ApiError;
 use crate::api::nacos::identity::Endpoint;
-use crate::api::nacos::names::Name;
+use crate::api::nacos::names::NacosName;
 
 impl ClientView {
     /// Returns the port on which the client receives pushes. Nacos reports 0 for a connection.
@@ -26,7 +26,7 @@ impl ClientView {
         }
     }
 
-    fn app(&self) -> &str {
+    fn application_name(&self) -> &str {
         if self.application.is_empty() {
             "unknown"
         } else {
@@ -34,16 +34,16 @@ impl ClientView {
         }
     }
 
-    fn as_subscriber(&self, api: Api) -> Value {
+    fn subscriber_json(&self, api: ApiVersion) -> Value {
         let (app, address) = match api {
-            Api::V2 => ("app", "addr"),
+            ApiVersion::V2 => ("app", "addr"),
             _ => ("appName", "address"),
         };
-        json!({ "clientId": self.id, app: self.app(), "agent": self.agent, address: self.push_address() })
+        json!({ "clientId": self.id, app: self.application_name(), "agent": self.agent, address: self.push_address() })
     }
 
-    fn as_publisher(&self, Endpoint { ip, port, cluster }: &Endpoint, api: Api) -> Value {
-        let key = if api == Api::V2 {
+    fn publisher_json(&self, Endpoint { ip, port, cluster }: &Endpoint, api: ApiVersion) -> Value {
+        let key = if api == ApiVersion::V2 {
             "cluster"
         } else {
             "clusterName"
@@ -53,45 +53,46 @@ impl ClientView {
 }
 
 /// Describes a client's relation to a service, which is `content` under `key`.
-fn relation(name: &Name, api: Api, key: &str, content: Value) -> Value {
+fn describe_relation(name: &NacosName, api: ApiVersion, key: &str, content: Value) -> Value {
     let (namespace, group) = match api {
-        Api::V2 => ("namespace", "group"),
+        ApiVersion::V2 => ("namespace", "group"),
         _ => ("namespaceId", "groupName"),
     };
     json!({ namespace: name.namespace_id(), group: name.group, "serviceName": name.service, key: content })
 }
 
-impl Call {
-    async fn client(&self) -> Result<ClientView, ApiError> {
+impl NamingCall {
+    async fn requested_client(&self) -> Result<ClientView, ApiError> {
         self.caller.require(Role::Viewer)?;
-        let id = self.required("clientId")?;
+        let id = self.required_parameter("clientId")?;
         let mut clients = self.http.clients(ClientFilter::Id(id.to_owned())).await;
         let missing = || ApiError::not_found(format!("clientId [ {id:.200} ] not exist"));
         clients.pop().ok_or_else(missing)
     }
 
     async fn clients_of_service(&self) -> Result<Vec<ClientView>, ApiError> {
-        let service = self.readable()?.to_service();
+        let service = self.readable_name()?.to_service();
         Ok(self.http.clients(ClientFilter::Service(service)).await)
     }
 
     /// Returns a test for the optional parameters `ip` and `port`.
     fn address_filter(&self) -> Result<impl Fn(&str, u16) -> bool, ApiError> {
-        let (wanted_ip, wanted_port) = (self.get("ip"), self.number::<u16>("port")?);
+        let (wanted_ip, wanted_port) = (self.get("ip"), self.parse_number::<u16>("port")?);
         Ok(move |ip: &str, port| {
-            (wanted_ip.is_empty() || wanted_ip == ip) && wanted_port.is_none_or(|it| it == port)
+            (wanted_ip.is_empty() || wanted_ip == ip)
+                && wanted_port.is_none_or(|expected| expected == port)
         })
     }
 }
 
-pub(super) async fn list(call: Call) -> Handled {
+pub(super) async fn list_clients(call: NamingCall) -> HandlerResult {
     call.caller.require(Role::Viewer)?;
     let clients = call.http.clients(ClientFilter::All).await;
-    data(Vec::from_iter(clients.into_iter().map(|client| client.id)))
+    data_reply(Vec::from_iter(clients.into_iter().map(|client| client.id)))
 }
 
-pub(super) async fn detail(call: Call) -> Handled {
-    let client = call.client().await?;
+pub(super) async fn get_client_detail(call: NamingCall) -> HandlerResult {
+    let client = call.requested_client().await?;
     let mut detail = json!({
         "clientId": client.id,
         "ephemeral": client.kind != ClientKind::Persistent,
@@ -100,75 +101,81 @@ pub(super) async fn detail(call: Call) -> Handled {
         "clientIp": client.ip,
         "clientPort": client.port,
     });
-    if call.api == Api::V2 {
+    if call.api == ApiVersion::V2 {
         detail["clientPort"] = client.port.to_string().into();
     }
     if client.kind == ClientKind::Connection {
         detail["clientType"] = "connection".into();
         detail["connectType"] = "GRPC".into();
-        detail["appName"] = client.app().into();
+        detail["appName"] = client.application_name().into();
         detail["version"] = client.agent.into();
     }
-    data(detail)
+    data_reply(detail)
 }
 
 /// Lists the instances of a client.
-pub(super) async fn published(call: Call) -> Handled {
-    let (client, api) = (call.client().await?, call.api);
-    let key = if api == Api::V2 {
+pub(super) async fn list_client_instances(call: NamingCall) -> HandlerResult {
+    let (client, api) = (call.requested_client().await?, call.api);
+    let key = if api == ApiVersion::V2 {
         "registeredInstance"
     } else {
         "publisherInfo"
     };
-    let describe =
-        |(name, endpoint): &_| relation(name, api, key, client.as_publisher(endpoint, api));
-    data(Vec::from_iter(client.published.iter().map(describe)))
+    let describe = |(name, endpoint): &_| {
+        describe_relation(name, api, key, client.publisher_json(endpoint, api))
+    };
+    data_reply(Vec::from_iter(client.published.iter().map(describe)))
 }
 
 /// Lists the subscriptions of a client.
-pub(super) async fn subscribed(call: Call) -> Handled {
-    let (client, api) = (call.client().await?, call.api);
-    let describe = |(name, _): &_| relation(name, api, "subscriberInfo", client.as_subscriber(api));
-    data(Vec::from_iter(client.subscribed.iter().map(describe)))
+pub(super) async fn list_client_subscriptions(call: NamingCall) -> HandlerResult {
+    let (client, api) = (call.requested_client().await?, call.api);
+    let describe =
+        |(name, _): &_| describe_relation(name, api, "subscriberInfo", client.subscriber_json(api));
+    data_reply(Vec::from_iter(client.subscribed.iter().map(describe)))
 }
 
 /// Lists the clients that have registered instances of a service.
-pub(super) async fn publishers(call: Call) -> Handled {
+pub(super) async fn list_publishing_clients(call: NamingCall) -> HandlerResult {
     let (clients, is_wanted) = (call.clients_of_service().await?, call.address_filter()?);
-    let mut found = Vec::new();
+    let mut descriptions = Vec::new();
     for client in &clients {
         let endpoints = client.published.iter().map(|(_, endpoint)| endpoint);
         let wanted = endpoints.filter(|endpoint| is_wanted(&endpoint.ip, endpoint.port));
-        found.extend(wanted.map(|endpoint| client.as_publisher(endpoint, call.api)));
+        descriptions.extend(wanted.map(|endpoint| client.publisher_json(endpoint, call.api)));
     }
-    data(found)
+    data_reply(descriptions)
 }
 
 /// Lists the clients that subscribe to a service.
-pub(super) async fn subscribers(call: Call) -> Handled {
+pub(super) async fn list_subscribing_clients(call: NamingCall) -> HandlerResult {
     let (mut clients, is_wanted) = (call.clients_of_service().await?, call.address_filter()?);
-    clients.retain(|it| !it.subscribed.is_empty() && is_wanted(&it.ip, it.push_port()));
+    clients.retain(|candidate| {
+        !candidate.subscribed.is_empty() && is_wanted(&candidate.ip, candidate.push_port())
+    });
     let describe = |client: &ClientView| match call.api {
-        Api::V2 => json!({ "clientId": client.id, "ip": client.ip, "port": client.push_port() }),
-        api => client.as_subscriber(api),
+        ApiVersion::V2 => {
+            json!({ "clientId": client.id, "ip": client.ip, "port": client.push_port() })
+        }
+        api => client.subscriber_json(api),
     };
-    data(Vec::from_iter(clients.iter().map(describe)))
+    data_reply(Vec::from_iter(clients.iter().map(describe)))
 }
 
 /// Lists the subscriptions of a service, page by page.
-pub(super) async fn service_subscribers(call: Call) -> Handled {
+pub(super) async fn list_service_subscriptions(call: NamingCall) -> HandlerResult {
     let clients = call.clients_of_service().await?;
-    let describe = |client: &ClientView, name: &Name, clusters: &str| {
+    let describe = |client: &ClientView, name: &NacosName, clusters: &str| {
         let mut subscriber = match call.api {
-            Api::V1 => json!({
+            ApiVersion::V1 => json!({
                 "addrStr": client.push_address(),
-                "app": client.app(),
-                "serviceName": name.grouped(),
+                "app": client.application_name(),
+                "serviceName": name.grouped_name(),
                 "cluster": clusters,
             }),
             _ => json!({
                 "address": format!("{}:{}", client.ip, client.push_port()),
-                "appName": client.app(),
+                "appName": client.application_name(),
                 "groupName": name.group,
                 "serviceName": name.service,
             }),
@@ -179,18 +186,20 @@ pub(super) async fn service_subscribers(call: Call) -> Handled {
         subscriber["agent"] = json!(client.agent);
         subscriber
     };
-    let mut all = Vec::new();
+    let mut subscriptions = Vec::new();
     for client in &clients {
-        all.extend(
+        subscriptions.extend(
             client
                 .subscribed
                 .iter()
-                .map(|(name, it)| describe(client, name, it)),
+                .map(|(name, selection)| describe(client, name, selection)),
         );
     }
-    if call.api == Api::V1 {
-        return data(json!({ "subscribers": call.page(1000)?.of(&all), "count": all.len() }));
+    if call.api == ApiVersion::V1 {
+        return data_reply(
+            json!({ "subscribers": call.page(1000)?.slice(&subscriptions), "count": subscriptions.len() }),
+        );
     }
     let page = call.page(100)?;
-    data(page.describe(all.len(), page.of(&all).to_vec()))
+    data_reply(page.to_v3_json(subscriptions.len(), page.slice(&subscriptions).to_vec()))
 }

@@ -12,43 +12,72 @@ mod services;
 use axum::Router;
 use axum::routing::{get, post, put};
 
-use self::call::run;
-use super::Http;
+use self::call::versioned_handler;
+use super::RegistryHttp;
 
-impl Http {
+impl RegistryHttp {
     /// Returns Nacos' naming API. Each request needs its caller's [`diwan_auth::Principal`] as an
     /// extension.
-    pub fn nacos(self) -> Router {
+    pub fn nacos_router(self) -> Router {
         let routes = instance_routes().merge(service_routes());
         routes.merge(operator_routes()).with_state(self)
     }
 }
 
-fn instance_routes() -> Router<Http> {
+fn instance_routes() -> Router<RegistryHttp> {
     use instances::{
-        beat, deregister, edit_metadata, find, list, patch, register, statuses, update,
+        deregister_instance, edit_metadata, get_instance, handle_heartbeat, list_instance_statuses,
+        list_instances, patch_instance, register_instance, update_instance,
     };
-    let client = get(run(find)).delete(run(deregister));
-    let admin = client.clone().post(run(register)).put(run(update));
-    let instance = admin.clone().patch(run(patch));
-    let metadata = put(run(edit_metadata)).delete(run(edit_metadata));
-    let health = put(run(instances::set_health));
+    let client =
+        get(versioned_handler(get_instance)).delete(versioned_handler(deregister_instance));
+    let admin = client
+        .clone()
+        .post(versioned_handler(register_instance))
+        .put(versioned_handler(update_instance));
+    let instance = admin.clone().patch(versioned_handler(patch_instance));
+    let metadata = put(versioned_handler(edit_metadata)).delete(versioned_handler(edit_metadata));
+    let health = put(versioned_handler(instances::set_health));
     Router::new()
         .route("/nacos/v1/ns/instance", instance.clone())
         .route("/nacos/v2/ns/instance", instance)
         .route("/nacos/v3/admin/ns/instance", admin)
-        .route("/nacos/v3/admin/ns/instance/partial", put(run(patch)))
+        .route(
+            "/nacos/v3/admin/ns/instance/partial",
+            put(versioned_handler(patch_instance)),
+        )
         .route(
             "/nacos/v3/client/ns/instance",
-            client.merge(post(run(instances::register_or_renew))),
+            client.merge(post(versioned_handler(instances::register_or_renew))),
         )
-        .route("/nacos/v1/ns/instance/list", get(run(list)))
-        .route("/nacos/v2/ns/instance/list", get(run(list)))
-        .route("/nacos/v3/client/ns/instance/list", get(run(list)))
-        .route("/nacos/v1/ns/instance/beat", put(run(beat)))
-        .route("/nacos/v2/ns/instance/beat", put(run(beat)))
-        .route("/nacos/v1/ns/instance/statuses", get(run(statuses)))
-        .route("/nacos/v2/ns/instance/statuses/{key}", get(run(statuses)))
+        .route(
+            "/nacos/v1/ns/instance/list",
+            get(versioned_handler(list_instances)),
+        )
+        .route(
+            "/nacos/v2/ns/instance/list",
+            get(versioned_handler(list_instances)),
+        )
+        .route(
+            "/nacos/v3/client/ns/instance/list",
+            get(versioned_handler(list_instances)),
+        )
+        .route(
+            "/nacos/v1/ns/instance/beat",
+            put(versioned_handler(handle_heartbeat)),
+        )
+        .route(
+            "/nacos/v2/ns/instance/beat",
+            put(versioned_handler(handle_heartbeat)),
+        )
+        .route(
+            "/nacos/v1/ns/instance/statuses",
+            get(versioned_handler(list_instance_statuses)),
+        )
+        .route(
+            "/nacos/v2/ns/instance/statuses/{key}",
+            get(versioned_handler(list_instance_statuses)),
+        )
         .route("/nacos/v1/ns/instance/metadata/batch", metadata.clone())
         .route("/nacos/v2/ns/instance/metadata/batch", metadata.clone())
         .route("/nacos/v3/admin/ns/instance/metadata/batch", metadata)
@@ -59,34 +88,51 @@ fn instance_routes() -> Router<Http> {
         .route("/nacos/v3/admin/ns/health/instance", health)
 }
 
-fn service_routes() -> Router<Http> {
-    use services::{change, detail, list, selector_types, set_cluster};
-    let service = get(run(detail))
-        .post(run(change))
-        .put(run(change))
-        .delete(run(change));
-    let (catalog, instances) = (get(run(catalog::services)), get(run(catalog::instances)));
-    let targets = get(run(catalog::prometheus));
+fn service_routes() -> Router<RegistryHttp> {
+    use services::{
+        change_service, get_service_detail, list_selector_types, list_service_names, set_cluster,
+    };
+    let service = get(versioned_handler(get_service_detail))
+        .post(versioned_handler(change_service))
+        .put(versioned_handler(change_service))
+        .delete(versioned_handler(change_service));
+    let (catalog, instances) = (
+        get(versioned_handler(catalog::list_catalog_services)),
+        get(versioned_handler(catalog::list_cluster_instances)),
+    );
+    let targets = get(versioned_handler(catalog::list_prometheus_targets));
     Router::new()
         .route("/nacos/v1/ns/service", service.clone())
         .route("/nacos/v2/ns/service", service.clone())
         .route("/nacos/v3/admin/ns/service", service)
-        .route("/nacos/v1/ns/service/list", get(run(list)))
-        .route("/nacos/v2/ns/service/list", get(run(list)))
-        .route("/nacos/v1/ns/service/names", get(run(catalog::names)))
+        .route(
+            "/nacos/v1/ns/service/list",
+            get(versioned_handler(list_service_names)),
+        )
+        .route(
+            "/nacos/v2/ns/service/list",
+            get(versioned_handler(list_service_names)),
+        )
+        .route(
+            "/nacos/v1/ns/service/names",
+            get(versioned_handler(catalog::search_service_names)),
+        )
         .route(
             "/nacos/v1/ns/service/selector/types",
-            get(run(selector_types)),
+            get(versioned_handler(list_selector_types)),
         )
         .route(
             "/nacos/v3/admin/ns/service/selector/types",
-            get(run(selector_types)),
+            get(versioned_handler(list_selector_types)),
         )
-        .route("/nacos/v1/ns/cluster", put(run(set_cluster)))
-        .route("/nacos/v3/admin/ns/cluster", put(run(set_cluster)))
+        .route("/nacos/v1/ns/cluster", put(versioned_handler(set_cluster)))
+        .route(
+            "/nacos/v3/admin/ns/cluster",
+            put(versioned_handler(set_cluster)),
+        )
         .route(
             "/nacos/v1/ns/catalog/service",
-            get(run(services::catalog_detail)),
+            get(versioned_handler(services::get_catalog_detail)),
         )
         .route("/nacos/v1/ns/catalog/services", catalog.clone())
         .route("/nacos/v3/admin/ns/service/list", catalog)
@@ -101,58 +147,96 @@ fn service_routes() -> Router<Http> {
         )
 }
 
-fn operator_routes() -> Router<Http> {
+fn operator_routes() -> Router<RegistryHttp> {
     use clients::{
-        detail, list, published, publishers, service_subscribers, subscribed, subscribers,
+        get_client_detail, list_client_instances, list_client_subscriptions, list_clients,
+        list_publishing_clients, list_service_subscriptions, list_subscribing_clients,
     };
-    use operator::{checkers, metrics};
-    let switches = get(run(operator::switches)).put(run(operator::set_switch));
+    use operator::{get_naming_metrics, list_health_checkers};
+    let switches =
+        get(versioned_handler(operator::get_switches)).put(versioned_handler(operator::set_switch));
     Router::new()
         .route(
             "/nacos/v1/ns/service/subscribers",
-            get(run(service_subscribers)),
+            get(versioned_handler(list_service_subscriptions)),
         )
         .route(
             "/nacos/v3/admin/ns/service/subscribers",
-            get(run(service_subscribers)),
+            get(versioned_handler(list_service_subscriptions)),
         )
-        .route("/nacos/v2/ns/client", get(run(detail)))
-        .route("/nacos/v3/admin/ns/client", get(run(detail)))
-        .route("/nacos/v2/ns/client/list", get(run(list)))
-        .route("/nacos/v3/admin/ns/client/list", get(run(list)))
-        .route("/nacos/v2/ns/client/publish/list", get(run(published)))
+        .route(
+            "/nacos/v2/ns/client",
+            get(versioned_handler(get_client_detail)),
+        )
+        .route(
+            "/nacos/v3/admin/ns/client",
+            get(versioned_handler(get_client_detail)),
+        )
+        .route(
+            "/nacos/v2/ns/client/list",
+            get(versioned_handler(list_clients)),
+        )
+        .route(
+            "/nacos/v3/admin/ns/client/list",
+            get(versioned_handler(list_clients)),
+        )
+        .route(
+            "/nacos/v2/ns/client/publish/list",
+            get(versioned_handler(list_client_instances)),
+        )
         .route(
             "/nacos/v3/admin/ns/client/publish/list",
-            get(run(published)),
+            get(versioned_handler(list_client_instances)),
         )
-        .route("/nacos/v2/ns/client/subscribe/list", get(run(subscribed)))
+        .route(
+            "/nacos/v2/ns/client/subscribe/list",
+            get(versioned_handler(list_client_subscriptions)),
+        )
         .route(
             "/nacos/v3/admin/ns/client/subscribe/list",
-            get(run(subscribed)),
+            get(versioned_handler(list_client_subscriptions)),
         )
         .route(
             "/nacos/v2/ns/client/service/publisher/list",
-            get(run(publishers)),
+            get(versioned_handler(list_publishing_clients)),
         )
         .route(
             "/nacos/v3/admin/ns/client/service/publisher/list",
-            get(run(publishers)),
+            get(versioned_handler(list_publishing_clients)),
         )
         .route(
             "/nacos/v2/ns/client/service/subscriber/list",
-            get(run(subscribers)),
+            get(versioned_handler(list_subscribing_clients)),
         )
         .route(
             "/nacos/v3/admin/ns/client/service/subscriber/list",
-            get(run(subscribers)),
+            get(versioned_handler(list_subscribing_clients)),
         )
         .route("/nacos/v1/ns/operator/switches", switches.clone())
         .route("/nacos/v2/ns/operator/switches", switches.clone())
         .route("/nacos/v3/admin/ns/ops/switches", switches)
-        .route("/nacos/v1/ns/operator/metrics", get(run(metrics)))
-        .route("/nacos/v2/ns/operator/metrics", get(run(metrics)))
-        .route("/nacos/v3/admin/ns/ops/metrics", get(run(metrics)))
-        .route("/nacos/v1/ns/health/server", get(run(operator::server)))
-        .route("/nacos/v1/ns/health/checkers", get(run(checkers)))
-        .route("/nacos/v3/admin/ns/health/checkers", get(run(checkers)))
+        .route(
+            "/nacos/v1/ns/operator/metrics",
+            get(versioned_handler(get_naming_metrics)),
+        )
+        .route(
+            "/nacos/v2/ns/operator/metrics",
+            get(versioned_handler(get_naming_metrics)),
+        )
+        .route(
+            "/nacos/v3/admin/ns/ops/metrics",
+            get(versioned_handler(get_naming_metrics)),
+        )
+        .route(
+            "/nacos/v1/ns/health/server",
+            get(versioned_handler(operator::get_server_health)),
+        )
+        .route(
+            "/nacos/v1/ns/health/checkers",
+            get(versioned_handler(list_health_checkers)),
+        )
+        .route(
+            "/nacos/v3/admin/ns/health/checkers",
+            get(versioned_handler(list_health_checkers)),
+        )
 }

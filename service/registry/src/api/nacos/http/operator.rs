@@ -3,55 +3,58 @@
 use diwan_auth::Role;
 use serde_json::json;
 
-use super::call::{Call, Handled, data};
+use super::call::{HandlerResult, NamingCall, data_reply};
 use crate::api::nacos::clients::{ClientFilter, ClientKind};
 use crate::api::nacos::error::ApiError;
 use crate::api::nacos::health::{Checker, HttpChecker};
 use crate::api::nacos::switches::Switches;
 use crate::state::Control;
 
-impl Call {
+impl NamingCall {
     pub(super) async fn switches(&self) -> Result<Switches, ApiError> {
         let read = self
             .http
-            .run(|shared| Ok(shared.nacos.switches.borrow().clone()));
+            .run_on_registry(|shared| Ok(shared.nacos.switches.borrow().clone()));
         read.await
     }
 }
 
-pub(super) async fn switches(call: Call) -> Handled {
+pub(super) async fn get_switches(call: NamingCall) -> HandlerResult {
     let mut switches = json!(call.switches().await?);
     let stop = call.http.registry.settings().get(&Control::StopPush.name());
     let is_stopped = stop.is_some_and(|stop| stop.value.as_deref() == Some("true"));
     switches["pushEnabled"] = (!is_stopped).into();
-    data(switches)
+    data_reply(switches)
 }
 
-pub(super) async fn set_switch(call: Call) -> Handled {
+pub(super) async fn set_switch(call: NamingCall) -> HandlerResult {
     call.caller.require(Role::Operator)?;
-    let (entry, value) = (call.required("entry")?, call.required("value")?);
+    let (entry, value) = (
+        call.required_parameter("entry")?,
+        call.required_parameter("value")?,
+    );
     // In Nacos, this limits the change to one node.
-    if call.flag("debug")? == Some(true) {
+    if call.parse_flag("debug")? == Some(true) {
         return Err(ApiError::invalid(
             "debug=true is not supported: a switch applies to all nodes",
         ));
     }
     call.http.set_switch(entry, value).await?;
-    data("ok")
+    data_reply("ok")
 }
 
-pub(super) async fn metrics(call: Call) -> Handled {
+pub(super) async fn get_naming_metrics(call: NamingCall) -> HandlerResult {
     let is_serving = call
         .http
-        .run(|shared| Ok(shared.registry.borrow().is_serving()));
+        .run_on_registry(|shared| Ok(shared.registry.borrow().is_serving()));
     let status = if is_serving.await? { "UP" } else { "STARTING" };
-    if call.flag("onlyStatus")? != Some(false) {
-        return data(json!({ "status": status }));
+    if call.parse_flag("onlyStatus")? != Some(false) {
+        return data_reply(json!({ "status": status }));
     }
     let counts = call.http.registry.status().await.counts;
     let clients = call.http.clients(ClientFilter::All).await;
     let count = |kind| clients.iter().filter(|client| client.kind == kind).count();
-    data(json!({
+    data_reply(json!({
         "status": status,
         "serviceCount": counts.services,
         "instanceCount": counts.instances,
@@ -64,18 +67,18 @@ pub(super) async fn metrics(call: Call) -> Handled {
     }))
 }
 
-pub(super) async fn server(call: Call) -> Handled {
+pub(super) async fn get_server_health(call: NamingCall) -> HandlerResult {
     let services = call
         .http
-        .query(|shared| Ok(shared.registry.borrow().published().count()));
+        .query_when_serving(|shared| Ok(shared.registry.borrow().published_services().count()));
     let message = format!(
         "the naming service is healthy and has {} services",
         services.await?
     );
-    data(json!({ "msg": message }))
+    data_reply(json!({ "msg": message }))
 }
 
-pub(super) async fn checkers(_: Call) -> Handled {
+pub(super) async fn list_health_checkers(_: NamingCall) -> HandlerResult {
     let http = Checker::Http(HttpChecker::default());
-    data(json!({ "TCP": Checker::Tcp, "HTTP": http, "NONE": Checker::None }))
+    data_reply(json!({ "TCP": Checker::Tcp, "HTTP": http, "NONE": Checker::None }))
 }

@@ -1,0 +1,118 @@
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::Request;
+use hyper::client::conn::http2::{SendRequest, handshake};
+use hyper_util::rt::TokioIo;
+use tokio::net::{TcpStream, UnixStream};
+use tokio::time::timeout;
+
+use super::message;
+use super::process::{Address, Process};
+use crate::http::WorkerExecutor;
+
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+type Connections = HashMap<usize, (u64, SendRequest<Full<Bytes>>)>;
+
+thread_local! {
+    /// This worker's plugin connections, each with the incarnation of its process.
+    static CONNECTIONS: RefCell<Connections> = RefCell::default();
+}
+
+/// Calls a plugin with a request's headers and returns its status.
+pub(super) async fn call_plugin(
+    process: &Arc<Process>,
+    headers: &[(String, String)],
+    time_limit: Duration,
+) -> Result<i32, String> {
+    // The call timeout does not cover the time that the plugin takes to start.
+    let address = process.wait_for_address().await?;
+    match timeout(time_limit, send_call(process, &address, headers)).await {
+        Ok(result) => result,
+        Err(_) => Err(format!("no response within {time_limit:?}")),
+    }
+}
+
+async fn send_call(
+    process: &Arc<Process>,
+    address: &Address,
+    headers: &[(String, String)],
+) -> Result<i32, String> {
+    let key = Arc::as_ptr(process).addr();
+    let cached = CONNECTIONS.with_borrow(|connections| connections.get(&key).cloned());
+    let cached = cached
+        .filter(|(incarnation, sender)| *incarnation == address.incarnation && !sender.is_closed());
+    let mut sender = match cached {
+        Some((_, sender)) => sender,
+        None => {
+            let sender = connect_to_plugin(address)
+                .await
+                .map_err(|error| format!("{}: {error}", address.address))?;
+            CONNECTIONS.with_borrow_mut(|connections| {
+                connections.insert(key, (address.incarnation, sender.clone()));
+            });
+            sender
+        }
+    };
+    let request = Request::post("http://plugin/proto.Plugin/Call")
+        .header("content-type", "application/grpc")
+        .header("te", "trailers")
+        .body(Full::from(message::encode_request(headers)))
+        .map_err(|error| error.to_string())?;
+    let response = sender
+        .send_request(request)
+        .await
+        .map_err(|error| error.to_string())?;
+    let header_status = response.headers().get("grpc-status").cloned();
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
+        .collect()
+        .await;
+    let body = body.map_err(|error| error.to_string())?;
+    let status = body
+        .trailers()
+        .and_then(|trailers| trailers.get("grpc-status"))
+        .cloned()
+        .or(header_status);
+    if let Some(status) = status.filter(|status| status != "0") {
+        return Err(format!(
+            "gRPC status {}",
+            String::from_utf8_lossy(status.as_bytes())
+        ));
+    }
+    message::decode_status(&body.to_bytes())
+        .ok_or_else(|| "the plugin's response is malformed".to_owned())
+}
+
+async fn connect_to_plugin(address: &Address) -> Result<SendRequest<Full<Bytes>>, String> {
+    let error_text = |error: std::io::Error| error.to_string();
+    if address.is_unix {
+        let stream = UnixStream::connect(&address.address)
+            .await
+            .map_err(error_text)?;
+        start_http2(TokioIo::new(stream)).await
+    } else {
+        let stream = TcpStream::connect(&address.address)
+            .await
+            .map_err(error_text)?;
+        start_http2(TokioIo::new(stream)).await
+    }
+}
+
+async fn start_http2<S>(stream: S) -> Result<SendRequest<Full<Bytes>>, String>
+where
+    S: hyper::rt::Read + hyper::rt::Write + Unpin + 'static,
+{
+    let (sender, connection) = handshake(WorkerExecutor, stream)
+        .await
+        .map_err(|error| error.to_string())?;
+    tokio::task::spawn_local(async move {
+        // Pending calls receive the connection's error themselves.
+        let _ = connection.await;
+    });
+    Ok(sender)
+}

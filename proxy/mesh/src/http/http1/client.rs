@@ -1,0 +1,202 @@
+//! HTTP/1 connections to hosts.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+
+use super::framing::Framing;
+use super::head::{self, HeadSearch, ParsedResponse};
+use super::wire::{Wire, allocate_output};
+use crate::cluster::{Cluster, Host};
+use crate::failure::Cause;
+use crate::http::pool::{
+    ConnectError, OpenConnection, RequestError, acquire_pending_permit, connect_to_host,
+};
+use crate::http::upload::Upload;
+use crate::http::{Body, BodySource, NextChunk, RequestHead, Response};
+use crate::worker::Worker;
+
+/// Maximum number of idle connections per worker and host.
+const IDLE_MAX: usize = 256;
+
+/// The idle connections of a worker, by host ID. No task runs for them.
+#[derive(Default)]
+pub(in crate::http) struct IdleConnections(
+    RefCell<HashMap<usize, Vec<Rc<Connection>>, foldhash::fast::RandomState>>,
+);
+
+struct Connection {
+    wire: Wire,
+    accounting: OpenConnection,
+}
+
+impl Connection {
+    /// Returns whether an idle connection is still usable. Any event on it means that it is not. The
+    /// runtime knows of events, so this usually needs no system call.
+    fn is_usable(&self) -> bool {
+        let mut cx = Context::from_waker(Waker::noop());
+        !self.accounting.host.is_removed() && self.wire.poll_fill(&mut cx).is_pending()
+    }
+}
+
+impl IdleConnections {
+    pub(in crate::http) fn sweep(&self) {
+        self.0.borrow_mut().retain(|_, idle| {
+            idle.retain(|connection| connection.is_usable());
+            !idle.is_empty()
+        });
+    }
+
+    fn take(&self, host: &Host) -> Option<Rc<Connection>> {
+        let mut idle_by_host = self.0.borrow_mut();
+        let idle = idle_by_host.get_mut(&host.id)?;
+        std::iter::from_fn(|| idle.pop()).find(|connection| connection.is_usable())
+    }
+}
+
+/// A connection that carries one request.
+pub(in crate::http) struct Lease {
+    worker: Rc<Worker>,
+    connection: Rc<Connection>,
+    upload: Upload,
+    /// Whether the host keeps the connection open after its response.
+    keep_alive: bool,
+}
+
+impl Lease {
+    pub(in crate::http) async fn acquire(
+        worker: &Rc<Worker>,
+        cluster: &Arc<Cluster>,
+        host: &Arc<Host>,
+    ) -> Result<Self, ConnectError> {
+        let connection = match worker.http.http1.take(host) {
+            Some(idle) => idle,
+            None => {
+                let _waiting = acquire_pending_permit(cluster)?;
+                let (socket, open) = Box::pin(connect_to_host(cluster, host, &[])).await?;
+                Rc::new(Connection {
+                    wire: Wire::new(socket),
+                    accounting: open,
+                })
+            }
+        };
+        Ok(Self {
+            worker: worker.clone(),
+            connection,
+            upload: Upload::default(),
+            keep_alive: false,
+        })
+    }
+
+    pub(in crate::http) async fn send(
+        mut self,
+        request: &RequestHead,
+        mut body: Body,
+    ) -> Result<Response, RequestError> {
+        let connection = self.connection.clone();
+        let mut out = allocate_output(&request.headers, &body);
+        let encoding = head::write_request(
+            &mut out,
+            request,
+            &connection.accounting.host.address,
+            body.length(),
+        );
+        // The frames of a WebSocket wait until the host has accepted the handshake.
+        let frames = request.is_websocket.then(|| std::mem::take(&mut body));
+        let transfer = async move { connection.wire.send(out, &mut body, encoding).await };
+        self.upload = Upload::start(transfer)
+            .await
+            .map_err(RequestError::Request)?;
+        let mut head_search = HeadSearch::default();
+        let ParsedResponse {
+            mut response,
+            framing,
+            keep_alive,
+        } = poll_fn(|cx| self.poll_head(cx, request, &mut head_search)).await?;
+        self.keep_alive = keep_alive;
+        if response.status == 101 {
+            let mut frames = frames
+                .ok_or_else(|| RequestError::lost("the host switched protocols unexpectedly"))?;
+            let connection = self.connection.clone();
+            self.upload = Upload::websocket(async move {
+                connection
+                    .wire
+                    .send(Vec::new(), &mut frames, encoding)
+                    .await?;
+                connection.wire.shutdown().await;
+                Ok(())
+            });
+        }
+        response.body = match self.connection.wire.start_body(framing) {
+            Some(complete_body) => complete_body,
+            None => Body::streaming(self, framing.length()),
+        };
+        Ok(response)
+    }
+
+    fn poll_head(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &RequestHead,
+        head_search: &mut HeadSearch,
+    ) -> Poll<Result<ParsedResponse, RequestError>> {
+        if let Poll::Ready(failure) = self.upload.poll_failure(cx) {
+            return Poll::Ready(Err(RequestError::Request(failure)));
+        }
+        let wire = &self.connection.wire;
+        loop {
+            let parsed = head_search.try_parse(&mut wire.input.borrow_mut(), |input| {
+                head::parse_response(input, &request.method)
+            });
+            match parsed
+                .map_err(|error| RequestError::lost(format!("invalid response: {error}")))?
+            {
+                // Informational responses are dropped. The proxy sends `100 Continue` itself.
+                Some(parsed) if parsed.response.status < 200 && parsed.response.status != 101 => {}
+                Some(parsed) => return Poll::Ready(Ok(parsed)),
+                None if ready!(wire.poll_fill(cx)).map_err(RequestError::lost)? > 0 => {}
+                None => {
+                    return Poll::Ready(Err(RequestError::lost(
+                        "the connection was closed before the response arrived",
+                    )));
+                }
+            }
+        }
+    }
+}
+
+impl BodySource for Lease {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<NextChunk> {
+        if let Poll::Ready(failure) = self.upload.poll_failure(cx) {
+            return Poll::Ready(Err(failure));
+        }
+        self.connection.wire.poll_body(cx, Cause::Lost, Cause::Lost)
+    }
+
+    fn is_finished(&self) -> bool {
+        self.connection.wire.framing.get() == Framing::Done
+    }
+}
+
+impl Drop for Lease {
+    /// Returns the connection to the pool if both messages are complete and nothing else has arrived.
+    fn drop(&mut self) {
+        let wire = &self.connection.wire;
+        if self.keep_alive
+            && self.is_finished()
+            && !wire.is_sending.get()
+            && wire.input.take().is_empty()
+        {
+            let mut idle_by_host = self.worker.http.http1.0.borrow_mut();
+            let idle = idle_by_host
+                .entry(self.connection.accounting.host.id)
+                .or_default();
+            if idle.len() < IDLE_MAX {
+                idle.push(self.connection.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Combines the messages that a worker thread receives in one turn of its event loop.
+//!
+//! The host batches across threads as well. Batching here first means that the responses wake the
+//! worker once per batch, and that each client gets them in one write.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use diwan_service_host::{Batch, Batcher, SubmitError};
+use tokio::sync::oneshot;
+use tokio::task::spawn_local;
+
+use super::produce::CommandSubmitter;
+use super::{ChangeError, MessageLog, SUBMIT_TIMEOUT, fail_on_rejection};
+use crate::state::{Broker, Command, CommandResult};
+
+type ResultSender = oneshot::Sender<Result<Vec<CommandResult>, SubmitError>>;
+
+/// The pending commands of all connections of one worker thread.
+pub(super) struct CommandBatcher {
+    messages: MessageLog,
+    batcher: RefCell<Batcher<Broker, ResultSender>>,
+}
+
+impl CommandSubmitter for Rc<CommandBatcher> {
+    async fn submit_all(&self, commands: Vec<Command>) -> Result<Vec<CommandResult>, ChangeError> {
+        let (waiter, responses) = oneshot::channel();
+        if self.batcher.borrow().is_empty() {
+            // This task runs after those that are ready now, which may add more commands.
+            spawn_local(self.clone().flush());
+        }
+        self.batcher.borrow_mut().push(commands, waiter);
+        let stopped = || SubmitError::Unknown("the worker thread has stopped".into());
+        fail_on_rejection(responses.await.unwrap_or_else(|_| Err(stopped())))
+    }
+}
+
+impl CommandBatcher {
+    pub(super) fn new(messages: MessageLog) -> Self {
+        Self {
+            messages,
+            batcher: RefCell::default(),
+        }
+    }
+
+    async fn flush(self: Rc<Self>) {
+        while let Some(batch) = self.batcher.borrow_mut().pop() {
+            spawn_local(self.clone().submit_batch(batch));
+        }
+    }
+
+    async fn submit_batch(self: Rc<Self>, batch: Batch<Broker, ResultSender>) {
+        let host = &self.messages.0.host;
+        let responses = host.submit_all_once(batch.commands, SUBMIT_TIMEOUT).await;
+        let mut responses = responses.map(Vec::into_iter);
+        for (waiter, count) in batch.waiters {
+            // The client may have disconnected.
+            let _ = waiter.send(match &mut responses {
+                Ok(responses) => Ok(responses.by_ref().take(count).collect()),
+                Err(error) => Err(error.clone()),
+            });
+        }
+    }
+}

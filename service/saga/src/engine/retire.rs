@@ -1,0 +1,164 @@
+//! Handling of stopped sagas: removal to the archive, and restoring from it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::command::{Effect, Ended, Refused, Reply, SagaKey};
+use super::saga::Saga;
+use super::sagas::Sagas;
+
+/// Minimum time for which a restored saga stays in the engine without an operation, in
+/// milliseconds.
+const RESTORED_RETENTION_MS: u64 = 60 * 60_000;
+
+impl Sagas {
+    /// Handles a stopped saga. A child notifies its parent. A root saga is scheduled for recovery
+    /// or for removal.
+    pub(super) fn handle_stopped_saga(&mut self, key: SagaKey) {
+        let Some(saga) = self.saga(key) else {
+            return;
+        };
+        if saga.is_running {
+            return;
+        }
+        if saga.parent.is_some() {
+            self.notify_parent(key);
+            return;
+        }
+        let (status, compensation) = (saga.status, saga.compensation);
+        let recovers_ms = self
+            .with_step(key, |step| step.schedule_recovery())
+            .flatten();
+        self.shared.effects.push(Effect::Stopped {
+            saga: key,
+            status,
+            compensation,
+            recovers_ms,
+        });
+        let Some(saga) = self.saga(key) else {
+            return;
+        };
+        if recovers_ms.is_some() || !saga.pending.is_empty() {
+            return;
+        }
+        let retention_ms = self.shared.config.retention_ms;
+        if retention_ms == 0 {
+            self.retire_saga(key);
+        } else {
+            let leaves_ms = self.shared.now_ms.saturating_add(retention_ms);
+            self.with_step(key, |step| {
+                step.saga.leaves_ms = Some(leaves_ms);
+                step.shared.arm_timer(step.saga, leaves_ms);
+            });
+        }
+    }
+
+    /// Removes a saga and its descendants, unless it is running, awaits recovery or has pending
+    /// calls.
+    pub(super) fn retire_saga(&mut self, key: SagaKey) {
+        let stays = self.saga(key).is_none_or(|saga| {
+            saga.is_running || saga.recovery.is_some() || !saga.pending.is_empty()
+        });
+        if stays {
+            return;
+        }
+        let Some(saga) = self.remove_saga(key) else {
+            return;
+        };
+        let mut children = Vec::new();
+        let mut pending = children_of(&saga);
+        while let Some(key) = pending.pop() {
+            if let Some(child) = self.remove_saga(key) {
+                pending.extend(children_of(&child));
+                children.push(*child);
+            }
+        }
+        self.shared
+            .effects
+            .push(Effect::Ended(Ended { saga, children }));
+    }
+
+    /// Restores an archived saga and its descendants.
+    pub(super) fn restore_archived(&mut self, ended: Ended) -> Result<Reply, Refused> {
+        let Ended { saga, children } = ended;
+        let id = saga.id.to_string();
+        let count = 1 + children.len();
+        let sagas_max = self.shared.config.sagas_max;
+        if self.len() + count > sagas_max {
+            return Err(Refused::TooMuch("live sagas", sagas_max));
+        }
+        let mut sagas: Vec<Saga> = std::iter::once(*saga).chain(children).collect();
+        for saga in &sagas {
+            if self.by_id.contains_key(&saga.id) {
+                return Err(Refused::SagaExists(saga.id.to_string()));
+            }
+            if saga.is_running
+                || !saga.pending.is_empty()
+                || self.validate_references(saga).is_err()
+            {
+                return Err(Refused::NotAnEnd(id));
+            }
+        }
+        let business_key = sagas[0].business_key.clone();
+        let business_key = business_key.map(|key| (Arc::clone(&sagas[0].tenant), key));
+        if let Some(key) = business_key
+            .as_ref()
+            .filter(|key| self.by_business_key.contains_key(key))
+        {
+            return Err(Refused::BusinessKeyInUse(key.1.to_string()));
+        }
+        let mut keys = BTreeMap::new();
+        for saga in &mut sagas {
+            let key = self.allocate_slot()?;
+            keys.insert(saga.key, key);
+            saga.key = key;
+        }
+        let root = sagas[0].key;
+        let renamed = |key: SagaKey| keys.get(&key).copied();
+        for mut saga in sagas {
+            saga.parent = saga
+                .parent
+                .and_then(|(key, record)| Some((renamed(key)?, record)));
+            for record in &mut saga.records {
+                record.child = record.child.and_then(renamed);
+            }
+            saga.recovery = None;
+            saga.armed_ms = None;
+            saga.leaves_ms = None;
+            self.by_id.insert(Arc::clone(&saga.id), saga.key);
+            self.slots.put(Box::new(saga));
+        }
+        if let Some(key) = business_key {
+            self.by_business_key.insert(key, root);
+        }
+        let leaves_ms =
+            self.shared.now_ms + self.shared.config.retention_ms.max(RESTORED_RETENTION_MS);
+        self.with_step(root, |step| {
+            step.saga.leaves_ms = Some(leaves_ms);
+            step.shared.arm_timer(step.saga, leaves_ms);
+        });
+        Ok(Reply::Started(root))
+    }
+
+    fn remove_saga(&mut self, key: SagaKey) -> Option<Box<Saga>> {
+        let mut saga = self.slots.remove(key)?;
+        self.by_id.remove(&saga.id);
+        if let (Some(business_key), None) = (&saga.business_key, saga.parent) {
+            let tenant = Arc::clone(&saga.tenant);
+            self.by_business_key
+                .remove(&(tenant, Arc::clone(business_key)));
+        }
+        self.shared.disarm_timer(&mut saga);
+        Some(saga)
+    }
+}
+
+/// Returns the children of a saga, newest first. A child appears more than once if its state was
+/// retried.
+fn children_of(saga: &Saga) -> Vec<SagaKey> {
+    saga.records
+        .iter()
+        .rev()
+        .filter_map(|record| record.child)
+        .collect()
+}
